@@ -233,7 +233,7 @@ func (k *Keys) keep(key []byte, file string) error {
 		return nil
 	}
 	// It keeps the key of a disk before, which is of no use any more, or is damaged.
-	if err := removeDurably(k.file(file)); err != nil {
+	if err := unlock.Remove(k.file(file)); err != nil {
 		return err
 	}
 	_, err = unlock.Create(k.file(file), chip, key)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/durable"
 	"github.com/muster-edge/muster/upgrade/boot"
+	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
 // headerSize in bytes is what LUKS2 takes for its headers and key slots, as cryptsetup makes it. Without them nothing of
@@ -32,7 +33,7 @@ func PrepareReset(oem string) error {
 // CancelReset takes PrepareReset back.
 func CancelReset(oem string) error {
 	k := newKeys(oem)
-	return removeDurably(k.file(resetLock))
+	return unlock.Remove(k.file(resetLock))
 }
 
 // Wipe leaves an empty file system. What was encrypted before is so again with the next start, if the configuration still
@@ -63,7 +64,7 @@ func Wipe(ctx context.Context, device, oem string, step func(name string)) error
 		}
 	}
 	for _, name := range forgotten {
-		if err := removeDurably(p.file(name)); err != nil {
+		if err := unlock.Remove(p.file(name)); err != nil {
 			return fmt.Errorf("forget what opened the disk: %w", err)
 		}
 	}

@@ -26,6 +26,7 @@ type Lock struct {
 	secrets secrets
 	// converse asks other machines: (*asking).run, on the links of this one. Tests have links of their own.
 	converse func(*asking, context.Context) error
+	step     func(name string) // is told each step of a change that is on the disk
 
 	changing sync.Mutex // held while neighbours are asked whether a new file works, too
 
@@ -63,12 +64,16 @@ func Create(path string, chip Chip, diskKey []byte) (*Lock, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create %s: %w", path, err)
 	}
-	if err := durable.WriteJSON(path, f); err != nil {
+	l := lockAt(path, chip)
+	l.secrets = kept
+	if err := l.write(f); err != nil {
 		return nil, err
 	}
-	l := &Lock{path: path, chip: chip, secrets: kept, converse: (*asking).run}
-	l.set(f)
 	return l, nil
+}
+
+func lockAt(path string, chip Chip) *Lock {
+	return &Lock{path: path, chip: chip, converse: (*asking).run, step: func(string) {}}
 }
 
 func newFile(chip Chip, diskKey []byte) (file, secrets, error) {
@@ -95,7 +100,7 @@ func Open(path string, chip Chip) (*Lock, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Lock{path: path, chip: chip, converse: (*asking).run}
+	l := lockAt(path, chip)
 	if !f.TPM {
 		l.chip = noTPM{} // the machine had none, or its firmware had switched it off
 	} else if chip == Chip(noTPM{}) {
@@ -160,13 +165,9 @@ func (l *Lock) change(how func(*file) error) error {
 		return fmt.Errorf("change %s: %w", l.path, err)
 	}
 	if reflect.DeepEqual(f, before) {
-		return nil
+		return overwriteOld(l.path) // the power may have failed in the change before
 	}
-	if err := durable.WriteJSON(l.path, f); err != nil {
-		return err
-	}
-	l.set(f)
-	return nil
+	return l.write(f)
 }
 
 func (l *Lock) current() file {

@@ -25,23 +25,6 @@ func TestTheSameNeighboursChangeNothing(t *testing.T) {
 	require.True(t, os.SameFile(before, after), "it was not written")
 }
 
-// The power may go while neighbours change. The disk has the old file then, or the new one.
-func TestTheOldLockAndTheNewOneOpenTheSameDisk(t *testing.T) {
-	machines, keys := newSite(t, withoutTPM(3)...)
-	text, err := os.ReadFile(machines[0].path)
-	require.NoError(t, err)
-	old := t.TempDir() + "/unlock.json"
-	require.NoError(t, os.WriteFile(old, text, 0o600))
-	require.NoError(t, machines[0].SetNeighbours(t.Context(), keys[0], identities(machines[1])))
-	synctest.Test(t, func(t *testing.T) {
-		for _, path := range []string{old, machines[0].path} {
-			l, err := Open(path, noTPM{})
-			require.NoError(t, err)
-			require.Equal(t, keys[0], linkOf(machines[1:]...).key(t, l))
-		}
-	})
-}
-
 func TestALockFollowsWhatAnotherProcessChanges(t *testing.T) {
 	agent, key := newLock(t, noTPM{})
 	server, err := Open(agent.path, noTPM{})

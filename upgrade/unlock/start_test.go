@@ -150,10 +150,7 @@ func newNamespace(t testing.TB, name string) {
 	t.Cleanup(func() { ip(t, "netns", "del", name) })
 }
 
-func ip(t testing.TB, args ...string) {
-	out, err := exec.Command("ip", args...).CombinedOutput()
-	require.NoError(t, err, "ip %s: %s", strings.Join(args, " "), out)
-}
+func ip(t testing.TB, args ...string) { command(t, "ip", args...) }
 
 // start is one start of a machine.
 type start struct {

@@ -1,0 +1,89 @@
+package unlock
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/muster-edge/muster/durable"
+)
+
+// An old lock opens the disk as well as the present one, and the first lock of every machine needs no neighbour. A file
+// system only frees the blocks of a file that is replaced, and a thief would find the lock there. So an old lock keeps a
+// name until it is overwritten.
+
+// former is that name. It is one of durable.Unfinished, so overwriteOld finds it together with half-written locks.
+func former(path string) string { return strings.TrimSuffix(durable.Unfinished(path), "*") + "former" }
+
+// write replaces the lock's file, or makes it.
+func (l *Lock) write(f file) error {
+	if err := overwriteOld(l.path); err != nil {
+		return err
+	}
+	if err := os.Link(l.path, former(l.path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("replace %s: %w", l.path, err)
+	}
+	l.step("name the old lock")
+	if err := durable.WriteJSON(l.path, f); err != nil {
+		return err
+	}
+	l.set(f)
+	l.step("replace")
+	return overwriteOld(l.path)
+}
+
+// Remove overwrites and removes the lock at path, if there is one. After a power cut it can be called again.
+func Remove(path string) error {
+	if err := overwriteOld(path); err != nil {
+		return err
+	}
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := durable.Rename(path, former(path)); err != nil {
+		return fmt.Errorf("remove %s: %w", path, err)
+	}
+	return overwriteOld(path)
+}
+
+// overwriteOld destroys the locks that lie beside the one at path.
+func overwriteOld(path string) error {
+	old, err := filepath.Glob(durable.Unfinished(path))
+	if err != nil || len(old) == 0 {
+		return err
+	}
+	present, err := os.Stat(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, name := range old {
+		if err := overwrite(name, present); err != nil {
+			return fmt.Errorf("overwrite an old lock: %w", err)
+		}
+	}
+	return durable.Sync(filepath.Dir(path))
+}
+
+// overwrite fills a file with zeros, and removes it. If the power failed before the lock was replaced, the file is the
+// present lock under a second name: then only that name goes.
+func overwrite(name string, present fs.FileInfo) error {
+	f, err := os.OpenFile(name, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close() // synced
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if !os.SameFile(info, present) {
+		_, err := f.Write(make([]byte, info.Size()))
+		if err := errors.Join(err, f.Sync()); err != nil {
+			return err
+		}
+	}
+	return os.Remove(name)
+}
