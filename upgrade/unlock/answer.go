@@ -3,6 +3,7 @@ package unlock
 import (
 	"bytes"
 	"crypto/ecdh"
+	"slices"
 	"time"
 )
 
@@ -23,6 +24,7 @@ type answerer struct {
 	self    id
 	secrets secrets
 	askers  map[id]*asker
+	dropped []byte // IDs, one after the other
 
 	numbers [2][]byte // the one that is given out, and the one before
 	since   time.Time // when the first one was drawn
@@ -59,7 +61,7 @@ func (a *answerer) answer(packet []byte) (reply []byte, helped string) {
 	switch m.kind {
 	case kindHello:
 		a.renew()
-		return a.message(kindNumber, m, a.numbers[0]).encode(from.machine), ""
+		return a.message(kindNumber, m, slices.Concat(a.numbers[0], a.dropped)).encode(from.machine), ""
 	case kindAsk:
 		// A packet that comes twice was copied by the network, or by somebody.
 		if bytes.Equal(from.ask, packet) {

@@ -38,6 +38,7 @@ type candidate struct {
 	kept []byte // the share, sealed to it
 
 	number   []byte // nil before it answered
+	dropped  []id   // whom it answers no more
 	at       netip.AddrPort
 	answered time.Time
 	asks     int
@@ -99,11 +100,13 @@ func (a *asking) message(kind kind, body []byte) message {
 }
 
 func (a *asking) hellos() (out []packet) {
-	for some := range slices.Chunk(a.neighbours, maxNeighbours) {
-		var to []machine
-		for _, c := range some {
-			to = append(to, c.machine)
+	var greeted []machine
+	for _, c := range a.neighbours {
+		if a.sign != nil || c.number == nil { // an ask needs a fresh number
+			greeted = append(greeted, c.machine)
 		}
+	}
+	for to := range slices.Chunk(greeted, maxNeighbours) {
 		out = append(out, packet{text: a.message(kindHello, nil).encode(to...)})
 	}
 	return out
@@ -149,7 +152,8 @@ func (a *asking) take(text []byte, from netip.AddrPort) {
 	}
 	switch c := a.neighbours[i]; {
 	case m.kind == kindNumber:
-		c.number, c.at, c.answered = bytes.Clone(m.body), from, time.Now()
+		c.number, c.at, c.answered = bytes.Clone(m.number()), from, time.Now()
+		c.dropped = m.dropped()
 	case m.kind == kindShare && c.asked:
 		c.asked = false
 		share, err := openShare(a.key, purpose(returned, a.self, c.id), m.body)

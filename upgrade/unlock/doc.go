@@ -35,7 +35,8 @@
 //   - The neighbour that helps: the other machine's share. It is of no use without the other one's TPM.
 //   - Who copies the disk: public keys of the site's machines. Who has the box, too: the chip's secret, but no share.
 //   - Who has two boxes of one link, or the box and a way into the site's link: everything. There a machine has to be
-//     revoked: the others drop it from those that they answer (Lock.Answer), and it opens nowhere any more.
+//     revoked: the others drop it from those that they answer (Lock.Answer), and it opens nowhere any more. A
+//     machine that was off meanwhile hears of that from the others on its link, before it gives a share away.
 //
 // # How it is used
 //

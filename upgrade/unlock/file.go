@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/muster-edge/muster/durable"
 )
@@ -34,6 +35,7 @@ type file struct {
 	ShareSum   []byte      `json:"share_sum,omitempty"`
 
 	Answered []Identity `json:"answered,omitempty"`
+	Dropped  [][]byte   `json:"dropped,omitempty"` // IDs of those that it answered before, the newest last
 }
 
 // neighbour holds the share of this machine.
@@ -72,5 +74,7 @@ func decodeFile(text []byte) (file, error) {
 	if len(f.Neighbours) > maxNeighbours || len(f.Answered) > maxAnswered {
 		return file{}, errors.New("it has too many machines")
 	}
+	f.Dropped = slices.DeleteFunc(f.Dropped, func(dropped []byte) bool { return len(dropped) != idSize })
+	f.Dropped = f.Dropped[max(0, len(f.Dropped)-maxDropped):]
 	return f, nil
 }

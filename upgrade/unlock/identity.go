@@ -23,11 +23,13 @@ func (i Identity) ID() string {
 	return hex.EncodeToString(id[:])
 }
 
-type id [16]byte
+type id [idSize]byte
+
+const idSize = 16
 
 func (i Identity) id() id {
 	sum := sha256.Sum256(fmt.Appendf(nil, "muster unlock identity v1%s%s", i.Sign, i.Seal))
-	return id(sum[:16])
+	return id(sum[:idSize])
 }
 
 // Check returns what is wrong with an identity that came from outside.

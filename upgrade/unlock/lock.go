@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"reflect"
+	"slices"
 	"sync"
 
 	"github.com/muster-edge/muster/durable"
@@ -33,6 +34,8 @@ type Lock struct {
 	reading sync.Mutex
 	read    os.FileInfo // the file that Follow read last
 	unread  error       // why it did not take it
+
+	heard heard
 
 	mu       sync.Mutex
 	file     file
@@ -120,6 +123,7 @@ func Open(path string, chip Chip) (*Lock, error) {
 func (l *Lock) set(f file) {
 	self := f.Identity.id()
 	answerer := newAnswerer(self, l.secrets, l.secrets.knowAll(self, f.Answered))
+	answerer.dropped = slices.Concat(f.Dropped...)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.file, l.answerer = f, answerer

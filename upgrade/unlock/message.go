@@ -7,12 +7,12 @@ import (
 	"slices"
 )
 
-// kind of a message. Each has one length, but for the hello.
+// kind of a message. Each has one length, but for the hello and the number.
 type kind byte
 
 const (
 	kindHello  kind = 1 // to everybody on a link: who of these machines is here?
-	kindNumber kind = 2 // I am. Have your chip sign this.
+	kindNumber kind = 2 // I am. Have your chip sign this. And these machines I answer no more.
 	kindAsk    kind = 3 // here it is; and my share, which you can open
 	kindShare  kind = 4 // the share, for this start of yours alone
 )
@@ -65,6 +65,9 @@ func decode(packet []byte) (m message, ok bool) {
 	if !known || len(packet) < headerSize+size+tagSize {
 		return m, false
 	}
+	if m.kind == kindNumber {
+		size += (len(packet) - headerSize - size - tagSize) / idSize * idSize
+	}
 	m.body, m.tags = packet[headerSize:headerSize+size], packet[headerSize+size:]
 	return m, len(m.tags) == tagSize || m.kind == kindHello && len(m.tags)%tagSize == 0
 }
@@ -78,6 +81,14 @@ func (m message) isFor(self id, sender machine) bool {
 		}
 	}
 	return false
+}
+
+// dropped are the machines that a number names.
+func (m message) dropped() (ids []id) {
+	for one := range slices.Chunk(m.body[numberSize:], idSize) {
+		ids = append(ids, id(one))
+	}
+	return ids
 }
 
 // The parts of an ask.

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// Answer says which machines this one answers from now on; it forgets all others. A machine that nobody answers any more
-// cannot open its disk, wherever it is.
+// Answer says which machines this one answers from now on. It drops all others, and tells the machines on its link so. A
+// machine that nobody answers any more cannot open its disk, wherever it is.
 func (l *Lock) Answer(machines []Identity) error {
 	self := l.Identity().id()
 	known := l.secrets.knowAll(self, machines)
@@ -17,7 +17,7 @@ func (l *Lock) Answer(machines []Identity) error {
 		return fmt.Errorf("answer %d machines: %d are the most", len(known), maxAnswered)
 	}
 	return l.change(func(f *file) error {
-		f.Answered = nil
+		f.Dropped, f.Answered = f.drop(known), nil
 		for _, m := range known {
 			f.Answered = append(f.Answered, m.Identity)
 		}
@@ -71,24 +71,28 @@ func (l *Lock) SetNeighbours(ctx context.Context, diskKey []byte, machines []Ide
 // Present returns the IDs of those machines that answer on a link now, once all have answered or ctx ends. They answer if
 // their own locks say so (Lock.Answer).
 func (l *Lock) Present(ctx context.Context, machines []Identity) ([]string, error) {
-	a, err := l.greeting(machines)
+	a, err := l.greet(ctx, machines)
+	if err != nil {
+		return nil, err
+	}
+	return a.answered(), nil
+}
+
+// greet asks who is there, and for nothing else.
+func (l *Lock) greet(ctx context.Context, machines []Identity) (*asking, error) {
+	self := l.Identity().id()
+	var greeted []*candidate
+	for _, m := range l.secrets.knowAll(self, machines) {
+		greeted = append(greeted, &candidate{machine: m})
+	}
+	a, err := newAsking(self, greeted)
 	if err == nil {
 		err = l.converse(a, ctx)
 	}
 	if err != nil && !errors.Is(err, ErrNobodyAnswered) {
 		return nil, fmt.Errorf("see who is on the same link: %w", err)
 	}
-	return a.answered(), nil
-}
-
-// greeting asks who is there, and for nothing else.
-func (l *Lock) greeting(machines []Identity) (*asking, error) {
-	self := l.Identity().id()
-	var greeted []*candidate
-	for _, m := range l.secrets.knowAll(self, machines) {
-		greeted = append(greeted, &candidate{machine: m})
-	}
-	return newAsking(self, greeted)
+	return a, nil
 }
 
 // asking is for the share of a lock that has neighbours.

@@ -22,7 +22,7 @@ func (l *Lock) Serve(ctx context.Context, log *slog.Logger) error {
 		if err := l.Follow(); errors.Is(err, ErrReplaced) {
 			return nil, "", err
 		}
-		reply, helped = l.answer(packet)
+		reply, helped = l.help(ctx, packet)
 		return reply, helped, nil
 	})
 }

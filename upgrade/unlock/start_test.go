@@ -241,6 +241,24 @@ func TestASiteThatIsSwitchedOnAtOnceOpensItselfAndNobodyElse(t *testing.T) {
 	}
 }
 
+func TestARevokedMachineStaysLockedBesideAMemberThatWasOffWhenThatWasSaid(t *testing.T) {
+	machines := newBuilding(t, 1, 1, 1)
+	running, off, stolen := machines[0], machines[1], machines[2]
+	require.NoError(t, running.Answer(identities(off.Lock)))
+	defer powerOn(t, 0, running)[0].powerOff()
+	plugIn(t, running)
+	member := powerOn(t, time.Second, off)[0]
+	defer member.powerOff()
+	thief := powerOn(t, time.Second, stolen)[0]
+	plugIn(t, off)
+	require.True(t, member.says(hex.EncodeToString(off.diskKey)))
+	plugIn(t, stolen)
+	for range 3 {
+		require.True(t, thief.says("no neighbour answered on eth0"))
+	}
+	require.NotContains(t, thief.powerOff(), hex.EncodeToString(stolen.diskKey))
+}
+
 // newPairWithHelper returns the two machines of a site, on links of their own, and what starts their helper on a link.
 func newPairWithHelper(t testing.TB) (machines []*testMachine, h *Helper, helpOn func(link int) *start) {
 	dir := t.TempDir()
