@@ -99,7 +99,7 @@ var mayImport = map[string][]string{
 	"node/ui":        {"node/api", "node/ui/uitest", "p2p/door", "roles", "upgrade/rollout/plan"},                                // as node/api
 	"node/ui/uitest": {"node/api", "roles", "upgrade/rollout/plan"},
 	"node/site": {
-		"node/site/sitetest", "node/api", "roles", "upgrade/rollout/plan", "upgrade/unlock", "p2p/facts", "p2p/identity",
+		"node/site/sitetest", "node/api", "roles", "upgrade/rollout/plan", "p2p/facts", "p2p/identity",
 		"p2p/ledger", "p2p/ledger/decisions", "p2p/membership",
 	},
 	"node/images": {

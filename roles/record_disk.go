@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// PrefixDisk is where the nodes keep the recovery keys of their disks.
+// PrefixDisk is where the nodes keep the recovery keys of their disks, and the public keys of their locks.
 const PrefixDisk = "disk/"
 
 // DiskKey is where a node's Disk lies.
@@ -15,11 +15,15 @@ func DiskKey(id NodeID) string { return PrefixDisk + string(id) }
 // Disk is what the site knows of a node's encrypted disk. It stays when the node is gone: somebody may want its data then.
 type Disk struct {
 	// RecoveryKey opens the disk. It is a text of age's, encrypted for the SSH keys of the machine's owners.
-	RecoveryKey string `json:"recovery_key"`
+	RecoveryKey string `json:"recovery_key,omitempty"`
+	// Sign and Seal are the public keys by which other machines help the node to open the disk (PROTOCOL.md §28). They are
+	// no fact: a machine that has forgotten them would leave the node locked, and a locked node cannot say them again.
+	Sign []byte `json:"sign,omitempty"`
+	Seal []byte `json:"seal,omitempty"`
 }
 
 // MaxRecoveryKey is how long one may be, in bytes: enough for three RSA keys of 4096 bits, or 20 of Ed25519.
-const MaxRecoveryKey = maxOwnRecord - 256
+const MaxRecoveryKey = maxOwnRecord - 512
 
 // maxDisks bounds all these records together, in bytes: whoever has the token can be many nodes, and a full ledger decides
 // nothing.

@@ -100,7 +100,7 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 		beside = nil
 	}
 	err = n.lock.Answer(members)
-	var wanted []string
+	wanted := []string{lockOf(s, s.Self).ID()} // the others answer once the site knows this machine's lock
 	for _, m := range beside {
 		wanted = append(wanted, m.ID())
 	}
@@ -141,12 +141,12 @@ func (n *Neighbours) open() error {
 func (n *Neighbours) membersWithLocks(s *site.Snapshot) (all []unlock.Identity, names map[string]string) {
 	names = map[string]string{}
 	for _, m := range s.State.Members {
-		f, heard := s.Facts(m.ID)
-		if m.ID == s.Self || m.Removed || !heard || f.Disk.Check() != nil {
+		lock := lockOf(s, m.ID)
+		if m.ID == s.Self || m.Removed || lock.Check() != nil {
 			continue
 		}
-		all = append(all, f.Disk)
-		names[f.Disk.ID()] = n.Name(m.ID)
+		all = append(all, lock)
+		names[lock.ID()] = n.Name(m.ID)
 	}
 	return all, names
 }
@@ -280,9 +280,6 @@ func (n *Neighbours) Identity() unlock.Identity {
 	defer n.mu.Unlock()
 	return n.identity
 }
-
-// Tell puts the identity into the facts.
-func (n *Neighbours) Tell(f *site.Facts) { f.Disk = n.Identity() }
 
 // Opens says what opens this machine's disk, for people; "" where it is not encrypted.
 func (n *Neighbours) Opens() string {

@@ -128,19 +128,17 @@ func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
 	r := newRolling(t)
 	now, err := r.watch.Now()
 	require.NoError(t, err)
-	var f site.Facts
 	run := func() {
 		waits, err := n.Run(t.Context(), now)
 		require.NoError(t, err)
 		require.Empty(t, waits)
-		n.Tell(&f)
 	}
 	run()
-	require.Zero(t, f.Disk)
+	require.Zero(t, n.Identity())
 	require.Empty(t, n.Opens())
 	require.NoError(t, os.WriteFile(path, nil, 0o600))
 	run()
-	require.Equal(t, l.identity, f.Disk)
+	require.Equal(t, l.identity, n.Identity())
 	require.NotEmpty(t, n.Opens())
 }
 
@@ -260,31 +258,25 @@ func (l *linkLock) SetNeighbours(_ context.Context, _ []byte, all []unlock.Ident
 	return nil
 }
 
-// siteWithDisks is what a machine sees of a site in which others have encrypted disks.
+// siteWithDisks is what a machine sees of a site in which others have encrypted disks. It has no facts of them.
 func siteWithDisks(t *testing.T, disks ...unlock.Identity) *site.Snapshot {
 	t.Helper()
 	var self peer.ID
-	var known *facts.Store
 	var sayings *site.Sayings
 	var records []roles.Entry
 	for i := range len(disks) + 1 {
 		own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: fmt.Sprintf("env:%d", i)})
 		require.NoError(t, err)
-		store, err := facts.Open(t.TempDir(), own)
-		require.NoError(t, err)
-		says := site.NewSayings(own.ID(), store, slog.New(slog.DiscardHandler))
 		id := site.NodeID(own.ID())
 		records = append(records, sitetest.Record(t, roles.MemberKey(id), uint64(i+2),
 			roles.MemberRecord{Member: roles.Member{ID: id, Hostname: fmt.Sprintf("n%d", i)}}))
-		if i == 0 {
-			self, known, sayings = own.ID(), store, says
+		if i > 0 {
+			records = append(records, sitetest.Record(t, roles.DiskKey(id), 8, roles.Disk{Sign: disks[i-1].Sign, Seal: disks[i-1].Seal}))
 			continue
 		}
-		require.NoError(t, says.Publish(site.Facts{Hostname: fmt.Sprintf("n%d", i), Disk: disks[i-1]}))
-		fact, said := store.Get(own.ID())
-		require.True(t, said)
-		_, err = known.Merge(fact)
+		store, err := facts.Open(t.TempDir(), own)
 		require.NoError(t, err)
+		self, sayings = own.ID(), site.NewSayings(own.ID(), store, slog.New(slog.DiscardHandler))
 	}
 	first := string(site.NodeID(self))
 	policy, err := roles.DefaultPolicy().MarshalJSON()

@@ -21,7 +21,7 @@ func (o *Commands) RecoveryKey(_ context.Context, node string) (api.RecoveryKey,
 	for _, e := range s.View.List(roles.PrefixDisk) {
 		id := e.Node()
 		record, err := roles.Decode[roles.Disk](e)
-		if err != nil || string(id) != node && !strings.EqualFold(lastName(s.View, id), node) {
+		if err != nil || record.Value.RecoveryKey == "" || string(id) != node && !strings.EqualFold(lastName(s.View, id), node) {
 			continue
 		}
 		if newest > 0 {

@@ -12,13 +12,17 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-func TestTheSiteKeepsTheRecoveryKeyOfAnEncryptedDisk(t *testing.T) {
+func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	made := sitetest.NewLedger(self, sitetest.Site(t))
-	k := &RecoveryKey{Path: filepath.Join(t.TempDir(), "recovery.age"), Ledger: made}
+	var lock unlock.Identity
+	k := &DiskRecord{
+		RecoveryKey: filepath.Join(t.TempDir(), "recovery.age"), Identity: func() unlock.Identity { return lock }, Ledger: made,
+	}
 	now := func() *site.Snapshot {
 		return &site.Snapshot{Self: sitetest.A, View: made.View(), Others: []peer.ID{self}}
 	}
@@ -33,13 +37,27 @@ func TestTheSiteKeepsTheRecoveryKeyOfAnEncryptedDisk(t *testing.T) {
 	require.Empty(t, kept(), "the disk is not encrypted")
 	require.Contains(t, WhoHasRecoveryKey(now()), "on this machine alone")
 	for _, key := range []string{"one", "another"} {
-		require.NoError(t, os.WriteFile(k.Path, []byte(key), 0o600))
+		require.NoError(t, os.WriteFile(k.RecoveryKey, []byte(key), 0o600))
 		require.Equal(t, key, kept())
 		index := made.View().Index()
 		require.Equal(t, key, kept())
 		require.Equal(t, index, made.View().Index(), "it is written once")
 	}
-	require.NoError(t, os.WriteFile(k.Path, []byte(strings.Repeat("x", roles.MaxRecoveryKey+1)), 0o600))
+	require.NoError(t, os.WriteFile(k.RecoveryKey, []byte(strings.Repeat("x", roles.MaxRecoveryKey+1)), 0o600))
 	require.Equal(t, "another", kept(), "the site would refuse it, again and again")
 	require.Equal(t, "on every machine of the site: muster node recovery-key a", WhoHasRecoveryKey(now()))
+
+	first, second := newDisk(t), newDisk(t)
+	for _, step := range []struct {
+		what       string
+		read, want unlock.Identity
+	}{
+		{"the lock was read", first, first},
+		{"the agent starts, and has not read it yet", unlock.Identity{}, first},
+		{"somebody typed the recovery key", second, second},
+	} {
+		lock = step.read
+		require.Equal(t, "another", kept(), step.what)
+		require.Equal(t, step.want, lockOf(now(), sitetest.A), step.what)
+	}
 }
