@@ -46,6 +46,9 @@ const mib = 1 << 20
 // DiskLock returns where the lock of an encrypted disk lies, if COS_OEM is mounted at oem.
 func DiskLock(oem string) string { return persistent.LockPath(oem) }
 
+// WorksWhileLocked tells whether a machine whose disk is locked has the link of this network interface, too.
+func WorksWhileLocked(name string) bool { return persistent.WorksWhileLocked(name) }
+
 // RecoveryKey returns where the recovery key of an encrypted disk lies, encrypted for its owners.
 func RecoveryKey(oem string) string { return persistent.RecoveryPath(oem) }
 

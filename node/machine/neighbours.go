@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
@@ -38,9 +39,10 @@ type Neighbours struct {
 	// beside are the machines that it last looked for, and looked is when.
 	beside []string
 	looked time.Time
-	// missed is since when the witness has not answered, and waits what people have to know of that.
-	missed time.Time
-	waits  []string
+	// counted is when it last looked whether its neighbours still answer, and waits what people have to know of that.
+	counted                   time.Time
+	witnessMissed, linkMissed missed
+	waits                     []string
 
 	mu       sync.Mutex
 	identity unlock.Identity
@@ -70,7 +72,9 @@ const (
 	greetPause = 50 * time.Second
 	// greetTime is for all machines of the link to answer.
 	greetTime = 2 * time.Second
-	// missTime is for how long a witness may be away before people hear of it.
+	// countPause is between two looks whether the neighbours still answer, while they did last time.
+	countPause = 5 * time.Minute
+	// missTime is for how long they may be silent before people hear of it.
 	missTime = 10 * time.Minute
 	// shareTime is for one of them to open the disk's key, with a slow TPM.
 	shareTime = 20 * time.Second
@@ -107,9 +111,7 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	if !slices.Equal(wanted, n.beside) || time.Since(n.looked) >= greetPause {
 		n.beside, n.looked = wanted, time.Now()
 		err = errors.Join(err, n.choose(ctx, beside))
-		var other error
-		n.waits, other = n.lookFor(ctx, witness)
-		err = errors.Join(err, other)
+		err = errors.Join(err, n.count(ctx, running(s), witness))
 	}
 	n.note(names, adviceFor(s))
 	if errors.Is(err, unlock.ErrNobodyAnswered) {
@@ -188,28 +190,60 @@ func (n *Neighbours) choose(ctx context.Context, members []unlock.Identity) erro
 	return n.lock.SetNeighbours(ctx, key, stay)
 }
 
-// lookFor returns what to do about a witness that the disk counts on, once it has not answered on the link for a while. It
-// may answer at its address all the same, from another place.
-func (n *Neighbours) lookFor(ctx context.Context, witness unlock.Identity) ([]string, error) {
-	if !slices.Contains(n.lock.Neighbours(), witness.ID()) {
-		n.missed = time.Time{}
-		return nil, nil
+// running returns the locks of the members that gossip sees alive.
+func running(s *site.Snapshot) (all []unlock.Identity) {
+	for _, m := range s.State.Members {
+		if _, alive := s.Live(m.ID); alive {
+			all = append(all, lockOf(s, m.ID))
+		}
 	}
+	return all
+}
+
+// count looks whether those on whom the disk counts still answer on the link, and notes what to do if they do not. They may
+// answer at their addresses all the same: the witness from another place, members once somebody has made the link a VLAN.
+func (n *Neighbours) count(ctx context.Context, running []unlock.Identity, witness unlock.Identity) error {
+	if time.Since(n.counted) < countPause && !n.witnessMissed.is() && !n.linkMissed.is() {
+		return nil
+	}
+	neighbours := n.lock.Neighbours()
+	expected := slices.DeleteFunc(append(slices.Clone(running), witness), func(m unlock.Identity) bool {
+		return !slices.Contains(neighbours, m.ID())
+	})
 	ctx, cancel := context.WithTimeout(ctx, greetTime)
 	defer cancel()
-	here, err := n.lock.Present(ctx, []unlock.Identity{witness})
+	here, err := n.lock.Present(ctx, expected)
+	if err != nil {
+		return err
+	}
+	n.counted, n.waits = time.Now(), nil
+	noLink := n.linkMissed.tooLong(len(expected) > 0 && len(here) == 0)
+	noWitness := n.witnessMissed.tooLong(slices.Contains(neighbours, witness.ID()) && !slices.Contains(here, witness.ID()))
 	switch {
-	case err != nil || len(here) > 0:
-		n.missed = time.Time{}
-		return nil, err
-	case n.missed.IsZero():
-		n.missed = time.Now()
+	case noLink:
+		n.waits = []string{"no neighbour answers on this machine's link any more, so its disk stays locked at its next start: " +
+			"give them a link without VLAN tags again, and let UDP port 4850 in; or have the recovery key at hand (docs/encryption.md)"}
+	case noWitness:
+		n.waits = []string{"the witness does not answer on this machine's link any more: if the other master is lost, this machine's " +
+			"disk stays locked at its next start; switch the witness on, there, and let UDP port 4850 in"}
 	}
-	if time.Since(n.missed) < missTime {
-		return nil, nil
+	return nil
+}
+
+// missed is since when somebody does not answer.
+type missed struct{ since time.Time }
+
+func (m *missed) is() bool { return !m.since.IsZero() }
+
+// tooLong notes whether somebody is silent now, and tells whether that has been so for missTime.
+func (m *missed) tooLong(silent bool) bool {
+	switch {
+	case !silent:
+		m.since = time.Time{}
+	case !m.is():
+		m.since = time.Now()
 	}
-	return []string{"the witness does not answer on this machine's link any more: if the other master is lost, this machine's " +
-		"disk stays locked at its next start; switch the witness on, there, and let UDP port 4850 in"}, nil
+	return silent && time.Since(m.since) >= missTime
 }
 
 // note keeps what others and people are told. Advice is for a disk without neighbours.
@@ -266,7 +300,7 @@ func adviceFor(s *site.Snapshot) string {
 	const gain = "and a thief of this machine would need another one, too (docs/encryption.md)"
 	switch masters := s.State.Holders(); {
 	case len(masters) != 2 || !slices.Contains(masters, s.Self):
-		return "have two others with encrypted disks on its link, " + gain
+		return "have two others with encrypted disks on its link, by cable and without VLAN tags or LACP, " + gain
 	case s.State.Policy.Witness == "":
 		return "have `muster witness` run on the link of both masters, " + gain
 	}
@@ -309,6 +343,7 @@ func OpenLock(path string) (Lock, error) {
 	if err != nil {
 		return nil, errors.Join(err, chip.Close())
 	}
+	lock.AskOn(upgrade.WorksWhileLocked)
 	return withChip{lock, chip}, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -74,26 +75,39 @@ func TestADiskIsFreeOfNeighboursThatLeftThoughNobodyHelps(t *testing.T) {
 	require.Empty(t, l.Neighbours())
 }
 
-func TestPeopleHearOfAWitnessThatLeftTheLink(t *testing.T) {
+func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other, helper := newDisk(t), newDisk(t)
-		l := &linkLock{identity: newDisk(t), neighbours: list(other, helper), here: list(other, helper)}
+		both := list(other, helper)
+		l := &linkLock{identity: newDisk(t)}
 		n := &Neighbours{lock: l}
-		says := func() []string {
-			waits, err := n.lookFor(t.Context(), helper)
-			require.NoError(t, err)
-			return waits
+		for _, step := range []struct {
+			what                      string
+			after                     time.Duration
+			neighbours, running, here []unlock.Identity
+			says                      string
+		}{
+			{"all are here", 0, both, list(other), both, ""},
+			{"the witness has just gone", countPause, both, list(other), list(other), ""},
+			{"it stays away", missTime, both, list(other), list(other), "the witness does not answer"},
+			{"it is back, and the other master is off", 0, both, nil, list(helper), ""},
+			{"the link has just become a VLAN", countPause, both, list(other), nil, ""},
+			{"it stays one", missTime, both, list(other), nil, "no neighbour answers"},
+			{"the only neighbour is off, which the site says itself", missTime, list(other), nil, nil, ""},
+			{"the disk counts on nobody", missTime, nil, list(other), nil, ""},
+		} {
+			time.Sleep(step.after)
+			l.neighbours, l.here = step.neighbours, step.here
+			require.NoError(t, n.count(t.Context(), step.running, helper), step.what)
+			if step.says == "" {
+				require.Empty(t, n.waits, step.what)
+			} else {
+				require.Contains(t, strings.Join(n.waits, "\n"), step.says, step.what)
+			}
 		}
-		require.Empty(t, says())
-		l.here = list(other)
-		require.Empty(t, says())
-		time.Sleep(missTime)
-		require.Len(t, says(), 1)
-		l.here = list(helper)
-		require.Empty(t, says())
-		l.here, l.neighbours = nil, nil
-		time.Sleep(missTime)
-		require.Empty(t, says(), "the disk does not count on it")
+		greeted := l.greeted
+		require.NoError(t, n.count(t.Context(), nil, helper))
+		require.Equal(t, greeted, l.greeted, "while all is well the link is greeted seldom")
 	})
 }
 
@@ -156,7 +170,7 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.Len(t, l.Neighbours(), 2)
-	require.Equal(t, 1, l.greeted, "one that is on another link costs next to nothing")
+	require.Equal(t, 2, l.greeted, "once to choose them and once to count them: one that is on another link costs next to nothing")
 	leaves := *s
 	leaves.State.Requests = map[roles.NodeID]roles.Request{s.Self: roles.RequestLeave}
 	_, err := n.Run(t.Context(), &leaves)

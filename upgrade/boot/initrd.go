@@ -37,7 +37,7 @@ var DefaultModules = []string{
 var NetworkModules = []string{
 	"virtio_net", "vmxnet3", "hv_netvsc", "xen_netfront", "ena", "gve",
 	"e1000", "e1000e", "igb", "igbvf", "igc", "ixgbe", "ixgbevf", "i40e", "iavf", "ice", "r8169", "tg3", "bnx2x",
-	"bnxt_en", "atlantic", "alx", "atl1c", "amd_xgbe", "dwmac_intel", "mlx4_en", "mlx5_core",
+	"bnxt_en", "atlantic", "alx", "atl1c", "amd_xgbe", "dwmac_intel", "mlx4_core", "mlx4_en", "mlx5_core",
 	"mdio_bcm_unimac", "broadcom", "genet",
 	"asix", "ax88179_178a", "aqc111", "r8152", "lan78xx", "smsc95xx", "cdc_ether", "cdc_ncm",
 }

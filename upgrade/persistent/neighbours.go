@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -75,7 +74,7 @@ func switchCardsOn(ctx context.Context) {
 		cards, _ := netlink.LinkList() // asked again soon
 		for _, card := range cards {
 			own := card.Attrs()
-			if on[own.Index] != nil || own.Flags&net.FlagUp != 0 || !isCard(own.Name) {
+			if on[own.Index] != nil || own.Flags&net.FlagUp != 0 || !interfaceOf(own.Name).isCard() {
 				continue
 			}
 			if netlink.LinkSetUp(card) == nil {
@@ -88,12 +87,4 @@ func switchCardsOn(ctx context.Context) {
 		case <-tick.C:
 		}
 	}
-}
-
-// isCard tells whether an interface is a piece of hardware with a cable.
-func isCard(name string) bool {
-	dir := filepath.Join("/sys/class/net", name)
-	_, device := os.Stat(filepath.Join(dir, "device"))
-	_, wireless := os.Stat(filepath.Join(dir, "wireless"))
-	return device == nil && errors.Is(wireless, os.ErrNotExist)
 }

@@ -24,6 +24,7 @@ type asking struct {
 	self       id
 	key        *ecdh.PrivateKey // of this asking alone, so that nobody else can use an answer, nor can this machine later
 	neighbours []*candidate
+	links      func(name string) bool // on which hellos are sent
 	shareSum   []byte
 	sign       func(digest [32]byte) ([]byte, error) // nil: see who is there, and ask nobody
 
@@ -51,9 +52,9 @@ type packet struct {
 	text []byte
 }
 
-func newAsking(self id, neighbours []*candidate) (*asking, error) {
+func newAsking(self id, neighbours []*candidate, links func(string) bool) (*asking, error) {
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
-	return &asking{self: self, key: key, neighbours: neighbours}, err
+	return &asking{self: self, key: key, neighbours: neighbours, links: links}, err
 }
 
 func (a *asking) done() bool {

@@ -45,7 +45,7 @@ func (a *asking) run(ctx context.Context) error {
 		for _, p := range packets {
 			if p.to.IsValid() {
 				_, _ = conn.WriteToUDPAddrPort(p.text, p.to) // a packet may be lost anywhere
-			} else if links := sendEverywhere(conn, p.text); ctx.Err() == nil {
+			} else if links := a.sendEverywhere(conn, p.text); ctx.Err() == nil {
 				took = links
 			}
 		}
@@ -61,14 +61,14 @@ func (a *asking) run(ctx context.Context) error {
 
 // sendEverywhere returns the links that took the packet. A link that has just come up takes none for a second or two,
 // while the kernel looks whether its address is free.
-func sendEverywhere(conn *net.UDPConn, text []byte) (took []string) {
+func (a *asking) sendEverywhere(conn *net.UDPConn, text []byte) (took []string) {
 	links, err := net.Interfaces()
 	if err != nil {
 		return nil // tried again soon
 	}
 	for _, link := range links {
 		const need = net.FlagUp | net.FlagMulticast
-		if link.Flags&need != need || link.Flags&net.FlagLoopback != 0 || isPort(link.Name) {
+		if link.Flags&need != need || link.Flags&net.FlagLoopback != 0 || isPort(link.Name) || !a.links(link.Name) {
 			continue
 		}
 		if _, err := conn.WriteToUDPAddrPort(text, netip.AddrPortFrom(everybody.WithZone(link.Name), Port)); err == nil {

@@ -27,7 +27,8 @@ type Lock struct {
 	secrets secrets
 	// converse asks other machines: (*asking).run, on the links of this one. Tests have links of their own.
 	converse func(*asking, context.Context) error
-	step     func(name string) // is told each step of a change that is on the disk
+	links    func(name string) bool // on which it asks
+	step     func(name string)      // is told each step of a change that is on the disk
 
 	changing sync.Mutex // held while neighbours are asked whether a new file works, too
 
@@ -76,7 +77,9 @@ func Create(path string, chip Chip, diskKey []byte) (*Lock, error) {
 }
 
 func lockAt(path string, chip Chip) *Lock {
-	return &Lock{path: path, chip: chip, converse: (*asking).run, step: func(string) {}}
+	return &Lock{
+		path: path, chip: chip, converse: (*asking).run, links: func(string) bool { return true }, step: func(string) {},
+	}
 }
 
 func newFile(chip Chip, diskKey []byte) (file, secrets, error) {
@@ -119,6 +122,10 @@ func Open(path string, chip Chip) (*Lock, error) {
 	l.set(f)
 	return l, nil
 }
+
+// AskOn has the lock look for other machines only on the network interfaces for which links returns true. Call it before
+// any other method.
+func (l *Lock) AskOn(links func(name string) bool) { l.links = links }
 
 func (l *Lock) set(f file) {
 	self := f.Identity.id()

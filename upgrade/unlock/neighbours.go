@@ -85,7 +85,7 @@ func (l *Lock) greet(ctx context.Context, machines []Identity) (*asking, error) 
 	for _, m := range l.secrets.knowAll(self, machines) {
 		greeted = append(greeted, &candidate{machine: m})
 	}
-	a, err := newAsking(self, greeted)
+	a, err := newAsking(self, greeted, l.links)
 	if err == nil {
 		err = l.converse(a, ctx)
 	}
@@ -103,7 +103,7 @@ func (l *Lock) asking(f file) (*asking, error) {
 			neighbours = append(neighbours, &candidate{machine: m, kept: n.Share})
 		}
 	}
-	a, err := newAsking(f.Identity.id(), neighbours)
+	a, err := newAsking(f.Identity.id(), neighbours, l.links)
 	if err != nil {
 		return nil, err
 	}

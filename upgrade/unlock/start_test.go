@@ -10,12 +10,14 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/vishvananda/netns"
 	"go.uber.org/goleak"
 )
 
@@ -257,6 +259,43 @@ func TestARevokedMachineStaysLockedBesideAMemberThatWasOffWhenThatWasSaid(t *tes
 		require.True(t, thief.says("no neighbour answered on eth0"))
 	}
 	require.NotContains(t, thief.powerOff(), hex.EncodeToString(stolen.diskKey))
+}
+
+func TestALockDoesNotCountOnNeighboursBehindALinkThatItMayNotUse(t *testing.T) {
+	machines := newBuilding(t, 1, 1)
+	own, other := machines[0], machines[1]
+	defer powerOn(t, 0, other)[0].powerOff()
+	plugIn(t, machines...)
+	own.converse = (*asking).run
+	inNamespace(t, own.namespace, func() {
+		present := func(within time.Duration) []string {
+			ctx, cancel := context.WithTimeout(t.Context(), within)
+			defer cancel()
+			here, err := own.Present(ctx, identities(other.Lock))
+			require.NoError(t, err)
+			return here
+		}
+		require.Len(t, present(waitFor), 1)
+		own.AskOn(func(name string) bool { return name != "eth0" })
+		require.Empty(t, present(2*helloPause))
+	})
+}
+
+// inNamespace has this goroutine's sockets and interfaces be those of a namespace while do runs.
+func inNamespace(t *testing.T, name string, do func()) {
+	runtime.LockOSThread()
+	own, err := netns.Get()
+	require.NoError(t, err)
+	defer own.Close()
+	other, err := netns.GetFromName(name)
+	require.NoError(t, err)
+	defer other.Close()
+	require.NoError(t, netns.Set(other))
+	defer func() {
+		require.NoError(t, netns.Set(own))
+		runtime.UnlockOSThread()
+	}()
+	do()
 }
 
 // newPairWithHelper returns the two machines of a site, on links of their own, and what starts their helper on a link.
