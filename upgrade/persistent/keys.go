@@ -130,7 +130,7 @@ func (k *Keys) unlock(life context.Context, what string, open opening) error {
 				k.Tell(err.Error())
 				continue
 			}
-			if err := k.keep(key, lockFile); err != nil {
+			if err := k.keepTyped(key); err != nil {
 				k.Tell("The key is right, and this machine asks for it again with its next start: " + err.Error())
 				return nil
 			}
@@ -196,7 +196,13 @@ func reasonOf(err error) string {
 	switch {
 	case errors.Is(err, unlock.ErrOtherMachine):
 		return "this machine's TPM does not know the disk. The disk is of another machine, or the mainboard was changed, " +
-			"or the TPM was cleared or switched off"
+			"or the TPM was cleared"
+	case errors.Is(err, unlock.ErrTPMGone):
+		return unlock.ErrTPMGone.Error()
+	case errors.Is(err, unlock.ErrNobodyAnswered):
+		_, where, _ := strings.Cut(err.Error(), unlock.ErrNobodyAnswered.Error())
+		return unlock.ErrNobodyAnswered.Error() + where + ". Switch on another machine of its site, and look at the cable. " +
+			"Nobody helps a machine that was moved to another site, removed or revoked"
 	case errors.Is(err, fs.ErrNotExist):
 		return "what opens it is gone from COS_OEM"
 	}
@@ -219,6 +225,21 @@ func (k *Keys) newKey() ([]byte, error) {
 	return key, k.keep(key, lockFile)
 }
 
+// keepTyped has this machine open the disk by itself with a key that somebody typed. A lock whose TPM is only switched off
+// stays: a new one would have the key in the clear, for good.
+func (k *Keys) keepTyped(key []byte) error {
+	chip, err := k.chip()
+	if err != nil {
+		return err
+	}
+	_, err = unlock.Open(k.file(lockFile), chip)
+	_ = chip.Close() // nothing was written to it
+	if errors.Is(err, unlock.ErrTPMGone) {
+		return unlock.ErrTPMGone
+	}
+	return k.keep(key, lockFile)
+}
+
 // keep has this machine open the disk by itself, with a key that was tried or is new.
 func (k *Keys) keep(key []byte, file string) error {
 	chip, err := k.chip()
@@ -229,8 +250,9 @@ func (k *Keys) keep(key []byte, file string) error {
 	if err := os.MkdirAll(filepath.Dir(k.file(file)), 0o755); err != nil {
 		return err
 	}
-	if _, err = unlock.Create(k.file(file), chip, key); err == nil {
-		return nil
+	_, err = unlock.Create(k.file(file), chip, key)
+	if !errors.Is(err, unlock.ErrOtherKey) && !errors.As(err, new(*durable.CorruptError)) {
+		return err
 	}
 	// It keeps the key of a disk before, which is of no use any more, or is damaged.
 	if err := unlock.Remove(k.file(file)); err != nil {

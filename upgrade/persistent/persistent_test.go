@@ -336,36 +336,79 @@ func TestALockedDiskSaysWhyAndTakesTheRecoveryKey(t *testing.T) {
 
 	p, off = d.start(t)
 	defer off()
-	console := filepath.Join(tempDir(t), "console")
-	require.NoError(t, unix.Mkfifo(console, 0o600))
-	keyboard, err := os.OpenFile(console, os.O_RDWR, 0)
+	c := p.openAtConsole(t)
+	c.says("LOCKED: what opens it is gone from COS_OEM")
+	c.types("\nABCD", "this is not the recovery key")
+	c.types(key, "The key is right")
+	require.NoError(t, <-c.opened)
+}
+
+func TestARecoveryKeyThatIsTypedWhileTheTPMIsOffLeavesTheLockAsItIs(t *testing.T) {
+	d, owner, chip := newDisk(t), newOwner(t), emulatedTPM(t)
+	p, off := d.start(t)
+	p.chip = chip
+	require.NoError(t, p.Open(t.Context(), IfSuited, []string{owner.line}))
+	key := owner.recoveryKey(t, p)
+	before, err := os.ReadFile(p.file(lockFile))
 	require.NoError(t, err)
-	defer keyboard.Close()
-	p.consoles = []string{console, "/dev/null", "/dev/no-such-console"}
-	said := make(chan string, 100)
-	p.Tell = func(text string) { said <- text }
-	opened := make(chan error, 1)
-	go func() { opened <- p.Open(t.Context(), Leave, nil) }()
-	says := func(text string) {
-		t.Helper()
-		for {
-			select {
-			case line := <-said:
-				if strings.Contains(line, text) {
-					return
-				}
-			case <-time.After(time.Minute):
-				require.Fail(t, "nobody says "+text)
+	off()
+
+	p, off = d.start(t)
+	defer off()
+	c := p.openAtConsole(t)
+	c.says("LOCKED: this machine has no TPM now")
+	c.types(key, "asks for it again with its next start: this machine has no TPM now")
+	require.NoError(t, <-c.opened)
+	after, err := os.ReadFile(p.file(lockFile))
+	require.NoError(t, err)
+	require.Equal(t, before, after)
+}
+
+func TestAMachineThatNobodyAnswersSaysWhatThatMayMean(t *testing.T) {
+	reason := reasonOf(fmt.Errorf("open /oem/muster-disk/unlock.json: %w on eth0, eth1", unlock.ErrNobodyAnswered))
+	require.Regexp(t, "^no neighbour answered on eth0, eth1. Switch on .* moved to another site", reason)
+}
+
+// console is where a person stands while a disk is opened.
+type console struct {
+	t        *testing.T
+	keyboard *os.File
+	said     chan string
+	opened   chan error
+}
+
+func (p *Partition) openAtConsole(t *testing.T) console {
+	path := filepath.Join(tempDir(t), "console")
+	require.NoError(t, unix.Mkfifo(path, 0o600))
+	keyboard, err := os.OpenFile(path, os.O_RDWR, 0)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, keyboard.Close()) })
+	c := console{t, keyboard, make(chan string, 100), make(chan error, 1)}
+	p.consoles = []string{path, "/dev/null", "/dev/no-such-console"}
+	p.Tell = func(text string) { c.said <- text }
+	go func() { c.opened <- p.Open(t.Context(), Leave, nil) }()
+	return c
+}
+
+func (c console) says(text string) {
+	c.t.Helper()
+	for {
+		select {
+		case line := <-c.said:
+			if strings.Contains(line, text) {
+				return
 			}
+		case <-time.After(time.Minute):
+			require.Fail(c.t, "nobody says "+text)
 		}
 	}
-	says("LOCKED: what opens it is gone from COS_OEM")
-	for _, try := range []struct{ typed, answer string }{{"\nABCD", "this is not the recovery key"}, {key, "The key is right"}} {
-		_, err = keyboard.WriteString(try.typed + "\n")
-		require.NoError(t, err)
-		says(try.answer)
-	}
-	require.NoError(t, <-opened)
+}
+
+func (c console) types(line, answer string) {
+	c.t.Helper()
+	_, err := c.keyboard.WriteString(line + "\n")
+	require.NoError(c.t, err)
+	c.says(answer)
 }
 
 func TestALockedDiskStopsWaitingWithTheMachine(t *testing.T) {

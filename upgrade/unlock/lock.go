@@ -83,7 +83,7 @@ func lockAt(path string, chip Chip) *Lock {
 }
 
 func newFile(chip Chip, diskKey []byte) (file, secrets, error) {
-	f := file{Version: fileVersion, TPM: chip != Chip(noTPM{}), DiskKeySum: sum(diskKey)}
+	f := file{Version: fileVersion, TPM: IsTPM(chip), DiskKeySum: sum(diskKey)}
 	own, err := newSecrets()
 	if err != nil {
 		return f, own, err
@@ -92,6 +92,10 @@ func newFile(chip Chip, diskKey []byte) (file, secrets, error) {
 	if f.Secrets, err = chip.seal(own.bytes()); err != nil {
 		return f, own, err
 	}
+	// Better now than with the next start, when the disk needs them.
+	if back, err := chip.open(f.Secrets); err != nil || !bytes.Equal(back, own.bytes()) {
+		return f, own, errors.Join(errors.New("the TPM does not give back what it keeps"), err)
+	}
 	if f.Signer, f.Identity.Sign, err = chip.newSigner(); err != nil {
 		return f, own, err
 	}
@@ -99,8 +103,8 @@ func newFile(chip Chip, diskKey []byte) (file, secrets, error) {
 	return f, own, err
 }
 
-// Open returns the lock of a disk. The errors are fs.ErrNotExist, ErrOtherMachine and *durable.CorruptError, and those of
-// a TPM that does not work.
+// Open returns the lock of a disk. The errors are fs.ErrNotExist, ErrOtherMachine, ErrTPMGone and
+// *durable.CorruptError, and those of a TPM that does not work.
 func Open(path string, chip Chip) (*Lock, error) {
 	f, err := readFile(path)
 	if err != nil {
@@ -109,8 +113,8 @@ func Open(path string, chip Chip) (*Lock, error) {
 	l := lockAt(path, chip)
 	if !f.TPM {
 		l.chip = noTPM{} // the machine had none, or its firmware had switched it off
-	} else if chip == Chip(noTPM{}) {
-		return nil, fmt.Errorf("open %s: %w: there is no TPM now", path, ErrOtherMachine)
+	} else if !IsTPM(chip) {
+		return nil, fmt.Errorf("open %s: %w", path, ErrTPMGone)
 	}
 	kept, err := l.chip.open(f.Secrets)
 	if err == nil {

@@ -39,7 +39,7 @@ func TestADiskOpensWithItsOwnTPMAlone(t *testing.T) {
 	_, err = Open(made.path, emulatedTPM(t, t.TempDir()))
 	require.ErrorIs(t, err, ErrOtherMachine)
 	_, err = Open(made.path, noTPM{})
-	require.ErrorIs(t, err, ErrOtherMachine, "its firmware has switched the TPM off")
+	require.ErrorIs(t, err, ErrTPMGone, "its firmware has switched the TPM off")
 }
 
 func TestAMachineThatGetsATPMLaterOpensItsDisk(t *testing.T) {
@@ -67,6 +67,18 @@ func TestTheKeyOfADiskIsNotForgotten(t *testing.T) {
 	key, err := again.Key(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, diskKey, key)
+}
+
+// forgetful seals, and opens nothing.
+type forgetful struct{ noTPM }
+
+func (forgetful) open(object) ([]byte, error) { return nil, ErrOtherMachine }
+
+func TestALockIsTriedBeforeItIsKept(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "unlock.json")
+	_, err := Create(path, forgetful{}, NewDiskKey())
+	require.ErrorContains(t, err, "does not give back")
+	require.NoFileExists(t, path)
 }
 
 func TestALockIsReadableByRootAlone(t *testing.T) {
