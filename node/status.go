@@ -71,6 +71,9 @@ func (v *view) status() api.Status {
 		s.MayFail = now.MayFail(ls)
 	}
 	s.DiskOpens, s.DiskAdvice = m.neighbours.Opens(), m.neighbours.Advice()
+	if v.image.IsPlain() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
+		s.DiskOpens, s.DiskAdvice = "", machine.PlainAdvice
+	}
 	s.Quorum = ls.Quorum
 	for _, id := range ls.Voters {
 		s.Voters = append(s.Voters, id.String())

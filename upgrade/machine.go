@@ -45,9 +45,12 @@ func This() *Machine {
 	return m
 }
 
+// IsEncrypted tells whether COS_PERSISTENT is.
+func (m *Machine) IsEncrypted() bool { return boot.ContentOf(m.PersistentDevice) == boot.Encrypted }
+
 // contract is what an image must hold for this machine.
 func (m *Machine) contract() func(tree, platform string) []image.Missing {
-	if m.check == nil || boot.ContentOf(m.PersistentDevice) != boot.Encrypted {
+	if m.check == nil || !m.IsEncrypted() {
 		return m.check
 	}
 	return func(tree, platform string) []image.Missing {

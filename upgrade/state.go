@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/persistent"
 )
@@ -58,7 +57,7 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 	if persistent.HasSecrets(m.OEM) {
 		s.Encrypted = append(s.Encrypted, LabelOEM)
 	}
-	if boot.ContentOf(m.PersistentDevice) == boot.Encrypted {
+	if m.IsEncrypted() {
 		s.Encrypted = append(s.Encrypted, LabelPersistent)
 	}
 	memory := memory{oem: m.OEM}

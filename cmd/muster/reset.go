@@ -70,10 +70,11 @@ reset, the same command does the work.`,
 				return restart(c.Context())
 			}
 			if !yes {
-				if err := confirm(
-					c, "Everything on COS_PERSISTENT (/usr/local) of this machine will be lost; /oem is kept."+
-						missed(c), "reset", true,
-				); err != nil {
+				lost := "Everything on COS_PERSISTENT (/usr/local) of this machine will be lost; /oem is kept."
+				if m.IsEncrypted() {
+					lost += " The disk is encrypted, so not even its recovery key brings the data back."
+				}
+				if err := confirm(c, lost+missed(c), "reset", true); err != nil {
 					return err
 				}
 			}

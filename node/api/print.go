@@ -132,8 +132,13 @@ func WriteWhy(w io.Writer, s Status) error {
 	for _, sentence := range sentences(s.WaitingFor) {
 		b.line("%s", oneLine.Replace(sentence))
 	}
-	if s.DiskAdvice != "" {
-		b.line("its disk opens %s; %s", oneLine.Replace(s.DiskOpens), oneLine.Replace(s.DiskAdvice))
+	switch opens, advice := oneLine.Replace(s.DiskOpens), oneLine.Replace(s.DiskAdvice); {
+	case opens != "" && advice != "":
+		b.line("its disk opens %s; %s", opens, advice)
+	case opens != "":
+		b.line("its disk opens %s", opens)
+	case advice != "":
+		b.line("its disk is not encrypted: %s", advice)
 	}
 	return b.to(w)
 }

@@ -124,7 +124,8 @@ type Status struct {
 	Warnings  []string `json:"warnings"`
 	// Drift is what of them this node's own configuration wants of the site and does not get.
 	Drift []string `json:"drift"`
-	// DiskAdvice says what would protect an encrypted disk from a thief of the whole machine; "" if that is so.
+	// DiskAdvice says what would protect the disk from a thief of the whole machine. It is "" if the disk is protected, or
+	// the machine keeps its own operating system.
 	DiskAdvice string `json:"disk_advice"`
 }
 

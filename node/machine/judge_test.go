@@ -41,6 +41,7 @@ type fakeSlots struct {
 	otherLevel int
 	last       *upgrade.Story
 	armed      []string // ids
+	encrypted  []string // labels
 }
 
 func newSlots() *fakeSlots {
@@ -57,7 +58,7 @@ func (f *fakeSlots) Arm(_ context.Context, id string, _ upgrade.Options) (upgrad
 }
 
 func (f *fakeSlots) State(context.Context, bool) (upgrade.State, error) {
-	return upgrade.State{LastUpgrade: f.last, Slots: map[string]upgrade.SlotState{
+	return upgrade.State{Booted: f.boot.Slot, Encrypted: f.encrypted, LastUpgrade: f.last, Slots: map[string]upgrade.SlotState{
 		upgrade.Active:  {Version: "v2", Digest: digest(imageTwo), FeatureLevel: 1},
 		upgrade.Passive: {Version: "v1", Digest: digest(imageOne), Good: f.otherGood, FeatureLevel: f.otherLevel},
 	}}, nil
@@ -278,6 +279,19 @@ func TestANodeKnowsOnlyTheFeaturesThatBothItsSlotsKnow(t *testing.T) {
 			}, f)
 		})
 	}
+}
+
+func TestADiskIsCalledPlainOnlyWhereThatWasSeen(t *testing.T) {
+	require.False(t, (*Judge)(nil).IsPlain(), "the machine keeps its own operating system")
+	slots := newSlots()
+	j := newJudge(t, slots)
+	require.False(t, j.IsPlain(), "nobody has looked")
+	slots.encrypted = []string{upgrade.LabelOEM}
+	j.Look(t.Context())
+	require.True(t, j.IsPlain())
+	slots.encrypted = []string{upgrade.LabelOEM, upgrade.LabelPersistent}
+	j.Look(t.Context())
+	require.False(t, j.IsPlain())
 }
 
 func TestAMachineWithoutSlotsHasNothingToJudge(t *testing.T) {

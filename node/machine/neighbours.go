@@ -295,6 +295,9 @@ func opensWith(hasTPM bool, neighbours []string) string {
 	return "by itself, for everybody: this machine has no TPM, and fewer than two neighbours whose disks are encrypted"
 }
 
+// PlainAdvice is for a machine whose disk is not encrypted.
+const PlainAdvice = "a thief of the disk has its data; a new machine with a TPM encrypts it (docs/encryption.md)"
+
 // adviceFor says what would help a machine whose disk has no neighbours.
 func adviceFor(s *site.Snapshot) string {
 	const gain = "and a thief of this machine would need another one, too (docs/encryption.md)"
