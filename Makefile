@@ -237,7 +237,8 @@ bench-masters: build ## cut the power of a master N times (20; half an hour), of
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/BENCHMARKS.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkMasterLost$$' -benchtime $(or $(N),20)x -timeout 4h -v ./e2e/scenario
 
 .PHONY: bench-disk
-bench-disk: ## how fast an encrypted disk is, with AES instructions and without (two minutes; needs Debian's user-mode-linux)
+bench-disk: ## how soon encrypted disks open, and how fast they are with AES instructions and without (ten minutes; needs Debian's user-mode-linux)
+	$(GO) test -run '^$$' -bench '^BenchmarkColdStart$$' -benchtime 100x -timeout 1h ./upgrade/unlock
 	$(GO) test -run '^$$' -bench '^BenchmarkDisk$$' -benchtime $(or $(N),5)x ./upgrade/persistent
 
 .PHONY: bench-sim

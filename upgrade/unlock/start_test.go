@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -357,33 +358,42 @@ func BenchmarkSurvivor(b *testing.B) {
 	report(b, took)
 }
 
-// BenchmarkColdStart switches on a site of five and a sixth machine on another link, and measures from the moment when the
-// links come up. Most of the time is the kernel's, which looks whether an address is free before it uses it.
+// BenchmarkColdStart switches on a site of five, and then one with a sixth machine on another link. It measures from the
+// moment when the links come up. Most of the time is the kernel's, which looks whether an address is free before it
+// uses it. For the sixth machine the others wait hearTime.
 func BenchmarkColdStart(b *testing.B) {
-	machines := newBuilding(b, 1, 1, 1, 1, 1, 2)
-	var took []time.Duration
-	for b.Loop() {
-		starts := powerOn(b, waitFor, machines...)
-		up := time.Now()
-		plugIn(b, machines...)
-		opened := make(chan time.Duration) // 0: it did not
-		for i, s := range starts[:5] {
-			go func() {
-				if !s.says(hex.EncodeToString(machines[i].diskKey)) {
-					up = time.Now()
-				}
-				opened <- time.Since(up)
-			}()
-		}
-		for range 5 {
-			took = append(took, <-opened)
-		}
-		require.NotContains(b, starts[5].powerOff(), hex.EncodeToString(machines[5].diskKey))
-		for _, s := range starts[:5] {
-			s.powerOff()
-		}
+	for name, links := range map[string][]int{"all are there": {1, 1, 1, 1, 1}, "one is elsewhere": {1, 1, 1, 1, 1, 2}} {
+		b.Run(name, func(b *testing.B) {
+			machines := newBuilding(b, links...)
+			var took []time.Duration
+			for b.Loop() {
+				took = append(took, coldStart(b, machines[:5], machines[5:])...)
+			}
+			report(b, took)
+		})
 	}
-	report(b, took)
+}
+
+// coldStart returns how long each machine of the site took. The others have to stay locked.
+func coldStart(b *testing.B, site, others []*testMachine) []time.Duration {
+	all := slices.Concat(site, others)
+	starts := powerOn(b, waitFor, all...)
+	up := time.Now()
+	plugIn(b, all...)
+	took, open := make([]time.Duration, len(site)), make([]bool, len(site))
+	var watching sync.WaitGroup
+	for i, m := range site {
+		watching.Go(func() {
+			open[i] = starts[i].says(hex.EncodeToString(m.diskKey))
+			took[i] = time.Since(up)
+		})
+	}
+	watching.Wait()
+	require.NotContains(b, open, false)
+	for i, m := range slices.Backward(all) {
+		require.NotContains(b, starts[i].powerOff(), hex.EncodeToString(m.diskKey))
+	}
+	return took
 }
 
 func report(b *testing.B, took []time.Duration) {
