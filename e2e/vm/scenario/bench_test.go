@@ -44,24 +44,17 @@ func BenchmarkBoot(b *testing.B) {
 		system   system
 		firmware vm.Firmware
 	}{{"BIOS", whole, vm.BIOS}, {"UEFI", whole, vm.UEFI}, {"arm64, UEFI, without K3s, always emulated", arm, vm.UEFI}}
-	took := make([][][]time.Duration, len(machines)) // by phase, and in all
+	took := make([]boots, len(machines))
 	var accelerator vm.Accelerator
 	for nth, machine := range machines {
-		took[nth] = make([][]time.Duration, len(phases)+1)
+		took[nth].name = machine.name
 		for range benchBoots {
 			m := start(b, vm.Options{
 				Name: fmt.Sprintf("bench-%d", nth), CPUs: benchProcessors, Disk: overlay(b, formedDisk(b, machine.system)),
 				Processor: machine.system.processor, Firmware: machine.firmware,
 			})
 			m.waitReady()
-			lines, last := m.Console().Lines(), time.Duration(0)
-			for i, p := range phases {
-				at, ok := first(lines, p.ends)
-				require.True(b, ok, "%s: no line matches %s", p.name, p.ends)
-				took[nth][i] = append(took[nth][i], at-last)
-				last = at
-			}
-			took[nth][len(phases)] = append(took[nth][len(phases)], last)
+			took[nth].add(b, m.Console().Lines())
 			if machine.system.processor == trial.AMD64 {
 				accelerator = m.Accelerator()
 			}
@@ -72,23 +65,76 @@ func BenchmarkBoot(b *testing.B) {
 	fmt.Fprintf(&table, "## How long a machine takes to boot\n\n")
 	fmt.Fprintf(&table, "From power-on to the agent's start, by the lines of the serial console: median of %d boots of one disk (95th percentile). %s.\n\n",
 		benchBoots, about(b, accelerator))
-	fmt.Fprint(&table, "| phase |")
-	for _, machine := range machines {
-		fmt.Fprintf(&table, " %s |", machine.name)
+	write(b, "boot", table.String()+bootTable(took))
+}
+
+// BenchmarkEncryptedBoot does the same for two machines with a TPM, of which one has encrypted its disk. They take turns.
+func BenchmarkEncryptedBoot(b *testing.B) {
+	config, _ := encryptedConfig(b, 1)
+	took := []boots{{name: "not encrypted"}, {name: "encrypted"}}
+	var machines []*machine
+	for nth, config := range []string{siteConfig(b, 1, false), config} {
+		name := fmt.Sprintf("bench-encrypted-%d", nth)
+		m := start(b, vm.Options{Name: name, CPUs: benchProcessors, Disk: overlay(b, bare.disk(b, name, config)), TPM: true})
+		m.waitReady()
+		require.Equal(b, nth == 1, m.sh("findmnt -no SOURCE /usr/local") == mapped)
+		m.powerOff()
+		machines = append(machines, m)
 	}
-	fmt.Fprintf(&table, "\n|%s\n", strings.Repeat(" --- |", len(machines)+1))
+	for range benchBoots {
+		for nth, m := range machines {
+			before := len(m.Console().Lines())
+			m.powerOn()
+			m.waitReady()
+			took[nth].add(b, m.Console().Lines()[before:])
+			m.powerOff()
+		}
+	}
+	write(b, "encryptedBoot", fmt.Sprintf("## What encryption costs a start\n\nFrom power-on to the agent's start, for a machine "+
+		"that opens its disk with its TPM alone: median of %d boots (95th percentile).\n%s.\n\n%s",
+		benchBoots, about(b, machines[0].Accelerator()), bootTable(took)))
+}
+
+// boots are those of one kind of machine.
+type boots struct {
+	name string
+	took [][]time.Duration // by phase, and in all
+}
+
+// add takes the lines of one boot.
+func (all *boots) add(b *testing.B, lines []vm.Line) {
+	if all.took == nil {
+		all.took = make([][]time.Duration, len(phases)+1)
+	}
+	last := time.Duration(0)
+	for i, p := range phases {
+		at, ok := first(lines, p.ends)
+		require.True(b, ok, "%s: no line matches %s", p.name, p.ends)
+		all.took[i] = append(all.took[i], at-last)
+		last = at
+	}
+	all.took[len(phases)] = append(all.took[len(phases)], last)
+}
+
+func bootTable(columns []boots) string {
+	var table strings.Builder
+	fmt.Fprint(&table, "| phase |")
+	for _, column := range columns {
+		fmt.Fprintf(&table, " %s |", column.name)
+	}
+	fmt.Fprintf(&table, "\n|%s\n", strings.Repeat(" --- |", len(columns)+1))
 	for i := range len(phases) + 1 {
 		name := "**in all**"
 		if i < len(phases) {
 			name = phases[i].name
 		}
 		fmt.Fprintf(&table, "| %s |", name)
-		for nth := range machines {
-			fmt.Fprintf(&table, " %s |", section.Spread(took[nth][i]))
+		for _, column := range columns {
+			fmt.Fprintf(&table, " %s |", section.Spread(column.took[i]))
 		}
 		fmt.Fprintln(&table)
 	}
-	write(b, "boot", table.String())
+	return table.String()
 }
 
 func first(lines []vm.Line, pattern *regexp.Regexp) (time.Duration, bool) {

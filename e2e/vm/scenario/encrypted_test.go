@@ -28,13 +28,19 @@ import (
 const mapped = "/dev/mapper/persistent"
 
 // encryptedConfig is that of a site whose machines encrypt their disks if they have a TPM: the owner has an SSH key.
-func encryptedConfig(t *testing.T, machines int) (config, owner string) {
+func encryptedConfig(t testing.TB, machines int) (config, owner string) {
+	t.Helper()
+	return withOwner(t, siteConfig(t, machines, false))
+}
+
+// withOwner gives a configuration an SSH key that can decrypt, and returns the file with its private half.
+func withOwner(t testing.TB, config string) (changed, owner string) {
 	t.Helper()
 	owner = filepath.Join(t.TempDir(), "id_ed25519")
 	command(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", owner)
 	public, err := os.ReadFile(owner + ".pub")
 	require.NoError(t, err)
-	return strings.Replace(siteConfig(t, machines, false), "ssh-ed25519 AAAA keeper", strings.TrimSpace(string(public)), 1), owner
+	return strings.Replace(config, "ssh-ed25519 AAAA keeper", strings.TrimSpace(string(public)), 1), owner
 }
 
 // startEncrypted starts a new machine that encrypts its disk.
@@ -84,6 +90,45 @@ func TestAnEncryptedDiskOpensByItselfAndForItsOwner(t *testing.T) {
 
 	requireLocked(t, m.disk, string(key), secret)
 }
+
+func TestNoByteOfWhatAPodHasIsOnAnEncryptedDisk(t *testing.T) {
+	t.Parallel()
+	takeRoom(t, 2)
+	config, _ := withOwner(t, siteConfig(t, 1, true))
+	m := start(t, vm.Options{Disk: overlay(t, whole.disk(t, testName(t), config)), TPM: true, CPUs: 2})
+	m.waitReady()
+	requireEncrypted(t, m)
+	secret := rand.Text()
+	m.eventually(readyTime, "a pod to have the file", func() bool {
+		_, err := m.try("k3s kubectl apply -f - <<'E'\n" + strings.ReplaceAll(podWithFile, "SECRET", secret) + "E\n" +
+			"k3s kubectl wait --for condition=Ready pod/shop")
+		return err == nil
+	})
+	m.sh("grep -rq " + secret + " /var/lib/kubelet/pods")
+	m.powerOff()
+	raw := filepath.Join(filepath.Dir(m.disk), "disk.raw")
+	require.NoError(t, vm.Flatten(t.Context(), m.disk, raw))
+	require.False(t, holds(t, raw, secret))
+}
+
+// podWithFile has SECRET in a volume and in its environment, and so in the datastore and in what containerd keeps, too.
+const podWithFile = `apiVersion: v1
+kind: ConfigMap
+metadata: {name: shop}
+data: {prices: "SECRET"}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: shop}
+spec:
+  volumes: [{name: files, configMap: {name: shop}}]
+  containers:
+  - name: shop
+    image: muster.test/pod:1
+    args: [serve]
+    env: [{name: PRICES, value: "SECRET"}]
+    volumeMounts: [{name: files, mountPath: /files}]
+`
 
 func TestAnEncryptedMachineIsUpgradedAndReset(t *testing.T) {
 	parallel(t)
@@ -167,15 +212,15 @@ func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
 	require.Equal(t, cards, m.sh("ls /sys/class/net"), "udev could give them their names")
 }
 
-// A site loses its power. One of its machines, started alone, is what a thief of the box has. Once the others start, too,
-// they open each other.
+// A site of five loses its power, three times. One of its machines, started alone, is what a thief of the box has. Once the
+// others start, too, they open each other.
 func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 	t.Parallel()
 	takeRoom(t, 3)
-	config, _ := encryptedConfig(t, 3)
+	config, _ := encryptedConfig(t, 5)
 	disk, net := bare.disk(t, testName(t), config), newNetwork(t)
 	var site []*machine
-	for i := range 3 {
+	for i := range 5 {
 		site = append(site, start(t, vm.Options{
 			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: overlay(t, disk), Network: net, TPM: true,
 		}))
@@ -190,24 +235,30 @@ func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 		return err == nil && strings.TrimSpace(key) == sealed
 	})
 	for _, m := range site {
-		m.eventually(readyTime, "its disk to open beside both others", func() bool {
-			now, err := m.try("muster status")
-			return err == nil && regexp.MustCompile(`disk opens +with its TPM and \S+ or \S+ on its link`).MatchString(now)
+		m.eventually(readyTime, "its disk to open beside all others", func() bool {
+			now, err := m.try("muster why")
+			return err == nil && strings.Contains(now, "its disk opens with its TPM and one of 4 machines on its link")
 		})
+		const locks = `dd if=/dev/disk/by-label/COS_OEM bs=1M iflag=direct status=none | grep -ao '"disk_key":"' | wc -l`
+		require.Equal(t, "1", m.sh(locks), "a thief finds no lock from before the neighbours came")
 	}
-	for _, m := range site {
-		m.PowerCut()
-	}
-	site[0].powerOn()
-	site[0].says(bootTime, "no neighbour answered")
-	for _, m := range site[1:] {
-		m.powerOn()
-	}
-	for _, m := range site {
-		m.waitReady()
-		require.Empty(t, m.boot().Problems)
-		require.Equal(t, 2, m.Boots())
-		requireEncrypted(t, m)
+	for cut := range 3 {
+		for _, m := range site {
+			m.PowerCut()
+		}
+		site[0].powerOn()
+		if cut == 0 {
+			site[0].says(bootTime, "no neighbour answered")
+		}
+		for _, m := range site[1:] {
+			m.powerOn()
+		}
+		for _, m := range site {
+			m.waitReady()
+			require.Empty(t, m.boot().Problems)
+			require.Equal(t, cut+2, m.Boots())
+			requireEncrypted(t, m)
+		}
 	}
 }
 
@@ -308,7 +359,10 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 	other.startNext(grub.SlotRecovery)
 	other.reboot()
 	other.waitBooted(grub.SlotRecovery, 2*bootTime) // which goes on without its configuration
+	require.Contains(t, strings.Join(other.boot().Problems, "\n"), "/oem is locked")
 	other.sh("grep ssh-ed25519 ~keeper/.ssh/authorized_keys")
+	require.Equal(t, secret, other.sh("printf "+key+" | cryptsetup open --key-file - /dev/disk/by-partlabel/persistent box && "+
+		"mount -o ro /dev/mapper/box /mnt && head -n 1 /mnt/secret && umount /mnt && cryptsetup close box"), "by Debian's tools alone")
 	said, err := other.try("echo ABCD | muster disk recover")
 	require.Error(t, err)
 	require.Contains(t, said, "this is not the recovery key")

@@ -14,17 +14,20 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// The same file is a CD for the one machine and a stick for the other; the disks of both are empty, and the second one has
-// sectors of 4096 bytes, and Secure Boot. The medium stays in when they restart.
+// The same file is a CD for the first machine and a stick for the others, which have sectors of 4096 bytes and Secure Boot.
+// The disks of all are empty. The medium stays in when they restart.
 func TestAMediumInstallsByBIOSAndByUEFI(t *testing.T) {
 	t.Parallel()
 	iso := bare.medium(t, siteConfig(t, 1, false))
-	for _, firmware := range []vm.Firmware{vm.BIOS, vm.SecureUEFI} {
-		t.Run(string(firmware), func(t *testing.T) {
+	for name, opts := range map[string]vm.Options{
+		"BIOS":                   {Firmware: vm.BIOS, CD: iso},
+		"Secure Boot":            {Firmware: vm.SecureUEFI, SectorSize: 4096},
+		"Secure Boot with a TPM": {Firmware: vm.SecureUEFI, SectorSize: 4096, TPM: true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			parallel(t)
-			opts := vm.Options{Disk: emptyDisk(t), CD: iso, Firmware: firmware}
-			if firmware == vm.SecureUEFI {
-				opts.CD, opts.MoreDisks, opts.SectorSize = "", []string{overlay(t, iso)}, 4096
+			if opts.Disk = emptyDisk(t); opts.CD == "" {
+				opts.MoreDisks = []string{overlay(t, iso)}
 			}
 			m := start(t, opts)
 			ctx, cancel := context.WithTimeout(t.Context(), bootTime)

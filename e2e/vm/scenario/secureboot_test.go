@@ -8,15 +8,27 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// The firmware has Microsoft's keys, as most PCs do, and a TPM. Nobody changes a setting of it.
+// The firmware has Microsoft's keys, as most PCs do. Nobody changes a setting of it. With a TPM GRUB would measure all that
+// it reads, and the machine encrypts its disk.
 func TestWithSecureBootAMachineTakesImagesAndLoadersAndFallsBack(t *testing.T) {
+	t.Parallel()
+	for name, tpm := range map[string]bool{"with a TPM": true, "without": false} {
+		t.Run(name, func(t *testing.T) { requireSecureBoot(t, tpm) })
+	}
+}
+
+func requireSecureBoot(t *testing.T, tpm bool) {
 	parallel(t)
 	config, _ := encryptedConfig(t, 1)
 	m := start(t, vm.Options{
-		Disk: overlay(t, bare.disk(t, testName(t), config)), Firmware: vm.SecureUEFI, TPM: true,
+		Disk: overlay(t, bare.disk(t, testName(t), config)), Firmware: vm.SecureUEFI, TPM: tpm,
 	})
 	m.waitReady()
-	requireEncrypted(t, m)
+	if tpm {
+		requireEncrypted(t, m)
+	} else {
+		require.Contains(t, m.sh("muster why"), "its disk is not encrypted")
+	}
 	m.waitGood()
 	require.Contains(t, m.sh("cat /sys/kernel/security/lockdown"), "[integrity]", "the kernel knows of Secure Boot")
 	require.Empty(t, m.sh("grep -al 'another loader' /dev/vda2 || true"))
