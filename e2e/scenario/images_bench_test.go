@@ -18,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/muster-edge/muster/e2e/section"
+	"github.com/muster-edge/muster/node/api"
 	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
@@ -55,6 +56,9 @@ func BenchmarkImages(b *testing.B) {
 		b.Run(fmt.Sprint(nodes), func(b *testing.B) {
 			s := benchSite(b, nodes, before)
 			master := s.masters()[0]
+			agent, err := s.Client(b.Context(), s.rows()[master].ID)
+			require.NoError(b, err)
+			defer agent.Close()
 			percents := []int{1, 10, 100}
 			alone, each, together := map[int]*pulls{}, map[int]*pulls{}, map[int]*pulls{}
 			used := map[int][]time.Duration{}
@@ -73,7 +77,7 @@ func BenchmarkImages(b *testing.B) {
 					}
 					measure("alone", alone[percent], func(source string) { s.stage(source, master) })
 					was := s.processorTimes(master)
-					measure("rollout", together[percent], func(source string) { s.stageInRollout(source, master) })
+					measure("rollout", together[percent], func(source string) { s.stageInRollout(source, master, agent) })
 					for name, now := range s.processorTimes(master) {
 						used[percent] = append(used[percent], now-was[name])
 					}
@@ -180,16 +184,18 @@ func (s *testSite) stage(source string, names ...string) {
 	require.NoError(s.t, errors.Join(all...))
 }
 
-// stageInRollout has the site fetch an image, which nobody starts before its window opens in three days.
-func (s *testSite) stageInRollout(source, master string) {
+// stageInRollout has the site fetch an image, which nobody starts before its window opens in three days. agent is the
+// master's.
+func (s *testSite) stageInRollout(source, master string, agent *api.Client) {
 	s.t.Helper()
 	day := time.Now().AddDate(0, 0, 3).Format("Mon")
 	s.run(master, "muster", "rollout", "start", source, "--window", day+" 02:00-03:00")
-	// [testSite.eventually] rests for longer than an image may take.
+	// [testSite.eventually] rests for longer than an image may take. And `muster rollout status`, started ten times a
+	// second, would take a third of a processor from the machines.
 	look := time.NewTicker(100 * time.Millisecond)
 	defer look.Stop()
 	for began := time.Now(); time.Since(began) < readyTime; <-look.C {
-		if now, err := s.rollout(master); err == nil && now.State != plan.PhaseStaging {
+		if now, err := api.Ask(s.t.Context(), agent, api.GetRollout, nil); err == nil && now.State != plan.PhaseStaging {
 			return
 		}
 	}
