@@ -31,7 +31,7 @@ var mayImport = map[string][]string{
 	"cmd/muster": {
 		"node", "node/api", "node/guest", "node/images", "node/remote", "node/ui", "node/machine", "node/config", "node/config/steps",
 		"node/config/trial", "node/fetch", "node/k3s", "node/k3s/release", "node/memory", "node/support", "node/config/datasource", "p2p/pairing",
-		"p2p/token", "p2p/witness",
+		"p2p/token", "p2p/witness", "node/fetch/fetchtest",
 		"deploy", "deploy/installer", "deploy/libvirt", "deploy/netboot", "deploy/takeover", "deploy/trial", "e2e/lab",
 		"roles", "upgrade", "upgrade/boot", "upgrade/image", "upgrade/persistent", "upgrade/rollout/plan", "upgrade/sandbox",
 		"upgrade/unlock", // beside a witness
@@ -84,12 +84,12 @@ var mayImport = map[string][]string{
 		"node/site/sitetest", "roles", "roles/planner", "vpn", "upgrade", "upgrade/image", "upgrade/rollout/plan", "node/config",
 		"node/config/steps", "node/config/trial", "node/k3s", "node/k3s/admin", "node/k3s/release", "node/iface", "p2p",
 		"p2p/discovery", "p2p/door", "p2p/facts", "p2p/founding", "p2p/identity", "p2p/ledger", "p2p/ledger/decisions",
-		"p2p/ledger/generations", "p2p/membership", "p2p/notify", "p2p/token",
+		"p2p/ledger/generations", "p2p/membership", "p2p/notify", "p2p/token", "p2p/wire",
 	},
 	"node/api":     {"roles", "upgrade/rollout/plan"}, // its client builds on every operating system
 	"node/memory":  {},
 	"node/metrics": {"node/api", "p2p/door", "upgrade/rollout/plan"},
-	"node/notices": {"node/api", "node/config"},
+	"node/notices": {"node/api", "node/config", "node/fetch", "node/fetch/fetchtest"},
 	"node/support": {"node/api"}, // builds on every operating system, too
 	"node/access": {
 		"node/api", "node/site", "node/site/sitetest", "roles", "p2p", "p2p/identity", "p2p/ledger",
@@ -104,6 +104,7 @@ var mayImport = map[string][]string{
 	},
 	"node/images": {
 		"node/site", "node/site/sitetest", "roles", "p2p/address", "p2p/wire", "upgrade/image", "upgrade/rollout/plan",
+		"p2p/facts", "p2p/identity/identitytest", "p2p/ledger/decisions", "p2p/membership", // its tests
 	},
 	"node/machine": {
 		"node/config", "node/config/trial",
@@ -144,7 +145,7 @@ var mayImport = map[string][]string{
 	"node/config/trial":      {"node/config"},
 	"node/k3s": {
 		"node/k3s/etcd", "node/k3s/flags", "node/k3s/kubeapi", "node/k3s/kubeapi/kubeapitest", "node/k3s/pods",
-		"node/k3s/release", "node/k3s/snapshot", "p2p/notify",
+		"node/k3s/release", "node/k3s/snapshot", "node/fetch", "node/fetch/fetchtest", "p2p/notify",
 	},
 	"node/k3s/etcd":                {},
 	"node/k3s/flags":               {},
@@ -155,7 +156,8 @@ var mayImport = map[string][]string{
 	"node/k3s/kubeapi":             {"node/k3s/kubeapi/kubeapitest"},
 	"node/k3s/kubeapi/kubeapitest": {},
 	"node/k3s/pods":                {},
-	"node/fetch":                   {},
+	"node/fetch":                   {"node/fetch/fetchtest"},
+	"node/fetch/fetchtest":         {},
 	"node/guest":                   {"node/config", "node/config/trial", "node/k3s", "node/k3s/release", "p2p/door", "upgrade/image", "vpn"},
 	"node/iface":                   {},
 

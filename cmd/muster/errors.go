@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/trial"
 	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/node/fetch"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -51,10 +52,7 @@ var (
 		// Before the next: a mirror that refuses is the reason, where home is out of reach.
 		{image.ErrNoTLS, "--insecure, or an endpoint http://… in " + image.RegistriesFile + ", allows it"},
 		{image.ErrAuthority, "put the certificate of your company's authority into ca_certs.trusted of the configuration, or name its file as ca_file in " + image.RegistriesFile},
-		{
-			image.ErrCertificate,
-			"ask for the registry by the name in its certificate, renew that, and look at this machine's clock",
-		},
+		{image.ErrCertificate, "ask for the registry by the name in its certificate, or renew that"},
 		{
 			image.ErrNotPushed,
 			"`podman save -o box.tar NAME` (or docker save) makes a file of one: name ocifile:box.tar here. If it was pushed, it may " +
@@ -102,6 +100,8 @@ func osError(err error) error {
 	}
 	switch {
 	case errors.As(err, new(*image.FullError)): // it says what to do
+	case fetch.Clock(err) != "":
+		err = fmt.Errorf("%w; %s", err, fetch.Clock(err))
 	case errors.Is(err, unix.ENOSPC):
 		err = fmt.Errorf("%w; free some space there and try again", err)
 	default:

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/node/fetch/fetchtest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -17,13 +18,21 @@ func TestAMirrorThatRefusesIsTheReasonWhereHomeIsOutOfReach(t *testing.T) {
 	home := fmt.Errorf("registry.example: %w", image.ErrUnreachable)
 	for advice, mirror := range map[string]error{
 		"ca_certs.trusted": fmt.Errorf("%w: %w", image.ErrDenied, image.ErrAuthority),
-		"clock":            fmt.Errorf("%w: %w", image.ErrDenied, image.ErrCertificate),
+		"by the name":      fmt.Errorf("%w: %w", image.ErrDenied, image.ErrCertificate),
 		"--insecure":       fmt.Errorf("%w: %w", image.ErrDenied, image.ErrNoTLS),
 		"need a login":     image.ErrDenied,
 		"run the same":     image.ErrUnreachable,
 	} {
 		require.ErrorContains(t, osError(fmt.Errorf("mirror.example: %w; %w", mirror, home)), advice)
 	}
+}
+
+func TestAClockThatKeepsAMachineFromItsRegistryIsNamed(t *testing.T) {
+	registry := fetchtest.Server(t, 2200).Listener.Addr().String()
+	source, err := image.Parse("oci:" + registry + "/box:v1")
+	require.NoError(t, err)
+	_, err = source.Open(t.Context(), image.Options{Cache: t.TempDir()})
+	require.ErrorContains(t, osError(err), "; this machine's clock is before 2200-01-01 00:00 UTC")
 }
 
 func TestAnErrorDoesNothingToTheTerminal(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"time"
 )
 
 // Client returns one that trusts these authorities (PEM) beside the system's, for a machine that does not do so yet.
@@ -29,7 +30,7 @@ func Client(authorities []string) *http.Client {
 }
 
 // Plain returns an error of [http.Client] without the URL, which may carry a password. If nobody here knows the
-// authority of the server, it says what helps.
+// authority of the server, or the clock lies outside of its certificate's dates, Plain says what helps.
 func Plain(err error) error {
 	var quoting *url.Error
 	if errors.As(err, &quoting) {
@@ -39,5 +40,27 @@ func Plain(err error) error {
 	if errors.As(err, &unknown) {
 		return fmt.Errorf("%w: put the certificate of your company's authority into ca_certs.trusted", err)
 	}
+	if clock := Clock(err); clock != "" {
+		return errors.New(clock)
+	}
 	return err
+}
+
+// SetClock is what helps a machine whose clock is wrong.
+const SetClock = "if `date` is wrong here, give this machine a time server, or set its clock with `date -s`"
+
+// Clock says that a server was refused because this machine's clock lies outside of the dates of a certificate, and what
+// helps. It returns "" for any other error. The error of x509 has the present time in it; this sentence stays the same.
+func Clock(err error) string {
+	var invalid x509.CertificateInvalidError
+	if !errors.As(err, &invalid) || invalid.Reason != x509.Expired {
+		return ""
+	}
+	const layout = "2006-01-02 15:04 MST"
+	if until := invalid.Cert.NotAfter; time.Now().After(until) {
+		return fmt.Sprintf("this machine's clock is past %s, when the server's certificate ends: %s; else the server needs "+
+			"a new certificate", until.UTC().Format(layout), SetClock)
+	}
+	return fmt.Sprintf("this machine's clock is before %s, when the server's certificate begins: %s",
+		invalid.Cert.NotBefore.UTC().Format(layout), SetClock)
 }

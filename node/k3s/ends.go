@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/muster-edge/muster/node/fetch"
 )
 
 // ends tells a K3s that ends again and again from one that is starting. Such a K3s looks well for some seconds each
@@ -68,6 +70,9 @@ func (e ends) sentence(role Role) string {
 	log := "`journalctl -u " + strings.TrimSuffix(service(role), ".service") + "`"
 	if e.words == "" {
 		return fmt.Sprintf("%s: %s may say why", often, log)
+	}
+	if strings.Contains(e.words, "x509: certificate has expired or is not yet valid") {
+		return fmt.Sprintf("%s: %s; %s (%s has the rest)", often, e.words, fetch.SetClock, log)
 	}
 	return fmt.Sprintf("%s: %s; if that is a setting, correct %s or the file that has it (%s has the rest)",
 		often, e.words, argsOf(role), log)

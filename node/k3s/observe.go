@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/node/fetch"
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 )
 
@@ -35,6 +36,9 @@ const (
 // observeTimeout is the timeout of an observer.
 const observeTimeout = 3 * time.Second
 
+// noCertificates is what a node waits for that has no kubeconfig.
+const noCertificates = "K3s has not made its certificates yet"
+
 // observer asks K3s's own endpoints how the node does.
 type observer struct {
 	root string
@@ -48,6 +52,7 @@ type observer struct {
 	node  node      // as it was at the last look, while that was Ready
 	lease lease
 	trial trial
+	dates dates
 }
 
 // look returns what can be seen now of a node of the given role and name.
@@ -63,7 +68,7 @@ func (o *observer) look(ctx context.Context, role Role, name string) State {
 	}
 	client, err := o.open(o.root + Kubeconfig(role))
 	if errors.Is(err, fs.ErrNotExist) {
-		s.Waiting = "K3s has not made its certificates yet"
+		s.Waiting = noCertificates
 		return s
 	}
 	if err != nil {
@@ -73,7 +78,7 @@ func (o *observer) look(ctx context.Context, role Role, name string) State {
 	if role == Server {
 		_, err := client.Get(ctx, "/readyz")
 		if hung := o.hung(ctx, role, err); err != nil {
-			s.Waiting = cmp.Or(hung, "this node's API server is not ready: "+firstLine(err.Error()))
+			s.Waiting = cmp.Or(hung, fetch.Clock(err), "this node's API server is not ready: "+firstLine(err.Error()))
 			return s
 		}
 		s.Serving = true
@@ -88,6 +93,8 @@ func (o *observer) look(ctx context.Context, role Role, name string) State {
 	switch {
 	case kubeapi.Answered(err, http.StatusNotFound):
 		s.NodeMissing, s.Waiting = true, fmt.Sprintf("Node %s has not registered yet", name)
+	case fetch.Clock(err) != "":
+		s.Waiting = fetch.Clock(err)
 	case err != nil && role == Agent:
 		s.Waiting = cmp.Or(hung, "no API server answers this node: "+firstLine(err.Error()))
 	case err != nil:
@@ -159,18 +166,6 @@ func (o *observer) hung(ctx context.Context, role Role, unanswered error) string
 		return ""
 	}
 	return "K3s hangs: it runs, and answers nobody; " + restartK3s(role) + " starts it anew, and pods run on"
-}
-
-// clockOff says by how much this machine's clock is off, which makes certificates and tokens invalid. Rounded, it stays
-// the same sentence.
-func clockOff(ahead time.Duration) string {
-	switch off := ahead.Round(time.Minute); {
-	case off > 0:
-		return fmt.Sprintf("this machine's clock is %s ahead of a master's: a time server has to set both", off)
-	case off < 0:
-		return fmt.Sprintf("this machine's clock is %s behind a master's: a time server has to set both", -off)
-	}
-	return ""
 }
 
 // Kubeconfig says where K3s writes as whom a node of that role asks the API server: a server as the administrator, an

@@ -1,6 +1,7 @@
 package k3s
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -228,6 +229,11 @@ func (w *watcher) look(ctx context.Context, o *observer, spec Spec, before ends)
 	if running {
 		now = o.look(ctx, spec.Role, spec.NodeName)
 		now.Running, now.Certificate = true, certificateOf(w.root, spec.Role)
+		if now.Waiting == noCertificates {
+			now.Waiting = cmp.Or(o.dates.look(ctx, spec.Join, time.Now()), noCertificates)
+		} else {
+			o.dates = dates{}
+		}
 	}
 	return before.look(now, spec.Role, restarts, time.Now(), func() string { return w.units.lastWords(ctx, spec.Role) })
 }

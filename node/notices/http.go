@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/node/fetch"
 )
 
 // patience is for one answer; the standard asks for 15 to 30 s.
@@ -126,6 +127,8 @@ func unreached(err error) error {
 		return errors.New("its certificate is of an unknown authority: put your company's into ca_certs.trusted")
 	case errors.As(err, &otherName):
 		return errors.New("its certificate is for another name")
+	case fetch.Clock(err) != "":
+		return errors.New(fetch.Clock(err))
 	case errors.As(err, &noName):
 		return errors.New("its name cannot be resolved")
 	case errors.As(err, &code):

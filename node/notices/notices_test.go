@@ -24,6 +24,7 @@ import (
 
 	"github.com/muster-edge/muster/node/api"
 	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/node/fetch/fetchtest"
 )
 
 const (
@@ -343,6 +344,11 @@ func TestACompanysProxyAndAuthorityCount(t *testing.T) {
 	err = n.ask(t.Context(), http.MethodGet, server.URL+"/S3cret", nil, nil)
 	require.EqualError(t, err, "it answers 302 Found")
 	require.Zero(t, elsewhere)
+}
+
+func TestAClockThatKeepsNoticesFromGoingOutIsNamed(t *testing.T) {
+	err := New(Config{}).ask(t.Context(), http.MethodGet, fetchtest.Server(t, 2200).URL, nil, nil)
+	require.ErrorContains(t, err, "this machine's clock is before 2200-01-01")
 }
 
 func TestNobodyIsToldWithoutAURL(t *testing.T) {
