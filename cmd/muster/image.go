@@ -80,6 +80,8 @@ temporary folder (TMPDIR), which takes root.`,
 			return osError(interrupted(err, "nothing was written"))
 		}
 		at.progress.close()
+		// Both name a program for another processor.
+		broken = slices.DeleteFunc(broken, func(m image.Missing) bool { return slices.Contains(missing, m) })
 		return reportCheck(c, at, append(missing, broken...), append(notes, more...))
 	})
 	return c

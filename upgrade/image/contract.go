@@ -66,6 +66,10 @@ func Check(root, platform string) []Missing {
 	} else if err != nil {
 		c.miss("usr/bin/muster", "%s", plainly(err))
 	}
+	// An image needs no K3s, and a script may stand for it.
+	if err := c.serves(binaryPlatform(r.head(k3sPath))); err != nil {
+		c.miss(k3sPath, "%s", err)
+	}
 	c.release()
 	if c.root.executable("usr/lib/systemd/systemd") == nil { // another PID 1 starts them in ways of its own
 		for _, unit := range contractUnits {

@@ -306,9 +306,13 @@ func TestEachPartOfAnImageIsForItsProcessor(t *testing.T) {
 	put(t, root, "boot/vmlinuz", string(zipped(t, []byte(efiProgram(pe.IMAGE_FILE_MACHINE_ARM64)+
 		strings.Repeat("code", 1<<19)+"Linux version %s Linux version 6.1.0-56 (somebody@somewhere)"))))
 	put(t, root, "usr/lib/muster/grub/BOOTX64.EFI", efiProgram(pe.IMAGE_FILE_MACHINE_ARM64))
+	put(t, root, "usr/bin/k3s", string(elfHeader(arm64)))
 	const isOther, isOurs = "is for linux/arm64, wanted is linux/amd64", "is for linux/amd64, wanted is linux/arm64"
-	require.Equal(t, []Missing{{"/boot/vmlinuz", isOther}, {"/usr/lib/muster/grub/BOOTX64.EFI", isOther}},
-		Check(root, "linux/amd64"))
+	require.Equal(t, []Missing{
+		{"/boot/vmlinuz", isOther},
+		{"/usr/bin/k3s", isOther},
+		{"/usr/lib/muster/grub/BOOTX64.EFI", isOther},
+	}, Check(root, "linux/amd64"))
 
 	// A machine with arm64 has no BIOS.
 	for _, name := range []string{"boot.img", "core.img", "BOOTX64.EFI"} {
