@@ -195,6 +195,68 @@ func TestLongTheSamePackagesGiveTheSameImage(t *testing.T) {
 	require.Equal(t, first, build())
 }
 
+// buildTree runs the script up to the tree. In the place of Debian's packages it has a few files, and it adopts nothing.
+func buildTree(t *testing.T, env ...string) (root, said string, err error) {
+	t.Helper()
+	base, here := tree(t), t.TempDir()
+	require.NoError(t, os.CopyFS(here+"/files", os.DirFS("files")))
+	files := map[string]string{
+		here + "/build": read(t, "build"), here + "/base": "#!/bin/sh\necho " + base, here + "/adopt": "#!/bin/sh",
+		here + "/muster": "", here + "/muster-init": "", base + ".epoch": "1700000000",
+		base + "/usr/lib/systemd/systemd": program(elf.EM_X86_64), base + "/usr/lib/os-release": "ID=debian\n",
+		base + "/etc/pam.d/common-auth": "", base + "/usr/share/systemd/tmp.mount": "",
+	}
+	for _, unit := range regexp.MustCompile(`[a-z-]+\.(service|socket)`).FindAllString(read(t, "build"), -1) {
+		files[base+"/usr/lib/systemd/system/"+unit] = ""
+	}
+	for path, text := range files {
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		require.NoError(t, os.RemoveAll(path))
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o755))
+	}
+	cmd := exec.Command(here + "/build")
+	cmd.Env = append(os.Environ(), "OS_TREE=1", "OS_OUT="+here+"/out", "OS_ARCH=", "VERSION=v1",
+		"MUSTER_BIN="+here+"/muster", "K3S_BIN="+base+"/usr/bin/k3s")
+	cmd.Env = append(cmd.Env, env...)
+	out, err := cmd.CombinedOutput()
+	return here + "/out/root", string(out), err
+}
+
+// program is the head of one for a processor.
+func program(processor elf.Machine) string {
+	return "\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 11) + string([]byte{byte(processor), 0})
+}
+
+func TestAK3sForAnotherProcessorIsRefused(t *testing.T) {
+	k3s := filepath.Join(t.TempDir(), "k3s")
+	require.NoError(t, os.WriteFile(k3s, []byte(program(elf.EM_AARCH64)), 0o755))
+	root, said, err := buildTree(t, "K3S_BIN="+k3s)
+	require.Error(t, err)
+	require.Contains(t, said, "K3S_BIN "+k3s+" is not for ")
+	require.NoDirExists(t, root)
+
+	require.NoError(t, os.WriteFile(k3s, []byte(program(elf.EM_X86_64)), 0o755))
+	root, said, err = buildTree(t, "K3S_BIN="+k3s)
+	require.NoError(t, err, said)
+	require.Equal(t, read(t, k3s), read(t, root+"/usr/bin/k3s"))
+}
+
+func TestTheImagesOfK3sTravelInsideTheSystemsImage(t *testing.T) {
+	from := t.TempDir()
+	for _, name := range []string{"airgap.tar.zst", "own.tar", "own.zip"} {
+		require.NoError(t, os.WriteFile(from+"/"+name, []byte(name), 0o600))
+	}
+	root, said, err := buildTree(t, "K3S_IMAGES="+from+"/airgap.tar.zst "+from+"/own.tar")
+	require.NoError(t, err, said)
+	for _, name := range []string{"airgap.tar.zst", "own.tar"} {
+		require.Equal(t, name, read(t, root+"/usr/lib/muster/k3s-images/"+name))
+	}
+
+	_, said, err = buildTree(t, "K3S_IMAGES="+from+"/own.zip")
+	require.Error(t, err)
+	require.Contains(t, said, "own.zip is no .tar, ")
+}
+
 // adopt runs the script with a muster that makes no initrd but says what it was asked for.
 func adopt(t *testing.T, root string) (string, error) {
 	t.Helper()
@@ -241,7 +303,7 @@ func TestATreeForArm64GetsItsOwnMuster(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o755))
 	}
-	put(root+"/usr/lib/systemd/systemd", "\x7fELF\x02\x01\x01"+strings.Repeat("\x00", 11)+"\xb7\x00")
+	put(root+"/usr/lib/systemd/systemd", program(elf.EM_AARCH64))
 	put(root+"/usr/lib/os-release", "ID=debian\n")
 	put(root+"/usr/lib/muster/grub/BOOTAA64.EFI", "")
 	bin := t.TempDir()
