@@ -26,6 +26,8 @@ type Images struct {
 		// Newest is when the last blob came, the zero time for an empty cache.
 		Newest() time.Time
 	}
+	// Free is the room on a folder's disk, in bytes; image.FreeBytes is one.
+	Free    func(dir string) (int64, error)
 	Changed func()
 
 	mu   sync.Mutex
@@ -83,7 +85,7 @@ const minFree = 1 << 30
 // crowds tells whether this machine has done with its image, and needs the room more than others need a copy.
 func (i *Images) crowds(s *site.Snapshot) bool {
 	step := plan.LookAt(s.Rollout(time.Now()), string(s.Self)).Step
-	free, err := image.FreeBytes(i.Dir)
+	free, err := i.Free(i.Dir)
 	return err == nil && free < minFree && step != plan.Staging && step != plan.CatchingUp
 }
 
