@@ -1,0 +1,77 @@
+package node
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/node/images"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/p2p/wire"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestOnlyMembersGetImageData(t *testing.T) {
+	shared := testToken(t)
+	giver := newTestAgent(t, "giver", loopback(shared, "", 1))
+	giver.start()
+	member := newTestAgent(t, "member", loopback(shared, giver.bootstrap(), 2)+"  join_only: true\n")
+	giver.until("running", func() bool { return giver.phase().Phase == api.PhaseRunning })
+	member.start()
+	member.until("running", func() bool { return member.phase().Phase == api.PhaseRunning })
+
+	const layer = "the owner's own programs"
+	hex := fmt.Sprintf("%x", sha256.Sum256([]byte(layer)))
+	blobs := filepath.Join(giver.path("images"), "blobs/sha256")
+	require.NoError(t, os.MkdirAll(blobs, 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(blobs, hex), []byte(layer), 0o600))
+	gets := func(h *p2p.Host) string {
+		require.True(t, h.Reaches(giver.host.ID()))
+		s, err := h.Open(t.Context(), giver.host.ID(), images.Protocol)
+		if err != nil {
+			return ""
+		}
+		defer s.Close()
+		_ = s.SetDeadline(time.Now().Add(waitFor)) // a stream that is refused fails at any step
+		_ = wire.WriteMessage(s, map[string]string{"blob": "sha256:" + hex})
+		answer, _ := io.ReadAll(s)
+		return string(answer)
+	}
+	require.Contains(t, gets(member.host), layer)
+
+	visitor := func(network token.Network) *p2p.Host {
+		key, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:visitor"})
+		require.NoError(t, err)
+		h, err := p2p.NewHost(p2p.HostConfig{
+			Identity: key, Network: network, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
+			Standing: func(peer.ID) identity.Standing { return identity.StandingMember },
+		})
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, h.Close()) })
+		return h
+	}
+	newcomer, operator := visitor(giver.tokens.Networks().Present), visitor(token.Network{})
+	root := giver.client()
+	defer root.Close()
+	admin := api.OperatorRequest{ID: operator.ID().String(), Name: "anna", Role: roles.RightAdmin, Hours: 1}
+	giver.until("the operator is let in", func() bool {
+		return giver.host.Standing(operator.ID()) == identity.StandingOperator || do(root, api.AddOperator, admin) == nil
+	})
+	for name, h := range map[string]*p2p.Host{"a newcomer with the token": newcomer, "an admin": operator} {
+		giver.until(name+" is admitted", func() bool {
+			return h.Connect(t.Context(), peer.AddrInfo{ID: giver.host.ID(), Addrs: giver.host.Addrs()}) == nil
+		})
+		require.Empty(t, gets(h), name)
+	}
+}
