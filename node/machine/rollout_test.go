@@ -46,6 +46,8 @@ type rolling struct {
 	// broken are images that never get well, and excused says that this is held against none.
 	broken  map[string]bool
 	excused bool
+	// down says that K3s does not run, whatever the image.
+	down bool
 
 	// sources are the images that can be had.
 	sources map[string]string
@@ -118,6 +120,9 @@ func (r *rolling) start() {
 		Observe: func(context.Context) Observation {
 			if r.broken[r.boot.Image] {
 				return Observation{StateProblem: "the image is broken"}
+			}
+			if r.down {
+				return Observation{Member: true, Kubernetes: true, Role: roles.Master, Masters: 1, Connected: true}
 			}
 			return Observation{}
 		},
@@ -252,7 +257,7 @@ func (r *rolling) pass() {
 			require.NoError(r.t, err)
 		}
 	}
-	f := site.Facts{Hostname: "box", Ready: true}
+	f := site.Facts{Hostname: "box", Ready: !r.down}
 	r.judge.Tell(&f)
 	r.rollout.Tell(&f)
 	require.NoError(r.t, r.sayings.Publish(f))
@@ -439,6 +444,17 @@ func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
 }
 
 // `muster rollout start` stages the image on its master before the site decides on it.
+func TestAMachineWhoseK3sIsDownStagesTheImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRolling(t)
+		r.down = true
+		r.pass()
+		r.decide(target)
+		r.until("the image", func() bool { return r.slots[upgrade.Staged] == v2 })
+		require.False(t, r.judge.Settled(), "the machine was never well in this boot")
+	})
+}
+
 func TestAMachineFetchesNothingThatIsStagedAlready(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRolling(t)

@@ -29,3 +29,19 @@ func TestWhoHasItsTurnFirstFetchesForAll(t *testing.T) {
 	s.box("w3").Runs = v2
 	require.Empty(t, Wanted(s.Site))
 }
+
+// The other image may be the cure.
+func TestAllMachinesFetchAnImageWhileKubernetesIsDown(t *testing.T) {
+	s := newSimulation(3, 2, Image{Digest: "v1", Version: "v1"})
+	for _, m := range s.Machines {
+		m.Well, m.Serves, m.Ill = 0, false, "K3s has ended 9 times in a row"
+	}
+	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
+	require.ElementsMatch(t, []string{"m1", "m2", "m3", "w1", "w2"}, Fetchers(s.Site))
+	require.Empty(t, Next(s.Site))
+
+	for _, m := range s.Machines {
+		m.Staged = "v2"
+	}
+	require.Contains(t, Next(s.Site), Ready{})
+}
