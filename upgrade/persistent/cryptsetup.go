@@ -102,7 +102,7 @@ func cipher() []string {
 // modules are what the kernel would load by itself if it found modprobe, which it looks for in the initramfs.
 var modules = []string{
 	"dm-crypt", "aesni-intel", "aes-ce-blk", "ecb", "xts", "cts", "sha512", "chacha-x86_64", "chacha-neon",
-	"chacha_generic", "nhpoly1305", "nhpoly1305-sse2", "nhpoly1305-avx2", "nhpoly1305-neon", "adiantum",
+	"chacha_generic", "chacha", "nhpoly1305", "nhpoly1305-sse2", "nhpoly1305-avx2", "nhpoly1305-neon", "adiantum",
 }
 
 // loadModules loads those that there are. What is missing in the end, cryptsetup says.
