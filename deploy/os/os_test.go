@@ -195,7 +195,7 @@ func TestLongTheSamePackagesGiveTheSameImage(t *testing.T) {
 	require.Equal(t, first, build())
 }
 
-// buildTree runs the script up to the tree. In the place of Debian's packages it has a few files, and it adopts nothing.
+// buildTree runs the script up to the tree. A few files stand for Debian's packages, and nothing is adopted.
 func buildTree(t *testing.T, env ...string) (root, said string, err error) {
 	t.Helper()
 	base, here := tree(t), t.TempDir()

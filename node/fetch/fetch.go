@@ -49,8 +49,8 @@ func Plain(err error) error {
 // SetClock is what helps a machine whose clock is wrong.
 const SetClock = "if `date` is wrong here, give this machine a time server, or set its clock with `date -s`"
 
-// Clock says that a server was refused because this machine's clock lies outside of the dates of a certificate, and what
-// helps. It returns "" for any other error. The error of x509 has the present time in it; this sentence stays the same.
+// Clock says that a server was refused because this machine's clock lies outside of the dates of a certificate, and
+// what helps. It returns "" for any other error. The error of x509 has the present time; this sentence stays the same.
 func Clock(err error) string {
 	var invalid x509.CertificateInvalidError
 	if !errors.As(err, &invalid) || invalid.Reason != x509.Expired {
@@ -58,8 +58,8 @@ func Clock(err error) string {
 	}
 	const layout = "2006-01-02 15:04 MST"
 	if until := invalid.Cert.NotAfter; time.Now().After(until) {
-		return fmt.Sprintf("this machine's clock is past %s, when the server's certificate ends: %s; else the server needs "+
-			"a new certificate", until.UTC().Format(layout), SetClock)
+		return fmt.Sprintf("this machine's clock is past %s, when the server's certificate ends: %s; "+
+			"else the server needs a new certificate", until.UTC().Format(layout), SetClock)
 	}
 	return fmt.Sprintf("this machine's clock is before %s, when the server's certificate begins: %s",
 		invalid.Cert.NotBefore.UTC().Format(layout), SetClock)

@@ -35,9 +35,10 @@ func TestAnErrorHelpsAndKeepsThePassword(t *testing.T) {
 
 func TestAClockOutsideOfACertificatesDatesIsNamed(t *testing.T) {
 	for year, want := range map[int]string{
-		2200: "this machine's clock is before 2200-01-01 00:00 UTC, when the server's certificate begins: " + fetch.SetClock,
-		2001: "this machine's clock is past 2002-01-01 00:00 UTC, when the server's certificate ends: " + fetch.SetClock +
-			"; else the server needs a new certificate",
+		2200: "this machine's clock is before 2200-01-01 00:00 UTC, when the server's certificate begins: " +
+			fetch.SetClock,
+		2001: "this machine's clock is past 2002-01-01 00:00 UTC, when the server's certificate ends: " +
+			fetch.SetClock + "; else the server needs a new certificate",
 	} {
 		_, err := http.Get(fetchtest.Server(t, year).URL)
 		require.EqualError(t, fetch.Plain(err), want)
