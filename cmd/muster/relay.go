@@ -21,7 +21,9 @@ func newRelayCommand() *cobra.Command {
 machine that all of them can reach, with no role in any site. It takes the token
 and network_id from the same cloud-config as a node. Nodes find it through an
 address in their token ("muster token generate --bootstrap ADDRESS") or through
-p2p.bootstrap. What it relays is encrypted from end to end.`,
+p2p.bootstrap. What it relays is encrypted from end to end.
+
+A relay keeps no third vote: for sites with two masters run "muster witness" beside it.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			cfg, _, log, err := service.load(c.Context())
 			if err != nil {

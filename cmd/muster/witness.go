@@ -20,9 +20,9 @@ func newWitnessCommand() *cobra.Command {
 		Short: "Have the third vote of sites with two masters, on any other machine",
 		Long: `Have the third vote of sites with two masters, so that either of them can be lost.
 It runs on anything whose TCP port 4849 both masters reach: a Raspberry Pi, a NAS, a
-virtual machine, a machine of another site. It prints the line for the configuration
-of the masters, and serves thousands of sites. It keeps some hundred bytes for each,
-and learns no names, no token and no data.
+virtual machine, a relay, a machine of another site. It prints the line for the
+configuration of the masters, and serves thousands of sites. It keeps some hundred
+bytes for each, and learns no names, no token and no data.
 
 On the link of the masters it also helps them to open their encrypted disks (UDP port
 4850): either of the two starts without the other, and opens nowhere else. In a

@@ -185,7 +185,7 @@ func (t *ThirdVote) countWith(place witness.Place, secret string, third roles.Th
 func (t *ThirdVote) ownWitness(
 	ctx context.Context, s *site.Snapshot, keeper roles.NodeID, secret []byte,
 ) (witness.Place, error) {
-	at := netip.AddrPortFrom(s.State.Addresses[keeper], witness.Port)
+	at := netip.AddrPortFrom(s.State.Addresses[keeper], witness.OwnPort)
 	if keeper == s.Self {
 		if err := t.Ballots.Keep(ctx, secret, at); err != nil {
 			return witness.Place{}, err

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"path/filepath"
 	"strings"
@@ -223,4 +224,20 @@ func TestAMasterKeepsNoVoteWithWhichNobodyCounts(t *testing.T) {
 		require.NoError(t, b.Forget())
 		require.NoDirExists(t, b.Dir)
 	}
+}
+
+func TestAMasterKeepsItsSitesVoteBesideTheWitnessOfOtherSites(t *testing.T) {
+	self, address := roles.NodeID(sitetest.A), netip.MustParseAddr("127.48.49.1")
+	others, err := net.Listen("tcp", netip.AddrPortFrom(address, witness.Port).String())
+	require.NoError(t, err)
+	defer others.Close()
+
+	third := &ThirdVote{Ballots: &Ballots{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}}
+	defer third.Close()
+	s := &site.Snapshot{Self: self, State: roles.State{Addresses: map[roles.NodeID]netip.Addr{self: address}}}
+	place, err := third.ownWitness(t.Context(), s, self, []byte("the masters' own"))
+	require.NoError(t, err)
+	b := newBallot(place, secretOf("the masters' own", "etcd", 1))
+	defer b.Close()
+	require.NoError(t, b.Open(t.Context()))
 }

@@ -9,6 +9,10 @@ import (
 	"time"
 )
 
+// OwnPort is where a master answers for the vote of its own site. It differs from [Port], because the same machine may
+// be the witness of other sites, and that witness listens on all addresses.
+const OwnPort = 4851
+
 // OpenOwn opens the witness that a site has in one of its masters, where it has no other. All masters know its key, which
 // comes of a secret that they share.
 func OpenOwn(dir string, secret []byte, log *slog.Logger) (*Server, error) {
