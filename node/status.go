@@ -68,7 +68,7 @@ func (v *view) status() api.Status {
 	s.Warnings = append(append(s.Warnings, s.Drift...), api.Said(v.position.CutOff())...)
 	ls := l.Status()
 	if now, err := m.watch.Now(); err == nil {
-		s.MayFail = now.MayFail(ls)
+		s.MayFail, s.Masters = now.MayFail(ls), len(now.State.Holders())
 	}
 	s.DiskOpens, s.DiskAdvice = m.neighbours.Opens(), m.neighbours.Advice()
 	if v.image.IsPlain() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed

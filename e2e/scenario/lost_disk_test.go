@@ -28,6 +28,7 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 		return err
 	})
 	s.mayFail("n1", "either master")
+	s.waitWhy(soonTime, "n2", "nothing: ", "may fail now: either master")
 
 	former := s.rows()["n2"].Hostname
 	require.NoError(t, s.Wipe(t.Context(), "n2"))

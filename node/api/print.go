@@ -132,6 +132,9 @@ func WriteWhy(w io.Writer, s Status) error {
 	for _, sentence := range sentences(s.WaitingFor) {
 		b.line("%s", oneLine.Replace(sentence))
 	}
+	if s.Masters == 2 { // the number alone does not tell people whether either of the two may fail
+		b.line("may fail now: %s", oneLine.Replace(s.MayFail))
+	}
 	switch opens, advice := oneLine.Replace(s.DiskOpens), oneLine.Replace(s.DiskAdvice); {
 	case opens != "" && advice != "":
 		b.line("its disk opens %s; %s", opens, advice)

@@ -34,7 +34,7 @@ var statusForTest = Status{
 	ID: "12D3KooWA", Hostname: "n1", Site: "5a17e", Phase: PhaseRunning, Role: roles.MasterInit, Address: "10.1.0.1",
 	Coordinator: "12D3KooWA", CoordinatorHostname: "n1",
 	Voters: []string{"12D3KooWA", "12D3KooWB", "12D3KooWC"}, Quorum: true, MayFail: "one master of 3", Members: 4, Generation: 0, Index: 42,
-	Version: "v0.1.0", VPN: "user", WaitingFor: []string{"n3: it is not Ready yet", "n4 waits too"},
+	Masters: 3, Version: "v0.1.0", VPN: "user", WaitingFor: []string{"n3: it is not Ready yet", "n4 waits too"},
 	Conflicts: []string{}, Drift: []string{}, Warnings: []string{"p2p.dns has no effect"},
 }
 
@@ -164,6 +164,20 @@ func TestFieldsThatScriptsReadAreAlwaysThere(t *testing.T) {
 				require.Contains(t, fields, field)
 			}
 		})
+	}
+}
+
+func TestWhySaysWhatMayFailOfTwoMasters(t *testing.T) {
+	for want, s := range map[string]Status{
+		"nothing: this node is healthy in its role\nmay fail now: either master\n": {Masters: 2, MayFail: "either master"},
+		"n2 is dead\nmay fail now: no master\n": {
+			Masters: 2, MayFail: "no master", WaitingFor: []string{"n2 is dead"},
+		},
+		"nothing: this node is healthy in its role\n": {Masters: 3, MayFail: "one master of 3"},
+	} {
+		var out bytes.Buffer
+		require.NoError(t, WriteWhy(&out, s))
+		require.Equal(t, want, out.String())
 	}
 }
 

@@ -105,6 +105,7 @@ type Status struct {
 	DiskOpens   string     `json:"disk_opens"`  // with what, for people; "" where it is not encrypted
 	RecoveryAt  string     `json:"recovery_at"` // where the disk's recovery key is, in the same way
 	Members     int        `json:"members"`
+	Masters     int        `json:"masters"` // those that are away, too
 	WaitingFor  []string   `json:"waiting_for"`
 	Generation  uint64     `json:"generation"`
 	Index       uint64     `json:"index"`
