@@ -3,6 +3,7 @@ package ledger
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -216,18 +217,22 @@ func (s *storm) lose(i int, event string) {
 func (s *storm) check() {
 	s.t.Helper()
 	s.together()
+	// The bubble's time stands still while a writer waits for the mutex, so check must not hold it while it waits.
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	require.Empty(s.t, s.faults)
+	faults, newest, acked := slices.Clone(s.faults), s.newest, maps.Clone(s.acked)
+	s.mu.Unlock()
+	require.Empty(s.t, faults)
 	for _, n := range s.nodes {
-		eventually(s.t, "it has all", func() bool { return n.Index() >= s.newest })
-		for index, name := range s.acked {
+		eventually(s.t, "it has all", func() bool { return n.Index() >= newest })
+		for index, name := range acked {
 			require.Equal(s.t, index, n.View().IndexOf(roles.DNSKey(name)), "%s on %s", name, n.id())
 		}
 	}
 }
 
 func (s *storm) report() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, e := range events {
 		if all := s.gaps[e.name]; len(all) > 0 {
 			slices.Sort(all)
@@ -259,4 +264,57 @@ func TestLongTwoMastersLoseNothingInEightyPowerCuts(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(2+seed), func(t *testing.T) { weather(t, 2+seed, 3*len(events)) })
 	}
+}
+
+// eachMaster runs a history twice: about the coordinator, and about the other master.
+func eachMaster(t *testing.T, history func(t *testing.T, s *storm, i int)) {
+	for other, name := range []string{"the coordinator", "the other master"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newStorm(t, 1)
+				s.together()
+				history(t, s, s.leader()^other)
+				s.check()
+			})
+		})
+	}
+}
+
+// refuses has a master try for a minute to decide something.
+func (s *storm) refuses(i int) {
+	s.t.Helper()
+	for begun := time.Now(); time.Since(begun) < time.Minute; time.Sleep(time.Second) {
+		_, err := s.nodes[i].Propose(s.t.Context(), dns(fmt.Sprintf("r%x", s.Uint64()), "10.0.0.1", 0))
+		require.Error(s.t, err, "after %v", time.Since(begun))
+	}
+}
+
+func TestAMasterLostWhileTheWitnessIsAwayStopsDecisionsUntilEitherIsBack(t *testing.T) {
+	eachMaster(t, func(_ *testing.T, s *storm, i int) {
+		s.away.Store(true)
+		s.decides("the witness is away")
+		s.cutPower(i)
+		s.refuses(1 - i)
+		s.power(i)
+		s.decides("the master is back")
+
+		s.cutPower(i)
+		s.refuses(1 - i)
+		s.away.Store(false)
+		s.decides("the witness is back")
+		s.power(i)
+	})
+}
+
+func TestOfTwoMastersThatAreApartTheOneThatSeesTheWitnessDecides(t *testing.T) {
+	eachMaster(t, func(t *testing.T, s *storm, blind int) {
+		s.nodes[blind].SetThird(s.number, noBallot)
+		s.decides("the witness sees only one")
+		s.net.cut(s.nodes[0].id(), s.nodes[1].id())
+		s.refuses(blind)
+		s.decides("the masters do not see each other")
+		require.Equal(t, 1-blind, s.leader())
+		s.net.heal()
+		s.nodes[blind].SetThird(s.number, s.ask)
+	})
 }
