@@ -228,7 +228,10 @@ bench-images: build ## have sites of 2, 5 and 10 machines fetch an image over a 
 	$(GO) test -run '^$$' -bench '^BenchmarkUpgrade$$' -benchtime $(or $(N),3)x ./upgrade/image
 
 .PHONY: bench-two
-bench-two: ## cut power and link of two machines N times each (100; 50 minutes) while somebody writes, into docs/BENCHMARKS.md
+bench-two: bench-masters bench-etcd ## two machines of which either is lost: bench-masters, on K3S_BIN or the stand-in, then bench-etcd (80 minutes)
+
+.PHONY: bench-etcd
+bench-etcd: ## cut power and link of two machines with etcd alone N times each (100; 50 minutes) while somebody writes, into docs/BENCHMARKS.md
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/BENCHMARKS.md $(GO) test -run '^$$' -bench . -benchtime $(or $(N),100)x -timeout 4h -v ./e2e/two
 
 .PHONY: bench-masters

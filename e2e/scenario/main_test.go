@@ -51,14 +51,18 @@ func findBinaries() error {
 		return fmt.Errorf("ask %s for its version: %w", k3s, err)
 	}
 	line, _, _ := strings.Cut(string(version), "\n")
-	kind := "a real K3s"
-	if binaries.standIn = strings.Contains(line, "k3slab"); binaries.standIn {
-		kind = "the stand-in for K3s"
-	}
-	fmt.Printf("scenario: on %s: %s\n", kind, line)
+	binaries.standIn = strings.Contains(line, "k3slab")
+	fmt.Printf("scenario: on %s: %s\n", kindOfK3s(), line)
 	if binaries.muster, err = filepath.Abs(muster); err != nil {
 		return err
 	}
 	binaries.k3s, err = filepath.Abs(k3s)
 	return err
+}
+
+func kindOfK3s() string {
+	if binaries.standIn {
+		return "the stand-in for K3s"
+	}
+	return "a real K3s"
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/muster-edge/muster/e2e/lab"
 )
 
-// mastersSite is a site of three masters alone, whose K3s gets other arguments.
+// mastersSite is a site of masters alone, whose K3s gets other arguments.
 type mastersSite struct {
 	*testSite
 	config cloudConfig

@@ -80,7 +80,7 @@ func BenchmarkMasterLost(b *testing.B) {
 	writesOfTwo, readsOfTwo := ofTwo.nothingIsLost(two.names()...)
 	writesOfThree, readsOfThree := ofThree.nothingIsLost(three.names()...)
 	body := &strings.Builder{}
-	body.WriteString(mastersLost)
+	fmt.Fprintf(body, mastersLost, kindOfK3s())
 	verdict := "PASS"
 	for _, loss := range []struct {
 		of   string
@@ -103,7 +103,7 @@ func BenchmarkMasterLost(b *testing.B) {
 
 const mastersLost = `## A master is lost, of two and of three
 
-On the stand-in for K3s, in the lab, both sites at the same time. Each master's API server gets a ConfigMap after the
+On %s, in the lab, both sites at the same time. Each master's API server gets a ConfigMap after the
 other, and each fifth one is read through another master at once.
 
 | lost | times | median | slowest |
@@ -131,6 +131,30 @@ func TestLongTwoMastersBecomeThreeAndTwoAgain(t *testing.T) {
 	w.nothingIsLost(s.masters()...)
 }
 
+// The owner of two masters does not trust the third member of etcd. One command leaves one master, which then needs
+// neither the other machine nor the third vote.
+func TestLongOneCommandTakesTheThirdMemberOut(t *testing.T) {
+	t.Parallel()
+	s := twoMasters(t, true, hollow)
+	s.waitEtcd(soonTime, "n1", 3)
+	w := s.writeAllTheTime("n1", "n2")
+	s.run("n1", "muster", "policy", "set", "master_nodes=0")
+	s.eventually(readyTime, "there is one master, and no third vote", func() error {
+		third := s.run("n1", "muster", "ledger", "get", "third_vote")
+		if now := len(s.masters()); now != 1 || strings.Contains(third, "kept") {
+			return fmt.Errorf("there are %d, and %s", now, third)
+		}
+		return s.nobodyWaits("n1", "n2")
+	})
+	left := s.masters()[0]
+	s.waitEtcdOf(soonTime, left)
+	t.Logf("nothing was written for %.1f s at most", w.longest().Seconds())
+	require.NoError(t, s.Kill(t.Context(), s.others(left)[0]))
+	before := w.count()
+	s.eventually(soonTime, left+" writes alone", func() error { return w.moreThan(before + 10) })
+	w.nothingIsLost(left)
+}
+
 // Two masters take the next image one after the other, while somebody writes.
 func TestLongRolloutOfTwoMasters(t *testing.T) {
 	t.Parallel()
@@ -143,6 +167,29 @@ func TestLongRolloutOfTwoMasters(t *testing.T) {
 			s.startRollout("n1", next, "--soak", "1s")
 			_, runs := s.waitRollout("n1", plan.PhaseDone)
 			require.Equal(t, map[string]string{"n1": "v2", "n2": "v2"}, runs)
+			t.Logf("nothing was written for %.1f s at most", w.longest().Seconds())
+			w.nothingIsLost("n1", "n2")
+		})
+	}
+}
+
+// Two masters get new arguments for K3s at the same moment, and take them one after the other, while somebody writes.
+func TestLongNewK3sArgumentsOfTwoMasters(t *testing.T) {
+	t.Parallel()
+	for _, witnessed := range []bool{true, false} {
+		t.Run(fmt.Sprintf("witness %v", witnessed), func(t *testing.T) {
+			t.Parallel()
+			s := twoMasters(t, witnessed)
+			_, err := s.kubectl("create", "configmap", "written")
+			require.NoError(t, err)
+			w, watch := s.writeAllTheTime("n1", "n2"), s.watchMasters(s.names())
+			s.give("--node-label=edge.test/color=green")
+			s.allHave("green")
+			s.eventually(soonTime, "both have everything again", s.thirdVoteCounts)
+			before := w.count()
+			s.eventually(soonTime, "writes go on", func() error { return w.moreThan(before + 10) })
+			watch.end()
+			require.Empty(t, watch.together)
 			t.Logf("nothing was written for %.1f s at most", w.longest().Seconds())
 			w.nothingIsLost("n1", "n2")
 		})
@@ -178,7 +225,7 @@ func TestLongTwoMastersWithoutAWitness(t *testing.T) {
 }
 
 // twoMasters starts two machines, and a witness that both reach if there is to be one.
-func twoMasters(t testing.TB, witnessed bool, change ...func(*lab.Options)) *testSite {
+func twoMasters(t testing.TB, witnessed bool, change ...func(*lab.Options)) *mastersSite {
 	t.Helper()
 	config := newConfig(t)
 	config.Masters = 1
@@ -186,7 +233,7 @@ func twoMasters(t testing.TB, witnessed bool, change ...func(*lab.Options)) *tes
 		s := site(t, 2, config, change...)
 		s.waitReady(readyTime)
 		s.eventually(readyTime, "the third vote counts", s.thirdVoteCounts)
-		return s
+		return &mastersSite{s, config}
 	}
 	s := site(t, 2, config, append(change, func(o *lab.Options) { o.Config = nil })...)
 	config.Witness = s.startWitness()
@@ -196,7 +243,7 @@ func twoMasters(t testing.TB, witnessed bool, change ...func(*lab.Options)) *tes
 	require.NoError(t, s.Restart(t.Context(), "n1", "n2"))
 	s.waitReady(readyTime)
 	s.eventually(readyTime, "the third vote counts", s.thirdVoteCounts)
-	return s
+	return &mastersSite{s, config}
 }
 
 // startWitness runs one that all nodes reach, and returns its line.

@@ -2,6 +2,7 @@ package two
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -222,6 +223,13 @@ func (m *machine) powerOn() {
 	m.run("ip", "link", "set", "eth0", "up")
 	m.startEtcd()
 	m.startSpeaker()
+}
+
+// signal sends one to all processes of the machine. Any goroutine may call it.
+func (m *machine) signal(which syscall.Signal) {
+	if err := errors.Join(m.etcd.Process.Signal(which), m.speaker.Process.Signal(which)); err != nil {
+		m.Errorf("signal the processes of %s: %v", m.name, err)
+	}
 }
 
 // cable is "up" or "down".

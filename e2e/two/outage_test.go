@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -25,6 +28,33 @@ func TestLongEitherMachineMayBeLost(t *testing.T) {
 			t.Logf("%s: writes went on after %s", o, o.hit(w, leader))
 		}
 	}
+	t.Log(w.account())
+}
+
+// A machine under heavy load is not dead: it goes on later with what it believed before. First each machine stands
+// still until the other one writes alone. Then both stand still again and again, for up to 12 seconds.
+func TestLongMachinesThatStandStillLoseNothing(t *testing.T) {
+	s := newSite(t)
+	w := s.write()
+	for _, leader := range []bool{true, false} {
+		t.Logf("%s: writes went on after %s", frozen, frozen.hit(w, leader))
+	}
+	var load sync.WaitGroup
+	for i, m := range s.machines {
+		load.Go(func() {
+			chance := rand.New(rand.NewPCG(uint64(i), 0))
+			for range 10 {
+				frozen.begin(m)
+				time.Sleep(time.Duration(chance.Int64N(int64(12 * time.Second))))
+				frozen.end(m)
+				time.Sleep(time.Duration(chance.Int64N(int64(3 * time.Second))))
+			}
+		})
+	}
+	load.Wait()
+	w.goOn(time.Now())
+	w.together()
+	w.same()
 	t.Log(w.account())
 }
 
@@ -61,7 +91,7 @@ func BenchmarkEitherMachineLost(b *testing.B) {
 		w.account(), bar, slowest.Seconds(), verdict)
 	b.Log("\n" + body.String())
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, "Two", body.String(), fmt.Sprintf("make bench-two N=%d", b.N)))
+		require.NoError(b, section.Write(path, "Two", body.String(), fmt.Sprintf("make bench-etcd N=%d", b.N)))
 	}
 }
 
@@ -85,6 +115,7 @@ const (
 	powerCut    outage = "power"
 	cablePulled outage = "cable"
 	stopped     outage = "etcd, on purpose,"
+	frozen      outage = "processor"
 	apart       outage = "link between both machines" // each still reaches the witness
 )
 
@@ -94,6 +125,8 @@ func (o outage) begin(m *machine) {
 		m.cutPower()
 	case stopped:
 		m.stopEtcd()
+	case frozen:
+		m.signal(syscall.SIGSTOP)
 	case cablePulled:
 		m.cable("down")
 	case apart:
@@ -107,6 +140,8 @@ func (o outage) end(m *machine) {
 		m.powerOn()
 	case stopped:
 		m.startEtcd()
+	case frozen:
+		m.signal(syscall.SIGCONT)
 	case cablePulled:
 		m.cable("up")
 	case apart:
