@@ -131,7 +131,7 @@ func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	why := ""
 	s.eventually(soonTime, "n2 says what it waits for", func() error {
-		if why = s.run("n2", "muster", "why"); strings.Contains(why, "nothing") {
+		if why = s.run("n2", "muster", "why"); strings.HasPrefix(why, "nothing: ") {
 			return errors.New(why)
 		}
 		return nil

@@ -277,7 +277,7 @@ func (s *testSite) thirdVoteCounts() error {
 // nobodyWaits returns what `muster why` says on these nodes, if it says anything.
 func (s *testSite) nobodyWaits(names ...string) error {
 	for _, name := range names {
-		if why := s.run(name, "muster", "why"); !strings.Contains(why, "nothing") {
+		if why := s.run(name, "muster", "why"); !strings.HasPrefix(why, "nothing: ") {
 			return errors.New(name + ": " + why)
 		}
 	}

@@ -74,7 +74,7 @@ func (s *testSite) doesWhatASiteIsFor(config cloudConfig) {
 			why := s.run(name, "muster", "why")
 			if !strings.Contains(metrics, "\nmuster_ready 1\n") || !strings.Contains(
 				metrics, "\nmuster_members{status=\"alive\"} 2\n",
-			) || !strings.Contains(why, "nothing") {
+			) || !strings.HasPrefix(why, "nothing: ") {
 				return fmt.Errorf("it waits for %q, and its metrics are\n%s", why, metrics)
 			}
 			return nil
