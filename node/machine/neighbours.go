@@ -100,10 +100,13 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 		names[witness.ID()] = "the witness"
 		beside = append(slices.Clone(members), witness)
 	}
-	if s.State.Requests[s.Self] == roles.RequestLeave { // nobody helps a machine that has left
+	if leaves(s) { // nobody helps a machine that has left
 		beside = nil
 	}
-	err = n.lock.Answer(members)
+	// A node whose copy of the decisions is made anew knows no members. They may need it to start, before it gets that copy.
+	if s.Founded() {
+		err = n.lock.Answer(members)
+	}
 	wanted := []string{lockOf(s, s.Self).ID()} // the others answer once the site knows this machine's lock
 	for _, m := range beside {
 		wanted = append(wanted, m.ID())
@@ -144,13 +147,25 @@ func (n *Neighbours) membersWithLocks(s *site.Snapshot) (all []unlock.Identity, 
 	names = map[string]string{}
 	for _, m := range s.State.Members {
 		lock := lockOf(s, m.ID)
-		if m.ID == s.Self || m.Removed || lock.Check() != nil {
+		// Two nodes have one lock when a disk has come to another machine. They are one neighbour.
+		_, twice := names[lock.ID()]
+		if m.ID == s.Self || m.Removed || lock.Check() != nil || twice || lock.ID() == n.lock.Identity().ID() {
 			continue
 		}
 		all = append(all, lock)
 		names[lock.ID()] = n.Name(m.ID)
 	}
 	return all, names
+}
+
+// leaves tells whether the site lets this node go, or has done so. A node that is revoked does not leave: it stays locked.
+func leaves(s *site.Snapshot) bool {
+	if s.View.IndexOf(roles.RevokedKey(s.Self)) > 0 {
+		return false
+	}
+	own, _ := s.State.Member(s.Self)
+	r := s.State.Replacement
+	return s.State.Requests[s.Self] == roles.RequestLeave || r != nil && r.Old == s.Self && r.Gone || own.Removed
 }
 
 // choose has the disk open beside all members that are on the same link. One that is away stays a neighbour; one that is

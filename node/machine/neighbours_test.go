@@ -159,23 +159,63 @@ func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
 func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 	a, b, elsewhere := newDisk(t), newDisk(t), newDisk(t)
 	l := &linkLock{identity: newDisk(t), here: list(a, b)}
-	n := &Neighbours{
-		Open: func(string) (Lock, error) { return l, nil }, Changed: func() {},
-		Name: func(id roles.NodeID) string { return string(id) }, Event: func(string, string, string) {},
-		Log: slog.New(slog.DiscardHandler), Witness: noWitness,
-	}
-	s := siteWithDisks(t, a, b, elsewhere)
+	n, s := neighboursOf(l), siteWithDisks(t, a, b, elsewhere)
 	for range 3 { // whenever something changes in the site
 		_, err := n.Run(t.Context(), s)
 		require.NoError(t, err)
 	}
 	require.Len(t, l.Neighbours(), 2)
 	require.Equal(t, 2, l.greeted, "once to choose them and once to count them: one that is on another link costs next to nothing")
-	leaves := *s
-	leaves.State.Requests = map[roles.NodeID]roles.Request{s.Self: roles.RequestLeave}
-	_, err := n.Run(t.Context(), &leaves)
+	neighboursWhen := func(change func(*site.Snapshot)) int {
+		now := *s
+		now.State = s.State.Clone()
+		change(&now)
+		_, err := n.Run(t.Context(), &now)
+		require.NoError(t, err)
+		return len(l.Neighbours())
+	}
+	removed := func(s *site.Snapshot) {
+		s.State.Members[slices.IndexFunc(s.State.Members, func(m roles.Member) bool { return m.ID == s.Self })].Removed = true
+	}
+	for what, change := range map[string]func(*site.Snapshot){
+		"it has asked":        func(s *site.Snapshot) { s.State.Requests = map[roles.NodeID]roles.Request{s.Self: roles.RequestLeave} },
+		"the site lets it go": func(s *site.Snapshot) { s.State.Replacement = &roles.Replacement{Old: s.Self, Gone: true} },
+		"it has left":         removed,
+	} {
+		require.Zero(t, neighboursWhen(change), what)
+		require.Equal(t, 2, neighboursWhen(func(*site.Snapshot) {}), "%s, and that is called off", what)
+	}
+	require.Equal(t, 2, neighboursWhen(func(s *site.Snapshot) {
+		removed(s)
+		s.View = decisions.NewView(10, append(s.View.List(""), sitetest.Record(t, roles.RevokedKey(s.Self), 10, roles.Revoked{}))...)
+	}), "a machine that is revoked does not free itself")
+}
+
+func TestAMachineWithoutItsDecisionsGoesOnHelpingTheOthers(t *testing.T) {
+	a, b := newDisk(t), newDisk(t)
+	l := &linkLock{identity: newDisk(t), here: list(a, b)}
+	n, s := neighboursOf(l), siteWithDisks(t, a, b)
+	for _, now := range []*site.Snapshot{s, {Self: s.Self, View: decisions.NewView(0)}} {
+		_, err := n.Run(t.Context(), now)
+		require.NoError(t, err)
+		require.ElementsMatch(t, list(a, b), l.answered)
+	}
+}
+
+func TestTwoNodesWithOneLockAreOneNeighbour(t *testing.T) {
+	own, other := newDisk(t), newDisk(t)
+	l := &linkLock{identity: own, here: list(own, other)}
+	_, err := neighboursOf(l).Run(t.Context(), siteWithDisks(t, other, other, own))
 	require.NoError(t, err)
-	require.Empty(t, l.Neighbours())
+	require.Empty(t, l.Neighbours(), "the loss of the only other machine would keep this one from starting")
+}
+
+func neighboursOf(l Lock) *Neighbours {
+	return &Neighbours{
+		Open: func(string) (Lock, error) { return l, nil }, Changed: func() {},
+		Name: func(id roles.NodeID) string { return string(id) }, Event: func(string, string, string) {},
+		Log: slog.New(slog.DiscardHandler), Witness: noWitness,
+	}
 }
 
 func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
@@ -242,18 +282,19 @@ func ids(all []unlock.Identity) (text []string) {
 type linkLock struct {
 	identity   unlock.Identity
 	neighbours []unlock.Identity
+	answered   []unlock.Identity
 	here       []unlock.Identity // who answers
 	silent     bool              // but gives nothing back
 	asked      int
 	greeted    int
 }
 
-func (l *linkLock) Identity() unlock.Identity      { return l.identity }
-func (l *linkLock) HasTPM() bool                   { return true }
-func (l *linkLock) Neighbours() []string           { return ids(l.neighbours) }
-func (l *linkLock) Answer([]unlock.Identity) error { return nil }
-func (l *linkLock) Follow() error                  { return nil }
-func (l *linkLock) Close() error                   { return nil }
+func (l *linkLock) Identity() unlock.Identity          { return l.identity }
+func (l *linkLock) HasTPM() bool                       { return true }
+func (l *linkLock) Neighbours() []string               { return ids(l.neighbours) }
+func (l *linkLock) Answer(all []unlock.Identity) error { l.answered = all; return nil }
+func (l *linkLock) Follow() error                      { return nil }
+func (l *linkLock) Close() error                       { return nil }
 
 func (l *linkLock) Present(_ context.Context, of []unlock.Identity) ([]string, error) {
 	l.greeted++

@@ -130,7 +130,7 @@ func (k *Keys) unlock(life context.Context, what string, open opening) error {
 				k.Tell(err.Error())
 				continue
 			}
-			if err := k.keepTyped(key); err != nil {
+			if err := k.keepWithTPM(key, lockFile); err != nil {
 				k.Tell("The key is right, and this machine asks for it again with its next start: " + err.Error())
 				return nil
 			}
@@ -225,9 +225,9 @@ func (k *Keys) newKey() ([]byte, error) {
 	return key, k.keep(key, lockFile)
 }
 
-// keepTyped has this machine open the disk by itself with a key that somebody typed. A lock whose TPM is only switched off
-// stays: a new one would have the key in the clear, for good.
-func (k *Keys) keepTyped(key []byte) error {
+// keepWithTPM is keep, but changes nothing while the machine's TPM is switched off: the new lock would have the key in the
+// clear, for good. The error is unlock.ErrTPMGone then.
+func (k *Keys) keepWithTPM(key []byte, file string) error {
 	chip, err := k.chip()
 	if err != nil {
 		return err
@@ -237,7 +237,7 @@ func (k *Keys) keepTyped(key []byte) error {
 	if errors.Is(err, unlock.ErrTPMGone) {
 		return unlock.ErrTPMGone
 	}
-	return k.keep(key, lockFile)
+	return k.keep(key, file)
 }
 
 // keep has this machine open the disk by itself, with a key that was tried or is new.

@@ -31,8 +31,8 @@ func (i sysInterface) worksWhileLocked() bool {
 		ports, _ := filepath.Glob(i.path("lower_*")) // without them the interface does not count
 		return len(ports) > 0 && !slices.ContainsFunc(ports, func(port string) bool { return !sysInterface(port).worksWhileLocked() })
 	}
-	// The cable of a machine in the lab, which has no initramfs.
-	link, err := netlink.LinkByName(filepath.Base(string(i)))
+	// The cable of a pod on a bridge, behind which no member is; or of a machine in the lab, which has no initramfs.
+	link, err := netlink.LinkByName(strings.TrimPrefix(filepath.Base(string(i)), "lower_"))
 	return err == nil && link.Type() == "veth"
 }
 

@@ -362,6 +362,11 @@ func TestARecoveryKeyThatIsTypedWhileTheTPMIsOffLeavesTheLockAsItIs(t *testing.T
 	after, err := os.ReadFile(p.file(lockFile))
 	require.NoError(t, err)
 	require.Equal(t, before, after)
+
+	require.NoError(t, os.MkdirAll(filepath.Dir(p.kept()), 0o700))
+	require.NoError(t, os.WriteFile(p.kept(), []byte(key), 0o600))
+	require.ErrorIs(t, PrepareReset(p.OEM), unlock.ErrTPMGone, "nor does a reset make a lock without it")
+	require.NoFileExists(t, p.file(resetLock))
 }
 
 func TestAMachineThatNobodyAnswersSaysWhatThatMayMean(t *testing.T) {

@@ -27,7 +27,7 @@ func PrepareReset(oem string) error {
 	if err != nil {
 		return err
 	}
-	return k.keep(key, resetLock)
+	return k.keepWithTPM(key, resetLock)
 }
 
 // CancelReset takes PrepareReset back.

@@ -14,7 +14,8 @@ import (
 const (
 	// maxDropped is how many a machine remembers, the newest ones. They fit into one packet.
 	maxDropped = 32
-	// hearTime is for the other machines of the link to answer. It is used up only when one of them is off.
+	// hearTime is for the other machines of the link to answer. It is used up only when a member is off, or
+	// on another link.
 	hearTime = time.Second
 	// heardAge is how long their answers count, so that a site which starts at once waits for them once.
 	heardAge = 30 * time.Second
