@@ -13,7 +13,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/durable"
 	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
@@ -55,14 +57,40 @@ func TestTheDisksOfTwoMastersOpenBesideTheWitnessOnTheirLink(t *testing.T) {
 	require.Contains(t, s.run("n1", "muster", "why"), "a thief of this machine would need another one")
 }
 
+func TestTheDiskOfAMachineThatHasLeftItsSiteNeedsNoNeighbour(t *testing.T) {
+	t.Parallel()
+	config := newConfig(t)
+	config.NoK3s, config.MinimumNodes = true, 3
+	s := site(t, 3, config)
+	for _, name := range s.names() {
+		s.lockDisk(name)
+	}
+	require.NoError(t, s.Restart(t.Context(), s.names()...))
+	for _, name := range s.names() {
+		s.answerNeighbours(name)
+	}
+	for _, name := range s.names() {
+		s.untilSaid(readyTime, "on its link: a thief", name, "muster", "why")
+	}
+	s.waitReady(readyTime)
+	gone := s.byRole()["worker"][0]
+	s.run(gone, "muster", "node", "leave", "--yes")
+	for _, name := range s.names() {
+		s.untilSaid(soonTime, "by itself, for everybody", name, "muster", "why")
+	}
+}
+
 // lockDisk gives a node what a machine without a TPM has beside an encrypted disk.
 func (s *testSite) lockDisk(name string) {
 	s.t.Helper()
-	dir := filepath.Join(s.NodeDir(name), "oem", "muster-disk")
-	require.NoError(s.t, os.MkdirAll(dir, 0o700))
-	chip, err := unlock.FindChip(filepath.Join(dir, "no-tpm"))
+	oem, key := filepath.Join(s.NodeDir(name), "oem"), unlock.NewDiskKey()
+	_, err := durable.WriteChanged(upgrade.DiskKey(oem), key, 0o600)
 	require.NoError(s.t, err)
-	_, err = unlock.Create(filepath.Join(dir, "unlock.json"), chip, unlock.NewDiskKey())
+	lock := upgrade.DiskLock(oem)
+	require.NoError(s.t, os.MkdirAll(filepath.Dir(lock), 0o700))
+	chip, err := unlock.FindChip(filepath.Join(oem, "no-tpm"))
+	require.NoError(s.t, err)
+	_, err = unlock.Create(lock, chip, key)
 	require.NoError(s.t, err)
 }
 

@@ -160,12 +160,9 @@ func (n *Neighbours) membersWithLocks(s *site.Snapshot) (all []unlock.Identity, 
 
 // leaves tells whether the site lets this node go, or has done so. A node that is revoked does not leave: it stays locked.
 func leaves(s *site.Snapshot) bool {
-	if s.View.IndexOf(roles.RevokedKey(s.Self)) > 0 {
-		return false
-	}
-	own, _ := s.State.Member(s.Self)
 	r := s.State.Replacement
-	return s.State.Requests[s.Self] == roles.RequestLeave || r != nil && r.Old == s.Self && r.Gone || own.Removed
+	goes := s.State.Requests[s.Self] == roles.RequestLeave || r != nil && r.Old == s.Self && r.Gone
+	return (goes || roles.IsRemoved(s.View, s.Self)) && !roles.IsRevoked(s.View, s.Self)
 }
 
 // choose has the disk open beside all members that are on the same link. One that is away stays a neighbour; one that is

@@ -174,9 +174,10 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 		require.NoError(t, err)
 		return len(l.Neighbours())
 	}
-	removed := func(s *site.Snapshot) {
-		s.State.Members[slices.IndexFunc(s.State.Members, func(m roles.Member) bool { return m.ID == s.Self })].Removed = true
+	decided := func(s *site.Snapshot, key string, value any) {
+		s.View = decisions.NewView(10, append(s.View.List(""), sitetest.Record(t, key, 10, value))...)
 	}
+	removed := func(s *site.Snapshot) { decided(s, roles.RemovedKey(s.Self), roles.Removed{}) }
 	for what, change := range map[string]func(*site.Snapshot){
 		"it has asked":        func(s *site.Snapshot) { s.State.Requests = map[roles.NodeID]roles.Request{s.Self: roles.RequestLeave} },
 		"the site lets it go": func(s *site.Snapshot) { s.State.Replacement = &roles.Replacement{Old: s.Self, Gone: true} },
@@ -187,7 +188,7 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 	}
 	require.Equal(t, 2, neighboursWhen(func(s *site.Snapshot) {
 		removed(s)
-		s.View = decisions.NewView(10, append(s.View.List(""), sitetest.Record(t, roles.RevokedKey(s.Self), 10, roles.Revoked{}))...)
+		decided(s, roles.RevokedKey(s.Self), roles.Revoked{})
 	}), "a machine that is revoked does not free itself")
 }
 
