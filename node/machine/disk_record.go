@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// DiskRecord keeps among the decisions of the site what it takes to open this machine's disk. The other machines learn whom
-// to help, and the owner gets the recovery key from any of them when this one does not start.
+// DiskRecord keeps among the decisions of the site what it takes to open this machine's disk. The other machines learn
+// whom to help, and the owner gets the recovery key from any of them when this one does not start.
 type DiskRecord struct {
 	RecoveryKey string // the file, if the disk is encrypted
 	// Identity is that of the disk's lock; the zero value while nobody has read one.

@@ -103,7 +103,8 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	if leaves(s) { // nobody helps a machine that has left
 		beside = nil
 	}
-	// A node whose copy of the decisions is made anew knows no members. They may need it to start, before it gets that copy.
+	// A node whose copy of the decisions is made anew knows no members. They may need it to start, before it gets that
+	// copy.
 	if s.Founded() {
 		err = n.lock.Answer(members)
 	}
@@ -158,7 +159,8 @@ func (n *Neighbours) membersWithLocks(s *site.Snapshot) (all []unlock.Identity, 
 	return all, names
 }
 
-// leaves tells whether the site lets this node go, or has done so. A node that is revoked does not leave: it stays locked.
+// leaves tells whether the site lets this node go, or has done so. A node that is revoked does not leave: it stays
+// locked.
 func leaves(s *site.Snapshot) bool {
 	r := s.State.Replacement
 	goes := s.State.Requests[s.Self] == roles.RequestLeave || r != nil && r.Old == s.Self && r.Gone
@@ -212,8 +214,9 @@ func running(s *site.Snapshot) (all []unlock.Identity) {
 	return all
 }
 
-// count looks whether those on whom the disk counts still answer on the link, and notes what to do if they do not. They may
-// answer at their addresses all the same: the witness from another place, members once somebody has made the link a VLAN.
+// count looks whether those on whom the disk counts still answer on the link, and notes what to do if they do not. They
+// may answer at their addresses all the same: the witness from another place, members once somebody has made the link a
+// VLAN.
 func (n *Neighbours) count(ctx context.Context, running []unlock.Identity, witness unlock.Identity) error {
 	if time.Since(n.counted) < countPause && !n.witnessMissed.is() && !n.linkMissed.is() {
 		return nil

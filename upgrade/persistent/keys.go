@@ -225,8 +225,8 @@ func (k *Keys) newKey() ([]byte, error) {
 	return key, k.keep(key, lockFile)
 }
 
-// keepWithTPM is keep, but changes nothing while the machine's TPM is switched off: the new lock would have the key in the
-// clear, for good. The error is unlock.ErrTPMGone then.
+// keepWithTPM is keep, but changes nothing while the machine's TPM is switched off: the new lock would have the key in
+// the clear, for good. The error is unlock.ErrTPMGone then.
 func (k *Keys) keepWithTPM(key []byte, file string) error {
 	chip, err := k.chip()
 	if err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// WorksWhileLocked tells whether a locked machine reaches everybody whom the running system reaches on this interface. A
-// locked machine has only its wired cards: no VLAN, no Wi-Fi, no LACP and no tunnel. If a disk counted on neighbours behind
-// one of these, it would stay locked with the next start.
+// WorksWhileLocked tells whether a locked machine reaches everybody whom the running system reaches on this interface.
+// A locked machine has only its wired cards: no VLAN, no Wi-Fi, no LACP and no tunnel. If a disk counted on neighbours
+// behind one of these, it would stay locked with the next start.
 func WorksWhileLocked(name string) bool { return interfaceOf(name).worksWhileLocked() }
 
 // sysInterface is the folder of a network interface in sysfs.

@@ -30,8 +30,8 @@ type Chip interface {
 // this one got another mainboard, or somebody cleared its TPM. Only the recovery key opens the disk then.
 var ErrOtherMachine = errors.New("this machine's TPM did not make the lock")
 
-// ErrTPMGone says that a TPM made the lock, and that the machine has none now. An update of the firmware may have switched
-// it off.
+// ErrTPMGone says that a TPM made the lock, and that the machine has none now. An update of the firmware may have
+// switched it off.
 var ErrTPMGone = errors.New("this machine has no TPM now, and the lock needs it: switch it on in the firmware's settings")
 
 // object is something of a chip's that lies on the disk.

@@ -48,7 +48,7 @@
 // neighbour, which has no disk.
 //
 // No change locks the owner out. New neighbours count only after one of them has given its share back. The file is replaced
-// whole, so a power cut leaves the old lock or the new one, and both open the same disk. Then the old one is overwritten.
-// But a machine that was off while all its neighbours were replaced stays locked, and so does one whose TPM was cleared:
-// they need the recovery key, which is not kept here.
+// whole, so a power cut leaves the old lock or the new one, and both open the same disk. Then the old one is
+// overwritten. But a machine that was off while all its neighbours were replaced stays locked, and so does one whose
+// TPM was cleared: they need the recovery key, which is not kept here.
 package unlock

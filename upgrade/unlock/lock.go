@@ -127,8 +127,8 @@ func Open(path string, chip Chip) (*Lock, error) {
 	return l, nil
 }
 
-// AskOn has the lock look for other machines only on the network interfaces for which links returns true. Call it before
-// any other method.
+// AskOn has the lock look for other machines only on the network interfaces for which links returns true. Call it
+// before any other method.
 func (l *Lock) AskOn(links func(name string) bool) { l.links = links }
 
 func (l *Lock) set(f file) {

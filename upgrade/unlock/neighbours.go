@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// Answer says which machines this one answers from now on. It drops all others, and tells the machines on its link so. A
-// machine that nobody answers any more cannot open its disk, wherever it is.
+// Answer says which machines this one answers from now on. It drops all others, and tells the machines on its link so.
+// A machine that nobody answers any more cannot open its disk, wherever it is.
 func (l *Lock) Answer(machines []Identity) error {
 	self := l.Identity().id()
 	known := l.secrets.knowAll(self, machines)

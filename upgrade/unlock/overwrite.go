@@ -12,8 +12,8 @@ import (
 )
 
 // An old lock opens the disk as well as the present one, and the first lock of every machine needs no neighbour. A file
-// system only frees the blocks of a file that is replaced, and a thief would find the lock there. So an old lock keeps a
-// name until it is overwritten.
+// system only frees the blocks of a file that is replaced, and a thief would find the lock there. So an old lock keeps
+// a name until it is overwritten.
 
 // former is that name. It is one of durable.Unfinished, so overwriteOld finds it together with half-written locks.
 func former(path string) string { return strings.TrimSuffix(durable.Unfinished(path), "*") + "former" }

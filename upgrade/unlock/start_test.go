@@ -358,8 +358,8 @@ func BenchmarkSurvivor(b *testing.B) {
 	report(b, took)
 }
 
-// BenchmarkColdStart switches on a site of five, and then one with a sixth machine on another link. It measures from the
-// moment when the links come up. Most of the time is the kernel's, which looks whether an address is free before it
+// BenchmarkColdStart switches on a site of five, and then one with a sixth machine on another link. It measures from
+// the moment when the links come up. Most of the time is the kernel's, which looks whether an address is free before it
 // uses it. For the sixth machine the others wait hearTime.
 func BenchmarkColdStart(b *testing.B) {
 	for name, links := range map[string][]int{"all are there": {1, 1, 1, 1, 1}, "one is elsewhere": {1, 1, 1, 1, 1, 2}} {

@@ -68,7 +68,8 @@ func BenchmarkBoot(b *testing.B) {
 	write(b, "boot", table.String()+bootTable(took))
 }
 
-// BenchmarkEncryptedBoot does the same for two machines with a TPM, of which one has encrypted its disk. They take turns.
+// BenchmarkEncryptedBoot does the same for two machines with a TPM, of which one has encrypted its disk. They take
+// turns.
 func BenchmarkEncryptedBoot(b *testing.B) {
 	config, _ := encryptedConfig(b, 1)
 	took := []boots{{name: "not encrypted"}, {name: "encrypted"}}

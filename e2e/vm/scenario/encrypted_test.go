@@ -212,8 +212,8 @@ func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
 	require.Equal(t, cards, m.sh("ls /sys/class/net"), "udev could give them their names")
 }
 
-// A site of five loses its power, three times. One of its machines, started alone, is what a thief of the box has. Once the
-// others start, too, they open each other.
+// A site of five loses its power, three times. One of its machines, started alone, is what a thief of the box has. Once
+// the others start, too, they open each other.
 func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 	t.Parallel()
 	takeRoom(t, 3)

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// The same file is a CD for the first machine and a stick for the others, which have sectors of 4096 bytes and Secure Boot.
-// The disks of all are empty. The medium stays in when they restart.
+// The same file is a CD for the first machine and a stick for the others, which have sectors of 4096 bytes and Secure
+// Boot. The disks of all are empty. The medium stays in when they restart.
 func TestAMediumInstallsByBIOSAndByUEFI(t *testing.T) {
 	t.Parallel()
 	iso := bare.medium(t, siteConfig(t, 1, false))

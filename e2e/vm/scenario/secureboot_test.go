@@ -8,8 +8,8 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// The firmware has Microsoft's keys, as most PCs do. Nobody changes a setting of it. With a TPM GRUB would measure all that
-// it reads, and the machine encrypts its disk.
+// The firmware has Microsoft's keys, as most PCs do. Nobody changes a setting of it. With a TPM GRUB would measure all
+// that it reads, and the machine encrypts its disk.
 func TestWithSecureBootAMachineTakesImagesAndLoadersAndFallsBack(t *testing.T) {
 	t.Parallel()
 	for name, tpm := range map[string]bool{"with a TPM": true, "without": false} {
