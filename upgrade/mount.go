@@ -143,8 +143,10 @@ func WithSlot(path string, writable bool, do func(dir string) error) error {
 	return withSlot(path, writable, func(v volume) error { return do(v.dir()) })
 }
 
+// withSlot uses direct I/O. Without it every byte would be in memory twice, as a file of the slot and as a piece of the
+// slot's file, and would push out what the machine's pods use. The kernel does without where a file system has none.
 func withSlot(path string, writable bool, do func(volume) error) error {
-	return WithLoop(path, writable, unix.LoopInfo64{}, func(device string) error {
+	return WithLoop(path, writable, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}, func(device string) error {
 		return withMount(device, writable, do)
 	})
 }
@@ -154,7 +156,7 @@ func withSlot(path string, writable bool, do func(volume) error) error {
 func WithLoop(path string, writable bool, info unix.LoopInfo64, do func(device string) error) (err error) {
 	mode := os.O_RDWR
 	if !writable {
-		mode, info.Flags = os.O_RDONLY, unix.LO_FLAGS_READ_ONLY
+		mode, info.Flags = os.O_RDONLY, info.Flags|unix.LO_FLAGS_READ_ONLY
 	}
 	f, err := os.OpenFile(path, mode, 0)
 	if err != nil {

@@ -163,11 +163,15 @@ func Beside(sysfs, other, name string) string {
 	if other == "" || name == "" || err != nil {
 		return ""
 	}
-	events, _ := filepath.Glob(filepath.Join(filepath.Dir(real), "*", "uevent")) // the pattern is right
-	for _, event := range events {
-		text, err := os.ReadFile(event)
+	disk := filepath.Dir(real)
+	entries, _ := os.ReadDir(disk) // a disk that is gone has no partitions
+	for _, entry := range entries {
+		if !entry.IsDir() {
+			continue
+		}
+		text, err := os.ReadFile(filepath.Join(disk, entry.Name(), "uevent"))
 		if err == nil && slices.Contains(strings.Split(string(text), "\n"), "PARTNAME="+name) {
-			return "/dev/" + filepath.Base(filepath.Dir(event))
+			return "/dev/" + entry.Name()
 		}
 	}
 	return ""

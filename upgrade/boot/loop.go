@@ -28,6 +28,10 @@ func mountLoop(file, target string) error {
 	return mount(loop.Name(), target, fstype, "ro")
 }
 
+// loopSector is the sector size of every loop device, in bytes. For direct I/O newer kernels would take that of the disk
+// below the file, and with 4096 they would not find the partition table in an image of a disk.
+const loopSector = 512
+
 // Attach gives the file a loop device, which lets go of it with its last user: whoever has the device open, and its
 // mounts. mode is how the device is opened; info has more flags, and which piece of the file is meant. Another process
 // may take a free device first, then the next is tried.
@@ -51,7 +55,7 @@ func Attach(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
 		if err != nil {
 			return nil, err
 		}
-		err = unix.IoctlLoopConfigure(int(loop.Fd()), &unix.LoopConfig{Fd: uint32(f.Fd()), Info: info})
+		err = unix.IoctlLoopConfigure(int(loop.Fd()), &unix.LoopConfig{Fd: uint32(f.Fd()), Size: loopSector, Info: info})
 		if err == nil {
 			return loop, nil
 		}
