@@ -17,8 +17,9 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// hashes returns "HEX64  /path" of every regular file of the tree but those that describe it, sorted by path.
-func hashes(ctx context.Context, tree string) (lines []string, err error) {
+// hashes returns "HEX64  /path" of every regular file of the tree but those that describe it, sorted by path. It reads
+// the files for which known returns nil.
+func hashes(ctx context.Context, tree string, known func(path string) []byte) (lines []string, err error) {
 	var paths []string
 	err = filepath.WalkDir(tree, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -44,6 +45,10 @@ func hashes(ctx context.Context, tree string) (lines []string, err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(runtime.GOMAXPROCS(0))
 	for i, path := range paths {
+		if sum := known(filepath.Join(tree, path)); sum != nil {
+			lines[i] = hashLine(sum, "/"+path)
+			continue
+		}
 		group.Go(func() error {
 			sum, err := hashFile(ctx, filepath.Join(tree, path))
 			lines[i] = hashLine(sum, "/"+path)
@@ -89,7 +94,7 @@ func verifyTree(ctx context.Context, tree string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	got, err := hashes(ctx, tree)
+	got, err := hashes(ctx, tree, func(string) []byte { return nil })
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -36,6 +36,8 @@ type Image interface {
 	// Measured says that Bytes is no guess.
 	Measured() bool
 	Unpack(ctx context.Context, dir string, progress func(image.Progress)) error
+	// Sum returns the SHA-256 that Unpack saw of the file at a path, nil if the file has to be read for it.
+	Sum(path string) []byte
 }
 
 // SlotOptions say how a slot file is made.
@@ -87,7 +89,9 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 	o.step("allocate slot")
 	// No journal: nothing ever writes to a slot. No discard: the blocks are ours now, and a full disk was found out.
 	// The hashes are of contents; names, modes and links have the checksums of the file system.
-	if err := RunTool(ctx, "mkfs.ext4", "-q", "-F", "-O", slotFeatures, "-m", "0", "-E", "nodiscard", path); err != nil {
+	// Below 512 MiB mkfs would choose blocks of 1 KiB, which cost the kernel four times the work.
+	err = RunTool(ctx, "mkfs.ext4", "-q", "-F", "-O", slotFeatures, "-b", "4096", "-m", "0", "-E", "nodiscard", path)
+	if err != nil {
 		return err
 	}
 	o.step("make file system")
@@ -111,7 +115,7 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 				return contractError(missing)
 			}
 		}
-		return describe(ctx, dir, img.Identity())
+		return describe(ctx, dir, img)
 	})
 	if err != nil {
 		return err
@@ -261,7 +265,8 @@ func featureLevel(tree string) int {
 }
 
 // describe writes identity and hashes into the tree.
-func describe(ctx context.Context, tree string, id image.Identity) error {
+func describe(ctx context.Context, tree string, img Image) error {
+	id := img.Identity()
 	root, err := os.OpenRoot(tree) // a link in the image must not lead out of it
 	if err != nil {
 		return err
@@ -270,7 +275,7 @@ func describe(ctx context.Context, tree string, id image.Identity) error {
 	if err := root.MkdirAll(ImageDir, 0o755); err != nil {
 		return err
 	}
-	all, err := hashes(ctx, tree)
+	all, err := hashes(ctx, tree, img.Sum)
 	if err != nil {
 		return err
 	}

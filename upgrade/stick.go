@@ -54,7 +54,7 @@ func PluggedIn() string {
 func IsRemovable(sys string) bool {
 	at, _ := os.Readlink(sys) // of one that is gone nobody asks
 	if strings.Contains(at, "/devices/virtual/") {
-		return false // a loop device, for example: there may be a hundred, and sites look at sticks with every change
+		return false // a loop device, for example: there may be a hundred, and the agent looks every few seconds
 	}
 	return Attribute(sys, "removable") == "1" || Attribute(sys, "device/type") == "SD" || strings.Contains(at, "/usb")
 }

@@ -2,9 +2,11 @@ package upgrade
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -542,4 +544,23 @@ func TestAnImageThatDoesNotStartIsNeitherStagedNorWrittenAgain(t *testing.T) {
 	m.start = nil
 	_, err = m.Upgrade(t.Context(), &fakeImage{version: "v3"}, Options{Stage: true})
 	require.NoError(t, err, "a mended image")
+}
+
+// misread is an image of which the disk returns one file with other bytes than were written, from the start.
+type misread struct{ *fakeImage }
+
+func (misread) Sum(path string) []byte {
+	if !strings.HasSuffix(path, "usr/lib/a") {
+		return nil
+	}
+	sum := sha256.Sum256([]byte("what was written"))
+	return sum[:]
+}
+
+func TestAFileThatTheDiskHasChangedBeforeTheSlotIsCompleteIsFound(t *testing.T) {
+	_, m := on(t, runsActive)
+	_, err := m.Upgrade(t.Context(), misread{&fakeImage{version: "v2"}}, Options{})
+	require.ErrorIs(t, err, ErrDamaged)
+	require.ErrorContains(t, err, "/usr/lib/a is missing or changed")
+	require.Equal(t, untouched, m.versions(t))
 }

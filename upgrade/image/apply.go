@@ -4,8 +4,10 @@ import (
 	"archive/tar"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"maps"
 	"os"
@@ -26,6 +28,9 @@ type applier struct {
 	wrote func(n int)
 	// leftOut counts the files whose attribute of that name was not taken.
 	leftOut map[string]int
+	// sums are of the files that were written, and sum of the one that was written last.
+	sums sums
+	sum  hash.Hash
 }
 
 func newApplier(dir string, wrote func(int)) (*applier, error) {
@@ -33,7 +38,7 @@ func newApplier(dir string, wrote func(int)) (*applier, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &applier{root, newSurvey(false), map[string]time.Time{}, wrote, map[string]int{}}
+	a := &applier{root, newSurvey(false), map[string]time.Time{}, wrote, map[string]int{}, sums{}, sha256.New()}
 	a.tree.to = a
 	return a, nil
 }
@@ -83,7 +88,10 @@ func (a *applier) write(name string, e *entry) error {
 			return err
 		}
 	}
-	return a.dress(parent, base, e)
+	if err := a.dress(parent, base, e); err != nil {
+		return err
+	}
+	return a.sums.note(parent, base, a.sum)
 }
 
 func (a *applier) link(name, existing string) error {
@@ -133,7 +141,8 @@ func (a *applier) create(parent int, base string, e *entry) error {
 		return err
 	}
 	f := os.NewFile(uintptr(fd), base)
-	_, err = copyAll(countingWriter{f, a.wrote}, e.content)
+	a.sum.Reset()
+	_, err = copyAll(io.MultiWriter(countingWriter{f, a.wrote}, a.sum), e.content)
 	return errors.Join(err, f.Close())
 }
 
@@ -193,6 +202,9 @@ func isDirectory(parent int, base string) bool {
 
 // removeAll makes room for an entry.
 func removeAll(parent int, base string) error {
+	if err := unix.Unlinkat(parent, base, 0); err == nil || errors.Is(err, unix.ENOENT) { // nearly every entry is new
+		return nil
+	}
 	dir, err := os.OpenRoot(procPath(parent))
 	if err != nil {
 		return err

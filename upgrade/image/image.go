@@ -53,6 +53,7 @@ type Image struct {
 	config   v1.Descriptor // none in a plain tree
 	// platforms are the entries of the index that led to it, by platform.
 	platforms map[string]v1.Descriptor
+	sums      sums // of the tree that Unpack laid out last
 }
 
 // layer is one tar of an image.
@@ -220,6 +221,7 @@ func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress))
 	if err := a.finish(); err != nil {
 		return err
 	}
+	i.sums = a.sums
 	progress(Progress{"unpack", i.bytes, i.bytes})
 	for _, name := range slices.Sorted(maps.Keys(a.leftOut)) {
 		const text = "left out: attribute %s of %d files, which this system does not know"

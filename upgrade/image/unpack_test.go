@@ -3,6 +3,7 @@ package image
 import (
 	"archive/tar"
 	"bytes"
+	"encoding/hex"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -438,4 +439,21 @@ func FuzzLayer(f *testing.F) {
 		require.NoError(t, err)
 		require.Len(t, found, 1, fmt.Sprint(found))
 	})
+}
+
+func TestSumIsOfTheImageForAsLongAsTheFileIsAsItWasWritten(t *testing.T) {
+	layout, _ := layoutOf(t, "linux/amd64",
+		tarOf(t, file{name: "kept", body: "one"}, file{name: "replaced", body: "old"}, file{name: "edited", body: "abc"}),
+		tarOf(t, file{name: "replaced", body: "new"}, hardlink("linked", "kept"), file{name: "empty"}, symlink("link", "kept")))
+	i, to := open(t, "ocifile:"+layout, Options{}), t.TempDir()
+	require.NoError(t, i.Unpack(t.Context(), to, nil))
+	for name, body := range map[string]string{"kept": "one", "linked": "one", "replaced": "new", "empty": ""} {
+		require.Equal(t, digestOf([]byte(body)), hex.EncodeToString(i.Sum(filepath.Join(to, name))), name)
+	}
+	for _, name := range []string{"edited", "added"} {
+		require.NoError(t, os.WriteFile(filepath.Join(to, name), []byte("xyz"), 0o644))
+	}
+	for _, name := range []string{"edited", "added", "link", "missing"} {
+		require.Nil(t, i.Sum(filepath.Join(to, name)), name)
+	}
 }
