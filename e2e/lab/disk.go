@@ -239,7 +239,8 @@ func plugIn(ctx context.Context, path string) (*os.File, error) {
 		return nil, err
 	}
 	defer f.Close() // the device has it
-	disk, err := initramfs.Attach(f, os.O_RDWR, unix.LoopInfo64{Flags: unix.LO_FLAGS_PARTSCAN})
+	// Direct I/O: a real disk does not cost its machine a copy of all its bytes in memory.
+	disk, err := initramfs.Attach(f, os.O_RDWR, unix.LoopInfo64{Flags: unix.LO_FLAGS_PARTSCAN | unix.LO_FLAGS_DIRECT_IO})
 	if err != nil {
 		return nil, fmt.Errorf("loop %s: %w", path, err)
 	}
