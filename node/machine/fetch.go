@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -195,6 +196,9 @@ func (f *Fetch) At() (progress, problem string) {
 const (
 	// politeness is the nice value of a fetch: whatever else the machine does comes first.
 	politeness = 10
+	// timerSlack is how late the timers of a fetch may be. While a Go program reads and writes files, its runtime asks to be
+	// woken every 20 µs.
+	timerSlack = time.Millisecond
 	// takeBack is for how long an interrupted fetch may take back what it began.
 	takeBack = 30 * time.Second
 )
@@ -239,11 +243,9 @@ func run(ctx context.Context, result any, progress func(string), args ...string)
 	if err != nil {
 		return err
 	}
-	if err := cmd.Start(); err != nil {
+	if err := startPolitely(cmd); err != nil {
 		return fmt.Errorf("muster %s: %w", strings.Join(args, " "), err)
 	}
-	// Best effort: without it the fetch is done sooner, and the machine is busier.
-	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, politeness)
 	last := lastLine(said, progress)
 	if err := cmd.Wait(); err != nil {
 		if last != "" {
@@ -255,6 +257,27 @@ func run(ctx context.Context, result any, progress func(string), args ...string)
 		return fmt.Errorf("muster %s: %w", strings.Join(args, " "), err)
 	}
 	return nil
+}
+
+// startPolitely starts a process that gives way to everything else. Linux keeps the nice value for each thread, and a Go
+// program has several threads before its parent could set theirs. So the process inherits its values from a thread that
+// is made for the purpose.
+func startPolitely(cmd *exec.Cmd) error {
+	started := make(chan error)
+	go func() {
+		runtime.LockOSThread() // and not unlocked: the thread ends with this goroutine
+		// The main thread would not end, and takes the agent's signals. It is held while another one does the work.
+		if unix.Gettid() == unix.Getpid() {
+			defer runtime.UnlockOSThread()
+			started <- startPolitely(cmd)
+			return
+		}
+		// Best effort: without these the fetch is done sooner, and the machine is busier.
+		_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), politeness)
+		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0)
+		started <- cmd.Start()
+	}()
+	return <-started
 }
 
 // lastLine hands on each line, and returns the last one: what went wrong, if anything did.
