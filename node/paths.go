@@ -55,14 +55,14 @@ func (c carrier) Open(ctx context.Context, id string) (io.WriteCloser, error) {
 }
 
 // openPaths begins to look for ways to the peers of the device.
-func (a *Agent) openPaths(v *vpn.VPN) (*vpn.Paths, error) {
+func (a *Agent) openPaths(v *vpn.VPN, changed func()) (*vpn.Paths, error) {
 	moved := func() {
 		a.position.Moved()
 		a.host.Moved()
 		a.discovery.Moved()
 	}
 	paths, err := vpn.StartPaths(vpn.PathsConfig{
-		VPN: v, Carrier: carrier{a.host, a.discovery, a.company, a.gossip.Load}, Changed: a.changed.Notify, Moved: moved,
+		VPN: v, Carrier: carrier{a.host, a.discovery, a.company, a.gossip.Load}, Changed: changed, Moved: moved,
 		Log: a.log,
 	})
 	if err != nil {

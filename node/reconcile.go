@@ -16,7 +16,10 @@ import (
 type reconciler struct {
 	name  string
 	every time.Duration
-	run   func(context.Context) (waiting []string, err error)
+	// rest is the least time between two runs. It is for a reconciler that examines the machine and is in no hurry: while
+	// a site is busy, changes come many times a second.
+	rest time.Duration
+	run  func(context.Context) (waiting []string, err error)
 }
 
 const (
@@ -25,6 +28,8 @@ const (
 	settle      = 50 * time.Millisecond
 	settleShare = 10
 	settleMax   = time.Second
+	// machineRest is the rest of the reconcilers that examine the machine.
+	machineRest = 2 * time.Second
 	// retryFirst and retryMax bound the pause after an error.
 	retryFirst = time.Second
 	retryMax   = 30 * time.Second
@@ -60,7 +65,7 @@ func (l *loop) start(ctx context.Context, group *sync.WaitGroup, r reconciler) {
 			changed := l.changed.Changed()
 			began := time.Now()
 			waiting, err := r.run(ctx)
-			rested := time.Now().Add(min(max(settle, settleShare*time.Since(began)), settleMax))
+			rested := time.Now().Add(max(r.rest, settle, min(settleShare*time.Since(began), settleMax)))
 			if ctx.Err() != nil {
 				return
 			}

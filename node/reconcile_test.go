@@ -106,6 +106,29 @@ func TestChangesThatComeTogetherAreHandledTogether(t *testing.T) {
 	})
 }
 
+func TestAReconcilerThatRestsRunsRarelyAndMissesNoChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var runs []time.Duration
+		begun := time.Now()
+		b := startBench(t, reconciler{
+			name: "r", every: time.Hour, rest: 2 * time.Second,
+			run: func(context.Context) ([]string, error) {
+				runs = append(runs, time.Since(begun))
+				return nil, nil
+			},
+		})
+		for range 10 {
+			time.Sleep(300 * time.Millisecond)
+			b.changed.Notify()
+		}
+		time.Sleep(7 * time.Second)
+		b.changed.Notify()
+		synctest.Wait()
+		b.end()
+		require.Equal(t, []time.Duration{0, 2 * time.Second, 4 * time.Second, 10 * time.Second}, runs)
+	})
+}
+
 func TestAFailureIsTriedAgainEverMoreRarelyUntilItWorks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex

@@ -69,8 +69,10 @@ func (i *Images) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	if changed {
 		i.Changed()
 	}
-	keeps := len(only) > 0 || len(wanted) > 0 && !i.crowds(s)
-	if newest := i.Held.Newest(); keeps || newest.IsZero() || len(wanted) == 0 && time.Since(newest) < keepFor {
+	if len(only) > 0 || len(wanted) > 0 && !i.crowds(s) {
+		return nil, nil
+	}
+	if newest := i.Held.Newest(); newest.IsZero() || len(wanted) == 0 && time.Since(newest) < keepFor {
 		return nil, nil
 	}
 	if err := image.Prune(i.Dir); err != nil && !errors.Is(err, unix.EWOULDBLOCK) {

@@ -324,3 +324,13 @@ func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
 		require.NotEmpty(t, b.Configuration.Wish())
 	})
 }
+
+func TestAFileThatIsEditedByHandIsReadAnew(t *testing.T) {
+	b := newConfigured(t)
+	_, before, err := b.Reader.Site()
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(b.file, []byte(newText), 0o600))
+	_, after, err := b.Reader.Site()
+	require.NoError(t, err)
+	require.NotEqual(t, string(before), string(after))
+}

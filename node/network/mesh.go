@@ -31,8 +31,8 @@ type MeshConfig struct {
 	// Addresses returns this machine's own, Hidden tells those at which no peer is.
 	Addresses func() ([]netip.Prefix, error)
 	Hidden    func(netip.Addr) bool
-	// Paths begins to look for ways to the peers of a device.
-	Paths func(*vpn.VPN) (*vpn.Paths, error)
+	// Paths begins to look for ways to the peers of a device. It calls changed as [vpn.PathsConfig] describes.
+	Paths func(device *vpn.VPN, changed func()) (*vpn.Paths, error)
 	// Used tells whether Kubernetes runs here: it may be on the mesh.
 	Used    func() bool
 	Event   func(kind, what, reason string)
@@ -49,6 +49,8 @@ type Mesh struct {
 	paths   *vpn.Paths
 	address netip.Addr
 	peers   []vpn.Peer
+
+	applied applied
 }
 
 // NewMesh makes no device before it is needed.
@@ -99,7 +101,7 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 		}
 	}
 	config.Peers, problems = ownKeys(config.Peers, before, m.Key.PublicKey())
-	if err := m.device.Apply(config); err != nil {
+	if err := m.applied.ensure(config, m.device.Apply); err != nil {
 		return problems, err
 	}
 	m.mu.Lock()
@@ -246,7 +248,11 @@ func (m *Mesh) open() error {
 	if err != nil {
 		return err
 	}
-	paths, err := m.Paths(device)
+	m.applied.forget()
+	paths, err := m.Paths(device, func() { // the device may be gone, or a link may have another MTU
+		m.applied.forget()
+		m.Changed()
+	})
 	if err != nil {
 		return errors.Join(err, device.Close())
 	}

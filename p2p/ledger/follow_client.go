@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -98,11 +99,14 @@ func (f *followClient) named() (peer.ID, bool) {
 // everybody from starting with it, only for as long as a node that comes back waits to hear that its site went on
 // without it (see returning).
 func (f *followClient) superseded() uint64 {
-	masters := Masters(f.View())
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	highest := uint64(0)
-	for id, c := range f.claims {
+	claims := maps.Clone(f.claims)
+	f.mu.Unlock()
+	if len(claims) == 0 { // as nearly always; to find the masters decodes the role of every member
+		return 0
+	}
+	masters, highest := Masters(f.View()), uint64(0)
+	for id, c := range claims {
 		if slices.Contains(masters, id) || time.Since(c.since) < returning {
 			highest = max(highest, c.generation)
 		}

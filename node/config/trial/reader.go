@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 
 	"github.com/muster-edge/muster/node/config"
 )
@@ -46,6 +47,14 @@ type Reader struct {
 	Folder string
 	// KeepsSystem says that this machine has its own operating system, which runs no stages while it boots.
 	KeepsSystem bool
+
+	last atomic.Pointer[parsed]
+}
+
+// parsed is a file's text, and what of it counts. The agent asks for that after every change in the site.
+type parsed struct {
+	of   Given
+	kept []byte
 }
 
 // usual are the names that installers give the file with the site's part, the one that counts first.
@@ -82,8 +91,15 @@ func (r *Reader) present(alone bool) (file string, text []byte, err error) {
 	if text, err = os.ReadFile(file); err != nil {
 		return "", nil, fmt.Errorf("read this machine's configuration: %w", err)
 	}
-	text, _, err = Given{Text: text, Alone: alone}.Kept()
-	return file, text, err
+	last := r.last.Load()
+	if last == nil || last.of.Alone != alone || !bytes.Equal(last.of.Text, text) {
+		last = &parsed{of: Given{Text: text, Alone: alone}}
+		if last.kept, _, err = last.of.Kept(); err != nil {
+			return file, nil, err
+		}
+		r.last.Store(last)
+	}
+	return file, bytes.Clone(last.kept), nil
 }
 
 // Compare returns what comes of a text, or why this machine cannot have it.
