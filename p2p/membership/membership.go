@@ -164,6 +164,7 @@ func Join(cfg Config) (*Membership, error) {
 	m.list = list
 	m.wg.Go(m.rejoin)
 	m.wg.Go(m.compare)
+	m.wg.Go(m.announce)
 	return m, nil
 }
 

@@ -110,8 +110,10 @@ func gossipIP(id peer.ID) net.IP {
 }
 
 // gossipAddress is how memberlist's Join wants it: name/address.
-func gossipAddress(id peer.ID) string {
-	return id.String() + "/" + net.JoinHostPort(gossipIP(id).String(), strconv.Itoa(gossipPort))
+func gossipAddress(id peer.ID) string { return id.String() + "/" + gossipEndpoint(id) }
+
+func gossipEndpoint(id peer.ID) string {
+	return net.JoinHostPort(gossipIP(id).String(), strconv.Itoa(gossipPort))
 }
 
 // FinalAdvertiseAddr implements [memberlist.Transport].
