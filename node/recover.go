@@ -103,7 +103,7 @@ func (m *member) planRecovery(
 	sightings := m.ledger.Survey(ctx)
 	in := cluster.RecoveryInput{
 		Self: a.identity.ID(), Status: m.ledger.Status(), Sightings: sightings, LoseNewer: ask.LoseNewer,
-		Own: m.ledger.View(), Serving: a.distro.State().Serving, Voters: site.EtcdVoters(m.k3s.Data.Etcd()),
+		Own: m.ledger.View(), Serving: a.cluster.Serves(ctx), Voters: site.EtcdVoters(m.k3s.Data.Etcd()),
 		KnownCA: k3s.KnownCAHash(), Damaged: a.distro.State().Datastore.Damaged != "", Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
 		Found: found, Behind: m.third.Behind(), HadAll: cluster.EtcdHadAll(a.opts.StateDir),
 	}

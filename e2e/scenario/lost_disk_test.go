@@ -90,7 +90,7 @@ func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
 	require.NoError(t, s.Start(t.Context(), "n2"))
 
 	s.waitWhy(readyTime, "n2", "has written to Kubernetes alone", "`muster ledger recover`")
-	said := s.recoveryPlan("n2")
+	said := s.run("n2", "muster", "ledger", "recover")
 	require.Contains(t, said, "which had everything until "+months.Local().Format(time.DateTime))
 	before = w.count()
 	s.run("n2", "muster", "ledger", "recover", "--yes")

@@ -216,24 +216,12 @@ func TestLongTwoMastersWithoutAWitness(t *testing.T) {
 
 	require.NoError(t, s.Kill(t.Context(), keeper))
 	s.untilSaid(soonTime, "`muster ledger recover`", other, "muster", "why")
-	s.recoveryPlan(other)
 	before = w.count()
 	s.run(other, "muster", "ledger", "recover", "--yes")
 	s.eventually(readyTime, "writes go on without "+keeper, func() error { return w.moreThan(before + 10) })
 	require.NoError(t, s.Wipe(t.Context(), keeper))
 	require.NoError(t, s.Start(t.Context(), keeper))
 	w.nothingIsLost(other)
-}
-
-// recoveryPlan waits until nothing speaks against `muster ledger recover`, and returns its plan. For some seconds after a
-// loss the node still takes its API server for one that answers, and refuses.
-func (s *testSite) recoveryPlan(name string) (said string) {
-	s.t.Helper()
-	s.eventually(soonTime, "a plan that nothing speaks against", func() (err error) {
-		said, err = s.Exec(s.t.Context(), name, "muster", "ledger", "recover")
-		return err
-	})
-	return said
 }
 
 // twoMasters starts two machines, and a witness that both reach if there is to be one.

@@ -5,6 +5,7 @@
 package admin
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -61,4 +62,12 @@ func (c *Cluster) ask(role k3s.Role, question func(apiClient) error) error {
 	}
 	defer client.Close()
 	return question(apiClient{client})
+}
+
+// Serves asks this server's API whether it is ready. [k3s.State] says the same of a look that may be ten seconds old.
+func (c *Cluster) Serves(ctx context.Context) bool {
+	return c.ask(k3s.Server, func(client apiClient) error {
+		_, err := client.Get(ctx, "/readyz")
+		return err
+	}) == nil
 }
