@@ -45,7 +45,7 @@ func (p *pulls) median() (time.Duration, float64) {
 }
 
 // BenchmarkImages has sites fetch an image over a thin line, of which so many percent are new: one machine alone, all of
-// them in a rollout, and once all of them each by itself, which takes as long as the line needs.
+// them in a rollout, and all of them each by itself, which takes as long as the line needs.
 func BenchmarkImages(b *testing.B) {
 	rows := []string{
 		"| machines | changed | one machine alone | each by itself | in a rollout | processor time of each | bars |",
@@ -65,26 +65,34 @@ func BenchmarkImages(b *testing.B) {
 			for _, percent := range percents {
 				alone[percent], each[percent], together[percent] = &pulls{}, &pulls{}, &pulls{}
 			}
-			for round := 0; b.Loop(); round++ {
+			measure := func(way string, round, percent int, p *pulls, do func(source string)) {
+				version := fmt.Sprintf("v2-%d-%d-%s", round, percent, way)
+				line := rate.NewLimiter(benchUplink, 16<<10)
+				at, source := s.registry(image(b, version, changed(before, version, percent)), line)
+				began := time.Now()
+				do(source)
+				p.add(began, at.sent.Load())
+				b.Logf("%d machines, %s: %.2f s, %.3f images", nodes, version, p.took[round].Seconds(), p.images[round])
+			}
+			rounds := 0
+			for ; b.Loop(); rounds++ {
 				for _, percent := range percents {
-					measure := func(way string, p *pulls, do func(source string)) {
-						version := fmt.Sprintf("v2-%d-%d-%s", round, percent, way)
-						at, source := s.registry(image(b, version, changed(before, version, percent)), rate.NewLimiter(benchUplink, 16<<10))
-						began := time.Now()
-						do(source)
-						p.add(began, at.sent.Load())
-						b.Logf("%d machines, %s: %.1f s, %.3f images", nodes, version, p.took[len(p.took)-1].Seconds(), p.images[len(p.images)-1])
-					}
-					measure("alone", alone[percent], func(source string) { s.stage(source, master) })
+					measure("alone", rounds, percent, alone[percent], func(source string) { s.stage(source, master) })
 					was := s.processorTimes(master)
-					measure("rollout", together[percent], func(source string) { s.stageInRollout(source, master, agent) })
+					measure("rollout", rounds, percent, together[percent], func(source string) {
+						s.stageInRollout(source, master, agent)
+					})
 					for name, now := range s.processorTimes(master) {
 						used[percent] = append(used[percent], now-was[name])
 					}
 					s.run(master, "muster", "rollout", "stop")
-					if round == 0 {
-						measure("each", each[percent], func(source string) { s.stage(source, s.names()...) })
-					}
+				}
+			}
+			// These come last. A machine keeps an image that was staged by hand until the site has decided on another, so
+			// in the next rollout it would not fetch beside the master.
+			for round := range rounds {
+				for _, percent := range percents {
+					measure("each", round, percent, each[percent], func(source string) { s.stage(source, s.names()...) })
 				}
 			}
 			for _, percent := range percents {
@@ -113,7 +121,7 @@ func BenchmarkImages(b *testing.B) {
 const imagesFetched = `## How long a site takes to fetch an image
 
 Time until all machines have an image of 20 MB beside their own, and how often it came over the uplink. The uplink has
-10 Mbit/s, each machine's link 100. Medians; each by itself once.
+10 Mbit/s, each machine's link 100. Medians.
 
 All machines run on one host with two processors, which real ones have for themselves. Ten machines need five times the
 processor time of each, however fast the image comes.
