@@ -125,6 +125,10 @@ func (m *member) planRecovery(
 	if in.State, err = roles.ReadState(in.From.View()); err != nil {
 		return api.RecoveryPlan{}, cluster.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
 	}
+	// Once ctx has ended nobody seems to answer, and nothing would speak against a recovery.
+	if err := ctx.Err(); err != nil {
+		return api.RecoveryPlan{}, cluster.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
+	}
 	plan := in.Plan()
 	order, err := in.Order(plan)
 	return plan, order, err

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -211,6 +212,13 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	heir.until("no quorum", func() bool { return !heir.status().Quorum })
 	other.until("no quorum", func() bool { return !other.status().Quorum })
 	requireTheClusterStays(t, heir, masters[0])
+
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := heir.recoverLedger(interrupted, api.RecoveryRequest{Yes: true})
+	require.ErrorIs(t, err, context.Canceled, "an interrupted command has not heard who answers")
+	require.Zero(t, heir.status().Generation)
+
 	plan, err := api.Ask(t.Context(), heir.client(), api.RecoverLedger, api.RecoveryRequest{Yes: true})
 	require.NoError(t, err)
 	require.Empty(t, plan.Refused)

@@ -64,7 +64,8 @@ func (c *Cluster) ask(role k3s.Role, question func(apiClient) error) error {
 	return question(apiClient{client})
 }
 
-// Serves asks this server's API whether it is ready. [k3s.State] says the same of a look that may be ten seconds old.
+// Serves asks this server's API whether it is ready now. The answer in [k3s.State] may be ten seconds old. Serves also
+// returns false when ctx has ended.
 func (c *Cluster) Serves(ctx context.Context) bool {
 	return c.ask(k3s.Server, func(client apiClient) error {
 		_, err := client.Get(ctx, "/readyz")
