@@ -144,7 +144,7 @@ func WithSlot(path string, writable bool, do func(dir string) error) error {
 }
 
 // withSlot uses direct I/O. Without it every byte would be in memory twice, as a file of the slot and as a piece of the
-// slot's file, and would push out what the machine's pods use. The kernel does without where a file system has none.
+// slot's file, and would push out what the machine's pods use.
 func withSlot(path string, writable bool, do func(volume) error) error {
 	return WithLoop(path, writable, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}, func(device string) error {
 		return withMount(device, writable, do)

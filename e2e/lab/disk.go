@@ -240,7 +240,8 @@ func plugIn(ctx context.Context, path string) (*os.File, error) {
 	}
 	defer f.Close() // the device has it
 	// Direct I/O: a real disk does not cost its machine a copy of all its bytes in memory.
-	disk, err := initramfs.Attach(f, os.O_RDWR, unix.LoopInfo64{Flags: unix.LO_FLAGS_PARTSCAN | unix.LO_FLAGS_DIRECT_IO})
+	const flags = unix.LO_FLAGS_PARTSCAN | unix.LO_FLAGS_DIRECT_IO
+	disk, err := initramfs.Attach(f, os.O_RDWR, unix.LoopInfo64{Flags: flags})
 	if err != nil {
 		return nil, fmt.Errorf("loop %s: %w", path, err)
 	}

@@ -28,15 +28,20 @@ func mountLoop(file, target string) error {
 	return mount(loop.Name(), target, fstype, "ro")
 }
 
-// loopSector is the sector size of every loop device, in bytes. For direct I/O newer kernels would take that of the disk
-// below the file, and with 4096 they would not find the partition table in an image of a disk.
+// loopSector is the sector size of every loop device, in bytes. With direct I/O, newer kernels would choose the sector
+// size of the real disk, and would not find the partition table of a disk image in sectors of 4096 bytes. On such a
+// real disk the kernel uses no direct I/O now.
 const loopSector = 512
 
 // Attach gives the file a loop device, which lets go of it with its last user: whoever has the device open, and its
-// mounts. mode is how the device is opened; info has more flags, and which piece of the file is meant. Another process
-// may take a free device first, then the next is tried.
+// mounts. mode is how the device is opened; info has more flags, and which piece of the file is meant. Direct I/O is
+// used for files on ext4 alone. Another process may take a free device first, then the next is tried.
 func Attach(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
 	info.Flags |= unix.LO_FLAGS_AUTOCLEAR
+	// Overlayfs claims direct I/O even where the file system below it has none, and then every read fails.
+	if on := new(unix.Statfs_t); unix.Fstatfs(int(f.Fd()), on) != nil || on.Type != unix.EXT4_SUPER_MAGIC {
+		info.Flags &^= unix.LO_FLAGS_DIRECT_IO
+	}
 	copy(info.File_name[:len(info.File_name)-1], f.Name())
 	control, err := openNode("/dev/loop-control", os.O_RDWR, unix.S_IFCHR, 10, 237)
 	if err != nil {
