@@ -193,15 +193,15 @@ func (k *Keys) key(ctx, life context.Context) ([]byte, error) {
 }
 
 func reasonOf(err error) string {
+	var silence *unlock.SilenceError
 	switch {
 	case errors.Is(err, unlock.ErrOtherMachine):
 		return "this machine's TPM does not know the disk. The disk is of another machine, or the mainboard was changed, " +
 			"or the TPM was cleared"
 	case errors.Is(err, unlock.ErrTPMGone):
 		return unlock.ErrTPMGone.Error()
-	case errors.Is(err, unlock.ErrNobodyAnswered):
-		_, where, _ := strings.Cut(err.Error(), unlock.ErrNobodyAnswered.Error())
-		return unlock.ErrNobodyAnswered.Error() + where + ". Switch on another machine of its site, and look at the cable. " +
+	case errors.As(err, &silence):
+		return silence.Error() + ". Switch on another machine of its site, and look at the cable. " +
 			"Nobody helps a machine that was moved to another site, removed or revoked"
 	case errors.Is(err, fs.ErrNotExist):
 		return "what opens it is gone from COS_OEM"

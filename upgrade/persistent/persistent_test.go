@@ -370,7 +370,8 @@ func TestARecoveryKeyThatIsTypedWhileTheTPMIsOffLeavesTheLockAsItIs(t *testing.T
 }
 
 func TestAMachineThatNobodyAnswersSaysWhatThatMayMean(t *testing.T) {
-	reason := reasonOf(fmt.Errorf("open /oem/muster-disk/unlock.json: %w on eth0, eth1", unlock.ErrNobodyAnswered))
+	silence := &unlock.SilenceError{Links: []string{"eth0", "eth1"}}
+	reason := reasonOf(fmt.Errorf("open /oem/muster-disk/unlock.json: %w", silence))
 	require.Regexp(t, "^no neighbour answered on eth0, eth1. Switch on .* moved to another site", reason)
 }
 

@@ -21,7 +21,21 @@ var everybody = netip.MustParseAddr("ff02::1")
 // ErrNobodyAnswered is returned when the time for it is over.
 var ErrNobodyAnswered = errors.New("no neighbour answered")
 
-// run asks on every link until nothing is left to ask. When ctx ends before, the error is ErrNobodyAnswered.
+// SilenceError is ErrNobodyAnswered with the links on which this machine asked.
+type SilenceError struct {
+	Links []string // none if no link was up
+}
+
+func (e *SilenceError) Error() string {
+	if len(e.Links) == 0 {
+		return ErrNobodyAnswered.Error() + ": no network link is up"
+	}
+	return ErrNobodyAnswered.Error() + " on " + strings.Join(e.Links, ", ")
+}
+
+func (e *SilenceError) Unwrap() error { return ErrNobodyAnswered }
+
+// run asks on every link until nothing is left to ask. When ctx ends before, the error is a [SilenceError].
 func (a *asking) run(ctx context.Context) error {
 	conn, err := net.ListenUDP("udp6", nil)
 	if err != nil {
@@ -32,11 +46,8 @@ func (a *asking) run(ctx context.Context) error {
 	var took []string
 	buffer := make([]byte, maxMessage+1)
 	for !a.done() {
-		if ctx.Err() != nil && took == nil {
-			return fmt.Errorf("%w: no network link is up", ErrNobodyAnswered)
-		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("%w on %s", ErrNobodyAnswered, strings.Join(took, ", "))
+			return &SilenceError{Links: took}
 		}
 		packets, wake, err := a.next()
 		if err != nil {
