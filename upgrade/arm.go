@@ -37,7 +37,7 @@ func (id onDisk) Identity() image.Identity { return image.Identity{ID: string(id
 func (onDisk) Reuse(...image.Tree)         {}
 func (onDisk) Bytes() int64                { return 0 }
 func (onDisk) Measured() bool              { return false }
-func (onDisk) Sum(string) []byte           { return nil }
+func (onDisk) Sums() image.Sums            { return nil }
 
 func (onDisk) Pull(context.Context) error {
 	return fmt.Errorf("%w: it is not staged, or was damaged since", ErrRefused)

@@ -49,9 +49,9 @@ func (f *fakeImage) Reuse(trees ...image.Tree) {
 		}
 	}
 }
-func (f *fakeImage) Bytes() int64      { return 64 << 10 }
-func (f *fakeImage) Measured() bool    { return true }
-func (f *fakeImage) Sum(string) []byte { return nil }
+func (f *fakeImage) Bytes() int64     { return 64 << 10 }
+func (f *fakeImage) Measured() bool   { return true }
+func (f *fakeImage) Sums() image.Sums { return nil }
 func (f *fakeImage) Unpack(ctx context.Context, dir string, progress func(image.Progress)) error {
 	names := []string{
 		"boot/vmlinuz", "boot/initrd", "etc/os-release", "usr/bin/muster", "usr/lib/a", "usr/lib/b", "usr/lib/c",

@@ -15,11 +15,13 @@ import (
 	"sync"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // hashes returns "HEX64  /path" of every regular file of the tree but those that describe it, sorted by path. It reads
-// the files for which known returns nil.
-func hashes(ctx context.Context, tree string, known func(path string) []byte) (lines []string, err error) {
+// the files that known lacks.
+func hashes(ctx context.Context, tree string, known image.Sums) (lines []string, err error) {
 	var paths []string
 	err = filepath.WalkDir(tree, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -45,7 +47,7 @@ func hashes(ctx context.Context, tree string, known func(path string) []byte) (l
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(runtime.GOMAXPROCS(0))
 	for i, path := range paths {
-		if sum := known(filepath.Join(tree, path)); sum != nil {
+		if sum := known.Of(filepath.Join(tree, path)); sum != nil {
 			lines[i] = hashLine(sum, "/"+path)
 			continue
 		}
@@ -94,7 +96,7 @@ func verifyTree(ctx context.Context, tree string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	got, err := hashes(ctx, tree, func(string) []byte { return nil })
+	got, err := hashes(ctx, tree, nil)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()

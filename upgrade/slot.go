@@ -36,8 +36,8 @@ type Image interface {
 	// Measured says that Bytes is no guess.
 	Measured() bool
 	Unpack(ctx context.Context, dir string, progress func(image.Progress)) error
-	// Sum returns the SHA-256 that Unpack saw of the file at a path, nil if the file has to be read for it.
-	Sum(path string) []byte
+	// Sums returns the hashes of the files that Unpack has written. Other files are read for theirs.
+	Sums() image.Sums
 }
 
 // SlotOptions say how a slot file is made.
@@ -103,7 +103,7 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 		if err != nil {
 			return err
 		}
-		notes, err := image.Tidy(dir)
+		notes, err := image.Tidy(dir, img.Sums())
 		if err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 				return contractError(missing)
 			}
 		}
-		return describe(ctx, dir, img)
+		return describe(ctx, dir, img.Identity(), img.Sums())
 	})
 	if err != nil {
 		return err
@@ -265,8 +265,7 @@ func featureLevel(tree string) int {
 }
 
 // describe writes identity and hashes into the tree.
-func describe(ctx context.Context, tree string, img Image) error {
-	id := img.Identity()
+func describe(ctx context.Context, tree string, id image.Identity, known image.Sums) error {
 	root, err := os.OpenRoot(tree) // a link in the image must not lead out of it
 	if err != nil {
 		return err
@@ -275,7 +274,7 @@ func describe(ctx context.Context, tree string, img Image) error {
 	if err := root.MkdirAll(ImageDir, 0o755); err != nil {
 		return err
 	}
-	all, err := hashes(ctx, tree, img.Sum)
+	all, err := hashes(ctx, tree, known)
 	if err != nil {
 		return err
 	}

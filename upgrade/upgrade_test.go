@@ -2,11 +2,9 @@ package upgrade
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -546,21 +544,33 @@ func TestAnImageThatDoesNotStartIsNeitherStagedNorWrittenAgain(t *testing.T) {
 	require.NoError(t, err, "a mended image")
 }
 
-// misread is an image of which the disk returns one file with other bytes than were written, from the start.
-type misread struct{ *fakeImage }
+// misread is an image on a faulty disk, which returns its kernel with other bytes than were written.
+type misread struct{ *image.Image }
 
-func (misread) Sum(path string) []byte {
-	if !strings.HasSuffix(path, "usr/lib/a") {
-		return nil
+func (m misread) Unpack(ctx context.Context, dir string, progress func(image.Progress)) error {
+	if err := m.Image.Unpack(ctx, dir, progress); err != nil {
+		return err
 	}
-	sum := sha256.Sum256([]byte("what was written"))
-	return sum[:]
+	kernel := filepath.Join(dir, fileKernel)
+	was, err := os.Stat(kernel)
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.WriteFile(kernel, make([]byte, was.Size()), 0), os.Chtimes(kernel, time.Time{}, was.ModTime()))
 }
 
 func TestAFileThatTheDiskHasChangedBeforeTheSlotIsCompleteIsFound(t *testing.T) {
+	tree := t.TempDir()
+	require.NoError(t, (&fakeImage{version: "v2"}).Unpack(t.Context(), tree, func(image.Progress) {}))
+	source, err := image.Parse("dir:" + tree)
+	require.NoError(t, err)
+	img, err := source.Open(t.Context(), image.Options{})
+	require.NoError(t, err)
+	defer img.Close()
+
 	_, m := on(t, runsActive)
-	_, err := m.Upgrade(t.Context(), misread{&fakeImage{version: "v2"}}, Options{})
+	_, err = m.Upgrade(t.Context(), misread{img}, Options{})
 	require.ErrorIs(t, err, ErrDamaged)
-	require.ErrorContains(t, err, "/usr/lib/a is missing or changed")
+	require.ErrorContains(t, err, fileKernel+" is missing or changed")
 	require.Equal(t, untouched, m.versions(t))
 }

@@ -28,9 +28,8 @@ type applier struct {
 	wrote func(n int)
 	// leftOut counts the files whose attribute of that name was not taken.
 	leftOut map[string]int
-	// sums are of the files that were written, and sum of the one that was written last.
-	sums sums
-	sum  hash.Hash
+	sums    Sums
+	sum     hash.Hash // of the file that create wrote last
 }
 
 func newApplier(dir string, wrote func(int)) (*applier, error) {
@@ -38,7 +37,7 @@ func newApplier(dir string, wrote func(int)) (*applier, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &applier{root, newSurvey(false), map[string]time.Time{}, wrote, map[string]int{}, sums{}, sha256.New()}
+	a := &applier{root, newSurvey(false), map[string]time.Time{}, wrote, map[string]int{}, Sums{}, sha256.New()}
 	a.tree.to = a
 	return a, nil
 }

@@ -32,7 +32,7 @@ func TestStorageKnowsEachMachineByNamesOfItsOwn(t *testing.T) {
 		"etc/nvme/hostnqn":              "nqn.2014-08.org.nvmexpress:uuid:11111111-2222-3333-4444-555555555555\n",
 		"etc/nvme/hostid":               "11111111-2222-3333-4444-555555555555\n",
 	})
-	notes, err := Tidy(root)
+	notes, err := Tidy(root, nil)
 	require.NoError(t, err)
 	for _, name := range []string{"/etc/iscsi/initiatorname.iscsi", "/etc/nvme/hostnqn", "/etc/nvme/hostid"} {
 		require.Equal(t, 1, len(slices.DeleteFunc(slices.Clone(notes), func(n Note) bool { return n.Path != name })), name)
@@ -71,7 +71,7 @@ func TestStorageKnowsEachMachineByNamesOfItsOwn(t *testing.T) {
 
 	removed := treeOf(t, map[string]string{"usr/sbin/nvme": "x"}) // at the end of a build, as is good practice
 	require.NoError(t, os.Chmod(removed+"/usr/sbin/nvme", 0o755))
-	_, err = Tidy(removed)
+	_, err = Tidy(removed, nil)
 	require.NoError(t, err)
 	require.Contains(t, listing(t, removed)["usr/lib/systemd/system/"+storageNamesUnit],
 		"\" /etc/nvme/hostnqn /etc/nvme/hostid\n")
@@ -127,7 +127,7 @@ func TestWhatLooksLikeTheIdentityOfOneMachineIsNoted(t *testing.T) {
 
 func TestAFolderInThePlaceOfALinkToRunIsPutRight(t *testing.T) {
 	root := treeOf(t, map[string]string{"var/run/agent/pid": "1"})
-	_, err := Tidy(root)
+	_, err := Tidy(root, nil)
 	require.NoError(t, err)
 	require.Equal(t, "-> /run", listing(t, root)["var/run"])
 	notes, err := Notes(root)
@@ -142,7 +142,7 @@ func TestAConfigurationWithoutAKeyStaysInTheImage(t *testing.T) {
 		"etc/netbird/config.json":      shared,
 		"var/lib/netbird/default.json": `{"PrivateKey": "` + strings.Repeat("k", 43) + `="}`,
 	})
-	_, err := Tidy(root)
+	_, err := Tidy(root, nil)
 	require.NoError(t, err)
 	require.Equal(t, shared, listing(t, root)["etc/netbird/config.json"])
 	require.NoFileExists(t, root+"/var/lib/netbird/default.json")

@@ -53,7 +53,7 @@ type Image struct {
 	config   v1.Descriptor // none in a plain tree
 	// platforms are the entries of the index that led to it, by platform.
 	platforms map[string]v1.Descriptor
-	sums      sums // of the tree that Unpack laid out last
+	sums      Sums // of the tree that Unpack laid out last
 }
 
 // layer is one tar of an image.

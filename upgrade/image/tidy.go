@@ -3,6 +3,7 @@ package image
 import (
 	"archive/tar"
 	"fmt"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -38,7 +39,10 @@ func Notes(root string) ([]Note, error) {
 
 // Tidy puts right in a tree what a build or another machine left there, as far as it harms a machine that boots from it
 // and there is only one right answer. What a person has to decide, Check names. It returns the notes on the tree.
-func Tidy(root string) ([]Note, error) {
+//
+// Tidy adds the files that it writes to sums, unless sums is nil. A new file may have the inode, the size and the time
+// of the file that it replaces.
+func Tidy(root string, sums Sums) ([]Note, error) {
 	a, err := newApplier(root, func(int) {})
 	if err != nil {
 		return nil, err
@@ -56,6 +60,9 @@ func Tidy(root string) ([]Note, error) {
 				return nil, fmt.Errorf("tidy %s: %w", n.Path, err)
 			}
 		}
+	}
+	if sums != nil {
+		maps.Copy(sums, a.sums)
 	}
 	return notes, nil
 }

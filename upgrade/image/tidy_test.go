@@ -55,7 +55,7 @@ func TestField04To06WhatAnotherMachineLeftIsPutRight(t *testing.T) {
 	}, paths)
 	require.Contains(t, noted[len(noted)-1].Text, "(2 files); install to /usr")
 
-	tidied, err := Tidy(root)
+	tidied, err := Tidy(root, nil)
 	require.NoError(t, err)
 	require.Len(t, tidied, len(noted))
 	require.Empty(t, Check(root, "linux/amd64"))
@@ -167,7 +167,7 @@ func TestField05AResolvConfThatSomebodyFillsStays(t *testing.T) {
 			}
 			require.NoError(t, os.WriteFile(filepath.Join(root, f), []byte(text), 0o755))
 		}
-		notes, err := Tidy(root)
+		notes, err := Tidy(root, nil)
 		require.NoError(t, err)
 		require.Equal(t, c.want, listing(t, root)["etc/resolv.conf"], name)
 		require.Equal(t, c.noted,

@@ -441,19 +441,39 @@ func FuzzLayer(f *testing.F) {
 	})
 }
 
-func TestSumIsOfTheImageForAsLongAsTheFileIsAsItWasWritten(t *testing.T) {
+func TestAFilesHashIsKnownUntilAnotherProgramWritesToIt(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64",
 		tarOf(t, file{name: "kept", body: "one"}, file{name: "replaced", body: "old"}, file{name: "edited", body: "abc"}),
-		tarOf(t, file{name: "replaced", body: "new"}, hardlink("linked", "kept"), file{name: "empty"}, symlink("link", "kept")))
+		tarOf(t, file{name: "replaced", body: "new"}, hardlink("linked", "kept"), file{name: "empty"}),
+		tarOf(t, symlink("link", "kept")))
 	i, to := open(t, "ocifile:"+layout, Options{}), t.TempDir()
 	require.NoError(t, i.Unpack(t.Context(), to, nil))
 	for name, body := range map[string]string{"kept": "one", "linked": "one", "replaced": "new", "empty": ""} {
-		require.Equal(t, digestOf([]byte(body)), hex.EncodeToString(i.Sum(filepath.Join(to, name))), name)
+		sum := i.Sums().Of(filepath.Join(to, name))
+		require.Equal(t, digestOf([]byte(body)), hex.EncodeToString(sum), name)
 	}
 	for _, name := range []string{"edited", "added"} {
 		require.NoError(t, os.WriteFile(filepath.Join(to, name), []byte("xyz"), 0o644))
 	}
 	for _, name := range []string{"edited", "added", "link", "missing"} {
-		require.Nil(t, i.Sum(filepath.Join(to, name)), name)
+		require.Nil(t, i.Sums().Of(filepath.Join(to, name)), name)
 	}
+}
+
+func TestAFileThatTidyReplacesWithOneOfTheSameSizeAndTimeHasItsNewHash(t *testing.T) {
+	const before = "/swapfile  none  swap  defaults   0   0\n"
+	root := t.TempDir()
+	require.NoError(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))
+	a, err := newApplier(root, func(int) {})
+	require.NoError(t, err)
+	defer a.close()
+	require.NoError(t, a.write(fstab, withText(fstab, before)))
+
+	_, err = Tidy(root, a.sums)
+	require.NoError(t, err)
+	after, err := os.ReadFile(filepath.Join(root, fstab))
+	require.NoError(t, err)
+	require.NotEqual(t, before, string(after))
+	require.Len(t, after, len(before))
+	require.Equal(t, digestOf(after), hex.EncodeToString(a.sums.Of(filepath.Join(root, fstab))))
 }
