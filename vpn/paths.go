@@ -21,8 +21,8 @@ type PathsConfig struct {
 	VPN *VPN
 	// Carrier takes packets through the mesh; nil: there is no relay.
 	Carrier Carrier
-	// Changed is called when a path or what Observed returns is another, from any
-	// goroutine. It must not block.
+	// Changed is called when a path or what Observed returns is another, when the device cannot be read, and after
+	// Moved. Any goroutine may call it, and it must not block.
 	Changed func()
 	// Moved is called when the machine's addresses or the MTU of its links changed, as Changed is.
 	Moved func()

@@ -95,7 +95,8 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 	before, address := m.peers, config.Address.Addr()
 	m.mu.Unlock()
 	if len(before) == 0 {
-		// The device has outlived an agent.
+		// The device has outlived an agent. If it is gone, Held makes a blank one.
+		m.applied.forget()
 		if before, err = m.device.Held(config.Peers); err != nil {
 			return nil, err
 		}
