@@ -221,7 +221,7 @@ bench-crowd: build ## switch on 10, 30 and 60 machines at once in the lab, N tim
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/BENCHMARKS.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkCrowd$$' -benchtime $(or $(N),5)x -timeout 4h -v ./e2e/scenario
 
 .PHONY: bench-images
-bench-images: build ## have sites of 2, 5 and 10 machines fetch an image over a thin line, N times each (3; 20 minutes), into docs/BENCHMARKS.md
+bench-images: build ## have sites of 2, 5 and 10 machines fetch an image over a thin line, N times each (3; 25 minutes), into docs/BENCHMARKS.md
 	e2e/prepare
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/BENCHMARKS.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkImages$$' -benchtime $(or $(N),3)x -timeout 2h -v ./e2e/scenario
 	@# What one machine pulls when 1, 10 and 100 % changed; BENCH_TREES=OLD:NEW takes two root trees as well.

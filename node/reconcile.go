@@ -16,8 +16,8 @@ import (
 type reconciler struct {
 	name  string
 	every time.Duration
-	// rest is the least time between two runs. It is for a reconciler that examines the machine and is in no hurry: while
-	// a site is busy, changes come many times a second.
+	// rest is the least time between two runs. It is for a reconciler that examines the machine and is in no hurry:
+	// while a site is busy, changes come many times a second.
 	rest time.Duration
 	run  func(context.Context) (waiting []string, err error)
 }

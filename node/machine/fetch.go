@@ -196,8 +196,8 @@ func (f *Fetch) At() (progress, problem string) {
 const (
 	// politeness is the nice value of a fetch: whatever else the machine does comes first.
 	politeness = 10
-	// timerSlack is how late the timers of a fetch may be. While a Go program reads and writes files, its runtime asks to be
-	// woken every 20 µs.
+	// timerSlack is how late the timers of a fetch may be. Without it, Go's runtime wakes up every 20 µs while the
+	// program reads and writes files.
 	timerSlack = time.Millisecond
 	// takeBack is for how long an interrupted fetch may take back what it began.
 	takeBack = 30 * time.Second
@@ -259,14 +259,14 @@ func run(ctx context.Context, result any, progress func(string), args ...string)
 	return nil
 }
 
-// startPolitely starts a process that gives way to everything else. Linux keeps the nice value for each thread, and a Go
-// program has several threads before its parent could set theirs. So the process inherits its values from a thread that
-// is made for the purpose.
+// startPolitely starts a process that gives way to everything else. Linux keeps the nice value for each thread, and a
+// Go program has several threads before its parent could set their values. So the process inherits the values from a
+// thread that is used for nothing else.
 func startPolitely(cmd *exec.Cmd) error {
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread() // and not unlocked: the thread ends with this goroutine
-		// The main thread would not end, and takes the agent's signals. It is held while another one does the work.
+		// Go never ends the main thread, which takes the agent's signals. Keep it locked, so the next try gets another.
 		if unix.Gettid() == unix.Getpid() {
 			defer runtime.UnlockOSThread()
 			started <- startPolitely(cmd)

@@ -14,9 +14,9 @@ import (
 // connected to all, and leaves the rest to gossip.
 const maxAnnounced = 16
 
-// announce sends this node's fact to the members that it is connected to, as soon as the fact changes. Gossip alone takes
-// up to three rounds to find one member of ten, and each step of a rollout waits until the coordinator has a fact. A lost
-// packet does no harm, for gossip carries the fact, too.
+// announce sends this node's fact to the members that it is connected to, as soon as the fact changes. Gossip alone
+// takes several rounds to find one member of ten, and each step of a rollout waits until the coordinator has a fact. A
+// lost packet does no harm, for gossip carries the fact, too.
 func (m *Membership) announce() {
 	self := m.cfg.Host.ID()
 	said, _ := m.cfg.Facts.Get(self) // members compare their facts when they meet

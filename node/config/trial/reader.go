@@ -51,7 +51,7 @@ type Reader struct {
 	last atomic.Pointer[parsed]
 }
 
-// parsed is a file's text, and what of it counts. The agent asks for that after every change in the site.
+// parsed is the last result of [Given.Kept], which parses YAML. The agent calls Site after every change in the site.
 type parsed struct {
 	of   Given
 	kept []byte
