@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -87,6 +88,8 @@ func hashFile(ctx context.Context, path string) ([]byte, error) {
 	if _, err := io.CopyBuffer(h, struct{ io.Reader }{f}, buffer[:]); err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
+	// Nobody reads the file again, so its pages need not push out those of the pods. It is only advice.
+	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 	return h.Sum(nil), nil
 }
 

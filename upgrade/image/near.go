@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 )
 
 // Tree is a root tree on this machine, and the file in it that lists its files as sha256sum(1) does.
@@ -141,6 +142,8 @@ func (p place) copyTo(w io.Writer, size int64) error {
 	}
 	defer f.Close() // only read
 	n, err := copyAll(w, io.NewSectionReader(f, p.from, size))
+	// Nobody reads these bytes again, so their pages need not push out those of the pods. It is only advice.
+	_ = unix.Fadvise(int(f.Fd()), p.from, size, unix.FADV_DONTNEED)
 	if err == nil && n < size {
 		err = io.ErrUnexpectedEOF
 	}
