@@ -75,7 +75,9 @@ func (f *Fetch) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if ctx.Err() != nil {
 		return nil, nil
 	}
-	f.Judge.Look(ctx)
+	if !f.Judge.has(image.Digest) { // the image may be quarantined now, or be in another slot
+		f.Judge.Look(ctx)
+	}
 	if err != nil {
 		f.lacked, f.failed = image, time.Now()
 	}
@@ -155,6 +157,9 @@ func (f *Fetch) fetch(ctx context.Context, image errand) error {
 	if digest(result.ID) != image.Digest {
 		return fmt.Errorf("%s holds %s (%.19s) for this machine, and the site's target is %.19s",
 			image.Source, result.Version, digest(result.ID), image.Digest)
+	}
+	if result.Slot == upgrade.Staged {
+		f.Judge.noteStaged(result)
 	}
 	f.staged = image.Digest
 	return nil

@@ -136,7 +136,7 @@ func (r *rolling) start() {
 			if !there {
 				return upgrade.Result{}, errors.New("no such image")
 			}
-			return upgrade.Result{ID: id}, r.does(func() { r.slots[upgrade.Staged] = id })
+			return upgrade.Result{Slot: upgrade.Staged, ID: id}, r.does(func() { r.slots[upgrade.Staged] = id })
 		},
 	}
 	r.rollout = &Rollout{
