@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -16,8 +17,8 @@ import (
 type reconciler struct {
 	name  string
 	every time.Duration
-	// rest is the least time between two runs. It is for a reconciler that examines the machine and is in no hurry:
-	// while a site is busy, changes come many times a second.
+	// rest is the least time between two runs: while a site is busy, changes come many times a second. Zero chooses
+	// the rest by how long the last run took (settleShare).
 	rest time.Duration
 	run  func(context.Context) (waiting []string, err error)
 }
@@ -65,7 +66,7 @@ func (l *loop) start(ctx context.Context, group *sync.WaitGroup, r reconciler) {
 			changed := l.changed.Changed()
 			began := time.Now()
 			waiting, err := r.run(ctx)
-			rested := time.Now().Add(max(r.rest, settle, min(settleShare*time.Since(began), settleMax)))
+			rested := time.Now().Add(cmp.Or(r.rest, min(max(settle, settleShare*time.Since(began)), settleMax)))
 			if ctx.Err() != nil {
 				return
 			}
