@@ -48,8 +48,8 @@ func (p *pulls) median() (time.Duration, float64) {
 // them in a rollout, and all of them each by itself, which takes as long as the line needs.
 func BenchmarkImages(b *testing.B) {
 	rows := []string{
-		"| machines | changed | one machine alone | each by itself | in a rollout | processor time of each | bars |",
-		"| --- | --- | --- | --- | --- | --- | --- |",
+		"| machines | changed | one machine alone | each by itself | in a rollout | processor time of each | stolen | bars |",
+		"| --- | --- | --- | --- | --- | --- | --- | --- |",
 	}
 	before := benchTree(benchFiles)
 	for _, nodes := range []int{2, 5, 10} {
@@ -61,7 +61,7 @@ func BenchmarkImages(b *testing.B) {
 			defer agent.Close()
 			percents := []int{1, 10, 100}
 			alone, each, together := map[int]*pulls{}, map[int]*pulls{}, map[int]*pulls{}
-			used := map[int][]time.Duration{}
+			used, stolen := map[int][]time.Duration{}, map[int][]float64{}
 			for _, percent := range percents {
 				alone[percent], each[percent], together[percent] = &pulls{}, &pulls{}, &pulls{}
 			}
@@ -80,7 +80,8 @@ func BenchmarkImages(b *testing.B) {
 					measure("alone", rounds, percent, alone[percent], func(source string) { s.stage(source, master) })
 					was := s.processorTimes(master)
 					measure("rollout", rounds, percent, together[percent], func(source string) {
-						s.stageInRollout(source, master, agent)
+						share := stolenDuring(b, func() { s.stageInRollout(source, master, agent) })
+						stolen[percent] = append(stolen[percent], share)
 					})
 					for name, now := range s.processorTimes(master) {
 						used[percent] = append(used[percent], now-was[name])
@@ -105,9 +106,10 @@ func BenchmarkImages(b *testing.B) {
 				}
 				verdict := map[bool]string{true: "PASS", false: "FAIL"}[images <= most && took <= one*105/100+2*time.Second]
 				rows = append(rows, fmt.Sprintf(
-					"| %d | %d %% | %.1f s | %.1f s, %.2f images | %.1f s, %.2f images | %.2f s | %g images, 1.05 × alone + 2 s: %s |",
+					"| %d | %d %% | %.1f s | %.1f s, %.2f images | %.1f s, %.2f images | %.2f s | %.0f %% | "+
+						"%g images, 1.05 × alone + 2 s: %s |",
 					nodes, percent, one.Seconds(), apart.Seconds(), many, took.Seconds(), images,
-					section.Quantile(used[percent], 0.5).Seconds(), most, verdict))
+					section.Quantile(used[percent], 0.5).Seconds(), 100*section.Quantile(stolen[percent], 0.5), most, verdict))
 			}
 		})
 	}
@@ -124,7 +126,8 @@ Time until all machines have an image of 20 MB beside their own, and how often i
 10 Mbit/s, each machine's link 100. Medians.
 
 All machines run on one host with two processors, which real ones have for themselves. Ten machines need five times the
-processor time of each, however fast the image comes.
+processor time of each, however fast the image comes. Where the host is a virtual machine, "stolen" is the share of its
+processors that its hypervisor gave to others during the rollout.
 
 `
 
@@ -144,6 +147,21 @@ func (s *testSite) processorTimes(but string) map[string]time.Duration {
 		times[name] = time.Duration(int(stat.UTime+stat.STime)+stat.CUTime+stat.CSTime) * tick
 	}
 	return times
+}
+
+// stolenDuring returns the share of this host's processors that its hypervisor took while do ran.
+func stolenDuring(b *testing.B, do func()) float64 {
+	b.Helper()
+	proc, err := procfs.NewDefaultFS()
+	require.NoError(b, err)
+	before, err := proc.Stat()
+	require.NoError(b, err)
+	began := time.Now()
+	do()
+	took := time.Since(began)
+	after, err := proc.Stat()
+	require.NoError(b, err)
+	return (after.CPUTotal.Steal - before.CPUTotal.Steal) / took.Seconds() / float64(len(after.CPU))
 }
 
 // benchTree is so many files of an image.
