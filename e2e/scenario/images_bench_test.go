@@ -89,8 +89,8 @@ func BenchmarkImages(b *testing.B) {
 					s.run(master, "muster", "rollout", "stop")
 				}
 			}
-			// These come last. A machine keeps an image that was staged by hand until the site has decided on another, so
-			// in the next rollout it would not fetch beside the master.
+			// These come last. A machine keeps an image that was staged by hand until the site has decided on
+			// another, so in the next rollout it would not fetch beside the master.
 			for round := range rounds {
 				for _, percent := range percents {
 					measure("each", round, percent, each[percent], func(source string) { s.stage(source, s.names()...) })
@@ -109,7 +109,8 @@ func BenchmarkImages(b *testing.B) {
 					"| %d | %d %% | %.1f s | %.1f s, %.2f images | %.1f s, %.2f images | %.2f s | %.0f %% | "+
 						"%g images, 1.05 × alone + 2 s: %s |",
 					nodes, percent, one.Seconds(), apart.Seconds(), many, took.Seconds(), images,
-					section.Quantile(used[percent], 0.5).Seconds(), 100*section.Quantile(stolen[percent], 0.5), most, verdict))
+					section.Quantile(used[percent], 0.5).Seconds(), 100*section.Quantile(stolen[percent], 0.5),
+					most, verdict))
 			}
 		})
 	}

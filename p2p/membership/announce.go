@@ -50,7 +50,8 @@ func (m *Membership) sendToNear(f facts.Fact) {
 		if id == f.ID || slices.Contains(told, id) || !m.IsAlive(id) || !m.cfg.Host.Reaches(id) {
 			continue
 		}
-		if err := m.list.SendToAddress(memberlist.Address{Addr: gossipEndpoint(id), Name: id.String()}, raw); err != nil {
+		to := memberlist.Address{Addr: gossipEndpoint(id), Name: id.String()}
+		if err := m.list.SendToAddress(to, raw); err != nil {
 			m.log.Debug("fact not announced", "peer", id.String(), "error", err)
 		}
 		if told = append(told, id); len(told) == maxAnnounced {

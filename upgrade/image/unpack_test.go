@@ -443,7 +443,8 @@ func FuzzLayer(f *testing.F) {
 
 func TestAFilesHashIsKnownUntilAnotherProgramWritesToIt(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64",
-		tarOf(t, file{name: "kept", body: "one"}, file{name: "replaced", body: "old"}, file{name: "edited", body: "abc"}),
+		tarOf(t, file{name: "kept", body: "one"}, file{name: "replaced", body: "old"}),
+		tarOf(t, file{name: "edited", body: "abc"}),
 		tarOf(t, file{name: "replaced", body: "new"}, hardlink("linked", "kept"), file{name: "empty"}),
 		tarOf(t, symlink("link", "kept")))
 	i, to := open(t, "ocifile:"+layout, Options{}), t.TempDir()
