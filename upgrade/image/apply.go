@@ -139,7 +139,7 @@ func (a *applier) create(parent int, base string, e *entry) error {
 	if err != nil {
 		return err
 	}
-	f := os.NewFile(uintptr(fd), base)
+	f := &writeBehind{f: os.NewFile(uintptr(fd), base)}
 	a.sum.Reset()
 	_, err = copyAll(io.MultiWriter(countingWriter{f, a.wrote}, a.sum), e.content)
 	return errors.Join(err, f.Close())
