@@ -5,17 +5,14 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -70,9 +67,6 @@ func hashLine(sum []byte, name string) string {
 	return fmt.Sprintf("%s%x  %s", mark, sum, name)
 }
 
-// readBuffers are large, since a slow machine pays for each read; most of a system's files fit into one.
-var readBuffers = sync.Pool{New: func() any { return new([256 << 10]byte) }}
-
 func hashFile(ctx context.Context, path string) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -82,14 +76,14 @@ func hashFile(ctx context.Context, path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close() // only read
-	h, buffer := sha256.New(), readBuffers.Get().(*[256 << 10]byte)
-	defer readBuffers.Put(buffer)
-	// the file's own WriteTo would take a buffer of its own
-	if _, err := io.CopyBuffer(h, struct{ io.Reader }{f}, buffer[:]); err != nil {
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	h := sha256.New()
+	if err := image.CopyDirect(h, f, info.Size()); err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
-	// Nobody reads the file again, so its pages need not push out those of the pods. It is only advice.
-	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 	return h.Sum(nil), nil
 }
 

@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 )
 
 // Tree is a root tree on this machine, and the file in it that lists its files as sha256sum(1) does.
@@ -21,7 +20,8 @@ type Tree struct{ Dir, Sums string }
 // place is where on this machine some bytes lie: in a file of a tree.
 type place struct {
 	dir, name string
-	from      int64
+	chunk     bool  // else all of the file
+	from      int64 // of a chunk
 }
 
 // near finds what an image needs in trees of this machine.
@@ -105,8 +105,7 @@ func (p place) holds(size int64, digest string, sure bool) bool {
 		return true
 	}
 	sum := sha256.New()
-	n, err := copyAll(sum, f)
-	return err == nil && n == size && digestText(sum.Sum(nil)) == digest
+	return CopyDirect(sum, f, size) == nil && digestText(sum.Sum(nil)) == digest
 }
 
 // learn cuts the files that had a name, so that their chunks can be found.
@@ -118,7 +117,7 @@ func (n *near) learn(ctx context.Context, name string) error {
 			continue
 		}
 		sum, cuts := sha256.New(), newCutter(contextReader{ctx, f})
-		for at.from = 0; ; {
+		for at.chunk = true; ; {
 			size, _, err := cuts.next(sum)
 			if err != nil { // the end of the file, or of what can be read of it
 				break
@@ -141,11 +140,10 @@ func (p place) copyTo(w io.Writer, size int64) error {
 		return fmt.Errorf("%w: %v", ErrDigest, err)
 	}
 	defer f.Close() // only read
-	n, err := copyAll(w, io.NewSectionReader(f, p.from, size))
-	// Nobody reads these bytes again, so their pages need not push out those of the pods. It is only advice.
-	_ = unix.Fadvise(int(f.Fd()), p.from, size, unix.FADV_DONTNEED)
-	if err == nil && n < size {
-		err = io.ErrUnexpectedEOF
+	if p.chunk { // learn has just read the file, so the page cache has it
+		_, err = io.CopyN(w, io.NewSectionReader(f, p.from, size), size)
+	} else {
+		err = CopyDirect(w, f, size)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %v", ErrDigest, err)
