@@ -36,13 +36,12 @@ const importPatience = time.Hour
 // See returns what the verdict needs to know of a member and of the others.
 func (j *Judge) See(ctx context.Context, in Sight) Observation {
 	s := in.Site
-	cards, _ := filepath.Glob("/sys/class/net/*/device") // the pattern is right
 	o := Observation{
 		Member: true, Kubernetes: s.State.Policy.Kubernetes, Role: s.State.Roles[s.Self],
 		Connected: in.Connected, EtcdFull: s.EtcdFull, ExternalDB: s.State.Policy.ExternalDB != "",
 		NoNames: in.NoNames,
 		// A node that hears others has a network card, even if Linux shows no device of it, as between namespaces.
-		Unlinked: len(cards) == 0 && !in.Heard && !s.Alone(),
+		Unlinked: !in.Heard && !s.Alone() && !hasCard(),
 	}
 	for _, role := range s.State.Roles {
 		if role.IsMaster() {
@@ -70,6 +69,12 @@ func (j *Judge) See(ctx context.Context, in Sight) Observation {
 		}
 	}
 	return o
+}
+
+// hasCard tells whether Linux shows a network card.
+func hasCard() bool {
+	cards, _ := filepath.Glob("/sys/class/net/*/device") // the pattern is right
+	return len(cards) > 0
 }
 
 // lookAtOthers says how the others do, as far as this node sees them.

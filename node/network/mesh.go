@@ -43,6 +43,7 @@ type MeshConfig struct {
 // Mesh is this node's end of the VPN. It outlives a member's ledger, and where the kernel carries it the agent.
 type Mesh struct {
 	MeshConfig
+	public wgtypes.Key // of Key; to derive it takes longer than most runs do
 
 	mu      sync.Mutex
 	device  *vpn.VPN // nil until this node has an address
@@ -54,7 +55,7 @@ type Mesh struct {
 }
 
 // NewMesh makes no device before it is needed.
-func NewMesh(cfg MeshConfig) *Mesh { return &Mesh{MeshConfig: cfg} }
+func NewMesh(cfg MeshConfig) *Mesh { return &Mesh{MeshConfig: cfg, public: cfg.Key.PublicKey()} }
 
 // Run keeps the device what facts (keys, endpoints) and decisions (addresses) say. A peer whose facts have not come yet
 // is left out and added when they do. wait says what has to be heard first.
@@ -101,7 +102,7 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 			return nil, err
 		}
 	}
-	config.Peers, problems = ownKeys(config.Peers, before, m.Key.PublicKey())
+	config.Peers, problems = ownKeys(config.Peers, before, m.public)
 	if err := m.applied.ensure(config, m.device.Apply); err != nil {
 		return problems, err
 	}
@@ -176,7 +177,7 @@ func (m *Mesh) Mode() string {
 // Tell puts into this node's facts its key, and the endpoints that routers made of its own, as peers see them.
 func (m *Mesh) Tell(f *site.Facts) {
 	if m.Create {
-		f.VPN.PublicKey = m.Key.PublicKey().String()
+		f.VPN.PublicKey = m.public.String()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
