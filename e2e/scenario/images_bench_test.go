@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/procfs"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
 	"github.com/muster-edge/muster/e2e/section"
@@ -69,6 +70,7 @@ func BenchmarkImages(b *testing.B) {
 				version := fmt.Sprintf("v2-%d-%d-%s", round, percent, way)
 				line := rate.NewLimiter(benchUplink, 16<<10)
 				at, source := s.registry(image(b, version, changed(before, version, percent)), line)
+				unix.Sync() // the host would write this test's own three copies of the image in the middle of a round
 				began := time.Now()
 				do(source)
 				p.add(began, at.sent.Load())
