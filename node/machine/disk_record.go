@@ -45,21 +45,15 @@ func (d *DiskRecord) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	return nil, err
 }
 
-// diskOf returns what the site knows of a node's disk; the zero value if that is nothing, or cannot be read.
-func diskOf(s *site.Snapshot, id roles.NodeID) roles.Disk {
-	record, _, _ := roles.Read[roles.Disk](s.View, roles.DiskKey(id)) // one node's record must not stop the others
-	return record.Value
-}
-
 // lockOf returns the identity of the lock of a node's disk. It fails its Check where there is none.
 func lockOf(s *site.Snapshot, id roles.NodeID) unlock.Identity {
-	disk := diskOf(s, id)
+	disk := s.Disks[id]
 	return unlock.Identity{Sign: disk.Sign, Seal: disk.Seal}
 }
 
 // WhoHasRecoveryKey says where the recovery key of this machine's disk is, for people.
 func WhoHasRecoveryKey(s *site.Snapshot) string {
-	if diskOf(s, s.Self).RecoveryKey == "" || s.Alone() {
+	if s.Disks[s.Self].RecoveryKey == "" || s.Alone() {
 		return "on this machine alone, in /oem/muster-disk/recovery.age: keep a copy elsewhere"
 	}
 	return "on every machine of the site: muster node recovery-key " + roles.GivenName(s.View, s.Self)

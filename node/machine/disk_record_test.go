@@ -1,16 +1,19 @@
 package machine
 
 import (
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/facts"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
@@ -19,12 +22,19 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	made := sitetest.NewLedger(self, sitetest.Site(t))
+	own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:a"})
+	require.NoError(t, err)
+	store, err := facts.Open(t.TempDir(), own)
+	require.NoError(t, err)
+	sayings := site.NewSayings(self, store, slog.New(slog.DiscardHandler))
 	var lock unlock.Identity
 	k := &DiskRecord{
 		RecoveryKey: filepath.Join(t.TempDir(), "recovery.age"), Identity: func() unlock.Identity { return lock }, Ledger: made,
 	}
 	now := func() *site.Snapshot {
-		return &site.Snapshot{Self: sitetest.A, View: made.View(), Others: []peer.ID{self}}
+		s, err := site.NewWatch(self, made, sayings, func() *membership.Membership { return nil }, true).Now()
+		require.NoError(t, err)
+		return s
 	}
 	kept := func() string {
 		t.Helper()

@@ -34,6 +34,8 @@ type Snapshot struct {
 	Target plan.State
 	// Configuration is the one that all members are to have.
 	Configuration roles.Configuration
+	// Disks are the encrypted ones of the members.
+	Disks map[roles.NodeID]roles.Disk
 	// OnMesh: Kubernetes and etcd find the nodes at their addresses in the mesh.
 	OnMesh bool
 	// EtcdFull is set while the masters' etcd refuses all writes, since one of its members is full.
@@ -145,6 +147,7 @@ type reading struct {
 	state  roles.State
 	target plan.State
 	config roles.Configuration
+	disks  map[roles.NodeID]roles.Disk
 	peers  map[roles.NodeID]peer.ID // those that are watched
 	others []peer.ID
 	err    error
@@ -230,6 +233,7 @@ func (w *Watch) decode() *reading {
 	target, _, err := roles.Read[plan.State](view, roles.KeyRollout)
 	wanted, _, err2 := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
 	d.target, d.config, d.err = target.Value, wanted.Value, errors.Join(d.err, err, err2)
+	d.disks = disksOf(view, d.state.Members)
 	d.others = slices.DeleteFunc(MembersOf(view), func(id peer.ID) bool { return id == w.self })
 	for _, id := range Watched(d.state) {
 		if p, err := PeerOf(id); err == nil {
@@ -240,11 +244,23 @@ func (w *Watch) decode() *reading {
 	return d
 }
 
+// disksOf leaves out a record that cannot be read: one node's record must not keep the others from opening their disks.
+func disksOf(view decisions.View, members []roles.Member) map[roles.NodeID]roles.Disk {
+	disks := map[roles.NodeID]roles.Disk{}
+	for _, m := range members {
+		if disk, there, err := roles.Read[roles.Disk](view, roles.DiskKey(m.ID)); err == nil && there {
+			disks[m.ID] = disk.Value
+		}
+	}
+	return disks
+}
+
 // look puts together what this node sees of the members.
 func (w *Watch) look(d *reading, from origin, now time.Time) *Snapshot {
 	s := &Snapshot{
 		Self: NodeID(w.self), View: d.view, State: d.state, Others: d.others, Voters: from.voters, Office: from.office,
-		Target: d.target, Configuration: d.config, OnMesh: w.onMesh, nodes: make(map[roles.NodeID]*sight, len(d.peers)),
+		Target: d.target, Configuration: d.config, Disks: d.disks, OnMesh: w.onMesh,
+		nodes: make(map[roles.NodeID]*sight, len(d.peers)),
 	}
 	seen := map[peer.ID]membership.Member{}
 	if from.gossip != nil {
