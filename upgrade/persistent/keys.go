@@ -232,12 +232,11 @@ func (k *Keys) keepWithTPM(key []byte, file string) error {
 	if err != nil {
 		return err
 	}
-	_, err = unlock.Open(k.file(lockFile), chip)
-	_ = chip.Close() // nothing was written to it
-	if errors.Is(err, unlock.ErrTPMGone) {
+	defer chip.Close() // nothing was written to it
+	if _, err := unlock.Open(k.file(lockFile), chip); errors.Is(err, unlock.ErrTPMGone) {
 		return unlock.ErrTPMGone
 	}
-	return k.keep(key, file)
+	return makeLock(k.file(file), chip, key)
 }
 
 // keep has this machine open the disk by itself, with a key that was tried or is new.
@@ -247,18 +246,23 @@ func (k *Keys) keep(key []byte, file string) error {
 		return err
 	}
 	defer chip.Close() // nothing was written to it
-	if err := os.MkdirAll(filepath.Dir(k.file(file)), 0o755); err != nil {
+	return makeLock(k.file(file), chip, key)
+}
+
+// makeLock makes the lock at path keep key.
+func makeLock(path string, chip unlock.Chip, key []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	_, err = unlock.Create(k.file(file), chip, key)
+	_, err := unlock.Create(path, chip, key)
 	if !errors.Is(err, unlock.ErrOtherKey) && !errors.As(err, new(*durable.CorruptError)) {
 		return err
 	}
 	// It keeps the key of a disk before, which is of no use any more, or is damaged.
-	if err := unlock.Remove(k.file(file)); err != nil {
+	if err := unlock.Remove(path); err != nil {
 		return err
 	}
-	_, err = unlock.Create(k.file(file), chip, key)
+	_, err = unlock.Create(path, chip, key)
 	return err
 }
 

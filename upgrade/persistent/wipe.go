@@ -53,9 +53,9 @@ func Wipe(ctx context.Context, device, oem string, step func(name string)) error
 		return err
 	}
 	step("make persistent")
-	forgotten := []string{lockFile, recoveryFile, halfFile}
+	lock, files := lockFile, []string{recoveryFile, halfFile}
 	if HasSecrets(oem) {
-		forgotten = []string{resetLock, halfFile}
+		lock, files = resetLock, []string{halfFile}
 		if key, err := os.ReadFile(p.kept()); err == nil {
 			if err := p.keep(key, lockFile); err != nil { // of a new machine, which has no neighbours yet
 				return fmt.Errorf("keep the key of the secrets: %w", err)
@@ -63,10 +63,12 @@ func Wipe(ctx context.Context, device, oem string, step func(name string)) error
 			step("keep the key")
 		}
 	}
-	for _, name := range forgotten {
-		if err := unlock.Remove(p.file(name)); err != nil {
-			return fmt.Errorf("forget what opened the disk: %w", err)
-		}
+	err := unlock.Remove(p.file(lock))
+	for _, name := range files {
+		err = errors.Join(err, removeDurably(p.file(name)))
+	}
+	if err != nil {
+		return fmt.Errorf("forget what opened the disk: %w", err)
 	}
 	return nil
 }
