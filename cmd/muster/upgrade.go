@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/node/images"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/release"
+	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -191,6 +192,7 @@ func (p imagePolicy) sourceFor(recovery bool) (string, error) {
 func installBeside(
 	c *cobra.Command, m *upgrade.Machine, o upgrade.Options, imageOptions image.Options, opened func(*image.Image),
 ) (upgrade.Result, error) {
+	memory.StartLarge()
 	ours := imageOptions.Cache == ""
 	if ours {
 		imageOptions.Cache = upgradeCache
