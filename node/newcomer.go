@@ -135,7 +135,7 @@ func (n *newcomer) live(ctx context.Context) (*ledger.Ledger, error) {
 			reason, _, _ := strings.Cut(err.Error(), "\n")
 			n.refused.Store(reason)
 			n.ledger.Log.Info("not let in yet", "site", site.ID, "error", err, "retry", enrolRetry)
-			sleep(ctx, enrolRetry, nil)
+			sleep(ctx, enrolRetry)
 			continue
 		}
 		cert, err := n.found(ctx, changed)

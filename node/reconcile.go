@@ -20,7 +20,10 @@ type reconciler struct {
 	// rest is the least time between two runs: while a site is busy, changes come many times a second. Zero chooses
 	// the rest by how long the last run took (settleShare).
 	rest time.Duration
-	run  func(context.Context) (waiting []string, err error)
+	// staging says that it reads how far other nodes are with fetching and staging an image. Such a change wakes no
+	// other reconciler ([site.Sayings.Revision]).
+	staging bool
+	run     func(context.Context) (waiting []string, err error)
 }
 
 const (
@@ -39,6 +42,7 @@ const (
 // loop runs reconcilers and remembers what each of them waits for.
 type loop struct {
 	changed *notify.Notifier
+	staging notify.Notifier // see reconciler.staging
 	log     *slog.Logger
 	begun   time.Time
 
@@ -64,6 +68,10 @@ func (l *loop) start(ctx context.Context, group *sync.WaitGroup, r reconciler) {
 		logged := "" // the error that goes on
 		for {
 			changed := l.changed.Changed()
+			var staging <-chan struct{}
+			if r.staging {
+				staging = l.staging.Changed()
+			}
 			began := time.Now()
 			waiting, err := r.run(ctx)
 			rested := time.Now().Add(cmp.Or(r.rest, min(max(settle, settleShare*time.Since(began)), settleMax)))
@@ -86,7 +94,14 @@ func (l *loop) start(ctx context.Context, group *sync.WaitGroup, r reconciler) {
 			} else {
 				retry, logged = retryFirst, ""
 			}
-			if !sleep(ctx, pause, changed) || !sleep(ctx, time.Until(rested), nil) {
+			select {
+			case <-ctx.Done():
+				return
+			case <-changed:
+			case <-staging:
+			case <-time.After(pause):
+			}
+			if !sleep(ctx, time.Until(rested)) {
 				return
 			}
 		}
@@ -132,9 +147,8 @@ func (l *loop) sentences() []string {
 	return all
 }
 
-// sleep waits for d or until wake closes, whichever is first, and returns false
-// when ctx ended.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+// sleep waits for d, and returns false when ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return ctx.Err() == nil
 	}
@@ -143,8 +157,6 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	select {
 	case <-ctx.Done():
 		return false
-	case <-wake:
-		return true
 	case <-timer.C:
 		return true
 	}

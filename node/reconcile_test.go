@@ -212,6 +212,21 @@ func TestTheEndOfTheContextIsNoFailure(t *testing.T) {
 	})
 }
 
+func TestOthersStagingWakesOnlyAReconcilerThatAsksForIt(t *testing.T) {
+	for staging, want := range map[bool]int32{true: 2, false: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			var runs atomic.Int32
+			count := func(context.Context) ([]string, error) { runs.Add(1); return nil, nil }
+			b := startBench(t, reconciler{name: "r", every: time.Hour, staging: staging, run: count})
+			synctest.Wait()
+			b.loop.staging.Notify()
+			time.Sleep(time.Minute)
+			b.end()
+			require.Equal(t, want, runs.Load())
+		})
+	}
+}
+
 func TestChangesOfEverySourceComeTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := &Agent{}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"log/slog"
+	"maps"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,8 +24,12 @@ type Sayings struct {
 
 	own atomic.Pointer[Facts] // never written to
 
-	mu   sync.Mutex
-	read map[peer.ID]saying
+	mu       sync.Mutex
+	read     map[peer.ID]saying
+	revision uint64
+	// version is that of this node's own fact. It and conflicts are what revision has counted last.
+	version   uint64
+	conflicts []peer.ID
 }
 
 type saying struct {
@@ -69,18 +75,48 @@ func (s *Sayings) Of(id peer.ID) (Facts, bool) {
 	f, heard := s.facts.Get(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	read, known := s.read[id]
 	if !heard {
-		delete(s.read, id)
+		if known {
+			delete(s.read, id)
+			s.revision++
+		}
 		return Facts{}, false
 	}
-	read, known := s.read[id]
 	if !known || !bytes.Equal(read.signature, f.Signature) {
 		said, err := ReadFacts(f)
 		if err != nil {
 			s.log.Debug("facts that do not decode", "peer", id.String(), "error", err)
 		}
+		if !known || read.valid != (err == nil) || !reflect.DeepEqual(besideStaging(read.facts), besideStaging(said)) {
+			s.revision++
+		}
 		read = saying{signature: f.Signature, facts: said, valid: err == nil}
 		s.read[id] = read
 	}
 	return read.facts, read.valid
+}
+
+// Revision grows with every change of the facts but one: how far another node is with fetching and staging an image.
+// Each node reports that several times in a rollout, all nodes within seconds, and few controllers care.
+func (s *Sayings) Revision() uint64 {
+	versions, conflicts := s.facts.Versions(), s.facts.Conflicts()
+	s.mu.Lock()
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(s.read)), maps.Keys(versions))
+	s.mu.Unlock()
+	for _, id := range ids {
+		s.Of(id) // counts what is new, and what is gone
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.version != versions[s.self] || !slices.Equal(s.conflicts, conflicts) {
+		s.version, s.conflicts = versions[s.self], conflicts
+		s.revision++
+	}
+	return s.revision
+}
+
+func besideStaging(f Facts) Facts {
+	f.Rollout.Holds, f.Rollout.Part, f.Rollout.Next, f.Rollout.Staged = "", false, NextImage{}, ""
+	return f
 }
