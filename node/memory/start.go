@@ -4,18 +4,22 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 )
 
-// startPercent has the next collection come at a heap of 32 MB: Go begins with 4 MB at 100 percent.
-const startPercent = 800
+// startHeap is in bytes. Go begins with 4 MB.
+const startHeap = 32 << 20
 
-// StartLarge is for a short process that is about to work. It puts off the next collection of garbage until the heap
-// has 32 MB, and leaves the later ones as they are. Without it a small upgrade collects five times in a heap of 10 MB.
+// StartLarge is for a short process that is about to work. It lets the heap grow up to 32 MB before the next collection
+// of garbage, and leaves the later ones as they are. Without it a small upgrade collects five times in a heap of 10 MB.
 // Go's compiler does the same (base.AdjustStartingHeap). GOGC in the environment wins. Call it once.
 func StartLarge() {
-	if os.Getenv("GOGC") != "" {
+	sample := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}}
+	metrics.Read(sample)
+	goal := sample[0].Value.Uint64()
+	if os.Getenv("GOGC") != "" || goal >= startHeap {
 		return
 	}
-	usual := debug.SetGCPercent(startPercent)
+	usual := debug.SetGCPercent(int(100 * startHeap / goal))
 	runtime.AddCleanup(new([32]byte), func(percent int) { debug.SetGCPercent(percent) }, usual)
 }

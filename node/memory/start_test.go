@@ -10,21 +10,35 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestStartLargePutsOffOneCollectionAndNoOther(t *testing.T) {
-	percent := func() uint64 {
-		sample := []metrics.Sample{{Name: "/gc/gogc:percent"}}
-		metrics.Read(sample)
-		return sample[0].Value.Uint64()
-	}
-	defer debug.SetGCPercent(debug.SetGCPercent(100))
-	t.Setenv("GOGC", "100")
-	StartLarge()
-	require.EqualValues(t, 100, percent(), "the environment wins")
+func gcMetric(name string) uint64 {
+	sample := []metrics.Sample{{Name: "/gc/" + name}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
+}
 
-	t.Setenv("GOGC", "")
-	runtime.GC() // none is under way, or due
-	StartLarge()
-	require.EqualValues(t, startPercent, percent())
-	runtime.GC()
-	require.Eventually(t, func() bool { return percent() == 100 }, time.Minute, time.Millisecond)
+func TestStartLargePutsOffOneCollectionOfASmallHeap(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(100))
+	usual := func() bool { return gcMetric("gogc:percent") == 100 }
+	for _, c := range []struct {
+		what, gogc string
+		live       int
+		putsOff    bool
+	}{
+		{"a process that has just begun", "", 0, true},
+		{"one that has worked a little", "", startHeap / 4, true},
+		{"one whose heap is large already", "", startHeap, false},
+		{"the environment wins", "100", 0, false},
+	} {
+		t.Setenv("GOGC", c.gogc)
+		live := make([]byte, c.live)
+		runtime.GC()
+		StartLarge()
+		require.Equal(t, c.putsOff, !usual(), c.what)
+		if c.putsOff {
+			require.LessOrEqual(t, gcMetric("heap/goal:bytes"), uint64(startHeap), c.what)
+		}
+		runtime.GC()
+		require.Eventually(t, usual, time.Minute, time.Millisecond, c.what)
+		runtime.KeepAlive(live)
+	}
 }
