@@ -27,7 +27,7 @@ func (s Supervisor) watch(ctx context.Context, answers func()) {
 	if s.Watchdog <= 0 {
 		return
 	}
-	s.tell("WATCHDOG=1")                // what came before may have taken long
+	s.tell("WATCHDOG=1")           // what came before may have taken long
 	for sleep(ctx, s.Watchdog/2) { // half of the time is what sd_watchdog_enabled(3) recommends
 		answers()
 		s.tell("WATCHDOG=1")

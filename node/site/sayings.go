@@ -27,9 +27,7 @@ type Sayings struct {
 	mu       sync.Mutex
 	read     map[peer.ID]saying
 	revision uint64
-	// version is that of this node's own fact. It and conflicts are what revision has counted last.
-	version   uint64
-	conflicts []peer.ID
+	version  uint64 // of this node's own fact, as Revision last saw it
 }
 
 type saying struct {
@@ -98,7 +96,8 @@ func (s *Sayings) Of(id peer.ID) (Facts, bool) {
 }
 
 // Revision grows with every change of the facts but one: how far another node is with fetching and staging an image.
-// Each node reports that several times in a rollout, all nodes within seconds, and few controllers care.
+// Each node reports that several times in a rollout, all nodes within seconds, and few controllers care. During a
+// conflict of identities it grows with each call.
 func (s *Sayings) Revision() uint64 {
 	versions, conflicts := s.facts.Versions(), s.facts.Conflicts()
 	s.mu.Lock()
@@ -109,8 +108,9 @@ func (s *Sayings) Revision() uint64 {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.version != versions[s.self] || !slices.Equal(s.conflicts, conflicts) {
-		s.version, s.conflicts = versions[s.self], conflicts
+	// A conflict ends in silence, so one that was seen before may be new.
+	if s.version != versions[s.self] || len(conflicts) > 0 {
+		s.version = versions[s.self]
 		s.revision++
 	}
 	return s.revision

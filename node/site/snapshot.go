@@ -34,7 +34,7 @@ type Snapshot struct {
 	Target plan.State
 	// Configuration is the one that all members are to have.
 	Configuration roles.Configuration
-	// Disks are the encrypted ones of the members.
+	// Disks are the records of the members' encrypted disks.
 	Disks map[roles.NodeID]roles.Disk
 	// OnMesh: Kubernetes and etcd find the nodes at their addresses in the mesh.
 	OnMesh bool
