@@ -53,9 +53,9 @@ func Wipe(ctx context.Context, device, oem string, step func(name string)) error
 		return err
 	}
 	step("make persistent")
-	lock, files := lockFile, []string{recoveryFile, halfFile}
+	forgotten := []string{lockFile, recoveryFile, halfFile}
 	if HasSecrets(oem) {
-		lock, files = resetLock, []string{halfFile}
+		forgotten = []string{resetLock, halfFile}
 		if key, err := os.ReadFile(p.kept()); err == nil {
 			if err := p.keep(key, lockFile); err != nil { // of a new machine, which has no neighbours yet
 				return fmt.Errorf("keep the key of the secrets: %w", err)
@@ -63,12 +63,10 @@ func Wipe(ctx context.Context, device, oem string, step func(name string)) error
 			step("keep the key")
 		}
 	}
-	err := unlock.Remove(p.file(lock))
-	for _, name := range files {
-		err = errors.Join(err, removeDurably(p.file(name)))
-	}
-	if err != nil {
-		return fmt.Errorf("forget what opened the disk: %w", err)
+	for _, name := range forgotten { // the recovery key is overwritten as a lock is, for it holds the same key
+		if err := unlock.Remove(p.file(name)); err != nil {
+			return fmt.Errorf("forget what opened the disk: %w", err)
+		}
 	}
 	return nil
 }
