@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -81,7 +83,8 @@ func hashFile(ctx context.Context, path string) ([]byte, error) {
 		return nil, err
 	}
 	h := sha256.New()
-	if err := image.CopyDirect(h, f, info.Size()); err != nil {
+	// Somebody may shorten a file in /etc meanwhile. Its hash tells that.
+	if err := image.CopyDirect(h, f, info.Size()); err != nil && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
 	return h.Sum(nil), nil

@@ -16,9 +16,9 @@ const directUnit = 4 << 10
 // this size at the start of a page.
 var directBuffers = sync.Pool{New: func() any { return new([1 << 20]byte) }}
 
-// CopyDirect writes the first size bytes of a file to w. It reads past the page cache (O_DIRECT), so a file that nobody
-// reads again does not push out the memory of the pods. Where the file system or the disk refuses that, it reads as
-// usual. The error for a shorter file is io.ErrUnexpectedEOF. Afterwards f is only good for Close.
+// CopyDirect writes the first size bytes of a file to w. It reads past the page cache (O_DIRECT), for a file that
+// nobody reads again is not worth the memory. Where the file system or the disk refuses that, it reads as usual. The
+// error for a shorter file is io.ErrUnexpectedEOF. Afterwards f is only good for Close.
 func CopyDirect(w io.Writer, f *os.File, size int64) error {
 	buffer := directBuffers.Get().(*[1 << 20]byte)
 	defer directBuffers.Put(buffer)

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 )
 
 // Tree is a root tree on this machine, and the file in it that lists its files as sha256sum(1) does.
@@ -140,8 +141,8 @@ func (p place) copyTo(w io.Writer, size int64) error {
 		return fmt.Errorf("%w: %v", ErrDigest, err)
 	}
 	defer f.Close() // only read
-	if p.chunk { // learn has just read the file, so the page cache has it
-		_, err = io.CopyN(w, io.NewSectionReader(f, p.from, size), size)
+	if p.chunk {
+		err = copyChunk(w, f, p.from, size)
 	} else {
 		err = CopyDirect(w, f, size)
 	}
@@ -149,4 +150,15 @@ func (p place) copyTo(w io.Writer, size int64) error {
 		return fmt.Errorf("%w: %v", ErrDigest, err)
 	}
 	return nil
+}
+
+// copyChunk reads from the page cache, where learn has just brought the file.
+func copyChunk(w io.Writer, f *os.File, from, size int64) error {
+	n, err := copyAll(w, io.NewSectionReader(f, from, size))
+	// Nobody reads these bytes again, so their pages need not push out those of the pods. It is only advice.
+	_ = unix.Fadvise(int(f.Fd()), from, size, unix.FADV_DONTNEED)
+	if err == nil && n < size {
+		return io.ErrUnexpectedEOF
+	}
+	return err
 }

@@ -36,7 +36,7 @@ func (w *writeBehind) Close() error {
 	return w.f.Close()
 }
 
-// begin does not wait for the disk, and makes nothing durable. A write that fails is reported by the sync of the tree.
+// begin does not wait for the disk, and makes nothing durable. A write that fails is reported by the sync of the slot.
 func (w *writeBehind) begin() {
 	_ = unix.SyncFileRange(int(w.f.Fd()), w.begun, w.written-w.begun, unix.SYNC_FILE_RANGE_WRITE)
 	w.begun = w.written
