@@ -55,6 +55,7 @@ type Ledger interface {
 	Status() ledger.Status
 	Site() ledger.Site
 	AskToStand(ctx context.Context, via peer.ID, asked bool) error
+	Sync(ctx context.Context) error
 }
 
 // Answers are what a member of a site answers by its commands. open returns them, or why there are none.
