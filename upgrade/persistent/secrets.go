@@ -21,8 +21,7 @@ import (
 const (
 	// halfSecrets becomes boot.SecretsFolder when all is in it.
 	halfSecrets = boot.SecretsFolder + ".new"
-	// overwriting is there until no byte of the secrets is left outside of their folder. It fills the free blocks
-	// meanwhile.
+	// overwriting is there until no byte of the secrets is left outside of their folder.
 	overwriting = "muster-overwriting"
 	// guestFile is the configuration of a recovery system that cannot open the secrets.
 	guestFile = "muster-recovery.yaml"
@@ -280,7 +279,7 @@ func (s *Secrets) overwrite() error {
 		return err
 	}
 	s.step("remove")
-	if err := s.fill(path); err != nil {
+	if err := s.fill(); err != nil {
 		return fmt.Errorf("overwrite the free blocks of COS_OEM: %w", err)
 	}
 	s.step("overwrite")
@@ -291,8 +290,8 @@ func (s *Secrets) overwrite() error {
 	return nil
 }
 
-// fill writes zeros into a file until the file system is full, to the last block.
-func (s *Secrets) fill(path string) (err error) {
+// fill writes zeros into files without names until the file system is full, to the last block.
+func (s *Secrets) fill() (err error) {
 	device, err := deviceOf(s.OEM)
 	if err != nil {
 		return err
@@ -308,21 +307,36 @@ func (s *Secrets) fill(path string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.WriteFile(kept, was, 0)) }()
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_TRUNC, 0)
-	if err != nil {
-		return err
+	// One file may leave a block free: for one more piece it would need a second block, to list its pieces in.
+	for {
+		f, err := os.OpenFile(s.OEM, os.O_WRONLY|unix.O_TMPFILE, 0o600)
+		if err != nil {
+			return err
+		}
+		defer f.Close() // synced; its blocks are free again then
+		wrote, err := zerosUntilFull(f)
+		if err != nil {
+			return err
+		}
+		if wrote == 0 {
+			// fsync writes such a list to the journal alone. If its file went now, the block would keep what it had.
+			return boot.SyncFS(s.OEM)
+		}
 	}
-	defer f.Close() // synced
+}
+
+// zerosUntilFull returns how many bytes a file has taken.
+func zerosUntilFull(f *os.File) (wrote int64, err error) {
 	for size := 4 << 20; size > 0; {
-		_, err := f.Write(make([]byte, size))
-		if errors.Is(err, unix.ENOSPC) {
+		n, err := f.Write(make([]byte, size))
+		if wrote += int64(n); errors.Is(err, unix.ENOSPC) {
 			size /= 2
 		} else if err != nil {
-			return err
+			return wrote, err
 		}
 		if err := f.Sync(); err != nil {
-			return err
+			return wrote, err
 		}
 	}
-	return nil
+	return wrote, nil
 }
