@@ -100,8 +100,13 @@ func (s *Sayings) Of(id peer.ID) (Facts, bool) {
 // conflict of identities it grows with each call.
 func (s *Sayings) Revision() uint64 {
 	versions, conflicts := s.facts.Versions(), s.facts.Conflicts()
+	ids := slices.Collect(maps.Keys(versions))
 	s.mu.Lock()
-	ids := slices.AppendSeq(slices.Collect(maps.Keys(s.read)), maps.Keys(versions))
+	for id := range s.read {
+		if _, held := versions[id]; !held {
+			ids = append(ids, id)
+		}
+	}
 	s.mu.Unlock()
 	for _, id := range ids {
 		s.Of(id) // counts what is new, and what is gone
