@@ -103,7 +103,7 @@ var mayImport = map[string][]string{
 		"p2p/ledger", "p2p/ledger/decisions", "p2p/membership",
 	},
 	"node/images": {
-		"node/site", "node/site/sitetest", "roles", "p2p/address", "p2p/wire", "upgrade/image", "upgrade/rollout/plan",
+		"node/site", "node/site/sitetest", "roles", "p2p/address", "p2p/wire", "upgrade/flock", "upgrade/image", "upgrade/rollout/plan",
 		"p2p/facts", "p2p/identity/identitytest", "p2p/ledger/decisions", "p2p/membership", // its tests
 	},
 	"node/machine": {
@@ -161,8 +161,11 @@ var mayImport = map[string][]string{
 	"node/guest":                   {"node/config", "node/config/trial", "node/k3s", "node/k3s/release", "p2p/door", "upgrade/image", "vpn"},
 	"node/iface":                   {},
 
-	"upgrade":              {"upgrade/boot", "upgrade/image", "upgrade/grub", "upgrade/persistent", "upgrade/sandbox"},
-	"upgrade/image":        {"upgrade/boot", "upgrade/sandbox"},
+	"upgrade": {
+		"upgrade/boot", "upgrade/flock", "upgrade/image", "upgrade/grub", "upgrade/persistent", "upgrade/sandbox",
+	},
+	"upgrade/image":        {"upgrade/boot", "upgrade/flock", "upgrade/sandbox"},
+	"upgrade/flock":        {},
 	"upgrade/sandbox":      {},
 	"upgrade/grub":         {},
 	"upgrade/persistent":   {"upgrade/boot", "upgrade/unlock"},

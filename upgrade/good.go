@@ -28,7 +28,7 @@ func (m *Machine) OnTrial() (bool, error) {
 // took over is quarantined now, for only now it is known that the machine was not to blame. Marking twice, in recovery,
 // or what was rolled back and runs until the restart, does nothing.
 func (m *Machine) MarkGood(o Options) error {
-	return m.locked("mark the running image good", o, func(boot Boot, memory memory) error {
+	return m.noting("mark the running image good", o, func(boot Boot, memory memory) error {
 		if boot.Slot == Recovery || boot.givenUp {
 			return nil
 		}
@@ -78,7 +78,7 @@ func proved(env grub.Env, boot Boot) grub.Env {
 
 // RecordBad notes why the running image is bad, before the machine restarts for GRUB to count.
 func (m *Machine) RecordBad(reason string, o Options) error {
-	return m.locked("note why the running image is bad", o, func(boot Boot, memory memory) error {
+	return m.noting("note why the running image is bad", o, func(boot Boot, memory memory) error {
 		story, err := memory.record()
 		if err != nil {
 			return err
@@ -95,7 +95,7 @@ func (m *Machine) RecordBad(reason string, o Options) error {
 // machine that is restarted meanwhile may use up its tries, and falls back, but nothing is held against it. It does
 // nothing for an image that was found bad before, or was rolled back.
 func (m *Machine) Excuse(o Options) error {
-	return m.locked("note that the running image had its time", o, func(boot Boot, memory memory) error {
+	return m.noting("note that the running image had its time", o, func(boot Boot, memory memory) error {
 		story, err := memory.record()
 		if err != nil || story.Excused == boot.Image || boot.givenUp ||
 			story.Bad != nil && story.Bad.ID == boot.Image {

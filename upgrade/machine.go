@@ -5,12 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -93,45 +90,6 @@ func (m *Machine) Booted() (b Boot, err error) {
 	rolledBack, err := os.ReadFile(filepath.Join(m.Run, rolledBackFile))
 	b.givenUp = err == nil && b.Slot == Active && b.Image == string(rolledBack)
 	return b, nil
-}
-
-// locked calls do while no other operation is at work on this machine (ErrBusy), with how the machine was started and
-// what it remembers. What is done is in the error.
-func (m *Machine) locked(what string, o Options, do func(Boot, memory) error) (err error) {
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("%s: %w", what, err)
-		}
-	}()
-	lock, err := lock(m.Run)
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	boot, err := m.Booted()
-	if err != nil {
-		return err
-	}
-	return do(boot, memory{m.OEM, o.step})
-}
-
-// lock keeps others from changing the slots until it is closed. ErrBusy: another one does.
-func lock(run string) (io.Closer, error) {
-	if err := os.MkdirAll(run, 0o755); err != nil {
-		return nil, fmt.Errorf("lock the slots: %w", err)
-	}
-	f, err := os.OpenFile(filepath.Join(run, "upgrade.lock"), os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("lock the slots: %w", err)
-	}
-	if err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
-		return f, nil
-	}
-	_ = f.Close() // only locked
-	if errors.Is(err, unix.EWOULDBLOCK) {
-		return nil, ErrBusy
-	}
-	return nil, fmt.Errorf("lock the slots: %w", err)
 }
 
 func hardwareModel(dmi string) string {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/muster-edge/muster/upgrade/flock"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/persistent"
 )
@@ -41,11 +42,11 @@ type SlotState struct {
 func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 	if verify {
 		// Take the lock. An upgrade that ends meanwhile could not make the file system read-only while it is read here.
-		lock, err := lock(m.Run)
+		unlock, err := m.lock(flock.Long)
 		if err != nil {
 			return State{}, err
 		}
-		defer lock.Close()
+		defer unlock()
 	}
 	s := State{Model: m.Model, Slots: map[string]SlotState{}, Quarantined: []Quarantined{}, Problems: []string{}}
 	booted, err := m.Booted()

@@ -14,7 +14,7 @@ import (
 // leaves that as it is. An environment that cannot be read is left alone: the boot loader does not count with it,
 // and MarkGood makes a new one.
 func (m *Machine) CameUp(maxTries int) error {
-	return m.locked("tell the boot loader that the image came up", Options{}, func(boot Boot, memory memory) error {
+	return m.noting("tell the boot loader that the image came up", Options{}, func(boot Boot, memory memory) error {
 		env, err := memory.env()
 		if errors.Is(err, grub.ErrEnvUnreadable) {
 			return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -173,6 +174,24 @@ func TestOneUpgradeAtATime(t *testing.T) {
 		return err // which may look meanwhile
 	}}, Options{})
 	require.NoError(t, err)
+}
+
+// The agent marks the image good some seconds after each start, also when it was good before.
+func TestAnUpgradeDoesNotFailBecauseTheAgentMakesANote(t *testing.T) {
+	_, m := on(t, runsActive)
+	ctx, stop := context.WithCancel(t.Context())
+	var agent sync.WaitGroup
+	defer agent.Wait()
+	defer stop()
+	agent.Go(func() {
+		for ctx.Err() == nil {
+			_ = m.MarkGood(Options{}) // ErrBusy while the upgrade works
+		}
+	})
+	for range 20 {
+		_, err := m.Upgrade(t.Context(), &fakeImage{version: "v1"}, Options{Stage: true})
+		require.NoError(t, err)
+	}
 }
 
 func TestWhatFellBackIsQuarantinedOnceTheOtherImageProvedGood(t *testing.T) {

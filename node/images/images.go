@@ -9,9 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/upgrade/flock"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
@@ -75,7 +74,7 @@ func (i *Images) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	if newest := i.Held.Newest(); newest.IsZero() || len(wanted) == 0 && time.Since(newest) < keepFor {
 		return nil, nil
 	}
-	if err := image.Prune(i.Dir); err != nil && !errors.Is(err, unix.EWOULDBLOCK) {
+	if err := image.Prune(i.Dir); err != nil && !errors.Is(err, flock.ErrHeld) {
 		return nil, fmt.Errorf("empty the cache of images: %w", err)
 	}
 	return nil, nil

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/upgrade/flock"
 )
 
 // cache is a folder of verified blobs, blobs/sha256/HEX as in an OCI layout, and of partial ones, partial/HEX. A name
@@ -136,15 +137,15 @@ func (c *cache) put(h v1.Hash, data []byte) error {
 
 // lock keeps other processes from writing to the same partial blobs.
 func (c *cache) lock() (unlock func(), err error) {
-	f, err := os.OpenFile(filepath.Join(c.dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		_ = f.Close()
+	return c.lockAs(flock.Long)
+}
+
+func (c *cache) lockAs(take func(path string) (func(), error)) (unlock func(), err error) {
+	unlock, err = take(filepath.Join(c.dir, "lock"))
+	if errors.Is(err, flock.ErrHeld) {
 		return nil, fmt.Errorf("image cache %s: another process is pulling into it: %w", c.dir, err)
 	}
-	return func() { _ = f.Close() }, nil // closing unlocks
+	return unlock, err
 }
 
 // partial is a blob on its way in: a file with holes, and beside it the note of what is no hole.

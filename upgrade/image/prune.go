@@ -6,13 +6,16 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/muster-edge/muster/upgrade/flock"
 )
 
 // Prune removes every blob from a cache (Options.Cache): once an image is in a slot nobody needs its blobs. It fails
-// while another process pulls into the cache. A cache that is not there is empty.
+// with flock.ErrHeld while another process pulls into the cache, and a pull that begins meanwhile waits for it. A cache
+// that is not there is empty.
 func Prune(dir string) error {
 	c := &cache{Held: Held{dir}}
-	unlock, err := c.lock()
+	unlock, err := c.lockAs(flock.Brief)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -18,7 +18,7 @@ func TestAPrunedCacheHoldsNothingAndIsFilledAgain(t *testing.T) {
 	files := func() (n int) {
 		require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 			require.NoError(t, err)
-			if d.Type().IsRegular() && filepath.Base(path) != "lock" {
+			if d.Type().IsRegular() && filepath.Dir(path) != dir { // the locks lie at the top
 				n++
 			}
 			return nil
