@@ -23,9 +23,9 @@ type volume struct {
 
 // mount makes a mount of an ext4 file system that is in no mount table: what is open in this process leads to it, and
 // it ends with the process, however that ends. systemd, which looks at every change of the table, has nothing to do.
-// The options are flags of mount(8).
+// The options are flags of mount(8). Reading a file of the mount writes nothing (noatime).
 func mount(device string, options ...string) (v volume, err error) {
-	return mountAs("ext4", 0, device, options...)
+	return mountAs("ext4", unix.MOUNT_ATTR_NOATIME, device, options...)
 }
 
 // mountAs does so for any file system. The attributes are of mount_setattr(2).
@@ -145,9 +145,12 @@ func WithSlot(path string, writable bool, do func(dir string) error) error {
 
 // withSlot uses direct I/O. Without it every byte would be in memory twice, as a file of the slot and as a piece of the
 // slot's file, and would push out what the machine's pods use.
+//
+// A slot is of no use until it is complete, so the order of its writes does not matter (nobarrier). WithLoop flushes
+// the disk once at the end. Each flush more would hold up etcd's writes to the same disk.
 func withSlot(path string, writable bool, do func(volume) error) error {
 	return WithLoop(path, writable, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}, func(device string) error {
-		return withMount(device, writable, do)
+		return withMount(device, writable, do, "nobarrier")
 	})
 }
 
@@ -183,12 +186,12 @@ func WithMount(device string, writable bool, do func(dir string) error) error {
 	return withMount(device, writable, func(v volume) error { return do(v.dir()) })
 }
 
-func withMount(device string, writable bool, do func(volume) error) (err error) {
+func withMount(device string, writable bool, do func(volume) error, options ...string) (err error) {
 	option := "ro"
 	if writable {
 		option = "noinit_itable" // the background task that clears inode tables would write after hashes were taken
 	}
-	v, err := mount(device, option)
+	v, err := mount(device, append(options, option)...)
 	if err != nil && !errors.Is(err, unix.EPERM) {
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}

@@ -112,6 +112,9 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, memory memo
 				res.Slot = Staged
 				return nil
 			}
+			if err := t.complete(ctx); err != nil {
+				return err
+			}
 			// the last moment: what is told of an upgrade is told of one that was done
 			if err := ctx.Err(); err != nil {
 				if o.Recovery { // there nobody looks for what is staged
