@@ -4,10 +4,8 @@ import (
 	"archive/tar"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"maps"
 	"os"
@@ -29,7 +27,8 @@ type applier struct {
 	// leftOut counts the files whose attribute of that name was not taken.
 	leftOut map[string]int
 	sums    Sums
-	sum     hash.Hash // of the file that create wrote last
+	layer   *layerReader // that is being laid out, if it says where it is
+	sum     []byte       // of the file that create wrote last, nil if it is not known
 }
 
 func newApplier(dir string, wrote func(int)) (*applier, error) {
@@ -37,12 +36,16 @@ func newApplier(dir string, wrote func(int)) (*applier, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &applier{root, newSurvey(false), map[string]time.Time{}, wrote, map[string]int{}, Sums{}, sha256.New()}
+	a := &applier{
+		root: root, tree: newSurvey(false), times: map[string]time.Time{}, wrote: wrote, leftOut: map[string]int{},
+		sums: Sums{},
+	}
 	a.tree.to = a
 	return a, nil
 }
 
 func (a *applier) add(ctx context.Context, r io.Reader, layered bool, b *budget) error {
+	a.layer, _ = r.(*layerReader)
 	return a.tree.add(ctx, r, layered, b)
 }
 
@@ -140,8 +143,9 @@ func (a *applier) create(parent int, base string, e *entry) error {
 		return err
 	}
 	f := &writeBehind{f: os.NewFile(uintptr(fd), base)}
-	a.sum.Reset()
-	_, err = copyAll(io.MultiWriter(countingWriter{f, a.wrote}, a.sum), e.content)
+	sum := newFileSum(a.layer, e.Size)
+	_, err = copyAll(io.MultiWriter(countingWriter{f, a.wrote}, sum), e.content)
+	a.sum = sum.sum()
 	return errors.Join(err, f.Close())
 }
 

@@ -279,7 +279,8 @@ func (i *Image) oneLayer(ctx context.Context, l layer, add addLayer, b *budget) 
 	}
 	defer func() { err = errors.Join(err, raw.Close()) }()
 	plain := raw
-	if _, isTar := raw.(*written); !isTar {
+	rebuilt, _ := raw.(*rebuiltTar)
+	if _, isTar := raw.(*written); !isTar && rebuilt == nil {
 		if plain, err = Decompress(raw); err != nil {
 			return err
 		}
@@ -289,7 +290,7 @@ func (i *Image) oneLayer(ctx context.Context, l layer, add addLayer, b *budget) 
 	sum := sha256.New()
 	hashed := beside(bounded, sum)
 	defer hashed.Close()
-	if err := add(ctx, hashed, i.layered, b); err != nil {
+	if err := add(ctx, &layerReader{r: hashed, rebuilt: rebuilt}, i.layered, b); err != nil {
 		return err
 	}
 	// What follows the end of the archive belongs to the digest too.

@@ -10,6 +10,7 @@ import (
 	"path"
 	"runtime"
 	"strings"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -58,18 +59,40 @@ func newNear(trees []Tree) *near {
 	return n
 }
 
-func (p place) open() (*os.File, error) {
-	root, err := openRootDir(p.dir) // a link in the tree must not lead out of it
+// roots opens the files of trees, and each tree only once: the way to a slot leads through /proc, and takes as long as
+// the way from there to a file. An open tree keeps its slot mounted, so roots last for one pass over a layer.
+type roots struct {
+	mu    sync.Mutex
+	byDir map[string]*rootDir
+}
+
+func newRoots() *roots { return &roots{byDir: map[string]*rootDir{}} }
+
+func (r *roots) open(p place) (f *os.File, err error) {
+	r.mu.Lock()
+	root := r.byDir[p.dir]
+	if root == nil {
+		if root, err = openRootDir(p.dir); err == nil { // a link in the tree must not lead out of it
+			r.byDir[p.dir] = root
+		}
+	}
+	r.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
-	defer root.close()
 	return root.open(p.name)
+}
+
+func (r *roots) close() {
+	for _, root := range r.byDir {
+		root.close()
+	}
 }
 
 // whole returns where each of the files lies that a tree has whole, by digest. It reads them only if it has to be sure.
 func (n *near) whole(ctx context.Context, files []tableContent, sure bool) (map[string]place, error) {
-	found := make([]bool, len(files))
+	found, trees := make([]bool, len(files)), newRoots()
+	defer trees.close()
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(runtime.GOMAXPROCS(0))
 	for i, f := range files {
@@ -78,7 +101,7 @@ func (n *near) whole(ctx context.Context, files []tableContent, sure bool) (map[
 			continue
 		}
 		group.Go(func() error {
-			found[i] = at.holds(f.size, f.digest, sure)
+			found[i] = trees.holds(at, f.size, f.digest, sure)
 			return ctx.Err()
 		})
 	}
@@ -93,8 +116,8 @@ func (n *near) whole(ctx context.Context, files []tableContent, sure bool) (map[
 }
 
 // holds says whether a file is what its tree says. A disk may have forgotten, or the tree may be mounted over.
-func (p place) holds(size int64, digest string, sure bool) bool {
-	f, err := p.open()
+func (r *roots) holds(p place, size int64, digest string, sure bool) bool {
+	f, err := r.open(p)
 	if err != nil {
 		return false
 	}
@@ -112,8 +135,10 @@ func (p place) holds(size int64, digest string, sure bool) bool {
 // learn cuts the files that had a name, so that their chunks can be found.
 func (n *near) learn(ctx context.Context, name string) error {
 	name = path.Clean("/" + name)[1:]
+	trees := newRoots()
+	defer trees.close()
 	for _, at := range n.names[name] {
-		f, err := at.open()
+		f, err := trees.open(at)
 		if err != nil {
 			continue
 		}
@@ -135,8 +160,8 @@ func (n *near) learn(ctx context.Context, name string) error {
 
 // copyTo writes so many bytes of a place. What cannot be read is ErrDigest and nothing else: the file is not what its tree
 // lists, and the image can be had without it.
-func (p place) copyTo(w io.Writer, size int64) error {
-	f, err := p.open()
+func (r *roots) copyTo(w io.Writer, p place, size int64) error {
+	f, err := r.open(p)
 	if err != nil {
 		return fmt.Errorf("%w: %v", ErrDigest, err)
 	}

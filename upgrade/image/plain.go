@@ -62,29 +62,6 @@ func streamTree(ctx context.Context, dir string) *written {
 	return stream(func(w io.Writer) error { return writeTree(ctx, w, dir, time.Time{}, false) })
 }
 
-// written is what somebody writes, to be read.
-type written struct {
-	*io.PipeReader
-	done chan struct{}
-}
-
-// stream has write write while somebody reads. Whoever closes it waits for write.
-func stream(write func(io.Writer) error) *written {
-	r, w := io.Pipe()
-	t := &written{r, make(chan struct{})}
-	go func() {
-		defer close(t.done)
-		w.CloseWithError(write(w))
-	}()
-	return t
-}
-
-func (t *written) Close() error {
-	err := t.PipeReader.Close() // the writer's next write fails
-	<-t.done
-	return err
-}
-
 var machines = map[elf.Machine]string{
 	elf.EM_X86_64: "linux/amd64", elf.EM_AARCH64: "linux/arm64", elf.EM_RISCV: "linux/riscv64", elf.EM_ARM: "linux/arm",
 	elf.EM_386: "linux/386",

@@ -34,6 +34,8 @@ type rebuilt struct {
 type rebuiltFile struct {
 	size  int64
 	parts []part
+	// listed is the digest under which a tree of this machine lists all of the file; "" if the file is made of pieces.
+	listed string
 }
 
 // part is a piece of a file, or all of it.
@@ -44,8 +46,14 @@ type part struct {
 
 func (p part) fromBlob() bool { return p.near.dir == "" && !p.hole }
 
-// write writes the layer's tar. Whoever reads it has to compare its digest: the table may have lied.
-func (l *rebuilt) write(ctx context.Context, w io.Writer) error {
+// open returns the layer's tar. Whoever reads it has to compare its digest: the table may have lied.
+func (l *rebuilt) open() *rebuiltTar {
+	t := &rebuiltTar{}
+	t.written = stream(func(w io.Writer) error { return l.write(context.Background(), &placedWriter{Writer: w}, t) })
+	return t
+}
+
+func (l *rebuilt) write(ctx context.Context, w *placedWriter, t *rebuiltTar) error {
 	f, has, err := l.held.open(l.blob)
 	if err != nil {
 		return err
@@ -59,7 +67,8 @@ func (l *rebuilt) write(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer z.Close()
-	written := map[string]bool{}
+	written, trees := map[string]bool{}, newRoots()
+	defer trees.close()
 	split := io.NewSectionReader(f, l.split.From, l.split.To-l.split.From)
 	return eachSplit(split, l.limit, func(e splitEntry) error {
 		if err := ctx.Err(); err != nil {
@@ -77,6 +86,9 @@ func (l *rebuilt) write(ctx context.Context, w io.Writer) error {
 			return fmt.Errorf("%w: split and table disagree on %s", ErrMalformed, short(e.name()))
 		}
 		written[e.name()] = true
+		if file.listed != "" {
+			t.listed.Store(Range{w.n, w.n + file.size}, file.listed)
+		}
 		for _, p := range file.parts {
 			var err error
 			switch {
@@ -85,7 +97,7 @@ func (l *rebuilt) write(ctx context.Context, w io.Writer) error {
 			case p.fromBlob():
 				err = z.copyTo(w, p.piece)
 			default:
-				err = p.near.copyTo(w, p.size)
+				err = trees.copyTo(w, p.near, p.size)
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w", short(e.name()), err)
@@ -159,7 +171,7 @@ func (r *registry) rebuild(ctx context.Context, p *partial, l layer, at tablePla
 	for _, f := range files {
 		file := rebuiltFile{size: f.size}
 		if found, ok := whole[f.digest]; ok {
-			file.parts = []part{{piece{size: f.size}, found}}
+			file.parts, file.listed = []part{{piece{size: f.size}, found}}, f.digest
 			made.files[f.name] = file
 			continue
 		}
@@ -200,9 +212,6 @@ func (r *registry) rebuild(ctx context.Context, p *partial, l layer, at tablePla
 		return nil
 	})
 	if err != nil || p.held.cover(p.whole()) {
-		return err
-	}
-	if err := p.note(); err != nil { // the layer is read through it
 		return err
 	}
 	r.rebuilt[l.blob.Digest] = made

@@ -117,6 +117,7 @@ func TestOnlyWhatChangedIsPulled(t *testing.T) {
 	got := listing(t, to)
 	maps.DeleteFunc(got, func(_, text string) bool { return text == "dir" })
 	require.Equal(t, next, got)
+	requireSums(t, i, to, next)
 }
 
 func TestAFileThatRottedInItsSlotIsPulled(t *testing.T) {
@@ -136,6 +137,7 @@ func TestAFileThatRottedInItsSlotIsPulled(t *testing.T) {
 	require.Less(t, sent.Load(), i.layers[0].blob.Size/4)
 	require.Equal(t, files["usr/lib/03"], listing(t, to)["usr/lib/03"])
 	require.Equal(t, files["usr/lib/05"], listing(t, to)["usr/lib/05"])
+	requireSums(t, i, to, files)
 }
 
 func TestWhoSendsWrongPiecesIsLeftForTheNext(t *testing.T) {
@@ -304,6 +306,7 @@ func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
 			st, err := os.Stat(filepath.Join(to, "usr/bin/k3s"))
 			require.NoError(t, err)
 			require.Zero(t, st.Mode()&os.ModeSetuid)
+			requireSums(t, i, to, files)
 		})
 	}
 }

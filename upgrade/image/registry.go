@@ -298,7 +298,7 @@ func (r *registry) pull(ctx context.Context, all []layer, trees []Tree, progress
 
 func (r *registry) open(d v1.Descriptor) (io.ReadCloser, error) {
 	if l := r.rebuilt[d.Digest]; l != nil {
-		return stream(func(w io.Writer) error { return l.write(context.Background(), w) }), nil
+		return l.open(), nil
 	}
 	return r.cache.open(d)
 }

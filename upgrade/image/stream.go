@@ -124,12 +124,14 @@ func (b *besideReader) Close() {
 	<-b.done
 }
 
-// buffers are large, because a small machine pays for each read, and for each piece that one goroutine hands to another.
-var buffers = sync.Pool{New: func() any { return new([256 << 10]byte) }}
+// bufferSize is large: a small machine pays for each read, and for each piece that one goroutine hands to another.
+const bufferSize = 256 << 10
+
+var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
 // copyAll is io.Copy with one of them.
 func copyAll(w io.Writer, r io.Reader) (int64, error) {
-	buffer := buffers.Get().(*[256 << 10]byte)
+	buffer := buffers.Get().(*[bufferSize]byte)
 	defer buffers.Put(buffer)
 	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, buffer[:]) // their own ways take other buffers
 }

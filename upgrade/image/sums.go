@@ -2,13 +2,13 @@ package image
 
 import (
 	"crypto/sha256"
-	"hash"
 
 	"golang.org/x/sys/unix"
 )
 
-// Sums are the SHA-256 hashes of a tree's regular files, taken while the files were written. A hash that is taken from
-// the disk instead would vouch for whatever a faulty disk has made of the file. A nil Sums knows no file.
+// Sums are the SHA-256 hashes of a tree's regular files, taken while the files were written or known from the tree
+// that they came from. A hash that is taken from the disk instead would vouch for whatever a faulty disk has made of
+// the file. A nil Sums knows no file.
 type Sums map[fileState][sha256.Size]byte
 
 // fileState names a file with its present content, under any of its names. Unpack and Tidy set the time of each file
@@ -35,14 +35,15 @@ func (s Sums) Of(path string) []byte {
 	return sum[:]
 }
 
-// note keeps the hash of an entry that has just been written, if the entry is a regular file.
-func (s Sums) note(parent int, base string, sum hash.Hash) error {
+// note keeps the hash of an entry that has just been written, if the entry is a regular file and sum is not nil.
+func (s Sums) note(parent int, base string, sum []byte) error {
 	var st unix.Stat_t
 	if err := unix.Fstatat(parent, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
-	if st.Mode&unix.S_IFMT == unix.S_IFREG {
-		s[stateOf(&st)] = [sha256.Size]byte(sum.Sum(nil))
+	delete(s, stateOf(&st)) // a file that was removed may have had the same inode, size and time
+	if st.Mode&unix.S_IFMT == unix.S_IFREG && sum != nil {
+		s[stateOf(&st)] = [sha256.Size]byte(sum)
 	}
 	return nil
 }
