@@ -20,8 +20,8 @@ type reconciler struct {
 	// rest is the least time between two runs: while a site is busy, changes come many times a second. Zero chooses
 	// the rest by how long the last run took (settleShare).
 	rest time.Duration
-	// staging says that run reads how far other nodes are with fetching and staging an image. Such a change wakes no
-	// other reconciler ([site.Sayings.Revision]).
+	// staging says that run reads how far nodes are with fetching and staging an image. Such a change wakes no other
+	// reconciler ([site.Sayings.Revision]).
 	staging bool
 	run     func(context.Context) (waiting []string, err error)
 }

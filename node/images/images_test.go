@@ -85,7 +85,7 @@ type neighbours struct {
 
 func (n *neighbours) members() *Members {
 	return &Members{
-		Site: func() (Site, error) { return n.site, nil }, Changed: func() {}, Log: slog.New(slog.DiscardHandler),
+		Site: func() (Site, error) { return n.site, nil }, Began: func() {}, Log: slog.New(slog.DiscardHandler),
 		Open: func(_ context.Context, to roles.NodeID) (Stream, error) {
 			n.asked = append(n.asked, to)
 			ours, theirs := net.Pipe()
@@ -337,6 +337,26 @@ func TestWhoAsksTheRegistryForManyPartsAsksMembersNowAndThen(t *testing.T) {
 		time.Sleep(askAgain)
 		part(200)
 		require.Len(t, n.asked, before+1)
+		n.done.Wait()
+	})
+}
+
+func TestAMemberThatLackedAPartIsAskedAfterTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		text := layer()
+		n := neighbours{site: Site{Image: "sha256:1", Before: 1}, serve: map[roles.NodeID]func(Stream){}}
+		for _, id := range []roles.NodeID{"b", "c", "d", "e"} {
+			n.site.Holders = append(n.site.Holders, Holder{ID: id, Part: true, Near: true})
+			n.serve[id] = gives(stores(text, 0))
+		}
+		m := n.members()
+		ahead := m.order(n.site, false)[3].ID
+		n.serve[ahead] = gives(stores(text, 1<<20))
+		for at := range int64(20) {
+			got, _ := get(t, m, "sha256:"+hexOf(text), at, at+100)
+			require.Equal(t, http.StatusPartialContent, got.Code)
+		}
+		require.Len(t, n.asked, 3+20)
 		n.done.Wait()
 	})
 }

@@ -28,7 +28,9 @@ type Members struct {
 	Site func() (Site, error)
 	// Open begins to speak [Protocol] with a member.
 	Open func(ctx context.Context, to roles.NodeID) (Stream, error)
-	// Changed is called when this machine begins with another blob: others may want to know that it holds some of it.
+	// Began is called when this machine begins with another blob: others may want to know that it holds some of it.
+	Began func()
+	// Changed is called when [Members.Tell] has something else to tell.
 	Changed func()
 	Log     *slog.Logger
 
@@ -46,6 +48,8 @@ type Members struct {
 	// wrong counts the wrong blobs to which a member has given. slow are those that gave too little in time.
 	wrong map[roles.NodeID]int
 	slow  map[roles.NodeID]bool
+	// behind are the members that lacked a part of this image, the latest one last.
+	behind []roles.NodeID
 	// vain are the requests for which this machine was told to ask its registry.
 	vain map[request]bool
 	// next is what a process here fetches for the site's next rollout, nil if none does.
@@ -129,6 +133,9 @@ func (m *Members) collect(ctx context.Context, a *answer) error {
 			if err == nil {
 				return nil
 			}
+			if errors.Is(err, errLacks) {
+				m.putBehind(h.ID)
+			}
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
@@ -170,6 +177,7 @@ func (m *Members) begin(image string, want request) (vain, alone bool) {
 	if m.gave == nil || image != m.image {
 		m.image, m.came = image, time.Now()
 		m.gave, m.slow, m.vain = map[roles.NodeID]bool{}, map[roles.NodeID]bool{}, map[request]bool{}
+		m.behind = nil
 	}
 	if m.wrong == nil {
 		m.wrong = map[roles.NodeID]int{}
@@ -177,7 +185,7 @@ func (m *Members) begin(image string, want request) (vain, alone bool) {
 	if m.last != want.Blob {
 		m.last = want.Blob
 		clear(m.gave)
-		m.Changed()
+		m.Began()
 	}
 	if vain = m.vain[want]; vain {
 		m.came = time.Now() // the others have their turns
@@ -217,6 +225,14 @@ func (m *Members) note(id roles.NodeID, err error, moved bool) {
 	}
 }
 
+// putBehind has a member that lacked a part asked after the others. All machines fetch the same parts in the same
+// order, so the member is likely to lack the next part, too.
+func (m *Members) putBehind(id roles.NodeID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.behind = append(slices.DeleteFunc(m.behind, func(other roles.NodeID) bool { return other == id }), id)
+}
+
 // blame has those that gave wrong bytes asked after all others.
 func (m *Members) blame() {
 	m.mu.Lock()
@@ -238,7 +254,8 @@ func (m *Members) order(s Site, far bool) []Holder {
 		// Everybody has an order of its own, so that the load spreads.
 		own := fnv.New32a()
 		_, _ = own.Write([]byte(s.Self + h.ID)) // into memory
-		return []int{m.wrong[h.ID], one(m.slow[h.ID]), one(!h.Near), one(h.Part), int(own.Sum32() >> 1)}
+		behind := slices.Index(m.behind, h.ID)
+		return []int{m.wrong[h.ID], one(m.slow[h.ID]), one(!h.Near), one(h.Part), behind, int(own.Sum32() >> 1)}
 	}
 	slices.SortFunc(all, func(a, b Holder) int { return slices.Compare(rank(a), rank(b)) })
 	return all

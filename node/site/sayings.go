@@ -27,7 +27,6 @@ type Sayings struct {
 	mu       sync.Mutex
 	read     map[peer.ID]saying
 	revision uint64
-	version  uint64 // of this node's own fact, as Revision last saw it
 }
 
 type saying struct {
@@ -54,7 +53,11 @@ func (s *Sayings) Publish(f Facts) error {
 	if err != nil {
 		return err
 	}
-	s.own.Store(&f)
+	s.mu.Lock()
+	if !sameBesideStaging(*s.own.Swap(&f), f) {
+		s.revision++
+	}
+	s.mu.Unlock()
 	return s.facts.Publish(body)
 }
 
@@ -86,7 +89,7 @@ func (s *Sayings) Of(id peer.ID) (Facts, bool) {
 		if err != nil {
 			s.log.Debug("facts that do not decode", "peer", id.String(), "error", err)
 		}
-		if !known || read.valid != (err == nil) || !reflect.DeepEqual(besideStaging(read.facts), besideStaging(said)) {
+		if !known || read.valid != (err == nil) || !sameBesideStaging(read.facts, said) {
 			s.revision++
 		}
 		read = saying{signature: f.Signature, facts: said, valid: err == nil}
@@ -95,7 +98,7 @@ func (s *Sayings) Of(id peer.ID) (Facts, bool) {
 	return read.facts, read.valid
 }
 
-// Revision grows with every change of the facts but one: how far another node is with fetching and staging an image.
+// Revision grows with every change of the facts but one: how far a node is with fetching and staging an image.
 // Each node reports that several times in a rollout, all nodes within seconds, and few controllers care. During a
 // conflict of identities it grows with each call.
 func (s *Sayings) Revision() uint64 {
@@ -114,14 +117,15 @@ func (s *Sayings) Revision() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A conflict ends in silence, so one that was seen before may be new.
-	if s.version != versions[s.self] || len(conflicts) > 0 {
-		s.version = versions[s.self]
+	if len(conflicts) > 0 {
 		s.revision++
 	}
 	return s.revision
 }
 
-func besideStaging(f Facts) Facts {
-	f.Rollout.Holds, f.Rollout.Part, f.Rollout.Next, f.Rollout.Staged = "", false, NextImage{}, ""
-	return f
+func sameBesideStaging(a, b Facts) bool {
+	for _, r := range []*RolloutFacts{&a.Rollout, &b.Rollout} {
+		r.Holds, r.Part, r.Next, r.Staged = "", false, NextImage{}, ""
+	}
+	return reflect.DeepEqual(a, b)
 }

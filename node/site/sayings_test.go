@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheRevisionGrowsWithEveryChangeOfFactsButWithOthersStaging(t *testing.T) {
+func TestTheRevisionGrowsWithEveryChangeOfFactsButWithStaging(t *testing.T) {
 	self, other := newAuthor(t, "a"), newAuthor(t, "b")
 	sayings := NewSayings(self.id.ID(), self.facts, slog.New(slog.DiscardHandler))
 	hear := func(f Facts) {
@@ -29,7 +29,8 @@ func TestTheRevisionGrowsWithEveryChangeOfFactsButWithOthersStaging(t *testing.T
 			sayings.Of(other.id.ID())
 			hear(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}})
 		}, true},
-		{"this node stages an image", func() { require.NoError(t, sayings.Publish(Facts{Rollout: staging})) }, true},
+		{"this node stages an image", func() { require.NoError(t, sayings.Publish(Facts{Rollout: staging})) }, false},
+		{"this node has a problem", func() { require.NoError(t, sayings.Publish(Facts{Reason: "disk full"})) }, true},
 		{"the other node is forgotten", func() { self.facts.Forget(other.id.ID()) }, true},
 	} {
 		before := sayings.Revision()
