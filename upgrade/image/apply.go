@@ -26,6 +26,7 @@ type applier struct {
 	wrote func(n int)
 	// leftOut counts the files whose attribute of that name was not taken.
 	leftOut map[string]int
+	behind  writeBehind
 	sums    Sums
 	layer   *layerReader // that is being laid out, if it says where it is
 	sum     []byte       // of the file that create wrote last, nil if it is not known
@@ -67,7 +68,10 @@ func (a *applier) finish() error {
 	return nil
 }
 
-func (a *applier) close() { a.root.close() }
+func (a *applier) close() {
+	a.behind.close()
+	a.root.close()
+}
 
 // write puts an entry at name. It makes the directories on the way that no entry names.
 func (a *applier) write(name string, e *entry) error {
@@ -142,7 +146,7 @@ func (a *applier) create(parent int, base string, e *entry) error {
 	if err != nil {
 		return err
 	}
-	f := &writeBehind{f: os.NewFile(uintptr(fd), base)}
+	f := &behindFile{writeBehind: &a.behind, f: os.NewFile(uintptr(fd), base)}
 	sum := newFileSum(a.layer, e.Size)
 	_, err = copyAll(io.MultiWriter(countingWriter{f, a.wrote}, sum), e.content)
 	a.sum = sum.sum()

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// aheadBuffers is how many buffers the writer of a [stream] may fill before they are read: 2 MiB.
-const aheadBuffers = 8
+// aheadBuffers is how many buffers the writer of a [stream] may fill before they are read: 1 MiB.
+const aheadBuffers = 4
 
 // written is what a goroutine writes, to be read.
 type written struct {
