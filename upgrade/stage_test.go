@@ -23,6 +23,13 @@ func (m started) stages(t testing.TB, version string) {
 	require.Equal(t, Result{Slot: Staged, ID: idOf(version), Version: version}, r)
 }
 
+func (m started) waits(t testing.TB, digest string) {
+	t.Helper()
+	waiting, err := m.Waiting()
+	require.NoError(t, err)
+	require.Equal(t, digest, waiting)
+}
+
 // beside is what the slots of `untouched` and an image that is staged hold.
 func beside(version string) map[string]string {
 	all := maps.Clone(untouched)
@@ -35,6 +42,7 @@ func staged(t testing.TB, version string) testDisk {
 	t.Helper()
 	d := newDisk(t, "v1", "v0")
 	m := d.start(t, runsActive)
+	m.waits(t, "")
 	m.stages(t, version)
 	m.off()
 	return d
@@ -53,8 +61,10 @@ func TestAStagedImageWaitsThroughRestartsUntilItIsArmed(t *testing.T) {
 			}
 			m := d.start(t, runsActive)
 			require.Equal(t, beside("v2"), m.versions(t))
+			m.waits(t, "sha256:"+idOf("v2"))
 			r, err := arm(m)
 			require.NoError(t, err)
+			m.waits(t, "sha256:"+idOf("v2"))
 			require.Equal(t, Result{Slot: Active, ID: idOf("v2"), Version: "v2"}, r)
 			require.False(t, gone.pulled)
 			require.Equal(t, map[string]string{Active: "v2", Passive: "v1", Recovery: "recovery"}, m.versions(t))

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/muster-edge/muster/upgrade/flock"
@@ -103,6 +104,30 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 		u.Outcome, u.Reason = OutcomeInterrupted, "the machine went off before the image was in its slot"
 	}
 	return s, nil
+}
+
+// Waiting returns the digest of the image that is staged, else of the one that an upgrade has armed and no boot has
+// judged yet, else "". It mounts one slot at most, where State mounts all of them.
+func (m *Machine) Waiting() (digest string, err error) {
+	story, err := memory{oem: m.OEM}.record()
+	if err != nil {
+		return "", err
+	}
+	if u := story.LastUpgrade; u != nil && u.Outcome == OutcomeStarted {
+		digest = "sha256:" + u.To
+	}
+	err = withVolume(m.StateDevice, func(v volume) error {
+		if !isWhole(v.path(transitionSlot)) {
+			return nil
+		}
+		staged, err := ReadSlot(v.path(transitionSlot))
+		digest = "sha256:" + staged.ID
+		return err
+	})
+	if err != nil {
+		return "", fmt.Errorf("look for a staged image: %w", err)
+	}
+	return digest, nil
 }
 
 // holds says whether active or passive is that image, or may be: a slot that cannot be read.

@@ -116,7 +116,9 @@ func (f *Fetch) wanted(s *site.Snapshot) (image errand) {
 
 func (f *Fetch) fetch(ctx context.Context, image errand) error {
 	// `muster rollout start` has staged the image on the master where somebody typed it, and people stage others by hand.
-	f.Judge.Look(ctx)
+	if waiting, err := f.Judge.Slots.Waiting(); err != nil || waiting != f.Judge.staged() {
+		f.Judge.Look(ctx)
+	}
 	if f.Judge.has(image.Digest) {
 		f.staged = image.Digest
 		return nil

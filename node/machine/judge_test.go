@@ -64,6 +64,8 @@ func (f *fakeSlots) State(context.Context, bool) (upgrade.State, error) {
 	}}, nil
 }
 
+func (f *fakeSlots) Waiting() (string, error) { return "", nil }
+
 func (f *fakeSlots) CameUp(maxTries int) error {
 	f.up, f.tries = true, cmp.Or(maxTries, f.tries)
 	return nil

@@ -215,6 +215,11 @@ func (r *rolling) State(context.Context, bool) (upgrade.State, error) {
 	return s, nil
 }
 
+func (r *rolling) Waiting() (string, error) {
+	s, err := r.State(r.t.Context(), false)
+	return staged(s), err
+}
+
 func (r *rolling) state() plan.State {
 	record, _, err := roles.Read[plan.State](r.ledger.View(), roles.KeyRollout)
 	require.NoError(r.t, err)

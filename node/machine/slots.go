@@ -18,6 +18,8 @@ type Slots interface {
 	OnTrial() (bool, error)
 	// State looks at the slots, which takes a moment.
 	State(ctx context.Context, verify bool) (upgrade.State, error)
+	// Waiting is the digest of the image that is staged or armed, "" if none is. It is cheaper than State.
+	Waiting() (string, error)
 	// MarkGood says that the running image is good. It may be said again.
 	MarkGood(upgrade.Options) error
 	// RecordBad notes why the running image is not.
