@@ -103,7 +103,8 @@ var mayImport = map[string][]string{
 		"p2p/ledger", "p2p/ledger/decisions", "p2p/membership",
 	},
 	"node/images": {
-		"node/site", "node/site/sitetest", "roles", "p2p/address", "p2p/wire", "upgrade/flock", "upgrade/image", "upgrade/rollout/plan",
+		"node/site", "node/site/sitetest", "roles", "p2p/address", "p2p/wire",
+		"upgrade/flock", "upgrade/image", "upgrade/rollout/plan",
 		"p2p/facts", "p2p/identity/identitytest", "p2p/ledger/decisions", "p2p/membership", // its tests
 	},
 	"node/machine": {
