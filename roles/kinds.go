@@ -19,9 +19,13 @@ var kinds = []kind{
 	{KeyEnd, byMaster, stays, of[End]{must: checkEnd}},
 	{PrefixEnded, byCoordinator, stays, of[End]{must: checkEnded}},
 	{PrefixRecovery, byNobody, stays, of[json.RawMessage]{}}, // ledger.Recovery
+	{PrefixPromotion, byNobody, goes, of[json.RawMessage]{}}, // the coordinator's ledger adds them by itself
+	{PrefixConfirmation, byMaster, stays, of[Confirmation]{must: checkConfirmation}},
+	{KeySnapshotKey, byKeeper, stays, of[SnapshotKey]{must: checkSnapshotKey}},
 
 	{KeyEnrolment, byMaster, stays, of[Enrolment]{must: checkEnrolment}},
 	{PrefixMember, byOwner, goes, of[MemberRecord]{checkMember, enterMember}},
+	{PrefixApproval, byKeeper, goes, of[Approval]{checkApproval, enterApproval}},
 	{PrefixRemoved, byCoordinator, stays, of[Removed]{checkRemoved, enterRemoved}},
 	{PrefixRevoked, byMaster, stays, of[Revoked]{checkRevoked, enterRevoked}},
 	{PrefixDisk, byItself, stays, of[Disk]{must: checkDisk}},

@@ -37,6 +37,8 @@ type Member struct {
 	Joined uint64 `json:"-"`
 	// Removed members stay listed, so that their addresses stay theirs. Nothing is decided about them.
 	Removed bool `json:"-"`
+	// Approved reports whether the member has an [Approval].
+	Approved bool `json:"-"`
 }
 
 // MemberRecord is a Member as it was let in. Request is what the node asked for, signed by itself; the other fields
@@ -63,6 +65,8 @@ func checkMember(c change[MemberRecord]) error {
 	case c.new.EnrolmentEpoch < now && !IsMember(c.Before, c.node):
 		return fmt.Errorf("the token was replaced while %s enrolled: newcomers need that of enrolment epoch %d",
 			c.node, now)
+	case enrolmentClosed(c.Before) && !IsMember(c.Before, c.node):
+		return errors.New("the site is closed to new nodes. Run `muster policy set enrolment_closed=false` on a master")
 	case len(c.new.Request) > MaxRequest:
 		return fmt.Errorf("the request of member %s has %d bytes, more than %d", c.node, len(c.new.Request), MaxRequest)
 	}

@@ -36,6 +36,11 @@ func (p *planner) planAddress(m roles.Member, masters []roles.NodeID) bool {
 		p.wait(m.ID, "no address: %s", err)
 		return false
 	}
+	if roles.ReservedForApproved(p.State.Policy.Range, number) && !p.State.Trusts(m) {
+		p.wait(m.ID, "no address: the rest of %s is reserved for approved nodes. If the machine is yours, run "+
+			"`muster node approve %s` on a master", p.State.Policy.Range, m.ID)
+		return false
+	}
 	p.decide(roles.AssignAddress{ID: m.ID, Addr: addr, Counter: number + 1})
 	return true
 }

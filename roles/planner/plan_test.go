@@ -16,7 +16,7 @@ func smallSite() roles.State {
 	p.HA, p.AdditionalMasters, p.Range = true, 2, netip.MustParsePrefix("10.1.0.0/16")
 	s := roles.State{Policy: p, Masters: []roles.NodeID{"a", "b", "c"}}
 	for _, id := range []roles.NodeID{"a", "b", "c", "w"} {
-		s.Members = append(s.Members, roles.Member{ID: id, Hostname: string(id), Joined: 1})
+		s.Members = append(s.Members, roles.Member{ID: id, Hostname: string(id), Joined: 1, Approved: true})
 	}
 	in := roles.Input{State: s, Self: "a", Health: map[roles.NodeID]roles.Health{"w": {Alive: true}}}
 	for _, d := range Next(in).Decisions {
@@ -159,7 +159,7 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w", "n"), Self: "a", Now: time.Hour}
-			in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", Joined: 2})
+			in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", Joined: 2, Approved: true})
 			test.prepare(&in)
 			plan := Next(in)
 			require.Contains(t, reasons(plan, test.id), test.says)
@@ -295,7 +295,7 @@ func TestAWorkerThatWouldNotFitTakesNoMastersPlace(t *testing.T) {
 		"it is dead, and no live worker may take its place: w: "+outdated)
 
 	in.State.Members = append(in.State.Members,
-		roles.Member{ID: "n", Hostname: "n", Joined: 2, StaticRole: roles.Master})
+		roles.Member{ID: "n", Hostname: "n", Joined: 2, StaticRole: roles.Master, Approved: true})
 	in.State.Members[1].Removed = true
 	in.Health["n"] = roles.Health{Alive: true, OtherSettings: true}
 	require.Contains(t, reasons(Next(in), "n"), "static role master: a place is open, but "+otherSettings)

@@ -122,6 +122,8 @@ func wantedRole(in roles.Input, m roles.Member, masters []roles.NodeID, init rol
 		}
 		return automatic
 	}
+	// Without dynamic roles a worker stays one, so only a new node can fill an open place.
+	lastChance := current == roles.None && m.StaticRole == roles.None && !s.Policy.DynamicRoles && placeToGive(s)
 	switch {
 	case holds && !s.Policy.HA:
 		return roles.Master, why("the only master")
@@ -134,14 +136,15 @@ func wantedRole(in roles.Input, m roles.Member, masters []roles.NodeID, init rol
 			"static role master: it is a worker, and is the first to take a master's place that comes free"
 	case current == roles.Worker && m.StaticRole == roles.Master:
 		return roles.None, "static role master refused: it is a worker already; reset the node"
-	case m.StaticRole == roles.Master && openPlace(s) && misfit(in.Health[m.ID]) != "":
-		return roles.None, "static role master: a place is open, but " + misfit(in.Health[m.ID])
+	case m.StaticRole == roles.Master && openPlace(s) && misfit(in, m) != "":
+		return roles.None, "static role master: a place is open, but " + misfit(in, m)
 	case m.StaticRole == roles.Master && openPlace(s) && s.Policy.Kubernetes && s.CAHash() == "":
 		return roles.None, "static role master: a place is open, and is given once the cluster is initialised"
 	case m.StaticRole == roles.Master && openPlace(s):
 		return roles.MasterHA, "static role, a master's place was open"
-	case current == roles.None && m.StaticRole == roles.None && !s.Policy.DynamicRoles && placeToGive(s) &&
-		misfit(in.Health[m.ID]) == "": // a worker stays one
+	case lastChance && !s.Trusts(m):
+		return roles.None, "a master's place is open, but " + unapproved
+	case lastChance && misfit(in, m) == "":
 		return roles.MasterHA, "a master's place was open"
 	case m.StaticRole == roles.Master:
 		return roles.None, fmt.Sprintf("static role master refused: the site has its %s (%s)",

@@ -136,7 +136,7 @@ func (s *simulation) found(f Founding) {
 func (s *simulation) enrol(id roles.NodeID) {
 	c := s.machines[id].Candidate
 	s.state.Members = append(s.state.Members,
-		roles.Member{ID: id, Hostname: c.Hostname, StaticRole: c.StaticRole, Joined: s.joined})
+		roles.Member{ID: id, Hostname: c.Hostname, StaticRole: c.StaticRole, Joined: s.joined, Approved: true})
 }
 
 // input is what the coordinator knows now.

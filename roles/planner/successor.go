@@ -61,12 +61,14 @@ func fit(in roles.Input, m roles.Member) bool {
 	_, clash := roles.Overlap(s.Policy.Range, h.LANs)
 	return !m.Removed && s.Roles[m.ID] == roles.Worker && addressed && s.Names[m.ID] != "" && !asked && !clash &&
 		m.StaticRole != roles.Worker && (s.Policy.Auto || m.StaticRole == roles.Master) &&
-		in.Alive(m.ID) && !h.Conflict && !h.HoldsLease && !h.Unheard && misfit(h) == ""
+		in.Alive(m.ID) && !h.Conflict && !h.HoldsLease && !h.Unheard && misfit(in, m) == ""
 }
 
 // misfit says what keeps a member from serving beside the masters that there are, "" if nothing does.
-func misfit(h roles.Health) string {
-	switch {
+func misfit(in roles.Input, m roles.Member) string {
+	switch h := in.Health[m.ID]; {
+	case !in.State.Trusts(m):
+		return unapproved
 	case h.OtherSettings || h.OtherDatastore:
 		return otherSettings
 	case h.Outdated:
@@ -76,6 +78,7 @@ func misfit(h roles.Health) string {
 }
 
 const (
+	unapproved    = "it is not approved for promotion. If the machine is yours, run `muster node approve NODE` on a master"
 	otherSettings = "its configuration gives K3s other settings than all servers share, or another datastore (docs/operations.md)"
 	outdated      = "one of its two images has a version of Muster that this site is past: bring it to a newer image"
 )
@@ -85,7 +88,7 @@ func (p place) misfitting() string {
 	all := map[string][]roles.NodeID{}
 	for _, m := range p.State.Live() {
 		if m.ID != p.holder && p.State.Roles[m.ID] == roles.Worker && p.Alive(m.ID) {
-			if why := misfit(p.Health[m.ID]); why != "" {
+			if why := misfit(p.Input, m); why != "" {
 				all[why] = append(all[why], m.ID)
 			}
 		}

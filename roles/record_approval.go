@@ -1,0 +1,59 @@
+package roles
+
+import (
+	"fmt"
+	"net/netip"
+)
+
+// PrefixApproval is where the site records which nodes are more than holders of its token.
+const PrefixApproval = "approval/"
+
+// ApprovalKey returns the key of a node's Approval.
+func ApprovalKey(id NodeID) string { return PrefixApproval + string(id) }
+
+// Approval makes a node eligible for promotion to master. The coordinator writes it when a founder enrols, or any node
+// in the site's first hour. Later it takes an admin, because the token alone must not lead to a master's secrets.
+type Approval struct {
+	// By is the name of the admin, or empty for an automatic approval.
+	By string `json:"by,omitempty"`
+}
+
+func checkApproval(c change[Approval]) error {
+	if c.new.By != "" && !IsLabel(c.new.By) {
+		return fmt.Errorf("%.64q is not the name of an admin", c.new.By)
+	}
+	return c.aboutMember()
+}
+
+func enterApproval(s *State, e Entry, r *Approval) {
+	for i := range s.Members {
+		if s.Members[i].ID == e.Node() {
+			s.Members[i].Approved = r != nil
+		}
+	}
+}
+
+// IsApproved reports whether a node is a member with an Approval.
+func IsApproved(v View, id NodeID) bool {
+	_, approved := v.Get(ApprovalKey(id))
+	return approved && IsMember(v, id)
+}
+
+// ApprovedOnEnrolment reports whether a node that enrols now needs no admin's approval.
+func ApprovedOnEnrolment(v View, id NodeID) bool {
+	genesis, _ := v.Genesis()
+	_, young := v.Get(KeyYouth)
+	return genesis.isFounder(id) || (young && MadeByHand(v) == "")
+}
+
+// ReservedForApproved reports whether an address (see AddressAt) is in the last quarter of the mesh range. Addresses
+// are never reused, so token holders could otherwise use up the range for good.
+func ReservedForApproved(mesh netip.Prefix, number uint64) bool {
+	_, err := AddressAt(mesh, number+number/3)
+	return err != nil
+}
+
+// Trusts reports whether a member is a master, is approved, or needs no approval under the site's policy.
+func (s State) Trusts(m Member) bool {
+	return m.Approved || s.Policy.PromoteUnapproved || s.Roles[m.ID].IsMaster()
+}
