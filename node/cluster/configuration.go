@@ -24,7 +24,7 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 	if s.Office.IsZero() || wanted.Number == 0 || s.Configuration.Proved == s.Configuration.Target {
 		return nil, nil
 	}
-	taken, failed := false, s.Target.Failed[plan.ForConfiguration].Digest == wanted.ID()
+	taken, failed := false, s.Target.Failure(plan.ForConfiguration, wanted.ID()).On != ""
 	for _, m := range s.State.Members {
 		f, alive := s.Live(m.ID)
 		if m.Removed || !alive || f.Configuration.Alone {

@@ -97,8 +97,8 @@ func (r *Reboot) prepare(ctx context.Context, s *site.Snapshot, turn plan.Lease,
 			return []string{"this node restarts in its turn: " + why}, nil
 		}
 	}
-	failed := s.Target.Failed[plan.ForRestart].Digest
-	if image := r.Judge.Next(ctx); image != asked.Image || image != "" && image == failed && !asked.Force {
+	barred := s.Target.Failure(plan.ForRestart, asked.Image).On != "" && !asked.Force
+	if image := r.Judge.Next(ctx); image != asked.Image || barred {
 		// Another one was installed since it asked, and the site may mind.
 		_, err := r.Wish.renew(wish{Image: image, Force: asked.Force})
 		return nil, err

@@ -43,7 +43,7 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 			said.Before = &before
 		}
 	}
-	moves, refuses, failed := false, "", s.Target.Failed[plan.ForConfiguration]
+	moves, refuses, failed := false, "", s.Target.Failure(plan.ForConfiguration, wanted.ID())
 	for _, m := range now.Machines {
 		id := roles.NodeID(m.ID)
 		f, _ := s.Facts(id)
@@ -63,7 +63,7 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 		case own.Refused == wanted.ID():
 			row.Step, row.Reason = api.ConfigurationRefused, own.Why
 			refuses = cmp.Or(refuses, fmt.Sprintf("%s does not stay with it: %s", m.Name, own.Why))
-		case failed.Digest == wanted.ID() && failed.On == m.ID:
+		case failed.On == m.ID:
 			row.Step, row.Reason = api.ConfigurationRefused, "it did not come back with it"
 			refuses = cmp.Or(refuses, m.Name+" did not come back with it: look at it")
 		default:
@@ -75,7 +75,7 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 		moves = moves || row.Step == api.ConfigurationTries || row.Step == api.ConfigurationWaits
 		said.Machines = append(said.Machines, row)
 	}
-	switch halted := failed.Digest == wanted.ID(); {
+	switch halted := failed.On != ""; {
 	case wanted.Number == 0:
 	case refuses != "" && (halted || !moves):
 		said.State = api.ConfigurationHalted

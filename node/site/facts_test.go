@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"log/slog"
 	"net/netip"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
 func TestFactsOfAnyNodeFitIntoGossip(t *testing.T) {
@@ -134,4 +136,41 @@ func FuzzFacts(f *testing.F) {
 		_, err = ReadFacts(facts.Fact{Body: again})
 		require.NoError(t, err, "what was read can be said again")
 	})
+}
+
+func TestReadFacts_DropsARebootRequestOfAnUnknownKind(t *testing.T) {
+	for wish, want := range map[string]plan.Wish{
+		`{"kind":"invented","image":"x"}`:             {},
+		`{"image":"x","force":true}`:                  {},
+		`{"kind":"k3s","image":"x"}`:                  {Kind: plan.ForK3s},
+		`{"kind":"restart","image":"x","force":true}`: {Kind: plan.ForRestart, Image: "x", Force: true},
+		`{"kind":"configuration","image":"2-c0ffee"}`: {Kind: plan.ForConfiguration, Image: "2-c0ffee"},
+	} {
+		f, err := ReadFacts(facts.Fact{Body: []byte(`{"wish":` + wish + `}`)})
+		require.NoError(t, err)
+		require.Equal(t, want, f.Wish, wish)
+	}
+}
+
+// A field that is added to the facts or to plan.Machine without a limit fails here.
+func TestSnapshot_GivesTheRolloutPlannerOnlyBoundedStrings(t *testing.T) {
+	var fill func(v reflect.Value)
+	fill = func(v reflect.Value) {
+		switch {
+		case v.Kind() == reflect.String && v.CanSet():
+			v.SetString(strings.Repeat("<", 1000))
+		case v.Kind() == reflect.Struct:
+			for i := range v.NumField() {
+				fill(v.Field(i))
+			}
+		}
+	}
+	var f Facts
+	fill(reflect.ValueOf(&f).Elem())
+	f.Hostname, f.Wish.Kind, f.Passive.Good = "n1", plan.ForRestart, true
+	f = f.Bounded()
+	text, err := json.Marshal(new(Snapshot).machine("n1", &f))
+	require.NoError(t, err)
+	require.Contains(t, string(text), `\u003c`)
+	require.NotContains(t, string(text), strings.Repeat(`\u003c`, plan.MaxReason/len(`\u003c`)+1))
 }

@@ -20,7 +20,7 @@ const SeenFor = 5 * time.Second
 
 // Rollout is the site as the planner of rollouts sees it.
 func (s *Snapshot) Rollout(now time.Time) plan.Site {
-	p := plan.Site{State: s.Target, Now: now, Busy: s.busy()}
+	p := plan.Site{State: s.Target, Now: now, Busy: s.busy(), Configuration: s.Configuration.Wanted().ID()}
 	if !s.Office.IsZero() {
 		p.Coordinator = string(s.Self)
 	}
@@ -34,6 +34,7 @@ func (s *Snapshot) Rollout(now time.Time) plan.Site {
 		f, seenFor := &n.facts, now.Sub(n.since)
 		m := s.machine(id, f)
 		m.Master = m.Master || slices.Contains(voters, id)
+		m.Untrusted = i < len(s.State.Members) && !s.State.Trusts(s.State.Members[i])
 		m.Alive = n.health.Alive && !n.health.Conflict
 		m.Serves = f.Kubernetes.Serving && seenFor >= SeenFor
 		// A machine that does not start from a slot has no image to judge.
@@ -123,6 +124,9 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *plan.Machine {
 		Refused: f.Rollout.Refused, FellBack: f.Rollout.FellBack, Configuration: f.Configuration.ID,
 		Problem: f.Rollout.Problem, Ill: cmp.Or(f.Rollout.Problem, f.Reason),
 		Runs: plan.Image{Digest: f.Image, Version: f.ImageVersion, Minor: f.Rollout.K3sMinor},
+	}
+	if m.Wish.Kind == plan.ForK3s && !m.Master {
+		m.Wish = plan.Wish{} // a worker restarts K3s without a lease, and this kind goes before all others
 	}
 	_, m.Leaves = s.State.Requests[id]
 	if r := s.State.Replacement; r != nil {

@@ -15,9 +15,6 @@ type Author struct {
 	Master, Coordinator bool
 }
 
-// maxReason bounds what a machine that is no master may write about itself, in bytes.
-const maxReason = 512
-
 // Check returns why the author may not make after of before, or nil. Whoever is root on one stolen worker must not
 // choose everybody's system: a worker only says that it restarts in its turn, and that it stays as it is.
 func Check(before, after State, by Author) error {
@@ -37,8 +34,11 @@ func Check(before, after State, by Author) error {
 	if by.Master {
 		return nil
 	}
-	if hold, held := after.Holds[by.ID]; held && len(hold.Reason) <= maxReason {
+	if hold, held := after.Holds[by.ID]; held && Truncate(hold.Reason, MaxReason) == hold.Reason {
 		own = Apply(own, Hold{ID: by.ID, Held: hold})
+	}
+	if size := own.holdsSize(); size > before.holdsSize() && size > maxOwnHolds {
+		return errors.New("too many nodes are held. Run `muster rollout resume NODE` for some of them")
 	}
 	expected, err := json.Marshal(own)
 	if err != nil {

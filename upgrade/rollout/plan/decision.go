@@ -65,13 +65,16 @@ type (
 	End struct{ ID string }
 	// Quarantine says that an image does not do on a model of hardware.
 	Quarantine struct{ Misfit }
-	// Fail notes what a machine did not stay with, or that one did after all: then the Failure is the zero value.
-	Fail struct {
-		Kind Kind
-		Failure
-	}
+	// Fail records that a node rolled back from an image or a configuration.
+	Fail struct{ Failure }
+	// Retry deletes a failure: the image or the configuration has worked since.
+	Retry struct{ Failure }
+	// Forget deletes the hold, failures, quarantine entries and halt that a removed node caused. A rollback that has
+	// begun continues.
+	Forget struct{ ID string }
 	// Halt stops the rollout until a person has looked. Who is away comes back, and nobody else begins.
-	Halt struct{ Reason string }
+	// By is the ID of the node that caused it.
+	Halt struct{ Reason, By string }
 )
 
 // Begin is the holder's own last word before it restarts. It restarts only after it has seen this
@@ -89,7 +92,10 @@ func (d Start) apply(s *State) {
 	if f := s.Follow; d.Origin != f.Tag && f.Reason == "" && f.Image.Digest != "" {
 		set(&s.Heard, f.Tag, f.Image.Digest) // a person knows better than a tag what the site is to run
 	}
-	s.Target, s.Staged, s.Halted, s.Undo = d.Target, false, "", false
+	s.Target, s.Staged, s.Halted, s.HaltedBy, s.Undo = d.Target, false, "", "", false
+	// Only a new target makes room in these lists: a worker's report must not push out that of another node.
+	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/2):]
+	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.Kind == ForRestart })
 	s.Past = append(s.Past, Past{Image: d.Target.Image, Origin: d.Origin, At: d.At})
 	s.Past = s.Past[max(0, len(s.Past)-maxPast):]
 }
@@ -100,7 +106,7 @@ func (d Hold) apply(s *State) { set(&s.Holds, d.ID, d.Held) }
 func (d Resume) apply(s *State) {
 	delete(s.Holds, d.ID)
 	if d.ID == "" {
-		s.Halted, s.Undo = "", false
+		s.Halted, s.HaltedBy, s.Undo = "", "", false
 	}
 }
 
@@ -119,20 +125,47 @@ func (d Grant) apply(s *State) {
 func (d End) apply(s *State) { delete(s.Leases, d.ID) }
 
 func (d Quarantine) apply(s *State) {
-	s.Quarantine = slices.DeleteFunc(s.Quarantine, func(m Misfit) bool { return m.Digest == d.Digest && m.Model == d.Model })
-	s.Quarantine = append(s.Quarantine, d.Misfit)
-	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine):]
+	known := slices.ContainsFunc(s.Quarantine, func(m Misfit) bool { return m.Digest == d.Digest && m.Model == d.Model })
+	if !known && len(s.Quarantine) < maxQuarantine {
+		d.Reason = Truncate(d.Reason, maxQuarantineReason)
+		s.Quarantine = append(s.Quarantine, d.Misfit)
+	}
 }
 
 func (d Fail) apply(s *State) {
-	if d.Digest == "" {
-		delete(s.Failed, d.Kind)
-		return
+	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool {
+		// A site has one current configuration, and a node one image that it tried last.
+		replaced := f.Kind == ForConfiguration || f.On == d.On || f.Digest == d.Digest
+		return f.Kind == d.Kind && replaced
+	})
+	if d.Kind == ForConfiguration || len(s.Failures) < maxFailures {
+		s.Failures = append(s.Failures, d.Failure)
 	}
-	set(&s.Failed, d.Kind, d.Failure)
 }
 
-func (d Halt) apply(s *State) { s.Halted = d.Reason }
+func (d Retry) apply(s *State) {
+	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f == d.Failure })
+}
+
+func (d Forget) apply(s *State) {
+	delete(s.Holds, d.ID)
+	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.On == d.ID })
+	s.Quarantine = slices.DeleteFunc(s.Quarantine, func(m Misfit) bool { return m.On == d.ID })
+	if s.HaltedBy == d.ID {
+		s.HaltedBy = ""
+		if !s.Undo {
+			s.Halted = ""
+		}
+	}
+}
+
+func (d Halt) apply(s *State) {
+	if s.Halted == "" {
+		s.Halted, s.HaltedBy = d.Reason, d.By
+	} else if s.HaltedBy != d.By {
+		s.HaltedBy = "" // removing the first node must not hide the second cause
+	}
+}
 
 func (d Begin) apply(s *State) {
 	if lease, has := s.Leases[d.ID]; has && lease.Fence == d.Fence {
@@ -170,6 +203,10 @@ func (Ready) Say(func(string) string) string {
 }
 func (d Halt) Say(func(string) string) string { return "the rollout halts: " + d.Reason }
 
+func (d Forget) Say(name func(string) string) string {
+	return "the holds and failures of " + name(d.ID) + " are deleted because it is no longer a member"
+}
+
 func (d Unquarantine) Say(func(string) string) string {
 	return d.Digest + " may be tried again"
 }
@@ -197,14 +234,18 @@ func (d Quarantine) Say(func(string) string) string {
 }
 
 func (d Fail) Say(name func(string) string) string {
-	what := "image"
-	if d.Kind == ForConfiguration {
-		what = string(d.Kind)
+	return fmt.Sprintf("%s did not stay with %s %s", name(d.On), d.subject(), d.Digest)
+}
+
+func (d Retry) Say(func(string) string) string {
+	return fmt.Sprintf("%s %s may be tried again", d.subject(), d.Digest)
+}
+
+func (f Failure) subject() string {
+	if f.Kind == ForConfiguration {
+		return "configuration"
 	}
-	if d.Digest == "" {
-		return "the " + what + " that a machine did not stay with may be tried again"
-	}
-	return fmt.Sprintf("%s did not stay with %s %s", name(d.On), what, d.Digest)
+	return "image"
 }
 
 func (d Begin) Say(name func(string) string) string { return name(d.ID) + " restarts" }

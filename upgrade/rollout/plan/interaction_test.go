@@ -120,7 +120,7 @@ func (s *script) run(words []string) error {
 	case "unfit":
 		s.unfit[s.images[one].Digest] = strings.Split(options["on"], ",")
 	case "configuration":
-		s.wanted = one
+		s.Configuration = one
 		_, s.spoilt[one] = options["bad"]
 	case "registry":
 		s.registry = one == "up"

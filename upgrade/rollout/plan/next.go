@@ -57,20 +57,42 @@ func (p *planner) decide(d Decision) {
 	p.State = Apply(p.State, d)
 }
 
-func (p *planner) halt(format string, args ...any) {
-	if p.State.Halted == "" {
-		p.decide(Halt{fmt.Sprintf(format, args...)})
+// halt stops the rollout because of a node.
+func (p *planner) halt(by *Machine, format string, args ...any) {
+	secondCause := p.State.HaltedBy != "" && p.State.HaltedBy != by.ID
+	if p.State.Halted == "" || secondCause {
+		p.decide(Halt{Reason: fmt.Sprintf(format, args...), By: by.ID})
 	}
 }
 
-// letGo takes holds out of the record that were over a day ago, and those of machines that are no members any more. Else
-// they would fill it, with the years. A day, for a clock may be wrong. The hold of the site stays: to resume that also
-// ends a halt.
+// hold keeps a node on its image. If the record has no room for that, it pauses the rollout: the node would otherwise
+// get one lease after another.
+func (p *planner) hold(m *Machine, held Held) {
+	hold := Hold{m.ID, held}
+	if Apply(p.State, hold).holdsSize() > maxHolds {
+		hold = Hold{Held: Held{Reason: "too many nodes are held. Resume or remove some, then run `muster rollout resume`"}}
+	}
+	p.decide(hold)
+}
+
+// letGo deletes what removed nodes have caused, and holds that expired a day ago: a clock may be wrong. The site's hold
+// stays, because resuming it also ends a halt.
 func (p *planner) letGo() {
-	for _, id := range slices.Sorted(maps.Keys(p.State.Holds)) {
+	causes := append(slices.Collect(maps.Keys(p.State.Holds)), p.State.HaltedBy)
+	for _, f := range p.State.Failures {
+		causes = append(causes, f.On)
+	}
+	for _, m := range p.State.Quarantine {
+		causes = append(causes, m.On)
+	}
+	slices.Sort(causes)
+	for _, id := range slices.Compact(causes) {
 		until := p.State.Holds[id].Until
-		over := !until.IsZero() && p.Now.Sub(until) >= 24*time.Hour
-		if id != "" && (over || p.machine(id) == nil) {
+		switch {
+		case id == "":
+		case p.machine(id) == nil:
+			p.decide(Forget{id})
+		case !until.IsZero() && p.Now.Sub(until) >= 24*time.Hour:
 			p.decide(Resume{id})
 		}
 	}
@@ -92,7 +114,7 @@ func (p *planner) follow(id string, lease Lease) {
 			p.decide(End{id})
 		}
 	case !held && p.lasts(m) >= backWithin:
-		p.halt("%s restarted into %s and is not well since: look at it. `muster node remove %s --yes` if it is lost; "+
+		p.halt(m, "%s restarted into %s and is not well since: look at it. `muster node remove %s --yes` if it is lost; "+
 			"`muster rollout pause %s` and `muster rollout resume` go on without it",
 			m.Name, lease.Image.Version, m.Name, m.Name)
 	}
@@ -110,7 +132,7 @@ func (p *planner) followGranted(m *Machine, lease Lease) {
 			reason += ": " + m.Problem
 		}
 		p.decide(End{m.ID})
-		p.decide(Hold{m.ID, Held{Reason: reason, Until: p.Now.Add(idleFor)}})
+		p.hold(m, Held{Reason: reason, Until: p.Now.Add(idleFor)})
 	}
 }
 
@@ -126,16 +148,16 @@ func (p *planner) fellBack(m *Machine, tried Image) {
 	next := "`muster rollout resume` goes on"
 	// Only the machine knows whether it was the image: it also falls back when it alone is not Ready (history S36).
 	if m.Refused == tried.Digest {
-		p.decide(Quarantine{Misfit{tried.Digest, m.Model, reason}})
+		p.decide(Quarantine{Misfit{tried.Digest, m.Model, reason, m.ID}})
 		next = "`muster rollout start` goes on with a mended image, `muster rollout resume` with this one on machines of other models"
 	}
 	switch {
 	case wanted.Digest != tried.Digest: // a newer target came meanwhile
 	case p.State.Undo: // or it would try again for ever
-		p.decide(Hold{m.ID, Held{Reason: reason}})
+		p.hold(m, Held{Reason: reason})
 	default:
-		p.halt("%s%s. %s, `muster rollout undo` takes back who has moved", reason, why, next)
-		if p.State.Target.UndoOnFailure {
+		p.halt(m, "%s%s. %s, `muster rollout undo` takes back who has moved", reason, why, next)
+		if p.State.Target.UndoOnFailure && !m.Untrusted {
 			p.decide(Undo{})
 		}
 	}
@@ -155,12 +177,12 @@ func (p *planner) stage() {
 			return
 		}
 		if _, serves := p.State.Target.On(m.Platform); m.Master && !serves && m.Runs.Minor > 0 && p.State.Target.Minor > m.Runs.Minor {
-			p.halt("%s has nothing for %s, a master with another processor (%s), and no worker may run a newer K3s than its 1.%d: "+
+			p.halt(m, "%s has nothing for %s, a master with another processor (%s), and no worker may run a newer K3s than its 1.%d: "+
 				"start an image for both", p.State.Target.Version, m.Name, m.Platform, m.Runs.Minor)
 			return
 		}
 		if m.Master && step != Stays && m.Runs.Minor > 0 && image.Minor > p.newestK3s()+1 {
-			p.halt("%s has K3s 1.%d, and the masters run 1.%d: start an image with K3s 1.%d first",
+			p.halt(m, "%s has K3s 1.%d, and the masters run 1.%d: start an image with K3s 1.%d first",
 				image.Version, image.Minor, m.Runs.Minor, m.Runs.Minor+1)
 			return
 		}
@@ -175,11 +197,11 @@ func (p *planner) stage() {
 // model would find the same, so nobody begins.
 func (p *planner) refused(m *Machine, image Image) {
 	reason := fmt.Sprintf("%s does not take %s", m.Name, image.Version)
-	p.decide(Quarantine{Misfit{image.Digest, m.Model, reason}})
+	p.decide(Quarantine{Misfit{image.Digest, m.Model, reason, m.ID}})
 	if m.Problem != "" {
 		reason += ": " + m.Problem
 	}
-	p.halt("%s. It has not restarted. `muster rollout start` goes on with a mended image, `muster rollout resume` with this one on machines of other models", reason)
+	p.halt(m, "%s. It has not restarted. `muster rollout start` goes on with a mended image, `muster rollout resume` with this one on machines of other models", reason)
 }
 
 // newestK3s returns the minor version of the newest K3s on a master.

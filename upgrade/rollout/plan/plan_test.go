@@ -126,7 +126,7 @@ func TestTheRecordOfALargeSiteFitsIntoTheLedger(t *testing.T) {
 		MaxUnavailable: Share{Percent: 100},
 	}})
 	most := 0
-	for most < mostAway {
+	for most < maxLeases {
 		s.minute()
 		require.Less(t, s.lapsed, time.Hour)
 		most = max(most, len(s.State.Leases))
@@ -139,7 +139,7 @@ func TestTheRecordOfALargeSiteFitsIntoTheLedger(t *testing.T) {
 func TestWhatIsOverLeavesTheRecord(t *testing.T) {
 	s := newSimulation(1, 3, Image{Digest: "v1", Version: "v1"})
 	s.commit(
-		Hold{"", Held{Reason: "the weekend", Until: s.Now.Add(time.Minute)}}, Halt{"somebody has to look"},
+		Hold{"", Held{Reason: "the weekend", Until: s.Now.Add(time.Minute)}}, Halt{Reason: "somebody has to look"},
 		Hold{"w1", Held{Reason: "it was removed later"}}, Hold{"w2", Held{Reason: "it was idle", Until: s.Now.Add(time.Minute)}},
 		Hold{"w3", Held{Reason: "somebody holds it"}},
 	)
@@ -150,12 +150,4 @@ func TestWhatIsOverLeavesTheRecord(t *testing.T) {
 	s.minute()
 	require.Equal(t, []string{"", "w3"}, slices.Sorted(maps.Keys(s.State.Holds)))
 	require.Equal(t, "somebody has to look", s.State.Halted)
-
-	for i := range 100 {
-		bad := Misfit{Digest: fmt.Sprint("v", i/2), Model: "nuc", Reason: fmt.Sprint("try ", i)}
-		s.commit(Quarantine{bad})
-		require.Equal(t, bad, s.State.Quarantine[len(s.State.Quarantine)-1])
-	}
-	require.Len(t, s.State.Quarantine, maxQuarantine)
-	require.Equal(t, Misfit{Digest: "v48", Model: "nuc", Reason: "try 97"}, s.State.Quarantine[maxQuarantine-2], "each is there once")
 }

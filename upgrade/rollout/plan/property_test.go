@@ -80,9 +80,9 @@ func (h *history) check(t *rapid.T, d Decision) {
 }
 
 func (h *history) checkBegin(t *rapid.T, b *box, lease Lease) {
-	if lease.Kind == ForConfiguration && lease.Image.Digest == h.wanted {
+	if lease.Kind == ForConfiguration && lease.Image.Digest == h.Configuration {
 		h.tries[b.ID] = true
-		require.True(t, !h.spoilt[h.wanted] || len(h.tries) == 1, "%s takes what another machine did not stay with", b.ID)
+		require.True(t, !h.spoilt[h.Configuration] || len(h.tries) == 1, "%s takes what another machine did not stay with", b.ID)
 	}
 	image := lease.Image
 	require.True(t, lease.Kind != ForTarget || b.Staged == image.Digest || b.Before.Digest == image.Digest,
@@ -206,8 +206,8 @@ func (h *history) reconfigure(t *rapid.T) {
 
 // configure is an admin who gives the site another configuration, good or bad.
 func (h *history) configure(t *rapid.T) {
-	h.wanted = fmt.Sprint("configuration ", h.commits)
-	h.spoilt[h.wanted] = rapid.Bool().Draw(t, "bad")
+	h.Configuration = fmt.Sprint("configuration ", h.commits)
+	h.spoilt[h.Configuration] = rapid.Bool().Draw(t, "bad")
 	h.tries = map[string]bool{}
 }
 
@@ -273,7 +273,7 @@ func (h *history) settle(t *rapid.T) {
 		}
 	}
 	clear(h.bad)
-	h.wanted, h.tries = "the last", map[string]bool{}
+	h.Configuration, h.tries = "the last", map[string]bool{}
 	h.pass(t, 60) // whoever is away comes back
 	newest := 0
 	for _, b := range h.boxes {

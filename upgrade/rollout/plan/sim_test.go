@@ -19,8 +19,7 @@ type simulation struct {
 	bad map[string][]string
 	// unfit are images that machines of these models refuse before their turn.
 	unfit map[string][]string
-	// wanted is the revision of the site's configuration. With those in spoilt no machine gets well.
-	wanted string
+	// With the configurations in spoilt no machine gets well.
 	spoilt map[string]bool
 	// onCommit is called with every decision, before it is applied.
 	onCommit func(Decision)
@@ -150,8 +149,8 @@ func (s *simulation) live(b *box) {
 	}
 	if free := b.Wish.Kind == "" || b.Wish.Kind == ForConfiguration; free {
 		b.Wish = Wish{}
-		if b.Configuration != s.wanted && b.refuses != s.wanted {
-			b.Wish = Wish{Kind: ForConfiguration, Image: s.wanted}
+		if b.Configuration != s.Configuration && b.refuses != s.Configuration {
+			b.Wish = Wish{Kind: ForConfiguration, Image: s.Configuration}
 		}
 	}
 	if lease, has := s.State.Leases[b.ID]; has && lease.Kind != ForTarget {

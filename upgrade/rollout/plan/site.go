@@ -15,6 +15,8 @@ type Site struct {
 	// Busy says in a sentence why nobody may restart now, such as that a master is being replaced; "" if nothing speaks
 	// against it.
 	Busy string
+	// Configuration is the ID of the revision that all nodes are to take, or empty.
+	Configuration string
 	// Watch is the coordinator's measure of time.
 	Watch Watch
 	// Now is the wall clock's time. Only windows and the ends of holds ask for it.
@@ -27,7 +29,10 @@ type Site struct {
 type Machine struct {
 	ID, Name string
 	Master   bool
-	Labels   map[string]string
+	// Untrusted is set for a worker that has shown nothing but the site's token. It can halt a rollout, but it cannot
+	// roll back the other nodes.
+	Untrusted bool
+	Labels    map[string]string
 	// Model is its hardware's: an image may be bad on one and good on the others. Platform is its processor's, as in
 	// Image.Platforms.
 	Model, Platform string

@@ -25,9 +25,9 @@ type State struct {
 	Leases map[string]Lease `json:"leases,omitempty"`
 	// Fence is that of the last lease.
 	Fence uint64 `json:"fence,omitempty"`
-	// Failed is what a machine tried because somebody asked it to, and did not stay with, by the kind of its turn. Others
-	// leave it alone.
-	Failed map[Kind]Failure `json:"failed,omitempty"`
+	// Failures are the images and configurations that nodes rolled back from outside of a rollout. Other nodes do not
+	// try them.
+	Failures []Failure `json:"failures,omitempty"`
 
 	// Holds are the machines that a person, or an idle turn, keeps from moving, by their IDs. The one of ""
 	// holds the whole site.
@@ -36,6 +36,8 @@ type State struct {
 	Quarantine []Misfit `json:"quarantine,omitempty"`
 	// Halted says why the rollout has stopped by itself, "" while it goes on.
 	Halted string `json:"halted,omitempty"`
+	// HaltedBy is the ID of the node that caused the halt. It is empty if several did.
+	HaltedBy string `json:"halted_by,omitempty"`
 	// Undo says that the machines that run the target go back to what they ran before.
 	Undo bool `json:"undo,omitempty"`
 }
@@ -47,13 +49,6 @@ type Past struct {
 	// At is the time on the wall where it was given.
 	At time.Time `json:"at"`
 }
-
-// maxPast is how many targets are remembered, and maxQuarantine how many images on a model. A machine that has found an
-// image bad refuses it all the same.
-const (
-	maxPast       = 10
-	maxQuarantine = 32
-)
 
 // Kind is what a machine has its turn for.
 type Kind string
@@ -82,8 +77,19 @@ func (l Lease) equal(other Lease) bool { return reflect.DeepEqual(l, other) }
 
 // Failure is an image, or a configuration, that a machine did not stay with.
 type Failure struct {
+	Kind   Kind   `json:"kind"`
 	Digest string `json:"digest"`
 	On     string `json:"on"` // the machine's ID
+}
+
+// Failure returns the recorded failure of an image or a configuration, or the zero value if there is none.
+func (s State) Failure(kind Kind, digest string) Failure {
+	for _, f := range s.Failures {
+		if f.Kind == kind && f.Digest == digest {
+			return f
+		}
+	}
+	return Failure{}
 }
 
 // Held says why a machine, or the site, does not move, and until when; the zero time is until somebody resumes it.
@@ -97,12 +103,13 @@ type Misfit struct {
 	Digest string `json:"digest"`
 	Model  string `json:"model"`
 	Reason string `json:"reason"`
+	On     string `json:"on"` // ID of the node that reported it
 }
 
 func (s State) clone() State {
 	s.Heard, s.Leases = maps.Clone(s.Heard), maps.Clone(s.Leases)
 	s.Holds, s.Quarantine = maps.Clone(s.Holds), slices.Clone(s.Quarantine)
-	s.Past, s.Failed = slices.Clone(s.Past), maps.Clone(s.Failed)
+	s.Past, s.Failures = slices.Clone(s.Past), slices.Clone(s.Failures)
 	return s
 }
 

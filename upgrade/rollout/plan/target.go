@@ -90,11 +90,7 @@ func (s Selector) picks(m *Machine) bool {
 }
 
 // Share is a number of workers, or a part of all workers of the site. At least one may always be away,
-// or nothing would move, and never more than mostAway.
+// or nothing would move, and never more than maxLeases.
 type Share struct{ Count, Percent int }
 
-// mostAway is how many leases the record has room for. One takes 300 bytes, and the ledger refuses a record of more than
-// 64 KiB: in a site of a thousand machines nobody would get a turn any more.
-const mostAway = 100
-
-func (s Share) of(workers int) int { return min(max(1, s.Count, workers*s.Percent/100), mostAway) }
+func (s Share) of(workers int) int { return min(max(1, s.Count, workers*s.Percent/100), maxLeases) }

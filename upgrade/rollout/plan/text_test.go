@@ -19,7 +19,8 @@ func TestAStateIsReadAsItWasWritten(t *testing.T) {
 			DrainTimeout: -1,
 		},
 		Origin: "command line", Revision: "1", At: time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC),
-	}, Grant{ID: "a", Image: image}, Begin{"a", 1}, Hold{"b", Held{Reason: "spare"}}, Quarantine{Misfit{"sha256:33", "pi", "bad"}},
+	}, Grant{ID: "a", Image: image}, Begin{"a", 1}, Hold{"b", Held{Reason: "spare"}},
+		Quarantine{Misfit{"sha256:33", "pi", "bad", "c"}},
 		Heed{Follow{Tag: stable, Image: image, Sequence: 3, Begins: time.Date(2026, 12, 24, 2, 0, 0, 0, time.UTC)}})
 	text, err := json.Marshal(state)
 	require.NoError(t, err)

@@ -18,6 +18,18 @@ type Wish struct {
 	Force bool   `json:"force,omitempty"`
 }
 
+// Validated returns the wish as the coordinator may copy it into a lease, or the zero value if it is of no known kind.
+func (w Wish) Validated() Wish {
+	switch w.Kind {
+	case ForRestart, ForConfiguration:
+		w.Image = Truncate(w.Image, MaxDigest)
+		return w
+	case ForK3s:
+		return Wish{Kind: ForK3s}
+	}
+	return Wish{}
+}
+
 // IsOfWish tells whether a decision is about a restart that a machine asked for, and not about the rollout.
 func (s State) IsOfWish(d Decision) bool {
 	switch d := d.(type) {
@@ -25,7 +37,7 @@ func (s State) IsOfWish(d Decision) bool {
 		return d.Kind != ForTarget
 	case End:
 		return s.Leases[d.ID].Kind != ForTarget
-	case Fail:
+	case Fail, Retry:
 		return true
 	}
 	return false
@@ -74,11 +86,24 @@ func (p *planner) followWish(id string, lease Lease) {
 	case m.Back != lease.Fence && !p.goOnWithout(m, lease):
 		return
 	case tried != "" && (m.has(lease.Kind) != tried || m.Back != lease.Fence):
-		p.decide(Fail{lease.Kind, Failure{Digest: tried, On: id}})
-	case tried != "" && tried == p.State.Failed[lease.Kind].Digest:
-		p.decide(Fail{Kind: lease.Kind}) // it was not the image
+		p.recordFailure(Failure{Kind: lease.Kind, Digest: tried, On: id})
+	case tried != "":
+		// It was not the image's fault. A worker's success cancels only its own failure.
+		if f := p.State.Failure(lease.Kind, tried); f.On != "" && (f.On == id || m.Master) {
+			p.decide(Retry{f})
+		}
 	}
 	p.decide(End{id})
+}
+
+// recordFailure keeps other nodes from trying what failed. It never replaces another node's failure that still applies.
+func (p *planner) recordFailure(f Failure) {
+	if f.Kind == ForConfiguration && f.Digest != p.Configuration {
+		return // no other node is about to try it
+	}
+	if earlier := p.State.Failure(f.Kind, f.Digest); earlier.On == "" || p.came(earlier) {
+		p.decide(Fail{f})
+	}
 }
 
 // has returns what a machine runs of that which turns of a kind try.
@@ -145,7 +170,7 @@ func (p *planner) grantWish() {
 // wishObjection says why a machine that asks for a restart cannot be spared now, whoever has a turn for a wish; "" if it
 // can.
 func (s *Site) wishObjection(m *Machine) string {
-	failed := s.State.Failed[m.Wish.Kind]
+	failed := s.State.Failure(m.Wish.Kind, m.Wish.Image)
 	switch joins := m.Wish.Kind == ForK3s && m.Joins; { // with a wrong setting it would never be done
 	case joins:
 	case s.Busy != "":
@@ -154,7 +179,7 @@ func (s *Site) wishObjection(m *Machine) string {
 		return s.masterMoves().Name + " has its turn in the rollout, and nobody else goes meanwhile (`muster rollout status`)"
 	}
 	switch {
-	case m.Wish.Image == "" || m.Wish.Image != failed.Digest || m.Wish.Force || s.came(m.Wish.Kind, failed):
+	case failed.On == "" || m.Wish.Force || s.came(failed):
 	case m.Wish.Kind == ForConfiguration:
 		return fmt.Sprintf("%s took the same configuration and did not stay with it: `muster config status` says why", s.Name(failed.On))
 	default:
@@ -187,9 +212,9 @@ func (s *Site) masterMoves() *Machine {
 }
 
 // came tells whether a machine has what it did not stay with after all, and is well: it was only late.
-func (s *Site) came(kind Kind, f Failure) bool {
+func (s *Site) came(f Failure) bool {
 	m := s.machine(f.On)
-	return m != nil && m.Alive && m.Well > 0 && m.has(kind) == f.Digest
+	return m != nil && m.Alive && m.Well > 0 && m.has(f.Kind) == f.Digest
 }
 
 // Why says what a machine waits for that asks for a restart, "" if only for the coordinator.

@@ -50,7 +50,7 @@ func leaves(m *Machine)            { m.Leaves = true }
 func back(f uint64) func(*Machine) { return func(m *Machine) { m.Back = f } }
 func on(v string) func(*Machine)   { return func(m *Machine) { m.Runs.Digest = v } }
 func replaced(s *Site)             { s.Busy = "M2 is being replaced" }
-func failed(s *Site)               { set(&s.State.Failed, ForRestart, Failure{Digest: "v2", On: "w1"}) }
+func failed(s *Site)               { s.State.Failures = []Failure{{ForRestart, "v2", "w1"}} }
 
 // said is what Next decides, in sentences.
 func said(s Site) string {
@@ -127,7 +127,7 @@ func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
 		{"or when it was only late", wishes(failed, machine("w1", on("v2")), machine("w2", upgraded)), "W2 may restart", ""},
 		{
 			"and when it stays with it, everybody does", wishes(intoV2, failed, machine("w1", on("v2"), back(3))),
-			"the image that a machine did not stay with may be tried again; W1's turn is over", notWell,
+			"image v2 may be tried again; W1's turn is over", notWell,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
