@@ -31,7 +31,7 @@ var mayImport = map[string][]string{
 	"cmd/muster": {
 		"node", "node/api", "node/guest", "node/images", "node/remote", "node/ui", "node/machine", "node/config", "node/config/steps",
 		"node/config/trial", "node/fetch", "node/k3s", "node/k3s/release", "node/memory", "node/support", "node/config/datasource", "p2p/pairing",
-		"p2p/token", "p2p/witness", "node/fetch/fetchtest",
+		"p2p/token", "p2p/witness", "p2p/ledger/generations", "node/fetch/fetchtest",
 		"deploy", "deploy/installer", "deploy/libvirt", "deploy/netboot", "deploy/takeover", "deploy/trial", "e2e/lab",
 		"roles", "upgrade", "upgrade/boot", "upgrade/image", "upgrade/persistent", "upgrade/rollout/plan", "upgrade/sandbox",
 		"upgrade/unlock", // beside a witness
@@ -53,19 +53,21 @@ var mayImport = map[string][]string{
 	"p2p/membership": {
 		"p2p", "p2p/facts", "p2p/identity", "p2p/identity/identitytest", "p2p/notify", "p2p/token", "p2p/wire",
 	},
-	"p2p/pairing":            {"p2p", "p2p/discovery", "p2p/door", "p2p/identity", "p2p/wire"},
-	"p2p/witness":            {"p2p/door"},
-	"p2p/founding":           {"roles", "p2p", "p2p/identity", "p2p/wire"}, // the genesis record is one of the site's
-	"p2p/ledger/decisions":   {"roles", "p2p/wire"},
-	"p2p/ledger/secrets":     {"roles", "p2p/identity", "p2p/ledger/decisions"},
-	"p2p/ledger/generations": {},
+	"p2p/pairing":               {"p2p", "p2p/discovery", "p2p/door", "p2p/identity", "p2p/wire"},
+	"p2p/witness":               {"p2p/door"},
+	"p2p/founding":              {"roles", "p2p", "p2p/identity", "p2p/wire"}, // the genesis record is one of the site's
+	"p2p/founding/foundingtest": {"p2p/founding", "p2p/identity"},
+	"p2p/memnet":                {"p2p", "p2p/identity", "p2p/notify"},
+	"p2p/ledger/decisions":      {"roles", "p2p/wire"},
+	"p2p/ledger/secrets":        {"roles", "p2p/identity", "p2p/ledger/decisions"},
+	"p2p/ledger/generations":    {},
 	"p2p/ledger/replica": {
 		"p2p/ledger/decisions", "p2p/ledger/generations", "p2p/wire", "p2p/notify",
 	},
 	"p2p/ledger": { // it begins with what a founding came to; records are roles's
 		"roles", "p2p", "p2p/founding", "p2p/identity", "p2p/ledger/decisions", "p2p/ledger/generations",
 		"p2p/ledger/replica", "p2p/ledger/secrets", "p2p/ledger/storage", "p2p/ledger/voter", "p2p/wire",
-		"p2p/notify", "p2p/token", "p2p/witness",
+		"p2p/notify", "p2p/token", "p2p/witness", "p2p/memnet", "p2p/founding/foundingtest",
 	},
 	"p2p/ledger/voter": {
 		"p2p", "p2p/identity", "p2p/identity/identitytest", "p2p/ledger/decisions", "p2p/ledger/generations",
@@ -115,7 +117,7 @@ var mayImport = map[string][]string{
 	"node/operator": {
 		"node/config", "node/config/trial",
 		"node/api", "node/site", "node/site/sitetest", "node/cluster", "node/network", "roles", "roles/planner",
-		"upgrade/rollout/plan", "p2p/ledger", "p2p/ledger/decisions", "node/k3s", "node/k3s/release",
+		"upgrade/rollout/plan", "p2p/ledger", "p2p/ledger/decisions", "p2p/ledger/generations", "node/k3s", "node/k3s/release",
 		"node/k3s/snapshot",
 	},
 	"node/target": {
@@ -184,6 +186,11 @@ var mayImport = map[string][]string{
 	"deploy/monitoring": {"node/api", "node/metrics", "upgrade/rollout/plan"},       // rules and dashboard; its test looks for what they ask
 	"deploy/os":         {},                                                         // scripts; its test looks at what they make
 
+	"e2e/adversary": {
+		"node/api", "node/cluster", "node/network", "node/operator", "node/site", "roles", "upgrade/rollout/plan", "p2p",
+		"p2p/facts", "p2p/founding", "p2p/founding/foundingtest", "p2p/identity", "p2p/ledger", "p2p/ledger/decisions",
+		"p2p/ledger/replica", "p2p/membership", "p2p/memnet", "p2p/notify", "p2p/token",
+	},
 	"e2e/attack": {
 		"p2p", "p2p/address", "p2p/discovery", "p2p/identity", "p2p/ledger/generations", "p2p/wire", "p2p/token",
 	},

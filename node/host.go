@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"sync"
 	"syscall"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -35,7 +36,7 @@ func (a *Agent) openHost() error {
 	}
 	a.ledgerConfig = ledger.Config{
 		Dir: a.path("ledger"), Identity: a.identity, Host: host, Log: a.log,
-		Admit: a.sites.Admit,
+		Admit: a.sites.Admit, SSHKeys: sync.OnceValue(a.opts.Config.Stages().AdminKeys),
 	}
 	a.host = host
 	a.hosted.Store(host)

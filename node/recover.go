@@ -45,22 +45,15 @@ func (p *place) recoverFrom(
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoverTimeout)
 	defer cancel()
 	var next ledger.Site
-	outcome, err := m.succeed(ctx, func(cfg ledger.Config) (err error) {
-		next, err = ledger.Recover(cfg, do.From, do.Highest, do.Record, do.Changes)
+	err = m.reopen(ctx, func(cfg ledger.Config) (err error) {
+		next, err = ledger.Recover(cfg, do)
 		return err
 	})
 	if err != nil {
 		return plan, err
 	}
-	select {
-	case err = <-outcome:
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
-	if err != nil {
-		return plan, err
-	}
 	plan.Done, plan.Generation = true, generations.Spell(next.Generation)
+	plan.Statement = generations.Statement{Site: next, Node: string(m.self())}.String()
 	m.agent.log.Warn("the ledger was recovered", "site", next.ID, "reason", "somebody asked for it here")
 	m.agent.events.add("recovery", "generation "+plan.Generation+" begins on this node",
 		fmt.Sprintf("from decision %d; %d masters given up", plan.Index, len(plan.Lost)))
@@ -97,12 +90,11 @@ func (m *member) connectAll(ctx context.Context) {
 // planRecovery asks everybody in reach what they have of the decisions, and makes the plan.
 func (m *member) planRecovery(
 	ctx context.Context, ask api.RecoveryRequest, found *cluster.Found,
-) (api.RecoveryPlan, cluster.RecoveryOrder, error) {
+) (api.RecoveryPlan, ledger.RecoveryOrder, error) {
 	a := m.agent
 	m.connectAll(ctx)
-	sightings := m.ledger.Survey(ctx)
 	in := cluster.RecoveryInput{
-		Self: a.identity.ID(), Status: m.ledger.Status(), Sightings: sightings, LoseNewer: ask.LoseNewer,
+		Self: a.identity.ID(), Status: m.ledger.Status(), Sightings: m.ledger.Survey(ctx), LoseNewer: ask.LoseNewer,
 		Own: m.ledger.View(), Serving: a.cluster.Serves(ctx), Voters: site.EtcdVoters(m.k3s.Data.Etcd()),
 		KnownCA: k3s.KnownCAHash(), Damaged: a.distro.State().Datastore.Damaged != "", Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
 		Found: found, Behind: m.third.Behind(), HadAll: cluster.EtcdHadAll(a.opts.StateDir),
@@ -112,6 +104,7 @@ func (m *member) planRecovery(
 			in.Facts[f.ID] = facts
 		}
 	}
+	in.DropUnapproved()
 	source := in.Source()
 	var err error
 	if source == in.Self {
@@ -120,14 +113,14 @@ func (m *member) planRecovery(
 		in.From, err = ledger.FetchCopy(ctx, a.host, source, m.ledger.Site())
 	}
 	if err != nil {
-		return api.RecoveryPlan{}, cluster.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
+		return api.RecoveryPlan{}, ledger.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
 	}
 	if in.State, err = roles.ReadState(in.From.View()); err != nil {
-		return api.RecoveryPlan{}, cluster.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
+		return api.RecoveryPlan{}, ledger.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
 	}
 	// Once ctx has ended nobody seems to answer, and nothing would speak against a recovery.
 	if err := ctx.Err(); err != nil {
-		return api.RecoveryPlan{}, cluster.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
+		return api.RecoveryPlan{}, ledger.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
 	}
 	plan := in.Plan()
 	order, err := in.Order(plan)

@@ -129,6 +129,9 @@ func (v *view) rows() []api.Node {
 			Slot: f.Slot, Image: f.Image, ImageVersion: f.ImageVersion, Reason: f.Reason, Path: api.PathSelf,
 			LastSeen: time.Now().UTC(),
 		}
+		if member, enrolled := state.Member(node); enrolled {
+			r.Unapproved = !state.Trusts(member)
+		}
 		if address, ok := state.Addresses[node]; ok {
 			r.Address = address.String()
 		}

@@ -32,13 +32,18 @@ func (m *member) succeed(ctx context.Context, do func(ledger.Config) error) (<-c
 	}
 }
 
-// succeedSoon is succeed for a controller, which is called again.
-func (m *member) succeedSoon(ctx context.Context, do func(ledger.Config) error) error {
-	_, err := m.succeed(ctx, do)
-	if errors.Is(err, errBusy) || ctx.Err() != nil {
-		return nil
+// reopen is succeed that waits for the outcome. A controller does not get one: its context ends first.
+func (m *member) reopen(ctx context.Context, do func(ledger.Config) error) error {
+	outcome, err := m.succeed(ctx, do)
+	if err != nil {
+		return err
 	}
-	return err
+	select {
+	case err := <-outcome:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // moveTimeout is for K3s to stop.

@@ -112,6 +112,7 @@ master's datastore. That worker becomes the master. It reads the copies' key
 	asJSON := output(c)
 	c.Flags().BoolVar(&asked.Yes, "yes", false, "do it; without, only say what would happen")
 	c.Flags().BoolVar(&asked.Cancel, "cancel", false, "call off the restore that is under way")
+	c.Flags().BoolVar(&asked.LoseNewer, "lose-newer", false, "if the only master is lost: "+loseNewerUsage)
 	timeout := c.Flags().Duration("timeout", 15*time.Minute, "how long to wait until it is done; 0 asks and returns")
 	c.MarkFlagsMutuallyExclusive("yes", "cancel")
 	c.RunE = func(c *cobra.Command, args []string) error {

@@ -40,6 +40,7 @@ old one is a worker when it is back. Refused (exit 4) when it would cost the maj
 or when no live worker may take the place.`,
 			Example: "  muster node replace kiosk-2 --yes",
 		}, roles.RequestReplace)),
+		newNodeApproveCommand(),
 		elsewhere(newNodeRevokeCommand()),
 		newRecoveryKeyCommand(),
 	)

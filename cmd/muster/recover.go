@@ -10,6 +10,8 @@ import (
 	"github.com/muster-edge/muster/node/api"
 )
 
+const loseNewerUsage = "go on although a node out of reach, or a worker alone, has newer decisions"
+
 func newLedgerRecoverCommand() *cobra.Command {
 	var asked api.RecoveryRequest
 	c := &cobra.Command{
@@ -21,8 +23,9 @@ the missing ones come back, decisions resume by themselves: start them.
 If they never will, run this on a master that is left, or, when none is, on any
 node. It asks every node in reach, takes the newest copy of the decisions, and
 shows what it would do. With --yes it begins a new generation of the site, in
-which this node decides alone. Nodes in reach follow it by themselves; a lost
-master that returns gives way to it, and wipes its Kubernetes data.
+which this node decides alone. If this node is a master, the others follow it by
+themselves. If it is a worker, they follow after ` + "`muster ledger confirm`" + `. A lost
+master that returns follows in the same way, and wipes its Kubernetes data.
 
 If no master is left, Kubernetes begins empty. A site with one master has copies of
 its data on another machine: ` + "`muster cluster restore`" + ` there loses less.
@@ -33,8 +36,7 @@ seen somewhere. A power cut leaves either the old generation or the new one.`,
 	}
 	asJSON := output(c)
 	c.Flags().BoolVar(&asked.Yes, "yes", false, "do it")
-	c.Flags().BoolVar(&asked.LoseNewer, "lose-newer", false,
-		"go on although a node out of reach, or a worker alone, has newer decisions")
+	c.Flags().BoolVar(&asked.LoseNewer, "lose-newer", false, loseNewerUsage)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		fmt.Fprintln(c.ErrOrStderr(),
 			"Asking every node in reach for its copy of the decisions; this may take a minute.")

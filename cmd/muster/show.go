@@ -119,6 +119,6 @@ func newLedgerCommand() *cobra.Command {
 		}
 		return api.Ask(ctx, c, api.GetLedger, prefix)
 	}, api.WriteLedger)
-	parent.AddCommand(get, newLedgerRecoverCommand())
+	parent.AddCommand(get, newLedgerRecoverCommand(), newLedgerConfirmCommand())
 	return parent
 }

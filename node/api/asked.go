@@ -130,6 +130,10 @@ type RecoveryPlan struct {
 	// Refused says what speaks against it; empty when nothing does.
 	Refused []string `json:"refused"`
 	Done    bool     `json:"done"`
+	// NeedsConfirmation reports that Node is a worker, whose generation other nodes follow only once it is confirmed.
+	NeedsConfirmation bool `json:"needs_confirmation"`
+	// Statement is the text that a confirmation signs, once the recovery is done.
+	Statement string `json:"statement,omitempty"`
 }
 
 // RecoveryCopy is one copy that was found.

@@ -34,6 +34,7 @@ var (
 	GetOperators = look[None, []Operator]("GET /v1/operators", roles.RightViewer)
 	GetConfig    = look[None, Configuration]("GET /v1/configuration", roles.RightViewer)
 	GetFigures   = look[None, Figures]("GET /v1/figures", roles.RightViewer)
+	GetRecovery  = look[None, Recovery]("GET /v1/ledger/recovery", roles.RightViewer)
 	GetMetrics   = look[None, Metrics]("GET /metrics", roles.RightViewer)
 
 	// The certificate says who somebody is. What the role allows in Kubernetes is said there (cluster.Rights).
@@ -62,6 +63,8 @@ var (
 	GetToken        = deed[None, string]("GET /v1/token", roles.RightAdmin)
 	RotateToken     = deed[None, string]("POST /v1/token", roles.RightAdmin)
 	Revoke          = deed[Revocation, Revoked]("POST /v1/revoke", roles.RightAdmin)
+	ApproveNode     = deed[ApprovalRequest, Approval]("POST /v1/approvals", roles.RightAdmin)
+	ConfirmRecovery = deed[Confirmation, None]("POST /v1/ledger/confirmation", roles.RightAdmin)
 	MergeSite       = deed[MergeRequest, MergePlan]("POST /v1/site/merge", roles.RightAdmin)
 	RestoreSnapshot = deed[RestoreRequest, Restore]("POST /v1/restore", roles.RightAdmin)
 	GetSnapshotKey  = deed[None, SnapshotKey]("GET /v1/snapshots/key", roles.RightAdmin)
@@ -78,7 +81,8 @@ var (
 	GetKubeconfig = deed[None, string]("GET /v1/kubeconfig", onTheMachine)
 	// While a majority is lost nobody can be taken out: an operator's key that was stolen must not choose which copy of
 	// the decisions the site goes on with.
-	RecoverLedger = deed[RecoveryRequest, RecoveryPlan]("POST /v1/ledger/recover", onTheMachine)
+	RecoverLedger  = deed[RecoveryRequest, RecoveryPlan]("POST /v1/ledger/recover", onTheMachine)
+	FollowRecovery = deed[FollowRequest, Recovery]("POST /v1/ledger/follow", onTheMachine)
 	// A machine that has no site has no operators.
 	AbandonSite = deed[AbandonRequest, AbandonPlan]("POST /v1/site/abandon", onTheMachine)
 )

@@ -56,8 +56,12 @@ func WriteNodes(w io.Writer, nodes []Node) error {
 		header = append(header, "IMAGE")
 	}
 	return WriteTable(w, append(header, "REASON"), nodes, func(n Node) []string {
+		role := string(n.Role)
+		if n.Unapproved {
+			role = cmp.Or(role, "none") + ",unapproved"
+		}
 		row := []string{
-			cmp.Or(n.Hostname, n.ID), string(n.Role), n.Address, string(n.Path), string(n.Phase), YesNo(n.Ready),
+			cmp.Or(n.Hostname, n.ID), role, n.Address, string(n.Path), string(n.Phase), YesNo(n.Ready),
 			n.K3sVersion, n.Version,
 		}
 		if images {
@@ -286,11 +290,20 @@ func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 	b.list(p.Loses)
 	b.line("")
 	switch {
+	case p.Done && p.NeedsConfirmation:
+		b.line("This node is now the master. It was a worker, so the other nodes follow it only after you confirm the")
+		b.line("recovery. Run one of these:\n")
+		b.line("  On an admin's laptop:\n    muster --site SITE ledger confirm %s", p.Node)
+		b.line("  With an SSH key of the cloud-config:\n    %s", sshConfirmation(p.Statement, p.Node))
+		b.line("  As root on each of the other nodes:\n    muster ledger confirm %s", p.Node)
 	case p.Done:
 		b.line("Done. `muster why` says what the site still waits for.")
 	case len(p.Refused) > 0:
 		b.line("Refused, nothing was changed:")
 		b.list(p.Refused)
+	case p.NeedsConfirmation:
+		b.line("Nothing was changed. Add --yes to do this. This node is a worker, so you will have to confirm the recovery")
+		b.line("afterwards: see `muster ledger confirm --help`.")
 	default:
 		b.line("Nothing was changed. Add --yes to do this.")
 	}

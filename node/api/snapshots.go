@@ -36,6 +36,8 @@ type RestoreRequest struct {
 	// Yes does it; else only the plan is made. Cancel calls off the restore that is under way.
 	Yes    bool `json:"yes"`
 	Cancel bool `json:"cancel,omitempty"`
+	// LoseNewer is [RecoveryRequest.LoseNewer], for a site whose only master is lost.
+	LoseNewer bool `json:"lose_newer,omitempty"`
 }
 
 // Restore is what that comes to, or how far it has come.

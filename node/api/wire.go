@@ -76,6 +76,8 @@ type Node struct {
 	// seen alive; the zero time if it had none since its agent started.
 	LastSeen time.Time `json:"last_seen"`
 	Reason   string    `json:"reason"`
+	// Unapproved is set for a node that cannot be promoted to master before `muster node approve`.
+	Unapproved bool `json:"unapproved,omitempty"`
 }
 
 // Path says how packets reach a node.

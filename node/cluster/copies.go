@@ -101,7 +101,12 @@ func (c *Copies) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if _, there := s.Live(c.keeper); !there {
 		c.handed = false // it may come back with another disk
 	}
-	if to := c.keepers(s); len(to) > 0 && c.newest.Name != "" && !c.handed && time.Since(c.offered) >= offerEvery {
+	to, unapproved := c.keepers(s)
+	if len(to) == 0 && len(unapproved) > 0 {
+		return []string{fmt.Sprintf("no other node keeps a backup of this master's datastore, because none is approved (%s). "+
+			"If a machine is yours, run `muster node approve NODE`", roles.Enumerate(roles.Names(unapproved, c.Name)))}, nil
+	}
+	if len(to) > 0 && c.newest.Name != "" && !c.handed && time.Since(c.offered) >= offerEvery {
 		c.handOn(ctx, to)
 		c.offered = time.Now()
 	}
@@ -158,18 +163,23 @@ func (c *Copies) handOn(ctx context.Context, keepers []roles.NodeID) {
 	}
 }
 
-// keepers are the machines that can take a copy, the one first that has the last.
-func (c *Copies) keepers(s *site.Snapshot) (all []roles.NodeID) {
+// keepers returns the nodes that can take a copy, first the one that has the last, and those that lack only an approval.
+// A restore gives the keeper the snapshot key and makes it the master, so it has to be eligible for promotion.
+func (c *Copies) keepers(s *site.Snapshot) (all, unapproved []roles.NodeID) {
 	for _, m := range s.State.Live() {
-		if f, alive := s.Live(m.ID); alive && m.ID != s.Self && slices.ContainsFunc(f.Addresses(), c.Near) {
+		switch f, alive := s.Live(m.ID); {
+		case !alive || m.ID == s.Self || !slices.ContainsFunc(f.Addresses(), c.Near):
+		case s.State.Trusts(m):
 			all = append(all, m.ID)
+		default:
+			unapproved = append(unapproved, m.ID)
 		}
 	}
 	slices.Sort(all)
 	if i := slices.Index(all, c.keeper); i > 0 {
 		all[0], all[i] = all[i], all[0]
 	}
-	return all
+	return all, unapproved
 }
 
 var errFar = errors.New("it is not on this machine's LAN")

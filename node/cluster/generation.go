@@ -5,98 +5,147 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
-	"strings"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/node/api"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/roles"
 )
 
-// Generation makes this node a follower of a higher generation of its site once it sees one (history S7): from then on
-// it neither votes nor decides in its own.
+// Generation moves this node to a higher generation of its site's ledger, if a master started it or it is confirmed.
+// From then on the node neither votes nor decides in its own. It only reports any other generation.
 type Generation struct {
 	Ledger GenerationLedger
-	// Peers are who is connected; each says of which generation it is.
-	Peers func() []p2p.Peer
-	// Adopt goes on with the copy of another generation.
-	Adopt func(context.Context, ledger.Copy) error
-	Name  func(peer.ID) string
-	Event func(kind, what, reason string)
-	Log   *slog.Logger
+	// Host tells who is connected and which generation each peer claims.
+	Host ledger.Host
+	// Reopen closes the ledger, calls change, and opens the ledger again. Controllers stop meanwhile.
+	Reopen func(ctx context.Context, change func(ledger.Config) error) error
+	Name   func(peer.ID) string
+	Event  func(kind, what, reason string)
+	Log    *slog.Logger
 
-	// What follows belongs to Run: which generation was not believed last, when, and what was said of it.
-	refused   uint64
-	refusedAt time.Time
-	said      string
-
-	unvouched atomic.Bool // a higher generation is in sight, and not believed
+	// The result of the last probe. Only Run uses these fields.
+	probed   []peer.ID
+	probedAt time.Time
+	waiting  []string
 }
 
-// askAgain is how soon a generation that was not believed is looked at again: that takes somebody's whole copy.
-const askAgain = time.Minute
+// ProbeInterval is how often a generation that this node does not follow is checked for a confirmation.
+const ProbeInterval = 5 * time.Second
 
 // GenerationLedger is what of the ledger it needs; *ledger.Ledger is one.
 type GenerationLedger interface {
 	Site() ledger.Site
 	Status() ledger.Status
-	Succession(ctx context.Context, from []peer.ID, generation uint64) (ledger.Copy, error)
+	Successors(ctx context.Context, peers []peer.ID, confirmed peer.ID) []ledger.Successor
 }
 
 // Run looks for a higher generation.
-func (g *Generation) Run(ctx context.Context, _ *site.Snapshot) ([]string, error) {
-	own := g.Ledger.Site()
-	highest := own.Generation
-	var from []peer.ID
-	for _, p := range g.Peers() {
-		switch says := p.Greeting; {
-		case says.Site != own.ID || !generations.Supersedes(says.Generation, own.Generation):
-		case generations.Supersedes(says.Generation, highest):
-			highest, from = says.Generation, []peer.ID{p.ID}
-		case says.Generation == highest:
-			from = append(from, p.ID)
+func (g *Generation) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	ahead, behind := g.peers()
+	if len(ahead) == 0 {
+		return g.awaitsConfirmation(s, behind), nil
+	}
+	if slices.Equal(ahead, g.probed) && time.Since(g.probedAt) < ProbeInterval {
+		return g.waiting, nil
+	}
+	g.probed, g.probedAt, g.waiting = ahead, time.Now(), nil
+	switch all := g.Ledger.Successors(ctx, ahead, ""); {
+	case len(all) == 0:
+	case all[0].Valid:
+		return nil, g.follow(ctx, all[0])
+	default:
+		g.waiting = []string{g.unconfirmed(all[0])}
+	}
+	return g.waiting, nil
+}
+
+// Confirm makes this node alone follow the generation that another node has started, and returns that generation. It is
+// for root on this node. The error wraps api.ErrRefused if no master of such a generation is connected.
+func (g *Generation) Confirm(ctx context.Context, by peer.ID) (uint64, error) {
+	ahead, _ := g.peers()
+	for _, next := range g.Ledger.Successors(ctx, ahead, by) {
+		if next.By == by && len(next.Masters) > 0 {
+			return next.Generation, g.follow(ctx, next)
 		}
 	}
-	if len(from) == 0 {
-		g.unvouched.Store(false)
-		return nil, nil
+	return 0, fmt.Errorf("%w: %s is not connected, or has not started a generation above this node's. "+
+		"`muster why` shows recoveries that wait for a confirmation", api.ErrRefused, g.Name(by))
+}
+
+// peers returns the connected peers of this site that claim a higher and a lower generation, sorted.
+func (g *Generation) peers() (ahead, behind []peer.ID) {
+	own := g.Ledger.Site()
+	for _, p := range g.Host.Peers() {
+		switch {
+		case p.Greeting.Site != own.ID:
+		case generations.Supersedes(p.Greeting.Generation, own.Generation):
+			ahead = append(ahead, p.ID)
+		case generations.Supersedes(own.Generation, p.Greeting.Generation):
+			behind = append(behind, p.ID)
+		}
 	}
-	if highest == g.refused && time.Since(g.refusedAt) < askAgain {
-		return []string{g.said}, nil
+	slices.Sort(ahead)
+	slices.Sort(behind)
+	return ahead, behind
+}
+
+// follow adopts the copy of a valid generation. If none of its masters supplies one, the node stops voting meanwhile.
+func (g *Generation) follow(ctx context.Context, next ledger.Successor) error {
+	own := g.Ledger.Site()
+	to := ledger.Site{ID: own.ID, Generation: next.Generation}
+	var failed error
+	for _, master := range next.Masters {
+		decisions, err := ledger.FetchCopy(ctx, g.Host, master, to)
+		if err != nil {
+			failed = errors.Join(failed, err)
+			continue
+		}
+		what := fmt.Sprintf("generation %s replaces %s", generations.Spell(to.Generation), generations.Spell(own.Generation))
+		g.Log.Warn("this node follows a recovered ledger", "site", own.ID, "reason", what)
+		g.Event("generation", what, "started by "+g.Name(next.By))
+		return g.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Adopt(cfg, decisions) })
 	}
-	who := strings.Join(roles.Names(from, g.Name), ", ")
-	// A few are enough, and others the next time: over a thin line each copy counts.
-	rand.Shuffle(len(from), func(i, j int) { from[i], from[j] = from[j], from[i] })
-	next, err := g.Ledger.Succession(ctx, from[:min(len(from), 3)], highest)
-	if errors.Is(err, ledger.ErrNotVouched) {
-		g.unvouched.Store(true)
-		g.refused, g.refusedAt = highest, time.Now()
-		g.said = fmt.Sprintf("%s says that the site was recovered as generation %s, and this node does not believe it (%v): "+
-			"if an operator did that, reset this node; else look at that one", who, generations.Spell(highest), err)
-		return []string{g.said}, nil
+	if g.Ledger.Status().Yielded {
+		return failed
 	}
-	if err != nil {
-		return nil, err
+	return errors.Join(failed, g.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Yield(cfg, to) }))
+}
+
+// unconfirmed reports a generation that this node does not follow. It may be an attacker's, so the message offers no
+// command that could be pasted to confirm it.
+func (g *Generation) unconfirmed(next ledger.Successor) string {
+	return fmt.Sprintf("%s has started generation %s of the ledger. It is not a master, so this node does not follow it. "+
+		"If you ran `muster ledger recover` there, see `muster ledger confirm --help`. "+
+		"Otherwise treat that node as compromised and run `muster node revoke` on a master",
+		g.Name(next.By), generations.Spell(next.Generation))
+}
+
+// awaitsConfirmation tells the node that started an unconfirmed generation which members wait for that.
+func (g *Generation) awaitsConfirmation(s *site.Snapshot, behind []peer.ID) []string {
+	behind = slices.DeleteFunc(behind, func(id peer.ID) bool { return !ledger.IsMember(s.View, id) })
+	if len(behind) == 0 {
+		return nil
 	}
-	what := fmt.Sprintf("generation %s takes the place of %s",
-		generations.Spell(highest), generations.Spell(own.Generation))
-	g.Log.Warn("this node gives way to a recovered ledger", "site", own.ID, "reason", what)
-	g.Event("generation", what, "from "+who)
-	return nil, g.Adopt(ctx, next)
+	recovery, _ := ledger.LastRecovery(s.View)
+	if !recovery.ByWorker || recovery.By != string(s.Self) || len(ledger.Confirmations(s.View, recovery.Generation)) > 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("the recovery on this node is not confirmed, so it is not followed by %s. %s",
+		roles.Enumerate(roles.Names(behind, g.Name)), api.HowToConfirm(recovery.Statement().String(), g.Name(g.Host.ID())))}
 }
 
 // Yields says that this node has to give way to another generation before it may start Kubernetes, "" if not.
 func (g *Generation) Yields() string {
-	s := g.Ledger.Status()
-	if s.Superseded == 0 || g.unvouched.Load() && !s.Yielded {
+	superseded := g.Ledger.Status().Superseded
+	if superseded == 0 {
 		return ""
 	}
 	return fmt.Sprintf("Kubernetes is not started here before this node has the decisions of generation %s",
-		generations.Spell(s.Superseded))
+		generations.Spell(superseded))
 }

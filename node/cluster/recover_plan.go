@@ -2,10 +2,10 @@ package cluster
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -18,16 +18,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
-
-// RecoveryOrder is what a plan comes to.
-type RecoveryOrder struct {
-	From    ledger.Copy
-	Highest uint64
-	Record  ledger.Recovery
-	Changes []decisions.Op
-}
 
 // RecoveryInput is all that a recovery depends on.
 type RecoveryInput struct {
@@ -48,6 +39,8 @@ type RecoveryInput struct {
 	Name      func(peer.ID) string
 	// Found is set where the cluster goes back to a snapshot that this node keeps of a lost master.
 	Found *Found
+
+	ignored []peer.ID // unapproved workers that claim a newer copy or a quorum
 }
 
 // Found is a snapshot of a cluster whose masters are all lost, with what it takes to go on from it.
@@ -72,57 +65,61 @@ func (in RecoveryInput) Source() peer.ID {
 	return best.Node
 }
 
-// believed tells whether a copy needs nobody to vouch for it. How far a copy goes,
-// and what is in it, is its holder's word. A master's counts; a worker's only where
-// there is nothing better.
-func (in RecoveryInput) believed(id peer.ID) bool {
-	masters := ledger.Masters(in.Own)
-	return id == in.Self || slices.Contains(masters, id) || !slices.Contains(masters, in.Self)
+// DropUnapproved removes the sightings and facts of unapproved workers. Anyone with the token can be such a worker, and
+// could otherwise block every recovery: nodes cannot be revoked while quorum is lost.
+func (in *RecoveryInput) DropUnapproved() {
+	unapproved := func(id peer.ID) bool { return !in.believed(id) && !roles.IsApproved(in.Own, site.NodeID(id)) }
+	in.Sightings = slices.DeleteFunc(in.Sightings, func(s ledger.Sighting) bool {
+		if unapproved(s.Node) && (s.Index > in.Own.Index() || s.Coordinator != "") {
+			in.ignored = append(in.ignored, s.Node)
+		}
+		return unapproved(s.Node)
+	})
+	for id, f := range in.Facts {
+		if unapproved(id) {
+			f.Ledger = site.LedgerFacts{}
+			in.Facts[id] = f
+		}
+	}
 }
 
-// unvouched names what a worker's copy alone says, and would give it power if it
-// were a lie.
+// believed reports whether a node's copy is trusted as it is. Copies are not signed, so a worker can forge its own.
+func (in RecoveryInput) believed(id peer.ID) bool {
+	return id == in.Self || slices.Contains(ledger.Masters(in.Own), id)
+}
+
+// unvouched returns the keys in which a worker's copy must not differ from this node's.
 func (in RecoveryInput) unvouched() []string {
 	if in.believed(in.Source()) {
 		return nil
 	}
-	return powersChanged(in.Own, in.From.View())
+	return privilegedChanges(in.Own, in.From.View())
 }
 
-// powersChanged names in what two copies differ that gives a node power.
-func powersChanged(own, theirs decisions.View) []string {
-	var all []string
-	if !slices.Equal(ledger.Masters(own), ledger.Masters(theirs)) {
-		all = append(all, "who is a master")
+// privilegedChanges returns the keys in which two copies differ, sorted, except for the few kinds of record that grant
+// nothing more than the token does.
+func privilegedChanges(own, theirs decisions.View) []string {
+	unprivileged := []string{roles.PrefixMember, roles.PrefixAddress, roles.PrefixName, roles.KeyCounter, roles.KeyVIP}
+	if slices.Equal(ledger.Masters(own), ledger.Masters(theirs)) {
+		unprivileged = append(unprivileged, roles.PrefixRole)
 	}
-	for _, kind := range []struct{ prefix, name string }{
-		{roles.KeyPolicy, "the policy"},
-		{roles.KeyEpoch, "who initialises Kubernetes"},
-		{roles.KeyEnrolment, "the token"},
-		{roles.PrefixSecret, "the secrets"},
-		{roles.PrefixRevoked, "who was revoked"},
-		{roles.PrefixOperator, "who is an operator"},
-		{roles.KeyConfiguration, "the configuration"},
-		{roles.PrefixDNS, "the DNS"},
-	} {
-		same := func(a, b roles.Entry) bool {
-			return a.Key == b.Key && a.Index == b.Index && bytes.Equal(a.Value, b.Value)
+	var keys []string
+	for _, e := range append(own.List(""), theirs.List("")...) {
+		before, existed := own.Get(e.Key)
+		after, exists := theirs.Get(e.Key)
+		same := existed && exists && bytes.Equal(before.Value, after.Value)
+		kind, _, perNode := strings.Cut(e.Key, "/")
+		if perNode {
+			kind += "/"
 		}
-		if !slices.EqualFunc(own.List(kind.prefix), theirs.List(kind.prefix), same) {
-			all = append(all, kind.name)
+		// What the site has already assigned to a node does not change.
+		reassigned := existed && perNode
+		if !same && (reassigned || !slices.Contains(unprivileged, kind)) {
+			keys = append(keys, e.Key)
 		}
 	}
-	if !bytes.Equal(target(own), target(theirs)) { // who chooses the image is root on every machine
-		all = append(all, "the image that the site runs")
-	}
-	return all
-}
-
-// target is what a site is to run, by these decisions. The rest of the record changes with each restart.
-func target(view decisions.View) []byte {
-	record, _, _ := roles.Read[plan.State](view, roles.KeyRollout) // what cannot be read is no target
-	text, _ := json.Marshal(record.Value.Target)                   // never fails for what was read
-	return text
+	slices.Sort(keys)
+	return slices.Compact(keys)
 }
 
 func (in RecoveryInput) reached(id peer.ID) bool {
@@ -157,7 +154,7 @@ func (in RecoveryInput) Plan() api.RecoveryPlan {
 		Generation: fmt.Sprint(generations.Number(in.highest()) + 1),
 		Node:       in.Name(in.Self), Source: in.Name(in.Source()), Index: in.From.View().Index(),
 		Copies: []api.RecoveryCopy{}, Masters: []string{in.Name(in.Self)}, Lost: []string{}, Loses: []string{},
-		Refused: []string{},
+		Refused: []string{}, NeedsConfirmation: in.Found == nil && !slices.Contains(ledger.Masters(in.Own), in.Self),
 	}
 	for _, s := range in.Sightings {
 		p.Copies = append(p.Copies, api.RecoveryCopy{
@@ -187,7 +184,8 @@ func (in RecoveryInput) masters() []peer.ID { return ledger.Masters(in.From.View
 func (in RecoveryInput) highest() uint64 {
 	highest := max(in.Status.Site.Generation, in.Status.Superseded)
 	consider := func(claimed uint64) {
-		if generations.Supersedes(claimed, in.Status.Site.Generation) { // no claim that is out of all bounds
+		// A claim must leave room for a next generation that other nodes still accept.
+		if generations.Supersedes(generations.Next(claimed), in.Status.Site.Generation) {
 			highest = max(highest, claimed)
 		}
 	}
@@ -209,8 +207,9 @@ func (in RecoveryInput) refusals() []string {
 	voting := 0
 	for _, s := range in.Sightings {
 		switch {
+		case s.Site != own && in.LoseNewer && !in.believed(s.Node):
 		case generations.Supersedes(s.Site.Generation, own.Generation):
-			all = append(all, fmt.Sprintf("%s is in generation %s already: this node gives way to it by itself",
+			all = append(all, fmt.Sprintf("%s is in generation %s already: `muster why` says what keeps this node from following it",
 				in.Name(s.Node), generations.Spell(s.Site.Generation)))
 		case s.Site != own:
 			all = append(all, fmt.Sprintf("%s is in generation %s, which was recovered beside this node's %s: reset the nodes of the one that is to end",
@@ -231,7 +230,7 @@ func (in RecoveryInput) refusals() []string {
 		all = append(all, in.newer()...)
 	}
 	if what := in.unvouched(); len(what) > 0 {
-		all = append(all, fmt.Sprintf("the newest copy is that of the worker %s, and it alone says what changed about %s: bring a master with it in reach, or say --lose-newer to go on from what masters have",
+		all = append(all, fmt.Sprintf("the newest copy is that of the worker %s, and no master confirms its changes to %s: bring a master with it in reach, or say --lose-newer to go on from what masters have",
 			in.Name(in.Source()), roles.Enumerate(what)))
 	}
 	if in.holds(in.Self) {
@@ -345,6 +344,10 @@ func (in RecoveryInput) loses(p api.RecoveryPlan) []string {
 			}
 		}
 	}
+	if len(in.ignored) > 0 {
+		all = append(all, fmt.Sprintf("what the unapproved workers %s may have: they report newer decisions or a quorum, which is ignored",
+			roles.Enumerate(roles.Names(in.ignored, in.Name))))
+	}
 	if r := in.State.Replacement; r != nil {
 		if old, err := site.PeerOf(r.Old); err == nil {
 			all = append(all, fmt.Sprintf("that %s gives its place up (%s): ask for it again if it is still wanted",
@@ -362,8 +365,8 @@ func (in RecoveryInput) loses(p api.RecoveryPlan) []string {
 }
 
 // Order is what the ledger has to be told.
-func (in RecoveryInput) Order(p api.RecoveryPlan) (RecoveryOrder, error) {
-	o := RecoveryOrder{From: in.From, Highest: in.highest()}
+func (in RecoveryInput) Order(p api.RecoveryPlan) (ledger.RecoveryOrder, error) {
+	o := ledger.RecoveryOrder{From: in.From, Highest: in.highest()}
 	var all error
 	set := func(key string) func([]byte, error) {
 		return func(value []byte, err error) {
@@ -443,6 +446,7 @@ func (in RecoveryInput) Order(p api.RecoveryPlan) (RecoveryOrder, error) {
 		known := map[string]string{}
 		if in.Found != nil {
 			known[roles.SecretServerToken], known[roles.SecretSnapshotKey] = in.Found.ServerToken, in.Found.Key
+			o.Confirm = generations.SnapshotSigningKey(in.Found.Key)
 		}
 		// Sealed to who is gone.
 		for _, name := range []string{
@@ -475,12 +479,14 @@ const maxLostAddresses = 1024
 // gave it may be lost.
 func (in RecoveryInput) nextAddress() uint64 {
 	next := in.State.NextAddress
-	for _, f := range in.Facts {
+	for id, f := range in.Facts {
 		if !f.Address.IsValid() {
 			continue
 		}
-		if n, err := roles.AddressNumber(in.State.Policy.Range, f.Address); err == nil &&
-			n < in.State.NextAddress+maxLostAddresses {
+		n, err := roles.AddressNumber(in.State.Policy.Range, f.Address)
+		plausible := err == nil && n < in.State.NextAddress+maxLostAddresses
+		allowed := !roles.ReservedForApproved(in.State.Policy.Range, n) || roles.IsApproved(in.Own, site.NodeID(id))
+		if plausible && allowed {
 			next = max(next, n+1)
 		}
 	}

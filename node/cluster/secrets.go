@@ -125,13 +125,10 @@ func (k *Secrets) keepSealed(ctx context.Context, view decisions.View, name stri
 		return err
 	}
 	if !secret.Exists() {
-		text := NewSecret()
 		if name == roles.SecretSnapshotKey {
-			if text, err = snapshot.NewKey(); err != nil {
-				return err
-			}
+			return k.newSnapshotKey(ctx, secret, to)
 		}
-		return k.Replace(ctx, secret, text, to)
+		return k.Replace(ctx, secret, NewSecret(), to)
 	}
 	if len(secret.Missing(to)) == 0 {
 		return nil
@@ -141,6 +138,23 @@ func (k *Secrets) keepSealed(ctx context.Context, view decisions.View, name stri
 		return fmt.Errorf("seal %s anew: %w", name, err)
 	}
 	txn, err := secret.Extend(text, to)
+	if err != nil {
+		return err
+	}
+	return k.propose(ctx, txn)
+}
+
+// newSnapshotKey stores a new snapshot key together with the public key that verifies its confirmations.
+func (k *Secrets) newSnapshotKey(ctx context.Context, secret secrets.Secret, to []peer.ID) error {
+	key, err := snapshot.NewKey()
+	if err != nil {
+		return err
+	}
+	public, err := ledger.SnapshotKeyRecord(string(key))
+	if err != nil {
+		return err
+	}
+	txn, err := secret.Replace(decisions.Txn{}.Set(roles.KeySnapshotKey, public), key, to)
 	if err != nil {
 		return err
 	}

@@ -45,6 +45,8 @@ type Commands struct {
 	Reader *trial.Reader
 	// Changed has this node look again at what it is to do.
 	Changed func()
+	// Generation moves this node to a recovered ledger.
+	Generation *cluster.Generation
 	// Recover has the site go on from this node, whose masters are lost, and from a snapshot that it has.
 	Recover func(context.Context, api.RecoveryRequest, *cluster.Found) (api.RecoveryPlan, error)
 }
@@ -56,6 +58,7 @@ type Ledger interface {
 	Site() ledger.Site
 	AskToStand(ctx context.Context, via peer.ID, asked bool) error
 	Sync(ctx context.Context) error
+	Confirm(ctx context.Context, signature []byte) error
 }
 
 // Answers are what a member of a site answers by its commands. open returns them, or why there are none.
@@ -73,6 +76,10 @@ func Answers(open func() (*Commands, error)) []api.Handler {
 		answer(open, api.SetDNS, (*Commands).SetDNS),
 		answer(open, api.RemoveDNS, (*Commands).RemoveDNS),
 		answer(open, api.ChangeMember, (*Commands).Change),
+		answer(open, api.GetRecovery, (*Commands).Recovery),
+		answer(open, api.ConfirmRecovery, (*Commands).ConfirmRecovery),
+		answer(open, api.FollowRecovery, (*Commands).FollowRecovery),
+		answer(open, api.ApproveNode, (*Commands).Approve),
 		answer(open, api.Revoke, (*Commands).Revoke),
 		answer(open, api.GetRollout, (*Commands).Rollout),
 		api.Patiently(answer(open, api.ChangeRollout, (*Commands).ChangeRollout)),

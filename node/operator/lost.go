@@ -67,7 +67,7 @@ func (o *Commands) restoreLost(ctx context.Context, l *lost, asked api.RestoreRe
 		return fail(fmt.Errorf("%w: %w", api.ErrRefused, err))
 	}
 	found := &cluster.Found{Snapshot: l.one.Name, Kind: l.one.Kind, CAHash: l.one.Cluster, Now: time.Now()}
-	plan, err := o.Recover(ctx, api.RecoveryRequest{}, found)
+	plan, err := o.Recover(ctx, api.RecoveryRequest{LoseNewer: asked.LoseNewer}, found)
 	if err == nil && len(plan.Refused) > 0 {
 		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Refused, "; "))
 	}
@@ -91,7 +91,7 @@ func (o *Commands) restoreLost(ctx context.Context, l *lost, asked api.RestoreRe
 	}
 	found.Snapshot, found.Kind, found.CAHash = opened.Name, opened.Kind, opened.Cluster
 	found.Key = strings.TrimSpace(asked.Key)
-	if plan, err = o.Recover(ctx, api.RecoveryRequest{Yes: true}, found); err == nil && !plan.Done {
+	if plan, err = o.Recover(ctx, api.RecoveryRequest{Yes: true, LoseNewer: asked.LoseNewer}, found); err == nil && !plan.Done {
 		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Refused, "; "))
 	}
 	if err != nil {

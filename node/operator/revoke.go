@@ -90,7 +90,9 @@ func expulsion(view decisions.View, node roles.NodeID, record roles.Revoked) (de
 		return decisions.Txn{}, err
 	}
 	txn := decisions.Txn{}.If(roles.RevokedKey(node), 0).Set(roles.RevokedKey(node), value)
-	for _, key := range []string{roles.MemberKey(node), roles.RoleKey(node), roles.NameKey(node)} {
+	// The node writes its member record itself. A comparison would let it defeat every revocation by rewriting that.
+	txn = txn.Del(roles.MemberKey(node)).Del(roles.ApprovalKey(node)).Del(roles.RequestKey(node))
+	for _, key := range []string{roles.RoleKey(node), roles.NameKey(node)} {
 		index := view.IndexOf(key)
 		if txn = txn.If(key, index); index > 0 {
 			txn = txn.Del(key)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
@@ -26,9 +28,8 @@ type admissions struct {
 }
 
 type admission struct {
-	key     string
-	old     uint64 // index of the record that this one replaces, 0: none
-	value   []byte
+	node    peer.ID
+	txn     decisions.Txn
 	decided chan admitted
 }
 
@@ -37,9 +38,9 @@ type admitted struct {
 	err   error
 }
 
-// letIn commits a Member record, on the coordinator. Errors as [Ledger.Propose]'s.
-func (a *admissions) letIn(ctx context.Context, key string, old uint64, value []byte) (uint64, error) {
-	one := &admission{key: key, old: old, value: value, decided: make(chan admitted, 1)}
+// letIn commits the records of one node's enrolment, on the coordinator. Errors as [Ledger.Propose]'s.
+func (a *admissions) letIn(ctx context.Context, node peer.ID, txn decisions.Txn) (uint64, error) {
+	one := &admission{node: node, txn: txn, decided: make(chan admitted, 1)}
 	a.mu.Lock()
 	a.waiting = append(a.waiting, one)
 	first := !a.busy
@@ -75,13 +76,13 @@ func (a *admissions) admitWaiting() {
 // nextAdmissions takes those that fit one transaction, which changes no key twice: who asked again waits for the answer
 // to its first request.
 func nextAdmissions(waiting []*admission) (next, rest []*admission) {
-	taken := make(map[string]bool)
+	taken := make(map[peer.ID]bool)
 	for _, a := range waiting {
-		if len(next) == maxTogether || taken[a.key] {
+		if len(next) == maxTogether || taken[a.node] {
 			rest = append(rest, a)
 			continue
 		}
-		taken[a.key] = true
+		taken[a.node] = true
 		next = append(next, a)
 	}
 	return next, rest
@@ -90,7 +91,8 @@ func nextAdmissions(waiting []*admission) (next, rest []*admission) {
 func (a *admissions) admitTogether(all []*admission) {
 	var txn decisions.Txn
 	for _, one := range all {
-		txn = txn.If(one.key, one.old).Set(one.key, one.value)
+		txn.Compare = append(txn.Compare, one.txn.Compare...)
+		txn.Ops = append(txn.Ops, one.txn.Ops...)
 	}
 	index, err := a.propose(a.work.Ctx, txn)
 	inTheWay := errors.Is(err, ErrConflict) || errors.Is(err, ErrRefused)

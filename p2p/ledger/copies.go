@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -36,52 +36,59 @@ type Sighting struct {
 // copies finds what others have of the decisions.
 type copies struct {
 	*local
-	seat      *seat
 	others    *others
-	follow    *followClient
 	followers *followServer
-	opened    time.Time
+
+	superseded atomic.Uint64 // the valid higher generation that Successors found last
 }
 
 // Survey asks every member in reach what it has. This node's own copy comes first; who does not answer is left out.
 func (c *copies) Survey(ctx context.Context) []Sighting {
-	own := c.followers.status()
-	all := []Sighting{
-		{Node: c.self(), Site: own.Site, Index: own.Index, Voter: own.Voter, Coordinator: own.Coordinator},
+	sighting := func(id peer.ID, s followStatus) Sighting {
+		return Sighting{Node: id, Site: s.Site, Index: s.Index, Voter: s.Voter, Coordinator: s.Coordinator}
 	}
+	all := []Sighting{sighting(c.self(), c.followers.status())}
+	own, _ := c.others.anchor()
+	for id, status := range c.probeAll(ctx, c.others.members(), own) {
+		all = append(all, sighting(id, status))
+	}
+	return all
+}
+
+// probeAll probes peers concurrently and returns the answers.
+func (l *local) probeAll(ctx context.Context, peers []peer.ID, since anchor) map[peer.ID]followStatus {
+	answers := map[peer.ID]followStatus{}
 	var mu sync.Mutex
-	var asked sync.WaitGroup
-	for _, id := range c.others.members() {
-		asked.Go(func() {
-			s, err := c.ask(ctx, id)
+	var probes sync.WaitGroup
+	for _, id := range peers {
+		probes.Go(func() {
+			status, err := l.probe(ctx, id, since)
 			if err != nil {
-				c.cfg.Log.Debug("asked for its copy of the decisions", "peer", id, "error", err)
+				l.cfg.Log.Debug("cannot probe the ledger of a peer", "peer", id, "error", err)
 				return
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			all = append(all, s)
+			answers[id] = status
 		})
 	}
-	asked.Wait()
-	return all
+	probes.Wait()
+	return answers
 }
 
-// ask is a follower's first message, for the sake of the answer's head.
-func (c *copies) ask(ctx context.Context, id peer.ID) (Sighting, error) {
+// probe returns the status of a peer of this site, with its chain since the anchor. It fetches no decisions.
+func (l *local) probe(ctx context.Context, id peer.ID, since anchor) (followStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	s, _, status, err := openFollow(ctx, c.cfg.Host, id, c.site, math.MaxUint64)
+	s, _, status, err := openFollow(ctx, l.cfg.Host, id, followRequest{Site: l.site, Index: since.Index, Probe: true})
 	if err != nil {
-		return Sighting{}, err
+		return followStatus{}, err
 	}
 	_ = s.Reset() // nothing is owed to the server
-	if status.Site.ID != c.site.ID {
-		return Sighting{}, fmt.Errorf("it is of %v", status.Site)
+	if status.Site.ID != l.site.ID {
+		return followStatus{}, fmt.Errorf("it is of %v", status.Site)
 	}
-	return Sighting{
-		Node: id, Site: status.Site, Index: status.Index, Voter: status.Voter, Coordinator: status.Coordinator,
-	}, nil
+	return status, nil
 }
 
 // Copy returns this node's own.
@@ -90,27 +97,8 @@ func (c *copies) Copy() (Copy, error) {
 	return Copy{c.site, s}, err
 }
 
-// Succession looks, in the copies of those nodes, for a higher generation to which this node has to give way, and
-// returns the copy. It fails with ErrNotVouched when what they show is not to be believed.
-func (c *copies) Succession(ctx context.Context, from []peer.ID, generation uint64) (Copy, error) {
-	var all error
-	for _, id := range from {
-		next, err := FetchCopy(ctx, c.cfg.Host, id, Site{ID: c.site.ID, Generation: generation})
-		if err == nil {
-			_, known := c.follow.Coordinator()
-			settled := time.Since(c.opened) > returning
-			err = checkSuccession(c.View(), c.site, known && settled && c.seat.superseded == 0, next)
-		}
-		if err == nil {
-			return next, nil
-		}
-		all = errors.Join(all, err)
-	}
-	return Copy{}, all
-}
-
 // FetchCopy reads a member's whole copy, of the site and generation named. It
-// asks as a follower of that generation does.
+// asks as a follower of that generation does. The copy is not signed: the caller decides whether it trusts the member.
 func FetchCopy(ctx context.Context, host Host, from peer.ID, site Site) (Copy, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -122,7 +110,7 @@ func FetchCopy(ctx context.Context, host Host, from peer.ID, site Site) (Copy, e
 }
 
 func fetchCopy(ctx context.Context, host Host, from peer.ID, site Site) (Copy, error) {
-	s, in, status, err := openFollow(ctx, host, from, site, 0)
+	s, in, status, err := openFollow(ctx, host, from, followRequest{Site: site})
 	if err != nil {
 		return Copy{}, err
 	}
@@ -161,7 +149,7 @@ func fetchCopy(ctx context.Context, host Host, from peer.ID, site Site) (Copy, e
 
 // openFollow opens a follower stream and reads the server's first status.
 func openFollow(
-	ctx context.Context, host Host, id peer.ID, site Site, index uint64,
+	ctx context.Context, host Host, id peer.ID, request followRequest,
 ) (s network.Stream, in *bufio.Reader, status followStatus, err error) {
 	if s, err = host.Open(ctx, id, protocolFollow); err != nil {
 		return nil, nil, status, err
@@ -171,12 +159,15 @@ func openFollow(
 			_ = s.Reset() // err is what went wrong
 		}
 	}()
+	stream := s
+	defer context.AfterFunc(ctx, func() { _ = stream.Reset() })()
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := s.SetDeadline(deadline); err != nil {
 			return s, nil, status, err
 		}
 	}
-	if err := wire.WriteMessage(s, followRequest{Version: 1, Site: site, Index: index}); err != nil {
+	request.Version = 1
+	if err := wire.WriteMessage(s, request); err != nil {
 		return s, nil, status, err
 	}
 	in = bufio.NewReader(s)

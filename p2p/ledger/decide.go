@@ -2,7 +2,10 @@ package ledger
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -103,6 +106,12 @@ func (o *office) judge(c decisions.Command) (answer verdict, command []byte, don
 	if err != nil {
 		return refuse(err), nil, true
 	}
+	if size := o.copy.Size(); size > maxEnrolledState && growsNodeRecords(o.View(), txn) {
+		return refuse(errors.New(full(o.View(), size))), nil, true
+	}
+	if txn, err = withPromotion(o.cfg.Identity, o.site, o.View(), txn); err != nil {
+		return refuse(err), nil, true
+	}
 	if res := o.copy.DryRun(txn); res.Outcome != decisions.Committed {
 		return o.verdict(res), nil, true
 	}
@@ -111,6 +120,16 @@ func (o *office) judge(c decisions.Command) (answer verdict, command []byte, don
 		return refuse(err), nil, true
 	}
 	return verdict{}, command, false
+}
+
+// growsNodeRecords reports whether a transaction enlarges a record whose content a node chooses itself. Token holders
+// could otherwise fill the ledger, and a full ledger cannot even revoke them.
+func growsNodeRecords(v decisions.View, txn decisions.Txn) bool {
+	return slices.ContainsFunc(txn.Ops, func(op decisions.Op) bool {
+		old, _ := v.Get(op.Key)
+		chosen := strings.HasPrefix(op.Key, roles.PrefixMember) || strings.HasPrefix(op.Key, roles.PrefixDisk)
+		return chosen && len(op.Value) > len(old.Value)
+	})
 }
 
 func (o *office) verdict(r decisions.Result) verdict {

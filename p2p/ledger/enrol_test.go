@@ -32,7 +32,7 @@ func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
 	s.settled(c.Index())
 	for i, via := range s.nodes[:4] {
 		n := s.add("new" + string(rune('a'+i)))
-		n.host.stranger = true
+		n.host.Stranger = true
 		site, err := Enrol(testContext(t), n.host, via.id(), n.identity, newcomer)
 		require.NoError(t, err)
 		require.Equal(t, c.Site(), site)
@@ -40,7 +40,7 @@ func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, ok)
 		require.Equal(t, "box", r.Value.Hostname)
-		n.host.stranger = false
+		n.host.Stranger = false
 		n.join(site)
 	}
 	s.settled(c.Index())
@@ -154,7 +154,8 @@ func TestWhoComesTogetherIsLetInTogether(t *testing.T) {
 		decided := make(chan error, 1)
 		errs[name] = decided
 		go func() {
-			_, err := c.together.letIn(testContext(t), roles.MemberKey(nodeID(identity.ID())), old, value)
+			key := roles.MemberKey(nodeID(identity.ID()))
+			_, err := c.together.letIn(testContext(t), identity.ID(), decisions.Txn{}.If(key, old).Set(key, value))
 			decided <- err
 		}()
 	}
@@ -189,7 +190,7 @@ func TestAHundredMachinesThatComeTogetherCostAFewDecisions(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range 100 {
 			all.Go(func() {
-				if _, err := a.letIn(t.Context(), strconv.Itoa(i), 0, nil); err != nil {
+				if _, err := a.letIn(t.Context(), peer.ID(strconv.Itoa(i)), decisions.Txn{}); err != nil {
 					t.Error(err)
 				}
 			})
@@ -261,14 +262,14 @@ func TestS20ATokenThatWasReplacedEnrolsNobodyThroughAMemberThatIsBehind(t *testi
 	s.settled(index)
 	for i, via := range s.nodes {
 		n := s.add("new" + string(rune('a'+i)))
-		n.host.stranger = true
+		n.host.Stranger = true
 		_, err = Enrol(testContext(t), n.host, via.id(), n.identity, newcomer)
 		require.ErrorIs(t, err, ErrRefused)
 		require.ErrorContains(t, err, "this token was replaced")
 		require.False(t, IsMember(c.View(), n.id()))
 
 		again := s.add("again" + string(rune('a'+i)))
-		again.host.stranger, again.host.epoch = true, 1
+		again.host.Stranger, again.host.Epoch = true, 1
 		_, err = Enrol(testContext(t), again.host, via.id(), again.identity, newcomer)
 		require.NoError(t, err)
 		r, _, err := roles.Read[roles.MemberRecord](c.View(), roles.MemberKey(nodeID(again.id())))
@@ -298,6 +299,6 @@ func TestAMemberThatEnrolsSaysThatNobodyDecides(t *testing.T) {
 	s.found()
 	founder := s.nodes[1]
 	s.settled(s.coordinator().Index())
-	s.net.cut(s.nodes[0].id(), founder.id())
+	s.net.Cut(s.nodes[0].id(), founder.id())
 	require.ErrorIs(t, founder.Enrol(t.Context(), newcomer), ErrNoQuorum)
 }

@@ -24,6 +24,8 @@ type followRequest struct {
 	Version int    `json:"version"`
 	Site    Site   `json:"site"`
 	Index   uint64 `json:"index"` // of the client's copy
+	// Probe asks for the status alone, with the chain since Site and Index.
+	Probe bool `json:"probe,omitempty"`
 }
 
 // followStatus is what a server knows besides decisions.
@@ -36,10 +38,13 @@ type followStatus struct {
 	// Voter: the server hears of every decision. One that is a follower itself sends what it has and ends the stream: two
 	// followers that followed each other would both believe to be up to date.
 	Voter bool `json:"voter"`
+	// Chain is set in the answer to a probe.
+	Chain chain `json:"chain,omitzero"`
 }
 
 const (
-	maxStatusBlock = 64 << 10
+	// maxStatusBlock holds the longest chain.
+	maxStatusBlock = 256 << 10
 	// maxBlock holds the largest block, a snapshot, and its kind.
 	maxBlock = max(decisions.MaxSnapshotSize, maxStatusBlock) + 1
 	// commandsPerBlock bounds one block of commands, in bytes before the last.

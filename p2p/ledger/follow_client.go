@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -15,8 +13,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/wire"
+	"github.com/muster-edge/muster/roles"
 )
 
 // followClient keeps the local copy up to date from another node's. On a voter it follows the coordinator: Raft tells a
@@ -33,19 +31,8 @@ type followClient struct {
 	begun  time.Time
 	leave  context.CancelFunc
 	last   followStatus
-	claims map[peer.ID]claim // of generations higher than ours, by who made them
-	// hearsay is the highest index that somebody named from whom this voter takes nothing.
+	// hearsay is the highest index that an approved worker has reported.
 	hearsay uint64
-}
-
-// claim is what a server said of the generation that it is of.
-type claim struct {
-	generation uint64
-	since      time.Time // of its first
-}
-
-func newFollowClient(own *local, s *seat, o *others) *followClient {
-	return &followClient{local: own, seat: s, others: o, claims: map[peer.ID]claim{}}
 }
 
 // Coordinator returns the node that decides, as far as this one knows. It may be gone already.
@@ -94,30 +81,6 @@ func (f *followClient) named() (peer.ID, bool) {
 	id, err := peer.Decode(f.last.Coordinator)
 	return id, err == nil
 }
-
-// superseded returns the highest generation that is claimed. A master's word holds; that of a worker, who might keep
-// everybody from starting with it, only for as long as a node that comes back waits to hear that its site went on
-// without it (see returning).
-func (f *followClient) superseded() uint64 {
-	f.mu.Lock()
-	claims := maps.Clone(f.claims)
-	f.mu.Unlock()
-	if len(claims) == 0 { // as nearly always; to find the masters decodes the role of every member
-		return 0
-	}
-	masters, highest := Masters(f.View()), uint64(0)
-	for id, c := range claims {
-		if slices.Contains(masters, id) || time.Since(c.since) < returning {
-			highest = max(highest, c.generation)
-		}
-	}
-	return highest
-}
-
-// returning is how long a node that comes back is ready to hear that its site went
-// on without it. Lost masters that return together elect a coordinator within
-// seconds, and must give way all the same, to a worker if all masters were lost.
-const returning = time.Minute
 
 // await returns when the local copy holds index. The stream may be on its way,
 // or from a server that is itself behind: then via, who knows, is followed.
@@ -192,8 +155,12 @@ const (
 	streamLeft                          // left on purpose
 )
 
+// maxOtherPeers limits how many peers beside the voters one round asks. Each can stall, and a token holder can be any
+// number of them.
+const maxOtherPeers = 3
+
 // order returns whom to ask, in turn: the wish, then voters in random order (so
-// that they share the followers), then other members, and last who was lost.
+// that they share the followers), then a few other peers, and last who was lost.
 func (f *followClient) order(from []peer.ID) []peer.ID {
 	voters := f.others.Voters()
 	rand.Shuffle(len(from), func(i, j int) { from[i], from[j] = from[j], from[i] })
@@ -213,7 +180,14 @@ func (f *followClient) order(from []peer.ID) []peer.ID {
 		return 2
 	}
 	slices.SortStableFunc(from, func(a, b peer.ID) int { return rank(a) - rank(b) })
-	return from
+	others := 0
+	return slices.DeleteFunc(from, func(p peer.ID) bool {
+		if rank(p) != 2 {
+			return false
+		}
+		others++
+		return others > maxOtherPeers
+	})
 }
 
 // stream follows one server until the stream ends or there is a better one.
@@ -270,6 +244,9 @@ func (f *followClient) watchCoordinator(ctx context.Context, id peer.ID, leave f
 }
 
 func (f *followClient) follow(ctx context.Context, id peer.ID) (outcome streamOutcome, err error) {
+	if err := f.authorize(ctx, id); err != nil {
+		return streamFailed, err
+	}
 	opening, opened := context.WithTimeout(ctx, f.cfg.Timing.ProposeAttempt)
 	s, err := f.cfg.Host.Open(opening, id, protocolFollow)
 	opened()
@@ -283,12 +260,6 @@ func (f *followClient) follow(ctx context.Context, id peer.ID) (outcome streamOu
 		return streamFailed, err
 	}
 	request := followRequest{Version: 1, Site: f.site, Index: f.Index()}
-	// A voter decides by its copy who may speak Raft to it. A worker that fed this copy could make itself a master. So a
-	// voter asks a worker only how far it is.
-	barred := f.seat.voting() != nil && !f.others.knowsMaster(id)
-	if barred {
-		request.Index = math.MaxUint64
-	}
 	if err := wire.WriteMessage(s, request); err != nil {
 		return streamFailed, err
 	}
@@ -313,13 +284,6 @@ func (f *followClient) follow(ctx context.Context, id peer.ID) (outcome streamOu
 			return outcome, nil // a follower has given what it had, whatever it calls itself
 		}
 		switch {
-		case barred:
-			if b.status != nil {
-				err = f.note(id, *b.status)
-				f.hear(b.status.Index)
-			}
-			return streamFailed, errors.Join(err,
-				fmt.Errorf("%s is no master that this one knows", identity.ShortID(id)))
 		case b.state != nil:
 			err = f.copy.Install(b.state, false)
 			outcome = max(outcome, streamCaughtUp)
@@ -344,27 +308,36 @@ func (f *followClient) follow(ctx context.Context, id peer.ID) (outcome streamOu
 	}
 }
 
-// hear keeps how far somebody is who is no master that this voter knows.
-func (f *followClient) hear(index uint64) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.hearsay = max(f.hearsay, index)
+// authorize returns nil if this node may take decisions from a peer: the peer is a master in this node's copy, or proves
+// that it became one since. A worker could otherwise forge any decision, such as a configuration with its own commands.
+func (f *followClient) authorize(ctx context.Context, id peer.ID) error {
+	own, known := f.others.anchor()
+	if !known || f.others.knowsMaster(id) {
+		return nil // a node that has just enrolled has only the token to go by
+	}
+	status, err := f.probe(ctx, id, own)
+	if err != nil {
+		return err
+	}
+	if status.Site != f.site {
+		return fmt.Errorf("the server is of %v", status.Site)
+	}
+	// A recovery makes masters of another generation only.
+	proven := own.extend(chain{Promotions: status.Chain.Promotions}, nil)
+	if slices.Contains(proven.masters, id) {
+		return nil
+	}
+	if roles.IsApproved(f.View(), nodeID(id)) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.hearsay = max(f.hearsay, status.Index)
+	}
+	return fmt.Errorf("%s is not a master", identity.ShortID(id))
 }
 
 // note keeps what the server says of itself.
 func (f *followClient) note(id peer.ID, s followStatus) error {
 	if s.Refused != "" {
-		if s.Site.ID == f.site.ID && generations.Supersedes(s.Site.Generation, f.site.Generation) {
-			f.mu.Lock()
-			c, before := f.claims[id]
-			if !before {
-				c.since = time.Now()
-			}
-			c.generation = max(c.generation, s.Site.Generation)
-			f.claims[id] = c
-			f.mu.Unlock()
-			f.changed.Notify()
-		}
 		return fmt.Errorf("refused: %s", s.Refused)
 	}
 	if s.Site != f.site {

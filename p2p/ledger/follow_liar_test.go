@@ -16,11 +16,17 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// A worker that is somebody else's has a decision of its own for every master that hears no other one. Who takes it
-// lets the worker speak Raft, and Raft believes whoever names a higher term.
-func TestAMasterTakesDecisionsFromMastersOnly(t *testing.T) {
-	s := newSite(t, 4, 3).found()
+// A compromised worker offers a forged decision to every node that is cut off from the masters. A master that took it
+// would let the worker speak Raft. A worker that took it would run the attacker's configuration.
+func TestFollow_AcceptsDecisionsOnlyFromMasters(t *testing.T) {
+	t.Run("master", func(t *testing.T) { forgedDecisionIsRefused(t, 0) })
+	t.Run("worker", func(t *testing.T) { forgedDecisionIsRefused(t, 4) })
+}
+
+func forgedDecisionIsRefused(t *testing.T, node int) {
+	s := newSite(t, 5, 3).found()
 	c, liar := s.coordinator(), s.nodes[3]
+	require.NoError(t, liar.Enrol(testContext(t), newcomer)) // which approves a founder
 	index, err := c.Propose(testContext(t), dns("a", "192.0.2.1", 0))
 	require.NoError(t, err)
 	s.settled(index)
@@ -49,14 +55,14 @@ func TestAMasterTakesDecisionsFromMastersOnly(t *testing.T) {
 		_ = wire.WriteBlock(stream, encodeCommands([]replica.Command{{Prev: index, Index: index + 1, Data: forged}}))
 		time.Sleep(10 * time.Millisecond)
 	})
-	victim := s.nodes[0]
-	for _, other := range s.nodes[1:3] {
-		s.net.cut(victim.id(), other.id())
+	victim := s.nodes[node]
+	for _, other := range s.nodes[:3] {
+		s.net.Cut(victim.id(), other.id())
 	}
-	eventually(t, "the master asks the worker, for want of others", func() bool { return asked.Load() > 2 })
+	eventually(t, "the victim asks the worker, for want of others", func() bool { return asked.Load() > 2 })
 	require.NotContains(t, Masters(victim.View()), liar.id())
 	require.Equal(t, index, victim.Index())
 	eventually(t, "it says that it may lack something", func() bool { return victim.Status().Hearsay == index+1 })
-	s.net.heal()
+	s.net.Heal()
 	eventually(t, "it hears the others again", func() bool { return victim.Status().Quorum })
 }

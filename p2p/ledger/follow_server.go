@@ -48,6 +48,10 @@ func (f *followServer) serve(ctx context.Context, s network.Stream) error {
 	}
 	defer release()
 	status := f.status()
+	if req.Probe {
+		status.Chain = chainSince(f.View(), req.Site, req.Index)
+		return sendStatus(s, status)
+	}
 	if err := f.check(ctx, req); err != nil {
 		status.Refused = err.Error()
 		return sendStatus(s, status)

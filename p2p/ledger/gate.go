@@ -205,7 +205,15 @@ func (g *gate) admit(
 		if err != nil {
 			return enrolAnswer{Version: 1, Refused: err.Error()}
 		}
-		index, err := g.together.letIn(ctx, key, old.Index, value)
+		txn := decisions.Txn{}.If(key, old.Index).Set(key, value)
+		if old.Index == 0 && roles.ApprovedOnEnrolment(v, nodeID(id)) {
+			approval, err := roles.EncodeRecord(roles.Approval{})
+			if err != nil {
+				return enrolAnswer{Version: 1, Refused: err.Error()}
+			}
+			txn = txn.Set(roles.ApprovalKey(nodeID(id)), approval)
+		}
+		index, err := g.together.letIn(ctx, id, txn)
 		var refused *RefusedError
 		switch {
 		case err == nil:

@@ -9,11 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/durable"
 	"github.com/muster-edge/muster/p2p"
@@ -50,6 +50,9 @@ type Config struct {
 	// coordinator. left is the site that has ended and that it comes from, or "". An error is the reason that the newcomer
 	// hears. nil lets in everybody who passed admission.
 	Admit func(newcomer peer.ID, r EnrolmentRequest, left string) error
+
+	// SSHKeys returns the keys of this node's configuration that may confirm a recovery. nil is none.
+	SSHKeys func() []ssh.PublicKey
 
 	disk replica.Disk            // tests break it
 	step func(name string) error // tests cut the power
@@ -174,8 +177,8 @@ func start(cfg Config, m meta) (*Ledger, error) {
 			return nil, errors.Join(fmt.Errorf("open ledger: %w", err), l.seat.close(), own.close())
 		}
 	}
-	l.others = &others{local: own, seat: l.seat}
-	l.followClient = newFollowClient(own, l.seat, l.others)
+	l.others = newOthers(own, l.seat)
+	l.followClient = &followClient{local: own, seat: l.seat, others: l.others}
 	followers := &followServer{own, l.seat, l.followClient, p2p.NewLimiter(maxFollowers, maxStreamsOfFollower)}
 	office := &office{local: own, seat: l.seat}
 	l.proposer = &proposer{own, l.seat, l.others, l.followClient, office}
@@ -183,9 +186,10 @@ func start(cfg Config, m meta) (*Ledger, error) {
 	l.meeting = &meeting{own, l.seat, l.followClient, office, l.ending}
 	together := &admissions{work: own.work, propose: l.Propose, coordinates: l.IsCoordinator}
 	l.gate = &gate{own, l.seat, l.followClient, l.ending, newEnrolLimit(), together}
-	l.copies = &copies{own, l.seat, l.others, l.followClient, followers, time.Now()}
+	l.copies = &copies{local: own, others: l.others, followers: followers}
 
 	own.work.Go(func() { l.followClient.run(own.work.Ctx) })
+	own.work.Go(func() { l.keepAnchor(own.work.Ctx) })
 	serve, attempt := own.work.serve, cfg.Timing.ProposeAttempt
 	cfg.Host.Handle(protocolPropose, p2p.AccessMember,
 		serve(within(attempt, answering(own.work, l.answer, later(tooMany)))))

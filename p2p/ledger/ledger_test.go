@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
 	"github.com/muster-edge/muster/p2p/ledger/storage"
@@ -45,7 +46,7 @@ func TestFoundersCommitTheGenesisRecordFirst(t *testing.T) {
 func TestFounderFindsTheMastersBeforeAnybodyGreetsWithTheSite(t *testing.T) {
 	s := newSite(t, 3, 1)
 	for _, n := range s.nodes {
-		n.host.site = ""
+		n.host.SetGreeting(p2p.Greeting{})
 	}
 	s.found()
 	s.settled(s.coordinator().Index())
@@ -110,7 +111,7 @@ func TestAVoterThatStoodInVainNoticesThatItIsCutOff(t *testing.T) {
 		return len(known) == 1 && known[""] == 0
 	})
 	for _, n := range s.nodes {
-		s.net.isolate(n.id())
+		s.net.Isolate(n.id())
 	}
 	for _, n := range s.nodes {
 		eventually(t, "it knows none", func() bool { return !n.Status().Quorum })
@@ -258,7 +259,7 @@ func TestWithoutMajorityNothingIsDecidedAndEverythingIsReadable(t *testing.T) {
 		return err == nil
 	})
 	c = s.coordinator()
-	s.net.isolate(c.id())
+	s.net.Isolate(c.id())
 	eventually(t, "the old coordinator steps down", func() bool { return !c.IsCoordinator() && !c.Status().Quorum })
 	txn := dns("b", "10.0.0.1", 0)
 	txn.ID = decisions.NewTxnID()
@@ -267,7 +268,7 @@ func TestWithoutMajorityNothingIsDecidedAndEverythingIsReadable(t *testing.T) {
 	require.True(t, c.Status().waits())
 	require.Equal(t, index, c.View().IndexOf(roles.DNSKey("a")))
 
-	s.net.heal()
+	s.net.Heal()
 	eventually(t, "a coordinator again", func() bool { return c.Status().Quorum })
 	eventually(t, "the same proposal is taken, later", func() bool {
 		_, err := c.Propose(testContext(t), txn)
@@ -324,18 +325,18 @@ func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
 		a, b := s.nodes[rng.IntN(5)], s.nodes[rng.IntN(5)]
 		switch rng.IntN(3) {
 		case 0:
-			s.net.isolate(a.id())
+			s.net.Isolate(a.id())
 		case 1:
 			if a != b {
-				s.net.cut(a.id(), b.id())
+				s.net.Cut(a.id(), b.id())
 			}
 		}
 		pause(ctx, time.Duration(rng.IntN(300))*time.Millisecond)
-		s.net.heal()
+		s.net.Heal()
 		pause(ctx, time.Duration(rng.IntN(300))*time.Millisecond)
 	}
 	work.Wait()
-	s.net.heal()
+	s.net.Heal()
 	end := dns("end", "10.0.0.1", 0)
 	end.ID = decisions.NewTxnID()
 	var index uint64
@@ -388,7 +389,7 @@ func TestS5AVoterThatLostItsVotesRefusesToVoteAgain(t *testing.T) {
 	require.ErrorIs(t, err, ErrNoLedger)
 	_, err = Found(n.config(), s.cert)
 	require.ErrorContains(t, err, "was made with storage")
-	n.host = s.net.host(n.id(), s.cert.Genesis.Site)
+	n.host = s.net.Host(n.id(), s.cert.Genesis.Site)
 	n.join(Site{ID: s.cert.Genesis.Site})
 	s.settled(s.coordinator().Index())
 	require.False(t, n.Status().Voter)
@@ -420,14 +421,14 @@ func TestNewcomerWithEmptyCopyFollowsWhoeverIsThere(t *testing.T) {
 	n := s.add("late")
 	for _, o := range s.nodes[:2] {
 		if o != c {
-			s.net.cut(c.id(), n.id()) // only another follower can be reached
+			s.net.Cut(c.id(), n.id()) // only another follower can be reached
 		}
 	}
 	n.join(c.Site())
 	s.settled(c.Index())
 	require.Equal(t, c.List(""), n.List(""))
 	eventually(t, "it says that it waits", func() bool { return n.Status().waits() })
-	s.net.heal()
+	s.net.Heal()
 	index, err := c.Propose(testContext(t), dns("a", "10.0.0.1", 0))
 	require.NoError(t, err)
 	s.settled(index)
@@ -527,7 +528,7 @@ func TestAStrangerThatNamesTheSiteDecidesNothingForAFollower(t *testing.T) {
 	c.stop()
 
 	for range 3 {
-		require.NotContains(t, follower.following(), stranger.id())
+		require.Error(t, follower.authorize(testContext(t), stranger.id()))
 		changed := follower.Changed()
 		select {
 		case <-changed:

@@ -1,26 +1,80 @@
 package ledger
 
 import (
+	"context"
+	"encoding/json"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/durable"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 )
+
+// anchorFile holds a copy of the anchor, which outlives a damaged copy of the ledger. Without it that node would accept
+// the ledger from any peer.
+const anchorFile = "masters.json"
 
 // others knows who decides, and whom this node can ask for the decisions.
 type others struct {
 	*local
 	seat    *seat
-	masters atomic.Pointer[mastersAt]
+	saved   anchor                 // from anchorFile when the ledger was opened; without masters if there was none
+	current atomic.Pointer[anchor] // of the latest view that was asked for
 }
 
-// mastersAt are the masters as decided up to that index.
-type mastersAt struct {
-	index uint64
-	ids   []peer.ID
+func newOthers(own *local, s *seat) *others {
+	o := &others{local: own, seat: s}
+	text, err := durable.ReadBounded(o.anchorPath(), 64<<10)
+	if err != nil || json.Unmarshal(text, &o.saved) != nil || o.saved.Site != own.site {
+		o.saved = anchor{} // keepAnchor writes it from the copy
+	}
+	return o
+}
+
+func (o *others) anchorPath() string { return filepath.Join(dataDir(o.cfg.Dir, o.site), anchorFile) }
+
+// anchor returns the latest masters that this node knows, and false on a node that has never had a copy. Its list is
+// shared.
+func (o *others) anchor() (anchor, bool) {
+	view := o.View()
+	switch {
+	case view.Index() < o.saved.Index:
+		return o.saved, true
+	case view.Index() > 0:
+		known := o.current.Load()
+		if known == nil || known.Index != view.Index() {
+			known = &anchor{Site: o.site, Index: view.Index(), Masters: Masters(view)}
+			o.current.Store(known)
+		}
+		return *known, true
+	case o.genesis != nil: // a founder before the first decision reached it
+		return anchor{Site: o.site, Masters: peersOf(o.genesis.Masters)}, true
+	}
+	return anchor{Site: o.site}, false
+}
+
+// keepAnchor writes anchorFile whenever the masters change, until ctx ends.
+func (o *others) keepAnchor(ctx context.Context) {
+	written := o.saved.Masters
+	for {
+		changed := o.Changed()
+		if now, _ := o.anchor(); now.Index > 0 && !slices.Equal(now.Masters, written) {
+			if err := durable.WriteJSON(o.anchorPath(), now); err != nil {
+				o.cfg.Log.Debug("cannot save the list of masters", "error", err) // Status reports a full disk
+			} else {
+				written = now.Masters
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // Voters returns who makes the decisions, and can take a proposal or serve the follower stream best: the Raft
@@ -35,36 +89,27 @@ func (o *others) Voters() []peer.ID {
 		}
 		return out
 	}
-	if v := o.View(); v.Index() > 0 || o.genesis == nil {
-		known := o.masters.Load()
-		if known == nil || known.index != v.Index() {
-			known = &mastersAt{v.Index(), Masters(v)}
-			o.masters.Store(known)
-		}
-		return slices.Clone(known.ids)
-	}
-	return peersOf(o.genesis.Masters) // of a founder before the first decision reached it
+	known, _ := o.anchor()
+	return slices.Clone(known.Masters)
 }
 
-// members returns the connected nodes of this site, voters first. What a peer says of itself counts only while this
-// copy is empty and knows no member: a newcomer could else name the site and feed this node decisions of its own.
-func (o *others) members() []peer.ID {
-	voters := o.Voters()
-	out := slices.Clone(voters)
-	v := o.View()
-	member := func(id peer.ID) bool {
-		if v.Index() == 0 {
-			// The founders may all have been replaced since a copy was that is damaged now.
-			return o.genesis == nil || o.damage != nil || o.genesis.Founder(id.String())
-		}
-		return IsMember(v, id)
-	}
+// peers returns the voters, and then the connected peers that claim to be of this site.
+func (o *others) peers() []peer.ID {
+	out := o.Voters()
 	for _, p := range o.cfg.Host.Peers() {
-		if p.Greeting.Site == o.site.ID && !slices.Contains(voters, p.ID) && member(p.ID) {
+		if p.Greeting.Site == o.site.ID && !slices.Contains(out, p.ID) {
 			out = append(out, p.ID)
 		}
 	}
 	return slices.DeleteFunc(out, func(p peer.ID) bool { return p == o.self() })
+}
+
+// members returns those of peers that are voters or members. An empty copy knows no members, and returns all.
+func (o *others) members() []peer.ID {
+	voters, view := o.Voters(), o.View()
+	return slices.DeleteFunc(o.peers(), func(id peer.ID) bool {
+		return view.Index() > 0 && !slices.Contains(voters, id) && !IsMember(view, id)
+	})
 }
 
 // following returns whom a node's copy is fed by: on a voter the coordinator alone, since only it knows first what is
@@ -73,7 +118,7 @@ func (o *others) members() []peer.ID {
 func (o *others) following() []peer.ID {
 	v := o.seat.voting()
 	if v == nil {
-		return o.members()
+		return o.peers()
 	}
 	c, ok := v.Coordinator()
 	switch {
@@ -82,12 +127,13 @@ func (o *others) following() []peer.ID {
 	case ok:
 		return []peer.ID{c}
 	case v.Forlorn():
-		return o.members()
+		return o.peers()
 	}
 	return nil
 }
 
 // knowsMaster tells whether a node was a master as far as this one has heard.
 func (o *others) knowsMaster(id peer.ID) bool {
-	return slices.Contains(o.Voters(), id) || slices.Contains(Masters(o.View()), id)
+	known, _ := o.anchor()
+	return slices.Contains(known.Masters, id) || slices.Contains(o.Voters(), id)
 }

@@ -1,10 +1,12 @@
 package ledger
 
 import (
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -17,23 +19,37 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/storage"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 	"github.com/muster-edge/muster/p2p/notify"
+	"github.com/muster-edge/muster/roles"
 )
 
-// Recover begins a new generation of the site on this node, with c for its decisions and this node for its only voter.
-// changes are made to the copy in the same step; r says who is kept and who lost, and the rest of it is filled in.
-// highest is the highest generation that was seen anywhere.
+// RecoveryOrder describes a new generation.
+type RecoveryOrder struct {
+	// From is the copy that the generation starts with, and Changes are applied to it in the same step.
+	From    Copy
+	Changes []decisions.Op
+	// Highest is the highest generation that was seen on any node.
+	Highest uint64
+	// Record lists the kept and the lost masters. Recover fills in the other fields.
+	Record Recovery
+	// Confirm, if set, signs a confirmation that is stored with the generation.
+	Confirm ed25519.PrivateKey
+}
+
+// Recover begins a new generation of the site on this node, which is its only voter. Other nodes follow it if they know
+// this node as a master, or once it is confirmed (see [Ledger.Successors]).
 //
 // The ledger of this node must be closed. Nothing has happened until the last step, a rename, is on the disk; a power
 // cut before it leaves the ledger as it was, and Recover may be called again.
-func Recover(cfg Config, c Copy, highest uint64, r Recovery, changes []decisions.Op) (Site, error) {
-	next, err := recoverAs(cfg.filled(), c, highest, r, changes)
+func Recover(cfg Config, order RecoveryOrder) (Site, error) {
+	next, err := recoverAs(cfg.filled(), order)
 	if err != nil {
-		return Site{}, fmt.Errorf("recover %v: %w", c.site, err)
+		return Site{}, fmt.Errorf("recover %v: %w", order.From.site, err)
 	}
 	return next, nil
 }
 
-func recoverAs(cfg Config, c Copy, highest uint64, r Recovery, changes []decisions.Op) (_ Site, err error) {
+func recoverAs(cfg Config, order RecoveryOrder) (_ Site, err error) {
+	c := order.From
 	m, unlock, err := openClosed(cfg)
 	if err != nil {
 		return Site{}, err
@@ -43,14 +59,13 @@ func recoverAs(cfg Config, c Copy, highest uint64, r Recovery, changes []decisio
 		return Site{}, fmt.Errorf("this node is of %v", m.Site)
 	}
 	next := Site{
-		ID: c.site.ID, Generation: generations.Next(max(highest, c.site.Generation, m.Site.Generation, m.Superseded)),
+		ID: c.site.ID, Generation: generations.Next(max(order.Highest, c.site.Generation, m.Site.Generation, m.Superseded)),
 	}
 	incarnation, err := founding.Incarnation(cfg.Dir)
 	if err != nil {
 		return Site{}, err
 	}
-	r.Site, r.From, r.Generation, r.Index = next.ID, c.site.Generation, next.Generation, c.state.Index()
-	state, err := recovered(cfg.Identity, c, r, changes)
+	state, err := recovered(cfg.Identity, next, order)
 	if err != nil {
 		return Site{}, err
 	}
@@ -77,7 +92,10 @@ func recoverAs(cfg Config, c Copy, highest uint64, r Recovery, changes []decisio
 
 // recovered returns the first state of the generation: the copy's, and on top of
 // it the recovery record and the changes, as one decision of this node.
-func recovered(self *identity.Identity, c Copy, r Recovery, changes []decisions.Op) (*decisions.State, error) {
+func recovered(self *identity.Identity, next Site, order RecoveryOrder) (*decisions.State, error) {
+	c, r := order.From, order.Record
+	r.Version, r.By, r.ByWorker = 1, self.ID().String(), !slices.Contains(Masters(c.View()), self.ID())
+	r.Site, r.From, r.Generation, r.Index = next.ID, c.site.Generation, next.Generation, c.state.Index()
 	value, err := signRecovery(self, r)
 	if err != nil {
 		return nil, err
@@ -86,7 +104,17 @@ func recovered(self *identity.Identity, c Copy, r Recovery, changes []decisions.
 	if err != nil {
 		return nil, err
 	}
-	t := decisions.Txn{ID: decisions.NewTxnID(), Ops: changes}.Set(recoveryKey(r.Generation), value)
+	t := decisions.Txn{ID: decisions.NewTxnID(), Ops: order.Changes}.Set(recoveryKey(r.Generation), value)
+	if order.Confirm != nil {
+		signature, err := r.Statement().Sign(order.Confirm)
+		if err != nil {
+			return nil, err
+		}
+		if value, err = roles.EncodeRecord(roles.Confirmation{Signatures: [][]byte{signature}}); err != nil {
+			return nil, err
+		}
+		t = t.Set(confirmationKey(r.Generation), value)
+	}
 	cmd, err := decisions.EncodeCommand(decisions.Command{Author: self.ID(), Txn: t})
 	if err != nil {
 		return nil, err
@@ -98,8 +126,8 @@ func recovered(self *identity.Identity, c Copy, r Recovery, changes []decisions.
 }
 
 // Adopt makes this node, whose ledger must be closed, a follower in the generation of c. From its first step on the
-// node neither votes nor decides in the old one, whose Raft state stays where nothing reads it. checkSuccession comes
-// first. A power cut leaves the node in the old generation without a vote, or in the new one.
+// node neither votes nor decides in the old one, whose Raft state stays where nothing reads it. c must come from one
+// of the masters of a valid [Successor]. A power cut leaves the node in the old generation without a vote, or in the new one.
 func Adopt(cfg Config, c Copy) error {
 	if err := adopt(cfg.filled(), c); err != nil {
 		return fmt.Errorf("adopt %v: %w", c.site, err)
@@ -113,11 +141,7 @@ func adopt(cfg Config, c Copy) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	if m.Site.ID != c.site.ID || !generations.Supersedes(c.site.Generation, m.Site.Generation) {
-		return fmt.Errorf("it does not follow %v", m.Site)
-	}
-	m.Superseded = c.site.Generation
-	if err := errors.Join(writeMeta(cfg.Dir, m), cfg.reached("superseded")); err != nil {
+	if err := yield(cfg, m, c.site); err != nil {
 		return err
 	}
 	if err := removeUnborn(cfg.Dir, m.Site.Generation); err != nil {
@@ -129,6 +153,27 @@ func adopt(cfg Config, c Copy) (err error) {
 	m.Site, m.Superseded = c.site, 0
 	m.Voter, m.Bootstrapped, m.Server, m.Founding = false, false, "", nil
 	return errors.Join(writeMeta(cfg.Dir, m), cfg.reached("ledger.json"))
+}
+
+// Yield is the first step of Adopt, for a valid [Successor] whose copy cannot be fetched yet: the node never votes in
+// its present generation again. The ledger must be closed.
+func Yield(cfg Config, to Site) error {
+	m, unlock, err := openClosed(cfg)
+	if err == nil {
+		err = errors.Join(yield(cfg, m, to), unlock())
+	}
+	if err != nil {
+		return fmt.Errorf("yield to %v: %w", to, err)
+	}
+	return nil
+}
+
+func yield(cfg Config, m meta, to Site) error {
+	if m.Site.ID != to.ID || !generations.Supersedes(to.Generation, m.Site.Generation) {
+		return fmt.Errorf("it does not follow %v", m.Site)
+	}
+	m.Superseded = to.Generation
+	return errors.Join(writeMeta(cfg.Dir, m), cfg.reached("superseded"))
 }
 
 // openClosed reads what a ledger says of itself and keeps others from opening it.

@@ -1,15 +1,12 @@
 package ledger
 
 import (
-	"encoding/json"
 	"errors"
 	"math"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"testing"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -26,7 +23,7 @@ import (
 func (n *testNode) recover(c Copy, r Recovery, changes ...decisions.Op) Site {
 	n.site.t.Helper()
 	n.stop()
-	site, err := Recover(n.config(), c, 0, r, changes)
+	site, err := Recover(n.config(), RecoveryOrder{From: c, Record: r, Changes: changes})
 	require.NoError(n.site.t, err)
 	n.restart()
 	return site
@@ -37,6 +34,34 @@ func (n *testNode) copyNow() Copy {
 	c, err := n.Copy()
 	require.NoError(n.site.t, err)
 	return c
+}
+
+func (n *testNode) successors(peers ...*testNode) []Successor {
+	var ids []peer.ID
+	for _, p := range peers {
+		ids = append(ids, p.id())
+	}
+	return n.Successors(testContext(n.site.t), ids, "")
+}
+
+// adopt makes the node follow the valid generation of a master.
+func (n *testNode) adopt(master *testNode) {
+	t := n.site.t
+	t.Helper()
+	all := n.successors(master)
+	require.Len(t, all, 1)
+	require.Equal(t, []peer.ID{master.id()}, all[0].Masters)
+	require.Equal(t, master.Site().Generation, n.Status().Superseded)
+	c, err := FetchCopy(testContext(t), n.host, master.id(), master.Site())
+	require.NoError(t, err)
+	n.adoptCopy(c)
+}
+
+func (n *testNode) adoptCopy(c Copy) {
+	n.site.t.Helper()
+	n.stop()
+	require.NoError(n.site.t, Adopt(n.config(), c))
+	n.restart()
 }
 
 // worker is a change that takes a node's master role.
@@ -88,18 +113,7 @@ func TestS7RecoveryGoesOnFromTheSurvivorAndTheLostMastersGiveWay(t *testing.T) {
 		n.restart()
 	}
 	for _, n := range append(lost, follower) {
-		if n == follower { // a voter hears of it by greetings, which are the agent's
-			eventually(t, "it knows that it was left behind", func() bool {
-				return n.Status().Superseded == next.Generation
-			})
-			require.True(t, n.Status().waits())
-		}
-		c, err := n.Succession(testContext(t), []peer.ID{survivor.id()}, next.Generation)
-		require.NoError(t, err)
-		config := n.config()
-		n.stop()
-		require.NoError(t, Adopt(config, c))
-		n.restart()
+		n.adopt(survivor)
 		require.Equal(t, next, n.Site())
 		require.Nil(t, n.voting(), "it votes no more")
 	}
@@ -135,12 +149,9 @@ func TestRecoveryWorksFromAFollowersCopy(t *testing.T) { // S3
 	_, err = heir.Propose(testContext(t), dns("after", "10.0.0.1", 0))
 	require.NoError(t, err)
 
-	c, err = other.Succession(testContext(t), []peer.ID{heir.id()}, next.Generation)
-	require.NoError(t, err)
-	config := other.config()
-	other.stop()
-	require.NoError(t, Adopt(config, c))
-	other.restart()
+	all := other.Successors(testContext(t), []peer.ID{heir.id()}, heir.id())
+	require.Equal(t, []Successor{{Generation: next.Generation, By: heir.id(), Valid: true, Masters: []peer.ID{heir.id()}}}, all)
+	other.adoptCopy(heir.copyNow())
 	s.settled(heir.Index())
 	require.Equal(t, heir.List(""), other.List(""))
 }
@@ -159,7 +170,7 @@ func TestS7AfterAPowerCutAtAnyStepOfRecoveryThereIsTheOldGenerationOrTheNew(t *t
 				}
 				return nil
 			}
-			_, err := Recover(config, c, 0, Recovery{}, nil)
+			_, err := Recover(config, RecoveryOrder{From: c})
 			require.ErrorIs(t, err, cut)
 			survivor.restart()
 			if step != "ledger.json" {
@@ -187,8 +198,7 @@ func TestS7AfterAPowerCutAtAnyStepOfGivingWayANodeNeverVotesAgain(t *testing.T) 
 			s.coordinator()
 			n := lost[0]
 			n.restart()
-			c, err := n.Succession(testContext(t), []peer.ID{survivor.id()}, next.Generation)
-			require.NoError(t, err)
+			c := survivor.copyNow()
 			config := n.config()
 			n.stop()
 			config.step = func(name string) error {
@@ -226,64 +236,26 @@ func TestTwoRecoveriesOfOneGenerationKeepApart(t *testing.T) {
 	require.False(t, generations.Supersedes(one.Generation, two.Generation))
 	require.False(t, generations.Supersedes(two.Generation, one.Generation))
 	s.coordinator()
-	_, err := survivor.Succession(testContext(t), []peer.ID{other.id()}, two.Generation)
-	require.ErrorContains(t, err, "does not follow")
+	require.Empty(t, survivor.successors(other))
 	require.Zero(t, survivor.Status().Superseded)
 
 	// An operator ends it: one more recovery, above both.
 	eventually(t, "each decides for itself", func() bool { return survivor.IsCoordinator() && other.IsCoordinator() })
-	three := survivor.recover(survivor.copyNow(), Recovery{})
-	c, err := other.Succession(testContext(t), []peer.ID{survivor.id()}, three.Generation)
-	require.NoError(t, err)
-	require.Len(t, Recoveries(c.View()), 2)
-}
-
-func TestAGenerationIsAdoptedOnlyOnTheWordOfSomebodyWhoMayMintIt(t *testing.T) {
-	s := newSite(t, 2, 1).found()
-	master, member := s.nodes[0], s.nodes[1]
-	s.settled(s.coordinator().Index())
-	stranger := s.add("stranger")
-	own, from := master.View(), master.Site()
-	minted := func(by *testNode, c Copy) Copy {
-		next := Site{ID: c.site.ID, Generation: generations.Next(c.site.Generation)}
-		st, err := recovered(by.identity, c,
-			Recovery{Site: next.ID, From: c.site.Generation, Generation: next.Generation, Index: c.state.Index()}, nil)
-		require.NoError(t, err)
-		return Copy{next, st}
-	}
-	base := master.copyNow()
-	require.NoError(t, checkSuccession(own, from, true, minted(master, base)), "a master is believed")
-	require.NoError(t, checkSuccession(own, from, false, minted(member, base)), "all masters may be lost")
-	require.ErrorIs(t, checkSuccession(own, from, true, minted(member, base)), ErrNotVouched,
-		"a worker takes no living site")
-	require.ErrorIs(t, checkSuccession(own, from, false, minted(stranger, base)), ErrNotVouched)
-	require.NoError(t, checkSuccession(own, from, true, minted(stranger, minted(master, base))), "whoever came later")
-
-	// What was not signed like that is nobody's word.
-	forged := minted(master, base)
-	r := Recoveries(forged.View())[0]
-	r.Kept = []string{stranger.id().String()}
-	v, err := roles.EncodeRecord(r)
-	require.NoError(t, err)
-	change := decisions.Txn{ID: testID(1)}.Set(recoveryKey(r.Generation), v)
-	forged.state.Apply(forged.state.Index(), encoded(t, "A", change))
-	require.Error(t, checkSuccession(own, from, true, forged))
-	require.ErrorIs(t, checkSuccession(own, from, true,
-		Copy{Site{ID: from.ID, Generation: generations.Next(0)}, base.state}), ErrNotVouched)
-	require.Error(t, checkSuccession(own, Site{ID: from.ID, Generation: generations.Next(0)}, true, minted(master, base)),
-		"not above")
+	survivor.recover(survivor.copyNow(), Recovery{})
+	other.adopt(survivor)
+	require.Len(t, Recoveries(other.View()), 2)
 }
 
 func TestARecoveryChangesNothingWhereTheLedgerIsOpenOrAnothers(t *testing.T) {
 	s, survivor, _, _ := lostMajority(t)
 	c := survivor.copyNow()
-	_, err := Recover(survivor.config(), c, 0, Recovery{}, nil)
+	_, err := Recover(survivor.config(), RecoveryOrder{From: c})
 	require.ErrorContains(t, err, "in use by another process")
 	stranger := s.add("elsewhere")
 	stranger.join(Site{ID: "another"})
 	config := stranger.config()
 	stranger.stop()
-	_, err = Recover(config, c, 0, Recovery{}, nil)
+	_, err = Recover(config, RecoveryOrder{From: c})
 	require.ErrorContains(t, err, "this node is of")
 	require.Error(t, Adopt(config, c))
 	_, err = os.Stat(filepath.Join(stranger.dir, generationPrefix+"1"))
@@ -304,7 +276,7 @@ func TestTheHighestGenerationSeenIsTheFloorOfTheNext(t *testing.T) {
 	c := survivor.copyNow()
 	config := survivor.config()
 	survivor.stop()
-	next, err := Recover(config, c, 7<<32, Recovery{}, nil)
+	next, err := Recover(config, RecoveryOrder{From: c, Highest: 7 << 32})
 	require.NoError(t, err)
 	require.Equal(t, uint64(8), generations.Number(next.Generation))
 	require.Equal(t, "8-", generations.Spell(next.Generation)[:2])
@@ -325,50 +297,4 @@ func TestANodeThatDoesNotAnswerIsLeftOutOfASurvey(t *testing.T) {
 	require.Equal(t, s.nodes[0].id(), seen[0].Node)
 	_, err := FetchCopy(testContext(t), s.nodes[0].host, mute.id(), s.nodes[0].Site())
 	require.Error(t, err)
-}
-
-func TestS7AWorkersWordOfARecoveryCountsForAMinute(t *testing.T) {
-	s := newSite(t, 4, 3).found()
-	s.settled(s.coordinator().Index())
-	self, master, worker := s.nodes[0], s.nodes[1], s.nodes[3]
-	site := self.Site()
-	site.Generation = generations.Next(site.Generation)
-	says := func(id peer.ID, since time.Time) uint64 {
-		f := newFollowClient(self.local, self.seat, self.others)
-		require.Error(t, f.note(id, followStatus{Refused: "it is history", Site: site}))
-		require.Equal(t, site.Generation, f.superseded())
-		require.Error(t, f.note(id, followStatus{Refused: "it is history", Site: site}),
-			"saying it again makes it no younger")
-		c := f.claims[id]
-		c.since = since
-		f.claims[id] = c
-		return f.superseded()
-	}
-	long := time.Now().Add(-2 * returning)
-	require.Equal(t, site.Generation, says(master.id(), long))
-	require.Zero(t, says(worker.id(), long))
-}
-
-// Whatever a copy says about how it came to its generation: without a member's signature nobody gives way to it.
-func FuzzCheckSuccession(f *testing.F) {
-	founding := testGenesis()
-	genesis, err := json.Marshal(founding)
-	require.NoError(f, err)
-	own := decisions.NewView(1, roles.Entry{Key: roles.KeyGenesis, Value: genesis, Index: 1})
-	f.Add(uint64(1<<32|5), []byte(`{"version":1,"site":"`+founding.Site+`","generation":4294967301,"by":"`+
-		founding.Masters[0]+`","signature":"AAAA"}`), []byte(`{"from":4294967301}`))
-	f.Add(uint64(0), []byte(`{}`), []byte(`[]`))
-	f.Fuzz(func(t *testing.T, generation uint64, first, second []byte) {
-		c := Copy{site: Site{ID: founding.Site, Generation: generation}, state: decisions.NewState()}
-		for i, value := range [][]byte{first, second} {
-			key := roles.PrefixRecovery + strconv.Itoa(i+1)
-			txn := decisions.Txn{ID: testID(i)}.Set(key, value)
-			cmd, err := decisions.EncodeCommand(decisions.Command{Author: "A", Txn: txn})
-			if err != nil {
-				return // too long for any ledger
-			}
-			c.state.Apply(uint64(i+2), cmd)
-		}
-		require.Error(t, checkSuccession(own, Site{ID: founding.Site}, false, c))
-	})
 }

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -31,8 +30,10 @@ type Recovery struct {
 	// was a server wipes before it starts Kubernetes again.
 	Kept []string `json:"kept,omitempty"`
 	// Lost are the masters that were given up.
-	Lost      []string `json:"lost,omitempty"`
-	Signature []byte   `json:"signature"`
+	Lost []string `json:"lost,omitempty"`
+	// ByWorker reports that By was not a master, so that other nodes wait for a confirmation. It is a hint for messages.
+	ByWorker  bool   `json:"by_worker,omitempty"`
+	Signature []byte `json:"signature"`
 }
 
 // recoveryKey is where the record of a generation lies.
@@ -46,23 +47,30 @@ func (r Recovery) message() []byte {
 	return identity.SignedFields(append(append(fields, r.Kept...), r.Lost...)...)
 }
 
-func (r Recovery) verify() error {
-	id, err := peer.Decode(r.By)
-	if err != nil {
-		return fmt.Errorf("recovery as generation %s: %q is not a peer ID", generations.Spell(r.Generation), r.By)
+// verify returns the node that signed the record.
+func (r Recovery) verify() (peer.ID, error) {
+	id, valid := identity.Parse(r.By)
+	if !valid {
+		return "", fmt.Errorf("recovery as generation %s: %q is not a peer ID", generations.Spell(r.Generation), r.By)
 	}
-	if !generations.Supersedes(r.Generation, r.From) {
-		return fmt.Errorf("recovery as generation %s does not follow generation %s",
-			generations.Spell(r.Generation), generations.Spell(r.From))
-	}
-	if err := identity.Verify(id, recoveryContext, r.message(), r.Signature); err != nil {
-		return fmt.Errorf("recovery as generation %s by %s: %w", generations.Spell(r.Generation), identity.ShortID(id), err)
-	}
-	return nil
+	return id, identity.Verify(id, recoveryContext, r.message(), r.Signature)
 }
 
-// Recoveries returns how a site came to its generation, in order. Records of a
-// view are checked by whoever adopts it, not again by each reader.
+// Statement returns what a key signs to confirm the recovery.
+func (r Recovery) Statement() generations.Statement {
+	return generations.Statement{Site: Site{ID: r.Site, Generation: r.Generation}, Node: r.By}
+}
+
+// LastRecovery returns the recovery that started the generation of v, and false if there was none.
+func LastRecovery(v decisions.View) (Recovery, bool) {
+	all := Recoveries(v)
+	if len(all) == 0 {
+		return Recovery{}, false
+	}
+	return all[len(all)-1], true
+}
+
+// Recoveries returns how a site came to its generation, in order. It verifies no signatures.
 func Recoveries(v decisions.View) []Recovery {
 	var out []Recovery
 	for _, e := range v.List(roles.PrefixRecovery) {
@@ -91,57 +99,8 @@ type Copy struct {
 // View returns the decisions.
 func (c Copy) View() decisions.View { return c.state.View() }
 
-// ErrNotVouched: a copy claims to be of a higher generation, and nobody whom
-// this node may believe in that has signed it.
-var ErrNotVouched = errors.New("no recovery that this node may believe in")
-
-// checkSuccession says whether a node of the site whose decisions own are, in generation from, gives way to c. Somebody
-// whom own knows as a member has to have minted a generation on the way; if it is not a master (all masters may be
-// lost, and then a worker's copy is all there is) only while this node knows no coordinator: a worker cannot take a
-// living site from its masters.
-func checkSuccession(own decisions.View, from Site, coordinated bool, c Copy) error {
-	if c.site.ID != from.ID || !generations.Supersedes(c.site.Generation, from.Generation) {
-		return fmt.Errorf("adopt %v: it does not follow %v", c.site, from)
-	}
-	chain := Recoveries(c.state.View())
-	if len(chain) == 0 || chain[len(chain)-1].Generation != c.site.Generation {
-		return fmt.Errorf("adopt %v: its decisions do not say who recovered it: %w", c.site, ErrNotVouched)
-	}
-	why := ErrNotVouched
-	for i, r := range chain {
-		if r.Site != from.ID {
-			return fmt.Errorf("adopt %v: it was recovered from site %q", c.site, r.Site)
-		}
-		if i > 0 && r.From != chain[i-1].Generation {
-			return fmt.Errorf("adopt %v: generation %s does not follow %s",
-				c.site, generations.Spell(r.Generation), generations.Spell(chain[i-1].Generation))
-		}
-		if err := r.verify(); err != nil {
-			return fmt.Errorf("adopt %v: %w", c.site, err)
-		}
-		by, _ := peer.Decode(r.By) // verify has
-		if why == nil || !generations.Supersedes(r.Generation, from.Generation) {
-			continue
-		}
-		switch {
-		case !IsMember(own, by):
-			why = fmt.Errorf("%s, who recovered it, is no member: %w", identity.ShortID(by), ErrNotVouched)
-		case coordinated && !slices.Contains(Masters(own), by):
-			why = fmt.Errorf("%s, who recovered it, is no master, and the masters decide: %w",
-				identity.ShortID(by), ErrNotVouched)
-		default:
-			why = nil
-		}
-	}
-	if why != nil {
-		return fmt.Errorf("adopt %v: %w", c.site, why)
-	}
-	return nil
-}
-
 // signRecovery returns the record as it is stored.
 func signRecovery(self *identity.Identity, r Recovery) (value []byte, err error) {
-	r.Version, r.By = 1, self.ID().String()
 	if r.Signature, err = self.Sign(recoveryContext, r.message()); err != nil {
 		return nil, err
 	}

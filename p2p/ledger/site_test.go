@@ -16,16 +16,19 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
+	"github.com/muster-edge/muster/p2p/founding/foundingtest"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/memnet"
 	"github.com/muster-edge/muster/roles"
 )
 
 // testSite is a site in one process: real files, real Raft, a network in memory.
 type testSite struct {
 	t      testing.TB
-	net    *memNet
+	net    *memnet.Network
 	cert   founding.Certificate
 	nodes  []*testNode
 	timing Timing
@@ -35,7 +38,7 @@ type testNode struct {
 	site     *testSite
 	dir      string
 	identity *identity.Identity
-	host     *memHost
+	host     *memnet.Host
 	*Ledger
 	tune func(*Config)
 }
@@ -61,7 +64,7 @@ func newSite(t testing.TB, founders, masters int) *testSite {
 		}
 		require.NoError(t, err)
 	})
-	s := &testSite{t: t, net: newMemNet(), timing: labTiming()}
+	s := &testSite{t: t, net: memnet.New(), timing: labTiming()}
 	for i := range founders {
 		s.add(fmt.Sprintf("n%d", i+1))
 	}
@@ -73,7 +76,7 @@ func newSite(t testing.TB, founders, masters int) *testSite {
 	})
 	s.cert = certify(t, s.nodes, masters)
 	for _, n := range s.nodes {
-		n.host.site = s.cert.Genesis.Site
+		n.host.SetGreeting(p2p.Greeting{Site: s.cert.Genesis.Site})
 	}
 	t.Cleanup(func() {
 		for _, n := range s.nodes {
@@ -85,7 +88,7 @@ func newSite(t testing.TB, founders, masters int) *testSite {
 
 func (s *testSite) add(name string) *testNode {
 	id, dir := newIdentity(s.t, name)
-	n := &testNode{site: s, dir: dir, identity: id, host: s.net.host(id.ID(), s.cert.Genesis.Site)}
+	n := &testNode{site: s, dir: dir, identity: id, host: s.net.Host(id.ID(), s.cert.Genesis.Site)}
 	s.nodes = append(s.nodes, n)
 	return n
 }
@@ -93,34 +96,13 @@ func (s *testSite) add(name string) *testNode {
 // certify has the nodes found a site, without a network and at once; the first of them are its masters.
 func certify(t testing.TB, nodes []*testNode, masters int) founding.Certificate {
 	t.Helper()
-	var ids []string
-	steppers := map[string]*founding.Stepper{}
+	var founders []foundingtest.Founder
 	for _, n := range nodes {
-		id := n.id().String()
-		incarnation, err := founding.Incarnation(n.dir)
-		require.NoError(t, err)
-		steppers[id], err = founding.NewStepper(founding.StepperConfig{
-			Self: id, Incarnation: incarnation, Sign: n.identity.Sign, Verify: identity.Verify,
-		})
-		require.NoError(t, err)
-		ids = append(ids, id)
+		founders = append(founders, foundingtest.Founder{Identity: n.identity, Dir: n.dir})
 	}
 	site := testGenesis()
-	site.Site, site.Founders, site.Masters = fmt.Sprintf("%016x", rand.Uint64()), ids, ids[:masters:masters]
-	steppers[ids[0]].Tick(ids, &site)
-	for speakers := ids[:1]; len(speakers) > 0; {
-		from := speakers[0]
-		out, err := steppers[from].Output()
-		require.NoError(t, err)
-		speakers = speakers[1:]
-		for _, l := range out.Send {
-			require.NoError(t, steppers[l.To].Step(from, l.Message))
-			speakers = append(speakers, l.To)
-		}
-	}
-	c, founded := steppers[ids[0]].Founded()
-	require.True(t, founded)
-	return c
+	site.Site = fmt.Sprintf("%016x", rand.Uint64())
+	return foundingtest.Certify(t, site, founders, masters)
 }
 
 // testGenesis is the record of a site with one node, which does not exist.
@@ -168,9 +150,7 @@ func (n *testNode) found() {
 
 func (n *testNode) join(site Site) {
 	n.site.t.Helper()
-	n.site.net.mu.Lock() // others look for whom to follow
-	n.host.site = site.ID
-	n.site.net.mu.Unlock()
+	n.host.SetGreeting(p2p.Greeting{Site: site.ID})
 	l, err := Join(n.config(), site)
 	require.NoError(n.site.t, err)
 	n.Ledger = l
@@ -182,7 +162,7 @@ func (n *testNode) stop() {
 	if n.Ledger == nil {
 		return
 	}
-	n.host.down()
+	n.host.Down()
 	require.NoError(n.site.t, n.Ledger.Close())
 	n.Ledger = nil
 }
@@ -190,7 +170,7 @@ func (n *testNode) stop() {
 // restart opens the ledger from disk on a new host.
 func (n *testNode) restart() {
 	n.site.t.Helper()
-	n.host = n.site.net.host(n.id(), n.site.cert.Genesis.Site)
+	n.host = n.site.net.Host(n.id(), n.site.cert.Genesis.Site)
 	l, err := Open(n.config())
 	require.NoError(n.site.t, err)
 	n.Ledger = l

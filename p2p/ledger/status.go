@@ -25,11 +25,11 @@ type Status struct {
 	Following peer.ID
 	// Behind is how many indices the copy lacks of what its server last announced.
 	Behind uint64
-	// Hearsay is how far others are who are no masters that this voter knows, 0 when
-	// that is no further, or there is a coordinator.
+	// Hearsay is the highest index that approved workers report. It is 0 if that is not ahead of Index, or if there is
+	// a coordinator.
 	Hearsay uint64
 
-	// Superseded is a generation higher than ours that another node of the site is in: this copy is history. 0: none seen.
+	// Superseded is a valid generation higher than ours (see Successors): this copy is history. 0: none seen.
 	Superseded uint64
 	// Yielded: this node has given way to it for good and waits for its copy.
 	Yielded bool
@@ -48,7 +48,7 @@ func (l *Ledger) Status() Status {
 	}
 	_, s.Quorum = l.Coordinator()
 	l.fill(&s)
-	s.Superseded = max(l.followClient.superseded(), l.seat.superseded)
+	s.Superseded = max(l.copies.superseded.Load(), l.seat.superseded)
 	s.Yielded = l.seat.superseded > 0
 	if v := l.voting(); v != nil {
 		s.Problem = errors.Join(s.Problem, v.Err())

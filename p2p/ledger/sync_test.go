@@ -35,7 +35,7 @@ func TestSyncNeedsAMajorityOfTheMasters(t *testing.T) {
 	s.timing.ProposeAttempt = time.Second
 	s.found()
 	c := s.coordinator()
-	s.net.isolate(c.id())
+	s.net.Isolate(c.id())
 	// An answer that is on its way when the cable is cut counts still. Whoever gave it votes for nobody else within a
 	// heartbeat timeout.
 	eventually(t, "it notices", func() bool { return errors.Is(c.Sync(testContext(t)), ErrNoQuorum) })
@@ -47,6 +47,6 @@ func TestSyncNeedsAMajorityOfTheMasters(t *testing.T) {
 		}
 	}
 	require.ErrorIs(t, c.Sync(testContext(t)), ErrNoQuorum)
-	s.net.heal()
+	s.net.Heal()
 	eventually(t, "it syncs again", func() bool { return c.Sync(testContext(t)) == nil })
 }

@@ -155,10 +155,10 @@ var events = []struct {
 	{"the coordinator loses power", func(s *storm, name string) { s.lose(s.leader(), name) }},
 	{"the other master loses power", func(s *storm, name string) { s.lose(1-s.leader(), name) }},
 	{"the masters do not see each other", func(s *storm, name string) {
-		s.net.cut(s.nodes[0].id(), s.nodes[1].id())
+		s.net.Cut(s.nodes[0].id(), s.nodes[1].id())
 		s.decides(name)
 		s.pause(10 * time.Second)
-		s.net.heal()
+		s.net.Heal()
 	}},
 	{"the witness is away", func(s *storm, name string) {
 		s.away.Store(true)
@@ -310,11 +310,11 @@ func TestOfTwoMastersThatAreApartTheOneThatSeesTheWitnessDecides(t *testing.T) {
 	eachMaster(t, func(t *testing.T, s *storm, blind int) {
 		s.nodes[blind].SetThird(s.number, noBallot)
 		s.decides("the witness sees only one")
-		s.net.cut(s.nodes[0].id(), s.nodes[1].id())
+		s.net.Cut(s.nodes[0].id(), s.nodes[1].id())
 		s.refuses(blind)
 		s.decides("the masters do not see each other")
 		require.Equal(t, 1-blind, s.leader())
-		s.net.heal()
+		s.net.Heal()
 		s.nodes[blind].SetThird(s.number, s.ask)
 	})
 }

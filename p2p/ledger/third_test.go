@@ -229,7 +229,7 @@ func TestTheThirdVoteCostsAQuestionAMinute(t *testing.T) {
 		c := p.coordinator()
 		p.together()
 		const idle = 30 * time.Minute
-		traffic := p.net.count(ProtocolRaft(c.Site()))
+		traffic := p.net.Bytes(ProtocolRaft(c.Site()))
 		asked, sent := p.asked.Load(), traffic.Load()
 		time.Sleep(idle)
 		require.Same(t, c, p.coordinator())

@@ -1,0 +1,51 @@
+package api
+
+import "fmt"
+
+// Recovery identifies a generation of a site's ledger and the node that started it.
+type Recovery struct {
+	Site string `json:"site"`
+	// Generation has the number of recoveries in its upper 32 bits, and random lower bits.
+	Generation uint64 `json:"generation,string"`
+	Node       string `json:"node"` // peer ID
+	Hostname   string `json:"hostname"`
+}
+
+// Confirmation confirms a Recovery for all nodes.
+type Confirmation struct {
+	// Signature is in OpenSSH's binary SSHSIG format.
+	Signature []byte `json:"signature"`
+}
+
+// FollowRequest confirms a Recovery for the node that is asked.
+type FollowRequest struct {
+	// Node started the generation: a peer ID or a host name.
+	Node string `json:"node"`
+}
+
+func (r FollowRequest) target() string { return r.Node }
+
+// HowToConfirm names the commands that confirm the recovery on a node. statement is the text to sign.
+func HowToConfirm(statement, hostname string) string {
+	return fmt.Sprintf("Confirm it with an admin's key (`muster --site SITE ledger confirm %s`) or with an SSH key (`%s`)",
+		hostname, sshConfirmation(statement, hostname))
+}
+
+func sshConfirmation(statement, hostname string) string {
+	return fmt.Sprintf("echo '%s' | ssh-keygen -Y sign -n muster-recovery -f ~/.ssh/id_ed25519 | "+
+		"ssh %s sudo muster ledger confirm %[2]s --signature -", statement, hostname)
+}
+
+// ApprovalRequest asks to make a node eligible for promotion to master.
+type ApprovalRequest struct {
+	// Node is a peer ID or a host name.
+	Node string `json:"node"`
+}
+
+func (r ApprovalRequest) target() string { return r.Node }
+
+// Approval names a node that is approved.
+type Approval struct {
+	ID       string `json:"id"`
+	Hostname string `json:"hostname"`
+}

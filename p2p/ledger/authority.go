@@ -1,0 +1,152 @@
+package ledger
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Commands and snapshots of the ledger are not signed, so a node accepts them only from a master. It knows the masters
+// of its own copy: its anchor. Any other peer has to prove that it became a master since, with a chain of signed
+// promotions and recoveries that starts at a master of the anchor or at a confirmation.
+
+const (
+	promotionContext = "muster promotion 1"
+
+	// maxPromotions and maxRecoveries limit how far back a chain reaches. A node that missed more has to be reset.
+	maxPromotions = 128
+	maxRecoveries = 8
+)
+
+// anchor is the set of masters at one point of a site's history.
+type anchor struct {
+	Site    Site      `json:"site"`
+	Index   uint64    `json:"index"`
+	Masters []peer.ID `json:"masters"`
+}
+
+// promotion is a coordinator's signed statement that nodes became masters.
+type promotion struct {
+	Site Site `json:"site"`
+	// After is the index of the last command before the one that promoted them.
+	After     uint64    `json:"after"`
+	Nodes     []peer.ID `json:"nodes"`
+	By        peer.ID   `json:"by"`
+	Signature []byte    `json:"signature"`
+}
+
+func (p promotion) message() []byte {
+	fields := []string{p.Site.ID, strconv.FormatUint(p.Site.Generation, 10), strconv.FormatUint(p.After, 10)}
+	for _, id := range p.Nodes {
+		fields = append(fields, id.String())
+	}
+	return identity.SignedFields(fields...)
+}
+
+// follows reports whether the promotion happened after an index of a generation.
+func (p promotion) follows(site Site, index uint64) bool {
+	return generations.Supersedes(p.Site.Generation, site.Generation) || (p.Site == site && p.After >= index)
+}
+
+// withPromotion adds a signed promotion to a transaction that adds masters.
+func withPromotion(self *identity.Identity, site Site, v decisions.View, txn decisions.Txn) (decisions.Txn, error) {
+	var changes []roles.Written
+	for _, op := range txn.Ops {
+		if strings.HasPrefix(op.Key, roles.PrefixRole) && !op.Delete {
+			changes = append(changes, roles.Written{Key: op.Key, Value: op.Value})
+		}
+	}
+	if len(changes) == 0 {
+		return txn, nil
+	}
+	before := Masters(v)
+	p := promotion{Site: site, After: v.Index(), By: self.ID()}
+	p.Nodes = slices.DeleteFunc(Masters(v.With(changes)), func(id peer.ID) bool { return slices.Contains(before, id) })
+	if len(p.Nodes) == 0 {
+		return txn, nil
+	}
+	var err error
+	if p.Signature, err = self.Sign(promotionContext, p.message()); err != nil {
+		return txn, err
+	}
+	value, err := roles.EncodeRecord(p)
+	if err != nil {
+		return txn, err
+	}
+	if earlier := v.List(roles.PrefixPromotion); len(earlier) >= maxPromotions {
+		txn = txn.Del(earlier[0].Key)
+	}
+	return txn.Set(fmt.Sprintf("%s%020d", roles.PrefixPromotion, p.After), value), nil // keys sort by index
+}
+
+// chain is a peer's proof of how the masters changed, oldest first. Nothing in it is trusted before anchor.extend.
+type chain struct {
+	Promotions []promotion         `json:"promotions,omitempty"`
+	Recoveries []confirmedRecovery `json:"recoveries,omitempty"`
+}
+
+type confirmedRecovery struct {
+	Recovery
+	Confirmations [][]byte `json:"confirmations,omitempty"`
+}
+
+// chainSince returns the part of v's chain that a copy at an index of a generation lacks.
+func chainSince(v decisions.View, site Site, index uint64) chain {
+	var c chain
+	for _, p := range roles.All[promotion](v, roles.PrefixPromotion) {
+		if p.follows(site, index) {
+			c.Promotions = append(c.Promotions, p)
+		}
+	}
+	all := Recoveries(v)
+	for _, r := range all[max(0, len(all)-maxRecoveries):] {
+		if generations.Supersedes(r.Generation, site.Generation) {
+			c.Recoveries = append(c.Recoveries, confirmedRecovery{r, Confirmations(v, r.Generation)})
+		}
+	}
+	return c
+}
+
+// authority is what an anchor and a chain prove together.
+type authority struct {
+	// masters are the nodes that were masters at the anchor or later.
+	masters []peer.ID
+	// recoveries were run by one of them, or confirmed.
+	recoveries []generations.Statement
+}
+
+// extend verifies a chain. confirmed reports whether a recovery by a node that is not a master is valid nevertheless.
+func (a anchor) extend(c chain, confirmed func(confirmedRecovery) bool) authority {
+	proven := authority{masters: slices.Clone(a.Masters)}
+	promote := func(site Site) {
+		for _, p := range c.Promotions {
+			applies := p.Site == site && p.follows(a.Site, a.Index) && slices.Contains(proven.masters, p.By)
+			if applies && identity.Verify(p.By, promotionContext, p.message(), p.Signature) == nil {
+				proven.masters = append(proven.masters, p.Nodes...)
+			}
+		}
+	}
+	promote(a.Site)
+	last := a.Site.Generation
+	for _, r := range c.Recoveries[:min(len(c.Recoveries), maxRecoveries)] {
+		by, err := r.verify()
+		if err != nil || r.Site != a.Site.ID || !generations.Supersedes(r.Generation, last) {
+			continue
+		}
+		last = r.Generation
+		if slices.Contains(proven.masters, by) || confirmed(r) {
+			proven.masters = append(proven.masters, by)
+			proven.recoveries = append(proven.recoveries, r.Statement())
+			promote(r.Statement().Site)
+		}
+	}
+	return proven
+}

@@ -1,0 +1,342 @@
+package ledger
+
+import (
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/roles"
+)
+
+func record(t testing.TB, key string, value any) decisions.Op {
+	t.Helper()
+	text, err := roles.EncodeRecord(value)
+	require.NoError(t, err)
+	return decisions.Op{Key: key, Value: text}
+}
+
+func master(t *testing.T, n *testNode) decisions.Op {
+	return record(t, roles.RoleKey(nodeID(n.id())), roles.RoleRecord{Role: roles.MasterHA})
+}
+
+// decide commits changes on the coordinator and waits until all running nodes have them.
+func (s *testSite) decide(changes ...decisions.Op) {
+	s.t.Helper()
+	index, err := s.coordinator().Propose(testContext(s.t), decisions.Txn{Ops: changes})
+	require.NoError(s.t, err)
+	s.settled(index)
+}
+
+// takeOver recovers the ledger on a worker, which makes itself the only master.
+func (n *testNode) takeOver(t *testing.T) {
+	t.Helper()
+	changes := []decisions.Op{master(t, n)}
+	for _, other := range n.site.nodes {
+		if slices.Contains(Masters(n.View()), other.id()) {
+			changes = append(changes, worker(t, other))
+		}
+	}
+	n.recover(n.copyNow(), Recovery{}, changes...)
+	eventually(t, "it decides", n.IsCoordinator)
+}
+
+func TestSuccessors_RecoveryByAWorkerIsNeverValidByItself(t *testing.T) {
+	s := newSite(t, 5, 3).found()
+	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	attacker := s.nodes[4]
+	attacker.takeOver(t)
+	ignored := func(when string, nodes ...*testNode) {
+		for _, n := range nodes {
+			require.Equal(t, []Successor{{Generation: attacker.Site().Generation, By: attacker.id()}}, n.successors(attacker), when)
+			require.Zero(t, n.Status().Superseded, when)
+		}
+	}
+	ignored("with quorum", s.nodes[:4]...)
+	s.nodes[0].stop()
+	s.nodes[0].restart()
+	ignored("just after a restart", s.nodes[0])
+	s.nodes[1].stop()
+	s.nodes[2].stop()
+	eventually(t, "quorum is lost", func() bool { return !s.nodes[0].Status().Quorum && !s.nodes[3].Status().Quorum })
+	ignored("without quorum", s.nodes[0], s.nodes[3])
+	attacker.recover(attacker.copyNow(), Recovery{})
+	ignored("recovered again, now as a master of its own generation", s.nodes[0], s.nodes[3])
+}
+
+func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
+	s := newSite(t, 3, 1)
+	admin, _ := newIdentity(t, "admin")
+	operator, _ := newIdentity(t, "operator")
+	owner, _ := newIdentity(t, "owner")
+	stranger, _ := newIdentity(t, "stranger")
+	ownerKey, err := sshKeyOf(nodeID(owner.ID()))
+	require.NoError(t, err)
+	for _, n := range s.nodes {
+		n.tune = func(c *Config) { c.SSHKeys = func() []ssh.PublicKey { return []ssh.PublicKey{ownerKey} } }
+	}
+	lost, heir, other := s.found().nodes[0], s.nodes[1], s.nodes[2]
+	user := func(id peer.ID, right roles.Right) decisions.Op {
+		return record(t, roles.OperatorKey(nodeID(id)), roles.Operator{Name: "a", Right: right, Left: 9, By: nodeID(lost.id())})
+	}
+	sealed, err := secrets.Seal([]byte("snapshot key"), []peer.ID{lost.id()})
+	require.NoError(t, err)
+	public, err := SnapshotKeyRecord("snapshot key")
+	require.NoError(t, err)
+	s.decide(user(admin.ID(), roles.RightAdmin), user(operator.ID(), roles.RightOperator),
+		record(t, roles.SecretKey(roles.SecretSnapshotKey), sealed), decisions.Op{Key: roles.KeySnapshotKey, Value: public})
+	heir.takeOver(t)
+	recovery, _ := LastRecovery(heir.View())
+	statement := recovery.Statement()
+	otherNode, otherGeneration := statement, statement
+	otherNode.Node, otherGeneration.Site.Generation = other.id().String(), statement.Site.Generation+1
+
+	for name, c := range map[string]struct {
+		key       ed25519.PrivateKey
+		statement generations.Statement
+		valid     bool
+	}{
+		"an admin's key":     {admin.Ed25519(), statement, true},
+		"the snapshot key":   {generations.SnapshotSigningKey("snapshot key\n"), statement, true},
+		"an SSH key":         {owner.Ed25519(), statement, true},
+		"an operator's key":  {operator.Ed25519(), statement, false},
+		"the node's own key": {heir.identity.Ed25519(), statement, false},
+		"a stranger's key":   {stranger.Ed25519(), statement, false},
+		"another node":       {admin.Ed25519(), otherNode, false},
+		"another generation": {admin.Ed25519(), otherGeneration, false},
+	} {
+		signature, err := c.statement.Sign(c.key)
+		require.NoError(t, err)
+		require.Equal(t, c.valid, heir.Confirm(testContext(t), signature) == nil, name)
+		// The new master can store what it likes, and call the stranger an admin. Other nodes verify for themselves.
+		_, err = heir.Propose(testContext(t), decisions.Txn{Ops: []decisions.Op{
+			record(t, confirmationKey(recovery.Generation), roles.Confirmation{Signatures: [][]byte{signature}}),
+			record(t, roles.OperatorKey(nodeID(stranger.ID())),
+				roles.Operator{Name: "b", Right: roles.RightAdmin, Left: 9, By: nodeID(heir.id())}),
+		}})
+		require.NoError(t, err)
+		for _, n := range []*testNode{lost, other} {
+			require.Equal(t, c.valid, n.successors(heir)[0].Valid, name)
+		}
+		_, err = heir.Propose(testContext(t), decisions.Txn{}.Del(roles.OperatorKey(nodeID(stranger.ID()))))
+		require.NoError(t, err)
+	}
+}
+
+func TestSuccessors_RootConfirmsForOneNodeOnly(t *testing.T) {
+	s := newSite(t, 4, 3).found()
+	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	first, second, heir := s.nodes[0], s.nodes[1], s.nodes[3]
+	heir.takeOver(t)
+	require.False(t, first.Successors(testContext(t), []peer.ID{heir.id()}, second.id())[0].Valid, "root named another node")
+	require.True(t, first.Successors(testContext(t), []peer.ID{heir.id()}, heir.id())[0].Valid)
+	first.adoptCopy(heir.copyNow())
+	require.False(t, second.successors(first, heir)[0].Valid, "a master that follows does not confirm")
+}
+
+func TestSuccessors_DemotedMasterCannotRecover(t *testing.T) {
+	s, survivor, follower, lost := lostMajority(t)
+	survivor.recover(survivor.copyNow(), Recovery{}, worker(t, lost[0]), worker(t, lost[1]))
+	follower.adopt(survivor)
+	demoted := lost[0]
+	demoted.restart() // in its own copy it is still a master
+	demoted.recover(demoted.copyNow(), Recovery{})
+	demoted.recover(demoted.copyNow(), Recovery{})
+	for _, n := range []*testNode{survivor, follower} {
+		require.False(t, n.successors(demoted)[0].Valid)
+	}
+	require.Equal(t, survivor.Site(), s.nodes[3].Site())
+}
+
+// A worker can serve the real recovery record with any other content, and can claim a higher generation beside it.
+func TestSuccessors_WorkerNeitherSuppliesNorHidesAValidGeneration(t *testing.T) {
+	_, survivor, attacker, lost := lostMajority(t)
+	next := survivor.recover(survivor.copyNow(), Recovery{}, worker(t, lost[0]), worker(t, lost[1]))
+	attacker.adopt(survivor)
+	returned := lost[0]
+	returned.restart()
+	require.Equal(t, []Successor{{Generation: next.Generation, By: survivor.id(), Valid: true}}, returned.successors(attacker))
+
+	attacker.takeOver(t)
+	require.Equal(t, []Successor{
+		{Generation: next.Generation, By: survivor.id(), Valid: true, Masters: []peer.ID{survivor.id()}},
+		{Generation: attacker.Site().Generation, By: attacker.id()},
+	}, returned.successors(attacker, survivor))
+}
+
+func TestYield_StopsVotingForGood(t *testing.T) {
+	_, survivor, _, lost := lostMajority(t)
+	next := survivor.recover(survivor.copyNow(), Recovery{}, worker(t, lost[0]), worker(t, lost[1]))
+	n := lost[0]
+	require.NoError(t, Yield(n.config(), next))
+	n.restart()
+	require.NoError(t, n.Vote(true))
+	require.False(t, n.Status().Voter)
+	n.adopt(survivor)
+}
+
+// replaceMaster gives the only master's place to another node, and stops the old one.
+func (s *testSite) replaceMaster(t *testing.T, old, next *testNode) {
+	t.Helper()
+	keep := func(on *testNode, voters ...peer.ID) {
+		eventually(t, "the voters follow the masters", func() bool {
+			_, _ = on.KeepVoters(testContext(t), voters) // it may be electing
+			return len(on.Voters()) == len(voters)
+		})
+	}
+	s.decide(master(t, next))
+	require.NoError(t, next.Vote(true))
+	keep(old, old.id(), next.id())
+	eventually(t, "the new master decides", func() bool {
+		_ = old.TransferLeadership(testContext(t), next.id()) // it may not have caught up yet
+		return next.IsCoordinator()
+	})
+	s.decide(worker(t, old))
+	keep(next, next.id())
+	old.stop()
+}
+
+func TestFollow_NodeThatWasOfflineVerifiesTheMastersThatItMissed(t *testing.T) {
+	s := newSite(t, 4, 1).found()
+	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	offline := s.nodes[3]
+	offline.stop()
+	s.replaceMaster(t, s.nodes[0], s.nodes[1])
+	s.replaceMaster(t, s.nodes[1], s.nodes[2])
+	offline.restart()
+	s.decide(dns("b", "192.0.2.2", 0).Ops...)
+	require.Equal(t, []peer.ID{s.nodes[2].id()}, Masters(offline.View()))
+}
+
+func TestAnchor_ExtendsOnlyByGenuineLaterPromotions(t *testing.T) {
+	a, _ := newIdentity(t, "a")
+	b, _ := newIdentity(t, "b")
+	c, _ := newIdentity(t, "c")
+	site := Site{ID: "site"}
+	own := anchor{Site: site, Index: 10, Masters: []peer.ID{a.ID()}}
+	signed := func(by *identity.Identity, p promotion) promotion {
+		var err error
+		p.By = by.ID()
+		p.Signature, err = by.Sign(promotionContext, p.message())
+		require.NoError(t, err)
+		return p
+	}
+	ofB, ofC := promotion{Site: site, After: 10, Nodes: []peer.ID{b.ID()}}, promotion{Site: site, After: 12, Nodes: []peer.ID{c.ID()}}
+	masters := func(all ...promotion) []peer.ID { return own.extend(chain{Promotions: all}, nil).masters }
+	require.Equal(t, []peer.ID{a.ID(), b.ID(), c.ID()}, masters(signed(a, ofB), signed(b, ofC)))
+
+	earlier, elsewhere, altered := ofB, ofB, signed(a, ofB)
+	earlier.After, elsewhere.Site.ID, altered.Nodes = 9, "other", ofC.Nodes
+	for name, p := range map[string]promotion{
+		"self-signed": signed(b, ofB), "demoted since": signed(a, earlier), "another site": signed(a, elsewhere), "altered": altered,
+	} {
+		require.Equal(t, own.Masters, masters(p), name)
+	}
+}
+
+func TestFollow_NodeWithADamagedCopyStillKnowsItsMasters(t *testing.T) {
+	s := newSite(t, 2, 1).found()
+	n := s.add("joined")
+	site, err := Enrol(testContext(t), n.host, s.coordinator().id(), n.identity, newcomer)
+	require.NoError(t, err)
+	n.join(site)
+	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	eventually(t, "it has saved the masters", func() bool {
+		_, err := os.Stat(n.anchorPath())
+		return err == nil
+	})
+	n.stop()
+	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "copy.snapshot"), []byte("damaged"), 0o600))
+	s.net.Cut(s.nodes[0].id(), n.id())
+	for range 2 { // the second time nothing tells that the copy was damaged
+		n.stop()
+		n.restart()
+		require.Error(t, n.authorize(testContext(t), s.nodes[1].id()))
+		require.Zero(t, n.Index())
+	}
+	s.net.Heal()
+	s.settled(s.nodes[0].Index())
+}
+
+func TestEnrol_ApprovesOnlyFoundersAndNodesOfTheFirstHour(t *testing.T) {
+	s := newSite(t, 2, 1).found()
+	c, founder := s.coordinator(), s.nodes[1]
+	enrol := func(name string) (*testNode, error) {
+		n := s.add(name)
+		_, err := Enrol(testContext(t), n.host, c.id(), n.identity, newcomer)
+		return n, err
+	}
+	approved := func(n *testNode) bool { return roles.IsApproved(c.View(), nodeID(n.id())) }
+	early, err := enrol("early")
+	require.NoError(t, err)
+	require.True(t, approved(early))
+
+	s.decide(dns("a", "192.0.2.1", 0).Ops...) // using the site ends its first hour
+	late, err := enrol("late")
+	require.NoError(t, err)
+	require.False(t, approved(late))
+	require.NoError(t, founder.Enrol(testContext(t), newcomer))
+	require.True(t, approved(founder))
+	late.join(c.Site())
+	_, err = late.Propose(testContext(t), decisions.Txn{Ops: []decisions.Op{
+		record(t, roles.ApprovalKey(nodeID(late.id())), roles.Approval{}),
+	}})
+	require.ErrorIs(t, err, ErrRefused)
+
+	s.decide(decisions.Op{Key: roles.KeyPolicy, Value: []byte(`{"enrolment_closed":true}`)})
+	refused := s.add("passed on by a member")
+	_, err = Enrol(testContext(t), refused.host, late.id(), refused.identity, newcomer)
+	require.ErrorContains(t, err, "closed to new nodes")
+}
+
+func TestJudge_NodesCannotFillTheLedger(t *testing.T) {
+	s := newSite(t, 2, 1).found()
+	c, attacker := s.coordinator(), s.nodes[1]
+	require.NoError(t, attacker.Enrol(testContext(t), newcomer))
+	var ballast []decisions.Op
+	for i := range 3 {
+		ballast = append(ballast, decisions.Op{Key: fmt.Sprint("ballast/", i), Value: make([]byte, decisions.MaxValueSize)})
+	}
+	state := c.copyNow()
+	for n := 0; state.state.Size() <= maxEnrolledState; n++ {
+		for i := range ballast {
+			ballast[i].Key = fmt.Sprint("ballast/", n, "/", i)
+		}
+		state.state.Apply(state.state.Index()+1, encoded(t, "A", decisions.Txn{ID: decisions.NewTxnID(), Ops: ballast}))
+	}
+	c.recover(state, Recovery{})
+	attacker.adopt(c)
+	s.coordinator()
+
+	longer := newcomer
+	longer.Hostname += "-longer"
+	require.ErrorIs(t, attacker.Enrol(testContext(t), longer), ErrRefused)
+	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+}
+
+// Without a master's signature or a trusted key, no chain makes anybody a master.
+func FuzzChain(f *testing.F) {
+	own := anchor{Site: Site{ID: "site"}, Index: 1, Masters: peersOf(testGenesis().Masters)}
+	by := own.Masters[0].String()
+	f.Add([]byte(`{"recoveries":[{"site":"site","generation":4294967301,"by":"` + by + `","signature":"AAAA","confirmations":["U1NIU0lH"]}]}`))
+	f.Add([]byte(`{"promotions":[{"site":{"id":"site"},"after":1,"nodes":["` + by + `"],"by":"` + by + `","signature":"AAAA"}]}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var c chain
+		if json.Unmarshal(text, &c) != nil {
+			return
+		}
+		proven := own.extend(c, func(r confirmedRecovery) bool { return r.confirmedBy(nil) })
+		require.Equal(t, authority{masters: own.Masters}, proven)
+	})
+}

@@ -1,0 +1,106 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/roles"
+)
+
+// ErrNotRecovered is returned by [Ledger.Confirm] on a node whose ledger is the one that the site was founded with.
+var ErrNotRecovered = errors.New("this node's ledger was never recovered")
+
+func confirmationKey(generation uint64) string {
+	return roles.PrefixConfirmation + strconv.FormatUint(generations.Number(generation), 10)
+}
+
+// Confirmations returns the signatures that v holds for a generation, in the binary SSHSIG format.
+func Confirmations(v decisions.View, generation uint64) [][]byte {
+	record, _, _ := roles.Read[roles.Confirmation](v, confirmationKey(generation)) // checked when it was proposed
+	return record.Value.Signatures
+}
+
+// SnapshotKeyRecord returns the value of roles.KeySnapshotKey for the text of a snapshot key.
+func SnapshotKeyRecord(snapshotKey string) ([]byte, error) {
+	public, err := ssh.NewPublicKey(generations.SnapshotSigningKey(snapshotKey).Public())
+	if err != nil {
+		return nil, err
+	}
+	return roles.EncodeRecord(roles.SnapshotKey{Public: public.Marshal()})
+}
+
+// trustedKeys returns the keys that can confirm a recovery for this node. They come from its own copy and its own
+// configuration, never from the generation in question.
+func (l *local) trustedKeys() []ssh.PublicKey {
+	var keys []ssh.PublicKey
+	if l.cfg.SSHKeys != nil {
+		keys = l.cfg.SSHKeys()
+	}
+	view := l.View()
+	for id, operator := range roles.All[roles.Operator](view, roles.PrefixOperator) {
+		if key, err := sshKeyOf(id); err == nil && operator.Right == roles.RightAdmin {
+			keys = append(keys, key)
+		}
+	}
+	snapshot, _, _ := roles.Read[roles.SnapshotKey](view, roles.KeySnapshotKey) // most sites have none
+	if key, err := ssh.ParsePublicKey(snapshot.Value.Public); err == nil {
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+func sshKeyOf(id roles.NodeID) (ssh.PublicKey, error) {
+	node, err := peer.Decode(string(id))
+	if err != nil {
+		return nil, err
+	}
+	key, err := identity.PublicKey(node)
+	if err != nil {
+		return nil, err
+	}
+	return ssh.NewPublicKey(key)
+}
+
+// confirmedBy reports whether one of the keys has signed the recovery.
+func (r confirmedRecovery) confirmedBy(keys []ssh.PublicKey) bool {
+	signatures := r.Confirmations[:min(len(r.Confirmations), roles.MaxConfirmations)]
+	return slices.ContainsFunc(signatures, func(s []byte) bool { return r.Statement().Verify(s, keys) == nil })
+}
+
+// Confirm stores a signature of the [Recovery.Statement] of this generation, in the binary SSHSIG format. Nodes of older
+// generations fetch it and verify it themselves. Only a master may call it.
+//
+// Errors: ErrNotRecovered; ErrRefused for a signature that this node would not accept itself; those of
+// [Ledger.Propose].
+func (l *Ledger) Confirm(ctx context.Context, signature []byte) error {
+	view := l.View()
+	recovery, recovered := LastRecovery(view)
+	if !recovered {
+		return fmt.Errorf("confirm the recovery: %w", ErrNotRecovered)
+	}
+	if err := recovery.Statement().Verify(signature, l.trustedKeys()); err != nil {
+		return fmt.Errorf("confirm the recovery: %w", &RefusedError{Reason: err.Error()})
+	}
+	key := confirmationKey(recovery.Generation)
+	record, _, err := roles.Read[roles.Confirmation](view, key)
+	if err != nil {
+		return err
+	}
+	all := slices.DeleteFunc(record.Value.Signatures, func(s []byte) bool { return slices.Equal(s, signature) })
+	record.Value.Signatures = append(all[max(0, len(all)+1-roles.MaxConfirmations):], signature)
+	value, err := record.Encode()
+	if err != nil {
+		return err
+	}
+	_, err = l.Propose(ctx, decisions.Txn{}.If(key, record.Index).Set(key, value))
+	return err
+}

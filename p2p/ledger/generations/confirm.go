@@ -1,0 +1,80 @@
+package generations
+
+import (
+	"crypto/ed25519"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/hiddeco/sshsig"
+	"golang.org/x/crypto/ssh"
+)
+
+// Namespace keeps a confirmation from being valid for any other purpose. It is the -n argument of ssh-keygen -Y sign.
+const Namespace = "muster-recovery"
+
+// ErrUntrustedKey is returned by [Statement.Verify] for a valid signature by a key that is not trusted.
+var ErrUntrustedKey = errors.New("the site does not trust the key")
+
+// Statement is what a key signs to confirm a recovery: that Node started the generation of Site. It names the node,
+// because any node can start a generation with the same number.
+type Statement struct {
+	Site Site
+	Node string // peer ID
+}
+
+// String returns the signed text without its final newline, which echo adds.
+func (s Statement) String() string {
+	return fmt.Sprintf("site %s generation %s node %s", s.Site.ID, Spell(s.Site.Generation), s.Node)
+}
+
+// Sign returns a confirmation in OpenSSH's binary SSHSIG format (PROTOCOL.sshsig).
+func (s Statement) Sign(key ed25519.PrivateKey) ([]byte, error) {
+	signer, err := ssh.NewSignerFromKey(key)
+	if err != nil {
+		return nil, fmt.Errorf("sign the confirmation: %w", err)
+	}
+	signature, err := sshsig.Sign(strings.NewReader(s.String()+"\n"), signer, sshsig.HashSHA512, Namespace)
+	if err != nil {
+		return nil, fmt.Errorf("sign the confirmation: %w", err)
+	}
+	return signature.Marshal(), nil
+}
+
+// Verify returns nil if signature, in the binary SSHSIG format, confirms s with one of the trusted keys.
+func (s Statement) Verify(signature []byte, trusted []ssh.PublicKey) error {
+	parsed, err := sshsig.ParseSignature(signature)
+	if err != nil {
+		return fmt.Errorf("read the signature: %w", err)
+	}
+	err = sshsig.Verify(strings.NewReader(s.String()+"\n"), parsed, parsed.PublicKey, parsed.HashAlgorithm, Namespace)
+	if err != nil {
+		return fmt.Errorf("the signature is not for %q in namespace %s: %w", s, Namespace, err)
+	}
+	fingerprint := ssh.FingerprintSHA256(parsed.PublicKey)
+	for _, key := range trusted {
+		if ssh.FingerprintSHA256(key) == fingerprint {
+			return nil
+		}
+	}
+	return fmt.Errorf("%w %s", ErrUntrustedKey, fingerprint)
+}
+
+// Unarmor converts the output of ssh-keygen -Y sign to the binary SSHSIG format.
+func Unarmor(text []byte) ([]byte, error) {
+	signature, err := sshsig.Unarmor(text)
+	if err != nil {
+		return nil, fmt.Errorf("read the output of ssh-keygen -Y sign: %w", err)
+	}
+	return signature.Marshal(), nil
+}
+
+// SnapshotSigningKey derives the key that signs confirmations from the text of a site's snapshot key, which can only
+// decrypt.
+func SnapshotSigningKey(snapshotKey string) ed25519.PrivateKey {
+	secret := []byte(strings.TrimSpace(snapshotKey))
+	seed, _ := hkdf.Key(sha256.New, secret, nil, Namespace, ed25519.SeedSize) // fails only for other lengths
+	return ed25519.NewKeyFromSeed(seed)
+}
