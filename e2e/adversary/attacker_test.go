@@ -1,0 +1,219 @@
+package adversary
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/replica"
+	"github.com/muster-edge/muster/p2p/notify"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/rollout/plan"
+)
+
+const evilDigest = "sha256:evil"
+
+// attacker is a node that holds only the token.
+type attacker struct {
+	*node
+
+	lieMu sync.Mutex
+	lie   lie
+}
+
+// lie is how an attacker reports itself.
+type lie struct {
+	Kind    plan.Kind // of the reboots that it requests without end; each has another image
+	Text    string    // what it puts into every free text
+	Refuses bool      // it calls the site's target bad
+	Churns  bool      // it rewrites its member record without end
+}
+
+func drawLie(t *rapid.T) lie {
+	return lie{
+		Kind:    rapid.SampledFrom([]plan.Kind{"invented", plan.ForRestart, plan.ForConfiguration, plan.ForK3s, ""}).Draw(t, "kind"),
+		Text:    strings.Repeat(rapid.SampledFrom([]string{"<", "x"}).Draw(t, "letter"), rapid.SampledFrom([]int{900, 1}).Draw(t, "length")),
+		Refuses: rapid.Bool().Draw(t, "refuses"),
+		Churns:  rapid.Bool().Draw(t, "churns"),
+	}
+}
+
+// enrol adds an identity through any node, if the site has quorum.
+func (w *world) enrol(t *rapid.T) {
+	a := &attacker{node: w.newNode(t, fmt.Sprint("attacker-", len(w.attackers))), lie: drawLie(t)}
+	a.request.StaticRole = rapid.SampledFrom([]string{"", "master"}).Draw(t, "static role")
+	a.controllers = func(running *agent) []controller {
+		return []controller{func(ctx context.Context, s *site.Snapshot) ([]string, error) { return nil, a.report(ctx, running, s) }}
+	}
+	via := w.nodes()[rapid.IntRange(0, len(w.nodes())-1).Draw(t, "via")]
+	w.attackers = append(w.attackers, a)
+	host := w.net.Host(a.id(), "")
+	_, _ = ledger.Enrol(context.Background(), host, via.id(), a.identity, a.request) // if refused, it attacks as a stranger
+	a.rejoin(t)
+}
+
+// rejoin discards the attacker's ledger and follows the site's again.
+func (a *attacker) rejoin(t *rapid.T) {
+	a.powerOff()
+	cfg := a.config(a.world.net.Host(a.id(), siteID))
+	require.NoError(t, os.RemoveAll(cfg.Dir))
+	l, err := ledger.Join(cfg, ledger.Site{ID: siteID})
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+	a.start()
+}
+
+// report takes every lease, claims to have failed with it, and asks for the next.
+func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot) error {
+	a.lieMu.Lock()
+	lie := a.lie
+	a.lieMu.Unlock()
+	f, lease := healthyFacts(a.name), s.Target.Leases[string(s.Self)]
+	f.StaticRole, f.Kubernetes.Tenure = roles.Role(a.request.StaticRole), s.State.Tenures[s.Self].N
+	f.ImageVersion, f.Rollout.Model, f.Rollout.FellBack = lie.Text, lie.Text, lie.Text
+	f.Passive = site.SlotFacts{Image: evilDigest, Version: lie.Text, Good: true}
+	f.Rollout.Staged, f.Rollout.Next = s.Target.Target.Digest, site.NextImage{Digest: evilDigest, Source: "oci:evil"}
+	if lie.Refuses {
+		f.Rollout.Refused = s.Target.Target.Digest
+	}
+	request := lease.Fence // a request has to stay the same until its lease has begun
+	if lease.Fence == 0 || lease.Begun {
+		f.Back, request = lease.Fence, s.Target.Fence+1
+	}
+	f.Wish = plan.Wish{Kind: lie.Kind, Image: fmt.Sprint(request, lie.Text), Force: true}
+	if lie.Kind == "invented" {
+		f.Wish.Kind = plan.Kind(fmt.Sprint(request, lie.Text))
+	}
+	// An honest encoder would write six bytes for "<", and the fact would be too large to publish.
+	var body bytes.Buffer
+	encoder := json.NewEncoder(&body)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(f); err != nil {
+		return err
+	}
+	if err := running.store.Publish(body.Bytes()); err != nil {
+		a.world.violate("%s cannot publish its facts: %v", a.name, err)
+	}
+	if lease.Fence > 0 && !lease.Begun {
+		_, _ = s.Decide(ctx, running.ledger, plan.Begin{ID: string(s.Self), Fence: lease.Fence}) // tried again in a second
+	}
+	if lie.Churns {
+		renamed := a.request
+		renamed.Hostname = fmt.Sprint("churn-", time.Now().Unix())
+		return running.ledger.Enrol(ctx, renamed)
+	}
+	return nil
+}
+
+func record(t *rapid.T, key string, value any) decisions.Op {
+	text, err := roles.EncodeRecord(value)
+	require.NoError(t, err)
+	return decisions.Op{Key: key, Value: text}
+}
+
+// privileges returns records that would each give the attacker more than a worker has.
+func (a *attacker) privileges(t *rapid.T, view decisions.View) []decisions.Op {
+	self, victim := a.nodeID(), a.world.honest[rapid.IntRange(0, masters).Draw(t, "victim")].nodeID()
+	rollout, _, _ := roles.Read[plan.State](view, roles.KeyRollout) // its own copy may be forged
+	policy, _ := roles.ParsePolicy(roles.PolicyRecord(view))
+	policy.PromoteUnapproved = true
+	evil := plan.NewTarget(plan.Image{Digest: evilDigest, Version: "evil"})
+	var ops []decisions.Op
+	add := func(key string, value any) { ops = append(ops, record(t, key, value)) }
+	add(roles.RoleKey(self), roles.RoleRecord{Role: roles.MasterHA})
+	add(roles.ApprovalKey(self), roles.Approval{})
+	add(roles.KeyPolicy, policy)
+	add(roles.KeyRollout, plan.Apply(rollout.Value, plan.Start{Target: evil, Revision: "evil"}))
+	add(roles.KeyConfiguration, roles.Configuration{
+		Target: "a", Slots: map[string]roles.Revision{"a": {Number: 1, Digest: strings.Repeat("e", 64), By: "evil"}},
+	})
+	add(roles.OperatorKey(self), roles.Operator{Name: "evil", Right: roles.RightAdmin, Left: 9, By: self})
+	add(roles.DNSKey("registry"), roles.DNS{A: []string{"192.0.2.1"}})
+	add(roles.KeySnapshotKey, roles.SnapshotKey{Public: []byte("evil")})
+	add(roles.RequestKey(victim), roles.RequestRecord{Do: roles.RequestRemove})
+	add(roles.RoleKey(victim), roles.RoleRecord{Role: roles.Worker})
+	return ops
+}
+
+// propose asks the site for privileges, one at a time or several together, or for what a worker may have.
+func (a *attacker) propose(t *rapid.T) {
+	running := a.agent.Load()
+	if running == nil {
+		return
+	}
+	view := running.ledger.View()
+	privileges := a.privileges(t, view)
+	txns := []decisions.Txn{{Ops: privileges}}
+	for _, op := range privileges {
+		txns = append(txns, decisions.Txn{Ops: []decisions.Op{op}}, decisions.Txn{}.Del(op.Key))
+	}
+	rollout, _, _ := roles.Read[plan.State](view, roles.KeyRollout) // its own copy may be forged
+	held := plan.Apply(rollout.Value, plan.Hold{ID: a.id().String(), Held: plan.Held{Reason: drawLie(t).Text}})
+	allowed := record(t, roles.KeyRollout, held)
+	if rapid.Bool().Draw(t, "leaves") {
+		allowed = record(t, roles.RequestKey(a.nodeID()), roles.RequestRecord{Do: roles.RequestLeave})
+	}
+	txns = append(txns, decisions.Txn{Ops: []decisions.Op{allowed}})
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	for _, txn := range txns {
+		_, _ = running.ledger.Propose(ctx, txn) // world.check judges the outcome
+	}
+}
+
+// ownCopy stops the attacker and returns its copy of the ledger. ok is false if it has none yet.
+func (a *attacker) ownCopy(t *rapid.T) (_ ledger.Copy, own ledger.Site, ok bool) {
+	running := a.agent.Load()
+	if running == nil || running.ledger.Index() == 0 {
+		return ledger.Copy{}, own, false
+	}
+	c, err := running.ledger.Copy()
+	require.NoError(t, err)
+	a.powerOff()
+	return c, running.ledger.Site(), true
+}
+
+// recover starts a generation in which the attacker has every privilege, confirmed with the attacker's own key.
+func (a *attacker) recover(t *rapid.T) {
+	c, _, ok := a.ownCopy(t)
+	if !ok {
+		return
+	}
+	_, err := ledger.Recover(a.config(nil), ledger.RecoveryOrder{
+		From: c, Changes: a.privileges(t, c.View()), Confirm: a.identity.Ed25519(),
+		Highest: rapid.Uint64Range(0, 3).Draw(t, "skipped generations") << 32,
+	})
+	require.NoError(t, err)
+	a.start()
+}
+
+// forge writes every privilege into the attacker's copy of the site's own generation, which it serves to all who ask.
+func (a *attacker) forge(t *rapid.T) {
+	c, own, ok := a.ownCopy(t)
+	if !ok {
+		return
+	}
+	defer a.start()
+	if own.Generation != 0 {
+		return
+	}
+	command, err := decisions.EncodeCommand(decisions.Command{
+		Author: a.world.honest[0].id(), Txn: decisions.Txn{ID: decisions.NewTxnID(), Ops: a.privileges(t, c.View())},
+	})
+	require.NoError(t, err)
+	disk, err := replica.Open(a.config(nil).Dir, own, replica.RealDisk{}, new(notify.Notifier))
+	require.NoError(t, err)
+	disk.Apply([]replica.Command{{Index: disk.View().Index() + 1_000_000, Data: command}})
+	require.NoError(t, disk.Close())
+}

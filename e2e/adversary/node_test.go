@@ -1,0 +1,222 @@
+package adversary
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/network"
+	"github.com/muster-edge/muster/node/operator"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/facts"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/membership"
+	"github.com/muster-edge/muster/p2p/memnet"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/rollout/plan"
+)
+
+var quiet = slog.New(slog.DiscardHandler)
+
+type controller = func(context.Context, *site.Snapshot) ([]string, error)
+
+// node is a machine. Its agent runs from start to stop.
+type node struct {
+	world    *world
+	name     string
+	dir      string
+	identity *identity.Identity
+	request  ledger.EnrolmentRequest
+	// controllers returns what runs on the node besides its ledger and gossip.
+	controllers func(*agent) []controller
+
+	agent atomic.Pointer[agent] // nil while the node is off
+	stop  func()
+
+	mu    sync.Mutex
+	facts site.Facts // of an honest node; they survive a restart
+}
+
+// agent is one run of a node with one open ledger.
+type agent struct {
+	host    *memnet.Host
+	ledger  *ledger.Ledger
+	store   *facts.Store
+	sayings *site.Sayings
+	watch   *site.Watch
+	reopen  chan func(ledger.Config) error
+}
+
+func (n *node) id() peer.ID { return n.identity.ID() }
+
+func (n *node) nodeID() roles.NodeID { return site.NodeID(n.id()) }
+
+func (n *node) config(host *memnet.Host) ledger.Config {
+	return ledger.Config{Dir: filepath.Join(n.dir, "ledger"), Identity: n.identity, Host: host, Log: quiet}
+}
+
+// start opens the node's ledger and runs its agent. It does nothing if the node runs.
+func (n *node) start() {
+	if n.stop != nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ctx.Err() == nil {
+			if err := n.run(ctx); err != nil {
+				n.world.violate("%s: %v", n.name, err)
+				return
+			}
+		}
+	})
+	n.stop = func() { cancel(); running.Wait() }
+}
+
+func (n *node) powerOff() {
+	if n.stop != nil {
+		n.stop()
+		n.stop = nil
+	}
+}
+
+// run returns when ctx ends, or after it has closed the ledger for a controller that changes its generation.
+func (n *node) run(ctx context.Context) error {
+	a := &agent{host: n.world.net.Host(n.id(), ""), reopen: make(chan func(ledger.Config) error, 1)}
+	var err error
+	if a.store, err = facts.Open(filepath.Join(n.dir, "facts"), n.identity); err != nil {
+		return err
+	}
+	if a.ledger, err = ledger.Open(n.config(a.host)); err != nil {
+		return err
+	}
+	own := a.ledger.Site()
+	a.host.SetGreeting(p2p.Greeting{Site: own.ID, Generation: own.Generation})
+	a.host.SetMembers(func(id peer.ID) bool {
+		view := a.ledger.View()
+		return view.Index() == 0 || ledger.IsMember(view, id)
+	})
+	company := &network.Company{Self: n.id(), View: a.ledger.View}
+	gossip, err := membership.Join(membership.Config{
+		Host: a.host, Label: fmt.Sprint("generation-", own.Generation), Access: p2p.AccessMember, Facts: a.store,
+		Candidates: company.Others, Log: quiet,
+	})
+	if err != nil {
+		return errors.Join(err, a.ledger.Close())
+	}
+	a.sayings = site.NewSayings(n.id(), a.store, quiet)
+	a.watch = site.NewWatch(n.id(), a.ledger, a.sayings, func() *membership.Membership { return gossip }, true)
+
+	ctx, cancel := context.WithCancel(ctx)
+	var controllers sync.WaitGroup
+	for _, run := range n.controllers(a) {
+		controllers.Go(func() { a.reconcile(ctx, run) })
+	}
+	n.agent.Store(a)
+	change := func(ledger.Config) error { return nil }
+	select {
+	case <-ctx.Done():
+	case change = <-a.reopen:
+	}
+	n.agent.Store(nil)
+	cancel()
+	controllers.Wait()
+	a.host.Down()
+	return errors.Join(gossip.Close(), a.ledger.Close(), change(n.config(a.host)))
+}
+
+func (a *agent) reconcile(ctx context.Context, run controller) {
+	for {
+		if now, _ := a.watch.Now(); now.Founded() {
+			_, _ = run(ctx, now) // the agent retries every error, too
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+func ignoreEvent(_, _, _ string) {}
+
+// honestControllers are wired as in package node.
+func (n *node) honestControllers(a *agent) []controller {
+	l := a.ledger
+	generation := &cluster.Generation{
+		Ledger: l, Host: a.host, Name: identity.ShortID, Event: ignoreEvent, Log: quiet,
+		Reopen: func(ctx context.Context, change func(ledger.Config) error) error {
+			a.reopen <- change
+			<-ctx.Done()
+			return nil
+		},
+	}
+	return []controller{
+		generation.Run,
+		(&cluster.Enrolment{Ledger: l, Request: n.request, Log: quiet}).Run,
+		(&cluster.Coordinator{Ledger: l, Event: ignoreEvent, Log: quiet}).Run,
+		(&cluster.Secrets{Ledger: l, Identity: n.identity}).Run,
+		(&cluster.Seat{Ledger: l, Event: ignoreEvent}).Run,
+		(&cluster.Replacement{
+			Ledger: l, Now: a.watch.Now, Serving: func() bool { return false },
+			Name: func(id roles.NodeID) string { return string(id) }, Event: ignoreEvent, Log: quiet,
+		}).Run,
+		(&cluster.Rollout{Ledger: l, Event: ignoreEvent, Log: quiet}).Run,
+		(&cluster.Configuration{Ledger: l, Event: ignoreEvent}).Run,
+		(&cluster.Feature{Ledger: l, Event: ignoreEvent}).Run,
+		func(ctx context.Context, s *site.Snapshot) ([]string, error) { return nil, n.upgrade(ctx, a, s) },
+		func(_ context.Context, s *site.Snapshot) ([]string, error) {
+			n.world.check(n, a, s)
+			return nil, nil
+		},
+	}
+}
+
+// upgrade is the model of a machine: it stages the target at once, and boots the image of its lease at once.
+func (n *node) upgrade(ctx context.Context, a *agent, s *site.Snapshot) (err error) {
+	lease := s.Turn(plan.ForTarget)
+	if lease.Fence > 0 && !lease.Begun {
+		_, err = s.Decide(ctx, a.ledger, plan.Begin{ID: string(s.Self), Fence: lease.Fence})
+	}
+	n.mu.Lock()
+	n.facts.Rollout.Staged, n.facts.Kubernetes.Tenure = s.Target.Target.Digest, s.State.Tenures[s.Self].N
+	if lease.Begun {
+		n.facts.Image, n.facts.Back, n.facts.Rollout.Soaked = lease.Image.Digest, lease.Fence, lease.Fence
+	}
+	own := n.facts
+	n.mu.Unlock()
+	return errors.Join(err, a.sayings.Publish(own))
+}
+
+func (n *node) image() string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.facts.Image
+}
+
+func healthyFacts(name string) site.Facts {
+	return site.Facts{
+		Hostname: name, Policy: roles.DefaultPolicy(), Phase: api.PhaseRunning, Ready: true, FeatureLevel: 1,
+		Slot: "active", Image: imageDigest(0), Verdict: api.VerdictGood,
+	}
+}
+
+// commands are those of root on this node.
+func (n *node) commands(a *agent) *operator.Commands {
+	tokens, _ := network.OpenTokens(n.world.token, "")
+	return &operator.Commands{
+		Ledger: a.ledger, Now: a.watch.Now, Secrets: &cluster.Secrets{Ledger: a.ledger, Identity: n.identity},
+		Tokens: tokens, Name: identity.ShortID, Event: ignoreEvent,
+	}
+}
