@@ -25,6 +25,8 @@ type ThirdVote struct {
 	Member string `json:"member,omitempty"`
 	// Former is the member of etcd that the vote before this one was; "" once it is removed.
 	Former string `json:"former,omitempty"`
+	// Exposed is set when a former master knows the key of this vote's ballots. The next vote has a new key.
+	Exposed bool `json:"exposed,omitempty"`
 }
 
 // checkThirdVote allows the steps in the life of a third vote.

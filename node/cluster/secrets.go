@@ -51,7 +51,7 @@ func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		return nil, err
 	}
 	if s.State.ThirdVote != nil {
-		if err := k.keepSealed(ctx, s.View, roles.SecretBallots, masters); err != nil {
+		if err := k.keepBallotKeys(ctx, s, masters); err != nil {
 			return nil, err
 		}
 	}

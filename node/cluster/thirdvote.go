@@ -127,18 +127,18 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 	if t.n != third.N {
 		t.leave()
 	}
-	secret, err := t.Secrets.Open(s.View, roles.SecretBallots)
-	if err != nil || secret == "" {
+	keys, err := t.Secrets.ballotKeys(s.View)
+	if err != nil || keys.Site == "" {
 		return nil, err // the coordinator seals it to this node
 	}
 	place, err := witness.ParsePlace(third.Witness)
 	if third.Keeper != "" {
-		place, err = t.ownWitness(ctx, s, third.Keeper, []byte(secret))
+		place, err = t.ownWitness(ctx, s, third.Keeper, []byte(keys.Site))
 	}
 	if err != nil {
 		return nil, err
 	}
-	t.countWith(place, secret, *third)
+	t.countWith(place, keys, *third)
 	var failed error
 	if !s.Office.IsZero() {
 		failed = t.carryOn(ctx, s, *third)
@@ -157,7 +157,7 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 	if third.Member != "" {
 		member, err := strconv.ParseUint(third.Member, 16, 64)
 		if err == nil {
-			err = t.Voice.Speak(member, place, secretOf(secret, "etcd", third.N))
+			err = t.Voice.Speak(member, place, secretOf(keys, "etcd", third.N))
 		}
 		if err != nil {
 			return nil, errors.Join(failed, fmt.Errorf("speak for the third member of etcd: %w", err))
@@ -168,15 +168,15 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 }
 
 // countWith begins this node's part in a third vote.
-func (t *ThirdVote) countWith(place witness.Place, secret string, third roles.ThirdVote) {
+func (t *ThirdVote) countWith(place witness.Place, keys ballotKeys, third roles.ThirdVote) {
 	if t.former == nil && third.Witness != "" {
 		// The agent before this one may have ended before the witness forgot the last vote.
-		t.former = [][2]*ballot{ballotsOf(place, secret, third.N-1)}
+		t.former = [][2]*ballot{ballotsOf(place, keys, third.N-1)}
 	}
 	if t.n == third.N {
 		return
 	}
-	ballots := ballotsOf(place, secret, third.N)
+	ballots := ballotsOf(place, keys, third.N)
 	t.decisions, t.datastore = ballots[0], ballots[1]
 	t.n, t.heard = third.N, time.Now()
 }
@@ -195,13 +195,14 @@ func (t *ThirdVote) ownWitness(
 }
 
 // ballotsOf returns a vote's in the ledger and in etcd.
-func ballotsOf(place witness.Place, secret string, n int) [2]*ballot {
-	return [2]*ballot{newBallot(place, secretOf(secret, "ledger", n)), newBallot(place, secretOf(secret, "etcd", n))}
+func ballotsOf(place witness.Place, keys ballotKeys, n int) [2]*ballot {
+	return [2]*ballot{newBallot(place, secretOf(keys, "ledger", n)), newBallot(place, secretOf(keys, "etcd", n))}
 }
 
 // secretOf returns that of one ballot: a new vote has new ones.
-func secretOf(secret, of string, n int) []byte {
-	key, err := hkdf.Key(sha256.New, []byte(secret), nil, fmt.Sprintf("muster ballot of the %s %d", of, n), sha256.Size)
+func secretOf(keys ballotKeys, of string, n int) []byte {
+	info := fmt.Sprintf("muster ballot of the %s %d", of, n)
+	key, err := hkdf.Key(sha256.New, []byte(keys.forVote(n)), nil, info, sha256.Size)
 	if err != nil {
 		panic(err) // only for a key that is too long
 	}

@@ -178,7 +178,8 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 	place, err := server.Place(listener.Addr().String())
 	require.NoError(t, err)
 
-	const secret = "the masters' own"
+	secret := ballotKeys{Votes: []voteKey{{Key: "the masters' own"}}}
+	secret.rotate(1)
 	ballots := ballotsOf(place, secret, 1)
 	next := &roles.ThirdVote{N: 2, Witness: place.String(), Kept: true, Former: "f"}
 	for name, restarts := range map[string]bool{"the agent goes on": false, "the agent restarts in between": true} {
@@ -237,7 +238,7 @@ func TestAMasterKeepsItsSitesVoteBesideTheWitnessOfOtherSites(t *testing.T) {
 	s := &site.Snapshot{Self: self, State: roles.State{Addresses: map[roles.NodeID]netip.Addr{self: address}}}
 	place, err := third.ownWitness(t.Context(), s, self, []byte("the masters' own"))
 	require.NoError(t, err)
-	b := newBallot(place, secretOf("the masters' own", "etcd", 1))
+	b := newBallot(place, secretOf(ballotKeys{}, "etcd", 1))
 	defer b.Close()
 	require.NoError(t, b.Open(t.Context()))
 }

@@ -27,7 +27,7 @@ func (s *Snapshot) MayFail(decides ledger.Status) string {
 		}
 	}
 	third := 0
-	if t := s.State.ThirdVote; t != nil && t.Kept && (t.Member != "" || !s.State.KeepsEtcd()) &&
+	if t := s.State.ThirdVote; t != nil && t.Kept && !t.Exposed && (t.Member != "" || !s.State.KeepsEtcd()) &&
 		(!decides.Voter || slices.Contains(decides.Thirds, t.N)) {
 		third = 1
 	}

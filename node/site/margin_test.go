@@ -31,6 +31,10 @@ func TestPeopleAreToldWhatMayFail(t *testing.T) {
 			2, 2, &roles.ThirdVote{N: 1, Keeper: "a", Kept: true}, "no master: their third vote does not count yet",
 			nil,
 		},
+		"a former master knows the key of the vote": {
+			2, 2, &roles.ThirdVote{N: 1, Keeper: "a", Kept: true, Member: "f", Exposed: true},
+			"no master: their third vote does not count yet", nil,
+		},
 		"one of two is lost": {2, 1, witnessed, "no master: 1 of 2 are there", nil},
 		"the second one joins with a new disk": {
 			2, 2, witnessed, "no master: b does not have everything yet", func(b *sight) { b.health.EtcdLearner = true },

@@ -150,6 +150,8 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		s.damage(names[0])
 	case "clear":
 		s.clear()
+	case "expose-vote":
+		s.state.ThirdVote.Exposed = true
 	case "restore":
 		n := int64(1)
 		if last := s.state.Restore; last != nil {

@@ -21,10 +21,14 @@ func (p *planner) planThirdVote() {
 	if next.Witness == "" {
 		next.Keeper = p.keeper(now.Keeper)
 	}
+	samePlace := next.Witness == now.Witness && next.Keeper == now.Keeper
+	// A master that goes on alone needs the vote where it is.
+	needed := now.Kept && (now.Keeper == "" || p.State.Roles[now.Keeper].IsMaster()) && !allJoined(p.Input)
 	switch {
-	case next.Witness == now.Witness && next.Keeper == now.Keeper:
-	case now.Kept && (now.Keeper == "" || p.State.Roles[now.Keeper].IsMaster()) && !allJoined(p.Input):
-		// A master that goes on alone needs the vote where it is.
+	case samePlace && !now.Exposed:
+	case samePlace && needed:
+		p.wait("", "a former master knows the key of the third vote. The vote is replaced once both masters are online")
+	case needed:
 		_, what := next.About(p.State)
 		p.wait("", "%s once both masters are there", what)
 	default:
