@@ -23,6 +23,7 @@ const (
 	SecretKubeconfig  = "kubeconfig"   // the admin's, to masters
 
 	SecretBallots      = "ballots"       // to masters: who has it may vote in the third member's name
+	SecretWitness      = "witness"       // to masters: the line of the policy's witness, including its pass
 	SecretSnapshotKey  = "snapshot-key"  // to masters and admins: it opens copies of the cluster's datastore
 	SecretNetworkToken = "network-token" // to every member, once the first was replaced
 
@@ -36,7 +37,9 @@ func SecretKey(name string) string { return PrefixSecret + name }
 // all to members only. Admins can read the snapshots' key, for the only master may be lost.
 func checkSecret(c change[Sealed]) error {
 	name, _, _ := strings.Cut(strings.TrimPrefix(c.key, PrefixSecret), "/") // the rest numbers parts
-	mastersOnly := slices.Contains([]string{SecretServerToken, SecretKubeconfig, SecretBallots, SecretSnapshotKey}, name)
+	mastersOnly := slices.Contains([]string{
+		SecretServerToken, SecretKubeconfig, SecretBallots, SecretWitness, SecretSnapshotKey,
+	}, name)
 	if !mastersOnly && name != SecretAgentToken && name != SecretNetworkToken &&
 		name != SecretConfiguration+ConfigurationSlots[0] && name != SecretConfiguration+ConfigurationSlots[1] {
 		return fmt.Errorf("%q is not a secret that the coordinator knows", name)

@@ -16,7 +16,7 @@ type ThirdVote struct {
 	// N counts from 1. In another place it is another voter: what the last one promised binds nobody any more. Without a
 	// keeper and a witness there is no third vote, and N was the last one's.
 	N int `json:"n"`
-	// Witness is the line of the machine that keeps the promises, "" where Keeper does, a master.
+	// Witness is the line, without its pass, of the machine that keeps the promises; "" where Keeper does, a master.
 	Witness string `json:"witness,omitempty"`
 	Keeper  NodeID `json:"keeper,omitempty"`
 	// Kept says that the ballots are there. Until then nobody counts with the vote.

@@ -450,7 +450,7 @@ func (in RecoveryInput) Order(p api.RecoveryPlan) (ledger.RecoveryOrder, error) 
 		}
 		// Sealed to who is gone.
 		for _, name := range []string{
-			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretBallots, roles.SecretSnapshotKey,
+			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretBallots, roles.SecretWitness, roles.SecretSnapshotKey,
 		} {
 			text, kept := known[name]
 			for _, e := range view.List(roles.SecretKey(name)) {

@@ -29,12 +29,14 @@ const secretBytes = 32
 type Secrets struct {
 	Ledger   site.Proposer
 	Identity *identity.Identity
+	// ConfiguredWitness is p2p.witness of this node's configuration, including the pass; "" if unset.
+	ConfiguredWitness string
 }
 
 // Run seals anew what somebody lacks, on the coordinator.
 func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Office.IsZero() {
-		return nil, nil
+	if err := k.keepWitnessLine(ctx, s); err != nil || s.Office.IsZero() {
+		return nil, err
 	}
 	for _, name := range []string{
 		roles.SecretNetworkToken, roles.SecretConfiguration + roles.ConfigurationSlots[0],

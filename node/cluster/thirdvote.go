@@ -131,7 +131,7 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 	if err != nil || keys.Site == "" {
 		return nil, err // the coordinator seals it to this node
 	}
-	place, err := witness.ParsePlace(third.Witness)
+	place, err := witness.ParsePublicPlace(third.Witness)
 	if third.Keeper != "" {
 		place, err = t.ownWitness(ctx, s, third.Keeper, []byte(keys.Site))
 	}
@@ -267,9 +267,7 @@ func (t *ThirdVote) carryOn(ctx context.Context, s *site.Snapshot, third roles.T
 		}
 		*next = roles.ThirdVote{N: third.N}
 	case !third.Kept:
-		asking, cancel := context.WithTimeout(ctx, witnessTime)
-		defer cancel()
-		if err := errors.Join(t.decisions.Open(asking), t.datastore.Open(asking)); err != nil {
+		if err := t.open(ctx, s, third); err != nil {
 			return err
 		}
 		t.Ledger.SetThird(third.N, t.decisions.Ask) // before anybody takes a seat beside the only master
@@ -309,6 +307,27 @@ func (t *ThirdVote) carryOn(ctx context.Context, s *site.Snapshot, third roles.T
 		t.Event("vote", "there is a third vote beside the two masters'", "kept by "+keeper(s, third))
 	}
 	return err
+}
+
+// open creates the ballots of a vote. It is the only request about a vote that needs the witness's pass.
+func (t *ThirdVote) open(ctx context.Context, s *site.Snapshot, third roles.ThirdVote) error {
+	ctx, cancel := context.WithTimeout(ctx, witnessTime)
+	defer cancel()
+	if third.Keeper != "" {
+		return errors.Join(t.decisions.Open(ctx), t.datastore.Open(ctx))
+	}
+	line, err := t.Secrets.WitnessLine(s)
+	if err != nil {
+		return err
+	}
+	if roles.PublicWitness(line) != third.Witness { // one witness must never see the pass of another
+		return errNoWitnessPass
+	}
+	place, err := witness.ParsePlace(line)
+	if err != nil {
+		return err
+	}
+	return errors.Join(t.decisions.WithPass(place).Open(ctx), t.datastore.WithPass(place).Open(ctx))
 }
 
 // unnamed returns the third member that this node's etcd listed last, "" for none.

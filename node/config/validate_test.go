@@ -262,7 +262,7 @@ func TestEveryKeyOfTheTableDecodes(t *testing.T) {
 		case f.Key == "p2p.auto.ha.external_db":
 			value = "postgres://u:p@h/db"
 		case f.Key == "p2p.witness":
-			value = "witness1-" + strings.Repeat("a", 52) + "@192.168.1.9:4849"
+			value = "witness1-" + strings.Repeat("a", 26) + "." + strings.Repeat("a", 26) + "@192.168.1.9:4849"
 		case f.Key == "install.device":
 			value = "/dev/sda"
 		case f.Key == "k3s.binary":

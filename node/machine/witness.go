@@ -34,6 +34,8 @@ type Witness struct {
 	Path string
 	// Secret returns the one that the masters share for their witness, "" before there is one.
 	Secret func(*site.Snapshot) (string, error)
+	// Line returns the line of the site's witness including its pass, or "" while this node does not have the pass.
+	Line func(*site.Snapshot) (string, error)
 	// Disk is this machine's, the zero value where it is not encrypted or nobody has looked yet.
 	Disk    func() unlock.Identity
 	Name    func(roles.NodeID) string
@@ -82,7 +84,11 @@ func (w *Witness) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if err != nil || secret == "" {
 		return nil, err
 	}
-	now := telling{line: s.State.Policy.Witness, secret: secret, disk: w.Disk(), gone: gone(s)}
+	line, err := w.Line(s)
+	if err != nil || line == "" {
+		return nil, err
+	}
+	now := telling{line: line, secret: secret, disk: w.Disk(), gone: gone(s)}
 	if time.Now().Before(w.next) && (w.mute != nil || reflect.DeepEqual(now, w.told)) {
 		return w.said(now)
 	}

@@ -57,6 +57,7 @@ func newMasterWithWitness(t *testing.T) *Witness {
 	return &Witness{
 		Path:    filepath.Join(t.TempDir(), "disk-witness.json"),
 		Secret:  func(*site.Snapshot) (string, error) { return "the masters'", nil },
+		Line:    func(s *site.Snapshot) (string, error) { return s.State.Policy.Witness, nil },
 		Disk:    func() unlock.Identity { return disk },
 		Name:    func(id roles.NodeID) string { return string(id) },
 		Changed: func() {},

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/node/cluster"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 )
@@ -35,6 +36,11 @@ func (o *Commands) SetPolicy(ctx context.Context, fields map[string]any) (roles.
 		return roles.Policy{}, api.Misused(err)
 	}
 	txn := decisions.Txn{}.If(roles.KeyPolicy, s.View.IndexOf(roles.KeyPolicy)).Set(roles.KeyPolicy, record)
+	if line, changed := fields["witness"].(string); changed {
+		if txn, err = cluster.AddWitnessLine(s.View, txn, line); err != nil {
+			return roles.Policy{}, api.Misused(err)
+		}
+	}
 	if err := o.propose(ctx, txn); err != nil {
 		return roles.Policy{}, fmt.Errorf("set policy: %w", err)
 	}

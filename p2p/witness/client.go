@@ -62,6 +62,13 @@ func (c *Client) With(ballot []byte) *Client {
 	return &Client{place: c.place, ballot: ballot, web: c.web}
 }
 
+// WithPass returns a client for the same ballot and connections that presents the pass of from.
+func (c *Client) WithPass(from Place) *Client {
+	with := *c
+	with.place.pass = from.pass
+	return &with
+}
+
 // Open has the witness keep this ballot. It may be asked twice.
 func (c *Client) Open(ctx context.Context) error {
 	return c.post(ctx, request{Ballot: c.ballot, Open: c.place.pass[:]}, &Answer{})

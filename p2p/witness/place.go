@@ -30,7 +30,7 @@ const (
 var letters = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
 // Place is where a witness is, and how it is known: what `muster witness` prints, and p2p.witness takes. It looks like
-// witness1-KEY@HOST:PORT.
+// witness1-KEY.PASS@HOST:PORT. Only PASS is secret.
 type Place struct {
 	// Address is HOST:PORT.
 	Address string
@@ -39,7 +39,13 @@ type Place struct {
 }
 
 // ParsePlace reads the line of a witness. The error says what is wrong with it, without its secret part.
-func ParsePlace(text string) (Place, error) {
+func ParsePlace(text string) (Place, error) { return parsePlace(text, true) }
+
+// ParsePublicPlace parses witness1-KEY@HOST:PORT, a line without its pass. A client for the result can use existing
+// ballots, but cannot open one.
+func ParsePublicPlace(text string) (Place, error) { return parsePlace(text, false) }
+
+func parsePlace(text string, needsPass bool) (Place, error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), prefix)
 	if !ok {
 		return Place{}, errors.New("a witness is the line that `muster witness` prints: witness1-…@HOST:PORT")
@@ -48,14 +54,22 @@ func ParsePlace(text string) (Place, error) {
 	if !ok {
 		return Place{}, errors.New("the line of the witness lacks its address: witness1-…@HOST:PORT")
 	}
-	both, err := letters.DecodeString(key)
-	if err != nil || len(both) != 2*halfLen {
+	p := Place{Address: address}
+	key, pass, _ := strings.Cut(key, ".")
+	if !decodeHalf(&p.key, key) {
 		return Place{}, errors.New("the key in the witness's line is not whole: copy the line again")
 	}
-	p := Place{Address: address}
-	copy(p.key[:], both)
-	copy(p.pass[:], both[halfLen:])
+	if needsPass && !decodeHalf(&p.pass, pass) {
+		return Place{}, errors.New("the pass in the witness's line is missing or incomplete: copy the line again")
+	}
 	return p, p.check()
+}
+
+// decodeHalf reports whether text is a valid key or pass, and stores it in to.
+func decodeHalf(to *[halfLen]byte, text string) bool {
+	raw, err := letters.DecodeString(text)
+	copy(to[:], raw)
+	return err == nil && len(raw) == halfLen
 }
 
 func (p Place) check() error {
@@ -77,7 +91,7 @@ func (p Place) check() error {
 
 // String returns the line.
 func (p Place) String() string {
-	return prefix + letters.EncodeToString(append(p.key[:], p.pass[:]...)) + "@" + p.Address
+	return prefix + letters.EncodeToString(p.key[:]) + "." + letters.EncodeToString(p.pass[:]) + "@" + p.Address
 }
 
 // identity is a witness's own, from its folder.

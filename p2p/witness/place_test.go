@@ -45,6 +45,22 @@ func TestAMistakeInTheLineIsNamedWithoutItsSecret(t *testing.T) {
 	}
 }
 
+func TestPublicPlace_UsesBallotsButOpensNone(t *testing.T) {
+	full, _ := serve(t, t.TempDir(), "127.0.0.1:0")
+	key, _, _ := strings.Cut(full.String(), ".")
+	line := key + "@" + full.Address
+	_, err := ParsePlace(line)
+	require.ErrorContains(t, err, "pass")
+	public, err := ParsePublicPlace(line)
+	require.NoError(t, err)
+
+	c := client(t, public, "a")
+	require.ErrorContains(t, c.Open(t.Context()), errPass.Error())
+	require.NoError(t, c.WithPass(full).Open(t.Context()))
+	_, err = c.Ask(t.Context(), Question{Ask: PreVote, From: 1})
+	require.NoError(t, err)
+}
+
 func FuzzParsePlace(f *testing.F) {
 	f.Add(sample.String())
 	f.Add("witness1-@:")

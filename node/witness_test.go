@@ -1,0 +1,58 @@
+package node
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestWitnessPass_IsNotReadableByViewersOrWorkers(t *testing.T) {
+	line := func(pass string) string { return "witness1-" + strings.Repeat("a", 26) + "." + pass + "@127.0.0.1:9" }
+	configured, changed := strings.Repeat("e", 26), strings.Repeat("i", 26)
+	a := newTestAgent(t, "node", loopback(testToken(t), "", 1))
+	a.opts.Config.P2P.Witness = config.Secret(line(configured))
+	a.start()
+	a.until("it is a master", func() bool { return a.status().Role.IsMaster() })
+	member := a.member.Load()
+	sealed := func() string {
+		text, err := (&cluster.Secrets{Identity: a.identity}).Open(member.ledger.View(), roles.SecretWitness)
+		require.NoError(t, err)
+		return text
+	}
+	requireHidden := func(pass string) {
+		t.Helper()
+		policy, err := api.Ask(t.Context(), a.client(), api.GetPolicy, nil)
+		require.NoError(t, err)
+		require.Equal(t, roles.PublicWitness(line(pass)), policy.Witness)
+		records, err := api.Ask(t.Context(), a.client(), api.GetLedger, "")
+		require.NoError(t, err)
+		facts := site.Facts{Policy: cluster.PolicyOf(a.opts.Config)}
+		readable, err := json.Marshal([]any{records, facts, a.status()})
+		require.NoError(t, err)
+		require.Contains(t, string(readable), policy.Witness)
+		require.NotContains(t, string(readable), pass)
+	}
+	requireHidden(configured)
+	a.until("the line is sealed", func() bool { return sealed() == line(configured) })
+
+	_, err := api.Ask(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": line(changed)})
+	require.NoError(t, err)
+	requireHidden(changed)
+	require.Equal(t, line(changed), sealed())
+
+	_, err = api.Ask(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": roles.PublicWitness(line(changed))})
+	requireExit(t, api.ExitUsage, err)
+	require.Equal(t, line(changed), sealed())
+
+	_, err = api.Ask(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": ""})
+	require.NoError(t, err)
+	require.Empty(t, sealed())
+}
