@@ -16,7 +16,10 @@ import (
 // Ballots are those of the third vote, on a master of a site without a witness.
 type Ballots struct {
 	Dir string
-	Log *slog.Logger
+	// Allow reports whether a source address may connect; nil allows all. Binding to the mesh address is not enough,
+	// because Linux accepts packets for it on every NIC.
+	Allow func(netip.Addr) bool
+	Log   *slog.Logger
 
 	at     netip.AddrPort
 	secret []byte
@@ -35,6 +38,7 @@ func (b *Ballots) Keep(ctx context.Context, secret []byte, at netip.AddrPort) er
 	if err != nil {
 		return fail(err)
 	}
+	server.Allow = b.Allow
 	listener, err := server.Listen(ctx, at.String())
 	if err != nil {
 		return fail(errors.Join(err, server.Close()))

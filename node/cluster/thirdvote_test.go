@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -240,5 +241,23 @@ func TestAMasterKeepsItsSitesVoteBesideTheWitnessOfOtherSites(t *testing.T) {
 	require.NoError(t, err)
 	b := newBallot(place, secretOf(ballotKeys{}, "etcd", 1))
 	defer b.Close()
+	require.NoError(t, b.Open(t.Context()))
+}
+
+func TestBallots_RefuseSourcesOutsideTheSite(t *testing.T) {
+	at, secret := netip.AddrPortFrom(netip.MustParseAddr("127.48.51.2"), witness.OwnPort), []byte("secret")
+	var onSite atomic.Bool
+	ballots := &Ballots{
+		Dir: t.TempDir(), Allow: func(netip.Addr) bool { return onSite.Load() }, Log: slog.New(slog.DiscardHandler),
+	}
+	require.NoError(t, ballots.Keep(t.Context(), secret, at))
+	defer ballots.Close()
+	place, err := witness.OwnPlace(secret, at.String())
+	require.NoError(t, err)
+	b := newBallot(place, secretOf(ballotKeys{}, "etcd", 1))
+	defer b.Close()
+
+	require.Error(t, b.Open(t.Context()))
+	onSite.Store(true)
 	require.NoError(t, b.Open(t.Context()))
 }

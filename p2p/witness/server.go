@@ -15,6 +15,7 @@ import (
 	"math/big"
 	"net"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"github.com/muster-edge/muster/p2p/door"
@@ -49,8 +50,10 @@ type Disks interface {
 type Server struct {
 	Keeper *Keeper
 	Disks  Disks // nil if this witness helps with none
-	Log    *slog.Logger
-	id     identity
+	// Allow reports whether a source address may connect; nil allows all.
+	Allow func(netip.Addr) bool
+	Log   *slog.Logger
+	id    identity
 }
 
 // NewServer opens a witness in a folder, or makes one.
@@ -80,7 +83,7 @@ func (s *Server) Place(address string) (Place, error) {
 
 // Listen listens at HOST:PORT, for [Server.Serve].
 func (s *Server) Listen(ctx context.Context, address string) (net.Listener, error) {
-	return door.New(maxConnections, nil).Listen(ctx, "tcp", address)
+	return door.New(maxConnections, s.Allow).Listen(ctx, "tcp", address)
 }
 
 // Serve answers until ctx ends.
