@@ -56,7 +56,8 @@ func TestLongRolloutOfAnImageOnAStick(t *testing.T) {
 		require.NoError(t, exec.Command("losetup", "--detach", strings.TrimSpace(device.String())).Run())
 	})
 
-	offer := s.waitWhy(soonTime, master, "has the image v2")
+	require.NotContains(t, s.waitWhy(soonTime, master, "reports an image on a USB drive (v2)"), "site:sha256:")
+	offer := s.waitWhy(soonTime, worker, "has the image v2")
 	source := regexp.MustCompile("site:sha256:[0-9a-f]{64}").FindString(offer)
 	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "4")
 	_, runs := s.waitRollout(master, plan.PhaseDone)

@@ -30,7 +30,7 @@ type Rollout struct {
 type RolloutOffer struct {
 	Hostname string `json:"hostname"`
 	Version  string `json:"version"`
-	Source   string `json:"source"` // what `muster rollout start` takes
+	Source   string `json:"source"` // what `muster rollout start` takes; empty if only a worker vouches for it
 }
 
 // RolloutTarget is what the site is to run; all of it is empty while nobody said.

@@ -80,12 +80,17 @@ var (
 
 // Offers are the images on sticks that the site was never told to run. An admin pastes their sources into a shell on a
 // master. So a member that lies can name no other source there, and no command as the version.
+//
+// Source is empty unless the offer is this node's or a master's: a worker could name an image of its own.
 func (s *Snapshot) Offers() (all []Offer) {
 	for _, m := range s.State.Live() {
 		f, alive := s.Live(m.ID)
 		offer := f.Rollout.Offers
 		if alive && ofSite.MatchString(offer.Source) && s.Target.Source(offer.Digest) == "" {
 			offer.Version = noVersion.ReplaceAllString(offer.Version, "_")
+			if trusted := m.ID == s.Self || s.State.Roles[m.ID].IsMaster(); !trusted {
+				offer.Source = ""
+			}
 			all = append(all, Offer{offer, m.ID})
 		}
 	}

@@ -17,6 +17,7 @@ func TestImagesThatTheSiteMayComeToRun(t *testing.T) {
 		return &sight{facts: Facts{Rollout: f}, heard: true, health: roles.Health{Alive: alive}}
 	}
 	s := &Snapshot{
+		Self: "worker",
 		State: roles.State{
 			Members: []roles.Member{{ID: "master"}, {ID: "worker"}, {ID: "off"}},
 			Roles:   map[roles.NodeID]roles.Role{"master": roles.Master, "worker": roles.Worker, "off": roles.Master},
@@ -53,4 +54,25 @@ func TestImagesThatTheSiteMayComeToRun(t *testing.T) {
 			require.Equal(t, "v3_curl_evil.example_sh_on_a_master", offer.Version)
 		}
 	}
+}
+
+func TestOffers_OmitTheSourceThatAWorkerNames(t *testing.T) {
+	source := "site:sha256:" + strings.Repeat("3", 64)
+	offering := &sight{
+		facts: Facts{Rollout: RolloutFacts{Offers: OfferedImage{Digest: "sha256:3", Version: "v3", Source: source}}},
+		heard: true, health: roles.Health{Alive: true},
+	}
+	s := &Snapshot{
+		Self: "self",
+		State: roles.State{
+			Members: []roles.Member{{ID: "master"}, {ID: "worker"}},
+			Roles:   map[roles.NodeID]roles.Role{"self": roles.Master, "master": roles.Master, "worker": roles.Worker},
+		},
+		nodes: map[roles.NodeID]*sight{"master": offering, "worker": offering},
+	}
+	sources := map[roles.NodeID]string{}
+	for _, offer := range s.Offers() {
+		sources[offer.On] = offer.Source
+	}
+	require.Equal(t, map[roles.NodeID]string{"master": source, "worker": ""}, sources)
 }

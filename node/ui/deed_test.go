@@ -97,6 +97,14 @@ func TestAnImageOnAStickHasItsButton(t *testing.T) {
 	require.Empty(t, site.Asked())
 }
 
+func TestImagePage_HasNoButtonForAWorkersOffer(t *testing.T) {
+	site := uitest.Healthy()
+	site.Rollout.Offers = []api.RolloutOffer{{Hostname: "kiosk-4", Version: "v9"}}
+	image := open(t, site.Start(t)).get("image")
+	require.Contains(t, image.text(), "kiosk-4 reports an image on a USB drive (v9).")
+	require.NotContains(t, strings.Join(image.texts("button"), " "), "v9")
+}
+
 func TestARefusalIsShownAndChangesNothing(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
