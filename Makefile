@@ -203,6 +203,14 @@ lint: ## go vet, staticcheck, gofumpt
 	$(GO) run honnef.co/go/tools/cmd/staticcheck@v0.7.0 ./...
 	test -z "$$($(GO) run mvdan.cc/gofumpt@v0.9.2 -l . | tee /dev/stderr)"
 
+.PHONY: vulncheck
+vulncheck: ## govulncheck on the released programs; fails on findings that docs/DEPENDENCIES.md does not accept (VULNDB=URL)
+	GOBIN=$(CURDIR)/build/tools $(GO) install golang.org/x/vuln/cmd/govulncheck@v1.10.0
+	@# Not stripped: without symbols govulncheck reports every vulnerability of a module, linked or not.
+	GOOS=linux $(GO) build -o build/vulncheck/ ./cmd/muster ./cmd/muster-init
+	GOOS=linux $(GO) build -C vpn/edgevpn -o $(CURDIR)/build/vulncheck/ ./cmd/muster-edgevpn
+	GOVULNCHECK='build/tools/govulncheck $(if $(VULNDB),-db $(VULNDB))' e2e/vulncheck docs/DEPENDENCIES.md build/vulncheck/*
+
 .PHONY: bench
 bench: bench-peers $(if $(BENCH_ARGS),,bench-faults bench-crowd bench-images bench-sim) ## every figure and bar but those of bench-vm, into docs/BENCHMARKS.md (hours); with BENCH_ARGS only bench-peers
 

@@ -9,6 +9,10 @@ on:
 permissions:
   contents: read
 
+env:
+  # The latest patch release. go-version-file would install exactly the minimum version in go.mod.
+  GO_VERSION: 1.26.x
+
 jobs:
   k3s:
     runs-on: ubuntu-latest
@@ -22,7 +26,20 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version-file: go.mod
+          go-version: ${{ env.GO_VERSION }}
+          check-latest: true
       # The checkout belongs to the runner's user, and Git asks no such folder for its version.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make e2e-k3s
+
+  # Vulnerabilities are also published on days without a commit.
+  vulncheck:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
+        with:
+          go-version: ${{ env.GO_VERSION }}
+          check-latest: true
+      - run: make vulncheck
