@@ -30,7 +30,8 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 	s.mayFail("n1", "either master")
 	s.waitWhy(soonTime, "n2", "nothing: ", "may fail now: either master")
 
-	former := s.rows()["n2"].Hostname
+	vote := func() string { return s.run("n1", "muster", "ledger", "get", "third_vote") }
+	former, formerVote := s.rows()["n2"].Hostname, vote()
 	require.NoError(t, s.Wipe(t.Context(), "n2"))
 	s.mayFail("n1", "no master: 1 of 2")
 	s.eventually(soonTime, former+" is removed", func() error {
@@ -39,6 +40,8 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 	})
 	require.NoError(t, s.Start(t.Context(), "n2"))
 	s.mayFail("n1", "either master")
+	require.NotEqual(t, formerVote, vote(), "the removed master knows the key of that vote")
+	require.NotContains(t, vote(), "exposed")
 
 	require.NoError(t, s.Kill(t.Context(), "n2"))
 	s.eventually(soonTime, "n1 decides alone", func() error {
