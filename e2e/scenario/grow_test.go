@@ -33,7 +33,8 @@ func TestLongOneMasterBecomesTwoAndThreeAndOneAgain(t *testing.T) {
 		s.run(first, "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
 		s.eventually(2*readyTime, fmt.Sprintf("there are %d masters", want), func() error {
 			third := s.run(first, "muster", "ledger", "get", "third_vote")
-			if now := len(s.masters()); now != want || strings.Contains(third, "member") != (want == 2) {
+			counts := strings.Contains(third, "member") && !strings.Contains(third, "exposed")
+			if now := len(s.masters()); now != want || counts != (want == 2) {
 				return fmt.Errorf("there are %d, and %s", now, third)
 			}
 			return s.nobodyWaits(s.names()...)

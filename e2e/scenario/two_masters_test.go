@@ -121,7 +121,8 @@ func TestLongTwoMastersBecomeThreeAndTwoAgain(t *testing.T) {
 		s.run(two[0], "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
 		s.eventually(2*readyTime, fmt.Sprintf("there are %d masters", want), func() error {
 			third := s.run(two[0], "muster", "ledger", "get", "third_vote")
-			if now := len(s.masters()); now != want || strings.Contains(third, "member") != (want == 2) {
+			counts := strings.Contains(third, "member") && !strings.Contains(third, "exposed")
+			if now := len(s.masters()); now != want || counts != (want == 2) {
 				return fmt.Errorf("there are %d, and %s", now, third)
 			}
 			return s.nobodyWaits(s.names()...)
