@@ -48,7 +48,8 @@ func TestWitnessPass_IsNotReadableByViewersOrWorkers(t *testing.T) {
 	requireHidden(changed)
 	require.Equal(t, line(changed), sealed())
 
-	_, err = api.Ask(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": roles.PublicWitness(line(changed))})
+	withoutPass := roles.PublicWitness(line(changed))
+	_, err = api.Ask(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": withoutPass})
 	requireExit(t, api.ExitUsage, err)
 	require.Equal(t, line(changed), sealed())
 

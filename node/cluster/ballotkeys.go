@@ -20,8 +20,8 @@ import (
 // A vote keeps its key for life. With another key the masters would address other ballots under the same voter's name,
 // and that voter could break its promises. So a rotation only adds a key for the votes that follow.
 type ballotKeys struct {
-	// Site is never rotated. It derives the identity of a master's own witness, which serves two votes while one replaces
-	// the other, and the names of the disk keys on a witness, which must still be deleted long after a master has left.
+	// Site is never rotated. It derives the identity of a master's own witness, which serves two votes while one
+	// replaces the other, and the names of disk keys on a witness, which must remain deletable after a master has left.
 	Site string `json:"site"`
 	// Votes is sorted by First.
 	Votes []voteKey `json:"votes"`
@@ -68,14 +68,14 @@ func (k *Secrets) ballotKeys(view decisions.View) (keys ballotKeys, err error) {
 	return keys, nil
 }
 
-// DiskSecret returns the secret that names the masters' disk keys on their witness, or "" while it is not sealed to this
-// node.
+// DiskSecret returns the secret that names the masters' disk keys on their witness, or "" while it is not sealed to
+// this node.
 func (k *Secrets) DiskSecret(s *site.Snapshot) (string, error) {
 	keys, err := k.ballotKeys(s.View)
 	return keys.Site, err
 }
 
-// keepBallotKeys creates the ballot keys, seals them to new masters, and rotates them once a reader is no longer a master.
+// keepBallotKeys creates the ballot keys, seals them to new masters, and rotates them after a master has left.
 func (k *Secrets) keepBallotKeys(ctx context.Context, s *site.Snapshot, masters []peer.ID) error {
 	secret, err := secrets.Read(s.View, roles.SecretBallots)
 	if err != nil {

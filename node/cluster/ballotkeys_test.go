@@ -25,7 +25,9 @@ type secretsSite struct {
 func newSecretsSite(t *testing.T) *secretsSite {
 	s := &secretsSite{t: t, a: newKey(t), b: newKey(t), c: newKey(t)}
 	s.ledger = sitetest.NewLedger(s.a.ID(), decisions.NewView(1))
-	s.set(roles.KeyGenesis, roles.Genesis{Version: 1, Site: "s", Range: "10.1.0.0/16", Policy: []byte(`{"kubernetes":false}`)})
+	s.set(roles.KeyGenesis, roles.Genesis{
+		Version: 1, Site: "s", Range: "10.1.0.0/16", Policy: []byte(`{"kubernetes":false}`),
+	})
 	for _, node := range []*identity.Identity{s.a, s.b, s.c} {
 		id := site.NodeID(node.ID())
 		s.set(roles.MemberKey(id), roles.MemberRecord{Member: roles.Member{ID: id}})

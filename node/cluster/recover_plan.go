@@ -450,7 +450,8 @@ func (in RecoveryInput) Order(p api.RecoveryPlan) (ledger.RecoveryOrder, error) 
 		}
 		// Sealed to who is gone.
 		for _, name := range []string{
-			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretBallots, roles.SecretWitness, roles.SecretSnapshotKey,
+			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretBallots, roles.SecretSnapshotKey,
+			roles.SecretWitness,
 		} {
 			text, kept := known[name]
 			for _, e := range view.List(roles.SecretKey(name)) {

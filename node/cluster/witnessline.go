@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// errNoWitnessPass is returned when neither the ledger nor this node's configuration has the pass of the site's witness.
+// errNoWitnessPass is returned when neither the ledger nor this node's configuration has the witness's pass.
 var errNoWitnessPass = errors.New("the third vote cannot be created. This master does not have the witness's pass. " +
 	"Run `muster policy set witness=LINE` with the line that `muster witness` prints")
 

@@ -47,8 +47,8 @@ func (o *Offer) Run(ctx context.Context, s *site.Snapshot) (said []string, err e
 		switch {
 		case offer.On != s.Self && !s.State.Roles[s.Self].IsMaster():
 		case offer.Source == "":
-			said = append(said, fmt.Sprintf("%s reports an image on a USB drive (%s). A master cannot verify a worker's "+
-				"report. To install the image, plug the drive into a master", offer.On, offer.Version))
+			said = append(said, fmt.Sprintf("%s reports an image on a USB drive (%s). A master cannot verify a "+
+				"worker's report. To install the image, plug the drive into a master", offer.On, offer.Version))
 		default:
 			said = append(said, fmt.Sprintf("a stick in %s has the image %s: `muster rollout start %s` on a master brings the "+
 				"site to it, and nothing else does", offer.On, offer.Version, offer.Source))
