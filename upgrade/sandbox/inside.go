@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"slices"
@@ -62,7 +63,13 @@ func serve() error {
 	if err := enter(o); err != nil {
 		return err
 	}
+	if err := dropInherited(); err != nil {
+		return err
+	}
 	if err := giveUp(); err != nil {
+		return err
+	}
+	if err := filterSyscalls(); err != nil {
 		return err
 	}
 	results := json.NewEncoder(os.Stdout)
@@ -75,6 +82,18 @@ func serve() error {
 			return err
 		}
 	}
+	return nil
+}
+
+// dropInherited withholds from the programs what namespaces do not isolate: the caller's file descriptors and session
+// keyring.
+func dropInherited() error {
+	const firstAfterStderr = 3
+	if err := unix.CloseRange(firstAfterStderr, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
+		return fmt.Errorf("close inherited file descriptors: %w", err)
+	}
+	// Best effort: a kernel may have no keyrings, and container runtimes block the call. filterSyscalls blocks it, too.
+	_, _ = unix.KeyctlInt(unix.KEYCTL_JOIN_SESSION_KEYRING, 0, 0, 0, 0)
 	return nil
 }
 

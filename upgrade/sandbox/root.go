@@ -27,17 +27,14 @@ func enter(o order) error {
 		return fmt.Errorf("leave the machine's mounts: %w", err)
 	}
 	tree := treeFD
-	if o.Mounted {
-		unix.CloseOnExec(treeFD)
-	} else {
+	if !o.Mounted {
 		var err error
 		if tree, err = clone(o.Dir); err != nil {
 			return err
 		}
 	}
 	// Without "nodev" a device file in the tree would open this machine's disk.
-	locked := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY | unix.MOUNT_ATTR_NODEV | unix.MOUNT_ATTR_NOSUID}
-	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &locked); err != nil {
+	if err := makeReadOnly(tree, unix.MOUNT_ATTR_NODEV); err != nil {
 		return fmt.Errorf("make the tree read-only: %w", err)
 	}
 	// Before the tree hides what is at the mount point.
@@ -134,13 +131,24 @@ func newMount(kind string, attributes int, options ...string) (int, error) {
 	return unix.Fsmount(fs, unix.FSMOUNT_CLOEXEC, attributes|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOSUID)
 }
 
-// clone returns another mount of what has that name, and of all that is mounted below it.
+// clone returns a read-only mount of what has that name, and of all that is mounted below it. File modes are no
+// protection: the programs have CAP_DAC_OVERRIDE, and could overwrite the emulator as in runc's CVE-2019-5736.
+// Devices remain writable on a read-only mount.
 func clone(name string) (int, error) {
 	fd, err := unix.OpenTree(unix.AT_FDCWD, name, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
 	if err != nil {
 		return -1, fmt.Errorf("mount %s: %w", name, err)
 	}
+	if err := makeReadOnly(fd, 0); err != nil {
+		return -1, fmt.Errorf("make %s read-only: %w", name, err)
+	}
 	return fd, nil
+}
+
+// makeReadOnly sets "ro", "nosuid" and the given MOUNT_ATTR flags on a mount and its submounts.
+func makeReadOnly(mount int, attributes uint64) error {
+	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY | unix.MOUNT_ATTR_NOSUID | attributes}
+	return unix.MountSetattr(mount, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &attr)
 }
 
 // attach mounts at a folder of the tree, if it is there. Links on the way lead to where they would if the tree were "/".

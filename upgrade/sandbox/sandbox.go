@@ -2,6 +2,7 @@
 //
 // The programs see the tree, read-only, and little else: a /proc of their own, /run, /tmp and /dev in memory, and no
 // network. They have no capability but to read what its owner may read, and limits for time, memory, files and processes.
+// They inherit no file descriptor, keyring or process group, and a seccomp filter blocks what namespaces do not isolate.
 // All of that is in kernel namespaces that hang on one process, which ends with its starter. So nothing stays behind: no
 // process, no mount, no folder.
 //
@@ -138,6 +139,7 @@ func namespaces() *syscall.SysProcAttr {
 		UidMappings: users, GidMappings: groups, GidMappingsEnableSetgroups: uid == 0,
 		Credential: &syscall.Credential{NoSetGroups: uid != 0},
 		Pdeathsig:  syscall.SIGKILL,
+		Setsid:     true, // kill(0, …) reaches the whole process group, also outside the PID namespace
 	}
 }
 
