@@ -10,8 +10,10 @@ package harmless
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 )
 
 // Text returns a text without characters that do more than stand there. It keeps its lines and tabs, which a kubeconfig
@@ -23,6 +25,29 @@ func Text(text string) string {
 		}
 		return shown(r)
 	}, text)
+}
+
+// Writer returns a writer that applies [Text] to a stream. It holds back an incomplete UTF-8 sequence until the next
+// write.
+func Writer(w io.Writer) io.Writer { return &writer{to: w} }
+
+type writer struct {
+	to      io.Writer
+	pending []byte // the start of a UTF-8 sequence
+}
+
+func (w *writer) Write(p []byte) (int, error) {
+	text := append(w.pending, p...)
+	end := 0
+	for end < len(text) && utf8.FullRune(text[end:]) {
+		_, size := utf8.DecodeRune(text[end:])
+		end += size
+	}
+	w.pending = bytes.Clone(text[end:])
+	if _, err := io.WriteString(w.to, Text(string(text[:end]))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }
 
 // Line is Text on one line, for what stands between other words: there, a second line could pose as somebody else's.

@@ -84,3 +84,14 @@ func FuzzJSON(f *testing.F) {
 		}
 	})
 }
+
+func TestWriter_CleansAcrossWrites(t *testing.T) {
+	const text = "Zürich\x1b[2J\u009b\u202e 東京\n"
+	var out strings.Builder
+	w := Writer(&out)
+	for _, b := range []byte(text) {
+		_, err := w.Write([]byte{b})
+		require.NoError(t, err)
+	}
+	require.Equal(t, "Zürich[2J 東京\n", out.String())
+}

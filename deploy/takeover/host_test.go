@@ -210,7 +210,7 @@ func TestWhatAMachineKeepsIsAValidConfiguration(t *testing.T) {
 	k, err := h.look("")
 	require.NoError(t, err)
 	require.NoError(t, k.read(root, "/root"))
-	require.Equal(t, []string{"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIO3jvbTrW5R5hXGvF0w8kD5b5b9mP7oV3D6mO0xq2k1T anna@laptop"}, k.logins)
+	require.Equal(t, []string{"no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIO3jvbTrW5R5hXGvF0w8kD5b5b9mP7oV3D6mO0xq2k1T anna@laptop"}, k.logins)
 	k.node = "shelf1"
 	for name, c := range map[string]struct {
 		make func() ([]byte, error)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/crypto/ssh"
 	"gopkg.in/yaml.v3"
 
 	"github.com/muster-edge/muster/node/config"
@@ -60,7 +61,7 @@ func (k *kept) read(root, home string) error {
 	for _, name := range []string{".ssh/authorized_keys", ".ssh/authorized_keys2"} {
 		text, _ := os.ReadFile(filepath.Join(root+home, name)) // who has none came by a password
 		for line := range strings.Lines(string(text)) {
-			if key := publicKey.FindString(strings.TrimSpace(line)); key != "" && !strings.HasPrefix(line, "#") {
+			if key, ok := installerKey(line); ok {
 				k.logins = append(k.logins, key)
 			}
 		}
@@ -68,8 +69,30 @@ func (k *kept) read(root, home string) error {
 	return nil
 }
 
-// publicKey leaves out what stands before a key: images for clouds have a command there that sends root away.
-var publicKey = regexp.MustCompile(`\b(ssh|ecdsa|sk-ssh|sk-ecdsa)-[a-z0-9@.-]+ AAAA.*$`)
+var (
+	// restriction matches the options of authorized_keys (sshd(8)) that have the same meaning in the installer.
+	restriction = regexp.MustCompile(`(?i)^(restrict|pty|verify-required|no-[a-z0-9-]+|(from|expiry-time)=".*")$`)
+	// cloudRedirect matches the forced command with which cloud-init sends root to the image's default user.
+	cloudRedirect = regexp.MustCompile(`^command="echo 'Please login as the user [^']*'(;echo;sleep \d+(;exit \d+)?)?"$`)
+)
+
+// installerKey converts a line of authorized_keys into one for root in the installer, which holds the token. It keeps
+// the line's restrictions. It reports false for a comment, and for a key with any other option, such as a forced
+// command: that key never had a shell.
+func installerKey(line string) (string, bool) {
+	key, comment, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
+	if err != nil {
+		return "", false
+	}
+	options = slices.DeleteFunc(options, cloudRedirect.MatchString)
+	for _, option := range options {
+		if !restriction.MatchString(option) {
+			return "", false
+		}
+	}
+	encoded := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
+	return strings.TrimSpace(strings.Join(options, ",") + " " + encoded + " " + comment), true
+}
 
 // config is what the machine keeps, as a cloud-config.
 func (k kept) config() ([]byte, error) {

@@ -55,7 +55,8 @@ func Connect(ctx context.Context, s SSH) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd.Stderr = os.Stderr // a question for a password comes by the terminal, anything else here
+	cmd.Stderr = harmless.Writer(os.Stderr) // a question for a password comes by the terminal, anything else here
+	cmd.WaitDelay = time.Second             // a ControlPersist master may keep the pipe open
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSSH, err)
 	}

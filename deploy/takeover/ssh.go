@@ -67,7 +67,7 @@ func (s SSH) Follow(ctx context.Context, w io.Writer) error {
 	for {
 		// It ends when the machine restarts, or the network is cut.
 		show := s.command(ctx, "root", "journalctl -q -b -o cat -n all -f -u muster-install.service")
-		show.Stdout = w
+		show.Stdout = harmless.Writer(w)
 		_ = show.Run()
 		err := s.await(ctx, isInstalled)
 		if !errors.Is(err, errStillLive) {
