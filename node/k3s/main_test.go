@@ -70,6 +70,8 @@ func fakeK3s(dir string, args []string) {
 	if len(args) > 1 && args[1] == "--help" {
 		if strings.Contains(strings.Join(args, " "), "--kublet-arg") {
 			fmt.Println("Incorrect Usage: flag provided but not defined: -kublet-arg")
+		} else if args[len(args)-1] == "--"+undefinedFlag {
+			fmt.Println("Incorrect Usage: flag provided but not defined: -" + undefinedFlag)
 		}
 		fmt.Println("\nNAME:")
 		return

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,11 +31,31 @@ func MinorIn(ctx context.Context, root string) int {
 	return release.Minor(version)
 }
 
-// refusalTimeout bounds the question that RefusedIn asks.
-const refusalTimeout = 10 * time.Second
+const (
+	// refusalTimeout bounds the question that RefusedIn asks.
+	refusalTimeout = 10 * time.Second
+	// undefinedFlag is a flag that no K3s has.
+	undefinedFlag = "muster-end-of-arguments"
+)
+
+// probeArguments returns arguments that K3s parses and never runs with. Each flag is one word, so the parser neither
+// stops early nor takes the next word as a value. It therefore always reaches undefinedFlag, and fails there at the
+// latest. --help alone is not enough, since a later --help=false overrides it.
+func probeArguments(role Role, words []string) []string {
+	args := []string{string(role), "--help"}
+	given, _ := flags.Read(words)
+	for _, flag := range given {
+		if flag.Value == "" && !slices.Contains(flags.Names(string(role)), flag.Name) {
+			flag.Value = "true" // perhaps a switch of a newer K3s
+		}
+		args = append(args, "--"+flag.Name+"="+flag.Value)
+	}
+	return append(args, "--"+undefinedFlag)
+}
 
 // RefusedIn returns what the K3s in a system's tree says of arguments that it does not take, such as "flag provided but
-// not defined: -kublet-arg". It is empty when K3s takes them, and where there is none.
+// not defined: -kublet-arg". It is empty when K3s takes them, and where there is none. It executes K3s, so it is for a
+// configuration that this node is about to use, not for an untrusted file.
 func RefusedIn(ctx context.Context, root string, role Role, args []string) string {
 	words, err := flags.Words(args)
 	if err != nil || len(words) == 0 {
@@ -46,13 +67,12 @@ func RefusedIn(ctx context.Context, root string, role Role, args []string) strin
 	}
 	ctx, cancel := context.WithTimeout(ctx, refusalTimeout)
 	defer cancel()
-	// K3s reads all arguments before it prints its help. --help comes first: K3s would start if a word before it were no flag.
-	cmd := exec.CommandContext(ctx, path, append([]string{string(role), "--help"}, words...)...)
+	cmd := exec.CommandContext(ctx, path, probeArguments(role, words)...)
 	cmd.Env = environment(os.Environ(), nil)
 	said, _ := cmd.Output() // it fails when it refuses
 	line, _, _ := strings.Cut(string(said), "\n")
 	wrong, refuses := strings.CutPrefix(line, "Incorrect Usage: ")
-	if !refuses {
+	if !refuses || strings.Contains(wrong, undefinedFlag) {
 		return ""
 	}
 	return strings.TrimSpace(wrong)

@@ -1,9 +1,12 @@
 package k3s
 
 import (
+	"flag"
+	"io"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/node/k3s/release"
 )
@@ -23,4 +26,20 @@ func TestTheK3sOfAMachineJudgesArguments(t *testing.T) {
 		RefusedIn(t.Context(), m.root, Server, []string{"--disable traefik", "--kublet-arg=v=1"}))
 	require.Empty(t, RefusedIn(t.Context(), m.root, Agent, []string{"--kubelet-arg=v=1"}))
 	require.Empty(t, RefusedIn(t.Context(), t.TempDir(), Server, []string{"--kublet-arg=v=1"}))
+}
+
+// K3s parses its arguments with urfave/cli, and so with package flag. It runs only if that succeeds.
+func TestProbeArguments_NeverParse(t *testing.T) {
+	word := rapid.SampledFrom([]string{
+		"--help=false", "-h=0", "--", "-", "---debug", "stray", "--debug", "--disable", "--disable=traefik", "--newer", "",
+	})
+	rapid.Check(t, func(t *rapid.T) {
+		parser := flag.NewFlagSet("server", flag.ContinueOnError)
+		parser.SetOutput(io.Discard)
+		for _, name := range []string{"help", "h", "debug", "newer"} {
+			parser.Bool(name, false, "")
+		}
+		parser.String("disable", "", "")
+		require.Error(t, parser.Parse(probeArguments(Server, rapid.SliceOf(word).Draw(t, "words"))[1:]))
+	})
 }
