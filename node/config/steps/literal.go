@@ -23,7 +23,10 @@ func forYip(text string) bool { return template.Is(text) && strings.Contains(tex
 
 // literal returns a text that yip turns into the given one, if that is a template of another program's.
 func literal(text string) string {
-	if !template.Is(text) || forYip(text) || template.TryText(text) == nil {
+	if !template.Is(text) || forYip(text) {
+		return text
+	}
+	if len(text) <= template.MaxLength && template.TryText(text) == nil {
 		return text
 	}
 	return strings.ReplaceAll(text, "{{", `{{"{{"}}`)

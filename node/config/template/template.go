@@ -3,7 +3,6 @@
 package template
 
 import (
-	"bytes"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
@@ -19,7 +18,6 @@ import (
 	"sync"
 	"text/template"
 
-	"github.com/Masterminds/sprig/v3"
 	"github.com/zcalusic/sysinfo"
 
 	"github.com/muster-edge/muster/node/config/tree"
@@ -32,7 +30,6 @@ func Is(text string) bool { return strings.Contains(text, "{{") }
 type Machine struct {
 	ID     string         // of /etc/machine-id; empty: none yet
 	Values map[string]any // what Kairos calls .Values: product, board, network …
-	trial  bool           // no machine at all
 }
 
 // ThisMachine asks the system. What the system does not know is missing.
@@ -55,9 +52,7 @@ func describe(id string, system sysinfo.SysInfo) Machine {
 var anyMachine = sync.OnceValue(func() Machine {
 	var system sysinfo.SysInfo
 	fill(reflect.ValueOf(&system).Elem())
-	m := describe("0123456789abcdef0123456789abcdef", system)
-	m.trial = true
-	return m
+	return describe("0123456789abcdef0123456789abcdef", system)
 })
 
 func fill(v reflect.Value) {
@@ -90,32 +85,15 @@ func (e strangeError) Error() string { return string(e) }
 // unknownName finds what text/template misses: at <.Values.product.uid>: map has no entry for key "uid".
 var unknownName = regexp.MustCompile(`at <(\.[\w.]+)>: (?:map has no entry|nil data|can't evaluate|nil pointer)`)
 
-// render fills a Go template as Kairos does: with sprig's functions and Helm's "required". Errors show nothing
-// of the template but a name that is unknown. A trial is for a text that somebody wants to be checked, and
-// bounded in what it does.
-func render(text string, data map[string]any, trial bool) (string, error) {
-	functions := sprig.TxtFuncMap()
-	functions["required"] = func(_ string, v any) (any, error) {
-		if v == nil || v == "" {
-			return nil, ErrUndecided
-		}
-		return v, nil
+// render fills a Go template as Kairos does, within the limits of [evaluate]. Errors show nothing of the template but a
+// name that is unknown.
+func render(text string, data map[string]any, stubs bool) (string, error) {
+	filled, err := evaluate(text, data, stubs)
+	if errors.Is(err, errBudget) {
+		return "", errBudget
 	}
-	if trial {
-		for _, name := range costly {
-			functions[name] = func(...any) (any, error) { return nil, ErrUndecided }
-		}
-	}
-	t, err := template.New("").Option("missingkey=error").Funcs(functions).Parse(text)
-	if err != nil {
-		return "", errors.New("is no Go template with sprig's functions")
-	}
-	if trial && len(t.Templates()) > 1 { // they may call one another for ever
-		return "", strangeError("defines templates")
-	}
-	var out bytes.Buffer
-	if err = t.Execute(&out, data); err == nil {
-		return out.String(), nil
+	if !errors.As(err, new(template.ExecError)) {
+		return filled, err
 	}
 	if m := unknownName.FindStringSubmatch(err.Error()); m != nil {
 		name := strings.TrimPrefix(m[1], ".")
@@ -128,14 +106,6 @@ func render(text string, data map[string]any, trial bool) (string, error) {
 	return "", ErrUndecided
 }
 
-// costly are sprig's functions that take any amount of memory or time, or ask the network.
-var costly = []string{
-	"bcrypt", "buildCustomCert", "derivePassword", "encryptAES", "genCA", "genCAWithKey", "genPrivateKey",
-	"genSelfSignedCert", "genSelfSignedCertWithKey", "genSignedCert", "genSignedCertWithKey", "getHostByName",
-	"htpasswd", "indent", "nindent",
-	"randAlpha", "randAlphaNum", "randAscii", "randBytes", "randNumeric", "repeat", "seq", "until", "untilStep",
-}
-
 // NameOf fills a hostname with what Kairos offers: MachineID, ProtectedID, UUID and Random. The last two are new with
 // each start there. A Kubernetes node is its name, so here they follow from the machine's ID as well.
 func (m Machine) NameOf(text string) (string, error) {
@@ -146,16 +116,16 @@ func (m Machine) NameOf(text string) (string, error) {
 	return render(text, map[string]any{
 		"MachineID": m.ID, "ProtectedID": m.derive("yip"), "Random": random[:32],
 		"UUID": strings.Join([]string{random[:8], random[8:12], random[12:16], random[16:20], random[20:32]}, "-"),
-	}, m.trial)
+	}, false)
 }
 
 // URLOf fills a config_url. Values are escaped, so that a serial number with a space or an & is one parameter still.
 func (m Machine) URLOf(text string) (string, error) {
-	return render(text, map[string]any{"Values": escaped(m.values("kairos-config-url"))}, m.trial)
+	return render(text, map[string]any{"Values": escaped(m.values("kairos-config-url"))}, false)
 }
 
 // TryText says what a template asks for that yip does not know in a step: it would write "<no value>". It returns nil for
-// one that yip fills, and for what is none to yip.
+// one that yip fills, for what is none to yip, and for one that exceeds the limits of a check.
 func TryText(text string) error {
 	_, err := render(text, map[string]any{"Values": anyMachine().values("yip")}, true)
 	var strange strangeError

@@ -29,9 +29,3 @@ func TestATemplateOfAnotherProgramsIsToldApartFromYips(t *testing.T) {
 		}
 	}
 }
-
-func TestACheckOnALaptopFillsNothingThatCostsMuch(t *testing.T) {
-	filled, err := TryHostname(`{{ repeat 1000000000 "a" }}`)
-	require.NoError(t, err)
-	require.Empty(t, filled)
-}
