@@ -8,6 +8,7 @@ package installer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -299,7 +300,7 @@ func (i Installer) read(ctx context.Context, offered []byte) (*config.Config, er
 	for _, w := range warnings {
 		switch {
 		case w.Key == "config_url" && c.Incomplete():
-			err = errors.New(w.String())
+			err = cmp.Or(err, errors.New(w.String())) // the cause precedes a warning about http
 		case strings.HasPrefix(w.Key, "install"): // no agent says these
 			i.say("%s", w)
 		}

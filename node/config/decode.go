@@ -10,6 +10,7 @@ import (
 
 	"gopkg.in/yaml.v3"
 
+	"github.com/muster-edge/muster/node/config/steps"
 	"github.com/muster-edge/muster/node/config/template"
 	"github.com/muster-edge/muster/node/config/tree"
 )
@@ -25,6 +26,7 @@ type decoder struct {
 // decode walks the whole tree and goes on after a mistake, so that an operator sees them together.
 func (d *decoder) decode(root *tree.Node) {
 	d.config.root = root
+	steps.CheckExpansion(&d.Report, root)
 	for _, e := range root.Entries {
 		b := known.children[e.Key]
 		switch {

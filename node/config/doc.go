@@ -17,5 +17,6 @@
 //   - A mistake is an [*InvalidError] that prints at most [tree.MaxLines] lines, each with file, line and column.
 //   - The value of a secret key, and any value that might be one, never reaches an error, a warning, a String method
 //     or the output of show.
-//   - Input is bounded: [MaxSize] bytes, [tree.MaxDepth] levels and [tree.MaxNodes] values once aliases are expanded.
+//   - Input is bounded: [MaxSize] bytes, [tree.MaxDepth] levels, and [tree.MaxNodes] values and [tree.MaxText] bytes
+//     once aliases are expanded. Package template bounds templates.
 package config

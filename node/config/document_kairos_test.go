@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/node/config/steps"
+	"github.com/muster-edge/muster/node/config/template"
 )
 
 var kairosIntro = ticked(`<!-- Written by node/config from validation's own tables; do not edit. Renew: make docs -->
@@ -32,6 +33,9 @@ name it, and say what to do instead. What cannot work is refused. This page has 
   second one.
 - **A user with ~passwd~**: the password opens the console and SSH for that user. ~install.ssh_hardening: true~ closes
   SSH to passwords. Root comes in by key only, as there.
+- **SSH keys from ~github:NAME~, ~gitlab:NAME~ or a URL**: the server's certificate is verified, and ~http://~ is not
+  fetched. For a private CA, set ~ca_certs.trusted~. A key is removed at the next boot once the server no longer lists
+  it, or the configuration no longer names the source. If the fetch fails, the keys of the last boot remain.
 - **Servers and agents that join by hand** (~--cluster-init~, ~K3S_TOKEN~, ~K3S_URL~): leave these out, and give all
   machines one ~p2p.network_token~. ~p2p.auto.ha.master_nodes: 2~ makes three masters.
 - **Kairos machines that stay for now**: ~muster-edgevpn~ connects their cluster with the new site, so that you can move
@@ -42,6 +46,15 @@ name it, and say what to do instead. What cannot work is refused. This page has 
   step can tell: ~if_files: {none: [/usr/local/done]}~ with ~commands: […, touch /usr/local/done]~.
 
 Below, *the same* means: as in Kairos.
+`)
+
+var kairosTemplates = ticked(`
+## Templates
+
+In files and commands, yip fills templates on the machine with all of sprig's functions. In ~hostname~ and ~config_url~,
+Muster fills them, and limits their time and memory. These can use ~if~, ~with~, ~range~, variables, comparisons, ~len~,
+~index~ and the functions below. Validation refuses any other function, such as ~env~, and ~define~ and ~template~.
+
 `)
 
 var kairosJoin = ticked(`
@@ -123,6 +136,8 @@ func DocumentKairos(w io.Writer) error {
 	for _, field := range steps.Meanings {
 		fmt.Fprintf(&out, "| `%s` | %s |\n", field[0], field[1])
 	}
+	out.WriteString(kairosTemplates)
+	writeText(&out, "", "`"+strings.Join(template.Functions, "`, `")+"`")
 	var cloudInit items
 	cloudInit.addOthers(cloudInitOthers, "")
 	cloudInit.write(&out, "Keys of cloud-init that Kairos does not know", "")

@@ -47,6 +47,7 @@ var texts = map[string]string{
 	"a very long line":              strings.Repeat("long ", 8_000) + "\n",
 	"a template of Prometheus":      "{{ define \"title\" }}{{ .CommonLabels.job }}{{ end }}\n{{- /* }} */ -}}\n",
 	"a template of docker":          "docker ps --format '{{ .Names }}'\n",
+	"a template too long to check":  strings.Repeat("{{ .Names }}\n", 3_000),
 	"a template of K3s":             "{{ template \"base\" . }}\n\n[plugins]\n  a = 1\n",
 }
 
@@ -211,10 +212,10 @@ func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
 	}
 
 	for text, want := range map[string]string{
-		"http://d.example/{{ .Values.product.uuid }}":                                                        "http://d.example/4c4c4544-0042",
-		"http://d.example/?serial={{ .Values.product.serial }}":                                              "http://d.example/?serial=A+1%26b%3Dc",
-		"http://d.example/{{ (index .Values.network 0).macaddress }}":                                        "http://d.example/52%3A54%3A00%3A12%3A34%3A56",
-		"{{ if .Values.product }}http://d.example/{{ required \"a serial\" .Values.product.uuid }}{{ end }}": "http://d.example/4c4c4544-0042",
+		"https://d.example/{{ .Values.product.uuid }}":                                                        "https://d.example/4c4c4544-0042",
+		"https://d.example/?serial={{ .Values.product.serial }}":                                              "https://d.example/?serial=A+1%26b%3Dc",
+		"https://d.example/{{ (index .Values.network 0).macaddress }}":                                        "https://d.example/52%3A54%3A00%3A12%3A34%3A56",
+		"{{ if .Values.product }}https://d.example/{{ required \"a serial\" .Values.product.uuid }}{{ end }}": "https://d.example/4c4c4544-0042",
 	} {
 		file := write(t, map[string]string{"c.yaml": "#cloud-config\nconfig_url: " + escape(text) + "\n"}) +
 			"/c.yaml"
@@ -228,7 +229,7 @@ func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
 	}
 
 	// A machine that cannot tell goes on without, says why, and waits as for a server that does not answer.
-	file := write(t, map[string]string{"c.yaml": "#cloud-config\nconfig_url: http://h/{{ .Values.board.serial }}\n"}) +
+	file := write(t, map[string]string{"c.yaml": "#cloud-config\nconfig_url: https://h/{{ .Values.board.serial }}\n"}) +
 		"/c.yaml"
 	c, warnings := load(t,
 		Sources{Files: []string{file}, Machine: func() template.Machine { return machine }, Fetcher: remote{}})

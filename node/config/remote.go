@@ -161,11 +161,7 @@ func (f HTTPFetcher) once(ctx context.Context, address string) ([]byte, error) {
 	if err != nil {
 		return nil, errors.New("not a URL") // err would quote it
 	}
-	client := f.Client
-	if client == nil {
-		client = http.DefaultClient
-	}
-	response, err := client.Do(request)
+	response, err := fetch.WithoutDowngrade(f.Client).Do(request)
 	if err != nil {
 		return nil, fetch.Plain(err)
 	}

@@ -3,12 +3,14 @@
 package fetch
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 )
 
@@ -27,6 +29,28 @@ func Client(authorities []string) *http.Client {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = &tls.Config{RootCAs: roots}
 	return &http.Client{Transport: transport}
+}
+
+// IsPlainHTTP reports whether a URL has the scheme http.
+func IsPlainHTTP(address string) bool { return strings.HasPrefix(strings.ToLower(address), "http://") }
+
+// ErrDowngrade is returned for a redirect from https to http.
+var ErrDowngrade = errors.New("the server redirects from https to http")
+
+// WithoutDowngrade returns a copy of client (nil: [http.DefaultClient]) that fails with [ErrDowngrade].
+func WithoutDowngrade(client *http.Client) *http.Client {
+	const maxRedirects = 10 // as in net/http
+	strict := *cmp.Or(client, http.DefaultClient)
+	strict.CheckRedirect = func(next *http.Request, via []*http.Request) error {
+		if via[len(via)-1].URL.Scheme == "https" && next.URL.Scheme != "https" {
+			return ErrDowngrade
+		}
+		if len(via) >= maxRedirects {
+			return fmt.Errorf("stopped after %d redirects", maxRedirects)
+		}
+		return nil
+	}
+	return &strict
 }
 
 // Plain returns an error of [http.Client] without the URL, which may carry a password. If nobody here knows the

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/node/config/template"
 	"github.com/muster-edge/muster/node/config/tree"
+	"github.com/muster-edge/muster/node/fetch"
 )
 
 // Check refuses stages that yip will not be able to read, so that a mistake shows here and not at the next boot.
@@ -109,6 +110,18 @@ func CheckCloudInit(r *tree.Report, e tree.Entry) {
 	}
 }
 
+// CheckExpansion refuses a file whose top-level SSH keys, which yip copies to every user, expand beyond tree.MaxText.
+func CheckExpansion(r *tree.Report, root *tree.Node) {
+	const entryOverhead = 64 // bytes
+	keys, size := root.Get("ssh_authorized_keys"), 0
+	for _, key := range entriesOf(keys) {
+		size += entryOverhead + len(key.Text)
+	}
+	if size*len(entriesOf(root.Get("users"))) > tree.MaxText {
+		r.Refuse(keys.Origin, "ssh_authorized_keys", "is more than %d MiB once it is copied to every user", tree.MaxText>>20)
+	}
+}
+
 const noMode = "must be octal digits, such as 0644"
 
 // unreadable says why yip cannot read an entry: the one value without which it can.
@@ -190,6 +203,9 @@ func unreadIn(r *tree.Report, path string, n *tree.Node, t reflect.Type) {
 			if e.Key == "ssh_authorized_keys" || t == stepType && e.Key == "authorized_keys" {
 				checkKeys(r, path+"."+e.Key, e.Value)
 			}
+			if e.Key == "url" && (t == downloadType || t == gitType) {
+				WarnUnauthenticated(r, path+".url", e.Value)
+			}
 			if t == stepType && e.Key == "hostname" {
 				if _, err := template.TryHostname(e.Value.Text); err != nil {
 					r.Warn(e.Value.Origin, path+".hostname", "has no effect: it %s", err)
@@ -214,14 +230,24 @@ func unreadIn(r *tree.Report, path string, n *tree.Node, t reflect.Type) {
 	}
 }
 
+// WarnUnauthenticated warns if n is a URL whose protocol does not authenticate the server.
+func WarnUnauthenticated(r *tree.Report, path string, n *tree.Node) {
+	if n != nil && (fetch.IsPlainHTTP(n.Text) || strings.HasPrefix(n.Text, "git://")) {
+		r.Warn(n.Origin, path, "is fetched without TLS. An attacker who controls the network or DNS can replace the "+
+			"content, which is used as root. Use https")
+	}
+}
+
 // forRoot tells whether a file is K3s's. Root reads it, and nobody else is to read the logins of registries in it.
 func forRoot(file *tree.Node) bool {
 	return file != nil && (strings.HasPrefix(file.Text, "/etc/rancher/") || strings.HasPrefix(file.Text, "/var/lib/rancher/"))
 }
 
 var (
-	stepType  = reflect.TypeFor[schema.Stage]()
-	entryType = map[string]reflect.Type{
+	stepType     = reflect.TypeFor[schema.Stage]()
+	downloadType = reflect.TypeFor[schema.Download]()
+	gitType      = reflect.TypeFor[schema.Git]()
+	entryType    = map[string]reflect.Type{
 		"users": reflect.TypeFor[cloudinit.User](), "write_files": reflect.TypeFor[cloudinit.File](),
 	}
 )

@@ -26,28 +26,43 @@ import (
 // for ever. So the keys that a configuration gave are written down, and taken back when it has them no more. Those that
 // people added themselves stay.
 
-// givenKeys is where they are written down: files of authorized keys, and what we gave each.
+// givenKeys is where they are written down, as a JSON list of grants.
 const givenKeys = "/usr/local/.muster/ssh-keys.json"
 
-// keysOf are the SSH keys that steps give, by the file in which they end. Whose key is at a URL nobody knows here.
-func keysOf(stages map[string][]schema.Stage) map[string][]string {
-	all := map[string][]string{}
-	give := func(home string, keys []string) {
-		file := path.Join(home, ".ssh/authorized_keys")
-		for key := range strings.Lines(strings.Join(keys, "\n")) {
-			if key = strings.TrimSpace(key); strings.Contains(key, " ") {
-				all[file] = append(all[file], key)
+// grant is a set of lines that the configuration put into one authorized_keys file.
+type grant struct {
+	File   string   `json:"file"`
+	User   string   `json:"user"`
+	Source string   `json:"source,omitempty"` // such as github:NAME; empty for keys in the configuration itself
+	Keys   []string `json:"keys"`
+}
+
+// grantsOf returns the grants of stages. Those of a source are taken from before, since nothing is fetched here.
+func grantsOf(stages map[string][]schema.Stage, before []grant) []grant {
+	var all []grant
+	add := func(user, home string, entries []string) {
+		keys := slices.DeleteFunc(keyLines(entries), isKeySource)
+		if len(keys) > 0 {
+			all = append(all, grant{File: path.Join(homeOf(user, home), ".ssh/authorized_keys"), User: user, Keys: keys})
+		}
+	}
+	sources := map[string][]string{}
+	for _, stage := range slices.Sorted(maps.Keys(stages)) {
+		for _, step := range stages[stage] {
+			for _, name := range slices.Sorted(maps.Keys(step.Users)) {
+				add(name, step.Users[name].Homedir, step.Users[name].SSHAuthorizedKeys)
+			}
+			for _, name := range slices.Sorted(maps.Keys(step.SSHKeys)) {
+				add(name, step.Users[name].Homedir, step.SSHKeys[name])
+			}
+			for name, named := range keySources(step) {
+				sources[name] = append(sources[name], named...)
 			}
 		}
 	}
-	for _, steps := range stages {
-		for _, step := range steps {
-			for name, user := range step.Users {
-				give(homeOf(name, user.Homedir), user.SSHAuthorizedKeys)
-			}
-			for name, keys := range step.SSHKeys {
-				give(homeOf(name, step.Users[name].Homedir), keys)
-			}
+	for _, g := range before {
+		if slices.Contains(sources[g.User], g.Source) {
+			all = append(all, g)
 		}
 	}
 	return all
@@ -65,12 +80,13 @@ func homeOf(name, said string) string {
 }
 
 // authorized gives people their SSH keys. yip follows links and gives away what they lead to: a user whose ~/.ssh is a link
-// to /etc would own /etc after the next start.
+// to /etc would own /etc after the next start. Sources such as github:NAME are left to [fetchedKeys].
 func authorized(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 	people, err := rowsOf(files, peopleFile)
 	errs := []error{err}
 	step.SSHKeys = maps.Clone(step.SSHKeys)
-	for name := range step.SSHKeys {
+	for name, entries := range step.SSHKeys {
+		step.SSHKeys[name] = slices.DeleteFunc(keyLines(entries), isKeySource)
 		row := people.of(name)
 		if len(row) < 6 {
 			continue // yip says that nobody is there
@@ -89,17 +105,39 @@ func authorized(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.C
 
 // takeBackKeys removes the keys that an earlier configuration gave and this one does not.
 func takeBackKeys(files vfs.FS, stages map[string][]schema.Stage) error {
-	wanted, given := keysOf(stages), map[string][]string{}
+	return updateGrants(files, func(before []grant) []grant { return grantsOf(stages, before) })
+}
+
+// recordFetched records the keys of a source, and removes those that it no longer returns.
+func recordFetched(files vfs.FS, fetched grant) error {
+	return updateGrants(files, func(grants []grant) []grant {
+		i := slices.IndexFunc(grants, func(g grant) bool { return g.User == fetched.User && g.Source == fetched.Source })
+		if i < 0 {
+			return append(grants, fetched)
+		}
+		grants[i] = fetched
+		return grants
+	})
+}
+
+// updateGrants replaces the recorded grants with what update makes of them, and removes the keys that no grant has any
+// longer.
+func updateGrants(files vfs.FS, update func([]grant) []grant) error {
 	text, err := files.ReadFile(givenKeys)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read which SSH keys were given: %w", err)
 	}
+	var given []grant
 	if json.Unmarshal(text, &given) != nil { // there is none, or somebody has damaged it
 		given = nil
 	}
-	for file, keys := range given {
-		gone := slices.DeleteFunc(keys, func(key string) bool { return slices.Contains(wanted[file], key) })
-		if err := without(files, file, gone); err != nil {
+	wanted, keep := update(slices.Clone(given)), map[string][]string{}
+	for _, g := range wanted {
+		keep[g.File] = append(keep[g.File], g.Keys...)
+	}
+	for _, g := range given {
+		gone := slices.DeleteFunc(slices.Clone(g.Keys), func(key string) bool { return slices.Contains(keep[g.File], key) })
+		if err := without(files, g.File, gone); err != nil {
 			return fmt.Errorf("take SSH keys back: %w", err) // the next start tries again
 		}
 	}

@@ -46,7 +46,7 @@ func TestAKeyThatTheConfigurationHasNoMoreLetsNobodyIn(t *testing.T) {
 
 func TestKeysAreFetchedOnceThereIsANetwork(t *testing.T) {
 	online := false
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if !online {
 			t.Error("a key is fetched before there is a network")
 		}
@@ -63,7 +63,7 @@ func TestKeysAreFetchedOnceThereIsANetwork(t *testing.T) {
 	c.Lacks = true // nobody had keys before
 	for _, stage := range []string{"initramfs", "boot", "network"} {
 		online = stage == "network"
-		require.NoError(t, Runner{FS: machine, Shell: &recorder{}}.RunStage(t.Context(), stage, c))
+		require.NoError(t, Runner{FS: machine, Shell: &recorder{}, HTTP: server.Client()}.RunStage(t.Context(), stage, c))
 	}
 	for _, name := range []string{"ann", "bob"} {
 		keys, err := machine.ReadFile("/home/" + name + "/.ssh/authorized_keys")

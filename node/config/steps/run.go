@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"net/http"
 	"os"
 	"os/exec"
 	"reflect"
@@ -37,6 +38,7 @@ type Runner struct {
 	Log   *slog.Logger // nil: slog.Default()
 	Shell Shell        // nil: the system's sh
 	FS    vfs.FS       // nil: the system's
+	HTTP  *http.Client // fetches SSH keys; nil: http.DefaultClient
 	Done  *Stages      // whose steps have run already; may be nil
 	// Former are the stages before the configuration changed, and Blamed is told what fails in a step that they do not have.
 	Former *Stages
@@ -130,15 +132,17 @@ func (r Runner) run(ctx context.Context, stage string, steps, former []schema.St
 		shell = systemShell{}
 	}
 	yip := executor.NewExecutor(executor.WithLogger(silence{}))
+	if r.trial != nil {
+		steps = forShow(steps)
+	}
 	steps, former = asWritten(inOrder(steps)), asWritten(inOrder(former))
 	blame := func(step schema.Stage, err error) {
 		if r.Blamed != nil && !slices.ContainsFunc(former, func(f schema.Stage) bool { return reflect.DeepEqual(f, step) }) {
 			r.Blamed(err)
 		}
 	}
-	yip.Plugins(named(ctx, log, stage, blame))
+	yip.Plugins(named(ctx, log, stage, r.actions(ctx), blame))
 	if r.trial != nil {
-		steps = forShow(steps)
 		yip.Plugins(r.trial.actions(stage))
 		yip.Conditionals(nil)
 	}
@@ -155,12 +159,14 @@ func (r Runner) files() vfs.FS {
 }
 
 // actions are yip's, in yip's order (its executor.NewExecutor).
-var actions = []executor.Plugin{
-	plugins.DNS, downloaded, plugins.Git, plugins.Entities, folders, written,
-	plugins.Commands, plugins.DeleteEntities, plugins.Hostname, plugins.Sysctl, accounts, authorized,
-	plugins.LoadModules, plugins.Timesyncd,
-	plugins.Systemctl, plugins.Environment, plugins.SystemdFirstboot, plugins.DataSources, layout,
-	plugins.PackagePins, plugins.Packages, plugins.UnpackImage,
+func (r Runner) actions(ctx context.Context) []executor.Plugin {
+	return []executor.Plugin{
+		plugins.DNS, downloaded, plugins.Git, plugins.Entities, folders, written,
+		plugins.Commands, plugins.DeleteEntities, plugins.Hostname, plugins.Sysctl, accounts, authorized,
+		fetchedKeys(ctx, r.HTTP), plugins.LoadModules, plugins.Timesyncd,
+		plugins.Systemctl, plugins.Environment, plugins.SystemdFirstboot, plugins.DataSources, layout,
+		plugins.PackagePins, plugins.Packages, plugins.UnpackImage,
+	}
 }
 
 // layout leaves the disks alone in a live system: they may be another machine's, and its installer asks first. It also
@@ -203,7 +209,7 @@ func folders(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Cons
 
 // named gives errors the step's name and lets a cancelled context stop before the next action: yip does neither.
 func named(
-	ctx context.Context, log *slog.Logger, stage string, blame func(schema.Stage, error),
+	ctx context.Context, log *slog.Logger, stage string, actions []executor.Plugin, blame func(schema.Stage, error),
 ) []executor.Plugin {
 	out := make([]executor.Plugin, len(actions))
 	for i, action := range actions {

@@ -8,10 +8,11 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/node/config/tree"
+	"github.com/muster-edge/muster/node/fetch"
 )
 
-// fetched is a key that yip gets from somewhere when the machine starts.
-var fetched = regexp.MustCompile(`^(github|gitlab):\S+$|^https?://\S+$`)
+// fetched is a key that a machine fetches when it starts.
+var fetched = regexp.MustCompile(`^(github|gitlab):\S+$|^https://\S+$`)
 
 // dsa is the type of key that OpenSSH has given up.
 const dsa = "ssh-dss"
@@ -68,6 +69,8 @@ func mistakeIn(line string) string {
 		return "is a private key, which nobody else may have: make a new pair with ssh-keygen; " + whole
 	case strings.Contains(line, "BEGIN SSH2"):
 		return "is in the form of PuTTY, and sshd reads that of OpenSSH, which PuTTYgen shows in its window"
+	case fetch.IsPlainHTTP(line):
+		return "is an http URL, and keys are fetched only with TLS: use https"
 	case strings.HasPrefix(line, "gh:"):
 		return "means a name at GitHub to cloud-init alone: write github:NAME"
 	case strings.Contains(line, "…") || strings.Contains(line, "..."):

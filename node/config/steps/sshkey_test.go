@@ -26,6 +26,7 @@ func TestAKeyThatSSHDWouldPassOverIsNamed(t *testing.T) {
 		"~/.ssh/id_ed25519.pub":               "names a file",
 		"-----BEGIN OPENSSH PRIVATE KEY-----": "private key",
 		"---- BEGIN SSH2 PUBLIC KEY ----":     "PuTTY",
+		"http://keys.example/ops":             "only with TLS",
 		"gh:someone":                          "github:NAME",
 		"ssh-dss AAAAB3NzaC1kc3MAAACBAP x":    "DSA",
 		key + "\nssh-rsa AAAA":                "a part of one",

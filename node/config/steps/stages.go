@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"github.com/mudler/yip/pkg/schema"
-	"github.com/mudler/yip/pkg/utils"
 	"gopkg.in/yaml.v3"
 
 	"github.com/muster-edge/muster/node/config/template"
@@ -95,8 +94,8 @@ var Offline = []string{"rootfs", "initramfs", "fs", "boot"}
 func fetchLater(step *schema.Stage) (later schema.Stage, found bool) {
 	fetched := map[string][]string{}
 	others := func(name string, keys []string) (rest []string) {
-		for _, key := range keys {
-			if utils.IsUrl(key) {
+		for _, key := range keyLines(keys) {
+			if isKeySource(key) {
 				fetched[name] = append(fetched[name], key)
 			} else {
 				rest = append(rest, key)

@@ -18,7 +18,6 @@ import (
 	"github.com/mudler/yip/pkg/logger"
 	"github.com/mudler/yip/pkg/plugins"
 	"github.com/mudler/yip/pkg/schema"
-	"github.com/mudler/yip/pkg/utils"
 	"github.com/twpayne/go-vfs/v5"
 )
 
@@ -78,13 +77,30 @@ const maxTried = 300
 
 var errTooMuch = fmt.Errorf("not tried: more than %d files and people", maxTried)
 
+// size estimates the work of a trial, in files. yip rewrites authorized_keys for each key, and takes quadratic time in
+// the depth of a path.
 func size(stages map[string][]schema.Stage) (n int) {
+	const keysPerFile, pathBytesPerFile = 10, 128
+	keys := 0
 	for _, steps := range stages {
 		for _, step := range steps {
-			n += len(step.Files) + len(step.Directories) + len(step.Users) + len(step.SSHKeys)
+			for _, file := range step.Files {
+				n += 1 + len(file.Path)/pathBytesPerFile
+			}
+			for _, directory := range step.Directories {
+				n += 1 + len(directory.Path)/pathBytesPerFile
+			}
+			for _, user := range step.Users {
+				n += 1 + len(user.Homedir)/pathBytesPerFile
+				keys += len(keyLines(user.SSHAuthorizedKeys))
+			}
+			for _, entries := range step.SSHKeys {
+				n++
+				keys += len(keyLines(entries))
+			}
 		}
 	}
-	return n
+	return n + keys/keysPerFile
 }
 
 // readers are who reads the files of a folder. systemd's services are users of their own.
@@ -99,20 +115,23 @@ var readers = []struct {
 	{"/etc/systemd/timesyncd.conf.d", "systemd-timesync", ""},
 }
 
-// forShow leaves out of steps what would reach beyond the folder of a trial: keys that yip fetches, and templates, which
-// can ask the network. Texts that nothing here reads are left out, too: secrets are among them.
+// forShow prepares steps for a trial. It marks the keys that a machine would fetch, and removes templates, which yip
+// would fill without limits. Texts that nothing here reads are left out, too: secrets are among them.
 func forShow(steps []schema.Stage) []schema.Stage {
-	keys := func(all []string) []string {
-		all = slices.Clone(all)
-		for i := range all {
-			if utils.IsUrl(all[i]) {
-				all[i] = toFetch + all[i]
+	keys := func(entries []string) []string {
+		lines := keyLines(entries)
+		for i := range lines {
+			if isKeySource(lines[i]) {
+				lines[i] = toFetch + lines[i]
 			}
 		}
-		return all
+		return lines
 	}
-	for i := range steps { // asWritten has made copies of files and users
+	steps = slices.Clone(steps)
+	for i := range steps {
 		step := &steps[i]
+		step.If, step.Commands = "", nil
+		step.Users, step.Files = maps.Clone(step.Users), slices.Clone(step.Files)
 		step.SSHKeys = maps.Clone(step.SSHKeys)
 		for name := range step.SSHKeys {
 			step.SSHKeys[name] = keys(step.SSHKeys[name])

@@ -249,6 +249,10 @@ func TestATrialHasAnEnd(t *testing.T) {
 	many := "  boot: [{files: [" + strings.Repeat("{path: /a}, ", maxTried+1) + "]}]"
 	_, err := staged(t, many).Try()
 	require.ErrorIs(t, err, errTooMuch)
+	_, err = staged(t, "  boot: [{authorized_keys: {root: ["+strings.Repeat("a, ", 10*maxTried)+"]}}]").Try()
+	require.ErrorIs(t, err, errTooMuch)
+	_, err = staged(t, "  boot: [{files: [{path: "+strings.Repeat("/a", 20_000)+"}]}]").Try()
+	require.ErrorIs(t, err, errTooMuch)
 }
 
 // What a file holds may be a template, which can ask the network and read the environment.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/muster-edge/muster/harmless"
 )
 
 // MaxLines is how many lines an InvalidError prints. An operator at a serial console reads the first and fixes it;
@@ -52,9 +54,9 @@ type Problem struct {
 
 func (p Problem) String() string {
 	if p.Key == "" {
-		return fmt.Sprintf("%s: %s", p.Origin, p.Text)
+		return harmless.Line(fmt.Sprintf("%s: %s", p.Origin, p.Text))
 	}
-	return fmt.Sprintf("%s: %s: %s", p.Origin, p.Key, p.Text)
+	return harmless.Line(fmt.Sprintf("%s: %s: %s", p.Origin, p.Key, p.Text))
 }
 
 // Warning names something in a configuration that is legal and without the effect that its author may expect.

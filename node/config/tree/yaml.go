@@ -17,6 +17,7 @@ import (
 const (
 	MaxDepth = 64      // maps and lists within one another
 	MaxNodes = 100_000 // values, after aliases are expanded
+	MaxText  = 4 << 20 // bytes of keys and values, after aliases are expanded
 )
 
 // maxSearched is the size of a file, in bytes, up to which brokenLine is worth its dozen parses.
@@ -157,6 +158,7 @@ type converter struct {
 	file   string
 	report *Report
 	nodes  int
+	text   int      // bytes
 	path   []string // of keys, fit to be shown
 	via    *Origin  // the outermost alias being expanded: where the author can act on a limit
 }
@@ -170,6 +172,9 @@ func (c *converter) convert(y *yaml.Node, depth int) (*Node, bool) {
 	}
 	if c.nodes++; c.nodes > MaxNodes {
 		c.report.Refuse(place, "", "more than %d values once aliases are expanded", MaxNodes)
+		return nil, false
+	}
+	if !c.addText(place, y.Value) {
 		return nil, false
 	}
 	if depth > MaxDepth {
@@ -211,6 +216,15 @@ func (c *converter) convert(y *yaml.Node, depth int) (*Node, bool) {
 	return n, true
 }
 
+// addText counts a key or value, and reports whether the file is still within MaxText.
+func (c *converter) addText(place Origin, text string) bool {
+	if c.text += len(text); c.text > MaxText {
+		c.report.Refuse(place, "", "more than %d MiB of text once aliases are expanded", MaxText>>20)
+		return false
+	}
+	return true
+}
+
 func (c *converter) convertMap(n *Node, y *yaml.Node, depth int) bool {
 	var inherited []*Node
 	for i := 0; i+1 < len(y.Content); i += 2 {
@@ -225,6 +239,9 @@ func (c *converter) convertMap(n *Node, y *yaml.Node, depth int) bool {
 		}
 		if key.Kind != yaml.ScalarNode {
 			c.report.Refuse(origin, "", "a key must be text")
+			return false
+		}
+		if !c.addText(origin, key.Value) {
 			return false
 		}
 		if what := Hidden(key.Value); what != "" {
