@@ -11,11 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/harmless"
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/api"
 	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -53,7 +51,8 @@ func newConfigValidateCommand() *cobra.Command {
 		Short:             "Check cloud-configs and name the place of every mistake (\"-\" is standard input)",
 		ValidArgsFunction: cloudConfigs,
 		Long: `Check cloud-configs before they are flashed. Mistakes are named with file, line and
-column, at most four lines of them, and the exit code is 2. Nothing is written.
+column, at most four lines of them, and the exit code is 2. The file may be untrusted:
+no program is started, nothing is fetched, and this machine is not changed.
 
 For a valid one it says what machine comes of it: who can log in and by what, its name
 and addresses, its part in the site, and what Kubernetes gets.`,
@@ -80,7 +79,11 @@ func newConfigSchemaCommand() *cobra.Command {
 
 // showMerged prints this machine's configuration, or that of files, as the agent reads it.
 func showMerged(c *cobra.Command, files []string) error {
-	cfg, warnings, err := config.Load(c.Context(), sources(files))
+	src := sources(files)
+	if len(files) > 0 {
+		src.Fetcher = nil // the files may be untrusted, and config_url can carry this machine's serial numbers
+	}
+	cfg, warnings, err := config.Load(c.Context(), src)
 	if err != nil {
 		return invalid(err)
 	}
@@ -164,15 +167,6 @@ func parseConfig(c *cobra.Command, name string, data []byte) (*config.Config, er
 	}
 	for _, w := range warnings {
 		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
-	}
-	for _, own := range []struct {
-		key  string
-		role k3s.Role
-		args []string
-	}{{"k3s.args", k3s.Server, cfg.K3s.Args}, {"k3s-agent.args", k3s.Agent, cfg.K3sAgent.Args}} {
-		if said := k3s.RefusedIn(c.Context(), "", own.role, own.args); said != "" {
-			fmt.Fprintf(c.ErrOrStderr(), "warning: %s: the K3s of this machine refuses them: %s\n", own.key, harmless.Line(said))
-		}
 	}
 	return cfg, nil
 }

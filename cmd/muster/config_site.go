@@ -82,7 +82,7 @@ func newConfigShowCommand() *cobra.Command {
 		Use: "show", Args: cobra.NoArgs,
 		Short: "Print this machine's configuration as merged, or with --site the file of the site",
 		Long: `Print this machine's configuration as the agent reads it: merged from all its files, with the
-origin of every value, and without secrets.
+origin of every value, and without secrets. With --config, config_url is not fetched.
 
 With --site NAME, or with --given, print the file of the site as somebody gave it, to change it
 and apply it again. It holds the site's secrets, but for the token. With --node as well, print

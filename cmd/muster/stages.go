@@ -44,7 +44,11 @@ and reconcile every hour. The agent itself runs the stages around Kubernetes.`,
 step that fails does not keep the others from running; the exit code is then 1.
 A stage that nobody wrote is done at once. When something else in the machine's
 configuration is wrong the stage runs all the same, so that who may log in still
-can; the exit code is then 2. With --config nothing runs.`,
+can; the exit code is then 2.
+
+With --config FILE the file's steps run on this machine, with your privileges.
+If the file is invalid, none of them runs. To inspect a file without running it,
+use "muster stages list --config FILE" or "muster config validate FILE".`,
 		RunE: func(c *cobra.Command, args []string) error {
 			name := args[0]
 			src := stageSources(files)
@@ -77,7 +81,8 @@ can; the exit code is then 2. With --config nothing runs.`,
 			return api.WriteJSON(c.OutOrStdout(), stages)
 		}
 		for _, s := range stages {
-			if _, err := fmt.Fprintf(c.OutOrStdout(), "%s: %s\n", s.Stage, strings.Join(s.Steps, ", ")); err != nil {
+			line := harmless.Line(s.Stage + ": " + strings.Join(s.Steps, ", "))
+			if _, err := fmt.Fprintln(c.OutOrStdout(), line); err != nil {
 				return err
 			}
 		}
