@@ -31,7 +31,8 @@ func TestTheK3sOfAMachineJudgesArguments(t *testing.T) {
 // K3s parses its arguments with urfave/cli, and so with package flag. It runs only if that succeeds.
 func TestProbeArguments_NeverParse(t *testing.T) {
 	word := rapid.SampledFrom([]string{
-		"--help=false", "-h=0", "--", "-", "---debug", "stray", "--debug", "--disable", "--disable=traefik", "--newer", "",
+		"--help=false", "-h=0", "--", "-", "---debug", "stray", "--debug",
+		"--disable", "--disable=traefik", "--newer", "",
 	})
 	rapid.Check(t, func(t *rapid.T) {
 		parser := flag.NewFlagSet("server", flag.ContinueOnError)

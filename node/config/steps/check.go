@@ -118,7 +118,8 @@ func CheckExpansion(r *tree.Report, root *tree.Node) {
 		size += entryOverhead + len(key.Text)
 	}
 	if size*len(entriesOf(root.Get("users"))) > tree.MaxText {
-		r.Refuse(keys.Origin, "ssh_authorized_keys", "is more than %d MiB once it is copied to every user", tree.MaxText>>20)
+		r.Refuse(keys.Origin, "ssh_authorized_keys", "is more than %d MiB once it is copied to every user",
+			tree.MaxText>>20)
 	}
 }
 

@@ -136,7 +136,8 @@ func updateGrants(files vfs.FS, update func([]grant) []grant) error {
 		keep[g.File] = append(keep[g.File], g.Keys...)
 	}
 	for _, g := range given {
-		gone := slices.DeleteFunc(slices.Clone(g.Keys), func(key string) bool { return slices.Contains(keep[g.File], key) })
+		kept := func(key string) bool { return slices.Contains(keep[g.File], key) }
+		gone := slices.DeleteFunc(slices.Clone(g.Keys), kept)
 		if err := without(files, g.File, gone); err != nil {
 			return fmt.Errorf("take SSH keys back: %w", err) // the next start tries again
 		}

@@ -53,7 +53,8 @@ func TestTemplate_IsBounded(t *testing.T) {
 		"empty loop":         {forever + `{{ end }}`, errBudget},
 		"loop with continue": {forever + `{{ continue }}{{ end }}`, errBudget},
 		"loop in a branch": {
-			`{{ with 0 }}{{ else }}{{ if 1 }}{{ range 0 }}{{ else }}` + forever + strings.Repeat(`{{ end }}`, 4), errBudget,
+			`{{ with 0 }}{{ else }}{{ if 1 }}{{ range 0 }}{{ else }}` + forever + strings.Repeat(`{{ end }}`, 4),
+			errBudget,
 		},
 		"nested loops":       {strings.Repeat(`{{ range 8 }}`, 30) + strings.Repeat(`{{ end }}`, 30), errBudget},
 		"doubling in a loop": {`{{ $a := "x" }}{{ range 40 }}{{ $a = cat $a $a }}{{ end }}`, errBudget},
@@ -90,9 +91,10 @@ func TestTemplate_FillsLoopsAndListedFunctions(t *testing.T) {
 		map[string]any{"name": "eth0", "macaddress": "aa:01"}, map[string]any{"name": "eth1", "macaddress": "aa:02"},
 	}}}
 	for text, want := range map[string]string{
-		`{{ range .Values.network }}{{ if eq .name "eth1" }}{{ .macaddress | replace "%3A" "-" }}{{ end }}{{ end }}`: "aa-02",
-		`{{ printf "%s-%03d" (first .Values.network).name (add 1 2) }}`:                                              "eth0-003",
-		`{{ list "a" nil "b" | join "-" | upper }}{{ default "x" "" }}`:                                              "A-Bx",
+		`{{ range .Values.network }}{{ if eq .name "eth1" }}` +
+			`{{ .macaddress | replace "%3A" "-" }}{{ end }}{{ end }}`: "aa-02",
+		`{{ printf "%s-%03d" (first .Values.network).name (add 1 2) }}`: "eth0-003",
+		`{{ list "a" nil "b" | join "-" | upper }}{{ default "x" "" }}`: "A-Bx",
 	} {
 		filled, err := m.URLOf(text)
 		require.NoError(t, err, text)
