@@ -31,26 +31,19 @@ func newDiskCommand() *cobra.Command {
 on it; those before it are for who stands at the machine. The command goes on until it is
 ended where neighbours may need this machine to open their own disks.
 
-A partition that was never used is encrypted first, if this suits the machine and its
-configuration leaves it the choice.`,
+With --encrypt, a partition that was never used is encrypted first.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			p := persistent.New(args[0], args[1], oemDir)
 			p.Tell = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
-			wish, owners := persistent.Leave, []string(nil)
+			var owners []string
 			stages, err := config.LoadStages(stageSources(nil))
 			if err == nil {
 				owners, err = stages.SSHKeys()
 			}
-			switch {
-			case encrypt:
-				wish = persistent.Encrypt
-			case err == nil && stages.MayEncrypt():
-				wish = persistent.IfSuited
-			}
 			if err != nil {
 				fmt.Fprintln(c.ErrOrStderr(), "muster:", err) // whom the recovery key is for is then not known
 			}
-			err = p.Open(c.Context(), wish, owners)
+			err = p.Open(c.Context(), encrypt, owners)
 			if errors.Is(err, persistent.ErrPlain) {
 				return &api.ExitError{Code: api.ExitRefused, Err: err}
 			}
@@ -61,7 +54,7 @@ configuration leaves it the choice.`,
 			return err
 		},
 	}
-	open.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt a partition that was never used, whether it suits the machine or not")
+	open.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt a partition that was never used")
 	var patience time.Duration
 	secrets := &cobra.Command{
 		Use: "secrets", Args: cobra.NoArgs, Hidden: true,

@@ -81,6 +81,7 @@ addresses: by DHCP
 site: joins the one with this token, or founds it once 2 machines are there; 1
   master in all
 Kubernetes: K3s
+disk: not encrypted: install.encrypted_partitions is not set
 
 Muster is being installed on /dev/sda ACME. Leave the power on.
 

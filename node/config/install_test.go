@@ -99,28 +99,30 @@ func TestAnEncryptedDiskHasAnOwnerWhoCanOpenIt(t *testing.T) {
 		require.Contains(t, said, says, text)
 		require.Equal(t, says == "", said == "", "%s: %s", text, said)
 	}
-	const withTPM = "a new machine with a TPM 2.0 encrypts its data, and this configuration"
-	for text, says := range map[string]string{
-		"install.encrypted_partitions: [COS_PERSISTENT]": "a new machine encrypts its data, and this configuration",
-		"install.encrypted_partitions: []":               "",
-		"install.encrypted_partitions:":                  withTPM,
-		"p2p.dns: true":                                  withTPM,
-		"config_url: http://h/x":                         "",
-	} {
-		c, _, err := Parse("c", []byte("#cloud-config\n"+text+"\nssh_authorized_keys: ["+key+"]\n"), nil)
-		require.NoError(t, err)
-		said := ""
-		for _, o := range c.Outcomes() {
-			if o.What == "disk" {
-				said = o.Text
-			}
-		}
-		require.Equal(t, says, said, text)
-	}
 	stages, err := loaded(t, "#cloud-config\ninstall: {encrypted_partitions: [COS_PERSISTENT]}\nssh_authorized_keys: [b, a]\n"+
 		"users: [{name: ann, ssh_authorized_keys: [a, c]}]\n").Stages().SSHKeys()
 	require.NoError(t, err)
 	require.Equal(t, []string{"a", "b", "c"}, stages)
+}
+
+func TestOutcomes_ReportWhetherTheDiskIsEncrypted(t *testing.T) {
+	const (
+		key = "\nssh_authorized_keys: [ssh-ed25519 AAAA ann]"
+		on  = "install.encrypted_partitions: [COS_PERSISTENT]"
+		off = "not encrypted: install.encrypted_partitions is not set"
+	)
+	for text, want := range map[string]string{
+		on + key: "a new machine encrypts its data, and this configuration",
+		on:       "not encrypted: no user has an ssh-ed25519 or ssh-rsa key for the recovery key",
+
+		"p2p.dns: true" + key:                    off,
+		"install.encrypted_partitions: []" + key: off,
+		"install.encrypted_partitions:" + key:    off,
+	} {
+		c, _, err := Parse("c", []byte("#cloud-config\n"+text+"\n"), nil)
+		require.NoError(t, err)
+		require.Contains(t, c.Outcomes(), Outcome{"disk", want}, text)
+	}
 }
 
 func TestTheLoginsOfAConfigurationHaveNoSecret(t *testing.T) {

@@ -36,9 +36,7 @@ func (c *Config) Outcomes() []Outcome {
 		{"addresses", addresses},
 		{"site", c.part()},
 		{"Kubernetes", c.kubernetes()},
-	}
-	if disk := c.disk(); disk != "" {
-		all = append(all, Outcome{"disk", disk})
+		{"disk", c.disk()},
 	}
 	const most = 5
 	for _, reason := range trial.Failed[:min(len(trial.Failed), most)] {
@@ -60,19 +58,15 @@ func (c *Config) Outcomes() []Outcome {
 	return all
 }
 
-// disk says which machines encrypt theirs, "" if none does.
+// disk says whether a new machine encrypts its disk, and if not, why.
 func (c *Config) disk() string {
-	which := "a new machine"
 	switch {
+	case len(c.Install.Encrypted) == 0:
+		return "not encrypted: install.encrypted_partitions is not set"
 	case !c.hasRecoveryKey():
-		return ""
-	case len(c.Install.Encrypted) > 0:
-	case c.ConfigURL == "" && c.Stages().MayEncrypt(): // what it names comes too late for the first start
-		which += " with a TPM 2.0"
-	default:
-		return ""
+		return "not encrypted: no user has an ssh-ed25519 or ssh-rsa key for the recovery key"
 	}
-	return which + " encrypts its data, and this configuration"
+	return "a new machine encrypts its data, and this configuration"
 }
 
 func logins(people []steps.Person) string {

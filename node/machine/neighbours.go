@@ -311,7 +311,8 @@ func opensWith(hasTPM bool, neighbours []string) string {
 }
 
 // PlainAdvice is for a machine whose disk is not encrypted.
-const PlainAdvice = "a thief of the disk has its data; a new machine with a TPM encrypts it (docs/encryption.md)"
+const PlainAdvice = "a thief of the disk has its data; " +
+	"install.encrypted_partitions turns encryption on (docs/encryption.md)"
 
 // adviceFor says what would help a machine whose disk has no neighbours.
 func adviceFor(s *site.Snapshot) string {

@@ -99,7 +99,8 @@ const (
 
 const (
 	// encryptNew is an option of [OpUnlock]: somebody wants the partition encrypted, so it is a problem when it is not.
-	// Without it the image's muster decides. For [OpSecrets] it means that secrets are encrypted where the partition is.
+	// Without it the partition is only opened. For [OpSecrets] it means that secrets are encrypted where the
+	// partition is.
 	encryptNew = "encrypt"
 	// waitBriefly is an option of [OpSecrets]: a machine that needs help is worth more without its secrets than waiting.
 	waitBriefly = "briefly"

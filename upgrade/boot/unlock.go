@@ -40,8 +40,8 @@ type opener struct {
 	patience time.Duration
 }
 
-// unlock has the image's muster open an encrypted partition, and encrypt one that was never used: where that is wanted,
-// or else where it suits the machine.
+// unlock has the image's muster open an encrypted partition, and encrypt one that was never used if that is wanted.
+// An encryption that a power failure interrupted is completed in either case.
 func (m *machine) unlock(device string, wanted bool) error {
 	if !wanted && ContentOf(device) == Used {
 		return nil

@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 
 	"github.com/muster-edge/muster/upgrade/boot"
-	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
 // ErrPlain says that the partition is not encrypted, and stays as it is.
@@ -38,20 +37,11 @@ func New(device, name, oem string) *Partition {
 // Opened is the device of what is on the partition, while that is open.
 func (p *Partition) Opened() string { return filepath.Join(p.mapper, p.Name) }
 
-// Wish is what a machine's configuration says about a partition that was never used.
-type Wish int
-
-const (
-	Leave    Wish = iota // it is not encrypted
-	IfSuited             // it is encrypted where that protects something, and nobody has to see to it
-	Encrypt              // it is encrypted, also on a machine without a TPM
-)
-
 // Open makes what is on the partition available as /dev/mapper/NAME. It waits until somebody or something opens the
-// disk, or ctx ends. A partition that was never used is encrypted first, if that is the wish; owners are the SSH keys, as
+// disk, or ctx ends. If encrypt is set, a partition that was never used is encrypted first; owners are the SSH keys, as
 // in authorized_keys, that the recovery key is for. The error is ErrPlain where the partition is not encrypted and stays
 // so.
-func (p *Partition) Open(ctx context.Context, wish Wish, owners []string) error {
+func (p *Partition) Open(ctx context.Context, encrypt bool, owners []string) error {
 	if _, err := os.Stat(p.Opened()); err == nil {
 		return nil
 	}
@@ -72,27 +62,9 @@ func (p *Partition) Open(ctx context.Context, wish Wish, owners []string) error 
 		return nil
 	case content == boot.Used, content == boot.Unknown && !half:
 		return fmt.Errorf("%w: it has data already. `muster reset` wipes them, and the start after that encrypts it", ErrPlain)
-	case !half && wish == Leave:
-		return fmt.Errorf("%w: its configuration says so", ErrPlain)
+	case !half && !encrypt:
+		return fmt.Errorf("%w: install.encrypted_partitions is not set", ErrPlain)
 	}
 	p.loadModules(ctx)
-	if !half && wish == IfSuited {
-		if err := p.suits(ctx); err != nil {
-			return fmt.Errorf("%w: %w", ErrPlain, err)
-		}
-	}
 	return p.encrypt(ctx, owners, half)
-}
-
-// suits returns why this machine does not encrypt its disk unless somebody asks for it, or nil.
-func (p *Partition) suits(ctx context.Context) error {
-	chip, err := p.chip()
-	if err != nil {
-		return err
-	}
-	defer chip.Close() // nothing was written to it
-	if !unlock.IsTPM(chip) {
-		return errors.New("this machine has no TPM 2.0, so the key would lie on the disk")
-	}
-	return p.trySecrets(ctx)
 }

@@ -140,14 +140,14 @@ func (o owner) recoveryKey(t testing.TB, p *Partition) string {
 func TestADiskIsEncryptedOnceAndOpensWithEachStart(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), Encrypt, []string{"ecdsa-sha2-nistp256 AAAA card", owner.line}))
+	require.NoError(t, p.Open(t.Context(), true, []string{"ecdsa-sha2-nistp256 AAAA card", owner.line}))
 	require.Equal(t, boot.Encrypted, boot.ContentOf(p.Device))
 	require.Equal(t, boot.Unused, boot.ContentOf(p.Opened()))
-	require.NoError(t, p.Open(t.Context(), Encrypt, nil), "it is open")
+	require.NoError(t, p.Open(t.Context(), true, nil), "it is open")
 	off()
-	for _, wish := range []Wish{Encrypt, IfSuited, Leave} {
+	for _, encrypt := range []bool{true, false} {
 		p, off = d.start(t)
-		require.NoError(t, p.Open(t.Context(), wish, nil), "the configuration has no word in it any more")
+		require.NoError(t, p.Open(t.Context(), encrypt, nil), "the configuration has no word in it any more")
 		off()
 	}
 }
@@ -201,7 +201,7 @@ func TestADiskThatCannotBeEncryptedStaysAsItIs(t *testing.T) {
 			}
 			was, err := os.ReadFile(p.Device)
 			require.NoError(t, err)
-			err = p.Open(t.Context(), Encrypt, test.owners)
+			err = p.Open(t.Context(), true, test.owners)
 			require.ErrorIs(t, err, ErrPlain)
 			require.ErrorContains(t, err, test.says)
 			is, err := os.ReadFile(p.Device)
@@ -227,45 +227,13 @@ func emulatedTPM(t testing.TB) func() (unlock.Chip, error) {
 	return func() (unlock.Chip, error) { return unlock.FindChip(socket) }
 }
 
-func TestANewDiskIsEncryptedUnaskedWhereThatSuitsTheMachine(t *testing.T) {
-	owner := newOwner(t)
-	for name, test := range map[string]struct {
-		before func(t *testing.T, p *Partition)
-		owners []string
-		says   string
-	}{
-		"a TPM and an owner": {before: func(t *testing.T, p *Partition) { p.chip = emulatedTPM(t) }, owners: []string{owner.line}},
-		"nobody who could open it": {
-			before: func(t *testing.T, p *Partition) { p.chip = emulatedTPM(t) }, says: "nobody could open it",
-		},
-		"no TPM": {owners: []string{owner.line}, says: "no TPM 2.0"},
-		"no room for the secrets": {
-			owners: []string{owner.line}, says: "no room",
-			before: func(t *testing.T, p *Partition) {
-				p.chip = emulatedTPM(t)
-				require.NoError(t, os.WriteFile(filepath.Join(p.OEM, "large"), make([]byte, 1200<<10), 0o600))
-				require.NoError(t, boot.SyncFS(p.OEM))
-			},
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			p, off := newDisk(t).start(t)
-			defer off()
-			if test.before != nil {
-				test.before(t, p)
-			}
-			err := p.Open(t.Context(), IfSuited, test.owners)
-			if test.says == "" {
-				require.NoError(t, err)
-				require.Equal(t, boot.Encrypted, boot.ContentOf(p.Device))
-				return
-			}
-			require.ErrorIs(t, err, ErrPlain)
-			require.ErrorContains(t, err, test.says)
-			require.Equal(t, boot.Unused, boot.ContentOf(p.Device))
-			require.NoFileExists(t, p.file(lockFile))
-		})
-	}
+func TestOpen_EncryptsOnlyOnRequest(t *testing.T) {
+	p, off := newDisk(t).start(t)
+	defer off()
+	p.chip = emulatedTPM(t)
+	require.ErrorIs(t, p.Open(t.Context(), false, []string{newOwner(t).line}), ErrPlain)
+	require.Equal(t, boot.Unused, boot.ContentOf(p.Device))
+	require.NoFileExists(t, p.file(lockFile))
 }
 
 func try(t *testing.T, p *Partition, key string) error {
@@ -288,30 +256,28 @@ func cuts(t *testing.T, d testDisk, do func(p *Partition) error, judge func(t *t
 
 func TestAPowerCutWhileADiskIsEncryptedCostsNothing(t *testing.T) {
 	owner := newOwner(t)
-	for _, wish := range []Wish{Encrypt, IfSuited} {
-		chip := emulatedTPM(t)
-		open := func(p *Partition) error {
-			p.chip = chip
-			return p.Open(t.Context(), wish, []string{owner.line})
-		}
-		cuts(t, newDisk(t), open, func(t *testing.T, after string, d testDisk) {
-			p, off := d.start(t)
-			require.NoError(t, open(p), after)
-			require.Equal(t, boot.Unused, boot.ContentOf(p.Opened()), after)
-			require.NoFileExists(t, p.file(halfFile))
-			require.NoError(t, try(t, p, owner.recoveryKey(t, p)), after)
-			off()
-			p, off = d.start(t)
-			require.NoError(t, open(p), "%s: it is not made again", after)
-			off()
-		})
+	chip := emulatedTPM(t)
+	open := func(p *Partition) error {
+		p.chip = chip
+		return p.Open(t.Context(), true, []string{owner.line})
 	}
+	cuts(t, newDisk(t), open, func(t *testing.T, after string, d testDisk) {
+		p, off := d.start(t)
+		require.NoError(t, open(p), after)
+		require.Equal(t, boot.Unused, boot.ContentOf(p.Opened()), after)
+		require.NoFileExists(t, p.file(halfFile))
+		require.NoError(t, try(t, p, owner.recoveryKey(t, p)), after)
+		off()
+		p, off = d.start(t)
+		require.NoError(t, open(p), "%s: it is not made again", after)
+		off()
+	})
 }
 
 func TestTheRecoveryKeyOpensADiskWhoseLockIsLost(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), Encrypt, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
 	key := owner.recoveryKey(t, p)
 	require.NoError(t, os.Remove(p.file(lockFile)))
 	off()
@@ -323,13 +289,13 @@ func TestTheRecoveryKeyOpensADiskWhoseLockIsLost(t *testing.T) {
 	off()
 	p, off = d.start(t)
 	defer off()
-	require.NoError(t, p.Open(t.Context(), Leave, nil))
+	require.NoError(t, p.Open(t.Context(), false, nil))
 }
 
 func TestALockedDiskSaysWhyAndTakesTheRecoveryKey(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), Encrypt, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
 	key := owner.recoveryKey(t, p)
 	require.NoError(t, os.Remove(p.file(lockFile)))
 	off()
@@ -347,7 +313,7 @@ func TestARecoveryKeyThatIsTypedWhileTheTPMIsOffLeavesTheLockAsItIs(t *testing.T
 	d, owner, chip := newDisk(t), newOwner(t), emulatedTPM(t)
 	p, off := d.start(t)
 	p.chip = chip
-	require.NoError(t, p.Open(t.Context(), IfSuited, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
 	key := owner.recoveryKey(t, p)
 	before, err := os.ReadFile(p.file(lockFile))
 	require.NoError(t, err)
@@ -392,7 +358,7 @@ func (p *Partition) openAtConsole(t *testing.T) console {
 	c := console{t, keyboard, make(chan string, 100), make(chan error, 1)}
 	p.consoles = []string{path, "/dev/null", "/dev/no-such-console"}
 	p.Tell = func(text string) { c.said <- text }
-	go func() { c.opened <- p.Open(t.Context(), Leave, nil) }()
+	go func() { c.opened <- p.Open(t.Context(), false, nil) }()
 	return c
 }
 
@@ -420,20 +386,20 @@ func (c console) types(line, answer string) {
 func TestALockedDiskStopsWaitingWithTheMachine(t *testing.T) {
 	d := newDisk(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), Encrypt, []string{newOwner(t).line}))
+	require.NoError(t, p.Open(t.Context(), true, []string{newOwner(t).line}))
 	require.NoError(t, os.Remove(p.file(lockFile)))
 	off()
 	p, off = d.start(t)
 	defer off()
 	ctx, cancel := context.WithCancel(t.Context())
 	p.Tell = func(string) { cancel() }
-	require.ErrorIs(t, p.Open(ctx, Leave, nil), context.Canceled)
+	require.ErrorIs(t, p.Open(ctx, false, nil), context.Canceled)
 }
 
 func TestAResetDestroysTheKeysWheneverThePowerIsCut(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), Encrypt, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
 	key := owner.recoveryKey(t, p)
 	off()
 	wiped := func(t *testing.T, after string, d testDisk) {
@@ -445,7 +411,7 @@ func TestAResetDestroysTheKeysWheneverThePowerIsCut(t *testing.T) {
 		for _, name := range []string{lockFile, recoveryFile, halfFile} {
 			require.NoFileExists(t, p.file(name), after)
 		}
-		require.NoError(t, p.Open(t.Context(), Encrypt, []string{owner.line}), "%s: the next start encrypts anew", after)
+		require.NoError(t, p.Open(t.Context(), true, []string{owner.line}), "%s: the next start encrypts anew", after)
 	}
 	p, off = d.start(t)
 	require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(name string) { wiped(t, name, d.copy(t)) }))

@@ -137,64 +137,6 @@ func (s *Secrets) Encrypt(ctx context.Context, guest []byte) error {
 	return s.overwrite()
 }
 
-// trySecrets returns why the secrets of /oem would stay readable beside an encrypted disk, or nil.
-func (k *Keys) trySecrets(ctx context.Context) error {
-	var at unix.Statfs_t
-	if err := unix.Statfs(k.OEM, &at); err != nil {
-		return err
-	}
-	if used := at.Blocks - at.Bfree; used > at.Bavail {
-		return errors.New("COS_OEM has no room for an encrypted copy of what is in it")
-	}
-	// The kernel of RHEL 9 has all that it takes, and refuses it for an ext4 (github.com/google/fscrypt/issues/436).
-	if err := k.tryFolder(ctx); err != nil {
-		return fmt.Errorf("this image cannot encrypt folders: %w", err)
-	}
-	return nil
-}
-
-// tryFolder has the kernel encrypt a folder on a small disk in memory.
-func (k *Keys) tryFolder(ctx context.Context) (err error) {
-	dir, err := os.MkdirTemp("/run", "muster-disk-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	disk, at := filepath.Join(dir, "disk"), filepath.Join(dir, "at")
-	if err := k.run(ctx, tool{name: "mkfs.ext4", args: []string{"-q", "-O", "encrypt", disk, "1m"}}); err != nil {
-		return err
-	}
-	f, err := os.OpenFile(disk, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close() // it goes
-	loop, err := boot.Attach(f, os.O_RDWR, unix.LoopInfo64{})
-	if err != nil {
-		return err
-	}
-	defer loop.Close() // only opened
-	if err := os.Mkdir(at, 0o700); err != nil {
-		return err
-	}
-	if err := unix.Mount(loop.Name(), at, "ext4", 0, ""); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, unix.Unmount(at, 0)) }()
-	name, err := giveKey(at, make([]byte, unix.FSCRYPT_MAX_KEY_SIZE))
-	if err != nil {
-		return err
-	}
-	folder := filepath.Join(at, "folder")
-	if err := os.Mkdir(folder, 0o700); err != nil {
-		return err
-	}
-	if err := encryptFolder(folder, name); err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(folder, "file"), []byte("text"), 0o600)
-}
-
 // allowEncryption sets the feature of the file system. COS_OEM cannot be mounted meanwhile, and nothing else runs yet
 // that needs it.
 func (s *Secrets) allowEncryption(ctx context.Context) error {

@@ -43,7 +43,7 @@ func withToken(t *testing.T) (d testDisk, key string) {
 	write("before.yaml", token)
 	require.NoError(t, boot.SyncFS(p.OEM))
 	require.NoError(t, os.Remove(p.OEM+"/before.yaml"))
-	require.NoError(t, p.Open(t.Context(), Encrypt, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
 	return d, owner.recoveryKey(t, p)
 }
 
@@ -166,13 +166,13 @@ func TestAResetKeepsTheSecretsAndTheirKeyWheneverThePowerIsCut(t *testing.T) {
 		require.NoFileExists(t, p.file(resetLock), after)
 		off()
 		p, off = d.shown(t)
-		require.NoError(t, p.Open(t.Context(), Encrypt, []string{newOwner(t).line}), after)
+		require.NoError(t, p.Open(t.Context(), true, []string{newOwner(t).line}), after)
 		require.NoError(t, try(t, p, key), "%s: one key opens both", after)
 		off()
 		p, off = d.shown(t)
 		defer off()
 		require.NoError(t, os.Remove(p.file(lockFile)))
-		require.NoError(t, p.Open(t.Context(), Leave, nil), "%s: who opened the secrets has the key", after)
+		require.NoError(t, p.Open(t.Context(), false, nil), "%s: who opened the secrets has the key", after)
 	}
 	p, off = d.shown(t)
 	steps := 0
@@ -196,6 +196,6 @@ func TestAResetThatDidNotComeLeavesNoWayAroundTheNeighbours(t *testing.T) {
 	off() // before GRUB was told
 	p, off = d.shown(t)
 	defer off()
-	require.NoError(t, p.Open(t.Context(), IfSuited, nil))
+	require.NoError(t, p.Open(t.Context(), true, nil))
 	require.NoFileExists(t, p.file(resetLock))
 }

@@ -27,10 +27,18 @@ import (
 
 const mapped = "/dev/mapper/persistent"
 
-// encryptedConfig is that of a site whose machines encrypt their disks if they have a TPM: the owner has an SSH key.
+// encryptedConfig is that of a site whose machines encrypt their disks.
 func encryptedConfig(t testing.TB, machines int) (config, owner string) {
 	t.Helper()
-	return withOwner(t, siteConfig(t, machines, false))
+	return withOwner(t, withEncryption(t, siteConfig(t, machines, false)))
+}
+
+// withEncryption turns disk encryption on in a configuration from siteConfig.
+func withEncryption(t testing.TB, config string) string {
+	t.Helper()
+	const install = "\ninstall:\n"
+	require.Contains(t, config, install)
+	return strings.Replace(config, install, install+"  encrypted_partitions: [COS_PERSISTENT]\n", 1)
 }
 
 // withOwner gives a configuration an SSH key that can decrypt, and returns the file with its private half.
@@ -54,6 +62,16 @@ func startEncrypted(t *testing.T) (m *machine, owner string) {
 	require.Empty(t, m.boot().Problems)
 	requireEncrypted(t, m)
 	return m, owner
+}
+
+func TestEncryption_IsOffByDefault(t *testing.T) {
+	parallel(t)
+	config, _ := withOwner(t, siteConfig(t, 1, false))
+	m := start(t, vm.Options{Disk: overlay(t, bare.disk(t, testName(t), config)), TPM: true})
+	m.waitReady()
+	require.Empty(t, m.boot().Problems)
+	require.NotEqual(t, mapped, m.sh("findmnt -no SOURCE /usr/local"))
+	require.Contains(t, m.sh("muster why"), "its disk is not encrypted")
 }
 
 func TestAnEncryptedDiskOpensByItselfAndForItsOwner(t *testing.T) {
@@ -94,7 +112,7 @@ func TestAnEncryptedDiskOpensByItselfAndForItsOwner(t *testing.T) {
 func TestNoByteOfWhatAPodHasIsOnAnEncryptedDisk(t *testing.T) {
 	t.Parallel()
 	takeRoom(t, 2)
-	config, _ := withOwner(t, siteConfig(t, 1, true))
+	config, _ := withOwner(t, withEncryption(t, siteConfig(t, 1, true)))
 	m := start(t, vm.Options{Disk: overlay(t, whole.disk(t, testName(t), config)), TPM: true, CPUs: 2})
 	m.waitReady()
 	requireEncrypted(t, m)

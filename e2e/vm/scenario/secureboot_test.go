@@ -9,7 +9,7 @@ import (
 )
 
 // The firmware has Microsoft's keys, as most PCs do. Nobody changes a setting of it. With a TPM GRUB would measure all
-// that it reads, and the machine encrypts its disk.
+// that it reads, and that machine is configured to encrypt its disk.
 func TestWithSecureBootAMachineTakesImagesAndLoadersAndFallsBack(t *testing.T) {
 	t.Parallel()
 	for name, tpm := range map[string]bool{"with a TPM": true, "without": false} {
@@ -19,7 +19,10 @@ func TestWithSecureBootAMachineTakesImagesAndLoadersAndFallsBack(t *testing.T) {
 
 func requireSecureBoot(t *testing.T, tpm bool) {
 	parallel(t)
-	config, _ := encryptedConfig(t, 1)
+	config := siteConfig(t, 1, false)
+	if tpm {
+		config, _ = encryptedConfig(t, 1)
+	}
 	m := start(t, vm.Options{
 		Disk: overlay(t, bare.disk(t, testName(t), config)), Firmware: vm.SecureUEFI, TPM: tpm,
 	})

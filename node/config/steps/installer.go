@@ -39,13 +39,6 @@ func (s Stages) mounts() schema.Stage {
 	return step
 }
 
-// MayEncrypt tells whether a machine may choose to encrypt its disk: nobody has written install.encrypted_partitions,
-// also not in a file that this machine could not read or has yet to fetch.
-func (s Stages) MayEncrypt() bool {
-	said := s.Root.Get("install").Get("encrypted_partitions")
-	return !s.Partly && !s.Lacks && (said == nil || said.Kind != tree.List && said.Text == "") // an empty list says no
-}
-
 // loginsFile comes before the image's own files, because sshd takes the first value that it reads.
 const loginsFile = "/etc/ssh/sshd_config.d/05-muster-logins.conf"
 
