@@ -1,6 +1,7 @@
 package unlock
 
 import (
+	"bytes"
 	"crypto/ecdh"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -21,6 +22,11 @@ type Identity struct {
 func (i Identity) ID() string {
 	id := i.id()
 	return hex.EncodeToString(id[:])
+}
+
+// Equal reports whether both identities have the same keys.
+func (i Identity) Equal(other Identity) bool {
+	return bytes.Equal(i.Sign, other.Sign) && bytes.Equal(i.Seal, other.Seal)
 }
 
 type id [idSize]byte

@@ -194,6 +194,10 @@ func (l *Lock) current() file {
 // Identity is what other machines have to know of this one.
 func (l *Lock) Identity() Identity { return l.current().Identity }
 
+// Sign signs a SHA-256 digest with the lock's signing key, and returns r and s of 32 bytes each. The signed text must
+// begin with a context of its own, because the same key signs the requests for a share.
+func (l *Lock) Sign(digest [32]byte) ([]byte, error) { return l.chip.sign(l.current().Signer, digest) }
+
 // HasTPM tells whether somebody who copies the disk lacks something.
 func (l *Lock) HasTPM() bool { return l.current().TPM }
 

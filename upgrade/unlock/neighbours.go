@@ -29,13 +29,16 @@ func (l *Lock) Answer(machines []Identity) error {
 // only it can read, so nobody who had one before is of use any more. Nothing changes if they are the same machines.
 //
 // The new lock is tried before it is kept: one of the machines has to give its share back before ctx ends. Else the error
-// is ErrNobodyAnswered, and the disk opens as before. Of more than 64 machines it takes 64.
+// is ErrNobodyAnswered, and the disk opens as before.
+//
+// A lock has at most 64 neighbours. Those that it already has keep their place, and the others get the remaining places
+// in the order given.
 //
 // With no machines the chip alone opens the disk again. That is less protection, so only the owner decides it.
 func (l *Lock) SetNeighbours(ctx context.Context, diskKey []byte, machines []Identity) error {
 	self := l.Identity().id()
-	chosen := choose(self, l.secrets.knowAll(self, machines))
 	return l.change(func(f *file) error {
+		chosen := l.choose(*f, machines)
 		if !bytes.Equal(f.DiskKeySum, sum(diskKey)) {
 			return ErrOtherKey
 		}
@@ -112,12 +115,27 @@ func (l *Lock) asking(f file) (*asking, error) {
 	return a, nil
 }
 
-// choose takes other machines for each one that asks, so that no machine of a large site is everybody's only hope.
-func choose(self id, from []machine) []machine {
-	if len(from) <= maxNeighbours {
-		return from
+// choose returns the next neighbours of f, sorted by ID. Nothing that a machine controls, such as its keys, may
+// decide who gets a place: an attacker would generate identities that displace the real machines.
+func (l *Lock) choose(f file, offered []Identity) []machine {
+	var current, added []Identity
+	for _, m := range offered {
+		if slices.ContainsFunc(f.Neighbours, func(n neighbour) bool { return n.Equal(m) }) {
+			current = append(current, m)
+		} else {
+			added = append(added, m)
+		}
 	}
-	rank := func(m machine) []byte { return sum(slices.Concat(self[:], m.id[:])) }
-	slices.SortFunc(from, func(a, b machine) int { return bytes.Compare(rank(a), rank(b)) })
-	return inOrder(from[:maxNeighbours])
+	var chosen []machine
+	seen := map[id]bool{f.Identity.id(): true}
+	for _, candidate := range slices.Concat(current, added) {
+		if len(chosen) == maxNeighbours {
+			break
+		}
+		if m, err := l.secrets.know(candidate); err == nil && !seen[m.id] {
+			seen[m.id] = true
+			chosen = append(chosen, m)
+		}
+	}
+	return inOrder(chosen)
 }

@@ -99,14 +99,27 @@ func TestNeighboursThatDoNotHelpAreNotKept(t *testing.T) {
 	require.Equal(t, before, again.current())
 }
 
-func TestInALargeSiteEachMachineNeedsOthers(t *testing.T) {
-	var site []machine
-	for i := range maxNeighbours + 20 {
-		site = append(site, machine{id: id{byte(i)}})
+// An attacker with the token offers more identities than a lock has places, and then leaves.
+func TestSetNeighbours_NeverDisplacesANeighbour(t *testing.T) {
+	machines, keys := newSite(t, withoutTPM(3)...)
+	victim := machines[0]
+	var offered []Identity
+	for range 4 * maxNeighbours {
+		f, _, err := newFile(noTPM{}, keys[0])
+		require.NoError(t, err)
+		offered = append(offered, f.Identity)
 	}
-	one, other := choose(id{1}, slices.Clone(site)), choose(id{2}, slices.Clone(site))
-	require.Len(t, one, maxNeighbours)
-	require.NotEqual(t, one, other)
-	slices.Reverse(site)
-	require.Equal(t, one, choose(id{1}, site), "and always the same")
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		victim.converse = linkOf(machines...).converse
+		require.NoError(t, victim.SetNeighbours(ctx, keys[0], slices.Concat(offered, identities(machines...))))
+	})
+
+	want := []string{machines[1].Identity().ID(), machines[2].Identity().ID()}
+	for _, m := range offered[:maxNeighbours-2] {
+		want = append(want, m.ID())
+	}
+	require.ElementsMatch(t, want, victim.Neighbours(), "free places are filled in the order given, not by key")
+	synctest.Test(t, func(t *testing.T) { require.Equal(t, keys[0], linkOf(machines...).key(t, victim)) })
 }
