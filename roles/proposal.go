@@ -28,6 +28,8 @@ type Proofs interface {
 	SealedTo(secret []byte) ([]NodeID, error)
 	// SignedEnd tells whether a node has signed the end of its site.
 	SignedEnd(e End, id NodeID) bool
+	// HoldsLock reports whether d.Proof is valid for the node.
+	HoldsLock(id NodeID, d Disk) bool
 }
 
 // maxOwnRecord bounds what a node may write of itself, in bytes: whoever has the token can be many nodes, and a full

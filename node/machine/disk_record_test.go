@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"crypto/rand"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -29,16 +30,18 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 	sayings := site.NewSayings(self, store, slog.New(slog.DiscardHandler))
 	var lock unlock.Identity
 	k := &DiskRecord{
-		RecoveryKey: filepath.Join(t.TempDir(), "recovery.age"), Identity: func() unlock.Identity { return lock }, Ledger: made,
+		RecoveryKey: filepath.Join(t.TempDir(), "recovery.age"), Ledger: made,
+		Claim: func() roles.Disk { return roles.Disk{Sign: lock.Sign, Seal: lock.Seal, Proof: []byte(rand.Text())} },
 	}
 	now := func() *site.Snapshot {
 		s, err := site.NewWatch(self, made, sayings, func() *membership.Membership { return nil }, true).Now()
 		require.NoError(t, err)
 		return s
 	}
+	var waits []string
 	kept := func() string {
 		t.Helper()
-		_, err := k.Run(t.Context(), now())
+		waits, err = k.Run(t.Context(), now())
 		require.NoError(t, err)
 		record, _, err := roles.Read[roles.Disk](made.View(), roles.DiskKey(sitetest.A))
 		require.NoError(t, err)
@@ -46,15 +49,13 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 	}
 	require.Empty(t, kept(), "the disk is not encrypted")
 	require.Contains(t, WhoHasRecoveryKey(now()), "on this machine alone")
-	for _, key := range []string{"one", "another"} {
-		require.NoError(t, os.WriteFile(k.RecoveryKey, []byte(key), 0o600))
-		require.Equal(t, key, kept())
-		index := made.View().Index()
-		require.Equal(t, key, kept())
-		require.Equal(t, index, made.View().Index(), "it is written once")
+	for _, step := range []struct{ file, want string }{
+		{strings.Repeat("x", roles.MaxRecoveryKey+1), ""}, {"one", "one"}, {"another", "one"},
+	} {
+		require.NoError(t, os.WriteFile(k.RecoveryKey, []byte(step.file), 0o600))
+		require.Equal(t, step.want, kept())
+		require.Equal(t, step.file != step.want, len(waits) > 0, "a key that the site does not have is reported")
 	}
-	require.NoError(t, os.WriteFile(k.RecoveryKey, []byte(strings.Repeat("x", roles.MaxRecoveryKey+1)), 0o600))
-	require.Equal(t, "another", kept(), "the site would refuse it, again and again")
 	require.Equal(t, "on every machine of the site: muster node recovery-key a", WhoHasRecoveryKey(now()))
 
 	first, second := newDisk(t), newDisk(t)
@@ -67,7 +68,11 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 		{"somebody typed the recovery key", second, second},
 	} {
 		lock = step.read
-		require.Equal(t, "another", kept(), step.what)
+		require.Equal(t, "one", kept(), step.what)
+		require.NotEmpty(t, now().Disks[sitetest.A].Proof, step.what)
+		index := made.View().Index()
+		kept()
+		require.Equal(t, index, made.View().Index(), "it is written once")
 		require.Equal(t, step.want, lockOf(now(), sitetest.A), step.what)
 	}
 }

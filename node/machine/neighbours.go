@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/durable"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
@@ -28,14 +30,18 @@ type Neighbours struct {
 	// whenever neighbours change.
 	Kept string
 	Name func(roles.NodeID) string
-	// Witness is who the site's witness is to this machine, the zero value if it does not help.
-	Witness func() (unlock.Identity, error)
-	Event   func(kind, what, why string)
-	Changed func()
-	Log     *slog.Logger
+	// Witness returns the site's witness.
+	Witness func() (DiskHelper, error)
+	// WitnessOnLink is the file that holds the witness's line once that witness has been a neighbour.
+	WitnessOnLink string
+	Event         func(kind, what, why string)
+	Changed       func()
+	Log           *slog.Logger
 
 	// Only Run touches these.
 	lock Lock
+	// needsWitness is set while the site's witness is one that has been a neighbour, whatever it answers now.
+	needsWitness bool
 	// beside are the machines that it last looked for, and looked is when.
 	beside []string
 	looked time.Time
@@ -46,6 +52,7 @@ type Neighbours struct {
 
 	mu       sync.Mutex
 	identity unlock.Identity
+	claim    roles.Disk
 	opens    string // for people
 	advice   string
 }
@@ -54,6 +61,7 @@ type Neighbours struct {
 type Lock interface {
 	Follow() error
 	Identity() unlock.Identity
+	Sign(digest [32]byte) ([]byte, error)
 	HasTPM() bool
 	Neighbours() []string
 	Answer(machines []unlock.Identity) error
@@ -89,35 +97,48 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	if err != nil {
 		return nil, fmt.Errorf("the lock of this machine's disk: %w", err)
 	}
-	members, names := n.membersWithLocks(s)
+	revoked := revokedLocks(s.View)
+	members, names := n.membersWithLocks(s, revoked)
 	witness, err := n.Witness()
 	if err != nil {
 		return nil, err
 	}
-	beside := members
+	if err := n.recallWitness(witness.Line); err != nil {
+		return nil, err
+	}
 	// A witness that passes itself off as a member would count twice.
-	if _, other := names[witness.ID()]; witness.Check() == nil && !other {
-		names[witness.ID()] = "the witness"
-		beside = append(slices.Clone(members), witness)
+	if _, member := names[witness.Identity.ID()]; member {
+		witness.Identity = unlock.Identity{}
+	}
+	beside := members
+	if witness.Identity.Check() == nil {
+		names[witness.Identity.ID()] = "the witness"
+		beside = append([]unlock.Identity{witness.Identity}, members...)
 	}
 	if leaves(s) { // nobody helps a machine that has left
 		beside = nil
+	}
+	advice := adviceFor(s)
+	// The machine has a new identity, and its former one was revoked. No member would help it at the next boot.
+	if revoked[n.lock.Identity().ID()] && !roles.IsRevoked(s.View, s.Self) {
+		beside, advice = nil, revokedLockAdvice
 	}
 	// A node whose copy of the decisions is made anew knows no members. They may need it to start, before it gets that
 	// copy.
 	if s.Founded() {
 		err = n.lock.Answer(members)
 	}
+	err = errors.Join(err, n.prove(s.Self))
 	wanted := []string{lockOf(s, s.Self).ID()} // the others answer once the site knows this machine's lock
 	for _, m := range beside {
 		wanted = append(wanted, m.ID())
 	}
 	if !slices.Equal(wanted, n.beside) || time.Since(n.looked) >= greetPause {
 		n.beside, n.looked = wanted, time.Now()
-		err = errors.Join(err, n.choose(ctx, beside))
-		err = errors.Join(err, n.count(ctx, running(s), witness))
+		err = errors.Join(err, n.choose(ctx, beside, witness))
+		err = errors.Join(err, n.count(ctx, running(s), witness.Identity))
 	}
-	n.note(names, adviceFor(s))
+	n.note(names, advice)
 	if errors.Is(err, unlock.ErrNobodyAnswered) {
 		n.Log.Info("no neighbour helps to change who opens the disk: it stays as it is", "error", err)
 		err = nil
@@ -143,14 +164,50 @@ func (n *Neighbours) open() error {
 	return err
 }
 
-// membersWithLocks returns the other members whose disks are encrypted, and by the ID of each what people call it.
-func (n *Neighbours) membersWithLocks(s *site.Snapshot) (all []unlock.Identity, names map[string]string) {
+// prove has the lock sign that it belongs to this node, once for each lock.
+func (n *Neighbours) prove(self roles.NodeID) (err error) {
+	own := n.lock.Identity()
+	if identityOf(n.Claim()).Equal(own) {
+		return nil
+	}
+	claim := roles.Disk{Sign: own.Sign, Seal: own.Seal}
+	if claim.Proof, err = n.lock.Sign(claim.ProofDigest(self)); err != nil {
+		return fmt.Errorf("sign the public keys of this machine's disk lock: %w", err)
+	}
+	n.mu.Lock()
+	n.claim = claim
+	n.mu.Unlock()
+	n.Changed()
+	return nil
+}
+
+// recallWitness sets needsWitness, and forgets a witness that the site no longer has.
+func (n *Neighbours) recallWitness(line string) error {
+	kept, err := os.ReadFile(n.WitnessOnLink)
+	n.needsWitness = err == nil && string(kept) == line
+	if err == nil && !n.needsWitness {
+		err = os.Remove(n.WitnessOnLink)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("check whether this machine's disk depends on the witness: %w", err)
+	}
+	return nil
+}
+
+// membersWithLocks returns the other members whose disks are encrypted, and by the ID of each what people call it. The
+// earliest to enrol come first, so that a later flood of identities gets no place in a lock before them.
+func (n *Neighbours) membersWithLocks(
+	s *site.Snapshot, revoked map[string]bool,
+) (all []unlock.Identity, names map[string]string) {
 	names = map[string]string{}
-	for _, m := range s.State.Members {
+	byEnrolment := func(a, b roles.Member) int { return cmp.Compare(a.Joined, b.Joined) }
+	for _, m := range slices.SortedStableFunc(slices.Values(s.State.Members), byEnrolment) {
 		lock := lockOf(s, m.ID)
 		// Two nodes have one lock when a disk has come to another machine. They are one neighbour.
 		_, twice := names[lock.ID()]
-		if m.ID == s.Self || m.Removed || lock.Check() != nil || twice || lock.ID() == n.lock.Identity().ID() {
+		own := m.ID == s.Self || lock.Equal(n.lock.Identity())
+		gone := m.Removed || revoked[lock.ID()]
+		if own || gone || twice || lock.Check() != nil {
 			continue
 		}
 		all = append(all, lock)
@@ -169,7 +226,7 @@ func leaves(s *site.Snapshot) bool {
 
 // choose has the disk open beside all members that are on the same link. One that is away stays a neighbour; one that is
 // no member any more does not.
-func (n *Neighbours) choose(ctx context.Context, members []unlock.Identity) error {
+func (n *Neighbours) choose(ctx context.Context, members []unlock.Identity, witness DiskHelper) error {
 	was := n.lock.Neighbours()
 	isOne := func(m unlock.Identity) bool { return slices.Contains(was, m.ID()) }
 	stay := slices.DeleteFunc(slices.Clone(members), func(m unlock.Identity) bool { return !isOne(m) })
@@ -186,8 +243,17 @@ func (n *Neighbours) choose(ctx context.Context, members []unlock.Identity) erro
 			}
 		}
 	}
-	if len(stay) < fewest {
+	// A witness that withdraws its help still counts. Otherwise it could reduce both masters to their TPMs alone.
+	witnessStays := slices.ContainsFunc(stay, witness.Identity.Equal)
+	witnessWithdrew := n.needsWitness && len(was) > 0 && !witnessStays
+	if len(stay) < fewest && !witnessWithdrew {
 		stay = nil
+	}
+	if witnessStays && len(stay) > 0 && !n.needsWitness {
+		if err := durable.WriteFile(n.WitnessOnLink, []byte(witness.Line), 0o600); err != nil {
+			return fmt.Errorf("record that this machine's disk depends on the witness: %w", err)
+		}
+		n.needsWitness = true
 	}
 	if len(stay) == len(was) && !slices.ContainsFunc(stay, func(m unlock.Identity) bool { return !isOne(m) }) {
 		return nil
@@ -233,7 +299,9 @@ func (n *Neighbours) count(ctx context.Context, running []unlock.Identity, witne
 	}
 	n.counted, n.waits = time.Now(), nil
 	noLink := n.linkMissed.tooLong(len(expected) > 0 && len(here) == 0)
-	noWitness := n.witnessMissed.tooLong(slices.Contains(neighbours, witness.ID()) && !slices.Contains(here, witness.ID()))
+	onlyOneLeft := n.needsWitness && len(neighbours) == 1
+	witnessExpected := onlyOneLeft || slices.Contains(neighbours, witness.ID())
+	noWitness := n.witnessMissed.tooLong(witnessExpected && !slices.Contains(here, witness.ID()))
 	switch {
 	case noLink:
 		n.waits = []string{"no neighbour answers on this machine's link any more, so its disk stays locked at its next start: " +
@@ -295,7 +363,9 @@ func opensWith(hasTPM bool, neighbours []string) string {
 	switch {
 	case len(neighbours) > maxNamed:
 		beside = fmt.Sprintf("one of %d machines on its link", len(neighbours))
-	case len(neighbours) > 0:
+	case len(neighbours) == 1:
+		beside = neighbours[0] + " on its link"
+	case len(neighbours) > 1:
 		last := len(neighbours) - 1
 		beside = strings.Join(neighbours[:last], ", ") + " or " + neighbours[last] + " on its link"
 	}
@@ -313,6 +383,9 @@ func opensWith(hasTPM bool, neighbours []string) string {
 // PlainAdvice is for a machine whose disk is not encrypted.
 const PlainAdvice = "a thief of the disk has its data; " +
 	"install.encrypted_partitions turns encryption on (docs/encryption.md)"
+
+const revokedLockAdvice = "no other machine helps, because the lock belonged to a revoked node. " +
+	"`muster reset` wipes the data and creates a new lock"
 
 // adviceFor says what would help a machine whose disk has no neighbours.
 func adviceFor(s *site.Snapshot) string {
@@ -332,6 +405,14 @@ func (n *Neighbours) Identity() unlock.Identity {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.identity
+}
+
+// Claim returns the public keys of the disk's lock with the proof that this node holds it. It returns the zero value
+// until the lock has been read, and where no disk is encrypted.
+func (n *Neighbours) Claim() roles.Disk {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.claim
 }
 
 // Opens says what opens this machine's disk, for people; "" where it is not encrypted.

@@ -46,7 +46,7 @@ func TestADiskOpensBesideMembersOnItsLink(t *testing.T) {
 		{"only one is left", list(a, d), list(a), nil},
 	} {
 		l.here = step.here
-		require.NoError(t, n.choose(t.Context(), step.members), step.what)
+		require.NoError(t, n.choose(t.Context(), step.members, DiskHelper{}), step.what)
 		require.ElementsMatch(t, ids(step.want), l.Neighbours(), step.what)
 	}
 }
@@ -56,11 +56,11 @@ func TestADiskKeepsItsNeighboursWhenNobodyHelpsToChangeThem(t *testing.T) {
 	a, b, c := newDisk(t), newDisk(t), newDisk(t)
 	l := &linkLock{identity: newDisk(t), here: list(a, b)}
 	n := &Neighbours{lock: l, Log: slog.New(slog.DiscardHandler)}
-	require.NoError(t, n.choose(t.Context(), list(a, b)))
-	require.NoError(t, n.choose(t.Context(), list(a, b)))
+	require.NoError(t, n.choose(t.Context(), list(a, b), DiskHelper{}))
+	require.NoError(t, n.choose(t.Context(), list(a, b), DiskHelper{}))
 	require.Equal(t, 1, l.asked)
 	l.here, l.silent = list(a, b, c), true
-	require.ErrorIs(t, n.choose(t.Context(), list(a, b, c)), unlock.ErrNobodyAnswered)
+	require.ErrorIs(t, n.choose(t.Context(), list(a, b, c), DiskHelper{}), unlock.ErrNobodyAnswered)
 	require.ElementsMatch(t, ids(list(a, b)), l.Neighbours())
 }
 
@@ -69,9 +69,9 @@ func TestADiskIsFreeOfNeighboursThatLeftThoughNobodyHelps(t *testing.T) {
 	a, b := newDisk(t), newDisk(t)
 	l := &linkLock{identity: newDisk(t), neighbours: list(a, b), silent: true}
 	n := &Neighbours{lock: l, Kept: filepath.Join(t.TempDir(), "disk.key")}
-	require.ErrorIs(t, n.choose(t.Context(), nil), unlock.ErrNobodyAnswered)
+	require.ErrorIs(t, n.choose(t.Context(), nil, DiskHelper{}), unlock.ErrNobodyAnswered)
 	require.NoError(t, os.WriteFile(n.Kept, unlock.NewDiskKey(), 0o600))
-	require.NoError(t, n.choose(t.Context(), nil))
+	require.NoError(t, n.choose(t.Context(), nil, DiskHelper{}))
 	require.Empty(t, l.Neighbours())
 }
 
@@ -118,6 +118,7 @@ func TestPeopleReadWhatOpensADisk(t *testing.T) {
 		want       string
 	}{
 		{true, nil, "with its TPM alone: a thief needs the whole machine, and not only the disk"},
+		{true, []string{"a"}, "with its TPM and a on its link: a thief needs two machines"},
 		{true, []string{"a", "b", "c"}, "with its TPM and a, b or c on its link: a thief needs two machines"},
 		{true, []string{"a", "b", "c", "d"}, "with its TPM and one of 4 machines on its link: a thief needs two machines"},
 		{false, []string{"a", "b"}, "with a or b on its link: a thief of the disk needs a way to them, since this machine has no TPM"},
@@ -226,7 +227,8 @@ func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
 	n := &Neighbours{
 		Open: func(string) (Lock, error) { return l, nil }, Changed: func() {},
 		Name: func(roles.NodeID) string { return "n2" }, Event: func(string, string, string) {},
-		Log: slog.New(slog.DiscardHandler), Witness: func() (unlock.Identity, error) { return self, failed },
+		Log: slog.New(slog.DiscardHandler), WitnessOnLink: filepath.Join(t.TempDir(), "on-link"),
+		Witness: func() (DiskHelper, error) { return DiskHelper{"line", self}, failed },
 	}
 	s := siteWithDisks(t, other)
 	s.State.Roles = map[roles.NodeID]roles.Role{}
@@ -257,10 +259,109 @@ func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
 	require.Len(t, l.Neighbours(), 2, "it is not known whether there is a witness")
 	failed, self = nil, other
 	run()
-	require.Empty(t, l.Neighbours(), "a witness that passes itself off as the other master is no second neighbour")
+	require.Len(t, l.Neighbours(), 1, "a witness that passes itself off as the other master is no second neighbour")
 }
 
-func noWitness() (unlock.Identity, error) { return unlock.Identity{}, nil }
+func TestNeighbours_WitnessCannotReduceADiskToItsTPM(t *testing.T) {
+	other, helper := newDisk(t), newDisk(t)
+	for name, answer := range map[string]unlock.Identity{
+		"it refuses to help":            {},
+		"it names a key that is absent": newDisk(t),
+		"it names the other master":     other,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, path := siteWithDisks(t, other), filepath.Join(t.TempDir(), "on-link")
+			l := &linkLock{identity: newDisk(t), here: list(other, helper)}
+			// Each call restarts the agent.
+			run := func(witness DiskHelper) *Neighbours {
+				n := neighboursOf(l)
+				n.WitnessOnLink, n.Witness = path, func() (DiskHelper, error) { return witness, nil }
+				_, err := n.Run(t.Context(), s)
+				require.NoError(t, err)
+				return n
+			}
+			run(DiskHelper{"first", helper})
+			require.Len(t, l.Neighbours(), 2)
+			for range 2 {
+				n := run(DiskHelper{"first", answer})
+				require.Equal(t, ids(list(other)), l.Neighbours())
+				require.True(t, n.witnessMissed.is(), "a warning is pending")
+			}
+			run(DiskHelper{"first", helper})
+			require.Len(t, l.Neighbours(), 2, "the witness helps again")
+
+			run(DiskHelper{"second", answer})
+			require.Empty(t, l.Neighbours(), "the policy names a witness that was never on the link")
+			run(DiskHelper{"first", helper})
+			run(DiskHelper{})
+			require.Empty(t, l.Neighbours(), "the policy names no witness")
+
+			run(DiskHelper{"first", helper})
+			s = siteWithDisks(t)
+			run(DiskHelper{"first", answer})
+			require.Empty(t, l.Neighbours(), "the other master was removed")
+		})
+	}
+}
+
+// The thief has the stolen machine's TPM, so an accomplice's record has a valid proof.
+func TestNeighbours_IgnoreTheLockOfARevokedNode(t *testing.T) {
+	a, b, stolen := newDisk(t), newDisk(t), newDisk(t)
+	l := &linkLock{identity: newDisk(t), here: list(a, b, stolen)}
+	n, s := neighboursOf(l), siteWithDisks(t, a, b, stolen)
+	_, err := n.Run(t.Context(), s)
+	require.NoError(t, err)
+	require.Len(t, l.answered, 3)
+
+	s.View = decisions.NewView(10, append(s.View.List(""),
+		sitetest.Record(t, roles.DiskKey("stolen"), 10, roles.Disk{Sign: stolen.Sign, Seal: stolen.Seal}),
+		sitetest.Record(t, roles.RevokedKey("stolen"), 10, roles.Revoked{}))...)
+	_, err = n.Run(t.Context(), s)
+	require.NoError(t, err)
+	require.ElementsMatch(t, list(a, b), l.answered)
+	require.ElementsMatch(t, ids(list(a, b)), l.Neighbours())
+}
+
+func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.T) {
+	a, b, own := newDisk(t), newDisk(t), newDisk(t)
+	l := &linkLock{identity: own, neighbours: list(a, b)}
+	n, s := neighboursOf(l), siteWithDisks(t, a, b)
+	s.View = decisions.NewView(10, append(s.View.List(""),
+		sitetest.Record(t, roles.DiskKey("former"), 10, roles.Disk{Sign: own.Sign, Seal: own.Seal}),
+		sitetest.Record(t, roles.RevokedKey("former"), 10, roles.Revoked{}))...)
+	_, err := n.Run(t.Context(), s)
+	require.NoError(t, err)
+	require.Empty(t, l.Neighbours())
+	require.Equal(t, revokedLockAdvice, n.Advice())
+}
+
+func TestNeighbours_OfferEarlierMembersFirst(t *testing.T) {
+	disks := list(newDisk(t), newDisk(t), newDisk(t))
+	l, s := &linkLock{identity: newDisk(t), here: disks}, siteWithDisks(t, disks...)
+	for range 2 {
+		slices.Reverse(s.State.Members)
+		l.neighbours = nil
+		_, err := neighboursOf(l).Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Equal(t, disks, l.neighbours)
+	}
+}
+
+func TestNeighbours_ClaimTheLockForThisNode(t *testing.T) {
+	l, s := &linkLock{}, siteWithDisks(t)
+	n := neighboursOf(l)
+	require.Zero(t, n.Claim())
+	for range 2 { // typing the recovery key creates a new lock
+		l.identity = newDisk(t)
+		_, err := n.Run(t.Context(), s)
+		require.NoError(t, err)
+		claim := n.Claim()
+		digest := claim.ProofDigest(s.Self)
+		require.Equal(t, roles.Disk{Sign: l.identity.Sign, Seal: l.identity.Seal, Proof: digest[:]}, claim)
+	}
+}
+
+func noWitness() (DiskHelper, error) { return DiskHelper{}, nil }
 
 func newDisk(t *testing.T) unlock.Identity {
 	chip, err := unlock.FindChip(filepath.Join(t.TempDir(), "none"))
@@ -296,6 +397,8 @@ func (l *linkLock) Neighbours() []string               { return ids(l.neighbours
 func (l *linkLock) Answer(all []unlock.Identity) error { l.answered = all; return nil }
 func (l *linkLock) Follow() error                      { return nil }
 func (l *linkLock) Close() error                       { return nil }
+
+func (l *linkLock) Sign(digest [32]byte) ([]byte, error) { return digest[:], nil }
 
 func (l *linkLock) Present(_ context.Context, of []unlock.Identity) ([]string, error) {
 	l.greeted++

@@ -100,10 +100,12 @@ func (w *Witness) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		return w.said(now)
 	}
 	w.told, w.next = now, time.Now().Add(tellEvery)
-	if now.disk.Check() != nil {
-		if self, err = w.Identity(); err != nil { // it may be read in a moment
+	if now.disk.Check() != nil { // it may be read in a moment
+		kept, err := w.read()
+		if err != nil || kept.Witness != now.line {
 			return nil, err
 		}
+		self = kept.Self
 	}
 	return nil, w.keep(hearing{Witness: now.line, Gone: now.gone, Self: self})
 }
@@ -187,10 +189,16 @@ func (w *Witness) said(now telling) ([]string, error) {
 		"switch the witness on, or delete its folder (%s)", strings.Join(unheard, ", "), w.mute)}, nil
 }
 
-// Identity is who the witness is to this machine; the zero value if it does not help.
-func (w *Witness) Identity() (unlock.Identity, error) {
+// DiskHelper is the site's witness as a neighbour of this machine's disk.
+type DiskHelper struct {
+	Line     string          // the witness that answered last, as the policy names it; "" if this node has none
+	Identity unlock.Identity // the zero value if the witness does not help
+}
+
+// Helper returns what the witness answered last.
+func (w *Witness) Helper() (DiskHelper, error) {
 	kept, err := w.read()
-	return kept.Self, err
+	return DiskHelper{Line: kept.Witness, Identity: kept.Self}, err
 }
 
 func (w *Witness) read() (hearing, error) {

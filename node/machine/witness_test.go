@@ -83,9 +83,9 @@ func (w *Witness) run(t *testing.T, s *site.Snapshot) (self unlock.Identity, wai
 	w.next = time.Time{}
 	waits, err := w.Run(t.Context(), s)
 	require.NoError(t, err)
-	self, err = w.Identity()
+	helper, err := w.Helper()
 	require.NoError(t, err)
-	return self, waits
+	return helper.Identity, waits
 }
 
 func TestAWitnessHelpsEachMasterUntilItLeavesTheSite(t *testing.T) {

@@ -56,6 +56,7 @@ func (anybody) Asked(roles.NodeID, []byte) (roles.MemberRecord, error) {
 	return roles.MemberRecord{}, nil
 }
 func (anybody) SealedTo([]byte) ([]roles.NodeID, error) { return nil, nil }
+func (anybody) HoldsLock(roles.NodeID, roles.Disk) bool { return false }
 func (anybody) SignedEnd(roles.End, roles.NodeID) bool  { return false }
 
 // records are a ledger without anything around it.
