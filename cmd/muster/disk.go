@@ -98,8 +98,11 @@ With --encrypt, a partition that was never used is encrypted first.`,
 		Use: "recover", Args: cobra.NoArgs,
 		Short: "Have this machine open its disk by itself again",
 		Long: `Have this machine open its disk by itself again, after its mainboard was changed or its TPM
-was cleared. The command reads the recovery key, and runs in the recovery system.`,
-		Example: "  age -d -i ~/.ssh/id_ed25519 recovery.age | ssh box sudo muster disk recover",
+was cleared. The command reads the recovery key, and runs in the recovery system.
+
+Get the key from a master, with "muster node recovery-key". Never decrypt a file that this
+machine supplies: it could be any file that is encrypted to your SSH key.`,
+		Example: "  ssh ada@kiosk-7 sudo muster disk recover    # type the key, then Enter and Ctrl-D",
 		RunE: func(c *cobra.Command, _ []string) error {
 			m, boot, err := slots()
 			if err != nil {

@@ -137,8 +137,8 @@ type RecoveryKey struct {
 	ID string `json:"id"` // the node's
 	// Key is encrypted for the SSH keys of the machine's owners, as age writes it.
 	Key string `json:"recovery_key"`
-	// Others are how many nodes had the same name before.
-	Others int `json:"others"`
+	// SharedWith are the IDs of other nodes that registered the same file.
+	SharedWith []string `json:"shared_with,omitempty"`
 }
 
 // Entry is an entry as `muster ledger get -o json` shows it; sealed values read "sealed".
