@@ -65,7 +65,7 @@ func TestAnEncryptedPartitionIsWhatItsOpenerSays(t *testing.T) {
 func TestNobodyIsToldOfADiskThatNobodyWantsEncrypted(t *testing.T) {
 	for name, script := range map[string]string{
 		"it is not requested": "echo 'muster: it stays as it is' >&2; exit 4\n",
-		"muster fails":                 "exit 1\n",
+		"muster fails":        "exit 1\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, told := withMuster(t, script)
