@@ -56,27 +56,30 @@ prints the key that opens them, on the master or on an admin's laptop. Keep it i
 place: once the master is lost, only the laptops of admins can still say it.`,
 		Example: "  (umask 077 && muster cluster snapshot key > berlin.key)",
 		RunE: func(c *cobra.Command, _ []string) error {
-			said, err := ask(c, api.GetSnapshotKey, nil)
+			key, err := snapshotKey(c)
 			if err != nil {
 				return err
 			}
-			if said.Key == "" {
-				if site, _ := whoIsMeant(c); site == "" {
-					return &api.ExitError{Code: api.ExitRefused, Err: errors.New(
-						"this machine may not read the key: ask on the master, or with --site on the laptop of an admin")}
-				}
-				laptop, err := remote.Here()
-				if err == nil {
-					said.Key, err = laptop.Open(said.Sealed)
-				}
-				if err != nil {
-					return err
-				}
-			}
-			_, err = fmt.Fprintln(c.OutOrStdout(), said.Key)
+			_, err = fmt.Fprintln(c.OutOrStdout(), key)
 			return err
 		},
 	})
+}
+
+func snapshotKey(c *cobra.Command) (string, error) {
+	if site, node := whoIsMeant(c); site != "" {
+		laptop, err := remote.Here()
+		if err != nil {
+			return "", err
+		}
+		return laptop.SnapshotKey(c.Context(), site, node)
+	}
+	said, err := ask(c, api.GetSnapshotKey, nil)
+	if err == nil && said.Key == "" {
+		err = &api.ExitError{Code: api.ExitRefused, Err: errors.New(
+			"this machine may not read the key: ask on the master, or with --site on the laptop of an admin")}
+	}
+	return said.Key, err
 }
 
 var completeSnapshots = completeOne(api.GetSnapshots, func(one api.Snapshot) string { return one.Name })
@@ -129,6 +132,7 @@ master's datastore. That worker becomes the master. It reads the copies' key
 			}
 			asked.Snapshot = path
 		}
+		requireMaster(c)
 		r, err := ask(c, api.RestoreSnapshot, asked)
 		if err == nil && r.Locked {
 			fmt.Fprintln(c.ErrOrStderr(), "This snapshot is sealed. Its key, as `muster cluster snapshot key` printed it:")

@@ -218,6 +218,7 @@ func changesConfig(
 		if _, node := whoIsMeant(c); node != "" {
 			asked.Here = true
 		}
+		requireMaster(c)
 		now, err := ask(c, api.GetConfig, nil)
 		if err != nil {
 			return err

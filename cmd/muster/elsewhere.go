@@ -78,7 +78,10 @@ func ask[Asked, Answered any](
 }
 
 // siteWays are the ways to the site that a command asks. It asks more than once, and connects once.
-type siteWays struct{ ways *remote.Ways }
+type siteWays struct {
+	ways        *remote.Ways
+	mastersOnly bool // see requireMaster
+}
 
 type siteWaysKey struct{}
 
@@ -92,7 +95,17 @@ func clientOf(c *cobra.Command, site, node string) *api.Client {
 		}
 		w.ways = laptop.Ways(site)
 	}
-	return w.ways.Client(node)
+	client := w.ways.Client(node)
+	if w.mastersOnly && client.Masters != nil {
+		return client.Masters
+	}
+	return client
+}
+
+// requireMaster keeps the command's status requests from falling back to a worker. A command that changes the site
+// calls it if the status decides what it changes, or whether it reports success. It has no effect with --node.
+func requireMaster(c *cobra.Command) {
+	c.Context().Value(siteWaysKey{}).(*siteWays).mastersOnly = true
 }
 
 // execute runs a command, and ends what it has opened.

@@ -66,3 +66,29 @@ func TestHowLongAnOperatorStaysIsSaidInDays(t *testing.T) {
 		require.Error(t, d.Set(text), text)
 	}
 }
+
+func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	// Nothing is reachable, so the error shows whether the worker was dialled.
+	site := `{"version":1,"id":"5a17e","name":"berlin","members":[
+		{"id":"12D3KooWGzh1c4XDGNWQkQC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1","master":true},
+		{"id":"12D3KooWHFrmLWTTDD4NodngtRMEVYgxrsDMp4F9iSwYntZ9WjHa","hostname":"kiosk-2"}]}`
+	muster(t, site, "login", "-")
+	require.Contains(t, muster(t, "", "--site", "berlin", "nodes").complain, "kiosk-2")
+	for _, args := range [][]string{
+		{"config", "apply", "--yes", "-"},
+		{"config", "show"},
+		{"operator", "rm", "anna"},
+		{"token", "show"},
+		{"node", "revoke", "kiosk-3", "--yes"},
+	} {
+		r := muster(t, "#cloud-config\np2p: {loglevel: warn}\n", append([]string{"--site", "berlin"}, args...)...)
+		require.Equal(t, api.ExitFailed, r.code, args)
+		require.Contains(t, r.complain, "needs a master", args)
+		require.NotContains(t, r.complain, "kiosk-2", args)
+	}
+
+	require.Contains(t, muster(t, "", "--site", "berlin", "--node", "kiosk-2", "login").complain, "kiosk-2 cannot be")
+	require.Equal(t, api.ExitUsage, muster(t, "", "--site", "berlin", "login").code)
+	require.Equal(t, api.ExitUsage, muster(t, site, "--site", "berlin", "--node", "kiosk-2", "login", "-").code)
+}

@@ -55,6 +55,7 @@ secret: ` + "`muster login FILE`" + ` takes it on the laptop.`,
 			return usage(errors.New("whose key is it? --name says what the site calls the person"))
 		}
 		asked.ID, asked.Hours = args[0], int((time.Duration(ttl)+time.Hour-1)/time.Hour)
+		requireMaster(c)
 		added, err := ask(c, api.AddOperator, asked)
 		if err != nil {
 			return err
@@ -77,6 +78,7 @@ func newOperatorRemoveCommand() *cobra.Command {
 		Short:             "Take an operator out, with every key of that name; or one key, by its ID (on a master)",
 		ValidArgsFunction: completeOne(api.GetOperators, func(o api.Operator) string { return o.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
+			requireMaster(c)
 			all, err := ask(c, api.GetOperators, nil)
 			if err != nil {
 				return err

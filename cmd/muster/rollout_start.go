@@ -80,6 +80,7 @@ out a minor version of K3s.`,
 		if target.DrainTimeout = drain; drain <= 0 {
 			target.DrainTimeout = -1
 		}
+		requireMaster(c)
 		// Whether this machine may is asked before it fetches anything.
 		if _, err := ask(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart}); err != nil {
 			return err

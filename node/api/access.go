@@ -28,6 +28,10 @@ type Route struct {
 // Open tells whether others are answered than root on the machine itself.
 func (r Route) Open() bool { return r.Need != onTheMachine }
 
+// WorkerMayAnswer reports whether a worker may answer for the site while no master does. Any token holder can run a
+// worker, so this is limited to status: requests that change nothing, and neither carry nor return a secret.
+func (r Route) WorkerMayAnswer() bool { return r.Look && r.Need == roles.RightViewer }
+
 const onTheMachine roles.Right = ""
 
 // Declared endpoints write their routes here. The finder finds the route of a request as the agent does.

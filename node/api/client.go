@@ -20,6 +20,10 @@ import (
 
 // Client asks an agent: that of this machine, or one of a site that knows this machine's operator.
 type Client struct {
+	// Masters is set in the client of a site, for which a worker answers while no master does. It gets every request
+	// except those that [Route.WorkerMayAnswer]. It is nil in the client of one node.
+	Masters *Client
+
 	socket string // of this machine's agent
 	remote string // who is asked in its place
 	http   *http.Client
@@ -53,12 +57,20 @@ func newClient(c *Client, dial func(context.Context) (net.Conn, error)) *Client 
 }
 
 // Close gives connections back that are kept for the next question.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() {
+	c.http.CloseIdleConnections()
+	if c.Masters != nil {
+		c.Masters.Close()
+	}
+}
 
 // Ask returns what an agent answers. An error that the agent returned is an [ExitError].
 func Ask[Asked, Answered any](
 	ctx context.Context, c *Client, e Endpoint[Asked, Answered], asked Asked,
 ) (answered Answered, err error) {
+	if c.Masters != nil && !routes[e.Route].WorkerMayAnswer() {
+		c = c.Masters
+	}
 	method, path, _ := strings.Cut(e.Route, " ")
 	name, body := parts(&asked)
 	if before, _, braces := strings.Cut(path, "{"); braces {

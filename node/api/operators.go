@@ -45,6 +45,9 @@ type Site struct {
 	// Name is what the laptop may call it.
 	Name    string       `json:"name"`
 	Members []SiteMember `json:"members"`
+	// SnapshotKeyHash is the [HashSnapshotKey] of the site's snapshot key. It is empty if the site has no such key, or
+	// if the node that answers cannot read it.
+	SnapshotKeyHash string `json:"snapshot_key_hash,omitempty"`
 }
 
 // SiteMember is a node of the site.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -58,6 +59,15 @@ type SnapshotKey struct {
 	// Key is empty where only masters and admins can say it. Sealed then has it, for the admins' own keys.
 	Key    string         `json:"key,omitempty"`
 	Sealed []roles.Sealed `json:"sealed,omitempty"`
+}
+
+// HashSnapshotKey returns the SHA-256 of a snapshot key in hex, or "" for an empty key. Unlike the key's public half,
+// with which a snapshot can be forged, the hash is no secret.
+func HashSnapshotKey(key string) string {
+	if key == "" {
+		return ""
+	}
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(key)))
 }
 
 // AwaitRestore returns when the restore of that snapshot is done, which was begun. The error is an ExitError with ExitTimeout when ctx

@@ -89,10 +89,15 @@ func (o *Commands) Site(context.Context, api.None) (api.Site, error) {
 	if !founded {
 		return api.Site{}, ErrNoSite
 	}
+	snapshotKey, err := o.Secrets.Open(s.View, roles.SecretSnapshotKey)
+	if err != nil {
+		return api.Site{}, err
+	}
 	where := o.Where()
 	file := api.Site{
 		Version: api.SiteVersion, ID: genesis.Site, Members: []api.SiteMember{},
-		Name: cmp.Or(roles.Label(o.Tokens.Name()), fmt.Sprintf("site-%.8s", genesis.Site)),
+		Name:            cmp.Or(roles.Label(o.Tokens.Name()), fmt.Sprintf("site-%.8s", genesis.Site)),
+		SnapshotKeyHash: api.HashSnapshotKey(snapshotKey),
 	}
 	for _, id := range site.MembersOf(s.View) {
 		file.Members = append(file.Members, api.SiteMember{

@@ -40,6 +40,8 @@ type Connection struct {
 	laptop     Laptop
 	site, node string
 	masters    bool // nobody else will do
+	// toMasters carries the requests that no worker may answer. It is nil unless the connection can fall back to one.
+	toMasters *Connection
 	// pinned are the nodes of the site. The laptop has no token by which another could prove that it belongs there.
 	pinned atomic.Pointer[map[peer.ID]bool]
 
@@ -52,9 +54,15 @@ type Connection struct {
 	left  peer.ID // had no answer the last time
 }
 
-// To returns the way to a site: to a master that answers, or with a host name or ID to that machine itself.
+// To returns the connection to a site. With the host name or ID of a node, that node gets every request. With node "",
+// a master does; while none answers, a worker gets the requests that [api.Route.WorkerMayAnswer], and the others fail
+// with [api.ErrNoAgent].
 func (l Laptop) To(site, node string) *Connection {
-	return &Connection{laptop: l, site: site, node: node}
+	c := &Connection{laptop: l, site: site, node: node}
+	if node == "" {
+		c.toMasters = l.toMasters(site)
+	}
+	return c
 }
 
 // toMasters returns the way to a master that answers. The workers have no API server.
@@ -68,18 +76,25 @@ func (c *Connection) Client() *api.Client {
 	if c.node != "" {
 		name = c.node + " of " + name
 	}
-	return api.NewRemoteClient(c.dial, name)
+	client := api.NewRemoteClient(c.dial, name)
+	if c.toMasters != nil {
+		client.Masters = c.toMasters.Client()
+	}
+	return client
 }
 
 // Close ends the connection.
-func (c *Connection) Close() error {
+func (c *Connection) Close() (err error) {
+	if c.toMasters != nil {
+		err = c.toMasters.Close()
+	}
 	c.learning.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.host == nil {
-		return nil
+		return err
 	}
-	err := c.host.Close()
+	err = errors.Join(err, c.host.Close())
 	c.host = nil
 	return err
 }
@@ -141,6 +156,10 @@ func (c *Connection) connect(ctx context.Context) error {
 		}
 	}
 	found, err := c.find(ctx, nodes)
+	if c.masters && errors.Is(err, api.ErrNoAgent) {
+		return fmt.Errorf("%w. This request needs a master. If you made another node the master, run "+
+			"`muster --site %s --node NAME login` with its name", err, c.site)
+	}
 	if err != nil {
 		return err
 	}
@@ -162,10 +181,16 @@ func (c *Connection) standing(id peer.ID) identity.Standing {
 // find returns the node that is meant, or the first one that answers: of the masters, else of the others.
 func (c *Connection) find(ctx context.Context, nodes []node) (node, error) {
 	if c.node != "" {
-		i := slices.IndexFunc(nodes, func(n node) bool { return n.Hostname == c.node || n.ID == c.node })
+		matches := func(n node) bool { return n.Hostname == c.node || n.ID == c.node }
+		i := slices.IndexFunc(nodes, matches)
 		if i < 0 {
 			return node{}, &api.ExitError{Code: api.ExitUsage, Err: fmt.Errorf(
 				"it has no machine %.64q, but %s", c.node, names(nodes))}
+		}
+		// Until the coordinator has named a new member, it is listed under the host name that it claims.
+		if slices.ContainsFunc(nodes[i+1:], matches) {
+			return node{}, &api.ExitError{Code: api.ExitUsage, Err: fmt.Errorf(
+				"more than one node is named %.64q. Use the node's ID", c.node)}
 		}
 		return c.first(ctx, nodeTime, []node{nodes[i].through(nodes)})
 	}

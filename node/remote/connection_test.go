@@ -20,6 +20,11 @@ import (
 
 // machine is one of a site that answers every question of an operator with a list of the site's machines.
 func machine(t *testing.T, says api.Site) api.SiteMember {
+	return serve(t, func(*http.Request) any { return says })
+}
+
+// serve starts a node that answers an operator's requests with what answer returns.
+func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 	secret, err := token.Generate(token.Options{})
 	require.NoError(t, err)
 	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:" + t.Name()})
@@ -31,9 +36,9 @@ func machine(t *testing.T, says api.Site) api.SiteMember {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, host.Close()) })
 	host.Handle(api.Protocol, p2p.AccessOperator, func(s network.Stream) {
-		if _, err := http.ReadRequest(bufio.NewReader(s)); err == nil {
+		if r, err := http.ReadRequest(bufio.NewReader(s)); err == nil {
 			w := httptest.NewRecorder()
-			api.Answer(w, says, nil)
+			api.Answer(w, answer(r), nil)
 			_ = w.Result().Write(s)
 		}
 		_ = s.Close()

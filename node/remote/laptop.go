@@ -6,6 +6,8 @@
 package remote
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -57,8 +59,70 @@ func (l Laptop) Site(name string) (api.Site, error) {
 	return api.ParseSite(text)
 }
 
-// Open returns a secret of a site that was sealed to this laptop's key.
-func (l Laptop) Open(parts []roles.Sealed) (string, error) {
+// SnapshotKey returns the key of a site's sealed snapshots. It asks node, or with node "" a master, and a worker while
+// no master answers. A worker can seal any key to this laptop, so the key must match the hash in the site file. If the
+// file has no hash, only a node that the caller names is trusted. Any other key is refused with [api.ExitRefused].
+func (l Laptop) SnapshotKey(ctx context.Context, site, node string) (string, error) {
+	connection := &Connection{laptop: l, site: site, node: node} // without toMasters
+	client := connection.Client()
+	answer, err := api.Ask(ctx, client, api.GetSnapshotKey, nil)
+	client.Close()
+	// Close waits until a master that answered has updated the site file.
+	if err = errors.Join(err, connection.Close()); err != nil {
+		return "", err
+	}
+	key := answer.Key
+	if key == "" {
+		if key, err = l.unseal(answer.Sealed); err != nil {
+			return "", err
+		}
+	}
+	known, err := l.Site(site)
+	if err != nil {
+		return "", err
+	}
+	switch {
+	case known.SnapshotKeyHash == "" && node == "":
+		return "", refused("the snapshot key cannot be verified. No master has given this laptop its hash. " +
+			"Name a node that you trust with --node")
+	case known.SnapshotKeyHash != "" && known.SnapshotKeyHash != api.HashSnapshotKey(key):
+		return "", refused("the snapshot key does not match the hash that a master gave this laptop. " +
+			"The node that answered may be compromised. Ask another one with --node")
+	}
+	return key, nil
+}
+
+// Renew replaces the site file by that of a node which the caller trusts to be a master. After a recovery on a former
+// worker, no master in the old file is left to report the new one. Renew fails with [api.ExitRefused], and changes
+// nothing, if the node does not call itself a master of the same site.
+func (l Laptop) Renew(ctx context.Context, site, node string) error {
+	connection := l.To(site, node)
+	client := connection.Client()
+	now, err := api.Ask(ctx, client, api.GetSite, nil)
+	client.Close()
+	if err = errors.Join(err, connection.Close()); err != nil {
+		return err
+	}
+	old, err := l.Site(site)
+	if err != nil {
+		return err
+	}
+	isMaster := slices.ContainsFunc(now.Members, func(m api.SiteMember) bool {
+		return m.Master && m.ID == connection.asked.String()
+	})
+	sameSite := now.Version == api.SiteVersion && now.ID == old.ID
+	if !isMaster || !sameSite {
+		return refused("%s is not a master of site %s. Name the node on which you recovered the site", node, site)
+	}
+	return l.Keep(renew(old, now))
+}
+
+func refused(format string, args ...any) error {
+	return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf(format, args...)}
+}
+
+// unseal returns a secret of a site that was sealed to this laptop's key. It does not authenticate the sender.
+func (l Laptop) unseal(parts []roles.Sealed) (string, error) {
 	key, err := l.Key()
 	if err != nil {
 		return "", err
@@ -97,6 +161,7 @@ func (l Laptop) file(name string) string { return filepath.Join(l.Dir, "sites", 
 // IP addresses.
 func renew(old, now api.Site) api.Site {
 	now.Name = old.Name
+	now.SnapshotKeyHash = cmp.Or(now.SnapshotKeyHash, old.SnapshotKeyHash) // a former master cannot read the key
 	for i := range now.Members {
 		m := &now.Members[i]
 		silent := len(m.Addresses) == 0

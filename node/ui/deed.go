@@ -60,8 +60,11 @@ type proposal struct {
 }
 
 // read takes down what somebody wants done.
-func (d deed) read(r *http.Request, v view) (a asked, back string, err error) {
+func (d deed) read(ctx context.Context, s *Server, r *http.Request, v view) (a asked, back string, err error) {
 	if err := r.ParseForm(); err != nil {
+		return a, ".", err
+	}
+	if v.seen, err = s.confirmed(ctx, v.seen); err != nil {
 		return a, ".", err
 	}
 	a = asked{seen: v.seen, Form: r.Form}
@@ -84,7 +87,7 @@ func (s *Server) propose(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	v := s.view(r, "")
 	var p proposal
-	a, back, err := d.read(r, v)
+	a, back, err := d.read(ctx, s, r, v)
 	if err == nil {
 		p, err = d.propose(ctx, s, a)
 	}
@@ -110,7 +113,7 @@ func (s *Server) do(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), doTimeout)
 	defer cancel()
 	var said notice
-	a, back, err := d.read(r, s.view(r, ""))
+	a, back, err := d.read(ctx, s, r, s.view(r, ""))
 	if err == nil {
 		said.Text, err = d.do(ctx, s, a)
 	}
@@ -124,19 +127,22 @@ func (s *Server) do(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, s.gate.root+back+"?said="+strconv.Itoa(last), http.StatusSeeOther)
 }
 
-// askMaster asks a master. The coordinator is one, where a worker answers for the site.
+// askMaster asks a master. The client of a site finds one by itself, and does not follow what a worker says. Where the
+// page was opened on a worker, or for one, it asks the coordinator that this worker names.
 func askMaster[Asked, Answered any](
 	ctx context.Context, s *Server, now seen, e api.Endpoint[Asked, Answered], asked Asked,
 ) (answered Answered, err error) {
-	var master *api.Client
-	if id := now.Status.Coordinator; id != "" && !now.Status.Role.IsMaster() {
-		master, _ = s.reach(ctx, id)
+	client, err := s.machine(ctx, "")
+	if err != nil {
+		return answered, err
 	}
-	if master == nil {
-		if master, err = s.machine(ctx, ""); err != nil {
-			return answered, err
+	defer client.Close()
+	onWorker := client.Masters == nil && !now.Status.Role.IsMaster()
+	if onWorker && now.Status.Coordinator != "" {
+		if coordinator, err := s.reach(ctx, now.Status.Coordinator); err == nil {
+			defer coordinator.Close()
+			client = coordinator
 		}
 	}
-	defer master.Close()
-	return api.Ask(ctx, master, e, asked)
+	return api.Ask(ctx, client, e, asked)
 }

@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"strings"
@@ -162,4 +163,32 @@ func TestAButtonIsAboutAMachineAndNotAboutAName(t *testing.T) {
 		}
 	}
 	require.Positive(t, asked)
+}
+
+func TestChanges_IgnoreWhatFallbackWorkerReports(t *testing.T) {
+	hostile, honest := uitest.HalfWay(), uitest.HalfWay()
+	hostile.Change(func(s *uitest.Site) {
+		s.Status.Role, s.Status.Coordinator = roles.Worker, s.Nodes[4].ID
+		for i := range s.Rollout.Past {
+			s.Rollout.Past[i].Source = "oci:attacker.example/os"
+		}
+	})
+	workers, masters := hostile.Start(t), honest.Start(t)
+	b := open(t, func(ctx context.Context, id string) (*api.Client, error) {
+		client, err := workers(ctx, id)
+		if err == nil && id == "" {
+			client.Masters, err = masters(ctx, "")
+		}
+		return client, err
+	})
+
+	b.get("token")
+	b.ask(http.MethodPost, "do/start?digest=sha256:9be2")
+	require.Empty(t, hostile.Asked())
+	asked := strings.Join(honest.Asked(), "\n")
+	require.Contains(t, asked, `/v1/rollout {"do":"start"`)
+	require.NotContains(t, asked, "attacker.example")
+
+	hostile.Change(func(s *uitest.Site) { s.Text = "forged: true" })
+	require.NotContains(t, b.get("configuration/text").text(), "forged")
 }

@@ -37,6 +37,24 @@ func (s *Server) look(ctx context.Context) (now seen, err error) {
 		return now, err
 	}
 	defer member.Close()
+	return lookAt(ctx, member)
+}
+
+// confirmed returns the state on which a change may be based. What the page shows may come from a worker, which could
+// map a name to another node, or a version to its own image.
+func (s *Server) confirmed(ctx context.Context, shown seen) (seen, error) {
+	site, err := s.machine(ctx, "")
+	if err != nil {
+		return seen{}, err
+	}
+	defer site.Close()
+	if site.Masters == nil { // the user chose the node
+		return shown, nil
+	}
+	return lookAt(ctx, site.Masters)
+}
+
+func lookAt(ctx context.Context, member *api.Client) (now seen, err error) {
 	if now.Status, err = api.Ask(ctx, member, api.GetStatus, nil); err != nil {
 		return now, err
 	}
