@@ -73,13 +73,10 @@ func (v *view) paths() map[string]bool {
 	return all
 }
 
-// maxReached bounds those that a machine has to reach again with another configuration.
-const maxReached = 16
-
 // reached are members that have a path to this machine.
 func (v *view) reached() (all []string) {
 	for id, path := range v.paths() {
-		if path && len(all) < maxReached {
+		if path {
 			all = append(all, id)
 		}
 	}

@@ -113,7 +113,7 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 	if c.Fresh() || to.Need <= config.NeedsK3s && c.Down() {
 		err := c.Keeper.Prepare(to.RunsStages())
 		if err == nil {
-			err = c.begin(ctx, want, to, 0)
+			err = c.begin(ctx, s, want, to, 0)
 		}
 		return nil, err
 	}
@@ -156,7 +156,7 @@ func (c *Configuration) inTurn(
 	in := "this node takes " + want.name
 	done := turn.Begun && c.Keeper.Did(turn.Fence) // the coordinator ends it in a moment, and somebody else may go then
 	if turn.Begun && !done {
-		return nil, c.begin(ctx, want, to, turn.Fence)
+		return nil, c.begin(ctx, s, want, to, turn.Fence)
 	}
 	if done || turn.Image.Digest != want.of.ID() || c.Turns.AsksForK3s() {
 		c.Departure.leaving, c.Departure.prepared = time.Time{}, false // an earlier turn may have been taken back
@@ -177,7 +177,7 @@ func (c *Configuration) inTurn(
 	if !begun {
 		return nil, err
 	}
-	return nil, c.begin(ctx, want, to, turn.Fence)
+	return nil, c.begin(ctx, s, want, to, turn.Fence)
 }
 
 // first returns what a machine has that never took a configuration. One whose file is another than that of the others, when
@@ -265,7 +265,9 @@ func (c *Configuration) take(want wanted, to trial.Outcome) error {
 }
 
 // begin tries a text, and restarts what reads it.
-func (c *Configuration) begin(ctx context.Context, want wanted, to trial.Outcome, fence uint64) error {
+func (c *Configuration) begin(
+	ctx context.Context, s *site.Snapshot, want wanted, to trial.Outcome, fence uint64,
+) error {
 	deadline := agentDeadline
 	if to.Need > config.NeedsAgent {
 		took, _ := c.Keeper.Took() // 0 while that is not known
@@ -279,9 +281,14 @@ func (c *Configuration) begin(ctx context.Context, want wanted, to trial.Outcome
 	}
 	next := trial.Next{
 		Fence: fence, Machine: to.Need == config.NeedsMachine, Reconciles: to.Reconciles, Deadline: deadline,
-		Reached: c.Reached(),
 	}
-	next.Resolves = len(next.Reached) == 0 && c.Resolves(ctx)
+	for _, id := range c.Reached() {
+		next.Connected = true
+		if s.State.Roles[roles.NodeID(id)].IsMaster() {
+			next.Masters = append(next.Masters, id)
+		}
+	}
+	next.Resolves = !next.Connected && c.Resolves(ctx)
 	if err := c.Keeper.Begin(to.File, to.Text, to.Own, want.of, next); err != nil {
 		return err
 	}

@@ -72,7 +72,9 @@ func newConfigured(t *testing.T) *configured {
 			Objection: func(context.Context, *config.Config, bool) string { return "" },
 		},
 	}
-	b.site = &site.Snapshot{Self: "a", State: roles.State{Roles: map[roles.NodeID]roles.Role{"a": roles.Worker}}}
+	b.site = &site.Snapshot{Self: "a", State: roles.State{Roles: map[roles.NodeID]roles.Role{
+		"a": roles.Worker, "b": roles.Master,
+	}}}
 	b.start()
 	return b
 }
@@ -193,7 +195,7 @@ func TestAMachineGoesBackFromAConfigurationWithWhichItIsNotWell(t *testing.T) {
 		why  string
 	}{
 		{"it is ill", func(b *configured) { b.well = Ill }, "this node's state cannot be read: it has none"},
-		{"nobody hears it", func(b *configured) { b.others = nil }, "no other machine of the site was heard"},
+		{"nobody hears it", func(b *configured) { b.others = nil }, "no master was heard"},
 		{"no packet arrives", func(b *configured) { b.others["b"] = false }, "packets no longer reach b"},
 		{"a person's check fails", func(b *configured) { b.check = errors.New("the till is shut") }, "the node is healthy, and its own check fails: the till is shut"},
 	} {
@@ -218,6 +220,49 @@ func TestAMachineGoesBackFromAConfigurationWithWhichItIsNotWell(t *testing.T) {
 				b.decide(2, newText)
 				b.look()
 				require.NotEmpty(t, b.Configuration.Wish(), "but when somebody gives it again")
+			})
+		})
+	}
+}
+
+func TestConfigurationTrial_WorkerCannotForceRollback(t *testing.T) {
+	type paths = map[string]bool
+	onlyMaster := map[roles.NodeID]roles.Role{"a": roles.Master}
+	worker := map[roles.NodeID]roles.Role{"a": roles.Worker, "b": roles.Master}
+	oneOfMasters := map[roles.NodeID]roles.Role{"a": roles.MasterHA, "b": roles.MasterInit}
+	for name, c := range map[string]struct {
+		roles    map[roles.NodeID]roles.Role
+		after    paths // of the members that gossip sees; "b" is honest
+		rollback bool
+	}{
+		"worker, attacker drops packets":      {worker, paths{"b": true, "x0": false}, false},
+		"master, attacker drops packets":      {oneOfMasters, paths{"b": true, "x0": false}, false},
+		"only master, attacker drops packets": {onlyMaster, paths{"b": true, "x0": false}, false},
+		"only master, attacker leaves":        {onlyMaster, paths{"b": true}, false},
+		"worker without a path to the master": {worker, paths{"b": false, "x0": true}, true},
+		"worker that hears only workers":      {worker, paths{"x0": true}, true},
+		"only master without a path":          {onlyMaster, paths{"b": false, "x0": false}, true},
+		"only master that hears no node":      {onlyMaster, nil, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newConfigured(t)
+				b.site.State.Roles = c.roles
+				b.Reached = func() (all []string) {
+					for i := range 100 {
+						all = append(all, fmt.Sprint("x", i))
+					}
+					return append(all, "b")
+				}
+				b.decide(1, newText)
+				b.look()
+				time.Sleep(workersAsk)
+				b.look()
+				b.turns()
+				b.start()
+				b.others = c.after
+				b.judged(time.Hour)
+				require.Equal(t, c.rollback, b.text() == oldText)
 			})
 		})
 	}

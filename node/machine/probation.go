@@ -3,6 +3,8 @@ package machine
 import (
 	"context"
 	"log/slog"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/node/config/trial"
@@ -93,19 +95,31 @@ func (p *Probation) lacks(ctx context.Context, t trial.Trial) string {
 	if t.Resolves && !p.Resolves(ctx) {
 		return "names no longer resolve"
 	}
-	others := p.Others()
-	seen := 0
-	for _, id := range t.Reached {
-		path, sees := others[id]
-		if sees {
-			seen++
+	return lostConnectivity(t.Next, p.Others())
+}
+
+// lostConnectivity describes how this node is cut off since the trial began, or returns "". paths reports for each live
+// member whether packets reach it.
+//
+// Any token holder can run a worker and drop packets, so a single worker's path never counts against a configuration.
+// The masters are the reference. A node that reached none, such as the only master, needs a path to any one member.
+func lostConnectivity(before trial.Next, paths map[string]bool) string {
+	if len(before.Masters) == 0 {
+		if before.Connected && !slices.Contains(slices.Collect(maps.Values(paths)), true) {
+			return "packets no longer reach any other node"
 		}
-		if sees && !path {
+		return ""
+	}
+	heard := false
+	for _, id := range before.Masters {
+		path, alive := paths[id]
+		if alive && !path {
 			return "packets no longer reach " + id
 		}
+		heard = heard || alive
 	}
-	if len(t.Reached) > 0 && seen == 0 {
-		return "no other machine of the site was heard"
+	if !heard {
+		return "no master was heard"
 	}
 	return ""
 }

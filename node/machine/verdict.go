@@ -157,7 +157,7 @@ func (o Observation) blame(dead string) (Condition, string) {
 	switch {
 	case o.APIReachable:
 		return Ill, dead + " though an API server answers this node"
-	case o.OthersReady > 0:
+	case o.OthersReady > 0 && o.OthersServing > 0: // any token holder can run a worker that claims to be Ready
 		return Ill, dead + ": no API server answers this node, and other workers reach one"
 	}
 	return Excused, dead + ": no API server answers, and no other worker is known to reach one"

@@ -282,3 +282,14 @@ func TestNoVerdictComesBeforeItsTime(t *testing.T) {
 		require.NotEqual(t, api.VerdictBad, v)
 	})
 }
+
+func TestCondition_WorkerCannotBlameImageDuringAPIOutage(t *testing.T) {
+	outage := healthyWorker.with(func(o *Observation) {
+		o.Running, o.Kubelet, o.NodeReady, o.APIReachable = false, false, false, false
+		o.OthersServing, o.OthersReady = 0, 100
+	})
+	condition, _ := outage.Condition()
+	require.Equal(t, Excused, condition)
+	condition, _ = outage.with(func(o *Observation) { o.OthersServing = 1 }).Condition()
+	require.Equal(t, Ill, condition, "a master confirms that the API is up")
+}

@@ -92,13 +92,42 @@ func (r *Resolver) Lost(s *site.Snapshot) string {
 	own, _ := s.Facts(s.Self)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if !r.lost {
+		return ""
+	}
+	var masters, workers []site.Facts
 	for _, id := range s.Others {
-		if f, alive := s.Live(site.NodeID(id)); r.lost && alive && f.Resolves && shareLAN(own, f) {
-			return fmt.Sprintf("names do not resolve on this machine, as they did before, and do on %s: look at /etc/resolv.conf "+
-				"and at the name servers in it", f.Hostname)
+		f, alive := s.Live(site.NodeID(id))
+		switch {
+		case !alive || !shareLAN(own, f):
+		case s.State.Roles[site.NodeID(id)].IsMaster():
+			masters = append(masters, f)
+		default:
+			workers = append(workers, f)
 		}
 	}
-	return ""
+	hostname, resolves := resolvingPeer(masters, workers)
+	if !resolves {
+		return ""
+	}
+	return fmt.Sprintf("names do not resolve on this machine, as they did before, and do on %s: look at /etc/resolv.conf "+
+		"and at the name servers in it", hostname)
+}
+
+// resolvingPeer reports whether names resolve on a LAN with these other nodes, and names one of them. The result can
+// roll back an image or a configuration, and any token holder can run a worker. So workers count only on a LAN without
+// another master, and only if all of them agree.
+func resolvingPeer(masters, workers []site.Facts) (hostname string, resolves bool) {
+	for _, f := range masters {
+		if f.Resolves {
+			return f.Hostname, true
+		}
+	}
+	disputed := slices.ContainsFunc(workers, func(f site.Facts) bool { return !f.Resolves })
+	if len(masters) > 0 || len(workers) == 0 || disputed {
+		return "", false
+	}
+	return workers[0].Hostname, true
 }
 
 func shareLAN(a, b site.Facts) bool {

@@ -64,3 +64,20 @@ func TestOnlyMachinesOfTheSameLANTellWhetherNamesResolve(t *testing.T) {
 	require.False(t, shareLAN(own, at("192.168.2.3", "192.168.2.0/24")), "Docker's network is on every machine")
 	require.False(t, shareLAN(own, site.Facts{}))
 }
+
+func TestResolvingPeer_WorkerCannotOutvoteHonestNodes(t *testing.T) {
+	yes, no := site.Facts{Hostname: "yes", Resolves: true}, site.Facts{Hostname: "no"}
+	for name, c := range map[string]struct {
+		masters, workers []site.Facts
+		resolves         bool
+	}{
+		"a master resolves":          {[]site.Facts{no, yes}, []site.Facts{no}, true},
+		"workers contradict masters": {[]site.Facts{no}, []site.Facts{yes, yes}, false},
+		"no master, workers agree":   {nil, []site.Facts{yes, yes}, true},
+		"no master, workers differ":  {nil, []site.Facts{yes, yes, no}, false},
+		"alone on the LAN":           {nil, nil, false},
+	} {
+		_, resolves := resolvingPeer(c.masters, c.workers)
+		require.Equal(t, c.resolves, resolves, name)
+	}
+}

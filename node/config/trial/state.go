@@ -75,10 +75,11 @@ type Next struct {
 	Reconciles bool `json:"reconciles,omitempty"`
 	// Deadline is how long after a start the machine has to be well.
 	Deadline time.Duration `json:"deadline"`
-	// Reached are the members that had a path to this machine before. Resolves says, of a machine that is alone, that it
-	// could resolve names.
-	Reached  []string `json:"reached,omitempty"`
-	Resolves bool     `json:"resolves,omitempty"`
+	// Masters are the other masters that had a path to this machine before, and Connected says that any member had one.
+	// Resolves says, of a machine that is alone, that it could resolve names.
+	Masters   []string `json:"masters,omitempty"`
+	Connected bool     `json:"connected,omitempty"`
+	Resolves  bool     `json:"resolves,omitempty"`
 }
 
 // RunsStages tells whether stages of this machine run for it. Only a restart of the machine takes back what they do.
