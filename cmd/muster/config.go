@@ -134,8 +134,17 @@ func validateFile(c *cobra.Command, name string) error {
 			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine", warning)
 		}
 	}
+	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.OnMesh() {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, offMeshWarning)
+	}
 	return showOutcomes(c.OutOrStdout(), name+": valid", cfg)
 }
+
+// offMeshWarning is not one of the loader's warnings, because a running site cannot change the setting and would report
+// it forever. K3s signs a server certificate for any address that an agent names (its ServingKubeletCert).
+const offMeshWarning = "Kubernetes runs on the LAN, not over the VPN. A token holder on that LAN can impersonate " +
+	"a master and take over the cluster. Leave p2p.vpn.use and p2p.vpn.create on " +
+	"unless you trust every device on the LAN"
 
 // takeConfig is parseConfig for a command that gives the configuration to a machine. It says first what comes of it.
 func takeConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {

@@ -154,6 +154,19 @@ func TestATokenIsPrintedOnceAndChecked(t *testing.T) {
 	require.Equal(t, api.ExitUsage, muster(t, "", "token", "check").code)
 }
 
+func TestConfigValidate_WarnsWhenKubernetesIsOffTheMesh(t *testing.T) {
+	for settings, warns := range map[string]bool{
+		"":                                       false,
+		"p2p.vpn.use: false":                     true,
+		"p2p.vpn.create: false":                  true,
+		"p2p.vpn.use: false\nk3s.enabled: false": false,
+	} {
+		r := muster(t, "#cloud-config\np2p.network_token: "+newToken(t)+"\n"+settings+"\n", "config", "validate", "-")
+		require.Equal(t, api.ExitDone, r.code, r.complain)
+		require.Equal(t, warns, strings.Contains(r.complain, offMeshWarning), settings)
+	}
+}
+
 func TestConfigValidate(t *testing.T) {
 	good := "#cloud-config\np2p:\n  network_token: " + newToken(t) + "\n"
 	r := muster(t, good, "config", "validate", "-")

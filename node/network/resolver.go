@@ -110,8 +110,8 @@ func (r *Resolver) Lost(s *site.Snapshot) string {
 	if !resolves {
 		return ""
 	}
-	return fmt.Sprintf("names do not resolve on this machine, as they did before, and do on %s: look at /etc/resolv.conf "+
-		"and at the name servers in it", hostname)
+	return fmt.Sprintf("names do not resolve on this machine, as they did before, and do on %s: "+
+		"look at /etc/resolv.conf and at the name servers in it", hostname)
 }
 
 // resolvingPeer reports whether names resolve on a LAN with these other nodes, and names one of them. The result can
