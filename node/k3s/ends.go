@@ -89,8 +89,9 @@ func argsOf(role Role) string {
 var (
 	// k3sLine is how K3s logs, "time=… level=fatal msg=…".
 	k3sLine = regexp.MustCompile(`^time=(?:"[^"]*"|\S+) level=(\w+) msg=("(?:[^"\\]|\\.)*"|\S+)`)
-	// secret is a password in front of a datastore's host, or a token of K3s's.
-	secret = regexp.MustCompile(`\S*:\S*@|K10\w+::\S*`)
+	// secret is a password in front of a datastore's host, a token of K3s's, or the value in NAME=VALUE if the name
+	// suggests a secret.
+	secret = regexp.MustCompile(`\S*:\S*@|K10\w+::\S*|(?i:[\w-]*(passw|secret|token|key)[\w-]*)=\S*`)
 )
 
 // lastWords are those with which K3s last said why it ends.

@@ -51,6 +51,11 @@ I1222 10:00:05 what Kubernetes says`: `kubelet exited: invalid argument "many" f
 	}
 }
 
+func TestLastWords_OmitsSecretValues(t *testing.T) {
+	log := `time=now level=fatal msg="postgres://db/k3s?password=S3cret with --etcd-s3-secret-key=S3cret"`
+	require.Equal(t, "postgres://db/k3s?… with …", lastWords(log))
+}
+
 func TestSystemdKnowsHowOftenAndWhyK3sEnded(t *testing.T) {
 	s, f := newSystemd(t)
 	f.unit["MainPID"], f.unit["NRestarts"] = "7", "3"
