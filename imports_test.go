@@ -119,7 +119,7 @@ var mayImport = map[string][]string{
 		"node/api", "node/site", "node/site/sitetest", "node/cluster", "node/network", "roles", "roles/planner",
 		"upgrade/rollout/plan", "p2p/ledger", "p2p/ledger/decisions", "p2p/ledger/generations", "node/k3s", "node/k3s/release",
 		"node/k3s/snapshot",
-		"p2p/identity/identitytest", // its tests
+		"p2p/identity", "p2p/identity/identitytest", // its tests
 	},
 	"node/target": {
 		"node/api", "node/site", "node/site/sitetest", "node/k3s/kubeapi", "node/k3s/kubeapi/kubeapitest", "roles", "p2p/facts",

@@ -69,6 +69,7 @@ func (v *view) status() api.Status {
 	ls := l.Status()
 	if now, err := m.watch.Now(); err == nil {
 		s.MayFail, s.Masters = now.MayFail(ls), len(now.State.Holders())
+		s.Warnings = append(s.Warnings, api.Said(cluster.LostMasterSettings(now, v.config))...)
 	}
 	s.DiskOpens, s.DiskAdvice = m.neighbours.Opens(), m.neighbours.Advice()
 	if v.image.IsPlain() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed

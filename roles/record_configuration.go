@@ -11,15 +11,15 @@ import (
 const KeyConfiguration = "configuration"
 
 // Configuration names the two revisions of the site's configuration that the ledger holds, as a machine's disk holds two
-// images. Their texts are secrets ([SecretConfiguration]).
+// images. Their texts are secrets ([SecretConfiguration], [SecretMasterConfiguration]).
 type Configuration struct {
 	Slots map[string]Revision `json:"slots"` // by the letters of [ConfigurationSlots]
 	// Target is the slot whose revision every machine takes. Proved is the one that all have taken and stayed with, "" before
 	// there is one.
 	Target string `json:"target"`
 	Proved string `json:"proved,omitempty"`
-	// Former is the digest of what the machines had before the first revision. A machine with another file had its reasons,
-	// and keeps it.
+	// Former is the digest of the worker part of what the machines had before the first revision. A machine with another
+	// file had its reasons, and keeps it.
 	Former string `json:"former,omitempty"`
 	// First is the machine that tries the target before all others, "" for any.
 	First NodeID `json:"first,omitempty"`
@@ -32,7 +32,7 @@ var ConfigurationSlots = [2]string{"a", "b"}
 type Revision struct {
 	// Number counts the site's revisions. A text that is given again is another revision: somebody wants it tried again.
 	Number uint64    `json:"number"`
-	Digest string    `json:"digest"` // SHA-256 of the text, in hexadecimal digits
+	Digest string    `json:"digest"` // SHA-256 of the text's worker part, in hexadecimal digits
 	By     string    `json:"by"`
 	At     time.Time `json:"at"` // on the wall, for people
 }

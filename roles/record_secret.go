@@ -27,7 +27,9 @@ const (
 	SecretSnapshotKey  = "snapshot-key"  // to masters and admins: it opens copies of the cluster's datastore
 	SecretNetworkToken = "network-token" // to every member, once the first was replaced
 
-	SecretConfiguration = "configuration-" // and the name of a slot: to every member
+	// These two are followed by the name of a slot.
+	SecretConfiguration       = "configuration-"        // the worker part of the text, to every member
+	SecretMasterConfiguration = "master-configuration-" // the full text if it has more, to masters
 )
 
 // SecretKey is where a secret lies.
@@ -39,6 +41,7 @@ func checkSecret(c change[Sealed]) error {
 	name, _, _ := strings.Cut(strings.TrimPrefix(c.key, PrefixSecret), "/") // the rest numbers parts
 	mastersOnly := slices.Contains([]string{
 		SecretServerToken, SecretKubeconfig, SecretBallots, SecretWitness, SecretSnapshotKey,
+		SecretMasterConfiguration + ConfigurationSlots[0], SecretMasterConfiguration + ConfigurationSlots[1],
 	}, name)
 	if !mastersOnly && name != SecretAgentToken && name != SecretNetworkToken &&
 		name != SecretConfiguration+ConfigurationSlots[0] && name != SecretConfiguration+ConfigurationSlots[1] {

@@ -97,7 +97,7 @@ func showMerged(c *cobra.Command, files []string) error {
 // checkSiteConfig finds mistakes in what all machines of a site are to get. The site looks for them, too, and does not know
 // what the file is called.
 func checkSiteConfig(name string, text []byte) error {
-	if _, err := config.CheckSite(name, text); err != nil {
+	if _, err := config.CheckNode(name, text); err != nil {
 		return invalid(err)
 	}
 	cfg, _, err := config.Parse(name, text, nil)
@@ -128,6 +128,9 @@ func validateFile(c *cobra.Command, name string) error {
 	cfg, err := parseConfig(c, name, data)
 	if err != nil {
 		return err
+	}
+	for _, warning := range cfg.PasswordWarnings() {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, warning)
 	}
 	if here, err := ask(c, api.GetStatus, nil); err == nil && here.Site != "" { // else this machine is in no site
 		if warning := node.Renamed(cfg.Hostname, here.ID, here.Hostname); warning != "" {

@@ -86,7 +86,7 @@ origin of every value, and without secrets. With --config, config_url is not fet
 
 With --site NAME, or with --given, print the file of the site as somebody gave it, to change it
 and apply it again. It holds the site's secrets, but for the token. With --node as well, print
-the file of that machine.`,
+the file of that machine. A worker prints the file without the settings that only masters need.`,
 		Example: `  muster --site berlin config show > site.yaml
   muster --site berlin --node kiosk-7 config show > kiosk-7.yaml`,
 	})
@@ -118,7 +118,7 @@ the file of that machine.`,
 }
 
 func newConfigApplyCommand() *cobra.Command {
-	var first, signature string
+	var first, signature, workerSignature string
 	c := changesConfig(&cobra.Command{
 		Use: "apply FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cloudConfigs,
 		Short: "Give the site another configuration",
@@ -133,12 +133,15 @@ hand.
 What belongs to one machine, as its name, its role and its disk, stays there, and so does the
 token. With --node the file may have the name and the role of that machine.
 
+Workers get the file without the settings that only masters need. With --node the machine gets
+the whole file, whatever its role.
+
 Exit code 0: every machine has it, or says why not. 1: a machine went back, and the site stays as
 it was. 2: the file is wrong. 3: the command was interrupted, or nobody answers any more; the site
 goes on. 4: it was refused, or not confirmed.`,
 		Example: `  muster --site berlin config apply site.yaml --dry-run
   muster --site berlin config apply site.yaml --first kiosk-7
-  muster --site berlin --node kiosk-7 config apply site.yaml
+  muster --site berlin --node kiosk-7 config apply kiosk-7.yaml
   muster --site berlin config apply --yes site.yaml          # in a pipeline`,
 	}, func(c *cobra.Command, args []string) (api.ConfigurationRequest, error) {
 		if _, node := whoIsMeant(c); node != "" && first != "" {
@@ -148,11 +151,19 @@ goes on. 4: it was refused, or not confirmed.`,
 		if err != nil {
 			return api.ConfigurationRequest{}, err
 		}
-		signed, err := readSignature(c, args[0], signature)
-		return api.ConfigurationRequest{Do: api.ConfigurationApply, Text: text, Signature: signed, First: first}, err
+		signed, err := readSignature(c, args[0], ".sig", signature)
+		if err != nil {
+			return api.ConfigurationRequest{}, err
+		}
+		workerSigned, err := readSignature(c, args[0], ".worker.sig", workerSignature)
+		return api.ConfigurationRequest{
+			Do: api.ConfigurationApply, Text: text, Signature: signed, WorkerSignature: workerSigned, First: first,
+		}, err
 	})
 	c.Flags().StringVar(&first, "first", "", "the `MACHINE` that tries it before all others (default: a worker)")
 	c.Flags().StringVar(&signature, "signature", "", "what `cosign sign-blob` made of FILE (default: FILE.sig, if it is there)")
+	c.Flags().StringVar(&workerSignature, "worker-signature", "",
+		"`FILE` with the signature of the worker part (default: FILE.worker.sig, if it is there)")
 	complete(c, "first", func(c *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return completeNodes(c, nil, typed)
 	})
@@ -183,13 +194,13 @@ func readSiteConfig(c *cobra.Command, name string) (string, error) {
 }
 
 // readSignature returns the signature of a configuration, "" if there is none.
-func readSignature(c *cobra.Command, of, name string) (string, error) {
+func readSignature(c *cobra.Command, of, suffix, name string) (string, error) {
 	asked := name != ""
 	if !asked {
 		if of == "-" {
 			return "", nil
 		}
-		name = of + ".sig"
+		name = of + suffix
 	}
 	text, err := readInput(c, name, api.MaxRequest)
 	if errors.Is(err, fs.ErrNotExist) && !asked {

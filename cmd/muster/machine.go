@@ -18,7 +18,7 @@ func init() {
 			newLabInitCommand, newVPNDeviceCommand, newThirdMemberCommand, newImageCommand, newStagesCommand, newHealthCommand, newRetryCommand,
 			newBackgroundCommand, newFeaturesCommand, newWithdrawCommand, newDiskCommand,
 		},
-		"config":  {newConfigValidateCommand, newConfigSchemaCommand},
+		"config":  {newConfigValidateCommand, newConfigSchemaCommand, newConfigWorkerPartCommand},
 		"rollout": {newRolloutStageCommand, newRolloutPublishedCommand, newRolloutStickCommand},
 		"site":    {newSiteOpenCommand, newSiteCloseCommand},
 	}

@@ -36,8 +36,9 @@ func newSiteOpenCommand() *cobra.Command {
 get the image that runs here, if it has proved good, and join this site. No laptop and no
 registry are needed, only the DHCP server that is there.
 
-A new machine gets what this one has in /oem, but for its name, its role and its disk. What
-is sent is shown first, and nothing is sent before you say so; --yes does not ask.
+A new machine gets what this one has in /oem, but for its name, its role and its disk. Of a
+configuration that the site has applied, it gets only the worker part. What is sent is shown
+first, and nothing is sent before you say so; --yes does not ask.
 
 At most --max machines are let in, and nobody after --for. What happens to each is printed
 here, in the journal (` + "`journalctl -t muster-open`" + `) and on every console of this machine.

@@ -145,6 +145,29 @@ func TestLongEveryMachineComesToTheConfigurationOfItsSite(t *testing.T) {
 	require.Equal(t, same("worker", 1), s.settings("role", off))
 }
 
+// A worker never sees the masters' K3s secrets, and starts its server with them once it is promoted.
+func TestLongMasterSettings_ReachWorkerOnlyAfterPromotion(t *testing.T) {
+	t.Parallel()
+	const secret = "S3-SECRET-FOR-MASTERS"
+	config := newConfig(t)
+	config.Masters, config.MinimumNodes = 2, 4
+	s := site(t, 4, config)
+	s.waitReady(readyTime)
+	s.waitKubeReady(readyTime)
+	masters, worker := s.masters(), s.byRole()["worker"][0]
+	s.formed(readyTime, masters[0])
+
+	config.K3s = map[string]any{"args": []string{"--etcd-s3-secret-key=" + secret, "--node-label=edge.test/color=green"}}
+	said, err := s.configureSite(masters[0], config.yaml(t))
+	require.NoError(t, err, said)
+	require.Contains(t, s.run(masters[0], "muster", "config", "show", "--given"), secret)
+	require.NotContains(t, s.run(worker, "muster", "config", "show", "--given"), secret)
+	require.Empty(t, s.run(worker, "/bin/sh", "-c", "grep -rls "+secret+" /oem /etc/muster /usr/local/.muster || true"))
+
+	s.run(masters[0], "muster", "node", "replace", s.standings()[masters[1]].Hostname, "--yes")
+	s.have("green", worker)
+}
+
 // feed runs a command that reads a text.
 func (s *testSite) feed(on, text string, command ...string) {
 	s.t.Helper()

@@ -61,12 +61,14 @@ type ConfigurationMachine struct {
 
 // ConfigurationText is the site's part of the configuration, as a person gave it, without what belongs to one machine.
 type ConfigurationText struct {
+	// Text is only the worker part if a worker answers.
 	Text string `json:"text"`
 	// ID is that of its revision; "" while the site has none, and this is the file of the machine that was asked.
 	ID string `json:"id,omitempty"`
 	// Here is what the machine that was asked has in its place. It may have the name and the role of that machine.
 	Here string `json:"here,omitempty"`
-	// Proved is the last text that all machines have taken and stayed with: new machines get that. "" before there is one.
+	// Proved is the worker part of the last text that all machines have taken and stayed with: new machines get that.
+	// "" before there is one.
 	Proved string `json:"proved,omitempty"`
 }
 
@@ -85,6 +87,9 @@ type ConfigurationRequest struct {
 	Text string `json:"text,omitempty"`
 	// Signature is what `cosign sign-blob` made of the text; machines with a cosign-key take no text without.
 	Signature string `json:"signature,omitempty"`
+	// WorkerSignature is the signature of what `muster config worker-part` prints. A signed text with settings that
+	// only masters may read needs it, because workers never see the text that Signature covers.
+	WorkerSignature string `json:"worker_signature,omitempty"`
 	// First is the name or ID of the machine that tries it before all others.
 	First string `json:"first,omitempty"`
 	// DryRun changes nothing, and says what would change.

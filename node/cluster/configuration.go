@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/muster-edge/muster/node/config/trial"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -52,13 +51,4 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 			"every machine that lives has it")
 	}
 	return nil, err
-}
-
-// Configuration returns the text of a slot, the zero value while this node cannot read it.
-func (k *Secrets) Configuration(view decisions.View, slot string) (g trial.Given, err error) {
-	packed, err := k.Open(view, roles.SecretConfiguration+slot)
-	if err != nil || packed == "" {
-		return g, err
-	}
-	return trial.Unpack([]byte(packed))
 }

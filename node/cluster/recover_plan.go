@@ -360,6 +360,7 @@ func (in RecoveryInput) loses(p api.RecoveryPlan) []string {
 				in.Name(id), f.Address))
 		}
 	}
+	all = append(all, unreadableMasterSettings(in.From.View(), in.Self)...)
 	slices.Sort(all[1:])
 	return all
 }

@@ -35,7 +35,8 @@ type Secrets struct {
 
 // Run seals anew what somebody lacks, on the coordinator.
 func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if err := k.keepWitnessLine(ctx, s); err != nil || s.Office.IsZero() {
+	err := errors.Join(k.keepWitnessLine(ctx, s), k.sealMasterConfigurations(ctx, s))
+	if err != nil || s.Office.IsZero() {
 		return nil, err
 	}
 	for _, name := range []string{

@@ -69,7 +69,14 @@ func showURL(text string) string {
 // datastoreSchemes are those of kine, K3s's adapter, and etcd's own.
 var datastoreSchemes = []string{"postgres", "postgresql", "mysql", "sqlite", "nats", "http", "https"}
 
+// atInQuery finds an "@" in the query of an endpoint. It would be taken for the end of the credentials, and the rest of
+// the query, which may be a password, would be published as the datastore's location.
+var atInQuery = regexp.MustCompile(`\?[\w.-]+=.*@`)
+
 func checkDatastore(text string) string {
+	if atInQuery.MatchString(text) {
+		return "has an @ in its query: write it as %40"
+	}
 	scheme, rest, found := strings.Cut(text, "://")
 	if found && rest != "" {
 		for _, known := range datastoreSchemes {

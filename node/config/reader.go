@@ -3,7 +3,6 @@ package config
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
@@ -106,9 +105,7 @@ func policySays(setting string) string {
 
 // datastoreOf is where an external datastore is, without who asks it and how.
 func datastoreOf(c *Config) string {
-	where, _, _ := strings.Cut(c.P2P.Auto.HA.ExternalDB.Reveal(), "?")
-	scheme, rest, _ := strings.Cut(where, "://")
-	return scheme + "://" + rest[strings.LastIndexByte(rest, '@')+1:]
+	return datastoreLocation(c.P2P.Auto.HA.ExternalDB.Reveal())
 }
 
 // clusterNetworks are flags that a cluster is initialised with. All other shared ones can change where one master has

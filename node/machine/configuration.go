@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -24,7 +25,7 @@ import (
 type Configuration struct {
 	Keeper *trial.Keeper
 	Reader *trial.Reader
-	// Open returns the text of a slot, as far as it is sealed to this machine.
+	// Open returns the text of a slot for this machine's role, the zero value while that is not sealed to it.
 	Open func(s *site.Snapshot, slot string) (trial.Given, error)
 	// Fresh tells that Kubernetes never ran here: nobody misses this machine, and it needs no turn.
 	Fresh func() bool
@@ -49,6 +50,8 @@ type Configuration struct {
 	outcome  trial.Outcome
 	problem  error
 	began    time.Time // when this process began a trial, and told somebody to restart
+	// installed is the file of a machine that never took a configuration. Its Name takes a YAML parse.
+	installed trial.Text
 
 	mu   sync.Mutex
 	said site.ConfigurationFacts
@@ -99,9 +102,6 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	if want.of.Alone && to.Text != nil { // who gave it waits for what the machine keeps of it
-		want.of.Digest = trial.Digest(to.Text)
-	}
 	if err != nil {
 		c.Event("configuration", "this machine does not take "+want.name, err.Error())
 		return nil, errors.Join(c.Keeper.Refuse(want.of, harmless.Line(err.Error())), c.forget(want))
@@ -136,7 +136,10 @@ const takesFirst = time.Minute
 // the present one first. One that cannot have it goes on.
 func (c *Configuration) Precedes(s *site.Snapshot) string {
 	revision := s.Configuration.Slots[s.Configuration.Proved]
-	if revision.Number == 0 || time.Since(c.Departure.Since) >= takesFirst || !c.Fresh() {
+	if revision.Number == 0 || !c.Fresh() {
+		return ""
+	}
+	if time.Since(c.Departure.Since) >= takesFirst && !c.awaitsMasterSettings(s) {
 		return ""
 	}
 	state, err := c.Keeper.Read()
@@ -144,6 +147,16 @@ func (c *Configuration) Precedes(s *site.Snapshot) string {
 		return ""
 	}
 	return fmt.Sprintf("K3s does not start on this node yet: it takes configuration %d of its site first", revision.Number)
+}
+
+// awaitsMasterSettings reports whether a newcomer waits without a time limit. A K3s server must not start without the
+// masters' settings, which are sealed to a node only after it has become a master.
+func (c *Configuration) awaitsMasterSettings(s *site.Snapshot) bool {
+	if !s.State.Roles[s.Self].IsMaster() {
+		return false
+	}
+	_, _, err := c.Reader.Site() // without a file to replace it can take no configuration
+	return err == nil
 }
 
 // workersAsk is for how long masters leave the first turn to workers: the site does without one of these more easily.
@@ -187,9 +200,17 @@ func (c *Configuration) first(s *site.Snapshot) (trial.Text, error) {
 	if err != nil {
 		return trial.Text{}, err
 	}
-	now := trial.Text{Digest: trial.Digest(text)}
-	if former := s.Configuration.Former; former != "" && former != now.Digest && !c.Fresh() {
-		now.Alone = true
+	if digest := trial.Digest(text); digest != c.installed.Digest {
+		name, err := trial.PublicDigest(text)
+		if err != nil {
+			return trial.Text{}, err
+		}
+		c.installed = trial.Text{Digest: digest, Name: name}
+	}
+	now := c.installed
+	former := s.Configuration.Former
+	if former != "" && !c.Fresh() && (former != now.Name || c.hasOwnMasterSettings(s, text)) {
+		now = trial.Text{Digest: now.Digest, Alone: true}
 		present, err := os.ReadFile(file)
 		if err == nil {
 			err = c.Keeper.Keep(file, present)
@@ -199,6 +220,23 @@ func (c *Configuration) first(s *site.Snapshot) (trial.Text, error) {
 	return now, nil
 }
 
+// hasOwnMasterSettings reports whether a master's file differs from the one that the site had before its first
+// configuration. The published digest covers only the worker part, so a master compares the full text, which is
+// revision 1 for as long as a slot holds it.
+func (c *Configuration) hasOwnMasterSettings(s *site.Snapshot, text []byte) bool {
+	if !s.State.Roles[s.Self].IsMaster() {
+		return false
+	}
+	for slot, revision := range s.Configuration.Slots {
+		if revision.Number == 1 {
+			installed, err := c.Open(s, slot)
+			isFull := err == nil && installed.Text != nil && !config.IsWorkerPart(installed.Text)
+			return isFull && !bytes.Equal(installed.Text, text)
+		}
+	}
+	return false
+}
+
 // wanted returns what this machine is to take next, false if nothing.
 func (c *Configuration) wanted(s *site.Snapshot, state trial.State, now trial.Text) (want wanted, wants bool, err error) {
 	asked, has, err := c.Keeper.Asked()
@@ -206,7 +244,7 @@ func (c *Configuration) wanted(s *site.Snapshot, state trial.State, now trial.Te
 		return want, false, err
 	}
 	if has {
-		of := trial.Text{Digest: trial.Digest(asked.Text), Alone: true}
+		of := trial.Text{Digest: trial.Digest(asked.Text), Alone: true, Name: asked.Name}
 		return wanted{asked, of, "the configuration that it was given alone"}, true, nil
 	}
 	slot := s.Configuration.Target
@@ -221,8 +259,8 @@ func (c *Configuration) wanted(s *site.Snapshot, state trial.State, now trial.Te
 	if err != nil {
 		return want, false, err
 	}
-	if given.Text == nil || trial.Digest(given.Text) != revision.Digest {
-		return want, false, nil // it is sealed to this machine in a moment, or another one is on its way
+	if given.Text == nil { // a slot's texts are written in the same transaction as its revision
+		return want, false, nil // it is sealed to this machine in a moment
 	}
 	want = wanted{given, trial.Text{Revision: revision.ID()}, fmt.Sprintf("configuration %d of its site", revision.Number)}
 	return want, true, nil
@@ -237,7 +275,7 @@ func isDone(revision roles.Revision, state trial.State, now trial.Text) bool {
 // compare finds out what comes of a text here. It reads all of this machine's configuration, so it does so once for each.
 func (c *Configuration) compare(ctx context.Context, s *site.Snapshot, want wanted) (trial.Outcome, error) {
 	role := s.State.Roles[s.Self]
-	if about := want.of.ID() + string(role); about != c.compared {
+	if about := want.of.ID() + want.of.Digest + string(role); about != c.compared {
 		to, err := c.Reader.Compare(ctx, want.Given, role.IsMaster())
 		if ctx.Err() != nil {
 			return to, ctx.Err()

@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -117,11 +118,11 @@ func (o *Commands) ConfigurationText(context.Context, api.None) (said api.Config
 		said.Text = string(site)
 		return said, err
 	}
-	if said.Text, err = o.sharedText(s, s.Configuration.Target); err != nil {
+	if said.Text, err = o.sharedText(s, s.Configuration.Target, s.State.Roles[s.Self].IsMaster()); err != nil {
 		return said, err
 	}
 	if proved := s.Configuration.Proved; proved != "" {
-		if said.Proved, err = o.sharedText(s, proved); err != nil {
+		if said.Proved, err = o.sharedText(s, proved, false); err != nil {
 			return said, err
 		}
 	}
@@ -129,16 +130,22 @@ func (o *Commands) ConfigurationText(context.Context, api.None) (said api.Config
 }
 
 // sharedText is the text of a slot, without what belongs to one machine: who signed a text may have signed that, too.
-func (o *Commands) sharedText(s *site.Snapshot, slot string) (string, error) {
-	given, err := o.Secrets.Configuration(s.View, slot)
+func (o *Commands) sharedText(s *site.Snapshot, slot string, full bool) (string, error) {
+	given, err := o.openSlot(s, slot, full)
 	if err != nil {
 		return "", err
 	}
-	if given.Text == nil {
-		return "", errors.New("the site's configuration is not sealed to this machine yet: try again in a moment")
-	}
 	text, _, _, err := config.Own("the site's configuration", given.Text)
 	return string(text), err
+}
+
+// openSlot returns the full text of a slot or its worker part, and an error while this node cannot read it.
+func (o *Commands) openSlot(s *site.Snapshot, slot string, full bool) (trial.Given, error) {
+	given, err := o.Secrets.Configuration(s.View, slot, full)
+	if err == nil && given.Text == nil {
+		err = errors.New("the site's configuration is not sealed to this machine yet: try again in a moment")
+	}
+	return given, err
 }
 
 // ChangeConfiguration gives the site, or this machine alone, another configuration, or says what would come of it.
@@ -201,8 +208,12 @@ func (o *Commands) nextRevision(
 		if now.Slots[next.Target].Number == 0 {
 			return next, given, noted, fmt.Errorf("%w: there is no configuration before this one", api.ErrRefused)
 		}
-		if given, err = o.Secrets.Configuration(s.View, next.Target); err != nil {
+		if given, err = o.openSlot(s, next.Target, true); err != nil {
 			return next, given, noted, err
+		}
+		if config.IsWorkerPart(given.Text) {
+			return next, given, noted, fmt.Errorf("%w: the masters' settings of the previous configuration were sealed "+
+				"to masters that are lost. Run `muster config apply` with your copy of that file", api.ErrRefused)
 		}
 	default:
 		return next, given, noted, api.Misused(fmt.Errorf("%q is nothing that a site's configuration can do", asked.Do))
@@ -218,9 +229,13 @@ func (o *Commands) nextRevision(
 			return next, given, noted, fmt.Errorf("%w: %s keeps a configuration of its own, and tries none", api.ErrRefused, asked.First)
 		}
 	}
+	digest, err := trial.PublicDigest(given.Text)
+	if err != nil {
+		return next, given, noted, misused(err)
+	}
 	by := api.CallerOf(ctx).Name
 	next.Slots[next.Target] = roles.Revision{
-		Number: number, Digest: trial.Digest(given.Text), By: cmp.Or(by, "root"), At: time.Now().UTC().Truncate(time.Second),
+		Number: number, Digest: digest, By: cmp.Or(by, "root"), At: time.Now().UTC().Truncate(time.Second),
 	}
 	return next, given, noted, nil
 }
@@ -250,9 +265,16 @@ func (o *Commands) planConfiguration(
 			}
 		}
 	}
+	workersNeed, err := o.planWorkerPart(s, before, given)
+	if err != nil {
+		return made, misused(err)
+	}
 	mine, _ := s.Facts(s.Self)
 	for _, row := range configurationOf(s).Machines {
 		need := outcomes[row.Role.IsMaster()].Need
+		if !row.Role.IsMaster() {
+			need = max(need, workersNeed)
+		}
 		f, _ := s.Facts(roles.NodeID(row.ID))
 		if need == config.NeedsMachine && f.Slot == "" {
 			need = config.NeedsNothing // it keeps its own system, which runs no stages
@@ -269,6 +291,28 @@ func (o *Commands) planConfiguration(
 	return made, nil
 }
 
+// planWorkerPart checks the signature that workers verify. It returns what they restart because k3s.from_site appears
+// in their file or disappears from it. before is the text that the site has now.
+func (o *Commands) planWorkerPart(s *site.Snapshot, before string, given trial.Given) (config.Need, error) {
+	part, removed, err := given.WorkerPart()
+	if err != nil {
+		return config.NeedsNothing, err
+	}
+	if removed && given.Signature != "" {
+		if err := o.Reader.Accepts(part); err != nil {
+			return config.NeedsNothing, fmt.Errorf("workers get this file without the masters' settings, and that part "+
+				"has no valid signature. Sign the output of `muster config worker-part FILE` and save the signature as "+
+				"FILE.worker.sig. Cause: %w", err)
+		}
+	}
+	partBefore, _, err := trial.Given{Text: []byte(before)}.WorkerPart()
+	removedBefore := s.Configuration.Target != "" && config.IsWorkerPart(partBefore.Text)
+	if removed != removedBefore {
+		return config.NeedsAgent, err
+	}
+	return config.NeedsNothing, err
+}
+
 // textOfMachines is what the machines of the site have. After a halt that is not the text which one of them refused.
 func (o *Commands) textOfMachines(s *site.Snapshot) (string, error) {
 	if s.Configuration.Target == "" {
@@ -276,9 +320,9 @@ func (o *Commands) textOfMachines(s *site.Snapshot) (string, error) {
 		return string(here), err
 	}
 	if halted(s) {
-		return o.sharedText(s, s.Configuration.Other())
+		return o.sharedText(s, s.Configuration.Other(), true)
 	}
-	return o.sharedText(s, s.Configuration.Target)
+	return o.sharedText(s, s.Configuration.Target, true)
 }
 
 // decideConfiguration writes the record and the text at once. With the first configuration of a site its machines' former
@@ -288,12 +332,9 @@ func (o *Commands) decideConfiguration(ctx context.Context, s *site.Snapshot, ne
 	if err != nil {
 		return err
 	}
-	txn, to := decisions.Txn{}, cluster.TokenRecipients(s.View)
-	add := func(slot string, g trial.Given) error {
-		packed, err := g.Pack()
-		if err == nil {
-			txn, err = cluster.AddSecret(s.View, txn, roles.SecretConfiguration+slot, packed, to)
-		}
+	txn := decisions.Txn{}
+	add := func(slot string, g trial.Given) (err error) {
+		txn, err = cluster.AddConfiguration(s.View, txn, slot, g)
 		return err
 	}
 	if len(record.Value.Slots) == 0 {
@@ -302,7 +343,9 @@ func (o *Commands) decideConfiguration(ctx context.Context, s *site.Snapshot, ne
 			return err
 		}
 		wanted := next.Wanted()
-		next.Former = trial.Digest(former)
+		if next.Former, err = trial.PublicDigest(former); err != nil {
+			return err
+		}
 		next.Slots[next.Other()] = roles.Revision{Number: wanted.Number, Digest: next.Former, By: "the installation", At: wanted.At}
 		wanted.Number++
 		next.Slots[next.Target] = wanted
@@ -352,7 +395,7 @@ func (o *Commands) configureHere(ctx context.Context, asked api.ConfigurationReq
 	default:
 		return made, api.Misused(fmt.Errorf("%q is nothing that a machine's configuration can do", asked.Do))
 	}
-	given.Alone = true
+	given.Alone, given.Name = true, rand.Text()
 	here, err := o.Reader.Here()
 	if err != nil {
 		return made, err
@@ -374,7 +417,7 @@ func (o *Commands) configureHere(ctx context.Context, asked api.ConfigurationReq
 	if asked.DryRun || made.Difference == "" {
 		return made, nil
 	}
-	made.ID = trial.Text{Digest: trial.Digest(to.Text), Alone: true}.ID()
+	made.ID = trial.Text{Name: given.Name, Alone: true}.ID()
 	defer o.Changed()
 	return made, o.Keeper.Ask(given)
 }
@@ -382,8 +425,14 @@ func (o *Commands) configureHere(ctx context.Context, asked api.ConfigurationReq
 // givenBy returns the text of a request, and what is to be said of it. The keys that belong to one machine are dropped here,
 // for a token has no place in the ledger, unless somebody has signed them too.
 func givenBy(asked api.ConfigurationRequest) (given trial.Given, noted api.ConfigurationPlan, err error) {
-	given = trial.Given{Text: []byte(asked.Text), Signature: asked.Signature, Alone: asked.Here}
-	warnings, err := config.CheckSite("the configuration", given.Text)
+	given = trial.Given{
+		Text: []byte(asked.Text), Signature: asked.Signature, WorkerSignature: asked.WorkerSignature, Alone: asked.Here,
+	}
+	check := config.CheckSite
+	if asked.Here {
+		check = config.CheckNode
+	}
+	warnings, err := check("the configuration", given.Text)
 	if err != nil {
 		return given, noted, misused(err)
 	}

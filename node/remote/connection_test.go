@@ -72,3 +72,27 @@ func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
 		})
 	}
 }
+
+// A worker answers for the site while no master does.
+func TestWays_NeverSendsSiteConfigurationToWorker(t *testing.T) {
+	for name, master := range map[string]bool{"worker": false, "master": true} {
+		t.Run(name, func(t *testing.T) {
+			member := machine(t, berlin())
+			member.Master = master
+			known := berlin()
+			known.Members = []api.SiteMember{member}
+			l := Laptop{t.TempDir()}
+			require.NoError(t, l.Keep(known))
+			ways := l.Ways("berlin")
+			defer ways.Close()
+
+			request := api.ConfigurationRequest{Do: api.ConfigurationApply, Text: "secret", DryRun: true}
+			_, err := api.Ask(t.Context(), ways.Client(""), api.ChangeConfig, request)
+			if master {
+				require.NoError(t, err)
+			} else {
+				require.ErrorIs(t, err, api.ErrNoAgent)
+			}
+		})
+	}
+}

@@ -14,7 +14,7 @@ import (
 // draft is a configuration that somebody has written here and not given to the site yet. It is kept so that nobody writes
 // it twice, whatever the site says to it.
 type draft struct {
-	Text, Signature, First string
+	Text, Signature, WorkerSignature, First string
 	// Over is the ID of the site's revision that somebody had before them when they began, "" for none.
 	Over string
 }
@@ -59,6 +59,7 @@ func readDraft(r *http.Request) (draft, error) {
 	written := draft{
 		Text:      strings.ReplaceAll(r.FormValue("text"), "\r\n", "\n"), // as all browsers send lines
 		Signature: strings.TrimSpace(r.FormValue("signature")), First: r.FormValue("first"), Over: r.FormValue("over"),
+		WorkerSignature: strings.TrimSpace(r.FormValue("worker-signature")),
 	}
 	file, header, err := r.FormFile("file")
 	if errors.Is(err, http.ErrMissingFile) || err == nil && header.Filename == "" {

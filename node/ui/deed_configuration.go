@@ -13,6 +13,7 @@ func (a asked) written(s *Server) (api.ConfigurationRequest, error) {
 	d, err := s.draft(a.Form.Get("draft"))
 	return api.ConfigurationRequest{
 		Do: api.ConfigurationApply, Text: d.Text, Signature: d.Signature, First: d.First,
+		WorkerSignature: d.WorkerSignature,
 	}, err
 }
 

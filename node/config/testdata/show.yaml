@@ -30,6 +30,7 @@ k3s:
     A: "1" # /weak/10_a.yaml:7:12
     B: "2" # /weak/95_userdata/user.yml:3:50
     C: "3" # /more/cmdline:1:68
+  from_site: false # default
   embedded_registry: false # default
 k3s-agent:
   enabled: false # default

@@ -22,6 +22,10 @@ type Given struct {
 	Text []byte `json:"text"`
 	// Signature is what `cosign sign-blob` made of it, "" for none.
 	Signature string `json:"signature,omitempty"`
+	// WorkerSignature is the signature of the text's worker part, if that differs from the text.
+	WorkerSignature string `json:"worker_signature,omitempty"`
+	// Name becomes [Text.Name] of a text that is given to one machine.
+	Name string `json:"name,omitempty"`
 	// Alone says that this machine alone is to have it. Then it may have the machine's name and role.
 	Alone bool `json:"alone,omitempty"`
 }
@@ -33,6 +37,23 @@ func (g Given) Kept() (text []byte, left []string, err error) {
 	}
 	text, _, left, err = config.Own(givenName, g.Text)
 	return text, left, err
+}
+
+// WorkerPart returns what workers may read of a site's text, with the signature that they verify. removed reports
+// whether that is less than the text ([config.WorkerPart]).
+func (g Given) WorkerPart() (part Given, removed bool, err error) {
+	text, removed, err := config.WorkerPart(givenName, g.Text)
+	if err != nil || !removed {
+		return Given{Text: text, Signature: g.Signature}, false, err
+	}
+	return Given{Text: text, Signature: g.WorkerSignature}, true, nil
+}
+
+// PublicDigest returns the digest of a text's worker part. Every member reads it, and the digest of a full text would
+// let a worker test guesses of the masters' secrets.
+func PublicDigest(text []byte) (string, error) {
+	part, _, err := config.WorkerPart(givenName, text)
+	return Digest(part), err
 }
 
 // givenName is what mistakes in a configuration call it that lies in no file yet.

@@ -112,7 +112,7 @@ func (r *Reader) Compare(ctx context.Context, g Given, master bool) (to Outcome,
 		return to, err
 	}
 	// What the machine had itself needs no signature: it is the way back.
-	if err := r.Accepts(g); err != nil && !bytes.Equal(to.Text, present) && !r.had(to.Text, g.Alone) {
+	if err := r.Accepts(g); err != nil && !isOrIsPartOf(to.Text, present) && !r.had(to.Text, g.Alone) {
 		return to, err
 	}
 	instead, own, err := Instead(to.File, to.Text, g.Alone)
@@ -149,7 +149,37 @@ func (r *Reader) had(text []byte, alone bool) bool {
 		return false
 	}
 	former, _, err := Given{Text: state.Former, Alone: alone}.Kept()
-	return err == nil && bytes.Equal(former, text)
+	return err == nil && isOrIsPartOf(text, former)
+}
+
+// isOrIsPartOf reports whether text is full, or the worker part of full.
+func isOrIsPartOf(text, full []byte) bool {
+	if bytes.Equal(text, full) {
+		return true
+	}
+	part, _, err := config.WorkerPart(givenName, full)
+	return err == nil && bytes.Equal(text, part)
+}
+
+// LoadWith returns this machine's configuration as it would be with a text of its site, and changes nothing. It returns
+// an error if the machine does not accept the text's signature, or if the result is invalid.
+func (r *Reader) LoadWith(ctx context.Context, g Given) (*config.Config, error) {
+	file, _, err := r.Site()
+	if err != nil {
+		return nil, err
+	}
+	text, _, err := g.Kept()
+	if err != nil {
+		return nil, err
+	}
+	if err := r.Accepts(g); err != nil && !r.had(text, false) {
+		return nil, err
+	}
+	instead, _, err := Instead(file, text, false)
+	if err != nil {
+		return nil, err
+	}
+	return r.Load(ctx, instead)
 }
 
 // Instead returns this machine's files as they would be with a text in the place of one, and what has to come into

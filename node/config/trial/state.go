@@ -1,6 +1,7 @@
 package trial
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -36,17 +37,21 @@ type Text struct {
 	Revision string `json:"revision,omitempty"`
 	// Alone says that a person gave it to this machine: the site's revisions do not replace it.
 	Alone bool `json:"alone,omitempty"`
+	// Name distinguishes texts that are not revisions: a random string for one that was given to this machine alone,
+	// and the [PublicDigest] for the file that it was installed with. It is empty for a file that was edited by hand.
+	Name string `json:"name,omitempty"`
 }
 
-// ID names the text among all that the machines of a site have.
+// ID names the text among all that the machines of a site have. It is published, so it never contains Digest.
 func (t Text) ID() string {
+	name := cmp.Or(t.Name, "local")
 	switch {
 	case t.Revision != "":
 		return t.Revision
 	case t.Alone:
-		return fmt.Sprintf("alone-%.12s", t.Digest)
+		return fmt.Sprintf("alone-%.12s", name)
 	case t.Digest != "":
-		return fmt.Sprintf("first-%.12s", t.Digest)
+		return fmt.Sprintf("first-%.12s", name)
 	}
 	return ""
 }
