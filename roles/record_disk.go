@@ -58,8 +58,8 @@ func checkDisk(c change[Disk]) error {
 	if hasLock && !c.Proofs.HoldsLock(c.node, c.new) {
 		return fmt.Errorf("%s has no valid proof that it holds this disk lock", c.node)
 	}
-	// Workers can use up the limit, and their records are never deleted.
-	if c.fromMaster() {
+	// Token holders can use up the limit, and their records are never deleted.
+	if c.fromMaster() || IsApproved(c.Before, c.node) {
 		return nil
 	}
 	size := 0

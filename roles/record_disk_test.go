@@ -27,6 +27,8 @@ func TestANodeKeepsItsOwnRecoveryKeyAmongTheDecisionsAndNobodyFillsThem(t *testi
 	}
 	c.refused("no room", c.w1, DiskKey(c.w1), Disk{RecoveryKey: text})
 	c.allowed(c.master, DiskKey(c.master), Disk{RecoveryKey: text})
+	c.put(ApprovalKey(c.w1), Approval{})
+	c.allowed(c.w1, DiskKey(c.w1), Disk{RecoveryKey: text})
 }
 
 // withProof adds a proof that the fake [words.HoldsLock] accepts. It has the size of a real one.

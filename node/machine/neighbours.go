@@ -110,10 +110,10 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	if _, member := names[witness.Identity.ID()]; member {
 		witness.Identity = unlock.Identity{}
 	}
-	beside := members
+	beside := trustedLocks(s, members)
 	if witness.Identity.Check() == nil {
 		names[witness.Identity.ID()] = "the witness"
-		beside = append([]unlock.Identity{witness.Identity}, members...)
+		beside = append([]unlock.Identity{witness.Identity}, beside...)
 	}
 	if leaves(s) { // nobody helps a machine that has left
 		beside = nil
@@ -214,6 +214,18 @@ func (n *Neighbours) membersWithLocks(
 		names[lock.ID()] = n.Name(m.ID)
 	}
 	return all, names
+}
+
+// trustedLocks returns those of locks that belong to trusted members. Only they become neighbours: a neighbour can help a
+// thief, and a disk may come to depend on it, so the token alone must not be enough.
+func trustedLocks(s *site.Snapshot, locks []unlock.Identity) []unlock.Identity {
+	trusted := map[string]bool{}
+	for _, m := range s.State.Members {
+		if !m.Removed && s.State.Trusts(m) {
+			trusted[lockOf(s, m.ID).ID()] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(locks), func(lock unlock.Identity) bool { return !trusted[lock.ID()] })
 }
 
 // leaves tells whether the site lets this node go, or has done so. A node that is revoked does not leave: it stays
@@ -392,7 +404,8 @@ func adviceFor(s *site.Snapshot) string {
 	const gain = "and a thief of this machine would need another one, too (docs/encryption.md)"
 	switch masters := s.State.Holders(); {
 	case len(masters) != 2 || !slices.Contains(masters, s.Self):
-		return "have two others with encrypted disks on its link, by cable and without VLAN tags or LACP, " + gain
+		return "have two approved nodes (`muster node approve`) with encrypted disks on its link, " +
+			"by cable and without VLAN tags or LACP, " + gain
 	case s.State.Policy.Witness == "":
 		return "have `muster witness` run on the link of both masters, " + gain
 	}

@@ -335,6 +335,20 @@ func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.
 	require.Equal(t, revokedLockAdvice, n.Advice())
 }
 
+func TestNeighbours_NeverDependOnUnapprovedNodes(t *testing.T) {
+	disks := list(newDisk(t), newDisk(t))
+	l, s := &linkLock{identity: newDisk(t), here: disks}, siteWithDisks(t, disks...)
+	for _, approved := range []bool{false, true} {
+		for i := range s.State.Members {
+			s.State.Members[i].Approved = approved
+		}
+		_, err := neighboursOf(l).Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Equal(t, approved, len(l.Neighbours()) > 0)
+		require.ElementsMatch(t, disks, l.answered, "every member is helped")
+	}
+}
+
 func TestNeighbours_OfferEarlierMembersFirst(t *testing.T) {
 	disks := list(newDisk(t), newDisk(t), newDisk(t))
 	l, s := &linkLock{identity: newDisk(t), here: disks}, siteWithDisks(t, disks...)
@@ -429,6 +443,7 @@ func siteWithDisks(t *testing.T, disks ...unlock.Identity) *site.Snapshot {
 		id := site.NodeID(own.ID())
 		records = append(records, sitetest.Record(t, roles.MemberKey(id), uint64(i+2),
 			roles.MemberRecord{Member: roles.Member{ID: id, Hostname: fmt.Sprintf("n%d", i)}}))
+		records = append(records, sitetest.Record(t, roles.ApprovalKey(id), 8, roles.Approval{}))
 		if i > 0 {
 			records = append(records, sitetest.Record(t, roles.DiskKey(id), 8, roles.Disk{Sign: disks[i-1].Sign, Seal: disks[i-1].Seal}))
 			continue
