@@ -86,7 +86,7 @@ var mayImport = map[string][]string{
 		"node/site/sitetest", "roles", "roles/planner", "vpn", "upgrade", "upgrade/image", "upgrade/rollout/plan", "node/config",
 		"node/config/steps", "node/config/trial", "node/k3s", "node/k3s/admin", "node/k3s/release", "node/iface", "p2p",
 		"p2p/discovery", "p2p/door", "p2p/facts", "p2p/founding", "p2p/identity", "p2p/ledger", "p2p/ledger/decisions",
-		"p2p/ledger/generations", "p2p/membership", "p2p/notify", "p2p/token", "p2p/wire",
+		"p2p/ledger/generations", "p2p/membership", "p2p/notify", "p2p/token", "p2p/wire", "p2p/identity/identitytest",
 	},
 	"node/api":     {"roles", "upgrade/rollout/plan"}, // its client builds on every operating system
 	"node/memory":  {},

@@ -14,7 +14,9 @@ import (
 	"github.com/muster-edge/muster/node/api"
 	"github.com/muster-edge/muster/node/cluster"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -207,6 +209,12 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	all := loopbackSite(t, 3, loopback)
 	masters, workers := split(all)
 	require.Len(t, masters, 1)
+	admin := identitytest.FromSeed(t, 1)
+	require.NoError(t, do(masters[0].client(), api.AddOperator,
+		api.OperatorRequest{ID: admin.ID().String(), Name: "ada", Role: roles.RightAdmin, Hours: 1}))
+	for _, a := range workers {
+		a.until("it knows the admin", func() bool { _, known := a.operator(site.NodeID(admin.ID())); return known })
+	}
 	masters[0].stop()
 	heir, other := workers[0], workers[1]
 	heir.until("no quorum", func() bool { return !heir.status().Quorum })
@@ -223,15 +231,33 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, plan.Refused)
 	require.True(t, plan.Done)
-	for _, a := range workers {
-		a.until("generation 1 decides", func() bool { s := a.status(); return s.Generation == 1 && s.Quorum })
-	}
-	heir.until("a master", func() bool { return heir.status().Role == roles.Master })
+	require.True(t, plan.NeedsConfirmation)
+	heir.until("a master", func() bool { return heir.status().Role == roles.Master && heir.status().Quorum })
 	require.NoError(t, setDNS(heir.client(), "after", []string{"192.0.2.1"}))
+	waits := func(a *testAgent) {
+		a.until("it waits for a confirmation", func() bool { return containsAny(a.why(), "muster ledger confirm") })
+		require.Zero(t, a.status().Generation)
+	}
+	follows := func(a *testAgent) {
+		a.until("it follows", func() bool { s := a.status(); return s.Generation == 1 && s.Role == roles.Worker })
+	}
+	waits(other)
+	heir.until("it prints the text to sign", func() bool { return containsAny(heir.why(), plan.Statement) })
+
+	require.ErrorIs(t, do(other.client(), api.FollowRecovery, api.FollowRequest{Node: masters[0].opts.Hostname}), api.ErrRefused)
+	require.NoError(t, do(other.client(), api.FollowRecovery, api.FollowRequest{Node: heir.opts.Hostname}))
+	follows(other)
 	masters[0].start()
-	masters[0].until("it gives way", func() bool {
-		return masters[0].status().Generation == 1 && masters[0].status().Role == roles.Worker
-	})
+	waits(masters[0])
+
+	recovery, err := api.Ask(t.Context(), heir.client(), api.GetRecovery, nil)
+	require.NoError(t, err)
+	signature, err := generations.Statement{
+		Site: ledger.Site{ID: recovery.Site, Generation: recovery.Generation}, Node: recovery.Node,
+	}.Sign(admin.Ed25519())
+	require.NoError(t, err)
+	require.NoError(t, do(heir.client(), api.ConfirmRecovery, api.Confirmation{Signature: signature}))
+	follows(masters[0])
 }
 
 // requireTheClusterStays looks at what a recovery would write on a worker that has a snapshot of its lost master: the
@@ -276,6 +302,8 @@ func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
 	require.Equal(t, roles.Master, role.Role, "nobody can join SQLite")
 	require.Equal(t, 1, role.Tenure, "what it has as a worker goes")
 	require.Contains(t, written, roles.SecretKey(roles.SecretServerToken))
+	require.Equal(t, generations.SnapshotSigningKey("key"), order.Confirm, "a restore confirms itself")
+	require.False(t, plan.NeedsConfirmation)
 	require.NotContains(t, string(written[roles.SecretKey(roles.SecretServerToken)]), "secret\"")
 
 	in.Found = nil

@@ -32,7 +32,7 @@ users: [{name: ops, passwd: S3cret}]
 stages:
   kairos-agent.bootstrap:
     - name: download
-      downloads: [{path: %s, url: "http://u:S3cret@127.0.0.1:1/S3cret?token=S3cret"}]
+      downloads: [{path: %s, url: "https://u:S3cret@127.0.0.1:1/S3cret?token=S3cret"}]
     - name: command
       commands: ["echo S3cret; exit 3"]
 `

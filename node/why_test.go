@@ -131,13 +131,13 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
 				Voter: true, Voters: voters, Quorum: true, Superseded: 2 << 32, Site: ledger.Site{Generation: 1 << 32},
 			}},
-			want: []string{"the site was recovered as generation 2-00000000, and this node is of generation 1-00000000: it gives way as soon as it has that generation's decisions"},
+			want: []string{"the site was recovered as generation 2-00000000, and this node is of generation 1-00000000: it follows as soon as it reaches a master of the new generation"},
 		},
 		"a master that hears only workers is told what to do": {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
 				Voter: true, Voters: voters, Quorum: true, Index: 7, Hearsay: 9,
 			}},
-			want: []string{"others have decisions up to 9, and this master has 7: it takes them from masters that it knows, and none of those is there; if all of them were replaced, reset this node"},
+			want: []string{"workers have decisions up to 9, and this node has 7. It accepts decisions only from masters, and none is reachable"},
 		},
 		"before the first decision the founding explains": {
 			siteView: siteView{self: n(1), status: undecided, health: alive(1, 2, 3)},

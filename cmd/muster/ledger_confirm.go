@@ -99,7 +99,17 @@ func confirmForAll(c *cobra.Command, site, node string, sign signer) (api.Recove
 	if err == nil {
 		_, err = api.Ask(c.Context(), agent, api.ConfirmRecovery, api.Confirmation{Signature: signature})
 	}
-	return recovery, err
+	if err != nil || site == "" {
+		return recovery, err
+	}
+	laptop, err := remote.Here()
+	if err == nil {
+		err = laptop.Renew(c.Context(), site, node) // its site file still lists the lost masters
+	}
+	if err != nil {
+		return recovery, fmt.Errorf("the recovery is confirmed, but the site file was not updated: %w", err)
+	}
+	return recovery, nil
 }
 
 // laptopSigner signs with this laptop's key, and only for the site and the node that its site file names. The node is

@@ -14,7 +14,8 @@ func newNodeApproveCommand() *cobra.Command {
 	return show(&cobra.Command{
 		Use: "approve NODE", Args: cobra.ExactArgs(1),
 		Short: "Allow a node to be promoted to master (on a master)",
-		Long: `Allow a node to be promoted to master and to keep the backups of a single master.
+		Long: `Allow a node to be promoted to master. An approved node can also keep the backups of a
+single master, and help to unlock the encrypted disks of other nodes.
 
 The token is enough to join as a worker, so it must not be enough to become a master.
 Founders and nodes that join in the site's first hour are approved automatically. The

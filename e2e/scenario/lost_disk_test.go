@@ -39,6 +39,9 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 		return err
 	})
 	require.NoError(t, s.Start(t.Context(), "n2"))
+	t.Log(s.waitWhy(soonTime, "n1", "muster node approve"))
+	require.Contains(t, s.run("n1", "muster", "nodes"), "worker,unapproved")
+	s.approve("n1", "n2")
 	s.mayFail("n1", "either master")
 	require.NotEqual(t, formerVote, vote(), "the removed master knows the key of that vote")
 	require.NotContains(t, vote(), "exposed")
@@ -122,6 +125,7 @@ func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 		return err
 	})
 	require.NoError(t, s.Start(t.Context(), "n2"))
+	s.approve("n1", "n2")
 	joins := filepath.Join(s.NodeDir("n2"), "var-lib-rancher/k3s/server/db/etcd/member")
 	s.eventually(readyTime, "the new disk has a part of the datastore", func() error {
 		_, err := os.Stat(joins)

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -15,33 +14,55 @@ import (
 	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
-func TestWhatAWorkersCopyAloneSaysAboutPowerIsNamed(t *testing.T) {
+func TestRecovery_TakesOnlyUnprivilegedChangesFromAWorker(t *testing.T) {
+	const joined = "12D3KooWHFd1gyNYFqxt7ke9FY2VoVVWY2XSPhvL9vg2pB6wQGfa"
 	own := sitetest.Site(t)
-	require.Empty(t, powersChanged(own, own))
-	entries := own.List("")
-	named := decisions.NewView(12, append(entries,
-		sitetest.Record(t, roles.PrefixName+sitetest.B, 11, roles.Name{Name: "b"}))...)
-	require.Empty(t, powersChanged(own, named), "a name gives nobody power")
-	var promoted []roles.Entry
-	for _, e := range entries {
-		if e.Key == roles.PrefixRole+sitetest.B {
-			e = sitetest.Record(t, e.Key, 11, roles.RoleRecord{Role: "master/ha"})
-		}
-		promoted = append(promoted, e)
+	changes := func(key string, value any) []string {
+		return privilegedChanges(own, own.With([]roles.Written{{Key: key, Value: sitetest.Record(t, key, 0, value).Value}}))
 	}
-	promoted = append(promoted, sitetest.Record(t, roles.KeyEnrolment, 12, map[string]any{"epoch": 1}))
-	require.Equal(t, []string{"who is a master", "the token"}, powersChanged(own, decisions.NewView(12, promoted...)))
-
-	moved := plan.Apply(plan.State{}, plan.Grant{ID: sitetest.A, Kind: plan.ForRestart})
-	for what, record := range map[string]roles.Entry{
-		"":                             sitetest.Record(t, roles.KeyRollout, 12, moved),
-		"the image that the site runs": sitetest.Record(t, roles.KeyRollout, 12, plan.Apply(moved, plan.Start{Target: plan.NewTarget(plan.Image{Digest: "sha256:evil"})})),
-		"who is an operator":           sitetest.Record(t, roles.OperatorKey(sitetest.B), 12, roles.Operator{Right: roles.RightAdmin}),
-		"the configuration":            sitetest.Record(t, roles.KeyConfiguration, 12, roles.Configuration{Target: "a"}),
-		"the DNS":                      sitetest.Record(t, roles.PrefixDNS+"registry", 12, roles.DNS{A: []string{"192.0.2.1"}}),
+	require.Empty(t, privilegedChanges(own, own))
+	require.Empty(t, changes(roles.NameKey(sitetest.B), roles.Name{Name: "b"}))
+	require.Empty(t, changes(roles.RoleKey(joined), roles.RoleRecord{Role: roles.Worker}))
+	for key, value := range map[string]any{
+		roles.RoleKey(sitetest.B):     roles.RoleRecord{Role: roles.MasterHA},
+		roles.RoleKey(joined):         roles.RoleRecord{Role: roles.MasterHA},
+		roles.NameKey(sitetest.A):     roles.Name{Name: "taken"},
+		roles.ApprovalKey(joined):     roles.Approval{},
+		roles.KeyEnrolment:            roles.Enrolment{Epoch: 1},
+		roles.KeyRollout:              plan.Apply(plan.State{}, plan.Start{Target: plan.NewTarget(plan.Image{Digest: "sha256:evil"})}),
+		roles.OperatorKey(sitetest.B): roles.Operator{Right: roles.RightAdmin},
+		roles.KeyConfiguration:        roles.Configuration{Target: "a"},
+		roles.DNSKey("registry"):      roles.DNS{A: []string{"192.0.2.1"}},
+		"a future kind":               struct{}{},
 	} {
-		changed := powersChanged(own, decisions.NewView(12, append(own.List(""), record)...))
-		require.Equal(t, what, strings.Join(changed, ", "), record.Key)
+		require.Equal(t, []string{key}, changes(key, value))
+	}
+	deleted := own.With([]roles.Written{{Key: roles.MemberKey(sitetest.B)}})
+	require.Equal(t, []string{roles.MemberKey(sitetest.B)}, privilegedChanges(own, deleted))
+}
+
+func TestRecovery_IgnoresUnapprovedWorkers(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	worker, err := site.PeerOf(sitetest.B)
+	require.NoError(t, err)
+	far := ledger.Site{Generation: 1000 << 32}
+	for _, claim := range []ledger.Sighting{{Coordinator: sitetest.A}, {Index: 1000}, {Site: far}} {
+		input := func(own decisions.View) RecoveryInput {
+			claim.Node = worker
+			in := RecoveryInput{
+				Self: self, Own: own, Sightings: []ledger.Sighting{{Node: self, Index: own.Index()}, claim},
+				State: roles.State{Roles: map[roles.NodeID]roles.Role{sitetest.A: roles.Master}}, Name: peer.ID.String,
+			}
+			in.DropUnapproved()
+			return in
+		}
+		in := input(sitetest.Site(t))
+		require.Equal(t, self, in.Source())
+		require.Empty(t, in.refusals())
+		require.Zero(t, in.highest())
+		approved := sitetest.Site(t).With([]roles.Written{{Key: roles.ApprovalKey(sitetest.B), Value: []byte("{}")}})
+		require.Len(t, input(approved).Sightings, 2)
 	}
 }
 

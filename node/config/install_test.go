@@ -1,13 +1,17 @@
 package config
 
 import (
+	"bytes"
+	"crypto/ed25519"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
 )
 
 func TestAMistakeForTheInstallerIsOneLikeAnyOther(t *testing.T) {
@@ -139,4 +143,26 @@ write_files: [{path: /etc/mine, content: secret}]
 	require.NoError(t, err)
 	require.Equal(t, []string{"ssh-rsa AAAA all", "ssh-rsa AAAA ann"}, keys)
 	require.Contains(t, string(text), "groups:")
+}
+
+func TestAdminKeys_AreOnlyThoseThatGiveRoot(t *testing.T) {
+	key := func(n byte) string {
+		public, err := ssh.NewPublicKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{n}, ed25519.SeedSize)).Public())
+		require.NoError(t, err)
+		return strings.TrimSpace(string(ssh.MarshalAuthorizedKey(public)))
+	}
+	keys := loaded(t, fmt.Sprintf(`#cloud-config
+users:
+  - {name: ada, groups: [admin], ssh_authorized_keys: [%q, "github:ada", 'command="/bin/backup" %s']}
+  - {name: kiosk, ssh_authorized_keys: [%q]}
+stages:
+  boot:
+    - authorized_keys: {root: [%q]}
+    - {if: "false", authorized_keys: {root: [%q]}}
+`, key(1), key(2), key(3), key(4), key(5))).Stages().AdminKeys()
+	var lines []string
+	for _, k := range keys {
+		lines = append(lines, strings.TrimSpace(string(ssh.MarshalAuthorizedKey(k))))
+	}
+	require.ElementsMatch(t, []string{key(1), key(4)}, lines)
 }

@@ -93,3 +93,17 @@ func TestARevocationLeavesNothingThatANodeWasGivenMeanwhile(t *testing.T) {
 	require.NoError(t, err)
 	require.Zero(t, l.View().IndexOf(roles.NameKey(thief)))
 }
+
+func TestRevocation_CannotBeDefeatedByRewritingTheMemberRecord(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	const attacker = roles.NodeID(sitetest.B)
+	l := sitetest.NewLedger(self, sitetest.Site(t))
+	txn, err := expulsion(l.View(), attacker, roles.Revoked{})
+	require.NoError(t, err)
+	_, err = l.Propose(t.Context(), decisions.Txn{}.Set(roles.MemberKey(attacker), []byte(`{"hostname":"other"}`)))
+	require.NoError(t, err)
+	_, err = l.Propose(t.Context(), txn)
+	require.NoError(t, err)
+	require.Zero(t, l.View().IndexOf(roles.MemberKey(attacker)))
+}
