@@ -43,7 +43,7 @@ var mayImport = map[string][]string{
 	"p2p/wire":                  {},
 	"p2p/door":                  {},
 	"p2p/token":                 {"p2p/address"},
-	"p2p/identity":              {},
+	"p2p/identity":              {"p2p/identity/identitytest"},
 	"p2p":                       {"p2p/address", "p2p/door", "p2p/identity", "p2p/identity/identitytest", "p2p/notify", "p2p/token", "p2p/wire"},
 	"p2p/identity/identitytest": {"p2p/identity"},
 	"p2p/facts":                 {"p2p/identity", "p2p/identity/identitytest", "p2p/notify", "p2p/wire"},
@@ -53,9 +53,11 @@ var mayImport = map[string][]string{
 	"p2p/membership": {
 		"p2p", "p2p/facts", "p2p/identity", "p2p/identity/identitytest", "p2p/notify", "p2p/token", "p2p/wire",
 	},
-	"p2p/pairing":               {"p2p", "p2p/discovery", "p2p/door", "p2p/identity", "p2p/wire"},
-	"p2p/witness":               {"p2p/door"},
-	"p2p/founding":              {"roles", "p2p", "p2p/identity", "p2p/wire"}, // the genesis record is one of the site's
+	"p2p/pairing": {"p2p", "p2p/discovery", "p2p/door", "p2p/identity", "p2p/wire"},
+	"p2p/witness": {"p2p/door"},
+	"p2p/founding": { // the genesis record is one of the site's
+		"roles", "p2p", "p2p/identity", "p2p/identity/identitytest", "p2p/wire",
+	},
 	"p2p/founding/foundingtest": {"p2p/founding", "p2p/identity"},
 	"p2p/memnet":                {"p2p", "p2p/identity", "p2p/notify"},
 	"p2p/ledger/decisions":      {"roles", "p2p/wire"},
@@ -68,6 +70,7 @@ var mayImport = map[string][]string{
 		"roles", "p2p", "p2p/founding", "p2p/identity", "p2p/ledger/decisions", "p2p/ledger/generations",
 		"p2p/ledger/replica", "p2p/ledger/secrets", "p2p/ledger/storage", "p2p/ledger/voter", "p2p/wire",
 		"p2p/notify", "p2p/token", "p2p/witness", "p2p/memnet", "p2p/founding/foundingtest",
+		"p2p/identity/identitytest",
 	},
 	"p2p/ledger/voter": {
 		"p2p", "p2p/identity", "p2p/identity/identitytest", "p2p/ledger/decisions", "p2p/ledger/generations",

@@ -54,6 +54,9 @@ type handshake struct {
 // is always sent when a key is held, because the other end may know less of us
 // than we of it.
 func (h handshake) run(rw io.ReadWriter) (salutation, error) {
+	if _, err := identity.PublicKey(h.remote); err != nil {
+		return salutation{}, err
+	}
 	if h.standing == identity.StandingRevoked && h.role == roleDialer {
 		return salutation{}, identity.ErrRevoked
 	}

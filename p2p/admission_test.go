@@ -135,6 +135,19 @@ func TestAdmissionAsksMembersForNothingAndNewcomersForTheToken(t *testing.T) {
 	}
 }
 
+func TestAdmission_RefusesASmallOrderKey(t *testing.T) {
+	invalid, _ := identitytest.SmallOrder()
+	d, l := ends(t)
+	d.local, l.remote = invalid, invalid
+	_, listened := meet(d, l)
+	require.ErrorIs(t, listened, identity.ErrInvalidID)
+
+	d, l = ends(t)
+	d.remote, l.local = invalid, invalid
+	dialled, _ := meet(d, l)
+	require.ErrorIs(t, dialled, identity.ErrInvalidID)
+}
+
 // rotated replaces the token of one end.
 func (h *handshake) rotated(key [32]byte) {
 	h.keys = enrolmentKeys{

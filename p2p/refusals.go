@@ -160,7 +160,7 @@ func refusalReason(err error) string {
 		return "revoked_there"
 	case errors.Is(err, ErrNotProved):
 		return "not_proved"
-	case errors.Is(err, ErrNotMuster):
+	case errors.Is(err, ErrNotMuster), errors.Is(err, identity.ErrInvalidID):
 		return "not_muster"
 	case errors.Is(err, errLeft):
 		return "left"

@@ -19,7 +19,7 @@ func TestALaptopSaysWhatToTypeOnAMaster(t *testing.T) {
 	require.Contains(t, r.stdout, "muster operator add "+id[1]+" --name ")
 	require.Equal(t, r.stdout, muster(t, "", "login").stdout, "the key stays")
 
-	site := `{"version":1,"id":"5a17e","name":"site-5a17e","members":[{"id":"12D3KooWGzh1c4XDGNWQkQC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1"}]}`
+	site := `{"version":1,"id":"5a17e","name":"site-5a17e","members":[{"id":"12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1"}]}`
 	r = muster(t, site, "login", "-", "--name", "berlin")
 	require.Equal(t, api.ExitFailed, r.code)
 	require.Contains(t, r.complain, "the file is kept")
@@ -71,7 +71,7 @@ func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	// Nothing is reachable, so the error shows whether the worker was dialled.
 	site := `{"version":1,"id":"5a17e","name":"berlin","members":[
-		{"id":"12D3KooWGzh1c4XDGNWQkQC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1","master":true},
+		{"id":"12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1","master":true},
 		{"id":"12D3KooWHFrmLWTTDD4NodngtRMEVYgxrsDMp4F9iSwYntZ9WjHa","hostname":"kiosk-2"}]}`
 	muster(t, site, "login", "-")
 	require.Contains(t, muster(t, "", "--site", "berlin", "nodes").complain, "kiosk-2")

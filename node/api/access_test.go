@@ -83,7 +83,7 @@ func TestWhoeverIsAskedElsewhereIsNamed(t *testing.T) {
 
 var berlin = Site{
 	Version: SiteVersion, ID: "5a17e", Name: "berlin", Members: []SiteMember{
-		{ID: "12D3KooWGzh1c4XDGNWQkQC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq", Hostname: "kiosk-1", Master: true, Addresses: []string{"192.0.2.1:4847"}},
+		{ID: "12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq", Hostname: "kiosk-1", Master: true, Addresses: []string{"192.0.2.1:4847"}},
 	},
 }
 

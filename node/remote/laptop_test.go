@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	kiosk1 = "12D3KooWGzh1c4XDGNWQkQC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq"
+	kiosk1 = "12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq"
 	kiosk2 = "12D3KooWHFrmLWTTDD4NodngtRMEVYgxrsDMp4F9iSwYntZ9WjHa"
 )
 

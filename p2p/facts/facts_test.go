@@ -56,6 +56,22 @@ func TestFactIsOnDiskBeforeAnybodySeesIt(t *testing.T) {
 	}
 }
 
+func TestFact_RejectsAnInvalidID(t *testing.T) {
+	smallOrder, signature := identitytest.SmallOrder()
+	require.ErrorIs(t, Fact{ID: smallOrder, Version: 1, Body: []byte("{}"), Signature: signature}.Verify(), ErrBad)
+
+	key := identitytest.FromSeed(t, 1)
+	signedAs := func(id peer.ID) Fact {
+		f := Fact{ID: id, Version: 1, Body: []byte("{}")}
+		var err error
+		f.Signature, err = key.Sign(factContext, f.message())
+		require.NoError(t, err)
+		return f
+	}
+	require.NoError(t, signedAs(key.ID()).Verify())
+	require.ErrorIs(t, signedAs(identitytest.Padded(key.ID(), 1)).Verify(), ErrBad)
+}
+
 func TestOnlyTheNodeItselfWritesItsFact(t *testing.T) {
 	a, b := identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2)
 	fa := openFacts(t, t.TempDir(), a)

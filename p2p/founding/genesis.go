@@ -9,8 +9,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -79,7 +78,7 @@ func (g Genesis) validate() error {
 
 func validatePeers(what string, ids []string) error {
 	for i, id := range ids {
-		if _, err := peer.Decode(id); err != nil {
+		if _, ok := identity.Parse(id); !ok {
 			return fmt.Errorf("%w: %s: %q is not a peer ID", errBadGenesis, what, id)
 		}
 		if i > 0 && ids[i-1] >= id {

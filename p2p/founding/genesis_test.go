@@ -3,10 +3,13 @@ package founding
 import (
 	"encoding/json"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
 func testGenesis() Genesis {
@@ -40,6 +43,13 @@ func TestGenesisRecordIsRefusedForWhatIsWrongWithIt(t *testing.T) {
 		require.ErrorIs(t, err, errBadGenesis, want)
 		require.ErrorContains(t, err, want)
 	}
+}
+
+func TestGenesis_RejectsAFounderWithAnInvalidKey(t *testing.T) {
+	invalid, _ := identitytest.SmallOrder()
+	g := testGenesis()
+	g.Founders = slices.Sorted(slices.Values(append([]string{invalid.String()}, g.Founders...)))
+	require.ErrorIs(t, g.validate(), errBadGenesis)
 }
 
 // The digest is signed and compared by every founder, so it may never change

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"filippo.io/edwards25519"
 	libp2pcrypto "github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 )
@@ -202,27 +203,43 @@ func Verify(id peer.ID, context string, msg, sig []byte) error {
 	return nil
 }
 
-// Parse reads the peer ID that a record names. Another spelling (CID) would be
-// a second name for the same node, and is none.
+// ErrInvalidID means that a peer ID is not the canonical encoding of a usable Ed25519 key.
+var ErrInvalidID = errors.New("not a valid Ed25519 peer ID")
+
+// Parse reads the peer ID that a record names. It accepts what [PublicKey] accepts, in base58: another spelling (CID)
+// would be a second name for the same node.
 func Parse(text string) (id peer.ID, ok bool) {
 	id, err := peer.Decode(text)
-	return id, err == nil && id.String() == text
+	if err != nil || id.String() != text {
+		return "", false
+	}
+	if _, err := PublicKey(id); err != nil {
+		return "", false
+	}
+	return id, true
 }
 
-// PublicKey returns the Ed25519 key that a peer ID holds.
+// idPrefix precedes the key in a binary peer ID: an identity multihash of 36 bytes, and libp2p's PublicKey protobuf
+// with the type Ed25519 and 32 bytes of data.
+const idPrefix = "\x00\x24\x08\x01\x12\x20"
+
+// PublicKey returns the Ed25519 key that a peer ID holds. Errors wrap [ErrInvalidID].
+//
+// It is stricter than libp2p. Other protobuf encodings would give one key many IDs, of any length. A key that is not on
+// the curve or has small order cannot be encrypted to, so it would break every secret that lists it as a recipient.
 func PublicKey(id peer.ID) (ed25519.PublicKey, error) {
-	pub, err := id.ExtractPublicKey()
+	key, canonical := strings.CutPrefix(string(id), idPrefix)
+	if !canonical || len(key) != ed25519.PublicKeySize {
+		return nil, fmt.Errorf("%.64q is %w: unsupported key type or encoding", id, ErrInvalidID)
+	}
+	point, err := new(edwards25519.Point).SetBytes([]byte(key))
 	if err != nil {
-		return nil, fmt.Errorf("peer ID %q holds no public key: %w", id, err)
+		return nil, fmt.Errorf("%s is %w: the key is not on the curve", id, ErrInvalidID)
 	}
-	if pub.Type() != libp2pcrypto.Ed25519 {
-		return nil, fmt.Errorf("peer ID %s holds a key that is not Ed25519", id)
+	if point.MultByCofactor(point).Equal(edwards25519.NewIdentityPoint()) == 1 {
+		return nil, fmt.Errorf("%s is %w: the key has small order", id, ErrInvalidID)
 	}
-	raw, err := pub.Raw()
-	if err != nil {
-		return nil, fmt.Errorf("public key of %s: %w", id, err)
-	}
-	return raw, nil
+	return ed25519.PublicKey(key), nil
 }
 
 // DefaultHostname is the name of a machine that has none of its own. The tail of

@@ -136,8 +136,8 @@ func (s signedRequest) open() (peer.ID, EnrolmentRequest, error) {
 	if err := json.Unmarshal(s.Request, &r); err != nil {
 		return "", r, err
 	}
-	id, err := peer.Decode(r.ID)
-	if err != nil {
+	id, ok := identity.Parse(r.ID)
+	if !ok {
 		return "", r, fmt.Errorf("%q is not a peer ID", r.ID)
 	}
 	if err := identity.Verify(id, enrolContext, s.Request, s.Signature); err != nil {

@@ -13,7 +13,7 @@ import (
 
 // Two nodes whose IDs never change, for golden files.
 const (
-	A = "12D3KooWGzh1c4XDGNWQkQC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq"
+	A = "12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq"
 	B = "12D3KooWHFrmLWTTDD4NodngtRMEVYgxrsDMp4F9iSwYntZ9WjHa"
 )
 
