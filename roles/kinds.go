@@ -17,7 +17,7 @@ var kinds = []kind{
 	{KeyFeature, byCoordinator, stays, of[Feature]{must: checkFeature}},
 	{KeyYouth, byCoordinator, goes, of[Youth]{must: checkYouth}},
 	{KeyEnd, byMaster, stays, of[End]{must: checkEnd}},
-	{PrefixEnded, byCoordinator, stays, of[End]{must: checkEnded}},
+	{PrefixEnded, byCoordinator, goes, of[End]{must: checkEnded}},
 	{PrefixRecovery, byNobody, stays, of[json.RawMessage]{}}, // ledger.Recovery
 	{PrefixPromotion, byNobody, goes, of[json.RawMessage]{}}, // the coordinator's ledger adds them by itself
 	{PrefixConfirmation, byMaster, stays, of[Confirmation]{must: checkConfirmation}},

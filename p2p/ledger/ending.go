@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,18 +67,21 @@ func (e *ending) Believes(end roles.End) bool {
 	if end.Site != e.site.ID {
 		return false
 	}
-	genesis, there := e.View().Genesis()
+	view := e.View()
+	genesis, there := view.Genesis()
 	if !there && e.genesis != nil {
 		genesis = roles.Genesis(*e.genesis)
 	}
-	return counts(end, e.others.Voters()) || counts(end, peersOf(genesis.Masters))
+	return counts(view, end, e.others.Voters()) || counts(view, end, peersOf(genesis.Masters))
 }
 
-// counts tells whether a majority of these masters has signed the end of their site.
-func counts(e roles.End, masters []peer.ID) bool {
+// counts tells whether a majority of these masters has signed the end of their site. The signature of a master
+// that was revoked or removed does not count: its key is no longer trusted.
+func counts(v decisions.View, e roles.End, masters []peer.ID) bool {
 	signed := 0
 	for _, id := range masters {
-		if signedEnd(e, nodeID(id)) {
+		left := roles.IsRevoked(v, nodeID(id)) || roles.IsRemoved(v, nodeID(id))
+		if !left && signedEnd(e, nodeID(id)) {
 			signed++
 		}
 	}
@@ -123,7 +127,8 @@ func (e *ending) Settle(ctx context.Context) error {
 	}
 }
 
-// maxEnds is how many ended sites this one remembers. Whoever has the token can make up any number.
+// maxEnds is how many ended sites this one remembers. Whoever has the token can make up any number, so the oldest
+// record is evicted for a new one.
 const maxEnds = 32
 
 // keepEnd has this site remember how the one ended that a newcomer leaves, on the coordinator.
@@ -135,8 +140,7 @@ func (e *ending) keepEnd(ctx context.Context, end roles.End) error {
 		known.Value = roles.End{Site: end.Site, Into: end.Into, Asked: end.Asked}
 	}
 	next := withSignaturesOf(known.Value, end)
-	if err != nil || len(next.Signatures) == len(known.Value.Signatures) ||
-		!there && len(view.List(roles.PrefixEnded)) >= maxEnds {
+	if err != nil || len(next.Signatures) == len(known.Value.Signatures) {
 		return err
 	}
 	known.Value = next
@@ -144,7 +148,12 @@ func (e *ending) keepEnd(ctx context.Context, end roles.End) error {
 	if err != nil {
 		return err
 	}
-	_, err = e.proposer.Propose(ctx, decisions.Txn{}.If(key, known.Index).Set(key, value))
+	txn := decisions.Txn{}.If(key, known.Index).Set(key, value)
+	if all := view.List(roles.PrefixEnded); !there && len(all) >= maxEnds {
+		oldest := slices.MinFunc(all, func(a, b roles.Entry) int { return cmp.Compare(a.Index, b.Index) })
+		txn = txn.If(oldest.Key, oldest.Index).Del(oldest.Key)
+	}
+	_, err = e.proposer.Propose(ctx, txn)
 	if errors.Is(err, ErrConflict) {
 		return nil // another machine of that site has come at the same time
 	}

@@ -122,12 +122,13 @@ func (g *gate) enrol(ctx context.Context, id peer.ID, r EnrolmentRequest, m enro
 	for {
 		changed := g.Changed()
 		if g.seat.IsCoordinator() {
-			if m.End != nil {
+			answer := g.admit(ctx, id, r, m.Signed, m.Epoch)
+			if admitted := answer.Index > 0; admitted && m.End != nil {
 				if err := g.ending.keepEnd(ctx, *m.End); err != nil {
 					return enrolAnswer{Version: 1, Later: err.Error()}
 				}
 			}
-			return g.admit(ctx, id, r, m.Signed, m.Epoch)
+			return answer
 		}
 		if c, ok := g.follow.Coordinator(); ok && c != g.self() {
 			if last = g.passOn(ctx, c, m); last.Later == "" {
