@@ -2,6 +2,7 @@ package roles
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -30,8 +31,12 @@ func Label(hostname string) string {
 	return strings.Trim(clean[:min(len(clean), MaxLabel)], "-")
 }
 
-// NameTaken tells whether a member has a name. That of one that was removed is free again.
+// NameTaken tells whether a member has a name. That of one that was removed is free again. That of a revoked
+// node stays taken until its Node object is deleted, so that the object never belongs to two identities.
 func (s State) NameTaken(name string) bool {
+	if s.Policy.Kubernetes && slices.Contains(s.RevokedNames, name) {
+		return true
+	}
 	for _, m := range s.Members {
 		if !m.Removed && s.Names[m.ID] == name {
 			return true

@@ -165,7 +165,12 @@ func checkRevoked(c change[Revoked]) error {
 	return nil
 }
 
-func enterRevoked(s *State, e Entry, _ *Revoked) { dropMaster(s, e.Node()) }
+func enterRevoked(s *State, e Entry, r *Revoked) {
+	dropMaster(s, e.Node())
+	if r != nil && r.Hostname != "" && !r.Cleared {
+		s.RevokedNames = append(s.RevokedNames, r.Hostname)
+	}
+}
 
 // Enrolment says how often the site's token was replaced. The token itself is the secret SecretNetworkToken, written by
 // the same transaction.

@@ -88,6 +88,8 @@ type State struct {
 	Roles     map[NodeID]Role
 	Addresses map[NodeID]netip.Addr
 	Names     map[NodeID]string
+	// RevokedNames are the names of revoked nodes whose Node objects have not been deleted yet.
+	RevokedNames []string
 	// NextAddress numbers the next address to give, see AddressAt. It only grows; 0 and 1 both mean
 	// that none was given.
 	NextAddress uint64
@@ -155,6 +157,7 @@ func (s State) Clone() State {
 	s.Roles = cloneMap(s.Roles)
 	s.Addresses = cloneMap(s.Addresses)
 	s.Names = cloneMap(s.Names)
+	s.RevokedNames = slices.Clone(s.RevokedNames)
 	s.Tenures = cloneMap(s.Tenures)
 	s.Requests = cloneMap(s.Requests)
 	if s.Replacement != nil {
@@ -186,7 +189,13 @@ func cloneMap[V any](m map[NodeID]V) map[NodeID]V {
 // ReplacesMaster tells whether a master's place is being given on: a worker that leaves concerns nobody else.
 func (s State) ReplacesMaster() bool {
 	r := s.Replacement
-	return r != nil && (r.Successor != "" || r.Survivor != "" || s.Roles[r.Old] != Worker)
+	return r != nil && (r.Successor != "" || r.Survivor != "" || !s.CountsAsWorker(r.Old))
+}
+
+// CountsAsWorker reports whether a node is a worker, or has no role and is not a founding master.
+func (s State) CountsAsWorker(id NodeID) bool {
+	role := s.Roles[id]
+	return role == Worker || (role == None && !slices.Contains(s.Masters, id))
 }
 
 // Member returns what is known of a node that is a member, or was one.

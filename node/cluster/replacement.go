@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -111,7 +112,9 @@ func (r *Replacement) changeCluster(ctx context.Context, s *site.Snapshot) ([]st
 			return passOn(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before it can take "+
 				r.Name(open.Old)+" out of the cluster")
 		}
-		if h := s.Health(time.Now())[open.Old]; h.Alive && !h.Stopped {
+		// A removal that has begun cannot be cancelled. A worker that retracts Stopped then would block it forever.
+		committed := open.Begun && state.CountsAsWorker(open.Old)
+		if h := s.Health(time.Now())[open.Old]; h.Alive && !h.Stopped && !committed {
 			return []string{r.Name(open.Old) + " has to stop its Kubernetes before it is taken out of the cluster"}, nil
 		}
 		return nil, r.takeOut(ctx, s, *open)
@@ -165,8 +168,8 @@ func passOn(ctx context.Context, s *site.Snapshot, office Office, why string) ([
 	return []string{why}, nil
 }
 
-// forgetOutcasts takes what nodes were that were revoked out of the cluster. A name
-// that Kubernetes knows another node by since is that one's.
+// forgetOutcasts takes what nodes were that were revoked out of the cluster. A member has such a name
+// only if it got it before the site enabled Kubernetes (roles.State.NameTaken). The Node is then that member's.
 func (r *Replacement) forgetOutcasts(ctx context.Context, s *site.Snapshot) error {
 	var all error
 	for _, o := range site.Outcasts(s.View) {
@@ -177,7 +180,7 @@ func (r *Replacement) forgetOutcasts(ctx context.Context, s *site.Snapshot) erro
 		if err != nil {
 			return err
 		}
-		if !registered(now, o.Record.Hostname) {
+		if !slices.Contains(slices.Collect(maps.Values(now.State.Names)), o.Record.Hostname) {
 			if err := r.Cluster.Forget(
 				ctx, o.Record.Hostname, site.Unchanged(r.Ledger, s.View, roles.RevokedKey(site.NodeID(o.ID))),
 			); err != nil {
@@ -196,17 +199,6 @@ func (r *Replacement) forgetOutcasts(ctx context.Context, s *site.Snapshot) erro
 		all = errors.Join(all, err)
 	}
 	return all
-}
-
-// registered tells whether a member of that name is a Node that is Ready.
-func registered(s *site.Snapshot, name string) bool {
-	for id, held := range s.State.Names {
-		if held == name {
-			f, _ := s.Facts(id)
-			return f.Kubernetes.NodeReady
-		}
-	}
-	return false
 }
 
 // takeOut commits that it begins, and then removes the etcd member, by its ID, and
@@ -269,7 +261,7 @@ func (r *Replacement) carryOn(ctx context.Context, view decisions.View, d roles.
 
 // membersOf lists what of a node is in the etcd of this node's server.
 func (r *Replacement) membersOf(ctx context.Context, s *site.Snapshot, id roles.NodeID) ([]admin.EtcdMember, error) {
-	at, names := s.EtcdHost(id), site.OwnersOf(s.State)
+	at, names := s.EtcdHost(id), s.EtcdOwners()
 	members, err := r.Cluster.Members(ctx)
 	return slices.DeleteFunc(members, func(member admin.EtcdMember) bool {
 		return !names.Has(id, at, member.Host, member.Name)

@@ -36,34 +36,53 @@ func EtcdVoters(seen []EtcdFacts) int {
 	return n
 }
 
-// EtcdOwners are the nodes by the names that the site has given them.
-type EtcdOwners map[string]roles.NodeID
+// EtcdOwners decides which node an etcd member belongs to.
+type EtcdOwners struct {
+	byName map[string]roles.NodeID
+	// untrusted are the nodes whose address does not identify a member: off the mesh, all but the masters. There a node
+	// reports its own address.
+	untrusted map[roles.NodeID]bool
+}
 
-// OwnersOf returns them for what the site has decided.
-func OwnersOf(state roles.State) EtcdOwners {
-	owners := EtcdOwners{}
-	for id, name := range state.Names {
-		owners[name] = id
+// EtcdOwners returns the owners according to the site's decisions.
+func (s *Snapshot) EtcdOwners() EtcdOwners {
+	owners := EtcdOwners{byName: map[string]roles.NodeID{}, untrusted: map[roles.NodeID]bool{}}
+	for id, name := range s.State.Names {
+		owners.byName[name] = id
+	}
+	for id := range s.nodes {
+		if !s.OnMesh && !s.State.Roles[id].IsMaster() {
+			owners.untrusted[id] = true
+		}
 	}
 	return owners
 }
 
-// Has tells whether an etcd member is a node's: by its host, unless it is called after another node. Off the mesh the
-// host is that node's own word, and an address may have been somebody else's before.
+// Has reports whether the etcd member with that host and name belongs to the node id, whose address is at.
+//
+// The host must be the node's address, and not loopback, where the third member is. A member that is named after a node
+// belongs to no other one, because an address may have been reused. A member that is named after no node, such as one
+// that is still joining, belongs only to a node whose address is trusted.
 func (o EtcdOwners) Has(id roles.NodeID, at netip.Addr, host, name string) bool {
 	address, err := netip.ParseAddr(host)
-	return err == nil && address == at && !o.othersName(id, name)
-}
-
-// othersName tells whether an etcd member is called after another node: K3s adds a hyphen and eight
-// characters to the node's name.
-func (o EtcdOwners) othersName(id roles.NodeID, name string) bool {
-	cut := strings.LastIndexByte(name, '-')
-	if cut <= 0 {
+	if err != nil || address != at || address.IsLoopback() {
 		return false
 	}
-	owner, known := o[name[:cut]]
-	return known && owner != id
+	if owner, named := o.namedAfter(name); named {
+		return owner == id
+	}
+	return !o.untrusted[id]
+}
+
+// namedAfter returns the node that an etcd member is named after. K3s adds a hyphen and eight characters to the node's
+// name.
+func (o EtcdOwners) namedAfter(name string) (roles.NodeID, bool) {
+	cut := strings.LastIndexByte(name, '-')
+	if cut <= 0 {
+		return "", false
+	}
+	owner, known := o.byName[name[:cut]]
+	return owner, known
 }
 
 // etcdWord is what one live master's etcd says of the members.
@@ -148,7 +167,7 @@ func place(words []etcdWord, hosts map[roles.NodeID]netip.Addr, names EtcdOwners
 				continue
 			}
 			for _, id := range at[host] {
-				if _, known := w.places[id]; !known && !names.othersName(id, e.Name) {
+				if _, known := w.places[id]; !known && names.Has(id, host, e.Host, e.Name) {
 					w.places[id] = n
 				}
 			}

@@ -24,7 +24,7 @@ func TestS13EtcdCallsAMemberDeadOnlyWhenEveryOtherLiveMasterDoes(t *testing.T) {
 	}
 	look := func(words ...etcdWord) map[roles.NodeID]roles.Health {
 		all := map[roles.NodeID]roles.Health{"a": {Alive: true}, "b": {Alive: true}, "c": {}, "w": {Alive: true}}
-		require.False(t, etcdHealth(words, hosts, nil, all))
+		require.False(t, etcdHealth(words, hosts, EtcdOwners{}, all))
 		return all
 	}
 	both := look(etcdWord{master: "a", seen: see(true, true, false)},
@@ -51,7 +51,9 @@ func TestEtcdIsFullByTheWordOfThoseThatAnswer(t *testing.T) {
 			{ID: "a1", Host: "10.1.0.1", Reachable: answers, Full: full}, {ID: "b1", Host: "10.1.0.2", Reachable: answers},
 		}}
 	}
-	full := func(words ...etcdWord) bool { return etcdHealth(words, hosts, nil, map[roles.NodeID]roles.Health{}) }
+	full := func(words ...etcdWord) bool {
+		return etcdHealth(words, hosts, EtcdOwners{}, map[roles.NodeID]roles.Health{})
+	}
 	require.True(t, full(says("a", true, false), says("b", true, true)))
 	require.False(t, full(says("a", true, false), says("b", false, true)), "b says what was so when its K3s ended")
 	require.True(t, full(says("a", false, true)), "it may be why K3s ends")
@@ -60,7 +62,7 @@ func TestEtcdIsFullByTheWordOfThoseThatAnswer(t *testing.T) {
 
 // Off the mesh a node says itself where it is (and an address may have been another's before).
 func TestNobodyIsAnEtcdMemberThatIsCalledAfterAnother(t *testing.T) {
-	names := EtcdOwners{"kiosk-1": "a", "kiosk-2": "b", "thief": "w"}
+	names := EtcdOwners{byName: map[string]roles.NodeID{"kiosk-1": "a", "kiosk-2": "b", "thief": "w"}}
 	at := netip.MustParseAddr("192.0.2.1")
 	require.True(t, names.Has("a", at, "192.0.2.1", "kiosk-1-0123abcd"))
 	require.False(t, names.Has("w", at, "192.0.2.1", "kiosk-1-0123abcd"))
@@ -90,7 +92,7 @@ func TestS16WhatEtcdSaidLastCountsOnlyWhileItSaysNothing(t *testing.T) {
 		fact("a1", "10.1.0.1", false, false), fact("b1", "10.1.0.2", false, false), fact("c1", "10.1.0.3", true, false),
 	}
 	all := map[roles.NodeID]roles.Health{"a": {Alive: true}, "b": {}, "c": {Alive: true}}
-	etcdHealth([]etcdWord{{master: "a", seen: last}, {master: "c"}}, hosts, nil, all)
+	etcdHealth([]etcdWord{{master: "a", seen: last}, {master: "c"}}, hosts, EtcdOwners{}, all)
 	require.Equal(t, "b1", all["b"].EtcdMember)
 	require.False(t, all["b"].EtcdDead, "who says nothing calls nobody dead")
 	require.Equal(t, 2, all["a"].EtcdVoters)
@@ -101,7 +103,7 @@ func TestS16WhatEtcdSaidLastCountsOnlyWhileItSaysNothing(t *testing.T) {
 	now := []EtcdFacts{fact("a1", "10.1.0.1", false, true), fact("c2", "10.1.0.3", false, true)}
 	all = map[roles.NodeID]roles.Health{"a": {Alive: true}, "b": {Alive: true}, "c": {Alive: true}}
 	etcdHealth([]etcdWord{{master: "a", seen: now}, {master: "b", seen: last}, {master: "c", seen: now}},
-		hosts, nil, all)
+		hosts, EtcdOwners{}, all)
 	require.Empty(t, all["b"].EtcdMember, "others say that it is none any more")
 	require.Equal(t, "c2", all["c"].EtcdMember)
 }

@@ -319,7 +319,7 @@ func (w *Watch) askEtcd(s *Snapshot, now time.Time) {
 			words = append(words, etcdWord{master: id, seen: n.facts.Kubernetes.Etcd})
 		}
 	}
-	s.EtcdFull = etcdHealth(words, hosts, OwnersOf(s.State), all)
+	s.EtcdFull = etcdHealth(words, hosts, s.EtcdOwners(), all)
 	serving := 0
 	for _, h := range all {
 		if h.EtcdServing {

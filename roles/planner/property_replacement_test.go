@@ -147,7 +147,7 @@ func (h *history) checkCallOff(t *rapid.T, state roles.State) {
 	require.NotNil(t, r)
 	require.True(t, r.Step == roles.StepRemove && !r.Begun && r.Survivor == "", "called off when it cannot be undone")
 	// Without an API server a worker that is gone cannot leave, and masters may wait for the end of that.
-	stuck := state.Roles[r.Old] == roles.Worker && !h.etcdServes()
+	stuck := state.CountsAsWorker(r.Old) && !h.etcdServes()
 	require.True(t, h.inService(r.Old) || stuck, "called off for a dead node")
 	if state.Roles[r.Old].IsMaster() {
 		require.False(t, h.etcdServes(), "called off though etcd can do without it")

@@ -193,7 +193,7 @@ func onlyOldHelps(in roles.Input, r roles.Replacement) bool {
 func delays(in roles.Input, r roles.Replacement) bool {
 	// Without an API server a worker that is gone cannot leave either: that comes back with the masters alone.
 	down := in.State.HasEtcd() && !etcdServes(in)
-	if in.State.Roles[r.Old] != roles.Worker || !down && (!in.Alive(r.Old) || in.Health[r.Old].Stopped) {
+	if !in.State.CountsAsWorker(r.Old) || !down && (!in.Alive(r.Old) || in.Health[r.Old].Stopped) {
 		return false
 	}
 	in.State = roles.Apply(in.State, roles.CallOffReplacement{Old: r.Old}) // who is asked to leave is no successor
