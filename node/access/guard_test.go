@@ -47,7 +47,7 @@ func (g *Guard) ask(who, method, path string) *httptest.ResponseRecorder {
 // that moves was moved on purpose.
 func TestWhatEachRightIsAnswered(t *testing.T) {
 	least := map[string]string{
-		"viola": `GET /v1/me, GET /v1/site, GET /v1/status, GET /v1/nodes, GET /v1/events, GET /v1/ledger, GET /v1/policy,
+		"viola": `GET /v1/me, GET /v1/site, GET /v1/status, GET /v1/nodes, GET /v1/events, GET /v1/ledger, GET /v1/ledger/recovery, GET /v1/policy,
 			GET /v1/dns, GET /v1/rollout, GET /v1/snapshots, GET /v1/restore, GET /v1/operators, GET /v1/figures, GET /metrics,
 			GET /v1/configuration,
 			POST /v1/kubernetes/certificate`,
@@ -55,8 +55,8 @@ func TestWhatEachRightIsAnswered(t *testing.T) {
 			POST /v1/snapshots`,
 		"anna": `PATCH /v1/policy, GET /v1/token, POST /v1/token, POST /v1/revoke, POST /v1/site/merge,
 			POST /v1/restore, GET /v1/snapshots/key, GET /v1/recovery-key/{node}, DELETE /v1/snapshots/{name}, POST /v1/operators, DELETE /v1/operators/{id}, GET /v1/audit,
-			GET /v1/configuration/text, POST /v1/configuration`,
-		"nobody": `GET /v1/kubeconfig, POST /v1/ledger/recover, POST /v1/site/abandon`,
+			GET /v1/configuration/text, POST /v1/configuration, POST /v1/approvals, POST /v1/ledger/confirmation`,
+		"nobody": `GET /v1/kubeconfig, POST /v1/ledger/recover, POST /v1/ledger/follow, POST /v1/site/abandon`,
 	}
 	rank := []string{"stranger", "odd", "viola", "olaf", "anna", "nobody"}
 	g := newGuard(t)

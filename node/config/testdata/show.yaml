@@ -11,6 +11,7 @@ p2p:
       enable: false # default
       master_nodes: 2 # default
   dynamic_roles: true # default
+  promote_unapproved: false # default
   replace_after: 15m # default
   dns: false # /strong/a.yaml:2:10
   disable_dht: false # default
