@@ -25,6 +25,7 @@ const maxPart = 100
 // FirstPart returns what of the plan is one transaction, in that state of the site. The next plan goes on where it ends.
 // A replacement is one record, whose steps follow one another: where one ends, the next begins in a transaction of its
 // own. So does the removal of a member: whoever is none any more is given nothing in the same transaction.
+// A placement of the third vote ends the transaction: later decisions may demote its keeper, or place it again.
 func (p Plan) FirstPart(s roles.State) []roles.Decision {
 	ended := false
 	for i, d := range p.Decisions {
@@ -34,6 +35,8 @@ func (p Plan) FirstPart(s roles.State) []roles.Decision {
 		switch d.(type) {
 		case roles.CloseReplacement, roles.CallOffReplacement, roles.GivePlace:
 			ended = s.Replacement != nil
+		case roles.PlaceThirdVote:
+			return p.Decisions[:min(i+1, maxPart)]
 		case roles.OpenReplacement:
 			if ended {
 				return p.Decisions[:min(i, maxPart)]

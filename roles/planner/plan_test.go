@@ -300,3 +300,9 @@ func TestAWorkerThatWouldNotFitTakesNoMastersPlace(t *testing.T) {
 	in.Health["n"] = roles.Health{Alive: true, OtherSettings: true}
 	require.Contains(t, reasons(Next(in), "n"), "static role master: a place is open, but "+otherSettings)
 }
+
+func TestFirstPart_EndsWithAPlacementOfTheThirdVote(t *testing.T) {
+	first := roles.PlaceThirdVote{N: 1, Keeper: "a"}
+	plan := Plan{Decisions: []roles.Decision{first, roles.GivePlace{Old: "a"}, roles.PlaceThirdVote{N: 2, Keeper: "b"}}}
+	require.Equal(t, []roles.Decision{first}, plan.FirstPart(smallSite()))
+}
