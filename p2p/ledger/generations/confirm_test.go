@@ -17,7 +17,7 @@ func TestStatement_VerifiesSignaturesOfOpenSSH(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs ssh-keygen")
 	}
-	require.Equal(t, "site 5a17e generation 1-00c0ffee node 12D3KooWnode", statement.String())
+	require.Equal(t, "site=5a17e generation=1-00c0ffee node=12D3KooWnode", statement.String())
 	for _, kind := range []string{"ed25519", "ecdsa", "rsa"} {
 		file := filepath.Join(t.TempDir(), "key")
 		require.NoError(t, exec.Command("ssh-keygen", "-q", "-t", kind, "-N", "", "-f", file).Run())
