@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -45,6 +46,9 @@ type followStatus struct {
 const (
 	// maxStatusBlock holds the longest chain.
 	maxStatusBlock = 256 << 10
+	// maxStatusObjects and maxStatusValues hold it too. Without them a status of "{}," decodes to 50 times its size.
+	maxStatusObjects = 4 * (maxPromotions + maxRecoveries)
+	maxStatusValues  = 4096
 	// maxBlock holds the largest block, a snapshot, and its kind.
 	maxBlock = max(decisions.MaxSnapshotSize, maxStatusBlock) + 1
 	// commandsPerBlock bounds one block of commands, in bytes before the last.
@@ -81,6 +85,9 @@ func decodeBlock(b []byte) (block, error) {
 		var s followStatus
 		if len(body) > maxStatusBlock {
 			return block{}, fmt.Errorf("status of %d bytes, more than %d", len(body), maxStatusBlock)
+		}
+		if bytes.Count(body, []byte("{")) > maxStatusObjects || bytes.Count(body, []byte(",")) > maxStatusValues {
+			return block{}, errors.New("status with more values than the longest chain has")
 		}
 		if err := json.Unmarshal(harmless.JSON(body, harmless.Line), &s); err != nil {
 			return block{}, err

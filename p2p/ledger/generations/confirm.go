@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/hiddeco/sshsig"
@@ -15,7 +16,7 @@ import (
 // Namespace keeps a confirmation from being valid for any other purpose. It is the -n argument of ssh-keygen -Y sign.
 const Namespace = "muster-recovery"
 
-// ErrUntrustedKey is returned by [Statement.Verify] for a valid signature by a key that is not trusted.
+// ErrUntrustedKey is returned by [Statement.Verify] for a signature by a key that is not trusted.
 var ErrUntrustedKey = errors.New("the site does not trust the key")
 
 // Statement is what a key signs to confirm a recovery: that Node started the generation of Site. It names the node,
@@ -49,17 +50,16 @@ func (s Statement) Verify(signature []byte, trusted []ssh.PublicKey) error {
 	if err != nil {
 		return fmt.Errorf("read the signature: %w", err)
 	}
+	// The key comes first: a stranger could choose one that is slow to verify.
+	fingerprint := ssh.FingerprintSHA256(parsed.PublicKey)
+	if !slices.ContainsFunc(trusted, func(key ssh.PublicKey) bool { return ssh.FingerprintSHA256(key) == fingerprint }) {
+		return fmt.Errorf("%w %s", ErrUntrustedKey, fingerprint)
+	}
 	err = sshsig.Verify(strings.NewReader(s.String()+"\n"), parsed, parsed.PublicKey, parsed.HashAlgorithm, Namespace)
 	if err != nil {
 		return fmt.Errorf("the signature is not for %q in namespace %s: %w", s, Namespace, err)
 	}
-	fingerprint := ssh.FingerprintSHA256(parsed.PublicKey)
-	for _, key := range trusted {
-		if ssh.FingerprintSHA256(key) == fingerprint {
-			return nil
-		}
-	}
-	return fmt.Errorf("%w %s", ErrUntrustedKey, fingerprint)
+	return nil
 }
 
 // Unarmor converts the output of ssh-keygen -Y sign to the binary SSHSIG format.
