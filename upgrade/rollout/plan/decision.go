@@ -94,7 +94,7 @@ func (d Start) apply(s *State) {
 	}
 	s.Target, s.Staged, s.Halted, s.HaltedBy, s.Undo = d.Target, false, "", "", false
 	// Only a new target makes room in these lists: a worker's report must not push out that of another node.
-	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/2):]
+	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
 	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.Kind == ForRestart })
 	s.Past = append(s.Past, Past{Image: d.Target.Image, Origin: d.Origin, At: d.At})
 	s.Past = s.Past[max(0, len(s.Past)-maxPast):]

@@ -47,6 +47,12 @@ func Truncate(text string, limit int) string {
 	return text
 }
 
+// mayAdd reports whether a report of m may be added to a list of that length and limit. The second half of the list is
+// reserved for trusted nodes.
+func (m *Machine) mayAdd(length, limit int) bool {
+	return !m.Untrusted || length < limit/2
+}
+
 // holdsSize returns the size of all holds in bytes of JSON.
 func (s State) holdsSize() int {
 	text, _ := json.Marshal(s.Holds) // fails only for a time that could not have been decoded

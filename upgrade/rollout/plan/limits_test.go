@@ -106,6 +106,20 @@ func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
 	require.Less(t, len(Apply(state, Start{Revision: "2"}).Quarantine), maxQuarantine, "a new target makes room")
 }
 
+func TestFailures_UntrustedWorkersLeaveRoomForOthers(t *testing.T) {
+	p := &planner{}
+	report := func(m *Machine) {
+		p.recordFailure(m, Failure{ForRestart, "image of " + m.ID, m.ID})
+		p.quarantine(m, Image{Digest: "v2"}, "bad")
+	}
+	for n := range 100 {
+		report(&Machine{ID: fmt.Sprint("x", n), Model: fmt.Sprint(n), Untrusted: true})
+	}
+	report(&Machine{ID: "w1", Model: "nuc"})
+	require.Equal(t, "w1", p.State.Failure(ForRestart, "image of w1").On)
+	require.Contains(t, p.State.Quarantine, Misfit{"v2", "nuc", "bad", "w1"})
+}
+
 func TestFailures_WithdrawnFailureDoesNotHideARealOne(t *testing.T) {
 	s := wishes(has("w2", Lease{Fence: 1, Kind: ForConfiguration, Image: Image{Digest: "c2"}, Begun: true}), machine("w2", back(1)))
 	s.Configuration, s.State.Failures = "c2", []Failure{{ForConfiguration, "c2", "w1"}}

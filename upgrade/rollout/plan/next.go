@@ -75,6 +75,13 @@ func (p *planner) hold(m *Machine, held Held) {
 	p.decide(hold)
 }
 
+// quarantine keeps an image from the nodes of m's model.
+func (p *planner) quarantine(m *Machine, image Image, reason string) {
+	if m.mayAdd(len(p.State.Quarantine), maxQuarantine) {
+		p.decide(Quarantine{Misfit{image.Digest, m.Model, reason, m.ID}})
+	}
+}
+
 // letGo deletes what removed nodes have caused, and holds that expired a day ago: a clock may be wrong. The site's hold
 // stays, because resuming it also ends a halt.
 func (p *planner) letGo() {
@@ -148,7 +155,7 @@ func (p *planner) fellBack(m *Machine, tried Image) {
 	next := "`muster rollout resume` goes on"
 	// Only the machine knows whether it was the image: it also falls back when it alone is not Ready (history S36).
 	if m.Refused == tried.Digest {
-		p.decide(Quarantine{Misfit{tried.Digest, m.Model, reason, m.ID}})
+		p.quarantine(m, tried, reason)
 		next = "`muster rollout start` goes on with a mended image, `muster rollout resume` with this one on machines of other models"
 	}
 	switch {
@@ -197,7 +204,7 @@ func (p *planner) stage() {
 // model would find the same, so nobody begins.
 func (p *planner) refused(m *Machine, image Image) {
 	reason := fmt.Sprintf("%s does not take %s", m.Name, image.Version)
-	p.decide(Quarantine{Misfit{image.Digest, m.Model, reason, m.ID}})
+	p.quarantine(m, image, reason)
 	if m.Problem != "" {
 		reason += ": " + m.Problem
 	}

@@ -86,7 +86,7 @@ func (p *planner) followWish(id string, lease Lease) {
 	case m.Back != lease.Fence && !p.goOnWithout(m, lease):
 		return
 	case tried != "" && (m.has(lease.Kind) != tried || m.Back != lease.Fence):
-		p.recordFailure(Failure{Kind: lease.Kind, Digest: tried, On: id})
+		p.recordFailure(m, Failure{Kind: lease.Kind, Digest: tried, On: id})
 	case tried != "":
 		// It was not the image's fault. A worker's success cancels only its own failure.
 		if f := p.State.Failure(lease.Kind, tried); f.On != "" && (f.On == id || m.Master) {
@@ -97,9 +97,12 @@ func (p *planner) followWish(id string, lease Lease) {
 }
 
 // recordFailure keeps other nodes from trying what failed. It never replaces another node's failure that still applies.
-func (p *planner) recordFailure(f Failure) {
+func (p *planner) recordFailure(m *Machine, f Failure) {
 	if f.Kind == ForConfiguration && f.Digest != p.Configuration {
 		return // no other node is about to try it
+	}
+	if f.Kind != ForConfiguration && !m.mayAdd(len(p.State.Failures), maxFailures) {
+		return
 	}
 	if earlier := p.State.Failure(f.Kind, f.Digest); earlier.On == "" || p.came(earlier) {
 		p.decide(Fail{f})
