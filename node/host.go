@@ -54,6 +54,9 @@ func (a *Agent) standing(id peer.ID) identity.Standing {
 		if roles.IsRemoved(m.ledger.View(), site.NodeID(id)) {
 			return identity.StandingMember
 		}
+		if m.ledger.IsProvenMaster(id) {
+			return identity.StandingMember
+		}
 	}
 	// Founders trust each other before the first decision is committed.
 	if founding := a.founding.Load(); founding != nil {

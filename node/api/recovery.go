@@ -19,21 +19,20 @@ type Confirmation struct {
 
 // FollowRequest confirms a Recovery for the node that is asked.
 type FollowRequest struct {
-	// Node started the generation: a peer ID or a host name.
+	// Node is the peer ID of the node that started the generation. A host name will not do: nodes choose their own.
 	Node string `json:"node"`
 }
 
 func (r FollowRequest) target() string { return r.Node }
 
-// HowToConfirm names the commands that confirm the recovery on a node. statement is the text to sign.
+// HowToConfirm says how to confirm the recovery on a node. statement is the text to sign.
 func HowToConfirm(statement, hostname string) string {
-	return fmt.Sprintf("Confirm it with an admin's key (`muster --site SITE ledger confirm %s`) or with an SSH key (`%s`)",
-		hostname, sshConfirmation(statement, hostname))
+	return fmt.Sprintf("Confirm it with an SSH key (`%s`), or see `muster ledger confirm --help`", sshConfirmation(statement, hostname))
 }
 
 func sshConfirmation(statement, hostname string) string {
 	return fmt.Sprintf("echo '%s' | ssh-keygen -Y sign -n muster-recovery -f ~/.ssh/id_ed25519 | "+
-		"ssh %s sudo muster ledger confirm %[2]s --signature -", statement, hostname)
+		"ssh %s sudo muster ledger confirm --signature -", statement, hostname)
 }
 
 // ApprovalRequest asks to make a node eligible for promotion to master.

@@ -66,12 +66,17 @@ func (g *Generation) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 }
 
 // Confirm makes this node alone follow the generation that another node has started, and returns that generation. It is
-// for root on this node. The error wraps api.ErrRefused if no master of such a generation is connected.
+// for root on this node. The error wraps api.ErrRefused if no master of such a generation is connected. After an error
+// the node goes on in its own generation.
 func (g *Generation) Confirm(ctx context.Context, by peer.ID) (uint64, error) {
 	ahead, _ := g.peers()
 	for _, next := range g.Ledger.Successors(ctx, ahead, by) {
 		if next.By == by && len(next.Masters) > 0 {
-			return next.Generation, g.follow(ctx, next)
+			decisions, err := g.fetch(ctx, next)
+			if err != nil {
+				return 0, err
+			}
+			return next.Generation, g.adopt(ctx, next, decisions)
 		}
 	}
 	return 0, fmt.Errorf("%w: %s is not connected, or has not started a generation above this node's. "+
@@ -97,24 +102,41 @@ func (g *Generation) peers() (ahead, behind []peer.ID) {
 
 // follow adopts the copy of a valid generation. If none of its masters supplies one, the node stops voting meanwhile.
 func (g *Generation) follow(ctx context.Context, next ledger.Successor) error {
-	own := g.Ledger.Site()
-	to := ledger.Site{ID: own.ID, Generation: next.Generation}
-	var failed error
-	for _, master := range next.Masters {
-		decisions, err := ledger.FetchCopy(ctx, g.Host, master, to)
-		if err != nil {
-			failed = errors.Join(failed, err)
-			continue
+	var err error
+	if len(next.Masters) > 0 {
+		var decisions ledger.Copy
+		if decisions, err = g.fetch(ctx, next); err == nil {
+			return g.adopt(ctx, next, decisions)
 		}
-		what := fmt.Sprintf("generation %s replaces %s", generations.Spell(to.Generation), generations.Spell(own.Generation))
-		g.Log.Warn("this node follows a recovered ledger", "site", own.ID, "reason", what)
-		g.Event("generation", what, "started by "+g.Name(next.By))
-		return g.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Adopt(cfg, decisions) })
 	}
 	if g.Ledger.Status().Yielded {
-		return failed
+		return err
 	}
-	return errors.Join(failed, g.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Yield(cfg, to) }))
+	return errors.Join(err, g.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Yield(cfg, g.siteOf(next)) }))
+}
+
+func (g *Generation) siteOf(next ledger.Successor) ledger.Site {
+	return ledger.Site{ID: g.Ledger.Site().ID, Generation: next.Generation}
+}
+
+// fetch returns the copy of the first master of next that supplies one. next must have a master.
+func (g *Generation) fetch(ctx context.Context, next ledger.Successor) (_ ledger.Copy, failed error) {
+	for _, master := range next.Masters {
+		decisions, err := ledger.FetchCopy(ctx, g.Host, master, g.siteOf(next))
+		if err == nil {
+			return decisions, nil
+		}
+		failed = errors.Join(failed, err)
+	}
+	return ledger.Copy{}, failed
+}
+
+func (g *Generation) adopt(ctx context.Context, next ledger.Successor, decisions ledger.Copy) error {
+	own := g.Ledger.Site()
+	what := fmt.Sprintf("generation %s replaces %s", generations.Spell(next.Generation), generations.Spell(own.Generation))
+	g.Log.Warn("this node follows a recovered ledger", "site", own.ID, "reason", what)
+	g.Event("generation", what, "started by "+g.Name(next.By))
+	return g.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Adopt(cfg, decisions) })
 }
 
 // unconfirmed reports a generation that this node does not follow. It may be an attacker's, so the message offers no
@@ -126,17 +148,18 @@ func (g *Generation) unconfirmed(next ledger.Successor) string {
 		g.Name(next.By), generations.Spell(next.Generation))
 }
 
-// awaitsConfirmation tells the node that started an unconfirmed generation which members wait for that.
+// awaitsConfirmation tells the worker that started a generation which members do not follow it. A stored confirmation is
+// not enough for a member whose copy is older than the key.
 func (g *Generation) awaitsConfirmation(s *site.Snapshot, behind []peer.ID) []string {
 	behind = slices.DeleteFunc(behind, func(id peer.ID) bool { return !ledger.IsMember(s.View, id) })
 	if len(behind) == 0 {
 		return nil
 	}
 	recovery, _ := ledger.LastRecovery(s.View)
-	if !recovery.ByWorker || recovery.By != string(s.Self) || len(ledger.Confirmations(s.View, recovery.Generation)) > 0 {
+	if !recovery.ByWorker || recovery.By != string(s.Self) {
 		return nil
 	}
-	return []string{fmt.Sprintf("the recovery on this node is not confirmed, so it is not followed by %s. %s",
+	return []string{fmt.Sprintf("the recovery on this node is not followed by %s, for lack of a confirmation with a key known there. %s",
 		roles.Enumerate(roles.Names(behind, g.Name)), api.HowToConfirm(recovery.Statement().String(), g.Name(g.Host.ID())))}
 }
 

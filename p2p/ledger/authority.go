@@ -109,7 +109,7 @@ func chainSince(v decisions.View, site Site, index uint64) chain {
 	all := Recoveries(v)
 	for _, r := range all[max(0, len(all)-maxRecoveries):] {
 		if generations.Supersedes(r.Generation, site.Generation) {
-			c.Recoveries = append(c.Recoveries, confirmedRecovery{r, Confirmations(v, r.Generation)})
+			c.Recoveries = append(c.Recoveries, confirmedRecovery{r, confirmations(v, r.Generation)})
 		}
 	}
 	return c
@@ -127,11 +127,14 @@ type authority struct {
 func (a anchor) extend(c chain, confirmed func(confirmedRecovery) bool) authority {
 	proven := authority{masters: slices.Clone(a.Masters)}
 	promote := func(site Site) {
-		for _, p := range c.Promotions {
-			applies := p.Site == site && p.follows(a.Site, a.Index) && slices.Contains(proven.masters, p.By)
-			if applies && identity.Verify(p.By, promotionContext, p.message(), p.Signature) == nil {
-				proven.masters = append(proven.masters, p.Nodes...)
+		for _, p := range c.Promotions[:min(len(c.Promotions), maxPromotions)] {
+			if p.Site != site || !p.follows(a.Site, a.Index) || !slices.Contains(proven.masters, p.By) {
+				continue
 			}
+			if identity.Verify(p.By, promotionContext, p.message(), p.Signature) != nil {
+				return // a forged chain gets no more of this node's time
+			}
+			proven.masters = append(proven.masters, p.Nodes...)
 		}
 	}
 	promote(a.Site)

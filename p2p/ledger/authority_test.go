@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -97,6 +98,14 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 	s.decide(user(admin.ID(), roles.RightAdmin), user(operator.ID(), roles.RightOperator),
 		record(t, roles.SecretKey(roles.SecretSnapshotKey), sealed), decisions.Op{Key: roles.KeySnapshotKey, Value: public})
 	heir.takeOver(t)
+	public, err = SnapshotKeyRecord("next snapshot key") // the new master cannot unseal the old one, and replaces it
+	require.NoError(t, err)
+	secret, err := secrets.Read(heir.View(), roles.SecretSnapshotKey)
+	require.NoError(t, err)
+	replace, err := secret.Replace(decisions.Txn{}.Set(roles.KeySnapshotKey, public), []byte("next snapshot key"), []peer.ID{heir.id()})
+	require.NoError(t, err)
+	_, err = heir.Propose(testContext(t), replace)
+	require.NoError(t, err)
 	recovery, _ := LastRecovery(heir.View())
 	statement := recovery.Statement()
 	otherNode, otherGeneration := statement, statement
@@ -110,6 +119,7 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 		"an admin's key":     {admin.Ed25519(), statement, true},
 		"the snapshot key":   {generations.SnapshotSigningKey("snapshot key\n"), statement, true},
 		"an SSH key":         {owner.Ed25519(), statement, true},
+		"a new snapshot key": {generations.SnapshotSigningKey("next snapshot key"), statement, false},
 		"an operator's key":  {operator.Ed25519(), statement, false},
 		"the node's own key": {heir.identity.Ed25519(), statement, false},
 		"a stranger's key":   {stranger.Ed25519(), statement, false},
@@ -141,6 +151,7 @@ func TestSuccessors_RootConfirmsForOneNodeOnly(t *testing.T) {
 	heir.takeOver(t)
 	require.False(t, first.Successors(testContext(t), []peer.ID{heir.id()}, second.id())[0].Valid, "root named another node")
 	require.True(t, first.Successors(testContext(t), []peer.ID{heir.id()}, heir.id())[0].Valid)
+	require.Zero(t, first.Status().Superseded, "root's command may still fail")
 	first.adoptCopy(heir.copyNow())
 	require.False(t, second.successors(first, heir)[0].Valid, "a master that follows does not confirm")
 }
@@ -173,6 +184,53 @@ func TestSuccessors_WorkerNeitherSuppliesNorHidesAValidGeneration(t *testing.T) 
 		{Generation: next.Generation, By: survivor.id(), Valid: true, Masters: []peer.ID{survivor.id()}},
 		{Generation: attacker.Site().Generation, By: attacker.id()},
 	}, returned.successors(attacker, survivor))
+}
+
+func TestSuccessors_PreferAGenerationThatHasAMaster(t *testing.T) {
+	replayed := Successor{Generation: 1<<32 | 9, Valid: true}
+	running := Successor{Generation: 1<<32 | 1, Valid: true, Masters: []peer.ID{"m"}}
+	later := Successor{Generation: 2 << 32, Valid: true}
+	claimed := Successor{Generation: 3 << 32}
+	var all []Successor
+	for _, s := range []Successor{claimed, replayed, running, later} {
+		all = withSuccessor(all, s)
+	}
+	require.Equal(t, []Successor{later, running, replayed, claimed}, all)
+}
+
+func TestSuccessors_WorkerProvesAMasterThatIsNotConnected(t *testing.T) {
+	s := newSite(t, 4, 1).found()
+	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	next, witness, offline := s.nodes[1], s.nodes[2], s.nodes[3]
+	offline.stop()
+	s.replaceMaster(t, s.nodes[0], next)
+	next.stop()
+	offline.restart()
+	require.Error(t, offline.authorize(testContext(t), witness.id()))
+	require.True(t, offline.IsProvenMaster(next.id()))
+	require.False(t, offline.IsProvenMaster(witness.id()))
+}
+
+func TestDecodeBlock_AcceptsTheLongestChainAndNoAmplifiedOne(t *testing.T) {
+	self, _ := newIdentity(t, "a")
+	id, signature := self.ID(), make([]byte, ed25519.SignatureSize)
+	five := slices.Repeat([]string{id.String()}, 5)
+	block, err := encodeStatus(followStatus{Chain: chain{
+		Promotions: slices.Repeat([]promotion{{Nodes: slices.Repeat([]peer.ID{id}, 5), By: id, Signature: signature}}, maxPromotions),
+		Recoveries: slices.Repeat([]confirmedRecovery{{
+			Recovery{By: id.String(), Kept: five, Lost: five, Signature: signature},
+			slices.Repeat([][]byte{make([]byte, 2<<10)}, roles.MaxConfirmations),
+		}}, maxRecoveries),
+	}})
+	require.NoError(t, err)
+	_, err = decodeBlock(block)
+	require.NoError(t, err)
+
+	for _, element := range []string{"{}", "null"} {
+		text := `{"chain":{"recoveries":[` + strings.Repeat(element+",", 40_000) + `{}]}}`
+		_, err = decodeBlock(append([]byte{blockStatus}, text...))
+		require.Error(t, err, element)
+	}
 }
 
 func TestYield_StopsVotingForGood(t *testing.T) {

@@ -23,8 +23,8 @@ func confirmationKey(generation uint64) string {
 	return roles.PrefixConfirmation + strconv.FormatUint(generations.Number(generation), 10)
 }
 
-// Confirmations returns the signatures that v holds for a generation, in the binary SSHSIG format.
-func Confirmations(v decisions.View, generation uint64) [][]byte {
+// confirmations returns the signatures that v holds for a generation, in the binary SSHSIG format.
+func confirmations(v decisions.View, generation uint64) [][]byte {
 	record, _, _ := roles.Read[roles.Confirmation](v, confirmationKey(generation)) // checked when it was proposed
 	return record.Value.Signatures
 }
@@ -38,21 +38,25 @@ func SnapshotKeyRecord(snapshotKey string) ([]byte, error) {
 	return roles.EncodeRecord(roles.SnapshotKey{Public: public.Marshal()})
 }
 
-// trustedKeys returns the keys that can confirm a recovery for this node. They come from its own copy and its own
-// configuration, never from the generation in question.
-func (l *local) trustedKeys() []ssh.PublicKey {
+// snapshotKey returns the public snapshot key of v in SSH's wire format, or nil.
+func snapshotKey(v decisions.View) []byte {
+	record, _, _ := roles.Read[roles.SnapshotKey](v, roles.KeySnapshotKey) // most sites have none
+	return record.Value.Public
+}
+
+// trustedKeys returns the keys that can confirm a recovery for this node: a public snapshot key, the admins in its own
+// copy, and the SSH keys in its own configuration.
+func (l *local) trustedKeys(snapshot []byte) []ssh.PublicKey {
 	var keys []ssh.PublicKey
 	if l.cfg.SSHKeys != nil {
 		keys = l.cfg.SSHKeys()
 	}
-	view := l.View()
-	for id, operator := range roles.All[roles.Operator](view, roles.PrefixOperator) {
+	for id, operator := range roles.All[roles.Operator](l.View(), roles.PrefixOperator) {
 		if key, err := sshKeyOf(id); err == nil && operator.Right == roles.RightAdmin {
 			keys = append(keys, key)
 		}
 	}
-	snapshot, _, _ := roles.Read[roles.SnapshotKey](view, roles.KeySnapshotKey) // most sites have none
-	if key, err := ssh.ParsePublicKey(snapshot.Value.Public); err == nil {
+	if key, err := ssh.ParsePublicKey(snapshot); err == nil {
 		keys = append(keys, key)
 	}
 	return keys
@@ -79,7 +83,7 @@ func (r confirmedRecovery) confirmedBy(keys []ssh.PublicKey) bool {
 // Confirm stores a signature of the [Recovery.Statement] of this generation, in the binary SSHSIG format. Nodes of older
 // generations fetch it and verify it themselves. Only a master may call it.
 //
-// Errors: ErrNotRecovered; ErrRefused for a signature that this node would not accept itself; those of
+// Errors: ErrNotRecovered; ErrRefused for a signature that the nodes of the previous generation would not accept; those of
 // [Ledger.Propose].
 func (l *Ledger) Confirm(ctx context.Context, signature []byte) error {
 	view := l.View()
@@ -87,7 +91,7 @@ func (l *Ledger) Confirm(ctx context.Context, signature []byte) error {
 	if !recovered {
 		return fmt.Errorf("confirm the recovery: %w", ErrNotRecovered)
 	}
-	if err := recovery.Statement().Verify(signature, l.trustedKeys()); err != nil {
+	if err := recovery.Statement().Verify(signature, l.trustedKeys(recovery.SnapshotKey)); err != nil {
 		return fmt.Errorf("confirm the recovery: %w", &RefusedError{Reason: err.Error()})
 	}
 	key := confirmationKey(recovery.Generation)

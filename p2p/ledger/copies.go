@@ -49,16 +49,17 @@ func (c *copies) Survey(ctx context.Context) []Sighting {
 	}
 	all := []Sighting{sighting(c.self(), c.followers.status())}
 	own, _ := c.others.anchor()
-	for id, status := range c.probeAll(ctx, c.others.members(), own) {
+	var mu sync.Mutex
+	c.probeAll(ctx, c.others.members(), own, func(id peer.ID, status followStatus) {
+		mu.Lock()
+		defer mu.Unlock()
 		all = append(all, sighting(id, status))
-	}
+	})
 	return all
 }
 
-// probeAll probes peers concurrently and returns the answers.
-func (l *local) probeAll(ctx context.Context, peers []peer.ID, since anchor) map[peer.ID]followStatus {
-	answers := map[peer.ID]followStatus{}
-	var mu sync.Mutex
+// probeAll probes peers and calls handle, concurrently, with each answer as it arrives. A slow peer delays only the return.
+func (l *local) probeAll(ctx context.Context, peers []peer.ID, since anchor, handle func(peer.ID, followStatus)) {
 	var probes sync.WaitGroup
 	for _, id := range peers {
 		probes.Go(func() {
@@ -67,13 +68,10 @@ func (l *local) probeAll(ctx context.Context, peers []peer.ID, since anchor) map
 				l.cfg.Log.Debug("cannot probe the ledger of a peer", "peer", id, "error", err)
 				return
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			answers[id] = status
+			handle(id, status)
 		})
 	}
 	probes.Wait()
-	return answers
 }
 
 // probe returns the status of a peer of this site, with its chain since the anchor. It fetches no decisions.

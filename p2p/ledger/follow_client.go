@@ -324,6 +324,7 @@ func (f *followClient) authorize(ctx context.Context, id peer.ID) error {
 	}
 	// A recovery makes masters of another generation only.
 	proven := own.extend(chain{Promotions: status.Chain.Promotions}, nil)
+	f.others.noteProven(proven)
 	if slices.Contains(proven.masters, id) {
 		return nil
 	}

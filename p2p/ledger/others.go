@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -24,6 +25,7 @@ type others struct {
 	seat    *seat
 	saved   anchor                 // from anchorFile when the ledger was opened; without masters if there was none
 	current atomic.Pointer[anchor] // of the latest view that was asked for
+	proven  sync.Map               // of peer.ID: the masters of all chains that were verified
 }
 
 func newOthers(own *local, s *seat) *others {
@@ -55,6 +57,19 @@ func (o *others) anchor() (anchor, bool) {
 		return anchor{Site: o.site, Masters: peersOf(o.genesis.Masters)}, true
 	}
 	return anchor{Site: o.site}, false
+}
+
+func (o *others) noteProven(proven authority) {
+	for _, id := range proven.masters {
+		o.proven.Store(id, struct{}{})
+	}
+}
+
+// IsProvenMaster reports whether a peer has shown a valid chain that makes id a master. This node's own copy may not
+// know id yet, and may hold a token that id no longer uses. The chain is then the only ground for admitting it.
+func (o *others) IsProvenMaster(id peer.ID) bool {
+	_, proven := o.proven.Load(id)
+	return proven
 }
 
 // keepAnchor writes anchorFile whenever the masters change, until ctx ends.

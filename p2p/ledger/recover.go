@@ -96,6 +96,7 @@ func recovered(self *identity.Identity, next Site, order RecoveryOrder) (*decisi
 	c, r := order.From, order.Record
 	r.Version, r.By, r.ByWorker = 1, self.ID().String(), !slices.Contains(Masters(c.View()), self.ID())
 	r.Site, r.From, r.Generation, r.Index = next.ID, c.site.Generation, next.Generation, c.state.Index()
+	r.SnapshotKey = snapshotKey(c.View())
 	value, err := signRecovery(self, r)
 	if err != nil {
 		return nil, err

@@ -32,8 +32,11 @@ type Recovery struct {
 	// Lost are the masters that were given up.
 	Lost []string `json:"lost,omitempty"`
 	// ByWorker reports that By was not a master, so that other nodes wait for a confirmation. It is a hint for messages.
-	ByWorker  bool   `json:"by_worker,omitempty"`
-	Signature []byte `json:"signature"`
+	ByWorker bool `json:"by_worker,omitempty"`
+	// SnapshotKey is the public snapshot key of the copy, which a new generation replaces. Only By reads it, to check a
+	// confirmation before storing it.
+	SnapshotKey []byte `json:"snapshot_key,omitempty"`
+	Signature   []byte `json:"signature"`
 }
 
 // recoveryKey is where the record of a generation lies.

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
@@ -23,50 +24,86 @@ type Successor struct {
 }
 
 // Successors asks peers for their generation and verifies their proofs against this node's own copy. It returns the
-// higher generations: valid ones first, then the highest first. Peers that do not answer within five seconds are left
-// out. Generations that the node confirmed has started are valid; the zero ID confirms none.
+// higher generations, the one to follow first (see comparePreference). Peers that do not answer within five seconds are
+// left out. Generations that the node confirmed has started are valid; the zero ID confirms none.
 //
-// From the first valid one on, Status reports this node as superseded.
+// With the zero ID, Status reports this node as superseded from the first valid answer on.
 func (c *copies) Successors(ctx context.Context, peers []peer.ID, confirmed peer.ID) []Successor {
 	own, _ := c.others.anchor()
-	keys := sync.OnceValue(c.trustedKeys)
+	keys := sync.OnceValue(func() []ssh.PublicKey { return c.trustedKeys(snapshotKey(c.View())) })
 	isConfirmed := func(r confirmedRecovery) bool {
 		return (confirmed != "" && r.By == confirmed.String()) || r.confirmedBy(keys())
 	}
+	var mu sync.Mutex
 	var all []Successor
-	for id, status := range c.probeAll(ctx, peers, own) {
-		recoveries := status.Chain.Recoveries
-		if !generations.Supersedes(status.Site.Generation, c.site.Generation) || len(recoveries) == 0 {
-			continue
+	c.probeAll(ctx, peers, own, func(id peer.ID, status followStatus) {
+		found, shown := c.verifySuccessor(own, id, status, isConfirmed)
+		if !shown {
+			return
 		}
-		last := recoveries[len(recoveries)-1]
-		by, err := last.verify()
-		if err != nil || last.Statement().Site != status.Site {
-			continue
+		mu.Lock()
+		defer mu.Unlock()
+		all = withSuccessor(all, found)
+		if all[0].Valid && confirmed == "" {
+			c.superseded.Store(all[0].Generation)
 		}
-		proven := own.extend(status.Chain, isConfirmed)
-		found := Successor{Generation: last.Generation, By: by, Valid: slices.Contains(proven.recoveries, last.Statement())}
-		i := slices.IndexFunc(all, func(s Successor) bool {
-			return s.Generation == found.Generation && s.By == found.By && s.Valid == found.Valid
-		})
-		if i < 0 {
-			i, all = len(all), append(all, found)
-		}
-		if found.Valid && slices.Contains(proven.masters, id) {
-			all[i].Masters = append(all[i].Masters, id)
-		}
+	})
+	return all
+}
+
+// verifySuccessor returns the generation in a peer's status, and false if it is not a higher one with a signed recovery.
+func (c *copies) verifySuccessor(
+	own anchor, from peer.ID, status followStatus, confirmed func(confirmedRecovery) bool,
+) (Successor, bool) {
+	recoveries := status.Chain.Recoveries
+	if !generations.Supersedes(status.Site.Generation, c.site.Generation) || len(recoveries) == 0 {
+		return Successor{}, false
 	}
-	slices.SortFunc(all, func(a, b Successor) int {
+	last := recoveries[len(recoveries)-1]
+	by, err := last.verify()
+	if err != nil || last.Statement().Site != status.Site {
+		return Successor{}, false
+	}
+	proven := own.extend(status.Chain, confirmed)
+	c.others.noteProven(proven)
+	found := Successor{Generation: last.Generation, By: by, Valid: slices.Contains(proven.recoveries, last.Statement())}
+	if found.Valid && slices.Contains(proven.masters, from) {
+		found.Masters = []peer.ID{from}
+	}
+	return found, true
+}
+
+// withSuccessor merges one peer's answer into a sorted list.
+func withSuccessor(all []Successor, found Successor) []Successor {
+	i := slices.IndexFunc(all, func(s Successor) bool {
+		return s.Generation == found.Generation && s.By == found.By && s.Valid == found.Valid
+	})
+	if i < 0 {
+		all = append(all, found)
+	} else {
+		all[i].Masters = append(all[i].Masters, found.Masters...)
+	}
+	slices.SortFunc(all, comparePreference)
+	return all
+}
+
+// comparePreference sorts valid generations first, then those of the highest number, then those with a master to fetch
+// from: a worker can replay the proof of a generation whose masters are gone.
+func comparePreference(a, b Successor) int {
+	trueFirst := func(a, b bool) int {
 		switch {
-		case a.Valid == b.Valid:
-			return cmp.Or(cmp.Compare(b.Generation, a.Generation), cmp.Compare(a.By, b.By))
-		case a.Valid:
+		case a == b:
+			return 0
+		case a:
 			return -1
 		}
 		return 1
-	})
-	if len(all) > 0 && all[0].Valid {
-		c.superseded.Store(all[0].Generation)
 	}
-	return all
+	return cmp.Or(
+		trueFirst(a.Valid, b.Valid),
+		cmp.Compare(generations.Number(b.Generation), generations.Number(a.Generation)),
+		trueFirst(len(a.Masters) > 0, len(b.Masters) > 0),
+		cmp.Compare(b.Generation, a.Generation),
+		cmp.Compare(a.By, b.By),
+	)
 }
