@@ -5,36 +5,40 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/node/api"
 	"github.com/muster-edge/muster/node/remote"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
 
 func newLedgerConfirmCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "confirm NODE", Args: cobra.ExactArgs(1),
+		Use: "confirm [PEER-ID]", Args: cobra.MaximumNArgs(1),
 		Short: "Confirm a recovery that was run on a worker",
-		Long: `Confirm that you ran ` + "`muster ledger recover`" + ` on NODE, a worker. Anyone with the token can
-join as a worker and run that command, so other nodes follow it only after a confirmation.
-A confirmed NODE controls the whole site. Never confirm a recovery that you did not start.
+		Long: `Confirm that you ran ` + "`muster ledger recover`" + ` on a worker. Anyone with the token can join as
+a worker and run that command, so other nodes follow it only after a confirmation.
+A confirmed node controls the whole site. Never confirm a recovery that you did not start.
 
 One signature confirms it for all nodes, including those that are offline:
-  - with an admin's key: run this on the admin's laptop, with --site
-  - with the SSH key of root or of an admin user in the cloud-config: run this on NODE,
-    with --signature. ` + "`muster why`" + ` on NODE prints the ssh-keygen command
-  - with the snapshot key: run this on NODE, with --snapshot-key
+  - with an admin's key: run this on the admin's laptop, with --site and PEER-ID
+  - with the SSH key of root or of an admin user in the cloud-config: run this on the
+    worker, with --signature. ` + "`muster why`" + ` there prints the ssh-keygen command
+  - with the snapshot key: run this on the worker, with --snapshot-key
 
-Without a key, run this as root on each of the other nodes. It then affects only that node.
+Without a key, run this with PEER-ID as root on each of the other nodes. It then affects
+only that node.
 
-NODE is a peer ID or a host name. ` + "`muster cluster restore`" + ` confirms its own recovery.`,
-		Example: `  muster --site berlin ledger confirm kiosk-2                # on an admin's laptop
-  muster ledger confirm kiosk-2 --snapshot-key berlin.key    # on kiosk-2
-  muster ledger confirm kiosk-2                              # on kiosk-3, for kiosk-3 only`,
-		ValidArgsFunction: completeNodes,
+Take PEER-ID from the output of ` + "`muster ledger recover`" + ` or ` + "`muster status`" + ` on the worker.
+A host name is not accepted, because nodes choose their own.
+
+` + "`muster cluster restore`" + ` confirms its own recovery.`,
+		Example: `  muster --site berlin ledger confirm 12D3KooW…      # on an admin's laptop
+  muster ledger confirm --snapshot-key berlin.key    # on the worker
+  muster ledger confirm 12D3KooW…                    # on another node, for that node only`,
+		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	asJSON := output(c)
 	signatureFile := c.Flags().String("signature", "", "`FILE` with the output of ssh-keygen -Y sign, or - for standard input")
@@ -43,7 +47,16 @@ NODE is a peer ID or a host name. ` + "`muster cluster restore`" + ` confirms it
 	c.RunE = func(c *cobra.Command, args []string) error {
 		site, other := whoIsMeant(c)
 		if other != "" {
-			return usage(errors.New("--node has no effect here: the command asks NODE"))
+			return usage(errors.New("--node has no effect here: name the node by its peer ID"))
+		}
+		var node string
+		if len(args) > 0 {
+			node = args[0]
+		}
+		onTheWorker := site == "" && (*signatureFile != "" || *keyFile != "")
+		optional := onTheWorker && node == ""
+		if _, valid := identity.Parse(node); !valid && !optional {
+			return usage(errors.New("name the worker by its peer ID, which `muster status` prints there"))
 		}
 		var sign signer
 		var err error
@@ -53,7 +66,7 @@ NODE is a peer ID or a host name. ` + "`muster cluster restore`" + ` confirms it
 		case *keyFile != "":
 			sign, err = snapshotSigner(c, *keyFile)
 		case site != "":
-			sign, err = laptopSigner(site, args[0])
+			sign, err = laptopSigner(site)
 		}
 		if err != nil {
 			return usage(err)
@@ -61,10 +74,10 @@ NODE is a peer ID or a host name. ` + "`muster cluster restore`" + ` confirms it
 		var recovery api.Recovery
 		outcome := "is confirmed. Nodes that trust the key follow it within seconds; `muster nodes` shows them."
 		if sign == nil {
-			recovery, err = ask(c, api.FollowRecovery, api.FollowRequest{Node: args[0]})
+			recovery, err = ask(c, api.FollowRecovery, api.FollowRequest{Node: node})
 			outcome = "is confirmed for this node, which follows it now."
 		} else {
-			recovery, err = confirmForAll(c, site, args[0], sign)
+			recovery, err = confirmForAll(c, site, node, sign)
 		}
 		if err != nil {
 			return err
@@ -80,7 +93,8 @@ NODE is a peer ID or a host name. ` + "`muster cluster restore`" + ` confirms it
 // signer returns a signature of the statement in the binary SSHSIG format.
 type signer func(generations.Statement) ([]byte, error)
 
-// confirmForAll signs the recovery that node has run, and stores the signature in the new generation.
+// confirmForAll signs the recovery that node has run, and stores the signature in the new generation. node is a
+// peer ID, or empty for the local node.
 func confirmForAll(c *cobra.Command, site, node string, sign signer) (api.Recovery, error) {
 	agent := client(c)
 	if site != "" {
@@ -90,8 +104,8 @@ func confirmForAll(c *cobra.Command, site, node string, sign signer) (api.Recove
 	if err != nil {
 		return recovery, err
 	}
-	if node != recovery.Node && node != recovery.Hostname {
-		return recovery, fmt.Errorf("%w: the recovery was run on %s, not on %s", api.ErrRefused, recovery.Hostname, node)
+	if node != "" && node != recovery.Node {
+		return recovery, &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf("the recovery was not run on %s", node)}
 	}
 	signature, err := sign(generations.Statement{
 		Site: generations.Site{ID: recovery.Site, Generation: recovery.Generation}, Node: recovery.Node,
@@ -112,9 +126,9 @@ func confirmForAll(c *cobra.Command, site, node string, sign signer) (api.Recove
 	return recovery, nil
 }
 
-// laptopSigner signs with this laptop's key, and only for the site and the node that its site file names. The node is
-// not trusted yet: it could ask for a signature for another site of the same admin.
-func laptopSigner(site, node string) (signer, error) {
+// laptopSigner signs with this laptop's key, and only for the site that its site file names. The node is not trusted
+// yet: it could ask for a signature for another site of the same admin.
+func laptopSigner(site string) (signer, error) {
 	laptop, err := remote.Here()
 	if err != nil {
 		return nil, err
@@ -128,11 +142,10 @@ func laptopSigner(site, node string) (signer, error) {
 		return nil, err
 	}
 	return func(s generations.Statement) ([]byte, error) {
-		named := slices.ContainsFunc(known.Members, func(m api.SiteMember) bool {
-			return m.ID == s.Node && (m.ID == node || m.Hostname == node)
-		})
-		if !named || s.Site.ID != known.ID {
-			return nil, fmt.Errorf("%w: %s asks to confirm another node or site. Treat it as compromised", api.ErrRefused, node)
+		if s.Site.ID != known.ID {
+			return nil, &api.ExitError{
+				Code: api.ExitRefused, Err: fmt.Errorf("%s asks for a confirmation for another site. Treat it as compromised", s.Node),
+			}
 		}
 		return s.Sign(key.Ed25519())
 	}, nil

@@ -37,24 +37,8 @@ func TestRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	s.feed("n4", s.run(first, "muster", "operator", "add", admin, "--name", "ada", "--role", "admin"),
 		"muster", "login", "-", "--name", "berlin")
 
-	recoverOn := func(node string) (plan api.RecoveryPlan) {
-		s.eventually(soonTime, node+" recovers the ledger", func() error {
-			return s.askJSON(node, &plan, "muster", "ledger", "recover", "--yes", "-o", "json")
-		})
-		return plan
-	}
-	follows := func(node string, generation uint64) {
-		s.eventually(soonTime, fmt.Sprint(node, " follows generation ", generation), func() error {
-			status, err := s.status(node)
-			if err == nil && (status.Generation != generation || !status.Quorum) {
-				err = fmt.Errorf("generation %d, quorum %v", status.Generation, status.Quorum)
-			}
-			return err
-		})
-	}
-
 	require.NoError(t, s.Kill(t.Context(), first))
-	statement := recoverOn(second).Statement
+	statement := s.recoverOn(second).Statement
 	t.Log(s.waitWhy(soonTime, third, "does not follow it"))
 	t.Log(s.waitWhy(soonTime, second, statement))
 	require.NoError(t, s.Start(t.Context(), first))
@@ -63,17 +47,65 @@ func TestRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	sign.Stdin = strings.NewReader(statement + "\n")
 	signature, err := sign.Output()
 	require.NoError(t, err)
-	s.feed(second, string(signature), "muster", "ledger", "confirm", names[second].Hostname, "--signature", "-")
-	follows(first, 1)
-	follows(third, 1)
+	s.feed(second, string(signature), "muster", "ledger", "confirm", "--signature", "-")
+	s.waitGeneration(first, 1)
+	s.waitGeneration(third, 1)
 
 	require.NoError(t, s.Kill(t.Context(), second))
-	recoverOn(third)
+	plan := s.recoverOn(third)
 	s.waitWhy(soonTime, first, "does not follow it")
-	s.refused(api.ExitRefused, "n4", "muster", "--site", "berlin", "ledger", "confirm", names[first].Hostname)
-	t.Log(s.run("n4", "muster", "--site", "berlin", "ledger", "confirm", names[third].Hostname))
-	follows(first, 2)
+	s.refused(api.ExitUsage, "n4", "muster", "--site", "berlin", "ledger", "confirm", plan.Node)
+	s.refused(api.ExitRefused, "n4", "muster", "--site", "berlin", "ledger", "confirm", names[first].ID)
+	t.Log(s.run("n4", "muster", "--site", "berlin", "ledger", "confirm", plan.NodeID))
+	s.waitGeneration(first, 2)
 	s.run("n4", "muster", "--site", "berlin", "dns", "set", "after", "192.0.2.1")
+}
+
+// A node comes back to a site whose only master it has never seen, and whose token it does not have.
+func TestLongRecovery_ReachesANodeThatMissedATokenRotation(t *testing.T) {
+	t.Parallel()
+	config := newConfig(t)
+	config.MinimumNodes = 3
+	s := site(t, 3, config)
+	s.waitReady(formTime)
+	master, workers := s.masters()[0], s.byRole()["worker"]
+	offline, witness := workers[0], workers[1]
+	snapshotKey := s.run(master, "muster", "cluster", "snapshot", "key")
+	require.NoError(t, s.Kill(t.Context(), offline))
+	added, err := s.Add(t.Context(), 1)
+	require.NoError(t, err)
+	heir := added[0]
+	s.waitReady(formTime, heir)
+	s.run(master, "muster", "token", "rotate")
+	s.run(master, "muster", "dns", "set", "before", "192.0.2.1")
+
+	require.NoError(t, s.Kill(t.Context(), master))
+	s.recoverOn(heir)
+	s.feed(heir, snapshotKey, "muster", "ledger", "confirm", "--snapshot-key", "-")
+	s.waitGeneration(witness, 1)
+	require.NoError(t, s.Start(t.Context(), offline))
+	s.waitGeneration(offline, 1)
+}
+
+// recoverOn recovers the ledger on a node, as soon as that has lost quorum.
+func (s *testSite) recoverOn(node string) (plan api.RecoveryPlan) {
+	s.t.Helper()
+	s.eventually(soonTime, node+" recovers the ledger", func() error {
+		return s.askJSON(node, &plan, "muster", "ledger", "recover", "--yes", "-o", "json")
+	})
+	return plan
+}
+
+// waitGeneration waits until a node has quorum in the generation with that number.
+func (s *testSite) waitGeneration(node string, number uint64) {
+	s.t.Helper()
+	s.eventually(soonTime, fmt.Sprint(node, " follows generation ", number), func() error {
+		status, err := s.status(node)
+		if err == nil && (status.Generation != number || !status.Quorum) {
+			err = fmt.Errorf("generation %d, quorum %v", status.Generation, status.Quorum)
+		}
+		return err
+	})
 }
 
 // approve waits until a node has enrolled, and approves it.

@@ -119,6 +119,7 @@ type RecoveryPlan struct {
 	// Node is the one that decides afterwards; Source is whose copy of the decisions
 	// is taken, up to Index.
 	Node   string         `json:"node"`
+	NodeID string         `json:"node_id"` // its peer ID
 	Source string         `json:"source"`
 	Index  uint64         `json:"index"`
 	Copies []RecoveryCopy `json:"copies"`

@@ -293,9 +293,9 @@ func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 	case p.Done && p.NeedsConfirmation:
 		b.line("This node is now the master. It was a worker, so the other nodes follow it only after you confirm the")
 		b.line("recovery. Run one of these:\n")
-		b.line("  On an admin's laptop:\n    muster --site SITE ledger confirm %s", p.Node)
+		b.line("  On an admin's laptop:\n    muster --site SITE ledger confirm %s", p.NodeID)
 		b.line("  With an SSH key of the cloud-config:\n    %s", sshConfirmation(p.Statement, p.Node))
-		b.line("  As root on each of the other nodes:\n    muster ledger confirm %s", p.Node)
+		b.line("  As root on each of the other nodes:\n    muster ledger confirm %s", p.NodeID)
 	case p.Done:
 		b.line("Done. `muster why` says what the site still waits for.")
 	case len(p.Refused) > 0:

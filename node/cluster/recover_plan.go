@@ -152,7 +152,7 @@ func (in RecoveryInput) Plan() api.RecoveryPlan {
 	p := api.RecoveryPlan{
 		Site: own.ID, From: generations.Spell(own.Generation),
 		Generation: fmt.Sprint(generations.Number(in.highest()) + 1),
-		Node:       in.Name(in.Self), Source: in.Name(in.Source()), Index: in.From.View().Index(),
+		Node:       in.Name(in.Self), NodeID: in.Self.String(), Source: in.Name(in.Source()), Index: in.From.View().Index(),
 		Copies: []api.RecoveryCopy{}, Masters: []string{in.Name(in.Self)}, Lost: []string{}, Loses: []string{},
 		Refused: []string{}, NeedsConfirmation: in.Found == nil && !slices.Contains(ledger.Masters(in.Own), in.Self),
 	}

@@ -38,16 +38,9 @@ func (o *Commands) ConfirmRecovery(ctx context.Context, asked api.Confirmation) 
 
 // FollowRecovery makes this node alone follow the generation that the named node has started.
 func (o *Commands) FollowRecovery(ctx context.Context, asked api.FollowRequest) (api.Recovery, error) {
-	s, err := o.Now()
-	if err != nil {
-		return api.Recovery{}, err
-	}
-	// This node may not know the other one yet. Its ID always names it; a name only if the site assigned it.
 	by, err := site.PeerOf(roles.NodeID(asked.Node))
 	if err != nil {
-		if by, err = find(s, asked.Node, o.Name); err != nil {
-			return api.Recovery{}, err
-		}
+		return api.Recovery{}, api.Misused(fmt.Errorf("%q is not a peer ID", asked.Node))
 	}
 	generation, err := o.Generation.Confirm(ctx, by)
 	return api.Recovery{Site: o.Ledger.Site().ID, Generation: generation, Node: by.String(), Hostname: o.Name(by)}, err
