@@ -53,6 +53,7 @@ func TestRecovery_IgnoresUnapprovedWorkers(t *testing.T) {
 			in := RecoveryInput{
 				Self: self, Own: own, Sightings: []ledger.Sighting{{Node: self, Index: own.Index()}, claim},
 				State: roles.State{Roles: map[roles.NodeID]roles.Role{sitetest.A: roles.Master}}, Name: peer.ID.String,
+				LoseNewer: true,
 			}
 			in.DropUnapproved()
 			return in
