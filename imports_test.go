@@ -31,7 +31,7 @@ var mayImport = map[string][]string{
 	"cmd/muster": {
 		"node", "node/api", "node/guest", "node/images", "node/remote", "node/ui", "node/machine", "node/config", "node/config/steps",
 		"node/config/trial", "node/fetch", "node/k3s", "node/k3s/release", "node/memory", "node/support", "node/config/datasource", "p2p/pairing",
-		"p2p/token", "p2p/witness", "p2p/ledger/generations", "node/fetch/fetchtest",
+		"p2p/identity", "p2p/token", "p2p/witness", "p2p/ledger/generations", "node/fetch/fetchtest",
 		"deploy", "deploy/installer", "deploy/libvirt", "deploy/netboot", "deploy/takeover", "deploy/trial", "e2e/lab",
 		"roles", "upgrade", "upgrade/boot", "upgrade/image", "upgrade/persistent", "upgrade/rollout/plan", "upgrade/sandbox",
 		"upgrade/unlock", // beside a witness
