@@ -244,7 +244,9 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	waits(other)
 	heir.until("it prints the text to sign", func() bool { return containsAny(heir.why(), plan.Statement) })
 
-	require.ErrorIs(t, do(other.client(), api.FollowRecovery, api.FollowRequest{Node: masters[0].identity.ID().String()}), api.ErrRefused)
+	var exit *api.ExitError
+	require.ErrorAs(t, do(other.client(), api.FollowRecovery, api.FollowRequest{Node: masters[0].identity.ID().String()}), &exit)
+	require.Equal(t, api.ExitRefused, exit.Code)
 	require.Error(t, do(other.client(), api.FollowRecovery, api.FollowRequest{Node: heir.opts.Hostname}), "nodes choose their names")
 	require.NoError(t, do(other.client(), api.FollowRecovery, api.FollowRequest{Node: plan.NodeID}))
 	follows(other)
