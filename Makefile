@@ -104,8 +104,9 @@ test-all: build
 	$(MAKE) test-e2e
 
 # Packages that start no goroutines, or one that does next to nothing: the race detector would find nothing there, and to build
-# a program for it takes longer than its tests. test-long has it look at them, too.
-SEQUENTIAL = ^github.com/muster-edge/muster(/(cmd/muster|durable|roles|roles/planner|deploy|deploy/(monitoring|os)|node/(api|cluster|config(/[a-z]+)?|k3s/[a-z]+|machine|network|operator|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/(grub|rollout/plan)|e2e/(progress|section|sim|soak|ui)))?$$
+# a program for it takes longer than its tests. test-long has it look at them, too. e2e/adversary is here because the
+# race detector makes it five times slower.
+SEQUENTIAL = ^github.com/muster-edge/muster(/(cmd/muster|durable|roles|roles/planner|deploy|deploy/(monitoring|os)|node/(api|cluster|config(/[a-z]+)?|k3s/[a-z]+|machine|network|operator|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/(grub|rollout/plan)|e2e/(adversary|progress|section|sim|soak|ui)))?$$
 
 .PHONY: test-unit
 test-unit: ## unit, property and simulation tests, with the race detector where goroutines are
