@@ -49,7 +49,7 @@ func snapshotKey(v decisions.View) []byte {
 func (l *local) trustedKeys(snapshot []byte) []ssh.PublicKey {
 	var keys []ssh.PublicKey
 	if l.cfg.SSHKeys != nil {
-		keys = l.cfg.SSHKeys()
+		keys = slices.Clone(l.cfg.SSHKeys()) // the list may be cached, and concurrent callers append to it
 	}
 	for id, operator := range roles.All[roles.Operator](l.View(), roles.PrefixOperator) {
 		if key, err := sshKeyOf(id); err == nil && operator.Right == roles.RightAdmin {
