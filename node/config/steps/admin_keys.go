@@ -2,7 +2,6 @@ package steps
 
 import (
 	"slices"
-	"strings"
 
 	"golang.org/x/crypto/ssh"
 )
@@ -29,7 +28,7 @@ func (s Stages) AdminKeys() []ssh.PublicKey {
 	}
 	var keys []ssh.PublicKey
 	for name := range lines {
-		for line := range strings.Lines(strings.Join(lines[name], "\n")) {
+		for _, line := range keyLines(lines[name]) {
 			key, _, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
 			if err == nil && admins[name] && len(options) == 0 {
 				keys = append(keys, key)
