@@ -52,16 +52,23 @@ func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 	return api.SiteMember{ID: host.ID().String(), Hostname: "kiosk-9", Addresses: []string{"127.0.0.1:" + port}}
 }
 
+// laptopOfOneNode returns a laptop whose site file lists one running node.
+func laptopOfOneNode(t *testing.T, master bool) Laptop {
+	t.Helper()
+	member := machine(t, berlin())
+	member.Master = master
+	known := berlin()
+	known.Members = []api.SiteMember{member}
+	l := Laptop{t.TempDir()}
+	require.NoError(t, l.Keep(known))
+	return l
+}
+
 // A worker in wrong hands would else lead the laptop away for good.
 func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
 	for name, master := range map[string]bool{"a worker": false, "a master": true} {
 		t.Run(name, func(t *testing.T) {
-			member := machine(t, berlin())
-			member.Master = master
-			known := berlin()
-			known.Members = []api.SiteMember{member}
-			l := Laptop{t.TempDir()}
-			require.NoError(t, l.Keep(known))
+			l := laptopOfOneNode(t, master)
 			way := l.To("berlin", "")
 			_, err := api.Ask(t.Context(), way.Client(), api.GetSite, nil)
 			require.NoError(t, err)
@@ -77,12 +84,7 @@ func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
 func TestWays_NeverSendsSiteConfigurationToWorker(t *testing.T) {
 	for name, master := range map[string]bool{"worker": false, "master": true} {
 		t.Run(name, func(t *testing.T) {
-			member := machine(t, berlin())
-			member.Master = master
-			known := berlin()
-			known.Members = []api.SiteMember{member}
-			l := Laptop{t.TempDir()}
-			require.NoError(t, l.Keep(known))
+			l := laptopOfOneNode(t, master)
 			ways := l.Ways("berlin")
 			defer ways.Close()
 
