@@ -66,8 +66,8 @@ func (g *Generation) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 }
 
 // Confirm makes this node alone follow the generation that another node has started, and returns that generation. It is
-// for root on this node. The error wraps api.ErrRefused if no master of such a generation is connected. After an error
-// the node goes on in its own generation.
+// for root on this node. The error wraps api.ErrRefused if no master of such a generation is connected. If the copy
+// cannot be fetched, the node goes on in its own generation.
 func (g *Generation) Confirm(ctx context.Context, by peer.ID) (uint64, error) {
 	ahead, _ := g.peers()
 	for _, next := range g.Ledger.Successors(ctx, ahead, by) {
