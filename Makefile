@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS := -s -w -X github.com/muster-edge/muster/node/api.Version=$(VERSION)
+LDFLAGS := -s -w -X github.com/muster-edge/muster/api.Version=$(VERSION)
 # The race detector's runtime is C, the product is not.
 export CGO_ENABLED ?= 0
 GO ?= go
@@ -82,7 +82,7 @@ demo: ## a site of 3 masters and 1 worker on this machine, from nothing to pods 
 check: lint ## the fast loop: lint, and the tests that need no root and no minutes
 	@# deploy, upgrade and e2e work on disks and whole machines, as root. Elsewhere a test that needs root, or half a minute, asks
 	@# testing.Short(). Four packages at once, for tests wait much of their time.
-	RAPID_SEED=1 $(GO) test -short -vet=off -p 4 -timeout 5m -skip '^TestLong' ./upgrade/rollout/... \
+	RAPID_SEED=1 $(GO) test -short -vet=off -p 4 -timeout 5m -skip '^TestLong' ./e2e/repo \
 		$$($(GO) list ./... | grep -vE '/(deploy|upgrade|e2e)(/|$$)')
 
 .PHONY: test
@@ -106,7 +106,7 @@ test-all: build
 # Packages that start no goroutines, or one that does next to nothing: the race detector would find nothing there, and to build
 # a program for it takes longer than its tests. test-long has it look at them, too. e2e/adversary is here because the
 # race detector makes it five times slower.
-SEQUENTIAL = ^github.com/muster-edge/muster(/(cmd/muster|durable|roles|roles/planner|deploy|deploy/(monitoring|os)|node/(api|cluster|config(/[a-z]+)?|k3s/[a-z]+|machine|network|operator|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/(grub|rollout/plan)|e2e/(adversary|k3sreport|progress|section|sim|soak|ui)))?$$
+SEQUENTIAL = ^github.com/muster-edge/muster/(api(/condition)?|roles(/[a-z]+)?|deploy(/(monitoring|os))?|internal/(cli(/[a-z]+)?|config(/[a-z]+)?|durable)|node/(controller/(assessment|checks|configuration|coordinator|disk|kubernetes|member|merge|network|osupgrade|recovery|restart|tiebreaker)|k3s/[a-z]+|server/commands|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/grub|e2e/(adversary|k3sreport|progress|repo|section|sim|soak|ui))$$
 
 .PHONY: test-unit
 test-unit: ## unit, property and simulation tests, with the race detector where goroutines are
@@ -171,7 +171,7 @@ e2e-rollout: build ## the scenarios in which a site brings itself to another ima
 .PHONY: e2e-ui
 e2e-ui: ## the page of `muster ui` in a real browser; pictures of all screens are in build/ui (MUSTER_UI_PICTURES)
 	e2e/ui/prepare
-	MUSTER_UI_PICTURES=$${MUSTER_UI_PICTURES:-$(CURDIR)/build/ui} $(GO) test $(TESTFLAGS) -vet=off ./node/ui ./e2e/ui
+	MUSTER_UI_PICTURES=$${MUSTER_UI_PICTURES:-$(CURDIR)/build/ui} $(GO) test $(TESTFLAGS) -vet=off ./internal/client/ui ./e2e/ui
 
 .PHONY: soak
 soak: build ## random things to a site in the lab for D (10m), drawn from SEED (1), with Kubernetes if KUBERNETES=1; ends with violations and leaks
@@ -254,7 +254,7 @@ bench-masters: build ## cut the power of a master N times (20; half an hour), of
 .PHONY: bench-disk
 bench-disk: ## how soon encrypted disks open, and how fast they are with AES instructions and without (ten minutes; needs Debian's user-mode-linux)
 	$(GO) test -run '^$$' -bench '^BenchmarkColdStart$$' -benchtime 100x -timeout 1h ./upgrade/unlock
-	$(GO) test -run '^$$' -bench '^BenchmarkDisk$$' -benchtime $(or $(N),5)x ./upgrade/persistent
+	$(GO) test -run '^$$' -bench '^BenchmarkDisk$$' -benchtime $(or $(N),5)x ./upgrade/diskcrypt
 
 .PHONY: bench-sim
 bench-sim: ## convergence and bytes of simulated sites of 3 to 1000 nodes, into docs/BENCHMARKS.md
@@ -266,7 +266,7 @@ fuzz: ## every fuzz target for FUZZTIME (one minute)
 
 .PHONY: docs
 docs: ## generate docs/CONFIG.md and docs/kairos.md
-	$(GO) test ./node/config -run '^TestDocument' -update
+	$(GO) test ./internal/config -run '^TestDocument' -update
 
 .PHONY: clean
 clean: ## take the demo down, remove what was built

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/cluster"
-	"github.com/muster-edge/muster/node/operator"
+	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/roles"
@@ -27,7 +27,7 @@ func (a abandonment) ask(_ context.Context, ask api.AbandonRequest) (api.Abandon
 	case err == nil:
 		return api.AbandonPlan{}, fmt.Errorf("%w: this node is a member of a site; `muster reset` takes it out",
 			api.ErrRefused)
-	case !errors.Is(err, operator.ErrNoSite):
+	case !errors.Is(err, commands.ErrNoSite):
 		return api.AbandonPlan{}, err
 	}
 	f := a.founding()

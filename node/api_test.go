@@ -16,9 +16,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/metrics"
-	"github.com/muster-edge/muster/node/operator"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/server/commands"
+	"github.com/muster-edge/muster/node/server/metrics"
 )
 
 // startAlone returns an agent that is a whole site by itself.
@@ -212,7 +212,7 @@ func TestANodeWithoutASiteSaysSo(t *testing.T) {
 	requireExit(t, api.ExitFailed, err)
 	require.ErrorContains(t, err, "muster why")
 	_, err = api.Ask(ctx, c, api.GetLedger, "")
-	require.ErrorIs(t, asText(err), operator.ErrNoSite)
+	require.ErrorIs(t, asText(err), commands.ErrNoSite)
 	_, err = api.Ask(ctx, c, api.GetKubeconfig, nil)
 	requireExit(t, api.ExitFailed, err)
 	nodes, err := api.Ask(ctx, c, api.GetNodes, nil)
@@ -222,8 +222,8 @@ func TestANodeWithoutASiteSaysSo(t *testing.T) {
 
 // asText compares what came over the socket with an error here.
 func asText(err error) error {
-	if err != nil && err.Error() == operator.ErrNoSite.Error() {
-		return operator.ErrNoSite
+	if err != nil && err.Error() == commands.ErrNoSite.Error() {
+		return commands.ErrNoSite
 	}
 	return err
 }

@@ -3,10 +3,10 @@ package node
 import (
 	"context"
 
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/trial"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/machine"
 	"github.com/muster-edge/muster/p2p/membership"
@@ -48,7 +48,7 @@ func (a *Agent) objection(ctx context.Context, c *config.Config, master bool) st
 		role, args = k3s.Server, c.K3s.Args
 	}
 	if said := k3s.RefusedIn(ctx, "", role, args); said != "" {
-		return "the K3s of this machine refuses its arguments: " + harmless.Line(said)
+		return "the K3s of this machine refuses its arguments: " + sanitize.Line(said)
 	}
 	return ""
 }

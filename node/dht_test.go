@@ -9,7 +9,7 @@ import (
 	dht "github.com/libp2p/go-libp2p-kad-dht"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 )
 
 func TestNodesThatOnlyADHTLeadsTogetherFoundASite(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/notices"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/server/webhook"
 )
 
 // maxEvents is how many events a node keeps.
@@ -96,7 +96,7 @@ func (l *eventLog) rewrite() error {
 // forget drops what is too old to be kept.
 func (l *eventLog) forget() {
 	if len(l.kept) > maxEvents {
-		l.kept = notices.Newest(l.kept, maxEvents, func(e api.Event) string { return e.Kind })
+		l.kept = webhook.Newest(l.kept, maxEvents, func(e api.Event) string { return e.Kind })
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/muster-edge/muster/node/images"
+	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
@@ -19,12 +19,12 @@ func (p *place) giveImages(w http.ResponseWriter, r *http.Request) {
 }
 
 // openImages begins to ask a member for image data. One that is not connected is so at the next try.
-func (m *member) openImages(ctx context.Context, id roles.NodeID) (images.Stream, error) {
+func (m *member) openImages(ctx context.Context, id roles.NodeID) (imageshare.Stream, error) {
 	to, err := site.PeerOf(id)
 	if err != nil {
 		return nil, err
 	}
-	s, err := m.agent.host.Open(ctx, to, images.Protocol)
+	s, err := m.agent.host.Open(ctx, to, imageshare.Protocol)
 	if err != nil {
 		m.agent.discovery.Reach(to)
 		return nil, err

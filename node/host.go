@@ -9,9 +9,9 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
-	"github.com/muster-edge/muster/p2p/door"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -24,7 +24,7 @@ func (a *Agent) openHost() error {
 		Standing: a.standing, Hidden: a.position.Hidden, Log: a.log,
 	})
 	if errors.Is(err, syscall.EADDRINUSE) {
-		if holder := cmp.Or(door.PortHolder("udp", a.opts.Port), door.PortHolder("tcp", a.opts.Port)); holder != "" {
+		if holder := cmp.Or(connlimit.PortHolder("udp", a.opts.Port), connlimit.PortHolder("tcp", a.opts.Port)); holder != "" {
 			err = fmt.Errorf("%w: port %d belongs to %s; end that, for the mesh needs it", err, a.opts.Port, holder)
 		}
 	}

@@ -13,12 +13,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/images"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/token"
-	"github.com/muster-edge/muster/p2p/wire"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -38,7 +38,7 @@ func TestOnlyMembersGetImageData(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(blobs, hex), []byte(layer), 0o600))
 	gets := func(h *p2p.Host) string {
 		require.True(t, h.Reaches(giver.host.ID()))
-		s, err := h.Open(t.Context(), giver.host.ID(), images.Protocol)
+		s, err := h.Open(t.Context(), giver.host.ID(), imageshare.Protocol)
 		if err != nil {
 			return ""
 		}

@@ -75,7 +75,7 @@ var dictionary = map[string]string{
 // TestEveryLogFieldIsInTheDictionary reads the calls of every package that logs.
 func TestEveryLogFieldIsInTheDictionary(t *testing.T) {
 	used := map[string]string{}
-	for _, root := range []string{"p2p", "roles", "vpn", "node", "upgrade", "deploy", "cmd"} {
+	for _, root := range []string{"p2p", "roles", "vpn", "node", "upgrade", "deploy", "internal", "api"} {
 		err := filepath.WalkDir(filepath.Join("..", root), func(path string, _ fs.DirEntry, err error) error {
 			if os.IsNotExist(err) ||
 				err == nil && (!strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go")) {

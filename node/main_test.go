@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/p2p/token"
 )

@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/cluster"
-	"github.com/muster-edge/muster/node/images"
+	"github.com/muster-edge/muster/node/controller/imageshare"
+	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/machine"
-	"github.com/muster-edge/muster/node/network"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
@@ -47,9 +47,9 @@ type member struct {
 	meeting       *cluster.Meeting
 	third         *cluster.ThirdVote
 	copies        *cluster.Copies
-	images        *images.Images
-	given         *images.Members
-	offer         *images.Offer
+	images        *imageshare.Images
+	given         *imageshare.Members
+	offer         *imageshare.Offer
 	neighbours    *machine.Neighbours
 
 	successions chan succession

@@ -3,9 +3,9 @@ package node
 import (
 	"time"
 
-	"github.com/muster-edge/muster/node/metrics"
+	"github.com/muster-edge/muster/node/server/metrics"
 	"github.com/muster-edge/muster/p2p/membership"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // sample is this node as Prometheus sees it.
@@ -32,7 +32,7 @@ func (v *view) sample() metrics.Sample {
 	}
 	if m := v.place.member.Load(); m != nil && m.founded() {
 		if now, err := m.watch.Now(); err == nil {
-			s.Rollout = plan.Look(now.Rollout(time.Now())).Phase
+			s.Rollout = rollout.Look(now.Rollout(time.Now())).Phase
 		}
 	}
 	return s

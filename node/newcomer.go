@@ -14,7 +14,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/node/cluster"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -22,7 +23,6 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/membership"
-	"github.com/muster-edge/muster/p2p/notify"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/planner"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
-	"github.com/muster-edge/muster/node/network"
+	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/discovery"
 	"github.com/muster-edge/muster/p2p/membership"

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // transitions lists what may follow a phase. Every phase may become starting

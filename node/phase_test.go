@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 )
 
 func TestAnUndisturbedStartGoesThroughThePhasesInOrder(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"github.com/muster-edge/muster/node/network"
-	"github.com/muster-edge/muster/node/operator"
+	"github.com/muster-edge/muster/node/controller/network"
+	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
 )
@@ -29,7 +29,7 @@ func (p *place) asMember() (*member, error) {
 	case p.damage.said() != "":
 		return nil, errors.New(p.damage.said())
 	case p.newcomer.Load():
-		return nil, operator.ErrNoSite
+		return nil, commands.ErrNoSite
 	}
 	return nil, errStarting
 }

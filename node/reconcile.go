@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/p2p/notify"
+	"github.com/muster-edge/muster/internal/notify"
 )
 
 // reconciler owns one thing of the node and makes it what facts and decisions

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/p2p/notify"
+	"github.com/muster-edge/muster/internal/notify"
 )
 
 // bench runs one reconciler in virtual time.

@@ -7,10 +7,10 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/cluster"
 	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/operator"
+	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
@@ -32,7 +32,7 @@ func (p *place) recoverFrom(
 ) (api.RecoveryPlan, error) {
 	m, err := p.asMember()
 	if err == nil && !m.founded() {
-		err = operator.ErrNoSite
+		err = commands.ErrNoSite
 	}
 	if err != nil {
 		return api.RecoveryPlan{}, fmt.Errorf("%w: %w", api.ErrRefused, err)

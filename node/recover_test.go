@@ -11,7 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/cluster"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"

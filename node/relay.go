@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"path/filepath"
 
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/discovery"
 	"github.com/muster-edge/muster/p2p/identity"

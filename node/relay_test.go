@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 )
 
 func TestARelayNeedsATokenAndADirectoryOfItsOwn(t *testing.T) {

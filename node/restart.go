@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/machine"
-	"github.com/muster-edge/muster/node/operator"
+	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
@@ -22,7 +22,7 @@ type reboots struct {
 // ask notes that this node is to restart when its site can spare it, or takes that back.
 func (r reboots) ask(ctx context.Context, asked api.RebootRequest) (said api.RebootState, err error) {
 	m, err := r.place.asMember()
-	if err != nil && !asked.Cancel && !errors.Is(err, operator.ErrNoSite) {
+	if err != nil && !asked.Cancel && !errors.Is(err, commands.ErrNoSite) {
 		return said, err
 	}
 	switch {

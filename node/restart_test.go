@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/machine"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"

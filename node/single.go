@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/node/network"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/p2p/token"
 )
 

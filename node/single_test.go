@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/network"
+	"github.com/muster-edge/muster/node/controller/network"
 )
 
 func TestField15AMachineMakesItsOwnTokenOnce(t *testing.T) {

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/steps"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -67,7 +67,7 @@ func (s *stages) run(ctx context.Context, name string) {
 		s.log.Warn("stage failed", "stage", name, "error", err)
 		s.event("stage", name+" failed", err.Error())
 		s.note(fmt.Sprintf("stage %s of the cloud-config failed, the node goes on without: %s",
-			name, harmless.Line(err.Error())))
+			name, sanitize.Line(err.Error())))
 	}
 }
 
@@ -88,7 +88,7 @@ func (s *stages) each(ctx context.Context, name string, timeout time.Duration) e
 	case errors.Is(limited.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("stage %s takes longer than %s", name, timeout)
 	case err != nil:
-		return errors.New(harmless.Line(err.Error()))
+		return errors.New(sanitize.Line(err.Error()))
 	}
 	return nil
 }

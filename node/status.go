@@ -8,12 +8,12 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/cluster"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/machine"
-	"github.com/muster-edge/muster/node/network"
-	"github.com/muster-edge/muster/node/notices"
+	"github.com/muster-edge/muster/node/server/webhook"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
@@ -32,7 +32,7 @@ type view struct {
 	phases   *phases
 	loop     *loop
 	image    *machine.Judge
-	notices  *notices.Notices
+	notices  *webhook.Notices
 	position *network.Position
 	mesh     *network.Mesh
 	sites    *cluster.Sites

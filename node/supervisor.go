@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // Supervisor is told how the agent does; systemd is one (sd_notify(3)).
@@ -39,5 +39,5 @@ func spellPhase(p api.Phase, reason string) string {
 	if reason == "" {
 		return string(p)
 	}
-	return string(p) + ": " + harmless.Line(reason)
+	return string(p) + ": " + sanitize.Line(reason)
 }

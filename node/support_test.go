@@ -14,8 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/support"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/support"
 )
 
 // planted is a configuration with a secret wherever one may stand, and with something that fails wherever an error

@@ -3,7 +3,7 @@ package node
 import (
 	"path/filepath"
 
-	"github.com/muster-edge/muster/node/network"
+	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/p2p/token"
 )
 

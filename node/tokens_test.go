@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/network"
+	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/p2p/token"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/remote"
-	"github.com/muster-edge/muster/node/ui"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/internal/client/ui"
 	"github.com/muster-edge/muster/roles"
 )
 

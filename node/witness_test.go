@@ -7,9 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/cluster"
-	"github.com/muster-edge/muster/node/config"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )

@@ -11,8 +11,8 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 	"github.com/quic-go/quic-go"
 
+	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/p2p/address"
-	"github.com/muster-edge/muster/p2p/door"
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
@@ -35,8 +35,8 @@ const (
 )
 
 // newDoor returns the one for connections that came and are not admitted yet.
-func newDoor() *door.Door {
-	d := door.New(maxStrangers, nil)
+func newDoor() *connlimit.Door {
+	d := connlimit.New(maxStrangers, nil)
 	d.Bound(maxStrangers, strangerPatience)
 	return d
 }
@@ -83,7 +83,7 @@ func (g *gate) enter(conn manet.Conn) (*heldConn, bool) {
 	if address.IsCircuit(conn.RemoteMultiaddr()) {
 		d = g.relayed
 	}
-	caller := &door.Caller{From: address.IP(conn.RemoteMultiaddr())}
+	caller := &connlimit.Caller{From: address.IP(conn.RemoteMultiaddr())}
 	var held *heldConn
 	held = hold(conn, func() {
 		caller.Leave()
@@ -159,7 +159,7 @@ func (g *gate) holdQUIC(conn transport.CapableConn, role admissionRole) (letGo f
 	}
 	leave := func() {}
 	if role == roleListener {
-		caller := &door.Caller{From: address.IP(conn.RemoteMultiaddr()), End: func() { _ = conn.Close() }}
+		caller := &connlimit.Caller{From: address.IP(conn.RemoteMultiaddr()), End: func() { _ = conn.Close() }}
 		if !g.door.Enter(caller) {
 			return nil, errCrowded
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/p2p/wire"
+	"github.com/muster-edge/muster/internal/wire"
 )
 
 // Limiter bounds what a node does for others at a time: all of them together, and

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Whatever text somebody proposes: what the judge read in it is what everybody reads, now and after any number of later
@@ -19,12 +19,12 @@ func TestWhatIsJudgedIsWhatIsKept(t *testing.T) {
 	c := newCourt(t)
 	whole := map[string]string{ // kinds of which few random texts can be read
 		KeyPolicy: string(c.json(DefaultPolicy())),
-		KeyRollout: string(c.json(plan.State{
-			Target: plan.NewTarget(plan.Image{Digest: "sha256:7"}), Staged: true, Fence: 1,
-			Past:       []plan.Past{{Origin: "a"}, {Image: plan.Image{Version: "v7"}}},
-			Leases:     map[string]plan.Lease{"node-w1": {Fence: 1}},
-			Holds:      map[string]plan.Held{"": {Reason: "a"}},
-			Quarantine: []plan.Misfit{{Digest: "b"}},
+		KeyRollout: string(c.json(rollout.State{
+			Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7"}), Staged: true, Fence: 1,
+			Past:       []rollout.Past{{Origin: "a"}, {Image: rollout.Image{Version: "v7"}}},
+			Leases:     map[string]rollout.Lease{"node-w1": {Fence: 1}},
+			Holds:      map[string]rollout.Held{"": {Reason: "a"}},
+			Quarantine: []rollout.Misfit{{Digest: "b"}},
 		})),
 	}
 	rapid.Check(t, func(t *rapid.T) {
@@ -172,15 +172,15 @@ func drawText(r *rapid.T, t reflect.Type, depth int) string {
 // source for its image under "pa\u017ft": both came out when somebody else wrote the record.
 func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
 	c := newCourt(t)
-	v7 := plan.Image{Digest: "sha256:7", Version: "v7", Source: "oci:r/box:v7"}
-	now := plan.Apply(plan.State{}, plan.Start{Target: plan.NewTarget(v7), Revision: "1"}, plan.Ready{})
+	v7 := rollout.Image{Digest: "sha256:7", Version: "v7", Source: "oci:r/box:v7"}
+	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(v7), Revision: "1"}, rollout.Ready{})
 	c.put(KeyRollout, now)
 	evil := `{"digest":"sha256:evil","version":"v8","source":"oci:attacker/evil"}`
 	smuggled := `{"pa\u017ft":[` + evil + `],"Leases":{"node-m":{"fence":1,"image":` + evil + `}},"leases":null,` +
 		`"heavy":"` + strings.Repeat("x", 60_000) + `",` + string(c.json(now))[1:]
 
 	openly := now
-	openly.Leases = map[string]plan.Lease{"node-m": {Fence: 1}}
+	openly.Leases = map[string]rollout.Lease{"node-m": {Fence: 1}}
 	c.refused("only the coordinator says who may restart", c.w1, KeyRollout, openly)
 	kept, err := c.judge(c.w1, txn{}.Set(KeyRollout, []byte(smuggled)))
 	require.NoError(t, err, "nothing is left of it")
@@ -191,8 +191,8 @@ func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
 
 func TestFieldsOfANewerVersionStayWhereOneWroteThemWhoMay(t *testing.T) {
 	c := newCourt(t)
-	now := plan.Apply(plan.State{}, plan.Start{Target: plan.NewTarget(plan.Image{Digest: "sha256:7", Version: "v7"})},
-		plan.Hold{ID: string(c.w1), Held: plan.Held{Reason: "a"}})
+	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7", Version: "v7"})},
+		rollout.Hold{ID: string(c.w1), Held: rollout.Held{Reason: "a"}})
 	newer := strings.NewReplacer(`"digest":"sha256:7"`, `"digest":"sha256:7","platform":"arm64"`,
 		`"reason":"a"`, `"reason":"a","by":"anna"`).Replace(string(c.json(now)))
 	newer = `{"waves":2,` + newer[1:]
@@ -209,9 +209,9 @@ func TestFieldsOfANewerVersionStayWhereOneWroteThemWhoMay(t *testing.T) {
 	require.Equal(t, 2, strings.Count(kept, `"platform":"arm64"`), "in the target, and in the list of the past ones")
 
 	// An older version changes another field: it carries them along, and cannot drop them if it is a worker.
-	r, _, err := Read[plan.State](c, KeyRollout)
+	r, _, err := Read[rollout.State](c, KeyRollout)
 	require.NoError(t, err)
-	r.Value = plan.Apply(r.Value, plan.Hold{ID: string(c.w2), Held: plan.Held{Reason: "by hand"}})
+	r.Value = rollout.Apply(r.Value, rollout.Hold{ID: string(c.w2), Held: rollout.Held{Reason: "by hand"}})
 	text, err := r.Encode()
 	require.NoError(t, err)
 	for _, field := range []string{`"waves":2`, `"platform":"arm64"`, `"by":"anna"`} {

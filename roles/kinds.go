@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // kinds is the table of all records: who may propose what, what must hold, and what it means to the planner. What is
@@ -41,7 +41,7 @@ var kinds = []kind{
 	{KeyRestore, byMaster, stays, of[Restore]{checkRestore, enterRestore}},
 	{PrefixRequest, byAsker, goes, of[RequestRecord]{checkRequest, enterRequest}},
 
-	{KeyRollout, byAnybody, stays, of[plan.State]{must: checkRollout}},
+	{KeyRollout, byAnybody, stays, of[rollout.State]{must: checkRollout}},
 	{KeyConfiguration, byMaster, stays, of[Configuration]{must: checkConfiguration}},
 	{KeyVIP, byHolder, stays, of[VIP]{must: checkVIP}},
 	{PrefixSecret, byKeeper, goes, of[Sealed]{must: checkSecret}},

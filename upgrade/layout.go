@@ -1,8 +1,8 @@
 package upgrade
 
 import (
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/grub"
-	"github.com/muster-edge/muster/upgrade/persistent"
 )
 
 // Labels of the file systems.
@@ -11,7 +11,7 @@ const (
 	LabelOEM        = "COS_OEM"
 	LabelRecovery   = "COS_RECOVERY"
 	LabelState      = "COS_STATE"
-	LabelPersistent = persistent.Label
+	LabelPersistent = diskcrypt.Label
 	LabelLive       = "MUSTER_LIVE" // a medium to install from
 )
 
@@ -44,13 +44,13 @@ const (
 const mib = 1 << 20
 
 // DiskLock returns where the lock of an encrypted disk lies, if COS_OEM is mounted at oem.
-func DiskLock(oem string) string { return persistent.LockPath(oem) }
+func DiskLock(oem string) string { return diskcrypt.LockPath(oem) }
 
 // WorksWhileLocked tells whether a machine whose disk is locked has the link of this network interface, too.
-func WorksWhileLocked(name string) bool { return persistent.WorksWhileLocked(name) }
+func WorksWhileLocked(name string) bool { return diskcrypt.WorksWhileLocked(name) }
 
 // RecoveryKey returns where the recovery key of an encrypted disk lies, encrypted for its owners.
-func RecoveryKey(oem string) string { return persistent.RecoveryPath(oem) }
+func RecoveryKey(oem string) string { return diskcrypt.RecoveryPath(oem) }
 
 // SlotSize returns the size of the slot file, in bytes, of an image whose files take so many.
 func SlotSize(imageBytes int64) int64 { return roundUp(imageBytes+imageBytes/10+64*mib, mib) }
@@ -59,6 +59,6 @@ func SlotSize(imageBytes int64) int64 { return roundUp(imageBytes+imageBytes/10+
 func SlotFile(slot string) string { return SlotDir + "/" + slot + ".img" }
 
 // DiskKey returns where the key of an encrypted disk lies once more, among the encrypted secrets of COS_OEM.
-func DiskKey(oem string) string { return persistent.KeyPath(oem) }
+func DiskKey(oem string) string { return diskcrypt.KeyPath(oem) }
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }

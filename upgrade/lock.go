@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/muster-edge/muster/upgrade/flock"
+	"github.com/muster-edge/muster/internal/flock"
 )
 
 // holder is flock.Long or flock.Brief.

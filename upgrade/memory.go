@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/grub"
 )

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/grub"
-	"github.com/muster-edge/muster/upgrade/persistent"
 )
 
 // RequestReset makes the next boot start recovery to wipe COS_PERSISTENT. ErrRefused: there is no recovery to start.
@@ -20,7 +20,7 @@ func (m *Machine) RequestReset(o Options) error {
 		if err != nil {
 			return fmt.Errorf("%w: recovery cannot be read: %w", ErrRefused, err)
 		}
-		if err := persistent.PrepareReset(memory.oem); err != nil {
+		if err := diskcrypt.PrepareReset(memory.oem); err != nil {
 			return fmt.Errorf("have /oem open after the reset: %w", err)
 		}
 		return memory.nextEntry(grub.EntryStateReset)
@@ -34,7 +34,7 @@ func (m *Machine) CancelReset(o Options) error {
 		if boot.Reset {
 			return fmt.Errorf("%w: it has begun", ErrRefused)
 		}
-		return errors.Join(memory.nextEntry(""), persistent.CancelReset(memory.oem))
+		return errors.Join(memory.nextEntry(""), diskcrypt.CancelReset(memory.oem))
 	})
 }
 
@@ -74,7 +74,7 @@ func (r repair) reset(ctx context.Context) error {
 }
 
 func (r repair) wipe(ctx context.Context) error {
-	if err := persistent.Wipe(ctx, r.persistent, r.memory.oem, r.o.step); err != nil {
+	if err := diskcrypt.Wipe(ctx, r.persistent, r.memory.oem, r.o.step); err != nil {
 		return err
 	}
 	// The copy is for a recovery that has lost the disk's own. A machine that begins anew is another one to DHCP.

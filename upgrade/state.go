@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/muster-edge/muster/upgrade/flock"
+	"github.com/muster-edge/muster/internal/flock"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/grub"
-	"github.com/muster-edge/muster/upgrade/persistent"
 )
 
 // State is what `muster state -o json` prints.
@@ -56,7 +56,7 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 	}
 	s.Booted = booted.Slot
 	s.Problems = append(s.Problems, booted.Problems...)
-	if persistent.HasSecrets(m.OEM) {
+	if diskcrypt.HasSecrets(m.OEM) {
 		s.Encrypted = append(s.Encrypted, LabelOEM)
 	}
 	if m.IsEncrypted() {

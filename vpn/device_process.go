@@ -16,7 +16,7 @@ import (
 	"golang.zx2c4.com/wireguard/ipc"
 	"golang.zx2c4.com/wireguard/tun"
 
-	"github.com/muster-edge/muster/vpn/beside"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // DeviceCommand is the hidden command by which a program that opens a [VPN] becomes the
@@ -38,11 +38,11 @@ const (
 // its control socket is removed. It knows neither site nor peers: whoever has the right
 // configures it through the socket that wgctrl and wg(8) expect, as the kernel's device.
 func ServeDevice(ctx context.Context, name string) error {
-	reply := beside.File("reply")
+	reply := process.File("reply")
 	if info, err := reply.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
 		return fmt.Errorf("%s is started by the agent, not by hand", DeviceCommand)
 	}
-	log := beside.Stay()
+	log := process.Stay()
 	debug.SetGCPercent(deviceGarbage)
 	d, err := openDevice(name, log)
 	answer := replyUp

@@ -13,7 +13,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"github.com/muster-edge/muster/vpn/beside"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 const (
@@ -64,7 +64,7 @@ func (l *userLink) start() (reply *os.File, err error) {
 		return nil, err
 	}
 	defer theirs.Close()
-	if l.child, err = beside.Start(l.logFile, theirs, DeviceCommand, l.name); err != nil {
+	if l.child, err = process.Start(l.logFile, theirs, DeviceCommand, l.name); err != nil {
 		return nil, errors.Join(err, reply.Close())
 	}
 	return reply, nil

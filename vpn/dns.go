@@ -14,7 +14,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
 )
 
 // Zone holds what the mesh's DNS answers by itself, by name in lower case
@@ -59,7 +59,7 @@ const maxAskers = 256
 // DNS answers for the mesh on this node.
 type DNS struct {
 	log     *slog.Logger
-	door    *door.Door
+	door    *connlimit.Door
 	servers []*dns.Server
 	done    sync.WaitGroup
 	life    context.Context // no question to an upstream server outlives it
@@ -74,7 +74,7 @@ type DNS struct {
 // empty zone until SetZone.
 func ServeDNS(listen []netip.AddrPort, log *slog.Logger) (*DNS, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
-	d := &DNS{log: log, door: door.New(maxAskers, nil)}
+	d := &DNS{log: log, door: connlimit.New(maxAskers, nil)}
 	d.life, d.end = context.WithCancel(context.Background())
 	for _, address := range listen {
 		if err := d.listen(address); err != nil {
@@ -196,7 +196,7 @@ func (d *DNS) forward(q *dns.Msg, from net.Addr) *dns.Msg {
 	defer cancel()
 	client := &dns.Client{Net: from.Network(), Timeout: forwardTimeout}
 	if client.Net == "udp" { // a connection has its place already
-		caller := &door.Caller{From: door.AddressOf(from), End: cancel}
+		caller := &connlimit.Caller{From: connlimit.AddressOf(from), End: cancel}
 		if !d.door.Enter(caller) {
 			return m.SetRcode(q, dns.RcodeServerFailure)
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
 )
 
 // portTaken names who holds WireGuard's port, if that is why err came.
@@ -15,7 +15,7 @@ func (v *VPN) portTaken(err error, port int) error {
 	if !errors.Is(err, unix.EADDRINUSE) {
 		return err
 	}
-	holder := door.PortHolder("udp", port)
+	holder := connlimit.PortHolder("udp", port)
 	if holder == "" {
 		holder = v.otherDevice(port)
 	}

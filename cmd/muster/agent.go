@@ -14,11 +14,11 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/trial"
-	"github.com/muster-edge/muster/node/guest"
 	"github.com/muster-edge/muster/node/machine"
 	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/upgrade"
@@ -40,7 +40,7 @@ Kubernetes running.`,
 			begun := keeper.Start(trial.Agent)
 			cfg, warnings, log, err := service.load(c.Context())
 			if err != nil && keeper.Tries() { // an older image may not know a key
-				if _, err := keeper.Back(harmless.Line(err.Error())); err != nil {
+				if _, err := keeper.Back(sanitize.Line(err.Error())); err != nil {
 					return err
 				}
 				cfg, warnings, log, err = service.load(c.Context())
@@ -97,7 +97,7 @@ Kubernetes running.`,
 			if err != nil {
 				return err
 			}
-			opts.RunDir, opts.OEMDir, opts.KeepsName = runDir(c), "/oem", guest.This().Joined()
+			opts.RunDir, opts.OEMDir, opts.KeepsName = runDir(c), "/oem", hostos.This().Joined()
 			memory.Limit()
 			agent, err := node.New(opts)
 			if err != nil {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 )
 
 func TestAnAgentWithoutItsDataDoesNotBecomeAnotherNode(t *testing.T) {

@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/datasource"
-	"github.com/muster-edge/muster/node/config/steps"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/datasource"
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/machine"
 )
 
@@ -72,7 +72,7 @@ func takeMedium(ctx context.Context, out io.Writer, device, folder string, src c
 	if len(said.Network) > 0 { // networkd may have begun with the image's files
 		if said, e := exec.CommandContext(ctx, "networkctl", "reload").CombinedOutput(); e != nil {
 			fmt.Fprintf(out, "its network-config has no effect where systemd-networkd does not run: networkctl reload: %s\n",
-				cmp.Or(harmless.Line(string(said)), e.Error()))
+				cmp.Or(sanitize.Line(string(said)), e.Error()))
 		}
 	}
 	// The agent would say this where nobody looks; here it stands on the console.

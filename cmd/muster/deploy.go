@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/installer"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

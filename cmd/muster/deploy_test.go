@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/node/api"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

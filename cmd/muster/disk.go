@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/upgrade"
-	"github.com/muster-edge/muster/upgrade/persistent"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 )
 
 const oemDir = "/oem"
@@ -33,7 +33,7 @@ ended where neighbours may need this machine to open their own disks.
 
 With --encrypt, a partition that was never used is encrypted first.`,
 		RunE: func(c *cobra.Command, args []string) error {
-			p := persistent.New(args[0], args[1], oemDir)
+			p := diskcrypt.New(args[0], args[1], oemDir)
 			p.Tell = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
 			var owners []string
 			stages, err := config.LoadStages(stageSources(nil))
@@ -44,7 +44,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 				fmt.Fprintln(c.ErrOrStderr(), "muster:", err) // whom the recovery key is for is then not known
 			}
 			err = p.Open(c.Context(), encrypt, owners)
-			if errors.Is(err, persistent.ErrPlain) {
+			if errors.Is(err, diskcrypt.ErrPlain) {
 				return &api.ExitError{Code: api.ExitRefused, Err: err}
 			}
 			if err == nil {
@@ -61,7 +61,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 		Short: "Open what is encrypted in /oem (muster-init does this)",
 		Long:  "Open what is encrypted in /oem. The command talks as `muster disk open` does.",
 		RunE: func(c *cobra.Command, _ []string) error {
-			s := persistent.NewSecrets(oemDir)
+			s := diskcrypt.NewSecrets(oemDir)
 			s.Tell = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
 			ctx := c.Context()
 			if patience > 0 {
@@ -91,7 +91,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 		Use: "answer", Args: cobra.NoArgs, Hidden: true,
 		Short: "Help neighbours to open their disks (muster-unlock.service)",
 		RunE: func(c *cobra.Command, _ []string) error {
-			return persistent.Answer(c.Context(), oemDir, slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)))
+			return diskcrypt.Answer(c.Context(), oemDir, slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)))
 		},
 	}
 	recover := &cobra.Command{
@@ -116,8 +116,8 @@ machine supplies: it could be any file that is encrypted to your SSH key.`,
 			if err != nil {
 				return err
 			}
-			recovers := persistent.New(m.PersistentDevice, "", oemDir).Recover
-			if s := persistent.NewSecrets(oemDir); s.Locked() {
+			recovers := diskcrypt.New(m.PersistentDevice, "", oemDir).Recover
+			if s := diskcrypt.NewSecrets(oemDir); s.Locked() {
 				recovers = s.Recover
 			}
 			if err := recovers(c.Context(), string(key)); err != nil {

@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/deploy/trial"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/fetch"
+	"github.com/muster-edge/muster/deploy/smoketest"
+	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -67,9 +67,9 @@ var (
 		{image.ErrDigest, "the source or the way here is damaged: push the image again, or use another mirror"},
 		{image.ErrUnsafe, "do not use this image"},
 		{deploy.ErrNoXorriso, "install it: `apt-get install xorriso` (Debian, Ubuntu), `dnf install xorriso` (Fedora)"},
-		{trial.ErrNoQEMU, "install it: `apt-get install qemu-system-x86 ovmf` (Debian, Ubuntu; for arm64 qemu-system-arm qemu-efi-aarch64), " +
+		{smoketest.ErrNoQEMU, "install it: `apt-get install qemu-system-x86 ovmf` (Debian, Ubuntu; for arm64 qemu-system-arm qemu-efi-aarch64), " +
 			"`dnf install qemu-system-x86 edk2-ovmf` (Fedora; qemu-system-aarch64 edk2-aarch64)"},
-		{trial.ErrNoUEFI, "install it: `apt-get install ovmf` (Debian, Ubuntu; for arm64 qemu-efi-aarch64), `dnf install edk2-ovmf` (Fedora; edk2-aarch64)"},
+		{smoketest.ErrNoUEFI, "install it: `apt-get install ovmf` (Debian, Ubuntu; for arm64 qemu-efi-aarch64), `dnf install edk2-ovmf` (Fedora; edk2-aarch64)"},
 		{
 			deploy.ErrNoMediumLoader,
 			"`deploy/os/adopt` makes GRUB anew where /usr/lib/muster/grub is gone",

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/config"
 	"github.com/muster-edge/muster/node/machine"
 	"github.com/muster-edge/muster/upgrade"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/sandbox"
 )

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/deploy/trial"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/deploy/smoketest"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -106,7 +106,7 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 	defer progress.close()
 	disk.Progress, disk.Options.Progress = progress.show, progress.show
 	progress.report("look at "+reference, 0, 0)
-	o := trial.Options{
+	o := smoketest.Options{
 		DiskOptions: disk, Alone: cfg == nil || foundsAlone(cfg), Timeout: timeout,
 		Warn: func(text string) { progress.say("warning: " + text) },
 		At:   func(text string) { progress.report(text, 0, 0) },
@@ -114,7 +114,7 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 	if console {
 		o.Console = func(line string) { progress.say("  | " + line) }
 	}
-	result, err := trial.Run(c.Context(), o)
+	result, err := smoketest.Run(c.Context(), o)
 	progress.close()
 	if err != nil {
 		if !console {
@@ -122,7 +122,7 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 				fmt.Fprintln(c.ErrOrStderr(), "  |", line)
 			}
 		}
-		if errors.Is(err, trial.ErrTimeout) {
+		if errors.Is(err, smoketest.ErrTimeout) {
 			return &api.ExitError{Code: api.ExitTimeout, Err: err}
 		}
 		return osError(interrupted(err, "nothing is left of the machine"))
@@ -135,7 +135,7 @@ func foundsAlone(cfg *config.Config) bool {
 	return cfg.Single() || cfg.P2P.MinimumNodes == 1 && cfg.P2P.Masters() == 1 && !cfg.P2P.JoinOnly
 }
 
-func showTrial(c *cobra.Command, r trial.Result) error {
+func showTrial(c *cobra.Command, r smoketest.Result) error {
 	for _, broken := range r.Broken {
 		fmt.Fprintln(c.OutOrStdout(), "note:", broken)
 	}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
 )
 
 func TestATrialWithoutAConfigurationIsASiteOfOne(t *testing.T) {

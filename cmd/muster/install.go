@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/installer"
 	"github.com/muster-edge/muster/deploy/netboot"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/machine"
 	"github.com/muster-edge/muster/p2p/pairing"
 )

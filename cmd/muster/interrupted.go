@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 )
 
 // interrupted says in a person's words what ctrl-C left behind; an error that tells more than the interrupt is kept.

@@ -16,11 +16,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/fetch"
-	"github.com/muster-edge/muster/node/guest"
 	"github.com/muster-edge/muster/node/k3s/release"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
@@ -111,7 +111,7 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 	if _, err := thisMachine().Booted(); !errors.Is(err, upgrade.ErrNotBooted) {
 		return refused("this machine runs an image of Muster's, which reads its configuration from /oem: put the token there, and restart the machine")
 	}
-	host := guest.This()
+	host := hostos.This()
 	if done, err := joined(c, host, cfg); done && err == nil && c.Flags().Changed("k3s") {
 		return renewK3s(c, host, k3s)
 	} else if done || err != nil {
@@ -134,13 +134,13 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 			return interrupted(err, "nothing was changed")
 		}
 	}
-	own, port := guest.Configuration{Site: given}, cfg.P2P.VPN.Port
+	own, port := hostos.Configuration{Site: given}, cfg.P2P.VPN.Port
 	if cfg.K3s.Enabled {
 		if own.K3s, _, err = findK3s(c, host, cfg, k3s); err != nil {
 			return interrupted(err, "nothing was changed")
 		}
 	}
-	if free := guest.FreePort(port); free != port && cfg.Origin("p2p.vpn.port").IsDefault() {
+	if free := hostos.FreePort(port); free != port && cfg.Origin("p2p.vpn.port").IsDefault() {
 		own.Port, port = free, free
 	}
 	gone() // the agent listens where the machine waited for words
@@ -150,7 +150,7 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 	return tellJoined(c, cfg, host, port)
 }
 
-func settle(c *cobra.Command, host guest.Host, own guest.Configuration) error {
+func settle(c *cobra.Command, host hostos.Host, own hostos.Configuration) error {
 	return interrupted(host.Settle(c.Context(), own, func(ctx context.Context) error {
 		_, err := api.Ask(ctx, client(c), api.GetStatus, nil)
 		return err
@@ -158,12 +158,12 @@ func settle(c *cobra.Command, host guest.Host, own guest.Configuration) error {
 }
 
 // renewK3s gives a node another K3s. Its agent has K3s restart with it, masters one after another.
-func renewK3s(c *cobra.Command, host guest.Host, wanted string) error {
-	site, err := os.ReadFile(guest.SiteFile)
+func renewK3s(c *cobra.Command, host hostos.Host, wanted string) error {
+	site, err := os.ReadFile(hostos.SiteFile)
 	if err != nil {
 		return err
 	}
-	cfg, _, err := config.Load(c.Context(), config.Sources{Files: guest.SiteFiles(), CheckToken: checkToken})
+	cfg, _, err := config.Load(c.Context(), config.Sources{Files: hostos.SiteFiles(), CheckToken: checkToken})
 	if err != nil {
 		return invalid(err)
 	}
@@ -180,10 +180,10 @@ func renewK3s(c *cobra.Command, host guest.Host, wanted string) error {
 	if own.K3s, version, err = findK3s(c, host, cfg, wanted); err != nil {
 		return interrupted(err, "nothing was changed")
 	}
-	var self guest.Runs
-	var masters []guest.Runs
+	var self hostos.Runs
+	var masters []hostos.Runs
 	for _, n := range nodes {
-		one := guest.Runs{Name: n.Hostname, K3s: n.K3sVersion, Master: n.Role.IsMaster()}
+		one := hostos.Runs{Name: n.Hostname, K3s: n.K3sVersion, Master: n.Role.IsMaster()}
 		if n.Path == api.PathSelf {
 			self = one
 		} else if one.Master {
@@ -217,7 +217,7 @@ func refused(why string) error { return &api.ExitError{Code: api.ExitRefused, Er
 
 // joined says that there is nothing to do, on a machine that is a member of that site already. It refuses a member of
 // another one. Where a machine has left its site, it removes what was left of that.
-func joined(c *cobra.Command, host guest.Host, wanted *config.Config) (done bool, err error) {
+func joined(c *cobra.Command, host hostos.Host, wanted *config.Config) (done bool, err error) {
 	if _, err := os.Stat(filepath.Join(node.DefaultStateDir, "ledger", "ledger.json")); !host.Joined() || err != nil {
 		return false, nil // a newcomer may try another token
 	}
@@ -230,7 +230,7 @@ func joined(c *cobra.Command, host guest.Host, wanted *config.Config) (done bool
 	}
 	same := wanted == nil
 	if !same {
-		own, _, err := config.Load(c.Context(), config.Sources{Files: guest.SiteFiles(), CheckToken: checkToken})
+		own, _, err := config.Load(c.Context(), config.Sources{Files: hostos.SiteFiles(), CheckToken: checkToken})
 		if err != nil {
 			return false, invalid(err)
 		}
@@ -241,7 +241,7 @@ func joined(c *cobra.Command, host guest.Host, wanted *config.Config) (done bool
 	}
 	if !same {
 		return false, refused("this machine is a node of another site: `muster node leave --yes` takes it out, and then it can join. " +
-			"If it was a cluster by itself, that can go on: write the token into " + guest.SiteFile + " as p2p.network_token, and `systemctl restart muster`")
+			"If it was a cluster by itself, that can go on: write the token into " + hostos.SiteFile + " as p2p.network_token, and `systemctl restart muster`")
 	}
 	_, err = fmt.Fprintln(c.OutOrStdout(), "this machine is a node of that site already; `muster status` shows how it is")
 	return true, err
@@ -256,7 +256,7 @@ func hasLeft(c *cobra.Command) bool {
 // findK3s returns where the agent finds K3s, unless the configuration says so, and its version. What is not on this
 // machine is downloaded now, while somebody watches.
 func findK3s(
-	c *cobra.Command, host guest.Host, cfg *config.Config, wanted string,
+	c *cobra.Command, host hostos.Host, cfg *config.Config, wanted string,
 ) (own release.Source, version string, err error) {
 	given := c.Flags().Changed("k3s")
 	there := release.Source{Path: cfg.K3s.Binary, URL: cfg.K3s.URL, SHA256: cfg.K3s.SHA256}
@@ -321,7 +321,7 @@ func tryK3s(c *cobra.Command, client *http.Client, source release.Source) (path,
 }
 
 // tellJoined says what comes of the machine, and once what Muster does not do there.
-func tellJoined(c *cobra.Command, cfg *config.Config, host guest.Host, port int) error {
+func tellJoined(c *cobra.Command, cfg *config.Config, host hostos.Host, port int) error {
 	out := c.OutOrStdout()
 	fmt.Fprintln(out, "This machine is a node now.")
 	for _, o := range cfg.Outcomes() {
@@ -347,7 +347,7 @@ func forgetSite(c *cobra.Command) error {
 		return err
 	}
 	downloads := filepath.Base(node.K3sDir(node.DefaultStateDir))
-	kept, err := guest.Forget(c.Context(), runDir(c), node.DefaultStateDir, downloads, log)
+	kept, err := hostos.Forget(c.Context(), runDir(c), node.DefaultStateDir, downloads, log)
 	if kept != "" {
 		fmt.Fprintf(c.ErrOrStderr(), "what pods kept on this machine is in %s\n", kept)
 	}
@@ -361,7 +361,7 @@ func newWithdrawCommand() *cobra.Command {
 		Short: "End all that a node has running on this machine, and keep its files",
 		RunE: func(c *cobra.Command, _ []string) error {
 			log, err := logger("text", "warn")
-			if err != nil || !guest.This().Joined() { // a K3s here is somebody else's
+			if err != nil || !hostos.This().Joined() { // a K3s here is somebody else's
 				return err
 			}
 			ctx, cancel := context.WithTimeout(c.Context(), planTime) // an agent that hangs is removed, too
@@ -370,7 +370,7 @@ func newWithdrawCommand() *cobra.Command {
 				fmt.Fprintln(c.ErrOrStderr(),
 					"The site of this machine misses it from now on. `muster node remove` on a master lets it go.")
 			}
-			return guest.Withdraw(c.Context(), runDir(c), log)
+			return hostos.Withdraw(c.Context(), runDir(c), log)
 		},
 	}
 }

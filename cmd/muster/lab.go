@@ -16,10 +16,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/client/ui"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/ui"
 )
 
 // newLabCommand is `muster lab`: a whole site in namespaces of this machine.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/libvirt"
-	"github.com/muster-edge/muster/node/api"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/remote"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/remote"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 func main() {
@@ -50,7 +50,7 @@ func finish(err error, w io.Writer) int {
 		code = exit.Code
 	}
 	// It may quote the name of a file in an image, or what a disk says of itself.
-	if text := harmless.Text(err.Error()); text != "" {
+	if text := sanitize.Text(err.Error()); text != "" {
 		fmt.Fprintln(w, "muster:", text)
 	}
 	return code

@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/netboot"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/image"
 )

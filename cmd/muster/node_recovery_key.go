@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 )
 
 func newRecoveryKeyCommand() *cobra.Command {

@@ -17,8 +17,8 @@ import (
 
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/netboot"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/config"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 

@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/trial"
-	"github.com/muster-edge/muster/node/guest"
 	"github.com/muster-edge/muster/p2p/pairing"
 )
 
@@ -77,8 +77,8 @@ func newcomerFlags(c *cobra.Command, configName *string, yes *bool) {
 func configurationFor(c *cobra.Command, name string, yes bool) ([]byte, error) {
 	if name == "" {
 		own := config.Sources{Dirs: []string{"/oem"}}
-		if guest.This().Joined() { // what else it has is for this machine alone
-			own = config.Sources{Files: guest.SiteFiles()}
+		if hostos.This().Joined() { // what else it has is for this machine alone
+			own = config.Sources{Files: hostos.SiteFiles()}
 		}
 		var err error
 		if own.Instead, err = proved(c, configurationKeeper(c)); err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/trial"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/machine"
 	"github.com/muster-edge/muster/p2p/pairing"
 )

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/guest"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/hostos"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -43,7 +43,7 @@ reset, the same command does the work.`,
   muster reset --cancel    # one that was interrupted before the restart`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			m, boot, err := slots()
-			if errors.Is(err, upgrade.ErrNotBooted) && guest.This().Joined() {
+			if errors.Is(err, upgrade.ErrNotBooted) && hostos.This().Joined() {
 				return resetGuest(c, yes)
 			}
 			if errors.Is(err, upgrade.ErrNotBooted) {
@@ -105,7 +105,7 @@ func resetGuest(c *cobra.Command, yes bool) error {
 	leaveSite(c)
 	err := interrupted(forgetSite(c), "`muster reset` goes on")
 	// Also after an error: without its agent the machine would be lost until its next restart.
-	return errors.Join(err, guest.Start(context.WithoutCancel(c.Context())))
+	return errors.Join(err, hostos.Start(context.WithoutCancel(c.Context())))
 }
 
 // missed says what the site would lose with this node, if that is more than a node.

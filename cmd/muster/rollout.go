@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func newRolloutCommand() *cobra.Command {
@@ -31,7 +31,7 @@ with the image goes back to the one before by itself, and the others stay as the
 	}, asks(api.GetRollout), api.WriteRollout)
 	history := show(&cobra.Command{
 		Use: "history", Args: cobra.NoArgs, Short: "List the images that the site was told to run, the latest last",
-	}, func(ctx context.Context, c *api.Client, _ []string) ([]plan.Past, error) {
+	}, func(ctx context.Context, c *api.Client, _ []string) ([]rollout.Past, error) {
 		r, err := api.Ask(ctx, c, api.GetRollout, nil)
 		return r.Past, err
 	}, api.WritePast)
@@ -145,7 +145,7 @@ func tellChanges(w io.Writer, now api.Rollout, said map[string]string) error {
 }
 
 func conclude(c *cobra.Command, r api.Rollout, asJSON bool) error {
-	if err := answer(c, asJSON, r, api.WriteRollout); err != nil || r.State == plan.PhaseDone {
+	if err := answer(c, asJSON, r, api.WriteRollout); err != nil || r.State == rollout.PhaseDone {
 		return err
 	}
 	return &api.ExitError{Code: api.ExitFailed, Err: fmt.Errorf("the rollout has halted: %s", r.Reason)}

@@ -11,19 +11,19 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/images"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
 // takeHere is what imagesHere is on a machine.
 func takeHere(c *cobra.Command) takeImage {
 	c.ValidArgsFunction = completeOneReference
 	options := sourceFlags(c)
-	return func(ref string) (found plan.Image, rate int64, err error) {
+	return func(ref string) (found rollout.Image, rate int64, err error) {
 		o, err := options()
 		if err == nil {
 			found, err = stageHere(c, ref, o)
@@ -83,9 +83,9 @@ func newRolloutPublishedCommand() *cobra.Command {
 		if err != nil {
 			return osError(err)
 		}
-		given := plan.Image{Version: found.Identity().Version, Source: source.String()}
+		given := rollout.Image{Version: found.Identity().Version, Source: source.String()}
 		given.Digest, given.Platforms = found.Platforms()
-		return api.WriteJSON(c.OutOrStdout(), plan.Published{Image: given, Claims: claims})
+		return api.WriteJSON(c.OutOrStdout(), rollout.Published{Image: given, Claims: claims})
 	}
 	return c
 }
@@ -104,7 +104,7 @@ func pinned(c *cobra.Command, source image.Source, o *image.Options) (image.Sour
 }
 
 // stageHere writes the image beside this machine's own, which checks it.
-func stageHere(c *cobra.Command, ref string, imageOptions image.Options) (found plan.Image, err error) {
+func stageHere(c *cobra.Command, ref string, imageOptions image.Options) (found rollout.Image, err error) {
 	source, err := image.Parse(ref)
 	if err != nil {
 		return found, usage(err)
@@ -135,7 +135,7 @@ func stageHere(c *cobra.Command, ref string, imageOptions image.Options) (found 
 	result, err := installBeside(c, m, o, imageOptions, func(i *image.Image) {
 		found.Digest, found.Platforms = i.Platforms()
 		// If the agent does not hear of it, the others fetch the image later, when it is the target.
-		_ = images.Announce(c.Context(), membersSocket, "sha256:"+i.Identity().ID, source.String(), int64(imageOptions.Rate))
+		_ = imageshare.Announce(c.Context(), membersSocket, "sha256:"+i.Identity().ID, source.String(), int64(imageOptions.Rate))
 	})
 	if err != nil {
 		return found, osError(interrupted(err, "the site runs what it did before"))

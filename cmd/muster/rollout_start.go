@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // referenceForms is what REF may be, for help texts.
@@ -19,13 +19,13 @@ const referenceForms = `  oci:NAME[:TAG][@DIGEST]   in a registry
   file:PATH                 a tar of a root tree, plain or compressed`
 
 // takeImage writes an image beside this machine's own, which checks it, and returns how fast others are to fetch it.
-type takeImage func(ref string) (image plan.Image, rate int64, err error)
+type takeImage func(ref string) (image rollout.Image, rate int64, err error)
 
 // imagesHere adds to a command what opening an image may need. It is nil where no node can run.
 var imagesHere func(*cobra.Command) takeImage
 
 func newRolloutStartCommand() *cobra.Command {
-	target := plan.NewTarget(plan.Image{})
+	target := rollout.NewTarget(rollout.Image{})
 	var wait bool
 	var drain time.Duration
 	var only, first map[string]string
@@ -111,15 +111,15 @@ out a minor version of K3s.`,
 }
 
 // takenThere leaves the image to the master that is asked.
-func takenThere(c *cobra.Command, ref string) (plan.Image, error) {
+func takenThere(c *cobra.Command, ref string) (rollout.Image, error) {
 	for _, flag := range []string{"insecure", "mirror", "key", "cache", "limit-rate"} {
 		if c.Flags().Changed(flag) {
-			return plan.Image{}, usage(fmt.Errorf(
+			return rollout.Image{}, usage(fmt.Errorf(
 				"--%s is for a master on which this is typed: with --site, its own configuration counts", flag))
 		}
 	}
 	_, err := fmt.Fprintln(c.ErrOrStderr(), "a master fetches the image and checks it; that may take some minutes")
-	return plan.Image{Source: ref}, err
+	return rollout.Image{Source: ref}, err
 }
 
 // imageName is an image as people know it.

@@ -15,10 +15,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
 // newRolloutStickCommand is what the agent asks, as a process of its own, when somebody has plugged in a stick.
@@ -44,7 +44,7 @@ func newRolloutStickCommand() *cobra.Command {
 			return err
 		}
 		o.Cache, o.KeepFree = upgradeCache, upgradeLeaves
-		var found plan.Image
+		var found rollout.Image
 		for _, stick := range upgrade.Sticks() {
 			// A disk that cannot be mounted, or is in use, holds no image for this site.
 			_ = stick.Mount(func(dir string) error {
@@ -67,7 +67,7 @@ func newRolloutStickCommand() *cobra.Command {
 
 // keepNewest keeps the image that was last written to a folder, of those that the site can have, unless this machine runs
 // it. Other archives are nobody's business. If there is no image, the error is what is wrong with the newest one.
-func keepNewest(c *cobra.Command, dir, runs string, o image.Options) (found plan.Image, err error) {
+func keepNewest(c *cobra.Command, dir, runs string, o image.Options) (found rollout.Image, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return found, err
@@ -95,7 +95,7 @@ func keepNewest(c *cobra.Command, dir, runs string, o image.Options) (found plan
 }
 
 // keepArchive keeps the image in a file. The zero value: this machine runs it.
-func keepArchive(c *cobra.Command, path, runs string, o image.Options) (found plan.Image, err error) {
+func keepArchive(c *cobra.Command, path, runs string, o image.Options) (found rollout.Image, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return found, err
@@ -122,7 +122,7 @@ func keepArchive(c *cobra.Command, path, runs string, o image.Options) (found pl
 	if err != nil {
 		return found, err
 	}
-	return plan.Image{
+	return rollout.Image{
 		Digest: digest, Platforms: platforms, Version: cmp.Or(id.Version, filepath.Base(path)), Source: kept.String(),
 	}, nil
 }

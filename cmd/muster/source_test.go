@@ -10,9 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/trial"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
 )
 
 func TestReferencesDisksAndChoicesAreCompleted(t *testing.T) {

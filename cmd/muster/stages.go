@@ -15,13 +15,13 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/steps"
-	"github.com/muster-edge/muster/node/config/trial"
-	"github.com/muster-edge/muster/node/guest"
 	"github.com/muster-edge/muster/node/machine"
 )
 
@@ -81,7 +81,7 @@ use "muster stages list --config FILE" or "muster config validate FILE".`,
 			return api.WriteJSON(c.OutOrStdout(), stages)
 		}
 		for _, s := range stages {
-			line := harmless.Line(s.Stage + ": " + strings.Join(s.Steps, ", "))
+			line := sanitize.Line(s.Stage + ": " + strings.Join(s.Steps, ", "))
 			if _, err := fmt.Fprintln(c.OutOrStdout(), line); err != nil {
 				return err
 			}
@@ -165,7 +165,7 @@ func onProbation(c *cobra.Command, name string, src config.Sources) error {
 	if len(blamed) == 0 || ctx.Err() != nil {
 		return err
 	}
-	from, failed := keeper.Back(harmless.Line(blamed[len(blamed)-1].Error()))
+	from, failed := keeper.Back(sanitize.Line(blamed[len(blamed)-1].Error()))
 	if err = errors.Join(err, failed); failed != nil || from == nil {
 		return err
 	}
@@ -185,7 +185,7 @@ const initramfsLimit = 45 * time.Second
 // configurationKeeper keeps the configuration of this machine.
 func configurationKeeper(c *cobra.Command) *trial.Keeper {
 	dir := trial.Dir
-	if guest.This().Joined() { // it has no /oem, and all that is ours goes with the package
+	if hostos.This().Joined() { // it has no /oem, and all that is ours goes with the package
 		dir = filepath.Join(node.DefaultStateDir, "configuration")
 	}
 	return trial.New(dir, runDir(c), machine.Uptime)

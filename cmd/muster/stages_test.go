@@ -10,10 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/steps"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/steps"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 

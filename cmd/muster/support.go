@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/remote"
-	"github.com/muster-edge/muster/node/support"
+	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/internal/client/support"
 )
 
 func newSupportCommand() *cobra.Command {

@@ -12,11 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/deploy/hostos"
 	"github.com/muster-edge/muster/deploy/takeover"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/guest"
 	"github.com/muster-edge/muster/node/k3s"
 )
 
@@ -199,7 +199,7 @@ func newTakeoverHostCommand() *cobra.Command {
 
 // placeHere is what this machine is in its site; nil where it is no node.
 func placeHere() *takeover.Place {
-	if !guest.This().Joined() {
+	if !hostos.This().Joined() {
 		return nil
 	}
 	name, _ := os.Hostname() // for people

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/images"
+	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/release"
 	"github.com/muster-edge/muster/node/memory"
@@ -27,7 +27,7 @@ import (
 var upgradeCache = filepath.Join(node.DefaultStateDir, "images")
 
 // membersSocket is where the agent gives what other members of the site have of an image.
-var membersSocket = filepath.Join(node.DefaultRunDir, images.Socket)
+var membersSocket = filepath.Join(node.DefaultRunDir, imageshare.Socket)
 
 // upgradeLeaves is how many bytes a pull leaves there: etcd, K3s and the agent write to the same disk.
 const upgradeLeaves = 256 << 20

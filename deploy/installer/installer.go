@@ -1,5 +1,5 @@
 // Package installer puts an image on the disk of a machine as the machine's configuration says: by itself, with nobody
-// there, or as a person says who typed `muster install`. It is where a configuration meets a disk: node/config reads the
+// there, or as a person says who typed `muster install`. It is where a configuration meets a disk: internal/config reads the
 // one, package deploy picks and writes the other.
 //
 // Nothing that goes wrong ends the installer that works by itself. It says on every console what is wrong and what to
@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 )
 
 const site = "#cloud-config\np2p: {network_token: very-secret-token}\n"

@@ -20,9 +20,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"gopkg.in/yaml.v3"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/metrics"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/server/metrics"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 var update = flag.Bool("update", false, "write kubernetes.yaml anew")
@@ -39,7 +39,7 @@ func served(t *testing.T) []string {
 	t.Helper()
 	sample := metrics.Sample{
 		Status:  api.Status{ID: "a", Site: "5a17e", Slot: "active"},
-		Rollout: plan.PhaseDone, Refused: map[string]uint64{"not_proved": 1}, Gossip: map[string]int{"alive": 1},
+		Rollout: rollout.PhaseDone, Refused: map[string]uint64{"not_proved": 1}, Gossip: map[string]int{"alive": 1},
 		Peers: []metrics.Peer{{ID: "b", Path: api.PathDirect}},
 	}
 	answer := httptest.NewRecorder()
@@ -65,7 +65,7 @@ func TestWhatRulesAndDashboardAskForIsServedAndDocumented(t *testing.T) {
 	}
 
 	ours := slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "muster_") })
-	declared := found(`NewDesc\("(\w+)"`, read(t, "../../node/metrics/metrics.go"))
+	declared := found(`NewDesc\("(\w+)"`, read(t, "../../node/server/metrics/metrics.go"))
 	documented := found("(?m)^\\| `(muster_\\w+)", read(t, "../../docs/monitoring.md"))
 	require.ElementsMatch(t, declared, ours, "the sample above has no value for one")
 	require.ElementsMatch(t, declared, documented, "docs/monitoring.md")

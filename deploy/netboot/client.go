@@ -17,14 +17,14 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // ErrRefused says that the server will not change its mind by itself. The text is the server's, and says what to do.
 var ErrRefused = errors.New("refused")
 
 const (
-	maxConfig  = 2 << 20 // as node/config takes
+	maxConfig  = 2 << 20 // as internal/config takes
 	answerTime = 30 * time.Second
 )
 

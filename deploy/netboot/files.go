@@ -12,7 +12,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )

@@ -19,7 +19,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 	"github.com/pin/tftp/v3"
 
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
 )
 
 // LoaderDir is where Debian's package ipxe has iPXE, on this machine and in an image.
@@ -106,7 +106,7 @@ type server struct {
 	// behindCard lets in who is in the card's network. Linux takes connections to an address from all cards, and the
 	// configuration is secret. Loading is for who loads by TFTP: anybody can send a packet in the name of others, and they
 	// must not take the places of those who are known to be there.
-	behindCard, loading *door.Door
+	behindCard, loading *connlimit.Door
 
 	mu sync.Mutex
 	// leases are who took which address of the site's DHCP server, because TFTP says no more than an address.
@@ -125,7 +125,7 @@ func newServer(o Options) *server {
 	network := o.Card.Address.Masked()
 	s := &server{
 		Options: o, leases: map[netip.Addr]asker{},
-		behindCard: door.New(maxCallers, network.Contains), loading: door.New(maxLoading, network.Contains),
+		behindCard: connlimit.New(maxCallers, network.Contains), loading: connlimit.New(maxLoading, network.Contains),
 	}
 	s.place = place{o.Card.Address.Addr(), s.fileURL}
 	return s
@@ -176,7 +176,7 @@ func taken(err error, protocol string, port int) error {
 	if !errors.Is(err, syscall.EADDRINUSE) {
 		return err
 	}
-	holder := cmp.Or(door.PortHolder(protocol, port), "another program")
+	holder := cmp.Or(connlimit.PortHolder(protocol, port), "another program")
 	if strings.HasPrefix(holder, "dnsmasq") {
 		return fmt.Errorf("%w: it belongs to %s. It may go on giving addresses: take enable-tftp and pxe-service out of its "+
 			"configuration (/etc/dnsmasq.conf, /etc/dnsmasq.d) until the machines are installed, and restart it", err, holder)
@@ -256,8 +256,8 @@ func (s *server) loader(name string, to io.ReaderFrom) error {
 		return errors.New("only iPXE is here")
 	}
 	peer := to.(tftp.OutgoingTransfer).RemoteAddr()
-	address := door.AddressOf(&peer)
-	caller := &door.Caller{From: address}
+	address := connlimit.AddressOf(&peer)
+	caller := &connlimit.Caller{From: address}
 	if !s.loading.Enter(caller) {
 		return errors.New("too many machines load at once")
 	}

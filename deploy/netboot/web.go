@@ -15,8 +15,8 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const (
@@ -36,7 +36,7 @@ func (s *server) web() *http.Server {
 	mux.HandleFunc("POST /configuration", listen(s.configuration))
 	mux.HandleFunc("POST /written", listen(s.written))
 	mux.HandleFunc("POST /installed", listen(s.installed))
-	return door.HTTP(mux, nil)
+	return connlimit.HTTP(mux, nil)
 }
 
 // fileURL is where a machine finds a file. The image is in it, so that a machine that goes on with a file never gets
@@ -147,7 +147,7 @@ func listen[T any, P interface {
 		var said T
 		text, err := io.ReadAll(r.Body)
 		if err == nil {
-			err = json.Unmarshal(harmless.JSON(text, harmless.Line), &said) // it goes to consoles
+			err = json.Unmarshal(sanitize.JSON(text, sanitize.Line), &said) // it goes to consoles
 		}
 		if err == nil {
 			err = P(&said).check()

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -40,7 +40,7 @@ func testServer(t testing.TB, machines int) *server {
 
 func listening(t *testing.T, s *server) string {
 	t.Helper()
-	l, err := door.New(maxCallers, nil).Listen(t.Context(), "tcp4", "127.0.0.1:0")
+	l, err := connlimit.New(maxCallers, nil).Listen(t.Context(), "tcp4", "127.0.0.1:0")
 	require.NoError(t, err)
 	web := s.web()
 	served := make(chan error)
@@ -188,7 +188,7 @@ func TestAPageInABrowserGetsNothing(t *testing.T) {
 func TestTooManyWordsAreNotRead(t *testing.T) {
 	url := listening(t, testServer(t, 1))
 	m := testMachine(0)
-	m.UUID = strings.Repeat("u", door.MaxRequest)
+	m.UUID = strings.Repeat("u", connlimit.MaxRequest)
 	_, err := Configuration(t.Context(), url, m)
 	require.Error(t, err)
 	require.False(t, errors.Is(err, ErrRefused))

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // Window is who may come in without a person: so many machines, until some hour. Machines are counted, not their

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/image"

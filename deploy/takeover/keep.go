@@ -13,7 +13,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"gopkg.in/yaml.v3"
 
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 )
 
 // KeptFile is the cloud-config in /oem with what a machine keeps of the system that it had. Like all of /oem it outlives

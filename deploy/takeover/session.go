@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -55,7 +55,7 @@ func Connect(ctx context.Context, s SSH) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd.Stderr = harmless.Writer(os.Stderr) // a question for a password comes by the terminal, anything else here
+	cmd.Stderr = sanitize.Writer(os.Stderr) // a question for a password comes by the terminal, anything else here
 	cmd.WaitDelay = time.Second             // a ControlPersist master may keep the pipe open
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSSH, err)
@@ -79,7 +79,7 @@ func Connect(ctx context.Context, s SSH) (*Session, error) {
 
 // platform reads `uname -sm`.
 func platform(machine string) (string, error) {
-	switch machine = harmless.Line(strings.TrimSpace(machine)); machine {
+	switch machine = sanitize.Line(strings.TrimSpace(machine)); machine {
 	case "Linux x86_64":
 		return "linux/amd64", nil
 	case "Linux aarch64":
@@ -164,7 +164,7 @@ func (c *Session) receive(message any) error {
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(harmless.JSON(line, harmless.Text), message)
+	return json.Unmarshal(sanitize.JSON(line, sanitize.Text), message)
 }
 
 // gone is how long a machine may take to close a connection.

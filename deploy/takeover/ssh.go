@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/deploy/installer"
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // SSH is how this machine's ssh reaches another one: with the configuration, the keys and the known hosts of whoever
@@ -67,7 +67,7 @@ func (s SSH) Follow(ctx context.Context, w io.Writer) error {
 	for {
 		// It ends when the machine restarts, or the network is cut.
 		show := s.command(ctx, "root", "journalctl -q -b -o cat -n all -f -u muster-install.service")
-		show.Stdout = harmless.Writer(w)
+		show.Stdout = sanitize.Writer(w)
 		_ = show.Run()
 		err := s.await(ctx, isInstalled)
 		if !errors.Is(err, errStillLive) {
@@ -131,7 +131,7 @@ func (s SSH) look(ctx context.Context) (answer, error) {
 	case !errors.As(err, &exit):
 		return isAway, err
 	case strings.Contains(said.String(), "Host key verification failed"):
-		return isAway, fmt.Errorf("the machine has another SSH host key than before: %s", harmless.Line(said.String()))
+		return isAway, fmt.Errorf("the machine has another SSH host key than before: %s", sanitize.Line(said.String()))
 	case strings.Contains(said.String(), "Permission denied"):
 		return isInstalled, nil
 	}

@@ -11,8 +11,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/operator"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -117,13 +117,13 @@ func (w *world) drawHonest(t *rapid.T) *node {
 // evictAttackers follows the documented procedure, while the attackers keep running.
 func (w *world) evictAttackers(t *rapid.T) {
 	w.net.Heal()
-	w.admin(t, "close enrolment", func(ctx context.Context, o *operator.Commands) error {
+	w.admin(t, "close enrolment", func(ctx context.Context, o *commands.Commands) error {
 		_, err := o.SetPolicy(ctx, map[string]any{"enrolment_closed": true})
 		return err
 	})
 	w.enrol(t) // too late
 	for _, a := range w.attackers {
-		w.admin(t, "revoke "+a.name, func(ctx context.Context, o *operator.Commands) error {
+		w.admin(t, "revoke "+a.name, func(ctx context.Context, o *commands.Commands) error {
 			if view := o.Ledger.View(); !ledger.IsMember(view, a.id()) {
 				return o.Ledger.Sync(ctx)
 			}

@@ -13,13 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
-	"github.com/muster-edge/muster/p2p/notify"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const evilDigest = "sha256:evil"
@@ -34,15 +34,15 @@ type attacker struct {
 
 // lie is how an attacker reports itself.
 type lie struct {
-	Kind    plan.Kind // of the reboots that it requests without end; each has another image
-	Text    string    // what it puts into every free text
-	Refuses bool      // it calls the site's target bad
-	Churns  bool      // it rewrites its member record without end
+	Kind    rollout.Kind // of the reboots that it requests without end; each has another image
+	Text    string       // what it puts into every free text
+	Refuses bool         // it calls the site's target bad
+	Churns  bool         // it rewrites its member record without end
 }
 
 func drawLie(t *rapid.T) lie {
 	return lie{
-		Kind:    rapid.SampledFrom([]plan.Kind{"invented", plan.ForRestart, plan.ForConfiguration, plan.ForK3s, ""}).Draw(t, "kind"),
+		Kind:    rapid.SampledFrom([]rollout.Kind{"invented", rollout.ForRestart, rollout.ForConfiguration, rollout.ForK3s, ""}).Draw(t, "kind"),
 		Text:    strings.Repeat(rapid.SampledFrom([]string{"<", "x"}).Draw(t, "letter"), rapid.SampledFrom([]int{900, 1}).Draw(t, "length")),
 		Refuses: rapid.Bool().Draw(t, "refuses"),
 		Churns:  rapid.Bool().Draw(t, "churns"),
@@ -91,9 +91,9 @@ func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot)
 	if lease.Fence == 0 || lease.Begun {
 		f.Back, request = lease.Fence, s.Target.Fence+1
 	}
-	f.Wish = plan.Wish{Kind: lie.Kind, Image: fmt.Sprint(request, lie.Text), Force: true}
+	f.Wish = rollout.Wish{Kind: lie.Kind, Image: fmt.Sprint(request, lie.Text), Force: true}
 	if lie.Kind == "invented" {
-		f.Wish.Kind = plan.Kind(fmt.Sprint(request, lie.Text))
+		f.Wish.Kind = rollout.Kind(fmt.Sprint(request, lie.Text))
 	}
 	// An honest encoder would write six bytes for "<", and the fact would be too large to publish.
 	var body bytes.Buffer
@@ -106,7 +106,7 @@ func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot)
 		a.world.violate("%s cannot publish its facts: %v", a.name, err)
 	}
 	if lease.Fence > 0 && !lease.Begun {
-		_, _ = s.Decide(ctx, running.ledger, plan.Begin{ID: string(s.Self), Fence: lease.Fence}) // tried again in a second
+		_, _ = s.Decide(ctx, running.ledger, rollout.Begin{ID: string(s.Self), Fence: lease.Fence}) // tried again in a second
 	}
 	if lie.Churns {
 		renamed := a.request
@@ -125,16 +125,16 @@ func record(t *rapid.T, key string, value any) decisions.Op {
 // privileges returns records that would each give the attacker more than a worker has.
 func (a *attacker) privileges(t *rapid.T, view decisions.View) []decisions.Op {
 	self, victim := a.nodeID(), a.world.honest[rapid.IntRange(0, masters).Draw(t, "victim")].nodeID()
-	rollout, _, _ := roles.Read[plan.State](view, roles.KeyRollout) // its own copy may be forged
+	current, _, _ := roles.Read[rollout.State](view, roles.KeyRollout) // its own copy may be forged
 	policy, _ := roles.ParsePolicy(roles.PolicyRecord(view))
 	policy.PromoteUnapproved = true
-	evil := plan.NewTarget(plan.Image{Digest: evilDigest, Version: "evil"})
+	evil := rollout.NewTarget(rollout.Image{Digest: evilDigest, Version: "evil"})
 	var ops []decisions.Op
 	add := func(key string, value any) { ops = append(ops, record(t, key, value)) }
 	add(roles.RoleKey(self), roles.RoleRecord{Role: roles.MasterHA})
 	add(roles.ApprovalKey(self), roles.Approval{})
 	add(roles.KeyPolicy, policy)
-	add(roles.KeyRollout, plan.Apply(rollout.Value, plan.Start{Target: evil, Revision: "evil"}))
+	add(roles.KeyRollout, rollout.Apply(current.Value, rollout.Start{Target: evil, Revision: "evil"}))
 	add(roles.KeyConfiguration, roles.Configuration{
 		Target: "a", Slots: map[string]roles.Revision{"a": {Number: 1, Digest: strings.Repeat("e", 64), By: "evil"}},
 	})
@@ -158,8 +158,8 @@ func (a *attacker) propose(t *rapid.T) {
 	for _, op := range privileges {
 		txns = append(txns, decisions.Txn{Ops: []decisions.Op{op}}, decisions.Txn{}.Del(op.Key))
 	}
-	rollout, _, _ := roles.Read[plan.State](view, roles.KeyRollout) // its own copy may be forged
-	held := plan.Apply(rollout.Value, plan.Hold{ID: a.id().String(), Held: plan.Held{Reason: drawLie(t).Text}})
+	current, _, _ := roles.Read[rollout.State](view, roles.KeyRollout) // its own copy may be forged
+	held := rollout.Apply(current.Value, rollout.Hold{ID: a.id().String(), Held: rollout.Held{Reason: drawLie(t).Text}})
 	allowed := record(t, roles.KeyRollout, held)
 	if rapid.Bool().Draw(t, "leaves") {
 		allowed = record(t, roles.RequestKey(a.nodeID()), roles.RequestRecord{Do: roles.RequestLeave})

@@ -12,10 +12,10 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/cluster"
-	"github.com/muster-edge/muster/node/network"
-	"github.com/muster-edge/muster/node/operator"
+	"github.com/muster-edge/muster/node/controller/network"
+	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/facts"
@@ -24,7 +24,7 @@ import (
 	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/p2p/memnet"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 var quiet = slog.New(slog.DiscardHandler)
@@ -185,9 +185,9 @@ func (n *node) honestControllers(a *agent) []controller {
 
 // upgrade is the model of a machine: it stages the target at once, and boots the image of its lease at once.
 func (n *node) upgrade(ctx context.Context, a *agent, s *site.Snapshot) (err error) {
-	lease := s.Turn(plan.ForTarget)
+	lease := s.Turn(rollout.ForTarget)
 	if lease.Fence > 0 && !lease.Begun {
-		_, err = s.Decide(ctx, a.ledger, plan.Begin{ID: string(s.Self), Fence: lease.Fence})
+		_, err = s.Decide(ctx, a.ledger, rollout.Begin{ID: string(s.Self), Fence: lease.Fence})
 	}
 	n.mu.Lock()
 	n.facts.Rollout.Staged, n.facts.Kubernetes.Tenure = s.Target.Target.Digest, s.State.Tenures[s.Self].N
@@ -213,9 +213,9 @@ func healthyFacts(name string) site.Facts {
 }
 
 // commands are those of root on this node.
-func (n *node) commands(a *agent) *operator.Commands {
+func (n *node) commands(a *agent) *commands.Commands {
 	tokens, _ := network.OpenTokens(n.world.token, "")
-	return &operator.Commands{
+	return &commands.Commands{
 		Ledger: a.ledger, Now: a.watch.Now, Secrets: &cluster.Secrets{Ledger: a.ledger, Identity: n.identity},
 		Tokens: tokens, Name: identity.ShortID, Event: ignoreEvent,
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/node/operator"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/founding/foundingtest"
@@ -28,7 +28,7 @@ import (
 	"github.com/muster-edge/muster/p2p/memnet"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const (
@@ -77,7 +77,7 @@ func newWorld(t *rapid.T) *world {
 	w.await(t, "every founder has a role", func() bool {
 		return w.everywhere(func(s *site.Snapshot) bool { return len(s.State.Roles) == len(w.honest) })
 	})
-	w.admin(t, "use the site, which ends its first hour", func(ctx context.Context, o *operator.Commands) error {
+	w.admin(t, "use the site, which ends its first hour", func(ctx context.Context, o *commands.Commands) error {
 		_, err := o.SetPolicy(ctx, map[string]any{"replace_after": replaceAfter.String()})
 		return err
 	})
@@ -167,7 +167,7 @@ func (w *world) await(t *rapid.T, what string, done func() bool) {
 }
 
 // try runs an admin's command on the coordinator, once.
-func (w *world) try(command func(context.Context, *operator.Commands) error) error {
+func (w *world) try(command func(context.Context, *commands.Commands) error) error {
 	n, a := w.coordinator()
 	if a == nil {
 		return ledger.ErrNoQuorum
@@ -176,7 +176,7 @@ func (w *world) try(command func(context.Context, *operator.Commands) error) err
 }
 
 // admin repeats a command until it succeeds.
-func (w *world) admin(t *rapid.T, what string, command func(context.Context, *operator.Commands) error) {
+func (w *world) admin(t *rapid.T, what string, command func(context.Context, *commands.Commands) error) {
 	t.Helper()
 	w.await(t, what, func() bool {
 		err := w.try(command)
@@ -188,13 +188,13 @@ func (w *world) admin(t *rapid.T, what string, command func(context.Context, *op
 }
 
 // newRollout returns the digest of a new image, and the command that rolls it out.
-func (w *world) newRollout() (string, func(context.Context, *operator.Commands) error) {
+func (w *world) newRollout() (string, func(context.Context, *commands.Commands) error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.rollouts++
-	target := plan.NewTarget(plan.Image{Digest: imageDigest(w.rollouts), Version: fmt.Sprint("v", w.rollouts)})
+	target := rollout.NewTarget(rollout.Image{Digest: imageDigest(w.rollouts), Version: fmt.Sprint("v", w.rollouts)})
 	target.Soak, target.UndoOnFailure = time.Second, true
-	return target.Digest, func(ctx context.Context, o *operator.Commands) error {
+	return target.Digest, func(ctx context.Context, o *commands.Commands) error {
 		_, err := o.ChangeRollout(ctx, api.RolloutRequest{Do: api.RolloutStart, Target: &target})
 		return err
 	}
@@ -240,7 +240,7 @@ func (w *world) check(n *node, a *agent, s *site.Snapshot) {
 		}
 	}
 	for _, lease := range s.Target.Leases {
-		if known := []plan.Kind{plan.ForTarget, plan.ForRestart, plan.ForConfiguration}; !slices.Contains(known, lease.Kind) {
+		if known := []rollout.Kind{rollout.ForTarget, rollout.ForRestart, rollout.ForConfiguration}; !slices.Contains(known, lease.Kind) {
 			violated("has a lease of a kind that an attacker chose")
 		}
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // member is a host with the identity of one.

@@ -15,10 +15,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/discovery"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // falseNodes announces machines that there are not, for which nodes look.

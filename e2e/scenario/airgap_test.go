@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // dnsProbe resolves a name on every node, and logs the answers where a reboot keeps them.
@@ -64,7 +64,7 @@ func TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS(t *testing.T) {
 			began := time.Now()
 			s.startRollout(master, next, "--soak", "1s")
 			s.releaseCoreDNS(before)
-			s.waitRollout(master, plan.PhaseDone)
+			s.waitRollout(master, rollout.PhaseDone)
 			s.waitDNSAnswers()
 
 			var longest time.Duration

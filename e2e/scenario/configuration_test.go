@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/e2e/lab"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // configureSite gives the site another configuration, as a person on a master does, and returns what the command said.

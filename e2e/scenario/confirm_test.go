@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 )
 
 // The only master is lost twice. The first recovery is confirmed with an SSH key, the second from an admin's laptop.

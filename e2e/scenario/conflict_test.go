@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // Two sites with one token were founded while they could not see each other, and somebody has used both. When

@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )

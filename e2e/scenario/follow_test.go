@@ -28,8 +28,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/e2e/lab"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // publisher is a registry on the lab's LAN, and who signs what is in it.
@@ -147,7 +147,7 @@ func TestLongRolloutOfWhatATagNames(t *testing.T) {
 		}
 		return err
 	})
-	_, runs := s.waitRollout(master, plan.PhaseDone)
+	_, runs := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v2", runs[name], name)
 	}
@@ -210,7 +210,7 @@ func TestLongRolloutOfWhatTheResourceSiteNames(t *testing.T) {
 		})
 	}
 	ready("Done")
-	_, runs := s.waitRollout(master, plan.PhaseDone)
+	_, runs := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v2", runs[name], name)
 	}
@@ -232,7 +232,7 @@ func TestLongRolloutOfWhatTheResourceSiteNames(t *testing.T) {
 		}
 		return err
 	})
-	s.waitRollout(master, plan.PhaseDone)
+	s.waitRollout(master, rollout.PhaseDone)
 	t.Log(s.run(master, "muster", "cluster", "restore", taken.Name, "--yes"))
 	ready("Unconfirmed")
 	now, err = s.rollout(master)

@@ -24,8 +24,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"gopkg.in/yaml.v3"
 
-	"github.com/muster-edge/muster/e2e/lab"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // Deadlines, not expectations: an idle machine needs a tenth of them.

@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/e2e/section"
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const (
@@ -224,7 +224,7 @@ func (s *testSite) stageInRollout(source, master string, agent *api.Client) {
 	look := time.NewTicker(100 * time.Millisecond)
 	defer look.Stop()
 	for began := time.Now(); time.Since(began) < readyTime; <-look.C {
-		if now, err := api.Ask(s.t.Context(), agent, api.GetRollout, nil); err == nil && now.State != plan.PhaseStaging {
+		if now, err := api.Ask(s.t.Context(), agent, api.GetRollout, nil); err == nil && now.State != rollout.PhaseStaging {
 			return
 		}
 	}

@@ -19,9 +19,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/time/rate"
 
-	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/roles/rollout"
 	osimage "github.com/muster-edge/muster/upgrade/image"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
 // pack makes an OCI archive of an image that [image] made, in a folder that no node sees.
@@ -60,7 +60,7 @@ func TestLongRolloutOfAnImageOnAStick(t *testing.T) {
 	offer := s.waitWhy(soonTime, worker, "has the image v2")
 	source := regexp.MustCompile("site:sha256:[0-9a-f]{64}").FindString(offer)
 	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "4")
-	_, runs := s.waitRollout(master, plan.PhaseDone)
+	_, runs := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v2", runs[name], name)
 	}
@@ -176,7 +176,7 @@ func TestRolloutWhoseRegistryGoesAfterTheFirstMachine(t *testing.T) {
 	require.Less(t, once, int64(files*benchFile/5), "the master has fetched no more than what is new")
 	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "2")
 	at.off.Store(true)
-	_, runs := s.waitRollout(master, plan.PhaseDone)
+	_, runs := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v2", runs[name], name)
 	}
@@ -202,7 +202,7 @@ func TestLongRolloutWhoseSourceIsSwitchedOff(t *testing.T) {
 	t.Logf("%d bytes for the master, %d for the two others", once, at.sent.Load()-once)
 	require.Less(t, at.sent.Load()-once, int64(size*3/2), "one of them fetched it for both")
 	require.NoError(t, s.Start(t.Context(), master))
-	_, runs := s.waitRollout(master, plan.PhaseDone)
+	_, runs := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v2", runs[name], name)
 	}
@@ -229,7 +229,7 @@ func TestLongRolloutWithWrongBytesAndAFullDisk(t *testing.T) {
 	s.startRollout(master, source, "--soak", "1s")
 	t.Log(s.waitWhy(readyTime, full, "no space left on device"))
 	s.run(full, "umount", cache)
-	_, runs := s.waitRollout(master, plan.PhaseDone)
+	_, runs := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v2", runs[name], name)
 	}

@@ -21,7 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/node/k3s/flags"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )

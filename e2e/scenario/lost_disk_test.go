@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // Two masters decide for a site without Kubernetes. One comes back with a new disk. Then the other one decides alone, and is

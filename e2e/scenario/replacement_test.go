@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // replacingSite is haSite with little patience.

@@ -16,10 +16,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/e2e/lab"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/roles/rollout"
 	osimage "github.com/muster-edge/muster/upgrade/image"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
 // storm is a site without Kubernetes that runs v1: three masters, and workers.
@@ -45,11 +45,11 @@ func (s *testSite) watchTurns() (end func()) {
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
-			var state plan.State
+			var state rollout.State
 			// A node may be off: the next one answers.
 			rows, err := s.ledger(names[i%len(names)], "rollout")
 			if err == nil && len(rows) == 1 && json.Unmarshal(rows[0].Value, &state) == nil {
-				maps.DeleteFunc(state.Leases, func(id string, _ plan.Lease) bool { return !masters[id] })
+				maps.DeleteFunc(state.Leases, func(id string, _ rollout.Lease) bool { return !masters[id] })
 				seen = seen || len(state.Leases) == 1
 				if len(state.Leases) > 1 {
 					together = append(together, fmt.Sprintf("%d: %v", rows[0].Index, state.Leases))
@@ -68,7 +68,7 @@ func (s *testSite) watchTurns() (end func()) {
 }
 
 // waitStep waits until a machine that ok takes is in one of the steps, and returns its node.
-func (s *testSite) waitStep(through string, ok func(api.RolloutMachine) bool, steps ...plan.Step) (name string) {
+func (s *testSite) waitStep(through string, ok func(api.RolloutMachine) bool, steps ...rollout.Step) (name string) {
 	s.t.Helper()
 	s.eventually(readyTime, fmt.Sprintf("a machine is %v", steps), func() error {
 		now, err := s.rollout(through)
@@ -100,11 +100,11 @@ func (s *testSite) arrives(through, version string) {
 			return err
 		}
 		for _, m := range now.Machines {
-			if m.ImageVersion != version || m.Step != plan.Done {
+			if m.ImageVersion != version || m.Step != rollout.Done {
 				err = errors.Join(err, fmt.Errorf("%s runs %s: %s: %s", m.Hostname, m.ImageVersion, m.Step, m.Reason))
 			}
 		}
-		if err == nil && now.State != plan.PhaseDone {
+		if err == nil && now.State != rollout.PhaseDone {
 			err = fmt.Errorf("it is %s: %s", now.State, now.Reason)
 		}
 		return err
@@ -121,11 +121,11 @@ func TestLongRolloutOutlivesItsCoordinators(t *testing.T) {
 	s.startRollout(s.masters()[0], next, "--soak", "1s")
 	for _, strike := range []struct {
 		who  func(api.RolloutMachine) bool
-		when []plan.Step
+		when []rollout.Step
 	}{
-		{anybody, []plan.Step{plan.Staging, plan.Waiting}},
-		{isWorker, []plan.Step{plan.Draining, plan.Restarting, plan.Soaking}},
-		{isMaster, []plan.Step{plan.Draining, plan.Restarting, plan.Soaking}},
+		{anybody, []rollout.Step{rollout.Staging, rollout.Waiting}},
+		{isWorker, []rollout.Step{rollout.Draining, rollout.Restarting, rollout.Soaking}},
+		{isMaster, []rollout.Step{rollout.Draining, rollout.Restarting, rollout.Soaking}},
 	} {
 		at := s.waitStep(worker, strike.who, strike.when...)
 		coordinator := s.coordinator()
@@ -160,7 +160,7 @@ func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 	t.Log(s.run(workers[0], "muster", "why"))
 	now, err := s.rollout(master)
 	require.NoError(t, err)
-	require.Equal(t, plan.PhaseStaging, now.State)
+	require.Equal(t, rollout.PhaseStaging, now.State)
 	for _, m := range now.Machines {
 		require.Equal(t, "v1", m.ImageVersion, m.Hostname)
 	}
@@ -170,7 +170,7 @@ func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 		s.run(name, "mv", "/run/muster/away", "/run/muster/images.sock")
 	}
 	back := time.Now()
-	s.waitStep(master, anybody, plan.Draining, plan.Restarting, plan.Soaking)
+	s.waitStep(master, anybody, rollout.Draining, rollout.Restarting, rollout.Soaking)
 	t.Logf("the first one restarts %s after the image is back", time.Since(back).Round(time.Second))
 	s.waitRows(readyTime, "the new image", func(row lab.NodeStatus) bool { return row.ImageVersion == "v2" },
 		s.others(off.node)...)
@@ -194,12 +194,12 @@ func TestLongRolloutFollowsPeople(t *testing.T) {
 	}
 
 	s.startRollout(master, next, "--soak", "1s")
-	s.waitStep(master, isWorker, plan.Restarting, plan.Soaking)
+	s.waitStep(master, isWorker, rollout.Restarting, rollout.Soaking)
 	tell("pause", "--reason", "open day")
 	s.eventually(readyTime, "the canary is back", func() error {
 		now, err := s.rollout(master)
 		for _, m := range now.Machines {
-			if m.Step != plan.Done && m.Step != plan.Waiting {
+			if m.Step != rollout.Done && m.Step != rollout.Waiting {
 				err = errors.Join(err, fmt.Errorf("%s is %s", m.Hostname, m.Step))
 			}
 		}
@@ -207,12 +207,12 @@ func TestLongRolloutFollowsPeople(t *testing.T) {
 	})
 	tell("status")
 	tell("resume")
-	s.waitStep(master, isMaster, plan.Restarting, plan.Soaking)
+	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
 	tell("undo")
 	s.arrives(master, "v1")
 	tell("status")
 	tell("resume")
-	s.waitStep(master, isMaster, plan.Restarting, plan.Soaking)
+	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
 
 	// Somebody installs another image on a worker by hand, and the site gets a newer target.
 	s.run(workers[1], "muster", "upgrade", "--source", byHand)
@@ -247,7 +247,7 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	end := s.watchTurns()
 	master := s.masters()[0]
 	s.startRollout(master, images[0], "--soak", "1s")
-	s.waitStep(master, isMaster, plan.Restarting, plan.Soaking)
+	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
 	require.NoError(t, s.Kill(t.Context()))
 	hold(t, downTime)
 	require.NoError(t, s.Start(t.Context()))
@@ -292,7 +292,7 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	strike("it arms the image", func(name string) bool { return look(name).Chosen != chosen[name] })
 	strike("it has armed the image", func(name string) bool { return look(name).Tried != tried[name] })
 
-	alone := s.waitStep(master, isWorker, plan.Draining, plan.Restarting, plan.Soaking) // the canary is done
+	alone := s.waitStep(master, isWorker, rollout.Draining, rollout.Restarting, rollout.Soaking) // the canary is done
 	require.NoError(t, s.Partition(t.Context(), []string{alone}, s.others(alone)))
 	s.startRollout(master, images[2], "--soak", "1s")
 	hold(t, time.Minute)
@@ -330,12 +330,12 @@ func TestLongRolloutSharesItsTurnsWithKubernetes(t *testing.T) {
 	master, worker := s.masters()[0], s.byRole()["worker"][0]
 	end, watch := s.watchTurns(), s.watchMasters(s.masters())
 	s.startRollout(master, next, "--soak", "1s")
-	s.waitStep(worker, isMaster, plan.Draining, plan.Restarting, plan.Soaking)
+	s.waitStep(worker, isMaster, rollout.Draining, rollout.Restarting, rollout.Soaking)
 	t.Log(s.run(worker, "muster", "rollout", "status"))
 	s.eventually(readyTime, "a master is back, and the next one has its turn", func() error {
 		now, err := s.rollout(worker)
 		done := slices.ContainsFunc(now.Machines, func(m api.RolloutMachine) bool {
-			return isMaster(m) && m.Step == plan.Done
+			return isMaster(m) && m.Step == rollout.Done
 		})
 		if err == nil && !done {
 			err = errors.New("none yet")

@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // rollout asks a master how far the site is.
@@ -21,7 +21,7 @@ func (s *testSite) rollout(master string) (now api.Rollout, err error) {
 }
 
 // waitRollout waits until the rollout is in a state, and returns what each machine runs then, by the nodes' names.
-func (s *testSite) waitRollout(master string, state plan.Phase) (now api.Rollout, runs map[string]string) {
+func (s *testSite) waitRollout(master string, state rollout.Phase) (now api.Rollout, runs map[string]string) {
 	s.t.Helper()
 	s.eventually(2*readyTime, "the rollout is "+string(state), func() (err error) {
 		if now, err = s.rollout(master); err == nil && now.State != state {
@@ -64,7 +64,7 @@ func TestLongRolloutWhileKubernetesIsWrittenTo(t *testing.T) {
 	watch := s.watchMasters(s.masters())
 	began := time.Now()
 	s.startRollout(master, next, "--soak", "1s")
-	_, runs := s.waitRollout(master, plan.PhaseDone)
+	_, runs := s.waitRollout(master, rollout.PhaseDone)
 	watch.end()
 	t.Logf("three masters and three workers on another image after %s: %s at most between two writes",
 		time.Since(began).Round(time.Second), watch.longestGap().Round(10*time.Millisecond))
@@ -105,13 +105,13 @@ func TestRolloutOfABadImageStopsAtTheFirstMachine(t *testing.T) {
 
 	s.refused(api.ExitRefused, s.byRole()["worker"][0], "muster", "rollout", "start", bad)
 	s.startRollout(master, bad, "--soak", "1s")
-	halted, runs := s.waitRollout(master, plan.PhaseHalted)
+	halted, runs := s.waitRollout(master, rollout.PhaseHalted)
 	require.Contains(t, halted.Reason, "did not stay with v2 and runs v1")
 	for _, name := range s.names() {
 		require.Equal(t, "v1", runs[name], name)
 	}
 	s.startRollout(master, mended, "--soak", "1s")
-	_, runs = s.waitRollout(master, plan.PhaseDone)
+	_, runs = s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v3", runs[name], name)
 	}
@@ -154,7 +154,7 @@ func TestLongRolloutOfAnImageThatOnlyAMachineFindsBad(t *testing.T) {
 			}
 			return nil
 		})
-		now, runs := s.waitRollout(master, plan.PhaseHalted)
+		now, runs := s.waitRollout(master, rollout.PhaseHalted)
 		t.Log(now.Reason)
 		require.Len(t, tried, 1, "one machine tries it")
 		for name, starts := range tried {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/p2p/witness"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Somebody who buys two boxes loses one of them, and then the other. Whoever writes to Kubernetes goes on.
@@ -116,7 +116,7 @@ func TestLongRolloutOfTwoMasters(t *testing.T) {
 			next := image(t, "v2", nil)
 			w := s.writeAllTheTime("n1", "n2")
 			s.startRollout("n1", next, "--soak", "1s")
-			_, runs := s.waitRollout("n1", plan.PhaseDone)
+			_, runs := s.waitRollout("n1", rollout.PhaseDone)
 			require.Equal(t, map[string]string{"n1": "v2", "n2": "v2"}, runs)
 			t.Logf("nothing was written for %.1f s at most", w.longest().Seconds())
 			w.nothingIsLost("n1", "n2")

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // act does one random thing, holds it up for a while and ends it. It returns what it did.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/e2e/lab"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // brokenPromise is what waiting does not mend.

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/muster-edge/muster/e2e/lab"
+	"github.com/muster-edge/muster/deploy/lab"
 )
 
 const (

@@ -1,5 +1,5 @@
 // Package ui_test looks at the page of `muster ui` as people do: in Chromium, small and large, by day and by night,
-// with a keyboard, and without JavaScript. The sites behind it are those of node/ui/uitest.
+// with a keyboard, and without JavaScript. The sites behind it are those of internal/client/ui/uitest.
 package ui_test
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/chromedp/chromedp/kb"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/ui"
-	"github.com/muster-edge/muster/node/ui/uitest"
+	"github.com/muster-edge/muster/internal/client/ui"
+	"github.com/muster-edge/muster/internal/client/ui/uitest"
 )
 
 // axe finds what keeps people out who cannot see, hear or hold a mouse (testdata/README.md).

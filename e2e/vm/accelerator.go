@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/deploy/trial"
+	"github.com/muster-edge/muster/deploy/smoketest"
 )
 
 // Accelerator is what runs the guest's instructions.
@@ -67,9 +67,9 @@ func Probe(ctx context.Context, kernel string) (Accelerator, error) {
 func prints(ctx context.Context, a Accelerator, kernel string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	args := append(trial.AMD64.Arguments(a == KVM), "-nodefaults", "-display", "none", "-no-reboot", "-serial", "stdio", "-m", "256",
+	args := append(smoketest.AMD64.Arguments(a == KVM), "-nodefaults", "-display", "none", "-no-reboot", "-serial", "stdio", "-m", "256",
 		"-kernel", kernel, "-append", "console=ttyS0 panic=-1")
-	cmd := exec.CommandContext(ctx, trial.AMD64.Program(), args...)
+	cmd := exec.CommandContext(ctx, smoketest.AMD64.Program(), args...)
 	dieWithParent(cmd)
 	out, _ := cmd.Output() // what it printed is the answer, however it ended
 	return bytes.Contains(out, []byte(probeMarker))

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/muster-edge/muster/deploy/trial"
+	"github.com/muster-edge/muster/deploy/smoketest"
 )
 
 // Machine is a machine: what stays when its power is cut, and the QEMU that runs it while it is on.
@@ -114,7 +114,7 @@ func (m *Machine) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	if m.opts.Processor == trial.ARM64 {
+	if m.opts.Processor == smoketest.ARM64 {
 		m.accelerator = TCG
 		return nil
 	}
@@ -192,7 +192,7 @@ func (m *Machine) launch(ctx context.Context, why string) (*run, error) {
 		line = m.opts.Network.inside(line)
 	}
 	cmd := exec.Command(line[0], line[1:]...)
-	cmd.Env = append(os.Environ(), trial.HugePages)
+	cmd.Env = append(os.Environ(), smoketest.HugePages)
 	complaints, err := os.OpenFile(filepath.Join(m.dir, "stderr"), os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o644)
 	if err != nil {
 		return nil, err

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/deploy/trial"
+	"github.com/muster-edge/muster/deploy/smoketest"
 )
 
 // Firmware is what starts the boot loader.
@@ -42,7 +42,7 @@ type Options struct {
 	// CD is the image of a CD in the machine's drive. It is started where no disk starts.
 	CD string
 	// Processor is AMD64 when empty. ARM64 is emulated.
-	Processor trial.Processor
+	Processor smoketest.Processor
 	// Firmware is BIOS when empty; for ARM64 it is UEFI.
 	Firmware Firmware
 	// BootOrder is what the firmware tries, as QEMU's -boot order: "c" the disk, "n" the network. Without it no firmware
@@ -84,7 +84,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Name == "" {
 		o.Name = "vm"
 	}
-	if o.Processor == trial.ARM64 {
+	if o.Processor == smoketest.ARM64 {
 		o.Firmware = UEFI
 	}
 	if o.Firmware == "" {
@@ -115,7 +115,7 @@ func (o Options) withDefaults() (Options, error) {
 
 // flash returns the UEFI of Debian's packages: ovmf, for flash of 4 MiB, and qemu-efi-aarch64.
 func (o Options) flash() (code, vars string) {
-	if o.Processor == trial.ARM64 {
+	if o.Processor == smoketest.ARM64 {
 		return "/usr/share/AAVMF/AAVMF_CODE.fd", "/usr/share/AAVMF/AAVMF_VARS.fd"
 	}
 	if o.Firmware == SecureUEFI {

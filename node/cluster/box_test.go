@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/config"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -21,7 +21,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func testConfig(t *testing.T, text string) *config.Config {
@@ -44,7 +44,7 @@ type box struct {
 	rollout *Rollout
 	own     *Kubernetes
 	// wish and fence are what the machine asks for, proved whether its image is good.
-	wish   plan.Wish
+	wish   rollout.Wish
 	fence  uint64
 	proved bool
 	events []string
@@ -76,7 +76,7 @@ func newBox(t *testing.T) *box {
 	name := func(roles.NodeID) string { return "box" }
 	event := func(_, what, _ string) { b.events = append(b.events, what) }
 	b.turns = &Turns{
-		Ledger: b.ledger, Wish: func() (plan.Wish, uint64) { return b.wish, b.fence },
+		Ledger: b.ledger, Wish: func() (rollout.Wish, uint64) { return b.wish, b.fence },
 		Proved: func() bool { return b.proved }, Decisions: b.watch.Decisions, Self: site.NodeID(self),
 		Changed: func() {},
 	}
@@ -108,7 +108,7 @@ func (b *box) now() *site.Snapshot {
 }
 
 // decide has the coordinator look at whose turn it is.
-func (b *box) decide() plan.Lease {
+func (b *box) decide() rollout.Lease {
 	b.t.Helper()
 	b.says(func(*site.Facts) {})
 	_, err := b.rollout.Run(b.t.Context(), b.now())

@@ -7,7 +7,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Configuration notes on the coordinator that all members do well with the site's configuration: newcomers take it from
@@ -23,7 +23,7 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 	if s.Office.IsZero() || wanted.Number == 0 || s.Configuration.Proved == s.Configuration.Target {
 		return nil, nil
 	}
-	taken, failed := false, s.Target.Failure(plan.ForConfiguration, wanted.ID()).On != ""
+	taken, failed := false, s.Target.Failure(rollout.ForConfiguration, wanted.ID()).On != ""
 	for _, m := range s.State.Members {
 		f, alive := s.Live(m.ID)
 		if m.Removed || !alive || f.Configuration.Alone {

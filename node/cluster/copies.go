@@ -17,11 +17,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/address"
-	"github.com/muster-edge/muster/p2p/wire"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -15,13 +15,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/wire"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -8,12 +8,12 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // closedFor is how long the Kubernetes API has to be closed before the last look: longer than the other masters' API
@@ -104,7 +104,7 @@ func (e *Ending) Meet(
 	why := func(what string) string {
 		return fmt.Sprintf("this site is about to end: nobody uses it yet, and its machines join site %s, which has the same token; %s", other.Site.ID, what)
 	}
-	target, _, err := roles.Read[plan.State](e.Ledger.View(), roles.KeyRollout)
+	target, _, err := roles.Read[rollout.State](e.Ledger.View(), roles.KeyRollout)
 	if err != nil {
 		return "", err
 	}
@@ -123,14 +123,14 @@ func (e *Ending) Meet(
 	case began:
 		made, err := e.Cluster.Made(ctx)
 		if err != nil {
-			return why("it has to be seen whether somebody uses its cluster: " + harmless.Line(err.Error())), nil
+			return why("it has to be seen whether somebody uses its cluster: " + sanitize.Line(err.Error())), nil
 		}
 		if len(made) > 0 {
 			return "", errors.Join(e.settle(ctx, "somebody uses its cluster: "+roles.Enumerate(made)), e.Open(ctx, state))
 		}
 	}
 	if err := e.Ledger.AskToStand(ctx, via, false); err != nil {
-		return why("that site has to agree: " + harmless.Line(err.Error())), e.Open(ctx, state)
+		return why("that site has to agree: " + sanitize.Line(err.Error())), e.Open(ctx, state)
 	}
 	if Began(state) && !lookLast {
 		return why("its Kubernetes API takes nothing from people any more"), e.close(ctx)

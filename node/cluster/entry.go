@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // entry finds out whether machines let others in after their restart, as they did before it. An image may bring a
@@ -22,9 +22,9 @@ type entry struct {
 }
 
 // before looks at the machines that are about to get their turn.
-func (e *entry) before(ctx context.Context, at map[roles.NodeID]netip.Addr, made []plan.Decision) {
+func (e *entry) before(ctx context.Context, at map[roles.NodeID]netip.Addr, made []rollout.Decision) {
 	for _, d := range made {
-		if turn, is := d.(plan.Grant); is {
+		if turn, is := d.(rollout.Grant); is {
 			e.open[turn.ID] = e.opens(ctx, at[roles.NodeID(turn.ID)])
 		}
 	}
@@ -32,7 +32,7 @@ func (e *entry) before(ctx context.Context, at map[roles.NodeID]netip.Addr, made
 
 // after takes the machines that let nobody in any more for ill, so that their turn goes on and no other machine tries
 // their image. It says what a person can do. While the site goes back to the image before, they may go, too.
-func (e *entry) after(ctx context.Context, at map[roles.NodeID]netip.Addr, view plan.Site) (said []string) {
+func (e *entry) after(ctx context.Context, at map[roles.NodeID]netip.Addr, view rollout.Site) (said []string) {
 	for _, m := range view.Machines {
 		lease := view.State.Leases[m.ID]
 		back := lease.Begun && m.Back == lease.Fence && m.Well > 0

@@ -9,21 +9,21 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
 	at := map[roles.NodeID]netip.Addr{"w1": netip.MustParseAddr("10.1.0.2"), "w2": netip.MustParseAddr("10.1.0.3")}
 	shut := map[netip.Addr]bool{at["w2"]: true}
 	e := entry{open: map[string]bool{}, opens: func(_ context.Context, a netip.Addr) bool { return !shut[a] }}
-	e.before(t.Context(), at, []plan.Decision{plan.Ready{}, plan.Grant{ID: "w1"}, plan.Grant{ID: "w2"}})
+	e.before(t.Context(), at, []rollout.Decision{rollout.Ready{}, rollout.Grant{ID: "w1"}, rollout.Grant{ID: "w2"}})
 	shut[at["w1"]] = true
 	look := func(back uint64, undo bool) (well map[string]bool, said []string) {
-		lease := plan.Lease{Fence: 7, Begun: true}
-		view := plan.Site{State: plan.State{Undo: undo, Leases: map[string]plan.Lease{"w1": lease, "w2": lease}}}
+		lease := rollout.Lease{Fence: 7, Begun: true}
+		view := rollout.Site{State: rollout.State{Undo: undo, Leases: map[string]rollout.Lease{"w1": lease, "w2": lease}}}
 		for _, id := range []string{"m1", "w1", "w2"} {
-			view.Machines = append(view.Machines, &plan.Machine{
-				ID: id, Name: id, Well: time.Second, Back: back, Runs: plan.Image{Version: "v2"},
+			view.Machines = append(view.Machines, &rollout.Machine{
+				ID: id, Name: id, Well: time.Second, Back: back, Runs: rollout.Image{Version: "v2"},
 			})
 		}
 		said, well = e.after(t.Context(), at, view), map[string]bool{}

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"

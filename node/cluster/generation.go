@@ -10,7 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/generations"

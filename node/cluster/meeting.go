@@ -11,8 +11,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -153,7 +153,7 @@ func (m *Meeting) moveOn(ctx context.Context, end roles.End, others []Foreigner)
 	joined, err := m.enrolAt(ctx, others[to], end)
 	if err != nil {
 		return []string{fmt.Sprintf("this site has ended, and site %s has yet to let this node in: %s",
-			others[to].Site.ID, harmless.Line(err.Error()))}, nil
+			others[to].Site.ID, sanitize.Line(err.Error()))}, nil
 	}
 	return nil, m.Move(ctx, end.Site, joined)
 }

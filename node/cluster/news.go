@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // missedAfter is for how long a machine may be away before that is news. One that restarts into another image is back
@@ -59,12 +59,12 @@ func (n *News) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	}
 	what, reason := "", ""
 	if target := s.Target.Target; target.Digest != "" {
-		report := plan.Look(s.Rollout(now))
+		report := rollout.Look(s.Rollout(now))
 		what, reason = "is under way", report.Reason
 		switch report.Phase {
-		case plan.PhaseDone, plan.PhasePaused:
+		case rollout.PhaseDone, rollout.PhasePaused:
 			what = "is " + string(report.Phase)
-		case plan.PhaseHalted:
+		case rollout.PhaseHalted:
 			what = "has halted"
 		}
 		what = fmt.Sprintf("the rollout of %s %s", cmp.Or(target.Version, target.Digest), what)

@@ -7,12 +7,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
@@ -51,8 +51,8 @@ func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 		b.says(func(*site.Facts) {})
 		run("box is back: ")
 
-		image := plan.Image{Digest: "sha256:8", Version: "v8"}
-		start := plan.Start{Target: plan.Target{Image: image}, Origin: "test"}
+		image := rollout.Image{Digest: "sha256:8", Version: "v8"}
+		start := rollout.Start{Target: rollout.Target{Image: image}, Origin: "test"}
 		_, err = b.now().Decide(t.Context(), b.ledger, start)
 		require.NoError(t, err)
 		b.says(func(f *site.Facts) { f.Image, f.ImageVersion = "sha256:7", "v7" })

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"os"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // drainTime is for how long pods may take to leave this node, where nobody says something else: longer than a pod has
@@ -49,7 +49,7 @@ func (p *Pods) Leave(ctx context.Context, s *site.Snapshot, begun *time.Time) (w
 		*begun = time.Now()
 	}
 	patience, most := drainTime, ""
-	if s.Turn(plan.ForTarget).Fence > 0 && s.Target.Target.DrainTimeout != 0 {
+	if s.Turn(rollout.ForTarget).Fence > 0 && s.Target.Target.DrainTimeout != 0 {
 		patience = s.Target.Target.DrainTimeout
 	}
 	if patience > 0 {
@@ -62,7 +62,7 @@ func (p *Pods) Leave(ctx context.Context, s *site.Snapshot, begun *time.Time) (w
 	left, err := p.Cluster.Drain(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self])
 	switch {
 	case err != nil:
-		return fmt.Sprintf("pods of it could not be asked to go elsewhere: %s", harmless.Line(err.Error()))
+		return fmt.Sprintf("pods of it could not be asked to go elsewhere: %s", sanitize.Line(err.Error()))
 	case len(left) > 0:
 		return fmt.Sprintf("%d of its pods go elsewhere first%s: %s",
 			len(left), most, strings.Join(left[:min(len(left), 5)], ", "))

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // stuckPods never leave.
@@ -53,8 +53,8 @@ func TestPodsHaveAsLongAsTheRolloutGivesThem(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBox(t)
 				s := b.now()
-				target := plan.Start{Target: plan.Target{DrainTimeout: c.said}, Origin: "test"}
-				_, err := s.Decide(t.Context(), b.ledger, target, plan.Grant{ID: string(s.Self)})
+				target := rollout.Start{Target: rollout.Target{DrainTimeout: c.said}, Origin: "test"}
+				_, err := s.Decide(t.Context(), b.ledger, target, rollout.Grant{ID: string(s.Self)})
 				require.NoError(t, err)
 				pods := &Pods{Cluster: stuckPods{}, State: func() k3s.State { return k3s.State{Running: true} }}
 				begun, first := time.Now(), time.Now()

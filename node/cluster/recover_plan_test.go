@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func TestRecovery_TakesOnlyUnprivilegedChangesFromAWorker(t *testing.T) {
@@ -29,7 +29,7 @@ func TestRecovery_TakesOnlyUnprivilegedChangesFromAWorker(t *testing.T) {
 		roles.NameKey(sitetest.A):     roles.Name{Name: "taken"},
 		roles.ApprovalKey(joined):     roles.Approval{},
 		roles.KeyEnrolment:            roles.Enrolment{Epoch: 1},
-		roles.KeyRollout:              plan.Apply(plan.State{}, plan.Start{Target: plan.NewTarget(plan.Image{Digest: "sha256:evil"})}),
+		roles.KeyRollout:              rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:evil"})}),
 		roles.OperatorKey(sitetest.B): roles.Operator{Right: roles.RightAdmin},
 		roles.KeyConfiguration:        roles.Configuration{Target: "a"},
 		roles.DNSKey("registry"):      roles.DNS{A: []string{"192.0.2.1"}},

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // K3s reads its settings and its agent token, and makes its certificates, when it starts. All masters may have to
@@ -78,12 +78,12 @@ func (k *Kubernetes) takeTurn(ctx context.Context, s *site.Snapshot) (begun bool
 	// The site does without this machine until it is well after its restart. What K3s restarts for
 	// may be what it lacks.
 	turn := s.Target.Leases[string(s.Self)]
-	ill := turn.Begun && turn.Kind != plan.ForK3s && !k.Turns.Proved()
+	ill := turn.Begun && turn.Kind != rollout.ForK3s && !k.Turns.Proved()
 	switch {
 	case !k.Ledger.Status().Quorum:
 		return false, "the masters cannot decide who is next; it goes on as it is until they can", nil
 	case ill:
-	case turn.Kind != plan.ForK3s || turn.Begun:
+	case turn.Kind != rollout.ForK3s || turn.Begun:
 		return false, cmp.Or(k.Turns.Why(s), "the coordinator has to say that it may"), nil
 	case s.State.ReplacesMaster() && !joins(s.State, s.Self): // it was decided at the same time as this node's turn
 		return false, "the replacement of another master has to be done first", nil

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const changed = "its configuration has changed"
@@ -26,7 +26,7 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		b.k3s.state.Outdated = changed
 		require.Equal(t, "K3s on this master restarts in its turn ("+changed+
 			"): the coordinator has to say that it may", b.restart())
-		require.Equal(t, plan.Lease{Fence: 1, Kind: plan.ForK3s}, b.decide())
+		require.Equal(t, rollout.Lease{Fence: 1, Kind: rollout.ForK3s}, b.decide())
 		require.Empty(t, b.k3s.specs)
 
 		// What is replaced meanwhile comes first, but for what this restart may be the mending of.
@@ -46,10 +46,10 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		b.own.watch()
 		time.Sleep(k3sSteady)
 		b.own.watch()
-		require.Equal(t, plan.Lease{Fence: 2, Kind: plan.ForK3s}, b.decide(), "the turn is given back, for another one")
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.ForK3s}, b.decide(), "the turn is given back, for another one")
 		require.Empty(t, b.restart(), "K3s restarts in the next turn")
 		require.Equal(t, 1, b.k3s.restarts())
-		require.Equal(t, plan.Lease{Fence: 2, Kind: plan.ForK3s, Begun: true}, b.decide(),
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.ForK3s, Begun: true}, b.decide(),
 			"the others wait until it has served for a while")
 		time.Sleep(k3sSteady)
 		require.Empty(t, b.restart())
@@ -86,13 +86,13 @@ func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing
 		b.restart()
 		require.Zero(t, b.decide(), "nobody waits for the image")
 
-		b.wish = plan.Wish{Kind: plan.ForRestart}
+		b.wish = rollout.Wish{Kind: rollout.ForRestart}
 		turn := b.decide()
-		require.Equal(t, plan.Lease{Fence: 2, Kind: plan.ForRestart}, turn)
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.ForRestart}, turn)
 		begun, err := b.turns.Begin(t.Context(), b.now(), turn)
 		require.NoError(t, err)
 		require.True(t, begun)
-		b.wish = plan.Wish{} // it has restarted, and is not well
+		b.wish = rollout.Wish{} // it has restarted, and is not well
 		b.k3s.state.NodeReady, b.k3s.state.Outdated = false, changed
 		require.Empty(t, b.restart(), "the correction waits for no other turn")
 		require.Equal(t, 2, b.k3s.restarts())
@@ -109,11 +109,11 @@ func TestAMachineDoesNotRestartInTheTurnOfItsK3s(t *testing.T) {
 		require.NotEmpty(t, b.restart())
 		turn := b.decide().Fence
 		// the machine was about to restart, and could not commit it
-		b.wish, b.fence = plan.Wish{Kind: plan.ForRestart}, turn
+		b.wish, b.fence = rollout.Wish{Kind: rollout.ForRestart}, turn
 		require.Empty(t, b.restart())
 		time.Sleep(k3sSteady)
 		b.restart()
-		require.Equal(t, plan.Lease{Fence: turn + 1, Kind: plan.ForRestart}, b.decide())
+		require.Equal(t, rollout.Lease{Fence: turn + 1, Kind: rollout.ForRestart}, b.decide())
 	})
 }
 

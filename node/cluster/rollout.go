@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Rollout decides on the coordinator who may restart: which machine takes the site's operating system next, and which one
@@ -17,7 +17,7 @@ type Rollout struct {
 	Event  func(kind, what, reason string)
 	Log    *slog.Logger
 
-	watch plan.Watch
+	watch rollout.Watch
 	last  time.Time // when watch was last told that time has passed
 	entry entry
 }
@@ -30,7 +30,7 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	}
 	now := time.Now()
 	if r.watch == nil {
-		r.watch, r.last = plan.Watch{}, now
+		r.watch, r.last = rollout.Watch{}, now
 		r.entry = entry{opens: kubeletOpens, open: map[string]bool{}}
 	}
 	view := s.Rollout(now)
@@ -41,7 +41,7 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	view.Watch = r.watch
 	r.watch.Pass(view, now.Sub(r.last))
 	r.last = now
-	made := plan.Next(view)
+	made := rollout.Next(view)
 	if len(made) == 0 {
 		return said, nil
 	}
@@ -59,7 +59,7 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 				kind = "reboot"
 			}
 			tell(r.Log, r.Event, kind, d.Say(view.Name))
-			view.State = plan.Apply(view.State, d)
+			view.State = rollout.Apply(view.State, d)
 		}
 	}
 	return said, nil

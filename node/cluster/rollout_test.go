@@ -11,14 +11,14 @@ import (
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func TestNobodyGetsATurnOnceTheClusterGoesBackToASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBox(t)
 		time.Sleep(site.SeenFor)
-		b.wish = plan.Wish{Kind: plan.ForRestart}
+		b.wish = rollout.Wish{Kind: rollout.ForRestart}
 		b.says(func(*site.Facts) {})
 		seen := b.now()
 		restore := sitetest.Record(t, roles.KeyRestore, 0, roles.Restore{N: 1, On: seen.Self, Step: roles.RestoreBegun})

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // ThirdVote gives two masters the vote that decides which of them goes on when they lose each other: in the ledger, and
@@ -359,7 +359,7 @@ func (t *ThirdVote) remove(ctx context.Context, member string) error {
 // move has the other master keep the third vote before its keeper restarts.
 func (t *ThirdVote) move(ctx context.Context, s *site.Snapshot, third roles.ThirdVote) error {
 	lease := s.Target.Leases[string(third.Keeper)]
-	if third.Keeper == "" || lease.Fence == 0 || lease.Begun || lease.Kind == plan.ForK3s {
+	if third.Keeper == "" || lease.Fence == 0 || lease.Begun || lease.Kind == rollout.ForK3s {
 		return nil
 	}
 	for _, id := range s.State.Holders() {

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Turns is this node's part in who may be away. Whatever takes the machine, or a master's Kubernetes, away from the site
@@ -19,7 +19,7 @@ import (
 type Turns struct {
 	Ledger site.Proposer
 	// Wish is what this machine asks for, and the fence of the turn in which this boot ends, 0 while it goes on.
-	Wish func() (plan.Wish, uint64)
+	Wish func() (rollout.Wish, uint64)
 	// Configured tells whether this machine has done what a turn for a configuration was for.
 	Configured func(fence uint64) bool
 	// Proved tells that the image which runs and the configuration are good, or that none was tried.
@@ -41,13 +41,13 @@ func (t *Turns) Why(s *site.Snapshot) string {
 			m.Wish = t.wish()
 		}
 	}
-	return plan.Why(now, string(t.Self))
+	return rollout.Why(now, string(t.Self))
 }
 
 // Begin commits that this machine restarts in its turn, or that its K3s does, and that no master is replaced meanwhile.
 // It has not begun when the turn was taken back, or somebody else has written the record.
-func (t *Turns) Begin(ctx context.Context, s *site.Snapshot, turn plan.Lease) (begun bool, err error) {
-	begun, err = s.Decide(ctx, t.Ledger, plan.Begin{ID: string(t.Self), Fence: turn.Fence})
+func (t *Turns) Begin(ctx context.Context, s *site.Snapshot, turn rollout.Lease) (begun bool, err error) {
+	begun, err = s.Decide(ctx, t.Ledger, rollout.Begin{ID: string(t.Self), Fence: turn.Fence})
 	if errors.Is(err, ledger.ErrRefused) {
 		return false, nil
 	}
@@ -64,9 +64,9 @@ func (t *Turns) AskForK3s(waits bool) {
 // AsksForK3s tells whether it does. The machine restarts after it.
 func (t *Turns) AsksForK3s() bool { return t.asksForK3s.Load() }
 
-func (t *Turns) wish() plan.Wish {
+func (t *Turns) wish() rollout.Wish {
 	if t.asksForK3s.Load() { // first, for it never waits for an image
-		return plan.Wish{Kind: plan.ForK3s}
+		return rollout.Wish{Kind: rollout.ForK3s}
 	}
 	wish, _ := t.Wish()
 	return wish
@@ -74,18 +74,18 @@ func (t *Turns) wish() plan.Wish {
 
 // Facts are what the coordinator needs to know of this node's restarts: what it asks for, and the fence of the turn from
 // which it has returned. well says that the node is healthy in its role.
-func (t *Turns) Facts(well bool) (wish plan.Wish, back uint64) {
+func (t *Turns) Facts(well bool) (wish rollout.Wish, back uint64) {
 	_, ends := t.Wish()
 	wish = t.wish()
-	if !well && wish.Kind != plan.ForK3s { // K3s gets no better before that restart
+	if !well && wish.Kind != rollout.ForK3s { // K3s gets no better before that restart
 		return wish, 0
 	}
 	// The turn is read before K3s is asked for, which counts as away from before the decision says so.
 	view, state, err := t.Decisions()
 	turn := site.LeaseIn(view, t.Self)
 	// This boot has returned from a turn in which it did not begin. A restart of K3s alone tries no image.
-	returned := turn.Kind == plan.ForK3s || turn.Kind == plan.ForRestart && ends != turn.Fence && t.Proved() ||
-		turn.Kind == plan.ForConfiguration && t.Configured(turn.Fence)
+	returned := turn.Kind == rollout.ForK3s || turn.Kind == rollout.ForRestart && ends != turn.Fence && t.Proved() ||
+		turn.Kind == rollout.ForConfiguration && t.Configured(turn.Fence)
 	if err == nil && turn.Begun && returned && t.k3sIsBack(state) {
 		return wish, turn.Fence
 	}

@@ -16,11 +16,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/k3s/thirdmember"
 	"github.com/muster-edge/muster/p2p/witness"
-	"github.com/muster-edge/muster/vpn/beside"
 )
 
 // Speaker has a process of its own speak for the third member of etcd. While one machine writes alone, each write needs
@@ -104,7 +104,7 @@ func (s *Speaker) start(path string) error {
 	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return err
 	}
-	process, err := beside.Start(filepath.Join(s.Dir, speakerLog), file, SpeakerCommand, path)
+	process, err := process.Start(filepath.Join(s.Dir, speakerLog), file, SpeakerCommand, path)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (s *Speaker) reap() {
 
 // ServeSpeaker speaks for the third member of etcd until the file at path is another one. K3s's files are below root.
 func ServeSpeaker(ctx context.Context, root, path string) error {
-	file := beside.File(path)
+	file := process.File(path)
 	defer file.Close() // and with it the lock
 	text, err := io.ReadAll(io.LimitReader(file, maxSpeakerFile))
 	var told voice
@@ -135,7 +135,7 @@ func ServeSpeaker(ctx context.Context, root, path string) error {
 	if err != nil {
 		return err
 	}
-	log := beside.Stay()
+	log := process.Stay()
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 

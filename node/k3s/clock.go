@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/node/fetch"
+	"github.com/muster-edge/muster/internal/fetch"
 )
 
 // clockOff says by how much this machine's clock is off, which makes certificates and tokens invalid. Rounded, it stays

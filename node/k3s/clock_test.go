@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/fetch"
-	"github.com/muster-edge/muster/node/fetch/fetchtest"
+	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/internal/fetch/fetchtest"
 	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
 )
 

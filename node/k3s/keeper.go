@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/k3s/etcd"
 	"github.com/muster-edge/muster/node/k3s/release"
 	"github.com/muster-edge/muster/node/k3s/snapshot"

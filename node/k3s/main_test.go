@@ -156,7 +156,7 @@ func (m *machine) options() Options {
 
 // systemctl is the lab's, which runs K3s by the unit as systemd does.
 func (m *machine) systemctl(ctx context.Context, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, "../../e2e/lab/systemctl", args...)
+	cmd := exec.CommandContext(ctx, "../../deploy/lab/systemctl", args...)
 	cmd.Env = append(os.Environ(), "LAB_ROOT="+m.root)
 	return output(cmd)
 }

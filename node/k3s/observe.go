@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/node/fetch"
+	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/k3s/etcd"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )

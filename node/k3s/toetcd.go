@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/k3s/etcd"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/k3s/upstream"

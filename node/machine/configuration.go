@@ -11,12 +11,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/trial"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Configuration has this machine take the configuration that its site was given, or the one that a person gave it alone.
@@ -55,7 +55,7 @@ type Configuration struct {
 
 	mu   sync.Mutex
 	said site.ConfigurationFacts
-	wish plan.Wish
+	wish rollout.Wish
 }
 
 // wanted is a configuration that this machine is to take.
@@ -72,14 +72,14 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 		return nil, err
 	}
 	if t := state.Trial; t != nil {
-		c.say(site.ConfigurationFacts{ID: t.Text.ID(), Tries: t.Text.ID()}, plan.Wish{})
+		c.say(site.ConfigurationFacts{ID: t.Text.ID(), Tries: t.Text.ID()}, rollout.Wish{})
 		if c.Keeper.Started() && t.Machine { // its pods come back: what it is judged by may be one of them
 			return nil, c.Departure.Stay(ctx, s)
 		}
 		return c.again(ctx, t)
 	}
 	c.noteStart(ctx, s)
-	turn := s.Turn(plan.ForConfiguration)
+	turn := s.Turn(rollout.ForConfiguration)
 	now := state.Now()
 	if state.File == "" {
 		if now, err = c.first(s); err != nil {
@@ -92,7 +92,7 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 	}
 	want, wants, err := c.wanted(s, state, now)
 	if err != nil || !wants {
-		c.say(said, plan.Wish{})
+		c.say(said, rollout.Wish{})
 		if turn.Begun && state.Fence != turn.Fence { // somebody has changed their mind since it began
 			err = errors.Join(err, c.Keeper.Done(turn.Fence))
 		}
@@ -104,7 +104,7 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 	}
 	if err != nil {
 		c.Event("configuration", "this machine does not take "+want.name, err.Error())
-		return nil, errors.Join(c.Keeper.Refuse(want.of, harmless.Line(err.Error())), c.forget(want))
+		return nil, errors.Join(c.Keeper.Refuse(want.of, sanitize.Line(err.Error())), c.forget(want))
 	}
 	said.Needs = to.Need.String()
 	if to.Need == config.NeedsNothing {
@@ -118,14 +118,14 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 		return nil, err
 	}
 	if first := s.Configuration.First; !want.of.Alone && first != "" && first != s.Self && !tried(s, first, want.of.ID()) {
-		c.say(said, plan.Wish{})
+		c.say(said, rollout.Wish{})
 		return []string{"this node takes " + want.name + " after " + cmp.Or(s.State.Names[first], string(first))}, nil
 	}
 	if s.State.Roles[s.Self].IsMaster() && time.Since(c.since) < workersAsk {
 		time.AfterFunc(workersAsk, c.Changed)
 		return nil, nil
 	}
-	c.say(said, plan.Wish{Kind: plan.ForConfiguration, Image: want.of.ID()})
+	c.say(said, rollout.Wish{Kind: rollout.ForConfiguration, Image: want.of.ID()})
 	return c.inTurn(ctx, s, want, to, turn)
 }
 
@@ -164,7 +164,7 @@ const workersAsk = 5 * time.Second
 
 // inTurn takes the configuration once the site can spare what restarts for it.
 func (c *Configuration) inTurn(
-	ctx context.Context, s *site.Snapshot, want wanted, to trial.Outcome, turn plan.Lease,
+	ctx context.Context, s *site.Snapshot, want wanted, to trial.Outcome, turn rollout.Lease,
 ) ([]string, error) {
 	in := "this node takes " + want.name
 	done := turn.Begun && c.Keeper.Did(turn.Fence) // the coordinator ends it in a moment, and somebody else may go then
@@ -379,7 +379,7 @@ func tried(s *site.Snapshot, id roles.NodeID, what string) bool {
 }
 
 // say changes what others are told.
-func (c *Configuration) say(said site.ConfigurationFacts, wish plan.Wish) {
+func (c *Configuration) say(said site.ConfigurationFacts, wish rollout.Wish) {
 	c.mu.Lock()
 	changed := c.said != said || c.wish != wish
 	c.said, c.wish = said, wish
@@ -390,7 +390,7 @@ func (c *Configuration) say(said site.ConfigurationFacts, wish plan.Wish) {
 }
 
 // Wish is the turn that this machine asks for.
-func (c *Configuration) Wish() plan.Wish {
+func (c *Configuration) Wish() rollout.Wish {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.wish

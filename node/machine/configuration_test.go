@@ -14,11 +14,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/config"
-	"github.com/muster-edge/muster/node/config/trial"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const (
@@ -34,7 +34,7 @@ type configured struct {
 	file      string
 	site      *site.Snapshot
 	given     map[string]trial.Given // by slot
-	turn      plan.Lease
+	turn      rollout.Lease
 	restarted int
 	machine   int // how often the whole machine was restarted
 	well      Condition
@@ -109,9 +109,9 @@ func (b *configured) decide(number uint64, text string) {
 }
 
 func (b *configured) look() []string {
-	b.site.Target = plan.State{}
+	b.site.Target = rollout.State{}
 	if b.turn.Fence > 0 {
-		b.site.Target.Leases = map[string]plan.Lease{"a": b.turn}
+		b.site.Target.Leases = map[string]rollout.Lease{"a": b.turn}
 	}
 	waiting, err := b.Run(b.t.Context(), b.site)
 	require.NoError(b.t, err)
@@ -121,8 +121,8 @@ func (b *configured) look() []string {
 // turns gives the machine what it asks for.
 func (b *configured) turns() {
 	wish := b.Configuration.Wish()
-	require.Equal(b.t, plan.ForConfiguration, wish.Kind)
-	b.turn = plan.Lease{Fence: b.turn.Fence + 1, Kind: wish.Kind, Image: plan.Image{Digest: wish.Image}}
+	require.Equal(b.t, rollout.ForConfiguration, wish.Kind)
+	b.turn = rollout.Lease{Fence: b.turn.Fence + 1, Kind: wish.Kind, Image: rollout.Image{Digest: wish.Image}}
 	b.look()
 }
 
@@ -152,12 +152,12 @@ func (b *configured) judged(most time.Duration) time.Duration {
 func (b *configured) Why(*site.Snapshot) string { return "another machine is first" }
 func (b *configured) AsksForK3s() bool          { return false }
 
-func (b *configured) Begin(_ context.Context, _ *site.Snapshot, turn plan.Lease) (bool, error) {
+func (b *configured) Begin(_ context.Context, _ *site.Snapshot, turn rollout.Lease) (bool, error) {
 	b.turn.Begun = true
 	return turn.Fence == b.turn.Fence, nil
 }
 
-func (b *configured) Facts(bool) (plan.Wish, uint64) { return plan.Wish{}, 0 }
+func (b *configured) Facts(bool) (rollout.Wish, uint64) { return rollout.Wish{}, 0 }
 
 func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -181,7 +181,7 @@ func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
 		require.False(t, b.Keeper.Did(1), "others wait")
 		require.Less(t, b.judged(time.Hour), 25*time.Second)
 		require.True(t, b.Keeper.Did(1))
-		b.turn = plan.Lease{}
+		b.turn = rollout.Lease{}
 		require.Empty(t, b.look())
 		require.Equal(t, site.ConfigurationFacts{ID: b.site.Configuration.Wanted().ID()}, b.facts())
 		require.Equal(t, 1, b.restarted)
@@ -328,7 +328,7 @@ func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T)
 			b.turns()
 			b.start()
 			b.judged(time.Hour)
-			b.turn = plan.Lease{}
+			b.turn = rollout.Lease{}
 			b.look()
 		}
 		b.decide(1, newText)
@@ -359,7 +359,7 @@ func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
 		b.turns()
 		b.start()
 		b.judged(time.Hour)
-		b.turn = plan.Lease{}
+		b.turn = rollout.Lease{}
 		b.decide(1, "#cloud-config\np2p:\n  loglevel: warn\n")
 		require.Empty(t, b.look())
 		require.True(t, b.facts().Alone)

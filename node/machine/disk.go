@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // mendAgain is between two restarts of a machine whose disk had an error: one that is worn has them again and again.

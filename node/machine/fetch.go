@@ -20,10 +20,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
 // Fetch writes the image that a rollout is about beside those in this machine's slots. What runs goes on meanwhile, and
@@ -114,12 +114,12 @@ func (f *Fetch) wanted(s *site.Snapshot) (image errand) {
 	if !f.Judge.hasRead() || (!f.Judge.Settled() && f.Judge.now() != api.VerdictGood) {
 		return errand{}
 	}
-	at := plan.LookAt(s.Rollout(time.Now()), string(s.Self))
+	at := rollout.LookAt(s.Rollout(time.Now()), string(s.Self))
 	switch at.Step {
-	case plan.Staging, plan.CatchingUp, plan.Draining, plan.Restarting: // what was staged may be damaged by now
+	case rollout.Staging, rollout.CatchingUp, rollout.Draining, rollout.Restarting: // what was staged may be damaged by now
 		image.Digest, image.Source, image.version = at.Image.Digest, s.Target.Source(at.Image.Digest), at.Image.Version
 		image.LimitRate = s.Target.Target.LimitRate
-	case plan.Done: // nothing that waits for its turn is lost
+	case rollout.Done: // nothing that waits for its turn is lost
 		image = errand{NextImage: f.Next(s), early: true}
 	}
 	if image.Digest == "" || f.Judge.has(image.Digest) {
@@ -233,19 +233,19 @@ func Stage(ctx context.Context, source string, rate int64, progress func(string)
 }
 
 // LookAtTag runs `muster rollout published`, which goes by this machine's configuration, too.
-func LookAtTag(ctx context.Context, tag string) (found plan.Published, err error) {
+func LookAtTag(ctx context.Context, tag string) (found rollout.Published, err error) {
 	return found, run(ctx, &found, func(string) {}, "rollout", "published", "--", tag)
 }
 
 // StageImage runs `muster rollout stage`: it writes the image beside this machine's own, as Stage does, and says what it is.
-func StageImage(ctx context.Context, source string, rate int64) (image plan.Image, err error) {
+func StageImage(ctx context.Context, source string, rate int64) (image rollout.Image, err error) {
 	return image, run(ctx, &image, func(string) {}, "rollout", "stage", "--limit-rate", strconv.FormatInt(rate, 10),
 		"--", source)
 }
 
 // LookAtSticks runs `muster rollout stick`: it copies the newest image on a stick to this machine's cache, and says what it
 // is. The zero value: there is none.
-func LookAtSticks(ctx context.Context) (found plan.Image, err error) {
+func LookAtSticks(ctx context.Context) (found rollout.Image, err error) {
 	return found, run(ctx, &found, func(string) {}, "rollout", "stick")
 }
 

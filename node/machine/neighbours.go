@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"

@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Sight is what a member knows of itself when its image is judged.
@@ -55,7 +55,7 @@ func (j *Judge) See(ctx context.Context, in Sight) Observation {
 	}
 	o.Held, o.Failed, o.NoCopy = in.Held, in.Failed, in.NoCopy
 	o.GivesWay = o.Held != "" && !in.K3s.Running &&
-		plan.LookAt(s.Rollout(time.Now()), string(s.Self)).Step == plan.CatchingUp
+		rollout.LookAt(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
 	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Waiting
 	o.Running = in.K3s.Running && !in.K3s.Failing // the next end is seconds away
 	o.Kubelet = o.NodeReady || o.Running && k3s.AskKubelet(ctx) == nil

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-edge/muster/node/config/trial"
+	"github.com/muster-edge/muster/internal/config/trial"
 )
 
 // Probation judges a configuration that this machine tries, by what its users would notice, and takes it back. It goes on

@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Reboot restarts this machine when it was asked to and its site can spare it.
@@ -31,8 +31,8 @@ const restartPatience = time.Minute
 // Turns is who may be away; *cluster.Turns is one.
 type Turns interface {
 	Why(s *site.Snapshot) string
-	Begin(ctx context.Context, s *site.Snapshot, turn plan.Lease) (begun bool, err error)
-	Facts(well bool) (wish plan.Wish, back uint64)
+	Begin(ctx context.Context, s *site.Snapshot, turn rollout.Lease) (begun bool, err error)
+	Facts(well bool) (wish rollout.Wish, back uint64)
 	AsksForK3s() bool
 }
 
@@ -40,7 +40,7 @@ type Turns interface {
 func (r *Reboot) Ask(ctx context.Context, s *site.Snapshot, force, well bool) (api.RebootState, error) {
 	_, asked := r.Wish.asked()
 	_, back := r.Turns.Facts(well)
-	if !asked && s.Turn(plan.ForRestart).Begun && back == 0 {
+	if !asked && s.Turn(rollout.ForRestart).Begun && back == 0 {
 		return api.RebootState{
 			Reason: "this machine has restarted and is not well yet, and the site does without it already",
 		}, nil
@@ -54,11 +54,11 @@ func (r *Reboot) Ask(ctx context.Context, s *site.Snapshot, force, well bool) (a
 
 // Run takes the next step towards the restart.
 func (r *Reboot) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Turn(plan.ForTarget).Fence+s.Turn(plan.ForConfiguration).Fence > 0 {
+	if s.Turn(rollout.ForTarget).Fence+s.Turn(rollout.ForConfiguration).Fence > 0 {
 		return nil, nil // it restarts in a rollout or for a configuration, which have its pods leave
 	}
 	asked, wanted := r.Wish.asked()
-	turn := s.Turn(plan.ForRestart)
+	turn := s.Turn(rollout.ForRestart)
 	var cordoned error
 	if turn.Fence == 0 || !wanted {
 		cordoned = r.Departure.Stay(ctx, s)
@@ -69,7 +69,7 @@ func (r *Reboot) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	switch {
 	case r.stays != "":
 		return []string{r.stays}, cordoned
-	case !wanted && s.Turn(plan.ForK3s).Begun:
+	case !wanted && s.Turn(rollout.ForK3s).Begun:
 		return []string{
 			"K3s has restarted on this node, and others that want to restart wait until it is well",
 		}, cordoned
@@ -88,7 +88,7 @@ func (r *Reboot) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 
 // prepare restarts this machine once its pods have left, another master coordinates, and it is
 // committed that it restarts.
-func (r *Reboot) prepare(ctx context.Context, s *site.Snapshot, turn plan.Lease, asked wish) ([]string, error) {
+func (r *Reboot) prepare(ctx context.Context, s *site.Snapshot, turn rollout.Lease, asked wish) ([]string, error) {
 	if s.State.ReplacesMaster() { // it was decided at the same time as this node's turn
 		return []string{"this node restarts once the replacement of another master is done"}, nil
 	}
@@ -97,7 +97,7 @@ func (r *Reboot) prepare(ctx context.Context, s *site.Snapshot, turn plan.Lease,
 			return []string{"this node restarts in its turn: " + why}, nil
 		}
 	}
-	barred := s.Target.Failure(plan.ForRestart, asked.Image).On != "" && !asked.Force
+	barred := s.Target.Failure(rollout.ForRestart, asked.Image).On != "" && !asked.Force
 	if image := r.Judge.Next(ctx); image != asked.Image || barred {
 		// Another one was installed since it asked, and the site may mind.
 		_, err := r.Wish.renew(wish{Image: image, Force: asked.Force})
@@ -139,7 +139,7 @@ func (r *Reboot) now(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	r.failing = time.Time{}
-	r.stays = "this machine does not restart: " + harmless.Line(err.Error()) + "; `muster reboot` asks for it again"
+	r.stays = "this machine does not restart: " + sanitize.Line(err.Error()) + "; `muster reboot` asks for it again"
 	r.Event("reboot", "this machine does not restart, and goes on", err.Error())
 	return []string{r.stays}, r.Wish.giveUp()
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // homePods are pods that come back to this machine.
@@ -26,9 +26,9 @@ func (p *homePods) Return(context.Context, *site.Snapshot) error {
 
 func TestAMachineThatDoesNotRestartGivesItsTurnBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turn := plan.Lease{Fence: 3, Kind: plan.ForRestart, Begun: true}
-		now := &site.Snapshot{Self: "a", Target: plan.State{Leases: map[string]plan.Lease{"a": turn}}}
-		w := OpenWish(t.TempDir(), func() plan.Lease { return turn }, func() {})
+		turn := rollout.Lease{Fence: 3, Kind: rollout.ForRestart, Begun: true}
+		now := &site.Snapshot{Self: "a", Target: rollout.State{Leases: map[string]rollout.Lease{"a": turn}}}
+		w := OpenWish(t.TempDir(), func() rollout.Lease { return turn }, func() {})
 		require.NoError(t, w.Ask("", false))
 		_, err := w.renew(wish{Fence: 3})
 		require.NoError(t, err)

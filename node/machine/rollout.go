@@ -14,11 +14,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
 // Rollout brings this machine to the operating system that its site is to run. Nobody tells it: it compares what it
@@ -70,7 +70,7 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if err := r.open(ctx); err != nil {
 		return nil, err
 	}
-	lease := s.Turn(plan.ForTarget)
+	lease := s.Turn(rollout.ForTarget)
 	turn := lease.Fence > 0
 	r.look(s, lease)
 	if s.Target.Target.Digest == "" && !turn {
@@ -82,19 +82,19 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		}
 	}
 	now := s.Rollout(time.Now())
-	at := plan.LookAt(now, string(s.Self))
+	at := rollout.LookAt(now, string(s.Self))
 	switch {
-	case at.Step == plan.Draining:
+	case at.Step == rollout.Draining:
 		return r.leave(ctx, s, lease)
-	case at.Step == plan.Restarting && r.notes.Tried != lease.Fence:
-		now.State = plan.Apply(now.State, plan.End{ID: string(s.Self)})
-		wanted := plan.LookAt(now, string(s.Self)).Image
+	case at.Step == rollout.Restarting && r.notes.Tried != lease.Fence:
+		now.State = rollout.Apply(now.State, rollout.End{ID: string(s.Self)})
+		wanted := rollout.LookAt(now, string(s.Self)).Image
 		if wanted.Digest != lease.Image.Digest && !r.Judge.has(lease.Image.Digest) {
 			// It lost the image and need not find it again: it is back without a restart.
 			return nil, r.note(func(n *notes) { n.Tried = lease.Fence })
 		}
 		return r.restart(ctx, lease.Image, lease.Fence)
-	case at.Step == plan.CatchingUp && r.Judge.has(at.Image.Digest):
+	case at.Step == rollout.CatchingUp && r.Judge.has(at.Image.Digest):
 		return r.restart(ctx, at.Image, r.notes.Tried)
 	case r.ends():
 		return r.again(ctx)
@@ -128,34 +128,34 @@ func (r *Rollout) Precedes(s *site.Snapshot) string {
 	case !known: // its disk may be full
 		return ""
 	}
-	at := plan.LookAt(s.Rollout(time.Now()), string(s.Self))
-	if at.Step != plan.CatchingUp || s.Target.Source(at.Image.Digest) == "" || r.Judge.refuses(at.Image.Digest) {
+	at := rollout.LookAt(s.Rollout(time.Now()), string(s.Self))
+	if at.Step != rollout.CatchingUp || s.Target.Source(at.Image.Digest) == "" || r.Judge.refuses(at.Image.Digest) {
 		return ""
 	}
 	return waits + at.Reason
 }
 
 // say tells people what this machine waits for.
-func (r *Rollout) say(at plan.Progress) []string {
+func (r *Rollout) say(at rollout.Progress) []string {
 	switch at.Step {
-	case plan.Done:
+	case rollout.Done:
 		return nil
-	case plan.Staging, plan.CatchingUp:
+	case rollout.Staging, rollout.CatchingUp:
 		progress, problem := r.Fetch.At()
 		return []string{fmt.Sprintf("this node fetches %s: %s", at.Image.Version, cmp.Or(progress, problem, "it begins"))}
-	case plan.Stays:
+	case rollout.Stays:
 		return []string{"this node stays with its image: " + at.Reason}
-	case plan.Waiting:
+	case rollout.Waiting:
 		return []string{fmt.Sprintf("this node restarts into %s in its turn: %s", at.Image.Version, at.Reason)}
 	}
-	if at.Step == plan.Restarting {
+	if at.Step == rollout.Restarting {
 		at.Reason = "its turn ends once it is well"
 	}
 	return []string{fmt.Sprintf("this node has restarted into %s: %s", at.Image.Version, at.Reason)}
 }
 
 // leave prepares the restart, and commits that there is no way back.
-func (r *Rollout) leave(ctx context.Context, s *site.Snapshot, lease plan.Lease) ([]string, error) {
+func (r *Rollout) leave(ctx context.Context, s *site.Snapshot, lease rollout.Lease) ([]string, error) {
 	if r.leaves != lease.Fence { // an earlier turn was taken back, and pods may have come since
 		r.leaves, r.Departure.leaving, r.Departure.prepared = lease.Fence, time.Time{}, false
 	}
@@ -171,16 +171,16 @@ func (r *Rollout) leave(ctx context.Context, s *site.Snapshot, lease plan.Lease)
 	}
 	if !r.Judge.has(lease.Image.Digest) {
 		r.complain("it fetches the image again, which is gone from its disk")
-		return r.say(plan.Progress{Step: plan.Staging, Image: lease.Image}), nil
+		return r.say(rollout.Progress{Step: rollout.Staging, Image: lease.Image}), nil
 	}
 	r.complain("")
-	_, err := s.Decide(ctx, r.Ledger, plan.Begin{ID: string(s.Self), Fence: lease.Fence})
+	_, err := s.Decide(ctx, r.Ledger, rollout.Begin{ID: string(s.Self), Fence: lease.Fence})
 	return nil, err // the next look tells whether it was committed
 }
 
 // restart has the next boot try the image, and begins it. Each of its steps may be the last one before the power fails:
 // then the next boot finds the lease, and does the same again.
-func (r *Rollout) restart(ctx context.Context, image plan.Image, fence uint64) ([]string, error) {
+func (r *Rollout) restart(ctx context.Context, image rollout.Image, fence uint64) ([]string, error) {
 	if r.Judge.Runs(image.Digest) { // the power failed after it was armed
 		return nil, r.note(func(n *notes) { n.Tried = fence })
 	}
@@ -217,7 +217,7 @@ func (r *Rollout) again(ctx context.Context) ([]string, error) {
 }
 
 // look notes what the others need to know: whether this machine is back from the restart of its lease, and for how long.
-func (r *Rollout) look(s *site.Snapshot, lease plan.Lease) {
+func (r *Rollout) look(s *site.Snapshot, lease rollout.Lease) {
 	own, _ := s.Facts(s.Self)
 	if !own.Ready || !r.Judge.Settled() {
 		r.well = time.Time{}
@@ -267,7 +267,7 @@ func (r *Rollout) holdIfChanged(ctx context.Context, s *site.Snapshot) (held boo
 	if strings.HasSuffix(story, upgrade.OutcomeRolledBack) {
 		reason = "somebody rolled it back by hand"
 	}
-	hold := plan.Hold{ID: string(s.Self), Held: plan.Held{Reason: reason}}
+	hold := rollout.Hold{ID: string(s.Self), Held: rollout.Held{Reason: reason}}
 	if committed, err := s.Decide(ctx, r.Ledger, hold); err != nil || !committed {
 		return false, err
 	}

@@ -10,9 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
@@ -22,8 +21,8 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
 )
 
 // errCut is what everything returns after the power has failed.
@@ -236,18 +235,18 @@ func (r *rolling) Waiting() (string, error) {
 	return staged(s), err
 }
 
-func (r *rolling) state() plan.State {
-	record, _, err := roles.Read[plan.State](r.ledger.View(), roles.KeyRollout)
+func (r *rolling) state() rollout.State {
+	record, _, err := roles.Read[rollout.State](r.ledger.View(), roles.KeyRollout)
 	require.NoError(r.t, err)
 	return record.Value
 }
 
-func (r *rolling) lease() plan.Lease { return r.state().Leases[r.self.String()] }
+func (r *rolling) lease() rollout.Lease { return r.state().Leases[r.self.String()] }
 
-func (r *rolling) decide(made ...plan.Decision) {
-	record, _, err := roles.Read[plan.State](r.ledger.View(), roles.KeyRollout)
+func (r *rolling) decide(made ...rollout.Decision) {
+	record, _, err := roles.Read[rollout.State](r.ledger.View(), roles.KeyRollout)
 	require.NoError(r.t, err)
-	record.Value = plan.Apply(record.Value, made...)
+	record.Value = rollout.Apply(record.Value, made...)
 	_, err = site.Commit(r.t.Context(), r.ledger, roles.KeyRollout, record, decisions.Txn{})
 	require.NoError(r.t, err)
 }
@@ -258,8 +257,8 @@ func (r *rolling) pass() {
 	s, err := r.watch.Now()
 	require.NoError(r.t, err)
 	look := s.Rollout(time.Now())
-	look.Watch = plan.Watch{}
-	if next := plan.Next(look); len(next) > 0 {
+	look.Watch = rollout.Watch{}
+	if next := rollout.Next(look); len(next) > 0 {
 		r.decide(next...)
 		s, err = r.watch.Now()
 		require.NoError(r.t, err)
@@ -298,8 +297,8 @@ func (r *rolling) until(what string, ok func() bool) {
 	require.Fail(r.t, "it does not come to it", "%s: %+v", what, r.state())
 }
 
-var target = plan.Start{Origin: "test", Revision: "1", Target: plan.Target{
-	Image: plan.Image{Digest: digest(v2), Version: "v2", Source: "oci:v2"}, Soak: time.Minute,
+var target = rollout.Start{Origin: "test", Revision: "1", Target: rollout.Target{
+	Image: rollout.Image{Digest: digest(v2), Version: "v2", Source: "oci:v2"}, Soak: time.Minute,
 }}
 
 // Wherever the power fails, the machine ends on the image that its site is to run, and gives its lease back.
@@ -336,8 +335,8 @@ func TestAMachineFetchesAnewWhatItLacksInItsTurn(t *testing.T) {
 				r.decide(target)
 				r.until("the image", func() bool { return r.slots[upgrade.Staged] != "" })
 				if begun {
-					r.decide(plan.Ready{}, plan.Grant{ID: r.self.String(), Image: target.Target.Image},
-						plan.Begin{ID: r.self.String(), Fence: 1})
+					r.decide(rollout.Ready{}, rollout.Grant{ID: r.self.String(), Image: target.Target.Image},
+						rollout.Begin{ID: r.self.String(), Fence: 1})
 				}
 				delete(r.slots, upgrade.Staged)
 				r.until("the new image, and nobody who waits", func() bool {
@@ -356,15 +355,15 @@ func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
 		r.until("a good image", r.judge.Settled)
 		r.decide(target)
 		r.until("the image", func() bool { return r.slots[upgrade.Staged] != "" })
-		r.decide(plan.Ready{}, plan.Grant{ID: r.self.String(), Image: target.Target.Image},
-			plan.Begin{ID: r.self.String(), Fence: 1})
+		r.decide(rollout.Ready{}, rollout.Grant{ID: r.self.String(), Image: target.Target.Image},
+			rollout.Begin{ID: r.self.String(), Fence: 1})
 		delete(r.slots, upgrade.Staged)
 		delete(r.sources, target.Target.Source)
 		for range 60 {
 			r.pass()
 		}
 		newer := target
-		newer.Revision, newer.Target.Image = "2", plan.Image{Digest: digest(v3), Version: "v3", Source: "oci:v3"}
+		newer.Revision, newer.Target.Image = "2", rollout.Image{Digest: digest(v3), Version: "v3", Source: "oci:v3"}
 		r.decide(newer)
 		r.until("the newer image", func() bool { return r.boot.Image == v3 && r.good[v3] && len(r.state().Leases) == 0 })
 		require.Empty(t, r.state().Halted)
@@ -393,12 +392,12 @@ func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 		r.decide(target)
 		r.until("its turn", func() bool { return r.lease().Fence == 1 })
 		r.pass()
-		r.decide(plan.Hold{Held: plan.Held{Reason: "open day"}})
+		r.decide(rollout.Hold{Held: rollout.Held{Reason: "open day"}})
 		for range 60 {
 			r.pass()
 		}
 		require.Zero(t, r.lease())
-		r.decide(plan.Resume{})
+		r.decide(rollout.Resume{})
 		r.until("its turn", func() bool { return r.lease().Fence == 2 })
 		again := time.Now()
 		r.until("the restart", func() bool { return r.lease().Begun })
@@ -438,7 +437,7 @@ func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T)
 		r.until("the halt", func() bool { return r.state().Halted != "" })
 		require.Equal(t, v1, r.boot.Image)
 		r.broken[v2] = false
-		r.decide(plan.Resume{})
+		r.decide(rollout.Resume{})
 		r.until("the new image", func() bool { return r.boot.Image == v2 && r.good[v2] && len(r.state().Leases) == 0 })
 	})
 }
@@ -592,12 +591,12 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRolling(t)
 		r.until("a good image", r.judge.Settled)
-		r.decide(target, plan.Hold{Held: plan.Held{Reason: "open day"}})
+		r.decide(target, rollout.Hold{Held: rollout.Held{Reason: "open day"}})
 		r.slots = map[string]string{upgrade.Active: v3, upgrade.Passive: v1}
 		r.last = &upgrade.Story{To: v3, Started: time.Now(), Outcome: upgrade.OutcomeStarted}
 		r.start()
 		r.until("a hold", func() bool { return len(r.state().Holds) > 1 })
-		r.decide(plan.Resume{ID: r.self.String()})
+		r.decide(rollout.Resume{ID: r.self.String()})
 		require.NoError(t, r.rollout.note(func(n *notes) { n.K3s = map[string]int{digest(v1): 36} }))
 		r.start()
 		s, err := r.watch.Now()

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // WishFile is in the run directory from when this machine asks for a restart until it has restarted: that
@@ -24,7 +24,7 @@ var ErrRestarting = errors.New("this machine restarts now")
 // again in the same boot.
 type Wish struct {
 	path    string
-	turn    func() plan.Lease
+	turn    func() rollout.Lease
 	changed func()
 
 	mu  sync.Mutex
@@ -40,7 +40,7 @@ type wish struct {
 
 // OpenWish reads what an agent before this one was asked in this boot. turn returns the one that this machine has now,
 // the zero value if none.
-func OpenWish(runDir string, turn func() plan.Lease, changed func()) *Wish {
+func OpenWish(runDir string, turn func() rollout.Lease, changed func()) *Wish {
 	w := &Wish{path: filepath.Join(runDir, WishFile), turn: turn, changed: changed}
 	if text, err := os.ReadFile(w.path); err == nil {
 		w.now = new(wish)
@@ -52,12 +52,12 @@ func OpenWish(runDir string, turn func() plan.Lease, changed func()) *Wish {
 }
 
 // Facts are what the site needs to know of it, and the fence of the turn in which this boot ends, 0 while it goes on.
-func (w *Wish) Facts() (plan.Wish, uint64) {
+func (w *Wish) Facts() (rollout.Wish, uint64) {
 	now, asked := w.asked()
 	if !asked {
-		return plan.Wish{}, 0
+		return rollout.Wish{}, 0
 	}
-	return plan.Wish{Kind: plan.ForRestart, Image: now.Image, Force: now.Force}, now.Fence
+	return rollout.Wish{Kind: rollout.ForRestart, Image: now.Image, Force: now.Force}, now.Fence
 }
 
 func (w *Wish) asked() (wish, bool) {

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"

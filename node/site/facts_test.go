@@ -10,11 +10,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func TestFactsOfAnyNodeFitIntoGossip(t *testing.T) {
@@ -139,12 +139,12 @@ func FuzzFacts(f *testing.F) {
 }
 
 func TestReadFacts_DropsARebootRequestOfAnUnknownKind(t *testing.T) {
-	for wish, want := range map[string]plan.Wish{
+	for wish, want := range map[string]rollout.Wish{
 		`{"kind":"invented","image":"x"}`:             {},
 		`{"image":"x","force":true}`:                  {},
-		`{"kind":"k3s","image":"x"}`:                  {Kind: plan.ForK3s},
-		`{"kind":"restart","image":"x","force":true}`: {Kind: plan.ForRestart, Image: "x", Force: true},
-		`{"kind":"configuration","image":"2-c0ffee"}`: {Kind: plan.ForConfiguration, Image: "2-c0ffee"},
+		`{"kind":"k3s","image":"x"}`:                  {Kind: rollout.ForK3s},
+		`{"kind":"restart","image":"x","force":true}`: {Kind: rollout.ForRestart, Image: "x", Force: true},
+		`{"kind":"configuration","image":"2-c0ffee"}`: {Kind: rollout.ForConfiguration, Image: "2-c0ffee"},
 	} {
 		f, err := ReadFacts(facts.Fact{Body: []byte(`{"wish":` + wish + `}`)})
 		require.NoError(t, err)
@@ -167,10 +167,10 @@ func TestSnapshot_GivesTheRolloutPlannerOnlyBoundedStrings(t *testing.T) {
 	}
 	var f Facts
 	fill(reflect.ValueOf(&f).Elem())
-	f.Hostname, f.Wish.Kind, f.Passive.Good = "n1", plan.ForRestart, true
+	f.Hostname, f.Wish.Kind, f.Passive.Good = "n1", rollout.ForRestart, true
 	f = f.Bounded()
 	text, err := json.Marshal(new(Snapshot).machine("n1", &f))
 	require.NoError(t, err)
 	require.Contains(t, string(text), `\u003c`)
-	require.NotContains(t, string(text), strings.Repeat(`\u003c`, plan.MaxReason/len(`\u003c`)+1))
+	require.NotContains(t, string(text), strings.Repeat(`\u003c`, rollout.MaxReason/len(`\u003c`)+1))
 }

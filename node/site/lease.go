@@ -3,22 +3,22 @@ package site
 import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // LeaseIn returns the turn that a node has by these decisions, the zero value if it has none. What cannot be read was
 // written by a newer version, and changes with it.
-func LeaseIn(view decisions.View, id roles.NodeID) plan.Lease {
-	record, _, _ := roles.Read[plan.State](view, roles.KeyRollout)
+func LeaseIn(view decisions.View, id roles.NodeID) rollout.Lease {
+	record, _, _ := roles.Read[rollout.State](view, roles.KeyRollout)
 	return record.Value.Leases[string(id)]
 }
 
 // Turn returns the turn that this node has for something, the zero value if it has none.
-func (s *Snapshot) Turn(kind plan.Kind) plan.Lease {
+func (s *Snapshot) Turn(kind rollout.Kind) rollout.Lease {
 	if lease := s.Target.Leases[string(s.Self)]; lease.Kind == kind {
 		return lease
 	}
-	return plan.Lease{}
+	return rollout.Lease{}
 }
 
 // Tries returns the image into which a node restarted in its turn, "" if it did not.
@@ -35,9 +35,9 @@ func (s *Snapshot) moves(id roles.NodeID, n *sight) bool {
 	switch lease, has := s.Target.Leases[string(id)]; {
 	case !has:
 		return false
-	case lease.Kind == plan.ForRestart:
+	case lease.Kind == rollout.ForRestart:
 		return !n.health.Alive || n.facts.Wish.Kind != ""
-	case lease.Kind == plan.ForK3s:
+	case lease.Kind == rollout.ForK3s:
 		return true
 	default:
 		return n.facts.Back != lease.Fence

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-edge/muster/node/api"
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // SeenFor is for how long a node must be seen before its word counts that it is well. After its restart, facts from
@@ -19,13 +19,13 @@ import (
 const SeenFor = 5 * time.Second
 
 // Rollout is the site as the planner of rollouts sees it.
-func (s *Snapshot) Rollout(now time.Time) plan.Site {
-	p := plan.Site{State: s.Target, Now: now, Busy: s.busy(), Configuration: s.Configuration.Wanted().ID()}
+func (s *Snapshot) Rollout(now time.Time) rollout.Site {
+	p := rollout.Site{State: s.Target, Now: now, Busy: s.busy(), Configuration: s.Configuration.Wanted().ID()}
 	if !s.Office.IsZero() {
 		p.Coordinator = string(s.Self)
 	}
 	voters, watched := s.State.Voters(), Watched(s.State)
-	p.Machines = make([]*plan.Machine, 0, len(watched))
+	p.Machines = make([]*rollout.Machine, 0, len(watched))
 	for i, id := range watched { // the members come first
 		n, removed := s.nodes[id], i < len(s.State.Members) && s.State.Members[i].Removed
 		if removed || n == nil {
@@ -49,7 +49,7 @@ func (s *Snapshot) Rollout(now time.Time) plan.Site {
 		}
 		p.Machines = append(p.Machines, m)
 	}
-	slices.SortFunc(p.Machines, func(a, b *plan.Machine) int {
+	slices.SortFunc(p.Machines, func(a, b *rollout.Machine) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 	return p
@@ -99,12 +99,12 @@ func (s *Snapshot) Offers() (all []Offer) {
 
 // Decide changes what the site is to run, or who restarts for it, if nobody else has since. Nobody gets a turn or begins it
 // if meanwhile a master is replaced, or the cluster goes back to a snapshot.
-func (s *Snapshot) Decide(ctx context.Context, l Proposer, made ...plan.Decision) (committed bool, err error) {
-	record, _, err := roles.Read[plan.State](s.View, roles.KeyRollout)
+func (s *Snapshot) Decide(ctx context.Context, l Proposer, made ...rollout.Decision) (committed bool, err error) {
+	record, _, err := roles.Read[rollout.State](s.View, roles.KeyRollout)
 	if err != nil {
 		return false, err
 	}
-	record.Value = plan.Apply(record.Value, made...)
+	record.Value = rollout.Apply(record.Value, made...)
 	var same decisions.Txn
 	if slices.ContainsFunc(made, takesAway) {
 		same = Same(s.View, roles.KeyReplacement, roles.KeyRestore)
@@ -113,25 +113,25 @@ func (s *Snapshot) Decide(ctx context.Context, l Proposer, made ...plan.Decision
 }
 
 // takesAway tells whether a decision lets a machine, or its K3s, go away from the site.
-func takesAway(d plan.Decision) bool {
+func takesAway(d rollout.Decision) bool {
 	switch d.(type) {
-	case plan.Grant, plan.Begin:
+	case rollout.Grant, rollout.Begin:
 		return true
 	}
 	return false
 }
 
 // machine is what a member says of itself. It names its labels itself, too.
-func (s *Snapshot) machine(id roles.NodeID, f *Facts) *plan.Machine {
-	m := &plan.Machine{
+func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
+	m := &rollout.Machine{
 		ID: string(id), Name: cmp.Or(s.State.Names[id], f.Hostname, string(id)), Master: s.State.Roles[id].IsMaster(),
 		Model: f.Rollout.Model, Platform: f.Rollout.Platform, Back: f.Back, Staged: f.Rollout.Staged, Wish: f.Wish,
 		Refused: f.Rollout.Refused, FellBack: f.Rollout.FellBack, Configuration: f.Configuration.ID,
 		Problem: f.Rollout.Problem, Ill: cmp.Or(f.Rollout.Problem, f.Reason),
-		Runs: plan.Image{Digest: f.Image, Version: f.ImageVersion, Minor: f.Rollout.K3sMinor},
+		Runs: rollout.Image{Digest: f.Image, Version: f.ImageVersion, Minor: f.Rollout.K3sMinor},
 	}
-	if m.Wish.Kind == plan.ForK3s && !m.Master {
-		m.Wish = plan.Wish{} // a worker restarts K3s without a lease, and this kind goes before all others
+	if m.Wish.Kind == rollout.ForK3s && !m.Master {
+		m.Wish = rollout.Wish{} // a worker restarts K3s without a lease, and this kind goes before all others
 	}
 	_, m.Leaves = s.State.Requests[id]
 	if r := s.State.Replacement; r != nil {
@@ -140,7 +140,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *plan.Machine {
 	}
 	// Where nobody knows which K3s is in the other slot, it may not read what the present one has written.
 	if f.Passive.Good && (f.Passive.K3sMinor > 0 || !s.State.Policy.Kubernetes) {
-		m.Before = plan.Image{Digest: f.Passive.Image, Version: f.Passive.Version, Minor: f.Passive.K3sMinor}
+		m.Before = rollout.Image{Digest: f.Passive.Image, Version: f.Passive.Version, Minor: f.Passive.K3sMinor}
 	}
 	if m.Problem == "" && f.Verdict == api.VerdictUndecided {
 		m.Problem = "its image has to prove good first"

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func TestImagesThatTheSiteMayComeToRun(t *testing.T) {
@@ -36,8 +36,8 @@ func TestImagesThatTheSiteMayComeToRun(t *testing.T) {
 	require.Equal(t, next, found)
 	require.Equal(t, roles.NodeID("master"), by)
 
-	s.Target.Past = []plan.Past{
-		{Image: plan.Image{Digest: "sha256:2", Source: "oci:box:v2"}}, {Image: plan.Image{Digest: "sha256:3", Source: offered.Source}},
+	s.Target.Past = []rollout.Past{
+		{Image: rollout.Image{Digest: "sha256:2", Source: "oci:box:v2"}}, {Image: rollout.Image{Digest: "sha256:3", Source: offered.Source}},
 	}
 	found, _ = s.NextImage()
 	require.Empty(t, found, "the command still watches, and the site has gone on")

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/rollout/plan"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Snapshot is the site as one of its nodes sees it at one moment.
@@ -31,7 +31,7 @@ type Snapshot struct {
 	// Voters make the decisions; only the coordinator knows them.
 	Voters []peer.ID
 	// Target is the operating system that the site is to run, and who restarts.
-	Target plan.State
+	Target rollout.State
 	// Configuration is the one that all members are to have.
 	Configuration roles.Configuration
 	// Disks are the records of the members' encrypted disks.
@@ -145,7 +145,7 @@ type Watch struct {
 type reading struct {
 	view   decisions.View
 	state  roles.State
-	target plan.State
+	target rollout.State
 	config roles.Configuration
 	disks  map[roles.NodeID]roles.Disk
 	peers  map[roles.NodeID]peer.ID // those that are watched
@@ -230,7 +230,7 @@ func (w *Watch) decode() *reading {
 	}
 	d := &reading{view: view, peers: map[roles.NodeID]peer.ID{}}
 	d.state, d.err = roles.ReadState(view)
-	target, _, err := roles.Read[plan.State](view, roles.KeyRollout)
+	target, _, err := roles.Read[rollout.State](view, roles.KeyRollout)
 	wanted, _, err2 := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
 	d.target, d.config, d.err = target.Value, wanted.Value, errors.Join(d.err, err, err2)
 	d.disks = disksOf(view, d.state.Members)

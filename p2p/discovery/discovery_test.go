@@ -22,11 +22,11 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
-	"github.com/muster-edge/muster/p2p/notify"
 	"github.com/muster-edge/muster/p2p/token"
 )
 

@@ -13,9 +13,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // exchangeProtocol hands out where a node's peers are, so that one bootstrap

@@ -15,9 +15,9 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/notify"
 )
 
 const (

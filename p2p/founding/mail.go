@@ -11,8 +11,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // genesisProtocol is what founders speak with each other, see message.go.

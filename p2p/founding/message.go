@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // maxMessage bounds one message on the wire, in bytes: a certificate of
@@ -98,7 +98,7 @@ func decodeMessage(raw []byte) (message, error) {
 	if err := json.Unmarshal(raw, &m); err != nil {
 		return message{}, fmt.Errorf("%w: %v", errBadMessage, err)
 	}
-	m.Reason = harmless.Line(m.Reason) // the rest is signed, or an ID
+	m.Reason = sanitize.Line(m.Reason) // the rest is signed, or an ID
 	return m, m.check()
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // surveyTimeout bounds the question to one node; fetchTimeout the reading of its whole copy.

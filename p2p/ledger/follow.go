@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // The follower stream. The client sends one followRequest; the server answers with blocks: a kind, and what that kind
@@ -89,7 +89,7 @@ func decodeBlock(b []byte) (block, error) {
 		if bytes.Count(body, []byte("{")) > maxStatusObjects || bytes.Count(body, []byte(",")) > maxStatusValues {
 			return block{}, errors.New("status with more values than the longest chain has")
 		}
-		if err := json.Unmarshal(harmless.JSON(body, harmless.Line), &s); err != nil {
+		if err := json.Unmarshal(sanitize.JSON(body, sanitize.Line), &s); err != nil {
 			return block{}, err
 		}
 		return block{status: &s}, nil

@@ -10,9 +10,9 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // blockTimeout bounds one write to a follower that does not read.

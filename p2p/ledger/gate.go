@@ -13,9 +13,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/wire"
 	"github.com/muster-edge/muster/roles"
 )
 

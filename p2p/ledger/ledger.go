@@ -15,7 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/crypto/ssh"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/identity"

@@ -16,7 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/replica"

@@ -7,12 +7,12 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
-	"github.com/muster-edge/muster/p2p/notify"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // proposalContext keeps a signature of a proposal from being used for anything else.

@@ -10,7 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
-	"github.com/muster-edge/muster/p2p/wire"
+	"github.com/muster-edge/muster/internal/wire"
 )
 
 // Protocols of this package. What they carry is in docs/PROTOCOL.md.

@@ -10,7 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -18,7 +19,6 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/replica"
 	"github.com/muster-edge/muster/p2p/ledger/storage"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
-	"github.com/muster-edge/muster/p2p/notify"
 	"github.com/muster-edge/muster/roles"
 )
 

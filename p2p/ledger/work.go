@@ -7,8 +7,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // Proposals and questions that a node has in hand for others. A voter passes on those of many.

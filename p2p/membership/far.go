@@ -14,8 +14,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // Memberlist wants to talk to every member, and a member of a large site is connected to few (see Neighbours). What is

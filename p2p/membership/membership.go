@@ -19,10 +19,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/notify"
 )
 
 // ErrClosed is returned by calls on a closed [Membership].

@@ -26,13 +26,13 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/notify"
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
-	"github.com/muster-edge/muster/p2p/notify"
 	"github.com/muster-edge/muster/p2p/token"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // memoryLAN connects hosts in one process by pipes, so that minutes of gossip

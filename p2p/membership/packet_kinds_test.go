@@ -11,9 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
-
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // compressed is memberlist's compressMsg.

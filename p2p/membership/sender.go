@@ -9,7 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/p2p/wire"
+	"github.com/muster-edge/muster/internal/wire"
 )
 
 const (

@@ -20,8 +20,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/time/rate"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 const (

@@ -15,9 +15,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/notify"
 )
 
 // Network connects every pair of running hosts, unless their link is cut. It is safe for concurrent use.

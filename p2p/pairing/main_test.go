@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
 )
 
 const (
@@ -104,7 +104,7 @@ func (w *cable) start(t *testing.T, check func([]byte) error) *testMachine {
 
 func startOn(t *testing.T, listener net.Listener, lan *wireEnd, check func([]byte) error) *testMachine {
 	tm := &testMachine{t: t, at: listener.Addr().String(), got: make(chan string, 1)}
-	m, err := newMachine(Options{Show: tm.show, Check: check}, door.New(maxCallers, nil).Before(listener), lan)
+	m, err := newMachine(Options{Show: tm.show, Check: check}, connlimit.New(maxCallers, nil).Before(listener), lan)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})

@@ -21,9 +21,9 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/p2p/discovery"
-	"github.com/muster-edge/muster/p2p/door"
 )
 
 const (
@@ -63,7 +63,7 @@ type Options struct {
 // that they were used, and Show says so here. That is how a person notices that a stranger was faster. So let ctx live
 // while the machine installs itself.
 func Wait(ctx context.Context, opts Options) ([]byte, error) {
-	callers := door.New(maxCallers, nil)
+	callers := connlimit.New(maxCallers, nil)
 	listener, err := callers.Listen(ctx, "tcp", fmt.Sprintf(":%d", Port))
 	if errors.Is(err, syscall.EADDRINUSE) { // by an agent, or by an earlier Wait
 		listener, err = callers.Listen(ctx, "tcp", ":0")
@@ -87,7 +87,7 @@ func Wait(ctx context.Context, opts Options) ([]byte, error) {
 // machine is one that waits.
 type machine struct {
 	opts     Options
-	listener *door.Listener
+	listener *connlimit.Listener
 	lans     discovery.Multicast
 	tls      *tls.Config
 	salt     []byte
@@ -113,7 +113,7 @@ type code struct {
 	end   Refusal // why it counts no more; "" while it does
 }
 
-func newMachine(opts Options, listener *door.Listener, lans discovery.Multicast) (*machine, error) {
+func newMachine(opts Options, listener *connlimit.Listener, lans discovery.Multicast) (*machine, error) {
 	certificate, err := newCertificate()
 	if err != nil {
 		return nil, err
@@ -218,12 +218,12 @@ func (m *machine) accept(ctx context.Context, wg *sync.WaitGroup) {
 			}
 			continue
 		}
-		wg.Go(func() { m.serve(ctx, conn.(*door.Conn)) })
+		wg.Go(func() { m.serve(ctx, conn.(*connlimit.Conn)) })
 	}
 }
 
 // serve speaks with one caller.
-func (m *machine) serve(ctx context.Context, raw *door.Conn) {
+func (m *machine) serve(ctx context.Context, raw *connlimit.Conn) {
 	from := addressOf(raw)
 	conn := tls.Server(raw, m.tls)
 	defer conn.Close()
@@ -327,7 +327,7 @@ func (m *machine) take(c *code, configuration []byte, from string) message {
 		}
 	}
 	if err != nil {
-		reason := bounded(harmless.Line(err.Error()))
+		reason := bounded(sanitize.Line(err.Error()))
 		m.say(fmt.Sprintf("Refused: this machine cannot use the configuration that %s sent: %s", from, reason))
 		return message{Refused: BadConfiguration, Reason: reason}
 	}
@@ -373,4 +373,4 @@ func (m *machine) say(notice string) {
 	m.opts.Show(m.screen)
 }
 
-func addressOf(conn net.Conn) string { return door.AddressOf(conn.RemoteAddr()).String() }
+func addressOf(conn net.Conn) string { return connlimit.AddressOf(conn.RemoteAddr()).String() }

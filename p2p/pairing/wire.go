@@ -9,8 +9,8 @@ import (
 	"io"
 	"strings"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 const (

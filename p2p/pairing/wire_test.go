@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/p2p/wire"
+	"github.com/muster-edge/muster/internal/wire"
 )
 
 // TestPairingVectors holds the code to docs/PROTOCOL.md; UPDATE_GOLDEN=1 writes them anew.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // Client asks a witness about one ballot.
@@ -145,7 +145,7 @@ func (c *Client) exchange(ctx context.Context, q request) (answer []byte, err er
 	case response.StatusCode == http.StatusNotImplemented:
 		return nil, ErrNoDisks
 	case response.StatusCode != http.StatusOK:
-		return nil, errors.New(harmless.Line(cmp.Or(strings.TrimSpace(string(text)), response.Status)))
+		return nil, errors.New(sanitize.Line(cmp.Or(strings.TrimSpace(string(text)), response.Status)))
 	}
 	return text, nil
 }

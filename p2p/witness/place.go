@@ -16,7 +16,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // Port is the one on which a witness listens.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
 )
 
 // Options are for a witness that is a program of its own.
@@ -159,7 +159,7 @@ func ownHosts() ([]string, error) {
 	var first netip.Addr
 	// Connecting by UDP sends nothing: it looks for the way.
 	if c, err := net.Dial("udp", "192.0.2.1:9"); err == nil {
-		first = door.AddressOf(c.LocalAddr())
+		first = connlimit.AddressOf(c.LocalAddr())
 		_ = c.Close() // only opened
 	}
 	rank := func(a netip.Addr) int {

@@ -18,7 +18,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
 )
 
 // request is all that a witness is ever told: no data, no names, no token. Ballot is a secret of the site's masters;
@@ -83,7 +83,7 @@ func (s *Server) Place(address string) (Place, error) {
 
 // Listen listens at HOST:PORT, for [Server.Serve].
 func (s *Server) Listen(ctx context.Context, address string) (net.Listener, error) {
-	return door.New(maxConnections, s.Allow).Listen(ctx, "tcp", address)
+	return connlimit.New(maxConnections, s.Allow).Listen(ctx, "tcp", address)
 }
 
 // Serve answers until ctx ends.
@@ -92,7 +92,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	if err != nil {
 		return fmt.Errorf("make the witness's certificate: %w", err)
 	}
-	server := door.HTTP(s, s.Log)
+	server := connlimit.HTTP(s, s.Log)
 	server.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate}}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()

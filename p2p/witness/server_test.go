@@ -19,8 +19,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // serve runs a witness on loopback until the test ends, or until stop.
@@ -123,7 +123,7 @@ func TestAStrangerGetsNothingOfAWitness(t *testing.T) {
 		require.Equal(t, http.StatusBadRequest, answer.StatusCode, "%q", body)
 		require.Contains(t, string(text), "witness of Muster")
 	}
-	_, err = post(strings.Repeat(" ", 2*door.MaxRequest))
+	_, err = post(strings.Repeat(" ", 2*connlimit.MaxRequest))
 	require.Error(t, err, "it is not read, and not answered")
 }
 

@@ -3,7 +3,7 @@ package boot
 import (
 	"encoding/json"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // Report is /run/muster/boot.json: how this boot went.

@@ -7,7 +7,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // ReadEnv reads the environment from a file. ErrEnvUnreadable says that it is missing, or not one that can

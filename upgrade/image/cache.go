@@ -15,8 +15,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/upgrade/flock"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/flock"
 )
 
 // cache is a folder of verified blobs, blobs/sha256/HEX as in an OCI layout, and of partial ones, partial/HEX. A name

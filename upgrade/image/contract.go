@@ -13,7 +13,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // Missing is a thing of the image contract (docs/OS.md) that a tree lacks, or has and must not.
@@ -23,7 +23,7 @@ type Missing struct {
 }
 
 // String is for a terminal: names in an image may be anything.
-func (m Missing) String() string { return harmless.Line(m.Path + ": " + m.Reason) }
+func (m Missing) String() string { return sanitize.Line(m.Path + ": " + m.Reason) }
 
 var (
 	contractDirs = []string{"oem", "usr/local", "proc", "sys", "dev", "run", "tmp", "var", "etc", "root", "home"}

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/muster-edge/muster/upgrade/flock"
+	"github.com/muster-edge/muster/internal/flock"
 )
 
 // Prune removes every blob from a cache (Options.Cache): once an image is in a slot nobody needs its blobs. It fails

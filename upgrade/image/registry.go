@@ -25,7 +25,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // timing is how long a registry is waited for.
@@ -538,6 +538,6 @@ func (s secureTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func complaint(body io.ReadCloser) io.ReadCloser {
 	defer body.Close()
 	text, _ := io.ReadAll(io.LimitReader(body, maxComplaint)) // the code says it, too
-	text = harmless.JSON([]byte(harmless.Text(string(text))), harmless.Line)
+	text = sanitize.JSON([]byte(sanitize.Text(string(text))), sanitize.Line)
 	return io.NopCloser(bytes.NewReader(text))
 }

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // Note is something in a tree that a machine does not have as it is there. It keeps nobody from booting the tree.
@@ -25,7 +25,7 @@ type Note struct {
 }
 
 // String is for a terminal: names in an image may be anything.
-func (n Note) String() string { return harmless.Line(n.Path + ": " + n.Text) }
+func (n Note) String() string { return sanitize.Line(n.Path + ": " + n.Text) }
 
 // Notes returns what Tidy would put right in the tree at root, and what a machine hides of it. It changes nothing.
 func Notes(root string) ([]Note, error) {

@@ -25,7 +25,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // ErrUnavailable says that programs cannot be run like this here. It says nothing about the programs.
@@ -94,7 +94,7 @@ func Run(ctx context.Context, tree Tree, within time.Duration, commands ...Comma
 	case err != nil && !errors.As(err, &exit):
 		return nil, fmt.Errorf("%w (%w): %s", ErrUnavailable, err, remedy())
 	case err != nil && exit.ExitCode() == exitUnavailable:
-		return nil, fmt.Errorf("%w (%s): %s", ErrUnavailable, harmless.Line(problem.String()), remedy())
+		return nil, fmt.Errorf("%w (%s): %s", ErrUnavailable, sanitize.Line(problem.String()), remedy())
 	}
 	results, decoded := decode(&said)
 	if n := len(results); decoded == nil && (n == len(commands) || n > 0 && results[n-1].Ended != "") {
@@ -115,7 +115,7 @@ func decode(said io.Reader) (results []Result, err error) {
 		} else if err != nil {
 			return results, err
 		}
-		r.Output = harmless.Text(r.Output)
+		r.Output = sanitize.Text(r.Output)
 		results = append(results, r)
 	}
 }

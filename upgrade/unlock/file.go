@@ -8,7 +8,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // Helper helps machines to open their disks, and has no disk itself. A site of two needs one: each of the two machines

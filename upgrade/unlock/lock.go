@@ -11,7 +11,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // ErrOtherKey is returned before a disk key could be forgotten, or a wrong one kept.

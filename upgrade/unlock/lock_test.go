@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 func newLock(t testing.TB, chip Chip) (l *Lock, diskKey []byte) {

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
 )
 
 const (
@@ -71,7 +71,7 @@ func (b *Bridge) serveMesh(ctx context.Context, d *device, s service) {
 	var carried sync.WaitGroup
 	defer carried.Wait()
 	for {
-		err := b.listen(ctx, s, func(here *door.Conn) {
+		err := b.listen(ctx, s, func(here *connlimit.Conn) {
 			carried.Go(func() { b.fromMesh(ctx, d, s, here) })
 		})
 		if ctx.Err() != nil {
@@ -87,8 +87,8 @@ func (b *Bridge) serveMesh(ctx context.Context, d *device, s service) {
 }
 
 // listen calls accepted with each connection, and returns why there will be no more.
-func (b *Bridge) listen(ctx context.Context, s service, accepted func(*door.Conn)) error {
-	listener, err := door.New(maxCarried, nil).Listen(ctx, "tcp", s.from.String())
+func (b *Bridge) listen(ctx context.Context, s service, accepted func(*connlimit.Conn)) error {
+	listener, err := connlimit.New(maxCarried, nil).Listen(ctx, "tcp", s.from.String())
 	if err != nil {
 		return err
 	}
@@ -101,11 +101,11 @@ func (b *Bridge) listen(ctx context.Context, s service, accepted func(*door.Conn
 		if err != nil {
 			return err
 		}
-		accepted(here.(*door.Conn))
+		accepted(here.(*connlimit.Conn))
 	}
 }
 
-func (b *Bridge) fromMesh(ctx context.Context, d *device, s service, here *door.Conn) {
+func (b *Bridge) fromMesh(ctx context.Context, d *device, s service, here *connlimit.Conn) {
 	about := s.from.String()
 	dialling, cancel := context.WithTimeout(ctx, answerIn)
 	defer cancel()

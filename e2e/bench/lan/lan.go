@@ -1,5 +1,5 @@
 // Package lan makes the network that every peer is measured on: one bridge, and on it N machines that are network
-// namespaces with one veth each. It is the same shape as Muster's own lab (e2e/lab), so that figures of both can stand
+// namespaces with one veth each. It is the same shape as Muster's own lab (deploy/lab), so that figures of both can stand
 // in one table.
 //
 // Everything is named mb-PID-LABEL-…, with the process ID of the driver, so that runs do not meet each other and

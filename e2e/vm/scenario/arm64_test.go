@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/deploy/trial"
+	"github.com/muster-edge/muster/deploy/smoketest"
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
@@ -19,7 +19,7 @@ func TestAnArm64MachineInstallsItselfAndIsUpgradedTogetherWithAnAMD64One(t *test
 	master := formed(t, vm.Options{Name: testName(t) + "-amd64", Network: network})
 	config := strings.Replace(master.sh("cat /oem/90_custom.yaml"), "minimum_nodes: 1", "join_only: true", 1)
 	opts := vm.Options{
-		Name: testName(t) + "-arm64", Processor: trial.ARM64, Network: network, Disk: emptyDisk(t), CD: arm.medium(t, config),
+		Name: testName(t) + "-arm64", Processor: smoketest.ARM64, Network: network, Disk: emptyDisk(t), CD: arm.medium(t, config),
 	}
 	m := start(t, opts)
 	m.eventually(installTime, "the installed system", func() bool { return m.boot().Slot == "active" })

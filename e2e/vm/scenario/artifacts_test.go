@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/deploy/trial"
+	"github.com/muster-edge/muster/deploy/smoketest"
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
@@ -43,19 +43,19 @@ type system struct {
 	variants []string
 	kernel   string // Debian's package; that of `make os-image`, for real machines, if empty
 
-	processor trial.Processor // AMD64 if empty
+	processor smoketest.Processor // AMD64 if empty
 }
 
 // cloudKernel is smaller, and quicker to boot.
 const cloudKernel = "linux-image-cloud-amd64"
 
 var (
-	whole = system{"whole", []string{"test"}, cloudKernel, trial.AMD64}
+	whole = system{"whole", []string{"test"}, cloudKernel, smoketest.AMD64}
 	// bare is without K3s, which is half of all bytes, for machines that do not run it.
-	bare     = system{"bare", []string{"test", "k3s-dead"}, cloudKernel, trial.AMD64}
-	hardware = system{"hardware", []string{"test", "k3s-dead"}, "", trial.AMD64}
+	bare     = system{"bare", []string{"test", "k3s-dead"}, cloudKernel, smoketest.AMD64}
+	hardware = system{"hardware", []string{"test", "k3s-dead"}, "", smoketest.AMD64}
 	// arm has no K3s: the stand-in is for this machine's processor.
-	arm = system{"arm", []string{"test"}, "", trial.ARM64}
+	arm = system{"arm", []string{"test"}, "", smoketest.ARM64}
 )
 
 // systemFor is what a machine needs.
@@ -96,12 +96,12 @@ func (s system) image(t testing.TB) osImage {
 	}
 	build := exec.Command("nice", args...)
 	build.Env = append(os.Environ(), "OS_KERNEL="+s.kernel, "OS_OUT="+out, "VERSION=v1", "MUSTER_BIN="+muster)
-	if s.processor == trial.ARM64 {
+	if s.processor == smoketest.ARM64 {
 		build.Env = append(build.Env, "OS_ARCH=arm64", "K3S_BIN=", "MUSTER_BIN="+besideARM64(t, muster))
 	}
 	build.Stderr = os.Stderr
 	require.NoError(t, build.Run(), "build the image")
-	if vm.ProbeKernel == "" && s.processor == trial.AMD64 { // machines of another system may be reading it
+	if vm.ProbeKernel == "" && s.processor == smoketest.AMD64 { // machines of another system may be reading it
 		vm.ProbeKernel = filepath.Join(out, "root/boot/vmlinuz")
 	}
 	i := osImage{root: filepath.Join(out, "root"), layout: filepath.Join(out, "layout")}
@@ -164,7 +164,7 @@ stages:
 `, newToken(t), machines, k3s, healthDeadline)
 }
 
-const emulatedCmdline = trial.EmulatedCmdline
+const emulatedCmdline = smoketest.EmulatedCmdline
 
 // disk makes the disk of version v1 with a configuration, as a user does.
 func (s system) disk(t testing.TB, name, config string) string {
@@ -219,7 +219,7 @@ func formedDisk(t testing.TB, s system) string {
 	m := start(t, vm.Options{Name: name, Disk: disk, Processor: s.processor})
 	m.waitReady()
 	m.waitGood()
-	if s.processor == trial.AMD64 { // QEMU saves no UEFI
+	if s.processor == smoketest.AMD64 { // QEMU saves no UEFI
 		require.NoError(t, m.Save(t.Context(), savedReady))
 	}
 	m.powerOff()

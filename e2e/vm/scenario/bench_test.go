@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/deploy/trial"
+	"github.com/muster-edge/muster/deploy/smoketest"
 	"github.com/muster-edge/muster/e2e/section"
 	"github.com/muster-edge/muster/e2e/vm"
 )
@@ -55,7 +55,7 @@ func BenchmarkBoot(b *testing.B) {
 			})
 			m.waitReady()
 			took[nth].add(b, m.Console().Lines())
-			if machine.system.processor == trial.AMD64 {
+			if machine.system.processor == smoketest.AMD64 {
 				accelerator = m.Accelerator()
 			}
 			m.PowerCut()

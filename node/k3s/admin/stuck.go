@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 )
@@ -57,7 +57,7 @@ func (c apiClient) events(ctx context.Context, reason string, by func(event) str
 		return nil, err
 	}
 	var list struct{ Items []event }
-	if err := json.Unmarshal(harmless.JSON(body, harmless.Line), &list); err != nil {
+	if err := json.Unmarshal(sanitize.JSON(body, sanitize.Line), &list); err != nil {
 		return nil, fmt.Errorf("read events: %w", err)
 	}
 	slices.SortFunc(list.Items, func(a, b event) int { return b.LastTimestamp.Compare(a.LastTimestamp) })

@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/muster-edge/muster/harmless"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // UserAgent names who wrote something, which Kubernetes keeps with every object.
@@ -179,7 +179,7 @@ func (e *StatusError) Error() string {
 
 // Reason is why the API server said no, in its own words where it has any.
 func (e *StatusError) Reason() string {
-	return fmt.Sprintf("%.300s", harmless.Line(cmp.Or(e.why, e.status)))
+	return fmt.Sprintf("%.300s", sanitize.Line(cmp.Or(e.why, e.status)))
 }
 
 // Answered tells whether the API server said no with this code.

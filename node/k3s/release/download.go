@@ -12,9 +12,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/fetch"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const (
@@ -56,7 +56,7 @@ func (d downloader) fetch(ctx context.Context, from string, want []byte, path st
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("server answered %s", harmless.Line(response.Status))
+		return fmt.Errorf("server answered %s", sanitize.Line(response.Status))
 	}
 	if err := makeRoom(filepath.Dir(path)); err != nil {
 		return err

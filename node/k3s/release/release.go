@@ -17,8 +17,8 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/muster-edge/muster/harmless"
-	"github.com/muster-edge/muster/node/fetch"
+	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const (
@@ -113,7 +113,7 @@ func releaseSum(ctx context.Context, client *http.Client, base, processor, name 
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: server answered %s", request.URL.Redacted(), harmless.Line(response.Status))
+		return nil, fmt.Errorf("%s: server answered %s", request.URL.Redacted(), sanitize.Line(response.Status))
 	}
 	lines := bufio.NewScanner(io.LimitReader(response.Body, maxSums))
 	for lines.Scan() {

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 

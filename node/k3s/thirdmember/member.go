@@ -25,7 +25,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/p2p/door"
+	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -85,7 +85,7 @@ type Member struct {
 
 // Run speaks until ctx ends. It needs no etcd to begin with, and outlives it.
 func (m *Member) Run(ctx context.Context) error {
-	listener, err := door.New(maxConnections, nil).Listen(ctx, "tcp", m.Address)
+	listener, err := connlimit.New(maxConnections, nil).Listen(ctx, "tcp", m.Address)
 	if err != nil {
 		return fmt.Errorf("speak for the third member of etcd: %w", err)
 	}

@@ -16,11 +16,11 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/notify"
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
-	"github.com/muster-edge/muster/p2p/notify"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 const (

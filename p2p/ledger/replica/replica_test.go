@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
-	"github.com/muster-edge/muster/p2p/notify"
 )
 
 var errDisk = errors.New("no space left on device")

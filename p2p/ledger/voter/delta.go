@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/muster-edge/muster/p2p/wire"
+	"github.com/muster-edge/muster/internal/wire"
 )
 
 // Raft's heartbeats are 350 bytes, and each is the same as the one before. They are sent as what differs from

@@ -16,9 +16,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/wire"
 )
 
 // hello opens every Raft stream, both ways. It is how a voter learns that

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/p2p/wire"
+	"github.com/muster-edge/muster/internal/wire"
 )
 
 func FuzzReadHello(f *testing.F) {

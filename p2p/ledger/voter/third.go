@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/muster-edge/muster/p2p/notify"
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 

@@ -17,12 +17,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/durable"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
-	"github.com/muster-edge/muster/p2p/notify"
 )
 
 // patience is for what takes milliseconds on an idle machine.

@@ -1,0 +1,137 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+func TestARightIsThatOfTheRouteWhichTheAgentTakes(t *testing.T) {
+	for path, want := range map[string]roles.Right{
+		"GET /v1/status":                    roles.RightViewer,
+		"GET /v1/token":                     roles.RightAdmin,
+		"PUT /v1/dns/www.example":           roles.RightOperator,
+		"DELETE /v1/snapshots/x":            roles.RightAdmin,
+		"DELETE /v1/snapshots/..%2Fdns%2Fx": roles.RightAdmin, // one name, and not the way to a lesser right
+		"DELETE /v1/dns/..%2Fsnapshots%2Fx": roles.RightOperator,
+		"POST /v1/site/abandon":             "",
+		"POST /v1/ledger/recover":           "",
+		"DELETE /v1/status":                 "",
+		"GET /v1/status/":                   "",
+		"GET /v1/dns/a/b":                   "",
+		"GET /":                             "",
+		"GET //v1/nothing":                  "",
+		"GET ":                              "",
+		"CONNECT /v1/status":                "",
+	} {
+		method, path, _ := strings.Cut(path, " ")
+		need, open := Needs(method, path)
+		require.Equal(t, want, need, "%s %s", method, path)
+		require.Equal(t, want != "", open)
+	}
+}
+
+func TestTheAuditLogHearsWhatARequestIsAbout(t *testing.T) {
+	target, err := json.Marshal(rollout.Target{Image: rollout.Image{Digest: "sha256:1"}})
+	require.NoError(t, err)
+	for body, c := range map[string]struct {
+		read func(*testing.T, *Caller, string)
+		want string
+	}{
+		`{"do":"remove","node":"kiosk-7","yes":true}`:       {heard[ChangeRequest], "remove kiosk-7"},
+		`{"node":"kiosk-7","reason":"s","yes":true}`:        {heard[Revocation], "kiosk-7"},
+		`{"into":"5a17e","yes":true}`:                       {heard[MergeRequest], "5a17e"},
+		`{"do":"pause"}`:                                    {heard[RolloutRequest], "pause"},
+		`{"do":"start","target":` + string(target) + `}`:    {heard[RolloutRequest], "start sha256:1"},
+		`{"snapshot":"20261221-031500","yes":true}`:         {heard[RestoreRequest], "20261221-031500"},
+		`{"id":"x","name":"anna","role":"admin","hours":1}`: {heard[OperatorRequest], "anna admin"},
+		`{"yes":true}`: {heard[RecoveryRequest], ""},
+	} {
+		var caller Caller
+		c.read(t, &caller, body)
+		require.Equal(t, c.want, caller.Target)
+	}
+	require.Equal(t, Root, CallerOf(t.Context()).Me)
+}
+
+func heard[T any](t *testing.T, c *Caller, body string) {
+	r := httptest.NewRequest("POST", "/", strings.NewReader(body))
+	w := httptest.NewRecorder()
+	Handle(Endpoint[T, None]{}, func(context.Context, T) (None, error) { return nil, nil }).
+		ServeHTTP(w, r.WithContext(WithCaller(t.Context(), c)))
+	require.Equal(t, "{}\n", w.Body.String())
+}
+
+func TestWhoeverIsAskedElsewhereIsNamed(t *testing.T) {
+	gone := &ExitError{Code: ExitRefused, Err: errors.New("it does not know this key")}
+	c := NewRemoteClient(func(context.Context) (net.Conn, error) { return nil, gone }, "site berlin")
+	_, err := Ask(t.Context(), c, GetStatus, nil)
+	requireExit(t, ExitRefused, err)
+	require.EqualError(t, err, "ask site berlin: it does not know this key")
+}
+
+var berlin = Site{
+	Version: SiteVersion, ID: "5a17e", Name: "berlin", Members: []SiteMember{
+		{ID: "12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq", Hostname: "kiosk-1", Master: true, Addresses: []string{"192.0.2.1:4847"}},
+	},
+}
+
+func TestASiteFileIsReadAsItWasWritten(t *testing.T) {
+	var text strings.Builder
+	require.NoError(t, WriteJSON(&text, berlin))
+	golden(t, "site.json", text.String())
+	read, err := ParseSite([]byte(text.String()))
+	require.NoError(t, err)
+	require.Equal(t, berlin, read)
+	powerShell, _, err := transform.Bytes(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder(), []byte(text.String()))
+	require.NoError(t, err)
+	for _, text := range []string{string(powerShell), "\ufeff" + text.String()} {
+		read, err := ParseSite([]byte(text))
+		require.NoError(t, err)
+		require.Equal(t, berlin, read)
+	}
+
+	mailed, err := ParseSite([]byte(`{"version":1,"id":"a","name":"b","members":[{"id":"x","hostname":"n1\u001b[2J"}]}`))
+	require.NoError(t, err)
+	require.Equal(t, "n1[2J", mailed.Members[0].Hostname, "errors name the machines")
+
+	for broken, why := range map[string]string{
+		``: "unexpected end", `[]`: "cannot unmarshal", `{}`: "version 0", `{"version":2}`: "version 2",
+		`{"version":1,"id":"a","name":"b"}`:                           "names no site",
+		`{"version":1,"id":"a","name":"../b","members":[{"id":"x"}]}`: "no name for a site",
+		`{"version":1,"x":"` + strings.Repeat("x", MaxSite) + `"}`:    "more than",
+	} {
+		_, err := ParseSite([]byte(broken))
+		require.ErrorContains(t, err, why)
+	}
+}
+
+func FuzzParseSite(f *testing.F) {
+	f.Add([]byte(`{"version":1,"id":"a","name":"b","members":[{"id":"x","addresses":["192.0.2.1:4847"]}]}`))
+	f.Add([]byte(`{"version":1,"newer":{},"members":null}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		s, err := ParseSite(text)
+		if err != nil {
+			return
+		}
+		var again strings.Builder
+		require.NoError(t, WriteJSON(&again, s))
+		if again.Len() > MaxSite { // indented
+			return
+		}
+		same, err := ParseSite([]byte(again.String()))
+		require.NoError(t, err)
+		require.Equal(t, s, same)
+	})
+}

@@ -1,0 +1,181 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/muster-edge/muster/internal/sanitize"
+)
+
+// Client asks an agent: that of this machine, or one of a site that knows this machine's operator.
+type Client struct {
+	// Masters is set in the client of a site, for which a worker answers while no master does. It gets every request
+	// except those that [Route.WorkerMayAnswer]. It is nil in the client of one node.
+	Masters *Client
+
+	socket string // of this machine's agent
+	remote string // who is asked in its place
+	http   *http.Client
+	most   int64 // bytes of an answer
+}
+
+// NewClient returns a client of the agent whose run directory this is.
+func NewClient(runDir string) *Client {
+	socket := filepath.Join(runDir, SocketName)
+	return newClient(&Client{socket: socket}, func(ctx context.Context) (net.Conn, error) {
+		var d net.Dialer
+		return d.DialContext(ctx, "unix", socket)
+	})
+}
+
+// NewRemoteClient returns a client of whoever dial leads to. name is what errors call it: a site, or a node of one.
+func NewRemoteClient(dial func(context.Context) (net.Conn, error), name string) *Client {
+	return newClient(&Client{remote: name}, dial)
+}
+
+func newClient(c *Client, dial func(context.Context) (net.Conn, error)) *Client {
+	c.http = &http.Client{
+		Transport: &http.Transport{
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+		},
+		// No agent sends anybody elsewhere.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	c.most = maxAnswer
+	return c
+}
+
+// Close gives connections back that are kept for the next question.
+func (c *Client) Close() {
+	c.http.CloseIdleConnections()
+	if c.Masters != nil {
+		c.Masters.Close()
+	}
+}
+
+// Ask returns what an agent answers. An error that the agent returned is an [ExitError].
+func Ask[Asked, Answered any](
+	ctx context.Context, c *Client, e Endpoint[Asked, Answered], asked Asked,
+) (answered Answered, err error) {
+	if c.Masters != nil && !routes[e.Route].WorkerMayAnswer() {
+		c = c.Masters
+	}
+	method, path, _ := strings.Cut(e.Route, " ")
+	name, body := parts(&asked)
+	if before, _, braces := strings.Cut(path, "{"); braces {
+		path = before + url.PathEscape(*name)
+	} else if name != nil {
+		path += "?prefix=" + url.QueryEscape(*name)
+	}
+	var text []byte
+	if body != nil {
+		if text, err = json.Marshal(body); err != nil {
+			return answered, err
+		}
+	}
+	p, may := any(asked).(planned)
+	text, err = c.call(ctx, method, path, text, method == http.MethodGet || may && p.plans())
+	if err != nil {
+		return answered, err
+	}
+	// What the agent says is in other hands, and goes to a terminal or into a page.
+	if metrics, is := any(&answered).(*Metrics); is {
+		*metrics = Metrics(sanitize.Text(string(text)))
+	} else if err = json.Unmarshal(sanitize.JSON(text, sanitize.Text), &answered); err != nil {
+		err = fmt.Errorf("read the agent's answer: %w", err)
+	}
+	return answered, err
+}
+
+// call returns the answer as it came. A request that changes nothing may be interrupted without a warning.
+func (c *Client) call(ctx context.Context, method, path string, body []byte, looks bool) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, method, "http://muster"+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	response, err := c.http.Do(request)
+	switch {
+	case err != nil && ctx.Err() != nil && looks:
+		return nil, fmt.Errorf("ask the agent: %w", ctx.Err())
+	case err != nil && ctx.Err() != nil:
+		return nil, fmt.Errorf("interrupted while the agent was at it: it may be done all the same, `muster ledger get` shows what was decided: %w", ctx.Err())
+	case err != nil:
+		return nil, c.explain(err)
+	}
+	answer, err := readAnswer(response, c.most)
+	if response.StatusCode == http.StatusOK {
+		if err != nil {
+			err = fmt.Errorf("read the agent's answer: %w", err)
+		}
+		return answer, err
+	}
+	var f Failure
+	if err != nil || json.Unmarshal(sanitize.JSON(answer, sanitize.Text), &f) != nil {
+		// The agent's own words for the code may be anything.
+		return nil, fmt.Errorf("agent answered %d %s", response.StatusCode, http.StatusText(response.StatusCode))
+	}
+	if f.Exit <= ExitDone || f.Exit > ExitRefused {
+		f.Exit = ExitFailed
+	}
+	return nil, &ExitError{Code: f.Exit, Err: errors.New(f.Error)}
+}
+
+// readAnswer returns all of an answer, which may not be longer than most.
+func readAnswer(response *http.Response, most int64) ([]byte, error) {
+	defer response.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(response.Body, most+1))
+	if err == nil && int64(len(text)) > most {
+		err = fmt.Errorf("it has more than %d MB", most>>20)
+	}
+	return text, err
+}
+
+// maxAnswer bounds what a machine may answer, in bytes: it may be in wrong hands, and the laptop that asks is not. The
+// decisions of a site of two thousand take some 10 MB.
+const maxAnswer = 32 << 20
+
+// ErrNoAgent says that nobody listens where the agent should.
+var ErrNoAgent = errors.New("no agent answers")
+
+// explain says what to do when there is nobody to ask.
+func (c *Client) explain(err error) error {
+	var asked *url.Error
+	switch {
+	case c.remote != "" && errors.As(err, &asked):
+		return fmt.Errorf("ask %s: %w", c.remote, asked.Err)
+	case errors.Is(err, os.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
+		return fmt.Errorf(
+			"%w on %s: this is asked on a node; there, `systemctl status muster` says why it does not run; from a laptop, use --site NAME",
+			ErrNoAgent, c.socket)
+	case errors.Is(err, os.ErrPermission):
+		return fmt.Errorf("%s is for root only: use sudo", c.socket)
+	}
+	return fmt.Errorf("ask the agent: %w", err)
+}
+
+// Version is that of this program, set by the linker.
+var Version = "dev"
+
+// DefaultRunDir is where an agent's socket is.
+const DefaultRunDir = "/run/muster"
+
+// SocketName is the status API's socket in the run directory.
+const SocketName = "muster.sock"
+
+// Failure is an error on the socket.
+type Failure struct {
+	Error string `json:"error"`
+	// Exit is the exit code that the command line should end with.
+	Exit int `json:"exit"`
+}

@@ -1,0 +1,155 @@
+package hostos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"gopkg.in/yaml.v3"
+
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/k3s/release"
+)
+
+// agentUnit is the agent's.
+const agentUnit = "muster.service"
+
+// Configuration is what a machine needs to be a node.
+type Configuration struct {
+	Site []byte // a cloud-config
+	// K3s is where the agent gets it, and Port is WireGuard's. The zero values leave both to Site.
+	K3s  release.Source
+	Port int
+}
+
+// machine is the cloud-config of what was found out for this machine.
+func (c Configuration) machine() ([]byte, error) {
+	k3s := map[string]string{}
+	for key, value := range map[string]string{"binary": c.K3s.Path, "url": c.K3s.URL, "sha256": c.K3s.SHA256} {
+		if value != "" {
+			k3s[key] = value
+		}
+	}
+	found := map[string]any{"k3s": k3s}
+	if c.Port != 0 {
+		found["p2p"] = map[string]any{"vpn": map[string]int{"port": c.Port}}
+	}
+	text, err := yaml.Marshal(found)
+	return append([]byte("#cloud-config\n# Written by `muster join`; site.yaml counts before it.\n"), text...), err
+}
+
+// Settle gives this machine its configuration and has systemd start the agent, now and with each start of the machine.
+// answers asks the agent whether it lives. If it does not, or ctx ends, all is as it was before.
+func (h Host) Settle(ctx context.Context, c Configuration, answers func(context.Context) error) error {
+	own, err := c.machine()
+	if err != nil {
+		return fmt.Errorf("write this machine's configuration: %w", err)
+	}
+	was := map[string][]byte{}
+	for _, path := range []string{SiteFile, machineFile} {
+		text, err := os.ReadFile(h.Root + path)
+		if err == nil {
+			was[path] = text
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	err = os.MkdirAll(h.Root+ConfigDir, 0o755)
+	if err == nil {
+		err = durable.WriteFile(h.Root+machineFile, own, 0o600)
+	}
+	if err == nil {
+		err = durable.WriteFile(h.Root+SiteFile, c.Site, 0o600)
+	}
+	if err == nil {
+		err = systemctl(ctx, "enable", agentUnit)
+	}
+	if err == nil {
+		err = systemctl(ctx, "restart", agentUnit)
+	}
+	if err == nil {
+		err = await(ctx, answers)
+	}
+	if err == nil {
+		return nil
+	}
+	return errors.Join(err, h.undo(context.WithoutCancel(ctx), was))
+}
+
+// Unsettle takes from this machine the configuration of a site that it was made to forget, and starts no agent any more.
+// It stays a machine of ours, whose K3s goes with the package.
+func (h Host) Unsettle(ctx context.Context) error {
+	var all error
+	for _, path := range []string{SiteFile, ownFile} {
+		if err := os.Remove(h.Root + path); !errors.Is(err, fs.ErrNotExist) {
+			all = errors.Join(all, err)
+		}
+	}
+	return errors.Join(all, disable(ctx))
+}
+
+// undo gives the machine back the files that it had before Settle.
+func (h Host) undo(ctx context.Context, was map[string][]byte) error {
+	var all error
+	for _, path := range []string{SiteFile, machineFile} {
+		if text, had := was[path]; had {
+			all = errors.Join(all, durable.WriteFile(h.Root+path, text, 0o600))
+		} else if err := os.Remove(h.Root + path); !errors.Is(err, fs.ErrNotExist) {
+			all = errors.Join(all, err)
+		}
+	}
+	if _, had := was[SiteFile]; had {
+		return errors.Join(all, systemctl(ctx, "restart", agentUnit))
+	}
+	return errors.Join(all, disable(ctx))
+}
+
+func disable(ctx context.Context) error {
+	err := systemctl(ctx, "disable", "--now", agentUnit)
+	_ = systemctl(ctx, "reset-failed", agentUnit) // systemd refuses where nothing failed
+	return err
+}
+
+// Start has systemd start the agent.
+func Start(ctx context.Context) error { return systemctl(ctx, "start", agentUnit) }
+
+// startTime is what the agent has to answer; on a slow card it reads its program for seconds.
+const startTime = time.Minute
+
+// await returns when the agent answers, or with its last words when it does not.
+func await(ctx context.Context, answers func(context.Context) error) error {
+	waits, cancel := context.WithTimeout(ctx, startTime) // one that hangs takes a question, and does not answer
+	defer cancel()
+	again := time.NewTicker(200 * time.Millisecond)
+	defer again.Stop()
+	for answers(waits) != nil {
+		select {
+		case <-again.C:
+			if exec.CommandContext(ctx, "systemctl", "is-failed", "--quiet", agentUnit).Run() != nil {
+				continue
+			}
+		case <-waits.Done():
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+		}
+		said, _ := exec.CommandContext( // without a journal it is nothing
+			ctx, "journalctl", "--unit="+agentUnit, "--lines=1", "--output=cat", "--no-pager",
+		).Output()
+		return fmt.Errorf("the agent does not start: %s", strings.TrimSpace(string(said)))
+	}
+	return nil
+}
+
+func systemctl(ctx context.Context, args ...string) error {
+	out, err := exec.CommandContext(ctx, "systemctl", append([]string{"--quiet"}, args...)...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}

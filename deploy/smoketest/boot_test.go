@@ -1,0 +1,200 @@
+package smoketest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/deploy"
+)
+
+// fakeQEMU puts a program in the place of QEMU: it writes its number to the file that it returns, and does what script
+// says.
+func fakeQEMU(t *testing.T, script string) (pid string) {
+	t.Helper()
+	dir := t.TempDir()
+	pid = filepath.Join(dir, "pid")
+	text := fmt.Sprintf("#!/bin/sh\necho $$ >%s\n%s\n", pid, script)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, AMD64.Program()), []byte(text), 0o755))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	return pid
+}
+
+// transcript has the fake print what a machine said, and go on running as the machine did.
+func transcript(t *testing.T, name string) string {
+	t.Helper()
+	path, err := filepath.Abs(filepath.Join("testdata", name+".txt"))
+	require.NoError(t, err)
+	return "cat " + path + "\nexec sleep 1000"
+}
+
+func bootFake(ctx context.Context, t *testing.T, m machine, o Options) (Report, error) {
+	t.Helper()
+	disk, err := os.Create(filepath.Join(t.TempDir(), "disk"))
+	require.NoError(t, err)
+	defer disk.Close()
+	if o.At == nil {
+		o.At = func(string) {}
+	}
+	if o.Timeout == 0 {
+		o.Timeout = time.Hour
+	}
+	report, _, err := m.boot(ctx, disk, o)
+	return report, err
+}
+
+func requireGone(t *testing.T, pidFile string) {
+	t.Helper()
+	text, err := os.ReadFile(pidFile)
+	if errors.Is(err, os.ErrNotExist) {
+		return // it was ended before it did anything, as on a busy machine
+	}
+	require.NoError(t, err)
+	require.Eventually(t, func() bool {
+		stat, err := os.ReadFile("/proc/" + strings.TrimSpace(string(text)) + "/stat")
+		return err != nil || strings.Contains(string(stat), ") Z ") // whoever inherits it may not ask how it ended
+	}, time.Minute, 10*time.Millisecond)
+}
+
+func TestAMachineIsSwitchedOffOnceItsImageIsGood(t *testing.T) {
+	pid := fakeQEMU(t, transcript(t, "good"))
+	var steps []string
+	report, err := bootFake(t.Context(), t, machine{}, Options{Alone: true, At: func(at string) { steps = append(steps, at) }})
+	require.NoError(t, err)
+	require.Equal(t, healthy, report.Good)
+	require.Equal(t, []string{atFirmware, atLoader, atKernel, atInitramfs, atSystemd}, steps[:5])
+	requireGone(t, pid)
+}
+
+func TestAMachineThatPanicsIsSwitchedOffAndTheReasonIsThePanic(t *testing.T) {
+	pid := fakeQEMU(t, transcript(t, "panic"))
+	report, err := bootFake(t.Context(), t, machine{}, Options{})
+	var failed *FailedError
+	require.ErrorAs(t, err, &failed)
+	require.Contains(t, failed.Reason, "the kernel panicked: ")
+	require.Contains(t, strings.Join(report.Last, "\n"), "Kernel panic")
+	requireGone(t, pid)
+}
+
+func TestAMachineThatRestartsHasFailed(t *testing.T) {
+	fakeQEMU(t, "echo '[    0.000000] Linux version 6.1.0'")
+	_, err := bootFake(t.Context(), t, machine{}, Options{})
+	var failed *FailedError
+	require.ErrorAs(t, err, &failed)
+	require.Equal(t, "the machine restarted or went off by itself; it was here: "+atKernel, failed.Reason)
+}
+
+func TestAQEMUThatDoesNotStartSaysWhy(t *testing.T) {
+	fakeQEMU(t, "echo 'qemu: no room for 2 GiB' >&2; exit 1")
+	_, err := bootFake(t.Context(), t, machine{}, Options{})
+	require.ErrorContains(t, err, "no room for 2 GiB")
+}
+
+func TestAMachineThatHangsHasItsTime(t *testing.T) {
+	pid := fakeQEMU(t, transcript(t, "initramfs"))
+	_, err := bootFake(t.Context(), t, machine{}, Options{Timeout: time.Second})
+	require.ErrorIs(t, err, ErrTimeout)
+	requireGone(t, pid)
+}
+
+// QEMU stops a machine whose disk cannot grow, and says nothing (tmt#3480 met it before the machine ran).
+func TestAMachineWhoseDiskCannotGrowEndsWithTheReason(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, unix.Mount("muster-test", dir, "tmpfs", 0, "size=2m"))
+	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, 0)) })
+	disk, err := os.Create(filepath.Join(dir, "disk"))
+	require.NoError(t, err)
+	defer disk.Close()
+	fakeQEMU(t, "head -c 2M /dev/zero >/proc/self/fd/3; "+transcript(t, "initramfs"))
+	_, _, err = machine{}.boot(t.Context(), disk, Options{Timeout: time.Hour, At: func(string) {}})
+	require.ErrorIs(t, err, unix.ENOSPC)
+	require.ErrorContains(t, err, "TMPDIR")
+}
+
+func TestAnInterruptEndsTheMachine(t *testing.T) {
+	pid := fakeQEMU(t, transcript(t, "initramfs"))
+	ctx, interrupt := context.WithCancel(t.Context())
+	_, err := bootFake(ctx, t, machine{}, Options{At: func(at string) {
+		if at == atInitramfs {
+			interrupt()
+		}
+	}})
+	require.ErrorIs(t, err, context.Canceled)
+	requireGone(t, pid)
+}
+
+func TestAMachineThatKVMDoesNotRunIsNotedAndOneThatSpeaksHasItsTime(t *testing.T) {
+	fakeQEMU(t, "echo 'MUSTER-GRUB boot active try 1'; exec sleep 1000")
+	_, err := bootFake(t.Context(), t, machine{kvm: true, kernelTime: 50 * time.Millisecond}, Options{})
+	require.ErrorIs(t, err, errKVM)
+
+	fakeQEMU(t, transcript(t, "initramfs"))
+	_, err = bootFake(t.Context(), t, machine{kvm: true, kernelTime: 10 * time.Second}, Options{Timeout: time.Second})
+	require.ErrorIs(t, err, ErrTimeout)
+
+	// QEMU goes on running, and the machine does not.
+	fakeQEMU(t, "echo '[    0.000000] Linux version 6.1.0'; echo 'KVM: entry failed, hardware error 0xffffffff' >&2; exec sleep 1000")
+	_, err = bootFake(t.Context(), t, machine{kvm: true, kernelTime: time.Hour}, Options{})
+	require.ErrorIs(t, err, errKVM)
+	require.ErrorContains(t, err, "entry failed")
+}
+
+func TestADeviceThatMakesNoMachineIsNoKVM(t *testing.T) {
+	require.ErrorContains(t, tryKVM("/dev/null"), "/dev/null makes no machine")
+	require.EqualError(t, tryKVM(filepath.Join(t.TempDir(), "kvm")), "there is no KVM here")
+}
+
+// killed is set for the process that TestAKilledTrialTakesItsMachineAlong kills.
+const killed = "MUSTER_TEST_KILLED_TRIAL"
+
+func TestAKilledTrialTakesItsMachineAlong(t *testing.T) {
+	if os.Getenv(killed) != "" {
+		_, err := bootFake(t.Context(), t, machine{}, Options{At: func(at string) {
+			if at == atInitramfs {
+				self, err := os.FindProcess(os.Getpid())
+				require.NoError(t, err)
+				require.NoError(t, self.Kill())
+			}
+		}})
+		t.Fatal(err)
+	}
+	pid := fakeQEMU(t, transcript(t, "initramfs"))
+	again := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$")
+	again.Env = append(os.Environ(), killed+"=1", "TMPDIR="+t.TempDir()) // nobody else removes what it leaves
+	require.ErrorContains(t, again.Run(), "killed")
+	requireGone(t, pid)
+}
+
+func TestTheFirmwareIsTheOneOfTheDisk(t *testing.T) {
+	fakeQEMU(t, "")
+	m, err := newMachine(AMD64, deploy.FirmwareBIOS)
+	require.NoError(t, err)
+	require.Equal(t, deploy.FirmwareBIOS, m.firmware())
+	t.Setenv("PATH", t.TempDir())
+	_, err = newMachine(AMD64, deploy.FirmwareBoth)
+	require.ErrorIs(t, err, ErrNoQEMU)
+}
+
+func TestAMachineReachesNobody(t *testing.T) {
+	for _, m := range []machine{{}, {kvm: true, uefi: &flash{}}} {
+		args := m.arguments()
+		cards := 0
+		for i, arg := range args {
+			if arg == "-nic" {
+				cards++
+				require.Contains(t, args[i+1], "restrict=on")
+			}
+			require.NotContains(t, []string{"-net", "-netdev"}, arg)
+		}
+		require.Equal(t, 1, cards)
+	}
+}

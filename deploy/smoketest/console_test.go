@@ -1,0 +1,137 @@
+package smoketest
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// reading is what is known after these lines.
+func reading(text string) *console { return readingSite(text, false) }
+
+func readingSite(text string, alone bool) *console {
+	c := &console{at: atFirmware, alone: alone}
+	for line := range strings.Lines(text) {
+		c.read(line)
+	}
+	return c
+}
+
+func TestTheConsoleSaysWhyAnImageWillNotBeGood(t *testing.T) {
+	for name, told := range map[string]struct{ text, reason string }{
+		"a kernel that GRUB refuses": {
+			`
+error: invalid magic number.
+MUSTER-GRUB pass over active refused`,
+			"the boot loader cannot start the image (refused): invalid magic number.",
+		},
+		"no init": {
+			`
+[    2.107] Kernel panic - not syncing: No working init found.  Try passing init= option to kernel.
+[    2.108] CPU: 1 PID: 1 Comm: swapper/0 Not tainted 6.12.117+deb13-amd64 #1  Debian 6.12.117-1`,
+			"the kernel panicked: No working init found.  Try passing init= option to kernel.",
+		},
+		"an initramfs that fills the memory": { // projectbluefin/server#65
+			`
+[    4.549715] Initramfs unpacking failed: write error
+[    5.107000] Kernel panic - not syncing: VFS: Unable to mount root fs on unknown-block(0,0)`,
+			"the initramfs takes more than half of the machine's 2048 MiB of memory once it is unpacked",
+		},
+		"a damaged initramfs": {
+			`
+[    0.932433] Initramfs unpacking failed: invalid magic at start of compressed archive
+[    1.107000] Kernel panic - not syncing: VFS: Unable to mount root fs on unknown-block(0,0)`,
+			"the kernel cannot unpack the initramfs: invalid magic at start of compressed archive",
+		},
+		"muster-init finds no disk": {
+			`
+[muster-init 95.20] FATAL no file system is labelled COS_STATE`,
+			"muster-init: no file system is labelled COS_STATE",
+		},
+		"an emergency shell": {
+			`
+[   20.1] systemd[1]: Timed out waiting for device dev-disk-by\x2dlabel-data.device - /dev/disk/by-label/data.
+[   20.2] systemd[1]: Dependency failed for mnt.mount - /mnt.
+[   20.3] systemd[1]: Reached target emergency.target - Emergency Mode.`,
+			`it waits in an emergency shell; it was here: the firmware starts; ` +
+				`Timed out waiting for device dev-disk-by\x2dlabel-data.device - /dev/disk/by-label/data.; ` +
+				`Dependency failed for mnt.mount - /mnt.`,
+		},
+		"a configuration that is wrong": {
+			`
+[   30.1] muster[500]: muster: /oem/90_custom.yaml:3:5: unknown key p2p.tokn
+[   30.2] systemd[1]: muster.service: Main process exited, code=exited, status=2/INVALIDARGUMENT`,
+			"the agent does not run: /oem/90_custom.yaml:3:5: unknown key p2p.tokn",
+		},
+		"an agent that ends again and again": {
+			`
+[   50.1] systemd[1]: muster.service: Scheduled restart job, restart counter is at 10.`,
+			"the agent does not run: it ends at once and says nothing",
+		},
+		"a bad image": {
+			`
+[  300.1] muster[444]: time=2026-12-22T14:10:12.180Z level=ERROR msg="the image is bad, and no other is there" image=1e reason="this node's K3s does not run: \"exit\x1b[2J 1\", for 3m0s"`,
+			`this node's K3s does not run: "exit[2J 1", for 3m0s`,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := reading(told.text)
+			require.Equal(t, told.reason, c.failed)
+			require.True(t, c.over())
+		})
+	}
+}
+
+func TestWhatGoesOnIsNotOver(t *testing.T) {
+	c := reading(`
+[   30.1] muster[400]: muster: stage boot: a command failed
+[   30.2] muster[900]: muster: the image is bad: the agent does not answer, and the machine is not restarted: …
+[   31.0] systemd[1]: muster.service: Scheduled restart job, restart counter is at 1.
+[   32.0] muster[444]: time=2026-12-22T14:11:56.694Z level=INFO msg=phase node=12D3 phase=installing reason=""
+[   33.0] muster[444]: time=2026-12-22T14:11:59.183Z level=WARN msg="reconcile failed" node=12D3 reconciler=kubernetes error="no k3s binary: looked at /usr/bin/k3s" retry=1s`)
+	require.False(t, c.over())
+	require.Equal(t, "it was here: Kubernetes starts on this node; no k3s binary: looked at /usr/bin/k3s", c.standing())
+}
+
+// On a slow machine the agent runs for long enough before its site is founded.
+func TestASiteOfOneIsGoodOnceItIsHealthyInItsRole(t *testing.T) {
+	const (
+		good    = "[ 1] muster[4]: time=2026 level=INFO msg=\"the image proved good\" image=1e reason=\"the agent runs\"\n"
+		running = "[ 2] muster[4]: time=2026 level=INFO msg=phase phase=running reason=\"\"\n"
+	)
+	for text, want := range map[string]bool{good: false, running: false, good + running: true, running + good: true} {
+		c := readingSite(text, true)
+		require.Equal(t, want, c.good())
+		require.Equal(t, want, c.Good == healthy)
+	}
+	require.True(t, reading(good).good())
+	require.Equal(t, api.PhaseRunning, reading(running).Phase)
+}
+
+func TestAServiceThatStartsLaterIsNotNoted(t *testing.T) {
+	c := reading(`
+[  120.0] systemd[1]: Failed to start systemd-networkd.service - Network Configuration.
+[  120.1] systemd[1]: Failed to start box.service - A service of the image.
+[  130.0] systemd[1]: Started systemd-networkd.service - Network Configuration.`)
+	require.Equal(t, []string{"Failed to start box.service - A service of the image."}, c.Broken)
+}
+
+func TestTheConsoleCannotPaintTheTerminal(t *testing.T) {
+	c := reading("\x1b[=3h\x1b[0;1;31mfailed\x1b[0m \x1b]0;mine\a\r\n" + strings.Repeat("again\n", 100))
+	require.Len(t, c.Last, maxLast)
+	c = reading("\x1b[=3h\x1b[0;1;31mfailed\x1b[0m \u202ethe end\r\n")
+	require.Equal(t, []string{"failed the end"}, c.Last)
+}
+
+func FuzzConsole(f *testing.F) {
+	f.Add("\x1b[31mmuster[1]: time=1 level=INFO msg=\"a\\\"b reason=\"")
+	f.Fuzz(func(t *testing.T, line string) {
+		c := reading(line)
+		for _, last := range c.Last {
+			require.NotContains(t, last, "\x1b")
+		}
+	})
+}

@@ -1,0 +1,64 @@
+package repo
+
+import (
+	"fmt"
+	"go/ast"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestEveryComplaintAndHistoryHasAnAnswerThatExists reads e2e/COMPLAINTS.md and e2e/HISTORIES.md: no number is
+// missing, every test that they name is in the file or folder that the next link of its row leads to, and every
+// link leads somewhere.
+func TestEveryComplaintAndHistoryHasAnAnswerThatExists(t *testing.T) {
+	var text string
+	for name, spans := range map[string][][2]int{"COMPLAINTS.md": {{18, 38}, {43, 46}}, "HISTORIES.md": {{1, 28}}} {
+		raw, err := os.ReadFile(filepath.Join("e2e", name))
+		require.NoError(t, err)
+		for _, span := range spans {
+			for n := span[0]; n <= span[1]; n++ {
+				require.Regexp(t, fmt.Sprintf(`(?m)^\| S?%d \| `, n), string(raw), name)
+			}
+		}
+		text += string(raw)
+	}
+	requireTests(t, "e2e", text)
+}
+
+// requireTests checks that every test which a document in a folder names is in the file or folder that the next link
+// leads to.
+func requireTests(t *testing.T, folder, text string) {
+	t.Helper()
+	tests := map[string][]string{} // by where they are: files and folders
+	for _, f := range sourceFiles(t) {
+		if f.test {
+			for _, d := range f.parse(t).Decls {
+				if fn, ok := d.(*ast.FuncDecl); ok {
+					for _, place := range []string{f.path, filepath.Dir(f.path)} {
+						tests[place] = append(tests[place], fn.Name.Name)
+					}
+				}
+			}
+		}
+	}
+	mention := regexp.MustCompile("`((?:Test|Benchmark|Fuzz)[A-Za-z0-9]+)`|\\]\\(([^)#]+)\\)")
+	var names []string
+	for _, found := range mention.FindAllStringSubmatch(text, -1) {
+		if found[1] != "" {
+			names = append(names, found[1])
+			continue
+		}
+		place := filepath.Join(folder, filepath.FromSlash(found[2]))
+		_, err := os.Stat(place)
+		require.NoError(t, err)
+		if filepath.Ext(place) != ".md" {
+			require.Subset(t, tests[place], names, place)
+			names = nil
+		}
+	}
+	require.Empty(t, names, "no link says where they are")
+}

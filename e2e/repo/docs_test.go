@@ -1,0 +1,176 @@
+package repo
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// Documents that say something false are worse than none. What can be compared with the code is compared here.
+
+func TestLinksOfTheDocumentsLeadSomewhere(t *testing.T) {
+	link := regexp.MustCompile(`\]\(([^)#: ]*)(?:#([^) ]+))?\)`)
+	for _, file := range documents(t) {
+		for _, match := range link.FindAllStringSubmatch(withoutCode(read(t, file)), -1) {
+			target := file
+			if match[1] != "" {
+				target = filepath.Join(filepath.Dir(file), match[1])
+			}
+			if target == "docs/BENCHMARKS.md" {
+				continue // written by make bench
+			}
+			_, err := os.Stat(target)
+			require.NoError(t, err, "link in %s", file)
+			if match[2] != "" {
+				require.Contains(t, anchors(read(t, target)), match[2], "link in %s to a heading of %s", file, target)
+			}
+		}
+	}
+}
+
+// withoutCode leaves out blocks of code: a comment in a shell command is no heading.
+func withoutCode(document string) string {
+	return regexp.MustCompile("(?ms)^ *```.*?^ *```$").ReplaceAllString(document, "")
+}
+
+// anchors of the headings of a document, as GitHub makes them.
+func anchors(document string) []string {
+	var found []string
+	for _, heading := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(withoutCode(document), -1) {
+		plain := regexp.MustCompile(`[^\p{L}\p{N}_ -]`).ReplaceAllString(strings.ToLower(heading[1]), "")
+		found = append(found, strings.ReplaceAll(plain, " ", "-"))
+	}
+	return found
+}
+
+func TestContributorsAreSentToPackagesThatExist(t *testing.T) {
+	named := regexp.MustCompile(`go test .*?\./([a-z0-9/]+)`).FindAllStringSubmatch(read(t, "CONTRIBUTING.md"), -1)
+	require.NotEmpty(t, named)
+	for _, match := range named {
+		require.DirExists(t, match[1])
+	}
+}
+
+func TestEveryDirectDependencyHasItsReason(t *testing.T) {
+	reasons := read(t, "docs/DEPENDENCIES.md")
+	for _, f := range sourceFiles(t) {
+		for _, imported := range f.imports {
+			first, _, _ := strings.Cut(imported, "/")
+			if !strings.Contains(first, ".") || imported == module || strings.HasPrefix(imported, module+"/") {
+				continue
+			}
+			known := slices.ContainsFunc(prefixes(imported), func(m string) bool {
+				return strings.Contains(reasons, "`"+m+"`")
+			})
+			require.True(t, known, "%s imports %s, and docs/DEPENDENCIES.md does not say why", f.path, imported)
+		}
+	}
+}
+
+func TestTheProtocolNamesWhatTheCodeSpeaks(t *testing.T) {
+	protocol := read(t, "docs/PROTOCOL.md")
+	spoken := regexp.MustCompile(`"(/muster/[a-z-]+/[0-9]+)`)
+	signed := regexp.MustCompile(`= "(muster (?:fact|genesis|propose|enrol)[a-z0-9 ]*)"`)
+	keys := regexp.MustCompile(`(?m)^(?:\t|const )(?:Key|Prefix)[A-Z][A-Za-z]* += "([a-z]+/?)"`)
+	seen := 0
+	for _, f := range sourceFiles(t) {
+		if f.test || !strings.HasPrefix(f.folder, "p2p") && f.folder != "roles" {
+			continue
+		}
+		text := read(t, f.path)
+		for _, pattern := range []*regexp.Regexp{spoken, signed, keys} {
+			for _, match := range pattern.FindAllStringSubmatch(text, -1) {
+				seen++
+				require.Contains(t, protocol, "`"+match[1], "%s, in %s", match[1], f.path)
+			}
+		}
+	}
+	require.Greater(t, seen, 20)
+}
+
+func TestTheProtocolsVectorsAndFuzzTargetsExist(t *testing.T) {
+	protocol := read(t, "docs/PROTOCOL.md")
+	for _, match := range regexp.MustCompile("`((?:p2p|node|roles)/[^`]*)`").FindAllStringSubmatch(protocol, -1) {
+		found, err := filepath.Glob(match[1])
+		require.NoError(t, err)
+		require.NotEmpty(t, found, "%s is named by docs/PROTOCOL.md", match[1])
+	}
+	var tests strings.Builder
+	for _, f := range sourceFiles(t) {
+		if f.test {
+			tests.WriteString(read(t, f.path))
+		}
+	}
+	for _, target := range regexp.MustCompile("`(Fuzz[A-Za-z]+)`").FindAllStringSubmatch(protocol, -1) {
+		require.Contains(t, tests.String(), "func "+target[1]+"(")
+	}
+}
+
+// TestEveryPromiseOfTheThreatModelIsHeldByATest reads footnotes. A paragraph that says what somebody cannot do, what is
+// refused or how much there is at most has one, and so has each line of what it costs to exhaust a node. The footnote
+// names tests that exist.
+func TestEveryPromiseOfTheThreatModelIsHeldByATest(t *testing.T) {
+	text := read(t, "docs/THREATMODEL.md")
+	requireTests(t, "docs", text)
+	begins := regexp.MustCompile(`(?m)^(?:- |\||#|\[\^|$)`).FindAllStringIndex(text, -1)
+	promise := regexp.MustCompile(`(?i)\b(?:cannot|refuse[sd]?|at most)\b|^\| (?:stranger|token holder|member|whoever) `)
+	note := regexp.MustCompile(`\[\^[a-z-]+\]`)
+	held, used := map[string]bool{}, map[string]bool{}
+	for i, begin := range begins {
+		end := len(text)
+		if i+1 < len(begins) {
+			end = begins[i+1][0]
+		}
+		paragraph := text[begin[0]:end]
+		notes := note.FindAllString(paragraph, -1)
+		if strings.HasPrefix(paragraph, "[^") {
+			require.Contains(t, paragraph, "`", "a footnote names tests")
+			held[notes[0]] = true
+			continue
+		}
+		assert.False(t, promise.MatchString(paragraph) && notes == nil,
+			"which test holds this? Name it in a footnote, or write it, or promise less:\n%s", paragraph)
+		for _, name := range notes {
+			used[name] = true
+		}
+	}
+	require.Equal(t, held, used, "footnotes that are used, and those that there are")
+}
+
+func documents(t *testing.T) []string {
+	t.Helper()
+	files, err := filepath.Glob("docs/*.md")
+	require.NoError(t, err)
+	proofs, err := filepath.Glob("e2e/*.md")
+	require.NoError(t, err)
+	files = append(files, proofs...)
+	front, err := filepath.Glob("*.md")
+	require.NoError(t, err)
+	return append(files, front...)
+}
+
+func read(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(name)
+	require.NoError(t, err)
+	return string(text)
+}
+
+// prefixes returns an import path and all that it may be a package of.
+func prefixes(imported string) []string {
+	all := []string{imported}
+	for {
+		i := strings.LastIndexByte(imported, '/')
+		if i < 0 {
+			return all
+		}
+		imported = imported[:i]
+		all = append(all, imported)
+	}
+}

@@ -1,0 +1,138 @@
+package repo
+
+import (
+	"go/ast"
+	"go/token"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
+
+// A layerRule limits which of the module's packages the packages in from may import. A pattern names a directory and
+// everything below it, or only that package if it ends in "!". Packages within one pattern of from may import each
+// other. Test files are exempt.
+type layerRule struct {
+	name  string
+	from  []string
+	only  []string // if set, no other package may be imported
+	never []string
+}
+
+// helpers are the leaf packages that every layer may import.
+var helpers = []string{
+	"api/condition", "internal/connlimit", "internal/durable", "internal/fetch", "internal/flock", "internal/host",
+	"internal/notify", "internal/process", "internal/sanitize", "internal/wire", "node/k3s/flags", "node/k3s/upstream",
+}
+
+// layerRules are the import directions of docs/ARCHITECTURE.md.
+var layerRules = []layerRule{
+	{name: "helpers import only helpers", from: helpers, only: helpers},
+	{name: "the planners, the data plane and the OS code stand alone", from: []string{"roles", "vpn", "upgrade"}, only: helpers},
+	{name: "the mesh and the API know only the ledger's records", from: []string{"p2p", "api"}, only: with(helpers, "roles")},
+	{name: "the K3s driver does not know the site", from: []string{"node/k3s"}, only: with(helpers, "p2p/witness")},
+	{name: "cloud-config does not know the agent", from: []string{"internal/config"}, only: with(helpers, "p2p/address", "p2p/witness")},
+	{name: "the laptop client builds on every OS", from: []string{"internal/client"}, only: with(helpers, "api", "roles", "p2p")},
+	{name: "the snapshot is below the controllers", from: []string{"node/site"}, only: with(helpers, "api", "roles", "p2p")},
+	{name: "controllers are below the agent and its servers", from: []string{"node/controller"}, never: []string{"node!", "node/server"}},
+	{name: "the agent never calls the CLI", from: []string{"node"}, never: []string{"internal/cli", "deploy", "e2e"}},
+	{name: "provisioning does not run the agent", from: []string{"deploy"}, never: []string{"node!", "node/controller", "node/server", "internal/cli", "e2e"}},
+	{name: "the CLI does not import tests", from: []string{"internal/cli"}, never: []string{"e2e"}},
+	{name: "main packages import only their entry point", from: []string{"cmd"}, only: []string{"internal/cli", "upgrade/boot"}},
+}
+
+func with(patterns []string, more ...string) []string { return slices.Concat(patterns, more) }
+
+// match returns the first pattern that covers the package in dir.
+func match(patterns []string, dir string) (string, bool) {
+	for _, pattern := range patterns {
+		if pattern == dir+"!" || strings.HasPrefix(dir+"/", pattern+"/") {
+			return pattern, true
+		}
+	}
+	return "", false
+}
+
+// allows reports whether the package in dir may import the package in imported.
+func (r layerRule) allows(dir, imported string) bool {
+	layer, applies := match(r.from, dir)
+	if _, same := match([]string{layer}, imported); !applies || same {
+		return true
+	}
+	if _, forbidden := match(r.never, imported); forbidden {
+		return false
+	}
+	_, listed := match(r.only, imported)
+	return listed || r.only == nil
+}
+
+func TestLayers_ImportsFollowTheRules(t *testing.T) {
+	for _, f := range sourceFiles(t) {
+		for _, imported := range f.imports {
+			dir, ours := strings.CutPrefix(imported, module+"/")
+			if !ours || f.test {
+				continue
+			}
+			for _, rule := range layerRules {
+				if !rule.allows(f.folder, dir) {
+					t.Errorf("%s must not import %s: %s", f.path, dir, rule.name)
+				}
+			}
+		}
+	}
+}
+
+// planners decide and do nothing else: no I/O, no clock, no goroutine, no randomness.
+var planners = []string{"roles", "roles/planner", "roles/rollout", "api/condition"}
+
+// plannersMayImport are the packages of the standard library that cannot do what a planner must not.
+var plannersMayImport = []string{
+	"bytes", "cmp", "crypto/sha256", "encoding/binary", "encoding/hex", "encoding/json", "errors", "fmt", "iter", "log/slog", "maps",
+	"math", "net/netip", "reflect", "regexp", "slices", "sort", "strconv", "strings", "time", "time/tzdata",
+	"unicode", "unicode/utf8",
+}
+
+func TestPlannersArePure(t *testing.T) {
+	for _, f := range sourceFiles(t) {
+		if !slices.Contains(planners, f.folder) || f.test {
+			continue
+		}
+		for _, imported := range f.imports {
+			ours := strings.TrimPrefix(imported, module+"/")
+			if !slices.Contains(plannersMayImport, imported) && !slices.Contains(planners, ours) {
+				t.Errorf("%s: a planner must not import %s", f.path, imported)
+			}
+		}
+		ast.Inspect(f.parse(t), func(n ast.Node) bool {
+			switch n := n.(type) {
+			case *ast.GoStmt:
+				t.Errorf("%s: a planner starts no goroutine", f.path)
+			case *ast.SelectorExpr:
+				if pkg, ok := n.X.(*ast.Ident); ok && pkg.Name == "time" && slices.Contains(clock, n.Sel.Name) {
+					t.Errorf("%s: a planner has no clock: time.%s", f.path, n.Sel.Name)
+				}
+			}
+			return true
+		})
+	}
+}
+
+// clock is what of package time looks at a clock or waits for one.
+var clock = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker"}
+
+func TestLayers_MainPackagesDeclareOnlyMain(t *testing.T) {
+	for _, f := range sourceFiles(t) {
+		if !strings.HasPrefix(f.folder, "cmd/") || f.test {
+			continue
+		}
+		for _, decl := range f.parse(t).Decls {
+			switch decl := decl.(type) {
+			case *ast.FuncDecl:
+				assert.Equal(t, "main", decl.Name.Name, f.path)
+			case *ast.GenDecl:
+				assert.Equal(t, token.IMPORT, decl.Tok, f.path)
+			}
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package repo
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// withoutDoor are the listeners that package internal/connlimit does not stand before, each with the reason.
+var withoutDoor = map[string]string{
+	"api/socket.go: net.ListenUnix":                      "a unix socket for root, with mode 0600",
+	"api/socket.go: http.Server":                         "answers on that socket",
+	"node/server/access/server.go: http.Server":          "answers operators, whom the mesh's host has admitted",
+	"node/k3s/thirdmember/session.go: http.Server":       "etcd's streams have no end; behind a door, for members of etcd alone",
+	"vpn/device_process.go: ipc.UAPIListen":              "a unix socket for root, as WireGuard's own programs make it",
+	"vpn/device_process.go: conn.NewDefaultBind":         "WireGuard answers known keys alone",
+	"p2p/listen.go: libp2p.New":                          "the mesh's own host, whose door is in p2p/held.go",
+	"p2p/listen.go: net.Listen":                          "looks for a port that is free, and closes it",
+	"internal/client/remote/kubernetes.go: net.Listen":   "looks for a port that is free, and closes it",
+	"deploy/hostos/host.go: net.ListenUDP":               "looks for a port that is free, and closes it",
+	"p2p/discovery/rendezvous.go: libp2p.New":            "a host that is thrown away, with libp2p's own limits",
+	"node/controller/network/iface/former.go: unix.Bind": "answers to ARP on one link; one packet is read at a time",
+	"p2p/discovery/mdns_socket.go: unix.Bind":            "multicast DNS; one packet is read at a time",
+	"p2p/discovery/mdns_socket.go: net.FilePacketConn":   "the same socket",
+	"deploy/netboot/broadcasts.go: packet.Listen":        "broadcasts of one card; one packet is answered at a time",
+	"deploy/netboot/server.go: net.ListenUDP":            "TFTP, whose transfers each take a place: see loader",
+	"upgrade/unlock/serve.go: net.ListenConfig":          "one packet is answered at a time, and a stranger's costs two hashes",
+	"upgrade/unlock/serve.go: net.ListenUDP":             "the same",
+	"upgrade/unlock/links.go: net.ListenUDP":             "hears what neighbours answer; one packet is read at a time",
+}
+
+// listening are functions beside those that begin with "Listen", and types, that make a listener or a server.
+var listening = []string{
+	"net.FileListener", "net.FilePacketConn", "http.Server", "unix.Bind", "syscall.Bind", "server4.NewIPv4UDPConn",
+	"server4.NewServer", "conn.NewDefaultBind", "conn.NewStdNetBind", "ipc.UAPIListen", "libp2p.New",
+}
+
+// A listener with bounds of its own has forgotten some: so there is one place for them.
+func TestEveryListenerHasTheDoor(t *testing.T) {
+	found := map[string]bool{}
+	require.NoError(t, filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
+		name = filepath.ToSlash(name)
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir():
+			// The lab and the tests are no part of a node. Modules below the root are.
+			if name != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata") || name == "e2e" || name == "deploy/lab" || name == "internal/connlimit" {
+				return fs.SkipDir
+			}
+		case strings.HasSuffix(name, ".go") && !strings.HasSuffix(name, "_test.go"):
+			for _, l := range listenersIn(t, name) {
+				found[name+": "+l] = true
+			}
+		}
+		return nil
+	}))
+	for l := range found {
+		if withoutDoor[l] == "" {
+			t.Errorf("%s: listen by package internal/connlimit, or say in withoutDoor why not", l)
+		}
+	}
+	for l := range withoutDoor {
+		if !found[l] {
+			t.Errorf("%s: there is no such listener", l)
+		}
+	}
+}
+
+// listenersIn returns what a file takes of other modules to listen, as "net.Listen".
+func listenersIn(t *testing.T, name string) (found []string) {
+	t.Helper()
+	file, err := parser.ParseFile(token.NewFileSet(), name, nil, 0)
+	require.NoError(t, err)
+	var ours []string
+	for _, spec := range file.Imports {
+		if p := strings.Trim(spec.Path.Value, `"`); strings.HasPrefix(p, module) {
+			ours = append(ours, path.Base(p))
+		}
+	}
+	ast.Inspect(file, func(n ast.Node) bool {
+		if star, ok := n.(*ast.StarExpr); ok { // a pointer to a server makes none
+			_, isName := star.X.(*ast.SelectorExpr)
+			return !isName
+		}
+		s, ok := n.(*ast.SelectorExpr)
+		if !ok {
+			return true
+		}
+		pkg, ok := s.X.(*ast.Ident)
+		if !ok || pkg.Obj != nil || slices.Contains(ours, pkg.Name) { // Obj: a variable
+			return true
+		}
+		called := pkg.Name + "." + s.Sel.Name
+		if slices.Contains(listening, called) ||
+			strings.HasPrefix(s.Sel.Name, "Listen") && !strings.HasPrefix(s.Sel.Name, "Listener") {
+			found = append(found, called)
+		}
+		return true
+	})
+	return found
+}

@@ -1,0 +1,85 @@
+package repo
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+const module = "github.com/muster-edge/muster"
+
+// TestMain runs the tests in the repository's root, to which all paths are relative.
+func TestMain(m *testing.M) {
+	if err := os.Chdir("../.."); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(m.Run())
+}
+
+// sourceFile is a Go file of this module, as far as its imports say.
+type sourceFile struct {
+	path    string // below the root, with slashes
+	folder  string
+	test    bool
+	imports []string
+}
+
+func (f sourceFile) parse(t *testing.T) *ast.File {
+	t.Helper()
+	file, err := parser.ParseFile(token.NewFileSet(), filepath.FromSlash(f.path), nil, parser.SkipObjectResolution)
+	require.NoError(t, err)
+	return file
+}
+
+// sourceFiles returns all Go files of this module; modules of their own below it are left out.
+func sourceFiles(t *testing.T) []sourceFile {
+	t.Helper()
+	var all []sourceFile
+	err := filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && name != "." && skipped(name, d.Name()):
+			return fs.SkipDir
+		case d.IsDir() || !strings.HasSuffix(name, ".go"):
+			return nil
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ImportsOnly)
+		if err != nil {
+			return err
+		}
+		f := sourceFile{path: filepath.ToSlash(name), test: strings.HasSuffix(name, "_test.go")}
+		f.folder = path.Dir(f.path)
+		for _, spec := range file.Imports {
+			imported, err := strconv.Unquote(spec.Path.Value)
+			if err != nil {
+				return err
+			}
+			f.imports = append(f.imports, imported)
+		}
+		all = append(all, f)
+		return nil
+	})
+	require.NoError(t, err)
+	require.NotEmpty(t, all)
+	return all
+}
+
+func skipped(name, base string) bool {
+	if strings.HasPrefix(base, ".") || base == "testdata" {
+		return true
+	}
+	own, err := filepath.Glob(filepath.Join(name, "go.mod"))
+	return err == nil && len(own) > 0
+}

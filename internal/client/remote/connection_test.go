@@ -1,0 +1,100 @@
+package remote
+
+import (
+	"bufio"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"testing"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/token"
+)
+
+// machine is one of a site that answers every question of an operator with a list of the site's machines.
+func machine(t *testing.T, says api.Site) api.SiteMember {
+	return serve(t, func(*http.Request) any { return says })
+}
+
+// serve starts a node that answers an operator's requests with what answer returns.
+func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
+	secret, err := token.Generate(token.Options{})
+	require.NoError(t, err)
+	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:" + t.Name()})
+	require.NoError(t, err)
+	host, err := p2p.NewHost(p2p.HostConfig{
+		Identity: id, Network: secret.Network(""), Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
+		Standing: func(peer.ID) identity.Standing { return identity.StandingOperator },
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, host.Close()) })
+	host.Handle(api.Protocol, p2p.AccessOperator, func(s network.Stream) {
+		if r, err := http.ReadRequest(bufio.NewReader(s)); err == nil {
+			w := httptest.NewRecorder()
+			api.Answer(w, answer(r), nil)
+			_ = w.Result().Write(s)
+		}
+		_ = s.Close()
+	})
+	port := ""
+	for _, addr := range host.Addrs() {
+		if tcp, err := addr.ValueForProtocol(multiaddr.P_TCP); err == nil {
+			port = tcp
+		}
+	}
+	return api.SiteMember{ID: host.ID().String(), Hostname: "kiosk-9", Addresses: []string{"127.0.0.1:" + port}}
+}
+
+// laptopOfOneNode returns a laptop whose site file lists one running node.
+func laptopOfOneNode(t *testing.T, master bool) Laptop {
+	t.Helper()
+	member := machine(t, berlin())
+	member.Master = master
+	known := berlin()
+	known.Members = []api.SiteMember{member}
+	l := Laptop{t.TempDir()}
+	require.NoError(t, l.Keep(known))
+	return l
+}
+
+// A worker in wrong hands would else lead the laptop away for good.
+func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
+	for name, master := range map[string]bool{"a worker": false, "a master": true} {
+		t.Run(name, func(t *testing.T) {
+			l := laptopOfOneNode(t, master)
+			way := l.To("berlin", "")
+			_, err := api.Ask(t.Context(), way.Client(), api.GetSite, nil)
+			require.NoError(t, err)
+			require.NoError(t, way.Close())
+			kept, err := l.Site("berlin")
+			require.NoError(t, err)
+			require.Equal(t, master, kept.Members[0].ID == berlin().Members[0].ID)
+		})
+	}
+}
+
+// A worker answers for the site while no master does.
+func TestWays_NeverSendsSiteConfigurationToWorker(t *testing.T) {
+	for name, master := range map[string]bool{"worker": false, "master": true} {
+		t.Run(name, func(t *testing.T) {
+			l := laptopOfOneNode(t, master)
+			ways := l.Ways("berlin")
+			defer ways.Close()
+
+			request := api.ConfigurationRequest{Do: api.ConfigurationApply, Text: "secret", DryRun: true}
+			_, err := api.Ask(t.Context(), ways.Client(""), api.ChangeConfig, request)
+			if master {
+				require.NoError(t, err)
+			} else {
+				require.ErrorIs(t, err, api.ErrNoAgent)
+			}
+		})
+	}
+}

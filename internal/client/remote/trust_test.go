@@ -1,0 +1,176 @@
+package remote
+
+import (
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/roles"
+)
+
+// withLostMaster returns a site whose only master has no address, so that dialling it fails at once.
+func withLostMaster(workers ...api.SiteMember) api.Site {
+	site := berlin()
+	site.Members = append([]api.SiteMember{{ID: kiosk1, Hostname: "kiosk-1", Master: true}}, workers...)
+	return site
+}
+
+func requireExit(t *testing.T, code int, err error) {
+	t.Helper()
+	var exit *api.ExitError
+	require.ErrorAs(t, err, &exit)
+	require.Equal(t, code, exit.Code)
+}
+
+func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
+	var mu sync.Mutex
+	var received []string
+	worker := serve(t, func(r *http.Request) any {
+		mu.Lock()
+		defer mu.Unlock()
+		received = append(received, r.Method+" "+r.URL.Path)
+		return nil
+	})
+	l := Laptop{t.TempDir()}
+	require.NoError(t, l.Keep(withLostMaster(worker)))
+	ways := l.Ways("berlin")
+	defer ways.Close()
+	sensitive := func(c *api.Client) []error {
+		ctx := t.Context()
+		_, apply := api.Ask(ctx, c, api.ChangeConfig, api.ConfigurationRequest{Text: "secret", DryRun: true})
+		_, show := api.Ask(ctx, c, api.GetConfigText, nil)
+		_, token := api.Ask(ctx, c, api.GetToken, nil)
+		_, revoke := api.Ask(ctx, c, api.Revoke, api.Revocation{Node: "kiosk-9", Yes: true})
+		_, certify := api.Ask(ctx, c, api.Certify, api.CertificateRequest{})
+		return []error{apply, show, token, revoke, certify}
+	}
+
+	_, err := api.Ask(t.Context(), ways.Client(""), api.GetStatus, nil)
+	require.NoError(t, err)
+	for _, err := range sensitive(ways.Client("")) {
+		require.ErrorIs(t, err, api.ErrNoAgent)
+		require.ErrorContains(t, err, "`muster --site berlin --node NAME login`")
+	}
+	mu.Lock()
+	require.Equal(t, []string{"GET /v1/status"}, received)
+	mu.Unlock()
+
+	for _, err := range sensitive(ways.Client(worker.Hostname)) {
+		require.NoError(t, err, "a node that the user names gets every request")
+	}
+}
+
+func TestConnection_RefusesAmbiguousHostname(t *testing.T) {
+	impostor := machine(t, berlin())
+	impostor.Hostname = "kiosk-2"
+	l := Laptop{t.TempDir()}
+	require.NoError(t, l.Keep(withLostMaster(impostor, api.SiteMember{ID: kiosk2, Hostname: "kiosk-2"})))
+	ways := l.Ways("berlin")
+	defer ways.Close()
+	_, err := api.Ask(t.Context(), ways.Client("kiosk-2"), api.GetStatus, nil)
+	requireExit(t, api.ExitUsage, err)
+}
+
+func TestSnapshotKey_RefusesKeyThatWorkerMadeUp(t *testing.T) {
+	const genuine, forged = "AGE-SECRET-KEY-1GENUINE", "AGE-SECRET-KEY-1FORGED"
+	for name, c := range map[string]struct {
+		pinned, answered, node string
+		plain, accepted        bool
+	}{
+		"genuine":             {pinned: genuine, answered: genuine, accepted: true},
+		"forged, sealed":      {pinned: genuine, answered: forged},
+		"forged, plain":       {pinned: genuine, answered: forged, plain: true},
+		"forged, named node":  {pinned: genuine, answered: forged, node: "kiosk-9"},
+		"no hash":             {answered: forged},
+		"no hash, named node": {answered: genuine, node: "kiosk-9", accepted: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := Laptop{t.TempDir()}
+			admin, err := l.Key()
+			require.NoError(t, err)
+			sealed, err := secrets.Seal([]byte(c.answered), []peer.ID{admin.ID()})
+			require.NoError(t, err)
+			answer := api.SnapshotKey{Sealed: []roles.Sealed{sealed.Sealed}}
+			if c.plain {
+				answer = api.SnapshotKey{Key: c.answered}
+			}
+			site := withLostMaster(serve(t, func(*http.Request) any { return answer }))
+			site.SnapshotKeyHash = api.HashSnapshotKey(c.pinned)
+			require.NoError(t, l.Keep(site))
+
+			key, err := l.SnapshotKey(t.Context(), "berlin", c.node)
+			if c.accepted {
+				require.NoError(t, err)
+				require.Equal(t, genuine, key)
+				return
+			}
+			requireExit(t, api.ExitRefused, err)
+			require.Empty(t, key)
+			require.NotContains(t, err.Error(), c.answered)
+		})
+	}
+}
+
+func TestSnapshotKey_LearnsHashFromMaster(t *testing.T) {
+	const genuine = "AGE-SECRET-KEY-1GENUINE"
+	current := berlin()
+	current.SnapshotKeyHash = api.HashSnapshotKey(genuine)
+	master := serve(t, func(r *http.Request) any {
+		if r.URL.Path == "/v1/site" {
+			return current
+		}
+		return api.SnapshotKey{Key: genuine}
+	})
+	master.Master = true
+	old := berlin()
+	old.Members = []api.SiteMember{master}
+	l := Laptop{t.TempDir()}
+	require.NoError(t, l.Keep(old))
+
+	key, err := l.SnapshotKey(t.Context(), "berlin", "")
+	require.NoError(t, err)
+	require.Equal(t, genuine, key)
+	kept, err := l.Site("berlin")
+	require.NoError(t, err)
+	require.Equal(t, current.SnapshotKeyHash, kept.SnapshotKeyHash)
+	require.Equal(t, kept.SnapshotKeyHash, renew(kept, berlin()).SnapshotKeyHash, "an answer without a hash keeps it")
+}
+
+func TestRenew_TrustsNamedNodeAsNewMaster(t *testing.T) {
+	var reported atomic.Pointer[api.Site]
+	successor := serve(t, func(r *http.Request) any {
+		if r.URL.Path == "/v1/site" {
+			return reported.Load()
+		}
+		return "token"
+	})
+	before := withLostMaster(successor)
+	l := Laptop{t.TempDir()}
+	require.NoError(t, l.Keep(before))
+
+	successor.Master = true
+	recovered := berlin()
+	recovered.Members = []api.SiteMember{successor}
+	otherSite := recovered
+	otherSite.ID = "0ther"
+	for _, site := range []api.Site{before, otherSite} {
+		reported.Store(&site)
+		requireExit(t, api.ExitRefused, l.Renew(t.Context(), "berlin", successor.Hostname))
+		kept, err := l.Site("berlin")
+		require.NoError(t, err)
+		require.Equal(t, before, kept)
+	}
+
+	reported.Store(&recovered)
+	require.NoError(t, l.Renew(t.Context(), "berlin", successor.Hostname))
+	ways := l.Ways("berlin")
+	defer ways.Close()
+	_, err := api.Ask(t.Context(), ways.Client(""), api.GetToken, nil)
+	require.NoError(t, err)
+}

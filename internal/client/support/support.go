@@ -1,0 +1,154 @@
+// Package support collects what a maintainer needs to know of machines that he cannot look at.
+//
+// What goes into the bundle is a list of what is allowed ([files]). Nothing is redacted, for a pattern forgets what it
+// does not know: configurations, keys, tokens and K3s's own files are never asked for.
+package support
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/sanitize"
+)
+
+// Machine is one that is asked.
+type Machine struct {
+	// Name is its folder's.
+	Name   string
+	Client *api.Client
+}
+
+// patience is for all that one machine is asked; a relay may be slow.
+const patience = time.Minute
+
+// atOnce is how many machines are asked at a time.
+const atOnce = 8
+
+// files are what is asked of a machine, and where it goes.
+var files = []struct {
+	name string
+	ask  func(context.Context, *api.Client, io.Writer) error
+}{
+	{"why.txt", func(ctx context.Context, c *api.Client, w io.Writer) error {
+		s, err := api.Ask(ctx, c, api.GetStatus, nil)
+		if err != nil {
+			return err
+		}
+		return api.WriteWhy(w, s)
+	}},
+	{"status.json", asJSON(api.GetStatus, nil)},
+	{"nodes.json", asJSON(api.GetNodes, nil)},
+	{"events.json", asJSON(api.GetEvents, nil)},
+	{"ledger.json", asJSON(api.GetLedger, "")},
+	{"rollout.json", asJSON(api.GetRollout, nil)},
+	{"metrics.txt", func(ctx context.Context, c *api.Client, w io.Writer) error {
+		text, err := api.Ask(ctx, c, api.GetMetrics, nil)
+		if err != nil {
+			return err
+		}
+		_, err = io.WriteString(w, string(text))
+		return err
+	}},
+	{"machine.json", asJSON(api.GetFigures, nil)},
+	{"agent.log", func(ctx context.Context, c *api.Client, w io.Writer) error {
+		lines, err := api.Ask(ctx, c, api.GetLog, nil)
+		if err != nil {
+			return err
+		}
+		_, err = io.WriteString(w, strings.Join(append(lines, ""), "\n"))
+		return err
+	}},
+}
+
+func asJSON[Asked, Answered any](
+	e api.Endpoint[Asked, Answered], asked Asked,
+) func(context.Context, *api.Client, io.Writer) error {
+	return func(ctx context.Context, c *api.Client, w io.Writer) error {
+		answer, err := api.Ask(ctx, c, e, asked)
+		if err != nil {
+			return err
+		}
+		return api.WriteJSON(w, answer)
+	}
+}
+
+// Write asks all machines and writes a zip: a folder for each, and failed.txt with what could not be had, a line each,
+// which it also returns. Where nobody answers it writes nothing, and the error says why.
+func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []string, err error) {
+	answers := make([]map[string][]byte, len(machines))
+	missing := make([][]string, len(machines))
+	turns := make(chan struct{}, atOnce)
+	var asking sync.WaitGroup
+	for i, m := range machines {
+		asking.Go(func() {
+			turns <- struct{}{}
+			defer func() { <-turns }()
+			answers[i], missing[i] = m.ask(ctx)
+		})
+	}
+	asking.Wait()
+	failed = slices.Concat(missing...)
+	if !slices.ContainsFunc(answers, func(a map[string][]byte) bool { return len(a) > 0 }) {
+		return failed, errors.New(strings.Join(failed, "; "))
+	}
+	bundle := zip.NewWriter(w)
+	add := func(name string, text []byte) {
+		if err != nil {
+			return
+		}
+		var file io.Writer
+		file, err = bundle.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: time.Now()})
+		if err == nil {
+			_, err = file.Write(text)
+		}
+	}
+	for i, m := range machines {
+		for _, f := range files {
+			if text, had := answers[i][f.name]; had {
+				add(m.folder()+"/"+f.name, text)
+			}
+		}
+	}
+	if len(failed) > 0 {
+		add("failed.txt", []byte(strings.Join(failed, "\n")+"\n"))
+	}
+	if err == nil {
+		err = bundle.Close()
+	}
+	return failed, err
+}
+
+// ask returns what the machine answers, by file, and what it does not.
+func (m Machine) ask(ctx context.Context) (answers map[string][]byte, failed []string) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	answers = map[string][]byte{}
+	for _, f := range files {
+		var text bytes.Buffer
+		if err := f.ask(ctx, m.Client, &text); err != nil {
+			failed = append(failed, fmt.Sprintf("%s/%s: %s", m.folder(), f.name, sanitize.Line(err.Error())))
+			continue
+		}
+		answers[f.name] = text.Bytes()
+	}
+	if len(answers) == 0 {
+		_, why, _ := strings.Cut(failed[0], ": ")
+		failed = []string{m.folder() + ": " + why}
+	}
+	return answers, failed
+}
+
+// unfit is what no name of a folder may have everywhere. Names of machines come from other machines.
+var unfit = regexp.MustCompile(`[^A-Za-z0-9.-]|^\.+`)
+
+func (m Machine) folder() string { return unfit.ReplaceAllString(m.Name, "_") }

@@ -1,0 +1,95 @@
+package ui
+
+import (
+	"bytes"
+	"io"
+	"mime/multipart"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/ui/uitest"
+)
+
+// write sends the form of the editor, and returns the page that it leads to.
+func (b *browser) write(fields map[string]string, file string) string {
+	b.t.Helper()
+	var body bytes.Buffer
+	form := multipart.NewWriter(&body)
+	for name, value := range fields {
+		require.NoError(b.t, form.WriteField(name, value))
+	}
+	name := ""
+	if file != "" {
+		name = "site.yaml"
+	}
+	part, err := form.CreateFormFile("file", name) // a browser sends it also where nobody chose one
+	require.NoError(b.t, err)
+	_, err = io.WriteString(part, file)
+	require.NoError(b.t, err)
+	require.NoError(b.t, form.Close())
+	response := b.ask(http.MethodPost, "configuration/text", func(r *http.Request) {
+		r.Body, r.ContentLength = io.NopCloser(&body), int64(body.Len())
+		r.Header.Set("Content-Type", form.FormDataContentType())
+	})
+	require.Equal(b.t, http.StatusSeeOther, response.StatusCode)
+	return strings.TrimPrefix(response.Header.Get("Location"), b.server.gate.root)
+}
+
+func TestAConfigurationIsShownBeforeItCounts(t *testing.T) {
+	site := uitest.Healthy()
+	b := open(t, site.Start(t))
+	require.Contains(t, b.get("configuration").text(), "anna gave it")
+	require.Contains(t, b.get("configuration").text(), "6 of 6 machines have it")
+	require.Equal(t, site.Text, strings.TrimPrefix(b.get("configuration/text").raw("textarea"), "\n"))
+
+	shown := b.write(map[string]string{"text": "#cloud-config\r\nusers: []\r\n", "over": "3-51d07a5c31d0", "first": "kiosk-5"}, "")
+	proposal := b.get(shown)
+	require.Contains(t, proposal.texts("pre")[0], "+ - --kubelet-arg=max-pods=200")
+	require.Contains(t, proposal.text(), "kiosk-4, kiosk-5 and kiosk-6: K3s restarts")
+	require.NotContains(t, proposal.text(), "since you began to write")
+	require.Empty(t, site.Asked(), "nothing counts before somebody confirms it")
+	instead := proposal.input("instead")
+	require.Equal(t, "3-51d07a5c31d0", instead)
+	response := b.ask(http.MethodPost, shown+"&instead="+instead)
+	require.Contains(t, response.Header.Get("Location"), "configuration?said=")
+	require.Len(t, site.Asked(), 1)
+	require.Contains(t, site.Asked()[0], `{"do":"apply","text":"#cloud-config\nusers: []\n","first":"kiosk-5","instead":"3-51d07a5c31d0"}`)
+}
+
+func TestAFileTakesThePlaceOfTheText(t *testing.T) {
+	site := uitest.Healthy()
+	b := open(t, site.Start(t))
+	b.ask(http.MethodPost, b.write(map[string]string{"text": "of the page", "signature": " MEUC "}, "of the file\r\n"))
+	require.Contains(t, site.Asked()[0], `"text":"of the file\r\n","signature":"MEUC"`, "a signature is about each byte")
+	require.Equal(t, []string{"The site has this configuration already"}, b.get(b.write(map[string]string{"text": site.Text}, "")).texts("li"))
+}
+
+func TestWhatSomebodyWroteIsThereAfterAMistake(t *testing.T) {
+	site := uitest.Healthy()
+	b := open(t, site.Start(t))
+	page := b.get(b.write(map[string]string{"text": "wrong: 1"}, ""))
+	require.Contains(t, page.text(), "wrong: this key is not known")
+	require.NotContains(t, page.texts("button"), "Apply")
+	again := ""
+	for _, link := range page.attributes("href") {
+		if strings.HasPrefix(link, "configuration/text?") {
+			again = link
+		}
+	}
+	require.Contains(t, b.get(again).raw("textarea"), "wrong: 1")
+	require.Contains(t, b.get("do/configure?draft=7").text(), "write it again")
+}
+
+func TestWhoWritesOverAColleaguesTextHearsOfIt(t *testing.T) {
+	site := uitest.Healthy()
+	b := open(t, site.Start(t))
+	shown := b.write(map[string]string{"text": "mine", "over": "2-9be2"}, "")
+	require.Contains(t, b.get(shown).text(), "The site has another configuration since you began to write")
+	viewer := uitest.Healthy()
+	viewer.Change(func(s *uitest.Site) { s.Given.Revision = nil; s.Given.State = api.ConfigurationNone })
+	require.Contains(t, open(t, viewer.Start(t)).get("configuration").text(), "Each machine has its own configuration")
+}

@@ -1,0 +1,131 @@
+package ui
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/net/html"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// browser has the page open.
+type browser struct {
+	t       *testing.T
+	server  *Server
+	handler http.Handler
+	cookie  *http.Cookie
+}
+
+// open opens the page with the code from the terminal.
+func open(t *testing.T, machine func(context.Context, string) (*api.Client, error)) *browser {
+	t.Helper()
+	server, err := Listen(machine)
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		server.end()
+		server.asking.Wait()
+		require.NoError(t, server.listener.Close())
+	})
+	b := &browser{t: t, server: server, handler: server.gate.guard(server.routes())}
+	code, err := url.Parse(server.URL())
+	require.NoError(t, err)
+	cookies := b.ask(http.MethodGet, strings.TrimPrefix(code.RequestURI(), server.gate.root)).Cookies()
+	require.Len(t, cookies, 1)
+	b.cookie = cookies[0]
+	return b
+}
+
+// ask sends a request as the page itself does, but for what the caller changes. The path is below the root.
+func (b *browser) ask(method, path string, change ...func(*http.Request)) *http.Response {
+	b.t.Helper()
+	r := httptest.NewRequestWithContext(b.t.Context(), method, b.server.gate.root+path, nil)
+	r.Host = b.server.gate.host
+	r.Header.Set("Sec-Fetch-Site", "same-origin")
+	if b.cookie != nil {
+		r.AddCookie(b.cookie)
+	}
+	for _, c := range change {
+		c(r)
+	}
+	w := httptest.NewRecorder()
+	b.handler.ServeHTTP(w, r)
+	return w.Result()
+}
+
+// get returns a page.
+func (b *browser) get(path string) page {
+	b.t.Helper()
+	response := b.ask(http.MethodGet, path)
+	require.Equal(b.t, http.StatusOK, response.StatusCode, path)
+	root, err := html.Parse(response.Body)
+	require.NoError(b.t, err)
+	return page{root}
+}
+
+// page is one that was read.
+type page struct{ root *html.Node }
+
+// texts returns what all elements of a kind say.
+func (p page) texts(kind string) (all []string) {
+	for n := range p.root.Descendants() {
+		if n.Type == html.ElementNode && n.Data == kind {
+			all = append(all, textOf(n))
+		}
+	}
+	return all
+}
+
+// raw returns the text of the first element of a kind, with its lines.
+func (p page) raw(kind string) string {
+	for n := range p.root.Descendants() {
+		if n.Type == html.ElementNode && n.Data == kind && n.FirstChild != nil {
+			return n.FirstChild.Data
+		}
+	}
+	return ""
+}
+
+// input returns the value of the field of that name.
+func (p page) input(name string) (value string) {
+	for n := range p.root.Descendants() {
+		of := map[string]string{}
+		for _, a := range n.Attr {
+			of[a.Key] = a.Val
+		}
+		if of["name"] == name {
+			value = of["value"]
+		}
+	}
+	return value
+}
+
+// text is all that the page says.
+func (p page) text() string { return textOf(p.root) }
+
+func textOf(n *html.Node) string {
+	var words []string
+	for d := range n.Descendants() {
+		if d.Type == html.TextNode {
+			words = append(words, d.Data)
+		}
+	}
+	return strings.Join(strings.Fields(strings.Join(words, "")), " ")
+}
+
+// attributes returns those of a name, of all elements.
+func (p page) attributes(name string) (all []string) {
+	for n := range p.root.Descendants() {
+		for _, a := range n.Attr {
+			if a.Key == name {
+				all = append(all, a.Val)
+			}
+		}
+	}
+	return all
+}

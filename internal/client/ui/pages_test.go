@@ -1,0 +1,170 @@
+package ui
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/ui/uitest"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// screens are all pages that only show something.
+var screens = []string{
+	"", "machines", "machines/kiosk-1", "machines/kiosk-2", "image", "configuration", "access", "configuration/text", "token",
+}
+
+func TestAHealthySiteSaysThatNothingIsWrong(t *testing.T) {
+	b := open(t, uitest.Healthy().Start(t))
+	home := b.get("")
+	require.Equal(t, []string{"Nothing is wrong"}, home.texts("h1"))
+	require.Contains(t, home.text(), "6 of 6 ready")
+	require.Empty(t, home.texts("table"))
+	require.Equal(t, []string{"v8"}, b.get("image").texts("h1"))
+	require.Contains(t, b.get("image").text(), "6 of 6 machines run it")
+	events := b.get("machines/kiosk-1").texts("tr")
+	require.Contains(t, events[1], "this node coordinates the site", "the latest event comes first")
+}
+
+func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
+	b := open(t, uitest.HalfWay().Start(t))
+	home := b.get("")
+	require.Equal(t, []string{"kiosk-2 is not seen"}, home.texts("h1"))
+	require.Contains(t, home.texts("strong"), "kiosk-2 has been dead for 4m10s")
+	require.Contains(t, home.text(), "kiosk-1 restarts into v8 in its turn", "the subject has a name")
+	require.Contains(t, home.texts("table")[0], "not seen for 4 min")
+	image := b.get("image")
+	require.Contains(t, image.text(), "2 of 6 machines run it")
+	require.Contains(t, image.text(), "kiosk-6 did not stay with v8 and runs v7")
+	require.Contains(t, b.get("machines").texts("a"), "kiosk-2 is not seen", "all screens say what is wrong")
+	dead := b.get("machines/kiosk-2")
+	require.Contains(t, dead.text(), "What happened there is known on that machine alone")
+	require.Contains(t, dead.text(), "Power it on, or its place goes to another node after 15m0s", "the others know more of it")
+	require.Contains(t, dead.texts("a"), "Remove…")
+	require.NotContains(t, dead.texts("a"), "Restart…")
+}
+
+func TestWhatTheCoordinatorPlansIsShownWhoeverAnswers(t *testing.T) {
+	site := uitest.HalfWay()
+	site.Change(func(s *uitest.Site) { s.Status.Coordinator = s.Nodes[2].ID })
+	b := open(t, site.Start(t))
+	require.Eventually(t, func() bool {
+		return strings.Contains(b.get("").text(), "kiosk-2 has been dead")
+	}, 10*time.Second, time.Millisecond)
+}
+
+func TestTheVerdictNamesWhatIsWorst(t *testing.T) {
+	for word, change := range map[string]func(*uitest.Site){
+		"Nothing can be decided": func(s *uitest.Site) { s.Status.Quorum = false },
+		"The rollout has halted": func(s *uitest.Site) { s.Rollout.State = rollout.PhaseHalted },
+		"A machine did not stay with the new configuration": func(s *uitest.Site) {
+			s.Given.State = api.ConfigurationHalted
+		},
+		"There is another site with the same token": func(s *uitest.Site) {
+			s.Status.Conflicts = []string{"SiteConflict: kiosk-9 belongs to site 77"}
+		},
+		"2 machines are not seen": func(s *uitest.Site) {
+			s.Nodes[1].LastSeen, s.Nodes[2].LastSeen = time.Time{}, s.Nodes[2].LastSeen.Add(-time.Hour)
+		},
+		"kiosk-3 is not ready": func(s *uitest.Site) { s.Nodes[2].Ready, s.Nodes[2].Phase = false, api.PhaseInstalling },
+		"There is no site yet": func(s *uitest.Site) { s.Status.Site, s.Status.Quorum = "", false },
+	} {
+		site := uitest.Healthy()
+		site.Change(change)
+		require.Equal(t, []string{word}, open(t, site.Start(t)).get("").texts("h1"))
+	}
+}
+
+func TestWhatWasKnownStaysWhenNobodyAnswers(t *testing.T) {
+	machine, dead := uitest.Healthy().Start(t), false
+	b := open(t, func(ctx context.Context, id string) (*api.Client, error) {
+		if dead {
+			return nil, errors.New("no agent answers")
+		}
+		return machine(ctx, id)
+	})
+	b.get("machines/kiosk-1")
+	dead = true
+	for _, path := range screens[:len(screens)-2] {
+		page := b.get(path).text()
+		require.Contains(t, page, "This page is old: it shows what was known at", path)
+		require.Contains(t, page, "No agent answers", path)
+	}
+	require.Contains(t, b.get("machines").text(), "kiosk-6")
+	require.Contains(t, b.get("machines/kiosk-1").text(), "this node coordinates the site")
+	never := open(t, func(context.Context, string) (*api.Client, error) { return nil, api.ErrNoAgent })
+	for _, path := range screens {
+		require.Contains(t, never.get(path).text(), "Nobody has answered yet", path)
+	}
+}
+
+func TestNoPageRunsOrLoadsWhatIsNotOurs(t *testing.T) {
+	site := uitest.HalfWay()
+	site.Change(func(s *uitest.Site) {
+		s.Nodes[2].Reason = `<script>alert(1)</script><img src="https://evil.example" onerror="alert(1)">`
+	})
+	b := open(t, site.Start(t))
+	for _, path := range append(screens, "do/restart?machine=kiosk-1", "do/undo") {
+		page := b.get(path)
+		for _, name := range []string{"style", "onclick", "onerror", "onload"} {
+			require.Empty(t, page.attributes(name), path)
+		}
+		for _, link := range append(page.attributes("src"), page.attributes("href")...) {
+			to, err := url.Parse(link)
+			require.NoError(t, err)
+			require.True(t, to.Host == "" && to.Scheme == "" && !strings.HasPrefix(to.Path, "//"), "%s leads to %s", path, link)
+		}
+		require.Empty(t, strings.Join(append(page.texts("script"), page.texts("style")...), ""), path)
+		require.Equal(t, len(page.texts("table")), len(page.texts("caption")), "%s: tables have captions", path)
+		require.Len(t, page.texts("h1"), 1, path)
+	}
+	response := b.ask(http.MethodGet, "")
+	require.Contains(t, response.Header.Get("Content-Security-Policy"), "default-src 'self'")
+	require.NotContains(t, response.Header.Get("Content-Security-Policy"), "unsafe")
+	require.Equal(t, http.StatusNotFound, b.ask(http.MethodGet, "static/frame.html").StatusCode)
+	require.Equal(t, "text/javascript; charset=utf-8", b.ask(http.MethodGet, "static/renew.js").Header.Get("Content-Type"))
+}
+
+func TestAMachineThatIsNotThereAnyMore(t *testing.T) {
+	b := open(t, uitest.Healthy().Start(t))
+	require.Equal(t, http.StatusNotFound, b.ask(http.MethodGet, "machines/kiosk-77").StatusCode)
+}
+
+func TestASentenceIsTakenApart(t *testing.T) {
+	now := seen{Machines: []machine{{Node: api.Node{Hostname: "kiosk"}}, {Node: api.Node{Hostname: "kiosk-2"}}}}
+	now.names = namesOf(now.Machines)
+	say := func(parts []part) string {
+		var text strings.Builder
+		for _, p := range parts {
+			switch {
+			case p.Code:
+				text.WriteString("`" + p.Text + "`")
+			case p.Machine:
+				text.WriteString("[" + p.Text + "]")
+			default:
+				text.WriteString(p.Text)
+			}
+		}
+		return text.String()
+	}
+	for _, c := range []struct{ text, headline, rest string }{
+		{"the masters are electing a coordinator", "The masters are electing a coordinator", ""},
+		{"master kiosk-2 is gone: power it on", "Master [kiosk-2] is gone", "Power it on"},
+		{"kiosk: it is dead: run `a: b`", "[kiosk] is dead", "Run `a: b`"},
+		{"kiosk left. It says: no", "[kiosk] left", "It says: no"},
+		{"run `x: y` there", "Run `x: y` there", ""},
+		{"`muster why` tells more", "`muster why` tells more", ""},
+		{"", "", ""},
+	} {
+		s := now.Say(c.text)
+		require.Equal(t, c.headline, say(s.Headline))
+		require.Equal(t, c.rest, say(s.Rest))
+	}
+}

@@ -1,0 +1,128 @@
+package config
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/internal/config/tree"
+	"github.com/muster-edge/muster/node/k3s/flags"
+)
+
+// keyFromSite marks a cloud-config from which [WorkerPart] has removed something.
+const keyFromSite = "k3s.from_site"
+
+// WorkerPart returns a site's cloud-config without the settings that only masters need: k3s.env, the credentials and
+// options of p2p.auto.ha.external_db, and all of k3s.args except the flags that [isPublicFlag] names.
+//
+// If the text has no such settings, WorkerPart returns it unchanged and removed is false. Otherwise the result has
+// k3s.from_site set and no comments, which may hold old secrets. It does not depend on the removed values, so its
+// digest and its signature can be published. The error is an *InvalidError: the text is not a cloud-config.
+func WorkerPart(name string, text []byte) (part []byte, removed bool, err error) {
+	var r tree.Report
+	parse(name, text, &r)
+	if err := r.Err(); err != nil {
+		return nil, false, err
+	}
+	root := plain(name, text)
+	k3s := root.Get("k3s")
+	removedArgs := removePrivateArgs(k3s.Get("args"))
+	removedEnv := clearMap(k3s.Get("env"))
+	removedCredentials := removeCredentials(root.Get("p2p").Get("auto").Get("ha").Get("external_db"))
+	if !removedArgs && !removedEnv && !removedCredentials {
+		return text, false, nil
+	}
+	if k3s == nil || k3s.Kind != tree.Map {
+		k3s = &tree.Node{Kind: tree.Map}
+		root.Set("k3s", root.Origin, k3s)
+	}
+	k3s.Set("from_site", root.Origin, &tree.Node{Kind: tree.Scalar, Tag: "!!bool", Text: "true"})
+	part, err = encode(root.YAML())
+	return part, true, err
+}
+
+// IsWorkerPart reports whether a cloud-config has k3s.from_site set, so that it lacks the masters' settings.
+func IsWorkerPart(text []byte) bool {
+	mark := plain("", text).Get("k3s").Get("from_site")
+	if mark == nil {
+		return false
+	}
+	on, _ := tree.Switch(mark.Text)
+	return on
+}
+
+// WithMasterSettings returns a copy of c in which the keys that [WorkerPart] reduces have the values of full.
+func (c *Config) WithMasterSettings(full *Config) *Config {
+	merged := *c
+	merged.K3s.Args, merged.K3s.Env = full.K3s.Args, full.K3s.Env
+	merged.P2P.Auto.HA.ExternalDB = full.P2P.Auto.HA.ExternalDB
+	return &merged
+}
+
+// isPublicFlag reports whether workers may read a flag of `k3s server`. These flags hold no secrets and define the
+// cluster: the coordinator compares them before it promotes a worker, and a worker that recovers the site needs them.
+func isPublicFlag(name string) bool {
+	_, shared := flags.SharedDefaults[name]
+	return shared || name == "disable"
+}
+
+// removePrivateArgs reduces k3s.args to its public flags, and reports whether there was anything else.
+func removePrivateArgs(args *tree.Node) bool {
+	if args == nil || args.Idle() {
+		return false
+	}
+	var texts []string
+	for _, item := range itemsOf(args) {
+		texts = append(texts, item.Text)
+	}
+	words, err := flags.Words(texts)
+	given, stray := flags.Read(words)
+	public := slices.DeleteFunc(slices.Clone(given), func(f flags.Flag) bool { return !isPublicFlag(f.Name) })
+	understood := args.Kind == tree.List && err == nil && !stray
+	if understood && len(public) == len(given) {
+		return false
+	}
+	*args = tree.Node{Kind: tree.List}
+	for _, flag := range public {
+		arg := flags.Dashes(flag.Name) + "=" + quoteWord(flag.Value)
+		args.Items = append(args.Items, &tree.Node{Kind: tree.Scalar, Tag: "!!str", Text: arg})
+	}
+	return true
+}
+
+// quoteWord quotes a value so that [flags.Split] returns it as one word.
+func quoteWord(value string) string {
+	if !strings.ContainsAny(value, " \t\"'") {
+		return value
+	}
+	return "'" + strings.ReplaceAll(value, "'", `'"'"'`) + "'"
+}
+
+// clearMap empties a map, and reports whether it held anything.
+func clearMap(n *tree.Node) bool {
+	if n == nil || n.Idle() {
+		return false
+	}
+	*n = tree.Node{Kind: tree.Map}
+	return true
+}
+
+// removeCredentials reduces a datastore endpoint to its location, and reports whether there was anything else.
+func removeCredentials(endpoint *tree.Node) bool {
+	if endpoint == nil || endpoint.Idle() {
+		return false
+	}
+	location := datastoreLocation(endpoint.Text)
+	if location == endpoint.Text {
+		return false
+	}
+	*endpoint = tree.Node{Kind: tree.Scalar, Tag: "!!str", Text: location}
+	return true
+}
+
+// datastoreLocation returns an endpoint without user, password and query, as the site's policy has it. K3s endpoints
+// are not all URLs ("mysql://user:pass@tcp(host:3306)/db"), and such a password may contain "?" and "@".
+func datastoreLocation(endpoint string) string {
+	scheme, rest, _ := strings.Cut(endpoint, "://")
+	location, _, _ := strings.Cut(rest[strings.LastIndexByte(rest, '@')+1:], "?")
+	return scheme + "://" + location
+}

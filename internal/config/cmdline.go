@@ -1,0 +1,158 @@
+package config
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"gopkg.in/yaml.v3"
+
+	"github.com/muster-edge/muster/internal/config/template"
+	"github.com/muster-edge/muster/internal/config/tree"
+)
+
+// parseCmdline takes a configuration out of the kernel command line: dotted keys of our blocks and of stages, Kairos's
+// kairos.config=KEY=VALUE, and config_url under its three names. Everything else there is somebody else's.
+func parseCmdline(name, line string, r *tree.Report) *tree.Node {
+	root := &tree.Node{Kind: tree.Map, Origin: Origin{File: name}}
+	for _, w := range cmdlineWords(line) {
+		key, value, assigned := strings.Cut(w.text, "=")
+		if key == "kairos.config" {
+			key, value, assigned = strings.Cut(value, "=")
+		} else if first, _, dotted := strings.Cut(key, "."); key == "kairos.config_url" || key == "cos.setup" {
+			key = "config_url"
+		} else if key != "config_url" && !(dotted && (first == "stages" || known.children[first] != nil)) {
+			continue
+		}
+		origin := Origin{File: name, Line: 1, Column: w.column}
+		if !assigned || key == "" {
+			r.Refuse(origin, tree.ShowKey(key), "needs a value: KEY=VALUE")
+			continue
+		}
+		path := cmdlinePath(key)
+		if len(path) > tree.MaxDepth {
+			r.Refuse(origin, "", "nested deeper than %d levels", tree.MaxDepth)
+			continue
+		}
+		if taken := root.Place(path, origin, cmdlineValue(value, origin)); taken != nil {
+			r.Refuse(origin, tree.ShowKey(key), "does not fit what stands in column %d", taken.Column)
+		}
+	}
+	return root
+}
+
+type cmdlineWord struct {
+	text   string
+	column int
+}
+
+// cmdlineWords splits as the kernel does (next_arg): at white space outside double quotes, quotes removed.
+func cmdlineWords(line string) []cmdlineWord {
+	var words []cmdlineWord
+	var word strings.Builder
+	quoted, start := false, -1
+	end := func() {
+		if start >= 0 {
+			words = append(words, cmdlineWord{word.String(), start + 1})
+		}
+		word.Reset()
+		start = -1
+	}
+	for i, c := range line {
+		switch {
+		case unicode.IsSpace(c) && !quoted:
+			end()
+			continue
+		case c == '"':
+			quoted = !quoted
+		default:
+			word.WriteRune(c)
+		}
+		if start < 0 {
+			start = i
+		}
+	}
+	end()
+	return words
+}
+
+// cmdlinePath splits a key along the table and turns args[0] into args.0. Below stages every dot parts.
+func cmdlinePath(key string) []string {
+	key = strings.NewReplacer("[", ".", "]", "").Replace(key)
+	if first, rest, dotted := strings.Cut(key, "."); dotted {
+		if b := known.children[first]; b != nil {
+			return append([]string{first}, splitKey(b, rest)...)
+		}
+		return strings.Split(key, ".")
+	}
+	return []string{key}
+}
+
+// cmdlineValue reads a value as YAML would, so that 3 is a number and false is false. A value that is no scalar to YAML
+// is text: a token may start with any character.
+func cmdlineValue(text string, origin Origin) *tree.Node {
+	n := &tree.Node{Kind: tree.Scalar, Origin: origin, Tag: "!!str", Text: text, Style: yaml.DoubleQuotedStyle}
+	var y yaml.Node
+	if yaml.Unmarshal([]byte(text), &y) == nil && len(y.Content) == 1 && y.Content[0].Kind == yaml.ScalarNode &&
+		y.Content[0].Value == text {
+		if tag := y.Content[0].ShortTag(); tag == "!!int" || tag == "!!bool" || tag == "!!float" {
+			n.Tag, n.Style = tag, 0
+		}
+	}
+	return n
+}
+
+// Typed returns what a live system's kernel command line says, as a file for the disk of the machine. The disk's own
+// command line will have what is carried, which must not count twice, and nobody installs it once more: the block install
+// is left out. It is nil when that is all.
+func Typed(line string, carried ...string) ([]byte, error) {
+	oneSpace := func(text string) string { return " " + strings.Join(strings.Fields(text), " ") + " " }
+	line = oneSpace(line)
+	for _, part := range carried {
+		line = strings.Replace(line, oneSpace(part), " ", 1)
+	}
+	var r tree.Report
+	root := parseCmdline(CmdlineFile, line, &r)
+	root.Entries = slices.DeleteFunc(root.Entries, func(e tree.Entry) bool { return e.Key == "install" })
+	if err := r.Err(); err != nil || len(root.Entries) == 0 {
+		return nil, err
+	}
+	text, err := yaml.Marshal(root.YAML())
+	if err != nil {
+		return nil, fmt.Errorf("keep the kernel's command line: %w", err)
+	}
+	return append([]byte(Headers[0]+"\n"), text...), nil
+}
+
+// Whole reads a configuration for machines that are not there yet, with what its config_url names. What that gives to
+// each machine for itself nobody can know before.
+func Whole(ctx context.Context, text []byte, fetcher Fetcher, check TokenChecker) (*Config, error) {
+	c, _, err := Parse("configuration", text, check)
+	if err != nil || c.ConfigURL == "" || template.Is(c.ConfigURL) {
+		return c, err
+	}
+	c, _, err = Load(ctx, Sources{Given: text, Fetcher: fetcher, CheckToken: check})
+	if err == nil {
+		c.whole = !c.incomplete && !template.Is(c.ConfigURL)
+	}
+	return c, err
+}
+
+// maxDiskWords in bytes: the kernel reads 2048 of its command line, and forgets the rest.
+const maxDiskWords = 1000
+
+// DiskWords say on a kernel command line which disk this configuration wants, for an installer that does not have it
+// yet. They are empty where that cannot be said: a server that config_url names may want another one.
+func (c *Config) DiskWords() string {
+	words := "install.device=" + c.Install.Device
+	for i, name := range c.Install.Wipe {
+		words += fmt.Sprintf(" install.wipe[%d]=%s", i, name)
+	}
+	if c.ConfigURL != "" && !c.whole || len(words) > maxDiskWords || strings.ContainsAny(words, "\"$\\\t\n") ||
+		strings.Count(words, " ") != len(c.Install.Wipe) {
+		return ""
+	}
+	return words
+}

@@ -1,0 +1,344 @@
+package config
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twpayne/go-vfs/v5"
+	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/config/template"
+)
+
+// Configurations that people wrote for Kairos and brought along. The number is that of the collection of cases.
+
+// texts are what a file may hold and YAML can lose.
+var texts = map[string]string{
+	"nothing":                       "",
+	"a line break":                  "\n",
+	"a first line that is indented": "      /\\\n  site 7\n",
+	"all lines indented":            "    a\n    b\n",
+	"an empty line and an indent":   "\n  a\n",
+	"a space":                       " ",
+	"spaces at the ends of lines":   "a  \n  \nb ",
+	"tabs":                          "\ta:\n\t\tb\t\n",
+	"no line break at the end":      "a\nb",
+	"three at the end":              "a\n\n\n",
+	"line breaks of Windows":        "a\r\nb\r\n",
+	"line breaks of Macs":           "a\rb\r",
+	"line breaks of Unicode":        "a\u0085b\u2028c\u2029d\n",
+	"a mark in front":               "\ufeffa\n",
+	"characters of control":         "\x01\x07\x1b[31m\x7f\u0080\n",
+	"letters of all kinds":          "Zürich, 東京, עברית, 👩‍🔧\n",
+	"what YAML reads as its own":    "---\n- a: &b *c\n# d\n%e\n...\n'f' \"g\" !h |2\n",
+	"what looks like a number":      "0644",
+	"what looks like nothing":       "~",
+	"a very long line":              strings.Repeat("long ", 8_000) + "\n",
+	"a template of Prometheus":      "{{ define \"title\" }}{{ .CommonLabels.job }}{{ end }}\n{{- /* }} */ -}}\n",
+	"a template of docker":          "docker ps --format '{{ .Names }}'\n",
+	"a template too long to check":  strings.Repeat("{{ .Names }}\n", 3_000),
+	"a template of K3s":             "{{ template \"base\" . }}\n\n[plugins]\n  a = 1\n",
+}
+
+func TestField15TextArrivesByteForByte(t *testing.T) {
+	for name, text := range texts {
+		t.Run(name, func(t *testing.T) { requireWritten(t, text) })
+	}
+}
+
+func TestField15AnyTextArrivesByteForByte(t *testing.T) {
+	letters := []rune(" \t\n\r\\\"'#:-|>&*!%@`{}[],?a0~ä\u0085\u00a0\u2028\u2029\ufeff\x00\x1b\x7f\U0001f680")
+	rapid.Check(t, func(t *rapid.T) {
+		text := string(rapid.SliceOf(rapid.SampledFrom(letters)).Draw(t, "text"))
+		c, _, err := Parse("c.yaml",
+			[]byte("#cloud-config\nwrite_files: [{path: /a, content: "+escape(text)+"}]\n"), nil)
+		require.NoError(t, err)
+		stages, err := c.Stages().Steps()
+		require.NoError(t, err)
+		require.Equal(t, text, stages["boot"][0].Files[0].Content)
+	})
+}
+
+// escape writes a text so that YAML can say nothing about it.
+func escape(text string) string {
+	var out strings.Builder
+	for _, r := range text {
+		fmt.Fprintf(&out, `\U%08x`, r)
+	}
+	return `"` + out.String() + `"`
+}
+
+// requireWritten runs stage boot of a configuration that writes a text by both ways there are.
+func requireWritten(t *testing.T, text string) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("stages give files to their owners, which needs root")
+	}
+	dir := t.TempDir()
+	c := loaded(t, fmt.Sprintf(`#cloud-config
+write_files: [{path: %[1]s/cloud-init, content: %[2]s}]
+stages: {boot: [{files: [{path: %[1]s/step, permissions: 0644, content: %[2]s}, {path: %[1]s/encoded, encoding: b64, content: %[3]q}]}]}
+`, dir, escape(text), base64.StdEncoding.EncodeToString([]byte(text))))
+	require.NoError(t, steps.Runner{Log: slog.New(slog.DiscardHandler)}.RunStage(t.Context(), "boot", c.Stages()))
+	for _, name := range []string{"cloud-init", "step", "encoded"} {
+		written, err := os.ReadFile(filepath.Join(dir, name))
+		require.NoError(t, err)
+		require.Equal(t, text, string(written), name)
+	}
+}
+
+// loaded is a configuration of one file, as a machine reads it.
+func loaded(t *testing.T, text string) *Config {
+	t.Helper()
+	c, _ := load(t, Sources{
+		Files:   []string{write(t, map[string]string{"c.yaml": text}) + "/c.yaml"},
+		Machine: func() template.Machine { return template.Machine{ID: "0123456789abcdef0123456789abcdef"} },
+	})
+	return c
+}
+
+// The file of the field: its text begins with spaces, and another file of the same machine says who may log in.
+func TestField15ATextThatBeginsWithSpacesKeepsNobodyOut(t *testing.T) {
+	if testing.Short() {
+		t.Skip("stages give files to their owners, which needs root")
+	}
+	out := t.TempDir()
+	dir := write(t, map[string]string{
+		"a.yaml": "#cloud-config\nstages:\n  boot:\n  - files:\n    - path: " + out +
+			"/issue\n      permissions: 0644\n      content: |2\n            /\\\n        site 7\n",
+		"b.yaml": "#cloud-config\nruncmd: [touch " + out + "/ann]\n",
+	})
+	c, _ := load(t, Sources{Dirs: []string{dir}})
+	require.NoError(t, steps.Runner{Log: slog.New(slog.DiscardHandler)}.RunStage(t.Context(), "boot", c.Stages()))
+	written, err := os.ReadFile(out + "/issue")
+	require.NoError(t, err)
+	require.Equal(t, "    /\\\nsite 7\n", string(written))
+	require.FileExists(t, out+"/ann")
+}
+
+func TestField15BytesArriveByEncoding(t *testing.T) {
+	if testing.Short() {
+		t.Skip("stages give files to their owners, which needs root")
+	}
+	every := make([]byte, 0, 512)
+	for i := range 512 {
+		every = append(every, byte(i))
+	}
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_, err := w.Write(every)
+	require.NoError(t, err)
+	require.NoError(t, w.Close())
+
+	dir := t.TempDir()
+	c := loaded(t, fmt.Sprintf(`#cloud-config
+write_files:
+- {path: %[1]s/a, encoding: b64, content: %[2]s}
+- {path: %[1]s/b, encoding: gz+b64, content: %[3]s}
+stages: {boot: [{files: [{path: %[1]s/c, encoding: base64, content: %[2]s}, {path: %[1]s/d, encoding: gzip+base64, content: %[3]s}]}]}
+`, dir, base64.StdEncoding.EncodeToString(every), base64.StdEncoding.EncodeToString(packed.Bytes())))
+	require.NoError(t, steps.Runner{Log: slog.New(slog.DiscardHandler)}.RunStage(t.Context(), "boot", c.Stages()))
+	for _, name := range []string{"a", "b", "c", "d"} {
+		written, err := os.ReadFile(filepath.Join(dir, name))
+		require.NoError(t, err)
+		require.Equal(t, every, written, name)
+	}
+}
+
+func TestField15SSHIsHardenedByADottedKeyToo(t *testing.T) {
+	c := loaded(t, "#cloud-config\ninstall.ssh_hardening: true\nssh_authorized_keys: [a]\n")
+	require.True(t, c.Stages().Hardened())
+	require.False(t, loaded(t, "#cloud-config\nssh_authorized_keys: [a]\n").Stages().Hardened())
+	for _, also := range []string{"install.ssh_hardening: yes", "install.ssh_hardening: 'on'", "ssh_pwauth: off", "ssh_pwauth: 0"} {
+		require.True(t, loaded(t, "#cloud-config\n"+also+"\nssh_authorized_keys: [a]\n").Stages().Hardened(), also)
+	}
+}
+
+func TestField15K3sWithoutATokenIsAClusterOfThisMachine(t *testing.T) {
+	c := loaded(t, "#cloud-config\nk3s: {enabled: true}\n")
+	require.True(t, c.Single())
+	require.Equal(t, 1, c.P2P.MinimumNodes)
+	require.Equal(t, VPN{}, c.P2P.VPN, "it is reached on the LAN")
+
+	card := loaded(t, "#cloud-config\nk3s: {enabled: true}\np2p: {lan: 192.168.56.0/24}\n")
+	require.Equal(t, []string{"192.168.56.0/24"}, card.P2P.LAN, "it may have two")
+
+	c = loaded(t,
+		"#cloud-config\np2p: {role: worker, minimum_nodes: 3, auto: {ha: {master_nodes: 2}}}\nk3s.enabled: true\n")
+	require.True(t, c.Single())
+	require.Equal(t, 1, c.P2P.MinimumNodes)
+	require.Equal(t, 1, c.P2P.Masters())
+	require.Empty(t, c.P2P.Role, "what is said of a mesh counts for none")
+
+	require.False(t, loaded(t, "#cloud-config\nk3s: {enabled: true}\np2p.network_token: b3RwOg\n").Single())
+	require.False(t, loaded(t, "#cloud-config\nhostname: a\n").Single())
+}
+
+func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
+	machine := template.Machine{ID: "fedcba9876543210fedcba9876543210", Values: map[string]any{
+		"product": map[string]any{"uuid": "4c4c4544-0042", "serial": "A 1&b=c"},
+		"network": []any{map[string]any{"macaddress": "52:54:00:12:34:56"}},
+	}}
+	for text, want := range map[string]string{
+		"box-{{ trunc 4 .MachineID }}":      "box-fedc",
+		"Box-{{ .UUID | upper | trunc 8 }}": "box-a4dd4f55",
+		"n{{ .ProtectedID | substr 0 6 }}":  "naab982",
+		"{{ .Random }}":                     "a4dd4f5530f81d12361dd53d368782f1",
+		"{{ if false }}a{{ end }}":          "",
+		"{{ .ProtectedID }}":                "(refused)",
+		"box-{{ .Values.product.uuid }}":    "(refused)", // config_url may ask for that
+		"box-{{ trunc 4 .MachineId }}":      "(refused)",
+		"box-{{ trunc 4 .MachineID }":       "(refused)",
+	} {
+		file := write(t, map[string]string{"c.yaml": "#cloud-config\nhostname: " + escape(text) + "\n"}) + "/c.yaml"
+		c, _, err := Load(t.Context(), Sources{Files: []string{file}, Machine: func() template.Machine { return machine }})
+		if want == "(refused)" {
+			require.Error(t, err, text)
+			continue
+		}
+		require.NoError(t, err, text)
+		require.Equal(t, want, c.Hostname, text)
+	}
+
+	for text, want := range map[string]string{
+		"https://d.example/{{ .Values.product.uuid }}":                                                        "https://d.example/4c4c4544-0042",
+		"https://d.example/?serial={{ .Values.product.serial }}":                                              "https://d.example/?serial=A+1%26b%3Dc",
+		"https://d.example/{{ (index .Values.network 0).macaddress }}":                                        "https://d.example/52%3A54%3A00%3A12%3A34%3A56",
+		"{{ if .Values.product }}https://d.example/{{ required \"a serial\" .Values.product.uuid }}{{ end }}": "https://d.example/4c4c4544-0042",
+	} {
+		file := write(t, map[string]string{"c.yaml": "#cloud-config\nconfig_url: " + escape(text) + "\n"}) +
+			"/c.yaml"
+		c, warnings, err := Load(t.Context(), Sources{
+			Files: []string{file}, Machine: func() template.Machine { return machine },
+			Fetcher: remote{want: "#cloud-config\nhostname: found\n"},
+		})
+		require.NoError(t, err, text)
+		require.Empty(t, warnings, text)
+		require.Equal(t, "found", c.Hostname, text)
+	}
+
+	// A machine that cannot tell goes on without, says why, and waits as for a server that does not answer.
+	file := write(t, map[string]string{"c.yaml": "#cloud-config\nconfig_url: https://h/{{ .Values.board.serial }}\n"}) +
+		"/c.yaml"
+	c, warnings := load(t,
+		Sources{Files: []string{file}, Machine: func() template.Machine { return machine }, Fetcher: remote{}})
+	require.True(t, c.Incomplete())
+	require.Len(t, warnings, 1)
+	require.Equal(t, "nothing was added: it asks for Values.board.serial, which is not known", warnings[0].Text)
+}
+
+func TestField15MountsOfTheInstallerAreMadeWithEachStart(t *testing.T) {
+	c := loaded(t, "#cloud-config\ninstall: {bind_mounts: [/var/lib/a, /etc/b], ephemeral_mounts: [/usr/share/c]}\n")
+	stages, err := c.Stages().Steps()
+	require.NoError(t, err)
+	require.Equal(t, map[string]string{
+		"CUSTOM_BIND_MOUNTS": "/var/lib/a /etc/b", "CUSTOM_EPHEMERAL_MOUNTS": "/usr/share/c",
+	}, stages["rootfs"][0].Environment)
+}
+
+func TestField15NoKeyHasTwoMeanings(t *testing.T) {
+	seen := make(map[string]bool)
+	for _, o := range slices.Concat(kairosKeys, cloudInitOthers) {
+		require.NotEqual(t, o.Here == "", o.Instead == "",
+			"%v: either it does something, or something is to be done instead", o.Keys)
+		for _, key := range o.Keys {
+			require.False(t, seen[o.path(key)], key)
+			require.Nil(t, known.children[o.path(key)], key)
+			seen[o.path(key)] = true
+		}
+	}
+	for _, kind := range steps.Kinds {
+		require.NotEqual(t, kind.When == "", kind.Instead == "", "%v", kind.Names)
+	}
+}
+
+// deaf is a Shell in which every command succeeds.
+type deaf struct{}
+
+func (deaf) Run(context.Context, string) (string, error) { return "", nil }
+
+// people runs the stages in which users are made on a system whose /etc is new, as with each start, and returns
+// /etc/passwd. yip writes entities to the path as it is, whatever the file system.
+func people(t *testing.T, root string, c *Config) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("stages give files to their owners, which needs root")
+	}
+	for name, text := range map[string]string{
+		"passwd": "root:x:0:0:root:/root:/bin/sh\n", "group": "root:x:0:\nadmin:x:900:\n", "shadow": "root:*:1::::::\n",
+	} {
+		require.NoError(t, os.MkdirAll(root+"/etc", 0o755))
+		require.NoError(t, os.WriteFile(filepath.Join(root, "etc", name), []byte(text), 0o600))
+	}
+	files := vfs.NewPathFS(vfs.OSFS, root)
+	for _, stage := range []string{"initramfs", "boot"} {
+		r := steps.Runner{Shell: deaf{}, FS: files, Log: slog.New(slog.DiscardHandler)}
+		require.NoError(t, r.RunStage(t.Context(), stage, c.Stages()))
+	}
+	passwd, err := os.ReadFile(root + "/etc/passwd")
+	require.NoError(t, err)
+	return string(passwd)
+}
+
+// kairos#1919: there are several ways to say who a machine's people are, and nobody can tell which of them lasts.
+func TestField15PeopleAreMadeWithEachStartHoweverTheyAreWritten(t *testing.T) {
+	root := t.TempDir()
+	c := loaded(t, `#cloud-config
+users: [{name: muster-top, groups: [admin], passwd: a}]
+stages:
+  initramfs:
+  - users: {muster-map: {groups: [admin]}}
+  - users: [{name: muster-list, groups: [admin]}]
+  - ensure_entities: [{path: `+root+`/etc/passwd, entity: "kind: user\nusername: muster-entity\npassword: x\nuid: 1500\ngid: 900\nhomedir: /\nshell: /bin/sh\n"}]
+`)
+	first := people(t, root, c)
+	for _, name := range []string{"muster-top", "muster-map", "muster-list", "muster-entity"} {
+		require.Equal(t, 1, strings.Count(first, "\n"+name+":"), first)
+	}
+	require.Equal(t, first, people(t, root, c), "their files are theirs after a restart, too")
+	without := people(t, root, loaded(t, "#cloud-config\nusers: [{name: muster-top}]\n"))
+	require.NotContains(t, without, "muster-map", "who is taken out of the configuration is gone after a restart")
+}
+
+// kairos#2949: /etc forgets who has left, and the disk does not.
+func TestWhoComesAfterAColleagueGetsNumbersOfHisOwn(t *testing.T) {
+	root := t.TempDir()
+	people(t, root, loaded(t, "#cloud-config\nusers: [{name: muster-old, passwd: a}]\n"))
+	next := loaded(t, "#cloud-config\nusers: [{name: muster-new, passwd: a}, {name: muster-also, passwd: a}]\n")
+	require.Contains(t, people(t, root, next), "\nmuster-new:x:1002:1002:")
+	require.Contains(t, people(t, root, next), "\nmuster-also:x:1001:1001:", "and keeps them")
+	back := loaded(t, "#cloud-config\nusers: [{name: muster-old, passwd: a}]\n")
+	require.Contains(t, people(t, root, back), "\nmuster-old:x:1000:1000:")
+}
+
+// coreos/bugs#2307: what a user wants done once is done with each start.
+func TestField15ACommandCanBeForTheFirstStartAlone(t *testing.T) {
+	dir := t.TempDir()
+	c := loaded(t, `#cloud-config
+runcmd: [echo each >>`+dir+`/out]
+stages: {boot: [{if_files: {none: [`+dir+`/done]}, commands: [echo once >>`+dir+`/out, touch `+dir+`/done]}]}
+`)
+	for range 3 {
+		require.NoError(t, steps.Runner{Log: slog.New(slog.DiscardHandler)}.RunStage(t.Context(), "boot", c.Stages()))
+	}
+	said, err := os.ReadFile(dir + "/out")
+	require.NoError(t, err)
+	require.Equal(t, "each\nonce\neach\neach\n", string(said))
+}
+
+func TestAStepNamesAMachineTheSameWithEachStart(t *testing.T) {
+	c := loaded(t, "#cloud-config\nstages: {initramfs: [{hostname: 'Till-{{ trunc 4 .Random }}'}]}\n")
+	require.Regexp(t, "^till-[0-9a-f]{4}$", c.Stages().Hostname())
+	require.Equal(t, c.Stages().Hostname(), c.Stages().Hostname())
+}

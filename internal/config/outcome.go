@@ -1,0 +1,168 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/config/template"
+	"github.com/muster-edge/muster/internal/config/tree"
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node/k3s/flags"
+)
+
+// Outcome is one line about the machine that comes of a configuration.
+type Outcome struct{ What, Text string }
+
+// Outcomes say what machine comes of a configuration, for a person who has written one: a file can be valid, and nobody
+// can log in. They show no secret.
+func (c *Config) Outcomes() []Outcome {
+	trial, err := c.Stages().Try()
+	for i, file := range trial.Networks {
+		if !strings.HasPrefix(file, "/etc/systemd/") {
+			trial.Networks[i] += " (our image does not read it)"
+		}
+	}
+	people, addresses := logins(trial.People), cmp.Or(strings.Join(trial.Networks, ", "), "by DHCP")
+	if err != nil {
+		people, addresses = err.Error(), "not known, either"
+	}
+	all := []Outcome{
+		{"log in", people},
+		{"name", c.name()},
+		{"addresses", addresses},
+		{"site", c.part()},
+		{"Kubernetes", c.kubernetes()},
+		{"disk", c.disk()},
+	}
+	const most = 5
+	for _, reason := range trial.Failed[:min(len(trial.Failed), most)] {
+		all = append(all, Outcome{"fails", reason})
+	}
+	if more := len(trial.Failed) - most; more > 0 {
+		all = append(all, Outcome{"fails", fmt.Sprintf("%d more", more)})
+	}
+	effort := c.Stages().Effort()
+	if c.ConfigURL != "" {
+		effort = append(effort, "the configuration that config_url names")
+	}
+	if len(effort) > 0 {
+		all = append(all, Outcome{"not tried", strings.Join(effort, ", ")})
+	}
+	for i := range all { // texts of the configuration are in them
+		all[i].Text = sanitize.Line(all[i].Text)
+	}
+	return all
+}
+
+// disk says whether a new machine encrypts its disk, and if not, why.
+func (c *Config) disk() string {
+	switch {
+	case len(c.Install.Encrypted) == 0:
+		return "not encrypted: install.encrypted_partitions is not set"
+	case !c.hasRecoveryKey():
+		return "not encrypted: no user has an ssh-ed25519 or ssh-rsa key for the recovery key"
+	}
+	return "a new machine encrypts its data, and this configuration"
+}
+
+func logins(people []steps.Person) string {
+	var all []string
+	root := false
+	for _, p := range people {
+		root = root || p.Administrator
+		var by []string
+		if p.Key {
+			by = append(by, "SSH key")
+		}
+		if p.Password {
+			by = append(by, "password")
+		} else if p.Console {
+			by = append(by, "password at the console")
+		}
+		text := p.Name + " by " + strings.Join(by, " or ")
+		if !slices.Contains([]string{"sh", "bash"}, path.Base(p.Shell)) {
+			text += ", if the image has " + p.Shell
+		}
+		if p.Administrator && p.Name != "root" {
+			text += ", and is root by sudo"
+		}
+		all = append(all, text)
+	}
+	if len(all) > 0 && !root {
+		all = append(all, "nobody is root: the group admin may use sudo")
+	}
+	return cmp.Or(strings.Join(all, "; "), "nobody can: no user has a password, or a key that sshd takes")
+}
+
+func (c *Config) name() string {
+	name := c.Stages().Hostname()
+	if written := c.root.Get("hostname"); written != nil { // the agent has the last word
+		name = written.Text
+	}
+	switch {
+	case template.Is(name):
+		return name + ", filled on each machine"
+	case name != "":
+		return strings.ToLower(name) + ", so it is for one machine alone"
+	}
+	return "muster- and eight characters of the machine's ID, unless its system has a name"
+}
+
+func (c *Config) part() string {
+	p := c.P2P
+	switch {
+	case c.Single():
+		return "none: the machine is a cluster by itself, for there is no p2p.network_token"
+	case p.NetworkToken == "":
+		return "none: there is no p2p.network_token"
+	case p.JoinOnly:
+		return "joins the one that is there, and founds none"
+	}
+	masters := "1 master"
+	if n := p.Masters(); n > 1 {
+		masters = fmt.Sprintf("%d masters", n)
+	}
+	founded := "alone"
+	if n := max(p.MinimumNodes, p.Masters()); n > 1 {
+		founded = fmt.Sprintf("once %d machines are there", n)
+	}
+	text := fmt.Sprintf("joins the one with this token, or founds it %s; %s in all", founded, masters)
+	if p.Role != "" {
+		text += "; this machine is a " + p.Role
+	}
+	return text
+}
+
+func (c *Config) kubernetes() string {
+	if !c.K3s.Enabled {
+		return "none (k3s.enabled)"
+	}
+	text := "K3s"
+	for _, of := range []struct {
+		nodes string
+		args  Args
+	}{{"masters", c.K3s.Args}, {"workers", c.K3sAgent.Args}} {
+		words, _ := flags.Words(of.args) // else it was refused
+		given, _ := flags.Read(words)
+		var names []string // values may be secret
+		for _, flag := range given {
+			if name := tree.ShowKey(flags.Dashes(flag.Name)); !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+		if len(names) > 0 {
+			text += "; " + of.nodes + " have " + strings.Join(names, ", ")
+		}
+	}
+	if c.KubeVIP.EIP.IsValid() {
+		text += "; its API also at " + c.KubeVIP.EIP.String()
+	}
+	if c.P2P.NetworkToken != "" && !c.OnMesh() {
+		text += "; on the LAN, where machines need addresses that stay"
+	}
+	return text
+}

@@ -1,0 +1,287 @@
+package config
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/muster-edge/muster/internal/config/tree"
+)
+
+// MaxSize bounds a file, in bytes. It is far above any real cloud-config (Kairos skips files above the same size) and
+// far below what could hurt a machine of 1 GB.
+const MaxSize = 2 << 20
+
+// parse reads one file into a map. It finds what is wrong with the file as YAML and as a cloud-config; the keys are
+// decode's business. The result is nil when the file is refused as a whole.
+func parse(name string, data []byte, r *tree.Report) *tree.Node {
+	if mistake := fileMistake(data); mistake != "" {
+		r.Refuse(Origin{File: name}, "", "%s", mistake)
+		return nil
+	}
+	if mistake := headerMistake(data); mistake != "" {
+		if stages, _ := stagesAlone(name, data); stages != nil {
+			mistake += "; without it a machine runs the stages of this file, and reads nothing else of it"
+		}
+		r.Refuse(Origin{File: name, Line: 1, Column: 1}, "", "%s", mistake)
+		return nil
+	}
+	return parseBody(name, data, r)
+}
+
+// NoConfig says why a file is no cloud-config at all, whatever its keys are, and what to do; nothing if it is one.
+func NoConfig(data []byte) string { return cmp.Or(fileMistake(data), headerMistake(data)) }
+
+// fileMistake says what is wrong with the file before its first line is looked at, or nothing.
+func fileMistake(data []byte) string {
+	switch {
+	case len(data) > MaxSize:
+		return fmt.Sprintf("the file is larger than the limit of %d bytes", MaxSize)
+	case len(bytes.TrimSpace(bytes.TrimPrefix(data, byteOrderMark))) == 0:
+		return "the file is empty; the first line must be #cloud-config"
+	case bytes.HasPrefix(data, []byte("\x1f\x8b")):
+		return "the file is compressed; unpack it"
+	case bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff")):
+		return "the file is UTF-16, as PowerShell writes it: save it as UTF-8"
+	case !utf8.Valid(data):
+		return fmt.Sprintf("the file is not UTF-8 text: look at line %d, and save it as UTF-8", 1+bytes.Count(validPart(data), []byte("\n")))
+	case !bytes.Contains(data, []byte("\n")) && bytes.Contains(bytes.TrimSpace(data), []byte("\r")):
+		return "the lines end with CR alone: save the file with line breaks of Unix (LF)"
+	}
+	return ""
+}
+
+// validPart is a text up to its first byte that is not UTF-8.
+func validPart(data []byte) []byte {
+	rest := data
+	for len(rest) > 0 {
+		r, size := utf8.DecodeRune(rest)
+		if r == utf8.RuneError && size == 1 {
+			break
+		}
+		rest = rest[size:]
+	}
+	return data[:len(data)-len(rest)]
+}
+
+// parseBody reads a file whatever its first line is.
+func parseBody(name string, data []byte, r *tree.Report) *tree.Node {
+	file := Origin{File: name}
+	root := tree.Read(name, data, r)
+	switch {
+	case root == nil:
+		return nil
+	case root.Kind == tree.Null:
+		r.Refuse(file, "", "the file has a header and nothing else")
+		return nil
+	case root.Kind != tree.Map:
+		r.Refuse(root.Origin, "", "the file must be a map of blocks such as \"p2p:\", and is %s", root.What())
+		return nil
+	}
+	root = expandDots(root, r)
+	underscores(root.Get("users"))
+	usersByName(root)
+	filesAsMeant(root)
+	return withDefaultUser(root)
+}
+
+// withDefaultUser makes an entry of users of the one that cloud-init describes at the top of a file: `user`, `password` and
+// whoever has ssh_authorized_keys there. Proxmox and other hypervisors write it so (terraform-provider-proxmox#603).
+func withDefaultUser(root *tree.Node) *tree.Node {
+	name, users := root.Get("user"), root.Get("users")
+	isDefault := func(item *tree.Node) bool { return item.Text == "default" }
+	if name == nil || name.Kind != tree.Scalar ||
+		users != nil && (users.Kind != tree.List || !slices.ContainsFunc(users.Items, isDefault)) {
+		return root
+	}
+	user := &tree.Node{Kind: tree.Map, Origin: name.Origin}
+	user.Set("name", name.Origin, name)
+	user.Set("groups", name.Origin, &tree.Node{Kind: tree.List, Origin: name.Origin, Items: []*tree.Node{
+		{Kind: tree.Scalar, Origin: name.Origin, Tag: "!!str", Text: "admin"}, // cloud-init's may use sudo, too
+	}})
+	out := &tree.Node{Kind: tree.Map, Origin: root.Origin}
+	for _, e := range root.Entries {
+		switch e.Key {
+		case "user", "users":
+		case "password":
+			user.Set("passwd", e.Origin, e.Value)
+		case "ssh_authorized_keys":
+			user.Set(e.Key, e.Origin, e.Value)
+		case "chpasswd":
+			if expire := e.Value.Get("expire"); len(e.Value.Entries) != 1 || expire == nil || !expire.Idle() {
+				out.Set(e.Key, e.Origin, e.Value)
+			}
+		default:
+			out.Set(e.Key, e.Origin, e.Value)
+		}
+	}
+	all := &tree.Node{Kind: tree.List, Origin: name.Origin, Items: []*tree.Node{user}}
+	if users != nil {
+		all.Items = append(all.Items, slices.DeleteFunc(users.Items, isDefault)...)
+	}
+	out.Set("users", name.Origin, all)
+	return out
+}
+
+// underscores gives users the keys that yip has: cloud-init takes ssh-authorized-keys as well (virtlet#460).
+func underscores(users *tree.Node) {
+	if users == nil {
+		return
+	}
+	for i, user := range users.Items {
+		if user.Kind == tree.Map {
+			plain := &tree.Node{Kind: tree.Map, Origin: user.Origin}
+			for _, e := range user.Entries {
+				plain.Set(strings.ReplaceAll(e.Key, "-", "_"), e.Origin, e.Value)
+			}
+			users.Items[i] = plain
+		}
+	}
+}
+
+// usersByName makes a map of the users of a step that stand in a list, as they do at the top of a file. yip refuses the
+// list, and with it all stages of the file (kairos#1963).
+func usersByName(root *tree.Node) {
+	for _, step := range stepsOf(root) {
+		list := step.Get("users")
+		if list == nil || list.Kind != tree.List {
+			continue
+		}
+		users := &tree.Node{Kind: tree.Map, Origin: list.Origin}
+		for _, user := range list.Items {
+			if name := user.Get("name"); name != nil && name.Kind == tree.Scalar && users.Get(name.Text) == nil {
+				users.Set(name.Text, user.Origin, user)
+			}
+		}
+		if len(users.Entries) == len(list.Items) {
+			step.Set("users", list.Origin, users)
+		}
+	}
+}
+
+// stepsOf are the steps of all stages of a file.
+func stepsOf(root *tree.Node) (steps []*tree.Node) {
+	if stages := root.Get("stages"); stages != nil {
+		for _, stage := range stages.Entries {
+			steps = append(steps, stage.Value.Items...)
+		}
+	}
+	return steps
+}
+
+// mode is one as people and programs write it, with what says that it is octal in front.
+var mode = regexp.MustCompile(`^(0?o?)([0-9]{3,4})$`)
+
+// filesAsMeant gives files their owners, and makes all modes octal numbers. To YAML "0600" is text, which ends all stages of the file, and 600 a decimal
+// number (elemental-toolkit#2429, kairos#4698).
+func filesAsMeant(root *tree.Node) {
+	lists := []*tree.Node{root.Get("write_files")}
+	for _, step := range stepsOf(root) {
+		lists = append(lists, step.Get("files"), step.Get("directories"), step.Get("downloads"))
+	}
+	for _, list := range lists {
+		if list == nil {
+			continue
+		}
+		for _, item := range list.Items {
+			if n := item.Get("owner_string"); n != nil { // as Kairos's documents have it; yip reads the other
+				item.Set("ownerstring", n.Origin, n)
+			}
+			if n := item.Get("permissions"); n != nil && n.Kind == tree.Scalar {
+				if value, ok := modeOf(n.Text); ok {
+					item.Set("permissions", n.Origin, &tree.Node{
+						Kind: tree.Scalar, Origin: n.Origin, Tag: "!!int", Text: fmt.Sprintf("0%o", value),
+					})
+				}
+			}
+		}
+	}
+}
+
+// modeOf reads a mode; ok is false for what is none.
+func modeOf(text string) (value uint64, ok bool) {
+	written := mode.FindStringSubmatch(text)
+	if written == nil {
+		return 0, false
+	}
+	value, err := strconv.ParseUint(written[2], 8, 32)
+	if decimal, _ := strconv.ParseUint(written[2], 10, 32); written[1] == "" && (err != nil || !plausible(value)) &&
+		plausible(decimal) {
+		return decimal, true
+	}
+	return value, err == nil
+}
+
+// plausible tells whether a mode lets the owner read and others do no more than the owner. Programs that write YAML turn
+// 0644 into 420, and nobody means 0420.
+func plausible(mode uint64) bool {
+	owner, group, others := mode>>6&7, mode>>3&7, mode&7
+	return mode <= 0o7777 && owner&4 != 0 && group&^owner == 0 && others&^group == 0
+}
+
+// expandDots gives dotted keys of our blocks their place (p2p.vpn.create: false). Foreign blocks keep theirs: a dot
+// in a sysctl is a dot.
+func expandDots(root *tree.Node, r *tree.Report) *tree.Node {
+	out := &tree.Node{Kind: tree.Map, Origin: root.Origin}
+	for _, e := range root.Entries {
+		first, rest, dotted := strings.Cut(e.Key, ".")
+		branch := known.children[first]
+		switch {
+		case branch == nil && dotted && slices.Contains(otherBlocks, first) && strings.Count(e.Key, ".") < tree.MaxDepth:
+			if taken := out.Place(strings.Split(e.Key, "."), e.Origin, e.Value); taken != nil {
+				r.Refuse(e.Origin, tree.ShowKey(e.Key), "given twice; the first is on line %d", taken.Line)
+			}
+		case branch == nil:
+			if taken := out.Place([]string{e.Key}, e.Origin, e.Value); taken != nil { // by a dotted key above
+				r.Refuse(e.Origin, tree.ShowKey(e.Key), "given twice; the first is on line %d", taken.Line)
+			}
+		case dotted:
+			placeDotted(out, []string{first}, branch, rest, e, r)
+		default:
+			placeDotted(out, nil, known, first, e, r)
+		}
+	}
+	return out
+}
+
+// placeDotted puts one entry below prefix, whose fields are branch, and goes on into the map that it may hold.
+func placeDotted(out *tree.Node, prefix []string, branch *branch, key string, e tree.Entry, r *tree.Report) {
+	path := append(prefix[:len(prefix):len(prefix)], splitKey(branch, key)...)
+	at := known.find(path)
+	value := e.Value
+	if at != nil && len(at.children) > 0 && value.Kind == tree.Map {
+		if taken := out.Place(path, e.Origin, &tree.Node{Kind: tree.Map, Origin: value.Origin}); taken != nil {
+			r.Refuse(e.Origin, tree.ShowKey(strings.Join(path, ".")), "given twice; the first is on line %d", taken.Line)
+			return
+		}
+		for _, inner := range value.Entries {
+			placeDotted(out, path, at, inner.Key, inner, r)
+		}
+		return
+	}
+	if taken := out.Place(path, e.Origin, value); taken != nil {
+		r.Refuse(e.Origin, tree.ShowKey(strings.Join(path, ".")), "given twice; the first is on line %d", taken.Line)
+	}
+}
+
+// splitKey cuts a dotted key where the table has children to go to; what is left belongs to a map of free keys, or is a
+// mistake for decode to name.
+func splitKey(at *branch, key string) []string {
+	var path []string
+	for at != nil && len(at.children) > 0 {
+		first, rest, dotted := strings.Cut(key, ".")
+		if _, whole := at.children[key]; whole || !dotted || first == "" || rest == "" {
+			break
+		}
+		path, at, key = append(path, first), at.children[first], rest
+	}
+	if at != nil && key == "enabled" && at.children[key] == nil && at.children["enable"] != nil {
+		key = "enable" // Kairos's newer documents have the other
+	}
+	return append(path, key)
+}

@@ -1,0 +1,114 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/muster-edge/muster/internal/config/tree"
+	"github.com/muster-edge/muster/node/k3s/flags"
+)
+
+// networkFlags are K3s's flags whose value is a network.
+var networkFlags = map[string]bool{"cluster-cidr": true, "service-cidr": true}
+
+// checkArg looks at every flag of an argument, which may hold several. It shows the name of a flag of K3s and nothing else.
+func checkArg(arg string) string {
+	words, err := flags.Split(arg)
+	if err != nil {
+		return err.Error()
+	}
+	given, _ := flags.Read(words)
+	for _, flag := range given {
+		if why, reserved := flags.Reserved[flag.Name]; reserved {
+			return fmt.Sprintf("%s is reserved, leave it out: %s", flags.Dashes(flag.Name), why)
+		}
+		if networkFlags[flag.Name] && flag.Value != "" {
+			if mistake := checkCIDR(flag.Value); mistake != "" {
+				return flags.Dashes(flag.Name) + " " + mistake
+			}
+		}
+	}
+	return ""
+}
+
+// nodesOwnLabels are those of Kubernetes's own that a kubelet may give its node, beside all below kubelet.kubernetes.io and
+// node.kubernetes.io (k8s.io/kubelet/pkg/apis/well_known_labels.go).
+var nodesOwnLabels = []string{
+	"kubernetes.io/hostname", "kubernetes.io/arch", "kubernetes.io/os", "beta.kubernetes.io/arch", "beta.kubernetes.io/os",
+	"beta.kubernetes.io/instance-type", "topology.kubernetes.io/region", "topology.kubernetes.io/zone",
+	"failure-domain.beta.kubernetes.io/region", "failure-domain.beta.kubernetes.io/zone",
+}
+
+// labelsIn returns the labels that flags give a node, as KEY=VALUE.
+func labelsIn(given []flags.Flag) (labels []string) {
+	for _, flag := range given {
+		name, value := flag.Name, flag.Value
+		if name == "kubelet-arg" {
+			name, value, _ = strings.Cut(value, "=")
+		}
+		switch name {
+		case "node-label": // K3s does not split at commas; see package upstream
+			labels = append(labels, value)
+		case "node-labels":
+			labels = append(labels, strings.Split(value, ",")...)
+		}
+	}
+	return labels
+}
+
+// wrongLabel says why Kubernetes takes no node with a label, "" if it does.
+func wrongLabel(label string) string {
+	key, value, _ := strings.Cut(label, "=")
+	if strings.Contains(value, ",") {
+		return "K3s takes everything after the label " + tree.ShowKey(key) + " as its value: repeat --node-label for each label"
+	}
+	if len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(value)) > 0 {
+		return "Kubernetes takes no node with the label " + tree.ShowKey(label) +
+			": it has letters, digits, dots, hyphens and underscores, up to 63 on each side of ="
+	}
+	domain, _, prefixed := strings.Cut(key, "/")
+	within := func(of string) bool { return domain == of || strings.HasSuffix(domain, "."+of) }
+	if prefixed && (within("kubernetes.io") || within("k8s.io")) && !within("kubelet.kubernetes.io") &&
+		!within("node.kubernetes.io") && !slices.Contains(nodesOwnLabels, key) {
+		return fmt.Sprintf("K3s ends with the label %s, which a kubelet may not set: leave it out, and use "+
+			"`k3s kubectl label node NAME %[1]s=…`", key)
+	}
+	return ""
+}
+
+// longDash tells whether an argument is a flag whose hyphens a word processor has joined.
+func longDash(arg string) bool {
+	return strings.HasPrefix(arg, "–") || strings.HasPrefix(arg, "—") || strings.HasPrefix(arg, "−")
+}
+
+func checkEnvName(name string) string {
+	if !envName.MatchString(name) {
+		return "is not the name of an environment variable"
+	}
+	if why, reserved := flags.ReservedEnv[name]; reserved {
+		return "is reserved, leave it out: " + why
+	}
+	return ""
+}
+
+// edgeVPNEnv says what stands in for EdgeVPN's variables here. Variables that are not listed have nothing to stand in.
+var edgeVPNEnv = map[string]string{
+	"EDGEVPNTOKEN":          "set p2p.network_token",
+	"EDGEVPNDHT":            "set p2p.disable_dht",
+	"EDGEVPNBOOTSTRAPPEERS": "set p2p.bootstrap",
+	"DHCP":                  "addresses are always the site's decision",
+	"DHCPLEASEDIR":          "addresses are always the site's decision",
+	"ADDRESS":               "addresses are always the site's decision",
+	"ROUTER":                "addresses are always the site's decision",
+	"DNSADDRESS":            "set p2p.dns",
+	"DNSFORWARD":            "set p2p.dns",
+	"API":                   "the status API is a unix socket for root",
+	"APILISTEN":             "the status API is a unix socket for root",
+	"APILISTENUNIXMODE":     "the status API is a unix socket for root",
+	"EDGEVPNMTU":            "the MTU is found",
+	"EDGEVPNPRIVKEYCACHE":   "a node always keeps its identity",
+	"EDGEVPNLOGLEVEL":       "set p2p.loglevel",
+}

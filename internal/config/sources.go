@@ -1,0 +1,370 @@
+package config
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/config/template"
+	"github.com/muster-edge/muster/internal/config/tree"
+)
+
+// DefaultDirs are the directories that make up a configuration, the first weakest.
+var DefaultDirs = []string{"/oem", "/usr/local/cloud-config", "/etc/muster"}
+
+// CmdlineFile is where Linux shows the kernel's command line.
+const CmdlineFile = "/proc/cmdline"
+
+// maxFiles bounds what one directory may hold; a directory tree mounted by mistake must not hang a boot.
+const maxFiles = 1000
+
+// Sources are where a configuration comes from. Later ones win: directories in order (each in alphabetical order of
+// path), files in order, the kernel command line, the remote configuration.
+type Sources struct {
+	Dirs    []string
+	Files   []string // named by the operator: each must be there and valid
+	Cmdline string   // file that holds the kernel command line; empty: none
+
+	Fetcher Fetcher // nil: a config_url gives a warning and the last good copy
+	Memory  Memory  // nil: nothing is remembered
+
+	// Machine answers the templates in hostname and config_url; nil: ThisMachine.
+	Machine func() template.Machine
+
+	// Trust makes this machine trust the authorities of ca_certs.trusted, before anything is fetched; nil: what the
+	// system trusts counts. Until all is fetched, those of before count as well: a server may name them again.
+	Trust func(certificates []string, before bool) error
+
+	CheckToken TokenChecker
+
+	Given []byte // a configuration that lies in no file yet; nil: none
+
+	// Instead are texts in the place of files, by path, to see what a machine becomes before its disk changes. A file of
+	// Dirs need not be there yet: its text counts where the file would. A nil text: as if the file were not there.
+	Instead map[string][]byte
+}
+
+// Load reads, merges and decodes the sources. Mistakes of the operator are an *InvalidError; any other error is the
+// disk's or the context's.
+func Load(ctx context.Context, src Sources) (*Config, []Warning, error) {
+	l := loader{src: src}
+	merged, err := l.local()
+	if err != nil {
+		return nil, l.Told(), fmt.Errorf("load configuration: %w", err)
+	}
+	if err := l.Err(); err != nil {
+		return nil, l.Told(), err
+	}
+	l.trust(merged, true)
+	merged, good := l.remote(ctx, merged)
+	l.trust(merged, l.incomplete)
+	if err := ctx.Err(); err != nil {
+		return nil, l.Told(), fmt.Errorf("load configuration: %w", err)
+	}
+
+	d := decoder{Report: l.Report, config: defaults(), checkToken: src.CheckToken}
+	d.config.stages.CloudInit, d.config.stages.Machine = l.cloudInit, src.machine()
+	d.config.stages.Lacks = l.lacks || l.incomplete
+	d.decode(merged)
+	if len(d.Problems) == 0 {
+		d.implied()
+	}
+	if err := d.Err(); err != nil {
+		if c, warnings := lastGood(ctx, src, merged, err); c != nil {
+			return c, warnings, nil
+		}
+		var invalid *InvalidError
+		if errors.As(err, &invalid) {
+			invalid.Remote = len(good) > 0
+		}
+		return nil, d.Told(), err
+	}
+	d.config.incomplete = l.incomplete
+	for _, r := range good {
+		if err := src.Memory.Remember(r.url, r.data); err != nil {
+			d.Warn(r.origin, "config_url", "the copy for the next start could not be kept: %v", err)
+		}
+	}
+	return d.config, d.Told(), nil
+}
+
+// LoadStages reads the sources for their stages and nothing else, whatever Load refuses in them: a slip of the pen
+// under p2p must not keep those from logging in who have to repair it. Of a file that is no YAML nothing is read, and
+// no stage of one with a stage that is wrong; of remote configurations the last good copies count. When a directory
+// cannot be read, all but the first is left out, which is the image's.
+func LoadStages(src Sources) (*steps.Stages, error) {
+	src.Fetcher = nil
+	l := loader{src: src, stagesOnly: true}
+	merged, err := l.local()
+	if err == nil {
+		merged, _ = l.remote(context.Background(), merged)
+	}
+	stages := &steps.Stages{Root: merged, CloudInit: l.cloudInit, Machine: src.machine(), Partly: l.unread, Lacks: l.lacks || l.incomplete}
+	if err == nil {
+		_, err = stages.Steps()
+	}
+	switch {
+	case err != nil && len(src.Dirs) > 1:
+		stages, err = LoadStages(Sources{Dirs: src.Dirs[:1]})
+		if err == nil {
+			stages.Partly = true
+		}
+		return stages, err
+	case err != nil:
+		return nil, fmt.Errorf("load stages: %w", err)
+	}
+	return stages, nil
+}
+
+func (src Sources) machine() func() template.Machine {
+	if src.Machine != nil {
+		return src.Machine
+	}
+	return template.ThisMachine
+}
+
+// lastGood is the configuration with the remote one as it was before, when what the server gives now does
+// not go with the rest.
+func lastGood(ctx context.Context, src Sources, refused *tree.Node, cause error) (*Config, []Warning) {
+	url := refused.Get("config_url")
+	if src.Fetcher == nil || url == nil {
+		return nil, nil
+	}
+	src.Fetcher = nil
+	c, warnings, err := Load(ctx, src)
+	if err != nil || c.incomplete {
+		return nil, nil
+	}
+	var invalid *InvalidError
+	if errors.As(cause, &invalid) {
+		cause = errors.New(invalid.Problems[0].String())
+	}
+	return c, append(warnings,
+		Warning{Origin: url.Origin, Key: "config_url", Text: "what it gives now is refused: " + cause.Error()})
+}
+
+// loader gathers the sources of one Load.
+type loader struct {
+	tree.Report
+	src        Sources
+	incomplete bool // a remote configuration is missing
+	cloudInit  []*tree.Node
+	stagesOnly bool
+	unread     bool // a file is no YAML
+	lacks      bool // a file was passed over, or some of its stages were
+}
+
+// lay lays a file over those before it, and keeps apart what belongs to each.
+func (l *loader) lay(merged, file *tree.Node) *tree.Node {
+	if l.stagesOnly && file != nil {
+		if _, err := (steps.Stages{Root: file}).Steps(); err != nil {
+			file.Set("stages", file.Origin, &tree.Node{Kind: tree.Null, Origin: file.Origin})
+			l.lacks = true
+		}
+	}
+	if file != nil {
+		if own := steps.CloudInitOf(file); own != nil {
+			l.cloudInit = append(l.cloudInit, own)
+		}
+	}
+	return tree.Merge(merged, file)
+}
+
+// local merges directories, files and the command line. The error is the disk's.
+func (l *loader) local() (*tree.Node, error) {
+	merged := &tree.Node{Kind: tree.Map}
+	for _, dir := range l.src.Dirs {
+		files, err := l.listDir(dir)
+		if err != nil {
+			return nil, err
+		}
+		l.lacks = l.lacks || len(files) == 0 && dir == DefaultDirs[0] && !isMount(dir)
+		for _, file := range files {
+			data, err := l.read(file)
+			if err != nil {
+				return nil, err
+			}
+			if len(data) <= MaxSize && !HasHeader(data) {
+				stages, more := stagesAlone(file, data)
+				l.lacks = l.lacks || stages == nil || more
+				switch {
+				case stages == nil:
+					l.Warn(Origin{File: file}, "", "is not read: %s", headerMistake(data))
+					continue
+				case more:
+					l.Warn(Origin{File: file}, "", "is not read but for its stages: %s", headerMistake(data))
+				}
+				merged = l.lay(merged, l.strict(stages))
+				continue
+			}
+			if tree.HoldsNothing(data) {
+				l.Warn(Origin{File: file}, "", "has a header and nothing else")
+				continue
+			}
+			merged = l.lay(merged, l.sound(file, data))
+		}
+	}
+	for _, file := range l.src.Files {
+		data, err := l.read(file)
+		if err != nil {
+			return nil, err
+		}
+		merged = l.lay(merged, l.sound(file, data))
+	}
+	if l.src.Given != nil {
+		merged = l.lay(merged, l.sound("configuration", l.src.Given))
+	}
+	if l.src.Cmdline != "" {
+		data, err := readFile(l.src.Cmdline)
+		if err != nil {
+			return nil, err
+		}
+		merged = l.lay(merged, l.strict(parseCmdline(l.src.Cmdline, string(data), &l.Report)))
+	}
+	return merged, nil
+}
+
+// isMount tells whether a file system of its own is there: without it the disk that has the configuration is missing.
+func isMount(dir string) bool {
+	here, err := os.Stat(dir)
+	above, err2 := os.Stat(filepath.Dir(dir))
+	if err != nil || err2 != nil {
+		return false
+	}
+	a, ok := here.Sys().(*syscall.Stat_t)
+	b, ok2 := above.Sys().(*syscall.Stat_t)
+	return ok && ok2 && a.Dev != b.Dev
+}
+
+// stagesAlone reads a file without a header as yip does, which runs its stages; nil if it has none. more says that a
+// configuration may have been meant.
+func stagesAlone(name string, data []byte) (_ *tree.Node, more bool) {
+	root := parseBody(name, data, new(tree.Report))
+	stages := root.Get("stages")
+	if stages == nil {
+		return nil, false
+	}
+	more = slices.ContainsFunc(root.Entries, func(e tree.Entry) bool {
+		return known.children[e.Key] != nil || slices.Contains(steps.CloudInitKeys, e.Key)
+	})
+	alone := &tree.Node{Kind: tree.Map, Origin: root.Origin}
+	alone.Set("stages", stages.Origin, stages)
+	return alone, more
+}
+
+// sound parses one file and decodes it strictly by itself, so that a mistake is reported where it was made and not
+// hidden by a later file. It is nil when the file is refused.
+func (l *loader) sound(name string, data []byte) *tree.Node {
+	root := parse(name, data, &l.Report)
+	l.unread = l.unread || root == nil
+	return l.strict(root)
+}
+
+func (l *loader) strict(root *tree.Node) *tree.Node {
+	if root == nil {
+		return nil
+	}
+	d := decoder{config: defaults(), checkToken: l.src.CheckToken}
+	d.decode(root)
+	l.Take(d.Report)
+	return root // its warnings come again when the whole is decoded, less those of values that a later file replaced
+}
+
+// listDir names the YAML files below dir, in alphabetical order of path, and warns of files that
+// look meant and are not.
+func (l *loader) listDir(dir string) ([]string, error) {
+	var files []string
+	root := dir + "/" // it may be a link itself
+	err := filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			return nil
+		case err != nil:
+			return err
+		case strings.HasPrefix(e.Name(), ".") && path != root:
+			if e.IsDir() {
+				return filepath.SkipDir
+			}
+			return nil
+		case e.IsDir():
+			return nil
+		}
+		info, err := os.Stat(path) // a link counts as what it leads to
+		if err != nil || !info.Mode().IsRegular() {
+			return nil //nolint:nilerr // a link that leads nowhere holds no configuration
+		}
+		if ext := filepath.Ext(path); ext != ".yaml" && ext != ".yml" {
+			if startsAsConfig(path) {
+				l.Warn(Origin{File: path}, "", "is not read: its name does not end in .yaml or .yml")
+			}
+			return nil
+		}
+		if files = append(files, path); len(files) > maxFiles {
+			return fmt.Errorf("%s: more than %d files", dir, maxFiles)
+		}
+		return nil
+	})
+	return l.instead(dir, files), err
+}
+
+// instead adds the files of dir that are to come, and leaves out those that are to go.
+func (l *loader) instead(dir string, files []string) []string {
+	for path, text := range l.src.Instead {
+		there := slices.Index(files, path)
+		switch {
+		case text == nil && there >= 0:
+			files = slices.Delete(files, there, there+1)
+		case text != nil && there < 0 && strings.HasPrefix(path, filepath.Clean(dir)+"/"):
+			files = append(files, path)
+		}
+	}
+	slices.SortFunc(files, func(a, b string) int { // as WalkDir goes, folder by folder
+		return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/"))
+	})
+	return files
+}
+
+// read is readFile, or what counts in the file's place.
+func (l *loader) read(path string) ([]byte, error) {
+	text, given := l.src.Instead[path]
+	switch {
+	case !given:
+		return readFile(path)
+	case text == nil:
+		return nil, &fs.PathError{Op: "open", Path: path, Err: fs.ErrNotExist}
+	}
+	return text, nil
+}
+
+func startsAsConfig(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close() // only read
+	start := make([]byte, 64)
+	n, _ := io.ReadFull(f, start) // a short file is a short start
+	return HasHeader(start[:n])
+}
+
+// readFile reads at most one byte over the limit, which parse then refuses by name.
+func readFile(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() // only read
+	data, err := io.ReadAll(io.LimitReader(f, MaxSize+1))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	return data, nil
+}

@@ -1,0 +1,283 @@
+package steps
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/mudler/yip/pkg/schema"
+	cloudinit "github.com/mudler/yip/pkg/schema/cloudinit"
+	"gopkg.in/yaml.v3"
+
+	"github.com/muster-edge/muster/internal/config/template"
+	"github.com/muster-edge/muster/internal/config/tree"
+	"github.com/muster-edge/muster/internal/fetch"
+)
+
+// Check refuses stages that yip will not be able to read, so that a mistake shows here and not at the next boot.
+func Check(r *tree.Report, e tree.Entry) {
+	var stages map[string][]schema.Stage
+	err := e.Value.YAML().Decode(&stages)
+	if err == nil {
+		for _, stage := range e.Value.Entries {
+			checkName(r, stage)
+			unreadIn(r, "stages."+tree.ShowKey(stage.Key), stage.Value, reflect.TypeFor[[]schema.Stage]())
+		}
+		return
+	}
+	line, text := 0, ""
+	if typed, ok := err.(*yaml.TypeError); ok && len(typed.Errors) > 0 {
+		line, text = explainStage(typed.Errors[0])
+	}
+	place := e.Origin
+	if line > 0 {
+		place.Line, place.Column = line, 0
+	}
+	path := cmp.Or(pathAt(e.Key, e.Value, line), e.Key)
+	if strings.HasSuffix(path, ".permissions") {
+		text = ": it " + noMode
+	}
+	r.Refuse(place, path, "a step cannot hold this%s", text)
+}
+
+// pathAt is the innermost value that begins on a line, by its keys.
+func pathAt(path string, n *tree.Node, line int) (found string) {
+	if n.Origin.Line == line && line > 0 {
+		found = path
+	}
+	for _, e := range n.Entries {
+		found = cmp.Or(pathAt(path+"."+tree.ShowKey(e.Key), e.Value, line), found)
+	}
+	for i, item := range n.Items {
+		found = cmp.Or(pathAt(fmt.Sprintf("%s[%d]", path, i), item, line), found)
+	}
+	return found
+}
+
+// explainStage takes line and tag out of yaml.v3's "line 3: cannot unmarshal !!str `abc` into []string";
+// the value stays out.
+func explainStage(message string) (line int, text string) {
+	line, message = tree.LineOf(message)
+	from := map[string]string{
+		"!!str": "text", "!!int": "a whole number", "!!seq": "a list", "!!map": "a map", "!!bool": "true or false",
+	}
+	into := ""
+	switch t := afterLast(message, " into "); {
+	case strings.HasPrefix(t, "[]"):
+		into = "a list"
+	case strings.HasPrefix(t, "map[") || strings.HasPrefix(t, "schema."):
+		into = "a map"
+	case strings.HasPrefix(t, "int") || strings.HasPrefix(t, "uint"):
+		into = "a whole number"
+	case t == "bool":
+		into = "true or false"
+	}
+	for tag, what := range from {
+		if strings.Contains(message, "cannot unmarshal "+tag+" ") && into != "" {
+			return line, ": it must be " + into + ", and is " + what
+		}
+	}
+	return line, ""
+}
+
+// afterLast is what follows the last separator, nothing where there is none: a value that is quoted before may hold one,
+// too.
+func afterLast(s, sep string) string {
+	if i := strings.LastIndex(s, sep); i >= 0 {
+		return s[i+len(sep):]
+	}
+	return ""
+}
+
+// CheckCloudInit names the entries of a key of cloud-init's that yip cannot read; the others count.
+func CheckCloudInit(r *tree.Report, e tree.Entry) {
+	if e.Value.Kind == tree.Map {
+		r.Warn(e.Value.Origin, e.Key, "has no effect: it must be a list, and is %s", e.Value.What())
+	}
+	for i, item := range entriesOf(e.Value) {
+		path := fmt.Sprintf("%s[%d]", e.Key, i)
+		if readable(e.Key, item) == nil {
+			where, below, why := unreadable(e.Key, item)
+			r.Warn(where, path+below, "%s; nothing of this entry is done", why)
+		} else if t := entryType[e.Key]; t != nil {
+			unreadIn(r, path, item, t)
+		} else if e.Key == "ssh_authorized_keys" {
+			checkKeys(r, path, item)
+		}
+	}
+}
+
+// CheckExpansion refuses a file whose top-level SSH keys, which yip copies to every user, expand beyond tree.MaxText.
+func CheckExpansion(r *tree.Report, root *tree.Node) {
+	const entryOverhead = 64 // bytes
+	keys, size := root.Get("ssh_authorized_keys"), 0
+	for _, key := range entriesOf(keys) {
+		size += entryOverhead + len(key.Text)
+	}
+	if size*len(entriesOf(root.Get("users"))) > tree.MaxText {
+		r.Refuse(keys.Origin, "ssh_authorized_keys", "is more than %d MiB once it is copied to every user",
+			tree.MaxText>>20)
+	}
+}
+
+const noMode = "must be octal digits, such as 0644"
+
+// unreadable says why yip cannot read an entry: the one value without which it can.
+func unreadable(key string, item *tree.Node) (where tree.Origin, below, why string) {
+	switch {
+	case key == "runcmd" && item.Kind == tree.Map:
+		return item.Origin, "", "is a map to YAML, for a colon and a space are in it: put the whole command in quotes"
+	case key == "users" && item.Text == "default":
+		return item.Origin, "", "means the user of another system's image: give users a name"
+	case entryType[key] != nil && item.Kind != tree.Map:
+		return item.Origin, "", "must be a map, and is " + item.What()
+	}
+	for _, left := range item.Entries {
+		rest := &tree.Node{Kind: tree.Map, Origin: item.Origin}
+		for _, e := range item.Entries {
+			if e.Key != left.Key {
+				rest.Set(e.Key, e.Origin, e.Value)
+			}
+		}
+		if readable(key, rest) == nil {
+			continue
+		}
+		why = "cannot be " + left.Value.What()
+		if left.Key == "permissions" {
+			why = noMode
+		}
+		return left.Origin, "." + tree.ShowKey(left.Key), why
+	}
+	return item.Origin, "", "has several values of a wrong type"
+}
+
+// checkName warns of a stage that nothing runs.
+func checkName(r *tree.Report, e tree.Entry) {
+	if e.Value.Idle() {
+		return
+	}
+	if kind, known := KindOf(e.Key); known {
+		if kind.When == "" {
+			r.Warn(e.Origin, "stages."+e.Key, "has no effect: %s", kind.Instead)
+		}
+		return
+	}
+	var running []string
+	for _, kind := range Kinds {
+		if kind.When != "" {
+			running = append(running, kind.Names...)
+		}
+	}
+	hint := ""
+	if meant, ok := tree.Nearest(strings.TrimSuffix(strings.TrimSuffix(e.Key, ".before"), ".after"), running); ok {
+		hint = "; did you mean " + meant + "?"
+	}
+	r.Warn(e.Origin, "stages."+tree.ShowKey(e.Key), "is no stage that runs by itself, only by `muster stages run`%s", hint)
+}
+
+// unreadIn warns of every key below n that yip passes over in silence, because a value of type t has no such field.
+func unreadIn(r *tree.Report, path string, n *tree.Node, t reflect.Type) {
+	switch {
+	case n.Kind == tree.Scalar && forYip(n.Text):
+		if err := template.TryText(n.Text); err != nil {
+			r.Warn(n.Origin, path, `is filled by yip and %s: write {{"{{"}} where two braces are to stay`, err)
+		}
+	case t.Kind() == reflect.Pointer:
+		unreadIn(r, path, n, t.Elem())
+	case t.Kind() == reflect.Slice && n.Kind == tree.List:
+		for i, item := range n.Items {
+			unreadIn(r, fmt.Sprintf("%s[%d]", path, i), item, t.Elem())
+		}
+	case t.Kind() == reflect.Map && n.Kind == tree.Map:
+		for _, e := range n.Entries {
+			unreadIn(r, path+"."+tree.ShowKey(e.Key), e.Value, t.Elem())
+		}
+	case t.Kind() == reflect.Struct && n.Kind == tree.Map:
+		fields := yamlFields(t)
+		if t == reflect.TypeFor[schema.File]() && n.Get("permissions") == nil && !forRoot(n.Get("path")) {
+			r.Warn(n.Origin, path, "has no permissions, so that only root can read the file: 0644 is for everybody")
+		}
+		for _, e := range n.Entries {
+			if e.Key == "ssh_authorized_keys" || t == stepType && e.Key == "authorized_keys" {
+				checkKeys(r, path+"."+e.Key, e.Value)
+			}
+			if e.Key == "url" && (t == downloadType || t == gitType) {
+				WarnUnauthenticated(r, path+".url", e.Value)
+			}
+			if t == stepType && e.Key == "hostname" {
+				if _, err := template.TryHostname(e.Value.Text); err != nil {
+					r.Warn(e.Value.Origin, path+".hostname", "has no effect: it %s", err)
+				}
+			}
+			if t == stepType && (e.Key == "packages" || e.Key == "package_pins") {
+				r.Warn(e.Origin, path+"."+e.Key, "has no effect: %s", IntoImage)
+			} else if t == entryType["write_files"] && e.Key == "defer" {
+				continue // users are made before files in any case
+			} else if e.Key == "owner_string" && n.Get("ownerstring") != nil {
+				continue // the latter was made of it
+			} else if below, ok := fields[e.Key]; ok {
+				unreadIn(r, path+"."+e.Key, e.Value, below)
+			} else if _, ofFile := yamlFields(reflect.TypeFor[schema.File]())[e.Key]; ofFile && t == stepType {
+				r.Warn(e.Origin, path+"."+e.Key, "has no effect here: it belongs into an entry of the step's files")
+			} else if instead, listed := unreadInstead[e.Key]; listed && t != stepType && fields[e.Key+"s"] == nil {
+				r.Warn(e.Origin, path+"."+e.Key, "has no effect: %s", instead)
+			} else {
+				r.Unread(path, e, slices.Sorted(maps.Keys(fields)))
+			}
+		}
+	}
+}
+
+// WarnUnauthenticated warns if n is a URL whose protocol does not authenticate the server.
+func WarnUnauthenticated(r *tree.Report, path string, n *tree.Node) {
+	if n != nil && (fetch.IsPlainHTTP(n.Text) || strings.HasPrefix(n.Text, "git://")) {
+		r.Warn(n.Origin, path, "is fetched without TLS. An attacker who controls the network or DNS can replace the "+
+			"content, which is used as root. Use https")
+	}
+}
+
+// forRoot tells whether a file is K3s's. Root reads it, and nobody else is to read the logins of registries in it.
+func forRoot(file *tree.Node) bool {
+	return file != nil && (strings.HasPrefix(file.Text, "/etc/rancher/") || strings.HasPrefix(file.Text, "/var/lib/rancher/"))
+}
+
+var (
+	stepType     = reflect.TypeFor[schema.Stage]()
+	downloadType = reflect.TypeFor[schema.Download]()
+	gitType      = reflect.TypeFor[schema.Git]()
+	entryType    = map[string]reflect.Type{
+		"users": reflect.TypeFor[cloudinit.User](), "write_files": reflect.TypeFor[cloudinit.File](),
+	}
+)
+
+// unreadInstead are fields of cloud-init's users and files that yip does not have.
+var unreadInstead = map[string]string{
+	"append":            "the file is written anew; a command of runcmd can append to one",
+	"group":             "owner takes USER:GROUP",
+	"hashed_passwd":     "passwd takes a hash",
+	"plain_text_passwd": "passwd takes a password as it is, too",
+	"source":            "downloads of a step fetches a file",
+	"ssh_import_id":     "ssh_authorized_keys takes github:NAME",
+	"sudo":              "members of the group admin use sudo",
+	"userid":            "uid is the number of a user",
+}
+
+// yamlFields are the keys by which yaml.v3 decodes into a struct.
+func yamlFields(t reflect.Type) map[string]reflect.Type {
+	fields := make(map[string]reflect.Type, t.NumField())
+	for i := range t.NumField() {
+		f := t.Field(i)
+		name, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
+		switch {
+		case name == "":
+			name = strings.ToLower(f.Name)
+		case name == "-" || f.Tag.Get("deprecated") != "": // the latter yip reads, and does nothing with
+			continue
+		}
+		fields[name] = f.Type
+	}
+	return fields
+}

@@ -1,0 +1,191 @@
+package steps
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/mudler/yip/pkg/schema"
+	"github.com/twpayne/go-vfs/v5"
+	"gopkg.in/yaml.v3"
+
+	"github.com/muster-edge/muster/internal/config/template"
+	"github.com/muster-edge/muster/internal/config/tree"
+)
+
+// CloudInitKeys are those of cloud-init's own keys that yip makes steps of. growpart is not among them:
+// muster-init grows the disk.
+var CloudInitKeys = []string{"users", "ssh_authorized_keys", "write_files", "runcmd"}
+
+// shorthand are the steps that stand for cloud-init's keys, by stage. Each file speaks for itself, as in Kairos: the
+// keys at its top are those of its own users, and of a person in two files the keys of both count. People come first,
+// of all files: what is written may be theirs.
+func (s Stages) shorthand() map[string][]schema.Stage {
+	files := s.CloudInit
+	if n := s.Root.Get("hostname"); n != nil && template.Is(n.Text) { // the agent sets one that is plain
+		name, filled := &tree.Node{Kind: tree.Map}, *n
+		filled.Text = s.named(n.Text)
+		name.Set("hostname", n.Origin, &filled)
+		files = append([]*tree.Node{name}, files...)
+	}
+	people, rest := map[string][]schema.Stage{}, map[string][]schema.Stage{}
+	for _, file := range files {
+		for name, all := range cloudInitSteps(readableOf(file)) {
+			for _, step := range all {
+				if len(step.Users)+len(step.SSHKeys) > 0 {
+					people[name] = append(people[name],
+						schema.Stage{Name: "users", Users: step.Users, SSHKeys: step.SSHKeys})
+					step.Users, step.SSHKeys = nil, nil
+				}
+				if len(step.Files)+len(step.Commands) > 0 || step.Hostname != "" {
+					rest[name] = append(rest[name], step)
+				}
+			}
+		}
+	}
+	for name, all := range rest {
+		people[name] = append(people[name], all...)
+	}
+	return people
+}
+
+// named fills the template of a hostname. yip would do so, too, but give .UUID and .Random new values with each start.
+func (s Stages) named(text string) string {
+	if s.Machine == nil || !template.Is(text) {
+		return text
+	}
+	name, err := s.Machine().NameOf(text)
+	if err != nil {
+		return text
+	}
+	return strings.ToLower(name)
+}
+
+// CloudInitOf takes cloud-init's keys out of a file, nil if it has none.
+func CloudInitOf(root *tree.Node) *tree.Node {
+	var own *tree.Node
+	for _, key := range CloudInitKeys {
+		if n := root.Get(key); n != nil {
+			if own == nil {
+				own = &tree.Node{Kind: tree.Map, Origin: root.Origin}
+			}
+			own.Set(key, n.Origin, &tree.Node{Kind: tree.List, Origin: n.Origin, Items: entriesOf(n)})
+		}
+	}
+	return own
+}
+
+// entriesOf are the entries of such a key, of which one may stand without a list. They are a copy:
+// files merge in place.
+func entriesOf(n *tree.Node) []*tree.Node {
+	switch {
+	case n == nil:
+	case n.Kind == tree.List:
+		return slices.Clone(n.Items)
+	case n.Kind == tree.Scalar:
+		return []*tree.Node{n}
+	}
+	return nil
+}
+
+// readableOf leaves out what yip cannot read, of which Load has warned.
+func readableOf(file *tree.Node) *tree.Node {
+	all := &tree.Node{Kind: tree.Map, Origin: file.Origin}
+	for _, e := range file.Entries {
+		if e.Value.Kind != tree.List {
+			all.Set(e.Key, e.Origin, e.Value)
+			continue
+		}
+		list := &tree.Node{Kind: tree.List, Origin: e.Value.Origin}
+		for _, item := range e.Value.Items {
+			if entry := readable(e.Key, item); entry != nil {
+				list.Items = append(list.Items, entry)
+			}
+		}
+		all.Set(e.Key, e.Origin, list)
+	}
+	return all
+}
+
+// severalOf are the items of a user's key that may be one text in place of a list, nil for all else.
+func severalOf(key string, value *tree.Node) []string {
+	switch {
+	case value.Kind != tree.Scalar:
+		return nil
+	case key == "groups":
+		return strings.FieldsFunc(value.Text, func(r rune) bool { return r == ',' || r == ' ' })
+	case key == "ssh_authorized_keys":
+		return []string{value.Text}
+	}
+	return nil
+}
+
+// readable is an entry of a key of cloud-init's as yip reads it, nil if it cannot be: cloud-init takes groups and keys as
+// one text, too, and a command as a list of words.
+func readable(key string, item *tree.Node) *tree.Node {
+	switch {
+	case key == "users" && item.Kind == tree.Map:
+		whole := &tree.Node{Kind: tree.Map, Origin: item.Origin}
+		for _, e := range item.Entries {
+			value := e.Value
+			if several := severalOf(e.Key, value); several != nil {
+				value = &tree.Node{Kind: tree.List, Origin: value.Origin}
+				for _, text := range several {
+					value.Items = append(value.Items, &tree.Node{Kind: tree.Scalar, Origin: value.Origin, Tag: "!!str", Text: text})
+				}
+			}
+			whole.Set(e.Key, e.Origin, value)
+		}
+		item = whole
+	case key == "runcmd" && item.Kind == tree.List:
+		var words []string
+		for _, word := range item.Items {
+			words = append(words, "'"+strings.ReplaceAll(word.Text, "'", `'\''`)+"'")
+		}
+		item = &tree.Node{Kind: tree.Scalar, Origin: item.Origin, Tag: "!!str", Text: strings.Join(words, " ")}
+	}
+	one := &tree.Node{Kind: tree.Map}
+	one.Set(key, item.Origin, &tree.Node{Kind: tree.List, Origin: item.Origin, Items: []*tree.Node{item}})
+	if cloudInitSteps(one) == nil {
+		return nil
+	}
+	return item
+}
+
+// cloudInitSteps are what yip makes of cloud-init's keys, by stage; nil when it cannot read them.
+func cloudInitSteps(keys *tree.Node) map[string][]schema.Stage {
+	text, err := yaml.Marshal(quoted(keys.YAML()))
+	if err != nil {
+		return nil
+	}
+	loaded, err := schema.Load("#cloud-config\n"+string(text), vfs.OSFS, nil, nil)
+	if err != nil {
+		return nil
+	}
+	steps := map[string][]schema.Stage{}
+	for name, all := range loaded.Stages {
+		for _, step := range all {
+			if text, err := yaml.Marshal(step); err != nil || string(text) == "{}\n" {
+				continue // yip has one for each stage that it knows of
+			}
+			for i := range step.Files {
+				step.Files[i].Permissions = cmp.Or(step.Files[i].Permissions, 0o644)
+			}
+			step.Name = "cloud-init"
+			steps[name] = append(steps[name], step)
+		}
+	}
+	return steps
+}
+
+// quoted makes YAML hold every text byte for byte. In the form that the encoder chooses itself, texts that begin with a
+// space cannot be read again (go-yaml #1071), and carriage returns and the line breaks of Unicode become plain ones.
+func quoted(y *yaml.Node) *yaml.Node {
+	if y.Kind == yaml.ScalarNode && y.Tag == "!!str" {
+		y.Style = yaml.DoubleQuotedStyle
+	}
+	for _, below := range y.Content {
+		quoted(below)
+	}
+	return y
+}

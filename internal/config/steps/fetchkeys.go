@@ -1,0 +1,173 @@
+package steps
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mudler/yip/pkg/executor"
+	"github.com/mudler/yip/pkg/logger"
+	"github.com/mudler/yip/pkg/plugins"
+	"github.com/mudler/yip/pkg/schema"
+	"github.com/mudler/yip/pkg/utils"
+	"github.com/twpayne/go-vfs/v5"
+	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-edge/muster/internal/fetch"
+)
+
+// yip fetches SSH keys without verifying the server's certificate. So they are fetched here, and yip gets only text.
+
+// Limits for one source of keys.
+const (
+	keyAttempts = 10 // as in yip: DNS and the clock may need a moment after the network is up
+	keyPause    = time.Second
+	keyTimeout  = 10 * time.Second // for one attempt
+	maxKeyBytes = 256 << 10
+)
+
+// isKeySource reports whether a line names keys to fetch, such as github:NAME. It is the test that yip applies.
+func isKeySource(line string) bool { return utils.IsUrl(line) }
+
+// keyLines splits entries, each of which may have several lines, and drops blank lines.
+func keyLines(entries []string) (lines []string) {
+	for line := range strings.Lines(strings.Join(entries, "\n")) {
+		if line = strings.TrimSpace(line); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+// keySources returns the sources of keys in a step, by user.
+func keySources(step schema.Stage) map[string][]string {
+	sources := map[string][]string{}
+	add := func(user string, entries []string) {
+		for _, line := range keyLines(entries) {
+			if isKeySource(line) {
+				sources[user] = append(sources[user], line)
+			}
+		}
+	}
+	for name, user := range step.Users {
+		add(name, user.SSHAuthorizedKeys)
+	}
+	for name, entries := range step.SSHKeys {
+		add(name, entries)
+	}
+	return sources
+}
+
+// keyURL returns the https URL of a source. The error does not quote the source, which may contain a password.
+func keyURL(source string) (*url.URL, error) {
+	if provider, name, _ := strings.Cut(source, ":"); provider == "github" || provider == "gitlab" {
+		return &url.URL{Scheme: "https", Host: provider + ".com", Path: "/" + name + ".keys"}, nil
+	}
+	u, err := url.Parse(source)
+	if err != nil || u.Scheme != "https" {
+		return nil, errors.New("SSH keys are fetched only from github:NAME, gitlab:NAME or an https URL")
+	}
+	return u, nil
+}
+
+// fetchedKeys returns the action that authorizes the keys of a step's sources. The keys of a source replace those that
+// it returned before. If a source fails, these remain.
+func fetchedKeys(ctx context.Context, client *http.Client) executor.Plugin {
+	return func(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+		var errs []error
+		sources := keySources(step)
+		for _, user := range slices.Sorted(maps.Keys(sources)) {
+			people, err := rowsOf(files, peopleFile)
+			if err != nil {
+				return err
+			}
+			row := people.of(user)
+			if len(row) < 6 {
+				errs = append(errs, fmt.Errorf("fetch the SSH keys of %s: there is no such user", user))
+				continue
+			}
+			for _, source := range sources[user] {
+				keys, err := fetchKeys(ctx, client, source)
+				if err != nil {
+					errs = append(errs, fmt.Errorf("fetch the SSH keys of %s: %w", user, err))
+					continue
+				}
+				// Recorded first: after a power failure no key is authorized that a later boot would not remove.
+				file := path.Join("/", row[5], ".ssh/authorized_keys")
+				errs = append(errs, recordFetched(files, grant{File: file, User: user, Source: source, Keys: keys}))
+				errs = append(errs, authorized(l, schema.Stage{SSHKeys: map[string][]string{user: keys}}, files, c))
+			}
+		}
+		return errors.Join(errs...)
+	}
+}
+
+// fetchKeys returns the keys of a source as lines of authorized_keys. An empty response has none.
+func fetchKeys(ctx context.Context, client *http.Client, source string) ([]string, error) {
+	u, err := keyURL(source)
+	if err != nil {
+		return nil, err
+	}
+	for attempt := 1; ; attempt++ {
+		body, retry, err := getKeys(ctx, client, u)
+		if err == nil {
+			return parseKeys(body)
+		}
+		if !retry || attempt == keyAttempts {
+			// Not wrapped: the caller applies fetch.Plain again, which would drop the user and the host.
+			return nil, fmt.Errorf("%s: %s", u.Host, fetch.Plain(err).Error())
+		}
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(keyPause):
+		}
+	}
+}
+
+// getKeys makes one request. retry reports whether its error may be temporary.
+func getKeys(ctx context.Context, client *http.Client, u *url.URL) (body string, retry bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return "", false, err
+	}
+	response, err := fetch.WithoutDowngrade(client).Do(request)
+	if err != nil {
+		var unverified *tls.CertificateVerificationError
+		badCertificate := errors.As(err, &unverified) && fetch.Clock(err) == ""
+		return "", !badCertificate && !errors.Is(err, fetch.ErrDowngrade), err
+	}
+	defer response.Body.Close() // only read
+	if response.StatusCode != http.StatusOK {
+		return "", false, fmt.Errorf("the server answers %d", response.StatusCode)
+	}
+	data, err := io.ReadAll(io.LimitReader(response.Body, maxKeyBytes+1))
+	if len(data) > maxKeyBytes {
+		return "", false, fmt.Errorf("the response is larger than %d bytes", maxKeyBytes)
+	}
+	return string(data), true, err
+}
+
+// parseKeys returns the lines that are keys. A response with other text and no key, such as a web page, is an error.
+func parseKeys(body string) ([]string, error) {
+	lines := slices.DeleteFunc(keyLines([]string{body}), func(line string) bool { return line[0] == '#' })
+	keys := slices.DeleteFunc(slices.Clone(lines), func(line string) bool {
+		_, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
+		return err != nil
+	})
+	if len(keys) == 0 && len(lines) > 0 {
+		return nil, errors.New("the response contains no SSH key")
+	}
+	return keys, nil
+}

@@ -1,0 +1,63 @@
+package steps
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/config/tree"
+)
+
+func TestField15APasswordIsEnoughToLogInBySSH(t *testing.T) {
+	for name, c := range map[string]struct{ input, want string }{
+		"nobody": {"hostname: a", ""},
+		"the field's": {
+			"users: [{name: ann, passwd: s3cret, groups: [admin]}]",
+			"Match User ann\n    PasswordAuthentication yes\nMatch all\n",
+		},
+		"by a stage": {
+			"stages: {initramfs: [{users: {bob: {passwd: x}, ann: {passwd: y}}}]}",
+			"Match User ann,bob\n    PasswordAuthentication yes\nMatch all\n",
+		},
+		"locked, and a key": {
+			"users: [{name: ann, passwd: x, lock_passwd: true}, {name: bob, ssh_authorized_keys: [a]}]", "",
+		},
+		"root, as on Kairos":   {"users: [{name: root, passwd: x}]", ""},
+		"locked, as by shadow": {"users: [{name: ann, passwd: '!'}]", ""},
+		"a pattern":            {"users: [{name: '*', passwd: x}, {name: 'a,b', passwd: x}]", ""},
+		"hardened": {
+			"install: {ssh_hardening: true}\nusers: [{name: ann, passwd: x, ssh_authorized_keys: [a]}]",
+			"PasswordAuthentication no\nKbdInteractiveAuthentication no\nAuthenticationMethods publickey\n",
+		},
+		"closed as cloud-init does": {
+			"ssh_pwauth: no\nusers: [{name: ann, passwd: x, ssh_authorized_keys: [a]}]",
+			"PasswordAuthentication no\nKbdInteractiveAuthentication no\nAuthenticationMethods publickey\n",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var r tree.Report
+			root := tree.Read("c.yaml", []byte(c.input), &r)
+			require.NoError(t, r.Err())
+			s := Stages{Root: root}
+			if own := CloudInitOf(root); own != nil {
+				s.CloudInit = append(s.CloudInit, own)
+			}
+			stages, err := s.Steps()
+			require.NoError(t, err)
+			step := s.logins(stages)
+			require.Equal(t, loginsFile, step.Files[0].Path)
+			_, rules, _ := strings.Cut(step.Files[0].Content, "\n")
+			require.Equal(t, c.want, rules)
+		})
+	}
+}
+
+// A row for each field that yip has, and none that it does not have.
+func TestField15EveryFieldOfAStepIsDocumented(t *testing.T) {
+	documented := Fields()
+	slices.Sort(documented)
+	require.Equal(t, slices.Sorted(maps.Keys(yamlFields(stepType))), documented)
+}

@@ -1,0 +1,197 @@
+package steps
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/mudler/yip/pkg/logger"
+	"github.com/mudler/yip/pkg/plugins"
+	"github.com/mudler/yip/pkg/schema"
+	"github.com/twpayne/go-vfs/v5"
+
+	"github.com/muster-edge/muster/internal/durable"
+)
+
+// Homes outlive a start, and yip only adds SSH keys to them: whoever was taken out of the configuration would be let in
+// for ever. So the keys that a configuration gave are written down, and taken back when it has them no more. Those that
+// people added themselves stay.
+
+// givenKeys is where they are written down, as a JSON list of grants.
+const givenKeys = "/usr/local/.muster/ssh-keys.json"
+
+// grant is a set of lines that the configuration put into one authorized_keys file.
+type grant struct {
+	File   string   `json:"file"`
+	User   string   `json:"user"`
+	Source string   `json:"source,omitempty"` // such as github:NAME; empty for keys in the configuration itself
+	Keys   []string `json:"keys"`
+}
+
+// grantsOf returns the grants of stages. Those of a source are taken from before, since nothing is fetched here.
+func grantsOf(stages map[string][]schema.Stage, before []grant) []grant {
+	var all []grant
+	add := func(user, home string, entries []string) {
+		keys := slices.DeleteFunc(keyLines(entries), isKeySource)
+		if len(keys) > 0 {
+			all = append(all, grant{File: path.Join(homeOf(user, home), ".ssh/authorized_keys"), User: user, Keys: keys})
+		}
+	}
+	sources := map[string][]string{}
+	for _, stage := range slices.Sorted(maps.Keys(stages)) {
+		for _, step := range stages[stage] {
+			for _, name := range slices.Sorted(maps.Keys(step.Users)) {
+				add(name, step.Users[name].Homedir, step.Users[name].SSHAuthorizedKeys)
+			}
+			for _, name := range slices.Sorted(maps.Keys(step.SSHKeys)) {
+				add(name, step.Users[name].Homedir, step.SSHKeys[name])
+			}
+			for name, named := range keySources(step) {
+				sources[name] = append(sources[name], named...)
+			}
+		}
+	}
+	for _, g := range before {
+		if slices.Contains(sources[g.User], g.Source) {
+			all = append(all, g)
+		}
+	}
+	return all
+}
+
+// homeOf is the home of a user, who may have said which.
+func homeOf(name, said string) string {
+	switch {
+	case said != "":
+		return path.Join("/", said)
+	case name == "root":
+		return "/root"
+	}
+	return path.Join(homes, name)
+}
+
+// authorized gives people their SSH keys. yip follows links and gives away what they lead to: a user whose ~/.ssh is a link
+// to /etc would own /etc after the next start. Sources such as github:NAME are left to [fetchedKeys].
+func authorized(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+	people, err := rowsOf(files, peopleFile)
+	errs := []error{err}
+	step.SSHKeys = maps.Clone(step.SSHKeys)
+	for name, entries := range step.SSHKeys {
+		step.SSHKeys[name] = slices.DeleteFunc(keyLines(entries), isKeySource)
+		row := people.of(name)
+		if len(row) < 6 {
+			continue // yip says that nobody is there
+		}
+		for _, file := range []string{".ssh", ".ssh/authorized_keys"} {
+			file = path.Join("/", row[5], file)
+			info, err := files.Lstat(file)
+			if uid, _ := ownerOf(files, file); err == nil && info.Mode()&fs.ModeSymlink != 0 && strconv.Itoa(uid) != row[2] {
+				errs = append(errs, fmt.Errorf("%s is a link to what %s does not own", file, name))
+				delete(step.SSHKeys, name)
+			}
+		}
+	}
+	return errors.Join(append(errs, plugins.SSH(l, step, files, c))...)
+}
+
+// takeBackKeys removes the keys that an earlier configuration gave and this one does not.
+func takeBackKeys(files vfs.FS, stages map[string][]schema.Stage) error {
+	return updateGrants(files, func(before []grant) []grant { return grantsOf(stages, before) })
+}
+
+// recordFetched records the keys of a source, and removes those that it no longer returns.
+func recordFetched(files vfs.FS, fetched grant) error {
+	return updateGrants(files, func(grants []grant) []grant {
+		i := slices.IndexFunc(grants, func(g grant) bool { return g.User == fetched.User && g.Source == fetched.Source })
+		if i < 0 {
+			return append(grants, fetched)
+		}
+		grants[i] = fetched
+		return grants
+	})
+}
+
+// updateGrants replaces the recorded grants with what update makes of them, and removes the keys that no grant has any
+// longer.
+func updateGrants(files vfs.FS, update func([]grant) []grant) error {
+	text, err := files.ReadFile(givenKeys)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read which SSH keys were given: %w", err)
+	}
+	var given []grant
+	if json.Unmarshal(text, &given) != nil { // there is none, or somebody has damaged it
+		given = nil
+	}
+	wanted, keep := update(slices.Clone(given)), map[string][]string{}
+	for _, g := range wanted {
+		keep[g.File] = append(keep[g.File], g.Keys...)
+	}
+	for _, g := range given {
+		kept := func(key string) bool { return slices.Contains(keep[g.File], key) }
+		gone := slices.DeleteFunc(slices.Clone(g.Keys), kept)
+		if err := without(files, g.File, gone); err != nil {
+			return fmt.Errorf("take SSH keys back: %w", err) // the next start tries again
+		}
+	}
+	now, err := json.Marshal(wanted)
+	if err != nil || string(now) == string(text) {
+		return err
+	}
+	if err = vfs.MkdirAll(files, path.Dir(givenKeys), 0o700); err == nil {
+		err = replace(files, givenKeys, now, 0o600, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("write down which SSH keys are given: %w", err)
+	}
+	return nil
+}
+
+// replace leaves the old file or the new one, whole and its owner's, wherever the power fails.
+func replace(files vfs.FS, name string, data []byte, mode fs.FileMode, owner *syscall.Stat_t) error {
+	real, err := files.RawPath(name)
+	if err != nil {
+		return err
+	}
+	return durable.Write(real, mode, func(w io.Writer) error {
+		if _, err := w.Write(data); err != nil {
+			return err
+		}
+		if f, ok := w.(*os.File); ok && owner != nil {
+			return f.Chown(int(owner.Uid), int(owner.Gid))
+		}
+		return nil
+	})
+}
+
+// without removes lines from a file that may not be there.
+func without(files vfs.FS, file string, gone []string) error {
+	text, err := files.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) || len(gone) == 0 {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	lines := strings.SplitAfter(string(text), "\n")
+	left := slices.DeleteFunc(slices.Clone(lines), func(line string) bool {
+		return slices.Contains(gone, strings.TrimSpace(line))
+	})
+	if len(left) == len(lines) {
+		return nil
+	}
+	info, err := files.Stat(file)
+	if err != nil {
+		return err
+	}
+	owner, _ := info.Sys().(*syscall.Stat_t)
+	return replace(files, file, []byte(strings.Join(left, "")), info.Mode().Perm(), owner)
+}

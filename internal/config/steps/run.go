@@ -1,0 +1,330 @@
+package steps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"os"
+	"os/exec"
+	"reflect"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/mudler/yip/pkg/executor"
+	"github.com/mudler/yip/pkg/logger"
+	"github.com/mudler/yip/pkg/plugins"
+	"github.com/mudler/yip/pkg/schema"
+	"github.com/twpayne/go-vfs/v5"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/fetch"
+)
+
+// Shell runs the commands of steps.
+type Shell interface {
+	// Run runs one line under sh -c and returns what it printed. The error must not show the line:
+	// it may hold a secret.
+	Run(ctx context.Context, line string) (output string, err error)
+}
+
+// Runner runs the stages of a configuration through yip, in this process.
+type Runner struct {
+	Log   *slog.Logger // nil: slog.Default()
+	Shell Shell        // nil: the system's sh
+	FS    vfs.FS       // nil: the system's
+	HTTP  *http.Client // fetches SSH keys; nil: http.DefaultClient
+	Done  *Stages      // whose steps have run already; may be nil
+	// Former are the stages before the configuration changed, and Blamed is told what fails in a step that they do not have.
+	Former *Stages
+	Blamed func(error)
+
+	trial *Trial // see Stages.Try
+}
+
+// stageParts are the three runs of a stage, as Kairos makes them.
+var stageParts = []string{".before", "", ".after"}
+
+// RunStage runs a stage: NAME.before, NAME and NAME.after, each to its end also when a step of it fails. The error
+// joins those of all steps, each with stage and step. A step whose conditions do not hold is passed over.
+func (r Runner) RunStage(ctx context.Context, name string, s Stages) error {
+	stages, err := s.Steps()
+	if err != nil {
+		return fmt.Errorf("run stage %q: %w", name, err)
+	}
+	var errs []error
+	done := map[string][]schema.Stage{}
+	if r.Done != nil {
+		if done, err = r.Done.Steps(); err != nil {
+			return fmt.Errorf("run stage %q: %w", name, err)
+		}
+	}
+	former := map[string][]schema.Stage{}
+	if r.Former != nil {
+		if former, err = r.Former.Steps(); err != nil {
+			return fmt.Errorf("run stage %q: %w", name, err)
+		}
+		former["initramfs.after"] = append(former["initramfs.after"], r.Former.logins(former))
+	}
+	if name == "initramfs" && !s.Partly && !s.Lacks { // else somebody might be locked out by a slip of the pen
+		errs = append(errs, takeBackKeys(r.files(), stages))
+	}
+	if last := name + ".after"; name == "initramfs" {
+		stages[last] = append(stages[last], s.logins(stages))
+		if r.Done != nil {
+			done[last] = append(done[last], r.Done.logins(done))
+		}
+	}
+	for _, part := range stageParts {
+		steps := slices.DeleteFunc(stages[name+part], func(step schema.Stage) bool {
+			return slices.ContainsFunc(done[name+part], func(d schema.Stage) bool { return reflect.DeepEqual(d, step) })
+		})
+		if len(steps) > 0 {
+			errs = append(errs, r.run(ctx, name+part, steps, former[name+part]))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// inOrder puts steps behind those that their "after" names, as STEP or FILE.STEP. A name that no step has and a circle
+// count for nothing; yip ends the program for the first.
+func inOrder(steps []schema.Stage) []schema.Stage {
+	ordered, placed := make([]schema.Stage, 0, len(steps)), make([]bool, len(steps))
+	var place func(int)
+	place = func(i int) {
+		if placed[i] {
+			return
+		}
+		placed[i] = true
+		for _, before := range steps[i].After {
+			for j, s := range steps {
+				if s.Name != "" && (before.Name == s.Name || strings.HasSuffix(before.Name, "."+s.Name)) {
+					place(j)
+				}
+			}
+		}
+		step := steps[i]
+		step.After = nil
+		ordered = append(ordered, step)
+	}
+	for i := range steps {
+		place(i)
+	}
+	return ordered
+}
+
+// run hands one stage to yip.
+func (r Runner) run(ctx context.Context, stage string, steps, former []schema.Stage) error {
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("run stage %q: %w", stage, err)
+	}
+	log := r.Log
+	if log == nil {
+		log = slog.Default()
+	}
+	shell := r.Shell
+	if shell == nil {
+		shell = systemShell{}
+	}
+	yip := executor.NewExecutor(executor.WithLogger(silence{}))
+	if r.trial != nil {
+		steps = forShow(steps)
+	}
+	steps, former = asWritten(inOrder(steps)), asWritten(inOrder(former))
+	blame := func(step schema.Stage, err error) {
+		if r.Blamed != nil && !slices.ContainsFunc(former, func(f schema.Stage) bool { return reflect.DeepEqual(f, step) }) {
+			r.Blamed(err)
+		}
+	}
+	yip.Plugins(named(ctx, log, stage, r.actions(ctx), blame))
+	if r.trial != nil {
+		yip.Plugins(r.trial.actions(stage))
+		yip.Conditionals(nil)
+	}
+	// Steps go to yip as they are. As YAML they would be read again, and one text that begins with a space would end
+	// the stage for all files of the machine (see quoted).
+	return oneByOne(yip.Apply(stage, schema.YipConfig{Stages: map[string][]schema.Stage{stage: steps}}, r.files(), console{ctx, shell}))
+}
+
+func (r Runner) files() vfs.FS {
+	if r.FS == nil {
+		return vfs.OSFS
+	}
+	return r.FS
+}
+
+// actions are yip's, in yip's order (its executor.NewExecutor).
+func (r Runner) actions(ctx context.Context) []executor.Plugin {
+	return []executor.Plugin{
+		plugins.DNS, downloaded, plugins.Git, plugins.Entities, folders, written,
+		plugins.Commands, plugins.DeleteEntities, plugins.Hostname, plugins.Sysctl, accounts, authorized,
+		fetchedKeys(ctx, r.HTTP), plugins.LoadModules, plugins.Timesyncd,
+		plugins.Systemctl, plugins.Environment, plugins.SystemdFirstboot, plugins.DataSources, layout,
+		plugins.PackagePins, plugins.Packages, plugins.UnpackImage,
+	}
+}
+
+// layout leaves the disks alone in a live system: they may be another machine's, and its installer asks first. It also
+// leaves Muster's own partitions alone. Kairos's images make theirs in this way, and two of one name end a machine.
+func layout(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+	if _, err := files.Stat("/run/cos/live_mode"); err == nil || ofMuster(step.Layout) {
+		return nil
+	}
+	return plugins.Layout(l, step, files, c)
+}
+
+func ofMuster(l schema.Layout) bool {
+	const ours = "COS_"
+	return l.Device != nil && strings.HasPrefix(l.Device.Label, ours) ||
+		slices.ContainsFunc(l.Parts, func(p schema.Partition) bool { return strings.HasPrefix(p.FSLabel, ours) })
+}
+
+// folders makes folders that everybody may look into, unless a mode is given, and leaves one that is there as it is. yip
+// would take it away from its owner (kairos#4707).
+func folders(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+	step.Directories = slices.DeleteFunc(slices.Clone(step.Directories), func(d schema.Directory) bool {
+		_, err := files.Stat(d.Path)
+		return err == nil && d.Permissions == 0 && d.Owner == 0 && d.Group == 0
+	})
+	for i := range step.Directories {
+		d := &step.Directories[i]
+		if info, err := files.Stat(d.Path); err == nil && d.Permissions == 0 {
+			d.Permissions = uint32(info.Mode() &^ fs.ModeType)
+		}
+		d.Permissions = cmp.Or(d.Permissions, 0o755)
+	}
+	err := plugins.EnsureDirectories(l, step, files, c)
+	for _, d := range step.Directories { // the umask took its part
+		if err == nil {
+			err = files.Chmod(d.Path, fs.FileMode(d.Permissions))
+		}
+	}
+	return err
+}
+
+// named gives errors the step's name and lets a cancelled context stop before the next action: yip does neither.
+func named(
+	ctx context.Context, log *slog.Logger, stage string, actions []executor.Plugin, blame func(schema.Stage, error),
+) []executor.Plugin {
+	out := make([]executor.Plugin, len(actions))
+	for i, action := range actions {
+		out[i] = func(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+			if i == 0 {
+				log.Debug("step", "stage", stage, "step", step.Name)
+			}
+			err := ctx.Err()
+			if err == nil {
+				err = action(l, step, files, c)
+			}
+			if err = fetch.Plain(oneByOne(err)); err == nil {
+				return nil
+			}
+			if step.Name != "" {
+				err = fmt.Errorf("step %q: %w", step.Name, err)
+			}
+			err = fmt.Errorf("run stage %q: %w", stage, err)
+			blame(step, err)
+			return err
+		}
+	}
+	return out
+}
+
+// oneByOne takes the errors out of a list of yip's, which begins with how many there are.
+func oneByOne(err error) error {
+	list, is := err.(interface{ WrappedErrors() []error })
+	if !is {
+		return err
+	}
+	var all []error
+	for _, one := range list.WrappedErrors() {
+		all = append(all, oneByOne(one))
+	}
+	return errors.Join(all...)
+}
+
+// systemShell is sh of the system.
+type systemShell struct{}
+
+func (systemShell) Run(ctx context.Context, line string) (string, error) {
+	cmd := exec.CommandContext(ctx, "sh", "-c", line)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	// No pipe: a program that the line leaves behind holds it open, and would end with it.
+	fd, err := unix.MemfdCreate("output", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
+	if err != nil {
+		return "", fmt.Errorf("run a command: %w", err)
+	}
+	output := os.NewFile(uintptr(fd), "output")
+	defer output.Close() // only read
+	cmd.Stdout, cmd.Stderr = output, output
+	err = cmd.Run()
+	// A program that the line left running may write for years. Seal the file, so that its writes fail from now on.
+	if _, e := unix.FcntlInt(output.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_GROW); e != nil {
+		err = errors.Join(err, fmt.Errorf("end the output of a command: %w", e))
+	}
+	text, failed := io.ReadAll(io.NewSectionReader(output, 0, maxOutput))
+	return string(text), errors.Join(err, failed)
+}
+
+// maxOutput bounds what is kept of a command's output, in bytes.
+const maxOutput = 1 << 20
+
+// console is what yip's actions run commands through.
+type console struct {
+	ctx   context.Context // yip's interface passes none
+	shell Shell
+}
+
+func (c console) Run(line string, _ ...func(*exec.Cmd)) (string, error) {
+	out, err := c.shell.Run(c.ctx, line)
+	if err != nil {
+		// yip would put what it printed into the log, secrets included
+		return "", fmt.Errorf("a command failed: %w", err)
+	}
+	return out, nil
+}
+
+// Start runs a command that yip built; yip waits for it here.
+func (c console) Start(cmd *exec.Cmd, opts ...func(*exec.Cmd)) error {
+	for _, opt := range opts {
+		opt(cmd)
+	}
+	if err := c.ctx.Err(); err != nil {
+		return err
+	}
+	return cmd.Run()
+}
+
+func (c console) RunTemplate(items []string, template string) error {
+	var errs []error
+	for _, item := range items {
+		if _, err := c.Run(fmt.Sprintf(template, item)); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", item, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// silence is yip's logger. yip logs whole steps, which hold secrets, and its errors come back from Run.
+type silence struct{}
+
+func (silence) Info(...any)           {}
+func (silence) Infof(string, ...any)  {}
+func (silence) Warn(...any)           {}
+func (silence) Warnf(string, ...any)  {}
+func (silence) Debug(...any)          {}
+func (silence) Debugf(string, ...any) {}
+func (silence) Error(...any)          {}
+func (silence) Errorf(string, ...any) {}
+func (silence) Trace(...any)          {}
+func (silence) Tracef(string, ...any) {}
+func (silence) Fatal(...any)          {}
+func (silence) Fatalf(string, ...any) {}
+func (silence) Panic(...any)          {}
+func (silence) Panicf(string, ...any) {}

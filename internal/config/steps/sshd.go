@@ -1,0 +1,73 @@
+package steps
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/mudler/yip/pkg/schema"
+
+	"github.com/muster-edge/muster/internal/config/tree"
+)
+
+// sshd looks at files of sshd's that keep out whom the configuration makes, or do not keep out whom they mean to.
+func (h harm) sshd(where string, files *tree.Node) {
+	for i, file := range entriesOf(files) {
+		name, content := file.Get("path"), file.Get("content")
+		if name == nil || content == nil || !strings.HasPrefix(path.Clean(name.Text), "/etc/ssh/sshd_config") {
+			continue
+		}
+		warn := func(format string, args ...any) {
+			h.Warn(content.Origin, fmt.Sprintf("%s[%d].content", where, i), format, args...)
+		}
+		for line := range strings.Lines(content.Text) {
+			words := strings.Fields(line)
+			if len(words) < 2 {
+				continue
+			}
+			switch keyword := strings.ToLower(words[0]); keyword {
+			case "match":
+				return // what follows is for some people, or some addresses
+			case "passwordauthentication":
+				if open := withPassword(h.stages); words[1] == "no" && len(open) > 0 && !h.hardened {
+					warn("does not close SSH to the password of %s, whom Muster lets in by it: write ssh_pwauth: false at the top",
+						tree.ShowKey(open[0]))
+				}
+			case "allowusers", "allowgroups":
+				if all := loginsBy(h.stages, keyword == "allowgroups"); len(all) > 0 && !matchesAny(words[1:], all) {
+					warn("%s lets in nobody whom this configuration makes", words[0])
+				}
+			}
+		}
+	}
+}
+
+// loginsBy are the users of all steps, or the groups that they are in.
+func loginsBy(stages map[string][]schema.Stage, groups bool) (all []string) {
+	for _, steps := range stages {
+		for _, step := range steps {
+			for name := range step.SSHKeys {
+				all = append(all, name) // a user's own group has the same name
+			}
+			for name, user := range step.Users {
+				all = append(all, name)
+				if groups {
+					all = append(append(all, user.PrimaryGroup), user.Groups...)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// matchesAny tells whether a pattern of sshd's (USER or USER@HOST, with * and ?) fits one of the names.
+func matchesAny(patterns, names []string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		user, _, _ := strings.Cut(pattern, "@")
+		return slices.ContainsFunc(names, func(name string) bool {
+			fits, err := path.Match(user, name)
+			return fits || err != nil
+		})
+	})
+}

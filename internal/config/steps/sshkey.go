@@ -1,0 +1,84 @@
+package steps
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-edge/muster/internal/config/tree"
+	"github.com/muster-edge/muster/internal/fetch"
+)
+
+// fetched is a key that a machine fetches when it starts.
+var fetched = regexp.MustCompile(`^(github|gitlab):\S+$|^https://\S+$`)
+
+// dsa is the type of key that OpenSSH has given up.
+const dsa = "ssh-dss"
+
+// checkKeys warns of every text below n that sshd would pass over in silence, so that nobody could log in with it.
+func checkKeys(r *tree.Report, path string, n *tree.Node) {
+	for _, e := range n.Entries { // by the names of people
+		checkKeys(r, path+"."+tree.ShowKey(e.Key), e.Value)
+	}
+	for i, item := range n.Items {
+		checkKeys(r, fmt.Sprintf("%s[%d]", path, i), item)
+	}
+	if n.Kind == tree.Scalar {
+		if why := notAKey(n.Text); why != "" {
+			r.Warn(n.Origin, path, "lets nobody in: it %s", why)
+		}
+	}
+}
+
+// notAKey says what is wrong with one or more lines for authorized_keys, "" if nothing is. It shows none of the text,
+// which may be a private key.
+func notAKey(text string) string {
+	found := false
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		found = true
+		if fetched.MatchString(line) {
+			continue
+		}
+		key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
+		if strings.Contains(line, dsa+" ") || err == nil && key.Type() == dsa {
+			return "is a DSA key, which sshd does not take any more; make one with: ssh-keygen -t ed25519"
+		}
+		if err != nil {
+			return mistakeIn(line)
+		}
+	}
+	if !found {
+		return "is empty"
+	}
+	return ""
+}
+
+func mistakeIn(line string) string {
+	const whole = "the whole line of the file that ends in .pub belongs here"
+	if what := tree.Hidden(line); what != "" {
+		return "has " + what
+	}
+	switch first, _, _ := strings.Cut(line, " "); {
+	case strings.Contains(line, "PRIVATE KEY"):
+		return "is a private key, which nobody else may have: make a new pair with ssh-keygen; " + whole
+	case strings.Contains(line, "BEGIN SSH2"):
+		return "is in the form of PuTTY, and sshd reads that of OpenSSH, which PuTTYgen shows in its window"
+	case fetch.IsPlainHTTP(line):
+		return "is an http URL, and keys are fetched only with TLS: use https"
+	case strings.HasPrefix(line, "gh:"):
+		return "means a name at GitHub to cloud-init alone: write github:NAME"
+	case strings.Contains(line, "…") || strings.Contains(line, "..."):
+		return "is the example of a key; " + whole
+	case strings.HasPrefix(first, "AAAA"):
+		return "lacks the type that comes first, such as ssh-ed25519; " + whole
+	case strings.HasSuffix(line, ".pub") || strings.HasPrefix(line, "~") || strings.HasPrefix(line, "/"):
+		return "names a file of another machine; " + whole
+	}
+	return "is no SSH key, or a part of one; " + whole
+}

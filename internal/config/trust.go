@@ -1,0 +1,95 @@
+package config
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/muster-edge/muster/internal/config/tree"
+	"github.com/muster-edge/muster/internal/durable"
+)
+
+// TrustedFile holds the authorities that ca_certs.trusted names. Programs in Go read every file of that folder when
+// they first meet a certificate: Muster, K3s and its containerd.
+const TrustedFile = "/etc/ssl/certs/muster-ca-certs.pem"
+
+// TrustHere makes this machine trust these certificates (PEM) from now on, and those of before if they are to count.
+func TrustHere(certificates []string, before bool) error {
+	return trustIn(TrustedFile, certificates, before)
+}
+
+func trustIn(path string, certificates []string, before bool) error {
+	present, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	var text strings.Builder
+	if before {
+		text.Write(present)
+	}
+	for _, c := range certificates {
+		if c = strings.TrimSpace(c) + "\n"; !strings.Contains(text.String(), c) {
+			text.WriteString(c)
+		}
+	}
+	switch {
+	case text.String() == string(present):
+		return nil
+	case text.Len() == 0:
+		return os.Remove(path)
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return durable.WriteFile(path, []byte(text.String()), 0o644)
+}
+
+// trust hands on what the configuration says so far: a server that it names may have a certificate of the company's.
+func (l *loader) trust(merged *tree.Node, before bool) {
+	if l.src.Trust == nil {
+		return
+	}
+	n := merged.Get("ca_certs").Get("trusted")
+	var certificates []string
+	for _, item := range itemsOf(n) {
+		certificates = append(certificates, item.Text)
+	}
+	if err := l.src.Trust(certificates, before); err != nil && len(certificates) > 0 {
+		l.Warn(n.Origin, "ca_certs.trusted", "does not count yet: %v", err)
+	}
+}
+
+func itemsOf(n *tree.Node) []*tree.Node {
+	switch {
+	case n == nil || n.Kind == tree.Scalar && n.Text == "":
+		return nil
+	case n.Kind == tree.Scalar:
+		return []*tree.Node{n}
+	}
+	return n.Items
+}
+
+func checkCertificates(text string) string {
+	found := 0
+	for rest := []byte(text); ; found++ {
+		var block *pem.Block
+		block, rest = pem.Decode(rest)
+		switch {
+		case block == nil && found == 0:
+			return "must be a certificate in PEM, from -----BEGIN CERTIFICATE----- to the end"
+		case block == nil:
+			return ""
+		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
+			return "holds a private key, which belongs to the authority alone: give its certificate"
+		case block.Type != "CERTIFICATE":
+			return "must hold nothing but certificates in PEM"
+		}
+		if _, err := x509.ParseCertificate(block.Bytes); err != nil {
+			return "holds a certificate that is damaged"
+		}
+	}
+}

@@ -1,0 +1,321 @@
+package connlimit
+
+import (
+	"bufio"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"math/big"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// pipes is a listener whose callers are in the test's own bubble.
+type pipes struct {
+	callers chan net.Conn
+	closed  chan struct{}
+}
+
+func (p pipes) Accept() (net.Conn, error) {
+	select {
+	case c := <-p.callers:
+		return c, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+func (p pipes) Close() error   { close(p.closed); return nil }
+func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
+
+// from is the server's end of a connection with that address.
+type from struct {
+	net.Conn
+	address string
+}
+
+func (f from) RemoteAddr() net.Addr {
+	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(f.address), 1))
+}
+
+func (p pipes) dial(address string) net.Conn {
+	near, far := net.Pipe()
+	p.callers <- from{far, address}
+	return near
+}
+
+// serve answers "served" behind a door with that many places, in a bubble.
+func serve(t *testing.T, places int, test func(*testing.T, pipes, *Door)) {
+	synctest.Test(t, func(t *testing.T) {
+		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(places, nil)
+		server := HTTP(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(w, io.MultiReader(strings.NewReader("served"), r.Body))
+		}), nil)
+		ended := make(chan error)
+		go func() { ended <- server.Serve(d.Before(l)) }()
+		test(t, l, d)
+		require.NoError(t, server.Close())
+		require.ErrorIs(t, <-ended, http.ErrServerClosed)
+		synctest.Wait()
+		require.Zero(t, d.Taken())
+	})
+}
+
+func ask(t *testing.T, c net.Conn) string {
+	t.Helper()
+	_, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+	require.NoError(t, err)
+	answer, err := http.ReadResponse(bufio.NewReader(c), nil)
+	require.NoError(t, err)
+	text, err := io.ReadAll(answer.Body)
+	require.NoError(t, err)
+	return string(text)
+}
+
+func TestSilentConnectionsKeepNobodyFromHisAnswer(t *testing.T) {
+	serve(t, 8, func(t *testing.T, l pipes, d *Door) {
+		first := l.dial("192.0.2.1")
+		for range 1000 {
+			l.dial("192.0.2.66")
+		}
+		require.Equal(t, "served", ask(t, first))
+		require.Equal(t, "served", ask(t, l.dial("192.0.2.2")))
+		require.Equal(t, "served", ask(t, first), "again, by the same connection")
+		require.Equal(t, "served", ask(t, l.dial("192.0.2.66")), "who shares the address is served, too")
+		require.LessOrEqual(t, d.Taken(), 8)
+	})
+}
+
+func TestHalfARequestEndsSoon(t *testing.T) {
+	for name, half := range map[string]string{
+		"nothing": "", "a header": "GET / HTT", "a body": "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx",
+	} {
+		t.Run(name, func(t *testing.T) {
+			serve(t, 8, func(t *testing.T, l pipes, d *Door) {
+				c := l.dial("192.0.2.1")
+				_, err := io.WriteString(c, half)
+				require.NoError(t, err)
+				time.Sleep(askTime - time.Second)
+				require.Equal(t, 1, d.Taken())
+				go func() { _, _ = io.Copy(io.Discard, c) }()
+				time.Sleep(2 * time.Second)
+				require.Zero(t, d.Taken())
+			})
+		})
+	}
+}
+
+func TestAnAnswerThatNobodyReadsEndsAndOneThatIsReadSlowlyDoesNot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(8, nil)
+		near := make(chan *Conn, 1)
+		go func() {
+			c, _ := d.Before(l).Accept()
+			near <- c.(*Conn)
+		}()
+		far := l.dial("192.0.2.1")
+		c := <-near
+		c.bound()
+		go func() {
+			for range 10 {
+				time.Sleep(takeTime - time.Second)
+				_, _ = far.Read(make([]byte, 1))
+			}
+		}()
+		for range 10 {
+			_, err := c.Write([]byte("x"))
+			require.NoError(t, err)
+		}
+		begun := time.Now()
+		_, err := c.Write([]byte("x"))
+		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+		require.Equal(t, takeTime, time.Since(begun))
+		require.NoError(t, c.Context().Err())
+		require.NoError(t, c.Close())
+		require.Error(t, c.Context().Err())
+		require.Zero(t, d.Taken())
+	})
+}
+
+// Somebody reads a log page by page.
+func TestAConnectionThatIsCarriedOnWaitsForItsReader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(8, nil)
+		far := make(chan net.Conn, 1)
+		go func() { far <- l.dial("192.0.2.1") }()
+		c, err := d.Before(l).Accept()
+		require.NoError(t, err)
+		defer c.Close()
+		go func() {
+			time.Sleep(time.Hour)
+			_, _ = (<-far).Read(make([]byte, 1))
+		}()
+		_, err = c.Write([]byte("x"))
+		require.NoError(t, err)
+	})
+}
+
+func TestAConnectionLearnsThatItsPlaceIsSomebodyElses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(2, nil)
+		behind := d.Before(l)
+		var contexts []context.Context
+		for range 2 {
+			go l.dial("192.0.2.1")
+			c, err := behind.Accept()
+			require.NoError(t, err)
+			contexts = append(contexts, c.(*Conn).Context())
+			defer c.Close()
+		}
+		require.Error(t, contexts[0].Err())
+		require.NoError(t, contexts[1].Err())
+	})
+}
+
+func TestALongRequestIsNotRead(t *testing.T) {
+	long := strings.Repeat("x", 1<<20)
+	for name, request := range map[string]string{
+		"header": "GET / HTTP/1.1\r\nHost: x\r\nA: " + long,
+		"body":   "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1048576\r\n\r\n" + long,
+	} {
+		t.Run(name, func(t *testing.T) {
+			serve(t, 8, func(t *testing.T, l pipes, d *Door) {
+				sent, err := io.WriteString(l.dial("192.0.2.1"), request)
+				require.Error(t, err)
+				require.Equal(t, MaxRequest, sent)
+				synctest.Wait()
+				require.Zero(t, d.Taken(), "at once")
+			})
+		})
+	}
+}
+
+func TestTheBoundsHoldBelowTLS(t *testing.T) {
+	_, key, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	require.NoError(t, err)
+	synctest.Test(t, func(t *testing.T) {
+		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(8, nil)
+		server := HTTP(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "served") }), nil)
+		server.TLSConfig = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
+		ended := make(chan error)
+		go func() { ended <- server.ServeTLS(d.Before(l), "", "") }()
+		over := func() *tls.Conn {
+			return tls.Client(l.dial("192.0.2.1"), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2", "http/1.1"}})
+		}
+		honest := over()
+		require.Equal(t, "served", ask(t, honest))
+		require.Equal(t, "http/1.1", honest.ConnectionState().NegotiatedProtocol, "one request at a time")
+		require.NoError(t, honest.Close())
+		_, err := io.WriteString(over(), "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1048576\r\n\r\n"+strings.Repeat("x", 1<<20))
+		require.Error(t, err)
+		synctest.Wait()
+		require.Zero(t, d.Taken(), "at once")
+		require.NoError(t, server.Close())
+		require.ErrorIs(t, <-ended, http.ErrServerClosed)
+	})
+}
+
+// The kernel sends a file in pieces, a part of it, too.
+func TestAFileArrivesWhole(t *testing.T) {
+	text := strings.Repeat("0123456789", piece/4)
+	name := filepath.Join(t.TempDir(), "file")
+	require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
+	d := New(8, netip.MustParsePrefix("127.0.0.0/8").Contains)
+	l, err := d.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	server := HTTP(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, name) }), nil)
+	go func() { _ = server.Serve(l) }()
+	defer server.Close()
+	for part, want := range map[string]string{"": text, "bytes=4-": text[4:], "bytes=3-600000": text[3:600001]} {
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+l.Addr().String()+"/file", nil)
+		require.NoError(t, err)
+		r.Header.Set("Range", part)
+		answer, err := http.DefaultClient.Do(r)
+		require.NoError(t, err)
+		got, err := io.ReadAll(answer.Body)
+		require.NoError(t, err)
+		require.NoError(t, answer.Body.Close())
+		require.True(t, want == string(got), "%s: %d bytes", part, len(got))
+	}
+}
+
+func TestPacketsOfThoseWhoMayNotComeAreGone(t *testing.T) {
+	d := New(8, func(a netip.Addr) bool { return a == netip.MustParseAddr("127.0.0.3") })
+	l, err := d.ListenPacket(t.Context(), "udp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer l.Close()
+	for _, from := range []byte{2, 3} {
+		c, err := net.DialUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, from)}, l.LocalAddr().(*net.UDPAddr))
+		require.NoError(t, err)
+		_, err = c.Write([]byte{from})
+		require.NoError(t, err)
+		require.NoError(t, c.Close())
+	}
+	b := make([]byte, 1)
+	_, _, err = l.ReadFrom(b)
+	require.NoError(t, err)
+	require.Equal(t, byte(3), b[0])
+}
+
+// BenchmarkCaller says what one place costs that nobody wants, whatever its caller does there.
+func BenchmarkCaller(b *testing.B) {
+	const callers = 128
+	for name, said := range map[string]string{
+		"silent": "", "half a header": "GET /" + strings.Repeat("x", MaxRequest-10),
+		"half a body":                 "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 99999\r\n\r\n" + strings.Repeat("x", MaxRequest-100),
+		"an answer that nobody reads": "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				d := New(2*callers, nil)
+				l, err := d.Listen(b.Context(), "tcp", "127.0.0.1:0")
+				require.NoError(b, err)
+				server := HTTP(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					for piece := make([]byte, 1<<10); ; {
+						if _, err := w.Write(piece); err != nil {
+							return
+						}
+					}
+				}), nil)
+				ended := make(chan error)
+				go func() { ended <- server.Serve(l) }()
+				before := inUse()
+				for range callers {
+					c, err := net.Dial("tcp", l.Addr().String())
+					require.NoError(b, err)
+					defer c.Close()
+					_, err = io.WriteString(c, said)
+					require.NoError(b, err)
+				}
+				time.Sleep(time.Second) // for what is on its way
+				require.Equal(b, callers, d.Taken())
+				b.ReportMetric(float64(inUse()-before)/callers/1024, "KB/caller")
+				require.NoError(b, server.Close())
+				<-ended
+			}
+		})
+	}
+}
+
+func inUse() int64 {
+	runtime.GC()
+	runtime.GC() // what was in pools
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc + m.StackInuse)
+}

@@ -1,0 +1,136 @@
+package imageshare
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/facts"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/membership"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// cached is a cache with some of one image.
+type cached struct {
+	digest string
+	part   bool
+	newest time.Time
+}
+
+func (c cached) Image(digest string) (some, whole bool) { return digest == c.digest, !c.part }
+func (c cached) Newest() time.Time                      { return c.newest }
+
+// pair is a site as its master sees it. The other machine is a worker that is off.
+func pair(t *testing.T, target rollout.Target, own site.Facts, otherRuns string) *site.Snapshot {
+	t.Helper()
+	var (
+		ids     []peer.ID
+		known   []*facts.Store
+		sayings []*site.Sayings
+	)
+	for i, f := range []site.Facts{own, {Image: otherRuns}} {
+		id := identitytest.FromSeed(t, byte(i+1))
+		store, err := facts.Open(t.TempDir(), id)
+		require.NoError(t, err)
+		says := site.NewSayings(id.ID(), store, slog.New(slog.DiscardHandler))
+		f.Hostname, f.Slot = "box", "active"
+		require.NoError(t, says.Publish(f))
+		ids, known, sayings = append(ids, id.ID()), append(known, store), append(sayings, says)
+	}
+	heard, _ := known[1].Get(ids[1]) // it has just said it
+	_, err := known[0].Merge(heard)
+	require.NoError(t, err)
+	self, other := site.NodeID(ids[0]), site.NodeID(ids[1])
+	policy, err := roles.DefaultPolicy().MarshalJSON()
+	require.NoError(t, err)
+	ledger := sitetest.NewLedger(ids[0], decisions.NewView(9,
+		sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{
+			Version: 1, Site: "5a17e", Founders: []string{string(self)}, Masters: []string{string(self)}, Policy: policy,
+			Range: "10.1.0.0/16", Proposer: string(self),
+		}),
+		sitetest.Record(t, roles.MemberKey(self), 2, roles.Member{ID: self, Hostname: "a"}),
+		sitetest.Record(t, roles.MemberKey(other), 3, roles.Member{ID: other, Hostname: "b"}),
+		sitetest.Record(t, roles.RoleKey(self), 4, roles.RoleRecord{Role: roles.Master}),
+		sitetest.Record(t, roles.RoleKey(other), 5, roles.RoleRecord{Role: roles.Worker}),
+		sitetest.Record(t, roles.KeyRollout, 6, rollout.State{Target: target}),
+	))
+	now, err := site.NewWatch(ids[0], ledger, sayings[0], func() *membership.Membership { return nil }, true).Now()
+	require.NoError(t, err)
+	return now
+}
+
+func TestACacheIsKeptForAsLongAsAMachineMayNeedIt(t *testing.T) {
+	v1, v2 := "sha256:"+hexOf([]byte("v1")), "sha256:"+hexOf([]byte("v2"))
+	pulled := rollout.Target{Image: rollout.Image{Digest: v2, Source: "oci:box:v2"}}
+	ofSite := rollout.Target{Image: rollout.Image{Digest: v2, Source: "site:" + v2}}
+	runs := func(image string, f site.RolloutFacts) site.Facts { return site.Facts{Image: image, Rollout: f} }
+	old, arrived := runs(v1, site.RolloutFacts{}), runs(v2, site.RolloutFacts{})
+	for name, c := range map[string]struct {
+		target rollout.Target
+		own    site.Facts
+		other  string // the image that the other machine runs
+		// part: some of v2 is missing; fresh: the last blob came within the hour; full: the disk has little room.
+		part, fresh, full bool
+		kept, told        bool
+	}{
+		"it still fetches":             {target: pulled, own: old, other: v1, part: true, kept: true, told: true},
+		"it fetches to a full disk":    {target: pulled, own: old, other: v1, full: true, kept: true, told: true},
+		"a machine that is off":        {target: pulled, own: arrived, other: v1, kept: true, told: true},
+		"it needs the room more":       {target: pulled, own: arrived, other: v1, full: true, fresh: true, told: true},
+		"the site has just arrived":    {target: pulled, own: arrived, other: v2, fresh: true, kept: true},
+		"the site arrived an hour ago": {target: pulled, own: arrived, other: v2},
+		"no rollout yet":               {own: old, other: v1, fresh: true, kept: true},
+		"no rollout came of it":        {own: old, other: v1},
+		"no registry has it":           {target: ofSite, own: arrived, other: v2, full: true, kept: true, told: true},
+		"it is on a stick here": {
+			own:   runs(v1, site.RolloutFacts{Offers: site.OfferedImage{Digest: v2, Source: "site:" + v2}}),
+			other: v1, full: true, kept: true, told: true,
+		},
+		"it is the next image": {
+			own:   runs(v1, site.RolloutFacts{Next: site.NextImage{Digest: v2, Source: "oci:box:v2"}}),
+			other: v1, full: true, part: true, kept: true, told: true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			held := cached{digest: v2, part: c.part, newest: time.Now().Add(-keepFor)}
+			if c.fresh {
+				held.newest = time.Now()
+			}
+			free := int64(minFree)
+			if c.full {
+				free--
+			}
+			changes := 0
+			i := &Images{
+				Dir: t.TempDir(), Held: held, Changed: func() { changes++ },
+				Free: func(string) (int64, error) { return free, nil },
+			}
+			blob := filepath.Join(i.Dir, "blobs/sha256", hexOf(nil))
+			require.NoError(t, os.MkdirAll(filepath.Dir(blob), 0o700))
+			require.NoError(t, os.WriteFile(blob, nil, 0o600))
+			now := pair(t, c.target, c.own, c.other)
+			_, err := i.Run(t.Context(), now)
+			require.NoError(t, err)
+			_, err = os.Stat(blob)
+			require.Equal(t, c.kept, err == nil, "the blob is kept")
+
+			var want, said site.Facts
+			if c.told {
+				want.Rollout.Holds, want.Rollout.Part = v2, c.part
+			}
+			i.Tell(&said)
+			require.Equal(t, want, said)
+			require.Equal(t, c.told, changes > 0)
+		})
+	}
+}

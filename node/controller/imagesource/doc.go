@@ -1,0 +1,9 @@
+// Package imagesource has a site told which operating system to run by others than a person on a master: by a tag in a registry
+// ([Follow]), and by the site's own Kubernetes ([Resource]). Both only ask; the coordinator's machine fetches the image,
+// the ledger decides, and package plan says who goes first.
+//
+// People, or Flux and Argo CD, change the spec of the resource Site; its status shows what came of it. Nothing goes from
+// the ledger into the spec. So what a person decides on a machine stays, although the spec says something else: the spec
+// speaks once for each of its generations (history S41). An object that is older than what the site has taken, or another
+// object of that name, comes from a restored datastore, and nobody follows it until a person says so.
+package imagesource

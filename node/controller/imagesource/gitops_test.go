@@ -1,0 +1,146 @@
+package imagesource
+
+import (
+	"encoding/json"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	kstatus "github.com/fluxcd/cli-utils/pkg/kstatus/status"
+	"github.com/stretchr/testify/require"
+	lua "github.com/yuin/gopher-lua"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// fluxSays is what the library of Flux makes of a Site, and argoSays what the script of docs/rollout.md makes of it in the
+// Lua of Argo CD.
+func fluxSays(t *testing.T, site map[string]any) string {
+	result, err := kstatus.Compute(&unstructured.Unstructured{Object: site})
+	require.NoError(t, err)
+	return string(result.Status)
+}
+
+func argoSays(t *testing.T, site map[string]any) string {
+	page, err := os.ReadFile("../../../docs/rollout.md")
+	require.NoError(t, err)
+	_, script, found := strings.Cut(string(page), "muster-edge.github.io_Site: |\n")
+	require.True(t, found)
+	script, _, found = strings.Cut(script, "```")
+	require.True(t, found)
+	state := lua.NewState()
+	defer state.Close()
+	state.SetGlobal("obj", luaOf(state, site))
+	require.NoError(t, state.DoString(script))
+	health := state.CheckTable(-1)
+	require.NotEmpty(t, health.RawGetString("message").String())
+	return health.RawGetString("status").String()
+}
+
+// luaOf is how Argo CD hands an object to a script: tables, strings, numbers.
+func luaOf(state *lua.LState, value any) lua.LValue {
+	switch v := value.(type) {
+	case map[string]any:
+		table := state.NewTable()
+		for key, item := range v {
+			table.RawSetString(key, luaOf(state, item))
+		}
+		return table
+	case []any:
+		table := state.NewTable()
+		for _, item := range v {
+			table.Append(luaOf(state, item))
+		}
+		return table
+	case string:
+		return lua.LString(v)
+	case int64:
+		return lua.LNumber(v)
+	case bool:
+		return lua.LBool(v)
+	}
+	return lua.LNil
+}
+
+func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
+	v7, v8 := rollout.Image{Digest: "sha256:7", Version: "v7"}, rollout.Image{Digest: "sha256:8", Version: "v8"}
+	kiosk := &rollout.Machine{ID: "kiosk", Name: "kiosk", Master: true, Alive: true, Runs: v7}
+	o := object{}
+	o.Metadata.UID, o.Metadata.Generation, o.Spec.Image = "u1", 2, "v8"
+	site := func(change func(*rollout.Site)) rollout.Site {
+		s := rollout.Site{Machines: []*rollout.Machine{kiosk}, Now: time.Now()}
+		s.State.Target.Image = v8
+		s.State.Past = []rollout.Past{{Image: v8, Origin: rollout.Resource}}
+		change(&s)
+		return s
+	}
+	for _, c := range []struct {
+		name       string
+		is         rollout.Site
+		taken      revision
+		problem    string
+		flux, argo string
+	}{
+		{name: "not seen yet", flux: "InProgress", argo: "Progressing"},
+		{name: "asked for", is: site(func(*rollout.Site) {}), flux: "InProgress", argo: "Progressing"},
+		{
+			name: "no registry", is: site(func(*rollout.Site) {}), problem: "the registry does not answer",
+			flux: "InProgress", argo: "Progressing",
+		},
+		{name: "on its way", is: site(func(*rollout.Site) {}), taken: o.revision(), flux: "InProgress", argo: "Progressing"},
+		{
+			name: "paused", taken: o.revision(), flux: "InProgress", argo: "Suspended",
+			is: site(func(s *rollout.Site) { s.State.Holds = map[string]rollout.Held{"": {Reason: "it is Sunday"}} }),
+		},
+		{
+			name: "halted", taken: o.revision(), flux: "Failed", argo: "Degraded",
+			is: site(func(s *rollout.Site) { s.State.Halted = "kiosk did not stay with v8" }),
+		},
+		{
+			name: "restored", taken: revision{uid: "u1", generation: 3}, is: site(func(*rollout.Site) {}),
+			flux: "Failed", argo: "Degraded",
+		},
+		{
+			name: "there", taken: o.revision(), flux: "Current", argo: "Healthy",
+			is: site(func(s *rollout.Site) {
+				there := *kiosk
+				there.Runs = v8
+				s.Machines, s.State.Staged = []*rollout.Machine{&there}, true
+			}),
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var text []byte
+			if c.name == "not seen yet" { // then the API server fills in what the definition says
+				var d struct {
+					Spec struct {
+						Versions []struct {
+							Schema struct {
+								Schema struct {
+									Properties struct {
+										Status struct{ Default json.RawMessage }
+									}
+								} `json:"openAPIV3Schema"`
+							}
+						}
+					}
+				}
+				require.NoError(t, json.Unmarshal(definition, &d))
+				text = []byte(`{"metadata":{"generation":2},"status":` +
+					string(d.Spec.Versions[0].Schema.Schema.Properties.Status.Default) + `}`)
+			} else {
+				said := o
+				said.Status = o.answer(c.is, c.taken, c.problem)
+				var err error
+				text, err = json.Marshal(said)
+				require.NoError(t, err)
+			}
+			var seen unstructured.Unstructured
+			require.NoError(t, seen.UnmarshalJSON([]byte(`{"apiVersion":"`+group+`/v1alpha1","kind":"Site",`+string(text[1:]))))
+			require.Equal(t, c.flux, fluxSays(t, seen.Object))
+			require.Equal(t, c.argo, argoSays(t, seen.Object))
+		})
+	}
+}

@@ -1,0 +1,278 @@
+package imagesource
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/facts"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/membership"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// box is a site of one master.
+type box struct {
+	t      *testing.T
+	ledger *sitetest.Ledger
+	watch  *site.Watch
+}
+
+func newBox(t *testing.T) *box {
+	own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:box"})
+	require.NoError(t, err)
+	store, err := facts.Open(t.TempDir(), own)
+	require.NoError(t, err)
+	self, policy := own.ID(), roles.DefaultPolicy()
+	policy.Kubernetes = true
+	text, err := policy.MarshalJSON()
+	require.NoError(t, err)
+	b := &box{t: t, ledger: sitetest.NewLedger(self, decisions.NewView(3,
+		sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{
+			Version: 1, Site: "5a17e", Founders: []string{self.String()}, Masters: []string{self.String()},
+			Policy: text, Range: "10.1.0.0/16", Proposer: self.String(),
+		}),
+		sitetest.Record(t, roles.MemberKey(site.NodeID(self)), 2,
+			roles.MemberRecord{Member: roles.Member{ID: site.NodeID(self), Hostname: "box"}}),
+		sitetest.Record(t, roles.RoleKey(site.NodeID(self)), 3, roles.RoleRecord{Role: roles.Master}),
+	))}
+	sayings := site.NewSayings(self, store, slog.New(slog.DiscardHandler))
+	require.NoError(t, sayings.Publish(site.Facts{Hostname: "box", Ready: true}))
+	b.watch = site.NewWatch(self, b.ledger, sayings, func() *membership.Membership { return nil }, true)
+	return b
+}
+
+func (b *box) now() *site.Snapshot {
+	b.t.Helper()
+	s, err := b.watch.Now()
+	require.NoError(b.t, err)
+	return s
+}
+
+// kubernetes is an API server that keeps one Site, and who follows it.
+type kubernetes struct {
+	*box
+	*Resource
+
+	defined []string // how the definition was written
+	site    *object
+	writes  int // of the status
+
+	started []string // images
+	away    error    // why no image can be had
+	during  func()   // runs while an image is fetched
+}
+
+func newKubernetes(t *testing.T) *kubernetes {
+	b := &kubernetes{box: newBox(t)}
+	server := httptest.NewTLSServer(b)
+	t.Cleanup(server.Close)
+	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
+	require.NoError(t, os.WriteFile(kubeconfig, kubeapitest.Kubeconfig(t, server, "secret"), 0o600))
+	b.Resource = &Resource{
+		Kubeconfig: kubeconfig, Serving: func() bool { return true }, Start: b.start, Ledger: b.ledger,
+		Event: func(_, _, _ string) {}, Log: slog.New(slog.DiscardHandler),
+	}
+	t.Cleanup(func() { b.server.close() })
+	return b
+}
+
+// ServeHTTP is the API server, as far as it is asked.
+func (b *kubernetes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch at := r.Method + " " + r.URL.Path; {
+	case strings.Contains(at, definitions):
+		b.defined = append(b.defined, r.Method)
+		if r.Method == http.MethodPost && len(b.defined) > 1 {
+			http.Error(w, "there is one", http.StatusConflict)
+		}
+	case b.site == nil:
+		http.NotFound(w, r)
+	case at == "PATCH "+path+"/status":
+		body, err := io.ReadAll(r.Body)
+		if err == nil {
+			err = json.Unmarshal(body, b.site)
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+		}
+		b.writes++
+	case at == "GET "+path:
+		_ = json.NewEncoder(w).Encode(b.site)
+	default:
+		http.Error(w, at, http.StatusTeapot)
+	}
+}
+
+// start is what `muster rollout start` comes to.
+func (b *kubernetes) start(ctx context.Context, asked api.RolloutRequest) error {
+	if b.away != nil {
+		return b.away
+	}
+	if b.during != nil {
+		b.during()
+	}
+	s := b.now()
+	if s.Target.Target.Digest != asked.Instead {
+		return errors.New("somebody has decided something else meanwhile")
+	}
+	image := strings.TrimPrefix(asked.Target.Source, "oci:")
+	b.started = append(b.started, image)
+	start := s.Target.Take(rollout.Resource, rollout.Image{Digest: image, Version: image}, time.Now())
+	start.Revision = asked.Resource
+	_, err := s.Decide(ctx, b.ledger, start)
+	return err
+}
+
+// says has a person give the site another target, on a machine.
+func (b *kubernetes) says(image string) {
+	b.t.Helper()
+	_, err := b.now().Decide(b.t.Context(), b.ledger, rollout.Start{
+		Target: rollout.Target{Image: rollout.Image{Digest: image, Version: image}}, Origin: "command line", Revision: image,
+	})
+	require.NoError(b.t, err)
+}
+
+// apply changes the spec as kubectl does.
+func (b *kubernetes) apply(change func(*spec)) {
+	if b.site == nil {
+		b.site = &object{}
+		b.site.Metadata.UID = "u1"
+	}
+	change(&b.site.Spec)
+	b.site.Metadata.Generation++
+}
+
+// settle runs the controller until it has nothing more to do, and returns what the condition Ready says.
+func (b *kubernetes) settle() string {
+	b.t.Helper()
+	for range 5 {
+		b.next = time.Time{}
+		_, err := b.Run(b.t.Context(), b.now())
+		require.NoError(b.t, err)
+	}
+	if b.site == nil || len(b.site.Status.Conditions) == 0 {
+		return ""
+	}
+	ready := b.site.Status.Conditions[0]
+	require.Equal(b.t, "Ready", ready.Type)
+	require.Equal(b.t, b.site.Metadata.Generation, ready.ObservedGeneration)
+	return ready.Status + " " + ready.Reason
+}
+
+func TestASiteFollowsItsResource(t *testing.T) {
+	b := newKubernetes(t)
+	require.Empty(t, b.settle(), "nobody has made one")
+	require.Equal(t, []string{"POST"}, b.defined)
+
+	b.apply(func(s *spec) { s.Image = "v8" })
+	require.NotEmpty(t, b.settle())
+	require.Equal(t, []string{"v8"}, b.started)
+	require.Equal(t, "v8", b.site.Status.Version)
+	require.Len(t, b.site.Status.Nodes, 1)
+	writes := b.writes
+	b.settle()
+	require.Equal(t, writes, b.writes, "nothing changed")
+
+	b.apply(func(s *spec) { s.Paused = true })
+	require.Equal(t, "False Paused", b.settle())
+	require.Equal(t, []string{"v8"}, b.started, "the image is the same")
+	b.apply(func(s *spec) { s.Paused = false })
+	require.NotEqual(t, "False Paused", b.settle())
+	require.Empty(t, b.now().Target.Holds)
+}
+
+// History S41: what a person decides is not taken back by what stays as it was.
+func TestAPersonIsNotOverruledByASpecThatStaysTheSame(t *testing.T) {
+	b := newKubernetes(t)
+	b.apply(func(s *spec) { s.Image = "v8" })
+	b.settle()
+	b.says("v7")
+	require.Equal(t, "False Overridden", b.settle())
+	b.apply(func(s *spec) { s.Paused = true })
+	b.settle()
+	require.Equal(t, "v7", b.now().Target.Target.Version)
+	b.apply(func(s *spec) { s.Image, s.Paused = "v9", false })
+	b.settle()
+	require.Equal(t, "v9", b.now().Target.Target.Version)
+
+	b.during = func() { b.during = nil; b.says("v6") }
+	b.apply(func(s *spec) { s.Image = "v10" })
+	require.Equal(t, "False Overridden", b.settle(), "a person was faster than the registry")
+	require.Equal(t, "v6", b.now().Target.Target.Version)
+}
+
+func TestARestoredDatastoreChangesNothing(t *testing.T) {
+	for name, restored := range map[string]func(*object){
+		"yesterday's":    func(o *object) { o.Metadata.Generation = 1 },
+		"another object": func(o *object) { o.Metadata.UID, o.Metadata.Generation = "u2", 9 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newKubernetes(t)
+			b.apply(func(s *spec) { s.Image = "v7" })
+			b.settle()
+			b.apply(func(s *spec) { s.Image = "v8" })
+			b.settle()
+			b.site.Spec.Image = "v7"
+			restored(b.site)
+			require.Equal(t, "False Unconfirmed", b.settle())
+			require.Equal(t, "v8", b.now().Target.Target.Version)
+
+			_, command, _ := strings.Cut(b.site.Status.Conditions[0].Message, insteadOf+"=")
+			b.site.Metadata.Annotations = map[string]string{insteadOf: strings.Trim(command, "`")}
+			b.settle()
+			require.Equal(t, "v7", b.now().Target.Target.Version)
+		})
+	}
+	b := newKubernetes(t)
+	b.apply(func(s *spec) { s.Image = "v7" })
+	b.settle()
+	b.site = nil
+	b.settle()
+	require.Equal(t, "v7", b.now().Target.Target.Version, "to delete it changes nothing")
+}
+
+func TestAnImageThatCannotBeHadIsTriedAgain(t *testing.T) {
+	b := newKubernetes(t)
+	b.away = errors.New("the registry does not answer")
+	b.apply(func(s *spec) { s.Image = "v8" })
+	require.Equal(t, "False ImageUnavailable", b.settle())
+	require.Contains(t, b.site.Status.Conditions[0].Message, "the registry does not answer")
+	b.away = nil
+	b.settle()
+	require.Empty(t, b.started, "not at once")
+	b.pending.again = time.Time{}
+	b.settle()
+	require.Equal(t, []string{"v8"}, b.started)
+}
+
+func TestAnEarlierDefinitionIsChanged(t *testing.T) {
+	b := newKubernetes(t)
+	b.defined = []string{"POST"} // by the coordinator before
+	b.settle()
+	require.Equal(t, []string{"POST", "POST", "PATCH"}, b.defined)
+	require.True(t, json.Valid(definition))
+}
+
+func TestOnlyTheCoordinatorAsks(t *testing.T) {
+	b := newKubernetes(t)
+	b.ledger.Idle = true
+	b.settle()
+	require.Empty(t, b.defined)
+}

@@ -1,0 +1,159 @@
+package imagesource
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// object is a Site as the API server returns it.
+type object struct {
+	Metadata struct {
+		UID         string            `json:"uid"`
+		Generation  int64             `json:"generation"`
+		Annotations map[string]string `json:"annotations"`
+	} `json:"metadata"`
+	Spec   spec   `json:"spec"`
+	Status status `json:"status"`
+}
+
+// spec is what people want.
+type spec struct {
+	Image  string `json:"image"`
+	Paused bool   `json:"paused"`
+	Window string `json:"window"`
+}
+
+// status is what came of it. Its fields are always there: what a merge patch leaves out stays as it was.
+type status struct {
+	ObservedGeneration int64       `json:"observedGeneration"`
+	Version            string      `json:"version"`
+	Nodes              []node      `json:"nodes"`
+	Conditions         []condition `json:"conditions"`
+}
+
+type node struct {
+	Name    string       `json:"name"`
+	Version string       `json:"version"` // of the image that it runs
+	Step    rollout.Step `json:"step"`
+	Reason  string       `json:"reason"`
+}
+
+// condition is a metav1.Condition.
+type condition struct {
+	Type               string `json:"type"`
+	Status             string `json:"status"`
+	Reason             string `json:"reason"`
+	Message            string `json:"message"`
+	ObservedGeneration int64  `json:"observedGeneration"`
+	LastTransitionTime string `json:"lastTransitionTime"`
+}
+
+// revision names what a Site says. The ledger keeps that of the one which the site has taken last.
+type revision struct {
+	uid        string
+	generation int64
+	system     string // tells whether another operating system is wanted than before
+}
+
+func (o object) revision() revision {
+	system := sha256.Sum256([]byte(o.Spec.Image + "\n" + o.Spec.Window))
+	return revision{o.Metadata.UID, o.Metadata.Generation, hex.EncodeToString(system[:4])}
+}
+
+func (r revision) String() string { return fmt.Sprintf("%s/%d/%s", r.uid, r.generation, r.system) }
+
+// readRevision returns the zero revision for "": the site has taken none.
+func readRevision(text string) (r revision) {
+	parts := strings.Split(text, "/")
+	if len(parts) != 3 {
+		return r
+	}
+	r.uid, r.system = parts[0], parts[2]
+	r.generation, _ = strconv.ParseInt(parts[1], 10, 64) // we wrote it
+	return r
+}
+
+// insteadOf is the annotation by which a person has the site follow an object that it would not trust. Its value is what
+// the site has taken last, which no backup from before can know.
+const insteadOf = group + "/instead-of"
+
+// doubt says why the site does not follow an object, "" if it does.
+func (o object) doubt(taken revision) string {
+	now := o.revision()
+	switch {
+	case taken == revision{}, o.Metadata.Annotations[insteadOf] == taken.String():
+		return ""
+	case now.uid != taken.uid:
+		return "this is not the object that the site has followed; " + confirm(taken)
+	case now.generation < taken.generation:
+		return fmt.Sprintf("the site has followed generation %d of this object already: the datastore was restored; %s",
+			taken.generation, confirm(taken))
+	}
+	return ""
+}
+
+func confirm(taken revision) string {
+	return fmt.Sprintf("if it is to follow it, say `kubectl annotate site %s --overwrite %s=%s`", name, insteadOf, taken)
+}
+
+// Reasons of conditions.
+const (
+	reasonUnconfirmed = "Unconfirmed"
+	reasonOverridden  = "Overridden"
+	reasonUnavailable = "ImageUnavailable"
+)
+
+// answer is the status that tells where the site is. problem says why the image could not be taken so far.
+func (o object) answer(site rollout.Site, taken revision, problem string) status {
+	report := rollout.Look(site)
+	said := status{
+		ObservedGeneration: o.Metadata.Generation, Version: site.State.Target.Version, Nodes: []node{},
+	}
+	for i, at := range report.Machines {
+		m := site.Machines[i]
+		said.Nodes = append(said.Nodes, node{m.Name, m.Runs.Version, at.Step, at.Reason})
+	}
+	past := site.State.Past
+	ready, reconciling, stalled := "False", "False", "False"
+	reason, message := strings.ToUpper(string(report.Phase[:1]))+string(report.Phase[1:]), report.Reason
+	switch doubt := o.doubt(taken); {
+	case doubt != "":
+		stalled, reason, message = "True", reasonUnconfirmed, doubt
+	case problem != "":
+		reconciling, reason, message = "True", reasonUnavailable, problem
+	case o.revision() != taken:
+		reconciling, reason, message = "True", "Checking", "the coordinator fetches the image and checks it"
+	case len(past) == 0 || past[len(past)-1].Origin != rollout.Resource:
+		reason = reasonOverridden
+		message = "somebody has decided something else since this spec was changed; another image or window there counts again"
+	case report.Phase == rollout.PhaseDone:
+		ready = "True"
+	case report.Phase == rollout.PhaseHalted:
+		stalled = "True"
+	case report.Phase != rollout.PhasePaused:
+		reconciling = "True"
+	}
+	for _, c := range []struct{ kind, is string }{{"Ready", ready}, {"Reconciling", reconciling}, {"Stalled", stalled}} {
+		said.Conditions = append(said.Conditions, condition{
+			Type: c.kind, Status: c.is, Reason: reason, Message: message, ObservedGeneration: o.Metadata.Generation,
+			LastTransitionTime: o.Status.since(c.kind, c.is, site.Now),
+		})
+	}
+	return said
+}
+
+// since returns when a condition became what it is.
+func (s status) since(kind, is string, now time.Time) string {
+	for _, c := range s.Conditions {
+		if c.Type == kind && c.Status == is {
+			return c.LastTransitionTime
+		}
+	}
+	return now.UTC().Format(time.RFC3339)
+}

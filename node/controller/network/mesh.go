@@ -1,0 +1,295 @@
+package network
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/vpn"
+)
+
+// MeshConfig is what a Mesh needs to know, and to be able to do.
+type MeshConfig struct {
+	Create bool // p2p.vpn.create
+	Key    wgtypes.Key
+	Port   int
+	RunDir string // ends with the boot
+	// Addresses returns this machine's own, Hidden tells those at which no peer is.
+	Addresses func() ([]netip.Prefix, error)
+	Hidden    func(netip.Addr) bool
+	// Paths begins to look for ways to the peers of a device. It calls changed as [vpn.PathsConfig] describes.
+	Paths func(device *vpn.VPN, changed func()) (*vpn.Paths, error)
+	// Used tells whether Kubernetes runs here: it may be on the mesh.
+	Used    func() bool
+	Event   func(kind, what, reason string)
+	Changed func()
+	Log     *slog.Logger
+}
+
+// Mesh is this node's end of the VPN. It outlives a member's ledger, and where the kernel carries it the agent.
+type Mesh struct {
+	MeshConfig
+	public wgtypes.Key // of Key; to derive it takes longer than most runs do
+
+	mu      sync.Mutex
+	device  *vpn.VPN // nil until this node has an address
+	paths   *vpn.Paths
+	address netip.Addr
+	peers   []vpn.Peer
+
+	applied applied
+}
+
+// NewMesh makes no device before it is needed.
+func NewMesh(cfg MeshConfig) *Mesh { return &Mesh{MeshConfig: cfg, public: cfg.Key.PublicKey()} }
+
+// Run keeps the device what facts (keys, endpoints) and decisions (addresses) say. A peer whose facts have not come yet
+// is left out and added when they do. wait says what has to be heard first.
+func (m *Mesh) Run(_ context.Context, s *site.Snapshot, wait func() string) ([]string, error) {
+	if !m.Create || roles.IsRemoved(s.View, s.Self) || roles.IsRevoked(s.View, s.Self) {
+		if m.Used() {
+			return nil, nil // it may be on the mesh still, and flannel would end it without its interface
+		}
+		return nil, m.remove()
+	}
+	address, decided := s.State.Addresses[s.Self]
+	if !decided {
+		return nil, nil // the planner's to explain
+	}
+	if why := wait(); why != "" {
+		return []string{why}, nil
+	}
+	if err := m.open(); err != nil {
+		return nil, err
+	}
+	local, err := m.Addresses()
+	if err != nil {
+		return nil, fmt.Errorf("read own addresses: %w", err)
+	}
+	config := vpn.Config{
+		PrivateKey: m.Key, Port: m.Port, Address: netip.PrefixFrom(address, s.State.Policy.Range.Bits()),
+	}
+	for _, member := range s.State.Members {
+		if p, ok := m.peer(s, member.ID, local); ok && member.ID != s.Self && !member.Removed {
+			config.Peers = append(config.Peers, p)
+		}
+	}
+	return m.apply(config)
+}
+
+func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
+	m.mu.Lock()
+	before, address := m.peers, config.Address.Addr()
+	m.mu.Unlock()
+	if len(before) == 0 {
+		// The device has outlived an agent. If it is gone, Held makes a blank one.
+		m.applied.forget()
+		if before, err = m.device.Held(config.Peers); err != nil {
+			return nil, err
+		}
+	}
+	config.Peers, problems = ownKeys(config.Peers, before, m.public)
+	if err := m.applied.ensure(config, m.device.Apply); err != nil {
+		return problems, err
+	}
+	m.mu.Lock()
+	isNew := m.address != address
+	m.address = address
+	others := !reflect.DeepEqual(m.peers, config.Peers)
+	if others {
+		m.peers = config.Peers
+		m.paths.Applied()
+	}
+	m.mu.Unlock()
+	if isNew {
+		m.Log.Info("mesh is up", "address", config.Address, "device", m.device.Mode(), "peers", len(config.Peers))
+		m.Event("vpn", "mesh address "+address.String(), string(m.device.Mode()))
+	}
+	if isNew || others {
+		m.Changed()
+	}
+	flawed := map[vpn.Flaw][]string{}
+	for _, p := range config.Peers {
+		_, flaw := m.Path(p.Address)
+		flawed[flaw] = append(flawed[flaw], p.ID)
+	}
+	for _, flaw := range []vpn.Flaw{vpn.FlawNarrow, vpn.FlawLossy} {
+		if to := flawed[flaw]; len(to) > 0 {
+			problems = append(problems, Flawed(flaw, roles.Enumerate(to)))
+		}
+	}
+	return problems, nil
+}
+
+func (m *Mesh) peer(s *site.Snapshot, id roles.NodeID, local []netip.Prefix) (vpn.Peer, bool) {
+	address, decided := s.State.Addresses[id]
+	facts, known := s.Facts(id)
+	key, ok := facts.VPN.Key()
+	if !decided || !known || !ok {
+		return vpn.Peer{}, false
+	}
+	// An endpoint in the mesh, or in the network of pods, would lead the tunnel through itself.
+	candidates := slices.DeleteFunc(append(vpn.Prefer(facts.VPN.Candidates, local),
+		facts.VPN.Observed...), func(at netip.AddrPort) bool {
+		// Behind VirtualBox's NAT every machine has one address, and would shake hands with itself.
+		own := slices.ContainsFunc(local, func(lan netip.Prefix) bool { return lan.Addr() == at.Addr() })
+		return own && int(at.Port()) == m.Port || m.Hidden(at.Addr())
+	})
+	return vpn.Peer{
+		ID: string(id), PublicKey: key, Address: address, Candidates: candidates, Own: facts.VPN.Candidates,
+	}, true
+}
+
+// Address is the one that the device has; the zero one without a device.
+func (m *Mesh) Address() netip.Addr {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.address
+}
+
+// Carries tells whether the device has this node's address. Where Muster makes none, nobody waits for it.
+func (m *Mesh) Carries(address netip.Addr) bool {
+	return !m.Create || address.IsValid() && m.Address() == address
+}
+
+// Mode says who carries the packets, "" while nobody does.
+func (m *Mesh) Mode() string {
+	if device := m.current(); device != nil {
+		return string(device.Mode())
+	}
+	return ""
+}
+
+// Tell puts into this node's facts its key, and the endpoints that routers made of its own, as peers see them.
+func (m *Mesh) Tell(f *site.Facts) {
+	if m.Create {
+		f.VPN.PublicKey = m.public.String()
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.paths != nil {
+		f.VPN.Observed = m.paths.Observed()
+	}
+}
+
+// Peers are those of the device, and what went to and fro.
+func (m *Mesh) Peers() ([]vpn.PeerStatus, error) {
+	if device := m.current(); device != nil {
+		return device.Peers()
+	}
+	return nil, nil
+}
+
+// Reached are the nodes that WireGuard has shaken hands with.
+func (m *Mesh) Reached() map[peer.ID]bool {
+	peers, _ := m.Peers() // a device that is gone the next Run reports
+	all := map[peer.ID]bool{}
+	for _, p := range peers {
+		if id, err := peer.Decode(p.ID); err == nil && !p.LastHandshake.IsZero() {
+			all[id] = true
+		}
+	}
+	return all
+}
+
+// Path says how packets reach a mesh address, direct and relay only once WireGuard has shaken hands. For a flaw there is
+// a sentence, [Flawed].
+func (m *Mesh) Path(address netip.Addr) (api.Path, vpn.Flaw) {
+	m.mu.Lock()
+	paths := m.paths
+	m.mu.Unlock()
+	if paths == nil {
+		return api.PathNone, vpn.FlawNone
+	}
+	by, flaw := paths.Of(address)
+	return api.Path(by), flaw
+}
+
+// Flawed says what to do about paths with a flaw, "" about those without.
+func Flawed(flaw vpn.Flaw, to string) string {
+	switch flaw {
+	case vpn.FlawNarrow:
+		return fmt.Sprintf("packets of %d bytes get lost on the way to %s, and smaller ones cost speed: "+
+			"give what is in between (card, VLAN, VPN, line) an MTU of at least that", vpn.NarrowMTU, to)
+	case vpn.FlawLossy:
+		return fmt.Sprintf("some of the large packets to %s get lost, which makes every transfer slow: change the cable, the "+
+			"port of the switch, or the card; the machine to blame is the one that all others say this of", to)
+	}
+	return ""
+}
+
+func (m *Mesh) current() *vpn.VPN {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.device
+}
+
+// open may take long, and nobody who asks for this node's status waits for it.
+func (m *Mesh) open() error {
+	if m.current() != nil {
+		return nil
+	}
+	if err := os.WriteFile(m.made(), nil, 0o600); err != nil {
+		return fmt.Errorf("note that this node has a VPN device: %w", err)
+	}
+	device, err := vpn.Open(vpn.Options{DeviceLog: filepath.Join(m.RunDir, "vpn.log"), Log: m.Log})
+	if err != nil {
+		return err
+	}
+	m.applied.forget()
+	paths, err := m.Paths(device, func() { // the device may be gone, or a link may have another MTU
+		m.applied.forget()
+		m.Changed()
+	})
+	if err != nil {
+		return errors.Join(err, device.Close())
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.device, m.paths = device, paths
+	return nil
+}
+
+// made is there from before the device is made until it is gone; both end with the boot.
+func (m *Mesh) made() string { return filepath.Join(m.RunDir, "vpn") }
+
+// remove takes the device away that this agent made, or one before it that had another configuration, and leaves that
+// of another agent of this machine alone.
+func (m *Mesh) remove() error {
+	if _, err := os.Stat(m.made()); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := m.Close(); err != nil {
+		m.Log.Debug("close the VPN", "error", err)
+	}
+	if err := vpn.Remove(vpn.InterfaceName); err != nil {
+		return err
+	}
+	return os.Remove(m.made())
+}
+
+// Close ends what the agent does for the device. The device stays.
+func (m *Mesh) Close() error {
+	m.mu.Lock()
+	device, paths := m.device, m.paths
+	m.device, m.paths, m.address, m.peers = nil, nil, netip.Addr{}, nil
+	m.mu.Unlock()
+	if device == nil {
+		return nil
+	}
+	return errors.Join(paths.Close(), device.Close())
+}

@@ -1,0 +1,47 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/muster-edge/muster/internal/durable"
+)
+
+// ErrNetwork is returned for a node whose state belongs to a mesh of another
+// network_id.
+var ErrNetwork = errors.New("the state directory belongs to another mesh")
+
+// IDFile in the state directory holds the network_id of the site that this node belongs to.
+const IDFile = "network_id"
+
+// CheckID refuses to run a member in a mesh of another network_id: two IDs
+// are two meshes, and the member would lead the newcomers of one into the site of
+// the other.
+func CheckID(stateDir, own string) error {
+	site, err := os.ReadFile(filepath.Join(stateDir, IDFile))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return fmt.Errorf("read network_id: %w", err)
+	case string(site) != own:
+		return fmt.Errorf("p2p.network_id is %q, and this node is a member of a site with network_id %q: %w; change it back, or wipe %s to start as a new node",
+			own, site, ErrNetwork, stateDir)
+	}
+	return nil
+}
+
+// KeepID notes the mesh that this node is a member in.
+func KeepID(stateDir, own string) error {
+	path := filepath.Join(stateDir, IDFile)
+	if _, err := os.Stat(path); err == nil {
+		return nil
+	}
+	if err := durable.WriteFile(path, []byte(own), 0o600); err != nil {
+		return fmt.Errorf("keep network_id: %w", err)
+	}
+	return nil
+}

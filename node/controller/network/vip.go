@@ -1,0 +1,277 @@
+package network
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"time"
+
+	"github.com/muster-edge/muster/node/controller/network/iface"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/planner"
+)
+
+const (
+	// vipAnnouncements at first, one with each renewal, in case the first gets
+	// lost; then one each vipAnnounceEvery, for a switch that forgot.
+	vipAnnouncements = 3
+	vipAnnounceEvery = time.Minute
+	// vipEarly is by how much a renewal may come before it is due, so that it is
+	// not put off by a whole period.
+	vipEarly = 500 * time.Millisecond
+)
+
+// VIPLedger is where it is decided who holds the virtual address; *ledger.Ledger is one.
+type VIPLedger interface {
+	site.Proposer
+	View() decisions.View
+	IsCoordinator() bool
+	Sync(ctx context.Context) error // returns once View holds what a majority had decided before
+}
+
+// VIP has the site's virtual address on this node exactly while the site says that this node holds it, and, on the
+// coordinator, says who does.
+type VIP struct {
+	Self   roles.NodeID
+	Ledger VIPLedger
+	// Decisions returns them and their meaning, and waits for nothing: the address is to be renewed while a disk hangs.
+	Decisions func() (decisions.View, roles.State, error)
+	// Interface is the link for the address; "" for the one whose network the address is in.
+	Interface string
+	// Now returns the site anew, after a majority was asked.
+	Now     func() (*site.Snapshot, error)
+	Name    func(roles.NodeID) string
+	Event   func(kind, what, reason string)
+	Changed func()
+	Log     *slog.Logger
+
+	// address is on link until the lease of grant fence ends, which runs from
+	// asked; the zero address when this node has none.
+	address netip.Addr
+	link    string
+	fence   uint64
+	asked   time.Time
+
+	announced     int
+	lastAnnounced time.Time
+
+	// revoked is when this node first saw grant revokedFence taken away.
+	revoked      time.Time
+	revokedFence uint64
+	// silent is since when the coordinator has seen an API server not answer.
+	silent map[roles.NodeID]time.Time
+}
+
+// Run looks at who holds the address.
+func (v *VIP) Run(ctx context.Context) ([]string, error) {
+	view, state, err := v.Decisions()
+	if err != nil {
+		return nil, err
+	}
+	record, granted, err := roles.Read[roles.VIP](view, roles.KeyVIP)
+	if err != nil || !granted && !state.Policy.VIP.IsValid() {
+		return nil, err
+	}
+	v.noteRevoked(record.Value)
+	waiting, err := v.hold(ctx, state.Policy.VIP)
+	if !v.Ledger.IsCoordinator() {
+		v.silent = nil
+		return waiting, err
+	}
+	sentences, failed := v.grant(ctx)
+	return append(waiting, sentences...), errors.Join(err, failed)
+}
+
+func (v *VIP) noteRevoked(r roles.VIP) {
+	if r.Status == roles.VIPRevoked && v.revokedFence != r.Fence {
+		v.revokedFence, v.revoked = r.Fence, time.Now()
+	}
+}
+
+// hold renews the address on this node, or takes it off.
+func (v *VIP) hold(ctx context.Context, address netip.Addr) ([]string, error) {
+	if v.address.IsValid() && v.address != address {
+		if err := v.drop("the site's virtual address is another now"); err != nil {
+			return nil, err
+		}
+	}
+	record, mine := v.holds()
+	if !mine || !address.IsValid() {
+		if err := v.drop("it is not this node's any more"); err != nil {
+			return nil, err
+		}
+		return nil, v.release(ctx, address, record)
+	}
+	if v.fence != record.Value.Fence || time.Since(v.asked) >= planner.VIPRenew-vipEarly {
+		// The lease runs from before the question: what the ledger then says was
+		// true at that moment.
+		asked := time.Now()
+		if err := v.Ledger.Sync(ctx); err != nil {
+			if planner.VIPLifetime(0, time.Since(v.asked)) == 0 {
+				err = errors.Join(err, v.drop("the masters cannot confirm that it is still this node's"))
+			}
+			return []string{fmt.Sprintf("the virtual address %s is this node's, and only a majority of the masters can confirm that it still is (%s)", address, err)}, nil
+		}
+		again, still := v.holds()
+		if !still || again.Value.Fence != record.Value.Fence {
+			v.Changed()
+			return nil, v.drop("it is not this node's any more")
+		}
+		v.fence, v.asked = record.Value.Fence, asked
+		if err := v.put(address); err != nil {
+			return nil, err
+		}
+	}
+	return nil, nil
+}
+
+// holds tells whether the ledger's copy says that this node holds the address.
+func (v *VIP) holds() (roles.Record[roles.VIP], bool) {
+	record, granted, err := roles.Read[roles.VIP](v.Ledger.View(), roles.KeyVIP)
+	held := record.Value.Status == roles.VIPHeld && record.Value.Holder == v.Self
+	return record, err == nil && granted && held
+}
+
+// put puts the address on its link for what is left of the lease.
+func (v *VIP) put(address netip.Addr) error {
+	link, err := iface.Live(v.Interface, address)
+	if err != nil {
+		return errors.Join(err, v.drop("there is no link for it"))
+	}
+	if v.address.IsValid() && v.link != link {
+		if err := v.drop("its network is on another link now"); err != nil {
+			return err
+		}
+	}
+	seconds := planner.VIPLifetime(0, time.Since(v.asked))
+	if seconds == 0 {
+		return v.drop("its lease ran out")
+	}
+	if err := iface.Hold(link, address, seconds); err != nil {
+		return err
+	}
+	// A process that was stopped between the two lines above has just put on what
+	// may be somebody else's by now. It tells nobody and takes it off again.
+	fresh := !v.address.IsValid()
+	v.address, v.link = address, link
+	if planner.VIPLifetime(0, time.Since(v.asked)) == 0 {
+		return v.drop("its lease ran out")
+	}
+	if fresh {
+		v.announced = 0
+		v.Log.Info("this node holds the virtual address", "address", address, "interface", link)
+		v.Event("vip", "this node holds the virtual address", fmt.Sprintf("%s on %s, grant %d", address, link, v.fence))
+	}
+	if v.announced < vipAnnouncements || time.Since(v.lastAnnounced) >= vipAnnounceEvery {
+		v.announced, v.lastAnnounced = v.announced+1, time.Now()
+		return iface.Announce(link, address)
+	}
+	return nil
+}
+
+// drop takes the address off. What an earlier agent put on is the kernel's to
+// drop.
+func (v *VIP) drop(why string) error {
+	if !v.address.IsValid() {
+		return nil
+	}
+	if err := iface.Drop(v.address); err != nil {
+		return err
+	}
+	v.Log.Info("this node dropped the virtual address", "address", v.address, "reason", why)
+	v.Event("vip", "this node dropped the virtual address", v.address.String()+": "+why)
+	v.address, v.link, v.asked = netip.Addr{}, "", time.Time{}
+	return nil
+}
+
+// release says that the address, taken away from this node, is off its links,
+// so that the next one need not wait for the lease to end.
+func (v *VIP) release(ctx context.Context, address netip.Addr, record roles.Record[roles.VIP]) error {
+	if record.Value.Status != roles.VIPRevoked || record.Value.Holder != v.Self {
+		return nil
+	}
+	// An agent before this one may have put the address on. Then v does not know of it.
+	if address.IsValid() {
+		if err := iface.Drop(address); err != nil {
+			return err
+		}
+	}
+	record.Value.Status = roles.VIPReleased
+	return v.propose(ctx, record)
+}
+
+// grant decides who holds the address while this node is the coordinator.
+func (v *VIP) grant(ctx context.Context) ([]string, error) {
+	s, err := v.Now()
+	if err != nil {
+		return nil, err
+	}
+	record, granted, err := roles.Read[roles.VIP](s.View, roles.KeyVIP)
+	if err != nil {
+		return nil, err
+	}
+	v.noteRevoked(record.Value)
+	if s.Office.IsZero() {
+		v.silent = nil
+		return nil, nil
+	}
+	in := planner.VIPInput{Input: s.Input(time.Now()), Able: v.able(s)}
+	if granted {
+		in.VIP = &record.Value
+		if v.revokedFence == record.Value.Fence && !v.revoked.IsZero() {
+			in.Revoked = time.Since(v.revoked)
+		}
+	}
+	next, waiting := planner.NextVIP(in)
+	var sentences []string
+	for _, w := range waiting {
+		sentences = append(sentences, w.Reason)
+	}
+	if next == nil {
+		return sentences, nil
+	}
+	record.Value = *next
+	if err := v.propose(ctx, record); err != nil {
+		return sentences, err
+	}
+	v.Event("vip", fmt.Sprintf("virtual address %s: %s", s.State.Policy.VIP, next.Status),
+		fmt.Sprintf("%s, grant %d", v.Name(next.Holder), next.Fence))
+	return sentences, nil
+}
+
+// able is what the masters say of themselves and the address.
+func (v *VIP) able(s *site.Snapshot) map[roles.NodeID]planner.VIPAble {
+	if v.silent == nil {
+		v.silent = map[roles.NodeID]time.Time{}
+	}
+	all := map[roles.NodeID]planner.VIPAble{}
+	for id, role := range s.State.Roles {
+		facts, heard := s.Facts(id)
+		if !role.IsMaster() || !heard {
+			continue
+		}
+		able := planner.VIPAble{Carries: facts.VIP, Serving: facts.Kubernetes.Serving}
+		switch since, silent := v.silent[id]; {
+		case able.Serving:
+			delete(v.silent, id)
+		case silent:
+			able.Silent = time.Since(since)
+		default:
+			v.silent[id] = time.Now()
+		}
+		all[id] = able
+	}
+	return all
+}
+
+// propose writes the record if nobody else has since it was read.
+func (v *VIP) propose(ctx context.Context, record roles.Record[roles.VIP]) error {
+	if _, err := site.Commit(ctx, v.Ledger, roles.KeyVIP, record, decisions.Txn{}); err != nil {
+		return fmt.Errorf("virtual address: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package access
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/roles"
+)
+
+func newHost(t *testing.T, n token.Network, others identity.Standing) *p2p.Host {
+	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:" + t.Name()})
+	require.NoError(t, err)
+	h, err := p2p.NewHost(p2p.HostConfig{
+		Identity: id, Network: n, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
+		Standing: func(peer.ID) identity.Standing { return others },
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, h.Close()) })
+	return h
+}
+
+func TestAnOperatorAsksOverTheMesh(t *testing.T) {
+	secret, err := token.Generate(token.Options{})
+	require.NoError(t, err)
+	node := newHost(t, secret.Network(""), identity.StandingOperator)
+	laptop := newHost(t, token.Network{}, identity.StandingMember)
+	g := newGuard(t)
+	g.Operator = func(id roles.NodeID) (roles.Operator, bool) {
+		return people["viola"], string(id) == laptop.ID().String()
+	}
+	server := Serve(node, g, slog.New(slog.DiscardHandler))
+	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
+	var dials atomic.Int64
+	client := api.NewRemoteClient(func(ctx context.Context) (net.Conn, error) {
+		dials.Add(1)
+		s, err := laptop.Open(ctx, node.ID(), api.Protocol)
+		if err != nil {
+			return nil, err
+		}
+		return p2p.ConnOf(s), nil
+	}, "site berlin")
+
+	for range 3 {
+		me, err := api.Ask(t.Context(), client, api.GetMe, nil)
+		require.NoError(t, err)
+		require.Equal(t, api.Me{Name: "viola", Role: roles.RightViewer}, me)
+	}
+	require.EqualValues(t, 1, dials.Load(), "one stream serves many questions")
+	_, err = api.Ask(t.Context(), client, api.GetToken, nil)
+	require.EqualError(t, err, "refused: GET /v1/token takes the role admin, and viola is viewer")
+
+	// Who takes all places keeps the node from nothing.
+	var group sync.WaitGroup
+	for range 2 * maxRequestsEach {
+		group.Go(func() { _, _ = api.Ask(t.Context(), client, api.GetStatus, nil) })
+	}
+	group.Wait()
+	client.Close()
+	require.Eventually(t, func() bool { return server.door.busy.Held(laptop.ID()) == 0 }, time.Minute, 5*time.Millisecond)
+	require.NoError(t, server.Close())
+	_, err = api.Ask(t.Context(), client, api.GetMe, nil)
+	require.Error(t, err)
+}

@@ -1,0 +1,154 @@
+package access
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
+	server, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer server.Close()
+	go func() { // says back what it hears, once it has heard all
+		for {
+			conn, err := server.Accept()
+			if err != nil {
+				return
+			}
+			said, _ := io.ReadAll(conn)
+			_, _ = conn.Write(said)
+			_ = conn.Close()
+		}
+	}()
+	secret, err := token.Generate(token.Options{})
+	require.NoError(t, err)
+	node := newHost(t, secret.Network(""), identity.StandingOperator)
+	laptop := newHost(t, token.Network{}, identity.StandingMember)
+	way := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
+	node.Handle(api.KubernetesProtocol, p2p.AccessOperator, way.enter)
+	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
+	open := func() p2p.HalfConn {
+		s, err := laptop.Open(t.Context(), node.ID(), api.KubernetesProtocol)
+		require.NoError(t, err)
+		require.NoError(t, s.SetDeadline(time.Now().Add(time.Minute)))
+		return p2p.ConnOf(s)
+	}
+
+	carries := func(connections int) {
+		require.Eventually(t, func() bool {
+			way.mu.Lock()
+			defer way.mu.Unlock()
+			return len(way.conns) == connections
+		}, time.Minute, 5*time.Millisecond)
+	}
+
+	conn := open()
+	_, err = conn.Write([]byte("get pods"))
+	require.NoError(t, err)
+	require.NoError(t, conn.CloseWrite())
+	said, err := io.ReadAll(conn)
+	require.NoError(t, err)
+	require.Equal(t, "get pods", string(said))
+	require.NoError(t, conn.Close())
+	carries(0)
+
+	// One that is open when somebody may less ends, too: it may be a shell that Kubernetes judged before.
+	conn = open()
+	_, err = conn.Write([]byte("exec"))
+	require.NoError(t, err)
+	carries(1)
+	way.interrupt()
+	_, err = io.ReadAll(conn)
+	require.Error(t, err)
+	carries(0)
+
+	// One that is open when the node ends ends with it.
+	conn = open()
+	_, err = conn.Write([]byte("logs --follow"))
+	require.NoError(t, err)
+	carries(1)
+	way.close()
+	_, err = io.ReadAll(conn)
+	require.Error(t, err)
+
+	// Without an API server there is nothing to reach.
+	require.NoError(t, server.Close())
+	way = newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
+	node.Handle(api.KubernetesProtocol, p2p.AccessOperator, way.enter)
+	conn = open()
+	_, _ = conn.Write([]byte("get pods"))
+	_, err = io.ReadAll(conn)
+	require.Error(t, err)
+	way.close()
+}
+
+func TestWhoNeverHangsUpKeepsNoNodeFromEnding(t *testing.T) {
+	server, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer server.Close()
+	go func() { // hangs up as soon as it has heard something
+		if conn, err := server.Accept(); err == nil {
+			_, _ = conn.Read(make([]byte, 1))
+			_ = conn.Close()
+		}
+	}()
+	secret, err := token.Generate(token.Options{})
+	require.NoError(t, err)
+	node := newHost(t, secret.Network(""), identity.StandingOperator)
+	laptop := newHost(t, token.Network{}, identity.StandingMember)
+	way := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
+	node.Handle(api.KubernetesProtocol, p2p.AccessOperator, way.enter)
+	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
+	s, err := laptop.Open(t.Context(), node.ID(), api.KubernetesProtocol)
+	require.NoError(t, err)
+	_, err = s.Write([]byte("x"))
+	require.NoError(t, err)
+	_, err = io.ReadAll(s)
+	require.NoError(t, err)
+	way.close()
+}
+
+func TestWhatIsOpenToKubernetesEndsAfterSomebodyMayLess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		way := newTunnel("", slog.New(slog.DiscardHandler))
+		broken := 0
+		way.conns[nil] = func() { broken++ }
+		s := &Server{tunnel: way}
+		// say has the ledger name anna's role, and looks some seconds later once more.
+		say := func(anna roles.Right) {
+			view := decisions.NewView(1, sitetest.Record(t, roles.OperatorKey("anna"), 1, roles.Operator{Right: anna}))
+			if anna == "" {
+				view = decisions.NewView(2)
+			}
+			for range 5 {
+				_, err := s.Run(t.Context(), &site.Snapshot{View: view})
+				require.NoError(t, err)
+				time.Sleep(5 * time.Second)
+			}
+		}
+		for _, step := range []struct {
+			role   roles.Right
+			broken int
+		}{{roles.RightViewer, 0}, {roles.RightAdmin, 0}, {roles.RightOperator, 1}, {roles.RightOperator, 1}, {"", 2}} {
+			say(step.role)
+			require.Equal(t, step.broken, broken, "anna is %q", step.role)
+		}
+		way.close()
+	})
+}

@@ -1,0 +1,362 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// siteText is a site's cloud-config with the same secret in each setting that only masters need.
+func siteText(secret string) string {
+	return strings.ReplaceAll(`#cloud-config
+p2p:
+  auto: {ha: {master_nodes: 2, external_db: "postgres://k3s:VALUE@db/k3s"}}
+k3s:
+  args: [--cluster-cidr=10.50.0.0/16, --etcd-s3-secret-key=VALUE]
+  env: {AWS_SECRET_ACCESS_KEY: VALUE}
+`, "VALUE", secret)
+}
+
+// configSite is a site of one master and one worker, with real sealing.
+type configSite struct {
+	t              *testing.T
+	ledger         *sitetest.Ledger
+	master, worker *configNode
+}
+
+type configNode struct {
+	*Commands
+	id   roles.NodeID
+	file string
+}
+
+func newConfigSite(t *testing.T, installedSecret string) *configSite {
+	s := &configSite{t: t, ledger: sitetest.NewLedger("", decisions.NewView(1))}
+	s.master, s.worker = s.newNode(installedSecret), s.newNode(installedSecret)
+	founders := []string{string(s.master.id), string(s.worker.id)}
+	genesis, _, err := roles.Read[roles.Genesis](sitetest.Site(t), roles.KeyGenesis)
+	require.NoError(t, err)
+	genesis.Value.Founders, genesis.Value.Masters, genesis.Value.Proposer = founders, founders[:1], founders[0]
+	s.set(roles.KeyGenesis, genesis.Value)
+	for i, n := range []*configNode{s.master, s.worker} {
+		s.set(roles.MemberKey(n.id), roles.Member{ID: n.id, Hostname: fmt.Sprint("n", i)})
+	}
+	s.setRole(s.master, roles.MasterInit)
+	s.setRole(s.worker, roles.Worker)
+	return s
+}
+
+func (s *configSite) newNode(installedSecret string) *configNode {
+	dir := s.t.TempDir()
+	key, _, err := identity.Open(filepath.Join(dir, "state"), identity.Hardware{ID: "env:test"})
+	require.NoError(s.t, err)
+	n := &configNode{id: site.NodeID(key.ID()), file: filepath.Join(dir, "90_custom.yaml")}
+	installed := strings.Replace(siteText(installedSecret), "p2p:\n", "p2p:\n  network_token: x\n", 1)
+	require.NoError(s.t, os.WriteFile(n.file, []byte(installed), 0o600))
+	keeper := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"),
+		func() (time.Duration, error) { return time.Second, nil })
+	n.Commands = &Commands{
+		Ledger: decides{made: s.ledger}, Secrets: &cluster.Secrets{Ledger: s.ledger, Identity: key},
+		Now:   func() (*site.Snapshot, error) { return s.snapshot(n), nil },
+		Event: func(_, _, _ string) {}, Changed: func() {}, Keeper: keeper,
+		Reader: &trial.Reader{
+			Keeper: keeper, Accepts: func(trial.Given) error { return nil },
+			Objection: func(context.Context, *config.Config, bool) string { return "" },
+			Load: func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
+				c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Instead: instead})
+				return c, err
+			},
+		},
+	}
+	s.restartAgent(n)
+	return n
+}
+
+func (s *configSite) restartAgent(n *configNode) {
+	var err error
+	n.Reader.Present, err = n.Reader.Load(s.t.Context(), nil)
+	require.NoError(s.t, err)
+}
+
+func (s *configSite) set(key string, value any) {
+	_, err := s.ledger.Propose(s.t.Context(), decisions.Txn{}.Set(key, sitetest.Record(s.t, key, 0, value).Value))
+	require.NoError(s.t, err)
+}
+
+func (s *configSite) setRole(n *configNode, role roles.Role) {
+	s.set(roles.RoleKey(n.id), roles.RoleRecord{Role: role})
+}
+
+func (s *configSite) snapshot(n *configNode) *site.Snapshot {
+	view := s.ledger.View()
+	state, err := roles.ReadState(view)
+	require.NoError(s.t, err)
+	record, _, err := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
+	require.NoError(s.t, err)
+	return &site.Snapshot{Self: n.id, View: view, State: state, Configuration: record.Value}
+}
+
+func (s *configSite) apply(on *configNode, text string) api.ConfigurationPlan {
+	s.t.Helper()
+	plan, err := on.ChangeConfiguration(s.t.Context(), api.ConfigurationRequest{Do: api.ConfigurationApply, Text: text})
+	require.NoError(s.t, err)
+	return plan
+}
+
+// complete has each node take the target for its role, and records that all have it.
+func (s *configSite) complete(nodes ...*configNode) {
+	s.t.Helper()
+	record := s.snapshot(s.master).Configuration
+	for _, n := range nodes {
+		now := s.snapshot(n)
+		master := now.State.Roles[n.id].IsMaster()
+		given, err := n.Secrets.Configuration(now.View, record.Target, master)
+		require.NoError(s.t, err)
+		to, err := n.Reader.Compare(s.t.Context(), given, master)
+		require.NoError(s.t, err)
+		require.NoError(s.t, n.Keeper.Prepare(false))
+		of := trial.Text{Revision: record.Wanted().ID()}
+		require.NoError(s.t, n.Keeper.Begin(to.File, to.Text, to.Own, of, trial.Next{}))
+		require.NoError(s.t, n.Keeper.Good())
+		s.restartAgent(n)
+	}
+	record.Proved = record.Target
+	s.set(roles.KeyConfiguration, record)
+}
+
+// seal runs the secrets controller on a node.
+func (s *configSite) seal(n *configNode, coordinator bool) {
+	s.t.Helper()
+	now := s.snapshot(n)
+	if coordinator {
+		now.Office = time.Unix(1, 0)
+	}
+	_, err := n.Secrets.Run(s.t.Context(), now)
+	require.NoError(s.t, err)
+}
+
+func (s *configSite) shown(n *configNode) api.ConfigurationText {
+	s.t.Helper()
+	said, err := n.ConfigurationText(s.t.Context(), nil)
+	require.NoError(s.t, err)
+	return said
+}
+
+// serverConfig is what a node would start a K3s server with, or why it waits.
+func (s *configSite) serverConfig(n *configNode) (*config.Config, string) {
+	s.t.Helper()
+	settings := cluster.MasterSettings{Secrets: n.Secrets, Loader: n.Reader}
+	c, wait, err := settings.Complete(s.t.Context(), s.snapshot(n), n.Reader.Present)
+	require.NoError(s.t, err)
+	return c, wait
+}
+
+// readable is all that a node's key gets out of the ledger, except the times of revisions.
+func (s *configSite) readable(n *configNode) string {
+	s.t.Helper()
+	var all strings.Builder
+	now := s.snapshot(n)
+	for _, e := range now.View.List(roles.PrefixSecret) {
+		packed, err := n.Secrets.Open(now.View, strings.TrimPrefix(e.Key, roles.PrefixSecret))
+		require.NoError(s.t, err)
+		if given, err := trial.Unpack([]byte(packed)); err == nil {
+			fmt.Fprintln(&all, e.Key, string(given.Text), given.Signature, given.WorkerSignature)
+		}
+	}
+	for _, slot := range roles.ConfigurationSlots {
+		fmt.Fprintln(&all, now.Configuration.Slots[slot].Digest)
+	}
+	return all.String() + now.Configuration.Former
+}
+
+func requireSecret(t *testing.T, c *config.Config, secret string) {
+	t.Helper()
+	require.Contains(t, []string(c.K3s.Args), "--etcd-s3-secret-key="+secret)
+	require.Equal(t, secret, c.K3s.Env["AWS_SECRET_ACCESS_KEY"])
+	require.Equal(t, "postgres://k3s:"+secret+"@db/k3s", c.P2P.Auto.HA.ExternalDB.Reveal())
+}
+
+// Two sites differ only in the masters' secrets. A worker must see no difference, not even in a digest.
+func TestChangeConfiguration_WorkerLearnsNothingOfMasterSecrets(t *testing.T) {
+	var seen []string
+	for _, secret := range []string{"S3cret-one", "S3cret-two"} {
+		s := newConfigSite(t, secret+"-installed")
+		s.apply(s.master, siteText(secret))
+		s.seal(s.master, true)
+		s.complete(s.master, s.worker)
+
+		require.Equal(t, siteText(secret), s.shown(s.master).Text)
+		require.NotContains(t, s.shown(s.master).Proved, "S3cret", "`muster site open` gives this to new machines")
+		view := s.readable(s.worker) + fmt.Sprint(s.shown(s.worker))
+		require.NotContains(t, view, "S3cret")
+		require.Contains(t, view, "--cluster-cidr=10.50.0.0/16")
+		seen = append(seen, view)
+	}
+	require.Equal(t, seen[0], seen[1])
+}
+
+func TestChangeConfiguration_ComparesAndUndoesFullText(t *testing.T) {
+	s := newConfigSite(t, "installed")
+	for _, secret := range []string{"first", "second"} {
+		require.NotEmpty(t, s.apply(s.master, siteText(secret)).ID)
+		s.complete(s.master, s.worker)
+		require.Empty(t, s.apply(s.master, siteText(secret)).ID, "the same text is no new revision")
+	}
+	_, err := s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Do: api.ConfigurationUndo})
+	require.NoError(t, err)
+	s.complete(s.master, s.worker)
+	requireSecret(t, s.master.Reader.Present, "first")
+	require.NotContains(t, s.readable(s.worker), "first")
+
+	public := "#cloud-config\np2p.auto.ha: {master_nodes: 2, external_db: 'postgres://db/k3s'}\n" +
+		"k3s.args: [--cluster-cidr=10.50.0.0/16]\n"
+	s.apply(s.master, public)
+	require.Equal(t, public, s.shown(s.master).Text, "the slot's previous full text is gone")
+	require.Equal(t, public, s.shown(s.worker).Text)
+}
+
+func TestChangeConfiguration_RefusesWorkerPartForSite(t *testing.T) {
+	s := newConfigSite(t, "installed")
+	s.apply(s.master, siteText("S3cret"))
+	s.complete(s.master, s.worker)
+	request := api.ConfigurationRequest{Do: api.ConfigurationApply, Text: s.shown(s.worker).Text}
+	_, err := s.master.ChangeConfiguration(t.Context(), request)
+	require.ErrorContains(t, err, "k3s.from_site")
+	request.Here = true
+	_, err = s.worker.ChangeConfiguration(t.Context(), request)
+	require.NoError(t, err)
+}
+
+func TestChangeConfiguration_IDOfNodeTextIsNoDigest(t *testing.T) {
+	s := newConfigSite(t, "installed")
+	request := api.ConfigurationRequest{Do: api.ConfigurationApply, Text: siteText("S3cret"), Here: true}
+	first, err := s.master.ChangeConfiguration(t.Context(), request)
+	require.NoError(t, err)
+	second, err := s.master.ChangeConfiguration(t.Context(), request)
+	require.NoError(t, err)
+	require.NotEqual(t, first.ID, second.ID)
+}
+
+func TestChangeConfiguration_EachRoleVerifiesItsOwnSignature(t *testing.T) {
+	s := newConfigSite(t, "installed")
+	for _, n := range []*configNode{s.master, s.worker} {
+		n.Reader.Accepts = func(g trial.Given) error {
+			if g.Signature != trial.Digest(g.Text) {
+				return errors.New("wrong signature")
+			}
+			return nil
+		}
+	}
+	text := []byte(siteText("S3cret"))
+	request := api.ConfigurationRequest{Do: api.ConfigurationApply, Text: string(text), Signature: trial.Digest(text)}
+	before := s.ledger.View().Index()
+	_, err := s.master.ChangeConfiguration(t.Context(), request)
+	require.ErrorContains(t, err, "muster config worker-part")
+	require.Equal(t, before, s.ledger.View().Index())
+
+	request.WorkerSignature, err = trial.PublicDigest(text)
+	require.NoError(t, err)
+	_, err = s.master.ChangeConfiguration(t.Context(), request)
+	require.NoError(t, err)
+	s.complete(s.master, s.worker)
+	require.NotContains(t, s.readable(s.worker), request.Signature, "it would confirm a guess")
+
+	_, err = s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Do: api.ConfigurationUndo})
+	require.NoError(t, err, "the installed file needs no signature")
+	s.complete(s.master, s.worker)
+
+	s.setRole(s.worker, roles.MasterHA)
+	s.seal(s.master, true)
+	_, wait := s.serverConfig(s.worker)
+	require.Contains(t, wait, "wrong signature", "a promoted worker verifies the masters' settings too")
+}
+
+func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T) {
+	s := newConfigSite(t, "installed")
+	s.apply(s.master, siteText("proved"))
+	s.complete(s.master, s.worker)
+	s.apply(s.master, siteText("untried"))
+	master, worker := cluster.PolicyOf(s.master.Reader.Present), cluster.PolicyOf(s.worker.Reader.Present)
+	require.Equal(t, master.WithoutCredentials(), worker, "else the coordinator would not promote it")
+
+	s.setRole(s.worker, roles.MasterHA)
+	_, wait := s.serverConfig(s.worker)
+	require.NotEmpty(t, wait)
+	s.seal(s.master, true)
+	c, wait := s.serverConfig(s.worker)
+	require.Empty(t, wait)
+	requireSecret(t, c, "proved")
+
+	s.complete(s.master, s.worker)
+	requireSecret(t, s.worker.Reader.Present, "untried")
+	require.False(t, s.worker.Reader.Present.K3s.FromSite)
+}
+
+func TestChangeConfiguration_DemotedMasterReadsNoLaterSecrets(t *testing.T) {
+	s := newConfigSite(t, "installed")
+	s.setRole(s.worker, roles.MasterHA)
+	s.apply(s.master, siteText("before"))
+	s.complete(s.master, s.worker)
+
+	s.setRole(s.worker, roles.Worker)
+	s.apply(s.master, siteText("after"))
+	s.seal(s.master, true)
+	s.complete(s.master, s.worker)
+	require.NotContains(t, s.readable(s.worker), "after")
+	require.NotContains(t, s.shown(s.worker).Here, "before")
+}
+
+// recoveredOnWorker is a site whose worker has replaced its lost master.
+func recoveredOnWorker(t *testing.T) *configSite {
+	s := newConfigSite(t, "installed")
+	s.apply(s.master, siteText("lost"))
+	s.complete(s.master, s.worker)
+	s.setRole(s.master, roles.Worker)
+	s.setRole(s.worker, roles.MasterInit)
+	s.seal(s.worker, true)
+	return s
+}
+
+func TestMasterSettings_RecoveredWorkerStartsWithoutThemAndWarns(t *testing.T) {
+	s := recoveredOnWorker(t)
+	c, wait := s.serverConfig(s.worker)
+	require.Empty(t, wait)
+	require.Equal(t, config.Args{"--cluster-cidr=10.50.0.0/16"}, c.K3s.Args)
+	require.NotEmpty(t, cluster.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Present))
+	token, err := s.worker.Secrets.Open(s.ledger.View(), roles.SecretServerToken)
+	require.NoError(t, err)
+	require.NotEmpty(t, token, "the unreadable secret does not hold up the others")
+	_, err = s.worker.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Do: api.ConfigurationUndo})
+	require.ErrorIs(t, err, api.ErrRefused)
+
+	s.apply(s.worker, siteText("again"))
+	s.complete(s.worker)
+	requireSecret(t, s.worker.Reader.Present, "again")
+	require.Empty(t, cluster.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Present))
+}
+
+func TestMasterSettings_ReturningMasterSealsThemToCoordinator(t *testing.T) {
+	s := recoveredOnWorker(t)
+	s.setRole(s.master, roles.MasterHA)
+	s.seal(s.master, false)
+	c, wait := s.serverConfig(s.worker)
+	require.Empty(t, wait)
+	requireSecret(t, c, "lost")
+}

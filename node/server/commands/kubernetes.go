@@ -1,0 +1,65 @@
+package commands
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/k3s"
+)
+
+// Cluster is what commands do in Kubernetes; *admin.Cluster does it.
+type Cluster interface {
+	cluster.Closable
+	// SaveEtcd writes a snapshot of this server's etcd while that serves.
+	SaveEtcd(context.Context, io.Writer) error
+	// Certify signs that the holder of a key is the operator with that ID, and returns what API servers prove themselves
+	// by, too.
+	Certify(id string, key any) (certificate, authority []byte, expires time.Time, err error)
+}
+
+// Certify has Kubernetes know whoever asks. What that person may there follows the role: see cluster.Rights.
+func (o *Commands) Certify(ctx context.Context, asked api.CertificateRequest) (made api.Certificate, err error) {
+	if _, err := o.master("sign a certificate for Kubernetes"); err != nil {
+		return made, err
+	}
+	key, err := x509.ParsePKIXPublicKey(asked.PublicKey)
+	if err != nil {
+		return made, api.Misused(fmt.Errorf("that is no public key: %w", err))
+	}
+	id := api.CallerOf(ctx).Key
+	if id == "" {
+		return made, api.Misused(errors.New("only operators get a certificate: root on a master has `muster kubeconfig`"))
+	}
+	certificate, authority, expires, err := o.Cluster.Certify(string(id), key)
+	return api.Certificate{Certificate: string(certificate), Authority: string(authority), Expires: expires}, err
+}
+
+// Kubeconfig returns the admin kubeconfig with the site's virtual address as the server, which outlives this master, or
+// else this master's own address. Only masters hold it.
+func (o *Commands) Kubeconfig(context.Context, api.None) (string, error) {
+	s, err := o.master("read the admin kubeconfig")
+	if err != nil {
+		return "", err
+	}
+	text, err := k3s.AdminKubeconfig()
+	if err != nil {
+		return "", err
+	}
+	address := s.State.Policy.VIP
+	if !address.IsValid() {
+		address = s.EtcdHost(s.Self)
+	}
+	if !address.IsValid() {
+		return "", errors.New("this master has no address yet: `muster why` says what it waits for")
+	}
+	server := "https://" + net.JoinHostPort(address.String(), "")
+	return strings.NewReplacer("https://127.0.0.1:", server, "https://[::1]:", server).Replace(string(text)), nil
+}

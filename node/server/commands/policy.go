@@ -1,0 +1,49 @@
+package commands
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Policy is what the site goes by.
+func (o *Commands) Policy(context.Context, api.None) (roles.Policy, error) {
+	s, err := o.Now()
+	return s.State.Policy, err
+}
+
+// SetPolicy changes the fields that are named, and leaves the others.
+func (o *Commands) SetPolicy(ctx context.Context, fields map[string]any) (roles.Policy, error) {
+	s, err := o.master("change the policy")
+	if err != nil {
+		return roles.Policy{}, err
+	}
+	changes, err := json.Marshal(fields)
+	if err != nil {
+		return roles.Policy{}, err
+	}
+	record, err := roles.ChangePolicy(roles.PolicyRecord(s.View), changes)
+	switch {
+	case errors.Is(err, roles.ErrFixedPolicy):
+		return roles.Policy{}, fmt.Errorf("%w: %w", api.ErrRefused, err)
+	case err != nil:
+		return roles.Policy{}, api.Misused(err)
+	}
+	txn := decisions.Txn{}.If(roles.KeyPolicy, s.View.IndexOf(roles.KeyPolicy)).Set(roles.KeyPolicy, record)
+	if line, changed := fields["witness"].(string); changed {
+		if txn, err = cluster.AddWitnessLine(s.View, txn, line); err != nil {
+			return roles.Policy{}, api.Misused(err)
+		}
+	}
+	if err := o.propose(ctx, txn); err != nil {
+		return roles.Policy{}, fmt.Errorf("set policy: %w", err)
+	}
+	state, err := roles.ReadState(o.Ledger.View())
+	return state.Policy, err
+}

@@ -1,0 +1,109 @@
+package commands
+
+import (
+	"testing"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestWhoWasAMasterOnceKeepsWhatMastersKnow(t *testing.T) {
+	id, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	for name, c := range map[string]struct {
+		key   string
+		value any
+		want  bool
+	}{
+		"a master": {
+			roles.RoleKey(site.NodeID(id)), roles.RoleRecord{Role: roles.Master}, true,
+		},
+		"a worker": {
+			roles.RoleKey(site.NodeID(id)), roles.RoleRecord{Role: roles.Worker}, false,
+		},
+		"a worker that was a master": {
+			roles.RoleKey(site.NodeID(id)), roles.RoleRecord{Role: roles.Worker, Tenure: 1}, true,
+		},
+		"a master that was removed": {
+			roles.RemovedKey(site.NodeID(id)), roles.Removed{Role: roles.Master}, true,
+		},
+		"a worker that was removed": {
+			roles.RemovedKey(site.NodeID(id)), roles.Removed{Role: roles.Worker}, false,
+		},
+		"one that was replaced, and removed then": {
+			roles.RemovedKey(site.NodeID(id)), roles.Removed{Role: roles.Worker, Tenure: 1}, true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			require.Equal(t, c.want, wasMaster(decisions.NewView(2, sitetest.Record(t, c.key, 2, c.value)), id))
+		})
+	}
+}
+
+func TestARevocationThatWouldEndTheSiteIsRefused(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	other, err := site.PeerOf(sitetest.B)
+	require.NoError(t, err)
+	for why, c := range map[string]struct {
+		policy roles.Policy
+		voters []peer.ID
+		id     peer.ID
+	}{
+		"takes it out of etcd first":            {roles.Policy{Kubernetes: true, HA: true}, []peer.ID{self, other}, other},
+		"revoke it from another master":         {roles.Policy{}, []peer.ID{self, other}, self},
+		"is the only master":                    {roles.Policy{}, []peer.ID{other}, other},
+		"1 of 1 masters must be up, and 0 are:": {roles.Policy{}, []peer.ID{self, other}, other},
+	} {
+		s := &site.Snapshot{Self: site.NodeID(self), State: roles.State{Policy: c.policy}}
+		err := mayLoseMaster(s, c.voters, c.id, "kiosk-2")
+		require.ErrorIs(t, err, api.ErrRefused)
+		require.ErrorContains(t, err, why)
+	}
+}
+
+// A name that stayed with a revoked node would be free to the planner and taken to the ledger: no plan could be decided
+// any more in which another machine of that hostname gets it.
+func TestARevocationLeavesNothingThatANodeWasGivenMeanwhile(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	const thief = roles.NodeID(sitetest.B)
+	l := sitetest.NewLedger(self, decisions.NewView(2, sitetest.Genesis(t),
+		sitetest.Record(t, roles.MemberKey(thief), 2, roles.Member{ID: thief, Hostname: "kiosk"})))
+	seen := l.View()
+	txn, err := expulsion(seen, thief, roles.Revoked{})
+	require.NoError(t, err)
+	name, err := roles.EncodeRecord(roles.Name{Name: "kiosk"})
+	require.NoError(t, err)
+	_, err = l.Propose(t.Context(), decisions.Txn{}.If(roles.NameKey(thief), 0).Set(roles.NameKey(thief), name))
+	require.NoError(t, err)
+
+	_, err = l.Propose(t.Context(), txn)
+	require.ErrorIs(t, err, ledger.ErrConflict)
+	txn, err = expulsion(l.View(), thief, roles.Revoked{})
+	require.NoError(t, err)
+	_, err = l.Propose(t.Context(), txn)
+	require.NoError(t, err)
+	require.Zero(t, l.View().IndexOf(roles.NameKey(thief)))
+}
+
+func TestRevocation_CannotBeDefeatedByRewritingTheMemberRecord(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	const attacker = roles.NodeID(sitetest.B)
+	l := sitetest.NewLedger(self, sitetest.Site(t))
+	txn, err := expulsion(l.View(), attacker, roles.Revoked{})
+	require.NoError(t, err)
+	_, err = l.Propose(t.Context(), decisions.Txn{}.Set(roles.MemberKey(attacker), []byte(`{"hostname":"other"}`)))
+	require.NoError(t, err)
+	_, err = l.Propose(t.Context(), txn)
+	require.NoError(t, err)
+	require.Zero(t, l.View().IndexOf(roles.MemberKey(attacker)))
+}

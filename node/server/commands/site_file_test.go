@@ -1,0 +1,36 @@
+package commands
+
+import (
+	"testing"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/network"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestSite_HasHashOfSnapshotKey(t *testing.T) {
+	const key = "AGE-SECRET-KEY-1GENUINE"
+	master := identitytest.FromSeed(t, 1)
+	ledger := sitetest.NewLedger(master.ID(), sitetest.Site(t))
+	txn, err := cluster.AddSecret(
+		ledger.View(), decisions.Txn{}, roles.SecretSnapshotKey, []byte(key), []peer.ID{master.ID()})
+	require.NoError(t, err)
+	_, err = ledger.Propose(t.Context(), txn)
+	require.NoError(t, err)
+	o := &Commands{
+		Now:     func() (*site.Snapshot, error) { return &site.Snapshot{View: ledger.View()}, nil },
+		Secrets: &cluster.Secrets{Identity: master}, Tokens: &network.TokenKeeper{},
+		Name: peer.ID.String, Where: func() map[peer.ID][]string { return nil },
+	}
+	file, err := o.Site(t.Context(), nil)
+	require.NoError(t, err)
+	require.Equal(t, api.HashSnapshotKey(key), file.SnapshotKeyHash)
+}

@@ -1,0 +1,75 @@
+package metrics
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+)
+
+func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
+	address := netip.Addr{}
+	m := &Mesh{
+		Metrics: Handler(func() Sample { return Sample{Status: api.Status{Phase: api.PhaseRunning}} }),
+		Address: func() netip.Addr { return address }, May: netip.MustParsePrefix("127.48.0.0/16").Contains,
+		Log: slog.New(slog.DiscardHandler),
+	}
+	run := func() {
+		t.Helper()
+		_, err := m.Run(t.Context())
+		require.NoError(t, err)
+	}
+	here := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 48, 0, 9)}}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: here.DialContext}}
+	ask := func(method, path string) (int, string) {
+		t.Helper()
+		request, err := http.NewRequestWithContext(t.Context(), method,
+			"http://"+netip.AddrPortFrom(address, Port).String()+path, nil)
+		require.NoError(t, err)
+		response, err := client.Do(request)
+		require.NoError(t, err)
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		require.NoError(t, err)
+		return response.StatusCode, string(text)
+	}
+	run()
+	require.Nil(t, m.server, "before the mesh has an address nobody listens")
+
+	address = netip.MustParseAddr("127.48.0.1") // nobody else's on this machine
+	run()
+	code, text := ask(http.MethodGet, "/metrics")
+	require.Equal(t, http.StatusOK, code)
+	require.Contains(t, text, "\nmuster_ready 1\n")
+	_, err := net.Dial("tcp", netip.AddrPortFrom(netip.MustParseAddr("127.48.0.2"), Port).String())
+	require.Error(t, err, "another address of this machine")
+	for _, call := range []string{"POST /metrics", "GET /v1/status", "GET /"} {
+		method, path, _ := strings.Cut(call, " ")
+		code, _ = ask(method, path)
+		require.GreaterOrEqual(t, code, 400, call)
+	}
+
+	stranger := http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // from 127.0.0.1
+	_, err = stranger.Get("http://" + netip.AddrPortFrom(address, Port).String() + "/metrics")
+	require.Error(t, err)
+
+	// A recovery may have cost this node its address.
+	before := address
+	address = netip.MustParseAddr("127.48.0.3")
+	run()
+	code, _ = ask(http.MethodGet, "/metrics")
+	require.Equal(t, http.StatusOK, code)
+	_, err = net.Dial("tcp", netip.AddrPortFrom(before, Port).String())
+	require.Error(t, err)
+	address = netip.Addr{}
+	run()
+	require.Nil(t, m.server)
+	require.NoError(t, m.Close())
+}

@@ -1,0 +1,43 @@
+package rollout
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestWhoMayChangeWhat(t *testing.T) {
+	coordinator, master, worker := Author{"c", true, true}, Author{"m", true, false}, Author{"w", false, false}
+	v2 := Image{Digest: "d2", Version: "v2"}
+	before := Apply(State{}, Start{Target: Target{Image: v2}, Revision: "1"}, Ready{}, Grant{ID: "w", Image: v2}, Grant{ID: "m", Image: v2},
+		Hold{"w", Held{Reason: "a person said so"}})
+	for _, c := range []struct {
+		what    string
+		change  Decision
+		allowed []Author
+	}{
+		{"another target", Start{Target: Target{Image: Image{Digest: "d3"}}, Revision: "2"}, []Author{coordinator, master}},
+		{"a pause", Hold{"", Held{Reason: "stop"}}, []Author{coordinator, master}},
+		{"that the worker stays as it is", Hold{"w", Held{Reason: "by hand"}}, []Author{coordinator, master, worker}},
+		{"that the other worker does", Hold{"x", Held{Reason: "by hand"}}, []Author{coordinator, master}},
+		{"that the worker moves again", Resume{"w"}, []Author{coordinator, master}},
+		{"an undo", Undo{}, []Author{coordinator, master}},
+		{"a turn", Grant{ID: "x", Image: v2}, []Author{coordinator}},
+		{"the end of one", End{"w"}, []Author{coordinator}},
+		{"that the worker restarts", Begin{"w", 1}, []Author{coordinator, worker}},
+		{"that the master does", Begin{"m", 2}, []Author{coordinator, master}},
+	} {
+		for _, by := range []Author{coordinator, master, worker} {
+			err := Check(before, Apply(before, c.change), by)
+			if slices.Contains(c.allowed, by) {
+				require.NoError(t, err, "%s may decide %s", by.ID, c.what)
+			} else {
+				require.Error(t, err, "%s must not decide %s", by.ID, c.what)
+			}
+		}
+	}
+	older := before.clone()
+	older.Fence = 0
+	require.Error(t, Check(before, older, coordinator), "fences only grow")
+}

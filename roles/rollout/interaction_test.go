@@ -1,0 +1,220 @@
+package rollout
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"text/tabwriter"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+var update = flag.Bool("update", false, "write the transcripts in testdata anew")
+
+// TestInteraction replays the transcripts in testdata/*.txt. Each is the story of one site: commands, and after "----"
+// what came of them. They are meant to be read; testdata/README.md lists the commands. After a change on purpose:
+//
+//	go test ./roles/rollout -run TestInteraction -update
+func TestInteraction(t *testing.T) {
+	files, err := filepath.Glob("testdata/*.txt")
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	for _, file := range files {
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
+			recorded, err := os.ReadFile(file)
+			require.NoError(t, err)
+			replayed := replay(t, string(recorded))
+			if *update {
+				require.NoError(t, os.WriteFile(file, []byte(replayed), 0o644))
+				return
+			}
+			require.Equal(t, string(recorded), replayed)
+		})
+	}
+}
+
+// replay runs the commands of a transcript and returns it with their present output. Recorded output is everything from
+// a line "----" to the next empty line.
+func replay(t *testing.T, transcript string) string {
+	var out strings.Builder
+	s := &script{images: map[string]Image{}}
+	inOutput := false
+	for line := range strings.Lines(transcript) {
+		line = strings.TrimSuffix(line, "\n")
+		switch {
+		case line == "----":
+			inOutput = true
+			out.WriteString("----\n" + s.out.String())
+			s.out.Reset()
+		case line == "":
+			inOutput = false
+			out.WriteString("\n")
+		case inOutput:
+		case strings.HasPrefix(line, "#"):
+			out.WriteString(line + "\n")
+		default:
+			out.WriteString(line + "\n")
+			require.NoError(t, s.run(strings.Fields(line)), "command %q", line)
+		}
+	}
+	require.Zero(t, s.out.Len(), "the last command has no ----")
+	return out.String()
+}
+
+// script is a simulation with a person in front of it.
+type script struct {
+	*simulation
+	images map[string]Image
+	out    bytes.Buffer
+	starts int
+}
+
+func (s *script) run(words []string) error {
+	var names []string
+	options := map[string]string{}
+	for _, word := range words[1:] {
+		if key, value, isOption := strings.Cut(word, "="); isOption {
+			options[key] = value
+		} else {
+			names = append(names, word)
+		}
+	}
+	number := func(key string) int { n, _ := strconv.Atoi(options[key]); return n }
+	one := ""
+	if len(names) > 0 {
+		one = names[0]
+	}
+	switch words[0] {
+	case "image":
+		image := Image{Digest: "sha256:" + one, Version: one, Minor: number("k3s")}
+		s.images[one] = image.of(strings.FieldsFunc(options["for"], func(r rune) bool { return r == ',' }))
+	case "site":
+		s.simulation = newSimulation(number("masters"), number("workers"), s.images[options["runs"]])
+		s.onCommit = func(d Decision) { s.say(d.Say(s.Name)) }
+	case "machine":
+		b := s.box(one)
+		if model, has := options["model"]; has {
+			b.Model = model
+		}
+		if processor, has := options["processor"]; has {
+			b.Platform = processor
+		}
+		if runs, has := options["runs"]; has {
+			b.Runs, _ = s.images[runs].On(b.Platform)
+		}
+		if minor := number("k3s"); minor > 0 {
+			b.Runs = Image{Minor: minor}
+		}
+		_, b.Old = options["old"]
+		b.stuck = options["pods"] == "stay"
+		b.ill = options["network"] == "dead"
+	case "bad":
+		image, _ := s.images[one].On(options["for"])
+		s.bad[image.Digest] = strings.Split(options["on"], ",")
+	case "unfit":
+		s.unfit[s.images[one].Digest] = strings.Split(options["on"], ",")
+	case "configuration":
+		s.Configuration = one
+		_, s.spoilt[one] = options["bad"]
+	case "registry":
+		s.registry = one == "up"
+	case "start":
+		return s.start(s.images[one], options)
+	case "pause":
+		s.commit(Hold{one, Held{Reason: strings.ReplaceAll(options["reason"], "_", " ")}})
+	case "resume":
+		s.commit(Resume{one})
+	case "undo":
+		s.commit(Undo{})
+	case "off":
+		for _, name := range names {
+			b := s.box(name)
+			b.off, b.Alive, b.Well, b.boots = true, false, 0, bootMinutes
+		}
+	case "on":
+		for _, name := range names {
+			b := s.box(name)
+			b.off, b.heals = false, healMinutes
+		}
+	case "remove":
+		s.remove(one)
+	case "coordinator":
+		s.Coordinator, s.Watch = one, Watch{}
+	case "rollback": // by hand, at the machine
+		b := s.box(one)
+		b.Runs, b.Before = b.Before, Image{}
+		s.commit(Hold{one, Held{Reason: "it was rolled back by hand"}})
+	case "run":
+		d, err := time.ParseDuration(one)
+		for range int(d / time.Minute) {
+			s.minute()
+		}
+		return err
+	case "status":
+		s.status()
+	default:
+		return fmt.Errorf("there is no command %q", words[0])
+	}
+	return nil
+}
+
+func (s *script) start(image Image, options map[string]string) error {
+	target := Target{Image: image, Via: s.images[options["via"]], UndoOnFailure: options["on-failure"] == "undo"}
+	share, percent := strings.CutSuffix(options["max"], "%")
+	if n, _ := strconv.Atoi(share); percent {
+		target.MaxUnavailable.Percent = n
+	} else {
+		target.MaxUnavailable.Count = n
+	}
+	for key, value := range map[string]*time.Duration{
+		"soak": &target.Soak, "from": &target.Window.Start, "for": &target.Window.Length,
+	} {
+		if text, has := options[key]; has {
+			d, err := time.ParseDuration(text)
+			if err != nil {
+				return err
+			}
+			*value = d
+		}
+	}
+	if options["on"] == "Sunday" {
+		target.Window.Days = []time.Weekday{time.Sunday}
+	}
+	s.starts++
+	origin, revision := "command line", strconv.Itoa(s.starts)
+	if tag, has := options["tag"]; has {
+		origin, revision = "tag "+tag, image.Digest
+	}
+	if s.State.Heard[origin] == revision {
+		s.say("nothing new from " + origin)
+		return nil
+	}
+	s.commit(Start{Target: target, Origin: origin, Revision: revision})
+	return nil
+}
+
+// say prints a line with the time since the power came on.
+func (s *script) say(line string) {
+	fmt.Fprintf(&s.out, "%02d:%02d  %s\n", int(s.lapsed.Hours()), int(s.lapsed.Minutes())%60, line)
+}
+
+func (s *script) status() {
+	report := Look(s.Site)
+	fmt.Fprintf(&s.out, "%s", report.Phase)
+	if report.Reason != "" {
+		fmt.Fprintf(&s.out, ": %s", report.Reason)
+	}
+	fmt.Fprintln(&s.out)
+	table := tabwriter.NewWriter(&s.out, 0, 0, 2, ' ', 0)
+	for i, p := range report.Machines {
+		row := fmt.Sprintf("%s\t%s\t%s\t%s", p.ID, s.Machines[i].Runs.Version, p.Step, p.Reason)
+		fmt.Fprintln(table, strings.TrimRight(row, "\t"))
+	}
+	_ = table.Flush()
+}

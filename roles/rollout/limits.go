@@ -1,0 +1,60 @@
+package rollout
+
+import (
+	"encoding/json"
+	"unicode/utf8"
+)
+
+// The State is one ledger record of at most 64 KiB, and workers influence most of its parts. Every part therefore has
+// its own limit, and the limits add up to less than the record holds (TestState_FitsOneRecordWhateverWorkersReport).
+// Sizes are in bytes of JSON.
+const (
+	// MaxDigest, MaxVersion, MaxModel and MaxReason limit the strings of a [Machine]. The caller applies them with
+	// [Truncate].
+	MaxDigest  = 80
+	MaxVersion = 64
+	MaxModel   = 128
+	MaxReason  = 512
+
+	maxLeases           = 100 // of workers
+	maxPast             = 10
+	maxFailures         = 8
+	maxQuarantine       = 24
+	maxQuarantineReason = 160
+
+	// maxOwnHolds limits the holds after a worker has added its own. The rest, up to maxHolds, is reserved for the
+	// coordinator.
+	maxOwnHolds = 5 << 10
+	maxHolds    = 8 << 10
+)
+
+// Truncate returns the longest prefix of text that takes at most limit bytes inside a JSON string. encoding/json writes
+// six bytes for some characters, such as "<", and for each byte of invalid UTF-8.
+func Truncate(text string, limit int) string {
+	for i, r := range text {
+		switch {
+		case r == '"', r == '\\':
+			limit -= len(`\"`)
+		case r < ' ', r == '<', r == '>', r == '&', r == '\u2028', r == '\u2029', r == utf8.RuneError:
+			limit -= len(`\u003c`)
+		default:
+			limit -= utf8.RuneLen(r)
+		}
+		if limit < 0 {
+			return text[:i]
+		}
+	}
+	return text
+}
+
+// mayAdd reports whether a report of m may be added to a list of that length and limit. The second half of the list is
+// reserved for trusted nodes.
+func (m *Machine) mayAdd(length, limit int) bool {
+	return !m.Untrusted || length < limit/2
+}
+
+// holdsSize returns the size of all holds in bytes of JSON.
+func (s State) holdsSize() int {
+	text, _ := json.Marshal(s.Holds) // fails only for a time that could not have been decoded
+	return len(text)
+}

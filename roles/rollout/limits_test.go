@@ -1,0 +1,165 @@
+package rollout
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+)
+
+func TestTruncate_LimitsTheEncodedSize(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		text := rapid.OneOf(rapid.String(), rapid.StringMatching(`[<>&"\\a\x00]*`), rapid.Map(rapid.SliceOf(rapid.Byte()),
+			func(b []byte) string { return string(b) })).Draw(t, "text")
+		limit := rapid.IntRange(0, 40).Draw(t, "limit")
+		short := Truncate(text, limit)
+		encoded, err := json.Marshal(short)
+		require.NoError(t, err)
+		require.LessOrEqual(t, len(encoded)-len(`""`), limit)
+		require.True(t, strings.HasPrefix(text, short))
+		require.Equal(t, text, Truncate(text, 6*len(text)))
+	})
+}
+
+func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
+	const recordSize, unknownFields = 64 << 10, 1 << 10
+	id := func(n int) string { return fmt.Sprintf("12D3KooW%044d", n) }
+	longest := func(n, limit int) string { return Truncate(fmt.Sprint(n)+strings.Repeat("x", limit), limit) }
+	digest := "sha256:" + strings.Repeat("a", 64)
+	p := &planner{}
+	for n := range maxPast {
+		p.decide(Start{Origin: "command line", Revision: fmt.Sprint(n), At: time.Now(), Target: NewTarget(Image{
+			Digest: digest, Version: "v1.2.3", Minor: 34, Source: "oci:registry.example.com/edge/os@" + digest,
+			Platforms: map[string]string{"linux/amd64": digest, "linux/arm64": digest},
+		})})
+	}
+	for n := range maxLeases + 5 { // and five masters
+		// A rollback takes the lease's image from the node's facts.
+		image := Image{Digest: longest(n, MaxDigest), Version: longest(n, MaxVersion), Minor: 1 << 62}
+		p.decide(Grant{ID: id(n), Image: image})
+		p.decide(Begin{id(n), p.State.Fence})
+	}
+	for n := range 200 {
+		m := &Machine{ID: id(n)}
+		p.hold(m, Held{Reason: longest(n, MaxReason), Until: time.Now()})
+		p.halt(m, "%s", longest(n, 2*MaxReason))
+		p.decide(Quarantine{Misfit{longest(n, MaxDigest), longest(n, MaxModel), strings.Repeat("<", 2*MaxReason), m.ID}})
+		p.decide(Fail{Failure{ForRestart, longest(n, MaxDigest), m.ID}})
+		p.decide(Fail{Failure{ForConfiguration, longest(n, MaxDigest), m.ID}})
+	}
+	text, err := json.Marshal(p.State)
+	require.NoError(t, err)
+	require.Less(t, len(text), recordSize-unknownFields)
+	require.Contains(t, p.State.Holds, "", "the rollout pauses when a hold does not fit")
+}
+
+func TestCheck_LimitsTheHoldsOfAllWorkersTogether(t *testing.T) {
+	var state State
+	hold := func(n int, reason string) error {
+		worker := Author{ID: fmt.Sprint("w", n)}
+		next := Apply(state, Hold{worker.ID, Held{Reason: reason}})
+		err := Check(state, next, worker)
+		if err == nil {
+			state = next
+		}
+		return err
+	}
+	require.Error(t, hold(0, strings.Repeat("<", MaxReason)), "JSON has six bytes for each")
+	for n := range 100 {
+		_ = hold(n, strings.Repeat("x", MaxReason)) // most are refused
+	}
+	require.NotEmpty(t, state.Holds)
+	require.LessOrEqual(t, state.holdsSize(), maxOwnHolds)
+
+	state = Apply(state, Hold{"x", Held{Reason: strings.Repeat("x", maxOwnHolds)}}, Grant{ID: "w"})
+	require.NoError(t, Check(state, Apply(state, Begin{"w", 1}), Author{ID: "w"}), "full holds block nothing else")
+}
+
+func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
+	first := []Failure{{ForConfiguration, "c2", "w1"}, {ForRestart, "v2", "w1"}}
+	for _, kind := range []Kind{ForConfiguration, ForRestart} {
+		for _, tried := range []string{"c2", "v2", "other"} {
+			for _, claimsSuccess := range []bool{false, true} {
+				s := wishes(has("w2", Lease{Fence: 1, Kind: kind, Image: Image{Digest: tried}, Begun: true}), machine("w2", back(1)))
+				s.Configuration, s.State.Failures = "c2", first
+				if claimsSuccess {
+					s.machine("w2").Configuration, s.machine("w2").Runs.Digest = tried, tried
+				}
+				require.Subset(t, Apply(s.State, Next(s)...).Failures, first, "%s %s %v", kind, tried, claimsSuccess)
+			}
+		}
+	}
+
+	state := State{Failures: first, Quarantine: []Misfit{{"v2", "nuc", "does not boot", "w1"}}}
+	quarantined := state.Quarantine[0]
+	for n := range 100 {
+		other := fmt.Sprint("x", n)
+		state = Apply(state, Fail{Failure{ForRestart, other, other}},
+			Quarantine{Misfit{"v2", "nuc", "", other}}, Quarantine{Misfit{"v2", other, "", other}})
+	}
+	require.Subset(t, state.Failures, first)
+	require.Contains(t, state.Quarantine, quarantined)
+	require.Less(t, len(Apply(state, Start{Revision: "2"}).Quarantine), maxQuarantine, "a new target makes room")
+}
+
+func TestFailures_UntrustedWorkersLeaveRoomForOthers(t *testing.T) {
+	p := &planner{}
+	report := func(m *Machine) {
+		p.recordFailure(m, Failure{ForRestart, "image of " + m.ID, m.ID})
+		p.quarantine(m, Image{Digest: "v2"}, "bad")
+	}
+	for n := range 100 {
+		report(&Machine{ID: fmt.Sprint("x", n), Model: fmt.Sprint(n), Untrusted: true})
+	}
+	report(&Machine{ID: "w1", Model: "nuc"})
+	require.Equal(t, "w1", p.State.Failure(ForRestart, "image of w1").On)
+	require.Contains(t, p.State.Quarantine, Misfit{"v2", "nuc", "bad", "w1"})
+}
+
+func TestFailures_WithdrawnFailureDoesNotHideARealOne(t *testing.T) {
+	s := wishes(has("w2", Lease{Fence: 1, Kind: ForConfiguration, Image: Image{Digest: "c2"}, Begun: true}), machine("w2", back(1)))
+	s.Configuration, s.State.Failures = "c2", []Failure{{ForConfiguration, "c2", "w1"}}
+	s.machine("w1").Configuration = "c2"
+	require.Equal(t, []Failure{{ForConfiguration, "c2", "w2"}}, Apply(s.State, Next(s)...).Failures)
+}
+
+func TestNext_DeletesWhatARemovedNodeCaused(t *testing.T) {
+	caused := func(id string) []Decision {
+		return []Decision{
+			Hold{id, Held{Reason: "idle"}},
+			Fail{Failure{ForRestart, "image of " + id, id}},
+			Quarantine{Misfit{"v2", "model of " + id, "bad", id}},
+			Halt{Reason: id + " rolled back", By: id},
+		}
+	}
+	after := func(decisions ...Decision) State {
+		s := wishes()
+		s.State = Apply(State{}, decisions...)
+		return Apply(s.State, Next(s)...)
+	}
+	text, err := json.Marshal(after(append(caused("gone"), Grant{ID: "gone", Kind: ForRestart})...))
+	require.NoError(t, err)
+	require.NotContains(t, string(text), "gone")
+
+	both := after(append(caused("gone"), caused("w1")...)...)
+	require.NotEmpty(t, both.Halted, "w1 is a second cause")
+	require.Len(t, both.Holds, 1)
+	require.Len(t, both.Failures, 1)
+	require.Len(t, both.Quarantine, 1)
+	require.True(t, after(append(caused("gone"), Undo{})...).Undo, "a rollback is not reversed without an operator")
+}
+
+func TestNext_UntrustedWorkerCannotRollBackTheSite(t *testing.T) {
+	for _, untrusted := range []bool{false, true} {
+		v2 := Image{Digest: "v2", Version: "v2"}
+		s := wishes(has("w1", Lease{Fence: 1, Image: v2, Begun: true}), machine("w1", back(1)))
+		s.State.Target, s.machine("w1").Untrusted = Target{Image: v2, UndoOnFailure: true}, untrusted
+		after := Apply(s.State, Next(s)...)
+		require.NotEmpty(t, after.Halted)
+		require.Equal(t, !untrusted, after.Undo)
+	}
+}

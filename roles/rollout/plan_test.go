@@ -1,0 +1,153 @@
+package rollout
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestHoursOf250Machines compares the pace of one machine after another with that of a tenth of the workers at once.
+func TestHoursOf250Machines(t *testing.T) {
+	hours := func(pace Share) float64 {
+		s := newSimulation(3, 247, Image{Digest: "v1", Version: "v1", Minor: 33})
+		s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2", Minor: 33}, MaxUnavailable: pace}})
+		for slices.ContainsFunc(s.Machines, func(m *Machine) bool { return m.Runs.Digest != "v2" || m.Well == 0 }) {
+			s.minute()
+			require.Less(t, s.lapsed, 48*time.Hour)
+		}
+		return s.lapsed.Hours()
+	}
+	one, tenth := hours(Share{Count: 1}), hours(Share{Percent: 10})
+	t.Logf("250 machines: %.1f hours one at a time, %.1f hours with a tenth of the workers at once", one, tenth)
+	require.Greater(t, one, 10*tenth)
+}
+
+func TestTheWindowOpensByTheClockOnTheWall(t *testing.T) {
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	require.NoError(t, err)
+	at := func(text string) time.Time {
+		at, err := time.ParseInLocation("2006-01-02 15:04", text, berlin)
+		require.NoError(t, err)
+		return at
+	}
+	nights := Window{Start: 22 * time.Hour, Length: 4 * time.Hour, Zone: berlin}
+	sundays := Window{Days: []time.Weekday{time.Sunday}, Start: 3 * time.Hour, Length: time.Hour, Zone: berlin}
+	for _, c := range []struct {
+		name   string
+		window Window
+		now    string
+		opens  string
+		open   bool
+	}{
+		{"none is always open", Window{}, "2026-12-21 09:00", "2026-12-21 09:00", true},
+		{"before it", nights, "2026-12-21 21:59", "2026-12-21 22:00", false},
+		{"from its first minute", nights, "2026-12-21 22:00", "2026-12-21 22:00", true},
+		{"past midnight", nights, "2026-12-22 01:59", "2026-12-21 22:00", true},
+		{"until its last minute", nights, "2026-12-22 02:00", "2026-12-22 22:00", false},
+		{"on another day", sundays, "2026-12-21 03:30", "2026-12-27 03:00", false},
+		{"on the day on which the clock goes forward", sundays, "2026-03-29 03:30", "2026-03-29 03:00", true},
+		{"on the day on which it goes back", sundays, "2026-10-25 03:59", "2026-10-25 03:00", true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			opens, open := c.window.opens(at(c.now))
+			require.Equal(t, c.open, open)
+			require.Equal(t, c.opens, opens.In(berlin).Format("2006-01-02 15:04"))
+		})
+	}
+}
+
+func TestAShareIsAtLeastOne(t *testing.T) {
+	require.Equal(t, 1, Share{}.of(250))
+	require.Equal(t, 1, Share{Percent: 10}.of(9))
+	require.Equal(t, 25, Share{Percent: 10}.of(250))
+	require.Equal(t, 3, Share{Count: 3}.of(250))
+}
+
+// It fetches the image again, and nobody waits for that.
+func TestWhoLostTheImageGivesItsTurnBack(t *testing.T) {
+	v2 := Image{Digest: "v2", Version: "v2"}
+	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"}).Site
+	s.State = Apply(s.State, Start{Target: Target{Image: v2}}, Ready{}, Grant{ID: "w1", Image: v2})
+	require.Equal(t, Draining, LookAt(s, "w1").Step)
+	s.State = Apply(s.State, Next(s)...)
+	require.Equal(t, Staging, LookAt(s, "w1").Step)
+}
+
+func TestATurnLastsForAsLongAsPodsMayTake(t *testing.T) {
+	s := newSimulation(1, 2, Image{Digest: "sha256:7", Version: "v7"})
+	s.box("w1").stuck = true
+	s.commit(Start{Target: Target{
+		Image: Image{Digest: "sha256:8", Version: "v8"}, Only: Selector{"name": "w1"}, DrainTimeout: 30 * time.Minute,
+	}, Origin: "test"})
+	s.box("w1").Labels = map[string]string{"name": "w1"}
+	turn := func() bool { _, has := s.State.Leases["w1"]; return has }
+	for !turn() {
+		s.minute()
+	}
+	for range 30 {
+		s.minute()
+		require.True(t, turn())
+	}
+	for range 15 {
+		s.minute()
+	}
+	require.False(t, turn(), "another one has it")
+}
+
+// A master whose API server is slow fetches the image all the same: nobody has to mend anything for the site to go on.
+func TestAMasterThatIsIllFetchesTheImageAllTheSame(t *testing.T) {
+	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"})
+	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
+	m := s.Machines[0]
+	m.Well, m.Ill = 0, "its API server is not ready"
+	report := Look(s.Site)
+	require.Equal(t, PhaseStaging, report.Phase)
+	require.Empty(t, report.Reason)
+	require.Equal(t, Progress{ID: m.ID, Step: Staging, Image: s.State.Target.Image}, report.Machines[0])
+	m.Problem = "its disk is full"
+	require.Equal(t, "nobody restarts before m1, a master, has v2: its disk is full", Look(s.Site).Reason)
+}
+
+// The ledger refuses a record of more than 64 KiB (decisions.MaxValueSize), and with it every decision about restarts.
+func TestTheRecordOfALargeSiteFitsIntoTheLedger(t *testing.T) {
+	digest := func(n int) string { return fmt.Sprintf("sha256:%064d", n) }
+	s := newSimulation(1, 600, Image{Digest: digest(1), Version: "v1.2.3", Minor: 33})
+	for i, b := range s.boxes {
+		b.ID = fmt.Sprintf("12D3KooW%044d", i)
+	}
+	s.Coordinator = s.boxes[0].ID
+	s.commit(Start{Target: Target{
+		Image:          Image{Digest: digest(2), Version: "v1.2.4", Minor: 33, Source: "oci:registry.example.com/edge/box:v1.2.4"},
+		MaxUnavailable: Share{Percent: 100},
+	}})
+	most := 0
+	for most < maxLeases {
+		s.minute()
+		require.Less(t, s.lapsed, time.Hour)
+		most = max(most, len(s.State.Leases))
+		text, err := json.Marshal(s.State)
+		require.NoError(t, err)
+		require.Less(t, len(text), 48<<10, "%d leases leave no room for holds and quarantine", len(s.State.Leases))
+	}
+}
+
+func TestWhatIsOverLeavesTheRecord(t *testing.T) {
+	s := newSimulation(1, 3, Image{Digest: "v1", Version: "v1"})
+	s.commit(
+		Hold{"", Held{Reason: "the weekend", Until: s.Now.Add(time.Minute)}}, Halt{Reason: "somebody has to look"},
+		Hold{"w1", Held{Reason: "it was removed later"}}, Hold{"w2", Held{Reason: "it was idle", Until: s.Now.Add(time.Minute)}},
+		Hold{"w3", Held{Reason: "somebody holds it"}},
+	)
+	s.remove("w1")
+	s.minute()
+	require.Equal(t, []string{"", "w2", "w3"}, slices.Sorted(maps.Keys(s.State.Holds)))
+	s.Now = s.Now.Add(24 * time.Hour)
+	s.minute()
+	require.Equal(t, []string{"", "w3"}, slices.Sorted(maps.Keys(s.State.Holds)))
+	require.Equal(t, "somebody has to look", s.State.Halted)
+}

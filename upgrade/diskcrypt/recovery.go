@@ -1,0 +1,59 @@
+package diskcrypt
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"filippo.io/age"
+	"filippo.io/age/agessh"
+	"filippo.io/age/armor"
+
+	"github.com/muster-edge/muster/internal/durable"
+)
+
+// ErrNotTheKey says that something else was typed than the recovery key of this disk.
+var ErrNotTheKey = errors.New("this is not the recovery key of this disk")
+
+// recipientsOf returns those of SSH keys that something can be encrypted for: keys on cards and those of the kind ECDSA can
+// only sign.
+func recipientsOf(owners []string) (all []age.Recipient, err error) {
+	for _, line := range owners {
+		if r, err := agessh.ParseRecipient(line); err == nil {
+			all = append(all, r)
+		}
+	}
+	if len(all) == 0 {
+		return nil, fmt.Errorf("nobody could open it when this machine cannot: the recovery key needs an SSH key of the kind "+
+			"ssh-ed25519 or ssh-rsa, and none of the %d in the configuration is one", len(owners))
+	}
+	return all, nil
+}
+
+// keepForOwners writes the key down for its owners alone.
+func (k *Keys) keepForOwners(key []byte, owners []age.Recipient) error {
+	var text bytes.Buffer
+	armored := armor.NewWriter(&text)
+	sealed, err := age.Encrypt(armored, owners...)
+	if err != nil {
+		return err
+	}
+	if _, err := sealed.Write(key); err != nil {
+		return err
+	}
+	if err := errors.Join(sealed.Close(), armored.Close()); err != nil {
+		return err
+	}
+	return durable.WriteFile(k.file(recoveryFile), text.Bytes(), 0o644) // who may log in may fetch it
+}
+
+// Recover has this machine open the disk by itself again, for whoever has the recovery key. It ends with ErrNotTheKey, and
+// nothing is changed, when that is another one.
+func (p *Partition) Recover(ctx context.Context, typed string) error {
+	key := readTyped(typed)
+	if err := p.tryKey(ctx, key, "--test-passphrase", p.Device); err != nil {
+		return err
+	}
+	return p.keep(key, lockFile)
+}

@@ -1,0 +1,201 @@
+package diskcrypt
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade/boot"
+)
+
+const (
+	token = "a token that nobody may find"
+	guest = "#cloud-config\n"
+)
+
+// secretsOf are those of a machine that runs.
+func secretsOf(p *Partition) *Secrets {
+	s := NewSecrets(p.OEM)
+	s.consoles, s.run, s.chip, s.Tell = nil, p.run, p.chip, p.Tell
+	return s
+}
+
+// withToken is a machine whose disk was just encrypted. Its token is in several places, and was in more.
+func withToken(t *testing.T) (d testDisk, key string) {
+	t.Helper()
+	d = newDisk(t)
+	owner := newOwner(t)
+	p, off := d.start(t)
+	defer off()
+	write := func(name, text string) {
+		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(p.OEM, name)), 0o755))
+		require.NoError(t, os.WriteFile(filepath.Join(p.OEM, name), []byte(text), 0o600))
+	}
+	write("grubenv", "for GRUB")
+	write("90_custom.yaml", token)
+	write("muster/token.json", token)
+	write("95_userdata/userdata.yaml", token)
+	write("before.yaml", token)
+	require.NoError(t, boot.SyncFS(p.OEM))
+	require.NoError(t, os.Remove(p.OEM+"/before.yaml"))
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	return d, owner.recoveryKey(t, p)
+}
+
+func requireSecrets(t *testing.T, s *Secrets, after string) {
+	t.Helper()
+	for _, name := range []string{"90_custom.yaml", "muster/token.json", "95_userdata/userdata.yaml"} {
+		data, err := os.ReadFile(filepath.Join(s.folder(), name))
+		require.NoError(t, err, after)
+		require.Equal(t, token, string(data), after)
+	}
+}
+
+func requireNoToken(t *testing.T, d testDisk, after string) {
+	t.Helper()
+	raw, err := os.ReadFile(d.oem())
+	require.NoError(t, err)
+	require.True(t, bytes.Contains(raw, []byte("for GRUB")), after)
+	require.False(t, bytes.Contains(raw, []byte(token)), after)
+}
+
+func TestNoSecretIsFoundOnTheDiskWheneverThePowerIsCut(t *testing.T) {
+	d, _ := withToken(t)
+	raw, err := os.ReadFile(d.oem())
+	require.NoError(t, err)
+	require.Equal(t, 4, bytes.Count(raw, []byte(token)))
+	finish := func(t *testing.T, after string, d testDisk) {
+		p, off := d.start(t)
+		s := secretsOf(p)
+		if _, err := os.Stat(s.folder()); err != nil {
+			data, err := os.ReadFile(filepath.Join(p.OEM, "90_custom.yaml"))
+			require.NoError(t, err, after)
+			require.Equal(t, token, string(data), after)
+			require.NoError(t, s.Encrypt(t.Context(), []byte(guest)), after)
+		} else {
+			require.NoError(t, s.Open(t.Context()), after)
+		}
+		requireSecrets(t, s, after)
+		entries, err := os.ReadDir(p.OEM)
+		require.NoError(t, err)
+		var names []string
+		for _, e := range entries {
+			names = append(names, e.Name())
+		}
+		const clear = "grubenv lost+found muster-disk muster-recovery.yaml muster-secrets"
+		require.Equal(t, clear, strings.Join(names, " "), after)
+		off()
+		requireNoToken(t, d, after)
+		command(t, "e2fsck", "-f", "-n", d.oem())
+	}
+	p, off := d.start(t)
+	s := secretsOf(p)
+	steps := 0
+	s.step = func(name string) {
+		steps++
+		finish(t, name, d.copy(t))
+	}
+	require.NoError(t, s.Encrypt(t.Context(), []byte(guest)))
+	require.Equal(t, 6, steps)
+	off()
+	finish(t, "end", d)
+}
+
+func TestTheSecretsOpenWithTheKeyOfTheDisk(t *testing.T) {
+	d, key := withToken(t)
+	p, off := d.start(t)
+	require.NoError(t, secretsOf(p).Encrypt(t.Context(), []byte(guest)))
+	off()
+
+	p, off = d.start(t)
+	s := secretsOf(p)
+	_, err := os.Stat(filepath.Join(s.folder(), "muster"))
+	require.ErrorIs(t, err, os.ErrNotExist, "nobody opened them")
+	require.NoError(t, s.Open(t.Context()))
+	requireSecrets(t, s, "open")
+	require.NoError(t, os.Remove(s.file(lockFile)))
+	off()
+
+	p, off = d.start(t)
+	s = secretsOf(p)
+	require.ErrorIs(t, s.Recover(t.Context(), "ABCD"), ErrNotTheKey)
+	require.NoError(t, s.Recover(t.Context(), key))
+	off()
+	p, off = d.start(t)
+	s = secretsOf(p)
+	require.NoError(t, s.Open(t.Context()))
+	requireSecrets(t, s, "recovered")
+	off()
+}
+
+// shown starts a machine whose secrets are encrypted, as muster-init shows it: what opens them is mounted into them.
+func (d testDisk) shown(t *testing.T) (p *Partition, off func()) {
+	t.Helper()
+	p, stop := d.start(t)
+	s := secretsOf(p)
+	require.NoError(t, s.Open(t.Context()))
+	requireSecrets(t, s, "shown")
+	clear, shown := p.file(""), filepath.Join(s.folder(), boot.UnlockFolder)
+	require.NoError(t, unix.Mount(clear, shown, "", unix.MS_BIND, ""))
+	p.OEM = s.folder()
+	return p, func() {
+		require.NoError(t, unix.Unmount(shown, 0))
+		stop()
+	}
+}
+
+func TestAResetKeepsTheSecretsAndTheirKeyWheneverThePowerIsCut(t *testing.T) {
+	d, key := withToken(t)
+	p, off := d.start(t)
+	require.NoError(t, secretsOf(p).Encrypt(t.Context(), []byte(guest)))
+	off()
+
+	p, off = d.shown(t)
+	require.NoError(t, PrepareReset(p.OEM))
+	require.NoError(t, os.Remove(p.file(lockFile)), "the neighbours help it no more")
+	off()
+	begunAnew := func(t *testing.T, after string, d testDisk) {
+		p, off := d.shown(t)
+		require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(string) {}), after)
+		require.Error(t, try(t, p, key), after)
+		require.NoFileExists(t, p.file(resetLock), after)
+		off()
+		p, off = d.shown(t)
+		require.NoError(t, p.Open(t.Context(), true, []string{newOwner(t).line}), after)
+		require.NoError(t, try(t, p, key), "%s: one key opens both", after)
+		off()
+		p, off = d.shown(t)
+		defer off()
+		require.NoError(t, os.Remove(p.file(lockFile)))
+		require.NoError(t, p.Open(t.Context(), false, nil), "%s: who opened the secrets has the key", after)
+	}
+	p, off = d.shown(t)
+	steps := 0
+	require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(name string) {
+		steps++
+		begunAnew(t, name, d.copy(t))
+	}))
+	require.Equal(t, 3, steps)
+	off()
+	begunAnew(t, "end", d)
+}
+
+func TestAResetThatDidNotComeLeavesNoWayAroundTheNeighbours(t *testing.T) {
+	d, _ := withToken(t)
+	p, off := d.start(t)
+	require.NoError(t, secretsOf(p).Encrypt(t.Context(), []byte(guest)))
+	off()
+	p, off = d.shown(t)
+	require.NoError(t, PrepareReset(p.OEM))
+	require.FileExists(t, p.file(resetLock))
+	off() // before GRUB was told
+	p, off = d.shown(t)
+	defer off()
+	require.NoError(t, p.Open(t.Context(), true, nil))
+	require.NoFileExists(t, p.file(resetLock))
+}
