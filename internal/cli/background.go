@@ -1,0 +1,343 @@
+//go:build linux
+
+package cli
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// background is work that goes on when the session ends in which somebody typed the command. A process of its own does
+// it, one of each name at a time. It writes what it says into a file, where the same command reads it again.
+type background struct {
+	*cobra.Command
+	name string // of the work, and of its files in the run directory
+	rest string // what is left, and what to do, when somebody kills the process
+	args []string
+
+	began      time.Time
+	interrupts chan os.Signal
+	progress   *meter
+	clock      time.Time // of what is shown: some of it was said before this command came
+	process    int
+	ended      <-chan struct{} // this command, once it is known whose work it shows
+}
+
+// word is a line of that file, in JSON.
+type word struct {
+	At time.Time `json:"at"`
+	// PID and Args are in the first one.
+	PID      int             `json:"pid,omitempty"`
+	Args     []string        `json:"args,omitempty"`
+	Progress *image.Progress `json:"progress,omitempty"`
+	Out      string          `json:"out,omitempty"` // for standard output
+	Err      string          `json:"err,omitempty"` // for standard error
+	// Exit is in the last one.
+	Exit *int `json:"exit,omitempty"`
+}
+
+// outlives has commands work in the background. Most tests want them in their own process.
+var outlives = true
+
+const (
+	backgroundCommand = "background"
+	// lockDescriptor is where the process of that command has its lock. The lock ends with the process.
+	lockDescriptor = 3
+)
+
+// newBackgroundCommand is what the process runs: the command that was typed, with --here.
+func newBackgroundCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: backgroundCommand, Hidden: true, DisableFlagParsing: true,
+		Short: "Do what another command of this program has begun",
+		RunE: func(c *cobra.Command, args []string) error {
+			unix.CloseOnExec(lockDescriptor) // what the work starts may outlive it
+			r := relay{to: c.OutOrStdout()}
+			r.tell(word{PID: os.Getpid(), Args: args})
+			root := newRootCommand()
+			root.SetArgs(append(args, "--here"))
+			root.SetOut(relay{to: r.to, out: true})
+			root.SetErr(r)
+			code := finish(root.ExecuteContext(c.Context()), r)
+			r.tell(word{Exit: &code})
+			return nil
+		},
+	}
+}
+
+// relay makes words of what a command writes.
+type relay struct {
+	to  io.Writer
+	out bool // what it writes is for standard output
+}
+
+func (r relay) tell(w word) {
+	w.At = time.Now()
+	_ = json.NewEncoder(r.to).Encode(w) // the work goes on, whether it is heard or not
+}
+
+func (r relay) Write(text []byte) (int, error) {
+	if r.out {
+		r.tell(word{Out: string(text)})
+	} else {
+		r.tell(word{Err: string(text)})
+	}
+	return len(text), nil
+}
+
+// run does the work with what is given on standard input, or shows the same work that is under way. It returns as that
+// ends. taken is false where the work cannot be done in the background: the caller does it in this process.
+func (b *background) run(given []byte) (taken bool, err error) {
+	if !outlives || slices.ContainsFunc(b.args, opensHere) {
+		return false, nil
+	}
+	b.interrupts = make(chan os.Signal, 1)
+	signal.Notify(b.interrupts, os.Interrupt)
+	defer signal.Stop(b.interrupts)
+	b.began = time.Now()
+	if err = b.start(given); err == nil {
+		if err = b.follow(); b.process > 0 {
+			return true, err
+		}
+	}
+	fmt.Fprintf(b.ErrOrStderr(), "muster: the end of this session ends the %s, too: %v\n", b.name, err)
+	return false, nil
+}
+
+// opensHere tells whether an argument names a file that only this process has open, as `--key <(…)` does in a shell.
+func opensHere(arg string) bool {
+	return slices.ContainsFunc([]string{"/dev/fd/", "/dev/stdin", "/proc/self/"}, func(path string) bool {
+		return strings.Contains(arg, path)
+	})
+}
+
+func (b *background) path(suffix string) string {
+	return filepath.Join(runDir(b.Command), "background-"+b.name+suffix)
+}
+
+// start starts the process. While one is at work it does nothing: the file says whose it is.
+func (b *background) start(given []byte) error {
+	if err := os.MkdirAll(runDir(b.Command), 0o755); err != nil { // no agent has run here yet
+		return err
+	}
+	lock, err := os.OpenFile(b.path(".lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return err
+	}
+	defer lock.Close() // the process goes on holding it
+	err = unix.FcntlFlock(lock.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
+	if errors.Is(err, unix.EAGAIN) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	// A new file: somebody may still read how the last one ended.
+	if err := os.Remove(b.path(".jsonl")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	said, err := os.OpenFile(b.path(".jsonl"), os.O_CREATE|os.O_EXCL|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	defer said.Close()
+	stdin, err := inMemory(given)
+	if err != nil {
+		return err
+	}
+	defer stdin.Close()
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	line := append([]string{program, backgroundCommand}, b.args...)
+	if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
+		// logind may end whatever a session has started (KillUserProcesses), but for what has a scope of its own.
+		line = append([]string{"systemd-run", "--scope", "--quiet", "--description=muster " + b.name}, line...)
+	}
+	cmd := exec.Command(line[0], line[1:]...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, said, said
+	cmd.ExtraFiles = []*os.File{lock}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	return cmd.Process.Release() // it may live longer than this command
+}
+
+// inMemory returns a file that nobody else can open. What is given may be secret, and longer than a pipe holds.
+func inMemory(given []byte) (*os.File, error) {
+	fd, err := unix.MemfdCreate("given", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, err
+	}
+	f := os.NewFile(uintptr(fd), "given")
+	_, err = f.Write(given)
+	if err == nil {
+		_, err = f.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// runs tells whether the process is at work.
+func (b *background) runs() bool {
+	lock, err := os.Open(b.path(".lock"))
+	if err != nil {
+		return false
+	}
+	defer lock.Close()
+	held := unix.Flock_t{Type: unix.F_RDLCK}
+	err = unix.FcntlFlock(lock.Fd(), unix.F_OFD_GETLK, &held)
+	return err == nil && held.Type != unix.F_UNLCK
+}
+
+// stop ends the work, and says whether there was any.
+func (b *background) stop(ctx context.Context) (was bool, err error) {
+	for b.runs() {
+		if !was {
+			said, err := os.Open(b.path(".jsonl"))
+			if err != nil {
+				return false, err
+			}
+			var first word // it may not be there yet
+			_ = errors.Join(json.NewDecoder(said).Decode(&first), said.Close())
+			if was = first.PID > 0; was {
+				if err := unix.Kill(first.PID, unix.SIGTERM); err != nil && !errors.Is(err, unix.ESRCH) {
+					return was, fmt.Errorf("stop the %s: %w", b.name, err)
+				}
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return was, ctx.Err()
+		case <-time.After(redrawEvery):
+		}
+	}
+	return was, nil
+}
+
+// follow shows what the process says, and returns as that ends.
+func (b *background) follow() error {
+	said, err := os.Open(b.path(".jsonl"))
+	if err != nil {
+		return err
+	}
+	defer said.Close()
+	w := b.ErrOrStderr()
+	b.clock = b.began
+	b.progress = newMeter(w, func() int { return columns(w) }, func() time.Time { return b.clock })
+	defer b.progress.close()
+	lines := bufio.NewScanner(tail{said, b.runs, b.wait})
+	var result error
+	ended := false // all is read nevertheless: then the lock is free for the next command
+	for lines.Scan() {
+		var said word
+		if json.Unmarshal(lines.Bytes(), &said) != nil {
+			b.progress.say(lines.Text()) // a program that crashes has words of its own
+			continue
+		}
+		err := b.show(said)
+		if said.Exit != nil {
+			ended, result = true, err
+		} else if err != nil {
+			return err
+		}
+	}
+	if err := lines.Err(); err != nil || ended {
+		return errors.Join(result, err)
+	}
+	if b.process == 0 {
+		return errors.New("its process did not start")
+	}
+	return fmt.Errorf("the %s was killed; %s", b.name, b.rest)
+}
+
+func (b *background) show(said word) error {
+	b.clock = said.At
+	switch {
+	case said.PID > 0:
+		b.process = said.PID
+		if !slices.Equal(said.Args, b.args) {
+			return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf(
+				"refused: another %s is at work, and `muster %s` shows it", b.name, strings.Join(said.Args, " "))}
+		}
+		b.ended, b.progress.started = b.Context().Done(), said.At
+		if said.At.Before(b.began) {
+			b.progress.say("this " + b.name + " is at work already; Ctrl-C stops it, the end of this session does not")
+		}
+	case said.Progress != nil:
+		b.progress.show(*said.Progress)
+	case said.Out != "":
+		b.progress.pause()
+		_, err := io.WriteString(b.OutOrStdout(), said.Out)
+		return err
+	case said.Err != "":
+		b.progress.say(strings.TrimSuffix(said.Err, "\n"))
+	case said.Exit != nil && *said.Exit != api.ExitDone:
+		return &api.ExitError{Code: *said.Exit, Err: errors.New("")} // it has said why
+	}
+	return nil
+}
+
+// wait is called while nothing new is said. A person who interrupts this command means the work; whatever else ends the
+// command does not.
+func (b *background) wait() error {
+	select {
+	case <-b.ended:
+		b.ended = nil
+		signal.Stop(b.interrupts) // if there was an interrupt, the channel has it now
+		if len(b.interrupts) == 0 {
+			return &api.ExitError{Code: api.ExitTimeout, Err: fmt.Errorf(
+				"this command ends, and the %s goes on: the same command shows it", b.name)}
+		}
+		if err := unix.Kill(b.process, unix.SIGTERM); err != nil && !errors.Is(err, unix.ESRCH) {
+			return fmt.Errorf("stop the %s: %w", b.name, err)
+		}
+	case <-time.After(redrawEvery):
+	}
+	b.clock = time.Now()
+	b.progress.tick()
+	return nil
+}
+
+// tail reads a file until nobody writes it any more.
+type tail struct {
+	io.Reader
+	written func() bool
+	wait    func() error
+}
+
+func (t tail) Read(p []byte) (int, error) {
+	for {
+		written := t.written() // before the look: the last words may come in between
+		n, err := t.Reader.Read(p)
+		if n > 0 || !errors.Is(err, io.EOF) || !written {
+			return n, err
+		}
+		if err := t.wait(); err != nil {
+			return 0, err
+		}
+	}
+}

@@ -1,0 +1,184 @@
+//go:build linux
+
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/p2p/token"
+)
+
+func checkToken(line string) error {
+	_, err := token.Parse(line)
+	return err
+}
+
+// sources are where this machine's configuration comes from.
+func sources(files []string) config.Sources {
+	s := config.Sources{
+		Dirs: config.DefaultDirs, Cmdline: config.CmdlineFile,
+		Fetcher: config.HTTPFetcher{}, Memory: config.DirMemory(node.DefaultStateDir + "/config"),
+		CheckToken: checkToken,
+	}
+	if len(files) > 0 {
+		s.Dirs, s.Cmdline, s.Files = nil, "", files
+	}
+	return s
+}
+
+// invalid gives mistakes in a configuration, and a file that is not there, the
+// exit code for them.
+func invalid(err error) error {
+	var mistake *config.InvalidError
+	if errors.As(err, &mistake) || errors.Is(err, os.ErrNotExist) {
+		return usage(err)
+	}
+	return err
+}
+
+func newConfigValidateCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "validate FILE…", Args: cobra.MinimumNArgs(1),
+		Short:             "Check cloud-configs and name the place of every mistake (\"-\" is standard input)",
+		ValidArgsFunction: cloudConfigs,
+		Long: `Check cloud-configs before they are flashed. Mistakes are named with file, line and
+column, at most four lines of them, and the exit code is 2. The file may be untrusted:
+no program is started, nothing is fetched, and this machine is not changed.
+
+For a valid one it says what machine comes of it: who can log in and by what, its name
+and addresses, its part in the site, and what Kubernetes gets.`,
+		RunE: func(c *cobra.Command, args []string) error {
+			for _, name := range args {
+				if err := validateFile(c, name); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+}
+
+func newConfigSchemaCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "schema", Args: cobra.NoArgs, Short: "Print the JSON schema of the blocks that Muster reads",
+		RunE: func(c *cobra.Command, _ []string) error {
+			_, err := c.OutOrStdout().Write(append(config.Schema(), '\n'))
+			return err
+		},
+	}
+}
+
+// showMerged prints this machine's configuration, or that of files, as the agent reads it.
+func showMerged(c *cobra.Command, files []string) error {
+	src := sources(files)
+	if len(files) > 0 {
+		src.Fetcher = nil // the files may be untrusted, and config_url can carry this machine's serial numbers
+	}
+	cfg, warnings, err := config.Load(c.Context(), src)
+	if err != nil {
+		return invalid(err)
+	}
+	for _, w := range warnings {
+		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
+	}
+	_, err = c.OutOrStdout().Write(cfg.Redacted())
+	return err
+}
+
+// checkSiteConfig finds mistakes in what all machines of a site are to get. The site looks for them, too, and does not know
+// what the file is called.
+func checkSiteConfig(name string, text []byte) error {
+	if _, err := config.CheckNode(name, text); err != nil {
+		return invalid(err)
+	}
+	cfg, _, err := config.Parse(name, text, nil)
+	if err == nil {
+		_, err = policyOf(cfg, false) // a machine could take no image with it
+	}
+	return err
+}
+
+// readConfig reads a cloud-config, "-" for standard input, and returns how to call it. What is too long for one is cut
+// behind where validation refuses it.
+func readConfig(c *cobra.Command, name string) (string, []byte, error) {
+	data, err := readInput(c, name, config.MaxSize)
+	if name == "-" {
+		name = "standard input"
+	}
+	if err != nil {
+		return name, nil, usage(fmt.Errorf("read configuration: %w", err))
+	}
+	return name, data, nil
+}
+
+func validateFile(c *cobra.Command, name string) error {
+	name, data, err := readConfig(c, name)
+	if err != nil {
+		return err
+	}
+	cfg, err := parseConfig(c, name, data)
+	if err != nil {
+		return err
+	}
+	for _, warning := range cfg.PasswordWarnings() {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, warning)
+	}
+	if here, err := ask(c, api.GetStatus, nil); err == nil && here.Site != "" { // else this machine is in no site
+		if warning := node.Renamed(cfg.Hostname, here.ID, here.Hostname); warning != "" {
+			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine", warning)
+		}
+	}
+	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.OnMesh() {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, offMeshWarning)
+	}
+	return showOutcomes(c.OutOrStdout(), name+": valid", cfg)
+}
+
+// offMeshWarning is not one of the loader's warnings, because a running site cannot change the setting and would report
+// it forever. K3s signs a server certificate for any address that an agent names (its ServingKubeletCert).
+const offMeshWarning = "Kubernetes runs on the LAN, not over the VPN. A token holder on that LAN can impersonate " +
+	"a master and take over the cluster. Leave p2p.vpn.use and p2p.vpn.create on " +
+	"unless you trust every device on the LAN"
+
+// takeConfig is parseConfig for a command that gives the configuration to a machine. It says first what comes of it.
+func takeConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
+	cfg, err := parseConfig(c, name, data)
+	if err != nil {
+		return nil, err
+	}
+	return cfg, showOutcomes(c.ErrOrStderr(), name, cfg)
+}
+
+// showOutcomes says what machine comes of a configuration.
+func showOutcomes(w io.Writer, title string, cfg *config.Config) error {
+	fmt.Fprintln(w, title)
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, o := range cfg.Outcomes() {
+		fmt.Fprintf(table, "  %s\t%s\n", o.What, o.Text)
+	}
+	return table.Flush()
+}
+
+// parseConfig validates a cloud-config and prints its warnings.
+func parseConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
+	cfg, warnings, err := config.Parse(name, data, checkToken)
+	if err != nil {
+		return nil, invalid(err)
+	}
+	if _, err := policyOf(cfg, false); err != nil { // a machine could take no image with it
+		return nil, err
+	}
+	for _, w := range warnings {
+		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
+	}
+	return cfg, nil
+}

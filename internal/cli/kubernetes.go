@@ -1,0 +1,143 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/remote"
+)
+
+func newKubeconfigCommand() *cobra.Command {
+	return elsewhere(&cobra.Command{
+		Use: "kubeconfig", Args: cobra.NoArgs,
+		Short: "Print what has kubectl ask this site's Kubernetes",
+		Long: `Print what has kubectl ask this site's Kubernetes.
+
+On a master it is the admin kubeconfig (exit code 4 on a worker). Its server is the site's
+virtual address, if it has one, else this master's own: over the mesh that is one which only
+nodes reach.
+
+With --site it is for this machine: kubectl goes the way that every other command goes, and
+may do what your role allows: viewer looks, operator also deletes and scales, admin does everything.`,
+		Example: `  umask 077 && muster kubeconfig > site.kubeconfig && kubectl --kubeconfig site.kubeconfig get nodes
+  muster --site berlin kubeconfig > ~/.kube/berlin && kubectl --kubeconfig ~/.kube/berlin get pods -A`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			text, err := "", error(nil)
+			if site, node := whoIsMeant(c); site != "" && node != "" {
+				return usage(errors.New("--node has no effect here: kubectl asks any master that answers"))
+			} else if site != "" {
+				text, err = remoteKubeconfig(c.Context(), site)
+			} else {
+				text, err = ask(c, api.GetKubeconfig, nil)
+			}
+			if err != nil {
+				return err
+			}
+			_, err = io.WriteString(c.OutOrStdout(), text)
+			return err
+		},
+	})
+}
+
+func remoteKubeconfig(ctx context.Context, site string) (string, error) {
+	laptop, err := remote.Here()
+	if err != nil {
+		return "", err
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	return laptop.Kubeconfig(ctx, site, program, "--site", site, credentialCommand)
+}
+
+// What kubectl starts by itself.
+const (
+	credentialCommand = "kubernetes-credential"
+	forwardCommand    = "kubernetes-forward"
+)
+
+// newCredentialCommand is what kubectl asks who it is. It sees to it that kubectl's connections are carried, for kubectl
+// makes them afterwards.
+func newCredentialCommand() *cobra.Command {
+	return elsewhere(&cobra.Command{
+		Use: credentialCommand, Args: cobra.NoArgs, Hidden: true, Short: "Print what kubectl proves itself by",
+		RunE: func(c *cobra.Command, _ []string) error {
+			site, _ := whoIsMeant(c)
+			laptop, err := remote.Here()
+			if err != nil {
+				return err
+			}
+			credential, err := laptop.Credential(c.Context(), site)
+			if err != nil {
+				return err
+			}
+			if conn, err := net.Dial("tcp", credential.Address()); err == nil {
+				_ = conn.Close() // it is there
+			} else if err := startForward(c.Context(), site); err != nil {
+				conn, busy := net.Dial("tcp", credential.Address())
+				if busy != nil {
+					return err
+				}
+				_ = conn.Close() // another kubectl was faster
+			}
+			return api.WriteJSON(c.OutOrStdout(), map[string]any{
+				"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",
+				"status": map[string]any{
+					"expirationTimestamp":   credential.Expires.UTC().Format(time.RFC3339),
+					"clientCertificateData": credential.Certificate.Certificate, "clientKeyData": credential.Key,
+				},
+			})
+		},
+	})
+}
+
+// startForward starts this program once more. It stays after kubectl has ended, for the next one.
+func startForward(ctx context.Context, site string) error {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	forward := exec.Command(program, "--site", site, forwardCommand)
+	forward.SysProcAttr = detached()
+	said, err := forward.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := forward.Start(); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = forward.Process.Kill() })()
+	problem, err := io.ReadAll(said) // it closes its output once it listens
+	if len(problem) > 0 {
+		err = errors.New(string(problem))
+	}
+	return cmp.Or(err, ctx.Err())
+}
+
+func newForwardCommand() *cobra.Command {
+	return elsewhere(&cobra.Command{
+		Use: forwardCommand, Args: cobra.NoArgs, Hidden: true, Short: "Carry kubectl's connections to a site",
+		RunE: func(c *cobra.Command, _ []string) error {
+			site, _ := whoIsMeant(c)
+			laptop, err := remote.Here()
+			if err != nil {
+				return err
+			}
+			if err = laptop.Forward(c.Context(), site, func() { _ = os.Stdout.Close() }); err != nil {
+				fmt.Fprint(os.Stdout, err) // for startForward, which reads until then
+			}
+			return err
+		},
+	})
+}

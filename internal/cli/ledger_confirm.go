@@ -1,0 +1,181 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+)
+
+func newLedgerConfirmCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "confirm [PEER-ID]", Args: cobra.MaximumNArgs(1),
+		Short: "Confirm a recovery that was run on a worker",
+		Long: `Confirm that you ran ` + "`muster ledger recover`" + ` on a worker. Anyone with the token can join as
+a worker and run that command, so other nodes follow it only after a confirmation.
+A confirmed node controls the whole site. Never confirm a recovery that you did not start.
+
+One signature confirms it for all nodes, including those that are offline:
+  - with an admin's key: run this on the admin's laptop, with --site and PEER-ID
+  - with the SSH key of root or of an admin user in the cloud-config: run this on the
+    worker, with --signature. ` + "`muster why`" + ` there prints the ssh-keygen command
+  - with the snapshot key: run this on the worker, with --snapshot-key
+
+Without a key, run this with PEER-ID as root on each of the other nodes. It then affects
+only that node.
+
+Take PEER-ID from the output of ` + "`muster ledger recover`" + ` or ` + "`muster status`" + ` on the worker.
+A host name is not accepted, because nodes choose their own.
+
+` + "`muster cluster restore`" + ` confirms its own recovery.`,
+		Example: `  muster --site berlin ledger confirm 12D3KooW…      # on an admin's laptop
+  muster ledger confirm --snapshot-key berlin.key    # on the worker
+  muster ledger confirm 12D3KooW…                    # on another node, for that node only`,
+		ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	asJSON := output(c)
+	signatureFile := c.Flags().String("signature", "", "`FILE` with the output of ssh-keygen -Y sign, or - for standard input")
+	keyFile := c.Flags().String("snapshot-key", "", "`FILE` with the site's snapshot key, or - for standard input")
+	c.MarkFlagsMutuallyExclusive("signature", "snapshot-key")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		site, other := whoIsMeant(c)
+		if other != "" {
+			return usage(errors.New("--node has no effect here: name the node by its peer ID"))
+		}
+		var node string
+		if len(args) > 0 {
+			node = args[0]
+		}
+		onTheWorker := site == "" && (*signatureFile != "" || *keyFile != "")
+		optional := onTheWorker && node == ""
+		if _, valid := identity.Parse(node); !valid && !optional {
+			return usage(errors.New("name the worker by its peer ID, which `muster status` prints there"))
+		}
+		var sign signer
+		var err error
+		switch {
+		case *signatureFile != "":
+			sign, err = signatureFrom(c, *signatureFile)
+		case *keyFile != "":
+			sign, err = snapshotSigner(c, *keyFile)
+		case site != "":
+			sign, err = laptopSigner(site)
+		}
+		if err != nil {
+			return usage(err)
+		}
+		var recovery api.Recovery
+		outcome := "is confirmed. Nodes that trust the key follow it within seconds; `muster nodes` shows them."
+		if sign == nil {
+			recovery, err = ask(c, api.FollowRecovery, api.FollowRequest{Node: node})
+			outcome = "is confirmed for this node, which follows it now."
+		} else {
+			recovery, err = confirmForAll(c, site, node, sign)
+		}
+		if err != nil {
+			return err
+		}
+		return answer(c, *asJSON, recovery, func(w io.Writer, r api.Recovery) error {
+			_, err := fmt.Fprintf(w, "Generation %s, started by %s, %s\n", generations.Spell(r.Generation), r.Hostname, outcome)
+			return err
+		})
+	}
+	return elsewhere(c)
+}
+
+// signer returns a signature of the statement in the binary SSHSIG format.
+type signer func(generations.Statement) ([]byte, error)
+
+// confirmForAll signs the recovery that node has run, and stores the signature in the new generation. node is a
+// peer ID, or empty for the local node.
+func confirmForAll(c *cobra.Command, site, node string, sign signer) (api.Recovery, error) {
+	agent := client(c)
+	if site != "" {
+		agent = clientOf(c, site, node)
+	}
+	recovery, err := api.Ask(c.Context(), agent, api.GetRecovery, nil)
+	if err != nil {
+		return recovery, err
+	}
+	if node != "" && node != recovery.Node {
+		return recovery, &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf("the recovery was not run on %s", node)}
+	}
+	signature, err := sign(generations.Statement{
+		Site: generations.Site{ID: recovery.Site, Generation: recovery.Generation}, Node: recovery.Node,
+	})
+	if err == nil {
+		_, err = api.Ask(c.Context(), agent, api.ConfirmRecovery, api.Confirmation{Signature: signature})
+	}
+	if err != nil || site == "" {
+		return recovery, err
+	}
+	laptop, err := remote.Here()
+	if err == nil {
+		err = laptop.Renew(c.Context(), site, node) // its site file still lists the lost masters
+	}
+	if err != nil {
+		return recovery, fmt.Errorf("the recovery is confirmed, but the site file was not updated: %w", err)
+	}
+	return recovery, nil
+}
+
+// laptopSigner signs with this laptop's key, and only for the site that its site file names. The node is not trusted
+// yet: it could ask for a signature for another site of the same admin.
+func laptopSigner(site string) (signer, error) {
+	laptop, err := remote.Here()
+	if err != nil {
+		return nil, err
+	}
+	known, err := laptop.Site(site)
+	if err != nil {
+		return nil, err
+	}
+	key, err := laptop.Key()
+	if err != nil {
+		return nil, err
+	}
+	return func(s generations.Statement) ([]byte, error) {
+		if s.Site.ID != known.ID {
+			return nil, &api.ExitError{
+				Code: api.ExitRefused, Err: fmt.Errorf("%s asks for a confirmation for another site. Treat it as compromised", s.Node),
+			}
+		}
+		return s.Sign(key.Ed25519())
+	}, nil
+}
+
+func signatureFrom(c *cobra.Command, file string) (signer, error) {
+	text, err := readSmallFile(c, file)
+	if err != nil {
+		return nil, err
+	}
+	signature, err := generations.Unarmor(text)
+	return func(generations.Statement) ([]byte, error) { return signature, nil }, err
+}
+
+func snapshotSigner(c *cobra.Command, file string) (signer, error) {
+	text, err := readSmallFile(c, file)
+	key := generations.SnapshotSigningKey(string(text))
+	return func(s generations.Statement) ([]byte, error) { return s.Sign(key) }, err
+}
+
+// readSmallFile returns the first 16 KiB of a file, or of standard input for "-".
+func readSmallFile(c *cobra.Command, name string) ([]byte, error) {
+	in := c.InOrStdin()
+	if name != "-" {
+		file, err := os.Open(name)
+		if err != nil {
+			return nil, err
+		}
+		defer file.Close()
+		in = file
+	}
+	return io.ReadAll(io.LimitReader(interruptible{c.Context(), in}, 16<<10))
+}

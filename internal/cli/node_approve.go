@@ -1,0 +1,35 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+)
+
+func newNodeApproveCommand() *cobra.Command {
+	return show(&cobra.Command{
+		Use: "approve NODE", Args: cobra.ExactArgs(1),
+		Short: "Allow a node to be promoted to master (on a master)",
+		Long: `Allow a node to be promoted to master. An approved node can also keep the backups of a
+single master, and help to unlock the encrypted disks of other nodes.
+
+The token is enough to join as a worker, so it must not be enough to become a master.
+Founders and nodes that join in the site's first hour are approved automatically. The
+first hour ends early when you configure the site. ` + "`muster nodes`" + ` marks other nodes as
+unapproved. ` + "`muster policy set promote_unapproved=true`" + ` turns this check off.
+
+NODE is a peer ID or a host name. A new node chooses its own name, so prefer the ID that
+` + "`muster status`" + ` prints on the machine itself.`,
+		Example:           "  muster node approve kiosk-7",
+		ValidArgsFunction: completeNodes,
+	}, func(ctx context.Context, c *api.Client, args []string) (api.Approval, error) {
+		return api.Ask(ctx, c, api.ApproveNode, api.ApprovalRequest{Node: args[0]})
+	}, func(w io.Writer, a api.Approval) error {
+		_, err := fmt.Fprintf(w, "%s (%s) is approved for promotion to master.\n", a.Hostname, a.ID)
+		return err
+	})
+}

@@ -1,0 +1,117 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
+)
+
+// newNodeCommand holds what an operator does to a node of the site.
+func newNodeCommand() *cobra.Command {
+	parent := &cobra.Command{Use: "node", Short: "Take nodes out of the site, replace a master, or open a node's locked disk"}
+	parent.AddCommand(
+		changeCommand(&cobra.Command{
+			Use: "leave", Args: cobra.NoArgs,
+			Short: "This node leaves the site",
+			Long: `This node leaves the site: its Kubernetes stops, a master takes its etcd member and
+its Node out of the cluster, and it is a member no more. A master's place goes to a
+worker if there is one. Refused (exit 4) when it would cost the majority.`,
+			Example: "  muster node leave --yes",
+		}, roles.RequestLeave),
+		elsewhere(changeCommand(&cobra.Command{
+			Use: "remove NODE", Aliases: []string{"rm"}, Args: cobra.ExactArgs(1),
+			Short: "Remove a node that is gone for good (on a master)",
+			Long: `Remove a node that is gone for good. NODE is a host name or peer ID as in ` + "`muster nodes`" + `.
+Its address is never given again. A node that may be in wrong hands is revoked, not
+removed. Refused (exit 4) when it would cost the majority.`,
+			Example: "  muster node remove kiosk-7\n  muster node remove kiosk-7 --yes",
+		}, roles.RequestRemove)),
+		elsewhere(changeCommand(&cobra.Command{
+			Use: "replace NODE", Args: cobra.ExactArgs(1),
+			Short: "Give a master's place to a worker now (on a master)",
+			Long: `Give a master's place to a worker now, without waiting for p2p.replace_after. The
+old one is a worker when it is back. Refused (exit 4) when it would cost the majority,
+or when no live worker may take the place.`,
+			Example: "  muster node replace kiosk-2 --yes",
+		}, roles.RequestReplace)),
+		newNodeApproveCommand(),
+		elsewhere(newNodeRevokeCommand()),
+		newRecoveryKeyCommand(),
+	)
+	return parent
+}
+
+// changeCommand says what will happen, and with --yes asks for it and waits.
+func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
+	asJSON := output(c)
+	yes := c.Flags().Bool("yes", false, "do it; without, only say what would happen")
+	timeout := c.Flags().Duration("timeout", 10*time.Minute, "how long to wait until it is done; 0 asks and returns")
+	cancel := c.Flags().Bool("cancel", false, "take back what was asked with --yes, if it has not begun")
+	c.MarkFlagsMutuallyExclusive("cancel", "yes")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		asked := api.ChangeRequest{Do: do, Yes: *yes || *cancel, Cancel: *cancel}
+		if len(args) > 0 {
+			asked.Node = args[0]
+		}
+		done, err := runChange(c, asked, *timeout)
+		if *asJSON && (err == nil || done.ID != "") { // how far it has come when the time is over
+			return errors.Join(err, api.WriteJSON(c.OutOrStdout(), done))
+		}
+		if err != nil {
+			return err
+		}
+		if err := api.WriteChange(c.OutOrStdout(), done); err != nil || *yes || done.State != api.ChangePlanned {
+			return err
+		}
+		_, err = fmt.Fprintln(c.OutOrStdout(), "Nothing was changed: --yes does it.")
+		return err
+	}
+	if do != roles.RequestLeave {
+		c.ValidArgsFunction = completeNodes
+	}
+	return c
+}
+
+func runChange(c *cobra.Command, asked api.ChangeRequest, timeout time.Duration) (api.Change, error) {
+	ctx := c.Context()
+	if timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	begun, err := api.Ask(ctx, client(c), api.ChangeMember, asked)
+	if err != nil || !asked.Yes || asked.Cancel || timeout <= 0 {
+		return begun, err
+	}
+	return client(c).AwaitChange(ctx, asked, begun, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
+}
+
+// completeTime is how long a person waits for a shell to complete a word.
+const completeTime = 2 * time.Second
+
+// completeOne offers what the agent knows for a command's only argument.
+func completeOne[T any](known api.Endpoint[api.None, []T], name func(T) string) cobra.CompletionFunc {
+	return func(c *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		ctx, cancel := context.WithTimeout(c.Context(), completeTime)
+		defer cancel()
+		all, err := api.Ask(ctx, client(c), known, nil)
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveError
+		}
+		for _, one := range all {
+			names = append(names, name(one))
+		}
+		return names, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+var completeNodes = completeOne(api.GetNodes, func(n api.Node) string { return n.Hostname })

@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
+)
+
+func newOperatorCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use: "operator", Short: "Say who may ask this site from a laptop, and see who did",
+		Long: `An operator is a person whom the site answers, from a machine that is none of its own: by a
+key, with a role and for a time.
+
+  viewer    sees everything but secrets
+  operator  also restarts and replaces machines, sets names, pauses a rollout
+  admin     also says who belongs to the site, chooses its image, and reads its secrets`,
+	}
+	list := show(&cobra.Command{
+		Use: "list", Aliases: []string{"ls"}, Args: cobra.NoArgs, Short: "List the site's operators",
+	}, asks(api.GetOperators), api.WriteOperators)
+	log := show(&cobra.Command{
+		Use: "log", Args: cobra.NoArgs, Short: "List who has asked this machine for what, refusals included",
+		Long: `List who has asked this machine for what, refusals included. Each machine notes what it was
+asked itself, for 30 days; the same look once an hour. Root is in the list with what it
+changed.`,
+	}, asks(api.GetAudit), api.WriteAudit)
+	parent.AddCommand(elsewhere(newOperatorAddCommand()), elsewhere(newOperatorRemoveCommand()), list, log)
+	return parent
+}
+
+func newOperatorAddCommand() *cobra.Command {
+	asked, ttl := api.OperatorRequest{Role: roles.RightViewer}, days(90*24*time.Hour)
+	c := &cobra.Command{
+		Use: "add ID --name NAME", Args: cobra.ExactArgs(1),
+		Short: "Let an operator in, or change what one may (on a master)",
+		Long: `Let an operator in, or change what one may and until when. ID is what ` + "`muster login`" + `
+prints on the laptop. The file that this prints says where the site is, and holds no
+secret: ` + "`muster login FILE`" + ` takes it on the laptop.`,
+		Example: "  muster operator add 12D3KooW… --name anna --role viewer --ttl 90d > berlin.json",
+	}
+	c.Flags().StringVar(&asked.Name, "name", "", "what the site calls the person")
+	c.Flags().StringVar((*string)(&asked.Role), "role", string(asked.Role), "viewer, operator or admin")
+	c.Flags().Var(&ttl, "ttl", "for how long; a year at most")
+	choices(c, "role", "viewer", "operator", "admin")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if asked.Name == "" {
+			return usage(errors.New("whose key is it? --name says what the site calls the person"))
+		}
+		asked.ID, asked.Hours = args[0], int((time.Duration(ttl)+time.Hour-1)/time.Hour)
+		requireMaster(c)
+		added, err := ask(c, api.AddOperator, asked)
+		if err != nil {
+			return err
+		}
+		site, err := ask(c, api.GetSite, nil)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(c.ErrOrStderr(),
+			"%s is let in as %s until %s; `muster login FILE` on the laptop takes the file below\n",
+			added.Name, added.Role, added.Expires.Local().Format(time.DateOnly))
+		return api.WriteJSON(c.OutOrStdout(), site)
+	}
+	return c
+}
+
+func newOperatorRemoveCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "rm OPERATOR", Aliases: []string{"remove"}, Args: cobra.ExactArgs(1),
+		Short:             "Take an operator out, with every key of that name; or one key, by its ID (on a master)",
+		ValidArgsFunction: completeOne(api.GetOperators, func(o api.Operator) string { return o.Name }),
+		RunE: func(c *cobra.Command, args []string) error {
+			requireMaster(c)
+			all, err := ask(c, api.GetOperators, nil)
+			if err != nil {
+				return err
+			}
+			found := false
+			for _, o := range all {
+				if o.Name != args[0] && o.ID != args[0] {
+					continue
+				}
+				found = true
+				if _, err := ask(c, api.RemoveOperator, o.ID); err != nil {
+					return err
+				}
+				fmt.Fprintf(c.OutOrStdout(), "%s (%s) is out\n", o.Name, o.ID)
+			}
+			if !found {
+				return usage(fmt.Errorf("there is no operator %.64q; `muster operator list` shows all", args[0]))
+			}
+			return nil
+		},
+	}
+}
+
+// days is a duration that may be given in days.
+type days time.Duration
+
+func (d *days) Set(text string) error {
+	if count, whole := strings.CutSuffix(text, "d"); whole {
+		n, err := strconv.ParseUint(count, 10, 16)
+		*d = days(time.Duration(n) * 24 * time.Hour)
+		return err
+	}
+	stay, err := time.ParseDuration(text)
+	*d = days(stay)
+	return err
+}
+
+func (d *days) String() string {
+	if day := days(24 * time.Hour); *d > 0 && *d%day == 0 {
+		return fmt.Sprintf("%dd", *d/day)
+	}
+	return time.Duration(*d).String()
+}
+
+func (*days) Type() string { return "duration" }

@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/p2p/pairing"
+)
+
+func TestPairGivesAMachineItsConfigurationOnce(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	screens, got := make(chan pairing.Screen, 100), make(chan []byte, 1)
+	go func() {
+		configuration, _ := pairing.Wait(ctx, pairing.Options{Show: func(s pairing.Screen) { screens <- s }})
+		got <- configuration
+	}()
+	screen := <-screens
+	at := fmt.Sprintf("--at=127.0.0.1:%d", screen.Port)
+	text := "#cloud-config\np2p: {network_token: " + newToken(t) + "}\n"
+	args := append([]string{"pair", at, "--config", write(t, text)}, screen.Words...)
+
+	r := muster(t, "", args...)
+	require.Equal(t, api.ExitDone, r.code, r.complain)
+	require.Equal(t, "127.0.0.1 has taken the configuration and installs itself\n", r.stdout)
+	require.Equal(t, text, string(<-got))
+
+	r = muster(t, "", args...)
+	require.Equal(t, api.ExitRefused, r.code)
+	require.Contains(t, r.complain, "these words were used already")
+}
+
+func TestPairSaysWhatIsWrongBeforeAnythingIsSent(t *testing.T) {
+	const words = "lemon table act action zoo abstract"
+	for name, test := range map[string]struct {
+		args []string
+		want string
+	}{
+		"no words":       {nil, "it is `muster pair SIX WORDS [--config FILE]"},
+		"too few words":  {[]string{"lemon", "table"}, "these are 2 words; the machine shows 6"},
+		"no such word":   {[]string{"lemon tabel act action zoo abstract"}, `is it "table"?`},
+		"no such file":   {[]string{words, "--config=/nowhere"}, "no such file"},
+		"a wrong config": {[]string{words, "--config", write(t, "#cloud-config\np2p: 3\n")}, "p2p"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := muster(t, "", append([]string{"pair"}, test.args...)...)
+			require.Equal(t, api.ExitUsage, r.code)
+			require.Contains(t, r.complain, test.want)
+		})
+	}
+}
+
+func TestANewcomersConfigurationIsShownWithoutSecretsAndConfirmed(t *testing.T) {
+	oem := t.TempDir()
+	own := config.Sources{Dirs: []string{oem}}
+	c := &cobra.Command{}
+	c.SetContext(t.Context())
+	var shown, typed bytes.Buffer
+	c.SetErr(&shown)
+	c.SetIn(&typed)
+	_, err := newcomersConfig(c, own, false)
+	require.ErrorContains(t, err, "which configuration shall the machine get? --config FILE")
+
+	secret := newToken(t)
+	require.NoError(t, os.WriteFile(filepath.Join(oem, "90_custom.yaml"),
+		[]byte("#cloud-config\nhostname: first\np2p: {network_token: "+secret+"}\nusers: [{name: ops}]\n"), 0o600))
+	_, err = newcomersConfig(c, own, false)
+	require.ErrorContains(t, err, "say --yes")
+	require.Contains(t, shown.String(), "network_token: redacted")
+	require.Contains(t, shown.String(), "users: kept, not shown")
+	require.NotContains(t, shown.String(), secret)
+
+	onTerminal(t)
+	typed.WriteString("no\n")
+	_, err = newcomersConfig(c, own, false)
+	require.ErrorIs(t, err, errDeclined)
+	typed.WriteString("yes\n")
+	made, err := newcomersConfig(c, own, false)
+	require.NoError(t, err)
+	require.Contains(t, string(made), secret)
+	require.NotContains(t, string(made), "first")
+}
+
+// A member may try another configuration, or have one of its own, when somebody lets a new machine in.
+func TestANewcomerGetsWhatHasProvedGoodOnTheOthers(t *testing.T) {
+	oem, secret := t.TempDir(), newToken(t)
+	file := filepath.Join(oem, "90_custom.yaml")
+	own := "#cloud-config\nhostname: first\np2p:\n  network_token: " + secret + "\n"
+	require.NoError(t, os.WriteFile(file, []byte(own+"  loglevel: info\n"), 0o600))
+	keeper := trial.New(t.TempDir(), t.TempDir(), machine.Uptime)
+	require.NoError(t, keeper.Prepare(false))
+	tried := []byte("#cloud-config\np2p: {loglevel: debug}\n")
+	require.NoError(t, keeper.Begin(file, tried, []byte(own), trial.Text{Revision: "2-b"}, trial.Next{}))
+
+	c := newRootCommand()
+	c.SetContext(t.Context())
+	c.SetErr(new(bytes.Buffer))
+	require.NoError(t, c.ParseFlags(serveConfigured(t, &configured{proved: "#cloud-config\np2p: {loglevel: warn}\n"})))
+	from := config.Sources{Dirs: []string{oem}}
+	var err error
+	from.Instead, err = proved(c, keeper)
+	require.NoError(t, err)
+	made, err := newcomersConfig(c, from, true)
+	require.NoError(t, err)
+	newcomer, _, err := config.Parse("90_custom.yaml", made, checkToken)
+	require.NoError(t, err)
+	require.Equal(t, "warn", newcomer.P2P.LogLevel)
+	require.Equal(t, secret, newcomer.P2P.NetworkToken.Reveal())
+	require.Empty(t, newcomer.Hostname)
+}

@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
+)
+
+func newPolicyCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use:   "policy",
+		Short: "Show or change what the site is meant to be",
+		Long: `The policy of a site is a decision: it is taken from the configuration that the
+site was founded with, and from then on changed here and nowhere else.`,
+	}
+	showPolicy := show(&cobra.Command{Use: "show", Args: cobra.NoArgs, Short: "Show the site's policy"},
+		asks(api.GetPolicy), api.WritePolicy)
+	// Beside the policy, which scripts read, and not within.
+	showPolicy.PostRunE = func(c *cobra.Command, _ []string) error {
+		status, err := ask(c, api.GetStatus, nil)
+		for _, sentence := range status.Drift {
+			fmt.Fprintln(c.ErrOrStderr(), sentence)
+		}
+		return err
+	}
+	set := show(&cobra.Command{
+		Use: "set KEY=VALUE…", Args: cobra.MinimumNArgs(1),
+		Short: "Change fields of the policy (masters only)",
+		Long: `Change fields of the policy, as ` + "`muster policy show -o json`" + ` names them. What the site was
+founded on stays: its networks (range, pods, services), external_db and minimum_nodes.
+
+master_nodes counts the masters beside the first.`,
+		Example: `  muster policy set master_nodes=2                       # three masters
+  muster policy set replace_after=30m dynamic_roles=true`,
+	}, func(ctx context.Context, c *api.Client, args []string) (roles.Policy, error) {
+		fields, err := policyFields(args)
+		if err != nil {
+			return roles.Policy{}, err
+		}
+		return api.Ask(ctx, c, api.SetPolicy, fields)
+	}, api.WritePolicy)
+	parent.AddCommand(showPolicy, set)
+	return parent
+}
+
+// policyFields reads KEY=VALUE; a value that is no JSON (30m) is text.
+func policyFields(args []string) (map[string]any, error) {
+	fields := map[string]any{}
+	for _, a := range args {
+		key, value, ok := strings.Cut(a, "=")
+		if !ok || key == "" {
+			return nil, usage(fmt.Errorf("%q is not KEY=VALUE", a))
+		}
+		var v any
+		if json.Unmarshal([]byte(value), &v) != nil {
+			v = value
+		}
+		fields[key] = v
+	}
+	return fields, nil
+}

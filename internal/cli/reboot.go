@@ -1,0 +1,36 @@
+//go:build linux
+
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// askTime is for the agent to take down what it is asked for.
+const askTime = 10 * time.Second
+
+// restartInTurn is for what ends with a restart. It goes on without the site where no agent runs: that may be
+// what is being repaired.
+func restartInTurn(c *cobra.Command, force bool) error {
+	ctx, cancel := context.WithTimeout(c.Context(), askTime)
+	defer cancel()
+	state, err := api.Ask(ctx, client(c), api.Reboot, api.RebootRequest{Force: force})
+	switch {
+	case errors.Is(err, api.ErrNoAgent):
+		fmt.Fprintf(c.ErrOrStderr(), "muster: restarting without asking the site: %v\n", err)
+		return restart(c.Context())
+	case err != nil:
+		return fmt.Errorf("all is done but the restart (`muster reboot`; `systemctl reboot` asks nobody): %w", err)
+	case !state.Asked:
+		return restart(c.Context())
+	}
+	fmt.Fprintln(c.ErrOrStderr(), sayReboot(state, false))
+	return nil
+}

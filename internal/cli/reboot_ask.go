@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// restartHere restarts this machine at once. It is nil where no node can run.
+var restartHere func(context.Context) error
+
+func newRebootCommand() *cobra.Command {
+	var asked api.RebootRequest
+	c := elsewhere(&cobra.Command{
+		Use: "reboot", Args: cobra.NoArgs,
+		Short: "Restart this machine when its site can spare it",
+		Long: `Restart this machine when its site can spare it: one node after another, the next one
+when the one before is well again; a master only while all others are well. The command
+returns at once, and ` + "`muster why`" + ` says what the restart waits for. Where a node came back
+with another image than the one that it was to try, no other node restarts into that
+image (--force does).
+
+A machine that belongs to no site restarts now. ` + "`systemctl reboot`" + ` asks nobody.`,
+		Example: `  muster reboot
+  muster reboot --cancel
+  muster --site berlin --node kiosk-7 reboot`,
+	})
+	c.Flags().BoolVar(&asked.Cancel, "cancel", false, "do not restart, if it has not begun")
+	c.Flags().BoolVar(&asked.Force, "force", false, "also into an image that another node did not stay with")
+	c.MarkFlagsMutuallyExclusive("cancel", "force")
+	asJSON := output(c)
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		site, node := whoIsMeant(c)
+		if site != "" && node == "" {
+			return usage(errors.New("which machine of the site? Name it by --node"))
+		}
+		state, err := ask(c, api.Reboot, asked)
+		if err != nil {
+			return err
+		}
+		if site != "" && !state.Asked && !asked.Cancel {
+			return fmt.Errorf("%s: `systemctl reboot` on the machine restarts it", state.Reason)
+		}
+		err = answer(c, *asJSON, state, func(w io.Writer, s api.RebootState) error {
+			_, err := fmt.Fprintln(w, sayReboot(s, asked.Cancel))
+			return err
+		})
+		if err != nil || state.Asked || asked.Cancel {
+			return err
+		}
+		return restartHere(c.Context())
+	}
+	return c
+}
+
+func sayReboot(s api.RebootState, cancel bool) string {
+	switch {
+	case cancel:
+		return "this machine is not to restart"
+	case !s.Asked:
+		return s.Reason + "; restarting"
+	case s.Reason != "":
+		return "this machine restarts in its turn: " + s.Reason
+	}
+	return "this machine restarts in its turn, which is next"
+}

@@ -1,0 +1,152 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+func newRolloutCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use:   "rollout",
+		Short: "Bring the whole site to another operating system image",
+		Long: `Bring the whole site to another operating system image. One master is told once; every
+machine then brings itself there, also one that is off today. The image first lies on all
+machines. One of them tries it, then the masters restart one after another, then the
+workers. Each has to be well again before the next one goes. A machine that does not stay
+with the image goes back to the one before by itself, and the others stay as they are.`,
+		Example: `  muster rollout start oci:registry.example/box:v8
+  muster rollout watch
+  muster rollout undo`,
+	}
+	status := show(&cobra.Command{
+		Use: "status", Args: cobra.NoArgs, Short: "Show what the site is to run, and where each machine is on its way",
+	}, asks(api.GetRollout), api.WriteRollout)
+	history := show(&cobra.Command{
+		Use: "history", Args: cobra.NoArgs, Short: "List the images that the site was told to run, the latest last",
+	}, func(ctx context.Context, c *api.Client, _ []string) ([]rollout.Past, error) {
+		r, err := api.Ask(ctx, c, api.GetRollout, nil)
+		return r.Past, err
+	}, api.WritePast)
+	parent.AddCommand(newRolloutStartCommand(), status, elsewhere(newRolloutWatchCommand()), newRolloutPauseCommand(),
+		changeRollout(&cobra.Command{
+			Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
+			Short: "Go on: after a pause or a halt, or with one machine that was held (on a master)",
+		}, api.RolloutResume),
+		changeRollout(&cobra.Command{
+			Use: "undo", Args: cobra.NoArgs, Short: "Take the machines that moved back to what they ran before (on a master)",
+		}, api.RolloutUndo),
+		changeRollout(&cobra.Command{
+			Use: "stop", Args: cobra.NoArgs, Short: "Forget the target: every machine stays with what it runs (on a master)",
+		}, api.RolloutStop),
+		newRolloutUnquarantineCommand(), history)
+	return parent
+}
+
+// changeRollout makes a command that asks for a change, and prints what comes of it.
+func changeRollout(c *cobra.Command, do string) *cobra.Command {
+	return show(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
+		asked := api.RolloutRequest{Do: do}
+		if len(args) > 0 {
+			asked.Node = args[0]
+		}
+		return api.Ask(ctx, c, api.ChangeRollout, asked)
+	}, api.WriteRollout)
+}
+
+func newRolloutPauseCommand() *cobra.Command {
+	asked := api.RolloutRequest{Do: api.RolloutPause}
+	var length time.Duration
+	c := &cobra.Command{
+		Use: "pause [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
+		Short: "Let no machine begin, or keep one as it is (on a master)",
+		Long: `Let no machine begin, or keep one as it is. Who restarts already comes back. The others do
+not wait for a machine that is kept.`,
+		Example: `  muster rollout pause --for 8h --reason "open day"
+  muster rollout pause kiosk-7`,
+	}
+	c.Flags().StringVar(&asked.Reason, "reason", "", "what others are told")
+	c.Flags().DurationVar(&length, "for", 0, "when it ends by itself (default: when somebody resumes it)")
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if c.Flags().Changed("for") && length <= 0 {
+			return usage(errors.New("--for: say for how long, as 8h"))
+		}
+		return nil
+	}
+	return show(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
+		if len(args) > 0 {
+			asked.Node = args[0]
+		}
+		if length > 0 {
+			asked.Until = time.Now().Add(length).UTC().Truncate(time.Second)
+		}
+		return api.Ask(ctx, c, api.ChangeRollout, asked)
+	}, api.WriteRollout)
+}
+
+func newRolloutUnquarantineCommand() *cobra.Command {
+	return show(&cobra.Command{
+		Use: "unquarantine DIGEST", Args: cobra.ExactArgs(1),
+		Short: "Let machines try an image again that others of their model did not stay with (on a master)",
+		Long: `Let machines try an image again that others of their model did not stay with. A machine
+that found it bad itself keeps to that: ` + "`muster upgrade unquarantine`" + ` there lets it try.`,
+	}, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
+		return api.Ask(ctx, c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutUnquarantine, Digest: args[0]})
+	}, api.WriteRollout)
+}
+
+func newRolloutWatchCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "watch", Args: cobra.NoArgs, Short: "Show each step of each machine until the rollout is done",
+		Long: `Show each step of each machine until the rollout is done.
+
+Exit code 0: every machine that lives runs the image, or says why not. Exit code 1: the
+rollout has halted, and a person has to look. Exit code 3: the command was interrupted, for
+example because this machine restarted in its turn; the rollout goes on.`,
+	}
+	asJSON := output(c)
+	c.RunE = func(c *cobra.Command, _ []string) error { return watchRollout(c, *asJSON) }
+	return c
+}
+
+// watchRollout shows a rollout until it is done.
+func watchRollout(c *cobra.Command, asJSON bool) error {
+	now, err := watched[api.Rollout]{
+		what: "the rollout", look: "also when this machine restarts for it: `muster rollout watch` shows it on any machine",
+		ask: api.GetRollout, tell: tellChanges, over: api.Rollout.Arrived,
+	}.watch(c)
+	if err != nil {
+		return err
+	}
+	return conclude(c, now, asJSON)
+}
+
+func tellChanges(w io.Writer, now api.Rollout, said map[string]string) error {
+	state := string(now.State)
+	if now.Reason != "" {
+		state += ": " + now.Reason
+	}
+	err := tellChange(w, said, "", fmt.Sprintf("%s: %s", now.Target.Version, state))
+	for _, m := range now.Machines {
+		what := fmt.Sprintf("%s (%s): %s", m.Hostname, m.ImageVersion, m.Step)
+		if m.Reason != "" {
+			what += ": " + m.Reason
+		}
+		err = errors.Join(err, tellChange(w, said, m.ID, what))
+	}
+	return err
+}
+
+func conclude(c *cobra.Command, r api.Rollout, asJSON bool) error {
+	if err := answer(c, asJSON, r, api.WriteRollout); err != nil || r.State == rollout.PhaseDone {
+		return err
+	}
+	return &api.ExitError{Code: api.ExitFailed, Err: fmt.Errorf("the rollout has halted: %s", r.Reason)}
+}

@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// referenceForms is what REF may be, for help texts.
+const referenceForms = `  oci:NAME[:TAG][@DIGEST]   in a registry
+  ocifile:PATH[:NAME]       an OCI layout (folder or tar), or what docker or podman save
+                            writes; NAME chooses one of several images
+  dir:PATH                  a root tree
+  file:PATH                 a tar of a root tree, plain or compressed`
+
+// takeImage writes an image beside this machine's own, which checks it, and returns how fast others are to fetch it.
+type takeImage func(ref string) (image rollout.Image, rate int64, err error)
+
+// imagesHere adds to a command what opening an image may need. It is nil where no node can run.
+var imagesHere func(*cobra.Command) takeImage
+
+func newRolloutStartCommand() *cobra.Command {
+	target := rollout.NewTarget(rollout.Image{})
+	var wait bool
+	var drain time.Duration
+	var only, first map[string]string
+	onFailure := "halt"
+	c := elsewhere(&cobra.Command{
+		Use: "start REF", Args: cobra.ExactArgs(1),
+		Short: "Tell the site which image to run (on a master)",
+		Long: `Tell the site which image to run. REF is one of
+  oci:NAME[:TAG][@DIGEST]   in a registry
+  ocifile:PATH[:NAME]       an OCI layout (folder or tar), or what docker or podman save
+                            writes; NAME chooses one of several images
+  dir:PATH                  a root tree, of which it makes an image
+It comes to this machine, and the others have it from here. A tag is looked up once: all
+machines get the image that it names now.
+
+The image is first written beside the one that runs here, or with --site on a master, which
+checks its signature, what it must hold and the room that it takes. Only then does the site
+hear of it. --insecure, --mirror, --key and --cache are for this machine alone: the others go
+by their own configuration.
+
+--first and --only choose machines by name, role (master, worker) and model.
+
+Exit code 4: this machine is a worker, or the site cannot take the image: it would leave
+out a minor version of K3s.`,
+		Example: `  muster rollout start oci:registry.example/box:v8
+  muster rollout start oci:registry.example/box:v8 --max-unavailable 10% --limit-rate 2M --wait
+  muster rollout start oci:registry.example/box:v8 --window "Sat,Sun 02:00-05:00 Europe/Berlin"
+  muster rollout start oci:registry.example/box:v8 --only model="NUC8"`,
+	})
+	f := c.Flags()
+	f.TextVar(&target.MaxUnavailable, "max-unavailable", target.MaxUnavailable,
+		"`COUNT` of workers that may be away at once: a number, or a part of them (10%); masters go one at a time")
+	f.DurationVar(&target.Soak, "soak", target.Soak, "for how long a machine has to be well before its turn is over")
+	f.DurationVar(&drain, "drain-timeout", 2*time.Minute,
+		"for how long pods may take to leave a machine, which then restarts all the same; 0: it gives its turn back, and tries again later")
+	f.TextVar(&target.Window, "window", target.Window, "`WINDOW` in which machines may begin: \"[DAY,…] FROM-TO [ZONE]\" (default: always)")
+	f.StringToStringVar(&first, "first", nil, "machines that go before the others of their role")
+	f.StringToStringVar(&only, "only", nil, "machines that follow; the others stay as they are")
+	f.StringVar(&onFailure, "on-failure", onFailure, "halt, or undo: take back the machines that moved")
+	f.BoolVar(&wait, "wait", false, "watch until it is done; the exit code tells how it ended")
+	choices(c, "on-failure", "halt", "undo")
+	asJSON := output(c)
+	var take takeImage
+	if imagesHere != nil {
+		take = imagesHere(c)
+	}
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if onFailure != "halt" && onFailure != "undo" {
+			return usage(fmt.Errorf("--on-failure %s: use halt or undo", onFailure))
+		}
+		target.UndoOnFailure, target.Only, target.First = onFailure == "undo", only, first
+		if target.DrainTimeout = drain; drain <= 0 {
+			target.DrainTimeout = -1
+		}
+		requireMaster(c)
+		// Whether this machine may is asked before it fetches anything.
+		if _, err := ask(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart}); err != nil {
+			return err
+		}
+		err := error(nil)
+		if site, _ := whoIsMeant(c); site != "" {
+			target.Image, err = takenThere(c, args[0])
+		} else {
+			target.Image, target.LimitRate, err = take(args[0])
+		}
+		if err != nil {
+			return err
+		}
+		said, err := ask(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart, Target: &target})
+		switch {
+		case err != nil:
+			return err
+		case wait:
+			return watchRollout(c, *asJSON)
+		case *asJSON:
+			return api.WriteJSON(c.OutOrStdout(), said)
+		}
+		_, err = fmt.Fprintf(c.OutOrStdout(), "the site brings itself to %s; `muster rollout watch` shows how\n",
+			imageName(said.Target.Version, said.Target.Digest))
+		return err
+	}
+	return c
+}
+
+// takenThere leaves the image to the master that is asked.
+func takenThere(c *cobra.Command, ref string) (rollout.Image, error) {
+	for _, flag := range []string{"insecure", "mirror", "key", "cache", "limit-rate"} {
+		if c.Flags().Changed(flag) {
+			return rollout.Image{}, usage(fmt.Errorf(
+				"--%s is for a master on which this is typed: with --site, its own configuration counts", flag))
+		}
+	}
+	_, err := fmt.Fprintln(c.ErrOrStderr(), "a master fetches the image and checks it; that may take some minutes")
+	return rollout.Image{Source: ref}, err
+}
+
+// imageName is an image as people know it.
+func imageName(version, id string) string {
+	short := fmt.Sprintf("sha256:%.12s", strings.TrimPrefix(id, "sha256:"))
+	if version == "" {
+		return short
+	}
+	return version + " (" + short + ")"
+}

@@ -1,0 +1,22 @@
+//go:build linux
+
+package cli
+
+import (
+	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+// thisMachine and restart are another machine's in tests.
+var (
+	thisMachine = upgrade.This
+	restart     = machine.Restart
+)
+
+// slots returns this machine and how it was started. Commands that change slots ask for it before
+// anything that takes long.
+func slots() (*upgrade.Machine, upgrade.Boot, error) {
+	m := thisMachine()
+	boot, err := m.Booted()
+	return m, boot, osError(err)
+}

@@ -1,0 +1,150 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/upgrade/boot"
+)
+
+func TestAStageRunsWithoutATokenAndWithItsBeforeAndAfter(t *testing.T) {
+	out := filepath.Join(t.TempDir(), "out")
+	file := write(t, `#cloud-config
+stages:
+  fs.after: [{commands: ["echo three >>`+out+`"]}]
+  fs: [{name: mine, commands: ["echo two >>`+out+`"]}]
+  fs.before: [{commands: ["echo one >>`+out+`"]}]
+  boot: [{commands: ["echo never >>`+out+`"]}]
+`)
+	r := muster(t, "", "stages", "run", "fs", "--config", file)
+	require.Equal(t, result{}, r)
+	said, err := os.ReadFile(out)
+	require.NoError(t, err)
+	require.Equal(t, "one\ntwo\nthree\n", string(said))
+
+	require.Equal(t, result{}, muster(t, "", "stages", "run", "rootfs", "--config", file), "nobody wrote it")
+}
+
+// Validation has a list of its own, for it runs where package upgrade/boot does not build.
+func TestAConfigurationMayWriteWhereAMachineCan(t *testing.T) {
+	layout := boot.NewLayout(nil)
+	writable := slices.Concat(layout.Ephemeral, layout.Persistent)
+	for _, v := range layout.Volumes {
+		writable = append(writable, v.Path)
+	}
+	files := "#cloud-config\nwrite_files:\n"
+	for _, folder := range writable {
+		files += fmt.Sprintf("- {path: %s/mine, content: mine}\n", folder)
+	}
+	const refused = "cannot be written"
+	require.NotContains(t, fmt.Sprint(muster(t, "", "config", "validate", write(t, files))), refused)
+	files += "- {path: /usr/bin/mine, content: mine}\n"
+	require.Contains(t, fmt.Sprint(muster(t, "", "config", "validate", write(t, files))), refused)
+}
+
+func TestAFailedStepOfAStageIsNamedAndTheOthersRun(t *testing.T) {
+	out := filepath.Join(t.TempDir(), "out")
+	file := write(t,
+		"#cloud-config\nstages: {boot: [{name: bad, commands: [exit 3]}, {name: good, commands: ['touch "+out+"']}]}\n")
+	r := muster(t, "", "stages", "run", "boot", "--config", file)
+	require.Equal(t, api.ExitFailed, r.code)
+	require.Contains(t, r.complain, `step "bad"`)
+	require.FileExists(t, out)
+}
+
+func TestAStageOfAWrongConfigurationIsNotRun(t *testing.T) {
+	out := filepath.Join(t.TempDir(), "out")
+	file := write(t, "#cloud-config\np2p: {rolle: x, role: 7}\nstages: {boot: [{commands: ['touch "+out+"']}]}\n")
+	require.Equal(t, api.ExitUsage, muster(t, "", "stages", "run", "boot", "--config", file).code)
+	require.NoFileExists(t, out)
+	require.Equal(t, api.ExitUsage, muster(t, "", "stages", "run").code)
+}
+
+func TestStagesOfAMachineRunWhateverElseIsWrongInItsConfiguration(t *testing.T) {
+	image, oem, out := t.TempDir(), t.TempDir(), t.TempDir()
+	put := func(dir, text string) {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "a.yaml"), []byte("#cloud-config\n"+text), 0o600))
+	}
+	put(image, "stages: {boot: [{commands: ['touch "+out+"/image']}]}\n")
+	put(oem, "p2p: {role: 7}\nstages: {boot: [{commands: ['touch "+out+"/mine']}]}\n")
+	require.NoError(t, os.WriteFile(filepath.Join(oem, "b.yaml"), []byte("#cloud-config\n{"), 0o600))
+	src := config.Sources{Dirs: []string{image, oem}}
+	var exit *api.ExitError
+	require.ErrorAs(t, runStage(t.Context(), "boot", src, steps.Runner{}, true), &exit)
+	require.Equal(t, api.ExitUsage, exit.Code)
+	require.FileExists(t, out+"/image")
+	require.FileExists(t, out+"/mine")
+
+	require.NoError(t, os.Remove(out+"/image"))
+	require.NoError(t, os.Remove(out+"/mine"))
+	require.NoError(t, os.WriteFile(filepath.Join(oem, "b.yaml"),
+		[]byte("#cloud-config\nstages: {boot: [{commands: ['touch "+out+"/mine']}]}\n"), 0o600))
+	put(oem, "stages: {boot: {commands: 7}}\n")
+	require.ErrorAs(t, runStage(t.Context(), "boot", src, steps.Runner{}, true), &exit)
+	require.FileExists(t, out+"/image")
+	require.FileExists(t, out+"/mine", "it is in another file than the mistake")
+}
+
+func TestTheStagesOfAConfigurationAreListed(t *testing.T) {
+	file := write(t,
+		"#cloud-config\nstages: {network: [{name: a, commands: [x]}, {commands: [y]}], boot.before: [{name: b}]}\n")
+	require.Equal(t, "boot.before: b\nnetwork: a, step 2\n", muster(t, "", "stages", "list", "--config", file).stdout)
+	require.JSONEq(t, `[{"stage": "boot.before", "steps": ["b"]}, {"stage": "network", "steps": ["a", "step 2"]}]`,
+		muster(t, "", "stages", "list", "-o", "json", "--config", file).stdout)
+	require.Equal(t, "[]\n",
+		muster(t, "", "stages", "list", "-o", "json", "--config", write(t, "#cloud-config\nhostname: a\n")).stdout)
+}
+
+func TestAMachineWithoutConfigurationHasItsStagesDone(t *testing.T) {
+	s := stageSources(nil)
+	require.Equal(t, imageConfigDir, s.Dirs[0], "what the image brings is weakest")
+	require.Empty(t, stageSources([]string{"x"}).Dirs)
+	require.Equal(t, result{}, muster(t, "", "stages", "run", "rootfs"))
+}
+
+func TestHealthRestartsNothingOnAMachineThatIsNotFromASlot(t *testing.T) {
+	require.Equal(t, result{}, muster(t, "", "health"))
+	require.Equal(t, fmt.Sprintln(node.FeatureLevel), muster(t, "", "features").stdout)
+}
+
+func TestWhatCloudInitWritesAndRunsIsDoneByTheStages(t *testing.T) {
+	if testing.Short() {
+		t.Skip("stages give files to their owners, which needs root")
+	}
+	dir := t.TempDir()
+	file := write(t, `#cloud-config
+hostname: box-{{ trunc 4 .MachineID }}
+users: [{name: ops, ssh_authorized_keys: ["github:ops"]}]
+write_files: [{path: `+dir+`/written, permissions: "0600", content: hello}]
+runcmd: [touch `+dir+`/run]
+stages: {boot: [{name: mine, commands: [touch `+dir+`/mine]}]}
+`)
+	require.Equal(t, "boot: users, cloud-init, mine\ninitramfs: cloud-init\nnetwork: users\n",
+		muster(t, "", "stages", "list", "--config", file).stdout)
+
+	file = write(t, `#cloud-config
+write_files: [{path: `+dir+`/written, permissions: "0600", content: hello}]
+runcmd: [touch `+dir+`/run]
+`)
+	require.Equal(t, result{}, muster(t, "", "stages", "run", "boot", "--config", file))
+	require.FileExists(t, dir+"/run")
+	text, err := os.ReadFile(dir + "/written")
+	require.NoError(t, err)
+	require.Equal(t, "hello", string(text))
+
+	r := muster(t, "", "config", "validate",
+		write(t, "#cloud-config\nusers: [default, {name: ops, groups: 'adm, sudo'}]\nruncmd: [[ls, -l]]\n"))
+	require.Equal(t, api.ExitDone, r.code, "it was written for another program")
+	require.Equal(t, 1, strings.Count(r.complain, "\n"), r.complain)
+	require.Contains(t, r.complain, "users[0]: means the user of another system")
+}

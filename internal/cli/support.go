@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/internal/client/support"
+)
+
+func newSupportCommand() *cobra.Command {
+	var out string
+	c := &cobra.Command{
+		Use: "support [-O FILE]", Args: cobra.NoArgs,
+		Short: "Write a zip with what a maintainer needs to know of this machine, or of a site",
+		Long: `Write a zip with what a maintainer needs to know of this machine, or with --site of every
+machine of a site that answers, a folder for each: what it waits for, status,
+nodes, events, decisions, rollout, metrics, the agent's log of the last six hours, what is in the
+slots, and how full memory and disks are. No configuration, token or key is in it, nor anything of K3s's.
+It has names, addresses and IDs of your machines: look at it before you make it public.`,
+		Example: "  muster support -O box.zip\n  muster --site berlin support -O berlin.zip",
+	}
+	c.Flags().StringVarP(&out, "out", "O", "muster-support.zip", "the file to write; - is standard output")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		site, name := whoIsMeant(c)
+		if site != "" && name == "" {
+			laptop, err := remote.Here()
+			if err != nil {
+				return err
+			}
+			known, err := laptop.Site(site)
+			if err != nil {
+				return usage(err)
+			}
+			ways := laptop.Ways(site)
+			defer ways.Close()
+			var machines []support.Machine
+			for _, m := range known.Members {
+				machines = append(machines, support.Machine{Name: m.Hostname, Client: ways.Client(m.ID)})
+			}
+			return writeSupport(c, out, machines)
+		}
+		if name == "" {
+			var err error
+			if name, err = os.Hostname(); err != nil {
+				return err
+			}
+		}
+		return writeSupport(c, out, []support.Machine{{Name: name, Client: client(c)}})
+	}
+	return elsewhere(c)
+}
+
+// writeSupport asks these machines and writes the bundle, if any of them answers.
+func writeSupport(c *cobra.Command, out string, machines []support.Machine) error {
+	var bundle bytes.Buffer
+	failed, err := support.Write(c.Context(), &bundle, machines)
+	if err != nil {
+		return err
+	}
+	for _, line := range failed {
+		fmt.Fprintln(c.ErrOrStderr(), "muster: not in the bundle:", line)
+	}
+	if out == "-" {
+		_, err = c.OutOrStdout().Write(bundle.Bytes())
+		return err
+	}
+	if err := os.WriteFile(out, bundle.Bytes(), 0o600); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(c.OutOrStdout(),
+		"%s: what a maintainer needs. It has names and addresses of your machines.\n", out)
+	return err
+}

@@ -1,0 +1,90 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/p2p/witness"
+)
+
+// diskHelper lets the witness help the machines on its link to open their disks. It needs Linux.
+var diskHelper func(dir string) (witness.Disks, error)
+
+func newWitnessCommand() *cobra.Command {
+	opts := witness.Options{Disks: diskHelper}
+	c := &cobra.Command{
+		Use: "witness", Args: cobra.NoArgs,
+		Short: "Have the third vote of sites with two masters, on any other machine",
+		Long: `Have the third vote of sites with two masters, so that either of them can be lost.
+It runs on anything whose TCP port 4849 both masters reach: a Raspberry Pi, a NAS, a
+virtual machine, a relay, a machine of another site. It prints the line for the
+configuration of the masters, and serves thousands of sites. It keeps some hundred
+bytes for each, and learns no names, no token and no data.
+
+On the link of the masters it also helps them to open their encrypted disks (UDP port
+4850): either of the two starts without the other, and opens nowhere else. In a
+container it takes the machine's own network for that: --network host.
+
+Whoever has the line can give this witness more sites to serve, and nothing else.
+Keep the folder: with a new one the line is a new one, too. Never bring back an old
+copy of it, nor a snapshot of the virtual machine.`,
+		Example: `  # A Raspberry Pi or a virtual machine. With Muster's package:
+  systemctl enable --now muster-witness && journalctl -u muster-witness
+  # A container on a NAS, whose address is 192.168.1.9. /volume1/muster is this program, which
+  # needs no other files; ` + "`docker logs witness`" + ` has the line:
+  docker run -d --name witness --restart always -p 4849:4849 -v /volume1/witness:/witness \
+    -v /volume1/muster:/muster:ro alpine /muster witness --dir /witness --address 192.168.1.9`,
+	}
+	f := c.Flags()
+	f.StringVar(&opts.Dir, "dir", witness.DefaultDir(), "where the promises and the key are kept")
+	f.StringVar(&opts.Listen, "listen", fmt.Sprintf(":%d", witness.Port), "`[HOST]:PORT` for masters (TCP)")
+	f.StringVar(&opts.Address, "address", "",
+		"`HOST[:PORT]` where masters reach it, behind a router or in a container; this machine's own by default")
+	asJSON := output(c)
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		if err := opts.Check(); err != nil {
+			return usage(err)
+		}
+		log, err := logger("text", "info")
+		if err != nil {
+			return err
+		}
+		opts.Log = log
+		opts.Ready = func(places []witness.Place) error {
+			said := witnessPlaces{Witness: places[0].String()}
+			for _, other := range places[1:] {
+				said.Others = append(said.Others, other.Address)
+			}
+			defer tellSystemd(log, "READY=1")
+			return answer(c, *asJSON, said, showWitness)
+		}
+		return witness.Run(c.Context(), opts)
+	}
+	return c
+}
+
+// witnessPlaces is what the command prints with -o json.
+type witnessPlaces struct {
+	Witness string   `json:"witness"`          // the line for p2p.witness
+	Others  []string `json:"others,omitempty"` // addresses that may stand behind its @ as well
+}
+
+func showWitness(w io.Writer, said witnessPlaces) error {
+	text := fmt.Sprintf(`This is a witness, for as long as the command runs. In the configuration of both masters:
+
+p2p:
+  witness: %s
+
+A site that runs already takes it by
+
+muster policy set witness=%[1]s
+`, said.Witness)
+	if len(said.Others) > 0 {
+		text += "\nIf the masters reach it elsewhere, put that behind the @: " + strings.Join(said.Others, ", ") + "\n"
+	}
+	_, err := io.WriteString(w, text)
+	return err
+}
