@@ -72,7 +72,7 @@ func (v *view) status() api.Status {
 		s.Warnings = append(s.Warnings, api.Said(cluster.LostMasterSettings(now, v.config))...)
 	}
 	s.DiskOpens, s.DiskAdvice = m.neighbours.Opens(), m.neighbours.Advice()
-	if v.image.IsPlain() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
+	if v.image.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
 		s.DiskOpens, s.DiskAdvice = "", machine.PlainAdvice
 	}
 	s.Quorum = ls.Quorum

@@ -114,14 +114,14 @@ func (m *Machine) Waiting() (digest string, err error) {
 		return "", err
 	}
 	if u := story.LastUpgrade; u != nil && u.Outcome == OutcomeStarted {
-		digest = "sha256:" + u.To
+		digest = Digest(u.To)
 	}
 	err = withVolume(m.StateDevice, func(v volume) error {
 		if !isWhole(v.path(transitionSlot)) {
 			return nil
 		}
 		staged, err := ReadSlot(v.path(transitionSlot))
-		digest = "sha256:" + staged.ID
+		digest = Digest(staged.ID)
 		return err
 	})
 	if err != nil {
@@ -133,7 +133,7 @@ func (m *Machine) Waiting() (digest string, err error) {
 // holds says whether active or passive is that image, or may be: a slot that cannot be read.
 func (s State) holds(id string) bool {
 	for _, slot := range []string{Active, Passive} {
-		if held := s.Slots[slot]; held.Digest == "" || held.Digest == "sha256:"+id {
+		if held := s.Slots[slot]; held.Digest == "" || held.Digest == Digest(id) {
 			return true
 		}
 	}
@@ -146,7 +146,7 @@ func (v volume) look(ctx context.Context, slot string, env grub.Env, verify bool
 		s.Problem = err.Error()
 		return s
 	}
-	s.Version, s.Digest, s.Good = id.Version, "sha256:"+id.ID, slices.Contains(env.Good, id.ID)
+	s.Version, s.Digest, s.Good = id.Version, Digest(id.ID), slices.Contains(env.Good, id.ID)
 	s.FeatureLevel = id.FeatureLevel
 	if trial := map[string]grub.Trial{Active: env.Active, Passive: env.Passive}[slot]; trial.ID == id.ID {
 		s.Tries = trial.Tries
@@ -161,3 +161,6 @@ func (v volume) look(ctx context.Context, slot string, env grub.Env, verify bool
 	}
 	return s
 }
+
+// Digest returns the digest of the image with the given ID.
+func Digest(id string) string { return "sha256:" + id }

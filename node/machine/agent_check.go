@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -112,22 +110,13 @@ func (c AgentCheck) dead(ctx context.Context) (string, error) {
 // Units of stages that run while the machine starts.
 const (
 	StageBoot    = "cos-setup-boot.service"
-	stageNetwork = "cos-setup-network.service"
+	StageNetwork = "cos-setup-network.service"
 )
 
 // Starts tells whether the unit of a stage is at work.
 func Starts(ctx context.Context, unit string) bool {
 	out, _ := exec.CommandContext(ctx, "systemctl", "is-active", unit).Output() // fails unless it is active
 	return strings.TrimSpace(string(out)) == "activating"
-}
-
-// Uptime is how long the kernel runs.
-func Uptime() (time.Duration, error) {
-	var up unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &up); err != nil {
-		return 0, fmt.Errorf("read uptime: %w", err)
-	}
-	return time.Duration(up.Nano()), nil
 }
 
 // AgentRestarts is how often systemd started the agent again by itself.

@@ -36,7 +36,7 @@ type Configuration struct {
 	Reached func() []string
 	// Resolves tells whether this machine's resolver answers.
 	Resolves  func(context.Context) bool
-	Turns     Turns
+	Turns     leases
 	Departure Departure
 	// RestartAgent ends this process, and has another one begin.
 	RestartAgent func(context.Context) error
@@ -56,6 +56,13 @@ type Configuration struct {
 	mu   sync.Mutex
 	said site.ConfigurationFacts
 	wish rollout.Wish
+}
+
+// leases requests and starts this node's restart lease. *restart.Turns implements it.
+type leases interface {
+	Why(s *site.Snapshot) string
+	Begin(ctx context.Context, s *site.Snapshot, turn rollout.Lease) (begun bool, err error)
+	AsksForK3s() bool
 }
 
 // wanted is a configuration that this machine is to take.
@@ -172,7 +179,7 @@ func (c *Configuration) inTurn(
 		return nil, c.begin(ctx, s, want, to, turn.Fence)
 	}
 	if done || turn.Image.Digest != want.of.ID() || c.Turns.AsksForK3s() {
-		c.Departure.leaving, c.Departure.prepared = time.Time{}, false // an earlier turn may have been taken back
+		c.Departure.Reset() // an earlier turn may have been taken back
 		return []string{in + " in its turn: " + cmp.Or(c.Turns.Why(s), "the coordinator has to say that it may")}, nil
 	}
 	if s.State.ReplacesMaster() { // it was decided at the same time as this node's turn
@@ -365,7 +372,7 @@ func (c *Configuration) noteStart(ctx context.Context, s *site.Snapshot) {
 	if _, err := c.Keeper.Took(); err == nil {
 		return
 	}
-	if own, _ := s.Facts(s.Self); own.Ready && !Starts(ctx, stageNetwork) {
+	if own, _ := s.Facts(s.Self); own.Ready && !Starts(ctx, StageNetwork) {
 		if err := c.Keeper.Ready(); err != nil {
 			c.Log.Debug("how long this machine takes to start is not known", "error", err)
 		}

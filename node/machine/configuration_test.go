@@ -157,8 +157,6 @@ func (b *configured) Begin(_ context.Context, _ *site.Snapshot, turn rollout.Lea
 	return turn.Fence == b.turn.Fence, nil
 }
 
-func (b *configured) Facts(bool) (rollout.Wish, uint64) { return rollout.Wish{}, 0 }
-
 func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newConfigured(t)

@@ -106,6 +106,9 @@ func (d *Departure) Go(ctx context.Context, tell func()) ([]string, error) {
 
 // Stay takes it back: pods may come to this machine again.
 func (d *Departure) Stay(ctx context.Context, s *site.Snapshot) error {
-	d.leaving, d.prepared = time.Time{}, false
+	d.Reset()
 	return d.Pods.Return(ctx, s)
 }
+
+// Reset discards the progress of Take, so that the next call prepares and drains again.
+func (d *Departure) Reset() { d.leaving, d.prepared = time.Time{}, false }

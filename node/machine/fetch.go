@@ -30,8 +30,10 @@ import (
 // no boot tries the image before its turn (history S29). Beside a master that fetches the image for the next rollout it
 // begins at once, so that the image is on all machines soon after it is on that one.
 type Fetch struct {
-	Judge *Judge
-	Now   func() (*site.Snapshot, error)
+	Judge     *Judge
+	Inventory *Inventory
+	Slots     Slots
+	Now       func() (*site.Snapshot, error)
 	// Stage writes the image of a source, no faster than rate in bytes a second (0: no limit), tells how far it is, and
 	// returns what it was. It takes back what it began when ctx ends.
 	Stage func(ctx context.Context, source string, rate int64, progress func(string)) (upgrade.Result, error)
@@ -64,11 +66,11 @@ type errand struct {
 
 // Run fetches the image that this machine lacks, and preloads the one that is staged.
 func (f *Fetch) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if f.Judge == nil {
+	if f.Inventory == nil {
 		return nil, nil
 	}
 	f.fetchWanted(ctx, s)
-	if staged := f.Judge.staged(); f.Preload.pending(staged) {
+	if staged := f.Inventory.Staged(); f.Preload.pending(staged) {
 		f.say("K3s imports its container images")
 		f.Preload.run(ctx, staged)
 		f.say("")
@@ -90,8 +92,8 @@ func (f *Fetch) fetchWanted(ctx context.Context, s *site.Snapshot) {
 	if ctx.Err() != nil {
 		return
 	}
-	if !f.Judge.has(image.Digest) { // the image may be quarantined now, or be in another slot
-		f.Judge.Look(ctx)
+	if !f.Inventory.Has(image.Digest) { // the image may be quarantined now, or be in another slot
+		f.Inventory.Refresh(ctx)
 	}
 	if err != nil {
 		f.lacked, f.failed = image, time.Now()
@@ -111,7 +113,7 @@ func (f *Fetch) fetchWanted(ctx context.Context, s *site.Snapshot) {
 // wanted returns the image that this machine is to have beside its own, the zero value if there is none.
 func (f *Fetch) wanted(s *site.Snapshot) (image errand) {
 	// On trial nothing may be staged. Who is ill with a good image may: the other one may be the cure.
-	if !f.Judge.hasRead() || (!f.Judge.Settled() && f.Judge.now() != api.VerdictGood) {
+	if !f.Inventory.Loaded() || (!f.Judge.Settled() && f.Judge.Verdict() != api.VerdictGood) {
 		return errand{}
 	}
 	at := rollout.LookAt(s.Rollout(time.Now()), string(s.Self))
@@ -122,7 +124,7 @@ func (f *Fetch) wanted(s *site.Snapshot) (image errand) {
 	case rollout.Done: // nothing that waits for its turn is lost
 		image = errand{NextImage: f.Next(s), early: true}
 	}
-	if image.Digest == "" || f.Judge.has(image.Digest) {
+	if image.Digest == "" || f.Inventory.Has(image.Digest) {
 		return errand{}
 	}
 	return image
@@ -130,14 +132,14 @@ func (f *Fetch) wanted(s *site.Snapshot) (image errand) {
 
 func (f *Fetch) fetch(ctx context.Context, image errand) error {
 	// `muster rollout start` has staged the image on the master where somebody typed it, and people stage others by hand.
-	if waiting, err := f.Judge.Slots.Waiting(); err != nil || waiting != f.Judge.staged() {
-		f.Judge.Look(ctx)
+	if waiting, err := f.Slots.Waiting(); err != nil || waiting != f.Inventory.Staged() {
+		f.Inventory.Refresh(ctx)
 	}
-	if f.Judge.has(image.Digest) {
+	if f.Inventory.Has(image.Digest) {
 		f.staged = image.Digest
 		return nil
 	}
-	if other := f.Judge.staged(); image.early && other != "" && other != f.staged {
+	if other := f.Inventory.Staged(); image.early && other != "" && other != f.staged {
 		return errors.New("somebody has staged another image here, and the site has not decided on this one")
 	}
 	if image.Source == "" {
@@ -170,12 +172,12 @@ func (f *Fetch) fetch(ctx context.Context, image errand) error {
 	if err != nil {
 		return err
 	}
-	if digest(result.ID) != image.Digest {
+	if upgrade.Digest(result.ID) != image.Digest {
 		return fmt.Errorf("%s holds %s (%.19s) for this machine, and the site's target is %.19s",
-			image.Source, result.Version, digest(result.ID), image.Digest)
+			image.Source, result.Version, upgrade.Digest(result.ID), image.Digest)
 	}
 	if result.Slot == upgrade.Staged {
-		f.Judge.noteStaged(result)
+		f.Inventory.RecordStaged(result)
 	}
 	f.staged = image.Digest
 	return nil

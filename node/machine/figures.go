@@ -14,10 +14,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/upgrade"
 )
 
+// slotReader reads the state of the A/B slots. *upgrade.Machine implements it.
+type slotReader interface {
+	State(ctx context.Context, verify bool) (upgrade.State, error)
+}
+
 // Figures are what `muster support` takes of this machine. What cannot be read is left out.
-func Figures(ctx context.Context, slots Slots, folders ...string) api.Figures {
+func Figures(ctx context.Context, slots slotReader, folders ...string) api.Figures {
 	var f api.Figures
 	var kernel unix.Utsname
 	if unix.Uname(&kernel) == nil {

@@ -59,8 +59,8 @@ func (f *fakeSlots) Arm(_ context.Context, id string, _ upgrade.Options) (upgrad
 
 func (f *fakeSlots) State(context.Context, bool) (upgrade.State, error) {
 	return upgrade.State{Booted: f.boot.Slot, Encrypted: f.encrypted, LastUpgrade: f.last, Slots: map[string]upgrade.SlotState{
-		upgrade.Active:  {Version: "v2", Digest: digest(imageTwo), FeatureLevel: 1},
-		upgrade.Passive: {Version: "v1", Digest: digest(imageOne), Good: f.otherGood, FeatureLevel: f.otherLevel},
+		upgrade.Active:  {Version: "v2", Digest: upgrade.Digest(imageTwo), FeatureLevel: 1},
+		upgrade.Passive: {Version: "v1", Digest: upgrade.Digest(imageOne), Good: f.otherGood, FeatureLevel: f.otherLevel},
 	}}, nil
 }
 
@@ -131,13 +131,13 @@ func TestAnImageThatProvesGoodIsMarkedOnce(t *testing.T) {
 		require.Equal(t, []string{
 			"the image v2 in the active slot is on trial: the node is healthy in its role for 10s, and must be for 20s",
 		}, j.pass(14*time.Second))
-		require.Equal(t, api.VerdictUndecided, j.now())
+		require.Equal(t, api.VerdictUndecided, j.Verdict())
 		require.NoFileExists(t, filepath.Join(j.RunDir, judgedFile))
 		require.Empty(t, j.pass(time.Hour))
 		require.Equal(t, 1, j.slots.marked)
 		require.Equal(t, 4, j.slots.tries)
 		require.Zero(t, j.reboots)
-		require.Equal(t, api.VerdictGood, j.now())
+		require.Equal(t, api.VerdictGood, j.Verdict())
 		require.FileExists(t, filepath.Join(j.RunDir, judgedFile))
 		require.Equal(t, []string{
 			"booted the image v2 in the active slot", "the image v2 in the active slot proved good",
@@ -251,7 +251,7 @@ func TestTheImageThatWasBootedIsToldWhenItIsAnother(t *testing.T) {
 	j.told = false // as if the agent had started again
 	require.NoError(t, j.introduce(t.Context()))
 	require.Equal(t, []string{"booted the image v2 in the active slot"}, j.happened)
-	j.told, j.boot.Image, j.boot.Slot = false, imageOne, upgrade.Passive
+	j.told, j.inventory.boot.Image, j.inventory.boot.Slot = false, imageOne, upgrade.Passive
 	require.NoError(t, j.introduce(t.Context()))
 	require.Equal(t, []string{"booted the image v2 in the active slot", "booted the image v1 in the passive slot"},
 		j.happened)
@@ -274,28 +274,28 @@ func TestANodeKnowsOnlyTheFeaturesThatBothItsSlotsKnow(t *testing.T) {
 			f := site.Facts{FeatureLevel: c.running}
 			j.Tell(&f)
 			require.Equal(t, c.running, f.FeatureLevel, "before the slots were read")
-			j.Look(t.Context())
+			j.inventory.Refresh(t.Context())
 			j.Tell(&f)
 			require.Equal(t, c.want, f.FeatureLevel)
 			require.Equal(t, site.Facts{
-				FeatureLevel: c.want, Slot: "active", Image: digest(imageTwo), ImageVersion: "v2",
-				Passive: site.SlotFacts{Image: digest(imageOne), Version: "v1", FeatureLevel: max(1, c.other), Good: true},
+				FeatureLevel: c.want, Slot: "active", Image: upgrade.Digest(imageTwo), ImageVersion: "v2",
+				Passive: site.SlotFacts{Image: upgrade.Digest(imageOne), Version: "v1", FeatureLevel: max(1, c.other), Good: true},
 			}, f)
 		})
 	}
 }
 
 func TestADiskIsCalledPlainOnlyWhereThatWasSeen(t *testing.T) {
-	require.False(t, (*Judge)(nil).IsPlain(), "the machine keeps its own operating system")
+	require.False(t, (*Judge)(nil).Inventory().IsUnencrypted(), "the machine keeps its own operating system")
 	slots := newSlots()
 	j := newJudge(t, slots)
-	require.False(t, j.IsPlain(), "nobody has looked")
+	require.False(t, j.inventory.IsUnencrypted(), "nobody has looked")
 	slots.encrypted = []string{upgrade.LabelOEM}
-	j.Look(t.Context())
-	require.True(t, j.IsPlain())
+	j.inventory.Refresh(t.Context())
+	require.True(t, j.inventory.IsUnencrypted())
 	slots.encrypted = []string{upgrade.LabelOEM, upgrade.LabelPersistent}
-	j.Look(t.Context())
-	require.False(t, j.IsPlain())
+	j.inventory.Refresh(t.Context())
+	require.False(t, j.inventory.IsUnencrypted())
 }
 
 func TestAMachineWithoutSlotsHasNothingToJudge(t *testing.T) {
@@ -382,13 +382,13 @@ func TestARestartThatTriesAnImageSaysWhich(t *testing.T) {
 	slots := newSlots()
 	slots.boot = upgrade.Boot{Slot: upgrade.Active, Image: imageOne}
 	j := newJudge(t, slots)
-	require.Empty(t, j.Next(t.Context()), "no upgrade")
+	require.Empty(t, j.inventory.NextBoot(t.Context()), "no upgrade")
 	slots.last = &upgrade.Story{To: imageTwo, Slot: upgrade.Active, Outcome: upgrade.OutcomeStarted}
-	require.Equal(t, digest(imageTwo), j.Next(t.Context()))
+	require.Equal(t, upgrade.Digest(imageTwo), j.inventory.NextBoot(t.Context()))
 	slots.last.Outcome = upgrade.OutcomeRolledBack
-	require.Empty(t, j.Next(t.Context()), "the restart goes back")
+	require.Empty(t, j.inventory.NextBoot(t.Context()), "the restart goes back")
 	var none *Judge
-	require.Empty(t, none.Next(t.Context()))
+	require.Empty(t, none.Inventory().NextBoot(t.Context()))
 }
 
 func TestTheLogSaysHowAnImageOnTrialDoes(t *testing.T) {

@@ -140,9 +140,7 @@ func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
 		},
 		Event: func(string, string, string) {}, Log: slog.New(slog.DiscardHandler), Witness: noWitness,
 	}
-	r := newRolling(t)
-	now, err := r.watch.Now()
-	require.NoError(t, err)
+	now := siteWithDisks(t)
 	run := func() {
 		waits, err := n.Run(t.Context(), now)
 		require.NoError(t, err)

@@ -48,7 +48,7 @@ func (j *Judge) See(ctx context.Context, in Sight) Observation {
 			o.Masters++
 		}
 	}
-	inItsTurn := j.Runs(s.Tries(s.Self))
+	inItsTurn := j.Inventory().IsRunning(s.Tries(s.Self))
 	o.Unheard = (o.Masters > 1 || o.Role == roles.Worker) && !in.Heard && inItsTurn
 	if !o.Kubernetes || o.Role == roles.None {
 		return o

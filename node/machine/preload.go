@@ -16,8 +16,9 @@ import (
 // It never blocks a rollout, which may be the cure for the node: it is postponed while the Node is not Ready, and a
 // failure is only reported. The result is kept in memory, so the step is repeated after a crash or a reboot.
 type Preload struct {
-	Judge *Judge
-	K3s   interface{ State() k3s.State }
+	Inventory *Inventory
+	Slots     Slots
+	K3s       interface{ State() k3s.State }
 	// Root is before the paths of K3s's files; "" except in tests.
 	Root    string
 	Event   func(kind, what, reason string)
@@ -32,12 +33,12 @@ func (p *Preload) pending(staged string) bool {
 	p.mu.Lock()
 	done := p.done
 	p.mu.Unlock()
-	return staged != "" && staged != done && !p.Judge.Runs(staged) && p.K3s.State().NodeReady
+	return staged != "" && staged != done && !p.Inventory.IsRunning(staged) && p.K3s.State().NodeReady
 }
 
 func (p *Preload) run(ctx context.Context, staged string) {
 	err := k3s.PreloadImages(ctx, p.Root, func(read func(string) error) error {
-		return p.Judge.Slots.WithImage(strings.TrimPrefix(staged, "sha256:"), read)
+		return p.Slots.WithImage(strings.TrimPrefix(staged, "sha256:"), read)
 	})
 	if ctx.Err() != nil || errors.Is(err, upgrade.ErrBusy) {
 		return // the next run retries

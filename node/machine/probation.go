@@ -82,7 +82,7 @@ func (p *Probation) Run(ctx context.Context) ([]string, error) {
 
 // lacks says what this machine is not well in, "" if it is. Of others nobody is excused: a wrong alarm costs a second try.
 func (p *Probation) lacks(ctx context.Context, t trial.Trial) string {
-	if t.Machine && Starts(ctx, stageNetwork) {
+	if t.Machine && Starts(ctx, StageNetwork) {
 		return "stage network still runs"
 	}
 	now := p.Check.Ask(ctx, p.Observe(ctx))

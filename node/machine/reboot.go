@@ -15,8 +15,8 @@ import (
 // Reboot restarts this machine when it was asked to and its site can spare it.
 type Reboot struct {
 	Wish      *Wish
-	Judge     *Judge
-	Turns     Turns
+	Slots     nextBooter
+	Turns     turnTaker
 	Departure Departure
 	Event     func(kind, what, reason string)
 	Log       *slog.Logger
@@ -28,8 +28,13 @@ type Reboot struct {
 // restartPatience is for how long a restart that fails is tried, while others wait for this machine.
 const restartPatience = time.Minute
 
-// Turns is who may be away; *cluster.Turns is one.
-type Turns interface {
+// nextBooter returns the digest of the new image that the next boot will try, or "" if there is none.
+type nextBooter interface {
+	NextBoot(ctx context.Context) string
+}
+
+// turnTaker is implemented by *Turns.
+type turnTaker interface {
 	Why(s *site.Snapshot) string
 	Begin(ctx context.Context, s *site.Snapshot, turn rollout.Lease) (begun bool, err error)
 	Facts(well bool) (wish rollout.Wish, back uint64)
@@ -45,7 +50,7 @@ func (r *Reboot) Ask(ctx context.Context, s *site.Snapshot, force, well bool) (a
 			Reason: "this machine has restarted and is not well yet, and the site does without it already",
 		}, nil
 	}
-	if err := r.Wish.Ask(r.Judge.Next(ctx), force); err != nil {
+	if err := r.Wish.Ask(r.Slots.NextBoot(ctx), force); err != nil {
 		return api.RebootState{}, err
 	}
 	r.Event("reboot", "asked to restart this machine", "")
@@ -98,7 +103,7 @@ func (r *Reboot) prepare(ctx context.Context, s *site.Snapshot, turn rollout.Lea
 		}
 	}
 	barred := s.Target.Failure(rollout.ForRestart, asked.Image).On != "" && !asked.Force
-	if image := r.Judge.Next(ctx); image != asked.Image || barred {
+	if image := r.Slots.NextBoot(ctx); image != asked.Image || barred {
 		// Another one was installed since it asked, and the site may mind.
 		_, err := r.Wish.renew(wish{Image: image, Force: asked.Force})
 		return nil, err

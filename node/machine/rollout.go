@@ -25,6 +25,8 @@ import (
 // runs with what was decided, and so does a machine that was off for weeks. Images that it lacks are [Fetch]'s.
 type Rollout struct {
 	Judge            *Judge
+	Inventory        *Inventory
+	Slots            Slots
 	StateDir, RunDir string
 	Ledger           site.Proposer
 	Departure        Departure
@@ -64,7 +66,7 @@ const (
 
 // Run takes the next step towards the site's operating system.
 func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if r.Judge == nil || !r.Judge.hasRead() {
+	if r.Inventory == nil || !r.Inventory.Loaded() {
 		return nil, nil
 	}
 	if err := r.open(ctx); err != nil {
@@ -89,12 +91,12 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	case at.Step == rollout.Restarting && r.notes.Tried != lease.Fence:
 		now.State = rollout.Apply(now.State, rollout.End{ID: string(s.Self)})
 		wanted := rollout.LookAt(now, string(s.Self)).Image
-		if wanted.Digest != lease.Image.Digest && !r.Judge.has(lease.Image.Digest) {
+		if wanted.Digest != lease.Image.Digest && !r.Inventory.Has(lease.Image.Digest) {
 			// It lost the image and need not find it again: it is back without a restart.
 			return nil, r.note(func(n *notes) { n.Tried = lease.Fence })
 		}
 		return r.restart(ctx, lease.Image, lease.Fence)
-	case at.Step == rollout.CatchingUp && r.Judge.has(at.Image.Digest):
+	case at.Step == rollout.CatchingUp && r.Inventory.Has(at.Image.Digest):
 		return r.restart(ctx, at.Image, r.notes.Tried)
 	case r.ends():
 		return r.again(ctx)
@@ -113,11 +115,11 @@ const seesMasters = 15 * time.Second
 // masters', and their image comes first (history S39). Nobody is kept waiting for an image that nobody can get.
 func (r *Rollout) Precedes(s *site.Snapshot) string {
 	target := s.Target.Target.Minor
-	if r.Judge == nil || target == 0 {
+	if r.Inventory == nil || target == 0 {
 		return ""
 	}
 	r.mu.Lock()
-	own, known := r.notes.K3s[digest(r.Judge.boot.Image)]
+	own, known := r.notes.K3s[r.Inventory.Running()]
 	r.mu.Unlock()
 	const waits = "K3s does not start on this node yet: "
 	switch {
@@ -129,7 +131,7 @@ func (r *Rollout) Precedes(s *site.Snapshot) string {
 		return ""
 	}
 	at := rollout.LookAt(s.Rollout(time.Now()), string(s.Self))
-	if at.Step != rollout.CatchingUp || s.Target.Source(at.Image.Digest) == "" || r.Judge.refuses(at.Image.Digest) {
+	if at.Step != rollout.CatchingUp || s.Target.Source(at.Image.Digest) == "" || r.Inventory.IsQuarantined(at.Image.Digest) {
 		return ""
 	}
 	return waits + at.Reason
@@ -157,19 +159,20 @@ func (r *Rollout) say(at rollout.Progress) []string {
 // leave prepares the restart, and commits that there is no way back.
 func (r *Rollout) leave(ctx context.Context, s *site.Snapshot, lease rollout.Lease) ([]string, error) {
 	if r.leaves != lease.Fence { // an earlier turn was taken back, and pods may have come since
-		r.leaves, r.Departure.leaving, r.Departure.prepared = lease.Fence, time.Time{}, false
+		r.leaves = lease.Fence
+		r.Departure.Reset()
 	}
 	if wait := r.Departure.Take(ctx, s); wait != "" {
 		r.complain(wait)
 		return []string{fmt.Sprintf("this node restarts into %s: %s", lease.Image.Version, wait)}, nil
 	}
-	if r.Judge.has(lease.Image.Digest) {
-		r.Judge.Look(ctx) // a person may have been at the slots since
+	if r.Inventory.Has(lease.Image.Digest) {
+		r.Inventory.Refresh(ctx) // a person may have been at the slots since
 	}
 	if held, err := r.holdIfChanged(ctx, s); held || err != nil {
 		return nil, err
 	}
-	if !r.Judge.has(lease.Image.Digest) {
+	if !r.Inventory.Has(lease.Image.Digest) {
 		r.complain("it fetches the image again, which is gone from its disk")
 		return r.say(rollout.Progress{Step: rollout.Staging, Image: lease.Image}), nil
 	}
@@ -181,16 +184,16 @@ func (r *Rollout) leave(ctx context.Context, s *site.Snapshot, lease rollout.Lea
 // restart has the next boot try the image, and begins it. Each of its steps may be the last one before the power fails:
 // then the next boot finds the lease, and does the same again.
 func (r *Rollout) restart(ctx context.Context, image rollout.Image, fence uint64) ([]string, error) {
-	if r.Judge.Runs(image.Digest) { // the power failed after it was armed
+	if r.Inventory.IsRunning(image.Digest) { // the power failed after it was armed
 		return nil, r.note(func(n *notes) { n.Tried = fence })
 	}
 	if err := r.note(func(n *notes) { n.Chosen = image.Digest }); err != nil {
 		return nil, err
 	}
 	o := upgrade.Options{Source: cmp.Or(image.Source, "the site's rollout")}
-	if _, err := r.Judge.Slots.Arm(ctx, strings.TrimPrefix(image.Digest, "sha256:"), o); err != nil {
-		r.Judge.Look(ctx)                  // Fetch gets an image again that was damaged
-		if r.Judge.refuses(image.Digest) { // it has tried it, and the power failed before that was noted
+	if _, err := r.Slots.Arm(ctx, strings.TrimPrefix(image.Digest, "sha256:"), o); err != nil {
+		r.Inventory.Refresh(ctx)                     // Fetch gets an image again that was damaged
+		if r.Inventory.IsQuarantined(image.Digest) { // it has tried it, and the power failed before that was noted
 			return nil, r.note(func(n *notes) { n.Tried = fence })
 		}
 		r.complain(err.Error())
@@ -256,7 +259,7 @@ func (r *Rollout) complain(problem string) {
 
 // holdIfChanged has the site leave this machine as it is when somebody chose its image by hand.
 func (r *Rollout) holdIfChanged(ctx context.Context, s *site.Snapshot) (held bool, err error) {
-	story, chosen := r.Judge.story()
+	story, chosen := r.Inventory.LastChange()
 	switch {
 	case story == r.notes.Story:
 		return false, nil
@@ -278,7 +281,7 @@ func (r *Rollout) holdIfChanged(ctx context.Context, s *site.Snapshot) (held boo
 // learn notes which upgrade this machine knows of: the present one if story is "".
 func (r *Rollout) learn(story string) error {
 	if story == "" {
-		story, _ = r.Judge.story()
+		story, _ = r.Inventory.LastChange()
 	}
 	if story == r.notes.Story {
 		return nil
@@ -300,11 +303,11 @@ func (r *Rollout) open(ctx context.Context) error {
 		r.Log.Warn("what this machine did in a rollout is forgotten", "error", err)
 		before = notes{}
 	}
-	running, minor := digest(r.Judge.boot.Image), k3s.MinorIn(ctx, "/")
+	running, minor := r.Inventory.Running(), k3s.MinorIn(ctx, "/")
 	err = r.note(func(n *notes) {
 		*n = before
 		n.K3s = map[string]int{running: minor}
-		if other, ok := r.Judge.passive(); ok && other.Digest != running && before.K3s[other.Digest] > 0 {
+		if other, ok := r.Inventory.Other(); ok && other.Digest != running && before.K3s[other.Digest] > 0 {
 			n.K3s[other.Digest] = before.K3s[other.Digest]
 		}
 	})

@@ -61,10 +61,11 @@ type rolling struct {
 	next site.NextImage
 
 	// Of this boot.
-	boot    upgrade.Boot
-	judge   *Judge
-	fetch   *Fetch
-	rollout *Rollout
+	boot      upgrade.Boot
+	rebooting bool
+	judge     *Judge
+	fetch     *Fetch
+	rollout   *Rollout
 
 	// cut is how many more effects there are before the power fails; after says that the last one still happens.
 	cut   int
@@ -116,12 +117,12 @@ func (r *rolling) start() {
 		slot = upgrade.Passive
 	}
 	r.boot = upgrade.Boot{Slot: slot, Image: r.slots[slot]}
-	r.runDir = r.t.TempDir()
+	r.runDir, r.rebooting = r.t.TempDir(), false
 	log, nothing := slog.New(slog.DiscardHandler), func() {}
 	event := func(string, string, string) {}
-	restart := func(context.Context) error { return r.does(func() {}) }
+	reboot := func(context.Context) error { return r.does(func() { r.rebooting = true }) }
 	r.judge = NewJudge(JudgeConfig{
-		Slots: r, StateDir: r.dir, RunDir: r.runDir, Deadline: time.Minute, Tries: 2, Restart: restart,
+		Slots: r, StateDir: r.dir, RunDir: r.runDir, Deadline: time.Minute, Tries: 2, Restart: reboot,
 		Observe: func(context.Context) Observation {
 			if r.broken[r.boot.Image] {
 				return Observation{StateProblem: "the image is broken"}
@@ -133,10 +134,11 @@ func (r *rolling) start() {
 		},
 		Note: func(string) {}, Event: event, Changed: nothing, Log: log,
 	})
+	inventory := r.judge.Inventory()
 	r.fetch = &Fetch{
-		Judge: r.judge, Now: r.watch.Now, Changed: nothing, Log: log,
+		Judge: r.judge, Inventory: inventory, Slots: r, Now: r.watch.Now, Changed: nothing, Log: log,
 		Next:    func(*site.Snapshot) site.NextImage { return r.next },
-		Preload: &Preload{Judge: r.judge, K3s: &r.k3s, Root: r.dir, Event: event, Changed: nothing},
+		Preload: &Preload{Inventory: inventory, Slots: r, K3s: &r.k3s, Root: r.dir, Event: event, Changed: nothing},
 		Stage: func(_ context.Context, source string, _ int64, _ func(string)) (upgrade.Result, error) {
 			id, there := r.sources[source]
 			if !there {
@@ -146,9 +148,10 @@ func (r *rolling) start() {
 		},
 	}
 	r.rollout = &Rollout{
-		Judge: r.judge, StateDir: r.dir, RunDir: r.runDir, Ledger: r, Fetch: r.fetch, Event: event,
+		Judge: r.judge, Inventory: inventory, Slots: r,
+		StateDir: r.dir, RunDir: r.runDir, Ledger: r, Fetch: r.fetch, Event: event,
 		Departure: Departure{
-			Prepare: func(context.Context) error { return nil }, Pods: noPods{}, Office: r.ledger, Restart: restart,
+			Prepare: func(context.Context) error { return nil }, Pods: noPods{}, Office: r.ledger, Restart: reboot,
 		},
 		Changed: nothing, Log: log,
 	}
@@ -225,14 +228,19 @@ func (r *rolling) State(context.Context, bool) (upgrade.State, error) {
 		s.FallbackReason = "active did not prove good"
 	}
 	for slot, image := range r.slots {
-		s.Slots[slot] = upgrade.SlotState{Version: image[:1], Digest: digest(image), Good: r.good[image]}
+		s.Slots[slot] = upgrade.SlotState{Version: image[:1], Digest: upgrade.Digest(image), Good: r.good[image]}
 	}
 	return s, nil
 }
 
 func (r *rolling) Waiting() (string, error) {
-	s, err := r.State(r.t.Context(), false)
-	return staged(s), err
+	if id := r.slots[upgrade.Staged]; id != "" {
+		return upgrade.Digest(id), nil
+	}
+	if r.last != nil && r.last.Outcome == upgrade.OutcomeStarted && r.last.To == r.slots[upgrade.Active] {
+		return upgrade.Digest(r.last.To), nil
+	}
+	return "", nil
 }
 
 func (r *rolling) state() rollout.State {
@@ -263,7 +271,6 @@ func (r *rolling) pass() {
 		s, err = r.watch.Now()
 		require.NoError(r.t, err)
 	}
-	restarts := r.rollout.Departure.restarted
 	for _, run := range []func() error{
 		func() error { _, err := r.judge.Run(r.t.Context()); return err },
 		func() error { _, err := r.fetch.Run(r.t.Context(), s); return err },
@@ -281,7 +288,7 @@ func (r *rolling) pass() {
 	r.judge.Tell(&f)
 	r.rollout.Tell(&f)
 	require.NoError(r.t, r.sayings.Publish(f))
-	if r.rollout.Departure.restarted != restarts || !r.judge.rebooted.IsZero() {
+	if r.rebooting {
 		r.start()
 	}
 }
@@ -298,7 +305,7 @@ func (r *rolling) until(what string, ok func() bool) {
 }
 
 var target = rollout.Start{Origin: "test", Revision: "1", Target: rollout.Target{
-	Image: rollout.Image{Digest: digest(v2), Version: "v2", Source: "oci:v2"}, Soak: time.Minute,
+	Image: rollout.Image{Digest: upgrade.Digest(v2), Version: "v2", Source: "oci:v2"}, Soak: time.Minute,
 }}
 
 // Wherever the power fails, the machine ends on the image that its site is to run, and gives its lease back.
@@ -363,7 +370,7 @@ func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
 			r.pass()
 		}
 		newer := target
-		newer.Revision, newer.Target.Image = "2", rollout.Image{Digest: digest(v3), Version: "v3", Source: "oci:v3"}
+		newer.Revision, newer.Target.Image = "2", rollout.Image{Digest: upgrade.Digest(v3), Version: "v3", Source: "oci:v3"}
 		r.decide(newer)
 		r.until("the newer image", func() bool { return r.boot.Image == v3 && r.good[v3] && len(r.state().Leases) == 0 })
 		require.Empty(t, r.state().Halted)
@@ -446,7 +453,7 @@ func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T)
 func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRolling(t)
-		r.next = site.NextImage{Digest: digest(v2), Source: "oci:missing"}
+		r.next = site.NextImage{Digest: upgrade.Digest(v2), Source: "oci:missing"}
 		r.until("a good image", r.judge.Settled)
 		for range 10 {
 			r.pass()
@@ -492,7 +499,7 @@ func TestTheNextImageReplacesNoneThatAPersonStaged(t *testing.T) {
 		r := newRolling(t)
 		r.until("a good image", r.judge.Settled)
 		r.slots[upgrade.Staged] = v3
-		r.next = site.NextImage{Digest: digest(v2), Source: "oci:v2"}
+		r.next = site.NextImage{Digest: upgrade.Digest(v2), Source: "oci:v2"}
 		for range 20 {
 			r.pass()
 		}
@@ -537,7 +544,7 @@ func TestAMachineGoesBackFromABadImageAndSaysSo(t *testing.T) {
 		r.until("the end of the rollout", func() bool { return r.state().Halted != "" })
 		require.Equal(t, v1, r.boot.Image)
 		require.Empty(t, r.state().Leases)
-		require.Equal(t, digest(v2), r.state().Quarantine[0].Digest)
+		require.Equal(t, upgrade.Digest(v2), r.state().Quarantine[0].Digest)
 		require.Contains(t, r.state().Halted, "box did not stay with v2 and runs 1. It says: active did not prove good.")
 	})
 }
@@ -597,7 +604,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 		r.start()
 		r.until("a hold", func() bool { return len(r.state().Holds) > 1 })
 		r.decide(rollout.Resume{ID: r.self.String()})
-		require.NoError(t, r.rollout.note(func(n *notes) { n.K3s = map[string]int{digest(v1): 36} }))
+		require.NoError(t, r.rollout.note(func(n *notes) { n.K3s = map[string]int{upgrade.Digest(v1): 36} }))
 		r.start()
 		s, err := r.watch.Now()
 		require.NoError(t, err)
@@ -607,7 +614,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 			r.pass()
 		}
 		require.Len(t, r.state().Holds, 1, "the site's own")
-		require.Equal(t, 36, r.rollout.notes.K3s[digest(v1)])
+		require.Equal(t, 36, r.rollout.notes.K3s[upgrade.Digest(v1)])
 	})
 }
 
@@ -617,12 +624,12 @@ func TestAnUpgradeThatWaitsForItsRestartDoesNotRunYet(t *testing.T) {
 		r := newRolling(t)
 		r.until("a good image", r.judge.Settled)
 		r.slots = map[string]string{upgrade.Active: v3, upgrade.Passive: v1}
-		r.judge.Look(t.Context())
+		r.judge.Inventory().Refresh(t.Context())
 		var f site.Facts
 		r.judge.Tell(&f)
-		require.Equal(t, digest(v1), f.Image)
+		require.Equal(t, upgrade.Digest(v1), f.Image)
 		require.Equal(t, "1", f.ImageVersion)
-		require.Equal(t, digest(v3), f.Passive.Image)
+		require.Equal(t, upgrade.Digest(v3), f.Passive.Image)
 	})
 }
 
@@ -662,10 +669,10 @@ func TestS39AMachineFromAnotherTimeLooksAtTheMastersBeforeItStartsK3s(t *testing
 		}
 		r.rollout.Departure.Since = time.Now()
 		require.Contains(t, waits(nil), "it looks which version the masters run")
-		require.Empty(t, waits(map[string]int{digest(v1): 34}))
-		require.Contains(t, waits(map[string]int{digest(v1): 36}), "it looks which version the masters run")
+		require.Empty(t, waits(map[string]int{upgrade.Digest(v1): 34}))
+		require.Contains(t, waits(map[string]int{upgrade.Digest(v1): 36}), "it looks which version the masters run")
 		time.Sleep(seesMasters)
-		require.Empty(t, waits(map[string]int{digest(v1): 36}), "it is the only master")
+		require.Empty(t, waits(map[string]int{upgrade.Digest(v1): 36}), "it is the only master")
 		require.Empty(t, waits(nil), "a disk that is full keeps no cluster from starting")
 	})
 }

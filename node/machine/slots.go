@@ -43,15 +43,12 @@ const judgedFile = "image-judged"
 func otherIsGood(s upgrade.State, boot upgrade.Boot) bool {
 	for _, slot := range []string{upgrade.Active, upgrade.Passive} {
 		other, ok := s.Slots[slot]
-		if ok && slot != boot.Slot && other.Good && other.Problem == "" && other.Digest != digest(boot.Image) {
+		if ok && slot != boot.Slot && other.Good && other.Problem == "" && other.Digest != upgrade.Digest(boot.Image) {
 			return true
 		}
 	}
 	return false
 }
-
-// digest is how people see an image's id.
-func digest(id string) string { return "sha256:" + id }
 
 // condemn records why the running image is bad and restarts the machine, for the
 // boot loader to count. It does not restart a machine that has nothing better:
