@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 			panic(err)
 		}
 		thisMachine, upgradeCache = func() *upgrade.Machine { return box }, filepath.Join(box.Run, "images")
-		restart = func(context.Context) error { return errors.New("a test restarts nothing") }
+		restartMachine = func(context.Context) error { return errors.New("a test restarts nothing") }
 	}
 	os.Exit(Main(os.Args[1:]))
 }

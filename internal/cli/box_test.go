@@ -84,10 +84,10 @@ func newBox(t *testing.T, room int) *box {
 	b.starts(t, "active", "v1")
 	require.NoError(t, b.MarkGood(upgrade.Options{}))
 
-	were, wasCache, wasRestart := thisMachine, upgradeCache, restart
+	were, wasCache, wasRestart := thisMachine, upgradeCache, restartMachine
 	thisMachine, upgradeCache = func() *upgrade.Machine { return b.Machine }, filepath.Join(dir, "images")
-	restart = func(context.Context) error { b.restarts++; return nil }
-	t.Cleanup(func() { thisMachine, upgradeCache, restart = were, wasCache, wasRestart })
+	restartMachine = func(context.Context) error { b.restarts++; return nil }
+	t.Cleanup(func() { thisMachine, upgradeCache, restartMachine = were, wasCache, wasRestart })
 	return b
 }
 

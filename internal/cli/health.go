@@ -32,7 +32,7 @@ whose machine says nothing for longer than a start takes goes back to the one be
 		RunE: func(c *cobra.Command, _ []string) error {
 			check := machine.AgentCheck{
 				Slots: upgrade.This(), RunDir: runDir(c), Deadline: defaultDeadline,
-				Uptime: machine.Uptime, Restarts: machine.AgentRestarts, Restart: restart,
+				Uptime: machine.Uptime, Restarts: machine.AgentRestarts, Restart: restartMachine,
 				Log: slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)),
 			}
 			if err := machine.Overdue(c.Context(), configurationKeeper(c), check); err != nil {

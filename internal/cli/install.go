@@ -151,7 +151,7 @@ func installerHere(
 			if off {
 				return machine.PowerOff(ctx)
 			}
-			return restart(ctx)
+			return restartMachine(ctx)
 		},
 	}
 	if !isLive() {

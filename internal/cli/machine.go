@@ -9,7 +9,7 @@ import (
 )
 
 func init() {
-	imagesHere, restartHere = takeHere, func(ctx context.Context) error { return restart(ctx) }
+	imagesHere, restartHere = takeHere, func(ctx context.Context) error { return restartMachine(ctx) }
 	configHere.show, configHere.check = showMerged, checkSiteConfig
 	onThisMachine = map[string][]func() *cobra.Command{
 		"muster": {

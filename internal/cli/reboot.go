@@ -25,11 +25,11 @@ func restartInTurn(c *cobra.Command, force bool) error {
 	switch {
 	case errors.Is(err, api.ErrNoAgent):
 		fmt.Fprintf(c.ErrOrStderr(), "muster: restarting without asking the site: %v\n", err)
-		return restart(c.Context())
+		return restartMachine(c.Context())
 	case err != nil:
 		return fmt.Errorf("all is done but the restart (`muster reboot`; `systemctl reboot` asks nobody): %w", err)
 	case !state.Asked:
-		return restart(c.Context())
+		return restartMachine(c.Context())
 	}
 	fmt.Fprintln(c.ErrOrStderr(), sayReboot(state, false))
 	return nil

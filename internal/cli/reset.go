@@ -67,7 +67,7 @@ reset, the same command does the work.`,
 				if err != nil {
 					return osError(interrupted(err, "the data may be gone in part; `muster reset` does it again"))
 				}
-				return restart(c.Context())
+				return restartMachine(c.Context())
 			}
 			if !yes {
 				lost := "Everything on COS_PERSISTENT (/usr/local) of this machine will be lost; /oem is kept."
@@ -85,7 +85,7 @@ reset, the same command does the work.`,
 			if err := c.Context().Err(); err != nil {
 				return interrupted(err, "the next restart resets this machine all the same (`muster reset --cancel`)")
 			}
-			return restart(c.Context())
+			return restartMachine(c.Context())
 		},
 	}
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")

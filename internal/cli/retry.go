@@ -36,7 +36,7 @@ a reset is at work.`,
 					return err
 				}
 				fmt.Fprintln(c.OutOrStdout(), "this machine runs without its data, whose disk could not be mounted: it restarts, which checks it again")
-				return restart(c.Context())
+				return restartMachine(c.Context())
 			}
 			m, _, err := slots()
 			if err != nil {
@@ -51,7 +51,7 @@ a reset is at work.`,
 			}
 			fmt.Fprintln(c.OutOrStdout(),
 				"recovery was started because no slot could be; the slots are tried again now")
-			return restart(c.Context())
+			return restartMachine(c.Context())
 		},
 	}
 }

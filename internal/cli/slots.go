@@ -7,10 +7,10 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// thisMachine and restart are another machine's in tests.
+// thisMachine and restartMachine are another machine's in tests.
 var (
-	thisMachine = upgrade.This
-	restart     = machine.Restart
+	thisMachine    = upgrade.This
+	restartMachine = machine.Restart
 )
 
 // slots returns this machine and how it was started. Commands that change slots ask for it before
