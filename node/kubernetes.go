@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/machine"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
@@ -20,7 +20,7 @@ func (m *member) holdsK3s(s *site.Snapshot) string {
 		return wait
 	}
 	if epoch := s.State.Epoch; epoch != nil && epoch.Init == s.Self && s.State.CAHash() == "" {
-		return machine.AwaitsTime(time.Since(m.begun))
+		return checks.AwaitsTime(time.Since(m.begun))
 	}
 	return cmp.Or(m.rollout.Precedes(s), m.configuration.Precedes(s))
 }

@@ -10,9 +10,12 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/configuration"
+	"github.com/muster-edge/muster/node/controller/disk"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/controller/network"
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/osupgrade"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
@@ -39,9 +42,9 @@ type member struct {
 	secrets       *cluster.Secrets
 	turns         *cluster.Turns
 	k3s           *cluster.Kubernetes
-	reboot        *machine.Reboot
-	rollout       *machine.Rollout
-	configuration *machine.Configuration
+	reboot        *restart.Reboot
+	rollout       *osupgrade.Rollout
+	configuration *configuration.Configuration
 	confirmation  *cluster.Confirmation
 	generation    *cluster.Generation
 	meeting       *cluster.Meeting
@@ -50,7 +53,7 @@ type member struct {
 	images        *imageshare.Images
 	given         *imageshare.Members
 	offer         *imageshare.Offer
-	neighbours    *machine.Neighbours
+	neighbours    *disk.Neighbours
 
 	successions chan succession
 	over        chan struct{} // closed when no succession is taken any more

@@ -5,25 +5,25 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/p2p/membership"
 )
 
 // observation is what the verdict on the image needs to know of this node and of the others.
-func (p *place) observation(ctx context.Context) machine.Observation {
+func (p *place) observation(ctx context.Context) assessment.Observation {
 	m, newcomer := p.member.Load(), p.newcomer.Load()
 	if m == nil || !m.founded() {
-		return machine.Observation{Unread: m == nil && !newcomer, StateProblem: p.damage.said()}
+		return assessment.Observation{Unread: m == nil && !newcomer, StateProblem: p.damage.said()}
 	}
 	if _, over := m.meeting.Ended(); over {
-		return machine.Observation{} // like a newcomer: the other site will say what it is to be
+		return assessment.Observation{} // like a newcomer: the other site will say what it is to be
 	}
 	now, err := m.watch.Now()
 	if err != nil {
-		return machine.Observation{StateProblem: err.Error()}
+		return assessment.Observation{StateProblem: err.Error()}
 	}
 	a, gossip := m.agent, m.gossip.Load()
-	sight := machine.Sight{
+	sight := assessment.Sight{
 		Site: now, Connected: a.mesh.Carries(now.State.Addresses[now.Self]),
 		// A node that has left since was heard, too.
 		Heard: gossip != nil && slices.ContainsFunc(gossip.Members(), func(s membership.Member) bool {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -24,7 +24,7 @@ func TestAMemberShowsWhatItRunsFromAndWhyItIsOnTrial(t *testing.T) {
 		return a.status().Verdict == api.VerdictUndecided && a.phase().Phase == api.PhaseRunning
 	})
 	require.Contains(t, strings.Join(a.why(), "\n"), "the image v2 in the active slot is on trial")
-	require.Equal(t, machine.Observation{Member: true, Role: roles.Master, Masters: 1, Connected: true},
+	require.Equal(t, assessment.Observation{Member: true, Role: roles.Master, Masters: 1, Connected: true},
 		a.observation(t.Context()))
 	a.until("its own row", func() bool { rows := a.rows(); return len(rows) == 1 && rows[0].ImageVersion == "v2" })
 	row := a.rows()[0]
@@ -37,23 +37,23 @@ func TestAMemberShowsWhatItRunsFromAndWhyItIsOnTrial(t *testing.T) {
 
 func TestAnImageIsNotJudgedBeforeTheNodeHasReadItsState(t *testing.T) {
 	a := place{damage: &damage{}}
-	how := func() machine.Condition {
+	how := func() assessment.Condition {
 		c, _ := a.observation(t.Context()).Condition()
 		return c
 	}
-	require.Equal(t, machine.Excused, how(),
+	require.Equal(t, assessment.Excused, how(),
 		"a stage may take minutes, and a member with a dead K3s looks like a newcomer until then")
 	a.newcomer.Store(true)
-	require.Equal(t, machine.Well, how())
+	require.Equal(t, assessment.Well, how())
 	a.newcomer.Store(false)
 	a.damage.sentence.Store("ledger.json is of a newer version")
-	require.Equal(t, machine.Ill, how())
+	require.Equal(t, assessment.Ill, how())
 }
 
 const trialImage = "2222222222222222222222222222222222222222222222222222222222222222"
 
 // trialSlots is a machine whose image is on trial for longer than a test lasts.
-type trialSlots struct{ machine.Slots }
+type trialSlots struct{ assessment.Slots }
 
 func (trialSlots) Booted() (upgrade.Boot, error) {
 	return upgrade.Boot{Slot: upgrade.Active, Image: trialImage}, nil

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -15,7 +15,7 @@ import (
 // reboots answers people who want this machine to restart.
 type reboots struct {
 	place  *place
-	wish   *machine.Wish
+	wish   *restart.Wish
 	phases *phases
 }
 
@@ -36,7 +36,7 @@ func (r reboots) ask(ctx context.Context, asked api.RebootRequest) (said api.Reb
 			said, err = m.reboot.Ask(ctx, now, asked.Force, r.phases.present().Phase == api.PhaseRunning)
 		}
 	}
-	if errors.Is(err, machine.ErrRestarting) {
+	if errors.Is(err, restart.ErrRestarting) {
 		err = fmt.Errorf("%w: %w", api.ErrRefused, err)
 	}
 	return said, err

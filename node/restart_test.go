@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
@@ -62,7 +62,7 @@ func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 			stayAway(t, a, all)
 		}
 		require.Empty(t, restarts)
-		require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, machine.WishFile)),
+		require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.WishFile)),
 			"the run directory ends with the boot")
 		a.start()
 	}
@@ -103,7 +103,7 @@ func TestAMachineWithoutASiteAsksNobody(t *testing.T) {
 	asked, err := api.Ask(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
 	require.False(t, asked.Asked)
-	require.NoFileExists(t, filepath.Join(a.opts.RunDir, machine.WishFile))
+	require.NoFileExists(t, filepath.Join(a.opts.RunDir, restart.WishFile))
 }
 
 func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
@@ -137,7 +137,7 @@ func TestANodeThatIsBackAndNotWellRestartsWithoutATurn(t *testing.T) {
 	require.True(t, asked.Asked)
 	<-told
 	a.stop()
-	require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, machine.WishFile)))
+	require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.WishFile)))
 
 	a.start()
 	a.until("running", running)

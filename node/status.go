@@ -11,8 +11,9 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/controller/disk"
 	"github.com/muster-edge/muster/node/controller/network"
-	"github.com/muster-edge/muster/node/machine"
 	"github.com/muster-edge/muster/node/server/webhook"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -31,7 +32,7 @@ type view struct {
 	warnings []string // of reading the configuration
 	phases   *phases
 	loop     *loop
-	image    *machine.Judge
+	image    *assessment.Judge
 	notices  *webhook.Notices
 	position *network.Position
 	mesh     *network.Mesh
@@ -73,7 +74,7 @@ func (v *view) status() api.Status {
 	}
 	s.DiskOpens, s.DiskAdvice = m.neighbours.Opens(), m.neighbours.Advice()
 	if v.image.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
-		s.DiskOpens, s.DiskAdvice = "", machine.PlainAdvice
+		s.DiskOpens, s.DiskAdvice = "", disk.PlainAdvice
 	}
 	s.Quorum = ls.Quorum
 	for _, id := range ls.Voters {
@@ -88,7 +89,7 @@ func (v *view) status() api.Status {
 		}
 	}
 	if now, err := m.watch.Now(); err == nil && s.DiskOpens != "" {
-		s.RecoveryAt = machine.WhoHasRecoveryKey(now)
+		s.RecoveryAt = disk.WhoHasRecoveryKey(now)
 	}
 	return s
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -68,7 +68,7 @@ Kubernetes running.`,
 					"what config_url names could not be had, and there is no p2p.network_token without it")
 			}
 			if cfg.P2P.NetworkToken == "" && !cfg.Single() {
-				if err := machine.MarkAlone(opts.Slots, runDir(c)); err != nil {
+				if err := assessment.MarkAlone(opts.Slots, runDir(c)); err != nil {
 					log.Error("the image that runs could not be marked good", "error", err)
 				}
 				return usage(errors.New("the configuration has no p2p.network_token, so this machine belongs to no site (k3s.enabled: true makes it a cluster by itself); `muster config show` prints what was read"))

@@ -11,7 +11,8 @@ import (
 
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -30,15 +31,15 @@ runs for longer than upgrade.health_deadline. It never restarts a machine whose
 image proved good, nor one that has no other good image to go back to. A configuration
 whose machine says nothing for longer than a start takes goes back to the one before.`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			check := machine.AgentCheck{
+			check := assessment.AgentCheck{
 				Slots: upgrade.This(), RunDir: runDir(c), Deadline: defaultDeadline,
-				Uptime: machine.Uptime, Restarts: machine.AgentRestarts, Restart: restartMachine,
+				Uptime: checks.Uptime, Restarts: assessment.AgentRestarts, Restart: restartMachine,
 				Log: slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)),
 			}
-			if err := machine.Overdue(c.Context(), configurationKeeper(c), check); err != nil {
+			if err := assessment.Overdue(c.Context(), configurationKeeper(c), check); err != nil {
 				return err
 			}
-			if machine.Starts(c.Context(), machine.StageBoot) {
+			if assessment.Starts(c.Context(), assessment.StageBoot) {
 				return nil // the agent waits for that, however long it takes
 			}
 			src := stageSources(nil)
@@ -46,7 +47,7 @@ whose machine says nothing for longer than a start takes goes back to the one be
 			if cfg, _, err := config.Load(c.Context(), src); err == nil {
 				check.Deadline = cfg.Upgrade.HealthDeadline
 			}
-			return machine.CheckAgent(c.Context(), check)
+			return assessment.CheckAgent(c.Context(), check)
 		},
 	}
 }

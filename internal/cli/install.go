@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/deploy/installer"
 	"github.com/muster-edge/muster/deploy/netboot"
 	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/p2p/pairing"
 )
 
@@ -149,7 +149,7 @@ func installerHere(
 		},
 		Restart: func(ctx context.Context, off bool) error {
 			if off {
-				return machine.PowerOff(ctx)
+				return restart.PowerOff(ctx)
 			}
 			return restartMachine(ctx)
 		},

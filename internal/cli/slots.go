@@ -3,14 +3,14 @@
 package cli
 
 import (
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/upgrade"
 )
 
 // thisMachine and restartMachine are another machine's in tests.
 var (
 	thisMachine    = upgrade.This
-	restartMachine = machine.Restart
+	restartMachine = restart.Restart
 )
 
 // slots returns this machine and how it was started. Commands that change slots ask for it before

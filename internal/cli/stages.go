@@ -22,7 +22,8 @@ import (
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/machine"
+	"github.com/muster-edge/muster/node/controller/checks"
+	"github.com/muster-edge/muster/node/controller/restart"
 )
 
 // imageConfigDir holds the stages that an image brings itself. They are the weakest.
@@ -171,12 +172,12 @@ func onProbation(c *cobra.Command, name string, src config.Sources) error {
 	}
 	switch {
 	case !from.RunsStages():
-		return errors.Join(err, machine.RestartAgent(ctx))
+		return errors.Join(err, restart.RestartAgent(ctx))
 	case inInitramfs: // there is no systemd yet
 		unix.Sync()
-		return errors.Join(err, machine.ForceRestart())
+		return errors.Join(err, restart.ForceRestart())
 	}
-	return errors.Join(err, machine.Restart(ctx))
+	return errors.Join(err, restart.Restart(ctx))
 }
 
 // initramfsLimit is less than muster-init gives a stage.
@@ -188,7 +189,7 @@ func configurationKeeper(c *cobra.Command) *trial.Keeper {
 	if hostos.This().Joined() { // it has no /oem, and all that is ours goes with the package
 		dir = filepath.Join(node.DefaultStateDir, "configuration")
 	}
-	return trial.New(dir, runDir(c), machine.Uptime)
+	return trial.New(dir, runDir(c), checks.Uptime)
 }
 
 // lacking is there once stage boot has run without what config_url names, which had never been fetched.

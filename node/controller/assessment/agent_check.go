@@ -1,0 +1,134 @@
+package assessment
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os/exec"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+const (
+	// agentMargin is what the agent has beyond the deadline to judge by itself.
+	agentMargin = time.Minute
+	// agentPatience is for how long the agent must not answer to count as dead, so
+	// that one that is just being restarted does not.
+	agentPatience = 30 * time.Second
+	agentPoll     = 3 * time.Second
+	// manyRestarts are more than an agent that lives needs in one boot.
+	manyRestarts = 10
+)
+
+// AgentCheck is what CheckAgent needs.
+type AgentCheck struct {
+	Slots    Slots
+	RunDir   string
+	Deadline time.Duration // upgrade.health_deadline
+	Log      *slog.Logger
+
+	// Uptime is that of the machine, Restarts those of the agent by its supervisor.
+	Uptime   func() (time.Duration, error)
+	Restarts func(context.Context) (int, error)
+	Restart  func(context.Context) error
+}
+
+// CheckAgent judges in the place of an agent that is dead: an image on trial
+// whose agent does not answer, or ends again and again, past the deadline is bad.
+func CheckAgent(ctx context.Context, c AgentCheck) error {
+	boot, err := c.Slots.Booted()
+	if errors.Is(err, upgrade.ErrNotBooted) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	onTrial, err := c.Slots.OnTrial()
+	if err != nil {
+		return fmt.Errorf("look whether the image is on trial: %w", err)
+	}
+	if !onTrial {
+		// The agent says so, too, unless it is dead: then the machine has started all the same.
+		if err := c.Slots.CameUp(0); err != nil {
+			c.Log.Warn("the boot loader counts this start as one that failed", "error", err)
+		}
+		return markJudged(c.RunDir) // for this boot, it need not be asked again
+	}
+	up, err := c.Uptime()
+	if err != nil || up < c.Deadline+agentMargin {
+		return err
+	}
+	reason, err := c.dead(ctx)
+	if err != nil || reason == "" {
+		return err
+	}
+	record := func() error { return c.Slots.RecordBad(reason, upgrade.Options{}) }
+	err = condemn(ctx, c.Slots, boot, record, func(ctx context.Context) error {
+		c.Log.Error(api.LogBad+", the machine restarts", "image", boot.Image, "reason", reason)
+		return c.Restart(ctx)
+	})
+	if errors.Is(err, errNothingBetter) {
+		return fmt.Errorf("%s: %s, and the machine is not restarted: %w", api.LogBad, reason, err)
+	}
+	return err
+}
+
+// dead says in which way the agent is, "" if it lives.
+func (c AgentCheck) dead(ctx context.Context) (string, error) {
+	restarts, err := c.Restarts(ctx)
+	if err != nil {
+		c.Log.Warn("the agent's restarts are not known", "error", err)
+	}
+	if restarts >= manyRestarts {
+		return fmt.Sprintf("the agent ended %d times", restarts), nil
+	}
+	client := api.NewClient(c.RunDir)
+	for begun := time.Now(); ; {
+		asked, cancel := context.WithTimeout(ctx, agentPoll)
+		_, err := api.Ask(asked, client, api.GetStatus, nil)
+		cancel()
+		if err == nil {
+			return "", nil
+		}
+		if time.Since(begun) >= agentPatience {
+			c.Log.Warn("the agent does not answer", "error", err)
+			return "the agent does not answer", nil
+		}
+		select {
+		case <-time.After(agentPoll):
+		case <-ctx.Done():
+			return "", ctx.Err()
+		}
+	}
+}
+
+// Units of stages that run while the machine starts.
+const (
+	StageBoot    = "cos-setup-boot.service"
+	StageNetwork = "cos-setup-network.service"
+)
+
+// Starts tells whether the unit of a stage is at work.
+func Starts(ctx context.Context, unit string) bool {
+	out, _ := exec.CommandContext(ctx, "systemctl", "is-active", unit).Output() // fails unless it is active
+	return strings.TrimSpace(string(out)) == "activating"
+}
+
+// AgentRestarts is how often systemd started the agent again by itself.
+func AgentRestarts(ctx context.Context) (int, error) {
+	out, err := exec.CommandContext(ctx, "systemctl", "show", "--property=NRestarts",
+		"--value", "muster.service").Output()
+	if err != nil {
+		return 0, fmt.Errorf("ask systemd for restarts: %w", err)
+	}
+	n, err := strconv.Atoi(strings.TrimSpace(string(out)))
+	if err != nil {
+		return 0, fmt.Errorf("ask systemd for restarts: %w", err)
+	}
+	return n, nil
+}

@@ -1,0 +1,295 @@
+package assessment
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
+)
+
+// healthyWorker is a worker of a site of three masters that lacks nothing.
+var healthyWorker = Observation{
+	Member: true, Kubernetes: true, Role: roles.Worker, Connected: true, Running: true, Kubelet: true, NodeReady: true,
+	Masters: 3, OthersServing: 3, APIReachable: true, OthersReady: 2,
+}
+
+func (o Observation) with(change func(*Observation)) Observation {
+	change(&o)
+	return o
+}
+
+func TestTheConditionOfANodeNamesWhoIsToBlame(t *testing.T) {
+	master := healthyWorker.with(func(o *Observation) { o.Role, o.Serving, o.OthersServing = roles.MasterHA, true, 2 })
+	dead := func(o *Observation) { o.Running, o.Kubelet, o.NodeReady, o.Serving = false, false, false, false }
+	nobodyServes := func(o *Observation) { o.OthersServing, o.APIReachable, o.OthersReady = 0, false, 0 }
+	for name, c := range map[string]struct {
+		Observation
+		want Condition
+		why  string
+	}{
+		"worker":        {healthyWorker, Well, "healthy in its role"},
+		"master":        {master, Well, "healthy in its role"},
+		"no site":       {Observation{}, Well, "reads its state"},
+		"no Kubernetes": {Observation{Member: true, Role: roles.Worker}, Well, "reads its state"},
+		"no role yet":   {Observation{Member: true, Kubernetes: true}, Well, "reads its state"},
+		"state": {
+			healthyWorker.with(func(o *Observation) { o.StateProblem = "a record of tomorrow" }), Ill,
+			"a record of tomorrow",
+		},
+		"mesh": {
+			healthyWorker.with(func(o *Observation) { o.Connected = false; dead(o) }), Excused, "mesh",
+		},
+		"may not start": {
+			healthyWorker.with(func(o *Observation) { o.Held = "waits for n1"; dead(o) }), Excused, "n1",
+		},
+		"no K3s in the image": {
+			healthyWorker.with(func(o *Observation) { o.Failed = "no k3s binary"; dead(o) }), Ill, "no k3s binary",
+		},
+		"worker's K3s": {healthyWorker.with(dead), Ill, "an API server answers"},
+		"only this one is apart": {
+			healthyWorker.with(func(o *Observation) { dead(o); o.APIReachable = false }), Ill,
+			"other workers reach one",
+		},
+		"master's K3s": {master.with(dead), Ill, "another master serves"},
+		"the only master's K3s": {
+			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.Masters = 1 }), Ill, "only master",
+		},
+		"all workers are apart": {
+			healthyWorker.with(func(o *Observation) { dead(o); nobodyServes(o) }), Excused, "no other worker",
+		},
+		"no majority": {
+			master.with(func(o *Observation) { dead(o); nobodyServes(o) }), Excused, "majority",
+		},
+		"a driver is missing": {
+			healthyWorker.with(func(o *Observation) { o.Unlinked = true; dead(o); nobodyServes(o) }), Ill,
+			"network card",
+		},
+		"all try an image": {
+			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.AllTry = true }), Ill, "all try an image",
+		},
+		"names":     {master.with(func(o *Observation) { o.NoNames = "names do not resolve" }), Ill, "names do not resolve"},
+		"full etcd": {master.with(func(o *Observation) { dead(o); o.EtcdFull = true }), Excused, "etcd is full"},
+		"datastore": {
+			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.ExternalDB, o.Masters = true, 1 }), Excused,
+			"datastore",
+		},
+		"kubelet": {
+			healthyWorker.with(func(o *Observation) { o.Kubelet, o.NodeReady = false, false }), Ill, "kubelet",
+		},
+		"not Ready": {
+			healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, "cni" }), Excused, "cni",
+		},
+		"own API server is apart": {
+			master.with(func(o *Observation) { o.Serving, o.Waiting = false, "etcd" }), Excused, "etcd",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got, why := c.Condition()
+			require.Equal(t, c.want, got, why)
+			require.Contains(t, why, c.why)
+		})
+	}
+}
+
+const testDeadline = 10 * time.Minute
+
+// judged is the verdict on a node that was seen like this, every ten seconds.
+func judged(o Observation, lasts time.Duration) api.Verdict {
+	var tr judgement
+	v := api.VerdictUndecided
+	for now := time.Duration(0); now <= lasts; now += 10 * time.Second {
+		v, _ = tr.observe(now, o, testDeadline)
+	}
+	return v
+}
+
+func TestS23aAMasterThatIsDownDuringAWorkersTrialIsNotTheImagesFault(t *testing.T) {
+	down := healthyWorker.with(func(o *Observation) {
+		o.Kubelet, o.NodeReady, o.APIReachable, o.OthersServing, o.OthersReady = false, false, false, 0, 0
+	})
+	require.Equal(t, api.VerdictUndecided, judged(down, 24*time.Hour))
+
+	// When the API is back, the worker has its own time from then on.
+	var tr judgement
+	for now := time.Duration(0); now < time.Hour; now += 10 * time.Second {
+		v, _ := tr.observe(now, down, testDeadline)
+		require.Equal(t, api.VerdictUndecided, v)
+	}
+	back := down.with(func(o *Observation) { o.APIReachable, o.OthersServing = true, 1 })
+	v, why := tr.observe(time.Hour, back, testDeadline)
+	require.Equal(t, api.VerdictUndecided, v, why)
+	v, _ = tr.observe(time.Hour+testDeadline-time.Second, back, testDeadline)
+	require.Equal(t, api.VerdictUndecided, v)
+	v, _ = tr.observe(time.Hour+testDeadline, back, testDeadline)
+	require.Equal(t, api.VerdictBad, v)
+}
+
+// An image that cannot use the network is left although nobody can say whose fault it is: another node had given
+// the machine its turn.
+func TestAMachineThatHearsNobodySinceItsTurnGoesBack(t *testing.T) {
+	o := healthyWorker.with(func(o *Observation) {
+		o.Running, o.Kubelet, o.NodeReady, o.APIReachable, o.OthersServing, o.OthersReady = false, false, false, false,
+			0, 0
+	})
+	require.Equal(t, api.VerdictUndecided, judged(o, 24*time.Hour))
+	o.Unheard = true
+	require.Equal(t, api.VerdictUndecided, judged(o, testDeadline-10*time.Second))
+	require.Equal(t, api.VerdictBad, judged(o, testDeadline))
+	o.Kubernetes = false
+	require.Equal(t, api.VerdictBad, judged(o, testDeadline))
+}
+
+// The others may not know yet that names resolve nowhere.
+func TestAnImageWithoutAResolverIsBadOnceTheOthersHaveLookedAnew(t *testing.T) {
+	o := healthyWorker.with(func(o *Observation) { o.NoNames = "names do not resolve" })
+	require.Equal(t, api.VerdictUndecided, judged(o, namesPatience-10*time.Second))
+	require.Equal(t, api.VerdictBad, judged(o, namesPatience))
+}
+
+// The API server of a busy site answers now and then, and the node's own K3s is dead all the time.
+func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
+	ill := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
+	down := ill.with(func(o *Observation) { o.APIReachable, o.OthersServing, o.OthersReady = false, 0, 0 })
+	verdict := func(looks ...Observation) (api.Verdict, time.Duration) {
+		var tr judgement
+		for now := time.Duration(0); now < 24*time.Hour; now += 10 * time.Second {
+			v, _ := tr.observe(now, looks[int(now/(10*time.Second))%len(looks)], testDeadline)
+			if v != api.VerdictUndecided {
+				return v, now
+			}
+		}
+		return api.VerdictUndecided, 0
+	}
+	v, after := verdict(ill, ill, ill, ill, down)
+	require.Equal(t, api.VerdictBad, v)
+	require.Less(t, after, 2*testDeadline)
+	v, _ = verdict(ill, down)
+	require.Equal(t, api.VerdictUndecided, v, "nobody can tell")
+	v, _ = verdict(ill, ill, down, down, down)
+	require.Equal(t, api.VerdictUndecided, v, "others are ill most of the time")
+	v, _ = verdict(ill, ill, ill, ill, healthyWorker)
+	require.Equal(t, api.VerdictUndecided, v, "what was well begins anew")
+}
+
+func TestS23bAnImageOfTheCNIThatCannotBePulledIsNotTheImagesFault(t *testing.T) {
+	o := healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, "network plugin not ready" })
+	require.Equal(t, api.VerdictUndecided, judged(o, 24*time.Hour))
+}
+
+func TestS23cPowerThatFlickersIsNoVerdict(t *testing.T) {
+	ill := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
+	for range 3 {
+		require.Equal(t, api.VerdictUndecided, judged(ill, testDeadline-10*time.Second), "each boot has its own time")
+	}
+	require.Equal(t, api.VerdictBad, judged(ill, testDeadline))
+}
+
+func TestS23dANodeThatLostItsStateAndItsSiteWithItIsNotIll(t *testing.T) {
+	require.Equal(t, api.VerdictGood, judged(Observation{}, time.Minute))
+}
+
+func TestHealthForAMomentIsNotGood(t *testing.T) {
+	var tr judgement
+	ill := healthyWorker.with(func(o *Observation) { o.Running = false })
+	for now := time.Duration(0); now < time.Hour; now += healthyFor {
+		v, _ := tr.observe(now, healthyWorker, testDeadline)
+		require.NotEqual(t, api.VerdictGood, v)
+		v, _ = tr.observe(now+healthyFor/2, ill, testDeadline)
+		require.NotEqual(t, api.VerdictGood, v)
+	}
+}
+
+func anyObservation(t *rapid.T) Observation {
+	flag := func(name string) bool { return rapid.Bool().Draw(t, name) }
+	text := func(name string) string { return rapid.SampledFrom([]string{"", "", "something"}).Draw(t, name) }
+	count := func(name string) int { return rapid.IntRange(0, 4).Draw(t, name) }
+	return Observation{
+		StateProblem: text("state"), Member: flag("member"), Kubernetes: flag("kubernetes"),
+		Connected: flag("connected"),
+		Role: rapid.SampledFrom([]roles.Role{
+			roles.None, roles.Worker, roles.MasterHA, roles.MasterInit, roles.Master,
+		}).Draw(t, "role"),
+		Held:    text("held"),
+		Failed:  text("failed"),
+		Running: flag("running"), Kubelet: flag("kubelet"), Serving: flag("serving"), NodeReady: flag("ready"),
+		Masters: rapid.SampledFrom([]int{1, 3, 5}).Draw(t, "masters"), ExternalDB: flag("external"),
+		OthersServing: count("serving"), APIReachable: flag("api"), OthersReady: count("others"),
+	}
+}
+
+// last is the verdict after many looks at random times, and what was seen last.
+func last(t *rapid.T, change func(*Observation)) (api.Verdict, Observation) {
+	var tr judgement
+	var v api.Verdict
+	var o Observation
+	now := time.Duration(0)
+	for range rapid.IntRange(1, 20).Draw(t, "looks") {
+		o = anyObservation(t)
+		change(&o)
+		v, _ = tr.observe(now, o, testDeadline)
+		now += time.Duration(rapid.Int64Range(0, int64(time.Hour)).Draw(t, "pause"))
+	}
+	return v, o
+}
+
+func TestAnImageIsNeverBadWhileOnlyOthersAreIll(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		v, o := last(t, func(o *Observation) {
+			// All that is this node's own works.
+			o.StateProblem, o.Failed, o.Running, o.Kubelet = "", "", true, true
+		})
+		require.NotEqual(t, api.VerdictBad, v, "%+v", o)
+	})
+	rapid.Check(t, func(t *rapid.T) {
+		v, o := last(t, func(o *Observation) {
+			// The whole site is ill, so that no node can be well.
+			o.StateProblem, o.Failed, o.APIReachable, o.OthersServing, o.OthersReady = "", "", false, 0, 0
+			if o.Role.IsMaster() {
+				o.Masters = max(o.Masters, 3)
+			}
+		})
+		require.NotEqual(t, api.VerdictBad, v, "%+v", o)
+	})
+}
+
+func TestAnImageIsNeverGoodWhileOwnUnitsAreDead(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		v, o := last(t, func(o *Observation) {
+			o.Member, o.Kubernetes, o.Role = true, true,
+				rapid.SampledFrom([]roles.Role{roles.Worker, roles.MasterHA}).Draw(t, "role")
+			if rapid.Bool().Draw(t, "which") {
+				o.Running = false
+			} else {
+				o.Kubelet = false
+			}
+		})
+		require.NotEqual(t, api.VerdictGood, v, "%+v", o)
+	})
+}
+
+func TestNoVerdictComesBeforeItsTime(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var tr judgement
+		o := anyObservation(t)
+		at := time.Duration(rapid.Int64Range(0, int64(24*time.Hour)).Draw(t, "at"))
+		v, _ := tr.observe(at, o, testDeadline)
+		require.Equal(t, api.VerdictUndecided, v, "the first look")
+		v, _ = tr.observe(at+testDeadline-1, o, testDeadline)
+		require.NotEqual(t, api.VerdictBad, v)
+	})
+}
+
+func TestCondition_WorkerCannotBlameImageDuringAPIOutage(t *testing.T) {
+	outage := healthyWorker.with(func(o *Observation) {
+		o.Running, o.Kubelet, o.NodeReady, o.APIReachable = false, false, false, false
+		o.OthersServing, o.OthersReady = 0, 100
+	})
+	condition, _ := outage.Condition()
+	require.Equal(t, Excused, condition)
+	condition, _ = outage.with(func(o *Observation) { o.OthersServing = 1 }).Condition()
+	require.Equal(t, Ill, condition, "a master confirms that the API is up")
+}

@@ -1,0 +1,67 @@
+package checks
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/node/site"
+)
+
+const (
+	// shortMemory is the part of a machine's memory below which Linux begins to drop the programs that run, and to read
+	// them from the disk again.
+	shortMemory = 16
+	// shortFor is for how long that has to last: a pod that starts may need much for a moment.
+	shortFor = 5 * time.Minute
+)
+
+// Memory says when this machine has too little of it, as a board with 1 GB has for a master of K3s.
+type Memory struct {
+	// Look returns what there is, and what programs could still have of it, in bytes.
+	Look func() (total, free uint64)
+
+	short time.Time // since when, zero if it is not
+}
+
+// Run looks at the memory.
+func (m *Memory) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
+	total, free := m.Look()
+	switch {
+	case free >= total/shortMemory:
+		m.short = time.Time{}
+	case m.short.IsZero():
+		m.short = time.Now()
+	}
+	if m.short.IsZero() || time.Since(m.short) < shortFor {
+		return nil, nil
+	}
+	advice := "let fewer pods run here"
+	if s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster() {
+		advice = "give the master's place to a machine with 2 GiB or more"
+	}
+	return []string{fmt.Sprintf("this machine is short of memory: of %d MiB, %d are free. Programs hang or are ended: %s",
+		total>>20, free>>20, advice)}, nil
+}
+
+// ReadMemory is Memory.Look for this machine; zeros if the kernel does not say.
+func ReadMemory() (total, free uint64) {
+	text, err := os.ReadFile("/proc/meminfo")
+	if err != nil {
+		return 0, 0
+	}
+	for line := range strings.Lines(string(text)) {
+		var name string
+		var kB uint64
+		_, _ = fmt.Sscan(line, &name, &kB) // some lines have no number
+		switch name {
+		case "MemTotal:":
+			total = kB << 10
+		case "MemAvailable:":
+			free = kB << 10
+		}
+	}
+	return total, free
+}

@@ -1,0 +1,46 @@
+package checks
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestAMachineSaysThatItIsShortOfMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &site.Snapshot{Self: "a"}
+		s.State.Policy.Kubernetes = true
+		s.State.Roles = map[roles.NodeID]roles.Role{"a": roles.Master}
+		free := uint64(300 << 20)
+		m := &Memory{Look: func() (uint64, uint64) { return 906 << 20, free }}
+		look := func() string {
+			t.Helper()
+			said, err := m.Run(t.Context(), s)
+			require.NoError(t, err)
+			return append(said, "")[0]
+		}
+		require.Empty(t, look())
+		free = 41 << 20
+		require.Empty(t, look())
+		time.Sleep(shortFor)
+		require.Equal(t, "this machine is short of memory: of 906 MiB, 41 are free. Programs hang or are ended: "+
+			"give the master's place to a machine with 2 GiB or more", look())
+		s.State.Roles["a"] = roles.Worker
+		require.Contains(t, look(), "fewer pods")
+		free = 300 << 20
+		require.Empty(t, look())
+		free = 41 << 20
+		require.Empty(t, look(), "it counts anew")
+	})
+}
+
+func TestTheKernelSaysHowMuchMemoryThereIs(t *testing.T) {
+	total, free := ReadMemory()
+	require.Positive(t, free)
+	require.Greater(t, total, free)
+}

@@ -1,0 +1,464 @@
+package disk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/facts"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/membership"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/unlock"
+)
+
+func TestADiskOpensBesideMembersOnItsLink(t *testing.T) {
+	a, b, c, d := newDisk(t), newDisk(t), newDisk(t), newDisk(t)
+	l := &linkLock{identity: newDisk(t)}
+	n := &Neighbours{lock: l, Log: slog.New(slog.DiscardHandler)}
+	for _, step := range []struct {
+		what          string
+		members, here []unlock.Identity
+		want          []unlock.Identity
+	}{
+		{"it is alone", nil, nil, nil},
+		{"the loss of the only other one would keep this one from starting", list(a), list(a), nil},
+		{"one of two is on another link", list(a, b), list(a), nil},
+		{"two are here", list(a, b), list(a, b), list(a, b)},
+		{"nobody is here any more", list(a, b), nil, list(a, b)},
+		{"one that comes while another one is away", list(a, b, c), list(b, c), list(a, b, c)},
+		{"one that has a link of its own", list(a, b, c, d), list(a, b, c), list(a, b, c)},
+		{"one was revoked", list(a, b, d), list(a, b), list(a, b)},
+		{"only one is left", list(a, d), list(a), nil},
+	} {
+		l.here = step.here
+		require.NoError(t, n.choose(t.Context(), step.members, DiskHelper{}), step.what)
+		require.ElementsMatch(t, ids(step.want), l.Neighbours(), step.what)
+	}
+}
+
+// Whoever is asked for the key of a disk is asked only when its neighbours change.
+func TestADiskKeepsItsNeighboursWhenNobodyHelpsToChangeThem(t *testing.T) {
+	a, b, c := newDisk(t), newDisk(t), newDisk(t)
+	l := &linkLock{identity: newDisk(t), here: list(a, b)}
+	n := &Neighbours{lock: l, Log: slog.New(slog.DiscardHandler)}
+	require.NoError(t, n.choose(t.Context(), list(a, b), DiskHelper{}))
+	require.NoError(t, n.choose(t.Context(), list(a, b), DiskHelper{}))
+	require.Equal(t, 1, l.asked)
+	l.here, l.silent = list(a, b, c), true
+	require.ErrorIs(t, n.choose(t.Context(), list(a, b, c), DiskHelper{}), unlock.ErrNobodyAnswered)
+	require.ElementsMatch(t, ids(list(a, b)), l.Neighbours())
+}
+
+// The others may be gone for good.
+func TestADiskIsFreeOfNeighboursThatLeftThoughNobodyHelps(t *testing.T) {
+	a, b := newDisk(t), newDisk(t)
+	l := &linkLock{identity: newDisk(t), neighbours: list(a, b), silent: true}
+	n := &Neighbours{lock: l, Kept: filepath.Join(t.TempDir(), "disk.key")}
+	require.ErrorIs(t, n.choose(t.Context(), nil, DiskHelper{}), unlock.ErrNobodyAnswered)
+	require.NoError(t, os.WriteFile(n.Kept, unlock.NewDiskKey(), 0o600))
+	require.NoError(t, n.choose(t.Context(), nil, DiskHelper{}))
+	require.Empty(t, l.Neighbours())
+}
+
+func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		other, helper := newDisk(t), newDisk(t)
+		both := list(other, helper)
+		l := &linkLock{identity: newDisk(t)}
+		n := &Neighbours{lock: l}
+		for _, step := range []struct {
+			what                      string
+			after                     time.Duration
+			neighbours, running, here []unlock.Identity
+			says                      string
+		}{
+			{"all are here", 0, both, list(other), both, ""},
+			{"the witness has just gone", countPause, both, list(other), list(other), ""},
+			{"it stays away", missTime, both, list(other), list(other), "the witness does not answer"},
+			{"it is back, and the other master is off", 0, both, nil, list(helper), ""},
+			{"the link has just become a VLAN", countPause, both, list(other), nil, ""},
+			{"it stays one", missTime, both, list(other), nil, "no neighbour answers"},
+			{"the only neighbour is off, which the site says itself", missTime, list(other), nil, nil, ""},
+			{"the disk counts on nobody", missTime, nil, list(other), nil, ""},
+		} {
+			time.Sleep(step.after)
+			l.neighbours, l.here = step.neighbours, step.here
+			require.NoError(t, n.count(t.Context(), step.running, helper), step.what)
+			if step.says == "" {
+				require.Empty(t, n.waits, step.what)
+			} else {
+				require.Contains(t, strings.Join(n.waits, "\n"), step.says, step.what)
+			}
+		}
+		greeted := l.greeted
+		require.NoError(t, n.count(t.Context(), nil, helper))
+		require.Equal(t, greeted, l.greeted, "while all is well the link is greeted seldom")
+	})
+}
+
+func TestPeopleReadWhatOpensADisk(t *testing.T) {
+	for _, tt := range []struct {
+		tpm        bool
+		neighbours []string
+		want       string
+	}{
+		{true, nil, "with its TPM alone: a thief needs the whole machine, and not only the disk"},
+		{true, []string{"a"}, "with its TPM and a on its link: a thief needs two machines"},
+		{true, []string{"a", "b", "c"}, "with its TPM and a, b or c on its link: a thief needs two machines"},
+		{true, []string{"a", "b", "c", "d"}, "with its TPM and one of 4 machines on its link: a thief needs two machines"},
+		{false, []string{"a", "b"}, "with a or b on its link: a thief of the disk needs a way to them, since this machine has no TPM"},
+		{false, nil, "by itself, for everybody: this machine has no TPM, and fewer than two neighbours whose disks are encrypted"},
+	} {
+		require.Equal(t, tt.want, opensWith(tt.tpm, tt.neighbours))
+	}
+}
+
+// A machine without an encrypted disk has nothing to do with this, and says nothing.
+func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "unlock.json")
+	l := &linkLock{identity: newDisk(t)}
+	n := &Neighbours{
+		Path: path, Changed: func() {},
+		Open: func(path string) (Lock, error) {
+			_, err := os.Stat(path)
+			return l, err
+		},
+		Event: func(string, string, string) {}, Log: slog.New(slog.DiscardHandler), Witness: noWitness,
+	}
+	now := siteWithDisks(t)
+	run := func() {
+		waits, err := n.Run(t.Context(), now)
+		require.NoError(t, err)
+		require.Empty(t, waits)
+	}
+	run()
+	require.Zero(t, n.Identity())
+	require.Empty(t, n.Opens())
+	require.NoError(t, os.WriteFile(path, nil, 0o600))
+	run()
+	require.Equal(t, l.identity, n.Identity())
+	require.NotEmpty(t, n.Opens())
+}
+
+func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
+	a, b, elsewhere := newDisk(t), newDisk(t), newDisk(t)
+	l := &linkLock{identity: newDisk(t), here: list(a, b)}
+	n, s := neighboursOf(l), siteWithDisks(t, a, b, elsewhere)
+	for range 3 { // whenever something changes in the site
+		_, err := n.Run(t.Context(), s)
+		require.NoError(t, err)
+	}
+	require.Len(t, l.Neighbours(), 2)
+	require.Equal(t, 2, l.greeted, "once to choose them and once to count them: one that is on another link costs next to nothing")
+	neighboursWhen := func(change func(*site.Snapshot)) int {
+		now := *s
+		now.State = s.State.Clone()
+		change(&now)
+		_, err := n.Run(t.Context(), &now)
+		require.NoError(t, err)
+		return len(l.Neighbours())
+	}
+	decided := func(s *site.Snapshot, key string, value any) {
+		s.View = decisions.NewView(10, append(s.View.List(""), sitetest.Record(t, key, 10, value))...)
+	}
+	removed := func(s *site.Snapshot) { decided(s, roles.RemovedKey(s.Self), roles.Removed{}) }
+	for what, change := range map[string]func(*site.Snapshot){
+		"it has asked":        func(s *site.Snapshot) { s.State.Requests = map[roles.NodeID]roles.Request{s.Self: roles.RequestLeave} },
+		"the site lets it go": func(s *site.Snapshot) { s.State.Replacement = &roles.Replacement{Old: s.Self, Gone: true} },
+		"it has left":         removed,
+	} {
+		require.Zero(t, neighboursWhen(change), what)
+		require.Equal(t, 2, neighboursWhen(func(*site.Snapshot) {}), "%s, and that is called off", what)
+	}
+	require.Equal(t, 2, neighboursWhen(func(s *site.Snapshot) {
+		removed(s)
+		decided(s, roles.RevokedKey(s.Self), roles.Revoked{})
+	}), "a machine that is revoked does not free itself")
+}
+
+func TestAMachineWithoutItsDecisionsGoesOnHelpingTheOthers(t *testing.T) {
+	a, b := newDisk(t), newDisk(t)
+	l := &linkLock{identity: newDisk(t), here: list(a, b)}
+	n, s := neighboursOf(l), siteWithDisks(t, a, b)
+	for _, now := range []*site.Snapshot{s, {Self: s.Self, View: decisions.NewView(0)}} {
+		_, err := n.Run(t.Context(), now)
+		require.NoError(t, err)
+		require.ElementsMatch(t, list(a, b), l.answered)
+	}
+}
+
+func TestTwoNodesWithOneLockAreOneNeighbour(t *testing.T) {
+	own, other := newDisk(t), newDisk(t)
+	l := &linkLock{identity: own, here: list(own, other)}
+	_, err := neighboursOf(l).Run(t.Context(), siteWithDisks(t, other, other, own))
+	require.NoError(t, err)
+	require.Empty(t, l.Neighbours(), "the loss of the only other machine would keep this one from starting")
+}
+
+func neighboursOf(l Lock) *Neighbours {
+	return &Neighbours{
+		Open: func(string) (Lock, error) { return l, nil }, Changed: func() {},
+		Name: func(id roles.NodeID) string { return string(id) }, Event: func(string, string, string) {},
+		Log: slog.New(slog.DiscardHandler), Witness: noWitness,
+	}
+}
+
+func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
+	other, helper := newDisk(t), newDisk(t)
+	l := &linkLock{identity: newDisk(t), here: list(other)}
+	self, failed := unlock.Identity{}, error(nil)
+	n := &Neighbours{
+		Open: func(string) (Lock, error) { return l, nil }, Changed: func() {},
+		Name: func(roles.NodeID) string { return "n2" }, Event: func(string, string, string) {},
+		Log: slog.New(slog.DiscardHandler), WitnessOnLink: filepath.Join(t.TempDir(), "on-link"),
+		Witness: func() (DiskHelper, error) { return DiskHelper{"line", self}, failed },
+	}
+	s := siteWithDisks(t, other)
+	s.State.Roles = map[roles.NodeID]roles.Role{}
+	for _, m := range s.State.Members {
+		s.State.Roles[m.ID] = roles.Master
+	}
+	run := func() {
+		_, err := n.Run(t.Context(), s)
+		require.NoError(t, err)
+	}
+	run()
+	require.Empty(t, l.Neighbours())
+	require.Contains(t, n.Advice(), "`muster witness`")
+
+	s.State.Policy.Witness, self = "witness1-…@192.0.2.1:4849", helper // somewhere on the Internet
+	run()
+	require.Empty(t, l.Neighbours())
+	require.Contains(t, n.Advice(), "does not answer on this machine's link")
+	n.looked, l.here = time.Time{}, list(other, helper)
+	run()
+	require.ElementsMatch(t, ids(list(other, helper)), l.Neighbours())
+	require.Equal(t, "with its TPM and n2 or the witness on its link: a thief needs two machines", n.Opens())
+	require.Empty(t, n.Advice())
+
+	failed = errors.New("the disk does not answer")
+	_, err := n.Run(t.Context(), s)
+	require.ErrorIs(t, err, failed)
+	require.Len(t, l.Neighbours(), 2, "it is not known whether there is a witness")
+	failed, self = nil, other
+	run()
+	require.Len(t, l.Neighbours(), 1, "a witness that passes itself off as the other master is no second neighbour")
+}
+
+func TestNeighbours_WitnessCannotReduceADiskToItsTPM(t *testing.T) {
+	other, helper := newDisk(t), newDisk(t)
+	for name, answer := range map[string]unlock.Identity{
+		"it refuses to help":            {},
+		"it names a key that is absent": newDisk(t),
+		"it names the other master":     other,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, path := siteWithDisks(t, other), filepath.Join(t.TempDir(), "on-link")
+			l := &linkLock{identity: newDisk(t), here: list(other, helper)}
+			// Each call restarts the agent.
+			run := func(witness DiskHelper) *Neighbours {
+				n := neighboursOf(l)
+				n.WitnessOnLink, n.Witness = path, func() (DiskHelper, error) { return witness, nil }
+				_, err := n.Run(t.Context(), s)
+				require.NoError(t, err)
+				return n
+			}
+			run(DiskHelper{"first", helper})
+			require.Len(t, l.Neighbours(), 2)
+			for range 2 {
+				n := run(DiskHelper{"first", answer})
+				require.Equal(t, ids(list(other)), l.Neighbours())
+				require.True(t, n.witnessMissed.is(), "a warning is pending")
+			}
+			run(DiskHelper{"first", helper})
+			require.Len(t, l.Neighbours(), 2, "the witness helps again")
+
+			run(DiskHelper{"second", answer})
+			require.Empty(t, l.Neighbours(), "the policy names a witness that was never on the link")
+			run(DiskHelper{"first", helper})
+			run(DiskHelper{})
+			require.Empty(t, l.Neighbours(), "the policy names no witness")
+
+			run(DiskHelper{"first", helper})
+			s = siteWithDisks(t)
+			run(DiskHelper{"first", answer})
+			require.Empty(t, l.Neighbours(), "the other master was removed")
+		})
+	}
+}
+
+// The thief has the stolen machine's TPM, so an accomplice's record has a valid proof.
+func TestNeighbours_IgnoreTheLockOfARevokedNode(t *testing.T) {
+	a, b, stolen := newDisk(t), newDisk(t), newDisk(t)
+	l := &linkLock{identity: newDisk(t), here: list(a, b, stolen)}
+	n, s := neighboursOf(l), siteWithDisks(t, a, b, stolen)
+	_, err := n.Run(t.Context(), s)
+	require.NoError(t, err)
+	require.Len(t, l.answered, 3)
+
+	s.View = decisions.NewView(10, append(s.View.List(""),
+		sitetest.Record(t, roles.DiskKey("stolen"), 10, roles.Disk{Sign: stolen.Sign, Seal: stolen.Seal}),
+		sitetest.Record(t, roles.RevokedKey("stolen"), 10, roles.Revoked{}))...)
+	_, err = n.Run(t.Context(), s)
+	require.NoError(t, err)
+	require.ElementsMatch(t, list(a, b), l.answered)
+	require.ElementsMatch(t, ids(list(a, b)), l.Neighbours())
+}
+
+func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.T) {
+	a, b, own := newDisk(t), newDisk(t), newDisk(t)
+	l := &linkLock{identity: own, neighbours: list(a, b)}
+	n, s := neighboursOf(l), siteWithDisks(t, a, b)
+	s.View = decisions.NewView(10, append(s.View.List(""),
+		sitetest.Record(t, roles.DiskKey("former"), 10, roles.Disk{Sign: own.Sign, Seal: own.Seal}),
+		sitetest.Record(t, roles.RevokedKey("former"), 10, roles.Revoked{}))...)
+	_, err := n.Run(t.Context(), s)
+	require.NoError(t, err)
+	require.Empty(t, l.Neighbours())
+	require.Equal(t, revokedLockAdvice, n.Advice())
+}
+
+func TestNeighbours_NeverDependOnUnapprovedNodes(t *testing.T) {
+	disks := list(newDisk(t), newDisk(t))
+	l, s := &linkLock{identity: newDisk(t), here: disks}, siteWithDisks(t, disks...)
+	for _, approved := range []bool{false, true} {
+		for i := range s.State.Members {
+			s.State.Members[i].Approved = approved
+		}
+		_, err := neighboursOf(l).Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Equal(t, approved, len(l.Neighbours()) > 0)
+		require.ElementsMatch(t, disks, l.answered, "every member is helped")
+	}
+}
+
+func TestNeighbours_OfferEarlierMembersFirst(t *testing.T) {
+	disks := list(newDisk(t), newDisk(t), newDisk(t))
+	l, s := &linkLock{identity: newDisk(t), here: disks}, siteWithDisks(t, disks...)
+	for range 2 {
+		slices.Reverse(s.State.Members)
+		l.neighbours = nil
+		_, err := neighboursOf(l).Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Equal(t, disks, l.neighbours)
+	}
+}
+
+func TestNeighbours_ClaimTheLockForThisNode(t *testing.T) {
+	l, s := &linkLock{}, siteWithDisks(t)
+	n := neighboursOf(l)
+	require.Zero(t, n.Claim())
+	for range 2 { // typing the recovery key creates a new lock
+		l.identity = newDisk(t)
+		_, err := n.Run(t.Context(), s)
+		require.NoError(t, err)
+		claim := n.Claim()
+		digest := claim.ProofDigest(s.Self)
+		require.Equal(t, roles.Disk{Sign: l.identity.Sign, Seal: l.identity.Seal, Proof: digest[:]}, claim)
+	}
+}
+
+func noWitness() (DiskHelper, error) { return DiskHelper{}, nil }
+
+func newDisk(t *testing.T) unlock.Identity {
+	chip, err := unlock.FindChip(filepath.Join(t.TempDir(), "none"))
+	require.NoError(t, err)
+	l, err := unlock.Create(filepath.Join(t.TempDir(), "unlock.json"), chip, unlock.NewDiskKey())
+	require.NoError(t, err)
+	return l.Identity()
+}
+
+func list(all ...unlock.Identity) []unlock.Identity { return all }
+
+func ids(all []unlock.Identity) (text []string) {
+	for _, i := range all {
+		text = append(text, i.ID())
+	}
+	return text
+}
+
+// linkLock is a lock on a link that a test makes up.
+type linkLock struct {
+	identity   unlock.Identity
+	neighbours []unlock.Identity
+	answered   []unlock.Identity
+	here       []unlock.Identity // who answers
+	silent     bool              // but gives nothing back
+	asked      int
+	greeted    int
+}
+
+func (l *linkLock) Identity() unlock.Identity          { return l.identity }
+func (l *linkLock) HasTPM() bool                       { return true }
+func (l *linkLock) Neighbours() []string               { return ids(l.neighbours) }
+func (l *linkLock) Answer(all []unlock.Identity) error { l.answered = all; return nil }
+func (l *linkLock) Follow() error                      { return nil }
+func (l *linkLock) Close() error                       { return nil }
+
+func (l *linkLock) Sign(digest [32]byte) ([]byte, error) { return digest[:], nil }
+
+func (l *linkLock) Present(_ context.Context, of []unlock.Identity) ([]string, error) {
+	l.greeted++
+	return slices.DeleteFunc(ids(of), func(id string) bool { return !slices.Contains(ids(l.here), id) }), nil
+}
+
+func (l *linkLock) Key(context.Context) ([]byte, error) {
+	if l.asked++; l.silent {
+		return nil, unlock.ErrNobodyAnswered
+	}
+	return unlock.NewDiskKey(), nil
+}
+
+func (l *linkLock) SetNeighbours(_ context.Context, _ []byte, all []unlock.Identity) error {
+	l.neighbours = all
+	return nil
+}
+
+// siteWithDisks is what a machine sees of a site in which others have encrypted disks. It has no facts of them.
+func siteWithDisks(t *testing.T, disks ...unlock.Identity) *site.Snapshot {
+	t.Helper()
+	var self peer.ID
+	var sayings *site.Sayings
+	var records []roles.Entry
+	for i := range len(disks) + 1 {
+		own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: fmt.Sprintf("env:%d", i)})
+		require.NoError(t, err)
+		id := site.NodeID(own.ID())
+		records = append(records, sitetest.Record(t, roles.MemberKey(id), uint64(i+2),
+			roles.MemberRecord{Member: roles.Member{ID: id, Hostname: fmt.Sprintf("n%d", i)}}))
+		records = append(records, sitetest.Record(t, roles.ApprovalKey(id), 8, roles.Approval{}))
+		if i > 0 {
+			records = append(records, sitetest.Record(t, roles.DiskKey(id), 8, roles.Disk{Sign: disks[i-1].Sign, Seal: disks[i-1].Seal}))
+			continue
+		}
+		store, err := facts.Open(t.TempDir(), own)
+		require.NoError(t, err)
+		self, sayings = own.ID(), site.NewSayings(own.ID(), store, slog.New(slog.DiscardHandler))
+	}
+	first := string(site.NodeID(self))
+	policy, err := roles.DefaultPolicy().MarshalJSON()
+	require.NoError(t, err)
+	records = append(records, sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{
+		Version: 1, Site: "5a17e", Founders: []string{first}, Masters: []string{first}, Policy: policy,
+		Range: "10.1.0.0/16", Proposer: first,
+	}))
+	ledger := sitetest.NewLedger(self, decisions.NewView(9, records...))
+	now, err := site.NewWatch(self, ledger, sayings, func() *membership.Membership { return nil }, true).Now()
+	require.NoError(t, err)
+	return now
+}

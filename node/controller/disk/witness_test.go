@@ -1,0 +1,179 @@
+package disk
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/unlock"
+)
+
+// unplugged is what helps with disks, on no link.
+type unplugged struct{ *unlock.Helper }
+
+func (unplugged) Serve(ctx context.Context, _ *slog.Logger) error {
+	<-ctx.Done()
+	return nil
+}
+
+// startWitness runs a witness on loopback until stop, and returns its line.
+func startWitness(t *testing.T, dir, listen string) (line string, stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	ready, ended := make(chan string, 1), make(chan error, 1)
+	go func() {
+		ended <- witness.Run(ctx, witness.Options{
+			Dir: dir, Listen: listen, Log: slog.New(slog.DiscardHandler),
+			Ready: func(places []witness.Place) error { ready <- places[0].String(); return nil },
+			Disks: func(dir string) (witness.Disks, error) {
+				h, err := unlock.OpenHelper(dir)
+				return unplugged{h}, err
+			},
+		})
+	}()
+	stop = func() {
+		cancel()
+		require.NoError(t, <-ended)
+		ended <- nil
+	}
+	t.Cleanup(stop)
+	select {
+	case line = <-ready:
+	case err := <-ended:
+		require.NoError(t, err)
+	}
+	return line, stop
+}
+
+func newMasterWithWitness(t *testing.T) *Witness {
+	disk := newDisk(t)
+	return &Witness{
+		Path:    filepath.Join(t.TempDir(), "disk-witness.json"),
+		Secret:  func(*site.Snapshot) (string, error) { return "the masters'", nil },
+		Line:    func(s *site.Snapshot) (string, error) { return s.State.Policy.Witness, nil },
+		Disk:    func() unlock.Identity { return disk },
+		Name:    func(id roles.NodeID) string { return string(id) },
+		Changed: func() {},
+		Log:     slog.New(slog.DiscardHandler),
+	}
+}
+
+// twoMasters is the site as n1 or n2 sees it. Those who left are no masters any more.
+func twoMasters(self roles.NodeID, line string, left ...roles.NodeID) *site.Snapshot {
+	s := &site.Snapshot{Self: self, State: roles.State{
+		Policy: roles.Policy{Witness: line}, Roles: map[roles.NodeID]roles.Role{"n1": roles.Master, "n2": roles.Master},
+	}}
+	for _, id := range left {
+		delete(s.State.Roles, id)
+		s.View = s.View.With([]roles.Written{{Key: roles.RemovedKey(id), Value: []byte("{}")}})
+	}
+	return s
+}
+
+// run has a master look at its site an hour later, and returns who the witness is to it.
+func (w *Witness) run(t *testing.T, s *site.Snapshot) (self unlock.Identity, waits []string) {
+	t.Helper()
+	w.next = time.Time{}
+	waits, err := w.Run(t.Context(), s)
+	require.NoError(t, err)
+	helper, err := w.Helper()
+	require.NoError(t, err)
+	return helper.Identity, waits
+}
+
+func TestAWitnessHelpsEachMasterUntilItLeavesTheSite(t *testing.T) {
+	line, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
+	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
+	first, waits := one.run(t, twoMasters("n1", line))
+	require.Empty(t, waits)
+	require.NoError(t, first.Check())
+	stolen, _ := other.run(t, twoMasters("n2", line))
+	require.NotEqual(t, first, stolen)
+	again, _ := one.run(t, twoMasters("n1", line))
+	require.Equal(t, first, again)
+
+	again, waits = one.run(t, twoMasters("n1", line, "n2"))
+	require.Empty(t, waits)
+	require.Equal(t, first, again)
+	late, _ := other.run(t, twoMasters("n2", line)) // it has not heard that it was thrown out
+	require.NotEqual(t, stolen, late, "what its disk needs is gone for good")
+	_, _ = one.run(t, twoMasters("n1", line, "n2"))
+	last, _ := other.run(t, twoMasters("n2", line))
+	require.NotEqual(t, late, last, "nor does that key last")
+}
+
+func TestAWitnessThatIsOffHearsLaterWhoLeft(t *testing.T) {
+	dir := t.TempDir()
+	line, stop := startWitness(t, dir, "127.0.0.1:0")
+	place, err := witness.ParsePlace(line)
+	require.NoError(t, err)
+	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
+	self, _ := one.run(t, twoMasters("n1", line))
+	stolen, _ := other.run(t, twoMasters("n2", line))
+	stop()
+
+	restarted := newMasterWithWitness(t)
+	restarted.Path, restarted.Disk = one.Path, one.Disk
+	for _, w := range []*Witness{one, restarted} {
+		still, waits := w.run(t, twoMasters("n1", line))
+		require.Equal(t, self, still, "its disk goes on to need the witness")
+		require.Empty(t, waits, "who keeps the third vote says that it is away")
+		still, waits = w.run(t, twoMasters("n1", line, "n2"))
+		require.Equal(t, self, still)
+		require.Len(t, waits, 1)
+		require.Contains(t, waits[0], "has not heard yet that n2 left the site")
+	}
+	_, _ = startWitness(t, dir, place.Address)
+	_, waits := restarted.run(t, twoMasters("n1", line, "n2"))
+	require.Empty(t, waits)
+	late, _ := other.run(t, twoMasters("n2", line))
+	require.NotEqual(t, stolen, late)
+}
+
+func TestADiskFollowsItsSiteToAnotherWitness(t *testing.T) {
+	first, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
+	second, stop := startWitness(t, t.TempDir(), "127.0.0.1:0")
+	w := newMasterWithWitness(t)
+	before, _ := w.run(t, twoMasters("n1", first))
+	after, _ := w.run(t, twoMasters("n1", second))
+	require.NoError(t, after.Check())
+	require.NotEqual(t, before, after)
+	stop()
+	back, _ := w.run(t, twoMasters("n1", first))
+	require.Equal(t, before, back)
+	kept, _ := w.run(t, twoMasters("n1", second))
+	require.Equal(t, before, kept, "the new one has yet to answer")
+
+	for what, s := range map[string]*site.Snapshot{
+		"the site has no witness any more": twoMasters("n1", ""),
+		"it is a worker now": {Self: "n1", State: roles.State{
+			Policy: roles.Policy{Witness: first}, Roles: map[roles.NodeID]roles.Role{"n1": roles.Worker},
+		}},
+	} {
+		_, _ = w.run(t, twoMasters("n1", first))
+		none, _ := w.run(t, s)
+		require.Zero(t, none, what)
+	}
+}
+
+func TestAWitnessIsToldNothingTwiceAnHour(t *testing.T) {
+	line, stop := startWitness(t, t.TempDir(), "127.0.0.1:0")
+	w := newMasterWithWitness(t)
+	_, _ = w.run(t, twoMasters("n1", line))
+	stop()
+	for range 3 { // whenever something changes in the site
+		_, err := w.Run(t.Context(), twoMasters("n1", line))
+		require.NoError(t, err)
+		require.NoError(t, w.mute)
+	}
+	_, err := w.Run(t.Context(), twoMasters("n1", line, "n2"))
+	require.NoError(t, err)
+	require.Error(t, w.mute, "it hears at once who left")
+}
