@@ -37,7 +37,7 @@ var (
 	GetRecovery  = look[None, Recovery]("GET /v1/ledger/recovery", roles.RightViewer)
 	GetMetrics   = look[None, Metrics]("GET /metrics", roles.RightViewer)
 
-	// The certificate says who somebody is. What the role allows in Kubernetes is said there (cluster.Rights).
+	// The certificate says who somebody is. What the role allows in Kubernetes is said there (coordinator.Rights).
 	Certify = deed[CertificateRequest, Certificate]("POST /v1/kubernetes/certificate", roles.RightViewer)
 )
 

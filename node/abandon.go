@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/founding"
@@ -16,7 +16,7 @@ import (
 // abandonment is the way out of a founding whose masters are gone.
 type abandonment struct {
 	place    *place
-	sites    *cluster.Sites // in sight
+	sites    *merge.Sites // in sight
 	founding func() *founding.Founding
 	changed  func()
 }

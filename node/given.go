@@ -19,7 +19,7 @@ func (p *place) giveImages(w http.ResponseWriter, r *http.Request) {
 }
 
 // openImages begins to ask a member for image data. One that is not connected is so at the next try.
-func (m *member) openImages(ctx context.Context, id roles.NodeID) (imageshare.Stream, error) {
+func (m *siteMember) openImages(ctx context.Context, id roles.NodeID) (imageshare.Stream, error) {
 	to, err := site.PeerOf(id)
 	if err != nil {
 		return nil, err

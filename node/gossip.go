@@ -18,7 +18,7 @@ const leaveTimeout = 2 * time.Second
 
 // joinGossip moves this node from the founding gossip to the site's, once the site
 // exists, and tells the ledger whom the site's has lost.
-func (m *member) joinGossip(ctx context.Context) ([]string, error) {
+func (m *siteMember) joinGossip(ctx context.Context) ([]string, error) {
 	a := m.agent
 	if !m.founded() {
 		return m.whyNotFounded(), nil
@@ -55,7 +55,7 @@ func (m *member) joinGossip(ctx context.Context) ([]string, error) {
 }
 
 // part leaves a gossip that this node goes on without, if there is one.
-func (m *member) part(ctx context.Context, from *membership.Membership) {
+func (m *siteMember) part(ctx context.Context, from *membership.Membership) {
 	if from == nil {
 		return
 	}
@@ -66,7 +66,7 @@ func (m *member) part(ctx context.Context, from *membership.Membership) {
 	}
 }
 
-func (m *member) whyNotFounded() []string {
+func (m *siteMember) whyNotFounded() []string {
 	s := m.ledger.Status()
 	masters := strings.Join(roles.Names(s.Voters, m.agent.nameOf), ", ")
 	if s.Voter {

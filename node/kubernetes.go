@@ -4,15 +4,15 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/muster-edge/muster/node/cluster"
 	"github.com/muster-edge/muster/node/controller/checks"
+	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
 
 // holdsK3s says why this node may not start Kubernetes yet, "" if it may.
-func (m *member) holdsK3s(s *site.Snapshot) string {
+func (m *siteMember) holdsK3s(s *site.Snapshot) string {
 	if wait := m.generation.Yields(); wait != "" {
 		return wait
 	}
@@ -26,8 +26,8 @@ func (m *member) holdsK3s(s *site.Snapshot) string {
 }
 
 // isFresh tells whether Kubernetes has never run on this node, and is to.
-func (m *member) isFresh() bool {
-	note, err := cluster.ReadNote(m.agent.path(cluster.NoteFile))
+func (m *siteMember) isFresh() bool {
+	note, err := kubernetes.ReadNote(m.agent.path(kubernetes.NoteFile))
 	_, state, _ := m.watch.Decisions()
 	return err == nil && note.Epoch == 0 && state.Policy.Kubernetes && !m.agent.distro.State().Running
 }
@@ -36,7 +36,7 @@ func (m *member) isFresh() bool {
 const downFor = 3 * time.Minute
 
 // isDown tells whether Kubernetes should have served on this master for long.
-func (m *member) isDown() bool {
+func (m *siteMember) isDown() bool {
 	_, state, _ := m.watch.Decisions()
 	now := m.agent.distro.State()
 	return state.Policy.Kubernetes && state.Roles[m.self()].IsMaster() && !now.Serving &&

@@ -9,13 +9,18 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/node/cluster"
 	"github.com/muster-edge/muster/node/controller/configuration"
+	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/disk"
 	"github.com/muster-edge/muster/node/controller/imageshare"
+	"github.com/muster-edge/muster/node/controller/kubernetes"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/controller/osupgrade"
+	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/controller/tiebreaker"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
@@ -25,8 +30,8 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// member is this node's life in a site.
-type member struct {
+// siteMember is this node's life in a site.
+type siteMember struct {
 	agent  *Agent
 	ledger *ledger.Ledger
 	// begun is when this node joined or came back, on the monotonic clock.
@@ -38,18 +43,18 @@ type member struct {
 	gossip atomic.Pointer[membership.Membership]
 
 	// Those that others ask.
-	coordinator   *cluster.Coordinator
-	secrets       *cluster.Secrets
-	turns         *cluster.Turns
-	k3s           *cluster.Kubernetes
+	coordinator   *coordinator.Coordinator
+	secrets       *member.Secrets
+	turns         *restart.Turns
+	k3s           *kubernetes.Kubernetes
 	reboot        *restart.Reboot
 	rollout       *osupgrade.Rollout
 	configuration *configuration.Configuration
-	confirmation  *cluster.Confirmation
-	generation    *cluster.Generation
-	meeting       *cluster.Meeting
-	third         *cluster.ThirdVote
-	copies        *cluster.Copies
+	confirmation  *kubernetes.Confirmation
+	generation    *recovery.Generation
+	meeting       *merge.Meeting
+	third         *tiebreaker.ThirdVote
+	copies        *kubernetes.Copies
 	images        *imageshare.Images
 	given         *imageshare.Members
 	offer         *imageshare.Offer
@@ -61,7 +66,7 @@ type member struct {
 
 // live works in the site until ctx ends, or until the ledger was handed to a succession: then what is on the disk
 // is to be opened anew.
-func (m *member) live(ctx context.Context) (err error) {
+func (m *siteMember) live(ctx context.Context) (err error) {
 	a, l := m.agent, m.ledger
 	m.begun, m.successions, m.over = time.Now(), make(chan succession), make(chan struct{})
 	m.watch = site.NewWatch(a.identity.ID(), l, a.sayings, m.gossip.Load, a.opts.Config.OnMesh())
@@ -114,13 +119,13 @@ func (m *member) live(ctx context.Context) (err error) {
 }
 
 // founded tells whether the site exists: its record is the first decision.
-func (m *member) founded() bool {
+func (m *siteMember) founded() bool {
 	_, ok := m.ledger.View().Get(roles.KeyGenesis)
 	return ok
 }
 
 // greet tells the others to which site this node belongs. One that has ended is in nobody's way any more.
-func (m *member) greet() {
+func (m *siteMember) greet() {
 	var greeting p2p.Greeting
 	if _, over := m.meeting.Ended(); !over {
 		own := m.ledger.Site()
@@ -129,16 +134,16 @@ func (m *member) greet() {
 	m.agent.host.SetGreeting(greeting)
 }
 
-func (m *member) self() roles.NodeID { return site.NodeID(m.agent.identity.ID()) }
+func (m *siteMember) self() roles.NodeID { return site.NodeID(m.agent.identity.ID()) }
 
 // phase derives this node's phase from what it has and what it waits for.
-func (m *member) phase(_ context.Context, s *site.Snapshot) ([]string, error) {
+func (m *siteMember) phase(_ context.Context, s *site.Snapshot) ([]string, error) {
 	a := m.agent
 	address, role := s.State.Addresses[s.Self], s.State.Roles[s.Self]
 	var waiting []string
 	switch {
 	case roles.IsRemoved(s.View, s.Self):
-		a.enter(api.PhaseBlocked, cluster.RemovedSentence)
+		a.enter(api.PhaseBlocked, kubernetes.RemovedSentence)
 	case roles.IsRevoked(s.View, s.Self):
 		a.enter(api.PhaseBlocked, "this node was revoked")
 	case !s.Founded() || !address.IsValid() || role == roles.None:
@@ -168,4 +173,4 @@ func (m *member) phase(_ context.Context, s *site.Snapshot) ([]string, error) {
 	return waiting, nil
 }
 
-func (m *member) name(id roles.NodeID) string { return site.NameOf(id, m.agent.nameOf) }
+func (m *siteMember) name(id roles.NodeID) string { return site.NameOf(id, m.agent.nameOf) }

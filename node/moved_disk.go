@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/p2p/identity"
 )
@@ -21,7 +21,7 @@ func startClean(self *identity.Identity, distro k3s.Distro, log *slog.Logger) er
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	// A disk that was moved, and not copied, may hold the only data of its cluster.
-	data, volumes, err := cluster.SetAside(ctx, distro)
+	data, volumes, err := kubernetes.SetAside(ctx, distro)
 	if err != nil {
 		return fmt.Errorf("start clean on another machine: %w", err)
 	}
@@ -33,6 +33,6 @@ func startClean(self *identity.Identity, distro k3s.Distro, log *slog.Logger) er
 // broughtK3s tells whether Muster may have started K3s from this disk on the other machine.
 func broughtK3s(self *identity.Identity) bool {
 	aside := self.Aside()
-	note, err := cluster.ReadNote(filepath.Join(aside, cluster.NoteFile))
+	note, err := kubernetes.ReadNote(filepath.Join(aside, kubernetes.NoteFile))
 	return aside == "" || err != nil || note.Epoch > 0
 }

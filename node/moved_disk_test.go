@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/p2p/identity"
 )
@@ -27,7 +27,7 @@ func TestAK3sThatMusterNeverStartedSurvivesAChangeOfMachines(t *testing.T) {
 	_, outcome = on("b")
 	require.Equal(t, identity.Kept, outcome)
 
-	require.NoError(t, cluster.KeepNote(filepath.Join(dir, cluster.NoteFile), cluster.Note{Epoch: 1}))
+	require.NoError(t, kubernetes.KeepNote(filepath.Join(dir, kubernetes.NoteFile), kubernetes.Note{Epoch: 1}))
 	id, _ = on("c")
 	require.True(t, broughtK3s(id))
 	id, _ = on("d")

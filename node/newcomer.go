@@ -16,7 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/notify"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
@@ -40,7 +40,7 @@ type newcomer struct {
 	ledger  ledger.Config
 	request ledger.EnrolmentRequest // what this node says of itself where it asks to be let in
 	gossip  *membership.Membership  // of all who have no site either
-	sites   *cluster.Sites          // in sight
+	sites   *merge.Sites            // in sight
 	sayings *site.Sayings
 	changed *notify.Notifier
 	enter   func(p api.Phase, reason string)

@@ -13,8 +13,8 @@ import (
 // place tells whether this node belongs to a site. That is not known before the agent has read its state, nor while the
 // state is damaged.
 type place struct {
-	member   atomic.Pointer[member] // nil before there is a ledger
-	newcomer atomic.Bool            // no site is on this disk
+	member   atomic.Pointer[siteMember] // nil before there is a ledger
+	newcomer atomic.Bool                // no site is on this disk
 	damage   *damage
 }
 
@@ -22,7 +22,7 @@ type place struct {
 var errStarting = errors.New("the agent has only just started, and does not know its site yet: try again in a moment")
 
 // asMember returns this node's membership of its site.
-func (p *place) asMember() (*member, error) {
+func (p *place) asMember() (*siteMember, error) {
 	switch m := p.member.Load(); {
 	case m != nil:
 		return m, nil

@@ -8,7 +8,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/kubernetes"
+	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
@@ -28,7 +29,7 @@ func (p *place) recoverLedger(ctx context.Context, ask api.RecoveryRequest) (api
 
 // recoverFrom is recoverLedger where the cluster goes on from a snapshot that was found here.
 func (p *place) recoverFrom(
-	ctx context.Context, ask api.RecoveryRequest, found *cluster.Found,
+	ctx context.Context, ask api.RecoveryRequest, found *recovery.Found,
 ) (api.RecoveryPlan, error) {
 	m, err := p.asMember()
 	if err == nil && !m.founded() {
@@ -64,7 +65,7 @@ func (p *place) recoverFrom(
 const connectAllPatience = 20 * time.Second // a dial through a router, and another through a relay
 
 // connectAll returns when every member is connected, or after a while.
-func (m *member) connectAll(ctx context.Context) {
+func (m *siteMember) connectAll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, connectAllPatience)
 	defer cancel()
 	for {
@@ -88,17 +89,17 @@ func (m *member) connectAll(ctx context.Context) {
 }
 
 // planRecovery asks everybody in reach what they have of the decisions, and makes the plan.
-func (m *member) planRecovery(
-	ctx context.Context, ask api.RecoveryRequest, found *cluster.Found,
+func (m *siteMember) planRecovery(
+	ctx context.Context, ask api.RecoveryRequest, found *recovery.Found,
 ) (api.RecoveryPlan, ledger.RecoveryOrder, error) {
 	a := m.agent
 	m.connectAll(ctx)
-	in := cluster.RecoveryInput{
+	in := recovery.RecoveryInput{
 		Self: a.identity.ID(), Status: m.ledger.Status(), Sightings: m.ledger.Survey(ctx), LoseNewer: ask.LoseNewer,
 		Own: m.ledger.View(), Serving: a.cluster.Serves(ctx), Voters: site.EtcdVoters(m.k3s.Data.Etcd()),
 		KnownCA: k3s.KnownCAHash(), HasDatastore: k3s.HoldsDatastore(),
 		Damaged: a.distro.State().Datastore.Damaged != "", Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
-		Found: found, Behind: m.third.Behind(), HadAll: cluster.EtcdHadAll(a.opts.StateDir),
+		Found: found, Behind: m.third.Behind(), HadAll: kubernetes.EtcdHadAll(a.opts.StateDir),
 	}
 	for _, f := range a.facts.All() {
 		if facts, ok := a.sayings.Of(f.ID); ok && f.ID != in.Self {

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -63,7 +63,7 @@ func split(all []*testAgent) (masters, workers []*testAgent) {
 func requireReachedMastersBeginAnew(t *testing.T, a *testAgent) {
 	t.Helper()
 	m := a.member.Load()
-	in := cluster.RecoveryInput{
+	in := recovery.RecoveryInput{
 		Self: a.identity.ID(), Status: m.ledger.Status(), Sightings: m.ledger.Survey(t.Context()), Own: m.ledger.View(),
 		Name: a.nameOf,
 	}
@@ -274,9 +274,9 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
 	t.Helper()
 	m := heir.member.Load()
-	in := cluster.RecoveryInput{
+	in := recovery.RecoveryInput{
 		Self: heir.identity.ID(), Status: m.ledger.Status(), Sightings: m.ledger.Survey(t.Context()), Own: m.ledger.View(),
-		Name: heir.nameOf, Found: &cluster.Found{
+		Name: heir.nameOf, Found: &recovery.Found{
 			Snapshot: "20261221-031500", Kind: "sqlite", CAHash: "c0ffee", ServerToken: "secret", Key: "key",
 			Now: time.Unix(1e9, 0),
 		},

@@ -10,9 +10,10 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/cluster"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/disk"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/server/webhook"
 	"github.com/muster-edge/muster/node/site"
@@ -36,7 +37,7 @@ type view struct {
 	notices  *webhook.Notices
 	position *network.Position
 	mesh     *network.Mesh
-	sites    *cluster.Sites
+	sites    *merge.Sites
 	sayings  *site.Sayings
 	host     func() *p2p.Host // returns nil before there is one, as gossip does
 	gossip   func() *membership.Membership
@@ -70,7 +71,7 @@ func (v *view) status() api.Status {
 	ls := l.Status()
 	if now, err := m.watch.Now(); err == nil {
 		s.MayFail, s.Masters = now.MayFail(ls), len(now.State.Holders())
-		s.Warnings = append(s.Warnings, api.Said(cluster.LostMasterSettings(now, v.config))...)
+		s.Warnings = append(s.Warnings, api.Said(member.LostMasterSettings(now, v.config))...)
 	}
 	s.DiskOpens, s.DiskAdvice = m.neighbours.Opens(), m.neighbours.Advice()
 	if v.image.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed

@@ -20,7 +20,7 @@ type succession struct {
 }
 
 // succeed hands the ledger to do, and returns how to wait for the outcome.
-func (m *member) succeed(ctx context.Context, do func(ledger.Config) error) (<-chan error, error) {
+func (m *siteMember) succeed(ctx context.Context, do func(ledger.Config) error) (<-chan error, error) {
 	s := succession{do: do, done: make(chan error, 1)}
 	select {
 	case m.successions <- s:
@@ -33,7 +33,7 @@ func (m *member) succeed(ctx context.Context, do func(ledger.Config) error) (<-c
 }
 
 // reopen is succeed that waits for the outcome. A controller does not get one: its context ends first.
-func (m *member) reopen(ctx context.Context, do func(ledger.Config) error) error {
+func (m *siteMember) reopen(ctx context.Context, do func(ledger.Config) error) error {
 	outcome, err := m.succeed(ctx, do)
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func (m *member) reopen(ctx context.Context, do func(ledger.Config) error) error
 const moveTimeout = 2 * time.Minute
 
 // changeSite takes this node from a site that has ended to another. It is called while no reconciler runs.
-func (m *member) changeSite(cfg ledger.Config, from string, to ledger.Site) error {
+func (m *siteMember) changeSite(cfg ledger.Config, from string, to ledger.Site) error {
 	a := m.agent
 	ctx, cancel := context.WithTimeout(context.Background(), moveTimeout)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -239,7 +239,7 @@ func TestWhatNobodyHasWrittenIsNoDrift(t *testing.T) {
 	} {
 		c, _, err := config.Parse("c.yaml", []byte("#cloud-config\np2p: {network_token: a, "+text+"}\n"), nil)
 		require.NoError(t, err)
-		site := cluster.PolicyOf(c)
+		site := member.PolicyOf(c)
 		site.MinimumNodes, site.ReplaceAfter, site.DynamicRoles = 2, 30*time.Minute, false
 		site.HA, site.AdditionalMasters, site.Witness = true, 1, "witness1-x@192.0.2.9:4849"
 		require.Len(t, driftWarnings(wantedOf(c, site), site), want, text)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
@@ -21,9 +21,9 @@ func TestWitnessPass_IsNotReadableByViewersOrWorkers(t *testing.T) {
 	a.opts.Config.P2P.Witness = config.Secret(line(configured))
 	a.start()
 	a.until("it is a master", func() bool { return a.status().Role.IsMaster() })
-	member := a.member.Load()
+	joined := a.member.Load()
 	sealed := func() string {
-		text, err := (&cluster.Secrets{Identity: a.identity}).Open(member.ledger.View(), roles.SecretWitness)
+		text, err := (&member.Secrets{Identity: a.identity}).Open(joined.ledger.View(), roles.SecretWitness)
 		require.NoError(t, err)
 		return text
 	}
@@ -34,7 +34,7 @@ func TestWitnessPass_IsNotReadableByViewersOrWorkers(t *testing.T) {
 		require.Equal(t, roles.PublicWitness(line(pass)), policy.Witness)
 		records, err := api.Ask(t.Context(), a.client(), api.GetLedger, "")
 		require.NoError(t, err)
-		facts := site.Facts{Policy: cluster.PolicyOf(a.opts.Config)}
+		facts := site.Facts{Policy: member.PolicyOf(a.opts.Config)}
 		readable, err := json.Marshal([]any{records, facts, a.status()})
 		require.NoError(t, err)
 		require.Contains(t, string(readable), policy.Witness)

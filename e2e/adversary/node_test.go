@@ -13,8 +13,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/coordinator"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/network"
+	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -154,7 +156,7 @@ func ignoreEvent(_, _, _ string) {}
 // honestControllers are wired as in package node.
 func (n *node) honestControllers(a *agent) []controller {
 	l := a.ledger
-	generation := &cluster.Generation{
+	generation := &recovery.Generation{
 		Ledger: l, Host: a.host, Name: identity.ShortID, Event: ignoreEvent, Log: quiet,
 		Reopen: func(ctx context.Context, change func(ledger.Config) error) error {
 			a.reopen <- change
@@ -164,17 +166,17 @@ func (n *node) honestControllers(a *agent) []controller {
 	}
 	return []controller{
 		generation.Run,
-		(&cluster.Enrolment{Ledger: l, Request: n.request, Log: quiet}).Run,
-		(&cluster.Coordinator{Ledger: l, Event: ignoreEvent, Log: quiet}).Run,
-		(&cluster.Secrets{Ledger: l, Identity: n.identity}).Run,
-		(&cluster.Seat{Ledger: l, Event: ignoreEvent}).Run,
-		(&cluster.Replacement{
+		(&member.Enrolment{Ledger: l, Request: n.request, Log: quiet}).Run,
+		(&coordinator.Coordinator{Ledger: l, Event: ignoreEvent, Log: quiet}).Run,
+		(&member.Secrets{Ledger: l, Identity: n.identity}).Run,
+		(&member.Seat{Ledger: l, Event: ignoreEvent}).Run,
+		(&coordinator.Replacement{
 			Ledger: l, Now: a.watch.Now, Serving: func() bool { return false },
 			Name: func(id roles.NodeID) string { return string(id) }, Event: ignoreEvent, Log: quiet,
 		}).Run,
-		(&cluster.Rollout{Ledger: l, Event: ignoreEvent, Log: quiet}).Run,
-		(&cluster.Configuration{Ledger: l, Event: ignoreEvent}).Run,
-		(&cluster.Feature{Ledger: l, Event: ignoreEvent}).Run,
+		(&coordinator.Rollout{Ledger: l, Event: ignoreEvent, Log: quiet}).Run,
+		(&coordinator.Configuration{Ledger: l, Event: ignoreEvent}).Run,
+		(&coordinator.Feature{Ledger: l, Event: ignoreEvent}).Run,
 		func(ctx context.Context, s *site.Snapshot) ([]string, error) { return nil, n.upgrade(ctx, a, s) },
 		func(_ context.Context, s *site.Snapshot) ([]string, error) {
 			n.world.check(n, a, s)
@@ -216,7 +218,7 @@ func healthyFacts(name string) site.Facts {
 func (n *node) commands(a *agent) *commands.Commands {
 	tokens, _ := network.OpenTokens(n.world.token, "")
 	return &commands.Commands{
-		Ledger: a.ledger, Now: a.watch.Now, Secrets: &cluster.Secrets{Ledger: a.ledger, Identity: n.identity},
+		Ledger: a.ledger, Now: a.watch.Now, Secrets: &member.Secrets{Ledger: a.ledger, Identity: n.identity},
 		Tokens: tokens, Name: identity.ShortID, Event: ignoreEvent,
 	}
 }

@@ -229,7 +229,7 @@ type Rotation struct {
 	kept bool // on disk, in this life
 }
 
-// Secrets opens what is sealed to this node; *cluster.Secrets does.
+// Secrets opens what is sealed to this node; *member.Secrets does.
 type Secrets interface {
 	Open(view decisions.View, name string) (string, error)
 }

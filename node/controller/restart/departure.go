@@ -32,7 +32,7 @@ type Departure struct {
 	restarted time.Time // when the machine was last told to
 }
 
-// Pods leave this machine and come back; *cluster.Pods are.
+// Pods leave this machine and come back; *kubernetes.Pods are.
 type Pods interface {
 	Leave(ctx context.Context, s *site.Snapshot, begun *time.Time) (waiting string)
 	Return(ctx context.Context, s *site.Snapshot) error

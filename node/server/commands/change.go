@@ -12,7 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -56,7 +56,7 @@ func wipedAfter(stateDir string, c *api.Change) error {
 	if c.Do != roles.RequestLeave {
 		return nil
 	}
-	note, err := cluster.ReadNote(filepath.Join(stateDir, cluster.NoteFile))
+	note, err := kubernetes.ReadNote(filepath.Join(stateDir, kubernetes.NoteFile))
 	if err == nil && note.Epoch != 0 {
 		c.State, c.Waiting = api.ChangeRunning, "this node wipes what it had of Kubernetes"
 	}
@@ -80,7 +80,7 @@ func (o *Commands) subject(s *site.Snapshot, asked api.ChangeRequest) (roles.Nod
 	// It may have been one when it was asked, and have given its own place on.
 	if role := s.State.Roles[s.Self]; asked.Since == nil && !role.IsMaster() {
 		return "", fmt.Errorf("%w: this node is no master; ask on one of the masters %s",
-			api.ErrRefused, cluster.MasterNames(s.State, o.name))
+			api.ErrRefused, kubernetes.MasterNames(s.State, o.name))
 	}
 	found, err := find(s, asked.Node, o.Name)
 	return site.NodeID(found), err

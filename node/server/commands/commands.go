@@ -11,8 +11,11 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config/trial"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/kubernetes"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/controller/network"
+	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -27,7 +30,7 @@ type Commands struct {
 	Now    func() (*site.Snapshot, error)
 	// Since is since when this node has been in the site, or has been back.
 	Since    time.Time
-	Secrets  *cluster.Secrets
+	Secrets  *member.Secrets
 	Tokens   *network.TokenKeeper
 	Cluster  Cluster
 	Distro   Distro
@@ -36,7 +39,7 @@ type Commands struct {
 	// Where returns where nodes can be reached, as HOST:PORT.
 	Where func() map[peer.ID][]string
 	// Foreign returns the other sites with this token that are in sight.
-	Foreign func() []cluster.Foreigner
+	Foreign func() []merge.Foreigner
 	// Fetch writes the image of a source beside this machine's own, no faster than rate in bytes a second (0: no limit).
 	Fetch func(ctx context.Context, source string, rate int64) (rollout.Image, error)
 	Event func(kind, what, reason string)
@@ -46,14 +49,14 @@ type Commands struct {
 	// Changed has this node look again at what it is to do.
 	Changed func()
 	// Generation moves this node to a recovered ledger.
-	Generation *cluster.Generation
+	Generation *recovery.Generation
 	// Recover has the site go on from this node, whose masters are lost, and from a snapshot that it has.
-	Recover func(context.Context, api.RecoveryRequest, *cluster.Found) (api.RecoveryPlan, error)
+	Recover func(context.Context, api.RecoveryRequest, *recovery.Found) (api.RecoveryPlan, error)
 }
 
 // Ledger is what of the ledger commands need; *ledger.Ledger is one.
 type Ledger interface {
-	cluster.EndingLedger
+	merge.EndingLedger
 	Status() ledger.Status
 	Site() ledger.Site
 	AskToStand(ctx context.Context, via peer.ID, asked bool) error
@@ -127,7 +130,7 @@ func (o *Commands) master(what string) (*site.Snapshot, error) {
 	}
 	if role := s.State.Roles[s.Self]; !role.IsMaster() {
 		return nil, fmt.Errorf("%w: %s: only a master may, this node is a %s; ask one of the masters %s",
-			api.ErrRefused, what, cmp.Or(string(role), "node without a role"), cluster.MasterNames(s.State, o.name))
+			api.ErrRefused, what, cmp.Or(string(role), "node without a role"), kubernetes.MasterNames(s.State, o.name))
 	}
 	return s, nil
 }

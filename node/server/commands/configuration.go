@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -334,7 +334,7 @@ func (o *Commands) decideConfiguration(ctx context.Context, s *site.Snapshot, ne
 	}
 	txn := decisions.Txn{}
 	add := func(slot string, g trial.Given) (err error) {
-		txn, err = cluster.AddConfiguration(s.View, txn, slot, g)
+		txn, err = member.AddConfiguration(s.View, txn, slot, g)
 		return err
 	}
 	if len(record.Value.Slots) == 0 {

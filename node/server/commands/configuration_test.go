@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -73,7 +73,7 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 	keeper := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"),
 		func() (time.Duration, error) { return time.Second, nil })
 	n.Commands = &Commands{
-		Ledger: decides{made: s.ledger}, Secrets: &cluster.Secrets{Ledger: s.ledger, Identity: key},
+		Ledger: decides{made: s.ledger}, Secrets: &member.Secrets{Ledger: s.ledger, Identity: key},
 		Now:   func() (*site.Snapshot, error) { return s.snapshot(n), nil },
 		Event: func(_, _, _ string) {}, Changed: func() {}, Keeper: keeper,
 		Reader: &trial.Reader{
@@ -162,7 +162,7 @@ func (s *configSite) shown(n *configNode) api.ConfigurationText {
 // serverConfig is what a node would start a K3s server with, or why it waits.
 func (s *configSite) serverConfig(n *configNode) (*config.Config, string) {
 	s.t.Helper()
-	settings := cluster.MasterSettings{Secrets: n.Secrets, Loader: n.Reader}
+	settings := member.MasterSettings{Secrets: n.Secrets, Loader: n.Reader}
 	c, wait, err := settings.Complete(s.t.Context(), s.snapshot(n), n.Reader.Present)
 	require.NoError(s.t, err)
 	return c, wait
@@ -293,7 +293,7 @@ func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T
 	s.apply(s.master, siteText("proved"))
 	s.complete(s.master, s.worker)
 	s.apply(s.master, siteText("untried"))
-	master, worker := cluster.PolicyOf(s.master.Reader.Present), cluster.PolicyOf(s.worker.Reader.Present)
+	master, worker := member.PolicyOf(s.master.Reader.Present), member.PolicyOf(s.worker.Reader.Present)
 	require.Equal(t, master.WithoutCredentials(), worker, "else the coordinator would not promote it")
 
 	s.setRole(s.worker, roles.MasterHA)
@@ -339,7 +339,7 @@ func TestMasterSettings_RecoveredWorkerStartsWithoutThemAndWarns(t *testing.T) {
 	c, wait := s.serverConfig(s.worker)
 	require.Empty(t, wait)
 	require.Equal(t, config.Args{"--cluster-cidr=10.50.0.0/16"}, c.K3s.Args)
-	require.NotEmpty(t, cluster.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Present))
+	require.NotEmpty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Present))
 	token, err := s.worker.Secrets.Open(s.ledger.View(), roles.SecretServerToken)
 	require.NoError(t, err)
 	require.NotEmpty(t, token, "the unreadable secret does not hold up the others")
@@ -349,7 +349,7 @@ func TestMasterSettings_RecoveredWorkerStartsWithoutThemAndWarns(t *testing.T) {
 	s.apply(s.worker, siteText("again"))
 	s.complete(s.worker)
 	requireSecret(t, s.worker.Reader.Present, "again")
-	require.Empty(t, cluster.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Present))
+	require.Empty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Present))
 }
 
 func TestMasterSettings_ReturningMasterSealsThemToCoordinator(t *testing.T) {

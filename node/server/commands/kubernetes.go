@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/k3s"
 )
 
 // Cluster is what commands do in Kubernetes; *admin.Cluster does it.
 type Cluster interface {
-	cluster.Closable
+	merge.Closable
 	// SaveEtcd writes a snapshot of this server's etcd while that serves.
 	SaveEtcd(context.Context, io.Writer) error
 	// Certify signs that the holder of a key is the operator with that ID, and returns what API servers prove themselves
@@ -25,7 +25,7 @@ type Cluster interface {
 	Certify(id string, key any) (certificate, authority []byte, expires time.Time, err error)
 }
 
-// Certify has Kubernetes know whoever asks. What that person may there follows the role: see cluster.Rights.
+// Certify has Kubernetes know whoever asks. What that person may there follows the role: see coordinator.Rights.
 func (o *Commands) Certify(ctx context.Context, asked api.CertificateRequest) (made api.Certificate, err error) {
 	if _, err := o.master("sign a certificate for Kubernetes"); err != nil {
 		return made, err

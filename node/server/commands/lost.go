@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -66,7 +66,7 @@ func (o *Commands) restoreLost(ctx context.Context, l *lost, asked api.RestoreRe
 	if err := o.mayRestore(l.site, l.one); err != nil {
 		return fail(fmt.Errorf("%w: %w", api.ErrRefused, err))
 	}
-	found := &cluster.Found{Snapshot: l.one.Name, Kind: l.one.Kind, CAHash: l.one.Cluster, Now: time.Now()}
+	found := &recovery.Found{Snapshot: l.one.Name, Kind: l.one.Kind, CAHash: l.one.Cluster, Now: time.Now()}
 	plan, err := o.Recover(ctx, api.RecoveryRequest{LoseNewer: asked.LoseNewer}, found)
 	if err == nil && len(plan.Refused) > 0 {
 		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Refused, "; "))

@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/sanitize"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -27,18 +27,18 @@ func (o *Commands) Merge(ctx context.Context, ask api.MergeRequest) (api.MergePl
 	if end, there, err := roles.Read[roles.End](view, roles.KeyEnd); err != nil || there {
 		return p, fmt.Errorf("%w: this site has ended already, in site %s", api.ErrRefused, end.Value.Into)
 	}
-	if why := cluster.TooFewSign(s); why != "" {
+	if why := merge.TooFewSign(s); why != "" {
 		return p, fmt.Errorf("%w: end the site: %s", api.ErrRefused, why)
 	}
 	others := o.Foreign()
-	to := slices.IndexFunc(others, func(f cluster.Foreigner) bool { return f.Site.ID == ask.Into })
+	to := slices.IndexFunc(others, func(f merge.Foreigner) bool { return f.Site.ID == ask.Into })
 	if to < 0 {
 		return p, api.Misused(fmt.Errorf("site %q is not in sight; %s", ask.Into, spellForeigners(others)))
 	}
 	if what := roles.MadeByHand(view); what != "" {
 		p.Lost = append(p.Lost, what)
 	}
-	if cluster.Began(state) {
+	if merge.Began(state) {
 		made, err := o.Cluster.Made(ctx)
 		if err != nil {
 			made = []string{"what people made in its cluster, which does not answer: " + sanitize.Line(err.Error())}
@@ -60,7 +60,7 @@ func (o *Commands) Merge(ctx context.Context, ask api.MergeRequest) (api.MergePl
 	if err != nil {
 		return p, fmt.Errorf("ask site %s to take this one in: %w", ask.Into, undecided(err))
 	}
-	if err := cluster.EndSite(ctx, o.Ledger, ask.Into, true); err != nil {
+	if err := merge.EndSite(ctx, o.Ledger, ask.Into, true); err != nil {
 		return p, fmt.Errorf("end site %s: %w", p.Site, undecided(err))
 	}
 	p.Done = true
@@ -68,9 +68,9 @@ func (o *Commands) Merge(ctx context.Context, ask api.MergeRequest) (api.MergePl
 	return p, nil
 }
 
-func spellForeigners(others []cluster.Foreigner) string {
+func spellForeigners(others []merge.Foreigner) string {
 	if len(others) == 0 {
 		return "no other site with this token is"
 	}
-	return "in sight: " + roles.Enumerate(roles.Names(others, func(f cluster.Foreigner) string { return f.Site.ID }))
+	return "in sight: " + roles.Enumerate(roles.Names(others, func(f merge.Foreigner) string { return f.Site.ID }))
 }

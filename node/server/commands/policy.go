@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 )
@@ -37,7 +37,7 @@ func (o *Commands) SetPolicy(ctx context.Context, fields map[string]any) (roles.
 	}
 	txn := decisions.Txn{}.If(roles.KeyPolicy, s.View.IndexOf(roles.KeyPolicy)).Set(roles.KeyPolicy, record)
 	if line, changed := fields["witness"].(string); changed {
-		if txn, err = cluster.AddWitnessLine(s.View, txn, line); err != nil {
+		if txn, err = member.AddWitnessLine(s.View, txn, line); err != nil {
 			return roles.Policy{}, api.Misused(err)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -69,13 +69,13 @@ func (o *Commands) revocation(view decisions.View, id peer.ID, record roles.Revo
 	if err != nil {
 		return decisions.Txn{}, "", err
 	}
-	rest := slices.DeleteFunc(cluster.TokenRecipients(view), func(p peer.ID) bool { return p == id })
+	rest := slices.DeleteFunc(member.TokenRecipients(view), func(p peer.ID) bool { return p == id })
 	txn, token, err := o.rotate(view, txn, rest)
 	if err != nil {
 		return decisions.Txn{}, "", err
 	}
 	if view.IndexOf(roles.SecretKey(roles.SecretAgentToken)) > 0 {
-		if txn, err = cluster.AddSecret(view, txn, roles.SecretAgentToken, cluster.NewSecret(), rest); err != nil {
+		if txn, err = member.AddSecret(view, txn, roles.SecretAgentToken, member.NewSecret(), rest); err != nil {
 			return decisions.Txn{}, "", err
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -20,14 +20,14 @@ func TestSite_HasHashOfSnapshotKey(t *testing.T) {
 	const key = "AGE-SECRET-KEY-1GENUINE"
 	master := identitytest.FromSeed(t, 1)
 	ledger := sitetest.NewLedger(master.ID(), sitetest.Site(t))
-	txn, err := cluster.AddSecret(
+	txn, err := member.AddSecret(
 		ledger.View(), decisions.Txn{}, roles.SecretSnapshotKey, []byte(key), []peer.ID{master.ID()})
 	require.NoError(t, err)
 	_, err = ledger.Propose(t.Context(), txn)
 	require.NoError(t, err)
 	o := &Commands{
 		Now:     func() (*site.Snapshot, error) { return &site.Snapshot{View: ledger.View()}, nil },
-		Secrets: &cluster.Secrets{Identity: master}, Tokens: &network.TokenKeeper{},
+		Secrets: &member.Secrets{Identity: master}, Tokens: &network.TokenKeeper{},
 		Name: peer.ID.String, Where: func() map[peer.ID][]string { return nil },
 	}
 	file, err := o.Site(t.Context(), nil)

@@ -7,7 +7,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/cluster"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -19,7 +19,7 @@ func (o *Commands) RotateToken(ctx context.Context, _ api.None) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	txn, token, err := o.rotate(s.View, decisions.Txn{}, cluster.TokenRecipients(s.View))
+	txn, token, err := o.rotate(s.View, decisions.Txn{}, member.TokenRecipients(s.View))
 	if err != nil {
 		return "", err
 	}
@@ -73,7 +73,7 @@ func (o *Commands) rotate(view decisions.View, txn decisions.Txn, to []peer.ID) 
 	if err != nil {
 		return txn, "", err
 	}
-	if txn, err = cluster.AddSecret(view, txn, roles.SecretNetworkToken, secret, to); err != nil {
+	if txn, err = member.AddSecret(view, txn, roles.SecretNetworkToken, secret, to); err != nil {
 		return txn, "", err
 	}
 	record.Value.Epoch = next.Epoch

@@ -1,0 +1,46 @@
+package coordinator
+
+import (
+	"context"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
+	at := map[roles.NodeID]netip.Addr{"w1": netip.MustParseAddr("10.1.0.2"), "w2": netip.MustParseAddr("10.1.0.3")}
+	shut := map[netip.Addr]bool{at["w2"]: true}
+	e := entry{open: map[string]bool{}, opens: func(_ context.Context, a netip.Addr) bool { return !shut[a] }}
+	e.before(t.Context(), at, []rollout.Decision{rollout.Ready{}, rollout.Grant{ID: "w1"}, rollout.Grant{ID: "w2"}})
+	shut[at["w1"]] = true
+	look := func(back uint64, undo bool) (well map[string]bool, said []string) {
+		lease := rollout.Lease{Fence: 7, Begun: true}
+		view := rollout.Site{State: rollout.State{Undo: undo, Leases: map[string]rollout.Lease{"w1": lease, "w2": lease}}}
+		for _, id := range []string{"m1", "w1", "w2"} {
+			view.Machines = append(view.Machines, &rollout.Machine{
+				ID: id, Name: id, Well: time.Second, Back: back, Runs: rollout.Image{Version: "v2"},
+			})
+		}
+		said, well = e.after(t.Context(), at, view), map[string]bool{}
+		for _, m := range view.Machines {
+			well[m.ID] = m.Well > 0
+		}
+		return well, said
+	}
+	well, said := look(0, false)
+	require.Equal(t, map[string]bool{"m1": true, "w1": true, "w2": true}, well, "they are about to restart")
+	require.Empty(t, said)
+
+	well, said = look(7, false)
+	require.Equal(t, map[string]bool{"m1": true, "w1": false, "w2": true}, well, "w2 never let anybody in")
+	require.Len(t, said, 1)
+	require.Contains(t, said[0], "w1 lets no other machine in since it restarted into v2")
+
+	well, _ = look(7, true)
+	require.True(t, well["w1"], "it could not go back")
+}

@@ -1,0 +1,315 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/node/k3s/admin"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Replacement does, on the coordinator, what a change of members needs beside
+// decisions: the voters follow the masters, and the cluster forgets who left it.
+// Everything that it does it names by an ID that is never given twice, and it
+// says so by compare-and-set, so that one that was frozen in between does no harm
+// (history S14).
+type Replacement struct {
+	Ledger  ReplacementLedger
+	Cluster EtcdCluster
+	Serving func() bool // this node's API server answers
+	// Now returns the site anew: what nodes say may change while somebody is waited for, and what is
+	// removed does not come back.
+	Now   func() (*site.Snapshot, error)
+	Name  func(roles.NodeID) string
+	Event func(kind, what, reason string)
+	Log   *slog.Logger
+}
+
+// ReplacementLedger is what of the ledger it needs; *ledger.Ledger is one.
+type ReplacementLedger interface {
+	site.Proposer
+	site.Asker
+	// KeepVoters lets the masters vote, and says who cannot yet, and why.
+	KeepVoters(ctx context.Context, voters []peer.ID) (late map[peer.ID]string, err error)
+	Office
+}
+
+// Office is the coordinator's, which another master can take over.
+type Office interface {
+	TransferLeadership(ctx context.Context, to peer.ID) error
+}
+
+// EtcdCluster is what a master can do about who is in the cluster that it is part of.
+type EtcdCluster interface {
+	Members(ctx context.Context) ([]admin.EtcdMember, error)
+	Agrees(ctx context.Context) error
+	Remove(ctx context.Context, id uint64) error
+	Forget(ctx context.Context, name string, still func(context.Context) error) error
+}
+
+// Run takes the next step.
+func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	if s.Office.IsZero() {
+		return nil, nil
+	}
+	voters, err := site.PeersOf(s.State.Voters())
+	if err != nil {
+		return nil, err
+	}
+	late, err := r.Ledger.KeepVoters(ctx, voters)
+	if err != nil {
+		return nil, err
+	}
+	var waiting []string
+	for id, why := range late {
+		waiting = append(waiting, r.Name(site.NodeID(id))+": "+why)
+	}
+	slices.Sort(waiting)
+	if s, err = r.Now(); err != nil || s.Office.IsZero() {
+		return waiting, err
+	}
+	if open := s.State.Replacement; open != nil && open.Old == s.Self && open.Step != roles.StepJoin {
+		if err := r.Ledger.TransferLeadership(ctx, ""); err != nil {
+			return append(waiting,
+				"this node leaves its place, and no other master takes over the coordination yet: "+err.Error()), nil
+		}
+		return waiting, nil
+	}
+	more, err := r.changeCluster(ctx, s)
+	return append(waiting, more...), err
+}
+
+// changeCluster takes the old node of a replacement out of the cluster, and forgets
+// what nodes were that begin another tenure.
+func (r *Replacement) changeCluster(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	state := s.State
+	if state.Restore.UnderWay() || state.Tenures[s.Self].Cleared < state.Tenures[s.Self].N && r.Serving() {
+		return nil, nil // what serves here, if anything, is not the site's cluster any more
+	}
+	if !state.Policy.Kubernetes {
+		return nil, r.clearAll(ctx, s, false)
+	}
+	there := state.Epoch != nil && state.Epoch.CAHash != ""
+	if open := state.Replacement; open != nil && open.Step == roles.StepRemove && there {
+		if !r.Serving() {
+			if open.Survivor != "" && open.Survivor != s.Self {
+				return []string{
+					fmt.Sprintf("%s has to go on alone with etcd's data before %s is taken out of the cluster",
+						r.Name(open.Survivor), r.Name(open.Old)),
+				}, nil
+			}
+			return passOn(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before it can take "+
+				r.Name(open.Old)+" out of the cluster")
+		}
+		// A removal that has begun cannot be cancelled. A worker that retracts Stopped then would block it forever.
+		committed := open.Begun && state.CountsAsWorker(open.Old)
+		if h := s.Health(time.Now())[open.Old]; h.Alive && !h.Stopped && !committed {
+			return []string{r.Name(open.Old) + " has to stop its Kubernetes before it is taken out of the cluster"}, nil
+		}
+		return nil, r.takeOut(ctx, s, *open)
+	}
+	if there && !r.Serving() {
+		if len(r.wiped(s)) == 0 && !slices.ContainsFunc(site.Outcasts(s.View), site.Outcast.InCluster) {
+			return nil, nil
+		}
+		return passOn(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before the cluster forgets who was revoked or begins a place anew")
+	}
+	err := r.clearAll(ctx, s, there)
+	if there {
+		err = errors.Join(err, r.forgetOutcasts(ctx, s))
+	}
+	return nil, err
+}
+
+// wiped are the nodes that have nothing left of what they were, and wait for the cluster
+// to forget it, too.
+func (r *Replacement) wiped(s *site.Snapshot) (all []roles.NodeID) {
+	for id, tenure := range s.State.Tenures {
+		if tenure.Cleared >= tenure.N || s.State.Roles[id] == roles.None {
+			continue
+		}
+		if open := s.State.Replacement; open != nil && open.Old == id && open.Step != roles.StepJoin {
+			continue
+		}
+		if f, heard := s.Facts(id); heard && f.Kubernetes.Tenure == tenure.N {
+			all = append(all, id)
+		}
+	}
+	return all
+}
+
+// passOn hands the coordination to another master when one has what this one lacks, an
+// API server that answers. This one's may wait for the very thing that it would do.
+func passOn(ctx context.Context, s *site.Snapshot, office Office, why string) ([]string, error) {
+	for id, role := range s.State.Roles {
+		if f, alive := s.Live(id); id == s.Self || !role.IsMaster() || !alive || !f.Kubernetes.Serving {
+			continue
+		}
+		node, err := site.PeerOf(id)
+		if err == nil {
+			err = office.TransferLeadership(ctx, node)
+		}
+		if err != nil {
+			return []string{why + "; no other master takes over: " + err.Error()}, nil
+		}
+		return nil, nil
+	}
+	return []string{why}, nil
+}
+
+// forgetOutcasts takes what nodes were that were revoked out of the cluster. A member has such a name
+// only if it got it before the site enabled Kubernetes (roles.State.NameTaken). The Node is then that member's.
+func (r *Replacement) forgetOutcasts(ctx context.Context, s *site.Snapshot) error {
+	var all error
+	for _, o := range site.Outcasts(s.View) {
+		if !o.InCluster() {
+			continue
+		}
+		now, err := r.Now()
+		if err != nil {
+			return err
+		}
+		if !slices.Contains(slices.Collect(maps.Values(now.State.Names)), o.Record.Hostname) {
+			if err := r.Cluster.Forget(
+				ctx, o.Record.Hostname, site.Unchanged(r.Ledger, s.View, roles.RevokedKey(site.NodeID(o.ID))),
+			); err != nil {
+				all = errors.Join(all, err)
+				continue
+			}
+			r.Event("revoked", o.Record.Hostname+" is out of the cluster", o.Record.Reason)
+		}
+		key := roles.RevokedKey(site.NodeID(o.ID))
+		record, _, err := roles.Read[roles.Revoked](s.View, key)
+		if err != nil {
+			return err
+		}
+		record.Value.Cleared = true
+		_, err = site.Commit(ctx, r.Ledger, key, record, decisions.Txn{})
+		all = errors.Join(all, err)
+	}
+	return all
+}
+
+// takeOut commits that it begins, and then removes the etcd member, by its ID, and
+// the Node. A member that the old node came to be after the replacement was planned
+// is named in it first, so that what is removed is always what was committed.
+func (r *Replacement) takeOut(ctx context.Context, s *site.Snapshot, open roles.Replacement) error {
+	fail := func(err error) error { return fmt.Errorf("take %s out of the cluster: %w", r.Name(open.Old), err) }
+	if !open.Begun {
+		// There is no way back from here, and etcd may have lost its majority since the old master began to stop.
+		if s.State.KeepsEtcd() {
+			if err := r.Cluster.Agrees(ctx); err != nil {
+				return fail(err)
+			}
+		}
+		return r.carryOn(ctx, s.View, roles.BeginRemoval{Old: open.Old})
+	}
+	if open.Member != "" {
+		id, err := strconv.ParseUint(open.Member, 16, 64)
+		if err != nil {
+			return fail(fmt.Errorf("etcd member %q: %w", open.Member, err))
+		}
+		if err := r.Cluster.Remove(ctx, id); err != nil {
+			return fail(err)
+		}
+	}
+	if s.State.KeepsEtcd() {
+		left, err := r.membersOf(ctx, s, open.Old)
+		if err != nil {
+			return fail(err)
+		}
+		if len(left) > 0 {
+			return r.carryOn(ctx, s.View, roles.NameMember{Old: open.Old, Member: left[0].Hex()})
+		}
+	}
+	if name := s.State.Names[open.Old]; name != "" {
+		if err := r.Cluster.Forget(ctx, name, site.Unchanged(r.Ledger, s.View, roles.KeyReplacement)); err != nil {
+			return fail(err)
+		}
+	}
+	if err := r.carryOn(ctx, s.View, roles.AdvanceReplacement{Old: open.Old}); err != nil {
+		return err
+	}
+	r.Log.Info("taken out of the cluster", "peer", string(open.Old), "member", open.Member)
+	r.Event("replacement", r.Name(open.Old)+" is out of the cluster", open.Reason)
+	return nil
+}
+
+// carryOn commits the next decision of the replacement, unless it has changed
+// meanwhile.
+func (r *Replacement) carryOn(ctx context.Context, view decisions.View, d roles.Decision) error {
+	txn, err := site.Transaction(view, []roles.Decision{d})
+	if err != nil {
+		return err
+	}
+	if _, err := r.Ledger.Propose(ctx, txn); err != nil && !errors.Is(err, ledger.ErrConflict) {
+		return fmt.Errorf("commit %q: %w", roles.State{}.Spell(d), err)
+	}
+	return nil
+}
+
+// membersOf lists what of a node is in the etcd of this node's server.
+func (r *Replacement) membersOf(ctx context.Context, s *site.Snapshot, id roles.NodeID) ([]admin.EtcdMember, error) {
+	at, names := s.EtcdHost(id), s.EtcdOwners()
+	members, err := r.Cluster.Members(ctx)
+	return slices.DeleteFunc(members, func(member admin.EtcdMember) bool {
+		return !names.Has(id, at, member.Host, member.Name)
+	}), err
+}
+
+// clearAll lets nodes begin the tenure that they have wiped for, once the cluster
+// holds nothing of what they were: a Node, a node password, an etcd member.
+func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, there bool) error {
+	var all error
+	for _, node := range r.wiped(s) {
+		if there {
+			if err := r.clearCluster(ctx, s, node); err != nil {
+				all = errors.Join(all, fmt.Errorf("forget what %s was: %w", r.Name(node), err))
+				continue
+			}
+		}
+		if s.State.AwaitsThirdVote(node) {
+			continue
+		}
+		role, _, err := roles.Read[roles.RoleRecord](s.View, roles.RoleKey(node))
+		if err != nil {
+			return err
+		}
+		role.Value.Cleared = s.State.Tenures[node].N
+		_, err = site.Commit(ctx, r.Ledger, roles.RoleKey(node), role, decisions.Txn{})
+		all = errors.Join(all, err)
+	}
+	return all
+}
+
+// clearCluster removes etcd members by their IDs, which were listed while the node
+// had yet to join: what it is after somebody else has let it is not among them.
+func (r *Replacement) clearCluster(ctx context.Context, s *site.Snapshot, node roles.NodeID) error {
+	unchanged := site.Unchanged(r.Ledger, s.View, roles.RoleKey(node))
+	if s.State.KeepsEtcd() {
+		members, err := r.membersOf(ctx, s, node)
+		if err != nil {
+			return err
+		}
+		if err := unchanged(ctx); err != nil {
+			return err
+		}
+		for _, member := range members {
+			if err := r.Cluster.Remove(ctx, member.ID); err != nil {
+				return err
+			}
+		}
+	}
+	return r.Cluster.Forget(ctx, s.State.Names[node], unchanged)
+}

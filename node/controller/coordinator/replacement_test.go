@@ -1,0 +1,176 @@
+package coordinator
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/k3s/admin"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/planner"
+)
+
+// lanSite adds a fake etcd to a site off the mesh.
+type lanSite struct {
+	*controllertest.LANSite
+	t       *testing.T
+	cluster *fakeEtcdCluster
+}
+
+func newLANSite(t *testing.T) *lanSite {
+	return &lanSite{LANSite: controllertest.NewLANSite(t), t: t, cluster: &fakeEtcdCluster{}}
+}
+
+func (s *lanSite) KeepVoters(context.Context, []peer.ID) (map[peer.ID]string, error) { return nil, nil }
+
+// changeCluster runs one step of the replacement controller on a node's snapshot.
+func (s *lanSite) changeCluster(on string) {
+	r := &Replacement{
+		Ledger: s, Cluster: s.cluster, Serving: func() bool { return true },
+		Now:   func() (*site.Snapshot, error) { return s.SeenBy(on), nil },
+		Name:  func(id roles.NodeID) string { return string(id) },
+		Event: func(string, string, string) {}, Log: slog.New(slog.DiscardHandler),
+	}
+	_, err := r.changeCluster(s.t.Context(), s.SeenBy(on))
+	require.NoError(s.t, err)
+}
+
+// fakeEtcdCluster records what is removed from it.
+type fakeEtcdCluster struct {
+	members      []admin.EtcdMember
+	deletedNodes []string
+}
+
+func (c *fakeEtcdCluster) Agrees(context.Context) error { return nil }
+
+func (c *fakeEtcdCluster) Members(context.Context) ([]admin.EtcdMember, error) {
+	return slices.Clone(c.members), nil
+}
+
+func (c *fakeEtcdCluster) Remove(_ context.Context, id uint64) error {
+	c.members = slices.DeleteFunc(c.members, func(m admin.EtcdMember) bool { return m.ID == id })
+	return nil
+}
+
+func (c *fakeEtcdCluster) Forget(_ context.Context, name string, _ func(context.Context) error) error {
+	c.deletedNodes = append(c.deletedNodes, name)
+	return nil
+}
+
+// withEtcd gives the site an etcd of m1 and the given members, and has m1 report it.
+func (s *lanSite) withEtcd(members ...admin.EtcdMember) []admin.EtcdMember {
+	all := append([]admin.EtcdMember{{ID: 1, Name: "m1-0123abcd", Host: "192.0.2.1", Reachable: true}}, members...)
+	s.cluster.members = slices.Clone(all)
+	f := site.Facts{VPN: controllertest.Underlay("192.0.2.1")}
+	for _, m := range all {
+		f.Kubernetes.Etcd = append(f.Kubernetes.Etcd,
+			site.EtcdFacts{ID: m.Hex(), Host: m.Host, Name: m.Name, Learner: m.Learner, Reachable: m.Reachable})
+	}
+	s.Publish("m1", f)
+	return all
+}
+
+func TestReplacement_WorkerFactsSelectNoEtcdMember(t *testing.T) {
+	for name, victim := range map[string]admin.EtcdMember{
+		"third member":     {ID: 2, Name: "witness", Host: "127.0.0.1", Third: true},
+		"joining master":   {ID: 2, Host: "192.0.2.2", Learner: true},
+		"unassigned name":  {ID: 2, Name: "localhost-0123abcd", Host: "192.0.2.2"},
+		"another's member": {ID: 2, Name: "m2-0123abcd", Host: "192.0.2.2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newLANSite(t)
+			members := s.withEtcd(victim)
+			worker := s.Join("w", roles.Worker)
+			s.Publish("w", site.Facts{VPN: controllertest.Underlay(victim.Host), Kubernetes: site.KubernetesFacts{Stopped: true}})
+			s.Put(roles.RequestKey(worker), roles.RequestRecord{Do: roles.RequestLeave})
+
+			for _, d := range planner.Next(s.SeenBy("m1").Input(time.Now())).Decisions {
+				if open, ok := d.(roles.OpenReplacement); ok {
+					s.Put(roles.KeyReplacement, open.Replacement)
+				}
+			}
+			for range 3 { // begin, name a member that was found late, remove it
+				s.changeCluster("m1")
+			}
+			require.Equal(t, members, s.cluster.members)
+			require.Equal(t, roles.StepRemoved, s.SeenBy("m1").State.Replacement.Step)
+		})
+	}
+}
+
+func TestReplacement_ClearsOnlyTheNodesOwnEtcdMember(t *testing.T) {
+	for name, c := range map[string]struct {
+		role    roles.Role
+		member  admin.EtcdMember
+		removed bool
+	}{
+		"master, named member":    {roles.MasterHA, admin.EtcdMember{Name: "m2-0123abcd", Host: "192.0.2.2"}, true},
+		"master, unnamed member":  {roles.MasterHA, admin.EtcdMember{Host: "192.0.2.2"}, true},
+		"master, third member":    {roles.MasterHA, admin.EtcdMember{Name: "witness", Host: "127.0.0.1"}, false},
+		"demoted, named member":   {roles.Worker, admin.EtcdMember{Name: "m2-0123abcd", Host: "192.0.2.2"}, true},
+		"demoted, joining master": {roles.Worker, admin.EtcdMember{Host: "192.0.2.3"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newLANSite(t)
+			c.member.ID = 2
+			s.withEtcd(c.member)
+			s.Put(roles.RoleKey(s.ID("m2")), roles.RoleRecord{Role: c.role, Tenure: 1})
+			s.Publish("m2", site.Facts{VPN: controllertest.Underlay(c.member.Host), Kubernetes: site.KubernetesFacts{Tenure: 1}})
+			s.changeCluster("m1")
+			require.Equal(t, []string{"m2"}, s.cluster.deletedNodes)
+			require.Equal(t, c.removed, len(s.cluster.members) == 1)
+		})
+	}
+}
+
+// A removal that has begun cannot be cancelled, so it would block every replacement of a master.
+func TestReplacement_WorkerCannotStallARemovalThatHasBegun(t *testing.T) {
+	for role, want := range map[roles.Role]roles.Step{
+		roles.Worker: roles.StepRemoved, roles.MasterHA: roles.StepRemove,
+	} {
+		s := newLANSite(t)
+		s.Put(roles.KeyReplacement, roles.Replacement{Old: s.Join("n", role), Step: roles.StepRemove, Begun: true})
+		s.Publish("n", site.Facts{Kubernetes: site.KubernetesFacts{Stopped: false}})
+		s.changeCluster("n") // the only snapshot in which n is alive
+		require.Equal(t, want, s.SeenBy("m1").State.Replacement.Step, role)
+	}
+}
+
+func TestReplacement_DeletesARevokedNodeWhoseNameIsClaimed(t *testing.T) {
+	s := newLANSite(t)
+	s.Put(roles.RevokedKey(s.ID("stolen")), roles.Revoked{Hostname: "kiosk"})
+	claim := func(node string) string {
+		id := s.ID(node)
+		s.Put(roles.MemberKey(id), roles.Member{ID: id, Hostname: "kiosk"})
+		s.Publish(node, site.Facts{Kubernetes: site.KubernetesFacts{NodeReady: true}})
+		for _, d := range planner.Next(s.SeenBy("m1").Input(time.Now())).Decisions {
+			if assigned, ok := d.(roles.AssignName); ok {
+				s.Put(roles.NameKey(assigned.ID), roles.Name{Name: assigned.Name})
+			}
+		}
+		return s.SeenBy("m1").State.Names[id]
+	}
+
+	early := claim("accomplice")
+	s.changeCluster("m1")
+	require.Equal(t, []string{"kiosk"}, s.cluster.deletedNodes)
+	require.Regexp(t, "^kiosk-", early)
+	require.Equal(t, "kiosk", claim("spare"), "the name is free once the Node is deleted")
+}
+
+// A site without Kubernetes reserves no names, and may enable Kubernetes later.
+func TestReplacement_KeepsTheNodeOfAMemberThatHoldsARevokedName(t *testing.T) {
+	s := newLANSite(t)
+	s.Put(roles.RevokedKey(s.ID("stolen")), roles.Revoked{Hostname: "kiosk"})
+	s.Join("kiosk", roles.Worker)
+	s.changeCluster("m1")
+	require.Empty(t, s.cluster.deletedNodes)
+	require.False(t, site.Outcasts(s.View())[0].InCluster())
+}

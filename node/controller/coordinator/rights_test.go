@@ -1,0 +1,188 @@
+package coordinator
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/k3s/admin"
+	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// lawful is a site whose Kubernetes hears what operators may.
+type lawful struct {
+	*controllertest.Box
+	*Rights
+	t          *testing.T
+	kubernetes *kubeapitest.Objects
+	away       bool // this node's API server
+	said       []string
+}
+
+func newLawful(t *testing.T) *lawful {
+	l := &lawful{Box: controllertest.NewBox(t), t: t, kubernetes: &kubeapitest.Objects{}}
+	policy := roles.DefaultPolicy()
+	policy.Kubernetes = true
+	l.put(roles.KeyPolicy, policy)
+	l.put(roles.KeyEpoch, roles.Epoch{N: 1, Init: l.Now().Self, CAHash: "c0ffee"})
+	l.take()
+	return l
+}
+
+// take has another coordinator take over.
+func (l *lawful) take() {
+	c := &admin.Cluster{Root: l.t.TempDir()}
+	l.kubernetes.Serve(l.t, c.Root+k3s.Kubeconfig(k3s.Server))
+	l.Rights = &Rights{
+		Ledger: l, Serving: func() bool { return !l.away }, Cluster: c, Log: slog.New(slog.DiscardHandler),
+		Event: func(_, what, reason string) { l.said = append(l.said, what+": "+reason) },
+	}
+}
+
+func (l *lawful) TransferLeadership(context.Context, peer.ID) error { return nil }
+
+func (l *lawful) put(key string, value any) {
+	l.t.Helper()
+	_, err := l.Box.Ledger.Propose(l.t.Context(), decisions.Txn{}.Set(key, sitetest.Record(l.t, key, 0, value).Value))
+	require.NoError(l.t, err)
+}
+
+func (l *lawful) let(name string, right roles.Right) {
+	l.put(roles.OperatorKey(roles.NodeID("12D3"+name)), roles.Operator{Name: name, Right: right, Left: 9})
+}
+
+func (l *lawful) out(name string) {
+	_, err := l.Box.Ledger.Propose(l.t.Context(), decisions.Txn{}.Del(roles.OperatorKey(roles.NodeID("12D3"+name))))
+	require.NoError(l.t, err)
+}
+
+// settle has the controller do all that it has to, whatever time that takes.
+func (l *lawful) settle() {
+	l.t.Helper()
+	for range 3 {
+		_, err := l.Run(l.t.Context(), l.Now())
+		require.NoError(l.t, err)
+		l.next, l.changed = time.Time{}, time.Time{}
+	}
+}
+
+// may returns whom Kubernetes lets do what.
+func (l *lawful) may() map[string][]string {
+	all := map[string][]string{}
+	for _, name := range []string{"admin", "operator", "viewer"} {
+		var binding struct{ Subjects []struct{ Name string } }
+		l.kubernetes.Read(l.t, "clusterrolebindings/muster:"+name, &binding)
+		for _, s := range binding.Subjects {
+			all[name] = append(all[name], s.Name)
+		}
+	}
+	return all
+}
+
+const anna, bert = "muster:12D3anna", "muster:12D3bert"
+
+func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
+	l := newLawful(t)
+	l.let("anna", roles.RightAdmin)
+	l.let("bert", roles.RightViewer)
+	l.settle()
+	require.Equal(t, map[string][]string{"admin": {anna}, "operator": {anna}, "viewer": {anna, bert}}, l.may())
+	yesterday := l.kubernetes.Copy()
+
+	// What changes counts at once, and nothing is written in between.
+	l.kubernetes.Changes()
+	l.settle()
+	require.Empty(t, l.kubernetes.Changes())
+	l.let("anna", roles.RightOperator)
+	_, err := l.Run(t.Context(), l.Now())
+	require.NoError(t, err)
+	require.Equal(t, map[string][]string{"operator": {anna}, "viewer": {anna, bert}}, l.may())
+	require.Empty(t, l.said, "another API server may have yet to hear of it, and still take what she makes")
+
+	// The next coordinator says what this one did not come to.
+	l.take()
+	l.kubernetes.Put(t, "clusterrolebindings/forever",
+		`{"roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [{"kind": "User", "name": "eve"}]}`)
+	l.settle()
+	require.Equal(t, []string{"no admin in Kubernetes any more: anna: look whether these are to stay, they may do everything there: ClusterRoleBinding forever (User eve)"}, l.said)
+
+	// Whoever comes under the same name is somebody else.
+	l.out("anna")
+	l.put(roles.OperatorKey("12D3other"), roles.Operator{Name: "anna", Right: roles.RightAdmin, Left: 9})
+	l.settle()
+	require.Equal(t, map[string][]string{
+		"admin": {"muster:12D3other"}, "operator": {"muster:12D3other"}, "viewer": {bert, "muster:12D3other"},
+	}, l.may())
+
+	// The cluster goes back to yesterday's snapshot, and who was an admin then is named once more.
+	l.said = nil
+	run := func() {
+		_, err := l.Run(t.Context(), l.Now())
+		require.NoError(t, err)
+	}
+	run()
+	l.away = true
+	run()
+	l.kubernetes.Restore(yesterday)
+	l.away = false
+	run()
+	require.NotContains(t, l.may()["admin"], anna, "as soon as Kubernetes is back")
+	l.settle()
+	require.Equal(t, []string{"no admin in Kubernetes any more: anna: nobody else than the site's admins may do everything there"}, l.said)
+
+	// Nobody is left, and the cluster begins anew.
+	l.out("other")
+	l.out("bert")
+	l.settle()
+	require.Empty(t, l.may())
+	l.kubernetes.Restore(nil)
+	l.settle()
+	require.Empty(t, l.may())
+	require.True(t, l.kubernetes.Read(t, "clusterrolebindings/muster:admin", &struct{}{}))
+}
+
+func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
+	l := newLawful(t)
+	l.away = true
+	waiting, err := l.Run(t.Context(), l.Now())
+	require.NoError(t, err)
+	require.Empty(t, waiting, "a site without operators")
+	l.away = false
+	l.let("anna", roles.RightAdmin)
+	l.settle()
+
+	l.away = true
+	l.settle()
+	l.out("anna")
+	waiting, err = l.Run(t.Context(), l.Now())
+	require.NoError(t, err)
+	require.Len(t, waiting, 1)
+	require.Contains(t, waiting[0], "its own API server has to answer before Kubernetes hears what operators may")
+
+	l.away = false
+	l.kubernetes.Refuse(http.StatusForbidden) // by an admission policy that she made
+	_, err = l.Run(t.Context(), l.Now())
+	require.ErrorContains(t, err, "have Kubernetes allow operators what their roles say, and no more")
+	require.Equal(t, []string{anna}, l.may()["admin"])
+	l.kubernetes.Refuse(0)
+	l.settle()
+	require.Empty(t, l.may())
+}
+
+func TestOnlyTheCoordinatorSaysWhatOperatorsMay(t *testing.T) {
+	l := newLawful(t)
+	l.let("anna", roles.RightAdmin)
+	l.Box.Ledger.Idle = true
+	l.settle()
+	require.Empty(t, l.kubernetes.Changes())
+}

@@ -1,0 +1,37 @@
+package coordinator
+
+import (
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+func TestNobodyGetsATurnOnceTheClusterGoesBackToASnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := controllertest.NewBox(t)
+		time.Sleep(site.SeenFor)
+		b.Publish(func(f *site.Facts) { f.Wish = rollout.Wish{Kind: rollout.ForRestart} })
+		seen := b.Now()
+		restore := sitetest.Record(t, roles.KeyRestore, 0, roles.Restore{N: 1, On: seen.Self, Step: roles.RestoreBegun})
+		_, err := b.Ledger.Propose(t.Context(), decisions.Txn{}.If(roles.KeyRestore, 0).Set(roles.KeyRestore, restore.Value))
+		require.NoError(t, err)
+
+		r := &Rollout{Ledger: b.Ledger, Event: func(string, string, string) {}, Log: slog.New(slog.DiscardHandler)}
+		_, err = r.Run(t.Context(), seen)
+		require.NoError(t, err)
+		require.Empty(t, b.Now().Target.Leases)
+		_, err = r.Run(t.Context(), b.Now())
+		require.NoError(t, err)
+		require.Empty(t, b.Now().Target.Leases)
+	})
+}

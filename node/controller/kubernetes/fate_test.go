@@ -1,0 +1,218 @@
+package kubernetes
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/roles"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+// TestFates tells what becomes of a node's K3s and its data, story by story, until K3s starts or waits. Read
+// testdata/fates.txt. After a change on purpose:
+//
+//	go test ./node/controller/kubernetes -run TestFates -update
+func TestFates(t *testing.T) {
+	const self = "ha1"
+	gen := func(n uint64) uint64 { return n << 32 }
+	ran := func(c *circumstances) { // as a server, and is down
+		c.noted, c.hasDatastore = Note{Epoch: 1, Server: true, Address: c.nodeIP}, true
+	}
+	runs := func(c *circumstances) { ran(c); c.now.Running = true }
+	lost := func(r roles.Replacement) func(*circumstances) {
+		r.Reason = "it is lost"
+		return func(c *circumstances) { c.state.Replacement = &r }
+	}
+	restore := func(on roles.NodeID, step roles.RestoreStep) func(*circumstances) {
+		return func(c *circumstances) {
+			c.state.Restore = &roles.Restore{N: 7, On: on, Snapshot: "20261221-130000", Reason: "asked", Step: step}
+		}
+	}
+	recovered := func(kept ...string) func(*circumstances) {
+		return func(c *circumstances) {
+			c.generation, c.recoveries = gen(1), []ledger.Recovery{{Generation: gen(1), Kept: kept}}
+		}
+	}
+	etcd := func(reachable bool) func(*circumstances) {
+		return func(c *circumstances) {
+			c.etcd = []site.EtcdFacts{{ID: "a1", Reachable: reachable}, {ID: "b1", Reachable: reachable}}
+		}
+	}
+	all := func(changes ...func(*circumstances)) []func(*circumstances) { return changes }
+
+	var told strings.Builder
+	for _, story := range []struct {
+		name    string
+		changes []func(*circumstances)
+	}{
+		{"a master joins the cluster", nil},
+		{"it starts again after a power cut", all(ran)},
+		{"its K3s runs, and is looked at again", all(runs)},
+		{"a network of Kubernetes would cut it off", all(func(c *circumstances) { c.cutOff = "10.42.0.0/16 is its LAN" })},
+		{"it has not heard yet whether it is still what it was", all(ran, func(c *circumstances) { c.held = "it asks its peers" })},
+		{"no token is sealed to it yet", all(func(c *circumstances) { c.unclear = "waiting for the agent token" })},
+
+		{"the init master's first start", all(func(c *circumstances) { c.initialises, c.state.Epoch.Init = true, self; c.state.Epoch.CAHash = "" }, func(c *circumstances) { c.state.Roles[self] = roles.MasterInit })},
+		{
+			"the init master's K3s went down before it was Ready, and stays down",
+			all(func(c *circumstances) {
+				c.initialises, c.late, c.state.Epoch.Init, c.state.Epoch.CAHash = true, true, self, ""
+				c.state.Roles[self], c.noted = roles.MasterInit, Note{Epoch: 1, Server: true}
+			}),
+		},
+		{"S4: it was the init master of an epoch that was given up", all(runs, func(c *circumstances) { c.state.Epoch.N = 2 })},
+		{"S12: it was replaced while it was off, and is a worker now", all(ran, func(c *circumstances) {
+			c.state.Roles[self], c.state.Tenures = roles.Worker, map[roles.NodeID]roles.Tenure{self: {N: 1, Cleared: 1}}
+		})},
+		{"what is missing of its spec holds up no wipe", all(ran, func(c *circumstances) {
+			c.state.Epoch.N, c.unclear = 2, "waiting for the agent token"
+		})},
+		{"S19: it comes back with another address", all(ran, func(c *circumstances) { c.noted.Address = netip.MustParseAddr("192.168.1.5") })},
+
+		{"it leaves its place, as somebody asked", all(runs, lost(roles.Replacement{Old: self, Asked: roles.RequestReplace, Step: roles.StepRemove}))},
+		{"it was given up, and is there", all(runs, lost(roles.Replacement{Old: self, Step: roles.StepRemove}))},
+		{"it was removed", all(runs, func(c *circumstances) { c.removed = true; c.state.Members[1].Removed = true })},
+		{"it was revoked", all(runs, func(c *circumstances) { c.revoked = true })},
+
+		{"S7: the site was recovered, and its datastore is kept", all(runs, recovered(self))},
+		{"S7: the site was recovered without it", all(runs, recovered("init"))},
+		{"S7: the site was recovered, and it is a worker", all(recovered("init"), func(c *circumstances) {
+			c.state.Roles[self], c.noted, c.now.Running = roles.Worker, Note{Epoch: 1}, true
+		})},
+		{"the only master's SQLite became etcd, and this is a worker", all(func(c *circumstances) {
+			c.state.Roles[self], c.noted, c.now.Running = roles.Worker, Note{Epoch: 1}, true
+		})},
+		{"S16: the other half of its etcd is lost", all(runs, etcd(false), lost(roles.Replacement{Old: "init", Survivor: self, Member: "b1", Step: roles.StepRemove}))},
+		{"S16: but its etcd has a leader", all(runs, etcd(true), lost(roles.Replacement{Old: "init", Survivor: self, Member: "b1", Step: roles.StepRemove}))},
+
+		{"the cluster goes back to a snapshot that it has, and another master still runs", all(runs, restore(self, roles.RestoreBegun), func(c *circumstances) { c.running = []string{"init"} })},
+		{"the cluster goes back to a snapshot that it has", all(runs, restore(self, roles.RestoreBegun))},
+		{"S25: it has done that, and loses its power", all(ran, restore(self, roles.RestoreBegun), func(c *circumstances) { c.noted.Restored = 7 })},
+		{"the cluster goes back to a snapshot of another master", all(runs, restore("init", roles.RestoreBegun))},
+		{"the cluster went back to a snapshot of another master", all(runs, restore("init", roles.RestoreDone))},
+	} {
+		c := circumstances{
+			self: self, state: siteOfThree(ca), reached: true, nodeIP: netip.MustParseAddr("10.1.0.2"),
+		}
+		for _, id := range []roles.NodeID{"init", self, "ha2", "worker"} {
+			c.state.Members = append(c.state.Members, roles.Member{ID: id})
+		}
+		for _, change := range story.changes {
+			change(&c)
+		}
+		fmt.Fprintf(&told, "%s\n----\n%s\n", story.name, c.tell(t))
+	}
+	const file = "testdata/fates.txt"
+	if *update {
+		require.NoError(t, os.WriteFile(file, []byte(told.String()), 0o644))
+		return
+	}
+	recorded, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Equal(t, string(recorded), told.String())
+}
+
+// tell carries out one fate after another on a disk that is made up.
+func (c circumstances) tell(t *testing.T) string {
+	var lines strings.Builder
+	for range 5 {
+		f := fateOf(c)
+		if f.confirm != "" {
+			fmt.Fprintf(&lines, "asks a majority whether %q still counts\n", f.confirm)
+		}
+		line := strings.Trim(string(f.do)+": "+f.why, ": ")
+		switch f.do {
+		case rests:
+			line = strings.TrimSuffix("rests: "+f.waits, ": ")
+		case begins, founds:
+			line = fmt.Sprintf("%s, with data of epoch %d, tenure %d, generation %d, restore %d", f.do, f.note.Epoch,
+				f.note.Tenure, f.note.Generation>>32, f.note.Restored)
+		}
+		lines.WriteString(line + "\n")
+		if f.do == rests || f.do == begins || f.do == founds {
+			return lines.String()
+		}
+		c.noted, c.now.Running = f.note, false
+		c.stopped = f.do == stops || f.do == departs
+		if f.do == wipes {
+			c.hasDatastore = false
+		}
+		if r := c.state.Replacement; r != nil && f.do == resets {
+			c.alone = r.Member
+		}
+	}
+	t.Fatalf("it never comes to an end:\n%s", lines.String())
+	return ""
+}
+
+func TestWhatAPowerCutInterruptsBeginsAgain(t *testing.T) {
+	for _, do := range []deed{wipes, resets, restores, forgets} {
+		broken := &madeUpK3s{fails: errors.New("power cut")}
+		d := &Data{StateDir: t.TempDir(), Distro: broken, Log: slog.New(slog.DiscardHandler), Event: func(_, _, _ string) {}}
+		before, after := Note{Epoch: 1, Server: true}, Note{Epoch: 2, Restored: 3}
+		require.NoError(t, KeepNote(d.note(), before))
+		f := fate{do: do, note: after}
+		require.ErrorIs(t, d.carryOut(t.Context(), &site.Snapshot{}, f, k3s.Spec{}), broken.fails, do)
+		noted, err := ReadNote(d.note())
+		require.NoError(t, err)
+		require.Equal(t, before, noted, do)
+
+		broken.fails = nil
+		require.NoError(t, d.carryOut(t.Context(), &site.Snapshot{}, f, k3s.Spec{}), do)
+		noted, err = ReadNote(d.note())
+		require.NoError(t, err)
+		require.Equal(t, after, noted, do)
+	}
+}
+
+func TestAServersDataSurvivesARecoveryOnlyOnTheNodeThatWasKept(t *testing.T) { // S7
+	gen := func(n uint64) uint64 { return n << 32 }
+	recovery := func(n uint64, kept ...string) ledger.Recovery {
+		return ledger.Recovery{From: gen(n - 1), Generation: gen(n), Kept: kept}
+	}
+	for name, c := range map[string]struct {
+		note       Note
+		recoveries []ledger.Recovery
+		want       deed
+	}{
+		"never ran":   {Note{}, []ledger.Recovery{recovery(1)}, rests},
+		"no recovery": {Note{Epoch: 1, Server: true}, nil, rests},
+		"a server that was kept": {
+			Note{Epoch: 1, Server: true}, []ledger.Recovery{recovery(1, "me")}, resets,
+		},
+		"a server that was given up": {
+			Note{Epoch: 1, Server: true}, []ledger.Recovery{recovery(1, "you")}, wipes,
+		},
+		"an agent": {
+			Note{Epoch: 1}, []ledger.Recovery{recovery(1, "you")}, forgets,
+		},
+		"an agent that began later": {
+			Note{Epoch: 1, Generation: gen(1)}, []ledger.Recovery{recovery(1, "you")}, rests,
+		},
+		"a server that began later": {
+			Note{Epoch: 1, Generation: gen(1), Server: true}, []ledger.Recovery{recovery(1, "you")}, rests,
+		},
+		"kept by one and not by the other": {
+			Note{Epoch: 1, Server: true}, []ledger.Recovery{recovery(1, "me"), recovery(2, "you")}, wipes,
+		},
+		"all masters were lost": {Note{Epoch: 1, Server: true}, []ledger.Recovery{recovery(1)}, wipes},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got, why := afterRecovery(c.note, c.recoveries, "me")
+			require.Equal(t, c.want, got)
+			require.Equal(t, c.want == wipes, why != "")
+		})
+	}
+}

@@ -1,0 +1,159 @@
+package kubernetes
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+const changed = "its configuration has changed"
+
+func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBox(t)
+		time.Sleep(site.SeenFor)
+		require.Empty(t, b.restart())
+		require.Empty(t, b.k3s.specs, "it has nothing old")
+
+		b.k3s.state.Outdated = changed
+		require.Equal(t, "K3s on this master restarts in its turn ("+changed+
+			"): the coordinator has to say that it may", b.restart())
+		require.Equal(t, rollout.Lease{Fence: 1, Kind: rollout.ForK3s}, b.decide())
+		require.Empty(t, b.k3s.specs)
+
+		// What is replaced meanwhile comes first, but for what this restart may be the mending of.
+		replaced := *b.Now()
+		replaced.State.Replacement = &roles.Replacement{Old: "a", Successor: "b", Step: roles.StepJoin}
+		begun, waits, err := b.own.takeTurn(t.Context(), &replaced)
+		require.NoError(t, err)
+		require.False(t, begun)
+		require.Contains(t, waits, "replacement of another master")
+		replaced.State.Replacement.Successor = b.Now().Self
+		require.True(t, replaced.Rollout(time.Now()).Machines[0].Joins)
+
+		// An agent that ends once the lease says that K3s restarts has not restarted it.
+		begun, _, err = b.own.takeTurn(t.Context(), b.Now())
+		require.NoError(t, err)
+		require.True(t, begun)
+		b.own.watch()
+		time.Sleep(k3sSteady)
+		b.own.watch()
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.ForK3s}, b.decide(), "the turn is given back, for another one")
+		require.Empty(t, b.restart(), "K3s restarts in the next turn")
+		require.Equal(t, 1, b.k3s.restarts())
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.ForK3s, Begun: true}, b.decide(),
+			"the others wait until it has served for a while")
+		time.Sleep(k3sSteady)
+		require.Empty(t, b.restart())
+		require.Zero(t, b.decide())
+		require.Equal(t, 1, b.k3s.restarts(), "once")
+	})
+}
+
+func TestWhatIsMissingBesideK3sKeepsItFromNoRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBox(t)
+		time.Sleep(site.SeenFor)
+		b.k3s.state.Outdated, b.k3s.err = changed, fmt.Errorf("%w: images", k3s.ErrIncomplete)
+		require.NotEmpty(t, b.restart())
+		b.decide()
+		require.Empty(t, b.restart())
+		require.Equal(t, 1, b.k3s.restarts())
+	})
+}
+
+// A wrong setting keeps the Node from being Ready, and so the image from being proved.
+func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBox(t)
+		b.proved, b.k3s.state.NodeReady = false, false
+		time.Sleep(site.SeenFor)
+		b.k3s.state.Outdated = changed
+		require.NotEmpty(t, b.restart())
+		b.decide()
+		require.Empty(t, b.restart(), "K3s restarts in its turn")
+		b.k3s.state.NodeReady = true // or its controller does not take it for steady
+		b.restart()
+		time.Sleep(k3sSteady)
+		b.restart()
+		require.Zero(t, b.decide(), "nobody waits for the image")
+
+		b.wish = rollout.Wish{Kind: rollout.ForRestart}
+		turn := b.decide()
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.ForRestart}, turn)
+		begun, err := b.turns.Begin(t.Context(), b.Now(), turn)
+		require.NoError(t, err)
+		require.True(t, begun)
+		b.wish = rollout.Wish{} // it has restarted, and is not well
+		b.k3s.state.NodeReady, b.k3s.state.Outdated = false, changed
+		require.Empty(t, b.restart(), "the correction waits for no other turn")
+		require.Equal(t, 2, b.k3s.restarts())
+		turn.Begun = true
+		require.Equal(t, turn, b.decide(), "others wait until the machine is well")
+	})
+}
+
+func TestAMachineDoesNotRestartInTheTurnOfItsK3s(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBox(t)
+		time.Sleep(site.SeenFor)
+		b.k3s.state.Outdated = changed
+		require.NotEmpty(t, b.restart())
+		turn := b.decide().Fence
+		// the machine was about to restart, and could not commit it
+		b.wish, b.fence = rollout.Wish{Kind: rollout.ForRestart}, turn
+		require.Empty(t, b.restart())
+		time.Sleep(k3sSteady)
+		b.restart()
+		require.Equal(t, rollout.Lease{Fence: turn + 1, Kind: rollout.ForRestart}, b.decide())
+	})
+}
+
+func TestNobodyStopsK3sWhileNothingCanBeDecided(t *testing.T) {
+	b := newBox(t)
+	b.k3s.state.Outdated, b.Ledger.Idle = changed, true
+	require.Contains(t, b.restart(), "it goes on as it is until they can")
+	require.Empty(t, b.k3s.specs)
+}
+
+func TestAMasterIsBackOnceK3sHasServedForAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBox(t)
+		later := func() bool {
+			b.own.watch()
+			time.Sleep(k3sSteady)
+			b.own.watch()
+			return b.turns.Steady()
+		}
+		b.own.watch()
+		require.False(t, b.turns.Steady())
+		require.True(t, later())
+		b.k3s.state.Serving = false
+		require.False(t, later())
+		b.k3s.state.Serving = true
+		b.own.watch()
+		require.False(t, b.turns.Steady(), "with some wrong settings it serves for a moment only")
+		b.k3s.state.NodeReady = false
+		require.False(t, later(), "the Node is not Ready")
+		b.k3s.state.Outdated = changed
+		require.True(t, later(), "it gets no better before the next restart")
+	})
+}
+
+func TestK3sIsRestartedOnceADayForACertificate(t *testing.T) {
+	now := time.Now()
+	due := k3s.Lifetime{From: now.AddDate(-1, 0, 0), Until: now.AddDate(0, 0, 7)}
+	k := &Kubernetes{}
+	require.True(t, k.renews(due))
+	require.False(t, k.renews(k3s.Lifetime{From: now, Until: now.AddDate(1, 0, 0)}))
+	k.renewed = now
+	require.False(t, k.renews(due))
+}

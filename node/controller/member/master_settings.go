@@ -1,0 +1,168 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/roles"
+)
+
+// MasterSettings completes the configuration of a master whose file is only the worker part ([config.WorkerPart]),
+// because it was a worker when it took it. The missing keys come from the ledger and stay in memory, so a promotion
+// needs neither a trial nor a restart of the agent. The next revision replaces the file with the full text.
+type MasterSettings struct {
+	Secrets *Secrets
+	Loader  ConfigLoader
+
+	revision string         // the ID of the revision that full was loaded from
+	full     *config.Config // nil before the first success
+}
+
+// ConfigLoader loads this node's configuration as it would be with another text; *trial.Reader is one.
+type ConfigLoader interface {
+	// LoadWith returns an error if the node does not accept the text's signature.
+	LoadWith(ctx context.Context, g trial.Given) (*config.Config, error)
+}
+
+// Complete returns the configuration from which this node starts K3s, given the one that its agent has loaded. If wait
+// is not empty, K3s must not start, and wait says why. It is not safe for concurrent use.
+func (m *MasterSettings) Complete(
+	ctx context.Context, s *site.Snapshot, own *config.Config,
+) (complete *config.Config, wait string, err error) {
+	slot := masterSettingsSlot(s.Configuration)
+	revision := s.Configuration.Slots[slot]
+	if !lacksMasterSettings(s, own) || revision.Number == 0 {
+		return own, "", nil
+	}
+	if m.revision == revision.ID() {
+		return own.WithMasterSettings(m.full), "", nil
+	}
+	given, err := m.Secrets.Configuration(s.View, slot, true)
+	switch {
+	case err != nil:
+		return nil, "", err
+	case given.Text == nil:
+		return nil, "waiting for another master to seal the masters' K3s settings to this node", nil
+	case config.IsWorkerPart(given.Text): // they are lost, see LostMasterSettings
+		return own, "", nil
+	}
+	full, err := m.Loader.LoadWith(ctx, given)
+	if err != nil {
+		return nil, fmt.Sprintf("K3s does not start: this node cannot use the masters' settings of configuration %d. "+
+			"Cause: %v. Run `muster config apply` with a corrected file", revision.Number, err), ctx.Err()
+	}
+	m.revision, m.full = revision.ID(), full
+	return own.WithMasterSettings(full), "", nil
+}
+
+// masterSettingsSlot is the slot whose settings a promoted master uses. It does not try them first, so it prefers the
+// revision that the other masters have already run.
+func masterSettingsSlot(c roles.Configuration) string { return cmp.Or(c.Proved, c.Target) }
+
+func lacksMasterSettings(s *site.Snapshot, own *config.Config) bool {
+	return s.State.Roles[s.Self].IsMaster() && own.K3s.FromSite
+}
+
+// LostMasterSettings returns a warning if this node is a master that runs without the masters' settings because no
+// master can read them, as after a recovery on a worker. Otherwise it returns "".
+func LostMasterSettings(s *site.Snapshot, own *config.Config) string {
+	if !lacksMasterSettings(s, own) {
+		return ""
+	}
+	name := roles.SecretMasterConfiguration + masterSettingsSlot(s.Configuration)
+	if secret, err := secrets.Read(s.View, name); err != nil || !secret.Exists() || mastersCanRead(s.View, secret) {
+		return ""
+	}
+	return "this master runs without k3s.env and most of k3s.args. They were sealed to masters that are lost. " +
+		"Run `muster config apply` with your copy of the site's file"
+}
+
+// UnreadableMasterSettings returns the entry for a recovery plan's losses if a node cannot read the masters' settings.
+func UnreadableMasterSettings(view decisions.View, node peer.ID) []string {
+	record, _, _ := roles.Read[roles.Configuration](view, roles.KeyConfiguration) // without one there are no settings
+	secret, err := secrets.Read(view, roles.SecretMasterConfiguration+masterSettingsSlot(record.Value))
+	if err != nil || !secret.Exists() || len(secret.Missing([]peer.ID{node})) == 0 {
+		return nil
+	}
+	return []string{"k3s.env and most of k3s.args of the site's configuration, which only the lost masters can read. " +
+		"K3s starts without them. Afterwards run `muster config apply` with your copy of the site's file"}
+}
+
+// mastersCanRead reports whether a secret exists and is sealed to at least one of the present masters.
+func mastersCanRead(view decisions.View, secret secrets.Secret) bool {
+	masters := ledger.Masters(view)
+	return len(secret.Missing(masters)) < len(masters)
+}
+
+// Configuration returns the text of a slot: the full text for a master, else the worker part. It returns the zero value
+// while that text is not sealed to this node. If no master can read the full text, a master gets the worker part too.
+func (k *Secrets) Configuration(view decisions.View, slot string, master bool) (trial.Given, error) {
+	name := roles.SecretConfiguration + slot
+	if master {
+		full, err := secrets.Read(view, roles.SecretMasterConfiguration+slot)
+		if err != nil {
+			return trial.Given{}, err
+		}
+		if mastersCanRead(view, full) {
+			name = roles.SecretMasterConfiguration + slot
+		}
+	}
+	packed, err := k.Open(view, name)
+	if err != nil || packed == "" {
+		return trial.Given{}, err
+	}
+	return trial.Unpack([]byte(packed))
+}
+
+// AddConfiguration adds to a transaction that a slot holds another text. Every member can read its worker part. If the
+// text has more than that, it is also sealed in full to the masters.
+func AddConfiguration(view decisions.View, txn decisions.Txn, slot string, full trial.Given) (decisions.Txn, error) {
+	part, removed, err := full.WorkerPart()
+	if err != nil {
+		return txn, err
+	}
+	packedPart, partErr := part.Pack()
+	packedFull, fullErr := full.Pack()
+	if err := cmp.Or(fullErr, partErr); err != nil {
+		return txn, err
+	}
+	if txn, err = AddSecret(view, txn, roles.SecretConfiguration+slot, packedPart, TokenRecipients(view)); err != nil {
+		return txn, err
+	}
+	name := roles.SecretMasterConfiguration + slot
+	if removed {
+		return AddSecret(view, txn, name, packedFull, ledger.Masters(view))
+	}
+	for _, e := range view.List(roles.SecretKey(name)) {
+		txn = txn.Del(e.Key)
+	}
+	return txn, nil
+}
+
+// sealMasterConfigurations seals the full texts to masters that cannot read them yet. Any master that can read a text
+// does this: after a recovery on a worker the coordinator cannot, but a lost master may return and be promoted again.
+func (k *Secrets) sealMasterConfigurations(ctx context.Context, s *site.Snapshot) error {
+	if !s.State.Roles[s.Self].IsMaster() && s.Office.IsZero() {
+		return nil
+	}
+	var all error
+	for _, slot := range roles.ConfigurationSlots {
+		name := roles.SecretMasterConfiguration + slot
+		secret, err := secrets.Read(s.View, name)
+		if readable := len(secret.Missing([]peer.ID{k.Identity.ID()})) == 0; readable {
+			err = k.keepSealed(ctx, s.View, name, ledger.Masters(s.View))
+		}
+		all = errors.Join(all, err)
+	}
+	return all
+}

@@ -1,0 +1,25 @@
+package member
+
+import (
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/roles"
+)
+
+// PolicyOf is what a node's own configuration wants the site to be. It counts when the site is founded; afterwards the
+// ledger's counts.
+func PolicyOf(c *config.Config) roles.Policy {
+	mesh := c.P2P
+	p := roles.Policy{
+		Auto: mesh.Auto.Enable, HA: mesh.Auto.HA.Enable, AdditionalMasters: mesh.Masters() - 1,
+		MinimumNodes: mesh.MinimumNodes, DynamicRoles: mesh.DynamicRoles, ReplaceAfter: mesh.ReplaceAfter,
+		ExternalDB: mesh.Auto.HA.ExternalDB.Reveal(), VIP: c.KubeVIP.EIP,
+		Witness:           mesh.Witness.Reveal(),
+		PromoteUnapproved: mesh.PromoteUnapproved,
+		Kubernetes:        c.K3s.Enabled || c.K3sAgent.Enabled,
+	}
+	if roles.Role(mesh.Role) != roles.Worker { // K3s takes them on servers
+		p.Pods, p.Services = k3s.Networks(c.K3s.Args)
+	}
+	return p
+}

@@ -1,0 +1,225 @@
+package member
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/node/k3s/snapshot"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/roles"
+)
+
+// secretBytes is the length of the tokens that we choose for Kubernetes.
+const secretBytes = 32
+
+// Secrets keeps the site's secrets sealed to exactly those who need them: the server token to the masters, the
+// different agent token to every node. They are chosen by the coordinator beforehand, so that nothing has to be read
+// from a node that may be dead (history S4).
+type Secrets struct {
+	Ledger   site.Proposer
+	Identity *identity.Identity
+	// ConfiguredWitness is p2p.witness of this node's configuration, including the pass; "" if unset.
+	ConfiguredWitness string
+}
+
+// Run seals anew what somebody lacks, on the coordinator.
+func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	err := errors.Join(k.keepWitnessLine(ctx, s), k.sealMasterConfigurations(ctx, s))
+	if err != nil || s.Office.IsZero() {
+		return nil, err
+	}
+	for _, name := range []string{
+		roles.SecretNetworkToken, roles.SecretConfiguration + roles.ConfigurationSlots[0],
+		roles.SecretConfiguration + roles.ConfigurationSlots[1],
+	} {
+		if s.View.IndexOf(roles.SecretKey(name)) > 0 { // a person made it, and this keeps it
+			if err := k.keepSealed(ctx, s.View, name, TokenRecipients(s.View)); err != nil {
+				return nil, err
+			}
+		}
+	}
+	masters, everybody, err := recipients(s.State, s.Voters)
+	if err != nil || len(masters) == 0 {
+		return nil, err
+	}
+	if s.State.ThirdVote != nil {
+		if err := k.keepBallotKeys(ctx, s, masters); err != nil {
+			return nil, err
+		}
+	}
+	if !s.State.Policy.Kubernetes {
+		return nil, nil
+	}
+	err = errors.Join(
+		k.keepSealed(ctx, s.View, roles.SecretServerToken, masters),
+		k.keepSealed(ctx, s.View, roles.SecretAgentToken, everybody),
+	)
+	// Masters that join learn it, too: any of them may be the only one some day.
+	if site.CopiesDatastore(s.State, s.Health(time.Now())) || s.View.IndexOf(roles.SecretKey(roles.SecretSnapshotKey)) > 0 {
+		readers := append(slices.Clone(masters), admins(s.View)...)
+		err = errors.Join(err, k.keepSealed(ctx, s.View, roles.SecretSnapshotKey, readers))
+	}
+	return nil, err
+}
+
+// recipients returns who is to read the server token, and who the agent token,
+// masters first: where not all fit into one decision they read it before others.
+// It returns nobody before the first master has its role. The voters are among both even
+// while they have no role yet: whoever coordinates next must be able to read a
+// secret, or it could not seal it anew to anybody.
+func recipients(state roles.State, voters []peer.ID) (masters, everybody []peer.ID, err error) {
+	if masters, err = site.PeersOf(state.Holders()); err != nil || len(masters) == 0 {
+		return nil, nil, err
+	}
+	everybody = slices.Clone(masters)
+	for _, member := range state.Members {
+		id, err := site.PeerOf(member.ID)
+		if err != nil {
+			return nil, nil, err
+		}
+		if !member.Removed && !slices.Contains(everybody, id) {
+			everybody = append(everybody, id)
+		}
+	}
+	for _, voter := range voters {
+		// One that lost its place, or was thrown out, may keep its vote for a moment.
+		id := site.NodeID(voter)
+		belongs := state.IsMember(id) || slices.Contains(state.Masters, id)
+		if role := state.Roles[id]; !belongs || role != roles.None && !role.IsMaster() {
+			continue
+		}
+		if !slices.Contains(masters, voter) {
+			masters = append(masters, voter)
+		}
+		if !slices.Contains(everybody, voter) {
+			everybody = append(everybody, voter)
+		}
+	}
+	return masters, everybody, nil
+}
+
+// admins returns the keys of the people who may read the site's secrets.
+func admins(view decisions.View) (all []peer.ID) {
+	for id, operator := range roles.All[roles.Operator](view, roles.PrefixOperator) {
+		if key, err := site.PeerOf(id); err == nil && operator.Right == roles.RightAdmin {
+			all = append(all, key)
+		}
+	}
+	return all
+}
+
+// keepSealed makes the secret if there is none and seals it anew when somebody
+// who needs it cannot read it. To take it away from somebody it has to be
+// changed, not sealed anew: who read it once knows it.
+func (k *Secrets) keepSealed(ctx context.Context, view decisions.View, name string, to []peer.ID) error {
+	secret, err := secrets.Read(view, name)
+	if err != nil {
+		return err
+	}
+	if !secret.Exists() {
+		if name == roles.SecretSnapshotKey {
+			return k.newSnapshotKey(ctx, secret, to)
+		}
+		return k.Replace(ctx, secret, NewSecret(), to)
+	}
+	if len(secret.Missing(to)) == 0 {
+		return nil
+	}
+	text, err := secret.Open(k.Identity)
+	if err != nil {
+		return fmt.Errorf("seal %s anew: %w", name, err)
+	}
+	txn, err := secret.Extend(text, to)
+	if err != nil {
+		return err
+	}
+	return k.propose(ctx, txn)
+}
+
+// newSnapshotKey stores a new snapshot key together with the public key that verifies its confirmations.
+func (k *Secrets) newSnapshotKey(ctx context.Context, secret secrets.Secret, to []peer.ID) error {
+	key, err := snapshot.NewKey()
+	if err != nil {
+		return err
+	}
+	public, err := ledger.SnapshotKeyRecord(string(key))
+	if err != nil {
+		return err
+	}
+	txn, err := secret.Replace(decisions.Txn{}.Set(roles.KeySnapshotKey, public), key, to)
+	if err != nil {
+		return err
+	}
+	return k.propose(ctx, txn)
+}
+
+// Replace makes a secret another one.
+func (k *Secrets) Replace(ctx context.Context, secret secrets.Secret, text []byte, to []peer.ID) error {
+	txn, err := secret.Replace(decisions.Txn{}, text, to)
+	if err != nil {
+		return err
+	}
+	return k.propose(ctx, txn)
+}
+
+// NewSecret returns a token for Kubernetes.
+func NewSecret() []byte {
+	raw := make([]byte, secretBytes)
+	_, _ = rand.Read(raw) // never fails (crypto/rand since Go 1.24)
+	return []byte(hex.EncodeToString(raw))
+}
+
+func (k *Secrets) propose(ctx context.Context, txn decisions.Txn) error {
+	_, err := k.Ledger.Propose(ctx, txn)
+	if errors.Is(err, ledger.ErrConflict) {
+		return nil // another coordinator was faster, and its secret counts
+	}
+	return err
+}
+
+// Open opens one of the site's secrets; it is empty while there is none for
+// this node.
+func (k *Secrets) Open(view decisions.View, name string) (string, error) {
+	secret, err := secrets.Read(view, name)
+	if err != nil || len(secret.Missing([]peer.ID{k.Identity.ID()})) > 0 {
+		return "", err
+	}
+	text, err := secret.Open(k.Identity)
+	if err != nil {
+		return "", fmt.Errorf("open %s: %w", name, err)
+	}
+	return string(text), nil
+}
+
+// AddSecret adds to a transaction that a secret is another from now on.
+func AddSecret(view decisions.View, txn decisions.Txn, name string, text []byte, to []peer.ID) (decisions.Txn, error) {
+	secret, err := secrets.Read(view, name)
+	if err != nil {
+		return txn, err
+	}
+	return secret.Replace(txn, text, to)
+}
+
+// TokenRecipients are all who belong to the site, founders that were never seen
+// since among them, masters first.
+func TokenRecipients(view decisions.View) []peer.ID {
+	all, members := ledger.Masters(view), site.MembersOf(view)
+	slices.Sort(members)
+	for _, id := range members {
+		if !slices.Contains(all, id) {
+			all = append(all, id)
+		}
+	}
+	return all
+}

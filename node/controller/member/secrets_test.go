@@ -1,0 +1,69 @@
+package member
+
+import (
+	"crypto/rand"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// A coordinator that cannot read a secret can seal it to nobody else, so the
+// secrets of a site that is just being founded are sealed to all its voters.
+func TestSecretsAreSealedToWhoeverMayCoordinate(t *testing.T) {
+	var ids []peer.ID
+	for range 5 {
+		key, _, err := crypto.GenerateEd25519Key(rand.Reader)
+		require.NoError(t, err)
+		id, err := peer.IDFromPrivateKey(key)
+		require.NoError(t, err)
+		ids = append(ids, id)
+	}
+	first, second, third, worker, revoked := ids[0], ids[1], ids[2], ids[3], ids[4]
+	voters := []peer.ID{first, second, third, revoked}
+	member := func(id peer.ID) roles.Member { return roles.Member{ID: site.NodeID(id)} }
+
+	state := roles.State{
+		Members: []roles.Member{member(first), member(worker)}, Roles: map[roles.NodeID]roles.Role{},
+		Masters: []roles.NodeID{site.NodeID(first), site.NodeID(second), site.NodeID(third)},
+	}
+	masters, everybody, err := recipients(state, voters)
+	require.NoError(t, err)
+	require.Empty(t, masters, "roles come first")
+	require.Empty(t, everybody)
+
+	state.Roles[roles.NodeID(first.String())] = roles.MasterInit
+	state.Roles[roles.NodeID(worker.String())] = roles.Worker
+	masters, everybody, err = recipients(state, voters)
+	require.NoError(t, err)
+	require.ElementsMatch(t, voters[:3], masters, "the workers do not get the server token, masters to be do")
+	require.ElementsMatch(t, ids[:4], everybody, "the ledger refuses what is sealed to a revoked voter, too")
+}
+
+// A site had one master, then two, and the first one went. The other one has copies made, and lets nodes in.
+func TestTheMasterThatIsLeftReadsTheKeyOfTheSnapshots(t *testing.T) {
+	first, second := controllertest.NewKey(t), controllertest.NewKey(t)
+	a, b := site.NodeID(first.ID()), site.NodeID(second.ID())
+	l := sitetest.NewLedger(first.ID(), decisions.NewView(1))
+	state := roles.State{Members: []roles.Member{{ID: a}, {ID: b}}, Policy: roles.DefaultPolicy()}
+	state.Policy.Kubernetes = true
+	for _, held := range []map[roles.NodeID]roles.Role{
+		{a: roles.MasterInit, b: roles.Worker}, {a: roles.MasterInit, b: roles.MasterHA},
+	} {
+		state.Roles = held
+		_, err := (&Secrets{Ledger: l, Identity: first}).Run(
+			t.Context(), &site.Snapshot{Self: a, Office: time.Unix(1, 0), View: l.View(), State: state})
+		require.NoError(t, err)
+	}
+	key, err := (&Secrets{Ledger: l, Identity: second}).Open(l.View(), roles.SecretSnapshotKey)
+	require.NoError(t, err)
+	require.NotEmpty(t, key)
+}

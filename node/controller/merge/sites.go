@@ -1,0 +1,200 @@
+package merge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Sites are those with this node's token that it sees, its own among them. Two sites with one token are a SiteConflict
+// (history S28), and so are two generations of one site of which neither ends the other. Neither side changes: an
+// operator has to end one.
+type Sites struct {
+	// Peers are who is connected; each says to which site it belongs.
+	Peers func() []p2p.Peer
+	// Own is this node's site, false while it has none. Over says that it has ended: then nothing
+	// stands against another.
+	Own   func() (own ledger.Site, member, over bool)
+	Name  func(peer.ID) string
+	Event func(kind, what, reason string)
+	Log   *slog.Logger
+
+	mu       sync.Mutex
+	reported []string
+	when     time.Time
+}
+
+// Foreigner is another site with this node's token, and who of it is in sight.
+type Foreigner struct {
+	Site  ledger.Site
+	Nodes []peer.ID
+}
+
+func (s *Sites) inSight() map[ledger.Site][]peer.ID {
+	seen := map[ledger.Site][]peer.ID{}
+	for _, p := range s.Peers() {
+		if p.Greeting.Site != "" && !p.Former {
+			own := ledger.Site{ID: p.Greeting.Site, Generation: p.Greeting.Generation}
+			seen[own] = append(seen[own], p.ID)
+		}
+	}
+	return seen
+}
+
+// Current are the sites in sight without those that were superseded.
+func (s *Sites) Current() []ledger.Site {
+	return currentSites(slices.Collect(maps.Keys(s.inSight())))
+}
+
+// Foreign returns the other sites in sight, sorted.
+func (s *Sites) Foreign() []Foreigner {
+	own, _, _ := s.Own()
+	seen := s.inSight()
+	maps.DeleteFunc(seen, func(other ledger.Site, _ []peer.ID) bool { return other.ID == own.ID })
+	var all []Foreigner
+	for _, other := range currentSites(slices.Collect(maps.Keys(seen))) {
+		slices.Sort(seen[other])
+		all = append(all, Foreigner{other, seen[other]})
+	}
+	slices.SortFunc(all, func(a, b Foreigner) int { return strings.Compare(a.Site.ID, b.Site.ID) })
+	return all
+}
+
+// currentSites leaves out repetitions and what was superseded. Two generations of one number are left as two: neither
+// counts more than the other.
+func currentSites(all []ledger.Site) []ledger.Site {
+	var current []ledger.Site
+	for i, s := range all {
+		past := slices.ContainsFunc(all, func(o ledger.Site) bool {
+			return o.ID == s.ID && generations.Supersedes(o.Generation, s.Generation)
+		})
+		if !past && !slices.Contains(all[:i], s) {
+			current = append(current, s)
+		}
+	}
+	return current
+}
+
+// Conflicts says in a sentence each which sites stand against each other.
+func (s *Sites) Conflicts() []string {
+	own, member, over := s.Own()
+	seen := map[ledger.Site][]string{}
+	for other, nodes := range s.inSight() {
+		if member && other == own {
+			continue // they are many, and no conflict
+		}
+		for _, id := range nodes {
+			seen[other] = append(seen[other], s.Name(id))
+		}
+	}
+	switch {
+	case over:
+		return nil
+	case member:
+		return memberConflicts(own, seen)
+	}
+	return newcomerConflict(seen)
+}
+
+// newcomerConflict is what a node without a site says of more than one.
+func newcomerConflict(seen map[ledger.Site][]string) []string {
+	current := currentSites(slices.Collect(maps.Keys(seen)))
+	if len(current) < 2 {
+		return nil
+	}
+	var sites []string
+	for _, s := range current {
+		slices.Sort(seen[s])
+		sites = append(sites, spellSite(s)+" of "+roles.Enumerate(seen[s]))
+	}
+	slices.Sort(sites)
+	return []string{fmt.Sprintf("SiteConflict: %d sites with this token are in sight (%s), and this node joins none of them: end all but one",
+		len(sites), roles.Enumerate(sites))}
+}
+
+func memberConflicts(own ledger.Site, seen map[ledger.Site][]string) []string {
+	var all []string
+	for s, nodes := range seen {
+		slices.Sort(nodes)
+		switch {
+		case s.ID != own.ID:
+			all = append(all, fmt.Sprintf("SiteConflict: %s belong to %s, which has the same token, this node belongs to %s, and newcomers join neither. "+
+				"A site that is young and that nobody uses ends by itself within a minute; else `muster site merge` on a master of the one that is to go",
+				roles.Enumerate(nodes), spellSite(s), spellSite(own)))
+		case s != own && !generations.Supersedes(s.Generation, own.Generation) &&
+			!generations.Supersedes(own.Generation, s.Generation):
+			all = append(all, fmt.Sprintf("SiteConflict: the site was recovered twice, and %s belong to generation %s beside this node's %s: reset the nodes of one of the two",
+				roles.Enumerate(nodes), generations.Spell(s.Generation), generations.Spell(own.Generation)))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+func spellSite(s ledger.Site) string {
+	if s.Generation == 0 {
+		return "site " + s.ID
+	}
+	return "site " + s.ID + " generation " + generations.Spell(s.Generation)
+}
+
+// Admit refuses newcomers while another site with this token is in sight: one may ask before it sees both, and is to
+// join neither. Who leaves a site that has ended comes to this one for good.
+func (s *Sites) Admit(_ peer.ID, _ ledger.EnrolmentRequest, left string) error {
+	if left != "" {
+		return nil
+	}
+	if conflicts := s.Conflicts(); len(conflicts) > 0 {
+		return errors.New(conflicts[0])
+	}
+	return nil
+}
+
+// Run reports conflicts, for a member.
+func (s *Sites) Run(context.Context, *site.Snapshot) ([]string, error) {
+	now := s.Conflicts()
+	s.Report(now)
+	return now, nil
+}
+
+// conflictPause is the least time between two reports.
+const conflictPause = 10 * time.Second
+
+// Report says what is new among the conflicts, once, in log and events.
+func (s *Sites) Report(now []string) {
+	s.mu.Lock()
+	before := s.reported
+	if len(now) > 0 {
+		if time.Since(s.when) < conflictPause { // whoever has the token can make up sites, many a second
+			s.mu.Unlock()
+			return
+		}
+		s.when = time.Now()
+	}
+	s.reported = now
+	s.mu.Unlock()
+	for _, sentence := range now {
+		if !slices.Contains(before, sentence) {
+			s.Log.Error("site conflict", "reason", sentence)
+			s.Event("conflict", "SiteConflict", sentence)
+		}
+	}
+	if len(before) > 0 && len(now) == 0 {
+		s.Log.Info("site conflict is over")
+		s.Event("conflict", "over", "")
+	}
+}
