@@ -16,7 +16,7 @@ import (
 type Reboot struct {
 	Wish      *Wish
 	Slots     nextBooter
-	Turns     turnTaker
+	Turns     *Turns
 	Departure Departure
 	Event     func(kind, what, reason string)
 	Log       *slog.Logger
@@ -31,14 +31,6 @@ const restartPatience = time.Minute
 // nextBooter returns the digest of the new image that the next boot will try, or "" if there is none.
 type nextBooter interface {
 	NextBoot(ctx context.Context) string
-}
-
-// turnTaker is implemented by *Turns.
-type turnTaker interface {
-	Why(s *site.Snapshot) string
-	Begin(ctx context.Context, s *site.Snapshot, turn rollout.Lease) (begun bool, err error)
-	Facts(well bool) (wish rollout.Wish, back uint64)
-	AsksForK3s() bool
 }
 
 // Ask notes that this machine is to restart when its site can spare it. well says that it is healthy in its role.
