@@ -1,5 +1,5 @@
-// Package process has this program run a second time, as a process that goes on when this one ends. So an agent that
-// restarts, crashes or is upgraded interrupts neither WireGuard nor what is written to the datastore.
+//go:build unix
+
 package process
 
 import (
