@@ -9,6 +9,7 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/fat32"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
@@ -32,7 +33,7 @@ func makeFilesystem(ctx context.Context, disk string, p Partition, fill func(dir
 		if p.Label == upgrade.LabelPersistent && p.Size == leastPersistent {
 			args = append(args, grown...)
 		}
-		if err := upgrade.RunTool(ctx, "mkfs.ext4", append(append(args, options...), device)...); err != nil || fill == nil {
+		if err := process.Run(ctx, "mkfs.ext4", append(append(args, options...), device)...); err != nil || fill == nil {
 			return err
 		}
 		return upgrade.WithMount(device, true, fill)

@@ -13,6 +13,7 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/fat16"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -93,7 +94,7 @@ func (m medium) write(ctx context.Context) error {
 			"-eltorito-alt-boot",
 		}
 	}
-	err := upgrade.RunTool(ctx, "xorriso", slices.Concat(
+	err := process.Run(ctx, "xorriso", slices.Concat(
 		[]string{"-as", "mkisofs", "-quiet", "-R", "-iso-level", "3", "-V", upgrade.LabelLive, "-partition_offset", "16"},
 		stick, []string{"-append_partition", "2", "0xef", m.in("esp"), "-appended_part_as_gpt", "-c", "grub2/boot.cat"},
 		cd, []string{"-e", "--interval:appended_partition_2:all::", "-no-emul-boot", "-o", m.disk, m.in("tree")},

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -66,16 +67,15 @@ func usersOf(name string) (all []user, err error) {
 		}
 		all = append(append(all, users...), partOf(name, holder.Name()))
 	}
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := host.Mounts()
 	if err != nil {
 		return nil, err
 	}
 	number, mapped := upgrade.Attribute(dir, "dev"), "/dev/mapper/"+upgrade.Attribute(dir, "dm/name")
-	for line := range strings.Lines(string(mounts)) {
-		// btrfs has a number of its own, and names its device behind the dash.
-		isOfDevice := func(field string) bool { return field == device || field == mapped }
-		if f := strings.Fields(line); len(f) > 4 && (f[2] == number || slices.ContainsFunc(f[5:], isOfDevice)) {
-			all = append(all, user{name + " is mounted on " + f[4], "umount " + f[4]})
+	for _, m := range mounts {
+		// btrfs reports a virtual device number, so only the source identifies its disk.
+		if m.Device == number || m.Source == device || m.Source == mapped {
+			all = append(all, user{name + " is mounted on " + m.Point, "umount " + m.Point})
 		}
 	}
 	swaps, err := os.ReadFile("/proc/swaps")

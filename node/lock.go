@@ -6,29 +6,25 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
+	"github.com/gofrs/flock"
 )
 
 // ErrRunning is returned where another agent is at work already.
 var ErrRunning = errors.New("another agent is running on this machine")
 
-// lockRunDir makes the run directory this agent's alone until the file is
-// closed. Two agents of one machine would write each other's state and take
-// each other's socket away.
-func lockRunDir(dir string) (*os.File, error) {
+// lockRunDir reserves the run directory for this agent until the lock is closed. Two agents on one machine would
+// overwrite each other's state and socket.
+func lockRunDir(dir string) (*flock.Flock, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open run directory: %w", err)
 	}
-	f, err := os.OpenFile(filepath.Join(dir, "agent.lock"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("open run directory: %w", err)
-	}
-	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-	if errors.Is(err, unix.EWOULDBLOCK) {
+	lock := flock.New(filepath.Join(dir, "agent.lock"))
+	locked, err := lock.TryLock()
+	if err == nil && !locked {
 		err = ErrRunning
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("lock %s: %w", f.Name(), err), f.Close())
+		return nil, fmt.Errorf("lock %s: %w", lock.Path(), err)
 	}
-	return f, nil
+	return lock, nil
 }

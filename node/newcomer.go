@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/notify"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -135,7 +136,7 @@ func (n *newcomer) live(ctx context.Context) (*ledger.Ledger, error) {
 			reason, _, _ := strings.Cut(err.Error(), "\n")
 			n.refused.Store(reason)
 			n.ledger.Log.Info("not let in yet", "site", site.ID, "error", err, "retry", enrolRetry)
-			sleep(ctx, enrolRetry)
+			_ = process.Sleep(ctx, enrolRetry)
 			continue
 		}
 		cert, err := n.found(ctx, changed)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/internal/notify"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // reconciler owns one thing of the node and makes it what facts and decisions
@@ -101,7 +102,7 @@ func (l *loop) start(ctx context.Context, group *sync.WaitGroup, r reconciler) {
 			case <-staging:
 			case <-time.After(pause):
 			}
-			if !sleep(ctx, time.Until(rested)) {
+			if process.Sleep(ctx, time.Until(rested)) != nil {
 				return
 			}
 		}
@@ -145,19 +146,4 @@ func (l *loop) sentences() []string {
 		}
 	}
 	return all
-}
-
-// sleep waits for d, and returns false when ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
@@ -27,8 +28,8 @@ func (s Supervisor) watch(ctx context.Context, answers func()) {
 	if s.Watchdog <= 0 {
 		return
 	}
-	s.tell("WATCHDOG=1")           // what came before may have taken long
-	for sleep(ctx, s.Watchdog/2) { // half of the time is what sd_watchdog_enabled(3) recommends
+	s.tell("WATCHDOG=1")                          // what came before may have taken long
+	for process.Sleep(ctx, s.Watchdog/2) == nil { // half of the time is what sd_watchdog_enabled(3) recommends
 		answers()
 		s.tell("WATCHDOG=1")
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -115,7 +116,7 @@ func dieInASlot(device string) error {
 			if err := allocate(slot, testSlotSize); err != nil {
 				return err
 			}
-			if err := RunTool(context.Background(), "mkfs.ext4", "-q", "-O", "^has_journal", slot); err != nil {
+			if err := process.Run(context.Background(), "mkfs.ext4", "-q", "-O", "^has_journal", slot); err != nil {
 				return err
 			}
 			return WithSlot(slot, true, func(dir string) error {

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -35,14 +36,14 @@ func (r repair) mendState(ctx context.Context) error {
 	} else if err == nil {
 		_ = device.Close() // it was only asked
 	}
-	if err := RunTool(ctx, "e2fsck", "-f", "-y", r.state); err != nil {
+	if err := process.Run(ctx, "e2fsck", "-f", "-y", r.state); err != nil {
 		var exit *exec.ExitError
 		if !errors.As(err, &exit) || exit.ExitCode() < 0 { // it did not come to its end
 			return fmt.Errorf("mend %s: %w", LabelState, err)
 		}
 	}
 	if withVolume(r.state, func(volume) error { return nil }) != nil {
-		if err := RunTool(ctx, "mkfs.ext4", "-q", "-F", "-O", Features, "-b", "4096", "-m", "0", "-N", "1024", "-L",
+		if err := process.Run(ctx, "mkfs.ext4", "-q", "-F", "-O", Features, "-b", "4096", "-m", "0", "-N", "1024", "-L",
 			LabelState, r.state); err != nil {
 			return fmt.Errorf("make %s anew: %w", LabelState, err)
 		}

@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
@@ -225,23 +224,11 @@ func MayMount(ctx context.Context) error {
 	if err := f.Truncate(mib); err != nil {
 		return err
 	}
-	if err := RunTool(ctx, "mkfs.ext4", "-q", "-F", "-O", slotFeatures, path); err != nil {
+	if err := process.Run(ctx, "mkfs.ext4", "-q", "-F", "-O", slotFeatures, path); err != nil {
 		return err
 	}
 	if err := WithSlot(path, false, func(string) error { return nil }); err != nil {
 		return fmt.Errorf("%w: %w", ErrNoMounts, err)
 	}
 	return nil
-}
-
-// RunTool runs a tool; what it complained is in the error.
-func RunTool(ctx context.Context, name string, args ...string) error {
-	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
-	switch {
-	case err == nil:
-		return nil
-	case ctx.Err() != nil:
-		return ctx.Err()
-	}
-	return fmt.Errorf("%s: %w: %s", name, err, strings.TrimSpace(string(out)))
 }

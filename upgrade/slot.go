@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -90,7 +91,7 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 	// No journal: nothing ever writes to a slot. No discard: the blocks are ours now, and a full disk was found out.
 	// The hashes are of contents; names, modes and links have the checksums of the file system.
 	// Below 512 MiB mkfs would choose blocks of 1 KiB, which cost the kernel four times the work.
-	err = RunTool(ctx, "mkfs.ext4", "-q", "-F", "-O", slotFeatures, "-b", "4096", "-m", "0", "-E", "nodiscard", path)
+	err = process.Run(ctx, "mkfs.ext4", "-q", "-F", "-O", slotFeatures, "-b", "4096", "-m", "0", "-E", "nodiscard", path)
 	if err != nil {
 		return err
 	}

@@ -8,11 +8,11 @@ import (
 	"io/fs"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/host"
 )
 
 // Resolver points this machine's own resolver at the mesh's DNS: by a drop-in
@@ -155,10 +155,8 @@ func (r Resolver) reload(ctx context.Context) error {
 	if r.Reload != nil {
 		return r.Reload(ctx)
 	}
-	if out, err := exec.CommandContext(
-		ctx, "systemctl", "try-reload-or-restart", "systemd-resolved",
-	).CombinedOutput(); err != nil {
-		return fmt.Errorf("reload systemd-resolved: %w: %s", err, bytes.TrimSpace(out))
+	if _, err := host.Systemctl(ctx, "try-reload-or-restart", "systemd-resolved"); err != nil {
+		return fmt.Errorf("reload systemd-resolved: %w", err)
 	}
 	return nil
 }

@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"strings"
 	"time"
 
 	"gopkg.in/yaml.v3"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/k3s/release"
 )
 
@@ -130,7 +131,7 @@ func await(ctx context.Context, answers func(context.Context) error) error {
 	for answers(waits) != nil {
 		select {
 		case <-again.C:
-			if exec.CommandContext(ctx, "systemctl", "is-failed", "--quiet", agentUnit).Run() != nil {
+			if _, err := host.Systemctl(ctx, "is-failed", "--quiet", agentUnit); err != nil {
 				continue
 			}
 		case <-waits.Done():
@@ -138,18 +139,14 @@ func await(ctx context.Context, answers func(context.Context) error) error {
 				return ctx.Err()
 			}
 		}
-		said, _ := exec.CommandContext( // without a journal it is nothing
-			ctx, "journalctl", "--unit="+agentUnit, "--lines=1", "--output=cat", "--no-pager",
-		).Output()
-		return fmt.Errorf("the agent does not start: %s", strings.TrimSpace(string(said)))
+		// Without a journal the line is empty.
+		line, _ := process.Output(ctx, "journalctl", "--unit="+agentUnit, "--lines=1", "--output=cat", "--no-pager")
+		return fmt.Errorf("the agent does not start: %s", strings.TrimSpace(line))
 	}
 	return nil
 }
 
 func systemctl(ctx context.Context, args ...string) error {
-	out, err := exec.CommandContext(ctx, "systemctl", append([]string{"--quiet"}, args...)...).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(out)))
-	}
-	return nil
+	_, err := host.Systemctl(ctx, append([]string{"--quiet"}, args...)...)
+	return err
 }

@@ -7,7 +7,6 @@
 package installer
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -15,13 +14,13 @@ import (
 	"io"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -373,9 +372,8 @@ func Sizes(p config.Partitions) deploy.Sizes {
 // Stop ends the installer that works by itself, before somebody installs by hand: it would take another disk, and restart
 // the machine.
 func Stop(ctx context.Context) error {
-	out, err := exec.CommandContext(ctx, "systemctl", "stop", "muster-install.service").CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("stop the installer that works by itself: %w: %s", err, bytes.TrimSpace(out))
+	if _, err := host.Systemctl(ctx, "stop", "muster-install.service"); err != nil {
+		return fmt.Errorf("stop the automatic installer: %w", err)
 	}
 	return nil
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // controlSocket, in the node's directory, is where PID 1 takes requests: one JSON document each way per connection.
@@ -98,7 +100,7 @@ func (l *Lab) ask(ctx context.Context, n *node, r request) (reply, error) {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
 	for (errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ENOENT)) && n.Init.alive() {
 		// It restarts by itself.
-		if err = pause(ctx, pollInterval/10); err == nil {
+		if err = process.Sleep(ctx, pollInterval/10); err == nil {
 			conn, err = (&net.Dialer{}).DialContext(ctx, "unix", path)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade"
 	initramfs "github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/grub"
@@ -65,9 +65,9 @@ func (l *Lab) forgetDisk(ctx context.Context) error {
 	if !exists(filepath.Dir(partial), filepath.Base(partial)) {
 		return nil
 	}
-	devices, err := tool(ctx, "losetup", "--noheadings", "--output", "NAME", "--associated", partial)
+	devices, err := process.Output(ctx, "losetup", "--noheadings", "--output", "NAME", "--associated", partial)
 	for device := range strings.FieldsSeq(devices) {
-		_, detached := tool(ctx, "losetup", "--detach", device)
+		detached := process.Run(ctx, "losetup", "--detach", device)
 		err = errors.Join(err, detached)
 	}
 	return err
@@ -91,17 +91,8 @@ func copyDisk(ctx context.Context, from, to string) error {
 	if !exists(from, diskFile) {
 		return nil
 	}
-	_, err := tool(ctx, "cp", "--sparse=always", "--reflink=auto", filepath.Join(from, diskFile),
+	return process.Run(ctx, "cp", "--sparse=always", "--reflink=auto", filepath.Join(from, diskFile),
 		filepath.Join(to, diskFile))
-	return err
-}
-
-func tool(ctx context.Context, name string, args ...string) (string, error) {
-	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("%s: %w: %s", name, err, strings.TrimSpace(string(out)))
-	}
-	return string(out), nil
 }
 
 // boot is how a node with a disk was started.
@@ -221,7 +212,7 @@ func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *boot, err er
 func plugIn(ctx context.Context, path string) (*os.File, error) {
 	// That of the node's last boot may take a moment to end. Two would not know what the other has yet to write.
 	for {
-		old, err := tool(ctx, "losetup", "--associated", path)
+		old, err := process.Output(ctx, "losetup", "--associated", path)
 		if err != nil {
 			return nil, err
 		}
@@ -230,7 +221,7 @@ func plugIn(ctx context.Context, path string) (*os.File, error) {
 		}
 		// A command that was just entering the node as it restarted holds the old mounts.
 		_ = unix.Kill(-1, unix.SIGKILL) // mostly there is nobody
-		if err := pause(ctx, pollInterval/10); err != nil {
+		if err := process.Sleep(ctx, pollInterval/10); err != nil {
 			return nil, fmt.Errorf("%s is still in use: %w", path, err)
 		}
 	}
@@ -278,10 +269,10 @@ func lookAtSlots(partitions map[string]string, at string) (
 // /dev/disk, as where udev runs.
 func showPartitions(ctx context.Context, disk, root string) (map[string]string, error) {
 	// Many a kernel reads no partition table.
-	if _, err := tool(ctx, "partx", "--update", disk); err != nil {
+	if err := process.Run(ctx, "partx", "--update", disk); err != nil {
 		return nil, err
 	}
-	table, err := tool(ctx, "partx", "--show", "--noheadings", "--output", "NR,NAME", disk)
+	table, err := process.Output(ctx, "partx", "--show", "--noheadings", "--output", "NR,NAME", disk)
 	if err != nil {
 		return nil, err
 	}

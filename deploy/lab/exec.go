@@ -113,7 +113,7 @@ func lookPath(name string) (string, error) {
 
 // enter moves the calling thread, which must be one of [onThread], into the namespaces of a node. Children that it
 // starts are in the node's PID namespace too.
-func enter(init process) error {
+func enter(init processID) error {
 	fd, err := init.open()
 	if errors.Is(err, os.ErrProcessDone) {
 		return ErrNodeDown

@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -15,6 +14,9 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 const groupsRoot = "/sys/fs/cgroup"
@@ -33,29 +35,22 @@ type hierarchy struct {
 
 // hierarchies reads what the host has mounted.
 func hierarchies() ([]hierarchy, error) {
-	f, err := os.Open("/proc/self/mountinfo")
+	mounts, err := host.Mounts()
 	if err != nil {
 		return nil, fmt.Errorf("list control groups: %w", err)
 	}
-	defer f.Close()
 	var found []hierarchy
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		if h, ok := parseHierarchy(lines.Text()); ok {
+	for _, m := range mounts {
+		if h, ok := hierarchyOf(m); ok {
 			found = append(found, h)
 		}
 	}
-	return found, lines.Err()
+	return found, nil
 }
 
-// parseHierarchy reads a line of proc_pid_mountinfo(5); ok is false for other kinds of mounts.
-func parseHierarchy(line string) (h hierarchy, ok bool) {
-	before, after, _ := strings.Cut(line, " - ")
-	mount, source := strings.Fields(before), strings.Fields(after)
-	if len(mount) < 5 || len(source) < 3 {
-		return hierarchy{}, false
-	}
-	h = hierarchy{place: mount[4], kind: source[0]}
+// hierarchyOf returns the cgroup hierarchy of a mount; ok is false for other kinds of mounts.
+func hierarchyOf(m host.Mount) (h hierarchy, ok bool) {
+	h = hierarchy{place: m.Point, kind: m.Type}
 	if h.place != groupsRoot && filepath.Dir(h.place) != groupsRoot {
 		return hierarchy{}, false
 	}
@@ -67,7 +62,7 @@ func parseHierarchy(line string) (h hierarchy, ok bool) {
 		return hierarchy{}, false
 	}
 	var controllers []string
-	for option := range strings.SplitSeq(source[2], ",") {
+	for _, option := range m.SuperOptions {
 		switch name, _, set := strings.Cut(option, "="); {
 		case name == "name":
 			controllers = append(controllers, "none", option)
@@ -267,7 +262,7 @@ func removeTree(ctx context.Context, group string) error {
 			if !errors.Is(err, unix.EBUSY) {
 				return fmt.Errorf("%s: %w", path, err)
 			}
-			if err := pause(ctx, pollInterval/10); err != nil {
+			if err := process.Sleep(ctx, pollInterval/10); err != nil {
 				return fmt.Errorf("%s is still in use: %w", path, err)
 			}
 		}

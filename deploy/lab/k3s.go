@@ -63,7 +63,7 @@ func (l *Lab) SetK3s(ctx context.Context, path string) error {
 }
 
 // showK3s does in a node that runs what installPrograms does while one boots.
-func showK3s(init process, path string) error {
+func showK3s(init processID, path string) error {
 	for _, f := range k3sFiles(path) {
 		if err := showFile(init, f); err != nil {
 			return fmt.Errorf("%s: %w", f.place, err)
@@ -79,7 +79,7 @@ func showK3s(init process, path string) error {
 
 // showFile binds a file into a node that runs. The node does not see the host's files, so the file is taken along as a
 // mount without a place (open_tree(2), Linux 5.2).
-func showFile(init process, f k3sFile) error {
+func showFile(init processID, f k3sFile) error {
 	tree, err := unix.OpenTree(unix.AT_FDCWD, f.source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return fmt.Errorf("open_tree: %w", err)

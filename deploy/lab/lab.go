@@ -368,7 +368,7 @@ func (l *Lab) clear(ctx context.Context) error {
 }
 
 func (l *Lab) endProcesses(ctx context.Context, s *state) error {
-	var all []process
+	var all []processID
 	if s != nil {
 		for _, n := range s.Nodes {
 			all = append(all, n.Init, n.Router, n.Slow)
@@ -497,7 +497,7 @@ func (l *Lab) oemPath(name string) string {
 
 func (l *Lab) logPath(name string) string { return filepath.Join(l.dir, "log", name+".log") }
 
-func netNSPath(p process) string { return fmt.Sprintf("/proc/%d/ns/net", p.PID) }
+func netNSPath(p processID) string { return fmt.Sprintf("/proc/%d/ns/net", p.PID) }
 
 // newHardwareID returns a random UUID (RFC 9562, version 4), as a mainboard carries in its DMI table.
 func newHardwareID() string {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 func ctxForChild() context.Context { return context.Background() }
@@ -338,7 +339,7 @@ func TestDownAfterUpWasKilledLeavesNothing(t *testing.T) {
 			up := exec.Command("/proc/self/exe", "lab-up", dir, "3")
 			up.Args[0] = "lab-up"
 			require.NoError(t, up.Start())
-			require.NoError(t, pause(t.Context(), delay))
+			require.NoError(t, process.Sleep(t.Context(), delay))
 			require.NoError(t, up.Process.Kill())
 			require.Error(t, up.Wait())
 			l, err := At(dir)

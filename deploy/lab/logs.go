@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // Logs copies what the agent of a node has written, over all its lives, to w. With follow it goes on until ctx ends, or
@@ -26,7 +28,7 @@ func (l *Lab) Logs(ctx context.Context, name string, w io.Writer, follow bool) e
 		if !follow {
 			return nil
 		}
-		if err := pause(ctx, pollInterval); err != nil {
+		if err := process.Sleep(ctx, pollInterval); err != nil {
 			return nil // being told to stop is how following ends
 		}
 		if _, err := os.Stat(l.logPath(name)); errors.Is(err, os.ErrNotExist) {

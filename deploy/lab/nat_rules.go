@@ -91,7 +91,7 @@ func addNATRules(conn *nftables.Conn, table *nftables.Table, kind NAT) {
 }
 
 // flushMappings forgets all connections that go through a router.
-func flushMappings(router process) error {
+func flushMappings(router processID) error {
 	return InNetNS(netNSPath(router), func() error {
 		h, err := netlink.NewHandle(unix.NETLINK_NETFILTER)
 		if err != nil {

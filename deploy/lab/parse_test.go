@@ -125,7 +125,7 @@ func TestARecycledPIDIsNeverSignalled(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, p.alive())
 
-	earlier := process{PID: p.PID, Start: p.Start - 1}
+	earlier := processID{PID: p.PID, Start: p.Start - 1}
 	require.False(t, earlier.alive())
 	require.ErrorIs(t, earlier.signal(15), os.ErrProcessDone)
 	require.NoError(t, earlier.kill(t.Context()))

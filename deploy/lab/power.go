@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // Kill cuts the power of the nodes named, all if none is: every process of a node ends by SIGKILL, and what it wrote to
@@ -34,7 +36,7 @@ func (s *state) powerOff(ctx context.Context, nodes []*node) error {
 			if err := n.Slow.kill(ctx); err != nil {
 				return fmt.Errorf("end the slow link of %s: %w", n.Name, err)
 			}
-			n.Init, n.Slow = process{}, process{}
+			n.Init, n.Slow = processID{}, processID{}
 			return s.unplug(n)
 		})
 	}
@@ -71,7 +73,7 @@ func (l *Lab) KillAgent(ctx context.Context, name string, sig unix.Signal) error
 		if err != nil || answer.Agent == 0 {
 			return err
 		}
-		if err := pause(ctx, pollInterval/10); err != nil {
+		if err := process.Sleep(ctx, pollInterval/10); err != nil {
 			return fmt.Errorf("%s: wait for the agent to end: %w", name, err)
 		}
 	}

@@ -14,23 +14,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// process names one process for good: a PID alone may be given to another process later, with its start time it cannot.
-type process struct {
+// processID identifies a process. A PID alone can be reused; together with the start time it cannot.
+type processID struct {
 	PID   int    `json:"pid"`
 	Start uint64 `json:"start"` // clock ticks since the machine booted: field 22 of proc(5) stat
 }
 
 // identify returns the process that has pid now.
-func identify(pid int) (process, error) {
+func identify(pid int) (processID, error) {
 	start, _, err := readStat(pid)
 	if err != nil {
-		return process{}, fmt.Errorf("process %d: %w", pid, err)
+		return processID{}, fmt.Errorf("process %d: %w", pid, err)
 	}
-	return process{PID: pid, Start: start}, nil
+	return processID{PID: pid, Start: start}, nil
 }
 
 // alive is false for a zombie too: it holds no namespace, file or port any more.
-func (p process) alive() bool {
+func (p processID) alive() bool {
 	if p.PID == 0 {
 		return false
 	}
@@ -39,7 +39,7 @@ func (p process) alive() bool {
 }
 
 // open returns a pidfd of p; os.ErrProcessDone if it has ended.
-func (p process) open() (int, error) {
+func (p processID) open() (int, error) {
 	if p.PID == 0 {
 		return -1, os.ErrProcessDone
 	}
@@ -59,7 +59,7 @@ func (p process) open() (int, error) {
 }
 
 // signal sends sig to p; os.ErrProcessDone if p has ended.
-func (p process) signal(sig unix.Signal) error {
+func (p processID) signal(sig unix.Signal) error {
 	fd, err := p.open()
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (p process) signal(sig unix.Signal) error {
 
 // kill ends p with SIGKILL and returns when it has ended, which for the PID 1 of a node means that every process of the
 // node has. A process that had ended before is no error.
-func (p process) kill(ctx context.Context) error {
+func (p processID) kill(ctx context.Context) error {
 	fd, err := p.open()
 	if errors.Is(err, os.ErrProcessDone) {
 		return nil
@@ -125,12 +125,12 @@ func readStat(pid int) (start uint64, state byte, err error) {
 
 // labProcesses finds the processes that were started for the lab in dir by their arguments: a
 // second net under lab.json.
-func labProcesses(dir string) ([]process, error) {
+func labProcesses(dir string) ([]processID, error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
-	var found []process
+	var found []processID
 	for _, entry := range entries {
 		pid, err := strconv.Atoi(entry.Name())
 		if err != nil {
@@ -154,7 +154,7 @@ func labProcesses(dir string) ([]process, error) {
 
 // hostPID translates a PID of the node whose PID 1 is init into the PID by which the host knows that
 // process; 0 if there is none.
-func hostPID(init process, inside int) int {
+func hostPID(init processID, inside int) int {
 	space, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", init.PID))
 	if err != nil {
 		return 0
@@ -192,15 +192,3 @@ func hostPID(init process, inside int) int {
 // pollInterval is how often something is looked at that cannot be waited for: a lock of another
 // process, an agent's opinion.
 const pollInterval = 100 * time.Millisecond
-
-// pause waits for one interval or until ctx ends.
-func pause(ctx context.Context, interval time.Duration) error {
-	timer := time.NewTimer(interval)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-timer.C:
-		return nil
-	}
-}

@@ -15,6 +15,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // A node restarts by itself, as nobody else may be there: its PID 1 ends all other processes, leaves the
@@ -106,7 +108,7 @@ func initAgain(dir, name string) error {
 func (s *supervisor) endAll() error {
 	asked, cancel := context.WithTimeout(context.Background(), askTime)
 	defer cancel()
-	for commandRuns() && pause(asked, pollInterval/10) == nil {
+	for commandRuns() && process.Sleep(asked, pollInterval/10) == nil {
 		s.reap()
 	}
 	for _, end := range []struct {
@@ -118,7 +120,7 @@ func (s *supervisor) endAll() error {
 		// From PID 1, -1 is everybody in the node except PID 1.
 		for err := unix.Kill(-1, end.signal); !errors.Is(err, unix.ESRCH); err = unix.Kill(-1, 0) {
 			s.reap()
-			if pause(ctx, pollInterval/10) != nil {
+			if process.Sleep(ctx, pollInterval/10) != nil {
 				break
 			}
 		}

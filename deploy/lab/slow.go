@@ -51,7 +51,7 @@ func (l *Lab) slowDown(ctx context.Context, s *state, n *node) error {
 	if err := n.Slow.kill(ctx); err != nil {
 		return err
 	}
-	n.Slow = process{}
+	n.Slow = processID{}
 	if err := removeLink(h, splicedName(s.Subnet, n.Number)); err != nil {
 		return err
 	}

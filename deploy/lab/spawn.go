@@ -35,7 +35,7 @@ const replyRooted = '.'
 // seed is a process that was started and does nothing yet: its starter first writes it down, then lets it grow. So
 // there is no moment in which a crash leaves a process that nobody knows.
 type seed struct {
-	process process
+	process processID
 	log     string
 	spec    *os.File
 	reply   *os.File
@@ -86,7 +86,7 @@ func spawn(binary, role, dir, name string, namespaces uintptr, extra *os.File) (
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	// From here on the process is known by pidfd and start time; [process.kill] reaps it.
+	// From here on the process is known by pidfd and start time; [processID.kill] reaps it.
 	_ = cmd.Process.Release()
 	return s, nil
 }

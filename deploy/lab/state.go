@@ -13,9 +13,10 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/gofrs/flock"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // state is what DIR/lab.json remembers between two commands.
@@ -30,7 +31,7 @@ type state struct {
 	Env       []string          `json:"env,omitempty"`
 	Binds     map[string]string `json:"binds,omitempty"`
 	Image     string            `json:"image,omitempty"` // id of what nodes begin with
-	Switch    process           `json:"switch"`
+	Switch    processID         `json:"switch"`
 	Nodes     []*node           `json:"nodes"`
 	Partition [][]string        `json:"partition,omitempty"`
 	OneWay    bool              `json:"one_way,omitempty"` // the partition: later groups reach earlier ones
@@ -42,14 +43,14 @@ type node struct {
 	Name         string        `json:"name"`
 	Number       int           `json:"number"`
 	Hardware     string        `json:"hardware"` // stands for the DMI UUID: survives wipes and reboots
-	Init         process       `json:"init"`     // its PID 1; zero when the power is off
+	Init         processID     `json:"init"`     // its PID 1; zero when the power is off
 	NAT          NAT           `json:"nat,omitempty"`
-	Router       process       `json:"router,omitzero"` // stays on when the node is off
+	Router       processID     `json:"router,omitzero"` // stays on when the node is off
 	Cut          bool          `json:"cut,omitempty"`
 	Loss         float64       `json:"loss,omitempty"`  // percent, each way
 	Drop         Direction     `json:"drop,omitempty"`  // the direction in which everything is lost
 	Delay        time.Duration `json:"delay,omitempty"` // each way
-	Slow         process       `json:"slow,omitzero"`   // carries the frames of a link with a delay
+	Slow         processID     `json:"slow,omitzero"`   // carries the frames of a link with a delay
 	Lease        int           `json:"lease,omitempty"` // the host part of its address, if it is not its number
 	AgentStarted time.Time     `json:"agent_started"`
 }
@@ -105,9 +106,9 @@ func loadState(dir string) (*state, error) {
 			dir, s.Version, stateVersion)
 	}
 	if s.BootID != bootID() {
-		s.Switch = process{}
+		s.Switch = processID{}
 		for _, n := range s.Nodes {
-			n.Init, n.Router, n.Slow = process{}, process{}, process{}
+			n.Init, n.Router, n.Slow = processID{}, processID{}, processID{}
 		}
 	}
 	return &s, nil
@@ -134,7 +135,7 @@ func bootID() string {
 }
 
 // lock is held by whoever changes a lab; two commands on one directory take turns.
-type lock struct{ file *os.File }
+type lock struct{ file *flock.Flock }
 
 // lockDir waits for the lock of dir until ctx ends. The directory is created if create is set.
 func lockDir(ctx context.Context, dir string, create bool) (*lock, error) {
@@ -143,39 +144,34 @@ func lockDir(ctx context.Context, dir string, create bool) (*lock, error) {
 			return nil, fmt.Errorf("create lab directory: %w", err)
 		}
 	}
-	path := filepath.Join(dir, "lock")
+	f := flock.New(filepath.Join(dir, "lock"))
 	for {
-		f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
-		if err != nil {
-			if errors.Is(err, os.ErrNotExist) && !create {
-				return nil, fmt.Errorf("%w in %s: start one with `muster lab up`", ErrNotUp, dir)
-			}
+		locked, err := f.TryLock()
+		switch {
+		case errors.Is(err, os.ErrNotExist) && !create:
+			return nil, fmt.Errorf("%w in %s: start one with `muster lab up`", ErrNotUp, dir)
+		case err != nil:
 			return nil, fmt.Errorf("lock lab: %w", err)
-		}
-		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		// Down removes the lock file while it holds it: a lock on a file that has no name any more protects nothing.
-		if err == nil && sameFile(f, path) {
+		case !locked:
+			if err := process.Sleep(ctx, pollInterval); err != nil {
+				return nil, fmt.Errorf("another lab command is at work in %s: %w", dir, err)
+			}
+		case isLinked(f):
 			return &lock{f}, nil
-		}
-		_ = f.Close() // nothing was written
-		if err != nil && !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR) {
-			return nil, fmt.Errorf("lock lab: %w", err)
-		}
-		if err != nil {
-			if perr := pause(ctx, pollInterval); perr != nil {
-				return nil, fmt.Errorf("another lab command is at work in %s: %w", dir, perr)
-			}
+		default: // Down removed the file while it held the lock, so this lock protects nothing.
+			_ = f.Unlock()
 		}
 	}
 }
 
-func (l *lock) release() { _ = l.file.Close() } // closing drops the lock, and nothing was written
+func (l *lock) release() { _ = l.file.Unlock() } // cannot fail on an open file
 
-func sameFile(f *os.File, path string) bool {
+// isLinked reports whether the locked file is still the one at its path.
+func isLinked(f *flock.Flock) bool {
 	have, err := f.Stat()
 	if err != nil {
 		return false
 	}
-	named, err := os.Stat(path)
+	named, err := os.Stat(f.Path())
 	return err == nil && os.SameFile(have, named)
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 const (
@@ -67,7 +69,7 @@ func (l *Lab) startSwitch(ctx context.Context, s *state) (err error) {
 		return err
 	}
 	shared := ""
-	join := process{} // the holder of the network namespace to join
+	join := processID{} // the holder of the network namespace to join
 	if s.Shared {
 		shared = s.Bridge
 		for _, c := range claims {
@@ -303,7 +305,7 @@ func lockClaims(ctx context.Context) (unlock func(), err error) {
 		if !errors.Is(err, unix.EADDRINUSE) {
 			return nil, fmt.Errorf("lock the labs of this machine: %w", err)
 		}
-		if err := pause(ctx, pollInterval); err != nil {
+		if err := process.Sleep(ctx, pollInterval); err != nil {
 			return nil, fmt.Errorf("wait for another lab to start: %w", err)
 		}
 	}
@@ -355,18 +357,18 @@ func parseClaim(socket string) (claim, bool) {
 }
 
 // holder returns the process that listens on the claim.
-func (c claim) holder() (process, error) {
+func (c claim) holder() (processID, error) {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return process{}, err
+		return processID{}, err
 	}
 	defer unix.Close(fd)
 	if err := unix.Connect(fd, &unix.SockaddrUnix{Name: c.socket}); err != nil {
-		return process{}, err
+		return processID{}, err
 	}
 	peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
 	if err != nil {
-		return process{}, err
+		return processID{}, err
 	}
 	return identify(int(peer.Pid))
 }

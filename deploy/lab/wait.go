@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // Until names a step that a site takes on its way.
@@ -164,7 +165,7 @@ func (w *watch) run(ctx context.Context) error {
 			})
 		}
 		_ = asking.Wait() // none fails: a node that does not answer stays pending
-		if err := pause(ctx, waitInterval); err != nil {
+		if err := process.Sleep(ctx, waitInterval); err != nil {
 			return err
 		}
 	}
@@ -270,7 +271,7 @@ func (l *Lab) waitForAnswer(ctx context.Context, n *node) error {
 		if err == nil && ownRow(rows) != nil {
 			return nil
 		}
-		if perr := pause(ctx, waitInterval); perr != nil {
+		if perr := process.Sleep(ctx, waitInterval); perr != nil {
 			return fmt.Errorf("wait for the agent of %s: %w: %w", n.Name, perr, err)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
+	"github.com/gofrs/flock"
 )
 
 // WindowFile is the window's file in the server's folder.
@@ -21,13 +21,13 @@ func LockFolder(path string) (unlock func(), err error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, err
 	}
-	f, err := os.OpenFile(filepath.Join(path, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	lock := flock.New(filepath.Join(path, "lock"))
+	locked, err := lock.TryLock()
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		_ = f.Close() // only opened
+	if !locked {
 		return nil, fmt.Errorf("%s: %w; --state names another folder", path, ErrFolderTaken)
 	}
-	return func() { _ = f.Close() }, nil // which unlocks it
+	return func() { _ = lock.Unlock() }, nil // cannot fail on an open file
 }

@@ -9,11 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -234,17 +234,8 @@ func facts(root string) (s state) {
 	}
 	s.secureBoot = upgrade.SecureBoot(root)
 	s.locked = read("/proc/sys/kernel/kexec_load_disabled") == "1"
-	for line := range strings.Lines(read("/proc/meminfo")) {
-		if f := strings.Fields(line); len(f) > 1 {
-			kib, _ := strconv.ParseInt(f[1], 10, 64) // the kernel's own
-			switch f[0] {
-			case "MemTotal:":
-				s.memory = kib << 10
-			case "MemAvailable:":
-				s.available = kib << 10
-			}
-		}
-	}
+	total, available := host.Memory(root)
+	s.memory, s.available = int64(total), int64(available)
 	return s
 }
 

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/host"
 )
 
 // running is the kernel of this machine.
@@ -93,17 +96,10 @@ func (running) Start(ctx context.Context) error {
 	return errors.Join(err, unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART))
 }
 
-// writable tells whether a file system of a disk still is.
+// writable reports whether any disk is still mounted read-write.
 func writable() bool {
-	mounts, err := os.ReadFile("/proc/self/mounts")
-	if err != nil {
-		return false
-	}
-	for line := range strings.Lines(string(mounts)) {
-		f := strings.Fields(line)
-		if len(f) > 3 && strings.HasPrefix(f[0], "/dev/") && strings.HasPrefix(f[3]+",", "rw,") {
-			return true
-		}
-	}
-	return false
+	mounts, _ := host.Mounts() // without a mount table there is nothing to wait for
+	return slices.ContainsFunc(mounts, func(m host.Mount) bool {
+		return strings.HasPrefix(m.Source, "/dev/") && !m.ReadOnly
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/deploy/installer"
+	"github.com/muster-edge/muster/internal/host"
 )
 
 // Place is what makes a machine the node that it is in its site. A machine that is a node by the package stays that node.
@@ -180,23 +181,25 @@ StandardOutput=journal+console
 StandardError=journal+console
 `, folder, muster, strings.Join(place.Paths, " "))
 	// One that waits already ends before systemd knows of this one: else its end would remove what has just come.
-	_ = exec.CommandContext(ctx, "systemctl", "stop", turnUnit).Run() // mostly there is none
+	_, _ = host.Systemctl(ctx, "stop", turnUnit) // mostly there is none
 	if err := os.WriteFile("/run/systemd/system/"+turnUnit, []byte(unit), 0o644); err != nil {
 		return "", err
 	}
-	for _, command := range [][]string{
-		{"systemctl", "daemon-reload"}, {"systemctl", "restart", turnUnit}, {muster, "reboot"},
-	} {
-		out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput()
-		if why = strings.TrimSpace(string(out)); err != nil {
-			return "", fmt.Errorf("%s: %w: %s", strings.Join(command, " "), err, why)
-		}
+	if _, err := host.Systemctl(ctx, "daemon-reload"); err != nil {
+		return "", err
+	}
+	if _, err := host.Systemctl(ctx, "restart", turnUnit); err != nil {
+		return "", err
+	}
+	out, err := exec.CommandContext(ctx, muster, "reboot").CombinedOutput() // the user needs both streams
+	if why = strings.TrimSpace(string(out)); err != nil {
+		return "", fmt.Errorf("%s reboot: %w: %s", muster, err, why)
 	}
 	return why, nil
 }
 
 // restarts tells whether this machine is restarting: it may also be switched off, or somebody stops the unit.
 func restarts(ctx context.Context) bool {
-	jobs, err := exec.CommandContext(ctx, "systemctl", "list-jobs", "--plain", "--no-legend").Output()
-	return err == nil && strings.Contains(string(jobs), " reboot.target ")
+	jobs, err := host.Systemctl(ctx, "list-jobs", "--plain", "--no-legend")
+	return err == nil && strings.Contains(jobs, " reboot.target ")
 }

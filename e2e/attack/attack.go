@@ -21,6 +21,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -134,19 +135,12 @@ func (a *attacker) at(ctx context.Context, n int, do func(context.Context, Targe
 			all.Go(func() {
 				for ctx.Err() == nil {
 					_ = do(ctx, target) // to be refused is the better end
-					rest(ctx, 100*time.Millisecond)
+					_ = process.Sleep(ctx, 100*time.Millisecond)
 				}
 			})
 		}
 	}
 	all.Wait()
-}
-
-func rest(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // host is one that speaks as a member or a newcomer, and is connected to the targets that let it in.

@@ -16,6 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
@@ -124,7 +125,7 @@ func flood(ctx context.Context, s network.Stream, next func() []byte) error {
 		if _, err := s.Write(next()); err != nil {
 			return err
 		}
-		rest(ctx, 10*time.Millisecond)
+		_ = process.Sleep(ctx, 10*time.Millisecond)
 	}
 	return nil
 }
@@ -160,7 +161,7 @@ func unreadLedger(ctx context.Context, a *attacker) error {
 			Version int              `json:"version"`
 			Site    generations.Site `json:"site"`
 		}{1, m.site})
-		rest(ctx, 20*time.Second)
+		_ = process.Sleep(ctx, 20*time.Second)
 		return err
 	})
 	return nil

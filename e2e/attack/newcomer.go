@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
@@ -66,7 +67,7 @@ func (a *attacker) announce(ctx context.Context, who func(i int) (peer.ID, uint1
 		for from := range lans.Ports() {
 			_ = lans.Send(packet, from) // the next one may arrive
 		}
-		rest(ctx, 5*time.Millisecond)
+		_ = process.Sleep(ctx, 5*time.Millisecond)
 	}
 	return nil
 }
@@ -95,7 +96,7 @@ func crowd(ctx context.Context, a *attacker) error {
 	for range 60 {
 		h, err := a.newcomer(ctx)
 		if err != nil {
-			rest(ctx, time.Second)
+			_ = process.Sleep(ctx, time.Second)
 			continue
 		}
 		all.Go(func() {
@@ -123,7 +124,7 @@ func join(ctx context.Context, a *attacker) error {
 			}
 			tcp := address.Transports(t.At, meshPort)[1]
 			if err := h.Connect(ctx, peer.AddrInfo{ID: t.ID, Addrs: []multiaddr.Multiaddr{tcp}}); err != nil {
-				rest(ctx, 100*time.Millisecond)
+				_ = process.Sleep(ctx, 100*time.Millisecond)
 			}
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/roles/rollout"
 	osimage "github.com/muster-edge/muster/upgrade/image"
 )
@@ -55,7 +56,7 @@ func (s *testSite) watchTurns() (end func()) {
 					together = append(together, fmt.Sprintf("%d: %v", rows[0].Index, state.Leases))
 				}
 			}
-			pause(ctx, time.Second)
+			_ = process.Sleep(ctx, time.Second)
 		}
 	})
 	return func() {

@@ -22,6 +22,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // mastersSite is a site of masters alone, whose K3s gets other arguments.
@@ -184,21 +185,14 @@ func (s *testSite) watchMasters(masters []string) *masterWatch {
 		for n := 0; ctx.Err() == nil; n++ {
 			if write(ctx, clients[through[0]], n) == nil {
 				w.wrote()
-				pause(ctx, 200*time.Millisecond)
+				_ = process.Sleep(ctx, 200*time.Millisecond)
 				continue
 			}
 			through = append(through[1:], through[0])
-			pause(ctx, 20*time.Millisecond)
+			_ = process.Sleep(ctx, 20*time.Millisecond)
 		}
 	})
 	return w
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 func write(ctx context.Context, client *http.Client, n int) error {
@@ -235,7 +229,7 @@ func (w *masterWatch) wrote() {
 // look notes that K3s is down from when nobody listens until the API server is ready. One that is not ready while etcd
 // elects another leader is not down.
 func (w *masterWatch) look(ctx context.Context, name string, client *http.Client) {
-	for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
+	for ; ctx.Err() == nil; _ = process.Sleep(ctx, 100*time.Millisecond) {
 		w.mu.Lock()
 		down := w.down[name]
 		w.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // act does one random thing, holds it up for a while and ends it. It returns what it did.
@@ -43,21 +44,12 @@ var actions = []action{
 // gentle are those that restart no agent.
 var gentle = []action{freeze, split, cutOneWay, cable, flap, disturb, rotate}
 
-func wait(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(d):
-		return nil
-	}
-}
-
 // during keeps a fault up between do and undo.
 func during(ctx context.Context, hold time.Duration, do, undo func() error) error {
 	if err := do(); err != nil {
 		return err
 	}
-	if err := wait(ctx, hold); err != nil {
+	if err := process.Sleep(ctx, hold); err != nil {
 		return err
 	}
 	return undo()
@@ -139,7 +131,7 @@ func flap(s *soak, ctx context.Context, node string, _ time.Duration) (string, e
 		if _, err := cable(s, ctx, node, time.Second); err != nil {
 			return what, err
 		}
-		if err := wait(ctx, time.Second); err != nil {
+		if err := process.Sleep(ctx, time.Second); err != nil {
 			return what, err
 		}
 	}
@@ -195,7 +187,7 @@ func (s *soak) operate(ctx context.Context, node string, args ...string) (string
 		if err == nil || time.Now().After(end) {
 			return out, err
 		}
-		if err := wait(ctx, 5*time.Second); err != nil {
+		if err := process.Sleep(ctx, 5*time.Second); err != nil {
 			return "", err
 		}
 	}
@@ -291,7 +283,7 @@ cp -a /usr/local/.muster/. /tmp/small/
 mount --bind /tmp/small /usr/local/.muster`); err != nil {
 		return what, err
 	}
-	if err := wait(ctx, 5*time.Second); err != nil {
+	if err := process.Sleep(ctx, 5*time.Second); err != nil {
 		return what, err
 	}
 	if _, err := s.Exec(
@@ -299,7 +291,7 @@ mount --bind /tmp/small /usr/local/.muster`); err != nil {
 	); err != nil {
 		return what, err
 	}
-	if err := wait(ctx, hold); err != nil {
+	if err := process.Sleep(ctx, hold); err != nil {
 		return what, err
 	}
 	return what, move(`rm /tmp/small/rubbish

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // usage is what one agent holds.
@@ -36,7 +38,7 @@ const (
 
 // usage looks at every agent.
 func (s *soak) usage(ctx context.Context) (map[string]usage, error) {
-	if err := wait(ctx, quiet); err != nil {
+	if err := process.Sleep(ctx, quiet); err != nil {
 		return nil, err
 	}
 	rows, err := s.Status(ctx)

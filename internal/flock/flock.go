@@ -1,14 +1,15 @@
-// Package flock has the processes of one machine take turns at its slots and at its cache of images.
+// Package flock serializes the processes that change a machine's slots or its image cache.
 //
-// A holder is long or brief. An upgrade may work for hours, so nobody waits for it. The agent's own chores take a
-// moment, so everybody waits for them: a person's command must not fail because the agent has just made a note.
+// It adds two classes of holder to github.com/gofrs/flock. An upgrade may run for hours, so callers fail instead of
+// waiting for it. The agent's housekeeping is brief, so callers wait for it: a user's command must not fail because the
+// agent happened to be writing its state.
 package flock
 
 import (
 	"errors"
-	"os"
+	"fmt"
 
-	"golang.org/x/sys/unix"
+	"github.com/gofrs/flock"
 )
 
 // ErrHeld says that a long holder has the lock.
@@ -20,21 +21,21 @@ const entry = ".entry"
 // Long takes the lock of the file at path until unlock, or until the process ends. It waits for a brief holder, and
 // returns ErrHeld for a long one. The folder must exist.
 func Long(path string) (unlock func(), err error) {
-	leave, err := lock(path+entry, unix.LOCK_EX)
+	leave, err := lock(path + entry)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	return lock(path, unix.LOCK_EX|unix.LOCK_NB)
+	return tryLock(path)
 }
 
 // Brief is Long for a holder that others wait for.
 func Brief(path string) (unlock func(), err error) {
-	leave, err := lock(path+entry, unix.LOCK_EX)
+	leave, err := lock(path + entry)
 	if err != nil {
 		return nil, err
 	}
-	release, err := lock(path, unix.LOCK_EX|unix.LOCK_NB)
+	release, err := tryLock(path)
 	if err != nil {
 		leave()
 		return nil, err
@@ -42,21 +43,22 @@ func Brief(path string) (unlock func(), err error) {
 	return func() { release(); leave() }, nil
 }
 
-func lock(path string, how int) (unlock func(), err error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+func lock(path string) (unlock func(), err error) {
+	l := flock.New(path)
+	if err := l.Lock(); err != nil {
+		return nil, fmt.Errorf("lock %s: %w", path, err)
+	}
+	return func() { _ = l.Unlock() }, nil // cannot fail on an open file
+}
+
+func tryLock(path string) (unlock func(), err error) {
+	l := flock.New(path)
+	locked, err := l.TryLock()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
-	if err = unix.Flock(int(f.Fd()), how); err == nil {
-		return func() {
-			// Close alone would leave the lock to a process that another goroutine has just forked, until its exec.
-			_ = unix.Flock(int(f.Fd()), unix.LOCK_UN) // it cannot fail on an open file
-			_ = f.Close()                             // only locked
-		}, nil
-	}
-	_ = f.Close() // only locked
-	if errors.Is(err, unix.EWOULDBLOCK) {
+	if !locked {
 		return nil, ErrHeld
 	}
-	return nil, &os.PathError{Op: "lock", Path: path, Err: err}
+	return func() { _ = l.Unlock() }, nil // cannot fail on an open file
 }

@@ -20,6 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // unhurried gives what tests closed last time to end: goleak waits for half a second, which a busy
@@ -156,9 +158,7 @@ func (m *machine) options() Options {
 
 // systemctl is the lab's, which runs K3s by the unit as systemd does.
 func (m *machine) systemctl(ctx context.Context, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, "../../deploy/lab/systemctl", args...)
-	cmd.Env = append(os.Environ(), "LAB_ROOT="+m.root)
-	return output(cmd)
+	return process.Output(ctx, "env", append([]string{"LAB_ROOT=" + m.root, "../../deploy/lab/systemctl"}, args...)...)
 }
 
 func (m *machine) journal(context.Context, string) (string, error) {

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,11 +14,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// process is K3s as systemd keeps it running.
-type process struct {
+// unitSpec is K3s as systemd keeps it running.
+type unitSpec struct {
 	role   Role
 	binary string
 	args   []string
@@ -44,26 +44,8 @@ type systemd struct {
 
 const unitDir = "/run/systemd/system"
 
-func systemctl(ctx context.Context, args ...string) (string, error) {
-	return output(exec.CommandContext(ctx, "systemctl", args...))
-}
-
 func journal(ctx context.Context, unit string) (string, error) {
-	return output(exec.CommandContext(ctx, "journalctl", "--unit="+unit, "--lines=2000", "--output=cat", "--no-pager", "--quiet"))
-}
-
-// output is what a command prints. Its error repeats what the command says of it.
-func output(cmd *exec.Cmd) (string, error) {
-	var said strings.Builder
-	cmd.Stderr = &said
-	out, err := cmd.Output()
-	if text := strings.TrimSpace(said.String()); err != nil && text != "" {
-		err = fmt.Errorf("%w: %s", err, text)
-	}
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", strings.Join(cmd.Args, " "), err)
-	}
-	return string(out), nil
+	return process.Output(ctx, "journalctl", "--unit="+unit, "--lines=2000", "--output=cat", "--no-pager", "--quiet")
 }
 
 // service is the unit's name, K3s's own.
@@ -96,7 +78,7 @@ RestartSec=5s
 `
 
 // start makes p run; a K3s that runs already in the same role stays. It costs a look when nothing is to be done.
-func (s systemd) start(ctx context.Context, p process) error {
+func (s systemd) start(ctx context.Context, p unitSpec) error {
 	name := service(p.role)
 	was, err := s.show(ctx, name)
 	if err != nil {
@@ -139,7 +121,7 @@ func (s systemd) show(ctx context.Context, name string) (map[string]string, erro
 }
 
 // writeUnit writes what is not on disk yet. was are the unit's properties.
-func (s systemd) writeUnit(name string, p process, was map[string]string) (changed bool, err error) {
+func (s systemd) writeUnit(name string, p unitSpec, was map[string]string) (changed bool, err error) {
 	own := s.root + unitDir + "/" + name
 	dropIn, environment := own+".d/50-muster.conf", own+".d/50-muster.env"
 	write := func(path, text string, mode os.FileMode) {
@@ -162,7 +144,7 @@ func (s systemd) writeUnit(name string, p process, was map[string]string) (chang
 	return changed, err
 }
 
-func dropInText(p process, environment string) string {
+func dropInText(p unitSpec, environment string) string {
 	var b strings.Builder
 	b.WriteString("# Written by muster at every start.\n[Service]\n")
 	// The image's unit may read a file that says what the site decides.

@@ -54,8 +54,8 @@ func (f *fakeSystemd) systemctl(_ context.Context, args ...string) (string, erro
 
 func (f *fakeSystemd) path(name string) string { return filepath.Join(f.root, unitDir, name) }
 
-func oddProcess() process {
-	return process{
+func oddProcess() unitSpec {
+	return unitSpec{
 		role: Server, binary: "/usr/bin/k3s", remove: upstream.Passwd, unless: upstream.EtcdTombstone,
 		args: []string{"--disable", "a b", "--x=it's $HOME \"%i\" \\"},
 		env:  map[string]string{"HTTP_PROXY": "http://proxy:3128", "QUOTED": "it's $HOME \"%i\" \\ `id`"},
@@ -85,7 +85,7 @@ func TestSystemdUnitIsWrittenAndStarted(t *testing.T) {
 func TestSystemdUnitOfTheImageStaysItsOwn(t *testing.T) {
 	s, f := newSystemd(t)
 	f.unit["LoadState"], f.unit["FragmentPath"] = "loaded", "/etc/systemd/system/k3s.service"
-	require.NoError(t, s.start(t.Context(), process{role: Server, binary: "/usr/bin/k3s"}))
+	require.NoError(t, s.start(t.Context(), unitSpec{role: Server, binary: "/usr/bin/k3s"}))
 	require.NoFileExists(t, f.path("k3s.service"))
 	require.FileExists(t, f.path("k3s.service.d/50-muster.conf"))
 	require.NoFileExists(t, f.path("k3s.service.d/50-muster.env"))
@@ -127,7 +127,7 @@ func TestSystemdStopsWhatRuns(t *testing.T) {
 func TestK3sIsNotStartedAgainWithItsMemberRemoved(t *testing.T) {
 	m := newMachine(t)
 	s := systemd{m.root, m.systemctl, m.journal}
-	p := process{role: Server, binary: filepath.Join(m.bin, "k3s"), unless: m.path(upstream.EtcdTombstone), remove: m.path(upstream.Passwd)}
+	p := unitSpec{role: Server, binary: filepath.Join(m.bin, "k3s"), unless: m.path(upstream.EtcdTombstone), remove: m.path(upstream.Passwd)}
 	m.write(upstream.Passwd, "old")
 	require.NoError(t, s.start(t.Context(), p))
 	pid := m.waitStarts(1).PID

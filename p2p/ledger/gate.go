@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -141,7 +142,7 @@ func (g *gate) enrol(ctx context.Context, id peer.ID, r EnrolmentRequest, m enro
 		case <-changed:
 		case <-time.After(g.cfg.Timing.FollowRetry):
 		}
-		if !pause(ctx, 50*time.Millisecond) {
+		if process.Sleep(ctx, 50*time.Millisecond) != nil {
 			return last
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
@@ -331,9 +332,9 @@ func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
 				s.net.Cut(a.id(), b.id())
 			}
 		}
-		pause(ctx, time.Duration(rng.IntN(300))*time.Millisecond)
+		_ = process.Sleep(ctx, time.Duration(rng.IntN(300))*time.Millisecond)
 		s.net.Heal()
-		pause(ctx, time.Duration(rng.IntN(300))*time.Millisecond)
+		_ = process.Sleep(ctx, time.Duration(rng.IntN(300))*time.Millisecond)
 	}
 	work.Wait()
 	s.net.Heal()

@@ -2,8 +2,8 @@ package ledger
 
 import (
 	"errors"
-	"os"
 
+	"github.com/gofrs/flock"
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -21,7 +21,7 @@ type local struct {
 	cfg     Config
 	site    Site
 	genesis *founding.Genesis // nil on a node that joined later
-	lock    *os.File
+	lock    *flock.Flock
 	copy    *replica.Replica
 	damage  *durable.CorruptError // of the copy that was there
 	changed notify.Notifier

@@ -8,6 +8,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
@@ -72,7 +73,7 @@ func (p *proposer) insist(ctx context.Context, signed proposal) (v verdict, via 
 		case <-ctx.Done():
 			return v, via
 		case <-changed:
-			if !pause(ctx, 20*time.Millisecond) { // not a busy loop when much changes
+			if process.Sleep(ctx, 20*time.Millisecond) != nil { // not a busy loop when much changes
 				return v, via
 			}
 		case <-time.After(wait):
@@ -158,14 +159,4 @@ func (p *proposer) answer(ctx context.Context, req proposeRequest) verdict {
 		return later("%v", err)
 	}
 	return v
-}
-
-// pause waits for d, false if ctx ended first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
@@ -51,7 +52,7 @@ func (b *ballots) ballot(t testing.TB, number int) func(context.Context, witness
 // travel is the way of a question or an answer.
 func (b *ballots) travel(ctx context.Context) error {
 	if b.far.Load() {
-		if !pause(ctx, rand.N(300*time.Millisecond)) {
+		if process.Sleep(ctx, rand.N(300*time.Millisecond)) != nil {
 			return ctx.Err()
 		}
 		if rand.IntN(20) == 0 {

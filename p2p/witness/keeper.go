@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/gofrs/flock"
+
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -40,7 +42,7 @@ const (
 // Keeper keeps ballots, each in a file of its own. It can be used by many at once.
 type Keeper struct {
 	dir   string
-	lock  *os.File
+	lock  *flock.Flock
 	began time.Time
 	now   func() time.Time
 
@@ -62,23 +64,24 @@ type kept struct {
 // The keeper does not remember leases. So it gives no vote away until those that it may have given before it stopped have
 // ended.
 func OpenKeeper(dir string, now func() time.Time) (*Keeper, error) {
-	k := &Keeper{dir: dir, now: now, ballots: map[string]*kept{}}
+	k := &Keeper{dir: dir, now: now, lock: flock.New(filepath.Join(dir, lockFile)), ballots: map[string]*kept{}}
 	if err := k.open(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the ballots in %s: %w", dir, err), k.Close())
 	}
 	return k, nil
 }
 
-func (k *Keeper) open() (err error) {
+func (k *Keeper) open() error {
 	if err := os.MkdirAll(k.dir, 0o700); err != nil {
 		return err
 	}
 	// Two keepers of one ballot would give its vote away twice.
-	if k.lock, err = os.OpenFile(filepath.Join(k.dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
+	locked, err := k.lock.TryLock()
+	if err != nil {
 		return err
 	}
-	if err := lock(k.lock); err != nil {
-		return err
+	if !locked {
+		return ErrTaken
 	}
 	k.began = k.now()
 	files, err := os.ReadDir(k.dir)
@@ -114,9 +117,6 @@ func readBallot(file string) (b Ballot, err error) {
 
 // Close lets another process keep the ballots. The keeper must not be asked any more.
 func (k *Keeper) Close() error {
-	if k.lock == nil {
-		return nil
-	}
 	return k.lock.Close()
 }
 

@@ -1,17 +1,19 @@
 package trial
 
 import (
-	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // copiesDir holds the folders as they were, each under its number.
@@ -19,23 +21,20 @@ const copiesDir = "folders"
 
 // persistent returns the folders below /etc that have a mount of their own: the others are the image's with each start.
 func persistent() ([]string, error) {
-	f, err := os.Open("/proc/self/mountinfo")
+	mounts, err := host.Mounts()
 	if err != nil {
 		return nil, fmt.Errorf("look which folders persist: %w", err)
 	}
-	defer f.Close()
 	var all []string
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		fields := strings.Fields(lines.Text())
-		if len(fields) < 5 || !strings.HasPrefix(fields[4], "/etc/") || slices.Contains(all, fields[4]) {
+	for _, m := range mounts {
+		if !strings.HasPrefix(m.Point, "/etc/") || slices.Contains(all, m.Point) {
 			continue
 		}
-		if info, err := os.Stat(fields[4]); err == nil && info.IsDir() { // containers mount single files
-			all = append(all, fields[4])
+		if info, err := os.Stat(m.Point); err == nil && info.IsDir() { // containers mount single files
+			all = append(all, m.Point)
 		}
 	}
-	return all, lines.Err()
+	return all, nil
 }
 
 // drawn are files below folders that persist which K3s draws by lot when it first starts. The cluster knows them, so they
@@ -99,11 +98,7 @@ func (k *Keeper) clean() error {
 
 // copyAll copies what is in a folder, with owners, modes and times.
 func copyAll(from, to string) error {
-	out, err := exec.Command("cp", "-a", "--", from+"/.", to+"/").CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("cp: %w: %s", err, strings.TrimSpace(string(out)))
-	}
-	return nil
+	return process.Run(context.Background(), "cp", "-a", "--", from+"/.", to+"/")
 }
 
 // syncAll waits until the file system of a folder is on its disk.

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/host"
 )
 
 const (
@@ -39,7 +40,7 @@ func removeControlGroups(ctx context.Context, root string) error {
 		ctx, cancel := context.WithTimeout(ctx, sliceTimeout)
 		defer cancel()
 		// Else systemd would hold it for one that is there. Without systemd nothing does.
-		_ = exec.CommandContext(ctx, "systemctl", "stop", podSlice).Run()
+		_, _ = host.Systemctl(ctx, "stop", podSlice)
 	}
 	for _, top := range tops {
 		var groups []string

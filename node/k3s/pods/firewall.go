@@ -1,7 +1,6 @@
 package pods
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/google/nftables"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
@@ -58,7 +58,7 @@ func (m Machine) find(name string) string {
 func removeRulesBy(ctx context.Context, program, family string) error {
 	ctx, cancel := context.WithTimeout(ctx, firewallTimeout)
 	defer cancel()
-	saved, err := runFirewall(exec.CommandContext(ctx, program, family+"-save"))
+	saved, err := process.Output(ctx, program, family+"-save")
 	if err != nil {
 		return err
 	}
@@ -66,19 +66,8 @@ func removeRulesBy(ctx context.Context, program, family string) error {
 	if changes == "" {
 		return nil
 	}
-	cmd := exec.CommandContext(ctx, program, family+"-restore", "--noflush", "-w")
-	cmd.Stdin = strings.NewReader(changes)
-	_, err = runFirewall(cmd)
+	_, err = process.Pipe(ctx, changes, program, family+"-restore", "--noflush", "-w")
 	return err
-}
-
-func runFirewall(cmd *exec.Cmd) (string, error) {
-	var out, problems bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &problems
-	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("%w: %s", err, strings.TrimSpace(problems.String()))
-	}
-	return out.String(), nil
 }
 
 var (

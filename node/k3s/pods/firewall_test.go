@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // aClustersRules are what K3s's parts make, among those of a person and of Docker.
@@ -85,9 +87,7 @@ func TestOnlyTheClustersFirewallRulesAreRemoved(t *testing.T) {
 					if err != nil {
 						return err
 					}
-					restore := exec.Command(path, family+"-restore")
-					restore.Stdin = strings.NewReader(before)
-					if _, err := runFirewall(restore); err != nil {
+					if _, err := process.Pipe(t.Context(), before, path, family+"-restore"); err != nil {
 						return fmt.Errorf("restore: %w", err)
 					}
 					for range 2 { // twice is fine
@@ -95,7 +95,7 @@ func TestOnlyTheClustersFirewallRulesAreRemoved(t *testing.T) {
 							return err
 						}
 					}
-					after, err = runFirewall(exec.Command(path, family+"-save"))
+					after, err = process.Output(t.Context(), path, family+"-save")
 					return err
 				})
 				require.ElementsMatch(t, rulesOf(want), rulesOf(after))

@@ -21,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofrs/flock"
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/durable"
@@ -223,14 +224,11 @@ func (one Snapshot) dated() Snapshot {
 
 // lock waits until nobody else takes a snapshot: who does clears away what is unfinished.
 func (s Store) lock() (done func(), err error) {
-	dir, err := os.Open(s.Root + Dir)
-	if err != nil {
+	dir := flock.New(s.Root+Dir, flock.SetFlag(os.O_RDONLY))
+	if err := dir.Lock(); err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil {
-		return nil, errors.Join(err, dir.Close())
-	}
-	return func() { _ = dir.Close() }, nil // which unlocks it
+	return func() { _ = dir.Unlock() }, nil // cannot fail on an open file
 }
 
 // nameFor returns a name that is free. The clock of a machine may jump back.
