@@ -6,8 +6,8 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/internal/sanitize"
-	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/p2p/membership"
 )
@@ -16,7 +16,7 @@ import (
 func (a *Agent) openConfiguration() {
 	a.keeper = a.opts.Configuration
 	if a.keeper == nil {
-		a.keeper = trial.New(a.path("configuration"), a.opts.RunDir, checks.Uptime)
+		a.keeper = trial.New(a.path("configuration"), a.opts.RunDir, host.Uptime)
 	}
 	a.reader = &trial.Reader{
 		Keeper: a.keeper, Present: a.opts.Config, Load: a.opts.Load, Accepts: a.opts.Accepts, KeepsSystem: a.image == nil,

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // settleNetwork gathers what an interface that comes up makes the kernel say.
@@ -37,10 +39,8 @@ func watchLinks(
 				return
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if process.Sleep(ctx, settleNetwork) != nil {
 			return
-		case <-time.After(settleNetwork):
 		}
 		for len(links) > 0 {
 			<-links

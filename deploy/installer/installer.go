@@ -21,6 +21,7 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -124,11 +125,9 @@ func (i Installer) tell(ctx context.Context, what func(context.Context) error) {
 		if err == nil {
 			return
 		}
-		select {
-		case <-ctx.Done():
+		if process.Sleep(ctx, lookAgain) != nil {
 			i.say("%v", err)
 			return
-		case <-time.After(lookAgain):
 		}
 	}
 }
@@ -242,10 +241,7 @@ func (i Installer) until(ctx context.Context, do func() error) error {
 				pause, text)
 			said, at = text, time.Now()
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		_ = process.Sleep(ctx, pause)
 	}
 }
 

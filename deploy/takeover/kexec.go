@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // running is the kernel of this machine.
@@ -81,10 +82,7 @@ func (running) Start(ctx context.Context) error {
 	// Everything read-only, at once and whoever writes. No service is asked to end: one that hangs would hold this up.
 	if err := os.WriteFile("/proc/sysrq-trigger", []byte("u"), 0); err == nil {
 		for writable() && ctx.Err() == nil {
-			select {
-			case <-ctx.Done():
-			case <-time.After(time.Second / 10):
-			}
+			_ = process.Sleep(ctx, time.Second/10)
 		}
 	}
 	// A card that goes on receiving writes into the memory of the next system.

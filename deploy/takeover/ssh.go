@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/deploy/installer"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
@@ -111,10 +112,7 @@ func (s SSH) await(ctx context.Context, wanted answer) error {
 			return ErrSilent
 		}
 		left = left || is == isAway
-		select {
-		case <-ctx.Done():
-		case <-time.After(askAgain):
-		}
+		_ = process.Sleep(ctx, askAgain)
 	}
 }
 

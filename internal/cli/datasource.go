@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/datasource"
 	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/internal/sanitize"
-	"github.com/muster-edge/muster/node/controller/checks"
 )
 
 func newDatasourceCommand() *cobra.Command {
@@ -31,7 +31,7 @@ A machine does this at every start until it belongs to a site.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			src := stageSources(nil)
 			src.Fetcher = nil // there is no network yet
-			up, err := checks.Uptime()
+			up, err := host.Uptime()
 			if err != nil {
 				return err
 			}

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/controller/assessment"
-	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -33,7 +33,7 @@ whose machine says nothing for longer than a start takes goes back to the one be
 		RunE: func(c *cobra.Command, _ []string) error {
 			check := assessment.AgentCheck{
 				Slots: upgrade.This(), RunDir: runDir(c), Deadline: defaultDeadline,
-				Uptime: checks.Uptime, Restarts: assessment.AgentRestarts, Restart: restartMachine,
+				Uptime: host.Uptime, Restarts: assessment.AgentRestarts, Restart: restartMachine,
 				Log: slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)),
 			}
 			if err := assessment.Overdue(c.Context(), configurationKeeper(c), check); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
-	"github.com/muster-edge/muster/node/controller/checks"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/p2p/pairing"
 )
 
@@ -98,7 +98,7 @@ func TestANewcomerGetsWhatHasProvedGoodOnTheOthers(t *testing.T) {
 	file := filepath.Join(oem, "90_custom.yaml")
 	own := "#cloud-config\nhostname: first\np2p:\n  network_token: " + secret + "\n"
 	require.NoError(t, os.WriteFile(file, []byte(own+"  loglevel: info\n"), 0o600))
-	keeper := trial.New(t.TempDir(), t.TempDir(), checks.Uptime)
+	keeper := trial.New(t.TempDir(), t.TempDir(), host.Uptime)
 	require.NoError(t, keeper.Prepare(false))
 	tried := []byte("#cloud-config\np2p: {loglevel: debug}\n")
 	require.NoError(t, keeper.Begin(file, tried, []byte(own), trial.Text{Revision: "2-b"}, trial.Next{}))

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/node/controller/checks"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -32,7 +32,7 @@ a reset is at work.`,
 				return nil
 			}
 			if dataMissing(runDir(c)) {
-				if up, err := checks.Uptime(); err != nil || up < dataPatience {
+				if up, err := host.Uptime(); err != nil || up < dataPatience {
 					return err
 				}
 				fmt.Fprintln(c.OutOrStdout(), "this machine runs without its data, whose disk could not be mounted: it restarts, which checks it again")

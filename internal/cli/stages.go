@@ -20,9 +20,9 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/steps"
 	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/controller/restart"
 )
 
@@ -189,7 +189,7 @@ func configurationKeeper(c *cobra.Command) *trial.Keeper {
 	if hostos.This().Joined() { // it has no /oem, and all that is ours goes with the package
 		dir = filepath.Join(node.DefaultStateDir, "configuration")
 	}
-	return trial.New(dir, runDir(c), checks.Uptime)
+	return trial.New(dir, runDir(c), host.Uptime)
 }
 
 // lacking is there once stage boot has run without what config_url names, which had never been fetched.

@@ -1,4 +1,4 @@
-// Package host queries and controls the local Linux system: its mount table, its memory and its systemd units.
+// Package host queries and controls the local Linux system: its mounts, memory, uptime and systemd units.
 package host
 
 import (

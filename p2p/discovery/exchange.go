@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -51,10 +52,8 @@ func (d *Discovery) exchange(ctx context.Context, p peer.ID) {
 	d.exchanges++
 	d.wg.Go(func() {
 		for _, wait := range []time.Duration{0, exchangeAgain} {
-			select {
-			case <-ctx.Done():
+			if process.Sleep(ctx, wait) != nil {
 				return
-			case <-time.After(wait):
 			}
 			infos, err := d.ask(ctx, p)
 			if err != nil {

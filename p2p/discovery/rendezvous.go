@@ -21,6 +21,7 @@ import (
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/token"
@@ -113,10 +114,8 @@ func (r *rendezvous) run(ctx context.Context) {
 	gap := first
 	var looked time.Time
 	for {
-		select {
-		case <-ctx.Done():
+		if process.Sleep(ctx, dialJitter(2*r.config.patience)) != nil {
 			return
-		case <-time.After(dialJitter(2 * r.config.patience)):
 		}
 		alone := len(r.host.Peers()) == 0
 		search := alone || r.missing()

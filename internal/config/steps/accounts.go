@@ -93,6 +93,7 @@ func (r rows) write(files vfs.FS, list string) error {
 }
 
 // lockLists keeps others from the lists until the file is closed. useradd and its like take the same lock (lckpwdf).
+// That is an fcntl(2) lock, which the flock(2) lock of gofrs/flock would not exclude.
 func lockLists(files vfs.FS) (*os.File, error) {
 	name, err := files.RawPath("/etc/.pwd.lock")
 	if err != nil {

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // yip fetches SSH keys without verifying the server's certificate. So they are fetched here, and yip gets only text.
@@ -126,10 +127,8 @@ func fetchKeys(ctx context.Context, client *http.Client, source string) ([]strin
 			// Not wrapped: the caller applies fetch.Plain again, which would drop the user and the host.
 			return nil, fmt.Errorf("%s: %s", u.Host, fetch.Plain(err).Error())
 		}
-		select {
-		case <-ctx.Done():
+		if process.Sleep(ctx, keyPause) != nil {
 			return nil, ctx.Err()
-		case <-time.After(keyPause):
 		}
 	}
 }

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os/exec"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -115,18 +115,17 @@ const (
 
 // Starts tells whether the unit of a stage is at work.
 func Starts(ctx context.Context, unit string) bool {
-	out, _ := exec.CommandContext(ctx, "systemctl", "is-active", unit).Output() // fails unless it is active
-	return strings.TrimSpace(string(out)) == "activating"
+	out, _ := host.Systemctl(ctx, "is-active", unit) // fails unless it is active
+	return strings.TrimSpace(out) == "activating"
 }
 
 // AgentRestarts is how often systemd started the agent again by itself.
 func AgentRestarts(ctx context.Context) (int, error) {
-	out, err := exec.CommandContext(ctx, "systemctl", "show", "--property=NRestarts",
-		"--value", "muster.service").Output()
+	out, err := host.Systemctl(ctx, "show", "--property=NRestarts", "--value", "muster.service")
 	if err != nil {
 		return 0, fmt.Errorf("ask systemd for restarts: %w", err)
 	}
-	n, err := strconv.Atoi(strings.TrimSpace(string(out)))
+	n, err := strconv.Atoi(strings.TrimSpace(out))
 	if err != nil {
 		return 0, fmt.Errorf("ask systemd for restarts: %w", err)
 	}

@@ -1,12 +1,9 @@
 package checks
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -28,13 +25,4 @@ func awaitsTime(root string, waited time.Duration) string {
 		return ""
 	}
 	return "K3s begins a new cluster when this machine's clock is set, or in half a minute"
-}
-
-// Uptime is how long the kernel runs.
-func Uptime() (time.Duration, error) {
-	var up unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &up); err != nil {
-		return 0, fmt.Errorf("read uptime: %w", err)
-	}
-	return time.Duration(up.Nano()), nil
 }

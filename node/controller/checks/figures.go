@@ -1,12 +1,10 @@
 package checks
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"time"
@@ -14,6 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -29,7 +29,7 @@ func Figures(ctx context.Context, slots slotReader, folders ...string) api.Figur
 	if unix.Uname(&kernel) == nil {
 		f.Kernel = unix.ByteSliceToString(kernel.Release[:])
 	}
-	if up, err := Uptime(); err == nil {
+	if up, err := host.Uptime(); err == nil {
 		f.Uptime = int64(up / time.Second)
 	}
 	if load, err := os.ReadFile("/proc/loadavg"); err == nil {
@@ -57,16 +57,15 @@ var ownLine = regexp.MustCompile(`^time=\S+ level=[A-Z]+ msg=`)
 
 // OwnLog returns what the agent logged in the last hours, as far as systemd has it.
 func OwnLog(ctx context.Context) ([]string, error) {
-	journal := exec.CommandContext(ctx, "journalctl", "--unit=muster", "--since=-6h", "--lines=5000", "--output=cat",
+	text, err := process.Output(ctx, "journalctl", "--unit=muster", "--since=-6h", "--lines=5000", "--output=cat",
 		"--no-pager", "--quiet")
-	text, err := journal.Output()
 	if err != nil {
 		return nil, fmt.Errorf("read the journal: %w", err)
 	}
 	var own []string
-	for line := range bytes.Lines(text) {
-		if ownLine.Match(line) {
-			own = append(own, strings.TrimSuffix(string(line), "\n"))
+	for line := range strings.Lines(text) {
+		if ownLine.MatchString(line) {
+			own = append(own, strings.TrimSuffix(line, "\n"))
 		}
 	}
 	if len(own) == 0 {

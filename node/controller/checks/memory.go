@@ -3,10 +3,9 @@ package checks
 import (
 	"context"
 	"fmt"
-	"os"
-	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/node/site"
 )
 
@@ -47,21 +46,4 @@ func (m *Memory) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 }
 
 // ReadMemory is Memory.Look for this machine; zeros if the kernel does not say.
-func ReadMemory() (total, free uint64) {
-	text, err := os.ReadFile("/proc/meminfo")
-	if err != nil {
-		return 0, 0
-	}
-	for line := range strings.Lines(string(text)) {
-		var name string
-		var kB uint64
-		_, _ = fmt.Sscan(line, &name, &kB) // some lines have no number
-		switch name {
-		case "MemTotal:":
-			total = kB << 10
-		case "MemAvailable:":
-			free = kB << 10
-		}
-	}
-	return total, free
-}
+func ReadMemory() (total, free uint64) { return host.Memory("/") }

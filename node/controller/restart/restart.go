@@ -3,11 +3,11 @@ package restart
 import (
 	"context"
 	"fmt"
-	"os/exec"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/host"
 )
 
 // Restart restarts the machine, and ends what runs on it in order.
@@ -15,9 +15,8 @@ func Restart(ctx context.Context) error { return end(ctx, "reboot") }
 
 // RestartAgent ends this agent, and has systemd start another one. Kubernetes and the mesh's packets go on.
 func RestartAgent(ctx context.Context) error {
-	out, err := exec.CommandContext(ctx, "systemctl", "restart", "--no-block", "muster.service").CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("restart the agent: %w: %s", err, strings.TrimSpace(string(out)))
+	if _, err := host.Systemctl(ctx, "restart", "--no-block", "muster.service"); err != nil {
+		return fmt.Errorf("restart the agent: %w", err)
 	}
 	return nil
 }
@@ -25,9 +24,8 @@ func RestartAgent(ctx context.Context) error {
 // Reconcile runs stage reconcile as its timer does, and waits for the end. A run that goes on already may be of another
 // configuration, and ends.
 func Reconcile(ctx context.Context) error {
-	out, err := exec.CommandContext(ctx, "systemctl", "restart", "cos-setup-reconcile.service").CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("run stage reconcile: %w: %s", err, strings.TrimSpace(string(out)))
+	if _, err := host.Systemctl(ctx, "restart", "cos-setup-reconcile.service"); err != nil {
+		return fmt.Errorf("run stage reconcile: %w", err)
 	}
 	return nil
 }
@@ -36,9 +34,8 @@ func Reconcile(ctx context.Context) error {
 func PowerOff(ctx context.Context) error { return end(ctx, "poweroff") }
 
 func end(ctx context.Context, how string) error {
-	out, err := exec.CommandContext(ctx, "systemctl", how).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("%s the machine: %w: %s", how, err, strings.TrimSpace(string(out)))
+	if _, err := host.Systemctl(ctx, how); err != nil {
+		return fmt.Errorf("%s the machine: %w", how, err)
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/gofrs/flock"
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/durable"
@@ -86,15 +87,14 @@ func (s *Speaker) End() error {
 }
 
 func isLocked(path string) bool {
-	file, err := os.Open(path)
-	if err != nil {
-		return false
-	}
-	defer file.Close()
-	return errors.Is(unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
+	probe := flock.New(path, flock.SetFlag(os.O_RDONLY))
+	defer probe.Close()
+	free, err := probe.TryRLock()
+	return err == nil && !free
 }
 
-// start gives the process the file, and with it the lock.
+// start passes the file, and with it the lock, to a new process. It calls flock(2) directly because gofrs/flock hides
+// its descriptor and unlocks it on Close.
 func (s *Speaker) start(path string) error {
 	file, err := os.Open(path)
 	if err != nil {
@@ -140,7 +140,7 @@ func ServeSpeaker(ctx context.Context, root, path string) error {
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		for isStill(file, path) && ctx.Err() == nil {
-			pause(ctx)
+			_ = process.Sleep(ctx, speakerPause)
 		}
 		cancel()
 	})
@@ -153,17 +153,10 @@ func ServeSpeaker(ctx context.Context, root, path string) error {
 	for ctx.Err() == nil {
 		if err := m.Run(ctx); err != nil {
 			log.Warn("nobody speaks for the third member of etcd", "error", err)
-			pause(ctx)
+			_ = process.Sleep(ctx, speakerPause)
 		}
 	}
 	return nil
-}
-
-func pause(ctx context.Context) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(speakerPause):
-	}
 }
 
 // isStill tells whether an open file is the one at path.

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 	"github.com/muster-edge/muster/p2p/witness"
 )
@@ -173,10 +174,7 @@ func (m *Member) listen(ctx context.Context, s *session) {
 			return
 		}
 		m.Log.Debug("hear etcd", "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(dialPause):
-		}
+		_ = process.Sleep(ctx, dialPause)
 	}
 }
 

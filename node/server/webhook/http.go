@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
@@ -77,10 +78,8 @@ func (n *Notices) beat(ctx context.Context) {
 				n.Log.Warn("nobody hears the heartbeat", "error", err)
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if process.Sleep(ctx, pause) != nil {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

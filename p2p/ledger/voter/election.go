@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // hurry elects a first coordinator without waiting for a heartbeat timeout,
@@ -26,10 +28,8 @@ func (v *Voter) hurry(ctx context.Context) {
 			v.Stand()
 			return
 		}
-		select {
-		case <-ctx.Done():
+		if process.Sleep(ctx, min(try*20*time.Millisecond, 200*time.Millisecond)) != nil {
 			return
-		case <-time.After(min(try*20*time.Millisecond, 200*time.Millisecond)):
 		}
 	}
 }

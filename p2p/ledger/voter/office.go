@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
@@ -134,10 +135,7 @@ func (o *office) take(ctx context.Context) {
 			return
 		}
 		o.log.Debug("cannot take office yet", "term", term, "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(o.timing.HeartbeatTimeout / officeRetries):
-		}
+		_ = process.Sleep(ctx, o.timing.HeartbeatTimeout/officeRetries)
 	}
 }
 
