@@ -21,6 +21,7 @@ import (
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/memory"
+	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -92,7 +93,7 @@ Kubernetes running.`,
 				cfg, _, err := config.Load(ctx, src)
 				return cfg, err
 			}
-			opts.Accepts = func(given trial.Given) error { return signed(cfg, given) }
+			opts.Accepts = func(given trial.Given) error { return staging.VerifyConfig(cfg, given) }
 			opts.Supervisor, err = supervisor(log)
 			if err != nil {
 				return err

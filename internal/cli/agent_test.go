@@ -21,3 +21,22 @@ func TestAnAgentWithoutItsDataDoesNotBecomeAnotherNode(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, entries)
 }
+
+func TestAnAgentWithoutATokenSaysSoAndTouchesNothing(t *testing.T) {
+	dir := t.TempDir()
+	state, run := filepath.Join(dir, "state"), filepath.Join(dir, "run")
+	for name, text := range map[string]string{
+		"no token":      "#cloud-config\nhostname: box\n",
+		"a cut token":   "#cloud-config\np2p:\n  network_token: " + newToken(t)[:40] + "\n",
+		"a wrong value": "#cloud-config\np2p:\n  minimum_nodes: -1\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := muster(t, "", "agent", "--config", write(t, text), "--state-dir", state, "--run-dir", run)
+			require.Equal(t, api.ExitUsage, r.code)
+			require.Contains(t, r.complain, "muster: ")
+			require.NoDirExists(t, state)
+			require.NoDirExists(t, run)
+		})
+	}
+}
+

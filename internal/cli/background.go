@@ -4,25 +4,21 @@ package cli
 
 import (
 	"bufio"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"os/exec"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -58,11 +54,7 @@ type word struct {
 // outlives has commands work in the background. Most tests want them in their own process.
 var outlives = true
 
-const (
-	backgroundCommand = "background"
-	// lockDescriptor is where the process of that command has its lock. The lock ends with the process.
-	lockDescriptor = 3
-)
+const backgroundCommand = "background"
 
 // newBackgroundCommand is what the process runs: the command that was typed, with --here.
 func newBackgroundCommand() *cobra.Command {
@@ -70,10 +62,10 @@ func newBackgroundCommand() *cobra.Command {
 		Use: backgroundCommand, Hidden: true, DisableFlagParsing: true,
 		Short: "Do what another command of this program has begun",
 		RunE: func(c *cobra.Command, args []string) error {
-			unix.CloseOnExec(lockDescriptor) // what the work starts may outlive it
+			process.EnterJob()
 			r := relay{to: c.OutOrStdout()}
 			r.tell(word{PID: os.Getpid(), Args: args})
-			root := newRootCommand()
+			root := c.Root()
 			root.SetArgs(append(args, "--here"))
 			root.SetOut(relay{to: r.to, out: true})
 			root.SetErr(r)
@@ -95,6 +87,9 @@ func (r relay) tell(w word) {
 	_ = json.NewEncoder(r.to).Encode(w) // the work goes on, whether it is heard or not
 }
 
+// ForwardProgress implements [cmdutil.ProgressForwarder].
+func (r relay) ForwardProgress(p image.Progress) { r.tell(word{Progress: &p}) }
+
 func (r relay) Write(text []byte) (int, error) {
 	if r.out {
 		r.tell(word{Out: string(text)})
@@ -114,7 +109,7 @@ func (b *background) run(given []byte) (taken bool, err error) {
 	signal.Notify(b.interrupts, os.Interrupt)
 	defer signal.Stop(b.interrupts)
 	b.began = time.Now()
-	if err = b.start(given); err == nil {
+	if err = b.job().Start(append([]string{backgroundCommand}, b.args...), given); err == nil {
 		if err = b.follow(); b.process > 0 {
 			return true, err
 		}
@@ -130,117 +125,11 @@ func opensHere(arg string) bool {
 	})
 }
 
-func (b *background) path(suffix string) string {
-	return filepath.Join(runDir(b.Command), "background-"+b.name+suffix)
-}
-
-// start starts the process. While one is at work it does nothing: the file says whose it is.
-func (b *background) start(given []byte) error {
-	if err := os.MkdirAll(runDir(b.Command), 0o755); err != nil { // no agent has run here yet
-		return err
-	}
-	lock, err := os.OpenFile(b.path(".lock"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return err
-	}
-	defer lock.Close() // the process goes on holding it
-	err = unix.FcntlFlock(lock.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
-	if errors.Is(err, unix.EAGAIN) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	// A new file: somebody may still read how the last one ended.
-	if err := os.Remove(b.path(".jsonl")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	said, err := os.OpenFile(b.path(".jsonl"), os.O_CREATE|os.O_EXCL|os.O_WRONLY|os.O_APPEND, 0o600)
-	if err != nil {
-		return err
-	}
-	defer said.Close()
-	stdin, err := inMemory(given)
-	if err != nil {
-		return err
-	}
-	defer stdin.Close()
-	program, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	line := append([]string{program, backgroundCommand}, b.args...)
-	if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
-		// logind may end whatever a session has started (KillUserProcesses), but for what has a scope of its own.
-		line = append([]string{"systemd-run", "--scope", "--quiet", "--description=muster " + b.name}, line...)
-	}
-	cmd := exec.Command(line[0], line[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, said, said
-	cmd.ExtraFiles = []*os.File{lock}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	return cmd.Process.Release() // it may live longer than this command
-}
-
-// inMemory returns a file that nobody else can open. What is given may be secret, and longer than a pipe holds.
-func inMemory(given []byte) (*os.File, error) {
-	fd, err := unix.MemfdCreate("given", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, err
-	}
-	f := os.NewFile(uintptr(fd), "given")
-	_, err = f.Write(given)
-	if err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
-}
-
-// runs tells whether the process is at work.
-func (b *background) runs() bool {
-	lock, err := os.Open(b.path(".lock"))
-	if err != nil {
-		return false
-	}
-	defer lock.Close()
-	held := unix.Flock_t{Type: unix.F_RDLCK}
-	err = unix.FcntlFlock(lock.Fd(), unix.F_OFD_GETLK, &held)
-	return err == nil && held.Type != unix.F_UNLCK
-}
-
-// stop ends the work, and says whether there was any.
-func (b *background) stop(ctx context.Context) (was bool, err error) {
-	for b.runs() {
-		if !was {
-			said, err := os.Open(b.path(".jsonl"))
-			if err != nil {
-				return false, err
-			}
-			var first word // it may not be there yet
-			_ = errors.Join(json.NewDecoder(said).Decode(&first), said.Close())
-			if was = first.PID > 0; was {
-				if err := unix.Kill(first.PID, unix.SIGTERM); err != nil && !errors.Is(err, unix.ESRCH) {
-					return was, fmt.Errorf("stop the %s: %w", b.name, err)
-				}
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return was, ctx.Err()
-		case <-time.After(redrawEvery):
-		}
-	}
-	return was, nil
-}
+func (b *background) job() process.Job { return process.Job{Dir: runDir(b.Command), Name: b.name} }
 
 // follow shows what the process says, and returns as that ends.
 func (b *background) follow() error {
-	said, err := os.Open(b.path(".jsonl"))
+	said, err := b.job().Follow(b.wait)
 	if err != nil {
 		return err
 	}
@@ -249,13 +138,13 @@ func (b *background) follow() error {
 	b.clock = b.began
 	b.progress = newMeter(w, func() int { return columns(w) }, func() time.Time { return b.clock })
 	defer b.progress.close()
-	lines := bufio.NewScanner(tail{said, b.runs, b.wait})
+	lines := bufio.NewScanner(said)
 	var result error
 	ended := false // all is read nevertheless: then the lock is free for the next command
 	for lines.Scan() {
 		var said word
 		if json.Unmarshal(lines.Bytes(), &said) != nil {
-			b.progress.say(lines.Text()) // a program that crashes has words of its own
+			b.progress.Say(lines.Text()) // a program that crashes has words of its own
 			continue
 		}
 		err := b.show(said)
@@ -283,18 +172,19 @@ func (b *background) show(said word) error {
 			return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf(
 				"refused: another %s is at work, and `muster %s` shows it", b.name, strings.Join(said.Args, " "))}
 		}
-		b.ended, b.progress.started = b.Context().Done(), said.At
+		b.ended = b.Context().Done()
+		b.progress.started = said.At
 		if said.At.Before(b.began) {
-			b.progress.say("this " + b.name + " is at work already; Ctrl-C stops it, the end of this session does not")
+			b.progress.Say("this " + b.name + " is at work already; Ctrl-C stops it, the end of this session does not")
 		}
 	case said.Progress != nil:
-		b.progress.show(*said.Progress)
+		b.progress.Show(*said.Progress)
 	case said.Out != "":
 		b.progress.pause()
 		_, err := io.WriteString(b.OutOrStdout(), said.Out)
 		return err
 	case said.Err != "":
-		b.progress.say(strings.TrimSuffix(said.Err, "\n"))
+		b.progress.Say(strings.TrimSuffix(said.Err, "\n"))
 	case said.Exit != nil && *said.Exit != api.ExitDone:
 		return &api.ExitError{Code: *said.Exit, Err: errors.New("")} // it has said why
 	}
@@ -320,24 +210,4 @@ func (b *background) wait() error {
 	b.clock = time.Now()
 	b.progress.tick()
 	return nil
-}
-
-// tail reads a file until nobody writes it any more.
-type tail struct {
-	io.Reader
-	written func() bool
-	wait    func() error
-}
-
-func (t tail) Read(p []byte) (int, error) {
-	for {
-		written := t.written() // before the look: the last words may come in between
-		n, err := t.Reader.Read(p)
-		if n > 0 || !errors.Is(err, io.EOF) || !written {
-			return n, err
-		}
-		if err := t.wait(); err != nil {
-			return 0, err
-		}
-	}
 }

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
@@ -29,7 +28,14 @@ func TestMain(m *testing.M) {
 		outlives = false
 		os.Exit(m.Run())
 	}
-	onThisMachine["site"] = []func() *cobra.Command{newOpenForTest}
+	root := NewRoot()
+	open, _, err := root.Find([]string{"site", "open"})
+	if err != nil {
+		panic(err)
+	}
+	site := open.Parent()
+	site.RemoveCommand(open)
+	site.AddCommand(newOpenForTest())
 	if text, given := os.LookupEnv(boxVariable); given {
 		box := upgrade.This()
 		if err := json.Unmarshal([]byte(text), box); err != nil {
@@ -38,7 +44,7 @@ func TestMain(m *testing.M) {
 		thisMachine, upgradeCache = func() *upgrade.Machine { return box }, filepath.Join(box.Run, "images")
 		restartMachine = func(context.Context) error { return errors.New("a test restarts nothing") }
 	}
-	os.Exit(Main(os.Args[1:]))
+	os.Exit(Run(root, os.Args[1:]))
 }
 
 // inBackground has commands work in the background, as on a machine, and returns their run directory.

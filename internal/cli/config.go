@@ -3,47 +3,15 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
-	"io"
-	"os"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/node/staging"
 )
-
-func checkToken(line string) error {
-	_, err := token.Parse(line)
-	return err
-}
-
-// sources are where this machine's configuration comes from.
-func sources(files []string) config.Sources {
-	s := config.Sources{
-		Dirs: config.DefaultDirs, Cmdline: config.CmdlineFile,
-		Fetcher: config.HTTPFetcher{}, Memory: config.DirMemory(node.DefaultStateDir + "/config"),
-		CheckToken: checkToken,
-	}
-	if len(files) > 0 {
-		s.Dirs, s.Cmdline, s.Files = nil, "", files
-	}
-	return s
-}
-
-// invalid gives mistakes in a configuration, and a file that is not there, the
-// exit code for them.
-func invalid(err error) error {
-	var mistake *config.InvalidError
-	if errors.As(err, &mistake) || errors.Is(err, os.ErrNotExist) {
-		return usage(err)
-	}
-	return err
-}
 
 func newConfigValidateCommand() *cobra.Command {
 	return &cobra.Command{
@@ -102,22 +70,9 @@ func checkSiteConfig(name string, text []byte) error {
 	}
 	cfg, _, err := config.Parse(name, text, nil)
 	if err == nil {
-		_, err = policyOf(cfg, false) // a machine could take no image with it
+		_, err = staging.PolicyOf(cfg, false) // a machine could take no image with it
 	}
 	return err
-}
-
-// readConfig reads a cloud-config, "-" for standard input, and returns how to call it. What is too long for one is cut
-// behind where validation refuses it.
-func readConfig(c *cobra.Command, name string) (string, []byte, error) {
-	data, err := readInput(c, name, config.MaxSize)
-	if name == "-" {
-		name = "standard input"
-	}
-	if err != nil {
-		return name, nil, usage(fmt.Errorf("read configuration: %w", err))
-	}
-	return name, data, nil
 }
 
 func validateFile(c *cobra.Command, name string) error {
@@ -148,37 +103,3 @@ func validateFile(c *cobra.Command, name string) error {
 const offMeshWarning = "Kubernetes runs on the LAN, not over the VPN. A token holder on that LAN can impersonate " +
 	"a master and take over the cluster. Leave p2p.vpn.use and p2p.vpn.create on " +
 	"unless you trust every device on the LAN"
-
-// takeConfig is parseConfig for a command that gives the configuration to a machine. It says first what comes of it.
-func takeConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
-	cfg, err := parseConfig(c, name, data)
-	if err != nil {
-		return nil, err
-	}
-	return cfg, showOutcomes(c.ErrOrStderr(), name, cfg)
-}
-
-// showOutcomes says what machine comes of a configuration.
-func showOutcomes(w io.Writer, title string, cfg *config.Config) error {
-	fmt.Fprintln(w, title)
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, o := range cfg.Outcomes() {
-		fmt.Fprintf(table, "  %s\t%s\n", o.What, o.Text)
-	}
-	return table.Flush()
-}
-
-// parseConfig validates a cloud-config and prints its warnings.
-func parseConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
-	cfg, warnings, err := config.Parse(name, data, checkToken)
-	if err != nil {
-		return nil, invalid(err)
-	}
-	if _, err := policyOf(cfg, false); err != nil { // a machine could take no image with it
-		return nil, err
-	}
-	for _, w := range warnings {
-		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
-	}
-	return cfg, nil
-}

@@ -170,10 +170,6 @@ goes on. 4: it was refused, or not confirmed.`,
 	return c
 }
 
-// cloudConfigs has a shell offer files that may be cloud-configs.
-func cloudConfigs(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	return []string{"yaml", "yml"}, cobra.ShellCompDirectiveFilterFileExt
-}
 
 // readSiteConfig reads what is to be the configuration of a site, and checks it where it can be checked: the site does, too.
 func readSiteConfig(c *cobra.Command, name string) (string, error) {

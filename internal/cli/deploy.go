@@ -12,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/installer"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -77,11 +78,11 @@ func (f *deployFlags) read(
 	if err != nil {
 		return o, nil, err
 	}
-	policy, err := policyOf(cfg, o.Options.Key == nil)
+	policy, err := staging.PolicyOf(cfg, o.Options.Key == nil)
 	if err != nil {
 		return o, nil, err
 	}
-	policy.complete(&o.Options)
+	policy.Apply(&o.Options)
 	o.Config, o.Sizes = text, installer.Sizes(cfg.Install.Partitions)
 	o.Extra = deploy.Cmdline(f.cmdline, cfg.Install.ExtraCmdline)
 	return o, cfg, nil
@@ -174,12 +175,12 @@ func (f *deployFlags) makeFile(c *cobra.Command, do func(deploy.DiskOptions) (de
 		return err
 	}
 	progress := startMeter(c.Context(), c.ErrOrStderr())
-	o.Out, o.Progress, o.Options.Progress = out, progress.show, progress.show
+	o.Out, o.Progress, o.Options.Progress = out, progress.Show, progress.Show
 	progress.report("look at "+reference, 0, 0)
 	result, err := do(o)
 	progress.close()
 	if err != nil {
-		return osError(interrupted(err, out+" is what it was before"))
+		return OSError(interrupted(err, out+" is what it was before"))
 	}
 	_, err = fmt.Fprintf(c.OutOrStdout(), "%s: %s, image %s\n", out, bytesText(result.Size),
 		imageName(result.Identity.Version, result.Identity.ID))

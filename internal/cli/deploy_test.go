@@ -2,8 +2,6 @@ package cli
 
 import (
 	"bytes"
-	"context"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -55,7 +53,7 @@ func TestAMistakeInDeployOrInstallChangesNothing(t *testing.T) {
 		{"install", "--device", "/dev/null", "--source", "dir:" + dir},
 		{"install", "--device", good, "--source", "dir:" + dir, "--yes"},
 	} {
-		require.Equal(t, api.ExitUsage, run(t.Context(), args), args)
+		require.Equal(t, api.ExitUsage, muster(t, "", args...).code, args)
 	}
 	entries, err := os.ReadDir(dir)
 	require.NoError(t, err)
@@ -71,25 +69,6 @@ func TestADiskImageIsAsItsConfigurationWants(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, deploy.Sizes{State: 4000 << 20}, o.Sizes)
 	require.Equal(t, "debug quiet", o.Extra)
-}
-
-func TestTheNameOfTheDiskMustBeTyped(t *testing.T) {
-	for answer, want := range map[string]bool{
-		"/dev/sda\n": true, "/dev/sda": true, "": false, "y\n": false, "yes\n": false, "/dev/sdb\n": false,
-	} {
-		got, err := typed(t.Context(), strings.NewReader(answer), &bytes.Buffer{}, "/dev/sda")
-		require.NoError(t, err)
-		require.Equal(t, want, got, "%q", answer)
-	}
-}
-
-func TestAnInterruptEndsAQuestion(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	silent, speak := io.Pipe()
-	t.Cleanup(func() { require.NoError(t, speak.Close()) })
-	_, err := typed(ctx, silent, &bytes.Buffer{}, "reset")
-	require.ErrorIs(t, err, context.Canceled)
 }
 
 func TestThePlanSaysWhatIsLost(t *testing.T) {

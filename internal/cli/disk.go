@@ -121,7 +121,7 @@ machine supplies: it could be any file that is encrypted to your SSH key.`,
 				recovers = s.Recover
 			}
 			if err := recovers(c.Context(), string(key)); err != nil {
-				return osError(err)
+				return OSError(err)
 			}
 			_, err = fmt.Fprintln(c.OutOrStdout(), "this machine opens its disk by itself again, from the next start on")
 			return err

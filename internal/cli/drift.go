@@ -30,7 +30,7 @@ is listed, too. Exit code 0, whatever is found.`,
 		}
 		found, err := m.Drift(c.Context())
 		if err != nil {
-			return osError(interrupted(err, "nothing was changed"))
+			return OSError(interrupted(err, "nothing was changed"))
 		}
 		return answer(c, *asJSON, append([]upgrade.Drift{}, found...), func(w io.Writer, found []upgrade.Drift) error {
 			text := ""

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -108,18 +109,16 @@ func requireMaster(c *cobra.Command) {
 	c.Context().Value(siteWaysKey{}).(*siteWays).mastersOnly = true
 }
 
-// execute runs a command, and ends what it has opened.
-func execute(ctx context.Context, root *cobra.Command) error {
-	var w siteWays
-	root.InitDefaultCompletionCmd()
-	for _, c := range root.Commands() {
-		if c.Name() == "completion" {
-			wrapArguments(c)
-		}
+func runChange(c *cobra.Command, asked api.ChangeRequest, timeout time.Duration) (api.Change, error) {
+	ctx := c.Context()
+	if timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
 	}
-	err := root.ExecuteContext(context.WithValue(ctx, siteWaysKey{}, &w))
-	if w.ways != nil {
-		w.ways.Close()
+	begun, err := api.Ask(ctx, client(c), api.ChangeMember, asked)
+	if err != nil || !asked.Yes || asked.Cancel || timeout <= 0 {
+		return begun, err
 	}
-	return err
+	return client(c).AwaitChange(ctx, asked, begun, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
 }

@@ -81,8 +81,8 @@ var (
 	}
 )
 
-// osError gives an error about images, slots or disks its exit code, and says what can be done about it.
-func osError(err error) error {
+// OSError gives an error about images, slots or disks its exit code, and says what can be done about it.
+func OSError(err error) error {
 	var decided *api.ExitError
 	if err == nil || errors.As(err, &decided) {
 		return err

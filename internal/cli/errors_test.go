@@ -23,7 +23,7 @@ func TestAMirrorThatRefusesIsTheReasonWhereHomeIsOutOfReach(t *testing.T) {
 		"need a login":     image.ErrDenied,
 		"run the same":     image.ErrUnreachable,
 	} {
-		require.ErrorContains(t, osError(fmt.Errorf("mirror.example: %w; %w", mirror, home)), advice)
+		require.ErrorContains(t, OSError(fmt.Errorf("mirror.example: %w; %w", mirror, home)), advice)
 	}
 }
 
@@ -32,7 +32,7 @@ func TestAClockThatKeepsAMachineFromItsRegistryIsNamed(t *testing.T) {
 	source, err := image.Parse("oci:" + registry + "/box:v1")
 	require.NoError(t, err)
 	_, err = source.Open(t.Context(), image.Options{Cache: t.TempDir()})
-	require.ErrorContains(t, osError(err), "; this machine's clock is before 2200-01-01 00:00 UTC")
+	require.ErrorContains(t, OSError(err), "; this machine's clock is before 2200-01-01 00:00 UTC")
 }
 
 func TestAnErrorDoesNothingToTheTerminal(t *testing.T) {

@@ -68,7 +68,7 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 			progress.report("look at "+args[0], 0, 0)
 			left := to + " is what it was before"
 			size, err := deploy.Flash(c.Context(), deploy.FlashOptions{
-				Image: args[0], To: to, Config: configuration, Extra: extra, Progress: progress.show,
+				Image: args[0], To: to, Config: configuration, Extra: extra, Progress: progress.Show,
 				Confirm: func(d deploy.Device) error {
 					progress.pause()
 					printDevice(c.OutOrStdout(), d)
@@ -89,7 +89,7 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 				err = usage(err)
 			}
 			if err != nil {
-				return osError(interrupted(err, left))
+				return OSError(interrupted(err, left))
 			}
 			_, err = fmt.Fprintf(c.OutOrStdout(), "%s: %s, written and read back; start a machine from it\n", to,
 				bytesText(size))

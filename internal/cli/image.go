@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/sandbox"
 )
@@ -63,21 +64,21 @@ temporary folder (TMPDIR), which takes root.`,
 				err = image.Room(tmp, at.Bytes(), "name another folder in the variable TMPDIR")
 			}
 			if err == nil {
-				err = at.Unpack(c.Context(), root, at.progress.show)
+				err = at.Unpack(c.Context(), root, at.progress.Show)
 			}
 			if err != nil {
-				return osError(interrupted(err, "nothing was written"))
+				return OSError(interrupted(err, "nothing was written"))
 			}
 		}
 		notes, err := image.Notes(root)
 		if err != nil {
-			return osError(err)
+			return OSError(err)
 		}
 		missing := image.Check(root, at.options.Platform)
 		at.progress.report("start its programs", 0, 0)
 		broken, more, err := image.Start(c.Context(), sandbox.Tree{Dir: root}, at.options.Platform)
 		if err != nil {
-			return osError(interrupted(err, "nothing was written"))
+			return OSError(interrupted(err, "nothing was written"))
 		}
 		at.progress.close()
 		// Both name a program for another processor.
@@ -112,13 +113,13 @@ func aboutImage(c *cobra.Command, do func(opened) error) {
 		}
 		at.progress = startMeter(c.Context(), c.ErrOrStderr())
 		defer at.progress.close()
-		at.options.Progress = at.progress.show
+		at.options.Progress = at.progress.Show
 		at.progress.report("look at "+at.ref, 0, 0)
-		if at.Image, err = openImage(c, at.ref, at.options); err != nil {
+		if at.Image, err = staging.Open(c.Context(), at.ref, at.options); err != nil {
 			if errors.Is(err, fs.ErrNotExist) {
 				return usage(err)
 			}
-			return osError(interrupted(err, "nothing was written"))
+			return OSError(interrupted(err, "nothing was written"))
 		}
 		defer func() { err = errors.Join(err, at.Close()) }()
 		return do(at)
@@ -187,7 +188,7 @@ that the layout lists is replaced, others stay. The digest is printed.`,
 			digest, err := image.Pack(c.Context(), o)
 			progress.close()
 			if err != nil {
-				return osError(interrupted(err, "the image was not made"))
+				return OSError(interrupted(err, "the image was not made"))
 			}
 			_, err = fmt.Fprintln(c.OutOrStdout(), digest)
 			return err
@@ -234,7 +235,7 @@ to a registry. Docker before version 23 cannot load such images.`,
 		digest, err := at.Convert(c.Context(), out, archive)
 		at.progress.close()
 		if err != nil {
-			return osError(interrupted(err, "the image was not made"))
+			return OSError(interrupted(err, "the image was not made"))
 		}
 		if at.inJSON {
 			return api.WriteJSON(c.OutOrStdout(), map[string]string{"digest": digest})

@@ -104,15 +104,15 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 	}
 	progress := startMeter(c.Context(), c.ErrOrStderr())
 	defer progress.close()
-	disk.Progress, disk.Options.Progress = progress.show, progress.show
+	disk.Progress, disk.Options.Progress = progress.Show, progress.Show
 	progress.report("look at "+reference, 0, 0)
 	o := smoketest.Options{
 		DiskOptions: disk, Alone: cfg == nil || foundsAlone(cfg), Timeout: timeout,
-		Warn: func(text string) { progress.say("warning: " + text) },
+		Warn: func(text string) { progress.Say("warning: " + text) },
 		At:   func(text string) { progress.report(text, 0, 0) },
 	}
 	if console {
-		o.Console = func(line string) { progress.say("  | " + line) }
+		o.Console = func(line string) { progress.Say("  | " + line) }
 	}
 	result, err := smoketest.Run(c.Context(), o)
 	progress.close()
@@ -125,7 +125,7 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 		if errors.Is(err, smoketest.ErrTimeout) {
 			return &api.ExitError{Code: api.ExitTimeout, Err: err}
 		}
-		return osError(interrupted(err, "nothing is left of the machine"))
+		return OSError(interrupted(err, "nothing is left of the machine"))
 	}
 	return showTrial(c, result)
 }

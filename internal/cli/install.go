@@ -81,11 +81,11 @@ boots nothing, and the same command starts again from the beginning.`,
 			if source == "" {
 				slot = installer.Slot
 			}
-			o.Options.Progress = progress.show
+			o.Options.Progress = progress.Show
 			changed := false
 			result, err := i.ByHand(c.Context(), deploy.InstallOptions{
 				Device: device, Image: source, Slot: slot, Options: o.Options, Config: o.Config, Firmware: o.Firmware,
-				Extra: flags.cmdline, Progress: progress.show,
+				Extra: flags.cmdline, Progress: progress.Show,
 				Confirm: func(p deploy.Plan) (bool, error) {
 					progress.pause()
 					printPlan(c.OutOrStdout(), p)
@@ -110,7 +110,7 @@ boots nothing, and the same command starts again from the beginning.`,
 				if changed {
 					left = device + " boots nothing now; the same command starts again from the beginning"
 				}
-				return osError(interrupted(err, left))
+				return OSError(interrupted(err, left))
 			}
 			_, err = fmt.Fprintf(c.OutOrStdout(), "%s: image %s is installed; restart the machine from it\n", device,
 				imageName(result.Identity.Version, result.Identity.ID))
@@ -142,7 +142,7 @@ func installerHere(
 	progress *meter, out io.Writer, log *installer.Log,
 ) (i installer.Installer, ask installer.Source, err error) {
 	i = installer.Installer{
-		Config: sources(nil), Choose: deploy.Choose, Progress: progress.show, Out: out,
+		Config: sources(nil), Choose: deploy.Choose, Progress: progress.Show, Out: out,
 		Install: func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error) {
 			defer progress.pause()
 			return deploy.Install(ctx, o)
@@ -151,7 +151,7 @@ func installerHere(
 			if off {
 				return restart.PowerOff(ctx)
 			}
-			return restartMachine(ctx)
+			return restart.Restart(ctx)
 		},
 	}
 	if !isLive() {

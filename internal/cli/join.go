@@ -106,7 +106,7 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 		}
 	}
 	if os.Geteuid() != 0 {
-		return osError(fmt.Errorf("make this machine a node: %w", fs.ErrPermission))
+		return OSError(fmt.Errorf("make this machine a node: %w", fs.ErrPermission))
 	}
 	if _, err := thisMachine().Booted(); !errors.Is(err, upgrade.ErrNotBooted) {
 		return refused("this machine runs an image of Muster's, which reads its configuration from /oem: put the token there, and restart the machine")

@@ -23,6 +23,9 @@ import (
 )
 
 // newLabCommand is `muster lab`: a whole site in namespaces of this machine.
+// AddCommands adds this package's commands to root.
+func addLabCommands(root *cobra.Command) { root.AddCommand(newLabCommand(), newLabInitCommand()) }
+
 func newLabCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lab",

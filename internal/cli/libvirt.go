@@ -12,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/libvirt"
+	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -37,7 +38,7 @@ REF is one of
   muster deploy libvirt --down`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if down {
-				return osError(libvirt.Site{}.Down(c.Context()))
+				return OSError(libvirt.Site{}.Down(c.Context()))
 			}
 			if reference == "" || flags.config == "" {
 				return usage(errors.New(
@@ -54,7 +55,7 @@ REF is one of
 				}
 			}
 			if err != nil {
-				return osError(interrupted(err,
+				return OSError(interrupted(err,
 					"the same command continues, and `muster deploy libvirt --down` takes back what was made"))
 			}
 			if emulated {
@@ -91,9 +92,9 @@ func (f *deployFlags) upLibvirt(c *cobra.Command, reference string, nodes int) (
 	}
 	progress := startMeter(c.Context(), c.ErrOrStderr())
 	defer progress.close()
-	o.Progress, o.Options.Progress = progress.show, progress.show
+	o.Progress, o.Options.Progress = progress.Show, progress.Show
 	progress.report("look at "+reference, 0, 0)
-	img, err := openImage(c, reference, o.Options)
+	img, err := staging.Open(c.Context(), reference, o.Options)
 	if err != nil {
 		return false, err
 	}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/netboot"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -69,11 +71,11 @@ command was interrupted.`,
 		}
 		unlock, err := netboot.LockFolder(folder)
 		if err != nil {
-			return osError(err)
+			return OSError(err)
 		}
 		defer unlock()
 		if served.Files, err = netbootFiles(c, reference, o.Options, folder); err != nil {
-			return osError(interrupted(err, "no machine was let in"))
+			return OSError(interrupted(err, "no machine was let in"))
 		}
 		served.Loaders, err = netboot.ReadLoaders(served.Files.Identity.Platform, served.Files.Dir, netboot.LoaderDir)
 		if err != nil {
@@ -139,7 +141,7 @@ func (w *windowFlags) serve(
 	}
 	why := netboot.Serve(c.Context(), served)
 	if why != nil && !errors.Is(why, netboot.ErrTimeOver) && !errors.Is(why, context.Canceled) {
-		return osError(why)
+		return OSError(why)
 	}
 	return concludeNetboot(c.OutOrStdout(), served.Window.Installations(), w.machines, why, *w.asJSON)
 }
@@ -162,16 +164,16 @@ func netbootFiles(
 ) (files netboot.Files, err error) {
 	progress := startMeter(c.Context(), c.ErrOrStderr())
 	defer progress.close()
-	options.Progress = progress.show
+	options.Progress = progress.Show
 	progress.report("look at "+reference, 0, 0)
-	opened, err := openImage(c, reference, options)
+	opened, err := staging.Open(c.Context(), reference, options)
 	if err != nil {
 		return files, err
 	}
 	defer func() { err = errors.Join(err, opened.Close()) }()
 	return netboot.MakeFiles(c.Context(), opened, folder, netboot.FilesOptions{
 		Modules:  boot.WriteNetworkInitrd,
-		Progress: progress.show,
+		Progress: progress.Show,
 	})
 }
 
@@ -235,4 +237,15 @@ func newNetbootReportCommand() *cobra.Command {
 			return netboot.Report(c.Context(), filepath.Join("/oem/muster", netboot.NoteFile), look)
 		},
 	}
+}
+
+// args are those of the same command, for the process that lets machines in.
+func (w *windowFlags) args() []string {
+	args := []string{
+		"site", "open", "--max=" + strconv.Itoa(w.machines), "--for=" + w.lasts.String(), "--interface=" + w.card,
+	}
+	if *w.asJSON {
+		args = append(args, "--output=json")
+	}
+	return args
 }

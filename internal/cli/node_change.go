@@ -78,19 +78,6 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	return c
 }
 
-func runChange(c *cobra.Command, asked api.ChangeRequest, timeout time.Duration) (api.Change, error) {
-	ctx := c.Context()
-	if timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
-		defer cancel()
-	}
-	begun, err := api.Ask(ctx, client(c), api.ChangeMember, asked)
-	if err != nil || !asked.Yes || asked.Cancel || timeout <= 0 {
-		return begun, err
-	}
-	return client(c).AwaitChange(ctx, asked, begun, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
-}
 
 // completeTime is how long a person waits for a shell to complete a word.
 const completeTime = 2 * time.Second

@@ -10,7 +10,6 @@ import (
 	"log/syslog"
 	"os"
 	"path/filepath"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -76,7 +75,7 @@ Exit code 0: --max machines are installed. Exit code 3: the site was closed befo
 			return err
 		}
 		work := openWindow(c, window.args()...)
-		if _, err := work.stop(c.Context()); err != nil { // its window goes on
+		if _, err := work.job().Stop(c.Context()); err != nil { // its window goes on
 			return err
 		}
 		if taken, err := work.run(configuration); taken {
@@ -96,7 +95,7 @@ type runningSystem struct {
 // thisSystem returns what others can start from behind a network card. The caller closes the slot.
 func thisSystem(card string) (s runningSystem, err error) {
 	if s.slot, s.Files.Identity, err = thisMachine().OpenRunning(); err != nil {
-		return s, osError(err)
+		return s, OSError(err)
 	}
 	if s.Card, err = chooseCard(card); err == nil {
 		s.Loaders, err = netboot.ReadLoaders(s.Files.Identity.Platform, netboot.LoaderDir)
@@ -124,7 +123,7 @@ func (s runningSystem) letIn(c *cobra.Command, window *windowFlags, configuratio
 	defer os.RemoveAll(dir) // it is in memory
 	s.Files, err = netboot.LinkFiles(s.Files.Identity, s.slot, machine.Root, dir, boot.WriteNetworkInitrd)
 	if err != nil {
-		return osError(err)
+		return OSError(err)
 	}
 	tell := tellAll(c.ErrOrStderr())
 	err = window.serve(c, s.Options, filepath.Join(node.DefaultStateDir, "open.json"), tell)
@@ -145,17 +144,6 @@ func tellAll(session io.Writer) func(who, what string) {
 	}
 }
 
-// args are those of the same command, for the process that lets machines in.
-func (w *windowFlags) args() []string {
-	args := []string{
-		"site", "open", "--max=" + strconv.Itoa(w.machines), "--for=" + w.lasts.String(), "--interface=" + w.card,
-	}
-	if *w.asJSON {
-		args = append(args, "--output=json")
-	}
-	return args
-}
-
 // openWindow is the window of this machine, which the session of whoever opens it may not outlive.
 func openWindow(c *cobra.Command, args ...string) *background {
 	return &background{Command: c, name: "window", args: args, rest: "the same command opens it again"}
@@ -169,7 +157,7 @@ func newSiteCloseCommand() *cobra.Command {
 on by themselves.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			said := "this machine lets nobody in any more"
-			if was, err := openWindow(c).stop(c.Context()); err != nil {
+			if was, err := openWindow(c).job().Stop(c.Context()); err != nil {
 				return err
 			} else if !was {
 				said = "this machine did not let anybody in"

@@ -113,7 +113,7 @@ func newcomersConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte, e
 	from.CheckToken = checkToken
 	own, _, err := config.Load(c.Context(), from)
 	if err != nil {
-		return nil, osError(invalid(err))
+		return nil, OSError(invalid(err))
 	}
 	token := own.P2P.NetworkToken.Reveal()
 	if token == "" && own.ConfigURL == "" {

@@ -103,7 +103,7 @@ func TestANewcomerGetsWhatHasProvedGoodOnTheOthers(t *testing.T) {
 	tried := []byte("#cloud-config\np2p: {loglevel: debug}\n")
 	require.NoError(t, keeper.Begin(file, tried, []byte(own), trial.Text{Revision: "2-b"}, trial.Next{}))
 
-	c := newRootCommand()
+	c := NewRoot()
 	c.SetContext(t.Context())
 	c.SetErr(new(bytes.Buffer))
 	require.NoError(t, c.ParseFlags(serveConfigured(t, &configured{proved: "#cloud-config\np2p: {loglevel: warn}\n"})))

@@ -53,6 +53,11 @@ type meter struct {
 	gone    chan struct{}
 }
 
+// A ProgressForwarder is a writer whose progress another process displays. A meter passes it values instead of text.
+type ProgressForwarder interface {
+	ForwardProgress(image.Progress)
+}
+
 // startMeter shows progress on w until close. When ctx ends it says that what was begun is taken back. Whoever reads
 // that may be gone by then: from here on it ends no program.
 func startMeter(ctx context.Context, w io.Writer) *meter {
@@ -79,7 +84,7 @@ func (m *meter) run(ctx context.Context) {
 		case <-interrupted:
 			interrupted = nil
 			if m.at() != "" {
-				m.say("interrupted; taking back what was begun…")
+				m.Say("interrupted; taking back what was begun…")
 			}
 		case <-tick.C:
 			m.tick()
@@ -94,8 +99,8 @@ var deploySteps = map[string]string{
 	"medium": "write the medium", "table": "write the partition table", "boot sector": "write the boot sector",
 }
 
-// show takes the progress of packages image, upgrade and deploy.
-func (m *meter) show(p image.Progress) {
+// Show takes the progress of packages image, upgrade and deploy.
+func (m *meter) Show(p image.Progress) {
 	m.report(cmp.Or(deploySteps[p.Step], p.Step), p.Done, p.Total)
 }
 
@@ -120,7 +125,7 @@ func (m *meter) report(step string, done, total int64) {
 }
 
 func (m *meter) every() time.Duration {
-	if _, relayed := m.w.(relay); relayed {
+	if _, relayed := m.w.(ProgressForwarder); relayed {
 		return relayEvery
 	}
 	if m.width() > 0 {
@@ -150,8 +155,8 @@ func (m *meter) at() string {
 	return m.step
 }
 
-// say prints a line of its own.
-func (m *meter) say(text string) {
+// Say prints a line of its own.
+func (m *meter) Say(text string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.end()
@@ -190,8 +195,8 @@ func (m *meter) end() {
 
 func (m *meter) draw(now time.Time) {
 	m.shown, m.drawn = now, m.done
-	if r, relayed := m.w.(relay); relayed {
-		r.tell(word{Progress: &image.Progress{Step: m.step, Done: m.done, Total: m.total}})
+	if r, relayed := m.w.(ProgressForwarder); relayed {
+		r.ForwardProgress(image.Progress{Step: m.step, Done: m.done, Total: m.total})
 		return
 	}
 	text := m.line(now)

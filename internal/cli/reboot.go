@@ -34,3 +34,6 @@ func restartInTurn(c *cobra.Command, force bool) error {
 	fmt.Fprintln(c.ErrOrStderr(), sayReboot(state, false))
 	return nil
 }
+
+// Restart reboots this machine at once.
+func Restart(ctx context.Context) error { return restartMachine(ctx) }

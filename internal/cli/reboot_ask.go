@@ -58,14 +58,3 @@ A machine that belongs to no site restarts now. ` + "`systemctl reboot`" + ` ask
 	return c
 }
 
-func sayReboot(s api.RebootState, cancel bool) string {
-	switch {
-	case cancel:
-		return "this machine is not to restart"
-	case !s.Asked:
-		return s.Reason + "; restarting"
-	case s.Reason != "":
-		return "this machine restarts in its turn: " + s.Reason
-	}
-	return "this machine restarts in its turn, which is next"
-}

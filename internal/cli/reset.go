@@ -54,7 +54,7 @@ reset, the same command does the work.`,
 			}
 			if cancel {
 				if err := m.CancelReset(upgrade.Options{}); err != nil {
-					return osError(err)
+					return OSError(err)
 				}
 				_, err := fmt.Fprintln(c.OutOrStdout(), "the next restart resets nothing")
 				return errors.Join(err, stayInSite(c))
@@ -62,10 +62,10 @@ reset, the same command does the work.`,
 			if boot.Slot == upgrade.Recovery && boot.Reset {
 				progress := startMeter(c.Context(), c.ErrOrStderr())
 				progress.report("wipe COS_PERSISTENT", 0, 0)
-				err := m.Reset(c.Context(), upgrade.Options{Progress: progress.show})
+				err := m.Reset(c.Context(), upgrade.Options{Progress: progress.Show})
 				progress.close()
 				if err != nil {
-					return osError(interrupted(err, "the data may be gone in part; `muster reset` does it again"))
+					return OSError(interrupted(err, "the data may be gone in part; `muster reset` does it again"))
 				}
 				return restartMachine(c.Context())
 			}
@@ -79,7 +79,7 @@ reset, the same command does the work.`,
 				}
 			}
 			if err := m.RequestReset(upgrade.Options{}); err != nil {
-				return osError(err)
+				return OSError(err)
 			}
 			leaveSite(c)
 			if err := c.Context().Err(); err != nil {

@@ -44,7 +44,7 @@ a reset is at work.`,
 			}
 			err = m.TryAgain(c.Context(), upgrade.Options{})
 			if errors.Is(err, upgrade.ErrRefused) || errors.Is(err, upgrade.ErrBusy) || c.Context().Err() != nil {
-				return osError(err)
+				return OSError(err)
 			}
 			if err != nil {
 				fmt.Fprintln(c.ErrOrStderr(), err) // the slots may start all the same

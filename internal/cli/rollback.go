@@ -32,7 +32,7 @@ same).`,
 			if !yes {
 				s, err := m.State(c.Context(), false)
 				if err != nil {
-					return osError(interrupted(err, "nothing was changed"))
+					return OSError(interrupted(err, "nothing was changed"))
 				}
 				from, to := s.Slots[upgrade.Active], s.Slots[upgrade.Passive]
 				question := fmt.Sprintf("From the next boot on this machine starts %s, and %s no more.",
@@ -42,7 +42,7 @@ same).`,
 				}
 			}
 			if err := m.Rollback(o); err != nil {
-				return osError(err)
+				return OSError(err)
 			}
 			if _, err := fmt.Fprintln(c.OutOrStdout(), "passive starts from the next boot on"); err != nil || !reboot {
 				return err

@@ -3,19 +3,11 @@
 package cli
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
-	"strings"
-
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/controller/imageshare"
-	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -59,7 +51,7 @@ func newRolloutPublishedCommand() *cobra.Command {
 	}
 	output(c)
 	options := sourceFlags(c)
-	c.RunE = func(c *cobra.Command, args []string) (err error) {
+	c.RunE = func(c *cobra.Command, args []string) error {
 		o, err := options()
 		if err != nil {
 			return err
@@ -71,40 +63,28 @@ func newRolloutPublishedCommand() *cobra.Command {
 		if source, err = pinned(c, source, &o); err != nil {
 			return err
 		}
-		if o.Key == nil {
-			return usage(errors.New("what a site runs by itself has to be signed, and the configuration switches that off (cosign: false)"))
-		}
-		found, err := source.Open(c.Context(), o)
+		published, err := staging.Published(c.Context(), source, o)
 		if err != nil {
-			return osError(err)
+			return OSError(err)
 		}
-		defer func() { err = errors.Join(err, found.Close()) }()
-		claims, err := found.Claims(c.Context())
-		if err != nil {
-			return osError(err)
-		}
-		given := rollout.Image{Version: found.Identity().Version, Source: source.String()}
-		given.Digest, given.Platforms = found.Platforms()
-		return api.WriteJSON(c.OutOrStdout(), rollout.Published{Image: given, Claims: claims})
+		return api.WriteJSON(c.OutOrStdout(), published)
 	}
 	return c
 }
 
-// pinned returns what a source names now. It completes o with what this machine's policy says of images.
+// pinned resolves a source to its current digest, and applies this machine's image policy to o.
 func pinned(c *cobra.Command, source image.Source, o *image.Options) (image.Source, error) {
 	policy, err := machinePolicy(c, nil, o.Key == nil)
 	if err != nil {
 		return source, err
 	}
-	policy.complete(o)
-	if source, err = source.Pin(c.Context(), *o); err != nil {
-		return source, osError(err)
-	}
-	return source, nil
+	policy.Apply(o)
+	source, err = source.Pin(c.Context(), *o)
+	return source, OSError(err)
 }
 
-// stageHere writes the image beside this machine's own, which checks it.
-func stageHere(c *cobra.Command, ref string, imageOptions image.Options) (found rollout.Image, err error) {
+// stageHere stages an image on this machine as the target of a rollout.
+func stageHere(c *cobra.Command, ref string, o image.Options) (found rollout.Image, err error) {
 	source, err := image.Parse(ref)
 	if err != nil {
 		return found, usage(err)
@@ -113,40 +93,45 @@ func stageHere(c *cobra.Command, ref string, imageOptions image.Options) (found 
 	if err != nil {
 		return found, err
 	}
-	if source, err = pinned(c, source, &imageOptions); err != nil {
+	if source, err = pinned(c, source, &o); err != nil {
 		return found, err
 	}
-	kept := imageOptions
-	kept.Cache, kept.KeepFree = upgradeCache, upgradeLeaves
-	// The site has the image from this machine's cache. Where there is no room for that, every machine needs the file. Of a
-	// folder no other machine makes the same image.
-	switch shared, err := source.Keep(c.Context(), kept); {
-	case errors.Is(err, unix.ENOSPC) && !strings.HasPrefix(ref, "dir:"):
-		fmt.Fprintf(c.ErrOrStderr(), "warning: other machines cannot have the image from this one, and need %s themselves: %v\n", source, err)
-	case err != nil:
-		return found, osError(err)
-	case shared.String() != source.String():
-		source, imageOptions.Cache = shared, ""
+	if source, o, err = stager(m).Share(c.Context(), source, o, c.ErrOrStderr()); err != nil {
+		return found, OSError(err)
 	}
-	minor := 0 // an image without K3s is one for a site without Kubernetes
-	o := upgrade.Options{Source: source.String(), Stage: true, Look: func(root string) {
-		minor = k3s.MinorIn(c.Context(), root)
-	}}
-	result, err := installBeside(c, m, o, imageOptions, func(i *image.Image) {
-		found.Digest, found.Platforms = i.Platforms()
-		// If the agent does not hear of it, the others fetch the image later, when it is the target.
-		_ = imageshare.Announce(c.Context(), membersSocket, "sha256:"+i.Identity().ID, source.String(), int64(imageOptions.Rate))
-	})
-	if err != nil {
-		return found, osError(interrupted(err, "the site runs what it did before"))
+	progress := startMeter(c.Context(), c.ErrOrStderr())
+	defer progress.close()
+	found, err = stager(m).Stage(c.Context(), source, boot.Image, o, progress)
+	return found, OSError(interrupted(err, "the site runs what it did before"))
+}
+
+// newRolloutStickCommand is what the agent asks, as a process of its own, when somebody has plugged in a stick.
+func newRolloutStickCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "stick", Args: cobra.NoArgs, Hidden: true,
+		Short: "Copy the image on a stick to where other machines of the site can have it, and print what it is",
 	}
-	switch {
-	case result.Unchanged && result.ID == boot.Image:
-		minor = k3s.MinorIn(c.Context(), "/")
-	case result.Unchanged:
-		return found, &api.ExitError{Code: api.ExitRefused, Err: errors.New(
-			"this machine tries that image at its next start, as somebody asked: `muster reboot` first, or start the rollout on another master")}
+	output(c)
+	options := sourceFlags(c)
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		o, err := options()
+		if err != nil {
+			return err
+		}
+		policy, err := machinePolicy(c, nil, true)
+		if err != nil {
+			return err
+		}
+		policy.Apply(&o)
+		m, boot, err := slots()
+		if err != nil {
+			return err
+		}
+		found, err := stager(m).ImportUSB(c.Context(), boot.Image, o)
+		if err != nil {
+			return OSError(err)
+		}
+		return api.WriteJSON(c.OutOrStdout(), found)
 	}
-	found.Version, found.Minor, found.Source = cmp.Or(result.Version, fmt.Sprintf("%.12s", result.ID)), minor, source.String()
-	return found, nil
+	return c
 }

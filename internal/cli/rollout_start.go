@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -10,16 +9,6 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/roles/rollout"
 )
-
-// referenceForms is what REF may be, for help texts.
-const referenceForms = `  oci:NAME[:TAG][@DIGEST]   in a registry
-  ocifile:PATH[:NAME]       an OCI layout (folder or tar), or what docker or podman save
-                            writes; NAME chooses one of several images
-  dir:PATH                  a root tree
-  file:PATH                 a tar of a root tree, plain or compressed`
-
-// takeImage writes an image beside this machine's own, which checks it, and returns how fast others are to fetch it.
-type takeImage func(ref string) (image rollout.Image, rate int64, err error)
 
 // imagesHere adds to a command what opening an image may need. It is nil where no node can run.
 var imagesHere func(*cobra.Command) takeImage
@@ -120,13 +109,4 @@ func takenThere(c *cobra.Command, ref string) (rollout.Image, error) {
 	}
 	_, err := fmt.Fprintln(c.ErrOrStderr(), "a master fetches the image and checks it; that may take some minutes")
 	return rollout.Image{Source: ref}, err
-}
-
-// imageName is an image as people know it.
-func imageName(version, id string) string {
-	short := fmt.Sprintf("sha256:%.12s", strings.TrimPrefix(id, "sha256:"))
-	if version == "" {
-		return short
-	}
-	return version + " (" + short + ")"
 }

@@ -1,12 +1,7 @@
 package cli
 
 import (
-	"bytes"
-	"context"
-	"encoding/json"
-	"io"
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -17,45 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-type result struct {
-	code             int
-	stdout, complain string
-}
-
-// muster runs the command line.
-func muster(t *testing.T, stdin string, args ...string) result {
-	t.Helper()
-	var stdout, stderr bytes.Buffer
-	code := musterOn(t.Context(), strings.NewReader(stdin), &stdout, &stderr, args...)
-	return result{code, stdout.String(), stderr.String()}
-}
-
-// musterOn is muster until ctx ends, on these streams.
-func musterOn(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer, args ...string) int {
-	were := os.Args
-	os.Args = append([]string{"muster"}, args...)
-	defer func() { os.Args = were }()
-	root := newRootCommand()
-	root.SetIn(stdin)
-	root.SetOut(stdout)
-	root.SetErr(stderr)
-	root.SetArgs(args)
-	return finish(execute(ctx, root), stderr)
-}
-
-func newToken(t *testing.T) string {
-	t.Helper()
-	r := muster(t, "", "token", "generate")
-	require.Equal(t, api.ExitDone, r.code)
-	return strings.TrimSpace(r.stdout)
-}
-
-func write(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "config.yaml")
-	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-	return path
-}
+func init() { NewRoot = NewRootCommand }
 
 func TestWrongUsageEndsWithTwoAndSaysWhereToLook(t *testing.T) {
 	for args, want := range map[string]string{
@@ -136,7 +93,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 			walk(sub)
 		}
 	}
-	root := newRootCommand()
+	root := NewRootCommand()
 	walk(root)
 	for _, args := range [][]string{nil, {"--help"}, {"token"}, {"dns", "--help"}, {"help", "config", "validate"}} {
 		r := muster(t, "", args...)
@@ -152,77 +109,6 @@ func TestATokenIsPrintedOnceAndChecked(t *testing.T) {
 	require.Equal(t, api.ExitUsage, r.code)
 	require.NotContains(t, r.complain, text[10:30], "an error never shows the token")
 	require.Equal(t, api.ExitUsage, muster(t, "", "token", "check").code)
-}
-
-func TestConfigValidate_WarnsWhenKubernetesIsOffTheMesh(t *testing.T) {
-	for settings, warns := range map[string]bool{
-		"":                                       false,
-		"p2p.vpn.use: false":                     true,
-		"p2p.vpn.create: false":                  true,
-		"p2p.vpn.use: false\nk3s.enabled: false": false,
-	} {
-		r := muster(t, "#cloud-config\np2p.network_token: "+newToken(t)+"\n"+settings+"\n", "config", "validate", "-")
-		require.Equal(t, api.ExitDone, r.code, r.complain)
-		require.Equal(t, warns, strings.Contains(r.complain, offMeshWarning), settings)
-	}
-}
-
-func TestConfigValidate(t *testing.T) {
-	good := "#cloud-config\np2p:\n  network_token: " + newToken(t) + "\n"
-	r := muster(t, good, "config", "validate", "-")
-	require.Equal(t, api.ExitDone, r.code, r.complain)
-	require.True(t, strings.HasPrefix(r.stdout, "standard input: valid\n  log in      nobody can: "), r.stdout)
-	require.Equal(t, api.ExitDone, muster(t, "", "config", "validate", write(t, good), write(t, good)).code)
-
-	for name, text := range map[string]string{
-		"no header":         "p2p: {}\n",
-		"empty":             "",
-		"a wrong type":      "#cloud-config\np2p:\n  minimum_nodes: many\n",
-		"an unknown key":    "#cloud-config\np2p:\n  network_tokn: x\n",
-		"impossible":        "#cloud-config\np2p:\n  minimum_nodes: 0\n",
-		"a malformed token": "#cloud-config\np2p:\n  network_token: muster1-x\n",
-	} {
-		t.Run(name, func(t *testing.T) {
-			path := write(t, text)
-			r := muster(t, "", "config", "validate", path)
-			require.Equal(t, api.ExitUsage, r.code)
-			require.Empty(t, r.stdout)
-			require.Contains(t, r.complain, path)
-			require.LessOrEqual(t, strings.Count(r.complain, "\n"), 4)
-		})
-	}
-}
-
-func TestConfigShowHidesSecrets(t *testing.T) {
-	text := newToken(t)
-	r := muster(t, "", "config", "show", "--config", write(t, "#cloud-config\np2p:\n  network_token: "+text+"\n"))
-	require.Equal(t, api.ExitDone, r.code)
-	require.NotContains(t, r.stdout, text)
-	require.Contains(t, r.stdout, "network_token: redacted")
-}
-
-func TestConfigSchema(t *testing.T) {
-	r := muster(t, "", "config", "schema")
-	require.Equal(t, api.ExitDone, r.code)
-	require.True(t, json.Valid([]byte(r.stdout)))
-}
-
-func TestAnAgentWithoutATokenSaysSoAndTouchesNothing(t *testing.T) {
-	dir := t.TempDir()
-	state, run := filepath.Join(dir, "state"), filepath.Join(dir, "run")
-	for name, text := range map[string]string{
-		"no token":      "#cloud-config\nhostname: box\n",
-		"a cut token":   "#cloud-config\np2p:\n  network_token: " + newToken(t)[:40] + "\n",
-		"a wrong value": "#cloud-config\np2p:\n  minimum_nodes: -1\n",
-	} {
-		t.Run(name, func(t *testing.T) {
-			r := muster(t, "", "agent", "--config", write(t, text), "--state-dir", state, "--run-dir", run)
-			require.Equal(t, api.ExitUsage, r.code)
-			require.Contains(t, r.complain, "muster: ")
-			require.NoDirExists(t, state)
-			require.NoDirExists(t, run)
-		})
-	}
 }
 
 func TestShellsComplete(t *testing.T) {

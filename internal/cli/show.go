@@ -26,13 +26,6 @@ func show[T any](
 	return c
 }
 
-// answer prints what was asked for, as JSON where that is asked for.
-func answer[T any](c *cobra.Command, asJSON bool, said T, text func(io.Writer, T) error) error {
-	if asJSON {
-		return api.WriteJSON(c.OutOrStdout(), said)
-	}
-	return text(c.OutOrStdout(), said)
-}
 
 // asks is for show, where a command has no arguments.
 func asks[T any](e api.Endpoint[api.None, T]) func(context.Context, *api.Client, []string) (T, error) {

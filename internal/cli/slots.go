@@ -4,11 +4,13 @@ package cli
 
 import (
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// thisMachine and restartMachine are another machine's in tests.
+// Tests replace these.
 var (
+	upgradeCache   = staging.DefaultCache
 	thisMachine    = upgrade.This
 	restartMachine = restart.Restart
 )
@@ -18,5 +20,9 @@ var (
 func slots() (*upgrade.Machine, upgrade.Boot, error) {
 	m := thisMachine()
 	boot, err := m.Booted()
-	return m, boot, osError(err)
+	return m, boot, OSError(err)
+}
+
+func stager(m *upgrade.Machine) staging.Stager {
+	return staging.Stager{Machine: m, Cache: upgradeCache}
 }

@@ -12,8 +12,10 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/config/bootstage"
+	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
@@ -78,9 +80,12 @@ func TestStagesOfAMachineRunWhateverElseIsWrongInItsConfiguration(t *testing.T) 
 	put(image, "stages: {boot: [{commands: ['touch "+out+"/image']}]}\n")
 	put(oem, "p2p: {role: 7}\nstages: {boot: [{commands: ['touch "+out+"/mine']}]}\n")
 	require.NoError(t, os.WriteFile(filepath.Join(oem, "b.yaml"), []byte("#cloud-config\n{"), 0o600))
-	src := config.Sources{Dirs: []string{image, oem}}
+	m := bootstage.Machine{
+		Sources: config.Sources{Dirs: []string{image, oem}}, RunDir: t.TempDir(),
+		Keeper: trial.New(t.TempDir(), t.TempDir(), checks.Uptime),
+	}
 	var exit *api.ExitError
-	require.ErrorAs(t, runStage(t.Context(), "boot", src, steps.Runner{}, true), &exit)
+	require.ErrorAs(t, runStage(t.Context(), m, "boot"), &exit)
 	require.Equal(t, api.ExitUsage, exit.Code)
 	require.FileExists(t, out+"/image")
 	require.FileExists(t, out+"/mine")
@@ -90,7 +95,7 @@ func TestStagesOfAMachineRunWhateverElseIsWrongInItsConfiguration(t *testing.T) 
 	require.NoError(t, os.WriteFile(filepath.Join(oem, "b.yaml"),
 		[]byte("#cloud-config\nstages: {boot: [{commands: ['touch "+out+"/mine']}]}\n"), 0o600))
 	put(oem, "stages: {boot: {commands: 7}}\n")
-	require.ErrorAs(t, runStage(t.Context(), "boot", src, steps.Runner{}, true), &exit)
+	require.ErrorAs(t, runStage(t.Context(), m, "boot"), &exit)
 	require.FileExists(t, out+"/image")
 	require.FileExists(t, out+"/mine", "it is in another file than the mistake")
 }

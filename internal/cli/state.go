@@ -46,7 +46,7 @@ no boot tries it before it is armed.`,
 			progress.close()
 		}
 		if err != nil {
-			return osError(interrupted(err, "nothing was changed"))
+			return OSError(interrupted(err, "nothing was changed"))
 		}
 		err = answer(c, *asJSON, s, func(w io.Writer, s upgrade.State) error { return writeState(w, boot, s) })
 		for _, name := range slotNames {

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-edge/muster/deploy/takeover"
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/staging"
 )
 
 func newDeployTakeoverCommand() *cobra.Command {
@@ -73,7 +74,7 @@ signature is refused (exit code 4).`,
 		ssh := takeover.SSH{Target: args[0]}
 		follow, err := takeOver(c, ssh, reference, o, deploy.Wish{Device: cfg.Install.Device, Sizes: o.Sizes}, yes)
 		if err != nil || !follow {
-			return osError(interrupted(err, "nothing was changed on "+args[0]))
+			return OSError(interrupted(err, "nothing was changed on "+args[0]))
 		}
 		return followInstaller(c, ssh)
 	}
@@ -98,18 +99,18 @@ func takeOver(
 		return false, err
 	}
 	defer os.RemoveAll(folder)
-	o.Options.Platform, o.Options.Progress = session.Platform, progress.show
+	o.Options.Platform, o.Options.Progress = session.Platform, progress.Show
 	progress.report("look at "+reference, 0, 0)
-	opened, err := openImage(c, reference, o.Options)
+	opened, err := staging.Open(c.Context(), reference, o.Options)
 	if err != nil {
 		return false, err
 	}
 	defer opened.Close() // only read
-	image, err := takeover.Prepare(c.Context(), opened, folder, progress.show)
+	image, err := takeover.Prepare(c.Context(), opened, folder, progress.Show)
 	if err != nil {
 		return false, err
 	}
-	answer, err := session.Ask(takeover.Request{Wish: wish, Config: o.Config, Cmdline: o.Extra}, image, progress.show)
+	answer, err := session.Ask(takeover.Request{Wish: wish, Config: o.Config, Cmdline: o.Extra}, image, progress.Show)
 	if err != nil {
 		return false, err
 	}
@@ -124,7 +125,7 @@ func takeOver(
 			return false, err
 		}
 	}
-	waits, err := session.Start(image, answer.Turn, progress.show)
+	waits, err := session.Start(image, answer.Turn, progress.Show)
 	if err != nil {
 		return false, err
 	}

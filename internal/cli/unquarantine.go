@@ -39,10 +39,10 @@ reason is kept with the decision in /oem/muster/upgrade.json.`,
 			}
 			id, err := whichQuarantined(c.Context(), m, args[0])
 			if err != nil {
-				return osError(err)
+				return OSError(err)
 			}
 			if err := m.Unquarantine(id, reason, upgrade.Options{}); err != nil {
-				return osError(err)
+				return OSError(err)
 			}
 			_, err = fmt.Fprintf(c.OutOrStdout(), "%s may be installed again\n", imageName("", id))
 			return err

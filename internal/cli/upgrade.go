@@ -3,34 +3,16 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
-	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/controller/imageshare"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/release"
-	"github.com/muster-edge/muster/node/memory"
+	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
-
-// upgradeCache is where an upgrade pulls to: on the disk, because /tmp of these machines is memory, and there after a
-// power cut, because what is pulled is not pulled twice.
-var upgradeCache = filepath.Join(node.DefaultStateDir, "images")
-
-// membersSocket is where the agent gives what other members of the site have of an image.
-var membersSocket = filepath.Join(node.DefaultRunDir, imageshare.Socket)
-
-// upgradeLeaves is how many bytes a pull leaves there: etcd, K3s and the agent write to the same disk.
-const upgradeLeaves = 256 << 20
 
 func newUpgradeCommand() *cobra.Command {
 	var o upgrade.Options
@@ -123,22 +105,24 @@ at work.`,
 			return err
 		}
 		if o.Source == "" && !arm {
-			if o.Source, err = policy.sourceFor(o.Recovery); err != nil {
+			if o.Source, err = policy.Source(o.Recovery); err != nil {
 				return err
 			}
 		}
-		policy.complete(&imageOptions)
+		policy.Apply(&imageOptions)
 		if !c.Flags().Changed("reboot") {
-			reboot = policy.reboot && !o.Recovery && !o.Stage
+			reboot = policy.Reboot && !o.Recovery && !o.Stage
 		}
 		var result upgrade.Result
+		progress := startMeter(c.Context(), c.ErrOrStderr())
 		if arm {
-			result, err = armStaged(c, m, o)
+			result, err = stager(m).Arm(c.Context(), o, progress)
 		} else {
-			result, err = installBeside(c, m, o, imageOptions, func(*image.Image) {})
+			result, err = stager(m).Install(c.Context(), o, imageOptions, progress)
 		}
+		progress.close()
 		if err != nil {
-			return osError(interrupted(err, "the machine starts what it did before"))
+			return OSError(interrupted(err, "the machine starts what it did before"))
 		}
 		pending := result.Slot == upgrade.Active && result.ID != boot.Image && !o.Stage
 		err = answer(c, *asJSON, result, func(w io.Writer, r upgrade.Result) error {
@@ -153,124 +137,10 @@ at work.`,
 	return c
 }
 
-// machinePolicy reads this machine's cloud-config. One that cannot be read may be one that demands signatures: then
-// nothing is installed before somebody says which key counts.
-func machinePolicy(c *cobra.Command, files []string, withKey bool) (imagePolicy, error) {
-	cfg, _, err := config.Load(c.Context(), sources(files))
-	if err == nil {
-		p, err := policyOf(cfg, withKey)
-		if err == nil && withKey && p.key == nil && cfg.Incomplete() {
-			err = usage(errors.New("what config_url names cannot be had, so that it is not known whether a signature is demanded: --key FILE says who must have signed; " +
-				"--config FILE, a file with the lines \"#cloud-config\" and \"cosign: false\", that nobody must"))
-		}
-		return p, err
-	}
-	if !withKey && len(files) == 0 {
-		// source and key are on the command line: a broken configuration must not keep it from being repaired
-		return imagePolicy{}, nil
-	}
-	return imagePolicy{},
-		invalid(fmt.Errorf("whether a signature is demanded cannot be read (--key FILE says so in its place): %w", err))
-}
-
-func (p imagePolicy) sourceFor(recovery bool) (string, error) {
-	source, key := p.source, "upgrade.system.source"
-	if recovery {
-		source, key = p.recovery, "upgrade.recovery-system.source"
-	}
-	if source == "" {
-		return "", usage(fmt.Errorf("which image? --source REF, or %s in the cloud-config; see `muster upgrade --help`",
-			key))
-	}
-	if _, err := image.Parse(source); err != nil {
-		return "", usage(fmt.Errorf("%s of the cloud-config: %w", key, err))
-	}
-	return source, nil
-}
-
-// installBeside is the upgrade itself, shown on the way. What was pulled is kept until an upgrade is done.
-func installBeside(
-	c *cobra.Command, m *upgrade.Machine, o upgrade.Options, imageOptions image.Options, opened func(*image.Image),
-) (upgrade.Result, error) {
-	memory.StartLarge()
-	ours := imageOptions.Cache == ""
-	if ours {
-		imageOptions.Cache = upgradeCache
-		if boot, err := m.Booted(); err == nil && boot.Slot != upgrade.Recovery { // where it is memory
-			imageOptions.KeepFree = upgradeLeaves
-		}
-	}
-	imageOptions.Members = membersSocket
-	progress := startMeter(c.Context(), c.ErrOrStderr())
-	defer progress.close()
-	imageOptions.Progress, o.Progress = progress.show, progress.show
-	progress.report("look at "+o.Source, 0, 0)
-	img, err := openImage(c, o.Source, imageOptions)
-	if err != nil {
-		return upgrade.Result{}, err
-	}
-	opened(img)
-	warn := watchKubernetes(c, m, &o, progress)
-	result, err := m.Upgrade(c.Context(), img, o)
-	if err = errors.Join(err, img.Close()); err != nil {
-		return upgrade.Result{}, err
-	}
-	warn()
-	if _, err := os.Stat(membersSocket); ours && !o.Stage && err != nil { // the agent does so when no other machine needs it
-		if err := image.Prune(imageOptions.Cache); err != nil {
-			progress.say("warning: " + err.Error()) // the upgrade is done all the same
-		}
-	}
-	return result, nil
-}
-
-// watchKubernetes has an upgrade look at the K3s of the image; warn says if another has to run in between.
-func watchKubernetes(c *cobra.Command, m *upgrade.Machine, o *upgrade.Options, progress *meter) (warn func()) {
-	hurdle := ""
-	if boot, err := m.Booted(); err == nil && boot.Slot != upgrade.Recovery && !o.Recovery {
-		before := o.Look
-		o.Look = func(root string) {
-			if next, err := k3s.VersionIn(c.Context(), root); err == nil { // an image may be without K3s
-				runs, _ := k3s.VersionIn(c.Context(), "/") // and this machine, too
-				hurdle = release.Hurdle(runs, next)
-			}
-			if before != nil {
-				before(root)
-			}
-		}
-	}
-	return func() {
-		if hurdle != "" {
-			progress.say("warning: " + hurdle + " (`muster upgrade --source …` replaces this one)")
-		}
-	}
-}
-
-// armStaged arms what is staged. Nobody is asked for the image.
-func armStaged(c *cobra.Command, m *upgrade.Machine, o upgrade.Options) (upgrade.Result, error) {
-	s, err := m.State(c.Context(), false)
-	if err != nil {
-		return upgrade.Result{}, err
-	}
-	staged := s.Slots[upgrade.Staged]
-	if staged.Digest == "" && staged.Problem != "" {
-		return upgrade.Result{},
-			fmt.Errorf("%w: what is staged cannot be read: %s; `muster upgrade --stage` writes it anew",
-				upgrade.ErrRefused, staged.Problem)
-	}
-	if staged.Digest == "" {
-		err := fmt.Errorf("%w: no image is staged; `muster upgrade --stage` writes one", upgrade.ErrRefused)
-		return upgrade.Result{}, err
-	}
-	progress := startMeter(c.Context(), c.ErrOrStderr())
-	defer progress.close()
-	o.Source, o.Progress = "the staged image", progress.show
-	warn := watchKubernetes(c, m, &o, progress)
-	result, err := m.Arm(c.Context(), strings.TrimPrefix(staged.Digest, "sha256:"), o)
-	if err == nil {
-		warn()
-	}
-	return result, err
+// machinePolicy returns the image policy of this machine's cloud-config, or of files.
+func machinePolicy(c *cobra.Command, files []string, withKey bool) (staging.Policy, error) {
+	policy, err := staging.LoadPolicy(c.Context(), sources(files), withKey)
+	return policy, invalid(err)
 }
 
 // writeUpgrade says what was done; pending: another image runs than the slot holds.

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-const cosigned = "../../upgrade/image/testdata/cosign/"
+const cosigned = "../../../upgrade/image/testdata/cosign/"
 
 // enough is room for a slot of the images here; the second is not.
 const (
@@ -349,7 +349,7 @@ func TestAnInterruptedUpgradeSaysThatNothingChanged(t *testing.T) {
 		})
 	})
 	source := push(t, l, host)
-	root := newRootCommand()
+	root := NewRoot()
 	var said strings.Builder
 	root.SetOut(&said)
 	root.SetErr(&said)
@@ -507,12 +507,6 @@ func TestUnquarantineTakesTheBeginningOfADigest(t *testing.T) {
 	require.Len(t, s.Quarantined, 1)
 }
 
-// onTerminal makes the commands believe that somebody is there to answer.
-func onTerminal(t *testing.T) {
-	was := isTerminal
-	isTerminal = func(any) bool { return true }
-	t.Cleanup(func() { isTerminal = was })
-}
 
 func TestARollbackAsksOnATerminalOnly(t *testing.T) {
 	b := newBox(t, scarce)

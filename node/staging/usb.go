@@ -1,10 +1,9 @@
-//go:build linux
-
-package cli
+package staging
 
 import (
 	"archive/tar"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,61 +12,33 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// newRolloutStickCommand is what the agent asks, as a process of its own, when somebody has plugged in a stick.
-func newRolloutStickCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use: "stick", Args: cobra.NoArgs, Hidden: true,
-		Short: "Copy the image on a stick to where other machines of the site can have it, and print what it is",
+// ImportUSB copies the newest image on a USB drive into the cache. It returns the zero Image if there is none, or if
+// its ID is running.
+func (s Stager) ImportUSB(ctx context.Context, running string, o image.Options) (found rollout.Image, err error) {
+	o.Cache, o.KeepFree = s.Cache, keepFree
+	for _, stick := range upgrade.Sticks() {
+		// A drive that cannot be mounted, or is in use, holds no image for this site.
+		_ = stick.Mount(func(dir string) error {
+			var problem error
+			found, problem = keepNewest(ctx, dir, running, o)
+			err = cmp.Or(err, problem)
+			return nil
+		})
+		if found.Digest != "" {
+			return found, nil
+		}
 	}
-	output(c)
-	options := sourceFlags(c)
-	c.RunE = func(c *cobra.Command, _ []string) error {
-		o, err := options()
-		if err != nil {
-			return err
-		}
-		policy, err := machinePolicy(c, nil, true)
-		if err != nil {
-			return err
-		}
-		policy.complete(&o)
-		_, boot, err := slots()
-		if err != nil {
-			return err
-		}
-		o.Cache, o.KeepFree = upgradeCache, upgradeLeaves
-		var found rollout.Image
-		for _, stick := range upgrade.Sticks() {
-			// A disk that cannot be mounted, or is in use, holds no image for this site.
-			_ = stick.Mount(func(dir string) error {
-				var problem error
-				found, problem = keepNewest(c, dir, boot.Image, o)
-				err = cmp.Or(err, problem)
-				return nil
-			})
-			if found.Digest != "" {
-				return api.WriteJSON(c.OutOrStdout(), found)
-			}
-		}
-		if err != nil {
-			return osError(err)
-		}
-		return api.WriteJSON(c.OutOrStdout(), found)
-	}
-	return c
+	return found, err
 }
 
 // keepNewest keeps the image that was last written to a folder, of those that the site can have, unless this machine runs
 // it. Other archives are nobody's business. If there is no image, the error is what is wrong with the newest one.
-func keepNewest(c *cobra.Command, dir, runs string, o image.Options) (found rollout.Image, err error) {
+func keepNewest(ctx context.Context, dir, runs string, o image.Options) (found rollout.Image, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return found, err
@@ -82,7 +53,7 @@ func keepNewest(c *cobra.Command, dir, runs string, o image.Options) (found roll
 		return cmp.Or(b.ModTime().Compare(a.ModTime()), cmp.Compare(b.Name(), a.Name()))
 	})
 	for _, f := range files {
-		found, problem := keepArchive(c, filepath.Join(dir, f.Name()), runs, o)
+		found, problem := keepArchive(ctx, filepath.Join(dir, f.Name()), runs, o)
 		if problem == nil {
 			return found, nil
 		}
@@ -95,7 +66,7 @@ func keepNewest(c *cobra.Command, dir, runs string, o image.Options) (found roll
 }
 
 // keepArchive keeps the image in a file. The zero value: this machine runs it.
-func keepArchive(c *cobra.Command, path, runs string, o image.Options) (found rollout.Image, err error) {
+func keepArchive(ctx context.Context, path, runs string, o image.Options) (found rollout.Image, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return found, err
@@ -109,7 +80,7 @@ func keepArchive(c *cobra.Command, path, runs string, o image.Options) (found ro
 	if err != nil {
 		return found, err
 	}
-	img, err := source.Open(c.Context(), o)
+	img, err := source.Open(ctx, o)
 	if err != nil {
 		return found, err
 	}
@@ -118,7 +89,7 @@ func keepArchive(c *cobra.Command, path, runs string, o image.Options) (found ro
 	if err := img.Close(); err != nil || id.ID == runs {
 		return found, err
 	}
-	kept, err := source.Keep(c.Context(), o)
+	kept, err := source.Keep(ctx, o)
 	if err != nil {
 		return found, err
 	}

@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"errors"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// output adds -o, and returns whether JSON is asked for.
+func output(c *cobra.Command) *bool {
+	var asJSON jsonOutput
+	c.Flags().VarP(&asJSON, "output", "o", "text or json")
+	choices(c, "output", "text", "json")
+	return (*bool)(&asJSON)
+}
+
+// jsonOutput is the flag -o.
+type jsonOutput bool
+
+func (j *jsonOutput) Set(format string) error {
+	if format != "text" && format != "json" {
+		return errors.New("use text or json")
+	}
+	*j = format == "json"
+	return nil
+}
+
+func (j *jsonOutput) String() string {
+	if *j {
+		return "json"
+	}
+	return "text"
+}
+
+func (*jsonOutput) Type() string { return "format" }
+
+// answer prints what was asked for, as JSON where that is asked for.
+func answer[T any](c *cobra.Command, asJSON bool, said T, text func(io.Writer, T) error) error {
+	if asJSON {
+		return api.WriteJSON(c.OutOrStdout(), said)
+	}
+	return text(c.OutOrStdout(), said)
+}
+
+func sayReboot(s api.RebootState, cancel bool) string {
+	switch {
+	case cancel:
+		return "this machine is not to restart"
+	case !s.Asked:
+		return s.Reason + "; restarting"
+	case s.Reason != "":
+		return "this machine restarts in its turn: " + s.Reason
+	}
+	return "this machine restarts in its turn, which is next"
+}

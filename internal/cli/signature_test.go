@@ -1,0 +1,55 @@
+package cli
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+)
+
+const publicKey = "../../../upgrade/image/testdata/cosign/ec.pub"
+
+func TestADiskIsMadeOfASignedImageOnlyWhenItsConfigurationNamesAKey(t *testing.T) {
+	key, err := filepath.Abs(publicKey)
+	require.NoError(t, err)
+	out := filepath.Join(t.TempDir(), "disk.raw")
+	layout, _ := packed(t, "v1")
+	r := muster(t, "", "deploy", "disk", "--image", "ocifile:"+layout, "--out", out,
+		"--config", write(t, "#cloud-config\ncosign-key: "+key+"\n"))
+	require.Equal(t, api.ExitRefused, r.code, r.complain)
+	require.Contains(t, r.complain, "not signed")
+	require.NoFileExists(t, out)
+}
+
+func TestAnImageThatIsNotSignedIsNotInstalledWhereAKeyIsSet(t *testing.T) {
+	if testing.Short() {
+		t.Skip("loop devices need root")
+	}
+	disk := filepath.Join(t.TempDir(), "disk")
+	require.NoError(t, os.WriteFile(disk, nil, 0o600))
+	require.NoError(t, os.Truncate(disk, 8<<30))
+	attach := func(args ...string) string {
+		out, err := exec.Command("losetup", args...).CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		return strings.TrimSpace(string(out))
+	}
+	device := attach("-f", "--show", disk)
+	t.Cleanup(func() { attach("-d", device) })
+	before, err := os.Stat(disk)
+	require.NoError(t, err)
+	layout, _ := packed(t, "v1")
+	r := muster(t, "", "install", "--yes", "--device", device, "--source", "ocifile:"+layout,
+		"--key", publicKey)
+	require.Equal(t, api.ExitRefused, r.code, r.complain)
+	require.Contains(t, r.complain, "not signed")
+	after, err := os.Stat(disk)
+	require.NoError(t, err)
+	require.Equal(t, before.Sys().(*syscall.Stat_t).Blocks, after.Sys().(*syscall.Stat_t).Blocks,
+		"something was written")
+}

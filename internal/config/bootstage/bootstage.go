@@ -1,0 +1,153 @@
+// Package bootstage runs the cloud-config stages of a machine, and assesses a configuration on trial while it does:
+// it counts the configuration's starts, and rolls it back if one of its new steps fails.
+package bootstage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/internal/sanitize"
+)
+
+// A Machine runs the stages of its own configuration.
+type Machine struct {
+	Sources config.Sources
+	Keeper  *trial.Keeper
+	RunDir  string // holds this boot's marker files
+}
+
+// Restart is what has to restart after a configuration was rolled back.
+type Restart int
+
+const (
+	NoRestart Restart = iota
+	RestartAgent
+	Reboot
+	ForceReboot // from the initramfs, where systemd does not run yet
+)
+
+// A LoadError reports that the configuration could not be loaded. The stage has still run, as far as it was readable.
+type LoadError struct{ Err error }
+
+func (e *LoadError) Error() string { return e.Err.Error() }
+
+func (e *LoadError) Unwrap() error { return e.Err }
+
+// initramfsLimit is less than muster-init gives a stage.
+const initramfsLimit = 45 * time.Second
+
+// Run runs the stage name. The first stage of a boot counts the start of a configuration on trial. A new step of that
+// configuration that fails or hangs rolls it back, and the caller then has to perform the returned restart.
+func (m Machine) Run(ctx context.Context, name string) (Restart, error) {
+	if m.maintenanceBoot() {
+		return NoRestart, m.run(ctx, name, steps.Runner{})
+	}
+	var begun error
+	switch name {
+	case steps.Offline[0]:
+		begun = m.Keeper.Start(trial.Stages)
+	case steps.Offline[1]:
+		begun = m.Keeper.Restore()
+	}
+	state, err := m.Keeper.Read()
+	begun = errors.Join(begun, err)
+	kind, _ := steps.KindOf(name)
+	onTrial := state.Trial != nil && m.Keeper.Started()
+	assessed := kind.Boot || name == "reconcile"
+	if !onTrial || !assessed {
+		return NoRestart, errors.Join(begun, m.run(ctx, name, steps.Runner{}))
+	}
+	t, former := state.Trial, m.Sources
+	former.Fetcher, former.Instead = nil, map[string][]byte{state.File: t.Before}
+	before, err := config.LoadStages(former)
+	now, err2 := config.LoadStages(m.Sources)
+	if err = errors.Join(begun, err, err2); err != nil || now.Same(*before, name) {
+		return NoRestart, errors.Join(err, m.run(ctx, name, steps.Runner{}))
+	}
+	inInitramfs, limit := slices.Contains(steps.Offline[:2], name), t.Deadline/2
+	if inInitramfs {
+		limit = min(limit, initramfsLimit)
+	}
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	var blamed []error
+	runner := steps.Runner{Former: before, Blamed: func(err error) { blamed = append(blamed, err) }}
+	err = m.run(limited, name, runner)
+	if errors.Is(limited.Err(), context.DeadlineExceeded) {
+		blamed = append(blamed, fmt.Errorf("stage %s does not end: it ran for %s", name, limit))
+	}
+	if len(blamed) == 0 || ctx.Err() != nil {
+		return NoRestart, err
+	}
+	from, failed := m.Keeper.Back(sanitize.Line(blamed[len(blamed)-1].Error()))
+	if err = errors.Join(err, failed); failed != nil || from == nil {
+		return NoRestart, err
+	}
+	switch {
+	case !from.RunsStages():
+		return RestartAgent, err
+	case inInitramfs:
+		return ForceReboot, err
+	}
+	return Reboot, err
+}
+
+// maintenanceBoot reports whether the machine booted for recovery, reset or installation, or without its data. Such a
+// boot says nothing about a configuration on trial.
+func (m Machine) maintenanceBoot() bool {
+	return slices.ContainsFunc([]string{
+		"/run/cos/recovery_mode", "/run/cos/autoreset_mode", "/run/cos/live_mode", filepath.Join(m.RunDir, "no-persistent"),
+	}, exists)
+}
+
+// run runs a stage even if the rest of the configuration is invalid: a mistake must not keep the image from booting, or
+// lock out the users who can correct it.
+func (m Machine) run(ctx context.Context, name string, runner steps.Runner) error {
+	cfg, _, err := config.Load(ctx, m.Sources) // the agent reports the warnings, once
+	if err == nil {
+		return errors.Join(m.catchUp(ctx, name, cfg), runner.RunStage(ctx, name, cfg.Stages()))
+	}
+	stages, failed := config.LoadStages(m.Sources)
+	if failed == nil {
+		failed = runner.RunStage(ctx, name, *stages)
+	}
+	return errors.Join(&LoadError{err}, failed)
+}
+
+// catchUp runs the steps from config_url that this boot's earlier stages missed because it had never been fetched.
+// Otherwise its users would be missing until the next boot.
+func (m Machine) catchUp(ctx context.Context, name string, cfg *config.Config) error {
+	marker := filepath.Join(m.RunDir, "boot-without-config-url")
+	if name == "boot" && cfg.Incomplete() {
+		return errors.Join(os.MkdirAll(m.RunDir, 0o755), os.WriteFile(marker, nil, 0o600))
+	}
+	hasNetwork := name == "network" || name == "reconcile"
+	if !exists(marker) || cfg.Incomplete() || !hasNetwork {
+		return nil
+	}
+	src := m.Sources
+	src.Fetcher, src.Memory = nil, nil
+	before, err := config.LoadStages(src)
+	err = errors.Join(err, os.Remove(marker))
+	missed := []string{"initramfs", "fs", "boot"}
+	if name == "reconcile" {
+		missed = append(missed, "network")
+	}
+	for _, stage := range missed {
+		err = errors.Join(err, steps.Runner{Done: before}.RunStage(ctx, stage, cfg.Stages()))
+	}
+	return err
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}

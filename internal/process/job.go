@@ -1,0 +1,171 @@
+//go:build linux
+
+package process
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// jobLockFD is the descriptor on which a job's process inherits its lock. The lock is released when it exits.
+	jobLockFD       = 3
+	jobPollInterval = 200 * time.Millisecond
+)
+
+// A Job is a run of this program that outlives the session that started it. At most one job of each name runs at a time.
+// Its output goes to a log file, whose first line must be a JSON object with the job's "pid".
+type Job struct {
+	Dir  string // holds the lock and the log
+	Name string
+}
+
+// EnterJob is the first call in a job's process. It keeps child processes, which may outlive the job, from inheriting
+// the lock.
+func EnterJob() { unix.CloseOnExec(jobLockFD) }
+
+func (j Job) path(suffix string) string { return filepath.Join(j.Dir, "background-"+j.Name+suffix) }
+
+// Start runs this program with args, and with input on its standard input. It does nothing if the job already runs.
+func (j Job) Start(args []string, input []byte) error {
+	if err := os.MkdirAll(j.Dir, 0o755); err != nil { // no agent has run here yet
+		return err
+	}
+	lock, err := os.OpenFile(j.path(".lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return err
+	}
+	defer lock.Close() // the process goes on holding it
+	err = unix.FcntlFlock(lock.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
+	if errors.Is(err, unix.EAGAIN) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	// A new file: somebody may still read how the last one ended.
+	if err := os.Remove(j.path(".jsonl")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	log, err := os.OpenFile(j.path(".jsonl"), os.O_CREATE|os.O_EXCL|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	stdin, err := inMemory(input)
+	if err != nil {
+		return err
+	}
+	defer stdin.Close()
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	line := append([]string{program}, args...)
+	if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
+		// logind may end whatever a session has started (KillUserProcesses), but for what has a scope of its own.
+		line = append([]string{"systemd-run", "--scope", "--quiet", "--description=muster " + j.Name}, line...)
+	}
+	cmd := exec.Command(line[0], line[1:]...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, log, log
+	cmd.ExtraFiles = []*os.File{lock}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	return cmd.Process.Release() // it may live longer than this command
+}
+
+// inMemory returns a file that nobody else can open. What is given may be secret, and longer than a pipe holds.
+func inMemory(given []byte) (*os.File, error) {
+	fd, err := unix.MemfdCreate("given", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, err
+	}
+	f := os.NewFile(uintptr(fd), "given")
+	_, err = f.Write(given)
+	if err == nil {
+		_, err = f.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// running reports whether the job holds its lock.
+func (j Job) running() bool {
+	lock, err := os.Open(j.path(".lock"))
+	if err != nil {
+		return false
+	}
+	defer lock.Close()
+	held := unix.Flock_t{Type: unix.F_RDLCK}
+	err = unix.FcntlFlock(lock.Fd(), unix.F_OFD_GETLK, &held)
+	return err == nil && held.Type != unix.F_UNLCK
+}
+
+// Stop sends SIGTERM to the job, waits for it to exit, and reports whether it was running.
+func (j Job) Stop(ctx context.Context) (was bool, err error) {
+	for j.running() {
+		if !was {
+			log, err := os.Open(j.path(".jsonl"))
+			if err != nil {
+				return false, err
+			}
+			var first struct{ PID int } // it may not be written yet
+			_ = errors.Join(json.NewDecoder(log).Decode(&first), log.Close())
+			if was = first.PID > 0; was {
+				if err := unix.Kill(first.PID, unix.SIGTERM); err != nil && !errors.Is(err, unix.ESRCH) {
+					return was, fmt.Errorf("stop the %s: %w", j.Name, err)
+				}
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return was, ctx.Err()
+		case <-time.After(jobPollInterval):
+		}
+	}
+	return was, nil
+}
+
+// Follow opens the job's log. A read at its end calls wait until there is more, the job has exited, or wait fails.
+func (j Job) Follow(wait func() error) (io.ReadCloser, error) {
+	log, err := os.Open(j.path(".jsonl"))
+	if err != nil {
+		return nil, err
+	}
+	return tail{log, j.running, wait}, nil
+}
+
+// tail reads a file until nobody writes it any more.
+type tail struct {
+	io.ReadCloser
+	written func() bool
+	wait    func() error
+}
+
+func (t tail) Read(p []byte) (int, error) {
+	for {
+		written := t.written() // before the look: the last words may come in between
+		n, err := t.ReadCloser.Read(p)
+		if n > 0 || !errors.Is(err, io.EOF) || !written {
+			return n, err
+		}
+		if err := t.wait(); err != nil {
+			return 0, err
+		}
+	}
+}

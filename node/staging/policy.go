@@ -1,0 +1,94 @@
+package staging
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// Policy is what a cloud-config says about images. The keys are Kairos's.
+type Policy struct {
+	source, recovery string   // upgrade.system.source, upgrade.recovery-system.source
+	key              []byte   // cosign-key; nil if no signature is required
+	authorities      []string // ca_certs.trusted
+	insecure         bool     // upgrade.allow-insecure-registries
+	Reboot           bool     // upgrade.reboot
+}
+
+// Apply adds the policy to o. A key that o already has takes precedence.
+func (p Policy) Apply(o *image.Options) {
+	if o.Key == nil {
+		o.Key = p.key
+	}
+	o.Insecure, o.Authorities = o.Insecure || p.insecure, p.authorities
+}
+
+// PolicyOf returns the image policy of cfg. It reads the signature key only if withKey is set.
+func PolicyOf(cfg *config.Config, withKey bool) (p Policy, err error) {
+	var block struct {
+		System   struct{ Source, URI string }
+		Recovery struct{ Source, URI string } `yaml:"recovery-system"`
+		Insecure config.Switch                `yaml:"allow-insecure-registries"`
+		Reboot   config.Switch
+	}
+	if _, err := cfg.Block("upgrade", &block); err != nil {
+		return p, usage(err)
+	}
+	p = Policy{
+		source: block.System.Source, recovery: block.Recovery.Source, authorities: cfg.CACerts,
+		insecure: bool(block.Insecure), Reboot: bool(block.Reboot),
+	}
+	if p.source == "" {
+		p.source = block.System.URI // older Kairos
+	}
+	if p.recovery == "" {
+		p.recovery = block.Recovery.URI
+	}
+	if withKey {
+		p.key, err = cosignKey(cfg)
+	}
+	return p, err
+}
+
+// LoadPolicy returns the image policy of the configuration in src. If withKey is set it fails closed: a configuration
+// that cannot be read completely might require signatures.
+func LoadPolicy(ctx context.Context, src config.Sources, withKey bool) (Policy, error) {
+	cfg, _, err := config.Load(ctx, src)
+	if err == nil {
+		p, err := PolicyOf(cfg, withKey)
+		if err == nil && withKey && p.key == nil && cfg.Incomplete() {
+			err = usage(errors.New("what config_url names cannot be had, so that it is not known whether a signature is demanded: --key FILE says who must have signed; " +
+				"--config FILE, a file with the lines \"#cloud-config\" and \"cosign: false\", that nobody must"))
+		}
+		return p, err
+	}
+	if !withKey && len(src.Files) == 0 {
+		// source and key are on the command line: a broken configuration must not keep it from being repaired
+		return Policy{}, nil
+	}
+	return Policy{},
+		fmt.Errorf("whether a signature is demanded cannot be read (--key FILE says so in its place): %w", err)
+}
+
+// Source returns the configured image reference of the system, or of the recovery system.
+func (p Policy) Source(recovery bool) (string, error) {
+	source, key := p.source, "upgrade.system.source"
+	if recovery {
+		source, key = p.recovery, "upgrade.recovery-system.source"
+	}
+	if source == "" {
+		return "", usage(fmt.Errorf("which image? --source REF, or %s in the cloud-config; see `muster upgrade --help`",
+			key))
+	}
+	if _, err := image.Parse(source); err != nil {
+		return "", usage(fmt.Errorf("%s of the cloud-config: %w", key, err))
+	}
+	return source, nil
+}
+
+// usage marks err as a mistake in the request or the configuration.
+func usage(err error) error { return &api.ExitError{Code: api.ExitUsage, Err: err} }

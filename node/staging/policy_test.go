@@ -1,0 +1,73 @@
+package staging
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+)
+
+const cosigned = "../../upgrade/image/testdata/cosign/"
+
+func TestTheKeyOfTheCloudConfigCountsAsKairosSays(t *testing.T) {
+	pem, err := os.ReadFile(cosigned + "ec.pub")
+	require.NoError(t, err)
+	file, err := filepath.Abs(cosigned + "ec.pub")
+	require.NoError(t, err)
+	inline := "cosign-key: |\n  " + strings.ReplaceAll(strings.TrimSpace(string(pem)), "\n", "\n  ") + "\n"
+	for name, c := range map[string]struct {
+		text   string
+		signed bool   // a signature is demanded
+		want   string // or what is wrong
+	}{
+		"nothing":              {"", false, ""},
+		"a file":               {"cosign: true\ncosign-key: " + file + "\n", true, ""},
+		"the key itself":       {"cosign: true\n" + inline, true, ""},
+		"a key is enough":      {inline, true, ""},
+		"switched off":         {"cosign: false\n" + inline, false, ""},
+		"no such file":         {"cosign-key: /nowhere\n", false, "--key FILE names another"},
+		"a service's":          {"cosign-key: k8s://ns/key\n", false, "a file on this machine, or the key itself"},
+		"keyless":              {"cosign: true\n", false, "names no cosign-key"},
+		"another kind of file": {"cosign-key: /etc/hosts\n", false, "cosign.pub"},
+		"a wrong type":         {"cosign: [1]\n", false, "decode block cosign"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p, err := policyOfText("#cloud-config\nhostname: box\n" + c.text)
+			cfg, _, wrong := config.Parse("c", []byte("#cloud-config\nhostname: box\n"+c.text), nil)
+			require.NoError(t, wrong)
+			require.Equal(t, c.signed || c.want != "", VerifyConfig(cfg, trial.Given{Text: []byte("#cloud-config\n")}) != nil)
+			if c.want != "" {
+				require.ErrorContains(t, err, c.want)
+				var exit *api.ExitError
+				require.ErrorAs(t, err, &exit)
+				require.Equal(t, api.ExitUsage, exit.Code)
+				return
+			}
+			require.NoError(t, err)
+			require.Equal(t, c.signed, p.key != nil)
+			if c.signed {
+				require.Equal(t, strings.TrimSpace(string(pem)), strings.TrimSpace(string(p.key)))
+			}
+		})
+	}
+}
+
+func policyOfText(text string) (Policy, error) {
+	cfg, _, err := config.Parse("c", []byte(text), nil)
+	if err != nil {
+		return Policy{}, err
+	}
+	return PolicyOf(cfg, true)
+}
+
+func TestOtherNamesOfTheSourceAreReadToo(t *testing.T) {
+	p, err := policyOfText("#cloud-config\nupgrade:\n  allow-insecure-registries: true\n  system: {uri: 'dir:/a'}\n  recovery-system: {source: 'dir:/b'}\n")
+	require.NoError(t, err)
+	require.Equal(t, Policy{source: "dir:/a", recovery: "dir:/b", insecure: true}, p)
+}

@@ -1,0 +1,79 @@
+package staging
+
+import (
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// cosignKey returns the key that Kairos's cosign and cosign-key name. Whoever names a key wants it used: cosign: true
+// is not needed, cosign: false switches it off.
+func cosignKey(cfg *config.Config) ([]byte, error) {
+	var demanded config.Switch
+	said, err := cfg.Block("cosign", &demanded)
+	if err != nil {
+		return nil, usage(err)
+	}
+	var at string
+	if _, err := cfg.Block("cosign-key", &at); err != nil {
+		return nil, usage(err)
+	}
+	switch {
+	case !bool(demanded) && (said || at == ""):
+		return nil, nil
+	case at == "":
+		return nil, usage(errors.New("the configuration demands signatures (cosign: true) and names no cosign-key; signatures without a key cannot be checked, for that takes a transparency log"))
+	case strings.Contains(at, "-----BEGIN"):
+		if err := checkKey("cosign-key", []byte(at)); err != nil {
+			return nil, usage(err)
+		}
+		return []byte(at), nil
+	case strings.Contains(at, "://"):
+		return nil, usage(fmt.Errorf("cosign-key %q: Muster reads a file on this machine, or the key itself", at))
+	}
+	key, err := ReadKey(at)
+	if err != nil {
+		return nil, usage(fmt.Errorf("cosign-key of the configuration: %w; --key FILE names another", err))
+	}
+	return key, nil
+}
+
+// ReadKey reads a cosign public key from a file.
+func ReadKey(path string) ([]byte, error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("read signature key: %w", err)
+	}
+	return data, checkKey(path, data)
+}
+
+// checkKey finds the usual mistakes before a registry is asked: the private half, or another file.
+func checkKey(name string, data []byte) error {
+	block, _ := pem.Decode(data)
+	switch {
+	case block == nil:
+		return fmt.Errorf("%s holds no PEM block \"PUBLIC KEY\"; `cosign generate-key-pair` writes one to cosign.pub",
+			name)
+	case block.Type != "PUBLIC KEY":
+		return fmt.Errorf("%s holds a %q; the public half is needed (cosign.pub)", name, block.Type)
+	}
+	return nil
+}
+
+// VerifyConfig returns an error if cfg names a cosign-key and the new configuration is not signed with it.
+func VerifyConfig(cfg *config.Config, given trial.Given) error {
+	key, err := cosignKey(cfg)
+	if err == nil && key != nil {
+		err = image.VerifyText(key, given.Text, given.Signature)
+	}
+	if err != nil {
+		return fmt.Errorf("this machine's cosign-key says who may change its configuration: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,142 @@
+// Package staging decides which images a machine accepts, and writes them to its slots.
+//
+// A [Policy] is the part of the cloud-config that names the image and the key that must have signed it. A [Stager]
+// pulls, verifies and installs an image, for one machine or as the first step of a rollout.
+package staging
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/controller/imageshare"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/k3s/release"
+	"github.com/muster-edge/muster/node/memory"
+	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// DefaultCache is the directory that images are pulled to. It is on disk because /tmp is in memory, and so that a pull
+// resumes after a power cut.
+var DefaultCache = filepath.Join(node.DefaultStateDir, "images")
+
+// membersSocket is where the agent serves the parts of an image that its peers have.
+var membersSocket = filepath.Join(node.DefaultRunDir, imageshare.Socket)
+
+// keepFree is how many bytes a pull leaves free: etcd, K3s and the agent write to the same disk.
+const keepFree = 256 << 20
+
+// A Reporter receives the progress and the warnings of an operation.
+type Reporter interface {
+	Show(image.Progress)
+	Say(line string)
+}
+
+// A Stager writes images to the slots of a machine.
+type Stager struct {
+	Machine *upgrade.Machine
+	Cache   string // the machine's image cache, usually DefaultCache
+}
+
+// Open opens the image that ref names. The caller closes it.
+func Open(ctx context.Context, ref string, o image.Options) (*image.Image, error) {
+	source, err := image.Parse(ref)
+	if err != nil {
+		return nil, usage(err)
+	}
+	return source.Open(ctx, o)
+}
+
+// Install writes the image o.Source to a slot. Pulled blobs stay in the cache until an upgrade completes.
+func (s Stager) Install(
+	ctx context.Context, o upgrade.Options, imageOptions image.Options, r Reporter,
+) (upgrade.Result, error) {
+	return s.install(ctx, o, imageOptions, r, func(*image.Image) {})
+}
+
+// install calls opened after the image is verified and before it is pulled.
+func (s Stager) install(
+	ctx context.Context, o upgrade.Options, imageOptions image.Options, r Reporter, opened func(*image.Image),
+) (upgrade.Result, error) {
+	memory.StartLarge()
+	ours := imageOptions.Cache == ""
+	if ours {
+		imageOptions.Cache = s.Cache
+		if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery { // where it is memory
+			imageOptions.KeepFree = keepFree
+		}
+	}
+	imageOptions.Members = membersSocket
+	imageOptions.Progress, o.Progress = r.Show, r.Show
+	r.Show(image.Progress{Step: "look at " + o.Source})
+	img, err := Open(ctx, o.Source, imageOptions)
+	if err != nil {
+		return upgrade.Result{}, err
+	}
+	opened(img)
+	warn := s.checkK3sSkew(ctx, &o, r)
+	result, err := s.Machine.Upgrade(ctx, img, o)
+	if err = errors.Join(err, img.Close()); err != nil {
+		return upgrade.Result{}, err
+	}
+	warn()
+	if _, err := os.Stat(membersSocket); ours && !o.Stage && err != nil { // the agent does so when no other machine needs it
+		if err := image.Prune(imageOptions.Cache); err != nil {
+			r.Say("warning: " + err.Error()) // the upgrade is done all the same
+		}
+	}
+	return result, nil
+}
+
+// Arm makes the next boot try the staged image. It does not contact the image's source.
+func (s Stager) Arm(ctx context.Context, o upgrade.Options, r Reporter) (upgrade.Result, error) {
+	state, err := s.Machine.State(ctx, false)
+	if err != nil {
+		return upgrade.Result{}, err
+	}
+	staged := state.Slots[upgrade.Staged]
+	if staged.Digest == "" && staged.Problem != "" {
+		return upgrade.Result{},
+			fmt.Errorf("%w: what is staged cannot be read: %s; `muster upgrade --stage` writes it anew",
+				upgrade.ErrRefused, staged.Problem)
+	}
+	if staged.Digest == "" {
+		err := fmt.Errorf("%w: no image is staged; `muster upgrade --stage` writes one", upgrade.ErrRefused)
+		return upgrade.Result{}, err
+	}
+	o.Source, o.Progress = "the staged image", r.Show
+	warn := s.checkK3sSkew(ctx, &o, r)
+	result, err := s.Machine.Arm(ctx, strings.TrimPrefix(staged.Digest, "sha256:"), o)
+	if err == nil {
+		warn()
+	}
+	return result, err
+}
+
+// checkK3sSkew makes the upgrade o compare the image's K3s version with the running one. Afterwards, warn reports
+// a version that has to run in between.
+func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter) (warn func()) {
+	hurdle := ""
+	if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery && !o.Recovery {
+		before := o.Look
+		o.Look = func(root string) {
+			if next, err := k3s.VersionIn(ctx, root); err == nil { // an image may be without K3s
+				runs, _ := k3s.VersionIn(ctx, "/") // and this machine, too
+				hurdle = release.Hurdle(runs, next)
+			}
+			if before != nil {
+				before(root)
+			}
+		}
+	}
+	return func() {
+		if hurdle != "" {
+			r.Say("warning: " + hurdle + " (`muster upgrade --source …` replaces this one)")
+		}
+	}
+}
