@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/client/remote"
 )
 
@@ -48,7 +49,7 @@ last three of those.`,
 }
 
 func newSnapshotKeyCommand() *cobra.Command {
-	return elsewhere(&cobra.Command{
+	return cmdutil.Elsewhere(&cobra.Command{
 		Use: "key", Args: cobra.NoArgs,
 		Short: "Print the key that opens the copies of the only master's datastore",
 		Long: `Where a site has one master, another machine keeps sealed copies of its datastore. This
@@ -67,14 +68,14 @@ place: once the master is lost, only the laptops of admins can still say it.`,
 }
 
 func snapshotKey(c *cobra.Command) (string, error) {
-	if site, node := whoIsMeant(c); site != "" {
+	if site, node := cmdutil.WhoIsMeant(c); site != "" {
 		laptop, err := remote.Here()
 		if err != nil {
 			return "", err
 		}
 		return laptop.SnapshotKey(c.Context(), site, node)
 	}
-	said, err := ask(c, api.GetSnapshotKey, nil)
+	said, err := cmdutil.Ask(c, api.GetSnapshotKey, nil)
 	if err == nil && said.Key == "" {
 		err = &api.ExitError{Code: api.ExitRefused, Err: errors.New(
 			"this machine may not read the key: ask on the master, or with --site on the laptop of an admin")}
@@ -112,7 +113,7 @@ master's datastore. That worker becomes the master. It reads the copies' key
 			return completeSnapshots(c, args, text)
 		},
 	}
-	asJSON := output(c)
+	asJSON := cmdutil.Output(c)
 	c.Flags().BoolVar(&asked.Yes, "yes", false, "do it; without, only say what would happen")
 	c.Flags().BoolVar(&asked.Cancel, "cancel", false, "call off the restore that is under way")
 	c.Flags().BoolVar(&asked.LoseNewer, "lose-newer", false, "if the only master is lost: "+loseNewerUsage)
@@ -120,7 +121,7 @@ master's datastore. That worker becomes the master. It reads the copies' key
 	c.MarkFlagsMutuallyExclusive("yes", "cancel")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if (len(args) == 1) == asked.Cancel {
-			return usage(errors.New("which snapshot? `muster cluster snapshot list` shows those of this machine; --cancel takes none"))
+			return cmdutil.Usage(errors.New("which snapshot? `muster cluster snapshot list` shows those of this machine; --cancel takes none"))
 		}
 		if len(args) == 1 {
 			asked.Snapshot = args[0]
@@ -132,28 +133,28 @@ master's datastore. That worker becomes the master. It reads the copies' key
 			}
 			asked.Snapshot = path
 		}
-		requireMaster(c)
-		r, err := ask(c, api.RestoreSnapshot, asked)
+		cmdutil.RequireMaster(c)
+		r, err := cmdutil.Ask(c, api.RestoreSnapshot, asked)
 		if err == nil && r.Locked {
 			fmt.Fprintln(c.ErrOrStderr(), "This snapshot is sealed. Its key, as `muster cluster snapshot key` printed it:")
-			in := bufio.NewReader(io.LimitReader(interruptible{c.Context(), c.InOrStdin()}, 4<<10))
+			in := bufio.NewReader(io.LimitReader(cmdutil.Interruptible(c.Context(), c.InOrStdin()), 4<<10))
 			if asked.Key, err = in.ReadString('\n'); err != nil && !errors.Is(err, io.EOF) {
 				return err
 			}
 			if asked.Key = strings.TrimSpace(asked.Key); asked.Key == "" {
-				return usage(errors.New("it takes the key, on standard input"))
+				return cmdutil.Usage(errors.New("it takes the key, on standard input"))
 			}
-			r, err = ask(c, api.RestoreSnapshot, asked)
+			r, err = cmdutil.Ask(c, api.RestoreSnapshot, asked)
 		}
 		if err == nil && asked.Yes && *timeout > 0 {
 			ctx, cancel := context.WithTimeout(c.Context(), *timeout)
 			defer cancel()
-			r, err = client(c).AwaitRestore(ctx, r.Snapshot, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
+			r, err = cmdutil.Client(c).AwaitRestore(ctx, r.Snapshot, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
 		}
 		if err != nil {
 			return err
 		}
-		return answer(c, *asJSON, r, api.WriteRestore)
+		return cmdutil.Answer(c, *asJSON, r, api.WriteRestore)
 	}
 	return c
 }

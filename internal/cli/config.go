@@ -1,105 +1,352 @@
-//go:build linux
-
 package cli
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-func newConfigValidateCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "validate FILE…", Args: cobra.MinimumNArgs(1),
-		Short:             "Check cloud-configs and name the place of every mistake (\"-\" is standard input)",
-		ValidArgsFunction: cloudConfigs,
-		Long: `Check cloud-configs before they are flashed. Mistakes are named with file, line and
-column, at most four lines of them, and the exit code is 2. The file may be untrusted:
-no program is started, nothing is fetched, and this machine is not changed.
-
-For a valid one it says what machine comes of it: who can log in and by what, its name
-and addresses, its part in the site, and what Kubernetes gets.`,
-		RunE: func(c *cobra.Command, args []string) error {
-			for _, name := range args {
-				if err := validateFile(c, name); err != nil {
-					return err
-				}
-			}
-			return nil
-		},
-	}
+// configHere is what a machine does with cloud-configs by itself. Its functions are nil where no node can run.
+var configHere struct {
+	show  func(c *cobra.Command, files []string) error
+	check func(name string, text []byte) error
 }
 
-func newConfigSchemaCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "schema", Args: cobra.NoArgs, Short: "Print the JSON schema of the blocks that Muster reads",
+func newConfigCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use: "config", Short: "Change the configuration of a site that runs; check and show cloud-configs",
+		Long: `Change the configuration of a site that runs. One machine tries the new one first. If it
+does not do its work with it, it goes back by itself, and the other machines stay as they
+are. Else they follow one after another, and so do machines that are off now.
+
+apply, status and undo mean the whole site: with --site NAME, or typed on one of its masters.
+With --site NAME --node MACHINE they mean that machine alone.`,
+		Example: `  muster --site berlin config show > site.yaml
+  muster --site berlin config apply site.yaml
+  muster --site berlin config undo`,
+	}
+	parent.AddCommand(newConfigApplyCommand(), newConfigShowCommand(),
+		show(&cobra.Command{
+			Use: "status", Args: cobra.NoArgs,
+			Short: "Show which configuration the site has, who gave it, and where each machine is on its way to it",
+		}, asks(api.GetConfig), api.WriteConfiguration),
+		changesConfig(&cobra.Command{
+			Use: "undo", Args: cobra.NoArgs, Short: "Go back to the configuration before",
+			Long: `Go back to the configuration that the site had before, in the same way as it came: one machine
+tries it, and the others follow. With --site NAME --node MACHINE that machine alone goes back.`,
+		}, func(*cobra.Command, []string) (api.ConfigurationRequest, error) {
+			return api.ConfigurationRequest{Do: api.ConfigurationUndo}, nil
+		}),
+		newConfigResumeCommand())
+	return parent
+}
+
+func newConfigResumeCommand() *cobra.Command {
+	return cmdutil.Elsewhere(&cobra.Command{
+		Use: "resume", Args: cobra.NoArgs, Short: "Have a machine follow its site again whose configuration is its own",
+		Long: `Have a machine follow its site again. One whose configuration somebody changed on the machine
+itself, or gave to it alone, keeps that until then. This means the machine that it is typed on,
+or with --site the one that --node names.`,
+		Example: "  muster --site berlin --node kiosk-4 config resume",
 		RunE: func(c *cobra.Command, _ []string) error {
-			_, err := c.OutOrStdout().Write(append(config.Schema(), '\n'))
+			if site, node := cmdutil.WhoIsMeant(c); site != "" && node == "" {
+				return cmdutil.Usage(errors.New("which machine? --node NAME"))
+			}
+			here, err := cmdutil.Ask(c, api.GetStatus, nil)
+			if err != nil {
+				return err
+			}
+			if _, err := cmdutil.Ask(c, api.ChangeConfig, api.ConfigurationRequest{Do: api.ConfigurationResume, Here: true}); err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(c.OutOrStdout(), "%s takes the configuration of its site in its turn; `muster config status` shows how far it is\n",
+				here.Hostname)
 			return err
 		},
-	}
+	})
 }
 
-// showMerged prints this machine's configuration, or that of files, as the agent reads it.
-func showMerged(c *cobra.Command, files []string) error {
-	src := sources(files)
-	if len(files) > 0 {
-		src.Fetcher = nil // the files may be untrusted, and config_url can carry this machine's serial numbers
-	}
-	cfg, warnings, err := config.Load(c.Context(), src)
-	if err != nil {
-		return invalid(err)
-	}
-	for _, w := range warnings {
-		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
-	}
-	_, err = c.OutOrStdout().Write(cfg.Redacted())
-	return err
-}
+func newConfigShowCommand() *cobra.Command {
+	var files []string
+	var given bool
+	c := cmdutil.Elsewhere(&cobra.Command{
+		Use: "show", Args: cobra.NoArgs,
+		Short: "Print this machine's configuration as merged, or with --site the file of the site",
+		Long: `Print this machine's configuration as the agent reads it: merged from all its files, with the
+origin of every value, and without secrets. With --config, config_url is not fetched.
 
-// checkSiteConfig finds mistakes in what all machines of a site are to get. The site looks for them, too, and does not know
-// what the file is called.
-func checkSiteConfig(name string, text []byte) error {
-	if _, err := config.CheckNode(name, text); err != nil {
-		return invalid(err)
-	}
-	cfg, _, err := config.Parse(name, text, nil)
-	if err == nil {
-		_, err = staging.PolicyOf(cfg, false) // a machine could take no image with it
-	}
-	return err
-}
-
-func validateFile(c *cobra.Command, name string) error {
-	name, data, err := readConfig(c, name)
-	if err != nil {
-		return err
-	}
-	cfg, err := parseConfig(c, name, data)
-	if err != nil {
-		return err
-	}
-	for _, warning := range cfg.PasswordWarnings() {
-		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, warning)
-	}
-	if here, err := ask(c, api.GetStatus, nil); err == nil && here.Site != "" { // else this machine is in no site
-		if warning := node.Renamed(cfg.Hostname, here.ID, here.Hostname); warning != "" {
-			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine", warning)
+With --site NAME, or with --given, print the file of the site as somebody gave it, to change it
+and apply it again. It holds the site's secrets, but for the token. With --node as well, print
+the file of that machine. A worker prints the file without the settings that only masters need.`,
+		Example: `  muster --site berlin config show > site.yaml
+  muster --site berlin --node kiosk-7 config show > kiosk-7.yaml`,
+	})
+	c.Flags().StringArrayVar(&files, "config", nil, "read this file in place of the machine's own; may be repeated")
+	c.Flags().BoolVar(&given, "given", false, "the site's file, on a machine of the site")
+	c.MarkFlagsMutuallyExclusive("config", "given")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		site, node := cmdutil.WhoIsMeant(c)
+		switch {
+		case files != nil && c.Flags().Changed("site"):
+			return cmdutil.Usage(errors.New("--config reads files of this machine, and --site asks a site: give one of the two"))
+		case files == nil && (site != "" || given):
+			said, err := cmdutil.Ask(c, api.GetConfigText, nil)
+			if err != nil {
+				return err
+			}
+			text := said.Text
+			if node != "" {
+				text = said.Here
+			}
+			_, err = io.WriteString(c.OutOrStdout(), text)
+			return err
+		case configHere.show == nil:
+			return cmdutil.Usage(errors.New("of which site? --site NAME"))
 		}
+		return configHere.show(c, files)
 	}
-	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.OnMesh() {
-		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, offMeshWarning)
-	}
-	return showOutcomes(c.OutOrStdout(), name+": valid", cfg)
+	return c
 }
 
-// offMeshWarning is not one of the loader's warnings, because a running site cannot change the setting and would report
-// it forever. K3s signs a server certificate for any address that an agent names (its ServingKubeletCert).
-const offMeshWarning = "Kubernetes runs on the LAN, not over the VPN. A token holder on that LAN can impersonate " +
-	"a master and take over the cluster. Leave p2p.vpn.use and p2p.vpn.create on " +
-	"unless you trust every device on the LAN"
+func newConfigApplyCommand() *cobra.Command {
+	var first, signature, workerSignature string
+	c := changesConfig(&cobra.Command{
+		Use: "apply FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cmdutil.CloudConfigs,
+		Short: "Give the site another configuration",
+		Long: `Give the site another configuration, in the place of the one that it has ("-" is standard
+input). What changes is shown first, and what has to restart for it on each machine.
+
+One machine tries it. If it does not do its work with it, it goes back by itself within minutes,
+and the others stay as they are. Else they follow, one after another. Ctrl-C ends the waiting,
+and not what the site does. Nobody waits for a machine that is off or that somebody changed by
+hand.
+
+What belongs to one machine, as its name, its role and its disk, stays there, and so does the
+token. With --node the file may have the name and the role of that machine.
+
+Workers get the file without the settings that only masters need. With --node the machine gets
+the whole file, whatever its role.
+
+Exit code 0: every machine has it, or says why not. 1: a machine went back, and the site stays as
+it was. 2: the file is wrong. 3: the command was interrupted, or nobody answers any more; the site
+goes on. 4: it was refused, or not confirmed.`,
+		Example: `  muster --site berlin config apply site.yaml --dry-run
+  muster --site berlin config apply site.yaml --first kiosk-7
+  muster --site berlin --node kiosk-7 config apply kiosk-7.yaml
+  muster --site berlin config apply --yes site.yaml          # in a pipeline`,
+	}, func(c *cobra.Command, args []string) (api.ConfigurationRequest, error) {
+		if _, node := cmdutil.WhoIsMeant(c); node != "" && first != "" {
+			return api.ConfigurationRequest{}, cmdutil.Usage(errors.New("--first is for a whole site: --node means one machine alone"))
+		}
+		text, err := readSiteConfig(c, args[0])
+		if err != nil {
+			return api.ConfigurationRequest{}, err
+		}
+		signed, err := readSignature(c, args[0], ".sig", signature)
+		if err != nil {
+			return api.ConfigurationRequest{}, err
+		}
+		workerSigned, err := readSignature(c, args[0], ".worker.sig", workerSignature)
+		return api.ConfigurationRequest{
+			Do: api.ConfigurationApply, Text: text, Signature: signed, WorkerSignature: workerSigned, First: first,
+		}, err
+	})
+	c.Flags().StringVar(&first, "first", "", "the `MACHINE` that tries it before all others (default: a worker)")
+	c.Flags().StringVar(&signature, "signature", "", "what `cosign sign-blob` made of FILE (default: FILE.sig, if it is there)")
+	c.Flags().StringVar(&workerSignature, "worker-signature", "",
+		"`FILE` with the signature of the worker part (default: FILE.worker.sig, if it is there)")
+	cmdutil.Complete(c, "first", func(c *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+		return completeNodes(c, nil, typed)
+	})
+	return c
+}
+
+// readSiteConfig reads what is to be the configuration of a site, and checks it where it can be checked: the site does, too.
+func readSiteConfig(c *cobra.Command, name string) (string, error) {
+	text, err := cmdutil.ReadInput(c, name, api.MaxRequest)
+	if name == "-" {
+		name = "standard input"
+	}
+	switch {
+	case err != nil:
+		return "", cmdutil.Usage(fmt.Errorf("read configuration: %w", err))
+	case len(text) > api.MaxRequest:
+		return "", cmdutil.Usage(fmt.Errorf("%s has more than %d KB: put large files into the image, or have a step load them",
+			name, api.MaxRequest>>10))
+	case configHere.check != nil:
+		err = configHere.check(name, text)
+	}
+	return string(text), err
+}
+
+// readSignature returns the signature of a configuration, "" if there is none.
+func readSignature(c *cobra.Command, of, suffix, name string) (string, error) {
+	asked := name != ""
+	if !asked {
+		if of == "-" {
+			return "", nil
+		}
+		name = of + suffix
+	}
+	text, err := cmdutil.ReadInput(c, name, api.MaxRequest)
+	if errors.Is(err, fs.ErrNotExist) && !asked {
+		return "", nil
+	}
+	if err != nil {
+		return "", cmdutil.Usage(fmt.Errorf("read signature: %w", err))
+	}
+	return string(bytes.TrimSpace(text)), nil
+}
+
+// changesConfig makes a command that changes a configuration: it shows what would come of it, asks, does it and waits.
+func changesConfig(
+	c *cobra.Command, wish func(*cobra.Command, []string) (api.ConfigurationRequest, error),
+) *cobra.Command {
+	asJSON := cmdutil.Output(cmdutil.Elsewhere(c))
+	var yes, dryRun bool
+	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "only show what would change, and what would restart")
+	c.MarkFlagsMutuallyExclusive("yes", "dry-run")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		asked, err := wish(c, args)
+		if err != nil {
+			return err
+		}
+		if _, node := cmdutil.WhoIsMeant(c); node != "" {
+			asked.Here = true
+		}
+		cmdutil.RequireMaster(c)
+		now, err := cmdutil.Ask(c, api.GetConfig, nil)
+		if err != nil {
+			return err
+		}
+		asked.DryRun = true
+		plan, err := cmdutil.Ask(c, api.ChangeConfig, asked)
+		if err != nil {
+			return err
+		}
+		if dryRun {
+			return cmdutil.Answer(c, *asJSON, plan, api.WriteConfigurationPlan)
+		}
+		if asked.Do == api.ConfigurationApply && plan.Difference == "" && now.State != api.ConfigurationHalted {
+			return hasIt(c, now, asked.Here, *asJSON)
+		}
+		if err := api.WriteConfigurationPlan(c.ErrOrStderr(), plan); err != nil {
+			return err
+		}
+		if !yes {
+			if err := cmdutil.Confirm(c, "", "yes", true); err != nil {
+				return err
+			}
+		}
+		asked.DryRun = false
+		if !asked.Here {
+			shown := now.ID()
+			asked.Instead = &shown
+		}
+		if plan, err = cmdutil.Ask(c, api.ChangeConfig, asked); err != nil {
+			return err
+		}
+		return watchConfig(c, plan.ID, asked.Here, *asJSON)
+	}
+	return c
+}
+
+// hasIt ends a command that has nothing to change. A site that is still on its way there is waited for, so that a pipeline
+// that runs again ends as the first run would have.
+func hasIt(c *cobra.Command, now api.Configuration, here, asJSON bool) error {
+	switch {
+	case now.State == api.ConfigurationMoves && !here:
+		return watchConfig(c, now.ID(), false, asJSON)
+	case asJSON:
+		return api.WriteJSON(c.OutOrStdout(), now)
+	}
+	_, err := fmt.Fprintln(c.OutOrStdout(), "nothing changes: that is the configuration already")
+	return err
+}
+
+// watchConfig shows how a site takes a revision, until all machines have it or say why not; or how one machine takes the text
+// that it was given alone.
+func watchConfig(c *cobra.Command, id string, here, asJSON bool) error {
+	w := watched[api.Configuration]{
+		what: "the site", look: "and `muster config status` shows how", ask: api.GetConfig, tell: tellConfig,
+		over: func(now api.Configuration) bool { return now.ID() == id && now.Arrived() || replaced(now, id) },
+	}
+	if here {
+		status, err := cmdutil.Ask(c, api.GetStatus, nil)
+		if err != nil {
+			return err
+		}
+		return watchMachine(c, w, status.ID, id, asJSON)
+	}
+	now, err := w.watch(c)
+	if err == nil && (asJSON || now.State != api.ConfigurationHalted) { // else the error says it all
+		err = cmdutil.Answer(c, asJSON, now, api.WriteConfiguration)
+	}
+	switch {
+	case err != nil:
+		return err
+	case replaced(now, id):
+		return fmt.Errorf("%s has taken the place of this one", api.Describe(*now.Revision))
+	case now.State == api.ConfigurationHalted:
+		return errors.New(now.Reason)
+	}
+	return nil
+}
+
+// replaced tells whether a site has a later revision. Who answers may also not have heard of this one yet.
+func replaced(now api.Configuration, id string) bool {
+	before, _, _ := strings.Cut(id, "-")
+	number, err := strconv.ParseUint(before, 10, 64)
+	return err == nil && now.Revision != nil && now.Revision.Number > number
+}
+
+// watchMachine is watchConfig for one machine alone.
+func watchMachine(c *cobra.Command, w watched[api.Configuration], machine, id string, asJSON bool) error {
+	itself := func(now api.Configuration) (m api.ConfigurationMachine) {
+		if i := slices.IndexFunc(now.Machines, func(m api.ConfigurationMachine) bool { return m.ID == machine }); i >= 0 {
+			m = now.Machines[i]
+		}
+		if m.Step != api.ConfigurationTries && m.Has != id && m.Refused != id { // what it says is about the text before
+			m.Step, m.Reason = api.ConfigurationWaits, ""
+		}
+		return m
+	}
+	w.what = "the machine"
+	w.tell = func(out io.Writer, now api.Configuration, said map[string]string) error {
+		return tellChange(out, said, machine, itself(now).Say())
+	}
+	w.over = func(now api.Configuration) bool {
+		m := itself(now)
+		return m.Step != api.ConfigurationTries && m.Step != api.ConfigurationWaits
+	}
+	now, err := w.watch(c)
+	m := itself(now)
+	switch {
+	case err != nil:
+		return err
+	case m.Has != id:
+		return fmt.Errorf("%s went back to the configuration before: %s", m.Hostname, m.Reason)
+	case asJSON:
+		return api.WriteJSON(c.OutOrStdout(), m)
+	}
+	_, err = fmt.Fprintf(c.OutOrStdout(), "%s has it, and keeps it whatever its site gets: `muster config resume` ends that\n", m.Hostname)
+	return err
+}
+
+func tellConfig(w io.Writer, now api.Configuration, said map[string]string) (err error) {
+	for _, m := range now.Machines {
+		err = errors.Join(err, tellChange(w, said, m.ID, m.Say()))
+	}
+	return err
+}

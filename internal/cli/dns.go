@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
 func newDNSCommand() *cobra.Command {
@@ -21,7 +22,7 @@ set here. With p2p.dns: true a node also uses it as its own resolver.`,
 		Short:   "Set a record for the whole site (masters only)",
 		Example: "  muster dns set registry.example 10.1.0.7",
 		RunE: func(c *cobra.Command, args []string) error {
-			sentences, err := ask(c, api.SetDNS, api.DNSRequest{Name: args[0], Addresses: args[1:]})
+			sentences, err := cmdutil.Ask(c, api.SetDNS, api.DNSRequest{Name: args[0], Addresses: args[1:]})
 			if err != nil {
 				return err
 			}
@@ -34,6 +35,6 @@ set here. With p2p.dns: true a node also uses it as its own resolver.`,
 		completeOne(api.GetDNS, func(r api.DNSRecord) string { return r.Name }))
 	list := show(&cobra.Command{Use: "list", Args: cobra.NoArgs, Short: "List the records that were set"},
 		asks(api.GetDNS), api.WriteDNS)
-	parent.AddCommand(elsewhere(set), remove, list)
+	parent.AddCommand(cmdutil.Elsewhere(set), remove, list)
 	return parent
 }

@@ -14,11 +14,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/client/remote"
 )
 
 func newKubeconfigCommand() *cobra.Command {
-	return elsewhere(&cobra.Command{
+	return cmdutil.Elsewhere(&cobra.Command{
 		Use: "kubeconfig", Args: cobra.NoArgs,
 		Short: "Print what has kubectl ask this site's Kubernetes",
 		Long: `Print what has kubectl ask this site's Kubernetes.
@@ -33,12 +34,12 @@ may do what your role allows: viewer looks, operator also deletes and scales, ad
   muster --site berlin kubeconfig > ~/.kube/berlin && kubectl --kubeconfig ~/.kube/berlin get pods -A`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			text, err := "", error(nil)
-			if site, node := whoIsMeant(c); site != "" && node != "" {
-				return usage(errors.New("--node has no effect here: kubectl asks any master that answers"))
+			if site, node := cmdutil.WhoIsMeant(c); site != "" && node != "" {
+				return cmdutil.Usage(errors.New("--node has no effect here: kubectl asks any master that answers"))
 			} else if site != "" {
 				text, err = remoteKubeconfig(c.Context(), site)
 			} else {
-				text, err = ask(c, api.GetKubeconfig, nil)
+				text, err = cmdutil.Ask(c, api.GetKubeconfig, nil)
 			}
 			if err != nil {
 				return err
@@ -70,10 +71,10 @@ const (
 // newCredentialCommand is what kubectl asks who it is. It sees to it that kubectl's connections are carried, for kubectl
 // makes them afterwards.
 func newCredentialCommand() *cobra.Command {
-	return elsewhere(&cobra.Command{
+	return cmdutil.Elsewhere(&cobra.Command{
 		Use: credentialCommand, Args: cobra.NoArgs, Hidden: true, Short: "Print what kubectl proves itself by",
 		RunE: func(c *cobra.Command, _ []string) error {
-			site, _ := whoIsMeant(c)
+			site, _ := cmdutil.WhoIsMeant(c)
 			laptop, err := remote.Here()
 			if err != nil {
 				return err
@@ -126,10 +127,10 @@ func startForward(ctx context.Context, site string) error {
 }
 
 func newForwardCommand() *cobra.Command {
-	return elsewhere(&cobra.Command{
+	return cmdutil.Elsewhere(&cobra.Command{
 		Use: forwardCommand, Args: cobra.NoArgs, Hidden: true, Short: "Carry kubectl's connections to a site",
 		RunE: func(c *cobra.Command, _ []string) error {
-			site, _ := whoIsMeant(c)
+			site, _ := cmdutil.WhoIsMeant(c)
 			laptop, err := remote.Here()
 			if err != nil {
 				return err

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/client/remote"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
@@ -40,14 +41,14 @@ A host name is not accepted, because nodes choose their own.
   muster ledger confirm 12D3KooW…                    # on another node, for that node only`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	asJSON := output(c)
+	asJSON := cmdutil.Output(c)
 	signatureFile := c.Flags().String("signature", "", "`FILE` with the output of ssh-keygen -Y sign, or - for standard input")
 	keyFile := c.Flags().String("snapshot-key", "", "`FILE` with the site's snapshot key, or - for standard input")
 	c.MarkFlagsMutuallyExclusive("signature", "snapshot-key")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		site, other := whoIsMeant(c)
+		site, other := cmdutil.WhoIsMeant(c)
 		if other != "" {
-			return usage(errors.New("--node has no effect here: name the node by its peer ID"))
+			return cmdutil.Usage(errors.New("--node has no effect here: name the node by its peer ID"))
 		}
 		var node string
 		if len(args) > 0 {
@@ -56,7 +57,7 @@ A host name is not accepted, because nodes choose their own.
 		onTheWorker := site == "" && (*signatureFile != "" || *keyFile != "")
 		optional := onTheWorker && node == ""
 		if _, valid := identity.Parse(node); !valid && !optional {
-			return usage(errors.New("name the worker by its peer ID, which `muster status` prints there"))
+			return cmdutil.Usage(errors.New("name the worker by its peer ID, which `muster status` prints there"))
 		}
 		var sign signer
 		var err error
@@ -69,12 +70,12 @@ A host name is not accepted, because nodes choose their own.
 			sign, err = laptopSigner(site)
 		}
 		if err != nil {
-			return usage(err)
+			return cmdutil.Usage(err)
 		}
 		var recovery api.Recovery
 		outcome := "is confirmed. Nodes that trust the key follow it within seconds; `muster nodes` shows them."
 		if sign == nil {
-			recovery, err = ask(c, api.FollowRecovery, api.FollowRequest{Node: node})
+			recovery, err = cmdutil.Ask(c, api.FollowRecovery, api.FollowRequest{Node: node})
 			outcome = "is confirmed for this node, which follows it now."
 		} else {
 			recovery, err = confirmForAll(c, site, node, sign)
@@ -82,12 +83,12 @@ A host name is not accepted, because nodes choose their own.
 		if err != nil {
 			return err
 		}
-		return answer(c, *asJSON, recovery, func(w io.Writer, r api.Recovery) error {
+		return cmdutil.Answer(c, *asJSON, recovery, func(w io.Writer, r api.Recovery) error {
 			_, err := fmt.Fprintf(w, "Generation %s, started by %s, %s\n", generations.Spell(r.Generation), r.Hostname, outcome)
 			return err
 		})
 	}
-	return elsewhere(c)
+	return cmdutil.Elsewhere(c)
 }
 
 // signer returns a signature of the statement in the binary SSHSIG format.
@@ -96,9 +97,9 @@ type signer func(generations.Statement) ([]byte, error)
 // confirmForAll signs the recovery that node has run, and stores the signature in the new generation. node is a
 // peer ID, or empty for the local node.
 func confirmForAll(c *cobra.Command, site, node string, sign signer) (api.Recovery, error) {
-	agent := client(c)
+	agent := cmdutil.Client(c)
 	if site != "" {
-		agent = clientOf(c, site, node)
+		agent = cmdutil.ClientOf(c, site, node)
 	}
 	recovery, err := api.Ask(c.Context(), agent, api.GetRecovery, nil)
 	if err != nil {
@@ -177,5 +178,5 @@ func readSmallFile(c *cobra.Command, name string) ([]byte, error) {
 		defer file.Close()
 		in = file
 	}
-	return io.ReadAll(io.LimitReader(interruptible{c.Context(), in}, 16<<10))
+	return io.ReadAll(io.LimitReader(cmdutil.Interruptible(c.Context(), in), 16<<10))
 }

@@ -9,13 +9,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/client/remote"
 	"github.com/muster-edge/muster/roles"
 )
 
 func newLoginCommand() *cobra.Command {
 	var name string
-	c := elsewhere(&cobra.Command{
+	c := cmdutil.Elsewhere(&cobra.Command{
 		Use: "login [FILE]", Args: cobra.MaximumNArgs(1),
 		Short: "Let this machine ask a site that it does not belong to",
 		Long: `Let this machine, say a laptop, ask a site that it does not belong to. Without a FILE it
@@ -40,9 +41,9 @@ made a worker the master: this machine then trusts that node with the site's sec
 		if err != nil {
 			return err
 		}
-		if site, node := whoIsMeant(c); node != "" || c.Flags().Changed("site") {
+		if site, node := cmdutil.WhoIsMeant(c); node != "" || c.Flags().Changed("site") {
 			if node == "" || len(args) > 0 || name != "" {
-				return usage(errors.New("with --site, login takes --node, and neither a FILE nor --name"))
+				return cmdutil.Usage(errors.New("with --site, login takes --node, and neither a FILE nor --name"))
 			}
 			if err := laptop.Renew(c.Context(), site, node); err != nil {
 				return err
@@ -68,13 +69,13 @@ Then here, with that file, and your own name for the site:
 		}
 		site, err := readSite(c, args[0])
 		if err != nil {
-			return usage(err)
+			return cmdutil.Usage(err)
 		}
 		if site.Name = cmp.Or(name, site.Name); !roles.IsLabel(site.Name) {
-			return usage(fmt.Errorf("--name %.64q: use lower-case letters, digits and inner hyphens", site.Name))
+			return cmdutil.Usage(fmt.Errorf("--name %.64q: use lower-case letters, digits and inner hyphens", site.Name))
 		}
 		if other, err := laptop.Site(site.Name); err == nil && other.ID != site.ID && name == "" {
-			return usage(fmt.Errorf("this machine calls another site %s already: give this one a name with --name "+
+			return cmdutil.Usage(fmt.Errorf("this machine calls another site %s already: give this one a name with --name "+
 				"(--name %[1]s puts it in the place of the other)", site.Name))
 		}
 		if err := laptop.Keep(site); err != nil {
@@ -87,7 +88,7 @@ Then here, with that file, and your own name for the site:
 
 // confirmLogin prints the name and role under which a site knows this machine.
 func confirmLogin(c *cobra.Command, site string) error {
-	me, err := api.Ask(c.Context(), clientOf(c, site, ""), api.GetMe, nil)
+	me, err := api.Ask(c.Context(), cmdutil.ClientOf(c, site, ""), api.GetMe, nil)
 	if err != nil {
 		return fmt.Errorf("the file is kept, and the site does not answer yet: %w", err)
 	}
@@ -97,7 +98,7 @@ func confirmLogin(c *cobra.Command, site string) error {
 }
 
 func readSite(c *cobra.Command, name string) (api.Site, error) {
-	text, err := readInput(c, name, api.MaxSite)
+	text, err := cmdutil.ReadInput(c, name, api.MaxSite)
 	if err != nil {
 		return api.Site{}, err
 	}

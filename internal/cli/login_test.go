@@ -8,29 +8,31 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/clitest"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
 func TestALaptopSaysWhatToTypeOnAMaster(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	r := muster(t, "", "login")
-	require.Equal(t, api.ExitDone, r.code, r.complain)
-	id := regexp.MustCompile(`key of this machine is (12D3Koo\w+)`).FindStringSubmatch(r.stdout)
+	r := clitest.Muster(t, "", "login")
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	id := regexp.MustCompile(`key of this machine is (12D3Koo\w+)`).FindStringSubmatch(r.Stdout)
 	require.NotNil(t, id)
-	require.Contains(t, r.stdout, "muster operator add "+id[1]+" --name ")
-	require.Equal(t, r.stdout, muster(t, "", "login").stdout, "the key stays")
+	require.Contains(t, r.Stdout, "muster operator add "+id[1]+" --name ")
+	require.Equal(t, r.Stdout, clitest.Muster(t, "", "login").Stdout, "the key stays")
 
 	site := `{"version":1,"id":"5a17e","name":"site-5a17e","members":[{"id":"12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1"}]}`
-	r = muster(t, site, "login", "-", "--name", "berlin")
-	require.Equal(t, api.ExitFailed, r.code)
-	require.Contains(t, r.complain, "the file is kept")
-	require.Equal(t, "berlin\n", muster(t, "", "__complete", "nodes", "--site", "").stdout[:7])
-	require.Contains(t, muster(t, "", "--site", "berlin", "nodes").complain, "ask site berlin: no agent answers: from here kiosk-1")
-	t.Setenv(siteEnv, "berlin")
-	require.Contains(t, muster(t, "", "--node", "kiosk-9", "why").complain, "kiosk-1")
+	r = clitest.Muster(t, site, "login", "-", "--name", "berlin")
+	require.Equal(t, api.ExitFailed, r.Code)
+	require.Contains(t, r.Complain, "the file is kept")
+	require.Equal(t, "berlin\n", clitest.Muster(t, "", "__complete", "nodes", "--site", "").Stdout[:7])
+	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "nodes").Complain, "ask site berlin: no agent answers: from here kiosk-1")
+	t.Setenv(cmdutil.SiteEnv, "berlin")
+	require.Contains(t, clitest.Muster(t, "", "--node", "kiosk-9", "why").Complain, "kiosk-1")
 
-	require.Equal(t, api.ExitUsage, muster(t, "{}", "login", "-").code)
-	require.Equal(t, api.ExitUsage, muster(t, site, "login", "-", "--name", "../berlin").code)
-	require.Equal(t, api.ExitUsage, muster(t, "", "login", "nowhere.json").code)
+	require.Equal(t, api.ExitUsage, clitest.Muster(t, "{}", "login", "-").Code)
+	require.Equal(t, api.ExitUsage, clitest.Muster(t, site, "login", "-", "--name", "../berlin").Code)
+	require.Equal(t, api.ExitUsage, clitest.Muster(t, "", "login", "nowhere.json").Code)
 }
 
 // What works on a machine must never be done here in place of there.
@@ -43,15 +45,15 @@ func TestWhatIsDoneOnAMachineTakesNoSite(t *testing.T) {
 		{"--site", "berlin", "node", "leave", "--yes"},
 		{"--node", "kiosk-7", "state"},
 	} {
-		r := muster(t, "", args...)
-		require.Equal(t, api.ExitUsage, r.code, args)
-		require.Contains(t, r.complain, "is for the machine that it is typed on", args)
+		r := clitest.Muster(t, "", args...)
+		require.Equal(t, api.ExitUsage, r.Code, args)
+		require.Contains(t, r.Complain, "is for the machine that it is typed on", args)
 	}
-	require.Contains(t, muster(t, "", "--site", "berlin", "reboot").complain, "which machine of the site?")
-	require.Contains(t, muster(t, "", "--site", "berlin", "rollout", "start", "oci:box").complain, "`muster login FILE`")
-	require.Contains(t, muster(t, "", "--site", "berlin", "nodez").complain, "did you mean")
-	require.Contains(t, muster(t, "", "--node", "kiosk-7", "nodes").complain, "--node goes with --site")
-	require.Contains(t, muster(t, "", "--site", "berlin", "nodes").complain, "`muster login FILE`")
+	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "reboot").Complain, "which machine of the site?")
+	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "rollout", "start", "oci:box").Complain, "`muster login FILE`")
+	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "nodez").Complain, "did you mean")
+	require.Contains(t, clitest.Muster(t, "", "--node", "kiosk-7", "nodes").Complain, "--node goes with --site")
+	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "nodes").Complain, "`muster login FILE`")
 }
 
 func TestHowLongAnOperatorStaysIsSaidInDays(t *testing.T) {
@@ -73,8 +75,8 @@ func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
 	site := `{"version":1,"id":"5a17e","name":"berlin","members":[
 		{"id":"12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1","master":true},
 		{"id":"12D3KooWHFrmLWTTDD4NodngtRMEVYgxrsDMp4F9iSwYntZ9WjHa","hostname":"kiosk-2"}]}`
-	muster(t, site, "login", "-")
-	require.Contains(t, muster(t, "", "--site", "berlin", "nodes").complain, "kiosk-2")
+	clitest.Muster(t, site, "login", "-")
+	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "nodes").Complain, "kiosk-2")
 	for _, args := range [][]string{
 		{"config", "apply", "--yes", "-"},
 		{"config", "show"},
@@ -82,13 +84,13 @@ func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
 		{"token", "show"},
 		{"node", "revoke", "kiosk-3", "--yes"},
 	} {
-		r := muster(t, "#cloud-config\np2p: {loglevel: warn}\n", append([]string{"--site", "berlin"}, args...)...)
-		require.Equal(t, api.ExitFailed, r.code, args)
-		require.Contains(t, r.complain, "needs a master", args)
-		require.NotContains(t, r.complain, "kiosk-2", args)
+		r := clitest.Muster(t, "#cloud-config\np2p: {loglevel: warn}\n", append([]string{"--site", "berlin"}, args...)...)
+		require.Equal(t, api.ExitFailed, r.Code, args)
+		require.Contains(t, r.Complain, "needs a master", args)
+		require.NotContains(t, r.Complain, "kiosk-2", args)
 	}
 
-	require.Contains(t, muster(t, "", "--site", "berlin", "--node", "kiosk-2", "login").complain, "kiosk-2 cannot be")
-	require.Equal(t, api.ExitUsage, muster(t, "", "--site", "berlin", "login").code)
-	require.Equal(t, api.ExitUsage, muster(t, site, "--site", "berlin", "--node", "kiosk-2", "login", "-").code)
+	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "--node", "kiosk-2", "login").Complain, "kiosk-2 cannot be")
+	require.Equal(t, api.ExitUsage, clitest.Muster(t, "", "--site", "berlin", "login").Code)
+	require.Equal(t, api.ExitUsage, clitest.Muster(t, site, "--site", "berlin", "--node", "kiosk-2", "login", "-").Code)
 }

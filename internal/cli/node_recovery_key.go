@@ -7,10 +7,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
 func newRecoveryKeyCommand() *cobra.Command {
-	return elsewhere(&cobra.Command{
+	return cmdutil.Elsewhere(&cobra.Command{
 		Use: "recovery-key NODE", Args: cobra.ExactArgs(1),
 		Short: "Print the recovery key of a node's encrypted disk",
 		Long: `Print the recovery key of a node's encrypted disk, for the day on which the machine does
@@ -23,7 +24,7 @@ read it before you pass it on.`,
 		Example:           "  muster node recovery-key kiosk-7 | age -d -i ~/.ssh/id_ed25519",
 		ValidArgsFunction: completeNodes,
 		RunE: func(c *cobra.Command, args []string) error {
-			said, err := ask(c, api.GetRecoveryKey, args[0])
+			said, err := cmdutil.Ask(c, api.GetRecoveryKey, args[0])
 			if err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
 func newNodeRevokeCommand() *cobra.Command {
@@ -30,7 +31,7 @@ takes the master out of that.`,
 		ValidArgsFunction: completeNodes,
 		RunE: func(c *cobra.Command, args []string) error {
 			asked.Node = args[0]
-			done, err := ask(c, api.Revoke, asked)
+			done, err := cmdutil.Ask(c, api.Revoke, asked)
 			if err != nil {
 				return err
 			}
@@ -53,7 +54,7 @@ takes the master out of that.`,
 			return err
 		},
 	}
-	asJSON = output(c)
+	asJSON = cmdutil.Output(c)
 	c.Flags().StringVar(&asked.Reason, "reason", "", "why, one line, for whoever asks later")
 	c.Flags().BoolVar(&asked.Yes, "yes", false, "do it; without, only say what would happen")
 	return c

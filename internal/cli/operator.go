@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -32,7 +33,7 @@ key, with a role and for a time.
 asked itself, for 30 days; the same look once an hour. Root is in the list with what it
 changed.`,
 	}, asks(api.GetAudit), api.WriteAudit)
-	parent.AddCommand(elsewhere(newOperatorAddCommand()), elsewhere(newOperatorRemoveCommand()), list, log)
+	parent.AddCommand(cmdutil.Elsewhere(newOperatorAddCommand()), cmdutil.Elsewhere(newOperatorRemoveCommand()), list, log)
 	return parent
 }
 
@@ -49,18 +50,18 @@ secret: ` + "`muster login FILE`" + ` takes it on the laptop.`,
 	c.Flags().StringVar(&asked.Name, "name", "", "what the site calls the person")
 	c.Flags().StringVar((*string)(&asked.Role), "role", string(asked.Role), "viewer, operator or admin")
 	c.Flags().Var(&ttl, "ttl", "for how long; a year at most")
-	choices(c, "role", "viewer", "operator", "admin")
+	cmdutil.Choices(c, "role", "viewer", "operator", "admin")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if asked.Name == "" {
-			return usage(errors.New("whose key is it? --name says what the site calls the person"))
+			return cmdutil.Usage(errors.New("whose key is it? --name says what the site calls the person"))
 		}
 		asked.ID, asked.Hours = args[0], int((time.Duration(ttl)+time.Hour-1)/time.Hour)
-		requireMaster(c)
-		added, err := ask(c, api.AddOperator, asked)
+		cmdutil.RequireMaster(c)
+		added, err := cmdutil.Ask(c, api.AddOperator, asked)
 		if err != nil {
 			return err
 		}
-		site, err := ask(c, api.GetSite, nil)
+		site, err := cmdutil.Ask(c, api.GetSite, nil)
 		if err != nil {
 			return err
 		}
@@ -78,8 +79,8 @@ func newOperatorRemoveCommand() *cobra.Command {
 		Short:             "Take an operator out, with every key of that name; or one key, by its ID (on a master)",
 		ValidArgsFunction: completeOne(api.GetOperators, func(o api.Operator) string { return o.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
-			requireMaster(c)
-			all, err := ask(c, api.GetOperators, nil)
+			cmdutil.RequireMaster(c)
+			all, err := cmdutil.Ask(c, api.GetOperators, nil)
 			if err != nil {
 				return err
 			}
@@ -89,13 +90,13 @@ func newOperatorRemoveCommand() *cobra.Command {
 					continue
 				}
 				found = true
-				if _, err := ask(c, api.RemoveOperator, o.ID); err != nil {
+				if _, err := cmdutil.Ask(c, api.RemoveOperator, o.ID); err != nil {
 					return err
 				}
 				fmt.Fprintf(c.OutOrStdout(), "%s (%s) is out\n", o.Name, o.ID)
 			}
 			if !found {
-				return usage(fmt.Errorf("there is no operator %.64q; `muster operator list` shows all", args[0]))
+				return cmdutil.Usage(fmt.Errorf("there is no operator %.64q; `muster operator list` shows all", args[0]))
 			}
 			return nil
 		},

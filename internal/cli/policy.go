@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -23,7 +24,7 @@ site was founded with, and from then on changed here and nowhere else.`,
 		asks(api.GetPolicy), api.WritePolicy)
 	// Beside the policy, which scripts read, and not within.
 	showPolicy.PostRunE = func(c *cobra.Command, _ []string) error {
-		status, err := ask(c, api.GetStatus, nil)
+		status, err := cmdutil.Ask(c, api.GetStatus, nil)
 		for _, sentence := range status.Drift {
 			fmt.Fprintln(c.ErrOrStderr(), sentence)
 		}
@@ -55,7 +56,7 @@ func policyFields(args []string) (map[string]any, error) {
 	for _, a := range args {
 		key, value, ok := strings.Cut(a, "=")
 		if !ok || key == "" {
-			return nil, usage(fmt.Errorf("%q is not KEY=VALUE", a))
+			return nil, cmdutil.Usage(fmt.Errorf("%q is not KEY=VALUE", a))
 		}
 		var v any
 		if json.Unmarshal([]byte(value), &v) != nil {

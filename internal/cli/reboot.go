@@ -1,39 +1,60 @@
-//go:build linux
-
 package cli
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
+	"io"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// askTime is for the agent to take down what it is asked for.
-const askTime = 10 * time.Second
+// restartHere restarts this machine at once. It is nil where no node can run.
+var restartHere func(context.Context) error
 
-// restartInTurn is for what ends with a restart. It goes on without the site where no agent runs: that may be
-// what is being repaired.
-func restartInTurn(c *cobra.Command, force bool) error {
-	ctx, cancel := context.WithTimeout(c.Context(), askTime)
-	defer cancel()
-	state, err := api.Ask(ctx, client(c), api.Reboot, api.RebootRequest{Force: force})
-	switch {
-	case errors.Is(err, api.ErrNoAgent):
-		fmt.Fprintf(c.ErrOrStderr(), "muster: restarting without asking the site: %v\n", err)
-		return restartMachine(c.Context())
-	case err != nil:
-		return fmt.Errorf("all is done but the restart (`muster reboot`; `systemctl reboot` asks nobody): %w", err)
-	case !state.Asked:
-		return restartMachine(c.Context())
+func newRebootCommand() *cobra.Command {
+	var asked api.RebootRequest
+	c := cmdutil.Elsewhere(&cobra.Command{
+		Use: "reboot", Args: cobra.NoArgs,
+		Short: "Restart this machine when its site can spare it",
+		Long: `Restart this machine when its site can spare it: one node after another, the next one
+when the one before is well again; a master only while all others are well. The command
+returns at once, and ` + "`muster why`" + ` says what the restart waits for. Where a node came back
+with another image than the one that it was to try, no other node restarts into that
+image (--force does).
+
+A machine that belongs to no site restarts now. ` + "`systemctl reboot`" + ` asks nobody.`,
+		Example: `  muster reboot
+  muster reboot --cancel
+  muster --site berlin --node kiosk-7 reboot`,
+	})
+	c.Flags().BoolVar(&asked.Cancel, "cancel", false, "do not restart, if it has not begun")
+	c.Flags().BoolVar(&asked.Force, "force", false, "also into an image that another node did not stay with")
+	c.MarkFlagsMutuallyExclusive("cancel", "force")
+	asJSON := cmdutil.Output(c)
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		site, node := cmdutil.WhoIsMeant(c)
+		if site != "" && node == "" {
+			return cmdutil.Usage(errors.New("which machine of the site? Name it by --node"))
+		}
+		state, err := cmdutil.Ask(c, api.Reboot, asked)
+		if err != nil {
+			return err
+		}
+		if site != "" && !state.Asked && !asked.Cancel {
+			return fmt.Errorf("%s: `systemctl reboot` on the machine restarts it", state.Reason)
+		}
+		err = cmdutil.Answer(c, *asJSON, state, func(w io.Writer, s api.RebootState) error {
+			_, err := fmt.Fprintln(w, cmdutil.SayReboot(s, asked.Cancel))
+			return err
+		})
+		if err != nil || state.Asked || asked.Cancel {
+			return err
+		}
+		return restartHere(c.Context())
 	}
-	fmt.Fprintln(c.ErrOrStderr(), sayReboot(state, false))
-	return nil
+	return c
 }
-
-// Restart reboots this machine at once.
-func Restart(ctx context.Context) error { return restartMachine(ctx) }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -35,7 +36,7 @@ with the image goes back to the one before by itself, and the others stay as the
 		r, err := api.Ask(ctx, c, api.GetRollout, nil)
 		return r.Past, err
 	}, api.WritePast)
-	parent.AddCommand(newRolloutStartCommand(), status, elsewhere(newRolloutWatchCommand()), newRolloutPauseCommand(),
+	parent.AddCommand(newRolloutStartCommand(), status, cmdutil.Elsewhere(newRolloutWatchCommand()), newRolloutPauseCommand(),
 		changeRollout(&cobra.Command{
 			Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
 			Short: "Go on: after a pause or a halt, or with one machine that was held (on a master)",
@@ -76,7 +77,7 @@ not wait for a machine that is kept.`,
 	c.Flags().DurationVar(&length, "for", 0, "when it ends by itself (default: when somebody resumes it)")
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
 		if c.Flags().Changed("for") && length <= 0 {
-			return usage(errors.New("--for: say for how long, as 8h"))
+			return cmdutil.Usage(errors.New("--for: say for how long, as 8h"))
 		}
 		return nil
 	}
@@ -111,7 +112,7 @@ Exit code 0: every machine that lives runs the image, or says why not. Exit code
 rollout has halted, and a person has to look. Exit code 3: the command was interrupted, for
 example because this machine restarted in its turn; the rollout goes on.`,
 	}
-	asJSON := output(c)
+	asJSON := cmdutil.Output(c)
 	c.RunE = func(c *cobra.Command, _ []string) error { return watchRollout(c, *asJSON) }
 	return c
 }
@@ -145,7 +146,7 @@ func tellChanges(w io.Writer, now api.Rollout, said map[string]string) error {
 }
 
 func conclude(c *cobra.Command, r api.Rollout, asJSON bool) error {
-	if err := answer(c, asJSON, r, api.WriteRollout); err != nil || r.State == rollout.PhaseDone {
+	if err := cmdutil.Answer(c, asJSON, r, api.WriteRollout); err != nil || r.State == rollout.PhaseDone {
 		return err
 	}
 	return &api.ExitError{Code: api.ExitFailed, Err: fmt.Errorf("the rollout has halted: %s", r.Reason)}

@@ -7,11 +7,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // imagesHere adds to a command what opening an image may need. It is nil where no node can run.
-var imagesHere func(*cobra.Command) takeImage
+var imagesHere func(*cobra.Command) cmdutil.TakeImage
 
 func newRolloutStartCommand() *cobra.Command {
 	target := rollout.NewTarget(rollout.Image{})
@@ -19,7 +20,7 @@ func newRolloutStartCommand() *cobra.Command {
 	var drain time.Duration
 	var only, first map[string]string
 	onFailure := "halt"
-	c := elsewhere(&cobra.Command{
+	c := cmdutil.Elsewhere(&cobra.Command{
 		Use: "start REF", Args: cobra.ExactArgs(1),
 		Short: "Tell the site which image to run (on a master)",
 		Long: `Tell the site which image to run. REF is one of
@@ -55,27 +56,27 @@ out a minor version of K3s.`,
 	f.StringToStringVar(&only, "only", nil, "machines that follow; the others stay as they are")
 	f.StringVar(&onFailure, "on-failure", onFailure, "halt, or undo: take back the machines that moved")
 	f.BoolVar(&wait, "wait", false, "watch until it is done; the exit code tells how it ended")
-	choices(c, "on-failure", "halt", "undo")
-	asJSON := output(c)
-	var take takeImage
+	cmdutil.Choices(c, "on-failure", "halt", "undo")
+	asJSON := cmdutil.Output(c)
+	var take cmdutil.TakeImage
 	if imagesHere != nil {
 		take = imagesHere(c)
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if onFailure != "halt" && onFailure != "undo" {
-			return usage(fmt.Errorf("--on-failure %s: use halt or undo", onFailure))
+			return cmdutil.Usage(fmt.Errorf("--on-failure %s: use halt or undo", onFailure))
 		}
 		target.UndoOnFailure, target.Only, target.First = onFailure == "undo", only, first
 		if target.DrainTimeout = drain; drain <= 0 {
 			target.DrainTimeout = -1
 		}
-		requireMaster(c)
+		cmdutil.RequireMaster(c)
 		// Whether this machine may is asked before it fetches anything.
-		if _, err := ask(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart}); err != nil {
+		if _, err := cmdutil.Ask(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart}); err != nil {
 			return err
 		}
 		err := error(nil)
-		if site, _ := whoIsMeant(c); site != "" {
+		if site, _ := cmdutil.WhoIsMeant(c); site != "" {
 			target.Image, err = takenThere(c, args[0])
 		} else {
 			target.Image, target.LimitRate, err = take(args[0])
@@ -83,7 +84,7 @@ out a minor version of K3s.`,
 		if err != nil {
 			return err
 		}
-		said, err := ask(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart, Target: &target})
+		said, err := cmdutil.Ask(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart, Target: &target})
 		switch {
 		case err != nil:
 			return err
@@ -93,7 +94,7 @@ out a minor version of K3s.`,
 			return api.WriteJSON(c.OutOrStdout(), said)
 		}
 		_, err = fmt.Fprintf(c.OutOrStdout(), "the site brings itself to %s; `muster rollout watch` shows how\n",
-			imageName(said.Target.Version, said.Target.Digest))
+			cmdutil.ImageName(said.Target.Version, said.Target.Digest))
 		return err
 	}
 	return c
@@ -103,7 +104,7 @@ out a minor version of K3s.`,
 func takenThere(c *cobra.Command, ref string) (rollout.Image, error) {
 	for _, flag := range []string{"insecure", "mirror", "key", "cache", "limit-rate"} {
 		if c.Flags().Changed(flag) {
-			return rollout.Image{}, usage(fmt.Errorf(
+			return rollout.Image{}, cmdutil.Usage(fmt.Errorf(
 				"--%s is for a master on which this is typed: with --site, its own configuration counts", flag))
 		}
 	}

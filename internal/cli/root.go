@@ -7,10 +7,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
 // Main runs the command that args name and returns its exit code.
-func Main(args []string) int { return Run(NewRootCommand(), args) }
+func Main(args []string) int { return cmdutil.Run(NewRootCommand(), args) }
 
 // NewRootCommand returns the muster command with all of its subcommands.
 func NewRootCommand() *cobra.Command {
@@ -47,9 +48,9 @@ out, 4 refused by policy.`,
 		SilenceUsage:  true,
 	}
 	root.PersistentFlags().String("run-dir", api.DefaultRunDir, "where the agent's socket is")
-	siteFlags(root)
+	cmdutil.SiteFlags(root)
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		return usage(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
+		return cmdutil.Usage(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
 	})
 	root.AddCommand(
 		newTokenCommand(), newLoginCommand(), newOperatorCommand(), newUICommand(), newKubeconfigCommand(),
@@ -60,7 +61,7 @@ out, 4 refused by policy.`,
 	root.AddCommand(newShowCommands()...)
 	addLinuxCommands(root)
 	root.InitDefaultHelpCmd() // cobra does so by itself, too late to be wrapped
-	wrapArguments(root)
+	cmdutil.WrapArguments(root)
 	return root
 }
 

@@ -10,9 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/clitest"
 )
 
-func init() { NewRoot = NewRootCommand }
+func init() { clitest.NewRoot = NewRootCommand }
 
 func TestWrongUsageEndsWithTwoAndSaysWhereToLook(t *testing.T) {
 	for args, want := range map[string]string{
@@ -46,12 +47,12 @@ func TestWrongUsageEndsWithTwoAndSaysWhereToLook(t *testing.T) {
 		"join muster1-secret --config x": "give one of the two",
 	} {
 		t.Run(args, func(t *testing.T) {
-			r := muster(t, "", strings.Fields(args)...)
-			require.Equal(t, api.ExitUsage, r.code)
-			require.Contains(t, r.complain, want)
-			require.Equal(t, 1, strings.Count(r.complain, "\n"), "one line: %s", r.complain)
-			require.NotContains(t, r.complain, "secret")
-			require.Empty(t, r.stdout)
+			r := clitest.Muster(t, "", strings.Fields(args)...)
+			require.Equal(t, api.ExitUsage, r.Code)
+			require.Contains(t, r.Complain, want)
+			require.Equal(t, 1, strings.Count(r.Complain, "\n"), "one line: %s", r.Complain)
+			require.NotContains(t, r.Complain, "secret")
+			require.Empty(t, r.Stdout)
 		})
 	}
 }
@@ -63,10 +64,10 @@ func TestWithoutAnAgentEveryQuestionFailsWithOne(t *testing.T) {
 		"dns list", "dns set a.b 10.1.0.1", "dns rm a.b", "ledger get", "support",
 	} {
 		t.Run(args, func(t *testing.T) {
-			r := muster(t, "", append(strings.Fields(args), "--run-dir", dir)...)
-			require.Equal(t, api.ExitFailed, r.code)
-			require.Contains(t, r.complain, "`systemctl status muster` says why")
-			require.Empty(t, r.stdout)
+			r := clitest.Muster(t, "", append(strings.Fields(args), "--run-dir", dir)...)
+			require.Equal(t, api.ExitFailed, r.Code)
+			require.Contains(t, r.Complain, "`systemctl status muster` says why")
+			require.Empty(t, r.Stdout)
 		})
 	}
 }
@@ -77,9 +78,9 @@ func TestNobodyWaitsForEverForAnAgentThatHangs(t *testing.T) {
 	l, err := net.Listen("unix", filepath.Join(dir, api.SocketName))
 	require.NoError(t, err)
 	defer l.Close() // the kernel takes the question, and nobody reads it
-	r := muster(t, "", "node", "leave", "--yes", "--timeout", "10ms", "--run-dir", dir)
-	require.Equal(t, api.ExitFailed, r.code)
-	require.Contains(t, r.complain, "deadline exceeded")
+	r := clitest.Muster(t, "", "node", "leave", "--yes", "--timeout", "10ms", "--run-dir", dir)
+	require.Equal(t, api.ExitFailed, r.Code)
+	require.Contains(t, r.Complain, "deadline exceeded")
 }
 
 func TestEveryCommandExplainsItself(t *testing.T) {
@@ -96,30 +97,30 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 	root := NewRootCommand()
 	walk(root)
 	for _, args := range [][]string{nil, {"--help"}, {"token"}, {"dns", "--help"}, {"help", "config", "validate"}} {
-		r := muster(t, "", args...)
-		require.Equal(t, api.ExitDone, r.code, args)
-		require.Contains(t, r.stdout, "Usage:")
+		r := clitest.Muster(t, "", args...)
+		require.Equal(t, api.ExitDone, r.Code, args)
+		require.Contains(t, r.Stdout, "Usage:")
 	}
 }
 
 func TestATokenIsPrintedOnceAndChecked(t *testing.T) {
-	text := newToken(t)
-	require.Equal(t, api.ExitDone, muster(t, text+"\n", "token", "check").code)
-	r := muster(t, text[:len(text)-3], "token", "check")
-	require.Equal(t, api.ExitUsage, r.code)
-	require.NotContains(t, r.complain, text[10:30], "an error never shows the token")
-	require.Equal(t, api.ExitUsage, muster(t, "", "token", "check").code)
+	text := clitest.NewToken(t)
+	require.Equal(t, api.ExitDone, clitest.Muster(t, text+"\n", "token", "check").Code)
+	r := clitest.Muster(t, text[:len(text)-3], "token", "check")
+	require.Equal(t, api.ExitUsage, r.Code)
+	require.NotContains(t, r.Complain, text[10:30], "an error never shows the token")
+	require.Equal(t, api.ExitUsage, clitest.Muster(t, "", "token", "check").Code)
 }
 
 func TestShellsComplete(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		r := muster(t, "", "completion", shell)
-		require.Equal(t, api.ExitDone, r.code)
-		require.Contains(t, r.stdout, "muster")
+		r := clitest.Muster(t, "", "completion", shell)
+		require.Equal(t, api.ExitDone, r.Code)
+		require.Contains(t, r.Stdout, "muster")
 	}
-	require.Contains(t, muster(t, "", "__complete", "dns", "").stdout, "list\t")
-	require.Contains(t, muster(t, "", "__complete", "nodes", "-o", "").stdout, "json\n")
-	require.Contains(t, muster(t, "", "__complete", "").stdout, "why\t")
+	require.Contains(t, clitest.Muster(t, "", "__complete", "dns", "").Stdout, "list\t")
+	require.Contains(t, clitest.Muster(t, "", "__complete", "nodes", "-o", "").Stdout, "json\n")
+	require.Contains(t, clitest.Muster(t, "", "__complete", "").Stdout, "why\t")
 }
 
 func TestPolicyFieldsAreJSONOrText(t *testing.T) {

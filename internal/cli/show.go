@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
 // show makes a command that asks the agent and prints the answer as text or
@@ -15,17 +16,16 @@ import (
 func show[T any](
 	c *cobra.Command, ask func(context.Context, *api.Client, []string) (T, error), text func(io.Writer, T) error,
 ) *cobra.Command {
-	asJSON := output(elsewhere(c))
+	asJSON := cmdutil.Output(cmdutil.Elsewhere(c))
 	c.RunE = func(c *cobra.Command, args []string) error {
-		said, err := ask(c.Context(), client(c), args)
+		said, err := ask(c.Context(), cmdutil.Client(c), args)
 		if err != nil {
 			return err
 		}
-		return answer(c, *asJSON, said, text)
+		return cmdutil.Answer(c, *asJSON, said, text)
 	}
 	return c
 }
-
 
 // asks is for show, where a command has no arguments.
 func asks[T any](e api.Endpoint[api.None, T]) func(context.Context, *api.Client, []string) (T, error) {
@@ -34,10 +34,10 @@ func asks[T any](e api.Endpoint[api.None, T]) func(context.Context, *api.Client,
 
 // removes makes the command that removes what has a name.
 func removes(e api.Endpoint[string, api.None], short string, names cobra.CompletionFunc) *cobra.Command {
-	return elsewhere(&cobra.Command{
+	return cmdutil.Elsewhere(&cobra.Command{
 		Use: "rm NAME", Aliases: []string{"remove"}, Args: cobra.ExactArgs(1), Short: short, ValidArgsFunction: names,
 		RunE: func(c *cobra.Command, args []string) error {
-			if _, err := ask(c, e, args[0]); err != nil {
+			if _, err := cmdutil.Ask(c, e, args[0]); err != nil {
 				return err
 			}
 			_, err := fmt.Fprintf(c.OutOrStdout(), "%s is removed\n", args[0])
@@ -51,9 +51,9 @@ func newWhyCommand() *cobra.Command {
 		Use: "why", Args: cobra.NoArgs,
 		Short: "Say what this node waits for, who it sees, and what would unblock it",
 	}
-	asJSON := output(elsewhere(c))
+	asJSON := cmdutil.Output(cmdutil.Elsewhere(c))
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		s, err := api.Ask(c.Context(), client(c), api.GetStatus, nil)
+		s, err := api.Ask(c.Context(), cmdutil.Client(c), api.GetStatus, nil)
 		if err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/client/remote"
 	"github.com/muster-edge/muster/internal/client/support"
 )
@@ -25,7 +26,7 @@ It has names, addresses and IDs of your machines: look at it before you make it 
 	}
 	c.Flags().StringVarP(&out, "out", "O", "muster-support.zip", "the file to write; - is standard output")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		site, name := whoIsMeant(c)
+		site, name := cmdutil.WhoIsMeant(c)
 		if site != "" && name == "" {
 			laptop, err := remote.Here()
 			if err != nil {
@@ -33,7 +34,7 @@ It has names, addresses and IDs of your machines: look at it before you make it 
 			}
 			known, err := laptop.Site(site)
 			if err != nil {
-				return usage(err)
+				return cmdutil.Usage(err)
 			}
 			ways := laptop.Ways(site)
 			defer ways.Close()
@@ -49,9 +50,9 @@ It has names, addresses and IDs of your machines: look at it before you make it 
 				return err
 			}
 		}
-		return writeSupport(c, out, []support.Machine{{Name: name, Client: client(c)}})
+		return writeSupport(c, out, []support.Machine{{Name: name, Client: cmdutil.Client(c)}})
 	}
-	return elsewhere(c)
+	return cmdutil.Elsewhere(c)
 }
 
 // writeSupport asks these machines and writes the bundle, if any of them answers.

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -25,7 +26,7 @@ it into the cloud-config as p2p.network_token. Whoever has it can enrol a machin
 		RunE: func(c *cobra.Command, _ []string) error {
 			t, err := token.Generate(opts)
 			if err != nil {
-				return usage(err)
+				return cmdutil.Usage(err)
 			}
 			_, err = fmt.Fprintln(c.OutOrStdout(), t.Encode())
 			return err
@@ -46,13 +47,13 @@ it into the cloud-config as p2p.network_token. Whoever has it can enrol a machin
 		Short:   "Read a token from standard input and say whether it is whole",
 		Example: "  muster token check < token.txt",
 		RunE: func(c *cobra.Command, _ []string) error {
-			line, err := bufio.NewReader(io.LimitReader(interruptible{c.Context(), c.InOrStdin()},
+			line, err := bufio.NewReader(io.LimitReader(cmdutil.Interruptible(c.Context(), c.InOrStdin()),
 				64<<10)).ReadString('\n')
 			if err != nil && err != io.EOF {
 				return err
 			}
 			if _, err := token.Parse(strings.TrimSpace(line)); err != nil {
-				return usage(err)
+				return cmdutil.Usage(err)
 			}
 			_, err = fmt.Fprintln(c.OutOrStdout(), "the token is whole")
 			return err
@@ -81,11 +82,11 @@ still rejoin after a reset.`,
 
 func printsToken(e api.Endpoint[api.None, string], c *cobra.Command) *cobra.Command {
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		line, err := ask(c, e, nil)
+		line, err := cmdutil.Ask(c, e, nil)
 		if err == nil {
 			_, err = fmt.Fprintln(c.OutOrStdout(), line)
 		}
 		return err
 	}
-	return elsewhere(c)
+	return cmdutil.Elsewhere(c)
 }

@@ -8,12 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/client/remote"
 	"github.com/muster-edge/muster/internal/client/ui"
 )
 
 func newUICommand() *cobra.Command {
-	c := elsewhere(&cobra.Command{
+	c := cmdutil.Elsewhere(&cobra.Command{
 		Use: "ui", Args: cobra.NoArgs,
 		Short: "See and steer the site in the browser",
 		Long: `See and steer the site in the browser: what is wrong and what helps, the machines, and the
@@ -22,15 +23,15 @@ as the command runs, and its link lets one browser in.`,
 		Example: `  muster ui
   muster --site berlin ui`,
 	})
-	quiet := noBrowser(c)
+	quiet := cmdutil.NoBrowser(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		name, node := whoIsMeant(c)
+		name, node := cmdutil.WhoIsMeant(c)
 		if name == "" {
 			return ui.Run(c.Context(), func(_ context.Context, id string) (*api.Client, error) {
 				if id != "" {
 					return nil, errors.New("from this machine there is no way to it: `muster --site NAME ui` reaches all")
 				}
-				return client(c), nil
+				return cmdutil.Client(c), nil
 			}, !*quiet, c.OutOrStdout())
 		}
 		laptop, err := remote.Here()
@@ -44,8 +45,4 @@ as the command runs, and its link lets one browser in.`,
 		}, !*quiet, c.OutOrStdout())
 	}
 	return c
-}
-
-func noBrowser(c *cobra.Command) *bool {
-	return c.Flags().Bool("no-browser", false, "only print the link")
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
 const (
@@ -35,7 +36,7 @@ func (s watched[T]) watch(c *cobra.Command) (now T, err error) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	for {
-		now, err = ask(c, s.ask, nil)
+		now, err = cmdutil.Ask(c, s.ask, nil)
 		switch {
 		case err != nil && answered.IsZero():
 			return now, err

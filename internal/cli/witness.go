@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -43,12 +44,12 @@ copy of it, nor a snapshot of the virtual machine.`,
 	f.StringVar(&opts.Listen, "listen", fmt.Sprintf(":%d", witness.Port), "`[HOST]:PORT` for masters (TCP)")
 	f.StringVar(&opts.Address, "address", "",
 		"`HOST[:PORT]` where masters reach it, behind a router or in a container; this machine's own by default")
-	asJSON := output(c)
+	asJSON := cmdutil.Output(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if err := opts.Check(); err != nil {
-			return usage(err)
+			return cmdutil.Usage(err)
 		}
-		log, err := logger("text", "info")
+		log, err := cmdutil.Logger("text", "info")
 		if err != nil {
 			return err
 		}
@@ -58,8 +59,8 @@ copy of it, nor a snapshot of the virtual machine.`,
 			for _, other := range places[1:] {
 				said.Others = append(said.Others, other.Address)
 			}
-			defer tellSystemd(log, "READY=1")
-			return answer(c, *asJSON, said, showWitness)
+			defer cmdutil.TellSystemd(log, "READY=1")
+			return cmdutil.Answer(c, *asJSON, said, showWitness)
 		}
 		return witness.Run(c.Context(), opts)
 	}

@@ -1,0 +1,69 @@
+// Package clitest runs the command line inside a test, and serves a fake agent for it.
+package clitest
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+)
+
+// NewRoot returns the root command. A package of commands cannot import package cli, which imports it, so its tests set
+// this in an external test file.
+var NewRoot func() *cobra.Command
+
+type Result struct {
+	Code             int
+	Stdout, Complain string
+}
+
+// Muster runs the command line.
+func Muster(t *testing.T, stdin string, args ...string) Result {
+	t.Helper()
+	var stdout, stderr bytes.Buffer
+	code := MusterOn(t.Context(), strings.NewReader(stdin), &stdout, &stderr, args...)
+	return Result{code, stdout.String(), stderr.String()}
+}
+
+// MusterOn is muster until ctx ends, on these streams.
+func MusterOn(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer, args ...string) int {
+	were := os.Args
+	os.Args = append([]string{"muster"}, args...)
+	defer func() { os.Args = were }()
+	root := NewRoot()
+	root.SetIn(stdin)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	root.SetArgs(args)
+	return cmdutil.Finish(cmdutil.Execute(ctx, root), stderr)
+}
+
+func NewToken(t *testing.T) string {
+	t.Helper()
+	r := Muster(t, "", "token", "generate")
+	require.Equal(t, api.ExitDone, r.Code)
+	return strings.TrimSpace(r.Stdout)
+}
+
+func Write(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "config.yaml")
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// OnTerminal makes the commands believe that somebody is there to answer.
+func OnTerminal(t *testing.T) {
+	was := cmdutil.IsTerminal
+	cmdutil.IsTerminal = func(any) bool { return true }
+	t.Cleanup(func() { cmdutil.IsTerminal = was })
+}

@@ -1,0 +1,96 @@
+package cmdutil
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/p2p/token"
+)
+
+func CheckToken(line string) error {
+	_, err := token.Parse(line)
+	return err
+}
+
+// Sources are where this machine's configuration comes from.
+func Sources(files []string) config.Sources {
+	s := config.Sources{
+		Dirs: config.DefaultDirs, Cmdline: config.CmdlineFile,
+		Fetcher: config.HTTPFetcher{}, Memory: config.DirMemory(node.DefaultStateDir + "/config"),
+		CheckToken: CheckToken,
+	}
+	if len(files) > 0 {
+		s.Dirs, s.Cmdline, s.Files = nil, "", files
+	}
+	return s
+}
+
+// Invalid gives mistakes in a configuration, and a file that is not there, the
+// exit code for them.
+func Invalid(err error) error {
+	if IsInvalid(err) {
+		return Usage(err)
+	}
+	return err
+}
+
+// IsInvalid reports whether err is a mistake in a configuration, or a missing file.
+func IsInvalid(err error) bool {
+	var mistake *config.InvalidError
+	return errors.As(err, &mistake) || errors.Is(err, os.ErrNotExist)
+}
+
+// ReadConfig reads a cloud-config, "-" for standard input, and returns how to call it. What is too long for one is cut
+// behind where validation refuses it.
+func ReadConfig(c *cobra.Command, name string) (string, []byte, error) {
+	data, err := ReadInput(c, name, config.MaxSize)
+	if name == "-" {
+		name = "standard input"
+	}
+	if err != nil {
+		return name, nil, Usage(fmt.Errorf("read configuration: %w", err))
+	}
+	return name, data, nil
+}
+
+// TakeConfig is parseConfig for a command that gives the configuration to a machine. It says first what comes of it.
+func TakeConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
+	cfg, err := ParseConfig(c, name, data)
+	if err != nil {
+		return nil, err
+	}
+	return cfg, ShowOutcomes(c.ErrOrStderr(), name, cfg)
+}
+
+// ShowOutcomes says what machine comes of a configuration.
+func ShowOutcomes(w io.Writer, title string, cfg *config.Config) error {
+	fmt.Fprintln(w, title)
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, o := range cfg.Outcomes() {
+		fmt.Fprintf(table, "  %s\t%s\n", o.What, o.Text)
+	}
+	return table.Flush()
+}
+
+// ParseConfig validates a cloud-config and prints its warnings.
+func ParseConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
+	cfg, warnings, err := config.Parse(name, data, CheckToken)
+	if err != nil {
+		return nil, Invalid(err)
+	}
+	if _, err := staging.PolicyOf(cfg, false); err != nil { // a machine could take no image with it
+		return nil, err
+	}
+	for _, w := range warnings {
+		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
+	}
+	return cfg, nil
+}

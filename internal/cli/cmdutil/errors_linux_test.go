@@ -1,0 +1,43 @@
+package cmdutil
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/fetch/fetchtest"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// k3s#5502: in a network without the Internet nobody was told that the mirror's certificate was the reason.
+func TestAMirrorThatRefusesIsTheReasonWhereHomeIsOutOfReach(t *testing.T) {
+	home := fmt.Errorf("registry.example: %w", image.ErrUnreachable)
+	for advice, mirror := range map[string]error{
+		"ca_certs.trusted": fmt.Errorf("%w: %w", image.ErrDenied, image.ErrAuthority),
+		"by the name":      fmt.Errorf("%w: %w", image.ErrDenied, image.ErrCertificate),
+		"--insecure":       fmt.Errorf("%w: %w", image.ErrDenied, image.ErrNoTLS),
+		"need a login":     image.ErrDenied,
+		"run the same":     image.ErrUnreachable,
+	} {
+		require.ErrorContains(t, OSError(fmt.Errorf("mirror.example: %w; %w", mirror, home)), advice)
+	}
+}
+
+func TestAClockThatKeepsAMachineFromItsRegistryIsNamed(t *testing.T) {
+	registry := fetchtest.Server(t, 2200).Listener.Addr().String()
+	source, err := image.Parse("oci:" + registry + "/box:v1")
+	require.NoError(t, err)
+	_, err = source.Open(t.Context(), image.Options{Cache: t.TempDir()})
+	require.ErrorContains(t, OSError(err), "; this machine's clock is before 2200-01-01 00:00 UTC")
+}
+
+func TestAnErrorDoesNothingToTheTerminal(t *testing.T) {
+	var said strings.Builder
+	require.Equal(t, api.ExitFailed, Finish(errors.New("unpack usr/\x1b[2Jx\nrun it again"), &said))
+	require.Equal(t, "muster: unpack usr/[2Jx\nrun it again\n", said.String())
+	require.Equal(t, "home/[2Jx: it is hidden", image.Note{Path: "home/\x1b[2Jx", Text: "it is hidden"}.String())
+}

@@ -1,0 +1,95 @@
+package cmdutil
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// SourceFlags adds what opening an image may need and returns how to read it.
+func SourceFlags(c *cobra.Command) func() (image.Options, error) {
+	o := image.Options{Registries: image.RegistriesFile}
+	var key string
+	f := c.Flags()
+	f.BoolVar(&o.Insecure, "insecure", false, "speak plain HTTP to registries that have no TLS")
+	f.StringArrayVar(&o.Mirrors, "mirror", nil, "registry (HOST[:PORT][/PREFIX]) that is asked first; may be repeated")
+	f.TextVar(&o.Rate, "limit-rate", o.Rate, "pull no faster than `RATE` bytes a second: 500k, 5M (default: no limit)")
+	f.StringVar(&key, "key", "", "file with a cosign public key (cosign.pub): demand a valid signature")
+	f.StringVar(&o.Cache, "cache", "", "folder that keeps what was pulled, and continues what was cut")
+	return func() (image.Options, error) {
+		if platform := f.Lookup("platform"); platform != nil {
+			o.Platform = platform.Value.String()
+		}
+		if !f.Changed("key") { // an empty one is a variable that nobody set, and switches no check off
+			return o, nil
+		}
+		var err error
+		if o.Key, err = staging.ReadKey(key); err != nil {
+			return o, Usage(fmt.Errorf("--key: %w", err))
+		}
+		return o, nil
+	}
+}
+
+// PlatformFlag adds --platform, for commands that work on images of other machines.
+func PlatformFlag(c *cobra.Command) {
+	c.Flags().String("platform", image.DefaultPlatform(), "platform that the image is for")
+	Choices(c, "platform", "linux/amd64", "linux/arm64")
+}
+
+var Schemes = []string{
+	"oci:\tan image in a registry", "ocifile:\tan OCI layout or archive", "dir:\ta root tree",
+	"file:\ta tar of a root tree",
+}
+
+// CompleteReference completes REF: the form first, then the path.
+func CompleteReference(_ *cobra.Command, args []string, text string) ([]string, cobra.ShellCompDirective) {
+	quiet := cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
+	scheme, path, ok := strings.Cut(text, ":")
+	if !ok {
+		var found []string
+		for _, s := range Schemes {
+			if strings.HasPrefix(s, text) {
+				found = append(found, s)
+			}
+		}
+		return found, quiet
+	}
+	if scheme == "oci" {
+		return nil, quiet
+	}
+	matches, err := filepath.Glob(path + "*")
+	if err != nil {
+		return nil, quiet // a path with unbalanced brackets
+	}
+	var found []string
+	for _, m := range matches {
+		info, err := os.Stat(m)
+		switch {
+		case err != nil:
+		case info.IsDir():
+			found = append(found, scheme+":"+m+"/")
+		case scheme != "dir":
+			found = append(found, scheme+":"+m)
+		}
+	}
+	return found, quiet
+}
+
+// CompleteOneReference is completeReference for a command with one argument.
+func CompleteOneReference(c *cobra.Command, args []string, text string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	return CompleteReference(c, args, text)
+}
+
+func OnlyFolders(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	return nil, cobra.ShellCompDirectiveFilterDirs
+}

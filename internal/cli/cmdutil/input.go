@@ -1,0 +1,51 @@
+package cmdutil
+
+import (
+	"context"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+)
+
+// interruptible reads until ctx ends. A read that waits by then ends with the program: from a terminal
+// nothing else ends one.
+type interruptible struct {
+	ctx  context.Context
+	from io.Reader
+}
+
+// Interruptible returns a reader whose reads fail once ctx is done.
+func Interruptible(ctx context.Context, from io.Reader) io.Reader { return interruptible{ctx, from} }
+
+func (r interruptible) Read(b []byte) (int, error) {
+	type result struct {
+		n   int
+		err error
+	}
+	own, read := make([]byte, len(b)), make(chan result, 1)
+	go func() {
+		n, err := r.from.Read(own)
+		read <- result{n, err}
+	}()
+	select {
+	case <-r.ctx.Done():
+		return 0, r.ctx.Err()
+	case got := <-read:
+		return copy(b, own[:got.n]), got.err
+	}
+}
+
+// ReadInput returns what a file has, "-" for standard input, and one byte more than limit of what is longer.
+func ReadInput(c *cobra.Command, name string, limit int64) ([]byte, error) {
+	var in io.Reader = interruptible{c.Context(), c.InOrStdin()}
+	if name != "-" {
+		f, err := os.Open(name)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		in = f
+	}
+	return io.ReadAll(io.LimitReader(in, limit+1))
+}

@@ -1,0 +1,62 @@
+package cmdutil
+
+import (
+	"errors"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// Output adds -o, and returns whether JSON is asked for.
+func Output(c *cobra.Command) *bool {
+	var asJSON jsonOutput
+	c.Flags().VarP(&asJSON, "output", "o", "text or json")
+	Choices(c, "output", "text", "json")
+	return (*bool)(&asJSON)
+}
+
+// jsonOutput is the flag -o.
+type jsonOutput bool
+
+func (j *jsonOutput) Set(format string) error {
+	if format != "text" && format != "json" {
+		return errors.New("use text or json")
+	}
+	*j = format == "json"
+	return nil
+}
+
+func (j *jsonOutput) String() string {
+	if *j {
+		return "json"
+	}
+	return "text"
+}
+
+func (*jsonOutput) Type() string { return "format" }
+
+// Answer prints what was asked for, as JSON where that is asked for.
+func Answer[T any](c *cobra.Command, asJSON bool, said T, text func(io.Writer, T) error) error {
+	if asJSON {
+		return api.WriteJSON(c.OutOrStdout(), said)
+	}
+	return text(c.OutOrStdout(), said)
+}
+
+func SayReboot(s api.RebootState, cancel bool) string {
+	switch {
+	case cancel:
+		return "this machine is not to restart"
+	case !s.Asked:
+		return s.Reason + "; restarting"
+	case s.Reason != "":
+		return "this machine restarts in its turn: " + s.Reason
+	}
+	return "this machine restarts in its turn, which is next"
+}
+
+func NoBrowser(c *cobra.Command) *bool {
+	return c.Flags().Bool("no-browser", false, "only print the link")
+}

@@ -1,0 +1,65 @@
+package cmdutil
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// IsTerminal says whether somebody is there to answer. What a service or a job of cron reads is none.
+var IsTerminal = func(in any) bool {
+	f, is := in.(*os.File)
+	if !is {
+		return false
+	}
+	info, err := f.Stat()
+	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
+		return false
+	}
+	nobody, err := os.Stat(os.DevNull)
+	return err != nil || !os.SameFile(info, nobody)
+}
+
+var ErrDeclined error = &api.ExitError{
+	Code: api.ExitRefused, Err: errors.New("not confirmed; nothing was changed"),
+}
+
+// Confirm asks for a word on a terminal. Elsewhere nobody is asked: what loses data (always) needs --yes there.
+func Confirm(c *cobra.Command, question, word string, always bool) error {
+	if !IsTerminal(c.InOrStdin()) {
+		if always {
+			return Usage(errors.New("nobody is there to confirm it (no terminal); say --yes"))
+		}
+		return nil
+	}
+	if question != "" {
+		fmt.Fprintln(c.ErrOrStderr(), question)
+	}
+	ok, err := Typed(c.Context(), c.InOrStdin(), c.ErrOrStderr(), word)
+	if err == nil && !ok {
+		err = ErrDeclined
+	}
+	return Interrupted(err, "nothing was changed")
+}
+
+// Typed asks for a word.
+func Typed(ctx context.Context, in io.Reader, out io.Writer, word string) (bool, error) {
+	fmt.Fprintf(out, "Type %s to go on: ", word)
+	line, err := bufio.NewReader(interruptible{ctx, in}).ReadString('\n')
+	if ctx.Err() != nil {
+		fmt.Fprintln(out)
+		return false, ctx.Err()
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		return false, fmt.Errorf("read answer: %w", err)
+	}
+	return strings.TrimSpace(line) == word, nil
+}

@@ -1,0 +1,30 @@
+package cmdutil
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestTheNameOfTheDiskMustBeTyped(t *testing.T) {
+	for answer, want := range map[string]bool{
+		"/dev/sda\n": true, "/dev/sda": true, "": false, "y\n": false, "yes\n": false, "/dev/sdb\n": false,
+	} {
+		got, err := Typed(t.Context(), strings.NewReader(answer), &bytes.Buffer{}, "/dev/sda")
+		require.NoError(t, err)
+		require.Equal(t, want, got, "%q", answer)
+	}
+}
+
+func TestAnInterruptEndsAQuestion(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	silent, speak := io.Pipe()
+	t.Cleanup(func() { require.NoError(t, speak.Close()) })
+	_, err := Typed(ctx, silent, &bytes.Buffer{}, "reset")
+	require.ErrorIs(t, err, context.Canceled)
+}

@@ -1,0 +1,72 @@
+// Package cmdutil holds what the commands share: flags, prompts, output, progress, exit codes and the client of the
+// agent. Its helpers for images and cloud-configs exist only on Linux.
+package cmdutil
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/sanitize"
+)
+
+// Run runs the command of root that args name and returns its exit code. SIGINT, SIGTERM and SIGHUP cancel the command.
+func Run(root *cobra.Command, args []string) int {
+	ends := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // as nohup does
+		ends = append(ends, syscall.SIGHUP)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), ends...)
+	context.AfterFunc(ctx, func() {
+		// The second one ends what does not listen. A terminal that goes away hangs up twice.
+		if hangups := ends[2:]; len(hangups) > 0 { // none would be all signals
+			signal.Notify(make(chan os.Signal, 1), hangups...)
+		}
+		stop()
+	})
+	root.SetArgs(args)
+	return Finish(Execute(ctx, root), os.Stderr)
+}
+
+// Execute runs a command, and ends what it has opened.
+func Execute(ctx context.Context, root *cobra.Command) error {
+	var w siteWays
+	root.InitDefaultCompletionCmd()
+	for _, c := range root.Commands() {
+		if c.Name() == "completion" {
+			WrapArguments(c)
+		}
+	}
+	err := root.ExecuteContext(context.WithValue(ctx, siteWaysKey{}, &w))
+	if w.ways != nil {
+		w.ways.Close()
+	}
+	return err
+}
+
+// Finish says what went wrong and returns the exit code for it.
+func Finish(err error, w io.Writer) int {
+	if err == nil {
+		return api.ExitDone
+	}
+	code := api.ExitFailed
+	var exit *api.ExitError
+	if errors.As(err, &exit) {
+		code = exit.Code
+	}
+	// It may quote the name of a file in an image, or what a disk says of itself.
+	if text := sanitize.Text(err.Error()); text != "" {
+		fmt.Fprintln(w, "muster:", text)
+	}
+	return code
+}
+
+// Usage makes err end with the exit code for wrong usage.
+func Usage(err error) error { return &api.ExitError{Code: api.ExitUsage, Err: err} }

@@ -1,0 +1,76 @@
+package labcmd
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/node/k3s/release"
+)
+
+func labK3s(open openLab) *cobra.Command {
+	var until string
+	var timeout time.Duration
+	cmd := &cobra.Command{
+		Use:   "k3s FILE",
+		Short: "Give a k3s binary to nodes that were started without one; they go on running",
+		Args:  cobra.ExactArgs(1),
+		RunE: onLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
+			if err := l.SetK3s(cmd.Context(), args[0]); err != nil || until == "" {
+				return err
+			}
+			return l.WaitUntil(cmd.Context(), lab.Until(until), timeout, cmd.ErrOrStderr())
+		}),
+	}
+	waitFlags(cmd, &until, &timeout)
+	return cmd
+}
+
+func labDownloadK3s() *cobra.Command {
+	var from string
+	cmd := &cobra.Command{
+		Use:   "download-k3s [VERSION]",
+		Short: "Download K3s's own release with its images, check it, and print the program's path",
+		Long: "Download K3s's own release (default " + release.Default +
+			") into the user's cache, its images beside the program,\ncheck both against the release's " +
+			"list of checksums, and print the program's path. What is there\nalready is not downloaded again.",
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			version := release.Default
+			if len(args) == 1 {
+				version = args[0]
+			}
+			cache, err := os.UserCacheDir()
+			if err != nil {
+				return fmt.Errorf("find the user's cache: %w", err)
+			}
+			meter := cmdutil.StartMeter(cmd.Context(), cmd.ErrOrStderr())
+			defer meter.Close()
+			processor := strings.TrimPrefix(cmd.Flag("platform").Value.String(), "linux/")
+			path, err := release.Fetch(cmd.Context(), from, version, processor, filepath.Join(cache,
+				"muster"), func(file string, done, total int64) {
+				meter.Report("download "+file+" "+version, done, total)
+			})
+			if errors.Is(err, release.ErrNoRelease) {
+				return &api.ExitError{Code: api.ExitUsage, Err: err}
+			}
+			if err != nil {
+				return fmt.Errorf(
+					"%w; K3S_BIN=/path/to/k3s takes one that you have, and without K3S_BIN a stand-in is built", err)
+			}
+			fmt.Fprintln(cmd.OutOrStdout(), path)
+			return nil
+		},
+	}
+	cmdutil.PlatformFlag(cmd)
+	cmd.Flags().StringVar(&from, "from", release.Downloads, "URL of a mirror that is laid out as K3s's releases are")
+	return cmd
+}

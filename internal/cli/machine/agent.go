@@ -1,0 +1,207 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/memory"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+func newAgentCommand() *cobra.Command {
+	var opts node.Options
+	var service service
+	c := &cobra.Command{
+		Use: "agent", Args: cobra.NoArgs,
+		Short: "Run this machine's agent",
+		Long: `Run this machine's agent: it reads the cloud-config from /oem,
+/usr/local/cloud-config, /etc/muster and the kernel command line, finds or founds
+the site, and keeps this machine what the site decided. It runs in the
+foreground; systemd starts it at boot. SIGTERM ends the agent and leaves
+Kubernetes running.`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			keeper := configurationKeeper(c)
+			begun := keeper.Start(trial.Agent)
+			cfg, warnings, log, err := service.load(c.Context())
+			if err != nil && keeper.Tries() { // an older image may not know a key
+				if _, err := keeper.Back(sanitize.Line(err.Error())); err != nil {
+					return err
+				}
+				cfg, warnings, log, err = service.load(c.Context())
+			}
+			if err == nil && begun != nil {
+				log.Error("the way back from a configuration may be lost", "error", begun)
+			}
+			if err == nil && cfg.Incomplete() {
+				if err := node.GiveResolverBack(); err != nil { // else it may lead to an agent that was killed
+					log.Warn("names may not resolve", "error", err)
+				}
+				patience := remotePatience
+				if _, err := os.Stat(filepath.Join(opts.StateDir, "ledger", "ledger.json")); err == nil {
+					patience = memberPatience
+				}
+				cfg, warnings, log, err = service.patiently(c.Context(), log, patience)
+			}
+			if err != nil {
+				return errors.Join(err, node.GiveResolverBack())
+			}
+			opts.Warnings = warnings
+			opts.Slots = upgrade.This()
+			if cfg.P2P.NetworkToken == "" && cfg.Incomplete() {
+				return errors.New(
+					"what config_url names could not be had, and there is no p2p.network_token without it")
+			}
+			if cfg.P2P.NetworkToken == "" && !cfg.Single() {
+				if err := assessment.MarkAlone(opts.Slots, cmdutil.RunDir(c)); err != nil {
+					log.Error("the image that runs could not be marked good", "error", err)
+				}
+				return cmdutil.Usage(errors.New("the configuration has no p2p.network_token, so this machine belongs to no site (k3s.enabled: true makes it a cluster by itself); `muster config show` prints what was read"))
+			}
+			if dataMissing(cmdutil.RunDir(c)) {
+				// The disk is to blame, and the image has started; one on trial may be what cannot mount it.
+				onTrial, err := opts.Slots.OnTrial()
+				if err == nil && !onTrial {
+					err = opts.Slots.CameUp(0)
+				}
+				if err != nil {
+					log.Error("the boot loader counts this start as one that failed", "error", err)
+				}
+				return cmdutil.Usage(errors.New("this machine's data (COS_PERSISTENT on /usr/local) could not be mounted: an agent without it would make itself a new identity " +
+					"and join as another node; `muster state` says what was wrong, and `muster reset` makes the file system anew"))
+			}
+			opts.Config, opts.Log, opts.Configuration = cfg, log, keeper
+			opts.Load = func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
+				src := cmdutil.Sources(service.files)
+				src.Fetcher, src.Instead = nil, instead
+				cfg, _, err := config.Load(ctx, src)
+				return cfg, err
+			}
+			opts.Accepts = func(given trial.Given) error { return staging.VerifyConfig(cfg, given) }
+			opts.Supervisor, err = supervisor(log)
+			if err != nil {
+				return err
+			}
+			opts.RunDir, opts.OEMDir, opts.KeepsName = cmdutil.RunDir(c), "/oem", hostos.This().Joined()
+			memory.Limit()
+			agent, err := node.New(opts)
+			if err != nil {
+				return fmt.Errorf("start agent: %w", err)
+			}
+			return agent.Run(c.Context())
+		},
+	}
+	service.flags(c, &opts.StateDir, node.DefaultStateDir, "where identity, facts and decisions are kept")
+	c.Flags().IntVar(&opts.Port, "port", node.DefaultPort, "UDP and TCP port of the mesh's control plane")
+	return c
+}
+
+// newVPNDeviceCommand is the hidden command by which muster becomes the process of a VPN device in user space.
+func newVPNDeviceCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: node.VPNDeviceCommand + " INTERFACE", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error { return node.ServeVPNDevice(c.Context(), args[0]) },
+	}
+}
+
+// newThirdMemberCommand is the hidden command by which muster becomes the process that speaks for the third member of etcd.
+func newThirdMemberCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: node.ThirdMemberCommand + " FILE", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error { return node.ServeThirdMember(c.Context(), args[0]) },
+	}
+}
+
+// service is what the commands have in common that run until they are told to end.
+type service struct {
+	files  []string
+	format string
+}
+
+func (s *service) flags(c *cobra.Command, stateDir *string, folder, purpose string) {
+	c.Flags().StringArrayVar(&s.files, "config", nil, "read this file in place of the machine's own; may be repeated")
+	c.Flags().StringVar(stateDir, "state-dir", folder, purpose)
+	c.Flags().StringVar(&s.format, "log-format", "text", "text or json")
+}
+
+// patiently loads again and again until nothing is missing.
+func (s *service) patiently(
+	ctx context.Context, log *slog.Logger, patience time.Duration,
+) (*config.Config, []string, *slog.Logger, error) {
+	for begun := time.Now(); ; {
+		log.Warn("waiting for the server that config_url names", "reason", "this machine has no earlier copy")
+		select {
+		case <-ctx.Done():
+			return nil, nil, nil, ctx.Err()
+		case <-time.After(remotePause):
+		}
+		cfg, warnings, log, err := s.load(ctx)
+		if err != nil || !cfg.Incomplete() || time.Since(begun) >= patience {
+			return cfg, warnings, log, err
+		}
+	}
+}
+
+const (
+	// remotePatience is for a machine without a site to reach the server of its configuration: its network comes up
+	// later than the agent, and a site that is founded without that may have another policy for good.
+	remotePatience = 5 * time.Minute
+	// memberPatience is for a member whose config_url is another since its last start: its site does
+	// without it meanwhile.
+	memberPatience = time.Minute
+	remotePause    = 5 * time.Second
+)
+
+// load reads the configuration and starts the log, with the configuration's warnings.
+func (s *service) load(ctx context.Context) (*config.Config, []string, *slog.Logger, error) {
+	src := cmdutil.Sources(s.files)
+	src.Trust = config.TrustHere
+	cfg, found, err := config.Load(ctx, src)
+	var mistake *config.InvalidError
+	if errors.As(err, &mistake) && mistake.Remote {
+		return nil, nil, nil, err // no wrong usage: the next start may find another one
+	}
+	if err != nil {
+		return nil, nil, nil, cmdutil.Invalid(err)
+	}
+	log, err := cmdutil.Logger(s.format, cfg.P2P.LogLevel)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	var warnings []string
+	for _, w := range found {
+		log.Warn("configuration", "warning", w.String())
+		warnings = append(warnings, w.String())
+	}
+	return cfg, warnings, log, nil
+}
+
+// dataMissing says whether muster-init put memory in the place of this machine's data.
+func dataMissing(runDir string) bool {
+	_, err := os.Stat(filepath.Join(runDir, "no-persistent"))
+	return err == nil
+}
+
+// supervisor is systemd, when it started this process; elsewhere nobody is told.
+func supervisor(log *slog.Logger) (node.Supervisor, error) {
+	every, err := daemon.SdWatchdogEnabled(false)
+	if err != nil {
+		return node.Supervisor{}, fmt.Errorf("read systemd's watchdog: %w", err)
+	}
+	return node.Supervisor{Tell: func(state string) { cmdutil.TellSystemd(log, state) }, Watchdog: every}, nil
+}

@@ -1,0 +1,160 @@
+package machine
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/clitest"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/image/imagetest"
+)
+
+// boxVariable tells the process of an upgrade which box it works on.
+const boxVariable = "MUSTER_TEST_BOX"
+
+func TestMain(m *testing.M) {
+	if len(os.Args) < 2 || os.Args[1] != backgroundCommand {
+		outlives = false
+		os.Exit(m.Run())
+	}
+	root := clitest.NewRoot()
+	open, _, err := root.Find([]string{"site", "open"})
+	if err != nil {
+		panic(err)
+	}
+	site := open.Parent()
+	site.RemoveCommand(open)
+	site.AddCommand(newOpenForTest())
+	if text, given := os.LookupEnv(boxVariable); given {
+		box := upgrade.This()
+		if err := json.Unmarshal([]byte(text), box); err != nil {
+			panic(err)
+		}
+		thisMachine, upgradeCache = func() *upgrade.Machine { return box }, filepath.Join(box.Run, "images")
+		restartMachine = func(context.Context) error { return errors.New("a test restarts nothing") }
+	}
+	os.Exit(cmdutil.Run(root, os.Args[1:]))
+}
+
+// inBackground has commands work in the background, as on a machine, and returns their run directory.
+func inBackground(t *testing.T) (dir string) {
+	outlives = true
+	t.Cleanup(func() { outlives = false })
+	dir = t.TempDir()
+	// Where these tests run under systemd, they may run without root.
+	scope := "#!/bin/sh\nwhile [ \"${1#--}\" != \"$1\" ]; do shift; done\nexec \"$@\"\n"
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "systemd-run"), []byte(scope), 0o700))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	return dir
+}
+
+// inBackground has the upgrades of a box go on without their command.
+func (b *box) inBackground(t *testing.T) (dir string) {
+	t.Helper()
+	text, err := json.Marshal(b.Machine)
+	require.NoError(t, err)
+	t.Setenv(boxVariable, string(text))
+	return inBackground(t)
+}
+
+// listener does something once a text was written to it.
+type listener struct {
+	bytes.Buffer
+	text string
+	do   func()
+}
+
+func (l *listener) Write(p []byte) (int, error) {
+	n, err := l.Buffer.Write(p)
+	if l.do != nil && strings.Contains(l.String(), l.text) {
+		l.do()
+		l.do = nil
+	}
+	return n, err
+}
+
+// heldImage is in a registry that calls asked when the image is pulled, and gives it when release is called.
+func heldImage(t *testing.T, asked func()) (source string, release func()) {
+	t.Helper()
+	l, _ := imagetest.Packed(t, "v2")
+	var pulled sync.Once
+	open := make(chan struct{})
+	release = sync.OnceFunc(func() { close(open) })
+	source = push(t, l, registry(t, func(h http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/") {
+				pulled.Do(asked)
+				select {
+				case <-open:
+				case <-r.Context().Done():
+				}
+			}
+			h.ServeHTTP(w, r)
+		})
+	}))
+	t.Cleanup(release)
+	return source, release
+}
+
+func TestAnUpgradeInTheBackgroundEndsAsOneInItsCommand(t *testing.T) {
+	b := newBox(t, enough)
+	dir := b.inBackground(t)
+	l, digest := imagetest.Packed(t, "v2")
+	b.refuses(t, []string{"--run-dir", dir, "--source", "ocifile:" + l, "--key", cosigned + "ec.pub"}, api.ExitRefused,
+		"look at ocifile:", "muster: ", "not signed", "cosign sign")
+	b.refuses(t, []string{"--run-dir", dir, "--source", "box:v7"}, api.ExitUsage, "use oci:NAME")
+	r := clitest.Muster(t, "", "upgrade", "--run-dir", dir, "--source", "ocifile:"+l, "-o", "json")
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.JSONEq(t, `{"slot":"active","id":"`+digest[7:]+`","version":"v2","unchanged":false}`, r.Stdout)
+	require.Contains(t, r.Complain, "read back")
+	require.Equal(t, "v2", b.holds(t)["active"])
+	require.NoDirExists(t, upgradeCache, "this process did nothing of it")
+}
+
+func TestAnUpgradeOutlivesItsCommandWhichShowsItAgain(t *testing.T) {
+	b := newBox(t, enough)
+	dir := b.inBackground(t)
+	ctx, lose := context.WithCancel(t.Context())
+	source, release := heldImage(t, lose)
+	command := []string{"upgrade", "--run-dir", dir, "--insecure", "--source", source}
+	var first listener
+	require.Equal(t, api.ExitTimeout, clitest.MusterOn(ctx, nil, &first, &first, command...), first.String())
+	require.Contains(t, first.String(), "the upgrade goes on")
+
+	r := clitest.Muster(t, "", "upgrade", "--run-dir", dir, "--source", "dir:/another")
+	require.Equal(t, api.ExitRefused, r.Code)
+	require.Contains(t, r.Complain, "another upgrade is at work, and `muster "+strings.Join(command, " ")+"` shows it")
+
+	second := listener{text: "at work already", do: release}
+	require.Equal(t, api.ExitDone, clitest.MusterOn(t.Context(), nil, &second, &second, command...), second.String())
+	require.Contains(t, second.String(), "look at "+source, "what was said before is shown, too")
+	require.Contains(t, second.String(), "active holds v2")
+	require.Equal(t, "v2", b.holds(t)["active"])
+}
+
+func TestAnInterruptStopsTheUpgrade(t *testing.T) {
+	b := newBox(t, enough)
+	dir := b.inBackground(t)
+	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt)
+	defer stop()
+	source, _ := heldImage(t, func() { _ = unix.Kill(os.Getpid(), unix.SIGINT) })
+	var said bytes.Buffer
+	code := clitest.MusterOn(ctx, nil, &said, &said, "upgrade", "--run-dir", dir, "--insecure", "--source", source)
+	require.Equal(t, api.ExitFailed, code, said.String())
+	require.Contains(t, said.String(), "muster: interrupted; the machine starts what it did before\n")
+	require.Equal(t, untouched, b.holds(t))
+}

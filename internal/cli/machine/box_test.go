@@ -1,0 +1,229 @@
+package machine
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	fake "github.com/google/go-containerregistry/pkg/registry"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// box is a machine with slots on files: what `muster upgrade` and its kin work on in these tests. v1 runs from active
+// and is good, v0 is in passive.
+type box struct {
+	*upgrade.Machine
+	restarts int
+}
+
+// small is an image that only has to be in a slot.
+type small struct{ version string }
+
+func idOf(version string) string {
+	sum := sha256.Sum256([]byte(version))
+	return hex.EncodeToString(sum[:])
+}
+
+func (s small) Identity() image.Identity {
+	return image.Identity{ID: idOf(s.version), Version: s.version, Platform: image.DefaultPlatform()}
+}
+func (small) Pull(context.Context) error { return nil }
+func (small) Reuse(...image.Tree)        {}
+func (small) Measured() bool             { return true }
+func (small) Sums() image.Sums           { return nil }
+func (small) Bytes() int64               { return 1 << 10 }
+func (s small) Unpack(_ context.Context, dir string, _ func(image.Progress)) error {
+	for _, name := range []string{"boot/vmlinuz", "boot/initrd", "etc/os-release"} {
+		if err := os.MkdirAll(filepath.Join(dir, filepath.Dir(name)), 0o755); err != nil {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(s.version+name), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// newBox makes the machine and lets the commands of this test work on it. COS_STATE has room (MiB) for a new slot.
+func newBox(t *testing.T, room int) *box {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("mounts need root")
+	}
+	dir := t.TempDir()
+	b := &box{Machine: thisMachine()}
+	b.Root, b.OEM, b.Run, b.Model = filepath.Join(dir, "root"), filepath.Join(dir, "oem"),
+		filepath.Join(dir, "run"), "ACME box"
+	for _, made := range []string{b.Root, b.OEM, b.Run} {
+		require.NoError(t, os.Mkdir(made, 0o755))
+	}
+	b.StateDevice = b.disk(t, filepath.Join(dir, "state"), 24+room, "v1", "v0")
+	b.RecoveryDevice = b.disk(t, filepath.Join(dir, "recovery"), 24, "recovery")
+	b.starts(t, "active", "v1")
+	require.NoError(t, b.MarkGood(upgrade.Options{}))
+
+	were, wasCache, wasRestart := thisMachine, upgradeCache, restartMachine
+	thisMachine, upgradeCache = func() *upgrade.Machine { return b.Machine }, filepath.Join(dir, "images")
+	restartMachine = func(context.Context) error { b.restarts++; return nil }
+	t.Cleanup(func() { thisMachine, upgradeCache, restartMachine = were, wasCache, wasRestart })
+	return b
+}
+
+// disk makes a file system with slots, and returns its loop device.
+func (b *box) disk(t *testing.T, file string, size int, versions ...string) string {
+	t.Helper()
+	tool(t, "mkfs.ext4", "-q", file, fmt.Sprintf("%dm", size))
+	device := tool(t, "losetup", "--find", "--show", file)
+	t.Cleanup(func() { tool(t, "losetup", "--detach", device) })
+	at := t.TempDir()
+	tool(t, "mount", device, at)
+	names := []string{upgrade.Active, upgrade.Passive}
+	if len(versions) == 1 {
+		names = []string{upgrade.Recovery}
+	}
+	require.NoError(t, os.Mkdir(filepath.Join(at, upgrade.SlotDir), 0o755))
+	for i, version := range versions {
+		require.NoError(t, upgrade.WriteSlot(t.Context(), small{version}, filepath.Join(at, upgrade.SlotFile(names[i])),
+			upgrade.SlotOptions{Size: 2 << 20}))
+	}
+	unmount(t, at)
+	return device
+}
+
+// unmount waits for the kernel, which lets go of a loop device's file a moment after its own unmount.
+func unmount(t *testing.T, at string) {
+	t.Helper()
+	require.Eventually(t, func() bool { return unix.Unmount(at, 0) == nil }, 10*time.Second, 10*time.Millisecond)
+}
+
+// starts is a start of the machine from a slot.
+func (b *box) starts(t *testing.T, slot, version string) {
+	t.Helper()
+	b.startsImage(t, slot, idOf(version))
+}
+
+func (b *box) startsImage(t *testing.T, slot, id string) {
+	t.Helper()
+	describe := filepath.Join(b.Root, upgrade.ImageDir, "image.json")
+	require.NoError(t, os.MkdirAll(filepath.Dir(describe), 0o755))
+	require.NoError(t, os.WriteFile(describe, fmt.Appendf(nil, `{"id":%q}`, id), 0o644))
+	require.NoError(t, os.WriteFile(filepath.Join(b.Run, "boot.json"),
+		fmt.Appendf(nil, `{"slot":%q,"image":%q}`, slot, id), 0o644))
+}
+
+// holds is what the slots hold, every file of them read.
+func (b *box) holds(t *testing.T) map[string]string {
+	t.Helper()
+	s, err := b.State(context.WithoutCancel(t.Context()), true)
+	require.NoError(t, err)
+	all := map[string]string{}
+	for name, slot := range s.Slots {
+		require.Empty(t, slot.Problem, name)
+		all[name] = slot.Version
+	}
+	return all
+}
+
+var untouched = map[string]string{"active": "v1", "passive": "v0", "recovery": "recovery"}
+
+func tool(t testing.TB, name string, args ...string) string {
+	t.Helper()
+	out, err := exec.Command(name, args...).CombinedOutput()
+	require.NoError(t, err, "%s %v: %s", name, args, out)
+	return strings.TrimSpace(string(out))
+}
+
+// registry serves what is pushed into it; wrap may break it.
+func registry(t *testing.T, wrap func(http.Handler) http.Handler) string {
+	t.Helper()
+	var h http.Handler = fake.New(fake.Logger(log.New(io.Discard, "", 0)))
+	if wrap != nil {
+		h = wrap(h)
+	}
+	s := httptest.NewServer(h)
+	t.Cleanup(s.Close)
+	return strings.TrimPrefix(s.URL, "http://")
+}
+
+// push uploads the image of a layout as os:v.
+func push(t *testing.T, layout, host string) string {
+	t.Helper()
+	raw, err := os.ReadFile(filepath.Join(layout, "index.json"))
+	require.NoError(t, err)
+	var index struct {
+		Manifests []struct{ Digest, MediaType string }
+	}
+	require.NoError(t, json.Unmarshal(raw, &index))
+	blobs, err := filepath.Glob(filepath.Join(layout, "blobs/sha256/*"))
+	require.NoError(t, err)
+	send := func(method, url, kind string, data []byte) {
+		req, err := http.NewRequestWithContext(t.Context(), method, url, bytes.NewReader(data))
+		require.NoError(t, err)
+		req.Header.Set("Content-Type", kind)
+		resp, err := http.DefaultClient.Do(req)
+		require.NoError(t, err)
+		require.NoError(t, resp.Body.Close())
+		require.Less(t, resp.StatusCode, 300, url)
+	}
+	for _, name := range blobs {
+		data, err := os.ReadFile(name)
+		require.NoError(t, err)
+		send(http.MethodPost, "http://"+host+"/v2/os/blobs/uploads/?digest=sha256:"+filepath.Base(name),
+			"application/octet-stream", data)
+	}
+	manifest, err := os.ReadFile(filepath.Join(layout, "blobs/sha256",
+		strings.TrimPrefix(index.Manifests[0].Digest, "sha256:")))
+	require.NoError(t, err)
+	send(http.MethodPut, "http://"+host+"/v2/os/manifests/v", index.Manifests[0].MediaType, manifest)
+	return "oci:" + host + "/os:v"
+}
+
+// layer is the file of the largest blob of a layout: its layer.
+func layer(t *testing.T, layout string) (file string, size int64) {
+	t.Helper()
+	blobs, err := filepath.Glob(filepath.Join(layout, "blobs/sha256/*"))
+	require.NoError(t, err)
+	for _, name := range blobs {
+		info, err := os.Stat(name)
+		require.NoError(t, err)
+		if info.Size() > size {
+			file, size = name, info.Size()
+		}
+	}
+	return file, size
+}
+
+// escaping is a tar whose entry reaches out of the tree.
+func escaping(t *testing.T) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "root.tar")
+	f, err := os.Create(path)
+	require.NoError(t, err)
+	w := tar.NewWriter(f)
+	require.NoError(t, w.WriteHeader(&tar.Header{
+		Name: "etc/../../evil", Typeflag: tar.TypeReg, Mode: 0o644, Size: 1, Format: tar.FormatPAX,
+	}))
+	_, err = w.Write([]byte("x"))
+	require.NoError(t, err)
+	require.NoError(t, w.Close())
+	require.NoError(t, f.Close())
+	return path
+}

@@ -1,0 +1,104 @@
+package machine
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/staging"
+)
+
+func newConfigValidateCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "validate FILE…", Args: cobra.MinimumNArgs(1),
+		Short:             "Check cloud-configs and name the place of every mistake (\"-\" is standard input)",
+		ValidArgsFunction: cmdutil.CloudConfigs,
+		Long: `Check cloud-configs before they are flashed. Mistakes are named with file, line and
+column, at most four lines of them, and the exit code is 2. The file may be untrusted:
+no program is started, nothing is fetched, and this machine is not changed.
+
+For a valid one it says what machine comes of it: who can log in and by what, its name
+and addresses, its part in the site, and what Kubernetes gets.`,
+		RunE: func(c *cobra.Command, args []string) error {
+			for _, name := range args {
+				if err := validateFile(c, name); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+}
+
+func newConfigSchemaCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "schema", Args: cobra.NoArgs, Short: "Print the JSON schema of the blocks that Muster reads",
+		RunE: func(c *cobra.Command, _ []string) error {
+			_, err := c.OutOrStdout().Write(append(config.Schema(), '\n'))
+			return err
+		},
+	}
+}
+
+// ShowMerged prints this machine's configuration, or that of files, as the agent reads it.
+func ShowMerged(c *cobra.Command, files []string) error {
+	src := cmdutil.Sources(files)
+	if len(files) > 0 {
+		src.Fetcher = nil // the files may be untrusted, and config_url can carry this machine's serial numbers
+	}
+	cfg, warnings, err := config.Load(c.Context(), src)
+	if err != nil {
+		return cmdutil.Invalid(err)
+	}
+	for _, w := range warnings {
+		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
+	}
+	_, err = c.OutOrStdout().Write(cfg.Redacted())
+	return err
+}
+
+// CheckSiteConfig finds mistakes in what all machines of a site are to get. The site looks for them, too, and does not know
+// what the file is called.
+func CheckSiteConfig(name string, text []byte) error {
+	if _, err := config.CheckNode(name, text); err != nil {
+		return cmdutil.Invalid(err)
+	}
+	cfg, _, err := config.Parse(name, text, nil)
+	if err == nil {
+		_, err = staging.PolicyOf(cfg, false) // a machine could take no image with it
+	}
+	return err
+}
+
+func validateFile(c *cobra.Command, name string) error {
+	name, data, err := cmdutil.ReadConfig(c, name)
+	if err != nil {
+		return err
+	}
+	cfg, err := cmdutil.ParseConfig(c, name, data)
+	if err != nil {
+		return err
+	}
+	for _, warning := range cfg.PasswordWarnings() {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, warning)
+	}
+	if here, err := cmdutil.Ask(c, api.GetStatus, nil); err == nil && here.Site != "" { // else this machine is in no site
+		if warning := node.Renamed(cfg.Hostname, here.ID, here.Hostname); warning != "" {
+			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine", warning)
+		}
+	}
+	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.OnMesh() {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, offMeshWarning)
+	}
+	return cmdutil.ShowOutcomes(c.OutOrStdout(), name+": valid", cfg)
+}
+
+// offMeshWarning is not one of the loader's warnings, because a running site cannot change the setting and would report
+// it forever. K3s signs a server certificate for any address that an agent names (its ServingKubeletCert).
+const offMeshWarning = "Kubernetes runs on the LAN, not over the VPN. A token holder on that LAN can impersonate " +
+	"a master and take over the cluster. Leave p2p.vpn.use and p2p.vpn.create on " +
+	"unless you trust every device on the LAN"

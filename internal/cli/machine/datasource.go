@@ -1,0 +1,86 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/datasource"
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/sanitize"
+)
+
+func newDatasourceCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "datasource", Args: cobra.NoArgs,
+		Short: "Take the cloud-config of a medium that is labelled cidata (cos-setup-datasource.service does this)",
+		Long: `Take the cloud-config of a CD, a stick or a small disk that is labelled cidata and
+holds the files user-data and meta-data (cloud-init's NoCloud). It is kept in
+` + datasource.Folder + `. Without such a medium nothing is done.
+
+A machine does this at every start until it belongs to a site.`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			src := stageSources(nil)
+			src.Fetcher = nil // there is no network yet
+			up, err := host.Uptime()
+			if err != nil {
+				return err
+			}
+			device := datasource.Find(c.Context(), up)
+			if device == "" {
+				return nil
+			}
+			return takeMedium(c.Context(), c.OutOrStdout(), device, datasource.Folder, src)
+		},
+	}
+}
+
+// takeMedium keeps what a medium says in a folder of src, and runs the steps that the stages of this boot lacked.
+func takeMedium(ctx context.Context, out io.Writer, device, folder string, src config.Sources) error {
+	said, err := datasource.Read(device)
+	if err != nil {
+		return cmdutil.Usage(err)
+	}
+	before, err := config.LoadStages(src)
+	if err == nil {
+		err = said.Keep(folder)
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "the cloud-config of %s is this machine's now, in %s\n", device, folder)
+	if said.Unread != "" {
+		fmt.Fprintf(out, "its network-config does not count: %s; write a file to /etc/systemd/network in stage initramfs\n",
+			said.Unread)
+	}
+	after, err := config.LoadStages(src)
+	if err != nil {
+		return err
+	}
+	for _, stage := range []string{"initramfs", "fs"} {
+		err = errors.Join(err, steps.Runner{Done: before}.RunStage(ctx, stage, *after))
+	}
+	if len(said.Network) > 0 { // networkd may have begun with the image's files
+		if said, e := exec.CommandContext(ctx, "networkctl", "reload").CombinedOutput(); e != nil {
+			fmt.Fprintf(out, "its network-config has no effect where systemd-networkd does not run: networkctl reload: %s\n",
+				cmp.Or(sanitize.Line(string(said)), e.Error()))
+		}
+	}
+	// The agent would say this where nobody looks; here it stands on the console.
+	cfg, warnings, mistake := config.Load(ctx, src)
+	if mistake != nil {
+		return errors.Join(err, cmdutil.Invalid(mistake))
+	}
+	for _, w := range warnings {
+		fmt.Fprintln(out, "warning:", w)
+	}
+	return errors.Join(err, cmdutil.ShowOutcomes(out, "what it makes of this machine:", cfg))
+}

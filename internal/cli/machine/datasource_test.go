@@ -1,0 +1,53 @@
+package machine
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/clitest"
+	"github.com/muster-edge/muster/internal/config"
+)
+
+func TestAMachineThatNobodyToldWhatToBeTakesTheConfigurationOfAMedium(t *testing.T) {
+	dir, oem := t.TempDir(), t.TempDir()
+	medium := filepath.Join(dir, "medium")
+	tool(t, "mformat", "-C", "-i", medium, "-f", "1440", "-v", "CIDATA", "::")
+	put := func(text string) {
+		from := clitest.Write(t, text)
+		tool(t, "mcopy", "-o", "-i", medium, from, "::user-data")
+	}
+	src, folder := config.Sources{Dirs: []string{oem}}, filepath.Join(oem, "95_userdata")
+	var said bytes.Buffer
+	take := func() error { return takeMedium(t.Context(), &said, medium, folder, src) }
+	lines := func(name string) int {
+		text, _ := os.ReadFile(filepath.Join(dir, name)) // one that is not there has none
+		return bytes.Count(text, []byte("\n"))
+	}
+
+	stages := "\nstages:\n  initramfs: [{commands: [echo >>" + dir + "/early]}]\n" +
+		"  boot: [{commands: [echo >>" + dir + "/boot]}]\n"
+	put("#cloud-config\nhostname: till" + stages)
+	require.NoError(t, take())
+	require.Contains(t, said.String(), folder)
+	require.Contains(t, said.String(), "name        till, so it is for one machine alone\n")
+	require.Equal(t, 1, lines("early"), "what this boot has passed is done now")
+	require.Zero(t, lines("boot"), "and what comes has its own time")
+	require.NoError(t, take())
+	require.Equal(t, 1, lines("early"), "the medium is still there at the next start")
+
+	put("#!/bin/sh\n")
+	var exit *api.ExitError
+	require.ErrorAs(t, take(), &exit)
+	require.Equal(t, api.ExitUsage, exit.Code)
+	c, _, err := config.Load(t.Context(), src)
+	require.NoError(t, err)
+	require.Equal(t, "till", c.Hostname, "what is refused changes nothing")
+
+	put("#cloud-config\np2p: {rolle: master}" + stages)
+	require.ErrorContains(t, take(), folder+"/userdata.yaml:2:7: p2p.rolle: unknown key; did you mean role?")
+}

@@ -1,0 +1,140 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
+)
+
+const oemDir = "/oem"
+
+// newDiskCommand is for muster-init, and for the day on which a machine does not open its disk any more.
+func newDiskCommand() *cobra.Command {
+	parent := &cobra.Command{Use: "disk", Hidden: true, Short: "Open the encrypted disk of this machine"}
+	var encrypt bool
+	open := &cobra.Command{
+		Use: "open DEVICE NAME", Args: cobra.ExactArgs(2), Hidden: true,
+		Short: "Open an encrypted partition as /dev/mapper/NAME (muster-init does this)",
+		Long: `Open an encrypted partition. The last line on standard output is then the device of what is
+on it; those before it are for who stands at the machine. The command goes on until it is
+ended where neighbours may need this machine to open their own disks.
+
+With --encrypt, a partition that was never used is encrypted first.`,
+		RunE: func(c *cobra.Command, args []string) error {
+			p := diskcrypt.New(args[0], args[1], oemDir)
+			p.Tell = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
+			var owners []string
+			stages, err := config.LoadStages(stageSources(nil))
+			if err == nil {
+				owners, err = stages.SSHKeys()
+			}
+			if err != nil {
+				fmt.Fprintln(c.ErrOrStderr(), "muster:", err) // whom the recovery key is for is then not known
+			}
+			err = p.Open(c.Context(), encrypt, owners)
+			if errors.Is(err, diskcrypt.ErrPlain) {
+				return &api.ExitError{Code: api.ExitRefused, Err: err}
+			}
+			if err == nil {
+				_, err = fmt.Fprintln(c.OutOrStdout(), p.Opened())
+			}
+			p.Wait()
+			return err
+		},
+	}
+	open.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt a partition that was never used")
+	var patience time.Duration
+	secrets := &cobra.Command{
+		Use: "secrets", Args: cobra.NoArgs, Hidden: true,
+		Short: "Open what is encrypted in /oem (muster-init does this)",
+		Long:  "Open what is encrypted in /oem. The command talks as `muster disk open` does.",
+		RunE: func(c *cobra.Command, _ []string) error {
+			s := diskcrypt.NewSecrets(oemDir)
+			s.Tell = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
+			ctx := c.Context()
+			if patience > 0 {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, patience)
+				defer cancel()
+			}
+			var err error
+			if encrypt {
+				var guest []byte
+				if guest, err = loginsOnly(); err == nil {
+					err = s.Encrypt(ctx, guest)
+				}
+			} else {
+				err = s.Open(ctx)
+			}
+			if err == nil {
+				_, err = fmt.Fprintln(c.OutOrStdout(), oemDir)
+			}
+			s.Wait()
+			return err
+		},
+	}
+	secrets.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt it first")
+	secrets.Flags().DurationVar(&patience, "for", 0, "give up after `TIME` (default: never)")
+	answer := &cobra.Command{
+		Use: "answer", Args: cobra.NoArgs, Hidden: true,
+		Short: "Help neighbours to open their disks (muster-unlock.service)",
+		RunE: func(c *cobra.Command, _ []string) error {
+			return diskcrypt.Answer(c.Context(), oemDir, slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)))
+		},
+	}
+	recover := &cobra.Command{
+		Use: "recover", Args: cobra.NoArgs,
+		Short: "Have this machine open its disk by itself again",
+		Long: `Have this machine open its disk by itself again, after its mainboard was changed or its TPM
+was cleared. The command reads the recovery key, and runs in the recovery system.
+
+Get the key from a master, with "muster node recovery-key". Never decrypt a file that this
+machine supplies: it could be any file that is encrypted to your SSH key.`,
+		Example: "  ssh ada@kiosk-7 sudo muster disk recover    # type the key, then Enter and Ctrl-D",
+		RunE: func(c *cobra.Command, _ []string) error {
+			m, boot, err := slots()
+			if err != nil {
+				return err
+			}
+			if boot.Slot != upgrade.Recovery {
+				return &api.ExitError{Code: api.ExitRefused, Err: errors.New("this machine has opened its disk; in the recovery " +
+					"system the command opens one that stays locked")}
+			}
+			key, err := io.ReadAll(io.LimitReader(cmdutil.Interruptible(c.Context(), c.InOrStdin()), 1<<10))
+			if err != nil {
+				return err
+			}
+			recovers := diskcrypt.New(m.PersistentDevice, "", oemDir).Recover
+			if s := diskcrypt.NewSecrets(oemDir); s.Locked() {
+				recovers = s.Recover
+			}
+			if err := recovers(c.Context(), string(key)); err != nil {
+				return cmdutil.OSError(err)
+			}
+			_, err = fmt.Fprintln(c.OutOrStdout(), "this machine opens its disk by itself again, from the next start on")
+			return err
+		},
+	}
+	parent.AddCommand(open, secrets, answer, recover)
+	return parent
+}
+
+// loginsOnly is the configuration of a recovery system that cannot read this machine's own.
+func loginsOnly() ([]byte, error) {
+	stages, err := config.LoadStages(stageSources(nil))
+	if err != nil {
+		return nil, err
+	}
+	return stages.Logins()
+}

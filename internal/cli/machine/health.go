@@ -1,0 +1,64 @@
+package machine
+
+import (
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+// defaultDeadline is that of upgrade.health_deadline, for a configuration that
+// cannot be read: that may be what the image on trial is bad at.
+const defaultDeadline = 10 * time.Minute
+
+// newHealthCommand is what muster-health.timer starts.
+func newHealthCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "health", Args: cobra.NoArgs, Hidden: true,
+		Short: "Restart this machine when its image or configuration is on trial and the agent is dead (muster-health.timer does this)",
+		Long: `Restart this machine when its image is on trial and the agent is dead. The agent
+judges the image, unless it does not run itself: then this does, once the machine
+runs for longer than upgrade.health_deadline. It never restarts a machine whose
+image proved good, nor one that has no other good image to go back to. A configuration
+whose machine says nothing for longer than a start takes goes back to the one before.`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			check := assessment.AgentCheck{
+				Slots: upgrade.This(), RunDir: cmdutil.RunDir(c), Deadline: defaultDeadline,
+				Uptime: host.Uptime, Restarts: assessment.AgentRestarts, Restart: restartMachine,
+				Log: slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)),
+			}
+			if err := assessment.Overdue(c.Context(), configurationKeeper(c), check); err != nil {
+				return err
+			}
+			if assessment.Starts(c.Context(), assessment.StageBoot) {
+				return nil // the agent waits for that, however long it takes
+			}
+			src := stageSources(nil)
+			src.Fetcher = nil
+			if cfg, _, err := config.Load(c.Context(), src); err == nil {
+				check.Deadline = cfg.Upgrade.HealthDeadline
+			}
+			return assessment.CheckAgent(c.Context(), check)
+		},
+	}
+}
+
+// newFeaturesCommand is what an image's build asks.
+func newFeaturesCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "features", Args: cobra.NoArgs, Hidden: true,
+		Short: "Print the feature level that this version knows (/usr/lib/muster/features of an image)",
+		RunE: func(c *cobra.Command, _ []string) error {
+			_, err := fmt.Fprintln(c.OutOrStdout(), node.FeatureLevel)
+			return err
+		},
+	}
+}

@@ -1,0 +1,376 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unsafe"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/cli/provision"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/k3s/release"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+func newJoinCommand() *cobra.Command {
+	var configName, k3s string
+	c := &cobra.Command{
+		Use: "join [TOKEN | - | --config FILE]", Args: cobra.MaximumNArgs(1),
+		Short: "Make this machine a node; it keeps its operating system",
+		Long: `Make this machine a node. It joins the site that has the token, or founds it with others.
+The machine keeps its operating system, its name and its users.
+
+TOKEN comes from ` + "`muster token generate`" + `, or from ` + "`muster token show`" + ` on a member. Your shell
+and sudo keep what you type; "-" reads it from standard input. --config gives a whole
+cloud-config in its place. Without either, this machine shows six words: type them at a
+member of the site (` + "`muster pair`" + `).
+
+K3s is taken from /usr/local/bin/k3s or /usr/bin/k3s if it is there, else it is downloaded
+and checked. --k3s names another release, as the site's (` + "`muster nodes`" + `), or a file. On
+a machine that is a node already it renews K3s; masters come first.
+
+If something is in the way, it is said first, and nothing is changed. ` + "`muster node leave --yes`" + `
+and removing the package take the node away again.`,
+		Example: "  muster join - < token.txt\n  muster join --config site.yaml --k3s /media/k3s\n  muster join --k3s v1.36.4+k3s1   # a node gets another K3s",
+		RunE: func(c *cobra.Command, args []string) error {
+			given, err := givenSite(c, args, configName)
+			if err != nil {
+				return err
+			}
+			return join(c, given, k3s)
+		},
+	}
+	c.Flags().StringVar(&configName, "config", "", "cloud-config of the site (\"-\" is standard input)")
+	c.Flags().StringVar(&k3s, "k3s", release.Default, "K3s's program (FILE), or the release to download")
+	return c
+}
+
+// givenSite returns the cloud-config of the site that somebody named, nil if nobody did.
+func givenSite(c *cobra.Command, args []string, configName string) ([]byte, error) {
+	switch {
+	case len(args) > 0 && configName != "":
+		return nil, cmdutil.Usage(errors.New("the token is in the configuration: give one of the two"))
+	case configName != "":
+		_, text, err := cmdutil.ReadConfig(c, configName)
+		return text, err
+	case len(args) == 0:
+		return nil, nil
+	}
+	token := strings.Clone(args[0])
+	conceal(args[0])
+	if token == "-" {
+		text, err := cmdutil.ReadInput(c, "-", config.MaxSize)
+		if err != nil {
+			return nil, err
+		}
+		token = string(text)
+	}
+	token = strings.TrimSpace(token)
+	if err := cmdutil.CheckToken(token); err != nil {
+		return nil, cmdutil.Usage(err)
+	}
+	return []byte("#cloud-config\np2p:\n  network_token: " + token + "\n"), nil
+}
+
+// typedWords are those of this process's command line, where the kernel looks for them.
+var typedWords = slices.Clone(os.Args)
+
+// conceal takes a word out of the list of processes, which everybody on this machine can read.
+func conceal(word string) {
+	for _, typed := range typedWords {
+		if len(word) > 0 && unsafe.StringData(typed) == unsafe.StringData(word) {
+			clear(unsafe.Slice(unsafe.StringData(word), len(word)))
+		}
+	}
+}
+
+func join(c *cobra.Command, given []byte, k3s string) (err error) {
+	var cfg *config.Config // nil: somebody sends it
+	if given != nil {
+		if cfg, err = siteConfig(c, given); err != nil {
+			return err
+		}
+	}
+	if os.Geteuid() != 0 {
+		return cmdutil.OSError(fmt.Errorf("make this machine a node: %w", fs.ErrPermission))
+	}
+	if _, err := thisMachine().Booted(); !errors.Is(err, upgrade.ErrNotBooted) {
+		return refused("this machine runs an image of Muster's, which reads its configuration from /oem: put the token there, and restart the machine")
+	}
+	host := hostos.This()
+	if done, err := joined(c, host, cfg); done && err == nil && c.Flags().Changed("k3s") {
+		return renewK3s(c, host, k3s)
+	} else if done || err != nil {
+		return err
+	}
+	if obstacles := host.Obstacles(); len(obstacles) > 0 {
+		return refused("nothing was changed:\n" + strings.Join(obstacles, "\n"))
+	}
+	waits, gone := context.WithCancel(c.Context())
+	defer gone()
+	if cfg == nil {
+		given, err = provision.Paired(c.OutOrStdout(), func(_ context.Context, text []byte) error {
+			_, err := siteConfig(c, text)
+			return err
+		})(waits)
+		if err == nil {
+			cfg, err = siteConfig(c, given)
+		}
+		if err != nil {
+			return cmdutil.Interrupted(err, "nothing was changed")
+		}
+	}
+	own, port := hostos.Configuration{Site: given}, cfg.P2P.VPN.Port
+	if cfg.K3s.Enabled {
+		if own.K3s, _, err = findK3s(c, host, cfg, k3s); err != nil {
+			return cmdutil.Interrupted(err, "nothing was changed")
+		}
+	}
+	if free := hostos.FreePort(port); free != port && cfg.Origin("p2p.vpn.port").IsDefault() {
+		own.Port, port = free, free
+	}
+	gone() // the agent listens where the machine waited for words
+	if err := settle(c, host, own); err != nil {
+		return err
+	}
+	return tellJoined(c, cfg, host, port)
+}
+
+func settle(c *cobra.Command, host hostos.Host, own hostos.Configuration) error {
+	return cmdutil.Interrupted(host.Settle(c.Context(), own, func(ctx context.Context) error {
+		_, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil)
+		return err
+	}), "this machine is as it was before")
+}
+
+// renewK3s gives a node another K3s. Its agent has K3s restart with it, masters one after another.
+func renewK3s(c *cobra.Command, host hostos.Host, wanted string) error {
+	site, err := os.ReadFile(hostos.SiteFile)
+	if err != nil {
+		return err
+	}
+	cfg, _, err := config.Load(c.Context(), config.Sources{Files: hostos.SiteFiles(), CheckToken: cmdutil.CheckToken})
+	if err != nil {
+		return cmdutil.Invalid(err)
+	}
+	nodes, err := api.Ask(c.Context(), cmdutil.Client(c), api.GetNodes, nil)
+	if err != nil {
+		return err
+	}
+	own, err := host.Found()
+	if err != nil {
+		return err
+	}
+	own.Site = site
+	version := ""
+	if own.K3s, version, err = findK3s(c, host, cfg, wanted); err != nil {
+		return cmdutil.Interrupted(err, "nothing was changed")
+	}
+	var self hostos.Runs
+	var masters []hostos.Runs
+	for _, n := range nodes {
+		one := hostos.Runs{Name: n.Hostname, K3s: n.K3sVersion, Master: n.Role.IsMaster()}
+		if n.Path == api.PathSelf {
+			self = one
+		} else if one.Master {
+			masters = append(masters, one)
+		}
+	}
+	if why := self.Unfit(version, masters); why != "" {
+		return refused("nothing was changed: " + why)
+	}
+	if err := settle(c, host, own); err != nil {
+		return err
+	}
+	if version == self.K3s {
+		_, err = fmt.Fprintf(c.OutOrStdout(), "it runs K3s %s and goes on with it\n", version)
+		return err
+	}
+	_, err = fmt.Fprintf(c.OutOrStdout(), "K3s restarts with %s, on a master in its turn; `muster nodes` shows it\n", version)
+	return err
+}
+
+// siteConfig reads a cloud-config that is to make this machine a node.
+func siteConfig(c *cobra.Command, text []byte) (*config.Config, error) {
+	cfg, err := cmdutil.ParseConfig(c, "configuration", text)
+	if err == nil && cfg.P2P.NetworkToken == "" && !cfg.Single() {
+		err = cmdutil.Usage(errors.New("the configuration has no p2p.network_token"))
+	}
+	return cfg, err
+}
+
+func refused(why string) error { return &api.ExitError{Code: api.ExitRefused, Err: errors.New(why)} }
+
+// joined says that there is nothing to do, on a machine that is a member of that site already. It refuses a member of
+// another one. Where a machine has left its site, it removes what was left of that.
+func joined(c *cobra.Command, host hostos.Host, wanted *config.Config) (done bool, err error) {
+	if _, err := os.Stat(filepath.Join(node.DefaultStateDir, "ledger", "ledger.json")); !host.Joined() || err != nil {
+		return false, nil // a newcomer may try another token
+	}
+	if hasLeft(c) {
+		fmt.Fprintln(c.ErrOrStderr(), "this machine has left its site, and begins anew")
+		if err := forgetSite(c); err != nil {
+			return false, err
+		}
+		return false, host.Unsettle(c.Context()) // whatever comes of the new site, it does not go back to that one
+	}
+	same := wanted == nil
+	if !same {
+		own, _, err := config.Load(c.Context(), config.Sources{Files: hostos.SiteFiles(), CheckToken: cmdutil.CheckToken})
+		if err != nil {
+			return false, cmdutil.Invalid(err)
+		}
+		before := own.P2P.NetworkToken.Reveal()
+		// The site may have replaced it. What cannot be read is not that token, either.
+		present, _ := node.PresentToken(node.Options{StateDir: node.DefaultStateDir}, before)
+		same = slices.Contains([]string{before, present}, wanted.P2P.NetworkToken.Reveal())
+	}
+	if !same {
+		return false, refused("this machine is a node of another site: `muster node leave --yes` takes it out, and then it can join. " +
+			"If it was a cluster by itself, that can go on: write the token into " + hostos.SiteFile + " as p2p.network_token, and `systemctl restart muster`")
+	}
+	_, err = fmt.Fprintln(c.OutOrStdout(), "this machine is a node of that site already; `muster status` shows how it is")
+	return true, err
+}
+
+// hasLeft tells whether this machine was a member of a site, and has left it. While no agent answers nobody knows.
+func hasLeft(c *cobra.Command) bool {
+	change, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave}, planTime)
+	return err == nil && change.State == api.ChangeDone
+}
+
+// findK3s returns where the agent finds K3s, unless the configuration says so, and its version. What is not on this
+// machine is downloaded now, while somebody watches.
+func findK3s(
+	c *cobra.Command, host hostos.Host, cfg *config.Config, wanted string,
+) (own release.Source, version string, err error) {
+	given := c.Flags().Changed("k3s")
+	there := release.Source{Path: cfg.K3s.Binary, URL: cfg.K3s.URL, SHA256: cfg.K3s.SHA256}
+	if given && there.URL != "" {
+		return own, "", cmdutil.Usage(errors.New("the configuration says where K3s comes from (k3s.url): give one of the two"))
+	}
+	downloads := fetch.Client(cfg.CACerts)
+	path, version, err := tryK3s(c, downloads, there)
+	if err == nil && given && path != wanted {
+		return own, "", refused(fmt.Sprintf("nothing was changed: this machine has K3s %s as %s, which counts before --k3s: "+
+			"put the other program in its place, or remove it", version, path))
+	}
+	if !errors.Is(err, release.ErrNoBinary) {
+		return own, version, err
+	}
+	before, err := host.Found()
+	switch {
+	case err != nil:
+		return own, "", err
+	case !given && before.K3s != own: // which needs no Internet a second time
+		own = before.K3s
+	case strings.ContainsRune(wanted, '/'):
+		own.Path, err = filepath.Abs(wanted)
+	default:
+		own, err = release.Locate(c.Context(), downloads, release.Downloads, wanted)
+	}
+	if errors.Is(err, release.ErrNoRelease) {
+		return own, "", cmdutil.Usage(err)
+	}
+	if err == nil {
+		_, version, err = tryK3s(c, downloads, own)
+	}
+	if err != nil {
+		err = fmt.Errorf("nothing was changed: %w", err)
+	}
+	if err != nil && own.URL != "" {
+		err = fmt.Errorf("%w\nIf there is a proxy, type HTTPS_PROXY=http://HOST:PORT before `muster join` (behind sudo)."+
+			"\nIf this machine has no Internet, bring it this file, and add --k3s FILE:\n  %s", err, own.URL)
+	}
+	return own, version, err
+}
+
+// tryK3s has K3s say its version: one for another processor does not start.
+func tryK3s(c *cobra.Command, client *http.Client, source release.Source) (path, version string, err error) {
+	if source.URL != "" { // the folder of a download is not for everybody
+		if err := os.MkdirAll(node.DefaultStateDir, 0o700); err != nil {
+			return "", "", err
+		}
+	}
+	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	defer progress.Close()
+	finder := release.NewFinder(source, node.K3sDir(node.DefaultStateDir), "", client, nil)
+	finder.Report(func(done, total int64) { progress.Report("download K3s", done, total) })
+	if path, err = finder.Find(c.Context()); err == nil {
+		version, err = finder.Version(c.Context(), path)
+	}
+	if err != nil { // folders that are still empty
+		_ = os.Remove(node.K3sDir(node.DefaultStateDir))
+		_ = os.Remove(node.DefaultStateDir)
+	}
+	return path, version, err
+}
+
+// tellJoined says what comes of the machine, and once what Muster does not do there.
+func tellJoined(c *cobra.Command, cfg *config.Config, host hostos.Host, port int) error {
+	out := c.OutOrStdout()
+	fmt.Fprintln(out, "This machine is a node now.")
+	for _, o := range cfg.Outcomes() {
+		if o.What == "site" || o.What == "Kubernetes" {
+			fmt.Fprintf(out, "  %-11s %s\n", o.What, o.Text)
+		}
+	}
+	fmt.Fprintln(out, "It keeps its operating system, its name and its users: a rollout of the site's image passes it by.")
+	if port != cfg.P2P.VPN.Port {
+		fmt.Fprintf(out, "Another program has WireGuard's usual port; the mesh takes UDP port %d here.\n", port)
+	}
+	for _, sentence := range host.Neighbours(port) {
+		fmt.Fprintln(out, sentence)
+	}
+	_, err := fmt.Fprintln(out, "`muster why` says what it waits for, `muster nodes` who is there.")
+	return err
+}
+
+// forgetSite makes this machine one that was never a node, but for its configuration.
+func forgetSite(c *cobra.Command) error {
+	log, err := cmdutil.Logger("text", "warn")
+	if err != nil {
+		return err
+	}
+	downloads := filepath.Base(node.K3sDir(node.DefaultStateDir))
+	kept, err := hostos.Forget(c.Context(), cmdutil.RunDir(c), node.DefaultStateDir, downloads, log)
+	if kept != "" {
+		fmt.Fprintf(c.ErrOrStderr(), "what pods kept on this machine is in %s\n", kept)
+	}
+	return err
+}
+
+// newWithdrawCommand is for the package that is being removed.
+func newWithdrawCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "withdraw", Hidden: true, Args: cobra.NoArgs,
+		Short: "End all that a node has running on this machine, and keep its files",
+		RunE: func(c *cobra.Command, _ []string) error {
+			log, err := cmdutil.Logger("text", "warn")
+			if err != nil || !hostos.This().Joined() { // a K3s here is somebody else's
+				return err
+			}
+			ctx, cancel := context.WithTimeout(c.Context(), planTime) // an agent that hangs is removed, too
+			defer cancel()
+			if s, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil && s.Members > 1 && !hasLeft(c) {
+				fmt.Fprintln(c.ErrOrStderr(),
+					"The site of this machine misses it from now on. `muster node remove` on a master lets it go.")
+			}
+			return hostos.Withdraw(c.Context(), cmdutil.RunDir(c), log)
+		},
+	}
+}

@@ -1,0 +1,156 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/p2p/pairing"
+)
+
+func newPairCommand() *cobra.Command {
+	var configName, at string
+	var yes bool
+	c := &cobra.Command{
+		Use: "pair SIX WORDS [--config FILE]", Args: cobra.MinimumNArgs(1),
+		Short: "Give its configuration to the machine that shows six words",
+		Long: `Give its configuration to a machine that has none. Such a machine was started from an
+installation medium without a configuration, and shows six words on its console. Type
+them here: the configuration goes there, encrypted, once, and the machine installs
+itself. Four letters of a word are enough.
+
+On a member of the site, as root, the new machine gets what this one has in /oem, but
+for its name, its role and its disk, with the token that lets newcomers in now. What is
+sent is shown first, and nothing is sent before you say so; --yes does not ask. On a
+laptop, --config names the configuration.
+
+The machine is looked for in the networks of this one. From anywhere else, --at names
+the address that its console shows.
+
+Words count for an hour and for one machine. When they are refused (exit code 4), both
+consoles say why. If the machine says that the words were used, and nobody of yours did
+that, a stranger has read them: switch the machine off, and start it again.`,
+		Example: `  muster pair lemon table orbit cactus find zebra
+  muster pair lemo tabl orbi cact find zebr --config site.yaml`,
+		RunE: func(c *cobra.Command, args []string) error {
+			words, err := pairing.ParseWords(strings.Join(args, " "))
+			if err != nil {
+				return cmdutil.Usage(err)
+			}
+			configuration, err := configurationFor(c, configName, yes)
+			if err != nil {
+				return err
+			}
+			fmt.Fprintln(c.ErrOrStderr(), "looking for the machine that shows these words …")
+			machine, err := pairing.Deliver(c.Context(),
+				pairing.Delivery{Words: words, Configuration: configuration, At: at})
+			if err != nil {
+				return pairingError(err)
+			}
+			_, err = fmt.Fprintf(c.OutOrStdout(), "%s has taken the configuration and installs itself\n", machine)
+			return err
+		},
+	}
+	newcomerFlags(c, &configName, &yes)
+	c.Flags().StringVar(&at, "at", "", "where the machine is, as HOST or HOST:PORT, if it is in another network")
+	return c
+}
+
+// newcomerFlags are what says which configuration another machine gets.
+func newcomerFlags(c *cobra.Command, configName *string, yes *bool) {
+	c.Flags().StringVar(configName, "config", "",
+		"cloud-config that the machine gets (\"-\" is standard input); default: this member's, as far as the site shares it")
+	c.Flags().BoolVar(yes, "yes", false, "do not ask")
+}
+
+// configurationFor returns what another machine gets: the file of that name, else what this member's own has for it.
+func configurationFor(c *cobra.Command, name string, yes bool) ([]byte, error) {
+	if name == "" {
+		own := config.Sources{Dirs: []string{"/oem"}}
+		if hostos.This().Joined() { // what else it has is for this machine alone
+			own = config.Sources{Files: hostos.SiteFiles()}
+		}
+		var err error
+		if own.Instead, err = proved(c, configurationKeeper(c)); err != nil {
+			return nil, err
+		}
+		return newcomersConfig(c, own, yes)
+	}
+	name, text, err := cmdutil.ReadConfig(c, name)
+	if err == nil {
+		_, err = cmdutil.TakeConfig(c, name, text)
+	}
+	return text, err
+}
+
+// proved returns the configuration that has proved good on the machines of this site in the place of what this one has: that
+// may be on trial, or changed by hand. It is empty where nobody has given the site one.
+func proved(c *cobra.Command, keeper *trial.Keeper) (map[string][]byte, error) {
+	said, err := cmdutil.Ask(c, api.GetConfigText, nil)
+	if err != nil || said.Proved == "" {
+		return nil, nil //nolint:nilerr // without an agent or a site the file of this machine counts
+	}
+	state, err := keeper.Read()
+	if err != nil || state.File == "" { // it has not taken any yet, and a newcomer takes it from the site by itself
+		return nil, err
+	}
+	instead, _, err := trial.Instead(state.File, []byte(said.Proved), false)
+	return instead, err
+}
+
+// newcomersConfig is what another machine of this member's site needs, once a person has seen it.
+func newcomersConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte, error) {
+	from.CheckToken = cmdutil.CheckToken
+	own, _, err := config.Load(c.Context(), from)
+	if err != nil {
+		return nil, cmdutil.OSError(cmdutil.Invalid(err))
+	}
+	token := own.P2P.NetworkToken.Reveal()
+	if token == "" && own.ConfigURL == "" {
+		return nil, cmdutil.Usage(errors.New(
+			"which configuration shall the machine get? --config FILE; that of this machine names no site"))
+	}
+	if token != "" {
+		token, err = node.PresentToken(node.Options{StateDir: node.DefaultStateDir, OEMDir: "/oem"}, token)
+		if err != nil {
+			return nil, err
+		}
+	}
+	made, err := own.ForNewcomer(token)
+	if err != nil {
+		return nil, err
+	}
+	shown, err := cmdutil.TakeConfig(c, "new machine", made)
+	if err != nil || yes {
+		return made, err
+	}
+	fmt.Fprintf(c.ErrOrStderr(), "The new machine gets this, secrets included:\n\n%s\n", shown.Redacted())
+	return made, cmdutil.Confirm(c, "If a block that is not shown is for this machine alone, as a fixed address is, use --config FILE.",
+		"yes", true)
+}
+
+// pairingError says what can be done about it, with the exit code for it.
+func pairingError(err error) error {
+	var refused pairing.Refusal
+	switch {
+	case errors.Is(err, context.Canceled):
+		return cmdutil.Interrupted(err, "if the machine has taken the configuration, its console says so")
+	case errors.Is(err, pairing.ErrNobody):
+		return &api.ExitError{Code: api.ExitTimeout, Err: fmt.Errorf(
+			"%w; is it switched on? If it is in another network, --at names the address on its console", err)}
+	case errors.Is(err, pairing.BadConfiguration):
+		return cmdutil.Usage(err)
+	case errors.As(err, &refused), errors.Is(err, pairing.ErrFalse):
+		return &api.ExitError{Code: api.ExitRefused, Err: err}
+	}
+	return err
+}

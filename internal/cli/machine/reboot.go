@@ -1,0 +1,38 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+)
+
+// askTime is for the agent to take down what it is asked for.
+const askTime = 10 * time.Second
+
+// restartInTurn is for what ends with a restart. It goes on without the site where no agent runs: that may be
+// what is being repaired.
+func restartInTurn(c *cobra.Command, force bool) error {
+	ctx, cancel := context.WithTimeout(c.Context(), askTime)
+	defer cancel()
+	state, err := api.Ask(ctx, cmdutil.Client(c), api.Reboot, api.RebootRequest{Force: force})
+	switch {
+	case errors.Is(err, api.ErrNoAgent):
+		fmt.Fprintf(c.ErrOrStderr(), "muster: restarting without asking the site: %v\n", err)
+		return restartMachine(c.Context())
+	case err != nil:
+		return fmt.Errorf("all is done but the restart (`muster reboot`; `systemctl reboot` asks nobody): %w", err)
+	case !state.Asked:
+		return restartMachine(c.Context())
+	}
+	fmt.Fprintln(c.ErrOrStderr(), cmdutil.SayReboot(state, false))
+	return nil
+}
+
+// Restart reboots this machine at once.
+func Restart(ctx context.Context) error { return restartMachine(ctx) }

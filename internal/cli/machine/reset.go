@@ -1,0 +1,136 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+// leaveTime is for a site to let a node go that is reset.
+const leaveTime = 2 * time.Minute
+
+// planTime is for the agent to say what that would mean.
+const planTime = 5 * time.Second
+
+func newResetCommand() *cobra.Command {
+	var yes, cancel bool
+	c := &cobra.Command{
+		Use: "reset", Args: cobra.NoArgs,
+		Short: "Wipe this machine's data and let it join anew",
+		Long: `Wipe this machine's data (COS_PERSISTENT: workloads, Kubernetes, the node's identity) and
+let it join anew. The configuration in /oem is kept. The machine restarts into recovery,
+which does the work and restarts it again; a power cut on the way continues there.
+Before that the site is asked to let the node go; one that does not answer within two
+minutes, or cannot do without it, keeps a dead node (` + "`muster node remove`" + ` takes it out).
+
+A machine that keeps its own operating system does not restart for that, and loses nothing
+but what it had of its site and of Kubernetes.
+
+On a terminal you are asked first; elsewhere --yes is needed. In recovery, started for a
+reset, the same command does the work.`,
+		Example: `  muster reset
+  muster reset --yes       # in scripts
+  muster reset --cancel    # one that was interrupted before the restart`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			m, boot, err := slots()
+			if errors.Is(err, upgrade.ErrNotBooted) && hostos.This().Joined() {
+				return resetGuest(c, yes)
+			}
+			if errors.Is(err, upgrade.ErrNotBooted) {
+				return errors.New("this machine does not run from a slot of Muster's, so its data is yours to remove: `muster node leave --yes`, which wipes what it has of Kubernetes, `systemctl stop muster`, remove /usr/local/.muster, and start it again; it joins as a new node")
+			}
+			if err != nil {
+				return err
+			}
+			if cancel {
+				if err := m.CancelReset(upgrade.Options{}); err != nil {
+					return cmdutil.OSError(err)
+				}
+				_, err := fmt.Fprintln(c.OutOrStdout(), "the next restart resets nothing")
+				return errors.Join(err, stayInSite(c))
+			}
+			if boot.Slot == upgrade.Recovery && boot.Reset {
+				progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+				progress.Report("wipe COS_PERSISTENT", 0, 0)
+				err := m.Reset(c.Context(), upgrade.Options{Progress: progress.Show})
+				progress.Close()
+				if err != nil {
+					return cmdutil.OSError(cmdutil.Interrupted(err, "the data may be gone in part; `muster reset` does it again"))
+				}
+				return restartMachine(c.Context())
+			}
+			if !yes {
+				lost := "Everything on COS_PERSISTENT (/usr/local) of this machine will be lost; /oem is kept."
+				if m.IsEncrypted() {
+					lost += " The disk is encrypted, so not even its recovery key brings the data back."
+				}
+				if err := cmdutil.Confirm(c, lost+missed(c), "reset", true); err != nil {
+					return err
+				}
+			}
+			if err := m.RequestReset(upgrade.Options{}); err != nil {
+				return cmdutil.OSError(err)
+			}
+			leaveSite(c)
+			if err := c.Context().Err(); err != nil {
+				return cmdutil.Interrupted(err, "the next restart resets this machine all the same (`muster reset --cancel`)")
+			}
+			return restartMachine(c.Context())
+		},
+	}
+	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	c.Flags().BoolVar(&cancel, "cancel", false, "take back a reset that waits for the next restart")
+	c.MarkFlagsMutuallyExclusive("cancel", "yes")
+	return c
+}
+
+// resetGuest is a reset of a machine that `muster join` made a node. It needs no restart.
+func resetGuest(c *cobra.Command, yes bool) error {
+	if !yes {
+		lost := "What this machine has of its site and of Kubernetes will be lost, but for local volumes." + missed(c)
+		if err := cmdutil.Confirm(c, lost, "reset", true); err != nil {
+			return err
+		}
+	}
+	leaveSite(c)
+	err := cmdutil.Interrupted(forgetSite(c), "`muster reset` goes on")
+	// Also after an error: without its agent the machine would be lost until its next restart.
+	return errors.Join(err, hostos.Start(context.WithoutCancel(c.Context())))
+}
+
+// missed says what the site would lose with this node, if that is more than a node.
+func missed(c *cobra.Command) string {
+	_, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave}, planTime)
+	var refused *api.ExitError
+	if !errors.As(err, &refused) || refused.Code != api.ExitRefused {
+		return ""
+	}
+	return "\nIts site will not let it go before: " + err.Error()
+}
+
+// leaveSite asks the site to let this node go. A machine is reset also when nobody answers.
+func leaveSite(c *cobra.Command) {
+	asked := api.ChangeRequest{Do: roles.RequestLeave, Yes: true}
+	if _, err := cmdutil.RunChange(c, asked, leaveTime); err != nil {
+		fmt.Fprintf(c.ErrOrStderr(), "muster: the site was not left: %v\n", err)
+	}
+}
+
+// stayInSite takes back what leaveSite asked for.
+func stayInSite(c *cobra.Command) error {
+	_, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave, Yes: true, Cancel: true}, planTime)
+	var refused *api.ExitError
+	if errors.As(err, &refused) && refused.Code == api.ExitRefused {
+		return fmt.Errorf("%w: the site lets this node go; `muster reset` makes it a new one", err)
+	}
+	return nil // there is no site to ask
+}

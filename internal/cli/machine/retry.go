@@ -1,0 +1,87 @@
+package machine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+// newRetryCommand is what muster-recovery.timer starts.
+func newRetryCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "retry", Args: cobra.NoArgs, Hidden: true,
+		Short: "Restart a machine that cannot do its work as it was started (muster-recovery.timer does this)",
+		Long: `Restart a machine that cannot do its work as it was started: from recovery, where
+the slots are tried again that the boot loader gave up, or without its data, whose
+disk is checked again. Nothing is done while someone is logged in, or an upgrade or
+a reset is at work.`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if who := loggedIn("/run/systemd/sessions"); who != "" {
+				fmt.Fprintf(c.OutOrStdout(), "this machine does not restart while %s is logged in\n", who)
+				return nil
+			}
+			if dataMissing(cmdutil.RunDir(c)) {
+				if up, err := host.Uptime(); err != nil || up < dataPatience {
+					return err
+				}
+				fmt.Fprintln(c.OutOrStdout(), "this machine runs without its data, whose disk could not be mounted: it restarts, which checks it again")
+				return restartMachine(c.Context())
+			}
+			m, _, err := slots()
+			if err != nil {
+				return err
+			}
+			err = m.TryAgain(c.Context(), upgrade.Options{})
+			if errors.Is(err, upgrade.ErrRefused) || errors.Is(err, upgrade.ErrBusy) || c.Context().Err() != nil {
+				return cmdutil.OSError(err)
+			}
+			if err != nil {
+				fmt.Fprintln(c.ErrOrStderr(), err) // the slots may start all the same
+			}
+			fmt.Fprintln(c.OutOrStdout(),
+				"recovery was started because no slot could be; the slots are tried again now")
+			return restartMachine(c.Context())
+		},
+	}
+}
+
+// dataPatience is between two starts of a machine whose data cannot be mounted.
+const dataPatience = time.Hour
+
+// loggedIn returns the name of someone who is logged in, from logind's files (systemd, man:sd-login); "" when nobody
+// is, or there is no logind.
+func loggedIn(dir string) string {
+	sessions, err := filepath.Glob(filepath.Join(dir, "*"))
+	if err != nil {
+		return "" // the pattern is a constant
+	}
+	for _, session := range sessions {
+		if info, err := os.Stat(session); err != nil || !info.Mode().IsRegular() { // N.ref is a pipe
+			continue
+		}
+		data, err := os.ReadFile(session)
+		if err != nil {
+			continue // logged out meanwhile
+		}
+		fields := map[string]string{}
+		for line := range strings.Lines(string(data)) {
+			key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+			fields[key] = value
+		}
+		// user, user-early (root), user-light; not manager, greeter, background
+		if strings.HasPrefix(fields["CLASS"], "user") && fields["STATE"] != "closing" {
+			return cmp.Or(fields["USER"], "someone")
+		}
+	}
+	return ""
+}

@@ -1,0 +1,82 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/clitest"
+	"github.com/muster-edge/muster/internal/cli/provision"
+)
+
+func TestOnlyAnImageThatProvedGoodIsHandedOn(t *testing.T) {
+	r := clitest.Muster(t, "", "site", "open", "--max=1")
+	require.Equal(t, api.ExitFailed, r.Code)
+	require.Contains(t, r.Complain, "this machine does not run from a slot")
+
+	b := newBox(t, 0)
+	b.starts(t, "active", "v2")
+	r = clitest.Muster(t, "", "site", "open", "--max=1")
+	require.Equal(t, api.ExitRefused, r.Code)
+	require.Contains(t, r.Complain, "the image that runs is on trial")
+}
+
+// newOpenForTest stands in for `muster site open --here`. It says what it was given, and goes on until somebody stops it.
+func newOpenForTest() *cobra.Command {
+	return &cobra.Command{Use: "open", DisableFlagParsing: true, RunE: func(c *cobra.Command, args []string) error {
+		given, err := io.ReadAll(c.InOrStdin())
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(c.ErrOrStderr(), "%s; %d bytes\n", strings.Join(args, " "), len(given))
+		<-c.Context().Done()
+		return &api.ExitError{Code: api.ExitTimeout, Err: errors.New("closed")}
+	}}
+}
+
+func TestTheSiteStaysOpenUntilSomebodyClosesIt(t *testing.T) {
+	dir := inBackground(t)
+	secret := []byte("#cloud-config\np2p: {network_token: very-secret}\n" + strings.Repeat("#", 1<<17))
+	window := provision.WindowFlags{Machines: 3, Lasts: time.Hour, AsJSON: new(bool)}
+	open := func(do func(end func())) (said string, err error) {
+		ctx, end := context.WithCancel(t.Context())
+		defer end()
+		session := listener{do: func() { do(end) }}
+		session.text = fmt.Sprintf("--max=3 --for=1h0m0s --interface= --here; %d bytes", len(secret))
+		c := &cobra.Command{}
+		c.Flags().String("run-dir", dir, "")
+		c.SetContext(ctx)
+		c.SetErr(&session)
+		taken, err := openWindow(c, window.Args()...).run(secret)
+		require.True(t, taken, session.String())
+		return session.String(), err
+	}
+	said, err := open(func(end func()) { end() })
+	requireCode(t, api.ExitTimeout, err)
+	require.ErrorContains(t, err, "the window goes on")
+	require.NotContains(t, said, "secret")
+
+	shut := func() string { return clitest.Muster(t, "", "site", "close", "--run-dir", dir).Stdout }
+	require.Equal(t, "this machine lets nobody in any more\n", shut())
+	require.Equal(t, "this machine did not let anybody in\n", shut())
+
+	said, err = open(func(func()) { go shut() })
+	requireCode(t, api.ExitTimeout, err)
+	require.Empty(t, err.Error(), "the process has said why")
+	require.Contains(t, said, "muster: closed")
+}
+
+func requireCode(t *testing.T, code int, err error) {
+	t.Helper()
+	var exit *api.ExitError
+	require.ErrorAs(t, err, &exit)
+	require.Equal(t, code, exit.Code)
+}

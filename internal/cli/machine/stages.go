@@ -1,0 +1,143 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/bootstage"
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/controller/restart"
+)
+
+// imageConfigDir holds the stages that an image brings itself. They are the weakest.
+const imageConfigDir = "/system/oem"
+
+func newStagesCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use:   "stages",
+		Short: "Run and list the stages of the cloud-config",
+		Long: `Run and list the stages of the cloud-config, as an image of ours does while it
+boots: rootfs and initramfs before the system starts, then fs, boot and network,
+and reconcile every hour. The agent itself runs the stages around Kubernetes.`,
+	}
+	var files []string
+	run := &cobra.Command{
+		Use: "run NAME", Args: cobra.ExactArgs(1),
+		Short: "Run a stage of this machine's cloud-config: NAME.before, NAME, NAME.after",
+		Long: `Run a stage of this machine's cloud-config: NAME.before, NAME and NAME.after. A
+step that fails does not keep the others from running; the exit code is then 1.
+A stage that nobody wrote is done at once. When something else in the machine's
+configuration is wrong the stage runs all the same, so that who may log in still
+can; the exit code is then 2.
+
+With --config FILE the file's steps run on this machine, with your privileges.
+If the file is invalid, none of them runs. To inspect a file without running it,
+use "muster stages list --config FILE" or "muster config validate FILE".`,
+		RunE: func(c *cobra.Command, args []string) error {
+			name := args[0]
+			src := stageSources(files)
+			if slices.Contains(steps.Offline, name) {
+				src.Fetcher = nil // what config_url names is then what was fetched last
+			}
+			if len(files) == 0 {
+				m := bootstage.Machine{Sources: src, Keeper: configurationKeeper(c), RunDir: node.DefaultRunDir}
+				return runStage(c.Context(), m, name)
+			}
+			cfg, _, err := config.Load(c.Context(), src)
+			if err != nil {
+				return cmdutil.Invalid(err)
+			}
+			return steps.Runner{}.RunStage(c.Context(), name, cfg.Stages())
+		},
+	}
+	list := &cobra.Command{
+		Use: "list", Args: cobra.NoArgs,
+		Short: "Name the stages of this machine's cloud-config and their steps",
+	}
+	asJSON := cmdutil.Output(list)
+	list.RunE = func(c *cobra.Command, _ []string) error {
+		src := stageSources(files)
+		src.Fetcher = nil
+		cfg, _, err := config.Load(c.Context(), src)
+		if err != nil {
+			return cmdutil.Invalid(err)
+		}
+		stages, err := cfg.Stages().List()
+		if err != nil {
+			return err
+		}
+		if *asJSON {
+			return api.WriteJSON(c.OutOrStdout(), stages)
+		}
+		for _, s := range stages {
+			line := sanitize.Line(s.Stage + ": " + strings.Join(s.Steps, ", "))
+			if _, err := fmt.Fprintln(c.OutOrStdout(), line); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for _, c := range []*cobra.Command{run, list} {
+		c.Flags().StringArrayVar(&files, "config", nil, "read this file in place of the machine's own; may be repeated")
+	}
+	parent.AddCommand(run, list, newDatasourceCommand())
+	return parent
+}
+
+// runStage runs a stage of this machine, and restarts what a rollback of its configuration requires.
+func runStage(ctx context.Context, m bootstage.Machine, name string) error {
+	needed, err := m.Run(ctx, name)
+	var load *bootstage.LoadError
+	if errors.As(err, &load) && cmdutil.IsInvalid(load) {
+		err = cmdutil.Usage(err)
+	}
+	switch needed {
+	case bootstage.RestartAgent:
+		return errors.Join(err, restart.RestartAgent(ctx))
+	case bootstage.ForceReboot:
+		unix.Sync()
+		return errors.Join(err, restart.ForceRestart())
+	case bootstage.Reboot:
+		return errors.Join(err, restart.Restart(ctx))
+	}
+	return err
+}
+
+// configurationKeeper keeps the configuration of this machine.
+func configurationKeeper(c *cobra.Command) *trial.Keeper {
+	dir := trial.Dir
+	if hostos.This().Joined() { // it has no /oem, and all that is ours goes with the package
+		dir = filepath.Join(node.DefaultStateDir, "configuration")
+	}
+	return trial.New(dir, cmdutil.RunDir(c), host.Uptime)
+}
+
+// stageSources are the machine's, and those of its image.
+func stageSources(files []string) config.Sources {
+	s := cmdutil.Sources(files)
+	if len(files) > 0 {
+		return s
+	}
+	s.Dirs = append([]string{imageConfigDir}, s.Dirs...)
+	s.Trust = config.TrustHere
+	if _, err := os.Stat(s.Cmdline); err != nil {
+		s.Cmdline = "" // a chroot may have no /proc
+	}
+	return s
+}

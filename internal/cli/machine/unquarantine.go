@@ -1,0 +1,86 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+func newUnquarantineCommand() *cobra.Command {
+	var reason string
+	c := &cobra.Command{
+		Use: "unquarantine DIGEST --reason TEXT", Args: cobra.ExactArgs(1),
+		Short: "Let an image that fell back be installed on this hardware again",
+		Long: `Let an image that fell back be installed on this hardware again. DIGEST is what
+muster state shows, or as much of its beginning as is needed to tell it from others. The
+reason is kept with the decision in /oem/muster/upgrade.json.`,
+		Example: `  muster upgrade unquarantine sha256:5e0c12ab --reason "the switch was off, not the image"`,
+		ValidArgsFunction: func(c *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+			if len(args) > 0 {
+				return nil, cobra.ShellCompDirectiveNoFileComp
+			}
+			ids, _ := quarantined(c.Context(), thisMachine()) // nothing to offer
+			return ids, cobra.ShellCompDirectiveNoFileComp
+		},
+		RunE: func(c *cobra.Command, args []string) error {
+			if strings.TrimSpace(reason) == "" {
+				return cmdutil.Usage(errors.New("why? --reason TEXT is kept with the decision"))
+			}
+			m, _, err := slots()
+			if err != nil {
+				return err
+			}
+			id, err := whichQuarantined(c.Context(), m, args[0])
+			if err != nil {
+				return cmdutil.OSError(err)
+			}
+			if err := m.Unquarantine(id, reason, upgrade.Options{}); err != nil {
+				return cmdutil.OSError(err)
+			}
+			_, err = fmt.Fprintf(c.OutOrStdout(), "%s may be installed again\n", cmdutil.ImageName("", id))
+			return err
+		},
+	}
+	c.Flags().StringVar(&reason, "reason", "", "why it is not the image's fault")
+	cmdutil.Complete(c, "reason", cobra.NoFileCompletions)
+	return c
+}
+
+// quarantined lists the ids of what is quarantined on this machine's hardware.
+func quarantined(ctx context.Context, m *upgrade.Machine) (ids []string, err error) {
+	s, err := m.State(ctx, false)
+	for _, q := range s.Quarantined {
+		if q.Model == m.Model {
+			ids = append(ids, q.ID)
+		}
+	}
+	return ids, err
+}
+
+// whichQuarantined finds the one that begins like this.
+func whichQuarantined(ctx context.Context, m *upgrade.Machine, begins string) (string, error) {
+	ids, err := quarantined(ctx, m)
+	if err != nil {
+		return "", err
+	}
+	begins = strings.TrimSuffix(strings.TrimPrefix(begins, "sha256:"), "…")
+	var found []string
+	for _, id := range ids {
+		if begins != "" && strings.HasPrefix(id, begins) {
+			found = append(found, id)
+		}
+	}
+	switch len(found) {
+	case 1:
+		return found[0], nil
+	case 0:
+		return begins, nil // package upgrade says that it is not
+	}
+	return "", cmdutil.Usage(fmt.Errorf("%d quarantined images begin with %q; give more of the digest", len(found), begins))
+}

@@ -1,0 +1,164 @@
+package machine
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+func newUpgradeCommand() *cobra.Command {
+	var o upgrade.Options
+	var arm, reboot, here bool
+	var files []string
+	c := &cobra.Command{
+		Use: "upgrade [--source REF]", Args: cobra.NoArgs,
+		Short: "Install another image beside the one that runs",
+		Long: `Install another image beside the one that runs. The next boot tries it; when it does
+not prove good (the agent, its units and the node in its role), the machine goes back
+to the image that runs now.
+
+REF is one of
+` + cmdutil.ReferenceForms + `
+Without --source it is upgrade.system.source of the cloud-config, with --recovery
+upgrade.recovery-system.source. When the cloud-config names a cosign-key, or --key does,
+an image without a valid signature is refused.
+
+Space, signature and everything that an image must hold are checked before a slot is
+replaced; an interrupt or a power cut leaves the machine as it was, and the same command
+continues what was pulled.
+
+The work goes on when this command or its session ends; the same command then shows it
+again. Ctrl-C stops the work, because a person who presses it wants that, and a line that
+breaks wants nothing.
+
+With --stage the image is written and checked, and no boot tries it yet, however often the
+machine restarts. The same upgrade without --stage arms it by renaming files, and so does
+--arm, which needs no REF: the registry or the stick may be gone. Another image takes the
+place of a staged one.
+
+Exit code 3: the command was ended, but not by Ctrl-C, and the upgrade goes on.
+Exit code 4: the running image is still on trial, or was rolled back and runs until the
+restart; an image fell back and is not quarantined yet, because the running one has not
+proved good since; the new one is quarantined because it fell back on this hardware
+before, or is not signed by the key; no image is staged for --arm; or another upgrade is
+at work.`,
+		Example: `  muster upgrade                     # what the cloud-config names
+  muster upgrade --source oci:registry.example/box:v7 --key cosign.pub --reboot
+  muster upgrade --source ocifile:/media/box-v7.tar
+  muster upgrade --source oci:registry.example/box:v7 --stage    # today
+  muster upgrade --arm --reboot                                  # tonight
+  muster upgrade --source oci:registry.example/box:v7 --recovery`,
+	}
+	c.Flags().StringVar(&o.Source, "source", "", "the image (default: what the cloud-config names)")
+	c.Flags().BoolVar(&o.Recovery, "recovery", false, "replace the recovery system, and not active")
+	c.Flags().BoolVar(&o.Stage, "stage", false, "write the image, and leave the next boot as it is")
+	c.Flags().BoolVar(&arm, "arm", false, "have the next boot try the image that is staged")
+	c.Flags().BoolVar(&o.Force, "force", false, "also an image that fell back, is quarantined or is installed already")
+	c.Flags().BoolVar(&reboot, "reboot", false,
+		"restart the machine when it is done, as muster reboot does (default: upgrade.reboot of the cloud-config)")
+	c.Flags().StringArrayVar(&files, "config", nil,
+		"read this cloud-config in place of the machine's own; may be repeated")
+	c.Flags().BoolVar(&here, "here", false, "do it in this process")
+	if err := c.Flags().MarkHidden("here"); err != nil {
+		panic(err) // there is one
+	}
+	for _, other := range []string{"arm", "recovery", "reboot"} {
+		c.MarkFlagsMutuallyExclusive("stage", other)
+	}
+	cmdutil.Complete(c, "source", cmdutil.CompleteReference)
+	asJSON := cmdutil.Output(c)
+	options := cmdutil.SourceFlags(c)
+	for _, other := range []string{"source", "recovery", "key"} {
+		c.MarkFlagsMutuallyExclusive("arm", other)
+	}
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		if !here {
+			work := background{
+				Command: c, name: "upgrade", args: os.Args[1:],
+				rest: "`muster state` shows what the machine starts, and the same command goes on with what was pulled",
+			}
+			if taken, err := work.run(nil); taken {
+				return err
+			}
+		}
+		imageOptions, err := options()
+		if err != nil {
+			return err
+		}
+		if _, err := image.Parse(o.Source); err != nil && o.Source != "" {
+			return cmdutil.Usage(err)
+		}
+		m, boot, err := slots()
+		if err != nil {
+			return err
+		}
+		policy, err := machinePolicy(c, files, imageOptions.Key == nil && !arm)
+		if err != nil {
+			return err
+		}
+		if o.Source == "" && !arm {
+			if o.Source, err = policy.Source(o.Recovery); err != nil {
+				return err
+			}
+		}
+		policy.Apply(&imageOptions)
+		if !c.Flags().Changed("reboot") {
+			reboot = policy.Reboot && !o.Recovery && !o.Stage
+		}
+		var result upgrade.Result
+		progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+		if arm {
+			result, err = stager(m).Arm(c.Context(), o, progress)
+		} else {
+			result, err = stager(m).Install(c.Context(), o, imageOptions, progress)
+		}
+		progress.Close()
+		if err != nil {
+			return cmdutil.OSError(cmdutil.Interrupted(err, "the machine starts what it did before"))
+		}
+		pending := result.Slot == upgrade.Active && result.ID != boot.Image && !o.Stage
+		err = cmdutil.Answer(c, *asJSON, result, func(w io.Writer, r upgrade.Result) error {
+			return writeUpgrade(w, r, pending, reboot)
+		})
+		if err != nil || !reboot || result.Unchanged && !pending {
+			return err
+		}
+		return restartInTurn(c, o.Force)
+	}
+	c.AddCommand(newUnquarantineCommand())
+	return c
+}
+
+// machinePolicy returns the image policy of this machine's cloud-config, or of files.
+func machinePolicy(c *cobra.Command, files []string, withKey bool) (staging.Policy, error) {
+	policy, err := staging.LoadPolicy(c.Context(), cmdutil.Sources(files), withKey)
+	return policy, cmdutil.Invalid(err)
+}
+
+// writeUpgrade says what was done; pending: another image runs than the slot holds.
+func writeUpgrade(w io.Writer, r upgrade.Result, pending, reboot bool) error {
+	next := "the next boot tries it (`muster state`, after it `muster why`)"
+	switch {
+	case r.Slot == upgrade.Staged:
+		image := cmdutil.ImageName(r.Version, r.ID)
+		_, err := fmt.Fprintf(w, "%s is staged; `muster upgrade --arm` has the next boot try it\n", image)
+		return err
+	case r.Unchanged && !pending:
+		_, err := fmt.Fprintf(w, "%s holds %s already; nothing to do (--force writes it again)\n", r.Slot,
+			cmdutil.ImageName(r.Version, r.ID))
+		return err
+	case r.Slot == upgrade.Recovery:
+		next = "it starts when recovery is asked for"
+	case reboot:
+		next = "the restart tries it"
+	}
+	_, err := fmt.Fprintf(w, "%s holds %s; %s\n", r.Slot, cmdutil.ImageName(r.Version, r.ID), next)
+	return err
+}

@@ -1,0 +1,585 @@
+package machine
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/clitest"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/image/imagetest"
+)
+
+const cosigned = "../../../upgrade/image/testdata/cosign/"
+
+// enough is room for a slot of the images here; the second is not.
+const (
+	enough = 90
+	scarce = 8
+)
+
+func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
+	layout := func(t *testing.T) string { l, _ := imagetest.Packed(t, "v2"); return l }
+	t.Run("the image is larger than any slot that fits", func(t *testing.T) {
+		b := newBox(t, scarce)
+		b.refuses(t, []string{"--source", "ocifile:" + layout(t)}, api.ExitFailed, "v2 (", "not enough space",
+			"MiB are free", "muster install")
+	})
+	b := newBox(t, enough)
+	for name, c := range map[string]struct {
+		args func(t *testing.T) []string
+		code int
+		want []string // in what is said
+	}{
+		"the disk is full while pulling": {
+			func(t *testing.T) []string {
+				require.NoError(t, os.MkdirAll(upgradeCache, 0o700))
+				tool(t, "mount", "-t", "tmpfs", "-o", "size=256k", "tmpfs", upgradeCache)
+				t.Cleanup(func() { tool(t, "umount", upgradeCache) })
+				return []string{"--insecure", "--source", push(t, layout(t), registry(t, nil))}
+			},
+			api.ExitFailed,
+			[]string{"no space left on device", "MiB have to be left", "free some space there"},
+		},
+		"another processor": {
+			func(t *testing.T) []string {
+				out := t.TempDir()
+				_, err := image.Pack(t.Context(),
+					image.PackOptions{Root: imagetest.Tree(t, "v2"), Out: out, Platform: imagetest.OtherPlatform()})
+				require.NoError(t, err)
+				return []string{"--source", "ocifile:" + out}
+			},
+			api.ExitFailed,
+			[]string{"wrong platform", "offered is " + imagetest.OtherPlatform(), "built for this processor"},
+		},
+		"a truncated blob": {
+			func(t *testing.T) []string {
+				l := layout(t)
+				file, size := layer(t, l)
+				require.NoError(t, os.Truncate(file, size/2))
+				return []string{"--source", "ocifile:" + l}
+			},
+			api.ExitFailed,
+			[]string{"truncated", "fetch or push the image again"},
+		},
+		"a wrong digest": {
+			func(t *testing.T) []string {
+				l := layout(t)
+				file, size := layer(t, l)
+				f, err := os.OpenFile(file, os.O_RDWR, 0)
+				require.NoError(t, err)
+				_, err = f.WriteAt([]byte("changed"), size/2)
+				require.NoError(t, err)
+				require.NoError(t, f.Close())
+				return []string{"--source", "ocifile:" + l}
+			},
+			api.ExitFailed,
+			[]string{"does not match its digest"},
+		},
+		"another digest than was asked for": {
+			func(t *testing.T) []string {
+				return []string{
+					"--insecure",
+					"--source", push(t, layout(t), registry(t, nil)) + "@sha256:" + strings.Repeat("0", 64),
+				}
+			},
+			api.ExitFailed,
+			[]string{"no such image"},
+		},
+		"no signature": {
+			func(t *testing.T) []string {
+				return []string{"--source", "ocifile:" + layout(t), "--key", cosigned + "ec.pub"}
+			},
+			api.ExitRefused,
+			[]string{"not signed", "cosign sign"},
+		},
+		"no signature, and the cloud-config names the key": {
+			func(t *testing.T) []string {
+				key, err := filepath.Abs(cosigned + "ec.pub")
+				require.NoError(t, err)
+				return []string{
+					"--source", "ocifile:" + layout(t),
+					"--config", clitest.Write(t, "#cloud-config\ncosign: true\ncosign-key: "+key+"\n"),
+				}
+			},
+			api.ExitRefused,
+			[]string{"not signed"},
+		},
+		"no signature is possible": {
+			func(t *testing.T) []string {
+				return []string{"--source", "dir:" + imagetest.Tree(t, "v2"), "--key", cosigned + "ec.pub"}
+			},
+			api.ExitRefused,
+			[]string{"not signed", "only oci: and ocifile:"},
+		},
+		"somebody else's signature": {
+			func(*testing.T) []string {
+				return []string{"--source", "ocifile:" + cosigned + "image", "--key", cosigned + "other.pub"}
+			},
+			api.ExitRefused,
+			[]string{"no valid signature", "not made by this key"},
+		},
+		"a path that leaves the tree": {
+			func(t *testing.T) []string { return []string{"--source", "file:" + escaping(t)} },
+			api.ExitFailed,
+			[]string{"unsafe path", "evil"},
+		},
+		"an image that cannot be booted": {
+			func(t *testing.T) []string {
+				root := imagetest.Tree(t, "v2")
+				require.NoError(t, os.Remove(filepath.Join(root, "usr/lib/muster/grub/core.img")))
+				return []string{"--source", "dir:" + root}
+			},
+			api.ExitFailed,
+			[]string{"cannot be booted: /usr/lib/muster/grub/core.img: is missing", "muster image check"},
+		},
+		"nothing there": {
+			func(*testing.T) []string { return []string{"--source", "dir:/nowhere"} },
+			api.ExitFailed,
+			[]string{"no such image"},
+		},
+		"no form": {
+			func(*testing.T) []string { return []string{"--source", "box:v7"} },
+			api.ExitUsage,
+			[]string{"use oci:NAME"},
+		},
+		"a private key": {
+			func(t *testing.T) []string {
+				key := clitest.Write(t, "-----BEGIN ENCRYPTED SIGSTORE PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED SIGSTORE PRIVATE KEY-----\n")
+				return []string{"--source", "dir:/", "--key", key}
+			},
+			api.ExitUsage,
+			[]string{"the public half is needed"},
+		},
+		"no source anywhere": {
+			func(t *testing.T) []string {
+				return []string{"--config", clitest.Write(t, "#cloud-config\nhostname: box\n")}
+			},
+			api.ExitUsage,
+			[]string{"which image?", "upgrade.system.source"},
+		},
+		"no source for recovery": {
+			func(t *testing.T) []string {
+				return []string{
+					"--recovery", "--config", clitest.Write(t, "#cloud-config\nupgrade: {system: {source: 'dir:/'}}\n"),
+				}
+			},
+			api.ExitUsage,
+			[]string{"upgrade.recovery-system.source"},
+		},
+		"a source that is none in the cloud-config": {
+			func(t *testing.T) []string {
+				return []string{"--config", clitest.Write(t, "#cloud-config\nupgrade: {system: {source: 'box:v7'}}\n")}
+			},
+			api.ExitUsage,
+			[]string{"upgrade.system.source of the cloud-config", "use oci:NAME"},
+		},
+		"a configuration that cannot be read may demand signatures": {
+			func(t *testing.T) []string {
+				return []string{"--source", "dir:" + imagetest.Tree(t, "v2"), "--config", clitest.Write(t, "#cloud-config\np2p: [1\n")}
+			},
+			api.ExitUsage,
+			[]string{"whether a signature is demanded", "--key FILE"},
+		},
+		"keyless signatures": {
+			func(t *testing.T) []string {
+				return []string{"--source", "dir:/", "--config", clitest.Write(t, "#cloud-config\ncosign: true\n")}
+			},
+			api.ExitUsage,
+			[]string{"names no cosign-key"},
+		},
+		"on trial": {
+			func(t *testing.T) []string {
+				b.starts(t, "active", "another")
+				t.Cleanup(func() { b.starts(t, "active", "v1") })
+				return []string{"--source", "ocifile:" + layout(t), "--force"}
+			},
+			api.ExitRefused,
+			[]string{"on trial", "muster why"},
+		},
+		"quarantined": {
+			func(t *testing.T) []string {
+				l, digest := imagetest.Packed(t, "v3")
+				b.quarantine(t, strings.TrimPrefix(digest, "sha256:"))
+				return []string{"--source", "ocifile:" + l}
+			},
+			api.ExitRefused,
+			[]string{"quarantined on this hardware since 2026-11-25: k3s is dead", "unquarantine", "--force"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b.refuses(t, c.args(t), c.code, c.want...)
+		})
+	}
+	t.Run("one at a time", func(t *testing.T) {
+		f, err := os.Create(filepath.Join(b.Run, "upgrade.lock"))
+		require.NoError(t, err)
+		require.NoError(t, unix.Flock(int(f.Fd()), unix.LOCK_EX))
+		for _, command := range [][]string{{"upgrade", "--source", "ocifile:" + layout(t)}, {"state", "--verify"}} {
+			r := clitest.Muster(t, "", command...)
+			require.Equal(t, api.ExitRefused, r.Code, r.Complain)
+			require.Contains(t, r.Complain, "another upgrade is at work")
+			require.Contains(t, r.Complain, "wait until it is done")
+			require.Empty(t, r.Stdout)
+		}
+		require.NoError(t, f.Close())
+		require.Equal(t, untouched, b.holds(t))
+		b.noTransition(t)
+	})
+}
+
+// refuses runs an upgrade that cannot be.
+func (b *box) refuses(t *testing.T, args []string, code int, wants ...string) {
+	t.Helper()
+	r := clitest.Muster(t, "", append([]string{"upgrade"}, args...)...)
+	require.Equal(t, code, r.Code, r.Complain)
+	for _, want := range wants {
+		require.Contains(t, r.Complain, want)
+	}
+	require.Empty(t, r.Stdout)
+	require.Equal(t, untouched, b.holds(t))
+	b.noTransition(t)
+}
+
+func (b *box) noTransition(t *testing.T) {
+	t.Helper()
+	at := t.TempDir()
+	tool(t, "mount", "-o", "ro", b.StateDevice, at)
+	defer unmount(t, at)
+	require.NoFileExists(t, filepath.Join(at, upgrade.SlotFile("transition")))
+}
+
+func (b *box) quarantine(t *testing.T, ids ...string) {
+	t.Helper()
+	var all []map[string]string
+	for _, id := range ids {
+		all = append(all,
+			map[string]string{"id": id, "model": b.Model, "reason": "k3s is dead", "since": "2026-11-25T03:40:00Z"})
+	}
+	data, err := json.Marshal(map[string]any{"quarantined": all})
+	require.NoError(t, err)
+	require.NoError(t, os.MkdirAll(filepath.Join(b.OEM, "muster"), 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(b.OEM, "muster/upgrade.json"), data, 0o600))
+}
+
+// cable is a registry's: once it is to be pulled, the bytes stop in the middle of a blob, and nothing follows.
+type cable struct {
+	pull, out atomic.Bool
+	ranged    atomic.Bool // somebody asked for the rest of something
+}
+
+func (k *cable) around(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Range") != "" {
+			k.ranged.Store(true)
+		}
+		if k.out.Load() {
+			panic(http.ErrAbortHandler)
+		}
+		if k.pull.Load() && strings.Contains(r.URL.Path, "/blobs/") {
+			w = &cutWriter{w, k, 600 << 10}
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+type cutWriter struct {
+	http.ResponseWriter
+	cable *cable
+	left  int
+}
+
+func (c *cutWriter) Write(p []byte) (int, error) {
+	if c.left -= len(p); c.left >= 0 {
+		return c.ResponseWriter.Write(p)
+	}
+	_, _ = c.ResponseWriter.Write(p[:len(p)+c.left]) // nobody is told any more
+	_ = http.NewResponseController(c.ResponseWriter).Flush()
+	c.cable.out.Store(true)
+	panic(http.ErrAbortHandler)
+}
+
+func TestARegistryThatIsUnpluggedInMidPullIsContinuedLater(t *testing.T) {
+	b := newBox(t, enough)
+	var k cable
+	l, _ := imagetest.Packed(t, "v2")
+	_, size := layer(t, l)
+	require.Greater(t, size, int64(700<<10), "or nothing is cut")
+	source := push(t, l, registry(t, k.around))
+	k.pull.Store(true)
+	r := clitest.Muster(t, "", "upgrade", "--insecure", "--source", source)
+	require.Equal(t, api.ExitFailed, r.Code, r.Complain)
+	require.Contains(t, r.Complain, "registry out of reach")
+	require.Contains(t, r.Complain, "what was pulled so far is kept")
+	require.Equal(t, untouched, b.holds(t))
+
+	k.pull.Store(false)
+	k.out.Store(false)
+	k.ranged.Store(false)
+	r = clitest.Muster(t, "", "upgrade", "--insecure", "--source", source)
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.True(t, k.ranged.Load(), "it was not pulled again from the start")
+	require.Equal(t, "v2", b.holds(t)["active"])
+	left, err := filepath.Glob(filepath.Join(upgradeCache, "*", "*"))
+	require.NoError(t, err)
+	require.Equal(t, []string{filepath.Join(upgradeCache, "blobs/sha256")}, left, "nobody needs the blobs any more")
+	blobs, err := os.ReadDir(left[0])
+	require.NoError(t, err)
+	require.Empty(t, blobs)
+}
+
+func TestAnInterruptedUpgradeSaysThatNothingChanged(t *testing.T) {
+	b := newBox(t, enough)
+	ctx, cancel := context.WithCancel(t.Context())
+	l, _ := imagetest.Packed(t, "v2")
+	host := registry(t, func(h http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/") {
+				cancel()
+			}
+			h.ServeHTTP(w, r)
+		})
+	})
+	source := push(t, l, host)
+	root := clitest.NewRoot()
+	var said strings.Builder
+	root.SetOut(&said)
+	root.SetErr(&said)
+	root.SetArgs([]string{"upgrade", "--insecure", "--source", source})
+	require.Equal(t, api.ExitFailed, cmdutil.Finish(root.ExecuteContext(ctx), &said))
+	require.Contains(t, said.String(), "muster: interrupted; the machine starts what it did before\n")
+	require.Equal(t, untouched, b.holds(t))
+}
+
+func TestTheCloudConfigNamesTheImageAndTheRestart(t *testing.T) {
+	b := newBox(t, enough)
+	l, digest := imagetest.Packed(t, "v2")
+	config := clitest.Write(t, fmt.Sprintf("#cloud-config\nupgrade:\n  reboot: true\n  system: {source: 'ocifile:%s'}\n", l))
+	r := clitest.Muster(t, "", "upgrade", "--config", config)
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Equal(t, "active holds v2 ("+digest[:19]+"); the restart tries it\n", r.Stdout)
+	require.Contains(t, r.Complain, "read back")
+	require.Equal(t, 1, b.restarts)
+	require.Equal(t, map[string]string{"active": "v2", "passive": "v1", "recovery": "recovery"}, b.holds(t))
+
+	r = clitest.Muster(t, "", "upgrade", "--config", config)
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Equal(t, "active holds v2 ("+digest[:19]+"); the restart tries it\n", r.Stdout)
+	require.Equal(t, 2, b.restarts, "it was not tried yet")
+	r = clitest.Muster(t, "", "upgrade", "--source", "ocifile:"+l)
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Contains(t, r.Stdout, "the next boot tries it")
+	require.Equal(t, 2, b.restarts)
+
+	r = clitest.Muster(t, "", "state")
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Contains(t, r.Stdout,
+		"Runs v1 (sha256:"+idOf("v1")[:12]+") from active; an upgrade moved it to passive; it proved good.\n")
+	require.Regexp(t, `active +v2 +`+digest[:19]+` +no +0 +the next boot tries it\n`, r.Stdout)
+	require.Contains(t, r.Stdout, "v2 ("+digest[:19]+") in active, from ocifile:"+l+"\n")
+
+	b.startsImage(t, "active", digest[7:])
+	require.NoError(t, b.MarkGood(upgrade.Options{}))
+	r = clitest.Muster(t, "", "upgrade", "--config", config)
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Contains(t, r.Stdout, "already; nothing to do")
+	require.Equal(t, 2, b.restarts, "there is nothing to try")
+}
+
+func TestAnImageIsStagedTodayAndArmedTonightWithoutItsSource(t *testing.T) {
+	b := newBox(t, enough)
+	l, digest := imagetest.Packed(t, "v2")
+	image := "v2 (" + digest[:19] + ")"
+	config := clitest.Write(t, fmt.Sprintf("#cloud-config\nupgrade:\n  reboot: true\n  system: {source: 'ocifile:%s'}\n", l))
+	r := clitest.Muster(t, "", "upgrade", "--arm")
+	require.Equal(t, api.ExitRefused, r.Code)
+	require.Contains(t, r.Complain, "no image is staged")
+
+	for range 2 {
+		r = clitest.Muster(t, "", "upgrade", "--stage", "--config", config)
+		require.Equal(t, api.ExitDone, r.Code, r.Complain)
+		require.Equal(t, image+" is staged; `muster upgrade --arm` has the next boot try it\n", r.Stdout)
+	}
+	require.Zero(t, b.restarts)
+	require.Equal(t, "v2", b.holds(t)["staged"])
+	r = clitest.Muster(t, "", "state")
+	require.Regexp(t, `staged +v2 +`+digest[:19]+` +- +0 +waits for .muster upgrade --arm.\n`, r.Stdout)
+
+	require.NoError(t, os.RemoveAll(l))
+	r = clitest.Muster(t, "", "upgrade", "--arm", "--config", config)
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Equal(t, "active holds "+image+"; the restart tries it\n", r.Stdout)
+	require.Equal(t, 1, b.restarts)
+	require.Equal(t, map[string]string{"active": "v2", "passive": "v1", "recovery": "recovery"}, b.holds(t))
+}
+
+func TestTheResultOfAnUpgradeIsJSON(t *testing.T) {
+	newBox(t, enough)
+	l, digest := imagetest.Packed(t, "v2")
+	r := clitest.Muster(t, "", "upgrade", "--source", "ocifile:"+l, "-o", "json")
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.JSONEq(t, `{"slot":"active","id":"`+digest[7:]+`","version":"v2","unchanged":false}`, r.Stdout)
+}
+
+func TestTheStateInJSONHasExactlyWhatIsPromised(t *testing.T) {
+	b := newBox(t, scarce)
+	b.quarantine(t, id("2"))
+	r := clitest.Muster(t, "", "state", "-o", "json")
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	slot := func(version string, good bool) string {
+		return fmt.Sprintf(`{"version":%q,"digest":"sha256:%s","good":%s,"tries":0}`,
+			version, idOf(version), strconv.FormatBool(good))
+	}
+	require.JSONEq(t, `{"booted":"active",
+		"slots":{"active":`+slot("v1", true)+`,"passive":`+slot("v0", false)+`,"recovery":`+slot("recovery", false)+`},
+		"quarantined":[{"id":"`+id("2")+`","model":"ACME box","reason":"k3s is dead","since":"2026-11-25T03:40:00Z"}],
+		"last_upgrade":null,"fallback_reason":"","problems":[]}`, r.Stdout)
+
+	r = clitest.Muster(t, "", "state", "--verify")
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Equal(t, 3, strings.Count(r.Stdout, "every file is what it should be"))
+}
+
+func TestADamagedSlotIsAFailureThatSaysHowToRepairIt(t *testing.T) {
+	b := newBox(t, scarce)
+	at := t.TempDir()
+	tool(t, "mount", b.RecoveryDevice, at)
+	require.NoError(t, os.Truncate(filepath.Join(at, upgrade.SlotFile(upgrade.Recovery)), 100<<10))
+	unmount(t, at)
+	require.Equal(t, api.ExitDone, clitest.Muster(t, "", "state").Code)
+	r := clitest.Muster(t, "", "state", "--verify")
+	require.Equal(t, api.ExitFailed, r.Code)
+	require.Contains(t, r.Complain, "`muster upgrade --recovery --source REF` writes it anew")
+}
+
+func TestAMachineWithoutSlotsSaysSoFirst(t *testing.T) {
+	b := newBox(t, scarce)
+	require.NoError(t, os.Remove(filepath.Join(b.Run, "boot.json")))
+	for _, args := range [][]string{
+		{"upgrade", "--source", "dir:/nowhere"},
+		{"upgrade", "unquarantine", "x", "--reason", "y"},
+		{"rollback"},
+		{"reset", "--yes"},
+		{"state"},
+		{"drift"},
+	} {
+		r := clitest.Muster(t, "", args...)
+		require.Equal(t, api.ExitFailed, r.Code, args)
+		require.Contains(t, r.Complain, "does not run from a slot", args)
+		if args[0] != "reset" { // which can do without them
+			require.Contains(t, r.Complain, "muster install --help", args)
+		}
+		require.Empty(t, r.Stdout)
+	}
+	require.Zero(t, b.restarts)
+}
+
+func TestUnquarantineTakesTheBeginningOfADigest(t *testing.T) {
+	b := newBox(t, scarce)
+	first, second := "ab1"+strings.Repeat("0", 61), "ab2"+strings.Repeat("0", 61)
+	b.quarantine(t, first, second)
+	require.Contains(t, clitest.Muster(t, "", "__complete", "upgrade", "unquarantine", "").Stdout, first+"\n"+second+"\n")
+	for _, c := range []struct {
+		args []string
+		code int
+		want string
+	}{
+		{[]string{"ab"}, api.ExitUsage, "why? --reason TEXT"},
+		{[]string{"ab", "--reason", "switch"}, api.ExitUsage, "2 quarantined images begin with"},
+		{[]string{"ff", "--reason", "switch"}, api.ExitRefused, "is not quarantined"},
+		{[]string{"sha256:ab2", "--reason", "switch"}, api.ExitDone, ""},
+		{[]string{"sha256:ab2", "--reason", "switch"}, api.ExitRefused, "is not quarantined"},
+	} {
+		r := clitest.Muster(t, "", append([]string{"upgrade", "unquarantine"}, c.args...)...)
+		require.Equal(t, c.code, r.Code, r.Complain)
+		require.Contains(t, r.Complain, c.want)
+	}
+	s, err := b.State(t.Context(), false)
+	require.NoError(t, err)
+	require.Len(t, s.Quarantined, 1)
+}
+
+func TestARollbackAsksOnATerminalOnly(t *testing.T) {
+	b := newBox(t, scarce)
+	b.starts(t, "passive", "v0")
+	require.NoError(t, b.MarkGood(upgrade.Options{}))
+	b.starts(t, "active", "v1")
+	goodIn := func(slot string) bool {
+		s, err := b.State(t.Context(), false)
+		require.NoError(t, err)
+		return s.Slots[slot].Good
+	}
+	t.Run("terminal", func(t *testing.T) {
+		clitest.OnTerminal(t)
+		r := clitest.Muster(t, "no\n", "rollback", "--reboot")
+		require.Equal(t, api.ExitRefused, r.Code)
+		require.Contains(t, r.Complain, "From the next boot on this machine starts v0")
+		require.Contains(t, r.Complain, "nothing was changed")
+		require.True(t, goodIn("active"))
+	})
+	r := clitest.Muster(t, "", "rollback", "--reboot")
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Equal(t, "passive starts from the next boot on\n", r.Stdout)
+	require.Equal(t, 1, b.restarts)
+	require.False(t, goodIn("active"))
+	require.True(t, goodIn("passive"))
+}
+
+func TestARollbackToWhatNeverProvedGoodIsRefused(t *testing.T) {
+	newBox(t, scarce)
+	r := clitest.Muster(t, "", "rollback")
+	require.Equal(t, api.ExitRefused, r.Code)
+	require.Contains(t, r.Complain, "did not prove good; --force")
+}
+
+func TestAResetNeedsAYes(t *testing.T) {
+	b := newBox(t, scarce)
+	r := clitest.Muster(t, "reset\n", "reset")
+	require.Equal(t, api.ExitUsage, r.Code, "nobody is there")
+	require.Contains(t, r.Complain, "--yes")
+	t.Run("terminal", func(t *testing.T) {
+		clitest.OnTerminal(t)
+		r := clitest.Muster(t, "yes\n", "reset")
+		require.Equal(t, api.ExitRefused, r.Code)
+		require.Contains(t, r.Complain, "will be lost")
+		require.Zero(t, b.restarts)
+		require.Equal(t, api.ExitDone, clitest.Muster(t, "reset\n", "reset").Code)
+	})
+	require.Equal(t, api.ExitDone, clitest.Muster(t, "", "reset", "--yes").Code)
+	require.Equal(t, 2, b.restarts)
+
+	next := func() string {
+		env, err := os.ReadFile(filepath.Join(b.OEM, "grubenv"))
+		require.NoError(t, err)
+		return string(env)
+	}
+	require.Contains(t, next(), "next_entry=statereset\n")
+	require.Equal(t, api.ExitDone, clitest.Muster(t, "", "reset", "--cancel").Code)
+	require.NotContains(t, next(), "statereset")
+	require.Equal(t, 2, b.restarts)
+}
+
+func TestDriftIsListedOrSaidToBeNone(t *testing.T) {
+	b := newBox(t, scarce)
+	require.NoError(t, os.MkdirAll(filepath.Join(b.Root, "etc"), 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(b.Root, "etc/os-release"), []byte("v1etc/os-release"), 0o644))
+	r := clitest.Muster(t, "", "drift")
+	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Contains(t, r.Stdout, "no drift")
+	require.JSONEq(t, `[]`, clitest.Muster(t, "", "drift", "-o", "json").Stdout)
+	require.NoError(t, os.WriteFile(filepath.Join(b.Root, "etc/mine"), nil, 0o600))
+	require.Equal(t, "added    /etc/mine\n", clitest.Muster(t, "", "drift").Stdout)
+}

@@ -1,0 +1,10 @@
+// Package provision implements the commands that build images and install them on new machines: `muster image`,
+// `muster deploy` and `muster install`. It needs Linux.
+package provision
+
+import "github.com/spf13/cobra"
+
+// AddCommands adds this package's commands to root.
+func AddCommands(root *cobra.Command) {
+	root.AddCommand(newDeployCommand(), newInstallCommand(), newImageCommand())
+}

@@ -1,0 +1,204 @@
+package provision
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/deploy/installer"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+func newDeployCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use: "deploy",
+		Example: `  muster deploy disk --image oci:registry.example/site:v1.2 --config site.yaml --out disk.raw
+  muster deploy flash --to /dev/sdX disk.raw
+  muster deploy iso --image oci:registry.example/site:v1.2 --config site.yaml --out installer.iso`,
+		Short: "Turn an image into something a machine boots",
+		Long: `Turn an image into something a machine boots. Nothing is booted to make it, and the
+boot loader comes from the image.
+
+To put an image on the disk of the machine you sit at, see ` + "`muster install`" + `.`,
+	}
+	parent.AddCommand(newDeployDiskCommand(), newDeployFlashCommand(), newDeployISOCommand(), newDeployNetbootCommand(),
+		newDeployLibvirtCommand(), newDeployTakeoverCommand(), newTakeoverHostCommand())
+	return parent
+}
+
+// deployFlags are what says which image, with which configuration, for which firmware.
+type deployFlags struct {
+	config, firmware, cmdline string
+	options                   func() (image.Options, error)
+}
+
+func (f *deployFlags) add(c *cobra.Command) {
+	f.addWithoutFirmware(c)
+	c.Flags().StringVar(&f.firmware, "firmware", string(deploy.FirmwareBoth),
+		"what starts the machine: bios, uefi or both")
+	cmdutil.Choices(c, "firmware", "bios", "uefi", "both")
+}
+
+func (f *deployFlags) addWithoutFirmware(c *cobra.Command) {
+	f.options = cmdutil.SourceFlags(c)
+	cmdutil.PlatformFlag(c)
+	c.Flags().StringVar(&f.config, "config", "",
+		"cloud-config that the machine gets as /oem/90_custom.yaml (\"-\" is standard input)")
+	c.Flags().StringVar(&f.cmdline, "cmdline", "", "appended to every kernel command line")
+}
+
+// read returns what the flags name, with a reference unless there is an image already, and what the configuration says
+// of disks. Every mistake is found before anything is fetched or written.
+func (f *deployFlags) read(
+	c *cobra.Command, reference string,
+) (o deploy.DiskOptions, cfg *config.Config, err error) {
+	o.Image, o.Extra = reference, f.cmdline
+	if reference != "" {
+		if _, err = image.Parse(reference); err != nil {
+			return o, nil, cmdutil.Usage(err)
+		}
+	}
+	if o.Firmware, err = deploy.ParseFirmware(f.firmware); err != nil {
+		return o, nil, cmdutil.Usage(fmt.Errorf("--firmware: %w", err))
+	}
+	if o.Options, err = f.options(); err != nil || f.config == "" {
+		return o, nil, err
+	}
+	name, text, err := cmdutil.ReadConfig(c, f.config)
+	if err == nil {
+		cfg, err = cmdutil.TakeConfig(c, name, text)
+	}
+	if err != nil {
+		return o, nil, err
+	}
+	policy, err := staging.PolicyOf(cfg, o.Options.Key == nil)
+	if err != nil {
+		return o, nil, err
+	}
+	policy.Apply(&o.Options)
+	o.Config, o.Sizes = text, installer.Sizes(cfg.Install.Partitions)
+	o.Extra = deploy.Cmdline(f.cmdline, cfg.Install.ExtraCmdline)
+	return o, cfg, nil
+}
+
+func newDeployDiskCommand() *cobra.Command {
+	var flags deployFlags
+	var size string
+	c := &cobra.Command{
+		Use: "disk --image REF --out FILE", Args: cobra.NoArgs,
+		Short: "Make a bootable raw disk from an image",
+		Long: `Make a bootable raw disk from an image: for a virtual machine, or to be written to a
+stick or a disk (` + "`muster deploy flash`" + `). It starts by BIOS and by UEFI and holds the image three times
+(active, passive, recovery). The file is complete or not there; what is being
+made is in the folder FILE.partial. Needs root, for loop devices and mounts, and in a
+container the right to use them (docker run --privileged).
+
+REF is one of
+` + cmdutil.ReferenceForms + `
+When the configuration names a cosign-key, or --key does, an image without a valid
+signature is refused (exit code 4).
+
+Without --size it is as small as it can be; the last partition grows to the disk
+on the first boot.`,
+		Example: `  muster deploy disk --image oci:registry.example/site:v1.2 --config site.yaml --out disk.raw
+  muster deploy disk --image ocifile:build/os/muster-os.tar --config site.yaml --out disk.raw --size 8G
+  muster deploy flash --to /dev/sdX disk.raw`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			bytes, err := parseSize(size)
+			if err != nil {
+				return cmdutil.Usage(err)
+			}
+			return flags.makeFile(c, func(o deploy.DiskOptions) (deploy.Result, error) {
+				o.Size = bytes
+				return deploy.Disk(c.Context(), o)
+			})
+		},
+	}
+	flags.add(c)
+	fileFlags(c)
+	c.Flags().StringVar(&size, "size", "", "size of the disk, as 8G or 6000M; empty is as small as it can be")
+	return c
+}
+
+func newDeployISOCommand() *cobra.Command {
+	flags := deployFlags{firmware: string(deploy.FirmwareBoth)}
+	c := &cobra.Command{
+		Use: "iso --image REF --out FILE", Args: cobra.NoArgs,
+		Short: "Make a CD or a stick that installs an image by itself",
+		Long: `Make a CD or a stick that installs an image by itself. FILE is the image of a CD; written
+to a stick it starts as well, by BIOS and by UEFI. A machine that starts from it installs
+the image on its empty disk, with the configuration, and restarts from that. A machine
+whose disk has Muster already starts its disk, even if the stick stays in it.
+
+Only you can read FILE, because the configuration holds the token of the site: whoever
+has the stick can join. FILE is complete or not there; what is being made is in the
+folder FILE.partial, which takes twice the room. Needs root, for loop devices and mounts,
+and xorriso.
+
+REF is one of
+` + cmdutil.ReferenceForms,
+		Example: `  muster deploy iso --image oci:registry.example/site:v1.2 --config site.yaml --out installer.iso
+  dd if=installer.iso of=/dev/sdX bs=4M conv=fsync status=progress`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			return flags.makeFile(c, func(o deploy.DiskOptions) (deploy.Result, error) {
+				return deploy.ISO(c.Context(), o)
+			})
+		},
+	}
+	flags.addWithoutFirmware(c)
+	fileFlags(c)
+	return c
+}
+
+// fileFlags are those of makeFile.
+func fileFlags(c *cobra.Command) {
+	c.Flags().String("image", "", "the image (REF)")
+	cmdutil.Complete(c, "image", cmdutil.CompleteReference)
+	c.Flags().String("out", "", "file to make; replaced when the new one is complete")
+}
+
+// makeFile has something made of an image, shows how far it is, and says what became of it.
+func (f *deployFlags) makeFile(c *cobra.Command, do func(deploy.DiskOptions) (deploy.Result, error)) error {
+	reference, out := c.Flag("image").Value.String(), c.Flag("out").Value.String()
+	if reference == "" || out == "" {
+		return cmdutil.Usage(fmt.Errorf("which image, and where to? --image REF --out FILE; see `%s --help`", c.CommandPath()))
+	}
+	o, _, err := f.read(c, reference)
+	if err != nil {
+		return err
+	}
+	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	o.Out, o.Progress, o.Options.Progress = out, progress.Show, progress.Show
+	progress.Report("look at "+reference, 0, 0)
+	result, err := do(o)
+	progress.Close()
+	if err != nil {
+		return cmdutil.OSError(cmdutil.Interrupted(err, out+" is what it was before"))
+	}
+	_, err = fmt.Fprintf(c.OutOrStdout(), "%s: %s, image %s\n", out, cmdutil.BytesText(result.Size),
+		cmdutil.ImageName(result.Identity.Version, result.Identity.ID))
+	return err
+}
+
+// parseSize reads 8G, 6000M or bytes; empty is 0.
+func parseSize(s string) (int64, error) {
+	if s == "" {
+		return 0, nil
+	}
+	shift := map[byte]int{'K': 10, 'M': 20, 'G': 30, 'T': 40}[s[len(s)-1]]
+	digits := s
+	if shift > 0 {
+		digits = s[:len(s)-1]
+	}
+	n, err := strconv.ParseInt(digits, 10, 64)
+	if err != nil || n <= 0 || n > (1<<50)>>shift || strings.HasPrefix(digits, "+") {
+		return 0, fmt.Errorf("--size %q: want a number with K, M, G or T, as 8G", s)
+	}
+	return n << shift, nil
+}

@@ -1,0 +1,277 @@
+package provision
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/sandbox"
+)
+
+func newImageCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use: "image", Short: "Check, make and look into operating system images",
+		Long: `An image is a container image that holds a whole root file system, its kernel and its
+initrd. Wherever a command takes an image, REF is one of
+` + cmdutil.ReferenceForms,
+		Example: `  muster image check dir:build/root
+  muster image pack --root build/root --version v7 --out build/image
+  muster image inspect oci:registry.example/box:v7`,
+	}
+	parent.AddCommand(newImageCheckCommand(), newImageTryCommand(), newImagePackCommand(), newImageConvertCommand(), newImageInspectCommand(), newInitrdCommand())
+	return parent
+}
+
+func newImageCheckCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "check REF", Args: cobra.ExactArgs(1),
+		Short: "Name everything that an image lacks to be booted by Muster",
+		Long: `Name everything that an image lacks to be booted by Muster: kernel, initrd, modules,
+PID 1, the agent, os-release, boot loader, directories; and what would harm a machine, such
+as a disk that it may not have in /etc/fstab. One line for each, exit code 1 if there is one.
+
+What has to work on a machine is started: a shell, systemd, muster, K3s and others. They see
+the image, read-only, and neither this machine nor a network. For another processor that
+takes qemu-user-static. What could not be started is noted as "not tried".
+
+Then, as "note", what an upgrade or installation puts right by itself (an empty resolv.conf,
+host keys) or a machine hides. A dir: is looked at where it is; others are unpacked into a
+temporary folder (TMPDIR), which takes root.`,
+		Example: `  muster image check dir:build/root
+  muster image check oci:registry.example/box:v7 --key cosign.pub`,
+	}
+	aboutImage(c, func(at opened) error {
+		root, isDir := strings.CutPrefix(at.ref, "dir:")
+		if !isDir {
+			tmp, err := os.MkdirTemp(image.TempDir(), "muster-check-")
+			if err != nil {
+				return err
+			}
+			defer os.RemoveAll(tmp)
+			root = filepath.Join(tmp, "root")
+			if err = at.Pull(c.Context()); err == nil {
+				err = image.Room(tmp, at.Bytes(), "name another folder in the variable TMPDIR")
+			}
+			if err == nil {
+				err = at.Unpack(c.Context(), root, at.progress.Show)
+			}
+			if err != nil {
+				return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was written"))
+			}
+		}
+		notes, err := image.Notes(root)
+		if err != nil {
+			return cmdutil.OSError(err)
+		}
+		missing := image.Check(root, at.options.Platform)
+		at.progress.Report("start its programs", 0, 0)
+		broken, more, err := image.Start(c.Context(), sandbox.Tree{Dir: root}, at.options.Platform)
+		if err != nil {
+			return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was written"))
+		}
+		at.progress.Close()
+		// Both name a program for another processor.
+		broken = slices.DeleteFunc(broken, func(m image.Missing) bool { return slices.Contains(missing, m) })
+		return reportCheck(c, at, append(missing, broken...), append(notes, more...))
+	})
+	return c
+}
+
+// opened is the image that a command is about.
+type opened struct {
+	*image.Image
+	ref      string
+	options  image.Options
+	progress *cmdutil.Meter
+	inJSON   bool
+}
+
+// aboutImage makes c a command about the image that its argument names.
+func aboutImage(c *cobra.Command, do func(opened) error) {
+	asJSON := cmdutil.Output(c)
+	options := cmdutil.SourceFlags(c)
+	cmdutil.PlatformFlag(c)
+	c.ValidArgsFunction = cmdutil.CompleteOneReference
+	c.RunE = func(c *cobra.Command, args []string) (err error) {
+		at := opened{ref: args[0], inJSON: *asJSON}
+		if at.options, err = options(); err != nil {
+			return err
+		}
+		if _, err := image.Parse(at.ref); err != nil {
+			return cmdutil.Usage(err)
+		}
+		at.progress = cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+		defer at.progress.Close()
+		at.options.Progress = at.progress.Show
+		at.progress.Report("look at "+at.ref, 0, 0)
+		if at.Image, err = staging.Open(c.Context(), at.ref, at.options); err != nil {
+			if errors.Is(err, fs.ErrNotExist) {
+				return cmdutil.Usage(err)
+			}
+			return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was written"))
+		}
+		defer func() { err = errors.Join(err, at.Close()) }()
+		return do(at)
+	}
+}
+
+// finding is what image check prints as JSON.
+type finding struct {
+	image.Missing
+	Note    bool `json:"note,omitempty"`    // it keeps nobody from booting the image
+	Untried bool `json:"untried,omitempty"` // or so it is hoped
+}
+
+// reportCheck prints what is missing and what is to be noted; that something is missing makes the exit code 1.
+func reportCheck(c *cobra.Command, at opened, missing []image.Missing, notes []image.Note) error {
+	if at.inJSON {
+		all := []finding{}
+		for _, m := range missing {
+			all = append(all, finding{Missing: m})
+		}
+		for _, n := range notes {
+			all = append(all, finding{image.Missing{Path: n.Path, Reason: n.Text}, true, n.Untried})
+		}
+		if err := api.WriteJSON(c.OutOrStdout(), all); err != nil {
+			return err
+		}
+	} else {
+		for _, m := range missing {
+			fmt.Fprintln(c.OutOrStdout(), m)
+		}
+		for _, n := range notes {
+			fmt.Fprintln(c.OutOrStdout(), "note:", n)
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("%s cannot be booted by Muster: %d missing or wrong", at.ref, len(missing))
+	}
+	if !at.inJSON {
+		verdict := "complete"
+		if slices.ContainsFunc(notes, func(n image.Note) bool { return n.Untried }) {
+			verdict = "complete, as far as it was tried"
+		}
+		fmt.Fprintf(c.OutOrStdout(), "%s: %s\n", at.ref, verdict)
+	}
+	return nil
+}
+
+func newImagePackCommand() *cobra.Command {
+	var o image.PackOptions
+	c := &cobra.Command{
+		Use: "pack --root DIR --out LAYOUT", Args: cobra.NoArgs,
+		Short: "Make an image of a root tree",
+		Long: `Make an image of a root tree: an OCI layout that crane, skopeo and oras push to any
+registry, and that muster reads as ocifile:LAYOUT. Its layer is in podman's form
+zstd:chunked, so that machines pull only what changed. The same tree gives the same digest;
+times are cut to SOURCE_DATE_EPOCH (0 if it is not set). An image for the same platform
+that the layout lists is replaced, others stay. The digest is printed.`,
+		Example: `  muster image pack --root build/root --version v7 --out build/image --tar box-v7.tar`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if o.Root == "" || o.Out == "" {
+				return cmdutil.Usage(errors.New("--root and --out are needed; see `muster image pack --help`"))
+			}
+			o.Platform = c.Flag("platform").Value.String()
+			progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+			progress.Report("pack "+o.Root, 0, 0)
+			digest, err := image.Pack(c.Context(), o)
+			progress.Close()
+			if err != nil {
+				return cmdutil.OSError(cmdutil.Interrupted(err, "the image was not made"))
+			}
+			_, err = fmt.Fprintln(c.OutOrStdout(), digest)
+			return err
+		},
+	}
+	f := c.Flags()
+	f.StringVar(&o.Root, "root", "", "the tree")
+	f.StringVar(&o.Out, "out", "", "OCI layout folder to write")
+	for _, folder := range []string{"root", "out"} {
+		cmdutil.Complete(c, folder, cmdutil.OnlyFolders)
+	}
+	f.StringVar(&o.Tar, "tar", "", "write the image into this tar as well")
+	f.StringVar(&o.Version, "version", "", "what people see (default: IMAGE_VERSION of the tree's os-release)")
+	cmdutil.PlatformFlag(c)
+	f.StringToStringVar(&o.Labels, "label", nil, "KEY=VALUE of the image's configuration; may be repeated")
+	return c
+}
+
+func newImageConvertCommand() *cobra.Command {
+	var out, archive string
+	c := &cobra.Command{
+		Use: "convert REF --out LAYOUT", Args: cobra.ExactArgs(1),
+		Short: "Have machines pull of an image only what changed",
+		Long: `Write an image that docker, buildah or another tool built into an OCI layout, with its
+layers in podman's form zstd:chunked, as muster image pack writes them: a machine then
+pulls of the next image only the files, and the pieces of large files, that neither of its
+slots has. What is in the image stays the same, but its digest is another: sign it after
+this. The digest is printed.
+
+podman push --force-compression --compression-format zstd:chunked does the same on the way
+to a registry. Docker before version 23 cannot load such images.`,
+		Example: `  docker save box:v7 -o box.tar
+  muster image convert ocifile:box.tar --out build/image
+  skopeo copy oci:build/image docker://registry.example/box:v7`,
+	}
+	f := c.Flags()
+	f.StringVar(&out, "out", "", "OCI layout folder to write")
+	cmdutil.Complete(c, "out", cmdutil.OnlyFolders)
+	f.StringVar(&archive, "tar", "", "write the image into this tar as well")
+	aboutImage(c, func(at opened) error {
+		if out == "" {
+			return cmdutil.Usage(errors.New("--out is needed; see `muster image convert --help`"))
+		}
+		digest, err := at.Convert(c.Context(), out, archive)
+		at.progress.Close()
+		if err != nil {
+			return cmdutil.OSError(cmdutil.Interrupted(err, "the image was not made"))
+		}
+		if at.inJSON {
+			return api.WriteJSON(c.OutOrStdout(), map[string]string{"digest": digest})
+		}
+		_, err = fmt.Fprintln(c.OutOrStdout(), digest)
+		return err
+	})
+	return c
+}
+
+func newImageInspectCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "inspect REF", Args: cobra.ExactArgs(1),
+		Short: "Print an image's identity, version, platform and size, without pulling its layers",
+		Long: `Print an image's identity, version, platform and size on disk. Layers are not pulled: the
+size is exact for what muster image pack made and for trees, else three times the
+download. With --key the signature is checked.`,
+		Example: `  muster image inspect oci:registry.example/box:v7 -o json`,
+	}
+	aboutImage(c, func(at opened) error {
+		found := struct {
+			Ref string `json:"ref"`
+			image.Identity
+			Bytes    int64 `json:"bytes"`
+			Verified bool  `json:"verified"`
+		}{at.ref, at.Identity(), at.Bytes(), at.options.Key != nil}
+		at.progress.Close()
+		if at.inJSON {
+			return api.WriteJSON(c.OutOrStdout(), found)
+		}
+		verified := "no: without --key nobody looked"
+		if found.Verified {
+			verified = "yes, the signature is valid under the key"
+		}
+		_, err := fmt.Fprintf(c.OutOrStdout(), "id        %s\nversion   %s\nplatform  %s\nsize      %s\nverified  %s\n",
+			found.ID, found.Version, found.Platform, cmdutil.BytesText(found.Bytes), verified)
+		return err
+	})
+	return c
+}

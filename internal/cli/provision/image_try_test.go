@@ -1,0 +1,42 @@
+package provision
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/clitest"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+)
+
+func TestATrialWithoutAConfigurationIsASiteOfOne(t *testing.T) {
+	cfg, warnings, err := config.Parse("trial", fmt.Appendf(nil, ownSite, clitest.NewToken(t), "10m0s"), cmdutil.CheckToken)
+	require.NoError(t, err)
+	require.Empty(t, warnings)
+	require.True(t, foundsAlone(cfg))
+}
+
+func TestAMistakeEndsATrialBeforeItBegins(t *testing.T) {
+	several := clitest.Write(t, "#cloud-config\nhostname: n1\n")
+	for want, args := range map[string][]string{
+		"only images for linux/amd64": {"--platform", "linux/riscv64"},
+		"have no BIOS":                {"--platform", "linux/arm64", "--firmware", "bios"},
+		"needs some minutes":          {"--timeout", "0s"},
+		"no p2p.network_token":        {"--config", several},
+		"use bios, uefi or both":      {"--firmware", "coreboot"},
+	} {
+		r := clitest.Muster(t, "", append([]string{"image", "try", "dir:" + t.TempDir()}, args...)...)
+		require.Equal(t, api.ExitUsage, r.Code, r.Complain)
+		require.Contains(t, r.Complain, want)
+	}
+}
+
+func TestATrialWithoutQEMUNamesThePackage(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	r := clitest.Muster(t, "", "image", "try", "dir:"+t.TempDir())
+	require.Equal(t, api.ExitFailed, r.Code)
+	require.Contains(t, r.Complain, "apt-get install qemu-system-x86")
+}

@@ -1,0 +1,261 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/deploy/installer"
+	"github.com/muster-edge/muster/deploy/netboot"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/p2p/pairing"
+)
+
+func newInstallCommand() *cobra.Command {
+	var flags deployFlags
+	var device, source string
+	var yes, dryRun bool
+	c := &cobra.Command{
+		Use: "install [--device DISK --source REF]", Args: cobra.NoArgs,
+		Short: "Put an image on a disk of this machine",
+		Long: `Put an image on a disk of this machine, over whatever is on it. The plan is shown
+first, and nothing is changed before you type the name of the disk. Without a terminal
+to ask on, --yes is needed. A disk that is mounted, used as swap or part of something
+else is refused (exit code 4).
+
+REF is one of
+` + cmdutil.ReferenceForms + `
+When the configuration names a cosign-key, or --key does, an image without a valid
+signature is refused (exit code 4).
+
+In an installer's live system REF may be left out: the system puts itself on the disk,
+with the configuration that it has. There ` + "`muster install`" + ` alone also picks the disk and
+restarts the machine; muster-install.service runs it.
+
+The disk becomes bootable at the very end: when the power fails before that, it
+boots nothing, and the same command starts again from the beginning.`,
+		Example: `  muster install --device /dev/sda --source oci:registry.example/site:v1.2 --config site.yaml
+  muster install --device /dev/sda --source ocifile:/media/image.tar --config site.yaml --dry-run`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			live := isLive()
+			if live && device == "" && source == "" {
+				return installThisMachine(c)
+			}
+			if device == "" || source == "" && !live {
+				return cmdutil.Usage(errors.New(
+					"which image, and on which disk? --device DISK --source REF; see `muster install --help`"))
+			}
+			o, cfg, err := flags.read(c, source)
+			if err != nil {
+				return err
+			}
+			if !dryRun && !yes && !cmdutil.IsTerminal(c.InOrStdin()) {
+				return cmdutil.Confirm(c, "", "", true) // before anything is fetched
+			}
+			if live && !dryRun {
+				if err := installer.Stop(c.Context()); err != nil {
+					return err
+				}
+			}
+			progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+			defer progress.Close()
+			var log installer.Log
+			i, ask, err := installerHere(progress, io.MultiWriter(&log, c.ErrOrStderr()), &log)
+			if err != nil {
+				return err
+			}
+			if i.Sources = []installer.Source{installer.Own}; ask != nil && !dryRun {
+				i.Sources = append(i.Sources, ask)
+			}
+			slot := ""
+			if source == "" {
+				slot = installer.Slot
+			}
+			o.Options.Progress = progress.Show
+			changed := false
+			result, err := i.ByHand(c.Context(), deploy.InstallOptions{
+				Device: device, Image: source, Slot: slot, Options: o.Options, Config: o.Config, Firmware: o.Firmware,
+				Extra: flags.cmdline, Progress: progress.Show,
+				Confirm: func(p deploy.Plan) (bool, error) {
+					progress.Pause()
+					printPlan(c.OutOrStdout(), p)
+					if dryRun || yes {
+						changed = !dryRun
+						return !dryRun, nil
+					}
+					ok, err := cmdutil.Typed(c.Context(), c.InOrStdin(), c.ErrOrStderr(), p.Device.Path)
+					changed = ok
+					return ok, err
+				},
+			}, cfg)
+			progress.Close()
+			if dryRun && errors.Is(err, deploy.ErrDeclined) {
+				return nil
+			}
+			if errors.As(err, new(*config.InvalidError)) {
+				return cmdutil.Usage(err)
+			}
+			if err != nil {
+				left := "nothing was changed"
+				if changed {
+					left = device + " boots nothing now; the same command starts again from the beginning"
+				}
+				return cmdutil.OSError(cmdutil.Interrupted(err, left))
+			}
+			_, err = fmt.Fprintf(c.OutOrStdout(), "%s: image %s is installed; restart the machine from it\n", device,
+				cmdutil.ImageName(result.Identity.Version, result.Identity.ID))
+			return err
+		},
+	}
+	flags.add(c)
+	c.Flags().StringVar(&device, "device", "", "the whole disk, as /dev/sda or /dev/disk/by-id/…")
+	c.Flags().StringVar(&source, "source", "", "the image (REF)")
+	cmdutil.Complete(c, "source", cmdutil.CompleteReference)
+	cmdutil.Complete(c, "device", completeDisk)
+	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the plan and change nothing")
+	return c
+}
+
+// isLive tells whether this machine runs from an installer.
+func isLive() bool {
+	_, err := os.Stat(installer.LiveMode)
+	return err == nil
+}
+
+// Consoles are those of this machine.
+var Consoles io.Writer = installer.Consoles{Active: "/sys/class/tty/console/active", Dir: "/dev"}
+
+// installerHere writes the disks of this machine. In a live system that came from the network, ask gives it the
+// configuration of the server. Log is left on the disk.
+func installerHere(
+	progress *cmdutil.Meter, out io.Writer, log *installer.Log,
+) (i installer.Installer, ask installer.Source, err error) {
+	i = installer.Installer{
+		Config: cmdutil.Sources(nil), Choose: deploy.Choose, Progress: progress.Show, Out: out,
+		Install: func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error) {
+			defer progress.Pause()
+			return deploy.Install(ctx, o)
+		},
+		Restart: func(ctx context.Context, off bool) error {
+			if off {
+				return restart.PowerOff(ctx)
+			}
+			return restart.Restart(ctx)
+		},
+	}
+	if !isLive() {
+		return i, nil, nil
+	}
+	i.OEM, i.Environment = "/oem", "/oem/grubenv"
+	note := "muster/" + netboot.NoteFile
+	i.Leave = func() map[string][]byte {
+		files := map[string][]byte{"muster/install.log": log.Bytes()}
+		if text, err := os.ReadFile(filepath.Join(i.OEM, note)); err == nil { // from the network alone
+			files[note] = text
+		}
+		return files
+	}
+	server, err := netboot.Server()
+	if err != nil || server == "" {
+		return i, nil, err
+	}
+	self, err := netboot.ThisMachine()
+	if err != nil {
+		return i, nil, err
+	}
+	ask = func(ctx context.Context) ([]byte, error) {
+		file, err := netboot.Configuration(ctx, server, self)
+		if err == nil {
+			err = os.MkdirAll(filepath.Join(i.OEM, "muster"), 0o700)
+		}
+		if err == nil { // who installs by hand leaves it, too
+			err = os.WriteFile(filepath.Join(i.OEM, note), self.Note(server), 0o600)
+		}
+		return file, err
+	}
+	i.Written = func(ctx context.Context) error { return netboot.Written(ctx, server, self) }
+	i.Declined = func(ctx context.Context, why string) error { return netboot.Declined(ctx, server, self, why) }
+	return i, ask, nil
+}
+
+// installThisMachine installs with nobody there.
+func installThisMachine(c *cobra.Command) error {
+	var log installer.Log
+	screen := c.OutOrStdout()
+	out := io.MultiWriter(&log, screen)
+	if !cmdutil.IsTerminal(screen) {
+		screen = Consoles
+		out = io.MultiWriter(&log, c.OutOrStdout(), screen)
+	}
+	progress := cmdutil.StartMeter(c.Context(), out)
+	defer progress.Close()
+	i, ask, err := installerHere(progress, out, &log)
+	if err != nil {
+		return err
+	}
+	if i.Sources = []installer.Source{ask}; ask == nil { // the server counts whom it installs
+		i.Sources = []installer.Source{installer.Own, Paired(screen, i.Check)}
+	}
+	if err := i.Run(c.Context()); c.Context().Err() == nil {
+		return err
+	}
+	return nil // somebody stopped it, to install by hand
+}
+
+// Paired shows six words and waits until somebody has typed them.
+func Paired(screen io.Writer, check func(context.Context, []byte) error) installer.Source {
+	return func(ctx context.Context) ([]byte, error) {
+		return pairing.Wait(ctx, pairing.Options{
+			Show:  func(s pairing.Screen) { fmt.Fprintf(screen, "\n%s", s) },
+			Check: func(text []byte) error { return check(ctx, text) },
+		})
+	}
+}
+
+func printPlan(w io.Writer, p deploy.Plan) {
+	printDevice(w, p.Device)
+	fmt.Fprintf(w, "gets image %s:\n", cmdutil.ImageName(p.Identity.Version, p.Identity.ID))
+	for i, part := range p.Partitions {
+		fmt.Fprintf(w, "  %d %-11s %-15s %s\n", i+1, part.Name, part.Label, cmdutil.BytesText(part.Size))
+	}
+}
+
+func printDevice(w io.Writer, d deploy.Device) {
+	fmt.Fprintf(w, "%s: %s", d.Path, cmdutil.BytesText(d.Size))
+	if d.Model != "" {
+		fmt.Fprintf(w, ", %s", d.Model)
+	}
+	if d.Removable {
+		fmt.Fprint(w, ", removable")
+	}
+	fmt.Fprintln(w)
+	if len(d.Holds) == 0 {
+		fmt.Fprintln(w, "  holds nothing that is known")
+	}
+	for _, what := range d.Holds {
+		fmt.Fprintln(w, "  WILL BE LOST:", what)
+	}
+}
+
+// completeDisk offers the whole disks of this machine.
+func completeDisk(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	found, _ := os.ReadDir("/sys/block") // nothing to offer
+	var disks []string
+	for _, d := range found {
+		_, err := os.Stat(filepath.Join("/sys/block", d.Name(), "device"))
+		if err == nil && !strings.HasPrefix(d.Name(), "sr") {
+			disks = append(disks, "/dev/"+d.Name())
+		}
+	}
+	return disks, cobra.ShellCompDirectiveNoFileComp
+}

@@ -1,0 +1,116 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/deploy/libvirt"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+func newDeployLibvirtCommand() *cobra.Command {
+	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // the machines' follows from the image
+	var reference string
+	var nodes int
+	var down bool
+	c := &cobra.Command{
+		Use: "libvirt --image REF --config FILE [--nodes N]", Args: cobra.NoArgs,
+		Short: "Make a site of virtual machines on this machine",
+		Long: `Make a site of virtual machines on this machine, through libvirt: a network muster and
+the machines muster-n1, muster-n2 and so on, each with 2 GiB of memory and the processor
+that the image is for. Run it as root.
+
+The same command again continues what was cut off, starts machines that are off, and
+adds some when --nodes is larger. --down takes everything away again, with all that the
+machines have on their disks. Things of other names are not touched.
+
+REF is one of
+` + cmdutil.ReferenceForms,
+		Example: `  muster deploy libvirt --image ocifile:build/os/muster-os.tar --config site.yaml --nodes 4
+  muster deploy libvirt --down`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if down {
+				return cmdutil.OSError(libvirt.Site{}.Down(c.Context()))
+			}
+			if reference == "" || flags.config == "" {
+				return cmdutil.Usage(errors.New(
+					"which image, and which site? --image REF --config FILE; see `muster deploy libvirt --help`"))
+			}
+			if nodes < 1 || nodes > maxMachines {
+				return cmdutil.Usage(fmt.Errorf("--nodes: 1 to %d", maxMachines))
+			}
+			emulated, err := flags.upLibvirt(c, reference, nodes)
+			if errors.Is(err, libvirt.ErrAnother) {
+				return &api.ExitError{
+					Code: api.ExitRefused,
+					Err:  fmt.Errorf("%w; `muster deploy libvirt --down` takes them away", err),
+				}
+			}
+			if err != nil {
+				return cmdutil.OSError(cmdutil.Interrupted(err,
+					"the same command continues, and `muster deploy libvirt --down` takes back what was made"))
+			}
+			if emulated {
+				fmt.Fprintln(c.ErrOrStderr(), "warning: there is no KVM here for the image's processor, so the machines are emulated: a boot takes minutes, and Kubernetes may never be ready")
+			}
+			on := libvirt.Name(1) + " is on"
+			if nodes > 1 {
+				on = fmt.Sprintf("%s to %s are on", libvirt.Name(1), libvirt.Name(nodes))
+			}
+			_, err = fmt.Fprintf(c.OutOrStdout(), `%s
+  virsh console %s           watch one boot; Ctrl-] leaves
+  virsh net-dhcp-leases %s      their addresses
+`, on, libvirt.Name(1), libvirt.Network)
+			return err
+		},
+	}
+	flags.options = cmdutil.SourceFlags(c)
+	cmdutil.PlatformFlag(c)
+	c.Flags().StringVar(&flags.config, "config", "", "cloud-config of the site (\"-\" is standard input)")
+	c.Flags().StringVar(&reference, "image", "", "the image (REF)")
+	cmdutil.Complete(c, "image", cmdutil.CompleteReference)
+	c.Flags().IntVar(&nodes, "nodes", 4, "how many machines")
+	c.Flags().BoolVar(&down, "down", false, "take the machines, their disks and their network away")
+	return c
+}
+
+// maxMachines is far more than a machine has memory for.
+const maxMachines = 100
+
+func (f *deployFlags) upLibvirt(c *cobra.Command, reference string, nodes int) (emulated bool, err error) {
+	o, _, err := f.read(c, reference)
+	if err != nil {
+		return false, err
+	}
+	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	defer progress.Close()
+	o.Progress, o.Options.Progress = progress.Show, progress.Show
+	progress.Report("look at "+reference, 0, 0)
+	img, err := staging.Open(c.Context(), reference, o.Options)
+	if err != nil {
+		return false, err
+	}
+	id := img.Identity()
+	if err := img.Close(); err != nil {
+		return false, err
+	}
+	if image.HasBIOS(id.Platform) { // which starts sooner
+		o.Firmware = deploy.FirmwareBIOS
+	}
+	return libvirt.Site{
+		Content: []string{id.ID, string(o.Config)}, Platform: id.Platform,
+		Disk: func(ctx context.Context, path string) error {
+			o.Out = path
+			_, err := deploy.Disk(ctx, o)
+			return err
+		},
+		Step: func(name string) { progress.Report(name, 0, 0) },
+	}.Up(c.Context(), nodes)
+}

@@ -1,0 +1,250 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/deploy/netboot"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade/boot"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+func newDeployNetbootCommand() *cobra.Command {
+	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // the machines' is found out
+	var reference, folder string
+	var window WindowFlags
+	c := &cobra.Command{
+		Use: "netboot --image REF --config FILE --max N", Args: cobra.NoArgs,
+		Short: "Install machines that start from the network",
+		Long: `Install machines that start from the network, beside the DHCP server that is there. Run it
+on a laptop or server in the machines' network, then switch the machines on. Each puts the
+image on its empty disk, gets the configuration, and restarts into a node. What happens to
+each is printed as it happens, and how far all are at the end.
+
+At most --max machines get the configuration, and nobody after --for. When the command is
+interrupted, the same command goes on: nobody is counted or installed twice.
+
+It needs root, and listens on UDP ports 67, 69 and 4011 and on TCP port 4011. For machines
+with arm64 add --platform linux/arm64. REF is one of
+` + cmdutil.ReferenceForms + `
+
+Exit code 0: --max machines are installed. Exit code 3: the time was over before, or the
+command was interrupted.`,
+		Example: "  muster deploy netboot --image oci:registry.example/site:v1.2 --config site.yaml --max 5 --for 2h",
+	}
+	f := c.Flags()
+	f.StringVar(&reference, "image", "", "the image (REF)")
+	cmdutil.Complete(c, "image", cmdutil.CompleteReference)
+	f.StringVar(&flags.config, "config", "", "cloud-config that the machines get (\"-\" is standard input)")
+	f.StringVar(&flags.cmdline, "cmdline", "", "appended to the kernel command line of the installer; anybody in the network can read it")
+	window.Add(c, 2*time.Hour)
+	f.StringVar(&folder, "state", "/var/lib/muster/netboot", "folder that keeps who was installed, and the image")
+	flags.options = cmdutil.SourceFlags(c)
+	cmdutil.PlatformFlag(c)
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		if reference == "" || flags.config == "" || window.Empty() {
+			return cmdutil.Usage(errors.New(
+				"which image, with which configuration, for how many machines? --image REF --config FILE --max N; see `muster deploy netboot --help`"))
+		}
+		o, cfg, err := flags.read(c, reference)
+		if err != nil {
+			return err
+		}
+		served := netboot.Options{Config: o.Config, Cmdline: deploy.Cmdline(o.Extra, DiskWords(c, cfg, o.Config))}
+		if served.Card, err = ChooseCard(window.Card); err != nil {
+			return err
+		}
+		unlock, err := netboot.LockFolder(folder)
+		if err != nil {
+			return cmdutil.OSError(err)
+		}
+		defer unlock()
+		if served.Files, err = netbootFiles(c, reference, o.Options, folder); err != nil {
+			return cmdutil.OSError(cmdutil.Interrupted(err, "no machine was let in"))
+		}
+		served.Loaders, err = netboot.ReadLoaders(served.Files.Identity.Platform, served.Files.Dir, netboot.LoaderDir)
+		if err != nil {
+			return fmt.Errorf("%w: the image has none, and neither has this machine. Debian and Ubuntu have it in a package: "+
+				"apt-get install ipxe; for arm64 it is in that of Debian 13", err)
+		}
+		return window.Serve(c, served, filepath.Join(folder, netboot.WindowFile), func(who, what string) {
+			TellOf(c.ErrOrStderr(), who, what)
+		})
+	}
+	c.AddCommand(newNetbootReportCommand())
+	return c
+}
+
+// DiskWords tell installers which disk the configuration wants, also where a server has that which config_url names.
+func DiskWords(c *cobra.Command, cfg *config.Config, text []byte) string {
+	if cfg.ConfigURL != "" {
+		if whole, err := config.Whole(c.Context(), text, config.HTTPFetcher{}, cmdutil.CheckToken); err == nil {
+			cfg = whole
+		}
+	}
+	words := cfg.DiskWords()
+	if words == "" {
+		fmt.Fprintln(c.ErrOrStderr(), "warning: what config_url names is not known here, and may choose the disk: a machine that "+
+			"has a system already gets the configuration, too, and takes a place of --max")
+	}
+	return words
+}
+
+// WindowFlags are who may come in without a person, and where.
+type WindowFlags struct {
+	Machines int
+	Lasts    time.Duration
+	Card     string
+	AsJSON   *bool
+}
+
+func (w *WindowFlags) Add(c *cobra.Command, lasts time.Duration) {
+	f := c.Flags()
+	f.IntVar(&w.Machines, "max", 0, "how many machines may come in")
+	f.DurationVar(&w.Lasts, "for", lasts, "for how long they may")
+	f.StringVar(&w.Card, "interface", "", "network card that the machines are behind (default: the only one)")
+	w.AsJSON = cmdutil.Output(c)
+}
+
+func (w *WindowFlags) Empty() bool { return w.Machines <= 0 || w.Lasts <= 0 }
+
+// Serve installs machines until the window, which is kept at path, is closed. Tell gets what happens to each.
+func (w *WindowFlags) Serve(
+	c *cobra.Command, served netboot.Options, path string, tell func(who, what string),
+) (err error) {
+	if served.Window, err = netboot.OpenWindow(path, w.Machines, w.Lasts, tell); err != nil {
+		return err
+	}
+	id := served.Files.Identity
+	served.Ready = func() {
+		tell(served.Card.Name, fmt.Sprintf("serves %s at %s to %d machines until %s; switch them on",
+			cmdutil.ImageName(id.Version, id.ID), served.Card.Address.Addr(), w.Machines,
+			served.Window.Ends().Format(time.TimeOnly)))
+		if let := len(served.Window.Installations()); let > 0 {
+			tell(served.Card.Name, fmt.Sprintf("goes on where it was interrupted; %d machines are let in", let))
+		}
+	}
+	why := netboot.Serve(c.Context(), served)
+	if why != nil && !errors.Is(why, netboot.ErrTimeOver) && !errors.Is(why, context.Canceled) {
+		return cmdutil.OSError(why)
+	}
+	return concludeNetboot(c.OutOrStdout(), served.Window.Installations(), w.Machines, why, *w.AsJSON)
+}
+
+func ChooseCard(name string) (netboot.Card, error) {
+	cards, err := netboot.Cards()
+	if err != nil {
+		return netboot.Card{}, err
+	}
+	card, err := netboot.ChooseCard(cards, name)
+	if err != nil {
+		return card, cmdutil.Usage(err)
+	}
+	return card, nil
+}
+
+// netbootFiles makes what the machines load, the first time.
+func netbootFiles(
+	c *cobra.Command, reference string, options image.Options, folder string,
+) (files netboot.Files, err error) {
+	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	defer progress.Close()
+	options.Progress = progress.Show
+	progress.Report("look at "+reference, 0, 0)
+	opened, err := staging.Open(c.Context(), reference, options)
+	if err != nil {
+		return files, err
+	}
+	defer func() { err = errors.Join(err, opened.Close()) }()
+	return netboot.MakeFiles(c.Context(), opened, folder, netboot.FilesOptions{
+		Modules:  boot.WriteNetworkInitrd,
+		Progress: progress.Show,
+	})
+}
+
+// TellOf prints what happens to a machine.
+func TellOf(w io.Writer, who, what string) {
+	fmt.Fprintf(w, "%s  %s  %s\n", time.Now().Format(time.TimeOnly), who, what)
+}
+
+// concludeNetboot prints how far all machines are. Why is nil when as many are installed as may be.
+func concludeNetboot(w io.Writer, all []netboot.Installation, machines int, why error, asJSON bool) error {
+	if asJSON {
+		if err := api.WriteJSON(w, all); err != nil {
+			return err
+		}
+	} else if len(all) > 0 {
+		header := []string{"MACHINE", "MAC", "STEP", "SINCE", "CONFIGURED", "WAITING FOR"}
+		if err := api.WriteTable(w, header, all, func(m netboot.Installation) []string {
+			return []string{
+				m.Name(), m.MACs[0], string(m.Step), m.Since.Format(time.TimeOnly), fmt.Sprintf("%d times", m.Given),
+				strings.Join(m.WaitingFor, "; "),
+			}
+		}); err != nil {
+			return err
+		}
+	}
+	if why == nil {
+		return nil
+	}
+	installed := 0
+	for _, m := range all {
+		if m.Done() {
+			installed++
+		}
+	}
+	next := fmt.Sprintf("the time is over: %d of %d machines are installed; run the command again with --max %d",
+		installed, machines, machines-installed)
+	if errors.Is(why, context.Canceled) {
+		next = fmt.Sprintf("interrupted: %d of %d machines are installed; run the same command again for the others",
+			installed, machines)
+	}
+	return &api.ExitError{Code: api.ExitTimeout, Err: errors.New(next)}
+}
+
+// newNetbootReportCommand is what muster-netboot.service runs on a machine that was installed.
+func newNetbootReportCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "report", Args: cobra.NoArgs, Hidden: true,
+		Short: "Tell the server that installed this machine that it has started from its disk, and has joined its site",
+		RunE: func(c *cobra.Command, _ []string) error {
+			look := func(ctx context.Context) (s netboot.State) {
+				// The agent names a machine that has no name of its own.
+				if name, _ := os.Hostname(); name != "localhost" {
+					s.Hostname = name
+				}
+				if now, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil {
+					s.Hostname, s.WaitingFor = now.Hostname, now.WaitingFor
+					s.Joined = now.Phase == api.PhaseRunning
+				}
+				return s
+			}
+			return netboot.Report(c.Context(), filepath.Join("/oem/muster", netboot.NoteFile), look)
+		},
+	}
+}
+
+// Args are those of the same command, for the process that lets machines in.
+func (w *WindowFlags) Args() []string {
+	args := []string{
+		"site", "open", "--max=" + strconv.Itoa(w.Machines), "--for=" + w.Lasts.String(), "--interface=" + w.Card,
+	}
+	if *w.AsJSON {
+		args = append(args, "--output=json")
+	}
+	return args
+}

@@ -1,0 +1,209 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/deploy/takeover"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/staging"
+)
+
+func newDeployTakeoverCommand() *cobra.Command {
+	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // the installer knows it
+	var reference string
+	var yes bool
+	c := &cobra.Command{
+		Use: "takeover [USER@]HOST --image REF --config FILE", Args: cobra.MaximumNArgs(1),
+		Short: "Replace the system of a machine that runs another Linux, over SSH",
+		Long: `Replace the operating system of a machine that runs another Linux, over SSH: no stick, no
+console and no DHCP are needed. The machine keeps its addresses and its SSH host keys. All
+else on the disk that its system is on is lost.
+
+HOST is what you give to ssh: your configuration, keys and jump hosts count. USER is root,
+or somebody who may use sudo without a password.
+
+The command looks first whether the machine can be taken over. Then it shows what will be
+lost, and asks. Only then the image is copied to the machine, starts there from memory, and
+installs itself. Until it writes to the disk, a restart brings the old system back. You may
+interrupt the command once the installer runs: the machine goes on by itself.
+
+A machine that is a node of a site stays that node, and leaves its system in its turn, as for
+` + "`muster reboot`" + `. Give --config the token of that site.
+
+Run it on a Linux machine, as root: it needs loop devices and mounts. REF is one of
+` + cmdutil.ReferenceForms + `
+When the configuration names a cosign-key, or --key does, an image without a valid
+signature is refused (exit code 4).`,
+		Example: "  muster deploy takeover root@203.0.113.7 --image oci:registry.example/site:v1.2 --config site.yaml",
+	}
+	f := c.Flags()
+	f.StringVar(&reference, "image", "", "the image (REF)")
+	cmdutil.Complete(c, "image", cmdutil.CompleteReference)
+	f.StringVar(&flags.config, "config", "", "cloud-config that the machine gets (\"-\" is standard input)")
+	f.BoolVar(&yes, "yes", false, "do not ask")
+	flags.options = cmdutil.SourceFlags(c)
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if len(args) == 0 || reference == "" || flags.config == "" {
+			return cmdutil.Usage(errors.New("which machine, which image, and with which configuration? HOST --image REF --config FILE; " +
+				"see `muster deploy takeover --help`"))
+		}
+		o, cfg, err := flags.read(c, reference)
+		if err != nil {
+			return err
+		}
+		if cfg.P2P.NetworkToken == "" && !cfg.K3s.Enabled {
+			return cmdutil.Usage(errors.New("the configuration makes no node: it needs p2p.network_token, or k3s.enabled for one machine " +
+				"alone"))
+		}
+		if !yes && !cmdutil.IsTerminal(c.InOrStdin()) {
+			return cmdutil.Confirm(c, "", "", true) // before anything is fetched
+		}
+		ssh := takeover.SSH{Target: args[0]}
+		follow, err := takeOver(c, ssh, reference, o, deploy.Wish{Device: cfg.Install.Device, Sizes: o.Sizes}, yes)
+		if err != nil || !follow {
+			return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was changed on "+args[0]))
+		}
+		return followInstaller(c, ssh)
+	}
+	return c
+}
+
+// takeOver has a machine leave its system for the image. Follow says whether its installer can be watched.
+func takeOver(
+	c *cobra.Command, ssh takeover.SSH, reference string, o deploy.DiskOptions, wish deploy.Wish, yes bool,
+) (follow bool, err error) {
+	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	defer progress.Close()
+	progress.Report("connect to "+ssh.Target, 0, 0)
+	progress.Pause() // ssh may ask for a password
+	session, err := takeover.Connect(c.Context(), ssh)
+	if err != nil {
+		return false, err
+	}
+	defer session.Close() // its errors are told by what failed
+	folder, err := os.MkdirTemp("", "muster-takeover-")
+	if err != nil {
+		return false, err
+	}
+	defer os.RemoveAll(folder)
+	o.Options.Platform, o.Options.Progress = session.Platform, progress.Show
+	progress.Report("look at "+reference, 0, 0)
+	opened, err := staging.Open(c.Context(), reference, o.Options)
+	if err != nil {
+		return false, err
+	}
+	defer opened.Close() // only read
+	image, err := takeover.Prepare(c.Context(), opened, folder, progress.Show)
+	if err != nil {
+		return false, err
+	}
+	answer, err := session.Ask(takeover.Request{Wish: wish, Config: o.Config, Cmdline: o.Extra}, image, progress.Show)
+	if err != nil {
+		return false, err
+	}
+	progress.Pause()
+	if len(answer.Obstacles) > 0 {
+		return false, &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf("%s cannot be taken over, and nothing was changed:\n%s",
+			answer.Name, strings.Join(answer.Obstacles, "\n"))}
+	}
+	printAnswer(c.OutOrStdout(), answer, cmdutil.ImageName(image.Identity.Version, image.Identity.ID))
+	if !yes {
+		if err := cmdutil.Confirm(c, "", ssh.Target, true); err != nil {
+			return false, err
+		}
+	}
+	waits, err := session.Start(image, answer.Turn, progress.Show)
+	if err != nil {
+		return false, err
+	}
+	progress.Close()
+	says := ssh.Target + " has left its system, and starts the installer from memory."
+	if answer.Turn {
+		says = ssh.Target + " is a node, and leaves its system when its site can spare it. To take that back, type there:\n" +
+			"  systemctl stop muster-takeover; muster reboot --cancel"
+		if waits != "" { // else its turn came at once
+			says += "\nIt says: " + waits
+		}
+	}
+	fmt.Fprintln(c.OutOrStdout(), says)
+	if !answer.Login {
+		_, err = fmt.Fprintf(c.OutOrStdout(), "%s installs itself, and says on its console how far it is. You came without an SSH "+
+			"key, so you can log in when it is done, as its configuration says.\n", ssh.Target)
+	}
+	return answer.Login, err
+}
+
+func printAnswer(w io.Writer, a takeover.Answer, image string) {
+	fmt.Fprintf(w, "%s gets image %s\n", a.Name, image)
+	a.Disk.Holds = a.Disk.Loses
+	printDevice(w, a.Disk.Device)
+	for _, what := range a.Keeps {
+		fmt.Fprintln(w, "  stays:", what)
+	}
+}
+
+// followInstaller shows what the installer says on the machine.
+func followInstaller(c *cobra.Command, ssh takeover.SSH) error {
+	out := c.OutOrStdout()
+	fmt.Fprintln(out, "What follows is what the installer says; you may interrupt this.")
+	err := ssh.Follow(c.Context(), out)
+	switch {
+	case errors.Is(err, takeover.ErrSilent):
+		return &api.ExitError{Code: api.ExitTimeout, Err: fmt.Errorf("%s: %w. If it never showed an installer, switch it off and on: "+
+			"its old system starts, for nothing was written", ssh.Target, err)}
+	case errors.Is(err, context.Canceled):
+		return cmdutil.Interrupted(err, ssh.Target+" goes on by itself; `ssh root@…` and `journalctl -fu muster-install` show it")
+	case errors.Is(err, takeover.ErrBack):
+		return fmt.Errorf("%s: %w: it restarted before the installer wrote to its disk; run this again", ssh.Target, err)
+	case err != nil:
+		return err
+	}
+	_, err = fmt.Fprintf(out, "\n%s runs Muster now. Log in as its configuration says; `muster why` names what it waits for.\n",
+		ssh.Target)
+	return err
+}
+
+// newTakeoverHostCommand is what a takeover runs on the machine, from the image that the machine gets.
+func newTakeoverHostCommand() *cobra.Command {
+	var home, connection string
+	var leave bool
+	c := &cobra.Command{
+		Use: "takeover-host FOLDER", Args: cobra.ExactArgs(1), Hidden: true,
+		Short: "Answer `muster deploy takeover` on the machine that is taken over",
+		RunE: func(c *cobra.Command, args []string) error {
+			host := takeover.This(args[0], home, connection, placeHere())
+			ctx := context.WithoutCancel(c.Context()) // who came may hang up once the machine starts the installer
+			if leave {
+				return host.Leave(ctx)
+			}
+			return host.Serve(ctx, c.InOrStdin(), c.OutOrStdout())
+		},
+	}
+	c.Flags().StringVar(&home, "home", "/root", "home of the person who came")
+	c.Flags().StringVar(&connection, "connection", "", "SSH_CONNECTION")
+	c.Flags().BoolVar(&leave, "leave", false, "this node restarts: leave its system")
+	return c
+}
+
+// placeHere is what this machine is in its site; nil where it is no node.
+func placeHere() *takeover.Place {
+	if !hostos.This().Joined() {
+		return nil
+	}
+	name, _ := os.Hostname() // for people
+	return &takeover.Place{
+		Name: name, Paths: append(k3s.Belongings(), node.DefaultStateDir), Without: []string{node.K3sDir(node.DefaultStateDir)},
+	}
+}

@@ -1,0 +1,66 @@
+package staging
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/image/imagetest"
+)
+
+func TestTheNewestImageOfAStickIsOffered(t *testing.T) {
+	dir := t.TempDir()
+	put := func(name string, age time.Duration, write func(path string)) {
+		path := filepath.Join(dir, name)
+		write(path)
+		at := time.Now().Add(-age)
+		require.NoError(t, os.Chtimes(path, at, at))
+	}
+	digests := map[string]string{}
+	pack := func(version string) func(string) {
+		return func(path string) {
+			var err error
+			digests[version], err = image.Pack(t.Context(), image.PackOptions{Root: imagetest.Tree(t, version), Out: t.TempDir(), Tar: path})
+			require.NoError(t, err)
+		}
+	}
+	put("box-v8.tar", time.Hour, pack("v8"))
+	put("box-v9.tar", time.Minute, pack("v9"))
+	put("photos.tar", 0, func(path string) { require.NoError(t, os.WriteFile(path, make([]byte, 1024), 0o600)) })
+	o := image.Options{Cache: t.TempDir()}
+	found, err := keepNewest(t.Context(), dir, "", o)
+	require.NoError(t, err)
+	require.Equal(t, "v9", found.Version)
+	require.Equal(t, digests["v9"], found.Digest)
+	require.Equal(t, "site:"+digests["v9"], found.Source)
+	_, whole := image.OpenHeld(o.Cache).Image(found.Digest)
+	require.True(t, whole, "the stick may be taken out")
+
+	found, err = keepNewest(t.Context(), dir, digests["v9"][len("sha256:"):], o)
+	require.NoError(t, err)
+	require.Empty(t, found, "this machine runs it")
+
+	o.Key, err = os.ReadFile("../../upgrade/image/testdata/cosign/ec.pub")
+	require.NoError(t, err)
+	_, err = keepNewest(t.Context(), dir, "", o)
+	require.ErrorIs(t, err, image.ErrUnsigned)
+
+	// What is newer hides nothing, and is not even unpacked.
+	o.Key = nil
+	put("other.tar", time.Second, func(path string) {
+		_, err := image.Pack(t.Context(), image.PackOptions{Root: imagetest.Tree(t, "v9"), Out: t.TempDir(), Tar: path, Platform: "linux/s390x"})
+		require.NoError(t, err)
+	})
+	put("packed.tar", 0, func(path string) {
+		require.NoError(t, exec.CommandContext(t.Context(), "sh", "-c", `gzip <"$0" >"$1"`, filepath.Join(dir, "box-v8.tar"), path).Run())
+	})
+	found, err = keepNewest(t.Context(), dir, "", o)
+	require.NoError(t, err)
+	require.Equal(t, "v9", found.Version)
+	require.Equal(t, digests["v9"], found.Digest)
+}
