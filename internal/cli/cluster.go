@@ -149,7 +149,9 @@ master's datastore. That worker becomes the master. It reads the copies' key
 		if err == nil && asked.Yes && *timeout > 0 {
 			ctx, cancel := context.WithTimeout(c.Context(), *timeout)
 			defer cancel()
-			r, err = cmdutil.Client(c).AwaitRestore(ctx, r.Snapshot, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
+			r, err = cmdutil.Client(c).AwaitRestore(ctx, r.Snapshot, func(waiting string) {
+				fmt.Fprintln(c.ErrOrStderr(), waiting)
+			})
 		}
 		if err != nil {
 			return err

@@ -33,7 +33,9 @@ key, with a role and for a time.
 asked itself, for 30 days; the same look once an hour. Root is in the list with what it
 changed.`,
 	}, asks(api.GetAudit), api.WriteAudit)
-	parent.AddCommand(cmdutil.Elsewhere(newOperatorAddCommand()), cmdutil.Elsewhere(newOperatorRemoveCommand()), list, log)
+	parent.AddCommand(
+		cmdutil.Elsewhere(newOperatorAddCommand()), cmdutil.Elsewhere(newOperatorRemoveCommand()), list, log,
+	)
 	return parent
 }
 

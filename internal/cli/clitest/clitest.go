@@ -21,6 +21,7 @@ import (
 // this in an external test file.
 var NewRoot func() *cobra.Command
 
+// Result is the exit code and the output of a command.
 type Result struct {
 	Code             int
 	Stdout, Complain string
@@ -47,6 +48,7 @@ func MusterOn(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer, ar
 	return cmdutil.Finish(cmdutil.Execute(ctx, root), stderr)
 }
 
+// NewToken returns a new network token.
 func NewToken(t *testing.T) string {
 	t.Helper()
 	r := Muster(t, "", "token", "generate")

@@ -57,6 +57,7 @@ func SiteFlags(root *cobra.Command) {
 	}
 }
 
+// WhoIsMeant returns the site and the node that --site, MUSTER_SITE and --node select.
 func WhoIsMeant(c *cobra.Command) (site, node string) {
 	f := c.Root().PersistentFlags()
 	return cmp.Or(f.Lookup("site").Value.String(), os.Getenv(SiteEnv)), f.Lookup("node").Value.String()
@@ -81,7 +82,7 @@ func Ask[Asked, Answered any](
 // siteWays are the ways to the site that a command asks. It asks more than once, and connects once.
 type siteWays struct {
 	ways        *remote.Ways
-	mastersOnly bool // see requireMaster
+	mastersOnly bool // see RequireMaster
 }
 
 type siteWaysKey struct{}
@@ -109,6 +110,7 @@ func RequireMaster(c *cobra.Command) {
 	c.Context().Value(siteWaysKey{}).(*siteWays).mastersOnly = true
 }
 
+// RunChange requests a membership change. If it is confirmed, it waits up to timeout for it to complete.
 func RunChange(c *cobra.Command, asked api.ChangeRequest, timeout time.Duration) (api.Change, error) {
 	ctx := c.Context()
 	if timeout > 0 {

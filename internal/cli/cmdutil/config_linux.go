@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
+// CheckToken returns an error if line is not a valid network token.
 func CheckToken(line string) error {
 	_, err := token.Parse(line)
 	return err
@@ -61,7 +62,7 @@ func ReadConfig(c *cobra.Command, name string) (string, []byte, error) {
 	return name, data, nil
 }
 
-// TakeConfig is parseConfig for a command that gives the configuration to a machine. It says first what comes of it.
+// TakeConfig is ParseConfig for a command that gives the configuration to a machine. It says first what comes of it.
 func TakeConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
 	cfg, err := ParseConfig(c, name, data)
 	if err != nil {

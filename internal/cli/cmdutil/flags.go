@@ -14,6 +14,7 @@ func Choices(c *cobra.Command, flag string, words ...string) {
 	Complete(c, flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
 }
 
+// RunDir returns the value of --run-dir.
 func RunDir(c *cobra.Command) string {
 	dir, err := c.Flags().GetString("run-dir")
 	if err != nil {

@@ -43,6 +43,7 @@ func PlatformFlag(c *cobra.Command) {
 	Choices(c, "platform", "linux/amd64", "linux/arm64")
 }
 
+// Schemes are the completions for the scheme of an image reference.
 var Schemes = []string{
 	"oci:\tan image in a registry", "ocifile:\tan OCI layout or archive", "dir:\ta root tree",
 	"file:\ta tar of a root tree",
@@ -82,7 +83,7 @@ func CompleteReference(_ *cobra.Command, args []string, text string) ([]string, 
 	return found, quiet
 }
 
-// CompleteOneReference is completeReference for a command with one argument.
+// CompleteOneReference is CompleteReference for a command with one argument.
 func CompleteOneReference(c *cobra.Command, args []string, text string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
@@ -90,6 +91,7 @@ func CompleteOneReference(c *cobra.Command, args []string, text string) ([]strin
 	return CompleteReference(c, args, text)
 }
 
+// OnlyFolders completes directory names.
 func OnlyFolders(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return nil, cobra.ShellCompDirectiveFilterDirs
 }

@@ -45,6 +45,7 @@ func Answer[T any](c *cobra.Command, asJSON bool, said T, text func(io.Writer, T
 	return text(c.OutOrStdout(), said)
 }
 
+// SayReboot describes the state of a reboot request.
 func SayReboot(s api.RebootState, cancel bool) string {
 	switch {
 	case cancel:
@@ -57,6 +58,7 @@ func SayReboot(s api.RebootState, cancel bool) string {
 	return "this machine restarts in its turn, which is next"
 }
 
+// NoBrowser adds the flag --no-browser.
 func NoBrowser(c *cobra.Command) *bool {
 	return c.Flags().Bool("no-browser", false, "only print the link")
 }

@@ -35,7 +35,7 @@ type Meter struct {
 	now   func() time.Time
 
 	mu       sync.Mutex
-	Started  time.Time
+	Started  time.Time // elapsed time counts from here
 	step     string
 	entered  time.Time // when the step began
 	from     int64     // bytes that the step had when it began: an earlier run's
@@ -66,6 +66,7 @@ func StartMeter(ctx context.Context, w io.Writer) *Meter {
 	return m
 }
 
+// NewMeter returns a meter that the caller drives with [Meter.Tick]. width returns 0 if w is not a terminal.
 func NewMeter(w io.Writer, width func() int, now func() time.Time) *Meter {
 	return &Meter{w: w, width: width, now: now, Started: now()}
 }
@@ -102,6 +103,7 @@ func (m *Meter) Show(p image.Progress) {
 	m.Report(cmp.Or(deploySteps[p.Step], p.Step), p.Done, p.Total)
 }
 
+// Report records that done of total bytes of a step are complete. total is 0 if it is unknown.
 func (m *Meter) Report(step string, done, total int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"bytes"
 	"context"
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -78,6 +79,7 @@ func TestWhatStandsStillHasNoTimeLeft(t *testing.T) {
 }
 
 func TestAnInterruptIsAcknowledgedAtOnce(t *testing.T) {
+	StartMeter(t.Context(), io.Discard).Close() // os/signal must not be initialized inside the bubble
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var out bytes.Buffer

@@ -28,6 +28,7 @@ var IsTerminal = func(in any) bool {
 	return err != nil || !os.SameFile(info, nobody)
 }
 
+// ErrDeclined is returned when the user does not confirm.
 var ErrDeclined error = &api.ExitError{
 	Code: api.ExitRefused, Err: errors.New("not confirmed; nothing was changed"),
 }

@@ -16,6 +16,7 @@ func TellSystemd(log *slog.Logger, state string) {
 	}
 }
 
+// Logger returns a logger that writes to standard error. An unknown level means info.
 func Logger(format, level string) (*slog.Logger, error) {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(strings.ToUpper(level))); err != nil {

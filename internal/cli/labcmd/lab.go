@@ -22,10 +22,10 @@ import (
 	"github.com/muster-edge/muster/node"
 )
 
-// newLabCommand is `muster lab`: a whole site in namespaces of this machine.
 // AddCommands adds this package's commands to root.
 func AddCommands(root *cobra.Command) { root.AddCommand(newLabCommand(), newLabInitCommand()) }
 
+// newLabCommand is `muster lab`: a whole site in namespaces of this machine.
 func newLabCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lab",

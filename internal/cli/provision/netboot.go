@@ -112,6 +112,7 @@ type WindowFlags struct {
 	AsJSON   *bool
 }
 
+// Add adds the flags to c. lasts is the default of --for.
 func (w *WindowFlags) Add(c *cobra.Command, lasts time.Duration) {
 	f := c.Flags()
 	f.IntVar(&w.Machines, "max", 0, "how many machines may come in")
@@ -120,6 +121,7 @@ func (w *WindowFlags) Add(c *cobra.Command, lasts time.Duration) {
 	w.AsJSON = cmdutil.Output(c)
 }
 
+// Empty reports whether the window admits no machine.
 func (w *WindowFlags) Empty() bool { return w.Machines <= 0 || w.Lasts <= 0 }
 
 // Serve installs machines until the window, which is kept at path, is closed. Tell gets what happens to each.
@@ -145,6 +147,7 @@ func (w *WindowFlags) Serve(
 	return concludeNetboot(c.OutOrStdout(), served.Window.Installations(), w.Machines, why, *w.AsJSON)
 }
 
+// ChooseCard returns the NIC to serve on. name may be empty.
 func ChooseCard(name string) (netboot.Card, error) {
 	cards, err := netboot.Cards()
 	if err != nil {

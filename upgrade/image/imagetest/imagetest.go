@@ -119,6 +119,7 @@ func Packed(t *testing.T, version string) (layout, digest string) {
 	return layout, digest
 }
 
+// OtherPlatform returns a platform that is not this machine's.
 func OtherPlatform() string {
 	if runtime.GOARCH == "arm64" {
 		return "linux/amd64"
