@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -87,7 +88,7 @@ func (m medium) write(ctx context.Context) error {
 	// hybrid.img, which loads cd.img. UEFI starts the file system esp: as El Torito has it from a CD, and from a stick
 	// as a partition, for some firmware looks for nothing else there.
 	var stick, cd []string
-	if image.HasBIOS(m.system.identity.Platform) {
+	if contract.HasBIOS(m.system.identity.Platform) {
 		stick = []string{"--grub2-mbr", m.in("hybrid.img"), "--mbr-force-bootable"}
 		cd = []string{
 			"-b", "grub2/cd.img", "-no-emul-boot", "-boot-load-size", "4", "-boot-info-table", "--grub2-boot-info",

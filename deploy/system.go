@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -21,7 +22,7 @@ type system struct {
 func unpacked(img upgrade.Image) system {
 	write := func(ctx context.Context, w *writer, active string) error {
 		return upgrade.WriteSlot(ctx, img, active, upgrade.SlotOptions{
-			Check:    image.Check,
+			Check:    contract.Check,
 			Progress: w.progress,
 			Step:     w.step,
 		})

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -38,7 +39,7 @@ func ParseFirmware(s string) (Firmware, error) {
 // On returns what can start machines of an image's platform, of the firmware that is wanted.
 func (f Firmware) On(platform string) (Firmware, error) {
 	switch {
-	case image.HasBIOS(platform):
+	case contract.HasBIOS(platform):
 		return f, nil
 	case f == FirmwareBIOS:
 		return "", fmt.Errorf("%w: the image is for %s, whose machines have no BIOS: use uefi", ErrFirmware, platform)

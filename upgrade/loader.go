@@ -10,8 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/grub"
-	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
 // Loaders is the boot loader of an image.
@@ -27,21 +28,21 @@ const maxLoader = 32 * mib
 // ReadLoaders reads the boot loader of an image for a platform out of its tree.
 func ReadLoaders(tree, platform string) (l Loaders, err error) {
 	read := func(name string) ([]byte, error) { return ReadLoader(tree, name) }
-	if image.HasBIOS(platform) {
+	if contract.HasBIOS(platform) {
 		l.Boot, err = read("boot.img")
 		if err == nil {
 			l.Core, err = read("core.img")
 		}
 	}
 	if err == nil {
-		l.EFI, err = grub.Loaders(image.EFILoader(platform), read)
+		l.EFI, err = grub.Loaders(contract.EFILoader(platform), read)
 	}
 	return l, err
 }
 
 // ReadLoader reads one file of it.
 func ReadLoader(tree, name string) ([]byte, error) {
-	return image.ReadFile(tree, "usr/lib/muster/grub/"+name, maxLoader)
+	return rootfs.ReadFile(tree, "usr/lib/muster/grub/"+name, maxLoader)
 }
 
 // loaderPlaces are the devices that the boot loader of this machine is on; "" where there is none.

@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/upgrade/boot"
-	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/contract"
 )
 
 // Machine is where a machine keeps its slots, and what it runs from.
@@ -25,14 +25,15 @@ type Machine struct {
 
 	loader   loaderPlaces
 	slotSize int64 // bytes; 0 is SlotSize of the image
-	check    func(tree, platform string) []image.Missing
+	check    func(tree, platform string) []contract.Missing
 	start    starter
 }
 
 // This returns the machine that the program runs on.
 func This() *Machine {
 	m := &Machine{
-		check: image.Check, start: image.Start, Root: "/", OEM: "/oem", Run: "/run/muster", Model: hardwareModel("/sys/class/dmi/id"),
+		check: contract.Check, start: contract.Start,
+		Root: "/", OEM: "/oem", Run: "/run/muster", Model: hardwareModel("/sys/class/dmi/id"),
 	}
 	boot, _ := m.Booted() // who needs to know asks again
 	f := finder{sys: "/sys/class/block", links: "/dev/disk", from: boot.StateDevice}
@@ -46,12 +47,12 @@ func This() *Machine {
 func (m *Machine) IsEncrypted() bool { return boot.ContentOf(m.PersistentDevice) == boot.Encrypted }
 
 // contract is what an image must hold for this machine.
-func (m *Machine) contract() func(tree, platform string) []image.Missing {
+func (m *Machine) contract() func(tree, platform string) []contract.Missing {
 	if m.check == nil || !m.IsEncrypted() {
 		return m.check
 	}
-	return func(tree, platform string) []image.Missing {
-		return append(m.check(tree, platform), image.CheckEncrypted(tree)...)
+	return func(tree, platform string) []contract.Missing {
+		return append(m.check(tree, platform), contract.CheckEncrypted(tree)...)
 	}
 }
 

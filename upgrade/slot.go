@@ -17,7 +17,9 @@ import (
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
 const (
@@ -43,11 +45,11 @@ type Image interface {
 
 // SlotOptions say how a slot file is made.
 type SlotOptions struct {
-	Name     string                                      // of the step that CopySlot tells its progress of
-	Size     int64                                       // bytes; 0 is SlotSize of the image
-	Check    func(tree, platform string) []image.Missing // image.Check, for whoever has not called it; may be nil
-	Progress func(image.Progress)                        // may be nil
-	Step     func(name string)                           // called after each durable step; may be nil
+	Name     string                                         // of the step that CopySlot tells its progress of
+	Size     int64                                          // bytes; 0 is SlotSize of the image
+	Check    func(tree, platform string) []contract.Missing // contract.Check, for whoever has not called it; may be nil
+	Progress func(image.Progress)                           // may be nil
+	Step     func(name string)                              // called after each durable step; may be nil
 }
 
 func (o *SlotOptions) step(name string) {
@@ -64,7 +66,7 @@ func (o *SlotOptions) progress(p image.Progress) {
 
 // WriteSlot makes the slot file of an image at path, which must not exist, and reads it back: when it returns, the
 // file's bytes are on the disk and what its hashes say. What the image has of another machine is put right
-// (image.Tidy). The folder is not synced. When it fails nothing is left at path.
+// (contract.Tidy). The folder is not synced. When it fails nothing is left at path.
 //
 // Errors are ErrNoSpace, ErrContract, ErrDamaged, and those of package image.
 func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err error) {
@@ -104,7 +106,7 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 		if err != nil {
 			return err
 		}
-		notes, err := image.Tidy(dir, img.Sums())
+		notes, err := contract.Tidy(dir, img.Sums())
 		if err != nil {
 			return err
 		}
@@ -228,7 +230,7 @@ func readIdentity(tree string) (id image.Identity, err error) {
 	return id, nil
 }
 
-func contractError(missing []image.Missing) error {
+func contractError(missing []contract.Missing) error {
 	var list []string
 	for _, m := range missing {
 		list = append(list, m.String())
@@ -254,7 +256,7 @@ func allocate(path string, size int64) error {
 
 // featureLevel is what an image says that its muster knows (muster features), 0 when it says nothing that makes sense.
 func featureLevel(tree string) int {
-	data, err := image.ReadFile(tree, fileFeatures, 16)
+	data, err := rootfs.ReadFile(tree, fileFeatures, 16)
 	if err != nil {
 		return 0
 	}

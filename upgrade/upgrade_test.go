@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/sandbox"
@@ -538,11 +539,11 @@ func FuzzReadIdentity(f *testing.F) {
 func TestAnImageThatDoesNotStartIsNeitherStagedNorWrittenAgain(t *testing.T) {
 	_, m := on(t, runsActive)
 	starts := 0
-	m.start = func(_ context.Context, tree sandbox.Tree, platform string) ([]image.Missing, []image.Note, error) {
+	m.start = func(_ context.Context, tree sandbox.Tree, platform string) ([]contract.Missing, []contract.Note, error) {
 		starts++
 		require.Equal(t, "linux/amd64", platform)
 		require.FileExists(t, filepath.Join(tree.Dir, "usr/bin/muster"))
-		return []image.Missing{{Path: "/bin/sh", Reason: "is missing"}}, nil, nil
+		return []contract.Missing{{Path: "/bin/sh", Reason: "is missing"}}, nil, nil
 	}
 	for _, o := range []Options{{}, {Stage: true}} {
 		_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, o)

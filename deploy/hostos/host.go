@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/upstream"
-	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/contract"
 )
 
 // Host is a machine that may become a node, or is one.
@@ -143,7 +143,7 @@ func (h Host) limitsMemory() bool {
 
 // missingModules says which modules the kernel has neither built in nor as a file.
 func (h Host) missingModules() []string {
-	lacking, err := image.LackingModules(h.Root+"/", h.Kernel)
+	lacking, err := contract.LackingModules(h.Root+"/", h.Kernel)
 	if err != nil {
 		if others, _ := filepath.Glob(h.Root + "/lib/modules/*/modules.dep"); len(others) > 0 {
 			return []string{"the kernel was replaced by an update, and the modules of the one that runs are gone: restart the machine"}
@@ -163,7 +163,7 @@ func (h Host) Neighbours(port int) []string {
 	if h.has("/run/docker.sock") {
 		all = append(all, "Docker runs on. Kubernetes has containers and images of its own beside it.")
 	}
-	firewalls, _ := image.Firewalls(h.Root + "/") // none where there is no such folder
+	firewalls, _ := contract.Firewalls(h.Root + "/") // none where there is no such folder
 	for _, f := range firewalls {
 		all = append(all, fmt.Sprintf("The firewall %s is on. Let the other machines and the pods through:\n%s",
 			f.Name, strings.ReplaceAll(f.Opens, "PORT", strconv.Itoa(port))))
@@ -185,7 +185,7 @@ func (h Host) Neighbours(port int) []string {
 			"the kernel command line and reboot.")
 	}
 	// Without a module list, as in a container, nothing is known to be missing.
-	if lacking, _ := image.LackingPolicyModules(h.Root+"/", h.Kernel); len(lacking) > 0 {
+	if lacking, _ := contract.LackingPolicyModules(h.Root+"/", h.Kernel); len(lacking) > 0 {
 		all = append(all, fmt.Sprintf("K3s will not enforce network policies on this machine: Linux %s lacks %s. "+
 			"Install the package with the kernel's other modules.", h.Kernel, strings.Join(lacking, ", ")))
 	}

@@ -7,14 +7,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
 func TestAnImageForTheLabLacksNothing(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, WriteImage(dir, "v7", map[string]string{"usr/share/x": "x"}))
-	require.Empty(t, image.Check(dir, image.DefaultPlatform()))
-	notes, err := image.Notes(dir)
+	require.Empty(t, contract.Check(dir, image.DefaultPlatform()))
+	notes, err := contract.Notes(dir)
 	require.NoError(t, err)
 	require.Empty(t, notes)
 	source, err := image.Parse("dir:" + dir)

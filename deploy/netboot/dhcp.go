@@ -8,7 +8,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 	"github.com/insomniacslk/dhcp/iana"
 
-	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/contract"
 )
 
 // program is what asks on behalf of a machine.
@@ -89,7 +89,7 @@ func loadersFor(platform string) []string {
 	return []string{biosLoader, uefiLoader}
 }
 
-func isARM64(platform string) bool { return !image.HasBIOS(platform) }
+func isARM64(platform string) bool { return !contract.HasBIOS(platform) }
 
 func (f firmware) loader() string {
 	switch {

@@ -14,7 +14,9 @@ import (
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
 // The files that machines load.
@@ -93,8 +95,8 @@ func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesO
 		err = upgrade.WriteSlot(ctx, img, filepath.Join(partial, LiveFile), upgrade.SlotOptions{
 			Progress: o.Progress,
 			// The tree is there while it is checked.
-			Check: func(tree, platform string) []image.Missing {
-				missing := image.Check(tree, platform)
+			Check: func(tree, platform string) []contract.Missing {
+				missing := contract.Check(tree, platform)
 				if len(missing) == 0 {
 					copied = errors.Join(copyBootFiles(tree, partial, o.Modules), copyLoaders(tree, partial, platform))
 				}
@@ -109,11 +111,11 @@ func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesO
 }
 
 func copyBootFiles(tree, to string, modules func(io.Writer, string) error) error {
-	if _, err := image.ReadFile(tree, "usr/lib/systemd/system/muster-netboot.service", maxWords); err != nil {
+	if _, err := rootfs.ReadFile(tree, "usr/lib/systemd/system/muster-netboot.service", maxWords); err != nil {
 		return fmt.Errorf("the image was built before Muster installed from the network; build it again: %w", err)
 	}
 	for from, name := range map[string]string{"boot/vmlinuz": KernelFile, "boot/initrd": InitrdFile} {
-		data, err := image.ReadFile(tree, from, maxBootFile)
+		data, err := rootfs.ReadFile(tree, from, maxBootFile)
 		if err == nil && name == KernelFile {
 			data, err = unzipped(data)
 		}
@@ -133,7 +135,7 @@ func copyBootFiles(tree, to string, modules func(io.Writer, string) error) error
 // copyLoaders copies the image's own iPXE, if it has one.
 func copyLoaders(tree, to, platform string) error {
 	for _, name := range loadersFor(platform) {
-		data, err := image.ReadFile(tree, strings.TrimPrefix(LoaderDir, "/")+"/"+name, maxBootFile)
+		data, err := rootfs.ReadFile(tree, strings.TrimPrefix(LoaderDir, "/")+"/"+name, maxBootFile)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
 // Image is one that is ready to start from memory.
@@ -39,7 +40,7 @@ func Prepare(ctx context.Context, img upgrade.Image, dir string, progress func(i
 		return i, err
 	}
 	err = upgrade.WithSlot(in(netboot.LiveFile), false, func(tree string) (err error) {
-		i.program, err = image.ReadFile(tree, "usr/bin/muster", maxProgram)
+		i.program, err = rootfs.ReadFile(tree, "usr/bin/muster", maxProgram)
 		return err
 	})
 	if err == nil {

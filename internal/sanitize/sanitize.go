@@ -60,6 +60,14 @@ func Line(text string) string {
 	}, text)
 }
 
+// Truncate cuts text after 200 bytes and marks the cut, so that an untrusted name cannot flood a log.
+func Truncate(text string) string {
+	if len(text) > 200 {
+		return text[:200] + "…"
+	}
+	return text
+}
+
 func shown(r rune) rune {
 	switch {
 	case unicode.Is(unicode.Zs, r): // a no-break space is none that a person could type

@@ -15,8 +15,8 @@ var LayoutFiles = []string{"cos-layout.env", "extra-layout.env", "custom-layout.
 var ephemeralPaths = []string{"/etc", "/srv", "/var"}
 
 // persistentPaths is Kairos's PERSISTENT_STATE_PATHS, but for /usr/libexec: a copy of the image's programs would
-// outlive the image, so only what Kubernetes keeps there is. The identities of agents came to it (package image): each
-// start would make another machine of this one.
+// outlive the image, so only what Kubernetes keeps there is. The identities of agents are added (package contract):
+// otherwise every boot would create a new identity.
 var persistentPaths = []string{
 	"/etc/cni", "/etc/init.d", "/etc/iscsi", "/etc/k0s", "/etc/kubernetes", "/etc/modprobe.d", "/etc/netbird", "/etc/pwx",
 	"/etc/rancher", "/etc/runlevels", "/etc/salt/pki", "/etc/ssh", "/etc/ssl/certs", "/etc/sysconfig", "/etc/systemd",

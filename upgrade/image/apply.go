@@ -16,11 +16,45 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/upgrade/rootfs"
 )
+
+// Change is one modification of an unpacked tree.
+type Change struct {
+	Header  tar.Header // the file, directory or symbolic link to write; Name is clean and relative to the root
+	Content string     // of a regular file
+	Remove  bool       // remove Header.Name instead of writing it
+}
+
+// Patch applies changes to the tree at dir, in order. It adds the files that it writes to sums, unless sums is nil:
+// a new file may have the inode, the size and the time of the file that it replaces.
+func Patch(dir string, sums Sums, changes ...Change) error {
+	a, err := newApplier(dir, func(int) {})
+	if err != nil {
+		return err
+	}
+	defer a.close()
+	for _, c := range changes {
+		if name := c.Header.Name; c.Remove {
+			err = a.remove(name)
+		} else {
+			err = a.write(name, &entry{Header: &c.Header, name: name, content: strings.NewReader(c.Content)})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if sums != nil {
+		maps.Copy(sums, a.sums)
+	}
+	return nil
+}
 
 // applier lays layers out in a directory: the target of a survey.
 type applier struct {
-	root  *rootDir
+	root  *rootfs.Dir
 	tree  *survey
 	times map[string]time.Time // of directories: set last, for every name made in one changes it
 	wrote func(n int)
@@ -33,7 +67,7 @@ type applier struct {
 }
 
 func newApplier(dir string, wrote func(int)) (*applier, error) {
-	root, err := openRootDir(dir)
+	root, err := rootfs.Open(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +87,7 @@ func (a *applier) add(ctx context.Context, r io.Reader, layered bool, b *budget)
 // finish sets the times of directories.
 func (a *applier) finish() error {
 	for _, name := range slices.Sorted(maps.Keys(a.times)) {
-		parent, base, err := a.root.parent(cmp.Or(name, "."), false)
+		parent, base, err := a.root.OpenParent(cmp.Or(name, "."), false)
 		if err != nil {
 			continue // a later layer took it away
 		}
@@ -62,7 +96,7 @@ func (a *applier) finish() error {
 		}
 		_ = unix.Close(parent)
 		if err != nil {
-			return fmt.Errorf("set time of %q: %w", short(name), err)
+			return fmt.Errorf("set time of %q: %w", sanitize.Truncate(name), err)
 		}
 	}
 	return nil
@@ -70,7 +104,7 @@ func (a *applier) finish() error {
 
 func (a *applier) close() {
 	a.behind.close()
-	a.root.close()
+	a.root.Close()
 }
 
 // write puts an entry at name. It makes the directories on the way that no entry names.
@@ -78,7 +112,7 @@ func (a *applier) write(name string, e *entry) error {
 	for _, name := range e.leftOut {
 		a.leftOut[name]++
 	}
-	parent, base, err := a.root.parent(cmp.Or(name, "."), true)
+	parent, base, err := a.root.OpenParent(cmp.Or(name, "."), true)
 	if err != nil {
 		return err
 	}
@@ -101,12 +135,12 @@ func (a *applier) write(name string, e *entry) error {
 }
 
 func (a *applier) link(name, existing string) error {
-	from, last, err := a.root.parent(existing, false)
+	from, last, err := a.root.OpenParent(existing, false)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(from)
-	to, base, err := a.root.parent(name, true)
+	to, base, err := a.root.OpenParent(name, true)
 	if err != nil {
 		return err
 	}
@@ -115,13 +149,13 @@ func (a *applier) link(name, existing string) error {
 		return err
 	}
 	if err := unix.Linkat(from, last, to, base, 0); err != nil {
-		return fmt.Errorf("hard link to %q: %w", short(existing), err)
+		return fmt.Errorf("hard link to %q: %w", sanitize.Truncate(existing), err)
 	}
 	return nil
 }
 
 func (a *applier) remove(name string) error {
-	parent, base, err := a.root.parent(name, false)
+	parent, base, err := a.root.OpenParent(name, false)
 	if err != nil {
 		return err
 	}
@@ -185,7 +219,7 @@ func (a *applier) setAttributes(parent int, base string, e *entry) error {
 			err = nil
 		}
 		if err != nil {
-			return fmt.Errorf("set attribute %s: %w", short(name), err)
+			return fmt.Errorf("set attribute %s: %w", sanitize.Truncate(name), err)
 		}
 	}
 	return nil

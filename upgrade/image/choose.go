@@ -9,6 +9,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const (
@@ -82,7 +84,7 @@ func wrongPlatform(want v1.Platform, offered []string) error {
 	if len(offered) == 0 {
 		offered = []string{"nothing that names a platform"}
 	}
-	all := short(strings.Join(slices.Compact(offered), ", "))
+	all := sanitize.Truncate(strings.Join(slices.Compact(offered), ", "))
 	return fmt.Errorf("%w: wanted is %s, offered is %s", ErrPlatform, want.String(), all)
 }
 
@@ -173,7 +175,8 @@ func theOne(ctx context.Context, store blobs, entries []v1.Descriptor, name stri
 	}
 	meant := named(entries, name)
 	if len(meant) == 0 {
-		return one, fmt.Errorf("%w: none is called %q; there are %s", ErrNotFound, short(name), listed(entries))
+		return one, fmt.Errorf("%w: none is called %q; there are %s",
+			ErrNotFound, sanitize.Truncate(name), listed(entries))
 	}
 	found, err := choose(ctx, store, meant, want)
 	if err != nil {
@@ -202,7 +205,7 @@ func listed(entries []v1.Descriptor) string {
 		names = append(names[:most], fmt.Sprintf("and %d more", len(names)-most))
 	}
 	for i, n := range names {
-		names[i] = short(n)
+		names[i] = sanitize.Truncate(n)
 	}
 	return strings.Join(names, ", ")
 }

@@ -15,6 +15,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // errNoTable: a layer cannot have a table of contents; it is an image all the same.
@@ -100,7 +102,7 @@ func (c *chunkedWriter) tar(r io.Reader) error {
 			return unreadable(context.Background(), err)
 		}
 		if c.names[h.Name] {
-			return fmt.Errorf("%w: %s is in it twice", errNoTable, short(h.Name))
+			return fmt.Errorf("%w: %s is in it twice", errNoTable, sanitize.Truncate(h.Name))
 		}
 		c.names[h.Name] = true
 		f, err := newTableFile(h)

@@ -11,6 +11,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const (
@@ -70,7 +72,7 @@ func (b *budget) take(h *tar.Header) error {
 	b.entries--
 	b.bytes -= h.Size
 	if b.entries < 0 || h.Size < 0 || b.bytes < 0 {
-		return fmt.Errorf("%w: at %q", ErrTooLarge, short(h.Name))
+		return fmt.Errorf("%w: at %q", ErrTooLarge, sanitize.Truncate(h.Name))
 	}
 	kept := len(h.Name) + len(h.Linkname)
 	for key, value := range h.PAXRecords { // names are among them once more, and are not kept twice
@@ -127,7 +129,7 @@ func eachEntry(ctx context.Context, r io.Reader, layered bool, b *budget, do fun
 			err = do(&entry{Header: h, name: e.name, opaque: true})
 		}
 		if err != nil {
-			return fmt.Errorf("%q: %w", short(h.Name), unreadable(ctx, err))
+			return fmt.Errorf("%q: %w", sanitize.Truncate(h.Name), unreadable(ctx, err))
 		}
 	}
 }
@@ -157,7 +159,7 @@ func parseEntry(h *tar.Header, layered bool) (*entry, error) {
 	case typeLabel:
 		return nil, nil
 	default:
-		return nil, fmt.Errorf("%q: %w: entry of type %q", short(h.Name), ErrMalformed, h.Typeflag)
+		return nil, fmt.Errorf("%q: %w: entry of type %q", sanitize.Truncate(h.Name), ErrMalformed, h.Typeflag)
 	}
 	e := &entry{Header: h}
 	var err error
@@ -170,11 +172,12 @@ func parseEntry(h *tar.Header, layered bool) (*entry, error) {
 	switch h.Typeflag {
 	case tar.TypeLink:
 		if e.target, err = cleanName(h.Linkname); err != nil {
-			return nil, fmt.Errorf("%q links to %w", short(h.Name), err)
+			return nil, fmt.Errorf("%q links to %w", sanitize.Truncate(h.Name), err)
 		}
 	case tar.TypeSymlink:
 		if h.Linkname == "" || len(h.Linkname) > maxName || strings.Contains(h.Linkname, "\x00") {
-			return nil, fmt.Errorf("%q: %w: link to %q", short(h.Name), ErrMalformed, short(h.Linkname))
+			return nil, fmt.Errorf("%q: %w: link to %q",
+				sanitize.Truncate(h.Name), ErrMalformed, sanitize.Truncate(h.Linkname))
 		}
 	}
 	if h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeGNUSparse {
@@ -182,7 +185,7 @@ func parseEntry(h *tar.Header, layered bool) (*entry, error) {
 	}
 	h.Uid, h.Gid = owner(h.Uid), owner(h.Gid)
 	if err := e.readAttributes(); err != nil {
-		return nil, fmt.Errorf("%q: %w", short(h.Name), err)
+		return nil, fmt.Errorf("%q: %w", sanitize.Truncate(h.Name), err)
 	}
 	if !layered {
 		return e, nil
@@ -209,7 +212,7 @@ func (e *entry) readAttributes() error {
 		isOverlay := own != "" && (space == "trusted" || space == "user")
 		switch {
 		case isAttribute && isOverlay && (own == "redirect" || own == "metacopy"):
-			return fmt.Errorf("%w: attribute %q: its content is in another place", ErrUnsafe, short(name))
+			return fmt.Errorf("%w: attribute %q: its content is in another place", ErrUnsafe, sanitize.Truncate(name))
 		case isAttribute && isOverlay:
 			e.emptied = e.emptied || own == "opaque" && e.PAXRecords[key] == "y" && e.Typeflag == tar.TypeDir
 		case isAttribute && slices.ContainsFunc(attributes, func(p string) bool { return strings.HasPrefix(name, p) }):
@@ -236,7 +239,8 @@ func (e *entry) hides() (*entry, error) {
 	case strings.HasPrefix(base, metaPrefix):
 		return nil, nil // what aufs kept for itself
 	case hidden == "" || hidden == "." || hidden == "..":
-		return nil, fmt.Errorf("%q: %w: whiteout of a directory that is not its own", short(e.Name), ErrUnsafe)
+		return nil, fmt.Errorf("%q: %w: whiteout of a directory that is not its own",
+			sanitize.Truncate(e.Name), ErrUnsafe)
 	default:
 		e.name, e.whiteout = dir+hidden, true
 	}
@@ -248,31 +252,23 @@ func (e *entry) hides() (*entry, error) {
 func cleanName(name string) (string, error) {
 	switch {
 	case name == "" || strings.Contains(name, "\x00"):
-		return "", fmt.Errorf("%q: %w: no name", short(name), ErrMalformed)
+		return "", fmt.Errorf("%q: %w: no name", sanitize.Truncate(name), ErrMalformed)
 	case len(name) > maxName:
-		return "", fmt.Errorf("%q: %w: name of %d bytes", short(name), ErrMalformed, len(name))
+		return "", fmt.Errorf("%q: %w: name of %d bytes", sanitize.Truncate(name), ErrMalformed, len(name))
 	}
 	clean := path.Clean(strings.TrimLeft(name, "/"))
 	for part := range strings.SplitSeq(clean, "/") {
 		if part == ".." {
-			return "", fmt.Errorf("%q: %w: leads out of the image", short(name), ErrUnsafe)
+			return "", fmt.Errorf("%q: %w: leads out of the image", sanitize.Truncate(name), ErrUnsafe)
 		}
 		if len(part) > maxPart {
-			return "", fmt.Errorf("%q: %w: name of %d bytes", short(name), ErrMalformed, len(part))
+			return "", fmt.Errorf("%q: %w: name of %d bytes", sanitize.Truncate(name), ErrMalformed, len(part))
 		}
 	}
 	if clean == "." {
 		return "", nil
 	}
 	return clean, nil
-}
-
-// short keeps names that came from outside from filling a log.
-func short(name string) string {
-	if len(name) > 200 {
-		return name[:200] + "…"
-	}
-	return name
 }
 
 // contextReader makes reading end with its context.

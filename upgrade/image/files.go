@@ -69,7 +69,7 @@ func openTarFiles(ctx context.Context, at, scratch string) (_ files, err error) 
 	}()
 	start := make([]byte, len(xzMagic))
 	_, err = io.ReadFull(f, start)
-	packed := err == nil && compressed(start)
+	packed := err == nil && IsCompressed(start)
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}

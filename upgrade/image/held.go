@@ -13,6 +13,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // Held is what a cache ([Options.Cache]) has of blobs, whole or in part. Processes may read it while another one pulls.
@@ -55,7 +56,7 @@ func (h *Held) ReadAt(blob v1.Hash, p []byte, off int64) (int, error) {
 
 func (h *Held) open(blob v1.Hash) (*os.File, received, error) {
 	if blob.Algorithm != "sha256" || !isHex(blob.Hex) { // it becomes a file's name, and may come from another machine
-		return nil, received{}, fmt.Errorf("%w: digest %q", ErrMalformed, short(blob.String()))
+		return nil, received{}, fmt.Errorf("%w: digest %q", ErrMalformed, sanitize.Truncate(blob.String()))
 	}
 	f, n, err := h.openWhole(blob)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -16,6 +16,8 @@ import (
 	"unicode"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // Identity is what an image is known by.
@@ -225,7 +227,7 @@ func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress))
 	progress(Progress{"unpack", i.bytes, i.bytes})
 	for _, name := range slices.Sorted(maps.Keys(a.leftOut)) {
 		const text = "left out: attribute %s of %d files, which this system does not know"
-		progress(Progress{Step: fmt.Sprintf(text, short(name), a.leftOut[name])})
+		progress(Progress{Step: fmt.Sprintf(text, sanitize.Truncate(name), a.leftOut[name])})
 	}
 	return nil
 }
@@ -260,7 +262,7 @@ func (i *Image) eachLayer(ctx context.Context, add addLayer) error {
 		}
 		kind := string(l.blob.MediaType)
 		if errors.Is(err, ErrMalformed) && kind != "" && !strings.Contains(kind, ".tar") {
-			err = fmt.Errorf("%w (it is %s, which is no layer of a root file system)", err, short(kind))
+			err = fmt.Errorf("%w (it is %s, which is no layer of a root file system)", err, sanitize.Truncate(kind))
 		}
 		if err != nil && len(i.layers) > 1 {
 			err = fmt.Errorf("layer %d of %d: %w", n+1, len(i.layers), err)

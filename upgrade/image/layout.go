@@ -20,6 +20,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // openLayout opens an OCI layout, as a folder or as a tar, or what `docker save` writes. PATH:NAME is
@@ -319,7 +321,7 @@ func (l *layout) archive(ctx context.Context, name string, want v1.Platform) ([]
 	for _, saved := range all {
 		config, err := l.read(saved.Config, maxSmall)
 		if errors.Is(err, os.ErrNotExist) {
-			return nil, notHeld("image configuration " + short(saved.Config))
+			return nil, notHeld("image configuration " + sanitize.Truncate(saved.Config))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("image configuration: %w", err)
@@ -364,7 +366,7 @@ func (l *layout) archive(ctx context.Context, name string, want v1.Platform) ([]
 func (l *layout) savedLayer(name string, diffID v1.Hash) (v1.Descriptor, error) {
 	f, size, err := l.files.open(name)
 	if errors.Is(err, os.ErrNotExist) {
-		return v1.Descriptor{}, notHeld(short(name))
+		return v1.Descriptor{}, notHeld(sanitize.Truncate(name))
 	}
 	if err != nil {
 		return v1.Descriptor{}, err
@@ -375,7 +377,7 @@ func (l *layout) savedLayer(name string, diffID v1.Hash) (v1.Descriptor, error) 
 	if err != nil && !errors.Is(err, io.EOF) {
 		return v1.Descriptor{}, err
 	}
-	if !compressed(start) {
+	if !IsCompressed(start) {
 		return v1.Descriptor{MediaType: types.OCIUncompressedLayer, Size: size, Digest: diffID}, nil
 	}
 	sum := sha256.New()

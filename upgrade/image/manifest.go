@@ -14,6 +14,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const (
@@ -100,7 +102,7 @@ func mediaType(raw []byte) (types.MediaType, error) {
 			"convert it (`skopeo copy --format v2s2`), or build it anew", ErrMalformed)
 	case m.SchemaVersion != 2 || image == index:
 		return "", fmt.Errorf("%w: neither an image manifest nor an index (schema %d, %q)",
-			ErrMalformed, m.SchemaVersion, short(string(m.MediaType)))
+			ErrMalformed, m.SchemaVersion, sanitize.Truncate(string(m.MediaType)))
 	case image:
 		return types.OCIManifestSchema1, nil
 	}
@@ -110,7 +112,7 @@ func mediaType(raw []byte) (types.MediaType, error) {
 func checkDescriptor(d v1.Descriptor, limit int64) error {
 	// The hex becomes a file's name.
 	if d.Digest.Algorithm != "sha256" || !isHex(d.Digest.Hex) {
-		return fmt.Errorf("%w: digest %q", ErrMalformed, short(d.Digest.String()))
+		return fmt.Errorf("%w: digest %q", ErrMalformed, sanitize.Truncate(d.Digest.String()))
 	}
 	if d.Size < 0 {
 		return fmt.Errorf("%w: blob %s of %d bytes", ErrMalformed, d.Digest, d.Size)
@@ -145,7 +147,7 @@ func openManifest(
 	}
 	if len(config.RootFS.DiffIDs) == 0 {
 		held := cmp.Or(string(m.Config.MediaType), "nothing")
-		return nil, fmt.Errorf("%w: it holds no root file system, but %s", ErrMalformed, short(held))
+		return nil, fmt.Errorf("%w: it holds no root file system, but %s", ErrMalformed, sanitize.Truncate(held))
 	}
 	// Where it names none the muster in the image tells it, when a slot is written. The variant stands in the index
 	// alone as often as not.

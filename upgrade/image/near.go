@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
 // Tree is a root tree on this machine, and the file in it that lists its files as sha256sum(1) does.
@@ -63,16 +65,16 @@ func newNear(trees []Tree) *near {
 // the way from there to a file. An open tree keeps its slot mounted, so roots last for one pass over a layer.
 type roots struct {
 	mu    sync.Mutex
-	byDir map[string]*rootDir
+	byDir map[string]*rootfs.Dir
 }
 
-func newRoots() *roots { return &roots{byDir: map[string]*rootDir{}} }
+func newRoots() *roots { return &roots{byDir: map[string]*rootfs.Dir{}} }
 
 func (r *roots) open(p place) (f *os.File, err error) {
 	r.mu.Lock()
 	root := r.byDir[p.dir]
 	if root == nil {
-		if root, err = openRootDir(p.dir); err == nil { // a link in the tree must not lead out of it
+		if root, err = rootfs.Open(p.dir); err == nil { // a link in the tree must not lead out of it
 			r.byDir[p.dir] = root
 		}
 	}
@@ -80,12 +82,12 @@ func (r *roots) open(p place) (f *os.File, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return root.open(p.name)
+	return root.Open(p.name)
 }
 
 func (r *roots) close() {
 	for _, root := range r.byDir {
-		root.close()
+		root.Close()
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
 // PackOptions say what Pack makes of a tree.
@@ -61,12 +62,12 @@ func pack(ctx context.Context, o PackOptions) (string, error) {
 		return "", err
 	}
 	if o.Version == "" {
-		root, err := openRootDir(o.Root)
+		root, err := rootfs.Open(o.Root)
 		if err != nil {
 			return "", err
 		}
-		defer root.close()
-		_, release, err := root.release()
+		defer root.Close()
+		_, release, err := root.OSRelease()
 		if err != nil {
 			return "", fmt.Errorf("read os-release: %w", err)
 		}

@@ -50,7 +50,7 @@ func openPlain(ctx context.Context, scheme, path string, want v1.Platform) (*Ima
 	i.identity.ID = s.id()
 	i.identity.Platform = want.String()
 	if n := s.lookup("usr/bin/muster"); n != nil {
-		if found := binaryPlatform(n.small); found != "" && !offers(found, want) {
+		if found := ELFPlatform(n.small); found != "" && !offers(found, want) {
 			return nil, fmt.Errorf("%w: wanted is %s, /usr/bin/muster is for %s", ErrPlatform, want.String(), found)
 		}
 	}
@@ -67,8 +67,8 @@ var machines = map[elf.Machine]string{
 	elf.EM_386: "linux/386",
 }
 
-// binaryPlatform reads what an ELF file runs on from its header; empty if it is none.
-func binaryPlatform(start []byte) string {
+// ELFPlatform returns the platform ("linux/amd64") in the ELF header at start, or "" if there is no such header.
+func ELFPlatform(start []byte) string {
 	if len(start) < 20 || !bytes.HasPrefix(start, []byte(elf.ELFMAG)) {
 		return ""
 	}

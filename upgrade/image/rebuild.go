@@ -12,6 +12,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const (
@@ -83,7 +85,7 @@ func (l *rebuilt) write(ctx context.Context, w *placedWriter, t *rebuiltTar) err
 		}
 		file, known := l.files[e.name()]
 		if !known || file.size != e.Size || written[e.name()] {
-			return fmt.Errorf("%w: split and table disagree on %s", ErrMalformed, short(e.name()))
+			return fmt.Errorf("%w: split and table disagree on %s", ErrMalformed, sanitize.Truncate(e.name()))
 		}
 		written[e.name()] = true
 		if file.listed != "" {
@@ -100,7 +102,7 @@ func (l *rebuilt) write(ctx context.Context, w *placedWriter, t *rebuiltTar) err
 				err = trees.copyTo(w, p.near, p.size)
 			}
 			if err != nil {
-				return fmt.Errorf("%s: %w", short(e.name()), err)
+				return fmt.Errorf("%s: %w", sanitize.Truncate(e.name()), err)
 			}
 		}
 		return nil
@@ -143,7 +145,7 @@ func (z *pieceReader) check(p piece) error {
 	}
 	if got := digestText(sum.Sum(nil)); got != p.digest {
 		return fmt.Errorf("bytes %d to %d: %w: they hold %s, announced was %s",
-			p.at.From, p.at.To, ErrDigest, got, short(p.digest))
+			p.at.From, p.at.To, ErrDigest, got, sanitize.Truncate(p.digest))
 	}
 	return nil
 }

@@ -16,6 +16,8 @@ import (
 	"strings"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // What cosign writes beside an image, in its form with keys: an image sha256-HEX.sig whose layers are claims and whose
@@ -200,7 +202,8 @@ func verifyClaim(claim []byte, signature string, signed v1.Hash, key crypto.Publ
 		return fmt.Errorf("read signed claim: %w: %w", ErrSignature, err)
 	}
 	if c.Critical.Type != claimText || c.Critical.Image.Digest != signed.String() {
-		return fmt.Errorf("%w: it is for %s, the image is %s", ErrSignature, short(c.Critical.Image.Digest), signed)
+		return fmt.Errorf("%w: it is for %s, the image is %s",
+			ErrSignature, sanitize.Truncate(c.Critical.Image.Digest), signed)
 	}
 	return nil
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const forms = "use oci:NAME[:TAG][@DIGEST] (in a registry), ocifile:PATH[:NAME] (OCI layout folder or tar, or what docker " +
@@ -30,7 +32,7 @@ func Parse(ref string) (Source, error) {
 	scheme, rest, ok := strings.Cut(ref, ":")
 	s := Source{scheme: scheme, rest: rest}
 	if !ok || rest == "" || strings.ContainsRune(rest, 0) {
-		return Source{}, fmt.Errorf("image %q: %w: %s", short(ref), ErrReference, forms)
+		return Source{}, fmt.Errorf("image %q: %w: %s", sanitize.Truncate(ref), ErrReference, forms)
 	}
 	switch scheme {
 	case "ocifile", "dir", "file":
@@ -38,19 +40,19 @@ func Parse(ref string) (Source, error) {
 	case "oci":
 		remote, err := name.ParseReference(rest)
 		if err != nil {
-			return Source{}, fmt.Errorf("image %q: %w: %w", short(ref), ErrReference, err)
+			return Source{}, fmt.Errorf("image %q: %w: %w", sanitize.Truncate(ref), ErrReference, err)
 		}
 		s.remote = remote
 		return s, nil
 	case siteScheme: // nobody types it
 		remote, err := ofSite(rest)
 		if err != nil {
-			return Source{}, fmt.Errorf("image %q: %w: %w", short(ref), ErrReference, err)
+			return Source{}, fmt.Errorf("image %q: %w: %w", sanitize.Truncate(ref), ErrReference, err)
 		}
 		s.remote = remote
 		return s, nil
 	}
-	return Source{}, fmt.Errorf("image %q: %w: %s", short(ref), ErrReference, forms)
+	return Source{}, fmt.Errorf("image %q: %w: %s", sanitize.Truncate(ref), ErrReference, forms)
 }
 
 // String returns the reference.

@@ -23,7 +23,8 @@ var (
 	bzipMagic = []byte("BZh")
 )
 
-func compressed(start []byte) bool {
+// IsCompressed reports whether start, the first six bytes of a stream, marks a format that [Decompress] unpacks.
+func IsCompressed(start []byte) bool {
 	return bytes.HasPrefix(start, gzipMagic) || bytes.HasPrefix(start, zstdMagic) || bytes.HasPrefix(start, xzMagic) ||
 		bytes.HasPrefix(start, bzipMagic)
 }

@@ -11,7 +11,7 @@ import (
 // the file. A nil Sums knows no file.
 type Sums map[fileState][sha256.Size]byte
 
-// fileState names a file with its present content, under any of its names. Unpack and Tidy set the time of each file
+// fileState names a file with its present content, under any of its names. Unpack and Patch set the time of each file
 // that they note, and a write by another program changes that time.
 type fileState struct {
 	inode    uint64

@@ -12,6 +12,9 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
 const (
@@ -137,12 +140,12 @@ func (s *survey) hardLink(name, existing string, old *node) (*node, error) {
 	n := dir.children[base].node
 	switch {
 	case n == nil || n.children != nil:
-		return nil, fmt.Errorf("%w: hard link to %q, which is not a file", ErrMalformed, short(existing))
+		return nil, fmt.Errorf("%w: hard link to %q, which is not a file", ErrMalformed, sanitize.Truncate(existing))
 	case n == old:
 		return n, nil // perhaps by the same name
 	case old != nil && old.holds(dir):
 		return nil, fmt.Errorf("%w: hard link to %q, which goes with the directory in its place",
-			ErrMalformed, short(existing))
+			ErrMalformed, sanitize.Truncate(existing))
 	}
 	if existing, err = s.path(dir, base); err != nil {
 		return nil, err
@@ -286,7 +289,7 @@ func (s *survey) parent(name string, create bool) (*node, string, error) {
 		return nil, "", err
 	}
 	if n == nil || n.children == nil {
-		return nil, "", fmt.Errorf("%w: %q is not a directory", ErrMalformed, short(dir))
+		return nil, "", fmt.Errorf("%w: %q is not a directory", ErrMalformed, sanitize.Truncate(dir))
 	}
 	return n, base, nil
 }
@@ -298,7 +301,7 @@ func (s *survey) create(name string) (*node, error) {
 		return nil, err
 	}
 	if up.children[base].node != nil {
-		return nil, fmt.Errorf("%w: %q is a link to nothing", ErrMalformed, short(name))
+		return nil, fmt.Errorf("%w: %q is a link to nothing", ErrMalformed, sanitize.Truncate(name))
 	}
 	// It costs as much as one that an entry names, and one name may make thousands.
 	if err := s.budget.take(&tar.Header{Name: name}); err != nil {
@@ -320,7 +323,7 @@ func (s *survey) walk(name string) (*node, error) {
 			return nil, err
 		}
 		if here.children == nil {
-			return nil, fmt.Errorf("%w: %q leads through a file", ErrMalformed, short(name))
+			return nil, fmt.Errorf("%w: %q leads through a file", ErrMalformed, sanitize.Truncate(name))
 		}
 		part := todo[0]
 		todo = todo[1:]
@@ -340,7 +343,7 @@ func (s *survey) walk(name string) (*node, error) {
 			continue
 		}
 		if links++; links > maxLinks || len(todo) > maxName {
-			return nil, fmt.Errorf("%w: %q has too many links", ErrMalformed, short(name))
+			return nil, fmt.Errorf("%w: %q has too many links", ErrMalformed, sanitize.Truncate(name))
 		}
 		if strings.HasPrefix(next.link, "/") {
 			here = s.root
@@ -422,9 +425,9 @@ func (s *survey) each(do func(name string, n *node)) {
 
 // release returns what the tree's os-release says.
 func (s *survey) release() map[string]string {
-	for _, name := range releasePaths {
+	for _, name := range rootfs.OSReleasePaths {
 		if n := s.lookup(name); n != nil && n.small != nil {
-			return parseRelease(n.small)
+			return rootfs.ParseOSRelease(n.small)
 		}
 	}
 	return nil

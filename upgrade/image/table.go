@@ -15,6 +15,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // A layer in podman's form zstd:chunked is a tar in zstd like any other, in which each file, and each chunk of a large
@@ -84,11 +86,11 @@ func newTableFile(h *tar.Header) (tableFile, error) {
 		Devmajor: h.Devmajor, Devminor: h.Devminor, Xattrs: map[string]string{},
 	}
 	if f.Type == "" {
-		return f, fmt.Errorf("%w: %s is of type %q", errNoTable, short(h.Name), h.Typeflag)
+		return f, fmt.Errorf("%w: %s is of type %q", errNoTable, sanitize.Truncate(h.Name), h.Typeflag)
 	}
 	for key, value := range h.PAXRecords {
 		if strings.HasPrefix(key, "GNU.sparse.") {
-			return f, fmt.Errorf("%w: %s has holes", errNoTable, short(h.Name))
+			return f, fmt.Errorf("%w: %s has holes", errNoTable, sanitize.Truncate(h.Name))
 		}
 		if name, ok := strings.CutPrefix(key, xattrPrefix); ok {
 			f.Xattrs[name] = base64.StdEncoding.EncodeToString([]byte(value))
@@ -259,15 +261,17 @@ func (c contents) files(end int64) (files []tableContent, err error) {
 		i += chunks
 		if first.Type != typeFile || first.Size == 0 {
 			if chunks > 1 {
-				return nil, fmt.Errorf("read table: %w: chunks of %s, which has no content", ErrMalformed, short(first.Name))
+				return nil, fmt.Errorf("read table: %w: chunks of %s, which has no content",
+					ErrMalformed, sanitize.Truncate(first.Name))
 			}
 			continue
 		}
 		if room -= first.Size; first.Size < 0 || room < 0 {
-			return nil, fmt.Errorf("read table: %w: %s has %d bytes", ErrTooLarge, short(first.Name), first.Size)
+			return nil, fmt.Errorf("read table: %w: %s has %d bytes",
+				ErrTooLarge, sanitize.Truncate(first.Name), first.Size)
 		}
 		if names[first.Name] {
-			return nil, fmt.Errorf("read table: %w: %s is in it twice", ErrMalformed, short(first.Name))
+			return nil, fmt.Errorf("read table: %w: %s is in it twice", ErrMalformed, sanitize.Truncate(first.Name))
 		}
 		names[first.Name] = true
 		f := tableContent{name: first.Name, size: first.Size, digest: first.Digest}
@@ -281,14 +285,16 @@ func (c contents) files(end int64) (files []tableContent, err error) {
 				p.at.To = entries[n+1].Offset
 			}
 			if p.at.From < at || p.at.To <= p.at.From || p.at.To > end || p.size <= 0 || p.size > left {
-				return nil, fmt.Errorf("read table: %w: %s lies at %d to %d", ErrMalformed, short(f.name), p.at.From, p.at.To)
+				return nil, fmt.Errorf("read table: %w: %s lies at %d to %d",
+					ErrMalformed, sanitize.Truncate(f.name), p.at.From, p.at.To)
 			}
 			at = p.at.To
 			left -= p.size
 			f.pieces = append(f.pieces, p)
 		}
 		if left != 0 {
-			return nil, fmt.Errorf("read table: %w: the chunks of %s are not all of it", ErrMalformed, short(f.name))
+			return nil, fmt.Errorf("read table: %w: the chunks of %s are not all of it",
+				ErrMalformed, sanitize.Truncate(f.name))
 		}
 		files = append(files, f)
 	}

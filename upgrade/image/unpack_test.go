@@ -460,21 +460,3 @@ func TestAFilesHashIsKnownUntilAnotherProgramWritesToIt(t *testing.T) {
 		require.Nil(t, i.Sums().Of(filepath.Join(to, name)), name)
 	}
 }
-
-func TestAFileThatTidyReplacesWithOneOfTheSameSizeAndTimeHasItsNewHash(t *testing.T) {
-	const before = "/swapfile  none  swap  defaults   0   0\n"
-	root := t.TempDir()
-	require.NoError(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))
-	a, err := newApplier(root, func(int) {})
-	require.NoError(t, err)
-	defer a.close()
-	require.NoError(t, a.write(fstab, withText(fstab, before)))
-
-	_, err = Tidy(root, a.sums)
-	require.NoError(t, err)
-	after, err := os.ReadFile(filepath.Join(root, fstab))
-	require.NoError(t, err)
-	require.NotEqual(t, before, string(after))
-	require.Len(t, after, len(before))
-	require.Equal(t, digestOf(after), hex.EncodeToString(a.sums.Of(filepath.Join(root, fstab))))
-}

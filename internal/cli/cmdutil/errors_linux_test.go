@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/fetch/fetchtest"
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -39,5 +40,5 @@ func TestAnErrorDoesNothingToTheTerminal(t *testing.T) {
 	var said strings.Builder
 	require.Equal(t, api.ExitFailed, Finish(errors.New("unpack usr/\x1b[2Jx\nrun it again"), &said))
 	require.Equal(t, "muster: unpack usr/[2Jx\nrun it again\n", said.String())
-	require.Equal(t, "home/[2Jx: it is hidden", image.Note{Path: "home/\x1b[2Jx", Text: "it is hidden"}.String())
+	require.Equal(t, "home/[2Jx: it is hidden", contract.Note{Path: "home/\x1b[2Jx", Text: "it is hidden"}.String())
 }

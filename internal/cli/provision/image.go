@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/sandbox"
 )
@@ -69,19 +70,19 @@ temporary folder (TMPDIR), which takes root.`,
 				return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was written"))
 			}
 		}
-		notes, err := image.Notes(root)
+		notes, err := contract.Notes(root)
 		if err != nil {
 			return cmdutil.OSError(err)
 		}
-		missing := image.Check(root, at.options.Platform)
+		missing := contract.Check(root, at.options.Platform)
 		at.progress.Report("start its programs", 0, 0)
-		broken, more, err := image.Start(c.Context(), sandbox.Tree{Dir: root}, at.options.Platform)
+		broken, more, err := contract.Start(c.Context(), sandbox.Tree{Dir: root}, at.options.Platform)
 		if err != nil {
 			return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was written"))
 		}
 		at.progress.Close()
 		// Both name a program for another processor.
-		broken = slices.DeleteFunc(broken, func(m image.Missing) bool { return slices.Contains(missing, m) })
+		broken = slices.DeleteFunc(broken, func(m contract.Missing) bool { return slices.Contains(missing, m) })
 		return reportCheck(c, at, append(missing, broken...), append(notes, more...))
 	})
 	return c
@@ -127,20 +128,20 @@ func aboutImage(c *cobra.Command, do func(opened) error) {
 
 // finding is what image check prints as JSON.
 type finding struct {
-	image.Missing
+	contract.Missing
 	Note    bool `json:"note,omitempty"`    // it keeps nobody from booting the image
 	Untried bool `json:"untried,omitempty"` // or so it is hoped
 }
 
 // reportCheck prints what is missing and what is to be noted; that something is missing makes the exit code 1.
-func reportCheck(c *cobra.Command, at opened, missing []image.Missing, notes []image.Note) error {
+func reportCheck(c *cobra.Command, at opened, missing []contract.Missing, notes []contract.Note) error {
 	if at.inJSON {
 		all := []finding{}
 		for _, m := range missing {
 			all = append(all, finding{Missing: m})
 		}
 		for _, n := range notes {
-			all = append(all, finding{image.Missing{Path: n.Path, Reason: n.Text}, true, n.Untried})
+			all = append(all, finding{contract.Missing{Path: n.Path, Reason: n.Text}, true, n.Untried})
 		}
 		if err := api.WriteJSON(c.OutOrStdout(), all); err != nil {
 			return err
@@ -158,7 +159,7 @@ func reportCheck(c *cobra.Command, at opened, missing []image.Missing, notes []i
 	}
 	if !at.inJSON {
 		verdict := "complete"
-		if slices.ContainsFunc(notes, func(n image.Note) bool { return n.Untried }) {
+		if slices.ContainsFunc(notes, func(n contract.Note) bool { return n.Untried }) {
 			verdict = "complete, as far as it was tried"
 		}
 		fmt.Fprintf(c.OutOrStdout(), "%s: %s\n", at.ref, verdict)

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/deploy/libvirt"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/node/staging"
-	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/contract"
 )
 
 func newDeployLibvirtCommand() *cobra.Command {
@@ -101,7 +101,7 @@ func (f *deployFlags) upLibvirt(c *cobra.Command, reference string, nodes int) (
 	if err := img.Close(); err != nil {
 		return false, err
 	}
-	if image.HasBIOS(id.Platform) { // which starts sooner
+	if contract.HasBIOS(id.Platform) { // which starts sooner
 		o.Firmware = deploy.FirmwareBIOS
 	}
 	return libvirt.Site{

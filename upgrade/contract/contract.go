@@ -1,4 +1,10 @@
-package image
+// Package contract checks a root file system against the image contract (docs/OS.md): what an OS image must contain
+// for a machine to boot it, assess it and roll it back.
+//
+// [Check] inspects the files and [Start] runs the essential programs in a sandbox; both report violations as [Missing].
+// [Notes] lists problems that do not prevent a boot, such as a machine identity left by the build, and [Tidy] fixes
+// those that have only one correct fix. [LackingModules] and [Firewalls] also apply to a running host.
+package contract
 
 import (
 	"bytes"
@@ -14,6 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/upgrade/image"
+	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
 // Missing is a thing of the image contract (docs/OS.md) that a tree lacks, or has and must not.
@@ -52,7 +60,7 @@ func Check(root, platform string) []Missing {
 	if err != nil {
 		return []Missing{{"/", err.Error()}}
 	}
-	defer r.close()
+	defer r.Close()
 	want, err := v1.ParsePlatform(platform)
 	if err != nil {
 		return []Missing{{"/", fmt.Sprintf("platform %q: %v", platform, err)}}
@@ -67,7 +75,7 @@ func Check(root, platform string) []Missing {
 		c.miss("usr/bin/muster", "%s", plainly(err))
 	}
 	// An image needs no K3s, and a script may stand for it.
-	if err := c.serves(binaryPlatform(r.head(k3sPath))); err != nil {
+	if err := c.serves(image.ELFPlatform(r.head(k3sPath))); err != nil {
 		c.miss(k3sPath, "%s", err)
 	}
 	c.release()
@@ -86,12 +94,12 @@ func Check(root, platform string) []Missing {
 		c.stays(name)
 	}
 	c.demandedMounts()
-	if st, err := r.stat("usr/bin", true); err == nil && st.Uid != 0 {
+	if st, err := r.Stat("usr/bin"); err == nil && st.Uid != 0 {
 		c.miss("usr/bin", "belongs to user %d and not to root: pack the tree as root, or under fakeroot", st.Uid)
 	}
 	c.oneOf([]string{"sbin/mkfs.ext4", "usr/sbin/mkfs.ext4"}, "it makes file systems", c.root.executable)
 	for _, not := range contractNot {
-		if _, err := r.stat(not.path, false); err == nil {
+		if _, err := r.Lstat(not.path); err == nil {
 			c.miss(not.path, "%s", not.reason)
 		}
 	}
@@ -139,7 +147,7 @@ func (c *check) binary(name string) error {
 	if err := c.root.executable(name); err != nil {
 		return err
 	}
-	f, err := c.root.open(name)
+	f, err := c.root.Open(name)
 	if err != nil {
 		return err
 	}
@@ -153,7 +161,7 @@ func (c *check) binary(name string) error {
 
 // runs says whether a program that starts like this runs on the platform.
 func (c *check) runs(start []byte) error {
-	platform := binaryPlatform(start)
+	platform := image.ELFPlatform(start)
 	if platform == "" {
 		return errors.New("is not an ELF program")
 	}
@@ -162,7 +170,7 @@ func (c *check) runs(start []byte) error {
 
 // serves says whether a program for a platform is for the one that is wanted. "" is one that does not say it.
 func (c *check) serves(platform string) error {
-	if platform != "" && !offers(platform, v1.Platform{OS: c.want.OS, Architecture: c.want.Architecture}) {
+	if platform != "" && platform != c.want.OS+"/"+c.want.Architecture {
 		return fmt.Errorf("is for %s, wanted is %s", platform, c.want.String())
 	}
 	return nil
@@ -180,9 +188,30 @@ func startsIn(r *rootDir, unit string, folders ...string) bool {
 // stays demands that a folder whose content outlives a restart is one: muster-init mounts the machine's disk over it,
 // and not over what a link leads to.
 func (c *check) stays(name string) {
-	if st, err := c.root.stat(name, false); err == nil && st.Mode&unix.S_IFMT == unix.S_IFLNK {
+	if st, err := c.root.Lstat(name); err == nil && st.Mode&unix.S_IFMT == unix.S_IFLNK {
 		c.miss(name, "is a link to %s: what is written there would be gone after a restart; `rm /%s && mkdir /%[2]s`",
-			short(c.root.target(name)), name)
+			sanitize.Truncate(c.root.Readlink(name)), name)
+	}
+}
+
+// links reports directories that have replaced the links of a merged /usr. The evidence is a file that must be
+// reachable through the link: a system without a merged /usr has it in both places.
+func (c *check) links() {
+	for _, link := range []struct{ name, proof string }{
+		{"bin", "sh"}, {"sbin", "modprobe"}, {"lib", "modules"}, {"lib64", "ld-linux-x86-64.so.2"},
+	} {
+		st, err := c.root.Lstat(link.name)
+		if err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
+			continue
+		}
+		in := func(dir string) bool {
+			_, err := c.root.Stat(path.Join(dir, link.proof))
+			return err == nil
+		}
+		if below := path.Join("usr", link.name); in(below) && !in(link.name) {
+			c.miss(link.name, "is a folder and not a link to %s, so that /%[2]s/%[3]s is not found; in the tree: "+
+				"`cp -a %[2]s/. %[1]s/ && rm -r %[2]s && ln -s %[1]s %[2]s`", below, link.name, link.proof)
+		}
 	}
 }
 
@@ -191,7 +220,7 @@ func (c *check) kernel() {
 		c.miss("boot/vmlinuz", "%s%s", plainly(err), installedKernel(c.root))
 	}
 	version := ""
-	if f, err := c.root.open("boot/vmlinuz"); err == nil { // else it is said already
+	if f, err := c.root.Open("boot/vmlinuz"); err == nil { // else it is said already
 		defer f.Close()
 		err := c.serves(kernelPlatform(f))
 		if err == nil {
@@ -219,7 +248,7 @@ func (c *check) kernel() {
 
 // initrd looks for muster-init in a chain of cpio archives: plain ones with microcode first, then a compressed one.
 func (c *check) initrd(name string) error {
-	f, err := c.root.open(name)
+	f, err := c.root.Open(name)
 	if err != nil {
 		return err
 	}
@@ -239,12 +268,12 @@ func (c *check) initrd(name string) error {
 
 // release demands what os-release(5) calls the image.
 func (c *check) release() {
-	name, values, err := c.root.release()
+	name, values, err := c.root.OSRelease()
 	switch {
 	case err != nil:
 		c.miss(name, "%s", plainly(err))
 	case name == "":
-		c.miss(releasePaths[0], "is missing (IMAGE_ID and IMAGE_VERSION); or /%s", releasePaths[1])
+		c.miss(rootfs.OSReleasePaths[0], "is missing (IMAGE_ID and IMAGE_VERSION); or /%s", rootfs.OSReleasePaths[1])
 	default:
 		for _, key := range []string{"IMAGE_ID", "IMAGE_VERSION"} {
 			if values[key] == "" {

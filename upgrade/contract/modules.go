@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"bytes"
@@ -12,7 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/upgrade/boot"
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 const (
@@ -148,7 +150,7 @@ func (c *check) policyModuleNotes() (notes []Note) {
 
 // kernelModules returns the version of the kernel whose modules are there, "" if nobody can say which.
 func (c *check) kernelModules() string {
-	if f, err := c.root.open("boot/vmlinuz"); err == nil {
+	if f, err := c.root.Open("boot/vmlinuz"); err == nil {
 		defer f.Close()
 		if version := kernelVersion(f); version != "" {
 			if c.root.directory(path.Join(modulesDir, version)) != nil {
@@ -166,11 +168,11 @@ func (c *check) kernelModules() string {
 // modulesIn returns the names of the modules that a kernel has built in, and the files of the others by their names.
 func (r *rootDir) modulesIn(dir string) (builtIn map[string]bool, files map[string]string, err error) {
 	builtIn, files = map[string]bool{}, map[string]string{}
-	text, _ := r.readFile(path.Join(dir, "modules.builtin"), maxList) // a kernel may have none
+	text, _ := r.ReadFile(path.Join(dir, "modules.builtin"), maxList) // a kernel may have none
 	for _, file := range strings.Fields(string(text)) {
 		builtIn[boot.ModuleName(file)] = true
 	}
-	text, err = r.readFile(path.Join(dir, "modules.dep"), maxList)
+	text, err = r.ReadFile(path.Join(dir, "modules.dep"), maxList)
 	for file := range boot.Dependencies(text) {
 		files[boot.ModuleName(file)] = file
 	}
@@ -193,7 +195,7 @@ func lackingModules(root, version string, needs []moduleNeed) (lacking []string,
 	if err != nil {
 		return nil, err
 	}
-	defer r.close()
+	defer r.Close()
 	builtIn, files, err := r.modulesIn(path.Join("lib/modules", version)) // a link where /usr has all
 	if err != nil && len(builtIn) == 0 {
 		return nil, err
@@ -216,12 +218,12 @@ func (c *check) loads(file, version string) error {
 	if !slices.Contains([]string{".ko", ".gz", ".xz", ".zst"}, path.Ext(file)) {
 		return errors.New("is compressed in a way that Linux does not know: use xz, zstd or gzip")
 	}
-	f, err := c.root.open(file)
+	f, err := c.root.Open(file)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	plain, err := Decompress(f)
+	plain, err := image.Decompress(f)
 	if err != nil {
 		return errors.New("is damaged")
 	}
@@ -238,7 +240,8 @@ func (c *check) loads(file, version string) error {
 	case !bytes.Contains(module, []byte("__this_module")): // its symbol
 		return errors.New("has lost its symbols, and the kernel refuses it: `strip` only with --strip-debug")
 	case string(built) != version && !bytes.Contains(module, []byte("__versions")): // with those the kernel compares symbols
-		return fmt.Errorf("was built for the kernel %s, and the image has %s", short(string(built)), version)
+		return fmt.Errorf("was built for the kernel %s, and the image has %s",
+			sanitize.Truncate(string(built)), version)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"bytes"
@@ -14,7 +14,7 @@ func CheckEncrypted(tree string) []Missing {
 	if err != nil {
 		return []Missing{{"/", err.Error()}}
 	}
-	defer r.close()
+	defer r.Close()
 	c := &check{root: r}
 	const why = "this machine's disk is encrypted"
 	c.oneOf([]string{"usr/sbin/cryptsetup", "sbin/cryptsetup"}, why, r.executable)

@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"debug/pe"
@@ -41,7 +41,7 @@ func (c *check) loaders() {
 
 // efiProgram says what is wrong with a program that is there: an upgrade puts it where the firmware starts it.
 func (c *check) efiProgram(name string) {
-	f, err := c.root.open(name)
+	f, err := c.root.Open(name)
 	if err != nil {
 		return
 	}

@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"bytes"
@@ -17,6 +17,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 var built []byte
@@ -287,7 +289,7 @@ func TestEverythingThatAnImageLacksIsNamed(t *testing.T) {
 			require.Equal(t, []Missing{c.want}, Check(root, "linux/amd64"))
 		})
 	}
-	require.Greater(t, len(Check(t.TempDir(), DefaultPlatform())), 15)
+	require.Greater(t, len(Check(t.TempDir(), image.DefaultPlatform())), 15)
 	require.Equal(t, "/", Check("/nowhere", "linux/"+runtime.GOARCH)[0].Path)
 }
 

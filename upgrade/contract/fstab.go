@@ -1,8 +1,10 @@
-package image
+package contract
 
 import (
 	"slices"
 	"strings"
+
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const fstab = "etc/fstab"
@@ -23,7 +25,7 @@ func (c *check) demandedMounts() {
 	_, _, demanded := readMounts(string(c.root.read(fstab)))
 	for _, m := range demanded {
 		c.miss(fstab, "demands %s: without that disk a machine ends in emergency mode, at every start; "+
-			"add the option nofail, or take the line out", short(m))
+			"add the option nofail, or take the line out", sanitize.Truncate(m))
 	}
 }
 

@@ -1,9 +1,8 @@
-package image
+package contract
 
 import (
 	"archive/tar"
 	"fmt"
-	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // Note is something in a tree that a machine does not have as it is there. It keeps nobody from booting the tree.
@@ -21,7 +21,7 @@ type Note struct {
 	// Untried says that nobody knows whether the image would come up, as far as this goes.
 	Untried bool
 
-	instead []*entry // what a slot has in its place; none: the machine hides it by itself
+	instead []image.Change // what a slot has in its place; none: the machine hides it by itself
 }
 
 // String is for a terminal: names in an image may be anything.
@@ -33,36 +33,23 @@ func Notes(root string) ([]Note, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer r.close()
+	defer r.Close()
 	return notesOf(r), nil
 }
 
 // Tidy puts right in a tree what a build or another machine left there, as far as it harms a machine that boots from it
 // and there is only one right answer. What a person has to decide, Check names. It returns the notes on the tree.
 //
-// Tidy adds the files that it writes to sums, unless sums is nil. A new file may have the inode, the size and the time
-// of the file that it replaces.
-func Tidy(root string, sums Sums) ([]Note, error) {
-	a, err := newApplier(root, func(int) {})
+// Tidy adds the files that it writes to sums, unless sums is nil.
+func Tidy(root string, sums image.Sums) ([]Note, error) {
+	notes, err := Notes(root)
 	if err != nil {
 		return nil, err
 	}
-	defer a.close()
-	notes := notesOf(a.root)
 	for _, n := range notes {
-		for _, e := range n.instead {
-			if e.whiteout {
-				err = a.remove(e.name)
-			} else {
-				err = a.write(e.name, e)
-			}
-			if err != nil {
-				return nil, fmt.Errorf("tidy %s: %w", n.Path, err)
-			}
+		if err := image.Patch(root, sums, n.instead...); err != nil {
+			return nil, fmt.Errorf("tidy %s: %w", n.Path, err)
 		}
-	}
-	if sums != nil {
-		maps.Copy(sums, a.sums)
 	}
 	return notes, nil
 }
@@ -72,35 +59,34 @@ func notesOf(r *rootDir) []Note {
 		localhost(r), mounts(r), labels(r), network(r), firewall(r), hidden(r))
 }
 
-func note(name, text string, instead ...*entry) Note {
+func note(name, text string, instead ...image.Change) Note {
 	return Note{Path: "/" + name, Text: text, instead: instead}
 }
 
-func without(name string) *entry {
-	return &entry{Header: &tar.Header{Name: name}, name: name, whiteout: true}
+func without(name string) image.Change {
+	return image.Change{Header: tar.Header{Name: name}, Remove: true}
 }
 
-func withText(name, text string) *entry {
-	h := &tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o644}
-	return &entry{Header: h, name: name, content: strings.NewReader(text)}
+func withText(name, text string) image.Change {
+	return image.Change{Header: tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o644}, Content: text}
 }
 
 // withUnit is a unit that a slot starts by itself, before what target stands for is reached.
-func withUnit(name, target, text string) []*entry {
-	return []*entry{
+func withUnit(name, target, text string) []image.Change {
+	return []image.Change{
 		withText(path.Join(unitDir, name), text), withLink(path.Join(unitDir, target+".wants", name), "../"+name),
 	}
 }
 
-func withLink(name, target string) *entry {
-	return &entry{Header: &tar.Header{Name: name, Typeflag: tar.TypeSymlink, Linkname: target}, name: name}
+func withLink(name, target string) image.Change {
+	return image.Change{Header: tar.Header{Name: name, Typeflag: tar.TypeSymlink, Linkname: target}}
 }
 
 // runtimeLinks looks for folders in the place of links to /run, as a layer with a file in /var/run brings them. Half of a
 // system's programs would look for sockets in one place, and half in the other.
 func runtimeLinks(r *rootDir) (notes []Note) {
 	for _, link := range []struct{ name, target string }{{"var/run", "/run"}, {"var/lock", "/run/lock"}} {
-		if st, err := r.stat(link.name, false); err == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR {
+		if st, err := r.Lstat(link.name); err == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR {
 			notes = append(notes, note(link.name,
 				"is a folder; in a slot it is a link to "+link.target+", where services look",
 				withLink(link.name, link.target)))
@@ -111,13 +97,13 @@ func runtimeLinks(r *rootDir) (notes []Note) {
 
 // top looks at the root folder, which is its maker's alone when mktemp made it.
 func top(r *rootDir) []Note {
-	st, err := r.stat("", true)
+	st, err := r.Stat("")
 	if err != nil || st.Mode&0o055 == 0o055 && st.Uid == 0 {
 		return nil
 	}
 	text := fmt.Sprintf("is %#o and belongs to user %d, which keeps services from starting; in a slot it is 0755, and root's",
 		st.Mode&0o7777, st.Uid)
-	return []Note{note("", text, &entry{Header: &tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}})}
+	return []Note{note("", text, image.Change{Header: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}})}
 }
 
 const (
@@ -144,7 +130,7 @@ var dhcpClients = []string{
 // and leaves an empty file.
 func resolver(r *rootDir) []Note {
 	text := "names no server"
-	link := r.target(resolvConf)
+	link := r.Readlink(resolvConf)
 	if link != "" {
 		if !path.IsAbs(link) {
 			link = path.Join("/etc", link)
@@ -167,7 +153,7 @@ func resolver(r *rootDir) []Note {
 		return []Note{note(resolvConf, text+"; in a slot it leads to systemd-resolved",
 			withLink(resolvConf, stubResolver))}
 	}
-	var instead []*entry
+	var instead []image.Change
 	if link != "" {
 		text += "; in a slot it is an empty file"
 		instead = append(instead, withText(resolvConf, ""))
@@ -202,7 +188,7 @@ func labels(r *rootDir) []Note {
 }
 
 func labelled(r *rootDir, name string) bool {
-	f, err := r.open(name)
+	f, err := r.Open(name)
 	if err != nil {
 		return false
 	}
@@ -294,7 +280,7 @@ func filesIn(r *rootDir, dir string) (first string, n int) {
 	slices.Sort(names)
 	for _, name := range names {
 		at := path.Join(dir, name)
-		st, err := r.stat(at, false)
+		st, err := r.Lstat(at)
 		if err != nil {
 			continue
 		}

@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"os"
@@ -113,7 +113,7 @@ func TestWhatLooksLikeTheIdentityOfOneMachineIsNoted(t *testing.T) {
 		r, err := openRootDir(treeOf(t, map[string]string{name: c.text}))
 		require.NoError(t, err)
 		notes := likenesses(r)
-		r.close()
+		r.Close()
 		if c.want == "" {
 			require.Empty(t, notes, name)
 			continue

@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"os"
@@ -63,7 +63,7 @@ func TestAnEmulatorIsNoJudgeOfItself(t *testing.T) {
 	put(t, root, "sbin/iptables", string(elfHeader(arm64)))
 	r, err := openRootDir(root)
 	require.NoError(t, err)
-	defer r.close()
+	defer r.Close()
 	s := &starts{check: check{root: r, want: v1.Platform{OS: "linux", Architecture: "arm64"}}}
 	said, untried := s.judge(start{path: "usr/bin/k3s"}, sandbox.Result{Code: 255, Output: "emulator: Invalid ELF image"}, true)
 	require.Equal(t, "is for linux/amd64, wanted is linux/arm64", said)
@@ -196,7 +196,7 @@ func TestWhatAMachineDoesWithoutIsNotHeldAgainstAnImage(t *testing.T) {
 
 	r, err := openRootDir(root)
 	require.NoError(t, err)
-	defer r.close()
+	defer r.Close()
 	require.NotContains(t, (&starts{check: check{root: r}}).enabled(), "NetworkManager.service")
 	require.Contains(t, (&starts{check: check{root: r}}).enabled(), "getty@tty1.service")
 }

@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"bytes"
@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // ofOneMachine is what every machine has for itself, and what only a container has. Whose program makes it anew has its
@@ -42,7 +44,7 @@ var netbirdKey = regexp.MustCompile(`"(PrivateKey|SSHKey)"\s*:\s*"[^"]`)
 
 func belongings(r *rootDir) (notes []Note) {
 	for _, b := range ofOneMachine {
-		st, err := r.stat(b.path, false)
+		st, err := r.Lstat(b.path)
 		if err != nil {
 			continue
 		}
@@ -83,7 +85,7 @@ ExecStart=/usr/bin/ssh-keygen -A
 )
 
 func sshKeys(r *rootDir) []Note {
-	var instead []*entry
+	var instead []image.Change
 	for _, name := range r.list("etc/ssh") {
 		if strings.HasPrefix(name, "ssh_host_") {
 			instead = append(instead, without(path.Join("etc/ssh", name)))
@@ -134,7 +136,7 @@ func storageNames(r *rootDir) (notes []Note) {
 	}
 	var files []string
 	for _, f := range storageFiles {
-		why, instead := "is left out of a slot: storage would take all machines for one", []*entry{without(f.path)}
+		why, instead := "is left out of a slot: storage would take all machines for one", []image.Change{without(f.path)}
 		switch text := r.read(f.path); {
 		case len(text) == 0 && (f.program == "" || r.executable(f.program) != nil):
 			continue
@@ -188,7 +190,7 @@ func likenesses(r *rootDir) (notes []Note) {
 		slices.Sort(names)
 		for _, base := range names {
 			name := path.Join(dir, base)
-			st, err := r.stat(name, false)
+			st, err := r.Lstat(name)
 			if looked++; err != nil || looked > maxLooked || slices.Contains(notLooked, name) || isKnown(name) {
 				continue
 			}

@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"bytes"
@@ -21,6 +21,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/sandbox"
 )
 
@@ -59,7 +61,7 @@ func Start(ctx context.Context, tree sandbox.Tree, platform string) (missing []M
 	if err != nil {
 		return nil, nil, err
 	}
-	defer r.close()
+	defer r.Close()
 	want, err := v1.ParsePlatform(platform)
 	if err != nil {
 		return nil, nil, err
@@ -188,7 +190,7 @@ func (s *starts) collect() {
 // known, says nothing about the program: it is untried.
 func (s *starts) judge(p start, r sandbox.Result, emulated bool) (why string, untried bool) {
 	if emulated {
-		if err := s.serves(binaryPlatform(s.root.head(p.path))); err != nil {
+		if err := s.serves(image.ELFPlatform(s.root.head(p.path))); err != nil {
 			return err.Error(), false
 		}
 	}
@@ -216,7 +218,7 @@ func (s *starts) judge(p start, r sandbox.Result, emulated bool) (why string, un
 		case missing[3] != "":
 			return "was built for a newer system: it needs a newer " + missing[3] + " than the image has", false
 		case missing[4] != "":
-			return "does not start: " + short(missing[4]), false
+			return "does not start: " + sanitize.Truncate(missing[4]), false
 		}
 		return "needs " + missing[1] + missing[2] + ", which is missing", false
 	}
@@ -245,7 +247,7 @@ var libraries = regexp.MustCompile("error while loading shared libraries: (\\S+)
 // lastLines are those that say what went wrong.
 func lastLines(output string) string {
 	lines := slices.Compact(strings.Split(strings.TrimSpace(output), "\n"))
-	return short(strings.Join(lines[max(0, len(lines)-4):], "; "))
+	return sanitize.Truncate(strings.Join(lines[max(0, len(lines)-4):], "; "))
 }
 
 // foreign says why the kernel took a program for none, "" if that is because of this machine.
@@ -333,10 +335,10 @@ func (s *starts) unitFile(unit string) string {
 	name, _, isInstance := strings.Cut(unit, "@")
 	for _, folder := range unitFolders {
 		at := path.Join(folder, unit)
-		if _, err := s.root.stat(at, false); err != nil && isInstance {
+		if _, err := s.root.Lstat(at); err != nil && isInstance {
 			at = path.Join(folder, name+"@"+path.Ext(unit))
 		}
-		if _, err := s.root.stat(at, false); err == nil {
+		if _, err := s.root.Lstat(at); err == nil {
 			if s.root.file(at) != nil { // a link to /dev/null, or an empty file
 				return ""
 			}
@@ -397,7 +399,7 @@ func (r *rootDir) lacks(name string) string {
 		if name == "" {
 			return ""
 		}
-		if _, err := r.stat(strings.TrimPrefix(name, "/"), true); err != nil {
+		if _, err := r.Stat(strings.TrimPrefix(name, "/")); err != nil {
 			return name
 		}
 	}
@@ -412,7 +414,7 @@ func (r *rootDir) interpreter(name string) string {
 		}
 		return ""
 	}
-	f, err := r.open(name)
+	f, err := r.Open(name)
 	if err != nil {
 		return ""
 	}
@@ -422,7 +424,7 @@ func (r *rootDir) interpreter(name string) string {
 		return ""
 	}
 	for _, part := range program.Progs {
-		if part.Type == elf.PT_INTERP && part.Filesz < maxName {
+		if part.Type == elf.PT_INTERP && part.Filesz < unix.PathMax-1 {
 			text, _ := io.ReadAll(part.Open()) // a short one is not found
 			return string(bytes.TrimRight(text, "\x00"))
 		}
@@ -434,7 +436,7 @@ var scriptMagic = []byte("#!")
 
 // head returns how a program starts, as far as the kernel looks.
 func (r *rootDir) head(name string) []byte {
-	f, err := r.open(name)
+	f, err := r.Open(name)
 	if err != nil {
 		return nil
 	}

@@ -1,6 +1,7 @@
-package image
+package contract
 
 import (
+	"crypto/sha256"
 	"os"
 	"path/filepath"
 	"slices"
@@ -8,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // foreign is a tree as `docker build` and a machine that was copied leave it.
@@ -237,4 +240,21 @@ func TestAFirewallThatKeepsTheMeshOutIsNamed(t *testing.T) {
 		named := slices.ContainsFunc(notes, func(n Note) bool { return n.Path == "/etc/nftables.conf" })
 		require.Equal(t, noted, named, text)
 	}
+}
+
+func TestAFileThatTidyReplacesWithOneOfTheSameSizeAndTimeHasItsNewHash(t *testing.T) {
+	const before = "/swapfile  none  swap  defaults   0   0\n"
+	root := t.TempDir()
+	require.NoError(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))
+	sums := image.Sums{}
+	require.NoError(t, image.Patch(root, sums, withText(fstab, before)))
+
+	_, err := Tidy(root, sums)
+	require.NoError(t, err)
+	after, err := os.ReadFile(filepath.Join(root, fstab))
+	require.NoError(t, err)
+	require.NotEqual(t, before, string(after))
+	require.Len(t, after, len(before))
+	want := sha256.Sum256(after)
+	require.Equal(t, want[:], sums.Of(filepath.Join(root, fstab)))
 }

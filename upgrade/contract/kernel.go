@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"bufio"
@@ -14,6 +14,9 @@ import (
 	"strings"
 
 	"github.com/pierrec/lz4/v4"
+
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // installedKernel says where a distribution has put the kernel that is not at boot/vmlinuz, or nothing.
@@ -34,7 +37,8 @@ func installedKernel(r *rootDir) string {
 		return ""
 	}
 	slices.Sort(found)
-	return "; the kernel is " + short(strings.Join(found, ", ")) + ": `deploy/os/adopt TREE VERSION` puts it to its place"
+	return "; the kernel is " +
+		sanitize.Truncate(strings.Join(found, ", ")) + ": `deploy/os/adopt TREE VERSION` puts it to its place"
 }
 
 // otherModules says what is wrong when there are modules, and none of them for the kernel.
@@ -43,7 +47,7 @@ func otherModules(versions []string) string {
 		return ""
 	}
 	slices.Sort(versions)
-	return ": /boot/vmlinuz is not the kernel of " + short(strings.Join(versions, ", ")) +
+	return ": /boot/vmlinuz is not the kernel of " + sanitize.Truncate(strings.Join(versions, ", ")) +
 		"; run `deploy/os/adopt` again when a build has changed the kernel"
 }
 
@@ -59,7 +63,7 @@ func setupHeader(kernel io.ReaderAt) []byte {
 
 // unpackedKernel returns the kernel as it starts. GRUB unpacks one that gzip has packed: those of arm64 do not do it themselves.
 func unpackedKernel(kernel io.ReaderAt) (io.ReadCloser, error) {
-	plain, err := Decompress(io.NewSectionReader(kernel, 0, math.MaxInt64))
+	plain, err := image.Decompress(io.NewSectionReader(kernel, 0, math.MaxInt64))
 	if err != nil {
 		return nil, err
 	}
@@ -156,8 +160,8 @@ func unpacks(kernel io.ReaderAt) error {
 	switch {
 	case bytes.HasPrefix(start, lz4Legacy):
 		packed = struct{ io.Reader }{lz4.NewReader(payload)} // its WriteTo cannot follow a Read
-	case compressed(start):
-		plain, err := Decompress(payload)
+	case image.IsCompressed(start):
+		plain, err := image.Decompress(payload)
 		if err != nil {
 			return errors.New("is damaged: it cannot unpack itself")
 		}
@@ -175,5 +179,9 @@ func unpacks(kernel io.ReaderAt) error {
 	return errors.New("is damaged: it cannot unpack itself")
 }
 
-// lz4Legacy is how the kernel's build has lz4.
-var lz4Legacy = []byte{0x02, 0x21, 0x4c, 0x18}
+// Magic numbers of the formats that need special handling in a kernel or an initrd.
+var (
+	gzipMagic = []byte{0x1f, 0x8b}
+	xzMagic   = []byte("\xfd7zXZ\x00")
+	lz4Legacy = []byte{0x02, 0x21, 0x4c, 0x18} // the frame format that the kernel's build uses
+)

@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"slices"
@@ -43,7 +43,7 @@ func Firewalls(root string) ([]Firewall, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer r.close()
+	defer r.Close()
 	return closedFirewalls(r), nil
 }
 

@@ -1,4 +1,4 @@
-package image
+package contract
 
 import (
 	"bufio"
@@ -8,6 +8,10 @@ import (
 	"io"
 	"path"
 	"strconv"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 const (
@@ -44,17 +48,17 @@ func findInit(r io.Reader, room int64) ([]byte, error) {
 		if head, _ := b.Peek(len(xzMagic) + 2); bytes.HasPrefix(head, xzMagic) && head[len(head)-1]&0xf > xzCRC32 {
 			return nil, errors.New("has checksums that Linux does not know: compress it with `xz --check=crc32`")
 		}
-		plain, err := Decompress(b)
+		plain, err := image.Decompress(b)
 		if err != nil {
 			return nil, fmt.Errorf("is not a cpio archive: %w", err)
 		}
 		defer plain.Close()
-		unpacked := &boundedReader{plain, room}
+		unpacked := &io.LimitedReader{R: plain, N: room + 1}
 		program, err := cpioInit(bufio.NewReader(unpacked))
 		if err == nil {
 			_, _ = io.Copy(io.Discard, unpacked) // Linux unpacks what follows /init, too; an error is that of another archive
 		}
-		if unpacked.left < 0 {
+		if unpacked.N == 0 {
 			return nil, fmt.Errorf("unpacks to more than %d MiB, for which a machine with %d MiB of memory has no room: take out what it does not need to start",
 				room>>20, room>>19)
 		}
@@ -93,7 +97,7 @@ func cpioInit(b *bufio.Reader) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if length == 0 || length > maxName+1 {
+		if length == 0 || length > unix.PathMax {
 			return nil, errors.New("is a damaged cpio archive: name")
 		}
 		name := make([]byte, length+pad(cpioHeader+length))

@@ -1,0 +1,113 @@
+package contract
+
+import (
+	"errors"
+	"io"
+	"iter"
+	"path"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade/rootfs"
+)
+
+// rootDir is the root file system under inspection, with the queries that the checks share.
+type rootDir struct{ *rootfs.Dir }
+
+func openRootDir(dir string) (*rootDir, error) {
+	d, err := rootfs.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	return &rootDir{d}, nil
+}
+
+// file requires a regular file that is not empty. Its errors, and those of real, executable and directory, are phrased
+// to follow the name in a [Missing].
+func (r *rootDir) file(name string) error {
+	st, err := r.Stat(name)
+	switch {
+	case err != nil:
+		return err
+	case st.Mode&unix.S_IFMT != unix.S_IFREG:
+		return errors.New("is not a regular file")
+	case st.Size == 0:
+		return errors.New("is empty")
+	}
+	return nil
+}
+
+// real is like file, but rejects a symbolic link: GRUB resolves links differently.
+func (r *rootDir) real(name string) error {
+	st, err := r.Lstat(name)
+	if err == nil && st.Mode&unix.S_IFMT == unix.S_IFLNK {
+		return errors.New("is a link, it must be the file itself")
+	}
+	return r.file(name)
+}
+
+func (r *rootDir) executable(name string) error {
+	if err := r.file(name); err != nil {
+		return err
+	}
+	if st, err := r.Stat(name); err != nil || st.Mode&0o111 == 0 {
+		return errors.New("is not executable")
+	}
+	return nil
+}
+
+func (r *rootDir) directory(name string) error {
+	st, err := r.Stat(name)
+	if err == nil && st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		return errors.New("is not a directory")
+	}
+	return err
+}
+
+// list returns the names in a directory, or nil if it cannot be read.
+func (r *rootDir) list(dir string) []string {
+	f, err := r.Open(dir)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	names, _ := f.Readdirnames(-1) // what was read is what is there
+	return names
+}
+
+// read returns the first MiB of a file, or nil if it cannot be read.
+func (r *rootDir) read(name string) []byte {
+	f, err := r.Open(name)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, 1<<20))
+	if err != nil { // a directory
+		return nil
+	}
+	return data
+}
+
+// readAll returns a small file, or the concatenated files of a directory.
+func (r *rootDir) readAll(name string) []byte {
+	text := r.read(name)
+	for _, in := range r.list(name) {
+		text = append(append(text, r.read(path.Join(name, in))...), '\n')
+	}
+	return text
+}
+
+// configuration returns the *.conf files of a drop-in directory, first from /usr/lib and then from /etc.
+func (r *rootDir) configuration(dropIn string) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		for _, dir := range []string{path.Join("usr/lib", dropIn), path.Join("etc", dropIn)} {
+			for _, name := range r.list(dir) {
+				if at := path.Join(dir, name); strings.HasSuffix(name, ".conf") && !yield(at, r.read(at)) {
+					return
+				}
+			}
+		}
+	}
+}
