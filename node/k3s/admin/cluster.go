@@ -30,7 +30,7 @@ func (c *Cluster) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.etcd != nil {
-		c.etcd.http.CloseIdleConnections()
+		c.etcd.close()
 		c.etcd = nil
 	}
 }

@@ -1,25 +1,18 @@
 package admin
 
 import (
-	"bytes"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/muster-edge/muster/node/k3s/etcd"
-	"github.com/muster-edge/muster/node/k3s/upstream"
+	"github.com/muster-edge/muster/node/k3s/thirdmember"
 )
 
 // EtcdMember is a member of the cluster's etcd, as one of its servers lists it.
@@ -45,15 +38,10 @@ type EtcdMember struct {
 // Hex is the ID as etcd itself prints it.
 func (m EtcdMember) Hex() string { return strconv.FormatUint(m.ID, 16) }
 
+// maxEtcdMembers bounds a member list, and maxClientURLs the URLs at which a member is tried.
 const (
-	etcdTimeout = 3 * time.Second
-	memberList  = "/etcdserverpb.Cluster/MemberList"
-
-	maintenanceStatus = "/etcdserverpb.Maintenance/Status"
-	// maxEtcdMembers bounds what is taken of a list, and maxEtcdAnswer an answer in
-	// bytes.
 	maxEtcdMembers = 32
-	maxEtcdAnswer  = 1 << 20
+	maxClientURLs  = 4
 )
 
 // ErrNoEtcd says that this machine's server has no etcd of its own.
@@ -82,7 +70,7 @@ func (c *Cluster) Members(ctx context.Context) ([]EtcdMember, error) {
 func (c *Cluster) Agrees(ctx context.Context) error {
 	client, err := c.open()
 	if err == nil {
-		_, err = client.call(ctx, client.local, memberList, []byte{1 << 3, 1}) // linearizable: true
+		_, err = call(ctx, client, client.local, etcdAPI.MemberList, &pb.MemberListRequest{Linearizable: true})
 	}
 	if err != nil {
 		return fmt.Errorf("ask etcd for its majority: %w", err)
@@ -154,75 +142,66 @@ func (c *Cluster) InStep(ctx context.Context) (bool, error) {
 	return inStep, nil
 }
 
-// etcdClient speaks the two services of etcd that are needed, gRPC over HTTP/2
-// with nothing but net/http: the real client is a hundred packages.
-type etcdClient struct {
-	http  *http.Client
-	local string
-}
-
-func openEtcd(root string) (*etcdClient, error) {
-	cert, err := tls.LoadX509KeyPair(root+upstream.EtcdTLS+"client.crt", root+upstream.EtcdTLS+"client.key")
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, ErrNoEtcd
-	}
-	if err != nil {
-		return nil, fmt.Errorf("open etcd: %w", err)
-	}
-	ca, err := os.ReadFile(root + upstream.EtcdTLS + "server-ca.crt")
-	if err != nil {
-		return nil, fmt.Errorf("open etcd: %w", err)
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(ca) {
-		return nil, errors.New("open etcd: its CA holds no certificate")
-	}
-	protocols := new(http.Protocols)
-	protocols.SetHTTP2(true)
-	return &etcdClient{local: upstream.EtcdClientURL, http: &http.Client{Transport: &http.Transport{
-		TLSClientConfig: &tls.Config{
-			Certificates: []tls.Certificate{cert}, RootCAs: pool, MinVersion: tls.VersionTLS12,
-		},
-		Protocols:   protocols,
-		DialContext: upstream.Dial,
-	}}}, nil
-}
-
+// list returns the members as the local member knows them. It needs no quorum.
 func (c *etcdClient) list(ctx context.Context) ([]EtcdMember, error) {
-	// linearizable (field 1) stays false: what this member knows by itself.
-	answer, err := c.call(ctx, c.local, memberList, nil)
+	response, err := call(ctx, c, c.local, etcdAPI.MemberList, &pb.MemberListRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("list etcd members: %w", err)
 	}
-	members, err := decodeMembers(answer)
-	if err != nil {
-		return nil, fmt.Errorf("list etcd members: %w", err)
+	return toMembers(response.Members)
+}
+
+func toMembers(listed []*pb.Member) ([]EtcdMember, error) {
+	if len(listed) > maxEtcdMembers {
+		return nil, fmt.Errorf("etcd lists more than %d members", maxEtcdMembers)
+	}
+	var members []EtcdMember
+	for _, m := range listed {
+		member := EtcdMember{ID: m.ID, Name: m.Name, Learner: m.IsLearner}
+		member.clients = m.ClientURLs[:min(len(m.ClientURLs), maxClientURLs)]
+		for _, peer := range m.PeerURLs {
+			if u, err := url.Parse(peer); err == nil && member.Host == "" {
+				member.peer, member.Host, member.Third = peer, u.Hostname(), u.Host == thirdmember.Address
+			}
+		}
+		members = append(members, member)
 	}
 	return members, nil
 }
 
-// status tells whether a member answers and knows a leader, and whether it is full.
+// status reports whether a member responds and has a leader, and whether its database is full.
 func (c *etcdClient) status(ctx context.Context, m EtcdMember) (reachable, full bool) {
-	now, err := c.ask(ctx, m)
-	return err == nil && now.leader != 0, err == nil && now.leader != 0 && slices.Contains(now.full, m.ID)
+	status, err := c.memberStatus(ctx, m)
+	if err != nil || status.Leader == 0 {
+		return false, false
+	}
+	return true, hasNoSpaceAlarm(status, m.ID)
 }
 
-// ask returns what a member says of itself.
-func (c *etcdClient) ask(ctx context.Context, m EtcdMember) (now etcdStatus, err error) {
-	err = errors.New("it has no address for clients")
-	for _, base := range m.clients {
-		if u, bad := url.Parse(base); bad != nil || u.Scheme != "https" {
-			continue
-		}
-		var answer []byte
-		if answer, err = c.call(ctx, base, maintenanceStatus, nil); err != nil {
-			continue
-		}
-		if now, err = decodeStatus(answer); err == nil {
-			return now, nil
+// hasNoSpaceAlarm reports whether a member's NOSPACE alarm is active. It parses the text in the status, because listing
+// alarms is a write to the Raft log.
+func hasNoSpaceAlarm(status *pb.StatusResponse, member uint64) bool {
+	return slices.ContainsFunc(status.Errors, func(alarm string) bool {
+		var id uint64
+		_, err := fmt.Sscanf(alarm, "memberID:%d alarm:NOSPACE", &id)
+		return err == nil && id == member
+	})
+}
+
+// memberStatus returns a member's status from the first of its client URLs that responds.
+func (c *etcdClient) memberStatus(ctx context.Context, m EtcdMember) (status *pb.StatusResponse, err error) {
+	err = errors.New("the member has no client URL")
+	for _, endpoint := range m.clients {
+		if status, err = call(ctx, c, endpoint, etcdAPI.Status, &pb.StatusRequest{}); err == nil {
+			return status, nil
 		}
 	}
-	return etcdStatus{}, err
+	return nil, err
+}
+
+// localStatus returns the status of this machine's member.
+func (c *etcdClient) localStatus(ctx context.Context) (*pb.StatusResponse, error) {
+	return call(ctx, c, c.local, etcdAPI.Status, &pb.StatusRequest{})
 }
 
 func (c *etcdClient) add(ctx context.Context, peerURL string) (id uint64, err error) {
@@ -239,22 +218,15 @@ func (c *etcdClient) add(ctx context.Context, peerURL string) (id uint64, err er
 			voters++
 		}
 	}
-	request := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), peerURL)
-	if voters == 1 {
-		request = protowire.AppendVarint(protowire.AppendTag(request, 2, protowire.VarintType), 1) // isLearner
-	}
-	answer, err := c.call(ctx, c.local, "/etcdserverpb.Cluster/MemberAdd", request)
+	request := &pb.MemberAddRequest{PeerURLs: []string{peerURL}, IsLearner: voters == 1}
+	response, err := call(ctx, c, c.local, etcdAPI.MemberAdd, request)
 	if err != nil {
 		return 0, err
 	}
-	added, err := decodeMembers(answer) // it has the new one where a list has all
-	if err == nil && len(added) != 1 {
-		err = fmt.Errorf("etcd names %d members as the new one", len(added))
+	if response.Member == nil {
+		return 0, errors.New("etcd did not return the new member")
 	}
-	if err != nil {
-		return 0, err
-	}
-	return added[0].ID, nil
+	return response.Member.ID, nil
 }
 
 func (c *etcdClient) promote(ctx context.Context, id uint64) error {
@@ -264,15 +236,15 @@ func (c *etcdClient) promote(ctx context.Context, id uint64) error {
 	}
 	for _, m := range members {
 		if m.ID == id && m.Learner {
-			_, err = c.call(ctx, c.local, "/etcdserverpb.Cluster/MemberPromote", etcd.Message(id))
+			_, err = call(ctx, c, c.local, etcdAPI.MemberPromote, &pb.MemberPromoteRequest{ID: id})
 		}
 	}
 	return err
 }
 
 func (c *etcdClient) moveLeader(ctx context.Context) error {
-	now, err := c.now(ctx)
-	if err != nil || now.leader != now.member {
+	local, err := c.localStatus(ctx)
+	if err != nil || local.Leader != local.Header.GetMemberId() {
 		return err
 	}
 	members, err := c.list(ctx)
@@ -281,10 +253,13 @@ func (c *etcdClient) moveLeader(ctx context.Context) error {
 	}
 	err = errors.New("no other member answers")
 	for _, m := range members {
-		if other, silent := c.ask(ctx, m); m.ID == now.member || m.Learner || silent != nil || other.leader != now.member {
+		if m.ID == local.Leader || m.Learner {
 			continue
 		}
-		if _, err = c.call(ctx, c.local, "/etcdserverpb.Maintenance/MoveLeader", etcd.Message(m.ID)); err == nil {
+		if other, err := c.memberStatus(ctx, m); err != nil || other.Leader != local.Leader {
+			continue
+		}
+		if _, err = call(ctx, c, c.local, etcdAPI.MoveLeader, &pb.MoveLeaderRequest{TargetID: m.ID}); err == nil {
 			return nil
 		}
 	}
@@ -295,7 +270,7 @@ func (c *etcdClient) moveLeader(ctx context.Context) error {
 const nearly = 50
 
 func (c *etcdClient) inStep(ctx context.Context) (bool, error) {
-	now, err := c.now(ctx)
+	local, err := c.localStatus(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -305,12 +280,12 @@ func (c *etcdClient) inStep(ctx context.Context) (bool, error) {
 	}
 	others := false
 	for _, m := range members {
-		if m.ID == now.member || m.Third || m.Learner { // one that does not vote makes no entry count
+		if m.ID == local.Header.GetMemberId() || m.Third || m.Learner { // one that does not vote makes no entry count
 			continue
 		}
 		others = true
-		other, err := c.ask(ctx, m)
-		if err != nil || other.leader != now.leader || other.committed+nearly < now.committed {
+		other, err := c.memberStatus(ctx, m)
+		if err != nil || other.Leader != local.Leader || other.RaftIndex+nearly < local.RaftIndex {
 			return false, nil //nolint:nilerr // one that does not answer is not in step
 		}
 	}
@@ -331,7 +306,7 @@ func (c *etcdClient) remove(ctx context.Context, id uint64) error {
 	if err != nil || !there {
 		return err
 	}
-	if _, err := c.call(ctx, c.local, "/etcdserverpb.Cluster/MemberRemove", etcd.Message(id)); err != nil {
+	if _, err := call(ctx, c, c.local, etcdAPI.MemberRemove, &pb.MemberRemoveRequest{ID: id}); err != nil {
 		return fmt.Errorf("remove etcd member %x: %w", id, err)
 	}
 	if there, err = listed(); err == nil && there {
@@ -354,35 +329,35 @@ func (c *Cluster) MakeRoom(ctx context.Context, again bool) error {
 }
 
 func (c *etcdClient) makeRoom(ctx context.Context, again bool) error {
-	now, err := c.now(ctx)
+	local, err := c.localStatus(ctx)
 	if err != nil {
 		return err
 	}
 	slow, cancel := context.WithTimeout(ctx, roomTime)
 	defer cancel()
-	// The error is that another master has compacted up to there already.
-	_, _ = c.exchange(slow, c.local, "/etcdserverpb.KV/Compact", etcd.Message(now.revision, 1)) // physical: true
-	if now, err = c.now(ctx); err != nil {
+	// Compact fails if another master has already compacted to this revision.
+	_ = c.withMember(c.local, func(api etcdAPI) error {
+		_, err := api.Compact(slow, &pb.CompactionRequest{Revision: local.Header.GetRevision(), Physical: true})
+		return err
+	})
+	if local, err = c.localStatus(ctx); err != nil {
 		return err
 	}
-	// Defragment writes all that is left anew. That would wear the disk out if it were done again and again for nothing.
-	// The first time it is done in any case: etcd counts what was just compacted as used for a moment.
-	if !again || now.size-min(now.used, now.size) >= now.size/worthwhile {
-		if _, err := c.exchange(slow, c.local, "/etcdserverpb.Maintenance/Defragment", nil); err != nil {
+	// Defragment rewrites the database, so repeating it for little gain would wear out the disk. The first attempt always
+	// defragments: etcd briefly counts compacted pages as in use.
+	if free := max(local.DbSize-local.DbSizeInUse, 0); !again || free >= local.DbSize/worthwhile {
+		err := c.withMember(c.local, func(api etcdAPI) error {
+			_, err := api.Defragment(slow, &pb.DefragmentRequest{})
 			return err
+		})
+		if err != nil {
+			return fmt.Errorf("defragment: %w", err)
 		}
 	}
-	_, err = c.call(ctx, c.local, "/etcdserverpb.Maintenance/Alarm", etcd.Message(2, now.member, 1)) // DEACTIVATE, NOSPACE
+	_, err = call(ctx, c, c.local, etcdAPI.Alarm, &pb.AlarmRequest{
+		Action: pb.AlarmRequest_DEACTIVATE, MemberID: local.Header.GetMemberId(), Alarm: pb.AlarmType_NOSPACE,
+	})
 	return err
-}
-
-// now is what the etcd of this machine's server says of itself.
-func (c *etcdClient) now(ctx context.Context) (etcdStatus, error) {
-	answer, err := c.call(ctx, c.local, maintenanceStatus, nil)
-	if err != nil {
-		return etcdStatus{}, err
-	}
-	return decodeStatus(answer)
 }
 
 // worthwhile is which part of the database has to be free at least before etcd writes the rest anew: a tenth.
@@ -408,100 +383,26 @@ func (c *etcdClient) save(ctx context.Context, w io.Writer) error {
 	defer cancel()
 	stall := time.AfterFunc(saveStall, cancel)
 	defer stall.Stop()
-	response, err := c.post(ctx, c.local, "/etcdserverpb.Maintenance/Snapshot", nil)
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close()
-	for {
-		message, err := nextMessage(response.Body)
-		if errors.Is(err, io.EOF) {
-			return answered(response)
-		}
+	return c.withMember(c.local, func(api etcdAPI) error {
+		stream, err := api.Snapshot(ctx, &pb.SnapshotRequest{})
 		if err != nil {
 			return err
 		}
-		stall.Reset(saveStall)
-		if err := eachField(message, func(f protobufField) error {
-			if f.number != 3 { // blob
+		for {
+			chunk, err := stream.Recv()
+			if errors.Is(err, io.EOF) {
 				return nil
 			}
-			_, err := w.Write(f.bytes)
-			return err
-		}); err != nil {
-			return err
+			if err != nil {
+				return err
+			}
+			stall.Reset(saveStall)
+			if _, err := w.Write(chunk.Blob); err != nil {
+				return err
+			}
 		}
-	}
+	})
 }
 
 // saveStall is after what time a snapshot is given up of which nothing more comes.
 const saveStall = 30 * time.Second
-
-// call is one unary gRPC.
-func (c *etcdClient) call(ctx context.Context, base, method string, message []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, etcdTimeout)
-	defer cancel()
-	return c.exchange(ctx, base, method, message)
-}
-
-// exchange is call for what may take as long as ctx allows.
-func (c *etcdClient) exchange(ctx context.Context, base, method string, message []byte) ([]byte, error) {
-	response, err := c.post(ctx, base, method, message)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	answer, none := nextMessage(response.Body)
-	if _, err := io.CopyN(io.Discard, response.Body, maxEtcdAnswer); !errors.Is(err, io.EOF) { // the status comes last
-		return nil, errors.Join(err, fmt.Errorf("%s: the answer does not end", method))
-	}
-	if err := answered(response); err != nil {
-		return nil, fmt.Errorf("%s: %w", method, err)
-	}
-	if none != nil {
-		return nil, fmt.Errorf("%s: an answer without a message: %w", method, none)
-	}
-	return answer, nil
-}
-
-func (c *etcdClient) post(ctx context.Context, base, method string, message []byte) (*http.Response, error) {
-	frame := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message)))
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, base+method,
-		bytes.NewReader(append(frame, message...)))
-	if err != nil {
-		return nil, err
-	}
-	request.Header.Set("Content-Type", "application/grpc")
-	request.Header.Set("TE", "trailers")
-	return c.http.Do(request)
-}
-
-// nextMessage reads a message of a gRPC's answer; the error is io.EOF behind the last one.
-func nextMessage(body io.Reader) ([]byte, error) {
-	var head [5]byte
-	if _, err := io.ReadFull(body, head[:]); err != nil {
-		return nil, err
-	}
-	size := binary.BigEndian.Uint32(head[1:])
-	if head[0] != 0 || size > maxEtcdAnswer {
-		return nil, fmt.Errorf("a message of %d bytes that cannot be read", size)
-	}
-	message := make([]byte, size)
-	_, err := io.ReadFull(body, message)
-	if errors.Is(err, io.EOF) {
-		err = io.ErrUnexpectedEOF
-	}
-	return message, err
-}
-
-// answered returns the error that a gRPC ended with, once its answer is read.
-func answered(response *http.Response) error {
-	status, reason := response.Trailer.Get("Grpc-Status"), response.Trailer.Get("Grpc-Message")
-	if status == "" { // an error without a message
-		status, reason = response.Header.Get("Grpc-Status"), response.Header.Get("Grpc-Message")
-	}
-	if response.StatusCode != http.StatusOK || status != "0" {
-		return fmt.Errorf("%s, gRPC status %q %s", response.Status, status, reason)
-	}
-	return nil
-}

@@ -1,140 +1,185 @@
 package admin
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/binary"
+	"context"
+	"crypto/tls"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/encoding/protowire"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/status"
 
 	"github.com/muster-edge/muster/node/k3s/thirdmember"
 )
 
-// fakeEtcd answers the two services as etcd does.
+// fakeEtcd is a gRPC server with the etcd services that the client uses.
 type fakeEtcd struct {
-	server *httptest.Server
+	pb.UnimplementedClusterServer
+	pb.UnimplementedMaintenanceServer
+	pb.UnimplementedKVServer
 
-	mu      sync.Mutex
-	members []EtcdMember
-	leader  uint64
-	commits uint64
-	full    []uint64
-	used    uint64 // of a database of 1000 bytes
-	refuses string // MemberRemove's gRPC error, empty for none
-	asked   []string
-	ends    string // the gRPC status of Snapshot
+	server *grpc.Server
+	url    string
+
+	mu          sync.Mutex // held during each call
+	members     []EtcdMember
+	leader      uint64
+	commits     uint64
+	full        []uint64
+	used        int64 // of a database of 1000 bytes
+	removeErr   error
+	snapshotErr error // returned after the last chunk
+	asked       []string
 }
 
 func newFakeEtcd(t *testing.T, members ...EtcdMember) (*fakeEtcd, *etcdClient) {
-	e := &fakeEtcd{members: members, leader: 7}
-	e.server = httptest.NewUnstartedServer(e)
-	e.server.EnableHTTP2 = true
-	e.server.StartTLS()
-	t.Cleanup(e.server.Close)
-	return e, &etcdClient{http: e.server.Client(), local: e.server.URL}
+	// Borrow httptest's certificate for 127.0.0.1.
+	donor := httptest.NewTLSServer(nil)
+	donor.Close()
+	roots := donor.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
+
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	e := &fakeEtcd{members: members, leader: 7, url: "https://" + listener.Addr().String()}
+	e.server = grpc.NewServer(grpc.UnaryInterceptor(e.record),
+		grpc.Creds(credentials.NewServerTLSFromCert(&donor.TLS.Certificates[0])))
+	pb.RegisterClusterServer(e.server, e)
+	pb.RegisterMaintenanceServer(e.server, e)
+	pb.RegisterKVServer(e.server, e)
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = e.server.Serve(listener) })
+	client := newEtcdClient(e.url, &tls.Config{RootCAs: roots})
+	t.Cleanup(func() {
+		client.close()
+		e.server.Stop()
+		serving.Wait()
+	})
+	return e, client
 }
 
-func (e *fakeEtcd) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (e *fakeEtcd) record(ctx context.Context, r any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	frame := make([]byte, 64)
-	n, _ := r.Body.Read(frame)
-	method := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
-	e.asked = append(e.asked, method)
-	var message []byte
-	switch method {
-	case "MemberList":
-		for _, m := range e.members {
-			message = appendBytesField(message, 2, encodeMember(m))
-		}
-	case "Status":
-		header := appendNumberField(appendNumberField(appendNumberField(nil, 1, 99), 2, e.members[0].ID), 3, 1234)
-		message = appendNumberField(appendNumberField(appendBytesField(nil, 1, header), 3, 1000), 4, e.leader)
-		message = appendNumberField(appendNumberField(message, 5, e.commits), 9, e.used)
-		for _, id := range e.full {
-			message = appendBytesField(message, 8, fmt.Appendf(nil, "memberID:%d alarm:NOSPACE ", id))
-		}
-	case "Alarm":
-		if bytes.Equal(frame[5:n], appendNumberField(appendNumberField(appendNumberField(nil, 1, 2), 2, e.members[0].ID), 3, 1)) {
-			e.full = slices.DeleteFunc(e.full, func(id uint64) bool { return id == e.members[0].ID })
-		}
-	case "MemberAdd":
-		_, _, tag := protowire.ConsumeTag(frame[5:n])
-		url, read := protowire.ConsumeString(frame[5+tag : n])
-		e.members = append(e.members, EtcdMember{ID: 3, peer: url, Learner: n > 5+tag+read})
-		message = appendBytesField(appendBytesField(nil, 1, nil), 2, encodeMember(e.members[len(e.members)-1]))
-		for _, m := range e.members {
-			message = appendBytesField(message, 3, encodeMember(m))
-		}
-	case "MemberPromote":
-		id, _ := protowire.ConsumeVarint(frame[6:n])
-		for i := range e.members {
-			e.members[i].Learner = e.members[i].Learner && e.members[i].ID != id
-		}
-	case "MoveLeader":
-		e.leader, _ = protowire.ConsumeVarint(frame[6:n])
-	case "MemberRemove":
-		id, _ := protowire.ConsumeVarint(frame[6:n])
-		if e.refuses != "" {
-			w.Header().Set("Content-Type", "application/grpc")
-			w.Header().Set("Grpc-Status", "9")
-			w.Header().Set("Grpc-Message", e.refuses)
-			return
-		}
-		for i, m := range e.members {
-			if m.ID == id {
-				e.members = append(e.members[:i:i], e.members[i+1:]...)
-				break
-			}
-		}
-	}
-	w.Header().Set("Content-Type", "application/grpc")
-	w.Header().Set("Trailer", "Grpc-Status")
-	if method == "Snapshot" {
-		for _, part := range []string{"the database ", "and its sum"} {
-			message := appendBytesField(appendNumberField(nil, 2, 11), 3, []byte(part))
-			_, _ = w.Write(append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...))
-		}
-		w.Header().Set("Grpc-Status", e.ends)
-		return
-	}
-	_, _ = w.Write(append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...))
-	w.Header().Set("Grpc-Status", "0")
+	e.asked = append(e.asked, path.Base(info.FullMethod))
+	return next(ctx, r)
 }
 
-func appendNumberField(b []byte, number protowire.Number, value uint64) []byte {
-	return protowire.AppendVarint(protowire.AppendTag(b, number, protowire.VarintType), value)
+func (e *fakeEtcd) MemberList(context.Context, *pb.MemberListRequest) (*pb.MemberListResponse, error) {
+	response := &pb.MemberListResponse{}
+	for _, m := range e.members {
+		response.Members = append(response.Members, &pb.Member{
+			ID: m.ID, Name: m.Name, IsLearner: m.Learner,
+			PeerURLs: []string{cmp.Or(m.peer, "https://"+m.Host+":2380")}, ClientURLs: m.clients,
+		})
+	}
+	return response, nil
 }
 
-func appendBytesField(b []byte, number protowire.Number, value []byte) []byte {
-	return protowire.AppendBytes(protowire.AppendTag(b, number, protowire.BytesType), value)
+func (e *fakeEtcd) MemberAdd(_ context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
+	e.members = append(e.members, EtcdMember{ID: 3, peer: r.PeerURLs[0], Learner: r.IsLearner})
+	return &pb.MemberAddResponse{Member: &pb.Member{ID: 3}}, nil
 }
 
-func encodeMember(m EtcdMember) []byte {
-	b := appendNumberField(nil, 1, m.ID)
-	b = appendBytesField(b, 2, []byte(m.Name))
-	b = appendBytesField(b, 3, []byte(cmp.Or(m.peer, "https://"+m.Host+":2380")))
-	for _, c := range m.clients {
-		b = appendBytesField(b, 4, []byte(c))
+func (e *fakeEtcd) MemberPromote(_ context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
+	for i := range e.members {
+		if e.members[i].ID == r.ID {
+			e.members[i].Learner = false
+		}
 	}
-	if m.Learner {
-		b = appendNumberField(b, 5, 1)
+	return &pb.MemberPromoteResponse{}, nil
+}
+
+func (e *fakeEtcd) MemberRemove(_ context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
+	if e.removeErr != nil {
+		return nil, e.removeErr
 	}
-	return b
+	e.members = slices.DeleteFunc(e.members, func(m EtcdMember) bool { return m.ID == r.ID })
+	return &pb.MemberRemoveResponse{}, nil
+}
+
+func (e *fakeEtcd) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
+	response := &pb.StatusResponse{
+		Header: &pb.ResponseHeader{MemberId: e.members[0].ID, Revision: 1234},
+		Leader: e.leader, RaftIndex: e.commits, DbSize: 1000, DbSizeInUse: e.used,
+	}
+	for _, id := range e.full {
+		response.Errors = append(response.Errors, fmt.Sprintf("memberID:%d alarm:NOSPACE ", id))
+	}
+	return response, nil
+}
+
+func (e *fakeEtcd) Alarm(_ context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
+	if r.Action == pb.AlarmRequest_DEACTIVATE && r.Alarm == pb.AlarmType_NOSPACE {
+		e.full = slices.DeleteFunc(e.full, func(id uint64) bool { return id == r.MemberID })
+	}
+	return &pb.AlarmResponse{}, nil
+}
+
+func (e *fakeEtcd) MoveLeader(_ context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
+	e.leader = r.TargetID
+	return &pb.MoveLeaderResponse{}, nil
+}
+
+func (*fakeEtcd) Compact(context.Context, *pb.CompactionRequest) (*pb.CompactionResponse, error) {
+	return &pb.CompactionResponse{}, nil
+}
+
+func (*fakeEtcd) Defragment(context.Context, *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
+	return &pb.DefragmentResponse{}, nil
+}
+
+func (e *fakeEtcd) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, part := range []string{"the database ", "and its sum"} {
+		if err := stream.Send(&pb.SnapshotResponse{Blob: []byte(part)}); err != nil {
+			return err
+		}
+	}
+	return e.snapshotErr
+}
+
+func TestEtcdClient_DoesNotRetryOrKeepAFailedConnection(t *testing.T) {
+	fake, client := newFakeEtcd(t, EtcdMember{ID: 1})
+	fake.removeErr = status.Error(codes.Unavailable, "etcdserver: request timed out")
+	require.Error(t, client.remove(t.Context(), 1))
+	require.Equal(t, []string{"MemberList", "MemberRemove"}, fake.asked)
+	require.Empty(t, client.idle)
+}
+
+func TestEtcdClient_CloseDoesNotInterruptACall(t *testing.T) {
+	_, client := newFakeEtcd(t, EtcdMember{ID: 1})
+	require.NoError(t, client.withMember(client.local, func(api etcdAPI) error {
+		client.close()
+		_, err := api.Status(t.Context(), &pb.StatusRequest{})
+		return err
+	}))
+	require.Empty(t, client.idle)
+}
+
+func TestEtcdClient_AcceptsIPv6Endpoints(t *testing.T) {
+	conn, err := newEtcdClient("", &tls.Config{}).acquire("https://[fd00::3]:2379")
+	require.NoError(t, err)
+	defer conn.Close()
+	require.Equal(t, "passthrough:///[fd00::3]:2379", conn.CanonicalTarget())
 }
 
 func TestEtcdMembersAreListedAndAsked(t *testing.T) {
 	fake, client := newFakeEtcd(t)
 	fake.members = []EtcdMember{
-		{ID: 0x8e9e05c52164694d, Name: "n1-abc", Host: "10.1.0.1", clients: []string{fake.server.URL}},
+		{ID: 0x8e9e05c52164694d, Name: "n1-abc", Host: "10.1.0.1", clients: []string{fake.url}},
 		{ID: 2, Name: "n2-def", Host: "10.1.0.2", clients: []string{"https://127.0.0.1:1"}},
 		{ID: 3, Host: "fd00::3", Learner: true, clients: []string{"http://plain.example"}},
 	}
@@ -164,7 +209,7 @@ func TestAFullMemberTakesWritesAgainOnceItHasMadeRoom(t *testing.T) {
 	const id = 0x8e9e05c52164694d // more than an int64
 	fake, client := newFakeEtcd(t, EtcdMember{ID: id}, EtcdMember{ID: 2})
 	fake.full = []uint64{2, id}
-	own := EtcdMember{ID: id, clients: []string{fake.server.URL}}
+	own := EtcdMember{ID: id, clients: []string{fake.url}}
 	_, full := client.status(t.Context(), own)
 	require.True(t, full)
 	require.NoError(t, client.makeRoom(t.Context(), true))
@@ -195,7 +240,7 @@ func TestS14AMemberIsRemovedByItsIDAndNobodyElse(t *testing.T) {
 	require.Len(t, members, 2)
 
 	fake.mu.Lock()
-	fake.refuses = "etcdserver: re-configuration failed due to not enough started members"
+	fake.removeErr = status.Error(codes.FailedPrecondition, "etcdserver: re-configuration failed due to not enough started members")
 	fake.mu.Unlock()
 	require.ErrorContains(t, client.remove(t.Context(), 3), "not enough started members")
 }
@@ -230,7 +275,7 @@ func TestTheThirdMemberLearnsBesideASingleVoterUntilItSpeaks(t *testing.T) {
 
 func TestAMemberIsInStepThatFollowsAndHasNearlyEverything(t *testing.T) {
 	other, _ := newFakeEtcd(t, EtcdMember{ID: 2})
-	fake, client := newFakeEtcd(t, EtcdMember{ID: 1}, EtcdMember{ID: 2, clients: []string{other.server.URL}},
+	fake, client := newFakeEtcd(t, EtcdMember{ID: 1}, EtcdMember{ID: 2, clients: []string{other.url}},
 		EtcdMember{ID: 3, peer: "https://" + thirdmember.Address})
 	fake.leader, fake.commits = 1, 1000
 	for _, c := range []struct {
@@ -242,7 +287,7 @@ func TestAMemberIsInStepThatFollowsAndHasNearlyEverything(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, c.want, got, "%+v", c)
 	}
-	other.server.Close()
+	other.server.Stop()
 	got, err := client.inStep(t.Context())
 	require.NoError(t, err)
 	require.False(t, got)
@@ -251,14 +296,14 @@ func TestAMemberIsInStepThatFollowsAndHasNearlyEverything(t *testing.T) {
 func TestAnotherMemberLeadsBeforeThisOneStops(t *testing.T) {
 	other, _ := newFakeEtcd(t, EtcdMember{ID: 2})
 	fake, client := newFakeEtcd(t, EtcdMember{ID: 1}, EtcdMember{ID: 3, peer: "https://" + thirdmember.Address},
-		EtcdMember{ID: 2, clients: []string{other.server.URL}})
+		EtcdMember{ID: 2, clients: []string{other.url}})
 	fake.leader, other.leader = 1, 1
 	require.NoError(t, client.moveLeader(t.Context()))
 	require.Equal(t, uint64(2), fake.leader)
 	require.NoError(t, client.moveLeader(t.Context()), "it does not lead any more")
 
 	fake.leader = 1
-	other.server.Close()
+	other.server.Stop()
 	require.Error(t, client.moveLeader(t.Context()))
 	require.Equal(t, uint64(1), fake.leader)
 }
@@ -272,27 +317,36 @@ func TestWithoutEtcdThereIsNoneToAsk(t *testing.T) {
 }
 
 func FuzzDecodeMembers(f *testing.F) {
-	f.Add(appendBytesField(nil, 2, encodeMember(EtcdMember{
-		ID: 5, Name: "n", Host: "10.1.0.1", Learner: true, clients: []string{"https://10.1.0.1:2379"},
-	})))
+	seed, err := (&pb.MemberListResponse{Members: []*pb.Member{{
+		ID: 5, Name: "n", IsLearner: true,
+		PeerURLs: []string{"https://10.1.0.1:2380"}, ClientURLs: []string{"https://10.1.0.1:2379"},
+	}}}).Marshal()
+	require.NoError(f, err)
+	f.Add(seed)
 	f.Add([]byte{0x12, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01})
 	f.Add([]byte{0x0a, 0x00, 0x21})
 	f.Fuzz(func(t *testing.T, message []byte) {
-		members, err := decodeMembers(message)
+		var status pb.StatusResponse
+		if status.Unmarshal(message) == nil {
+			hasNoSpaceAlarm(&status, 5)
+		}
+		var list pb.MemberListResponse
+		if list.Unmarshal(message) != nil {
+			return
+		}
+		members, err := toMembers(list.Members)
 		require.LessOrEqual(t, len(members), maxEtcdMembers)
 		if err != nil {
 			require.Empty(t, members)
 		}
-		_, _ = decodeStatus(message)
 	})
 }
 
 func TestASnapshotIsWholeOrAnError(t *testing.T) {
 	fake, client := newFakeEtcd(t)
 	var saved strings.Builder
-	fake.ends = "0"
 	require.NoError(t, client.save(t.Context(), &saved))
 	require.Equal(t, "the database and its sum", saved.String())
-	fake.ends = "13"
-	require.ErrorContains(t, client.save(t.Context(), &saved), "13")
+	fake.snapshotErr = status.Error(codes.Internal, "read failed")
+	require.Equal(t, codes.Internal, status.Code(client.save(t.Context(), &saved)))
 }

@@ -14,7 +14,8 @@ import (
 
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
-	"google.golang.org/protobuf/encoding/protowire"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/snap/snappb"
 )
 
 // Check reads the data of the etcd in dir as etcd does when it starts. The error wraps ErrDamaged if etcd cannot start
@@ -48,8 +49,9 @@ func Check(dir string) error {
 	}
 	snapshots, newest := filepath.Join(dir, "member/snap"), uint64(0)
 	for _, s := range l.snapshots {
-		if s.index > newest && s.index <= l.committed && whole(filepath.Join(snapshots, fmt.Sprintf("%016x-%016x.snap", s.term, s.index))) {
-			newest = s.index
+		path := filepath.Join(snapshots, fmt.Sprintf("%016x-%016x.snap", s.Term, s.Index))
+		if s.Index > newest && s.Index <= l.state.Commit && whole(path) {
+			newest = s.Index
 		}
 	}
 	if newest < from {
@@ -85,8 +87,11 @@ func whole(path string) bool {
 	if err != nil {
 		return false
 	}
-	head, data, err := decode(text)
-	return err == nil && len(data) > 0 && uint32(head[1]) == crc32.Checksum(data, castagnoli)
+	var snapshot snappb.Snapshot
+	if snapshot.Unmarshal(text) != nil || len(snapshot.Data) == 0 {
+		return false
+	}
+	return snapshot.Crc == crc32.Checksum(snapshot.Data, crc32.MakeTable(crc32.Castagnoli))
 }
 
 // HasKey reports whether the database of the stopped etcd in dir has a revision of a key with that prefix. Like K3s at
@@ -96,10 +101,9 @@ func HasKey(dir, prefix string) (found bool, err error) {
 		if string(bucket) != "key" {
 			return
 		}
-		// The value is an mvccpb.KeyValue, whose first field is the key.
-		if _, _, n := protowire.ConsumeTag(value); n > 0 {
-			key, _ := protowire.ConsumeBytes(value[n:])
-			found = found || bytes.HasPrefix(key, []byte(prefix))
+		var kv mvccpb.KeyValue
+		if kv.Unmarshal(value) == nil && bytes.HasPrefix(kv.Key, []byte(prefix)) {
+			found = true
 		}
 	})
 	return found, err

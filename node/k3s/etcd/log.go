@@ -2,18 +2,22 @@
 package etcd
 
 import (
-	"bufio"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
+	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
-	"google.golang.org/protobuf/encoding/protowire"
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
 )
 
 // ErrRuns is returned when an etcd still writes the log.
@@ -22,27 +26,11 @@ var ErrRuns = errors.New("etcd runs, and writes its log")
 // ErrDamaged is wrapped when etcd cannot start with what is on the disk.
 var ErrDamaged = errors.New("the datastore is damaged")
 
-// The kinds of records that are looked at.
-const (
-	kindEntry = 2
-	kindState = 3
-	kindSum   = 4 // begins each file with the checksum of the files before
-	kindSnap  = 5
-)
-
-const (
-	// frame is the length before each record. Its highest byte says how many bytes fill the record up to a multiple of
-	// eight, so that no power cut leaves half a length.
-	frame = 8
-	// sector is what a disk writes whole.
-	sector = 512
-)
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+// sectorSize is the unit that a disk writes atomically, in bytes.
+const sectorSize = 512
 
 // CommitAll marks every entry in the log of the etcd in dir as committed, and returns how many were not. It may be
-// called again after a power cut at any moment. Etcd calls the log its WAL (go.etcd.io/etcd/server/v3/storage/wal,
-// whose package would make this program 4.7 MB larger).
+// called again after a power cut at any moment.
 //
 // # Why a survivor commits all of its log
 //
@@ -68,47 +56,62 @@ func CommitAll(dir string) (marked uint64, err error) {
 	if err != nil || len(files) == 0 {
 		return fail(errors.Join(err, fmt.Errorf("there is none in %s", dir)))
 	}
-	file, err := os.OpenFile(files[len(files)-1], os.O_RDWR, 0)
+	l, err := prepareAppend(files[len(files)-1])
 	if err != nil {
 		return fail(err)
 	}
-	defer func() { err = errors.Join(err, file.Close()) }()
-	if err := unix.FcntlFlock(file.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}); err != nil {
-		return fail(errors.Join(ErrRuns, err))
-	}
-	var l log // each file begins with all that is known of those before
-	if err := l.readFile(file, true); err != nil {
-		return fail(err)
-	}
-	if l.last <= l.committed {
+	if l.last <= l.state.Commit {
 		return 0, nil
 	}
-	marked = l.last - l.committed
-	if err := file.Truncate(l.end); err != nil { // what a power cut left of a record, and room for more
+	if err := appendState(dir, raftpb.HardState{Term: l.state.Term, Vote: l.state.Vote, Commit: l.last}); err != nil {
 		return fail(err)
 	}
-	l.committed = l.last
-	if _, err := file.WriteAt(l.state(), l.end); err != nil {
-		return fail(err)
-	}
-	if err := file.Sync(); err != nil {
-		return fail(err)
-	}
-	return marked, nil
+	return l.last - l.state.Commit, nil
 }
 
-// log is what its records came to.
+// prepareAppend validates the newest segment, which starts with the state of all earlier ones. If it has uncommitted
+// entries, a torn last record is removed. Package wal would panic on a malformed record and reject a torn one.
+func prepareAppend(path string) (l log, err error) {
+	file, err := fileutil.TryLockFile(path, os.O_RDWR, 0)
+	if errors.Is(err, fileutil.ErrLocked) {
+		return l, ErrRuns
+	}
+	if err != nil {
+		return l, err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	if err := l.readFile(file.File, true); err != nil || l.last <= l.state.Commit {
+		return l, err
+	}
+	return l, file.Truncate(l.end)
+}
+
+// appendState durably appends a hard state to the log.
+func appendState(dir string, state raftpb.HardState) (err error) {
+	// Starting beyond every entry opens only the newest segment, and keeps no entries in memory.
+	w, err := wal.Open(zap.NewNop(), filepath.Join(dir, "member/wal"), walpb.Snapshot{Index: math.MaxUint64})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, w.Close()) }()
+	if _, _, _, err := w.ReadAll(); err != nil && !errors.Is(err, wal.ErrSnapshotNotFound) {
+		return err
+	}
+	if err := w.Save(state, nil); err != nil {
+		return err
+	}
+	return w.Sync()
+}
+
+// log summarizes the records read so far.
 type log struct {
-	end int64  // behind the last whole record of the file
-	sum uint32 // of all records so far
+	end int64  // offset after the last valid record of the current segment
+	crc uint32 // of all records
 
-	term, vote, committed uint64
-	last                  uint64 // index of the last entry
-
-	snapshots []snapshot // that the log may go on from
+	state     raftpb.HardState
+	last      uint64 // index of the last entry
+	snapshots []walpb.Snapshot
 }
-
-type snapshot struct{ index, term uint64 }
 
 // logFiles returns the files of the log in the order in which etcd began them.
 func logFiles(dir string) ([]string, error) {
@@ -121,171 +124,95 @@ func numbers(path string) (place, index uint64, err error) {
 	return place, index, err
 }
 
+// readFile reads one segment. Only the newest may end in a torn record, which was never acknowledged.
 func (l *log) readFile(file *os.File, newest bool) error {
-	info, err := file.Stat()
+	name := filepath.Base(file.Name())
+	_, index, err := numbers(name)
 	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	l.last = max(index, 1) - 1
+
+	err = l.decode(file)
+	if newest && errors.Is(err, io.ErrUnexpectedEOF) {
+		if torn, err := isTorn(file, l.end); torn || err != nil {
+			return err
+		}
+	}
+	if _, readFailed := errors.AsType[*fs.PathError](err); err == nil || readFailed {
 		return err
 	}
-	_, index, err := numbers(file.Name())
-	if err == nil {
-		l.last = max(index, 1) - 1
-		err = l.read(file, info.Size(), newest)
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", filepath.Base(file.Name()), err)
-	}
-	return nil
+	return fmt.Errorf("%s: %w at byte %d: %w", name, ErrDamaged, l.end, err)
 }
 
-// read goes through one file. The newest may end in what a power cut left of a record: nobody counts on that.
-func (l *log) read(file io.Reader, length int64, newest bool) error {
-	damaged := func(what any) error { return fmt.Errorf("%w at byte %d: %v", ErrDamaged, l.end, what) }
-	in := bufio.NewReaderSize(file, 1<<16)
-	for l.end = 0; ; {
-		var head [frame]byte
-		switch _, err := io.ReadFull(in, head[:]); {
-		case err == io.EOF || err == nil && head == [frame]byte{}: // behind it is room for more
+// decode applies the records of a segment, up to its end or the first invalid one.
+func (l *log) decode(file *os.File) error {
+	decoder := wal.NewDecoder(fileutil.NewFileReader(file))
+	decoder.UpdateCRC(l.crc)
+	for {
+		l.end, l.crc = decoder.LastOffset(), decoder.LastCRC()
+		var record walpb.Record
+		err := decoder.Decode(&record)
+		if errors.Is(err, io.EOF) {
 			return nil
-		case err != nil && err != io.ErrUnexpectedEOF:
-			return err
 		}
-		size := int64(binary.LittleEndian.Uint64(head[:]) << 8 >> 8)
-		whole := size
-		if head[frame-1]&0x80 != 0 {
-			whole += int64(head[frame-1] & 7)
-		}
-		if whole > length-l.end-frame { // also when the length itself is not whole
-			if newest {
-				return nil
-			}
-			return damaged("it ends within a record")
-		}
-		record := make([]byte, whole)
-		if _, err := io.ReadFull(in, record); err != nil {
-			return err
-		}
-		if err := l.add(record[:size]); err != nil {
-			if newest && torn(record, l.end+frame) {
-				return nil
-			}
-			return damaged(err)
-		}
-		l.end += frame + whole
-	}
-}
-
-// torn tells whether a part of a record never reached the disk.
-func torn(record []byte, at int64) bool {
-	for len(record) > 0 {
-		n := min(int64(len(record)), sector-at%sector)
-		if allZero(record[:n]) {
-			return true
-		}
-		record, at = record[n:], at+n
-	}
-	return false
-}
-
-func allZero(b []byte) bool {
-	for _, c := range b {
-		if c != 0 {
-			return false
-		}
-	}
-	return true
-}
-
-// add takes in one record, a walpb.Record.
-func (l *log) add(record []byte) error {
-	head, data, err := decode(record)
-	if err != nil {
-		return err
-	}
-	kind, sum := head[1], uint32(head[2])
-	if kind == kindSum {
-		if l.sum != 0 && l.sum != sum {
-			return errors.New("the file before is another one, or incomplete")
-		}
-		l.sum = sum
-		return nil
-	}
-	next := crc32.Update(l.sum, castagnoli, data)
-	if next != sum {
-		return errors.New("wrong checksum")
-	}
-	switch kind {
-	case kindEntry: // raftpb.Entry
-		entry, _, err := decode(data)
 		if err != nil {
 			return err
 		}
-		if l.last = entry[3]; entry[2] > l.term { // the state that says so comes behind its entries
-			l.term, l.vote = entry[2], 0
-		}
-	case kindState: // raftpb.HardState
-		state, _, err := decode(data)
-		if err != nil {
+		if err := l.apply(&record); err != nil {
 			return err
 		}
-		l.term, l.vote, l.committed = state[1], state[2], state[3]
-	case kindSnap: // walpb.Snapshot
-		snap, _, err := decode(data)
-		if err != nil {
-			return err
+		if record.Type == wal.CrcType {
+			decoder.UpdateCRC(record.Crc)
 		}
-		l.snapshots = append(l.snapshots, snapshot{index: snap[1], term: snap[2]})
 	}
-	l.sum = next
+}
+
+func (l *log) apply(record *walpb.Record) error {
+	switch record.Type {
+	case wal.CrcType: // starts each segment, with the checksum of all earlier ones
+		if l.crc != 0 {
+			return record.Validate(l.crc)
+		}
+	case wal.EntryType:
+		var entry raftpb.Entry
+		if err := entry.Unmarshal(record.Data); err != nil {
+			return err
+		}
+		l.last = entry.Index
+		if entry.Term > l.state.Term { // the hard state of a new term is written after its entries
+			l.state.Term, l.state.Vote = entry.Term, 0
+		}
+	case wal.StateType:
+		l.state.Reset()
+		return l.state.Unmarshal(record.Data)
+	case wal.SnapshotType:
+		var snapshot walpb.Snapshot
+		if err := snapshot.Unmarshal(record.Data); err != nil {
+			return err
+		}
+		l.snapshots = append(l.snapshots, snapshot)
+	}
 	return nil
 }
 
-// state returns the record that says how far the log is committed.
-func (l *log) state() []byte {
-	data := Message(l.term, l.vote, l.committed)
-	record := Message(kindState, uint64(crc32.Update(l.sum, castagnoli, data)))
-	return framed(protowire.AppendBytes(protowire.AppendTag(record, 3, protowire.BytesType), data))
-}
-
-// framed returns a record as it is in the file.
-func framed(record []byte) []byte {
-	length := uint64(len(record))
-	missing := -len(record) & 7
-	if missing > 0 {
-		length |= uint64(0x80|missing) << 56
-	}
-	whole := append(binary.LittleEndian.AppendUint64(nil, length), record...)
-	return append(whole, make([]byte, missing)...)
-}
-
-// Message returns one of etcd's with the fields 1, 2 …, as protocol buffers have it.
-func Message(fields ...uint64) (message []byte) {
-	for i, value := range fields {
-		message = protowire.AppendTag(message, protowire.Number(i+1), protowire.VarintType)
-		message = protowire.AppendVarint(message, value)
-	}
-	return message
-}
-
-// decode returns the numbers of a message by their fields, and its last field of bytes.
-func decode(message []byte) (numbers [4]uint64, data []byte, err error) {
-	for len(message) > 0 {
-		field, kind, n := protowire.ConsumeTag(message)
-		if n < 0 {
-			return numbers, nil, protowire.ParseError(n)
+// isTorn reports whether part of the record at offset never reached the disk: it extends past the end of the file, or
+// one of its sectors is all zeros. The decoder returns io.ErrUnexpectedEOF for that, but also for a corrupt length
+// inside a complete record, and truncating there would discard acknowledged writes.
+func isTorn(file io.ReaderAt, offset int64) (bool, error) {
+	var length [8]byte // the low 56 bits are the size; the record is padded to a multiple of 8
+	_, err := file.ReadAt(length[:], offset)
+	size := int64(binary.LittleEndian.Uint64(length[:]) & (1<<56 - 1))
+	offset += int64(len(length))
+	for end := offset + (size+7)&^7; err == nil && offset < end; {
+		sector := make([]byte, min(end-offset, sectorSize-offset%sectorSize))
+		if _, err = file.ReadAt(sector, offset); err == nil && slices.Max(sector) == 0 {
+			return true, nil
 		}
-		message = message[n:]
-		switch {
-		case kind == protowire.BytesType:
-			data, n = protowire.ConsumeBytes(message)
-		case kind == protowire.VarintType && int(field) < len(numbers):
-			numbers[field], n = protowire.ConsumeVarint(message)
-		default:
-			n = protowire.ConsumeFieldValue(field, kind, message)
-		}
-		if n < 0 {
-			return numbers, nil, protowire.ParseError(n)
-		}
-		message = message[n:]
+		offset += int64(len(sector))
 	}
-	return numbers, data, nil
+	if errors.Is(err, io.EOF) {
+		return true, nil
+	}
+	return false, err
 }

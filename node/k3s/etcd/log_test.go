@@ -1,7 +1,6 @@
 package etcd
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
+	"go.etcd.io/etcd/server/v3/storage/wal"
 	"golang.org/x/sys/unix"
 )
 
@@ -60,21 +60,41 @@ func TestAPowerCutWhileTheLogIsCommittedIsMadeUpFor(t *testing.T) {
 	for length := len(before); length <= len(after); length++ {
 		cut(length, length)
 	}
-	cut(len(after)/sector*sector, len(after)) // the file has grown, and its last sector was not written
+	cut(len(after)/sectorSize*sectorSize, len(after)) // the file has grown, and its last sector was not written
 }
 
 func TestALogOfSeveralFilesIsCommittedToItsLastEntry(t *testing.T) {
-	text := read(t, follower)
-	var l log
-	require.NoError(t, l.read(bytes.NewReader(text), int64(len(text)), false))
+	dir := logOf(t, map[string][]byte{first: read(t, follower)})
+	l, err := prepareAppend(filepath.Join(dir, first))
+	require.NoError(t, err)
 
-	// Etcd begins a file with the checksum and what it knows, and names it by the entry that comes next.
-	begun := append(framed(Message(kindSum, uint64(l.sum))), l.state()...)
-	second := fmt.Sprintf("member/wal/%016x-%016x.wal", 1, l.last+1)
-	dir := logOf(t, map[string][]byte{first: text, second: begun})
+	// With a tiny segment size, the next write starts a second segment that has a state and no entries.
+	segmentSize := wal.SegmentSizeBytes
+	wal.SegmentSizeBytes = 1
+	err = appendState(dir, l.state)
+	wal.SegmentSizeBytes = segmentSize
+	require.NoError(t, err)
+	require.FileExists(t, filepath.Join(dir, fmt.Sprintf("member/wal/%016x-%016x.wal", 1, l.last+1)))
+	text := read(t, filepath.Join(dir, first))
+
 	marked, err := CommitAll(dir)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, marked)
+	require.Equal(t, text, read(t, filepath.Join(dir, first)))
+	require.NoError(t, Check(dir))
+}
+
+func TestCommitAll_DoesNotMistakeACorruptRecordForATornOne(t *testing.T) {
+	text := read(t, follower)
+	// The second record is the metadata. Its data field follows the type and the checksum; make it overrun the record.
+	record := text[24:]
+	_, n := binary.Uvarint(record[3:])
+	require.EqualValues(t, 0x1a, record[3+n], "tag of the data field")
+	record[4+n] = 0x7f
+	dir := logOf(t, map[string][]byte{first: text})
+	_, err := CommitAll(dir)
+	require.ErrorIs(t, err, ErrDamaged)
+	require.ErrorIs(t, Check(dir), ErrDamaged)
 	require.Equal(t, text, read(t, filepath.Join(dir, first)))
 }
 
@@ -105,14 +125,13 @@ func FuzzLog(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		var l, again log
-		if l.read(bytes.NewReader(text), int64(len(text)), true) != nil {
+		dir := logOf(t, map[string][]byte{first: text})
+		if marked, err := CommitAll(dir); err != nil || marked == 0 {
 			return
 		}
-		l.committed = l.last
-		text = append(text[:l.end], l.state()...)
-		require.NoError(t, again.read(bytes.NewReader(text), int64(len(text)), false))
-		require.Equal(t, l.last, again.committed)
+		var l log
+		require.NoError(t, l.checkFile(filepath.Join(dir, first), false))
+		require.Equal(t, l.last, l.state.Commit)
 	})
 }
 

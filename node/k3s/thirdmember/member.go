@@ -25,6 +25,8 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/p2p/witness"
 )
@@ -154,17 +156,17 @@ func (m *Member) lookForTheOther(ctx context.Context) {
 }
 
 // hear takes what the local etcd says to the third member. The caller does not hold the lock.
-func (m *Member) hear(heard message) {
+func (m *Member) hear(msg raftpb.Message) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.speaker == nil || heard.to != m.ID || heard.from != m.voter {
+	if m.speaker == nil || msg.To != m.ID || msg.From != m.voter {
 		return
 	}
-	switch heard.kind {
-	case vote, preVote:
-		m.ask(m.speaker.Stand(heard.term, heard.kind == preVote))
+	switch msg.Type {
+	case raftpb.MsgVote, raftpb.MsgPreVote:
+		m.ask(m.speaker.Stand(msg.Term, msg.Type == raftpb.MsgPreVote))
 		return
-	case leadNow:
+	case raftpb.MsgTimeoutNow:
 		etcd := m.etcd
 		m.tasks.Go(func() {
 			if err := m.passOn(m.ctx, etcd); err != nil {
@@ -172,32 +174,32 @@ func (m *Member) hear(heard message) {
 			}
 		})
 		return
-	case heartbeat, entries, snapshot:
+	case raftpb.MsgHeartbeat, raftpb.MsgApp, raftpb.MsgSnap:
 	default:
 		return
 	}
 	now := time.Now()
-	if !m.speaker.Leader(now, heard.term, heard.commit) {
+	if !m.speaker.Leader(now, msg.Term, msg.Commit) {
 		return
 	}
 	// Until this commits the member has no name and no client URL, like every K3s server that is joining. K3s reads the
 	// client URL only if the name equals the name annotation of a Node with the etcd role (manageLearners in
 	// pkg/etcd/etcd.go). That annotation is never empty: K3s sets and removes it in the same update as the role
 	// (handleSelf in pkg/etcd/metadata_controller.go).
-	if m.named != heard.term {
-		m.named = heard.term
-		m.say(message{kind: propose, proposal: name(m.ID, Name)})
+	if m.named != msg.Term {
+		m.named = msg.Term
+		m.say(nameProposal(m.ID, Name))
 	}
 	switch {
-	case heard.kind != heartbeat:
-		m.speaker.Entries(now, heard.last)
+	case msg.Type != raftpb.MsgHeartbeat:
+		m.speaker.Entries(now, lastIndex(msg))
 		m.acknowledge()
 	case m.speaker.Leased(now):
-		m.answer(message{kind: heartbeatOK, term: heard.term, context: heard.context})
+		m.answer(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term, Context: msg.Context})
 	case m.etcd != nil && m.etcd.fresh:
 		// The last answer of the session before may be lost, and etcd sends no more entries until it has one. Without the
 		// context this answer lets no read pass.
-		m.answer(message{kind: heartbeatOK, term: heard.term})
+		m.answer(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term})
 	}
 }
 
@@ -205,23 +207,23 @@ func (m *Member) acknowledge() {
 	if !m.speaker.Leads() {
 		return
 	}
-	m.answer(message{kind: entriesTaken, term: m.speaker.Term(), last: m.speaker.Acknowledged()})
+	m.answer(raftpb.Message{Type: raftpb.MsgAppResp, Term: m.speaker.Term(), Index: m.speaker.Acknowledged()})
 }
 
-func (m *Member) answer(word message) {
-	m.say(word)
+func (m *Member) answer(msg raftpb.Message) {
+	m.say(msg)
 	if m.etcd != nil {
 		m.etcd.fresh = false
 	}
 }
 
-func (m *Member) say(word message) {
+func (m *Member) say(msg raftpb.Message) {
 	if m.etcd == nil {
 		return
 	}
-	word.from, word.to = cmp.Or(word.from, m.ID), m.voter
+	msg.From, msg.To = cmp.Or(msg.From, m.ID), m.voter
 	select {
-	case m.etcd.out <- word.encode():
+	case m.etcd.out <- encode(msg):
 	default: // etcd says everything again that it has no answer to
 	}
 }
@@ -262,14 +264,14 @@ func (m *Member) ask(q witness.Asked) {
 // answerVote gives the vote, or says no. A candidate that is told of a newer term stands for the one after it. Without
 // that it would ask for the same one for ever.
 func (m *Member) answerVote(q witness.Asked, a witness.Answer) {
-	word := message{kind: voteAnswer, term: q.Term}
+	msg := raftpb.Message{Type: raftpb.MsgVoteResp, Term: q.Term}
 	if q.Ask == witness.PreVote {
-		word.kind = preVoteOK
+		msg.Type = raftpb.MsgPreVoteResp
 	}
 	if !a.Granted {
-		word.term, word.reject = a.Term, true
+		msg.Term, msg.Reject = a.Term, true
 	}
-	m.say(word)
+	m.say(msg)
 }
 
 // note keeps since when this machine is alone.

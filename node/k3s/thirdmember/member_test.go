@@ -97,7 +97,7 @@ func TestAMachineGoesOnAloneAndTakesTheOtherBack(t *testing.T) {
 		defer stop()
 		go m.look(ctx)
 		lead := func(last, commit uint64) {
-			m.hear(message{kind: entries, from: local, to: third, term: 5, last: last, commit: commit})
+			m.hear(raftpb.Message{Type: raftpb.MsgApp, From: local, To: third, Term: 5, Index: last, Commit: commit})
 		}
 		lead(10, 10)
 		said := s.said(t)
@@ -107,7 +107,7 @@ func TestAMachineGoesOnAloneAndTakesTheOtherBack(t *testing.T) {
 		lead(11, 10)
 		require.Equal(t, uint64(10), s.last(t).Index, "the other machine does not have it yet")
 		for b.kept.Alone == 0 {
-			m.hear(message{kind: heartbeat, from: local, to: third, term: 5, commit: 10})
+			m.hear(raftpb.Message{Type: raftpb.MsgHeartbeat, From: local, To: third, Term: 5, Commit: 10})
 			time.Sleep(100 * time.Millisecond)
 		}
 		synctest.Wait()
@@ -138,19 +138,19 @@ func TestACandidateHearsOfANewerTerm(t *testing.T) {
 		// The other machine got the vote of term 9, and was lost before it could say so.
 		b := &ballot{kept: witness.Ballot{Term: 9, Vote: other}}
 		m, s := begin(t, b, &away{})
-		m.hear(message{kind: preVote, from: local, to: third, term: 6})
+		m.hear(raftpb.Message{Type: raftpb.MsgPreVote, From: local, To: third, Term: 6})
 		synctest.Wait()
 		require.Equal(t, raftpb.Message{Type: raftpb.MsgPreVoteResp, From: third, To: local, Term: 9, Reject: true}, s.last(t))
-		m.hear(message{kind: preVote, from: local, to: third, term: 10})
+		m.hear(raftpb.Message{Type: raftpb.MsgPreVote, From: local, To: third, Term: 10})
 		synctest.Wait()
 		require.Equal(t, raftpb.Message{Type: raftpb.MsgPreVoteResp, From: third, To: local, Term: 10}, s.last(t))
-		m.hear(message{kind: vote, from: local, to: third, term: 10})
+		m.hear(raftpb.Message{Type: raftpb.MsgVote, From: local, To: third, Term: 10})
 		synctest.Wait()
 		require.Equal(t, raftpb.Message{Type: raftpb.MsgVoteResp, From: third, To: local, Term: 10}, s.last(t))
 		require.Equal(t, uint64(local), b.kept.Vote)
 
 		b.silent = true
-		m.hear(message{kind: vote, from: local, to: third, term: 11})
+		m.hear(raftpb.Message{Type: raftpb.MsgVote, From: local, To: third, Term: 11})
 		synctest.Wait()
 		require.Empty(t, s.said(t), "nobody promises anything without the witness")
 	})
@@ -160,7 +160,7 @@ func TestWithoutALeaseNoReadPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &ballot{kept: witness.Ballot{Term: 5, Vote: local}}
 		m, s := begin(t, b, &away{})
-		read := message{kind: heartbeat, from: local, to: third, term: 5, commit: 1, context: []byte("read")}
+		read := raftpb.Message{Type: raftpb.MsgHeartbeat, From: local, To: third, Term: 5, Commit: 1, Context: []byte("read")}
 		m.hear(read)
 		first := s.last(t)
 		require.Equal(t, raftpb.MsgHeartbeatResp, first.Type, "etcd may wait for an answer that was lost with the stream before")
@@ -210,12 +210,12 @@ func TestEtcdIsHeardAgainAfterARestartWithOtherCertificates(t *testing.T) {
 		etcd.says <- raftpb.Message{
 			Type: raftpb.MsgApp, From: local, To: third, Term: 5, Index: 41, Commit: 42, Entries: []raftpb.Entry{{Index: 42}},
 		}
-		word, in := message{}, bufio.NewReader(stream.Body)
-		for word.kind != entriesTaken {
+		word, in := raftpb.Message{}, bufio.NewReader(stream.Body)
+		for word.Type != raftpb.MsgAppResp {
 			word, err = readMessage(in)
 			require.NoError(t, err)
 		}
-		require.Equal(t, uint64(42), word.last)
+		require.Equal(t, uint64(42), word.Index)
 
 		version, err := http.NewRequestWithContext(t.Context(), http.MethodGet, at+"/version", nil)
 		require.NoError(t, err)

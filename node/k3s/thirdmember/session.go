@@ -17,6 +17,8 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 	"github.com/muster-edge/muster/p2p/witness"
@@ -135,7 +137,7 @@ func (m *Member) talk(w http.ResponseWriter, r *http.Request) {
 	go func() { defer close(ended); m.listen(ctx, s) }()
 	defer func() { <-ended }()
 	defer m.finish(s)
-	stream(ctx, w, r, s.out, message{kind: heartbeat}.encode()) // one from nobody: it says that the stream lives
+	stream(ctx, w, r, s.out, encode(raftpb.Message{Type: raftpb.MsgHeartbeat})) // one from nobody: it says that the stream lives
 }
 
 // idle is the stream for entries, of which a follower sends none.
@@ -242,7 +244,7 @@ func (m *Member) passOn(ctx context.Context, s *session) error {
 		if other.ID != m.ID && other.ID != s.voter && !other.Learner {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			m.say(message{kind: takeOver, from: other.ID})
+			m.say(raftpb.Message{Type: raftpb.MsgTransferLeader, From: other.ID})
 			return nil
 		}
 	}
@@ -258,7 +260,7 @@ func (m *Member) peerURL() string {
 
 // takeMessage is for what etcd says while the third member does not listen yet.
 func (m *Member) takeMessage(w http.ResponseWriter, r *http.Request) {
-	heard, err := decode(bufio.NewReader(r.Body), uint64(r.ContentLength)) // an unknown length is too long
+	heard, err := decode(r.Body, uint64(r.ContentLength)) // an unknown length is too long
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -269,10 +271,9 @@ func (m *Member) takeMessage(w http.ResponseWriter, r *http.Request) {
 
 // takeSnapshot is for a database that etcd sends because the third member was silent for long. Nobody keeps it.
 func (m *Member) takeSnapshot(w http.ResponseWriter, r *http.Request) {
-	in := bufio.NewReader(r.Body)
-	heard, err := readMessage(in)
+	heard, err := readMessage(r.Body)
 	if err == nil {
-		_, err = io.Copy(io.Discard, in)
+		_, err = io.Copy(io.Discard, r.Body)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
