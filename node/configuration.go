@@ -18,21 +18,21 @@ func (a *Agent) openConfiguration() {
 	if a.keeper == nil {
 		a.keeper = trial.New(a.path("configuration"), a.opts.RunDir, host.Uptime)
 	}
-	a.reader = &trial.Reader{
-		Keeper: a.keeper, Present: a.opts.Config, Load: a.opts.Load, Accepts: a.opts.Accepts, KeepsSystem: a.image == nil,
-		Objection: a.objection, Agrees: func(c *config.Config) bool {
+	a.reader = &trial.Planner{
+		Store: a.keeper, Current: a.opts.Config, Load: a.opts.Load, Verify: a.opts.Accepts, HostOS: a.image == nil,
+		Preflight: a.objection, MatchesPolicy: func(c *config.Config) bool {
 			policy := a.decided().Policy
 			return len(wantedOf(c, policy).Drift(policy)) == 0
 		},
 	}
 	if a.image != nil {
-		a.reader.Folder = a.opts.OEMDir + "/"
+		a.reader.Dir = a.opts.OEMDir + "/"
 	}
 	if a.reader.Load == nil {
 		a.reader.Load = func(context.Context, map[string][]byte) (*config.Config, error) { return a.opts.Config, nil }
 	}
-	if a.reader.Accepts == nil {
-		a.reader.Accepts = func(trial.Given) error { return nil }
+	if a.reader.Verify == nil {
+		a.reader.Verify = func(trial.Document) error { return nil }
 	}
 }
 

@@ -69,7 +69,7 @@ type siteMember struct {
 func (m *siteMember) live(ctx context.Context) (err error) {
 	a, l := m.agent, m.ledger
 	m.begun, m.successions, m.over = time.Now(), make(chan succession), make(chan struct{})
-	m.watch = site.NewWatch(a.identity.ID(), l, a.sayings, m.gossip.Load, a.opts.Config.OnMesh())
+	m.watch = site.NewWatch(a.identity.ID(), l, a.sayings, m.gossip.Load, a.opts.Config.UsesMesh())
 	m.company = &network.Company{Self: a.identity.ID(), View: l.View}
 	controllers := m.controllers()
 	a.member.Store(m)

@@ -145,7 +145,7 @@ func (v *view) rows() []api.Node {
 		} else {
 			s, known := seen[id]
 			alive := known && s.Status == membership.Alive
-			r.Path = pathTo(alive, host.Reaches(id) || neighbours.Far(id), reached[id], v.config.OnMesh())
+			r.Path = pathTo(alive, host.Reaches(id) || neighbours.Far(id), reached[id], v.config.UsesMesh())
 			if r.Path == api.PathDirect {
 				var flaw vpn.Flaw
 				r.Path, flaw = v.mesh.Path(state.Addresses[node])

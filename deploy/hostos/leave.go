@@ -77,7 +77,7 @@ func withdraw(ctx context.Context, runDir string, wipe bool, log *slog.Logger) (
 	if ran {
 		err = distro.Vacate(ctx)
 	}
-	err = errors.Join(err, vpn.Resolver{}.Restore(ctx), config.TrustHere(nil, false))
+	err = errors.Join(err, vpn.Resolver{}.Restore(ctx), config.InstallCACerts(nil, false))
 	if err == nil {
 		err = os.RemoveAll(runDir)
 	}

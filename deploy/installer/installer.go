@@ -160,11 +160,11 @@ func (i Installer) run(ctx context.Context) (disk deploy.Device, wanted config.I
 			}
 		}
 	}
-	var outcomes []config.Outcome
+	var outcomes []config.SummaryLine
 	err = i.until(ctx, func() error {
 		c, err := i.configuration(ctx)
 		if err == nil {
-			wanted, outcomes = c.Install, c.Outcomes()
+			wanted, outcomes = c.Install, c.Summary()
 		}
 		return err
 	})
@@ -189,7 +189,7 @@ func (i Installer) run(ctx context.Context) (disk deploy.Device, wanted config.I
 	return disk, wanted, err
 }
 
-func lines(outcomes []config.Outcome) string {
+func lines(outcomes []config.SummaryLine) string {
 	var all strings.Builder
 	for _, o := range outcomes {
 		all.WriteString("\n" + o.What + ": " + o.Text)
@@ -284,7 +284,7 @@ func (i Installer) Check(ctx context.Context, file []byte) error {
 // of it, it comes with an error.
 func (i Installer) read(ctx context.Context, offered []byte) (*config.Config, error) {
 	src := i.Config
-	src.Dirs, src.Files, src.Given = nil, nil, offered
+	src.Dirs, src.Files, src.Inline = nil, nil, offered
 	if offered == nil {
 		src.Dirs = []string{i.OEM}
 	}
@@ -338,7 +338,7 @@ func (i Installer) install(
 		if err != nil {
 			return deploy.Result{}, err
 		}
-		typed, err := config.Typed(string(line), medium.ExtraCmdline, wanted.ExtraCmdline)
+		typed, err := config.FromCmdline(string(line), medium.ExtraCmdline, wanted.ExtraCmdline)
 		if err != nil {
 			return deploy.Result{}, err
 		}

@@ -181,7 +181,7 @@ func addFiles(initrd string, files map[string][]byte) error {
 func cmdline(r Request, permission deploy.Wish, running string) string {
 	disk := config.Config{Install: config.Install{Device: permission.Device, Wipe: permission.Wipe}}
 	line := []string{
-		boot.RootInMemory, "muster.slot=live", "muster.image=" + r.Image, "net.ifnames=1", "panic=5", disk.DiskWords(),
+		boot.RootInMemory, "muster.slot=live", "muster.image=" + r.Image, "net.ifnames=1", "panic=5", disk.DiskCmdline(),
 	}
 	if !strings.Contains(" "+r.Cmdline, " console=") {
 		var consoles []string

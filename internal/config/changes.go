@@ -11,66 +11,66 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// Need is what has to start anew for a change to count. Each includes those before it.
-type Need int
+// Restart is what has to start anew for a change to count. Each includes those before it.
+type Restart int
 
 // What can start anew.
 const (
-	NeedsNothing Need = iota
-	NeedsAgent
-	NeedsK3s // the agent restarts it, on a master in its turn
-	NeedsMachine
+	RestartNone Restart = iota
+	RestartAgent
+	RestartK3s // the agent restarts it, on a master in its turn
+	RestartMachine
 )
 
-func (n Need) String() string { return [...]string{"", "agent", "k3s", "machine"}[n] }
+func (n Restart) String() string { return [...]string{"", "agent", "k3s", "machine"}[n] }
 
 // Change is a key whose value differs between two configurations of one machine.
 type Change struct {
 	Key, Text string // Text has no secrets
-	Need      Need
-	// Refused says why a site that exists cannot take the change, and what to do instead; "" if it can.
-	Refused string
-	// Policy is set where the site's policy decides. With a policy that says the same as the new configuration, Refused
+	Restart   Restart
+	// RejectReason says why a site that exists cannot take the change, and what to do instead; "" if it can.
+	RejectReason string
+	// SetByPolicy is set where the site's policy decides. With a policy that says the same as the new configuration, RejectReason
 	// does not count: nothing is left to change.
-	Policy bool
+	SetByPolicy bool
 }
 
-// Changes compares two configurations as a machine of that kind loads them. keepsSystem: it has a system of its own,
+// Diff compares two configurations as a machine of that kind loads them. keepsSystem: it has a system of its own,
 // where no stages of a boot run, so that nothing needs the machine itself.
-func Changes(before, after *Config, master, keepsSystem bool) []Change {
+func Diff(before, after *Config, master, hostOS bool) []Change {
 	var all []Change
-	for _, f := range ours {
-		if f.NoEffect != "" || f.read.by == nil || f.same(before, after) {
+	for _, f := range musterFields {
+		if f.IgnoredReason != "" || f.impact.restart == nil || f.equal(before, after) {
 			continue
 		}
-		change := Change{Key: f.Key, Text: f.difference(before, after), Policy: f.read.policy}
-		change.Need = f.read.by(after, master)
-		if f.read.note != "" {
-			change.Text += " (" + f.read.note + ")"
+		change := Change{Key: f.Key, Text: f.describeChange(before, after), SetByPolicy: f.impact.setByPolicy}
+		change.Restart = f.impact.restart(after, master)
+		if f.impact.note != "" {
+			change.Text += " (" + f.impact.note + ")"
 		}
-		if f.read.refuse != nil {
-			change.Refused = f.read.refuse(f, before, after)
+		if f.impact.reject != nil {
+			change.RejectReason = f.impact.reject(f, before, after)
 		}
 		all = append(all, change)
 	}
-	all = append(all, foreignChanges(before, after)...)
-	if !keepsSystem && before.letsIn(false) && !after.letsIn(false) {
-		all = append(all, Change{Key: "users", Text: "nobody can log in any more", Need: NeedsMachine})
+	all = append(all, diffForeign(before, after)...)
+	if !hostOS && before.allowsLogin(false) && !after.allowsLogin(false) {
+		all = append(all, Change{Key: "users", Text: "nobody can log in any more", Restart: RestartMachine})
 	}
 	for i := range all {
-		if all[i].Need == NeedsMachine && keepsSystem {
-			all[i].Need = NeedsNothing
+		if all[i].Restart == RestartMachine && hostOS {
+			all[i].Restart = RestartNone
 		}
 	}
 	return all
 }
 
-// same tells whether a key has one value in both. What nobody wrote follows from other keys, which tell of it.
-func (f Field) same(before, after *Config) bool {
+// equal tells whether a key has one value in both. What nobody wrote follows from other keys, which tell of it.
+func (f Field) equal(before, after *Config) bool {
 	if f.Key == "p2p.auto.ha.master_nodes" {
 		return before.P2P.Masters() == after.P2P.Masters()
 	}
-	a, b := reflect.ValueOf(f.into(before)).Elem(), reflect.ValueOf(f.into(after)).Elem()
+	a, b := reflect.ValueOf(f.target(before)).Elem(), reflect.ValueOf(f.target(after)).Elem()
 	if kind := a.Kind(); (kind == reflect.Slice || kind == reflect.Map) && a.Len()+b.Len() == 0 {
 		return true
 	}
@@ -78,32 +78,32 @@ func (f Field) same(before, after *Config) bool {
 		before.Origin(f.Key).IsDefault() && after.Origin(f.Key).IsDefault()
 }
 
-// difference says how a key's value changes, as far as it may be shown.
-func (f Field) difference(before, after *Config) string {
+// describeChange says how a key's value changes, as far as it may be shown.
+func (f Field) describeChange(before, after *Config) string {
 	if f.Key == "p2p.auto.ha.master_nodes" {
 		return fmt.Sprintf("%d masters instead of %d", after.P2P.Masters(), before.P2P.Masters())
 	}
-	switch was := f.into(before).(type) {
+	switch was := f.target(before).(type) {
 	case *Args, *[]string:
-		return listDifference(f.shown(before).([]string), f.shown(after).([]string))
+		return describeListChange(f.redactedValue(before).([]string), f.redactedValue(after).([]string))
 	case *Env:
-		is := *f.into(after).(*Env)
+		is := *f.target(after).(*Env)
 		var names []string
 		for _, name := range sortedKeys(is) {
-			if value, there := (*was)[name]; !there {
+			if value, ok := (*was)[name]; !ok {
 				names = append(names, name+" is new")
 			} else if value != is[name] {
 				names = append(names, name+" changed")
 			}
 		}
 		for _, name := range sortedKeys(*was) {
-			if _, there := is[name]; !there {
+			if _, ok := is[name]; !ok {
 				names = append(names, name+" is gone")
 			}
 		}
-		return several(names)
+		return joinChanges(names)
 	}
-	was, is := sanitize.Line(fmt.Sprint(f.shown(before))), sanitize.Line(fmt.Sprint(f.shown(after)))
+	was, is := sanitize.Line(fmt.Sprint(f.redactedValue(before))), sanitize.Line(fmt.Sprint(f.redactedValue(after)))
 	switch {
 	case was == is:
 		return "changed"
@@ -119,10 +119,10 @@ func (f Field) difference(before, after *Config) string {
 	return is + " instead of " + was
 }
 
-// listDifference compares lists as they are shown. Two secrets look alike, and a certificate has many lines.
-func listDifference(before, after []string) string {
+// describeListChange compares lists as they are shown. Two secrets look alike, and a certificate has many lines.
+func describeListChange(before, after []string) string {
 	var found []string
-	add := func(from, in []string, how string) {
+	add := func(from, in []string, suffix string) {
 		hidden := 0
 		for _, item := range from {
 			switch {
@@ -130,63 +130,63 @@ func listDifference(before, after []string) string {
 			case strings.Contains(item, "\n"):
 				hidden++
 			default:
-				found = append(found, sanitize.Line(item)+how)
+				found = append(found, sanitize.Line(item)+suffix)
 			}
 		}
 		if hidden > 0 {
-			found = append(found, fmt.Sprint(hidden)+how)
+			found = append(found, fmt.Sprint(hidden)+suffix)
 		}
 	}
 	add(after, before, " is new")
 	add(before, after, " is gone")
-	return several(found)
+	return joinChanges(found)
 }
 
-// several joins what differs, up to a number that can be read; nothing that may be shown differs where there is nothing.
-func several(found []string) string {
-	const most = 5
+// joinChanges joins what differs, up to a number that can be read; nothing that may be shown differs where there is nothing.
+func joinChanges(found []string) string {
+	const maxListed = 5
 	if len(found) == 0 {
 		return "changed"
 	}
-	if more := len(found) - most; more > 0 {
-		found = append(found[:most:most], fmt.Sprintf("%d more", more))
+	if more := len(found) - maxListed; more > 0 {
+		found = append(found[:maxListed:maxListed], fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(found, "; ")
 }
 
-// foreignChanges compares what yip does and what others read.
-func foreignChanges(before, after *Config) (all []Change) {
-	compare := func(key string, was, is *tree.Node, need Need) {
-		if !tree.Same(was, is) {
-			all = append(all, Change{Key: key, Text: entriesDifference(was, is), Need: need})
+// diffForeign compares what yip does and what others read.
+func diffForeign(before, after *Config) (all []Change) {
+	compare := func(key string, was, is *tree.Node, restart Restart) {
+		if !tree.Equal(was, is) {
+			all = append(all, Change{Key: key, Text: describeEntryChanges(was, is), Restart: restart})
 		}
 	}
-	were, are := before.root.Get("stages"), after.root.Get("stages")
-	for _, stage := range keysOf(were, are) {
+	oldValues, newValues := before.root.Get("stages"), after.root.Get("stages")
+	for _, stage := range unionKeys(oldValues, newValues) {
 		kind, _ := steps.KindOf(stage)
-		need := NeedsNothing // nothing runs it by itself
+		restart := RestartNone // nothing runs it by itself
 		switch {
-		case kind.Boot:
-			need = NeedsMachine
+		case kind.AtBoot:
+			restart = RestartMachine
 		case kind.When != "": // it counts for the agent, or whenever it runs: one machine is to try it first
-			need = NeedsAgent
+			restart = RestartAgent
 		}
-		compare("stages."+tree.ShowKey(stage), were.Get(stage), are.Get(stage), need)
+		compare("stages."+tree.SafeKey(stage), oldValues.Get(stage), newValues.Get(stage), restart)
 	}
 	for _, key := range steps.CloudInitKeys {
-		compare(key, before.cloudInit(key), after.cloudInit(key), NeedsMachine)
+		compare(key, before.cloudInit(key), after.cloudInit(key), RestartMachine)
 	}
-	for _, key := range keysOf(before.root, after.root) {
+	for _, key := range unionKeys(before.root, after.root) {
 		was, is := before.root.Get(key), after.root.Get(key)
-		block := known.children[key]
+		block := keyTree.children[key]
 		switch {
 		case key == "stages" || slices.Contains(steps.CloudInitKeys, key):
 		case block == nil:
-			compare(tree.ShowKey(key), was, is, needOf("", key))
+			compare(tree.SafeKey(key), was, is, restartFor("", key))
 		case block.field == nil:
-			for _, below := range keysOf(was, is) {
-				if block.children[below].kept() {
-					compare(key+"."+tree.ShowKey(below), was.Get(below), is.Get(below), needOf(key, below))
+			for _, below := range unionKeys(was, is) {
+				if block.children[below].isPassthrough() {
+					compare(key+"."+tree.SafeKey(below), was.Get(below), is.Get(below), restartFor(key, below))
 				}
 			}
 		}
@@ -194,13 +194,13 @@ func foreignChanges(before, after *Config) (all []Change) {
 	return all
 }
 
-// kept tells whether nothing below is decoded: others read it, or nobody does.
-func (b *branch) kept() bool {
+// isPassthrough tells whether nothing below is decoded: others read it, or nobody does.
+func (b *keyNode) isPassthrough() bool {
 	if b == nil || b.field != nil {
-		return b == nil || b.field.into == nil
+		return b == nil || b.field.target == nil
 	}
 	for _, child := range b.children {
-		if !child.kept() {
+		if !child.isPassthrough() {
 			return false
 		}
 	}
@@ -218,16 +218,16 @@ func (c *Config) cloudInit(key string) *tree.Node {
 	return all
 }
 
-// needOf is what has to start anew for a key of Kairos's or of cloud-init's.
-func needOf(block, key string) Need {
-	if slices.ContainsFunc(otherKeys(block), func(o others) bool { return o.Boot && slices.Contains(o.Keys, key) }) {
-		return NeedsMachine
+// restartFor is what has to start anew for a key of Kairos's or of cloud-init's.
+func restartFor(block, key string) Restart {
+	if slices.ContainsFunc(foreignKeysIn(block), func(o foreignKeys) bool { return o.AtBoot && slices.Contains(o.Keys, key) }) {
+		return RestartMachine
 	}
-	return NeedsNothing
+	return RestartNone
 }
 
-// keysOf are those of several maps, each once.
-func keysOf(maps ...*tree.Node) (keys []string) {
+// unionKeys are those of several maps, each once.
+func unionKeys(maps ...*tree.Node) (keys []string) {
 	for _, m := range maps {
 		if m == nil {
 			continue
@@ -241,8 +241,8 @@ func keysOf(maps ...*tree.Node) (keys []string) {
 	return keys
 }
 
-// entriesDifference names the entries of a list that differ, by what people call them. Their content may hold secrets.
-func entriesDifference(before, after *tree.Node) string {
+// describeEntryChanges names the entries of a list that differ, by what people call them. Their content may hold secrets.
+func describeEntryChanges(before, after *tree.Node) string {
 	if before == nil || before.Kind == tree.Null || after == nil || after.Kind == tree.Null ||
 		before.Kind != tree.List || after.Kind != tree.List {
 		switch {
@@ -255,9 +255,9 @@ func entriesDifference(before, after *tree.Node) string {
 	}
 	names := func(list *tree.Node) (all []string) {
 		for i, item := range list.Items {
-			name := textOf(item, "name")
+			name := stringAt(item, "name")
 			if name == "" {
-				name = textOf(item, "path")
+				name = stringAt(item, "path")
 			}
 			if name == "" {
 				name = fmt.Sprintf("entry %d", i+1)
@@ -266,21 +266,21 @@ func entriesDifference(before, after *tree.Node) string {
 		}
 		return all
 	}
-	were, are := names(before), names(after)
+	oldValues, newValues := names(before), names(after)
 	var found []string
 	for i, item := range after.Items {
-		switch same := func(other *tree.Node) bool { return tree.Same(item, other) }; {
+		switch same := func(other *tree.Node) bool { return tree.Equal(item, other) }; {
 		case slices.ContainsFunc(before.Items, same):
-		case slices.Contains(were, are[i]):
-			found = append(found, are[i]+" changed")
+		case slices.Contains(oldValues, newValues[i]):
+			found = append(found, newValues[i]+" changed")
 		default:
-			found = append(found, are[i]+" is new")
+			found = append(found, newValues[i]+" is new")
 		}
 	}
-	for _, name := range were {
-		if !slices.Contains(are, name) {
+	for _, name := range oldValues {
+		if !slices.Contains(newValues, name) {
 			found = append(found, name+" is gone")
 		}
 	}
-	return several(found)
+	return joinChanges(found)
 }

@@ -17,10 +17,10 @@ func changes(t *testing.T, before, after string, master, keepsSystem bool) []str
 		return c
 	}
 	lines := []string{}
-	for _, c := range Changes(parsed(before), parsed(after), master, keepsSystem) {
-		need := c.Need.String()
-		if c.Refused != "" {
-			need = "! " + c.Refused
+	for _, c := range Diff(parsed(before), parsed(after), master, keepsSystem) {
+		need := c.Restart.String()
+		if c.RejectReason != "" {
+			need = "! " + c.RejectReason
 		}
 		lines = append(lines, strings.TrimSpace(fmt.Sprintf("%s: %s [%s]", c.Key, c.Text, need)))
 	}
@@ -28,7 +28,7 @@ func changes(t *testing.T, before, after string, master, keepsSystem bool) []str
 }
 
 const (
-	aSite        = "p2p.network_token: abc\n"
+	siteConfig   = "p2p.network_token: abc\n"
 	threeMasters = "p2p.auto.ha.master_nodes: 2\n"
 )
 
@@ -93,11 +93,11 @@ func TestAChangeSaysWhatItTakesToCount(t *testing.T) {
 			if master && c.master != "" {
 				want = c.master
 			}
-			require.Equal(t, want, strings.Join(changes(t, aSite+c.before, aSite+c.after, master, false), "\n"), c.after)
+			require.Equal(t, want, strings.Join(changes(t, siteConfig+c.before, siteConfig+c.after, master, false), "\n"), c.after)
 		}
 	}
 	require.Equal(t, []string{"stages.boot: is new []", "users: ops is new []"},
-		changes(t, aSite, aSite+"users: [{name: ops}]\nstages: {boot: [{name: a}]}", false, true))
+		changes(t, siteConfig, siteConfig+"users: [{name: ops}]\nstages: {boot: [{name: a}]}", false, true))
 }
 
 func TestASiteThatExistsKeepsWhatItIsBuiltOn(t *testing.T) {
@@ -125,22 +125,22 @@ func TestASiteThatExistsKeepsWhatItIsBuiltOn(t *testing.T) {
 			"where it was initialised",
 		},
 	} {
-		text := strings.Join(changes(t, aSite+c.before, aSite+c.after, true, false), "\n")
+		text := strings.Join(changes(t, siteConfig+c.before, siteConfig+c.after, true, false), "\n")
 		if c.refused == "" {
 			require.NotContains(t, text, "!", c.after)
 			continue
 		}
 		require.Contains(t, text, c.refused, c.after)
 		require.NotContains(t, text, "a:b")
-		require.Empty(t, changes(t, aSite+c.after, aSite+c.after, true, false), "what stays is never refused")
+		require.Empty(t, changes(t, siteConfig+c.after, siteConfig+c.after, true, false), "what stays is never refused")
 	}
 }
 
 // Whoever adds a key says who reads it, and when.
 func TestEachKeySaysWhoReadsIt(t *testing.T) {
-	for _, f := range ours {
+	for _, f := range musterFields {
 		follows := []string{"p2p.auto.ha.enable", "p2p.dht_enabled", "p2p.vpn.env", "kubevip.enable"}
-		if f.NoEffect == "" && f.read.by == nil {
+		if f.IgnoredReason == "" && f.impact.restart == nil {
 			require.Contains(t, follows, f.Key)
 		}
 	}

@@ -54,13 +54,13 @@ func checkURL(text string) string {
 	return ""
 }
 
-// showURL leaves out what may be secret: user, query and fragment.
-func showURL(text string) string {
+// redactURL leaves out what may be secret: user, query and fragment.
+func redactURL(text string) string {
 	u, err := url.Parse(text)
 	if err != nil {
 		return redacted
 	}
-	if template.Is(u.Path) { // legible, and with the same secrets left out
+	if template.IsTemplate(u.Path) { // legible, and with the same secrets left out
 		return u.Scheme + "://" + u.Host + u.Path
 	}
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
@@ -131,16 +131,16 @@ func checkDisk(text string) string {
 	return ""
 }
 
-// checkWipe takes only what names one disk of a machine: "any" has cost people their data.
-func checkWipe(text string) string {
+// checkWipeDevice takes only what names one disk of a machine: "any" has cost people their data.
+func checkWipeDevice(text string) string {
 	if !strings.HasPrefix(text, "/dev/") || strings.ContainsAny(text, "*?[") {
 		return "must be the path of one disk such as /dev/nvme0n1, without *"
 	}
 	return ""
 }
 
-// checkEncrypted says why a partition stays as it is.
-func checkEncrypted(text string) string {
+// checkEncryptedPartition says why a partition stays as it is.
+func checkEncryptedPartition(text string) string {
 	switch text {
 	case "COS_PERSISTENT":
 		return ""
@@ -171,7 +171,7 @@ func checkInterface(text string) string {
 // checkLAN takes a network or the name of an interface.
 func checkLAN(text string) string {
 	if strings.ContainsAny(text, "/:") {
-		if mistake := checkCIDR(text); mistake != "" || strings.Contains(text, ",") {
+		if problem := checkCIDR(text); problem != "" || strings.Contains(text, ",") {
 			return "must be one network such as 192.168.56.0/24, without host bits, or the name of an interface"
 		}
 		return ""

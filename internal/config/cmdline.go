@@ -17,45 +17,45 @@ import (
 // kairos.config=KEY=VALUE, and config_url under its three names. Everything else there is somebody else's.
 func parseCmdline(name, line string, r *tree.Report) *tree.Node {
 	root := &tree.Node{Kind: tree.Map, Origin: Origin{File: name}}
-	for _, w := range cmdlineWords(line) {
+	for _, w := range splitCmdline(line) {
 		key, value, assigned := strings.Cut(w.text, "=")
 		if key == "kairos.config" {
 			key, value, assigned = strings.Cut(value, "=")
 		} else if first, _, dotted := strings.Cut(key, "."); key == "kairos.config_url" || key == "cos.setup" {
 			key = "config_url"
-		} else if key != "config_url" && !(dotted && (first == "stages" || known.children[first] != nil)) {
+		} else if key != "config_url" && !(dotted && (first == "stages" || keyTree.children[first] != nil)) {
 			continue
 		}
 		origin := Origin{File: name, Line: 1, Column: w.column}
 		if !assigned || key == "" {
-			r.Refuse(origin, tree.ShowKey(key), "needs a value: KEY=VALUE")
+			r.Errorf(origin, tree.SafeKey(key), "needs a value: KEY=VALUE")
 			continue
 		}
 		path := cmdlinePath(key)
 		if len(path) > tree.MaxDepth {
-			r.Refuse(origin, "", "nested deeper than %d levels", tree.MaxDepth)
+			r.Errorf(origin, "", "nested deeper than %d levels", tree.MaxDepth)
 			continue
 		}
-		if taken := root.Place(path, origin, cmdlineValue(value, origin)); taken != nil {
-			r.Refuse(origin, tree.ShowKey(key), "does not fit what stands in column %d", taken.Column)
+		if taken := root.Insert(path, origin, cmdlineValue(value, origin)); taken != nil {
+			r.Errorf(origin, tree.SafeKey(key), "does not fit what stands in column %d", taken.Column)
 		}
 	}
 	return root
 }
 
-type cmdlineWord struct {
+type cmdlineArg struct {
 	text   string
 	column int
 }
 
-// cmdlineWords splits as the kernel does (next_arg): at white space outside double quotes, quotes removed.
-func cmdlineWords(line string) []cmdlineWord {
-	var words []cmdlineWord
+// splitCmdline splits as the kernel does (next_arg): at white space outside double quotes, quotes removed.
+func splitCmdline(line string) []cmdlineArg {
+	var words []cmdlineArg
 	var word strings.Builder
 	quoted, start := false, -1
 	end := func() {
 		if start >= 0 {
-			words = append(words, cmdlineWord{word.String(), start + 1})
+			words = append(words, cmdlineArg{word.String(), start + 1})
 		}
 		word.Reset()
 		start = -1
@@ -82,7 +82,7 @@ func cmdlineWords(line string) []cmdlineWord {
 func cmdlinePath(key string) []string {
 	key = strings.NewReplacer("[", ".", "]", "").Replace(key)
 	if first, rest, dotted := strings.Cut(key, "."); dotted {
-		if b := known.children[first]; b != nil {
+		if b := keyTree.children[first]; b != nil {
 			return append([]string{first}, splitKey(b, rest)...)
 		}
 		return strings.Split(key, ".")
@@ -104,10 +104,10 @@ func cmdlineValue(text string, origin Origin) *tree.Node {
 	return n
 }
 
-// Typed returns what a live system's kernel command line says, as a file for the disk of the machine. The disk's own
+// FromCmdline returns what a live system's kernel command line says, as a file for the disk of the machine. The disk's own
 // command line will have what is carried, which must not count twice, and nobody installs it once more: the block install
 // is left out. It is nil when that is all.
-func Typed(line string, carried ...string) ([]byte, error) {
+func FromCmdline(line string, carried ...string) ([]byte, error) {
 	oneSpace := func(text string) string { return " " + strings.Join(strings.Fields(text), " ") + " " }
 	line = oneSpace(line)
 	for _, part := range carried {
@@ -126,31 +126,31 @@ func Typed(line string, carried ...string) ([]byte, error) {
 	return append([]byte(Headers[0]+"\n"), text...), nil
 }
 
-// Whole reads a configuration for machines that are not there yet, with what its config_url names. What that gives to
+// Resolve reads a configuration for machines that are not there yet, with what its config_url names. What that gives to
 // each machine for itself nobody can know before.
-func Whole(ctx context.Context, text []byte, fetcher Fetcher, check TokenChecker) (*Config, error) {
+func Resolve(ctx context.Context, text []byte, fetcher Fetcher, check TokenChecker) (*Config, error) {
 	c, _, err := Parse("configuration", text, check)
-	if err != nil || c.ConfigURL == "" || template.Is(c.ConfigURL) {
+	if err != nil || c.ConfigURL == "" || template.IsTemplate(c.ConfigURL) {
 		return c, err
 	}
-	c, _, err = Load(ctx, Sources{Given: text, Fetcher: fetcher, CheckToken: check})
+	c, _, err = Load(ctx, Sources{Inline: text, Fetcher: fetcher, CheckToken: check})
 	if err == nil {
-		c.whole = !c.incomplete && !template.Is(c.ConfigURL)
+		c.resolved = !c.incomplete && !template.IsTemplate(c.ConfigURL)
 	}
 	return c, err
 }
 
-// maxDiskWords in bytes: the kernel reads 2048 of its command line, and forgets the rest.
-const maxDiskWords = 1000
+// maxDiskCmdlineLen in bytes: the kernel reads 2048 of its command line, and forgets the rest.
+const maxDiskCmdlineLen = 1000
 
-// DiskWords say on a kernel command line which disk this configuration wants, for an installer that does not have it
+// DiskCmdline say on a kernel command line which disk this configuration wants, for an installer that does not have it
 // yet. They are empty where that cannot be said: a server that config_url names may want another one.
-func (c *Config) DiskWords() string {
+func (c *Config) DiskCmdline() string {
 	words := "install.device=" + c.Install.Device
 	for i, name := range c.Install.Wipe {
 		words += fmt.Sprintf(" install.wipe[%d]=%s", i, name)
 	}
-	if c.ConfigURL != "" && !c.whole || len(words) > maxDiskWords || strings.ContainsAny(words, "\"$\\\t\n") ||
+	if c.ConfigURL != "" && !c.resolved || len(words) > maxDiskCmdlineLen || strings.ContainsAny(words, "\"$\\\t\n") ||
 		strings.Count(words, " ") != len(c.Install.Wipe) {
 		return ""
 	}

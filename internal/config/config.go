@@ -34,7 +34,7 @@ type Config struct {
 	origins map[string]Origin // of every key of ours that somebody wrote; map keys as "k3s.env.NAME"
 
 	incomplete bool
-	whole      bool // what config_url names is in it, for all machines (Whole)
+	resolved   bool // what config_url names is in it, for all machines (Whole)
 }
 
 // Stages returns what yip is to do on this machine, and when.
@@ -44,11 +44,11 @@ func (c *Config) Stages() steps.Stages {
 	return stages
 }
 
-var ipv4 = regexp.MustCompile(`\b\d{1,3}(\.\d{1,3}){3}\b`)
+var ipv4Pattern = regexp.MustCompile(`\b\d{1,3}(\.\d{1,3}){3}\b`)
 
-// Servers are the IPv4 addresses that this machine is to reach beside those of other nodes: of proxies, the datastore, and
+// ExternalAddrs are the IPv4 addresses that this machine is to reach beside those of other nodes: of proxies, the datastore, and
 // whoever has K3s or more configuration.
-func (c *Config) Servers() (all []netip.Addr) {
+func (c *Config) ExternalAddrs() (all []netip.Addr) {
 	texts := []string{c.ConfigURL, c.K3s.URL, c.P2P.Auto.HA.ExternalDB.Reveal()}
 	for _, env := range []Env{c.K3s.Env, c.K3sAgent.Env} {
 		for name, value := range env {
@@ -58,27 +58,27 @@ func (c *Config) Servers() (all []netip.Addr) {
 		}
 	}
 	for _, text := range texts {
-		for _, found := range ipv4.FindAllString(text, maxServers) {
+		for _, found := range ipv4Pattern.FindAllString(text, maxExternalAddrs) {
 			if ip, err := netip.ParseAddr(found); err == nil && !slices.Contains(all, ip) {
 				all = append(all, ip)
 			}
 		}
 	}
 	slices.SortFunc(all, netip.Addr.Compare) // a map has no order, and what a node says of itself is to stay the same
-	return all[:min(len(all), maxServers)]
+	return all[:min(len(all), maxExternalAddrs)]
 }
 
-// maxServers bounds what a node tells the others of them.
-const maxServers = 8
+// maxExternalAddrs bounds what a node tells the others of them.
+const maxExternalAddrs = 8
 
 // Incomplete reports whether a remote configuration is missing: its server has not given it, and never had before.
 func (c *Config) Incomplete() bool { return c.incomplete }
 
-// Single reports whether this machine is to be a cluster by itself: K3s is wanted, and there is no network to join.
-func (c *Config) Single() bool { return c.K3s.Enabled && c.P2P.NetworkToken == "" }
+// IsStandalone reports whether this machine is to be a cluster by itself: K3s is wanted, and there is no network to join.
+func (c *Config) IsStandalone() bool { return c.K3s.Enabled && c.P2P.NetworkToken == "" }
 
-// OnMesh tells whether Kubernetes uses the mesh's addresses.
-func (c *Config) OnMesh() bool { return c.P2P.VPN.Create && c.P2P.VPN.Use }
+// UsesMesh tells whether Kubernetes uses the mesh's addresses.
+func (c *Config) UsesMesh() bool { return c.P2P.VPN.Create && c.P2P.VPN.Use }
 
 // P2P is the block that makes a machine a node of a site.
 type P2P struct {
@@ -174,14 +174,14 @@ type Upgrade struct {
 
 // Install is what an installer does with an empty machine (docs/install.md).
 type Install struct {
-	Auto         bool
-	Device       string   // "auto", or a name of the disk, in which * stands for any letters
-	Wipe         []string // names of disks whose data may be lost
-	Reboot       bool     // when it is done; PowerOff comes first
-	PowerOff     bool
-	Partitions   Partitions
-	Encrypted    []string // labels of partitions
-	ExtraCmdline string   // appended to every kernel command line
+	Auto                bool
+	Device              string   // "auto", or a name of the disk, in which * stands for any letters
+	Wipe                []string // names of disks whose data may be lost
+	Reboot              bool     // when it is done; PowerOff comes first
+	PowerOff            bool
+	Partitions          Partitions
+	EncryptedPartitions []string // labels of partitions
+	ExtraCmdline        string   // appended to every kernel command line
 }
 
 // Partitions are how large those of the disk are at least, in MiB.
@@ -195,18 +195,18 @@ func (c *Config) Block(name string, into any) (bool, error) {
 		return false, nil
 	}
 	if err := n.YAML().Decode(into); err != nil {
-		_, text := tree.Explain(err)
+		_, text := tree.ExplainError(err)
 		return true, fmt.Errorf("decode block %s (%s): %s", name, n.Origin, text)
 	}
 	return true, nil
 }
 
-// Foreign names the blocks that are not ours, or of which some keys are not, in the order of their first appearance.
-func (c *Config) Foreign() []string {
+// ForeignBlocks names the blocks that are not ours, or of which some keys are not, in the order of their first appearance.
+func (c *Config) ForeignBlocks() []string {
 	var names []string
 	if c.root != nil {
 		for _, e := range c.root.Entries {
-			ours := known.children[e.Key]
+			ours := keyTree.children[e.Key]
 			if ours == nil || e.Key == "install" && slices.ContainsFunc(e.Value.Entries, func(below tree.Entry) bool {
 				return ours.children[below.Key] == nil
 			}) {
@@ -222,21 +222,21 @@ func (c *Config) Origin(key string) Origin { return c.origins[key] }
 
 // String never shows values; see Redacted.
 func (c *Config) String() string {
-	return fmt.Sprintf("config (%d keys written, %d foreign blocks)", len(c.origins), len(c.Foreign()))
+	return fmt.Sprintf("config (%d keys written, %d foreign blocks)", len(c.origins), len(c.ForeignBlocks()))
 }
 
 // LogValue keeps the whole configuration out of logs.
 func (c *Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
-// Switch is true or false as people write it, for [Config.Block]: to YAML "true" in quotes is text.
-type Switch bool
+// Bool is true or false as people write it, for [Config.Block]: to YAML "true" in quotes is text.
+type Bool bool
 
 // UnmarshalYAML refuses what is no switch.
-func (s *Switch) UnmarshalYAML(n *yaml.Node) error {
-	on, ok := tree.Switch(n.Value)
+func (s *Bool) UnmarshalYAML(n *yaml.Node) error {
+	on, ok := tree.ParseBool(n.Value)
 	if n.Kind != yaml.ScalarNode || !ok {
 		return fmt.Errorf("line %d: it must be true or false", n.Line)
 	}
-	*s = Switch(on)
+	*s = Bool(on)
 	return nil
 }

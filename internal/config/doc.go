@@ -12,7 +12,7 @@
 //
 // # Promises
 //
-//   - Reading a configuration writes nothing, except that [Load] asks its [Memory] to remember a remote
+//   - Reading a configuration writes nothing, except that [Load] asks its [Cache] to remember a remote
 //     configuration that proved good.
 //   - A mistake is an [*InvalidError] that prints at most [tree.MaxLines] lines, each with file, line and column.
 //   - The value of a secret key, and any value that might be one, never reaches an error, a warning, a String method

@@ -13,7 +13,7 @@ import (
 // columns is where lines of the documents end.
 const columns = 120
 
-var preamble = ticked(`<!-- Written by internal/config from its table of fields; do not edit. Renew: make docs -->
+var preamble = withBackticks(`<!-- Written by internal/config from its table of fields; do not edit. Renew: make docs -->
 # Configuration
 
 ~~~sh
@@ -63,8 +63,8 @@ Maps merge deeply, lists of maps are joined, and other lists take in what they l
 *secret* key; of a secret list or map it leaves the secrets out.
 `)
 
-// ticked has ~ where Markdown has a backtick, which a raw text of Go cannot hold.
-func ticked(text string) string { return strings.ReplaceAll(text, "~", "`") }
+// withBackticks has ~ where Markdown has a backtick, which a raw text of Go cannot hold.
+func withBackticks(text string) string { return strings.ReplaceAll(text, "~", "`") }
 
 // Document writes docs/CONFIG.md.
 func Document(w io.Writer) error {
@@ -76,24 +76,24 @@ func Document(w io.Writer) error {
 			title = "Top level"
 		}
 		fmt.Fprintf(&out, "\n## %s\n\n", title)
-		writeText(&out, "", b.Meaning)
-		for _, f := range ours {
-			if f.in(b) {
+		writeText(&out, "", b.Description)
+		for _, f := range musterFields {
+			if f.inBlock(b) {
 				writeKey(&out, f)
 			}
 		}
 		writeRest(&out, b.Name)
 	}
-	const why = " may not have these, because the site sets them or depends on them."
-	reserved(flags.Reserved, flags.Dashes).write(&out, "Reserved flags of K3s", "`k3s.args` and `k3s-agent.args`"+why)
+	const reason = " may not have these, because the site sets them or depends on them."
+	reserved(flags.Reserved, flags.Dashes).write(&out, "Reserved flags of K3s", "`k3s.args` and `k3s-agent.args`"+reason)
 	same := func(name string) string { return name }
-	reserved(flags.ReservedEnv, same).write(&out, "Reserved variables of K3s", "`k3s.env` and `k3s-agent.env`"+why)
+	reserved(flags.ReservedEnv, same).write(&out, "Reserved variables of K3s", "`k3s.env` and `k3s-agent.env`"+reason)
 	_, err := io.WriteString(w, out.String())
 	return err
 }
 
-// in tells whether the key is written in that block.
-func (f Field) in(b Block) bool {
+// inBlock tells whether the key is written in that block.
+func (f Field) inBlock(b Block) bool {
 	block, _, nested := strings.Cut(f.Key, ".")
 	return nested && block == b.Name || !nested && b.Name == ""
 }
@@ -101,7 +101,7 @@ func (f Field) in(b Block) bool {
 func writeKey(out *strings.Builder, f Field) {
 	kind := f.Type()
 	if len(f.Choices) > 0 {
-		kind = oneOf(f.Choices)
+		kind = formatChoices(f.Choices)
 	}
 	if f.Unit != "" {
 		kind += " (" + strings.TrimPrefix(f.Unit, "duration, ") + ")"
@@ -114,18 +114,18 @@ func writeKey(out *strings.Builder, f Field) {
 	}
 	fmt.Fprintf(out, "\n### `%s`\n\n", f.Key)
 	writeText(out, "", "Type: "+kind+".")
-	meaning := f.Meaning
-	if f.NoEffect != "" {
-		meaning += " **No effect:** " + f.NoEffect + "."
+	meaning := f.Description
+	if f.IgnoredReason != "" {
+		meaning += " **No effect:** " + f.IgnoredReason + "."
 	}
-	if f.NotYet != "" {
-		meaning += " **Not yet:** " + f.NotYet + "."
+	if f.UnimplementedReason != "" {
+		meaning += " **Not yet:** " + f.UnimplementedReason + "."
 	}
 	out.WriteString("\n")
 	writeText(out, "", meaning)
-	if f.Kairos != "" {
+	if f.KairosNote != "" {
 		out.WriteString("\n")
-		writeText(out, "", "*Kairos*: "+f.Kairos)
+		writeText(out, "", "*Kairos*: "+f.KairosNote)
 	}
 }
 
@@ -135,20 +135,20 @@ func writeRest(out *strings.Builder, block string) {
 	case "kubevip":
 		out.WriteString("\n### Keys of kube-vip\n\n")
 		writeText(out, "",
-			"These decode and give a warning: "+code(slices.Concat(kubeVIPDeployed, kubeVIPConfig))+".")
+			"These decode and give a warning: "+code(slices.Concat(kubeVIPDeploymentKeys, kubeVIPConfigKeys))+".")
 	case "upgrade":
 		out.WriteString("\n### Kairos's keys\n\n")
-		writeText(out, "", "These mean the same as in Kairos: "+code(kairosUpgrade)+".")
+		writeText(out, "", "These mean the same as in Kairos: "+code(kairosUpgradeKeys)+".")
 		out.WriteString("\n")
-		writeText(out, "", "These decode and give a warning: "+code(inertUpgrade)+".")
+		writeText(out, "", "These decode and give a warning: "+code(ignoredUpgradeKeys)+".")
 	}
 }
 
 // reserved lists names with why they are refused.
-func reserved(why map[string]string, show func(name string) string) items {
+func reserved(reason map[string]string, show func(name string) string) items {
 	var all items
-	for _, name := range sortedKeys(why) {
-		all.add(why[name], show(name))
+	for _, name := range sortedKeys(reason) {
+		all.add(reason[name], show(name))
 	}
 	return all
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/internal/config/template"
 )
 
-var kairosIntro = ticked(`<!-- Written by internal/config from validation's own tables; do not edit. Renew: make docs -->
+var kairosIntro = withBackticks(`<!-- Written by internal/config from validation's own tables; do not edit. Renew: make docs -->
 # Bring a configuration from Kairos
 
 ~~~
@@ -48,7 +48,7 @@ name it, and say what to do instead. What cannot work is refused. This page has 
 Below, *the same* means: as in Kairos.
 `)
 
-var kairosTemplates = ticked(`
+var kairosTemplates = withBackticks(`
 ## Templates
 
 In files and commands, yip fills templates on the machine with all of sprig's functions. In ~hostname~ and ~config_url~,
@@ -57,7 +57,7 @@ Muster fills them, and limits their time and memory. These can use ~if~, ~with~,
 
 `)
 
-var kairosJoin = ticked(`
+var kairosJoin = withBackticks(`
 ## Join a cluster that Muster did not make
 
 Muster makes clusters and joins none: the site decides whom a node follows, its name, its address and its upgrades. But
@@ -95,7 +95,7 @@ stages:
 ~~~
 `)
 
-// DocumentKairos writes docs/kairos.md: every key and stage of Kairos 4, and what it does here.
+// DocumentKairos writes docs/kairos.md: every key and stage of KairosNote 4, and what it does here.
 func DocumentKairos(w io.Writer) error {
 	var out strings.Builder
 	out.WriteString(kairosIntro)
@@ -105,60 +105,60 @@ func DocumentKairos(w io.Writer) error {
 			title = "Keys at the top"
 		}
 		var all items
-		for _, f := range table {
-			if f.in(b) && !strings.HasPrefix(f.Kairos, "Muster's own key") && f.Meaning != kubeVIPsOwn {
-				all.add(f.besideKairos(), f.Key)
+		for _, f := range allFields {
+			if f.inBlock(b) && !strings.HasPrefix(f.KairosNote, "Muster's own key") && f.Description != kubeVIPDescription {
+				all.add(f.kairosComparison(), f.Key)
 			}
 		}
-		all.addOthers(kairosKeys, b.Name)
+		all.addForeignKeys(kairosKeys, b.Name)
 		all.write(&out, title, "")
 		if b.Name == "kubevip" {
-			writeText(&out, "- ", "kube-vip's own keys: no effect: "+kubeVIPInstead)
+			writeText(&out, "- ", "kube-vip's own keys: no effect: "+kubeVIPHint)
 		}
 	}
-	for _, block := range otherBlocks {
-		if known.children[block] != nil {
+	for _, block := range foreignBlocks {
+		if keyTree.children[block] != nil {
 			continue // above
 		}
 		var all items
-		all.addOthers(kairosKeys, block)
+		all.addForeignKeys(kairosKeys, block)
 		all.write(&out, "`"+block+"`", "")
 	}
 	var stages items
 	for _, kind := range steps.Kinds {
-		stages.add(cmp.Or(kind.When, "no effect: "+kind.Instead), kind.Names...)
+		stages.add(cmp.Or(kind.When, "no effect: "+kind.Hint), kind.Names...)
 	}
 	stages.write(&out, "Stages",
 		"`NAME.before` and `NAME.after` run around each. `muster stages run NAME` runs any other name.")
 	out.WriteString("\n## Fields of a step\n\n")
 	out.WriteString("yip, Kairos's own library, acts on them, in this order; conditions come first.\n\n")
 	out.WriteString("| field | what |\n|---|---|\n")
-	for _, field := range steps.Meanings {
+	for _, field := range steps.FieldDocs {
 		fmt.Fprintf(&out, "| `%s` | %s |\n", field[0], field[1])
 	}
 	out.WriteString(kairosTemplates)
 	writeText(&out, "", "`"+strings.Join(template.Functions, "`, `")+"`")
 	var cloudInit items
-	cloudInit.addOthers(cloudInitOthers, "")
+	cloudInit.addForeignKeys(cloudInitOnlyKeys, "")
 	cloudInit.write(&out, "Keys of cloud-init that Kairos does not know", "")
 	out.WriteString(kairosJoin)
 	_, err := io.WriteString(w, out.String())
 	return err
 }
 
-// besideKairos says how a key of ours compares with Kairos's.
-func (f Field) besideKairos() string {
-	if f.NoEffect != "" {
-		return "no effect: " + f.NoEffect
+// kairosComparison says how a key of ours compares with KairosNote's.
+func (f Field) kairosComparison() string {
+	if f.IgnoredReason != "" {
+		return "no effect: " + f.IgnoredReason
 	}
-	return cmp.Or(f.Kairos, "the same")
+	return cmp.Or(f.KairosNote, "the same")
 }
 
-// addOthers adds the rows of a block.
-func (list *items) addOthers(rows []others, block string) {
+// addForeignKeys adds the rows of a block.
+func (list *items) addForeignKeys(rows []foreignKeys, block string) {
 	for _, o := range rows {
 		if o.Block == block {
-			list.add(cmp.Or(o.Here, "no effect: "+o.Instead), o.Keys...)
+			list.add(cmp.Or(o.Effect, "no effect: "+o.Hint), o.Keys...)
 		}
 	}
 }

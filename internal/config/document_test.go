@@ -32,7 +32,7 @@ func TestDocumentKairosIsDocsKairos(t *testing.T) {
 func TestDocumentNamesEveryKey(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, Document(&out))
-	for _, f := range ours {
+	for _, f := range musterFields {
 		require.Contains(t, out.String(), "\n### `"+f.Key+"`\n")
 	}
 	for name := range flags.Reserved {

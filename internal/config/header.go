@@ -12,14 +12,14 @@ import (
 // Headers are the first comments that make a YAML file a configuration: cloud-init's own and the two that Kairos adds.
 var Headers = []string{"#cloud-config", "#kairos-config", "#node-config"}
 
-// headerLines is how far down the header may stand, behind comments and blank lines; Kairos's number.
-const headerLines = 10
+// maxHeaderLines is how far down the header may stand, behind comments and blank lines; Kairos's number.
+const maxHeaderLines = 10
 
 // byteOrderMark is what some editors put in front of UTF-8.
 var byteOrderMark = []byte("\xef\xbb\xbf")
 
-// otherFormats are what cloud-init takes beside a cloud-config, by how it begins, and what to do here.
-var otherFormats = []struct{ start, instead string }{
+// unsupportedFormats are what cloud-init takes beside a cloud-config, by how it begins, and what to do here.
+var unsupportedFormats = []struct{ start, instead string }{
 	{"#!", "this is a script: its lines go under runcmd"},
 	{"#include", "config_url names another configuration"},
 	{"Content-Type:", "this is a MIME message: write its parts as one configuration"},
@@ -28,20 +28,20 @@ var otherFormats = []struct{ start, instead string }{
 
 // HasHeader reports whether data starts as a configuration does.
 func HasHeader(data []byte) bool {
-	return headerMistake(data) == ""
+	return checkHeader(data) == ""
 }
 
-// headerMistake says what is wrong with the header, or nothing.
-func headerMistake(data []byte) string {
+// checkHeader says what is wrong with the header, or nothing.
+func checkHeader(data []byte) string {
 	const want = "the first line must be #cloud-config"
 	near := want
 	data = bytes.TrimPrefix(data, byteOrderMark)
-	for _, other := range otherFormats {
+	for _, other := range unsupportedFormats {
 		if bytes.HasPrefix(data, []byte(other.start)) {
 			near = want + "; " + other.instead
 		}
 	}
-	for number := 1; number <= headerLines && len(data) > 0; number++ {
+	for number := 1; number <= maxHeaderLines && len(data) > 0; number++ {
 		var line []byte
 		line, data, _ = bytes.Cut(data, []byte("\n"))
 		text := strings.TrimRight(string(line[:min(len(line), 200)]), " \t\r")
@@ -52,15 +52,15 @@ func headerMistake(data []byte) string {
 		case !strings.HasPrefix(text, "#"):
 			return near
 		default:
-			if meant, ok := meantHeader(text); ok && near == want {
-				near = fmt.Sprintf("%s; line %d is near it: write %s exactly", want, number, meant)
+			if suggestion, ok := suggestHeader(text); ok && near == want {
+				near = fmt.Sprintf("%s; line %d is near it: write %s exactly", want, number, suggestion)
 			}
 		}
 	}
 	return near
 }
 
-func meantHeader(text string) (string, bool) {
+func suggestHeader(text string) (string, bool) {
 	plain := "#" + strings.Join(strings.FieldsFunc(strings.ToLower(text), func(r rune) bool {
 		return r == '#' || r == ' ' || r == ':'
 	}), "-")

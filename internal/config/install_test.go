@@ -15,17 +15,17 @@ import (
 )
 
 func TestAMistakeForTheInstallerIsOneLikeAnyOther(t *testing.T) {
-	hardened, _ := load(t, Sources{Given: []byte("#cloud-config\ninstall: {ssh_hardening: true}\n")})
-	require.Equal(t, []string{"install"}, hardened.Foreign())
+	hardened, _ := load(t, Sources{Inline: []byte("#cloud-config\ninstall: {ssh_hardening: true}\n")})
+	require.Equal(t, []string{"install"}, hardened.ForeignBlocks())
 
-	_, _, err := Load(t.Context(), Sources{Given: []byte("#cloud-config\ninstall: {device: sda, reboot: 3}\n")})
+	_, _, err := Load(t.Context(), Sources{Inline: []byte("#cloud-config\ninstall: {device: sda, reboot: 3}\n")})
 	require.ErrorContains(t, err, "configuration:2:19: install.device: must be auto")
 }
 
 func TestADiskGetsWhatWasTypedOnTheCommandLineOnce(t *testing.T) {
 	typed := func(line string, carried ...string) string {
 		t.Helper()
-		file, err := Typed(line, carried...)
+		file, err := FromCmdline(line, carried...)
 		require.NoError(t, err)
 		if file == nil {
 			return ""
@@ -39,7 +39,7 @@ func TestADiskGetsWhatWasTypedOnTheCommandLineOnce(t *testing.T) {
 	const step = "stages.boot[0].commands[0]=x"
 	require.Contains(t, typed("quiet "+step), "commands")
 	require.Empty(t, typed("quiet  console=ttyS1 "+step+" panic=5", " console=ttyS1  "+step+"\n"), "the disk's own has it")
-	_, err := Typed("p2p.dns")
+	_, err := FromCmdline("p2p.dns")
 	require.ErrorContains(t, err, "needs a value")
 }
 
@@ -48,7 +48,7 @@ func TestAnInstallerIsToldWhichDiskIsWanted(t *testing.T) {
 		t.Helper()
 		c, _, err := Parse("c", []byte("#cloud-config\n"+text), nil)
 		require.NoError(t, err)
-		return c.DiskWords()
+		return c.DiskCmdline()
 	}
 	require.Equal(t, "install.device=auto", words("p2p.dns: true"))
 	line := words("install: {device: /dev/disk/by-id/nvme-ACME_*, wipe: [/dev/sda, /dev/sdb]}")
@@ -64,18 +64,18 @@ func TestAnInstallerIsToldWhichDiskIsWanted(t *testing.T) {
 	for gives, want := range map[string]string{
 		"install: {device: /dev/sdb}": "install.device=/dev/sdb", "config_url: \"http://h/{{.Values.ID}}\"": "", "": "",
 	} {
-		server := fetcher(func() ([]byte, error) {
+		server := fetcherFunc(func() ([]byte, error) {
 			if gives == "" {
 				return nil, errors.New("it is off")
 			}
 			return []byte("#cloud-config\n" + gives), nil
 		})
-		c, err := Whole(t.Context(), []byte("#cloud-config\nconfig_url: http://h/x\n"), server, nil)
+		c, err := Resolve(t.Context(), []byte("#cloud-config\nconfig_url: http://h/x\n"), server, nil)
 		require.NoError(t, err)
-		require.Equal(t, want, c.DiskWords(), gives)
+		require.Equal(t, want, c.DiskCmdline(), gives)
 	}
 	require.Empty(t, words("install: {wipe: \"/dev/a b\"}"))
-	require.Empty(t, words("install: {wipe: /dev/"+strings.Repeat("x", maxDiskWords)+"}"))
+	require.Empty(t, words("install: {wipe: /dev/"+strings.Repeat("x", maxDiskCmdlineLen)+"}"))
 }
 
 func TestAnEncryptedDiskHasAnOwnerWhoCanOpenIt(t *testing.T) {
@@ -93,17 +93,17 @@ func TestAnEncryptedDiskHasAnOwnerWhoCanOpenIt(t *testing.T) {
 		"install.encrypted_partitions: [sda3]":                                                                                   "must be COS_PERSISTENT",
 	} {
 		_, warnings, err := Parse("c", []byte("#cloud-config\n"+text+"\n"), nil)
-		said := ""
+		output := ""
 		for _, w := range warnings {
-			said += w.Text
+			output += w.Text
 		}
 		if err != nil {
-			said = err.Error()
+			output = err.Error()
 		}
-		require.Contains(t, said, says, text)
-		require.Equal(t, says == "", said == "", "%s: %s", text, said)
+		require.Contains(t, output, says, text)
+		require.Equal(t, says == "", output == "", "%s: %s", text, output)
 	}
-	stages, err := loaded(t, "#cloud-config\ninstall: {encrypted_partitions: [COS_PERSISTENT]}\nssh_authorized_keys: [b, a]\n"+
+	stages, err := mustLoad(t, "#cloud-config\ninstall: {encrypted_partitions: [COS_PERSISTENT]}\nssh_authorized_keys: [b, a]\n"+
 		"users: [{name: ann, ssh_authorized_keys: [a, c]}]\n").Stages().SSHKeys()
 	require.NoError(t, err)
 	require.Equal(t, []string{"a", "b", "c"}, stages)
@@ -125,21 +125,21 @@ func TestOutcomes_ReportWhetherTheDiskIsEncrypted(t *testing.T) {
 	} {
 		c, _, err := Parse("c", []byte("#cloud-config\n"+text+"\n"), nil)
 		require.NoError(t, err)
-		require.Contains(t, c.Outcomes(), Outcome{"disk", want}, text)
+		require.Contains(t, c.Summary(), SummaryLine{"disk", want}, text)
 	}
 }
 
 func TestTheLoginsOfAConfigurationHaveNoSecret(t *testing.T) {
-	text, err := loaded(t, `#cloud-config
+	text, err := mustLoad(t, `#cloud-config
 p2p.network_id: secret
 ssh_authorized_keys: [ssh-rsa AAAA all]
 users:
   - {name: ann, groups: [admin], passwd: secret, ssh_authorized_keys: [ssh-rsa AAAA ann]}
 write_files: [{path: /etc/mine, content: secret}]
-`).Stages().Logins()
+`).Stages().LoginConfig()
 	require.NoError(t, err)
 	require.NotContains(t, string(text), "secret")
-	keys, err := loaded(t, string(text)).Stages().SSHKeys()
+	keys, err := mustLoad(t, string(text)).Stages().SSHKeys()
 	require.NoError(t, err)
 	require.Equal(t, []string{"ssh-rsa AAAA all", "ssh-rsa AAAA ann"}, keys)
 	require.Contains(t, string(text), "groups:")
@@ -151,7 +151,7 @@ func TestAdminKeys_AreOnlyThoseThatGiveRoot(t *testing.T) {
 		require.NoError(t, err)
 		return strings.TrimSpace(string(ssh.MarshalAuthorizedKey(public)))
 	}
-	keys := loaded(t, fmt.Sprintf(`#cloud-config
+	keys := mustLoad(t, fmt.Sprintf(`#cloud-config
 users:
   - {name: ada, groups: [admin], ssh_authorized_keys: [%q, "github:ada", 'command="/bin/backup" %s']}
   - {name: kiosk, ssh_authorized_keys: [%q]}

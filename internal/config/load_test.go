@@ -37,7 +37,7 @@ func write(t *testing.T, files map[string]string) string {
 
 func load(t *testing.T, src Sources) (*Config, []Warning) {
 	t.Helper()
-	src.CheckToken = badToken
+	src.CheckToken = checkTestToken
 	c, warnings, err := Load(t.Context(), src)
 	require.NoError(t, err)
 	return c, warnings
@@ -59,8 +59,8 @@ func TestNothingAtAllIsTheDefaults(t *testing.T) {
 // What the documentation calls the default is what Load applies.
 func TestDocumentedDefaultsAreTheRealOnes(t *testing.T) {
 	c, _ := load(t, Sources{})
-	for _, f := range ours {
-		switch at := f.into(c).(type) {
+	for _, f := range musterFields {
+		switch at := f.target(c).(type) {
 		case *bool:
 			if f.Default == "true" || f.Default == "false" {
 				require.Equal(t, f.Default, fmt.Sprint(*at), f.Key)
@@ -68,13 +68,13 @@ func TestDocumentedDefaultsAreTheRealOnes(t *testing.T) {
 		case *int:
 			require.Equal(t, f.Default, fmt.Sprint(*at), f.Key)
 		case *time.Duration:
-			require.Equal(t, f.Default, short(*at), f.Key)
+			require.Equal(t, f.Default, formatDuration(*at), f.Key)
 		case *string:
 			if f.Key != "p2p.role" && *at != "" {
 				require.Equal(t, f.Default, *at, f.Key)
 			}
 		}
-		require.NotEmpty(t, f.Meaning, f.Key)
+		require.NotEmpty(t, f.Description, f.Key)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestLaterSourcesWinAndEveryValueKnowsItsOrigin(t *testing.T) {
 	found, err = c.Block("install", &steps)
 	require.NoError(t, err)
 	require.False(t, found)
-	require.Equal(t, []string{"stages", "users"}, c.Foreign())
+	require.Equal(t, []string{"stages", "users"}, c.ForeignBlocks())
 
 	require.Equal(t, weak+"/10_a.yaml:3:18", c.Origin("p2p.network_token").String())
 	require.Equal(t, weak+"/95_userdata/user.yml:2:22", c.Origin("p2p.minimum_nodes").String())
@@ -221,7 +221,7 @@ func TestOnlyConfigurationsAreTakenFromADirectory(t *testing.T) {
 	require.Equal(t, "deep", c.Hostname)
 	stages, err := c.Stages().List()
 	require.NoError(t, err)
-	require.Equal(t, []steps.Named{{Stage: "boot", Steps: []string{"mine"}}}, stages,
+	require.Equal(t, []steps.StageSummary{{Stage: "boot", Steps: []string{"mine"}}}, stages,
 		"yip's own files need no header, and have stages only")
 	require.Equal(t, []string{
 		dir + "/a.yaml: is not read: the first line must be #cloud-config",
@@ -278,7 +278,7 @@ func TestTheKernelCommandLine(t *testing.T) {
 		"p2p.replace_after=1m p2p.network_token=x":          "c:1:22: p2p.network_token: the checksum is wrong",
 	} {
 		dir := write(t, map[string]string{"cmdline": line + "\n"})
-		c, _, err := Load(t.Context(), Sources{Cmdline: dir + "/cmdline", CheckToken: badToken})
+		c, _, err := Load(t.Context(), Sources{Cmdline: dir + "/cmdline", CheckToken: checkTestToken})
 		if err != nil {
 			require.Equal(t, want, strings.ReplaceAll(err.Error(), dir+"/cmdline", "c"), line)
 			continue
@@ -354,10 +354,10 @@ func TestMergeIsTheLastWriteOfEachKey(t *testing.T) {
 	})
 }
 
-// remote is a Fetcher of a map.
-type remote map[string]string
+// fakeFetcher is a Fetcher of a map.
+type fakeFetcher map[string]string
 
-func (r remote) Fetch(_ context.Context, url string) ([]byte, error) {
+func (r fakeFetcher) Fetch(_ context.Context, url string) ([]byte, error) {
 	if data, ok := r[url]; ok {
 		return []byte(data), nil
 	}
@@ -369,8 +369,8 @@ func TestARemoteConfigurationIsRememberedAndRecalled(t *testing.T) {
 		"c.yaml": "#cloud-config\nhostname: local\nconfig_url: https://user:pw@h/c?key=s3cret\n",
 	})
 	const address = "https://user:pw@h/c?key=s3cret"
-	memory := DirMemory(filepath.Join(t.TempDir(), "remote"))
-	src := Sources{Dirs: []string{dir}, Memory: memory}
+	memory := DirCache(filepath.Join(t.TempDir(), "remote"))
+	src := Sources{Dirs: []string{dir}, Cache: memory}
 
 	c, warnings := load(t, src)
 	require.Equal(t, "local", c.Hostname)
@@ -380,13 +380,13 @@ func TestARemoteConfigurationIsRememberedAndRecalled(t *testing.T) {
 	}}, warnings)
 	require.True(t, c.Incomplete())
 
-	src.Fetcher = remote{address: "#cloud-config\nhostname: remote\n"}
+	src.Fetcher = fakeFetcher{address: "#cloud-config\nhostname: remote\n"}
 	c, warnings = load(t, src)
 	require.Equal(t, "remote", c.Hostname)
 	require.Equal(t, "https://h/c:2:11", c.Origin("hostname").String())
 	require.Empty(t, warnings)
 
-	for _, broken := range []remote{
+	for _, broken := range []fakeFetcher{
 		nil, {address: "#cloud-config\np2p.network_id: [x]\n"}, {address: "<html>"}, {address: ""},
 	} {
 		src.Fetcher = broken
@@ -407,12 +407,12 @@ func TestARemoteConfigurationIsRememberedAndRecalled(t *testing.T) {
 
 func TestARemoteConfigurationThatSpoilsTheWholeIsNotRemembered(t *testing.T) {
 	dir := write(t, map[string]string{"c.yaml": "#cloud-config\np2p.join_only: true\nconfig_url: http://h/c\n"})
-	memory := DirMemory(t.TempDir())
+	memory := DirCache(t.TempDir())
 	_, _, err := Load(t.Context(), Sources{
-		Dirs: []string{dir}, Memory: memory, Fetcher: remote{"http://h/c": "#cloud-config\np2p.minimum_nodes: 1\n"},
+		Dirs: []string{dir}, Cache: memory, Fetcher: fakeFetcher{"http://h/c": "#cloud-config\np2p.minimum_nodes: 1\n"},
 	})
 	require.ErrorContains(t, err, "p2p.join_only: contradicts")
-	_, err = memory.Recall("http://h/c")
+	_, err = memory.Get("http://h/c")
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
@@ -420,12 +420,12 @@ func TestWhatTheServerGivesNowDoesNotSpoilWhatItGaveBefore(t *testing.T) {
 	dir := write(t, map[string]string{"c.yaml": "#cloud-config\np2p.join_only: true\nconfig_url: http://h/c\n"})
 	src := Sources{
 		Dirs:    []string{dir},
-		Memory:  DirMemory(t.TempDir()),
-		Fetcher: remote{"http://h/c": "#cloud-config\nhostname: good\n"},
+		Cache:   DirCache(t.TempDir()),
+		Fetcher: fakeFetcher{"http://h/c": "#cloud-config\nhostname: good\n"},
 	}
 	c, _ := load(t, src)
 	require.Equal(t, "good", c.Hostname)
-	src.Fetcher = remote{"http://h/c": "#cloud-config\np2p.minimum_nodes: 1\n"}
+	src.Fetcher = fakeFetcher{"http://h/c": "#cloud-config\np2p.minimum_nodes: 1\n"}
 	c, warnings := load(t, src)
 	require.Equal(t, "good", c.Hostname)
 	require.False(t, c.Incomplete())
@@ -444,7 +444,7 @@ func TestAFileWithNothingButAHeaderIsPassedOver(t *testing.T) {
 
 func TestAChainOfRemoteConfigurationsEnds(t *testing.T) {
 	dir := write(t, map[string]string{"c.yaml": "#cloud-config\nconfig_url: https://h/1\n"})
-	chain := remote{}
+	chain := fakeFetcher{}
 	for i := 1; i <= 9; i++ {
 		chain[fmt.Sprintf("https://h/%d", i)] = fmt.Sprintf("#cloud-config\nhostname: n%d\nconfig_url: https://h/%d\n",
 			i, i+1)
@@ -460,13 +460,13 @@ func TestAChainOfRemoteConfigurationsEnds(t *testing.T) {
 	require.Empty(t, warnings)
 }
 
-// served answers requests in memory, so that time in the test is virtual.
-type served struct {
+// handlerTransport answers requests in memory, so that time in the test is virtual.
+type handlerTransport struct {
 	handler  http.Handler
 	requests int
 }
 
-func (s *served) RoundTrip(r *http.Request) (*http.Response, error) {
+func (s *handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	s.requests++
 	w := httptest.NewRecorder()
 	s.handler.ServeHTTP(w, r)
@@ -501,7 +501,7 @@ func TestFetchTriesThreeTimesWithinItsLimits(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				server := &served{handler: c.handler}
+				server := &handlerTransport{handler: c.handler}
 				start := time.Now()
 				data, err := HTTPFetcher{&http.Client{Transport: server}}.Fetch(t.Context(),
 					"http://u:secret@h/x?k=secret")
@@ -522,7 +522,7 @@ func TestFetchEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 		defer cancel()
-		server := &served{handler: http.NotFoundHandler()}
+		server := &handlerTransport{handler: http.NotFoundHandler()}
 		_, err := HTTPFetcher{&http.Client{Transport: server}}.Fetch(ctx, "http://h/x")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, 2, server.requests)
@@ -530,12 +530,12 @@ func TestFetchEndsWithItsContext(t *testing.T) {
 }
 
 func TestTheServersThatAConfigurationNamesAreKnown(t *testing.T) {
-	c, _ := load(t, Sources{Given: []byte(`#cloud-config
+	c, _ := load(t, Sources{Inline: []byte(`#cloud-config
 p2p: {network_token: b3RwOg, auto.ha.external_db: "mysql://k3s:x@tcp(10.1.4.20:3306)/k3s"}
 k3s.env: {HTTPS_PROXY: "http://10.1.2.3:3128", no_proxy: "10.9.0.0/16"}
 k3s-agent.env: {http_proxy: "http://proxy.example:3128", HTTPS_PROXY: "http://10.1.2.3:3128"}
 `)})
-	require.Equal(t, []netip.Addr{netip.MustParseAddr("10.1.2.3"), netip.MustParseAddr("10.1.4.20")}, c.Servers())
+	require.Equal(t, []netip.Addr{netip.MustParseAddr("10.1.2.3"), netip.MustParseAddr("10.1.4.20")}, c.ExternalAddrs())
 }
 
 func FuzzCmdline(f *testing.F) {
@@ -544,9 +544,9 @@ func FuzzCmdline(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string) {
 		var r tree.Report
 		root := parseCmdline("c", line, &r)
-		d := decoder{config: defaults(), checkToken: badToken}
+		d := decoder{config: defaults(), checkToken: checkTestToken}
 		d.decode(root)
-		d.implied()
+		d.applyRules()
 		if err := d.Err(); err != nil {
 			require.LessOrEqual(t, strings.Count(err.Error(), "\n"), tree.MaxLines-1)
 		}

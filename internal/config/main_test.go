@@ -23,8 +23,8 @@ func golden(t *testing.T, path, got string) {
 	require.Equal(t, string(want), got, "renew with -update")
 }
 
-// badToken refuses anything that does not start as a Kairos token does, and leaks it the first way one might.
-func badToken(token string) error {
+// checkTestToken refuses anything that does not start as a Kairos token does, and leaks it the first way one might.
+func checkTestToken(token string) error {
 	switch {
 	case strings.HasPrefix(token, "b3Rw"):
 		return nil

@@ -16,11 +16,11 @@ import (
 func TestMistakesThatTookMachinesAway(t *testing.T) {
 	good, err := os.ReadFile("testdata/mistakes/00-none.yaml")
 	require.NoError(t, err)
-	before, machine, _, err := Own("", good)
+	before, machine, _, err := SplitLocal("", good)
 	require.NoError(t, err)
 	dir := t.TempDir()
-	given := func(site []byte) *Config {
-		c, _, err := Load(t.Context(), Sources{Dirs: []string{dir}, Instead: map[string][]byte{
+	parsedFlags := func(site []byte) *Config {
+		c, _, err := Load(t.Context(), Sources{Dirs: []string{dir}, Overlay: map[string][]byte{
 			dir + "/90_custom.yaml": site, dir + "/00_machine.yaml": machine,
 		}})
 		require.NoError(t, err)
@@ -29,9 +29,9 @@ func TestMistakesThatTookMachinesAway(t *testing.T) {
 	files, err := filepath.Glob("testdata/mistakes/*.yaml")
 	require.NoError(t, err)
 	var table strings.Builder
-	how := map[Need]string{
-		NeedsNothing: "taken", NeedsAgent: "tried with another agent", NeedsK3s: "tried with another K3s",
-		NeedsMachine: "tried by one machine, which restarts",
+	how := map[Restart]string{
+		RestartNone: "taken", RestartAgent: "tried with another agent", RestartK3s: "tried with another K3s",
+		RestartMachine: "tried by one machine, which restarts",
 	}
 	for _, file := range files {
 		fmt.Fprintln(&table, filepath.Base(file))
@@ -46,14 +46,14 @@ func TestMistakesThatTookMachinesAway(t *testing.T) {
 		for _, w := range warnings {
 			say("warned of: %s", w)
 		}
-		site, _, _, err := Own("", text)
+		site, _, _, err := SplitLocal("", text)
 		require.NoError(t, err)
-		changes := Changes(given(before), given(site), true, false)
+		changes := Diff(parsedFlags(before), parsedFlags(site), true, false)
 		for _, change := range changes {
-			if change.Refused != "" {
-				say("refused: %s: %s", change.Key, change.Refused)
+			if change.RejectReason != "" {
+				say("refused: %s: %s", change.Key, change.RejectReason)
 			} else {
-				say("%s: %s: %s", how[change.Need], change.Key, change.Text)
+				say("%s: %s: %s", how[change.Restart], change.Key, change.Text)
 			}
 		}
 		if len(changes) == 0 {

@@ -10,13 +10,13 @@ import (
 )
 
 func TestAModeIsWhatItsAuthorMeans(t *testing.T) {
-	for said, want := range map[string]uint32{
+	for output, want := range map[string]uint32{
 		"0600": 0o600, `"0600"`: 0o600, "600": 0o600, "0o755": 0o755, "755": 0o755, "1777": 0o1777, "0420": 0o420,
 		"'4111'": 0o4111, "2755": 0o2755, "420": 0o644, "384": 0o600, "493": 0o755, "416": 0o640, // as programs write them
 	} {
 		for _, form := range []string{
-			"stages: {boot: [{files: [{path: /a, content: a, permissions: " + said + "}]}]}\n",
-			"write_files: [{path: /a, content: a, permissions: " + said + "}]\n",
+			"stages: {boot: [{files: [{path: /a, content: a, permissions: " + output + "}]}]}\n",
+			"write_files: [{path: /a, content: a, permissions: " + output + "}]\n",
 		} {
 			c, _, err := Parse("c.yaml", []byte("#cloud-config\n"+form), nil)
 			require.NoError(t, err)
@@ -39,7 +39,7 @@ func TestAModeIsWhatItsAuthorMeans(t *testing.T) {
 // cloud-init#6225, flatcar#1688, coreos/bugs#709: Linux takes some bits away when a file gets its owner.
 func TestAModeIsThatOfTheFileOnTheDisk(t *testing.T) {
 	root := t.TempDir()
-	people(t, root, loaded(t, `#cloud-config
+	applyUsers(t, root, mustLoad(t, `#cloud-config
 users: [{name: ann, passwd: a}]
 write_files: [{path: /srv/new/a, owner: ann, permissions: "4711"}]
 stages: {boot: [{files: [{path: /srv/b, permissions: 02755, owner_string: ann}]}]}

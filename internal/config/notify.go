@@ -21,8 +21,8 @@ var EventKinds = []string{
 	"restore", "revoked", "rollout", "site", "snapshot", "stage", "token", "uplink", "vip", "vote", "vpn",
 }
 
-// usualEvents are those that somebody has to know, or asked for.
-var usualEvents = []string{"site", "replacement", "revoked", "recovery", "restore", "conflict", "ending", "damaged"}
+// defaultEvents are those that somebody has to know, or asked for.
+var defaultEvents = []string{"site", "replacement", "revoked", "recovery", "restore", "conflict", "ending", "damaged"}
 
 func checkEventKind(text string) string {
 	if !slices.Contains(EventKinds, text) {
@@ -31,12 +31,12 @@ func checkEventKind(text string) string {
 	return ""
 }
 
-// webhookSecret begins a secret of Standard Webhooks.
-const webhookSecret = "whsec_"
+// webhookSecretPrefix begins a secret of Standard Webhooks.
+const webhookSecretPrefix = "whsec_"
 
 // checkWebhookSecret asks for 24 to 64 bytes, as the standard does.
 func checkWebhookSecret(text string) string {
-	encoded, found := strings.CutPrefix(text, webhookSecret)
+	encoded, found := strings.CutPrefix(text, webhookSecretPrefix)
 	key, err := base64.StdEncoding.DecodeString(encoded)
 	if !found || err != nil || len(key) < 24 || len(key) > 64 {
 		return "must be whsec_ and 24 to 64 bytes in base64, as `echo whsec_$(openssl rand -base64 24)` prints"
@@ -44,8 +44,8 @@ func checkWebhookSecret(text string) string {
 	return ""
 }
 
-// Key is what signs notices; nil without a secret.
-func (n Notify) Key() []byte {
-	key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(n.Secret.Reveal(), webhookSecret)) // it was checked
+// SigningKey is what signs notices; nil without a secret.
+func (n Notify) SigningKey() []byte {
+	key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(n.Secret.Reveal(), webhookSecretPrefix)) // it was checked
 	return key
 }

@@ -20,25 +20,25 @@ const MaxSize = 2 << 20
 // parse reads one file into a map. It finds what is wrong with the file as YAML and as a cloud-config; the keys are
 // decode's business. The result is nil when the file is refused as a whole.
 func parse(name string, data []byte, r *tree.Report) *tree.Node {
-	if mistake := fileMistake(data); mistake != "" {
-		r.Refuse(Origin{File: name}, "", "%s", mistake)
+	if problem := checkEncoding(data); problem != "" {
+		r.Errorf(Origin{File: name}, "", "%s", problem)
 		return nil
 	}
-	if mistake := headerMistake(data); mistake != "" {
-		if stages, _ := stagesAlone(name, data); stages != nil {
-			mistake += "; without it a machine runs the stages of this file, and reads nothing else of it"
+	if problem := checkHeader(data); problem != "" {
+		if stages, _ := parseStagesOnly(name, data); stages != nil {
+			problem += "; without it a machine runs the stages of this file, and reads nothing else of it"
 		}
-		r.Refuse(Origin{File: name, Line: 1, Column: 1}, "", "%s", mistake)
+		r.Errorf(Origin{File: name, Line: 1, Column: 1}, "", "%s", problem)
 		return nil
 	}
 	return parseBody(name, data, r)
 }
 
-// NoConfig says why a file is no cloud-config at all, whatever its keys are, and what to do; nothing if it is one.
-func NoConfig(data []byte) string { return cmp.Or(fileMistake(data), headerMistake(data)) }
+// CheckFormat says why a file is no cloud-config at all, whatever its keys are, and what to do; nothing if it is one.
+func CheckFormat(data []byte) string { return cmp.Or(checkEncoding(data), checkHeader(data)) }
 
-// fileMistake says what is wrong with the file before its first line is looked at, or nothing.
-func fileMistake(data []byte) string {
+// checkEncoding says what is wrong with the file before its first line is looked at, or nothing.
+func checkEncoding(data []byte) string {
 	switch {
 	case len(data) > MaxSize:
 		return fmt.Sprintf("the file is larger than the limit of %d bytes", MaxSize)
@@ -49,15 +49,15 @@ func fileMistake(data []byte) string {
 	case bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff")):
 		return "the file is UTF-16, as PowerShell writes it: save it as UTF-8"
 	case !utf8.Valid(data):
-		return fmt.Sprintf("the file is not UTF-8 text: look at line %d, and save it as UTF-8", 1+bytes.Count(validPart(data), []byte("\n")))
+		return fmt.Sprintf("the file is not UTF-8 text: look at line %d, and save it as UTF-8", 1+bytes.Count(validUTF8Prefix(data), []byte("\n")))
 	case !bytes.Contains(data, []byte("\n")) && bytes.Contains(bytes.TrimSpace(data), []byte("\r")):
 		return "the lines end with CR alone: save the file with line breaks of Unix (LF)"
 	}
 	return ""
 }
 
-// validPart is a text up to its first byte that is not UTF-8.
-func validPart(data []byte) []byte {
+// validUTF8Prefix is a text up to its first byte that is not UTF-8.
+func validUTF8Prefix(data []byte) []byte {
 	rest := data
 	for len(rest) > 0 {
 		r, size := utf8.DecodeRune(rest)
@@ -77,16 +77,16 @@ func parseBody(name string, data []byte, r *tree.Report) *tree.Node {
 	case root == nil:
 		return nil
 	case root.Kind == tree.Null:
-		r.Refuse(file, "", "the file has a header and nothing else")
+		r.Errorf(file, "", "the file has a header and nothing else")
 		return nil
 	case root.Kind != tree.Map:
-		r.Refuse(root.Origin, "", "the file must be a map of blocks such as \"p2p:\", and is %s", root.What())
+		r.Errorf(root.Origin, "", "the file must be a map of blocks such as \"p2p:\", and is %s", root.TypeName())
 		return nil
 	}
 	root = expandDots(root, r)
-	underscores(root.Get("users"))
-	usersByName(root)
-	filesAsMeant(root)
+	normalizeUserKeys(root.Get("users"))
+	normalizeStepUsers(root)
+	normalizeFiles(root)
 	return withDefaultUser(root)
 }
 
@@ -113,7 +113,7 @@ func withDefaultUser(root *tree.Node) *tree.Node {
 		case "ssh_authorized_keys":
 			user.Set(e.Key, e.Origin, e.Value)
 		case "chpasswd":
-			if expire := e.Value.Get("expire"); len(e.Value.Entries) != 1 || expire == nil || !expire.Idle() {
+			if expire := e.Value.Get("expire"); len(e.Value.Entries) != 1 || expire == nil || !expire.IsZero() {
 				out.Set(e.Key, e.Origin, e.Value)
 			}
 		default:
@@ -128,8 +128,8 @@ func withDefaultUser(root *tree.Node) *tree.Node {
 	return out
 }
 
-// underscores gives users the keys that yip has: cloud-init takes ssh-authorized-keys as well (virtlet#460).
-func underscores(users *tree.Node) {
+// normalizeUserKeys gives users the keys that yip has: cloud-init takes ssh-authorized-keys as well (virtlet#460).
+func normalizeUserKeys(users *tree.Node) {
 	if users == nil {
 		return
 	}
@@ -144,10 +144,10 @@ func underscores(users *tree.Node) {
 	}
 }
 
-// usersByName makes a map of the users of a step that stand in a list, as they do at the top of a file. yip refuses the
+// normalizeStepUsers makes a map of the users of a step that stand in a list, as they do at the top of a file. yip refuses the
 // list, and with it all stages of the file (kairos#1963).
-func usersByName(root *tree.Node) {
-	for _, step := range stepsOf(root) {
+func normalizeStepUsers(root *tree.Node) {
+	for _, step := range allSteps(root) {
 		list := step.Get("users")
 		if list == nil || list.Kind != tree.List {
 			continue
@@ -164,8 +164,8 @@ func usersByName(root *tree.Node) {
 	}
 }
 
-// stepsOf are the steps of all stages of a file.
-func stepsOf(root *tree.Node) (steps []*tree.Node) {
+// allSteps are the steps of all stages of a file.
+func allSteps(root *tree.Node) (steps []*tree.Node) {
 	if stages := root.Get("stages"); stages != nil {
 		for _, stage := range stages.Entries {
 			steps = append(steps, stage.Value.Items...)
@@ -174,14 +174,14 @@ func stepsOf(root *tree.Node) (steps []*tree.Node) {
 	return steps
 }
 
-// mode is one as people and programs write it, with what says that it is octal in front.
-var mode = regexp.MustCompile(`^(0?o?)([0-9]{3,4})$`)
+// modePattern is one as people and programs write it, with what says that it is octal in front.
+var modePattern = regexp.MustCompile(`^(0?o?)([0-9]{3,4})$`)
 
-// filesAsMeant gives files their owners, and makes all modes octal numbers. To YAML "0600" is text, which ends all stages of the file, and 600 a decimal
+// normalizeFiles gives files their owners, and makes all modes octal numbers. To YAML "0600" is text, which ends all stages of the file, and 600 a decimal
 // number (elemental-toolkit#2429, kairos#4698).
-func filesAsMeant(root *tree.Node) {
+func normalizeFiles(root *tree.Node) {
 	lists := []*tree.Node{root.Get("write_files")}
-	for _, step := range stepsOf(root) {
+	for _, step := range allSteps(root) {
 		lists = append(lists, step.Get("files"), step.Get("directories"), step.Get("downloads"))
 	}
 	for _, list := range lists {
@@ -193,7 +193,7 @@ func filesAsMeant(root *tree.Node) {
 				item.Set("ownerstring", n.Origin, n)
 			}
 			if n := item.Get("permissions"); n != nil && n.Kind == tree.Scalar {
-				if value, ok := modeOf(n.Text); ok {
+				if value, ok := parseMode(n.Text); ok {
 					item.Set("permissions", n.Origin, &tree.Node{
 						Kind: tree.Scalar, Origin: n.Origin, Tag: "!!int", Text: fmt.Sprintf("0%o", value),
 					})
@@ -203,23 +203,23 @@ func filesAsMeant(root *tree.Node) {
 	}
 }
 
-// modeOf reads a mode; ok is false for what is none.
-func modeOf(text string) (value uint64, ok bool) {
-	written := mode.FindStringSubmatch(text)
+// parseMode reads a mode; ok is false for what is none.
+func parseMode(text string) (value uint64, ok bool) {
+	written := modePattern.FindStringSubmatch(text)
 	if written == nil {
 		return 0, false
 	}
 	value, err := strconv.ParseUint(written[2], 8, 32)
-	if decimal, _ := strconv.ParseUint(written[2], 10, 32); written[1] == "" && (err != nil || !plausible(value)) &&
-		plausible(decimal) {
+	if decimal, _ := strconv.ParseUint(written[2], 10, 32); written[1] == "" && (err != nil || !isPlausibleMode(value)) &&
+		isPlausibleMode(decimal) {
 		return decimal, true
 	}
 	return value, err == nil
 }
 
-// plausible tells whether a mode lets the owner read and others do no more than the owner. Programs that write YAML turn
+// isPlausibleMode tells whether a mode lets the owner read and others do no more than the owner. Programs that write YAML turn
 // 0644 into 420, and nobody means 0420.
-func plausible(mode uint64) bool {
+func isPlausibleMode(mode uint64) bool {
 	owner, group, others := mode>>6&7, mode>>3&7, mode&7
 	return mode <= 0o7777 && owner&4 != 0 && group&^owner == 0 && others&^group == 0
 }
@@ -230,33 +230,33 @@ func expandDots(root *tree.Node, r *tree.Report) *tree.Node {
 	out := &tree.Node{Kind: tree.Map, Origin: root.Origin}
 	for _, e := range root.Entries {
 		first, rest, dotted := strings.Cut(e.Key, ".")
-		branch := known.children[first]
+		branch := keyTree.children[first]
 		switch {
-		case branch == nil && dotted && slices.Contains(otherBlocks, first) && strings.Count(e.Key, ".") < tree.MaxDepth:
-			if taken := out.Place(strings.Split(e.Key, "."), e.Origin, e.Value); taken != nil {
-				r.Refuse(e.Origin, tree.ShowKey(e.Key), "given twice; the first is on line %d", taken.Line)
+		case branch == nil && dotted && slices.Contains(foreignBlocks, first) && strings.Count(e.Key, ".") < tree.MaxDepth:
+			if taken := out.Insert(strings.Split(e.Key, "."), e.Origin, e.Value); taken != nil {
+				r.Errorf(e.Origin, tree.SafeKey(e.Key), "given twice; the first is on line %d", taken.Line)
 			}
 		case branch == nil:
-			if taken := out.Place([]string{e.Key}, e.Origin, e.Value); taken != nil { // by a dotted key above
-				r.Refuse(e.Origin, tree.ShowKey(e.Key), "given twice; the first is on line %d", taken.Line)
+			if taken := out.Insert([]string{e.Key}, e.Origin, e.Value); taken != nil { // by a dotted key above
+				r.Errorf(e.Origin, tree.SafeKey(e.Key), "given twice; the first is on line %d", taken.Line)
 			}
 		case dotted:
 			placeDotted(out, []string{first}, branch, rest, e, r)
 		default:
-			placeDotted(out, nil, known, first, e, r)
+			placeDotted(out, nil, keyTree, first, e, r)
 		}
 	}
 	return out
 }
 
 // placeDotted puts one entry below prefix, whose fields are branch, and goes on into the map that it may hold.
-func placeDotted(out *tree.Node, prefix []string, branch *branch, key string, e tree.Entry, r *tree.Report) {
+func placeDotted(out *tree.Node, prefix []string, branch *keyNode, key string, e tree.Entry, r *tree.Report) {
 	path := append(prefix[:len(prefix):len(prefix)], splitKey(branch, key)...)
-	at := known.find(path)
+	at := keyTree.find(path)
 	value := e.Value
 	if at != nil && len(at.children) > 0 && value.Kind == tree.Map {
-		if taken := out.Place(path, e.Origin, &tree.Node{Kind: tree.Map, Origin: value.Origin}); taken != nil {
-			r.Refuse(e.Origin, tree.ShowKey(strings.Join(path, ".")), "given twice; the first is on line %d", taken.Line)
+		if taken := out.Insert(path, e.Origin, &tree.Node{Kind: tree.Map, Origin: value.Origin}); taken != nil {
+			r.Errorf(e.Origin, tree.SafeKey(strings.Join(path, ".")), "given twice; the first is on line %d", taken.Line)
 			return
 		}
 		for _, inner := range value.Entries {
@@ -264,14 +264,14 @@ func placeDotted(out *tree.Node, prefix []string, branch *branch, key string, e 
 		}
 		return
 	}
-	if taken := out.Place(path, e.Origin, value); taken != nil {
-		r.Refuse(e.Origin, tree.ShowKey(strings.Join(path, ".")), "given twice; the first is on line %d", taken.Line)
+	if taken := out.Insert(path, e.Origin, value); taken != nil {
+		r.Errorf(e.Origin, tree.SafeKey(strings.Join(path, ".")), "given twice; the first is on line %d", taken.Line)
 	}
 }
 
 // splitKey cuts a dotted key where the table has children to go to; what is left belongs to a map of free keys, or is a
 // mistake for decode to name.
-func splitKey(at *branch, key string) []string {
+func splitKey(at *keyNode, key string) []string {
 	var path []string
 	for at != nil && len(at.children) > 0 {
 		first, rest, dotted := strings.Cut(key, ".")

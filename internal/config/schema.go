@@ -17,10 +17,10 @@ func Schema() []byte {
 		"description": "The first line of the file is #cloud-config.",
 		"type":        "object",
 	}
-	properties := known.schemas(false)
+	properties := keyTree.schemas(false)
 	for _, b := range blocks {
 		if block, ok := properties[b.Name].(map[string]any); ok {
-			block["description"] = b.Meaning
+			block["description"] = b.Description
 		}
 	}
 	root["properties"] = properties
@@ -32,7 +32,7 @@ func Schema() []byte {
 }
 
 // schemas are those of the keys below. Where a block is open, other keys give a warning.
-func (b *branch) schemas(open bool) map[string]any {
+func (b *keyNode) schemas(open bool) map[string]any {
 	properties := make(map[string]any, len(b.children))
 	for name, child := range b.children {
 		if child.field != nil {
@@ -42,7 +42,7 @@ func (b *branch) schemas(open bool) map[string]any {
 			}
 			continue
 		}
-		open := open || slices.Contains(otherBlocks, name)
+		open := open || slices.Contains(foreignBlocks, name)
 		properties[name] = map[string]any{
 			"type":                 []string{"object", "null"},
 			"properties":           child.schemas(open),
@@ -54,22 +54,22 @@ func (b *branch) schemas(open bool) map[string]any {
 }
 
 func (f Field) schema() map[string]any {
-	s := map[string]any{"description": f.Meaning}
-	if f.into == nil {
+	s := map[string]any{"description": f.Description}
+	if f.target == nil {
 		return s
 	}
 	scalar := []string{"string", "number", "boolean"}
-	switch at := f.into(defaults()).(type) {
+	switch at := f.target(defaults()).(type) {
 	case *bool:
 		s["type"] = []string{"boolean", "null"}
 	case *int:
 		s["type"], s["minimum"], s["maximum"], s["default"] = []string{"integer", "null"}, f.Min, f.Max, *at
 	case *time.Duration:
 		s["type"], s["pattern"], s["default"] = []string{"string", "null"},
-			`^([0-9.]+(ns|us|µs|ms|s|m|h))*$`, short(*at)
+			`^([0-9.]+(ns|us|µs|ms|s|m|h))*$`, formatDuration(*at)
 	case *Args, *[]string:
 		s["type"], s["items"] = []string{"array", "null"}, map[string]any{"type": scalar}
-		if f.orOne {
+		if f.allowScalar {
 			s["type"] = []string{"array", "string", "null"}
 		}
 	case *Env:

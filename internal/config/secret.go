@@ -67,7 +67,7 @@ func (a Args) Redacted() []string {
 				shown, hide = append(shown, redacted), false
 				break
 			}
-			upTo, secret := beforeSecret(word)
+			upTo, secret := cutBeforeSecret(word)
 			if hide = secret && upTo == word && j == len(words)-1; secret && !hide {
 				shown = append(shown, upTo+"="+redacted)
 				break
@@ -79,8 +79,8 @@ func (a Args) Redacted() []string {
 	return out
 }
 
-// beforeSecret returns the part of a word that may be shown, and whether a secret follows it, in the word or after it.
-func beforeSecret(word string) (upTo string, secret bool) {
+// cutBeforeSecret returns the part of a word that may be shown, and whether a secret follows it, in the word or after it.
+func cutBeforeSecret(word string) (upTo string, secret bool) {
 	parts := strings.Split(word, "=")
 	for i, name := range parts {
 		last := i == len(parts)-1

@@ -36,20 +36,20 @@ kcrypt: {passphrase: S3cret}
 	require.NoError(t, err)
 	tokenYAML, err := yaml.Marshal(c.P2P)
 	require.NoError(t, err)
-	for _, said := range []string{
+	for _, output := range []string{
 		log.String(), string(asJSON), string(tokenJSON), string(tokenYAML), string(c.Redacted()), c.String(),
 		fmt.Sprint(c),
 		fmt.Sprintf("%v %+v %#v", c.P2P, c.P2P, c.P2P), fmt.Sprintf("%v %+v %#v", c.K3s.Env, c.K3s.Env, c.K3s.Env),
 		fmt.Sprintf("%v %+v %#v", c.K3s.Args, c.K3s.Args, c.K3s.Args), fmt.Sprintf("%+v", c.Settings()),
 	} {
-		require.NotContains(t, said, "S3cret")
+		require.NotContains(t, output, "S3cret")
 	}
 	require.Contains(t, string(c.Redacted()), "NO_PROXY: 10.0.0.0/8")
 	require.Contains(t, string(c.Redacted()), "# kcrypt: kept, not shown; ")
 }
 
 func TestArgumentsAreShownUpToTheFirstSecret(t *testing.T) {
-	for given, want := range map[string]string{
+	for parsedFlags, want := range map[string]string{
 		"--disable=traefik|--v 2":           "--disable=traefik|--v 2",
 		"--token abc def":                   "--token=redacted",
 		"--token 'a b' --v":                 "--token=redacted",
@@ -61,6 +61,6 @@ func TestArgumentsAreShownUpToTheFirstSecret(t *testing.T) {
 		"--datastore-cafile=/x|--v=1":       "--datastore-cafile=redacted|--v=1",
 		"--kube-apiserver-arg=token=abc|-v": "--kube-apiserver-arg=token=redacted|-v",
 	} {
-		require.Equal(t, want, strings.Join(Args(strings.Split(given, "|")).Redacted(), "|"))
+		require.Equal(t, want, strings.Join(Args(strings.Split(parsedFlags, "|")).Redacted(), "|"))
 	}
 }

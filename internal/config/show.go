@@ -23,16 +23,16 @@ type Setting struct {
 // Settings lists every key of ours that has an effect, in the order of the documentation.
 func (c *Config) Settings() []Setting {
 	var settings []Setting
-	for _, f := range ours {
-		if f.NoEffect == "" && f.Key != "p2p.vpn.env" {
-			settings = append(settings, Setting{f.Key, f.shown(c), c.Origin(f.Key)})
+	for _, f := range musterFields {
+		if f.IgnoredReason == "" && f.Key != "p2p.vpn.env" {
+			settings = append(settings, Setting{f.Key, f.redactedValue(c), c.Origin(f.Key)})
 		}
 	}
 	return settings
 }
 
-// empty reports whether the key has no value, as a text has that nobody wrote and that has no default.
-func (s Setting) empty() bool {
+// isEmpty reports whether the key has no value, as a text has that nobody wrote and that has no default.
+func (s Setting) isEmpty() bool {
 	switch v := s.Value.(type) {
 	case string:
 		return v == ""
@@ -44,15 +44,15 @@ func (s Setting) empty() bool {
 	return false
 }
 
-// shown is the field's value in c, redacted.
-func (f Field) shown(c *Config) any {
-	switch at := f.into(c).(type) {
+// redactedValue is the field's value in c, redacted.
+func (f Field) redactedValue(c *Config) any {
+	switch at := f.target(c).(type) {
 	case *bool:
 		return *at
 	case *int:
 		return *at
 	case *time.Duration:
-		return short(*at)
+		return formatDuration(*at)
 	case *netip.Addr:
 		if at.IsValid() {
 			return at.String()
@@ -67,8 +67,8 @@ func (f Field) shown(c *Config) any {
 	case *[]string:
 		return append([]string{}, *at...)
 	case *string:
-		if f.show != nil && *at != "" {
-			return f.show(*at)
+		if f.redact != nil && *at != "" {
+			return f.redact(*at)
 		}
 		return *at
 	}
@@ -82,13 +82,13 @@ func (c *Config) Redacted() []byte {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	for _, s := range c.Settings() {
 		past := strings.HasPrefix(s.Key, "install.")
-		if s.Origin.IsDefault() && (s.empty() || past || s.Key == "notify.events") { // which is long
+		if s.Origin.IsDefault() && (s.isEmpty() || past || s.Key == "notify.events") { // which is long
 			continue
 		}
 		at := root
 		path := strings.Split(s.Key, ".")
 		for _, name := range path[:len(path)-1] {
-			at = yamlMap(at, name)
+			at = ensureMap(at, name)
 		}
 		value := &yaml.Node{}
 		if err := value.Encode(s.Value); err != nil {
@@ -112,13 +112,13 @@ func (c *Config) Redacted() []byte {
 	if err := encoder.Encode(root); err != nil { // a Buffer takes everything
 		fmt.Fprintf(&out, "# %v\n", err)
 	}
-	for _, name := range c.Foreign() {
-		fmt.Fprintf(&out, "# %s: kept, not shown; %s\n", tree.ShowKey(name), c.root.Get(name).Origin)
+	for _, name := range c.ForeignBlocks() {
+		fmt.Fprintf(&out, "# %s: kept, not shown; %s\n", tree.SafeKey(name), c.root.Get(name).Origin)
 	}
 	return out.Bytes()
 }
 
-func yamlMap(in *yaml.Node, name string) *yaml.Node {
+func ensureMap(in *yaml.Node, name string) *yaml.Node {
 	for i := 0; i+1 < len(in.Content); i += 2 {
 		if in.Content[i].Value == name {
 			return in.Content[i+1]
@@ -129,10 +129,10 @@ func yamlMap(in *yaml.Node, name string) *yaml.Node {
 	return below
 }
 
-// MarshalJSON is the effective configuration, redacted: {"settings": [{key, value, origin}], "foreign": [name]}.
+// MarshalJSON is the effective configuration, redacted: {"settings": [{key, value, origin}], "foreign": [describeHostname]}.
 func (c *Config) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
 		Settings []Setting `json:"settings"`
 		Foreign  []string  `json:"foreign"`
-	}{c.Settings(), append([]string{}, c.Foreign()...)})
+	}{c.Settings(), append([]string{}, c.ForeignBlocks()...)})
 }

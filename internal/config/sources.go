@@ -34,9 +34,9 @@ type Sources struct {
 	Cmdline string   // file that holds the kernel command line; empty: none
 
 	Fetcher Fetcher // nil: a config_url gives a warning and the last good copy
-	Memory  Memory  // nil: nothing is remembered
+	Cache   Cache   // nil: nothing is remembered
 
-	// Machine answers the templates in hostname and config_url; nil: ThisMachine.
+	// Machine answers the templates in hostname and config_url; nil: LocalMachine.
 	Machine func() template.Machine
 
 	// Trust makes this machine trust the authorities of ca_certs.trusted, before anything is fetched; nil: what the
@@ -45,55 +45,55 @@ type Sources struct {
 
 	CheckToken TokenChecker
 
-	Given []byte // a configuration that lies in no file yet; nil: none
+	Inline []byte // a configuration that lies in no file yet; nil: none
 
-	// Instead are texts in the place of files, by path, to see what a machine becomes before its disk changes. A file of
+	// Overlay are texts in the place of files, by path, to see what a machine becomes before its disk changes. A file of
 	// Dirs need not be there yet: its text counts where the file would. A nil text: as if the file were not there.
-	Instead map[string][]byte
+	Overlay map[string][]byte
 }
 
 // Load reads, merges and decodes the sources. Mistakes of the operator are an *InvalidError; any other error is the
 // disk's or the context's.
 func Load(ctx context.Context, src Sources) (*Config, []Warning, error) {
 	l := loader{src: src}
-	merged, err := l.local()
+	merged, err := l.mergeLocal()
 	if err != nil {
-		return nil, l.Told(), fmt.Errorf("load configuration: %w", err)
+		return nil, l.Warnings(), fmt.Errorf("load configuration: %w", err)
 	}
 	if err := l.Err(); err != nil {
-		return nil, l.Told(), err
+		return nil, l.Warnings(), err
 	}
-	l.trust(merged, true)
-	merged, good := l.remote(ctx, merged)
-	l.trust(merged, l.incomplete)
+	l.installCACerts(merged, true)
+	merged, good := l.mergeRemote(ctx, merged)
+	l.installCACerts(merged, l.incomplete)
 	if err := ctx.Err(); err != nil {
-		return nil, l.Told(), fmt.Errorf("load configuration: %w", err)
+		return nil, l.Warnings(), fmt.Errorf("load configuration: %w", err)
 	}
 
 	d := decoder{Report: l.Report, config: defaults(), checkToken: src.CheckToken}
 	d.config.stages.CloudInit, d.config.stages.Machine = l.cloudInit, src.machine()
-	d.config.stages.Lacks = l.lacks || l.incomplete
+	d.config.stages.Incomplete = l.skipped || l.incomplete
 	d.decode(merged)
 	if len(d.Problems) == 0 {
-		d.implied()
+		d.applyRules()
 	}
 	if err := d.Err(); err != nil {
-		if c, warnings := lastGood(ctx, src, merged, err); c != nil {
+		if c, warnings := loadLastGood(ctx, src, merged, err); c != nil {
 			return c, warnings, nil
 		}
 		var invalid *InvalidError
 		if errors.As(err, &invalid) {
 			invalid.Remote = len(good) > 0
 		}
-		return nil, d.Told(), err
+		return nil, d.Warnings(), err
 	}
 	d.config.incomplete = l.incomplete
 	for _, r := range good {
-		if err := src.Memory.Remember(r.url, r.data); err != nil {
-			d.Warn(r.origin, "config_url", "the copy for the next start could not be kept: %v", err)
+		if err := src.Cache.Put(r.url, r.data); err != nil {
+			d.Warnf(r.origin, "config_url", "the copy for the next start could not be kept: %v", err)
 		}
 	}
-	return d.config, d.Told(), nil
+	return d.config, d.Warnings(), nil
 }
 
 // LoadStages reads the sources for their stages and nothing else, whatever Load refuses in them: a slip of the pen
@@ -103,11 +103,11 @@ func Load(ctx context.Context, src Sources) (*Config, []Warning, error) {
 func LoadStages(src Sources) (*steps.Stages, error) {
 	src.Fetcher = nil
 	l := loader{src: src, stagesOnly: true}
-	merged, err := l.local()
+	merged, err := l.mergeLocal()
 	if err == nil {
-		merged, _ = l.remote(context.Background(), merged)
+		merged, _ = l.mergeRemote(context.Background(), merged)
 	}
-	stages := &steps.Stages{Root: merged, CloudInit: l.cloudInit, Machine: src.machine(), Partly: l.unread, Lacks: l.lacks || l.incomplete}
+	stages := &steps.Stages{Root: merged, CloudInit: l.cloudInit, Machine: src.machine(), Unreadable: l.unreadable, Incomplete: l.skipped || l.incomplete}
 	if err == nil {
 		_, err = stages.Steps()
 	}
@@ -115,7 +115,7 @@ func LoadStages(src Sources) (*steps.Stages, error) {
 	case err != nil && len(src.Dirs) > 1:
 		stages, err = LoadStages(Sources{Dirs: src.Dirs[:1]})
 		if err == nil {
-			stages.Partly = true
+			stages.Unreadable = true
 		}
 		return stages, err
 	case err != nil:
@@ -128,12 +128,12 @@ func (src Sources) machine() func() template.Machine {
 	if src.Machine != nil {
 		return src.Machine
 	}
-	return template.ThisMachine
+	return template.LocalMachine
 }
 
-// lastGood is the configuration with the remote one as it was before, when what the server gives now does
+// loadLastGood is the configuration with the remote one as it was before, when what the server gives now does
 // not go with the rest.
-func lastGood(ctx context.Context, src Sources, refused *tree.Node, cause error) (*Config, []Warning) {
+func loadLastGood(ctx context.Context, src Sources, refused *tree.Node, cause error) (*Config, []Warning) {
 	url := refused.Get("config_url")
 	if src.Fetcher == nil || url == nil {
 		return nil, nil
@@ -158,58 +158,58 @@ type loader struct {
 	incomplete bool // a remote configuration is missing
 	cloudInit  []*tree.Node
 	stagesOnly bool
-	unread     bool // a file is no YAML
-	lacks      bool // a file was passed over, or some of its stages were
+	unreadable bool // a file is no YAML
+	skipped    bool // a file was passed over, or some of its stages were
 }
 
-// lay lays a file over those before it, and keeps apart what belongs to each.
-func (l *loader) lay(merged, file *tree.Node) *tree.Node {
+// merge lays a file over those before it, and keeps apart what belongs to each.
+func (l *loader) merge(merged, file *tree.Node) *tree.Node {
 	if l.stagesOnly && file != nil {
 		if _, err := (steps.Stages{Root: file}).Steps(); err != nil {
 			file.Set("stages", file.Origin, &tree.Node{Kind: tree.Null, Origin: file.Origin})
-			l.lacks = true
+			l.skipped = true
 		}
 	}
 	if file != nil {
-		if own := steps.CloudInitOf(file); own != nil {
-			l.cloudInit = append(l.cloudInit, own)
+		if cloudInit := steps.ExtractCloudInit(file); cloudInit != nil {
+			l.cloudInit = append(l.cloudInit, cloudInit)
 		}
 	}
 	return tree.Merge(merged, file)
 }
 
-// local merges directories, files and the command line. The error is the disk's.
-func (l *loader) local() (*tree.Node, error) {
+// mergeLocal merges directories, files and the command line. The error is the disk's.
+func (l *loader) mergeLocal() (*tree.Node, error) {
 	merged := &tree.Node{Kind: tree.Map}
 	for _, dir := range l.src.Dirs {
 		files, err := l.listDir(dir)
 		if err != nil {
 			return nil, err
 		}
-		l.lacks = l.lacks || len(files) == 0 && dir == DefaultDirs[0] && !isMount(dir)
+		l.skipped = l.skipped || len(files) == 0 && dir == DefaultDirs[0] && !isMountPoint(dir)
 		for _, file := range files {
 			data, err := l.read(file)
 			if err != nil {
 				return nil, err
 			}
 			if len(data) <= MaxSize && !HasHeader(data) {
-				stages, more := stagesAlone(file, data)
-				l.lacks = l.lacks || stages == nil || more
+				stages, more := parseStagesOnly(file, data)
+				l.skipped = l.skipped || stages == nil || more
 				switch {
 				case stages == nil:
-					l.Warn(Origin{File: file}, "", "is not read: %s", headerMistake(data))
+					l.Warnf(Origin{File: file}, "", "is not read: %s", checkHeader(data))
 					continue
 				case more:
-					l.Warn(Origin{File: file}, "", "is not read but for its stages: %s", headerMistake(data))
+					l.Warnf(Origin{File: file}, "", "is not read but for its stages: %s", checkHeader(data))
 				}
-				merged = l.lay(merged, l.strict(stages))
+				merged = l.merge(merged, l.validate(stages))
 				continue
 			}
-			if tree.HoldsNothing(data) {
-				l.Warn(Origin{File: file}, "", "has a header and nothing else")
+			if tree.IsEmpty(data) {
+				l.Warnf(Origin{File: file}, "", "has a header and nothing else")
 				continue
 			}
-			merged = l.lay(merged, l.sound(file, data))
+			merged = l.merge(merged, l.parseFile(file, data))
 		}
 	}
 	for _, file := range l.src.Files {
@@ -217,23 +217,23 @@ func (l *loader) local() (*tree.Node, error) {
 		if err != nil {
 			return nil, err
 		}
-		merged = l.lay(merged, l.sound(file, data))
+		merged = l.merge(merged, l.parseFile(file, data))
 	}
-	if l.src.Given != nil {
-		merged = l.lay(merged, l.sound("configuration", l.src.Given))
+	if l.src.Inline != nil {
+		merged = l.merge(merged, l.parseFile("configuration", l.src.Inline))
 	}
 	if l.src.Cmdline != "" {
 		data, err := readFile(l.src.Cmdline)
 		if err != nil {
 			return nil, err
 		}
-		merged = l.lay(merged, l.strict(parseCmdline(l.src.Cmdline, string(data), &l.Report)))
+		merged = l.merge(merged, l.validate(parseCmdline(l.src.Cmdline, string(data), &l.Report)))
 	}
 	return merged, nil
 }
 
-// isMount tells whether a file system of its own is there: without it the disk that has the configuration is missing.
-func isMount(dir string) bool {
+// isMountPoint tells whether a file system of its own is there: without it the disk that has the configuration is missing.
+func isMountPoint(dir string) bool {
 	here, err := os.Stat(dir)
 	above, err2 := os.Stat(filepath.Dir(dir))
 	if err != nil || err2 != nil {
@@ -244,37 +244,37 @@ func isMount(dir string) bool {
 	return ok && ok2 && a.Dev != b.Dev
 }
 
-// stagesAlone reads a file without a header as yip does, which runs its stages; nil if it has none. more says that a
+// parseStagesOnly reads a file without a header as yip does, which runs its stages; nil if it has none. more says that a
 // configuration may have been meant.
-func stagesAlone(name string, data []byte) (_ *tree.Node, more bool) {
+func parseStagesOnly(name string, data []byte) (_ *tree.Node, more bool) {
 	root := parseBody(name, data, new(tree.Report))
 	stages := root.Get("stages")
 	if stages == nil {
 		return nil, false
 	}
 	more = slices.ContainsFunc(root.Entries, func(e tree.Entry) bool {
-		return known.children[e.Key] != nil || slices.Contains(steps.CloudInitKeys, e.Key)
+		return keyTree.children[e.Key] != nil || slices.Contains(steps.CloudInitKeys, e.Key)
 	})
-	alone := &tree.Node{Kind: tree.Map, Origin: root.Origin}
-	alone.Set("stages", stages.Origin, stages)
-	return alone, more
+	stagesOnly := &tree.Node{Kind: tree.Map, Origin: root.Origin}
+	stagesOnly.Set("stages", stages.Origin, stages)
+	return stagesOnly, more
 }
 
-// sound parses one file and decodes it strictly by itself, so that a mistake is reported where it was made and not
+// parseFile parses one file and decodes it strictly by itself, so that a mistake is reported where it was made and not
 // hidden by a later file. It is nil when the file is refused.
-func (l *loader) sound(name string, data []byte) *tree.Node {
+func (l *loader) parseFile(name string, data []byte) *tree.Node {
 	root := parse(name, data, &l.Report)
-	l.unread = l.unread || root == nil
-	return l.strict(root)
+	l.unreadable = l.unreadable || root == nil
+	return l.validate(root)
 }
 
-func (l *loader) strict(root *tree.Node) *tree.Node {
+func (l *loader) validate(root *tree.Node) *tree.Node {
 	if root == nil {
 		return nil
 	}
 	d := decoder{config: defaults(), checkToken: l.src.CheckToken}
 	d.decode(root)
-	l.Take(d.Report)
+	l.MergeErrors(d.Report)
 	return root // its warnings come again when the whole is decoded, less those of values that a later file replaced
 }
 
@@ -302,8 +302,8 @@ func (l *loader) listDir(dir string) ([]string, error) {
 			return nil //nolint:nilerr // a link that leads nowhere holds no configuration
 		}
 		if ext := filepath.Ext(path); ext != ".yaml" && ext != ".yml" {
-			if startsAsConfig(path) {
-				l.Warn(Origin{File: path}, "", "is not read: its name does not end in .yaml or .yml")
+			if fileHasHeader(path) {
+				l.Warnf(Origin{File: path}, "", "is not read: its name does not end in .yaml or .yml")
 			}
 			return nil
 		}
@@ -312,17 +312,17 @@ func (l *loader) listDir(dir string) ([]string, error) {
 		}
 		return nil
 	})
-	return l.instead(dir, files), err
+	return l.applyOverlay(dir, files), err
 }
 
-// instead adds the files of dir that are to come, and leaves out those that are to go.
-func (l *loader) instead(dir string, files []string) []string {
-	for path, text := range l.src.Instead {
-		there := slices.Index(files, path)
+// applyOverlay adds the files of dir that are to come, and leaves out those that are to go.
+func (l *loader) applyOverlay(dir string, files []string) []string {
+	for path, text := range l.src.Overlay {
+		i := slices.Index(files, path)
 		switch {
-		case text == nil && there >= 0:
-			files = slices.Delete(files, there, there+1)
-		case text != nil && there < 0 && strings.HasPrefix(path, filepath.Clean(dir)+"/"):
+		case text == nil && i >= 0:
+			files = slices.Delete(files, i, i+1)
+		case text != nil && i < 0 && strings.HasPrefix(path, filepath.Clean(dir)+"/"):
 			files = append(files, path)
 		}
 	}
@@ -334,9 +334,9 @@ func (l *loader) instead(dir string, files []string) []string {
 
 // read is readFile, or what counts in the file's place.
 func (l *loader) read(path string) ([]byte, error) {
-	text, given := l.src.Instead[path]
+	text, ok := l.src.Overlay[path]
 	switch {
-	case !given:
+	case !ok:
 		return readFile(path)
 	case text == nil:
 		return nil, &fs.PathError{Op: "open", Path: path, Err: fs.ErrNotExist}
@@ -344,7 +344,7 @@ func (l *loader) read(path string) ([]byte, error) {
 	return text, nil
 }
 
-func startsAsConfig(path string) bool {
+func fileHasHeader(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
 		return false

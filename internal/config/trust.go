@@ -13,23 +13,23 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// TrustedFile holds the authorities that ca_certs.trusted names. Programs in Go read every file of that folder when
+// CABundleFile holds the authorities that ca_certs.trusted names. Programs in Go read every file of that folder when
 // they first meet a certificate: Muster, K3s and its containerd.
-const TrustedFile = "/etc/ssl/certs/muster-ca-certs.pem"
+const CABundleFile = "/etc/ssl/certs/muster-ca-certs.pem"
 
-// TrustHere makes this machine trust these certificates (PEM) from now on, and those of before if they are to count.
-func TrustHere(certificates []string, before bool) error {
-	return trustIn(TrustedFile, certificates, before)
+// InstallCACerts makes this machine trust these certificates (PEM) from now on, and those of before if they are to count.
+func InstallCACerts(certificates []string, keepExisting bool) error {
+	return writeCABundle(CABundleFile, certificates, keepExisting)
 }
 
-func trustIn(path string, certificates []string, before bool) error {
-	present, err := os.ReadFile(path)
+func writeCABundle(path string, certificates []string, keepExisting bool) error {
+	existing, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	var text strings.Builder
-	if before {
-		text.Write(present)
+	if keepExisting {
+		text.Write(existing)
 	}
 	for _, c := range certificates {
 		if c = strings.TrimSpace(c) + "\n"; !strings.Contains(text.String(), c) {
@@ -37,7 +37,7 @@ func trustIn(path string, certificates []string, before bool) error {
 		}
 	}
 	switch {
-	case text.String() == string(present):
+	case text.String() == string(existing):
 		return nil
 	case text.Len() == 0:
 		return os.Remove(path)
@@ -48,8 +48,8 @@ func trustIn(path string, certificates []string, before bool) error {
 	return durable.WriteFile(path, []byte(text.String()), 0o644)
 }
 
-// trust hands on what the configuration says so far: a server that it names may have a certificate of the company's.
-func (l *loader) trust(merged *tree.Node, before bool) {
+// installCACerts hands on what the configuration says so far: a server that it names may have a certificate of the company's.
+func (l *loader) installCACerts(merged *tree.Node, keepExisting bool) {
 	if l.src.Trust == nil {
 		return
 	}
@@ -58,8 +58,8 @@ func (l *loader) trust(merged *tree.Node, before bool) {
 	for _, item := range itemsOf(n) {
 		certificates = append(certificates, item.Text)
 	}
-	if err := l.src.Trust(certificates, before); err != nil && len(certificates) > 0 {
-		l.Warn(n.Origin, "ca_certs.trusted", "does not count yet: %v", err)
+	if err := l.src.Trust(certificates, keepExisting); err != nil && len(certificates) > 0 {
+		l.Warnf(n.Origin, "ca_certs.trusted", "does not count yet: %v", err)
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// company is a server with a certificate of its own authority, and that in PEM.
-func company(t *testing.T) (*httptest.Server, string) {
+// newPrivateCAServer is a server with a certificate of its own authority, and that in PEM.
+func newPrivateCAServer(t *testing.T) (*httptest.Server, string) {
 	t.Helper()
 	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte("#cloud-config\np2p: {dns: true}\n"))
@@ -24,22 +24,22 @@ func company(t *testing.T) (*httptest.Server, string) {
 	return s, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
 }
 
-func indented(text string) string { return strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n    ") }
+func indent(text string) string { return strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n    ") }
 
-type fetcher func() ([]byte, error)
+type fetcherFunc func() ([]byte, error)
 
-func (f fetcher) Fetch(context.Context, string) ([]byte, error) { return f() }
+func (f fetcherFunc) Fetch(context.Context, string) ([]byte, error) { return f() }
 
 func TestField14TheCompanysAuthorityIsTrustedBeforeAnythingIsFetched(t *testing.T) {
-	_, ca := company(t)
+	_, ca := newPrivateCAServer(t)
 	var trusted []string
 	src := Sources{
 		Dirs: []string{write(t, map[string]string{
 			"a.yaml": "#cloud-config\nconfig_url: https://server.example/\nca_certs:\n  trusted:\n  - |\n    " +
-				indented(ca) + "\n",
+				indent(ca) + "\n",
 		})},
 		Trust: func(certificates []string, _ bool) error { trusted = certificates; return nil },
-		Fetcher: fetcher(func() ([]byte, error) {
+		Fetcher: fetcherFunc(func() ([]byte, error) {
 			require.Equal(t, []string{ca}, trusted)
 			return []byte("#cloud-config\np2p: {dns: true}\n"), nil
 		}),
@@ -49,14 +49,14 @@ func TestField14TheCompanysAuthorityIsTrustedBeforeAnythingIsFetched(t *testing.
 	require.NotContains(t, warnings, "ca_certs")
 
 	one, _ := load(t, Sources{Dirs: []string{
-		write(t, map[string]string{"a.yaml": "#cloud-config\nca_certs:\n  trusted: |\n    " + indented(ca) + "\n"}),
+		write(t, map[string]string{"a.yaml": "#cloud-config\nca_certs:\n  trusted: |\n    " + indent(ca) + "\n"}),
 	}})
 	require.Equal(t, []string{ca}, one.CACerts, "cloud-init takes one without a list")
 }
 
 func TestField14AnUnknownAuthorityIsAnsweredWithTheKey(t *testing.T) {
-	s, _ := company(t)
-	_, err := HTTPFetcher{}.once(t.Context(), s.URL)
+	s, _ := newPrivateCAServer(t)
+	_, err := HTTPFetcher{}.fetchOnce(t.Context(), s.URL)
 	require.ErrorContains(t, err, "ca_certs.trusted")
 }
 
@@ -64,7 +64,7 @@ func TestTheFileOfTrustedAuthoritiesIsWhatTheConfigurationSays(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "certs", "a.pem")
 	says := func(want string, before bool, certificates ...string) {
 		t.Helper()
-		require.NoError(t, trustIn(path, certificates, before))
+		require.NoError(t, writeCABundle(path, certificates, before))
 		text, err := os.ReadFile(path)
 		require.Equal(t, want == "", errors.Is(err, os.ErrNotExist))
 		require.Equal(t, want, string(text))
@@ -78,7 +78,7 @@ func TestTheFileOfTrustedAuthoritiesIsWhatTheConfigurationSays(t *testing.T) {
 }
 
 func TestWhatIsNoAuthoritysCertificateIsRefused(t *testing.T) {
-	_, ca := company(t)
+	_, ca := newPrivateCAServer(t)
 	require.Empty(t, checkCertificates(ca+ca))
 	for text, says := range map[string]string{
 		"/etc/ca.crt": "must be a certificate in PEM",

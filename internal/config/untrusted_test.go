@@ -51,6 +51,6 @@ func TestHTTPFetcher_RefusesRedirectToHTTP(t *testing.T) {
 	defer plain.Close()
 	secure := httptest.NewTLSServer(http.RedirectHandler(plain.URL, http.StatusFound))
 	defer secure.Close()
-	_, err := HTTPFetcher{Client: secure.Client()}.once(t.Context(), secure.URL)
+	_, err := HTTPFetcher{Client: secure.Client()}.fetchOnce(t.Context(), secure.URL)
 	require.ErrorIs(t, err, fetch.ErrDowngrade)
 }

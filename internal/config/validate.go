@@ -13,21 +13,21 @@ type TokenChecker func(token string) error
 func Parse(name string, data []byte, check TokenChecker) (*Config, []Warning, error) {
 	d := decoder{config: defaults(), checkToken: check}
 	if root := parse(name, data, &d.Report); root != nil {
-		if own := steps.CloudInitOf(root); own != nil {
-			d.config.stages.CloudInit = []*tree.Node{own}
+		if cloudInit := steps.ExtractCloudInit(root); cloudInit != nil {
+			d.config.stages.CloudInit = []*tree.Node{cloudInit}
 		}
 		d.decode(root)
 		if len(d.Problems) == 0 {
-			d.implied()
+			d.applyRules()
 		}
 	}
 	if err := d.Err(); err != nil {
-		return nil, d.Told(), err
+		return nil, d.Warnings(), err
 	}
-	return d.config, d.Told(), nil
+	return d.config, d.Warnings(), nil
 }
 
-// CheckSite is Parse for what all machines of a site are to get. The keys that belong to one machine ([Own]) do not count:
+// CheckSite is Parse for what all machines of a site are to get. The keys that belong to one machine ([SplitLocal]) do not count:
 // each machine has them. What ends K3s or Muster on every machine is refused, so that none has to try it.
 func CheckSite(name string, data []byte) ([]Warning, error) { return checkSite(name, data, false) }
 
@@ -35,28 +35,28 @@ func CheckSite(name string, data []byte) ([]Warning, error) { return checkSite(n
 func CheckNode(name string, data []byte) ([]Warning, error) { return checkSite(name, data, true) }
 
 func checkSite(name string, data []byte, oneNode bool) ([]Warning, error) {
-	d := decoder{config: defaults(), site: true}
+	d := decoder{config: defaults(), siteWide: true}
 	if root := parse(name, data, &d.Report); root != nil {
 		if token := root.Get("p2p").Get("network_token"); token != nil && token.Text == redacted {
-			d.Refuse(token.Origin, "p2p.network_token", "this is what `muster config show` prints for people, and all secrets are "+
+			d.Errorf(token.Origin, "p2p.network_token", "this is what `muster config show` prints for people, and all secrets are "+
 				"gone from it: `muster config show --given` prints the file of the site")
-			return d.Told(), d.Err()
+			return d.Warnings(), d.Err()
 		}
 		if !oneNode && IsWorkerPart(data) {
-			d.Refuse(root.Get("k3s").Get("from_site").Origin, keyFromSite, "this file is a worker's copy and lacks the "+
+			d.Errorf(root.Get("k3s").Get("from_site").Origin, keyFromSite, "this file is a worker's copy and lacks the "+
 				"masters' settings. Run `muster config show --given` on a master, or add them and remove this key")
-			return d.Told(), d.Err()
+			return d.Warnings(), d.Err()
 		}
-		root, _, _ = divide(root, isOwn)
-		if own := steps.CloudInitOf(root); own != nil {
-			d.config.stages.CloudInit = []*tree.Node{own}
+		root, _, _ = splitTree(root, isLocalKey)
+		if cloudInit := steps.ExtractCloudInit(root); cloudInit != nil {
+			d.config.stages.CloudInit = []*tree.Node{cloudInit}
 		}
 		d.decode(root)
 		if token := "p2p.network_token"; len(d.Problems) == 0 {
 			d.config.P2P.NetworkToken, d.config.origins[token] = redacted, root.Origin
-			d.implied()
+			d.applyRules()
 		}
 	}
-	d.RefuseEnds()
-	return d.Told(), d.Err()
+	d.PromoteSevere()
+	return d.Warnings(), d.Err()
 }

@@ -17,13 +17,13 @@ import (
 )
 
 // The transcripts hold every refusal and warning: input between === and ---, what Validate says after it.
-func TestEveryMistakeIsNamedWithItsPlace(t *testing.T) { transcribe(t, "testdata/validate.txt") }
+func TestEveryMistakeIsNamedWithItsPlace(t *testing.T) { checkTranscript(t, "testdata/validate.txt") }
 
 func TestAMistakeInWhatPeopleBringFromKairosIsNamed(t *testing.T) {
-	transcribe(t, "testdata/kairos.txt")
+	checkTranscript(t, "testdata/kairos.txt")
 }
 
-func transcribe(t *testing.T, path string) {
+func checkTranscript(t *testing.T, path string) {
 	data, err := os.ReadFile(path)
 	require.NoError(t, err)
 	sections := strings.Split(string(data), "\n=== ")
@@ -32,27 +32,27 @@ func transcribe(t *testing.T, path string) {
 		name, rest, _ := strings.Cut(section, "\n")
 		input, _, found := strings.Cut(rest, "\n---\n")
 		require.True(t, found, name)
-		said := transcript(input + "\n")
+		output := transcript(input + "\n")
 		if strings.HasPrefix(name, "refused") {
-			require.Contains(t, said, "error: ", name)
+			require.Contains(t, output, "error: ", name)
 		}
-		out = append(out, name+"\n"+input+"\n---\n"+said)
+		out = append(out, name+"\n"+input+"\n---\n"+output)
 	}
 	golden(t, path, strings.Join(out, "\n=== "))
 }
 
 func transcript(input string) string {
-	_, warnings, err := Parse("c.yaml", []byte(input), badToken)
-	var said strings.Builder
+	_, warnings, err := Parse("c.yaml", []byte(input), checkTestToken)
+	var output strings.Builder
 	for _, w := range warnings {
-		fmt.Fprintf(&said, "warning: %s\n", w)
+		fmt.Fprintf(&output, "warning: %s\n", w)
 	}
 	if err != nil {
 		for line := range strings.SplitSeq(err.Error(), "\n") {
-			fmt.Fprintf(&said, "error: %s\n", line)
+			fmt.Fprintf(&output, "error: %s\n", line)
 		}
 	}
-	return said.String()
+	return output.String()
 }
 
 func TestAFileThatIsNoConfigurationIsRefusedAsAWhole(t *testing.T) {
@@ -140,13 +140,13 @@ func TestConfigurationsOfKairosAreAccepted(t *testing.T) {
 	for _, file := range files {
 		data, err := os.ReadFile(file)
 		require.NoError(t, err)
-		config, warnings, err := Parse(filepath.Base(file), data, badToken)
+		config, warnings, err := Parse(filepath.Base(file), data, checkTestToken)
 		require.NoError(t, err, file)
 		for _, w := range warnings {
 			fmt.Fprintln(&out, w)
 		}
 		fmt.Fprintln(&outcomes, filepath.Base(file))
-		for _, o := range config.Outcomes() {
+		for _, o := range config.Summary() {
 			fmt.Fprintf(&outcomes, "  %-11s %s\n", o.What, o.Text)
 		}
 	}
@@ -213,32 +213,32 @@ func TestNoMessageHoldsASecret(t *testing.T) {
 		_, warnings, err := Parse("c.yaml", []byte(input), func(token string) error {
 			return errors.New("bad token " + token)
 		})
-		said := fmt.Sprint(warnings, err)
-		if shares(said, secret) {
-			t.Fatalf("%s\nsays %s", input, said)
+		output := fmt.Sprint(warnings, err)
+		if leaksSecret(output, secret) {
+			t.Fatalf("%s\nsays %s", input, output)
 		}
 	})
 }
 
 func TestEveryReservedFlagAndVariableIsRefusedByName(t *testing.T) {
 	for _, block := range []string{"k3s", "k3s-agent"} {
-		for name, why := range flags.Reserved {
+		for name, reason := range flags.Reserved {
 			for _, form := range []string{"--%s=x", "-%s", "--v=1 --%s x", "'--%s' x"} {
 				input := fmt.Sprintf("#cloud-config\n%s:\n  args: [\"%s\"]\n", block, fmt.Sprintf(form, name))
 				_, _, err := Parse("c", []byte(input), nil)
 				require.EqualError(t, err, fmt.Sprintf("c:3:10: %s.args[0]: %s is reserved, leave it out: %s",
-					block, flags.Dashes(name), why), input)
+					block, flags.Dashes(name), reason), input)
 			}
 		}
-		for name, why := range flags.ReservedEnv {
+		for name, reason := range flags.ReservedEnv {
 			_, _, err := Parse("c", fmt.Appendf(nil, "#cloud-config\n%s:\n  env: {%s: x}\n", block, name), nil)
-			require.EqualError(t, err, fmt.Sprintf("c:3:9: %s.env.%s: is reserved, leave it out: %s", block, name, why))
+			require.EqualError(t, err, fmt.Sprintf("c:3:9: %s.env.%s: is reserved, leave it out: %s", block, name, reason))
 		}
 	}
 }
 
 func TestEveryKeyOfTheTableDecodes(t *testing.T) {
-	for _, f := range table {
+	for _, f := range allFields {
 		value := "x"
 		switch f.Type() {
 		case "true or false":
@@ -285,11 +285,11 @@ func TestEveryKeyOfTheTableDecodes(t *testing.T) {
 		}
 		_, warnings, err := Parse("c", []byte(input), nil)
 		require.NoError(t, err, input)
-		if f.NoEffect != "" {
-			require.Contains(t, fmt.Sprint(warnings), f.Key+": has no effect: "+f.NoEffect)
+		if f.IgnoredReason != "" {
+			require.Contains(t, fmt.Sprint(warnings), f.Key+": has no effect: "+f.IgnoredReason)
 		}
-		if f.NotYet != "" {
-			require.Contains(t, fmt.Sprint(warnings), f.Key+": has no effect yet: "+f.NotYet)
+		if f.UnimplementedReason != "" {
+			require.Contains(t, fmt.Sprint(warnings), f.Key+": has no effect yet: "+f.UnimplementedReason)
 		}
 	}
 }
@@ -307,12 +307,12 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte("#cloud-config\nstages:\n  boot:\n  - files: [{path: /etc/passwd, content: \"a:x:0:0\", ownerstring: \"a:b\"}]\n    users: {a: {passwd: x, groups: [admin], uid: \"1\", homedir: /x/, ssh_authorized_keys: [\"github:a\"]}}\n    authorized_keys: {a: [b]}\n    directories: [{path: ..}]\n"))
 	f.Add([]byte("#cloud-config\np2p.auto.ha.0: 1\nk3s.args.0: x\nstages: {boot: [{name: 3}]}\n"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		config, warnings, err := Parse("c", data, badToken)
+		config, warnings, err := Parse("c", data, checkTestToken)
 		for _, w := range warnings {
 			require.NotContains(t, w.String(), "\n")
 		}
 		if err == nil {
-			for _, o := range config.Outcomes() {
+			for _, o := range config.Summary() {
 				require.NotContains(t, o.Text, "\n")
 			}
 		}

@@ -32,8 +32,8 @@ func PolicyOf(cfg *config.Config, withKey bool) (p Policy, err error) {
 	var block struct {
 		System   struct{ Source, URI string }
 		Recovery struct{ Source, URI string } `yaml:"recovery-system"`
-		Insecure config.Switch                `yaml:"allow-insecure-registries"`
-		Reboot   config.Switch
+		Insecure config.Bool                  `yaml:"allow-insecure-registries"`
+		Reboot   config.Bool
 	}
 	if _, err := cfg.Block("upgrade", &block); err != nil {
 		return p, usage(err)

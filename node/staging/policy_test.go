@@ -41,7 +41,7 @@ func TestTheKeyOfTheCloudConfigCountsAsKairosSays(t *testing.T) {
 			p, err := policyOfText("#cloud-config\nhostname: box\n" + c.text)
 			cfg, _, wrong := config.Parse("c", []byte("#cloud-config\nhostname: box\n"+c.text), nil)
 			require.NoError(t, wrong)
-			require.Equal(t, c.signed || c.want != "", VerifyConfig(cfg, trial.Given{Text: []byte("#cloud-config\n")}) != nil)
+			require.Equal(t, c.signed || c.want != "", VerifyConfig(cfg, trial.Document{Text: []byte("#cloud-config\n")}) != nil)
 			if c.want != "" {
 				require.ErrorContains(t, err, c.want)
 				var exit *api.ExitError

@@ -15,7 +15,7 @@ import (
 // cosignKey returns the key that Kairos's cosign and cosign-key name. Whoever names a key wants it used: cosign: true
 // is not needed, cosign: false switches it off.
 func cosignKey(cfg *config.Config) ([]byte, error) {
-	var demanded config.Switch
+	var demanded config.Bool
 	said, err := cfg.Block("cosign", &demanded)
 	if err != nil {
 		return nil, usage(err)
@@ -67,7 +67,7 @@ func checkKey(name string, data []byte) error {
 }
 
 // VerifyConfig returns an error if cfg names a cosign-key and the new configuration is not signed with it.
-func VerifyConfig(cfg *config.Config, given trial.Given) error {
+func VerifyConfig(cfg *config.Config, given trial.Document) error {
 	key, err := cosignKey(cfg)
 	if err == nil && key != nil {
 		err = image.VerifyText(key, given.Text, given.Signature)

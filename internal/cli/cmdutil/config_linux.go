@@ -25,7 +25,7 @@ func CheckToken(line string) error {
 func Sources(files []string) config.Sources {
 	s := config.Sources{
 		Dirs: config.DefaultDirs, Cmdline: config.CmdlineFile,
-		Fetcher: config.HTTPFetcher{}, Memory: config.DirMemory(node.DefaultStateDir + "/config"),
+		Fetcher: config.HTTPFetcher{}, Cache: config.DirCache(node.DefaultStateDir + "/config"),
 		CheckToken: CheckToken,
 	}
 	if len(files) > 0 {
@@ -75,7 +75,7 @@ func TakeConfig(c *cobra.Command, name string, data []byte) (*config.Config, err
 func ShowOutcomes(w io.Writer, title string, cfg *config.Config) error {
 	fmt.Fprintln(w, title)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, o := range cfg.Outcomes() {
+	for _, o := range cfg.Summary() {
 		fmt.Fprintf(table, "  %s\t%s\n", o.What, o.Text)
 	}
 	return table.Flush()

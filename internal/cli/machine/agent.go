@@ -37,10 +37,10 @@ foreground; systemd starts it at boot. SIGTERM ends the agent and leaves
 Kubernetes running.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			keeper := configurationKeeper(c)
-			begun := keeper.Start(trial.Agent)
+			begun := keeper.RecordStart(trial.StartedByAgent)
 			cfg, warnings, log, err := service.load(c.Context())
-			if err != nil && keeper.Tries() { // an older image may not know a key
-				if _, err := keeper.Back(sanitize.Line(err.Error())); err != nil {
+			if err != nil && keeper.OnTrial() { // an older image may not know a key
+				if _, err := keeper.Rollback(sanitize.Line(err.Error())); err != nil {
 					return err
 				}
 				cfg, warnings, log, err = service.load(c.Context())
@@ -67,7 +67,7 @@ Kubernetes running.`,
 				return errors.New(
 					"what config_url names could not be had, and there is no p2p.network_token without it")
 			}
-			if cfg.P2P.NetworkToken == "" && !cfg.Single() {
+			if cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
 				if err := assessment.MarkAlone(opts.Slots, cmdutil.RunDir(c)); err != nil {
 					log.Error("the image that runs could not be marked good", "error", err)
 				}
@@ -88,11 +88,11 @@ Kubernetes running.`,
 			opts.Config, opts.Log, opts.Configuration = cfg, log, keeper
 			opts.Load = func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
 				src := cmdutil.Sources(service.files)
-				src.Fetcher, src.Instead = nil, instead
+				src.Fetcher, src.Overlay = nil, instead
 				cfg, _, err := config.Load(ctx, src)
 				return cfg, err
 			}
-			opts.Accepts = func(given trial.Given) error { return staging.VerifyConfig(cfg, given) }
+			opts.Accepts = func(given trial.Document) error { return staging.VerifyConfig(cfg, given) }
 			opts.Supervisor, err = supervisor(log)
 			if err != nil {
 				return err
@@ -170,7 +170,7 @@ const (
 // load reads the configuration and starts the log, with the configuration's warnings.
 func (s *service) load(ctx context.Context) (*config.Config, []string, *slog.Logger, error) {
 	src := cmdutil.Sources(s.files)
-	src.Trust = config.TrustHere
+	src.Trust = config.InstallCACerts
 	cfg, found, err := config.Load(ctx, src)
 	var mistake *config.InvalidError
 	if errors.As(err, &mistake) && mistake.Remote {

@@ -91,7 +91,7 @@ func validateFile(c *cobra.Command, name string) error {
 			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine", warning)
 		}
 	}
-	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.OnMesh() {
+	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.UsesMesh() {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, offMeshWarning)
 	}
 	return cmdutil.ShowOutcomes(c.OutOrStdout(), name+": valid", cfg)

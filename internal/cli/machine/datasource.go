@@ -24,7 +24,7 @@ func newDatasourceCommand() *cobra.Command {
 		Short: "Take the cloud-config of a medium that is labelled cidata (cos-setup-datasource.service does this)",
 		Long: `Take the cloud-config of a CD, a stick or a small disk that is labelled cidata and
 holds the files user-data and meta-data (cloud-init's NoCloud). It is kept in
-` + datasource.Folder + `. Without such a medium nothing is done.
+` + datasource.Dir + `. Without such a medium nothing is done.
 
 A machine does this at every start until it belongs to a site.`,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -38,7 +38,7 @@ A machine does this at every start until it belongs to a site.`,
 			if device == "" {
 				return nil
 			}
-			return takeMedium(c.Context(), c.OutOrStdout(), device, datasource.Folder, src)
+			return takeMedium(c.Context(), c.OutOrStdout(), device, datasource.Dir, src)
 		},
 	}
 }
@@ -51,22 +51,22 @@ func takeMedium(ctx context.Context, out io.Writer, device, folder string, src c
 	}
 	before, err := config.LoadStages(src)
 	if err == nil {
-		err = said.Keep(folder)
+		err = said.Save(folder)
 	}
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "the cloud-config of %s is this machine's now, in %s\n", device, folder)
-	if said.Unread != "" {
+	if said.NetworkError != "" {
 		fmt.Fprintf(out, "its network-config does not count: %s; write a file to /etc/systemd/network in stage initramfs\n",
-			said.Unread)
+			said.NetworkError)
 	}
 	after, err := config.LoadStages(src)
 	if err != nil {
 		return err
 	}
 	for _, stage := range []string{"initramfs", "fs"} {
-		err = errors.Join(err, steps.Runner{Done: before}.RunStage(ctx, stage, *after))
+		err = errors.Join(err, steps.Runner{Completed: before}.RunStage(ctx, stage, *after))
 	}
 	if len(said.Network) > 0 { // networkd may have begun with the image's files
 		if said, e := exec.CommandContext(ctx, "networkctl", "reload").CombinedOutput(); e != nil {

@@ -136,5 +136,5 @@ func loginsOnly() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return stages.Logins()
+	return stages.LoginConfig()
 }

@@ -207,7 +207,7 @@ func renewK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 // siteConfig reads a cloud-config that is to make this machine a node.
 func siteConfig(c *cobra.Command, text []byte) (*config.Config, error) {
 	cfg, err := cmdutil.ParseConfig(c, "configuration", text)
-	if err == nil && cfg.P2P.NetworkToken == "" && !cfg.Single() {
+	if err == nil && cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
 		err = cmdutil.Usage(errors.New("the configuration has no p2p.network_token"))
 	}
 	return cfg, err
@@ -324,7 +324,7 @@ func tryK3s(c *cobra.Command, client *http.Client, source release.Source) (path,
 func tellJoined(c *cobra.Command, cfg *config.Config, host hostos.Host, port int) error {
 	out := c.OutOrStdout()
 	fmt.Fprintln(out, "This machine is a node now.")
-	for _, o := range cfg.Outcomes() {
+	for _, o := range cfg.Summary() {
 		if o.What == "site" || o.What == "Kubernetes" {
 			fmt.Fprintf(out, "  %-11s %s\n", o.What, o.Text)
 		}

@@ -80,7 +80,7 @@ func configurationFor(c *cobra.Command, name string, yes bool) ([]byte, error) {
 			own = config.Sources{Files: hostos.SiteFiles()}
 		}
 		var err error
-		if own.Instead, err = proved(c, configurationKeeper(c)); err != nil {
+		if own.Overlay, err = proved(c, configurationKeeper(c)); err != nil {
 			return nil, err
 		}
 		return newcomersConfig(c, own, yes)
@@ -94,7 +94,7 @@ func configurationFor(c *cobra.Command, name string, yes bool) ([]byte, error) {
 
 // proved returns the configuration that has proved good on the machines of this site in the place of what this one has: that
 // may be on trial, or changed by hand. It is empty where nobody has given the site one.
-func proved(c *cobra.Command, keeper *trial.Keeper) (map[string][]byte, error) {
+func proved(c *cobra.Command, keeper *trial.Store) (map[string][]byte, error) {
 	said, err := cmdutil.Ask(c, api.GetConfigText, nil)
 	if err != nil || said.Proved == "" {
 		return nil, nil //nolint:nilerr // without an agent or a site the file of this machine counts
@@ -103,7 +103,7 @@ func proved(c *cobra.Command, keeper *trial.Keeper) (map[string][]byte, error) {
 	if err != nil || state.File == "" { // it has not taken any yet, and a newcomer takes it from the site by itself
 		return nil, err
 	}
-	instead, _, err := trial.Instead(state.File, []byte(said.Proved), false)
+	instead, _, err := trial.Overlay(state.File, []byte(said.Proved), false)
 	return instead, err
 }
 
@@ -125,7 +125,7 @@ func newcomersConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte, e
 			return nil, err
 		}
 	}
-	made, err := own.ForNewcomer(token)
+	made, err := own.ForJoiner(token)
 	if err != nil {
 		return nil, err
 	}

@@ -103,7 +103,7 @@ func TestANewcomerGetsWhatHasProvedGoodOnTheOthers(t *testing.T) {
 	keeper := trial.New(t.TempDir(), t.TempDir(), host.Uptime)
 	require.NoError(t, keeper.Prepare(false))
 	tried := []byte("#cloud-config\np2p: {loglevel: debug}\n")
-	require.NoError(t, keeper.Begin(file, tried, []byte(own), trial.Text{Revision: "2-b"}, trial.Next{}))
+	require.NoError(t, keeper.Begin(file, tried, []byte(own), trial.Version{Revision: "2-b"}, trial.Options{}))
 
 	c := clitest.NewRoot()
 	c.SetContext(t.Context())
@@ -111,7 +111,7 @@ func TestANewcomerGetsWhatHasProvedGoodOnTheOthers(t *testing.T) {
 	require.NoError(t, c.ParseFlags(clitest.ServeConfigured(t, &clitest.Configured{Proved: "#cloud-config\np2p: {loglevel: warn}\n"})))
 	from := config.Sources{Dirs: []string{oem}}
 	var err error
-	from.Instead, err = proved(c, keeper)
+	from.Overlay, err = proved(c, keeper)
 	require.NoError(t, err)
 	made, err := newcomersConfig(c, from, true)
 	require.NoError(t, err)

@@ -52,11 +52,11 @@ use "muster stages list --config FILE" or "muster config validate FILE".`,
 		RunE: func(c *cobra.Command, args []string) error {
 			name := args[0]
 			src := stageSources(files)
-			if slices.Contains(steps.Offline, name) {
+			if slices.Contains(steps.PreNetworkStages, name) {
 				src.Fetcher = nil // what config_url names is then what was fetched last
 			}
 			if len(files) == 0 {
-				m := bootstage.Machine{Sources: src, Keeper: configurationKeeper(c), RunDir: node.DefaultRunDir}
+				m := bootstage.Machine{Sources: src, Store: configurationKeeper(c), RunDir: node.DefaultRunDir}
 				return runStage(c.Context(), m, name)
 			}
 			cfg, _, err := config.Load(c.Context(), src)
@@ -120,7 +120,7 @@ func runStage(ctx context.Context, m bootstage.Machine, name string) error {
 }
 
 // configurationKeeper keeps the configuration of this machine.
-func configurationKeeper(c *cobra.Command) *trial.Keeper {
+func configurationKeeper(c *cobra.Command) *trial.Store {
 	dir := trial.Dir
 	if hostos.This().Joined() { // it has no /oem, and all that is ours goes with the package
 		dir = filepath.Join(node.DefaultStateDir, "configuration")
@@ -135,7 +135,7 @@ func stageSources(files []string) config.Sources {
 		return s
 	}
 	s.Dirs = append([]string{imageConfigDir}, s.Dirs...)
-	s.Trust = config.TrustHere
+	s.Trust = config.InstallCACerts
 	if _, err := os.Stat(s.Cmdline); err != nil {
 		s.Cmdline = "" // a chroot may have no /proc
 	}

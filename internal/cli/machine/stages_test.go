@@ -83,7 +83,7 @@ func TestStagesOfAMachineRunWhateverElseIsWrongInItsConfiguration(t *testing.T) 
 	require.NoError(t, os.WriteFile(filepath.Join(oem, "b.yaml"), []byte("#cloud-config\n{"), 0o600))
 	m := bootstage.Machine{
 		Sources: config.Sources{Dirs: []string{image, oem}}, RunDir: t.TempDir(),
-		Keeper: trial.New(t.TempDir(), t.TempDir(), host.Uptime),
+		Store: trial.New(t.TempDir(), t.TempDir(), host.Uptime),
 	}
 	var exit *api.ExitError
 	require.ErrorAs(t, runStage(t.Context(), m, "boot"), &exit)

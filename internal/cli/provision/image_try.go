@@ -96,7 +96,7 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 		// A slow machine is no bad image: who gives it more time gives its judge more, too.
 		disk.Config = fmt.Appendf(nil, ownSite, t.Encode(), (timeout * 2 / 3).Round(time.Second))
 		fmt.Fprintln(c.ErrOrStderr(), "no --config: the machine is a site by itself, with Kubernetes if the image has K3s")
-	} else if cfg.P2P.NetworkToken == "" && !cfg.Single() {
+	} else if cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
 		return cmdutil.Usage(errors.New(
 			"the configuration has no p2p.network_token, so no agent would run that could say whether the image is good: " +
 				"add one, or leave --config out"))
@@ -131,7 +131,7 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 
 // foundsAlone tells whether a configuration makes a site of one machine.
 func foundsAlone(cfg *config.Config) bool {
-	return cfg.Single() || cfg.P2P.MinimumNodes == 1 && cfg.P2P.Masters() == 1 && !cfg.P2P.JoinOnly
+	return cfg.IsStandalone() || cfg.P2P.MinimumNodes == 1 && cfg.P2P.Masters() == 1 && !cfg.P2P.JoinOnly
 }
 
 func showTrial(c *cobra.Command, r smoketest.Result) error {

@@ -89,14 +89,14 @@ command was interrupted.`,
 	return c
 }
 
-// DiskWords tell installers which disk the configuration wants, also where a server has that which config_url names.
+// DiskCmdline tell installers which disk the configuration wants, also where a server has that which config_url names.
 func DiskWords(c *cobra.Command, cfg *config.Config, text []byte) string {
 	if cfg.ConfigURL != "" {
-		if whole, err := config.Whole(c.Context(), text, config.HTTPFetcher{}, cmdutil.CheckToken); err == nil {
+		if whole, err := config.Resolve(c.Context(), text, config.HTTPFetcher{}, cmdutil.CheckToken); err == nil {
 			cfg = whole
 		}
 	}
-	words := cfg.DiskWords()
+	words := cfg.DiskCmdline()
 	if words == "" {
 		fmt.Fprintln(c.ErrOrStderr(), "warning: what config_url names is not known here, and may choose the disk: a machine that "+
 			"has a system already gets the configuration, too, and takes a place of --max")

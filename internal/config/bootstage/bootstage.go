@@ -20,7 +20,7 @@ import (
 // A Machine runs the stages of its own configuration.
 type Machine struct {
 	Sources config.Sources
-	Keeper  *trial.Keeper
+	Store   *trial.Store
 	RunDir  string // holds this boot's marker files
 }
 
@@ -41,53 +41,53 @@ func (e *LoadError) Error() string { return e.Err.Error() }
 
 func (e *LoadError) Unwrap() error { return e.Err }
 
-// initramfsLimit is less than muster-init gives a stage.
-const initramfsLimit = 45 * time.Second
+// initramfsTimeout is less than muster-init gives a stage.
+const initramfsTimeout = 45 * time.Second
 
 // Run runs the stage name. The first stage of a boot counts the start of a configuration on trial. A new step of that
 // configuration that fails or hangs rolls it back, and the caller then has to perform the returned restart.
 func (m Machine) Run(ctx context.Context, name string) (Restart, error) {
-	if m.maintenanceBoot() {
+	if m.isMaintenanceBoot() {
 		return NoRestart, m.run(ctx, name, steps.Runner{})
 	}
-	var begun error
+	var startErr error
 	switch name {
-	case steps.Offline[0]:
-		begun = m.Keeper.Start(trial.Stages)
-	case steps.Offline[1]:
-		begun = m.Keeper.Restore()
+	case steps.PreNetworkStages[0]:
+		startErr = m.Store.RecordStart(trial.StartedByStages)
+	case steps.PreNetworkStages[1]:
+		startErr = m.Store.Restore()
 	}
-	state, err := m.Keeper.Read()
-	begun = errors.Join(begun, err)
+	state, err := m.Store.Read()
+	startErr = errors.Join(startErr, err)
 	kind, _ := steps.KindOf(name)
-	onTrial := state.Trial != nil && m.Keeper.Started()
-	assessed := kind.Boot || name == "reconcile"
+	onTrial := state.Trial != nil && m.Store.Started()
+	assessed := kind.AtBoot || name == "reconcile"
 	if !onTrial || !assessed {
-		return NoRestart, errors.Join(begun, m.run(ctx, name, steps.Runner{}))
+		return NoRestart, errors.Join(startErr, m.run(ctx, name, steps.Runner{}))
 	}
-	t, former := state.Trial, m.Sources
-	former.Fetcher, former.Instead = nil, map[string][]byte{state.File: t.Before}
-	before, err := config.LoadStages(former)
+	t, previous := state.Trial, m.Sources
+	previous.Fetcher, previous.Overlay = nil, map[string][]byte{state.File: t.Previous}
+	before, err := config.LoadStages(previous)
 	now, err2 := config.LoadStages(m.Sources)
-	if err = errors.Join(begun, err, err2); err != nil || now.Same(*before, name) {
+	if err = errors.Join(startErr, err, err2); err != nil || now.StageEqual(*before, name) {
 		return NoRestart, errors.Join(err, m.run(ctx, name, steps.Runner{}))
 	}
-	inInitramfs, limit := slices.Contains(steps.Offline[:2], name), t.Deadline/2
+	inInitramfs, limit := slices.Contains(steps.PreNetworkStages[:2], name), t.Deadline/2
 	if inInitramfs {
-		limit = min(limit, initramfsLimit)
+		limit = min(limit, initramfsTimeout)
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	var blamed []error
-	runner := steps.Runner{Former: before, Blamed: func(err error) { blamed = append(blamed, err) }}
+	var newStepErrs []error
+	runner := steps.Runner{Previous: before, OnNewStepError: func(err error) { newStepErrs = append(newStepErrs, err) }}
 	err = m.run(limited, name, runner)
 	if errors.Is(limited.Err(), context.DeadlineExceeded) {
-		blamed = append(blamed, fmt.Errorf("stage %s does not end: it ran for %s", name, limit))
+		newStepErrs = append(newStepErrs, fmt.Errorf("stage %s does not end: it ran for %s", name, limit))
 	}
-	if len(blamed) == 0 || ctx.Err() != nil {
+	if len(newStepErrs) == 0 || ctx.Err() != nil {
 		return NoRestart, err
 	}
-	from, failed := m.Keeper.Back(sanitize.Line(blamed[len(blamed)-1].Error()))
+	from, failed := m.Store.Rollback(sanitize.Line(newStepErrs[len(newStepErrs)-1].Error()))
 	if err = errors.Join(err, failed); failed != nil || from == nil {
 		return NoRestart, err
 	}
@@ -100,9 +100,9 @@ func (m Machine) Run(ctx context.Context, name string) (Restart, error) {
 	return Reboot, err
 }
 
-// maintenanceBoot reports whether the machine booted for recovery, reset or installation, or without its data. Such a
+// isMaintenanceBoot reports whether the machine booted for recovery, reset or installation, or without its data. Such a
 // boot says nothing about a configuration on trial.
-func (m Machine) maintenanceBoot() bool {
+func (m Machine) isMaintenanceBoot() bool {
 	return slices.ContainsFunc([]string{
 		"/run/cos/recovery_mode", "/run/cos/autoreset_mode", "/run/cos/live_mode", filepath.Join(m.RunDir, "no-persistent"),
 	}, exists)
@@ -134,7 +134,7 @@ func (m Machine) catchUp(ctx context.Context, name string, cfg *config.Config) e
 		return nil
 	}
 	src := m.Sources
-	src.Fetcher, src.Memory = nil, nil
+	src.Fetcher, src.Cache = nil, nil
 	before, err := config.LoadStages(src)
 	err = errors.Join(err, os.Remove(marker))
 	missed := []string{"initramfs", "fs", "boot"}
@@ -142,7 +142,7 @@ func (m Machine) catchUp(ctx context.Context, name string, cfg *config.Config) e
 		missed = append(missed, "network")
 	}
 	for _, stage := range missed {
-		err = errors.Join(err, steps.Runner{Done: before}.RunStage(ctx, stage, cfg.Stages()))
+		err = errors.Join(err, steps.Runner{Completed: before}.RunStage(ctx, stage, cfg.Stages()))
 	}
 	return err
 }

@@ -24,28 +24,28 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Folder is where Kairos keeps it, too. It comes after /oem/90_custom.yaml, and so wins over it.
-const Folder = "/oem/95_userdata"
+// Dir is where Kairos keeps it, too. It comes after /oem/90_custom.yaml, and so wins over it.
+const Dir = "/oem/95_userdata"
 
-// links are udev's, by the two labels that cloud-init takes.
-var links = []string{"/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDATA"}
+// labelLinks are udev's, by the two labels that cloud-init takes.
+var labelLinks = []string{"/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDATA"}
 
-// look is the pause between two looks for a medium.
-const look = 200 * time.Millisecond
+// pollInterval is the pause between two looks for a medium.
+const pollInterval = 200 * time.Millisecond
 
-// appears is when the last medium of a machine has appeared, counted from the kernel's start: a stick behind a hub takes
+// deviceTimeout is when the last medium of a machine has appeared, counted from the kernel's start: a stick behind a hub takes
 // some seconds.
-const appears = 15 * time.Second
+const deviceTimeout = 15 * time.Second
 
 // Find returns the device of a medium, empty if there is none. It waits for one that may still appear in a machine that
 // has been up for so long.
 func Find(ctx context.Context, up time.Duration) string {
-	ctx, cancel := context.WithTimeout(ctx, appears-up)
+	ctx, cancel := context.WithTimeout(ctx, deviceTimeout-up)
 	defer cancel()
-	tick := time.NewTicker(look)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
-		for _, link := range links {
+		for _, link := range labelLinks {
 			if _, err := os.Stat(link); err == nil {
 				return link
 			}
@@ -60,21 +60,21 @@ func Find(ctx context.Context, up time.Duration) string {
 
 // Data is what a medium says.
 type Data struct {
-	User     []byte // user-data: a cloud-config, whose keys nobody has looked at
-	Hostname string // local-hostname of meta-data; empty: none
-	Network  []byte // a cloud-config that does what network-config says; empty: there is none, or it is Unread
-	Unread   string // why network-config does not count
+	UserData     []byte // user-data: a cloud-config, whose keys nobody has looked at
+	Hostname     string // local-hostname of meta-data; empty: none
+	Network      []byte // a cloud-config that does what network-config says; empty: there is none, or it is NetworkError
+	NetworkError string // why network-config does not count
 }
 
-// ErrRefused is of a medium whose user-data is no cloud-config. The message says what to do.
-var ErrRefused = errors.New("is not taken")
+// ErrInvalid is of a medium whose user-data is no cloud-config. The message says what to do.
+var ErrInvalid = errors.New("is not taken")
 
 // Read reads a medium, a device or a file. It mounts nothing: the kernel may lack the file system.
 func Read(device string) (d Data, err error) {
 	defer func() {
 		// go-diskfs 1.9 panics on some damaged file systems.
-		if damage := recover(); damage != nil {
-			d, err = Data{}, fmt.Errorf("%s: its file system is damaged: %v", device, damage)
+		if panicked := recover(); panicked != nil {
+			d, err = Data{}, fmt.Errorf("%s: its file system is damaged: %v", device, panicked)
 		}
 	}()
 	f, err := os.Open(device)
@@ -87,40 +87,40 @@ func Read(device string) (d Data, err error) {
 		return d, fmt.Errorf("read %s: %w", device, err)
 	}
 	// Not diskfs.Open: it takes the device's block size for that of an ISO 9660, which may lie on a disk.
-	medium, err := (&disk.Disk{
+	volume, err := (&disk.Disk{
 		Backend: file.New(f, true), Size: size, LogicalBlocksize: 512, DefaultBlocks: true,
 	}).GetFilesystem(0)
 	if err != nil {
 		return d, fmt.Errorf("%s: neither FAT nor ISO 9660: %w", device, err)
 	}
-	if d.User, err = readFile(medium, "user-data"); err != nil {
-		return Data{}, fmt.Errorf("%s %w: it has no file user-data that can be read: %w", device, ErrRefused, err)
+	if d.UserData, err = readFile(volume, "user-data"); err != nil {
+		return Data{}, fmt.Errorf("%s %w: it has no file user-data that can be read: %w", device, ErrInvalid, err)
 	}
-	if why := config.NoConfig(d.User); why != "" {
-		return Data{}, fmt.Errorf("user-data of %s %w: %s", device, ErrRefused, why)
+	if reason := config.CheckFormat(d.UserData); reason != "" {
+		return Data{}, fmt.Errorf("user-data of %s %w: %s", device, ErrInvalid, reason)
 	}
-	if meta, err := readFile(medium, "meta-data"); err == nil { // Muster needs none
-		var older bool
-		if d.Hostname, older, err = readMeta(meta); err != nil {
-			return Data{}, fmt.Errorf("meta-data of %s %w: %w", device, ErrRefused, err)
+	if meta, err := readFile(volume, "meta-data"); err == nil { // Muster needs none
+		var legacyNetwork bool
+		if d.Hostname, legacyNetwork, err = parseMetaData(meta); err != nil {
+			return Data{}, fmt.Errorf("meta-data of %s %w: %w", device, ErrInvalid, err)
 		}
-		if older {
-			d.Unread = "it stands in meta-data, as network-interfaces"
+		if legacyNetwork {
+			d.NetworkError = "it stands in meta-data, as network-interfaces"
 		}
 	}
-	if network, err := readFile(medium, "network-config"); err == nil {
-		if d.Network, err = networkOf(network); err != nil {
-			d.Unread = err.Error()
+	if network, err := readFile(volume, "network-config"); err == nil {
+		if d.Network, err = convertNetworkConfig(network); err != nil {
+			d.NetworkError = err.Error()
 		} else {
-			d.Unread = ""
+			d.NetworkError = ""
 		}
 	}
 	return d, nil
 }
 
 // readFile reads at most one byte over the limit, which is then refused by name.
-func readFile(medium fs.FS, name string) ([]byte, error) {
-	f, err := medium.Open(name)
+func readFile(volume fs.FS, name string) ([]byte, error) {
+	f, err := volume.Open(name)
 	if err != nil {
 		return nil, err
 	}
@@ -128,30 +128,30 @@ func readFile(medium fs.FS, name string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, config.MaxSize+1))
 }
 
-// readMeta returns the machine's name. older: the addresses stand there, too, in the form that network-config replaced.
-func readMeta(text []byte) (hostname string, older bool, err error) {
-	var said struct {
+// parseMetaData returns the machine's name. older: the addresses stand there, too, in the form that network-config replaced.
+func parseMetaData(text []byte) (hostname string, legacyNetwork bool, err error) {
+	var parsed struct {
 		Hostname   string    `yaml:"local-hostname"`
 		Interfaces yaml.Node `yaml:"network-interfaces"`
 	}
-	if yaml.Unmarshal(text, &said) != nil {
+	if yaml.Unmarshal(text, &parsed) != nil {
 		return "", false, errors.New("it must be YAML, such as `local-hostname: box1`")
 	}
-	return said.Hostname, !said.Interfaces.IsZero(), nil
+	return parsed.Hostname, !parsed.Interfaces.IsZero(), nil
 }
 
-// Keep makes a configuration of it in a folder, in place of what an earlier medium said. user-data comes last there, so
+// Save makes a configuration of it in a folder, in place of what an earlier medium said. user-data comes last there, so
 // that a hostname of its own wins, as in cloud-init. Only root can read it: it holds the token.
-func (d Data) Keep(folder string) error {
-	err := os.MkdirAll(folder, 0o700)
+func (d Data) Save(dir string) error {
+	err := os.MkdirAll(dir, 0o700)
 	if err == nil {
-		err = keepHostname(filepath.Join(folder, "meta-data.yaml"), d.Hostname)
+		err = saveHostname(filepath.Join(dir, "meta-data.yaml"), d.Hostname)
 	}
 	if err == nil {
-		err = keep(filepath.Join(folder, "network.yaml"), d.Network)
+		err = writeOrRemove(filepath.Join(dir, "network.yaml"), d.Network)
 	}
 	if err == nil {
-		err = durable.WriteFile(filepath.Join(folder, "userdata.yaml"), d.User, 0o600)
+		err = durable.WriteFile(filepath.Join(dir, "userdata.yaml"), d.UserData, 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("keep the configuration of a medium: %w", err)
@@ -159,19 +159,19 @@ func (d Data) Keep(folder string) error {
 	return nil
 }
 
-func keepHostname(path, name string) error {
+func saveHostname(path, name string) error {
 	if name == "" {
-		return keep(path, nil)
+		return writeOrRemove(path, nil)
 	}
 	text, err := yaml.Marshal(map[string]string{"hostname": name})
 	if err != nil {
 		return err
 	}
-	return keep(path, append([]byte(config.Headers[0]+"\n"), text...))
+	return writeOrRemove(path, append([]byte(config.Headers[0]+"\n"), text...))
 }
 
-// keep writes a file, or removes it where there is nothing to write.
-func keep(path string, text []byte) error {
+// writeOrRemove writes a file, or removes it where there is nothing to write.
+func writeOrRemove(path string, text []byte) error {
 	if len(text) > 0 {
 		return durable.WriteFile(path, text, 0o600)
 	}

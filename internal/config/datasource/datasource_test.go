@@ -16,43 +16,43 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// media make a medium as the tools do that people use. The kernel that runs the tests need not know their file systems.
-var media = map[string]func(t *testing.T, files map[string]string) string{
-	"FAT12": func(t *testing.T, files map[string]string) string { return fat(t, files, "1440") },
-	"FAT16": func(t *testing.T, files map[string]string) string { return fat(t, files, "32768") },
-	"FAT32": func(t *testing.T, files map[string]string) string { return fat(t, files, "131072", "-F") },
+// imageBuilders make a medium as the tools do that people use. The kernel that runs the tests need not know their file systems.
+var imageBuilders = map[string]func(t *testing.T, files map[string]string) string{
+	"FAT12": func(t *testing.T, files map[string]string) string { return buildFAT(t, files, "1440") },
+	"FAT16": func(t *testing.T, files map[string]string) string { return buildFAT(t, files, "32768") },
+	"FAT32": func(t *testing.T, files map[string]string) string { return buildFAT(t, files, "131072", "-F") },
 	"ISO 9660 with Rock Ridge": func(t *testing.T, files map[string]string) string {
-		return iso(t, files, iso9660.FinalizeOptions{VolumeIdentifier: "cidata", RockRidge: true})
+		return buildISO(t, files, iso9660.FinalizeOptions{VolumeIdentifier: "cidata", RockRidge: true})
 	},
 	"ISO 9660 with Joliet": func(t *testing.T, files map[string]string) string {
-		return iso(t, files, iso9660.FinalizeOptions{VolumeIdentifier: "cidata", Joliet: true})
+		return buildISO(t, files, iso9660.FinalizeOptions{VolumeIdentifier: "cidata", Joliet: true})
 	},
 }
 
-func fat(t *testing.T, files map[string]string, kib string, options ...string) string {
+func buildFAT(t *testing.T, files map[string]string, kib string, options ...string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "medium")
-	tool(t, "mformat", append(options, "-C", "-i", path, "-T", kib+"k", "-v", "CIDATA", "::")...)
+	runTool(t, "mformat", append(options, "-C", "-i", path, "-T", kib+"k", "-v", "CIDATA", "::")...)
 	for name, text := range files {
 		from := filepath.Join(t.TempDir(), name)
 		require.NoError(t, os.WriteFile(from, []byte(text), 0o600))
-		tool(t, "mcopy", "-i", path, from, "::"+name)
+		runTool(t, "mcopy", "-i", path, from, "::"+name)
 	}
 	return path
 }
 
-func tool(t *testing.T, name string, args ...string) {
+func runTool(t *testing.T, name string, args ...string) {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 }
 
-func iso(t *testing.T, files map[string]string, options iso9660.FinalizeOptions) string {
+func buildISO(t *testing.T, files map[string]string, options iso9660.FinalizeOptions) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "medium")
-	medium, err := file.CreateFromPath(path, 4<<20)
+	volume, err := file.CreateFromPath(path, 4<<20)
 	require.NoError(t, err)
-	tree, err := iso9660.Create(medium, 4<<20, 0, 2048, t.TempDir())
+	tree, err := iso9660.Create(volume, 4<<20, 0, 2048, t.TempDir())
 	require.NoError(t, err)
 	for name, text := range files {
 		f, err := tree.OpenFile(name, os.O_CREATE|os.O_RDWR)
@@ -62,7 +62,7 @@ func iso(t *testing.T, files map[string]string, options iso9660.FinalizeOptions)
 		require.NoError(t, f.Close())
 	}
 	require.NoError(t, tree.Finalize(options))
-	require.NoError(t, medium.Close())
+	require.NoError(t, volume.Close())
 	return path
 }
 
@@ -70,26 +70,26 @@ const userData = "#cloud-config\np2p: {minimum_nodes: 4}\n"
 
 func TestAMediumIsReadWhateverItsFileSystem(t *testing.T) {
 	long := userData + strings.Repeat("# a comment\n", 20000) // over many clusters
-	for name, medium := range media {
+	for name, volume := range imageBuilders {
 		t.Run(name, func(t *testing.T) {
-			said, err := Read(medium(t, map[string]string{
+			parsed, err := Read(volume(t, map[string]string{
 				"user-data": long, "meta-data": "instance-id: i-1\nlocal-hostname: till\n",
 				"network-config": "version: 2\nbonds: {a: {}}\n",
 			}))
 			require.NoError(t, err)
 			require.Equal(t, Data{
-				User: []byte(long), Hostname: "till", Unread: "it has more than ethernets, and only network cards are read",
-			}, said)
+				UserData: []byte(long), Hostname: "till", NetworkError: "it has more than ethernets, and only network cards are read",
+			}, parsed)
 
-			said, err = Read(medium(t, map[string]string{"user-data": userData}))
+			parsed, err = Read(volume(t, map[string]string{"user-data": userData}))
 			require.NoError(t, err)
-			require.Equal(t, Data{User: []byte(userData)}, said)
+			require.Equal(t, Data{UserData: []byte(userData)}, parsed)
 
-			said, err = Read(medium(t, map[string]string{
+			parsed, err = Read(volume(t, map[string]string{
 				"user-data": userData, "meta-data": "network-interfaces: |\n  iface eth0 inet static\n",
 			}))
 			require.NoError(t, err)
-			require.Equal(t, "it stands in meta-data, as network-interfaces", said.Unread)
+			require.Equal(t, "it stands in meta-data, as network-interfaces", parsed.NetworkError)
 		})
 	}
 }
@@ -110,22 +110,22 @@ func TestAMediumWithoutACloudConfigIsRefusedWithWhatToDo(t *testing.T) {
 		"no YAML": {map[string]string{"user-data": userData, "meta-data": "{"}, "local-hostname: box1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			said, err := Read(fat(t, c.files, "4096"))
-			require.ErrorIs(t, err, ErrRefused)
+			parsed, err := Read(buildFAT(t, c.files, "4096"))
+			require.ErrorIs(t, err, ErrInvalid)
 			require.ErrorContains(t, err, c.want)
-			require.Zero(t, said)
+			require.Zero(t, parsed)
 		})
 	}
 }
 
 func TestADamagedMediumIsRefused(t *testing.T) {
-	path := fat(t, map[string]string{"user-data": userData}, "1440")
+	path := buildFAT(t, map[string]string{"user-data": userData}, "1440")
 	whole, err := os.ReadFile(path)
 	require.NoError(t, err)
 	for _, cut := range []int{0, 1, 511, 512, 600, 4096, 9216, len(whole) - 1} {
 		require.NoError(t, os.WriteFile(path, whole[:cut], 0o600))
-		if said, err := Read(path); err == nil {
-			require.Equal(t, userData, string(said.User), "cut after %d bytes", cut)
+		if parsed, err := Read(path); err == nil {
+			require.Equal(t, userData, string(parsed.UserData), "cut after %d bytes", cut)
 		}
 	}
 	_, err = Read(filepath.Join(t.TempDir(), "none"))
@@ -134,45 +134,45 @@ func TestADamagedMediumIsRefused(t *testing.T) {
 
 func TestWhatAMediumSaysIsTheMachinesConfiguration(t *testing.T) {
 	oem := t.TempDir()
-	folder := filepath.Join(oem, filepath.Base(Folder))
+	dir := filepath.Join(oem, filepath.Base(Dir))
 	require.NoError(t, os.WriteFile(filepath.Join(oem, "90_custom.yaml"),
 		[]byte("#cloud-config\nhostname: all\np2p: {minimum_nodes: 1, dns: true}\n"), 0o600))
 	load := func(d Data) *config.Config {
 		t.Helper()
-		require.NoError(t, d.Keep(folder))
+		require.NoError(t, d.Save(dir))
 		c, _, err := config.Load(t.Context(), config.Sources{Dirs: []string{oem}})
 		require.NoError(t, err)
 		return c
 	}
-	c := load(Data{User: []byte(userData), Hostname: "till"})
+	c := load(Data{UserData: []byte(userData), Hostname: "till"})
 	require.Equal(t, "till", c.Hostname)
 	require.Equal(t, 4, c.P2P.MinimumNodes, "a medium wins over what was flashed")
 	require.True(t, c.P2P.DNS)
-	require.Equal(t, folder+"/userdata.yaml:2:22", c.Origin("p2p.minimum_nodes").String())
-	info, err := os.Stat(folder + "/userdata.yaml")
+	require.Equal(t, dir+"/userdata.yaml:2:22", c.Origin("p2p.minimum_nodes").String())
+	info, err := os.Stat(dir + "/userdata.yaml")
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 
-	c = load(Data{User: []byte("#cloud-config\nhostname: own\n"), Hostname: "till"})
+	c = load(Data{UserData: []byte("#cloud-config\nhostname: own\n"), Hostname: "till"})
 	require.Equal(t, "own", c.Hostname, "user-data's own name wins, as in cloud-init")
 	require.Equal(t, 1, c.P2P.MinimumNodes, "a new medium takes the place of the one before")
 
-	require.Equal(t, "all", load(Data{User: []byte(userData)}).Hostname)
+	require.Equal(t, "all", load(Data{UserData: []byte(userData)}).Hostname)
 }
 
 // A disk may have a configuration already, and wait for the name of its machine.
 func TestAStickThatAppearsLateIsFound(t *testing.T) {
-	before := links
-	t.Cleanup(func() { links = before })
-	links = []string{filepath.Join(t.TempDir(), "cidata")}
+	before := labelLinks
+	t.Cleanup(func() { labelLinks = before })
+	labelLinks = []string{filepath.Join(t.TempDir(), "cidata")}
 	synctest.Test(t, func(t *testing.T) {
 		begun := time.Now()
 		require.Empty(t, Find(t.Context(), time.Minute))
 		require.Zero(t, time.Since(begun), "all that there is has appeared long ago")
 		require.Empty(t, Find(t.Context(), 5*time.Second))
-		require.Equal(t, appears-5*time.Second, time.Since(begun))
-		time.AfterFunc(10*time.Second, func() { _ = os.WriteFile(links[0], nil, 0o600) })
-		require.Equal(t, links[0], Find(t.Context(), 2*time.Second))
+		require.Equal(t, deviceTimeout-5*time.Second, time.Since(begun))
+		time.AfterFunc(10*time.Second, func() { _ = os.WriteFile(labelLinks[0], nil, 0o600) })
+		require.Equal(t, labelLinks[0], Find(t.Context(), 2*time.Second))
 	})
 }
 
@@ -180,7 +180,7 @@ func FuzzMetaData(f *testing.F) {
 	f.Add([]byte("instance-id: i-1\nlocal-hostname: till\n"))
 	f.Add([]byte("{local-hostname: [a]}"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if name, _, err := readMeta(data); err != nil {
+		if name, _, err := parseMetaData(data); err != nil {
 			require.Empty(t, name)
 		}
 	})

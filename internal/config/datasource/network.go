@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// card is what a network-config says of one network card, for systemd-networkd.
-type card struct {
+// nic is what a network-config says of one network card, for systemd-networkd.
+type nic struct {
 	mac, name string
 	dhcp      string // yes, ipv4, ipv6 or no
 	addresses []string
@@ -27,10 +27,10 @@ type card struct {
 
 type route struct{ to, via string }
 
-// list is one value, or several.
-type list []string
+// stringList is one value, or several.
+type stringList []string
 
-func (l *list) UnmarshalYAML(n *yaml.Node) error {
+func (l *stringList) UnmarshalYAML(n *yaml.Node) error {
 	if n.Kind == yaml.ScalarNode {
 		*l = strings.Fields(strings.ReplaceAll(n.Value, ",", " "))
 		return nil
@@ -38,41 +38,41 @@ func (l *list) UnmarshalYAML(n *yaml.Node) error {
 	return n.Decode((*[]string)(l))
 }
 
-// version1 is cloud-init's own form, which Proxmox writes.
-type version1 struct {
+// networkConfigV1 is cloud-init's own form, which Proxmox writes.
+type networkConfigV1 struct {
 	Config []struct {
 		Type    string
 		Name    string
 		MAC     string `yaml:"mac_address"`
 		MTU     int
-		Address list // of a nameserver
-		Search  list
+		Address stringList // of a nameserver
+		Search  stringList
 		Subnets []struct {
 			Type, Address, Netmask, Gateway string
-			DNS                             list `yaml:"dns_nameservers"`
-			Search                          list `yaml:"dns_search"`
+			DNS                             stringList `yaml:"dns_nameservers"`
+			Search                          stringList `yaml:"dns_search"`
 			Routes                          []struct{ Network, Destination, Netmask, Gateway string }
 		}
 	}
 }
 
-// version2 is netplan's form.
-type version2 struct {
+// networkConfigV2 is netplan's form.
+type networkConfigV2 struct {
 	Ethernets map[string]struct {
 		Match        struct{ MACAddress, Name string }
 		DHCP4, DHCP6 bool
 		Addresses    []string
 		Gateway4     string
 		Gateway6     string
-		Nameservers  struct{ Addresses, Search list }
+		Nameservers  struct{ Addresses, Search stringList }
 		Routes       []struct{ To, Via string }
 		MTU          int
 	}
 	Bonds, Bridges, VLANs, WiFis, Tunnels, VRFs map[string]any
 }
 
-// networkOf turns a network-config into a cloud-config that writes systemd-networkd's files.
-func networkOf(text []byte) ([]byte, error) {
+// convertNetworkConfig turns a network-config into a cloud-config that writes systemd-networkd's files.
+func convertNetworkConfig(text []byte) ([]byte, error) {
 	var whole struct {
 		Network map[string]any
 		Version int
@@ -85,19 +85,19 @@ func networkOf(text []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		return networkOf(below)
+		return convertNetworkConfig(below)
 	}
-	var cards []card
+	var nics []nic
 	var err error
 	switch whole.Version {
 	case 1:
-		cards, err = cardsOf1(text)
+		nics, err = parseV1(text)
 	case 2:
-		cards, err = cardsOf2(text)
+		nics, err = parseV2(text)
 	default:
 		return nil, errors.New("its version is neither 1 nor 2")
 	}
-	if err != nil || len(cards) == 0 {
+	if err != nil || len(nics) == 0 {
 		return nil, err
 	}
 	type file struct {
@@ -105,8 +105,8 @@ func networkOf(text []byte) ([]byte, error) {
 		Permissions   int
 	}
 	var files []file
-	for i, c := range cards {
-		unit, err := c.unit()
+	for i, c := range nics {
+		unit, err := c.networkdUnit()
 		if err != nil {
 			return nil, err
 		}
@@ -118,13 +118,13 @@ func networkOf(text []byte) ([]byte, error) {
 	return append([]byte(config.Headers[0]+"\n"), stage...), err
 }
 
-func cardsOf1(text []byte) (cards []card, err error) {
-	var said version1
-	if yaml.Unmarshal(text, &said) != nil {
+func parseV1(text []byte) (nics []nic, err error) {
+	var parsed networkConfigV1
+	if yaml.Unmarshal(text, &parsed) != nil {
 		return nil, errors.New("it is not what version 1 looks like")
 	}
 	var dns, search []string
-	for _, item := range said.Config {
+	for _, item := range parsed.Config {
 		switch item.Type {
 		case "physical":
 		case "nameserver":
@@ -133,15 +133,15 @@ func cardsOf1(text []byte) (cards []card, err error) {
 		default:
 			return nil, fmt.Errorf("it has a %.20q, and only network cards are read", item.Type)
 		}
-		c := card{mac: item.MAC, name: item.Name, dhcp: "no", mtu: item.MTU}
+		c := nic{mac: item.MAC, name: item.Name, dhcp: "no", mtu: item.MTU}
 		for _, s := range item.Subnets {
 			switch s.Type {
 			case "dhcp", "dhcp4":
-				c.dhcp = also(c.dhcp, "ipv4")
+				c.dhcp = addDHCPFamily(c.dhcp, "ipv4")
 			case "dhcp6", "ipv6_dhcpv6-stateful":
-				c.dhcp = also(c.dhcp, "ipv6")
+				c.dhcp = addDHCPFamily(c.dhcp, "ipv6")
 			case "static", "static6":
-				address, err := withLength(s.Address, s.Netmask)
+				address, err := toCIDR(s.Address, s.Netmask)
 				if err != nil {
 					return nil, err
 				}
@@ -151,7 +151,7 @@ func cardsOf1(text []byte) (cards []card, err error) {
 				c.gateways = append(c.gateways, s.Gateway)
 			}
 			for _, r := range s.Routes {
-				to, err := withLength(r.Network+r.Destination, r.Netmask)
+				to, err := toCIDR(r.Network+r.Destination, r.Netmask)
 				if err != nil {
 					return nil, err
 				}
@@ -159,26 +159,26 @@ func cardsOf1(text []byte) (cards []card, err error) {
 			}
 			c.dns, c.domains = append(c.dns, s.DNS...), append(c.domains, s.Search...)
 		}
-		cards = append(cards, c)
+		nics = append(nics, c)
 	}
-	for i := range cards {
-		cards[i].dns, cards[i].domains = append(cards[i].dns, dns...), append(cards[i].domains, search...)
+	for i := range nics {
+		nics[i].dns, nics[i].domains = append(nics[i].dns, dns...), append(nics[i].domains, search...)
 	}
-	return cards, nil
+	return nics, nil
 }
 
-func cardsOf2(text []byte) (cards []card, err error) {
-	var said version2
-	if yaml.Unmarshal(text, &said) != nil {
+func parseV2(text []byte) (nics []nic, err error) {
+	var parsed networkConfigV2
+	if yaml.Unmarshal(text, &parsed) != nil {
 		return nil, errors.New("it is not what version 2 looks like")
 	}
-	for _, other := range []map[string]any{said.Bonds, said.Bridges, said.VLANs, said.WiFis, said.Tunnels, said.VRFs} {
+	for _, other := range []map[string]any{parsed.Bonds, parsed.Bridges, parsed.VLANs, parsed.WiFis, parsed.Tunnels, parsed.VRFs} {
 		if len(other) > 0 {
 			return nil, errors.New("it has more than ethernets, and only network cards are read")
 		}
 	}
-	for id, e := range said.Ethernets {
-		c := card{
+	for id, e := range parsed.Ethernets {
+		c := nic{
 			mac: e.Match.MACAddress, name: e.Match.Name, dhcp: "no", addresses: e.Addresses, mtu: e.MTU,
 			dns: e.Nameservers.Addresses, domains: e.Nameservers.Search,
 		}
@@ -186,10 +186,10 @@ func cardsOf2(text []byte) (cards []card, err error) {
 			c.name = id
 		}
 		if e.DHCP4 {
-			c.dhcp = also(c.dhcp, "ipv4")
+			c.dhcp = addDHCPFamily(c.dhcp, "ipv4")
 		}
 		if e.DHCP6 {
-			c.dhcp = also(c.dhcp, "ipv6")
+			c.dhcp = addDHCPFamily(c.dhcp, "ipv6")
 		}
 		for _, gateway := range []string{e.Gateway4, e.Gateway6} {
 			if gateway != "" {
@@ -203,21 +203,21 @@ func cardsOf2(text []byte) (cards []card, err error) {
 				c.routes = append(c.routes, route{r.To, r.Via})
 			}
 		}
-		cards = append(cards, c)
+		nics = append(nics, c)
 	}
-	slices.SortFunc(cards, func(a, b card) int { return strings.Compare(a.mac+a.name, b.mac+b.name) })
-	return cards, nil
+	slices.SortFunc(nics, func(a, b nic) int { return strings.Compare(a.mac+a.name, b.mac+b.name) })
+	return nics, nil
 }
 
-func also(dhcp, family string) string {
+func addDHCPFamily(dhcp, family string) string {
 	if dhcp == "no" || dhcp == family {
 		return family
 	}
 	return "yes"
 }
 
-// withLength returns an address with the length of its network, which may be written behind it or as a mask.
-func withLength(address, mask string) (string, error) {
+// toCIDR returns an address with the length of its network, which may be written behind it or as a mask.
+func toCIDR(address, mask string) (string, error) {
 	if strings.Contains(address, "/") {
 		return address, nil
 	}
@@ -234,16 +234,16 @@ func withLength(address, mask string) (string, error) {
 	return "", fmt.Errorf("the address %.40q has no netmask", address)
 }
 
-// unit is systemd-networkd's file. Every value is checked: a line break in one could add a setting.
-func (c card) unit() (string, error) {
+// networkdUnit is systemd-networkd's file. Every value is checked: a line break in one could add a setting.
+func (c nic) networkdUnit() (string, error) {
 	var text strings.Builder
-	var wrong error
+	var firstErr error
 	line := func(key, value string, valid func(string) bool) {
 		if value == "" {
 			return
 		}
-		if !valid(value) && wrong == nil {
-			wrong = fmt.Errorf("%.40q is no %s", value, key)
+		if !valid(value) && firstErr == nil {
+			firstErr = fmt.Errorf("%.40q is no %s", value, key)
 		}
 		fmt.Fprintf(&text, "%s=%s\n", key, value)
 	}
@@ -277,5 +277,5 @@ func (c card) unit() (string, error) {
 		line("Destination", r.to, prefix)
 		line("Gateway", r.via, address)
 	}
-	return text.String(), wrong
+	return text.String(), firstErr
 }

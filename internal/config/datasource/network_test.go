@@ -64,7 +64,7 @@ Gateway=10.0.0.2
 `},
 	} {
 		t.Run(name, func(t *testing.T) {
-			text, err := networkOf([]byte(c.said))
+			text, err := convertNetworkConfig([]byte(c.said))
 			require.NoError(t, err)
 			cfg, _, err := config.Parse("network.yaml", text, nil)
 			require.NoError(t, err)
@@ -79,7 +79,7 @@ Gateway=10.0.0.2
 }
 
 func TestANetworkConfigThatCannotCountSaysWhy(t *testing.T) {
-	for said, want := range map[string]string{
+	for parsed, want := range map[string]string{
 		"[": "it is no YAML",
 		"version: 1\nconfig: [{type: physical, name: a, subnets: [{type: static, address: 10.0.0.1, netmask: 255.0.255.0}]}]": `"255.0.255.0" is no netmask`,
 		"version: 3":                         "its version is neither 1 nor 2",
@@ -88,7 +88,7 @@ func TestANetworkConfigThatCannotCountSaysWhy(t *testing.T) {
 		"version: 2\nethernets: {a: {gateway4: \"10.0.0.1\\n[Match]\"}}":                                `"10.0.0.1\n[Match]" is no Gateway`,
 		"version: 2\nethernets: {a: {addresses: [10.0.0.1]}}":                                           `"10.0.0.1" is no Address`,
 	} {
-		_, err := networkOf([]byte(said))
-		require.EqualError(t, err, want, said)
+		_, err := convertNetworkConfig([]byte(parsed))
+		require.EqualError(t, err, want, parsed)
 	}
 }

@@ -28,28 +28,28 @@ import (
 // root. So whatever concerns people is done here, by the lists of the file system that the stages work on.
 
 const (
-	peopleFile  = "/etc/passwd" // name, x, number, group's number, comment, home, shell
-	groupsFile  = "/etc/group"  // name, x, number, members
-	secretsFile = "/etc/shadow" // name, password, day of its last change, six fields about its age
+	passwdFile = "/etc/passwd" // name, x, number, group's number, comment, home, shell
+	groupFile  = "/etc/group"  // name, x, number, members
+	shadowFile = "/etc/shadow" // name, password, day of its last change, six fields about its age
 
-	homes       = "/home"
-	firstNumber = 1000 // of the first person in a system (systemd's UIDS-GIDS)
+	homeRoot = "/home"
+	minUID   = 1000 // of the first person in a system (systemd's UIDS-GIDS)
 )
 
-// rows are the lines of such a list, in fields.
-type rows [][]string
+// accountDB are the lines of such a list, in fields.
+type accountDB [][]string
 
-func rowsOf(files vfs.FS, list string) (rows, error) {
-	text, err := files.ReadFile(list)
-	var all rows
+func readAccountDB(files vfs.FS, file string) (accountDB, error) {
+	text, err := files.ReadFile(file)
+	var all accountDB
 	for line := range strings.Lines(string(text)) {
 		all = append(all, strings.Split(strings.TrimSuffix(line, "\n"), ":"))
 	}
 	return all, err
 }
 
-// of is the line of a name, nil where there is none.
-func (r rows) of(name string) []string {
+// lookup is the line of a name, nil where there is none.
+func (r accountDB) lookup(name string) []string {
 	for _, row := range r {
 		if row[0] == name && len(row) > 3 { // all lists have as many
 			return row
@@ -58,9 +58,9 @@ func (r rows) of(name string) []string {
 	return nil
 }
 
-// number is the third field of a name's line.
-func (r rows) number(name string) (int, error) {
-	row := r.of(name)
+// id is the third field of a name's line.
+func (r accountDB) id(name string) (int, error) {
+	row := r.lookup(name)
 	if row == nil {
 		return 0, fmt.Errorf("%s is not there", name)
 	}
@@ -69,17 +69,17 @@ func (r rows) number(name string) (int, error) {
 
 // write replaces a list, which keeps its owner and mode. Programs read lists while stages run, and a list that a full
 // disk has cut off lets nobody in.
-func (r rows) write(files vfs.FS, list string) error {
+func (r accountDB) write(files vfs.FS, file string) error {
 	var text strings.Builder
 	for _, row := range r {
 		text.WriteString(strings.Join(row, ":") + "\n")
 	}
-	info, err := files.Stat(list)
+	info, err := files.Stat(file)
 	if err != nil {
 		return err
 	}
-	uid, gid := ownerOf(files, list)
-	next := list + "+" // the name that useradd and its like take
+	uid, gid := fileOwner(files, file)
+	next := file + "+" // the name that useradd and its like take
 	if err = files.WriteFile(next, []byte(text.String()), 0o600); err == nil {
 		err = files.Chown(next, uid, gid)
 	}
@@ -87,14 +87,14 @@ func (r rows) write(files vfs.FS, list string) error {
 		err = files.Chmod(next, info.Mode().Perm())
 	}
 	if err == nil {
-		err = files.Rename(next, list)
+		err = files.Rename(next, file)
 	}
 	return err
 }
 
-// lockLists keeps others from the lists until the file is closed. useradd and its like take the same lock (lckpwdf).
+// lockAccountDBs keeps others from the lists until the file is closed. useradd and its like take the same lock (lckpwdf).
 // That is an fcntl(2) lock, which the flock(2) lock of gofrs/flock would not exclude.
-func lockLists(files vfs.FS) (*os.File, error) {
+func lockAccountDBs(files vfs.FS) (*os.File, error) {
 	name, err := files.RawPath("/etc/.pwd.lock")
 	if err != nil {
 		return nil, err
@@ -109,95 +109,95 @@ func lockLists(files vfs.FS) (*os.File, error) {
 	return f, nil
 }
 
-// accounts makes the users of a step, or sets the passwords of those who are there, and gives them their keys.
-func accounts(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
-	var settled, free []string // users whose number is known come first, so that nobody else gets it
+// ensureUsers makes the users of a step, or sets the passwords of those who are there, and gives them their keys.
+func ensureUsers(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+	var fixedUID, free []string // users whose number is known come first, so that nobody else gets it
 	for _, name := range slices.Sorted(maps.Keys(step.Users)) {
 		user := step.Users[name]
-		if uid, _ := ownerOf(files, homeOf(name, user.Homedir)); uid != 0 || user.UID != "" {
-			settled = append(settled, name)
+		if uid, _ := fileOwner(files, homeDir(name, user.Homedir)); uid != 0 || user.UID != "" {
+			fixedUID = append(fixedUID, name)
 		} else {
 			free = append(free, name)
 		}
 	}
 	var errs []error
-	for _, name := range slices.Concat(settled, free) {
+	for _, name := range slices.Concat(fixedUID, free) {
 		user := step.Users[name]
 		failed := func(err error) {
 			if err != nil {
 				errs = append(errs, fmt.Errorf("make the user %s: %w", name, err))
 			}
 		}
-		made, err := account(files, name, user)
+		created, err := ensureUser(files, name, user)
 		if err != nil {
 			failed(err)
 			continue
 		}
-		if made != nil && !user.NoCreateHome {
-			failed(makeHome(files, made))
+		if created != nil && !user.NoCreateHome {
+			failed(makeHome(files, created))
 		}
 		if len(user.SSHAuthorizedKeys) > 0 {
 			keys := map[string][]string{name: user.SSHAuthorizedKeys}
-			failed(authorized(l, schema.Stage{SSHKeys: keys}, files, c))
+			failed(authorizeKeys(l, schema.Stage{SSHKeys: keys}, files, c))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// account writes a user into the lists, and returns the line of one who was not there.
-func account(files vfs.FS, name string, user schema.User) (made []string, err error) {
-	if !userName.MatchString(name) {
+// ensureUser writes a user into the lists, and returns the line of one who was not there.
+func ensureUser(files vfs.FS, name string, user schema.User) (created []string, err error) {
+	if !userNamePattern.MatchString(name) {
 		return nil, errors.New("a name has letters, digits, dots, hyphens and underscores")
 	}
-	lock, err := lockLists(files)
+	lock, err := lockAccountDBs(files)
 	if err != nil {
 		return nil, err
 	}
 	defer lock.Close()
-	people, err := rowsOf(files, peopleFile)
-	groups, err2 := rowsOf(files, groupsFile)
-	secrets, err3 := rowsOf(files, secretsFile)
+	passwd, err := readAccountDB(files, passwdFile)
+	groups, err2 := readAccountDB(files, groupFile)
+	shadow, err3 := readAccountDB(files, shadowFile)
 	if err = errors.Join(err, err2, err3); err != nil {
 		return nil, err
 	}
-	if people.of(name) == nil {
-		if made, err = newcomer(files, name, user, people, &groups); err != nil {
+	if passwd.lookup(name) == nil {
+		if created, err = newPasswdEntry(files, name, user, passwd, &groups); err != nil {
 			return nil, err
 		}
 	} else if user.PasswordHash == "" {
 		return nil, nil
 	}
-	password, err := hashed(user)
+	password, err := hashPassword(user)
 	if err != nil {
 		return nil, err
 	}
-	secret := secrets.of(name)
-	if secret == nil {
-		secret = append([]string{name}, make([]string, 8)...)
-		secrets = append(secrets, secret)
+	entry := shadow.lookup(name)
+	if entry == nil {
+		entry = append([]string{name}, make([]string, 8)...)
+		shadow = append(shadow, entry)
 	}
 	// Day 0 would ask for a new password at the first login. A machine without a clock believes in 1970.
-	secret[1], secret[2] = password, strconv.FormatInt(max(time.Now().Unix()/(24*60*60), 1), 10)
-	if err = secrets.write(files, secretsFile); err != nil || made == nil {
+	entry[1], entry[2] = password, strconv.FormatInt(max(time.Now().Unix()/(24*60*60), 1), 10)
+	if err = shadow.write(files, shadowFile); err != nil || created == nil {
 		return nil, err
 	}
-	if err = groups.write(files, groupsFile); err != nil {
+	if err = groups.write(files, groupFile); err != nil {
 		return nil, err
 	}
-	return made, append(people, made).write(files, peopleFile) // last: nobody makes again who stands there
+	return created, append(passwd, created).write(files, passwdFile) // last: nobody makes again who stands there
 }
 
-// aHash is a password as crypt(5) writes it. A colon or a line break would spoil the user's line, and PAM would refuse the
+// cryptHashPattern is a password as crypt(5) writes it. A colon or a line break would spoil the user's line, and PAM would refuse the
 // user's key, too.
-var aHash = regexp.MustCompile(`^\$[^$:\s]+\$[^:\s]+$`)
+var cryptHashPattern = regexp.MustCompile(`^\$[^$:\s]+\$[^:\s]+$`)
 
-// hashed is what stands for a password in its list.
-func hashed(user schema.User) (string, error) {
+// hashPassword is what stands for a password in its list.
+func hashPassword(user schema.User) (string, error) {
 	password := strings.TrimRight(user.PasswordHash, "\r\n") // a text below | or > ends with a line break
 	switch {
 	case user.LockPasswd || password == "":
 		return "!", nil
-	case aHash.MatchString(password) || strings.Trim(password, "!*") == "":
+	case cryptHashPattern.MatchString(password) || strings.Trim(password, "!*") == "":
 		return password, nil
 	case password[0] == '!':
 		return "!", nil
@@ -205,29 +205,29 @@ func hashed(user schema.User) (string, error) {
 	return sha512_crypt.New().Generate([]byte(password), nil)
 }
 
-// newcomer adds the groups of a user, and returns the user's line.
+// newPasswdEntry adds the groups of a user, and returns the user's line.
 //
 // /etc is new with each start, and homes stay. So a user gets the number that owns the home. Who has none yet gets one
 // that owns no home, either: it may be that of a colleague who has left, with all of that colleague's files (kairos#2949).
-func newcomer(files vfs.FS, name string, user schema.User, people rows, groups *rows) ([]string, error) {
-	home := homeOf(name, user.Homedir)
+func newPasswdEntry(files vfs.FS, name string, user schema.User, passwd accountDB, groups *accountDB) ([]string, error) {
+	home := homeDir(name, user.Homedir)
 	taken := map[string]bool{}
-	for _, row := range slices.Concat(people, *groups) {
+	for _, row := range slices.Concat(passwd, *groups) {
 		if len(row) > 2 {
 			taken[row[2]] = true
 		}
 	}
-	others, _ := files.ReadDir(homes) // there may be none; and a damaged disk is to keep nobody out
+	others, _ := files.ReadDir(homeRoot) // there may be none; and a damaged disk is to keep nobody out
 	for _, other := range others {
-		uid, gid := ownerOf(files, path.Join(homes, other.Name()))
+		uid, gid := fileOwner(files, path.Join(homeRoot, other.Name()))
 		taken[strconv.Itoa(uid)], taken[strconv.Itoa(gid)] = true, true
 	}
-	free := firstNumber
+	free := minUID
 	for taken[strconv.Itoa(free)] {
 		free++
 	}
 	// A home of root's is no user's yet: the power failed when it was made, or a step wrote a file there before.
-	uid, gid := ownerOf(files, home)
+	uid, gid := fileOwner(files, home)
 	var err error
 	if uid = cmp.Or(uid, free); user.UID != "" {
 		if uid, err = strconv.Atoi(user.UID); err != nil {
@@ -235,22 +235,22 @@ func newcomer(files vfs.FS, name string, user schema.User, people rows, groups *
 		}
 	}
 	group := cmp.Or(user.PrimaryGroup, name)
-	if group == name && groups.of(name) == nil {
+	if group == name && groups.lookup(name) == nil {
 		gid = cmp.Or(gid, uid)
 		if slices.ContainsFunc(*groups, func(row []string) bool { return len(row) > 2 && row[2] == strconv.Itoa(gid) }) {
 			gid = free
 		}
 		*groups = append(*groups, []string{name, "x", strconv.Itoa(gid), ""})
 	}
-	if gid, err = groups.number(group); err != nil {
+	if gid, err = groups.id(group); err != nil {
 		return nil, fmt.Errorf("its group %w", err)
 	}
-	for _, also := range user.Groups {
-		if row := groups.of(also); row != nil && !slices.Contains(strings.Split(row[3], ","), name) {
+	for _, extra := range user.Groups {
+		if row := groups.lookup(extra); row != nil && !slices.Contains(strings.Split(row[3], ","), name) {
 			row[3] = strings.TrimPrefix(row[3]+","+name, ",")
 		}
 	}
-	row := []string{name, "x", strconv.Itoa(uid), strconv.Itoa(gid), user.GECOS, home, shellOf(files, user)}
+	row := []string{name, "x", strconv.Itoa(uid), strconv.Itoa(gid), user.GECOS, home, loginShell(files, user)}
 	if strings.ContainsAny(strings.Join(row, ""), ":\n") {
 		return nil, errors.New("a colon or a line break is in its home, shell or comment")
 	}
@@ -266,7 +266,7 @@ func makeHome(files vfs.FS, row []string) error {
 		return err
 	}
 	home := row[5]
-	if has, group := ownerOf(files, home); has == uid && group == gid && uid != 0 {
+	if has, group := fileOwner(files, home); has == uid && group == gid && uid != 0 {
 		return nil
 	}
 	if err = vfs.MkdirAll(files, home, 0o755); err != nil {
@@ -275,8 +275,8 @@ func makeHome(files vfs.FS, row []string) error {
 	return files.Chown(home, uid, gid)
 }
 
-// shellOf is the shell that a user asks for, or the one that the image gives to everybody.
-func shellOf(files vfs.FS, user schema.User) string {
+// loginShell is the shell that a user asks for, or the one that the image gives to everybody.
+func loginShell(files vfs.FS, user schema.User) string {
 	defaults, _ := files.ReadFile("/etc/default/useradd") // not every image has it
 	for line := range strings.Lines(string(defaults)) {
 		if shell, ok := strings.CutPrefix(line, "SHELL="); ok && user.Shell == "" {
@@ -286,8 +286,8 @@ func shellOf(files vfs.FS, user schema.User) string {
 	return cmp.Or(user.Shell, "/bin/sh")
 }
 
-// ownerOf are the numbers that own a file, root's where there is none.
-func ownerOf(files vfs.FS, name string) (uid, gid int) {
+// fileOwner are the numbers that own a file, root's where there is none.
+func fileOwner(files vfs.FS, name string) (uid, gid int) {
 	if info, err := files.Stat(name); err == nil {
 		if owner, ok := info.Sys().(*syscall.Stat_t); ok {
 			return int(owner.Uid), int(owner.Gid)
@@ -296,18 +296,18 @@ func ownerOf(files vfs.FS, name string) (uid, gid int) {
 	return 0, 0
 }
 
-// written writes the files of a step. One whose owner is not there stays root's. New folders above a file are its
+// writeFiles writes the files of a step. One whose owner is not there stays root's. New folders above a file are its
 // owner's, and open to everybody: yip gives them the file's mode, and nobody else gets to the file (coreos/bugs#709).
-func written(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+func writeFiles(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 	var errs []error
 	step.Files = slices.Clone(step.Files)
 	for i := range step.Files {
 		f := &step.Files[i]
 		if f.OwnerString != "" {
-			people, err := rowsOf(files, peopleFile)
-			groups, err2 := rowsOf(files, groupsFile)
+			passwd, err := readAccountDB(files, passwdFile)
+			groups, err2 := readAccountDB(files, groupFile)
 			if err = errors.Join(err, err2); err == nil {
-				f.Owner, f.Group, err = owners(f.OwnerString, people, groups)
+				f.Owner, f.Group, err = lookupOwner(f.OwnerString, passwd, groups)
 			}
 			if err != nil {
 				errs = append(errs, fmt.Errorf("give away %s: %w", f.Path, err))
@@ -316,44 +316,44 @@ func written(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Cons
 		}
 		if _, err := files.Stat(path.Dir(f.Path)); errors.Is(err, fs.ErrNotExist) {
 			above := schema.Directory{Path: path.Dir(f.Path), Owner: f.Owner, Group: f.Group}
-			errs = append(errs, folders(l, schema.Stage{Directories: []schema.Directory{above}}, files, c))
+			errs = append(errs, ensureDirs(l, schema.Stage{Directories: []schema.Directory{above}}, files, c))
 		}
 	}
 	errs = append(errs, plugins.EnsureFiles(l, step, files, c))
 	for _, f := range step.Files {
-		errs = append(errs, keepBits(files, f.Path, f.Permissions))
+		errs = append(errs, restoreSpecialBits(files, f.Path, f.Permissions))
 	}
 	return errors.Join(errs...)
 }
 
-// downloaded fetches the files of a step.
-func downloaded(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+// downloadFiles fetches the files of a step.
+func downloadFiles(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 	errs := []error{plugins.Download(l, step, files, c)}
 	for _, d := range step.Downloads {
-		errs = append(errs, keepBits(files, d.Path, d.Permissions))
+		errs = append(errs, restoreSpecialBits(files, d.Path, d.Permissions))
 	}
 	return errors.Join(errs...)
 }
 
-// keepBits gives a file the bits beside those of its users (setuid, setgid, sticky). yip sets them before it gives the
+// restoreSpecialBits gives a file the bits beside those of its users (setuid, setgid, sticky). yip sets them before it gives the
 // file its owner, when Linux takes them away.
-func keepBits(files vfs.FS, name string, mode uint32) error {
+func restoreSpecialBits(files vfs.FS, name string, mode uint32) error {
 	if fs.FileMode(mode)&^fs.ModePerm == 0 {
 		return nil
 	}
 	return files.Chmod(name, fs.FileMode(mode))
 }
 
-// owners are the numbers of USER or USER:GROUP.
-func owners(text string, people, groups rows) (uid, gid int, err error) {
+// lookupOwner are the numbers of USER or USER:GROUP.
+func lookupOwner(text string, passwd, groups accountDB) (uid, gid int, err error) {
 	name, group, both := strings.Cut(text, ":")
-	if uid, err = people.number(name); err != nil {
+	if uid, err = passwd.id(name); err != nil {
 		return 0, 0, err
 	}
 	if both {
-		gid, err = groups.number(group)
+		gid, err = groups.id(group)
 	} else {
-		gid, err = strconv.Atoi(people.of(name)[3])
+		gid, err = strconv.Atoi(passwd.lookup(name)[3])
 	}
 	if err != nil {
 		return 0, 0, err

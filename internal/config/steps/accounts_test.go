@@ -12,47 +12,47 @@ import (
 	"github.com/twpayne/go-vfs/v5"
 )
 
-// damaged is a file system whose homes can only be read.
-type damaged struct{ *scratch }
+// readOnlyFS is a file system whose homes can only be read.
+type readOnlyFS struct{ *scratchFS }
 
-func (d damaged) Chown(name string, uid, gid int) error {
-	if strings.HasPrefix(name, homes) {
+func (d readOnlyFS) Chown(name string, uid, gid int) error {
+	if strings.HasPrefix(name, homeRoot) {
 		return syscall.EROFS
 	}
-	return d.scratch.Chown(name, uid, gid)
+	return d.scratchFS.Chown(name, uid, gid)
 }
 
-func (d damaged) Mkdir(name string, perm os.FileMode) error {
-	if strings.HasPrefix(name, homes) {
+func (d readOnlyFS) Mkdir(name string, perm os.FileMode) error {
+	if strings.HasPrefix(name, homeRoot) {
 		return syscall.EROFS
 	}
-	return d.scratch.Mkdir(name, perm)
+	return d.scratchFS.Mkdir(name, perm)
 }
 
 func TestADamagedDiskKeepsNobodyOut(t *testing.T) {
-	files, err := newScratch()
+	files, err := newScratchFS()
 	require.NoError(t, err)
 	defer files.remove()
-	c := staged(t, `  {initramfs: [{users: {a: {passwd: x}}}]}`)
-	machine := Runner{FS: damaged{files}, Shell: &recorder{}}
+	c := parseStages(t, `  {initramfs: [{users: {a: {passwd: x}}}]}`)
+	machine := Runner{FS: readOnlyFS{files}, Shell: &recordingShell{}}
 	require.ErrorContains(t, machine.RunStage(t.Context(), "initramfs", c), "read-only")
-	var found Trial
-	require.NoError(t, found.logins(files))
-	require.Equal(t, []Person{{Name: "a", Password: true, Console: true, Shell: "/bin/sh"}}, found.People)
+	var found DryRunResult
+	require.NoError(t, found.inspectLogins(files))
+	require.Equal(t, []User{{Name: "a", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"}}, found.Users)
 }
 
 func TestANewcomerDoesNotGetTheNumberOfAHomeElsewhere(t *testing.T) {
-	files, err := newScratch()
+	files, err := newScratchFS()
 	require.NoError(t, err)
 	defer files.remove()
 	require.NoError(t, vfs.MkdirAll(files, "/data/zoe", 0o755))
-	require.NoError(t, files.Chown("/data/zoe", firstNumber, firstNumber))
-	c := staged(t, `  {boot: [{users: {adam: {passwd: x}, zoe: {passwd: x, homedir: /data/zoe}}}]}`)
+	require.NoError(t, files.Chown("/data/zoe", minUID, minUID))
+	c := parseStages(t, `  {boot: [{users: {adam: {passwd: x}, zoe: {passwd: x, homedir: /data/zoe}}}]}`)
 	require.NoError(t, Runner{FS: files}.RunStage(t.Context(), "boot", c))
-	people, err := rowsOf(files, peopleFile)
+	passwd, err := readAccountDB(files, passwdFile)
 	require.NoError(t, err)
-	require.Equal(t, "1000", people.of("zoe")[2])
-	require.Equal(t, "1001", people.of("adam")[2])
+	require.Equal(t, "1000", passwd.lookup("zoe")[2])
+	require.Equal(t, "1001", passwd.lookup("adam")[2])
 }
 
 func TestAPasswordIsOneFieldOfItsLine(t *testing.T) {
@@ -60,7 +60,7 @@ func TestAPasswordIsOneFieldOfItsLine(t *testing.T) {
 		"$6$salt$hash": true, "$6$salt$hash\n": true, "$y$j9T$salt$hash": true, "$2b$10$hash": true, "!": true, "*": true,
 		"$ecret": false, "$a$b:c": false, "a:b": false, "a\nroot::": false,
 	} {
-		secret, err := hashed(schema.User{PasswordHash: text})
+		secret, err := hashPassword(schema.User{PasswordHash: text})
 		require.NoError(t, err)
 		require.NotContains(t, secret, ":")
 		require.NotContains(t, secret, "\n")
@@ -75,7 +75,7 @@ func TestNobodyGetsAFolderOfTheSystemsByALink(t *testing.T) {
 	}
 	for _, link := range []string{"home/a/.ssh", "home/a/.ssh/authorized_keys"} {
 		root := t.TempDir()
-		for _, f := range image {
+		for _, f := range baseFiles {
 			if f[1] == "" {
 				require.NoError(t, os.Mkdir(filepath.Join(root, f[0]), 0o755))
 			} else {
@@ -90,9 +90,9 @@ func TestNobodyGetsAFolderOfTheSystemsByALink(t *testing.T) {
 		}
 		require.NoError(t, os.Symlink(target, filepath.Join(root, link)))
 		files := vfs.NewPathFS(vfs.OSFS, root)
-		c := staged(t, `  {boot: [{users: {a: {ssh_authorized_keys: ["`+aKey+`"]}}}]}`)
+		c := parseStages(t, `  {boot: [{users: {a: {ssh_authorized_keys: ["`+testKey+`"]}}}]}`)
 		require.ErrorContains(t, Runner{FS: files}.RunStage(t.Context(), "boot", c), "is a link to what a does not own")
-		uid, _ := ownerOf(files, "/etc/ssh")
+		uid, _ := fileOwner(files, "/etc/ssh")
 		require.Zero(t, uid)
 		require.NoFileExists(t, filepath.Join(root, "etc/ssh/new"))
 	}

@@ -23,14 +23,14 @@ func Check(r *tree.Report, e tree.Entry) {
 	err := e.Value.YAML().Decode(&stages)
 	if err == nil {
 		for _, stage := range e.Value.Entries {
-			checkName(r, stage)
-			unreadIn(r, "stages."+tree.ShowKey(stage.Key), stage.Value, reflect.TypeFor[[]schema.Stage]())
+			checkStageName(r, stage)
+			warnIgnoredKeys(r, "stages."+tree.SafeKey(stage.Key), stage.Value, reflect.TypeFor[[]schema.Stage]())
 		}
 		return
 	}
 	line, text := 0, ""
 	if typed, ok := err.(*yaml.TypeError); ok && len(typed.Errors) > 0 {
-		line, text = explainStage(typed.Errors[0])
+		line, text = explainTypeError(typed.Errors[0])
 	}
 	place := e.Origin
 	if line > 0 {
@@ -38,9 +38,9 @@ func Check(r *tree.Report, e tree.Entry) {
 	}
 	path := cmp.Or(pathAt(e.Key, e.Value, line), e.Key)
 	if strings.HasSuffix(path, ".permissions") {
-		text = ": it " + noMode
+		text = ": it " + invalidModeMessage
 	}
-	r.Refuse(place, path, "a step cannot hold this%s", text)
+	r.Errorf(place, path, "a step cannot hold this%s", text)
 }
 
 // pathAt is the innermost value that begins on a line, by its keys.
@@ -49,7 +49,7 @@ func pathAt(path string, n *tree.Node, line int) (found string) {
 		found = path
 	}
 	for _, e := range n.Entries {
-		found = cmp.Or(pathAt(path+"."+tree.ShowKey(e.Key), e.Value, line), found)
+		found = cmp.Or(pathAt(path+"."+tree.SafeKey(e.Key), e.Value, line), found)
 	}
 	for i, item := range n.Items {
 		found = cmp.Or(pathAt(fmt.Sprintf("%s[%d]", path, i), item, line), found)
@@ -57,10 +57,10 @@ func pathAt(path string, n *tree.Node, line int) (found string) {
 	return found
 }
 
-// explainStage takes line and tag out of yaml.v3's "line 3: cannot unmarshal !!str `abc` into []string";
+// explainTypeError takes line and tag out of yaml.v3's "line 3: cannot unmarshal !!str `abc` into []string";
 // the value stays out.
-func explainStage(message string) (line int, text string) {
-	line, message = tree.LineOf(message)
+func explainTypeError(message string) (line int, text string) {
+	line, message = tree.CutLineNumber(message)
 	from := map[string]string{
 		"!!str": "text", "!!int": "a whole number", "!!seq": "a list", "!!map": "a map", "!!bool": "true or false",
 	}
@@ -95,15 +95,15 @@ func afterLast(s, sep string) string {
 // CheckCloudInit names the entries of a key of cloud-init's that yip cannot read; the others count.
 func CheckCloudInit(r *tree.Report, e tree.Entry) {
 	if e.Value.Kind == tree.Map {
-		r.Warn(e.Value.Origin, e.Key, "has no effect: it must be a list, and is %s", e.Value.What())
+		r.Warnf(e.Value.Origin, e.Key, "has no effect: it must be a list, and is %s", e.Value.TypeName())
 	}
 	for i, item := range entriesOf(e.Value) {
 		path := fmt.Sprintf("%s[%d]", e.Key, i)
-		if readable(e.Key, item) == nil {
-			where, below, why := unreadable(e.Key, item)
-			r.Warn(where, path+below, "%s; nothing of this entry is done", why)
-		} else if t := entryType[e.Key]; t != nil {
-			unreadIn(r, path, item, t)
+		if normalizeEntry(e.Key, item) == nil {
+			origin, below, reason := explainInvalidEntry(e.Key, item)
+			r.Warnf(origin, path+below, "%s; nothing of this entry is done", reason)
+		} else if t := entryTypes[e.Key]; t != nil {
+			warnIgnoredKeys(r, path, item, t)
 		} else if e.Key == "ssh_authorized_keys" {
 			checkKeys(r, path, item)
 		}
@@ -118,22 +118,22 @@ func CheckExpansion(r *tree.Report, root *tree.Node) {
 		size += entryOverhead + len(key.Text)
 	}
 	if size*len(entriesOf(root.Get("users"))) > tree.MaxText {
-		r.Refuse(keys.Origin, "ssh_authorized_keys", "is more than %d MiB once it is copied to every user",
+		r.Errorf(keys.Origin, "ssh_authorized_keys", "is more than %d MiB once it is copied to every user",
 			tree.MaxText>>20)
 	}
 }
 
-const noMode = "must be octal digits, such as 0644"
+const invalidModeMessage = "must be octal digits, such as 0644"
 
-// unreadable says why yip cannot read an entry: the one value without which it can.
-func unreadable(key string, item *tree.Node) (where tree.Origin, below, why string) {
+// explainInvalidEntry says why yip cannot read an entry: the one value without which it can.
+func explainInvalidEntry(key string, item *tree.Node) (origin tree.Origin, below, reason string) {
 	switch {
 	case key == "runcmd" && item.Kind == tree.Map:
 		return item.Origin, "", "is a map to YAML, for a colon and a space are in it: put the whole command in quotes"
 	case key == "users" && item.Text == "default":
 		return item.Origin, "", "means the user of another system's image: give users a name"
-	case entryType[key] != nil && item.Kind != tree.Map:
-		return item.Origin, "", "must be a map, and is " + item.What()
+	case entryTypes[key] != nil && item.Kind != tree.Map:
+		return item.Origin, "", "must be a map, and is " + item.TypeName()
 	}
 	for _, left := range item.Entries {
 		rest := &tree.Node{Kind: tree.Map, Origin: item.Origin}
@@ -142,26 +142,26 @@ func unreadable(key string, item *tree.Node) (where tree.Origin, below, why stri
 				rest.Set(e.Key, e.Origin, e.Value)
 			}
 		}
-		if readable(key, rest) == nil {
+		if normalizeEntry(key, rest) == nil {
 			continue
 		}
-		why = "cannot be " + left.Value.What()
+		reason = "cannot be " + left.Value.TypeName()
 		if left.Key == "permissions" {
-			why = noMode
+			reason = invalidModeMessage
 		}
-		return left.Origin, "." + tree.ShowKey(left.Key), why
+		return left.Origin, "." + tree.SafeKey(left.Key), reason
 	}
 	return item.Origin, "", "has several values of a wrong type"
 }
 
-// checkName warns of a stage that nothing runs.
-func checkName(r *tree.Report, e tree.Entry) {
-	if e.Value.Idle() {
+// checkStageName warns of a stage that nothing runs.
+func checkStageName(r *tree.Report, e tree.Entry) {
+	if e.Value.IsZero() {
 		return
 	}
 	if kind, known := KindOf(e.Key); known {
 		if kind.When == "" {
-			r.Warn(e.Origin, "stages."+e.Key, "has no effect: %s", kind.Instead)
+			r.Warnf(e.Origin, "stages."+e.Key, "has no effect: %s", kind.Hint)
 		}
 		return
 	}
@@ -172,33 +172,33 @@ func checkName(r *tree.Report, e tree.Entry) {
 		}
 	}
 	hint := ""
-	if meant, ok := tree.Nearest(strings.TrimSuffix(strings.TrimSuffix(e.Key, ".before"), ".after"), running); ok {
-		hint = "; did you mean " + meant + "?"
+	if suggestion, ok := tree.Nearest(strings.TrimSuffix(strings.TrimSuffix(e.Key, ".before"), ".after"), running); ok {
+		hint = "; did you mean " + suggestion + "?"
 	}
-	r.Warn(e.Origin, "stages."+tree.ShowKey(e.Key), "is no stage that runs by itself, only by `muster stages run`%s", hint)
+	r.Warnf(e.Origin, "stages."+tree.SafeKey(e.Key), "is no stage that runs by itself, only by `muster stages run`%s", hint)
 }
 
-// unreadIn warns of every key below n that yip passes over in silence, because a value of type t has no such field.
-func unreadIn(r *tree.Report, path string, n *tree.Node, t reflect.Type) {
+// warnIgnoredKeys warns of every key below n that yip passes over in silence, because a value of type t has no such field.
+func warnIgnoredKeys(r *tree.Report, path string, n *tree.Node, t reflect.Type) {
 	switch {
-	case n.Kind == tree.Scalar && forYip(n.Text):
-		if err := template.TryText(n.Text); err != nil {
-			r.Warn(n.Origin, path, `is filled by yip and %s: write {{"{{"}} where two braces are to stay`, err)
+	case n.Kind == tree.Scalar && isYipTemplate(n.Text):
+		if err := template.CheckText(n.Text); err != nil {
+			r.Warnf(n.Origin, path, `is filled by yip and %s: write {{"{{"}} where two braces are to stay`, err)
 		}
 	case t.Kind() == reflect.Pointer:
-		unreadIn(r, path, n, t.Elem())
+		warnIgnoredKeys(r, path, n, t.Elem())
 	case t.Kind() == reflect.Slice && n.Kind == tree.List:
 		for i, item := range n.Items {
-			unreadIn(r, fmt.Sprintf("%s[%d]", path, i), item, t.Elem())
+			warnIgnoredKeys(r, fmt.Sprintf("%s[%d]", path, i), item, t.Elem())
 		}
 	case t.Kind() == reflect.Map && n.Kind == tree.Map:
 		for _, e := range n.Entries {
-			unreadIn(r, path+"."+tree.ShowKey(e.Key), e.Value, t.Elem())
+			warnIgnoredKeys(r, path+"."+tree.SafeKey(e.Key), e.Value, t.Elem())
 		}
 	case t.Kind() == reflect.Struct && n.Kind == tree.Map:
 		fields := yamlFields(t)
-		if t == reflect.TypeFor[schema.File]() && n.Get("permissions") == nil && !forRoot(n.Get("path")) {
-			r.Warn(n.Origin, path, "has no permissions, so that only root can read the file: 0644 is for everybody")
+		if t == reflect.TypeFor[schema.File]() && n.Get("permissions") == nil && !isK3sFile(n.Get("path")) {
+			r.Warnf(n.Origin, path, "has no permissions, so that only root can read the file: 0644 is for everybody")
 		}
 		for _, e := range n.Entries {
 			if e.Key == "ssh_authorized_keys" || t == stepType && e.Key == "authorized_keys" {
@@ -209,23 +209,23 @@ func unreadIn(r *tree.Report, path string, n *tree.Node, t reflect.Type) {
 			}
 			if t == stepType && e.Key == "hostname" {
 				if _, err := template.TryHostname(e.Value.Text); err != nil {
-					r.Warn(e.Value.Origin, path+".hostname", "has no effect: it %s", err)
+					r.Warnf(e.Value.Origin, path+".hostname", "has no effect: it %s", err)
 				}
 			}
 			if t == stepType && (e.Key == "packages" || e.Key == "package_pins") {
-				r.Warn(e.Origin, path+"."+e.Key, "has no effect: %s", IntoImage)
-			} else if t == entryType["write_files"] && e.Key == "defer" {
+				r.Warnf(e.Origin, path+"."+e.Key, "has no effect: %s", BuildIntoImageHint)
+			} else if t == entryTypes["write_files"] && e.Key == "defer" {
 				continue // users are made before files in any case
 			} else if e.Key == "owner_string" && n.Get("ownerstring") != nil {
 				continue // the latter was made of it
 			} else if below, ok := fields[e.Key]; ok {
-				unreadIn(r, path+"."+e.Key, e.Value, below)
+				warnIgnoredKeys(r, path+"."+e.Key, e.Value, below)
 			} else if _, ofFile := yamlFields(reflect.TypeFor[schema.File]())[e.Key]; ofFile && t == stepType {
-				r.Warn(e.Origin, path+"."+e.Key, "has no effect here: it belongs into an entry of the step's files")
-			} else if instead, listed := unreadInstead[e.Key]; listed && t != stepType && fields[e.Key+"s"] == nil {
-				r.Warn(e.Origin, path+"."+e.Key, "has no effect: %s", instead)
+				r.Warnf(e.Origin, path+"."+e.Key, "has no effect here: it belongs into an entry of the step's files")
+			} else if hint, listed := ignoredKeyHints[e.Key]; listed && t != stepType && fields[e.Key+"s"] == nil {
+				r.Warnf(e.Origin, path+"."+e.Key, "has no effect: %s", hint)
 			} else {
-				r.Unread(path, e, slices.Sorted(maps.Keys(fields)))
+				r.WarnUnknownKey(path, e, slices.Sorted(maps.Keys(fields)))
 			}
 		}
 	}
@@ -234,13 +234,13 @@ func unreadIn(r *tree.Report, path string, n *tree.Node, t reflect.Type) {
 // WarnUnauthenticated warns if n is a URL whose protocol does not authenticate the server.
 func WarnUnauthenticated(r *tree.Report, path string, n *tree.Node) {
 	if n != nil && (fetch.IsPlainHTTP(n.Text) || strings.HasPrefix(n.Text, "git://")) {
-		r.Warn(n.Origin, path, "is fetched without TLS. An attacker who controls the network or DNS can replace the "+
+		r.Warnf(n.Origin, path, "is fetched without TLS. An attacker who controls the network or DNS can replace the "+
 			"content, which is used as root. Use https")
 	}
 }
 
-// forRoot tells whether a file is K3s's. Root reads it, and nobody else is to read the logins of registries in it.
-func forRoot(file *tree.Node) bool {
+// isK3sFile tells whether a file is K3s's. Root reads it, and nobody else is to read the logins of registries in it.
+func isK3sFile(file *tree.Node) bool {
 	return file != nil && (strings.HasPrefix(file.Text, "/etc/rancher/") || strings.HasPrefix(file.Text, "/var/lib/rancher/"))
 }
 
@@ -248,13 +248,13 @@ var (
 	stepType     = reflect.TypeFor[schema.Stage]()
 	downloadType = reflect.TypeFor[schema.Download]()
 	gitType      = reflect.TypeFor[schema.Git]()
-	entryType    = map[string]reflect.Type{
+	entryTypes   = map[string]reflect.Type{
 		"users": reflect.TypeFor[cloudinit.User](), "write_files": reflect.TypeFor[cloudinit.File](),
 	}
 )
 
-// unreadInstead are fields of cloud-init's users and files that yip does not have.
-var unreadInstead = map[string]string{
+// ignoredKeyHints are fields of cloud-init's users and files that yip does not have.
+var ignoredKeyHints = map[string]string{
 	"append":            "the file is written anew; a command of runcmd can append to one",
 	"group":             "owner takes USER:GROUP",
 	"hashed_passwd":     "passwd takes a hash",

@@ -17,23 +17,23 @@ import (
 // muster-init grows the disk.
 var CloudInitKeys = []string{"users", "ssh_authorized_keys", "write_files", "runcmd"}
 
-// shorthand are the steps that stand for cloud-init's keys, by stage. Each file speaks for itself, as in Kairos: the
+// expandCloudInit are the steps that stand for cloud-init's keys, by stage. Each file speaks for itself, as in Kairos: the
 // keys at its top are those of its own users, and of a person in two files the keys of both count. People come first,
 // of all files: what is written may be theirs.
-func (s Stages) shorthand() map[string][]schema.Stage {
+func (s Stages) expandCloudInit() map[string][]schema.Stage {
 	files := s.CloudInit
-	if n := s.Root.Get("hostname"); n != nil && template.Is(n.Text) { // the agent sets one that is plain
+	if n := s.Root.Get("hostname"); n != nil && template.IsTemplate(n.Text) { // the agent sets one that is plain
 		name, filled := &tree.Node{Kind: tree.Map}, *n
-		filled.Text = s.named(n.Text)
+		filled.Text = s.renderHostname(n.Text)
 		name.Set("hostname", n.Origin, &filled)
 		files = append([]*tree.Node{name}, files...)
 	}
-	people, rest := map[string][]schema.Stage{}, map[string][]schema.Stage{}
+	userSteps, rest := map[string][]schema.Stage{}, map[string][]schema.Stage{}
 	for _, file := range files {
-		for name, all := range cloudInitSteps(readableOf(file)) {
+		for name, all := range cloudInitSteps(dropInvalidEntries(file)) {
 			for _, step := range all {
 				if len(step.Users)+len(step.SSHKeys) > 0 {
-					people[name] = append(people[name],
+					userSteps[name] = append(userSteps[name],
 						schema.Stage{Name: "users", Users: step.Users, SSHKeys: step.SSHKeys})
 					step.Users, step.SSHKeys = nil, nil
 				}
@@ -44,35 +44,35 @@ func (s Stages) shorthand() map[string][]schema.Stage {
 		}
 	}
 	for name, all := range rest {
-		people[name] = append(people[name], all...)
+		userSteps[name] = append(userSteps[name], all...)
 	}
-	return people
+	return userSteps
 }
 
-// named fills the template of a hostname. yip would do so, too, but give .UUID and .Random new values with each start.
-func (s Stages) named(text string) string {
-	if s.Machine == nil || !template.Is(text) {
+// renderHostname fills the template of a hostname. yip would do so, too, but give .UUID and .Random new values with each start.
+func (s Stages) renderHostname(text string) string {
+	if s.Machine == nil || !template.IsTemplate(text) {
 		return text
 	}
-	name, err := s.Machine().NameOf(text)
+	name, err := s.Machine().RenderHostname(text)
 	if err != nil {
 		return text
 	}
 	return strings.ToLower(name)
 }
 
-// CloudInitOf takes cloud-init's keys out of a file, nil if it has none.
-func CloudInitOf(root *tree.Node) *tree.Node {
-	var own *tree.Node
+// ExtractCloudInit takes cloud-init's keys out of a file, nil if it has none.
+func ExtractCloudInit(root *tree.Node) *tree.Node {
+	var cloudInit *tree.Node
 	for _, key := range CloudInitKeys {
 		if n := root.Get(key); n != nil {
-			if own == nil {
-				own = &tree.Node{Kind: tree.Map, Origin: root.Origin}
+			if cloudInit == nil {
+				cloudInit = &tree.Node{Kind: tree.Map, Origin: root.Origin}
 			}
-			own.Set(key, n.Origin, &tree.Node{Kind: tree.List, Origin: n.Origin, Items: entriesOf(n)})
+			cloudInit.Set(key, n.Origin, &tree.Node{Kind: tree.List, Origin: n.Origin, Items: entriesOf(n)})
 		}
 	}
-	return own
+	return cloudInit
 }
 
 // entriesOf are the entries of such a key, of which one may stand without a list. They are a copy:
@@ -88,8 +88,8 @@ func entriesOf(n *tree.Node) []*tree.Node {
 	return nil
 }
 
-// readableOf leaves out what yip cannot read, of which Load has warned.
-func readableOf(file *tree.Node) *tree.Node {
+// dropInvalidEntries leaves out what yip cannot read, of which Load has warned.
+func dropInvalidEntries(file *tree.Node) *tree.Node {
 	all := &tree.Node{Kind: tree.Map, Origin: file.Origin}
 	for _, e := range file.Entries {
 		if e.Value.Kind != tree.List {
@@ -98,7 +98,7 @@ func readableOf(file *tree.Node) *tree.Node {
 		}
 		list := &tree.Node{Kind: tree.List, Origin: e.Value.Origin}
 		for _, item := range e.Value.Items {
-			if entry := readable(e.Key, item); entry != nil {
+			if entry := normalizeEntry(e.Key, item); entry != nil {
 				list.Items = append(list.Items, entry)
 			}
 		}
@@ -107,8 +107,8 @@ func readableOf(file *tree.Node) *tree.Node {
 	return all
 }
 
-// severalOf are the items of a user's key that may be one text in place of a list, nil for all else.
-func severalOf(key string, value *tree.Node) []string {
+// scalarAsList are the items of a user's key that may be one text in place of a list, nil for all else.
+func scalarAsList(key string, value *tree.Node) []string {
 	switch {
 	case value.Kind != tree.Scalar:
 		return nil
@@ -120,17 +120,17 @@ func severalOf(key string, value *tree.Node) []string {
 	return nil
 }
 
-// readable is an entry of a key of cloud-init's as yip reads it, nil if it cannot be: cloud-init takes groups and keys as
+// normalizeEntry is an entry of a key of cloud-init's as yip reads it, nil if it cannot be: cloud-init takes groups and keys as
 // one text, too, and a command as a list of words.
-func readable(key string, item *tree.Node) *tree.Node {
+func normalizeEntry(key string, item *tree.Node) *tree.Node {
 	switch {
 	case key == "users" && item.Kind == tree.Map:
 		whole := &tree.Node{Kind: tree.Map, Origin: item.Origin}
 		for _, e := range item.Entries {
 			value := e.Value
-			if several := severalOf(e.Key, value); several != nil {
+			if values := scalarAsList(e.Key, value); values != nil {
 				value = &tree.Node{Kind: tree.List, Origin: value.Origin}
-				for _, text := range several {
+				for _, text := range values {
 					value.Items = append(value.Items, &tree.Node{Kind: tree.Scalar, Origin: value.Origin, Tag: "!!str", Text: text})
 				}
 			}
@@ -154,7 +154,7 @@ func readable(key string, item *tree.Node) *tree.Node {
 
 // cloudInitSteps are what yip makes of cloud-init's keys, by stage; nil when it cannot read them.
 func cloudInitSteps(keys *tree.Node) map[string][]schema.Stage {
-	text, err := yaml.Marshal(quoted(keys.YAML()))
+	text, err := yaml.Marshal(quoteStrings(keys.YAML()))
 	if err != nil {
 		return nil
 	}
@@ -178,14 +178,14 @@ func cloudInitSteps(keys *tree.Node) map[string][]schema.Stage {
 	return steps
 }
 
-// quoted makes YAML hold every text byte for byte. In the form that the encoder chooses itself, texts that begin with a
+// quoteStrings makes YAML hold every text byte for byte. In the form that the encoder chooses itself, texts that begin with a
 // space cannot be read again (go-yaml #1071), and carriage returns and the line breaks of Unicode become plain ones.
-func quoted(y *yaml.Node) *yaml.Node {
+func quoteStrings(y *yaml.Node) *yaml.Node {
 	if y.Kind == yaml.ScalarNode && y.Tag == "!!str" {
 		y.Style = yaml.DoubleQuotedStyle
 	}
 	for _, below := range y.Content {
-		quoted(below)
+		quoteStrings(below)
 	}
 	return y
 }

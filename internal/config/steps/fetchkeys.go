@@ -30,10 +30,10 @@ import (
 
 // Limits for one source of keys.
 const (
-	keyAttempts = 10 // as in yip: DNS and the clock may need a moment after the network is up
-	keyPause    = time.Second
-	keyTimeout  = 10 * time.Second // for one attempt
-	maxKeyBytes = 256 << 10
+	keyAttempts      = 10 // as in yip: DNS and the clock may need a moment after the network is up
+	keyRetryInterval = time.Second
+	keyTimeout       = 10 * time.Second // for one attempt
+	maxKeyBytes      = 256 << 10
 )
 
 // isKeySource reports whether a line names keys to fetch, such as github:NAME. It is the test that yip applies.
@@ -80,18 +80,18 @@ func keyURL(source string) (*url.URL, error) {
 	return u, nil
 }
 
-// fetchedKeys returns the action that authorizes the keys of a step's sources. The keys of a source replace those that
+// fetchKeysAction returns the action that authorizes the keys of a step's sources. The keys of a source replace those that
 // it returned before. If a source fails, these remain.
-func fetchedKeys(ctx context.Context, client *http.Client) executor.Plugin {
+func fetchKeysAction(ctx context.Context, client *http.Client) executor.Plugin {
 	return func(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 		var errs []error
 		sources := keySources(step)
 		for _, user := range slices.Sorted(maps.Keys(sources)) {
-			people, err := rowsOf(files, peopleFile)
+			passwd, err := readAccountDB(files, passwdFile)
 			if err != nil {
 				return err
 			}
-			row := people.of(user)
+			row := passwd.lookup(user)
 			if len(row) < 6 {
 				errs = append(errs, fmt.Errorf("fetch the SSH keys of %s: there is no such user", user))
 				continue
@@ -105,7 +105,7 @@ func fetchedKeys(ctx context.Context, client *http.Client) executor.Plugin {
 				// Recorded first: after a power failure no key is authorized that a later boot would not remove.
 				file := path.Join("/", row[5], ".ssh/authorized_keys")
 				errs = append(errs, recordFetched(files, grant{File: file, User: user, Source: source, Keys: keys}))
-				errs = append(errs, authorized(l, schema.Stage{SSHKeys: map[string][]string{user: keys}}, files, c))
+				errs = append(errs, authorizeKeys(l, schema.Stage{SSHKeys: map[string][]string{user: keys}}, files, c))
 			}
 		}
 		return errors.Join(errs...)
@@ -127,7 +127,7 @@ func fetchKeys(ctx context.Context, client *http.Client, source string) ([]strin
 			// Not wrapped: the caller applies fetch.Plain again, which would drop the user and the host.
 			return nil, fmt.Errorf("%s: %s", u.Host, fetch.Plain(err).Error())
 		}
-		if process.Sleep(ctx, keyPause) != nil {
+		if process.Sleep(ctx, keyRetryInterval) != nil {
 			return nil, ctx.Err()
 		}
 	}

@@ -27,13 +27,13 @@ func keyServer(t *testing.T, handler http.HandlerFunc) *httptest.Server {
 // keyMachine is a file system on which the user ann, whose home is not the default, gets SSH keys.
 type keyMachine struct {
 	t      *testing.T
-	files  *scratch
+	files  *scratchFS
 	client *http.Client
 }
 
 func newKeyMachine(t *testing.T, client *http.Client) keyMachine {
 	t.Helper()
-	files, err := newScratch()
+	files, err := newScratchFS()
 	require.NoError(t, err)
 	t.Cleanup(files.remove)
 	return keyMachine{t, files, client}
@@ -45,8 +45,8 @@ func (m keyMachine) run(stage string, entries ...string) error {
 	for _, entry := range entries {
 		fmt.Fprintf(&list, "%q,", entry)
 	}
-	c := staged(m.t, "  initramfs: [{users: {ann: {homedir: /var/ann, ssh_authorized_keys: ["+list.String()+"]}}}]")
-	return Runner{FS: m.files, Shell: &recorder{}, HTTP: m.client}.RunStage(m.t.Context(), stage, c)
+	c := parseStages(m.t, "  initramfs: [{users: {ann: {homedir: /var/ann, ssh_authorized_keys: ["+list.String()+"]}}}]")
+	return Runner{FS: m.files, Shell: &recordingShell{}, HTTP: m.client}.RunStage(m.t.Context(), stage, c)
 }
 
 func (m keyMachine) boot(entries ...string) error {
@@ -69,7 +69,7 @@ func TestFetchedKeys_RequireAnAuthenticatedServer(t *testing.T) {
 	defer plain.Close()
 	selfSigned := keyServer(t, attacker)
 	redirecting := keyServer(t, http.RedirectHandler(plain.URL, http.StatusFound).ServeHTTP)
-	referring := keyServer(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, plain.URL+"/x", aKey) })
+	referring := keyServer(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, plain.URL+"/x", testKey) })
 
 	for name, c := range map[string]struct {
 		source string
@@ -99,13 +99,13 @@ func TestFetchedKeys_AreRemoved(t *testing.T) {
 	var response atomic.Value
 	server := keyServer(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, response.Load()) })
 	m := newKeyMachine(t, server.Client())
-	response.Store(aKey + "\n" + otherKey + "\n")
+	response.Store(testKey + "\n" + otherKey + "\n")
 	require.NoError(t, m.boot(server.URL))
-	require.Equal(t, []string{aKey, otherKey}, m.keys())
+	require.Equal(t, []string{testKey, otherKey}, m.keys())
 
 	response.Store("<html>Log in to this network</html>")
 	require.ErrorContains(t, m.boot(server.URL), "no SSH key")
-	require.Equal(t, []string{aKey, otherKey}, m.keys(), "a failed fetch keeps the keys")
+	require.Equal(t, []string{testKey, otherKey}, m.keys(), "a failed fetch keeps the keys")
 
 	response.Store(otherKey)
 	require.NoError(t, m.boot(server.URL))

@@ -13,9 +13,9 @@ import (
 // Kairos's installer carries the block install out once. The parts of it that count for a machine's whole life are steps
 // here, which run with each start.
 
-// mounts is the step that stands for install.bind_mounts, install.ephemeral_mounts and install.encrypted_partitions.
+// mountsStep is the step that stands for install.bind_mounts, install.ephemeral_mounts and install.encrypted_partitions.
 // muster-init reads the file that it writes (docs/install.md).
-func (s Stages) mounts() schema.Stage {
+func (s Stages) mountsStep() schema.Stage {
 	step := schema.Stage{
 		Name: "mounts", EnvironmentFile: "/run/cos/custom-layout.env", Environment: map[string]string{},
 	}
@@ -39,22 +39,22 @@ func (s Stages) mounts() schema.Stage {
 	return step
 }
 
-// loginsFile comes before the image's own files, because sshd takes the first value that it reads.
-const loginsFile = "/etc/ssh/sshd_config.d/05-muster-logins.conf"
+// sshdLoginsFile comes before the image's own files, because sshd takes the first value that it reads.
+const sshdLoginsFile = "/etc/ssh/sshd_config.d/05-muster-logins.conf"
 
-// logins is the last step of stage initramfs. It makes a password enough to log in by SSH, for those who have one in
+// sshdStep is the last step of stage initramfs. It makes a password enough to log in by SSH, for those who have one in
 // the configuration, as on Kairos; the sshd of our image takes keys only. /etc/ssh outlives a start, so that the file
 // is written with each one, also when nobody has a password any more.
-func (s Stages) logins(stages map[string][]schema.Stage) schema.Stage {
+func (s Stages) sshdStep(stages map[string][]schema.Stage) schema.Stage {
 	text := "# Written by Muster with each start, from the users of the cloud-config and install.ssh_hardening.\n"
-	if people := withPassword(stages); s.Hardened() {
+	if users := usersWithPassword(stages); s.SSHHardened() {
 		text += "PasswordAuthentication no\nKbdInteractiveAuthentication no\nAuthenticationMethods publickey\n"
-	} else if len(people) > 0 {
-		text += "Match User " + strings.Join(people, ",") + "\n    PasswordAuthentication yes\nMatch all\n"
+	} else if len(users) > 0 {
+		text += "Match User " + strings.Join(users, ",") + "\n    PasswordAuthentication yes\nMatch all\n"
 	}
 	return schema.Stage{
 		Name: "logins", If: "[ -d /etc/ssh/sshd_config.d ]",
-		Files: []schema.File{{Path: loginsFile, Permissions: 0o644, Content: text}},
+		Files: []schema.File{{Path: sshdLoginsFile, Permissions: 0o644, Content: text}},
 		// It runs already when config_url was out of reach until the network was there.
 		Commands: []string{
 			"[ ! -d /run/systemd/system ] || systemctl --no-block try-reload-or-restart ssh.service || :",
@@ -62,31 +62,31 @@ func (s Stages) logins(stages map[string][]schema.Stage) schema.Stage {
 	}
 }
 
-// Hardened is whether SSH takes keys only: by Kairos's word, or by cloud-init's. A file that could
+// SSHHardened is whether SSH takes keys only: by Kairos's word, or by cloud-init's. A file that could
 // not be read may say so.
-func (s Stages) Hardened() bool {
+func (s Stages) SSHHardened() bool {
 	kairos, cloudInit := s.Root.Get("install").Get("ssh_hardening"), s.Root.Get("ssh_pwauth")
-	said := func(n *tree.Node, wanted bool) bool {
+	isSetTo := func(n *tree.Node, wanted bool) bool {
 		if n == nil {
 			return false
 		}
-		on, ok := tree.Switch(n.Text)
+		on, ok := tree.ParseBool(n.Text)
 		return ok && on == wanted
 	}
-	return s.Partly || said(kairos, true) || said(cloudInit, false)
+	return s.Unreadable || isSetTo(kairos, true) || isSetTo(cloudInit, false)
 }
 
-// userName is a name that means itself in sshd_config, where * and ! are patterns.
-var userName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]*$`)
+// userNamePattern is a name that means itself in sshd_config, where * and ! are patterns.
+var userNamePattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]*$`)
 
-// withPassword names the people with a password in any stage. Root is not among them: Kairos lets it in by key only.
-func withPassword(stages map[string][]schema.Stage) []string {
+// usersWithPassword names the people with a password in any stage. Root is not among them: Kairos lets it in by key only.
+func usersWithPassword(stages map[string][]schema.Stage) []string {
 	var names []string
 	for _, steps := range stages {
 		for _, step := range steps {
 			for name, user := range step.Users {
 				locked := user.LockPasswd || strings.Trim(user.PasswordHash, "!*") == ""
-				if !locked && name != "root" && userName.MatchString(name) {
+				if !locked && name != "root" && userNamePattern.MatchString(name) {
 					names = append(names, name)
 				}
 			}

@@ -42,13 +42,13 @@ func TestField15APasswordIsEnoughToLogInBySSH(t *testing.T) {
 			root := tree.Read("c.yaml", []byte(c.input), &r)
 			require.NoError(t, r.Err())
 			s := Stages{Root: root}
-			if own := CloudInitOf(root); own != nil {
+			if own := ExtractCloudInit(root); own != nil {
 				s.CloudInit = append(s.CloudInit, own)
 			}
 			stages, err := s.Steps()
 			require.NoError(t, err)
-			step := s.logins(stages)
-			require.Equal(t, loginsFile, step.Files[0].Path)
+			step := s.sshdStep(stages)
+			require.Equal(t, sshdLoginsFile, step.Files[0].Path)
 			_, rules, _ := strings.Cut(step.Files[0].Content, "\n")
 			require.Equal(t, c.want, rules)
 		})
@@ -57,7 +57,7 @@ func TestField15APasswordIsEnoughToLogInBySSH(t *testing.T) {
 
 // A row for each field that yip has, and none that it does not have.
 func TestField15EveryFieldOfAStepIsDocumented(t *testing.T) {
-	documented := Fields()
+	documented := FieldNames()
 	slices.Sort(documented)
 	require.Equal(t, slices.Sorted(maps.Keys(yamlFields(stepType))), documented)
 }

@@ -7,31 +7,31 @@ import (
 
 // Kind is a stage of Kairos 4.
 type Kind struct {
-	Names   []string
-	When    string // it runs here; empty: never
-	Boot    bool   // it runs once in a boot: what changes in it waits for the next one
-	Instead string
+	Names  []string
+	When   string // it runs here; empty: never
+	AtBoot bool   // it runs once in a boot: what changes in it waits for the next one
+	Hint   string
 }
 
-// IntoImage is what to do instead of having a machine install something.
-const IntoImage = "what a machine runs is built into its image (docs/os-image.md)"
+// BuildIntoImageHint is what to do instead of having a machine install something.
+const BuildIntoImageHint = "what a machine runs is built into its image (docs/os-image.md)"
 
 const (
-	noInstallStages = "write it as a command of stage initramfs or boot, which run with each start; " + IntoImage
-	noUpgradeStages = "nothing of the configuration runs around an upgrade or a reset; stage boot runs with each start, that of a new image too"
+	installStagesHint = "write it as a command of stage initramfs or boot, which run with each start; " + BuildIntoImageHint
+	upgradeStagesHint = "nothing of the configuration runs around an upgrade or a reset; stage boot runs with each start, that of a new image too"
 )
 
 // Kinds are in the order in which a machine runs them.
 var Kinds = []Kind{
-	{Names: []string{"rootfs"}, Boot: true, When: "in the initramfs, before anything but the image and `/oem` is mounted"},
-	{Names: []string{"initramfs"}, Boot: true, When: "in the initramfs, with the machine's file systems in their places"},
-	{Names: []string{"fs"}, Boot: true, When: "by systemd, as soon as local file systems are mounted"},
-	{Names: []string{"boot"}, Boot: true, When: "by systemd, before anybody can log in on the console"},
-	{Names: []string{"network"}, Boot: true, When: "once there is a network"},
+	{Names: []string{"rootfs"}, AtBoot: true, When: "in the initramfs, before anything but the image and `/oem` is mounted"},
+	{Names: []string{"initramfs"}, AtBoot: true, When: "in the initramfs, with the machine's file systems in their places"},
+	{Names: []string{"fs"}, AtBoot: true, When: "by systemd, as soon as local file systems are mounted"},
+	{Names: []string{"boot"}, AtBoot: true, When: "by systemd, before anybody can log in on the console"},
+	{Names: []string{"network"}, AtBoot: true, When: "once there is a network"},
 	{Names: []string{"reconcile"}, When: "five minutes after the start, every hour, and while a configuration is tried that changes it"},
-	{Names: []string{"kairos-agent.bootstrap"}, Boot: true, When: "before the agent looks for its site"},
-	{Names: roleStages("before"), Boot: true, When: "before the first start of Kubernetes in a boot"},
-	{Names: roleStages("after"), Boot: true, When: "after it"},
+	{Names: []string{"kairos-agent.bootstrap"}, AtBoot: true, When: "before the agent looks for its site"},
+	{Names: roleStages("before"), AtBoot: true, When: "before the first start of Kubernetes in a boot"},
+	{Names: roleStages("after"), AtBoot: true, When: "after it"},
 	{
 		Names: []string{"muster.check"},
 		When:  "while an image or a configuration is tried, once the node is well; the machine goes back if a step keeps failing",
@@ -40,11 +40,11 @@ var Kinds = []Kind{
 	{Names: []string{
 		"kairos-install.pre", "kairos-install.after", "before-install", "after-install", "after-install-chroot",
 		"kairos-uki-install.pre", "kairos-uki-install.after",
-	}, Instead: noInstallStages},
+	}, Hint: installStagesHint},
 	{Names: []string{
 		"before-upgrade", "after-upgrade", "after-upgrade-chroot", "before-reset", "after-reset", "after-reset-chroot",
 		"kairos-uki-upgrade.pre", "kairos-uki-upgrade.after", "kairos-uki-reset.pre", "kairos-uki-reset.after",
-	}, Instead: noUpgradeStages},
+	}, Hint: upgradeStagesHint},
 }
 
 // KindOf finds a stage by its name, or by that of the stage which it comes before or after.
@@ -66,8 +66,8 @@ func roleStages(when string) (names []string) {
 	return names
 }
 
-// Meanings are the fields of yip's steps, in the order in which yip acts on them; conditions come first.
-var Meanings = [][2]string{
+// FieldDocs are the fields of yip's steps, in the order in which yip acts on them; conditions come first.
+var FieldDocs = [][2]string{
 	{"name", "what errors and the log call the step"},
 	{"after", "steps of the same stage that come first"},
 	{"if", "a command; the step runs when it succeeds"},
@@ -97,14 +97,14 @@ var Meanings = [][2]string{
 	{"systemd_firstboot", "arguments of systemd-firstboot"},
 	{"datasource", "configurations of clouds, from the next start on; a medium labelled `cidata` needs no step"},
 	{"layout", "partitions of a disk; Muster's own grows by itself"},
-	{"package_pins", "no effect: " + IntoImage},
-	{"packages", "no effect: " + IntoImage},
+	{"package_pins", "no effect: " + BuildIntoImageHint},
+	{"packages", "no effect: " + BuildIntoImageHint},
 	{"unpack_images", "images to unpack below a folder that can be written to"},
 }
 
-// Fields are the names of a step's fields.
-func Fields() (names []string) {
-	for _, field := range Meanings {
+// FieldNames are the names of a step's fields.
+func FieldNames() (names []string) {
+	for _, field := range FieldDocs {
 		names = append(names, field[0])
 	}
 	return names

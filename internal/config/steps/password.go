@@ -15,8 +15,8 @@ func (s Stages) PlainTextPasswords() []string {
 		for _, step := range steps {
 			for name, user := range step.Users {
 				password := strings.TrimLeft(strings.TrimRight(user.PasswordHash, "\r\n"), "!*")
-				if password != "" && !aHash.MatchString(password) {
-					names = append(names, tree.ShowKey(name))
+				if password != "" && !cryptHashPattern.MatchString(password) {
+					names = append(names, tree.SafeKey(name))
 				}
 			}
 		}

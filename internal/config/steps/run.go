@@ -35,20 +35,20 @@ type Shell interface {
 
 // Runner runs the stages of a configuration through yip, in this process.
 type Runner struct {
-	Log   *slog.Logger // nil: slog.Default()
-	Shell Shell        // nil: the system's sh
-	FS    vfs.FS       // nil: the system's
-	HTTP  *http.Client // fetches SSH keys; nil: http.DefaultClient
-	Done  *Stages      // whose steps have run already; may be nil
-	// Former are the stages before the configuration changed, and Blamed is told what fails in a step that they do not have.
-	Former *Stages
-	Blamed func(error)
+	Log       *slog.Logger // nil: slog.Default()
+	Shell     Shell        // nil: the system's sh
+	FS        vfs.FS       // nil: the system's
+	HTTP      *http.Client // fetches SSH keys; nil: http.DefaultClient
+	Completed *Stages      // whose steps have run already; may be nil
+	// Previous are the stages before the configuration changed, and OnNewStepError is told what fails in a step that they do not have.
+	Previous       *Stages
+	OnNewStepError func(error)
 
-	trial *Trial // see Stages.Try
+	dryRun *DryRunResult // see Stages.Try
 }
 
-// stageParts are the three runs of a stage, as Kairos makes them.
-var stageParts = []string{".before", "", ".after"}
+// stageSuffixes are the three runs of a stage, as Kairos makes them.
+var stageSuffixes = []string{".before", "", ".after"}
 
 // RunStage runs a stage: NAME.before, NAME and NAME.after, each to its end also when a step of it fails. The error
 // joins those of all steps, each with stage and step. A step whose conditions do not hold is passed over.
@@ -59,41 +59,41 @@ func (r Runner) RunStage(ctx context.Context, name string, s Stages) error {
 	}
 	var errs []error
 	done := map[string][]schema.Stage{}
-	if r.Done != nil {
-		if done, err = r.Done.Steps(); err != nil {
+	if r.Completed != nil {
+		if done, err = r.Completed.Steps(); err != nil {
 			return fmt.Errorf("run stage %q: %w", name, err)
 		}
 	}
-	former := map[string][]schema.Stage{}
-	if r.Former != nil {
-		if former, err = r.Former.Steps(); err != nil {
+	previous := map[string][]schema.Stage{}
+	if r.Previous != nil {
+		if previous, err = r.Previous.Steps(); err != nil {
 			return fmt.Errorf("run stage %q: %w", name, err)
 		}
-		former["initramfs.after"] = append(former["initramfs.after"], r.Former.logins(former))
+		previous["initramfs.after"] = append(previous["initramfs.after"], r.Previous.sshdStep(previous))
 	}
-	if name == "initramfs" && !s.Partly && !s.Lacks { // else somebody might be locked out by a slip of the pen
-		errs = append(errs, takeBackKeys(r.files(), stages))
+	if name == "initramfs" && !s.Unreadable && !s.Incomplete { // else somebody might be locked out by a slip of the pen
+		errs = append(errs, revokeStaleKeys(r.files(), stages))
 	}
 	if last := name + ".after"; name == "initramfs" {
-		stages[last] = append(stages[last], s.logins(stages))
-		if r.Done != nil {
-			done[last] = append(done[last], r.Done.logins(done))
+		stages[last] = append(stages[last], s.sshdStep(stages))
+		if r.Completed != nil {
+			done[last] = append(done[last], r.Completed.sshdStep(done))
 		}
 	}
-	for _, part := range stageParts {
+	for _, part := range stageSuffixes {
 		steps := slices.DeleteFunc(stages[name+part], func(step schema.Stage) bool {
 			return slices.ContainsFunc(done[name+part], func(d schema.Stage) bool { return reflect.DeepEqual(d, step) })
 		})
 		if len(steps) > 0 {
-			errs = append(errs, r.run(ctx, name+part, steps, former[name+part]))
+			errs = append(errs, r.run(ctx, name+part, steps, previous[name+part]))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// inOrder puts steps behind those that their "after" names, as STEP or FILE.STEP. A name that no step has and a circle
+// sortSteps puts steps behind those that their "after" names, as STEP or FILE.STEP. A name that no step has and a circle
 // count for nothing; yip ends the program for the first.
-func inOrder(steps []schema.Stage) []schema.Stage {
+func sortSteps(steps []schema.Stage) []schema.Stage {
 	ordered, placed := make([]schema.Stage, 0, len(steps)), make([]bool, len(steps))
 	var place func(int)
 	place = func(i int) {
@@ -119,7 +119,7 @@ func inOrder(steps []schema.Stage) []schema.Stage {
 }
 
 // run hands one stage to yip.
-func (r Runner) run(ctx context.Context, stage string, steps, former []schema.Stage) error {
+func (r Runner) run(ctx context.Context, stage string, steps, previous []schema.Stage) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("run stage %q: %w", stage, err)
 	}
@@ -131,24 +131,24 @@ func (r Runner) run(ctx context.Context, stage string, steps, former []schema.St
 	if shell == nil {
 		shell = systemShell{}
 	}
-	yip := executor.NewExecutor(executor.WithLogger(silence{}))
-	if r.trial != nil {
-		steps = forShow(steps)
+	yip := executor.NewExecutor(executor.WithLogger(nopLogger{}))
+	if r.dryRun != nil {
+		steps = prepareDryRun(steps)
 	}
-	steps, former = asWritten(inOrder(steps)), asWritten(inOrder(former))
+	steps, previous = normalizeSteps(sortSteps(steps)), normalizeSteps(sortSteps(previous))
 	blame := func(step schema.Stage, err error) {
-		if r.Blamed != nil && !slices.ContainsFunc(former, func(f schema.Stage) bool { return reflect.DeepEqual(f, step) }) {
-			r.Blamed(err)
+		if r.OnNewStepError != nil && !slices.ContainsFunc(previous, func(f schema.Stage) bool { return reflect.DeepEqual(f, step) }) {
+			r.OnNewStepError(err)
 		}
 	}
-	yip.Plugins(named(ctx, log, stage, r.actions(ctx), blame))
-	if r.trial != nil {
-		yip.Plugins(r.trial.actions(stage))
+	yip.Plugins(wrapActions(ctx, log, stage, r.actions(ctx), blame))
+	if r.dryRun != nil {
+		yip.Plugins(r.dryRun.actions(stage))
 		yip.Conditionals(nil)
 	}
 	// Steps go to yip as they are. As YAML they would be read again, and one text that begins with a space would end
 	// the stage for all files of the machine (see quoted).
-	return oneByOne(yip.Apply(stage, schema.YipConfig{Stages: map[string][]schema.Stage{stage: steps}}, r.files(), console{ctx, shell}))
+	return flattenErrors(yip.Apply(stage, schema.YipConfig{Stages: map[string][]schema.Stage{stage: steps}}, r.files(), console{ctx, shell}))
 }
 
 func (r Runner) files() vfs.FS {
@@ -161,32 +161,32 @@ func (r Runner) files() vfs.FS {
 // actions are yip's, in yip's order (its executor.NewExecutor).
 func (r Runner) actions(ctx context.Context) []executor.Plugin {
 	return []executor.Plugin{
-		plugins.DNS, downloaded, plugins.Git, plugins.Entities, folders, written,
-		plugins.Commands, plugins.DeleteEntities, plugins.Hostname, plugins.Sysctl, accounts, authorized,
-		fetchedKeys(ctx, r.HTTP), plugins.LoadModules, plugins.Timesyncd,
-		plugins.Systemctl, plugins.Environment, plugins.SystemdFirstboot, plugins.DataSources, layout,
+		plugins.DNS, downloadFiles, plugins.Git, plugins.Entities, ensureDirs, writeFiles,
+		plugins.Commands, plugins.DeleteEntities, plugins.Hostname, plugins.Sysctl, ensureUsers, authorizeKeys,
+		fetchKeysAction(ctx, r.HTTP), plugins.LoadModules, plugins.Timesyncd,
+		plugins.Systemctl, plugins.Environment, plugins.SystemdFirstboot, plugins.DataSources, applyLayout,
 		plugins.PackagePins, plugins.Packages, plugins.UnpackImage,
 	}
 }
 
-// layout leaves the disks alone in a live system: they may be another machine's, and its installer asks first. It also
+// applyLayout leaves the disks alone in a live system: they may be another machine's, and its installer asks first. It also
 // leaves Muster's own partitions alone. Kairos's images make theirs in this way, and two of one name end a machine.
-func layout(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
-	if _, err := files.Stat("/run/cos/live_mode"); err == nil || ofMuster(step.Layout) {
+func applyLayout(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+	if _, err := files.Stat("/run/cos/live_mode"); err == nil || isMusterLayout(step.Layout) {
 		return nil
 	}
 	return plugins.Layout(l, step, files, c)
 }
 
-func ofMuster(l schema.Layout) bool {
+func isMusterLayout(l schema.Layout) bool {
 	const ours = "COS_"
 	return l.Device != nil && strings.HasPrefix(l.Device.Label, ours) ||
 		slices.ContainsFunc(l.Parts, func(p schema.Partition) bool { return strings.HasPrefix(p.FSLabel, ours) })
 }
 
-// folders makes folders that everybody may look into, unless a mode is given, and leaves one that is there as it is. yip
+// ensureDirs makes folders that everybody may look into, unless a mode is given, and leaves one that is there as it is. yip
 // would take it away from its owner (kairos#4707).
-func folders(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+func ensureDirs(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 	step.Directories = slices.DeleteFunc(slices.Clone(step.Directories), func(d schema.Directory) bool {
 		_, err := files.Stat(d.Path)
 		return err == nil && d.Permissions == 0 && d.Owner == 0 && d.Group == 0
@@ -207,8 +207,8 @@ func folders(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Cons
 	return err
 }
 
-// named gives errors the step's name and lets a cancelled context stop before the next action: yip does neither.
-func named(
+// wrapActions gives errors the step's name and lets a cancelled context stop before the next action: yip does neither.
+func wrapActions(
 	ctx context.Context, log *slog.Logger, stage string, actions []executor.Plugin, blame func(schema.Stage, error),
 ) []executor.Plugin {
 	out := make([]executor.Plugin, len(actions))
@@ -221,7 +221,7 @@ func named(
 			if err == nil {
 				err = action(l, step, files, c)
 			}
-			if err = fetch.Plain(oneByOne(err)); err == nil {
+			if err = fetch.Plain(flattenErrors(err)); err == nil {
 				return nil
 			}
 			if step.Name != "" {
@@ -235,15 +235,15 @@ func named(
 	return out
 }
 
-// oneByOne takes the errors out of a list of yip's, which begins with how many there are.
-func oneByOne(err error) error {
+// flattenErrors takes the errors out of a list of yip's, which begins with how many there are.
+func flattenErrors(err error) error {
 	list, is := err.(interface{ WrappedErrors() []error })
 	if !is {
 		return err
 	}
 	var all []error
 	for _, one := range list.WrappedErrors() {
-		all = append(all, oneByOne(one))
+		all = append(all, flattenErrors(one))
 	}
 	return errors.Join(all...)
 }
@@ -311,20 +311,20 @@ func (c console) RunTemplate(items []string, template string) error {
 	return errors.Join(errs...)
 }
 
-// silence is yip's logger. yip logs whole steps, which hold secrets, and its errors come back from Run.
-type silence struct{}
+// nopLogger is yip's logger. yip logs whole steps, which hold secrets, and its errors come back from Run.
+type nopLogger struct{}
 
-func (silence) Info(...any)           {}
-func (silence) Infof(string, ...any)  {}
-func (silence) Warn(...any)           {}
-func (silence) Warnf(string, ...any)  {}
-func (silence) Debug(...any)          {}
-func (silence) Debugf(string, ...any) {}
-func (silence) Error(...any)          {}
-func (silence) Errorf(string, ...any) {}
-func (silence) Trace(...any)          {}
-func (silence) Tracef(string, ...any) {}
-func (silence) Fatal(...any)          {}
-func (silence) Fatalf(string, ...any) {}
-func (silence) Panic(...any)          {}
-func (silence) Panicf(string, ...any) {}
+func (nopLogger) Info(...any)           {}
+func (nopLogger) Infof(string, ...any)  {}
+func (nopLogger) Warn(...any)           {}
+func (nopLogger) Warnf(string, ...any)  {}
+func (nopLogger) Debug(...any)          {}
+func (nopLogger) Debugf(string, ...any) {}
+func (nopLogger) Error(...any)          {}
+func (nopLogger) Errorf(string, ...any) {}
+func (nopLogger) Trace(...any)          {}
+func (nopLogger) Tracef(string, ...any) {}
+func (nopLogger) Fatal(...any)          {}
+func (nopLogger) Fatalf(string, ...any) {}
+func (nopLogger) Panic(...any)          {}
+func (nopLogger) Panicf(string, ...any) {}

@@ -11,15 +11,15 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// sshd looks at files of sshd's that keep out whom the configuration makes, or do not keep out whom they mean to.
-func (h harm) sshd(where string, files *tree.Node) {
+// checkSSHDConfig looks at files of sshd's that keep out whom the configuration makes, or do not keep out whom they mean to.
+func (l linter) checkSSHDConfig(keyPath string, files *tree.Node) {
 	for i, file := range entriesOf(files) {
 		name, content := file.Get("path"), file.Get("content")
 		if name == nil || content == nil || !strings.HasPrefix(path.Clean(name.Text), "/etc/ssh/sshd_config") {
 			continue
 		}
 		warn := func(format string, args ...any) {
-			h.Warn(content.Origin, fmt.Sprintf("%s[%d].content", where, i), format, args...)
+			l.Warnf(content.Origin, fmt.Sprintf("%s[%d].content", keyPath, i), format, args...)
 		}
 		for line := range strings.Lines(content.Text) {
 			words := strings.Fields(line)
@@ -30,12 +30,12 @@ func (h harm) sshd(where string, files *tree.Node) {
 			case "match":
 				return // what follows is for some people, or some addresses
 			case "passwordauthentication":
-				if open := withPassword(h.stages); words[1] == "no" && len(open) > 0 && !h.hardened {
+				if open := usersWithPassword(l.stages); words[1] == "no" && len(open) > 0 && !l.hardened {
 					warn("does not close SSH to the password of %s, whom Muster lets in by it: write ssh_pwauth: false at the top",
-						tree.ShowKey(open[0]))
+						tree.SafeKey(open[0]))
 				}
 			case "allowusers", "allowgroups":
-				if all := loginsBy(h.stages, keyword == "allowgroups"); len(all) > 0 && !matchesAny(words[1:], all) {
+				if all := loginNames(l.stages, keyword == "allowgroups"); len(all) > 0 && !matchesAny(words[1:], all) {
 					warn("%s lets in nobody whom this configuration makes", words[0])
 				}
 			}
@@ -43,8 +43,8 @@ func (h harm) sshd(where string, files *tree.Node) {
 	}
 }
 
-// loginsBy are the users of all steps, or the groups that they are in.
-func loginsBy(stages map[string][]schema.Stage, groups bool) (all []string) {
+// loginNames are the users of all steps, or the groups that they are in.
+func loginNames(stages map[string][]schema.Stage, groups bool) (all []string) {
 	for _, steps := range stages {
 		for _, step := range steps {
 			for name := range step.SSHKeys {

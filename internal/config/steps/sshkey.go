@@ -11,30 +11,30 @@ import (
 	"github.com/muster-edge/muster/internal/fetch"
 )
 
-// fetched is a key that a machine fetches when it starts.
-var fetched = regexp.MustCompile(`^(github|gitlab):\S+$|^https://\S+$`)
+// keySourcePattern is a key that a machine fetches when it starts.
+var keySourcePattern = regexp.MustCompile(`^(github|gitlab):\S+$|^https://\S+$`)
 
-// dsa is the type of key that OpenSSH has given up.
-const dsa = "ssh-dss"
+// keyTypeDSA is the type of key that OpenSSH has given up.
+const keyTypeDSA = "ssh-dss"
 
 // checkKeys warns of every text below n that sshd would pass over in silence, so that nobody could log in with it.
 func checkKeys(r *tree.Report, path string, n *tree.Node) {
 	for _, e := range n.Entries { // by the names of people
-		checkKeys(r, path+"."+tree.ShowKey(e.Key), e.Value)
+		checkKeys(r, path+"."+tree.SafeKey(e.Key), e.Value)
 	}
 	for i, item := range n.Items {
 		checkKeys(r, fmt.Sprintf("%s[%d]", path, i), item)
 	}
 	if n.Kind == tree.Scalar {
-		if why := notAKey(n.Text); why != "" {
-			r.Warn(n.Origin, path, "lets nobody in: it %s", why)
+		if reason := checkAuthorizedKeys(n.Text); reason != "" {
+			r.Warnf(n.Origin, path, "lets nobody in: it %s", reason)
 		}
 	}
 }
 
-// notAKey says what is wrong with one or more lines for authorized_keys, "" if nothing is. It shows none of the text,
+// checkAuthorizedKeys says what is wrong with one or more lines for authorized_keys, "" if nothing is. It shows none of the text,
 // which may be a private key.
-func notAKey(text string) string {
+func checkAuthorizedKeys(text string) string {
 	found := false
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -42,15 +42,15 @@ func notAKey(text string) string {
 			continue
 		}
 		found = true
-		if fetched.MatchString(line) {
+		if keySourcePattern.MatchString(line) {
 			continue
 		}
 		key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
-		if strings.Contains(line, dsa+" ") || err == nil && key.Type() == dsa {
+		if strings.Contains(line, keyTypeDSA+" ") || err == nil && key.Type() == keyTypeDSA {
 			return "is a DSA key, which sshd does not take any more; make one with: ssh-keygen -t ed25519"
 		}
 		if err != nil {
-			return mistakeIn(line)
+			return explainInvalidKey(line)
 		}
 	}
 	if !found {
@@ -59,9 +59,9 @@ func notAKey(text string) string {
 	return ""
 }
 
-func mistakeIn(line string) string {
+func explainInvalidKey(line string) string {
 	const whole = "the whole line of the file that ends in .pub belongs here"
-	if what := tree.Hidden(line); what != "" {
+	if what := tree.DescribeInvisible(line); what != "" {
 		return "has " + what
 	}
 	switch first, _, _ := strings.Cut(line, " "); {

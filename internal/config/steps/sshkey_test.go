@@ -14,9 +14,9 @@ func TestAKeyThatSSHDWouldPassOverIsNamed(t *testing.T) {
 		key, key + " ops@laptop", "  " + key + "\n", `restrict,from="10.0.0.0/8" ` + key, "# ops\n" + key + "\n" + key,
 		"github:someone", "gitlab:someone", "https://keys.example/ops",
 	} {
-		require.Empty(t, notAKey(whole), whole)
+		require.Empty(t, checkAuthorizedKeys(whole), whole)
 	}
-	for text, why := range map[string]string{
+	for text, reason := range map[string]string{
 		"":                         "is empty",
 		"ssh-ed25519 AAAA… ops":    "example",
 		"ssh-ed25519 AAAA... ops":  "example",
@@ -31,9 +31,9 @@ func TestAKeyThatSSHDWouldPassOverIsNamed(t *testing.T) {
 		"ssh-dss AAAAB3NzaC1kc3MAAACBAP x":    "DSA",
 		key + "\nssh-rsa AAAA":                "a part of one",
 	} {
-		require.Contains(t, notAKey(text), why, text)
+		require.Contains(t, checkAuthorizedKeys(text), reason, text)
 		if len(text) > 20 {
-			require.NotContains(t, notAKey(text), text[12:20], "it may be a private one")
+			require.NotContains(t, checkAuthorizedKeys(text), text[12:20], "it may be a private one")
 		}
 	}
 }

@@ -22,25 +22,25 @@ import (
 // Stages are those of a configuration: what stands under stages, and what is made of cloud-init's keys and of the block
 // install. The zero value has none.
 type Stages struct {
-	Root      *tree.Node              // of all files together
-	CloudInit []*tree.Node            // cloud-init's keys of each file, in the order in which they were read
-	Machine   func() template.Machine // that reads the configuration; nil: it is only checked
-	Partly    bool                    // not all files could be read
-	Lacks     bool                    // more may belong to it: a file that was passed over, a server out of reach
+	Root       *tree.Node              // of all files together
+	CloudInit  []*tree.Node            // cloud-init's keys of each file, in the order in which they were read
+	Machine    func() template.Machine // that reads the configuration; nil: it is only checked
+	Unreadable bool                    // not all files could be read
+	Incomplete bool                    // more may belong to it: a file that was passed over, a server out of reach
 }
 
-// Named is a stage that a configuration has, by names.
-type Named struct {
+// StageSummary is a stage that a configuration has, by names.
+type StageSummary struct {
 	Stage string   `json:"stage"` // as written, "boot.before" included
 	Steps []string `json:"steps"` // names in the order they are written; a step without is "step 2"
 }
 
 // List names what a configuration would run, in the order of the stages' names.
-func (s Stages) List() ([]Named, error) {
-	all := []Named{}
+func (s Stages) List() ([]StageSummary, error) {
+	all := []StageSummary{}
 	stages, err := s.Steps()
 	for _, name := range slices.Sorted(maps.Keys(stages)) {
-		one := Named{Stage: name, Steps: []string{}}
+		one := StageSummary{Stage: name, Steps: []string{}}
 		for i, step := range stages[name] {
 			one.Steps = append(one.Steps, cmp.Or(step.Name, fmt.Sprintf("step %d", i+1)))
 		}
@@ -49,35 +49,35 @@ func (s Stages) List() ([]Named, error) {
 	return all, err
 }
 
-// Same tells whether a stage has the same steps in both, with those before and after it.
-func (s Stages) Same(other Stages, name string) bool {
+// StageEqual tells whether a stage has the same steps in both, with those before and after it.
+func (s Stages) StageEqual(other Stages, name string) bool {
 	a, err := s.Steps()
 	b, err2 := other.Steps()
-	return err == nil && err2 == nil && !slices.ContainsFunc(stageParts, func(part string) bool {
+	return err == nil && err2 == nil && !slices.ContainsFunc(stageSuffixes, func(part string) bool {
 		return len(a[name+part])+len(b[name+part]) > 0 && !reflect.DeepEqual(a[name+part], b[name+part])
 	})
 }
 
 // Steps returns what yip is to do, by stage. The error says that a step is written in a way that yip cannot hold.
 func (s Stages) Steps() (map[string][]schema.Stage, error) {
-	stages := s.shorthand()
-	if mounts := s.mounts(); len(mounts.Environment) > 0 {
+	stages := s.expandCloudInit()
+	if mounts := s.mountsStep(); len(mounts.Environment) > 0 {
 		stages["rootfs"] = append(stages["rootfs"], mounts)
 	}
 	var written map[string][]schema.Stage
 	if block := s.Root.Get("stages"); block != nil && block.YAML().Decode(&written) != nil {
-		return nil, errNoSteps
+		return nil, errInvalidStep
 	}
 	for name, steps := range written {
 		for i := range steps {
-			steps[i].Hostname = s.named(steps[i].Hostname)
+			steps[i].Hostname = s.renderHostname(steps[i].Hostname)
 		}
 		stages[name] = append(stages[name], steps...)
 	}
 	for _, name := range slices.Sorted(maps.Keys(stages)) {
-		if part, _, _ := strings.Cut(name, "."); slices.Contains(Offline, part) {
+		if part, _, _ := strings.Cut(name, "."); slices.Contains(PreNetworkStages, part) {
 			for i := range stages[name] {
-				if later, found := fetchLater(&stages[name][i]); found {
+				if later, found := deferKeyFetch(&stages[name][i]); found {
 					stages["network"] = append(stages["network"], later)
 				}
 			}
@@ -86,12 +86,12 @@ func (s Stages) Steps() (map[string][]schema.Stage, error) {
 	return stages, nil
 }
 
-// Offline are the stages that run before there is a network, in their order.
-var Offline = []string{"rootfs", "initramfs", "fs", "boot"}
+// PreNetworkStages are the stages that run before there is a network, in their order.
+var PreNetworkStages = []string{"rootfs", "initramfs", "fs", "boot"}
 
-// fetchLater takes the SSH keys out of a step that have to be fetched, such as github:NAME, and returns the step that gives
+// deferKeyFetch takes the SSH keys out of a step that have to be fetched, such as github:NAME, and returns the step that gives
 // them to their users once there is a network. Without it, people who have no other key could not log in (kairos#3626).
-func fetchLater(step *schema.Stage) (later schema.Stage, found bool) {
+func deferKeyFetch(step *schema.Stage) (later schema.Stage, found bool) {
 	fetched := map[string][]string{}
 	others := func(name string, keys []string) (rest []string) {
 		for _, key := range keyLines(keys) {
@@ -146,8 +146,8 @@ func (s Stages) SSHKeys() (keys []string, err error) {
 	return slices.Compact(keys), err
 }
 
-// Logins is a cloud-config that lets those in who have an SSH key, and does nothing else. No secret is in it.
-func (s Stages) Logins() ([]byte, error) {
+// LoginConfig is a cloud-config that lets those in who have an SSH key, and does nothing else. No secret is in it.
+func (s Stages) LoginConfig() ([]byte, error) {
 	stages, err := s.Steps()
 	if err != nil {
 		return nil, err
@@ -159,8 +159,8 @@ func (s Stages) Logins() ([]byte, error) {
 				continue
 			}
 			users := map[string]schema.User{}
-			for who, user := range step.Users {
-				users[who] = schema.User{
+			for userName, user := range step.Users {
+				users[userName] = schema.User{
 					Groups: user.Groups, PrimaryGroup: user.PrimaryGroup, UID: user.UID, Shell: user.Shell, Homedir: user.Homedir,
 					SSHAuthorizedKeys: user.SSHAuthorizedKeys,
 				}
@@ -174,5 +174,5 @@ func (s Stages) Logins() ([]byte, error) {
 	return append([]byte("#cloud-config\n"), text...), err
 }
 
-// errNoSteps is of a file that Check refuses.
-var errNoSteps = errors.New("a step is not what yip can hold")
+// errInvalidStep is of a file that Check refuses.
+var errInvalidStep = errors.New("a step is not what yip can hold")

@@ -17,13 +17,13 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// recorder is a Shell that writes down what it is asked to run; lines that hold "fail" do.
-type recorder struct {
+// recordingShell is a Shell that writes down what it is asked to run; lines that hold "fail" do.
+type recordingShell struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (r *recorder) Run(_ context.Context, line string) (string, error) {
+func (r *recordingShell) Run(_ context.Context, line string) (string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.lines = append(r.lines, line)
@@ -33,8 +33,8 @@ func (r *recorder) Run(_ context.Context, line string) (string, error) {
 	return "", nil
 }
 
-// staged is a configuration with nothing but these stages.
-func staged(t *testing.T, stages string) Stages {
+// parseStages is a configuration with nothing but these stages.
+func parseStages(t *testing.T, stages string) Stages {
 	t.Helper()
 	var r tree.Report
 	root := tree.Read("c.yaml", []byte("stages:\n"+stages), &r)
@@ -43,13 +43,13 @@ func staged(t *testing.T, stages string) Stages {
 }
 
 func TestAStageRunsBeforeItselfAndAfter(t *testing.T) {
-	c := staged(t, `
+	c := parseStages(t, `
   boot.after: [{commands: [four]}]
   boot: [{name: b, after: [{name: "<STDIN>.a"}], commands: [three]}, {name: a, after: [{name: init}], commands: [two]}]
   boot.before: [{commands: [one]}]
   network: [{commands: [never]}]
 `)
-	shell := &recorder{}
+	shell := &recordingShell{}
 	require.NoError(t, Runner{Shell: shell, Log: slog.New(slog.DiscardHandler)}.RunStage(t.Context(), "boot", c))
 	require.Equal(t, []string{"one", "two", "three", "four"}, shell.lines)
 	require.NoError(t, Runner{Shell: shell}.RunStage(t.Context(), "absent", c))
@@ -60,7 +60,7 @@ func TestAFolderKeepsTheModeThatNobodyChanges(t *testing.T) {
 	dir := t.TempDir()
 	old := filepath.Join(dir, "old")
 	require.NoError(t, os.Mkdir(old, 0o750))
-	c := staged(t, fmt.Sprintf(`
+	c := parseStages(t, fmt.Sprintf(`
   boot:
   - directories:
     - {path: %[1]s/old}
@@ -78,7 +78,7 @@ func TestAFolderKeepsTheModeThatNobodyChanges(t *testing.T) {
 }
 
 func TestStepsComeAfterThoseThatTheyNameAsKairosDoes(t *testing.T) {
-	c := staged(t, `
+	c := parseStages(t, `
   boot:
   - {name: d, after: [{name: /oem/90_custom.yaml.c}, {name: nowhere.x}], commands: [four]}
   - {name: c, after: [{name: mycfg.b}], commands: [three]}
@@ -86,30 +86,30 @@ func TestStepsComeAfterThoseThatTheyNameAsKairosDoes(t *testing.T) {
   - {commands: [five]}
   - {commands: [six]}
 `)
-	shell := &recorder{}
+	shell := &recordingShell{}
 	require.NoError(t, Runner{Shell: shell}.RunStage(t.Context(), "boot", c))
 	require.Equal(t, []string{"two", "three", "four", "five", "six"}, shell.lines)
 }
 
 func TestWhatIsDoneIsNotDoneAgain(t *testing.T) {
-	before := staged(t, `
+	before := parseStages(t, `
   boot: [{name: a, commands: [one]}]
 `)
-	now := staged(t, `
+	now := parseStages(t, `
   boot: [{name: a, commands: [one]}, {name: a, commands: [two]}]
   boot.after: [{name: a, commands: [one]}]
 `)
-	shell := &recorder{}
-	require.NoError(t, Runner{Shell: shell, Done: &before}.RunStage(t.Context(), "boot", now))
+	shell := &recordingShell{}
+	require.NoError(t, Runner{Shell: shell, Completed: &before}.RunStage(t.Context(), "boot", now))
 	require.Equal(t, []string{"two", "one"}, shell.lines)
 }
 
 func TestAFailedStepIsNamedAndTheOthersRun(t *testing.T) {
-	c := staged(t, `
+	c := parseStages(t, `
   boot.before: [{name: first, commands: [fail --password hunter2, more]}]
   boot: [{name: second, commands: [fail]}, {name: conditional, if: fail, commands: [never]}, {name: last, commands: [ok]}]
 `)
-	shell := &recorder{}
+	shell := &recordingShell{}
 	err := Runner{Shell: shell, Log: slog.New(slog.DiscardHandler)}.RunStage(t.Context(), "boot", c)
 	require.ErrorContains(t, err, `run stage "boot.before": step "first": `)
 	require.ErrorContains(t, err, `run stage "boot": step "second": `)
@@ -135,7 +135,7 @@ func TestStepsWriteFilesAndRunTheSystemsShell(t *testing.T) {
 		t.Skip("stages give files to their owners, which needs root")
 	}
 	dir := t.TempDir()
-	c := staged(t, `
+	c := parseStages(t, `
   boot:
   - name: files
     files: [{path: `+dir+`/a, content: hello, permissions: 0o600}]
@@ -152,10 +152,10 @@ func TestStepsWriteFilesAndRunTheSystemsShell(t *testing.T) {
 }
 
 func TestACancelledStageStops(t *testing.T) {
-	c := staged(t, "  boot: [{name: one, commands: [x]}]\n")
+	c := parseStages(t, "  boot: [{name: one, commands: [x]}]\n")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	shell := &recorder{}
+	shell := &recordingShell{}
 	require.ErrorIs(t, Runner{Shell: shell}.RunStage(ctx, "boot", c), context.Canceled)
 	require.Empty(t, shell.lines)
 }

@@ -27,8 +27,8 @@ var Functions = []string{
 	"trimAll", "trimPrefix", "trimSuffix", "trunc", "upper", "urlquery",
 }
 
-// multiplying are the functions whose cost is the product of the sizes of two arguments.
-var multiplying = []string{"join", "printf", "replace", "trimAll"}
+// quadraticFunctions are the functions whose cost is the product of the sizes of two arguments.
+var quadraticFunctions = []string{"join", "printf", "replace", "trimAll"}
 
 // Limits, in bytes. The budget counts the bytes that a template reads and produces.
 const (
@@ -61,7 +61,7 @@ var library = sync.OnceValue(func() template.FuncMap {
 // required is Helm's function.
 func required(_ string, v any) (any, error) {
 	if v == nil || v == "" {
-		return nil, ErrUndecided
+		return nil, ErrUnresolved
 	}
 	return v, nil
 }
@@ -104,7 +104,7 @@ func evaluate(text string, data map[string]any, stubs bool) (string, error) {
 		return "", explainSyntax(err)
 	}
 	if len(t.Templates()) > 1 {
-		return "", strangeError("defines templates")
+		return "", unknownNameError("defines templates")
 	}
 	if err := meterLoops(t.Root); err != nil {
 		return "", err
@@ -192,7 +192,7 @@ func (e *evaluation) metered(name string) any {
 			charge(size)
 			largest, second = max(largest, size), max(second, min(largest, size))
 		}
-		if slices.Contains(multiplying, name) {
+		if slices.Contains(quadraticFunctions, name) {
 			charge(largest * second)
 		}
 		results := function.Call(args)

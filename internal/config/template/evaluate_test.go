@@ -18,7 +18,7 @@ func TestTemplate_RefusesUnlistedFunctions(t *testing.T) {
 			continue
 		}
 		text := `{{ if false }}{{ ` + name + ` "x" }}{{ end }}`
-		_, err := Machine{ID: "fedc"}.NameOf(text)
+		_, err := Machine{ID: "fedc"}.RenderHostname(text)
 		require.ErrorContains(t, err, "calls "+name)
 		_, err = TryURL(text)
 		require.ErrorContains(t, err, "calls "+name)
@@ -27,8 +27,8 @@ func TestTemplate_RefusesUnlistedFunctions(t *testing.T) {
 
 func TestTryText_RunsNoUnlistedFunction(t *testing.T) {
 	t.Setenv("MUSTER_TEST", "secret")
-	require.NoError(t, TryText(`{{ if env "MUSTER_TEST" }}{{ .Leaked }}{{ end }}`))
-	require.ErrorContains(t, TryText(`{{ repeat 9000000000 "a" }}{{ .Names }}`), "asks for Names")
+	require.NoError(t, CheckText(`{{ if env "MUSTER_TEST" }}{{ .Leaked }}{{ end }}`))
+	require.ErrorContains(t, CheckText(`{{ repeat 9000000000 "a" }}{{ .Names }}`), "asks for Names")
 }
 
 // allocated returns the bytes that f allocates.
@@ -70,16 +70,16 @@ func TestTemplate_IsBounded(t *testing.T) {
 		"printf width":       {`{{ printf "` + strings.Repeat("%999999[1]d", 100) + `" 1 }}`, errBudget},
 		"printf star":        {`{{ printf "` + strings.Repeat("%[1]*[1]d", 100) + `" 999999 }}`, errBudget},
 		"recursion":          {`{{ template "" }}`, errIncludes},
-		"definition":         {`{{ define "a" }}{{ template "a" }}{{ end }}`, strangeError("defines templates")},
+		"definition":         {`{{ define "a" }}{{ template "a" }}{{ end }}`, unknownNameError("defines templates")},
 		"length":             {strings.Repeat(`{{ if 1 }}`, MaxLength), errTooLong},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bytes := allocated(func() {
 				_, err := TryHostname(c.text)
 				require.ErrorIs(t, err, c.want)
-				_, err = Machine{ID: "fedc"}.URLOf(c.text)
+				_, err = Machine{ID: "fedc"}.RenderURL(c.text)
 				require.ErrorIs(t, err, c.want)
-				_ = TryText(c.text) // it only has to end
+				_ = CheckText(c.text) // it only has to end
 			})
 			require.Less(t, bytes, uint64(64<<20))
 		})
@@ -96,7 +96,7 @@ func TestTemplate_FillsLoopsAndListedFunctions(t *testing.T) {
 		`{{ printf "%s-%03d" (first .Values.network).name (add 1 2) }}`: "eth0-003",
 		`{{ list "a" nil "b" | join "-" | upper }}{{ default "x" "" }}`: "A-Bx",
 	} {
-		filled, err := m.URLOf(text)
+		filled, err := m.RenderURL(text)
 		require.NoError(t, err, text)
 		require.Equal(t, want, filled)
 	}

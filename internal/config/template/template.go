@@ -23,8 +23,8 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// Is tells whether a text may be a template.
-func Is(text string) bool { return strings.Contains(text, "{{") }
+// IsTemplate tells whether a text may be a template.
+func IsTemplate(text string) bool { return strings.Contains(text, "{{") }
 
 // Machine is what the templates in hostname and config_url may ask of the machine that reads them.
 type Machine struct {
@@ -32,15 +32,15 @@ type Machine struct {
 	Values map[string]any // what Kairos calls .Values: product, board, network …
 }
 
-// ThisMachine asks the system. What the system does not know is missing.
-func ThisMachine() Machine {
+// LocalMachine asks the system. What the system does not know is missing.
+func LocalMachine() Machine {
 	var system sysinfo.SysInfo
 	system.GetSysInfo()
 	id, _ := os.ReadFile("/etc/machine-id") // a machine without one has no name by template
-	return describe(strings.TrimSpace(string(id)), system)
+	return newMachine(strings.TrimSpace(string(id)), system)
 }
 
-func describe(id string, system sysinfo.SysInfo) Machine {
+func newMachine(id string, system sysinfo.SysInfo) Machine {
 	m := Machine{ID: id, Values: make(map[string]any)}
 	if raw, err := json.Marshal(system); err == nil {
 		_ = json.Unmarshal(raw, &m.Values) // it was written a line above
@@ -48,24 +48,24 @@ func describe(id string, system sysinfo.SysInfo) Machine {
 	return m
 }
 
-// anyMachine has everything that a machine can have: a template is checked on a laptop, before its machine exists.
-var anyMachine = sync.OnceValue(func() Machine {
+// sampleMachine has everything that a machine can have: a template is checked on a laptop, before its machine exists.
+var sampleMachine = sync.OnceValue(func() Machine {
 	var system sysinfo.SysInfo
-	fill(reflect.ValueOf(&system).Elem())
-	return describe("0123456789abcdef0123456789abcdef", system)
+	fillSample(reflect.ValueOf(&system).Elem())
+	return newMachine("0123456789abcdef0123456789abcdef", system)
 })
 
-func fill(v reflect.Value) {
+func fillSample(v reflect.Value) {
 	switch {
 	case !v.CanSet():
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
-			fill(v.Field(i))
+			fillSample(v.Field(i))
 		}
 	case v.Kind() == reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 8, 8))
 		for i := range v.Len() {
-			fill(v.Index(i))
+			fillSample(v.Index(i))
 		}
 	case v.Kind() == reflect.String:
 		v.SetString("01234567-89ab-4cde-8f01-23456789abcd")
@@ -74,16 +74,16 @@ func fill(v reflect.Value) {
 	}
 }
 
-// ErrUndecided is of a template that only a real machine can fill, or not even that one.
-var ErrUndecided = errors.New("cannot be filled on this machine")
+// ErrUnresolved is of a template that only a real machine can fill, or not even that one.
+var ErrUnresolved = errors.New("cannot be filled on this machine")
 
-// strangeError is of a template that asks for more than a machine has: it is another program's, or has a slip.
-type strangeError string
+// unknownNameError is of a template that asks for more than a machine has: it is another program's, or has a slip.
+type unknownNameError string
 
-func (e strangeError) Error() string { return string(e) }
+func (e unknownNameError) Error() string { return string(e) }
 
-// unknownName finds what text/template misses: at <.Values.product.uid>: map has no entry for key "uid".
-var unknownName = regexp.MustCompile(`at <(\.[\w.]+)>: (?:map has no entry|nil data|can't evaluate|nil pointer)`)
+// unknownNamePattern finds what text/template misses: at <.Values.product.uid>: map has no entry for key "uid".
+var unknownNamePattern = regexp.MustCompile(`at <(\.[\w.]+)>: (?:map has no entry|nil data|can't evaluate|nil pointer)`)
 
 // render fills a Go template as Kairos does, within the limits of [evaluate]. Errors show nothing of the template but a
 // name that is unknown.
@@ -95,22 +95,22 @@ func render(text string, data map[string]any, stubs bool) (string, error) {
 	if !errors.As(err, new(template.ExecError)) {
 		return filled, err
 	}
-	if m := unknownName.FindStringSubmatch(err.Error()); m != nil {
+	if m := unknownNamePattern.FindStringSubmatch(err.Error()); m != nil {
 		name := strings.TrimPrefix(m[1], ".")
-		mistake := "asks for " + tree.ShowKey(name) + ", which is not known"
+		problem := "asks for " + tree.SafeKey(name) + ", which is not known"
 		if first, _, _ := strings.Cut(name, "."); data[first] == nil {
-			mistake += " (known: " + strings.Join(slices.Sorted(maps.Keys(data)), ", ") + ")"
+			problem += " (known: " + strings.Join(slices.Sorted(maps.Keys(data)), ", ") + ")"
 		}
-		return "", strangeError(mistake)
+		return "", unknownNameError(problem)
 	}
-	return "", ErrUndecided
+	return "", ErrUnresolved
 }
 
-// NameOf fills a hostname with what Kairos offers: MachineID, ProtectedID, UUID and Random. The last two are new with
+// RenderHostname fills a hostname with what Kairos offers: MachineID, ProtectedID, UUID and Random. The last two are new with
 // each start there. A Kubernetes node is its name, so here they follow from the machine's ID as well.
-func (m Machine) NameOf(text string) (string, error) {
+func (m Machine) RenderHostname(text string) (string, error) {
 	if m.ID == "" {
-		return "", ErrUndecided
+		return "", ErrUnresolved
 	}
 	random := m.derive("muster hostname")
 	return render(text, map[string]any{
@@ -119,18 +119,18 @@ func (m Machine) NameOf(text string) (string, error) {
 	}, false)
 }
 
-// URLOf fills a config_url. Values are escaped, so that a serial number with a space or an & is one parameter still.
-func (m Machine) URLOf(text string) (string, error) {
-	return render(text, map[string]any{"Values": escaped(m.values("kairos-config-url"))}, false)
+// RenderURL fills a config_url. Values are escaped, so that a serial number with a space or an & is one parameter still.
+func (m Machine) RenderURL(text string) (string, error) {
+	return render(text, map[string]any{"Values": queryEscape(m.values("kairos-config-url"))}, false)
 }
 
-// TryText says what a template asks for that yip does not know in a step: it would write "<no value>". It returns nil for
+// CheckText says what a template asks for that yip does not know in a step: it would write "<no value>". It returns nil for
 // one that yip fills, for what is none to yip, and for one that exceeds the limits of a check.
-func TryText(text string) error {
-	_, err := render(text, map[string]any{"Values": anyMachine().values("yip")}, true)
-	var strange strangeError
-	if errors.As(err, &strange) {
-		return strange
+func CheckText(text string) error {
+	_, err := render(text, map[string]any{"Values": sampleMachine().values("yip")}, true)
+	var unknown unknownNameError
+	if errors.As(err, &unknown) {
+		return unknown
 	}
 	return nil // what is no template to yip stays as it is
 }
@@ -149,20 +149,20 @@ func (m Machine) derive(purpose string) string {
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-func escaped(value any) any {
+func queryEscape(value any) any {
 	switch v := value.(type) {
 	case string:
 		return url.QueryEscape(v)
 	case []any:
 		out := make([]any, len(v))
 		for i := range v {
-			out[i] = escaped(v[i])
+			out[i] = queryEscape(v[i])
 		}
 		return out
 	case map[string]any:
 		out := make(map[string]any, len(v))
 		for name := range v {
-			out[name] = escaped(v[name])
+			out[name] = queryEscape(v[name])
 		}
 		return out
 	}
@@ -171,19 +171,21 @@ func escaped(value any) any {
 
 // TryHostname fills the template of a hostname for a machine that has everything. It returns nothing where only a
 // real machine can tell.
-func TryHostname(text string) (string, error) { return decided(anyMachine().NameOf(text)) }
+func TryHostname(text string) (string, error) {
+	return ignoreUnresolved(sampleMachine().RenderHostname(text))
+}
 
 // TryURL does the same for a config_url.
 func TryURL(text string) (string, error) {
-	filled, err := decided(anyMachine().URLOf(text))
+	filled, err := ignoreUnresolved(sampleMachine().RenderURL(text))
 	if strings.HasPrefix(text, "{{") {
 		filled = ""
 	}
 	return filled, err
 }
 
-func decided(filled string, err error) (string, error) {
-	if errors.Is(err, ErrUndecided) {
+func ignoreUnresolved(filled string, err error) (string, error) {
+	if errors.Is(err, ErrUnresolved) {
 		return "", nil
 	}
 	return filled, err

@@ -9,18 +9,18 @@ func Nearest(word string, candidates []string) (string, bool) {
 	}
 	best, found := max(min(2, len(word)-2), 1, len(word)/3)+1, ""
 	for _, c := range candidates {
-		if d := distance(word, c); d < best {
+		if d := editDistance(word, c); d < best {
 			best, found = d, c
 		}
 	}
 	if found == "" {
-		found = alike(word, candidates)
+		found = matchPrefix(word, candidates)
 	}
 	return found, found != ""
 }
 
-// alike returns the only candidate that begins as most of word does: masters for master_nodes.
-func alike(word string, candidates []string) string {
+// matchPrefix returns the only candidate that begins as most of word does: masters for master_nodes.
+func matchPrefix(word string, candidates []string) string {
 	const least = 4 // letters in common: fewer say little
 	found := ""
 	for _, c := range candidates {
@@ -38,9 +38,9 @@ func alike(word string, candidates []string) string {
 	return found
 }
 
-// distance counts insertions, deletions, substitutions and swaps of neighbours (optimal string alignment). Swaps count
+// editDistance counts insertions, deletions, substitutions and swaps of neighbours (optimal string alignment). Swaps count
 // as one because they are the commonest slip at a keyboard.
-func distance(a, b string) int {
+func editDistance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {
 		last[j] = j

@@ -34,8 +34,8 @@ type Node struct {
 	index map[string]int // of a map: key to entry
 }
 
-// Switch reads true or false as people write it, also in quotes; ok is false if it is neither.
-func Switch(text string) (on, ok bool) {
+// ParseBool reads true or false as people write it, also in quotes; ok is false if it is neither.
+func ParseBool(text string) (on, ok bool) {
 	switch strings.ToLower(text) {
 	case "true", "yes", "on", "1":
 		return true, true
@@ -52,8 +52,8 @@ type Entry struct {
 	Value  *Node
 }
 
-// What names the kind of a value to the person who wrote it.
-func (n *Node) What() string {
+// TypeName names the kind of a value to the person who wrote it.
+func (n *Node) TypeName() string {
 	switch n.Kind {
 	case Null:
 		return "nothing"
@@ -73,8 +73,8 @@ func (n *Node) What() string {
 	return "text"
 }
 
-// Idle tells whether a value asks for nothing, so that nobody misses what it does.
-func (n *Node) Idle() bool {
+// IsZero tells whether a value asks for nothing, so that nobody misses what it does.
+func (n *Node) IsZero() bool {
 	switch n.Kind {
 	case Null:
 		return true
@@ -86,15 +86,15 @@ func (n *Node) Idle() bool {
 	return len(n.Entries) == 0
 }
 
-// Same tells whether two values mean the same, wherever and however they are written; nil is nothing.
-func Same(a, b *Node) bool {
+// Equal tells whether two values mean the same, wherever and however they are written; nil is nothing.
+func Equal(a, b *Node) bool {
 	if a == nil || b == nil {
 		return (a == nil || a.Kind == Null) && (b == nil || b.Kind == Null)
 	}
-	return a.Kind == b.Kind && a.Tag == b.Tag && a.Text == b.Text && slices.EqualFunc(a.Items, b.Items, Same) &&
+	return a.Kind == b.Kind && a.Tag == b.Tag && a.Text == b.Text && slices.EqualFunc(a.Items, b.Items, Equal) &&
 		len(a.Entries) == len(b.Entries) && !slices.ContainsFunc(a.Entries, func(e Entry) bool {
 		other := b.Get(e.Key)
-		return other == nil || !Same(e.Value, other)
+		return other == nil || !Equal(e.Value, other)
 	})
 }
 
@@ -199,19 +199,19 @@ func mergeItems(a, b []*Node) []*Node {
 // from config_url, changes nothing.
 func mergeArguments(a, b []*Node) []*Node {
 	present := map[string]bool{}
-	for _, flag := range byFlag(a) {
-		present[wordsOf(flag)] = true
+	for _, flag := range groupByFlag(a) {
+		present[flagKey(flag)] = true
 	}
-	for _, flag := range byFlag(b) {
-		if !present[wordsOf(flag)] {
+	for _, flag := range groupByFlag(b) {
+		if !present[flagKey(flag)] {
 			a = append(a, flag...)
 		}
 	}
 	return a
 }
 
-// byFlag parts arguments before each word that begins with a hyphen.
-func byFlag(arguments []*Node) (flags [][]*Node) {
+// groupByFlag parts arguments before each word that begins with a hyphen.
+func groupByFlag(arguments []*Node) (flags [][]*Node) {
 	for _, word := range arguments {
 		if len(flags) == 0 || strings.HasPrefix(word.Text, "-") {
 			flags = append(flags, nil)
@@ -221,7 +221,7 @@ func byFlag(arguments []*Node) (flags [][]*Node) {
 	return flags
 }
 
-func wordsOf(flag []*Node) string {
+func flagKey(flag []*Node) string {
 	var words []string
 	for _, word := range flag {
 		words = append(words, word.Text)
@@ -229,13 +229,13 @@ func wordsOf(flag []*Node) string {
 	return strings.Join(words, "\x00")
 }
 
-// Place puts value under a dotted path, making the maps on the way. It returns the place that already holds a value, if
+// Insert puts value under a dotted path, making the maps on the way. It returns the place that already holds a value, if
 // one does: two maps join, anything else given twice is the author's mistake to settle.
-func (n *Node) Place(path []string, origin Origin, value *Node) (taken *Origin) {
+func (n *Node) Insert(path []string, origin Origin, value *Node) (taken *Origin) {
 	switch n.Kind {
 	case Map:
 	case List:
-		return n.placeItem(path, origin, value)
+		return n.insertItem(path, origin, value)
 	default:
 		return &n.Origin
 	}
@@ -246,7 +246,7 @@ func (n *Node) Place(path []string, origin Origin, value *Node) (taken *Origin) 
 			n.Set(path[0], origin, value)
 		case present.Kind == Map && value.Kind == Map:
 			for _, e := range value.Entries {
-				if taken := present.Place([]string{e.Key}, e.Origin, e.Value); taken != nil {
+				if taken := present.Insert([]string{e.Key}, e.Origin, e.Value); taken != nil {
 					return taken
 				}
 			}
@@ -259,23 +259,23 @@ func (n *Node) Place(path []string, origin Origin, value *Node) (taken *Origin) 
 		return nil
 	}
 	if present == nil || present.Kind == Null {
-		present = container(path[1], origin)
+		present = newContainer(path[1], origin)
 		n.Set(path[0], origin, present)
 	}
-	return present.Place(path[1:], origin, value)
+	return present.Insert(path[1:], origin, value)
 }
 
-// placeItem is place for a list: the first part of the path is an index, at most one past the end.
-func (n *Node) placeItem(path []string, origin Origin, value *Node) (taken *Origin) {
+// insertItem is place for a list: the first part of the path is an index, at most one past the end.
+func (n *Node) insertItem(path []string, origin Origin, value *Node) (taken *Origin) {
 	i, err := strconv.Atoi(path[0])
 	switch {
 	case err != nil || i < 0 || i > len(n.Items):
 		return &n.Origin
 	case len(path) > 1:
 		if i == len(n.Items) {
-			n.Items = append(n.Items, container(path[1], origin))
+			n.Items = append(n.Items, newContainer(path[1], origin))
 		}
-		return n.Items[i].Place(path[1:], origin, value)
+		return n.Items[i].Insert(path[1:], origin, value)
 	case i < len(n.Items):
 		return &n.Items[i].Origin
 	}
@@ -283,8 +283,8 @@ func (n *Node) placeItem(path []string, origin Origin, value *Node) (taken *Orig
 	return nil
 }
 
-// container is the empty list or map that can hold a key: a number is an index.
-func container(key string, origin Origin) *Node {
+// newContainer is the empty list or map that can hold a key: a number is an index.
+func newContainer(key string, origin Origin) *Node {
 	if _, err := strconv.Atoi(key); err == nil {
 		return &Node{Kind: List, Origin: origin}
 	}

@@ -47,9 +47,9 @@ func (o Origin) compare(p Origin) int {
 // Problem is one mistake in a configuration, in one sentence of one line.
 type Problem struct {
 	Origin
-	Key  string // dotted path; empty when the mistake is not about a key
-	Text string
-	Ends bool // of a warning: nobody means it, for K3s or this node ends with it on each machine
+	Key    string // dotted path; empty when the mistake is not about a key
+	Text   string
+	Severe bool // of a warning: nobody means it, for K3s or this node ends with it on each machine
 }
 
 func (p Problem) String() string {
@@ -66,21 +66,21 @@ type Warning = Problem
 type InvalidError struct {
 	Problems []Problem // the first hundred
 	// Remote: some of the configuration is a server's, which may be put right there.
-	Remote   bool
-	unlisted int // beyond those
+	Remote  bool
+	omitted int // beyond those
 }
 
 // Error prints at most MaxLines lines; the last says how many problems it leaves out.
 func (e *InvalidError) Error() string {
 	shown := e.Problems
-	if len(shown)+min(e.unlisted, 1) > MaxLines {
+	if len(shown)+min(e.omitted, 1) > MaxLines {
 		shown = shown[:MaxLines-1]
 	}
 	lines := make([]string, 0, MaxLines)
 	for _, p := range shown {
 		lines = append(lines, p.String())
 	}
-	if left := len(e.Problems) - len(shown) + e.unlisted; left > 0 {
+	if left := len(e.Problems) - len(shown) + e.omitted; left > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more problems", left))
 	}
 	return strings.Join(lines, "\n")
@@ -89,37 +89,37 @@ func (e *InvalidError) Error() string {
 // Report collects what a pass over the configuration finds.
 type Report struct {
 	Problems []Problem
-	unlisted int // problems beyond MaxProblems
+	omitted  int // problems beyond MaxProblems
 	warnings []Warning
 }
 
-// Refuse notes a mistake; key is empty when it is not about one.
-func (r *Report) Refuse(o Origin, key, format string, args ...any) {
+// Errorf notes a mistake; key is empty when it is not about one.
+func (r *Report) Errorf(o Origin, key, format string, args ...any) {
 	if len(r.Problems) == MaxProblems {
-		r.unlisted++
+		r.omitted++
 		return
 	}
 	r.Problems = append(r.Problems, Problem{Origin: o, Key: key, Text: fmt.Sprintf(format, args...)})
 }
 
-// Warn notes what is legal and may surprise its author. The same is noted once.
-func (r *Report) Warn(o Origin, key, format string, args ...any) {
+// Warnf notes what is legal and may surprise its author. The same is noted once.
+func (r *Report) Warnf(o Origin, key, format string, args ...any) {
 	r.warn(Warning{Origin: o, Key: key, Text: fmt.Sprintf(format, args...)})
 }
 
-// WarnOfEnd notes what is legal and cannot be meant. A machine that has it already is of more use with its site than
-// without, so it is no mistake there. See [Report.RefuseEnds].
-func (r *Report) WarnOfEnd(o Origin, key, format string, args ...any) {
-	r.warn(Warning{Origin: o, Key: key, Text: fmt.Sprintf(format, args...), Ends: true})
+// WarnSeveref notes what is legal and cannot be meant. A machine that has it already is of more use with its site than
+// without, so it is no mistake there. See [Report.PromoteSevere].
+func (r *Report) WarnSeveref(o Origin, key, format string, args ...any) {
+	r.warn(Warning{Origin: o, Key: key, Text: fmt.Sprintf(format, args...), Severe: true})
 }
 
-// RefuseEnds makes mistakes of what cannot be meant, before any machine has it.
-func (r *Report) RefuseEnds() {
+// PromoteSevere makes mistakes of what cannot be meant, before any machine has it.
+func (r *Report) PromoteSevere() {
 	r.warnings = slices.DeleteFunc(r.warnings, func(w Warning) bool {
-		if w.Ends {
-			r.Refuse(w.Origin, w.Key, "%s", w.Text)
+		if w.Severe {
+			r.Errorf(w.Origin, w.Key, "%s", w.Text)
 		}
-		return w.Ends
+		return w.Severe
 	})
 }
 
@@ -129,21 +129,21 @@ func (r *Report) warn(w Warning) {
 	}
 }
 
-// Unread warns that nobody reads a key, and which one may have been meant.
-func (r *Report) Unread(path string, e Entry, names []string) {
-	if meant, ok := Nearest(e.Key, names); ok {
-		r.Warn(e.Origin, path+"."+ShowKey(e.Key), "has no effect; did you mean %s?", meant)
+// WarnUnknownKey warns that nobody reads a key, and which one may have been meant.
+func (r *Report) WarnUnknownKey(path string, e Entry, names []string) {
+	if suggestion, ok := Nearest(e.Key, names); ok {
+		r.Warnf(e.Origin, path+"."+SafeKey(e.Key), "has no effect; did you mean %s?", suggestion)
 		return
 	}
-	r.Warn(e.Origin, path+"."+ShowKey(e.Key), "has no effect: nothing reads it")
+	r.Warnf(e.Origin, path+"."+SafeKey(e.Key), "has no effect: nothing reads it")
 }
 
-// Take notes the mistakes of another report too, and not its warnings.
-func (r *Report) Take(other Report) {
+// MergeErrors notes the mistakes of another report too, and not its warnings.
+func (r *Report) MergeErrors(other Report) {
 	for _, p := range other.Problems {
-		r.Refuse(p.Origin, p.Key, "%s", p.Text)
+		r.Errorf(p.Origin, p.Key, "%s", p.Text)
 	}
-	r.unlisted += other.unlisted
+	r.omitted += other.omitted
 }
 
 // Err is an *InvalidError, or nil when nothing was refused.
@@ -153,20 +153,20 @@ func (r *Report) Err() error {
 	}
 	problems := slices.Clone(r.Problems)
 	slices.SortStableFunc(problems, func(a, b Problem) int { return a.compare(b.Origin) })
-	return &InvalidError{Problems: slices.Compact(problems), unlisted: r.unlisted}
+	return &InvalidError{Problems: slices.Compact(problems), omitted: r.omitted}
 }
 
-// Told are the warnings, ordered by place.
-func (r *Report) Told() []Warning {
+// Warnings are the warnings, ordered by place.
+func (r *Report) Warnings() []Warning {
 	warnings := slices.Clone(r.warnings)
 	slices.SortStableFunc(warnings, func(a, b Warning) int { return a.compare(b.Origin) })
 	return warnings
 }
 
-// ShowKey makes a key that a stranger wrote fit for a message. A forgotten space turns "network_token: SECRET" into
+// SafeKey makes a key that a stranger wrote fit for a message. A forgotten space turns "network_token: SECRET" into
 // the key "network_token:SECRET", so nothing past the first character that no key of ours has is shown, and nothing
 // as long as a secret.
-func ShowKey(key string) string {
+func SafeKey(key string) string {
 	end := strings.IndexFunc(key, func(r rune) bool {
 		return !(r < unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r)) || r == '_' ||
 			r == '-' || r == '.')
@@ -185,8 +185,8 @@ func ShowKey(key string) string {
 	return key
 }
 
-// ShowValue quotes a short value and is empty for anything that could be a secret in the wrong place.
-func ShowValue(text string) string {
+// ValueSuffix quotes a short value and is empty for anything that could be a secret in the wrong place.
+func ValueSuffix(text string) string {
 	const longest = 20
 	if text == "" || len(text) > longest {
 		return ""

@@ -28,6 +28,6 @@ func TestKeysAreShownOnlyAsFarAsTheyCanBeKeys(t *testing.T) {
 		"network_token": "network_token", "network_token:abc": "network_token…", "a b": "a…", "": "", "é": "…",
 		strings.Repeat("a", 33): "(a key of 33 characters)", strings.Repeat("a", 33) + "=": "(a key of 33 characters)",
 	} {
-		require.Equal(t, want, ShowKey(given))
+		require.Equal(t, want, SafeKey(given))
 	}
 }

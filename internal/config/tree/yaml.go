@@ -20,21 +20,21 @@ const (
 	MaxText  = 4 << 20 // bytes of keys and values, after aliases are expanded
 )
 
-// maxSearched is the size of a file, in bytes, up to which brokenLine is worth its dozen parses.
-const maxSearched = 64 << 10
+// maxBisectSize is the size of a file, in bytes, up to which findErrorLine is worth its dozen parses.
+const maxBisectSize = 64 << 10
 
 // Read turns the YAML of a file into a tree: nil when it is refused as a whole, of Null when it holds nothing.
 func Read(name string, data []byte, r *Report) *Node {
 	document, err := parseYAML(data)
 	if err != nil {
-		line, text := Explain(err)
-		if len(data) <= maxSearched {
-			line = brokenLine(data, err)
+		line, text := ExplainError(err)
+		if len(data) <= maxBisectSize {
+			line = findErrorLine(data, err)
 		}
-		if at, cause := hiddenCause(data, line); cause != "" {
+		if at, cause := findInvisible(data, line); cause != "" {
 			line, text = at, cause
 		}
-		r.Refuse(Origin{File: name, Line: line}, "", "%s", text)
+		r.Errorf(Origin{File: name, Line: line}, "", "%s", text)
 		return nil
 	}
 	if document == nil {
@@ -48,8 +48,8 @@ func Read(name string, data []byte, r *Report) *Node {
 	return root
 }
 
-// HoldsNothing tells whether a file is YAML and has no value.
-func HoldsNothing(data []byte) bool {
+// IsEmpty tells whether a file is YAML and has no value.
+func IsEmpty(data []byte) bool {
 	document, err := parseYAML(data)
 	return err == nil && (document == nil || document.Tag == "!!null")
 }
@@ -77,8 +77,8 @@ func parseYAML(data []byte) (*yaml.Node, error) {
 
 var yamlLine = regexp.MustCompile(`^line (\d+): `)
 
-// LineOf takes the line out of a message of yaml.v3's, 0 where it names none.
-func LineOf(message string) (line int, rest string) {
+// CutLineNumber takes the line out of a message of yaml.v3's, 0 where it names none.
+func CutLineNumber(message string) (line int, rest string) {
 	m := yamlLine.FindStringSubmatch(message)
 	if m == nil {
 		return 0, message
@@ -87,9 +87,9 @@ func LineOf(message string) (line int, rest string) {
 	return line, message[len(m[0]):]
 }
 
-// brokenLine finds the line that makes YAML fail. yaml.v3 says where the map around it begins, or nothing; but the
+// findErrorLine finds the line that makes YAML fail. yaml.v3 says where the map around it begins, or nothing; but the
 // first lines of the file fail alike from the broken line on and not before, so a binary search finds it.
-func brokenLine(data []byte, err error) int {
+func findErrorLine(data []byte, err error) int {
 	lines := bytes.SplitAfter(data, []byte("\n"))
 	ends, end := make([]int, len(lines)), 0
 	for i, line := range lines {
@@ -103,10 +103,10 @@ func brokenLine(data []byte, err error) int {
 	return min(broken+1, len(lines))
 }
 
-const ofYAML = "a value begins with a character that YAML keeps for itself, such as % or @: put the value in quotes"
+const reservedCharHint = "a value begins with a character that YAML keeps for itself, such as % or @: put the value in quotes"
 
-// mistakes are what people mostly did when yaml.v3 says that its parser expected something else.
-var mistakes = []struct{ says, means string }{
+// syntaxHints are what people mostly did when yaml.v3 says that its parser expected something else.
+var syntaxHints = []struct{ match, hint string }{
 	{"unknown anchor", "an alias (*) to an anchor (&) that is not there; quote a value that starts with *"},
 	{"could not find expected ':'", "the line has no colon; a text of several lines is indented deeper than its key"},
 	{"did not find expected key", "the line does not fit those above it: look at its indentation and quotation marks"},
@@ -119,27 +119,27 @@ var mistakes = []struct{ says, means string }{
 	{"block sequence entries are not allowed", "a list begins on the line after its key"},
 	{"unexpected end of stream", "a quotation mark is not closed"},
 	{"unknown escape character", "a backslash stands in double quotes: take single ones"},
-	{"cannot start any token", ofYAML},
-	{"unknown directive name", ofYAML},
-	{"expected alphabetic or numeric character", ofYAML},
+	{"cannot start any token", reservedCharHint},
+	{"unknown directive name", reservedCharHint},
+	{"expected alphabetic or numeric character", reservedCharHint},
 	{"expected node content", "a value is missing, or a bracket stands alone"},
-	{"undefined tag handle", ofYAML},
+	{"undefined tag handle", reservedCharHint},
 }
 
-// Explain takes the line out of a yaml.v3 error and everything quoted, which may be part of a secret: an unquoted
+// ExplainError takes the line out of a yaml.v3 error and everything quoted, which may be part of a secret: an unquoted
 // token that starts with * is an "unknown anchor" to YAML.
-func Explain(err error) (line int, text string) {
-	line, text = LineOf(strings.TrimPrefix(err.Error(), "yaml: "))
+func ExplainError(err error) (line int, text string) {
+	line, text = CutLineNumber(strings.TrimPrefix(err.Error(), "yaml: "))
 	var typed *yaml.TypeError
 	if errors.As(err, &typed) && len(typed.Errors) > 0 {
-		line, text = LineOf(typed.Errors[0])
+		line, text = CutLineNumber(typed.Errors[0])
 	}
 	if errors.Is(err, errTwoDocuments) {
 		return line, errTwoDocuments.Error()
 	}
-	for _, mistake := range mistakes {
-		if strings.Contains(text, mistake.says) {
-			return line, "not valid YAML: " + mistake.means
+	for _, h := range syntaxHints {
+		if strings.Contains(text, h.match) {
+			return line, "not valid YAML: " + h.hint
 		}
 	}
 	if strings.ContainsAny(text, "'\"`\n") {
@@ -155,37 +155,37 @@ func Explain(err error) (line int, text string) {
 
 // converter turns yaml.v3's nodes into ours, within the limits.
 type converter struct {
-	file   string
-	report *Report
-	nodes  int
-	text   int      // bytes
-	path   []string // of keys, fit to be shown
-	via    *Origin  // the outermost alias being expanded: where the author can act on a limit
+	file        string
+	report      *Report
+	nodes       int
+	textBytes   int      // bytes
+	path        []string // of keys, fit to be shown
+	aliasOrigin *Origin  // the outermost alias being expanded: where the author can act on a limit
 }
 
 // convert returns false when a limit was passed, which ends the file.
 func (c *converter) convert(y *yaml.Node, depth int) (*Node, bool) {
 	n := &Node{Origin: Origin{c.file, y.Line, y.Column}, Anchored: y.Anchor != ""}
-	place := n.Origin
-	if c.via != nil {
-		place = *c.via
+	pos := n.Origin
+	if c.aliasOrigin != nil {
+		pos = *c.aliasOrigin
 	}
 	if c.nodes++; c.nodes > MaxNodes {
-		c.report.Refuse(place, "", "more than %d values once aliases are expanded", MaxNodes)
+		c.report.Errorf(pos, "", "more than %d values once aliases are expanded", MaxNodes)
 		return nil, false
 	}
-	if !c.addText(place, y.Value) {
+	if !c.addText(pos, y.Value) {
 		return nil, false
 	}
 	if depth > MaxDepth {
-		c.report.Refuse(place, "", "nested deeper than %d levels", MaxDepth)
+		c.report.Errorf(pos, "", "nested deeper than %d levels", MaxDepth)
 		return nil, false
 	}
 	switch y.Kind {
 	case yaml.AliasNode:
-		if c.via == nil {
-			c.via = &place
-			defer func() { c.via = nil }()
+		if c.aliasOrigin == nil {
+			c.aliasOrigin = &pos
+			defer func() { c.aliasOrigin = nil }()
 		}
 		return c.convert(y.Alias, depth+1)
 	case yaml.ScalarNode:
@@ -193,11 +193,11 @@ func (c *converter) convert(y *yaml.Node, depth int) (*Node, bool) {
 		if n.Tag != "!!null" {
 			n.Kind = Scalar
 		}
-		if key, value, _ := strings.Cut(y.Value, ":"); y.Style == 0 && key != "" && Hidden(firstOf(value)) != "" {
-			c.report.Refuse(place, "", "the colon is followed by %s", Hidden(value))
+		if key, value, _ := strings.Cut(y.Value, ":"); y.Style == 0 && key != "" && DescribeInvisible(firstRune(value)) != "" {
+			c.report.Errorf(pos, "", "the colon is followed by %s", DescribeInvisible(value))
 		}
-		if y.Style == 0 && typographic(y.Value) {
-			c.report.Warn(place, "", `begins with a typographic quotation mark, which is part of the `+
+		if y.Style == 0 && hasSmartQuote(y.Value) {
+			c.report.Warnf(pos, "", `begins with a typographic quotation mark, which is part of the `+
 				`text: type " or ' in its place`)
 		}
 	case yaml.SequenceNode:
@@ -217,9 +217,9 @@ func (c *converter) convert(y *yaml.Node, depth int) (*Node, bool) {
 }
 
 // addText counts a key or value, and reports whether the file is still within MaxText.
-func (c *converter) addText(place Origin, text string) bool {
-	if c.text += len(text); c.text > MaxText {
-		c.report.Refuse(place, "", "more than %d MiB of text once aliases are expanded", MaxText>>20)
+func (c *converter) addText(pos Origin, text string) bool {
+	if c.textBytes += len(text); c.textBytes > MaxText {
+		c.report.Errorf(pos, "", "more than %d MiB of text once aliases are expanded", MaxText>>20)
 		return false
 	}
 	return true
@@ -234,21 +234,21 @@ func (c *converter) convertMap(n *Node, y *yaml.Node, depth int) bool {
 			key = key.Alias
 		}
 		if key.Kind == yaml.MappingNode && key.Style&yaml.FlowStyle != 0 {
-			c.report.Refuse(origin, strings.Join(c.path, "."), "begins with {{, a map in a map to YAML: put the template in quotes")
+			c.report.Errorf(origin, strings.Join(c.path, "."), "begins with {{, a map in a map to YAML: put the template in quotes")
 			return false
 		}
 		if key.Kind != yaml.ScalarNode {
-			c.report.Refuse(origin, "", "a key must be text")
+			c.report.Errorf(origin, "", "a key must be text")
 			return false
 		}
 		if !c.addText(origin, key.Value) {
 			return false
 		}
-		if what := Hidden(key.Value); what != "" {
-			c.report.Refuse(origin, strings.Join(c.path, "."), "a key has %s", what)
+		if what := DescribeInvisible(key.Value); what != "" {
+			c.report.Errorf(origin, strings.Join(c.path, "."), "a key has %s", what)
 			return false
 		}
-		c.path = append(c.path, ShowKey(key.Value))
+		c.path = append(c.path, SafeKey(key.Value))
 		path := strings.Join(c.path, ".")
 		value, ok := c.convert(y.Content[i+1], depth+1)
 		c.path = c.path[:len(c.path)-1]
@@ -264,14 +264,14 @@ func (c *converter) convertMap(n *Node, y *yaml.Node, depth int) bool {
 			continue
 		}
 		if first, twice := n.index[key.Value]; twice {
-			c.report.Refuse(origin, path, "given twice; the first is on line %d", n.Entries[first].Origin.Line)
+			c.report.Errorf(origin, path, "given twice; the first is on line %d", n.Entries[first].Origin.Line)
 			continue
 		}
 		n.Set(key.Value, origin, value)
 	}
 	for _, from := range inherited {
 		if from.Kind != Map {
-			c.report.Refuse(from.Origin, "<<", "must name a map, and names %s", from.What())
+			c.report.Errorf(from.Origin, "<<", "must name a map, and names %s", from.TypeName())
 			continue
 		}
 		for _, e := range from.Entries {

@@ -14,7 +14,7 @@ import (
 // Probation judges a configuration that this machine tries, by what its users would notice, and takes it back. It goes on
 // also where the machine finds no way into its site: that is what a configuration may be bad at.
 type Probation struct {
-	Keeper  *trial.Keeper
+	Keeper  *trial.Store
 	Observe func(context.Context) Observation
 	// Others are the members that gossip sees, and whether packets reach them.
 	Others func() map[string]bool
@@ -49,12 +49,12 @@ func (p *Probation) Run(ctx context.Context) ([]string, error) {
 	case t == nil:
 		p.settled = true
 		return nil, nil
-	case p.Keeper.Ends() && t.Why != "":
-		return []string{"this machine goes back to the configuration before: " + t.Why}, p.restart(ctx, true)
+	case p.Keeper.RestartPending() && t.RollbackReason != "":
+		return []string{"this machine goes back to the configuration before: " + t.RollbackReason}, p.restart(ctx, true)
 	case !p.Keeper.Started():
 		return nil, nil // it is to begin with the next start
 	}
-	runs, err := p.Keeper.Runs()
+	runs, err := p.Keeper.SinceStart()
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (p *Probation) Run(ctx context.Context) ([]string, error) {
 
 // lacks says what this machine is not well in, "" if it is. Of others nobody is excused: a wrong alarm costs a second try.
 func (p *Probation) lacks(ctx context.Context, t trial.Trial) string {
-	if t.Machine && Starts(ctx, StageNetwork) {
+	if t.Reboot && Starts(ctx, StageNetwork) {
 		return "stage network still runs"
 	}
 	now := p.Check.Ask(ctx, p.Observe(ctx))
@@ -96,7 +96,7 @@ func (p *Probation) lacks(ctx context.Context, t trial.Trial) string {
 	if t.Resolves && !p.Resolves(ctx) {
 		return "names no longer resolve"
 	}
-	return lostConnectivity(t.Next, p.Others())
+	return lostConnectivity(t.Options, p.Others())
 }
 
 // lostConnectivity describes how this node is cut off since the trial began, or returns "". paths reports for each live
@@ -104,7 +104,7 @@ func (p *Probation) lacks(ctx context.Context, t trial.Trial) string {
 //
 // Any token holder can run a worker and drop packets, so a single worker's path never counts against a configuration.
 // The masters are the reference. A node that reached none, such as the only master, needs a path to any one member.
-func lostConnectivity(before trial.Next, paths map[string]bool) string {
+func lostConnectivity(before trial.Options, paths map[string]bool) string {
 	if len(before.Masters) == 0 {
 		if before.Connected && !slices.Contains(slices.Collect(maps.Values(paths)), true) {
 			return "packets no longer reach any other node"
@@ -126,22 +126,22 @@ func lostConnectivity(before trial.Next, paths map[string]bool) string {
 }
 
 func (p *Probation) good(t trial.Trial) error {
-	if err := p.Keeper.Good(); err != nil {
+	if err := p.Keeper.Commit(); err != nil {
 		return err
 	}
 	p.settled = true
-	p.Log.Info("the configuration proved good", "digest", t.Text.Digest)
-	p.Event("configuration", "this machine stays with its new configuration", t.Text.ID())
+	p.Log.Info("the configuration proved good", "digest", t.Version.Digest)
+	p.Event("configuration", "this machine stays with its new configuration", t.Version.ID())
 	p.Changed()
 	return nil
 }
 
 func (p *Probation) bad(ctx context.Context, t trial.Trial, why string) error {
-	from, err := p.Keeper.Back(why)
+	from, err := p.Keeper.Rollback(why)
 	if err != nil || from == nil {
 		return err
 	}
-	p.Log.Error("the configuration is bad, and the one before comes back", "digest", t.Text.Digest, "reason", why)
+	p.Log.Error("the configuration is bad, and the one before comes back", "digest", t.Version.Digest, "reason", why)
 	p.Event("configuration", "this machine goes back to the configuration before", why)
 	return p.restart(ctx, from.RunsStages())
 }
@@ -160,12 +160,12 @@ func (p *Probation) restart(ctx context.Context, machine bool) error {
 
 // Overdue takes a configuration back whose machine should have been well for a while, and whose agent is dead or does not
 // start.
-func Overdue(ctx context.Context, k *trial.Keeper, c AgentCheck) error {
+func Overdue(ctx context.Context, k *trial.Store, c AgentCheck) error {
 	state, err := k.Read()
-	if err != nil || state.Trial == nil || !k.Started() && state.Trial.Why == "" {
+	if err != nil || state.Trial == nil || !k.Started() && state.Trial.RollbackReason == "" {
 		return err
 	}
-	runs, err := k.Runs()
+	runs, err := k.SinceStart()
 	if err != nil || runs < state.Trial.Deadline {
 		return err
 	}
@@ -173,7 +173,7 @@ func Overdue(ctx context.Context, k *trial.Keeper, c AgentCheck) error {
 	if err != nil || reason == "" {
 		return err
 	}
-	if _, err := k.Back(reason); err != nil {
+	if _, err := k.Rollback(reason); err != nil {
 		return err
 	}
 	return c.Restart(ctx) // whatever keeps the agent from speaking may be the whole machine's

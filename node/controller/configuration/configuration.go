@@ -25,10 +25,10 @@ import (
 // Nobody tells it: it compares what it has with what was decided, and so does a machine that was off. What it took is
 // judged by [assessment.Probation], after whatever reads it has started anew.
 type Configuration struct {
-	Keeper *trial.Keeper
-	Reader *trial.Reader
+	Keeper *trial.Store
+	Reader *trial.Planner
 	// Open returns the text of a slot for this machine's role, the zero value while that is not sealed to it.
-	Open func(s *site.Snapshot, slot string) (trial.Given, error)
+	Open func(s *site.Snapshot, slot string) (trial.Document, error)
 	// Fresh tells that Kubernetes never ran here: nobody misses this machine, and it needs no turn.
 	Fresh func() bool
 	// Down tells that K3s on this master has not served for minutes. Then nobody misses it, and masters that lack a
@@ -49,11 +49,11 @@ type Configuration struct {
 	// Only Run touches the fields below.
 	compared string // what the last comparison was about, when it was made, and what came of it
 	since    time.Time
-	outcome  trial.Outcome
+	outcome  trial.Plan
 	problem  error
 	began    time.Time // when this process began a trial, and told somebody to restart
 	// installed is the file of a machine that never took a configuration. Its Name takes a YAML parse.
-	installed trial.Text
+	installed trial.Version
 
 	mu   sync.Mutex
 	said site.ConfigurationFacts
@@ -69,8 +69,8 @@ type leases interface {
 
 // wanted is a configuration that this machine is to take.
 type wanted struct {
-	trial.Given
-	of   trial.Text
+	trial.Document
+	of   trial.Version
 	name string // for people
 }
 
@@ -81,29 +81,29 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 		return nil, err
 	}
 	if t := state.Trial; t != nil {
-		c.say(site.ConfigurationFacts{ID: t.Text.ID(), Tries: t.Text.ID()}, rollout.Wish{})
-		if c.Keeper.Started() && t.Machine { // its pods come back: what it is judged by may be one of them
+		c.say(site.ConfigurationFacts{ID: t.Version.ID(), Tries: t.Version.ID()}, rollout.Wish{})
+		if c.Keeper.Started() && t.Reboot { // its pods come back: what it is judged by may be one of them
 			return nil, c.Departure.Stay(ctx, s)
 		}
 		return c.again(ctx, t)
 	}
 	c.noteStart(ctx, s)
 	turn := s.Turn(rollout.ForConfiguration)
-	now := state.Now()
+	now := state.Current()
 	if state.File == "" {
 		if now, err = c.first(s); err != nil {
 			return nil, err
 		}
 	}
-	said := site.ConfigurationFacts{ID: now.ID(), Alone: now.Alone}
-	if r := state.Refused; r != nil {
-		said.Refused, said.Why = r.Text.ID(), r.Why
+	said := site.ConfigurationFacts{ID: now.ID(), Alone: now.NodeOnly}
+	if r := state.Rejected; r != nil {
+		said.Refused, said.Why = r.Version.ID(), r.Reason
 	}
 	want, wants, err := c.wanted(s, state, now)
 	if err != nil || !wants {
 		c.say(said, rollout.Wish{})
 		if turn.Begun && state.Fence != turn.Fence { // somebody has changed their mind since it began
-			err = errors.Join(err, c.Keeper.Done(turn.Fence))
+			err = errors.Join(err, c.Keeper.MarkCompleted(turn.Fence))
 		}
 		return nil, err
 	}
@@ -113,20 +113,20 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 	}
 	if err != nil {
 		c.Event("configuration", "this machine does not take "+want.name, err.Error())
-		return nil, errors.Join(c.Keeper.Refuse(want.of, sanitize.Line(err.Error())), c.forget(want))
+		return nil, errors.Join(c.Keeper.Reject(want.of, sanitize.Line(err.Error())), c.forget(want))
 	}
-	said.Needs = to.Need.String()
-	if to.Need == config.NeedsNothing {
+	said.Needs = to.Restart.String()
+	if to.Restart == config.RestartNone {
 		return nil, c.take(want, to)
 	}
-	if c.Fresh() || to.Need <= config.NeedsK3s && c.Down() {
+	if c.Fresh() || to.Restart <= config.RestartK3s && c.Down() {
 		err := c.Keeper.Prepare(to.RunsStages())
 		if err == nil {
 			err = c.begin(ctx, s, want, to, 0)
 		}
 		return nil, err
 	}
-	if first := s.Configuration.First; !want.of.Alone && first != "" && first != s.Self && !tried(s, first, want.of.ID()) {
+	if first := s.Configuration.First; !want.of.NodeOnly && first != "" && first != s.Self && !tried(s, first, want.of.ID()) {
 		c.say(said, rollout.Wish{})
 		return []string{"this node takes " + want.name + " after " + cmp.Or(s.State.Names[first], string(first))}, nil
 	}
@@ -152,7 +152,7 @@ func (c *Configuration) Precedes(s *site.Snapshot) string {
 		return ""
 	}
 	state, err := c.Keeper.Read()
-	if err != nil || state.Trial != nil || isDone(revision, state, state.Now()) {
+	if err != nil || state.Trial != nil || isDone(revision, state, state.Current()) {
 		return ""
 	}
 	return fmt.Sprintf("K3s does not start on this node yet: it takes configuration %d of its site first", revision.Number)
@@ -164,7 +164,7 @@ func (c *Configuration) awaitsMasterSettings(s *site.Snapshot) bool {
 	if !s.State.Roles[s.Self].IsMaster() {
 		return false
 	}
-	_, _, err := c.Reader.Site() // without a file to replace it can take no configuration
+	_, _, err := c.Reader.SiteConfig() // without a file to replace it can take no configuration
 	return err == nil
 }
 
@@ -173,10 +173,10 @@ const workersAsk = 5 * time.Second
 
 // inTurn takes the configuration once the site can spare what restarts for it.
 func (c *Configuration) inTurn(
-	ctx context.Context, s *site.Snapshot, want wanted, to trial.Outcome, turn rollout.Lease,
+	ctx context.Context, s *site.Snapshot, want wanted, to trial.Plan, turn rollout.Lease,
 ) ([]string, error) {
 	in := "this node takes " + want.name
-	done := turn.Begun && c.Keeper.Did(turn.Fence) // the coordinator ends it in a moment, and somebody else may go then
+	done := turn.Begun && c.Keeper.HasCompleted(turn.Fence) // the coordinator ends it in a moment, and somebody else may go then
 	if turn.Begun && !done {
 		return nil, c.begin(ctx, s, want, to, turn.Fence)
 	}
@@ -187,7 +187,7 @@ func (c *Configuration) inTurn(
 	if s.State.ReplacesMaster() { // it was decided at the same time as this node's turn
 		return []string{in + " once the replacement of another master is done"}, nil
 	}
-	if to.Need == config.NeedsMachine {
+	if to.Restart == config.RestartMachine {
 		if wait := c.Departure.Take(ctx, s); wait != "" {
 			return []string{in + ": " + wait}, nil
 		}
@@ -204,25 +204,25 @@ func (c *Configuration) inTurn(
 
 // first returns what a machine has that never took a configuration. One whose file is another than that of the others, when
 // its site was given the first, keeps it: somebody had a reason.
-func (c *Configuration) first(s *site.Snapshot) (trial.Text, error) {
-	file, text, err := c.Reader.Site()
+func (c *Configuration) first(s *site.Snapshot) (trial.Version, error) {
+	file, text, err := c.Reader.SiteConfig()
 	if err != nil {
-		return trial.Text{}, err
+		return trial.Version{}, err
 	}
 	if digest := trial.Digest(text); digest != c.installed.Digest {
 		name, err := trial.PublicDigest(text)
 		if err != nil {
-			return trial.Text{}, err
+			return trial.Version{}, err
 		}
-		c.installed = trial.Text{Digest: digest, Name: name}
+		c.installed = trial.Version{Digest: digest, Name: name}
 	}
 	now := c.installed
 	former := s.Configuration.Former
 	if former != "" && !c.Fresh() && (former != now.Name || c.hasOwnMasterSettings(s, text)) {
-		now = trial.Text{Digest: now.Digest, Alone: true}
+		now = trial.Version{Digest: now.Digest, NodeOnly: true}
 		present, err := os.ReadFile(file)
 		if err == nil {
-			err = c.Keeper.Keep(file, present)
+			err = c.Keeper.Pin(file, present)
 		}
 		return now, err
 	}
@@ -247,13 +247,13 @@ func (c *Configuration) hasOwnMasterSettings(s *site.Snapshot, text []byte) bool
 }
 
 // wanted returns what this machine is to take next, false if nothing.
-func (c *Configuration) wanted(s *site.Snapshot, state trial.State, now trial.Text) (want wanted, wants bool, err error) {
-	asked, has, err := c.Keeper.Asked()
+func (c *Configuration) wanted(s *site.Snapshot, state trial.State, now trial.Version) (want wanted, wants bool, err error) {
+	asked, has, err := c.Keeper.Pending()
 	if err != nil {
 		return want, false, err
 	}
 	if has {
-		of := trial.Text{Digest: trial.Digest(asked.Text), Alone: true, Name: asked.Name}
+		of := trial.Version{Digest: trial.Digest(asked.Text), NodeOnly: true, Name: asked.Name}
 		return wanted{asked, of, "the configuration that it was given alone"}, true, nil
 	}
 	slot := s.Configuration.Target
@@ -271,21 +271,21 @@ func (c *Configuration) wanted(s *site.Snapshot, state trial.State, now trial.Te
 	if given.Text == nil { // a slot's texts are written in the same transaction as its revision
 		return want, false, nil // it is sealed to this machine in a moment
 	}
-	want = wanted{given, trial.Text{Revision: revision.ID()}, fmt.Sprintf("configuration %d of its site", revision.Number)}
+	want = wanted{given, trial.Version{Revision: revision.ID()}, fmt.Sprintf("configuration %d of its site", revision.Number)}
 	return want, true, nil
 }
 
 // isDone tells whether a machine need not take a revision of its site: it has it, did not stay with it, or keeps its own text.
-func isDone(revision roles.Revision, state trial.State, now trial.Text) bool {
-	refused := state.Refused != nil && state.Refused.Text.Revision == revision.ID()
-	return refused || now.Alone || now.Revision == revision.ID()
+func isDone(revision roles.Revision, state trial.State, now trial.Version) bool {
+	refused := state.Rejected != nil && state.Rejected.Version.Revision == revision.ID()
+	return refused || now.NodeOnly || now.Revision == revision.ID()
 }
 
 // compare finds out what comes of a text here. It reads all of this machine's configuration, so it does so once for each.
-func (c *Configuration) compare(ctx context.Context, s *site.Snapshot, want wanted) (trial.Outcome, error) {
+func (c *Configuration) compare(ctx context.Context, s *site.Snapshot, want wanted) (trial.Plan, error) {
 	role := s.State.Roles[s.Self]
 	if about := want.of.ID() + want.of.Digest + string(role); about != c.compared {
-		to, err := c.Reader.Compare(ctx, want.Given, role.IsMaster())
+		to, err := c.Reader.Plan(ctx, want.Document, role.IsMaster())
 		if ctx.Err() != nil {
 			return to, ctx.Err()
 		}
@@ -295,13 +295,13 @@ func (c *Configuration) compare(ctx context.Context, s *site.Snapshot, want want
 }
 
 // take puts a text in its place that nothing has to read anew.
-func (c *Configuration) take(want wanted, to trial.Outcome) error {
+func (c *Configuration) take(want wanted, to trial.Plan) error {
 	err := c.Keeper.Prepare(false)
 	if err == nil {
-		err = c.Keeper.Begin(to.File, to.Text, to.Own, want.of, trial.Next{Deadline: agentDeadline})
+		err = c.Keeper.Begin(to.File, to.Text, to.Local, want.of, trial.Options{Deadline: agentDeadline})
 	}
 	if err == nil {
-		err = c.Keeper.Good()
+		err = c.Keeper.Commit()
 	}
 	if err != nil {
 		return err
@@ -313,11 +313,11 @@ func (c *Configuration) take(want wanted, to trial.Outcome) error {
 
 // begin tries a text, and restarts what reads it.
 func (c *Configuration) begin(
-	ctx context.Context, s *site.Snapshot, want wanted, to trial.Outcome, fence uint64,
+	ctx context.Context, s *site.Snapshot, want wanted, to trial.Plan, fence uint64,
 ) error {
 	deadline := agentDeadline
-	if to.Need > config.NeedsAgent {
-		took, _ := c.Keeper.Took() // 0 while that is not known
+	if to.Restart > config.RestartAgent {
+		took, _ := c.Keeper.TimeToReady() // 0 while that is not known
 		deadline = max(startDeadline, 2*took)
 	}
 	if fence == 0 && c.Fresh() {
@@ -326,8 +326,8 @@ func (c *Configuration) begin(
 	if to.Reconciles {
 		deadline += reconcileTime
 	}
-	next := trial.Next{
-		Fence: fence, Machine: to.Need == config.NeedsMachine, Reconciles: to.Reconciles, Deadline: deadline,
+	next := trial.Options{
+		Fence: fence, Reboot: to.Restart == config.RestartMachine, Reconciles: to.Reconciles, Deadline: deadline,
 	}
 	for _, id := range c.Reached() {
 		next.Connected = true
@@ -336,7 +336,7 @@ func (c *Configuration) begin(
 		}
 	}
 	next.Resolves = !next.Connected && c.Resolves(ctx)
-	if err := c.Keeper.Begin(to.File, to.Text, to.Own, want.of, next); err != nil {
+	if err := c.Keeper.Begin(to.File, to.Text, to.Local, want.of, next); err != nil {
 		return err
 	}
 	c.Event("configuration", "this machine tries "+want.name, "")
@@ -349,17 +349,17 @@ func (c *Configuration) begin(
 }
 
 func (c *Configuration) forget(want wanted) error {
-	if !want.of.Alone {
+	if !want.of.NodeOnly {
 		return nil
 	}
-	return c.Keeper.Forget()
+	return c.Keeper.ClearPending()
 }
 
 // again restarts what reads the configuration on trial, if it has not done so since.
 func (c *Configuration) again(ctx context.Context, t *trial.Trial) ([]string, error) {
-	if c.Keeper.Ends() {
+	if c.Keeper.RestartPending() {
 		return c.Departure.Go(ctx, func() {
-			c.Event("reboot", "this machine restarts for a configuration", t.Why)
+			c.Event("reboot", "this machine restarts for a configuration", t.RollbackReason)
 		})
 	}
 	if c.Keeper.Started() || time.Since(c.began) < restart.RestartAgain {
@@ -371,11 +371,11 @@ func (c *Configuration) again(ctx context.Context, t *trial.Trial) ([]string, er
 
 // noteStart measures how long this machine takes from its start until it is well.
 func (c *Configuration) noteStart(ctx context.Context, s *site.Snapshot) {
-	if _, err := c.Keeper.Took(); err == nil {
+	if _, err := c.Keeper.TimeToReady(); err == nil {
 		return
 	}
 	if own, _ := s.Facts(s.Self); own.Ready && !assessment.Starts(ctx, assessment.StageNetwork) {
-		if err := c.Keeper.Ready(); err != nil {
+		if err := c.Keeper.MarkReady(); err != nil {
 			c.Log.Debug("how long this machine takes to start is not known", "error", err)
 		}
 	}

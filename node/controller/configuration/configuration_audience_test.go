@@ -27,9 +27,9 @@ func TestConfiguration_FactsDoNotDependOnMasterSecrets(t *testing.T) {
 		b := installedWith(t, roles.Master, secret)
 		for _, change := range []func() error{
 			func() error { return nil },
-			func() error { return b.Keeper.Keep(b.file, []byte(withSecret(secret))) },
+			func() error { return b.Keeper.Pin(b.file, []byte(withSecret(secret))) },
 			func() error { return os.WriteFile(b.file, []byte(withSecret(secret+"-edited")), 0o600) },
-			b.Keeper.Follow,
+			b.Keeper.FollowSite,
 		} {
 			require.NoError(t, change())
 			b.look()
@@ -40,18 +40,18 @@ func TestConfiguration_FactsDoNotDependOnMasterSecrets(t *testing.T) {
 }
 
 func TestConfiguration_MasterKeepsFileThatDiffersOnlyInMasterSettings(t *testing.T) {
-	_, installed, err := installedWith(t, roles.Master, "usual").Reader.Site()
+	_, installed, err := installedWith(t, roles.Master, "usual").Reader.SiteConfig()
 	require.NoError(t, err)
 	former, err := trial.PublicDigest(installed)
 	require.NoError(t, err)
 	for secret, keeps := range map[string]bool{"usual": false, "own": true} {
 		b := installedWith(t, roles.Master, secret)
 		b.decide(2, newText)
-		b.given["b"], b.site.Configuration.Former = trial.Given{Text: installed}, former
+		b.given["b"], b.site.Configuration.Former = trial.Document{Text: installed}, former
 		b.site.Configuration.Slots["b"] = roles.Revision{Number: 1, Digest: former}
 		now, err := b.first(b.site)
 		require.NoError(t, err)
-		require.Equal(t, keeps, now.Alone, secret)
+		require.Equal(t, keeps, now.NodeOnly, secret)
 	}
 }
 

@@ -34,7 +34,7 @@ type configured struct {
 	t         *testing.T
 	file      string
 	site      *site.Snapshot
-	given     map[string]trial.Given // by slot
+	given     map[string]trial.Document // by slot
 	turn      rollout.Lease
 	restarted int
 	machine   int // how often the whole machine was restarted
@@ -49,7 +49,7 @@ type configured struct {
 func newConfigured(t *testing.T) *configured {
 	dir := t.TempDir()
 	b := &configured{
-		t: t, file: filepath.Join(dir, "90_custom.yaml"), given: map[string]trial.Given{}, others: map[string]bool{"b": true},
+		t: t, file: filepath.Join(dir, "90_custom.yaml"), given: map[string]trial.Document{}, others: map[string]bool{"b": true},
 	}
 	require.NoError(t, os.WriteFile(b.file, []byte(oldText), 0o600))
 	begun := time.Now()
@@ -57,20 +57,20 @@ func newConfigured(t *testing.T) *configured {
 		return time.Since(begun) + time.Second, nil
 	})
 	load := func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
-		c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Instead: instead})
+		c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Overlay: instead})
 		return c, err
 	}
 	b.Configuration = &Configuration{
 		Keeper: keeper, Fresh: func() bool { return false }, Down: func() bool { return false }, Resolves: func(context.Context) bool { return true },
 		Reached:      func() []string { return []string{"b"} },
-		Open:         func(_ *site.Snapshot, slot string) (trial.Given, error) { return b.given[slot], nil },
+		Open:         func(_ *site.Snapshot, slot string) (trial.Document, error) { return b.given[slot], nil },
 		Turns:        b,
 		RestartAgent: func(context.Context) error { b.restarted++; return nil },
 		Event:        func(_, what, _ string) { b.events = append(b.events, what) }, Changed: func() {},
 		Log: slog.New(slog.DiscardHandler),
-		Reader: &trial.Reader{
-			Keeper: keeper, Load: load, Accepts: func(trial.Given) error { return nil },
-			Objection: func(context.Context, *config.Config, bool) string { return "" },
+		Reader: &trial.Planner{
+			Store: keeper, Load: load, Verify: func(trial.Document) error { return nil },
+			Preflight: func(context.Context, *config.Config, bool) string { return "" },
 		},
 	}
 	b.site = &site.Snapshot{Self: "a", State: roles.State{Roles: map[roles.NodeID]roles.Role{
@@ -82,10 +82,10 @@ func newConfigured(t *testing.T) *configured {
 
 // start is what an agent does first.
 func (b *configured) start() {
-	require.NoError(b.t, b.Keeper.Start(trial.Agent))
+	require.NoError(b.t, b.Keeper.RecordStart(trial.StartedByAgent))
 	present, err := b.Reader.Load(b.t.Context(), nil)
 	require.NoError(b.t, err)
-	b.Reader.Present = present
+	b.Reader.Current = present
 	b.judge = &assessment.Probation{
 		Keeper: b.Keeper, Others: func() map[string]bool { return b.others },
 		Observe: func(context.Context) assessment.Observation {
@@ -103,7 +103,7 @@ func (b *configured) start() {
 
 // decide gives the site another configuration.
 func (b *configured) decide(number uint64, text string) {
-	b.given["a"] = trial.Given{Text: []byte(text)}
+	b.given["a"] = trial.Document{Text: []byte(text)}
 	b.site.Configuration = roles.Configuration{
 		Target: "a", Slots: map[string]roles.Revision{"a": {Number: number, Digest: trial.Digest([]byte(text))}},
 	}
@@ -142,7 +142,7 @@ func (b *configured) facts() site.ConfigurationFacts {
 // judged has the judge look until it has nothing more to say.
 func (b *configured) judged(most time.Duration) time.Duration {
 	begun, restarted := time.Now(), b.restarted
-	for b.Keeper.Tries() && time.Since(begun) < most && b.restarted == restarted {
+	for b.Keeper.OnTrial() && time.Since(begun) < most && b.restarted == restarted {
 		_, err := b.judge.Run(b.t.Context())
 		require.NoError(b.t, err)
 		time.Sleep(time.Second)
@@ -174,12 +174,12 @@ func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
 		require.Equal(t, ownText, string(own), "it stays the machine's")
 
 		b.start()
-		require.Equal(t, "box", b.Reader.Present.Hostname)
+		require.Equal(t, "box", b.Reader.Current.Hostname)
 		b.look()
 		require.Equal(t, b.site.Configuration.Wanted().ID(), b.facts().Tries)
-		require.False(t, b.Keeper.Did(1), "others wait")
+		require.False(t, b.Keeper.HasCompleted(1), "others wait")
 		require.Less(t, b.judged(time.Hour), 25*time.Second)
-		require.True(t, b.Keeper.Did(1))
+		require.True(t, b.Keeper.HasCompleted(1))
 		b.turn = rollout.Lease{}
 		require.Empty(t, b.look())
 		require.Equal(t, site.ConfigurationFacts{ID: b.site.Configuration.Wanted().ID()}, b.facts())
@@ -211,7 +211,7 @@ func TestAMachineGoesBackFromAConfigurationWithWhichItIsNotWell(t *testing.T) {
 				require.Equal(t, oldText, b.text())
 				b.start()
 				require.Empty(t, b.look())
-				require.True(t, b.Keeper.Did(1))
+				require.True(t, b.Keeper.HasCompleted(1))
 				said := b.facts()
 				require.Equal(t, b.site.Configuration.Wanted().ID(), said.Refused)
 				require.Equal(t, c.why, said.Why)
@@ -332,28 +332,28 @@ func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T)
 		}
 		b.decide(1, newText)
 		take()
-		require.NoError(t, b.Keeper.Ask(trial.Given{Text: []byte(newText + "  role: master\n"), Alone: true}))
+		require.NoError(t, b.Keeper.SetPending(trial.Document{Text: []byte(newText + "  role: master\n"), NodeOnly: true}))
 		take()
-		require.Equal(t, "master", b.Reader.Present.P2P.Role)
-		require.Equal(t, "box", b.Reader.Present.Hostname)
+		require.Equal(t, "master", b.Reader.Current.P2P.Role)
+		require.Equal(t, "box", b.Reader.Current.Hostname)
 		require.True(t, b.facts().Alone)
 
 		restarted := b.restarted
-		require.NoError(t, b.Keeper.Follow())
+		require.NoError(t, b.Keeper.FollowSite())
 		b.look()
 		b.look()
 		require.Equal(t, newText, b.text())
 		require.Equal(t, b.site.Configuration.Wanted().ID(), b.facts().ID)
 		require.Equal(t, restarted, b.restarted)
 		b.start()
-		require.Equal(t, "master", b.Reader.Present.P2P.Role)
+		require.Equal(t, "master", b.Reader.Current.P2P.Role)
 	})
 }
 
 func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newConfigured(t)
-		require.NoError(t, b.Keeper.Ask(trial.Given{Text: []byte(newText)}))
+		require.NoError(t, b.Keeper.SetPending(trial.Document{Text: []byte(newText)}))
 		b.look()
 		b.turns()
 		b.start()
@@ -363,7 +363,7 @@ func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
 		require.Empty(t, b.look())
 		require.True(t, b.facts().Alone)
 		require.Empty(t, b.Configuration.Wish())
-		require.NoError(t, b.Keeper.Follow())
+		require.NoError(t, b.Keeper.FollowSite())
 		b.look()
 		require.NotEmpty(t, b.Configuration.Wish())
 	})
@@ -371,10 +371,10 @@ func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
 
 func TestAFileThatIsEditedByHandIsReadAnew(t *testing.T) {
 	b := newConfigured(t)
-	_, before, err := b.Reader.Site()
+	_, before, err := b.Reader.SiteConfig()
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(b.file, []byte(newText), 0o600))
-	_, after, err := b.Reader.Site()
+	_, after, err := b.Reader.SiteConfig()
 	require.NoError(t, err)
 	require.NotEqual(t, string(before), string(after))
 }

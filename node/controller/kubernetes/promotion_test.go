@@ -19,7 +19,7 @@ import (
 
 type parsingLoader struct{}
 
-func (parsingLoader) LoadWith(_ context.Context, g trial.Given) (*config.Config, error) {
+func (parsingLoader) LoadWith(_ context.Context, g trial.Document) (*config.Config, error) {
 	c, _, err := config.Parse("site.yaml", g.Text, nil)
 	return c, err
 }
@@ -30,7 +30,7 @@ func sealedSettings(t *testing.T, master peer.ID) *sitetest.Ledger {
 		sitetest.Record(t, roles.MemberKey(site.NodeID(master)), 1, roles.Member{ID: site.NodeID(master)}),
 		sitetest.Record(t, roles.RoleKey(site.NodeID(master)), 2, roles.RoleRecord{Role: roles.Master}),
 		sitetest.Record(t, roles.KeyConfiguration, 3, roles.Configuration{Target: "a"})))
-	full := trial.Given{Text: []byte("#cloud-config\nk3s.args: [--etcd-s3-secret-key=S3cret]\n")}
+	full := trial.Document{Text: []byte("#cloud-config\nk3s.args: [--etcd-s3-secret-key=S3cret]\n")}
 	txn, err := member.AddConfiguration(l.View(), decisions.Txn{}, "a", full)
 	require.NoError(t, err)
 	for _, name := range []string{roles.SecretServerToken, roles.SecretAgentToken} {

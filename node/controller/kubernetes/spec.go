@@ -53,7 +53,7 @@ func (s situation) spec() (k3s.Spec, string) {
 		spec.CAHash = s.state.Epoch.CAHash
 	}
 	spec.LANInterface = s.lanLink
-	if s.config.OnMesh() {
+	if s.config.UsesMesh() {
 		spec.FlannelInterface = vpn.InterfaceName
 	}
 	if s.agentToken == "" {
@@ -81,7 +81,7 @@ func (s situation) spec() (k3s.Spec, string) {
 func (s situation) withoutProxy() []string {
 	policy := s.state.Policy
 	networks := append(slices.Clone(s.lans), policy.Pods, policy.Services)
-	if s.config.OnMesh() {
+	if s.config.UsesMesh() {
 		networks = append(networks, policy.Range)
 	}
 	if s.shared.IsValid() {

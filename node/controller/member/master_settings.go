@@ -31,7 +31,7 @@ type MasterSettings struct {
 // ConfigLoader loads this node's configuration as it would be with another text; *trial.Reader is one.
 type ConfigLoader interface {
 	// LoadWith returns an error if the node does not accept the text's signature.
-	LoadWith(ctx context.Context, g trial.Given) (*config.Config, error)
+	LoadWith(ctx context.Context, g trial.Document) (*config.Config, error)
 }
 
 // Complete returns the configuration from which this node starts K3s, given the one that its agent has loaded. If wait
@@ -106,12 +106,12 @@ func mastersCanRead(view decisions.View, secret secrets.Secret) bool {
 
 // Configuration returns the text of a slot: the full text for a master, else the worker part. It returns the zero value
 // while that text is not sealed to this node. If no master can read the full text, a master gets the worker part too.
-func (k *Secrets) Configuration(view decisions.View, slot string, master bool) (trial.Given, error) {
+func (k *Secrets) Configuration(view decisions.View, slot string, master bool) (trial.Document, error) {
 	name := roles.SecretConfiguration + slot
 	if master {
 		full, err := secrets.Read(view, roles.SecretMasterConfiguration+slot)
 		if err != nil {
-			return trial.Given{}, err
+			return trial.Document{}, err
 		}
 		if mastersCanRead(view, full) {
 			name = roles.SecretMasterConfiguration + slot
@@ -119,14 +119,14 @@ func (k *Secrets) Configuration(view decisions.View, slot string, master bool) (
 	}
 	packed, err := k.Open(view, name)
 	if err != nil || packed == "" {
-		return trial.Given{}, err
+		return trial.Document{}, err
 	}
 	return trial.Unpack([]byte(packed))
 }
 
 // AddConfiguration adds to a transaction that a slot holds another text. Every member can read its worker part. If the
 // text has more than that, it is also sealed in full to the masters.
-func AddConfiguration(view decisions.View, txn decisions.Txn, slot string, full trial.Given) (decisions.Txn, error) {
+func AddConfiguration(view decisions.View, txn decisions.Txn, slot string, full trial.Document) (decisions.Txn, error) {
 	part, removed, err := full.WorkerPart()
 	if err != nil {
 		return txn, err

@@ -14,7 +14,7 @@ import (
 func TestUnreadableMasterSettings_AreReportedOnWorkersOnly(t *testing.T) {
 	s := newSecretsSite(t)
 	s.set(roles.KeyConfiguration, roles.Configuration{Target: "a"})
-	full := trial.Given{Text: []byte("#cloud-config\nk3s.args: [--etcd-s3-secret-key=S3cret]\n")}
+	full := trial.Document{Text: []byte("#cloud-config\nk3s.args: [--etcd-s3-secret-key=S3cret]\n")}
 	txn, err := AddConfiguration(s.ledger.View(), decisions.Txn{}, "a", full)
 	require.NoError(t, err)
 	_, err = s.ledger.Propose(t.Context(), txn)

@@ -150,7 +150,7 @@ func (p *Position) Underlay(own []netip.Prefix) netip.Addr {
 	if err != nil {
 		return netip.Addr{} // K3s's controller says so
 	}
-	if home.IsValid() && !p.Config.OnMesh() {
+	if home.IsValid() && !p.Config.UsesMesh() {
 		return home
 	}
 	address, _ := Choose(own, home, p.alsoOthers) // none while no link is up
@@ -177,7 +177,7 @@ func (p *Position) Beside(all, own []netip.Prefix) []netip.Addr {
 			more = append(more, prefix.Addr())
 		}
 	}
-	asked := p.Config.Servers()
+	asked := p.Config.ExternalAddrs()
 	for _, at := range slices.Concat(p.Config.P2P.Bootstrap, p.Bootstrap()) {
 		asked = append(asked, address.BootstrapIP(at))
 	}

@@ -43,9 +43,9 @@ type Commands struct {
 	// Fetch writes the image of a source beside this machine's own, no faster than rate in bytes a second (0: no limit).
 	Fetch func(ctx context.Context, source string, rate int64) (rollout.Image, error)
 	Event func(kind, what, reason string)
-	// Keeper has this machine's configuration, Reader tells what comes of another one.
-	Keeper *trial.Keeper
-	Reader *trial.Reader
+	// Keeper has this machine's configuration, Planner tells what comes of another one.
+	Keeper *trial.Store
+	Reader *trial.Planner
 	// Changed has this node look again at what it is to do.
 	Changed func()
 	// Generation moves this node to a recovered ledger.

@@ -108,13 +108,13 @@ func (o *Commands) ConfigurationText(context.Context, api.None) (said api.Config
 	if err != nil {
 		return said, err
 	}
-	here, err := o.Reader.Here()
+	here, err := o.Reader.NodeConfig()
 	if err != nil {
 		return said, err
 	}
 	said.Here, said.ID = string(here), s.Configuration.Wanted().ID()
 	if said.ID == "" {
-		_, site, err := o.Reader.Site()
+		_, site, err := o.Reader.SiteConfig()
 		said.Text = string(site)
 		return said, err
 	}
@@ -135,12 +135,12 @@ func (o *Commands) sharedText(s *site.Snapshot, slot string, full bool) (string,
 	if err != nil {
 		return "", err
 	}
-	text, _, _, err := config.Own("the site's configuration", given.Text)
+	text, _, _, err := config.SplitLocal("the site's configuration", given.Text)
 	return string(text), err
 }
 
 // openSlot returns the full text of a slot or its worker part, and an error while this node cannot read it.
-func (o *Commands) openSlot(s *site.Snapshot, slot string, full bool) (trial.Given, error) {
+func (o *Commands) openSlot(s *site.Snapshot, slot string, full bool) (trial.Document, error) {
 	given, err := o.Secrets.Configuration(s.View, slot, full)
 	if err == nil && given.Text == nil {
 		err = errors.New("the site's configuration is not sealed to this machine yet: try again in a moment")
@@ -189,7 +189,7 @@ func halted(s *site.Snapshot) bool {
 // nextRevision returns the record that a request asks for, the text, and what is to be said of it.
 func (o *Commands) nextRevision(
 	ctx context.Context, s *site.Snapshot, asked api.ConfigurationRequest,
-) (next roles.Configuration, given trial.Given, noted api.ConfigurationPlan, err error) {
+) (next roles.Configuration, given trial.Document, noted api.ConfigurationPlan, err error) {
 	now := s.Configuration
 	number := max(now.Slots["a"].Number, now.Slots["b"].Number) + 1
 	next = roles.Configuration{Slots: map[string]roles.Revision{}, Target: now.Other(), Proved: now.Proved, Former: now.Former}
@@ -242,22 +242,22 @@ func (o *Commands) nextRevision(
 
 // planConfiguration adds to made what would come of a text on each machine.
 func (o *Commands) planConfiguration(
-	ctx context.Context, s *site.Snapshot, given trial.Given, made api.ConfigurationPlan,
+	ctx context.Context, s *site.Snapshot, given trial.Document, made api.ConfigurationPlan,
 ) (api.ConfigurationPlan, error) {
 	before, err := o.textOfMachines(s)
 	if err != nil {
 		return made, err
 	}
 	made.Machines = []api.ConfigurationMachine{}
-	outcomes := map[bool]trial.Outcome{}
+	outcomes := map[bool]trial.Plan{}
 	for _, role := range []roles.Role{roles.Worker, roles.Master} {
-		to, err := o.Reader.Compare(ctx, given, role.IsMaster())
+		to, err := o.Reader.Plan(ctx, given, role.IsMaster())
 		if err != nil {
 			return made, misused(err)
 		}
 		outcomes[role.IsMaster()], made.Difference = to, difference(before, string(to.Text))
 		for _, c := range to.Changes {
-			change := api.ConfigurationChange{Key: c.Key, Text: c.Text, Needs: c.Need.String()}
+			change := api.ConfigurationChange{Key: c.Key, Text: c.Text, Needs: c.Restart.String()}
 			if i := slices.IndexFunc(made.Changes, func(m api.ConfigurationChange) bool { return m.Key == c.Key }); i < 0 {
 				made.Changes = append(made.Changes, change)
 			} else if made.Changes[i].Needs == "" {
@@ -271,13 +271,13 @@ func (o *Commands) planConfiguration(
 	}
 	mine, _ := s.Facts(s.Self)
 	for _, row := range configurationOf(s).Machines {
-		need := outcomes[row.Role.IsMaster()].Need
+		need := outcomes[row.Role.IsMaster()].Restart
 		if !row.Role.IsMaster() {
 			need = max(need, workersNeed)
 		}
 		f, _ := s.Facts(roles.NodeID(row.ID))
-		if need == config.NeedsMachine && f.Slot == "" {
-			need = config.NeedsNothing // it keeps its own system, which runs no stages
+		if need == config.RestartMachine && f.Slot == "" {
+			need = config.RestartNone // it keeps its own system, which runs no stages
 		}
 		if s.Configuration.Target == "" && f.Configuration.ID != mine.Configuration.ID && row.Step != api.ConfigurationOff {
 			row.Step = api.ConfigurationOwn
@@ -293,30 +293,30 @@ func (o *Commands) planConfiguration(
 
 // planWorkerPart checks the signature that workers verify. It returns what they restart because k3s.from_site appears
 // in their file or disappears from it. before is the text that the site has now.
-func (o *Commands) planWorkerPart(s *site.Snapshot, before string, given trial.Given) (config.Need, error) {
+func (o *Commands) planWorkerPart(s *site.Snapshot, before string, given trial.Document) (config.Restart, error) {
 	part, removed, err := given.WorkerPart()
 	if err != nil {
-		return config.NeedsNothing, err
+		return config.RestartNone, err
 	}
 	if removed && given.Signature != "" {
-		if err := o.Reader.Accepts(part); err != nil {
-			return config.NeedsNothing, fmt.Errorf("workers get this file without the masters' settings, and that part "+
+		if err := o.Reader.Verify(part); err != nil {
+			return config.RestartNone, fmt.Errorf("workers get this file without the masters' settings, and that part "+
 				"has no valid signature. Sign the output of `muster config worker-part FILE` and save the signature as "+
 				"FILE.worker.sig. Cause: %w", err)
 		}
 	}
-	partBefore, _, err := trial.Given{Text: []byte(before)}.WorkerPart()
+	partBefore, _, err := trial.Document{Text: []byte(before)}.WorkerPart()
 	removedBefore := s.Configuration.Target != "" && config.IsWorkerPart(partBefore.Text)
 	if removed != removedBefore {
-		return config.NeedsAgent, err
+		return config.RestartAgent, err
 	}
-	return config.NeedsNothing, err
+	return config.RestartNone, err
 }
 
 // textOfMachines is what the machines of the site have. After a halt that is not the text which one of them refused.
 func (o *Commands) textOfMachines(s *site.Snapshot) (string, error) {
 	if s.Configuration.Target == "" {
-		_, here, err := o.Reader.Site()
+		_, here, err := o.Reader.SiteConfig()
 		return string(here), err
 	}
 	if halted(s) {
@@ -327,18 +327,18 @@ func (o *Commands) textOfMachines(s *site.Snapshot) (string, error) {
 
 // decideConfiguration writes the record and the text at once. With the first configuration of a site its machines' former
 // one takes the other slot, so that there is a way back.
-func (o *Commands) decideConfiguration(ctx context.Context, s *site.Snapshot, next roles.Configuration, given trial.Given) error {
+func (o *Commands) decideConfiguration(ctx context.Context, s *site.Snapshot, next roles.Configuration, given trial.Document) error {
 	record, _, err := roles.Read[roles.Configuration](s.View, roles.KeyConfiguration)
 	if err != nil {
 		return err
 	}
 	txn := decisions.Txn{}
-	add := func(slot string, g trial.Given) (err error) {
+	add := func(slot string, g trial.Document) (err error) {
 		txn, err = member.AddConfiguration(s.View, txn, slot, g)
 		return err
 	}
 	if len(record.Value.Slots) == 0 {
-		_, former, err := o.Reader.Site()
+		_, former, err := o.Reader.SiteConfig()
 		if err != nil {
 			return err
 		}
@@ -349,7 +349,7 @@ func (o *Commands) decideConfiguration(ctx context.Context, s *site.Snapshot, ne
 		next.Slots[next.Other()] = roles.Revision{Number: wanted.Number, Digest: next.Former, By: "the installation", At: wanted.At}
 		wanted.Number++
 		next.Slots[next.Target] = wanted
-		if err := add(next.Other(), trial.Given{Text: former}); err != nil {
+		if err := add(next.Other(), trial.Document{Text: former}); err != nil {
 			return misused(err)
 		}
 	}
@@ -374,7 +374,7 @@ func (o *Commands) configureHere(ctx context.Context, asked api.ConfigurationReq
 	if err != nil {
 		return made, err
 	}
-	var given trial.Given
+	var given trial.Document
 	switch asked.Do {
 	case api.ConfigurationResume:
 		if asked.DryRun {
@@ -382,12 +382,12 @@ func (o *Commands) configureHere(ctx context.Context, asked api.ConfigurationReq
 		}
 		defer o.Changed()
 		o.Event("configuration", "this machine follows its site's configuration again", "asked here")
-		return made, errors.Join(o.Keeper.Forget(), o.Keeper.Follow())
+		return made, errors.Join(o.Keeper.ClearPending(), o.Keeper.FollowSite())
 	case api.ConfigurationUndo:
-		if state.Former == nil {
+		if state.Previous == nil {
 			return made, fmt.Errorf("%w: this machine has had no other configuration", api.ErrRefused)
 		}
-		given.Text = state.Former
+		given.Text = state.Previous
 	case api.ConfigurationApply:
 		if given, made, err = givenBy(asked); err != nil {
 			return made, err
@@ -395,38 +395,38 @@ func (o *Commands) configureHere(ctx context.Context, asked api.ConfigurationReq
 	default:
 		return made, api.Misused(fmt.Errorf("%q is nothing that a machine's configuration can do", asked.Do))
 	}
-	given.Alone, given.Name = true, rand.Text()
-	here, err := o.Reader.Here()
+	given.NodeOnly, given.Name = true, rand.Text()
+	here, err := o.Reader.NodeConfig()
 	if err != nil {
 		return made, err
 	}
-	to, err := o.Reader.Compare(ctx, given, s.State.Roles[s.Self].IsMaster())
+	to, err := o.Reader.Plan(ctx, given, s.State.Roles[s.Self].IsMaster())
 	if err != nil {
 		return made, misused(err)
 	}
 	made.Difference = difference(string(here), string(to.Text))
 	for _, c := range to.Changes {
-		made.Changes = append(made.Changes, api.ConfigurationChange{Key: c.Key, Text: c.Text, Needs: c.Need.String()})
+		made.Changes = append(made.Changes, api.ConfigurationChange{Key: c.Key, Text: c.Text, Needs: c.Restart.String()})
 	}
 	for _, row := range configurationOf(s).Machines {
 		if row.ID == string(s.Self) {
-			row.Step, row.Needs, row.Reason = api.ConfigurationWaits, to.Need.String(), ""
+			row.Step, row.Needs, row.Reason = api.ConfigurationWaits, to.Restart.String(), ""
 			made.Machines = []api.ConfigurationMachine{row}
 		}
 	}
 	if asked.DryRun || made.Difference == "" {
 		return made, nil
 	}
-	made.ID = trial.Text{Name: given.Name, Alone: true}.ID()
+	made.ID = trial.Version{Name: given.Name, NodeOnly: true}.ID()
 	defer o.Changed()
-	return made, o.Keeper.Ask(given)
+	return made, o.Keeper.SetPending(given)
 }
 
 // givenBy returns the text of a request, and what is to be said of it. The keys that belong to one machine are dropped here,
 // for a token has no place in the ledger, unless somebody has signed them too.
-func givenBy(asked api.ConfigurationRequest) (given trial.Given, noted api.ConfigurationPlan, err error) {
-	given = trial.Given{
-		Text: []byte(asked.Text), Signature: asked.Signature, WorkerSignature: asked.WorkerSignature, Alone: asked.Here,
+func givenBy(asked api.ConfigurationRequest) (given trial.Document, noted api.ConfigurationPlan, err error) {
+	given = trial.Document{
+		Text: []byte(asked.Text), Signature: asked.Signature, WorkerSignature: asked.WorkerSignature, NodeOnly: asked.Here,
 	}
 	check := config.CheckSite
 	if asked.Here {
@@ -439,7 +439,7 @@ func givenBy(asked api.ConfigurationRequest) (given trial.Given, noted api.Confi
 	for _, warning := range warnings {
 		noted.Warnings = append(noted.Warnings, warning.String())
 	}
-	text, left, err := given.Kept()
+	text, left, err := given.Effective()
 	if err != nil {
 		return given, noted, misused(err)
 	}

@@ -76,11 +76,11 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 		Ledger: decides{made: s.ledger}, Secrets: &member.Secrets{Ledger: s.ledger, Identity: key},
 		Now:   func() (*site.Snapshot, error) { return s.snapshot(n), nil },
 		Event: func(_, _, _ string) {}, Changed: func() {}, Keeper: keeper,
-		Reader: &trial.Reader{
-			Keeper: keeper, Accepts: func(trial.Given) error { return nil },
-			Objection: func(context.Context, *config.Config, bool) string { return "" },
+		Reader: &trial.Planner{
+			Store: keeper, Verify: func(trial.Document) error { return nil },
+			Preflight: func(context.Context, *config.Config, bool) string { return "" },
 			Load: func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
-				c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Instead: instead})
+				c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Overlay: instead})
 				return c, err
 			},
 		},
@@ -91,7 +91,7 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 
 func (s *configSite) restartAgent(n *configNode) {
 	var err error
-	n.Reader.Present, err = n.Reader.Load(s.t.Context(), nil)
+	n.Reader.Current, err = n.Reader.Load(s.t.Context(), nil)
 	require.NoError(s.t, err)
 }
 
@@ -129,12 +129,12 @@ func (s *configSite) complete(nodes ...*configNode) {
 		master := now.State.Roles[n.id].IsMaster()
 		given, err := n.Secrets.Configuration(now.View, record.Target, master)
 		require.NoError(s.t, err)
-		to, err := n.Reader.Compare(s.t.Context(), given, master)
+		to, err := n.Reader.Plan(s.t.Context(), given, master)
 		require.NoError(s.t, err)
 		require.NoError(s.t, n.Keeper.Prepare(false))
-		of := trial.Text{Revision: record.Wanted().ID()}
-		require.NoError(s.t, n.Keeper.Begin(to.File, to.Text, to.Own, of, trial.Next{}))
-		require.NoError(s.t, n.Keeper.Good())
+		of := trial.Version{Revision: record.Wanted().ID()}
+		require.NoError(s.t, n.Keeper.Begin(to.File, to.Text, to.Local, of, trial.Options{}))
+		require.NoError(s.t, n.Keeper.Commit())
 		s.restartAgent(n)
 	}
 	record.Proved = record.Target
@@ -163,7 +163,7 @@ func (s *configSite) shown(n *configNode) api.ConfigurationText {
 func (s *configSite) serverConfig(n *configNode) (*config.Config, string) {
 	s.t.Helper()
 	settings := member.MasterSettings{Secrets: n.Secrets, Loader: n.Reader}
-	c, wait, err := settings.Complete(s.t.Context(), s.snapshot(n), n.Reader.Present)
+	c, wait, err := settings.Complete(s.t.Context(), s.snapshot(n), n.Reader.Current)
 	require.NoError(s.t, err)
 	return c, wait
 }
@@ -222,7 +222,7 @@ func TestChangeConfiguration_ComparesAndUndoesFullText(t *testing.T) {
 	_, err := s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Do: api.ConfigurationUndo})
 	require.NoError(t, err)
 	s.complete(s.master, s.worker)
-	requireSecret(t, s.master.Reader.Present, "first")
+	requireSecret(t, s.master.Reader.Current, "first")
 	require.NotContains(t, s.readable(s.worker), "first")
 
 	public := "#cloud-config\np2p.auto.ha: {master_nodes: 2, external_db: 'postgres://db/k3s'}\n" +
@@ -257,7 +257,7 @@ func TestChangeConfiguration_IDOfNodeTextIsNoDigest(t *testing.T) {
 func TestChangeConfiguration_EachRoleVerifiesItsOwnSignature(t *testing.T) {
 	s := newConfigSite(t, "installed")
 	for _, n := range []*configNode{s.master, s.worker} {
-		n.Reader.Accepts = func(g trial.Given) error {
+		n.Reader.Verify = func(g trial.Document) error {
 			if g.Signature != trial.Digest(g.Text) {
 				return errors.New("wrong signature")
 			}
@@ -293,7 +293,7 @@ func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T
 	s.apply(s.master, siteText("proved"))
 	s.complete(s.master, s.worker)
 	s.apply(s.master, siteText("untried"))
-	master, worker := member.PolicyOf(s.master.Reader.Present), member.PolicyOf(s.worker.Reader.Present)
+	master, worker := member.PolicyOf(s.master.Reader.Current), member.PolicyOf(s.worker.Reader.Current)
 	require.Equal(t, master.WithoutCredentials(), worker, "else the coordinator would not promote it")
 
 	s.setRole(s.worker, roles.MasterHA)
@@ -305,8 +305,8 @@ func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T
 	requireSecret(t, c, "proved")
 
 	s.complete(s.master, s.worker)
-	requireSecret(t, s.worker.Reader.Present, "untried")
-	require.False(t, s.worker.Reader.Present.K3s.FromSite)
+	requireSecret(t, s.worker.Reader.Current, "untried")
+	require.False(t, s.worker.Reader.Current.K3s.FromSite)
 }
 
 func TestChangeConfiguration_DemotedMasterReadsNoLaterSecrets(t *testing.T) {
@@ -339,7 +339,7 @@ func TestMasterSettings_RecoveredWorkerStartsWithoutThemAndWarns(t *testing.T) {
 	c, wait := s.serverConfig(s.worker)
 	require.Empty(t, wait)
 	require.Equal(t, config.Args{"--cluster-cidr=10.50.0.0/16"}, c.K3s.Args)
-	require.NotEmpty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Present))
+	require.NotEmpty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Current))
 	token, err := s.worker.Secrets.Open(s.ledger.View(), roles.SecretServerToken)
 	require.NoError(t, err)
 	require.NotEmpty(t, token, "the unreadable secret does not hold up the others")
@@ -348,8 +348,8 @@ func TestMasterSettings_RecoveredWorkerStartsWithoutThemAndWarns(t *testing.T) {
 
 	s.apply(s.worker, siteText("again"))
 	s.complete(s.worker)
-	requireSecret(t, s.worker.Reader.Present, "again")
-	require.Empty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Present))
+	requireSecret(t, s.worker.Reader.Current, "again")
+	require.Empty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Current))
 }
 
 func TestMasterSettings_ReturningMasterSealsThemToCoordinator(t *testing.T) {

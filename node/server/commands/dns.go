@@ -58,7 +58,7 @@ func (o *Commands) SetDNS(ctx context.Context, asked api.DNSRequest) (sentences 
 	if err := o.propose(ctx, decisions.Txn{}.If(key, s.View.IndexOf(key)).Set(key, value)); err != nil {
 		return nil, fmt.Errorf("set DNS record %s: %w", asked.Name, err)
 	}
-	if !o.Reader.Present.P2P.DNS {
+	if !o.Reader.Current.P2P.DNS {
 		sentences = append(sentences, "Programs on this machine do not find the name yet: they ask the mesh's DNS "+
 			"once its configuration says `p2p.dns: true`.")
 	}

@@ -34,7 +34,7 @@ func naming(t *testing.T, entries ...roles.Entry) *Commands {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	return &Commands{
-		Ledger: decides{made: sitetest.NewLedger(self, view)}, Reader: &trial.Reader{Present: &config.Config{}},
+		Ledger: decides{made: sitetest.NewLedger(self, view)}, Reader: &trial.Planner{Current: &config.Config{}},
 		Now: func() (*site.Snapshot, error) {
 			state, err := roles.ReadState(view)
 			return &site.Snapshot{Self: sitetest.A, View: view, State: state}, err
@@ -62,7 +62,7 @@ func TestWhoSetsANameHearsThatProgramsDoNotAskForIt(t *testing.T) {
 	require.Contains(t, sentences[0], "`p2p.dns: true`")
 
 	o = naming(t, sitetest.Site(t).List("")...)
-	o.Reader.Present.P2P.DNS = true
+	o.Reader.Current.P2P.DNS = true
 	sentences, err = o.SetDNS(t.Context(), api.DNSRequest{Name: "registry", Addresses: []string{"10.1.0.7"}})
 	require.NoError(t, err)
 	require.Empty(t, sentences)

@@ -51,7 +51,7 @@ func (n *Notices) post(ctx context.Context, x notice) error {
 	header := http.Header{
 		"Content-Type": {"application/json"}, "Webhook-Id": {x.ID}, "Webhook-Timestamp": {strconv.FormatInt(at, 10)},
 	}
-	if key := n.To.Key(); len(key) > 0 {
+	if key := n.To.SigningKey(); len(key) > 0 {
 		header.Set("Webhook-Signature", sign(key, x.ID, at, x.Body))
 	}
 	return n.ask(ctx, http.MethodPost, n.To.Webhook.Reveal(), header, x.Body)

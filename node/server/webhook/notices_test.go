@@ -146,7 +146,7 @@ func (x *teller) tell(what string) {
 
 func TestANoticeIsAStandardWebhook(t *testing.T) {
 	// The vector of the standard's own libraries.
-	key := config.Notify{Secret: secretKey}.Key()
+	key := config.Notify{Secret: secretKey}.SigningKey()
 	require.Equal(t, "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=",
 		sign(key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1614265330, []byte(`{"test": 2432232314}`)))
 

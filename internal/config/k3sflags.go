@@ -20,31 +20,31 @@ func checkArg(arg string) string {
 	if err != nil {
 		return err.Error()
 	}
-	given, _ := flags.Read(words)
-	for _, flag := range given {
-		if why, reserved := flags.Reserved[flag.Name]; reserved {
-			return fmt.Sprintf("%s is reserved, leave it out: %s", flags.Dashes(flag.Name), why)
+	parsedFlags, _ := flags.Read(words)
+	for _, flag := range parsedFlags {
+		if reason, reserved := flags.Reserved[flag.Name]; reserved {
+			return fmt.Sprintf("%s is reserved, leave it out: %s", flags.Dashes(flag.Name), reason)
 		}
 		if networkFlags[flag.Name] && flag.Value != "" {
-			if mistake := checkCIDR(flag.Value); mistake != "" {
-				return flags.Dashes(flag.Name) + " " + mistake
+			if problem := checkCIDR(flag.Value); problem != "" {
+				return flags.Dashes(flag.Name) + " " + problem
 			}
 		}
 	}
 	return ""
 }
 
-// nodesOwnLabels are those of Kubernetes's own that a kubelet may give its node, beside all below kubelet.kubernetes.io and
+// kubeletAllowedLabels are those of Kubernetes's own that a kubelet may give its node, beside all below kubelet.kubernetes.io and
 // node.kubernetes.io (k8s.io/kubelet/pkg/apis/well_known_labels.go).
-var nodesOwnLabels = []string{
+var kubeletAllowedLabels = []string{
 	"kubernetes.io/hostname", "kubernetes.io/arch", "kubernetes.io/os", "beta.kubernetes.io/arch", "beta.kubernetes.io/os",
 	"beta.kubernetes.io/instance-type", "topology.kubernetes.io/region", "topology.kubernetes.io/zone",
 	"failure-domain.beta.kubernetes.io/region", "failure-domain.beta.kubernetes.io/zone",
 }
 
-// labelsIn returns the labels that flags give a node, as KEY=VALUE.
-func labelsIn(given []flags.Flag) (labels []string) {
-	for _, flag := range given {
+// nodeLabels returns the labels that flags give a node, as KEY=VALUE.
+func nodeLabels(parsedFlags []flags.Flag) (labels []string) {
+	for _, flag := range parsedFlags {
 		name, value := flag.Name, flag.Value
 		if name == "kubelet-arg" {
 			name, value, _ = strings.Cut(value, "=")
@@ -59,28 +59,28 @@ func labelsIn(given []flags.Flag) (labels []string) {
 	return labels
 }
 
-// wrongLabel says why Kubernetes takes no node with a label, "" if it does.
-func wrongLabel(label string) string {
+// checkNodeLabel says why Kubernetes takes no node with a label, "" if it does.
+func checkNodeLabel(label string) string {
 	key, value, _ := strings.Cut(label, "=")
 	if strings.Contains(value, ",") {
-		return "K3s takes everything after the label " + tree.ShowKey(key) + " as its value: repeat --node-label for each label"
+		return "K3s takes everything after the label " + tree.SafeKey(key) + " as its value: repeat --node-label for each label"
 	}
 	if len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(value)) > 0 {
-		return "Kubernetes takes no node with the label " + tree.ShowKey(label) +
+		return "Kubernetes takes no node with the label " + tree.SafeKey(label) +
 			": it has letters, digits, dots, hyphens and underscores, up to 63 on each side of ="
 	}
 	domain, _, prefixed := strings.Cut(key, "/")
 	within := func(of string) bool { return domain == of || strings.HasSuffix(domain, "."+of) }
 	if prefixed && (within("kubernetes.io") || within("k8s.io")) && !within("kubelet.kubernetes.io") &&
-		!within("node.kubernetes.io") && !slices.Contains(nodesOwnLabels, key) {
+		!within("node.kubernetes.io") && !slices.Contains(kubeletAllowedLabels, key) {
 		return fmt.Sprintf("K3s ends with the label %s, which a kubelet may not set: leave it out, and use "+
 			"`k3s kubectl label node NAME %[1]s=…`", key)
 	}
 	return ""
 }
 
-// longDash tells whether an argument is a flag whose hyphens a word processor has joined.
-func longDash(arg string) bool {
+// hasUnicodeDash tells whether an argument is a flag whose hyphens a word processor has joined.
+func hasUnicodeDash(arg string) bool {
 	return strings.HasPrefix(arg, "–") || strings.HasPrefix(arg, "—") || strings.HasPrefix(arg, "−")
 }
 
@@ -88,14 +88,14 @@ func checkEnvName(name string) string {
 	if !envName.MatchString(name) {
 		return "is not the name of an environment variable"
 	}
-	if why, reserved := flags.ReservedEnv[name]; reserved {
-		return "is reserved, leave it out: " + why
+	if reason, reserved := flags.ReservedEnv[name]; reserved {
+		return "is reserved, leave it out: " + reason
 	}
 	return ""
 }
 
-// edgeVPNEnv says what stands in for EdgeVPN's variables here. Variables that are not listed have nothing to stand in.
-var edgeVPNEnv = map[string]string{
+// edgeVPNHints says what stands in for EdgeVPN's variables here. Variables that are not listed have nothing to stand in.
+var edgeVPNHints = map[string]string{
 	"EDGEVPNTOKEN":          "set p2p.network_token",
 	"EDGEVPNDHT":            "set p2p.disable_dht",
 	"EDGEVPNBOOTSTRAPPEERS": "set p2p.bootstrap",

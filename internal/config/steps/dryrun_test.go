@@ -14,57 +14,57 @@ import (
 	"github.com/twpayne/go-vfs/v5"
 )
 
-const aKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJdD7y3aLq454yWBdwLWbieU1ebz9/cu7/QEXn9OIeZJ x"
+const testKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJdD7y3aLq454yWBdwLWbieU1ebz9/cu7/QEXn9OIeZJ x"
 
-// trials are stages, and what a person is told of them: who can log in, and what fails.
-var trials = map[string]struct {
+// dryRunTests are stages, and what a person is told of them: who can log in, and what fails.
+var dryRunTests = map[string]struct {
 	stages   string
-	people   []Person
+	people   []User
 	networks []string
 	failed   []string
 }{
 	"a key, a password, both, none": {
-		stages: `{boot: [{users: {a: {ssh_authorized_keys: ["` + aKey + `"]}, b: {passwd: x}, c: {passwd: $6$x, groups: [admin],
+		stages: `{boot: [{users: {a: {ssh_authorized_keys: ["` + testKey + `"]}, b: {passwd: x}, c: {passwd: $6$x, groups: [admin],
 			ssh_authorized_keys: ["github:c"]}, d: {}}}]}`,
-		people: []Person{
-			{Name: "a", Key: true, Shell: "/bin/sh"},
-			{Name: "b", Password: true, Console: true, Shell: "/bin/sh"},
-			{Name: "c", Key: true, Password: true, Console: true, Administrator: true, Shell: "/bin/sh"},
+		people: []User{
+			{Name: "a", SSHKey: true, Shell: "/bin/sh"},
+			{Name: "b", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"},
+			{Name: "c", SSHKey: true, SSHPassword: true, ConsolePassword: true, Admin: true, Shell: "/bin/sh"},
 		},
 	},
 	"a key for nobody": {
-		stages: `{boot: [{name: keys, authorized_keys: {a: ["` + aKey + `"]}}]}`,
+		stages: `{boot: [{name: keys, authorized_keys: {a: ["` + testKey + `"]}}]}`,
 		failed: []string{"stage boot, keys: user a not found"},
 	},
 	"a home in the image, which is read-only": {
-		stages: `{boot: [{users: {a: {homedir: /data/a, ssh_authorized_keys: ["` + aKey + `"]}, b: {passwd: x, homedir: /srv/b}}}]}`,
-		people: []Person{{Name: "b", Password: true, Console: true, Shell: "/bin/sh"}},
+		stages: `{boot: [{users: {a: {homedir: /data/a, ssh_authorized_keys: ["` + testKey + `"]}, b: {passwd: x, homedir: /srv/b}}}]}`,
+		people: []User{{Name: "b", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"}},
 	},
 	"a home on a disk that the configuration mounts": {
 		stages: `{rootfs: [{environment_file: /run/cos/custom-layout.env, environment: {VOLUMES: "LABEL=DATA:/data"}}],
-			boot: [{users: {a: {homedir: /data/a, ssh_authorized_keys: ["` + aKey + `"]}}}]}`,
-		people: []Person{{Name: "a", Key: true, Shell: "/bin/sh"}},
+			boot: [{users: {a: {homedir: /data/a, ssh_authorized_keys: ["` + testKey + `"]}}}]}`,
+		people: []User{{Name: "a", SSHKey: true, Shell: "/bin/sh"}},
 	},
 	"a user whose name a service of the image has": {
-		stages: `{boot: [{users: {backup: {ssh_authorized_keys: ["` + aKey + `"]}}}]}`,
+		stages: `{boot: [{users: {backup: {ssh_authorized_keys: ["` + testKey + `"]}}}]}`,
 	},
 	"a home without its first slash": {
-		stages: `{boot: [{users: {a: {homedir: home/a, ssh_authorized_keys: ["` + aKey + `"]}}}]}`,
-		people: []Person{{Name: "a", Key: true, Shell: "/bin/sh"}},
+		stages: `{boot: [{users: {a: {homedir: home/a, ssh_authorized_keys: ["` + testKey + `"]}}}]}`,
+		people: []User{{Name: "a", SSHKey: true, Shell: "/bin/sh"}},
 	},
 	"who is an administrator by the first group": {
 		stages: `{boot: [{users: {admin: {passwd: x}, b: {passwd: x, primary_group: admin}}}]}`,
-		people: []Person{
-			{Name: "admin", Password: true, Console: true, Administrator: true, Shell: "/bin/sh"},
-			{Name: "b", Password: true, Console: true, Administrator: true, Shell: "/bin/sh"},
+		people: []User{
+			{Name: "admin", SSHPassword: true, ConsolePassword: true, Admin: true, Shell: "/bin/sh"},
+			{Name: "b", SSHPassword: true, ConsolePassword: true, Admin: true, Shell: "/bin/sh"},
 		},
 	},
 	"an owner and a group of the image": {
 		stages: `{boot: [{files: [{path: /etc/systemd/network/wg0.netdev, permissions: 0640, ownerstring: "root:systemd-network"}],
-			users: {a: {passwd: x, primary_group: users, groups: [sudo]}, b: {ssh_authorized_keys: ["` + aKey + `"], groups: [sudo]}}}]}`,
-		people: []Person{
-			{Name: "a", Password: true, Console: true, Administrator: true, Shell: "/bin/sh"},
-			{Name: "b", Key: true, Shell: "/bin/sh"},
+			users: {a: {passwd: x, primary_group: users, groups: [sudo]}, b: {ssh_authorized_keys: ["` + testKey + `"], groups: [sudo]}}}]}`,
+		people: []User{
+			{Name: "a", SSHPassword: true, ConsolePassword: true, Admin: true, Shell: "/bin/sh"},
+			{Name: "b", SSHKey: true, Shell: "/bin/sh"},
 		},
 	},
 	"a group that is not there": {
@@ -81,24 +81,24 @@ var trials = map[string]struct {
 	"a shell that lets nobody in": {stages: `{boot: [{users: {a: {passwd: x, shell: /usr/sbin/nologin}}}]}`},
 	"root, whom SSH takes by key alone": {
 		stages: `{boot: [{users: {root: {passwd: x}}}]}`,
-		people: []Person{{Name: "root", Console: true, Administrator: true, Shell: "/bin/bash"}},
+		people: []User{{Name: "root", ConsolePassword: true, Admin: true, Shell: "/bin/bash"}},
 	},
 	"a file first, and then its owner": {
 		stages: `{boot: [{files: [{path: /home/a/.profile, permissions: 0600}], users: {a: {passwd: x}}}]}`,
-		people: []Person{{Name: "a", Password: true, Console: true, Shell: "/bin/sh"}}, // and not root
+		people: []User{{Name: "a", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"}}, // and not root
 	},
 	"keys by a file that its user may not read": {
 		stages: `{initramfs: [{users: {a: {}}}], boot: [{files: [{path: /home/a/.ssh/authorized_keys, permissions: 0600, content: "` +
-			aKey + `"}]}]}`,
+			testKey + `"}]}]}`,
 		failed: []string{"SSH takes no key of a: a may not read /home/a/.ssh/authorized_keys"},
 	},
 	"keys by a file": {
 		stages: `{initramfs: [{users: {a: {}}}], boot: [{files: [{path: /home/a/.ssh/authorized_keys, permissions: 0600, ownerstring: "a:a", content: "` +
-			aKey + `"}], directories: [{path: /home/a/.ssh, permissions: 0755}]}]}`,
-		people: []Person{{Name: "a", Key: true, Shell: "/bin/sh"}},
+			testKey + `"}], directories: [{path: /home/a/.ssh, permissions: 0755}]}]}`,
+		people: []User{{Name: "a", SSHKey: true, Shell: "/bin/sh"}},
 	},
 	"keys in a home that everybody may write to": {
-		stages: `{boot: [{directories: [{path: /home/a, permissions: 0777}], users: {a: {ssh_authorized_keys: ["` + aKey + `"]}}}]}`,
+		stages: `{boot: [{directories: [{path: /home/a, permissions: 0777}], users: {a: {ssh_authorized_keys: ["` + testKey + `"]}}}]}`,
 		failed: []string{"SSH takes no key of a: others may write to /home/a"},
 	},
 	"files that cannot be": {
@@ -112,7 +112,7 @@ var trials = map[string]struct {
 	},
 	"lists that are none": {
 		stages: `{boot: [{files: [{path: /etc/passwd, content: "a:x:0\n\n:"}, {path: /etc/group, content: "admin:x:1"}], users: {a: {passwd: x, groups: [admin]}}}]}`,
-		people: []Person{{Name: "a", Password: true, Console: true, Shell: "/bin/sh"}},
+		people: []User{{Name: "a", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"}},
 	},
 	// systemd#13516, netplan#614: netplan wants its files like this, and the card has an address by DHCP then.
 	"a fixed address that systemd-networkd may not read": {
@@ -133,13 +133,13 @@ var trials = map[string]struct {
 
 func TestATrialSaysWhoCanLogInAndWhatFails(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	for name, c := range trials {
+	for name, c := range dryRunTests {
 		t.Run(name, func(t *testing.T) {
-			found, err := staged(t, "  "+c.stages).Try()
+			found, err := parseStages(t, "  "+c.stages).DryRun()
 			require.NoError(t, err)
-			require.Equal(t, c.people, found.People)
-			require.Equal(t, c.networks, found.Networks)
-			require.Equal(t, c.failed, found.Failed)
+			require.Equal(t, c.people, found.Users)
+			require.Equal(t, c.networks, found.NetworkFiles)
+			require.Equal(t, c.failed, found.Failures)
 		})
 	}
 	left, err := os.ReadDir(os.TempDir())
@@ -159,30 +159,30 @@ func TestATrialComesToTheFilesOfAMachine(t *testing.T) {
 			name := "/" + strings.TrimPrefix(strings.TrimPrefix(file, root), "/")
 			info, err := files.Stat(name)
 			require.NoError(t, err)
-			uid, gid := ownerOf(files, name)
+			uid, gid := fileOwner(files, name)
 			fmt.Fprintln(&all, name, info.Mode(), uid, gid)
 			return nil
 		}))
 		return all.String()
 	}
-	for name, c := range trials {
+	for name, c := range dryRunTests {
 		t.Run(name, func(t *testing.T) {
-			scratch, err := newScratch()
+			scratch, err := newScratchFS()
 			require.NoError(t, err)
 			defer scratch.remove()
 			root := t.TempDir()
 			machine := vfs.NewPathFS(vfs.OSFS, root)
-			for _, f := range image {
+			for _, f := range baseFiles {
 				if f[1] == "" {
 					require.NoError(t, os.Mkdir(filepath.Join(root, f[0]), 0o755))
 				} else {
 					require.NoError(t, os.WriteFile(filepath.Join(root, f[0]), []byte(f[1]), 0o600))
 				}
 			}
-			stages := staged(t, "  "+strings.ReplaceAll(c.stages, "github:c", aKey))
+			stages := parseStages(t, "  "+strings.ReplaceAll(c.stages, "github:c", testKey))
 			for _, stage := range []string{"initramfs", "boot"} {
-				_ = Runner{FS: machine, Shell: &recorder{}}.RunStage(t.Context(), stage, stages) // some are to fail
-				_ = Runner{FS: scratch, Shell: &recorder{}, trial: &Trial{}}.RunStage(t.Context(), stage, stages)
+				_ = Runner{FS: machine, Shell: &recordingShell{}}.RunStage(t.Context(), stage, stages) // some are to fail
+				_ = Runner{FS: scratch, Shell: &recordingShell{}, dryRun: &DryRunResult{}}.RunStage(t.Context(), stage, stages)
 			}
 			require.Equal(t, list(machine, root), list(scratch, scratch.root.Name()))
 		})
@@ -200,7 +200,7 @@ func TestATrialReachesNothingOutsideOfItsFolder(t *testing.T) {
 	own := filepath.Join(around, "own")
 	require.NoError(t, os.WriteFile(own, []byte("mine"), 0o644))
 	up := strings.Repeat("/..", 20)
-	c := staged(t, strings.NewReplacer("OWN", own, "UP", up, "URL", server.URL).Replace(`
+	c := parseStages(t, strings.NewReplacer("OWN", own, "UP", up, "URL", server.URL).Replace(`
   boot:
   - files:
     - {path: OWN, permissions: 0666, content: x}
@@ -230,7 +230,7 @@ func TestATrialReachesNothingOutsideOfItsFolder(t *testing.T) {
 `))
 	name, err := os.Hostname()
 	require.NoError(t, err)
-	_, err = c.Try()
+	_, err = c.DryRun()
 	require.NoError(t, err)
 	require.Zero(t, asked)
 	text, err := os.ReadFile(own)
@@ -242,28 +242,28 @@ func TestATrialReachesNothingOutsideOfItsFolder(t *testing.T) {
 	after, err := os.Hostname()
 	require.NoError(t, err)
 	require.Equal(t, name, after)
-	require.Equal(t, []string{"1 command", "3 downloads", "2 units", "2 kernel settings", "2 changes by ensure_entities", "1 partition"}, c.Effort())
+	require.Equal(t, []string{"1 command", "3 downloads", "2 units", "2 kernel settings", "2 changes by ensure_entities", "1 partition"}, c.SkippedByDryRun())
 }
 
 func TestATrialHasAnEnd(t *testing.T) {
-	many := "  boot: [{files: [" + strings.Repeat("{path: /a}, ", maxTried+1) + "]}]"
-	_, err := staged(t, many).Try()
-	require.ErrorIs(t, err, errTooMuch)
-	_, err = staged(t, "  boot: [{authorized_keys: {root: ["+strings.Repeat("a, ", 10*maxTried)+"]}}]").Try()
-	require.ErrorIs(t, err, errTooMuch)
-	_, err = staged(t, "  boot: [{files: [{path: "+strings.Repeat("/a", 20_000)+"}]}]").Try()
-	require.ErrorIs(t, err, errTooMuch)
+	many := "  boot: [{files: [" + strings.Repeat("{path: /a}, ", maxDryRunSize+1) + "]}]"
+	_, err := parseStages(t, many).DryRun()
+	require.ErrorIs(t, err, errTooLarge)
+	_, err = parseStages(t, "  boot: [{authorized_keys: {root: ["+strings.Repeat("a, ", 10*maxDryRunSize)+"]}}]").DryRun()
+	require.ErrorIs(t, err, errTooLarge)
+	_, err = parseStages(t, "  boot: [{files: [{path: "+strings.Repeat("/a", 20_000)+"}]}]").DryRun()
+	require.ErrorIs(t, err, errTooLarge)
 }
 
 // What a file holds may be a template, which can ask the network and read the environment.
 func TestATrialFillsNoTemplateOfAnyEncoding(t *testing.T) {
 	t.Setenv("MUSTER_TEST", "secret")
 	for _, encoding := range []string{"", "b64", "gzipped", "gz", "64bit", "plain"} {
-		scratch, err := newScratch()
+		scratch, err := newScratchFS()
 		require.NoError(t, err)
 		defer scratch.remove()
-		c := staged(t, `  {boot: [{files: [{path: /x/authorized_keys, encoding: "`+encoding+`", content: '{{ env "MUSTER_TEST" }}'}]}]}`)
-		require.NoError(t, Runner{FS: scratch, trial: &Trial{}}.RunStage(t.Context(), "boot", c))
+		c := parseStages(t, `  {boot: [{files: [{path: /x/authorized_keys, encoding: "`+encoding+`", content: '{{ env "MUSTER_TEST" }}'}]}]}`)
+		require.NoError(t, Runner{FS: scratch, dryRun: &DryRunResult{}}.RunStage(t.Context(), "boot", c))
 		text, err := scratch.ReadFile("/x/authorized_keys")
 		require.NoError(t, err)
 		require.NotContains(t, string(text), "secret", encoding)

@@ -26,8 +26,8 @@ import (
 // for ever. So the keys that a configuration gave are written down, and taken back when it has them no more. Those that
 // people added themselves stay.
 
-// givenKeys is where they are written down, as a JSON list of grants.
-const givenKeys = "/usr/local/.muster/ssh-keys.json"
+// grantsFile is where they are written down, as a JSON list of grants.
+const grantsFile = "/usr/local/.muster/ssh-keys.json"
 
 // grant is a set of lines that the configuration put into one authorized_keys file.
 type grant struct {
@@ -37,13 +37,13 @@ type grant struct {
 	Keys   []string `json:"keys"`
 }
 
-// grantsOf returns the grants of stages. Those of a source are taken from before, since nothing is fetched here.
-func grantsOf(stages map[string][]schema.Stage, before []grant) []grant {
+// collectGrants returns the grants of stages. Those of a source are taken from before, since nothing is fetched here.
+func collectGrants(stages map[string][]schema.Stage, before []grant) []grant {
 	var all []grant
 	add := func(user, home string, entries []string) {
 		keys := slices.DeleteFunc(keyLines(entries), isKeySource)
 		if len(keys) > 0 {
-			all = append(all, grant{File: path.Join(homeOf(user, home), ".ssh/authorized_keys"), User: user, Keys: keys})
+			all = append(all, grant{File: path.Join(homeDir(user, home), ".ssh/authorized_keys"), User: user, Keys: keys})
 		}
 	}
 	sources := map[string][]string{}
@@ -68,33 +68,33 @@ func grantsOf(stages map[string][]schema.Stage, before []grant) []grant {
 	return all
 }
 
-// homeOf is the home of a user, who may have said which.
-func homeOf(name, said string) string {
+// homeDir is the home of a user, who may have said which.
+func homeDir(name, configured string) string {
 	switch {
-	case said != "":
-		return path.Join("/", said)
+	case configured != "":
+		return path.Join("/", configured)
 	case name == "root":
 		return "/root"
 	}
-	return path.Join(homes, name)
+	return path.Join(homeRoot, name)
 }
 
-// authorized gives people their SSH keys. yip follows links and gives away what they lead to: a user whose ~/.ssh is a link
-// to /etc would own /etc after the next start. Sources such as github:NAME are left to [fetchedKeys].
-func authorized(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
-	people, err := rowsOf(files, peopleFile)
+// authorizeKeys gives people their SSH keys. yip follows links and gives away what they lead to: a user whose ~/.ssh is a link
+// to /etc would own /etc after the next start. Sources such as github:NAME are left to [fetchKeysAction].
+func authorizeKeys(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+	passwd, err := readAccountDB(files, passwdFile)
 	errs := []error{err}
 	step.SSHKeys = maps.Clone(step.SSHKeys)
 	for name, entries := range step.SSHKeys {
 		step.SSHKeys[name] = slices.DeleteFunc(keyLines(entries), isKeySource)
-		row := people.of(name)
+		row := passwd.lookup(name)
 		if len(row) < 6 {
 			continue // yip says that nobody is there
 		}
 		for _, file := range []string{".ssh", ".ssh/authorized_keys"} {
 			file = path.Join("/", row[5], file)
 			info, err := files.Lstat(file)
-			if uid, _ := ownerOf(files, file); err == nil && info.Mode()&fs.ModeSymlink != 0 && strconv.Itoa(uid) != row[2] {
+			if uid, _ := fileOwner(files, file); err == nil && info.Mode()&fs.ModeSymlink != 0 && strconv.Itoa(uid) != row[2] {
 				errs = append(errs, fmt.Errorf("%s is a link to what %s does not own", file, name))
 				delete(step.SSHKeys, name)
 			}
@@ -103,9 +103,9 @@ func authorized(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.C
 	return errors.Join(append(errs, plugins.SSH(l, step, files, c))...)
 }
 
-// takeBackKeys removes the keys that an earlier configuration gave and this one does not.
-func takeBackKeys(files vfs.FS, stages map[string][]schema.Stage) error {
-	return updateGrants(files, func(before []grant) []grant { return grantsOf(stages, before) })
+// revokeStaleKeys removes the keys that an earlier configuration gave and this one does not.
+func revokeStaleKeys(files vfs.FS, stages map[string][]schema.Stage) error {
+	return updateGrants(files, func(before []grant) []grant { return collectGrants(stages, before) })
 }
 
 // recordFetched records the keys of a source, and removes those that it no longer returns.
@@ -123,22 +123,22 @@ func recordFetched(files vfs.FS, fetched grant) error {
 // updateGrants replaces the recorded grants with what update makes of them, and removes the keys that no grant has any
 // longer.
 func updateGrants(files vfs.FS, update func([]grant) []grant) error {
-	text, err := files.ReadFile(givenKeys)
+	text, err := files.ReadFile(grantsFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read which SSH keys were given: %w", err)
 	}
-	var given []grant
-	if json.Unmarshal(text, &given) != nil { // there is none, or somebody has damaged it
-		given = nil
+	var recorded []grant
+	if json.Unmarshal(text, &recorded) != nil { // there is none, or somebody has damaged it
+		recorded = nil
 	}
-	wanted, keep := update(slices.Clone(given)), map[string][]string{}
+	wanted, keep := update(slices.Clone(recorded)), map[string][]string{}
 	for _, g := range wanted {
 		keep[g.File] = append(keep[g.File], g.Keys...)
 	}
-	for _, g := range given {
+	for _, g := range recorded {
 		kept := func(key string) bool { return slices.Contains(keep[g.File], key) }
-		gone := slices.DeleteFunc(slices.Clone(g.Keys), kept)
-		if err := without(files, g.File, gone); err != nil {
+		revoked := slices.DeleteFunc(slices.Clone(g.Keys), kept)
+		if err := removeLines(files, g.File, revoked); err != nil {
 			return fmt.Errorf("take SSH keys back: %w", err) // the next start tries again
 		}
 	}
@@ -146,8 +146,8 @@ func updateGrants(files vfs.FS, update func([]grant) []grant) error {
 	if err != nil || string(now) == string(text) {
 		return err
 	}
-	if err = vfs.MkdirAll(files, path.Dir(givenKeys), 0o700); err == nil {
-		err = replace(files, givenKeys, now, 0o600, nil)
+	if err = vfs.MkdirAll(files, path.Dir(grantsFile), 0o700); err == nil {
+		err = replaceFile(files, grantsFile, now, 0o600, nil)
 	}
 	if err != nil {
 		return fmt.Errorf("write down which SSH keys are given: %w", err)
@@ -155,8 +155,8 @@ func updateGrants(files vfs.FS, update func([]grant) []grant) error {
 	return nil
 }
 
-// replace leaves the old file or the new one, whole and its owner's, wherever the power fails.
-func replace(files vfs.FS, name string, data []byte, mode fs.FileMode, owner *syscall.Stat_t) error {
+// replaceFile leaves the old file or the new one, whole and its owner's, wherever the power fails.
+func replaceFile(files vfs.FS, name string, data []byte, mode fs.FileMode, owner *syscall.Stat_t) error {
 	real, err := files.RawPath(name)
 	if err != nil {
 		return err
@@ -172,10 +172,10 @@ func replace(files vfs.FS, name string, data []byte, mode fs.FileMode, owner *sy
 	})
 }
 
-// without removes lines from a file that may not be there.
-func without(files vfs.FS, file string, gone []string) error {
+// removeLines removes lines from a file that may not be there.
+func removeLines(files vfs.FS, file string, revoked []string) error {
 	text, err := files.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) || len(gone) == 0 {
+	if errors.Is(err, fs.ErrNotExist) || len(revoked) == 0 {
 		return nil
 	}
 	if err != nil {
@@ -183,7 +183,7 @@ func without(files vfs.FS, file string, gone []string) error {
 	}
 	lines := strings.SplitAfter(string(text), "\n")
 	left := slices.DeleteFunc(slices.Clone(lines), func(line string) bool {
-		return slices.Contains(gone, strings.TrimSpace(line))
+		return slices.Contains(revoked, strings.TrimSpace(line))
 	})
 	if len(left) == len(lines) {
 		return nil
@@ -193,5 +193,5 @@ func without(files vfs.FS, file string, gone []string) error {
 		return err
 	}
 	owner, _ := info.Sys().(*syscall.Stat_t)
-	return replace(files, file, []byte(strings.Join(left, "")), info.Mode().Perm(), owner)
+	return replaceFile(files, file, []byte(strings.Join(left, "")), info.Mode().Perm(), owner)
 }

@@ -24,7 +24,7 @@ stages:
       users: {ops: {ssh_authorized_keys: ["ssh-ed25519 AAAA ops"], uid: "0123"}}
 `})
 	c, _ := load(t, Sources{Dirs: []string{dir}})
-	made, err := c.ForNewcomer("new")
+	made, err := c.ForJoiner("new")
 	require.NoError(t, err)
 	require.Equal(t, `#cloud-config
 p2p:
@@ -55,7 +55,7 @@ func TestANewcomersNameComesFromATemplateAndItsTokenFromAURL(t *testing.T) {
 	dir := write(t, map[string]string{"site.yaml": "#cloud-config\nhostname: box-{{ trunc 4 .MachineID }}\n" +
 		"config_url: http://site.example/config\np2p: {minimum_nodes: 1, role: worker}\ninstall: {device: auto}\n"})
 	c, _ := load(t, Sources{Dirs: []string{dir}})
-	made, err := c.ForNewcomer("")
+	made, err := c.ForJoiner("")
 	require.NoError(t, err)
 	require.Equal(t, "#cloud-config\nhostname: box-{{ trunc 4 .MachineID }}\n"+
 		"config_url: http://site.example/config\np2p:\n  minimum_nodes: 1\n", string(made))

@@ -23,7 +23,7 @@ func WorkerPart(name string, text []byte) (part []byte, removed bool, err error)
 	if err := r.Err(); err != nil {
 		return nil, false, err
 	}
-	root := plain(name, text)
+	root := parseRaw(name, text)
 	k3s := root.Get("k3s")
 	removedArgs := removePrivateArgs(k3s.Get("args"))
 	removedEnv := clearMap(k3s.Get("env"))
@@ -42,11 +42,11 @@ func WorkerPart(name string, text []byte) (part []byte, removed bool, err error)
 
 // IsWorkerPart reports whether a cloud-config has k3s.from_site set, so that it lacks the masters' settings.
 func IsWorkerPart(text []byte) bool {
-	mark := plain("", text).Get("k3s").Get("from_site")
+	mark := parseRaw("", text).Get("k3s").Get("from_site")
 	if mark == nil {
 		return false
 	}
-	on, _ := tree.Switch(mark.Text)
+	on, _ := tree.ParseBool(mark.Text)
 	return on
 }
 
@@ -67,7 +67,7 @@ func isPublicFlag(name string) bool {
 
 // removePrivateArgs reduces k3s.args to its public flags, and reports whether there was anything else.
 func removePrivateArgs(args *tree.Node) bool {
-	if args == nil || args.Idle() {
+	if args == nil || args.IsZero() {
 		return false
 	}
 	var texts []string
@@ -75,10 +75,10 @@ func removePrivateArgs(args *tree.Node) bool {
 		texts = append(texts, item.Text)
 	}
 	words, err := flags.Words(texts)
-	given, stray := flags.Read(words)
-	public := slices.DeleteFunc(slices.Clone(given), func(f flags.Flag) bool { return !isPublicFlag(f.Name) })
+	parsedFlags, stray := flags.Read(words)
+	public := slices.DeleteFunc(slices.Clone(parsedFlags), func(f flags.Flag) bool { return !isPublicFlag(f.Name) })
 	understood := args.Kind == tree.List && err == nil && !stray
-	if understood && len(public) == len(given) {
+	if understood && len(public) == len(parsedFlags) {
 		return false
 	}
 	*args = tree.Node{Kind: tree.List}
@@ -99,7 +99,7 @@ func quoteWord(value string) string {
 
 // clearMap empties a map, and reports whether it held anything.
 func clearMap(n *tree.Node) bool {
-	if n == nil || n.Idle() {
+	if n == nil || n.IsZero() {
 		return false
 	}
 	*n = tree.Node{Kind: tree.Map}
@@ -108,7 +108,7 @@ func clearMap(n *tree.Node) bool {
 
 // removeCredentials reduces a datastore endpoint to its location, and reports whether there was anything else.
 func removeCredentials(endpoint *tree.Node) bool {
-	if endpoint == nil || endpoint.Idle() {
+	if endpoint == nil || endpoint.IsZero() {
 		return false
 	}
 	location := datastoreLocation(endpoint.Text)

@@ -7,9 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// Hidden names the first character of a text that looks like a space or like nothing, and that YAML, sshd and K3s take
+// DescribeInvisible names the first character of a text that looks like a space or like nothing, and that YAML, sshd and K3s take
 // for a letter; empty if there is none. They come along when somebody copies from a web page, a chat or a PDF.
-func Hidden(text string) string {
+func DescribeInvisible(text string) string {
 	for _, r := range text {
 		switch r {
 		case '\u00a0', '\u2007', '\u202f':
@@ -21,8 +21,8 @@ func Hidden(text string) string {
 	return ""
 }
 
-// hiddenCause looks for such a character, or a tab, that makes YAML fail on a line: there, or in the indentation above.
-func hiddenCause(data []byte, broken int) (line int, text string) {
+// findInvisible looks for such a character, or a tab, that makes YAML fail on a line: there, or in the indentation above.
+func findInvisible(data []byte, broken int) (line int, text string) {
 	for raw := range bytes.Lines(data) {
 		if line++; line > broken {
 			return 0, ""
@@ -31,7 +31,7 @@ func hiddenCause(data []byte, broken int) (line int, text string) {
 		if line < broken {
 			within = indentation(within)
 		}
-		if what := Hidden(within); what != "" {
+		if what := DescribeInvisible(within); what != "" {
 			return line, "has " + what
 		}
 		if line == broken && strings.Contains(indentation(within), "\t") {
@@ -44,19 +44,19 @@ func hiddenCause(data []byte, broken int) (line int, text string) {
 // indentation is what a line has before its first visible character.
 func indentation(line string) string {
 	for i, r := range line {
-		if r != ' ' && r != '\t' && Hidden(string(r)) == "" {
+		if r != ' ' && r != '\t' && DescribeInvisible(string(r)) == "" {
 			return line[:i]
 		}
 	}
 	return line
 }
 
-// typographic tells whether a text begins with a quotation mark of a word processor's, which is part of the text.
-func typographic(text string) bool {
-	return text != "" && strings.Contains("“”„‘’", firstOf(text))
+// hasSmartQuote tells whether a text begins with a quotation mark of a word processor's, which is part of the text.
+func hasSmartQuote(text string) bool {
+	return text != "" && strings.Contains("“”„‘’", firstRune(text))
 }
 
-func firstOf(text string) string {
+func firstRune(text string) string {
 	_, size := utf8.DecodeRuneInString(text)
 	return text[:size]
 }

@@ -96,30 +96,30 @@ cosign-key: |
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			site, own, left, err := Own("site.yaml", []byte(c.text))
+			site, own, left, err := SplitLocal("site.yaml", []byte(c.text))
 			require.NoError(t, err)
 			require.Equal(t, c.site, string(site))
 			require.Equal(t, c.own, string(own))
 			require.Equal(t, c.left, left)
 		})
 	}
-	_, _, _, err := Own("site.yaml", []byte("hostname: box\n"))
+	_, _, _, err := SplitLocal("site.yaml", []byte("hostname: box\n"))
 	require.ErrorContains(t, err, "#cloud-config")
 }
 
 func TestOneMachineMayBeGivenItsNameAndRole(t *testing.T) {
 	text := "#cloud-config\n# muster1-aex7y2wf\nhostname: till\np2p:\n  role: master\n  network_token: x\n  network_id: shop\ncosign-key: y\n"
-	kept, left, err := ForOne("site.yaml", []byte(text))
+	kept, left, err := ForNode("site.yaml", []byte(text))
 	require.NoError(t, err)
 	require.Equal(t, "#cloud-config\n# redacted\nhostname: till\np2p:\n  role: master\n", string(kept))
 	require.Equal(t, []string{"p2p.network_token", "p2p.network_id", "cosign-key"}, left)
-	both, err := Join([]byte("#cloud-config\nhostname: till-1\np2p: {network_token: x}\n"), kept)
+	both, err := Merge([]byte("#cloud-config\nhostname: till-1\np2p: {network_token: x}\n"), kept)
 	require.NoError(t, err)
 	require.Equal(t, "#cloud-config\nhostname: till\np2p:\n  network_token: x\n  role: master\n", string(both))
 }
 
-// blocksOf are parts of a configuration, in the styles that people write.
-var blocksOf = []string{
+// testBlocks are parts of a configuration, in the styles that people write.
+var testBlocks = []string{
 	"hostname: box # its name\n", "hostname: \"box-{{ trunc 4 .MachineID }}\"\n", "? hostname\n: box\n",
 	"p2p:\n  network_token: abc\n  # more\n  lan: [eth1]\n", "p2p: {network_token: abc, network_id: shop, dns: true}\n",
 	"p2p.role: worker\np2p.vpn.port: 4000\n",
@@ -142,18 +142,18 @@ func TestWhatIsSplitIsTheSameTogether(t *testing.T) {
 			return
 		}
 		whole, _, err := Load(context.Background(), Sources{
-			Dirs: []string{dir}, Instead: map[string][]byte{dir + "/90_custom.yaml": []byte(text)},
+			Dirs: []string{dir}, Overlay: map[string][]byte{dir + "/90_custom.yaml": []byte(text)},
 		})
 		require.NoError(t, err, text)
-		site, own, left, err := Own("site.yaml", []byte(text))
+		site, own, left, err := SplitLocal("site.yaml", []byte(text))
 		require.NoError(t, err, text)
-		again, none, more, err := Own("site.yaml", site)
+		again, none, more, err := SplitLocal("site.yaml", site)
 		require.NoError(t, err, "%s\n%s", text, site)
 		require.Empty(t, more, "%s\n%s", text, site)
 		require.Nil(t, none)
 		require.Equal(t, string(site), string(again))
 		require.Equal(t, own == nil, len(left) == 0)
-		both, _, err := Load(context.Background(), Sources{Dirs: []string{dir}, Instead: map[string][]byte{
+		both, _, err := Load(context.Background(), Sources{Dirs: []string{dir}, Overlay: map[string][]byte{
 			dir + "/90_custom.yaml": site, dir + "/00_machine.yaml": own,
 		}})
 		require.NoError(t, err, "%s\n%s", text, site)
@@ -167,7 +167,7 @@ func TestWhatIsSplitIsTheSameTogether(t *testing.T) {
 		check(t, string(text))
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		parts := rapid.SliceOfN(rapid.SampledFrom(blocksOf), 1, 6).Draw(t, "parts")
+		parts := rapid.SliceOfN(rapid.SampledFrom(testBlocks), 1, 6).Draw(t, "parts")
 		text := "#cloud-config\n" + strings.Join(parts, "")
 		if rapid.Bool().Draw(t, "of Windows") {
 			text = strings.ReplaceAll(text, "\n", "\r\n")
@@ -183,7 +183,7 @@ func effective(t require.TestingT, c *Config) any {
 	plain := *c
 	plain.root, plain.stages, plain.origins = nil, c.stages, nil
 	plain.stages.CloudInit = nil
-	foreign := c.Foreign()
+	foreign := c.ForeignBlocks()
 	slices.Sort(foreign)
 	return []any{
 		plain.P2P, plain.K3s, plain.K3sAgent, plain.Install, plain.Hostname, steps, foreign,
@@ -207,34 +207,34 @@ func TestATextCountsInThePlaceOfAFile(t *testing.T) {
 		{map[string]string{"b-c.yaml": "hostname: c"}, "c"}, // folder b comes before it, though - comes before /
 		{map[string]string{"../z.yaml": "hostname: c"}, "b"},
 	} {
-		src := Sources{Dirs: []string{dir}, Instead: map[string][]byte{}}
+		src := Sources{Dirs: []string{dir}, Overlay: map[string][]byte{}}
 		for name, text := range c.instead {
-			src.Instead[filepath.Join(dir, name)] = nil
+			src.Overlay[filepath.Join(dir, name)] = nil
 			if text != "" {
-				src.Instead[filepath.Join(dir, name)] = []byte("#cloud-config\n" + text + "\n")
+				src.Overlay[filepath.Join(dir, name)] = []byte("#cloud-config\n" + text + "\n")
 			}
 		}
 		loaded, _ := load(t, src)
 		require.Equal(t, c.want, loaded.Hostname, "%v", c.instead)
 	}
 	file := dir + "/10_a.yaml"
-	_, _, err := Load(t.Context(), Sources{Files: []string{file}, Instead: map[string][]byte{file: nil}})
+	_, _, err := Load(t.Context(), Sources{Files: []string{file}, Overlay: map[string][]byte{file: nil}})
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
 func FuzzOwn(f *testing.F) {
-	for _, part := range blocksOf {
+	for _, part := range testBlocks {
 		f.Add([]byte("#cloud-config\n" + part))
 	}
 	f.Add([]byte("#cloud-config\np2p: {network_token: &a x, <<: *a}\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		site, own, left, err := Own("site.yaml", text)
+		site, own, left, err := SplitLocal("site.yaml", text)
 		if err != nil {
 			require.Nil(t, site)
 			return
 		}
 		require.Equal(t, own == nil, len(left) == 0)
-		_, _, more, err := Own("site.yaml", site)
+		_, _, more, err := SplitLocal("site.yaml", site)
 		require.NoError(t, err)
 		require.Empty(t, more)
 	})

@@ -75,10 +75,10 @@ k3s-agent: {args: [--node-label=a=b], env: *proxy}
 	require.Equal(t, public, worker.K3s.Args)
 	require.Equal(t, "mysql://tcp(db:3306)/k3s", worker.P2P.Auto.HA.ExternalDB.Reveal())
 	require.Equal(t, full.K3sAgent, worker.K3sAgent)
-	for _, change := range Changes(worker, full, true, false) {
-		require.Empty(t, change.Refused, "a promoted worker accepts the full text")
+	for _, change := range Diff(worker, full, true, false) {
+		require.Empty(t, change.RejectReason, "a promoted worker accepts the full text")
 	}
-	for _, change := range Changes(worker.WithMasterSettings(full), full, true, false) {
+	for _, change := range Diff(worker.WithMasterSettings(full), full, true, false) {
 		require.Equal(t, keyFromSite, change.Key, "WithMasterSettings restores all that WorkerPart removes")
 	}
 }

@@ -23,8 +23,8 @@ import (
 
 // Configurations that people wrote for Kairos and brought along. The number is that of the collection of cases.
 
-// texts are what a file may hold and YAML can lose.
-var texts = map[string]string{
+// trickyTexts are what a file may hold and YAML can lose.
+var trickyTexts = map[string]string{
 	"nothing":                       "",
 	"a line break":                  "\n",
 	"a first line that is indented": "      /\\\n  site 7\n",
@@ -52,7 +52,7 @@ var texts = map[string]string{
 }
 
 func TestField15TextArrivesByteForByte(t *testing.T) {
-	for name, text := range texts {
+	for name, text := range trickyTexts {
 		t.Run(name, func(t *testing.T) { requireWritten(t, text) })
 	}
 }
@@ -86,7 +86,7 @@ func requireWritten(t *testing.T, text string) {
 		t.Skip("stages give files to their owners, which needs root")
 	}
 	dir := t.TempDir()
-	c := loaded(t, fmt.Sprintf(`#cloud-config
+	c := mustLoad(t, fmt.Sprintf(`#cloud-config
 write_files: [{path: %[1]s/cloud-init, content: %[2]s}]
 stages: {boot: [{files: [{path: %[1]s/step, permissions: 0644, content: %[2]s}, {path: %[1]s/encoded, encoding: b64, content: %[3]q}]}]}
 `, dir, escape(text), base64.StdEncoding.EncodeToString([]byte(text))))
@@ -98,8 +98,8 @@ stages: {boot: [{files: [{path: %[1]s/step, permissions: 0644, content: %[2]s}, 
 	}
 }
 
-// loaded is a configuration of one file, as a machine reads it.
-func loaded(t *testing.T, text string) *Config {
+// mustLoad is a configuration of one file, as a machine reads it.
+func mustLoad(t *testing.T, text string) *Config {
 	t.Helper()
 	c, _ := load(t, Sources{
 		Files:   []string{write(t, map[string]string{"c.yaml": text}) + "/c.yaml"},
@@ -142,7 +142,7 @@ func TestField15BytesArriveByEncoding(t *testing.T) {
 	require.NoError(t, w.Close())
 
 	dir := t.TempDir()
-	c := loaded(t, fmt.Sprintf(`#cloud-config
+	c := mustLoad(t, fmt.Sprintf(`#cloud-config
 write_files:
 - {path: %[1]s/a, encoding: b64, content: %[2]s}
 - {path: %[1]s/b, encoding: gz+b64, content: %[3]s}
@@ -157,32 +157,32 @@ stages: {boot: [{files: [{path: %[1]s/c, encoding: base64, content: %[2]s}, {pat
 }
 
 func TestField15SSHIsHardenedByADottedKeyToo(t *testing.T) {
-	c := loaded(t, "#cloud-config\ninstall.ssh_hardening: true\nssh_authorized_keys: [a]\n")
-	require.True(t, c.Stages().Hardened())
-	require.False(t, loaded(t, "#cloud-config\nssh_authorized_keys: [a]\n").Stages().Hardened())
+	c := mustLoad(t, "#cloud-config\ninstall.ssh_hardening: true\nssh_authorized_keys: [a]\n")
+	require.True(t, c.Stages().SSHHardened())
+	require.False(t, mustLoad(t, "#cloud-config\nssh_authorized_keys: [a]\n").Stages().SSHHardened())
 	for _, also := range []string{"install.ssh_hardening: yes", "install.ssh_hardening: 'on'", "ssh_pwauth: off", "ssh_pwauth: 0"} {
-		require.True(t, loaded(t, "#cloud-config\n"+also+"\nssh_authorized_keys: [a]\n").Stages().Hardened(), also)
+		require.True(t, mustLoad(t, "#cloud-config\n"+also+"\nssh_authorized_keys: [a]\n").Stages().SSHHardened(), also)
 	}
 }
 
 func TestField15K3sWithoutATokenIsAClusterOfThisMachine(t *testing.T) {
-	c := loaded(t, "#cloud-config\nk3s: {enabled: true}\n")
-	require.True(t, c.Single())
+	c := mustLoad(t, "#cloud-config\nk3s: {enabled: true}\n")
+	require.True(t, c.IsStandalone())
 	require.Equal(t, 1, c.P2P.MinimumNodes)
 	require.Equal(t, VPN{}, c.P2P.VPN, "it is reached on the LAN")
 
-	card := loaded(t, "#cloud-config\nk3s: {enabled: true}\np2p: {lan: 192.168.56.0/24}\n")
+	card := mustLoad(t, "#cloud-config\nk3s: {enabled: true}\np2p: {lan: 192.168.56.0/24}\n")
 	require.Equal(t, []string{"192.168.56.0/24"}, card.P2P.LAN, "it may have two")
 
-	c = loaded(t,
+	c = mustLoad(t,
 		"#cloud-config\np2p: {role: worker, minimum_nodes: 3, auto: {ha: {master_nodes: 2}}}\nk3s.enabled: true\n")
-	require.True(t, c.Single())
+	require.True(t, c.IsStandalone())
 	require.Equal(t, 1, c.P2P.MinimumNodes)
 	require.Equal(t, 1, c.P2P.Masters())
 	require.Empty(t, c.P2P.Role, "what is said of a mesh counts for none")
 
-	require.False(t, loaded(t, "#cloud-config\nk3s: {enabled: true}\np2p.network_token: b3RwOg\n").Single())
-	require.False(t, loaded(t, "#cloud-config\nhostname: a\n").Single())
+	require.False(t, mustLoad(t, "#cloud-config\nk3s: {enabled: true}\np2p.network_token: b3RwOg\n").IsStandalone())
+	require.False(t, mustLoad(t, "#cloud-config\nhostname: a\n").IsStandalone())
 }
 
 func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
@@ -221,7 +221,7 @@ func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
 			"/c.yaml"
 		c, warnings, err := Load(t.Context(), Sources{
 			Files: []string{file}, Machine: func() template.Machine { return machine },
-			Fetcher: remote{want: "#cloud-config\nhostname: found\n"},
+			Fetcher: fakeFetcher{want: "#cloud-config\nhostname: found\n"},
 		})
 		require.NoError(t, err, text)
 		require.Empty(t, warnings, text)
@@ -232,14 +232,14 @@ func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
 	file := write(t, map[string]string{"c.yaml": "#cloud-config\nconfig_url: https://h/{{ .Values.board.serial }}\n"}) +
 		"/c.yaml"
 	c, warnings := load(t,
-		Sources{Files: []string{file}, Machine: func() template.Machine { return machine }, Fetcher: remote{}})
+		Sources{Files: []string{file}, Machine: func() template.Machine { return machine }, Fetcher: fakeFetcher{}})
 	require.True(t, c.Incomplete())
 	require.Len(t, warnings, 1)
 	require.Equal(t, "nothing was added: it asks for Values.board.serial, which is not known", warnings[0].Text)
 }
 
 func TestField15MountsOfTheInstallerAreMadeWithEachStart(t *testing.T) {
-	c := loaded(t, "#cloud-config\ninstall: {bind_mounts: [/var/lib/a, /etc/b], ephemeral_mounts: [/usr/share/c]}\n")
+	c := mustLoad(t, "#cloud-config\ninstall: {bind_mounts: [/var/lib/a, /etc/b], ephemeral_mounts: [/usr/share/c]}\n")
 	stages, err := c.Stages().Steps()
 	require.NoError(t, err)
 	require.Equal(t, map[string]string{
@@ -249,28 +249,28 @@ func TestField15MountsOfTheInstallerAreMadeWithEachStart(t *testing.T) {
 
 func TestField15NoKeyHasTwoMeanings(t *testing.T) {
 	seen := make(map[string]bool)
-	for _, o := range slices.Concat(kairosKeys, cloudInitOthers) {
-		require.NotEqual(t, o.Here == "", o.Instead == "",
+	for _, o := range slices.Concat(kairosKeys, cloudInitOnlyKeys) {
+		require.NotEqual(t, o.Effect == "", o.Hint == "",
 			"%v: either it does something, or something is to be done instead", o.Keys)
 		for _, key := range o.Keys {
 			require.False(t, seen[o.path(key)], key)
-			require.Nil(t, known.children[o.path(key)], key)
+			require.Nil(t, keyTree.children[o.path(key)], key)
 			seen[o.path(key)] = true
 		}
 	}
 	for _, kind := range steps.Kinds {
-		require.NotEqual(t, kind.When == "", kind.Instead == "", "%v", kind.Names)
+		require.NotEqual(t, kind.When == "", kind.Hint == "", "%v", kind.Names)
 	}
 }
 
-// deaf is a Shell in which every command succeeds.
-type deaf struct{}
+// nopShell is a Shell in which every command succeeds.
+type nopShell struct{}
 
-func (deaf) Run(context.Context, string) (string, error) { return "", nil }
+func (nopShell) Run(context.Context, string) (string, error) { return "", nil }
 
-// people runs the stages in which users are made on a system whose /etc is new, as with each start, and returns
+// applyUsers runs the stages in which users are made on a system whose /etc is new, as with each start, and returns
 // /etc/passwd. yip writes entities to the path as it is, whatever the file system.
-func people(t *testing.T, root string, c *Config) string {
+func applyUsers(t *testing.T, root string, c *Config) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("stages give files to their owners, which needs root")
@@ -283,7 +283,7 @@ func people(t *testing.T, root string, c *Config) string {
 	}
 	files := vfs.NewPathFS(vfs.OSFS, root)
 	for _, stage := range []string{"initramfs", "boot"} {
-		r := steps.Runner{Shell: deaf{}, FS: files, Log: slog.New(slog.DiscardHandler)}
+		r := steps.Runner{Shell: nopShell{}, FS: files, Log: slog.New(slog.DiscardHandler)}
 		require.NoError(t, r.RunStage(t.Context(), stage, c.Stages()))
 	}
 	passwd, err := os.ReadFile(root + "/etc/passwd")
@@ -294,7 +294,7 @@ func people(t *testing.T, root string, c *Config) string {
 // kairos#1919: there are several ways to say who a machine's people are, and nobody can tell which of them lasts.
 func TestField15PeopleAreMadeWithEachStartHoweverTheyAreWritten(t *testing.T) {
 	root := t.TempDir()
-	c := loaded(t, `#cloud-config
+	c := mustLoad(t, `#cloud-config
 users: [{name: muster-top, groups: [admin], passwd: a}]
 stages:
   initramfs:
@@ -302,43 +302,43 @@ stages:
   - users: [{name: muster-list, groups: [admin]}]
   - ensure_entities: [{path: `+root+`/etc/passwd, entity: "kind: user\nusername: muster-entity\npassword: x\nuid: 1500\ngid: 900\nhomedir: /\nshell: /bin/sh\n"}]
 `)
-	first := people(t, root, c)
+	first := applyUsers(t, root, c)
 	for _, name := range []string{"muster-top", "muster-map", "muster-list", "muster-entity"} {
 		require.Equal(t, 1, strings.Count(first, "\n"+name+":"), first)
 	}
-	require.Equal(t, first, people(t, root, c), "their files are theirs after a restart, too")
-	without := people(t, root, loaded(t, "#cloud-config\nusers: [{name: muster-top}]\n"))
+	require.Equal(t, first, applyUsers(t, root, c), "their files are theirs after a restart, too")
+	without := applyUsers(t, root, mustLoad(t, "#cloud-config\nusers: [{name: muster-top}]\n"))
 	require.NotContains(t, without, "muster-map", "who is taken out of the configuration is gone after a restart")
 }
 
 // kairos#2949: /etc forgets who has left, and the disk does not.
 func TestWhoComesAfterAColleagueGetsNumbersOfHisOwn(t *testing.T) {
 	root := t.TempDir()
-	people(t, root, loaded(t, "#cloud-config\nusers: [{name: muster-old, passwd: a}]\n"))
-	next := loaded(t, "#cloud-config\nusers: [{name: muster-new, passwd: a}, {name: muster-also, passwd: a}]\n")
-	require.Contains(t, people(t, root, next), "\nmuster-new:x:1002:1002:")
-	require.Contains(t, people(t, root, next), "\nmuster-also:x:1001:1001:", "and keeps them")
-	back := loaded(t, "#cloud-config\nusers: [{name: muster-old, passwd: a}]\n")
-	require.Contains(t, people(t, root, back), "\nmuster-old:x:1000:1000:")
+	applyUsers(t, root, mustLoad(t, "#cloud-config\nusers: [{name: muster-old, passwd: a}]\n"))
+	next := mustLoad(t, "#cloud-config\nusers: [{name: muster-new, passwd: a}, {name: muster-also, passwd: a}]\n")
+	require.Contains(t, applyUsers(t, root, next), "\nmuster-new:x:1002:1002:")
+	require.Contains(t, applyUsers(t, root, next), "\nmuster-also:x:1001:1001:", "and keeps them")
+	back := mustLoad(t, "#cloud-config\nusers: [{name: muster-old, passwd: a}]\n")
+	require.Contains(t, applyUsers(t, root, back), "\nmuster-old:x:1000:1000:")
 }
 
 // coreos/bugs#2307: what a user wants done once is done with each start.
 func TestField15ACommandCanBeForTheFirstStartAlone(t *testing.T) {
 	dir := t.TempDir()
-	c := loaded(t, `#cloud-config
+	c := mustLoad(t, `#cloud-config
 runcmd: [echo each >>`+dir+`/out]
 stages: {boot: [{if_files: {none: [`+dir+`/done]}, commands: [echo once >>`+dir+`/out, touch `+dir+`/done]}]}
 `)
 	for range 3 {
 		require.NoError(t, steps.Runner{Log: slog.New(slog.DiscardHandler)}.RunStage(t.Context(), "boot", c.Stages()))
 	}
-	said, err := os.ReadFile(dir + "/out")
+	output, err := os.ReadFile(dir + "/out")
 	require.NoError(t, err)
-	require.Equal(t, "each\nonce\neach\neach\n", string(said))
+	require.Equal(t, "each\nonce\neach\neach\n", string(output))
 }
 
 func TestAStepNamesAMachineTheSameWithEachStart(t *testing.T) {
-	c := loaded(t, "#cloud-config\nstages: {initramfs: [{hostname: 'Till-{{ trunc 4 .Random }}'}]}\n")
+	c := mustLoad(t, "#cloud-config\nstages: {initramfs: [{hostname: 'Till-{{ trunc 4 .Random }}'}]}\n")
 	require.Regexp(t, "^till-[0-9a-f]{4}$", c.Stages().Hostname())
 	require.Equal(t, c.Stages().Hostname(), c.Stages().Hostname())
 }

@@ -23,7 +23,7 @@ func TestAKeyThatTheConfigurationHasNoMoreLetsNobodyIn(t *testing.T) {
 	defer done()
 	gives := func(ops, root []string) {
 		t.Helper()
-		require.NoError(t, takeBackKeys(files, map[string][]schema.Stage{"initramfs": {
+		require.NoError(t, revokeStaleKeys(files, map[string][]schema.Stage{"initramfs": {
 			{Users: map[string]schema.User{"ops": {SSHAuthorizedKeys: ops}}}, {SSHKeys: map[string][]string{"root": root}},
 		}}))
 	}
@@ -50,24 +50,24 @@ func TestKeysAreFetchedOnceThereIsANetwork(t *testing.T) {
 		if !online {
 			t.Error("a key is fetched before there is a network")
 		}
-		fmt.Fprintln(w, aKey)
+		fmt.Fprintln(w, testKey)
 	}))
 	defer server.Close()
-	machine, err := newScratch()
+	machine, err := newScratchFS()
 	require.NoError(t, err)
 	defer machine.remove()
-	c := staged(t, strings.ReplaceAll(`
+	c := parseStages(t, strings.ReplaceAll(`
   initramfs: [{users: {ann: {ssh_authorized_keys: ["URL/ann"]}, bob: {}}}]
   boot.after: [{authorized_keys: {bob: ["URL/bob"]}}]
 `, "URL", server.URL))
-	c.Lacks = true // nobody had keys before
+	c.Incomplete = true // nobody had keys before
 	for _, stage := range []string{"initramfs", "boot", "network"} {
 		online = stage == "network"
-		require.NoError(t, Runner{FS: machine, Shell: &recorder{}, HTTP: server.Client()}.RunStage(t.Context(), stage, c))
+		require.NoError(t, Runner{FS: machine, Shell: &recordingShell{}, HTTP: server.Client()}.RunStage(t.Context(), stage, c))
 	}
 	for _, name := range []string{"ann", "bob"} {
 		keys, err := machine.ReadFile("/home/" + name + "/.ssh/authorized_keys")
 		require.NoError(t, err)
-		require.Contains(t, string(keys), aKey)
+		require.Contains(t, string(keys), testKey)
 	}
 }

@@ -2,26 +2,26 @@ package config
 
 import "gopkg.in/yaml.v3"
 
-// ForNewcomer returns the cloud-config with which another machine joins this one's site: all that was written here,
+// ForJoiner returns the cloud-config with which another machine joins this one's site: all that was written here,
 // foreign blocks included, but for the name and the role that this machine insists on and the disk that it lies on.
 //
 // The other one never creates a site, or two machines with minimum_nodes: 1 would be two. With a config_url that stays
 // with what it names, which may say minimum_nodes, too, and have the token: then token is "".
-func (c *Config) ForNewcomer(token string) ([]byte, error) {
-	shared, _, _ := divide(c.root, isOfMachine)
+func (c *Config) ForJoiner(token string) ([]byte, error) {
+	shared, _, _ := splitTree(c.root, isMachineKey)
 	root := shared.YAML()
 	joins := c.root.Get("config_url") == nil
 	if !joins && token == "" {
 		return encode(root)
 	}
-	mesh := yamlMap(root, "p2p")
+	mesh := ensureMap(root, "p2p")
 	set := func(name, value string) {
 		mesh.Content = append(mesh.Content,
 			&yaml.Node{Kind: yaml.ScalarNode, Value: name}, &yaml.Node{Kind: yaml.ScalarNode, Value: value})
 	}
 	if joins {
-		without(mesh, "join_only")
-		without(mesh, "minimum_nodes")
+		deleteKey(mesh, "join_only")
+		deleteKey(mesh, "minimum_nodes")
 		set("join_only", "true")
 	}
 	if token != "" {
@@ -30,7 +30,7 @@ func (c *Config) ForNewcomer(token string) ([]byte, error) {
 	return encode(root)
 }
 
-func without(m *yaml.Node, key string) {
+func deleteKey(m *yaml.Node, key string) {
 	for i := 0; i+1 < len(m.Content); i += 2 {
 		if m.Content[i].Value == key {
 			m.Content = append(m.Content[:i:i], m.Content[i+2:]...)

@@ -14,43 +14,43 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// Outcome is one line about the machine that comes of a configuration.
-type Outcome struct{ What, Text string }
+// SummaryLine is one line about the machine that comes of a configuration.
+type SummaryLine struct{ What, Text string }
 
-// Outcomes say what machine comes of a configuration, for a person who has written one: a file can be valid, and nobody
+// Summary say what machine comes of a configuration, for a person who has written one: a file can be valid, and nobody
 // can log in. They show no secret.
-func (c *Config) Outcomes() []Outcome {
-	trial, err := c.Stages().Try()
-	for i, file := range trial.Networks {
+func (c *Config) Summary() []SummaryLine {
+	result, err := c.Stages().DryRun()
+	for i, file := range result.NetworkFiles {
 		if !strings.HasPrefix(file, "/etc/systemd/") {
-			trial.Networks[i] += " (our image does not read it)"
+			result.NetworkFiles[i] += " (our image does not read it)"
 		}
 	}
-	people, addresses := logins(trial.People), cmp.Or(strings.Join(trial.Networks, ", "), "by DHCP")
+	users, addresses := describeLogins(result.Users), cmp.Or(strings.Join(result.NetworkFiles, ", "), "by DHCP")
 	if err != nil {
-		people, addresses = err.Error(), "not known, either"
+		users, addresses = err.Error(), "not known, either"
 	}
-	all := []Outcome{
-		{"log in", people},
-		{"name", c.name()},
+	all := []SummaryLine{
+		{"log in", users},
+		{"name", c.describeHostname()},
 		{"addresses", addresses},
-		{"site", c.part()},
-		{"Kubernetes", c.kubernetes()},
-		{"disk", c.disk()},
+		{"site", c.describeSite()},
+		{"Kubernetes", c.describeKubernetes()},
+		{"disk", c.describeDisk()},
 	}
-	const most = 5
-	for _, reason := range trial.Failed[:min(len(trial.Failed), most)] {
-		all = append(all, Outcome{"fails", reason})
+	const maxListed = 5
+	for _, reason := range result.Failures[:min(len(result.Failures), maxListed)] {
+		all = append(all, SummaryLine{"fails", reason})
 	}
-	if more := len(trial.Failed) - most; more > 0 {
-		all = append(all, Outcome{"fails", fmt.Sprintf("%d more", more)})
+	if more := len(result.Failures) - maxListed; more > 0 {
+		all = append(all, SummaryLine{"fails", fmt.Sprintf("%d more", more)})
 	}
-	effort := c.Stages().Effort()
+	skipped := c.Stages().SkippedByDryRun()
 	if c.ConfigURL != "" {
-		effort = append(effort, "the configuration that config_url names")
+		skipped = append(skipped, "the configuration that config_url names")
 	}
-	if len(effort) > 0 {
-		all = append(all, Outcome{"not tried", strings.Join(effort, ", ")})
+	if len(skipped) > 0 {
+		all = append(all, SummaryLine{"not tried", strings.Join(skipped, ", ")})
 	}
 	for i := range all { // texts of the configuration are in them
 		all[i].Text = sanitize.Line(all[i].Text)
@@ -58,10 +58,10 @@ func (c *Config) Outcomes() []Outcome {
 	return all
 }
 
-// disk says whether a new machine encrypts its disk, and if not, why.
-func (c *Config) disk() string {
+// describeDisk says whether a new machine encrypts its disk, and if not, why.
+func (c *Config) describeDisk() string {
 	switch {
-	case len(c.Install.Encrypted) == 0:
+	case len(c.Install.EncryptedPartitions) == 0:
 		return "not encrypted: install.encrypted_partitions is not set"
 	case !c.hasRecoveryKey():
 		return "not encrypted: no user has an ssh-ed25519 or ssh-rsa key for the recovery key"
@@ -69,25 +69,25 @@ func (c *Config) disk() string {
 	return "a new machine encrypts its data, and this configuration"
 }
 
-func logins(people []steps.Person) string {
+func describeLogins(users []steps.User) string {
 	var all []string
 	root := false
-	for _, p := range people {
-		root = root || p.Administrator
+	for _, p := range users {
+		root = root || p.Admin
 		var by []string
-		if p.Key {
+		if p.SSHKey {
 			by = append(by, "SSH key")
 		}
-		if p.Password {
+		if p.SSHPassword {
 			by = append(by, "password")
-		} else if p.Console {
+		} else if p.ConsolePassword {
 			by = append(by, "password at the console")
 		}
 		text := p.Name + " by " + strings.Join(by, " or ")
 		if !slices.Contains([]string{"sh", "bash"}, path.Base(p.Shell)) {
 			text += ", if the image has " + p.Shell
 		}
-		if p.Administrator && p.Name != "root" {
+		if p.Admin && p.Name != "root" {
 			text += ", and is root by sudo"
 		}
 		all = append(all, text)
@@ -98,13 +98,13 @@ func logins(people []steps.Person) string {
 	return cmp.Or(strings.Join(all, "; "), "nobody can: no user has a password, or a key that sshd takes")
 }
 
-func (c *Config) name() string {
+func (c *Config) describeHostname() string {
 	name := c.Stages().Hostname()
 	if written := c.root.Get("hostname"); written != nil { // the agent has the last word
 		name = written.Text
 	}
 	switch {
-	case template.Is(name):
+	case template.IsTemplate(name):
 		return name + ", filled on each machine"
 	case name != "":
 		return strings.ToLower(name) + ", so it is for one machine alone"
@@ -112,10 +112,10 @@ func (c *Config) name() string {
 	return "muster- and eight characters of the machine's ID, unless its system has a name"
 }
 
-func (c *Config) part() string {
+func (c *Config) describeSite() string {
 	p := c.P2P
 	switch {
-	case c.Single():
+	case c.IsStandalone():
 		return "none: the machine is a cluster by itself, for there is no p2p.network_token"
 	case p.NetworkToken == "":
 		return "none: there is no p2p.network_token"
@@ -137,7 +137,7 @@ func (c *Config) part() string {
 	return text
 }
 
-func (c *Config) kubernetes() string {
+func (c *Config) describeKubernetes() string {
 	if !c.K3s.Enabled {
 		return "none (k3s.enabled)"
 	}
@@ -147,10 +147,10 @@ func (c *Config) kubernetes() string {
 		args  Args
 	}{{"masters", c.K3s.Args}, {"workers", c.K3sAgent.Args}} {
 		words, _ := flags.Words(of.args) // else it was refused
-		given, _ := flags.Read(words)
+		parsedFlags, _ := flags.Read(words)
 		var names []string // values may be secret
-		for _, flag := range given {
-			if name := tree.ShowKey(flags.Dashes(flag.Name)); !slices.Contains(names, name) {
+		for _, flag := range parsedFlags {
+			if name := tree.SafeKey(flags.Dashes(flag.Name)); !slices.Contains(names, name) {
 				names = append(names, name)
 			}
 		}
@@ -161,7 +161,7 @@ func (c *Config) kubernetes() string {
 	if c.KubeVIP.EIP.IsValid() {
 		text += "; its API also at " + c.KubeVIP.EIP.String()
 	}
-	if c.P2P.NetworkToken != "" && !c.OnMesh() {
+	if c.P2P.NetworkToken != "" && !c.UsesMesh() {
 		text += "; on the LAN, where machines need addresses that stay"
 	}
 	return text

@@ -9,20 +9,20 @@ import (
 	"github.com/mudler/yip/pkg/schema"
 )
 
-// places are folders that a machine can write to. All else is its image's, and read-only.
-type places []string
+// writableDirs are folders that a machine can write to. All else is its image's, and read-only.
+type writableDirs []string
 
-// always are those of every machine. Package upgrade/boot mounts them.
-var always = places{
+// defaultWritableDirs are those of every machine. Package upgrade/boot mounts them.
+var defaultWritableDirs = writableDirs{
 	"/dev", "/etc", "/home", "/oem", "/opt", "/proc", "/root", "/run", "/srv", "/sys", "/tmp", "/usr/libexec/kubernetes",
 	"/usr/local", "/var",
 }
 
-// aPath finds absolute paths in commands, in files and in lists of mounts.
-var aPath = regexp.MustCompile(`/[^\s:,"']*`)
+// absPathPattern finds absolute paths in commands, in files and in lists of mounts.
+var absPathPattern = regexp.MustCompile(`/[^\s:,"']*`)
 
-// placesOf are those of a machine with these stages, which may mount more.
-func placesOf(stages map[string][]schema.Stage) places {
+// findWritableDirs are those of a machine with these stages, which may mount more.
+func findWritableDirs(stages map[string][]schema.Stage) writableDirs {
 	var mounts []string
 	for _, steps := range stages {
 		for _, step := range steps {
@@ -41,7 +41,7 @@ func placesOf(stages map[string][]schema.Stage) places {
 			}
 		}
 	}
-	return append(slices.Clone(always), aPath.FindAllString(strings.Join(mounts, "\n"), -1)...)
+	return append(slices.Clone(defaultWritableDirs), absPathPattern.FindAllString(strings.Join(mounts, "\n"), -1)...)
 }
 
 // allCommands are those of all steps, a line each.
@@ -55,13 +55,13 @@ func allCommands(stages map[string][]schema.Stage) string {
 	return strings.Join(all, "\n")
 }
 
-// lack tells whether nothing can be made under this name.
-func (p places) lack(name string) bool {
+// isReadOnly tells whether nothing can be made under this name.
+func (p writableDirs) isReadOnly(name string) bool {
 	name = path.Clean("/" + name)
-	return !slices.ContainsFunc(p, func(folder string) bool { return within(name, folder) || within(folder, name) })
+	return !slices.ContainsFunc(p, func(dir string) bool { return isWithin(name, dir) || isWithin(dir, name) })
 }
 
-// within tells whether a path is a folder's own, or below it.
-func within(name, folder string) bool {
-	return strings.HasPrefix(name+"/", strings.TrimSuffix(folder, "/")+"/")
+// isWithin tells whether a path is a folder's own, or below it.
+func isWithin(name, dir string) bool {
+	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }

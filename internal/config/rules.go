@@ -1,0 +1,301 @@
+package config
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/internal/config/template"
+	"github.com/muster-edge/muster/internal/config/tree"
+	"github.com/muster-edge/muster/node/k3s/flags"
+)
+
+// defaults are the values of keys that nobody wrote, save those that follow from other keys (implied).
+func defaults() *Config {
+	return &Config{
+		P2P: P2P{
+			NetworkID:    "kairos",
+			LogLevel:     "info",
+			MinimumNodes: 2,
+			ReplaceAfter: 15 * time.Minute,
+			DynamicRoles: true,
+			VPN:          VPN{Create: true, Use: true, Port: 51820},
+			Auto:         Auto{Enable: true, HA: HA{MasterNodes: 2}},
+		},
+		Upgrade: Upgrade{HealthDeadline: 10 * time.Minute, Tries: 2},
+		Notify:  Notify{Events: defaultEvents},
+		Install: Install{Auto: true, Device: "auto", Reboot: true},
+		origins: make(map[string]Origin),
+	}
+}
+
+// reservedPorts are the UDP ports that something else on a node always has.
+var reservedPorts = map[int]string{4847: "the mesh", 8472: "K3s", 53: "the mesh's DNS", 4850: "encrypted disks"}
+
+// applyRules fills in what follows from other keys and refuses combinations that cannot be meant.
+func (d *decoder) applyRules() {
+	r := rules{&d.Report, d.config, d.siteWide}
+	r.applyHostname()
+	r.applyMesh()
+	r.applyK3s()
+	r.applyKubeVIP()
+	r.checkUpgrade()
+	r.checkInstall()
+	r.checkLogins()
+	steps.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
+	p := d.config.P2P
+	steps.Lint(r.Report, d.config.Stages(), d.siteWide || p.NetworkToken != "" && p.MinimumNodes > 1 && d.config.Hostname == "")
+	if d.config.IsStandalone() {
+		d.config.makeStandalone()
+	}
+}
+
+// rules are those between keys. Later ones count on what earlier ones filled in.
+type rules struct {
+	*tree.Report
+	config   *Config
+	siteWide bool // see decoder
+}
+
+// isSet tells whether somebody wrote a key.
+func (r rules) isSet(key string) bool { _, ok := r.config.origins[key]; return ok }
+
+func (r rules) applyHostname() {
+	c := r.config
+	if template.IsTemplate(c.Hostname) {
+		r.renderHostname()
+	}
+	c.Hostname = strings.ToLower(c.Hostname)
+}
+
+func (r rules) applyMesh() {
+	c := r.config
+	if c.P2P.Role == "auto" || c.P2P.Role == "none" {
+		c.P2P.Role = ""
+	}
+	switch c.P2P.LogLevel {
+	case "trace":
+		c.P2P.LogLevel = "debug"
+	case "dpanic", "panic", "fatal":
+		c.P2P.LogLevel = "error"
+	}
+	c.P2P.NetworkToken = Secret(strings.TrimSpace(c.P2P.NetworkToken.Reveal()))
+	if block := r.config.root.Get("p2p"); block != nil && block.Kind == tree.Map && !r.isSet("p2p.network_token") &&
+		!(len(block.Entries) == 1 && r.isSet("p2p.lan")) { // which chooses the card of a single machine, too
+		r.Warnf(block.Origin, "p2p", "has no effect: there is no p2p.network_token, so this machine joins no mesh")
+	}
+
+	if dht := "p2p.dht_enabled"; r.isSet(dht) {
+		if r.isSet("p2p.disable_dht") && c.P2P.DisableDHT == c.P2P.dhtEnabled {
+			r.Errorf(c.Origin(dht), dht, "contradicts p2p.disable_dht")
+		}
+		c.P2P.DisableDHT = !c.P2P.dhtEnabled
+	}
+	c.P2P.dhtEnabled = !c.P2P.DisableDHT
+
+	ha := &c.P2P.Auto.HA
+	count := "p2p.auto.ha.master_nodes"
+	if !r.isSet("p2p.auto.ha.enable") {
+		ha.Enable = r.isSet(count)
+	} else if !ha.Enable && r.isSet(count) {
+		r.Warnf(c.Origin(count), count, "has no effect: p2p.auto.ha.enable is false")
+	}
+	switch total := c.P2P.Masters(); {
+	case total == 2 && c.P2P.Witness == "" && !c.P2P.VPN.Create:
+		r.Errorf(c.Origin(count), count, "two masters need a p2p.witness here: p2p.vpn.create: false leaves them no way "+
+			"to keep the third vote themselves")
+	case total != 2 && total%2 == 0:
+		r.Errorf(c.Origin(count), count, "%d beside the first are %d masters, and an even number is refused, for "+
+			"it survives no more failures than %d: write %d or %d", ha.MasterNodes, total, total-1, total-2, total)
+	}
+
+	if total := c.P2P.Masters(); c.P2P.Witness != "" && total != 2 {
+		r.Warnf(c.Origin("p2p.witness"), "p2p.witness", "has no effect: it is for two masters, and %d is wanted", total)
+	}
+
+	if c.P2P.JoinOnly && r.isSet("p2p.minimum_nodes") && c.P2P.MinimumNodes == 1 {
+		r.Errorf(c.Origin(
+			"p2p.join_only"), "p2p.join_only", "contradicts p2p.minimum_nodes: 1: a node that forms a site alone "+
+			"cannot also wait for one")
+	}
+	if c.P2P.Role == "master" && r.isSet("p2p.network_token") && !r.isSet("p2p.minimum_nodes") && !c.P2P.JoinOnly {
+		r.Warnf(c.Origin("p2p.role"), "p2p.role",
+			"a site is founded by two machines: for a cluster of this one alone add p2p.minimum_nodes: 1")
+	}
+	if !c.P2P.Auto.Enable && c.P2P.Role == "" && r.isSet("p2p.network_token") {
+		r.Warnf(c.Origin("p2p.auto.enable"), "p2p.auto.enable", "without a p2p.role this machine gets no role")
+	}
+	if vpn := &c.P2P.VPN; !vpn.Create {
+		if vpn.Use && r.isSet("p2p.vpn.use") {
+			r.Errorf(c.Origin("p2p.vpn.use"), "p2p.vpn.use", "needs the VPN that p2p.vpn.create: false leaves out")
+		}
+		vpn.Use = false
+	}
+	if holder := reservedPorts[c.P2P.VPN.Port]; holder != "" {
+		r.Errorf(c.Origin("p2p.vpn.port"), "p2p.vpn.port", "must be another one: UDP port %d belongs to %s",
+			c.P2P.VPN.Port, holder)
+	}
+}
+
+func (r rules) applyK3s() {
+	c := r.config
+	if !r.isSet("k3s.enabled") {
+		c.K3s.Enabled = c.P2P.NetworkToken != ""
+	}
+	if c.K3sAgent.Enabled && c.P2P.NetworkToken == "" {
+		r.Warnf(c.Origin("k3s-agent.enabled"), "k3s-agent.enabled", "has no effect without a p2p.network_token: "+
+			"the site decides who is a worker (for a cluster that Muster did not make see docs/kairos.md)")
+	}
+	r.checkK3sArgs("k3s.args", flags.Server, c.K3s.Args)
+	r.checkK3sArgs("k3s-agent.args", flags.Agent, c.K3sAgent.Args)
+	r.checkProxies()
+	if c.K3s.Enabled { // else it is a K3s that a person looks after
+		r.checkK3sFiles("write_files", c.root.Get("write_files"))
+		r.checkK3sFiles("stages", c.root.Get("stages"))
+	}
+	c.K3s.SHA256 = strings.ToLower(c.K3s.SHA256)
+	switch {
+	case c.K3s.URL != "" && c.K3s.SHA256 == "":
+		r.Errorf(c.Origin("k3s.url"), "k3s.url", "needs k3s.sha256: what is downloaded is checked before it runs")
+	case c.K3s.SHA256 != "" && c.K3s.URL == "":
+		r.Warnf(c.Origin("k3s.sha256"), "k3s.sha256", "has no effect: there is no k3s.url")
+	}
+}
+
+// checkProxies warns of a proxy that half of the machines do not know: they pull no images.
+func (r rules) checkProxies() {
+	c := r.config
+	if c.P2P.NetworkToken == "" && !r.siteWide || c.P2P.Role != "" { // the machine's role is known
+		return
+	}
+	proxied := func(env Env) bool {
+		for name := range env {
+			if name = strings.ToUpper(name); strings.HasSuffix(name, "_PROXY") && !strings.HasSuffix(name, "NO_PROXY") {
+				return true
+			}
+		}
+		return false
+	}
+	const masters, workers = "k3s.env", "k3s-agent.env"
+	switch onMasters, onWorkers := proxied(c.K3s.Env), proxied(c.K3sAgent.Env); {
+	case onMasters && !onWorkers:
+		r.Warnf(c.Origin(masters), masters, "gives the proxy to masters alone, and workers pull images, too: repeat it in %s", workers)
+	case onWorkers && !onMasters && !c.K3s.FromSite:
+		r.Warnf(c.Origin(workers), workers, "gives the proxy to workers alone, and masters pull images, too: repeat it in %s", masters)
+	}
+}
+
+func (r rules) applyKubeVIP() {
+	v, enable, eip := &r.config.KubeVIP, "kubevip.enable", "kubevip.eip"
+	if v.EIP.IsValid() && (!v.EIP.IsGlobalUnicast() || v.EIP.Zone() != "") {
+		r.Errorf(r.config.Origin(eip), eip, "must be the address of one machine on the masters' network")
+	}
+	switch {
+	case !r.isSet(enable):
+		v.Enable = v.EIP.IsValid()
+	case v.Enable && !v.EIP.IsValid():
+		r.Errorf(r.config.Origin(enable), enable, "needs kubevip.eip, the address to keep")
+	case !v.Enable && v.EIP.IsValid():
+		r.Warnf(r.config.Origin(eip), eip, "has no effect: kubevip.enable is false")
+		v.EIP = netip.Addr{}
+	}
+}
+
+func (r rules) checkInstall() {
+	if reboot := "install.reboot"; r.config.Install.PowerOff && r.config.Install.Reboot && r.isSet(reboot) {
+		r.Warnf(r.config.Origin(reboot), reboot, "has no effect: install.poweroff is true")
+	}
+	encrypted := "install.encrypted_partitions"
+	if len(r.config.Install.EncryptedPartitions) > 0 && !r.config.hasRecoveryKey() {
+		r.Warnf(r.config.Origin(encrypted), encrypted, "has no effect: the recovery key is for who has an SSH key of the kind "+
+			"ssh-ed25519 or ssh-rsa, and nobody does: add one to ssh_authorized_keys")
+	}
+	cmdline := "install.grub_options.extra_cmdline"
+	for word := range strings.FieldsSeq(r.config.Install.ExtraCmdline) {
+		if name, _, _ := strings.Cut(word, "="); strings.HasPrefix(name, "rd.") {
+			r.Warnf(r.config.Origin(cmdline), cmdline, "%s has no effect: it is for another initramfs", tree.SafeKey(name))
+		}
+	}
+}
+
+// checkUpgrade refuses a tag that anybody could move: it decides what all sites run.
+func (r rules) checkUpgrade() {
+	c := r.config
+	if key := "upgrade.follow"; r.isSet(key) && c.root.Get("cosign-key") == nil && !r.siteWide {
+		r.Errorf(c.Origin(key), key, "needs cosign-key: what a site runs by itself has to be signed")
+	}
+}
+
+// makeStandalone makes K3s a cluster of this machine, as Kairos's quickstart does: on the LAN's address,
+// with nobody to wait for.
+func (c *Config) makeStandalone() {
+	p := defaults().P2P
+	p.NetworkID, p.LogLevel, p.LAN = c.P2P.NetworkID, c.P2P.LogLevel, c.P2P.LAN
+	p.MinimumNodes, p.DisableDHT, p.dhtEnabled, p.VPN = 1, true, false, VPN{}
+	c.P2P = p
+}
+
+// renderHostname fills a template. Where no machine reads the configuration, or it cannot tell, the
+// system's own name stays.
+func (r rules) renderHostname() {
+	c := r.config
+	var name string
+	err := template.ErrUnresolved
+	if c.stages.Machine != nil {
+		if name, err = c.stages.Machine().RenderHostname(c.Hostname); err == nil && checkHostname(name) != "" {
+			err = errors.New(checkHostname(name))
+		}
+		if err != nil {
+			r.Warnf(c.Origin("hostname"), "hostname", "has no effect: it %s", err)
+		}
+	}
+	if c.Hostname = name; err != nil {
+		c.Hostname = ""
+		delete(c.origins, "hostname")
+	}
+}
+
+// allowsLogin tells whether somebody may log in, or could not be looked at: byKey, with an SSH key.
+func (c *Config) allowsLogin(byKey bool) bool {
+	keys, err := c.Stages().SSHKeys()
+	if len(keys) > 0 || err != nil { // refused already
+		return true
+	}
+	stages, _ := c.Stages().Steps() // as above
+	for _, steps := range stages {
+		for _, step := range steps {
+			for _, user := range step.Users {
+				if !byKey && user.PasswordHash != "" {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// hasRecoveryKey tells whether an SSH key of this configuration can open what is encrypted to it. Names such as
+// github:NAME are no keys before there is a network.
+func (c *Config) hasRecoveryKey() bool {
+	keys, err := c.Stages().SSHKeys()
+	return err != nil || slices.ContainsFunc(keys, func(key string) bool {
+		return strings.Contains(key, "ssh-ed25519 ") || strings.Contains(key, "ssh-rsa ")
+	})
+}
+
+// checkLogins warns of a machine that SSH lets nobody into.
+func (r rules) checkLogins() {
+	if !r.config.Stages().SSHHardened() || r.config.allowsLogin(true) {
+		return
+	}
+	key := "install.ssh_hardening"
+	by := r.config.root.Get("install").Get("ssh_hardening")
+	if by == nil {
+		key = "ssh_pwauth"
+		by = r.config.root.Get(key)
+	}
+	r.Warnf(by.Origin, key, "leaves nobody who can log in by SSH: give a user ssh_authorized_keys")
+}

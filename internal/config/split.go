@@ -1,0 +1,270 @@
+package config
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"gopkg.in/yaml.v3"
+
+	"github.com/muster-edge/muster/internal/config/template"
+	"github.com/muster-edge/muster/internal/config/tree"
+)
+
+// The keys that belong to one machine. All others are its site's: machines that join get them, and a change of the
+// site's configuration replaces them.
+var (
+	// machineKeys have a value on each machine. So have those of install, but for sharedInstallKeys.
+	machineKeys = []string{"hostname", "p2p.role", "p2p.network_token"}
+	// joinKeys are alike on all machines, and count from a machine's entry into its site. A newcomer needs them. Nothing
+	// that comes over the mesh may change them: they say which site a machine is in, and whom it believes.
+	joinKeys = []string{"p2p.network_id", "cosign", "cosign-key"}
+	// sharedInstallKeys are the keys of the block install that concern the running system. The others choose a disk, and may
+	// allow to overwrite it: on another machine there is other data.
+	sharedInstallKeys = []string{"bind_mounts", "ephemeral_mounts", "encrypted_partitions", "ssh_hardening", "grub_options"}
+)
+
+// isMachineKey tells whether a key's value is for one machine alone. A template gives each machine its own.
+func isMachineKey(key string, value *tree.Node) bool {
+	if name, install := strings.CutPrefix(key, "install."); install {
+		return !slices.Contains(sharedInstallKeys, name)
+	}
+	return slices.Contains(machineKeys, key) && !(key == "hostname" && template.IsTemplate(value.Text))
+}
+
+func isLocalKey(key string, value *tree.Node) bool {
+	return isMachineKey(key, value) || slices.Contains(joinKeys, key)
+}
+
+// overridableKeys are keys of machineKeys that a person may give one machine over the mesh.
+var overridableKeys = []string{"hostname", "p2p.role"}
+
+// SplitLocal splits a cloud-config. site is the text without the keys that belong to one machine, with its comments and its
+// layout as far as they can stay. own is a cloud-config of those keys alone, nil without any, and left names them. The
+// error is an *InvalidError: the text is no cloud-config.
+func SplitLocal(name string, text []byte) (site, local []byte, removed []string, err error) {
+	site, local, removed, err = splitText(name, text, isLocalKey)
+	return redactCommentTokens(name, site), local, removed, err
+}
+
+// ForNode is a text that a person gives one machine alone, without what no text may change that comes over the mesh. left
+// names these keys.
+func ForNode(name string, text []byte) (kept []byte, removed []string, err error) {
+	kept, _, removed, err = splitText(name, text, func(key string, value *tree.Node) bool {
+		return isLocalKey(key, value) && !slices.Contains(overridableKeys, key)
+	})
+	return redactCommentTokens(name, kept), removed, err
+}
+
+// WithoutHostnameTemplate is a text for a machine that has a fixed name of its own: a template would give it another one.
+func WithoutHostnameTemplate(text []byte) ([]byte, error) {
+	site, _, _, err := splitText("the configuration", text, func(key string, value *tree.Node) bool {
+		return key == "hostname" && template.IsTemplate(value.Text)
+	})
+	return site, err
+}
+
+// Merge lays one configuration over another one, as if they were in two files.
+func Merge(first, later []byte) ([]byte, error) {
+	a, b := parseRaw("", first), parseRaw("", later)
+	if a == nil {
+		return later, nil
+	}
+	return encode(tree.Merge(a, b).YAML())
+}
+
+// tokenPattern finds network tokens: Muster's, and those that EdgeVPN and Kairos make.
+var tokenPattern = regexp.MustCompile(`(?i:muster1-[a-z2-7]+)|b3RwOg[A-Za-z0-9+/]+=*`)
+
+// redactCommentTokens takes network tokens out of the comments of a text: somebody may have kept an old one there. One in a value
+// stays, for machines may need it.
+func redactCommentTokens(name string, text []byte) []byte {
+	original := parseRaw(name, text)
+	for from := 0; original != nil; {
+		at := tokenPattern.FindIndex(text[from:])
+		if at == nil {
+			break
+		}
+		begin, end := from+at[0], from+at[1]
+		without := slices.Concat(text[:begin], []byte(redacted), text[end:])
+		if from = end; tree.Equal(original, parseRaw(name, without)) {
+			text, from = without, begin+len(redacted)
+		}
+	}
+	return text
+}
+
+// splitText is SplitLocal for the keys for which belongs holds.
+func splitText(
+	name string, text []byte, isLocal func(string, *tree.Node) bool,
+) (site, local []byte, removed []string, err error) {
+	var r tree.Report
+	parse(name, text, &r)
+	if err := r.Err(); err != nil {
+		return nil, nil, nil, err
+	}
+	shared, localTree, removed := splitTree(parseRaw(name, text), isLocal)
+	if len(removed) == 0 {
+		return text, nil, nil, nil
+	}
+	if local, err = encode(localTree.YAML()); err != nil {
+		return nil, nil, nil, err
+	}
+	want, err := encode(shared.YAML())
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	site = removeKeys(text, removed)
+	if rest := parseRaw(name, site); rest != nil { // else the text is written in a way that no line can be cut out of
+		again, _, more := splitTree(rest, isLocal)
+		if got, err := encode(again.YAML()); err == nil && len(more) == 0 && bytes.Equal(got, want) {
+			return site, local, removed, nil
+		}
+	}
+	return want, local, removed, nil
+}
+
+// parseRaw reads a file with each key in its place and all else as written, nil if it cannot be read.
+func parseRaw(name string, text []byte) *tree.Node {
+	var r tree.Report
+	root := tree.Read(name, text, &r)
+	if root != nil && root.Kind == tree.Null {
+		root = &tree.Node{Kind: tree.Map}
+	}
+	if root == nil || root.Kind != tree.Map {
+		return nil
+	}
+	root = expandDots(root, &r)
+	if r.Err() != nil {
+		return nil
+	}
+	return root
+}
+
+// splitTree puts the keys for which belongs holds into a configuration of their own. Neither has an empty p2p or install.
+func splitTree(root *tree.Node, isLocal func(string, *tree.Node) bool) (rest, local *tree.Node, removed []string) {
+	part := func(of *tree.Node) *tree.Node { return &tree.Node{Kind: tree.Map, Origin: of.Origin} }
+	rest, local = part(root), part(root)
+	for _, e := range root.Entries {
+		switch {
+		case isLocal(e.Key, e.Value):
+			local.Set(e.Key, e.Origin, e.Value)
+			removed = append(removed, e.Key)
+		case e.Key == "p2p" || e.Key == "install":
+			restBlock, localBlock := part(e.Value), part(e.Value)
+			for _, below := range e.Value.Entries {
+				if key := e.Key + "." + below.Key; isLocal(key, below.Value) {
+					localBlock.Set(below.Key, below.Origin, below.Value)
+					removed = append(removed, key)
+				} else {
+					restBlock.Set(below.Key, below.Origin, below.Value)
+				}
+			}
+			if len(restBlock.Entries) > 0 {
+				rest.Set(e.Key, e.Origin, restBlock)
+			}
+			if len(localBlock.Entries) > 0 {
+				local.Set(e.Key, e.Origin, localBlock)
+			}
+		default:
+			rest.Set(e.Key, e.Origin, e.Value)
+		}
+	}
+	return rest, local, removed
+}
+
+// encode is a configuration as a file.
+func encode(root *yaml.Node) ([]byte, error) {
+	if len(root.Content) == 0 { // a file must hold something
+		ensureMap(root, "p2p")
+	}
+	var out bytes.Buffer
+	out.WriteString(Headers[0] + "\n")
+	encoder := yaml.NewEncoder(&out)
+	encoder.SetIndent(2)
+	if err := encoder.Encode(root); err != nil {
+		return nil, fmt.Errorf("write a configuration: %w", err)
+	}
+	return out.Bytes(), nil
+}
+
+// removeKeys takes keys out of a text: the whole lines of a key that has its own, and of a block on one line the key alone.
+func removeKeys(text []byte, keys []string) []byte {
+	var document yaml.Node
+	if yaml.Unmarshal(text, &document) != nil || len(document.Content) != 1 {
+		return nil
+	}
+	root, lines := document.Content[0], bytes.SplitAfter(text, []byte("\n"))
+	if root.Style&yaml.FlowStyle != 0 {
+		return nil
+	}
+	for i := len(root.Content) - 2; i >= 0; i -= 2 { // from the last, so that lines keep their numbers
+		key, block := root.Content[i], root.Content[i+1]
+		end := len(lines) + 1
+		if i+2 < len(root.Content) {
+			end = root.Content[i+2].Line
+		}
+		if slices.Contains(keys, key.Value) {
+			lines = removeKeyLines(lines, key, end)
+			continue
+		}
+		var below []int
+		for j := len(block.Content) - 2; block.Kind == yaml.MappingNode && j >= 0; j -= 2 {
+			if slices.Contains(keys, key.Value+"."+block.Content[j].Value) {
+				below = append(below, j)
+			}
+		}
+		if len(below) > 0 && block.Style&yaml.FlowStyle != 0 {
+			lines = rewriteFlowMap(lines, key, block, below, end)
+			continue
+		}
+		for _, j := range below {
+			last := end
+			if j+2 < len(block.Content) {
+				last = block.Content[j+2].Line
+			}
+			lines = removeKeyLines(lines, block.Content[j], last)
+		}
+	}
+	site := bytes.Join(lines, nil)
+	if tree.IsEmpty(site) { // a file must hold something
+		site = append(bytes.TrimRight(site, "\n"), "\np2p:\n"...)
+	}
+	return site
+}
+
+// removeKeyLines cuts a key and its value. end is the line of the next key. Comments between both are that one's, but for
+// those that are indented as the value is.
+func removeKeyLines(lines [][]byte, key *yaml.Node, end int) [][]byte {
+	return slices.Delete(lines, key.Line-1, lastLine(lines, key, end))
+}
+
+// lastLine is that of a key's value.
+func lastLine(lines [][]byte, key *yaml.Node, end int) int {
+	last := end - 1
+	for last > key.Line {
+		line := lines[last-1]
+		text := bytes.TrimLeft(line, " ")
+		if blank := len(bytes.TrimSpace(line)) == 0; !blank && (text[0] != '#' || len(line)-len(text) >= key.Column) {
+			break
+		}
+		last--
+	}
+	return last
+}
+
+// rewriteFlowMap writes a block in braces anew, without some of its keys.
+func rewriteFlowMap(lines [][]byte, key, block *yaml.Node, without []int, end int) [][]byte {
+	last := lastLine(lines, key, end)
+	for _, i := range without { // the last is first
+		block.Content = slices.Delete(block.Content, i, i+2)
+	}
+	key.HeadComment, key.FootComment = "", "" // they are in lines of their own, which stay
+	text, err := yaml.Marshal(&yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{key, block}})
+	if err != nil {
+		return nil
+	}
+	return slices.Replace(lines, key.Line-1, last, text)
+}

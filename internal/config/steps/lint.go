@@ -1,0 +1,286 @@
+package steps
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/mudler/yip/pkg/schema"
+
+	"github.com/muster-edge/muster/internal/config/tree"
+)
+
+// Lint warns of steps that run as they are written, and cost the machine its site, its network or its data. It says
+// only what the configuration alone can tell. shared: several machines get the configuration.
+func Lint(r *tree.Report, s Stages, shared bool) {
+	steps, _ := s.Steps() // Check refuses what cannot be read
+	root, l := s.Root, linter{r, steps, s.SSHHardened(), findWritableDirs(steps), allCommands(steps)}
+	l.checkCommands("runcmd", root.Get("runcmd"), false)
+	l.checkNetworkFiles("write_files", root.Get("write_files"), shared, !reloadsNetwork(root.Get("runcmd")))
+	l.checkEarlyBootFiles("write_files", root.Get("write_files"))
+	l.checkWritable("write_files", root.Get("write_files"), "path")
+	l.checkUsers("users", root.Get("users"))
+	l.checkSSHDConfig("write_files", root.Get("write_files"))
+	stages := root.Get("stages")
+	if stages == nil {
+		return
+	}
+	for _, stage := range stages.Entries {
+		if kind, _ := KindOf(stage.Key); kind.When == "" {
+			continue
+		}
+		for i, step := range stage.Value.Items {
+			keyPath := fmt.Sprintf("stages.%s[%d].", tree.SafeKey(stage.Key), i)
+			conditional := step.Get("if") != nil || step.Get("if_files") != nil
+			l.checkCommands(keyPath+"commands", step.Get("commands"), conditional)
+			for _, what := range []string{"mask", "disable"} {
+				for _, unit := range entriesOf(step.Get("systemctl").Get(what)) {
+					if musterUnitPattern.MatchString(unit.Text) {
+						r.WarnSeveref(unit.Origin, keyPath+"systemctl."+what, "%s", disablesMusterMessage)
+					}
+				}
+			}
+			l.checkLayout(keyPath+"layout", step.Get("layout"), conditional)
+			l.checkDNS(keyPath+"dns", step.Get("dns"))
+			for _, key := range []string{"files", "directories", "downloads"} {
+				l.checkWritable(keyPath+key, step.Get(key), "path")
+			}
+			l.checkUsers(keyPath+"users", step.Get("users"))
+			l.checkSSHDConfig(keyPath+"files", step.Get("files"))
+			name, _, _ := strings.Cut(stage.Key, ".")
+			if name != "rootfs" && name != "initramfs" {
+				l.checkEarlyBootFiles(keyPath+"files", step.Get("files"))
+			}
+			late := !slices.Contains([]string{"rootfs", "initramfs", "fs"}, name) && !reloadsNetwork(step.Get("commands"))
+			l.checkNetworkFiles(keyPath+"files", step.Get("files"), shared && !conditional && step.Get("node") == nil, late)
+		}
+	}
+}
+
+type linter struct {
+	*tree.Report
+	stages   map[string][]schema.Stage
+	hardened bool // SSH takes no password
+	writable writableDirs
+	commands string // all that the configuration runs
+}
+
+const (
+	disablesMusterMessage = "switches a part of Muster off: the machine leaves its site"
+	// musterUnits are those without which a machine is no node, or does not do what its configuration says.
+	musterUnits = `(muster|muster-health|cos-setup-\w+)(\.service|\.timer)?( |$)`
+)
+
+var musterUnitPattern = regexp.MustCompile(`^` + musterUnits)
+
+const runOnceHint = ": a step with a condition (if, if_files) can do it once"
+
+// harmfulCommands are commands, most by their beginnings, and what they do.
+var harmfulCommands = []struct {
+	command         *regexp.Regexp
+	message         string
+	okIfConditional bool // it does no harm in a script, or in a step with a condition
+}{
+	{
+		regexp.MustCompile(`^(systemctl )?(reboot|poweroff|halt|shutdown)( [^|&;]*)?$`),
+		"restarts the machine with each start" + runOnceHint, true,
+	},
+	{regexp.MustCompile(`^systemctl (--now )?(mask|disable) (--now )?` + musterUnits), disablesMusterMessage, false},
+	{
+		regexp.MustCompile(`^(apt|apt-get|dnf|yum|zypper|apk|pacman|snap)( -\S+)* (install|add|update|upgrade|-S)`),
+		"cannot install anything: " + BuildIntoImageHint, false,
+	},
+	{
+		regexp.MustCompile(`\bget\.k3s\.io\b`),
+		"installs another K3s beside that of the image, which the blocks k3s and k3s-agent set up", false,
+	},
+	{
+		regexp.MustCompile(`^(kairos-agent|elemental)\b`),
+		"calls a program of Kairos's; `muster --help` has what stands in for it", false,
+	},
+	{regexp.MustCompile(`^(read|passwd|vi|vim|nano) \S+$`), "finds no terminal to read from", false},
+}
+
+// checkCommands looks at the lines of a list of commands. asked: the step has a condition.
+func (l linter) checkCommands(keyPath string, list *tree.Node, conditional bool) {
+	for i, item := range entriesOf(list) {
+		text := item.Text
+		for _, word := range item.Items {
+			text += word.Text + " "
+		}
+		lines := strings.Split(strings.TrimSpace(text), "\n")
+		for _, line := range lines {
+			line = strings.TrimPrefix(strings.TrimSpace(line), "sudo ")
+			for _, bad := range harmfulCommands {
+				if bad.command.MatchString(line) && !(bad.okIfConditional && (conditional || len(lines) > 1)) {
+					warn := l.Warnf
+					if bad.okIfConditional || bad.message == disablesMusterMessage {
+						warn = l.WarnSeveref
+					}
+					warn(item.Origin, fmt.Sprintf("%s[%d]", keyPath, i), "%s", bad.message)
+				}
+			}
+		}
+	}
+}
+
+// checkDNS looks at a resolv.conf. On our image that is a link to a file of systemd-resolved's, which is not there yet in the
+// initramfs, is written anew later, and is not asked by programs that use glibc.
+func (l linter) checkDNS(keyPath string, n *tree.Node) {
+	if n == nil || n.Get("nameservers") == nil {
+		return
+	}
+	if file := n.Get("path"); file == nil || path.Clean(file.Text) == "/etc/resolv.conf" {
+		l.Warnf(n.Origin, keyPath, "has no effect on our image, whose systemd-resolved takes name servers from the network: "+
+			"docs/networks.md has a file that names them")
+	}
+}
+
+// checkUsers looks at users, whom a step has by name and cloud-init in a list.
+func (l linter) checkUsers(keyPath string, users *tree.Node) {
+	l.checkWritable(keyPath, users, "homedir")
+	forEachEntry(keyPath, users, func(keyPath string, e tree.Entry) {
+		name, at := e.Key, e.Origin
+		if listed := e.Value.Get("name"); users.Kind == tree.List && listed != nil {
+			name, at = listed.Text, listed.Origin
+		}
+		if slices.Contains(strings.Fields(systemUsers), name) {
+			l.Warnf(at, keyPath, "cannot log in: the image has a service of this name, whose user has no shell; choose another name")
+		}
+	})
+}
+
+// checkWritable looks at where the entries of n are to be written, which their key says.
+func (l linter) checkWritable(keyPath string, n *tree.Node, key string) {
+	forEachEntry(keyPath, n, func(keyPath string, e tree.Entry) {
+		if target := e.Value.Get(key); target != nil && l.writable.isReadOnly(target.Text) {
+			l.Warnf(target.Origin, keyPath+"."+key, "cannot be written: the image is read-only there; "+
+				"programs go to /usr/local/bin, data to /usr/local or /opt, configurations to /oem")
+		}
+	})
+}
+
+// forEachEntry looks at the entries of a list or a map, and says where each is. Those of a list have no key.
+func forEachEntry(keyPath string, n *tree.Node, fn func(keyPath string, e tree.Entry)) {
+	for i, item := range entriesOf(n) {
+		fn(fmt.Sprintf("%s[%d]", keyPath, i), tree.Entry{Value: item})
+	}
+	if n != nil && n.Kind == tree.Map {
+		for _, e := range n.Entries {
+			fn(keyPath+"."+tree.SafeKey(e.Key), e)
+		}
+	}
+}
+
+func (l linter) checkLayout(keyPath string, n *tree.Node, conditional bool) {
+	var layout schema.Layout
+	if n == nil || n.YAML().Decode(&layout) != nil {
+		return
+	}
+	if isMusterLayout(layout) {
+		l.Warnf(n.Origin, keyPath, "has no effect: Muster makes its own partitions, which grow with the disk")
+	} else if layout.Device != nil && layout.Device.InitDisk && !conditional {
+		l.Warnf(n.Origin, keyPath, "empties the disk with each start%s", runOnceHint)
+	}
+}
+
+// earlyBootFiles are files and folders that systemd reads once in a start, and the programs that read them again.
+var earlyBootFiles = map[string]string{
+	"/etc/sysctl.conf": "sysctl", "/etc/sysctl.d": "sysctl", "/etc/modules-load.d": "mod", "/etc/tmpfiles.d": "tmpfiles",
+	"/etc/fstab": "mount",
+}
+
+// checkEarlyBootFiles looks at files that are written when systemd has read them. They do not outlive the start, so that no later
+// one has them, either.
+func (l linter) checkEarlyBootFiles(keyPath string, list *tree.Node) {
+	for i, item := range entriesOf(list) {
+		target := item.Get("path")
+		if target == nil {
+			continue
+		}
+		reloader := cmp.Or(earlyBootFiles[path.Clean(target.Text)], earlyBootFiles[path.Dir(target.Text)])
+		if reloader != "" && !strings.Contains(l.commands, reloader) {
+			l.Warnf(target.Origin, fmt.Sprintf("%s[%d].path", keyPath, i), "has no effect: systemd reads such files before this "+
+				"stage, and the next start begins without the file: write it in stage initramfs")
+		}
+	}
+}
+
+// reloadsNetwork tells whether commands have systemd-networkd read its files once more.
+func reloadsNetwork(commands *tree.Node) bool {
+	return slices.ContainsFunc(entriesOf(commands), func(n *tree.Node) bool { return strings.Contains(n.Text, "network") })
+}
+
+// defaultNetworkFile gives every Ethernet card its address by DHCP. systemd-networkd takes the first file that fits a card.
+const defaultNetworkFile = "80-muster-ethernet.network"
+
+var ethernetMatchPattern = regexp.MustCompile(`(?m)^(Name=e(n|th)|MACAddress=)`)
+
+// checkNetworkFiles looks at those for systemd-networkd. late: it has started when they are written.
+func (l linter) checkNetworkFiles(keyPath string, list *tree.Node, shared, late bool) {
+	for i, item := range entriesOf(list) {
+		name, content := item.Get("path"), item.Get("content")
+		if name == nil || content == nil || path.Dir(name.Text) != "/etc/systemd/network" ||
+			path.Ext(name.Text) != ".network" {
+			continue
+		}
+		if path.Base(name.Text) > defaultNetworkFile && ethernetMatchPattern.MatchString(content.Text) {
+			l.Warnf(name.Origin, fmt.Sprintf("%s[%d].path", keyPath, i), "has no effect: the image's %s comes first; "+
+				"begin the name with a lower number", defaultNetworkFile)
+		} else if late {
+			l.Warnf(name.Origin, fmt.Sprintf("%s[%d].path", keyPath, i), "counts from the machine's second start on, "+
+				"for its cards have addresses by then: write the file in stage initramfs")
+		}
+		if problem := checkNetworkUnit(content.Text, shared); problem != "" {
+			l.Warnf(content.Origin, fmt.Sprintf("%s[%d].content", keyPath, i), "%s", problem)
+		}
+	}
+}
+
+// checkNetworkUnit says what is wrong with a file of systemd-networkd's (systemd.network(5)), "" if the file cannot tell.
+// shared: several machines get it.
+func checkNetworkUnit(text string, shared bool) string {
+	settings := map[string][]string{}
+	for line := range strings.Lines(text) {
+		key, value, _ := strings.Cut(line, "=")
+		key = strings.TrimSpace(key)
+		settings[key] = append(settings[key], strings.Fields(value)...)
+	}
+	on := func(key string) bool { // what is neither yes nor no says more, as in DHCP=ipv4
+		return slices.ContainsFunc(settings[key], func(value string) bool {
+			yes, is := tree.ParseBool(value)
+			return yes || !is
+		})
+	}
+	if on("Unmanaged") && slices.ContainsFunc(settings["Name"], wildcardNICPattern.MatchString) {
+		return "takes the network from all cards: Unmanaged=yes leaves them without an address"
+	}
+	var networks []netip.Prefix
+	for _, address := range settings["Address"] {
+		if network, err := netip.ParsePrefix(address); err == nil {
+			networks = append(networks, network)
+		}
+	}
+	for _, text := range settings["Gateway"] {
+		gateway, err := netip.ParseAddr(text)
+		within := func(p netip.Prefix) bool { return p.Contains(gateway) || p.Addr().Is4() != gateway.Is4() }
+		if err != nil || len(networks) == 0 || gateway.IsLinkLocalUnicast() || settings["GatewayOnLink"] != nil {
+			continue
+		}
+		if !on("DHCP") && !slices.ContainsFunc(networks, within) { // DHCP may add the gateway's network
+			return fmt.Sprintf("has a gateway that no network of its addresses holds: %s", gateway)
+		}
+		if shared && settings["MACAddress"] == nil && settings["PermanentMACAddress"] == nil {
+			return fmt.Sprintf("gives one address, %s, to each machine that gets this configuration: "+
+				"add `node: HOSTNAME` to the step, or MACAddress= below [Match]", networks[0].Addr())
+		}
+	}
+	return ""
+}
+
+// wildcardNICPattern is a pattern for names that the cards of any machine have.
+var wildcardNICPattern = regexp.MustCompile(`^(\*|e[nt]?[a-z]*\*)$`)

@@ -1,0 +1,115 @@
+package trial
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/process"
+)
+
+// backupDir holds the folders as they were, each under its number.
+const backupDir = "folders"
+
+// persistentDirs returns the folders below /etc that have a mount of their own: the others are the image's with each start.
+func persistentDirs() ([]string, error) {
+	mounts, err := host.Mounts()
+	if err != nil {
+		return nil, fmt.Errorf("look which folders persist: %w", err)
+	}
+	var all []string
+	for _, m := range mounts {
+		if !strings.HasPrefix(m.Point, "/etc/") || slices.Contains(all, m.Point) {
+			continue
+		}
+		if info, err := os.Stat(m.Point); err == nil && info.IsDir() { // containers mount single files
+			all = append(all, m.Point)
+		}
+	}
+	return all, nil
+}
+
+// nodePasswordDir are files below folders that persist which K3s draws by lot when it first starts. The cluster knows them, so they
+// are no configuration: a copy of before would make the machine a stranger.
+const nodePasswordDir = "/etc/rancher/node"
+
+// backupDirs copies all folders that persist, and returns their names.
+func (st *Store) backupDirs() ([]string, error) {
+	dirs, err := st.persistentDirs()
+	if err != nil {
+		return nil, err
+	}
+	if err := st.removeBackups(); err != nil {
+		return nil, err
+	}
+	for i, dir := range dirs {
+		to := st.backupPath(i)
+		err := os.MkdirAll(to, 0o700)
+		if err == nil {
+			err = copyDir(dir, to)
+		}
+		if filepath.Dir(nodePasswordDir) == dir {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(to, filepath.Base(nodePasswordDir))))
+		}
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("keep a copy of %s: %w", dir, err), st.removeBackups())
+		}
+	}
+	return append([]string{}, dirs...), syncFS(st.dir)
+}
+
+// restoreDirs makes folders what they were. Each is a mount, so what is in it changes, and not the folder.
+func (st *Store) restoreDirs(dirs []string) error {
+	var all error
+	for i, dir := range dirs {
+		entries, err := os.ReadDir(dir)
+		for _, e := range entries {
+			if path := filepath.Join(dir, e.Name()); path != nodePasswordDir {
+				err = errors.Join(err, os.RemoveAll(path))
+			}
+		}
+		if err = errors.Join(err, copyDir(st.backupPath(i), dir)); err != nil {
+			all = errors.Join(all, fmt.Errorf("take back %s: %w", dir, err))
+		}
+	}
+	if len(dirs) > 0 {
+		all = errors.Join(all, syncFS(dirs[0]))
+	}
+	return all
+}
+
+func (st *Store) backupPath(i int) string { return filepath.Join(st.dir, backupDir, strconv.Itoa(i)) }
+
+// removeBackups removes the copies.
+func (st *Store) removeBackups() error {
+	if err := os.RemoveAll(st.path(backupDir)); err != nil {
+		return fmt.Errorf("remove copies of folders: %w", err)
+	}
+	return nil
+}
+
+// copyDir copies what is in a folder, with owners, modes and times.
+func copyDir(from, to string) error {
+	return process.Run(context.Background(), "cp", "-a", "--", from+"/.", to+"/")
+}
+
+// syncFS waits until the file system of a folder is on its disk.
+func syncFS(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := unix.Syncfs(int(f.Fd())); err != nil {
+		return fmt.Errorf("sync %s: %w", dir, err)
+	}
+	return nil
+}

@@ -1,0 +1,330 @@
+package trial
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+)
+
+// fixture is a machine that starts, is judged, and loses its power between any two steps.
+type fixture struct {
+	t     rapid.TB
+	dir   string
+	store *Store
+	steps int // until the power fails; negative: it does not
+	up    time.Duration
+	// reconciles says that the configurations have another stage reconcile.
+	reconciles bool
+}
+
+type powerLoss struct{}
+
+func newFixture(t rapid.TB, dir string) *fixture {
+	f := &fixture{t: t, dir: dir, steps: -1}
+	for _, folder := range []string{"oem", "etc"} {
+		require.NoError(t, os.MkdirAll(filepath.Join(dir, folder), 0o755))
+	}
+	f.edit("first")
+	f.persist("first")
+	f.powerOn()
+	return f
+}
+
+func (f *fixture) file() string { return filepath.Join(f.dir, "oem", "90_custom.yaml") }
+
+func (f *fixture) text() string {
+	text, err := os.ReadFile(f.file())
+	require.NoError(f.t, err)
+	return string(text)
+}
+
+// edit writes a configuration with an editor.
+func (f *fixture) edit(text string) {
+	require.NoError(f.t, os.WriteFile(f.file(), []byte(text), 0o600))
+}
+
+// persist is what a stage of the configuration does to a folder that persists.
+func (f *fixture) persist(text string) {
+	require.NoError(f.t, os.WriteFile(filepath.Join(f.dir, "etc", "network"), []byte(text), 0o644))
+}
+
+func (f *fixture) network() string {
+	text, err := os.ReadFile(filepath.Join(f.dir, "etc", "network"))
+	require.NoError(f.t, err)
+	return string(text)
+}
+
+// powerOn begins a boot: what is in the run directory is gone.
+func (f *fixture) powerOn() {
+	run := filepath.Join(f.dir, "run")
+	require.NoError(f.t, os.RemoveAll(run))
+	f.up = time.Second
+	f.store = New(filepath.Join(f.dir, "oem", "muster"), run, func() (time.Duration, error) { return f.up, nil })
+	f.store.persistentDirs = func() ([]string, error) { return []string{filepath.Join(f.dir, "etc")}, nil }
+	f.store.onStep = func(string) {
+		if f.steps--; f.steps == -1 {
+			panic(powerLoss{})
+		}
+	}
+}
+
+// interrupted does something, and tells whether the power has failed meanwhile.
+func (f *fixture) interrupted(do func() error) (interrupted bool) {
+	defer func() {
+		switch r := recover(); r.(type) {
+		case nil:
+		case powerLoss:
+			interrupted = true
+		default:
+			panic(r)
+		}
+	}()
+	require.NoError(f.t, do())
+	return false
+}
+
+// boot starts the machine: its stages, and then its agent.
+func (f *fixture) boot() (interrupted bool) {
+	f.powerOn()
+	return f.interrupted(func() error {
+		if err := f.store.RecordStart(StartedByStages); err != nil {
+			return err
+		}
+		if err := f.store.Restore(); err != nil {
+			return err
+		}
+		f.persist(f.text())
+		return f.store.RecordStart(StartedByAgent)
+	})
+}
+
+func (f *fixture) state() State {
+	s, err := f.store.Read()
+	require.NoError(f.t, err)
+	return s
+}
+
+func (f *fixture) begin(text string, machine bool) error {
+	next := Options{Reboot: machine, Reconciles: f.reconciles, Fence: 7}
+	if err := f.store.Prepare(next.RunsStages()); err != nil {
+		return err
+	}
+	return f.store.Begin(f.file(), []byte(text), []byte("own"), Version{Revision: text}, next)
+}
+
+func TestAMachineGoesBackFromAConfigurationThatNobodyCallsGood(t *testing.T) {
+	for _, machine := range []bool{true, false} {
+		t.Run(fmt.Sprint("machine ", machine), func(t *testing.T) {
+			f := newFixture(t, t.TempDir())
+			require.NoError(t, f.begin("bad", machine))
+			require.Equal(t, "bad", f.text())
+			require.Equal(t, machine, f.store.RestartPending())
+			for range maxStarts {
+				require.False(t, f.boot())
+				require.Equal(t, "bad", f.text(), "a power cut blames nobody")
+			}
+			require.False(t, f.boot())
+			require.Equal(t, "first", f.text())
+			require.Equal(t, "first", f.network())
+			s := f.state()
+			require.Nil(t, s.Trial)
+			require.Equal(t, "bad", s.Rejected.Version.Revision)
+			require.Equal(t, "this machine started 2 times with it and was never well", s.Rejected.Reason)
+			require.EqualValues(t, 7, s.Fence)
+			require.NoDirExists(t, f.store.path(backupDir))
+		})
+	}
+}
+
+func TestAnAgentThatEndsAgainAndAgainGoesBackInTheSameBoot(t *testing.T) {
+	f := newFixture(t, t.TempDir())
+	require.NoError(t, f.begin("bad", false))
+	for range maxStarts {
+		f.up += time.Minute
+		require.NoError(t, f.store.RecordStart(StartedByAgent))
+		require.Equal(t, "bad", f.text())
+	}
+	f.up += 4 * time.Second
+	runs, err := f.store.SinceStart()
+	require.NoError(t, err)
+	require.Equal(t, 4*time.Second, runs, "its deadline counts from its own start")
+	require.NoError(t, f.store.RecordStart(StartedByAgent))
+	require.Equal(t, "first", f.text())
+}
+
+func TestAGoodConfigurationStaysAndACorrectionLeadsBackToIt(t *testing.T) {
+	f := newFixture(t, t.TempDir())
+	require.NoError(t, f.begin("good", true))
+	require.False(t, f.boot())
+	require.NoError(t, f.store.Commit())
+	require.Equal(t, Version{Digest: Digest([]byte("good")), Revision: "good"}, f.state().Current())
+	local, err := os.ReadFile(filepath.Join(f.dir, "oem", MachineFile))
+	require.NoError(t, err)
+	require.Equal(t, "own", string(local))
+
+	require.NoError(t, f.begin("bad", true))
+	require.False(t, f.boot())
+	require.ErrorIs(t, f.begin("another", false), errTrialInProgress)
+	from, err := f.store.Rollback("nobody hears this machine")
+	require.NoError(t, err)
+	require.True(t, from.Reboot)
+	require.Equal(t, "good", f.text())
+	require.False(t, f.boot())
+	require.Equal(t, "good", f.network())
+	require.Equal(t, &Rejection{
+		Version: Version{Digest: Digest([]byte("bad")), Revision: "bad"}, Reason: "nobody hears this machine",
+	}, f.state().Rejected)
+	require.Equal(t, "good", f.state().Current().Revision)
+	from, err = f.store.Rollback("too late")
+	require.NoError(t, err)
+	require.Nil(t, from)
+}
+
+func TestADamagedStateIsSetAsideAndTheMachineKeepsWhatItHas(t *testing.T) {
+	f := newFixture(t, t.TempDir())
+	require.NoError(t, f.begin("good", false))
+	require.NoError(t, os.WriteFile(f.store.path(stateFile), []byte("{"), 0o600))
+	require.False(t, f.boot())
+	require.Equal(t, "good", f.text())
+	require.Empty(t, f.state())
+	require.FileExists(t, f.store.path(stateFile+".damaged"))
+}
+
+func TestAnAgentThatNeverLivesHasTheWholeMachineGoBack(t *testing.T) {
+	f := newFixture(t, t.TempDir())
+	require.NoError(t, f.begin("bad", true))
+	require.False(t, f.boot())
+	for range maxStarts {
+		require.NoError(t, f.store.RecordStart(StartedByAgent))
+	}
+	require.Equal(t, "first", f.text())
+	require.True(t, f.store.RestartPending(), "what its stages did is undone by a restart alone")
+	require.False(t, f.boot())
+	require.Equal(t, "first", f.network())
+	require.NotNil(t, f.state().Rejected)
+}
+
+func TestWhatStageReconcileDidGoesBackWithARestartOfTheMachine(t *testing.T) {
+	f := newFixture(t, t.TempDir())
+	f.reconciles = true
+	require.NoError(t, f.begin("bad", false))
+	require.False(t, f.store.RestartPending(), "no start runs it")
+	require.NoError(t, f.store.RecordStart(StartedByAgent))
+	f.persist("bad")
+	_, err := f.store.Rollback("nobody hears this machine")
+	require.NoError(t, err)
+	require.True(t, f.store.RestartPending())
+	f.powerOn()
+	require.NoError(t, f.store.RecordStart(StartedByStages))
+	require.NoError(t, f.store.Restore())
+	require.Equal(t, []string{"first", "first"}, []string{f.text(), f.network()})
+	require.NotNil(t, f.state().Rejected)
+}
+
+func TestWhatAPersonWroteIsTheMachinesAloneUntilItFollows(t *testing.T) {
+	f := newFixture(t, t.TempDir())
+	require.False(t, f.state().Current().NodeOnly, "nobody has given the site a configuration yet")
+	require.NoError(t, f.begin("good", false))
+	require.NoError(t, f.store.RecordStart(StartedByAgent))
+	f.edit("by hand")
+	require.False(t, f.boot())
+	require.Equal(t, "by hand", f.text())
+	require.True(t, f.state().Current().NodeOnly)
+	require.NoError(t, f.store.FollowSite())
+	require.False(t, f.state().Current().NodeOnly)
+	require.Empty(t, f.state().Current().Revision)
+}
+
+// Whatever happens between a configuration and its verdict, the machine comes to one that did well, or that a person wrote.
+func TestNoHistoryLeavesAMachineWithAConfigurationThatWasNeverGood(t *testing.T) {
+	root, err := os.MkdirTemp("/dev/shm", "muster-trial-") // a disk takes a second for each history
+	require.NoError(t, err)
+	defer os.RemoveAll(root)
+	n := 0
+	rapid.Check(t, func(t *rapid.T) {
+		n++
+		f := newFixture(t, filepath.Join(root, fmt.Sprint(n)))
+		started, good := map[string]bool{}, []string{"first"}
+		boots := func() {
+			for f.boot() {
+				f.steps = -1
+			}
+			started[f.text()] = true
+		}
+		for i := range rapid.IntRange(1, 8).Draw(t, "events") {
+			text := fmt.Sprint("text ", i)
+			f.steps = rapid.IntRange(-1, 9).Draw(t, "power lasts for steps")
+			interrupted := false
+			switch rapid.SampledFrom([]string{"begin", "boot", "good", "back", "person"}).Draw(t, "event") {
+			case "begin":
+				machine := rapid.Bool().Draw(t, "machine")
+				f.reconciles = rapid.Bool().Draw(t, "reconciles")
+				interrupted = f.interrupted(func() error {
+					if err := f.begin(text, machine); !errors.Is(err, errTrialInProgress) {
+						return err
+					}
+					return nil
+				})
+				if !interrupted && !f.store.RestartPending() {
+					interrupted = f.interrupted(func() error { return f.store.RecordStart(StartedByAgent) })
+					started[f.text()] = true
+				}
+			case "boot":
+				interrupted = true
+			case "good":
+				if s := f.state(); s.Trial != nil && s.Trial.RollbackReason == "" && !f.store.RestartPending() {
+					good = append(good, f.text())
+					interrupted = f.interrupted(f.store.Commit)
+				}
+			case "back":
+				if s := f.state(); s.Trial != nil && s.Trial.Starts > 0 && !f.store.RestartPending() {
+					interrupted = f.interrupted(func() error { _, err := f.store.Rollback("it is ill"); return err })
+				}
+			case "person":
+				good = append(good, text)
+				f.edit(text)
+			}
+			if interrupted {
+				boots()
+			}
+		}
+		f.steps = -1
+		for range maxStarts + 2 {
+			boots()
+		}
+		s := f.state()
+		require.Nil(t, s.Trial)
+		require.True(t, slices.Contains(good, f.text()), "it has %q", f.text())
+		require.Equal(t, f.text(), f.network(), "its stages ran after the folders were restored")
+		if s.Rejected != nil {
+			require.True(t, started[s.Rejected.Version.Revision], "%q never started", s.Rejected.Version.Revision)
+		}
+		require.NoDirExists(t, f.store.path(backupDir))
+	})
+}
+
+func TestHowLongAStartTakesLeavesOutForWhatNobodyWaits(t *testing.T) {
+	for _, c := range []struct{ began, ready, took time.Duration }{
+		{20 * time.Second, time.Minute, time.Minute},
+		{5 * time.Minute, 9 * time.Minute, 9 * time.Minute},
+		{20 * time.Second, 3 * time.Hour, maxStartDuration},         // it waited for others to found the site
+		{700 * time.Hour, 700*time.Hour + time.Minute, time.Minute}, // a package made a node of it
+	} {
+		up := c.began
+		st := New(t.TempDir(), t.TempDir(), func() (time.Duration, error) { return up, nil })
+		up = c.ready
+		require.NoError(t, st.MarkReady())
+		up += time.Hour
+		require.NoError(t, st.MarkReady())
+		took, err := st.TimeToReady()
+		require.NoError(t, err)
+		require.Equal(t, c.took, took)
+	}
+}
