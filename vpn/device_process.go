@@ -38,11 +38,11 @@ const (
 // its control socket is removed. It knows neither site nor peers: whoever has the right
 // configures it through the socket that wgctrl and wg(8) expect, as the kernel's device.
 func ServeDevice(ctx context.Context, name string) error {
-	reply := process.File("reply")
+	reply := process.InheritedFile("reply")
 	if info, err := reply.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
 		return fmt.Errorf("%s is started by the agent, not by hand", DeviceCommand)
 	}
-	log := process.Stay()
+	log := process.InitDetached()
 	debug.SetGCPercent(deviceGarbage)
 	d, err := openDevice(name, log)
 	answer := replyUp

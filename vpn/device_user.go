@@ -64,7 +64,7 @@ func (l *userLink) start() (reply *os.File, err error) {
 		return nil, err
 	}
 	defer theirs.Close()
-	if l.child, err = process.Start(l.logFile, theirs, DeviceCommand, l.name); err != nil {
+	if l.child, err = process.StartDetached(l.logFile, theirs, DeviceCommand, l.name); err != nil {
 		return nil, errors.Join(err, reply.Close())
 	}
 	return reply, nil

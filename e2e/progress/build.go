@@ -7,41 +7,41 @@ import (
 )
 
 const (
-	// toCompile begins a line about a package that is not in the build cache; its import path and its folder follow.
-	toCompile = "+ "
-	// paceOver is the time whose pace the estimate goes by. It needs paceAfter and pacePackages at least:
+	// stalePrefix begins a line about a package that is not in the build cache; its import path and its folder follow.
+	stalePrefix = "+ "
+	// rateWindow is the time whose pace the estimate goes by. It needs minRateDuration and minRatePackages at least:
 	// links take long, too.
-	paceOver     = 2 * time.Minute
-	paceAfter    = 20 * time.Second
-	pacePackages = 10
+	rateWindow      = 2 * time.Minute
+	minRateDuration = 20 * time.Second
+	minRatePackages = 10
 )
 
 // build is how far the packages are. They are counted, not weighed: a weight by the size of their source
 // estimated no better.
 type build struct {
-	listed     map[string]bool // import path and folder: several builds may need one package, and it is compiled once
-	awaited    map[string]int  // by import path, how often it is still to be begun: once for each of its versions
-	all, begun int
-	downloaded int    // modules
-	marks      []mark // of the last paceOver, the oldest first
+	listed         map[string]bool // import path and folder: several builds may need one package, and it is compiled once
+	pending        map[string]int  // by import path, how often it is still to be begun: once for each of its versions
+	total, started int
+	downloaded     int      // modules
+	samples        []sample // of the last rateWindow, the oldest first
 }
 
-// mark is how many packages had been begun at a time.
-type mark struct {
-	at    time.Time
-	begun int
+// sample is how many packages had been begun at a time.
+type sample struct {
+	at      time.Time
+	started int
 }
 
-func newBuild() *build { return &build{listed: map[string]bool{}, awaited: map[string]int{}} }
+func newBuild() *build { return &build{listed: map[string]bool{}, pending: map[string]int{}} }
 
-// read takes a line of a go command; false means that the line is for people.
-func (b *build) read(line string, now time.Time) bool {
-	if entry, ok := strings.CutPrefix(line, toCompile); ok {
+// parseLine takes a line of a go command; false means that the line is for people.
+func (b *build) parseLine(line string, now time.Time) bool {
+	if entry, ok := strings.CutPrefix(line, stalePrefix); ok {
 		if !b.listed[entry] {
 			b.listed[entry] = true
 			path, _, _ := strings.Cut(entry, " ")
-			b.awaited[path]++
-			b.all++
+			b.pending[path]++
+			b.total++
 		}
 		return true
 	}
@@ -49,51 +49,51 @@ func (b *build) read(line string, now time.Time) bool {
 		b.downloaded++
 		return true
 	}
-	if b.awaited[line] == 0 {
+	if b.pending[line] == 0 {
 		// An import path all the same: it is compiled with other flags than it was listed with.
 		return line != "" && !strings.ContainsAny(line, " \t:")
 	}
-	if b.begun == 0 {
-		b.marks = []mark{{at: now}}
+	if b.started == 0 {
+		b.samples = []sample{{at: now}}
 	}
-	b.awaited[line]--
-	b.begun++
+	b.pending[line]--
+	b.started++
 	return true
 }
 
-// state is what to tell at now.
-func (b *build) state(now time.Time) string {
+// status is what to tell at now.
+func (b *build) status(now time.Time) string {
 	switch {
-	case b.begun == 0 && b.all == 0 && b.downloaded > 0:
+	case b.started == 0 && b.total == 0 && b.downloaded > 0:
 		return fmt.Sprintf("downloading modules, %d so far", b.downloaded)
-	case b.begun == 0:
-		return fmt.Sprintf("looking for what is to be compiled, %d packages so far", b.all)
-	case b.begun == b.all:
-		return fmt.Sprintf("%d packages compiled, linking", b.all)
+	case b.started == 0:
+		return fmt.Sprintf("looking for what is to be compiled, %d packages so far", b.total)
+	case b.started == b.total:
+		return fmt.Sprintf("%d packages compiled, linking", b.total)
 	}
-	text := fmt.Sprintf("compiling package %d of %d", b.begun, b.all)
-	if left, known := b.left(now); known {
-		text += ", " + about(left)
+	text := fmt.Sprintf("compiling package %d of %d", b.started, b.total)
+	if remaining, ok := b.estimateRemaining(now); ok {
+		text += ", " + formatRemaining(remaining)
 	}
 	return text
 }
 
-// left estimates how long the rest takes at the pace of late.
-func (b *build) left(now time.Time) (left time.Duration, known bool) {
-	for len(b.marks) > 1 && now.Sub(b.marks[1].at) >= paceOver {
-		b.marks = b.marks[1:]
+// estimateRemaining estimates how long the rest takes at the pace of late.
+func (b *build) estimateRemaining(now time.Time) (remaining time.Duration, ok bool) {
+	for len(b.samples) > 1 && now.Sub(b.samples[1].at) >= rateWindow {
+		b.samples = b.samples[1:]
 	}
-	first := b.marks[0]
-	b.marks = append(b.marks, mark{now, b.begun})
-	took, brought := now.Sub(first.at), b.begun-first.begun
-	if took < paceAfter || brought < pacePackages {
+	first := b.samples[0]
+	b.samples = append(b.samples, sample{now, b.started})
+	elapsed, compiled := now.Sub(first.at), b.started-first.started
+	if elapsed < minRateDuration || compiled < minRatePackages {
 		return 0, false
 	}
-	return took * time.Duration(b.all-b.begun) / time.Duration(brought), true
+	return elapsed * time.Duration(b.total-b.started) / time.Duration(compiled), true
 }
 
-func about(left time.Duration) string {
-	switch minutes := int(left.Round(time.Minute) / time.Minute); minutes {
+func formatRemaining(remaining time.Duration) string {
+	switch minutes := int(remaining.Round(time.Minute) / time.Minute); minutes {
 	case 0:
 		return "less than a minute left"
 	case 1:

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	redrawEvery = time.Second
-	lineEvery   = 30 * time.Second
+	redrawInterval = time.Second
+	logInterval    = 30 * time.Second
 )
 
 func main() {
@@ -40,28 +40,28 @@ func main() {
 	}()
 
 	b := newBuild()
-	tick := time.NewTicker(redrawEvery)
+	tick := time.NewTicker(redrawInterval)
 	defer tick.Stop()
 	clear := ""
 	if terminal {
 		clear = "\r\x1b[K"
 	}
-	for shown := (time.Time{}); ; {
+	for lastLogged := (time.Time{}); ; {
 		select {
 		case line, more := <-lines:
 			if !more {
 				fmt.Fprint(os.Stderr, clear)
 				return
 			}
-			if !b.read(line, time.Now()) {
+			if !b.parseLine(line, time.Now()) {
 				fmt.Fprintln(os.Stderr, clear+line)
 			}
 		case now := <-tick.C:
 			if terminal {
-				fmt.Fprintf(os.Stderr, "%s%s: %s", clear, name, b.state(now))
-			} else if now.Sub(shown) >= lineEvery {
-				fmt.Fprintf(os.Stderr, "%s: %s\n", name, b.state(now))
-				shown = now
+				fmt.Fprintf(os.Stderr, "%s%s: %s", clear, name, b.status(now))
+			} else if now.Sub(lastLogged) >= logInterval {
+				fmt.Fprintf(os.Stderr, "%s: %s\n", name, b.status(now))
+				lastLogged = now
 			}
 		}
 	}

@@ -11,28 +11,28 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// agentlessTime is longer than an upgrade of the agent takes, or systemd to start it again.
-const agentlessTime = 30 * time.Second
+// agentDowntime is longer than an upgrade of the agent takes, or systemd to start it again.
+const agentDowntime = 30 * time.Second
 
 // Whoever talks on the mesh needs no agent: only the ways to peers that are not reached directly lead through one.
 func TestAConnectionGoesOnWhileNoAgentRuns(t *testing.T) {
 	t.Parallel()
-	s, talk := conversing(t, 2, "n1", "n2")
+	s, session := startEchoSite(t, 2, "n1", "n2")
 	link := s.run("n1", "cat", "/sys/class/net/muster0/ifindex")
 	for _, name := range s.names() {
 		require.NoError(t, s.KillAgent(t.Context(), name, unix.SIGKILL))
 	}
-	for end := time.Now().Add(agentlessTime); time.Now().Before(end); {
-		s.goesOn(talk)
+	for end := time.Now().Add(agentDowntime); time.Now().Before(end); {
+		s.waitEcho(session)
 	}
 	require.NoError(t, s.Start(t.Context()))
-	s.waitReady(soonTime)
+	s.waitReady(shortTimeout)
 	s.waitPaths("n1", "n2", "direct")
-	s.goesOn(talk)
+	s.waitEcho(session)
 
 	s.run("n1", "/bin/sh", "-c", "kill -9 $(grep -l 'vpn-devic[e]' /proc/[0-9]*/cmdline | cut -d/ -f3)")
 	died := time.Now()
-	s.goesOn(talk)
+	s.waitEcho(session)
 	t.Logf("the connection goes on %s after the death of WireGuard's process",
 		time.Since(died).Round(100*time.Millisecond))
 	require.Equal(t, link, s.run("n1", "cat", "/sys/class/net/muster0/ifindex"), "flannel ends without its interface")
@@ -40,18 +40,18 @@ func TestAConnectionGoesOnWhileNoAgentRuns(t *testing.T) {
 
 func TestAConnectionThroughARelayGoesOnSoonAfterTheAgentsStart(t *testing.T) {
 	t.Parallel()
-	s := natSite(t, 3, map[string]lab.NAT{"n2": lab.NATSymmetric, "n3": lab.NATSymmetric})
+	s := startNATSite(t, 3, map[string]lab.NAT{"n2": lab.NATSymmetric, "n3": lab.NATSymmetric})
 	s.waitPaths("n2", "n3", "relay")
-	talk := s.converse("n2", "n3")
-	s.goesOn(talk)
-	peer := s.standings()["n3"].Address
+	session := s.startEcho("n2", "n3")
+	s.waitEcho(session)
+	peer := s.assignments()["n3"].Address
 	for range 3 {
 		require.NoError(t, s.KillAgent(t.Context(), "n2", unix.SIGKILL))
 		require.NoError(t, s.Start(t.Context(), "n2"))
 		started := time.Now()
 		s.run("n2", "ping", "-c", "1", "-i", "0.2", "-w", "60", peer)
 		t.Logf("packets pass %s after the agent's start", time.Since(started).Round(100*time.Millisecond))
-		s.goesOn(talk)
+		s.waitEcho(session)
 	}
 }
 
@@ -59,11 +59,11 @@ func TestTheMeshsInterfaceGoesWithItsPurpose(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
-	s := site(t, 2, config, withoutK3sBinary)
-	s.waitReady(formTime)
+	s := startSite(t, 2, config, withoutK3sBinary)
+	s.waitReady(formTimeout)
 	gone := func(name string) {
 		t.Helper()
-		s.eventually(soonTime, "no interface and no process of it on "+name, func() error {
+		s.eventually(shortTimeout, "no interface and no process of it on "+name, func() error {
 			left := s.run(name, "/bin/sh", "-c",
 				"ip -o link show | grep muster0; grep -l 'vpn-devic[e]' /proc/[0-9]*/cmdline; true")
 			if left != "" {

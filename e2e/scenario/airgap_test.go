@@ -49,19 +49,19 @@ func TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS(t *testing.T) {
 			for _, content := range files {
 				size += len(content)
 			}
-			next := image(t, "v2", files)
+			next := buildImage(t, "v2", files)
 			// The lab sizes the disk for three slots of the first image.
-			first := image(t, "v1", map[string]string{"usr/lib/padding": strings.Repeat("\x00", size/2)})
-			s := site(t, 3, config, withImage(first))
-			s.waitReady(readyTime)
-			s.formed(readyTime, "n1")
+			first := buildImage(t, "v1", map[string]string{"usr/lib/padding": strings.Repeat("\x00", size/2)})
+			s := startSite(t, 3, config, withImage(first))
+			s.waitReady(readyTimeout)
+			s.waitFormed(readyTimeout, "n1")
 			require.NoError(t, s.apply(dnsProbe))
 			master := s.masters()[0]
 			s.placeCoreDNS(master)
 			before := s.coreDNSImage()
 			s.waitDNSAnswers()
 
-			began := time.Now()
+			start := time.Now()
 			s.startRollout(master, next, "--soak", "1s")
 			s.releaseCoreDNS(before)
 			s.waitRollout(master, rollout.PhaseDone)
@@ -72,7 +72,7 @@ func TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS(t *testing.T) {
 				answers := s.dnsAnswers(name)
 				for i := 1; i < len(answers); i++ {
 					gap := answers[i].Sub(answers[i-1])
-					if answers[i-1].Before(began) || gap < time.Second { // includes the gaps around a zero time
+					if answers[i-1].Before(start) || gap < time.Second { // includes the gaps around a zero time
 						continue
 					}
 					t.Logf("%s had no DNS for %s from %s", name, gap, answers[i-1].Format(time.TimeOnly))
@@ -80,7 +80,7 @@ func TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS(t *testing.T) {
 				}
 			}
 			t.Logf("longest DNS outage: %s (target: 5 s; gaps below 1 s are ignored); the rollout took %s",
-				longest, time.Since(began).Round(time.Second))
+				longest, time.Since(start).Round(time.Second))
 
 			require.NotEqual(t, before, s.coreDNSImage())
 			pulls, err := s.kubectl("get", "events", "--namespace=kube-system", "--field-selector=reason=Pulling",
@@ -122,10 +122,10 @@ func nextFakeK3s(t *testing.T) (path string) {
 	require.NoError(t, err)
 	version := regexp.MustCompile(`(v\S+\+k3s)1 \(k3slab\)`).FindStringSubmatch(string(out))
 	require.NotNil(t, version, "with a real K3s, set K3S_NEXT_BIN to a later release")
-	program, err := os.ReadFile(binaries.k3s)
+	binary, err := os.ReadFile(binaries.k3s)
 	require.NoError(t, err)
 	path = filepath.Join(t.TempDir(), "k3s")
-	require.NoError(t, os.WriteFile(path, bytes.ReplaceAll(program, []byte(version[1]+"1"), []byte(version[1]+"2")), 0o755))
+	require.NoError(t, os.WriteFile(path, bytes.ReplaceAll(binary, []byte(version[1]+"1"), []byte(version[1]+"2")), 0o755))
 	archive, err := exec.CommandContext(t.Context(), path, "lab-images").Output()
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(path), "k3s-airgap-images-fake.tar"), archive, 0o644))
@@ -136,28 +136,28 @@ func nextFakeK3s(t *testing.T) (path string) {
 // next pods must run on a node that is upgraded late; by default they often land on the canary, which has the new image.
 func (s *testSite) placeCoreDNS(master string) {
 	s.t.Helper()
-	standings, candidates := s.standings(), s.byRole()["worker"]
+	assignments, candidates := s.assignments(), s.byRole()["worker"]
 	if len(candidates) == 0 {
 		candidates = s.names()
 	}
 	var late string // a rollout takes nodes of one role in the order of their hostnames
 	for _, name := range candidates {
-		late = max(late, standings[name].Hostname)
+		late = max(late, assignments[name].Hostname)
 	}
 	s.coreDNSImage()
-	s.run(master, "k3s", "kubectl", "label", "node", standings[master].Hostname, "dns=allowed")
+	s.run(master, "k3s", "kubectl", "label", "node", assignments[master].Hostname, "dns=allowed")
 	// K3s keeps a field that its manifest does not set.
 	s.run(master, "k3s", "kubectl", "patch", "--namespace=kube-system", "deployment/coredns",
 		"--patch", `{"spec": {"template": {"spec": {"nodeSelector": {"dns": "allowed"}}}}}`)
 	s.coreDNSImage()
-	s.run(master, "k3s", "kubectl", "label", "node", standings[master].Hostname, "dns-")
+	s.run(master, "k3s", "kubectl", "label", "node", assignments[master].Hostname, "dns-")
 	s.run(master, "k3s", "kubectl", "label", "node", late, "dns=allowed")
 }
 
 // releaseCoreDNS waits until a CoreDNS pod with another image is scheduled, and then allows CoreDNS on every node.
 func (s *testSite) releaseCoreDNS(oldImage string) {
 	s.t.Helper()
-	s.eventually(2*readyTime, "a pod of the new CoreDNS is scheduled", func() error {
+	s.eventually(2*readyTimeout, "a pod of the new CoreDNS is scheduled", func() error {
 		images, err := s.kubectl("get", "pods", "--namespace=kube-system", "--selector=k8s-app=kube-dns",
 			"--field-selector=spec.nodeName!=", "--output=jsonpath={.items[*].spec.containers[0].image}")
 		if err != nil {
@@ -174,7 +174,7 @@ func (s *testSite) releaseCoreDNS(oldImage string) {
 // coreDNSImage waits until CoreDNS is rolled out, and returns its image.
 func (s *testSite) coreDNSImage() (image string) {
 	s.t.Helper()
-	s.eventually(readyTime, "CoreDNS is rolled out", func() error {
+	s.eventually(readyTimeout, "CoreDNS is rolled out", func() error {
 		_, err := s.kubectl("rollout", "status", "--namespace=kube-system", "deployment/coredns", "--timeout=10s")
 		if err == nil {
 			image, err = s.kubectl("get", "--namespace=kube-system", "deployment/coredns",
@@ -189,7 +189,7 @@ func (s *testSite) coreDNSImage() (image string) {
 func (s *testSite) waitDNSAnswers() {
 	s.t.Helper()
 	since := time.Now()
-	s.eventually(readyTime, "every node resolves names", func() error {
+	s.eventually(readyTimeout, "every node resolves names", func() error {
 		for _, name := range s.names() {
 			if answers := s.dnsAnswers(name); len(answers) == 0 || answers[len(answers)-1].Before(since) {
 				return fmt.Errorf("%s gets no answer", name)

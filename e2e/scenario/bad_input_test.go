@@ -64,7 +64,7 @@ func TestWrongConfigurationIsRefusedByName(t *testing.T) {
 			"#cloud-config\np2p:\n  network_token: " + token[:40] + "\n", []string{":3:18:", "network_token"},
 		},
 		"token with a slip": {
-			"#cloud-config\np2p:\n  network_token: " + slip(token) + "\n", []string{":3:18:", "checksum"},
+			"#cloud-config\np2p:\n  network_token: " + withTypo(token) + "\n", []string{":3:18:", "checksum"},
 		},
 		"token of another age": {
 			"#cloud-config\np2p:\n  network_token: muster9-abcdef\n", []string{":3:18:", "network_token"},
@@ -82,14 +82,14 @@ func TestWrongConfigurationIsRefusedByName(t *testing.T) {
 			require.NoError(t, os.WriteFile(file, []byte(strings.ReplaceAll(c.file, "TOKEN", token)), 0o600))
 			secrets := map[string]string{"network token": token}
 
-			answer := refusedBy(t, dir, "", "config", "validate", file)
+			stderr := requireUsageError(t, dir, "", "config", "validate", file)
 			for _, want := range c.want {
-				require.Contains(t, answer, want)
+				require.Contains(t, stderr, want)
 			}
-			requireNoPart(t, secrets, "the refusal", answer)
-			agent := refusedBy(t, dir, "", "agent", "--config", file, "--state-dir", filepath.Join(dir, "state"),
+			requireNoLeak(t, secrets, "the refusal", stderr)
+			agent := requireUsageError(t, dir, "", "agent", "--config", file, "--state-dir", filepath.Join(dir, "state"),
 				"--run-dir", filepath.Join(dir, "run"))
-			require.Equal(t, answer, agent, "agent and validate say the same")
+			require.Equal(t, stderr, agent, "agent and validate say the same")
 		})
 	}
 }
@@ -101,15 +101,15 @@ func TestWrongTokenIsRefusedByPart(t *testing.T) {
 		"nothing":      {"", "empty"},
 		"a word":       {"secret", "prefix"},
 		"cut short":    {token[:len(token)-5], "network token"},
-		"one slip":     {slip(token), "checksum"},
+		"one slip":     {withTypo(token), "checksum"},
 		"too long":     {strings.Repeat(token, 200), "network token"},
 		"EdgeVPN, cut": {edgeVPNToken()[:120], "EdgeVPN"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			answer := refusedBy(t, t.TempDir(), c.token+"\n", "token", "check")
-			require.Contains(t, answer, c.want)
-			requireNoPart(t, map[string]string{"network token": token}, "the refusal", answer)
+			stderr := requireUsageError(t, t.TempDir(), c.token+"\n", "token", "check")
+			require.Contains(t, stderr, c.want)
+			requireNoLeak(t, map[string]string{"network token": token}, "the refusal", stderr)
 		})
 	}
 }
@@ -135,17 +135,17 @@ func TestWrongUsageIsRefused(t *testing.T) {
 	} {
 		t.Run(strings.Join(args, " "), func(t *testing.T) {
 			t.Parallel()
-			refusedBy(t, t.TempDir(), "", args...)
+			requireUsageError(t, t.TempDir(), "", args...)
 		})
 	}
 }
 
-// refusedBy runs muster on the host, which must end with exit code 2, say why in
+// requireUsageError runs muster on the host, which must end with exit code 2, say why in
 // one to four lines, and leave dir, its working and home directory, as it was.
-func refusedBy(t *testing.T, dir, stdin string, args ...string) string {
+func requireUsageError(t *testing.T, dir, stdin string, args ...string) string {
 	t.Helper()
-	before := contents(t, dir)
-	ctx, cancel := context.WithTimeout(t.Context(), soonTime)
+	before := readTree(t, dir)
+	ctx, cancel := context.WithTimeout(t.Context(), shortTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binaries.muster, args...)
 	cmd.Dir = dir
@@ -162,12 +162,12 @@ func refusedBy(t *testing.T, dir, stdin string, args ...string) string {
 	lines := strings.Count(errOut.String(), "\n")
 	require.GreaterOrEqual(t, lines, 1)
 	require.LessOrEqual(t, lines, 4, "%s", errOut.String())
-	require.Equal(t, before, contents(t, dir), "muster %q wrote something", args)
+	require.Equal(t, before, readTree(t, dir), "muster %q wrote something", args)
 	return errOut.String()
 }
 
-// contents is every file below dir, by name.
-func contents(t *testing.T, dir string) map[string]string {
+// readTree is every file below dir, by name.
+func readTree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
@@ -183,8 +183,8 @@ func contents(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// slip is token with one character in its middle mistyped.
-func slip(token string) string {
+// withTypo is token with one character in its middle mistyped.
+func withTypo(token string) string {
 	i := len(token) / 2
 	other := byte('a')
 	if token[i] == other {

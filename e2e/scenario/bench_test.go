@@ -22,27 +22,27 @@ import (
 // Each benchmark below is a section of docs/BENCHMARKS.md, so that they can be measured one at a time:
 // `make bench-faults` runs them, each -benchtime runs, and writes the sections when MUSTER_BENCH_OUT names the file.
 
-// faults are the rows of each benchmark's table.
-var faults = struct {
+// faultRows are the rows of each benchmark's table.
+var faultRows = struct {
 	sync.Mutex
 	rows map[string][]string
 }{rows: map[string][]string{}}
 
-func faultRow(b *testing.B, what string, runs int, result, bar string, met bool) {
+func reportFault(b *testing.B, description string, runs int, result, target string, met bool) {
 	b.Helper()
 	switch {
-	case bar == "":
+	case target == "":
 	case met:
-		bar += ": PASS"
+		target += ": PASS"
 	default:
-		bar += ": FAIL"
-		b.Errorf("%s: %s, bar missed: %s", what, result, bar)
+		target += ": FAIL"
+		b.Errorf("%s: %s, bar missed: %s", description, result, target)
 	}
-	faults.Lock()
-	defer faults.Unlock()
+	faultRows.Lock()
+	defer faultRows.Unlock()
 	name := strings.TrimPrefix(b.Name(), "Benchmark")
-	faults.rows[name] = append(faults.rows[name], fmt.Sprintf("| %s | %d | %s | %s |", what, runs, result, bar))
-	table := "| what | runs | result | bar |\n| --- | --- | --- | --- |\n" + strings.Join(faults.rows[name], "\n") +
+	faultRows.rows[name] = append(faultRows.rows[name], fmt.Sprintf("| %s | %d | %s | %s |", description, runs, result, target))
+	table := "| what | runs | result | bar |\n| --- | --- | --- | --- |\n" + strings.Join(faultRows.rows[name], "\n") +
 		"\n"
 	b.Logf("\n%s", table)
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
@@ -50,19 +50,19 @@ func faultRow(b *testing.B, what string, runs int, result, bar string, met bool)
 	}
 }
 
-func timeRow(b *testing.B, what string, all []time.Duration, bar time.Duration) {
+func reportDurations(b *testing.B, description string, all []time.Duration, target time.Duration) {
 	b.Helper()
 	text := ""
-	if bar > 0 {
-		text = fmt.Sprintf("p95 ≤ %s", bar)
+	if target > 0 {
+		text = fmt.Sprintf("p95 ≤ %s", target)
 	}
-	faultRow(b, what, len(all), section.Spread(all), text, section.Quantile(all, 0.95) <= bar)
+	reportFault(b, description, len(all), section.FormatMedianP95(all), text, section.Quantile(all, 0.95) <= target)
 }
 
 // waitAllAlive waits until every node sees all others ready, through one coordinator.
 func (s *testSite) waitAllAlive() {
 	s.t.Helper()
-	s.eventually(2*soonTime, "everybody sees everybody", func() error {
+	s.eventually(2*shortTimeout, "everybody sees everybody", func() error {
 		for _, name := range s.names() {
 			rows, err := s.Seen(s.t.Context(), name)
 			if err != nil {
@@ -81,11 +81,11 @@ func (s *testSite) waitAllAlive() {
 	})
 }
 
-// deaths are the moments since a time at which a node's gossip called others dead.
-func (s *testSite) deaths(by string, since time.Time) map[string]time.Time {
+// deathTimes are the moments since a time at which a node's gossip called others dead.
+func (s *testSite) deathTimes(observers string, since time.Time) map[string]time.Time {
 	s.t.Helper()
 	found := map[string]time.Time{}
-	lines := bufio.NewScanner(strings.NewReader(s.agentLog(by)))
+	lines := bufio.NewScanner(strings.NewReader(s.agentLog(observers)))
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		line := lines.Text()
@@ -108,9 +108,9 @@ func (s *testSite) deaths(by string, since time.Time) map[string]time.Time {
 
 // BenchmarkCoordinatorLost cuts the coordinator's power.
 func BenchmarkCoordinatorLost(b *testing.B) {
-	s := meshOfFive(b)
+	s := startFiveNodeMesh(b)
 	s.waitAllAlive()
-	var noticed, known, decided []time.Duration
+	var detected, known, decided []time.Duration
 	run := 0
 	for b.Loop() {
 		status, err := s.status(s.names()[0])
@@ -130,7 +130,7 @@ func BenchmarkCoordinatorLost(b *testing.B) {
 		var deciding sync.WaitGroup
 		var first time.Duration
 		deciding.Go(func() {
-			for try := 0; b.Context().Err() == nil && time.Since(cut) < soonTime; try++ {
+			for try := 0; b.Context().Err() == nil && time.Since(cut) < shortTimeout; try++ {
 				if _, err := s.Exec(
 					b.Context(), master, "muster", "dns", "set", fmt.Sprintf("lost%d", run), "192.0.2.1",
 				); err == nil {
@@ -139,7 +139,7 @@ func BenchmarkCoordinatorLost(b *testing.B) {
 				}
 			}
 		})
-		s.within(soonTime, "all know the same other coordinator", func() error {
+		s.eventuallyFast(shortTimeout, "all know the same other coordinator", func() error {
 			next := ""
 			for _, name := range rest {
 				now, err := s.status(name)
@@ -158,42 +158,42 @@ func BenchmarkCoordinatorLost(b *testing.B) {
 		deciding.Wait()
 		require.NotZero(b, first, "nothing was decided")
 		decided = append(decided, first)
-		noticed = append(noticed, s.waitDead(id, rest, cut).Sub(cut))
+		detected = append(detected, s.waitDead(id, rest, cut).Sub(cut))
 		require.NoError(b, s.Start(b.Context(), lost))
-		s.waitReady(soonTime)
+		s.waitReady(shortTimeout)
 		s.waitAllAlive()
 	}
-	timeRow(b, "power of the coordinator is cut, until gossip on all 4 others calls it dead", noticed, 10*time.Second)
-	timeRow(b, "… until all 4 know the next coordinator", known, 10*time.Second)
-	timeRow(b, "… until a decision that was asked for at once is made", decided, 0)
+	reportDurations(b, "power of the coordinator is cut, until gossip on all 4 others calls it dead", detected, 10*time.Second)
+	reportDurations(b, "… until all 4 know the next coordinator", known, 10*time.Second)
+	reportDurations(b, "… until a decision that was asked for at once is made", decided, 0)
 }
 
 // BenchmarkWorkerLost cuts the power of a node that is no master.
 func BenchmarkWorkerLost(b *testing.B) {
-	s := meshOfFive(b)
+	s := startFiveNodeMesh(b)
 	s.waitAllAlive()
 	masters := s.masters()
 	workers := s.others(masters...)
-	var noticed []time.Duration
+	var detected []time.Duration
 	for i := 0; b.Loop(); i++ {
 		lost := workers[i%len(workers)]
 		id := s.rows()[lost].ID
 		cut := time.Now()
 		require.NoError(b, s.Kill(b.Context(), lost))
-		noticed = append(noticed, s.waitDead(id, s.others(lost), cut).Sub(cut))
+		detected = append(detected, s.waitDead(id, s.others(lost), cut).Sub(cut))
 		require.NoError(b, s.Start(b.Context(), lost))
-		s.waitReady(soonTime)
+		s.waitReady(shortTimeout)
 		s.waitAllAlive()
 	}
-	timeRow(b, "power of a worker is cut, until gossip on all 4 others calls it dead", noticed, 10*time.Second)
+	reportDurations(b, "power of a worker is cut, until gossip on all 4 others calls it dead", detected, 10*time.Second)
 }
 
 // waitDead waits until the gossip of all these nodes calls a node dead, and returns when the last of them did.
-func (s *testSite) waitDead(id string, by []string, since time.Time) (last time.Time) {
+func (s *testSite) waitDead(id string, observers []string, since time.Time) (last time.Time) {
 	s.t.Helper()
-	s.within(soonTime, "all call it dead", func() error {
-		for _, name := range by {
-			at, dead := s.deaths(name, since)[id]
+	s.eventuallyFast(shortTimeout, "all call it dead", func() error {
+		for _, name := range observers {
+			at, dead := s.deathTimes(name, since)[id]
 			if !dead {
 				return errors.New(name + " does not")
 			}
@@ -206,45 +206,45 @@ func (s *testSite) waitDead(id string, by []string, since time.Time) (last time.
 	return last
 }
 
-// within is eventually, looked at more often.
-func (s *testSite) within(limit time.Duration, what string, look func() error) {
+// eventuallyFast is eventually, looked at more often.
+func (s *testSite) eventuallyFast(limit time.Duration, description string, check func() error) {
 	s.t.Helper()
-	for begun := time.Now(); ; time.Sleep(100 * time.Millisecond) {
-		err := look()
+	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		err := check()
 		if err == nil {
 			return
 		}
-		require.Less(s.t, time.Since(begun), limit, "%s: %v", what, err)
+		require.Less(s.t, time.Since(start), limit, "%s: %v", description, err)
 	}
 }
 
 // BenchmarkDecisions makes decisions through one master, over the status API.
 func BenchmarkDecisions(b *testing.B) {
-	s := meshOfFive(b)
+	s := startFiveNodeMesh(b)
 	s.waitAllAlive()
 	master := s.masters()[0]
 	const count = 200
-	ways := []struct {
-		what string
-		at   int
-		took []time.Duration
-	}{{what: "one after another", at: 1}, {what: "8 at a time", at: 8}}
+	modes := []struct {
+		what        string
+		parallelism int
+		durations   []time.Duration
+	}{{what: "one after another", parallelism: 1}, {what: "8 at a time", parallelism: 8}}
 	for b.Loop() {
-		for i, w := range ways {
+		for i, w := range modes {
 			script := fmt.Sprintf(`for i in $(seq %d); do
 [ $i = 1 ] || echo next
 echo unix-socket=/run/muster/muster.sock; echo fail; echo silent; echo url=http://muster/v1/dns/d$i; echo request=PUT; echo 'data="[\"192.0.2.1\"]"'; done >/tmp/decide
 begun=$(date +%%s%%N)
 curl -Z --parallel-max %d -K /tmp/decide >/dev/null
-echo $(( $(date +%%s%%N) - begun ))`, count, w.at)
+echo $(( $(date +%%s%%N) - begun ))`, count, w.parallelism)
 			ns, err := strconv.ParseInt(strings.TrimSpace(s.run(master, "sh", "-ec", script)), 10, 64)
 			require.NoError(b, err)
-			ways[i].took = append(w.took, time.Duration(ns))
+			modes[i].durations = append(w.durations, time.Duration(ns))
 		}
 	}
-	for _, w := range ways {
-		perSecond := func(part float64) float64 { return count / section.Quantile(w.took, part).Seconds() }
-		faultRow(b, "decisions per second through one master, "+w.what+"; the slowest 5 % in brackets", len(w.took),
+	for _, w := range modes {
+		perSecond := func(q float64) float64 { return count / section.Quantile(w.durations, q).Seconds() }
+		reportFault(b, "decisions per second through one master, "+w.what+"; the slowest 5 % in brackets", len(w.durations),
 			fmt.Sprintf("%.0f /s (%.0f)", perSecond(0.5), perSecond(0.95)), "", true)
 	}
 }
@@ -254,12 +254,12 @@ func BenchmarkNoFalseDeath(b *testing.B) {
 	if b.N > 1 {
 		return // the call before, with b.N = 1, has measured
 	}
-	s := meshOfFive(b)
+	s := startFiveNodeMesh(b)
 	s.waitAllAlive()
-	calm := time.Now()
+	start := time.Now()
 	dead := func() (n int) {
 		for _, name := range s.names() {
-			n += len(s.deaths(name, calm))
+			n += len(s.deathTimes(name, start))
 		}
 		return n
 	}
@@ -272,74 +272,74 @@ func BenchmarkNoFalseDeath(b *testing.B) {
 		time.Sleep(3 * time.Second)
 	}
 	n := dead()
-	faultRow(b, "a node is frozen for 3 s: nodes called dead", freezes, strconv.Itoa(n), "none", n == 0)
+	reportFault(b, "a node is frozen for 3 s: nodes called dead", freezes, strconv.Itoa(n), "none", n == 0)
 
-	calm = time.Now()
+	start = time.Now()
 	loss := 10.0
 	for _, name := range s.names() {
 		require.NoError(b, s.Link(b.Context(), name, lab.LinkChange{Loss: &loss}))
 	}
 	time.Sleep(10 * time.Minute)
 	n = dead()
-	faultRow(b, "10 minutes of 10 % loss on every link: nodes called dead", 1, strconv.Itoa(n), "none", n == 0)
+	reportFault(b, "10 minutes of 10 % loss on every link: nodes called dead", 1, strconv.Itoa(n), "none", n == 0)
 }
 
-// revokedFor is how long after a revocation its effect is watched.
-const revokedFor = 5 * time.Second
+// revocationWindow is how long after a revocation its effect is watched.
+const revocationWindow = 5 * time.Second
 
 // BenchmarkRevocation throws nodes out that ping another without a pause.
 func BenchmarkRevocation(b *testing.B) {
 	config := newConfig(b)
 	config.MinimumNodes, config.NoK3s = 2, true
-	s := site(b, 3, config, withoutK3sBinary)
-	s.waitReady(formTime)
+	s := startSite(b, 3, config, withoutK3sBinary)
+	s.waitReady(formTimeout)
 	master := s.byRole()["master"][0]
-	witness := s.others(master)[0]
+	observer := s.others(master)[0]
 	var silent []time.Duration
 	for b.Loop() {
 		s.waitAllAlive()
-		out := s.others(master, witness)[0]
+		out := s.others(master, observer)[0]
 		to := s.rows()[out].Address
-		s.run(witness, "ping", "-c", "1", "-w", "10", to)
-		last := s.pingAll(witness, to)
-		asked := time.Now()
+		s.run(observer, "ping", "-c", "1", "-w", "10", to)
+		last := s.startPing(observer, to)
+		revokedAt := time.Now()
 		token := strings.TrimSpace(s.run(master, "muster", "node", "revoke", s.rows()[out].Hostname, "--yes"))
-		time.Sleep(revokedFor)
-		end := last().Sub(asked)
-		require.Less(b, end, revokedFor-time.Second, "packets still come through")
+		time.Sleep(revocationWindow)
+		end := last().Sub(revokedAt)
+		require.Less(b, end, revocationWindow-time.Second, "packets still come through")
 		silent = append(silent, end)
 		config.Token = token
 		require.NoError(b, s.Wipe(b.Context(), out))
 		require.NoError(b, s.Configure(b.Context(), out, config.yaml(b)))
 		require.NoError(b, s.Start(b.Context(), out))
-		s.waitReady(soonTime)
+		s.waitReady(shortTimeout)
 	}
-	timeRow(b, "a worker of a site of 3 is revoked, until the last packet between it and another", silent, 0)
+	reportDurations(b, "a worker of a site of 3 is revoked, until the last packet between it and another", silent, 0)
 }
 
 // BenchmarkMasterReplaced loses a master of a site with Kubernetes for good, again and again: each time the node that
 // was lost before is the worker that takes the place.
 func BenchmarkMasterReplaced(b *testing.B) {
-	const patience = 20 * time.Second
+	const replaceAfter = 20 * time.Second
 	config := newConfig(b)
-	config.Masters, config.MinimumNodes, config.ReplaceAfter = 2, 4, patience
-	s := site(b, 4, config, hollow)
-	s.waitReady(readyTime)
-	s.formed(readyTime, "n1")
-	var took []time.Duration
+	config.Masters, config.MinimumNodes, config.ReplaceAfter = 2, 4, replaceAfter
+	s := startSite(b, 4, config, withHollowPods)
+	s.waitReady(readyTimeout)
+	s.waitFormed(readyTimeout, "n1")
+	var elapsed []time.Duration
 	for b.Loop() {
 		s.waitAllAlive()
 		worker, lost := s.byRole()["worker"][0], s.byRole()["master/ha"][0]
 		cut := time.Now()
 		require.NoError(b, s.Kill(b.Context(), lost))
-		s.waitRows(replaceTime, "the worker serves in its place",
+		s.waitRows(replaceTimeout, "the worker serves in its place",
 			func(row lab.NodeStatus) bool { return row.Role == "master/ha" && row.Ready }, worker)
-		took = append(took, time.Since(cut)-patience)
+		elapsed = append(elapsed, time.Since(cut)-replaceAfter)
 		require.NoError(b, s.Start(b.Context(), lost))
-		s.waitRows(replaceTime, "it is a worker, and Ready",
+		s.waitRows(replaceTimeout, "it is a worker, and Ready",
 			func(row lab.NodeStatus) bool { return row.Role == "worker" && row.Ready }, lost)
 	}
-	timeRow(b, "power of a master is cut, until a worker serves in its place, beyond replace_after; site of 4 with Kubernetes (the stand-in)", took, 0)
+	reportDurations(b, "power of a master is cut, until a worker serves in its place, beyond replace_after; site of 4 with Kubernetes (the stand-in)", elapsed, 0)
 }
 
 // BenchmarkIdleWithRelay watches the links of a site where two nodes reach each other through a third.
@@ -347,10 +347,10 @@ func BenchmarkIdleWithRelay(b *testing.B) {
 	const window = time.Minute
 	config := newConfig(b)
 	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, 4, []string{"/dns4/n1.lab/udp/4847/quic-v1"}
-	s := site(b, 4, config, withoutK3sBinary, func(o *lab.Options) {
+	s := startSite(b, 4, config, withoutK3sBinary, func(o *lab.Options) {
 		o.NAT = map[string]lab.NAT{"n3": lab.NATSymmetric, "n4": lab.NATSymmetric}
 	})
-	s.waitReady(formTime)
+	s.waitReady(formTimeout)
 	s.waitAllAlive()
 	s.waitPaths("n3", "n4", "relay")
 	nodes := []struct {
@@ -364,18 +364,18 @@ func BenchmarkIdleWithRelay(b *testing.B) {
 	for b.Loop() {
 		before := make([]int, len(nodes))
 		for i, n := range nodes {
-			before[i] = s.through(n.name)
+			before[i] = s.portBytes(n.name)
 		}
 		time.Sleep(window)
 		for i, n := range nodes {
-			nodes[i].rates = append(n.rates, (s.through(n.name)-before[i])/int(window.Seconds()))
+			nodes[i].rates = append(n.rates, (s.portBytes(n.name)-before[i])/int(window.Seconds()))
 		}
 	}
 	s.waitPaths("n3", "n4", "relay")
 	for _, n := range nodes {
 		result := fmt.Sprintf("%.2f kB/s (%.2f)",
 			float64(section.Quantile(n.rates, 0.5))/1000, float64(section.Quantile(n.rates, 0.95))/1000)
-		faultRow(b, "idle site of 4, two of them behind symmetric routers, bytes both ways on the link of "+n.what+
+		reportFault(b, "idle site of 4, two of them behind symmetric routers, bytes both ways on the link of "+n.what+
 			", a minute a run", len(n.rates), result, "", true)
 	}
 }

@@ -15,17 +15,17 @@ func TestClonedDiskBecomesAnotherNode(t *testing.T) {
 	config := newConfig(t)
 	// Until it gets the clone, n3 is on the LAN and in no site.
 	other := newConfig(t)
-	s := site(t, 3, config, nodeConfig(t, "n3", other))
-	s.waitReady(readyTime, "n1", "n2")
-	before := s.standings()
+	s := startSite(t, 3, config, withNodeConfig(t, "n3", other))
+	s.waitReady(readyTimeout, "n1", "n2")
+	before := s.assignments()
 	master := s.byRole()["master"][0]
 
 	require.NoError(t, s.CloneState(t.Context(), master, "n3"))
 	require.NoError(t, s.Start(t.Context(), "n3"))
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 
-	after := s.standings()
+	after := s.assignments()
 	require.Equal(t, before["n1"], after["n1"])
 	require.Equal(t, before["n2"], after["n2"])
 	clone := after["n3"]
@@ -34,7 +34,7 @@ func TestClonedDiskBecomesAnotherNode(t *testing.T) {
 	require.EqualValues(t, "worker", clone.Role)
 	require.Equal(t, "10.1.0.3", clone.Address)
 	s.requireOneSite(3)
-	s.eventually(soonTime, "the original has nothing to say", func() error {
+	s.eventually(shortTimeout, "the original has nothing to say", func() error {
 		if reason := s.rows()[master].Reason; reason != "" {
 			return errors.New(reason)
 		}

@@ -15,9 +15,9 @@ import (
 // K3s is restarted if that changed what K3s is told, and left alone if not. A
 // change of the site's policy is drift, reported and not followed. And the API
 // server answers at the virtual address.
-func (s *testSite) takesAnotherConfiguration(config cloudConfig) {
+func (s *testSite) checkConfigChange(config cloudConfig) {
 	t := s.t
-	kube := s.waitKubeReady(readyTime)
+	kube := s.waitKubeReady(readyTimeout)
 	master, worker := s.byRole()["master"][0], s.byRole()["worker"][0]
 	node := s.rows()[master].Hostname
 	require.Equal(t, "blue", kube[node].Labels["edge.test/color"])
@@ -31,8 +31,8 @@ func (s *testSite) takesAnotherConfiguration(config cloudConfig) {
 	config.Masters = 2 // for the founding only
 	require.NoError(t, s.Configure(t.Context(), master, config.yaml(t)))
 	s.restartAgent(master)
-	s.eventually(readyTime, "K3s runs with the new arguments", func() error { return s.nodeArgsHave(node, "green") })
-	s.waitReady(readyTime, master)
+	s.eventually(readyTimeout, "K3s runs with the new arguments", func() error { return s.checkNodeArg(node, "green") })
+	s.waitReady(readyTimeout, master)
 	require.NotEqual(t, before, s.k3sPID(master))
 	require.Contains(t, s.run(master, "/bin/sh", "-c", fmt.Sprintf("tr '\\0' '\\n' </proc/%d/environ",
 		s.k3sPID(master))), "EDGE_TEST=two")
@@ -44,17 +44,17 @@ func (s *testSite) takesAnotherConfiguration(config cloudConfig) {
 	text := string(config.yaml(t)) + "k3s-agent:\n  args: [\"--node-label=edge.test/color=red\"]\n"
 	require.NoError(t, s.Configure(t.Context(), worker, []byte(text)))
 	require.NoError(t, s.Restart(t.Context(), worker))
-	s.waitReady(readyTime, worker)
-	s.eventually(readyTime, "the worker's K3s runs with its arguments", func() error {
-		return s.nodeArgsHave(s.rows()[worker].Hostname, "red")
+	s.waitReady(readyTimeout, worker)
+	s.eventually(readyTimeout, "the worker's K3s runs with its arguments", func() error {
+		return s.checkNodeArg(s.rows()[worker].Hostname, "red")
 	})
-	s.waitWhy(soonTime, worker, "the hostname renamed changes nothing")
+	s.waitWhy(shortTimeout, worker, "the hostname renamed changes nothing")
 
 	// A reserved argument is refused where it stands, before anything is started with it.
 	refused := strings.Replace(text, "--node-label=edge.test/color=red", "--server=https://10.9.9.9:6443", 1)
 	require.NoError(t, s.Run(t.Context(), worker,
 		lab.Command{Args: []string{"/bin/sh", "-c", "cat > /tmp/refused.yaml"}, Stdin: strings.NewReader(refused)}))
-	require.Contains(t, s.refused(2, worker, "muster", "config", "validate", "/tmp/refused.yaml"),
+	require.Contains(t, s.requireExit(2, worker, "muster", "config", "validate", "/tmp/refused.yaml"),
 		"--server is reserved, leave it out: the site decides whom a node joins")
 }
 
@@ -64,26 +64,26 @@ func TestLongS11ThePolicyIsTheSitesWhoeverCoordinates(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes, config.NoK3s = 2, 5, true
-	s := site(t, 5, config, withoutK3sBinary)
-	s.waitReady(formTime)
-	before, masters := s.standings(), s.masters()
+	s := startSite(t, 5, config, withoutK3sBinary)
+	s.waitReady(formTimeout)
+	before, masters := s.assignments(), s.masters()
 	require.Len(t, masters, 3)
 	for i, name := range masters {
 		config.Masters = 2 * i // one, three and five in all
 		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))
 		s.restartAgent(name)
 	}
-	s.waitReady(formTime)
+	s.waitReady(formTimeout)
 	require.Contains(t, s.run(masters[2], "/bin/sh", "-c", "muster policy show 2>&1"),
 		"ha.master_nodes is 4 instead of 2")
 
 	for i := range 3 { // the next in office is always another
-		office := s.coordinator()
-		require.NoError(t, s.Kill(t.Context(), office))
-		s.decidesAmong(s.others(office), s.coordinator(), fmt.Sprint("office", i))
-		require.NoError(t, s.Start(t.Context(), office))
-		s.waitReady(formTime)
-		require.Equal(t, before, s.standings(), "%s was in office", office)
+		leader := s.coordinator()
+		require.NoError(t, s.Kill(t.Context(), leader))
+		s.requireCommitAmong(s.others(leader), s.coordinator(), fmt.Sprint("office", i))
+		require.NoError(t, s.Start(t.Context(), leader))
+		s.waitReady(formTimeout)
+		require.Equal(t, before, s.assignments(), "%s was in office", leader)
 	}
 }
 
@@ -97,12 +97,12 @@ func (s *testSite) restartAgent(name string) {
 func (s *testSite) k3sPID(name string) int {
 	s.t.Helper()
 	var pid int
-	require.NoError(s.t, s.askJSON(name, &pid, "/bin/sh", "-c", "cat /run/k3s*.pid"))
+	require.NoError(s.t, s.runJSON(name, &pid, "/bin/sh", "-c", "cat /run/k3s*.pid"))
 	return pid
 }
 
-// nodeArgsHave asks Kubernetes with which arguments a node's K3s was started.
-func (s *testSite) nodeArgsHave(node, part string) error {
+// checkNodeArg asks Kubernetes with which arguments a node's K3s was started.
+func (s *testSite) checkNodeArg(node, part string) error {
 	args, err := s.kubectl("get", "node", node, "-o", `jsonpath={.metadata.annotations.k3s\.io/node-args}`)
 	if err == nil && !strings.Contains(args, part) {
 		err = fmt.Errorf("node-args: %s", args)

@@ -24,38 +24,38 @@ func TestRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	require.NoError(t, err)
 	config, laptop := newConfig(t), newConfig(t)
 	config.NoK3s, config.MinimumNodes, laptop.NoK3s, laptop.JoinOnly = true, 3, true, true
-	config.Beside = map[string]any{"users": []any{map[string]any{
+	config.Extra = map[string]any{"users": []any{map[string]any{
 		"name": "ada", "groups": []string{"admin"}, "ssh_authorized_keys": []string{strings.TrimSpace(string(public))},
 	}}}
-	s := site(t, 4, config, withoutK3sBinary, nodeConfig(t, "n4", laptop))
-	s.waitReady(formTime, "n1", "n2", "n3")
+	s := startSite(t, 4, config, withoutK3sBinary, withNodeConfig(t, "n4", laptop))
+	s.waitReady(formTimeout, "n1", "n2", "n3")
 	require.NoError(t, s.KillAgent(t.Context(), "n4", unix.SIGKILL))
 	first, workers := s.masters()[0], s.byRole()["worker"]
 	second, third := workers[0], workers[1]
-	names := s.standings()
+	names := s.assignments()
 	admin := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run("n4", "muster", "login"))
-	s.feed("n4", s.run(first, "muster", "operator", "add", admin, "--name", "ada", "--role", "admin"),
+	s.runWithStdin("n4", s.run(first, "muster", "operator", "add", admin, "--name", "ada", "--role", "admin"),
 		"muster", "login", "-", "--name", "berlin")
 
 	require.NoError(t, s.Kill(t.Context(), first))
 	statement := s.recoverOn(second).Statement
-	t.Log(s.waitWhy(soonTime, third, "does not follow it"))
-	t.Log(s.waitWhy(soonTime, second, statement))
+	t.Log(s.waitWhy(shortTimeout, third, "does not follow it"))
+	t.Log(s.waitWhy(shortTimeout, second, statement))
 	require.NoError(t, s.Start(t.Context(), first))
-	s.waitWhy(soonTime, first, "does not follow it")
+	s.waitWhy(shortTimeout, first, "does not follow it")
 	sign := exec.Command("ssh-keygen", "-Y", "sign", "-n", "muster-recovery", "-f", key)
 	sign.Stdin = strings.NewReader(statement + "\n")
 	signature, err := sign.Output()
 	require.NoError(t, err)
-	s.feed(second, string(signature), "muster", "ledger", "confirm", "--signature", "-")
+	s.runWithStdin(second, string(signature), "muster", "ledger", "confirm", "--signature", "-")
 	s.waitGeneration(first, 1)
 	s.waitGeneration(third, 1)
 
 	require.NoError(t, s.Kill(t.Context(), second))
 	plan := s.recoverOn(third)
-	s.waitWhy(soonTime, first, "does not follow it")
-	s.refused(api.ExitUsage, "n4", "muster", "--site", "berlin", "ledger", "confirm", plan.Node)
-	s.refused(api.ExitRefused, "n4", "muster", "--site", "berlin", "ledger", "confirm", names[first].ID)
+	s.waitWhy(shortTimeout, first, "does not follow it")
+	s.requireExit(api.ExitUsage, "n4", "muster", "--site", "berlin", "ledger", "confirm", plan.Node)
+	s.requireExit(api.ExitRefused, "n4", "muster", "--site", "berlin", "ledger", "confirm", names[first].ID)
 	t.Log(s.run("n4", "muster", "--site", "berlin", "ledger", "confirm", plan.NodeID))
 	s.waitGeneration(first, 2)
 	s.run("n4", "muster", "--site", "berlin", "dns", "set", "after", "192.0.2.1")
@@ -66,23 +66,23 @@ func TestLongRecovery_ReachesANodeThatMissedATokenRotation(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
-	s := site(t, 3, config)
-	s.waitReady(formTime)
+	s := startSite(t, 3, config)
+	s.waitReady(formTimeout)
 	master, workers := s.masters()[0], s.byRole()["worker"]
-	offline, witness := workers[0], workers[1]
+	offline, observer := workers[0], workers[1]
 	snapshotKey := s.run(master, "muster", "cluster", "snapshot", "key")
 	require.NoError(t, s.Kill(t.Context(), offline))
 	added, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	heir := added[0]
-	s.waitReady(formTime, heir)
+	successor := added[0]
+	s.waitReady(formTimeout, successor)
 	s.run(master, "muster", "token", "rotate")
 	s.run(master, "muster", "dns", "set", "before", "192.0.2.1")
 
 	require.NoError(t, s.Kill(t.Context(), master))
-	s.recoverOn(heir)
-	s.feed(heir, snapshotKey, "muster", "ledger", "confirm", "--snapshot-key", "-")
-	s.waitGeneration(witness, 1)
+	s.recoverOn(successor)
+	s.runWithStdin(successor, snapshotKey, "muster", "ledger", "confirm", "--snapshot-key", "-")
+	s.waitGeneration(observer, 1)
 	require.NoError(t, s.Start(t.Context(), offline))
 	s.waitGeneration(offline, 1)
 }
@@ -90,8 +90,8 @@ func TestLongRecovery_ReachesANodeThatMissedATokenRotation(t *testing.T) {
 // recoverOn recovers the ledger on a node, as soon as that has lost quorum.
 func (s *testSite) recoverOn(node string) (plan api.RecoveryPlan) {
 	s.t.Helper()
-	s.eventually(soonTime, node+" recovers the ledger", func() error {
-		return s.askJSON(node, &plan, "muster", "ledger", "recover", "--yes", "-o", "json")
+	s.eventually(shortTimeout, node+" recovers the ledger", func() error {
+		return s.runJSON(node, &plan, "muster", "ledger", "recover", "--yes", "-o", "json")
 	})
 	return plan
 }
@@ -99,7 +99,7 @@ func (s *testSite) recoverOn(node string) (plan api.RecoveryPlan) {
 // waitGeneration waits until a node has quorum in the generation with that number.
 func (s *testSite) waitGeneration(node string, number uint64) {
 	s.t.Helper()
-	s.eventually(soonTime, fmt.Sprint(node, " follows generation ", number), func() error {
+	s.eventually(shortTimeout, fmt.Sprint(node, " follows generation ", number), func() error {
 		status, err := s.status(node)
 		if err == nil && (status.Generation != number || !status.Quorum) {
 			err = fmt.Errorf("generation %d, quorum %v", status.Generation, status.Quorum)
@@ -111,7 +111,7 @@ func (s *testSite) waitGeneration(node string, number uint64) {
 // approve waits until a node has enrolled, and approves it.
 func (s *testSite) approve(master, node string) {
 	s.t.Helper()
-	s.eventually(formTime, node+" is approved", func() error {
+	s.eventually(formTimeout, node+" is approved", func() error {
 		status, err := s.status(node)
 		if err == nil {
 			_, err = s.Exec(s.t.Context(), master, "muster", "node", "approve", status.ID)

@@ -18,30 +18,30 @@ func TestS28TwoSitesWithOneTokenMeetAndNeitherChanges(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
-	s := site(t, 2, config)
+	s := startSite(t, 2, config)
 	older := s.names()
-	s.waitReady(formTime)
+	s.waitReady(formTimeout)
 	s.run(s.masters()[0], "muster", "dns", "set", "ours", "192.0.2.1")
-	before, sites := s.standings(), map[string]string{"n1": s.siteID("n1")}
+	before, sites := s.assignments(), map[string]string{"n1": s.siteID("n1")}
 	require.NoError(t, s.Kill(t.Context(), older...))
 	younger, err := s.Add(t.Context(), 2)
 	require.NoError(t, err)
-	s.waitReady(formTime, younger...)
+	s.waitReady(formTimeout, younger...)
 	s.run(s.masterOf(younger), "muster", "dns", "set", "theirs", "192.0.2.2")
 	sites["n3"] = s.siteID("n3")
 	for _, name := range younger {
-		before[name] = s.standings()[name]
+		before[name] = s.assignments()[name]
 	}
 	require.NotEqual(t, sites["n1"], sites["n3"])
 
 	require.NoError(t, s.Start(t.Context(), older...))
-	s.waitReady(formTime, older...)
+	s.waitReady(formTimeout, older...)
 	for name, other := range map[string]string{"n1": "n3", "n2": "n3", "n3": "n1", "n4": "n1"} {
-		s.waitWhy(soonTime, name, "SiteConflict", sites[other])
+		s.waitWhy(shortTimeout, name, "SiteConflict", sites[other])
 	}
-	newcomer, err := s.Add(t.Context(), 1)
+	joiner, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	s.waitWhy(soonTime, newcomer[0], "SiteConflict", "joins none of them")
+	s.waitWhy(shortTimeout, joiner[0], "SiteConflict", "joins none of them")
 
 	// What one decides is nothing to the other.
 	s.run(s.masterOf(older), "muster", "dns", "set", "older", "192.0.2.1")
@@ -49,26 +49,26 @@ func TestS28TwoSitesWithOneTokenMeetAndNeitherChanges(t *testing.T) {
 	rows, err := s.ledger("n3", "dns/older")
 	require.NoError(t, err)
 	require.Empty(t, rows)
-	now := s.standings()
-	require.Empty(t, now[newcomer[0]].Role, "the newcomer's role")
-	for name, was := range before {
-		require.Equal(t, was, now[name])
+	now := s.assignments()
+	require.Empty(t, now[joiner[0]].Role, "the newcomer's role")
+	for name, want := range before {
+		require.Equal(t, want, now[name])
 	}
 	for name, site := range sites {
 		require.Equal(t, site, s.siteID(name))
 	}
 
 	// An operator ends the younger one: its machines join what is left, and so does the newcomer.
-	ends := s.masterOf(younger)
-	require.Contains(t, s.refused(2, ends, "muster", "site", "merge"), sites["n1"], "which there are")
-	require.Contains(t, s.run(ends, "muster", "site", "merge", "--into", sites["n1"]), "set by hand")
+	merging := s.masterOf(younger)
+	require.Contains(t, s.requireExit(2, merging, "muster", "site", "merge"), sites["n1"], "which there are")
+	require.Contains(t, s.run(merging, "muster", "site", "merge", "--into", sites["n1"]), "set by hand")
 	require.Equal(t, sites["n3"], s.siteID("n3"), "a plan changes nothing")
-	s.run(ends, "muster", "site", "merge", "--into", sites["n1"], "--yes")
-	s.eventually(formTime, "one site", func() error { return s.allIn(sites["n1"], s.names()) })
-	s.waitReady(formTime)
+	s.run(merging, "muster", "site", "merge", "--into", sites["n1"], "--yes")
+	s.eventually(formTimeout, "one site", func() error { return s.checkMembership(sites["n1"], s.names()) })
+	s.waitReady(formTimeout)
 	s.requireOneSite(5)
 	require.Equal(t, sites["n1"], s.siteID("n3"))
-	s.eventually(soonTime, "the conflict is over", func() error {
+	s.eventually(shortTimeout, "the conflict is over", func() error {
 		for _, name := range s.names() {
 			if why, err := s.Why(t.Context(), name); err != nil || strings.Contains(why, "SiteConflict") {
 				return fmt.Errorf("%s: %s (%w)", name, why, err)
@@ -84,19 +84,19 @@ func TestS28AReplacedTokenEndsTheConflict(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 1
-	s := site(t, 1, config)
-	s.waitReady(formTime)
+	s := startSite(t, 1, config)
+	s.waitReady(formTimeout)
 	s.run("n1", "muster", "dns", "set", "ours", "192.0.2.1")
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	rival, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	s.waitReady(formTime, rival...)
+	s.waitReady(formTimeout, rival...)
 	s.run(rival[0], "muster", "dns", "set", "theirs", "192.0.2.2")
 	require.NoError(t, s.Start(t.Context(), "n1"))
-	s.waitWhy(soonTime, "n1", "SiteConflict")
+	s.waitWhy(shortTimeout, "n1", "SiteConflict")
 
 	config.Token = strings.TrimSpace(s.run("n1", "muster", "token", "rotate"))
-	s.eventually(soonTime, "neither sees another site", func() error {
+	s.eventually(shortTimeout, "neither sees another site", func() error {
 		for _, name := range s.names() {
 			if why, err := s.Why(t.Context(), name); err != nil || strings.Contains(why, "SiteConflict") {
 				return fmt.Errorf("%s: %s (%w)", name, why, err)
@@ -104,13 +104,13 @@ func TestS28AReplacedTokenEndsTheConflict(t *testing.T) {
 		}
 		return nil
 	})
-	newcomer, err := s.Add(t.Context(), 1) // with the old token, for a moment
+	joiner, err := s.Add(t.Context(), 1) // with the old token, for a moment
 	require.NoError(t, err)
-	require.NoError(t, s.Wipe(t.Context(), newcomer...))
-	require.NoError(t, s.Configure(t.Context(), newcomer[0], config.yaml(t)))
-	require.NoError(t, s.Start(t.Context(), newcomer...))
-	s.waitReady(formTime, newcomer...)
-	require.Equal(t, s.siteID("n1"), s.siteID(newcomer[0]))
+	require.NoError(t, s.Wipe(t.Context(), joiner...))
+	require.NoError(t, s.Configure(t.Context(), joiner[0], config.yaml(t)))
+	require.NoError(t, s.Start(t.Context(), joiner...))
+	s.waitReady(formTimeout, joiner...)
+	require.Equal(t, s.siteID("n1"), s.siteID(joiner[0]))
 	require.NotEqual(t, s.siteID("n1"), s.siteID(rival[0]))
 }
 
@@ -119,9 +119,9 @@ func TestS28AReplacedTokenEndsTheConflict(t *testing.T) {
 // others found, and the lost masters, if they do come back, join what there is.
 func TestLongAFoundingWhoseMastersAreGoneIsAbandonedByAnOperator(t *testing.T) {
 	t.Parallel()
-	config := haSite(t)
+	config := fourNodeHAConfig(t)
 	config.NoK3s = true
-	s := site(t, 3, config)
+	s := startSite(t, 3, config)
 	// Slow links keep the certificate away for longer than the blow takes.
 	delay := 200 * time.Millisecond
 	for _, name := range s.names() {
@@ -129,31 +129,31 @@ func TestLongAFoundingWhoseMastersAreGoneIsAbandonedByAnOperator(t *testing.T) {
 	}
 	_, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	agents := s.agents()
+	agents := s.agentPIDs()
 	const step = "a founder that promised and is no master"
-	bound := s.first(step, genesisSteps[step])
+	bound := s.waitFirst(step, genesisSteps[step])
 	lost := s.others(bound)
-	s.strikeDown(agents, lost...)
+	s.killImmediately(agents, lost...)
 	require.Nil(t, s.founding(bound).Founded, "the blow came too late")
 
-	why := s.waitWhy(soonTime, bound, "muster site abandon")
+	why := s.waitWhy(shortTimeout, bound, "muster site abandon")
 	t.Log(why)
-	require.Contains(t, s.refused(4, bound, "muster", "site", "abandon", "--site", "another", "--yes"),
+	require.Contains(t, s.requireExit(4, bound, "muster", "site", "abandon", "--site", "another", "--yes"),
 		"not to another")
 	require.Contains(t, s.run(bound, "muster", "site", "abandon"), "Nothing was changed")
-	_, still := s.founding(bound).promised()
-	require.True(t, still, "a plan changes nothing")
-	newcomers, err := s.Add(t.Context(), 3)
+	_, promised := s.founding(bound).promised()
+	require.True(t, promised, "a plan changes nothing")
+	joiners, err := s.Add(t.Context(), 3)
 	require.NoError(t, err)
 	require.Contains(t, s.run(bound, "muster", "site", "abandon", "--yes"), "Done")
-	s.waitReady(formTime, append(newcomers, bound)...)
-	require.Contains(t, s.refused(4, bound, "muster", "site", "abandon"), "member")
+	s.waitReady(formTimeout, append(joiners, bound)...)
+	require.Contains(t, s.requireExit(4, bound, "muster", "site", "abandon"), "member")
 
 	none := time.Duration(0)
 	for _, name := range lost {
 		require.NoError(t, s.Link(t.Context(), name, lab.LinkChange{Delay: &none}))
 	}
 	require.NoError(t, s.Start(t.Context(), lost...))
-	s.waitReady(formTime)
+	s.waitReady(formTimeout)
 	s.requireOneSite(7)
 }

@@ -13,8 +13,8 @@ import (
 
 // Before anybody has a role there is a coordinator for a moment only, so these
 // find their victim in what is on the nodes' disks.
-var beforeRoles = map[string]func(s *testSite, name string) bool{
-	"the coordinator": func(s *testSite, name string) bool { return s.logged(name, "this node is the coordinator") },
+var stepsBeforeRoles = map[string]func(s *testSite, name string) bool{
+	"the coordinator": func(s *testSite, name string) bool { return s.hasLogged(name, "this node is the coordinator") },
 	// The founding master with the lowest ID is the one that would initialise, if all are members by then.
 	"the init master": func(s *testSite, name string) bool {
 		founded := s.founding(name).Founded
@@ -24,43 +24,43 @@ var beforeRoles = map[string]func(s *testSite, name string) bool{
 
 func TestKilledBeforeRolesAreDecidedChangesNothing(t *testing.T) {
 	t.Parallel()
-	for name, step := range beforeRoles {
+	for name, step := range stepsBeforeRoles {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			config := haSite(t)
+			config := fourNodeHAConfig(t)
 			config.NoK3s = true
-			s := site(t, 4, config)
-			cut := s.strike(name, step)
-			s.whyNames(cut.node)
-			s.end(cut)
-			s.undisturbed(formTime, 3, false)
+			s := startSite(t, 4, config)
+			cut := s.killFirst(name, step)
+			s.waitReportedDown(cut.node)
+			s.endOutage(cut)
+			s.waitConverged(formTimeout, 3, false)
 		})
 	}
 }
 
-// betweenRolesAndK3s are moments of the init master before anybody may join its
+// stepsBeforeK3s are moments of the init master before anybody may join its
 // cluster: told what it is, and with a cluster that nobody knows of and whose etcd
 // has begun its log, which it cannot go on with (etcd#12578).
-var betweenRolesAndK3s = []struct {
+var stepsBeforeK3s = []struct {
 	name string
 	step func(s *testSite, name string) bool
 	kill func(s *testSite, name string) outage
 }{
-	{"the init master's agent, with its role known", (*testSite).initialises, (*testSite).killAgent},
+	{"the init master's agent, with its role known", (*testSite).isInitMaster, (*testSite).killAgent},
 	{"the init master, with its etcd begun", (*testSite).hasEtcdLog, (*testSite).cutPower},
 }
 
 func TestLongKilledBetweenRolesAndK3sChangesNothing(t *testing.T) {
 	t.Parallel()
-	for _, c := range betweenRolesAndK3s {
+	for _, c := range stepsBeforeK3s {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := site(t, 4, haSite(t))
-			down := c.kill(s, s.first(c.name, c.step))
+			s := startSite(t, 4, fourNodeHAConfig(t))
+			down := c.kill(s, s.waitFirst(c.name, c.step))
 			s.requireNoCA(down.node)
-			s.whyNames(down.node)
-			s.end(down)
-			s.undisturbed(readyTime, 3, true)
+			s.waitReportedDown(down.node)
+			s.endOutage(down)
+			s.waitConverged(readyTimeout, 3, true)
 		})
 	}
 }
@@ -68,12 +68,12 @@ func TestLongKilledBetweenRolesAndK3sChangesNothing(t *testing.T) {
 // A master that joins is a member of etcd before it has any of its log.
 func TestLongAMasterKilledWhileItJoinsEtcdIsOneAfterwards(t *testing.T) {
 	t.Parallel()
-	s := site(t, 4, haSite(t))
-	init := s.first("the init master", (*testSite).initialises)
-	s.end(s.cutPower(s.first("another master's etcd has begun", func(s *testSite, name string) bool {
+	s := startSite(t, 4, fourNodeHAConfig(t))
+	init := s.waitFirst("the init master", (*testSite).isInitMaster)
+	s.endOutage(s.cutPower(s.waitFirst("another master's etcd has begun", func(s *testSite, name string) bool {
 		return name != init && s.hasEtcdLog(name)
 	})))
-	outcome := s.undisturbed(readyTime, 3, true)
+	outcome := s.waitConverged(readyTimeout, 3, true)
 	require.Len(t, s.etcdMemberIDs(s.nodeWith(outcome.Epoch.Init)), 3)
 }
 
@@ -81,20 +81,20 @@ func TestLongAMasterKilledWhileItJoinsEtcdIsOneAfterwards(t *testing.T) {
 // begin a datastore of its own when it comes back before the others serve.
 func TestLongAMasterWithTheCAAndNoDataWaitsForTheCluster(t *testing.T) {
 	t.Parallel()
-	s := site(t, 4, haSite(t))
-	init := s.first("the init master", (*testSite).initialises)
+	s := startSite(t, 4, fourNodeHAConfig(t))
+	init := s.waitFirst("the init master", (*testSite).isInitMaster)
 	for _, name := range s.others(init) { // until the power goes nobody reaches the etcd that is to let it in
 		s.run(name, "ip", "rule", "add", "pref", "100", "ipproto", "tcp", "dport", "2379", "prohibit")
 	}
-	waits := s.first("another master has the CA", func(s *testSite, name string) bool {
+	joiner := s.waitFirst("another master has the CA", func(s *testSite, name string) bool {
 		return name != init && s.hasClusterCA(name)
 	})
 	require.NoError(t, s.Kill(t.Context(), s.names()...))
-	require.False(t, s.hasEtcdLog(waits))
+	require.False(t, s.hasEtcdLog(joiner))
 	require.NoError(t, s.Start(t.Context(), s.others(init)...))
-	s.waitWhy(soonTime, waits, "waiting for a master whose API server answers, to join its cluster")
+	s.waitWhy(shortTimeout, joiner, "waiting for a master whose API server answers, to join its cluster")
 	require.NoError(t, s.Start(t.Context(), init))
-	outcome := s.undisturbed(readyTime, 3, true)
+	outcome := s.waitConverged(readyTimeout, 3, true)
 	require.Len(t, s.etcdMemberIDs(s.nodeWith(outcome.Epoch.Init)), 3)
 }
 
@@ -103,34 +103,34 @@ func TestLongAMasterWithTheCAAndNoDataWaitsForTheCluster(t *testing.T) {
 // its place goes to the worker.
 func TestLongS4AnInitMasterThatComesBackTooLateWipesAndJoins(t *testing.T) {
 	t.Parallel()
-	s := site(t, 4, haSite(t))
-	late := s.first("K3s made its CA", (*testSite).hasClusterCA)
+	s := startSite(t, 4, fourNodeHAConfig(t))
+	late := s.waitFirst("K3s made its CA", (*testSite).hasClusterCA)
 	s.cutPower(late)
 	s.requireNoCA(late)
 	abandoned := s.clusterCA(late)
-	s.eventually(readyTime, "three masters without it", func() error {
+	s.eventually(readyTimeout, "three masters without it", func() error {
 		if masters := s.masters(); len(masters) != 3 || slices.Contains(masters, late) {
 			return fmt.Errorf("they are %v", masters)
 		}
 		return nil
 	})
-	s.waitReady(readyTime, s.others(late)...)
+	s.waitReady(readyTimeout, s.others(late)...)
 	require.NoError(t, s.Start(t.Context(), late))
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 
-	cluster := s.oneCluster()
+	cluster := s.requireOneEpoch()
 	require.Equal(t, 2, cluster.N)
 	require.NotEqual(t, s.id(late), cluster.Init)
 	require.NotEqual(t, abandoned, cluster.CAHash)
 	require.EqualValues(t, "worker", s.rows()[late].Role)
 	require.Len(t, s.etcdMemberIDs(s.nodeWith(cluster.Init)), 3)
-	s.waitKubeReady(readyTime)
+	s.waitKubeReady(readyTimeout)
 }
 
 func TestLongKilledOnceAllIsReadyChangesNothing(t *testing.T) {
 	t.Parallel()
-	s := site(t, 4, haSite(t))
-	before := s.undisturbed(readyTime, 3, true)
+	s := startSite(t, 4, fourNodeHAConfig(t))
+	before := s.waitConverged(readyTimeout, 3, true)
 	members := s.etcdMemberIDs(s.nodeWith(before.Epoch.Init))
 	require.Len(t, members, 3)
 
@@ -147,9 +147,9 @@ func TestLongKilledOnceAllIsReadyChangesNothing(t *testing.T) {
 			s := &testSite{Lab: s.Lab, t: t}
 			victim := c.victim()
 			down := c.kill(victim)
-			s.whyNames(victim)
-			s.end(down)
-			require.Equal(t, before, s.undisturbed(readyTime, 3, true))
+			s.waitReportedDown(victim)
+			s.endOutage(down)
+			require.Equal(t, before, s.waitConverged(readyTimeout, 3, true))
 			require.Equal(t, members, s.etcdMemberIDs(s.nodeWith(before.Epoch.Init)))
 		})
 	}
@@ -160,19 +160,19 @@ func TestLongKilledOnceAllIsReadyChangesNothing(t *testing.T) {
 	})
 }
 
-// initialises says whether a node has started the master role that initialises,
+// isInitMaster says whether a node has started the master role that initialises,
 // by the logs: its agent is not asked. Which founding master that is depends on who
 // was a member first.
-func (s *testSite) initialises(name string) bool {
-	if !s.logged(name, "phase=installing") {
+func (s *testSite) isInitMaster(name string) bool {
+	if !s.hasLogged(name, "phase=installing") {
 		return false
 	}
 	const decided = ": epoch 1 to initialise"
 	id := s.id(name)
 	short := id[len(id)-8:]
 	return slices.ContainsFunc(s.names(), func(coordinator string) bool { // by its name, or while it has none
-		return s.logged(coordinator, "muster-"+strings.ToLower(short)+decided) ||
-			s.logged(coordinator, short+")"+decided)
+		return s.hasLogged(coordinator, "muster-"+strings.ToLower(short)+decided) ||
+			s.hasLogged(coordinator, short+")"+decided)
 	})
 }
 

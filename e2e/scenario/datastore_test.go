@@ -28,10 +28,10 @@ func TestLongMastersShareAnExternalDatastore(t *testing.T) {
 	config.Masters, config.MinimumNodes = 2, 4
 	endpoint := fmt.Sprintf("http://k3s:%s@%s:2379", datastorePassword, datastoreAddress)
 	config.ExternalDB = endpoint
-	s := site(t, 4, config)
+	s := startSite(t, 4, config)
 	s.startDatastore()
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 	masters, worker := s.masters(), s.byRole()["worker"][0]
 	require.Len(t, masters, 3)
 	check := func() {
@@ -50,12 +50,12 @@ func TestLongMastersShareAnExternalDatastore(t *testing.T) {
 		require.NotContains(t, s.k3sConfig(worker), "datastore-endpoint")
 		secret := map[string]string{"datastore's password": datastorePassword}
 		for name := range s.rows() {
-			requireNoPart(t, secret, "the log of "+name, s.agentLog(name))
+			requireNoLeak(t, secret, "the log of "+name, s.agentLog(name))
 			for _, command := range []string{
 				"muster status -o json", "muster policy show", "muster ledger get -o json", "muster nodes -o json",
 				"muster events", "muster config show", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '",
 			} {
-				requireNoPart(t, secret, command+" on "+name, s.run(name, "/bin/sh", "-c", command+" 2>&1"))
+				requireNoLeak(t, secret, command+" on "+name, s.run(name, "/bin/sh", "-c", command+" 2>&1"))
 			}
 		}
 	}
@@ -63,14 +63,14 @@ func TestLongMastersShareAnExternalDatastore(t *testing.T) {
 	require.Contains(t, s.run(masters[0], "muster", "policy", "show"), "external_db=http://"+datastoreAddress+":2379")
 
 	require.NoError(t, s.Restart(t.Context()))
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 	require.NoError(t, s.Kill(t.Context(), masters[0]))
-	s.waitReady(readyTime, masters[1], masters[2], worker)
+	s.waitReady(readyTimeout, masters[1], masters[2], worker)
 	_, err := s.kubeNodes()
 	require.NoError(t, err)
 	require.NoError(t, s.Start(t.Context(), masters[0]))
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 	check()
 }
 

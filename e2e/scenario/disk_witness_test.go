@@ -24,7 +24,7 @@ func TestTheDisksOfTwoMastersOpenBesideTheWitnessOnTheirLink(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.NoK3s = 1, true
-	s := site(t, 2, config, func(o *lab.Options) { o.Config = nil })
+	s := startSite(t, 2, config, func(o *lab.Options) { o.Config = nil })
 	for _, name := range s.names() {
 		s.lockDisk(name)
 	}
@@ -36,24 +36,24 @@ func TestTheDisksOfTwoMastersOpenBesideTheWitnessOnTheirLink(t *testing.T) {
 	}
 	require.NoError(t, s.Restart(t.Context(), s.names()...))
 	for _, name := range s.names() {
-		s.answerNeighbours(name)
+		s.serveUnlock(name)
 	}
-	s.untilSaid(readyTime, "with n2 or the witness on its link", "n1", "muster", "status")
-	s.untilSaid(readyTime, "with n1 or the witness on its link", "n2", "muster", "status")
-	require.Len(t, filesIn(t, keys), 2)
+	s.waitOutput(readyTimeout, "with n2 or the witness on its link", "n1", "muster", "status")
+	s.waitOutput(readyTimeout, "with n1 or the witness on its link", "n2", "muster", "status")
+	require.Len(t, listDir(t, keys), 2)
 
 	require.NoError(t, s.Kill(t.Context(), "n2"))
-	s.eventually(soonTime, "n2 to be thrown out", func() error {
+	s.eventually(shortTimeout, "n2 to be thrown out", func() error {
 		_, err := s.Exec(t.Context(), "n1", "muster", "node", "revoke", "n2", "--yes")
 		return err
 	})
-	s.eventually(soonTime, "its key to be destroyed", func() error {
-		if left := filesIn(t, keys); len(left) != 1 {
+	s.eventually(shortTimeout, "its key to be destroyed", func() error {
+		if left := listDir(t, keys); len(left) != 1 {
 			return fmt.Errorf("there are %v", left)
 		}
 		return nil
 	})
-	s.untilSaid(readyTime, "by itself, for everybody", "n1", "muster", "status")
+	s.waitOutput(readyTimeout, "by itself, for everybody", "n1", "muster", "status")
 	require.Contains(t, s.run("n1", "muster", "why"), "a thief of this machine would need another one")
 }
 
@@ -61,22 +61,22 @@ func TestTheDiskOfAMachineThatHasLeftItsSiteNeedsNoNeighbour(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 3
-	s := site(t, 3, config)
+	s := startSite(t, 3, config)
 	for _, name := range s.names() {
 		s.lockDisk(name)
 	}
 	require.NoError(t, s.Restart(t.Context(), s.names()...))
 	for _, name := range s.names() {
-		s.answerNeighbours(name)
+		s.serveUnlock(name)
 	}
 	for _, name := range s.names() {
-		s.untilSaid(readyTime, "on its link: a thief", name, "muster", "why")
+		s.waitOutput(readyTimeout, "on its link: a thief", name, "muster", "why")
 	}
-	s.waitReady(readyTime)
-	gone := s.byRole()["worker"][0]
-	s.run(gone, "muster", "node", "leave", "--yes")
+	s.waitReady(readyTimeout)
+	leaver := s.byRole()["worker"][0]
+	s.run(leaver, "muster", "node", "leave", "--yes")
 	for _, name := range s.names() {
-		s.untilSaid(soonTime, "by itself, for everybody", name, "muster", "why")
+		s.waitOutput(shortTimeout, "by itself, for everybody", name, "muster", "why")
 	}
 }
 
@@ -88,14 +88,14 @@ func (s *testSite) lockDisk(name string) {
 	require.NoError(s.t, err)
 	lock := upgrade.DiskLock(oem)
 	require.NoError(s.t, os.MkdirAll(filepath.Dir(lock), 0o700))
-	chip, err := unlock.FindChip(filepath.Join(oem, "no-tpm"))
+	sealer, err := unlock.FindChip(filepath.Join(oem, "no-tpm"))
 	require.NoError(s.t, err)
-	_, err = unlock.Create(lock, chip, key)
+	_, err = unlock.Create(lock, sealer, key)
 	require.NoError(s.t, err)
 }
 
-// answerNeighbours does what muster-unlock.service does on a machine.
-func (s *testSite) answerNeighbours(name string) {
+// serveUnlock does what muster-unlock.service does on a machine.
+func (s *testSite) serveUnlock(name string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup
 	done.Go(func() {
@@ -123,12 +123,12 @@ func (s *testSite) startWitnessOnLink(dir string) string {
 		_ = c.Process.Kill()
 		_ = c.Wait() // it was killed
 	})
-	var said struct{ Witness string }
-	require.NoError(t, json.NewDecoder(out).Decode(&said))
-	return said.Witness
+	var info struct{ Witness string }
+	require.NoError(t, json.NewDecoder(out).Decode(&info))
+	return info.Witness
 }
 
-func filesIn(t *testing.T, dir string) (names []string) {
+func listDir(t *testing.T, dir string) (names []string) {
 	files, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	for _, f := range files {

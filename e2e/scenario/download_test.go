@@ -23,14 +23,14 @@ func TestLongNodeDownloadsK3sByChecksum(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 1
-	s := site(t, 1, config, withoutK3sBinary)
-	s.waitWhy(soonTime, "n1", "k3s.url")
+	s := startSite(t, 1, config, withoutK3sBinary)
+	s.waitWhy(shortTimeout, "n1", "k3s.url")
 
 	url, served := s.serveK3s()
 	config.K3s = map[string]any{"url": url, "sha256": strings.Repeat("0", 64)}
 	require.NoError(t, s.Configure(t.Context(), "n1", config.yaml(t)))
 	require.NoError(t, s.Restart(t.Context()))
-	s.waitWhy(soonTime, "n1", "checksum")
+	s.waitWhy(shortTimeout, "n1", "checksum")
 	time.Sleep(5 * time.Second) // the next attempts come after 1 s and 2 s
 	require.Equal(t, int64(1), served.Load(), "a wrong binary is not downloaded over and over")
 	require.Empty(t, s.largeFiles("n1"), "a binary with the wrong checksum leaves nothing")
@@ -38,13 +38,13 @@ func TestLongNodeDownloadsK3sByChecksum(t *testing.T) {
 	config.K3s["sha256"] = checksum(t, binaries.k3s)
 	require.NoError(t, s.Configure(t.Context(), "n1", config.yaml(t)))
 	require.NoError(t, s.Restart(t.Context()))
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 	require.Len(t, s.largeFiles("n1"), 1)
 
 	before := served.Load()
 	require.NoError(t, s.Restart(t.Context()))
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 	require.Equal(t, before, served.Load(), "what is on disk is not downloaded again")
 }
 

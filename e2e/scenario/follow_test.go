@@ -41,7 +41,7 @@ type publisher struct {
 	public     string // PEM
 }
 
-func (s *testSite) publisher() *publisher {
+func (s *testSite) newPublisher() *publisher {
 	s.t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(s.t, err)
@@ -66,23 +66,23 @@ func (s *testSite) publisher() *publisher {
 
 // RoundTrip reaches the registry from this process, which is not on the lab's LAN.
 func (p *publisher) RoundTrip(r *http.Request) (*http.Response, error) {
-	asked := r.Clone(r.Context())
-	if asked.Body == nil {
-		asked.Body = http.NoBody
+	req := r.Clone(r.Context())
+	if req.Body == nil {
+		req.Body = http.NoBody
 	}
-	answer := httptest.NewRecorder()
-	p.handler.ServeHTTP(answer, asked)
-	said := answer.Result()
-	said.Request = r
-	return said, nil
+	recorder := httptest.NewRecorder()
+	p.handler.ServeHTTP(recorder, req)
+	out := recorder.Result()
+	out.Request = r
+	return out, nil
 }
 
 // publish puts an image under the tag "stable", signs what its publisher says of it, and returns its digest.
-func (p *publisher) publish(tree, version string, said map[string]string) string {
+func (p *publisher) publish(ref, version string, said map[string]string) string {
 	p.t.Helper()
 	out := filepath.Join(p.t.TempDir(), version)
 	packed, err := exec.CommandContext(p.t.Context(), binaries.muster, "image", "pack",
-		"--root", strings.TrimPrefix(tree, "dir:"), "--version", version, "--out", out).CombinedOutput()
+		"--root", strings.TrimPrefix(ref, "dir:"), "--version", version, "--out", out).CombinedOutput()
 	require.NoError(p.t, err, string(packed))
 	index, err := layout.ImageIndexFromPath(out)
 	require.NoError(p.t, err)
@@ -126,13 +126,13 @@ func TestLongRolloutOfWhatATagNames(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 2
-	s := site(t, 2, config, withImage(image(t, "v1", nil)))
-	s.waitReady(readyTime)
+	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)))
+	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 
-	p := s.publisher()
-	p.publish(image(t, "v2", nil), "v2", map[string]string{"seq": "1"})
-	config.Beside = map[string]any{
+	p := s.newPublisher()
+	p.publish(buildImage(t, "v2", nil), "v2", map[string]string{"seq": "1"})
+	config.Extra = map[string]any{
 		"cosign-key": p.public,
 		"upgrade":    map[string]any{"follow": "oci:" + p.repository + ":stable", "allow-insecure-registries": true},
 	}
@@ -140,21 +140,21 @@ func TestLongRolloutOfWhatATagNames(t *testing.T) {
 		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))
 	}
 	require.NoError(t, s.Restart(t.Context()))
-	s.eventually(readyTime, "the site takes v2", func() error {
+	s.eventually(readyTimeout, "the site takes v2", func() error {
 		now, err := s.rollout(master)
 		if err == nil && now.Target.Version != "v2" {
 			err = fmt.Errorf("it is %+v", now)
 		}
 		return err
 	})
-	_, runs := s.waitRollout(master, rollout.PhaseDone)
+	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
-		require.Equal(t, "v2", runs[name], name)
+		require.Equal(t, "v2", versions[name], name)
 	}
 
-	p.publish(image(t, "v3", nil), "v3", map[string]string{"seq": "2", "hold": "it is for later"})
+	p.publish(buildImage(t, "v3", nil), "v3", map[string]string{"seq": "2", "hold": "it is for later"})
 	require.NoError(t, s.Restart(t.Context()))
-	s.eventually(readyTime, "the site knows why it does not take v3", func() error {
+	s.eventually(readyTimeout, "the site knows why it does not take v3", func() error {
 		now, err := s.rollout(master)
 		if err == nil && (now.Follow == nil || !strings.Contains(now.Follow.Reason, "it is for later")) {
 			err = fmt.Errorf("it is %+v", now.Follow)
@@ -172,47 +172,47 @@ func TestLongRolloutOfWhatTheResourceSiteNames(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
-	s := site(t, 2, config, withImage(image(t, "v1", nil)), hollow)
-	s.waitReady(readyTime)
+	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)), withHollowPods)
+	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 
-	p := s.publisher()
-	digest := p.publish(image(t, "v2", nil), "v2", map[string]string{"seq": "1"})
-	config.Beside = map[string]any{
+	p := s.newPublisher()
+	digest := p.publish(buildImage(t, "v2", nil), "v2", map[string]string{"seq": "1"})
+	config.Extra = map[string]any{
 		"cosign-key": p.public, "upgrade": map[string]any{"allow-insecure-registries": true},
 	}
 	for _, name := range s.names() {
 		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))
 	}
 	require.NoError(t, s.Restart(t.Context()))
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 
-	wants := func(digest string) {
+	setImage := func(digest string) {
 		t.Helper()
 		manifest, err := json.Marshal(map[string]any{
 			"apiVersion": "muster-edge.github.io/v1alpha1", "kind": "Site", "metadata": map[string]any{"name": "site"},
 			"spec": map[string]any{"image": p.repository + "@" + digest},
 		})
 		require.NoError(t, err)
-		s.eventually(readyTime, "Kubernetes knows what a Site is", func() error {
+		s.eventually(readyTimeout, "Kubernetes knows what a Site is", func() error {
 			apply := lab.Command{Args: []string{"apply", "--filename", "-"}, Stdin: bytes.NewReader(manifest)}
 			return s.Kubectl(t.Context(), apply)
 		})
 	}
-	wants(digest)
+	setImage(digest)
 	ready := func(want string) {
-		s.eventually(readyTime, "the resource says "+want, func() error {
-			said, err := s.kubectl("get", "site", "site", "-o", `jsonpath={.status.conditions[?(@.type=="Ready")].reason}`)
-			if err == nil && said != want {
-				err = fmt.Errorf("it says %q", said)
+		s.eventually(readyTimeout, "the resource says "+want, func() error {
+			out, err := s.kubectl("get", "site", "site", "-o", `jsonpath={.status.conditions[?(@.type=="Ready")].reason}`)
+			if err == nil && out != want {
+				err = fmt.Errorf("it says %q", out)
 			}
 			return err
 		})
 	}
 	ready("Done")
-	_, runs := s.waitRollout(master, rollout.PhaseDone)
+	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
-		require.Equal(t, "v2", runs[name], name)
+		require.Equal(t, "v2", versions[name], name)
 	}
 
 	_, err := s.Exec(t.Context(), master, "muster", "rollout", "stop")
@@ -223,9 +223,9 @@ func TestLongRolloutOfWhatTheResourceSiteNames(t *testing.T) {
 	require.Empty(t, now.Target.Digest, "nobody took it back")
 
 	t.Log(s.run(master, "muster", "cluster", "snapshot"))
-	taken := s.snapshots(master)[0]
-	wants(p.publish(image(t, "v3", nil), "v3", map[string]string{"seq": "2"}))
-	s.eventually(readyTime, "the site takes v3", func() error {
+	snapshot := s.snapshots(master)[0]
+	setImage(p.publish(buildImage(t, "v3", nil), "v3", map[string]string{"seq": "2"}))
+	s.eventually(readyTimeout, "the site takes v3", func() error {
 		now, err := s.rollout(master)
 		if err == nil && now.Target.Version != "v3" {
 			err = fmt.Errorf("it is %+v", now)
@@ -233,7 +233,7 @@ func TestLongRolloutOfWhatTheResourceSiteNames(t *testing.T) {
 		return err
 	})
 	s.waitRollout(master, rollout.PhaseDone)
-	t.Log(s.run(master, "muster", "cluster", "restore", taken.Name, "--yes"))
+	t.Log(s.run(master, "muster", "cluster", "restore", snapshot.Name, "--yes"))
 	ready("Unconfirmed")
 	now, err = s.rollout(master)
 	require.NoError(t, err)

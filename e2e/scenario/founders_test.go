@@ -82,11 +82,11 @@ var genesisSteps = map[string]func(s *testSite, name string) bool{
 	"a founder whose ledger appeared": (*testSite).hasLedger,
 }
 
-// first returns the first node for which step holds, within a millisecond or so.
-func (s *testSite) first(what string, step func(*testSite, string) bool) string {
+// waitFirst returns the first node for which step holds, within a millisecond or so.
+func (s *testSite) waitFirst(description string, step func(*testSite, string) bool) string {
 	s.t.Helper()
 	names := s.names()
-	return instantly(s.t, readyTime, what, func() (string, bool) {
+	return pollFast(s.t, readyTimeout, description, func() (string, bool) {
 		i := slices.IndexFunc(names, func(name string) bool { return step(s, name) })
 		if i < 0 {
 			return "", false
@@ -95,10 +95,10 @@ func (s *testSite) first(what string, step func(*testSite, string) bool) string 
 	})
 }
 
-// strike cuts the power of the first node for which step holds, at once.
-func (s *testSite) strike(what string, step func(*testSite, string) bool) outage {
+// killFirst cuts the power of the first node for which step holds, at once.
+func (s *testSite) killFirst(description string, step func(*testSite, string) bool) outage {
 	s.t.Helper()
-	cut := s.cutPower(s.first(what, step))
+	cut := s.cutPower(s.waitFirst(description, step))
 	_, promised := s.founding(cut.node).promised()
 	s.t.Logf("%s died: promised %v, certificate %v, ledger %v",
 		cut.node, promised, s.founding(cut.node).Founded != nil, s.hasLedger(cut.node))
@@ -110,11 +110,11 @@ func TestAFounderKilledAtAnyStepOfGenesisComesBackToOneSite(t *testing.T) {
 	for name, step := range genesisSteps {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			config := haSite(t)
+			config := fourNodeHAConfig(t)
 			config.NoK3s = true
-			s := site(t, 4, config)
-			s.end(s.strike(name, step))
-			s.undisturbed(formTime, 3, false)
+			s := startSite(t, 4, config)
+			s.endOutage(s.killFirst(name, step))
+			s.waitConverged(formTimeout, 3, false)
 		})
 	}
 }
@@ -124,22 +124,22 @@ func TestAFounderKilledAtAnyStepOfGenesisComesBackToOneSite(t *testing.T) {
 // takes its place.
 func TestAFounderThatNeverComesBackIsReplacedByAnother(t *testing.T) {
 	t.Parallel()
-	for name, loseOne := range map[string]func(s *testSite) string{
+	for name, killOne := range map[string]func(s *testSite) string{
 		"after it promised": func(s *testSite) string {
-			return s.strike("a founder that is no master",
+			return s.killFirst("a founder that is no master",
 				genesisSteps["a founder that promised and is no master"]).node
 		},
-		"before it promised": (*testSite).loseBeforePromise,
+		"before it promised": (*testSite).killBeforePromise,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			config := haSite(t)
+			config := fourNodeHAConfig(t)
 			config.NoK3s = true
-			s := site(t, 4, config)
-			dead := loseOne(s)
+			s := startSite(t, 4, config)
+			dead := killOne(s)
 			_, err := s.Add(t.Context(), 1)
 			require.NoError(t, err)
-			s.waitReady(formTime, s.others(dead)...)
+			s.waitReady(formTimeout, s.others(dead)...)
 
 			roles, addresses, rows := map[string]int{}, map[string]bool{}, s.rows()
 			for _, name := range s.others(dead) {
@@ -148,7 +148,7 @@ func TestAFounderThatNeverComesBackIsReplacedByAnother(t *testing.T) {
 			}
 			require.Equal(t, map[string]int{"master/clusterinit": 1, "master/ha": 2, "worker": 1}, roles)
 			require.Len(t, addresses, 4)
-			s.eventually(soonTime, "all living nodes are of one site", func() error {
+			s.eventually(shortTimeout, "all living nodes are of one site", func() error {
 				sites := map[string]bool{}
 				for _, name := range s.others(dead) {
 					status, err := s.status(name)
@@ -166,29 +166,29 @@ func TestAFounderThatNeverComesBackIsReplacedByAnother(t *testing.T) {
 	}
 }
 
-// loseBeforePromise cuts the power of a founder that is asked for its promise. It
+// killBeforePromise cuts the power of a founder that is asked for its promise. It
 // has a few milliseconds for that.
-func (s *testSite) loseBeforePromise() string {
+func (s *testSite) killBeforePromise() string {
 	s.t.Helper()
-	agents := s.agents()
-	proposer := s.first("a proposer", func(s *testSite, name string) bool {
+	agents := s.agentPIDs()
+	proposer := s.waitFirst("a proposer", func(s *testSite, name string) bool {
 		record, promised := s.founding(name).promised()
 		return promised && record.Proposer == s.id(name)
 	})
 	record, _ := s.founding(proposer).promised()
 	i := slices.IndexFunc(record.Founders, func(id string) bool { return !slices.Contains(record.Masters, id) })
 	dead := s.nodeWith(record.Founders[i])
-	s.strikeDown(agents, dead)
+	s.killImmediately(agents, dead)
 	_, promised := s.founding(dead).promised()
 	s.t.Logf("%s died: promised %v", dead, promised)
 	return dead
 }
 
-// agents is the PIDs of all nodes' agents, as soon as all have one.
-func (s *testSite) agents() map[string]int {
+// agentPIDs is the PIDs of all nodes' agents, as soon as all have one.
+func (s *testSite) agentPIDs() map[string]int {
 	s.t.Helper()
 	agents := map[string]int{}
-	s.eventually(soonTime, "every node has an agent", func() error {
+	s.eventually(shortTimeout, "every node has an agent", func() error {
 		for name, row := range s.rows() {
 			if agents[name] = row.AgentPID; row.AgentPID == 0 {
 				return errors.New(name + " has none")
@@ -199,9 +199,9 @@ func (s *testSite) agents() map[string]int {
 	return agents
 }
 
-// strikeDown cuts the power of nodes. Their agents are dead at once, the rest of
+// killImmediately cuts the power of nodes. Their agents are dead at once, the rest of
 // them within a second.
-func (s *testSite) strikeDown(agents map[string]int, names ...string) {
+func (s *testSite) killImmediately(agents map[string]int, names ...string) {
 	s.t.Helper()
 	for _, name := range names {
 		require.NoError(s.t, unix.Kill(agents[name], unix.SIGKILL))

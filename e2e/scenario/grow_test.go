@@ -19,35 +19,35 @@ func TestLongOneMasterBecomesTwoAndThreeAndOneAgain(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
-	s := site(t, 3, config, hollow)
-	s.waitReady(readyTime)
+	s := startSite(t, 3, config, withHollowPods)
+	s.waitReady(readyTimeout)
 	first := s.masters()[0]
-	require.NoError(t, s.keepsSQLite(first))
-	w := s.writeAllTheTime(first)
-	s.eventually(soonTime, "somebody writes", func() error { return w.moreThan(20) })
-	w.longest()
+	require.NoError(t, s.checkSQLite(first))
+	w := s.startWriter(first)
+	s.eventually(shortTimeout, "somebody writes", func() error { return w.checkCountAbove(20) })
+	w.takeLongestGap()
 	for _, want := range []int{2, 3, 2, 1} {
 		before := w.count()
 		s.run(first, "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
 		s.waitMasters(first, want)
 		t.Logf("nothing was written for %.1f s at most while the site came to %d masters, and %d writes were acknowledged",
-			w.longest().Seconds(), want, w.count()-before)
+			w.takeLongestGap().Seconds(), want, w.count()-before)
 	}
-	s.waitReady(readyTime)
-	require.Error(t, s.keepsSQLite(first))
-	w.nothingIsLost(s.masters()...)
+	s.waitReady(readyTimeout)
+	require.Error(t, s.checkSQLite(first))
+	w.requireNoLostWrites(s.masters()...)
 }
 
 // waitMasters waits until the site has that many masters, and a third etcd member exactly if they are two.
-func (s *testSite) waitMasters(through string, want int) {
+func (s *testSite) waitMasters(via string, want int) {
 	s.t.Helper()
-	s.eventually(2*readyTime, fmt.Sprintf("there are %d masters", want), func() error {
-		third := s.run(through, "muster", "ledger", "get", "third_vote")
-		counts := strings.Contains(third, "member") && !strings.Contains(third, "exposed")
-		if now := len(s.masters()); now != want || counts != (want == 2) {
-			return fmt.Errorf("there are %d, and %s", now, third)
+	s.eventually(2*readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
+		tiebreaker := s.run(via, "muster", "ledger", "get", "third_vote")
+		isActive := strings.Contains(tiebreaker, "member") && !strings.Contains(tiebreaker, "exposed")
+		if now := len(s.masters()); now != want || isActive != (want == 2) {
+			return fmt.Errorf("there are %d, and %s", now, tiebreaker)
 		}
-		return s.nobodyWaits(s.names()...)
+		return s.checkNoConditions(s.names()...)
 	})
 }
 
@@ -56,19 +56,19 @@ func TestLongOneMasterBecomesTwoAndThreeAndOneAgainWithoutKubernetes(t *testing.
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.NoK3s = 3, true
-	s := site(t, 3, config)
-	s.waitReady(readyTime)
+	s := startSite(t, 3, config)
+	s.waitReady(readyTimeout)
 	first := s.masters()[0]
 	for _, want := range []int{2, 3, 2, 1} {
 		s.run(first, "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
-		s.eventually(readyTime, fmt.Sprintf("there are %d masters", want), func() error {
+		s.eventually(readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
 			status, err := s.status(first)
 			if err == nil && (len(status.Voters) != want || !status.Quorum || len(s.masters()) != want) {
 				err = fmt.Errorf("%+v", status)
 			}
-			return errors.Join(err, s.nobodyWaits(s.names()...))
+			return errors.Join(err, s.checkNoConditions(s.names()...))
 		})
-		s.decides(first, fmt.Sprintf("of-%d-%d", want, time.Now().Unix()))
+		s.requireCommit(first, fmt.Sprintf("of-%d-%d", want, time.Now().Unix()))
 	}
 	votes := regexp.MustCompile(`change="give a vote to" voter=(third)?`).FindStringSubmatch(s.agentLog(first))
 	require.Equal(t, "third", votes[1], "two masters needed each other")
@@ -80,17 +80,17 @@ func TestLongAPowerCutWhileSQLiteBecomesEtcd(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 1
-	s := site(t, 1, config, hollow)
-	s.waitReady(readyTime)
-	w := s.writeAllTheTime("n1")
-	s.eventually(soonTime, "somebody writes", func() error { return w.moreThan(100) })
+	s := startSite(t, 1, config, withHollowPods)
+	s.waitReady(readyTimeout)
+	w := s.startWriter("n1")
+	s.eventually(shortTimeout, "somebody writes", func() error { return w.checkCountAbove(100) })
 	server := filepath.Join(s.NodeDir("n1"), "var-lib-rancher/k3s/server")
 	databases, caFile := filepath.Join(server, "db"), filepath.Join(server, "tls/server-ca.crt")
 	ca := s.clusterCA("n1")
 	s.cutPower("n1")
 	require.NoError(t, os.Truncate(caFile, 0))
 	require.NoError(t, s.Start(t.Context(), "n1"))
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 	require.Equal(t, ca, s.clusterCA("n1"))
 
 	s.run("n1", "muster", "policy", "set", "master_nodes=1")
@@ -101,39 +101,39 @@ func TestLongAPowerCutWhileSQLiteBecomesEtcd(t *testing.T) {
 	}{{attempt: 1}, {attempt: 2, emptiesCA: true}, {attempt: 1, after: 500 * time.Millisecond}} {
 		try := fmt.Sprintf(`"to_etcd":%d`, cut.attempt)
 		require.Eventually(t, func() bool {
-			noted, err := os.ReadFile(filepath.Join(databases, "muster.json"))
-			_, begun := os.Stat(filepath.Join(databases, "etcd/member/wal"))
-			return err == nil && begun == nil && strings.Contains(string(noted), try)
-		}, readyTime, 5*time.Millisecond, "K3s begins")
+			marker, err := os.ReadFile(filepath.Join(databases, "muster.json"))
+			_, walErr := os.Stat(filepath.Join(databases, "etcd/member/wal"))
+			return err == nil && walErr == nil && strings.Contains(string(marker), try)
+		}, readyTimeout, 5*time.Millisecond, "K3s begins")
 		time.Sleep(cut.after)
 		require.NoError(t, s.Kill(t.Context(), "n1"))
-		t.Logf("power cut %d: SQLite is there: %v", i+1, s.keepsSQLite("n1") == nil)
+		t.Logf("power cut %d: SQLite is there: %v", i+1, s.checkSQLite("n1") == nil)
 		if cut.emptiesCA {
 			require.NoError(t, os.Truncate(caFile, 0))
 		}
 		require.NoError(t, s.Start(t.Context(), "n1"))
 	}
-	s.eventually(readyTime, "etcd has all", func() error {
-		if s.keepsSQLite("n1") == nil {
+	s.eventually(readyTimeout, "etcd has all", func() error {
+		if s.checkSQLite("n1") == nil {
 			return errors.New("it has not")
 		}
 		return nil
 	})
-	s.waitReady(readyTime)
-	s.eventually(soonTime, "it waits for a second machine alone", func() error {
+	s.waitReady(readyTimeout)
+	s.eventually(shortTimeout, "it waits for a second machine alone", func() error {
 		if why := s.run("n1", "muster", "why"); !strings.Contains(why, "1 more node must come") || strings.Contains(why, "SQLite") {
 			return errors.New(why)
 		}
 		return nil
 	})
 	before := w.count()
-	s.eventually(soonTime, "writes go on", func() error { return w.moreThan(before + 10) })
-	w.nothingIsLost("n1")
+	s.eventually(shortTimeout, "writes go on", func() error { return w.checkCountAbove(before + 10) })
+	w.requireNoLostWrites("n1")
 	require.Equal(t, ca, s.clusterCA("n1"))
 	t.Log(s.run("n1", "muster", "cluster", "snapshot", "list"))
 }
 
-func (s *testSite) keepsSQLite(name string) error {
+func (s *testSite) checkSQLite(name string) error {
 	_, err := os.Stat(filepath.Join(s.NodeDir(name), "var-lib-rancher/k3s/server/db/state.db"))
 	return err
 }

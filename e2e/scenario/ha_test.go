@@ -21,29 +21,29 @@ func haConfig(t *testing.T, minimumNodes int) cloudConfig {
 
 func TestLongHAOfFourStartedAtOnce(t *testing.T) {
 	t.Parallel()
-	s := site(t, 4, haConfig(t, 4))
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s := startSite(t, 4, haConfig(t, 4))
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 	s.requireHA(4)
 	s.requireOneCluster()
-	s.podsReach()
+	s.waitPodConnectivity()
 
 	// The first master, on its next start, is a server like the others.
-	before := s.standings()
+	before := s.assignments()
 	first := s.byRole()["master/clusterinit"][0]
 	require.NoError(t, s.Restart(t.Context(), first))
-	s.waitReady(readyTime, first)
-	s.waitKubeReady(readyTime)
-	require.Equal(t, before, s.standings())
+	s.waitReady(readyTimeout, first)
+	s.waitKubeReady(readyTimeout)
+	require.Equal(t, before, s.assignments())
 	s.requireOneCluster()
-	s.namesAServer(first)
+	s.waitJoinServer(first)
 }
 
 func TestLongHAOfSixStartedOneByOne(t *testing.T) {
 	t.Parallel()
-	s := site(t, 6, haConfig(t, 3), oneByOne)
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s := startSite(t, 6, haConfig(t, 3), withSequentialStart)
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 	s.requireHA(6)
 	s.requireOneCluster()
 }
@@ -53,8 +53,8 @@ func TestHARolesOfFourStartedOneByOne(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 3)
 	config.NoK3s = true
-	s := site(t, 4, config, oneByOne)
-	s.waitReady(formTime)
+	s := startSite(t, 4, config, withSequentialStart)
+	s.waitReady(formTimeout)
 	s.requireHA(4)
 }
 
@@ -62,8 +62,8 @@ func TestHARolesOfSixStartedAtOnce(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 6)
 	config.NoK3s = true
-	s := site(t, 6, config)
-	s.waitReady(formTime)
+	s := startSite(t, 6, config)
+	s.waitReady(formTimeout)
 	s.requireHA(6)
 }
 
@@ -72,9 +72,9 @@ func TestHARolesOfSixStartedAtOnce(t *testing.T) {
 func TestLongHAWithTooFewNodesWaitsForTheRest(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 0)
-	s := site(t, 2, config)
+	s := startSite(t, 2, config)
 	for _, name := range []string{"n1", "n2"} {
-		why := s.waitWhy(soonTime, name, "3 masters", "2")
+		why := s.waitWhy(shortTimeout, name, "3 masters", "2")
 		t.Logf("%s: %s", name, strings.TrimSpace(why))
 	}
 	for name, row := range s.rows() {
@@ -89,8 +89,8 @@ func TestLongHAWithTooFewNodesWaitsForTheRest(t *testing.T) {
 
 	_, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 	s.requireHA(3)
 	s.requireOneCluster()
 }
@@ -112,7 +112,7 @@ func (s *testSite) requireHA(nodes int) {
 func (s *testSite) requireOneCluster() {
 	s.t.Helper()
 	masters := s.masters()
-	s.eventually(soonTime, "three members in etcd", func() error {
+	s.eventually(shortTimeout, "three members in etcd", func() error {
 		members, err := s.etcdMembers(masters[0])
 		if err == nil && len(members) != len(masters) {
 			err = fmt.Errorf("members: %q", members)
@@ -130,7 +130,7 @@ func (s *testSite) requireOneCluster() {
 		config := s.k3sConfig(name)
 		require.NotContains(s.t, config, "cluster-init", "%s", name)
 		if row.Role != "master/clusterinit" || config["server"] != nil {
-			s.namesAServer(name)
+			s.waitJoinServer(name)
 		}
 		require.NotEqual(s.t, "https://"+row.Address+":6443", config["server"], "%s would join itself", name)
 		token := config["token"].(string)
@@ -141,9 +141,9 @@ func (s *testSite) requireOneCluster() {
 	}
 }
 
-// namesAServer waits until K3s on a node would join another master. While none of
+// waitJoinServer waits until K3s on a node would join another master. While none of
 // them answers it names none.
-func (s *testSite) namesAServer(name string) {
+func (s *testSite) waitJoinServer(name string) {
 	s.t.Helper()
 	var servers []string
 	rows := s.rows()
@@ -152,7 +152,7 @@ func (s *testSite) namesAServer(name string) {
 			servers = append(servers, "https://"+rows[master].Address+":6443")
 		}
 	}
-	s.eventually(soonTime, name+" names a server to join", func() error {
+	s.eventually(shortTimeout, name+" names a server to join", func() error {
 		if server, _ := s.k3sConfig(name)["server"].(string); !slices.Contains(servers, server) {
 			return fmt.Errorf("it names %q", server)
 		}
@@ -160,8 +160,8 @@ func (s *testSite) namesAServer(name string) {
 	})
 }
 
-// askEtcd posts a request to the HTTP API of a master's etcd. Newer K3s serve HTTP beside gRPC on a port of its own.
-func (s *testSite) askEtcd(master, path, request string) (string, error) {
+// postEtcd posts a request to the HTTP API of a master's etcd. Newer K3s serve HTTP beside gRPC on a port of its own.
+func (s *testSite) postEtcd(master, path, request string) (string, error) {
 	const ask = `cd /var/lib/rancher/k3s/server/tls/etcd && for port in 2379 2382; do
 curl -sf --cacert server-ca.crt --cert client.crt --key client.key -d "$1" "https://127.0.0.1:$port/v3/$0" && exit; done; exit 1`
 	return s.Exec(s.t.Context(), master, "/bin/sh", "-c", ask, path, request)
@@ -169,7 +169,7 @@ curl -sf --cacert server-ca.crt --cert client.crt --key client.key -d "$1" "http
 
 // etcdMembers asks the etcd of a master who belongs to it: member IDs by name.
 func (s *testSite) etcdMembers(master string) (map[string]string, error) {
-	out, err := s.askEtcd(master, "cluster/member/list", "{}")
+	out, err := s.postEtcd(master, "cluster/member/list", "{}")
 	if err != nil {
 		return nil, err
 	}

@@ -30,26 +30,26 @@ import (
 
 // Deadlines, not expectations: an idle machine needs a tenth of them.
 const (
-	// formTime is for a site to have roles and addresses.
-	formTime = 2 * time.Minute
-	// readyTime is for a site of a few nodes to be Ready, all started at once.
-	readyTime = 6 * time.Minute
-	// soonTime is for anything that needs no K3s.
-	soonTime = 90 * time.Second
-	// natTime is for a site with nodes behind routers to find all its paths: routers
+	// formTimeout is for a site to have roles and addresses.
+	formTimeout = 2 * time.Minute
+	// readyTimeout is for a site of a few nodes to be Ready, all started at once.
+	readyTimeout = 6 * time.Minute
+	// shortTimeout is for anything that needs no K3s.
+	shortTimeout = 90 * time.Second
+	// natTimeout is for a site with nodes behind routers to find all its paths: routers
 	// have to be tried, and tried again.
-	natTime = 2 * time.Minute
-	// replaceTime is for a place to be given on: replace_after, a wipe, and a server
+	natTimeout = 2 * time.Minute
+	// replaceTimeout is for a place to be given on: replace_after, a wipe, and a server
 	// that joins.
-	replaceTime = 6 * time.Minute
+	replaceTimeout = 6 * time.Minute
 )
 
 // pollInterval is between two looks at a condition. A look that starts processes
 // in the nodes slows down what is waited for, so it is followed by a rest of
-// restAfter times as long as it took.
+// pollBackoffFactor times as long as it took.
 const (
-	pollInterval = 300 * time.Millisecond
-	restAfter    = 4
+	pollInterval      = 300 * time.Millisecond
+	pollBackoffFactor = 4
 )
 
 // cloudConfig is a node's configuration; the zero value of a field leaves the key
@@ -70,10 +70,10 @@ type cloudConfig struct {
 	Bootstrap    []string
 	LAN          string
 	ReplaceAfter time.Duration
-	OnlyReport   bool // dynamic_roles: false
+	StaticRoles  bool // dynamic_roles: false
 	ExternalDB   string
 	Witness      string
-	Beside       map[string]any // blocks beside p2p and k3s
+	Extra        map[string]any // blocks beside p2p and k3s
 }
 
 // newConfig is a site of its own: a fresh token, and nothing else.
@@ -87,8 +87,8 @@ func newConfig(t testing.TB) cloudConfig {
 func (c cloudConfig) yaml(t testing.TB) []byte {
 	t.Helper()
 	p2p := map[string]any{"network_token": c.Token, "disable_dht": true}
-	set := func(m map[string]any, key string, value any, there bool) {
-		if there {
+	set := func(m map[string]any, key string, value any, present bool) {
+		if present {
 			m[key] = value
 		}
 	}
@@ -100,7 +100,7 @@ func (c cloudConfig) yaml(t testing.TB) []byte {
 	set(p2p, "auto", map[string]any{"ha": ha}, c.Masters > 0)
 	set(p2p, "dns", true, c.DNS)
 	set(p2p, "replace_after", c.ReplaceAfter.String(), c.ReplaceAfter != 0)
-	set(p2p, "dynamic_roles", false, c.OnlyReport)
+	set(p2p, "dynamic_roles", false, c.StaticRoles)
 	set(p2p, "witness", c.Witness, c.Witness != "")
 	set(p2p, "join_only", true, c.JoinOnly)
 	set(p2p, "bootstrap", c.Bootstrap, c.Bootstrap != nil)
@@ -111,7 +111,7 @@ func (c cloudConfig) yaml(t testing.TB) []byte {
 	file := map[string]any{"p2p": p2p, "k3s": k3s}
 	set(file, "hostname", c.Hostname, c.Hostname != "")
 	set(file, "kubevip", c.KubeVIP, c.KubeVIP != nil)
-	maps.Copy(file, c.Beside)
+	maps.Copy(file, c.Extra)
 	out, err := yaml.Marshal(file)
 	require.NoError(t, err)
 	return append([]byte("#cloud-config\n"), out...)
@@ -122,16 +122,16 @@ func (c cloudConfig) yaml(t testing.TB) []byte {
 type testSite struct {
 	*lab.Lab
 	t testing.TB
-	// last is what the newest wait found missing.
-	last error
-	// podsDeployed is set once podsReach has its servers in the cluster.
+	// lastErr is what the newest wait found missing.
+	lastErr error
+	// podsDeployed is set once waitPodConnectivity has its servers in the cluster.
 	podsDeployed bool
 }
 
-// site starts nodes with the same configuration and returns at once. If the test
+// startSite starts nodes with the same configuration and returns at once. If the test
 // fails, its log ends with what every node waits for, where a CI that cuts logs
 // still shows it.
-func site(t testing.TB, nodes int, config cloudConfig, change ...func(*lab.Options)) *testSite {
+func startSite(t testing.TB, nodes int, config cloudConfig, change ...func(*lab.Options)) *testSite {
 	t.Helper()
 	opts := lab.Options{Nodes: nodes, Config: config.yaml(t), Binary: binaries.muster, K3s: binaries.k3s}
 	for _, fn := range change {
@@ -141,22 +141,22 @@ func site(t testing.TB, nodes int, config cloudConfig, change ...func(*lab.Optio
 	var why string
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("last wait: %v\n%s", s.last, why)
+			t.Logf("last wait: %v\n%s", s.lastErr, why)
 		}
 	})
 	s.Lab = lab.ForTest(t.Context(), t, opts)
-	s.downWithRun()
+	s.teardownOnExit()
 	t.Cleanup(func() {
 		if t.Failed() {
-			why = s.allWhy()
+			why = s.collectWhy()
 		}
 	})
 	return s
 }
 
-// downWithRun takes the lab down when the run ends without clean-up, killed or over its time: what would
+// teardownOnExit takes the lab down when the run ends without clean-up, killed or over its time: what would
 // go on is a whole site.
-func (s *testSite) downWithRun() {
+func (s *testSite) teardownOnExit() {
 	s.t.Helper()
 	guard := exec.Command("sh", "-c", `read -r _ || exec "$0" lab down --dir "$1"`, binaries.muster, s.Dir())
 	guard.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -169,8 +169,8 @@ func (s *testSite) downWithRun() {
 	})
 }
 
-// nodeConfig gives one node a configuration of its own.
-func nodeConfig(t testing.TB, name string, c cloudConfig) func(*lab.Options) {
+// withNodeConfig gives one node a configuration of its own.
+func withNodeConfig(t testing.TB, name string, c cloudConfig) func(*lab.Options) {
 	t.Helper()
 	raw := c.yaml(t)
 	return func(o *lab.Options) {
@@ -181,9 +181,9 @@ func nodeConfig(t testing.TB, name string, c cloudConfig) func(*lab.Options) {
 	}
 }
 
-// image makes an image of that version for [withImage] and `muster upgrade --source`, and returns its reference. files
+// buildImage makes an image of that version for [withImage] and `muster upgrade --source`, and returns its reference. files
 // are added to it, path to content; usr/bin/muster and usr/bin/k3s are then those of the nodes that run it.
-func image(t testing.TB, version string, files map[string]string) (ref string) {
+func buildImage(t testing.TB, version string, files map[string]string) (ref string) {
 	t.Helper()
 	// One folder for all images of a test, because nodes see what is in there later, too.
 	all := filepath.Join(os.TempDir(), fmt.Sprintf("muster-images-%d", os.Getpid()), t.Name())
@@ -197,12 +197,12 @@ func image(t testing.TB, version string, files map[string]string) (ref string) {
 	return "dir:" + dir
 }
 
-// endsAtOnce is an agent that starts, and ends. A byte more than the stand-in has makes it the nodes' own.
-func endsAtOnce(t testing.TB) string {
+// crashingAgent is an agent that starts, and ends. A byte more than the stand-in has makes it the nodes' own.
+func crashingAgent(t testing.TB) string {
 	t.Helper()
-	program, err := os.ReadFile(strings.TrimPrefix(image(t, "ends", nil), "dir:") + "/usr/bin/muster")
+	binary, err := os.ReadFile(strings.TrimPrefix(buildImage(t, "ends", nil), "dir:") + "/usr/bin/muster")
 	require.NoError(t, err)
-	return string(program) + "\n"
+	return string(binary) + "\n"
 }
 
 // withImage has the nodes run from slots with that image. They can be upgraded to every other image of the test.
@@ -219,17 +219,17 @@ func withImage(ref string) func(*lab.Options) {
 
 func withoutK3sBinary(o *lab.Options) { o.K3s = "" }
 
-// hollow has the stand-in for K3s only pretend to run pods, which would be most of the load.
-func hollow(o *lab.Options) { o.Env = append(o.Env, "K3SLAB_HOLLOW=1") }
+// withHollowPods has the stand-in for K3s only pretend to run pods, which would be most of the load.
+func withHollowPods(o *lab.Options) { o.Env = append(o.Env, "K3SLAB_HOLLOW=1") }
 
-func oneByOne(o *lab.Options) { o.OneByOne = true }
+func withSequentialStart(o *lab.Options) { o.OneByOne = true }
 
-func onBridge(name string) func(*lab.Options) {
+func withBridge(name string) func(*lab.Options) {
 	return func(o *lab.Options) { o.Bridge = name }
 }
 
-// allWhy is what every node waits for.
-func (s *testSite) allWhy() string {
+// collectWhy is what every node waits for.
+func (s *testSite) collectWhy() string {
 	// The test's own context has ended by now.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -248,29 +248,29 @@ func (s *testSite) allWhy() string {
 
 // eventually waits until look returns nil, and fails the test with look's last
 // answer when it has not within the deadline.
-func eventually(t testing.TB, within time.Duration, what string, look func() error) {
+func eventually(t testing.TB, timeout time.Duration, description string, check func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	for {
 		start := time.Now()
-		err := look()
+		err := check()
 		if err == nil {
 			return
 		}
 		select {
-		case <-time.After(max(pollInterval, restAfter*time.Since(start))):
+		case <-time.After(max(pollInterval, pollBackoffFactor*time.Since(start))):
 		case <-ctx.Done():
-			require.FailNow(t, "not within "+within.String()+": "+what, "%v", err)
+			require.FailNow(t, "not within "+timeout.String()+": "+description, "%v", err)
 		}
 	}
 }
 
-func (s *testSite) eventually(within time.Duration, what string, look func() error) {
+func (s *testSite) eventually(timeout time.Duration, description string, check func() error) {
 	s.t.Helper()
-	eventually(s.t, within, what, func() error {
-		s.last = look()
-		return s.last
+	eventually(s.t, timeout, description, func() error {
+		s.lastErr = check()
+		return s.lastErr
 	})
 }
 
@@ -283,11 +283,11 @@ func (s *testSite) run(name string, args ...string) string {
 	return out
 }
 
-// untilSaid runs a command in a node until its output contains text. The command may fail before: an agent that starts
+// waitOutput runs a command in a node until its output contains text. The command may fail before: an agent that starts
 // does not answer yet.
-func (s *testSite) untilSaid(within time.Duration, text, name string, args ...string) {
+func (s *testSite) waitOutput(timeout time.Duration, text, name string, args ...string) {
 	s.t.Helper()
-	s.eventually(within, fmt.Sprintf("%q in %s says %q", args, name, text), func() error {
+	s.eventually(timeout, fmt.Sprintf("%q in %s says %q", args, name, text), func() error {
 		out, err := s.Exec(s.t.Context(), name, args...)
 		if err == nil && !strings.Contains(out, text) {
 			return errors.New(out)
@@ -296,9 +296,9 @@ func (s *testSite) untilSaid(within time.Duration, text, name string, args ...st
 	})
 }
 
-// refused runs a command in a node, which must end with this exit code, and
+// requireExit runs a command in a node, which must end with this exit code, and
 // returns what it wrote, to either stream.
-func (s *testSite) refused(code int, name string, args ...string) string {
+func (s *testSite) requireExit(code int, name string, args ...string) string {
 	s.t.Helper()
 	var out bytes.Buffer
 	err := s.Run(s.t.Context(), name, lab.Command{Args: args, Stdout: &out, Stderr: &out})
@@ -311,7 +311,7 @@ func (s *testSite) refused(code int, name string, args ...string) string {
 // status is what the agent of a node says about it.
 func (s *testSite) status(name string) (api.Status, error) {
 	var status api.Status
-	return status, s.askJSON(name, &status, "muster", "status", "-o", "json")
+	return status, s.runJSON(name, &status, "muster", "status", "-o", "json")
 }
 
 // decision is one row of `muster ledger get -o json`.
@@ -324,15 +324,15 @@ type decision struct {
 // ledger is the decisions that a node knows under a prefix.
 func (s *testSite) ledger(name, prefix string) ([]decision, error) {
 	var rows []decision
-	return rows, s.askJSON(name, &rows, "muster", "ledger", "get", prefix, "-o", "json")
+	return rows, s.runJSON(name, &rows, "muster", "ledger", "get", prefix, "-o", "json")
 }
 
-func (s *testSite) askJSON(name string, answer any, args ...string) error {
+func (s *testSite) runJSON(name string, v any, args ...string) error {
 	out, err := s.Exec(s.t.Context(), name, args...)
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal([]byte(out), answer)
+	return json.Unmarshal([]byte(out), v)
 }
 
 // rows is what every node says about itself, by node name.
@@ -347,17 +347,17 @@ func (s *testSite) rows() map[string]lab.NodeStatus {
 	return rows
 }
 
-// standing is what a node keeps for good.
-type standing struct {
+// assignment is what a node keeps for good.
+type assignment struct {
 	ID, Hostname, Role, Address string
 }
 
-// standings is who every node is, as the node itself says.
-func (s *testSite) standings() map[string]standing {
+// assignments is who every node is, as the node itself says.
+func (s *testSite) assignments() map[string]assignment {
 	s.t.Helper()
-	all := map[string]standing{}
+	all := map[string]assignment{}
 	for name, row := range s.rows() {
-		all[name] = standing{row.ID, row.Hostname, string(row.Role), row.Address}
+		all[name] = assignment{row.ID, row.Hostname, string(row.Role), row.Address}
 	}
 	return all
 }
@@ -384,9 +384,9 @@ func (s *testSite) names() []string {
 }
 
 // others is every node but those named.
-func (s *testSite) others(but ...string) []string {
+func (s *testSite) others(excluded ...string) []string {
 	s.t.Helper()
-	return slices.DeleteFunc(s.names(), func(name string) bool { return slices.Contains(but, name) })
+	return slices.DeleteFunc(s.names(), func(name string) bool { return slices.Contains(excluded, name) })
 }
 
 // masters is the names of all nodes in a master's role.
@@ -404,27 +404,27 @@ func (s *testSite) masters() []string {
 
 // waitReady waits until the nodes named, all if none is, are ready in their own
 // verdict.
-func (s *testSite) waitReady(within time.Duration, names ...string) {
+func (s *testSite) waitReady(timeout time.Duration, names ...string) {
 	s.t.Helper()
-	s.waitRows(within, "ready", func(row lab.NodeStatus) bool { return row.Ready }, names...)
+	s.waitRows(timeout, "ready", func(row lab.NodeStatus) bool { return row.Ready }, names...)
 }
 
-func (s *testSite) waitRows(within time.Duration, what string, ok func(lab.NodeStatus) bool, names ...string) {
+func (s *testSite) waitRows(timeout time.Duration, description string, ok func(lab.NodeStatus) bool, names ...string) {
 	s.t.Helper()
-	s.eventually(within, what, func() error {
+	s.eventually(timeout, description, func() error {
 		list, err := s.Status(s.t.Context())
 		if err != nil {
 			return err
 		}
-		var late []string
+		var pending []string
 		for _, row := range list {
 			if (len(names) == 0 || slices.Contains(names, row.Name)) && !ok(row) {
-				late = append(late, fmt.Sprintf("%s (%s %q %s) %s",
+				pending = append(pending, fmt.Sprintf("%s (%s %q %s) %s",
 					row.Name, row.Phase, row.Role, row.Address, row.Reason))
 			}
 		}
-		if len(late) > 0 {
-			return fmt.Errorf("not yet: %s", strings.Join(late, "; "))
+		if len(pending) > 0 {
+			return fmt.Errorf("not yet: %s", strings.Join(pending, "; "))
 		}
 		return nil
 	})
@@ -432,10 +432,10 @@ func (s *testSite) waitRows(within time.Duration, what string, ok func(lab.NodeS
 
 // waitWhy waits until `muster why` in a node says something that contains every
 // part, and returns it.
-func (s *testSite) waitWhy(within time.Duration, name string, parts ...string) string {
+func (s *testSite) waitWhy(timeout time.Duration, name string, parts ...string) string {
 	s.t.Helper()
 	var why string
-	s.eventually(within, fmt.Sprintf("why in %s names %q", name, parts), func() error {
+	s.eventually(timeout, fmt.Sprintf("why in %s names %q", name, parts), func() error {
 		var err error
 		if why, err = s.Why(s.t.Context(), name); err != nil {
 			return err
@@ -468,12 +468,12 @@ func (s *testSite) kubectl(args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// waitForgotten waits until Kubernetes has no Node of that name.
-func (s *testSite) waitForgotten(hostname string) {
+// waitNodeDeleted waits until Kubernetes has no Node of that name.
+func (s *testSite) waitNodeDeleted(hostname string) {
 	s.t.Helper()
-	s.eventually(readyTime, "Kubernetes has forgotten "+hostname, func() error {
+	s.eventually(readyTimeout, "Kubernetes has forgotten "+hostname, func() error {
 		nodes, err := s.kubeNodes()
-		if _, there := nodes[hostname]; err == nil && there {
+		if _, present := nodes[hostname]; err == nil && present {
 			err = errors.New("its Node is there")
 		}
 		return err
@@ -526,10 +526,10 @@ func (s *testSite) kubeNodes() (map[string]kubeNode, error) {
 
 // waitKubeReady waits until Kubernetes has exactly the nodes of the lab, by
 // hostname, all Ready, and returns them.
-func (s *testSite) waitKubeReady(within time.Duration) map[string]kubeNode {
+func (s *testSite) waitKubeReady(timeout time.Duration) map[string]kubeNode {
 	s.t.Helper()
 	var nodes map[string]kubeNode
-	s.eventually(within, "all nodes Ready in Kubernetes", func() error {
+	s.eventually(timeout, "all nodes Ready in Kubernetes", func() error {
 		var err error
 		if nodes, err = s.kubeNodes(); err != nil {
 			return err
@@ -571,9 +571,9 @@ func (s *testSite) agentLog(name string) string {
 	return out.String()
 }
 
-// requireNoPart makes sure that text holds no piece of a secret that would help
+// requireNoLeak makes sure that text holds no piece of a secret that would help
 // anybody. It does not use testify's Contains, which would print both.
-func requireNoPart(t testing.TB, secrets map[string]string, where, text string) {
+func requireNoLeak(t testing.TB, secrets map[string]string, where, text string) {
 	t.Helper()
 	const piece = 16 // characters
 	for name, secret := range secrets {
@@ -587,10 +587,10 @@ func requireNoPart(t testing.TB, secrets map[string]string, where, text string) 
 	}
 }
 
-var pingAnswer = regexp.MustCompile(`^\[([0-9.]+)\] [0-9]+ bytes from`)
+var pingReply = regexp.MustCompile(`^\[([0-9.]+)\] [0-9]+ bytes from`)
 
-// pingAll pings until it is asked when the last answer came. It returns once there was one.
-func (s *testSite) pingAll(from, address string, flags ...string) (last func() time.Time) {
+// startPing pings until it is asked when the last answer came. It returns once there was one.
+func (s *testSite) startPing(from, address string, flags ...string) (last func() time.Time) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
 	s.t.Cleanup(cancel)
@@ -604,7 +604,7 @@ func (s *testSite) pingAll(from, address string, flags ...string) (last func() t
 	go func() {
 		defer close(done)
 		for lines := bufio.NewScanner(reader); lines.Scan(); {
-			m := pingAnswer.FindStringSubmatch(lines.Text())
+			m := pingReply.FindStringSubmatch(lines.Text())
 			if m == nil {
 				continue
 			}
@@ -617,7 +617,7 @@ func (s *testSite) pingAll(from, address string, flags ...string) (last func() t
 	}()
 	select {
 	case <-first:
-	case <-time.After(soonTime):
+	case <-time.After(shortTimeout):
 		require.FailNow(s.t, "no answer at all")
 	}
 	return func() time.Time {
@@ -631,10 +631,10 @@ func (s *testSite) pingAll(from, address string, flags ...string) (last func() t
 // address and name is one node's.
 func (s *testSite) requireOneSite(nodes int) {
 	s.t.Helper()
-	standings := s.standings()
-	require.Len(s.t, standings, nodes)
+	assignments := s.assignments()
+	require.Len(s.t, assignments, nodes)
 	sites, addresses, names := map[string]bool{}, map[string]bool{}, map[string]bool{}
-	for name, node := range standings {
+	for name, node := range assignments {
 		status, err := s.status(name)
 		require.NoError(s.t, err)
 		sites[status.Site], addresses[node.Address], names[node.Hostname] = true, true, true
@@ -647,11 +647,11 @@ func (s *testSite) requireOneSite(nodes int) {
 	}
 }
 
-// formed waits until all masters of the site were Ready together.
-func (s *testSite) formed(within time.Duration, through string) {
+// waitFormed waits until all masters of the site were Ready together.
+func (s *testSite) waitFormed(timeout time.Duration, via string) {
 	s.t.Helper()
-	s.eventually(within, "the control plane has formed", func() error {
-		rows, err := s.ledger(through, "epoch")
+	s.eventually(timeout, "the control plane has formed", func() error {
+		rows, err := s.ledger(via, "epoch")
 		if err != nil {
 			return err
 		}
@@ -672,7 +672,7 @@ func (s *testSite) paths(from string) map[string]string {
 	}
 	all := map[string]string{}
 	var rows []struct{ ID, Path string }
-	require.NoError(s.t, s.askJSON(from, &rows, "muster", "nodes", "-o", "json"))
+	require.NoError(s.t, s.runJSON(from, &rows, "muster", "nodes", "-o", "json"))
 	for _, row := range rows {
 		if name := byID[row.ID]; name != from {
 			all[name] = row.Path
@@ -683,7 +683,7 @@ func (s *testSite) paths(from string) map[string]string {
 
 func (s *testSite) waitPath(from, to, want string) {
 	s.t.Helper()
-	s.eventually(natTime, fmt.Sprintf("the path from %s to %s is %s", from, to, want), func() error {
+	s.eventually(natTimeout, fmt.Sprintf("the path from %s to %s is %s", from, to, want), func() error {
 		if got := s.paths(from)[to]; got != want {
 			return fmt.Errorf("it is %q", got)
 		}
@@ -697,12 +697,12 @@ func (s *testSite) waitPaths(from, to, want string) {
 	s.waitPath(to, from, want)
 }
 
-// through counts the bytes that have come out of a node's port of the switch, in both ways.
-func (s *testSite) through(name string) (total int) {
+// portBytes counts the bytes that have come out of a node's port of the switch, in both ways.
+func (s *testSite) portBytes(name string) (total int) {
 	s.t.Helper()
 	s.onPort(name, func(port netlink.Link) error {
-		counted := port.Attrs().Statistics
-		total = int(counted.RxBytes + counted.TxBytes)
+		stats := port.Attrs().Statistics
+		total = int(stats.RxBytes + stats.TxBytes)
 		return nil
 	})
 	return total

@@ -24,25 +24,25 @@ import (
 )
 
 const (
-	benchFiles  = 100
-	benchFile   = 200 << 10 // bytes, which do not compress
-	benchImage  = benchFiles * benchFile
-	benchUplink = 10_000_000 / 8 // bytes a second, of all machines together
+	benchFileCount  = 100
+	benchFileSize   = 200 << 10 // bytes, which do not compress
+	benchImageSize  = benchFileCount * benchFileSize
+	benchUplinkRate = 10_000_000 / 8 // bytes a second, of all machines together
 )
 
-// pulls are what it took until machines had an image.
-type pulls struct {
-	took   []time.Duration
-	images []float64 // that came over the uplink
+// pullStats are what it took until machines had an image.
+type pullStats struct {
+	durations []time.Duration
+	images    []float64 // that came over the uplink
 }
 
-func (p *pulls) add(began time.Time, bytes int64) {
-	p.took = append(p.took, time.Since(began))
-	p.images = append(p.images, float64(bytes)/benchImage)
+func (p *pullStats) add(start time.Time, bytes int64) {
+	p.durations = append(p.durations, time.Since(start))
+	p.images = append(p.images, float64(bytes)/benchImageSize)
 }
 
-func (p *pulls) median() (time.Duration, float64) {
-	return section.Quantile(p.took, 0.5), section.Quantile(p.images, 0.5)
+func (p *pullStats) median() (time.Duration, float64) {
+	return section.Quantile(p.durations, 0.5), section.Quantile(p.images, 0.5)
 }
 
 // BenchmarkImages has sites fetch an image over a thin line, of which so many percent are new: one machine alone, all of
@@ -52,41 +52,41 @@ func BenchmarkImages(b *testing.B) {
 		"| machines | changed | one machine alone | each by itself | in a rollout | processor time of each | stolen | bars |",
 		"| --- | --- | --- | --- | --- | --- | --- | --- |",
 	}
-	before := benchTree(benchFiles)
+	before := benchTree(benchFileCount)
 	for _, nodes := range []int{2, 5, 10} {
 		b.Run(fmt.Sprint(nodes), func(b *testing.B) {
-			s := benchSite(b, nodes, before)
+			s := startBenchSite(b, nodes, before)
 			master := s.masters()[0]
 			agent, err := s.Client(b.Context(), s.rows()[master].ID)
 			require.NoError(b, err)
 			defer agent.Close()
 			percents := []int{1, 10, 100}
-			alone, each, together := map[int]*pulls{}, map[int]*pulls{}, map[int]*pulls{}
+			alone, each, together := map[int]*pullStats{}, map[int]*pullStats{}, map[int]*pullStats{}
 			used, stolen := map[int][]time.Duration{}, map[int][]float64{}
 			for _, percent := range percents {
-				alone[percent], each[percent], together[percent] = &pulls{}, &pulls{}, &pulls{}
+				alone[percent], each[percent], together[percent] = &pullStats{}, &pullStats{}, &pullStats{}
 			}
-			measure := func(way string, round, percent int, p *pulls, do func(source string)) {
-				version := fmt.Sprintf("v2-%d-%d-%s", round, percent, way)
-				line := rate.NewLimiter(benchUplink, 16<<10)
-				at, source := s.registry(image(b, version, changed(before, version, percent)), line)
+			measure := func(mode string, round, percent int, p *pullStats, do func(source string)) {
+				version := fmt.Sprintf("v2-%d-%d-%s", round, percent, mode)
+				uplink := rate.NewLimiter(benchUplinkRate, 16<<10)
+				reg, source := s.startRegistry(buildImage(b, version, mutateTree(before, version, percent)), uplink)
 				unix.Sync() // the host would write this test's own three copies of the image in the middle of a round
-				began := time.Now()
+				start := time.Now()
 				do(source)
-				p.add(began, at.sent.Load())
-				b.Logf("%d machines, %s: %.2f s, %.3f images", nodes, version, p.took[round].Seconds(), p.images[round])
+				p.add(start, reg.sent.Load())
+				b.Logf("%d machines, %s: %.2f s, %.3f images", nodes, version, p.durations[round].Seconds(), p.images[round])
 			}
 			rounds := 0
 			for ; b.Loop(); rounds++ {
 				for _, percent := range percents {
 					measure("alone", rounds, percent, alone[percent], func(source string) { s.stage(source, master) })
-					was := s.processorTimes(master)
+					cpuBefore := s.cpuTimes(master)
 					measure("rollout", rounds, percent, together[percent], func(source string) {
-						share := stolenDuring(b, func() { s.stageInRollout(source, master, agent) })
+						share := cpuStealDuring(b, func() { s.stageInRollout(source, master, agent) })
 						stolen[percent] = append(stolen[percent], share)
 					})
-					for name, now := range s.processorTimes(master) {
-						used[percent] = append(used[percent], now-was[name])
+					for name, now := range s.cpuTimes(master) {
+						used[percent] = append(used[percent], now-cpuBefore[name])
 					}
 					s.run(master, "muster", "rollout", "stop")
 				}
@@ -100,30 +100,30 @@ func BenchmarkImages(b *testing.B) {
 			}
 			for _, percent := range percents {
 				one, _ := alone[percent].median()
-				apart, many := each[percent].median()
-				took, images := together[percent].median()
-				most := 1.1
+				independent, many := each[percent].median()
+				elapsed, images := together[percent].median()
+				maxImages := 1.1
 				if percent == 1 {
-					most = 0.05
+					maxImages = 0.05
 				}
-				verdict := map[bool]string{true: "PASS", false: "FAIL"}[images <= most && took <= one*105/100+2*time.Second]
+				verdict := map[bool]string{true: "PASS", false: "FAIL"}[images <= maxImages && elapsed <= one*105/100+2*time.Second]
 				rows = append(rows, fmt.Sprintf(
 					"| %d | %d %% | %.1f s | %.1f s, %.2f images | %.1f s, %.2f images | %.2f s | %.0f %% | "+
 						"%g images, 1.05 × alone + 2 s: %s |",
-					nodes, percent, one.Seconds(), apart.Seconds(), many, took.Seconds(), images,
+					nodes, percent, one.Seconds(), independent.Seconds(), many, elapsed.Seconds(), images,
 					section.Quantile(used[percent], 0.5).Seconds(), 100*section.Quantile(stolen[percent], 0.5),
-					most, verdict))
+					maxImages, verdict))
 			}
 		})
 	}
-	table := imagesFetched + strings.Join(rows, "\n") + "\n"
+	table := imagesSectionHeader + strings.Join(rows, "\n") + "\n"
 	b.Logf("\n%s", table)
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
 		require.NoError(b, section.Write(path, "Images", table, "make bench-images"))
 	}
 }
 
-const imagesFetched = `## How long a site takes to fetch an image
+const imagesSectionHeader = `## How long a site takes to fetch an image
 
 Time until all machines have an image of 20 MB beside their own, and how often it came over the uplink. The uplink has
 10 Mbit/s, each machine's link 100. Medians.
@@ -134,12 +134,12 @@ processors that its hypervisor gave to others during the rollout.
 
 `
 
-// processorTimes are what the agent of each machine but one has taken so far, with all that it has started.
-func (s *testSite) processorTimes(but string) map[string]time.Duration {
+// cpuTimes are what the agent of each machine but one has taken so far, with all that it has started.
+func (s *testSite) cpuTimes(excluded string) map[string]time.Duration {
 	s.t.Helper()
 	times := map[string]time.Duration{}
 	for name, row := range s.rows() {
-		if name == but { // a person's command did its work
+		if name == excluded { // a person's command did its work
 			continue
 		}
 		agent, err := procfs.NewProc(row.AgentPID)
@@ -152,19 +152,19 @@ func (s *testSite) processorTimes(but string) map[string]time.Duration {
 	return times
 }
 
-// stolenDuring returns the share of this host's processors that its hypervisor took while do ran.
-func stolenDuring(b *testing.B, do func()) float64 {
+// cpuStealDuring returns the share of this host's processors that its hypervisor took while do ran.
+func cpuStealDuring(b *testing.B, do func()) float64 {
 	b.Helper()
 	proc, err := procfs.NewDefaultFS()
 	require.NoError(b, err)
 	before, err := proc.Stat()
 	require.NoError(b, err)
-	began := time.Now()
+	start := time.Now()
 	do()
-	took := time.Since(began)
+	elapsed := time.Since(start)
 	after, err := proc.Stat()
 	require.NoError(b, err)
-	return (after.CPUTotal.Steal - before.CPUTotal.Steal) / took.Seconds() / float64(len(after.CPU))
+	return (after.CPUTotal.Steal - before.CPUTotal.Steal) / elapsed.Seconds() / float64(len(after.CPU))
 }
 
 // benchTree is so many files of an image.
@@ -173,15 +173,15 @@ func benchTree(files int) map[string]string {
 	for n := range files {
 		tree[fmt.Sprintf("usr/lib/%03d", n)] = ""
 	}
-	return changed(tree, "v1", 100)
+	return mutateTree(tree, "v1", 100)
 }
 
-// changed returns the files of the next version, of which so many percent have another content.
-func changed(before map[string]string, version string, percent int) map[string]string {
+// mutateTree returns the files of the next version, of which so many percent have another content.
+func mutateTree(before map[string]string, version string, percent int) map[string]string {
 	after := maps.Clone(before)
 	for n, name := range slices.Sorted(maps.Keys(before)) {
 		if n%(100/percent) == 0 {
-			content := make([]byte, benchFile)
+			content := make([]byte, benchFileSize)
 			_, _ = rand.NewChaCha8(sha256.Sum256([]byte(version + name))).Read(content) // it never fails
 			after[name] = string(content)
 		}
@@ -189,12 +189,12 @@ func changed(before map[string]string, version string, percent int) map[string]s
 	return after
 }
 
-func benchSite(b *testing.B, nodes int, files map[string]string) *testSite {
+func startBenchSite(b *testing.B, nodes int, files map[string]string) *testSite {
 	b.Helper()
 	config := newConfig(b)
-	config.NoK3s, config.MinimumNodes, config.Beside = true, nodes, plainRegistries
-	s := site(b, nodes, config, withImage(image(b, "v1", files)))
-	s.waitReady(readyTime)
+	config.NoK3s, config.MinimumNodes, config.Extra = true, nodes, insecureRegistries
+	s := startSite(b, nodes, config, withImage(buildImage(b, "v1", files)))
+	s.waitReady(readyTimeout)
 	for _, name := range s.names() {
 		s.run(name, "tc", "qdisc", "add", "dev", "eth0", "root", "tbf", "rate", "100mbit", "burst", "64kb", "latency", "50ms")
 	}
@@ -221,9 +221,9 @@ func (s *testSite) stageInRollout(source, master string, agent *api.Client) {
 	s.run(master, "muster", "rollout", "start", source, "--window", day+" 02:00-03:00")
 	// [testSite.eventually] rests for longer than an image may take. And `muster rollout status`, started ten times a
 	// second, would take a third of a processor from the machines.
-	look := time.NewTicker(100 * time.Millisecond)
-	defer look.Stop()
-	for began := time.Now(); time.Since(began) < readyTime; <-look.C {
+	ticker := time.NewTicker(100 * time.Millisecond)
+	defer ticker.Stop()
+	for start := time.Now(); time.Since(start) < readyTimeout; <-ticker.C {
 		if now, err := api.Ask(s.t.Context(), agent, api.GetRollout, nil); err == nil && now.State != rollout.PhaseStaging {
 			return
 		}

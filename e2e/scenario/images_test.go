@@ -24,8 +24,8 @@ import (
 	osimage "github.com/muster-edge/muster/upgrade/image"
 )
 
-// pack makes an OCI archive of an image that [image] made, in a folder that no node sees.
-func pack(t testing.TB, ref string) (dir, archive string) {
+// packImage makes an OCI archive of an image that [buildImage] made, in a folder that no node sees.
+func packImage(t testing.TB, ref string) (dir, archive string) {
 	t.Helper()
 	dir = t.TempDir()
 	archive = filepath.Join(t.TempDir(), "image.tar")
@@ -41,33 +41,33 @@ func TestLongRolloutOfAnImageOnAStick(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 5
-	s := site(t, 5, config, withImage(image(t, "v1", nil)))
-	_, archive := pack(t, image(t, "v2", nil))
-	s.waitReady(readyTime)
+	s := startSite(t, 5, config, withImage(buildImage(t, "v1", nil)))
+	_, archive := packImage(t, buildImage(t, "v2", nil))
+	s.waitReady(readyTimeout)
 	master, worker := s.masters()[0], s.byRole()["worker"][0]
 	file, err := os.Open(archive)
 	require.NoError(t, err)
 	defer file.Close()
 	var device strings.Builder
 	require.NoError(t, s.Run(t.Context(), worker, lab.Command{
-		Args: []string{"sh", "-ec", plugIn}, Stdin: file, Stdout: &device, Stderr: io.Discard,
+		Args: []string{"sh", "-ec", plugUSBDriveScript}, Stdin: file, Stdout: &device, Stderr: io.Discard,
 	}))
 	t.Cleanup(func() {
 		require.NoError(t, exec.Command("losetup", "--detach", strings.TrimSpace(device.String())).Run())
 	})
 
-	require.NotContains(t, s.waitWhy(soonTime, master, "reports an image on a USB drive (v2)"), "site:sha256:")
-	offer := s.waitWhy(soonTime, worker, "has the image v2")
+	require.NotContains(t, s.waitWhy(shortTimeout, master, "reports an image on a USB drive (v2)"), "site:sha256:")
+	offer := s.waitWhy(shortTimeout, worker, "has the image v2")
 	source := regexp.MustCompile("site:sha256:[0-9a-f]{64}").FindString(offer)
 	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "4")
-	_, runs := s.waitRollout(master, rollout.PhaseDone)
+	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
-		require.Equal(t, "v2", runs[name], name)
+		require.Equal(t, "v2", versions[name], name)
 	}
 }
 
-// plugIn has a node see a stick with the file that it reads, as the kernel would tell of one.
-const plugIn = `
+// plugUSBDriveScript has a node see a stick with the file that it reads, as the kernel would tell of one.
+const plugUSBDriveScript = `
 mkdir -p /run/stick /run/block
 cat >/run/stick/box.tar
 mkfs.ext4 -q -d /run/stick /usr/local/stick 64m >/dev/null
@@ -86,26 +86,26 @@ type imageRegistry struct {
 	manifest string // digest
 	sent     atomic.Int64
 	uplink   *rate.Limiter // for all machines; nil: none
-	off      atomic.Bool
+	offline  atomic.Bool
 }
 
-func (r *imageRegistry) ServeHTTP(w http.ResponseWriter, q *http.Request) {
-	id := path.Base(q.URL.Path)
-	if r.off.Load() {
+func (r *imageRegistry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	id := path.Base(req.URL.Path)
+	if r.offline.Load() {
 		panic(http.ErrAbortHandler)
 	}
 	switch {
-	case strings.Contains(q.URL.Path, "/manifests/"):
+	case strings.Contains(req.URL.Path, "/manifests/"):
 		if !strings.HasPrefix(id, "sha256") {
 			id = r.manifest
 		}
 		w.Header().Set("Content-Type", "application/vnd.oci.image.manifest.v1+json")
-	case strings.Contains(q.URL.Path, "/blobs/"):
-		w = uplinkWriter{w, r, q.Context()}
+	case strings.Contains(req.URL.Path, "/blobs/"):
+		w = uplinkWriter{w, r, req.Context()}
 	default:
 		return // it is a registry
 	}
-	http.ServeFile(w, q, filepath.Join(r.dir, "blobs", "sha256", strings.TrimPrefix(id, "sha256:")))
+	http.ServeFile(w, req, filepath.Join(r.dir, "blobs", "sha256", strings.TrimPrefix(id, "sha256:")))
 }
 
 type uplinkWriter struct {
@@ -116,7 +116,7 @@ type uplinkWriter struct {
 
 func (u uplinkWriter) Write(p []byte) (n int, err error) {
 	for n < len(p) && err == nil {
-		if u.r.off.Load() {
+		if u.r.offline.Load() {
 			panic(http.ErrAbortHandler)
 		}
 		part := p[n:min(len(p), n+16<<10)]
@@ -132,10 +132,10 @@ func (u uplinkWriter) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// registry serves an image, and returns its reference.
-func (s *testSite) registry(ref string, uplink *rate.Limiter) (r *imageRegistry, source string) {
+// startRegistry serves an image, and returns its reference.
+func (s *testSite) startRegistry(ref string, uplink *rate.Limiter) (r *imageRegistry, source string) {
 	s.t.Helper()
-	dir, _ := pack(s.t, ref)
+	dir, _ := packImage(s.t, ref)
 	raw, err := os.ReadFile(filepath.Join(dir, "index.json"))
 	require.NoError(s.t, err)
 	var index struct{ Manifests []struct{ Digest string } }
@@ -153,8 +153,8 @@ func (s *testSite) registry(ref string, uplink *rate.Limiter) (r *imageRegistry,
 	return r, fmt.Sprintf("oci:%s/os:%s", listener.Addr(), filepath.Base(ref))
 }
 
-// plainRegistries is for registries without TLS, as this one is.
-var plainRegistries = map[string]any{"upgrade": map[string]any{"allow-insecure-registries": true}}
+// insecureRegistries is for registries without TLS, as this one is.
+var insecureRegistries = map[string]any{"upgrade": map[string]any{"allow-insecure-registries": true}}
 
 // One machine has fetched what is new in the image when the registry goes. All others have that from it, and the rest from
 // their own slots.
@@ -162,49 +162,49 @@ func TestRolloutWhoseRegistryGoesAfterTheFirstMachine(t *testing.T) {
 	t.Parallel()
 	const files = 40
 	config := newConfig(t)
-	config.NoK3s, config.MinimumNodes, config.Beside = true, 3, plainRegistries
+	config.NoK3s, config.MinimumNodes, config.Extra = true, 3, insecureRegistries
 	before := benchTree(files)
-	s := site(t, 3, config, withImage(image(t, "v1", before)))
-	s.waitReady(readyTime)
+	s := startSite(t, 3, config, withImage(buildImage(t, "v1", before)))
+	s.waitReady(readyTimeout)
 	master := s.masters()[0]
-	at, source := s.registry(image(t, "v2", changed(before, "v2", 10)), nil)
-	s.eventually(soonTime, "the master to have the image", func() error {
+	reg, source := s.startRegistry(buildImage(t, "v2", mutateTree(before, "v2", 10)), nil)
+	s.eventually(shortTimeout, "the master to have the image", func() error {
 		_, err := s.Exec(t.Context(), master, "muster", "upgrade", "--stage", "--source", source)
 		return err
 	})
-	once := at.sent.Load()
-	require.Less(t, once, int64(files*benchFile/5), "the master has fetched no more than what is new")
+	once := reg.sent.Load()
+	require.Less(t, once, int64(files*benchFileSize/5), "the master has fetched no more than what is new")
 	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "2")
-	at.off.Store(true)
-	_, runs := s.waitRollout(master, rollout.PhaseDone)
+	reg.offline.Store(true)
+	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
-		require.Equal(t, "v2", runs[name], name)
+		require.Equal(t, "v2", versions[name], name)
 	}
-	require.Equal(t, once, at.sent.Load(), "the image came over the uplink once")
+	require.Equal(t, once, reg.sent.Load(), "the image came over the uplink once")
 }
 
 // The machine from which the others have the image loses power on the way. One of them asks the registry for both.
 func TestLongRolloutWhoseSourceIsSwitchedOff(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
-	config.NoK3s, config.MinimumNodes, config.Beside = true, 3, plainRegistries
-	s := site(t, 3, config, withImage(image(t, "v1", nil)))
-	s.waitReady(readyTime)
+	config.NoK3s, config.MinimumNodes, config.Extra = true, 3, insecureRegistries
+	s := startSite(t, 3, config, withImage(buildImage(t, "v1", nil)))
+	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 	const size = 24 << 20
-	at, source := s.registry(image(t, "v2", map[string]string{"usr/share/large": noise(size)}), rate.NewLimiter(4<<20, 16<<10))
+	reg, source := s.startRegistry(buildImage(t, "v2", map[string]string{"usr/share/large": randomData(size)}), rate.NewLimiter(4<<20, 16<<10))
 	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "2")
 	require.NoError(t, s.Kill(t.Context(), master))
-	once := at.sent.Load()
+	once := reg.sent.Load()
 	for _, name := range s.others(master) {
-		s.waitWhy(readyTime, name, "this node restarts into v2 in its turn")
+		s.waitWhy(readyTimeout, name, "this node restarts into v2 in its turn")
 	}
-	t.Logf("%d bytes for the master, %d for the two others", once, at.sent.Load()-once)
-	require.Less(t, at.sent.Load()-once, int64(size*3/2), "one of them fetched it for both")
+	t.Logf("%d bytes for the master, %d for the two others", once, reg.sent.Load()-once)
+	require.Less(t, reg.sent.Load()-once, int64(size*3/2), "one of them fetched it for both")
 	require.NoError(t, s.Start(t.Context(), master))
-	_, runs := s.waitRollout(master, rollout.PhaseDone)
+	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
-		require.Equal(t, "v2", runs[name], name)
+		require.Equal(t, "v2", versions[name], name)
 	}
 }
 
@@ -213,30 +213,30 @@ func TestLongRolloutWhoseSourceIsSwitchedOff(t *testing.T) {
 func TestLongRolloutWithWrongBytesAndAFullDisk(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
-	config.NoK3s, config.MinimumNodes, config.Beside = true, 3, plainRegistries
-	s := site(t, 3, config, withImage(image(t, "v1", nil)))
-	s.waitReady(readyTime)
+	config.NoK3s, config.MinimumNodes, config.Extra = true, 3, insecureRegistries
+	s := startSite(t, 3, config, withImage(buildImage(t, "v1", nil)))
+	s.waitReady(readyTimeout)
 	master, cache := s.masters()[0], "/usr/local/.muster/images"
-	_, source := s.registry(image(t, "v2", map[string]string{"usr/share/large": noise(8 << 20)}), nil)
+	_, source := s.startRegistry(buildImage(t, "v2", map[string]string{"usr/share/large": randomData(8 << 20)}), nil)
 	full := s.byRole()["worker"][0]
 	s.run(full, "sh", "-c", "mkdir -p "+cache+" && mount -t tmpfs -o size=4m tmpfs "+cache)
-	s.eventually(soonTime, "the master to have the image", func() error {
+	s.eventually(shortTimeout, "the master to have the image", func() error {
 		_, err := s.Exec(t.Context(), master, "muster", "upgrade", "--stage", "--source", source)
 		return err
 	})
 	s.run(master, "sh", "-c", "for f in $(find "+cache+"/blobs -size +4096); do "+
 		"printf wrong | dd of=$f bs=1 seek=5000000 conv=notrunc; done")
 	s.startRollout(master, source, "--soak", "1s")
-	t.Log(s.waitWhy(readyTime, full, "no space left on device"))
+	t.Log(s.waitWhy(readyTimeout, full, "no space left on device"))
 	s.run(full, "umount", cache)
-	_, runs := s.waitRollout(master, rollout.PhaseDone)
+	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
-		require.Equal(t, "v2", runs[name], name)
+		require.Equal(t, "v2", versions[name], name)
 	}
 }
 
-// noise is what does not compress.
-func noise(size int) string {
+// randomData is what does not compress.
+func randomData(size int) string {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(b) // it never fails
 	return string(b)

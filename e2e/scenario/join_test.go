@@ -6,16 +6,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func (s *testSite) takesANewcomer() {
+func (s *testSite) checkJoin() {
 	t := s.t
-	before := s.standings()
+	before := s.assignments()
 
 	added, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 
-	after := s.standings()
+	after := s.assignments()
 	late := after[added[0]]
 	require.EqualValues(t, "worker", late.Role)
 	require.Equal(t, "10.1.0.3", late.Address)
@@ -24,7 +24,7 @@ func (s *testSite) takesANewcomer() {
 	s.requireOneSite(3)
 	for name := range before {
 		s.run(name, "ping", "-c", "1", "-w", "10", late.Address)
-		s.eventually(soonTime, name+" resolves the newcomer", func() error {
+		s.eventually(shortTimeout, name+" resolves the newcomer", func() error {
 			_, err := s.Exec(t.Context(), name, "getent", "ahostsv4", late.Hostname)
 			return err
 		})
@@ -32,7 +32,7 @@ func (s *testSite) takesANewcomer() {
 
 	// Thrown out again, it is nothing in Kubernetes either.
 	s.run(s.byRole()["master"][0], "muster", "node", "revoke", late.Hostname, "--yes")
-	s.eventually(soonTime, "Kubernetes has forgotten the revoked node", func() error {
+	s.eventually(shortTimeout, "Kubernetes has forgotten the revoked node", func() error {
 		nodes, err := s.kubeNodes()
 		if err == nil && len(nodes) != len(before) {
 			err = fmt.Errorf("%v", nodes)

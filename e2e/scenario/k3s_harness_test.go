@@ -32,7 +32,7 @@ type conformance struct {
 }
 
 func newConformance(t *testing.T) *conformance {
-	s := site(t, 2, cloudConfig{}, func(o *lab.Options) { o.Config = nil })
+	s := startSite(t, 2, cloudConfig{}, func(o *lab.Options) { o.Config = nil })
 	return &conformance{testSite: s, root: t}
 }
 
@@ -52,13 +52,13 @@ var errAbsent = errors.New("absent")
 // with errAbsent, which needs no timeout: probes run last, when the cluster has long had everything they depend on.
 func (c *conformance) knownGap(name, source string, probe func(c *conformance) error) {
 	c.check(name, source, func(c *conformance) {
-		if !binaries.standIn {
-			c.eventually(readyTime, name, func() error { return probe(c) })
+		if !binaries.isFake {
+			c.eventually(readyTimeout, name, func() error { return probe(c) })
 			return
 		}
 		c.t.Attr("gap", "known") // for the report of `make e2e-k3s`
 		var result error
-		c.eventually(soonTime, "a conclusive probe", func() error {
+		c.eventually(shortTimeout, "a conclusive probe", func() error {
 			if result = probe(c); errors.Is(result, errAbsent) {
 				return nil
 			}
@@ -106,9 +106,9 @@ func (c *conformance) get(jsonPath string, args ...string) (string, error) {
 }
 
 // waitFor waits until get returns want.
-func (c *conformance) waitFor(within time.Duration, want, jsonPath string, args ...string) {
+func (c *conformance) waitFor(timeout time.Duration, want, jsonPath string, args ...string) {
 	c.t.Helper()
-	c.eventually(within, fmt.Sprintf("%s of %s", jsonPath, strings.Join(args, " ")), func() error {
+	c.eventually(timeout, fmt.Sprintf("%s of %s", jsonPath, strings.Join(args, " ")), func() error {
 		got, err := c.get(jsonPath, args...)
 		if err == nil && got != want {
 			err = fmt.Errorf("got %q, want %q", got, want)
@@ -154,7 +154,7 @@ func (c *conformance) start(node string, args ...string) *k3sProcess {
 func (c *conformance) startServer(args ...string) *k3sProcess {
 	c.t.Helper()
 	p := c.start(serverNode, append([]string{"server"}, args...)...)
-	c.eventually(readyTime, "the API server is ready", func() error {
+	c.eventually(readyTimeout, "the API server is ready", func() error {
 		select {
 		case <-p.exited:
 			require.FailNow(c.t, "K3s exited during its start", "%v: %s", p.err, lastLine(c.log(p)))
@@ -182,7 +182,7 @@ func (c *conformance) waitExit(p *k3sProcess) {
 	c.t.Helper()
 	select {
 	case <-p.exited:
-	case <-time.After(soonTime):
+	case <-time.After(shortTimeout):
 		require.FailNow(c.t, "K3s did not exit", lastLine(c.log(p)))
 	}
 }
@@ -196,7 +196,7 @@ func (c *conformance) log(p *k3sProcess) string {
 // waitLog waits until the process has logged a line that contains all parts.
 func (c *conformance) waitLog(p *k3sProcess, parts ...string) {
 	c.t.Helper()
-	c.eventually(soonTime, fmt.Sprintf("K3s logs %q", parts), func() error {
+	c.eventually(shortTimeout, fmt.Sprintf("K3s logs %q", parts), func() error {
 		log := c.log(p)
 	lines:
 		for line := range strings.Lines(log) {
@@ -235,7 +235,7 @@ func (c *conformance) newRegistryMirror() *registryMirror {
 
 func (c *conformance) waitRequest(m *registryMirror, path string) {
 	c.t.Helper()
-	c.eventually(soonTime, "the mirror receives a request", func() error {
+	c.eventually(shortTimeout, "the mirror receives a request", func() error {
 		if _, ok := m.requested.Load(path); !ok {
 			return fmt.Errorf("no request for %s", path)
 		}

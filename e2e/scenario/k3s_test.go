@@ -90,7 +90,7 @@ func TestLongK3sConformance_Cluster(t *testing.T) {
 	server := c.startServer("--node-label", "from-flag=yes")
 	c.checkTokens()
 	agent := c.start(agentNode, c.agentArgs(c.caHash(), "--private-registry", k3sConfigDir+"other.yaml")...)
-	c.waitFor(readyTime, "True True", `{.items[*].status.conditions[?(@.type=="Ready")].status}`, "nodes")
+	c.waitFor(readyTimeout, "True True", `{.items[*].status.conditions[?(@.type=="Ready")].status}`, "nodes")
 	c.checkFreshCluster()
 	c.checkNodes()
 	c.deployWorkloads()
@@ -139,7 +139,7 @@ func configMapManifest(name, value string) string {
 // waitConfigMap waits until a ConfigMap has a value, or with "" until it does not exist.
 func (c *conformance) waitConfigMap(name, value string) {
 	c.t.Helper()
-	c.waitFor(soonTime, value, "{.data.value}", "configmap", name)
+	c.waitFor(shortTimeout, value, "{.data.value}", "configmap", name)
 }
 
 func (c *conformance) caHash() string {
@@ -160,7 +160,7 @@ func (c *conformance) checkTokens() {
 		for file, credentials := range map[string]string{
 			"token": "server:" + serverPassword, "node-token": "server:" + serverPassword, "agent-token": "node:" + agentPassword,
 		} {
-			c.untilSaid(soonTime, "K10"+c.caHash()+"::"+credentials+"\n", serverNode, "cat", k3sServerDir+file)
+			c.waitOutput(shortTimeout, "K10"+c.caHash()+"::"+credentials+"\n", serverNode, "cat", k3sServerDir+file)
 		}
 		require.Equal(c.t, c.caHash(), upstream.CAHash([]byte(c.read(serverNode, serverCAFile))))
 	})
@@ -181,11 +181,11 @@ func (c *conformance) checkFreshCluster() {
 		require.NoDirExists(c.t, c.hostPath(serverNode, k3sServerDir+"db/etcd/member"))
 	})
 	c.check("BundledCoreDNSIsDeployed", "manifests/coredns.yaml, pkg/deploy/stage.go", func(c *conformance) {
-		c.waitFor(readyTime, "1", "{.status.readyReplicas}", "--namespace=kube-system", "deployment", "coredns")
-		c.waitFor(soonTime, "10.43.0.10", "{.spec.clusterIP}", "--namespace=kube-system", "service", "kube-dns")
+		c.waitFor(readyTimeout, "1", "{.status.readyReplicas}", "--namespace=kube-system", "deployment", "coredns")
+		c.waitFor(shortTimeout, "10.43.0.10", "{.spec.clusterIP}", "--namespace=kube-system", "service", "kube-dns")
 	})
 	waitTraefikRelease := func(c *conformance) {
-		c.waitFor(readyTime, "Helm", "{.items[*].metadata.managedFields[0].manager}",
+		c.waitFor(readyTimeout, "Helm", "{.items[*].metadata.managedFields[0].manager}",
 			"--namespace=kube-system", "secrets", "--selector=owner=helm,name=traefik", "--show-managed-fields")
 	}
 	c.check("TraefikHasAHelmReleaseSecret", "manifests/traefik.yaml", waitTraefikRelease)
@@ -194,7 +194,7 @@ func (c *conformance) checkFreshCluster() {
 		// This object shows that the search works.
 		_, err := c.kubectlOn(serverNode, "create", "configmap", "by-a-user", "--from-literal=key=value")
 		require.NoError(c.t, err)
-		objects, err := c.adminOf(serverNode).Made(c.t.Context())
+		objects, err := c.adminClient(serverNode).Made(c.t.Context())
 		require.NoError(c.t, err)
 		require.Equal(c.t, []string{"ConfigMap default/by-a-user"}, objects)
 	})
@@ -208,15 +208,15 @@ func (c *conformance) checkFreshCluster() {
 
 func (c *conformance) checkNodes() {
 	c.check("DropInsAndFlagsAppendToAList", "pkg/configfilearg/parser.go", func(c *conformance) {
-		c.waitFor(soonTime, "yes first yes",
+		c.waitFor(shortTimeout, "yes first yes",
 			"{.metadata.labels.from-config} {.metadata.labels.from-drop-in} {.metadata.labels.from-flag}", "node", serverNode)
 	})
 	c.check("KubeletReadsDropIns", "pkg/daemons/agent/agent.go", func(c *conformance) {
-		c.waitFor(soonTime, "77 77", "{.items[*].status.capacity.pods}", "nodes")
+		c.waitFor(shortTimeout, "77 77", "{.items[*].status.capacity.pods}", "nodes")
 	})
 	c.check("NodePasswordIsHashedInASecret", "pkg/nodepassword/nodepassword.go", func(c *conformance) {
 		require.NotEmpty(c.t, c.read(agentNode, "/etc/rancher/node/password"))
-		c.waitFor(soonTime, "k3s.cattle.io/node-password", "{.type}", "--namespace=kube-system", "secret", upstream.NodePasswordSecret(agentNode))
+		c.waitFor(shortTimeout, "k3s.cattle.io/node-password", "{.type}", "--namespace=kube-system", "secret", upstream.NodePasswordSecret(agentNode))
 	})
 }
 
@@ -237,7 +237,7 @@ metadata: {name: open}
 spec: {type: LoadBalancer, selector: {app: open}, ports: [{port: 8080}]}
 `
 	// Pods are rejected until the namespace has its ServiceAccount.
-	c.eventually(soonTime, "the workloads are created", func() error { return c.apply(manifest) })
+	c.eventually(shortTimeout, "the workloads are created", func() error { return c.apply(manifest) })
 }
 
 func podManifest(name, node, image, pullPolicy string) string {
@@ -284,7 +284,7 @@ func (c *conformance) checkImages(mirror *registryMirror) {
 		c.run(agentNode, "mkdir", "-p", k3sAgentDir+"images")
 		c.run(agentNode, "ln", "-s", archive, k3sAgentDir+"images/")
 		require.NoError(c.t, c.apply(podManifest("imported", agentNode, image, "Never")))
-		c.waitFor(soonTime, "Running", "{.status.phase}", "pod", "imported")
+		c.waitFor(shortTimeout, "Running", "{.status.phase}", "pod", "imported")
 	})
 }
 
@@ -301,13 +301,13 @@ func (c *conformance) checkPaths() {
 		}
 	})
 	c.check("AgentFilesAreWhereMusterExpectsThem", "pkg/agent/config/config.go, pkg/agent/flannel/setup.go", func(c *conformance) {
-		c.waitFor(soonTime, "Running", "{.status.phase}", "pod", "open")
+		c.waitFor(shortTimeout, "Running", "{.status.phase}", "pod", "open")
 		c.requirePaths(agentNode, upstream.KubeletKubeconfig, upstream.KubeletCertificate, upstream.KubeProxyKubeconfig,
 			upstream.FlannelConfig, upstream.PodResolvConfs, upstream.NodePassword, upstream.RunDir,
 			upstream.PodNamespaces, upstream.FlannelDir+"/subnet.env", "/sys/class/net/"+upstream.PodBridge)
 	})
 	c.check("KubeletServesHealthzOnLoopback", "pkg/daemons/agent/agent.go", func(c *conformance) {
-		c.untilSaid(soonTime, "ok", agentNode, "curl", "--silent", "--show-error", upstream.KubeletHealthzURL)
+		c.waitOutput(shortTimeout, "ok", agentNode, "curl", "--silent", "--show-error", upstream.KubeletHealthzURL)
 	})
 }
 
@@ -409,14 +409,14 @@ func (c *conformance) checkRestart() (server *k3sProcess) {
 		require.Equal(c.t, caHash, c.caHash())
 	})
 	c.check("BundledManifestIsRewrittenAtEachStart", "pkg/deploy/stage.go", func(c *conformance) {
-		c.untilSaid(soonTime, bundled, serverNode, "cat", coreDNS)
+		c.waitOutput(shortTimeout, bundled, serverNode, "cat", coreDNS)
 	})
 	c.check("DisableDeletesAUserManifestAndItsObjects", "pkg/deploy/controller.go", func(c *conformance) {
 		c.waitConfigMap("disabled", "")
 		c.waitRemoved(manifestsDir + "disabled.yaml")
 	})
 	c.check("NodeLabelsAreUpdatedButNeverRemoved", "pkg/agent/run.go", func(c *conformance) {
-		c.waitFor(soonTime, "second yes", "{.metadata.labels.from-drop-in} {.metadata.labels.dropped}", "node", serverNode)
+		c.waitFor(shortTimeout, "second yes", "{.metadata.labels.from-drop-in} {.metadata.labels.dropped}", "node", serverNode)
 	})
 	c.knownGap("CertificatesLastAYearAndSurviveARestart", "pkg/daemons/control/deps/deps.go", func(c *conformance) error {
 		block, _ := pem.Decode([]byte(certificate))
@@ -435,7 +435,7 @@ func (c *conformance) checkRestart() (server *k3sProcess) {
 
 func (c *conformance) waitRemoved(path string) {
 	c.t.Helper()
-	c.eventually(soonTime, path+" is removed", func() error {
+	c.eventually(shortTimeout, path+" is removed", func() error {
 		_, err := c.Exec(c.t.Context(), serverNode, "test", "!", "-e", path)
 		return err
 	})
@@ -469,7 +469,7 @@ func (c *conformance) checkBootstrapData() (server *k3sProcess) {
 func (c *conformance) checkEtcd() (server *k3sProcess) {
 	server = c.startServer("--cluster-init", "--disable", "coredns")
 	c.check("ClusterInitMigratesSQLiteToEtcd", "pkg/etcd/etcd.go", func(c *conformance) {
-		c.waitFor(soonTime, "open", "{.metadata.name}", "service", "open")
+		c.waitFor(shortTimeout, "open", "{.metadata.name}", "service", "open")
 		require.NoFileExists(c.t, c.hostPath(serverNode, upstream.SQLite))
 		c.requirePaths(serverNode, upstream.SQLiteMigrated, upstream.EtcdWAL+"/*.wal")
 	})
@@ -477,15 +477,15 @@ func (c *conformance) checkEtcd() (server *k3sProcess) {
 		require.Len(c.t, c.etcdMemberIDs(serverNode), 1)
 	})
 	c.check("DisableDeletesABundledAddOn", "pkg/deploy/stage.go, pkg/deploy/controller.go", func(c *conformance) {
-		c.waitFor(soonTime, "", "{.metadata.name}", "--namespace=kube-system", "deployment", "coredns")
+		c.waitFor(shortTimeout, "", "{.metadata.name}", "--namespace=kube-system", "deployment", "coredns")
 		c.waitRemoved(manifestsDir + "coredns.yaml")
 	})
 	// With SQLite there is no leader election.
 	c.check("CloudControllerHoldsALease", "pkg/daemons/control/server.go, pkg/cluster/cluster.go", func(c *conformance) {
-		c.waitFor(soonTime, "15", "{.spec.leaseDurationSeconds}", "--namespace=kube-system", "lease", "k3s-cloud-controller-manager")
+		c.waitFor(shortTimeout, "15", "{.spec.leaseDurationSeconds}", "--namespace=kube-system", "lease", "k3s-cloud-controller-manager")
 	})
 	c.check("SupervisorHoldsTwoLeases", "pkg/server/server.go, pkg/etcd/etcd.go", func(c *conformance) {
-		c.waitFor(soonTime, "k3s k3s-etcd", "{.items[*].metadata.name}", "--namespace=kube-system", "leases", "k3s", "k3s-etcd")
+		c.waitFor(shortTimeout, "k3s k3s-etcd", "{.items[*].metadata.name}", "--namespace=kube-system", "leases", "k3s", "k3s-etcd")
 	})
 	return server
 }

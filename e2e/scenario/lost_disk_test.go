@@ -20,44 +20,44 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.NoK3s = 1, true
-	s := site(t, 2, config)
-	s.waitReady(formTime)
-	line := s.startWitness()
-	s.eventually(soonTime, "it decides", func() error {
-		_, err := s.Exec(t.Context(), "n1", "muster", "policy", "set", "witness="+line)
+	s := startSite(t, 2, config)
+	s.waitReady(formTimeout)
+	witnessSpec := s.startWitness()
+	s.eventually(shortTimeout, "it decides", func() error {
+		_, err := s.Exec(t.Context(), "n1", "muster", "policy", "set", "witness="+witnessSpec)
 		return err
 	})
-	s.mayFail("n1", "either master")
-	s.waitWhy(soonTime, "n2", "nothing: ", "may fail now: either master")
+	s.waitFaultTolerance("n1", "either master")
+	s.waitWhy(shortTimeout, "n2", "nothing: ", "may fail now: either master")
 
 	vote := func() string { return s.run("n1", "muster", "ledger", "get", "third_vote") }
 	former, formerVote := s.rows()["n2"].Hostname, vote()
 	require.NoError(t, s.Wipe(t.Context(), "n2"))
-	s.mayFail("n1", "no master: 1 of 2")
-	s.eventually(soonTime, former+" is removed", func() error {
+	s.waitFaultTolerance("n1", "no master: 1 of 2")
+	s.eventually(shortTimeout, former+" is removed", func() error {
 		_, err := s.Exec(t.Context(), "n1", "muster", "node", "remove", former, "--yes")
 		return err
 	})
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	t.Log(s.waitWhy(soonTime, "n1", "muster node approve"))
+	t.Log(s.waitWhy(shortTimeout, "n1", "muster node approve"))
 	require.Contains(t, s.run("n1", "muster", "nodes"), "worker,unapproved")
 	s.approve("n1", "n2")
-	s.mayFail("n1", "either master")
+	s.waitFaultTolerance("n1", "either master")
 	require.NotEqual(t, formerVote, vote(), "the removed master knows the key of that vote")
 	require.NotContains(t, vote(), "exposed")
 
 	require.NoError(t, s.Kill(t.Context(), "n2"))
-	s.eventually(soonTime, "n1 decides alone", func() error {
+	s.eventually(shortTimeout, "n1 decides alone", func() error {
 		_, err := s.Exec(t.Context(), "n1", "muster", "dns", "set", "alone", "192.0.2.1")
 		return err
 	})
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	s.waitWhy(soonTime, "n2", "nothing can be decided", "`muster ledger recover`")
+	s.waitWhy(shortTimeout, "n2", "nothing can be decided", "`muster ledger recover`")
 	s.run("n2", "muster", "ledger", "recover", "--yes")
 	require.NoError(t, s.Start(t.Context(), "n1"))
-	s.mayFail("n2", "either master")
-	s.waitReady(soonTime)
+	s.waitFaultTolerance("n2", "either master")
+	s.waitReady(shortTimeout)
 	for _, name := range s.names() {
 		alone, err := s.ledger(name, "dns/")
 		require.NoError(t, err)
@@ -65,10 +65,10 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 	}
 }
 
-// mayFail waits until a node says what may fail.
-func (s *testSite) mayFail(name, want string) {
+// waitFaultTolerance waits until a node says what may fail.
+func (s *testSite) waitFaultTolerance(name, want string) {
 	s.t.Helper()
-	s.eventually(readyTime, name+" says that it may fail: "+want, func() error {
+	s.eventually(readyTimeout, name+" says that it may fail: "+want, func() error {
 		status, err := s.status(name)
 		if err == nil && !strings.HasPrefix(status.MayFail, want) {
 			err = errors.New(status.MayFail)
@@ -81,31 +81,31 @@ func (s *testSite) mayFail(name, want string) {
 // after it has said of when that is. The lost one wipes when it returns.
 func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
 	t.Parallel()
-	s := twoMasters(t, true, hollow)
-	w := s.writeAllTheTime("n1", "n2")
-	s.store("both")
-	s.eventually(soonTime, "n2 has noted that it has everything", func() error { return s.setHadAll("n2", time.Now()) })
+	s := startTwoMasters(t, true, withHollowPods)
+	w := s.startWriter("n1", "n2")
+	s.createConfigMap("both")
+	s.eventually(shortTimeout, "n2 has noted that it has everything", func() error { return s.setLastInSync("n2", time.Now()) })
 	require.NoError(t, s.Kill(t.Context(), "n2"))
 	before := w.count()
-	s.eventually(soonTime, "n1 writes alone", func() error { return w.moreThan(before + 20) })
-	s.mayFail("n1", "no master: ")
-	s.store("alone")
+	s.eventually(shortTimeout, "n1 writes alone", func() error { return w.checkCountAbove(before + 20) })
+	s.waitFaultTolerance("n1", "no master: ")
+	s.createConfigMap("alone")
 	months := time.Now().AddDate(0, -3, 0)
-	require.NoError(t, s.setHadAll("n2", months))
+	require.NoError(t, s.setLastInSync("n2", months))
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	require.NoError(t, s.Start(t.Context(), "n2"))
 
-	s.waitWhy(readyTime, "n2", "has written to Kubernetes alone", "`muster ledger recover`")
-	said := s.run("n2", "muster", "ledger", "recover")
-	require.Contains(t, said, "which had everything until "+months.Local().Format(time.DateTime))
+	s.waitWhy(readyTimeout, "n2", "has written to Kubernetes alone", "`muster ledger recover`")
+	out := s.run("n2", "muster", "ledger", "recover")
+	require.Contains(t, out, "which had everything until "+months.Local().Format(time.DateTime))
 	before = w.count()
 	s.run("n2", "muster", "ledger", "recover", "--yes")
-	s.eventually(readyTime, "writes go on without n1", func() error { return w.moreThan(before + 10) })
+	s.eventually(readyTimeout, "writes go on without n1", func() error { return w.checkCountAbove(before + 10) })
 
 	require.NoError(t, s.Start(t.Context(), "n1"))
-	s.mayFail("n2", "either master")
-	s.waitReady(readyTime)
-	require.True(t, s.logged("n1", "Kubernetes data wiped"))
+	s.waitFaultTolerance("n2", "either master")
+	s.waitReady(readyTimeout)
+	require.True(t, s.hasLogged("n1", "Kubernetes data wiped"))
 	known, err := s.configMaps("both", "alone")
 	require.NoError(t, err)
 	require.Equal(t, []string{"both"}, known)
@@ -115,25 +115,25 @@ func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
 // power in the middle of that. Nothing is written until it is back. Then the new one has everything, and either may be lost.
 func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	t.Parallel()
-	s := twoMasters(t, true, hollow)
-	w := s.writeAllTheTime("n1", "n2")
+	s := startTwoMasters(t, true, withHollowPods)
+	w := s.startWriter("n1", "n2")
 	former := s.rows()["n2"].Hostname
 	require.NoError(t, s.Wipe(t.Context(), "n2"))
-	s.mayFail("n1", "no master: ")
-	s.eventually(soonTime, former+" is removed", func() error {
+	s.waitFaultTolerance("n1", "no master: ")
+	s.eventually(shortTimeout, former+" is removed", func() error {
 		_, err := s.Exec(t.Context(), "n1", "muster", "node", "remove", former, "--yes")
 		return err
 	})
 	require.NoError(t, s.Start(t.Context(), "n2"))
 	s.approve("n1", "n2")
-	joins := filepath.Join(s.NodeDir("n2"), "var-lib-rancher/k3s/server/db/etcd/member")
-	s.eventually(readyTime, "the new disk has a part of the datastore", func() error {
-		_, err := os.Stat(joins)
+	memberDir := filepath.Join(s.NodeDir("n2"), "var-lib-rancher/k3s/server/db/etcd/member")
+	s.eventually(readyTimeout, "the new disk has a part of the datastore", func() error {
+		_, err := os.Stat(memberDir)
 		return err
 	})
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	why := ""
-	s.eventually(soonTime, "n2 says what it waits for", func() error {
+	s.eventually(shortTimeout, "n2 says what it waits for", func() error {
 		if why = s.run("n2", "muster", "why"); strings.HasPrefix(why, "nothing: ") {
 			return errors.New(why)
 		}
@@ -145,28 +145,28 @@ func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	require.Equal(t, before, w.count(), "somebody wrote without the only one who has everything")
 
 	require.NoError(t, s.Start(t.Context(), "n1"))
-	s.mayFail("n1", "either master")
-	s.waitReady(readyTime)
+	s.waitFaultTolerance("n1", "either master")
+	s.waitReady(readyTimeout)
 	for _, lost := range []string{"n1", "n2"} {
 		t.Logf("without %s nothing was written for %.1f s", lost, w.cutPower(lost).Seconds())
 	}
-	w.nothingIsLost("n1", "n2")
+	w.requireNoLostWrites("n1", "n2")
 }
 
-// setHadAll changes when a master's etcd had everything, as if months had passed.
-func (s *testSite) setHadAll(name string, at time.Time) error {
+// setLastInSync changes when a master's etcd had everything, as if months had passed.
+func (s *testSite) setLastInSync(name string, at time.Time) error {
 	path := s.stateFile(name, "etcd.json")
 	text, err := os.ReadFile(path)
-	note := map[string]any{}
+	record := map[string]any{}
 	if err == nil {
-		err = json.Unmarshal(text, &note)
+		err = json.Unmarshal(text, &record)
 	}
-	if err == nil && note["had_all"] == nil {
+	if err == nil && record["had_all"] == nil {
 		err = errors.New("it has not")
 	}
 	if err != nil {
 		return err
 	}
-	note["had_all"] = at
-	return durable.WriteJSON(path, note)
+	record["had_all"] = at
+	return durable.WriteJSON(path, record)
 }

@@ -13,9 +13,9 @@ import (
 
 // binaries are what the tests drive.
 var binaries struct {
-	muster  string
-	k3s     string
-	standIn bool // k3s is the stand-in for K3s
+	muster string
+	k3s    string
+	isFake bool // k3s is the stand-in for K3s
 }
 
 func TestMain(m *testing.M) {
@@ -51,8 +51,8 @@ func findBinaries() error {
 		return fmt.Errorf("ask %s for its version: %w", k3s, err)
 	}
 	line, _, _ := strings.Cut(string(version), "\n")
-	binaries.standIn = strings.Contains(line, "k3slab")
-	fmt.Printf("scenario: on %s: %s\n", kindOfK3s(), line)
+	binaries.isFake = strings.Contains(line, "k3slab")
+	fmt.Printf("scenario: on %s: %s\n", describeK3s(), line)
 	if binaries.muster, err = filepath.Abs(muster); err != nil {
 		return err
 	}
@@ -60,8 +60,8 @@ func findBinaries() error {
 	return err
 }
 
-func kindOfK3s() string {
-	if binaries.standIn {
+func describeK3s() string {
+	if binaries.isFake {
 		return "the stand-in for K3s"
 	}
 	return "a real K3s"

@@ -21,10 +21,10 @@ func TestS31TwoYoungSitesBecomeOne(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
-	s := site(t, 2, config)
+	s := startSite(t, 2, config)
 	small := s.names()
-	s.waitReady(formTime)
-	ended, before := s.siteID("n1"), s.standings()
+	s.waitReady(formTimeout)
+	mergedSite, before := s.siteID("n1"), s.assignments()
 	late := s.others(s.masters()...)
 	require.Len(t, late, 1)
 	require.NoError(t, s.Kill(t.Context(), small...))
@@ -32,36 +32,36 @@ func TestS31TwoYoungSitesBecomeOne(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(s.Dir(), "config.yaml"), config.yaml(t), 0o600))
 	large, err := s.Add(t.Context(), 3)
 	require.NoError(t, err)
-	s.waitReady(formTime, large...)
-	stands := s.siteID(large[0])
-	require.NotEqual(t, ended, stands)
+	s.waitReady(formTimeout, large...)
+	survivingSite := s.siteID(large[0])
+	require.NotEqual(t, mergedSite, survivingSite)
 	for _, name := range large {
-		before[name] = s.standings()[name]
+		before[name] = s.assignments()[name]
 	}
 
 	require.NoError(t, s.Start(t.Context(), s.others(append(large, late...)...)...))
-	s.eventually(formTime, "the master of the small site has moved", func() error {
-		return s.allIn(stands, s.others(late...))
+	s.eventually(formTimeout, "the master of the small site has moved", func() error {
+		return s.checkMembership(survivingSite, s.others(late...))
 	})
 	require.NoError(t, s.Start(t.Context(), late...))
-	s.eventually(formTime, "and so has who was off", func() error { return s.allIn(stands, s.names()) })
-	s.waitReady(formTime)
+	s.eventually(formTimeout, "and so has who was off", func() error { return s.checkMembership(survivingSite, s.names()) })
+	s.waitReady(formTimeout)
 	s.requireOneSite(5)
-	now := s.standings()
+	now := s.assignments()
 	for _, name := range large {
 		require.Equal(t, before[name], now[name], "who stayed keeps everything")
 	}
 	for _, name := range small {
 		require.Equal(t, before[name].ID, now[name].ID, "who moved is the same node")
 	}
-	newcomer, err := s.Add(t.Context(), 1)
+	joiner, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	s.waitReady(formTime, newcomer...)
-	require.NotContains(t, s.allWhy(), "SiteConflict")
+	s.waitReady(formTimeout, joiner...)
+	require.NotContains(t, s.collectWhy(), "SiteConflict")
 }
 
-// allIn tells whether these nodes belong to that site.
-func (s *testSite) allIn(site string, names []string) error {
+// checkMembership tells whether these nodes belong to that site.
+func (s *testSite) checkMembership(site string, names []string) error {
 	for _, name := range names {
 		status, err := s.status(name)
 		if err != nil {
@@ -74,8 +74,8 @@ func (s *testSite) allIn(site string, names []string) error {
 	return nil
 }
 
-// switched is how many machines the two switches have together.
-var switched = func() int {
+// mergeNodeCount is how many machines the two switches have together.
+var mergeNodeCount = func() int {
 	if n, err := strconv.Atoi(os.Getenv("MUSTER_SWITCHED")); err == nil {
 		return n
 	}
@@ -97,9 +97,9 @@ func TestLongTwoSwitchesThatAreJoinedBecomeOneSite(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			config := newConfig(t)
 			config.Masters, config.MinimumNodes = 2, 3
-			s := site(t, switched, config, hollow)
+			s := startSite(t, mergeNodeCount, config, withHollowPods)
 			all := s.names()
-			halves := [][]string{all[:switched/2], all[switched/2:]}
+			halves := [][]string{all[:mergeNodeCount/2], all[mergeNodeCount/2:]}
 			require.NoError(t, s.Kill(t.Context(), all...))
 			require.NoError(t, s.Partition(t.Context(), halves...))
 			require.NoError(t, s.Start(t.Context(), all...))
@@ -110,11 +110,11 @@ func TestLongTwoSwitchesThatAreJoinedBecomeOneSite(t *testing.T) {
 			require.NoError(t, s.Heal(t.Context()))
 			joined := time.Now()
 			if len(c.used) == 2 {
-				s.waitWhy(soonTime, halves[0][0], "SiteConflict")
-				s.waitWhy(soonTime, halves[1][0], "SiteConflict")
-				stays, ends := s.siteID(halves[0][0]), s.masterOf(halves[1])
-				require.Contains(t, s.run(ends, "muster", "site", "merge", "--into", stays), "Pod default/mine")
-				require.Contains(t, s.run(ends, "muster", "site", "merge", "--into", stays, "--yes"), "Decided")
+				s.waitWhy(shortTimeout, halves[0][0], "SiteConflict")
+				s.waitWhy(shortTimeout, halves[1][0], "SiteConflict")
+				survivingSite, merging := s.siteID(halves[0][0]), s.masterOf(halves[1])
+				require.Contains(t, s.run(merging, "muster", "site", "merge", "--into", survivingSite), "Pod default/mine")
+				require.Contains(t, s.run(merging, "muster", "site", "merge", "--into", survivingSite, "--yes"), "Decided")
 				joined = time.Now()
 			}
 			s.eventually(10*time.Minute, "one site", func() error {
@@ -122,7 +122,7 @@ func TestLongTwoSwitchesThatAreJoinedBecomeOneSite(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				return s.allIn(status.Site, all)
+				return s.checkMembership(status.Site, all)
 			})
 			t.Logf("one site %.0f s after the switches were joined", time.Since(joined).Seconds())
 			s.waitReady(10 * time.Minute)
@@ -140,7 +140,7 @@ func TestLongTwoSwitchesThatAreJoinedBecomeOneSite(t *testing.T) {
 // runPod starts a pod in the cluster that these nodes have.
 func (s *testSite) runPod(nodes []string) {
 	s.t.Helper()
-	s.eventually(readyTime, "a cluster that takes a pod", func() error {
+	s.eventually(readyTimeout, "a cluster that takes a pod", func() error {
 		master := s.masterOf(nodes)
 		if master == "" {
 			return fmt.Errorf("no master among %v", nodes)

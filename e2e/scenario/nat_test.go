@@ -26,13 +26,13 @@ func expectedPath(a, b lab.NAT) string {
 	return "relay"
 }
 
-// natSite is a site whose nodes know of n1, which everybody reaches.
-func natSite(t *testing.T, nodes int, nat map[string]lab.NAT) *testSite {
+// startNATSite is a site whose nodes know of n1, which everybody reaches.
+func startNATSite(t *testing.T, nodes int, nat map[string]lab.NAT) *testSite {
 	t.Helper()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, nodes, []string{"/dns4/n1.lab/udp/4847/quic-v1"}
-	s := site(t, nodes, config, withoutK3sBinary, func(o *lab.Options) { o.NAT = nat })
-	s.waitReady(formTime)
+	s := startSite(t, nodes, config, withoutK3sBinary, func(o *lab.Options) { o.NAT = nat })
+	s.waitReady(formTimeout)
 	return s
 }
 
@@ -42,9 +42,9 @@ func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
 		"n2": lab.NATFull, "n3": lab.NATRestricted, "n4": lab.NATRestricted, "n5": lab.NATSymmetric,
 		"n6": lab.NATSymmetric, "n7": lab.NATFull,
 	}
-	s := natSite(t, 7, nat)
+	s := startNATSite(t, 7, nat)
 	names := []string{"n1", "n2", "n3", "n4", "n5", "n6", "n7"}
-	s.eventually(natTime, "every path is what the routers allow", func() error {
+	s.eventually(natTimeout, "every path is what the routers allow", func() error {
 		var wrong []string
 		for _, from := range names {
 			got := s.paths(from)
@@ -59,11 +59,11 @@ func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
 		}
 		return nil
 	})
-	standings := s.standings()
+	assignments := s.assignments()
 	for _, from := range names {
 		for _, to := range names {
 			if from < to {
-				s.run(from, "ping", "-c", "1", "-w", "10", standings[to].Address)
+				s.run(from, "ping", "-c", "1", "-w", "10", assignments[to].Address)
 			}
 		}
 	}
@@ -75,21 +75,21 @@ func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
 	for i, from := range names[1:] {
 		for _, to := range names[i+2:] {
 			relayed := expectedPath(nat[from], nat[to]) == "relay"
-			sent, carried := s.sentTo(from, standings[to].ID), s.through("n1")
+			sent, relayedBytes := s.bytesSent(from, assignments[to].ID), s.portBytes("n1")
 			seen := s.capture(to, size)
 			s.run(from, "ping", "-q", "-c", strconv.Itoa(packets), "-i", "0.005", "-s", strconv.Itoa(size), "-M", "do",
-				"-W", "5", standings[to].Address)
+				"-W", "5", assignments[to].Address)
 			onLink := seen()
-			carried = s.through("n1") - carried
+			relayedBytes = s.portBytes("n1") - relayedBytes
 			pair := from + " to " + to
-			require.Greater(t, s.sentTo(from, standings[to].ID)-sent, packets*size, pair+": by WireGuard's counter")
+			require.Greater(t, s.bytesSent(from, assignments[to].ID)-sent, packets*size, pair+": by WireGuard's counter")
 			if relayed {
-				require.Greater(t, carried, 2*packets*size,
+				require.Greater(t, relayedBytes, 2*packets*size,
 					pair+": in and out of n1, there and back, which is twice this but for what is lost")
 				require.Zero(t, onLink, pair+": nothing of WireGuard's is on the link")
 				continue
 			}
-			require.Less(t, carried, 2*packets*size, pair)
+			require.Less(t, relayedBytes, 2*packets*size, pair)
 			require.GreaterOrEqual(t, onLink, packets, pair+": WireGuard's packets on the link")
 		}
 	}
@@ -102,13 +102,13 @@ func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
 		return n
 	}
 	full := func(from, to string) {
-		s.run(from, "ping", "-c", "3", "-s", strconv.Itoa(mtu(from)-28), "-M", "do", "-W", "5", standings[to].Address)
+		s.run(from, "ping", "-c", "3", "-s", strconv.Itoa(mtu(from)-28), "-M", "do", "-W", "5", assignments[to].Address)
 	}
 	full("n5", "n6")
 	full("n2", "n3")
 	usual := mtu("n2")
 	s.run("n2", "ip", "link", "set", "eth0", "mtu", "1400")
-	s.eventually(soonTime, "n2's tunnel takes less, too", func() error {
+	s.eventually(shortTimeout, "n2's tunnel takes less, too", func() error {
 		if now := mtu("n2"); now != usual-100 {
 			return fmt.Errorf("it takes %d bytes", now)
 		}
@@ -116,15 +116,15 @@ func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
 	})
 	full("n2", "n3")
 	// n3's links are as before, and nobody tells it what gets lost behind n2's router.
-	s.eventually(soonTime, "n3 finds out how large its packets to n2 may be", func() error {
+	s.eventually(shortTimeout, "n3 finds out how large its packets to n2 may be", func() error {
 		size := strconv.Itoa(usual - 28)
-		_, err := s.Exec(s.t.Context(), "n3", "ping", "-c", "1", "-W", "1", "-s", size, standings["n2"].Address)
+		_, err := s.Exec(s.t.Context(), "n3", "ping", "-c", "1", "-W", "1", "-s", size, assignments["n2"].Address)
 		return err
 	})
 }
 
-// sentTo is how many bytes WireGuard on a node has sent to a peer.
-func (s *testSite) sentTo(from, peer string) int {
+// bytesSent is how many bytes WireGuard on a node has sent to a peer.
+func (s *testSite) bytesSent(from, peer string) int {
 	s.t.Helper()
 	out := s.run(from, "curl", "-sf", "--unix-socket", "/run/muster/muster.sock", "http://muster/metrics")
 	for line := range strings.Lines(out) {

@@ -15,7 +15,7 @@ func TestField08ARoutedMachineIsFoundByItsBootstrapAddress(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, 2, []string{"10.43.7.10:4847"}
-	s := site(t, 1, config, withoutK3sBinary)
+	s := startSite(t, 1, config, withoutK3sBinary)
 	s.run("n1", "sh", "-c", "ip link add d0 type bridge && ip link set d0 up && ip addr add 10.43.7.10/24 dev d0 && ip link set eth0 multicast off")
 	require.NoError(t, s.KillAgent(t.Context(), "n1", unix.SIGKILL))
 	require.NoError(t, s.Start(t.Context(), "n1"))
@@ -24,27 +24,27 @@ func TestField08ARoutedMachineIsFoundByItsBootstrapAddress(t *testing.T) {
 	n1, err := s.NodeAddr("n1")
 	require.NoError(t, err)
 	s.run("n2", "ip", "route", "add", "10.43.7.0/24", "via", n1.String())
-	s.waitReady(soonTime)
-	s.run("n2", "ping", "-c", "1", "-w", "10", s.standings()["n1"].Address)
+	s.waitReady(shortTimeout)
+	s.run("n2", "ping", "-c", "1", "-w", "10", s.assignments()["n1"].Address)
 }
 
 func TestLongField09MachinesWhoseLANK3sWouldTakeFoundNoSite(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
-	s := site(t, 1, config)
+	s := startSite(t, 1, config)
 	s.run("n1", "ip", "addr", "add", "10.42.0.11/23", "dev", "eth0")
 	_, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	s.waitWhy(soonTime, "n1", "10.42.0.11", "--cluster-cidr=10.44.0.0/16")
+	s.waitWhy(shortTimeout, "n1", "10.42.0.11", "--cluster-cidr=10.44.0.0/16")
 	config.K3s = map[string]any{"args": []string{"--cluster-cidr=10.44.0.0/16"}}
 	for _, name := range []string{"n1", "n2"} {
 		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))
 		require.NoError(t, s.KillAgent(t.Context(), name, unix.SIGKILL))
 		require.NoError(t, s.Start(t.Context(), name))
 	}
-	s.waitReady(readyTime)
-	s.podsReach()
+	s.waitReady(readyTimeout)
+	s.waitPodConnectivity()
 }
 
 // VirtualBox gives every machine 10.0.2.15 first.
@@ -52,7 +52,7 @@ func TestLongField11TheFirstAddressIsTheSameEverywhere(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.VPN = 3, map[string]any{"create": false}
-	s := site(t, 2, config, hollow)
+	s := startSite(t, 2, config, withHollowPods)
 	for _, name := range []string{"n1", "n2"} { // on one card here: what counts is the order
 		own, err := s.NodeAddr(name)
 		require.NoError(t, err)
@@ -63,7 +63,7 @@ func TestLongField11TheFirstAddressIsTheSameEverywhere(t *testing.T) {
 	_, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
 	var addresses []string
-	for _, node := range s.waitKubeReady(readyTime) {
+	for _, node := range s.waitKubeReady(readyTimeout) {
 		require.False(t, strings.HasPrefix(node.InternalIP, "10.0.2."), node.InternalIP)
 		require.False(t, slices.Contains(addresses, node.InternalIP))
 		addresses = append(addresses, node.InternalIP)
@@ -75,18 +75,18 @@ func TestLongField11TheCardThatTheKeyNamesIsTheMachines(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.LAN = true, 2, "eth0"
-	s := site(t, 1, config, withoutK3sBinary)
+	s := startSite(t, 1, config, withoutK3sBinary)
 	second := "ip link add nat0 type bridge && ip link set nat0 up && ip addr add 10.0.2.15/24 dev nat0"
 	s.run("n1", "sh", "-c", second)
 	_, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
 	s.run("n2", "sh", "-c", second)
-	s.waitReady(soonTime)
-	s.run("n1", "ping", "-c", "1", "-w", "10", s.standings()["n2"].Address)
+	s.waitReady(shortTimeout)
+	s.run("n1", "ping", "-c", "1", "-w", "10", s.assignments()["n2"].Address)
 
 	config.LAN = "10.9.0.0/24"
 	require.NoError(t, s.Configure(t.Context(), "n2", config.yaml(t)))
 	require.NoError(t, s.KillAgent(t.Context(), "n2", unix.SIGKILL))
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	s.waitWhy(soonTime, "n2", "p2p.lan is 10.9.0.0/24", "nat0 10.0.2.15/24")
+	s.waitWhy(shortTimeout, "n2", "p2p.lan is 10.9.0.0/24", "nat0 10.0.2.15/24")
 }

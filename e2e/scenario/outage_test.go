@@ -21,12 +21,12 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// downTime is how long a node that was killed stays down: long enough to be seen
+// outageDuration is how long a node that was killed stays down: long enough to be seen
 // dead by everybody, short of what makes the planner act without it.
-const downTime = 10 * time.Second
+const outageDuration = 10 * time.Second
 
-// haSite is the configuration of three masters and one worker.
-func haSite(t *testing.T) cloudConfig {
+// fourNodeHAConfig is the configuration of three masters and one worker.
+func fourNodeHAConfig(t *testing.T) cloudConfig {
 	t.Helper()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes = 2, 4
@@ -53,10 +53,10 @@ func (s *testSite) killAgent(name string) outage {
 	return outage{name, time.Now()}
 }
 
-// end starts the node again, downTime after it went down and no sooner.
-func (s *testSite) end(o outage) {
+// endOutage starts the node again, outageDuration after it went down and no sooner.
+func (s *testSite) endOutage(o outage) {
 	s.t.Helper()
-	hold(s.t, downTime-time.Since(o.since))
+	hold(s.t, outageDuration-time.Since(o.since))
 	require.NoError(s.t, s.Start(s.t.Context(), o.node))
 }
 
@@ -70,21 +70,21 @@ func hold(t testing.TB, d time.Duration) {
 	}
 }
 
-// instantly waits for something that lasts a few milliseconds at most, so it
+// pollFast waits for something that lasts a few milliseconds at most, so it
 // looks at files only and asks nobody.
-func instantly[T any](t testing.TB, within time.Duration, what string, look func() (T, bool)) T {
+func pollFast[T any](t testing.TB, timeout time.Duration, description string, check func() (T, bool)) T {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	late := time.After(within)
+	late := time.After(timeout)
 	for {
-		if found, ok := look(); ok {
+		if found, ok := check(); ok {
 			return found
 		}
 		select {
 		case <-tick.C:
 		case <-late:
-			require.FailNow(t, "not within "+within.String()+": "+what)
+			require.FailNow(t, "not within "+timeout.String()+": "+description)
 		case <-t.Context().Done():
 			require.NoError(t, t.Context().Err())
 		}
@@ -123,8 +123,8 @@ func (s *testSite) logFile(name string) string {
 	return filepath.Join(s.Dir(), "log", name+".log")
 }
 
-// logged says whether a node's agent has written a text to its log.
-func (s *testSite) logged(name, text string) bool {
+// hasLogged says whether a node's agent has written a text to its log.
+func (s *testSite) hasLogged(name, text string) bool {
 	log, err := os.ReadFile(s.logFile(name))
 	return err == nil && bytes.Contains(log, []byte(text))
 }
@@ -140,12 +140,12 @@ func (s *testSite) clusterCA(name string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// whyNames waits until `muster why` on every other living node names a node.
-func (s *testSite) whyNames(dead string, except ...string) {
+// waitReportedDown waits until `muster why` on every other living node names a node.
+func (s *testSite) waitReportedDown(dead string, except ...string) {
 	s.t.Helper()
 	hostname := generatedName(s.id(dead))
 	for _, name := range s.others(append(except, dead)...) {
-		s.waitWhy(soonTime, name, hostname)
+		s.waitWhy(shortTimeout, name, hostname)
 	}
 }
 
@@ -153,7 +153,7 @@ func (s *testSite) whyNames(dead string, except ...string) {
 func (s *testSite) coordinator() string {
 	s.t.Helper()
 	var found string
-	s.eventually(soonTime, "a coordinator", func() error {
+	s.eventually(shortTimeout, "a coordinator", func() error {
 		for _, name := range s.names() {
 			status, err := s.status(name)
 			if err == nil && status.Coordinator == status.ID {
@@ -166,11 +166,11 @@ func (s *testSite) coordinator() string {
 	return found
 }
 
-// outcome is what a site came to, and what no crash may change.
-type outcome struct {
-	Site      string
-	Epoch     epoch
-	Standings map[string]standing
+// siteState is what a site came to, and what no crash may change.
+type siteState struct {
+	Site        string
+	Epoch       epoch
+	Assignments map[string]assignment
 }
 
 type epoch struct {
@@ -179,18 +179,18 @@ type epoch struct {
 	CAHash string `json:"ca_hash"`
 }
 
-// undisturbed waits until the site is what an undisturbed start makes of it, and
+// waitConverged waits until the site is what an undisturbed start makes of it, and
 // returns it: one site of all nodes, each Ready; one master that initialised the
 // cluster, the others of that many masters in HA, the rest workers; the first
 // addresses of the range, each once; on k3s one epoch, with one CA.
-func (s *testSite) undisturbed(within time.Duration, masters int, k3s bool) outcome {
+func (s *testSite) waitConverged(timeout time.Duration, masters int, k3s bool) siteState {
 	s.t.Helper()
-	s.waitReady(within)
-	out := outcome{Standings: s.standings()}
+	s.waitReady(timeout)
+	out := siteState{Assignments: s.assignments()}
 	var roles, wantRoles, addresses, wantAddresses []string
 	for i, name := range s.names() {
-		roles = append(roles, out.Standings[name].Role)
-		addresses = append(addresses, out.Standings[name].Address)
+		roles = append(roles, out.Assignments[name].Role)
+		addresses = append(addresses, out.Assignments[name].Address)
 		wantAddresses = append(wantAddresses, fmt.Sprintf("10.1.0.%d", i+1))
 		switch {
 		case i == 0:
@@ -203,7 +203,7 @@ func (s *testSite) undisturbed(within time.Duration, masters int, k3s bool) outc
 	}
 	require.ElementsMatch(s.t, wantRoles, roles)
 	require.ElementsMatch(s.t, wantAddresses, addresses)
-	s.eventually(soonTime, "every node is of the same site and sees all of it", func() error {
+	s.eventually(shortTimeout, "every node is of the same site and sees all of it", func() error {
 		out.Site = ""
 		for _, name := range s.names() {
 			status, err := s.status(name)
@@ -213,23 +213,23 @@ func (s *testSite) undisturbed(within time.Duration, masters int, k3s bool) outc
 			if out.Site == "" {
 				out.Site = status.Site
 			}
-			if status.Site == "" || status.Site != out.Site || status.Members != len(out.Standings) || !status.Quorum {
+			if status.Site == "" || status.Site != out.Site || status.Members != len(out.Assignments) || !status.Quorum {
 				return fmt.Errorf("%s: %+v, and another node is of %q", name, status, out.Site)
 			}
 		}
 		return nil
 	})
 	if k3s {
-		out.Epoch = s.oneCluster()
+		out.Epoch = s.requireOneEpoch()
 		require.Equal(s.t, 1, out.Epoch.N, "the cluster was initialised once")
-		s.waitKubeReady(within)
+		s.waitKubeReady(timeout)
 	}
 	return out
 }
 
-// oneCluster checks that all nodes know the same epoch and that every server runs
+// requireOneEpoch checks that all nodes know the same epoch and that every server runs
 // with its CA.
-func (s *testSite) oneCluster() epoch {
+func (s *testSite) requireOneEpoch() epoch {
 	s.t.Helper()
 	var first epoch
 	for i, name := range s.names() {
@@ -254,21 +254,21 @@ func (s *testSite) oneCluster() epoch {
 func (s *testSite) etcdMemberIDs(master string) map[string]string {
 	s.t.Helper()
 	var ids map[string]string
-	s.eventually(soonTime, "etcd on "+master+" answers", func() (err error) {
+	s.eventually(shortTimeout, "etcd on "+master+" answers", func() (err error) {
 		ids, err = s.etcdMembers(master)
 		return err
 	})
 	return ids
 }
 
-// decides commits a decision through one node and waits until all nodes have it.
-func (s *testSite) decides(through, record string) {
+// requireCommit commits a decision through one node and waits until all nodes have it.
+func (s *testSite) requireCommit(via, record string) {
 	s.t.Helper()
-	s.eventually(soonTime, "a decision through "+through, func() error {
-		_, err := s.Exec(s.t.Context(), through, "muster", "dns", "set", record, "192.0.2.1")
+	s.eventually(shortTimeout, "a decision through "+via, func() error {
+		_, err := s.Exec(s.t.Context(), via, "muster", "dns", "set", record, "192.0.2.1")
 		return err
 	})
-	s.eventually(soonTime, "every node has the decision", func() error {
+	s.eventually(shortTimeout, "every node has the decision", func() error {
 		for _, name := range s.names() {
 			rows, err := s.ledger(name, "dns/"+record)
 			if err != nil {
@@ -286,7 +286,7 @@ func (s *testSite) decides(through, record string) {
 // a node. What one of them starts is called as itself until it executes its program.
 func (s *testSite) k3sProcesses(node lab.NodeStatus) []int {
 	s.t.Helper()
-	space, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", node.PID))
+	namespace, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", node.PID))
 	require.NoError(s.t, err)
 	entries, err := os.ReadDir("/proc")
 	require.NoError(s.t, err)
@@ -297,7 +297,7 @@ func (s *testSite) k3sProcesses(node lab.NodeStatus) []int {
 			continue
 		}
 		// A process may end between two of these lines.
-		if its, err := os.Readlink(filepath.Join("/proc", e.Name(), "ns", "pid")); err != nil || its != space {
+		if ns, err := os.Readlink(filepath.Join("/proc", e.Name(), "ns", "pid")); err != nil || ns != namespace {
 			continue
 		}
 		raw, err := os.ReadFile(filepath.Join("/proc", e.Name(), "cmdline"))
@@ -306,7 +306,7 @@ func (s *testSite) k3sProcesses(node lab.NodeStatus) []int {
 		}
 		args := strings.Fields(strings.ReplaceAll(string(raw), "\x00", " "))
 		if len(args) > 1 && filepath.Base(args[0]) == "k3s" && (args[1] == "server" || args[1] == "agent") {
-			parents[pid] = parentOf(pid)
+			parents[pid] = parentPID(pid)
 		}
 	}
 	var found []int
@@ -319,8 +319,8 @@ func (s *testSite) k3sProcesses(node lab.NodeStatus) []int {
 	return found
 }
 
-// parentOf is 0 for a process that has ended.
-func parentOf(pid int) int {
+// parentPID is 0 for a process that has ended.
+func parentPID(pid int) int {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0

@@ -24,15 +24,15 @@ func (s *testSite) inNode(name string, fn func() error) {
 	require.NoError(s.t, lab.InNetNS(s.rows()[name].NetNS, fn))
 }
 
-// conversation is one TCP connection over the mesh on which somebody speaks all the time and is answered.
-type conversation struct {
+// echoSession is one TCP connection over the mesh on which somebody speaks all the time and is answered.
+type echoSession struct {
 	lines atomic.Int64
-	ended chan error
+	errCh chan error
 }
 
-func (s *testSite) converse(from, to string) *conversation {
+func (s *testSite) startEcho(from, to string) *echoSession {
 	s.t.Helper()
-	address := s.standings()[to].Address
+	address := s.assignments()[to].Address
 	var listener net.Listener
 	s.inNode(to, func() (err error) {
 		listener, err = net.Listen("tcp", net.JoinHostPort(address, "7007"))
@@ -49,20 +49,20 @@ func (s *testSite) converse(from, to string) *conversation {
 	}()
 	var conn net.Conn
 	s.inNode(from, func() (err error) {
-		conn, err = net.DialTimeout("tcp", net.JoinHostPort(address, "7007"), soonTime)
+		conn, err = net.DialTimeout("tcp", net.JoinHostPort(address, "7007"), shortTimeout)
 		return err
 	})
 	s.t.Cleanup(func() { _ = conn.Close() })
-	c := &conversation{ended: make(chan error, 1)}
+	c := &echoSession{errCh: make(chan error, 1)}
 	go func() {
-		answers := bufio.NewReader(conn)
+		reader := bufio.NewReader(conn)
 		for {
 			if _, err := fmt.Fprintln(conn, "still here?"); err != nil {
-				c.ended <- err
+				c.errCh <- err
 				return
 			}
-			if _, err := answers.ReadString('\n'); err != nil {
-				c.ended <- err
+			if _, err := reader.ReadString('\n'); err != nil {
+				c.errCh <- err
 				return
 			}
 			c.lines.Add(1)
@@ -72,13 +72,13 @@ func (s *testSite) converse(from, to string) *conversation {
 	return c
 }
 
-// goesOn waits for news on the same connection.
-func (s *testSite) goesOn(c *conversation) {
+// waitEcho waits for news on the same connection.
+func (s *testSite) waitEcho(c *echoSession) {
 	s.t.Helper()
 	before := c.lines.Load()
-	s.eventually(soonTime, "the connection goes on", func() error {
+	s.eventually(shortTimeout, "the connection goes on", func() error {
 		select {
-		case err := <-c.ended:
+		case err := <-c.errCh:
 			require.NoError(s.t, err, "the connection ended")
 		default:
 		}
@@ -89,25 +89,25 @@ func (s *testSite) goesOn(c *conversation) {
 	})
 }
 
-// conversing is a site without Kubernetes in which two nodes talk over a direct path.
-func conversing(t *testing.T, nodes int, from, to string) (*testSite, *conversation) {
+// startEchoSite is a site without Kubernetes in which two nodes talk over a direct path.
+func startEchoSite(t *testing.T, nodes int, from, to string) (*testSite, *echoSession) {
 	t.Helper()
 	config := newConfig(t)
 	config.NoK3s = true
-	s := site(t, nodes, config, withoutK3sBinary)
-	s.waitReady(formTime)
+	s := startSite(t, nodes, config, withoutK3sBinary)
+	s.waitReady(formTimeout)
 	s.waitPaths(from, to, "direct")
-	talk := s.converse(from, to)
-	s.goesOn(talk)
-	return s, talk
+	session := s.startEcho(from, to)
+	s.waitEcho(session)
+	return s, session
 }
 
 func TestLongAConnectionOutlivesTheChangeBetweenRelayAndDirectPath(t *testing.T) {
 	t.Parallel()
-	s := natSite(t, 3, map[string]lab.NAT{"n2": lab.NATSymmetric, "n3": lab.NATSymmetric})
+	s := startNATSite(t, 3, map[string]lab.NAT{"n2": lab.NATSymmetric, "n3": lab.NATSymmetric})
 	s.waitPaths("n2", "n3", "relay")
-	talk := s.converse("n2", "n3")
-	s.goesOn(talk)
+	session := s.startEcho("n2", "n3")
+	s.waitEcho(session)
 
 	set := func(kind lab.NAT) {
 		for _, name := range []string{"n2", "n3"} {
@@ -116,17 +116,17 @@ func TestLongAConnectionOutlivesTheChangeBetweenRelayAndDirectPath(t *testing.T)
 	}
 	set(lab.NATRestricted)
 	s.waitPaths("n2", "n3", "direct")
-	s.goesOn(talk)
+	s.waitEcho(session)
 
 	set(lab.NATSymmetric)
 	s.waitPaths("n2", "n3", "relay")
-	s.goesOn(talk)
+	s.waitEcho(session)
 }
 
 // A DHCP server that gives a node another address, while its peers know the old one.
 func TestAConnectionOutlivesANewAddressOfTheNode(t *testing.T) {
 	t.Parallel()
-	s, talk := conversing(t, 2, "n1", "n2")
+	s, session := startEchoSite(t, 2, "n1", "n2")
 
 	old, err := s.NodeAddr("n2")
 	require.NoError(t, err)
@@ -137,15 +137,15 @@ func TestAConnectionOutlivesANewAddressOfTheNode(t *testing.T) {
 	s.run("n2", "ip", "address", "add", lease.String()+"/16", "dev", "eth0")
 	raw[3] = 254
 	s.run("n2", "ip", "route", "replace", "default", "via", netip.AddrFrom4(raw).String())
-	s.goesOn(talk)
+	s.waitEcho(session)
 	s.waitPaths("n1", "n2", "direct")
-	s.goesOn(talk)
+	s.waitEcho(session)
 }
 
 // A second uplink, which only these two have in common, and then the loss of the first between them.
 func TestAConnectionMovesToASecondUplink(t *testing.T) {
 	t.Parallel()
-	s, talk := conversing(t, 3, "n2", "n3")
+	s, session := startEchoSite(t, 3, "n2", "n3")
 
 	rows := s.rows()
 	out, err := exec.CommandContext(t.Context(), "ip", "link", "add", "uplink2", "netns", strconv.Itoa(rows["n2"].PID),
@@ -156,7 +156,7 @@ func TestAConnectionMovesToASecondUplink(t *testing.T) {
 		s.run(name, "ip", "link", "set", "uplink2", "up")
 	}
 	require.NoError(t, s.Partition(t.Context(), []string{"n2"}, []string{"n3"}))
-	s.goesOn(talk)
+	s.waitEcho(session)
 	s.waitPaths("n2", "n3", "direct")
-	s.goesOn(talk)
+	s.waitEcho(session)
 }

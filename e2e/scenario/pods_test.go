@@ -17,31 +17,31 @@ import (
 //go:embed pods.yaml
 var podsManifest string
 
-// podsReach waits until a pod on each of the nodes named, all if none is, reaches a pod on each of them by its
+// waitPodConnectivity waits until a pod on each of the nodes named, all if none is, reaches a pod on each of them by its
 // Service's name. So it asks Kubernetes for pods, DNS and the ways between machines, which a Node that is
 // Ready does not promise.
-func (s *testSite) podsReach(names ...string) {
+func (s *testSite) waitPodConnectivity(names ...string) {
 	s.t.Helper()
 	if len(names) == 0 {
 		names = s.names()
 	}
-	standings := s.standings()
+	assignments := s.assignments()
 	hostnames := make([]string, len(names))
 	for i, name := range names {
-		hostnames[i] = standings[name].Hostname
+		hostnames[i] = assignments[name].Hostname
 	}
 	slices.Sort(hostnames)
-	s.eventually(readyTime, "a pod on every node reaches those on all others", func() error {
+	s.eventually(readyTimeout, "a pod on every node reaches those on all others", func() error {
 		addresses, err := s.podAddresses()
 		if err != nil {
 			return err
 		}
 		for _, name := range names {
-			address, there := addresses[standings[name].Hostname]
-			if !there {
-				return fmt.Errorf("no pod of %s is Ready: %v", standings[name].Hostname, addresses)
+			address, ok := addresses[assignments[name].Hostname]
+			if !ok {
+				return fmt.Errorf("no pod of %s is Ready: %v", assignments[name].Hostname, addresses)
 			}
-			if err := s.podReaches(name, address, hostnames); err != nil {
+			if err := s.checkPodConnectivity(name, address, hostnames); err != nil {
 				return err
 			}
 		}
@@ -49,14 +49,14 @@ func (s *testSite) podsReach(names ...string) {
 	})
 }
 
-// podReaches asks the pod with that address, from its own node, whom it reaches.
-func (s *testSite) podReaches(name, address string, all []string) error {
-	answers := func(service string) ([]string, error) {
+// checkPodConnectivity asks the pod with that address, from its own node, whom it reaches.
+func (s *testSite) checkPodConnectivity(name, address string, all []string) error {
+	probe := func(service string) ([]string, error) {
 		url := fmt.Sprintf("http://%s:8080/reach?name=%s", address, service)
 		out, err := s.Exec(s.t.Context(), name, "curl", "--silent", "--show-error", "--max-time", "5", url)
 		return strings.Fields(out), err
 	}
-	reached, err := answers("echo")
+	reached, err := probe("echo")
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (s *testSite) podReaches(name, address string, all []string) error {
 		return fmt.Errorf("the pod on %s reaches %q, not %q", name, reached, all)
 	}
 	every := reached // there may be more than were asked for
-	if reached, err = answers("echo-any"); err == nil && (len(reached) != 1 || !slices.Contains(every, reached[0])) {
+	if reached, err = probe("echo-any"); err == nil && (len(reached) != 1 || !slices.Contains(every, reached[0])) {
 		err = fmt.Errorf("the pod on %s reaches %q by the Service's own address", name, reached)
 	}
 	return err
@@ -124,10 +124,10 @@ func TestPodsReachEachOtherThroughARelay(t *testing.T) {
 	config.MinimumNodes, config.Bootstrap = 3, []string{"/dns4/n1.lab/udp/4847/quic-v1"}
 	worker := config
 	worker.Role = "worker"
-	s := site(t, 3, config, nodeConfig(t, "n2", worker), nodeConfig(t, "n3", worker), func(o *lab.Options) {
+	s := startSite(t, 3, config, withNodeConfig(t, "n2", worker), withNodeConfig(t, "n3", worker), func(o *lab.Options) {
 		o.NAT = map[string]lab.NAT{"n2": lab.NATSymmetric, "n3": lab.NATSymmetric}
 	})
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 	s.waitPaths("n2", "n3", "relay")
-	s.podsReach()
+	s.waitPodConnectivity()
 }

@@ -31,18 +31,18 @@ func (s *testSite) recoverLedger(name string, args ...string) recoveryPlan {
 // one of them does return.
 func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 	t.Parallel()
-	s := site(t, 4, haSite(t))
-	s.undisturbed(readyTime, 3, true)
+	s := startSite(t, 4, fourNodeHAConfig(t))
+	s.waitConverged(readyTimeout, 3, true)
 	masters, worker := s.masters(), s.byRole()["worker"][0]
 	survivor, lost := masters[0], masters[1:]
-	before := s.standings()
-	require.Contains(t, s.refused(4, survivor, "muster", "ledger", "recover", "--yes"), "quorum")
+	before := s.assignments()
+	require.Contains(t, s.requireExit(4, survivor, "muster", "ledger", "recover", "--yes"), "quorum")
 	k3s := s.k3sProcesses(s.rows()[worker])
 	for _, name := range lost {
 		s.cutPower(name)
 	}
 	for _, name := range []string{survivor, worker} {
-		s.waitWhy(soonTime, name, "nothing can be decided", before[lost[0]].Hostname, before[lost[1]].Hostname,
+		s.waitWhy(shortTimeout, name, "nothing can be decided", before[lost[0]].Hostname, before[lost[1]].Hostname,
 			"muster ledger recover")
 		status, err := s.status(name)
 		require.NoError(t, err)
@@ -50,10 +50,10 @@ func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 	}
 	s.run(worker, "ping", "-c", "1", "-w", "10", before[survivor].Address) // the mesh goes on
 	require.Equal(t, k3s, s.k3sProcesses(s.rows()[worker]), "so does K3s")
-	require.Contains(t, s.refused(4, worker, "muster", "ledger", "recover"), before[survivor].Hostname)
+	require.Contains(t, s.requireExit(4, worker, "muster", "ledger", "recover"), before[survivor].Hostname)
 
 	// etcd notices some time later that it has no majority either.
-	s.eventually(soonTime, "a plan that nothing speaks against", func() error {
+	s.eventually(shortTimeout, "a plan that nothing speaks against", func() error {
 		out, err := s.Exec(t.Context(), survivor, "muster", "ledger", "recover")
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
@@ -61,16 +61,16 @@ func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 		return nil
 	})
 	require.True(t, s.recoverLedger(survivor, "--yes").Done)
-	s.decidesAmong([]string{survivor, worker}, survivor, "after")
-	s.eventually(readyTime,
+	s.requireCommitAmong([]string{survivor, worker}, survivor, "after")
+	s.eventually(readyTimeout,
 		"the worker's K3s started again, with nothing in mind that the survivor's etcd never had", func() error {
 			if slices.Equal(k3s, s.k3sProcesses(s.rows()[worker])) {
 				return errors.New("it did not")
 			}
 			return nil
 		})
-	s.waitReady(readyTime, survivor, worker)
-	s.eventually(readyTime, "etcd is the survivor's alone", func() error {
+	s.waitReady(readyTimeout, survivor, worker)
+	s.eventually(readyTimeout, "etcd is the survivor's alone", func() error {
 		members, err := s.etcdMembers(survivor)
 		if err == nil && len(members) != 1 {
 			err = fmt.Errorf("%v", members)
@@ -79,10 +79,10 @@ func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 	})
 
 	// One comes back: it gives way and wipes. With it there are nodes for all three places again.
-	back := lost[0]
-	require.NoError(t, s.Start(t.Context(), back))
-	all := []string{survivor, worker, back}
-	s.eventually(2*replaceTime, "three masters again", func() error {
+	returning := lost[0]
+	require.NoError(t, s.Start(t.Context(), returning))
+	all := []string{survivor, worker, returning}
+	s.eventually(2*replaceTimeout, "three masters again", func() error {
 		for _, name := range all {
 			status, err := s.status(name)
 			if err != nil {
@@ -94,20 +94,20 @@ func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 		}
 		return nil
 	})
-	s.waitEtcdOf(soonTime, all...)
-	require.Equal(t, s.clusterCA(survivor), s.clusterCA(back), "it has joined the survivor's cluster")
-	require.Equal(t, before[back].Address, s.standings()[back].Address)
-	s.decidesAmong(all, worker, "again")
+	s.waitEtcdMembers(shortTimeout, all...)
+	require.Equal(t, s.clusterCA(survivor), s.clusterCA(returning), "it has joined the survivor's cluster")
+	require.Equal(t, before[returning].Address, s.assignments()[returning].Address)
+	s.requireCommitAmong(all, worker, "again")
 }
 
-// decidesAmong is decides for the nodes that have power.
-func (s *testSite) decidesAmong(names []string, through, record string) {
+// requireCommitAmong is decides for the nodes that have power.
+func (s *testSite) requireCommitAmong(names []string, via, record string) {
 	s.t.Helper()
-	s.eventually(soonTime, "a decision through "+through, func() error {
-		_, err := s.Exec(s.t.Context(), through, "muster", "dns", "set", record, "192.0.2.1")
+	s.eventually(shortTimeout, "a decision through "+via, func() error {
+		_, err := s.Exec(s.t.Context(), via, "muster", "dns", "set", record, "192.0.2.1")
 		return err
 	})
-	s.eventually(soonTime, "every node has the decision", func() error {
+	s.eventually(shortTimeout, "every node has the decision", func() error {
 		for _, name := range names {
 			rows, err := s.ledger(name, "dns/"+record)
 			if err != nil {

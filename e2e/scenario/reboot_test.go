@@ -14,54 +14,54 @@ import (
 // A node's pods go elsewhere before it restarts in its turn, and come back to it afterwards.
 func TestLongANodeThatRestartsInItsTurnIsDrainedAndUncordoned(t *testing.T) {
 	t.Parallel()
-	s := site(t, 2, newConfig(t))
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s := startSite(t, 2, newConfig(t))
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 	worker := s.byRole()["worker"][0]
 	name := s.rows()[worker].Hostname
-	podsAre := func(there bool) func() error {
+	checkPods := func(present bool) func() error {
 		return func() error {
 			pods, err := s.kubectl("get", "pods", "--field-selector", "spec.nodeName="+name, "-o", "name")
-			if err == nil && strings.Contains(pods, "pod/") != there {
+			if err == nil && strings.Contains(pods, "pod/") != present {
 				err = errors.New(pods)
 			}
 			return err
 		}
 	}
 	// A Node that has just become Ready keeps its taint for a moment, and all pods go elsewhere.
-	s.eventually(readyTime, "a worker that pods may go to", func() error {
+	s.eventually(readyTimeout, "a worker that pods may go to", func() error {
 		taints, err := s.kubectl("get", "node", name, "-o", "jsonpath={.spec.taints}")
 		if err == nil && taints != "" {
 			err = errors.New(taints)
 		}
 		return err
 	})
-	s.eventually(soonTime, "a deployment", func() error {
+	s.eventually(shortTimeout, "a deployment", func() error {
 		_, err := s.kubectl("create", "deployment", "web", "--image", "web", "--replicas", "6")
 		if err != nil && strings.Contains(err.Error(), "already exists") {
 			return nil
 		}
 		return err
 	})
-	s.eventually(readyTime, "pods on the worker", podsAre(true))
+	s.eventually(readyTimeout, "pods on the worker", checkPods(true))
 
-	s.onlyNotesRestart(worker) // so that one can look what runs on it then
+	s.stubReboot(worker) // so that one can look what runs on it then
 	s.run(worker, "muster", "reboot")
-	s.eventually(readyTime, "the machine to be told", func() error {
-		asked, err := os.ReadFile(filepath.Join(s.NodeDir(worker), "usr-local", "asked"))
-		if err == nil && string(asked) != "reboot\n" {
-			err = fmt.Errorf("it was told %q", asked)
+	s.eventually(readyTimeout, "the machine to be told", func() error {
+		command, err := os.ReadFile(filepath.Join(s.NodeDir(worker), "usr-local", "asked"))
+		if err == nil && string(command) != "reboot\n" {
+			err = fmt.Errorf("it was told %q", command)
 		}
 		return err
 	})
-	require.NoError(t, podsAre(false)(), "it restarts with pods on it")
+	require.NoError(t, checkPods(false)(), "it restarts with pods on it")
 	cordoned, err := s.kubectl("get", "node", name, "-o", "jsonpath={.spec.unschedulable}")
 	require.NoError(t, err)
 	require.Equal(t, "true", cordoned)
 
 	require.NoError(t, s.Restart(t.Context(), worker))
-	s.waitReady(readyTime)
-	s.eventually(soonTime, "pods may come back", func() error {
+	s.waitReady(readyTimeout)
+	s.eventually(shortTimeout, "pods may come back", func() error {
 		cordoned, err := s.kubectl("get", "node", name, "-o", "jsonpath={.spec.unschedulable}")
 		if err == nil && cordoned != "" {
 			err = errors.New("it is cordoned still")
@@ -70,8 +70,8 @@ func TestLongANodeThatRestartsInItsTurnIsDrainedAndUncordoned(t *testing.T) {
 	})
 }
 
-// onlyNotesRestart has a node write the file usr-local/asked of its folder when it is to restart.
-func (s *testSite) onlyNotesRestart(name string) {
+// stubReboot has a node write the file usr-local/asked of its folder when it is to restart.
+func (s *testSite) stubReboot(name string) {
 	s.t.Helper()
 	s.run(name, "/bin/sh", "-c", `sed -i 's,^"reboot ".*,"reboot "*) echo reboot >/usr/local/asked ;;,' /usr/local/sbin/systemctl`)
 }

@@ -49,18 +49,18 @@ func TestASiteFormsAndWorksThroughADedicatedRelay(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, 3, []string{"/dns4/switch.lab/udp/4847/quic-v1"}
-	s := site(t, 3, config, withoutK3sBinary, func(o *lab.Options) {
+	s := startSite(t, 3, config, withoutK3sBinary, func(o *lab.Options) {
 		o.NAT = map[string]lab.NAT{"n1": lab.NATRestricted, "n2": lab.NATSymmetric, "n3": lab.NATSymmetric}
 	})
 	relay := s.startRelay(config)
-	s.waitReady(2 * formTime)
+	s.waitReady(2 * formTimeout)
 	s.requireOneSite(3)
 	for _, pair := range [][2]string{{"n1", "n2"}, {"n1", "n3"}, {"n2", "n3"}} {
 		s.waitPaths(pair[0], pair[1], "relay")
-		s.run(pair[0], "ping", "-c", "1", "-w", "10", s.standings()[pair[1]].Address)
+		s.run(pair[0], "ping", "-c", "1", "-w", "10", s.assignments()[pair[1]].Address)
 	}
 	var rows []struct{ ID string }
-	require.NoError(t, s.askJSON("n1", &rows, "muster", "nodes", "-o", "json"))
+	require.NoError(t, s.runJSON("n1", &rows, "muster", "nodes", "-o", "json"))
 	for _, row := range rows {
 		require.NotEqual(t, relay, row.ID, "a relay is no node")
 	}
@@ -68,16 +68,16 @@ func TestASiteFormsAndWorksThroughADedicatedRelay(t *testing.T) {
 
 	// The relay is told of no new token, and the site goes on with the one that it has.
 	master := s.byRole()["master"][0]
-	away := s.others(master)[0]
+	offline := s.others(master)[0]
 	s.run(master, "muster", "token", "rotate")
 	for _, name := range s.names() {
-		s.untilSaid(soonTime, "enrolment epoch 1", name, "muster", "events")
+		s.waitOutput(shortTimeout, "enrolment epoch 1", name, "muster", "events")
 	}
-	require.NoError(t, s.Kill(t.Context(), away))
-	require.NoError(t, s.Start(t.Context(), away))
-	s.waitReady(formTime, away)
+	require.NoError(t, s.Kill(t.Context(), offline))
+	require.NoError(t, s.Start(t.Context(), offline))
+	s.waitReady(formTimeout, offline)
 	s.run(master, "muster", "dns", "set", "after", "192.0.2.1")
-	for _, name := range s.others(away) {
-		s.run(away, "ping", "-c", "1", "-w", "30", s.standings()[name].Address)
+	for _, name := range s.others(offline) {
+		s.run(offline, "ping", "-c", "1", "-w", "30", s.assignments()[name].Address)
 	}
 }

@@ -10,28 +10,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// freezeTime is shorter than what makes a node dead, and longer than what a
+// freezeDuration is shorter than what makes a node dead, and longer than what a
 // coordinator may be silent.
-const freezeTime = 5 * time.Second
+const freezeDuration = 5 * time.Second
 
 // freezeCoordinator stops the coordinator's agent for a moment and checks that the
 // site stays what it was and decides again.
-func (s *testSite) freezeCoordinator(before outcome) {
+func (s *testSite) freezeCoordinator(before siteState) {
 	s.t.Helper()
 	victim := s.coordinator()
 	k3s := s.k3sProcesses(s.rows()[victim])
 	require.NoError(s.t, s.KillAgent(s.t.Context(), victim, unix.SIGSTOP))
-	hold(s.t, freezeTime)
+	hold(s.t, freezeDuration)
 	require.NoError(s.t, s.KillAgent(s.t.Context(), victim, unix.SIGCONT))
-	s.decides(victim, "thawed")
-	require.Equal(s.t, before, s.undisturbed(readyTime, 3, true))
+	s.requireCommit(victim, "thawed")
+	require.Equal(s.t, before, s.waitConverged(readyTimeout, 3, true))
 	require.Equal(s.t, k3s, s.k3sProcesses(s.rows()[victim]))
 }
 
 func TestAfterAPowerCutOfTheWholeSiteItIsWhatItWas(t *testing.T) {
 	t.Parallel()
-	s := site(t, 4, haSite(t))
-	before := s.undisturbed(readyTime, 3, true)
+	s := startSite(t, 4, fourNodeHAConfig(t))
+	before := s.waitConverged(readyTimeout, 3, true)
 	init := s.nodeWith(before.Epoch.Init)
 	members := s.etcdMemberIDs(init)
 	worker := s.byRole()["worker"][0]
@@ -44,21 +44,21 @@ func TestAfterAPowerCutOfTheWholeSiteItIsWhatItWas(t *testing.T) {
 
 	// A minority knows from its own disk who and where it is, and says what
 	// decisions lack.
-	s.waitWhy(soonTime, first, before.Standings[init].Hostname, before.Standings[ha[1]].Hostname,
+	s.waitWhy(shortTimeout, first, before.Assignments[init].Hostname, before.Assignments[ha[1]].Hostname,
 		"nothing can be decided")
-	s.eventually(soonTime, "the mesh address is back", func() error {
+	s.eventually(shortTimeout, "the mesh address is back", func() error {
 		out, err := s.Exec(t.Context(), first, "ip", "-o", "addr", "show", "muster0")
-		if err == nil && !strings.Contains(out, before.Standings[first].Address+"/") {
+		if err == nil && !strings.Contains(out, before.Assignments[first].Address+"/") {
 			err = errors.New(out)
 		}
 		return err
 	})
 	status, err := s.status(first)
 	require.NoError(t, err)
-	require.EqualValues(t, before.Standings[first].Role, status.Role)
+	require.EqualValues(t, before.Assignments[first].Role, status.Role)
 	require.Equal(t, before.Site, status.Site)
 	require.False(t, status.Quorum)
-	s.eventually(soonTime, "it asked for a bounded time and goes on alone", func() error {
+	s.eventually(shortTimeout, "it asked for a bounded time and goes on alone", func() error {
 		if log := s.agentLog(first); !strings.Contains(log, "nobody answered whether this node is still what it was") {
 			return errors.New("not yet")
 		}
@@ -67,22 +67,22 @@ func TestAfterAPowerCutOfTheWholeSiteItIsWhatItWas(t *testing.T) {
 
 	require.NoError(t, s.Start(t.Context(), ha[1]))
 	require.NoError(t, s.Start(t.Context(), init))
-	require.Equal(t, before, s.undisturbed(readyTime, 3, true))
+	require.Equal(t, before, s.waitConverged(readyTimeout, 3, true))
 	require.Equal(t, members, s.etcdMemberIDs(init))
-	s.decides(init, "resumed")
-	s.podsReach()
+	s.requireCommit(init, "resumed")
+	s.waitPodConnectivity()
 }
 
-// outlivesItsAgents ends each agent, as a crash does on the one and an upgrade on the other: K3s does not notice.
-func (s *testSite) outlivesItsAgents() {
-	t, before := s.t, s.standings()
+// checkAgentRestarts ends each agent, as a crash does on the one and an upgrade on the other: K3s does not notice.
+func (s *testSite) checkAgentRestarts() {
+	t, before := s.t, s.assignments()
 	signals := []unix.Signal{unix.SIGKILL, unix.SIGTERM}
 	for i, name := range s.names() {
 		row := s.rows()[name]
 		k3s := s.k3sProcesses(row)
 		require.Len(t, k3s, 1, "%s before", name)
 		require.NoError(t, s.KillAgent(t.Context(), name, signals[i%len(signals)]))
-		s.eventually(soonTime, "the agent of "+name+" ends", func() error {
+		s.eventually(shortTimeout, "the agent of "+name+" ends", func() error {
 			if s.rows()[name].AgentPID != 0 {
 				return errors.New("it runs")
 			}
@@ -90,64 +90,64 @@ func (s *testSite) outlivesItsAgents() {
 		})
 		require.Equal(t, k3s, s.k3sProcesses(row), "%s without its agent", name)
 		require.NoError(t, s.Start(t.Context(), name))
-		s.waitReady(soonTime, name)
+		s.waitReady(shortTimeout, name)
 		require.Equal(t, k3s, s.k3sProcesses(row), "%s after", name)
 	}
-	s.waitReady(soonTime)
-	s.waitKubeReady(soonTime)
-	require.Equal(t, before, s.standings())
+	s.waitReady(shortTimeout)
+	s.waitKubeReady(shortTimeout)
+	require.Equal(t, before, s.assignments())
 }
 
 // After the blackout the DHCP server has forgotten its leases, and two masters have each other's address: what every
 // node remembers of them leads to somebody else.
 func TestLongS19MastersThatComeBackWithEachOthersAddressesAreWhoTheyWere(t *testing.T) {
 	t.Parallel()
-	s := site(t, 4, haSite(t))
-	before := s.undisturbed(readyTime, 3, true)
+	s := startSite(t, 4, fourNodeHAConfig(t))
+	before := s.waitConverged(readyTimeout, 3, true)
 	one, other := s.nodeWith(before.Epoch.Init), s.byRole()["master/ha"][0]
 	members := s.etcdMemberIDs(one)
-	was, err := s.NodeAddr(one)
+	previous, err := s.NodeAddr(one)
 	require.NoError(t, err)
 
 	require.NoError(t, s.Kill(t.Context()))
 	require.NoError(t, s.SwapAddrs(t.Context(), one, other))
 	require.NoError(t, s.Start(t.Context()))
-	require.Contains(t, s.run(other, "ip", "-o", "address", "show", "eth0"), was.String()+"/")
-	require.Equal(t, before, s.undisturbed(readyTime, 3, true))
+	require.Contains(t, s.run(other, "ip", "-o", "address", "show", "eth0"), previous.String()+"/")
+	require.Equal(t, before, s.waitConverged(readyTimeout, 3, true))
 	require.Equal(t, members, s.etcdMemberIDs(one))
-	s.waitKubeReady(readyTime)
-	s.decides(one, "swapped")
-	s.podsReach()
+	s.waitKubeReady(readyTimeout)
+	s.requireCommit(one, "swapped")
+	s.waitPodConnectivity()
 }
 
 // The blackout took the router, too: nobody gives the machines an address, or a route.
 func TestLongASiteOutlivesItsRouter(t *testing.T) {
 	t.Parallel()
-	s := site(t, 3, func() cloudConfig {
-		config := haSite(t)
+	s := startSite(t, 3, func() cloudConfig {
+		config := fourNodeHAConfig(t)
 		config.MinimumNodes = 3
 		return config
 	}())
-	before := s.undisturbed(readyTime, 3, true)
+	before := s.waitConverged(readyTimeout, 3, true)
 	one := s.nodeWith(before.Epoch.Init)
-	was, err := s.NodeAddr(one)
+	previous, err := s.NodeAddr(one)
 	require.NoError(t, err)
 
 	require.NoError(t, s.Kill(t.Context()))
 	require.NoError(t, s.StopDHCP(t.Context(), true))
 	require.NoError(t, s.Start(t.Context()))
-	require.NotContains(t, s.run(one, "ip", "-4", "-o", "address", "show", "eth0"), was.String())
-	s.waitWhy(readyTime, one, "eth0 has no address: in ")
-	s.waitWhy(readyTime, one, "this node goes on with "+was.String()+", which it had")
-	require.Equal(t, before, s.undisturbed(readyTime, 3, true))
-	s.decides(one, "alone")
+	require.NotContains(t, s.run(one, "ip", "-4", "-o", "address", "show", "eth0"), previous.String())
+	s.waitWhy(readyTimeout, one, "eth0 has no address: in ")
+	s.waitWhy(readyTimeout, one, "this node goes on with "+previous.String()+", which it had")
+	require.Equal(t, before, s.waitConverged(readyTimeout, 3, true))
+	s.requireCommit(one, "alone")
 	require.Contains(t, s.run(one, "ip", "route", "get", "10.43.0.1"), "dev muster0",
 		"services are reached without a router")
 
 	// A new router has another address for it.
 	s.run(one, "ip", "address", "add", "172.30.255.77/16", "dev", "eth0", "valid_lft", "3600", "preferred_lft", "3600")
-	s.eventually(soonTime, "the former address goes", func() error {
-		if shown := s.run(one, "ip", "-4", "-o", "address", "show", "eth0"); strings.Contains(shown, was.String()+"/") {
+	s.eventually(shortTimeout, "the former address goes", func() error {
+		if shown := s.run(one, "ip", "-4", "-o", "address", "show", "eth0"); strings.Contains(shown, previous.String()+"/") {
 			return errors.New(shown)
 		}
 		return nil

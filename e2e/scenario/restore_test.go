@@ -18,7 +18,7 @@ import (
 // snapshots returns those on a node, the newest first.
 func (s *testSite) snapshots(name string) (all []api.Snapshot) {
 	s.t.Helper()
-	require.NoError(s.t, s.askJSON(name, &all, "muster", "cluster", "snapshot", "list", "-o", "json"))
+	require.NoError(s.t, s.runJSON(name, &all, "muster", "cluster", "snapshot", "list", "-o", "json"))
 	return all
 }
 
@@ -43,9 +43,9 @@ func TestLongS37TheClusterGoesBackToASnapshot(t *testing.T) {
 	config := newConfig(t)
 	config.MinimumNodes, config.Masters = 5, 2
 	config.K3s = map[string]any{"args": []string{"--etcd-s3", "--etcd-s3-endpoint=127.0.0.1:9", "--etcd-s3-bucket=none"}}
-	s := site(t, 5, config, hollow)
-	s.waitReady(readyTime)
-	s.formed(readyTime, "n1")
+	s := startSite(t, 5, config, withHollowPods)
+	s.waitReady(readyTimeout)
+	s.waitFormed(readyTimeout, "n1")
 	masters, workers := s.masters(), s.byRole()["worker"]
 	rows := s.rows()
 	create := func(name string) {
@@ -54,26 +54,26 @@ func TestLongS37TheClusterGoesBackToASnapshot(t *testing.T) {
 	}
 	create("before")
 	t.Log(s.run(masters[1], "muster", "cluster", "snapshot"))
-	taken := s.snapshots(masters[1])[0]
-	require.True(t, taken.Keep)
+	snapshot := s.snapshots(masters[1])[0]
+	require.True(t, snapshot.Keep)
 	create("after")
 	s.run(masters[0], "muster", "node", "revoke", rows[workers[1]].Hostname, "--yes")
-	s.waitForgotten(rows[workers[1]].Hostname)
+	s.waitNodeDeleted(rows[workers[1]].Hostname)
 
-	s.refused(api.ExitRefused, workers[0], "muster", "cluster", "snapshot")
-	s.refused(api.ExitUsage, masters[0], "muster", "cluster", "restore", taken.Name)
-	t.Log(s.run(masters[1], "muster", "cluster", "restore", taken.Name))
-	t.Log(s.run(masters[1], "muster", "cluster", "restore", taken.Name, "--yes"))
-	s.waitReady(readyTime, append(masters, workers[0])...)
-	s.eventually(soonTime, "what was in the snapshot, and nothing else", func() error {
+	s.requireExit(api.ExitRefused, workers[0], "muster", "cluster", "snapshot")
+	s.requireExit(api.ExitUsage, masters[0], "muster", "cluster", "restore", snapshot.Name)
+	t.Log(s.run(masters[1], "muster", "cluster", "restore", snapshot.Name))
+	t.Log(s.run(masters[1], "muster", "cluster", "restore", snapshot.Name, "--yes"))
+	s.waitReady(readyTimeout, append(masters, workers[0])...)
+	s.eventually(shortTimeout, "what was in the snapshot, and nothing else", func() error {
 		known, err := s.configMaps("before", "after")
 		if err == nil && strings.Join(known, " ") != "before" {
 			err = fmt.Errorf("there is %v", known)
 		}
 		return err
 	})
-	s.waitForgotten(rows[workers[1]].Hostname)
-	s.eventually(readyTime, "three members of etcd", func() error {
+	s.waitNodeDeleted(rows[workers[1]].Hostname)
+	s.eventually(readyTimeout, "three members of etcd", func() error {
 		members, err := s.etcdMembers(masters[1])
 		if err == nil && len(members) != 3 {
 			err = fmt.Errorf("there are %v", members)
@@ -90,69 +90,69 @@ func TestLongTheOnlyMasterIsLostAndItsClusterIsNot(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
-	s := site(t, 3, config, hollow)
-	s.waitReady(readyTime)
+	s := startSite(t, 3, config, withHollowPods)
+	s.waitReady(readyTimeout)
 	master, workers := s.masters()[0], s.byRole()["worker"]
-	s.refused(api.ExitRefused, workers[0], "muster", "cluster", "snapshot", "key")
+	s.requireExit(api.ExitRefused, workers[0], "muster", "cluster", "snapshot", "key")
 	key := strings.TrimSpace(s.run(master, "muster", "cluster", "snapshot", "key"))
 	_, err := s.kubectl("create", "configmap", "before")
 	require.NoError(t, err)
-	require.NoError(t, s.keepsSQLite(master))
-	w := s.writeAllTheTime(master)
-	s.eventually(soonTime, "writes are acknowledged", func() error { return w.moreThan(50) })
+	require.NoError(t, s.checkSQLite(master))
+	w := s.startWriter(master)
+	s.eventually(shortTimeout, "writes are acknowledged", func() error { return w.checkCountAbove(50) })
 	backedUp, written := w.snapshot(), time.Now()
 	// Ten writes take two seconds or more, and a snapshot's time is rounded down to the second.
-	s.eventually(soonTime, "writes continue", func() error { return w.moreThan(backedUp.count() + 10) })
+	s.eventually(shortTimeout, "writes continue", func() error { return w.checkCountAbove(backedUp.count() + 10) })
 	s.restartAgent(master) // which copies at once, and else every few minutes
-	keeper, kept := "", api.Snapshot{}
-	s.eventually(readyTime, "a worker has a copy", func() error {
-		for _, keeper = range workers {
-			for _, kept = range s.snapshots(keeper) {
-				if kept.Sealed && kept.Taken.After(written) {
+	backupNode, backup := "", api.Snapshot{}
+	s.eventually(readyTimeout, "a worker has a copy", func() error {
+		for _, backupNode = range workers {
+			for _, backup = range s.snapshots(backupNode) {
+				if backup.Sealed && backup.Taken.After(written) {
 					return nil
 				}
 			}
 		}
 		return errors.New("none has one")
 	})
-	t.Log(s.run(keeper, "muster", "cluster", "snapshot", "list"), kept.Size, " bytes")
-	t.Log(s.run(keeper, "muster", "status"))
+	t.Log(s.run(backupNode, "muster", "cluster", "snapshot", "list"), backup.Size, " bytes")
+	t.Log(s.run(backupNode, "muster", "status"))
 	_, err = s.kubectl("create", "configmap", "after")
 	require.NoError(t, err)
-	before := s.oneCluster()
-	s.refused(api.ExitRefused, keeper, "muster", "cluster", "restore", kept.Name) // the master is well
+	before := s.requireOneEpoch()
+	s.requireExit(api.ExitRefused, backupNode, "muster", "cluster", "restore", backup.Name) // the master is well
 
 	require.NoError(t, s.Wipe(t.Context(), master))
-	restore := "muster cluster restore " + kept.Name
-	s.eventually(readyTime, "the master is missed", func() error {
-		out, err := s.Exec(t.Context(), keeper, strings.Fields(restore)...)
+	restore := "muster cluster restore " + backup.Name
+	s.eventually(readyTimeout, "the master is missed", func() error {
+		out, err := s.Exec(t.Context(), backupNode, strings.Fields(restore)...)
 		t.Log(out)
 		return err
 	})
-	s.refused(api.ExitUsage, keeper, "sh", "-c", restore+" --yes < /dev/null")
-	t.Log(s.run(keeper, "sh", "-c", "echo "+key+" | "+restore+" --yes"))
-	s.waitReady(readyTime, s.others(master)...)
-	require.Equal(t, []string{keeper}, s.masters())
+	s.requireExit(api.ExitUsage, backupNode, "sh", "-c", restore+" --yes < /dev/null")
+	t.Log(s.run(backupNode, "sh", "-c", "echo "+key+" | "+restore+" --yes"))
+	s.waitReady(readyTimeout, s.others(master)...)
+	require.Equal(t, []string{backupNode}, s.masters())
 	known, err := s.configMaps("before", "after")
 	require.NoError(t, err)
 	require.Equal(t, []string{"before"}, known)
-	require.NoError(t, s.keepsSQLite(keeper))
-	backedUp.nothingIsLost(keeper)
+	require.NoError(t, s.checkSQLite(backupNode))
+	backedUp.requireNoLostWrites(backupNode)
 
-	w = s.writeAllTheTime(keeper)
+	w = s.startWriter(backupNode)
 	require.NoError(t, s.Start(t.Context(), master))
-	s.waitReady(readyTime)
-	require.Equal(t, []string{keeper}, s.masters())
-	require.Equal(t, before.CAHash, s.oneCluster().CAHash, "the other worker never left the cluster")
+	s.waitReady(readyTimeout)
+	require.Equal(t, []string{backupNode}, s.masters())
+	require.Equal(t, before.CAHash, s.requireOneEpoch().CAHash, "the other worker never left the cluster")
 
-	s.run(keeper, "muster", "policy", "set", "master_nodes=1")
-	s.waitMasters(keeper, 2)
+	s.run(backupNode, "muster", "policy", "set", "master_nodes=1")
+	s.waitMasters(backupNode, 2)
 	grown := w.count()
-	s.eventually(soonTime, "writes continue on etcd", func() error { return w.moreThan(grown + 10) })
-	require.Error(t, s.keepsSQLite(keeper))
-	require.Equal(t, before.CAHash, s.oneCluster().CAHash)
-	backedUp.nothingIsLost(s.masters()...)
-	w.nothingIsLost(s.masters()...)
+	s.eventually(shortTimeout, "writes continue on etcd", func() error { return w.checkCountAbove(grown + 10) })
+	require.Error(t, s.checkSQLite(backupNode))
+	require.Equal(t, before.CAHash, s.requireOneEpoch().CAHash)
+	backedUp.requireNoLostWrites(s.masters()...)
+	w.requireNoLostWrites(s.masters()...)
 }
 
 // The only master tries an image with a newer K3s, which changes the datastore and then ends again and again. The
@@ -161,17 +161,17 @@ func TestLongS25TheOnlyMasterSurvivesAK3sThatChangesItsData(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
-	config.Beside = map[string]any{"upgrade": map[string]any{"health_deadline": "20s"}}
-	s := site(t, 2, config, hollow, withImage(image(t, "v1", nil)), func(o *lab.Options) {
+	config.Extra = map[string]any{"upgrade": map[string]any{"health_deadline": "20s"}}
+	s := startSite(t, 2, config, withHollowPods, withImage(buildImage(t, "v1", nil)), func(o *lab.Options) {
 		o.Binds[filepath.Dir(binaries.k3s)] = filepath.Dir(binaries.k3s)
 	})
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 	_, err := s.kubectl("create", "configmap", "before")
 	require.NoError(t, err)
 
 	// The newer K3s is killed as soon as it serves, so that the image cannot pass its health check.
-	newer := image(t, "v2", map[string]string{"usr/bin/k3s": fmt.Sprintf(`#!/bin/bash
+	newer := buildImage(t, "v2", map[string]string{"usr/bin/k3s": fmt.Sprintf(`#!/bin/bash
 if [ "$1" = --version ]; then echo "k3s version v1.37.0+k3s1 (which ends)"; exit; fi
 mkdir /run/tried || exit 1
 K3SLAB_MINOR=37 %[1]s "$@" &
@@ -181,22 +181,22 @@ exit 1
 `, binaries.k3s)})
 	s.run(master, "muster", "upgrade", "--source", newer)
 	s.run(master, "muster", "reboot")
-	s.eventually(readyTime, "the machine is back on its old image", func() error {
-		var state slots
-		err := s.askJSON(master, &state, "muster", "state", "-o", "json")
+	s.eventually(readyTimeout, "the machine is back on its old image", func() error {
+		var state slotState
+		err := s.runJSON(master, &state, "muster", "state", "-o", "json")
 		if err == nil && state.Booted != "passive" {
-			err = fmt.Errorf("it runs %s", state.runs())
+			err = fmt.Errorf("it runs %s", state.describe())
 		}
 		return err
 	})
-	s.eventually(readyTime, "the cluster as it was", func() error {
+	s.eventually(readyTimeout, "the cluster as it was", func() error {
 		known, err := s.configMaps("before")
 		if err == nil && len(known) != 1 {
 			err = errors.New("it is empty")
 		}
 		return err
 	})
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 	t.Log(s.run(master, "muster", "events"))
 	t.Log(s.run(master, "muster", "cluster", "snapshot", "list"))
 }
@@ -205,36 +205,36 @@ exit 1
 // that are sound, `why` names the way back.
 func TestLongADamagedDatastoreMendsItself(t *testing.T) {
 	t.Parallel()
-	s := site(t, 4, haSite(t), hollow)
-	s.waitReady(readyTime)
-	s.formed(readyTime, "n1")
-	before, masters := s.standings(), s.masters()
-	s.store("before")
+	s := startSite(t, 4, fourNodeHAConfig(t), withHollowPods)
+	s.waitReady(readyTimeout)
+	s.waitFormed(readyTimeout, "n1")
+	before, masters := s.assignments(), s.masters()
+	s.createConfigMap("before")
 	s.run(masters[0], "muster", "cluster", "snapshot")
-	taken := s.snapshots(masters[0])[0]
-	s.store("after")
+	snapshot := s.snapshots(masters[0])[0]
+	s.createConfigMap("after")
 
-	s.damage("member/snap/db", 0, masters[1])
-	s.waitKept(masters[1])
-	s.waitReady(readyTime)
+	s.corruptEtcd("member/snap/db", 0, masters[1])
+	s.waitDatastoreMoved(masters[1])
+	s.waitReady(readyTimeout)
 	// etcd takes the zeros for a torn write and truncates its log. It exits only if the leader remembers a longer one.
 	s.moveEtcdLeader(masters[0])
-	s.damage("member/wal/*-*.wal", 4096, masters[2])
-	s.waitKept(masters[2])
-	s.waitReady(readyTime)
-	require.Equal(t, before, s.standings())
-	s.stored("after")
+	s.corruptEtcd("member/wal/*-*.wal", 4096, masters[2])
+	s.waitDatastoreMoved(masters[2])
+	s.waitReady(readyTimeout)
+	require.Equal(t, before, s.assignments())
+	s.waitConfigMapExists("after")
 
-	s.damage("member/snap/db", 0, masters...)
-	command := "muster cluster restore " + taken.Name + " --yes"
-	s.waitWhy(readyTime, masters[0], "the datastore is damaged", command)
+	s.corruptEtcd("member/snap/db", 0, masters...)
+	command := "muster cluster restore " + snapshot.Name + " --yes"
+	s.waitWhy(readyTimeout, masters[0], "the datastore is damaged", command)
 	s.run(masters[0], strings.Fields(command)...)
-	s.waitReady(readyTime)
-	s.stored("before")
+	s.waitReady(readyTimeout)
+	s.waitConfigMapExists("before")
 }
 
-// damage cuts the power of masters, and puts zeros into a file of their etcd before they are powered on again.
-func (s *testSite) damage(pattern string, at int64, masters ...string) {
+// corruptEtcd cuts the power of masters, and puts zeros into a file of their etcd before they are powered on again.
+func (s *testSite) corruptEtcd(pattern string, at int64, masters ...string) {
 	s.t.Helper()
 	for _, name := range masters {
 		s.cutPower(name)
@@ -250,10 +250,10 @@ func (s *testSite) damage(pattern string, at int64, masters ...string) {
 	}
 }
 
-// waitKept waits until a master has set its datastore aside.
-func (s *testSite) waitKept(name string) {
+// waitDatastoreMoved waits until a master has set its datastore aside.
+func (s *testSite) waitDatastoreMoved(name string) {
 	s.t.Helper()
-	s.eventually(readyTime, name+" sets its datastore aside", func() error {
+	s.eventually(readyTimeout, name+" sets its datastore aside", func() error {
 		_, err := os.Stat(filepath.Join(s.NodeDir(name), "var-lib-rancher/k3s/server-damaged/db"))
 		return err
 	})

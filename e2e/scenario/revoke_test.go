@@ -17,15 +17,15 @@ func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
-	s := site(t, 3, config)
-	s.waitReady(formTime)
-	before := s.standings()
+	s := startSite(t, 3, config)
+	s.waitReady(formTimeout)
+	before := s.assignments()
 	master := s.byRole()["master"][0]
-	away := s.others(master)[0]
+	offline := s.others(master)[0]
 	running := s.rows()
 
-	require.NoError(t, s.Kill(t.Context(), away))
-	s.refused(4, s.others(master, away)[0], "muster", "token", "rotate")
+	require.NoError(t, s.Kill(t.Context(), offline))
+	s.requireExit(4, s.others(master, offline)[0], "muster", "token", "rotate")
 	token := strings.TrimSpace(s.run(master, "muster", "token", "rotate"))
 	require.NotEqual(t, config.Token, token)
 	require.Equal(t, token, strings.TrimSpace(s.run(master, "muster", "token", "show")))
@@ -33,9 +33,9 @@ func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
 	// The old token is good for a sentence and nothing else: two boxes are enough for a site, and found none.
 	added, err := s.Add(t.Context(), 2)
 	require.NoError(t, err)
-	newcomer, other := added[0], added[1]
+	joiner, other := added[0], added[1]
 	for _, name := range added {
-		s.waitWhy(soonTime, name, "this token was replaced")
+		s.waitWhy(shortTimeout, name, "this token was replaced")
 	}
 	hold(t, 10*time.Second) // both see each other, and would have founded one by now
 	for _, name := range added {
@@ -45,19 +45,19 @@ func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
 	}
 	require.NoError(t, s.Kill(t.Context(), other))
 
-	require.NoError(t, s.Start(t.Context(), away))
-	s.waitReady(soonTime, away)
+	require.NoError(t, s.Start(t.Context(), offline))
+	s.waitReady(shortTimeout, offline)
 	fresh := config
 	fresh.Token = token
-	require.NoError(t, s.Configure(t.Context(), newcomer, fresh.yaml(t)))
-	require.NoError(t, s.Restart(t.Context(), newcomer))
-	s.waitReady(soonTime, newcomer)
-	for name, was := range running {
-		require.Equal(t, before[name], s.standings()[name], name)
-		if name != away {
-			require.Equal(t, was.AgentPID, s.rows()[name].AgentPID, "%s was restarted", name)
+	require.NoError(t, s.Configure(t.Context(), joiner, fresh.yaml(t)))
+	require.NoError(t, s.Restart(t.Context(), joiner))
+	s.waitReady(shortTimeout, joiner)
+	for name, previous := range running {
+		require.Equal(t, before[name], s.assignments()[name], name)
+		if name != offline {
+			require.Equal(t, previous.AgentPID, s.rows()[name].AgentPID, "%s was restarted", name)
 		}
-		s.eventually(soonTime, name+" keeps the new token for its next reset", func() error {
+		s.eventually(shortTimeout, name+" keeps the new token for its next reset", func() error {
 			info, err := os.Stat(filepath.Join(s.NodeDir(name), "oem", "muster", "token.json"))
 			if err == nil && info.Mode().Perm() != 0o600 {
 				err = fmt.Errorf("mode %v", info.Mode())
@@ -67,10 +67,10 @@ func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
 	}
 
 	// Its configuration still has the old token, as every member's has.
-	require.NoError(t, s.Wipe(t.Context(), away))
-	require.NoError(t, s.Start(t.Context(), away))
-	s.waitReady(soonTime, away)
-	require.NotEqual(t, before[away].ID, s.standings()[away].ID)
+	require.NoError(t, s.Wipe(t.Context(), offline))
+	require.NoError(t, s.Start(t.Context(), offline))
+	s.waitReady(shortTimeout, offline)
+	require.NotEqual(t, before[offline].ID, s.assignments()[offline].ID)
 	for _, name := range s.names() {
 		s.requireClean(map[string]string{"first token": config.Token, "new token": token}, "log of "+name,
 			s.agentLog(name))
@@ -83,42 +83,42 @@ func TestS20ARevokedNodeStaysOut(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
-	s := site(t, 4, config)
-	s.waitReady(formTime)
-	before := s.standings()
+	s := startSite(t, 4, config)
+	s.waitReady(formTimeout)
+	before := s.assignments()
 	master := s.byRole()["master"][0]
 	workers := s.others(master)
-	stolen, away, witness := workers[0], workers[1], workers[2]
-	s.run(witness, "ping", "-c", "1", "-w", "10", before[stolen].Address)
+	stolen, offline, observer := workers[0], workers[1], workers[2]
+	s.run(observer, "ping", "-c", "1", "-w", "10", before[stolen].Address)
 
-	require.NoError(t, s.Kill(t.Context(), away))
-	heard := s.pingAll(witness, before[stolen].Address)
-	asked := time.Now()
+	require.NoError(t, s.Kill(t.Context(), offline))
+	lastReply := s.startPing(observer, before[stolen].Address)
+	revokedAt := time.Now()
 	token := strings.TrimSpace(s.run(master, "muster", "node", "revoke", before[stolen].Hostname,
 		"--reason", "stolen from the shop", "--yes"))
-	s.eventually(soonTime, "the mesh carries nothing from "+stolen, func() error {
-		if _, err := s.Exec(t.Context(), witness, "ping", "-c", "1", "-W", "1", before[stolen].Address); err == nil {
-			return fmt.Errorf("%s still answers %s", stolen, witness)
+	s.eventually(shortTimeout, "the mesh carries nothing from "+stolen, func() error {
+		if _, err := s.Exec(t.Context(), observer, "ping", "-c", "1", "-W", "1", before[stolen].Address); err == nil {
+			return fmt.Errorf("%s still answers %s", stolen, observer)
 		}
 		return nil
 	})
-	t.Logf("revocation to last packet: %s", heard().Sub(asked).Round(10*time.Millisecond))
-	for _, name := range []string{master, witness} {
+	t.Logf("revocation to last packet: %s", lastReply().Sub(revokedAt).Round(10*time.Millisecond))
+	for _, name := range []string{master, observer} {
 		s.requireUnlisted(name, before[stolen].ID)
 	}
-	s.waitWhy(soonTime, stolen, "was revoked")
+	s.waitWhy(shortTimeout, stolen, "was revoked")
 
 	// Who comes back hears of it first.
-	require.NoError(t, s.Start(t.Context(), away))
-	s.waitReady(soonTime, away)
-	s.requireUnlisted(away, before[stolen].ID)
-	_, err := s.Exec(t.Context(), away, "ping", "-c", "1", "-W", "1", before[stolen].Address)
+	require.NoError(t, s.Start(t.Context(), offline))
+	s.waitReady(shortTimeout, offline)
+	s.requireUnlisted(offline, before[stolen].ID)
+	_, err := s.Exec(t.Context(), offline, "ping", "-c", "1", "-W", "1", before[stolen].Address)
 	require.Error(t, err)
 
 	// Another key does not help: the token that it knows is closed.
 	require.NoError(t, s.Wipe(t.Context(), stolen))
 	require.NoError(t, s.Start(t.Context(), stolen))
-	s.waitWhy(soonTime, stolen, "this token was replaced")
+	s.waitWhy(shortTimeout, stolen, "this token was replaced")
 	members, err := s.ledger(master, "member/")
 	require.NoError(t, err)
 	require.Len(t, members, 3)
@@ -127,8 +127,8 @@ func TestS20ARevokedNodeStaysOut(t *testing.T) {
 	config.Token = token
 	require.NoError(t, s.Configure(t.Context(), stolen, config.yaml(t)))
 	require.NoError(t, s.Restart(t.Context(), stolen))
-	s.waitReady(soonTime, stolen)
-	again := s.standings()[stolen]
+	s.waitReady(shortTimeout, stolen)
+	again := s.assignments()[stolen]
 	require.NotEqual(t, before[stolen].ID, again.ID)
 	require.Equal(t, "10.1.0.5", again.Address)
 }
@@ -139,14 +139,14 @@ func TestLongS20TheAgentTokenOfARevokedNodeOpensNothing(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters = 2
-	s := site(t, 4, config)
-	s.waitReady(readyTime)
+	s := startSite(t, 4, config)
+	s.waitReady(readyTimeout)
 	masters, stolen := s.masters(), s.byRole()["worker"][0]
 	token := func(name, key string) string {
 		full := s.k3sConfig(name)[key].(string)
 		return full[strings.LastIndex(full, ":")+1:]
 	}
-	answers := func(master, token, want string) error {
+	checkStatus := func(master, token, want string) error {
 		out, err := s.Exec(t.Context(), master, "curl", "-sk", "-o", "/dev/null", "-w", "%{http_code}", "-u",
 			"node:"+token, "https://127.0.0.1:6443/v1-k3s/client-ca.crt")
 		if err == nil && out != want {
@@ -156,29 +156,29 @@ func TestLongS20TheAgentTokenOfARevokedNodeOpensNothing(t *testing.T) {
 	}
 	known := token(stolen, "token")
 	for _, master := range masters {
-		require.NoError(t, answers(master, known, "200"))
+		require.NoError(t, checkStatus(master, known, "200"))
 	}
-	hostname := s.standings()[stolen].Hostname
+	hostname := s.assignments()[stolen].Hostname
 	s.run(masters[0], "muster", "node", "revoke", hostname, "--yes")
-	s.waitForgotten(hostname)
+	s.waitNodeDeleted(hostname)
 	for _, master := range masters {
-		s.eventually(readyTime, master+" refuses the old agent token", func() error {
-			return answers(master, known, "401")
+		s.eventually(readyTimeout, master+" refuses the old agent token", func() error {
+			return checkStatus(master, known, "401")
 		})
-		s.eventually(soonTime, master+" takes the new one", func() error {
-			return answers(master, token(masters[0], "agent-token"), "200")
+		s.eventually(shortTimeout, master+" takes the new one", func() error {
+			return checkStatus(master, token(masters[0], "agent-token"), "200")
 		})
 	}
-	s.waitReady(readyTime, masters...)
+	s.waitReady(readyTimeout, masters...)
 	for _, master := range masters {
 		require.Equal(t, 1, strings.Count(s.run(master, "muster", "events"), "K3s restarted"), master)
 		require.Len(t, s.etcdMemberIDs(master), len(masters))
 	}
 	// K3s compares what it has on disk with the datastore, which knows the first token.
 	require.NoError(t, s.Restart(t.Context(), masters[0]))
-	s.waitReady(readyTime, masters...)
-	require.NoError(t, answers(masters[0], known, "401"))
-	require.NoError(t, answers(masters[0], token(masters[0], "agent-token"), "200"))
+	s.waitReady(readyTimeout, masters...)
+	require.NoError(t, checkStatus(masters[0], known, "401"))
+	require.NoError(t, checkStatus(masters[0], token(masters[0], "agent-token"), "200"))
 }
 
 // requireUnlisted makes sure that a node does not count another among its site's.

@@ -55,7 +55,7 @@ func (s *testSite) requireNoSecrets(secrets map[string]string) {
 				return err
 			}
 			raw, err := os.ReadFile(path)
-			requireNoPart(s.t, secrets, path, string(raw))
+			requireNoLeak(s.t, secrets, path, string(raw))
 			return err
 		})
 		require.NoError(s.t, err)
@@ -65,5 +65,5 @@ func (s *testSite) requireNoSecrets(secrets map[string]string) {
 func (s *testSite) requireClean(secrets map[string]string, where, text string) {
 	s.t.Helper()
 	require.NotEmpty(s.t, text, where)
-	requireNoPart(s.t, secrets, where, text)
+	requireNoLeak(s.t, secrets, where, text)
 }

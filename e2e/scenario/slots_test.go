@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// slots is what `muster state -o json` says of a node, as far as these tests look.
-type slots struct {
+// slotState is what `muster state -o json` says of a node, as far as these tests look.
+type slotState struct {
 	Booted string
 	Slots  map[string]struct {
 		Version, Problem string
@@ -23,23 +23,23 @@ type slots struct {
 	FallbackReason string `json:"fallback_reason"`
 }
 
-// runs returns which version a node runs, and from which slot; "on trial" until it has proved good.
-func (s slots) runs() string {
+// describe returns which version a node runs, and from which slot; "on trial" until it has proved good.
+func (s slotState) describe() string {
 	booted := s.Slots[s.Booted]
-	runs := booted.Version + " from " + s.Booted
+	description := booted.Version + " from " + s.Booted
 	if !booted.Good {
-		runs += " on trial"
+		description += " on trial"
 	}
-	return runs
+	return description
 }
 
-// waitRuns waits until a node runs an image, as [slots.runs] says it.
-func (s *testSite) waitRuns(name, want string) (state slots) {
+// waitBooted waits until a node runs an image, as [slotState.describe] says it.
+func (s *testSite) waitBooted(name, want string) (state slotState) {
 	s.t.Helper()
-	s.eventually(soonTime, name+" runs "+want, func() error {
-		state = slots{}
-		err := s.askJSON(name, &state, "muster", "state", "-o", "json")
-		if err == nil && state.runs() != want {
+	s.eventually(shortTimeout, name+" runs "+want, func() error {
+		state = slotState{}
+		err := s.runJSON(name, &state, "muster", "state", "-o", "json")
+		if err == nil && state.describe() != want {
 			err = fmt.Errorf("it runs %+v", state)
 		}
 		return err
@@ -52,24 +52,24 @@ func TestLongANodeGoesBackToTheImageThatProvedGood(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 2
-	s := site(t, 2, config, withImage(image(t, "v1", nil)))
-	s.waitReady(soonTime)
-	s.waitRuns("n1", "v1 from active")
+	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)))
+	s.waitReady(shortTimeout)
+	s.waitBooted("n1", "v1 from active")
 
-	s.run("n1", "muster", "upgrade", "--source", image(t, "v2", nil))
+	s.run("n1", "muster", "upgrade", "--source", buildImage(t, "v2", nil))
 	s.run("n1", "muster", "reboot")
-	s.waitRuns("n1", "v2 from active")
+	s.waitBooted("n1", "v2 from active")
 
-	s.run("n1", "muster", "upgrade", "--source", image(t, "v3", map[string]string{"usr/bin/muster": endsAtOnce(t)}))
+	s.run("n1", "muster", "upgrade", "--source", buildImage(t, "v3", map[string]string{"usr/bin/muster": crashingAgent(t)}))
 	s.run("n1", "muster", "reboot")
-	state := s.waitRuns("n1", "v2 from passive")
+	state := s.waitBooted("n1", "v2 from passive")
 	require.Contains(t, state.FallbackReason, "active was started as often as may be")
 }
 
-// writes is a function that takes what is written.
-type writes func(text string)
+// writerFunc is a function that takes what is written.
+type writerFunc func(text string)
 
-func (w writes) Write(text []byte) (int, error) {
+func (w writerFunc) Write(text []byte) (int, error) {
 	w(string(text))
 	return len(text), nil
 }
@@ -79,27 +79,27 @@ func TestAnUpgradeOutlivesItsCommandAndTheAgent(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 1
-	s := site(t, 1, config, withImage(image(t, "v1", nil)))
-	s.waitReady(soonTime)
-	s.waitRuns("n1", "v1 from active")
+	s := startSite(t, 1, config, withImage(buildImage(t, "v1", nil)))
+	s.waitReady(shortTimeout)
+	s.waitBooted("n1", "v1 from active")
 
-	v2 := image(t, "v2", map[string]string{"usr/lib/large": strings.Repeat("large", 5<<20)})
-	session, breaks := context.WithCancel(t.Context())
-	defer breaks()
+	v2 := buildImage(t, "v2", map[string]string{"usr/lib/large": strings.Repeat("large", 5<<20)})
+	session, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	err := s.Run(session, "n1", lab.Command{
-		Args: []string{"muster", "upgrade", "--source", v2}, Stderr: writes(func(string) { breaks() }),
+		Args: []string{"muster", "upgrade", "--source", v2}, Stderr: writerFunc(func(string) { cancel() }),
 	})
 	require.ErrorIs(t, err, context.Canceled, "the command was killed on its way")
 	require.NoError(t, s.KillAgent(t.Context(), "n1", unix.SIGKILL))
-	s.eventually(soonTime, "active holds v2", func() error {
-		var state slots
-		err := s.askJSON("n1", &state, "muster", "state", "-o", "json")
+	s.eventually(shortTimeout, "active holds v2", func() error {
+		var state slotState
+		err := s.runJSON("n1", &state, "muster", "state", "-o", "json")
 		if err == nil && state.Slots["active"].Version != "v2" {
 			err = errors.New("not yet")
 		}
 		return err
 	})
 	require.NoError(t, s.Start(t.Context()))
-	s.waitReady(soonTime)
+	s.waitReady(shortTimeout)
 	require.Contains(t, s.run("n1", "muster", "upgrade", "--source", v2), "active holds v2")
 }

@@ -23,20 +23,20 @@ import (
 func BenchmarkSQLitePowerCut(b *testing.B) {
 	config := newConfig(b)
 	config.MinimumNodes = 1
-	s := site(b, 1, config, hollow)
-	s.waitReady(readyTime)
+	s := startSite(b, 1, config, withHollowPods)
+	s.waitReady(readyTimeout)
 	s.cutPower("n1")
 	disk := moveToLoopDisk(b, filepath.Join(s.NodeDir("n1"), "var-lib-rancher"))
 	require.NoError(b, s.Start(b.Context(), "n1"))
-	s.waitReady(readyTime)
-	w := s.writeAllTheTime("n1")
+	s.waitReady(readyTimeout)
+	w := s.startWriter("n1")
 	var lostWrites []int
 	var lostTime []time.Duration
 	checked := 0
 	for b.Loop() {
 		// The cut comes at a random point of SQLite's checkpoints and of the kernel's writeback.
 		target := checked + 20 + rand.N(120)
-		s.eventually(readyTime, "writes are acknowledged", func() error { return w.moreThan(target) })
+		s.eventually(readyTimeout, "writes are acknowledged", func() error { return w.checkCountAbove(target) })
 		time.Sleep(rand.N(time.Second))
 		cut := time.Now()
 		disk.dropUnsynced()
@@ -45,7 +45,7 @@ func BenchmarkSQLitePowerCut(b *testing.B) {
 		acked := w.snapshot().acked[checked:]
 		checked += len(acked)
 		require.NoError(b, s.Start(b.Context(), "n1"))
-		s.waitReady(readyTime)
+		s.waitReady(readyTimeout)
 
 		stored, err := s.kubectl("get", "configmaps", "-o", "jsonpath={.items[*].metadata.name}")
 		require.NoError(b, err)
@@ -59,7 +59,7 @@ func BenchmarkSQLitePowerCut(b *testing.B) {
 		}
 		lostWrites, lostTime = append(lostWrites, len(lost)), append(lostTime, window)
 	}
-	body := fmt.Sprintf(sqlitePowerCut, kindOfK3s(), len(lostWrites), checked,
+	body := fmt.Sprintf(sqlitePowerCutSection, describeK3s(), len(lostWrites), checked,
 		section.Quantile(lostWrites, 0.5), section.Quantile(lostWrites, 1),
 		section.Quantile(lostTime, 0.5).Seconds(), section.Quantile(lostTime, 1).Seconds())
 	b.Log(lostWrites, "\n"+body)
@@ -68,7 +68,7 @@ func BenchmarkSQLitePowerCut(b *testing.B) {
 	}
 }
 
-const sqlitePowerCut = `## What the only master loses in a power cut
+const sqlitePowerCutSection = `## What the only master loses in a power cut
 
 On %s, with kine and SQLite on ext4. A client creates a ConfigMap, waits 0.2 s, and repeats.
 Each of %d cuts discards what the kernel has not written to the disk. %d writes were acknowledged in all.

@@ -15,8 +15,8 @@ func TestStaticRoleIsObeyed(t *testing.T) {
 			config.NoK3s, config.MinimumNodes = true, 3
 			static := config
 			static.Role = role
-			s := site(t, 3, config, nodeConfig(t, "n2", static))
-			s.waitReady(formTime)
+			s := startSite(t, 3, config, withNodeConfig(t, "n2", static))
+			s.waitReady(formTimeout)
 			roles := s.byRole()
 			require.Len(t, roles["master"], 1)
 			require.Len(t, roles["worker"], 2)

@@ -17,59 +17,59 @@ import (
 // old ones is what `muster deploy takeover` carries along; e2e/vm/scenario has the rest of it.
 func TestLongMastersThatAreTakenOverInTheirTurnKeepTheirPlaces(t *testing.T) {
 	t.Parallel()
-	config := haSite(t)
+	config := fourNodeHAConfig(t)
 	config.MinimumNodes = 3
-	s := cluster(t, 3, 3, config)
-	before, members := s.undisturbed(readyTime, 3, true), s.etcdMemberIDs("n1")
-	w := s.writeAllTheTime(s.names()...)
+	s := startCluster(t, 3, 3, config)
+	before, members := s.waitConverged(readyTimeout, 3, true), s.etcdMemberIDs("n1")
+	w := s.startWriter(s.names()...)
 	for _, name := range s.names() {
-		s.onlyNotesRestart(name)
+		s.stubReboot(name)
 		s.run(name, "muster", "reboot")
 	}
 	for range s.names() {
-		var turn string
-		s.eventually(replaceTime, "one of them has its turn", func() error {
-			turn = ""
+		var leaseHolder string
+		s.eventually(replaceTimeout, "one of them has its turn", func() error {
+			leaseHolder = ""
 			for _, name := range s.names() {
 				if _, err := os.Stat(filepath.Join(s.NodeDir(name), "usr-local", "asked")); err == nil {
-					turn += name
+					leaseHolder += name
 				}
 			}
-			if turn == "" {
+			if leaseHolder == "" {
 				return errors.New("nobody restarts")
 			}
 			return nil
 		})
-		require.Contains(t, s.names(), turn, "one after another")
-		t.Logf("%s has its turn", turn)
-		require.NoError(t, s.Kill(t.Context(), turn))
-		require.NoError(t, takenOver(s.NodeDir(turn)))
-		require.NoError(t, s.Start(t.Context(), turn))
+		require.Contains(t, s.names(), leaseHolder, "one after another")
+		t.Logf("%s has its turn", leaseHolder)
+		require.NoError(t, s.Kill(t.Context(), leaseHolder))
+		require.NoError(t, simulateTakeover(s.NodeDir(leaseHolder)))
+		require.NoError(t, s.Start(t.Context(), leaseHolder))
 	}
-	require.Equal(t, before, s.undisturbed(replaceTime, 3, true))
+	require.Equal(t, before, s.waitConverged(replaceTimeout, 3, true))
 	require.Equal(t, members, s.etcdMemberIDs("n1"))
-	s.waitKubeReady(readyTime)
-	w.nothingIsLost(s.names()...)
+	s.waitKubeReady(readyTimeout)
+	w.requireNoLostWrites(s.names()...)
 }
 
-// takenOver leaves a node what it keeps of its old system.
-func takenOver(dir string) error {
-	for folder, place := range map[string]string{
+// simulateTakeover leaves a node what it keeps of its old system.
+func simulateTakeover(dir string) error {
+	for subdir, prefix := range map[string]string{
 		"etc-rancher": "/etc/rancher/", "var-lib-rancher": "/var/lib/rancher/", "var-lib-kubelet": "/var/lib/kubelet/",
 	} {
-		now := filepath.Join(dir, folder)
-		old := now + ".old"
-		err := os.Rename(now, old)
+		current := filepath.Join(dir, subdir)
+		old := current + ".old"
+		err := os.Rename(current, old)
 		if err == nil {
-			err = os.Mkdir(now, 0o755)
+			err = os.Mkdir(current, 0o755)
 		}
 		for _, path := range k3s.Belongings() {
-			kept, within := strings.CutPrefix(path, place)
-			if !within {
+			kept, ok := strings.CutPrefix(path, prefix)
+			if !ok {
 				continue
 			}
-			err = errors.Join(err, os.MkdirAll(filepath.Dir(filepath.Join(now, kept)), 0o755))
-			err = errors.Join(err, os.Rename(filepath.Join(old, kept), filepath.Join(now, kept)))
+			err = errors.Join(err, os.MkdirAll(filepath.Dir(filepath.Join(current, kept)), 0o755))
+			err = errors.Join(err, os.Rename(filepath.Join(old, kept), filepath.Join(current, kept)))
 		}
 		if err = errors.Join(err, os.RemoveAll(old)); err != nil {
 			return fmt.Errorf("take %s over: %w", dir, err)

@@ -16,22 +16,22 @@ func TestNodeWithAnotherTokenIsNeverSeen(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
-	stranger := newConfig(t)
-	stranger.NoK3s = true
-	s := site(t, 3, config, nodeConfig(t, "n3", stranger))
-	s.waitReady(formTime, "n1", "n2")
+	foreign := newConfig(t)
+	foreign.NoK3s = true
+	s := startSite(t, 3, config, withNodeConfig(t, "n3", foreign))
+	s.waitReady(formTimeout, "n1", "n2")
 
 	// One more with the right token, so that there was time to be found.
 	added, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	s.waitReady(formTime, added...)
+	s.waitReady(formTimeout, added...)
 	s.requireSees("n1", "n1", "n2", added[0])
 	s.requireSees("n2", "n1", "n2", added[0])
 	s.requireSees("n3", "n3")
 
-	why := s.waitWhy(soonTime, "n3", "1 more node")
-	secrets := map[string]string{"network token": config.Token, "stranger's token": stranger.Token}
-	requireNoPart(t, secrets, "why", why)
+	why := s.waitWhy(shortTimeout, "n3", "1 more node")
+	secrets := map[string]string{"network token": config.Token, "stranger's token": foreign.Token}
+	requireNoLeak(t, secrets, "why", why)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		s.requireClean(secrets, "log of "+name, s.agentLog(name))
 	}
@@ -56,17 +56,17 @@ func (s *testSite) requireSees(name string, others ...string) {
 func TestAgentRefusesATruncatedToken(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
-	whole := config.Token
-	config.Token = whole[:len(whole)-7]
-	s := site(t, 1, config)
-	answer := s.refused(2, "n1", "muster", "agent")
-	require.Contains(t, answer, "network_token")
-	require.Regexp(t, `checksum|length|encoding`, answer)
-	requireNoPart(t, map[string]string{"network token": whole}, "the refusal", answer)
+	fullToken := config.Token
+	config.Token = fullToken[:len(fullToken)-7]
+	s := startSite(t, 1, config)
+	out := s.requireExit(2, "n1", "muster", "agent")
+	require.Contains(t, out, "network_token")
+	require.Regexp(t, `checksum|length|encoding`, out)
+	requireNoLeak(t, map[string]string{"network token": fullToken}, "the refusal", out)
 	require.NoDirExists(t, filepath.Join(s.NodeDir("n1"), "usr-local", ".muster"))
 
 	// The agent that the node started at boot said the same.
-	s.eventually(soonTime, "the agent at boot refuses too", func() error {
+	s.eventually(shortTimeout, "the agent at boot refuses too", func() error {
 		if log := s.agentLog("n1"); log == "" {
 			return fmt.Errorf("its log is empty")
 		}
@@ -75,7 +75,7 @@ func TestAgentRefusesATruncatedToken(t *testing.T) {
 		}
 		return nil
 	})
-	s.requireClean(map[string]string{"network token": whole}, "log", s.agentLog("n1"))
+	s.requireClean(map[string]string{"network token": fullToken}, "log", s.agentLog("n1"))
 }
 
 // A cloud-config that was made for Kairos keeps its token.
@@ -84,8 +84,8 @@ func TestSiteFormsWithATokenMadeByEdgeVPN(t *testing.T) {
 	config := newConfig(t)
 	config.Token = edgeVPNToken()
 	config.NoK3s = true
-	s := site(t, 2, config)
-	s.waitReady(formTime)
+	s := startSite(t, 2, config)
+	s.waitReady(formTimeout)
 	require.Len(t, s.byRole()["master"], 1)
 	require.Len(t, s.byRole()["worker"], 1)
 	s.requireOneSite(2)

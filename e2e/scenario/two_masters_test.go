@@ -22,19 +22,19 @@ import (
 // Somebody who buys two boxes loses one of them, and then the other. Whoever writes to Kubernetes goes on.
 func TestLongTwoMastersSurviveTheLossOfEitherOne(t *testing.T) {
 	t.Parallel()
-	s := twoMasters(t, true)
-	w := s.writeAllTheTime("n1", "n2")
+	s := startTwoMasters(t, true)
+	w := s.startWriter("n1", "n2")
 	for _, lost := range []string{"n2", "n1"} {
 		t.Logf("without %s nothing was written for %.1f s", lost, w.cutPower(lost).Seconds())
 	}
 	t.Logf("cut off from each other nothing was written for %.1f s", w.cutLink("n1").Seconds())
-	w.nothingIsLost("n1", "n2")
+	w.requireNoLostWrites("n1", "n2")
 }
 
 // cutPower takes a master away until writes have gone on, and returns for how long there were none.
 func (w *writer) cutPower(lost string) time.Duration {
 	s, ctx := w.s, w.s.t.Context()
-	return w.pause("writes go on without "+lost,
+	return w.measurePause("writes go on without "+lost,
 		func() error { return s.Kill(ctx, lost) }, func() error { return s.Start(ctx, lost) })
 }
 
@@ -42,84 +42,84 @@ func (w *writer) cutPower(lost string) time.Duration {
 func (w *writer) cutLink(lost string) time.Duration {
 	s, ctx := w.s, w.s.t.Context()
 	others := slices.DeleteFunc(s.names(), func(name string) bool { return name == lost })
-	return w.pause("some of them go on",
+	return w.measurePause("some of them go on",
 		func() error { return s.Partition(ctx, []string{lost}, others) }, func() error { return s.Heal(ctx) })
 }
 
-// pause returns for how long nothing is written after a loss. It then ends the loss, and waits until all have everything.
-func (w *writer) pause(goesOn string, lose, end func() error) time.Duration {
+// measurePause returns for how long nothing is written after a loss. It then ends the loss, and waits until all have everything.
+func (w *writer) measurePause(description string, inject, repair func() error) time.Duration {
 	s := w.s
-	w.longest() // what was slow before is not the loss
+	w.takeLongestGap() // what was slow before is not the loss
 	before := w.count()
-	require.NoError(s.t, lose())
-	s.eventually(soonTime, goesOn, func() error { return w.moreThan(before + 20) })
-	took := w.longest()
-	require.NoError(s.t, end())
-	s.waitReady(readyTime)
-	s.eventually(soonTime, "all have everything again", func() error { return s.nobodyWaits(s.names()...) })
-	return took
+	require.NoError(s.t, inject())
+	s.eventually(shortTimeout, description, func() error { return w.checkCountAbove(before + 20) })
+	elapsed := w.takeLongestGap()
+	require.NoError(s.t, repair())
+	s.waitReady(readyTimeout)
+	s.eventually(shortTimeout, "all have everything again", func() error { return s.checkNoConditions(s.names()...) })
+	return elapsed
 }
 
 // Two masters become three, and two again, while somebody writes.
 func TestLongTwoMastersBecomeThreeAndTwoAgain(t *testing.T) {
 	t.Parallel()
-	s := twoMasters(t, false, func(o *lab.Options) { o.Nodes = 3 })
+	s := startTwoMasters(t, false, func(o *lab.Options) { o.Nodes = 3 })
 	two := s.masters()
 	require.Len(t, two, 2)
-	w := s.writeAllTheTime(two...)
+	w := s.startWriter(two...)
 	for _, want := range []int{3, 2} {
 		s.run(two[0], "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
-		s.eventually(2*readyTime, fmt.Sprintf("there are %d masters", want), func() error {
-			third := s.run(two[0], "muster", "ledger", "get", "third_vote")
-			counts := strings.Contains(third, "member") && !strings.Contains(third, "exposed")
-			if now := len(s.masters()); now != want || counts != (want == 2) {
-				return fmt.Errorf("there are %d, and %s", now, third)
+		s.eventually(2*readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
+			tiebreaker := s.run(two[0], "muster", "ledger", "get", "third_vote")
+			isActive := strings.Contains(tiebreaker, "member") && !strings.Contains(tiebreaker, "exposed")
+			if now := len(s.masters()); now != want || isActive != (want == 2) {
+				return fmt.Errorf("there are %d, and %s", now, tiebreaker)
 			}
-			return s.nobodyWaits(s.names()...)
+			return s.checkNoConditions(s.names()...)
 		})
-		t.Logf("nothing was written for %.1f s at most while the site came to %d masters", w.longest().Seconds(), want)
+		t.Logf("nothing was written for %.1f s at most while the site came to %d masters", w.takeLongestGap().Seconds(), want)
 	}
-	w.nothingIsLost(s.masters()...)
+	w.requireNoLostWrites(s.masters()...)
 }
 
 // The owner of two masters does not trust the third member of etcd. One command leaves one master, which then needs
 // neither the other machine nor the third vote.
 func TestLongOneCommandTakesTheThirdMemberOut(t *testing.T) {
 	t.Parallel()
-	s := twoMasters(t, true, hollow)
-	s.waitEtcd(soonTime, "n1", 3)
-	w := s.writeAllTheTime("n1", "n2")
+	s := startTwoMasters(t, true, withHollowPods)
+	s.waitEtcdSize(shortTimeout, "n1", 3)
+	w := s.startWriter("n1", "n2")
 	s.run("n1", "muster", "policy", "set", "master_nodes=0")
-	s.eventually(readyTime, "there is one master, and no third vote", func() error {
-		third := s.run("n1", "muster", "ledger", "get", "third_vote")
-		if now := len(s.masters()); now != 1 || strings.Contains(third, "kept") {
-			return fmt.Errorf("there are %d, and %s", now, third)
+	s.eventually(readyTimeout, "there is one master, and no third vote", func() error {
+		tiebreaker := s.run("n1", "muster", "ledger", "get", "third_vote")
+		if now := len(s.masters()); now != 1 || strings.Contains(tiebreaker, "kept") {
+			return fmt.Errorf("there are %d, and %s", now, tiebreaker)
 		}
-		return s.nobodyWaits("n1", "n2")
+		return s.checkNoConditions("n1", "n2")
 	})
-	left := s.masters()[0]
-	s.waitEtcdOf(soonTime, left)
-	t.Logf("nothing was written for %.1f s at most", w.longest().Seconds())
-	require.NoError(t, s.Kill(t.Context(), s.others(left)[0]))
+	remaining := s.masters()[0]
+	s.waitEtcdMembers(shortTimeout, remaining)
+	t.Logf("nothing was written for %.1f s at most", w.takeLongestGap().Seconds())
+	require.NoError(t, s.Kill(t.Context(), s.others(remaining)[0]))
 	before := w.count()
-	s.eventually(soonTime, left+" writes alone", func() error { return w.moreThan(before + 10) })
-	w.nothingIsLost(left)
+	s.eventually(shortTimeout, remaining+" writes alone", func() error { return w.checkCountAbove(before + 10) })
+	w.requireNoLostWrites(remaining)
 }
 
 // Two masters take the next image one after the other, while somebody writes.
 func TestLongRolloutOfTwoMasters(t *testing.T) {
 	t.Parallel()
-	for _, witnessed := range []bool{true, false} {
-		t.Run(fmt.Sprintf("witness %v", witnessed), func(t *testing.T) {
+	for _, hasWitness := range []bool{true, false} {
+		t.Run(fmt.Sprintf("witness %v", hasWitness), func(t *testing.T) {
 			t.Parallel()
-			s := twoMasters(t, witnessed, withImage(image(t, "v1", nil)))
-			next := image(t, "v2", nil)
-			w := s.writeAllTheTime("n1", "n2")
+			s := startTwoMasters(t, hasWitness, withImage(buildImage(t, "v1", nil)))
+			next := buildImage(t, "v2", nil)
+			w := s.startWriter("n1", "n2")
 			s.startRollout("n1", next, "--soak", "1s")
-			_, runs := s.waitRollout("n1", rollout.PhaseDone)
-			require.Equal(t, map[string]string{"n1": "v2", "n2": "v2"}, runs)
-			t.Logf("nothing was written for %.1f s at most", w.longest().Seconds())
-			w.nothingIsLost("n1", "n2")
+			_, versions := s.waitRollout("n1", rollout.PhaseDone)
+			require.Equal(t, map[string]string{"n1": "v2", "n2": "v2"}, versions)
+			t.Logf("nothing was written for %.1f s at most", w.takeLongestGap().Seconds())
+			w.requireNoLostWrites("n1", "n2")
 		})
 	}
 }
@@ -127,22 +127,22 @@ func TestLongRolloutOfTwoMasters(t *testing.T) {
 // Two masters get new arguments for K3s at the same moment, and take them one after the other, while somebody writes.
 func TestLongNewK3sArgumentsOfTwoMasters(t *testing.T) {
 	t.Parallel()
-	for _, witnessed := range []bool{true, false} {
-		t.Run(fmt.Sprintf("witness %v", witnessed), func(t *testing.T) {
+	for _, hasWitness := range []bool{true, false} {
+		t.Run(fmt.Sprintf("witness %v", hasWitness), func(t *testing.T) {
 			t.Parallel()
-			s := twoMasters(t, witnessed)
+			s := startTwoMasters(t, hasWitness)
 			_, err := s.kubectl("create", "configmap", "written")
 			require.NoError(t, err)
-			w, watch := s.writeAllTheTime("n1", "n2"), s.watchMasters(s.names())
-			s.give("--node-label=edge.test/color=green")
-			s.allHave("green")
-			s.eventually(soonTime, "both have everything again", s.thirdVoteCounts)
+			w, watch := s.startWriter("n1", "n2"), s.watchMasters(s.names())
+			s.applyArgs("--node-label=edge.test/color=green")
+			s.waitAllK3sArg("green")
+			s.eventually(shortTimeout, "both have everything again", s.checkTiebreakerActive)
 			before := w.count()
-			s.eventually(soonTime, "writes go on", func() error { return w.moreThan(before + 10) })
-			watch.end()
-			require.Empty(t, watch.together)
-			t.Logf("nothing was written for %.1f s at most", w.longest().Seconds())
-			w.nothingIsLost("n1", "n2")
+			s.eventually(shortTimeout, "writes go on", func() error { return w.checkCountAbove(before + 10) })
+			watch.stop()
+			require.Empty(t, watch.concurrentOutages)
+			t.Logf("nothing was written for %.1f s at most", w.takeLongestGap().Seconds())
+			w.requireNoLostWrites("n1", "n2")
 		})
 	}
 }
@@ -151,49 +151,49 @@ func TestLongNewK3sArgumentsOfTwoMasters(t *testing.T) {
 // is lost, its disk burnt, one command on the other one goes on.
 func TestLongTwoMastersWithoutAWitness(t *testing.T) {
 	t.Parallel()
-	s := twoMasters(t, false)
-	keeper, other := "n1", "n2"
-	if out := s.run("n1", "muster", "ledger", "get", "third_vote"); !strings.Contains(out, s.standings()["n1"].ID) {
-		keeper, other = other, keeper
+	s := startTwoMasters(t, false)
+	storeNode, other := "n1", "n2"
+	if out := s.run("n1", "muster", "ledger", "get", "third_vote"); !strings.Contains(out, s.assignments()["n1"].ID) {
+		storeNode, other = other, storeNode
 	}
-	w := s.writeAllTheTime("n1", "n2")
+	w := s.startWriter("n1", "n2")
 	before := w.count()
 	require.NoError(t, s.Kill(t.Context(), other))
-	s.eventually(soonTime, "writes go on without "+other, func() error { return w.moreThan(before + 10) })
-	t.Logf("nothing was written for %.1f s", w.longest().Seconds())
+	s.eventually(shortTimeout, "writes go on without "+other, func() error { return w.checkCountAbove(before + 10) })
+	t.Logf("nothing was written for %.1f s", w.takeLongestGap().Seconds())
 	require.NoError(t, s.Start(t.Context(), other))
-	s.waitReady(readyTime)
-	s.eventually(soonTime, "both have everything again", func() error { return s.nobodyWaits("n1", "n2") })
+	s.waitReady(readyTimeout)
+	s.eventually(shortTimeout, "both have everything again", func() error { return s.checkNoConditions("n1", "n2") })
 
-	require.NoError(t, s.Kill(t.Context(), keeper))
-	s.untilSaid(soonTime, "`muster ledger recover`", other, "muster", "why")
+	require.NoError(t, s.Kill(t.Context(), storeNode))
+	s.waitOutput(shortTimeout, "`muster ledger recover`", other, "muster", "why")
 	before = w.count()
 	s.run(other, "muster", "ledger", "recover", "--yes")
-	s.eventually(readyTime, "writes go on without "+keeper, func() error { return w.moreThan(before + 10) })
-	require.NoError(t, s.Wipe(t.Context(), keeper))
-	require.NoError(t, s.Start(t.Context(), keeper))
-	w.nothingIsLost(other)
+	s.eventually(readyTimeout, "writes go on without "+storeNode, func() error { return w.checkCountAbove(before + 10) })
+	require.NoError(t, s.Wipe(t.Context(), storeNode))
+	require.NoError(t, s.Start(t.Context(), storeNode))
+	w.requireNoLostWrites(other)
 }
 
-// twoMasters starts two machines, and a witness that both reach if there is to be one.
-func twoMasters(t testing.TB, witnessed bool, change ...func(*lab.Options)) *mastersSite {
+// startTwoMasters starts two machines, and a witness that both reach if there is to be one.
+func startTwoMasters(t testing.TB, hasWitness bool, change ...func(*lab.Options)) *mastersSite {
 	t.Helper()
 	config := newConfig(t)
 	config.Masters = 1
-	if !witnessed {
-		s := site(t, 2, config, change...)
-		s.waitReady(readyTime)
-		s.eventually(readyTime, "the third vote counts", s.thirdVoteCounts)
+	if !hasWitness {
+		s := startSite(t, 2, config, change...)
+		s.waitReady(readyTimeout)
+		s.eventually(readyTimeout, "the third vote counts", s.checkTiebreakerActive)
 		return &mastersSite{s, config}
 	}
-	s := site(t, 2, config, append(change, func(o *lab.Options) { o.Config = nil })...)
+	s := startSite(t, 2, config, append(change, func(o *lab.Options) { o.Config = nil })...)
 	config.Witness = s.startWitness()
 	for _, name := range []string{"n1", "n2"} {
 		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))
 	}
 	require.NoError(t, s.Restart(t.Context(), "n1", "n2"))
-	s.waitReady(readyTime)
-	s.eventually(readyTime, "the third vote counts", s.thirdVoteCounts)
+	s.waitReady(readyTimeout)
+	s.eventually(readyTimeout, "the third vote counts", s.checkTiebreakerActive)
 	return &mastersSite{s, config}
 }
 
@@ -213,20 +213,20 @@ func (s *testSite) startWitness() string {
 		}
 	})
 	t.Cleanup(func() { cancel(); done.Wait() })
-	place, err := server.Place(listener.Addr().String())
+	addr, err := server.Place(listener.Addr().String())
 	require.NoError(t, err)
-	return place.String()
+	return addr.String()
 }
 
-func (s *testSite) thirdVoteCounts() error {
+func (s *testSite) checkTiebreakerActive() error {
 	if out := s.run("n1", "muster", "ledger", "get", "third_vote", "-o", "json"); !strings.Contains(out, "member") {
 		return errors.New(out)
 	}
-	return s.nobodyWaits("n1", "n2")
+	return s.checkNoConditions("n1", "n2")
 }
 
-// nobodyWaits returns what `muster why` says on these nodes, if it says anything.
-func (s *testSite) nobodyWaits(names ...string) error {
+// checkNoConditions returns what `muster why` says on these nodes, if it says anything.
+func (s *testSite) checkNoConditions(names ...string) error {
 	for _, name := range names {
 		if why := s.run(name, "muster", "why"); !strings.HasPrefix(why, "nothing: ") {
 			return errors.New(name + ": " + why)
@@ -239,16 +239,16 @@ func (s *testSite) nobodyWaits(names ...string) error {
 type writer struct {
 	s *testSite
 
-	mu    sync.Mutex
-	acked []string
-	reads int      // of what another master has acknowledged
-	old   []string // what they did not find
-	last  time.Time
-	gap   time.Duration // the longest since it was asked last
+	mu         sync.Mutex
+	acked      []string
+	reads      int      // of what another master has acknowledged
+	staleReads []string // what they did not find
+	lastWrite  time.Time
+	gap        time.Duration // the longest since it was asked last
 }
 
-func (s *testSite) writeAllTheTime(nodes ...string) *writer {
-	w := &writer{s: s, last: time.Now()}
+func (s *testSite) startWriter(nodes ...string) *writer {
+	w := &writer{s: s, lastWrite: time.Now()}
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var done sync.WaitGroup
 	rows := s.rows()
@@ -292,14 +292,14 @@ func (w *writer) Write(lines []byte) (int, error) {
 	defer w.mu.Unlock()
 	now := time.Now()
 	for line := range strings.FieldsSeq(string(lines)) {
-		switch what, name, _ := strings.Cut(line, "/"); what {
+		switch description, name, _ := strings.Cut(line, "/"); description {
 		case "read":
 			w.reads++
 		case "old":
-			w.old = append(w.old, name)
+			w.staleReads = append(w.staleReads, name)
 		default:
 			w.acked = append(w.acked, line)
-			w.gap, w.last = max(w.gap, now.Sub(w.last)), now
+			w.gap, w.lastWrite = max(w.gap, now.Sub(w.lastWrite)), now
 		}
 	}
 	return len(lines), nil
@@ -318,15 +318,15 @@ func (w *writer) snapshot() *writer {
 	return &writer{s: w.s, acked: slices.Clone(w.acked)}
 }
 
-func (w *writer) moreThan(n int) error {
+func (w *writer) checkCountAbove(n int) error {
 	if now := w.count(); now <= n {
 		return fmt.Errorf("%d writes were acknowledged, %d before", now, n)
 	}
 	return nil
 }
 
-// longest returns for how long nothing was acknowledged at most since it was asked last.
-func (w *writer) longest() time.Duration {
+// takeLongestGap returns for how long nothing was acknowledged at most since it was asked last.
+func (w *writer) takeLongestGap() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	gap := w.gap
@@ -334,22 +334,22 @@ func (w *writer) longest() time.Duration {
 	return gap
 }
 
-// nothingIsLost looks on each node for all that was acknowledged, and returns how much that was.
-func (w *writer) nothingIsLost(nodes ...string) (writes, reads int) {
+// requireNoLostWrites looks on each node for all that was acknowledged, and returns how much that was.
+func (w *writer) requireNoLostWrites(nodes ...string) (writes, reads int) {
 	t := w.s.t
 	t.Helper()
 	w.mu.Lock()
-	acked, old := strings.Join(w.acked, " "), w.old
+	acked, stale := strings.Join(w.acked, " "), w.staleReads
 	writes, reads = len(w.acked), w.reads
 	w.mu.Unlock()
-	require.Empty(t, old, "another master did not have them when they were acknowledged")
+	require.Empty(t, stale, "another master did not have them when they were acknowledged")
 	t.Logf("%d reads through another master found what was written", reads)
 	for _, node := range nodes {
-		there := " " + w.s.run(node, "kubectl", "--kubeconfig", "/etc/rancher/k3s/k3s.yaml", "get", "configmaps", "-o",
+		stored := " " + w.s.run(node, "kubectl", "--kubeconfig", "/etc/rancher/k3s/k3s.yaml", "get", "configmaps", "-o",
 			"jsonpath={.items[*].metadata.name}") + " "
 		lost := 0
 		for name := range strings.FieldsSeq(acked) {
-			if !strings.Contains(there, " "+name+" ") {
+			if !strings.Contains(stored, " "+name+" ") {
 				lost++
 			}
 		}

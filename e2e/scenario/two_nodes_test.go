@@ -22,31 +22,31 @@ func TestTwoIdenticalNodesBecomeMasterAndWorker(t *testing.T) {
 		"args": []string{"--node-label=edge.test/color=blue"}, "env": map[string]string{"EDGE_TEST": "one"},
 		"embedded_registry": true,
 	}
-	s := site(t, 2, config)
-	s.waitReady(readyTime)
-	s.doesWhatASiteIsFor(config)
-	s.outlivesItsAgents()
-	s.takesAnotherConfiguration(config)
-	s.takesANewcomer()
+	s := startSite(t, 2, config)
+	s.waitReady(readyTimeout)
+	s.checkBasics(config)
+	s.checkAgentRestarts()
+	s.checkConfigChange(config)
+	s.checkJoin()
 }
 
 const masterLabel = "node-role.kubernetes.io/control-plane"
 
-func (s *testSite) doesWhatASiteIsFor(config cloudConfig) {
+func (s *testSite) checkBasics(config cloudConfig) {
 	t := s.t
-	before := s.standings()
+	before := s.assignments()
 	roles := s.byRole()
 	require.Len(t, roles["master"], 1)
 	require.Len(t, roles["worker"], 1)
 	master, worker := roles["master"][0], roles["worker"][0]
 	require.ElementsMatch(t, []string{"10.1.0.1", "10.1.0.2"}, []string{before[master].Address, before[worker].Address})
 
-	kube := s.waitKubeReady(readyTime)
+	kube := s.waitKubeReady(readyTimeout)
 	for name, node := range before {
 		require.Equal(t, node.Address, kube[node.Hostname].InternalIP, "Kubernetes's address of %s", name)
 		require.Regexp(t, `^muster-[a-z0-9]{8}$`, node.Hostname)
 	}
-	s.eventually(soonTime, "K3s labels the master, a moment after it is Ready", func() (err error) {
+	s.eventually(shortTimeout, "K3s labels the master, a moment after it is Ready", func() (err error) {
 		if kube, err = s.kubeNodes(); err == nil && kube[before[master].Hostname].Labels[masterLabel] == "" {
 			err = errors.New("not yet")
 		}
@@ -55,7 +55,7 @@ func (s *testSite) doesWhatASiteIsFor(config cloudConfig) {
 	require.NotContains(t, kube[before[worker].Hostname].Labels, masterLabel)
 
 	s.run(master, "muster", "dns", "set", "foo.bar", "2.2.2.2")
-	s.requireNames(before)
+	s.waitDNSRecords(before)
 	s.run(master, "ping", "-c", "1", "-w", "10", before[worker].Address)
 	s.run(worker, "ping", "-c", "1", "-w", "10", before[master].Address)
 	// As Prometheus does in a pod.
@@ -64,12 +64,12 @@ func (s *testSite) doesWhatASiteIsFor(config cloudConfig) {
 
 	s.run(master, "/bin/sh", "-c",
 		"muster kubeconfig > /tmp/kubeconfig && kubectl --kubeconfig /tmp/kubeconfig get nodes")
-	require.Contains(t, s.refused(4, worker, "muster", "kubeconfig"), before[master].Hostname)
+	require.Contains(t, s.requireExit(4, worker, "muster", "kubeconfig"), before[master].Hostname)
 	for name := range before {
 		require.Contains(t, s.run(name, "muster", "policy", "show"), "minimum_nodes")
 		require.Equal(t, "600\n", s.run(name, "stat", "-c", "%a", "/run/muster/muster.sock"))
 		// Kubernetes is asked again and again, and may once be slow to answer.
-		s.eventually(soonTime, name+" says that all is well", func() error {
+		s.eventually(shortTimeout, name+" says that all is well", func() error {
 			metrics := s.run(name, "curl", "-sf", "--unix-socket", "/run/muster/muster.sock", "http://muster/metrics")
 			why := s.run(name, "muster", "why")
 			if !strings.Contains(metrics, "\nmuster_ready 1\n") || !strings.Contains(
@@ -83,16 +83,16 @@ func (s *testSite) doesWhatASiteIsFor(config cloudConfig) {
 	s.requireNoSecrets(s.secrets(config, master))
 
 	require.NoError(t, s.Restart(t.Context()))
-	s.waitReady(readyTime)
-	require.Equal(t, before, s.standings())
-	s.waitKubeReady(readyTime)
-	s.requireNames(before)
+	s.waitReady(readyTimeout)
+	require.Equal(t, before, s.assignments())
+	s.waitKubeReady(readyTimeout)
+	s.waitDNSRecords(before)
 	s.requireNoSecrets(s.secrets(config, master))
 }
 
-// requireNames waits until every node resolves, as any program on it would, the
+// waitDNSRecords waits until every node resolves, as any program on it would, the
 // record foo.bar and the names of all nodes.
-func (s *testSite) requireNames(nodes map[string]standing) {
+func (s *testSite) waitDNSRecords(nodes map[string]assignment) {
 	s.t.Helper()
 	want := map[string]string{"foo.bar": "2.2.2.2"}
 	for _, node := range nodes {
@@ -101,7 +101,7 @@ func (s *testSite) requireNames(nodes map[string]standing) {
 	}
 	for on := range nodes {
 		for name, address := range want {
-			s.eventually(soonTime, fmt.Sprintf("%s resolves to %s on %s", name, address, on), func() error {
+			s.eventually(shortTimeout, fmt.Sprintf("%s resolves to %s on %s", name, address, on), func() error {
 				out, err := s.Exec(s.t.Context(), on, "getent", "ahostsv4", name)
 				if err != nil {
 					return err

@@ -22,26 +22,26 @@ func TestLongSiteMerge_TellsK3sFromUsers(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.Masters = 2, 1 // with several servers, K3s's controllers hold leases
-	s := site(t, 2, config, hollow)
-	s.waitReady(readyTime)
-	s.formed(readyTime, "n1")
-	s.eventually(readyTime, "Helm has installed Traefik", func() error {
+	s := startSite(t, 2, config, withHollowPods)
+	s.waitReady(readyTimeout)
+	s.waitFormed(readyTimeout, "n1")
+	s.eventually(readyTimeout, "Helm has installed Traefik", func() error {
 		_, err := s.kubectl("get", "--namespace=kube-system", "secret/sh.helm.release.v1.traefik.v1")
 		return err
 	})
-	cluster := s.adminOf("n1")
+	cluster := s.adminClient("n1")
 
 	t.Run("a new cluster is unused", func(t *testing.T) {
-		made, err := cluster.Made(t.Context())
+		resources, err := cluster.Made(t.Context())
 		require.NoError(t, err)
-		require.Empty(t, made)
+		require.Empty(t, resources)
 		privileged, err := cluster.Almighty(t.Context())
 		require.NoError(t, err)
 		require.Empty(t, privileged)
 	})
 
 	require.NoError(t, cluster.CloseAPI(t.Context(), true))
-	s.eventually(soonTime, "the API refuses users", func() error {
+	s.eventually(shortTimeout, "the API refuses users", func() error {
 		_, err := s.kubectlOn("n1", "create", "configmap", "mine", "--dry-run=server")
 		if err == nil {
 			return errors.New("the write was accepted")
@@ -50,7 +50,7 @@ func TestLongSiteMerge_TellsK3sFromUsers(t *testing.T) {
 	})
 	// An API server may admit a renewal before it sees the policy, but the holder renews every 2 s.
 	renewals := map[string]bool{}
-	s.eventually(soonTime, "the cloud controller keeps renewing its lease", func() error {
+	s.eventually(shortTimeout, "the cloud controller keeps renewing its lease", func() error {
 		renewed, err := s.kubectl("get", "--namespace=kube-system", "lease/k3s-cloud-controller-manager",
 			"--output=jsonpath={.spec.renewTime}")
 		if err != nil {
@@ -63,8 +63,8 @@ func TestLongSiteMerge_TellsK3sFromUsers(t *testing.T) {
 	})
 }
 
-// adminOf returns Muster's administrative client for the API server of a master, through a local port.
-func (s *testSite) adminOf(master string) *admin.Cluster {
+// adminClient returns Muster's administrative client for the API server of a master, through a local port.
+func (s *testSite) adminClient(master string) *admin.Cluster {
 	s.t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(s.t, err)

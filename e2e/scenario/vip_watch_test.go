@@ -21,7 +21,7 @@ import (
 // labVIP is on the network of every lab, and no node's.
 const labVIP = "172.30.255.200"
 
-func holds(d decision, id string) bool {
+func isHeldBy(d decision, id string) bool {
 	return strings.Contains(string(d.Value), id) && strings.Contains(string(d.Value), `"held"`)
 }
 
@@ -32,11 +32,11 @@ type addressWatch struct {
 	stop    context.CancelFunc
 	done    sync.WaitGroup
 
-	mu    sync.Mutex
-	nodes map[string]*netlink.Handle
-	on    []string
-	looks int
-	err   error
+	mu      sync.Mutex
+	nodes   map[string]*netlink.Handle
+	current []string
+	polls   int
+	err     error
 }
 
 // watchAddress fails the test if the address is ever on two nodes.
@@ -51,7 +51,7 @@ func (s *testSite) watchAddress(address string) *addressWatch {
 		tick := time.NewTicker(5 * time.Millisecond)
 		defer tick.Stop()
 		for {
-			w.look()
+			w.poll()
 			select {
 			case <-ctx.Done():
 				return
@@ -82,22 +82,22 @@ func (w *addressWatch) add(name string, pid int) {
 	w.nodes[name] = h
 }
 
-func (w *addressWatch) look() {
+func (w *addressWatch) poll() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	on := w.holders()
-	if len(on) > 1 {
+	holders := w.holders()
+	if len(holders) > 1 {
 		// Two looks are not one moment: who still has it now had it at the same time.
 		if again := w.holders(); len(again) > 1 {
 			w.err = errors.Join(w.err, fmt.Errorf("at %s the address %s is on %v",
 				time.Now().Format(time.TimeOnly), w.address, again))
 		}
 	}
-	w.on, w.looks = on, w.looks+1
+	w.current, w.polls = holders, w.polls+1
 }
 
 func (w *addressWatch) holders() []string {
-	var on []string
+	var holders []string
 	for name, h := range w.nodes {
 		all, err := h.AddrList(nil, netlink.FAMILY_V4)
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -105,38 +105,38 @@ func (w *addressWatch) holders() []string {
 		}
 		for _, a := range all {
 			if ip, ok := netip.AddrFromSlice(a.IP); ok && ip.Unmap() == w.address {
-				on = append(on, name)
+				holders = append(holders, name)
 			}
 		}
 	}
-	slices.Sort(on)
-	return on
+	slices.Sort(holders)
+	return holders
 }
 
-// waitOn waits until the address is on one of the nodes named, and returns it.
-func (w *addressWatch) waitOn(names ...string) string {
+// waitHolder waits until the address is on one of the nodes named, and returns it.
+func (w *addressWatch) waitHolder(names ...string) string {
 	w.s.t.Helper()
 	holder := ""
-	w.s.eventually(2*soonTime, fmt.Sprintf("%s is on one of %v", w.address, names), func() error {
+	w.s.eventually(2*shortTimeout, fmt.Sprintf("%s is on one of %v", w.address, names), func() error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if len(w.on) != 1 || !slices.Contains(names, w.on[0]) {
-			return fmt.Errorf("it is on %v", w.on)
+		if len(w.current) != 1 || !slices.Contains(names, w.current[0]) {
+			return fmt.Errorf("it is on %v", w.current)
 		}
-		holder = w.on[0]
+		holder = w.current[0]
 		return nil
 	})
 	w.s.t.Logf("%s is on %s", w.address, holder)
 	return holder
 }
 
-// end makes sure that the address was never on two nodes.
-func (w *addressWatch) end() {
+// requireExclusive makes sure that the address was never on two nodes.
+func (w *addressWatch) requireExclusive() {
 	w.s.t.Helper()
 	w.stop()
 	w.done.Wait()
 	require.NoError(w.s.t, w.err)
-	w.s.t.Logf("%d looks", w.looks)
+	w.s.t.Logf("%d looks", w.polls)
 }
 
 // requireAPIAtVIP makes sure that what a master prints for an administrator works
@@ -147,7 +147,7 @@ func (s *testSite) requireAPIAtVIP(master, from string) {
 	require.Contains(s.t, kubeconfig, "https://"+labVIP+":6443")
 	require.Contains(s.t, s.k3sConfig(master)["tls-san+"], labVIP)
 	const script = `umask 077; cat > /tmp/kubeconfig && k3s kubectl --kubeconfig /tmp/kubeconfig get nodes -o name; code=$?; rm /tmp/kubeconfig; exit $code`
-	s.eventually(soonTime, "the API server answers at the virtual address", func() error {
+	s.eventually(shortTimeout, "the API server answers at the virtual address", func() error {
 		var out, errOut bytes.Buffer
 		err := s.Run(s.t.Context(), from, lab.Command{
 			Args: []string{"/bin/sh", "-c", script}, Stdin: strings.NewReader(kubeconfig), Stdout: &out,

@@ -28,13 +28,13 @@ func TestASectionReplacesItselfAndNothingElse(t *testing.T) {
 }
 
 func TestQuantiles(t *testing.T) {
-	var all []time.Duration
-	require.Zero(t, Quantile(all, 0.5))
+	var values []time.Duration
+	require.Zero(t, Quantile(values, 0.5))
 	for i := range 20 {
-		all = append(all, time.Duration(20-i)*time.Second)
+		values = append(values, time.Duration(20-i)*time.Second)
 	}
-	require.Equal(t, 10*time.Second, Quantile(all, 0.5))
-	require.Equal(t, 19*time.Second, Quantile(all, 0.95))
-	require.Equal(t, 20*time.Second, Quantile(all, 1))
-	require.Equal(t, "10.00 s (19.00)", Spread(all))
+	require.Equal(t, 10*time.Second, Quantile(values, 0.5))
+	require.Equal(t, 19*time.Second, Quantile(values, 0.95))
+	require.Equal(t, 20*time.Second, Quantile(values, 1))
+	require.Equal(t, "10.00 s (19.00)", FormatMedianP95(values))
 }

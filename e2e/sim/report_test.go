@@ -42,8 +42,8 @@ func BenchmarkConvergence(b *testing.B) {
 				}).Held)
 			}
 			fmt.Fprintf(&table, "| %d | %d | %s | %s | %s | %s | %s | %.0f kB | %.2f kB/s |\n", nodes, rounds,
-				section.Spread(founded), section.Spread(placed), section.Spread(held), section.Spread(lossy),
-				section.Spread(lost), sent/1e3, idle/1e3)
+				section.FormatMedianP95(founded), section.FormatMedianP95(placed), section.FormatMedianP95(held), section.FormatMedianP95(lossy),
+				section.FormatMedianP95(lost), sent/1e3, idle/1e3)
 			if nodes == barNodes {
 				verdict = fmt.Sprintf("\nBar: %d nodes hold a decision within %s: the slowest of %d took %.2f s: ",
 					nodes, bar, rounds, slices.Max(held).Seconds())

@@ -14,21 +14,23 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// brokenPromise is what waiting does not mend.
-type brokenPromise struct{ what string }
+// invariantError is what waiting does not mend.
+type invariantError struct{ message string }
 
-func (b *brokenPromise) Error() string { return b.what }
+func (b *invariantError) Error() string { return b.message }
 
-func broken(format string, args ...any) error { return &brokenPromise{fmt.Sprintf(format, args...)} }
+func newInvariantError(format string, args ...any) error {
+	return &invariantError{fmt.Sprintf(format, args...)}
+}
 
 // history is what has ever been true of the site.
 type history struct {
-	site    string
-	owner   map[string]string // address -> identity
-	address map[string]string // identity -> address
-	name    map[string]string
-	decided int
-	records map[string][]string // the last value of a record that was acknowledged, and those that were tried after it
+	site      string
+	owner     map[string]string // address -> identity
+	address   map[string]string // identity -> address
+	name      map[string]string
+	decisions int
+	records   map[string][]string // the last value of a record that was acknowledged, and those that were tried after it
 }
 
 func newHistory() history {
@@ -43,15 +45,15 @@ type decision struct {
 	Value json.RawMessage `json:"value"`
 }
 
-func (s *soak) ask(ctx context.Context, node string, answer any, args ...string) error {
+func (s *soak) runJSON(ctx context.Context, node string, v any, args ...string) error {
 	out, err := s.Exec(ctx, node, append([]string{"muster"}, args...)...)
 	if err != nil {
 		return fmt.Errorf("%s: muster %s: %w", node, strings.Join(args, " "), err)
 	}
-	return json.Unmarshal([]byte(out), answer)
+	return json.Unmarshal([]byte(out), v)
 }
 
-// check returns nil when the site is whole and every promise holds, a brokenPromise when one does not, and else what is
+// check returns nil when the site is whole and every promise holds, a invariantError when one does not, and else what is
 // not as it should be yet.
 func (s *soak) check(ctx context.Context) error {
 	names, err := s.Nodes()
@@ -59,15 +61,15 @@ func (s *soak) check(ctx context.Context) error {
 		return err
 	}
 	all := map[string]api.Status{}
-	var able []string // who may decide
+	var masterNodes []string // who may decide
 	var first api.Status
 	for i, node := range names {
 		var st api.Status
-		if err := s.ask(ctx, node, &st, "status", "-o", "json"); err != nil {
+		if err := s.runJSON(ctx, node, &st, "status", "-o", "json"); err != nil {
 			return err
 		}
-		if st.Site != "" && s.seen.site != "" && st.Site != s.seen.site {
-			return broken("%s is of site %s, the others of %s", node, st.Site, s.seen.site)
+		if st.Site != "" && s.history.site != "" && st.Site != s.history.site {
+			return newInvariantError("%s is of site %s, the others of %s", node, st.Site, s.history.site)
 		}
 		if st.Site == "" || !st.Quorum || st.Phase != "running" || st.Coordinator == "" {
 			return fmt.Errorf("%s: %+v", node, st)
@@ -80,10 +82,10 @@ func (s *soak) check(ctx context.Context) error {
 		}
 		all[node] = st
 		if st.Role.IsMaster() {
-			able = append(able, node)
+			masterNodes = append(masterNodes, node)
 		}
 	}
-	s.seen.site = first.Site
+	s.history.site = first.Site
 	for _, node := range names {
 		rows, err := s.Seen(ctx, node)
 		if err != nil {
@@ -110,7 +112,7 @@ func (s *soak) check(ctx context.Context) error {
 	if err := s.checkKubernetes(ctx); err != nil {
 		return err
 	}
-	return s.decide(ctx, able)
+	return s.commitDecision(ctx, masterNodes)
 }
 
 // checkKubernetes wants every node Ready, and the API server to take a write.
@@ -133,7 +135,7 @@ func (s *soak) checkKubernetes(ctx context.Context) error {
 			return fmt.Errorf("%s is not Ready in Kubernetes: %q", m.Name, nodes)
 		}
 	}
-	_, err = s.kubectl(ctx, "annotate", "node", members[0].Hostname, fmt.Sprintf("soak=%d", s.seen.decided),
+	_, err = s.kubectl(ctx, "annotate", "node", members[0].Hostname, fmt.Sprintf("soak=%d", s.history.decisions),
 		"--overwrite")
 	return err
 }
@@ -141,9 +143,9 @@ func (s *soak) checkKubernetes(ctx context.Context) error {
 func (s *soak) kubectl(ctx context.Context, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	var out, complaints bytes.Buffer
-	if err := s.Kubectl(ctx, lab.Command{Args: args, Stdout: &out, Stderr: &complaints}); err != nil {
-		return "", fmt.Errorf("%w: %s", err, complaints.String())
+	var out, stderr bytes.Buffer
+	if err := s.Kubectl(ctx, lab.Command{Args: args, Stdout: &out, Stderr: &stderr}); err != nil {
+		return "", fmt.Errorf("%w: %s", err, stderr.String())
 	}
 	return out.String(), nil
 }
@@ -153,7 +155,7 @@ func (s *soak) checkDecisions(ctx context.Context, names []string) error {
 	var reference string
 	for i, node := range names {
 		var rows []decision
-		if err := s.ask(ctx, node, &rows, "ledger", "get", "-o", "json"); err != nil {
+		if err := s.runJSON(ctx, node, &rows, "ledger", "get", "-o", "json"); err != nil {
 			return err
 		}
 		var text strings.Builder
@@ -162,7 +164,7 @@ func (s *soak) checkDecisions(ctx context.Context, names []string) error {
 		}
 		if i == 0 {
 			reference = text.String()
-			if err := s.judge(rows); err != nil {
+			if err := s.checkInvariants(rows); err != nil {
 				return err
 			}
 		} else if text.String() != reference {
@@ -172,7 +174,7 @@ func (s *soak) checkDecisions(ctx context.Context, names []string) error {
 	return nil
 }
 
-func (s *soak) judge(rows []decision) error {
+func (s *soak) checkInvariants(rows []decision) error {
 	count := 0
 	holder := map[string]string{}
 	values, open := map[string]string{}, ""
@@ -189,25 +191,25 @@ func (s *soak) judge(rows []decision) error {
 			continue
 		}
 		if err := json.Unmarshal(row.Value, &value); err != nil {
-			return broken("%s is %s", row.Key, row.Value)
+			return newInvariantError("%s is %s", row.Key, row.Value)
 		}
 		switch kind {
 		case "address":
-			if had := s.seen.address[id]; had != "" && had != value.Addr {
-				return broken("%s had address %s and has %s", id, had, value.Addr)
+			if previous := s.history.address[id]; previous != "" && previous != value.Addr {
+				return newInvariantError("%s had address %s and has %s", id, previous, value.Addr)
 			}
-			if owner := s.seen.owner[value.Addr]; owner != "" && owner != id {
-				return broken("address %s of %s was given to %s", value.Addr, owner, id)
+			if owner := s.history.owner[value.Addr]; owner != "" && owner != id {
+				return newInvariantError("address %s of %s was given to %s", value.Addr, owner, id)
 			}
-			s.seen.address[id], s.seen.owner[value.Addr] = value.Addr, id
+			s.history.address[id], s.history.owner[value.Addr] = value.Addr, id
 		case "name":
 			if other := holder[value.Name]; other != "" {
-				return broken("%s and %s are both called %s", other, id, value.Name)
+				return newInvariantError("%s and %s are both called %s", other, id, value.Name)
 			}
-			if had := s.seen.name[id]; had != "" && had != value.Name {
-				return broken("%s was called %s and is called %s", id, had, value.Name)
+			if previous := s.history.name[id]; previous != "" && previous != value.Name {
+				return newInvariantError("%s was called %s and is called %s", id, previous, value.Name)
 			}
-			holder[value.Name], s.seen.name[id] = id, value.Name
+			holder[value.Name], s.history.name[id] = id, value.Name
 		case "role":
 			if strings.HasPrefix(value.Role, "master") {
 				count++
@@ -216,39 +218,39 @@ func (s *soak) judge(rows []decision) error {
 	}
 	switch {
 	case count > masters:
-		return broken("%d masters, %d were asked for", count, masters)
+		return newInvariantError("%d masters, %d were asked for", count, masters)
 	case count < masters:
 		return fmt.Errorf("%d masters, %d were asked for", count, masters)
 	case open != "":
 		return fmt.Errorf("%s is open", open)
-	case len(s.seen.address) == 0:
+	case len(s.history.address) == 0:
 		return fmt.Errorf("no addresses are decided")
 	}
-	for record, tried := range s.seen.records {
-		if !slices.ContainsFunc(tried, func(value string) bool {
+	for record, candidates := range s.history.records {
+		if !slices.ContainsFunc(candidates, func(value string) bool {
 			return strings.Contains(values[record], `"`+value+`"`)
 		}) {
-			return fmt.Errorf("a decision is lost: %s is %q, and was one of %v", record, values[record], tried)
+			return fmt.Errorf("a decision is lost: %s is %q, and was one of %v", record, values[record], candidates)
 		}
 	}
 	return nil
 }
 
-// decide makes one decision through each master in turn.
-func (s *soak) decide(ctx context.Context, able []string) error {
-	if len(able) == 0 {
+// commitDecision makes one decision through each master in turn.
+func (s *soak) commitDecision(ctx context.Context, masterNodes []string) error {
+	if len(masterNodes) == 0 {
 		return fmt.Errorf("there is no master")
 	}
-	record := fmt.Sprintf("soak%d", s.seen.decided%20)
-	s.seen.decided++
-	node := able[s.seen.decided%len(able)]
-	value := fmt.Sprintf("192.0.2.%d", s.seen.decided%250+1)
+	record := fmt.Sprintf("soak%d", s.history.decisions%20)
+	s.history.decisions++
+	node := masterNodes[s.history.decisions%len(masterNodes)]
+	value := fmt.Sprintf("192.0.2.%d", s.history.decisions%250+1)
 	if _, err := s.Exec(ctx, node, "muster", "dns", "set", record, value); err != nil {
-		if tried := s.seen.records[record]; len(tried) > 0 {
-			s.seen.records[record] = append(tried, value) // it may have been made all the same
+		if candidates := s.history.records[record]; len(candidates) > 0 {
+			s.history.records[record] = append(candidates, value) // it may have been made all the same
 		}
 		return fmt.Errorf("%s: decide: %w", node, err)
 	}
-	s.seen.records[record] = []string{value}
+	s.history.records[record] = []string{value}
 	return nil
 }

@@ -27,18 +27,18 @@ type usage struct {
 // What an agent may hold more than it did when the site had just settled. Garbage collection and connections that are
 // being replaced come and go; a leak grows with every action.
 const (
-	moreGoroutines = 120
-	moreFiles      = 40
-	moreMemory     = 40e6
-	moreState      = 32 << 20
-	moreStateFiles = 60
-	// quiet is for how long nothing is done before agents are looked at, so that what was begun has ended.
-	quiet = 45 * time.Second
+	goroutineSlack = 120
+	fileSlack      = 40
+	memorySlack    = 40e6
+	stateSizeSlack = 32 << 20
+	stateFileSlack = 60
+	// quietPeriod is for how long nothing is done before agents are looked at, so that what was begun has ended.
+	quietPeriod = 45 * time.Second
 )
 
-// usage looks at every agent.
-func (s *soak) usage(ctx context.Context) (map[string]usage, error) {
-	if err := process.Sleep(ctx, quiet); err != nil {
+// collectUsage looks at every agent.
+func (s *soak) collectUsage(ctx context.Context) (map[string]usage, error) {
+	if err := process.Sleep(ctx, quietPeriod); err != nil {
 		return nil, err
 	}
 	rows, err := s.Status(ctx)
@@ -47,7 +47,7 @@ func (s *soak) usage(ctx context.Context) (map[string]usage, error) {
 	}
 	all := map[string]usage{}
 	for _, row := range rows {
-		u, err := usageOf(ctx, row.AgentPID)
+		u, err := readUsage(ctx, row.AgentPID)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", row.Name, err)
 		}
@@ -70,7 +70,7 @@ func (s *soak) usage(ctx context.Context) (map[string]usage, error) {
 	return all, nil
 }
 
-func usageOf(ctx context.Context, pid int) (usage, error) {
+func readUsage(ctx context.Context, pid int) (usage, error) {
 	u := usage{}
 	files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	if err != nil {
@@ -98,13 +98,13 @@ func readMetrics(ctx context.Context, socket string) (map[string]float64, error)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := (&http.Client{Transport: transport, Timeout: 10 * time.Second}).Do(request)
+	resp, err := (&http.Client{Transport: transport, Timeout: 10 * time.Second}).Do(request)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
+	defer resp.Body.Close()
 	values := map[string]float64{}
-	for lines := bufio.NewScanner(answer.Body); lines.Scan(); {
+	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
 		name, value, ok := strings.Cut(lines.Text(), " ")
 		if v, err := strconv.ParseFloat(value, 64); ok && err == nil {
 			values[name] = v
@@ -113,34 +113,34 @@ func readMetrics(ctx context.Context, socket string) (map[string]float64, error)
 	return values, nil
 }
 
-// lookForLeaks compares what agents hold with the most that any held at first, and with what each held when
+// checkLeaks compares what agents hold with the most that any held at first, and with what each held when
 // it was last restarted.
-func (s *soak) lookForLeaks(ctx context.Context) error {
+func (s *soak) checkLeaks(ctx context.Context) error {
 	if s.violations > 0 {
 		return nil
 	}
-	now, err := s.usage(ctx)
+	now, err := s.collectUsage(ctx)
 	if err != nil {
 		return err
 	}
 	for node, u := range now {
-		s.say("%s: %d goroutines, %d files, %.1f MB; %d files of %.1f MB on disk; at first %+v, since its last restart %+v",
+		s.logf("%s: %d goroutines, %d files, %.1f MB; %d files of %.1f MB on disk; at first %+v, since its last restart %+v",
 			node, u.Goroutines, u.Files,
-			float64(u.Memory)/1e6, u.StateFiles, float64(u.State)/1e6, s.first[node], s.since[node])
-		found := leaks(most(s.first), u)
-		if before, there := s.since[node]; there {
-			found = append(found, leaks(before, u)...)
+			float64(u.Memory)/1e6, u.StateFiles, float64(u.State)/1e6, s.initialUsage[node], s.lastThirdUsage[node])
+		found := findLeaks(maxUsage(s.initialUsage), u)
+		if before, ok := s.lastThirdUsage[node]; ok {
+			found = append(found, findLeaks(before, u)...)
 		}
 		for _, leak := range found {
 			s.leaks++
-			s.say("LEAK: %s: %s", node, leak)
+			s.logf("LEAK: %s: %s", node, leak)
 		}
 	}
 	return nil
 }
 
-// most is the most that any agent held, of each.
-func most(all map[string]usage) (m usage) {
+// maxUsage is the most that any agent held, of each.
+func maxUsage(all map[string]usage) (m usage) {
 	for _, u := range all {
 		m.Goroutines, m.Files = max(m.Goroutines, u.Goroutines), max(m.Files, u.Files)
 		m.Memory, m.State, m.StateFiles = max(m.Memory, u.Memory), max(m.State, u.State),
@@ -149,20 +149,20 @@ func most(all map[string]usage) (m usage) {
 	return m
 }
 
-// leaks says in which ways an agent holds more than it should.
-func leaks(before, now usage) (found []string) {
+// findLeaks says in which ways an agent holds more than it should.
+func findLeaks(before, now usage) (found []string) {
 	for _, w := range []struct {
-		what              string
-		before, now, more int64
+		resource           string
+		before, now, slack int64
 	}{
-		{"goroutines", int64(before.Goroutines), int64(now.Goroutines), moreGoroutines},
-		{"open files", int64(before.Files), int64(now.Files), moreFiles},
-		{"bytes of memory", before.Memory, now.Memory, moreMemory},
-		{"bytes on disk", before.State, now.State, moreState},
-		{"files on disk", int64(before.StateFiles), int64(now.StateFiles), moreStateFiles},
+		{"goroutines", int64(before.Goroutines), int64(now.Goroutines), goroutineSlack},
+		{"open files", int64(before.Files), int64(now.Files), fileSlack},
+		{"bytes of memory", before.Memory, now.Memory, memorySlack},
+		{"bytes on disk", before.State, now.State, stateSizeSlack},
+		{"files on disk", int64(before.StateFiles), int64(now.StateFiles), stateFileSlack},
 	} {
-		if w.now > w.before+w.more {
-			found = append(found, fmt.Sprintf("%d %s, %d at first", w.now, w.what, w.before))
+		if w.now > w.before+w.slack {
+			found = append(found, fmt.Sprintf("%d %s, %d at first", w.now, w.resource, w.before))
 		}
 	}
 	return found

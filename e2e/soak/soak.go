@@ -20,14 +20,14 @@ import (
 )
 
 const (
-	startNodes = 5
-	maxNodes   = 8
-	masters    = 3
-	// settleTime is how long the site may take after an action, kubernetesTime with Kubernetes. They are deadlines for
+	initialNodes = 5
+	maxNodes     = 8
+	masters      = 3
+	// settleTimeout is how long the site may take after an action, kubernetesSettleTimeout with Kubernetes. They are deadlines for
 	// a busy machine, not expectations.
-	settleTime     = 4 * time.Minute
-	kubernetesTime = 12 * time.Minute
-	operatorTime   = 2 * time.Minute
+	settleTimeout           = 4 * time.Minute
+	kubernetesSettleTimeout = 12 * time.Minute
+	commandTimeout          = 2 * time.Minute
 )
 
 // soak is one run.
@@ -43,11 +43,11 @@ type soak struct {
 	token      string // the site's present one
 	k3s        string // the binary that the nodes run; "": no Kubernetes
 
-	seen  history
-	first map[string]usage // agent's use when the site had settled
-	// since is what they used when the last third began, nil before: no agent is restarted any more, so
+	history      history
+	initialUsage map[string]usage // agent's use when the site had settled
+	// lastThirdUsage is what they used when the last third began, nil before: no agent is restarted any more, so
 	// that what leaks adds up.
-	since map[string]usage
+	lastThirdUsage map[string]usage
 }
 
 // Main runs a soak and returns the exit code: 0 if nothing was violated and nothing leaks.
@@ -64,11 +64,11 @@ func Main(args []string, out io.Writer) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	s := &soak{out: out, rand: rand.New(rand.NewPCG(*seed, 0x736f616b)), seen: newHistory(), k3s: *k3s}
+	s := &soak{out: out, rand: rand.New(rand.NewPCG(*seed, 0x736f616b)), history: newHistory(), k3s: *k3s}
 	fmt.Fprintf(out, "soak: d=%s seed=%d\n", *duration, *seed)
 	err := s.run(ctx, *duration, *binary, *dir)
 	if err != nil {
-		s.violate("%v", err)
+		s.recordViolation("%v", err)
 	}
 	fmt.Fprintf(out, "soak: d=%s seed=%d actions=%d violations=%d leaks=%d\n", *duration, *seed, s.actions,
 		s.violations, s.leaks)
@@ -78,13 +78,13 @@ func Main(args []string, out io.Writer) int {
 	return 0
 }
 
-func (s *soak) say(format string, args ...any) {
+func (s *soak) logf(format string, args ...any) {
 	fmt.Fprintf(s.out, "%s %s\n", time.Now().UTC().Format("15:04:05"), fmt.Sprintf(format, args...))
 }
 
-func (s *soak) violate(format string, args ...any) {
+func (s *soak) recordViolation(format string, args ...any) {
 	s.violations++
-	s.say("VIOLATION: "+format, args...)
+	s.logf("VIOLATION: "+format, args...)
 }
 
 func (s *soak) run(ctx context.Context, d time.Duration, binary, dir string) (err error) {
@@ -102,8 +102,8 @@ func (s *soak) run(ctx context.Context, d time.Duration, binary, dir string) (er
 	}
 	s.token = strings.TrimSpace(string(token))
 	s.Lab, err = lab.New(lab.Options{
-		Dir: dir, Nodes: startNodes, Config: s.config(), Binary: binary, K3s: s.k3s, Until: lab.UntilRoles,
-		Timeout: settleTime,
+		Dir: dir, Nodes: initialNodes, Config: s.config(), Binary: binary, K3s: s.k3s, Until: lab.UntilRoles,
+		Timeout: settleTimeout,
 		Env:     []string{"K3SLAB_HOLLOW=1"}, // pods would be most of the load
 	})
 	if err != nil {
@@ -111,7 +111,7 @@ func (s *soak) run(ctx context.Context, d time.Duration, binary, dir string) (er
 	}
 	defer func() {
 		if err != nil {
-			s.tellWhy()
+			s.dumpDiagnostics()
 		}
 		down, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
@@ -120,27 +120,27 @@ func (s *soak) run(ctx context.Context, d time.Duration, binary, dir string) (er
 	if err := s.Up(ctx); err != nil {
 		return err
 	}
-	if err := s.settle(ctx, "the site has formed"); err != nil {
+	if err := s.waitSettled(ctx, "the site has formed"); err != nil {
 		return err
 	}
-	if s.first, err = s.usage(ctx); err != nil {
+	if s.initialUsage, err = s.collectUsage(ctx); err != nil {
 		return err
 	}
 	for end := time.Now().Add(d); time.Now().Before(end) && s.violations == 0; {
-		if s.since == nil && time.Until(end) < d/3 {
-			if s.since, err = s.usage(ctx); err != nil {
+		if s.lastThirdUsage == nil && time.Until(end) < d/3 {
+			if s.lastThirdUsage, err = s.collectUsage(ctx); err != nil {
 				return err
 			}
 		}
-		what, err := s.act(ctx)
+		description, err := s.runRandomAction(ctx)
 		if err != nil {
 			return err
 		}
-		if err := s.settle(ctx, what); err != nil {
+		if err := s.waitSettled(ctx, description); err != nil {
 			return err
 		}
 	}
-	return s.lookForLeaks(ctx)
+	return s.checkLeaks(ctx)
 }
 
 // config is the configuration of three masters and workers. The stand-in for K3s would be most of the load, so a soak
@@ -158,16 +158,16 @@ p2p:
       master_nodes: %d
 k3s:
   enabled: %t
-`, s.token, startNodes, masters-1, s.k3s != "")
+`, s.token, initialNodes, masters-1, s.k3s != "")
 }
 
-// settle waits until the site is whole again and checks it.
-func (s *soak) settle(ctx context.Context, what string) error {
-	begun, patience := time.Now(), settleTime
+// waitSettled waits until the site is whole again and checks it.
+func (s *soak) waitSettled(ctx context.Context, description string) error {
+	start, timeout := time.Now(), settleTimeout
 	if s.k3s != "" {
-		patience = kubernetesTime
+		timeout = kubernetesSettleTimeout
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("not settled after %s", patience))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("not settled after %s", timeout))
 	defer cancel()
 	for last := error(nil); ; {
 		problem := s.check(ctx)
@@ -176,23 +176,23 @@ func (s *soak) settle(ctx context.Context, what string) error {
 		}
 		last = problem
 		if problem == nil {
-			s.say("%s: settled after %s", what, time.Since(begun).Round(time.Second))
+			s.logf("%s: settled after %s", description, time.Since(start).Round(time.Second))
 			return nil
 		}
-		var broken *brokenPromise
-		if errors.As(problem, &broken) {
-			return fmt.Errorf("after %s: %w", what, broken)
+		var violation *invariantError
+		if errors.As(problem, &violation) {
+			return fmt.Errorf("after %s: %w", description, violation)
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), problem)
+			return fmt.Errorf("%s: %w: %w", description, context.Cause(ctx), problem)
 		case <-time.After(2 * time.Second):
 		}
 	}
 }
 
-// tellWhy shows what every node says, and keeps the agents' logs.
-func (s *soak) tellWhy() {
+// dumpDiagnostics shows what every node says, and keeps the agents' logs.
+func (s *soak) dumpDiagnostics() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	if dir, err := os.MkdirTemp("", "muster-soak-logs-"); err == nil {
@@ -202,11 +202,11 @@ func (s *soak) tellWhy() {
 			_ = s.Logs(ctx, name, &log, false)                                    // what there is
 			_ = os.WriteFile(filepath.Join(dir, name+".log"), log.Bytes(), 0o600) // the same
 		}
-		s.say("logs are in %s", dir)
+		s.logf("logs are in %s", dir)
 	}
 	rows, err := s.Status(ctx)
 	if err != nil {
-		s.say("status: %v", err)
+		s.logf("status: %v", err)
 		return
 	}
 	for _, row := range rows {
@@ -214,6 +214,6 @@ func (s *soak) tellWhy() {
 		if err != nil {
 			why = err.Error()
 		}
-		s.say("%s %s %q %s ready=%v: %s", row.Name, row.Phase, row.Role, row.Address, row.Ready, strings.TrimSpace(why))
+		s.logf("%s %s %q %s ready=%v: %s", row.Name, row.Phase, row.Role, row.Address, row.Ready, strings.TrimSpace(why))
 	}
 }

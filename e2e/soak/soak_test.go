@@ -15,25 +15,25 @@ func rows(pairs ...string) (all []decision) {
 	return all
 }
 
-// whole is what a site with its three masters has decided.
-func whole(more ...string) []decision {
+// healthyLedger is what a site with its three masters has decided.
+func healthyLedger(more ...string) []decision {
 	return append(rows("address/a", `{"addr":"10.1.0.1"}`, "name/a", `{"name":"one"}`,
 		"role/a", `{"role":"master/ha"}`, "role/b", `{"role":"master/ha"}`, "role/c", `{"role":"master/clusterinit"}`),
 		rows(more...)...)
 }
 
 func TestASiteIsNotSettledWhileSomethingIsMissing(t *testing.T) {
-	s := &soak{seen: newHistory()}
-	require.ErrorContains(t, s.judge(whole("replacement", "{}")), "replacement is open")
-	require.ErrorContains(t, s.judge(whole()[:4]), "2 masters")
-	s.seen.records["soak1"] = []string{"192.0.2.1", "192.0.2.21"}
-	require.ErrorContains(t, s.judge(whole()), "a decision is lost")
-	require.ErrorContains(t, s.judge(whole("dns/soak1", `{"a":["192.0.2.2"]}`)), "a decision is lost")
-	require.NoError(t, s.judge(whole("dns/soak1", `{"a":["192.0.2.21"]}`)))
+	s := &soak{history: newHistory()}
+	require.ErrorContains(t, s.checkInvariants(healthyLedger("replacement", "{}")), "replacement is open")
+	require.ErrorContains(t, s.checkInvariants(healthyLedger()[:4]), "2 masters")
+	s.history.records["soak1"] = []string{"192.0.2.1", "192.0.2.21"}
+	require.ErrorContains(t, s.checkInvariants(healthyLedger()), "a decision is lost")
+	require.ErrorContains(t, s.checkInvariants(healthyLedger("dns/soak1", `{"a":["192.0.2.2"]}`)), "a decision is lost")
+	require.NoError(t, s.checkInvariants(healthyLedger("dns/soak1", `{"a":["192.0.2.21"]}`)))
 }
 
 func TestBrokenPromisesAreSeen(t *testing.T) {
-	good := whole()
+	good := healthyLedger()
 	for name, bad := range map[string][]decision{
 		"another address":  rows("address/a", `{"addr":"10.1.0.2"}`),
 		"an address twice": rows("address/b", `{"addr":"10.1.0.1"}`),
@@ -47,21 +47,21 @@ func TestBrokenPromisesAreSeen(t *testing.T) {
 		"a record of a kind": rows("role/a", `[]`),
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &soak{seen: newHistory()}
-			require.NoError(t, s.judge(good))
-			require.NoError(t, s.judge(good))
-			var broken *brokenPromise
-			require.True(t, errors.As(s.judge(bad), &broken))
+			s := &soak{history: newHistory()}
+			require.NoError(t, s.checkInvariants(good))
+			require.NoError(t, s.checkInvariants(good))
+			var violation *invariantError
+			require.True(t, errors.As(s.checkInvariants(bad), &violation))
 		})
 	}
 }
 
 func TestALeakIsWhatGrewBeyondWhatComesAndGoes(t *testing.T) {
 	before := usage{Goroutines: 150, Files: 40, Memory: 45e6, State: 1 << 20, StateFiles: 20}
-	require.Empty(t, leaks(before, before))
+	require.Empty(t, findLeaks(before, before))
 	now := before
 	now.Goroutines += 5
-	require.Empty(t, leaks(before, now))
+	require.Empty(t, findLeaks(before, now))
 	now = usage{Goroutines: 1000, Files: 400, Memory: 450e6, State: 1 << 30, StateFiles: 200}
-	require.Len(t, leaks(before, now), 5)
+	require.Len(t, findLeaks(before, now), 5)
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// readyDeadline is what a first K3s server may take on a busy machine.
-const readyDeadline = 3 * time.Minute
+// readyTimeout is what a first K3s server may take on a busy machine.
+const readyTimeout = 3 * time.Minute
 
-// programs returns the product and the K3s to run: MUSTER_BIN and K3S_BIN, else
+// findBinaries returns the product and the K3s to run: MUSTER_BIN and K3S_BIN, else
 // what the source says.
-func programs(t *testing.T) (muster, k3s string) {
+func findBinaries(t *testing.T) (muster, k3s string) {
 	t.Helper()
 	muster, k3s = os.Getenv("MUSTER_BIN"), os.Getenv("K3S_BIN")
 	if muster == "" {
@@ -58,14 +58,14 @@ func (c *container) status() status {
 
 func (c *container) waitReady() {
 	c.t.Helper()
-	c.eventually(readyDeadline, "the node to be ready", func() bool {
+	c.eventually(readyTimeout, "the node to be ready", func() bool {
 		s := c.status()
 		return s.Phase == "running" && len(s.WaitingFor) == 0
 	})
 }
 
-// networks are what a drive like that of Proxmox says of a machine's addresses, in both of cloud-init's forms.
-var networks = []struct{ config, address string }{
+// networkConfigs are what a drive like that of Proxmox says of a machine's addresses, in both of cloud-init's forms.
+var networkConfigs = []struct{ config, address string }{
 	{`version: 2
 ethernets:
   id0:
@@ -93,23 +93,23 @@ config:
 `, "192.168.77.1/24"},
 }
 
-// takeMedium gives the machine a drive with a cloud-config and its addresses. As at a first start, it has one by DHCP
+// attachConfigDrive gives the machine a drive with a cloud-config and its addresses. As at a first start, it has one by DHCP
 // already, which gives way.
-func (c *container) takeMedium() {
+func (c *container) attachConfigDrive() {
 	c.t.Helper()
 	c.run("systemctl", "start", "systemd-networkd")
-	c.eventually(waitDeadline, "an address by DHCP", func() bool {
+	c.eventually(waitTimeout, "an address by DHCP", func() bool {
 		return strings.Contains(c.run("ip", "-4", "address", "show", "dev", "eth0"), "inet ")
 	})
-	for _, network := range networks {
-		medium := filepath.Join(c.shared, "medium")
+	for _, network := range networkConfigs {
+		drive := filepath.Join(c.shared, "medium")
 		require.NoError(c.t, os.WriteFile(filepath.Join(c.shared, "network-config"), []byte(network.config), 0o600))
 		out, err := exec.Command("sh", "-euc", `cd "$0"
 			mformat -C -i medium -f 1440 -v CIDATA ::
 			mcopy -o -i medium user-data network-config ::`, c.shared).CombinedOutput()
-		require.NoError(c.t, err, "%s: %s", medium, out)
+		require.NoError(c.t, err, "%s: %s", drive, out)
 		c.run("systemctl", "restart", "cos-setup-datasource.service")
-		c.eventually(waitDeadline, "the address "+network.address, func() bool {
+		c.eventually(waitTimeout, "the address "+network.address, func() bool {
 			addresses := c.run("ip", "-4", "-o", "address", "show", "dev", "eth0")
 			return strings.Count(addresses, "inet ") == 1 && strings.Contains(addresses, "inet "+network.address) &&
 				strings.Contains(c.run("ip", "route"), "default via 192.168.77.254 dev eth0 proto static")
@@ -154,13 +154,13 @@ k3s:
 		printf '[Service]\nEnvironment=MUSTER_HARDWARE_ID=muster-e2e\n' > /etc/systemd/system/muster.service.d/hardware.conf
 		printf '[Match]\nName=wall\n[Network]\nAddress=192.168.77.254/24\nDHCPServer=yes\n' >/etc/systemd/network/10-wall.network
 		systemctl daemon-reload`)
-	c.takeMedium()
+	c.attachConfigDrive()
 }
 
 // The stand-in serves where no K3s can be had: what runs is its command line and
 // join protocol, with a real API server, etcd and kubelet.
 func TestAMachineUnderSystemdBecomesASite(t *testing.T) {
-	muster, k3s := programs(t)
+	muster, k3s := findBinaries(t)
 	t.Logf("K3s is %s", k3s)
 	c := boot(t)
 	t.Cleanup(func() {
@@ -176,18 +176,18 @@ func TestAMachineUnderSystemdBecomesASite(t *testing.T) {
 	c.run("systemctl", "enable", "--now", "muster.service")
 	c.waitReady()
 	require.Equal(t, "master", c.status().Role)
-	require.Equal(t, "active", c.show("k3s", "ActiveState"))
+	require.Equal(t, "active", c.unitProperty("k3s", "ActiveState"))
 	require.Contains(t, c.run("k3s", "kubectl", "get", "nodes", "--no-headers"), " Ready ")
 
 	// The agent is killed, and stopped: K3s is the same all the time.
-	pid := c.show("k3s", "MainPID")
+	pid := c.unitProperty("k3s", "MainPID")
 	c.run("systemctl", "kill", "--signal=KILL", "muster")
-	c.eventually(waitDeadline, "systemd to start the agent again", func() bool {
-		return c.show("muster", "NRestarts") == "1"
+	c.eventually(waitTimeout, "systemd to start the agent again", func() bool {
+		return c.unitProperty("muster", "NRestarts") == "1"
 	})
 	c.waitReady()
 	c.run("systemctl", "stop", "muster")
-	require.Equal(t, "inactive", c.show("muster", "ActiveState"), "SIGTERM is a clean end")
-	require.Equal(t, pid, c.show("k3s", "MainPID"))
-	require.Equal(t, "active", c.show("k3s", "ActiveState"))
+	require.Equal(t, "inactive", c.unitProperty("muster", "ActiveState"), "SIGTERM is a clean end")
+	require.Equal(t, pid, c.unitProperty("k3s", "MainPID"))
+	require.Equal(t, "active", c.unitProperty("k3s", "ActiveState"))
 }

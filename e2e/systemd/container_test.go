@@ -22,11 +22,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// bootDeadline and stopDeadline bound what takes a second on a quiet machine.
+// bootTimeout and stopTimeout bound what takes a second on a quiet machine.
 const (
-	bootDeadline = time.Minute
-	stopDeadline = time.Minute
-	waitDeadline = time.Minute
+	bootTimeout = time.Minute
+	stopTimeout = time.Minute
+	waitTimeout = time.Minute
 )
 
 // namePrefix, the test's PID and a number make a container's name.
@@ -43,9 +43,9 @@ type container struct {
 	shared string
 }
 
-// enter puts nspawn into cgroups of its own, because it makes its payload's
+// enterCgroupScript puts nspawn into cgroups of its own, because it makes its payload's
 // beside those of its caller. It knows cgroup v1, v2 and both at once.
-const enter = `set -eu
+const enterCgroupScript = `set -eu
 for top in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/*/; do
 	[ -w "$top/cgroup.procs" ] || continue
 	case $top in */) [ -e "$top/cgroup.sane_behavior" ] || continue ;; esac # another program's group
@@ -58,8 +58,8 @@ for top in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/*/; do
 done
 exec "$@"`
 
-// booted counts the containers of this process.
-var booted atomic.Int32
+// containerCount counts the containers of this process.
+var containerCount atomic.Int32
 
 // boot starts a machine whose disk is in memory, over the shared root file system.
 func boot(t *testing.T) *container {
@@ -84,12 +84,12 @@ func bootForContainers(t *testing.T, system ...string) *container {
 // bootFrom starts a machine from a root file system.
 func bootFrom(t *testing.T, root string, options ...string) *container {
 	t.Helper()
-	name := fmt.Sprintf("%s%d-%d", namePrefix, os.Getpid(), booted.Add(1))
+	name := fmt.Sprintf("%s%d-%d", namePrefix, os.Getpid(), containerCount.Add(1))
 	c := &container{t: t, name: name, shared: t.TempDir()}
 	copySelf(t, filepath.Join(c.shared, "driver"))
 	copySelf(t, filepath.Join(c.shared, "k3s"))
 	c.nspawn = exec.Command("/bin/sh", append([]string{
-		"-c", enter, c.name, "systemd-nspawn", "--quiet", "--directory=" + root, "--boot", "--register=no",
+		"-c", enterCgroupScript, c.name, "systemd-nspawn", "--quiet", "--directory=" + root, "--boot", "--register=no",
 		"--keep-unit", "--machine=" + c.name, "--private-network", "--console=pipe", "--bind=" + c.shared + ":/shared",
 		// The mesh's interface, where the kernel has no WireGuard.
 		"--bind=/dev/net/tun", "--capability=CAP_NET_ADMIN",
@@ -108,8 +108,8 @@ func bootFrom(t *testing.T, root string, options ...string) *container {
 			t.Logf("console:\n%s", console.String())
 		}
 	})
-	c.eventually(bootDeadline, "boot", func() bool {
-		c.leader = childOf(c.nspawn.Process.Pid)
+	c.eventually(bootTimeout, "boot", func() bool {
+		c.leader = systemdChildPID(c.nspawn.Process.Pid)
 		if c.leader == 0 {
 			return false
 		}
@@ -149,7 +149,7 @@ func copyFile(t *testing.T, from, to string) {
 
 // try runs a command in the container and returns what it prints.
 func (c *container) try(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), waitDeadline)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nsenter",
 		append([]string{"-t", strconv.Itoa(c.leader), "-m", "-p", "-u", "-i", "-n", "--"}, args...)...)
@@ -165,20 +165,20 @@ func (c *container) run(args ...string) string {
 	return out
 }
 
-// show returns a property of a unit.
-func (c *container) show(unit, property string) string {
+// unitProperty returns a property of a unit.
+func (c *container) unitProperty(unit, property string) string {
 	c.t.Helper()
 	return strings.TrimSpace(c.run("systemctl", "show", "--value", "-p", property, unit))
 }
 
-func (c *container) eventually(within time.Duration, what string, is func() bool) {
+func (c *container) eventually(timeout time.Duration, what string, condition func() bool) {
 	c.t.Helper()
-	require.Eventually(c.t, is, within, 50*time.Millisecond, what)
+	require.Eventually(c.t, condition, timeout, 50*time.Millisecond, what)
 }
 
 func (c *container) waitState(unit, state string) {
 	c.t.Helper()
-	c.eventually(waitDeadline, unit+" to be "+state, func() bool { return c.show(unit, "ActiveState") == state })
+	c.eventually(waitTimeout, unit+" to be "+state, func() bool { return c.unitProperty(unit, "ActiveState") == state })
 }
 
 // stop ends the container and removes its cgroups. nspawn takes its mounts along.
@@ -186,7 +186,7 @@ func (c *container) stop() {
 	if c.leader != 0 {
 		_ = syscall.Kill(c.leader, syscall.Signal(0x26)) // SIGRTMIN+4: power off; when it fails, the next does not
 	}
-	timer := time.AfterFunc(stopDeadline, func() { _ = c.nspawn.Process.Kill() })
+	timer := time.AfterFunc(stopTimeout, func() { _ = c.nspawn.Process.Kill() })
 	defer timer.Stop()
 	_ = c.nspawn.Wait() // how it ended does not matter
 	removeCgroups(c.t, c.name)
@@ -225,12 +225,12 @@ func removeCgroups(t *testing.T, name string) {
 			require.Eventually(t, func() bool {
 				err := os.Remove(dir)
 				return err == nil || errors.Is(err, fs.ErrNotExist)
-			}, stopDeadline, 20*time.Millisecond, "%s to be removed", dir)
+			}, stopTimeout, 20*time.Millisecond, "%s to be removed", dir)
 		}
 	}
 }
 
-func childOf(parent int) int {
+func systemdChildPID(parent int) int {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", parent, parent))
 	if err != nil {
 		return 0

@@ -23,14 +23,14 @@ import (
 
 // What comes of a download; only the last is K3s's.
 const (
-	wrongRelease = "v1.36.1+k3s1"
-	cutRelease   = "v1.36.2+k3s1"
+	corruptRelease   = "v1.36.1+k3s1"
+	truncatedRelease = "v1.36.2+k3s1"
 )
 
 // serveReleases is github.com, as far as K3s's releases go: each file is on another server. The certificate is of a
 // company's authority, which no system knows.
 func serveReleases() error {
-	program, err := os.ReadFile("/shared/k3s-real")
+	binary, err := os.ReadFile("/shared/k3s-real")
 	if err != nil {
 		return err
 	}
@@ -39,10 +39,10 @@ func serveReleases() error {
 		return err
 	}
 	names := []string{"github.com", "release-assets.githubusercontent.com"}
-	own := x509.Certificate{
+	template := x509.Certificate{
 		SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), DNSNames: names, IsCA: true, BasicConstraintsValid: true,
 	}
-	certificate, err := x509.CreateCertificate(rand.Reader, &own, &own, key.Public(), key)
+	certificate, err := x509.CreateCertificate(rand.Reader, &template, &template, key.Public(), key)
 	if err != nil {
 		return err
 	}
@@ -62,46 +62,46 @@ func serveReleases() error {
 		case r.Host == names[0]:
 			http.Redirect(w, r, "https://"+names[1]+"/"+r.URL.EscapedPath(), http.StatusFound)
 		case file == "sha256sum-amd64.txt":
-			fmt.Fprintf(w, "%x  k3s\n", sha256.Sum256(program))
-		case version == wrongRelease:
-			_, _ = w.Write(program[1:])
+			fmt.Fprintf(w, "%x  k3s\n", sha256.Sum256(binary))
+		case version == corruptRelease:
+			_, _ = w.Write(binary[1:])
 		default:
-			w.Header().Set("Content-Length", fmt.Sprint(len(program)))
-			if version == cutRelease {
-				_, _ = w.Write(program[:len(program)/3])
+			w.Header().Set("Content-Length", fmt.Sprint(len(binary)))
+			if version == truncatedRelease {
+				_, _ = w.Write(binary[:len(binary)/3])
 				return
 			}
-			_, _ = w.Write(program)
+			_, _ = w.Write(binary)
 		}
 	})
 	return server.ListenAndServeTLS("", "")
 }
 
 func TestLongK3sIsDownloadedWhenAMachineJoins(t *testing.T) {
-	c := shelf(t, 1)[0]
+	c := bootHosts(t, 1)[0]
 	c.installPackage()
-	refuses := func(says string, more ...string) {
+	requireJoinFails := func(want string, extraArgs ...string) {
 		t.Helper()
-		said, err := c.try(append([]string{"muster", "join", "--config", "/shared/site.yaml"}, more...)...)
-		t.Log(said)
+		out, err := c.try(append([]string{"muster", "join", "--config", "/shared/site.yaml"}, extraArgs...)...)
+		t.Log(out)
 		require.Error(t, err)
-		require.Contains(t, said, says)
+		require.Contains(t, out, want)
 		c.run("sh", "-euc", "[ ! -e /etc/muster ]; [ ! -e /usr/local/.muster ]")
 	}
 	c.run("sh", "-euc", `printf '#cloud-config\np2p: {minimum_nodes: 1, network_token: %s}\n' "$(cat /shared/token)" >/shared/site.yaml
 		echo 127.0.0.1 github.com release-assets.githubusercontent.com >>/etc/hosts`)
-	refuses("If this machine has no Internet, bring it this file, and add --k3s FILE:")
+	requireJoinFails("If this machine has no Internet, bring it this file, and add --k3s FILE:")
 
 	copySelf(t, filepath.Join(c.shared, "releases"))
 	c.run("systemd-run", "--quiet", "--unit=releases", "/shared/releases")
-	c.eventually(waitDeadline, "the server", func() bool { _, err := os.Stat(filepath.Join(c.shared, "authority")); return err == nil })
-	c.eventually(waitDeadline, "the sentence about its certificate", func() bool {
-		said, _ := c.try("muster", "join", "--config", "/shared/site.yaml")
-		return strings.Contains(said, "put the certificate of your company's authority into ca_certs.trusted")
+	c.eventually(waitTimeout, "the server", func() bool { _, err := os.Stat(filepath.Join(c.shared, "authority")); return err == nil })
+	c.eventually(waitTimeout, "the sentence about its certificate", func() bool {
+		out, _ := c.try("muster", "join", "--config", "/shared/site.yaml")
+		return strings.Contains(out, "put the certificate of your company's authority into ca_certs.trusted")
 	})
 	c.run("sh", "-euc", `{ printf 'ca_certs:\n  trusted:\n  - |\n'; sed 's/^/    /' /shared/authority; } >>/shared/site.yaml`)
-	refuses("checksum is", "--k3s", wrongRelease)
-	refuses("unexpected EOF", "--k3s", cutRelease)
+	requireJoinFails("checksum is", "--k3s", corruptRelease)
+	requireJoinFails("unexpected EOF", "--k3s", truncatedRelease)
 	t.Log(c.run("muster", "join", "--config", "/shared/site.yaml"))
 	c.waitReady()
 	// The server offers K3S_BIN under the name of the default release, whatever its version is.

@@ -20,7 +20,7 @@ const (
 	agentToken  = "agent-secret-9b7a"
 )
 
-func founder() k3s.Spec {
+func founderSpec() k3s.Spec {
 	return k3s.Spec{
 		Role: k3s.Server, ClusterInit: true, ServerToken: serverToken, AgentToken: agentToken, NodeName: "n1",
 		NodeIP: netip.MustParseAddr("10.1.0.1"),
@@ -29,15 +29,15 @@ func founder() k3s.Spec {
 	}
 }
 
-func worker() k3s.Spec {
+func workerSpec() k3s.Spec {
 	return k3s.Spec{
 		Role: k3s.Agent, Join: "https://10.1.0.1:6443", CAHash: strings.Repeat("ab", 32), AgentToken: agentToken,
 		NodeName: "n1",
 	}
 }
 
-// drive runs the driver in the container, as an agent that has just started.
-func (c *container) drive(verb string, spec *k3s.Spec) k3s.State {
+// runDriver runs the driver in the container, as an agent that has just started.
+func (c *container) runDriver(verb string, spec *k3s.Spec) k3s.State {
 	c.t.Helper()
 	args := []string{"/shared/driver", verb}
 	if spec != nil {
@@ -51,16 +51,16 @@ func (c *container) drive(verb string, spec *k3s.Spec) k3s.State {
 	return said.State
 }
 
-func (c *container) starts() []start {
+func (c *container) starts() []startRecord {
 	text, err := os.ReadFile(filepath.Join(c.shared, "starts"))
 	if os.IsNotExist(err) {
 		return nil
 	}
 	require.NoError(c.t, err)
-	var all []start
+	var all []startRecord
 	for _, line := range strings.SplitAfter(string(text), "\n") {
 		if strings.HasSuffix(line, "\n") { // else it is being written
-			var s start
+			var s startRecord
 			require.NoError(c.t, json.Unmarshal([]byte(line), &s))
 			all = append(all, s)
 		}
@@ -68,13 +68,13 @@ func (c *container) starts() []start {
 	return all
 }
 
-func (c *container) waitStarts(n int) start {
+func (c *container) waitStarts(n int) startRecord {
 	c.t.Helper()
-	c.eventually(waitDeadline, "start "+strconv.Itoa(n), func() bool { return len(c.starts()) >= n })
+	c.eventually(waitTimeout, "start "+strconv.Itoa(n), func() bool { return len(c.starts()) >= n })
 	return c.starts()[n-1]
 }
 
-func (c *container) alive(pid int) bool {
+func (c *container) isAlive(pid int) bool {
 	_, err := c.try("test", "-e", "/proc/"+strconv.Itoa(pid))
 	return err == nil
 }
@@ -86,15 +86,15 @@ func (c *container) kill(pid int) {
 
 func TestK3sUnderSystemd(t *testing.T) {
 	c := boot(t)
-	spec := founder()
+	spec := founderSpec()
 
 	// Started, and not waited for until it serves.
-	state := c.drive("apply", &spec)
+	state := c.runDriver("apply", &spec)
 	require.True(t, state.Running)
 	require.Equal(t, "v1.36.3+k3s1", state.Version)
 	first := c.waitStarts(1)
-	require.Equal(t, "activating", c.show("k3s", "ActiveState"))
-	require.Equal(t, "notify", c.show("k3s", "Type"))
+	require.Equal(t, "activating", c.unitProperty("k3s", "ActiveState"))
+	require.Equal(t, "notify", c.unitProperty("k3s", "Type"))
 	require.NoError(t, os.WriteFile(filepath.Join(c.shared, "serve"), nil, 0o600))
 	c.waitState("k3s", "active")
 
@@ -111,62 +111,62 @@ func TestK3sUnderSystemd(t *testing.T) {
 		strings.TrimSpace(c.run("stat", "-c", "%a", "/etc/rancher/k3s/config.yaml.d/50-muster.yaml")))
 
 	// The agent restarts: K3s does not. It sees it running before it asks for it.
-	require.True(t, c.drive("look", nil).Running)
-	c.drive("apply", &spec)
-	require.Equal(t, strconv.Itoa(first.PID), c.show("k3s", "MainPID"))
+	require.True(t, c.runDriver("look", nil).Running)
+	c.runDriver("apply", &spec)
+	require.Equal(t, strconv.Itoa(first.PID), c.unitProperty("k3s", "MainPID"))
 	require.Len(t, c.starts(), 1)
 
 	// It restarts with another configuration: K3s does, too, once the site can do without it. The pods of the first
 	// live on.
 	changed := spec
 	changed.Args = []string{"--disable servicelb"}
-	require.NotEmpty(t, c.drive("apply", &changed).Outdated)
+	require.NotEmpty(t, c.runDriver("apply", &changed).Outdated)
 	require.Len(t, c.starts(), 1)
 	changed.MayStop = true
-	c.drive("apply", &changed)
+	c.runDriver("apply", &changed)
 	renewed := c.waitStarts(2)
 	require.Equal(t, []string{"server", "--disable", "servicelb"}, renewed.Args)
 	c.waitState("k3s", "active")
-	require.Equal(t, "no", c.show("k3s", "NeedDaemonReload"))
-	require.True(t, c.alive(first.Shim))
+	require.Equal(t, "no", c.unitProperty("k3s", "NeedDaemonReload"))
+	require.True(t, c.isAlive(first.Shim))
 
 	// A crash: systemd starts it again, with what was asked for last.
 	c.kill(renewed.PID)
 	second := c.waitStarts(3)
 	require.Equal(t, []string{"server", "--disable", "servicelb"}, second.Args)
 	c.waitState("k3s", "active")
-	require.Equal(t, "process", c.show("k3s", "KillMode"))
-	require.True(t, c.alive(first.Shim))
+	require.Equal(t, "process", c.unitProperty("k3s", "KillMode"))
+	require.True(t, c.isAlive(first.Shim))
 
 	// Stopped: it stays away, pods live on.
-	require.False(t, c.drive("stop", nil).Running)
-	require.Equal(t, "inactive", c.show("k3s", "ActiveState"))
-	require.False(t, c.alive(second.PID))
-	require.True(t, c.alive(second.Shim))
+	require.False(t, c.runDriver("stop", nil).Running)
+	require.Equal(t, "inactive", c.unitProperty("k3s", "ActiveState"))
+	require.False(t, c.isAlive(second.PID))
+	require.True(t, c.isAlive(second.Shim))
 	require.Len(t, c.starts(), 3)
 
 	// Another role: the other unit, and never both, not even between two attempts.
-	c.drive("apply", &changed)
+	c.runDriver("apply", &changed)
 	c.waitStarts(4)
-	last := func() start { all := c.starts(); return all[len(all)-1] }
-	c.eventually(waitDeadline, "systemd to wait between attempts", func() bool {
+	last := func() startRecord { all := c.starts(); return all[len(all)-1] }
+	c.eventually(waitTimeout, "systemd to wait between attempts", func() bool {
 		// again, if the next attempt was faster than this look
 		_, _ = c.try("sh", "-c", "kill -KILL "+strconv.Itoa(last().PID))
-		return c.show("k3s", "SubState") == "auto-restart"
+		return c.unitProperty("k3s", "SubState") == "auto-restart"
 	})
-	agent := worker()
-	c.drive("apply", &agent)
-	c.eventually(waitDeadline, "the agent to start", func() bool {
+	agent := workerSpec()
+	c.runDriver("apply", &agent)
+	c.eventually(waitTimeout, "the agent to start", func() bool {
 		return slices.Equal(last().Args, []string{"agent"})
 	})
-	require.Equal(t, "inactive", c.show("k3s", "ActiveState"))
+	require.Equal(t, "inactive", c.unitProperty("k3s", "ActiveState"))
 	c.waitState("k3s-agent", "active")
 
 	// Wiped: nothing of the cluster runs or remains.
-	c.drive("wipe", nil)
+	c.runDriver("wipe", nil)
 	for _, s := range c.starts() {
-		require.False(t, c.alive(s.PID))
-		require.False(t, c.alive(s.Shim))
+		require.False(t, c.isAlive(s.PID))
+		require.False(t, c.isAlive(s.Shim))
 	}
 	c.run("test", "!", "-e", "/etc/rancher/k3s/config.yaml.d/50-muster.yaml")
 	require.Empty(t, strings.TrimSpace(c.run("systemctl", "list-units", "--failed", "--no-legend", "k3s*")))
@@ -192,17 +192,17 @@ WantedBy=multi-user.target
 		"printf 'K3S_URL=https://elsewhere:6443\\nK3S_TOKEN=stranger\\nHTTPS_PROXY=http://proxy\\n' > /etc/default/k3s")
 	c.run("systemctl", "daemon-reload")
 
-	spec := founder()
-	c.drive("apply", &spec)
+	spec := founderSpec()
+	c.runDriver("apply", &spec)
 	first := c.waitStarts(1)
 	c.waitState("k3s", "active")
-	require.Equal(t, "/etc/systemd/system/k3s.service", c.show("k3s", "FragmentPath"))
-	require.Equal(t, "/run/systemd/system/k3s.service.d/50-muster.conf", c.show("k3s", "DropInPaths"))
-	require.Equal(t, "of the image", c.show("k3s", "Description"))
+	require.Equal(t, "/etc/systemd/system/k3s.service", c.unitProperty("k3s", "FragmentPath"))
+	require.Equal(t, "/run/systemd/system/k3s.service.d/50-muster.conf", c.unitProperty("k3s", "DropInPaths"))
+	require.Equal(t, "of the image", c.unitProperty("k3s", "Description"))
 	require.Equal(t, []string{"server", "--disable", "traefik", "--node-label", "a=100% $HOME"}, first.Args)
 	env := strings.Join(first.Env, "\n")
 	require.Contains(t, env, "HTTPS_PROXY=http://proxy")
 	require.NotContains(t, env, "K3S_URL=")
 	require.NotContains(t, env, "K3S_TOKEN=")
-	require.False(t, c.drive("stop", nil).Running)
+	require.False(t, c.runDriver("stop", nil).Running)
 }

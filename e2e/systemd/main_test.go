@@ -23,7 +23,7 @@ import (
 func TestMain(m *testing.M) {
 	switch filepath.Base(os.Args[0]) {
 	case "driver":
-		if err := drive(os.Args[1:]); err != nil {
+		if err := driverMain(os.Args[1:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -38,8 +38,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// drive does what a verb says and prints the state that comes of it.
-func drive(args []string) error {
+// driverMain does what a verb says and prints the state that comes of it.
+func driverMain(args []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	d := k3s.New(k3s.Options{Source: release.Source{Path: "/shared/k3s"}, RunDir: "/run/muster"})
@@ -92,7 +92,7 @@ func fakeK3s(args []string) {
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(shim), 0o755)
 	}
-	if _, there := os.Stat(shim); err == nil && there != nil {
+	if _, statErr := os.Stat(shim); err == nil && statErr != nil {
 		err = os.WriteFile(shim, self, 0o755)
 	}
 	child := exec.Command(shim)
@@ -102,13 +102,13 @@ func fakeK3s(args []string) {
 	if err != nil {
 		panic(err)
 	}
-	note, err := json.Marshal(start{PID: os.Getpid(), Shim: child.Process.Pid, Args: args, Env: os.Environ()})
+	record, err := json.Marshal(startRecord{PID: os.Getpid(), Shim: child.Process.Pid, Args: args, Env: os.Environ()})
 	if err != nil {
 		panic(err)
 	}
 	f, err := os.OpenFile("/shared/starts", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err == nil {
-		_, err = f.Write(append(note, '\n'))
+		_, err = f.Write(append(record, '\n'))
 	}
 	if err != nil {
 		panic(err)
@@ -129,8 +129,8 @@ func fakeK3s(args []string) {
 	}
 }
 
-// start is what the fake K3s notes of each start.
-type start struct {
+// startRecord is what the fake K3s notes of each start.
+type startRecord struct {
 	PID, Shim int
 	Args, Env []string
 }

@@ -13,37 +13,37 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// packages makes the package of a program in two versions, as deb or rpm.
-func packages(t *testing.T, muster, format string) (older, newer string) {
+// buildPackages makes the package of a program in two versions, as deb or rpm.
+func buildPackages(t *testing.T, muster, format string) (older, newer string) {
 	t.Helper()
 	out, err := exec.Command("make", "-C", "../..", "build/tools/nfpm").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	made := func(version string) string {
+	build := func(version string) string {
 		dir := t.TempDir()
 		out, err := exec.Command("../../deploy/package/build", muster, "amd64", version, dir, format).CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		return filepath.Join(dir, "muster-linux-amd64."+format)
 	}
-	return made("v1.0.0"), made("v1.0.1")
+	return build("v1.0.0"), build("v1.0.1")
 }
 
-// lan connects machines that have nothing to do with Muster yet, as somebody's shelf is.
-func lan(t *testing.T, machines ...*container) {
+// connectLAN connects machines that have nothing to do with Muster yet, as somebody's shelf is.
+func connectLAN(t *testing.T, machines ...*container) {
 	t.Helper()
-	cable := func(args ...string) {
+	ip := func(args ...string) {
 		t.Helper()
 		out, err := exec.Command("ip", args...).CombinedOutput()
 		require.NoError(t, err, "ip %q: %s", args, out)
 	}
 	name := machines[0].name
-	cable("netns", "add", name)
-	t.Cleanup(func() { cable("netns", "delete", name) })
-	cable("-n", name, "link", "add", "lan", "type", "bridge")
-	cable("-n", name, "link", "set", "lan", "up")
+	ip("netns", "add", name)
+	t.Cleanup(func() { ip("netns", "delete", name) })
+	ip("-n", name, "link", "add", "lan", "type", "bridge")
+	ip("-n", name, "link", "set", "lan", "up")
 	for i, c := range machines {
 		port := "port" + strconv.Itoa(i)
-		cable("-n", name, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", strconv.Itoa(c.leader))
-		cable("-n", name, "link", "set", port, "master", "lan", "up")
+		ip("-n", name, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", strconv.Itoa(c.leader))
+		ip("-n", name, "link", "set", port, "master", "lan", "up")
 		c.run("sh", "-euc", `
 			ip link set lo up; ip link set eth0 up
 			ip address add 192.168.77.`+strconv.Itoa(i+1)+`/24 dev eth0
@@ -92,38 +92,38 @@ func (c *container) inventory() []string {
 	return slices.Compact(lines)
 }
 
-// changes are the lines of two inventories that are not in both.
-func changes(before, after []string) []string {
+// diffInventory are the lines of two inventories that are not in both.
+func diffInventory(before, after []string) []string {
 	var all []string
 	for _, line := range before {
-		if _, there := slices.BinarySearch(after, line); !there {
+		if _, found := slices.BinarySearch(after, line); !found {
 			all = append(all, "- "+line)
 		}
 	}
 	for _, line := range after {
-		if _, there := slices.BinarySearch(before, line); !there {
+		if _, found := slices.BinarySearch(before, line); !found {
 			all = append(all, "+ "+line)
 		}
 	}
 	return all
 }
 
-// shelf starts machines that have nothing to do with Muster yet, with the system that `prepare` makes, of Debian 12 if none
+// bootHosts starts machines that have nothing to do with Muster yet, with the system that `prepare` makes, of Debian 12 if none
 // is named. K3s brings iptables along, and its stand-in does not. /shared of each has K3s, two versions of the package and
 // a token.
-func shelf(t *testing.T, number int, system ...string) (machines []*container) {
+func bootHosts(t *testing.T, count int, system ...string) (machines []*container) {
 	t.Helper()
 	if len(system) == 0 {
 		system = []string{"bookworm", "iptables"}
 	}
-	muster, k3s := programs(t)
-	older, newer := packages(t, muster, "deb")
+	muster, k3s := findBinaries(t)
+	older, newer := buildPackages(t, muster, "deb")
 	token, err := exec.Command(muster, "token", "generate").Output()
 	require.NoError(t, err)
-	for range number {
+	for range count {
 		machines = append(machines, bootForContainers(t, system...))
 	}
-	lan(t, machines...)
+	connectLAN(t, machines...)
 	t.Cleanup(func() {
 		for _, c := range machines {
 			if t.Failed() {
@@ -154,12 +154,12 @@ func (c *container) installPackage() (before []string) {
 func (c *container) purge(before []string) {
 	c.t.Helper()
 	c.t.Log(c.run("dpkg", "--purge", "muster"))
-	left := changes(before, c.inventory())
-	require.Empty(c.t, left, "%d lines before; these differ:\n%s", len(before), strings.Join(left, "\n"))
+	diff := diffInventory(before, c.inventory())
+	require.Empty(c.t, diff, "%d lines before; these differ:\n%s", len(before), strings.Join(diff, "\n"))
 }
 
-// resetKernel gives the kernel its settings back, as a restart would.
-func (c *container) resetKernel(before []string) {
+// restoreSysctls gives the kernel its settings back, as a restart would.
+func (c *container) restoreSysctls(before []string) {
 	c.t.Helper()
 	for _, line := range before {
 		if f := strings.Fields(line); len(f) == 3 && f[0] == "setting" {
@@ -171,10 +171,10 @@ func (c *container) resetKernel(before []string) {
 // runPods has each machine of the cluster run a pod, and ask all of them.
 func (c *container) runPods() {
 	c.t.Helper()
-	said := ""
-	c.eventually(readyDeadline, "pods that answer", func() bool {
+	out := ""
+	c.eventually(readyTimeout, "pods that answer", func() bool {
 		var err error
-		said, err = c.try("sh", "-euc", `
+		out, err = c.try("sh", "-euc", `
 			export KUBECONFIG=/etc/rancher/k3s/k3s.yaml HOME=/tmp
 			kubectl() { /shared/k3s-real kubectl "$@"; }
 			kubectl apply -f /shared/pods.yaml
@@ -184,7 +184,7 @@ func (c *container) runPods() {
 			done`)
 		return err == nil
 	})
-	c.t.Log(said)
+	c.t.Log(out)
 }
 
 func TestLongAMachineIsAsItWasWithoutThePackage(t *testing.T) {
@@ -192,11 +192,11 @@ func TestLongAMachineIsAsItWasWithoutThePackage(t *testing.T) {
 		"Debian 12": {"bookworm", "iptables"}, "Debian 13": {"trixie", "iptables"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := shelf(t, 1, system...)[0]
+			c := bootHosts(t, 1, system...)[0]
 			before := c.installPackage()
-			said, err := c.try("muster", "join", "muster1-wrong")
+			out, err := c.try("muster", "join", "muster1-wrong")
 			require.Error(t, err)
-			require.NotContains(t, said, "wrong", "a token is never repeated")
+			require.NotContains(t, out, "wrong", "a token is never repeated")
 			c.run("sh", "-euc", `printf '#cloud-config\np2p: {minimum_nodes: 1, dns: true, network_token: %s}\n' \
 				"$(cat /shared/token)" >/shared/site.yaml`)
 			t.Log(c.run("muster", "join", "--config", "/shared/site.yaml", "--k3s", "/shared/k3s-real"))
@@ -226,9 +226,9 @@ func TestLongAMachineIsAsItWasWithoutThePackage(t *testing.T) {
 
 // Rpm tells scripts other words than dpkg, and has no purge. Debian's own rpm knows no package of the system.
 func TestLongAMachineWithRPMBecomesANodeAndIsNoneAgain(t *testing.T) {
-	c := shelf(t, 1, "bookworm", "iptables", "rpm")[0]
-	muster, _ := programs(t)
-	older, newer := packages(t, muster, "rpm")
+	c := bootHosts(t, 1, "bookworm", "iptables", "rpm")[0]
+	muster, _ := findBinaries(t)
+	older, newer := buildPackages(t, muster, "rpm")
 	copyFile(t, older, filepath.Join(c.shared, "muster.rpm"))
 	copyFile(t, newer, filepath.Join(c.shared, "newer.rpm"))
 	before := c.inventory()
@@ -239,23 +239,23 @@ func TestLongAMachineWithRPMBecomesANodeAndIsNoneAgain(t *testing.T) {
 	c.waitReady()
 	c.runPods()
 
-	pid := c.show("k3s", "MainPID")
+	pid := c.unitProperty("k3s", "MainPID")
 	c.run("rpm", "--upgrade", "--nodeps", "/shared/newer.rpm")
 	c.waitReady()
-	require.Equal(t, pid, c.show("k3s", "MainPID"), "K3s goes on while the agent is renewed")
+	require.Equal(t, pid, c.unitProperty("k3s", "MainPID"), "K3s goes on while the agent is renewed")
 	require.Contains(t, c.run("rpm", "--query", "muster"), "1.0.1")
 
 	t.Log(c.run("rpm", "--erase", "muster"))
 	c.run("sh", "-euc", `rm -rf /etc/muster /usr/local/.muster /etc/systemd/system/multi-user.target.wants/muster.service \
 		/etc/rancher /var/lib/rancher /var/lib/kubelet /var/lib/cni /var/log/pods /var/log/containers /usr/libexec/kubernetes
 		systemctl daemon-reload`)
-	left := changes(before, c.inventory())
-	require.Empty(t, left, strings.Join(left, "\n"))
+	diff := diffInventory(before, c.inventory())
+	require.Empty(t, diff, strings.Join(diff, "\n"))
 }
 
 // The VPN has WireGuard's usual port. Docker drops whatever is forwarded and not its own.
 func TestLongDockerAndAnotherVPNRunOnBesideANode(t *testing.T) {
-	machines := shelf(t, 2, "bookworm", "iptables", "docker.io", "wireguard-tools", "wireguard-go", "curl", "ca-certificates")
+	machines := bootHosts(t, 2, "bookworm", "iptables", "docker.io", "wireguard-tools", "wireguard-go", "curl", "ca-certificates")
 	first, second := machines[0], machines[1]
 	out, err := exec.Command("go", "build", "-C", "../k3slab", "-o", filepath.Join(first.shared, "pod"), "./pod").CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -272,19 +272,19 @@ func TestLongDockerAndAnotherVPNRunOnBesideANode(t *testing.T) {
 			"$(cat /etc/wireguard/key)" "$0" "$1" "$2" "$2" >/etc/wireguard/wg0.conf
 			systemctl enable --now wg-quick@wg0`, strconv.Itoa(i+1), strings.TrimSpace(string(public)), strconv.Itoa(2-i))
 	}
-	goOn := func() {
+	requireReachable := func() {
 		t.Helper()
 		for _, address := range []string{"192.168.77.1", "10.9.0.1"} {
 			require.Equal(t, "docker", strings.TrimSpace(second.run("curl", "-sS", "-m", "10", "http://"+address+":8080/")))
 		}
 	}
-	goOn()
+	requireReachable()
 	var before [][]string
 	for _, c := range machines {
 		before = append(before, c.installPackage())
-		said := c.run("sh", "-euc", "muster join - --k3s /shared/k3s-real </shared/token")
-		require.Contains(t, said, "the mesh takes UDP port 51821 here")
-		require.Contains(t, said, "Docker runs on")
+		out := c.run("sh", "-euc", "muster join - --k3s /shared/k3s-real </shared/token")
+		require.Contains(t, out, "the mesh takes UDP port 51821 here")
+		require.Contains(t, out, "Docker runs on")
 	}
 	for _, c := range machines {
 		c.waitReady()
@@ -294,16 +294,16 @@ func TestLongDockerAndAnotherVPNRunOnBesideANode(t *testing.T) {
 			c.runPods()
 		}
 	}
-	goOn()
+	requireReachable()
 	for i, c := range machines {
 		c.purge(before[i])
 	}
-	goOn()
+	requireReachable()
 }
 
 // Three machines become a site by token and by six words, take a newer agent while K3s goes on, and leave.
 func TestLongMachinesThatRunAlreadyBecomeASiteAndLeaveIt(t *testing.T) {
-	machines := shelf(t, 3)
+	machines := bootHosts(t, 3)
 	first, second, third := machines[0], machines[1], machines[2]
 	var before [][]string
 	for _, c := range machines {
@@ -322,7 +322,7 @@ func TestLongMachinesThatRunAlreadyBecomeASiteAndLeaveIt(t *testing.T) {
 		joined <- err
 	}()
 	var words string
-	third.eventually(waitDeadline, "six words", func() bool {
+	third.eventually(waitTimeout, "six words", func() bool {
 		screen, _ := os.ReadFile(filepath.Join(third.shared, "screen"))
 		_, after, found := strings.Cut(string(screen), "muster pair ")
 		words, _, _ = strings.Cut(after, "\n")
@@ -336,31 +336,31 @@ func TestLongMachinesThatRunAlreadyBecomeASiteAndLeaveIt(t *testing.T) {
 	t.Log(nodes)
 	for i, c := range machines {
 		require.Contains(t, nodes, fmt.Sprintf("shelf%d ", i+1), "a machine keeps its name")
-		pid := c.show(c.k3sUnit(), "MainPID")
+		pid := c.unitProperty(c.k3sUnit(), "MainPID")
 		c.run("dpkg", "--install", "/shared/newer.deb")
 		c.waitReady()
-		require.Equal(t, pid, c.show(c.k3sUnit(), "MainPID"), "K3s goes on while the agent is renewed")
+		require.Equal(t, pid, c.unitProperty(c.k3sUnit(), "MainPID"), "K3s goes on while the agent is renewed")
 	}
-	another := false
+	testedOwnK3s := false
 	for i, c := range machines {
 		if c.status().Role == "worker" {
 			t.Log(c.run("muster", "node", "leave", "--yes"))
 			if i == 2 { // one that has left does not go back when it fails to join another site
-				said, err := c.try("sh", "-euc", "muster token generate | muster join - --k3s /nowhere")
-				t.Log(said)
+				out, err := c.try("sh", "-euc", "muster token generate | muster join - --k3s /nowhere")
+				t.Log(out)
 				require.Error(t, err)
 				_, err = c.try("systemctl", "is-enabled", "muster")
 				require.Error(t, err)
 			}
-			if !another { // its owner goes back to a K3s of his own
+			if !testedOwnK3s { // its owner goes back to a K3s of his own
 				c.run("sh", "-euc", `printf '[Service]\nExecStart=/bin/sleep 7d\n' >/etc/systemd/system/k3s.service
 					systemctl daemon-reload; systemctl start k3s`)
 				c.run("dpkg", "--remove", "muster")
-				require.Equal(t, "active", c.show("k3s", "ActiveState"))
-				require.Empty(t, c.show("k3s", "DropInPaths"))
-				another = true
+				require.Equal(t, "active", c.unitProperty("k3s", "ActiveState"))
+				require.Empty(t, c.unitProperty("k3s", "DropInPaths"))
+				testedOwnK3s = true
 				c.run("sh", "-euc", "systemctl stop k3s; rm /etc/systemd/system/k3s.service; systemctl daemon-reload")
-				c.resetKernel(before[i]) // that K3s needed its settings until the machine restarts
+				c.restoreSysctls(before[i]) // that K3s needed its settings until the machine restarts
 			}
 			c.purge(before[i])
 		}

@@ -21,9 +21,9 @@ const (
 	TCG Accelerator = "tcg"
 )
 
-// probeTime is what a guest gets to show that KVM works. It needs one second where it does. Where it does not, /dev/kvm
+// probeTimeout is what a guest gets to show that KVM works. It needs one second where it does. Where it does not, /dev/kvm
 // opens and the firmware runs, and then nothing more comes.
-const probeTime = 20 * time.Second
+const probeTimeout = 20 * time.Second
 
 // probeMarker is the last thing that a kernel without a root file system says: it went through all of its own start.
 const probeMarker = "Kernel panic - not syncing"
@@ -52,7 +52,7 @@ func Probe(ctx context.Context, kernel string) (Accelerator, error) {
 	a := TCG
 	if f, err := os.OpenFile("/dev/kvm", os.O_RDWR, 0); err == nil {
 		_ = f.Close() // only looked at
-		if prints(ctx, KVM, kernel) {
+		if kernelBoots(ctx, KVM, kernel) {
 			a = KVM
 		}
 	}
@@ -63,9 +63,9 @@ func Probe(ctx context.Context, kernel string) (Accelerator, error) {
 	return a, nil
 }
 
-// prints tells whether the kernel comes to its end in time.
-func prints(ctx context.Context, a Accelerator, kernel string) bool {
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
+// kernelBoots tells whether the kernel comes to its end in time.
+func kernelBoots(ctx context.Context, a Accelerator, kernel string) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	args := append(smoketest.AMD64.Arguments(a == KVM), "-nodefaults", "-display", "none", "-no-reboot", "-serial", "stdio", "-m", "256",
 		"-kernel", kernel, "-append", "console=ttyS0 panic=-1")

@@ -15,8 +15,8 @@ type Console struct {
 	mu   sync.Mutex
 	log  io.Writer
 	text []byte
-	// waited is how far WaitFor has come.
-	waited int
+	// offset is how far WaitFor has come.
+	offset int
 	lines  []Line
 	// partial is the line that has no end yet, since its first byte.
 	partial      []byte
@@ -36,35 +36,35 @@ type Line struct {
 type escapeState int
 
 const (
-	plain     escapeState = iota
-	escaped               // after ESC
-	sequenced             // in a control sequence, after ESC [
+	stateText   escapeState = iota
+	stateEscape             // after ESC
+	stateCSI                // in a control sequence, after ESC [
 )
 
 func newConsole(log io.Writer) *Console {
 	return &Console{log: log, changed: make(chan struct{}), powerOn: time.Now()}
 }
 
-// start notes a power-on: the lines' time is counted from here.
-func (c *Console) start(what string) {
+// markPowerOn notes a power-on: the lines' time is counted from here.
+func (c *Console) markPowerOn(what string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.endLine()
 	c.powerOn = time.Now()
-	c.escape = plain
-	c.put([]byte("--- " + what + " ---\n"))
+	c.escape = stateText
+	c.appendText([]byte("--- " + what + " ---\n"))
 }
 
 // Write takes what the machine prints.
 func (c *Console) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.put(c.clean(p))
+	c.appendText(c.stripControl(p))
 	return len(p), nil
 }
 
-// put takes text without terminal control.
-func (c *Console) put(p []byte) {
+// appendText takes text without terminal control.
+func (c *Console) appendText(p []byte) {
 	c.text = append(c.text, p...)
 	for len(p) > 0 {
 		if len(c.partial) == 0 {
@@ -91,21 +91,21 @@ func (c *Console) endLine() {
 	c.partial = c.partial[:0]
 }
 
-// clean takes out carriage returns and escape sequences, which may be cut anywhere.
-func (c *Console) clean(p []byte) []byte {
+// stripControl takes out carriage returns and escape sequences, which may be cut anywhere.
+func (c *Console) stripControl(p []byte) []byte {
 	out := make([]byte, 0, len(p))
 	for _, b := range p {
 		switch {
-		case c.escape == escaped && b == '[':
-			c.escape = sequenced
-		case c.escape == escaped:
-			c.escape = plain
-		case c.escape == sequenced:
+		case c.escape == stateEscape && b == '[':
+			c.escape = stateCSI
+		case c.escape == stateEscape:
+			c.escape = stateText
+		case c.escape == stateCSI:
 			if b >= 0x40 && b <= 0x7e {
-				c.escape = plain
+				c.escape = stateText
 			}
 		case b == 0x1b:
-			c.escape = escaped
+			c.escape = stateEscape
 		case b == '\n' || b == '\t' || b >= 0x20:
 			out = append(out, b)
 		}
@@ -129,9 +129,9 @@ func (c *Console) close() {
 func (c *Console) WaitFor(ctx context.Context, pattern *regexp.Regexp) (string, error) {
 	for {
 		c.mu.Lock()
-		if at := pattern.FindIndex(c.text[c.waited:]); at != nil {
-			match := string(c.text[c.waited+at[0] : c.waited+at[1]])
-			c.waited += at[1]
+		if at := pattern.FindIndex(c.text[c.offset:]); at != nil {
+			match := string(c.text[c.offset+at[0] : c.offset+at[1]])
+			c.offset += at[1]
 			c.mu.Unlock()
 			return match, nil
 		}
@@ -152,7 +152,7 @@ func (c *Console) WaitFor(ctx context.Context, pattern *regexp.Regexp) (string, 
 func (c *Console) Skip() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.waited = len(c.text)
+	c.offset = len(c.text)
 }
 
 // String returns everything that was printed.
@@ -181,15 +181,15 @@ func lastLines(text []byte, n int) []byte {
 	return text[at+1:]
 }
 
-// echo sends back what a machine prints, and no more than the pipe to it holds.
-type echo struct {
-	line io.Writer
-	left int
+// echoWriter sends back what a machine prints, and no more than the pipe to it holds.
+type echoWriter struct {
+	serial    io.Writer
+	remaining int
 }
 
-func (e *echo) Write(p []byte) (int, error) {
-	back := p[:min(len(p), e.left)]
-	e.left -= len(back)
-	_, _ = e.line.Write(back) // QEMU may have ended
+func (e *echoWriter) Write(p []byte) (int, error) {
+	back := p[:min(len(p), e.remaining)]
+	e.remaining -= len(back)
+	_, _ = e.serial.Write(back) // QEMU may have ended
 	return len(p), nil
 }

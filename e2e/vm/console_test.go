@@ -25,12 +25,12 @@ func TestConsoleStampsLinesSincePowerOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		c := newConsole(&log)
-		c.start("power on")
+		c.markPowerOn("power on")
 		time.Sleep(1500 * time.Millisecond)
 		_, _ = c.Write([]byte("a li"))
 		time.Sleep(time.Second)
 		_, _ = c.Write([]byte("ne\n\nunfinished"))
-		c.start("reset")
+		c.markPowerOn("reset")
 		_, _ = c.Write([]byte("again\n"))
 		require.Equal(t, []Line{
 			{0, "--- power on ---"},

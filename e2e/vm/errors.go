@@ -9,8 +9,8 @@ import (
 // ErrOff says that the machine is not running.
 var ErrOff = errors.New("the machine is off")
 
-// ErrResets says that a machine went on resetting after it was started as often as Options.Resets allows.
-var ErrResets = errors.New("the machine keeps resetting")
+// ErrResetLoop says that a machine went on resetting after it was started as often as Options.Resets allows.
+var ErrResetLoop = errors.New("the machine keeps resetting")
 
 // ExitError is a command in the guest that failed.
 type ExitError struct {

@@ -21,10 +21,10 @@ var agentScript string
 // guest runs commands through the agent in one boot of a machine.
 type guest struct {
 	conn net.Conn
-	// turn is taken by who runs a command: the agent takes one at a time.
-	turn    chan struct{}
-	next    int
-	answers chan result
+	// sem is taken by who runs a command: the agent takes one at a time.
+	sem     chan struct{}
+	lastID  int
+	results chan result
 	// done is closed when QEMU has hung up.
 	done chan struct{}
 }
@@ -38,7 +38,7 @@ type result struct {
 // newGuest takes a connection that QEMU has just made. It ends when QEMU hangs up.
 func newGuest(conn net.Conn) *guest {
 	// An answer that nobody waits for any more lies in the channel until the next command.
-	g := &guest{conn: conn, turn: make(chan struct{}, 1), answers: make(chan result, 1), done: make(chan struct{})}
+	g := &guest{conn: conn, sem: make(chan struct{}, 1), results: make(chan result, 1), done: make(chan struct{})}
 	go g.read()
 	return g
 }
@@ -46,9 +46,9 @@ func newGuest(conn net.Conn) *guest {
 func (g *guest) read() {
 	defer close(g.done)
 	defer g.conn.Close()
-	from := bufio.NewReader(g.conn)
+	reader := bufio.NewReader(g.conn)
 	for {
-		line, err := from.ReadString('\n')
+		line, err := reader.ReadString('\n')
 		if err != nil {
 			return
 		}
@@ -57,9 +57,9 @@ func (g *guest) read() {
 			continue // the end of what an agent that was killed had begun
 		}
 		select {
-		case g.answers <- r:
-		case <-g.answers: // two that nobody waited for: the newer stays
-			g.answers <- r
+		case g.results <- r:
+		case <-g.results: // two that nobody waited for: the newer stays
+			g.results <- r
 		}
 	}
 }
@@ -68,22 +68,22 @@ func (g *guest) read() {
 func (g *guest) run(ctx context.Context, script string) (string, error) {
 	failed := func(err error) error { return fmt.Errorf("run %q in the guest: %w", script, err) }
 	select {
-	case g.turn <- struct{}{}:
-		defer func() { <-g.turn }()
+	case g.sem <- struct{}{}:
+		defer func() { <-g.sem }()
 	case <-ctx.Done():
 		return "", failed(ctx.Err())
 	}
-	g.next++
+	g.lastID++
 	// Until the agent has opened the port QEMU keeps what is sent.
-	if _, err := g.conn.Write(request(g.next, script)); err != nil {
+	if _, err := g.conn.Write(encodeRequest(g.lastID, script)); err != nil {
 		return "", failed(fmt.Errorf("%w (%w)", ErrOff, err))
 	}
 	for {
-		r, err := receive(ctx, g.answers, g.done)
+		r, err := receive(ctx, g.results, g.done)
 		if err != nil {
 			return "", failed(err)
 		}
-		if r.id != g.next {
+		if r.id != g.lastID {
 			continue
 		}
 		if r.code != 0 {
@@ -112,6 +112,6 @@ func parseResult(line string) (result, error) {
 	return r, nil
 }
 
-func request(id int, script string) []byte {
+func encodeRequest(id int, script string) []byte {
 	return fmt.Appendf(nil, "%d %s\n", id, base64.StdEncoding.EncodeToString([]byte(script)))
 }

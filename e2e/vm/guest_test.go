@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// agentOver runs the commands of a guest as the agent's script does, in a shell of this machine.
-func agentOver(t *testing.T, conn net.Conn, noise string) {
+// startFakeAgent runs the commands of a guest as the agent's script does, in a shell of this machine.
+func startFakeAgent(t *testing.T, conn net.Conn, noise string) {
 	t.Helper()
 	body := agentScript[strings.Index(agentScript, "\twhile read"):strings.Index(agentScript, "\texec 3>&-")]
 	file, err := conn.(*net.UnixConn).File()
@@ -32,23 +32,23 @@ func agentOver(t *testing.T, conn net.Conn, noise string) {
 	})
 }
 
-func pair(t *testing.T) (here, there net.Conn) {
+func connPair(t *testing.T) (client, server net.Conn) {
 	t.Helper()
 	l, err := net.Listen("unix", t.TempDir()+"/s")
 	require.NoError(t, err)
 	defer l.Close()
-	there, err = net.Dial("unix", l.Addr().String())
+	server, err = net.Dial("unix", l.Addr().String())
 	require.NoError(t, err)
-	here, err = l.Accept()
+	client, err = l.Accept()
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = here.Close() })
-	return here, there
+	t.Cleanup(func() { _ = client.Close() })
+	return client, server
 }
 
 func TestACommandsOutputAndExitCodeComeBack(t *testing.T) {
-	here, there := pair(t)
-	g := newGuest(here)
-	agentOver(t, there, "half an answer of the agent befo\n17 0 b2xk\n")
+	client, server := connPair(t)
+	g := newGuest(client)
+	startFakeAgent(t, server, "half an answer of the agent befo\n17 0 b2xk\n")
 	out, err := g.run(t.Context(), "echo 'a  b'; echo err >&2\nprintf 'no newline'")
 	require.NoError(t, err)
 	require.Equal(t, "a  b\nerr\nno newline", out)
@@ -69,9 +69,9 @@ func TestACommandsOutputAndExitCodeComeBack(t *testing.T) {
 }
 
 func TestAnAnswerThatNobodyWaitedForIsNotTheNextOnes(t *testing.T) {
-	here, there := pair(t)
-	g := newGuest(here)
-	requests := bufio.NewReader(there)
+	client, server := connPair(t)
+	g := newGuest(client)
+	requests := bufio.NewReader(server)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		_, _ = requests.ReadString('\n')
@@ -81,7 +81,7 @@ func TestAnAnswerThatNobodyWaitedForIsNotTheNextOnes(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 	go func() {
 		_, _ = requests.ReadString('\n')
-		_, _ = fmt.Fprint(there, "1 0 c2xvdw==\n2 0 ZmFzdA==\n")
+		_, _ = fmt.Fprint(server, "1 0 c2xvdw==\n2 0 ZmFzdA==\n")
 	}()
 	out, err := g.run(t.Context(), "fast")
 	require.NoError(t, err)
@@ -89,11 +89,11 @@ func TestAnAnswerThatNobodyWaitedForIsNotTheNextOnes(t *testing.T) {
 }
 
 func TestACommandEndsWithTheMachine(t *testing.T) {
-	here, there := pair(t)
-	g := newGuest(here)
+	client, server := connPair(t)
+	g := newGuest(client)
 	go func() {
-		_, _ = bufio.NewReader(there).ReadString('\n')
-		_ = there.Close()
+		_, _ = bufio.NewReader(server).ReadString('\n')
+		_ = server.Close()
 	}()
 	_, err := g.run(t.Context(), "reboot")
 	require.ErrorIs(t, err, ErrOff)

@@ -28,23 +28,23 @@ type Machine struct {
 	tap         string
 
 	mu sync.Mutex
-	// run is the QEMU that runs now, nil when the machine is off.
-	run *run
+	// qemu is the QEMU that runs now, nil when the machine is off.
+	qemu *qemuProcess
 	// supervised is closed when nobody starts the machine again.
 	supervised chan struct{}
-	cut        bool
+	powerCut   bool
 	boots      int
 	err        error
 	// changed is closed whenever one of the above changes.
 	changed chan struct{}
 }
 
-// run is one QEMU: from a power-on or a reset to the next.
-type run struct {
-	cmd      *exec.Cmd
-	keyboard io.Writer // the serial line
-	monitor  *monitor
-	guest    *guest
+// qemuProcess is one QEMU: from a power-on or a reset to the next.
+type qemuProcess struct {
+	cmd     *exec.Cmd
+	serial  io.Writer // the serial line
+	monitor *monitor
+	guest   *guest
 }
 
 // Start powers a machine on. It returns once its first QEMU runs.
@@ -55,11 +55,11 @@ func Start(ctx context.Context, opts Options) (*Machine, error) {
 	}
 	m := &Machine{opts: opts, changed: make(chan struct{})}
 	if err := m.prepare(ctx); err != nil {
-		m.remove()
+		m.cleanup()
 		return nil, fmt.Errorf("machine %q: %w", opts.Name, err)
 	}
 	if err := m.PowerOn(ctx); err != nil {
-		m.remove()
+		m.cleanup()
 		return nil, err
 	}
 	return m, nil
@@ -97,7 +97,7 @@ func (m *Machine) prepare(ctx context.Context) error {
 		}
 	}
 	if m.opts.Firmware != BIOS {
-		_, template := m.opts.flash()
+		_, template := m.opts.firmwareFiles()
 		vars, err := os.ReadFile(template)
 		if err == nil {
 			err = os.WriteFile(m.paths().vars, vars, 0o644)
@@ -114,7 +114,7 @@ func (m *Machine) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	if m.opts.Processor == smoketest.ARM64 {
+	if m.opts.Arch == smoketest.ARM64 {
 		m.accelerator = TCG
 		return nil
 	}
@@ -140,7 +140,7 @@ func (m *Machine) paths() paths {
 		hook: in("hook"), monitor: in("monitor"), agent: in("agent"), vars: in("vars.fd"),
 		tpm: in("tpm/socket"), files: map[string]string{},
 	}
-	p.code, _ = m.opts.flash()
+	p.code, _ = m.opts.firmwareFiles()
 	for i, name := range sortedKeys(m.opts.Files) {
 		p.files[name] = in(fmt.Sprintf("file%d", i))
 	}
@@ -151,21 +151,21 @@ func (m *Machine) paths() paths {
 func (m *Machine) PowerOn(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.run != nil || m.supervised != nil && !isClosed(m.supervised) {
+	if m.qemu != nil || m.supervised != nil && !isClosed(m.supervised) {
 		return fmt.Errorf("power on %q: it is on", m.opts.Name)
 	}
-	m.cut, m.err = false, nil
-	r, err := m.launch(ctx, "power on")
+	m.powerCut, m.err = false, nil
+	q, err := m.launch(ctx, "power on")
 	if err != nil {
 		return fmt.Errorf("power on %q: %w", m.opts.Name, err)
 	}
 	m.supervised = make(chan struct{})
-	go m.supervise(r, m.supervised)
+	go m.supervise(q, m.supervised)
 	return nil
 }
 
 // launch starts a QEMU. The caller holds m.mu.
-func (m *Machine) launch(ctx context.Context, why string) (*run, error) {
+func (m *Machine) launch(ctx context.Context, reason string) (*qemuProcess, error) {
 	p := m.paths()
 	var listeners []*net.UnixListener
 	defer func() {
@@ -186,34 +186,34 @@ func (m *Machine) launch(ctx context.Context, why string) (*run, error) {
 		}
 	}
 	m.boots++
-	m.console.start(fmt.Sprintf("%s: start %d", why, m.boots))
-	line := append([]string{"nice", "-n", "5", m.opts.Processor.Program()}, arguments(m.opts, m.accelerator, p, m.tap)...)
+	m.console.markPowerOn(fmt.Sprintf("%s: start %d", reason, m.boots))
+	argv := append([]string{"nice", "-n", "5", m.opts.Arch.Program()}, qemuArgs(m.opts, m.accelerator, p, m.tap)...)
 	if m.opts.Network != nil {
-		line = m.opts.Network.inside(line)
+		argv = m.opts.Network.wrapCommand(argv)
 	}
-	cmd := exec.Command(line[0], line[1:]...)
+	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env = append(os.Environ(), smoketest.HugePages)
-	complaints, err := os.OpenFile(filepath.Join(m.dir, "stderr"), os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o644)
+	stderr, err := os.OpenFile(filepath.Join(m.dir, "stderr"), os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o644)
 	if err != nil {
 		return nil, err
 	}
-	defer complaints.Close()
-	cmd.Stdout, cmd.Stderr = m.console, complaints
-	keyboard, err := cmd.StdinPipe()
+	defer stderr.Close()
+	cmd.Stdout, cmd.Stderr = m.console, stderr
+	serial, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, fmt.Errorf("start QEMU: %w", err)
 	}
-	if m.opts.Echo > 0 {
-		cmd.Stdout = io.MultiWriter(m.console, &echo{line: keyboard, left: m.opts.Echo})
+	if m.opts.EchoBytes > 0 {
+		cmd.Stdout = io.MultiWriter(m.console, &echoWriter{serial: serial, remaining: m.opts.EchoBytes})
 	}
-	cmd.WaitDelay = stopTime
+	cmd.WaitDelay = stopTimeout
 	dieWithParent(cmd)
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start QEMU: %w", err)
 	}
 	var conns [2]net.Conn
 	for i, l := range listeners {
-		if err = l.SetDeadline(time.Now().Add(stopTime)); err == nil {
+		if err = l.SetDeadline(time.Now().Add(stopTimeout)); err == nil {
 			stop := context.AfterFunc(ctx, func() { _ = l.SetDeadline(time.Unix(1, 0)) }) // makes Accept return
 			conns[i], err = l.Accept()
 			stop()
@@ -221,70 +221,70 @@ func (m *Machine) launch(ctx context.Context, why string) (*run, error) {
 		if err != nil {
 			_ = cmd.Process.Kill() // how it ends is known
 			_ = cmd.Wait()
-			said, _ := os.ReadFile(complaints.Name()) // as much as there is
-			return nil, fmt.Errorf("QEMU did not connect: %w: %s", err, said)
+			output, _ := os.ReadFile(stderr.Name()) // as much as there is
+			return nil, fmt.Errorf("QEMU did not connect: %w: %s", err, output)
 		}
 	}
-	r := &run{cmd: cmd, keyboard: keyboard, monitor: newMonitor(conns[0]), guest: newGuest(conns[1])}
-	if _, err := r.monitor.ask(ctx, "qmp_capabilities", nil); err != nil {
-		r.end()
+	q := &qemuProcess{cmd: cmd, serial: serial, monitor: newMonitor(conns[0]), guest: newGuest(conns[1])}
+	if _, err := q.monitor.execute(ctx, "qmp_capabilities", nil); err != nil {
+		q.kill()
 		return nil, err
 	}
-	m.run = r
+	m.qemu = q
 	m.opts.Snapshot = "" // what comes next is a boot
-	m.tell()
-	return r, nil
+	m.notify()
+	return q, nil
 }
 
-// end kills QEMU and waits for what belongs to it.
-func (r *run) end() {
-	_ = r.cmd.Process.Kill() // it may have ended
-	r.wait()
+// kill kills QEMU and waits for what belongs to it.
+func (q *qemuProcess) kill() {
+	_ = q.cmd.Process.Kill() // it may have ended
+	q.wait()
 }
 
-func (r *run) wait() {
-	_ = r.cmd.Wait() // the monitor says how it ended
-	<-r.monitor.done
-	<-r.guest.done
+func (q *qemuProcess) wait() {
+	_ = q.cmd.Wait() // the monitor says how it ended
+	<-q.monitor.done
+	<-q.guest.done
 }
 
 // supervise starts a new QEMU when the machine resets.
-func (m *Machine) supervise(r *run, done chan struct{}) {
+func (m *Machine) supervise(q *qemuProcess, done chan struct{}) {
 	defer close(done)
 	resets := 0
 	for {
-		r.wait()
+		q.wait()
 		m.mu.Lock()
-		m.run = nil
-		again := !m.cut && (r.monitor.reason == "guest-reset" || r.monitor.reason == "guest-panic" ||
-			r.monitor.reason == "host-qmp-system-reset")
+		m.qemu = nil
+		restart := !m.powerCut && (q.monitor.reason == "guest-reset" || q.monitor.reason == "guest-panic" ||
+			q.monitor.reason == "host-qmp-system-reset")
 		switch {
-		case !m.cut && r.monitor.reason == "":
-			said, _ := os.ReadFile(filepath.Join(m.dir, "stderr")) // as much as there is
-			m.err = fmt.Errorf("QEMU ended by itself: %s", said)
-		case again && resets >= max(m.opts.Resets, 0):
-			m.err = fmt.Errorf("%w: %d times", ErrResets, resets)
-		case again:
+		case !m.powerCut && q.monitor.reason == "":
+			output, _ := os.ReadFile(filepath.Join(m.dir, "stderr")) // as much as there is
+			m.err = fmt.Errorf("QEMU ended by itself: %s", output)
+		case restart && resets >= max(m.opts.MaxResets, 0):
+			m.err = fmt.Errorf("%w: %d times", ErrResetLoop, resets)
+		case restart:
 			resets++
 			// Its own time: nobody waits for this one in particular.
-			ctx, cancel := context.WithTimeout(context.Background(), stopTime)
+			ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 			next, err := m.launch(ctx, "reset")
 			cancel()
 			if err == nil {
 				m.mu.Unlock()
-				r = next
+				q = next
 				continue
 			}
 			m.err = err
 		}
-		m.tell()
+		m.notify()
 		m.mu.Unlock()
 		return
 	}
 }
 
-// tell wakes who waits for a change. The caller holds m.mu.
-func (m *Machine) tell() {
+// notify wakes who waits for a change. The caller holds m.mu.
+func (m *Machine) notify() {
 	close(m.changed)
 	m.changed = make(chan struct{})
 }
@@ -292,9 +292,9 @@ func (m *Machine) tell() {
 // PowerCut ends QEMU at once. What the guest has not flushed may be lost, as with a disk that has a cache.
 func (m *Machine) PowerCut() {
 	m.mu.Lock()
-	m.cut = true
-	if m.run != nil {
-		_ = m.run.cmd.Process.Kill() // it may have ended
+	m.powerCut = true
+	if m.qemu != nil {
+		_ = m.qemu.cmd.Process.Kill() // it may have ended
 	}
 	done := m.supervised
 	m.mu.Unlock()
@@ -336,7 +336,7 @@ func (m *Machine) Boots() int {
 func (m *Machine) WaitBoots(ctx context.Context, n int) error {
 	for {
 		m.mu.Lock()
-		boots, err, changed, off := m.boots, m.err, m.changed, m.run == nil
+		boots, err, changed, off := m.boots, m.err, m.changed, m.qemu == nil
 		m.mu.Unlock()
 		switch {
 		case boots >= n && !off:
@@ -387,14 +387,14 @@ func (m *Machine) WaitFor(ctx context.Context, pattern *regexp.Regexp) (string, 
 }
 
 // Type types a line on the serial console.
-func (m *Machine) Type(line string) error {
+func (m *Machine) Type(argv string) error {
 	m.mu.Lock()
-	r := m.run
+	q := m.qemu
 	m.mu.Unlock()
-	if r == nil {
+	if q == nil {
 		return fmt.Errorf("type in %q: %w", m.opts.Name, ErrOff)
 	}
-	_, err := io.WriteString(r.keyboard, line+"\r")
+	_, err := io.WriteString(q.serial, argv+"\r")
 	return err
 }
 
@@ -403,14 +403,14 @@ func (m *Machine) Type(line string) error {
 func (m *Machine) Run(ctx context.Context, script string) (string, error) {
 	for {
 		m.mu.Lock()
-		r, err, changed := m.run, m.err, m.changed
-		off := m.run == nil && (m.cut || m.err != nil || m.supervised == nil || isClosed(m.supervised))
+		q, err, changed := m.qemu, m.err, m.changed
+		off := m.qemu == nil && (m.powerCut || m.err != nil || m.supervised == nil || isClosed(m.supervised))
 		m.mu.Unlock()
 		if off {
 			return "", fmt.Errorf("run %q in %q: %w", script, m.opts.Name, errors.Join(ErrOff, err))
 		}
-		if r != nil {
-			return r.guest.run(ctx, script)
+		if q != nil {
+			return q.guest.run(ctx, script)
 		}
 		select {
 		case <-changed:
@@ -424,21 +424,21 @@ func (m *Machine) Run(ctx context.Context, script string) (string, error) {
 // cannot be done with UEFI, whose flash is not part of a snapshot.
 func (m *Machine) Save(ctx context.Context, name string) error {
 	m.mu.Lock()
-	r := m.run
+	q := m.qemu
 	m.mu.Unlock()
-	if r == nil {
+	if q == nil {
 		return fmt.Errorf("save %q: %w", m.opts.Name, ErrOff)
 	}
-	return r.monitor.human(ctx, "savevm "+name)
+	return q.monitor.executeHMP(ctx, "savevm "+name)
 }
 
 // Close cuts the power and removes what the machine had outside of its disk.
 func (m *Machine) Close() {
 	m.PowerCut()
-	m.remove()
+	m.cleanup()
 }
 
-func (m *Machine) remove() {
+func (m *Machine) cleanup() {
 	if m.console != nil {
 		m.console.close()
 	}

@@ -12,17 +12,17 @@ import (
 
 // monitor speaks QMP with one QEMU: how it ended, and snapshots.
 type monitor struct {
-	conn    net.Conn
-	answers chan answer
+	conn      net.Conn
+	responses chan qmpMessage
 	// done is closed when QEMU has hung up; reason is valid from then on.
 	done   chan struct{}
 	reason string
-	// asking is held during a question: answers come in order.
-	asking sync.Mutex
+	// mu is held during a question: answers come in order.
+	mu sync.Mutex
 }
 
-// answer is what QMP sends: a greeting, an answer, or an event.
-type answer struct {
+// qmpMessage is what QMP sends: a greeting, an answer, or an event.
+type qmpMessage struct {
 	Return json.RawMessage
 	Error  *struct{ Desc string }
 	Event  string
@@ -31,7 +31,7 @@ type answer struct {
 
 // newMonitor takes a connection that QEMU has just made, and ends with it.
 func newMonitor(conn net.Conn) *monitor {
-	m := &monitor{conn: conn, answers: make(chan answer, 1), done: make(chan struct{})}
+	m := &monitor{conn: conn, responses: make(chan qmpMessage, 1), done: make(chan struct{})}
 	go m.read()
 	return m
 }
@@ -39,37 +39,37 @@ func newMonitor(conn net.Conn) *monitor {
 func (m *monitor) read() {
 	defer close(m.done)
 	defer m.conn.Close()
-	from := json.NewDecoder(bufio.NewReader(m.conn))
+	decoder := json.NewDecoder(bufio.NewReader(m.conn))
 	for {
-		var a answer
-		if err := from.Decode(&a); err != nil {
+		var msg qmpMessage
+		if err := decoder.Decode(&msg); err != nil {
 			return // QEMU has ended
 		}
 		switch {
-		case a.Event == "SHUTDOWN":
-			m.reason = a.Data.Reason
-		case a.Return != nil || a.Error != nil:
+		case msg.Event == "SHUTDOWN":
+			m.reason = msg.Data.Reason
+		case msg.Return != nil || msg.Error != nil:
 			select {
-			case m.answers <- a:
+			case m.responses <- msg:
 			default: // the one who asked has gone
 			}
 		}
 	}
 }
 
-// ask sends a command and returns its answer.
-func (m *monitor) ask(ctx context.Context, command string, arguments map[string]any) (json.RawMessage, error) {
-	m.asking.Lock()
-	defer m.asking.Unlock()
+// execute sends a command and returns its answer.
+func (m *monitor) execute(ctx context.Context, command string, arguments map[string]any) (json.RawMessage, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	select {
-	case <-m.answers: // of one who did not wait for it
+	case <-m.responses: // of one who did not wait for it
 	default:
 	}
-	question := map[string]any{"execute": command}
+	req := map[string]any{"execute": command}
 	if arguments != nil {
-		question["arguments"] = arguments
+		req["arguments"] = arguments
 	}
-	raw, err := json.Marshal(question)
+	raw, err := json.Marshal(req)
 	if err == nil {
 		if _, err = m.conn.Write(append(raw, '\n')); err != nil {
 			err = fmt.Errorf("%w (%w)", ErrOff, err)
@@ -78,37 +78,37 @@ func (m *monitor) ask(ctx context.Context, command string, arguments map[string]
 	if err != nil {
 		return nil, fmt.Errorf("ask QEMU to %s: %w", command, err)
 	}
-	a, err := receive(ctx, m.answers, m.done)
+	msg, err := receive(ctx, m.responses, m.done)
 	if err != nil {
 		return nil, fmt.Errorf("ask QEMU to %s: %w", command, err)
 	}
-	if a.Error != nil {
-		return nil, fmt.Errorf("ask QEMU to %s: %s", command, a.Error.Desc)
+	if msg.Error != nil {
+		return nil, fmt.Errorf("ask QEMU to %s: %s", command, msg.Error.Desc)
 	}
-	return a.Return, nil
+	return msg.Return, nil
 }
 
 // receive waits for an answer: also one that came before QEMU hung up, else ErrOff from then on.
-func receive[A any](ctx context.Context, answers <-chan A, done <-chan struct{}) (A, error) {
+func receive[A any](ctx context.Context, responses <-chan A, done <-chan struct{}) (A, error) {
 	var none A
 	select {
-	case a := <-answers:
-		return a, nil
+	case msg := <-responses:
+		return msg, nil
 	case <-done:
 	case <-ctx.Done():
 		return none, ctx.Err()
 	}
 	select {
-	case a := <-answers:
-		return a, nil
+	case msg := <-responses:
+		return msg, nil
 	default:
 		return none, ErrOff
 	}
 }
 
-// human runs a command of the monitor that people use. What it prints is an error.
-func (m *monitor) human(ctx context.Context, line string) error {
-	raw, err := m.ask(ctx, "human-monitor-command", map[string]any{"command-line": line})
+// executeHMP runs a command of the monitor that people use. What it prints is an error.
+func (m *monitor) executeHMP(ctx context.Context, line string) error {
+	raw, err := m.execute(ctx, "human-monitor-command", map[string]any{"command-line": line})
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ const bridgeName = "br0"
 // NewNetwork makes a segment.
 func NewNetwork(ctx context.Context) (*Network, error) {
 	n := &Network{ns: netns.None(), prefix: hostPrefix}
-	err := n.make()
+	err := n.setup()
 	if err == nil {
 		err = n.StartDHCP(ctx, 10, 99, 12*time.Hour)
 	}
@@ -58,8 +58,8 @@ func NewNetwork(ctx context.Context) (*Network, error) {
 	return n, nil
 }
 
-func (n *Network) make() error {
-	err := onThread(func() error {
+func (n *Network) setup() error {
+	err := onLockedThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -113,13 +113,13 @@ func (n *Network) StartDHCP(ctx context.Context, first, last int, lease time.Dur
 	}
 	in := func(name string) string { return filepath.Join(n.dir, name) }
 	// With another group than the test's it would forget that it dies with the test.
-	line := n.inside([]string{
+	argv := n.wrapCommand([]string{
 		"dnsmasq", "--keep-in-foreground", "--user=root", "--group=root", "--conf-file=/dev/null", "--port=0",
 		"--no-ping", "--interface=" + bridgeName, "--bind-interfaces", "--dhcp-authoritative",
 		fmt.Sprintf("--dhcp-range=10.77.0.%d,10.77.0.%d,%d", first, last, int(lease.Seconds())),
 		"--pid-file=", "--dhcp-leasefile=" + in("leases"), "--log-facility=" + in("log"),
 	})
-	n.dhcp = exec.Command(line[0], line[1:]...)
+	n.dhcp = exec.Command(argv[0], argv[1:]...)
 	dieWithParent(n.dhcp)
 	if err := n.dhcp.Start(); err != nil {
 		n.dhcp = nil
@@ -140,15 +140,15 @@ func (n *Network) StopDHCP() {
 	}
 }
 
-// inside returns the command line that runs another in the namespace. Not `ip netns exec`, which takes /sys away.
-func (n *Network) inside(line []string) []string {
-	return append([]string{"nsenter", fmt.Sprintf("--net=/proc/%d/fd/%d", os.Getpid(), int(n.ns)), "--"}, line...)
+// wrapCommand returns the command line that runs another in the namespace. Not `ip netns exec`, which takes /sys away.
+func (n *Network) wrapCommand(argv []string) []string {
+	return append([]string{"nsenter", fmt.Sprintf("--net=/proc/%d/fd/%d", os.Getpid(), int(n.ns)), "--"}, argv...)
 }
 
 // Command returns a command that runs on the segment, as Host.
 func (n *Network) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
-	line := n.inside(append([]string{name}, args...))
-	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
+	argv := n.wrapCommand(append([]string{name}, args...))
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	dieWithParent(cmd)
 	return cmd
 }
@@ -156,7 +156,7 @@ func (n *Network) Command(ctx context.Context, name string, args ...string) *exe
 // Listen returns a listener on Host, e.g. for a registry.
 func (n *Network) Listen(ctx context.Context, port int) (net.Listener, error) {
 	var l net.Listener
-	err := onThread(func() error {
+	err := onLockedThread(func() error {
 		if err := netns.Set(n.ns); err != nil {
 			return err
 		}
@@ -173,7 +173,7 @@ func (n *Network) Listen(ctx context.Context, port int) (net.Listener, error) {
 // Dial connects from Host to a machine.
 func (n *Network) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	var c net.Conn
-	err := onThread(func() error {
+	err := onLockedThread(func() error {
 		if err := netns.Set(n.ns); err != nil {
 			return err
 		}
@@ -193,8 +193,8 @@ func (n *Network) Address(mac string) (netip.Addr, bool) {
 	if err != nil {
 		return netip.Addr{}, false // none yet
 	}
-	for line := range bytes.Lines(leases) {
-		fields := bytes.Fields(line) // expiry, MAC, address, …
+	for argv := range bytes.Lines(leases) {
+		fields := bytes.Fields(argv) // expiry, MAC, address, …
 		if len(fields) > 2 && bytes.EqualFold(fields[1], []byte(mac)) {
 			a, err := netip.ParseAddr(string(fields[2]))
 			return a, err == nil
@@ -231,7 +231,7 @@ func (n *Network) addTap() (string, error) {
 	n.mu.Unlock()
 	tap := &netlink.Tuntap{LinkAttrs: netlink.LinkAttrs{Name: name}, Mode: netlink.TUNTAP_MODE_TAP}
 	// TUNSETIFF works in the namespace of the thread.
-	err := onThread(func() error {
+	err := onLockedThread(func() error {
 		if err := netns.Set(n.ns); err != nil {
 			return err
 		}
@@ -270,26 +270,26 @@ func (n *Network) Close() {
 	}
 }
 
-// onThread runs fn on a thread that may move into another network namespace, and comes back.
-func onThread(fn func() error) error {
+// onLockedThread runs fn on a thread that may move into another network namespace, and comes back.
+func onLockedThread(fn func() error) error {
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread()
-		home, err := netns.Get()
+		origin, err := netns.Get()
 		if err != nil {
 			runtime.UnlockOSThread()
 			done <- err
 			return
 		}
-		defer home.Close()
+		defer origin.Close()
 		err = fn()
-		back := netns.Set(home)
-		if back == nil {
+		restoreErr := netns.Set(origin)
+		if restoreErr == nil {
 			// Only then: a thread that stays elsewhere ends with its goroutine. One that ends takes along the processes
 			// that it started, so fn starts none.
 			runtime.UnlockOSThread()
 		}
-		done <- errors.Join(err, back)
+		done <- errors.Join(err, restoreErr)
 	}()
 	return <-done
 }

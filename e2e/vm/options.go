@@ -37,12 +37,12 @@ type Options struct {
 	Disk string
 	// SectorSize of Disk in bytes is 512 when 0. With 4096 no BIOS starts from it.
 	SectorSize int
-	// MoreDisks are further disks, raw or qcow2 by their name's end.
-	MoreDisks []string
+	// ExtraDisks are further disks, raw or qcow2 by their name's end.
+	ExtraDisks []string
 	// CD is the image of a CD in the machine's drive. It is started where no disk starts.
 	CD string
-	// Processor is AMD64 when empty. ARM64 is emulated.
-	Processor smoketest.Processor
+	// Arch is AMD64 when empty. ARM64 is emulated.
+	Arch smoketest.Processor
 	// Firmware is BIOS when empty; for ARM64 it is UEFI.
 	Firmware Firmware
 	// BootOrder is what the firmware tries, as QEMU's -boot order: "c" the disk, "n" the network. Without it no firmware
@@ -60,14 +60,14 @@ type Options struct {
 	Script string
 	// Files are further fw_cfg files, by name, e.g. "opt/muster/token".
 	Files map[string]string
-	// Resets is how often a machine that resets is started again. Default 12; less than 0 means not once.
-	Resets int
+	// MaxResets is how often a machine that resets is started again. Default 12; less than 0 means not once.
+	MaxResets int
 	// LogDir gets the console's log. Default: the environment's MUSTER_VM_LOGS, else a folder that Close removes.
 	LogDir string
 	// ClockOffset is how far the machine's clock is ahead of this machine's when its power comes on.
 	ClockOffset time.Duration
-	// Echo is how many of the bytes that each start prints first come back on the serial line, as from a modem.
-	Echo int
+	// EchoBytes is how many of the bytes that each start prints first come back on the serial line, as from a modem.
+	EchoBytes int
 	// TPM gives the machine a TPM 2.0.
 	TPM bool
 	// Snapshot is the snapshot of Disk (Machine.Save) to go on from in place of the first boot.
@@ -75,29 +75,29 @@ type Options struct {
 }
 
 const (
-	defaultMemory = 1024
-	defaultCPUs   = 2
-	defaultResets = 12
+	defaultMemoryMiB = 1024
+	defaultCPUs      = 2
+	defaultMaxResets = 12
 )
 
 func (o Options) withDefaults() (Options, error) {
 	if o.Name == "" {
 		o.Name = "vm"
 	}
-	if o.Processor == smoketest.ARM64 {
+	if o.Arch == smoketest.ARM64 {
 		o.Firmware = UEFI
 	}
 	if o.Firmware == "" {
 		o.Firmware = BIOS
 	}
 	if o.MemoryMiB == 0 {
-		o.MemoryMiB = defaultMemory
+		o.MemoryMiB = defaultMemoryMiB
 	}
 	if o.CPUs == 0 {
 		o.CPUs = defaultCPUs
 	}
-	if o.Resets == 0 {
-		o.Resets = defaultResets
+	if o.MaxResets == 0 {
+		o.MaxResets = defaultMaxResets
 	}
 	if o.Firmware != BIOS && o.Firmware != UEFI && o.Firmware != SecureUEFI {
 		return o, fmt.Errorf("firmware is %q: not %q, %q or %q", o.Firmware, BIOS, UEFI, SecureUEFI)
@@ -113,9 +113,9 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// flash returns the UEFI of Debian's packages: ovmf, for flash of 4 MiB, and qemu-efi-aarch64.
-func (o Options) flash() (code, vars string) {
-	if o.Processor == smoketest.ARM64 {
+// firmwareFiles returns the UEFI of Debian's packages: ovmf, for flash of 4 MiB, and qemu-efi-aarch64.
+func (o Options) firmwareFiles() (code, vars string) {
+	if o.Arch == smoketest.ARM64 {
 		return "/usr/share/AAVMF/AAVMF_CODE.fd", "/usr/share/AAVMF/AAVMF_VARS.fd"
 	}
 	if o.Firmware == SecureUEFI {
@@ -130,17 +130,17 @@ type paths struct {
 	files                                 map[string]string
 }
 
-// arguments returns QEMU's command line for a machine; tap is empty without a network.
-func arguments(o Options, a Accelerator, p paths, tap string) []string {
+// qemuArgs returns QEMU's command line for a machine; tap is empty without a network.
+func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 	args := append([]string{"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"},
-		o.Processor.Arguments(a == KVM)...)
+		o.Arch.Arguments(a == KVM)...)
 	if o.Firmware != BIOS {
-		board := o.Processor.Machine()
+		machineType := o.Arch.Machine()
 		if o.Firmware == SecureUEFI { // variables that the system cannot write by itself
-			board += ",smm=on"
+			machineType += ",smm=on"
 			args = append(args, "-global", "driver=cfi.pflash01,property=secure,value=on")
 		}
-		args = append(args, "-machine", board,
+		args = append(args, "-machine", machineType,
 			"-drive", "if=pflash,format=raw,readonly=on,file="+p.code,
 			"-drive", "if=pflash,format=raw,file="+p.vars)
 	} else {
@@ -166,7 +166,7 @@ func arguments(o Options, a Accelerator, p paths, tap string) []string {
 		args = append(args, "-drive", "if=none,id=disk,format=qcow2,file="+o.Disk, "-device",
 			fmt.Sprintf("virtio-blk-pci,drive=disk,logical_block_size=%d,physical_block_size=%[1]d", o.SectorSize))
 	}
-	for _, disk := range o.MoreDisks {
+	for _, disk := range o.ExtraDisks {
 		args = append(args, "-drive", "if=virtio,format="+diskFormat(disk)+",file="+disk)
 	}
 	if o.CD != "" {
@@ -178,11 +178,11 @@ func arguments(o Options, a Accelerator, p paths, tap string) []string {
 			"-device", "tpm-crb,tpmdev=tpm0")
 	}
 	if tap != "" {
-		card := "virtio-net-pci,netdev=net0,"
+		nic := "virtio-net-pci,netdev=net0,"
 		if !strings.Contains(o.BootOrder, "n") {
-			card += "romfile=," // it has what starts from the network
+			nic += "romfile=," // it has what starts from the network
 		}
-		args = append(args, "-netdev", "tap,id=net0,ifname="+tap+",script=no,downscript=no", "-device", card+"mac="+o.MAC)
+		args = append(args, "-netdev", "tap,id=net0,ifname="+tap+",script=no,downscript=no", "-device", nic+"mac="+o.MAC)
 	}
 	if o.BootOrder != "" {
 		// A BIOS that finds nothing begins anew, as those of many machines do. QEMU's halts unless it is told a time, in ms.
@@ -210,5 +210,5 @@ func diskFormat(path string) string {
 	return "raw"
 }
 
-// stopTime is what a machine gets to power itself off, and a killed QEMU to be gone.
-const stopTime = time.Minute
+// stopTimeout is what a machine gets to power itself off, and a killed QEMU to be gone.
+const stopTimeout = time.Minute

@@ -29,7 +29,7 @@ func TestTheCommandLineFollowsTheOptions(t *testing.T) {
 		o, err := Options{Disk: "d.qcow2"}.withDefaults()
 		require.NoError(t, err)
 		change(&o)
-		return strings.Join(arguments(o, a, paths{
+		return strings.Join(qemuArgs(o, a, paths{
 			hook: "H", monitor: "M", agent: "A", vars: "V", code: "C",
 			files: map[string]string{"opt/b": "2", "opt/a": "1"},
 		}, tap), " ")
@@ -41,7 +41,7 @@ func TestTheCommandLineFollowsTheOptions(t *testing.T) {
 	require.NotContains(t, plain, "-netdev")
 	require.Contains(t, line(func(o *Options) { o.CD = "c.iso" }, TCG, ""),
 		"media=cdrom,readonly=on,format=raw,file=c.iso")
-	uefi := line(func(o *Options) { o.Firmware, o.MAC, o.MoreDisks = UEFI, "52:54:00:00:00:01", []string{"e.raw"} },
+	uefi := line(func(o *Options) { o.Firmware, o.MAC, o.ExtraDisks = UEFI, "52:54:00:00:00:01", []string{"e.raw"} },
 		KVM, "tap1")
 	require.Contains(t, uefi, "-accel kvm -cpu host -machine q35 -drive if=pflash,format=raw,readonly=on,file=C -drive if=pflash,format=raw,file=V")
 	require.Contains(t, uefi, "-drive if=virtio,format=raw,file=e.raw")

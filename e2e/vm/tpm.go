@@ -22,8 +22,8 @@ func startTPM(ctx context.Context, socket string) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start swtpm: %w", err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -31,7 +31,7 @@ func startTPM(ctx context.Context, socket string) error {
 			return nil
 		}
 		select {
-		case err := <-ended:
+		case err := <-exited:
 			return fmt.Errorf("swtpm ended: %v", err) //nolint:errorlint // only for people
 		case <-ctx.Done():
 			return ctx.Err()

@@ -63,21 +63,21 @@ func (j Job) Start(args []string, input []byte) error {
 		return err
 	}
 	defer log.Close()
-	stdin, err := inMemory(input)
+	stdin, err := newMemFile(input)
 	if err != nil {
 		return err
 	}
 	defer stdin.Close()
-	program, err := os.Executable()
+	executable, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	line := append([]string{program}, args...)
+	argv := append([]string{executable}, args...)
 	if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
 		// logind may end whatever a session has started (KillUserProcesses), but for what has a scope of its own.
-		line = append([]string{"systemd-run", "--scope", "--quiet", "--description=muster " + j.Name}, line...)
+		argv = append([]string{"systemd-run", "--scope", "--quiet", "--description=muster " + j.Name}, argv...)
 	}
-	cmd := exec.Command(line[0], line[1:]...)
+	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, log, log
 	cmd.ExtraFiles = []*os.File{lock}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -87,14 +87,14 @@ func (j Job) Start(args []string, input []byte) error {
 	return cmd.Process.Release() // it may live longer than this command
 }
 
-// inMemory returns a file that nobody else can open. What is given may be secret, and longer than a pipe holds.
-func inMemory(given []byte) (*os.File, error) {
+// newMemFile returns a file that nobody else can open. What is given may be secret, and longer than a pipe holds.
+func newMemFile(data []byte) (*os.File, error) {
 	fd, err := unix.MemfdCreate("given", unix.MFD_CLOEXEC)
 	if err != nil {
 		return nil, err
 	}
 	f := os.NewFile(uintptr(fd), "given")
-	_, err = f.Write(given)
+	_, err = f.Write(data)
 	if err == nil {
 		_, err = f.Seek(0, io.SeekStart)
 	}
@@ -104,8 +104,8 @@ func inMemory(given []byte) (*os.File, error) {
 	return f, nil
 }
 
-// running reports whether the job holds its lock.
-func (j Job) running() bool {
+// isRunning reports whether the job holds its lock.
+func (j Job) isRunning() bool {
 	lock, err := os.Open(j.path(".lock"))
 	if err != nil {
 		return false
@@ -117,28 +117,28 @@ func (j Job) running() bool {
 }
 
 // Stop sends SIGTERM to the job, waits for it to exit, and reports whether it was running.
-func (j Job) Stop(ctx context.Context) (was bool, err error) {
-	for j.running() {
-		if !was {
+func (j Job) Stop(ctx context.Context) (wasRunning bool, err error) {
+	for j.isRunning() {
+		if !wasRunning {
 			log, err := os.Open(j.path(".jsonl"))
 			if err != nil {
 				return false, err
 			}
 			var first struct{ PID int } // it may not be written yet
 			_ = errors.Join(json.NewDecoder(log).Decode(&first), log.Close())
-			if was = first.PID > 0; was {
+			if wasRunning = first.PID > 0; wasRunning {
 				if err := unix.Kill(first.PID, unix.SIGTERM); err != nil && !errors.Is(err, unix.ESRCH) {
-					return was, fmt.Errorf("stop the %s: %w", j.Name, err)
+					return wasRunning, fmt.Errorf("stop the %s: %w", j.Name, err)
 				}
 			}
 		}
 		select {
 		case <-ctx.Done():
-			return was, ctx.Err()
+			return wasRunning, ctx.Err()
 		case <-time.After(jobPollInterval):
 		}
 	}
-	return was, nil
+	return wasRunning, nil
 }
 
 // Follow opens the job's log. A read at its end calls wait until there is more, the job has exited, or wait fails.
@@ -147,21 +147,21 @@ func (j Job) Follow(wait func() error) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	return tail{log, j.running, wait}, nil
+	return tailReader{log, j.isRunning, wait}, nil
 }
 
-// tail reads a file until nobody writes it any more.
-type tail struct {
+// tailReader reads a file until nobody writes it any more.
+type tailReader struct {
 	io.ReadCloser
-	written func() bool
-	wait    func() error
+	hasWriter func() bool
+	wait      func() error
 }
 
-func (t tail) Read(p []byte) (int, error) {
+func (t tailReader) Read(p []byte) (int, error) {
 	for {
-		written := t.written() // before the look: the last words may come in between
+		hasWriter := t.hasWriter() // before the look: the last words may come in between
 		n, err := t.ReadCloser.Read(p)
-		if n > 0 || !errors.Is(err, io.EOF) || !written {
+		if n > 0 || !errors.Is(err, io.EOF) || !hasWriter {
 			return n, err
 		}
 		if err := t.wait(); err != nil {

@@ -20,9 +20,9 @@ import (
 func main() {
 	err := errors.New("use answer DIR or need LOCK")
 	if len(os.Args) == 3 && os.Args[1] == "answer" {
-		err = answer(os.Args[2])
+		err = serve(os.Args[2])
 	} else if len(os.Args) == 3 && os.Args[1] == "need" {
-		err = need(os.Args[2])
+		err = setPeer(os.Args[2])
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "neighbour:", err)
@@ -30,26 +30,26 @@ func main() {
 	}
 }
 
-func answer(dir string) error {
+func serve(dir string) error {
 	text, err := os.ReadFile(filepath.Join(dir, "asker.json"))
 	if err != nil {
 		return err
 	}
-	var asker struct{ Identity unlock.Identity }
-	if err := json.Unmarshal(text, &asker); err != nil {
+	var client struct{ Identity unlock.Identity }
+	if err := json.Unmarshal(text, &client); err != nil {
 		return err
 	}
-	chip, err := unlock.FindChip(filepath.Join(dir, "no-tpm"))
+	sealer, err := unlock.FindChip(filepath.Join(dir, "no-tpm"))
 	if err != nil {
 		return err
 	}
 	path := filepath.Join(dir, "unlock.json")
-	lock, err := unlock.Open(path, chip)
+	lock, err := unlock.Open(path, sealer)
 	if errors.Is(err, fs.ErrNotExist) {
-		lock, err = unlock.Create(path, chip, unlock.NewDiskKey())
+		lock, err = unlock.Create(path, sealer, unlock.NewDiskKey())
 	}
 	if err == nil {
-		err = lock.Answer([]unlock.Identity{asker.Identity})
+		err = lock.Answer([]unlock.Identity{client.Identity})
 	}
 	if err == nil {
 		err = json.NewEncoder(os.Stdout).Encode(lock.Identity())
@@ -60,17 +60,17 @@ func answer(dir string) error {
 	return lock.Serve(context.Background(), slog.Default())
 }
 
-func need(path string) error {
-	var other unlock.Identity
-	if err := json.NewDecoder(os.Stdin).Decode(&other); err != nil {
+func setPeer(path string) error {
+	var peer unlock.Identity
+	if err := json.NewDecoder(os.Stdin).Decode(&peer); err != nil {
 		return err
 	}
-	chip, err := unlock.FindChip(unlock.TPMDevice)
+	sealer, err := unlock.FindChip(unlock.TPMDevice)
 	if err != nil {
 		return err
 	}
-	defer chip.Close() // nothing was written to it
-	lock, err := unlock.Open(path, chip)
+	defer sealer.Close() // nothing was written to it
+	lock, err := unlock.Open(path, sealer)
 	if err != nil {
 		return err
 	}
@@ -78,5 +78,5 @@ func need(path string) error {
 	if err != nil {
 		return err
 	}
-	return lock.SetNeighbours(context.Background(), key, []unlock.Identity{other})
+	return lock.SetNeighbours(context.Background(), key, []unlock.Identity{peer})
 }

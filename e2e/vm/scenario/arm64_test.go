@@ -14,15 +14,15 @@ import (
 // installs it, it joins a site, takes an image with the other machine, goes back from a bad one, and has a recovery.
 func TestAnArm64MachineInstallsItselfAndIsUpgradedTogetherWithAnAMD64One(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 2)
+	acquireCapacity(t, 2)
 	network := newNetwork(t)
-	master := formed(t, vm.Options{Name: testName(t) + "-amd64", Network: network})
+	master := startFormed(t, vm.Options{Name: testName(t) + "-amd64", Network: network})
 	config := strings.Replace(master.sh("cat /oem/90_custom.yaml"), "minimum_nodes: 1", "join_only: true", 1)
 	opts := vm.Options{
-		Name: testName(t) + "-arm64", Processor: smoketest.ARM64, Network: network, Disk: emptyDisk(t), CD: arm.medium(t, config),
+		Name: testName(t) + "-arm64", Arch: smoketest.ARM64, Network: network, Disk: emptyDisk(t), CD: armSystem.installerISO(t, config),
 	}
-	m := start(t, opts)
-	m.eventually(installTime, "the installed system", func() bool { return m.boot().Slot == "active" })
+	m := startMachine(t, opts)
+	m.eventually(installTimeout, "the installed system", func() bool { return m.bootReport().Slot == "active" })
 	m.waitReady()
 	m.waitGood()
 	requireLayout(t, m)
@@ -31,34 +31,34 @@ func TestAnArm64MachineInstallsItselfAndIsUpgradedTogetherWithAnAMD64One(t *test
 	require.Equal(t, master.status().Site, m.status().Site)
 	identity := m.identity()
 
-	require.Equal(t, "done", master.rollOut(together(t, "both:v2", arm.push(t, "v2"), bare.push(t, "v2"))))
+	require.Equal(t, "done", master.rollOut(pushIndex(t, "both:v2", armSystem.push(t, "v2"), bareSystem.push(t, "v2"))))
 	require.Equal(t, "v2", m.version())
 	require.Equal(t, "v2", master.version())
 	require.Equal(t, identity, m.identity())
 
 	// The canary of arm64 finds out, and the image for amd64, which is good, is not tried any more.
 	boots := master.Boots()
-	bad := together(t, "both:v3-bad-kernel", arm.push(t, "v3-bad-kernel", "bad-kernel"), bare.push(t, "v3-bad-kernel"))
-	requireRefusedByItsSite(t, master, []*machine{m}, bad, "boot loader cannot start")
+	bad := pushIndex(t, "both:v3-bad-kernel", armSystem.push(t, "v3-bad-kernel", "bad-kernel"), bareSystem.push(t, "v3-bad-kernel"))
+	requireRolloutHalts(t, master, []*machine{m}, bad, "boot loader cannot start")
 	require.Equal(t, boots, master.Boots())
 
 	// Both slots and what tells the boot loader about them are gone, and so is the medium.
 	m.sh("dd if=/dev/zero of=/dev/vda5 bs=1M count=16 conv=fsync status=none")
 	m.PowerCut()
 	opts.CD, opts.MAC = "", m.MAC()
-	m = start(t, opts)
-	m.waitBooted("recovery", fallTime)
+	m = startMachine(t, opts)
+	m.waitBooted("recovery", fallbackTimeout)
 	require.Equal(t, "v1", m.version())
 }
 
 // Its firmware loads the iPXE that the image brings along, for the laptop's Debian has none for arm64.
 func TestZeroTouchAnArm64MachineInstallsItselfFromTheNetwork(t *testing.T) {
 	parallel(t)
-	server := newLaptop(t, arm, siteConfig(t, 1, false))
-	server.letIn(1)
-	m := start(t, server.machine("cn", emptyDisk(t)))
+	server := newNetbootServer(t, armSystem, siteConfig(t, 1, false))
+	server.serve(1)
+	m := startMachine(t, server.machineOptions("cn", emptyDisk(t)))
 	server.wait()
 	m.waitReady()
-	requireLayoutOf(t, m, "v1")
+	requireLayoutAndVersion(t, m, "v1")
 	require.Equal(t, "aarch64", m.sh("uname -m"))
 }

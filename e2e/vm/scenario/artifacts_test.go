@@ -16,19 +16,19 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// top is the repository.
-const top = "../../.."
+// repoRoot is the repository.
+const repoRoot = "../../.."
 
-// program is the muster that makes disks and that is in the image, with muster-init beside it: MUSTER_BIN, else
+// musterBinary is the muster that makes disks and that is in the image, with muster-init beside it: MUSTER_BIN, else
 // what the source says.
-var program = sync.OnceValues(func() (string, error) {
-	if given := os.Getenv("MUSTER_BIN"); given != "" {
-		return given, nil
+var musterBinary = sync.OnceValues(func() (string, error) {
+	if override := os.Getenv("MUSTER_BIN"); override != "" {
+		return override, nil
 	}
-	path := filepath.Join(work, "bin", "muster")
+	path := filepath.Join(workDir, "bin", "muster")
 	for _, name := range []string{"muster", "muster-init"} {
 		build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(filepath.Dir(path), name),
-			top+"/cmd/"+name)
+			repoRoot+"/cmd/"+name)
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
 			return "", fmt.Errorf("build %s: %w: %s", name, err, out)
@@ -43,27 +43,27 @@ type system struct {
 	variants []string
 	kernel   string // Debian's package; that of `make os-image`, for real machines, if empty
 
-	processor smoketest.Processor // AMD64 if empty
+	arch smoketest.Processor // AMD64 if empty
 }
 
 // cloudKernel is smaller, and quicker to boot.
 const cloudKernel = "linux-image-cloud-amd64"
 
 var (
-	whole = system{"whole", []string{"test"}, cloudKernel, smoketest.AMD64}
-	// bare is without K3s, which is half of all bytes, for machines that do not run it.
-	bare     = system{"bare", []string{"test", "k3s-dead"}, cloudKernel, smoketest.AMD64}
-	hardware = system{"hardware", []string{"test", "k3s-dead"}, "", smoketest.AMD64}
-	// arm has no K3s: the stand-in is for this machine's processor.
-	arm = system{"arm", []string{"test"}, "", smoketest.ARM64}
+	fullSystem = system{"whole", []string{"test"}, cloudKernel, smoketest.AMD64}
+	// bareSystem is without K3s, which is half of all bytes, for machines that do not run it.
+	bareSystem     = system{"bare", []string{"test", "k3s-dead"}, cloudKernel, smoketest.AMD64}
+	hardwareSystem = system{"hardware", []string{"test", "k3s-dead"}, "", smoketest.AMD64}
+	// armSystem has no K3s: the stand-in is for this machine's processor.
+	armSystem = system{"arm", []string{"test"}, "", smoketest.ARM64}
 )
 
 // systemFor is what a machine needs.
 func systemFor(k3s bool) system {
 	if k3s {
-		return whole
+		return fullSystem
 	}
-	return bare
+	return bareSystem
 }
 
 // osImage is a system as it was built.
@@ -72,7 +72,7 @@ type osImage struct {
 	layout string // the OCI layout of it
 }
 
-var built = struct {
+var builtImages = struct {
 	sync.Mutex
 	images map[string]osImage
 }{images: map[string]osImage{}}
@@ -80,41 +80,41 @@ var built = struct {
 // image returns what was built, and builds it the first time.
 func (s system) image(t testing.TB) osImage {
 	t.Helper()
-	built.Lock()
-	defer built.Unlock()
-	if i, ok := built.images[s.name]; ok {
+	builtImages.Lock()
+	defer builtImages.Unlock()
+	if i, ok := builtImages.images[s.name]; ok {
 		return i
 	}
-	muster, err := program()
+	muster, err := musterBinary()
 	require.NoError(t, err)
-	said, err := exec.Command(top+"/e2e/vm/prepare", string(s.processor)).CombinedOutput()
+	said, err := exec.Command(repoRoot+"/e2e/vm/prepare", string(s.arch)).CombinedOutput()
 	require.NoError(t, err, "prepare: %s", said)
-	out := filepath.Join(work, s.name)
-	args := []string{top + "/deploy/os/build"}
+	out := filepath.Join(workDir, s.name)
+	args := []string{repoRoot + "/deploy/os/build"}
 	for _, v := range s.variants {
 		args = append(args, "--variant", v)
 	}
 	build := exec.Command("nice", args...)
 	build.Env = append(os.Environ(), "OS_KERNEL="+s.kernel, "OS_OUT="+out, "VERSION=v1", "MUSTER_BIN="+muster)
-	if s.processor == smoketest.ARM64 {
-		build.Env = append(build.Env, "OS_ARCH=arm64", "K3S_BIN=", "MUSTER_BIN="+besideARM64(t, muster))
+	if s.arch == smoketest.ARM64 {
+		build.Env = append(build.Env, "OS_ARCH=arm64", "K3S_BIN=", "MUSTER_BIN="+buildARM64Binaries(t, muster))
 	}
 	build.Stderr = os.Stderr
 	require.NoError(t, build.Run(), "build the image")
-	if vm.ProbeKernel == "" && s.processor == smoketest.AMD64 { // machines of another system may be reading it
+	if vm.ProbeKernel == "" && s.arch == smoketest.AMD64 { // machines of another system may be reading it
 		vm.ProbeKernel = filepath.Join(out, "root/boot/vmlinuz")
 	}
 	i := osImage{root: filepath.Join(out, "root"), layout: filepath.Join(out, "layout")}
-	built.images[s.name] = i
+	builtImages.images[s.name] = i
 	return i
 }
 
-// besideARM64 returns a link to muster that has the one for arm64 where deploy/os looks for it.
-func besideARM64(t testing.TB, muster string) string {
+// buildARM64Binaries returns a link to muster that has the one for arm64 where deploy/os looks for it.
+func buildARM64Binaries(t testing.TB, muster string) string {
 	t.Helper()
-	dir := filepath.Join(work, "bin-arm64")
+	dir := filepath.Join(workDir, "bin-arm64")
 	for _, name := range []string{"muster", "muster-init"} {
-		build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(dir, "arm64", name), top+"/cmd/"+name)
+		build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(dir, "arm64", name), repoRoot+"/cmd/"+name)
 		build.Env = append(os.Environ(), "CGO_ENABLED=0", "GOARCH=arm64")
 		out, err := build.CombinedOutput()
 		require.NoError(t, err, "build %s for arm64: %s", name, out)
@@ -128,7 +128,7 @@ func besideARM64(t testing.TB, muster string) string {
 // newToken is a site of its own.
 func newToken(t testing.TB) string {
 	t.Helper()
-	muster, err := program()
+	muster, err := musterBinary()
 	require.NoError(t, err)
 	out, err := exec.Command(muster, "token", "generate").Output()
 	require.NoError(t, err)
@@ -169,37 +169,37 @@ const emulatedCmdline = smoketest.EmulatedCmdline
 // disk makes the disk of version v1 with a configuration, as a user does.
 func (s system) disk(t testing.TB, name, config string) string {
 	t.Helper()
-	muster, err := program()
+	muster, err := musterBinary()
 	require.NoError(t, err)
 	image := s.image(t)
-	path := filepath.Join(work, name+".raw")
+	path := filepath.Join(workDir, name+".raw")
 	cmd := exec.CommandContext(t.Context(), muster, "deploy", "disk", "--image", "ocifile:"+image.layout, "--config",
-		"-", "--platform", "linux/"+string(s.processor), "--size", "6G", "--cmdline", emulatedCmdline, "--out", path)
+		"-", "--platform", "linux/"+string(s.arch), "--size", "6G", "--cmdline", emulatedCmdline, "--out", path)
 	cmd.Stdin = strings.NewReader(config)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return path
 }
 
-// savedReady is the snapshot in the formedDisk: the machine as it ran before it was powered off.
-const savedReady = "ready"
+// readySnapshot is the snapshot in the formedDisk: the machine as it ran before it was powered off.
+const readySnapshot = "ready"
 
-// formed is a bare machine that has booted, is a site of its own and proved its image good. It goes on where such a one
+// startFormed is a bare machine that has booted, is a site of its own and proved its image good. It goes on where such a one
 // was saved, which takes seconds where a boot takes a minute.
-func formed(t testing.TB, opts vm.Options) *machine {
+func startFormed(t testing.TB, opts vm.Options) *machine {
 	t.Helper()
-	dir, err := os.MkdirTemp(work, "disk-")
+	dir, err := os.MkdirTemp(workDir, "disk-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	opts.Disk, opts.Snapshot = filepath.Join(dir, "disk.qcow2"), savedReady
-	require.NoError(t, vm.CopyDisk(context.Background(), formedDisk(t, bare), opts.Disk))
-	m := start(t, opts)
+	opts.Disk, opts.Snapshot = filepath.Join(dir, "disk.qcow2"), readySnapshot
+	require.NoError(t, vm.CopyDisk(context.Background(), formedDisk(t, bareSystem), opts.Disk))
+	m := startMachine(t, opts)
 	m.waitReady()
 	return m
 }
 
-// The disks that many tests start from are made once, by the name of their system.
-var disks = struct {
+// The diskCache that many tests start from are made once, by the name of their system.
+var diskCache = struct {
 	sync.Mutex
 	formed map[string]string
 }{formed: map[string]string{}}
@@ -208,31 +208,31 @@ var disks = struct {
 // and was powered off. Its machine must have the first MAC address of its network: the identity is bound to it.
 func formedDisk(t testing.TB, s system) string {
 	t.Helper()
-	disks.Lock()
-	defer disks.Unlock()
-	if path, ok := disks.formed[s.name]; ok {
+	diskCache.Lock()
+	defer diskCache.Unlock()
+	if path, ok := diskCache.formed[s.name]; ok {
 		return path
 	}
 	name := "formed-" + s.name
-	disk := overlay(t, s.disk(t, name, siteConfig(t, 1, false)))
-	command(t, "qemu-img", "resize", "-q", disk, "7G") // as a disk image is written to a larger disk
-	m := start(t, vm.Options{Name: name, Disk: disk, Processor: s.processor})
+	disk := newOverlay(t, s.disk(t, name, siteConfig(t, 1, false)))
+	runCommand(t, "qemu-img", "resize", "-q", disk, "7G") // as a disk image is written to a larger disk
+	m := startMachine(t, vm.Options{Name: name, Disk: disk, Arch: s.arch})
 	m.waitReady()
 	m.waitGood()
-	if s.processor == smoketest.AMD64 { // QEMU saves no UEFI
-		require.NoError(t, m.Save(t.Context(), savedReady))
+	if s.arch == smoketest.AMD64 { // QEMU saves no UEFI
+		require.NoError(t, m.Save(t.Context(), readySnapshot))
 	}
 	m.powerOff()
-	path := filepath.Join(work, name+".qcow2")
+	path := filepath.Join(workDir, name+".qcow2")
 	require.NoError(t, os.Rename(m.disk, path))
-	disks.formed[s.name] = path
+	diskCache.formed[s.name] = path
 	return path
 }
 
-// overlay is a disk for one test.
-func overlay(t testing.TB, base string) string {
+// newOverlay is a disk for one test.
+func newOverlay(t testing.TB, base string) string {
 	t.Helper()
-	dir, err := os.MkdirTemp(work, "disk-")
+	dir, err := os.MkdirTemp(workDir, "disk-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	path := filepath.Join(dir, "disk.qcow2")

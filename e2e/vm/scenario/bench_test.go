@@ -17,10 +17,10 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// phases of a boot, each from the one before to the first line that matches.
-var phases = []struct {
-	name string
-	ends *regexp.Regexp
+// bootPhases of a boot, each from the one before to the first line that matches.
+var bootPhases = []struct {
+	name    string
+	pattern *regexp.Regexp
 }{
 	{"firmware, GRUB until it has checked the kernel", regexp.MustCompile(`/boot/vmlinuz: OK`)},
 	{"GRUB: initrd, start", regexp.MustCompile(`Linux version`)},
@@ -32,8 +32,8 @@ var phases = []struct {
 const (
 	// benchBoots is how often each firmware boots.
 	benchBoots = 5
-	// benchProcessors are those of its machines, which run alone.
-	benchProcessors = 2
+	// benchCPUs are those of its machines, which run alone.
+	benchCPUs = 2
 )
 
 // BenchmarkBoot splits a boot from power-on to the agent's start, for both firmwares and for arm64, and writes a section
@@ -43,19 +43,19 @@ func BenchmarkBoot(b *testing.B) {
 		name     string
 		system   system
 		firmware vm.Firmware
-	}{{"BIOS", whole, vm.BIOS}, {"UEFI", whole, vm.UEFI}, {"arm64, UEFI, without K3s, always emulated", arm, vm.UEFI}}
-	took := make([]boots, len(machines))
+	}{{"BIOS", fullSystem, vm.BIOS}, {"UEFI", fullSystem, vm.UEFI}, {"arm64, UEFI, without K3s, always emulated", armSystem, vm.UEFI}}
+	timings := make([]bootTimings, len(machines))
 	var accelerator vm.Accelerator
-	for nth, machine := range machines {
-		took[nth].name = machine.name
+	for n, machine := range machines {
+		timings[n].name = machine.name
 		for range benchBoots {
-			m := start(b, vm.Options{
-				Name: fmt.Sprintf("bench-%d", nth), CPUs: benchProcessors, Disk: overlay(b, formedDisk(b, machine.system)),
-				Processor: machine.system.processor, Firmware: machine.firmware,
+			m := startMachine(b, vm.Options{
+				Name: fmt.Sprintf("bench-%d", n), CPUs: benchCPUs, Disk: newOverlay(b, formedDisk(b, machine.system)),
+				Arch: machine.system.arch, Firmware: machine.firmware,
 			})
 			m.waitReady()
-			took[nth].add(b, m.Console().Lines())
-			if machine.system.processor == smoketest.AMD64 {
+			timings[n].add(b, m.Console().Lines())
+			if machine.system.arch == smoketest.AMD64 {
 				accelerator = m.Accelerator()
 			}
 			m.PowerCut()
@@ -64,81 +64,81 @@ func BenchmarkBoot(b *testing.B) {
 	var table strings.Builder
 	fmt.Fprintf(&table, "## How long a machine takes to boot\n\n")
 	fmt.Fprintf(&table, "From power-on to the agent's start, by the lines of the serial console: median of %d boots of one disk (95th percentile). %s.\n\n",
-		benchBoots, about(b, accelerator))
-	write(b, "boot", table.String()+bootTable(took))
+		benchBoots, describeHost(b, accelerator))
+	writeSection(b, "boot", table.String()+bootTable(timings))
 }
 
 // BenchmarkEncryptedBoot does the same for two machines with a TPM, of which one has encrypted its disk. They take
 // turns.
 func BenchmarkEncryptedBoot(b *testing.B) {
 	config, _ := encryptedConfig(b, 1)
-	took := []boots{{name: "not encrypted"}, {name: "encrypted"}}
+	timings := []bootTimings{{name: "not encrypted"}, {name: "encrypted"}}
 	var machines []*machine
-	for nth, config := range []string{siteConfig(b, 1, false), config} {
-		name := fmt.Sprintf("bench-encrypted-%d", nth)
-		m := start(b, vm.Options{Name: name, CPUs: benchProcessors, Disk: overlay(b, bare.disk(b, name, config)), TPM: true})
+	for n, config := range []string{siteConfig(b, 1, false), config} {
+		name := fmt.Sprintf("bench-encrypted-%d", n)
+		m := startMachine(b, vm.Options{Name: name, CPUs: benchCPUs, Disk: newOverlay(b, bareSystem.disk(b, name, config)), TPM: true})
 		m.waitReady()
-		require.Equal(b, nth == 1, m.sh("findmnt -no SOURCE /usr/local") == mapped)
+		require.Equal(b, n == 1, m.sh("findmnt -no SOURCE /usr/local") == persistentDevice)
 		m.powerOff()
 		machines = append(machines, m)
 	}
 	for range benchBoots {
-		for nth, m := range machines {
+		for n, m := range machines {
 			before := len(m.Console().Lines())
 			m.powerOn()
 			m.waitReady()
-			took[nth].add(b, m.Console().Lines()[before:])
+			timings[n].add(b, m.Console().Lines()[before:])
 			m.powerOff()
 		}
 	}
-	write(b, "encryptedBoot", fmt.Sprintf("## What encryption costs a start\n\nFrom power-on to the agent's start, for a machine "+
+	writeSection(b, "encryptedBoot", fmt.Sprintf("## What encryption costs a start\n\nFrom power-on to the agent's start, for a machine "+
 		"that opens its disk with its TPM alone: median of %d boots (95th percentile).\n%s.\n\n%s",
-		benchBoots, about(b, machines[0].Accelerator()), bootTable(took)))
+		benchBoots, describeHost(b, machines[0].Accelerator()), bootTable(timings)))
 }
 
-// boots are those of one kind of machine.
-type boots struct {
-	name string
-	took [][]time.Duration // by phase, and in all
+// bootTimings are those of one kind of machine.
+type bootTimings struct {
+	name      string
+	durations [][]time.Duration // by phase, and in all
 }
 
 // add takes the lines of one boot.
-func (all *boots) add(b *testing.B, lines []vm.Line) {
-	if all.took == nil {
-		all.took = make([][]time.Duration, len(phases)+1)
+func (bt *bootTimings) add(b *testing.B, lines []vm.Line) {
+	if bt.durations == nil {
+		bt.durations = make([][]time.Duration, len(bootPhases)+1)
 	}
 	last := time.Duration(0)
-	for i, p := range phases {
-		at, ok := first(lines, p.ends)
-		require.True(b, ok, "%s: no line matches %s", p.name, p.ends)
-		all.took[i] = append(all.took[i], at-last)
+	for i, p := range bootPhases {
+		at, ok := firstMatch(lines, p.pattern)
+		require.True(b, ok, "%s: no line matches %s", p.name, p.pattern)
+		bt.durations[i] = append(bt.durations[i], at-last)
 		last = at
 	}
-	all.took[len(phases)] = append(all.took[len(phases)], last)
+	bt.durations[len(bootPhases)] = append(bt.durations[len(bootPhases)], last)
 }
 
-func bootTable(columns []boots) string {
+func bootTable(columns []bootTimings) string {
 	var table strings.Builder
 	fmt.Fprint(&table, "| phase |")
 	for _, column := range columns {
 		fmt.Fprintf(&table, " %s |", column.name)
 	}
 	fmt.Fprintf(&table, "\n|%s\n", strings.Repeat(" --- |", len(columns)+1))
-	for i := range len(phases) + 1 {
+	for i := range len(bootPhases) + 1 {
 		name := "**in all**"
-		if i < len(phases) {
-			name = phases[i].name
+		if i < len(bootPhases) {
+			name = bootPhases[i].name
 		}
 		fmt.Fprintf(&table, "| %s |", name)
 		for _, column := range columns {
-			fmt.Fprintf(&table, " %s |", section.Spread(column.took[i]))
+			fmt.Fprintf(&table, " %s |", section.FormatMedianP95(column.durations[i]))
 		}
 		fmt.Fprintln(&table)
 	}
 	return table.String()
 }
 
-func first(lines []vm.Line, pattern *regexp.Regexp) (time.Duration, bool) {
+func firstMatch(lines []vm.Line, pattern *regexp.Regexp) (time.Duration, bool) {
 	for _, l := range lines {
 		if pattern.MatchString(l.Text) {
 			return l.At, true
@@ -150,32 +150,32 @@ func first(lines []vm.Line, pattern *regexp.Regexp) (time.Duration, bool) {
 // BenchmarkUpgrade compares an upgrade from a registry on the segment with writing its slot file by dd, in the same
 // machine, and writes a section when MUSTER_BENCH_OUT names the file. It runs once, whatever b.N says.
 func BenchmarkUpgrade(b *testing.B) {
-	v2 := whole.push(b, "v2")
-	m := start(b, vm.Options{CPUs: benchProcessors, Disk: overlay(b, formedDisk(b, whole))})
+	v2 := fullSystem.push(b, "v2")
+	m := startMachine(b, vm.Options{CPUs: benchCPUs, Disk: newOverlay(b, formedDisk(b, fullSystem))})
 	m.waitReady()
 	var table strings.Builder
 	fmt.Fprintf(&table, "## What an upgrade costs beside writing the same slot with dd\n\n")
 	fmt.Fprintf(&table, "In one machine, one after another, each until `sync` is back. The slot has %s MB, its image %s MB in the registry. %s.\n\n", m.sh(
 		"stat -c %s "+stateDir+"/cOS/passive.img | awk '{printf \"%.0f\", $1/1e6}'"), megabytes(layersSize(b)),
-		about(b, m.Accelerator()))
+		describeHost(b, m.Accelerator()))
 	fmt.Fprintf(&table, "| what | MB written | MB received | seconds |\n| --- | --- | --- | --- |\n")
 	measure := func(what, script string) {
-		written, received := m.counters()
-		ctx, cancel := context.WithTimeout(b.Context(), upgradeTime)
+		written, received := m.ioCounters()
+		ctx, cancel := context.WithTimeout(b.Context(), upgradeTimeout)
 		defer cancel()
-		begun := time.Now()
+		start := time.Now()
 		out, err := m.Run(ctx, script+"; sync")
 		require.NoError(b, err, out)
-		took := time.Since(begun)
-		writtenAfter, receivedAfter := m.counters()
+		timings := time.Since(start)
+		writtenAfter, receivedAfter := m.ioCounters()
 		fmt.Fprintf(&table, "| %s | %s | %s | %.1f |\n", what, megabytes(writtenAfter-written),
-			megabytes(receivedAfter-received), took.Seconds())
+			megabytes(receivedAfter-received), timings.Seconds())
 	}
 	const at = stateDir + "/dd.img"
 	measure("`dd bs=1M conv=fsync`, from slot to slot", "mount -o remount,rw "+stateDir+" && dd if="+stateDir+
 		"/cOS/passive.img of="+at+" bs=1M conv=fsync status=none && rm "+at+" && mount -o remount,ro "+stateDir)
 	measure("`muster upgrade` from the registry: pull, write, read back, swap", upgradeCommand(v2))
-	write(b, "upgrade", table.String())
+	writeSection(b, "upgrade", table.String())
 }
 
 // stateDir is where a machine that runs has COS_STATE.
@@ -186,7 +186,7 @@ func megabytes(n int64) string { return fmt.Sprintf("%.0f", float64(n)/1e6) }
 // layersSize is what the layers of v1 take in a registry.
 func layersSize(b *testing.B) (sum int64) {
 	b.Helper()
-	layers, err := image(b, whole.image(b).layout).Layers()
+	layers, err := loadImage(b, fullSystem.image(b).layout).Layers()
 	require.NoError(b, err)
 	for _, l := range layers {
 		size, err := l.Size()
@@ -196,8 +196,8 @@ func layersSize(b *testing.B) (sum int64) {
 	return sum
 }
 
-// counters are the bytes that the disk has taken and that the network has brought.
-func (m *machine) counters() (written, received int64) {
+// ioCounters are the bytes that the disk has taken and that the network has brought.
+func (m *machine) ioCounters() (written, received int64) {
 	m.t.Helper()
 	fields := strings.Fields(m.sh(
 		"awk '{print $7 * 512}' /sys/block/vda/stat; cat /sys/class/net/en*/statistics/rx_bytes"))
@@ -211,8 +211,8 @@ func (m *machine) counters() (written, received int64) {
 	return numbers[0], numbers[1]
 }
 
-// about is on what the figures were measured.
-func about(b *testing.B, a vm.Accelerator) string {
+// describeHost is on what the figures were measured.
+func describeHost(b *testing.B, a vm.Accelerator) string {
 	b.Helper()
 	how := "Two virtual CPUs on KVM"
 	if a == vm.TCG {
@@ -223,7 +223,7 @@ func about(b *testing.B, a vm.Accelerator) string {
 	return how + "; load before " + strings.Fields(string(text))[0]
 }
 
-func write(b *testing.B, name, text string) {
+func writeSection(b *testing.B, name, text string) {
 	b.Helper()
 	b.Logf("\n%s", text)
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {

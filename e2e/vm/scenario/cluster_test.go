@@ -13,22 +13,22 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// twoMachines boots one disk image twice, on one segment; the MAC address is all that differs, and what the
+// startTwoMachines boots one disk image twice, on one segment; the MAC address is all that differs, and what the
 // clock of the second says.
-func twoMachines(t *testing.T, k3s bool, ahead time.Duration) (master, worker *machine) {
+func startTwoMachines(t *testing.T, k3s bool, clockOffset time.Duration) (master, worker *machine) {
 	t.Helper()
 	n := newNetwork(t)
 	disk := systemFor(k3s).disk(t, testName(t), siteConfig(t, 2, k3s))
 	var machines []*machine
 	for i := range 2 {
 		opts := vm.Options{
-			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: overlay(t, disk), Network: n,
-			ClockOffset: time.Duration(i) * ahead,
+			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: newOverlay(t, disk), Network: n,
+			ClockOffset: time.Duration(i) * clockOffset,
 		}
 		if k3s {
 			opts.CPUs = 2 // it starts too slowly with one
 		}
-		machines = append(machines, start(t, opts))
+		machines = append(machines, startMachine(t, opts))
 	}
 	for _, m := range machines {
 		m.waitReady()
@@ -50,7 +50,7 @@ func twoMachines(t *testing.T, k3s bool, ahead time.Duration) (master, worker *m
 // To form a site with Kubernetes takes emulated machines most of ten minutes, so one site shows all that needs one. No
 // other machine runs while a K3s server starts: what takes too long it gives up, and begins anew.
 func TestTwoMachinesFromOneDiskImageBecomeMasterAndWorker(t *testing.T) {
-	master, worker := twoMachines(t, true, 0)
+	master, worker := startTwoMachines(t, true, 0)
 	m, w := master.status(), worker.status()
 	require.NotEqual(t, m.ID, w.ID)
 	require.NotEqual(t, m.Address, w.Address)
@@ -63,19 +63,19 @@ func TestTwoMachinesFromOneDiskImageBecomeMasterAndWorker(t *testing.T) {
 	}
 
 	// Each part goes on with what is before it.
-	run := func(name string, part func(t *testing.T, master, worker *machine)) bool {
-		return t.Run(name, func(t *testing.T) { part(t, master.in(t), worker.in(t)) })
+	run := func(name string, subtest func(t *testing.T, master, worker *machine)) bool {
+		return t.Run(name, func(t *testing.T) { subtest(t, master.withT(t), worker.withT(t)) })
 	}
 	if !run("pods reach each other", requirePodsReachEachOther) ||
 		!run("packets go through the kernel's device", requireKernelDevice) ||
-		!run("a new image is kept while the site is down", requireKeepsItsNewImageWhileItsSiteIsDown) {
+		!run("a new image is kept while the site is down", requireNoRollbackDuringOutage) {
 		return
 	}
-	takeRoom(t, 2)
+	acquireCapacity(t, 2)
 	t.Parallel() // begun before the others that are, as the first test of the first file
 	run("an image whose own K3s never starts is refused by the site", func(t *testing.T, master, worker *machine) {
-		bad := bare.push(t, "v3-k3s-dead") // bare's K3s ends whenever it is started
-		requireRefusedByItsSite(t, master, []*machine{master, worker}, bad, "K3s")
+		bad := bareSystem.push(t, "v3-k3s-dead") // bare's K3s ends whenever it is started
+		requireRolloutHalts(t, master, []*machine{master, worker}, bad, "K3s")
 	})
 }
 
@@ -95,28 +95,28 @@ func requireKernelDevice(t *testing.T, master, worker *machine) {
 	master.waitReady()
 	worker.waitReady()
 	worker.sh("until [ $(grep -c 'bytes from' /run/pings) -ge 50 ]; do sleep 0.2; done")
-	said := worker.sh(
+	out := worker.sh(
 		"systemctl kill --signal=INT pings; while systemctl -q is-active pings; do sleep 0.2; done; cat /run/pings")
 	var sent, received int
-	_, summary, _ := strings.Cut(said, "statistics ---\n")
+	_, summary, _ := strings.Cut(out, "statistics ---\n")
 	_, err := fmt.Sscanf(summary, "%d packets transmitted, %d received", &sent, &received)
-	require.NoError(t, err, said)
-	require.LessOrEqual(t, sent-received, 1, "the last was on its way: %s", said)
+	require.NoError(t, err, out)
+	require.LessOrEqual(t, sent-received, 1, "the last was on its way: %s", out)
 }
 
-// requireKeepsItsNewImageWhileItsSiteIsDown upgrades the worker of a site whose only master is off: the image is
+// requireNoRollbackDuringOutage upgrades the worker of a site whose only master is off: the image is
 // neither good nor bad until the master is back, and the node says so.
-func requireKeepsItsNewImageWhileItsSiteIsDown(t *testing.T, master, worker *machine) {
-	v2 := whole.push(t, "v2")
+func requireNoRollbackDuringOutage(t *testing.T, master, worker *machine) {
+	v2 := fullSystem.push(t, "v2")
 	master.PowerCut()
 	worker.upgrade(v2)
 	worker.reboot()
-	worker.waitBooted("active", bootTime)
+	worker.waitBooted("active", bootTimeout)
 	require.Equal(t, "v2", worker.version())
 	boots := worker.Boots()
 	// Longer than it would have if it were ill itself. In the meantime what other tests start from is made.
 	deadline := time.Now().Add(healthDeadline + time.Minute)
-	formedDisk(t, bare)
+	formedDisk(t, bareSystem)
 	time.Sleep(time.Until(deadline))
 	require.Equal(t, boots, worker.Boots(), "the node rebooted")
 	s := worker.state()
@@ -138,60 +138,60 @@ func requireKeepsItsNewImageWhileItsSiteIsDown(t *testing.T, master, worker *mac
 // they are not valid yet.
 func TestS10MachinesWhoseClocksAreAnHourApartAreOneSite(t *testing.T) {
 	parallel(t)
-	right, wrong := twoMachines(t, false, time.Hour)
+	accurate, skewed := startTwoMachines(t, false, time.Hour)
 	hoursApart := func() float64 {
-		now, err := strconv.ParseInt(wrong.sh("date +%s"), 10, 64)
+		now, err := strconv.ParseInt(skewed.sh("date +%s"), 10, 64)
 		require.NoError(t, err)
 		return time.Until(time.Unix(now, 0)).Hours()
 	}
-	reaches := func(from *machine, to status) {
+	waitPing := func(from *machine, to status) {
 		from.eventually(time.Minute, "a ping to be answered", func() bool {
 			_, err := from.try("ping -q -c 1 -W 2 " + to.Address)
 			return err == nil
 		})
 	}
 	if hoursApart() < 0.5 {
-		right, wrong = wrong, right
+		accurate, skewed = skewed, accurate
 	}
 	require.InDelta(t, 1, hoursApart(), 0.2)
-	r, w := right.status(), wrong.status()
-	reaches(wrong, r)
-	reaches(right, w)
+	r, w := accurate.status(), skewed.status()
+	waitPing(skewed, r)
+	waitPing(accurate, w)
 
 	// A battery that is empty: it comes up in the past, and WireGuard takes what it says for old. systemd-timesyncd
 	// would know better, from the time that it notes once a minute.
-	wrong.sh("systemctl stop systemd-timesyncd && rm -f /var/lib/systemd/timesync/clock && sync")
-	wrong.PowerCut()
-	wrong.SetClockOffset(-time.Hour)
-	wrong.powerOn()
-	wrong.waitReady()
+	skewed.sh("systemctl stop systemd-timesyncd && rm -f /var/lib/systemd/timesync/clock && sync")
+	skewed.PowerCut()
+	skewed.SetClockOffset(-time.Hour)
+	skewed.powerOn()
+	skewed.waitReady()
 	require.InDelta(t, -1, hoursApart(), 0.2)
-	reaches(wrong, r)
-	reaches(right, w)
-	require.Equal(t, w.identityOf(), wrong.status().identityOf())
-	require.Equal(t, r.identityOf(), right.status().identityOf())
+	waitPing(skewed, r)
+	waitPing(accurate, w)
+	require.Equal(t, w.identity(), skewed.status().identity())
+	require.Equal(t, r.identity(), accurate.status().identity())
 
 	// A clock that is set while all runs.
-	right.sh("date -s '+3 hours' >/dev/null")
-	reaches(wrong, r)
-	reaches(right, w)
-	right.waitReady()
-	require.Equal(t, w.identityOf(), wrong.status().identityOf())
+	accurate.sh("date -s '+3 hours' >/dev/null")
+	waitPing(skewed, r)
+	waitPing(accurate, w)
+	accurate.waitReady()
+	require.Equal(t, w.identity(), skewed.status().identity())
 
-	worker, master := right, wrong
+	worker, master := accurate, skewed
 	if r.Role != "worker" {
-		worker, master = wrong, right
+		worker, master = skewed, accurate
 	}
 	t.Run("a reset machine keeps OEM and joins as a new node", func(t *testing.T) {
-		requireResetJoinsAnew(t, master.in(t), worker.in(t))
+		requireRejoinAfterReset(t, master.withT(t), worker.withT(t))
 	})
 }
 
-// identityOf is what no clock may change.
-func (s status) identityOf() [4]string { return [4]string{s.ID, s.Site, s.Role, s.Address} }
+// identity is what no clock may change.
+func (s status) identity() [4]string { return [4]string{s.ID, s.Site, s.Role, s.Address} }
 
-// requireResetJoinsAnew resets the worker of a site whose master stays up.
-func requireResetJoinsAnew(t *testing.T, master, m *machine) {
+// requireRejoinAfterReset resets the worker of a site whose master stays up.
+func requireRejoinAfterReset(t *testing.T, master, m *machine) {
 	before := m.status()
 	id := m.sh("cat /etc/machine-id")
 	m.sh("echo 1 >/usr/local/gone; echo 1 >/oem/kept; sync")
@@ -200,8 +200,8 @@ func requireResetJoinsAnew(t *testing.T, master, m *machine) {
 	var exit *vm.ExitError
 	require.False(t, errors.As(err, &exit), "%v", err) // what it prints may be lost in the restart
 	// Through recovery, and back by itself.
-	m.eventually(fallTime, "the machine to be back", func() bool {
-		return m.Boots() >= boots+2 && m.boot().Slot == "active"
+	m.eventually(fallbackTimeout, "the machine to be back", func() bool {
+		return m.Boots() >= boots+2 && m.bootReport().Slot == "active"
 	})
 	m.waitReady()
 	after := m.status()

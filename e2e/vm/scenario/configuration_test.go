@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// wrongConfigurations are what people write, added to a configuration that works.
+// badConfigs are what people write, added to a configuration that works.
 // Each reaches one machine. reason is what that machine says of it afterwards.
-var wrongConfigurations = []struct{ name, stages, reason string }{
+var badConfigs = []struct{ name, stages, reason string }{
 	{"a wrong gateway", `
   initramfs.after:
     - node: .*
@@ -54,40 +54,40 @@ var wrongConfigurations = []struct{ name, stages, reason string }{
 // well without a person; the other one never leaves.
 func TestAConfigurationThatCutsAMachineOffGoesByItself(t *testing.T) {
 	parallel(t)
-	master, worker := twoMachines(t, false, 0)
-	given := master.sh("muster config show --given")
-	for _, wrong := range wrongConfigurations {
-		if only := os.Getenv("MUSTER_VM_ONLY"); only != "" && !strings.Contains(wrong.name, only) {
+	master, worker := startTwoMachines(t, false, 0)
+	original := master.sh("muster config show --given")
+	for _, tc := range badConfigs {
+		if only := os.Getenv("MUSTER_VM_ONLY"); only != "" && !strings.Contains(tc.name, only) {
 			continue
 		}
-		if !t.Run(wrong.name, func(t *testing.T) {
-			text := strings.Replace(given, "\nstages:", "\nstages:"+strings.TrimRight(wrong.stages, "\n"), 1)
-			requireGoesByItself(t, master.in(t), worker.in(t), text, wrong.reason)
+		if !t.Run(tc.name, func(t *testing.T) {
+			text := strings.Replace(original, "\nstages:", "\nstages:"+strings.TrimRight(tc.stages, "\n"), 1)
+			requireConfigRollback(t, master.withT(t), worker.withT(t), text, tc.reason)
 		}) {
 			return
 		}
 	}
 }
 
-func requireGoesByItself(t *testing.T, master, worker *machine, text, reason string) {
+func requireConfigRollback(t *testing.T, master, worker *machine, text, reason string) {
 	t.Helper()
 	boots, others := worker.Boots(), master.Boots()
 	master.sh("cat >/run/next.yaml <<'END'\n" + text + "\nEND\n" +
 		"rm -f /run/ended; (muster config apply --yes /run/next.yaml >/run/said 2>&1; echo $? >/run/ended) </dev/null >/dev/null 2>&1 &")
 	var restarted time.Time
-	master.eventually(fallTime, "the site to halt", func() bool {
+	master.eventually(fallbackTimeout, "the site to halt", func() bool {
 		if restarted.IsZero() && worker.Boots() > boots {
 			restarted = time.Now()
 		}
 		_, err := master.try("test -e /run/ended")
 		return err == nil
 	})
-	said := master.sh("cat /run/said; tail -n 1 /run/ended")
-	require.True(t, strings.HasSuffix(said, "\n1"), said)
-	require.Contains(t, said, reason)
+	out := master.sh("cat /run/said; tail -n 1 /run/ended")
+	require.True(t, strings.HasSuffix(out, "\n1"), out)
+	require.Contains(t, out, reason)
 	worker.waitReady()
 	t.Logf("the worker was well again %s after its restart, at its start %d:\n%s", time.Since(restarted).Round(time.Second),
-		worker.Boots()-boots, said)
+		worker.Boots()-boots, out)
 	require.Equal(t, others, master.Boots(), "the other machine stays")
 	_, err := worker.try("test ! -e /etc/systemd/network/05-lan.network")
 	require.NoError(t, err, "what a stage wrote to a folder that persists is gone, too")

@@ -13,22 +13,22 @@ import (
 // One image without a configuration does for every machine: what it is to be lies beside it, once.
 func TestAMachineTakesItsConfigurationFromAMediumAndKeepsIt(t *testing.T) {
 	parallel(t)
-	dir, err := os.MkdirTemp(work, "cidata-")
+	dir, err := os.MkdirTemp(workDir, "cidata-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	in := func(name string) string { return filepath.Join(dir, name) }
-	muster, err := program()
+	pathTo := func(name string) string { return filepath.Join(dir, name) }
+	muster, err := musterBinary()
 	require.NoError(t, err)
-	command(t, muster, "deploy", "disk", "--image", "ocifile:"+bare.image(t).layout, "--size", "6G",
-		"--cmdline", emulatedCmdline, "--out", in("disk.raw"))
+	runCommand(t, muster, "deploy", "disk", "--image", "ocifile:"+bareSystem.image(t).layout, "--size", "6G",
+		"--cmdline", emulatedCmdline, "--out", pathTo("disk.raw"))
 
-	require.NoError(t, os.WriteFile(in("user-data"), []byte(siteConfig(t, 1, false)), 0o600))
-	require.NoError(t, os.WriteFile(in("meta-data"), []byte("local-hostname: till\n"), 0o600))
-	command(t, "mformat", "-C", "-i", in("cidata.raw"), "-f", "1440", "-v", "CIDATA", "::")
-	command(t, "mcopy", "-i", in("cidata.raw"), in("user-data"), in("meta-data"), "::")
+	require.NoError(t, os.WriteFile(pathTo("user-data"), []byte(siteConfig(t, 1, false)), 0o600))
+	require.NoError(t, os.WriteFile(pathTo("meta-data"), []byte("local-hostname: till\n"), 0o600))
+	runCommand(t, "mformat", "-C", "-i", pathTo("cidata.raw"), "-f", "1440", "-v", "CIDATA", "::")
+	runCommand(t, "mcopy", "-i", pathTo("cidata.raw"), pathTo("user-data"), pathTo("meta-data"), "::")
 
-	disk := overlay(t, in("disk.raw"))
-	m := start(t, vm.Options{Disk: disk, MoreDisks: []string{in("cidata.raw")}})
+	disk := newOverlay(t, pathTo("disk.raw"))
+	m := startMachine(t, vm.Options{Disk: disk, ExtraDisks: []string{pathTo("cidata.raw")}})
 	m.waitReady()
 	require.Equal(t, "till", m.sh("hostname"))
 	require.Contains(t, m.sh("muster config show"), "/oem/95_userdata/userdata.yaml")
@@ -36,7 +36,7 @@ func TestAMachineTakesItsConfigurationFromAMediumAndKeepsIt(t *testing.T) {
 	identity := m.identity()
 	m.powerOff()
 
-	m = start(t, vm.Options{Disk: disk})
+	m = startMachine(t, vm.Options{Disk: disk})
 	m.waitReady()
 	require.Equal(t, "till", m.sh("hostname"))
 	require.Equal(t, identity, m.identity())

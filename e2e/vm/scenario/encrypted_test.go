@@ -25,12 +25,12 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-const mapped = "/dev/mapper/persistent"
+const persistentDevice = "/dev/mapper/persistent"
 
 // encryptedConfig is that of a site whose machines encrypt their disks.
 func encryptedConfig(t testing.TB, machines int) (config, owner string) {
 	t.Helper()
-	return withOwner(t, withEncryption(t, siteConfig(t, machines, false)))
+	return withOwnerKey(t, withEncryption(t, siteConfig(t, machines, false)))
 }
 
 // withEncryption turns disk encryption on in a configuration from siteConfig.
@@ -41,11 +41,11 @@ func withEncryption(t testing.TB, config string) string {
 	return strings.Replace(config, install, install+"  encrypted_partitions: [COS_PERSISTENT]\n", 1)
 }
 
-// withOwner gives a configuration an SSH key that can decrypt, and returns the file with its private half.
-func withOwner(t testing.TB, config string) (changed, owner string) {
+// withOwnerKey gives a configuration an SSH key that can decrypt, and returns the file with its private half.
+func withOwnerKey(t testing.TB, config string) (changed, owner string) {
 	t.Helper()
 	owner = filepath.Join(t.TempDir(), "id_ed25519")
-	command(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", owner)
+	runCommand(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", owner)
 	public, err := os.ReadFile(owner + ".pub")
 	require.NoError(t, err)
 	return strings.Replace(config, "ssh-ed25519 AAAA keeper", strings.TrimSpace(string(public)), 1), owner
@@ -55,22 +55,22 @@ func withOwner(t testing.TB, config string) (changed, owner string) {
 func startEncrypted(t *testing.T) (m *machine, owner string) {
 	t.Helper()
 	config, owner := encryptedConfig(t, 1)
-	disk := overlay(t, bare.disk(t, testName(t), config))
-	command(t, "qemu-img", "resize", "-q", disk, "7G") // it grows before it is encrypted
-	m = start(t, vm.Options{Disk: disk, TPM: true})
+	disk := newOverlay(t, bareSystem.disk(t, testName(t), config))
+	runCommand(t, "qemu-img", "resize", "-q", disk, "7G") // it grows before it is encrypted
+	m = startMachine(t, vm.Options{Disk: disk, TPM: true})
 	m.waitReady()
-	require.Empty(t, m.boot().Problems)
+	require.Empty(t, m.bootReport().Problems)
 	requireEncrypted(t, m)
 	return m, owner
 }
 
 func TestEncryption_IsOffByDefault(t *testing.T) {
 	parallel(t)
-	config, _ := withOwner(t, siteConfig(t, 1, false))
-	m := start(t, vm.Options{Disk: overlay(t, bare.disk(t, testName(t), config)), TPM: true})
+	config, _ := withOwnerKey(t, siteConfig(t, 1, false))
+	m := startMachine(t, vm.Options{Disk: newOverlay(t, bareSystem.disk(t, testName(t), config)), TPM: true})
 	m.waitReady()
-	require.Empty(t, m.boot().Problems)
-	require.NotEqual(t, mapped, m.sh("findmnt -no SOURCE /usr/local"))
+	require.Empty(t, m.bootReport().Problems)
+	require.NotEqual(t, persistentDevice, m.sh("findmnt -no SOURCE /usr/local"))
 	require.Contains(t, m.sh("muster why"), "its disk is not encrypted")
 }
 
@@ -89,35 +89,35 @@ func TestAnEncryptedDiskOpensByItselfAndForItsOwner(t *testing.T) {
 	require.NoError(t, vm.Flatten(t.Context(), m.disk, raw))
 	public, err := os.ReadFile(owner + ".pub")
 	require.NoError(t, err)
-	require.True(t, holds(t, raw, strings.TrimSpace(string(public))), "who may log in is found")
+	require.True(t, fileContains(t, raw, strings.TrimSpace(string(public))), "who may log in is found")
 	for _, hidden := range []string{secret, token, token[:len(token)/2], token[len(token)/2:]} {
-		require.False(t, holds(t, raw, hidden))
+		require.False(t, fileContains(t, raw, hidden))
 	}
 	age := exec.Command("age", "-d", "-i", owner)
 	age.Stdin = strings.NewReader(sealed)
 	key, err := age.Output()
 	require.NoError(t, err)
-	begin, err := strconv.Atoi(command(t, "partx", "--output", "START", "--noheadings", "--nr", "6", raw))
+	begin, err := strconv.Atoi(runCommand(t, "partx", "--output", "START", "--noheadings", "--nr", "6", raw))
 	require.NoError(t, err)
-	partition := command(t, "losetup", "--find", "--show", "--read-only", "--offset", strconv.Itoa(begin*512), raw)
-	t.Cleanup(func() { command(t, "losetup", "-d", partition) })
+	partition := runCommand(t, "losetup", "--find", "--show", "--read-only", "--offset", strconv.Itoa(begin*512), raw)
+	t.Cleanup(func() { runCommand(t, "losetup", "-d", partition) })
 	try := exec.Command("cryptsetup", "open", "--test-passphrase", "--key-file", "-", partition)
 	try.Stdin = bytes.NewReader(key)
-	said, err := try.CombinedOutput()
-	require.NoError(t, err, "%s", said)
+	output, err := try.CombinedOutput()
+	require.NoError(t, err, "%s", output)
 
 	requireLocked(t, m.disk, string(key), secret)
 }
 
 func TestNoByteOfWhatAPodHasIsOnAnEncryptedDisk(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 2)
-	config, _ := withOwner(t, withEncryption(t, siteConfig(t, 1, true)))
-	m := start(t, vm.Options{Disk: overlay(t, whole.disk(t, testName(t), config)), TPM: true, CPUs: 2})
+	acquireCapacity(t, 2)
+	config, _ := withOwnerKey(t, withEncryption(t, siteConfig(t, 1, true)))
+	m := startMachine(t, vm.Options{Disk: newOverlay(t, fullSystem.disk(t, testName(t), config)), TPM: true, CPUs: 2})
 	m.waitReady()
 	requireEncrypted(t, m)
 	secret := rand.Text()
-	m.eventually(readyTime, "a pod to have the file", func() bool {
+	m.eventually(readyTimeout, "a pod to have the file", func() bool {
 		_, err := m.try("k3s kubectl apply -f - <<'E'\n" + strings.ReplaceAll(podWithFile, "SECRET", secret) + "E\n" +
 			"k3s kubectl wait --for condition=Ready pod/shop")
 		return err == nil
@@ -126,7 +126,7 @@ func TestNoByteOfWhatAPodHasIsOnAnEncryptedDisk(t *testing.T) {
 	m.powerOff()
 	raw := filepath.Join(filepath.Dir(m.disk), "disk.raw")
 	require.NoError(t, vm.Flatten(t.Context(), m.disk, raw))
-	require.False(t, holds(t, raw, secret))
+	require.False(t, fileContains(t, raw, secret))
 }
 
 // podWithFile has SECRET in a volume and in its environment, and so in the datastore and in what containerd keeps, too.
@@ -153,9 +153,9 @@ func TestAnEncryptedMachineIsUpgradedAndReset(t *testing.T) {
 	m, _ := startEncrypted(t)
 	m.waitGood()
 	m.sh("echo mine >/usr/local/mine")
-	v2 := bare.push(t, "v2")
+	v2 := bareSystem.push(t, "v2")
 	m.upgrade(v2)
-	m.rebootBy("muster reboot")
+	m.rebootWith("muster reboot")
 	m.waitReady()
 	m.waitGood()
 	require.Equal(t, "v2", m.version())
@@ -163,84 +163,84 @@ func TestAnEncryptedMachineIsUpgradedAndReset(t *testing.T) {
 	require.Equal(t, "mine", m.sh("cat /usr/local/mine"))
 
 	// The recovery system, chosen as in the boot menu, has the machine's configuration.
-	m.startNext(grub.SlotRecovery)
+	m.setNextBoot(grub.SlotRecovery)
 	m.reboot()
-	m.waitBooted(grub.SlotRecovery, bootTime)
-	require.Empty(t, m.boot().Problems)
+	m.waitBooted(grub.SlotRecovery, bootTimeout)
+	require.Empty(t, m.bootReport().Problems)
 	m.sh("grep network_token /oem/90_custom.yaml && grep ssh-ed25519 ~keeper/.ssh/authorized_keys")
 
 	before := m.sh("cryptsetup luksUUID /dev/vda6")
-	m.rebootBy("muster reset --yes")
-	m.eventually(readyTime, "the machine to be reset", func() bool {
-		now, err := m.try("cryptsetup luksUUID /dev/vda6")
-		return err == nil && strings.TrimSpace(now) != before && m.boot().Slot == "active"
+	m.rebootWith("muster reset --yes")
+	m.eventually(readyTimeout, "the machine to be reset", func() bool {
+		out, err := m.try("cryptsetup luksUUID /dev/vda6")
+		return err == nil && strings.TrimSpace(out) != before && m.bootReport().Slot == "active"
 	})
 	m.waitReady() // it joined with its token
 	requireEncrypted(t, m)
-	require.Empty(t, m.boot().Problems)
+	require.Empty(t, m.bootReport().Problems)
 	require.Equal(t, "gone", m.sh("[ -e /usr/local/mine ] || echo gone"))
 }
 
 // The neighbour is a program on the machine's link, which is there exactly when it is to be.
 func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
 	parallel(t)
-	neighbour, dir := filepath.Join(t.TempDir(), "neighbour"), t.TempDir()
-	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", neighbour, top+"/e2e/vm/neighbour")
+	peer, dir := filepath.Join(t.TempDir(), "neighbour"), t.TempDir()
+	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", peer, repoRoot+"/e2e/vm/neighbour")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	command(t, "cp", neighbour, neighbour+".raw") // a program that QEMU may write to does not start
+	runCommand(t, "cp", peer, peer+".raw") // a program that QEMU may write to does not start
 
 	config, _ := encryptedConfig(t, 1)
-	m := start(t, vm.Options{
-		Disk: overlay(t, bare.disk(t, testName(t), config)), TPM: true, MoreDisks: []string{neighbour + ".raw"},
+	m := startMachine(t, vm.Options{
+		Disk: newOverlay(t, bareSystem.disk(t, testName(t), config)), TPM: true, ExtraDisks: []string{peer + ".raw"},
 	})
 	m.waitReady()
-	cards := m.sh("ls /sys/class/net")
+	interfaces := m.sh("ls /sys/class/net")
 	m.sh("systemctl stop muster") // the agent would choose among the members of its site
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "asker.json"), []byte(m.sh("cat /oem/muster-disk/unlock.json")), 0o600))
-	answer := func() (who string, leave func()) {
+	startPeer := func() (peerID string, stop func()) {
 		ctx, kill := context.WithCancel(t.Context())
-		c := m.net.Command(ctx, neighbour, "answer", dir)
+		c := m.net.Command(ctx, peer, "answer", dir)
 		c.Stderr = os.Stderr
-		said, err := c.StdoutPipe()
+		output, err := c.StdoutPipe()
 		require.NoError(t, err)
 		require.NoError(t, c.Start())
-		who, err = bufio.NewReader(said).ReadString('\n')
+		peerID, err = bufio.NewReader(output).ReadString('\n')
 		require.NoError(t, err)
-		return strings.TrimSpace(who), func() {
+		return strings.TrimSpace(peerID), func() {
 			kill()
 			_ = c.Wait() // as it was told to
 		}
 	}
-	who, leave := answer()
+	peerID, stop := startPeer()
 	m.sh("for disk in /dev/vd?; do [ -e ${disk}1 ] || cat $disk; done >/run/neighbour && chmod +x /run/neighbour && " +
-		"echo '" + who + "' | timeout 60 /run/neighbour need /oem/muster-disk/unlock.json && sync")
-	leave()
+		"echo '" + peerID + "' | timeout 60 /run/neighbour need /oem/muster-disk/unlock.json && sync")
+	stop()
 	m.PowerCut()
 
 	m.powerOn()
-	m.says(bootTime, "no neighbour answered")
-	_, leave = answer()
-	defer leave()
+	m.waitConsole(bootTimeout, "no neighbour answered")
+	_, stop = startPeer()
+	defer stop()
 	m.waitReady()
-	require.Empty(t, m.boot().Problems)
+	require.Empty(t, m.bootReport().Problems)
 	require.Equal(t, 2, m.Boots())
 	requireEncrypted(t, m)
-	require.Equal(t, cards, m.sh("ls /sys/class/net"), "udev could give them their names")
+	require.Equal(t, interfaces, m.sh("ls /sys/class/net"), "udev could give them their names")
 }
 
 // A site of five loses its power, three times. One of its machines, started alone, is what a thief of the box has. Once
 // the others start, too, they open each other.
 func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 3)
+	acquireCapacity(t, 3)
 	config, _ := encryptedConfig(t, 5)
-	disk, net := bare.disk(t, testName(t), config), newNetwork(t)
+	disk, net := bareSystem.disk(t, testName(t), config), newNetwork(t)
 	var site []*machine
 	for i := range 5 {
-		site = append(site, start(t, vm.Options{
-			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: overlay(t, disk), Network: net, TPM: true,
+		site = append(site, startMachine(t, vm.Options{
+			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: newOverlay(t, disk), Network: net, TPM: true,
 		}))
 	}
 	for _, m := range site {
@@ -248,14 +248,14 @@ func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 		requireEncrypted(t, m)
 	}
 	name, sealed := site[0].sh("hostname"), site[0].sh("cat /oem/muster-disk/recovery.age")
-	site[1].eventually(readyTime, "it to have the recovery key of another machine", func() bool {
+	site[1].eventually(readyTimeout, "it to have the recovery key of another machine", func() bool {
 		key, err := site[1].try("muster node recovery-key " + name)
 		return err == nil && strings.TrimSpace(key) == sealed
 	})
 	for _, m := range site {
-		m.eventually(readyTime, "its disk to open beside all others", func() bool {
-			now, err := m.try("muster why")
-			return err == nil && strings.Contains(now, "its disk opens with its TPM and one of 4 machines on its link")
+		m.eventually(readyTimeout, "its disk to open beside all others", func() bool {
+			out, err := m.try("muster why")
+			return err == nil && strings.Contains(out, "its disk opens with its TPM and one of 4 machines on its link")
 		})
 		const locks = `dd if=/dev/disk/by-label/COS_OEM bs=1M iflag=direct status=none | grep -ao '"disk_key":"' | wc -l`
 		require.Equal(t, "1", m.sh(locks), "a thief finds no lock from before the neighbours came")
@@ -266,14 +266,14 @@ func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 		}
 		site[0].powerOn()
 		if cut == 0 {
-			site[0].says(bootTime, "no neighbour answered")
+			site[0].waitConsole(bootTimeout, "no neighbour answered")
 		}
 		for _, m := range site[1:] {
 			m.powerOn()
 		}
 		for _, m := range site {
 			m.waitReady()
-			require.Empty(t, m.boot().Problems)
+			require.Empty(t, m.bootReport().Problems)
 			require.Equal(t, cut+2, m.Boots())
 			requireEncrypted(t, m)
 		}
@@ -283,59 +283,59 @@ func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 // One of two masters is stolen. The other one still starts by itself, and the stolen one does not, even beside the witness.
 func TestOfTwoEncryptedMastersEachStartsBesideTheWitnessUntilItIsRevoked(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 2)
+	acquireCapacity(t, 2)
 	net, dir := newNetwork(t), t.TempDir()
-	line, leave := startWitness(t, net, dir)
+	witnessSpec, stop := startWitness(t, net, dir)
 	config, _ := encryptedConfig(t, 2)
-	config = strings.Replace(config, "\np2p:\n", "\np2p:\n  witness: "+line+"\n  auto: {ha: {enable: true, master_nodes: 1}}\n", 1)
-	disk := bare.disk(t, testName(t), config)
+	config = strings.Replace(config, "\np2p:\n", "\np2p:\n  witness: "+witnessSpec+"\n  auto: {ha: {enable: true, master_nodes: 1}}\n", 1)
+	disk := bareSystem.disk(t, testName(t), config)
 	var site []*machine
 	for i := range 2 {
-		site = append(site, start(t, vm.Options{
-			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: overlay(t, disk), Network: net, TPM: true,
+		site = append(site, startMachine(t, vm.Options{
+			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: newOverlay(t, disk), Network: net, TPM: true,
 		}))
 	}
 	for _, m := range site {
 		m.waitReady()
-		m.eventually(readyTime, "its disk to open beside the other master or the witness", func() bool {
-			now, err := m.try("muster status")
-			return err == nil && regexp.MustCompile(`disk opens +with its TPM and \S+ or the witness on its link`).MatchString(now)
+		m.eventually(readyTimeout, "its disk to open beside the other master or the witness", func() bool {
+			out, err := m.try("muster status")
+			return err == nil && regexp.MustCompile(`disk opens +with its TPM and \S+ or the witness on its link`).MatchString(out)
 		})
 	}
-	stolen, left := site[0], site[1]
+	stolen, survivor := site[0], site[1]
 	name := stolen.sh("hostname")
 	stolen.PowerCut()
-	left.PowerCut()
-	leave()
-	left.powerOn()
-	left.says(bootTime, "no neighbour answered")
-	_, leave = startWitness(t, net, dir)
-	defer leave()
-	left.eventually(readyTime, "the site to go on without the other master", func() bool {
-		_, err := left.try("muster node revoke " + name + " --yes")
+	survivor.PowerCut()
+	stop()
+	survivor.powerOn()
+	survivor.waitConsole(bootTimeout, "no neighbour answered")
+	_, stop = startWitness(t, net, dir)
+	defer stop()
+	survivor.eventually(readyTimeout, "the site to go on without the other master", func() bool {
+		_, err := survivor.try("muster node revoke " + name + " --yes")
 		return err == nil
 	})
-	require.Equal(t, 2, left.Boots())
-	requireEncrypted(t, left)
-	left.eventually(readyTime, "its disk to need no machine that is gone", func() bool {
-		now, err := left.try("muster status")
-		return err == nil && strings.Contains(now, "with its TPM alone")
+	require.Equal(t, 2, survivor.Boots())
+	requireEncrypted(t, survivor)
+	survivor.eventually(readyTimeout, "its disk to need no machine that is gone", func() bool {
+		out, err := survivor.try("muster status")
+		return err == nil && strings.Contains(out, "with its TPM alone")
 	})
 
 	stolen.powerOn()
-	stolen.says(bootTime, "no neighbour answered")
-	stolen.says(bootTime, "no neighbour answered") // a minute later
-	left.PowerCut()
-	leave()
-	left.powerOn()
-	left.waitBooted(grub.SlotActive, bootTime)
-	requireEncrypted(t, left)
+	stolen.waitConsole(bootTimeout, "no neighbour answered")
+	stolen.waitConsole(bootTimeout, "no neighbour answered") // a minute later
+	survivor.PowerCut()
+	stop()
+	survivor.powerOn()
+	survivor.waitBooted(grub.SlotActive, bootTimeout)
+	requireEncrypted(t, survivor)
 }
 
 // startWitness runs a witness on the link of a network, until leave is called.
-func startWitness(t *testing.T, net *vm.Network, dir string) (line string, leave func()) {
+func startWitness(t *testing.T, net *vm.Network, dir string) (witnessSpec string, stop func()) {
 	t.Helper()
-	muster, err := program()
+	muster, err := musterBinary()
 	require.NoError(t, err)
 	ctx, kill := context.WithCancel(t.Context())
 	c := net.Command(ctx, muster, "witness", "--dir", dir, "--address", vm.Host.String(), "-o", "json")
@@ -343,9 +343,9 @@ func startWitness(t *testing.T, net *vm.Network, dir string) (line string, leave
 	out, err := c.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, c.Start())
-	var said struct{ Witness string }
-	require.NoError(t, json.NewDecoder(out).Decode(&said))
-	return said.Witness, sync.OnceFunc(func() {
+	var output struct{ Witness string }
+	require.NoError(t, json.NewDecoder(out).Decode(&output))
+	return output.Witness, sync.OnceFunc(func() {
 		kill()
 		_ = c.Wait() // it was killed
 	})
@@ -353,7 +353,7 @@ func startWitness(t *testing.T, net *vm.Network, dir string) (line string, leave
 
 func requireEncrypted(t *testing.T, m *machine) {
 	t.Helper()
-	require.Equal(t, mapped, m.sh("findmnt -no SOURCE /usr/local"))
+	require.Equal(t, persistentDevice, m.sh("findmnt -no SOURCE /usr/local"))
 	require.Regexp(t, `Encrypted: +COS_OEM, COS_PERSISTENT`, m.sh("muster state"))
 	m.sh("[ $(df --output=size -B1 /usr/local | tail -n 1) -gt $(($(blockdev --getsize64 /dev/disk/by-partlabel/persistent) / 10 * 9)) ]") // all of it
 }
@@ -361,40 +361,40 @@ func requireEncrypted(t *testing.T, m *machine) {
 // requireLocked starts a disk in a machine that did not encrypt it.
 func requireLocked(t *testing.T, disk, key, secret string) {
 	t.Helper()
-	other := start(t, vm.Options{Name: testName(t) + "-other", Disk: disk, TPM: true})
-	other.says(bootTime, "LOCKED: this machine's TPM does not know the disk")
-	other.says(bootTime, "LOCKED") // a minute later: longer than a watchdog waits
+	other := startMachine(t, vm.Options{Name: testName(t) + "-other", Disk: disk, TPM: true})
+	other.waitConsole(bootTimeout, "LOCKED: this machine's TPM does not know the disk")
+	other.waitConsole(bootTimeout, "LOCKED") // a minute later: longer than a watchdog waits
 	require.Equal(t, 1, other.Boots(), "a restart would be counted against the image")
 	require.NoError(t, other.Type("ABCD"))
-	other.says(bootTime, "this is not the recovery key")
+	other.waitConsole(bootTimeout, "this is not the recovery key")
 	require.NoError(t, other.Type(key))
-	other.says(bootTime, "opens the disk by itself from now on")
+	other.waitConsole(bootTimeout, "opens the disk by itself from now on")
 	other.waitReady()
 	require.Equal(t, secret, other.sh("head -n 1 /usr/local/secret"))
 
 	// Once more, and nobody stands at the machine.
 	other.sh("rm /oem/muster-disk/unlock.json")
-	other.startNext(grub.SlotRecovery)
+	other.setNextBoot(grub.SlotRecovery)
 	other.reboot()
-	other.waitBooted(grub.SlotRecovery, 2*bootTime) // which goes on without its configuration
-	require.Contains(t, strings.Join(other.boot().Problems, "\n"), "/oem is locked")
+	other.waitBooted(grub.SlotRecovery, 2*bootTimeout) // which goes on without its configuration
+	require.Contains(t, strings.Join(other.bootReport().Problems, "\n"), "/oem is locked")
 	other.sh("grep ssh-ed25519 ~keeper/.ssh/authorized_keys")
 	require.Equal(t, secret, other.sh("printf "+key+" | cryptsetup open --key-file - /dev/disk/by-partlabel/persistent box && "+
 		"mount -o ro /dev/mapper/box /mnt && head -n 1 /mnt/secret && umount /mnt && cryptsetup close box"), "by Debian's tools alone")
-	said, err := other.try("echo ABCD | muster disk recover")
+	output, err := other.try("echo ABCD | muster disk recover")
 	require.Error(t, err)
-	require.Contains(t, said, "this is not the recovery key")
+	require.Contains(t, output, "this is not the recovery key")
 	other.sh("echo " + key + " | muster disk recover")
 	require.Equal(t, secret, other.sh("muster disk open /dev/disk/by-partlabel/persistent data >/dev/null && "+
 		"mount /dev/mapper/data /mnt && head -n 1 /mnt/secret"))
 	other.reboot()
 	other.waitReady()
-	require.Empty(t, other.boot().Problems)
+	require.Empty(t, other.bootReport().Problems)
 	requireEncrypted(t, other)
 }
 
-// startNext has the next boot alone start that slot, as the boot loader's menu does.
-func (m *machine) startNext(slot string) {
+// setNextBoot has the next boot alone start that slot, as the boot loader's menu does.
+func (m *machine) setNextBoot(slot string) {
 	m.t.Helper()
 	block, err := base64.StdEncoding.DecodeString(m.sh("base64 -w 0 /oem/grubenv"))
 	require.NoError(m.t, err)
@@ -406,22 +406,22 @@ func (m *machine) startNext(slot string) {
 	m.sh("echo " + base64.StdEncoding.EncodeToString(block) + " | base64 -d | dd of=/oem/grubenv conv=notrunc,fsync status=none")
 }
 
-// holds tells whether a text is anywhere in a file.
-func holds(t *testing.T, path, text string) bool {
+// fileContains tells whether a text is anywhere in a file.
+func fileContains(t *testing.T, path, text string) bool {
 	t.Helper()
 	f, err := os.Open(path)
 	require.NoError(t, err)
 	defer f.Close()
-	piece, kept := make([]byte, 4<<20), 0
+	buf, kept := make([]byte, 4<<20), 0
 	for {
-		n, err := io.ReadFull(f, piece[kept:])
-		if bytes.Contains(piece[:kept+n], []byte(text)) {
+		n, err := io.ReadFull(f, buf[kept:])
+		if bytes.Contains(buf[:kept+n], []byte(text)) {
 			return true
 		}
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			return false
 		}
 		require.NoError(t, err)
-		kept = copy(piece, piece[len(piece)-len(text):])
+		kept = copy(buf, buf[len(buf)-len(text):])
 	}
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// requireFallenBack waits until the machine runs its old version from passive by itself, and the image that failed is
+// requireFallback waits until the machine runs its old version from passive by itself, and the image that failed is
 // in quarantine after the old one has proved good.
-func requireFallenBack(t *testing.T, m *machine, old string, failed pushed, reason string) {
+func requireFallback(t *testing.T, m *machine, old string, failed pushedImage, reason string) {
 	t.Helper()
-	m.waitBooted("passive", fallTime)
+	m.waitBooted("passive", fallbackTimeout)
 	m.waitReady()
 	requireQuarantined(t, m, old, failed, reason)
 }
 
-// requireQuarantined is requireFallenBack for a machine that is back on its old slot.
-func requireQuarantined(t *testing.T, m *machine, old string, failed pushed, reason string) {
+// requireQuarantined is requireFallback for a machine that is back on its old slot.
+func requireQuarantined(t *testing.T, m *machine, old string, failed pushedImage, reason string) {
 	t.Helper()
 	require.Equal(t, old, m.version())
 	// `muster state` at each look would keep an emulated machine from what is waited for.
-	m.eventually(readyTime, "the quarantine", func() bool {
+	m.eventually(readyTimeout, "the quarantine", func() bool {
 		_, err := m.try("grep -q '" + upgrade.OutcomeFellBack + "' /oem/muster/upgrade.json")
 		return err == nil
 	})
@@ -47,46 +47,46 @@ func requireQuarantined(t *testing.T, m *machine, old string, failed pushed, rea
 	require.Contains(t, exit.Output, "quarantine")
 }
 
-// upgraded is a machine with v1 that was given another image and is on its way into it. What upgrades it runs here: an
+// startUpgraded is a machine with v1 that was given another image and is on its way into it. What upgrades it runs here: an
 // emulated machine needs minutes for it, and other tests have it do so.
-func upgraded(t *testing.T, p pushed) *machine {
+func startUpgraded(t *testing.T, p pushedImage) *machine {
 	t.Helper()
-	return start(t, vm.Options{Disk: overlay(t, upgradedDisk(t, p))})
+	return startMachine(t, vm.Options{Disk: newOverlay(t, upgradedDisk(t, p))})
 }
 
-func upgradedDisk(t *testing.T, p pushed) string {
+func upgradedDisk(t *testing.T, p pushedImage) string {
 	t.Helper()
-	dir, err := os.MkdirTemp(work, "upgraded-")
+	dir, err := os.MkdirTemp(workDir, "upgraded-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	disk := filepath.Join(dir, "disk.raw")
-	require.NoError(t, vm.Flatten(t.Context(), formedDisk(t, bare), disk))
+	require.NoError(t, vm.Flatten(t.Context(), formedDisk(t, bareSystem), disk))
 	upgradeDisk(t, disk, p, func(string, int) {})
 	return disk
 }
 
 func TestAKernelThatRotsOnTheDiskIsPassedOver(t *testing.T) {
 	parallel(t)
-	v2 := bare.push(t, "v2")
+	v2 := bareSystem.push(t, "v2")
 	disk := upgradedDisk(t, v2)
 	// A byte of the kernel, in the slot and nowhere else.
-	loop, detach := attach(t, disk)
+	loop, detach := attachLoop(t, disk)
 	volume, slot := t.TempDir(), t.TempDir()
-	command(t, "mount", loop+"p5", volume)
-	command(t, "mount", "-o", "loop", filepath.Join(volume, upgrade.SlotFile(upgrade.Active)), slot)
-	command(t, "dd", "if=/dev/zero", "of="+slot+"/boot/vmlinuz", "bs=1", "count=16", "seek=5000000", "conv=notrunc",
+	runCommand(t, "mount", loop+"p5", volume)
+	runCommand(t, "mount", "-o", "loop", filepath.Join(volume, upgrade.SlotFile(upgrade.Active)), slot)
+	runCommand(t, "dd", "if=/dev/zero", "of="+slot+"/boot/vmlinuz", "bs=1", "count=16", "seek=5000000", "conv=notrunc",
 		"status=none")
-	command(t, "umount", slot, volume)
+	runCommand(t, "umount", slot, volume)
 	detach()
 
-	m := start(t, vm.Options{Disk: overlay(t, disk)})
-	m.waitBooted("passive", fallTime)
+	m := startMachine(t, vm.Options{Disk: newOverlay(t, disk)})
+	m.waitBooted("passive", fallbackTimeout)
 	require.Equal(t, 1, m.Boots(), "GRUB sees it before it boots anything")
 	m.waitReady()
 	require.Equal(t, "v1", m.version())
-	m.eventually(readyTime, "the reason", func() bool {
+	m.eventually(readyTimeout, "the reason", func() bool {
 		var s state
-		return m.ask("state", &s) && strings.Contains(s.FallbackReason, "hash")
+		return m.tryJSON("state", &s) && strings.Contains(s.FallbackReason, "hash")
 	})
 	// The disk is to blame, not the image: it can be installed again.
 	require.Empty(t, m.state().Quarantined)
@@ -96,85 +96,85 @@ func TestAKernelThatRotsOnTheDiskIsPassedOver(t *testing.T) {
 
 func TestAnImageWithoutAKernelEndsOnTheOldSlot(t *testing.T) {
 	parallel(t)
-	bad := bare.push(t, "v2-bad-kernel", "bad-kernel")
-	requireFallenBack(t, upgraded(t, bad), "v1", bad, "boot loader cannot start")
+	bad := bareSystem.push(t, "v2-bad-kernel", "bad-kernel")
+	requireFallback(t, startUpgraded(t, bad), "v1", bad, "boot loader cannot start")
 }
 
 func TestAPanicEndsOnTheOldSlot(t *testing.T) {
 	parallel(t)
-	requireNeverProvedGood(t, "panic", "Kernel panic")
+	requireFailedAssessment(t, "panic", "Kernel panic")
 }
 
 func TestAnInitThatHangsEndsOnTheOldSlot(t *testing.T) {
 	parallel(t)
-	requireNeverProvedGood(t, "hang", "variant hang")
+	requireFailedAssessment(t, "hang", "variant hang")
 }
 
 func TestEmergencyModeEndsOnTheOldSlot(t *testing.T) {
 	parallel(t)
-	requireNeverProvedGood(t, "emergency", "emergency.target|emergency mode")
+	requireFailedAssessment(t, "emergency", "emergency.target|emergency mode")
 }
 
 // What proved good is not judged again: that it does not even start any more is for the boot loader to see.
 func TestAGoodSystemThatRotsOnTheDiskIsLeft(t *testing.T) {
 	parallel(t)
-	dir, err := os.MkdirTemp(work, "rotten-")
+	dir, err := os.MkdirTemp(workDir, "rotten-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	disk := filepath.Join(dir, "disk.raw")
-	require.NoError(t, vm.Flatten(t.Context(), formedDisk(t, bare), disk))
-	loop, detach := attach(t, disk)
+	require.NoError(t, vm.Flatten(t.Context(), formedDisk(t, bareSystem), disk))
+	loop, detach := attachLoop(t, disk)
 	at, slot := t.TempDir(), t.TempDir()
-	command(t, "mount", loop+"p5", at)
-	command(t, "mount", "-o", "loop", filepath.Join(at, upgrade.SlotFile(upgrade.Active)), slot)
-	command(t, "truncate", "-s", "100", slot+"/usr/lib/systemd/systemd")
-	command(t, "umount", slot, at)
-	command(t, "mount", loop+"p3", at)
+	runCommand(t, "mount", loop+"p5", at)
+	runCommand(t, "mount", "-o", "loop", filepath.Join(at, upgrade.SlotFile(upgrade.Active)), slot)
+	runCommand(t, "truncate", "-s", "100", slot+"/usr/lib/systemd/systemd")
+	runCommand(t, "umount", slot, at)
+	runCommand(t, "mount", loop+"p3", at)
 	env, err := grub.ReadEnv(at + "/grubenv")
 	require.NoError(t, err)
 	env.Active = grub.Trial{ID: env.Good[0], Tries: grub.GoodTries - 2} // the first boots are like the last two
 	require.NoError(t, env.Write(at+"/grubenv"))
-	command(t, "umount", at)
+	runCommand(t, "umount", at)
 	detach()
 
-	m := start(t, vm.Options{Disk: overlay(t, disk)})
-	m.waitBooted("passive", fallTime)
+	m := startMachine(t, vm.Options{Disk: newOverlay(t, disk)})
+	m.waitBooted("passive", fallbackTimeout)
 	require.Equal(t, 3, m.Boots())
 	m.waitReady()
-	m.eventually(readyTime, "the reason", func() bool {
+	m.eventually(readyTimeout, "the reason", func() bool {
 		var s state
-		return m.ask("state", &s) && strings.Contains(s.FallbackReason, "not come up")
+		return m.tryJSON("state", &s) && strings.Contains(s.FallbackReason, "not come up")
 	})
 	require.Empty(t, m.state().Quarantined)
 }
 
 func TestADeadAgentEndsOnTheOldSlot(t *testing.T) {
 	parallel(t)
-	bad := bare.push(t, "v2-agent-dead", "agent-dead")
-	requireFallenBack(t, upgraded(t, bad), "v1", bad, "did not prove good: .*agent")
+	bad := bareSystem.push(t, "v2-agent-dead", "agent-dead")
+	requireFallback(t, startUpgraded(t, bad), "v1", bad, "did not prove good: .*agent")
 }
 
-// requireNeverProvedGood boots a variant that gets as far as that line on the console, and no agent.
-func requireNeverProvedGood(t *testing.T, variant, line string) {
+// requireFailedAssessment boots a variant that gets as far as that line on the console, and no agent.
+func requireFailedAssessment(t *testing.T, variant, line string) {
 	t.Helper()
-	bad := bare.push(t, "v2-"+variant, variant)
-	m := upgraded(t, bad)
-	ctx, cancel := context.WithTimeout(t.Context(), bootTime)
+	bad := bareSystem.push(t, "v2-"+variant, variant)
+	m := startUpgraded(t, bad)
+	ctx, cancel := context.WithTimeout(t.Context(), bootTimeout)
 	defer cancel()
 	_, err := m.WaitFor(ctx, regexp.MustCompile(line))
 	require.NoError(t, err)
-	requireFallenBack(t, m, "v1", bad, "did not prove good")
+	requireFallback(t, m, "v1", bad, "did not prove good")
 }
 
 func TestRecoveryBootsWhenBothSlotsAreDestroyed(t *testing.T) {
 	parallel(t)
-	m := formed(t, vm.Options{})
+	m := startFormed(t, vm.Options{})
 	// With their file system, and what tells the boot loader about them.
 	m.sh("dd if=/dev/zero of=/dev/vda5 bs=1M count=16 conv=fsync status=none")
 	// The system that runs has lost its root, too.
 	m.PowerCut()
 	m.powerOn()
-	m.waitBooted("recovery", fallTime)
+	m.waitBooted("recovery", fallbackTimeout)
 	require.Equal(t, "recovery", m.sh("ls /run/cos | sed -n 's/_mode$//p'"))
 	require.Equal(t, "v1", m.version())
 	s := m.state()
@@ -182,10 +182,10 @@ func TestRecoveryBootsWhenBothSlotsAreDestroyed(t *testing.T) {
 	require.NotEmpty(t, s.FallbackReason)
 
 	// And from there the machine is repaired.
-	v2 := bare.push(t, "v2")
+	v2 := bareSystem.push(t, "v2")
 	m.upgrade(v2)
 	m.reboot()
-	m.waitBooted("active", fallTime)
+	m.waitBooted("active", fallbackTimeout)
 	m.waitReady()
 	require.Equal(t, "v2", m.version())
 }

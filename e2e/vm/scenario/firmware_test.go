@@ -14,10 +14,10 @@ import (
 // layout is what every boot must look like, whatever the firmware.
 func requireLayout(t *testing.T, m *machine) {
 	t.Helper()
-	requireLayoutOf(t, m, "v1")
+	requireLayoutAndVersion(t, m, "v1")
 }
 
-func requireLayoutOf(t *testing.T, m *machine, version string) {
+func requireLayoutAndVersion(t *testing.T, m *machine, version string) {
 	t.Helper()
 	_, err := m.try("touch /usr/lib/not-writable")
 	require.ErrorContains(t, err, "Read-only file system")
@@ -29,7 +29,7 @@ func requireLayoutOf(t *testing.T, m *machine, version string) {
 	require.Equal(t, "active", m.sh("ls /run/cos | sed -n 's/_mode$//p'"))
 	require.NotContains(t, m.sh("systemctl show -P Conflicts usr-local.mount etc-ssh.mount"), "umount.target",
 		"systemd-shutdown unmounts them")
-	require.Empty(t, m.boot().Problems)
+	require.Empty(t, m.bootReport().Problems)
 	require.Equal(t, "done", m.sh("cat /etc/stage-initramfs"), "the configuration's stages run")
 	require.Equal(t, "keeper ssh-ed25519 AAAA keeper",
 		m.sh("id -un keeper | tr '\\n' ' '; grep -h . ~keeper/.ssh/authorized_keys"),
@@ -42,7 +42,7 @@ func requireLayoutOf(t *testing.T, m *machine, version string) {
 
 func TestABIOSMachineBootsReadOnlyAndKeepsWhatIsPersistent(t *testing.T) {
 	parallel(t)
-	m := formed(t, vm.Options{Echo: 2000}) // which must not pass for somebody at the boot loader's menu
+	m := startFormed(t, vm.Options{EchoBytes: 2000}) // which must not pass for somebody at the boot loader's menu
 	requireLayout(t, m)
 	require.Empty(t, m.sh("systemctl --failed --no-legend --plain | grep -v systemd-timesyncd || true"))
 	// The disk is larger than the image that was written to it.
@@ -74,18 +74,18 @@ func TestABIOSMachineBootsReadOnlyAndKeepsWhatIsPersistent(t *testing.T) {
 	raw := m.disk + ".raw"
 	defer os.Remove(raw)
 	require.NoError(t, vm.Flatten(t.Context(), m.disk, raw))
-	loop, detach := attach(t, raw)
+	loop, detach := attachLoop(t, raw)
 	defer detach()
 	for _, partition := range []string{"p3", "p6"} {
-		require.NotContains(t, command(t, "dumpe2fs", "-h", loop+partition), "needs_recovery",
+		require.NotContains(t, runCommand(t, "dumpe2fs", "-h", loop+partition), "needs_recovery",
 			"what can be written is unmounted at the end")
 	}
 }
 
 func TestAUEFIMachineBootsWithTheKernelOfRealMachines(t *testing.T) {
 	parallel(t)
-	m := start(t, vm.Options{
-		Disk: overlay(t, hardware.disk(t, "hardware", siteConfig(t, 1, false))), Firmware: vm.UEFI,
+	m := startMachine(t, vm.Options{
+		Disk: newOverlay(t, hardwareSystem.disk(t, "hardware", siteConfig(t, 1, false))), Firmware: vm.UEFI,
 	})
 	m.waitReady()
 	requireLayout(t, m)
@@ -106,7 +106,7 @@ func (m *machine) identity() string {
 
 func TestTheDataPathLivesWhileTheAgentRestarts(t *testing.T) {
 	parallel(t)
-	m := formed(t, vm.Options{})
+	m := startFormed(t, vm.Options{})
 	s := m.status()
 	device := m.sh("ip -o -4 address show | awk -v a=" + s.Address + " 'index($4, a \"/\") == 1 {print $2}'")
 	require.NotEmpty(t, device)

@@ -32,29 +32,29 @@ func TestLongRootFileSystemsThatWereNotMadeForMusterBecomeNodes(t *testing.T) {
 		{"trixie", "networkmanager", "rocky"},
 		{"trixie", "networkd", "opensuse"},
 	} {
-		joined := t.Run(system.name(), func(part *testing.T) {
-			life := part
+		joined := t.Run(system.name(), func(subtest *testing.T) {
+			owner := subtest
 			if first == nil {
-				life = t // the others join it
+				owner = t // the others join it
 			}
-			comes := "minimum_nodes: 1"
+			mode := "minimum_nodes: 1"
 			if first != nil {
-				comes = "join_only: true"
+				mode = "join_only: true"
 			}
 			config := fmt.Sprintf(
 				"#cloud-config\np2p:\n  network_token: %s\n  %s\n  disable_dht: true\nk3s:\n  enabled: false\n",
-				token, comes)
-			disk := overlay(life, system.disk(life, config))
-			begun := time.Now()
-			m := start(life, vm.Options{Name: system.name(), Disk: disk, Network: network}).in(part)
+				token, mode)
+			disk := newOverlay(owner, system.disk(owner, config))
+			start := time.Now()
+			m := startMachine(owner, vm.Options{Name: system.name(), Disk: disk, Network: network}).withT(subtest)
 			m.waitReady()
 			m.waitGood()
-			part.Logf("a good node after %s", time.Since(begun).Round(time.Second))
+			subtest.Logf("a good node after %s", time.Since(start).Round(time.Second))
 			if first == nil {
-				first = m.in(t)
+				first = m.withT(t)
 			}
-			requireOneNetwork(m, first, system.manager)
-			require.Regexp(part, "\nInitiatorName=iqn.2016-04.com.open-iscsi:[0-9a-f]{12}$", m.sh("cat /"+initiatorName),
+			requireMeshSurvivesNetworkRestart(m, first, system.manager)
+			require.Regexp(subtest, "\nInitiatorName=iqn.2016-04.com.open-iscsi:[0-9a-f]{12}$", m.sh("cat /"+initiatorName),
 				"all machines would be one to a NAS")
 		})
 		if !joined && first == nil {
@@ -64,13 +64,13 @@ func TestLongRootFileSystemsThatWereNotMadeForMusterBecomeNodes(t *testing.T) {
 }
 
 // foreignSystem is a root file system as e2e/vm/foreign makes it.
-type foreignSystem struct{ release, manager, like string }
+type foreignSystem struct{ release, manager, distro string }
 
-func (s foreignSystem) name() string { return s.release + "-" + s.manager + "-" + s.like }
+func (s foreignSystem) name() string { return s.release + "-" + s.manager + "-" + s.distro }
 
-// requireOneNetwork reaches the first machine over the mesh, also when what manages the machine's
+// requireMeshSurvivesNetworkRestart reaches the first machine over the mesh, also when what manages the machine's
 // network has begun anew.
-func requireOneNetwork(m, first *machine, manager string) {
+func requireMeshSurvivesNetworkRestart(m, first *machine, manager string) {
 	m.t.Helper()
 	site := first.status()
 	require.Equal(m.t, site.Site, m.status().Site)
@@ -82,7 +82,7 @@ func requireOneNetwork(m, first *machine, manager string) {
 		unit, managed = "NetworkManager", "nmcli -g GENERAL.STATE device show muster0"
 	}
 	m.sh("systemctl restart " + unit)
-	m.eventually(shellTime, "a ping to be answered", func() bool {
+	m.eventually(shellTimeout, "a ping to be answered", func() bool {
 		_, err := m.try("ping -q -c 1 -W 5 " + site.Address)
 		return err == nil
 	})
@@ -95,29 +95,29 @@ const initiatorName = "etc/iscsi/initiatorname.iscsi"
 // disk is that of a root file system that the user made ready as docs/os-image.md says.
 func (s foreignSystem) disk(t *testing.T, config string) string {
 	t.Helper()
-	muster, err := program()
+	muster, err := musterBinary()
 	require.NoError(t, err)
-	tree := filepath.Join(work, s.name())
-	t.Cleanup(func() { _ = os.RemoveAll(tree) })
+	rootfs := filepath.Join(workDir, s.name())
+	t.Cleanup(func() { _ = os.RemoveAll(rootfs) })
 	run := func(name string, args ...string) string {
 		cmd := exec.CommandContext(t.Context(), name, args...)
 		cmd.Env = append(os.Environ(), "MUSTER_BIN="+muster)
 		cmd.Stdin = strings.NewReader(config)
-		var said bytes.Buffer
-		cmd.Stderr = &said
+		var stderr bytes.Buffer
+		cmd.Stderr = &stderr
 		out, err := cmd.Output()
-		require.NoError(t, err, "%s%s", out, said.Bytes())
+		require.NoError(t, err, "%s%s", out, stderr.Bytes())
 		return string(out)
 	}
-	run(top+"/e2e/vm/foreign", s.release, s.manager, tree, s.like)
-	require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(tree, initiatorName)), 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(tree, initiatorName), []byte("InitiatorName=iqn.1993-08.org.debian:01:187b\n"), 0o600))
-	said, err := exec.CommandContext(t.Context(), muster, "image", "check", "dir:"+tree).CombinedOutput()
+	run(repoRoot+"/e2e/vm/foreign", s.release, s.manager, rootfs, s.distro)
+	require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(rootfs, initiatorName)), 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(rootfs, initiatorName), []byte("InitiatorName=iqn.1993-08.org.debian:01:187b\n"), 0o600))
+	stderr, err := exec.CommandContext(t.Context(), muster, "image", "check", "dir:"+rootfs).CombinedOutput()
 	require.Error(t, err)
-	require.Contains(t, string(said), "deploy/os/adopt")
-	run(top+"/deploy/os/adopt", tree, "v1")
-	run(top+"/deploy/os/variants/test", tree)
-	found, cmdline := run(muster, "image", "check", "dir:"+tree), emulatedCmdline
+	require.Contains(t, string(stderr), "deploy/os/adopt")
+	run(repoRoot+"/deploy/os/adopt", rootfs, "v1")
+	run(repoRoot+"/deploy/os/variants/test", rootfs)
+	found, cmdline := run(muster, "image", "check", "dir:"+rootfs), emulatedCmdline
 	if s.manager == "ifupdown" { // which its file has for eth0
 		require.Contains(t, found, "install with --cmdline net.ifnames=0")
 		cmdline += " net.ifnames=0"
@@ -125,9 +125,9 @@ func (s foreignSystem) disk(t *testing.T, config string) string {
 	for line := range strings.Lines(found) {
 		require.Regexp(t, "is left out of a slot|is for eth0|: complete$", strings.TrimSuffix(line, "\n"))
 	}
-	path := tree + ".raw"
+	path := rootfs + ".raw"
 	t.Cleanup(func() { _ = os.Remove(path) })
-	run(muster, "deploy", "disk", "--image", "dir:"+tree, "--config", "-", "--size", "6G", "--cmdline", cmdline,
+	run(muster, "deploy", "disk", "--image", "dir:"+rootfs, "--config", "-", "--size", "6G", "--cmdline", cmdline,
 		"--out", path)
 	return path
 }

@@ -43,34 +43,34 @@ const versionLabel = "org.opencontainers.image.version"
 // bytesAnnotation is what a layer says its files take.
 const bytesAnnotation = "io.github.muster-edge.bytes"
 
-// images is one registry for all tests: what is pushed is pushed once.
-var images = struct {
+// testRegistry is one registry for all tests: what is pushed is pushed once.
+var testRegistry = struct {
 	sync.Mutex
-	handler http.Handler
-	pushed  map[string]pushed
-	spoiled sync.Map // by spoiled: func(http.ResponseWriter, []byte) that answers in place of the registry
-}{handler: registry.New(registry.Logger(log.New(io.Discard, "", 0))), pushed: map[string]pushed{}}
+	handler   http.Handler
+	pushed    map[string]pushedImage
+	overrides sync.Map // by spoiled: func(http.ResponseWriter, []byte) that answers in place of the registry
+}{handler: registry.New(registry.Logger(log.New(io.Discard, "", 0))), pushed: map[string]pushedImage{}}
 
-// spoiled is a blob as the machines of one network get it.
-type spoiled struct {
+// blobKey is a blob as the machines of one network get it.
+type blobKey struct {
 	network *vm.Network
 	digest  string
 }
 
-// pushed is an image in the registry.
-type pushed struct {
+// pushedImage is an image in the registry.
+type pushedImage struct {
 	repository string // with the tag
 	id         string // as muster names it in its own files
 }
 
-// at is the image as it is named when the registry listens there.
-func (p pushed) at(listens string) string { return "oci:" + listens + "/" + p.repository }
+// refAt is the image as it is named when the registry listens there.
+func (p pushedImage) refAt(addr string) string { return "oci:" + addr + "/" + p.repository }
 
 // ref is the image as a guest names it.
-func (p pushed) ref() string { return p.at(netip.AddrPortFrom(vm.Host, registryPort).String()) }
+func (p pushedImage) ref() string { return p.refAt(netip.AddrPortFrom(vm.Host, registryPort).String()) }
 
 // digest is what people and scripts read.
-func (p pushed) digest() string { return "sha256:" + p.id }
+func (p pushedImage) digest() string { return "sha256:" + p.id }
 
 // serveRegistry lets the machines of a network pull.
 func serveRegistry(t testing.TB, n *vm.Network) {
@@ -78,14 +78,14 @@ func serveRegistry(t testing.TB, n *vm.Network) {
 	l, err := n.Listen(t.Context(), registryPort)
 	require.NoError(t, err)
 	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		answer, is := images.spoiled.Load(spoiled{n, path.Base(r.URL.Path)})
-		if !is || r.Method != http.MethodGet {
-			images.handler.ServeHTTP(w, r)
+		override, ok := testRegistry.overrides.Load(blobKey{n, path.Base(r.URL.Path)})
+		if !ok || r.Method != http.MethodGet {
+			testRegistry.handler.ServeHTTP(w, r)
 			return
 		}
-		held := httptest.NewRecorder()
-		images.handler.ServeHTTP(held, r)
-		answer.(func(http.ResponseWriter, []byte))(w, held.Body.Bytes())
+		recorder := httptest.NewRecorder()
+		testRegistry.handler.ServeHTTP(recorder, r)
+		override.(func(http.ResponseWriter, []byte))(w, recorder.Body.Bytes())
 	})}
 	done := make(chan error)
 	go func() { done <- s.Serve(l) }()
@@ -96,25 +96,25 @@ func serveRegistry(t testing.TB, n *vm.Network) {
 }
 
 // push derives an image from v1: another version, and what the variants of deploy/os do to a tree, in one more layer.
-func (s system) push(t testing.TB, version string, variants ...string) pushed {
+func (s system) push(t testing.TB, version string, variants ...string) pushedImage {
 	t.Helper()
-	images.Lock()
-	defer images.Unlock()
+	testRegistry.Lock()
+	defer testRegistry.Unlock()
 	tag := s.name + ":" + strings.Join(append([]string{version}, variants...), "-")
-	if p, ok := images.pushed[tag]; ok {
+	if p, ok := testRegistry.pushed[tag]; ok {
 		return p
 	}
 	b := s.image(t)
-	img := image(t, b.layout)
+	img := loadImage(t, b.layout)
 	// Made once: it is read for its digest and again to be pushed, and its files have the time at which they were made.
-	content := changes(t, b.root, version, variants)
+	content := variantLayer(t, b.root, version, variants)
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(content)), nil
 	})
 	require.NoError(t, err)
 	// Announced as `muster image pack` does: a tar is larger than what is in it, and the rest is for blocks.
-	takes := strconv.Itoa(len(content) + 1<<20)
-	img, err = mutate.Append(img, mutate.Addendum{Layer: layer, Annotations: map[string]string{bytesAnnotation: takes}})
+	size := strconv.Itoa(len(content) + 1<<20)
+	img, err = mutate.Append(img, mutate.Addendum{Layer: layer, Annotations: map[string]string{bytesAnnotation: size}})
 	require.NoError(t, err)
 	config, err := img.ConfigFile()
 	require.NoError(t, err)
@@ -125,20 +125,20 @@ func (s system) push(t testing.TB, version string, variants ...string) pushed {
 	digest, err := img.Digest()
 	require.NoError(t, err)
 
-	server := httptest.NewServer(images.handler)
+	server := httptest.NewServer(testRegistry.handler)
 	defer server.Close()
 	ref, err := name.NewTag(server.Listener.Addr().String()+"/"+tag, name.Insecure)
 	require.NoError(t, err)
 	require.NoError(t, remote.Write(ref, img, remote.WithContext(t.Context())))
-	p := pushed{repository: tag, id: digest.Hex}
-	images.pushed[tag] = p
+	p := pushedImage{repository: tag, id: digest.Hex}
+	testRegistry.pushed[tag] = p
 	return p
 }
 
-// together puts images for different processors under one tag. What it returns has the id of the first one.
-func together(t testing.TB, tag string, all ...pushed) pushed {
+// pushIndex puts images for different processors under one tag. What it returns has the id of the first one.
+func pushIndex(t testing.TB, tag string, all ...pushedImage) pushedImage {
 	t.Helper()
-	server := httptest.NewServer(images.handler)
+	server := httptest.NewServer(testRegistry.handler)
 	defer server.Close()
 	at := func(repository string) name.Reference {
 		ref, err := name.NewTag(server.Listener.Addr().String()+"/"+repository, name.Insecure)
@@ -156,10 +156,10 @@ func together(t testing.TB, tag string, all ...pushed) pushed {
 		})
 	}
 	require.NoError(t, remote.WriteIndex(at(tag), index, remote.WithContext(t.Context())))
-	return pushed{repository: tag, id: all[0].id}
+	return pushedImage{repository: tag, id: all[0].id}
 }
 
-func image(t testing.TB, path string) v1.Image {
+func loadImage(t testing.TB, path string) v1.Image {
 	t.Helper()
 	index, err := layout.ImageIndexFromPath(path)
 	require.NoError(t, err)
@@ -171,34 +171,34 @@ func image(t testing.TB, path string) v1.Image {
 	return img
 }
 
-// changes returns what the variants change in a tree, as a layer: they run over an overlay of it.
-func changes(t testing.TB, root, version string, variants []string) []byte {
+// variantLayer returns what the variants change in a tree, as a layer: they run over an overlay of it.
+func variantLayer(t testing.TB, root, version string, variants []string) []byte {
 	t.Helper()
-	dir, err := os.MkdirTemp(work, "layer-")
+	dir, err := os.MkdirTemp(workDir, "layer-")
 	require.NoError(t, err)
 	defer os.RemoveAll(dir)
-	in := func(name string) string { return filepath.Join(dir, name) }
+	pathTo := func(name string) string { return filepath.Join(dir, name) }
 	for _, d := range []string{"upper", "work", "root"} {
-		require.NoError(t, os.Mkdir(in(d), 0o755))
+		require.NoError(t, os.Mkdir(pathTo(d), 0o755))
 	}
-	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", root, in("upper"), in("work"))
-	require.NoError(t, unix.Mount("overlay", in("root"), "overlay", 0, options))
-	defer func() { _ = unix.Unmount(in("root"), unix.MNT_DETACH) }() // again, when all went well
-	release := in("root/usr/lib/os-release")
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", root, pathTo("upper"), pathTo("work"))
+	require.NoError(t, unix.Mount("overlay", pathTo("root"), "overlay", 0, options))
+	defer func() { _ = unix.Unmount(pathTo("root"), unix.MNT_DETACH) }() // again, when all went well
+	release := pathTo("root/usr/lib/os-release")
 	text, err := os.ReadFile(release)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(release,
 		[]byte(strings.Replace(string(text), "IMAGE_VERSION=v1\n", "IMAGE_VERSION="+version+"\n", 1)), 0o644))
 	for _, v := range variants {
-		out, err := exec.Command(top+"/deploy/os/variants/"+v, in("root")).CombinedOutput()
+		out, err := exec.Command(repoRoot+"/deploy/os/variants/"+v, pathTo("root")).CombinedOutput()
 		require.NoError(t, err, "variant %s: %s", v, out)
 	}
-	require.NoError(t, unix.Unmount(in("root"), 0))
-	return layerOf(t, in("upper"))
+	require.NoError(t, unix.Unmount(pathTo("root"), 0))
+	return packLayer(t, pathTo("upper"))
 }
 
-// layerOf packs the upper folder of an overlay; its whiteouts are character devices 0:0.
-func layerOf(t testing.TB, upper string) []byte {
+// packLayer packs the upper folder of an overlay; its whiteouts are character devices 0:0.
+func packLayer(t testing.TB, upper string) []byte {
 	t.Helper()
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)

@@ -16,19 +16,19 @@ import (
 // both kinds of firmware.
 func TestAnInstalledDiskBoots(t *testing.T) {
 	t.Parallel()
-	leave := takeRoom(t, 1)
-	v2 := bare.push(t, "v2")
-	dir, err := os.MkdirTemp(work, "install-")
+	release := acquireCapacity(t, 1)
+	v2 := bareSystem.push(t, "v2")
+	dir, err := os.MkdirTemp(workDir, "install-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	second := filepath.Join(dir, "second.qcow2")
 	require.NoError(t, vm.NewDisk(t.Context(), second, 6<<10))
 
-	m := start(t, vm.Options{Name: "installer", Disk: overlay(t, formedDisk(t, bare)), MoreDisks: []string{second}})
+	m := startMachine(t, vm.Options{Name: "installer", Disk: newOverlay(t, formedDisk(t, bareSystem)), ExtraDisks: []string{second}})
 	m.waitReady()
 	install := "muster install --insecure --cmdline '" + emulatedCmdline + "' --source " + v2.ref()
 	m.sh("cat >/run/site.yaml <<'E'\n" + siteConfig(t, 1, false) + "E")
-	refused := func(command string, code int, pattern string) {
+	requireRefused := func(command string, code int, pattern string) {
 		out, err := m.try(command)
 		var exit *vm.ExitError
 		require.ErrorAs(t, err, &exit, "%s", out)
@@ -40,27 +40,27 @@ func TestAnInstalledDiskBoots(t *testing.T) {
 	if own == free {
 		free = "/dev/vda"
 	}
-	refused(install+" --config /run/site.yaml", 2, "--device DISK")
-	refused(install+" --config /run/site.yaml --device "+own+" --yes", 4, own)
-	refused(install+" --config /run/site.yaml --device "+free+" </dev/null", 2, "--yes")
+	requireRefused(install+" --config /run/site.yaml", 2, "--device DISK")
+	requireRefused(install+" --config /run/site.yaml --device "+own+" --yes", 4, own)
+	requireRefused(install+" --config /run/site.yaml --device "+free+" </dev/null", 2, "--yes")
 	require.Contains(t, m.sh(install+" --config /run/site.yaml --device "+free+" --dry-run"), "COS_PERSISTENT")
 	require.Empty(t, m.sh("lsblk -nro LABEL,PARTLABEL "+free+" | tr -d ' \\n'"), "a plan changes nothing")
-	ctx, cancel := context.WithTimeout(t.Context(), installTime)
+	ctx, cancel := context.WithTimeout(t.Context(), installTimeout)
 	defer cancel()
-	begun := time.Now()
+	start := time.Now()
 	out, err := m.Run(ctx, install+" --config /run/site.yaml --device "+free+" --yes 2>/dev/null")
 	require.NoError(t, err)
-	t.Logf("%s\nafter %s", out, time.Since(begun).Round(time.Second))
+	t.Logf("%s\nafter %s", out, time.Since(start).Round(time.Second))
 	installer := m.status().ID
 	m.powerOff()
-	leave()
+	release()
 
 	for _, firmware := range []vm.Firmware{vm.BIOS, vm.UEFI} {
 		t.Run(string(firmware), func(t *testing.T) {
 			parallel(t)
-			m := start(t, vm.Options{Disk: overlay(t, second), Firmware: firmware})
+			m := startMachine(t, vm.Options{Disk: newOverlay(t, second), Firmware: firmware})
 			m.waitReady()
-			requireLayoutOf(t, m, "v2")
+			requireLayoutAndVersion(t, m, "v2")
 			require.NotEqual(t, installer, m.status().ID)
 			require.Equal(t, v2.digest(), m.state().Slots["active"].Digest)
 			// both boot the same bytes, and an emulated machine hashes them for most of a minute

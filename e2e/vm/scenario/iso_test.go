@@ -18,7 +18,7 @@ import (
 // Boot. The disks of all are empty. The medium stays in when they restart.
 func TestAMediumInstallsByBIOSAndByUEFI(t *testing.T) {
 	t.Parallel()
-	iso := bare.medium(t, siteConfig(t, 1, false))
+	iso := bareSystem.installerISO(t, siteConfig(t, 1, false))
 	for name, opts := range map[string]vm.Options{
 		"BIOS":                   {Firmware: vm.BIOS, CD: iso},
 		"Secure Boot":            {Firmware: vm.SecureUEFI, SectorSize: 4096},
@@ -27,10 +27,10 @@ func TestAMediumInstallsByBIOSAndByUEFI(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			parallel(t)
 			if opts.Disk = emptyDisk(t); opts.CD == "" {
-				opts.MoreDisks = []string{overlay(t, iso)}
+				opts.ExtraDisks = []string{newOverlay(t, iso)}
 			}
-			m := start(t, opts)
-			ctx, cancel := context.WithTimeout(t.Context(), bootTime)
+			m := startMachine(t, opts)
+			ctx, cancel := context.WithTimeout(t.Context(), bootTimeout)
 			defer cancel()
 			for _, line := range []string{
 				`Muster is installed in 5 seconds`, `slot live, image [0-9a-f]{64}, /cOS/live\.img on MUSTER_LIVE`,
@@ -40,22 +40,22 @@ func TestAMediumInstallsByBIOSAndByUEFI(t *testing.T) {
 				require.NoError(t, err)
 			}
 			m.waitReady()
-			requireLayoutOf(t, m, "v1")
+			requireLayoutAndVersion(t, m, "v1")
 		})
 	}
 }
 
-// medium makes an installer of version v1; without a configuration when that is empty.
-func (s system) medium(t *testing.T, config string) string {
+// installerISO makes an installer of version v1; without a configuration when that is empty.
+func (s system) installerISO(t *testing.T, config string) string {
 	t.Helper()
-	muster, err := program()
+	muster, err := musterBinary()
 	require.NoError(t, err)
-	dir, err := os.MkdirTemp(work, "medium-")
+	dir, err := os.MkdirTemp(workDir, "medium-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	iso := filepath.Join(dir, "medium.iso")
 	args := []string{
-		"deploy", "iso", "--image", "ocifile:" + s.image(t).layout, "--platform", "linux/" + string(s.processor),
+		"deploy", "iso", "--image", "ocifile:" + s.image(t).layout, "--platform", "linux/" + string(s.arch),
 		"--cmdline", emulatedCmdline, "--out", iso,
 	}
 	if config != "" {

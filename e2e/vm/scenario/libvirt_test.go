@@ -13,22 +13,22 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLibvirtMakesASiteAndTakesItAwayAgain(t *testing.T) { requireLibvirtSite(t, bare) }
+func TestLibvirtMakesASiteAndTakesItAwayAgain(t *testing.T) { requireLibvirtSite(t, bareSystem) }
 
-func TestLibvirtMakesASiteOfArm64Machines(t *testing.T) { requireLibvirtSite(t, arm) }
+func TestLibvirtMakesASiteOfArm64Machines(t *testing.T) { requireLibvirtSite(t, armSystem) }
 
 // requireLibvirtSite runs a script that says what is promised. It has a libvirt of its own, which ends with it.
 func requireLibvirtSite(t *testing.T, s system) {
 	t.Parallel()
-	takeRoom(t, 2)
-	command(t, top+"/e2e/vm/prepare", "libvirt")
-	muster, err := program()
+	acquireCapacity(t, 2)
+	runCommand(t, repoRoot+"/e2e/vm/prepare", "libvirt")
+	muster, err := musterBinary()
 	require.NoError(t, err)
-	dir, err := os.MkdirTemp(work, "libvirt-")
+	dir, err := os.MkdirTemp(workDir, "libvirt-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	key, config := filepath.Join(dir, "key"), filepath.Join(dir, "site.yaml")
-	command(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
+	runCommand(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
 	public, err := os.ReadFile(key + ".pub")
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(config, []byte(strings.Replace(siteConfig(t, 2, false),
@@ -38,7 +38,7 @@ func requireLibvirtSite(t *testing.T, s system) {
 	defer cancel()
 	script := exec.CommandContext(ctx, "unshare", "--mount", "--propagation", "slave", "--net", "--pid", "--fork",
 		"--kill-child", "--mount-proc",
-		top+"/e2e/vm/libvirt", muster, "ocifile:"+s.image(t).layout, "linux/"+string(s.processor), config, key, dir)
+		repoRoot+"/e2e/vm/libvirt", muster, "ocifile:"+s.image(t).layout, "linux/"+string(s.arch), config, key, dir)
 	script.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	script.WaitDelay = time.Minute
 	out, err := script.CombinedOutput()

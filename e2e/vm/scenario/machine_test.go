@@ -23,21 +23,21 @@ import (
 
 // Deadlines, not expectations: emulated on a busy machine a boot takes a minute.
 const (
-	bootTime  = 5 * time.Minute
-	shellTime = 3 * time.Minute
-	// upgradeTime is for an image to be pulled and a slot to be written, or for all slots to be read; installTime for
+	bootTimeout  = 5 * time.Minute
+	shellTimeout = 3 * time.Minute
+	// upgradeTimeout is for an image to be pulled and a slot to be written, or for all slots to be read; installTimeout for
 	// three to be written.
-	upgradeTime = 10 * time.Minute
-	installTime = 15 * time.Minute
-	readyTime   = 15 * time.Minute
-	// fallTime is for an image to be tried as often as it may be and for the old one to boot.
-	fallTime = 15 * time.Minute
+	upgradeTimeout = 10 * time.Minute
+	installTimeout = 15 * time.Minute
+	readyTimeout   = 15 * time.Minute
+	// fallbackTimeout is for an image to be tried as often as it may be and for the old one to boot.
+	fallbackTimeout = 15 * time.Minute
 	// healthDeadline is in the cloud-config of all machines.
 	healthDeadline = 2 * time.Minute
 )
 
-// lookInterval is the least time between two looks at a condition.
-const lookInterval = time.Second
+// pollInterval is the least time between two looks at a condition.
+const pollInterval = time.Second
 
 // machine is a machine of a test. Its methods fail the test, so they belong on the test's own goroutine.
 type machine struct {
@@ -47,28 +47,28 @@ type machine struct {
 	net  *vm.Network
 }
 
-// room is for the tests that run beside each other, three as `make e2e-vm` says: one whose API server has to answer in
+// capacity is for the tests that run beside each other, three as `make e2e-vm` says: one whose API server has to answer in
 // time takes that of two.
-var room = semaphore.NewWeighted(3)
+var capacity = semaphore.NewWeighted(3)
 
 // parallel is t.Parallel for a test whose machines take the room of one.
 func parallel(t *testing.T) {
 	t.Helper()
 	t.Parallel()
-	takeRoom(t, 1)
+	acquireCapacity(t, 1)
 }
 
-// takeRoom waits for room, which is the test's until it ends or leaves.
-func takeRoom(t *testing.T, n int64) (leave func()) {
+// acquireCapacity waits for room, which is the test's until it ends or leaves.
+func acquireCapacity(t *testing.T, n int64) (release func()) {
 	t.Helper()
-	require.NoError(t, room.Acquire(t.Context(), n))
-	leave = sync.OnceFunc(func() { room.Release(n) })
-	t.Cleanup(leave)
-	return leave
+	require.NoError(t, capacity.Acquire(t.Context(), n))
+	release = sync.OnceFunc(func() { capacity.Release(n) })
+	t.Cleanup(release)
+	return release
 }
 
-// start powers a machine on. Without a network it gets one of its own, which serves the registry.
-func start(t testing.TB, opts vm.Options) *machine {
+// startMachine powers a machine on. Without a network it gets one of its own, which serves the registry.
+func startMachine(t testing.TB, opts vm.Options) *machine {
 	t.Helper()
 	if opts.Network == nil {
 		opts.Network = newNetwork(t)
@@ -92,18 +92,18 @@ func start(t testing.TB, opts vm.Options) *machine {
 	m := &machine{Machine: v, t: t, disk: opts.Disk, net: opts.Network}
 	t.Cleanup(func() {
 		if t.Failed() {
-			m.tellWhy()
+			m.dumpDiagnostics()
 		}
 		v.Close()
 	})
 	return m
 }
 
-// in is the machine for a part of its test.
-func (m *machine) in(t testing.TB) *machine {
-	part := *m
-	part.t = t
-	return &part
+// withT is the machine for a part of its test.
+func (m *machine) withT(t testing.TB) *machine {
+	clone := *m
+	clone.t = t
+	return &clone
 }
 
 func testName(t testing.TB) string { return strings.NewReplacer("/", "-", " ", "-").Replace(t.Name()) }
@@ -119,7 +119,7 @@ func newNetwork(t testing.TB) *vm.Network {
 
 // try runs a script in the guest.
 func (m *machine) try(script string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), shellTime)
+	ctx, cancel := context.WithTimeout(context.Background(), shellTimeout)
 	defer cancel()
 	return m.Run(ctx, script)
 }
@@ -135,16 +135,16 @@ func (m *machine) sh(script string) string {
 // eventually waits for a condition over resets. A look may start muster, which costs an emulated machine seconds of its
 // processors, so it gets some time for what it is to do; not more than some, since a look at a machine that boots takes
 // as long as the boot.
-func (m *machine) eventually(within time.Duration, what string, is func() bool) {
+func (m *machine) eventually(timeout time.Duration, what string, condition func() bool) {
 	m.t.Helper()
-	deadline := time.Now().Add(within)
+	deadline := time.Now().Add(timeout)
 	for {
-		begun := time.Now()
-		if is() {
+		start := time.Now()
+		if condition() {
 			return
 		}
-		require.True(m.t, time.Now().Before(deadline), "waited %s for %s", within, what)
-		time.Sleep(min(max(lookInterval, 3*time.Since(begun)), 5*lookInterval))
+		require.True(m.t, time.Now().Before(deadline), "waited %s for %s", timeout, what)
+		time.Sleep(min(max(pollInterval, 3*time.Since(start)), 5*pollInterval))
 	}
 }
 
@@ -160,14 +160,14 @@ type status struct {
 	WaitingFor []string `json:"waiting_for"`
 }
 
-// ask fills answer from a command of muster's that prints JSON; false while it fails.
-func (m *machine) ask(command string, answer any) bool {
+// tryJSON fills answer from a command of muster's that prints JSON; false while it fails.
+func (m *machine) tryJSON(command string, resp any) bool {
 	m.t.Helper()
 	out, err := m.try("muster " + command + " -o json 2>/dev/null")
 	if err != nil {
 		return false
 	}
-	require.NoError(m.t, json.Unmarshal([]byte(out), answer), out)
+	require.NoError(m.t, json.Unmarshal([]byte(out), resp), out)
 	return true
 }
 
@@ -179,13 +179,13 @@ func (m *machine) status() (s status) {
 	if err != nil {
 		return s
 	}
-	answer, err := http.ReadResponse(bufio.NewReader(strings.NewReader(out)), nil)
+	resp, err := http.ReadResponse(bufio.NewReader(strings.NewReader(out)), nil)
 	if err != nil {
 		return s
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
-	if err == nil && answer.StatusCode == http.StatusOK {
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode == http.StatusOK {
 		require.NoError(m.t, json.Unmarshal(body, &s), "%s", body)
 	}
 	return s
@@ -209,14 +209,14 @@ type state struct {
 
 func (m *machine) state() (s state) {
 	m.t.Helper()
-	require.True(m.t, m.ask("state", &s), "muster state fails")
+	require.True(m.t, m.tryJSON("state", &s), "muster state fails")
 	return s
 }
 
 // waitReady waits until the node is what the site made of it.
 func (m *machine) waitReady() {
 	m.t.Helper()
-	m.eventually(readyTime, "the node to be ready", func() bool {
+	m.eventually(readyTimeout, "the node to be ready", func() bool {
 		s := m.status()
 		return s.Phase == "running" && len(s.WaitingFor) == 0
 	})
@@ -225,17 +225,17 @@ func (m *machine) waitReady() {
 // waitGood waits until the image that runs has proved good.
 func (m *machine) waitGood() {
 	m.t.Helper()
-	m.eventually(readyTime, "the image to be good", func() bool { return m.status().Verdict == "good" })
+	m.eventually(readyTimeout, "the image to be good", func() bool { return m.status().Verdict == "good" })
 }
 
-// boot is what muster-init reports of this boot; its zero value while the guest does not answer.
-type boot struct {
+// bootReport is what muster-init reports of this boot; its zero value while the guest does not answer.
+type bootReport struct {
 	Slot     string
 	Image    string
 	Problems []string
 }
 
-func (m *machine) boot() (b boot) {
+func (m *machine) bootReport() (b bootReport) {
 	m.t.Helper()
 	out, err := m.try("cat /run/muster/boot.json")
 	if err == nil {
@@ -245,9 +245,9 @@ func (m *machine) boot() (b boot) {
 }
 
 // waitBooted waits until the machine runs from a slot.
-func (m *machine) waitBooted(slot string, within time.Duration) {
+func (m *machine) waitBooted(slot string, timeout time.Duration) {
 	m.t.Helper()
-	m.eventually(within, "slot "+slot+" to be booted", func() bool { return m.boot().Slot == slot })
+	m.eventually(timeout, "slot "+slot+" to be booted", func() bool { return m.bootReport().Slot == slot })
 }
 
 // version is what the image that runs says of itself.
@@ -257,39 +257,39 @@ func (m *machine) version() string {
 }
 
 // upgrade writes an image into the other slot.
-func (m *machine) upgrade(p pushed) {
+func (m *machine) upgrade(p pushedImage) {
 	m.t.Helper()
-	m.long(upgradeCommand(p))
+	m.runLong(upgradeCommand(p))
 }
 
 // verify reads every file of all slots.
 func (m *machine) verify() {
 	m.t.Helper()
-	m.long("muster state --verify")
+	m.runLong("muster state --verify")
 }
 
-// long runs a command that reads or writes whole images, and must succeed.
-func (m *machine) long(command string) {
+// runLong runs a command that reads or writes whole images, and must succeed.
+func (m *machine) runLong(command string) {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), upgradeTime)
+	ctx, cancel := context.WithTimeout(m.t.Context(), upgradeTimeout)
 	defer cancel()
 	out, err := m.Run(ctx, command)
 	require.NoError(m.t, err, out)
 }
 
-func upgradeCommand(p pushed) string { return "muster upgrade --insecure --source " + p.ref() }
+func upgradeCommand(p pushedImage) string { return "muster upgrade --insecure --source " + p.ref() }
 
 // reboot restarts the guest without asking its site, and returns when the next boot has begun.
 func (m *machine) reboot() {
 	m.t.Helper()
-	m.rebootBy("systemctl reboot")
+	m.rebootWith("systemctl reboot")
 }
 
-func (m *machine) rebootBy(command string) {
+func (m *machine) rebootWith(command string) {
 	m.t.Helper()
 	boots := m.Boots()
 	m.sh("(sleep 1; " + command + ") >/dev/null 2>&1 &")
-	ctx, cancel := context.WithTimeout(m.t.Context(), bootTime)
+	ctx, cancel := context.WithTimeout(m.t.Context(), bootTimeout)
 	defer cancel()
 	require.NoError(m.t, m.WaitBoots(ctx, boots+1))
 }
@@ -297,7 +297,7 @@ func (m *machine) rebootBy(command string) {
 func (m *machine) powerOff() {
 	m.t.Helper()
 	m.sh("(sleep 1; systemctl poweroff) >/dev/null 2>&1 &")
-	ctx, cancel := context.WithTimeout(m.t.Context(), bootTime)
+	ctx, cancel := context.WithTimeout(m.t.Context(), bootTimeout)
 	defer cancel()
 	require.NoError(m.t, m.WaitOff(ctx))
 }
@@ -307,8 +307,8 @@ func (m *machine) powerOn() {
 	require.NoError(m.t, m.PowerOn(m.t.Context()))
 }
 
-// tellWhy logs what a failed test's machine says, and keeps its journal.
-func (m *machine) tellWhy() {
+// dumpDiagnostics logs what a failed test's machine says, and keeps its journal.
+func (m *machine) dumpDiagnostics() {
 	lines := m.Console().Lines()
 	for _, l := range lines[max(0, len(lines)-25):] {
 		m.t.Logf("console %7.2f %s", l.At.Seconds(), l.Text)

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// work is where disks and images of this run are.
-var work string
+// workDir is where disks and images of this run are.
+var workDir string
 
 func TestMain(m *testing.M) {
 	os.Exit(run(m))
@@ -22,17 +22,17 @@ func TestMain(m *testing.M) {
 func run(m *testing.M) int {
 	removeStale()
 	var err error
-	if work, err = os.MkdirTemp("", fmt.Sprintf("%s%d-", workPrefix, os.Getpid())); err != nil {
+	if workDir, err = os.MkdirTemp("", fmt.Sprintf("%s%d-", workPrefix, os.Getpid())); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	defer os.RemoveAll(work)
+	defer os.RemoveAll(workDir)
 	// Machines and networks go with the process; gigabytes of disks would not.
 	interrupted := make(chan os.Signal, 1)
 	signal.Notify(interrupted, syscall.SIGINT, syscall.SIGTERM)
 	go func() {
 		<-interrupted
-		_ = os.RemoveAll(work) // as much as there is time for
+		_ = os.RemoveAll(workDir) // as much as there is time for
 		os.Exit(130)
 	}()
 	return m.Run()

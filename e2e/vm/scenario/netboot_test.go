@@ -19,23 +19,23 @@ import (
 // offered nothing, and starts from its disk.
 func TestAnEmptyMachineInstallsItselfFromTheNetwork(t *testing.T) {
 	parallel(t)
-	server := newLaptop(t, bare, siteConfig(t, 1, false))
-	server.letIn(1)
-	opts := server.machine("cn", emptyDisk(t))
-	m := start(t, opts)
+	server := newNetbootServer(t, bareSystem, siteConfig(t, 1, false))
+	server.serve(1)
+	opts := server.machineOptions("cn", emptyDisk(t))
+	m := startMachine(t, opts)
 	server.wait()
 	m.waitReady()
-	requireLayoutOf(t, m, "v1")
+	requireLayoutAndVersion(t, m, "v1")
 	node := m.status().ID
 	m.powerOff()
 
-	stop := server.letIn(1)
+	stop := server.serve(1)
 	opts.MAC, opts.BootOrder = m.MAC(), "nc"
-	m = start(t, opts)
+	m = startMachine(t, opts)
 	m.waitReady()
 	require.Equal(t, node, m.status().ID)
 	stop()
-	require.Contains(t, server.said(), "it is installed, and starts from its disk")
+	require.Contains(t, server.output(), "it is installed, and starts from its disk")
 }
 
 // emptyDisk is one for an image without K3s, as nobody has touched it.
@@ -46,54 +46,54 @@ func emptyDisk(t testing.TB) string {
 	return disk
 }
 
-// laptop is what `muster deploy netboot` runs on, beside the machines of a network.
-type laptop struct {
+// netbootServer is what `muster deploy netboot` runs on, beside the machines of a network.
+type netbootServer struct {
 	t       *testing.T
 	network *vm.Network
-	serves  system
+	system  system
 	dir     string
-	command *exec.Cmd
+	cmd     *exec.Cmd
 }
 
-// newLaptop has an image and the configuration for all machines that it installs, which are emulated.
-func newLaptop(t *testing.T, serves system, config string) *laptop {
+// newNetbootServer has an image and the configuration for all machines that it installs, which are emulated.
+func newNetbootServer(t *testing.T, sys system, config string) *netbootServer {
 	t.Helper()
-	dir, err := os.MkdirTemp(work, "netboot-")
+	dir, err := os.MkdirTemp(workDir, "netboot-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	l := &laptop{t: t, network: newNetwork(t), serves: serves, dir: dir}
-	require.NoError(t, os.WriteFile(l.in("site.yaml"), []byte(emulated(config)), 0o600))
-	return l
+	s := &netbootServer{t: t, network: newNetwork(t), system: sys, dir: dir}
+	require.NoError(t, os.WriteFile(s.path("site.yaml"), []byte(withEmulatedCmdline(config)), 0o600))
+	return s
 }
 
-// emulated is a configuration for machines that install themselves, and are emulated.
-func emulated(config string) string {
+// withEmulatedCmdline is a configuration for machines that install themselves, and are emulated.
+func withEmulatedCmdline(config string) string {
 	return strings.Replace(config, "\ninstall:\n",
 		"\ninstall:\n  grub_options: {extra_cmdline: \""+emulatedCmdline+"\"}\n", 1)
 }
 
-func (l *laptop) in(name string) string { return filepath.Join(l.dir, name) }
+func (s *netbootServer) path(name string) string { return filepath.Join(s.dir, name) }
 
-// letIn returns when so many machines can be switched on. Stop ends it as a battery does that is empty.
-func (l *laptop) letIn(machines int) (stop func()) {
-	l.t.Helper()
-	muster, err := program()
-	require.NoError(l.t, err)
-	log, err := os.Create(l.in("log"))
-	require.NoError(l.t, err)
+// serve returns when so many machines can be switched on. Stop ends it as a battery does that is empty.
+func (s *netbootServer) serve(machines int) (stop func()) {
+	s.t.Helper()
+	muster, err := musterBinary()
+	require.NoError(s.t, err)
+	log, err := os.Create(s.path("log"))
+	require.NoError(s.t, err)
 	defer log.Close()
-	result, err := os.Create(l.in("result.json"))
-	require.NoError(l.t, err)
+	result, err := os.Create(s.path("result.json"))
+	require.NoError(s.t, err)
 	defer result.Close()
-	ctx, cancel := context.WithCancel(l.t.Context())
-	l.t.Cleanup(cancel)
-	server := l.network.Command(ctx, muster, "deploy", "netboot", "--image", "ocifile:"+l.serves.image(l.t).layout,
-		"--platform", "linux/"+string(l.serves.processor), "--config", l.in("site.yaml"), "--max", strconv.Itoa(machines), "--for", "2h", "--state", l.in("state"),
+	ctx, cancel := context.WithCancel(s.t.Context())
+	s.t.Cleanup(cancel)
+	server := s.network.Command(ctx, muster, "deploy", "netboot", "--image", "ocifile:"+s.system.image(s.t).layout,
+		"--platform", "linux/"+string(s.system.arch), "--config", s.path("site.yaml"), "--max", strconv.Itoa(machines), "--for", "2h", "--state", s.path("state"),
 		"--output", "json")
 	server.Stdout, server.Stderr = result, log
-	require.NoError(l.t, server.Start())
-	l.command = server
-	require.Eventually(l.t, func() bool { return strings.Contains(l.said(), "switch them on") }, 5*time.Minute,
+	require.NoError(s.t, server.Start())
+	s.cmd = server
+	require.Eventually(s.t, func() bool { return strings.Contains(s.output(), "switch them on") }, 5*time.Minute,
 		time.Second/5)
 	return func() {
 		cancel()
@@ -101,24 +101,24 @@ func (l *laptop) letIn(machines int) (stop func()) {
 	}
 }
 
-// said is what stands on the laptop's screen.
-func (l *laptop) said() string {
-	text, err := os.ReadFile(l.in("log"))
-	require.NoError(l.t, err)
+// output is what stands on the laptop's screen.
+func (s *netbootServer) output() string {
+	text, err := os.ReadFile(s.path("log"))
+	require.NoError(s.t, err)
 	return string(text)
 }
 
 // wait returns when all have joined that were let in.
-func (l *laptop) wait() {
-	l.t.Helper()
-	err := l.command.Wait()
-	l.t.Log(l.said())
-	require.NoError(l.t, err, "the machines have joined their site")
+func (s *netbootServer) wait() {
+	s.t.Helper()
+	err := s.cmd.Wait()
+	s.t.Log(s.output())
+	require.NoError(s.t, err, "the machines have joined their site")
 }
 
-// machine is one in the laptop's network. Its live system is in memory, with its file.
-func (l *laptop) machine(order, disk string) vm.Options {
+// machineOptions is one in the laptop's network. Its live system is in memory, with its file.
+func (s *netbootServer) machineOptions(order, disk string) vm.Options {
 	return vm.Options{
-		Disk: disk, Network: l.network, MemoryMiB: 2048, BootOrder: order, Processor: l.serves.processor,
+		Disk: disk, Network: s.network, MemoryMiB: 2048, BootOrder: order, Arch: s.system.arch,
 	}
 }

@@ -14,38 +14,38 @@ import (
 // is there to begin one.
 func TestAMachineWhoseDiskHadAnErrorRestartsAndIsWell(t *testing.T) {
 	parallel(t)
-	m := formed(t, vm.Options{})
+	m := startFormed(t, vm.Options{})
 	identity := m.identity()
-	m.rebootBy("echo of the test >/sys/fs/ext4/$(basename $(findmnt -no SOURCE /usr/local))/trigger_fs_error")
+	m.rebootWith("echo of the test >/sys/fs/ext4/$(basename $(findmnt -no SOURCE /usr/local))/trigger_fs_error")
 	m.waitReady()
 	m.sh("touch /usr/local/writable && ls /oem/muster/disk-restart")
 	require.Equal(t, identity, m.identity())
-	require.Equal(t, "active", m.boot().Slot)
+	require.Equal(t, "active", m.bootReport().Slot)
 }
 
 func TestAMachineOutlivesItsDHCPServer(t *testing.T) {
 	parallel(t)
-	m := formed(t, vm.Options{})
+	m := startFormed(t, vm.Options{})
 	addresses := func() string {
 		return m.sh(`ip -4 -o address show scope global | awk '$2 != "muster0" {print $4}'`)
 	}
 	require.NoError(t, m.net.StartDHCP(t.Context(), 10, 39, 2*time.Minute))
-	m.rebootBy("systemctl reboot")
-	var had string
-	m.eventually(readyTime, "an address", func() bool { had = addresses(); return had != "" })
+	m.rebootWith("systemctl reboot")
+	var previous string
+	m.eventually(readyTimeout, "an address", func() bool { previous = addresses(); return previous != "" })
 
 	m.net.StopDHCP()
-	m.eventually(readyTime, "the lease ends", func() bool {
+	m.eventually(readyTimeout, "the lease ends", func() bool {
 		_, err := m.try("journalctl -b -u systemd-networkd | grep 'connection considered critical'")
 		return err == nil
 	})
-	require.Equal(t, had, addresses())
+	require.Equal(t, previous, addresses())
 
-	m.rebootBy("systemctl reboot")
-	m.eventually(readyTime, "the address that it had", func() bool { return addresses() == had })
+	m.rebootWith("systemctl reboot")
+	m.eventually(readyTimeout, "the address that it had", func() bool { return addresses() == previous })
 	require.NoError(t, m.net.StartDHCP(t.Context(), 40, 69, 12*time.Hour))
-	m.eventually(readyTime, "another, and no other", func() bool {
-		now := addresses()
-		return now != had && !strings.Contains(now, "\n")
+	m.eventually(readyTimeout, "another, and no other", func() bool {
+		current := addresses()
+		return current != previous && !strings.Contains(current, "\n")
 	})
 }

@@ -29,13 +29,13 @@ func requirePodsReachEachOther(t *testing.T, master, worker *machine) {
 	client, _ := pod(master)
 	_, to := pod(worker)
 	inPod := "k3s kubectl exec " + client + " -- /pod get " // the machine itself has no client
-	reaches := func() bool {
+	isReachable := func() bool {
 		out, err := master.try(inPod + "'http://localhost:8080/reach?name=echo'")
 		return err == nil && len(strings.Fields(out)) == 2
 	}
 	path := func() string {
 		var nodes []struct{ Path string }
-		if master.ask("nodes", &nodes) {
+		if master.tryJSON("nodes", &nodes) {
 			for _, n := range nodes {
 				if n.Path != "self" {
 					return n.Path
@@ -45,7 +45,7 @@ func requirePodsReachEachOther(t *testing.T, master, worker *machine) {
 		return ""
 	}
 	transfer := func(what string) {
-		master.eventually(3*time.Minute, "the master's pod to reach both by their name, "+what, reaches)
+		master.eventually(3*time.Minute, "the master's pod to reach both by their name, "+what, isReachable)
 		t.Logf("%s: %s", what, master.sh(inPod+"'http://"+to+":8080/?bytes=10000000'"))
 	}
 	wait := func(want string) {

@@ -18,29 +18,29 @@ import (
 // again. MUSTER_POWERCUTS says how often, MUSTER_SEED when. Of many cuts, half are another machine's at the same time.
 func TestWheneverThePowerIsCutAGoodSlotBoots(t *testing.T) {
 	t.Parallel()
-	cuts, seed := number(t, "MUSTER_POWERCUTS", 5), number(t, "MUSTER_SEED", 1)
-	images := [2]pushed{bare.push(t, "v2"), bare.push(t, "v3")}
+	cuts, seed := envInt(t, "MUSTER_POWERCUTS", 5), envInt(t, "MUSTER_SEED", 1)
+	images := [2]pushedImage{bareSystem.push(t, "v2"), bareSystem.push(t, "v3")}
 	if cuts < 20 {
 		// No subtest: a parallel one would be queued behind all other tests, and take ten minutes alone at the end.
-		takeRoom(t, 1)
-		cutPower(t, images, cuts, rand.New(rand.NewPCG(uint64(seed), 0)))
+		acquireCapacity(t, 1)
+		runPowerCuts(t, images, cuts, rand.New(rand.NewPCG(uint64(seed), 0)))
 		return
 	}
 	for i, cuts := range []int{cuts - cuts/2, cuts / 2} {
 		t.Run(fmt.Sprintf("machine %d", i+1), func(t *testing.T) {
 			parallel(t)
-			cutPower(t, images, cuts, rand.New(rand.NewPCG(uint64(seed), uint64(i))))
+			runPowerCuts(t, images, cuts, rand.New(rand.NewPCG(uint64(seed), uint64(i))))
 		})
 	}
 }
 
-func cutPower(t *testing.T, images [2]pushed, cuts int, random *rand.Rand) {
-	m := formed(t, vm.Options{Resets: 1000})
+func runPowerCuts(t *testing.T, images [2]pushedImage, cuts int, random *rand.Rand) {
+	m := startFormed(t, vm.Options{MaxResets: 1000})
 	// Spread over the time of a whole upgrade: one that goes on with what a cut one has pulled is faster, and the boot
 	// is cut that follows.
-	begun := time.Now()
+	start := time.Now()
 	m.upgrade(images[0]) // and the machine stays with v1 until the first cut
-	window := time.Since(begun)
+	window := time.Since(start)
 	t.Logf("an upgrade takes %s", window.Round(time.Second))
 	images[0], images[1] = images[1], images[0]
 	for i := range cuts {
@@ -49,14 +49,14 @@ func cutPower(t *testing.T, images [2]pushed, cuts int, random *rand.Rand) {
 		after := time.Duration(random.Int64N(int64(window)))
 		time.Sleep(after)
 		m.PowerCut()
-		whole := wholeSlots(t, m.disk)
+		intact := intactSlots(t, m.disk)
 		m.powerOn()
 		m.waitReady()
 		m.waitGood()
 		s := m.state()
 		t.Logf("cut %d after %s: %s boots %s, whole are %v",
-			i+1, after.Round(100*time.Millisecond), s.Booted, m.version(), whole)
-		require.Contains(t, whole, s.Booted)
+			i+1, after.Round(100*time.Millisecond), s.Booted, m.version(), intact)
+		require.Contains(t, intact, s.Booted)
 		require.Empty(t, s.Quarantined)
 		if s.Slots[s.Booted].Digest == images[0].digest() {
 			images[0], images[1] = images[1], images[0]
@@ -70,11 +70,11 @@ func cutPower(t *testing.T, images [2]pushed, cuts int, random *rand.Rand) {
 	require.Equal(t, images[0].digest(), m.state().Slots["active"].Digest)
 }
 
-func number(t *testing.T, name string, otherwise int) int {
+func envInt(t *testing.T, name string, fallback int) int {
 	t.Helper()
 	text := os.Getenv(name)
 	if text == "" {
-		return otherwise
+		return fallback
 	}
 	n, err := strconv.Atoi(text)
 	require.NoError(t, err, name)

@@ -16,13 +16,13 @@ import (
 // the site refuses it.
 func TestRolloutOfThreeBootedMachines(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 3)
+	acquireCapacity(t, 3)
 	n := newNetwork(t)
-	disk := bare.disk(t, testName(t), siteConfig(t, 3, false))
+	disk := bareSystem.disk(t, testName(t), siteConfig(t, 3, false))
 	var machines []*machine
 	for i := range 3 {
-		machines = append(machines, start(t, vm.Options{
-			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: overlay(t, disk), Network: n,
+		machines = append(machines, startMachine(t, vm.Options{
+			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: newOverlay(t, disk), Network: n,
 		}))
 	}
 	for _, m := range machines {
@@ -31,30 +31,30 @@ func TestRolloutOfThreeBootedMachines(t *testing.T) {
 	}
 	master := machines[slices.IndexFunc(machines, func(m *machine) bool { return m.status().Role != "worker" })]
 
-	require.Equal(t, "done", master.rollOut(bare.push(t, "v2")))
+	require.Equal(t, "done", master.rollOut(bareSystem.push(t, "v2")))
 	for _, m := range machines {
 		require.Equal(t, "v2", m.version())
 		require.Equal(t, "v1", m.state().Slots["passive"].Version)
 	}
-	requireRefusedByItsSite(t, master, machines, bare.push(t, "v3-panic", "panic"), "did not prove good")
+	requireRolloutHalts(t, master, machines, bareSystem.push(t, "v3-panic", "panic"), "did not prove good")
 }
 
 // rollOut tells the site of a master to run an image, and returns how that ended: done or halted.
-func (m *machine) rollOut(p pushed) (end string) {
+func (m *machine) rollOut(p pushedImage) (state string) {
 	m.t.Helper()
-	began := time.Now()
-	m.long("muster rollout start --soak 1s " + p.ref())
-	var now struct{ State string }
-	m.eventually(2*fallTime, "an end of the rollout", func() bool { // the master restarts, too
-		return m.ask("rollout status", &now) && (now.State == "done" || now.State == "halted")
+	start := time.Now()
+	m.runLong("muster rollout start --soak 1s " + p.ref())
+	var progress struct{ State string }
+	m.eventually(2*fallbackTimeout, "an end of the rollout", func() bool { // the master restarts, too
+		return m.tryJSON("rollout status", &progress) && (progress.State == "done" || progress.State == "halted")
 	})
-	m.t.Logf("%s after %s: %s", p.repository, time.Since(began).Round(time.Second), m.sh("muster rollout status"))
-	return now.State
+	m.t.Logf("%s after %s: %s", p.repository, time.Since(start).Round(time.Second), m.sh("muster rollout status"))
+	return progress.State
 }
 
-// requireRefusedByItsSite has a site try an image that is bad. One machine finds out and goes back by itself, and
+// requireRolloutHalts has a site try an image that is bad. One machine finds out and goes back by itself, and
 // everybody hears why.
-func requireRefusedByItsSite(t *testing.T, master *machine, machines []*machine, bad pushed, reason string) {
+func requireRolloutHalts(t *testing.T, master *machine, machines []*machine, bad pushedImage, reason string) {
 	t.Helper()
 	old, boots := master.version(), map[*machine]int{}
 	for _, m := range machines {
@@ -64,12 +64,12 @@ func requireRefusedByItsSite(t *testing.T, master *machine, machines []*machine,
 	tried := slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool { return m.Boots() == boots[m] })
 	require.Len(t, tried, 1, "one machine tries it, and no other restarts")
 	_, version, _ := strings.Cut(bad.repository, ":")
-	stays := fmt.Sprintf("%s did not stay with %s and runs %s", tried[0].sh("hostname"), version, old)
-	require.Regexp(t, "halted: "+stays+`\. It says: .*`+reason, master.sh("muster rollout status"))
+	rolledBack := fmt.Sprintf("%s did not stay with %s and runs %s", tried[0].sh("hostname"), version, old)
+	require.Regexp(t, "halted: "+rolledBack+`\. It says: .*`+reason, master.sh("muster rollout status"))
 	for _, m := range machines {
 		require.Equal(t, old, m.version())
 		why := m.sh("muster why")
-		require.Contains(t, why, "this node stays with its image: "+version+" is in quarantine: "+stays)
+		require.Contains(t, why, "this node stays with its image: "+version+" is in quarantine: "+rolledBack)
 	}
 	requireQuarantined(t, tried[0], old, bad, reason)
 }

@@ -23,8 +23,8 @@ func requireSecureBoot(t *testing.T, tpm bool) {
 	if tpm {
 		config, _ = encryptedConfig(t, 1)
 	}
-	m := start(t, vm.Options{
-		Disk: overlay(t, bare.disk(t, testName(t), config)), Firmware: vm.SecureUEFI, TPM: tpm,
+	m := startMachine(t, vm.Options{
+		Disk: newOverlay(t, bareSystem.disk(t, testName(t), config)), Firmware: vm.SecureUEFI, TPM: tpm,
 	})
 	m.waitReady()
 	if tpm {
@@ -36,16 +36,16 @@ func requireSecureBoot(t *testing.T, tpm bool) {
 	require.Contains(t, m.sh("cat /sys/kernel/security/lockdown"), "[integrity]", "the kernel knows of Secure Boot")
 	require.Empty(t, m.sh("grep -al 'another loader' /dev/vda2 || true"))
 
-	v2 := bare.push(t, "v2", "other-loader")
+	v2 := bareSystem.push(t, "v2", "other-loader")
 	m.upgrade(v2)
 	require.NotEmpty(t, m.sh("grep -al 'another loader' /dev/vda2"))
-	m.rebootBy("muster reboot")
+	m.rebootWith("muster reboot")
 	m.waitReady()
 	m.waitGood()
 	require.Equal(t, "v2", m.version())
 
-	bad := bare.push(t, "v3-bad-kernel", "bad-kernel")
+	bad := bareSystem.push(t, "v3-bad-kernel", "bad-kernel")
 	m.upgrade(bad)
 	m.reboot()
-	requireFallenBack(t, m, "v2", bad, "boot loader cannot start")
+	requireFallback(t, m, "v2", bad, "boot loader cannot start")
 }

@@ -18,55 +18,55 @@ import (
 )
 
 // The address of the machine, which no DHCP server knows.
-const rentedAddress = "10.77.0.150"
+const serverAddress = "10.77.0.150"
 
-// leastMemory in MiB is little more than `muster deploy takeover` wants for the image.
-const leastMemory = 576
+// minMemoryMiB in MiB is little more than `muster deploy takeover` wants for the image.
+const minMemoryMiB = 576
 
 // A person has a rented server with a Debian, its address and their SSH key. They have no console, and its network has no
 // DHCP. Until the installer writes to the disk, whatever goes wrong leaves them the Debian.
 func TestLongADebianIsTakenOverBySSH(t *testing.T) {
 	parallel(t)
-	r := newRented(t)
+	r := newRemoteServer(t)
 	debian := r.start(vm.BIOS, 1536)
 
-	cut := r.takeOver()
-	require.Eventually(t, func() bool { return strings.Contains(cut.said(), "copy the system") }, readyTime, time.Second/5)
-	require.NoError(t, cut.Process.Kill())
-	require.Error(t, cut.wait())
-	debian.eventually(shellTime, "what came to be gone", func() bool {
+	interrupted := r.startTakeover()
+	require.Eventually(t, func() bool { return strings.Contains(interrupted.output(), "copy the system") }, readyTimeout, time.Second/5)
+	require.NoError(t, interrupted.Process.Kill())
+	require.Error(t, interrupted.wait())
+	debian.eventually(shellTimeout, "what came to be gone", func() bool {
 		return r.ssh("root", "! ls -d /var/tmp/muster-takeover.* && grep -qx 0 /sys/kernel/kexec_loaded") == nil
 	})
 
-	takeover := r.takeOver()
+	takeover := r.startTakeover()
 	_, err := debian.WaitFor(t.Context(), regexp.MustCompile("Muster installs itself on this machine"))
 	require.NoError(t, err)
 	debian.PowerCut()
 	debian.powerOn()
 	r.waitDebian(debian)
 	require.Error(t, takeover.wait())
-	require.Contains(t, takeover.said(), "its old system is back")
+	require.Contains(t, takeover.output(), "its old system is back")
 
 	// Until it restarts. The folder is what a power cut leaves while the system is copied.
 	require.NoError(t, r.ssh("root", "sysctl -w kernel.kexec_load_disabled=1; mkdir /var/tmp/muster-takeover.abcdef"))
-	refused := r.takeOver()
+	refused := r.startTakeover()
 	require.Error(t, refused.wait())
 	require.Equal(t, 4, refused.ProcessState.ExitCode())
-	require.Contains(t, refused.said(), "take kernel.kexec_load_disabled out of /etc/sysctl.conf")
+	require.Contains(t, refused.output(), "take kernel.kexec_load_disabled out of /etc/sysctl.conf")
 	require.NoError(t, r.ssh("root", "! ls -d /var/tmp/muster-takeover.*"))
 	debian.PowerCut()
 	debian.powerOn()
 	r.waitDebian(debian)
-	r.becomesMuster(debian, vm.BIOS)
+	r.requireTakeover(debian, vm.BIOS)
 }
 
 // The other firmware, and a machine that `muster join` has made a node before.
 func TestLongANodeThatIsTakenOverStaysThatNode(t *testing.T) {
 	parallel(t)
-	r := newRented(t)
-	debian := r.start(vm.UEFI, leastMemory)
+	r := newRemoteServer(t)
+	debian := r.start(vm.UEFI, minMemoryMiB)
 	before := r.join(debian)
-	muster := r.becomesMuster(debian, vm.UEFI)
+	muster := r.requireTakeover(debian, vm.UEFI)
 	after := muster.status()
 	require.Equal(t, before, node{after.ID, after.Hostname, after.Site, after.Address, after.Phase})
 	muster.sh("test ! -e /usr/local/.place.tar")
@@ -75,91 +75,91 @@ func TestLongANodeThatIsTakenOverStaysThatNode(t *testing.T) {
 // node is what a machine is in its site.
 type node struct{ ID, Hostname, Site, Address, Phase string }
 
-// rented is a server that somebody reaches by SSH alone.
-type rented struct {
-	*person
+// remoteServer is a server that somebody reaches by SSH alone.
+type remoteServer struct {
+	*sshUser
 	dir string // of what QEMU starts: the disk, and Debian's kernel
 }
 
-func newRented(t *testing.T) *rented {
+func newRemoteServer(t *testing.T) *remoteServer {
 	t.Helper()
 	network := newNetwork(t)
 	network.StopDHCP()
-	r := &rented{newPerson(t, network), filepath.Join(work, testName(t))}
+	r := &remoteServer{newSSHUser(t, network), filepath.Join(workDir, testName(t))}
 	t.Cleanup(func() { _ = os.RemoveAll(r.dir) })
-	command(t, top+"/e2e/vm/debian", r.dir, rentedAddress+"/24", vm.Host.String(), r.key)
-	config := strings.Replace(emulated(siteConfig(t, 1, false)), "\nusers:\n",
-		"\nusers:\n  - name: person\n    ssh_authorized_keys: ["+r.key+"]\n", 1)
-	require.NoError(t, os.WriteFile(r.in("site.yaml"), []byte(config), 0o600))
+	runCommand(t, repoRoot+"/e2e/vm/debian", r.dir, serverAddress+"/24", vm.Host.String(), r.publicKey)
+	config := strings.Replace(withEmulatedCmdline(siteConfig(t, 1, false)), "\nusers:\n",
+		"\nusers:\n  - name: person\n    ssh_authorized_keys: ["+r.publicKey+"]\n", 1)
+	require.NoError(t, os.WriteFile(r.path("site.yaml"), []byte(config), 0o600))
 	return r
 }
 
 // start returns when Debian lets somebody in. QEMU loads its kernel, so its boot loader plays no part.
-func (r *rented) start(firmware vm.Firmware, memory int) *machine {
+func (r *remoteServer) start(firmware vm.Firmware, memory int) *machine {
 	r.t.Helper()
-	m := start(r.t, vm.Options{
-		Name: testName(r.t) + "-debian", Disk: overlay(r.t, r.dir+"/disk.raw"), Network: r.network, MemoryMiB: memory,
-		Firmware: firmware, Kernel: r.dir + "/vmlinuz", Initrd: r.dir + "/initrd", Resets: -1,
+	m := startMachine(r.t, vm.Options{
+		Name: testName(r.t) + "-debian", Disk: newOverlay(r.t, r.dir+"/disk.raw"), Network: r.network, MemoryMiB: memory,
+		Firmware: firmware, Kernel: r.dir + "/vmlinuz", Initrd: r.dir + "/initrd", MaxResets: -1,
 		Append: "root=/dev/vda1 ro console=ttyS0,115200n8 net.ifnames=0 panic=5 " + emulatedCmdline,
 	})
 	r.waitDebian(m)
 	return m
 }
 
-func (r *rented) waitDebian(m *machine) {
+func (r *remoteServer) waitDebian(m *machine) {
 	r.t.Helper()
-	m.eventually(readyTime, "Debian to let somebody in", func() bool { return r.ssh("root", "test -e /etc/debian_version") == nil })
+	m.eventually(readyTimeout, "Debian to let somebody in", func() bool { return r.ssh("root", "test -e /etc/debian_version") == nil })
 }
 
-// becomesMuster takes a Debian over. What comes afterwards starts from the disk.
-func (r *rented) becomesMuster(debian *machine, firmware vm.Firmware) *machine {
+// requireTakeover takes a Debian over. What comes afterwards starts from the disk.
+func (r *remoteServer) requireTakeover(debian *machine, firmware vm.Firmware) *machine {
 	r.t.Helper()
-	begun, takeover := time.Now(), r.takeOver()
+	start, takeover := time.Now(), r.startTakeover()
 	off := make(chan error, 1)
 	go func() { off <- debian.WaitOff(r.t.Context()) }()
 	select {
 	case err := <-off:
-		require.ErrorIs(r.t, err, vm.ErrResets, "it restarts once it is installed")
+		require.ErrorIs(r.t, err, vm.ErrResetLoop, "it restarts once it is installed")
 	case <-takeover.done:
-		require.Fail(r.t, "it was not taken over", takeover.said())
+		require.Fail(r.t, "it was not taken over", takeover.output())
 	}
-	r.t.Logf("installed after %s", time.Since(begun).Round(time.Second))
-	muster := start(r.t, vm.Options{
+	r.t.Logf("installed after %s", time.Since(start).Round(time.Second))
+	muster := startMachine(r.t, vm.Options{
 		Name: testName(r.t), Disk: debian.disk, Network: r.network, MAC: debian.MAC(), Firmware: firmware,
 	})
 	err := takeover.wait()
-	r.t.Log(takeover.said())
+	r.t.Log(takeover.output())
 	require.NoError(r.t, err)
 	muster.waitReady()
-	requireLayoutOf(r.t, muster, "v1")
+	requireLayoutAndVersion(r.t, muster, "v1")
 	require.NoError(r.t, r.ssh("person", "true"), "by the same address, with the same host key")
 	require.Error(r.t, r.ssh("root", "true"), "who came to take it over is not in its configuration")
 	return muster
 }
 
 // join makes the Debian a node, as the package and `muster join` do, and returns which.
-func (r *rented) join(debian *machine) (is node) {
+func (r *remoteServer) join(debian *machine) (joined node) {
 	r.t.Helper()
-	muster, err := program()
+	muster, err := musterBinary()
 	require.NoError(r.t, err)
 	for to, from := range map[string]string{
-		"/usr/bin/muster": muster, "/usr/lib/systemd/system/muster.service": top + "/deploy/systemd/muster.service",
-		"/root/site.yaml": r.in("site.yaml"),
+		"/usr/bin/muster": muster, "/usr/lib/systemd/system/muster.service": repoRoot + "/deploy/systemd/muster.service",
+		"/root/site.yaml": r.path("site.yaml"),
 	} {
 		file, err := os.Open(from)
 		require.NoError(r.t, err)
-		send := r.command("ssh", "root@"+rentedAddress, "cat >"+to+"; chmod 755 "+to)
+		send := r.command("ssh", "root@"+serverAddress, "cat >"+to+"; chmod 755 "+to)
 		send.Stdin = file
 		out, err := send.CombinedOutput()
 		require.NoError(r.t, errors.Join(err, file.Close()), "%s", out)
 	}
-	out, err := r.command("ssh", "root@"+rentedAddress, "muster join --config /root/site.yaml").CombinedOutput()
+	out, err := r.command("ssh", "root@"+serverAddress, "muster join --config /root/site.yaml").CombinedOutput()
 	require.NoError(r.t, err, "%s", out)
-	debian.eventually(readyTime, "the node to be one", func() bool {
-		out, err := r.command("ssh", "root@"+rentedAddress, "muster status -o json").Output()
-		return err == nil && json.Unmarshal(out, &is) == nil && is.Phase == "running"
+	debian.eventually(readyTimeout, "the node to be one", func() bool {
+		out, err := r.command("ssh", "root@"+serverAddress, "muster status -o json").Output()
+		return err == nil && json.Unmarshal(out, &joined) == nil && joined.Phase == "running"
 	})
-	return is
+	return joined
 }
 
 // takeover is the command on the laptop of the person.
@@ -171,10 +171,10 @@ type takeover struct {
 	err  error // once it is done
 }
 
-func (r *rented) takeOver() *takeover {
+func (r *remoteServer) startTakeover() *takeover {
 	r.t.Helper()
-	c := &takeover{t: r.t, done: make(chan struct{}), Cmd: r.command("muster", "deploy", "takeover", "root@"+rentedAddress, "--yes",
-		"--image", "ocifile:"+bare.image(r.t).layout, "--config", r.in("site.yaml"))}
+	c := &takeover{t: r.t, done: make(chan struct{}), Cmd: r.command("muster", "deploy", "takeover", "root@"+serverAddress, "--yes",
+		"--image", "ocifile:"+bareSystem.image(r.t).layout, "--config", r.path("site.yaml"))}
 	log, err := os.CreateTemp(r.dir, "said-")
 	require.NoError(r.t, err)
 	defer log.Close()
@@ -187,8 +187,8 @@ func (r *rented) takeOver() *takeover {
 	return c
 }
 
-// said is what stands on the person's screen.
-func (c *takeover) said() string {
+// output is what stands on the person's screen.
+func (c *takeover) output() string {
 	text, err := os.ReadFile(c.log)
 	require.NoError(c.t, err)
 	return string(text)
@@ -199,42 +199,42 @@ func (c *takeover) wait() error {
 	return c.err
 }
 
-// person has an SSH key and knows the machines that they were on.
-type person struct {
-	t       *testing.T
-	network *vm.Network
-	dir     string
-	key     string // the public one
+// sshUser has an SSH key and knows the machines that they were on.
+type sshUser struct {
+	t         *testing.T
+	network   *vm.Network
+	dir       string
+	publicKey string // the public one
 }
 
-func newPerson(t *testing.T, network *vm.Network) *person {
+func newSSHUser(t *testing.T, network *vm.Network) *sshUser {
 	t.Helper()
-	p := &person{t: t, network: network, dir: t.TempDir()}
-	command(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "person", "-f", p.in("key"))
-	key, err := os.ReadFile(p.in("key.pub"))
+	u := &sshUser{t: t, network: network, dir: t.TempDir()}
+	runCommand(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "person", "-f", u.path("key"))
+	key, err := os.ReadFile(u.path("key.pub"))
 	require.NoError(t, err)
-	p.key = strings.TrimSpace(string(key))
-	muster, err := program()
+	u.publicKey = strings.TrimSpace(string(key))
+	muster, err := musterBinary()
 	require.NoError(t, err)
 	muster, err = filepath.Abs(muster)
 	require.NoError(t, err)
-	require.NoError(t, os.Symlink(muster, p.in("muster")))
+	require.NoError(t, os.Symlink(muster, u.path("muster")))
 	// ssh finds its files by the person's home, which is that of who runs the test.
 	config := fmt.Sprintf("IdentityFile %s\nIdentitiesOnly yes\nUserKnownHostsFile %s\nStrictHostKeyChecking accept-new\n",
-		p.in("key"), p.in("known_hosts"))
-	require.NoError(t, os.WriteFile(p.in("config"), []byte(config), 0o600))
-	require.NoError(t, os.WriteFile(p.in("ssh"), []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+p.in("config")+" \"$@\"\n"), 0o700))
-	return p
+		u.path("key"), u.path("known_hosts"))
+	require.NoError(t, os.WriteFile(u.path("config"), []byte(config), 0o600))
+	require.NoError(t, os.WriteFile(u.path("ssh"), []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+u.path("config")+" \"$@\"\n"), 0o700))
+	return u
 }
 
-func (p *person) in(name string) string { return filepath.Join(p.dir, name) }
+func (u *sshUser) path(name string) string { return filepath.Join(u.dir, name) }
 
-func (p *person) command(name string, args ...string) *exec.Cmd {
-	cmd := p.network.Command(p.t.Context(), p.in(name), args...)
-	cmd.Env = append(os.Environ(), "PATH="+p.dir+":"+os.Getenv("PATH"))
+func (u *sshUser) command(name string, args ...string) *exec.Cmd {
+	cmd := u.network.Command(u.t.Context(), u.path(name), args...)
+	cmd.Env = append(os.Environ(), "PATH="+u.dir+":"+os.Getenv("PATH"))
 	return cmd
 }
 
-func (p *person) ssh(user, script string) error {
-	return p.command("ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=5", user+"@"+rentedAddress, script).Run()
+func (u *sshUser) ssh(user, script string) error {
+	return u.command("ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=5", user+"@"+serverAddress, script).Run()
 }

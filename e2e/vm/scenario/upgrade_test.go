@@ -10,20 +10,20 @@ import (
 
 func TestAnUpgradeFromARegistryChangesTheVersionAndKeepsTheMachine(t *testing.T) {
 	parallel(t)
-	m := formed(t, vm.Options{})
+	m := startFormed(t, vm.Options{})
 	identity := m.identity()
 	old := m.state()
 	require.Equal(t, "active", old.Booted)
 	require.Equal(t, "v1", old.Slots["active"].Version)
 
-	v2 := bare.push(t, "v2")
+	v2 := bareSystem.push(t, "v2")
 	m.upgrade(v2)
 	written := m.state()
 	require.Equal(t, slot{Version: "v2", Digest: v2.digest()}, written.Slots["active"], "not tried yet")
 	require.Equal(t, old.Slots["active"].Digest, written.Slots["passive"].Digest, "what runs is kept")
 	require.Equal(t, "v1", m.version())
 
-	m.rebootBy("muster reboot")
+	m.rebootWith("muster reboot")
 	m.waitReady()
 	m.waitGood()
 	require.Equal(t, "v2", m.version())

@@ -23,19 +23,19 @@ import (
 // 10 GiB of memory.
 func TestZeroTouchFiveMachinesFromTheNetworkAreASite(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 3)
-	server := newLaptop(t, bare, siteConfig(t, 5, false))
-	server.letIn(5)
-	begun := time.Now()
+	acquireCapacity(t, 3)
+	server := newNetbootServer(t, bareSystem, siteConfig(t, 5, false))
+	server.serve(5)
+	start := time.Now()
 	var machines []*machine
 	for i := range 5 {
-		opts := server.machine("cn", emptyDisk(t))
+		opts := server.machineOptions("cn", emptyDisk(t))
 		opts.Name = fmt.Sprintf("%s-%d", testName(t), i+1)
-		machines = append(machines, start(t, opts))
+		machines = append(machines, startMachine(t, opts))
 	}
 	server.wait()
 	requireOneSite(t, machines)
-	t.Logf("seconds after they were switched on at the same time, for each part of the way:\n%s", server.phases(begun))
+	t.Logf("seconds after they were switched on at the same time, for each part of the way:\n%s", server.phaseTable(start))
 }
 
 // requireOneSite waits until all machines have a role and an address of their own in one site with one master.
@@ -43,7 +43,7 @@ func requireOneSite(t *testing.T, machines []*machine) (master *machine) {
 	t.Helper()
 	addresses := map[string]bool{}
 	for _, m := range machines {
-		m.eventually(time.Duration(len(machines))*readyTime, "the node to be ready", func() bool {
+		m.eventually(time.Duration(len(machines))*readyTimeout, "the node to be ready", func() bool {
 			s := m.status()
 			return s.Phase == "running" && len(s.WaitingFor) == 0
 		})
@@ -62,8 +62,8 @@ func requireOneSite(t *testing.T, machines []*machine) (master *machine) {
 	return master
 }
 
-// parts are those of a machine's way from the network into its site, each with what the server says at its end.
-var parts = []struct{ name, end string }{
+// installPhases are those of a machine's way from the network into its site, each with what the server says at its end.
+var installPhases = []struct{ name, end string }{
 	{"firmware", "loads iPXE, kernel and initrd"},
 	{"kernel", "loads its live system"},
 	{"live system", "installs;"},
@@ -72,48 +72,48 @@ var parts = []struct{ name, end string }{
 	{"site", "has joined its site"},
 }
 
-// phases is a table of how long each machine took for each part, from what the server has said.
-func (l *laptop) phases(begun time.Time) string {
-	l.t.Helper()
-	text, err := os.ReadFile(l.in("result.json"))
-	require.NoError(l.t, err)
+// phaseTable is a table of how long each machine took for each part, from what the server has said.
+func (s *netbootServer) phaseTable(start time.Time) string {
+	s.t.Helper()
+	text, err := os.ReadFile(s.path("result.json"))
+	require.NoError(s.t, err)
 	var machines []struct {
 		MACs     []string `json:"macs"`
 		Hostname string   `json:"hostname"`
 	}
-	require.NoError(l.t, json.Unmarshal(text, &machines), "%s", text)
+	require.NoError(s.t, json.Unmarshal(text, &machines), "%s", text)
 	var out bytes.Buffer
 	table := tabwriter.NewWriter(&out, 0, 0, 3, ' ', tabwriter.AlignRight)
-	for _, part := range parts {
-		fmt.Fprintf(table, "%s\t", part.name)
+	for _, phase := range installPhases {
+		fmt.Fprintf(table, "%s\t", phase.name)
 	}
 	fmt.Fprintln(table, "all\t")
 	for _, m := range machines {
-		before, all := begun, time.Duration(0)
-		for _, part := range parts {
-			at, found := l.saidAt(part.end, begun, append(m.MACs, m.Hostname))
+		before, all := start, time.Duration(0)
+		for _, phase := range installPhases {
+			at, found := s.loggedAt(phase.end, start, append(m.MACs, m.Hostname))
 			if !found {
 				fmt.Fprint(table, "-\t")
 				continue
 			}
 			fmt.Fprintf(table, "%.0f\t", at.Sub(before).Seconds())
-			before, all = at, at.Sub(begun)
+			before, all = at, at.Sub(start)
 		}
 		fmt.Fprintf(table, "%.0f\t\n", all.Seconds())
 	}
-	require.NoError(l.t, table.Flush())
+	require.NoError(s.t, table.Flush())
 	return out.String()
 }
 
-// saidAt is when the server first said something of a machine that it knows by one of these names.
-func (l *laptop) saidAt(what string, begun time.Time, names []string) (at time.Time, found bool) {
-	for line := range strings.Lines(l.said()) {
+// loggedAt is when the server first said something of a machine that it knows by one of these names.
+func (s *netbootServer) loggedAt(prefix string, start time.Time, names []string) (at time.Time, found bool) {
+	for line := range strings.Lines(s.output()) {
 		fields := strings.SplitN(strings.TrimSpace(line), "  ", 3) // the time, who, what
-		if len(fields) < 3 || !strings.HasPrefix(fields[2], what) {
+		if len(fields) < 3 || !strings.HasPrefix(fields[2], prefix) {
 			continue
 		}
-		clock, err := time.ParseInLocation(time.DateTime, begun.Format(time.DateOnly)+" "+fields[0], time.Local)
-		if clock.Before(begun.Truncate(time.Second)) {
+		clock, err := time.ParseInLocation(time.DateTime, start.Format(time.DateOnly)+" "+fields[0], time.Local)
+		if clock.Before(start.Truncate(time.Second)) {
 			clock = clock.AddDate(0, 0, 1) // after midnight
 		}
 		for _, name := range names {
@@ -128,14 +128,14 @@ func (l *laptop) saidAt(what string, begun time.Time, names []string) (at time.T
 // 6 GiB of memory.
 func TestZeroTouchThreeMachinesFromAMediumRunKubernetes(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 3)
-	iso, network := whole.medium(t, siteConfig(t, 3, true)), newNetwork(t)
+	acquireCapacity(t, 3)
+	iso, network := fullSystem.installerISO(t, siteConfig(t, 3, true)), newNetwork(t)
 	var machines []*machine
 	for i := range 3 {
 		disk := filepath.Join(t.TempDir(), "empty.qcow2")
 		require.NoError(t, vm.NewDisk(t.Context(), disk, 8<<10))
-		machines = append(machines, start(t, vm.Options{
-			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: disk, MoreDisks: []string{overlay(t, iso)},
+		machines = append(machines, startMachine(t, vm.Options{
+			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: disk, ExtraDisks: []string{newOverlay(t, iso)},
 			Network: network, Firmware: vm.UEFI, CPUs: 2, MemoryMiB: 2048,
 		}))
 	}
@@ -149,7 +149,7 @@ func TestZeroTouchThreeMachinesFromAMediumRunKubernetes(t *testing.T) {
 	manifest, err := os.ReadFile("../../scenario/pods.yaml") // as in the lab
 	require.NoError(t, err)
 	master.sh("k3s kubectl apply -f - <<'E'\n" + string(manifest) + "E")
-	master.eventually(readyTime, "a pod on each machine", func() bool {
+	master.eventually(readyTimeout, "a pod on each machine", func() bool {
 		pods, err := master.try("k3s kubectl get pods --selector app=echo --no-headers")
 		return err == nil && strings.Count(pods, "1/1") == 3
 	})
@@ -159,23 +159,23 @@ func TestZeroTouchThreeMachinesFromAMediumRunKubernetes(t *testing.T) {
 // 3 GiB of memory.
 func TestZeroTouchTwoMachinesFromFlashedDisksAreASite(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 2)
-	muster, err := program()
+	acquireCapacity(t, 2)
+	muster, err := musterBinary()
 	require.NoError(t, err)
-	dir, err := os.MkdirTemp(work, "flash-")
+	dir, err := os.MkdirTemp(workDir, "flash-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	ready, site, network := filepath.Join(dir, "disk.raw"), filepath.Join(dir, "site.yaml"), newNetwork(t)
-	command(t, muster, "deploy", "disk", "--image", "ocifile:"+bare.image(t).layout, "--cmdline", emulatedCmdline,
+	runCommand(t, muster, "deploy", "disk", "--image", "ocifile:"+bareSystem.image(t).layout, "--cmdline", emulatedCmdline,
 		"--out", ready)
 	require.NoError(t, os.WriteFile(site, []byte(siteConfig(t, 2, false)), 0o600))
 	var machines []*machine
 	for i := range 2 {
 		flashed := filepath.Join(dir, fmt.Sprintf("machine%d.raw", i+1))
-		command(t, muster, "deploy", "flash", "--to", flashed, "--config", site, ready)
-		disk := overlay(t, flashed)
-		command(t, "qemu-img", "resize", "-q", disk, "6G") // a real one is larger than the image, too
-		machines = append(machines, start(t, vm.Options{
+		runCommand(t, muster, "deploy", "flash", "--to", flashed, "--config", site, ready)
+		disk := newOverlay(t, flashed)
+		runCommand(t, "qemu-img", "resize", "-q", disk, "6G") // a real one is larger than the image, too
+		machines = append(machines, startMachine(t, vm.Options{
 			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: disk, Network: network,
 		}))
 	}
@@ -185,31 +185,31 @@ func TestZeroTouchTwoMachinesFromFlashedDisksAreASite(t *testing.T) {
 // 6 GiB of memory.
 func TestZeroTouchAMachineInstallsTwoBesideIt(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 3)
-	requireInstallsOthers(t, 2)
+	acquireCapacity(t, 3)
+	requirePeerInstall(t, 2)
 }
 
 // A virtual CD with the configuration stays in its machine, as hypervisors have it. 2 GiB of memory.
 func TestZeroTouchAConfigurationBesideTheMediumCountsOnce(t *testing.T) {
 	parallel(t)
 	dir := t.TempDir()
-	in := func(name string) string { return filepath.Join(dir, name) }
+	pathTo := func(name string) string { return filepath.Join(dir, name) }
 	// Each start of the installed system appends a line for each time that the step is there.
 	config := siteConfig(t, 1, false) + "  boot: [{commands: [echo once >>/usr/local/steps]}]\n"
-	require.NoError(t, os.WriteFile(in("user-data"), []byte(config), 0o600))
-	command(t, "mformat", "-C", "-i", in("cidata.raw"), "-f", "1440", "-v", "CIDATA", "::")
-	command(t, "mcopy", "-i", in("cidata.raw"), in("user-data"), "::")
-	m := start(t, vm.Options{
-		Disk: emptyDisk(t), MoreDisks: []string{in("cidata.raw")}, CD: bare.medium(t, ""), MemoryMiB: 2048,
+	require.NoError(t, os.WriteFile(pathTo("user-data"), []byte(config), 0o600))
+	runCommand(t, "mformat", "-C", "-i", pathTo("cidata.raw"), "-f", "1440", "-v", "CIDATA", "::")
+	runCommand(t, "mcopy", "-i", pathTo("cidata.raw"), pathTo("user-data"), "::")
+	m := startMachine(t, vm.Options{
+		Disk: emptyDisk(t), ExtraDisks: []string{pathTo("cidata.raw")}, CD: bareSystem.installerISO(t, ""), MemoryMiB: 2048,
 	})
-	m.eventually(installTime, "the installed system", func() bool { return m.boot().Slot == "active" })
+	m.eventually(installTimeout, "the installed system", func() bool { return m.bootReport().Slot == "active" })
 	m.waitReady()
 	require.Equal(t, "once", m.sh("cat /usr/local/steps"))
 	require.Equal(t, "userdata.yaml", m.sh("ls /oem/95_userdata; ls /oem/*.yaml 2>/dev/null || true"))
 }
 
-// unchanged fails unless a disk holds what its base does.
-func unchanged(t *testing.T, base, disk string) {
+// requireDiskUnchanged fails unless a disk holds what its base does.
+func requireDiskUnchanged(t *testing.T, base, disk string) {
 	t.Helper()
 	out, err := exec.Command("qemu-img", "compare", base, disk).CombinedOutput()
 	require.NoError(t, err, "%s", out)

@@ -104,7 +104,7 @@ func (s *Speaker) start(path string) error {
 	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return err
 	}
-	process, err := process.Start(filepath.Join(s.Dir, speakerLog), file, SpeakerCommand, path)
+	process, err := process.StartDetached(filepath.Join(s.Dir, speakerLog), file, SpeakerCommand, path)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (s *Speaker) reap() {
 
 // ServeSpeaker speaks for the third member of etcd until the file at path is another one. K3s's files are below root.
 func ServeSpeaker(ctx context.Context, root, path string) error {
-	file := process.File(path)
+	file := process.InheritedFile(path)
 	defer file.Close() // and with it the lock
 	text, err := io.ReadAll(io.LimitReader(file, maxSpeakerFile))
 	var told voice
@@ -135,7 +135,7 @@ func ServeSpeaker(ctx context.Context, root, path string) error {
 	if err != nil {
 		return err
 	}
-	log := process.Stay()
+	log := process.InitDetached()
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {

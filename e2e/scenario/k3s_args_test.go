@@ -31,14 +31,14 @@ type mastersSite struct {
 	config cloudConfig
 }
 
-func threeMasters(t *testing.T) *mastersSite {
+func startThreeMasters(t *testing.T) *mastersSite {
 	t.Helper()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes = 2, 3
-	s := &mastersSite{site(t, 3, config), config}
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
-	s.formed(readyTime, "n1")
+	s := &mastersSite{startSite(t, 3, config), config}
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
+	s.waitFormed(readyTimeout, "n1")
 	_, err := s.kubectl("create", "configmap", "written")
 	require.NoError(t, err)
 	return s
@@ -53,8 +53,8 @@ func (s *mastersSite) configure(args ...string) {
 	}
 }
 
-// give configures all masters, and restarts their agents together.
-func (s *mastersSite) give(args ...string) {
+// applyArgs configures all masters, and restarts their agents together.
+func (s *mastersSite) applyArgs(args ...string) {
 	s.t.Helper()
 	s.configure(args...)
 	for _, name := range s.names() {
@@ -63,18 +63,18 @@ func (s *mastersSite) give(args ...string) {
 	require.NoError(s.t, s.Start(s.t.Context()))
 }
 
-// allHave waits until K3s on each was started with such an argument, and is Ready.
-func (s *mastersSite) allHave(part string) {
+// waitAllK3sArg waits until K3s on each was started with such an argument, and is Ready.
+func (s *mastersSite) waitAllK3sArg(part string) {
 	s.t.Helper()
-	s.have(part, s.names()...)
-	s.waitReady(readyTime)
+	s.waitK3sArg(part, s.names()...)
+	s.waitReady(readyTimeout)
 }
 
-// have waits until K3s on each node named was started with such an argument.
-func (s *testSite) have(part string, names ...string) {
+// waitK3sArg waits until K3s on each node named was started with such an argument.
+func (s *testSite) waitK3sArg(part string, names ...string) {
 	s.t.Helper()
 	for _, name := range names {
-		s.eventually(readyTime, name+" runs K3s with "+part, func() error {
+		s.eventually(readyTimeout, name+" runs K3s with "+part, func() error {
 			// Not by kubectl, which waits for long where K3s restarts.
 			out, err := s.Exec(s.t.Context(), name, "/bin/sh", "-c",
 				`tr '\0' ' ' </proc/$(cat /run/k3s*.pid)/cmdline`)
@@ -89,25 +89,25 @@ func (s *testSite) have(part string, names ...string) {
 // Three masters get new arguments for K3s at the same moment, and their agents restart together.
 func TestLongNewK3sArgumentsTakeNoTwoMastersAtOnce(t *testing.T) {
 	t.Parallel()
-	s := threeMasters(t)
+	s := startThreeMasters(t)
 	watch := s.watchMasters(s.names())
-	s.give("--node-label=edge.test/color=green")
-	s.allHave("green")
-	watch.end()
+	s.applyArgs("--node-label=edge.test/color=green")
+	s.waitAllK3sArg("green")
+	watch.stop()
 	t.Logf("new arguments on three masters: %s at most between two writes",
 		watch.longestGap().Round(10*time.Millisecond))
-	require.Empty(t, watch.together)
+	require.Empty(t, watch.concurrentOutages)
 }
 
 func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
 	t.Parallel()
-	s := threeMasters(t)
+	s := startThreeMasters(t)
 	watch := s.watchMasters(s.names())
 
 	// With these K3s does not start. The first master shows it, and nobody follows.
-	s.give("--node-label=edge.test/color=red", "--debug=perhaps")
+	s.applyArgs("--node-label=edge.test/color=red", "--debug=perhaps")
 	first := ""
-	s.eventually(readyTime, "one master tries the new arguments", func() error {
+	s.eventually(readyTimeout, "one master tries the new arguments", func() error {
 		for name, row := range s.rows() {
 			if why, err := s.Why(t.Context(), name); err == nil && !row.Ready &&
 				strings.Contains(why, "K3s is not running") {
@@ -118,32 +118,32 @@ func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
 		return errors.New("none yet")
 	})
 	for _, name := range s.others(first) {
-		s.waitWhy(soonTime, name, "K3s on this master restarts in its turn (its configuration has changed): K3s on "+
+		s.waitWhy(shortTimeout, name, "K3s on this master restarts in its turn (its configuration has changed): K3s on "+
 			s.rows()[first].Hostname+" restarts and is not well yet")
 	}
-	s.give("--node-label=edge.test/color=yellow")
-	s.allHave("yellow")
-	watch.end()
+	s.applyArgs("--node-label=edge.test/color=yellow")
+	s.waitAllK3sArg("yellow")
+	watch.stop()
 	t.Logf("arguments that break K3s, and their correction: %s at most between two writes",
 		watch.longestGap().Round(10*time.Millisecond))
-	require.Empty(t, watch.together)
+	require.Empty(t, watch.concurrentOutages)
 
 	// Now all three start with what breaks K3s, after a power cut. Nobody could give them a turn.
 	s.configure("--debug=perhaps")
 	require.NoError(t, s.Restart(t.Context()))
 	for _, name := range s.names() {
-		s.waitWhy(readyTime, name, "K3s is not running")
+		s.waitWhy(readyTimeout, name, "K3s is not running")
 	}
-	s.give("--node-label=edge.test/color=blue")
-	s.allHave("blue")
+	s.applyArgs("--node-label=edge.test/color=blue")
+	s.waitAllK3sArg("blue")
 }
 
 // An agent that dies takes nothing down: not the mesh, on which etcd's members speak, nor flannel's
 // interface on it, nor K3s.
 func TestLongTheAPIIsWrittenWhileAgentsAreKilled(t *testing.T) {
 	t.Parallel()
-	s := threeMasters(t)
-	s.podsReach()
+	s := startThreeMasters(t)
+	s.waitPodConnectivity()
 	watch := s.watchMasters(s.names())
 	for i := range 9 { // every 20 s for three minutes
 		victim := s.names()[i%3]
@@ -152,55 +152,55 @@ func TestLongTheAPIIsWrittenWhileAgentsAreKilled(t *testing.T) {
 		require.NoError(t, s.Start(t.Context(), victim))
 		hold(t, 10*time.Second)
 	}
-	watch.end()
+	watch.stop()
 	t.Logf("an agent killed every 20 s: %s at most between two writes", watch.longestGap().Round(10*time.Millisecond))
-	require.Empty(t, watch.together)
-	s.podsReach()
+	require.Empty(t, watch.concurrentOutages)
+	s.waitPodConnectivity()
 }
 
 // masterWatch is a client that writes to the API all the time, through any master, and looks on which K3s is down.
 type masterWatch struct {
 	cancel context.CancelFunc
-	all    sync.WaitGroup
+	wg     sync.WaitGroup
 
-	mu       sync.Mutex
-	last     time.Time // when the last write was done
-	longest  time.Duration
-	down     map[string]bool
-	together []string // masters whose K3s was down at the same time
+	mu                sync.Mutex
+	lastWrite         time.Time // when the last write was done
+	longest           time.Duration
+	down              map[string]bool
+	concurrentOutages []string // masters whose K3s was down at the same time
 }
 
 func (s *testSite) watchMasters(masters []string) *masterWatch {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
-	w := &masterWatch{cancel: cancel, down: map[string]bool{}, last: time.Now()}
-	s.t.Cleanup(w.end)
+	w := &masterWatch{cancel: cancel, down: map[string]bool{}, lastWrite: time.Now()}
+	s.t.Cleanup(w.stop)
 	clients := map[string]*http.Client{}
 	for _, name := range masters {
 		clients[name] = s.apiClient(name)
-		w.all.Go(func() { w.look(ctx, name, clients[name]) })
+		w.wg.Go(func() { w.pollReadiness(ctx, name, clients[name]) })
 	}
-	w.all.Go(func() {
-		through := slices.Clone(masters)
+	w.wg.Go(func() {
+		via := slices.Clone(masters)
 		for n := 0; ctx.Err() == nil; n++ {
-			if write(ctx, clients[through[0]], n) == nil {
-				w.wrote()
+			if patchConfigMap(ctx, clients[via[0]], n) == nil {
+				w.recordWrite()
 				_ = process.Sleep(ctx, 200*time.Millisecond)
 				continue
 			}
-			through = append(through[1:], through[0])
+			via = append(via[1:], via[0])
 			_ = process.Sleep(ctx, 20*time.Millisecond)
 		}
 	})
 	return w
 }
 
-func write(ctx context.Context, client *http.Client, n int) error {
-	return ask(ctx, client, http.MethodPatch, "/api/v1/namespaces/default/configmaps/written",
+func patchConfigMap(ctx context.Context, client *http.Client, n int) error {
+	return apiRequest(ctx, client, http.MethodPatch, "/api/v1/namespaces/default/configmaps/written",
 		fmt.Sprintf(`{"data":{"n":"%d"}}`, n))
 }
 
-func ask(ctx context.Context, client *http.Client, method, path, body string) error {
+func apiRequest(ctx context.Context, client *http.Client, method, path, body string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, "https://127.0.0.1:6443"+path, strings.NewReader(body))
@@ -208,40 +208,40 @@ func ask(ctx context.Context, client *http.Client, method, path, body string) er
 		return err
 	}
 	request.Header.Set("Content-Type", "application/merge-patch+json")
-	answer, err := client.Do(request)
+	resp, err := client.Do(request)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		return errors.New(answer.Status)
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return errors.New(resp.Status)
 	}
 	return nil
 }
 
-func (w *masterWatch) wrote() {
+func (w *masterWatch) recordWrite() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	w.longest, w.last = max(w.longest, now.Sub(w.last)), now
+	w.longest, w.lastWrite = max(w.longest, now.Sub(w.lastWrite)), now
 }
 
-// look notes that K3s is down from when nobody listens until the API server is ready. One that is not ready while etcd
+// pollReadiness notes that K3s is down from when nobody listens until the API server is ready. One that is not ready while etcd
 // elects another leader is not down.
-func (w *masterWatch) look(ctx context.Context, name string, client *http.Client) {
+func (w *masterWatch) pollReadiness(ctx context.Context, name string, client *http.Client) {
 	for ; ctx.Err() == nil; _ = process.Sleep(ctx, 100*time.Millisecond) {
 		w.mu.Lock()
 		down := w.down[name]
 		w.mu.Unlock()
-		err := ask(ctx, client, http.MethodGet, "/readyz", "")
+		err := apiRequest(ctx, client, http.MethodGet, "/readyz", "")
 		if down == (err != nil) || !down && !errors.Is(err, unix.ECONNREFUSED) || ctx.Err() != nil {
 			continue
 		}
 		w.mu.Lock()
 		w.down[name] = !down
-		for other, too := range w.down {
-			if too && !down && other != name {
-				w.together = append(w.together, name+" and "+other)
+		for other, alsoDown := range w.down {
+			if alsoDown && !down && other != name {
+				w.concurrentOutages = append(w.concurrentOutages, name+" and "+other)
 			}
 		}
 		w.mu.Unlock()
@@ -252,12 +252,12 @@ func (w *masterWatch) look(ctx context.Context, name string, client *http.Client
 func (w *masterWatch) longestGap() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return max(w.longest, time.Since(w.last))
+	return max(w.longest, time.Since(w.lastWrite))
 }
 
-func (w *masterWatch) end() {
+func (w *masterWatch) stop() {
 	w.cancel()
-	w.all.Wait()
+	w.wg.Wait()
 }
 
 // apiClient speaks to the API server of a master as the administrator, from the master itself.

@@ -27,19 +27,19 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// cosignMade are images that cosign itself has signed, and the keys.
-const cosignMade = top + "/upgrade/image/testdata/cosign/"
+// cosignTestdata are images that cosign itself has signed, and the keys.
+const cosignTestdata = repoRoot + "/upgrade/image/testdata/cosign/"
 
 // smallImage has one layer of one file and is no operating system: what is wrong with it comes out before that.
 type smallImage struct {
 	architecture string // amd64 if empty
 	file         string // x if empty
 	content      []byte
-	announced    string // how many bytes the layer says that its files take, if it does
+	declaredSize string // how many bytes the layer says that its files take, if it does
 }
 
 // push also returns the digest of the layer.
-func (s smallImage) push(t *testing.T, tag string) (pushed, v1.Hash) {
+func (s smallImage) push(t *testing.T, tag string) (pushedImage, v1.Hash) {
 	t.Helper()
 	var content bytes.Buffer
 	w := tar.NewWriter(&content)
@@ -54,8 +54,8 @@ func (s smallImage) push(t *testing.T, tag string) (pushed, v1.Hash) {
 	})
 	require.NoError(t, err)
 	addition := mutate.Addendum{Layer: layer}
-	if s.announced != "" {
-		addition.Annotations = map[string]string{bytesAnnotation: s.announced}
+	if s.declaredSize != "" {
+		addition.Annotations = map[string]string{bytesAnnotation: s.declaredSize}
 	}
 	img, err := mutate.Append(empty.Image, addition)
 	require.NoError(t, err)
@@ -72,20 +72,20 @@ func (s smallImage) push(t *testing.T, tag string) (pushed, v1.Hash) {
 }
 
 // pushTo pushes to a repository of its own.
-func pushTo(t *testing.T, repository string, push func(name.Tag) error) pushed {
+func pushTo(t *testing.T, repository string, push func(name.Tag) error) pushedImage {
 	t.Helper()
-	server := httptest.NewServer(images.handler)
+	server := httptest.NewServer(testRegistry.handler)
 	defer server.Close()
 	ref, err := name.NewTag(server.Listener.Addr().String()+"/"+repository+":v2", name.Insecure)
 	require.NoError(t, err)
 	require.NoError(t, push(ref))
-	return pushed{repository: repository + ":v2"}
+	return pushedImage{repository: repository + ":v2"}
 }
 
 // signedImage is an image with its signature.
-func signedImage(t *testing.T) pushed {
+func signedImage(t *testing.T) pushedImage {
 	t.Helper()
-	index, err := layout.ImageIndexFromPath(cosignMade + "image")
+	index, err := layout.ImageIndexFromPath(cosignTestdata + "image")
 	require.NoError(t, err)
 	manifest, err := index.IndexManifest()
 	require.NoError(t, err)
@@ -108,8 +108,8 @@ func signedImage(t *testing.T) pushed {
 	})
 }
 
-// noise does not compress.
-func noise(n int) []byte {
+// randomBytes does not compress.
+func randomBytes(n int) []byte {
 	b, random := make([]byte, n), rand.New(rand.NewPCG(1, 1))
 	for i := range b {
 		b[i] = byte(random.Uint32())
@@ -117,24 +117,24 @@ func noise(n int) []byte {
 	return b
 }
 
-// spoil has the registry answer this machine's GET of a blob, from what it holds, by another
+// overrideBlob has the registry answer this machine's GET of a blob, from what it holds, by another
 // function until it is mended.
-func (m *machine) spoil(blob v1.Hash, answer func(w http.ResponseWriter, content []byte)) (mend func()) {
-	key := spoiled{m.net, blob.String()}
-	images.spoiled.Store(key, answer)
-	mend = func() { images.spoiled.Delete(key) }
-	m.t.Cleanup(mend)
-	return mend
+func (m *machine) overrideBlob(blob v1.Hash, handler func(w http.ResponseWriter, content []byte)) (restore func()) {
+	key := blobKey{m.net, blob.String()}
+	testRegistry.overrides.Store(key, handler)
+	restore = func() { testRegistry.overrides.Delete(key) }
+	m.t.Cleanup(restore)
+	return restore
 }
 
 // An upgrade that cannot be says why, by its exit code and in words, and leaves the slots as they are.
 func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
 	parallel(t)
-	v2 := bare.push(t, "v2")
-	m := formed(t, vm.Options{})
+	v2 := bareSystem.push(t, "v2")
+	m := startFormed(t, vm.Options{})
 	const slots = "ls -i --full-time /run/initramfs/cos-state/cOS; cat /oem/grubenv"
 	before, listing, boots := m.state(), m.sh(slots), m.Boots()
-	refused := func(name, command string, code int, pattern string) {
+	requireRefused := func(name, command string, code int, pattern string) {
 		t.Run(name, func(t *testing.T) {
 			out, err := m.try(command)
 			var exit *vm.ExitError
@@ -148,48 +148,48 @@ func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
 	}
 
 	arm, _ := smallImage{architecture: "arm64"}.push(t, "arm")
-	refused("wrong architecture", upgradeCommand(arm), 1, "wrong platform.*linux/amd64.*linux/arm64")
-	truncated, blob := smallImage{content: noise(100 << 10)}.push(t, "truncated")
-	m.spoil(blob, func(w http.ResponseWriter, content []byte) { _, _ = w.Write(content[:len(content)/2]) })
-	refused("truncated blob", upgradeCommand(truncated), 1, "truncated")
-	changed, blob := smallImage{content: noise(110 << 10)}.push(t, "changed")
-	m.spoil(blob, func(w http.ResponseWriter, content []byte) {
+	requireRefused("wrong architecture", upgradeCommand(arm), 1, "wrong platform.*linux/amd64.*linux/arm64")
+	truncated, blob := smallImage{content: randomBytes(100 << 10)}.push(t, "truncated")
+	m.overrideBlob(blob, func(w http.ResponseWriter, content []byte) { _, _ = w.Write(content[:len(content)/2]) })
+	requireRefused("truncated blob", upgradeCommand(truncated), 1, "truncated")
+	changed, blob := smallImage{content: randomBytes(110 << 10)}.push(t, "changed")
+	m.overrideBlob(blob, func(w http.ResponseWriter, content []byte) {
 		content[len(content)/2] ^= 1
 		_, _ = w.Write(content)
 	})
-	refused("wrong digest", upgradeCommand(changed), 1, "does not match its digest")
+	requireRefused("wrong digest", upgradeCommand(changed), 1, "does not match its digest")
 	escape, _ := smallImage{file: "../../../../etc/escaped", content: []byte("x")}.push(t, "escape")
-	refused("path traversal", upgradeCommand(escape), 1, "unsafe path")
+	requireRefused("path traversal", upgradeCommand(escape), 1, "unsafe path")
 
-	key, err := os.ReadFile(cosignMade + "other.pub")
+	key, err := os.ReadFile(cosignTestdata + "other.pub")
 	require.NoError(t, err)
 	m.sh("cat >/run/key.pub <<'E'\n" + string(key) + "E")
-	refused("no signature", upgradeCommand(escape)+" --key /run/key.pub", 4, "not signed")
-	refused("another's signature", upgradeCommand(signedImage(t))+" --key /run/key.pub", 4, "no valid signature")
+	requireRefused("no signature", upgradeCommand(escape)+" --key /run/key.pub", 4, "not signed")
+	requireRefused("another's signature", upgradeCommand(signedImage(t))+" --key /run/key.pub", 4, "no valid signature")
 
 	// Not less than a hundredth of it is noise: what grows more is a bomb.
 	large, _ := smallImage{
-		content: append(noise(16<<20), make([]byte, 1<<30)...), announced: "1100000000",
+		content: append(randomBytes(16<<20), make([]byte, 1<<30)...), declaredSize: "1100000000",
 	}.push(t, "large")
-	refused("larger than a slot can be", upgradeCommand(large), 1, `not enough space.*MiB are free`)
+	requireRefused("larger than a slot can be", upgradeCommand(large), 1, `not enough space.*MiB are free`)
 	bomb, _ := smallImage{content: make([]byte, 1<<30)}.push(t, "bomb")
-	refused("a bomb", upgradeCommand(bomb), 1, `too large.*at most \d+ MiB`)
-	lies, _ := smallImage{content: make([]byte, 128<<20), announced: "1000000"}.push(t, "lies")
-	refused("larger than it says", upgradeCommand(lies), 1, "too large")
+	requireRefused("a bomb", upgradeCommand(bomb), 1, `too large.*at most \d+ MiB`)
+	understated, _ := smallImage{content: make([]byte, 128<<20), declaredSize: "1000000"}.push(t, "lies")
+	requireRefused("larger than it says", upgradeCommand(understated), 1, "too large")
 
-	blobs, _ := smallImage{content: noise(4 << 20)}.push(t, "blobs")
+	blobs, _ := smallImage{content: randomBytes(4 << 20)}.push(t, "blobs")
 	// All that root gets is taken; fallocate says that it could not have the file system's own reserve.
 	full := func(dir string) string {
 		return "d=" + dir + "; remount() { [ $d = /usr/local ] || mount -o remount,$1 $d; }; remount rw; " +
 			"fallocate -l $(($(stat -fc %f $d) * $(stat -fc %S $d))) $d/full 2>/dev/null; " + upgradeCommand(blobs) +
 			"; code=$?; " + "remount rw; rm $d/full; remount ro; exit $code"
 	}
-	refused("a full data partition", full("/usr/local"), 1, "no space left")
-	refused("a full state partition", full("/run/initramfs/cos-state"), 1, `not enough space.*MiB are free`)
+	requireRefused("a full data partition", full("/usr/local"), 1, "no space left")
+	requireRefused("a full state partition", full("/run/initramfs/cos-state"), 1, `not enough space.*MiB are free`)
 
 	// The cable is drawn when half of the kernel's and the programs' layer is there.
 	var once sync.Once
-	mend := m.spoil(largestLayer(t), func(w http.ResponseWriter, content []byte) {
+	restore := m.overrideBlob(largestLayer(t), func(w http.ResponseWriter, content []byte) {
 		w.Header().Set("Content-Length", fmt.Sprint(len(content)))
 		_, _ = w.Write(content[:len(content)/2])
 		w.(http.Flusher).Flush()
@@ -201,9 +201,9 @@ func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
 		})
 		_, _ = w.Write(content[len(content)/2:])
 	})
-	refused("the registry is unplugged", upgradeCommand(v2), 1, "out of reach.*kept")
+	requireRefused("the registry is unplugged", upgradeCommand(v2), 1, "out of reach.*kept")
 	require.NoError(t, m.net.Unplug(m.Machine, false))
-	mend()
+	restore()
 
 	require.Equal(t, boots, m.Boots())
 	m.verify()
@@ -214,7 +214,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
 // largestLayer is that of the bare v1, which all images of the test have.
 func largestLayer(t *testing.T) (blob v1.Hash) {
 	t.Helper()
-	layers, err := image(t, bare.image(t).layout).Layers()
+	layers, err := loadImage(t, bareSystem.image(t).layout).Layers()
 	require.NoError(t, err)
 	largest := int64(0)
 	for _, l := range layers {

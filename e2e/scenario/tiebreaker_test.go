@@ -14,31 +14,31 @@ func TestThirdVote_IsReplacedAfterAMasterLeaves(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.NoK3s = 1, true
-	s := site(t, 3, config)
-	s.waitReady(formTime)
+	s := startSite(t, 3, config)
+	s.waitReady(formTimeout)
 	masters := s.masters()
 	vote := func() string { return s.run(masters[0], "muster", "ledger", "get", "third_vote") }
-	s.eventually(soonTime, "the third vote exists", func() error {
+	s.eventually(shortTimeout, "the third vote exists", func() error {
 		if now := vote(); !strings.Contains(now, "kept") {
 			return errors.New(now)
 		}
 		return nil
 	})
-	if !strings.Contains(vote(), s.standings()[masters[0]].ID) {
+	if !strings.Contains(vote(), s.assignments()[masters[0]].ID) {
 		slices.Reverse(masters)
 	}
 	host, leaving, successor := masters[0], masters[1], s.byRole()["worker"][0]
 	hostnames := s.rows()
-	s.mayFail(host, hostnames[leaving].Hostname+", and not")
+	s.waitFaultTolerance(host, hostnames[leaving].Hostname+", and not")
 	before := vote()
 
 	s.run(host, "muster", "node", "replace", hostnames[leaving].Hostname, "--yes")
-	s.mayFail(host, hostnames[successor].Hostname+", and not")
+	s.waitFaultTolerance(host, hostnames[successor].Hostname+", and not")
 	require.NotEqual(t, before, vote())
 	require.NotContains(t, vote(), "exposed")
 
 	require.NoError(t, s.Kill(t.Context(), successor))
-	s.eventually(soonTime, "the new vote gives "+host+" a quorum", func() error {
+	s.eventually(shortTimeout, "the new vote gives "+host+" a quorum", func() error {
 		_, err := s.Exec(t.Context(), host, "muster", "dns", "set", "alone", "192.0.2.1")
 		return err
 	})

@@ -19,7 +19,7 @@ type masterLoss struct {
 	writer *writer
 	// leader makes the lost master etcd's leader. Otherwise it is a follower.
 	leader bool
-	cut    func(w *writer, lost string) time.Duration
+	inject func(w *writer, lost string) time.Duration
 
 	pauses []time.Duration
 	exits  int // of K3s on the other masters
@@ -40,7 +40,7 @@ func (l *masterLoss) measure() {
 	for _, name := range s.others(lost) {
 		before[name] = s.k3sPID(name)
 	}
-	pause := l.cut(l.writer, lost)
+	pause := l.inject(l.writer, lost)
 	l.pauses = append(l.pauses, pause)
 	for name, pid := range before {
 		if s.k3sPID(name) != pid {
@@ -54,26 +54,26 @@ func (l *masterLoss) measure() {
 func BenchmarkMasterLost(b *testing.B) {
 	config := newConfig(b)
 	config.Masters = 2
-	three := site(b, 3, config)
-	three.waitReady(readyTime)
-	two := twoMasters(b, true)
-	ofTwo, ofThree := two.writeAllTheTime(two.names()...), three.writeAllTheTime(three.names()...)
+	three := startSite(b, 3, config)
+	three.waitReady(readyTimeout)
+	two := startTwoMasters(b, true)
+	ofTwo, ofThree := two.startWriter(two.names()...), three.startWriter(three.names()...)
 	losses := []*masterLoss{
-		{name: "power of etcd's leader, of two", writer: ofTwo, leader: true, cut: (*writer).cutPower},
-		{name: "power of the follower, of two", writer: ofTwo, cut: (*writer).cutPower},
-		{name: "link between two", writer: ofTwo, cut: (*writer).cutLink},
-		{name: "power of etcd's leader, of three", writer: ofThree, leader: true, cut: (*writer).cutPower},
-		{name: "power of a follower, of three", writer: ofThree, cut: (*writer).cutPower},
+		{name: "power of etcd's leader, of two", writer: ofTwo, leader: true, inject: (*writer).cutPower},
+		{name: "power of the follower, of two", writer: ofTwo, inject: (*writer).cutPower},
+		{name: "link between two", writer: ofTwo, inject: (*writer).cutLink},
+		{name: "power of etcd's leader, of three", writer: ofThree, leader: true, inject: (*writer).cutPower},
+		{name: "power of a follower, of three", writer: ofThree, inject: (*writer).cutPower},
 	}
 	for b.Loop() {
 		for _, loss := range losses {
 			loss.measure()
 		}
 	}
-	writesOfTwo, readsOfTwo := ofTwo.nothingIsLost(two.names()...)
-	writesOfThree, readsOfThree := ofThree.nothingIsLost(three.names()...)
+	writesOfTwo, readsOfTwo := ofTwo.requireNoLostWrites(two.names()...)
+	writesOfThree, readsOfThree := ofThree.requireNoLostWrites(three.names()...)
 	body := &strings.Builder{}
-	fmt.Fprintf(body, mastersLost, kindOfK3s())
+	fmt.Fprintf(body, masterLostSectionHeader, describeK3s())
 	resumes, survives := "PASS", "PASS"
 	for _, loss := range losses {
 		slowest := section.Quantile(loss.pauses, 1)
@@ -95,7 +95,7 @@ func BenchmarkMasterLost(b *testing.B) {
 	}
 }
 
-const mastersLost = `## A master is lost, of two and of three
+const masterLostSectionHeader = `## A master is lost, of two and of three
 
 On %s, in the lab, both sites at the same time. Each master's API server gets a ConfigMap after the
 other, and each fifth one is read through another master at once. A surviving master holds the controller manager's lease.
@@ -112,7 +112,7 @@ func (s *testSite) leaseHolder(lease string) (holder string) {
 		masters[strings.TrimSpace(s.run(name, "hostname"))] = name
 	}
 	first := ""
-	s.eventually(soonTime, "a master renews the lease "+lease, func() error {
+	s.eventually(shortTimeout, "a master renews the lease "+lease, func() error {
 		record, err := s.kubectl("--namespace", "kube-system", "get", "lease", lease, "--output",
 			"jsonpath={.spec.holderIdentity} {.spec.renewTime}")
 		if err != nil {
@@ -132,8 +132,8 @@ func (s *testSite) leaseHolder(lease string) (holder string) {
 
 // moveEtcdLeader makes a master's etcd member the leader.
 func (s *testSite) moveEtcdLeader(master string) {
-	s.eventually(soonTime, master+" leads etcd", func() error {
-		out, err := s.askEtcd(master, "maintenance/status", "{}")
+	s.eventually(shortTimeout, master+" leads etcd", func() error {
+		out, err := s.postEtcd(master, "maintenance/status", "{}")
 		if err != nil {
 			return err
 		}
@@ -150,7 +150,7 @@ func (s *testSite) moveEtcdLeader(master string) {
 			return nil
 		}
 		for _, other := range s.others(master) { // all but the leader refuse
-			_, _ = s.askEtcd(other, "maintenance/transfer-leadership", fmt.Sprintf(`{"targetID":%q}`, status.Header.Member))
+			_, _ = s.postEtcd(other, "maintenance/transfer-leadership", fmt.Sprintf(`{"targetID":%q}`, status.Header.Member))
 		}
 		return fmt.Errorf("member %s leads", status.Leader)
 	})

@@ -18,21 +18,21 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// outTime is for a site to close what is open to an operator that was taken out.
-const outTime = 10 * time.Second
+// revocationTimeout is for a site to close what is open to an operator that was taken out.
+const revocationTimeout = 10 * time.Second
 
 // A laptop behind a symmetric router asks a site what its operator may, and is out within seconds.
 func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 3
-	elsewhere := newConfig(t) // of another mesh, and without an agent
-	elsewhere.NoK3s, elsewhere.JoinOnly = true, true
-	s := site(t, 4, config, withoutK3sBinary, nodeConfig(t, "n4", elsewhere), func(o *lab.Options) {
+	laptop := newConfig(t) // of another mesh, and without an agent
+	laptop.NoK3s, laptop.JoinOnly = true, true
+	s := startSite(t, 4, config, withoutK3sBinary, withNodeConfig(t, "n4", laptop), func(o *lab.Options) {
 		o.NAT = map[string]lab.NAT{"n4": lab.NATSymmetric}
 	})
 	nodes := []string{"n1", "n2", "n3"}
-	s.waitReady(formTime, nodes...)
+	s.waitReady(formTimeout, nodes...)
 	require.NoError(t, s.KillAgent(t.Context(), "n4", unix.SIGKILL))
 	at := func(args ...string) []string { return append([]string{"muster", "--site", "berlin"}, args...) }
 
@@ -41,7 +41,7 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 	master := s.masters()[0]
 	add := []string{"muster", "operator", "add", id, "--name", "anna", "--role", "viewer", "--ttl", "90d"}
 	var file string
-	s.eventually(soonTime, "every node knows operators", func() (err error) {
+	s.eventually(shortTimeout, "every node knows operators", func() (err error) {
 		file, err = s.Exec(t.Context(), master, add...)
 		return err
 	})
@@ -53,7 +53,7 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 	require.Contains(t, out.String(), "anna")
 
 	var rows []api.Node
-	require.NoError(t, s.askJSON("n4", &rows, at("nodes", "-o", "json")...))
+	require.NoError(t, s.runJSON("n4", &rows, at("nodes", "-o", "json")...))
 	require.Len(t, rows, 3)
 	for _, command := range []string{
 		"nodes", "roles", "why", "status", "events", "ledger get role/", "policy show", "dns list", "rollout status",
@@ -62,7 +62,7 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 		s.run("n4", at(strings.Fields(command)...)...)
 	}
 	for _, command := range []string{"token show", "policy set replace_after=30m", "operator log", "dns set a.example 192.0.2.1"} {
-		require.Contains(t, s.refused(4, "n4", at(strings.Fields(command)...)...), "anna is viewer")
+		require.Contains(t, s.requireExit(4, "n4", at(strings.Fields(command)...)...), "anna is viewer")
 	}
 
 	// One machine itself, also where the laptop reaches it only through another.
@@ -70,13 +70,13 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 	require.NoError(t, s.Partition(t.Context(), []string{"n4"}, []string{worker}))
 	for _, name := range nodes {
 		var status api.Status
-		hostname := s.standings()[name].Hostname
-		require.NoError(t, s.askJSON("n4", &status, at("--node", hostname, "status", "-o", "json")...))
+		hostname := s.assignments()[name].Hostname
+		require.NoError(t, s.runJSON("n4", &status, at("--node", hostname, "status", "-o", "json")...))
 		require.Equal(t, hostname, status.Hostname)
 	}
 
 	s.run(master, "muster", "operator", "rm", "anna")
-	s.eventually(outTime, "the site does not answer anna", func() error {
+	s.eventually(revocationTimeout, "the site does not answer anna", func() error {
 		_, err := s.Exec(t.Context(), "n4", at("nodes")...)
 		var exit *lab.ExitError
 		if errors.As(err, &exit) && exit.Code == api.ExitRefused {
@@ -106,23 +106,23 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
-	elsewhere := newConfig(t)
-	elsewhere.NoK3s, elsewhere.JoinOnly = true, true
-	s := site(t, 3, config, nodeConfig(t, "n3", elsewhere), func(o *lab.Options) {
+	laptop := newConfig(t)
+	laptop.NoK3s, laptop.JoinOnly = true, true
+	s := startSite(t, 3, config, withNodeConfig(t, "n3", laptop), func(o *lab.Options) {
 		o.NAT = map[string]lab.NAT{"n3": lab.NATSymmetric}
 	})
 	nodes := []string{"n1", "n2"}
-	s.waitReady(readyTime, nodes...)
+	s.waitReady(readyTimeout, nodes...)
 	require.NoError(t, s.KillAgent(t.Context(), "n3", unix.SIGKILL))
-	s.podsReach(nodes...)
+	s.waitPodConnectivity(nodes...)
 	master := s.masters()[0]
 
 	ids := map[string]string{}
 	as := func(name string, args ...string) []string {
 		return append([]string{"env", "HOME=/tmp/" + name}, args...)
 	}
-	let := func(name, role string) (file string) {
-		s.eventually(soonTime, "every node knows operators", func() (err error) {
+	grant := func(name, role string) (file string) {
+		s.eventually(shortTimeout, "every node knows operators", func() (err error) {
 			file, err = s.Exec(t.Context(), master, "muster", "operator", "add", ids[name], "--name", name, "--role", role)
 			return err
 		})
@@ -132,7 +132,7 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 		s.run("n3", "mkdir", "/tmp/"+name)
 		ids[name] = regexp.MustCompile(`12D3Koo\w+`).FindString(s.run("n3", as(name, "muster", "login")...))
 		require.NoError(t, s.Run(t.Context(), "n3", lab.Command{
-			Args: as(name, "muster", "login", "-", "--name", "berlin"), Stdin: strings.NewReader(let(name, role)),
+			Args: as(name, "muster", "login", "-", "--name", "berlin"), Stdin: strings.NewReader(grant(name, role)),
 		}))
 		s.run("n3", as(name, "sh", "-c", "muster --site berlin kubeconfig > ~/berlin")...)
 	}
@@ -140,87 +140,89 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 		return s.Exec(t.Context(), "n3", as("anna", append([]string{"k3s", "kubectl", "--kubeconfig", "/tmp/anna/berlin"}, args...)...)...)
 	}
 	// answers has Kubernetes say yes or no within seconds. The certificate stays the same.
-	answers := func(want string, ask func(...string) (string, error), args ...string) {
-		s.eventually(outTime, fmt.Sprintf("%s: %s", strings.Join(args, " "), want), func() error {
-			said, err := ask(append([]string{"auth", "can-i"}, args...)...) // a no is an error, too
-			if !strings.HasPrefix(said, want) {
-				return fmt.Errorf("it says %q: %w", said, errors.Join(err, errors.New("another answer")))
+	waitCanI := func(want string, run func(...string) (string, error), args ...string) {
+		s.eventually(revocationTimeout, fmt.Sprintf("%s: %s", strings.Join(args, " "), want), func() error {
+			out, err := run(append([]string{"auth", "can-i"}, args...)...) // a no is an error, too
+			if !strings.HasPrefix(out, want) {
+				return fmt.Errorf("it says %q: %w", out, errors.Join(err, errors.New("another answer")))
 			}
 			return nil
 		})
 	}
 
-	answers("yes", kubectl, "list", "nodes")
-	said, err := kubectl("get", "nodes", "-o", "name")
+	waitCanI("yes", kubectl, "list", "nodes")
+	out, err := kubectl("get", "nodes", "-o", "name")
 	require.NoError(t, err)
-	require.Len(t, strings.Fields(said), 2)
-	said, err = kubectl("auth", "whoami")
+	require.Len(t, strings.Fields(out), 2)
+	out, err = kubectl("auth", "whoami")
 	require.NoError(t, err)
-	require.Contains(t, said, "muster:"+ids["anna"])
+	require.Contains(t, out, "muster:"+ids["anna"])
 	_, err = kubectl("delete", "daemonset", "echo")
 	require.Error(t, err, "a viewer")
 
-	let("anna", "admin")
-	answers("yes", kubectl, "*", "*")
-	said, err = kubectl("exec", "daemonset/echo", "--", "/pod", "get", "http://localhost:8080/")
+	grant("anna", "admin")
+	waitCanI("yes", kubectl, "*", "*")
+	out, err = kubectl("exec", "daemonset/echo", "--", "/pod", "get", "http://localhost:8080/")
 	require.NoError(t, err)
-	require.NotEmpty(t, said)
+	require.NotEmpty(t, out)
 	_, err = kubectl("logs", "daemonset/echo")
 	require.NoError(t, err)
 	_, err = kubectl("create", "clusterrolebinding", "forever", "--clusterrole=cluster-admin", "--serviceaccount=default:default")
 	require.NoError(t, err)
 
-	let("anna", "viewer")
-	answers("no", kubectl, "*", "*")
-	answers("yes", kubectl, "list", "nodes")
-	s.untilSaid(soonTime, "ClusterRoleBinding forever (ServiceAccount default/default)", master, "muster", "events")
+	grant("anna", "viewer")
+	waitCanI("no", kubectl, "*", "*")
+	waitCanI("yes", kubectl, "list", "nodes")
+	s.waitOutput(shortTimeout, "ClusterRoleBinding forever (ServiceAccount default/default)", master, "muster", "events")
 
 	// Her certificate is good for the rest of the hour, and somebody else's laptop still leads to Kubernetes.
-	let("anna", "admin")
-	answers("yes", kubectl, "*", "*")
-	var hers, his struct {
+	grant("anna", "admin")
+	waitCanI("yes", kubectl, "*", "*")
+	var anna, bert struct {
 		Certificate, Authority, Key string
 		Port                        int
 	}
-	require.NoError(t, s.askJSON("n3", &hers, "cat", "/tmp/anna/.config/muster/kubernetes/berlin.json"))
-	require.NoError(t, s.askJSON("n3", &his, "cat", "/tmp/bert/.config/muster/kubernetes/berlin.json"))
+	require.NoError(t, s.runJSON("n3", &anna, "cat", "/tmp/anna/.config/muster/kubernetes/berlin.json"))
+	require.NoError(t, s.runJSON("n3", &bert, "cat", "/tmp/bert/.config/muster/kubernetes/berlin.json"))
 	// Both have the same port, being on one machine: what listens there is to be his.
 	s.run("n3", "pkill", "-f", "kubernetes-forward")
-	s.eventually(soonTime, "his way is open", func() error {
+	s.eventually(shortTimeout, "his way is open", func() error {
 		_, err := s.Exec(t.Context(), "n3", as("bert", "k3s", "kubectl", "--kubeconfig", "/tmp/bert/berlin", "version")...)
 		return err
 	})
-	for name, text := range map[string]string{"/tmp/crt": hers.Certificate, "/tmp/key": hers.Key, "/tmp/ca": hers.Authority} {
+	for name, text := range map[string]string{"/tmp/crt": anna.Certificate, "/tmp/key": anna.Key, "/tmp/ca": anna.Authority} {
 		for _, node := range []string{"n3", master} {
 			require.NoError(t, s.Run(t.Context(), node, lab.Command{Args: []string{"tee", name}, Stdin: strings.NewReader(text)}))
 		}
 	}
-	asHer := []string{"k3s", "kubectl", "--client-certificate", "/tmp/crt", "--client-key", "/tmp/key"}
-	hisWay := slices.Concat(asHer, []string{
-		"--certificate-authority", "/tmp/ca", "--server", fmt.Sprintf("https://127.0.0.1:%d", his.Port),
+	asAnna := []string{"k3s", "kubectl", "--client-certificate", "/tmp/crt", "--client-key", "/tmp/key"}
+	viaBert := slices.Concat(asAnna, []string{
+		"--certificate-authority", "/tmp/ca", "--server", fmt.Sprintf("https://127.0.0.1:%d", bert.Port),
 	})
-	through := func(args ...string) (string, error) { return s.Exec(t.Context(), "n3", slices.Concat(hisWay, args)...) }
+	kubectlViaBert := func(args ...string) (string, error) {
+		return s.Exec(t.Context(), "n3", slices.Concat(viaBert, args)...)
+	}
 	kubelet := func() error { // its own port, which each machine of the LAN reaches
-		_, err := s.Exec(t.Context(), master, slices.Concat(asHer, []string{
+		_, err := s.Exec(t.Context(), master, slices.Concat(asAnna, []string{
 			"--insecure-skip-tls-verify", "--server", "https://127.0.0.1:10250", "get", "--raw", "/pods",
 		})...)
 		return err
 	}
-	answers("yes", through, "*", "*")
+	waitCanI("yes", kubectlViaBert, "*", "*")
 	require.NoError(t, kubelet())
 	watch := make(chan error, 1)
 	go func() {
-		_, err := s.Exec(t.Context(), "n3", "sh", "-c", strings.Join(hisWay, " ")+" get namespaces --watch >/tmp/watch")
+		_, err := s.Exec(t.Context(), "n3", "sh", "-c", strings.Join(viaBert, " ")+" get namespaces --watch >/tmp/watch")
 		watch <- err
 	}()
-	s.eventually(soonTime, "she watches", func() error {
+	s.eventually(shortTimeout, "she watches", func() error {
 		_, err := s.Exec(t.Context(), "n3", "test", "-s", "/tmp/watch")
 		return err
 	})
 	s.run(master, "muster", "operator", "rm", "anna")
-	answers("no", through, "*", "*")
-	answers("no", through, "list", "pods")
-	s.eventually(outTime, "the kubelet refuses her", func() error {
+	waitCanI("no", kubectlViaBert, "*", "*")
+	waitCanI("no", kubectlViaBert, "list", "pods")
+	s.eventually(revocationTimeout, "the kubelet refuses her", func() error {
 		if kubelet() == nil {
 			return errors.New("it still answers")
 		}
@@ -228,10 +230,10 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 	})
 	select { // Kubernetes judged it when it began
 	case <-watch:
-	case <-time.After(soonTime):
+	case <-time.After(shortTimeout):
 		require.Fail(t, "what she watches ends")
 	}
-	s.eventually(outTime, "nothing of her own leads to Kubernetes any more", func() error {
+	s.eventually(revocationTimeout, "nothing of her own leads to Kubernetes any more", func() error {
 		if _, err := kubectl("get", "nodes"); err == nil {
 			return errors.New("it still answers")
 		}

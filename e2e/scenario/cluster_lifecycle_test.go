@@ -16,15 +16,15 @@ import (
 
 // What operators and outages do to sites with Kubernetes.
 
-// waitEtcdOf waits until the members of etcd are these nodes and no others.
-func (s *testSite) waitEtcdOf(within time.Duration, names ...string) {
+// waitEtcdMembers waits until the members of etcd are these nodes and no others.
+func (s *testSite) waitEtcdMembers(timeout time.Duration, names ...string) {
 	s.t.Helper()
 	var want []string
 	for _, name := range names {
 		want = append(want, generatedName(s.id(name)))
 	}
 	slices.Sort(want)
-	s.eventually(within, fmt.Sprintf("the members of etcd are %v", names), func() error {
+	s.eventually(timeout, fmt.Sprintf("the members of etcd are %v", names), func() error {
 		members, err := s.etcdMembers(names[0])
 		if err != nil {
 			return err
@@ -41,12 +41,12 @@ func (s *testSite) waitEtcdOf(within time.Duration, names ...string) {
 	})
 }
 
-// cluster is a site whose masters have all been Ready together.
-func cluster(t *testing.T, nodes, masters int, config cloudConfig) *testSite {
+// startCluster is a site whose masters have all been Ready together.
+func startCluster(t *testing.T, nodes, masters int, config cloudConfig) *testSite {
 	t.Helper()
-	s := site(t, nodes, config)
-	s.undisturbed(readyTime, masters, true)
-	s.formed(soonTime, "n1")
+	s := startSite(t, nodes, config)
+	s.waitConverged(readyTimeout, masters, true)
+	s.waitFormed(shortTimeout, "n1")
 	return s
 }
 
@@ -55,10 +55,10 @@ func (s *testSite) configMap(verb, name string) error {
 	return s.Kubectl(s.t.Context(), lab.Command{Args: []string{verb, "configmap", name}})
 }
 
-// store puts something into Kubernetes, and stored looks for it.
-func (s *testSite) store(name string) {
+// createConfigMap puts something into Kubernetes, and stored looks for it.
+func (s *testSite) createConfigMap(name string) {
 	s.t.Helper()
-	s.eventually(readyTime, "Kubernetes stores "+name, func() error {
+	s.eventually(readyTimeout, "Kubernetes stores "+name, func() error {
 		if s.configMap("create", name) == nil {
 			return nil
 		}
@@ -66,88 +66,88 @@ func (s *testSite) store(name string) {
 	})
 }
 
-func (s *testSite) stored(name string) {
+func (s *testSite) waitConfigMapExists(name string) {
 	s.t.Helper()
-	s.eventually(readyTime, "Kubernetes has "+name, func() error { return s.configMap("get", name) })
+	s.eventually(readyTimeout, "Kubernetes has "+name, func() error { return s.configMap("get", name) })
 }
 
 // A live master's place is given to a worker, the former master is removed, and then it turns out that it was stolen.
 func TestLongAnOperatorReplacesRemovesAndRevokesNodesOfACluster(t *testing.T) {
 	t.Parallel()
-	s := cluster(t, 4, 3, haSite(t))
-	before := s.standings()
+	s := startCluster(t, 4, 3, fourNodeHAConfig(t))
+	before := s.assignments()
 	worker, old := s.byRole()["worker"][0], s.byRole()["master/ha"][0]
-	through := s.byRole()["master/clusterinit"][0]
-	s.store("before")
+	via := s.byRole()["master/clusterinit"][0]
+	s.createConfigMap("before")
 
-	s.run(through, "muster", "node", "replace", before[old].Hostname, "--yes")
-	s.waitRows(replaceTime, "the worker is a master",
+	s.run(via, "muster", "node", "replace", before[old].Hostname, "--yes")
+	s.waitRows(replaceTimeout, "the worker is a master",
 		func(row lab.NodeStatus) bool { return row.Role == "master/ha" && row.Ready }, worker)
-	s.waitRows(replaceTime, "the master is a worker",
+	s.waitRows(replaceTimeout, "the master is a worker",
 		func(row lab.NodeStatus) bool { return row.Role == "worker" && row.Ready }, old)
-	s.waitKubeReady(replaceTime)
-	s.waitEtcdOf(soonTime, s.others(old)...)
-	s.oneCluster()
-	s.stored("before")
+	s.waitKubeReady(replaceTimeout)
+	s.waitEtcdMembers(shortTimeout, s.others(old)...)
+	s.requireOneEpoch()
+	s.waitConfigMapExists("before")
 
 	// Another live master goes, and the one that was replaced has a place again.
-	gone := s.others(through, worker, old)[0]
-	require.Contains(t, s.refused(4, through, "muster", "node", "revoke", before[gone].Hostname, "--yes"),
+	gone := s.others(via, worker, old)[0]
+	require.Contains(t, s.requireExit(4, via, "muster", "node", "revoke", before[gone].Hostname, "--yes"),
 		"takes it out of etcd first")
-	s.run(through, "muster", "node", "remove", before[gone].Hostname, "--yes")
-	s.waitWhy(soonTime, gone, "removed from the site")
-	s.waitRows(replaceTime, "the former master is one again",
+	s.run(via, "muster", "node", "remove", before[gone].Hostname, "--yes")
+	s.waitWhy(shortTimeout, gone, "removed from the site")
+	s.waitRows(replaceTimeout, "the former master is one again",
 		func(row lab.NodeStatus) bool { return row.Role == "master/ha" && row.Ready }, old)
-	s.waitEtcdOf(soonTime, s.others(gone)...)
-	s.waitForgotten(before[gone].Hostname)
+	s.waitEtcdMembers(shortTimeout, s.others(gone)...)
+	s.waitNodeDeleted(before[gone].Hostname)
 	require.Empty(t, s.k3sProcesses(s.rows()[gone]), "it runs nothing of the site")
 
-	s.run(through, "muster", "node", "revoke", before[gone].ID, "--yes")
-	s.waitWhy(soonTime, gone, "was revoked")
-	s.waitReady(readyTime, s.others(gone)...)
-	s.waitEtcdOf(soonTime, s.others(gone)...)
-	s.stored("before")
+	s.run(via, "muster", "node", "revoke", before[gone].ID, "--yes")
+	s.waitWhy(shortTimeout, gone, "was revoked")
+	s.waitReady(readyTimeout, s.others(gone)...)
+	s.waitEtcdMembers(shortTimeout, s.others(gone)...)
+	s.waitConfigMapExists("before")
 }
 
 // A master's agent is dead for much longer than replace_after, and its etcd lives: gossip alone takes no
 // place away (history S13).
 func TestLongS13AMasterWhoseAgentAloneIsDeadKeepsItsPlace(t *testing.T) {
 	t.Parallel()
-	config := replacingSite(t)
+	config := fastReplaceConfig(t)
 	// In the lab the agent carries the VPN: off it etcd is reached without the agent.
 	config.VPN = map[string]any{"create": true, "use": false}
-	s := cluster(t, 4, 3, config)
-	before := s.standings()
-	mute := s.byRole()["master/ha"][0]
-	masters, k3s := s.masters(), s.k3sProcesses(s.rows()[mute])
+	s := startCluster(t, 4, 3, config)
+	before := s.assignments()
+	victim := s.byRole()["master/ha"][0]
+	masters, k3s := s.masters(), s.k3sProcesses(s.rows()[victim])
 	other := s.byRole()["master/clusterinit"][0]
 
-	down := s.killAgent(mute)
-	s.seesDead(other, mute)
-	s.waitWhy(soonTime, s.coordinator(),
-		before[mute].Hostname+": it is not replaced: etcd on another master still reaches it")
+	down := s.killAgent(victim)
+	s.waitSeenDead(other, victim)
+	s.waitWhy(shortTimeout, s.coordinator(),
+		before[victim].Hostname+": it is not replaced: etcd on another master still reaches it")
 	hold(t, 4*config.ReplaceAfter-time.Since(down.since))
-	for _, name := range s.others(mute) {
-		require.Equal(t, before[name], s.standings()[name], name)
+	for _, name := range s.others(victim) {
+		require.Equal(t, before[name], s.assignments()[name], name)
 	}
-	s.waitEtcdOf(soonTime, masters...)
+	s.waitEtcdMembers(shortTimeout, masters...)
 
-	require.NoError(t, s.Start(t.Context(), mute))
-	s.waitReady(readyTime)
-	require.Equal(t, before, s.standings())
-	require.Equal(t, k3s, s.k3sProcesses(s.rows()[mute]), "its K3s ran all the time")
-	s.oneCluster()
+	require.NoError(t, s.Start(t.Context(), victim))
+	s.waitReady(readyTimeout)
+	require.Equal(t, before, s.assignments())
+	require.Equal(t, k3s, s.k3sProcesses(s.rows()[victim]), "its K3s ran all the time")
+	s.requireOneEpoch()
 }
 
 // Off the VPN etcd knows a master by its address of the LAN. One that gets another says so, goes on when it has the old
 // one back, and begins anew when an operator gives its place away (history S19).
 func TestLongS19AMasterWithANewAddressOnTheLANSaysSo(t *testing.T) {
 	t.Parallel()
-	config := haSite(t)
+	config := fourNodeHAConfig(t)
 	config.VPN = map[string]any{"create": true, "use": false}
-	s := cluster(t, 4, 3, config)
-	moved, through := s.byRole()["master/ha"][0], s.byRole()["master/clusterinit"][0]
-	hostname := s.standings()[moved].Hostname
+	s := startCluster(t, 4, 3, config)
+	moved, via := s.byRole()["master/ha"][0], s.byRole()["master/clusterinit"][0]
+	hostname := s.assignments()[moved].Hostname
 	lease, err := s.NodeAddr(moved)
 	require.NoError(t, err)
 	raw := lease.As4()
@@ -155,10 +155,10 @@ func TestLongS19AMasterWithANewAddressOnTheLANSaysSo(t *testing.T) {
 	other := netip.AddrFrom4(raw)
 	raw[3] = 254
 	router := netip.AddrFrom4(raw)
-	s.eventually(soonTime, "it knows by which address it is known", func() error {
-		note, err := os.ReadFile(s.stateFile(moved, "cluster.json"))
-		if err == nil && !strings.Contains(string(note), lease.String()) {
-			err = fmt.Errorf("%s", note)
+	s.eventually(shortTimeout, "it knows by which address it is known", func() error {
+		marker, err := os.ReadFile(s.stateFile(moved, "cluster.json"))
+		if err == nil && !strings.Contains(string(marker), lease.String()) {
+			err = fmt.Errorf("%s", marker)
 		}
 		return err
 	})
@@ -169,21 +169,21 @@ func TestLongS19AMasterWithANewAddressOnTheLANSaysSo(t *testing.T) {
 	}
 
 	change(lease, other)
-	s.waitWhy(soonTime, moved, lease.String(), other.String(), "muster node replace "+hostname)
-	s.store("meanwhile") // the others go on
+	s.waitWhy(shortTimeout, moved, lease.String(), other.String(), "muster node replace "+hostname)
+	s.createConfigMap("meanwhile") // the others go on
 	change(other, lease)
-	s.waitReady(readyTime)
-	s.waitKubeReady(readyTime)
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
 
 	change(lease, other)
-	s.waitWhy(soonTime, moved, "muster node replace "+hostname)
-	s.run(through, "muster", "node", "replace", hostname, "--yes", "--timeout", "0")
-	s.waitRows(replaceTime, "it works where it is",
+	s.waitWhy(shortTimeout, moved, "muster node replace "+hostname)
+	s.run(via, "muster", "node", "replace", hostname, "--yes", "--timeout", "0")
+	s.waitRows(replaceTimeout, "it works where it is",
 		func(row lab.NodeStatus) bool { return row.Role == "worker" && row.Ready }, moved)
-	kube := s.waitKubeReady(replaceTime)
+	kube := s.waitKubeReady(replaceTimeout)
 	require.Equal(t, other.String(), kube[hostname].InternalIP)
-	s.waitEtcdOf(soonTime, s.others(moved)...)
-	s.oneCluster()
+	s.waitEtcdMembers(shortTimeout, s.others(moved)...)
+	s.requireOneEpoch()
 }
 
 // Five masters are cut into two and three: the larger side stores and decides, and afterwards they are one cluster
@@ -193,34 +193,34 @@ func TestLongACutThroughFiveMastersAndTheLossOfThree(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes = 4, 5
-	s := cluster(t, 5, 5, config)
-	before := s.standings()
+	s := startCluster(t, 5, 5, config)
+	before := s.assignments()
 	small, large := []string{"n1", "n2"}, []string{"n3", "n4", "n5"}
-	s.store("before")
+	s.createConfigMap("before")
 
 	require.NoError(t, s.Partition(t.Context(), small, large))
 	for _, name := range small {
-		s.waitWhy(soonTime, name, "nothing can be decided")
+		s.waitWhy(shortTimeout, name, "nothing can be decided")
 	}
-	s.decidesAmong(large, large[0], "during")
-	s.eventually(readyTime, "the API of the larger side answers", func() error {
+	s.requireCommitAmong(large, large[0], "during")
+	s.eventually(readyTimeout, "the API of the larger side answers", func() error {
 		_, err := s.Exec(t.Context(), large[0], "kubectl", "--kubeconfig", "/etc/rancher/k3s/k3s.yaml", "create",
 			"configmap", "during")
 		return err
 	})
 	require.NoError(t, s.Heal(t.Context()))
-	s.undisturbed(readyTime, 5, true)
-	require.Equal(t, before, s.standings())
-	s.waitEtcdOf(soonTime, s.names()...)
-	s.stored("during")
+	s.waitConverged(readyTimeout, 5, true)
+	require.Equal(t, before, s.assignments())
+	s.waitEtcdMembers(shortTimeout, s.names()...)
+	s.waitConfigMapExists("during")
 
 	for _, name := range large {
 		s.cutPower(name)
 	}
 	for _, name := range small {
-		s.waitWhy(soonTime, name, "nothing can be decided", "muster ledger recover")
+		s.waitWhy(shortTimeout, name, "nothing can be decided", "muster ledger recover")
 	}
-	s.eventually(readyTime, "a plan that nothing speaks against", func() error {
+	s.eventually(readyTimeout, "a plan that nothing speaks against", func() error {
 		out, err := s.Exec(t.Context(), small[0], "muster", "ledger", "recover")
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
@@ -228,41 +228,41 @@ func TestLongACutThroughFiveMastersAndTheLossOfThree(t *testing.T) {
 		return nil
 	})
 	require.True(t, s.recoverLedger(small[0], "--yes").Done)
-	s.waitReady(replaceTime, small...)
-	s.waitEtcdOf(replaceTime, small...)
-	s.stored("before")
-	s.stored("during")
-	s.decidesAmong(small, small[1], "after")
+	s.waitReady(replaceTimeout, small...)
+	s.waitEtcdMembers(replaceTimeout, small...)
+	s.waitConfigMapExists("before")
+	s.waitConfigMapExists("during")
+	s.requireCommitAmong(small, small[1], "after")
 
 	// They give way and wipe, and there are nodes for all five places again.
 	require.NoError(t, s.Start(t.Context(), large...))
-	s.waitEtcdOf(3*replaceTime, s.names()...)
-	s.waitReady(replaceTime)
-	s.waitKubeReady(replaceTime)
-	s.oneCluster()
-	s.stored("during")
+	s.waitEtcdMembers(3*replaceTimeout, s.names()...)
+	s.waitReady(replaceTimeout)
+	s.waitKubeReady(replaceTimeout)
+	s.requireOneEpoch()
+	s.waitConfigMapExists("during")
 }
 
 // A master comes back with an empty disk: it is another node, a worker, and takes the place that the master
 // which it was has left.
 func TestLongAMasterThatLostItsDiskIsAnotherNodeAndTakesItsOwnPlace(t *testing.T) {
 	t.Parallel()
-	config := replacingSite(t)
+	config := fastReplaceConfig(t)
 	config.MinimumNodes = 3
-	s := cluster(t, 3, 3, config)
-	before := s.standings()
+	s := startCluster(t, 3, 3, config)
+	before := s.assignments()
 	wiped := s.byRole()["master/ha"][0]
-	through := s.byRole()["master/clusterinit"][0]
-	s.store("before")
+	via := s.byRole()["master/clusterinit"][0]
+	s.createConfigMap("before")
 
 	require.NoError(t, s.Wipe(t.Context(), wiped))
 	require.NoError(t, s.Start(t.Context(), wiped))
-	s.waitRows(replaceTime, "it is a master",
+	s.waitRows(replaceTimeout, "it is a master",
 		func(row lab.NodeStatus) bool { return row.Role == "master/ha" && row.Ready }, wiped)
-	s.waitEtcdOf(soonTime, through, s.others(through, wiped)[0], wiped)
-	after := s.standings()
+	s.waitEtcdMembers(shortTimeout, via, s.others(via, wiped)[0], wiped)
+	after := s.assignments()
 	require.NotEqual(t, before[wiped].ID, after[wiped].ID)
 	require.NotEqual(t, before[wiped].Address, after[wiped].Address, "an address is never given twice")
-	s.oneCluster()
-	s.stored("before")
+	s.requireOneEpoch()
+	s.waitConfigMapExists("before")
 }

@@ -23,18 +23,18 @@ import (
 	osimage "github.com/muster-edge/muster/upgrade/image"
 )
 
-// storm is a site without Kubernetes that runs v1: three masters, and workers.
-func storm(t *testing.T, nodes int) *testSite {
+// startRolloutSite is a site without Kubernetes that runs v1: three masters, and workers.
+func startRolloutSite(t *testing.T, nodes int) *testSite {
 	t.Helper()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Masters = true, nodes, 2
-	s := site(t, nodes, config, withImage(image(t, "v1", nil)))
-	s.waitReady(readyTime)
+	s := startSite(t, nodes, config, withImage(buildImage(t, "v1", nil)))
+	s.waitReady(readyTimeout)
 	return s
 }
 
-// watchTurns looks who has a turn in a rollout. Its end fails the test if two masters ever had one.
-func (s *testSite) watchTurns() (end func()) {
+// watchLeases looks who has a turn in a rollout. Its end fails the test if two masters ever had one.
+func (s *testSite) watchLeases() (stop func()) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
 	s.t.Cleanup(cancel)
@@ -42,7 +42,7 @@ func (s *testSite) watchTurns() (end func()) {
 	for _, name := range s.masters() {
 		masters[s.id(name)] = true
 	}
-	seen, together := false, []string{}
+	seen, overlaps := false, []string{}
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
@@ -53,7 +53,7 @@ func (s *testSite) watchTurns() (end func()) {
 				maps.DeleteFunc(state.Leases, func(id string, _ rollout.Lease) bool { return !masters[id] })
 				seen = seen || len(state.Leases) == 1
 				if len(state.Leases) > 1 {
-					together = append(together, fmt.Sprintf("%d: %v", rows[0].Index, state.Leases))
+					overlaps = append(overlaps, fmt.Sprintf("%d: %v", rows[0].Index, state.Leases))
 				}
 			}
 			_ = process.Sleep(ctx, time.Second)
@@ -64,15 +64,15 @@ func (s *testSite) watchTurns() (end func()) {
 		cancel()
 		watching.Wait()
 		require.True(s.t, seen, "no master was seen in its turn")
-		require.Empty(s.t, together, "two masters have their turns")
+		require.Empty(s.t, overlaps, "two masters have their turns")
 	}
 }
 
 // waitStep waits until a machine that ok takes is in one of the steps, and returns its node.
-func (s *testSite) waitStep(through string, ok func(api.RolloutMachine) bool, steps ...rollout.Step) (name string) {
+func (s *testSite) waitStep(via string, ok func(api.RolloutMachine) bool, steps ...rollout.Step) (name string) {
 	s.t.Helper()
-	s.eventually(readyTime, fmt.Sprintf("a machine is %v", steps), func() error {
-		now, err := s.rollout(through)
+	s.eventually(readyTimeout, fmt.Sprintf("a machine is %v", steps), func() error {
+		now, err := s.rollout(via)
 		if err != nil {
 			return err
 		}
@@ -90,13 +90,13 @@ func (s *testSite) waitStep(through string, ok func(api.RolloutMachine) bool, st
 
 func isMaster(m api.RolloutMachine) bool { return m.Role.IsMaster() }
 func isWorker(m api.RolloutMachine) bool { return !m.Role.IsMaster() }
-func anybody(api.RolloutMachine) bool    { return true }
+func anyMachine(api.RolloutMachine) bool { return true }
 
-// arrives waits until all machines run an image, as one of them sees it.
-func (s *testSite) arrives(through, version string) {
+// waitVersion waits until all machines run an image, as one of them sees it.
+func (s *testSite) waitVersion(via, version string) {
 	s.t.Helper()
-	s.eventually(2*readyTime, "everybody runs "+version, func() error {
-		now, err := s.rollout(through)
+	s.eventually(2*readyTimeout, "everybody runs "+version, func() error {
+		now, err := s.rollout(via)
 		if err != nil {
 			return err
 		}
@@ -115,26 +115,26 @@ func (s *testSite) arrives(through, version string) {
 // The power of the coordinator fails in each phase. The rollout goes on without anybody's help.
 func TestLongRolloutOutlivesItsCoordinators(t *testing.T) {
 	t.Parallel()
-	s := storm(t, 5)
-	next := image(t, "v2", nil)
-	end := s.watchTurns()
+	s := startRolloutSite(t, 5)
+	next := buildImage(t, "v2", nil)
+	stop := s.watchLeases()
 	worker := s.byRole()["worker"][0]
 	s.startRollout(s.masters()[0], next, "--soak", "1s")
 	for _, strike := range []struct {
-		who  func(api.RolloutMachine) bool
-		when []rollout.Step
+		match func(api.RolloutMachine) bool
+		steps []rollout.Step
 	}{
-		{anybody, []rollout.Step{rollout.Staging, rollout.Waiting}},
+		{anyMachine, []rollout.Step{rollout.Staging, rollout.Waiting}},
 		{isWorker, []rollout.Step{rollout.Draining, rollout.Restarting, rollout.Soaking}},
 		{isMaster, []rollout.Step{rollout.Draining, rollout.Restarting, rollout.Soaking}},
 	} {
-		at := s.waitStep(worker, strike.who, strike.when...)
+		at := s.waitStep(worker, strike.match, strike.steps...)
 		coordinator := s.coordinator()
-		t.Logf("%s: %s is %v, and %s coordinates", time.Now().Format(time.TimeOnly), at, strike.when, coordinator)
-		s.end(s.cutPower(coordinator))
+		t.Logf("%s: %s is %v, and %s coordinates", time.Now().Format(time.TimeOnly), at, strike.steps, coordinator)
+		s.endOutage(s.cutPower(coordinator))
 	}
-	s.arrives(worker, "v2")
-	end()
+	s.waitVersion(worker, "v2")
+	stop()
 	for _, name := range s.names() {
 		require.Contains(t, s.run(name, "muster", "state"), "v2", name)
 	}
@@ -144,18 +144,18 @@ func TestLongRolloutOutlivesItsCoordinators(t *testing.T) {
 // nobody has to help once it can be had again. A machine that was off all the time catches up.
 func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 	t.Parallel()
-	s := storm(t, 5)
-	next := image(t, "v2", nil)
-	end := s.watchTurns()
+	s := startRolloutSite(t, 5)
+	next := buildImage(t, "v2", nil)
+	stop := s.watchLeases()
 	master, workers := s.masters()[0], s.byRole()["worker"]
 	off := s.cutPower(workers[1])
-	s.seesDead(master, workers[1])
+	s.waitSeenDead(master, workers[1])
 	without := s.others(master, off.node)
 	for _, name := range without {
 		s.run(name, "mv", "/run/muster/images.sock", "/run/muster/away") // by which it has images from others
 	}
 	s.startRollout(master, next, "--soak", "1s")
-	s.waitWhy(soonTime, workers[0], "fetches v2")
+	s.waitWhy(shortTimeout, workers[0], "fetches v2")
 	hold(t, 30*time.Second)
 	t.Log(s.run(master, "muster", "rollout", "status"))
 	t.Log(s.run(workers[0], "muster", "why"))
@@ -171,33 +171,33 @@ func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 		s.run(name, "mv", "/run/muster/away", "/run/muster/images.sock")
 	}
 	back := time.Now()
-	s.waitStep(master, anybody, rollout.Draining, rollout.Restarting, rollout.Soaking)
+	s.waitStep(master, anyMachine, rollout.Draining, rollout.Restarting, rollout.Soaking)
 	t.Logf("the first one restarts %s after the image is back", time.Since(back).Round(time.Second))
-	s.waitRows(readyTime, "the new image", func(row lab.NodeStatus) bool { return row.ImageVersion == "v2" },
+	s.waitRows(readyTimeout, "the new image", func(row lab.NodeStatus) bool { return row.ImageVersion == "v2" },
 		s.others(off.node)...)
 	t.Log(s.run(master, "muster", "rollout", "status"))
-	s.end(off)
+	s.endOutage(off)
 	back = time.Now()
-	s.arrives(master, "v2")
+	s.waitVersion(master, "v2")
 	t.Logf("who was off caught up within %s", time.Since(back).Round(time.Second))
-	end()
+	stop()
 }
 
 // People change their minds in the middle. The site follows each of them, and leaves alone what somebody chose by hand.
 func TestLongRolloutFollowsPeople(t *testing.T) {
 	t.Parallel()
-	s := storm(t, 5)
-	next, newer, byHand := image(t, "v2", nil), image(t, "v3", nil), image(t, "v4", nil)
-	end := s.watchTurns()
+	s := startRolloutSite(t, 5)
+	next, newer, manual := buildImage(t, "v2", nil), buildImage(t, "v3", nil), buildImage(t, "v4", nil)
+	stop := s.watchLeases()
 	master, workers := s.masters()[0], s.byRole()["worker"]
-	tell := func(args ...string) {
+	runRollout := func(args ...string) {
 		t.Log(args, "\n"+s.run(master, append([]string{"muster", "rollout"}, args...)...))
 	}
 
 	s.startRollout(master, next, "--soak", "1s")
 	s.waitStep(master, isWorker, rollout.Restarting, rollout.Soaking)
-	tell("pause", "--reason", "open day")
-	s.eventually(readyTime, "the canary is back", func() error {
+	runRollout("pause", "--reason", "open day")
+	s.eventually(readyTimeout, "the canary is back", func() error {
 		now, err := s.rollout(master)
 		for _, m := range now.Machines {
 			if m.Step != rollout.Done && m.Step != rollout.Waiting {
@@ -206,20 +206,20 @@ func TestLongRolloutFollowsPeople(t *testing.T) {
 		}
 		return err
 	})
-	tell("status")
-	tell("resume")
+	runRollout("status")
+	runRollout("resume")
 	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
-	tell("undo")
-	s.arrives(master, "v1")
-	tell("status")
-	tell("resume")
+	runRollout("undo")
+	s.waitVersion(master, "v1")
+	runRollout("status")
+	runRollout("resume")
 	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
 
 	// Somebody installs another image on a worker by hand, and the site gets a newer target.
-	s.run(workers[1], "muster", "upgrade", "--source", byHand)
+	s.run(workers[1], "muster", "upgrade", "--source", manual)
 	s.startRollout(s.masters()[1], newer, "--soak", "1s")
-	tell("status")
-	s.eventually(2*readyTime, "everybody else runs v3", func() error {
+	runRollout("status")
+	s.eventually(2*readyTimeout, "everybody else runs v3", func() error {
 		now, err := s.rollout(master)
 		for _, m := range now.Machines {
 			if m.ID != s.id(workers[1]) && m.ImageVersion != "v3" {
@@ -228,35 +228,35 @@ func TestLongRolloutFollowsPeople(t *testing.T) {
 		}
 		return err
 	})
-	tell("status")
+	runRollout("status")
 	s.run(workers[1], "muster", "reboot")
-	s.waitRuns(workers[1], "v4 from active")
-	tell("status")
-	tell("resume", s.rows()[workers[1]].Hostname)
-	s.arrives(master, "v3")
-	tell("stop")
-	tell("history")
-	end()
+	s.waitBooted(workers[1], "v4 from active")
+	runRollout("status")
+	runRollout("resume", s.rows()[workers[1]].Hostname)
+	s.waitVersion(master, "v3")
+	runRollout("stop")
+	runRollout("history")
+	stop()
 }
 
 // Everybody's power fails in the middle of the masters. Then that of machines in their own turn, which restart at the
 // same moment. Then a worker is cut off in its turn, while the site gets a newer target.
 func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	t.Parallel()
-	s := storm(t, 5)
-	images := []string{image(t, "v2", nil), image(t, "v3", nil), image(t, "v4", nil)}
-	end := s.watchTurns()
+	s := startRolloutSite(t, 5)
+	images := []string{buildImage(t, "v2", nil), buildImage(t, "v3", nil), buildImage(t, "v4", nil)}
+	stop := s.watchLeases()
 	master := s.masters()[0]
 	s.startRollout(master, images[0], "--soak", "1s")
 	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
 	require.NoError(t, s.Kill(t.Context()))
-	hold(t, downTime)
+	hold(t, outageDuration)
 	require.NoError(t, s.Start(t.Context()))
-	s.arrives(master, "v2")
+	s.waitVersion(master, "v2")
 
 	// chosen is the image that a machine is about to arm, tried the fence of the lease under which it has.
 	chosen, tried := map[string]string{}, map[string]uint64{}
-	look := func(name string) (now struct {
+	readState := func(name string) (now struct {
 		Chosen string
 		Tried  uint64
 	},
@@ -269,17 +269,17 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 		return now
 	}
 	for _, name := range s.names() {
-		chosen[name], tried[name] = look(name).Chosen, look(name).Tried
+		chosen[name], tried[name] = readState(name).Chosen, readState(name).Tried
 	}
-	left := s.names()
-	strike := func(what string, now func(name string) bool) {
-		who := instantly(t, readyTime, what, func() (string, bool) {
-			i := slices.IndexFunc(left, now)
-			return left[max(i, 0)], i >= 0
+	remaining := s.names()
+	strike := func(description string, now func(name string) bool) {
+		victim := pollFast(t, readyTimeout, description, func() (string, bool) {
+			i := slices.IndexFunc(remaining, now)
+			return remaining[max(i, 0)], i >= 0
 		})
-		t.Logf("%s: %s", who, what)
-		s.end(s.cutPower(who))
-		left = slices.DeleteFunc(left, func(name string) bool { return name == who })
+		t.Logf("%s: %s", victim, description)
+		s.endOutage(s.cutPower(victim))
+		remaining = slices.DeleteFunc(remaining, func(name string) bool { return name == victim })
 	}
 	hostnames := map[string]string{}
 	for name, row := range s.rows() {
@@ -288,10 +288,10 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	s.startRollout(master, images[1], "--soak", "1s")
 	strike("it may restart", func(name string) bool {
 		may := hostnames[name] + " may restart into v3"
-		return slices.ContainsFunc(s.names(), func(by string) bool { return s.logged(by, may) })
+		return slices.ContainsFunc(s.names(), func(by string) bool { return s.hasLogged(by, may) })
 	})
-	strike("it arms the image", func(name string) bool { return look(name).Chosen != chosen[name] })
-	strike("it has armed the image", func(name string) bool { return look(name).Tried != tried[name] })
+	strike("it arms the image", func(name string) bool { return readState(name).Chosen != chosen[name] })
+	strike("it has armed the image", func(name string) bool { return readState(name).Tried != tried[name] })
 
 	alone := s.waitStep(master, isWorker, rollout.Draining, rollout.Restarting, rollout.Soaking) // the canary is done
 	require.NoError(t, s.Partition(t.Context(), []string{alone}, s.others(alone)))
@@ -301,8 +301,8 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	t.Log(s.run(alone, "muster", "rollout", "status"))
 	t.Log(s.run(alone, "muster", "why"))
 	require.NoError(t, s.Heal(t.Context()))
-	s.arrives(master, "v4")
-	end()
+	s.waitVersion(master, "v4")
+	stop()
 }
 
 // A pod may never be evicted, and K3s on all masters is to restart for another setting at the same moment. Both take
@@ -311,16 +311,16 @@ func TestLongRolloutSharesItsTurnsWithKubernetes(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.Masters = 4, 2
-	s := &mastersSite{site(t, 4, config, hollow, withImage(image(t, "v1", nil))), config}
-	next := image(t, "v2", nil)
-	s.waitReady(readyTime)
-	s.formed(readyTime, "n1")
+	s := &mastersSite{startSite(t, 4, config, withHollowPods, withImage(buildImage(t, "v1", nil))), config}
+	next := buildImage(t, "v2", nil)
+	s.waitReady(readyTimeout)
+	s.waitFormed(readyTimeout, "n1")
 	for _, args := range [][]string{
 		{"create", "configmap", "written"},
 		{"create", "deployment", "web", "--image", "web"},
 		{"create", "poddisruptionbudget", "never", "--selector", "app=web", "--max-unavailable", "0"},
 	} {
-		s.eventually(soonTime, args[1], func() error {
+		s.eventually(shortTimeout, args[1], func() error {
 			_, err := s.kubectl(args...)
 			if err != nil && strings.Contains(err.Error(), "already exists") {
 				return nil
@@ -329,11 +329,11 @@ func TestLongRolloutSharesItsTurnsWithKubernetes(t *testing.T) {
 		})
 	}
 	master, worker := s.masters()[0], s.byRole()["worker"][0]
-	end, watch := s.watchTurns(), s.watchMasters(s.masters())
+	stop, watch := s.watchLeases(), s.watchMasters(s.masters())
 	s.startRollout(master, next, "--soak", "1s")
 	s.waitStep(worker, isMaster, rollout.Draining, rollout.Restarting, rollout.Soaking)
 	t.Log(s.run(worker, "muster", "rollout", "status"))
-	s.eventually(readyTime, "a master is back, and the next one has its turn", func() error {
+	s.eventually(readyTimeout, "a master is back, and the next one has its turn", func() error {
 		now, err := s.rollout(worker)
 		done := slices.ContainsFunc(now.Machines, func(m api.RolloutMachine) bool {
 			return isMaster(m) && m.Step == rollout.Done
@@ -343,20 +343,20 @@ func TestLongRolloutSharesItsTurnsWithKubernetes(t *testing.T) {
 		}
 		return err
 	})
-	s.give("--node-label=edge.test/color=green")
+	s.applyArgs("--node-label=edge.test/color=green")
 	hold(t, 10*time.Second)
 	t.Log(s.run(worker, "muster", "rollout", "status"))
 	for _, name := range s.masters() {
 		why, err := s.Why(t.Context(), name)
 		t.Log(name, why, err)
 	}
-	s.arrives(master, "v2")
-	s.have("green", s.masters()...)
-	watch.end()
+	s.waitVersion(master, "v2")
+	s.waitK3sArg("green", s.masters()...)
+	watch.stop()
 	t.Logf("%s at most between two writes", watch.longestGap().Round(10*time.Millisecond))
-	require.Empty(t, watch.together)
-	end()
-	s.eventually(soonTime, "pods may go everywhere", func() error {
+	require.Empty(t, watch.concurrentOutages)
+	stop()
+	s.eventually(shortTimeout, "pods may go everywhere", func() error {
 		cordoned, err := s.kubectl("get", "nodes", "-o", "jsonpath={.items[*].spec.unschedulable}")
 		if err == nil && cordoned != "" {
 			err = errors.New("a node is cordoned still")
@@ -371,38 +371,38 @@ func TestLongRolloutMendsAWorkerFromAnotherTime(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
-	tree := image(t, "v1", nil)
+	ref := buildImage(t, "v1", nil)
 	// Where nodes see it. Of a tree the rollout would make another image than the one that they run.
-	layout := strings.TrimPrefix(tree, "dir:") + ".oci"
-	_, err := osimage.Pack(t.Context(), osimage.PackOptions{Root: strings.TrimPrefix(tree, "dir:"), Out: layout})
+	layout := strings.TrimPrefix(ref, "dir:") + ".oci"
+	_, err := osimage.Pack(t.Context(), osimage.PackOptions{Root: strings.TrimPrefix(ref, "dir:"), Out: layout})
 	require.NoError(t, err)
 	first := "ocifile:" + layout
-	s := site(t, 2, config, hollow, withImage(tree), func(o *lab.Options) {
+	s := startSite(t, 2, config, withHollowPods, withImage(ref), func(o *lab.Options) {
 		o.Image = first
 		o.Binds[filepath.Dir(binaries.k3s)] = filepath.Dir(binaries.k3s)
 	})
-	newer := image(t, "v9", map[string]string{"usr/bin/k3s": fmt.Sprintf(`#!/bin/bash
+	newer := buildImage(t, "v9", map[string]string{"usr/bin/k3s": fmt.Sprintf(`#!/bin/bash
 if [ "$1" = --version ]; then echo "k3s version v1.99.0+k3s1 (from another time)"; exit; fi
 exec -a "${0##*/}" %s "$@"
 `, binaries.k3s)})
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 	master, worker := s.masters()[0], s.byRole()["worker"][0]
 	s.startRollout(master, first, "--soak", "1s")
-	s.arrives(master, "v1")
+	s.waitVersion(master, "v1")
 	s.run(master, "muster", "rollout", "pause")
 
 	s.run(worker, "muster", "upgrade", "--source", newer)
 	s.run(worker, "muster", "reboot")
-	s.waitRuns(worker, "v9 from active")
+	s.waitBooted(worker, "v9 from active")
 	hostname := s.rows()[worker].Hostname
-	s.eventually(soonTime, "the worker is held", func() error {
+	s.eventually(shortTimeout, "the worker is held", func() error {
 		_, err := s.Exec(t.Context(), master, "muster", "rollout", "resume", hostname)
 		return err
 	})
 	t.Log(s.run(master, "muster", "rollout", "status"))
-	s.end(s.cutPower(worker))
-	s.waitRuns(worker, "v1 from passive")
-	s.waitReady(readyTime)
+	s.endOutage(s.cutPower(worker))
+	s.waitBooted(worker, "v1 from passive")
+	s.waitReady(readyTimeout)
 	t.Log(s.run(worker, "muster", "events"))
 	t.Log(s.run(master, "muster", "rollout", "status"))
 }

@@ -11,18 +11,18 @@ import (
 // Two sites on one LAN have the same addresses inside and nothing in common.
 func TestTwoTokensOnOneLANAreTwoSites(t *testing.T) {
 	t.Parallel()
-	bridge := onBridge(fmt.Sprintf("shared%d", os.Getpid()))
+	bridge := withBridge(fmt.Sprintf("shared%d", os.Getpid()))
 	red, blue := newConfig(t), newConfig(t)
 	red.NoK3s, blue.NoK3s = true, true
-	a := site(t, 2, red, bridge)
-	b := site(t, 2, blue, bridge)
-	a.waitReady(formTime)
-	b.waitReady(formTime)
+	a := startSite(t, 2, red, bridge)
+	b := startSite(t, 2, blue, bridge)
+	a.waitReady(formTimeout)
+	b.waitReady(formTimeout)
 
 	// A newcomer that sees both finds its own.
 	added, err := a.Add(t.Context(), 1)
 	require.NoError(t, err)
-	a.waitReady(formTime, added...)
+	a.waitReady(formTimeout, added...)
 	for s, size := range map[*testSite]int{a: 3, b: 2} {
 		s.requireOneSite(size)
 		for name := range s.rows() {
@@ -34,9 +34,9 @@ func TestTwoTokensOnOneLANAreTwoSites(t *testing.T) {
 	require.NotEqual(t, a.siteID("n1"), b.siteID("n1"))
 
 	// They do share the LAN, or this would prove nothing.
-	neighbour, err := b.NodeAddr("n1")
+	peerAddr, err := b.NodeAddr("n1")
 	require.NoError(t, err)
-	a.run("n1", "ping", "-c", "1", "-w", "10", neighbour.String())
+	a.run("n1", "ping", "-c", "1", "-w", "10", peerAddr.String())
 }
 
 func TestTwoNetworkIDsUnderOneTokenAreTwoSites(t *testing.T) {
@@ -45,8 +45,8 @@ func TestTwoNetworkIDsUnderOneTokenAreTwoSites(t *testing.T) {
 	red.NoK3s, red.NetworkID = true, "red"
 	blue := red
 	blue.NetworkID = "blue"
-	s := site(t, 4, red, nodeConfig(t, "n3", blue), nodeConfig(t, "n4", blue))
-	s.waitReady(formTime)
+	s := startSite(t, 4, red, withNodeConfig(t, "n3", blue), withNodeConfig(t, "n4", blue))
+	s.waitReady(formTimeout)
 	s.requireSees("n1", "n1", "n2")
 	s.requireSees("n2", "n1", "n2")
 	s.requireSees("n3", "n3", "n4")

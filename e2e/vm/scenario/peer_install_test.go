@@ -16,23 +16,23 @@ import (
 // No laptop, no registry: the first machine of a site installs the second one with the image that it runs itself.
 func TestAMachineInstallsTheOneBesideIt(t *testing.T) {
 	t.Parallel()
-	takeRoom(t, 2)
-	requireInstallsOthers(t, 1)
+	acquireCapacity(t, 2)
+	requirePeerInstall(t, 1)
 }
 
-// requireInstallsOthers has a machine install so many beside it.
-func requireInstallsOthers(t *testing.T, others int) {
+// requirePeerInstall has a machine install so many beside it.
+func requirePeerInstall(t *testing.T, others int) {
 	network := newNetwork(t)
-	first := formed(t, vm.Options{Name: testName(t) + "-first", Network: network})
+	first := startFormed(t, vm.Options{Name: testName(t) + "-first", Network: network})
 	// The others are emulated, too, also while they are installed.
 	first.sh(`sed -i 's/^install:$/&\n  grub_options: {extra_cmdline: "` + emulatedCmdline + `"}/' /oem/90_custom.yaml`)
-	said := func() string { return first.sh("cat /run/open.log") }
+	output := func() string { return first.sh("cat /run/open.log") }
 	first.sh(fmt.Sprintf("(muster site open --max %d --for 2h --yes; echo exit code $?) >/run/open.log 2>&1 &", others))
-	first.eventually(upgradeTime, "the site to be open", func() bool {
-		require.NotContains(t, said(), "exit code")
-		return strings.Contains(said(), "switch them on")
+	first.eventually(upgradeTimeout, "the site to be open", func() bool {
+		require.NotContains(t, output(), "exit code")
+		return strings.Contains(output(), "switch them on")
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), shellTime)
+	ctx, cancel := context.WithTimeout(t.Context(), shellTimeout)
 	defer cancel()
 	_, err := first.WaitFor(ctx, regexp.MustCompile(fmt.Sprintf(`serves v1 .* to %d machines until \d\d:\d\d:\d\d`, others)))
 	require.NoError(t, err, "its console says so")
@@ -40,17 +40,17 @@ func requireInstallsOthers(t *testing.T, others int) {
 	var machines []*machine
 	for i := range others {
 		// The live system is in memory, with its file.
-		machines = append(machines, start(t, vm.Options{
+		machines = append(machines, startMachine(t, vm.Options{
 			Name: fmt.Sprintf("%s-%d", testName(t), i+2), Disk: emptyDisk(t), Network: network, MemoryMiB: 2048,
 			BootOrder: "cn",
 		}))
 	}
-	first.eventually(time.Duration(others)*(installTime+readyTime), "the others to join", func() bool {
-		return strings.Contains(said(), "exit code")
+	first.eventually(time.Duration(others)*(installTimeout+readyTimeout), "the others to join", func() bool {
+		return strings.Contains(output(), "exit code")
 	})
-	t.Log(said())
-	require.Contains(t, said(), "exit code 0")
-	require.Contains(t, said(), "the site is closed")
+	t.Log(output())
+	require.Contains(t, output(), "exit code 0")
+	require.Contains(t, output(), "the site is closed")
 	for _, m := range machines {
 		m.waitReady()
 		require.Equal(t, first.status().Site, m.status().Site)

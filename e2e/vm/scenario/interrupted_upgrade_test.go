@@ -19,28 +19,28 @@ import (
 	upgradeimage "github.com/muster-edge/muster/upgrade/image"
 )
 
-// bootedCopies bounds how many copies of a disk in the middle of an upgrade are booted; ten at least.
-const bootedCopies = 12
+// maxBootedCopies bounds how many copies of a disk in the middle of an upgrade are booted; ten at least.
+const maxBootedCopies = 12
 
 // The fast loop over all steps of an upgrade (package upgrade) judges copies of small disks. Here the disk is a real
 // one: what an upgrade has written of it at some of its steps, all renames among them, boots.
 func TestCopiesTakenInTheMiddleOfAnUpgradeBoot(t *testing.T) {
 	t.Parallel()
-	v2 := bare.push(t, "v2")
-	dir, err := os.MkdirTemp(work, "copies-")
+	v2 := bareSystem.push(t, "v2")
+	dir, err := os.MkdirTemp(workDir, "copies-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	disk := filepath.Join(dir, "disk.raw")
-	require.NoError(t, vm.Flatten(t.Context(), formedDisk(t, bare), disk))
+	require.NoError(t, vm.Flatten(t.Context(), formedDisk(t, bareSystem), disk))
 
-	var copies []copied
+	var copies []diskCopy
 	upgradeDisk(t, disk, v2, func(step string, nth int) {
 		// Chunks are many and alike; after the first two steps nothing is there yet that could boot.
 		early := step == "remove stale transition" || step == "allocate slot"
-		if early || strings.HasPrefix(step, "write") && nth%200 != 1 || len(copies) == bootedCopies {
+		if early || strings.HasPrefix(step, "write") && nth%200 != 1 || len(copies) == maxBootedCopies {
 			return
 		}
-		c := copied{
+		c := diskCopy{
 			step: fmt.Sprintf("%s %d", step, nth), disk: filepath.Join(dir, fmt.Sprintf("copy%d.raw", len(copies))),
 		}
 		require.NoError(t, vm.CopyDisk(t.Context(), disk, c.disk))
@@ -51,25 +51,25 @@ func TestCopiesTakenInTheMiddleOfAnUpgradeBoot(t *testing.T) {
 		t.Run(strings.ReplaceAll(c.step, " ", "-"), func(t *testing.T) {
 			parallel(t)
 			t.Cleanup(func() { require.NoError(t, os.Remove(c.disk)) })
-			disk := overlay(t, c.disk)
-			whole := wholeSlots(t, disk)
-			m := start(t, vm.Options{Disk: disk})
+			disk := newOverlay(t, c.disk)
+			intact := intactSlots(t, disk)
+			m := startMachine(t, vm.Options{Disk: disk})
 			m.waitReady()
 			s := m.state()
-			t.Logf("%s: %s boots %s, whole are %v", c.step, s.Booted, m.version(), whole)
-			require.Contains(t, whole, s.Booted)
+			t.Logf("%s: %s boots %s, whole are %v", c.step, s.Booted, m.version(), intact)
+			require.Contains(t, intact, s.Booted)
 			require.Empty(t, s.Quarantined)
 		})
 	}
 }
 
-type copied struct{ step, disk string }
+type diskCopy struct{ step, disk string }
 
 // upgradeDisk upgrades the machine of a disk as if it ran, from here. At is called after every durable step with how
 // often there was one of its name.
-func upgradeDisk(t *testing.T, disk string, to pushed, at func(step string, nth int)) {
+func upgradeDisk(t *testing.T, disk string, to pushedImage, afterStep func(step string, nth int)) {
 	t.Helper()
-	loop, detach := attach(t, disk)
+	loop, detach := attachLoop(t, disk)
 	defer detach()
 	dir := t.TempDir()
 	m := &upgrade.Machine{
@@ -87,9 +87,9 @@ func upgradeDisk(t *testing.T, disk string, to pushed, at func(step string, nth 
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(m.Run, "boot.json"), boot, 0o600))
 
-	registry := httptest.NewServer(images.handler)
+	registry := httptest.NewServer(testRegistry.handler)
 	defer registry.Close()
-	source, err := upgradeimage.Parse(to.at(registry.Listener.Addr().String()))
+	source, err := upgradeimage.Parse(to.refAt(registry.Listener.Addr().String()))
 	require.NoError(t, err)
 	img, err := source.Open(t.Context(), upgradeimage.Options{Insecure: true, Cache: filepath.Join(dir, "cache")})
 	require.NoError(t, err)
@@ -97,20 +97,20 @@ func upgradeDisk(t *testing.T, disk string, to pushed, at func(step string, nth 
 	seen := map[string]int{}
 	done, err := m.Upgrade(t.Context(), img, upgrade.Options{Step: func(step string) {
 		seen[step]++
-		at(step, seen[step])
+		afterStep(step, seen[step])
 	}})
 	require.NoError(t, err)
 	require.Equal(t, to.id, done.ID)
 }
 
-// wholeSlots names active and passive, in that order, if a machine that is off has them with each file as its image
+// intactSlots names active and passive, in that order, if a machine that is off has them with each file as its image
 // says. They are read here, from a copy: mounting writes, and an emulated machine hashes for most of a minute.
-func wholeSlots(t *testing.T, disk string) (whole []string) {
+func intactSlots(t *testing.T, disk string) (intact []string) {
 	t.Helper()
 	raw := disk + ".raw"
 	defer os.Remove(raw)
 	require.NoError(t, vm.Flatten(t.Context(), disk, raw))
-	loop, detach := attach(t, raw)
+	loop, detach := attachLoop(t, raw)
 	defer detach()
 	dir := t.TempDir()
 	require.NoError(t, unix.Mount(loop+"p5", dir, "ext4", 0, ""))
@@ -120,25 +120,25 @@ func wholeSlots(t *testing.T, disk string) (whole []string) {
 			t.Logf("%s: %v", slot, err)
 			continue
 		}
-		whole = append(whole, slot)
+		intact = append(intact, slot)
 	}
-	return whole
+	return intact
 }
 
-// attach gives the partitions of a raw disk the names loop + "p1" and so on, until detach.
-func attach(t *testing.T, disk string) (loop string, detach func()) {
+// attachLoop gives the partitions of a raw disk the names loop + "p1" and so on, until detach.
+func attachLoop(t *testing.T, disk string) (loop string, detach func()) {
 	t.Helper()
-	loop = command(t, "losetup", "-f", "--show", disk)
+	loop = runCommand(t, "losetup", "-f", "--show", disk)
 	// a killed run leaves its partitions to the next holder of the loop device
-	command(t, "partx", "-d", "--nr", "1:128", loop)
-	command(t, "partx", "-a", loop) // the kernel of the tests' machine may not read partition tables
+	runCommand(t, "partx", "-d", "--nr", "1:128", loop)
+	runCommand(t, "partx", "-a", loop) // the kernel of the tests' machine may not read partition tables
 	return loop, func() {
-		command(t, "partx", "-d", loop)
-		command(t, "losetup", "-d", loop)
+		runCommand(t, "partx", "-d", loop)
+		runCommand(t, "losetup", "-d", loop)
 	}
 }
 
-func command(t testing.TB, name string, args ...string) string {
+func runCommand(t testing.TB, name string, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	require.NoError(t, err, "%s %v: %s", name, args, out)

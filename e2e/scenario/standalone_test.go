@@ -12,10 +12,10 @@ import (
 // Kairos's quickstart: K3s on one machine, with no token and nobody to wait for.
 func TestField15K3sWithoutATokenIsAClusterOfOneMachine(t *testing.T) {
 	t.Parallel()
-	s := site(t, 1, newConfig(t), func(o *lab.Options) { o.Config = []byte("#cloud-config\nk3s: {enabled: true}\n") })
-	s.waitReady(readyTime)
+	s := startSite(t, 1, newConfig(t), func(o *lab.Options) { o.Config = []byte("#cloud-config\nk3s: {enabled: true}\n") })
+	s.waitReady(readyTimeout)
 	require.Equal(t, map[string][]string{"master": {"n1"}}, s.byRole())
-	s.requireKubernetesOnTheLAN()
+	s.requireKubernetesOnLAN()
 }
 
 // With a token the machine goes on as the first of a site, and who waits for one with that token joins it.
@@ -23,19 +23,19 @@ func TestLongField15AMachineThatWasAloneBecomesASite(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.JoinOnly = true
-	s := site(t, 2, config, func(o *lab.Options) {
+	s := startSite(t, 2, config, func(o *lab.Options) {
 		o.NodeConfig = map[string][]byte{"n1": []byte("#cloud-config\nk3s: {enabled: true}\n")}
 	})
-	s.waitReady(readyTime, "n1")
+	s.waitReady(readyTimeout, "n1")
 	alone, err := s.status("n1")
 	require.NoError(t, err)
 
 	config.JoinOnly = false
 	require.NoError(t, s.Configure(t.Context(), "n1", config.yaml(t)))
 	s.restartAgent("n1")
-	s.waitReady(readyTime)
+	s.waitReady(readyTimeout)
 	s.requireOneSite(2)
-	s.waitKubeReady(readyTime)
+	s.waitKubeReady(readyTimeout)
 	now, err := s.status("n1")
 	require.NoError(t, err)
 	require.Equal(t, alone.Site, now.Site)
@@ -43,8 +43,8 @@ func TestLongField15AMachineThatWasAloneBecomesASite(t *testing.T) {
 	// Who loses the token does not take itself for alone again.
 	require.NoError(t, s.Configure(t.Context(), "n1", []byte("#cloud-config\nk3s: {enabled: true}\n")))
 	require.NoError(t, s.Restart(t.Context(), "n1"))
-	s.eventually(soonTime, "the agent says what is missing", func() error {
-		if !s.logged("n1", "its configuration has no p2p.network_token any more") {
+	s.eventually(shortTimeout, "the agent says what is missing", func() error {
+		if !s.hasLogged("n1", "its configuration has no p2p.network_token any more") {
 			return errors.New("it does not")
 		}
 		return nil

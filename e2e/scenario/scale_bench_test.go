@@ -1,0 +1,314 @@
+package scenario
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/procfs"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/e2e/section"
+)
+
+const (
+	// scaleTimeout is how long a crowd is waited for.
+	scaleTimeout = 6 * time.Minute
+	// scaleTarget is what the largest crowd may take.
+	scaleTarget = 3 * time.Minute
+	// maxCostGrowth is how many times as much an idle worker of the largest crowd may take as one of the smallest.
+	maxCostGrowth = 1.5
+	// sampleWindow is how long workers are watched, and idleDelay how long after the last role that begins. At first
+	// things settle: members close the connections that only the crowd needed, and Go collects what these held within
+	// two minutes and gives it back page by page. That is shown beside the idle minute, and not judged.
+	sampleWindow             = time.Minute
+	settlingDelay, idleDelay = time.Minute, 4 * time.Minute
+)
+
+// scaleGroup is what became of some machines that were switched on at once, in all rounds.
+type scaleGroup struct {
+	machines, rounds int
+	singleSiteRounds int             // rounds that ended with one
+	durations        []time.Duration // until all had a role, of the rounds in which all had
+	settling, idle   costSamples
+
+	site *testSite // of this round; nil when somebody got no role
+}
+
+// costSamples are the figures of all workers in one minute, in the order of costMetrics.
+type costSamples [len(costMetrics)][]float64
+
+// costMetrics are what each worker is measured by, and how a figure is shown.
+var costMetrics = [...]struct{ what, format string }{
+	{"processor time", "%.2f %%"},
+	{"private memory", "%.1f MB"},
+	{"traffic", "%.2f kB/s"},
+	{"connections", "%.0f"},
+}
+
+// BenchmarkCrowd switches machines on at once: `make bench-crowd`.
+func BenchmarkCrowd(b *testing.B) {
+	groups := []*scaleGroup{{machines: 10}, {machines: 30}, {machines: 60}}
+	for b.Loop() {
+		runScaleRound(b, groups)
+	}
+	text := scaleTable(groups) + "\n" + scaleTargets(groups)
+	b.Logf("\n%s", text)
+	if strings.Contains(text, "FAIL") {
+		b.Error("a bar was missed")
+	}
+	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
+		about := fmt.Sprintf(`## Any number at once
+
+Machines with one configuration (three masters, `+"`minimum_nodes: 5`"+`, no Kubernetes), switched on at the same moment on one LAN of the lab, on %d cores.
+First 10 machines, then 30 on another LAN, then 60 on a third, while the others go on. All workers are watched side by side in the second minute after the
+last role, while they close connections and give memory back, and in the fifth, when they are idle: the processor time of agent and WireGuard process as a
+share of one core, the memory that the machine cannot have back from them, bytes both ways on the link, and machines that the control plane is connected to.
+Median, and the 95th percentile in brackets.
+
+`, runtime.NumCPU())
+		require.NoError(b, section.Write(path, "Crowd", about+text, "make bench-crowd"))
+	}
+}
+
+// runScaleRound switches the crowds on, each on a LAN of its own, and then watches them side by side. The largest comes
+// last: it has the least of the machine's time, and the least time to settle.
+func runScaleRound(b *testing.B, groups []*scaleGroup) {
+	for _, g := range groups {
+		g.powerOn(b)
+	}
+	time.Sleep(settlingDelay)
+	sampleCosts(b, groups, "a worker that settles", func(g *scaleGroup) *costSamples { return &g.settling })
+	time.Sleep(idleDelay - settlingDelay - sampleWindow)
+	sampleCosts(b, groups, "an idle worker", func(g *scaleGroup) *costSamples { return &g.idle })
+	for _, g := range groups {
+		if g.site != nil {
+			require.NoError(b, g.site.Down(b.Context()))
+		}
+	}
+}
+
+// powerOn switches the machines on. No site, or two, is a result and not an error.
+func (g *scaleGroup) powerOn(b *testing.B) {
+	config := newConfig(b)
+	config.Masters, config.MinimumNodes, config.NoK3s = 2, 5, true
+	s := startSite(b, g.machines, config, withoutK3sBinary)
+	g.site = nil
+	g.rounds++
+	var progress bytes.Buffer
+	err := s.WaitUntil(b.Context(), lab.UntilRoles, scaleTimeout, &progress)
+	if !errors.Is(err, lab.ErrTimeout) {
+		require.NoError(b, err)
+	}
+	result := "somebody has no role after " + scaleTimeout.String()
+	if err == nil {
+		elapsed := s.timeToRoles()
+		g.durations = append(g.durations, elapsed)
+		result = fmt.Sprintf("all have a role after %.1f s", elapsed.Seconds())
+	} else {
+		b.Logf("%s", &progress)
+	}
+	sites := s.siteSizes()
+	if slices.Equal(sites, []int{g.machines}) {
+		g.singleSiteRounds++
+	}
+	b.Logf("%d machines, round %d: sites of %v machines; %s", g.machines, g.rounds, sites, result)
+	if err != nil {
+		require.NoError(b, s.Down(b.Context()))
+		return
+	}
+	g.site = s
+}
+
+// timeToRoles is how long after the start of the agents the last one had its role.
+func (s *testSite) timeToRoles() time.Duration {
+	s.t.Helper()
+	raw, err := os.ReadFile(filepath.Join(s.Dir(), "timeline.json"))
+	require.NoError(s.t, err)
+	var timeline lab.Timeline
+	require.NoError(s.t, json.Unmarshal(raw, &timeline))
+	return time.Duration(timeline.Site[lab.UntilRoles] * float64(time.Second))
+}
+
+// siteSizes is how many machines each site has; who is in none, or does not answer, counts nowhere.
+func (s *testSite) siteSizes() []int {
+	s.t.Helper()
+	members := map[string]int{}
+	for _, name := range s.names() {
+		if status, err := s.status(name); err == nil && status.Site != "" {
+			members[status.Site]++
+		}
+	}
+	var sizes []int
+	for _, n := range members {
+		sizes = append(sizes, n)
+	}
+	slices.Sort(sizes)
+	return sizes
+}
+
+// usage is what a machine's processes and link have taken so far.
+type usage struct {
+	at            time.Time
+	cpu           float64 // seconds
+	privateMemory uint64  // bytes, now
+	traffic       int     // bytes
+}
+
+// sampleCosts adds what the workers of each crowd take in the same sampleWindow.
+func sampleCosts(b *testing.B, groups []*scaleGroup, label string, samples func(*scaleGroup) *costSamples) {
+	watched := slices.DeleteFunc(slices.Clone(groups), func(g *scaleGroup) bool { return g.site == nil })
+	start := time.Now()
+	before := make([]map[string]usage, len(watched))
+	for i, g := range watched {
+		before[i] = g.site.readUsage(g.site.byRole()["worker"])
+	}
+	time.Sleep(time.Until(start.Add(sampleWindow)))
+	for i, g := range watched {
+		g.add(b, label, samples(g), before[i], g.site.readUsage(slices.Sorted(maps.Keys(before[i]))))
+	}
+}
+
+// add takes down what each worker took between two looks.
+func (g *scaleGroup) add(b *testing.B, label string, all *costSamples, before, after map[string]usage) {
+	var sum [len(costMetrics)]float64
+	for name, prev := range before {
+		cur := after[name]
+		elapsed := cur.at.Sub(prev.at).Seconds()
+		for i, value := range []float64{
+			(cur.cpu - prev.cpu) / elapsed * 100,
+			float64(cur.privateMemory) / 1e6,
+			float64(cur.traffic-prev.traffic) / elapsed / 1e3,
+			g.site.peerCount(name),
+		} {
+			all[i] = append(all[i], value)
+			sum[i] += value
+		}
+	}
+	means := make([]string, len(costMetrics))
+	for i, cost := range costMetrics {
+		means[i] = fmt.Sprintf("%s "+cost.format, cost.what, sum[i]/float64(len(before)))
+	}
+	b.Logf("%d machines, round %d: %s, mean: %s", g.machines, g.rounds, label, strings.Join(means, ", "))
+}
+
+// readUsage looks at machines that run nothing but Muster, by name.
+func (s *testSite) readUsage(names []string) map[string]usage {
+	s.t.Helper()
+	nodes := map[string]string{} // by network namespace
+	inits := map[int]bool{}      // PID 1 of each node is the lab's
+	for _, row := range s.rows() {
+		network, err := os.Readlink(row.NetNS)
+		require.NoError(s.t, err)
+		nodes[network], inits[row.PID] = row.Name, true
+	}
+	all := map[string]usage{}
+	processes, err := procfs.AllProcs()
+	require.NoError(s.t, err)
+	for _, p := range processes {
+		network, readErr := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", p.PID))
+		name := nodes[network]
+		if readErr != nil || inits[p.PID] || !slices.Contains(names, name) {
+			continue
+		}
+		stat, readErr := p.Stat()
+		if readErr != nil {
+			continue
+		}
+		memory, readErr := p.ProcSMapsRollup()
+		if readErr != nil {
+			continue
+		}
+		u := all[name]
+		u.cpu += stat.CPUTime()
+		u.privateMemory += memory.PrivateDirty + memory.Swap
+		all[name] = u
+	}
+	for _, name := range names {
+		u := all[name]
+		u.at, u.traffic = time.Now(), s.portBytes(name)
+		all[name] = u
+	}
+	return all
+}
+
+// peerCount is how many machines the control plane of a node is connected to.
+func (s *testSite) peerCount(name string) float64 {
+	s.t.Helper()
+	metrics := s.run(name, "curl", "-sS", "--unix-socket", "/run/muster/muster.sock", "http://muster/metrics")
+	_, rest, found := strings.Cut(metrics, "\nmuster_peers_connected ")
+	require.True(s.t, found, "the agent's metrics lack muster_peers_connected")
+	value, _, _ := strings.Cut(rest, "\n")
+	n, err := strconv.ParseFloat(value, 64)
+	require.NoError(s.t, err)
+	return n
+}
+
+func scaleTable(groups []*scaleGroup) string {
+	roles := "| machines | one site | all have a role |\n| --- | --- | --- |\n"
+	workers, rule := "| machines | minute |", "| --- | --- |"
+	for _, cost := range costMetrics {
+		workers += " " + cost.what + " |"
+		rule += " --- |"
+	}
+	workers += "\n" + rule + "\n"
+	for _, g := range groups {
+		roles += fmt.Sprintf("| %d | %d of %d | %d of %d", g.machines, g.singleSiteRounds, g.rounds, len(g.durations), g.rounds)
+		if len(g.durations) == 0 {
+			roles += " |\n"
+			continue
+		}
+		roles += ": " + section.FormatMedianP95(g.durations) + " |\n"
+		workers += g.row("second", &g.settling) + g.row("fifth", &g.idle)
+	}
+	return roles + "\n" + workers
+}
+
+func (g *scaleGroup) row(minute string, all *costSamples) string {
+	row := fmt.Sprintf("| %d | %s |", g.machines, minute)
+	for i, cost := range costMetrics {
+		row += fmt.Sprintf(" "+cost.format+" ("+cost.format+") |", section.Quantile(all[i], 0.5),
+			section.Quantile(all[i], 0.95))
+	}
+	return row + "\n"
+}
+
+// scaleTargets judges crowds of every size, the smallest first.
+func scaleTargets(groups []*scaleGroup) string {
+	targets := ""
+	check := func(met bool, format string, args ...any) {
+		verdict := "FAIL"
+		if met {
+			verdict = "PASS"
+		}
+		targets += "- " + fmt.Sprintf(format, args...) + ": " + verdict + "\n"
+	}
+	rounds, oneSite := 0, 0
+	for _, g := range groups {
+		rounds, oneSite = rounds+g.rounds, oneSite+g.singleSiteRounds
+	}
+	check(oneSite == rounds, "one site, every time; %d of %d", oneSite, rounds)
+	smallest, largest := groups[0], groups[len(groups)-1]
+	slowest := section.Quantile(largest.durations, 1)
+	check(len(largest.durations) == largest.rounds && slowest <= scaleTarget,
+		"%d machines have a role within %s, every time; the slowest took %.1f s",
+		largest.machines, scaleTarget, slowest.Seconds())
+	for i, cost := range costMetrics {
+		few, many := section.Quantile(smallest.idle[i], 0.5), section.Quantile(largest.idle[i], 0.5)
+		check(many > 0 && many <= maxCostGrowth*few,
+			"%s of an idle worker, at most %.1f times as much among %d as among %d; "+cost.format+" and "+cost.format,
+			cost.what, maxCostGrowth, largest.machines, smallest.machines, many, few)
+	}
+	return targets
+}

@@ -1,0 +1,158 @@
+package scenario
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// detectionTimeout is for a trial of what pods do to come, twice where it fails, and for what it finds to be said.
+const detectionTimeout = 4 * time.Minute
+
+// silentFault is something that keeps pods from their work while every Node is Ready, with the way out that `why` names.
+type silentFault struct {
+	name           string
+	inject, repair func(*testSite)
+	node           string // the node that says so
+	message        string
+}
+
+func runStep(node string, args ...string) func(*testSite) {
+	return func(s *testSite) { s.run(node, args...) }
+}
+
+func kubectlStep(args ...string) func(*testSite) {
+	return func(s *testSite) {
+		_, err := s.kubectl(args...)
+		require.NoError(s.t, err)
+	}
+}
+
+// unreachableWebhook is asked before anything of that kind is written, and nobody answers for it.
+func unreachableWebhook(name, group, resources string) func(*testSite) {
+	return func(s *testSite) {
+		require.NoError(s.t, s.apply(fmt.Sprintf(`
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata: {name: %[1]s}
+webhooks:
+- name: %[1]s.example.com
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  clientConfig: {service: {name: gone, namespace: default}}
+  rules: [{apiGroups: [%[2]q], apiVersions: ["*"], operations: [CREATE, UPDATE], resources: [%[3]q]}]
+`, name, group, resources)))
+	}
+}
+
+// exhaustPodIPsScript leaves no address for another pod on a node, as pods do that ended with the power (k3s#4682).
+const exhaustPodIPsScript = `cd /var/lib/cni/networks/* && one=$(ls | grep -m1 ^10) &&
+	for i in $(seq 2 254); do [ -e ${one%.*}.$i ] || echo gone >${one%.*}.$i; done`
+
+func TestLongWhatLooksWellAndIsNotIsSaidWithTheWayOut(t *testing.T) {
+	t.Parallel()
+	config := newConfig(t)
+	config.MinimumNodes = 3
+	s := startSite(t, 3, config)
+	s.waitReady(readyTimeout)
+	s.waitPodConnectivity()
+	master, workers := s.masters()[0], s.byRole()["worker"]
+	one, two := workers[0], workers[1]
+	assignments := s.assignments()
+	hostname := assignments[two].Hostname
+	const coreDNS = "deployment/coredns"
+	kubectlStep("patch", "-n", "kube-system", coreDNS, "--patch", fmt.Sprintf(
+		`{"spec": {"template": {"spec": {"nodeName": %q}}}}`, assignments[master].Hostname))(s) // its node always reaches it
+	lan, err := s.NodeAddr(one)
+	require.NoError(t, err)
+	lossRule := []string{
+		"POSTROUTING", "-o", "eth0", "-m", "length", "--length", "1000:65535", "-m", "statistic", "--mode", "nth", "--every", "10",
+		"--packet", "0", "-j", "DROP",
+	}
+
+	// Those of one round are there at the same time.
+	for _, round := range [][]silentFault{{
+		{
+			"the firewall was flushed", runStep(one, "iptables", "-t", "nat", "-F"),
+			runStep(one, "systemctl", "restart", "k3s-agent"), one, "the firewall rules of kube-proxy are gone",
+		},
+		{
+			"the kernel forwards nothing", runStep(two, "sysctl", "-w", "net.ipv4.ip_forward=0"),
+			runStep(two, "sysctl", "-w", "net.ipv4.ip_forward=1"), two, "it forwards no packets",
+		},
+		{
+			"a webhook keeps pods away", func(s *testSite) {
+				unreachableWebhook("pods", "", "pods")(s)
+				kubectlStep("create", "deployment", "late", "--image=muster.test/pod:1")(s)
+			},
+			kubectlStep("delete", "validatingwebhookconfiguration", "pods"), master, "no pod can be made in namespace default",
+		},
+	}, {
+		{
+			"the routes of pods are gone", runStep(one, "ip", "route", "flush", "dev", "flannel.1"),
+			runStep(one, "systemctl", "restart", "k3s-agent"), one, "pods on this machine do not reach those on",
+		},
+		{"a node is cordoned", kubectlStep("cordon", hostname), kubectlStep("uncordon", hostname), two, "somebody cordoned it"},
+		{
+			"a machine has no address left for pods", func(s *testSite) {
+				s.run(two, "sh", "-c", exhaustPodIPsScript)
+				kubectlStep("run", "late", "--image=muster.test/pod:1", "--overrides",
+					fmt.Sprintf(`{"spec": {"nodeName": %q}}`, hostname), "--", "serve")(s)
+			},
+			func(s *testSite) { require.NoError(s.t, s.Restart(s.t.Context(), two)) }, master,
+			"pods do not start on " + hostname,
+		},
+	}, {
+		{
+			"CoreDNS does not run", kubectlStep("scale", "-n", "kube-system", coreDNS, "--replicas=0"),
+			kubectlStep("scale", "-n", "kube-system", coreDNS, "--replicas=1"), one,
+			"no pod of the Service kube-system/kube-dns is ready",
+		},
+		{
+			"a card loses each tenth large packet", func(s *testSite) {
+				s.run(two, append([]string{"iptables", "-t", "mangle", "-A"}, lossRule...)...)
+				s.startPing(two, assignments[one].Address, "-s", "1300")
+			},
+			runStep(two, append([]string{"iptables", "-t", "mangle", "-D"}, lossRule...)...), two, "some of the large packets to",
+		},
+	}, {
+		{
+			"a webhook keeps all writes away", unreachableWebhook("all", "*", "*"),
+			kubectlStep("delete", "validatingwebhookconfiguration", "all"), one, `failed calling webhook "all.example.com"`,
+		},
+	}, {
+		{
+			"K3s hangs", runStep(one, "sh", "-c", "kill -STOP $(cat /run/k3s-agent.service.pid)"),
+			runStep(one, "systemctl", "restart", "k3s-agent"), one, "K3s hangs",
+		},
+		{
+			"two machines have one address", runStep(two, "ip", "address", "add", lan.String()+"/16", "dev", "eth0"),
+			runStep(two, "ip", "address", "del", lan.String()+"/16", "dev", "eth0"), two, "has the address " + lan.String() + ", too",
+		},
+	}} {
+		for _, fault := range round {
+			fault.inject(s)
+		}
+		for _, fault := range round {
+			t.Logf("%s: %s", fault.name, s.waitWhy(detectionTimeout, fault.node, fault.message))
+		}
+		for _, fault := range round {
+			fault.repair(s)
+		}
+		for _, fault := range round {
+			s.eventually(detectionTimeout, "nobody says any more that "+fault.name, func() error {
+				why, err := s.Why(t.Context(), fault.node)
+				if err == nil && strings.Contains(why, fault.message) {
+					err = errors.New(why)
+				}
+				return err
+			})
+		}
+		s.waitReady(readyTimeout)
+		s.waitPodConnectivity()
+	}
+}

@@ -1,0 +1,303 @@
+package soak
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/process"
+)
+
+// runRandomAction does one random thing, holds it up for a while and ends it. It returns what it did.
+func (s *soak) runRandomAction(ctx context.Context) (string, error) {
+	s.actions++
+	names, err := s.Nodes()
+	if err != nil {
+		return "", err
+	}
+	node := names[s.rand.IntN(len(names))]
+	duration := time.Duration(1+s.rand.IntN(20)) * time.Second
+	candidates := actions
+	if s.lastThirdUsage != nil {
+		candidates = noRestartActions
+	}
+	act := candidates[s.rand.IntN(len(candidates))]
+	description, err := act(s, ctx, node, duration)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", description, err)
+	}
+	return description, nil
+}
+
+type action func(s *soak, ctx context.Context, node string, duration time.Duration) (string, error)
+
+// actions are chosen with the same chance each.
+var actions = []action{
+	cutPower, cutPower, killAgent, restart, blackout, freeze, freeze, partition, partition, partitionOneWay, unplugCable, flapLink, degradeLink,
+	degradeLink, addNode, wipeWorker, replaceMaster, rotateToken, revokeWorker, fillDisk,
+}
+
+// noRestartActions are those that restart no agent.
+var noRestartActions = []action{freeze, partition, partitionOneWay, unplugCable, flapLink, degradeLink, rotateToken}
+
+// withFault keeps a fault up between do and undo.
+func withFault(ctx context.Context, duration time.Duration, do, undo func() error) error {
+	if err := do(); err != nil {
+		return err
+	}
+	if err := process.Sleep(ctx, duration); err != nil {
+		return err
+	}
+	return undo()
+}
+
+func cutPower(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	return fmt.Sprintf("no power on %s for %s", node, duration), withFault(ctx, duration,
+		func() error { return s.Kill(ctx, node) }, func() error { return s.Start(ctx, node) })
+}
+
+func killAgent(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	return fmt.Sprintf("no agent on %s for %s", node, duration), withFault(ctx, duration,
+		func() error { return s.KillAgent(ctx, node, unix.SIGKILL) }, func() error { return s.Start(ctx, node) })
+}
+
+func restart(s *soak, ctx context.Context, node string, _ time.Duration) (string, error) {
+	return "restart of " + node, s.Restart(ctx, node)
+}
+
+func blackout(s *soak, ctx context.Context, _ string, duration time.Duration) (string, error) {
+	return fmt.Sprintf("blackout for %s", duration), withFault(ctx, duration,
+		func() error { return s.Kill(ctx) }, func() error { return s.Start(ctx) })
+}
+
+func freeze(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	return fmt.Sprintf("%s frozen for %s", node, duration), withFault(ctx, duration,
+		func() error { return s.Signal(ctx, node, unix.SIGSTOP) }, func() error {
+			return s.Signal(ctx, node, unix.SIGCONT)
+		})
+}
+
+// randomGroups splits the nodes into two that are not empty.
+func (s *soak) randomGroups() ([][]string, error) {
+	names, err := s.Nodes()
+	if err != nil {
+		return nil, err
+	}
+	s.rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	at := 1 + s.rand.IntN(len(names)-1)
+	return [][]string{names[:at], names[at:]}, nil
+}
+
+func formatGroups(groups [][]string) string {
+	parts := make([]string, len(groups))
+	for i, g := range groups {
+		parts[i] = strings.Join(g, ",")
+	}
+	return strings.Join(parts, "|")
+}
+
+func partition(s *soak, ctx context.Context, _ string, duration time.Duration) (string, error) {
+	groups, err := s.randomGroups()
+	if err != nil {
+		return "partition", err
+	}
+	return fmt.Sprintf("partition %s for %s", formatGroups(groups), 2*duration), withFault(ctx, 2*duration,
+		func() error { return s.Partition(ctx, groups...) }, func() error { return s.Heal(ctx) })
+}
+
+func partitionOneWay(s *soak, ctx context.Context, _ string, duration time.Duration) (string, error) {
+	groups, err := s.randomGroups()
+	if err != nil {
+		return "one-way cut", err
+	}
+	return fmt.Sprintf("one-way cut %s for %s", formatGroups(groups), 2*duration), withFault(ctx, 2*duration,
+		func() error { return s.CutOneWay(ctx, groups...) }, func() error { return s.Heal(ctx) })
+}
+
+func unplugCable(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	out, in := true, false
+	return fmt.Sprintf("cable of %s out for %s", node, duration), withFault(ctx, duration,
+		func() error { return s.Link(ctx, node, lab.LinkChange{Down: &out}) },
+		func() error { return s.Link(ctx, node, lab.LinkChange{Down: &in}) })
+}
+
+func flapLink(s *soak, ctx context.Context, node string, _ time.Duration) (string, error) {
+	description := "cable of " + node + " out and in ten times"
+	for range 10 {
+		if _, err := unplugCable(s, ctx, node, time.Second); err != nil {
+			return description, err
+		}
+		if err := process.Sleep(ctx, time.Second); err != nil {
+			return description, err
+		}
+	}
+	return description, nil
+}
+
+func degradeLink(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	loss, delay := float64(5+s.rand.IntN(26)), time.Duration(10+s.rand.IntN(191))*time.Millisecond
+	return fmt.Sprintf("%s loses %g %% and delays by %s for %s", node, loss, delay, 2*duration), withFault(ctx, 2*duration,
+		func() error { return s.Link(ctx, node, lab.LinkChange{Loss: &loss, Delay: &delay}) },
+		func() error { return s.Heal(ctx) })
+}
+
+func addNode(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	names, err := s.Nodes()
+	if err != nil || len(names) >= maxNodes {
+		description, failed := restart(s, ctx, node, duration)
+		return description, failed
+	}
+	added, err := s.Add(ctx, 1)
+	if err != nil {
+		return "another node", err
+	}
+	return "another node", s.reconfigure(ctx, added[0], func() error { return s.Restart(ctx, added[0]) })
+}
+
+// reconfigure gives a node the site's present token, which a newcomer needs, and starts it.
+func (s *soak) reconfigure(ctx context.Context, node string, start func() error) error {
+	if err := s.Configure(ctx, node, s.config()); err != nil {
+		return err
+	}
+	return start()
+}
+
+// findNodeAndMaster are a node's row, and a master beside it.
+func (s *soak) findNodeAndMaster(ctx context.Context, node string) (row lab.NodeStatus, master string, err error) {
+	rows, err := s.Status(ctx)
+	for _, r := range rows {
+		switch {
+		case r.Name == node:
+			row = r
+		case r.Role.IsMaster():
+			master = r.Name
+		}
+	}
+	return row, master, err
+}
+
+// runWithRetry is an operator who asks again when the site does not decide at once: a master was lost a moment ago.
+func (s *soak) runWithRetry(ctx context.Context, node string, args ...string) (string, error) {
+	for end := time.Now().Add(commandTimeout); ; {
+		out, err := s.Exec(ctx, node, append([]string{"muster"}, args...)...)
+		if err == nil || time.Now().After(end) {
+			return out, err
+		}
+		if err := process.Sleep(ctx, 5*time.Second); err != nil {
+			return "", err
+		}
+	}
+}
+
+// replaceMaster loses a master, and an operator gives its place to a worker.
+func replaceMaster(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	row, master, err := s.findNodeAndMaster(ctx, node)
+	if err != nil || !row.Role.IsMaster() {
+		return cutPower(s, ctx, node, duration)
+	}
+	description := node + " replaced by an operator"
+	if err := s.Kill(ctx, node); err != nil {
+		return description, err
+	}
+	if _, err := s.runWithRetry(ctx, master, "node", "replace", row.Hostname, "--yes"); err != nil {
+		return description, err
+	}
+	return description, s.Start(ctx, node)
+}
+
+// rotateToken replaces the token.
+func rotateToken(s *soak, ctx context.Context, node string, _ time.Duration) (string, error) {
+	_, master, err := s.findNodeAndMaster(ctx, node)
+	if err != nil {
+		return "token", err
+	}
+	out, err := s.runWithRetry(ctx, master, "token", "rotate")
+	if err == nil {
+		s.token = strings.TrimSpace(out)
+	}
+	return "token replaced", err
+}
+
+// revokeWorker throws a worker out, which may have been a master, and lets the machine in again as a new node.
+func revokeWorker(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	row, master, err := s.findNodeAndMaster(ctx, node)
+	if err != nil || row.Role != "worker" {
+		return freeze(s, ctx, node, duration)
+	}
+	description := node + " revoked and let in anew"
+	// An answer may be lost; then the second try finds no such node, and the new token tells that it was done.
+	_, _ = s.Exec(ctx, master, "muster", "node", "revoke", row.Hostname, "--reason", "soak", "--yes")
+	out, err := s.runWithRetry(ctx, master, "token", "show")
+	if err == nil && strings.TrimSpace(out) == s.token {
+		out, err = s.runWithRetry(ctx, master, "node", "revoke", row.Hostname, "--reason", "soak", "--yes")
+	}
+	if err != nil {
+		return description, err
+	}
+	s.token = strings.TrimSpace(out)
+	return description, s.reprovision(ctx, node)
+}
+
+// reprovision gives a node an empty disk, and the token that a newcomer needs.
+func (s *soak) reprovision(ctx context.Context, node string) error {
+	if err := s.Wipe(ctx, node); err != nil {
+		return err
+	}
+	return s.reconfigure(ctx, node, func() error { return s.Start(ctx, node) })
+}
+
+// wipeWorker gives a worker an empty disk, twice at most: what it was stays a member until somebody removes it.
+func wipeWorker(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	rows, err := s.Status(ctx)
+	if err != nil {
+		return "wipe", err
+	}
+	for _, row := range rows {
+		if row.Name == node && row.Role == "worker" && s.wiped < 2 {
+			s.wiped++
+			return "empty disk for " + node, s.reprovision(ctx, node)
+		}
+	}
+	return killAgent(s, ctx, node, duration)
+}
+
+// fillDisk gives a node's state a small file system, fills it, and makes room again.
+func fillDisk(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
+	description := fmt.Sprintf("full disk on %s for %s", node, duration)
+	move := func(script string) error {
+		if err := s.KillAgent(ctx, node, unix.SIGKILL); err != nil {
+			return err
+		}
+		if _, err := s.Exec(ctx, node, "/bin/sh", "-ec", script); err != nil {
+			return err
+		}
+		return s.Start(ctx, node)
+	}
+	if err := move(`mkdir /tmp/small
+mount -t tmpfs -o size=32m tmpfs /tmp/small
+cp -a /usr/local/.muster/. /tmp/small/
+mount --bind /tmp/small /usr/local/.muster`); err != nil {
+		return description, err
+	}
+	if err := process.Sleep(ctx, 5*time.Second); err != nil {
+		return description, err
+	}
+	if _, err := s.Exec(
+		ctx, node, "/bin/sh", "-c", "dd if=/dev/zero of=/usr/local/.muster/rubbish bs=4k 2>/dev/null; true",
+	); err != nil {
+		return description, err
+	}
+	if err := process.Sleep(ctx, duration); err != nil {
+		return description, err
+	}
+	return description, move(`rm /tmp/small/rubbish
+umount /usr/local/.muster
+rm -rf /usr/local/.muster/* /usr/local/.muster/.[!.]*
+cp -a /tmp/small/. /usr/local/.muster/
+umount /tmp/small
+rmdir /tmp/small`)
+}

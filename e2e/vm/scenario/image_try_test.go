@@ -1,0 +1,34 @@
+package scenario
+
+import (
+	"net/http/httptest"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestLongAnImageThatIsTriedProvesGoodOrSaysWhyNot(t *testing.T) {
+	parallel(t)
+	muster, err := musterBinary()
+	require.NoError(t, err)
+	registry := httptest.NewServer(testRegistry.handler)
+	defer registry.Close()
+	try := func(image pushedImage) (said string, code int) {
+		cmd := exec.CommandContext(t.Context(), muster, "image", "try", image.refAt(registry.Listener.Addr().String()),
+			"--insecure", "--config", "-", "--timeout", "1h")
+		cmd.Stdin = strings.NewReader(siteConfig(t, 1, false))
+		out, _ := cmd.CombinedOutput() // the exit code says how it ended
+		t.Logf("%s", out)
+		return string(out), cmd.ProcessState.ExitCode()
+	}
+
+	out, code := try(bareSystem.push(t, "v2"))
+	require.Zero(t, code)
+	require.Regexp(t, `\ngood after .*: v2 \(sha256:[0-9a-f]{12}\), started by .*: the node is healthy in its role\n$`, out)
+
+	out, code = try(bareSystem.push(t, "v2-agent-dead", "agent-dead"))
+	require.Equal(t, 1, code)
+	require.Regexp(t, `\nmuster: not good, after .*: the agent does not run`, out)
+}

@@ -1,0 +1,272 @@
+package scenario
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/e2e/vm"
+)
+
+// waitConsole waits until the console has a sentence, however that is broken into lines.
+func (m *machine) waitConsole(timeout time.Duration, message string) {
+	m.t.Helper()
+	ctx, cancel := context.WithTimeout(m.t.Context(), timeout)
+	defer cancel()
+	words := strings.Fields(regexp.QuoteMeta(message))
+	_, err := m.WaitFor(ctx, regexp.MustCompile(strings.Join(words, `\s+`)))
+	require.NoError(m.t, err)
+}
+
+// Nobody is there to be asked, so nothing is lost. 1.5 GiB of memory.
+func TestZeroTouchNoDiskIsWrittenThatMayMatter(t *testing.T) {
+	t.Parallel()
+	iso := bareSystem.installerISO(t, siteConfig(t, 1, false))
+	dir := t.TempDir()
+	pathTo := func(name string) string { return filepath.Join(dir, name) }
+	for name, make := range map[string]string{
+		"empty.raw": "truncate -s 6G $1", "small.raw": "truncate -s 500M $1",
+		"data.raw": "truncate -s 6G $1 && mkfs.ext4 -q -F $1",
+	} {
+		runCommand(t, "sh", "-ec", make, "sh", pathTo(name))
+	}
+	for name, c := range map[string]struct {
+		disks    []string
+		messages []string
+	}{
+		"data, and a disk that is too small": {
+			[]string{pathTo("data.raw"), pathTo("small.raw")},
+			[]string{"that may be lost, say so in the configuration, as install.wipe:", "is too small: put in one of"},
+		},
+		"two empty disks": {
+			[]string{pathTo("empty.raw"), pathTo("empty.raw")}, []string{"2 disks could be taken:", "as install.device:"},
+		},
+		"only the stick": {[]string{iso}, []string{"disk is in use:", "or put in another disk"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			parallel(t)
+			var disks []string
+			for _, base := range c.disks {
+				disks = append(disks, newOverlay(t, base))
+			}
+			opts := vm.Options{Disk: disks[0], ExtraDisks: disks[1:], CD: iso}
+			if c.disks[0] == iso {
+				opts.CD = ""
+			}
+			m := startMachine(t, opts)
+			m.waitConsole(bootTimeout, "NOT INSTALLED YET.")
+			for _, message := range c.messages {
+				m.waitConsole(shellTimeout, message)
+			}
+			m.PowerCut()
+			for i, disk := range disks {
+				requireDiskUnchanged(t, c.disks[i], disk)
+			}
+		})
+	}
+}
+
+// 1.5 GiB of memory.
+func TestZeroTouchAMachineWhosePowerFailsIsInstalledAllTheSame(t *testing.T) {
+	parallel(t)
+	m := startMachine(t, vm.Options{Disk: emptyDisk(t), CD: bareSystem.installerISO(t, siteConfig(t, 1, false))})
+	for _, step := range []string{"copy the system", "make COS_OEM"} {
+		m.waitConsole(bootTimeout, "Muster is installed in 5 seconds")
+		m.waitConsole(installTimeout, step)
+		m.PowerCut()
+		m.powerOn()
+	}
+	m.waitConsole(bootTimeout, "Muster is installed in 5 seconds")
+	m.waitConsole(installTimeout, "The machine restarts.")
+	m.waitReady()
+	requireLayoutAndVersion(t, m, "v1")
+}
+
+// The cable is out when the machine looks for something to start; then the laptop's battery is empty while the live
+// system is loaded, and the cable is out once more. 2 GiB of memory.
+func TestZeroTouchAnInstallationOutlivesItsNetwork(t *testing.T) {
+	parallel(t)
+	server := newNetbootServer(t, bareSystem, siteConfig(t, 1, false))
+	stop := server.serve(1)
+	m := startMachine(t, server.machineOptions("cn", emptyDisk(t)))
+	require.NoError(t, server.network.Unplug(m.Machine, true))
+	ctx, cancel := context.WithTimeout(t.Context(), bootTimeout)
+	defer cancel()
+	require.NoError(t, m.WaitBoots(ctx, 2), "a BIOS that finds nothing begins anew")
+	require.NoError(t, server.network.Unplug(m.Machine, false))
+
+	isLoading := func() bool { return strings.Contains(server.output(), "loads its live system") }
+	require.Eventually(t, isLoading, bootTimeout, time.Second/10)
+	stop()
+	m.waitConsole(shellTimeout, "it is tried again until it works")
+	server.serve(1)
+	require.NoError(t, server.network.Unplug(m.Machine, true))
+	time.Sleep(10 * time.Second) // longer than a packet is late
+	require.NoError(t, server.network.Unplug(m.Machine, false))
+	server.wait()
+	m.waitReady()
+	requireLayoutAndVersion(t, m, "v1")
+}
+
+// bootSector is a boot sector that prints a text on the serial line and halts.
+func bootSector(text string) []byte {
+	return append([]byte{
+		0x31, 0xc0, 0x8e, 0xd8, 0xfc, // xor ax, ax; mov ds, ax; cld
+		0xbe, 0x16, 0x7c, 0xba, 0xf8, 0x03, // mov si, text; mov dx, COM1
+		0xac, 0x84, 0xc0, 0x74, 0x03, 0xee, 0xeb, 0xf8, // next: lodsb; test al, al; jz end; out dx, al; jmp next
+		0xf4, 0xeb, 0xfd, // end: hlt; jmp end
+	}, text+"\r\n\x00"...)
+}
+
+// In an office every machine may try the network first. It has its own system soon, and is not asked again. 2 GiB of
+// memory.
+func TestZeroTouchAnOrdinaryMachineStartsItsOwnSystem(t *testing.T) {
+	t.Parallel()
+	t.Run("which is not ours", func(t *testing.T) {
+		parallel(t)
+		base := filepath.Join(t.TempDir(), "own.raw")
+		runCommand(t, "sh", "-ec", "truncate -s 6G $1 && sgdisk -n1:2048:+1G -c1:mine $1", "sh", base)
+		f, err := os.OpenFile(base, os.O_WRONLY, 0)
+		require.NoError(t, err)
+		_, err = f.WriteAt(bootSector("my own system"), 0)
+		require.NoError(t, errors.Join(err, f.Close()))
+		disk, server := newOverlay(t, base), newNetbootServer(t, bareSystem, siteConfig(t, 1, false))
+		server.serve(1)
+		m := startMachine(t, server.machineOptions("nc", disk))
+		m.waitConsole(bootTimeout, `holds partition "mine"`)
+		m.waitConsole(shellTimeout, "NOT INSTALLED. The machine restarts, and starts what it had before.")
+		m.waitConsole(bootTimeout, "my own system")
+		t.Log(server.output())
+		require.Contains(t, server.output(), "is not installed, and starts what it has")
+		require.NotContains(t, server.output(), "of 1 machines have the configuration")
+		m.PowerCut()
+		requireDiskUnchanged(t, base, disk)
+	})
+	t.Run("which another laptop has installed", func(t *testing.T) {
+		parallel(t)
+		server := newNetbootServer(t, bareSystem, siteConfig(t, 1, false))
+		disk := newOverlay(t, formedDisk(t, bareSystem))
+		server.serve(1)
+		m := startMachine(t, server.machineOptions("nc", disk))
+		m.waitConsole(bootTimeout, "has a finished Muster. The machine restarts from it.")
+		m.waitReady()
+		require.NotContains(t, server.output(), "of 1 machines have the configuration")
+	})
+}
+
+// 3 GiB of memory.
+func TestZeroTouchOnlyTheWordsThatCountBringAConfiguration(t *testing.T) {
+	t.Parallel()
+	acquireCapacity(t, 2)
+	network := newNetwork(t)
+	member := startFormed(t, vm.Options{Name: testName(t) + "-member", Network: network})
+	m := startMachine(t, vm.Options{
+		Name: testName(t) + "-new", Disk: emptyDisk(t), CD: bareSystem.installerISO(t, ""), Network: network,
+	})
+	waitPairingCode := func() string {
+		ctx, cancel := context.WithTimeout(t.Context(), bootTimeout)
+		defer cancel()
+		line, err := m.WaitFor(ctx, regexp.MustCompile(`muster pair( [a-z]+){6}\n`))
+		require.NoError(t, err)
+		return strings.TrimSpace(strings.TrimPrefix(line, "muster pair"))
+	}
+	requireRefused := func(words, wantOutput, there string) {
+		t.Helper()
+		_, err := member.try("muster pair --yes " + words)
+		var exit *vm.ExitError
+		require.ErrorAs(t, err, &exit)
+		require.Equal(t, 4, exit.Code, exit.Output)
+		require.Contains(t, exit.Output, wantOutput)
+		m.waitConsole(shellTimeout, there)
+	}
+	first := waitPairingCode()
+	known := strings.Fields(first)
+	last := "zebra"
+	if known[5] == last {
+		last = "zoo"
+	}
+	wrong := strings.Join(append(known[:5:5], last), " ")
+	for range 4 {
+		requireRefused(wrong, "one of the words is wrong", "typed a wrong word.")
+	}
+	m.Console().Skip()
+	requireRefused(wrong, "one of the words is wrong", "These words are new")
+	requireRefused(first, "count no more", "typed words that count no more.")
+
+	m.Console().Skip()
+	requireRefused(wrong, "one of the words is wrong", "typed a wrong word.") // and the screen shows what counts now
+	out := m.Console().String()
+	second := out[strings.LastIndex(out, "muster pair ")+len("muster pair "):]
+	second, _, _ = strings.Cut(second, "\n")
+	require.NotEqual(t, first, second)
+
+	// A third machine listens meanwhile, and plays again what it heard.
+	at, there := network.Address(m.MAC())
+	require.True(t, there)
+	proxy := newReplayProxy(t, network, netip.AddrPortFrom(at, 4847))
+	require.Contains(t, member.sh("muster pair --yes --at "+proxy.addr+" "+second), "has taken the configuration and installs itself")
+	proxy.replay()
+	m.waitConsole(shellTimeout, "sent something else than words, or a recording of them")
+	requireRefused(second, "were used already", "typed the words that brought this machine its configuration.")
+
+	m.waitConsole(installTimeout, "The machine restarts.")
+	m.waitReady()
+	require.Equal(t, member.status().Site, m.status().Site)
+}
+
+// replayProxy stands between somebody and a machine, and hears what is said to that.
+type replayProxy struct {
+	t         *testing.T
+	network   *vm.Network
+	target    netip.AddrPort
+	addr      string // where it listens
+	recording chan []byte
+}
+
+func newReplayProxy(t *testing.T, network *vm.Network, machine netip.AddrPort) *replayProxy {
+	t.Helper()
+	const port = 4999
+	listener, err := network.Listen(t.Context(), port)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	p := &replayProxy{t, network, machine, netip.AddrPortFrom(vm.Host, port).String(), make(chan []byte, 1)}
+	go func() {
+		victim, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		defer victim.Close()
+		to, err := network.Dial(t.Context(), machine)
+		if err != nil {
+			return
+		}
+		defer to.Close()
+		var recording bytes.Buffer
+		go func() { _, _ = io.Copy(victim, to); _ = victim.Close() }()
+		_, _ = io.Copy(io.MultiWriter(to, &recording), victim)
+		p.recording <- recording.Bytes()
+	}()
+	return p
+}
+
+func (p *replayProxy) replay() {
+	p.t.Helper()
+	recording := <-p.recording
+	require.NotContains(p.t, string(recording), "network_token")
+	conn, err := p.network.Dial(p.t.Context(), p.target)
+	require.NoError(p.t, err)
+	defer conn.Close()
+	_, err = conn.Write(recording)
+	require.NoError(p.t, err)
+	_, _ = io.Copy(io.Discard, conn) // until it hangs up
+}
