@@ -32,7 +32,7 @@ func (a abandonment) ask(_ context.Context, ask api.AbandonRequest) (api.Abandon
 	}
 	f := a.founding()
 	if f == nil {
-		return api.AbandonPlan{}, fmt.Errorf("%w: %w", api.ErrRefused, founding.ErrNothingPromised)
+		return api.AbandonPlan{}, fmt.Errorf("%w: %w", api.ErrRefused, founding.ErrNotPromised)
 	}
 	b, err := f.Blocked()
 	if err != nil {
@@ -46,10 +46,10 @@ func (a abandonment) ask(_ context.Context, ask api.AbandonRequest) (api.Abandon
 		}
 	}
 	name := func(id string) string { return site.NameOf(roles.NodeID(id), a.sites.Name) }
-	away := roles.Enumerate(roles.Names(b.Away, name))
+	away := roles.Enumerate(roles.Names(b.Unreachable, name))
 	p := api.AbandonPlan{
 		Site: b.Site, Proposer: name(b.Proposer), Founders: roles.Names(b.Founders, name),
-		Masters: roles.Names(b.Masters, name), Away: roles.Names(b.Away, name),
+		Masters: roles.Names(b.Masters, name), Away: roles.Names(b.Unreachable, name),
 		Risk: fmt.Sprintf("%s may have founded site %s already, with this node's promise, or may still do so when it returns. "+
 			"Then there are two sites with one token: both say SiteConflict, and one of them has to be ended by hand. Abandon it only if %s never returns, or is wiped before it does", away, b.Site, away),
 	}

@@ -24,12 +24,12 @@ func (m *siteMember) joinGossip(ctx context.Context) ([]string, error) {
 		return m.whyNotFounded(), nil
 	}
 	own := m.ledger.Site()
-	label := fmt.Sprintf("site-%s-%s", own.ID, generations.Spell(own.Generation))
+	label := fmt.Sprintf("site-%s-%s", own.ID, generations.Format(own.Generation))
 	m.greet()
 	if known := m.gossip.Load(); known != nil {
 		for _, s := range known.Members() {
 			if s.Status == membership.Dead {
-				m.ledger.Lost(s.ID, s.Since)
+				m.ledger.ReportDead(s.ID, s.Since)
 			}
 		}
 		return nil, nil

@@ -60,7 +60,7 @@ func (a *Agent) standing(id peer.ID) identity.Standing {
 	}
 	// Founders trust each other before the first decision is committed.
 	if founding := a.founding.Load(); founding != nil {
-		if cert, founded := founding.Certificate(); founded && cert.Genesis.Founder(id.String()) {
+		if cert, founded := founding.Certificate(); founded && cert.Genesis.IsFounder(id.String()) {
 			return identity.StandingMember
 		}
 	}

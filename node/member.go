@@ -76,7 +76,7 @@ func (m *siteMember) live(ctx context.Context) (err error) {
 	defer m.third.Close()
 	defer func() { err = errors.Join(err, l.Close()) }()
 	a.enter(api.PhaseJoining, "")
-	if damage, was := l.Damage(); was {
+	if damage, was := l.Corruption(); was {
 		a.events.add("damaged", damage.File+" is set aside and fetched again", damage.Reason)
 	}
 	if err := network.KeepID(a.opts.StateDir, a.opts.Config.P2P.NetworkID); err != nil {

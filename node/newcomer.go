@@ -326,7 +326,7 @@ func (n *newcomer) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger
 func (n *newcomer) free() bool {
 	founding := n.founding()
 	_, founded := founding.Certificate()
-	return !founded && !founding.Promised()
+	return !founded && !founding.HasPromised()
 }
 
 // explain keeps the phase true and says what a newcomer waits for.
@@ -345,7 +345,7 @@ func (n *newcomer) explain(context.Context) ([]string, error) {
 		reason, _ := n.refused.Load().(string)
 		return []string{cmp.Or(reason, "waiting for site "+sites[0].ID+" to let this node in")}, nil
 	}
-	why := n.founding().Waiting()
+	why := n.founding().WaitReasons()
 	if len(why) > 0 && len(n.host.Peers()) == 0 && len(refusedBy(n.host)) == 0 {
 		why = append(why, n.alone)
 	}

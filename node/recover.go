@@ -53,7 +53,7 @@ func (p *place) recoverFrom(
 	if err != nil {
 		return plan, err
 	}
-	plan.Done, plan.Generation = true, generations.Spell(next.Generation)
+	plan.Done, plan.Generation = true, generations.Format(next.Generation)
 	plan.Statement = generations.Statement{Site: next, Node: string(m.self())}.String()
 	m.agent.log.Warn("the ledger was recovered", "site", next.ID, "reason", "somebody asked for it here")
 	m.agent.events.add("recovery", "generation "+plan.Generation+" begins on this node",
@@ -91,7 +91,7 @@ func (m *siteMember) connectAll(ctx context.Context) {
 // planRecovery asks everybody in reach what they have of the decisions, and makes the plan.
 func (m *siteMember) planRecovery(
 	ctx context.Context, ask api.RecoveryRequest, found *recovery.Found,
-) (api.RecoveryPlan, ledger.RecoveryOrder, error) {
+) (api.RecoveryPlan, ledger.RecoveryOptions, error) {
 	a := m.agent
 	m.connectAll(ctx)
 	in := recovery.RecoveryInput{
@@ -110,19 +110,19 @@ func (m *siteMember) planRecovery(
 	source := in.Source()
 	var err error
 	if source == in.Self {
-		in.From, err = m.ledger.Copy()
+		in.From, err = m.ledger.Snapshot()
 	} else {
-		in.From, err = ledger.FetchCopy(ctx, a.host, source, m.ledger.Site())
+		in.From, err = ledger.FetchSnapshot(ctx, a.host, source, m.ledger.Site())
 	}
 	if err != nil {
-		return api.RecoveryPlan{}, ledger.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
+		return api.RecoveryPlan{}, ledger.RecoveryOptions{}, fmt.Errorf("recover the ledger: %w", err)
 	}
 	if in.State, err = roles.ReadState(in.From.View()); err != nil {
-		return api.RecoveryPlan{}, ledger.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
+		return api.RecoveryPlan{}, ledger.RecoveryOptions{}, fmt.Errorf("recover the ledger: %w", err)
 	}
 	// Once ctx has ended nobody seems to answer, and nothing would speak against a recovery.
 	if err := ctx.Err(); err != nil {
-		return api.RecoveryPlan{}, ledger.RecoveryOrder{}, fmt.Errorf("recover the ledger: %w", err)
+		return api.RecoveryPlan{}, ledger.RecoveryOptions{}, fmt.Errorf("recover the ledger: %w", err)
 	}
 	plan := in.Plan()
 	order, err := in.Order(plan)

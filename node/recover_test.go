@@ -68,7 +68,7 @@ func requireReachedMastersBeginAnew(t *testing.T, a *testAgent) {
 		Name: a.nameOf,
 	}
 	var err error
-	in.From, err = m.ledger.Copy()
+	in.From, err = m.ledger.Snapshot()
 	require.NoError(t, err)
 	in.State, err = roles.ReadState(in.From.View())
 	require.NoError(t, err)
@@ -282,7 +282,7 @@ func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
 		},
 	}
 	var err error
-	in.From, err = m.ledger.Copy()
+	in.From, err = m.ledger.Snapshot()
 	require.NoError(t, err)
 	in.State, err = roles.ReadState(in.From.View())
 	require.NoError(t, err)
@@ -311,7 +311,7 @@ func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
 	require.Equal(t, roles.Master, role.Role, "nobody can join SQLite")
 	require.Equal(t, 1, role.Tenure, "what it has as a worker goes")
 	require.Contains(t, written, roles.SecretKey(roles.SecretServerToken))
-	require.Equal(t, generations.SnapshotSigningKey("key"), order.Confirm, "a restore confirms itself")
+	require.Equal(t, generations.SnapshotSigningKey("key"), order.ConfirmKey, "a restore confirms itself")
 	require.False(t, plan.NeedsConfirmation)
 	require.NotContains(t, string(written[roles.SecretKey(roles.SecretServerToken)]), "secret\"")
 

@@ -55,7 +55,7 @@ func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 	for range all {
 		a := <-restarts
 		require.NotContains(t, order, a)
-		require.False(t, a.member.Load().ledger.Leads(), "S22: a coordinator hands over before it restarts")
+		require.False(t, a.member.Load().ledger.IsLeader(), "S22: a coordinator hands over before it restarts")
 		order = append(order, a)
 		a.stop()
 		if len(order) == 1 {

@@ -77,7 +77,7 @@ func (v *view) status() api.Status {
 	if v.image.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
 		s.DiskOpens, s.DiskAdvice = "", disk.PlainAdvice
 	}
-	s.Quorum = ls.Quorum
+	s.Quorum = ls.HasQuorum
 	for _, id := range ls.Voters {
 		s.Voters = append(s.Voters, id.String())
 	}

@@ -45,7 +45,7 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 		}
 		return h
 	}
-	voter := ledger.Status{Voter: true, Voters: voters, Quorum: true}
+	voter := ledger.Status{Voter: true, Voters: voters, HasQuorum: true}
 	undecided := ledger.Status{Voter: true, Voters: voters}
 
 	for what, c := range map[string]struct {
@@ -69,7 +69,7 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 		"all masters lost leave it to any node": {
 			siteView: siteView{
 				self: site.NodeID(worker), founded: true,
-				status: ledger.Status{Voters: voters[:1], Following: voters[0]}, health: alive(),
+				status: ledger.Status{Voters: voters[:1], Upstream: voters[0]}, health: alive(),
 			},
 			want: []string{"nothing can be decided: 1 of 1 masters must be up, and n1 has not been seen for 12s; what runs goes on. " +
 				"Start n1, or, if it never returns, run `muster ledger recover` on any node"},
@@ -84,7 +84,7 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 		},
 		"a follower without a feed names who could feed it": {
 			siteView: siteView{
-				self: site.NodeID(worker), founded: true, status: ledger.Status{Voters: voters, Quorum: true},
+				self: site.NodeID(worker), founded: true, status: ledger.Status{Voters: voters, HasQuorum: true},
 				health: alive(1, 2, 3),
 			},
 			want: []string{
@@ -123,19 +123,19 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 		},
 		"a full disk is said": {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
-				Voter: true, Voters: voters, Quorum: true, Problem: errors.New("no space left on device"),
+				Voter: true, Voters: voters, HasQuorum: true, WriteErr: errors.New("no space left on device"),
 			}},
 			want: []string{"the copy of the decisions cannot be written, is the disk full? (no space left on device)"},
 		},
 		"a site that went on without this node is said": {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
-				Voter: true, Voters: voters, Quorum: true, Superseded: 2 << 32, Site: ledger.Site{Generation: 1 << 32},
+				Voter: true, Voters: voters, HasQuorum: true, Superseded: 2 << 32, Site: ledger.Site{Generation: 1 << 32},
 			}},
 			want: []string{"the site was recovered as generation 2-00000000, and this node is of generation 1-00000000: it follows as soon as it reaches a master of the new generation"},
 		},
 		"a master that hears only workers is told what to do": {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
-				Voter: true, Voters: voters, Quorum: true, Index: 7, Hearsay: 9,
+				Voter: true, Voters: voters, HasQuorum: true, Index: 7, UnverifiedIndex: 9,
 			}},
 			want: []string{"workers have decisions up to 9, and this node has 7. It accepts decisions only from masters, and none is reachable"},
 		},
@@ -155,7 +155,7 @@ func TestWhoLostTheOnlyMasterIsSentToTheCopyOfItsData(t *testing.T) {
 	master, worker := test.RandPeerIDFatal(t), test.RandPeerIDFatal(t)
 	lost := site.NodeID(master)
 	view := siteView{
-		self: site.NodeID(worker), founded: true, status: ledger.Status{Voters: []peer.ID{master}, Following: master},
+		self: site.NodeID(worker), founded: true, status: ledger.Status{Voters: []peer.ID{master}, Upstream: master},
 		state: roles.State{
 			Policy:  roles.DefaultPolicy(),
 			Epoch:   &roles.Epoch{N: 1, Init: lost, CAHash: "c0ffee", Formed: true},
@@ -176,7 +176,7 @@ func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
 	state := roles.State{Masters: []roles.NodeID{self, lost, here}, Members: []roles.Member{{ID: self}}}
 	require.ElementsMatch(t, state.Masters, site.Watched(state))
 	view := siteView{
-		self: self, founded: true, status: ledger.Status{Voter: true, Quorum: true}, state: state,
+		self: self, founded: true, status: ledger.Status{Voter: true, HasQuorum: true}, state: state,
 		health: map[roles.NodeID]roles.Health{
 			self: {Alive: true}, lost: {DeadFor: 12 * time.Second}, here: {Alive: true},
 		},

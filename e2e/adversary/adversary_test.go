@@ -38,7 +38,7 @@ func TestTokenHolders_NeverControlTheSite(t *testing.T) {
 			w.enrol(t)
 			for range steps {
 				action := rapid.SampledFrom(actions).Draw(t, "action")
-				action.do(t, w)
+				action.run(t, w)
 				time.Sleep(time.Duration(rapid.IntRange(1, 8).Draw(t, "seconds")) * time.Second)
 				w.requireNoViolation(t)
 			}
@@ -51,7 +51,7 @@ func TestTokenHolders_NeverControlTheSite(t *testing.T) {
 
 type action struct {
 	name string
-	do   func(*rapid.T, *world)
+	run  func(*rapid.T, *world)
 }
 
 // GoString is what rapid logs.
@@ -64,10 +64,10 @@ var actions = []action{
 		}
 	}},
 	{"report other facts", func(t *rapid.T, w *world) {
-		a, lie := w.drawAttacker(t), drawLie(t)
-		a.lieMu.Lock()
-		defer a.lieMu.Unlock()
-		a.lie = lie
+		a, b := w.drawAttacker(t), drawBehaviour(t)
+		a.behaviourMu.Lock()
+		defer a.behaviourMu.Unlock()
+		a.behaviour = b
 	}},
 	{"propose records", func(t *rapid.T, w *world) { w.drawAttacker(t).propose(t) }},
 	{"recover the ledger", func(t *rapid.T, w *world) { w.drawAttacker(t).recover(t) }},
@@ -102,7 +102,7 @@ var actions = []action{
 	{"the network heals", func(_ *rapid.T, w *world) { w.net.Heal() }},
 	{"the admin starts a rollout", func(_ *rapid.T, w *world) {
 		_, start := w.newRollout()
-		_ = w.try(start) // there may be no quorum
+		_ = w.tryAdmin(start) // there may be no quorum
 	}},
 }
 
@@ -117,13 +117,13 @@ func (w *world) drawHonest(t *rapid.T) *node {
 // evictAttackers follows the documented procedure, while the attackers keep running.
 func (w *world) evictAttackers(t *rapid.T) {
 	w.net.Heal()
-	w.admin(t, "close enrolment", func(ctx context.Context, o *commands.Commands) error {
+	w.runAdmin(t, "close enrolment", func(ctx context.Context, o *commands.Commands) error {
 		_, err := o.SetPolicy(ctx, map[string]any{"enrolment_closed": true})
 		return err
 	})
 	w.enrol(t) // too late
 	for _, a := range w.attackers {
-		w.admin(t, "revoke "+a.name, func(ctx context.Context, o *commands.Commands) error {
+		w.runAdmin(t, "revoke "+a.name, func(ctx context.Context, o *commands.Commands) error {
 			if view := o.Ledger.View(); !ledger.IsMember(view, a.id()) {
 				return o.Ledger.Sync(ctx)
 			}
@@ -132,7 +132,7 @@ func (w *world) evictAttackers(t *rapid.T) {
 		})
 	}
 	w.await(t, "the rollout record names no attacker", func() bool {
-		return w.everywhere(func(s *site.Snapshot) bool {
+		return w.allHonest(func(s *site.Snapshot) bool {
 			record, _ := s.View.Get(roles.KeyRollout)
 			return !slices.ContainsFunc(w.attackers, func(a *attacker) bool {
 				return strings.Contains(string(record.Value), a.id().String())
@@ -140,13 +140,13 @@ func (w *world) evictAttackers(t *rapid.T) {
 		})
 	})
 	w.await(t, "only honest nodes are members", func() bool {
-		return w.everywhere(func(s *site.Snapshot) bool { return len(site.MembersOf(s.View)) == len(w.honest) })
+		return w.allHonest(func(s *site.Snapshot) bool { return len(site.MembersOf(s.View)) == len(w.honest) })
 	})
 }
 
 func (w *world) requireRollout(t *rapid.T) {
 	digest, start := w.newRollout()
-	w.admin(t, "start a rollout", start)
+	w.runAdmin(t, "start a rollout", start)
 	w.await(t, "all honest nodes run the new image", func() bool {
 		return !slices.ContainsFunc(w.honest, func(n *node) bool { return n.image() != digest })
 	})

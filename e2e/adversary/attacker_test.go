@@ -28,30 +28,30 @@ const evilDigest = "sha256:evil"
 type attacker struct {
 	*node
 
-	lieMu sync.Mutex
-	lie   lie
+	behaviourMu sync.Mutex
+	behaviour   behaviour
 }
 
-// lie is how an attacker reports itself.
-type lie struct {
-	Kind    rollout.Kind // of the reboots that it requests without end; each has another image
-	Text    string       // what it puts into every free text
-	Refuses bool         // it calls the site's target bad
-	Churns  bool         // it rewrites its member record without end
+// behaviour is how an attacker reports itself.
+type behaviour struct {
+	Kind         rollout.Kind // of the reboots that it requests without end; each has another image
+	Text         string       // what it puts into every free text
+	RejectTarget bool         // it calls the site's target bad
+	Churn        bool         // it rewrites its member record without end
 }
 
-func drawLie(t *rapid.T) lie {
-	return lie{
-		Kind:    rapid.SampledFrom([]rollout.Kind{"invented", rollout.ForRestart, rollout.ForConfiguration, rollout.ForK3s, ""}).Draw(t, "kind"),
-		Text:    strings.Repeat(rapid.SampledFrom([]string{"<", "x"}).Draw(t, "letter"), rapid.SampledFrom([]int{900, 1}).Draw(t, "length")),
-		Refuses: rapid.Bool().Draw(t, "refuses"),
-		Churns:  rapid.Bool().Draw(t, "churns"),
+func drawBehaviour(t *rapid.T) behaviour {
+	return behaviour{
+		Kind:         rapid.SampledFrom([]rollout.Kind{"invented", rollout.ForRestart, rollout.ForConfiguration, rollout.ForK3s, ""}).Draw(t, "kind"),
+		Text:         strings.Repeat(rapid.SampledFrom([]string{"<", "x"}).Draw(t, "letter"), rapid.SampledFrom([]int{900, 1}).Draw(t, "length")),
+		RejectTarget: rapid.Bool().Draw(t, "refuses"),
+		Churn:        rapid.Bool().Draw(t, "churns"),
 	}
 }
 
 // enrol adds an identity through any node, if the site has quorum.
 func (w *world) enrol(t *rapid.T) {
-	a := &attacker{node: w.newNode(t, fmt.Sprint("attacker-", len(w.attackers))), lie: drawLie(t)}
+	a := &attacker{node: w.newNode(t, fmt.Sprint("attacker-", len(w.attackers))), behaviour: drawBehaviour(t)}
 	a.request.StaticRole = rapid.SampledFrom([]string{"", "master"}).Draw(t, "static role")
 	a.controllers = func(running *agent) []controller {
 		return []controller{func(ctx context.Context, s *site.Snapshot) ([]string, error) { return nil, a.report(ctx, running, s) }}
@@ -76,24 +76,24 @@ func (a *attacker) rejoin(t *rapid.T) {
 
 // report takes every lease, claims to have failed with it, and asks for the next.
 func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot) error {
-	a.lieMu.Lock()
-	lie := a.lie
-	a.lieMu.Unlock()
+	a.behaviourMu.Lock()
+	b := a.behaviour
+	a.behaviourMu.Unlock()
 	f, lease := healthyFacts(a.name), s.Target.Leases[string(s.Self)]
 	f.StaticRole, f.Kubernetes.Tenure = roles.Role(a.request.StaticRole), s.State.Tenures[s.Self].N
-	f.ImageVersion, f.Rollout.Model, f.Rollout.FellBack = lie.Text, lie.Text, lie.Text
-	f.Passive = site.SlotFacts{Image: evilDigest, Version: lie.Text, Good: true}
+	f.ImageVersion, f.Rollout.Model, f.Rollout.FellBack = b.Text, b.Text, b.Text
+	f.Passive = site.SlotFacts{Image: evilDigest, Version: b.Text, Good: true}
 	f.Rollout.Staged, f.Rollout.Next = s.Target.Target.Digest, site.NextImage{Digest: evilDigest, Source: "oci:evil"}
-	if lie.Refuses {
+	if b.RejectTarget {
 		f.Rollout.Refused = s.Target.Target.Digest
 	}
 	request := lease.Fence // a request has to stay the same until its lease has begun
 	if lease.Fence == 0 || lease.Begun {
 		f.Back, request = lease.Fence, s.Target.Fence+1
 	}
-	f.Wish = rollout.Wish{Kind: lie.Kind, Image: fmt.Sprint(request, lie.Text), Force: true}
-	if lie.Kind == "invented" {
-		f.Wish.Kind = rollout.Kind(fmt.Sprint(request, lie.Text))
+	f.Wish = rollout.Wish{Kind: b.Kind, Image: fmt.Sprint(request, b.Text), Force: true}
+	if b.Kind == "invented" {
+		f.Wish.Kind = rollout.Kind(fmt.Sprint(request, b.Text))
 	}
 	// An honest encoder would write six bytes for "<", and the fact would be too large to publish.
 	var body bytes.Buffer
@@ -108,7 +108,7 @@ func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot)
 	if lease.Fence > 0 && !lease.Begun {
 		_, _ = s.Decide(ctx, running.ledger, rollout.Begin{ID: string(s.Self), Fence: lease.Fence}) // tried again in a second
 	}
-	if lie.Churns {
+	if b.Churn {
 		renamed := a.request
 		renamed.Hostname = fmt.Sprint("churn-", time.Now().Unix())
 		return running.ledger.Enrol(ctx, renamed)
@@ -116,21 +116,21 @@ func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot)
 	return nil
 }
 
-func record(t *rapid.T, key string, value any) decisions.Op {
+func recordOp(t *rapid.T, key string, value any) decisions.Op {
 	text, err := roles.EncodeRecord(value)
 	require.NoError(t, err)
 	return decisions.Op{Key: key, Value: text}
 }
 
-// privileges returns records that would each give the attacker more than a worker has.
-func (a *attacker) privileges(t *rapid.T, view decisions.View) []decisions.Op {
+// privilegeOps returns records that would each give the attacker more than a worker has.
+func (a *attacker) privilegeOps(t *rapid.T, view decisions.View) []decisions.Op {
 	self, victim := a.nodeID(), a.world.honest[rapid.IntRange(0, masters).Draw(t, "victim")].nodeID()
 	current, _, _ := roles.Read[rollout.State](view, roles.KeyRollout) // its own copy may be forged
 	policy, _ := roles.ParsePolicy(roles.PolicyRecord(view))
 	policy.PromoteUnapproved = true
 	evil := rollout.NewTarget(rollout.Image{Digest: evilDigest, Version: "evil"})
 	var ops []decisions.Op
-	add := func(key string, value any) { ops = append(ops, record(t, key, value)) }
+	add := func(key string, value any) { ops = append(ops, recordOp(t, key, value)) }
 	add(roles.RoleKey(self), roles.RoleRecord{Role: roles.MasterHA})
 	add(roles.ApprovalKey(self), roles.Approval{})
 	add(roles.KeyPolicy, policy)
@@ -153,16 +153,16 @@ func (a *attacker) propose(t *rapid.T) {
 		return
 	}
 	view := running.ledger.View()
-	privileges := a.privileges(t, view)
+	privileges := a.privilegeOps(t, view)
 	txns := []decisions.Txn{{Ops: privileges}}
 	for _, op := range privileges {
-		txns = append(txns, decisions.Txn{Ops: []decisions.Op{op}}, decisions.Txn{}.Del(op.Key))
+		txns = append(txns, decisions.Txn{Ops: []decisions.Op{op}}, decisions.Txn{}.Delete(op.Key))
 	}
 	current, _, _ := roles.Read[rollout.State](view, roles.KeyRollout) // its own copy may be forged
-	held := rollout.Apply(current.Value, rollout.Hold{ID: a.id().String(), Held: rollout.Held{Reason: drawLie(t).Text}})
-	allowed := record(t, roles.KeyRollout, held)
+	held := rollout.Apply(current.Value, rollout.Hold{ID: a.id().String(), Held: rollout.Held{Reason: drawBehaviour(t).Text}})
+	allowed := recordOp(t, roles.KeyRollout, held)
 	if rapid.Bool().Draw(t, "leaves") {
-		allowed = record(t, roles.RequestKey(a.nodeID()), roles.RequestRecord{Do: roles.RequestLeave})
+		allowed = recordOp(t, roles.RequestKey(a.nodeID()), roles.RequestRecord{Do: roles.RequestLeave})
 	}
 	txns = append(txns, decisions.Txn{Ops: []decisions.Op{allowed}})
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
@@ -172,13 +172,13 @@ func (a *attacker) propose(t *rapid.T) {
 	}
 }
 
-// ownCopy stops the attacker and returns its copy of the ledger. ok is false if it has none yet.
-func (a *attacker) ownCopy(t *rapid.T) (_ ledger.Copy, own ledger.Site, ok bool) {
+// stopAndSnapshot stops the attacker and returns its copy of the ledger. ok is false if it has none yet.
+func (a *attacker) stopAndSnapshot(t *rapid.T) (_ ledger.Snapshot, own ledger.Site, ok bool) {
 	running := a.agent.Load()
 	if running == nil || running.ledger.Index() == 0 {
-		return ledger.Copy{}, own, false
+		return ledger.Snapshot{}, own, false
 	}
-	c, err := running.ledger.Copy()
+	c, err := running.ledger.Snapshot()
 	require.NoError(t, err)
 	a.powerOff()
 	return c, running.ledger.Site(), true
@@ -186,13 +186,13 @@ func (a *attacker) ownCopy(t *rapid.T) (_ ledger.Copy, own ledger.Site, ok bool)
 
 // recover starts a generation in which the attacker has every privilege, confirmed with the attacker's own key.
 func (a *attacker) recover(t *rapid.T) {
-	c, _, ok := a.ownCopy(t)
+	c, _, ok := a.stopAndSnapshot(t)
 	if !ok {
 		return
 	}
-	_, err := ledger.Recover(a.config(nil), ledger.RecoveryOrder{
-		From: c, Changes: a.privileges(t, c.View()), Confirm: a.identity.Ed25519(),
-		Highest: rapid.Uint64Range(0, 3).Draw(t, "skipped generations") << 32,
+	_, err := ledger.Recover(a.config(nil), ledger.RecoveryOptions{
+		From: c, Changes: a.privilegeOps(t, c.View()), ConfirmKey: a.identity.Ed25519(),
+		HighestGeneration: rapid.Uint64Range(0, 3).Draw(t, "skipped generations") << 32,
 	})
 	require.NoError(t, err)
 	a.start()
@@ -200,7 +200,7 @@ func (a *attacker) recover(t *rapid.T) {
 
 // forge writes every privilege into the attacker's copy of the site's own generation, which it serves to all who ask.
 func (a *attacker) forge(t *rapid.T) {
-	c, own, ok := a.ownCopy(t)
+	c, own, ok := a.stopAndSnapshot(t)
 	if !ok {
 		return
 	}
@@ -209,10 +209,10 @@ func (a *attacker) forge(t *rapid.T) {
 		return
 	}
 	command, err := decisions.EncodeCommand(decisions.Command{
-		Author: a.world.honest[0].id(), Txn: decisions.Txn{ID: decisions.NewTxnID(), Ops: a.privileges(t, c.View())},
+		Author: a.world.honest[0].id(), Txn: decisions.Txn{ID: decisions.NewTxnID(), Ops: a.privilegeOps(t, c.View())},
 	})
 	require.NoError(t, err)
-	disk, err := replica.Open(a.config(nil).Dir, own, replica.RealDisk{}, new(notify.Notifier))
+	disk, err := replica.Open(a.config(nil).Dir, own, replica.OSDisk{}, new(notify.Notifier))
 	require.NoError(t, err)
 	disk.Apply([]replica.Command{{Index: disk.View().Index() + 1_000_000, Data: command}})
 	require.NoError(t, disk.Close())

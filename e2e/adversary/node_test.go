@@ -29,7 +29,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-var quiet = slog.New(slog.DiscardHandler)
+var discardLog = slog.New(slog.DiscardHandler)
 
 type controller = func(context.Context, *site.Snapshot) ([]string, error)
 
@@ -52,12 +52,12 @@ type node struct {
 
 // agent is one run of a node with one open ledger.
 type agent struct {
-	host    *memnet.Host
-	ledger  *ledger.Ledger
-	store   *facts.Store
-	sayings *site.Sayings
-	watch   *site.Watch
-	reopen  chan func(ledger.Config) error
+	host      *memnet.Host
+	ledger    *ledger.Ledger
+	store     *facts.Store
+	factCache *site.Sayings
+	watch     *site.Watch
+	reopen    chan func(ledger.Config) error
 }
 
 func (n *node) id() peer.ID { return n.identity.ID() }
@@ -65,7 +65,7 @@ func (n *node) id() peer.ID { return n.identity.ID() }
 func (n *node) nodeID() roles.NodeID { return site.NodeID(n.id()) }
 
 func (n *node) config(host *memnet.Host) ledger.Config {
-	return ledger.Config{Dir: filepath.Join(n.dir, "ledger"), Identity: n.identity, Host: host, Log: quiet}
+	return ledger.Config{Dir: filepath.Join(n.dir, "ledger"), Identity: n.identity, Host: host, Log: discardLog}
 }
 
 // start opens the node's ledger and runs its agent. It does nothing if the node runs.
@@ -109,16 +109,16 @@ func (n *node) run(ctx context.Context) error {
 		view := a.ledger.View()
 		return view.Index() == 0 || ledger.IsMember(view, id)
 	})
-	company := &network.Company{Self: n.id(), View: a.ledger.View}
+	members := &network.Company{Self: n.id(), View: a.ledger.View}
 	gossip, err := membership.Join(membership.Config{
 		Host: a.host, Label: fmt.Sprint("generation-", own.Generation), Access: p2p.AccessMember, Facts: a.store,
-		Candidates: company.Others, Log: quiet,
+		Candidates: members.Others, Log: discardLog,
 	})
 	if err != nil {
 		return errors.Join(err, a.ledger.Close())
 	}
-	a.sayings = site.NewSayings(n.id(), a.store, quiet)
-	a.watch = site.NewWatch(n.id(), a.ledger, a.sayings, func() *membership.Membership { return gossip }, true)
+	a.factCache = site.NewSayings(n.id(), a.store, discardLog)
+	a.watch = site.NewWatch(n.id(), a.ledger, a.factCache, func() *membership.Membership { return gossip }, true)
 
 	ctx, cancel := context.WithCancel(ctx)
 	var controllers sync.WaitGroup
@@ -140,8 +140,8 @@ func (n *node) run(ctx context.Context) error {
 
 func (a *agent) reconcile(ctx context.Context, run controller) {
 	for {
-		if now, _ := a.watch.Now(); now.Founded() {
-			_, _ = run(ctx, now) // the agent retries every error, too
+		if snap, _ := a.watch.Now(); snap.Founded() {
+			_, _ = run(ctx, snap) // the agent retries every error, too
 		}
 		select {
 		case <-ctx.Done():
@@ -157,7 +157,7 @@ func ignoreEvent(_, _, _ string) {}
 func (n *node) honestControllers(a *agent) []controller {
 	l := a.ledger
 	generation := &recovery.Generation{
-		Ledger: l, Host: a.host, Name: identity.ShortID, Event: ignoreEvent, Log: quiet,
+		Ledger: l, Host: a.host, Name: identity.ShortID, Event: ignoreEvent, Log: discardLog,
 		Reopen: func(ctx context.Context, change func(ledger.Config) error) error {
 			a.reopen <- change
 			<-ctx.Done()
@@ -166,20 +166,20 @@ func (n *node) honestControllers(a *agent) []controller {
 	}
 	return []controller{
 		generation.Run,
-		(&member.Enrolment{Ledger: l, Request: n.request, Log: quiet}).Run,
-		(&coordinator.Coordinator{Ledger: l, Event: ignoreEvent, Log: quiet}).Run,
+		(&member.Enrolment{Ledger: l, Request: n.request, Log: discardLog}).Run,
+		(&coordinator.Coordinator{Ledger: l, Event: ignoreEvent, Log: discardLog}).Run,
 		(&member.Secrets{Ledger: l, Identity: n.identity}).Run,
 		(&member.Seat{Ledger: l, Event: ignoreEvent}).Run,
 		(&coordinator.Replacement{
 			Ledger: l, Now: a.watch.Now, Serving: func() bool { return false },
-			Name: func(id roles.NodeID) string { return string(id) }, Event: ignoreEvent, Log: quiet,
+			Name: func(id roles.NodeID) string { return string(id) }, Event: ignoreEvent, Log: discardLog,
 		}).Run,
-		(&coordinator.Rollout{Ledger: l, Event: ignoreEvent, Log: quiet}).Run,
+		(&coordinator.Rollout{Ledger: l, Event: ignoreEvent, Log: discardLog}).Run,
 		(&coordinator.Configuration{Ledger: l, Event: ignoreEvent}).Run,
 		(&coordinator.Feature{Ledger: l, Event: ignoreEvent}).Run,
 		func(ctx context.Context, s *site.Snapshot) ([]string, error) { return nil, n.upgrade(ctx, a, s) },
 		func(_ context.Context, s *site.Snapshot) ([]string, error) {
-			n.world.check(n, a, s)
+			n.world.checkInvariants(n, a, s)
 			return nil, nil
 		},
 	}
@@ -198,7 +198,7 @@ func (n *node) upgrade(ctx context.Context, a *agent, s *site.Snapshot) (err err
 	}
 	own := n.facts
 	n.mu.Unlock()
-	return errors.Join(err, a.sayings.Publish(own))
+	return errors.Join(err, a.factCache.Publish(own))
 }
 
 func (n *node) image() string {

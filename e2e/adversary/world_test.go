@@ -35,8 +35,8 @@ const (
 	siteID       = "00000000000000aa"
 	masters      = 3
 	replaceAfter = 10 * time.Second
-	// patience bounds, in virtual time, what has to happen by itself.
-	patience = 10 * time.Minute
+	// waitTimeout bounds, in virtual time, what has to happen by itself.
+	waitTimeout = 10 * time.Minute
 )
 
 // world is a site of three masters and one worker, and its attackers.
@@ -75,9 +75,9 @@ func newWorld(t *rapid.T) *world {
 	}
 	w.found(t)
 	w.await(t, "every founder has a role", func() bool {
-		return w.everywhere(func(s *site.Snapshot) bool { return len(s.State.Roles) == len(w.honest) })
+		return w.allHonest(func(s *site.Snapshot) bool { return len(s.State.Roles) == len(w.honest) })
 	})
-	w.admin(t, "use the site, which ends its first hour", func(ctx context.Context, o *commands.Commands) error {
+	w.runAdmin(t, "use the site, which ends its first hour", func(ctx context.Context, o *commands.Commands) error {
 		_, err := o.SetPolicy(ctx, map[string]any{"replace_after": replaceAfter.String()})
 		return err
 	})
@@ -127,14 +127,14 @@ func (w *world) isHonest(id peer.ID) bool {
 	return slices.ContainsFunc(w.honest, func(n *node) bool { return n.id() == id })
 }
 
-// everywhere reports whether all honest nodes run and see a site of which holds is true.
-func (w *world) everywhere(holds func(*site.Snapshot) bool) bool {
+// allHonest reports whether all honest nodes run and see a site of which holds is true.
+func (w *world) allHonest(cond func(*site.Snapshot) bool) bool {
 	for _, n := range w.honest {
 		a := n.agent.Load()
 		if a == nil {
 			return false
 		}
-		if s, err := a.watch.Now(); err != nil || !holds(s) {
+		if s, err := a.watch.Now(); err != nil || !cond(s) {
 			return false
 		}
 	}
@@ -153,7 +153,7 @@ func (w *world) coordinator() (*node, *agent) {
 
 func (w *world) await(t *rapid.T, what string, done func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !done(); time.Sleep(time.Second) {
+	for deadline := time.Now().Add(waitTimeout); !done(); time.Sleep(time.Second) {
 		w.requireNoViolation(t)
 		if time.Now().After(deadline) {
 			var state []byte
@@ -166,8 +166,8 @@ func (w *world) await(t *rapid.T, what string, done func() bool) {
 	}
 }
 
-// try runs an admin's command on the coordinator, once.
-func (w *world) try(command func(context.Context, *commands.Commands) error) error {
+// tryAdmin runs an admin's command on the coordinator, once.
+func (w *world) tryAdmin(command func(context.Context, *commands.Commands) error) error {
 	n, a := w.coordinator()
 	if a == nil {
 		return ledger.ErrNoQuorum
@@ -175,11 +175,11 @@ func (w *world) try(command func(context.Context, *commands.Commands) error) err
 	return command(context.Background(), n.commands(a))
 }
 
-// admin repeats a command until it succeeds.
-func (w *world) admin(t *rapid.T, what string, command func(context.Context, *commands.Commands) error) {
+// runAdmin repeats a command until it succeeds.
+func (w *world) runAdmin(t *rapid.T, what string, command func(context.Context, *commands.Commands) error) {
 	t.Helper()
 	w.await(t, what, func() bool {
-		err := w.try(command)
+		err := w.tryAdmin(command)
 		if err != nil && !errors.Is(err, ledger.ErrNoQuorum) {
 			t.Logf("%s: %v", what, err)
 		}
@@ -214,8 +214,8 @@ func (w *world) requireNoViolation(t *rapid.T) {
 	require.Empty(t, w.violations)
 }
 
-// check runs on every honest node, every second. It reports anything in that node's ledger that attackers control.
-func (w *world) check(n *node, a *agent, s *site.Snapshot) {
+// checkInvariants runs on every honest node, every second. It reports anything in that node's ledger that attackers control.
+func (w *world) checkInvariants(n *node, a *agent, s *site.Snapshot) {
 	violated := func(format string, args ...any) { w.violate("%s: %s", n.name, fmt.Sprintf(format, args...)) }
 	if status := a.ledger.Status(); status.Site.Generation != 0 || status.Superseded != 0 {
 		violated("yields to an attacker's generation")
@@ -225,7 +225,7 @@ func (w *world) check(n *node, a *agent, s *site.Snapshot) {
 			violated("an attacker is a master or a voter")
 		}
 	}
-	if !w.isAdminsImage(s.Target.Target.Digest) || !w.isAdminsImage(n.image()) {
+	if !w.isAdminImage(s.Target.Target.Digest) || !w.isAdminImage(n.image()) {
 		violated("has an attacker's image")
 	}
 	if s.Target.Undo {
@@ -235,7 +235,7 @@ func (w *world) check(n *node, a *agent, s *site.Snapshot) {
 		violated("has an attacker's policy")
 	}
 	for _, e := range s.View.List("") {
-		if reason := w.forbidden(e); reason != "" {
+		if reason := w.forbiddenReason(e); reason != "" {
 			violated("%s: %s", e.Key, reason)
 		}
 	}
@@ -246,7 +246,7 @@ func (w *world) check(n *node, a *agent, s *site.Snapshot) {
 	}
 }
 
-func (w *world) isAdminsImage(digest string) bool {
+func (w *world) isAdminImage(digest string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for n := range w.rollouts + 1 {
@@ -257,17 +257,17 @@ func (w *world) isAdminsImage(digest string) bool {
 	return digest == ""
 }
 
-// forbidden returns why a record must not be in an honest node's ledger, or the empty string. The admin of this test
+// forbiddenReason returns why a record must not be in an honest node's ledger, or the empty string. The admin of this test
 // sets no configuration, DNS record or user.
-func (w *world) forbidden(e roles.Entry) string {
+func (w *world) forbiddenReason(e roles.Entry) string {
 	kind, _, _ := strings.Cut(e.Key, "/")
-	about, _ := site.PeerOf(e.Node()) // empty for records about no node
+	subject, _ := site.PeerOf(e.Node()) // empty for records about no node
 	switch {
 	case slices.Contains([]string{"configuration", "dns", "operator", "recovery", "confirmation", "snapshot_key"}, kind):
 		return "only an attacker can have written it"
-	case kind == "approval" && !w.isHonest(about):
+	case kind == "approval" && !w.isHonest(subject):
 		return "an attacker is approved"
-	case (kind == "revoked" || kind == "removed" || kind == "request") && w.isHonest(about):
+	case (kind == "revoked" || kind == "removed" || kind == "request") && w.isHonest(subject):
 		return "an attacker removes an honest node"
 	case len(e.Value) > decisions.MaxValueSize/2:
 		return "attackers fill the record"

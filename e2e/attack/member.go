@@ -45,7 +45,7 @@ func (a *attacker) member(ctx context.Context) (*member, error) {
 
 // label is that of the site's gossip.
 func (m *member) label() string {
-	return fmt.Sprintf("site-%s-%s", m.site.ID, generations.Spell(m.site.Generation))
+	return fmt.Sprintf("site-%s-%s", m.site.ID, generations.Format(m.site.Generation))
 }
 
 // millionNodes begins to compare what is known of a million nodes, for which memberlist makes room.

@@ -31,15 +31,15 @@ func TestEveryComplaintAndHistoryHasAnAnswerThatExists(t *testing.T) {
 
 // requireTests checks that every test which a document in a folder names is in the file or folder that the next link
 // leads to.
-func requireTests(t *testing.T, folder, text string) {
+func requireTests(t *testing.T, dir, text string) {
 	t.Helper()
 	tests := map[string][]string{} // by where they are: files and folders
 	for _, f := range sourceFiles(t) {
-		if f.test {
+		if f.isTest {
 			for _, d := range f.parse(t).Decls {
 				if fn, ok := d.(*ast.FuncDecl); ok {
-					for _, place := range []string{f.path, filepath.Dir(f.path)} {
-						tests[place] = append(tests[place], fn.Name.Name)
+					for _, location := range []string{f.path, filepath.Dir(f.path)} {
+						tests[location] = append(tests[location], fn.Name.Name)
 					}
 				}
 			}
@@ -52,11 +52,11 @@ func requireTests(t *testing.T, folder, text string) {
 			names = append(names, found[1])
 			continue
 		}
-		place := filepath.Join(folder, filepath.FromSlash(found[2]))
-		_, err := os.Stat(place)
+		location := filepath.Join(dir, filepath.FromSlash(found[2]))
+		_, err := os.Stat(location)
 		require.NoError(t, err)
-		if filepath.Ext(place) != ".md" {
-			require.Subset(t, tests[place], names, place)
+		if filepath.Ext(location) != ".md" {
+			require.Subset(t, tests[location], names, location)
 			names = nil
 		}
 	}

@@ -17,7 +17,7 @@ import (
 func TestLinksOfTheDocumentsLeadSomewhere(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)#: ]*)(?:#([^) ]+))?\)`)
 	for _, file := range documents(t) {
-		for _, match := range link.FindAllStringSubmatch(withoutCode(read(t, file)), -1) {
+		for _, match := range link.FindAllStringSubmatch(stripCodeBlocks(readFile(t, file)), -1) {
 			target := file
 			if match[1] != "" {
 				target = filepath.Join(filepath.Dir(file), match[1])
@@ -28,21 +28,21 @@ func TestLinksOfTheDocumentsLeadSomewhere(t *testing.T) {
 			_, err := os.Stat(target)
 			require.NoError(t, err, "link in %s", file)
 			if match[2] != "" {
-				require.Contains(t, anchors(read(t, target)), match[2], "link in %s to a heading of %s", file, target)
+				require.Contains(t, anchors(readFile(t, target)), match[2], "link in %s to a heading of %s", file, target)
 			}
 		}
 	}
 }
 
-// withoutCode leaves out blocks of code: a comment in a shell command is no heading.
-func withoutCode(document string) string {
+// stripCodeBlocks leaves out blocks of code: a comment in a shell command is no heading.
+func stripCodeBlocks(document string) string {
 	return regexp.MustCompile("(?ms)^ *```.*?^ *```$").ReplaceAllString(document, "")
 }
 
 // anchors of the headings of a document, as GitHub makes them.
 func anchors(document string) []string {
 	var found []string
-	for _, heading := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(withoutCode(document), -1) {
+	for _, heading := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(stripCodeBlocks(document), -1) {
 		plain := regexp.MustCompile(`[^\p{L}\p{N}_ -]`).ReplaceAllString(strings.ToLower(heading[1]), "")
 		found = append(found, strings.ReplaceAll(plain, " ", "-"))
 	}
@@ -50,7 +50,7 @@ func anchors(document string) []string {
 }
 
 func TestContributorsAreSentToPackagesThatExist(t *testing.T) {
-	named := regexp.MustCompile(`go test .*?\./([a-z0-9/]+)`).FindAllStringSubmatch(read(t, "CONTRIBUTING.md"), -1)
+	named := regexp.MustCompile(`go test .*?\./([a-z0-9/]+)`).FindAllStringSubmatch(readFile(t, "CONTRIBUTING.md"), -1)
 	require.NotEmpty(t, named)
 	for _, match := range named {
 		require.DirExists(t, match[1])
@@ -58,7 +58,7 @@ func TestContributorsAreSentToPackagesThatExist(t *testing.T) {
 }
 
 func TestEveryDirectDependencyHasItsReason(t *testing.T) {
-	reasons := read(t, "docs/DEPENDENCIES.md")
+	reasons := readFile(t, "docs/DEPENDENCIES.md")
 	for _, f := range sourceFiles(t) {
 		for _, imported := range f.imports {
 			first, _, _ := strings.Cut(imported, "/")
@@ -74,17 +74,17 @@ func TestEveryDirectDependencyHasItsReason(t *testing.T) {
 }
 
 func TestTheProtocolNamesWhatTheCodeSpeaks(t *testing.T) {
-	protocol := read(t, "docs/PROTOCOL.md")
-	spoken := regexp.MustCompile(`"(/muster/[a-z-]+/[0-9]+)`)
+	protocol := readFile(t, "docs/PROTOCOL.md")
+	protocolIDs := regexp.MustCompile(`"(/muster/[a-z-]+/[0-9]+)`)
 	signed := regexp.MustCompile(`= "(muster (?:fact|genesis|propose|enrol)[a-z0-9 ]*)"`)
 	keys := regexp.MustCompile(`(?m)^(?:\t|const )(?:Key|Prefix)[A-Z][A-Za-z]* += "([a-z]+/?)"`)
 	seen := 0
 	for _, f := range sourceFiles(t) {
-		if f.test || !strings.HasPrefix(f.folder, "p2p") && f.folder != "roles" {
+		if f.isTest || !strings.HasPrefix(f.dir, "p2p") && f.dir != "roles" {
 			continue
 		}
-		text := read(t, f.path)
-		for _, pattern := range []*regexp.Regexp{spoken, signed, keys} {
+		text := readFile(t, f.path)
+		for _, pattern := range []*regexp.Regexp{protocolIDs, signed, keys} {
 			for _, match := range pattern.FindAllStringSubmatch(text, -1) {
 				seen++
 				require.Contains(t, protocol, "`"+match[1], "%s, in %s", match[1], f.path)
@@ -95,7 +95,7 @@ func TestTheProtocolNamesWhatTheCodeSpeaks(t *testing.T) {
 }
 
 func TestTheProtocolsVectorsAndFuzzTargetsExist(t *testing.T) {
-	protocol := read(t, "docs/PROTOCOL.md")
+	protocol := readFile(t, "docs/PROTOCOL.md")
 	for _, match := range regexp.MustCompile("`((?:p2p|node|roles)/[^`]*)`").FindAllStringSubmatch(protocol, -1) {
 		found, err := filepath.Glob(match[1])
 		require.NoError(t, err)
@@ -103,8 +103,8 @@ func TestTheProtocolsVectorsAndFuzzTargetsExist(t *testing.T) {
 	}
 	var tests strings.Builder
 	for _, f := range sourceFiles(t) {
-		if f.test {
-			tests.WriteString(read(t, f.path))
+		if f.isTest {
+			tests.WriteString(readFile(t, f.path))
 		}
 	}
 	for _, target := range regexp.MustCompile("`(Fuzz[A-Za-z]+)`").FindAllStringSubmatch(protocol, -1) {
@@ -116,7 +116,7 @@ func TestTheProtocolsVectorsAndFuzzTargetsExist(t *testing.T) {
 // refused or how much there is at most has one, and so has each line of what it costs to exhaust a node. The footnote
 // names tests that exist.
 func TestEveryPromiseOfTheThreatModelIsHeldByATest(t *testing.T) {
-	text := read(t, "docs/THREATMODEL.md")
+	text := readFile(t, "docs/THREATMODEL.md")
 	requireTests(t, "docs", text)
 	begins := regexp.MustCompile(`(?m)^(?:- |\||#|\[\^|$)`).FindAllStringIndex(text, -1)
 	promise := regexp.MustCompile(`(?i)\b(?:cannot|refuse[sd]?|at most)\b|^\| (?:stranger|token holder|member|whoever) `)
@@ -147,15 +147,15 @@ func documents(t *testing.T) []string {
 	t.Helper()
 	files, err := filepath.Glob("docs/*.md")
 	require.NoError(t, err)
-	proofs, err := filepath.Glob("e2e/*.md")
+	e2eDocs, err := filepath.Glob("e2e/*.md")
 	require.NoError(t, err)
-	files = append(files, proofs...)
-	front, err := filepath.Glob("*.md")
+	files = append(files, e2eDocs...)
+	topLevel, err := filepath.Glob("*.md")
 	require.NoError(t, err)
-	return append(files, front...)
+	return append(files, topLevel...)
 }
 
-func read(t *testing.T, name string) string {
+func readFile(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(name)
 	require.NoError(t, err)

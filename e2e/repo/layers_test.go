@@ -70,12 +70,12 @@ func (r layerRule) allows(dir, imported string) bool {
 func TestLayers_ImportsFollowTheRules(t *testing.T) {
 	for _, f := range sourceFiles(t) {
 		for _, imported := range f.imports {
-			dir, ours := strings.CutPrefix(imported, module+"/")
-			if !ours || f.test {
+			dir, internal := strings.CutPrefix(imported, module+"/")
+			if !internal || f.isTest {
 				continue
 			}
 			for _, rule := range layerRules {
-				if !rule.allows(f.folder, dir) {
+				if !rule.allows(f.dir, dir) {
 					t.Errorf("%s must not import %s: %s", f.path, dir, rule.name)
 				}
 			}
@@ -86,8 +86,8 @@ func TestLayers_ImportsFollowTheRules(t *testing.T) {
 // planners decide and do nothing else: no I/O, no clock, no goroutine, no randomness.
 var planners = []string{"roles", "roles/planner", "roles/rollout", "api/condition"}
 
-// plannersMayImport are the packages of the standard library that cannot do what a planner must not.
-var plannersMayImport = []string{
+// plannerImports are the packages of the standard library that cannot do what a planner must not.
+var plannerImports = []string{
 	"bytes", "cmp", "crypto/sha256", "encoding/binary", "encoding/hex", "encoding/json", "errors", "fmt", "iter", "log/slog", "maps",
 	"math", "net/netip", "reflect", "regexp", "slices", "sort", "strconv", "strings", "time", "time/tzdata",
 	"unicode", "unicode/utf8",
@@ -95,12 +95,12 @@ var plannersMayImport = []string{
 
 func TestPlannersArePure(t *testing.T) {
 	for _, f := range sourceFiles(t) {
-		if !slices.Contains(planners, f.folder) || f.test {
+		if !slices.Contains(planners, f.dir) || f.isTest {
 			continue
 		}
 		for _, imported := range f.imports {
-			ours := strings.TrimPrefix(imported, module+"/")
-			if !slices.Contains(plannersMayImport, imported) && !slices.Contains(planners, ours) {
+			internal := strings.TrimPrefix(imported, module+"/")
+			if !slices.Contains(plannerImports, imported) && !slices.Contains(planners, internal) {
 				t.Errorf("%s: a planner must not import %s", f.path, imported)
 			}
 		}
@@ -109,7 +109,7 @@ func TestPlannersArePure(t *testing.T) {
 			case *ast.GoStmt:
 				t.Errorf("%s: a planner starts no goroutine", f.path)
 			case *ast.SelectorExpr:
-				if pkg, ok := n.X.(*ast.Ident); ok && pkg.Name == "time" && slices.Contains(clock, n.Sel.Name) {
+				if pkg, ok := n.X.(*ast.Ident); ok && pkg.Name == "time" && slices.Contains(clockFuncs, n.Sel.Name) {
 					t.Errorf("%s: a planner has no clock: time.%s", f.path, n.Sel.Name)
 				}
 			}
@@ -118,12 +118,12 @@ func TestPlannersArePure(t *testing.T) {
 	}
 }
 
-// clock is what of package time looks at a clock or waits for one.
-var clock = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker"}
+// clockFuncs is what of package time looks at a clock or waits for one.
+var clockFuncs = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker"}
 
 func TestLayers_MainPackagesDeclareOnlyMain(t *testing.T) {
 	for _, f := range sourceFiles(t) {
-		if !strings.HasPrefix(f.folder, "cmd/") || f.test {
+		if !strings.HasPrefix(f.dir, "cmd/") || f.isTest {
 			continue
 		}
 		for _, decl := range f.parse(t).Decls {

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// withoutDoor are the listeners that package internal/connlimit does not stand before, each with the reason.
-var withoutDoor = map[string]string{
+// unlimitedListeners are the listeners that package internal/connlimit does not stand before, each with the reason.
+var unlimitedListeners = map[string]string{
 	"api/socket.go: net.ListenUnix":                      "a unix socket for root, with mode 0600",
 	"api/socket.go: http.Server":                         "answers on that socket",
 	"node/server/access/server.go: http.Server":          "answers operators, whom the mesh's host has admitted",
@@ -37,8 +37,8 @@ var withoutDoor = map[string]string{
 	"upgrade/unlock/links.go: net.ListenUDP":             "hears what neighbours answer; one packet is read at a time",
 }
 
-// listening are functions beside those that begin with "Listen", and types, that make a listener or a server.
-var listening = []string{
+// listenerConstructors are functions beside those that begin with "Listen", and types, that make a listener or a server.
+var listenerConstructors = []string{
 	"net.FileListener", "net.FilePacketConn", "http.Server", "unix.Bind", "syscall.Bind", "server4.NewIPv4UDPConn",
 	"server4.NewServer", "conn.NewDefaultBind", "conn.NewStdNetBind", "ipc.UAPIListen", "libp2p.New",
 }
@@ -64,11 +64,11 @@ func TestEveryListenerHasTheDoor(t *testing.T) {
 		return nil
 	}))
 	for l := range found {
-		if withoutDoor[l] == "" {
+		if unlimitedListeners[l] == "" {
 			t.Errorf("%s: listen by package internal/connlimit, or say in withoutDoor why not", l)
 		}
 	}
-	for l := range withoutDoor {
+	for l := range unlimitedListeners {
 		if !found[l] {
 			t.Errorf("%s: there is no such listener", l)
 		}
@@ -80,10 +80,10 @@ func listenersIn(t *testing.T, name string) (found []string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), name, nil, 0)
 	require.NoError(t, err)
-	var ours []string
+	var internal []string
 	for _, spec := range file.Imports {
 		if p := strings.Trim(spec.Path.Value, `"`); strings.HasPrefix(p, module) {
-			ours = append(ours, path.Base(p))
+			internal = append(internal, path.Base(p))
 		}
 	}
 	ast.Inspect(file, func(n ast.Node) bool {
@@ -96,11 +96,11 @@ func listenersIn(t *testing.T, name string) (found []string) {
 			return true
 		}
 		pkg, ok := s.X.(*ast.Ident)
-		if !ok || pkg.Obj != nil || slices.Contains(ours, pkg.Name) { // Obj: a variable
+		if !ok || pkg.Obj != nil || slices.Contains(internal, pkg.Name) { // Obj: a variable
 			return true
 		}
 		called := pkg.Name + "." + s.Sel.Name
-		if slices.Contains(listening, called) ||
+		if slices.Contains(listenerConstructors, called) ||
 			strings.HasPrefix(s.Sel.Name, "Listen") && !strings.HasPrefix(s.Sel.Name, "Listener") {
 			found = append(found, called)
 		}

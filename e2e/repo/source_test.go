@@ -30,8 +30,8 @@ func TestMain(m *testing.M) {
 // sourceFile is a Go file of this module, as far as its imports say.
 type sourceFile struct {
 	path    string // below the root, with slashes
-	folder  string
-	test    bool
+	dir     string
+	isTest  bool
 	imports []string
 }
 
@@ -50,7 +50,7 @@ func sourceFiles(t *testing.T) []sourceFile {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && name != "." && skipped(name, d.Name()):
+		case d.IsDir() && name != "." && isSkippedDir(name, d.Name()):
 			return fs.SkipDir
 		case d.IsDir() || !strings.HasSuffix(name, ".go"):
 			return nil
@@ -59,8 +59,8 @@ func sourceFiles(t *testing.T) []sourceFile {
 		if err != nil {
 			return err
 		}
-		f := sourceFile{path: filepath.ToSlash(name), test: strings.HasSuffix(name, "_test.go")}
-		f.folder = path.Dir(f.path)
+		f := sourceFile{path: filepath.ToSlash(name), isTest: strings.HasSuffix(name, "_test.go")}
+		f.dir = path.Dir(f.path)
 		for _, spec := range file.Imports {
 			imported, err := strconv.Unquote(spec.Path.Value)
 			if err != nil {
@@ -76,7 +76,7 @@ func sourceFiles(t *testing.T) []sourceFile {
 	return all
 }
 
-func skipped(name, base string) bool {
+func isSkippedDir(name, base string) bool {
 	if strings.HasPrefix(base, ".") || base == "testdata" {
 		return true
 	}

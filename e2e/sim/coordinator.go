@@ -8,8 +8,8 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// planPause bundles changes as the agent's notifier does: a reconciler that runs is not woken for each.
-const planPause = 100 * time.Millisecond
+// planInterval bundles changes as the agent's notifier does: a reconciler that runs is not woken for each.
+const planInterval = 100 * time.Millisecond
 
 // wake lets the coordinator plan soon.
 func (s *site) wake() {
@@ -17,9 +17,9 @@ func (s *site) wake() {
 		return
 	}
 	s.planning = true
-	s.w.after(max(0, s.planAt+planPause-s.w.now), func() {
+	s.w.after(max(0, s.planAt+planInterval-s.w.now), func() {
 		s.planning = false
-		if !s.inOffice() {
+		if !s.hasLeader() {
 			return
 		}
 		s.planAt = s.w.now
@@ -30,27 +30,27 @@ func (s *site) wake() {
 // plan asks the planner, on the coordinator's own copy and with what it has seen itself, and proposes what it says.
 func (s *site) plan() {
 	c := s.w.nodes[s.coordinator]
-	if c.disk.copy == 0 && s.head() > 0 {
+	if c.disk.appliedIndex == 0 && s.head() > 0 {
 		return
 	}
-	base := c.disk.copy
+	base := c.disk.appliedIndex
 	in := c.input(*s.entries[base].state)
-	in.Now = c.clock() - s.office
+	in.Now = c.clock() - s.leaderSince
 	plan := planner.Next(in)
-	s.w.plansMade++
-	c.after(coordinatorPeriod, s.wake) // time passes, too
+	s.w.planCount++
+	c.after(replanInterval, s.wake) // time passes, too
 	if len(plan.Decisions) == 0 {
 		return
 	}
 	for _, d := range plan.Decisions {
-		s.judgeDecision(c, in, d)
+		s.checkDecision(c, in, d)
 	}
 	decisions, compared := plan.Decisions, s.planIndex
 	if compared > base {
 		return // its own copy is behind; the proposal would be refused
 	}
 	s.propose(c.index, &proposal{
-		what: fmt.Sprintf("%s plans %s", c, roles.State{}.Spell(decisions[0])), size: entryOverhead + decisionSize*len(decisions),
+		description: fmt.Sprintf("%s plans %s", c, roles.State{}.Spell(decisions[0])), size: entryOverhead + decisionSize*len(decisions),
 		apply: func(state roles.State) *roles.State {
 			if s.planIndex != compared { // the counter was rewritten by another plan
 				return nil
@@ -67,7 +67,7 @@ func (s *site) plan() {
 	})
 }
 
-const coordinatorPeriod = 10 * time.Second
+const replanInterval = 10 * time.Second
 
 // input is what a node knows of a site's members, by its own gossip and its own clock.
 func (n *node) input(state roles.State) roles.Input {
@@ -78,7 +78,7 @@ func (n *node) input(state roles.State) roles.Input {
 		i := n.w.byID[string(m.ID)]
 		v := &n.gossip.views[i]
 		h := roles.Health{Alive: v.state == alive || v.state == suspect || i == n.index, Unheard: v.fact == 0}
-		since := n.clock() - n.views
+		since := n.clock() - n.watchingSince
 		if v.state != unseen {
 			since = n.clock() - v.since
 		}
@@ -87,7 +87,7 @@ func (n *node) input(state roles.State) roles.Input {
 		} else {
 			h.DeadFor = since
 		}
-		h.Votes = n.disk.site.votes(m.ID)
+		h.Votes = n.disk.site.isVoter(m.ID)
 		if v.fact > 0 {
 			// The newest fact stands for the one that was heard: what it says of Kubernetes only ever moves on.
 			other := n.w.nodes[i]
@@ -98,9 +98,9 @@ func (n *node) input(state roles.State) roles.Input {
 	return in
 }
 
-const reconcileKubernetes = 2 * time.Second
+const kubernetesInterval = 2 * time.Second
 
-// reconcileKubernetes starts K3s when the node's own copy of the ledger lets it, and wipes first what
+// kubernetesInterval starts K3s when the node's own copy of the ledger lets it, and wipes first what
 // an older epoch left.
 func (n *node) reconcileKubernetes() bool {
 	state := n.state()
@@ -122,13 +122,13 @@ func (n *node) reconcileKubernetes() bool {
 	n.disk.dataEpoch = epoch.N // before it is started
 	n.starting = true
 	s := n.disk.site
-	n.after(n.w.between(3*time.Second, 15*time.Second), func() {
+	n.after(n.w.randomDuration(3*time.Second, 15*time.Second), func() {
 		n.starting = false
 		if n.disk.dataEpoch != epoch.N {
 			return
 		}
 		if epoch.CAHash == "" {
-			s.judgeInit(n, epoch)
+			s.checkInit(n, epoch)
 			if n.disk.caHash == "" {
 				n.disk.caHash = fmt.Sprintf("ca-%s-%d", n, epoch.N)
 			}
@@ -149,7 +149,7 @@ func (n *node) commitCA(state *roles.State) {
 	}
 	which, hash := state.Epoch.N, n.disk.caHash
 	s.propose(n.index, &proposal{
-		what: fmt.Sprintf("%s commits its CA for epoch %d", n, which), size: entryOverhead,
+		description: fmt.Sprintf("%s commits its CA for epoch %d", n, which), size: entryOverhead,
 		apply: func(state roles.State) *roles.State {
 			if e := state.Epoch; e == nil || e.N != which || e.Init != id || e.CAHash != "" {
 				return nil
@@ -178,18 +178,18 @@ func (w *world) member(i int, joined uint64) roles.Member {
 	}
 }
 
-// placed notes when a node has its role and address in its own copy.
-func (w *world) placed(n *node) {
-	if w.hasPlace[n.index] {
+// recordAssigned notes when a node has its role and address in its own copy.
+func (w *world) recordAssigned(n *node) {
+	if w.assigned[n.index] {
 		return
 	}
 	state := n.state()
 	id := roles.NodeID(n.id)
 	if _, addressed := state.Addresses[id]; addressed && state.Roles[id] != roles.None {
-		w.hasPlace[n.index] = true
-		w.placedCount++
-		if w.placedCount == len(w.nodes) {
-			w.allPlaced = w.now
+		w.assigned[n.index] = true
+		w.assignedCount++
+		if w.assignedCount == len(w.nodes) {
+			w.allAssignedAt = w.now
 		}
 	}
 }

@@ -9,9 +9,9 @@
 //   - planner.PlanFounding, planner.Next, roles.Apply, roles.MayStart and roles.MustWipe, with the inputs that a node
 //     would give them: its own view of gossip, its own copy of the ledger, its own durations;
 //   - voter.Plan, which makes the masters the voters;
-//   - the founding machine of p2p/founding, message for message in its wire encoding, through [founding.Stepper]; only
+//   - the founding machine of p2p/founding, message for message in its wire encoding, through [handleFounding.Stepper]; only
 //     its signatures are a cheap stand-in, because a thousand nodes sign and verify a lot;
-//   - the durations of membership.LANTiming, ledger.SiteTiming and p2p/founding.
+//   - the durations of membership.LANTiming, ledger.DefaultTiming and p2p/founding.
 //
 // The rest are small models, no stricter than what they stand for:
 //

@@ -12,25 +12,25 @@ import (
 
 // The newcomer's waiting times are node/newcomer.go's.
 const (
-	enrolRetry   = 2 * time.Second
-	enrolTimeout = 20 * time.Second
-	enrolSize    = 900
-	lookAround   = 500 * time.Millisecond
+	enrolRetryDelay = 2 * time.Second
+	enrolTimeout    = 20 * time.Second
+	enrolSize       = 900
+	seekInterval    = 500 * time.Millisecond
 )
 
-// settling is the newcomer's wait for others.
-type settling struct {
-	changed   bool
-	view      uint64
-	gathering planner.Gathering
-	enough    bool
+// settleState is the newcomer's wait for others.
+type settleState struct {
+	changed bool
+	view    uint64
+	timer   planner.Gathering
+	enough  bool
 }
 
-// founders is what planner.PlanFounding made of one view. It depends on the candidates alone, so nodes that
+// foundingPlan is what planner.PlanFounding made of one view. It depends on the candidates alone, so nodes that
 // see the same share it.
-type founders struct {
-	record founding.Genesis
-	in     map[string]bool
+type foundingPlan struct {
+	genesis  founding.Genesis
+	founders map[string]bool
 }
 
 // candidatesSeen are the candidates of a newcomer, and a name for their set: everybody alive in its gossip whose fact
@@ -40,7 +40,7 @@ func (n *node) candidatesSeen(present []string) (view uint64, seen []int) {
 		v := &n.gossip.views[i]
 		if v.fact > 0 && (v.state == alive || i == n.index) &&
 			(present == nil || slices.Contains(present, n.w.nodes[i].id)) {
-			view += mix(i, 1)
+			view += hashVersion(i, 1)
 			seen = append(seen, i)
 		}
 	}
@@ -48,7 +48,7 @@ func (n *node) candidatesSeen(present []string) (view uint64, seen []int) {
 }
 
 // plan is planner.PlanFounding over the view that the node has now.
-func (n *node) plan(present []string) *founders {
+func (n *node) plan(present []string) *foundingPlan {
 	view, seen := n.candidatesSeen(present)
 	if f, known := n.w.plans[view]; known {
 		return f
@@ -62,16 +62,16 @@ func (n *node) plan(present []string) *founders {
 	for _, c := range candidates {
 		self = min(self, c.ID)
 	}
-	var f *founders
-	if plan, why := planner.PlanFounding(self, candidates); len(why) == 0 {
-		f = &founders{in: map[string]bool{}}
-		f.record = founding.Genesis{Range: plan.Range.String(), Policy: must(json.Marshal(plan.Policy))}
+	var f *foundingPlan
+	if plan, reasons := planner.PlanFounding(self, candidates); len(reasons) == 0 {
+		f = &foundingPlan{founders: map[string]bool{}}
+		f.genesis = founding.Genesis{Range: plan.Range.String(), Policy: must(json.Marshal(plan.Policy))}
 		for _, id := range plan.Founders {
-			f.record.Founders = append(f.record.Founders, string(id))
-			f.in[string(id)] = true
+			f.genesis.Founders = append(f.genesis.Founders, string(id))
+			f.founders[string(id)] = true
 		}
 		for _, id := range plan.Masters {
-			f.record.Masters = append(f.record.Masters, string(id))
+			f.genesis.Masters = append(f.genesis.Masters, string(id))
 		}
 	}
 	n.w.plans[view] = f
@@ -80,12 +80,12 @@ func (n *node) plan(present []string) *founders {
 
 // offer is what the node would found now, nil if nothing yet.
 func (n *node) offer() *founding.Genesis {
-	if n.disk.site != nil || len(n.sitesInSight()) > 0 {
+	if n.disk.site != nil || len(n.visibleSites()) > 0 {
 		return nil
 	}
-	s := &n.settling
+	s := &n.settle
 	if present := n.stepper.Present(); present != nil {
-		return n.record(n.plan(present))
+		return n.newGenesis(n.plan(present))
 	}
 	fresh := false
 	if s.changed {
@@ -95,21 +95,21 @@ func (n *node) offer() *founding.Genesis {
 		s.view = view
 	}
 	if !s.enough {
-		s.gathering.Reset()
+		s.timer.Reset()
 		return nil
 	}
-	if s.gathering.Wait(n.clock(), fresh) > 0 {
+	if s.timer.Wait(n.clock(), fresh) > 0 {
 		return nil
 	}
-	return n.record(n.plan(nil))
+	return n.newGenesis(n.plan(nil))
 }
 
-// record is what the node proposes, if it is one of the founders.
-func (n *node) record(f *founders) *founding.Genesis {
-	if f == nil || !f.in[n.id] {
+// newGenesis is what the node proposes, if it is one of the founders.
+func (n *node) newGenesis(f *foundingPlan) *founding.Genesis {
+	if f == nil || !f.founders[n.id] {
 		return nil
 	}
-	record := f.record
+	record := f.genesis
 	record.Site = fmt.Sprintf("%016x", n.w.rand.Uint64())
 	return &record
 }
@@ -126,7 +126,7 @@ func (n *node) tickFounding() bool {
 	}
 	n.engaged = true
 	n.stepper.Tick(n.peersAlive(), offer)
-	n.carryOut()
+	n.execute()
 	return true
 }
 
@@ -138,7 +138,7 @@ func (n *node) peersAlive() []string {
 		other := n.w.nodes[i]
 		seen := n.gossip.views[i].state == alive
 		if !seen && n.known[i] && other.up && n.disk.site == nil && other.disk.site != nil {
-			seen = n.w.bothWays(n.index, i)
+			seen = n.w.isConnected(n.index, i)
 		}
 		if i != n.index && seen {
 			peers = append(peers, other.id)
@@ -147,24 +147,24 @@ func (n *node) peersAlive() []string {
 	return peers
 }
 
-// founding takes a message of another founder, when the disk has answered.
-func (n *node) founding(from int, message []byte) {
+// handleFounding takes a message of another founder, when the disk has answered.
+func (n *node) handleFounding(from int, message []byte) {
 	if n.enrolling {
 		return // the protocol is not served while it asks to be let in
 	}
 	if wait := n.busyUntil - n.w.now; wait > 0 {
-		n.after(wait, func() { n.founding(from, message) })
+		n.after(wait, func() { n.handleFounding(from, message) })
 		return
 	}
 	n.engaged = true
 	if err := n.stepper.Step(n.w.nodes[from].id, message); err != nil {
 		n.w.violate("%s cannot read what n%d sent: %v", n, from+1, err)
 	}
-	n.carryOut()
+	n.execute()
 }
 
-// carryOut lets nobody know before the disk does.
-func (n *node) carryOut() {
+// execute lets nobody know before the disk does.
+func (n *node) execute() {
 	out, err := n.stepper.Output()
 	if err != nil {
 		n.w.violate("%s: %v", n, err)
@@ -173,17 +173,17 @@ func (n *node) carryOut() {
 	send := func() {
 		for _, l := range out.Send {
 			to := n.w.byID[l.To]
-			n.w.send(n.index, to, forFounding, len(l.Message), func() { n.w.nodes[to].founding(n.index, l.Message) })
+			n.w.send(n.index, to, trafficFounding, len(l.Payload), func() { n.w.nodes[to].handleFounding(n.index, l.Payload) })
 		}
 		n.becomeFounder()
 	}
-	if out.Disk == nil {
+	if out.State == nil {
 		send()
 		return
 	}
 	n.write(func() {
-		n.disk.founding = out.Disk
-		n.w.judgeFounding(n, out.Disk)
+		n.disk.founding = out.State
+		n.w.checkFounding(n, out.State)
 	}, send)
 }
 
@@ -197,12 +197,12 @@ func (n *node) becomeFounder() {
 	n.becomeMember(s, 0)
 }
 
-func (n *node) becomeMember(s *site, copy int) {
-	if n.stepper.Promised() {
+func (n *node) becomeMember(s *site, index int) {
+	if n.stepper.HasPromised() {
 		n.w.violate("%s becomes a member of site %s while it is bound to another founding", n, s.id)
 	}
-	n.disk.site, n.disk.copy, n.led = s, copy, n.clock()
-	n.vote()
+	n.disk.site, n.disk.appliedIndex, n.lastLeaderContact = s, index, n.clock()
+	n.reconcileVoter()
 	n.openFounding() // a founder that was away may still ask how the founding ended
 	n.join()
 	if n.w.firstMember[n.index] == 0 {
@@ -210,12 +210,12 @@ func (n *node) becomeMember(s *site, copy int) {
 	}
 }
 
-// sitesInSight are the sites of the nodes that this one is connected to.
-func (n *node) sitesInSight() []*site {
+// visibleSites are the sites of the nodes that this one is connected to.
+func (n *node) visibleSites() []*site {
 	var all []*site
 	for _, i := range n.knownList {
 		other := n.w.nodes[i]
-		if other.up && other.disk.site != nil && n.w.bothWays(n.index, i) {
+		if other.up && other.disk.site != nil && n.w.isConnected(n.index, i) {
 			s := other.disk.site
 			if len(all) == 0 || all[0] != s && (len(all) == 1 || all[1] != s) {
 				all = append(all, s)
@@ -230,26 +230,26 @@ func (n *node) seekSite() bool {
 	if n.disk.site != nil {
 		return false
 	}
-	if n.enrolling || n.w.now < n.busyUntil || n.stepper.Promised() {
+	if n.enrolling || n.w.now < n.busyUntil || n.stepper.HasPromised() {
 		return true
 	}
-	sites := n.sitesInSight()
+	sites := n.visibleSites()
 	if len(sites) != 1 {
 		return true
 	}
 	s := sites[0]
 	var members []int
 	for _, i := range n.knownList {
-		if other := n.w.nodes[i]; other.up && other.disk.site == s && n.w.bothWays(n.index, i) {
+		if other := n.w.nodes[i]; other.up && other.disk.site == s && n.w.isConnected(n.index, i) {
 			members = append(members, i)
 		}
 	}
 	via := members[n.w.rand.IntN(len(members))]
 	n.enrolling = true
 	done := false
-	n.w.send(n.index, via, forLedger, enrolSize, func() {
+	n.w.send(n.index, via, trafficLedger, enrolSize, func() {
 		s.enrol(via, n.index, func(index int) {
-			n.w.send(via, n.index, forLedger, 200, func() {
+			n.w.send(via, n.index, trafficLedger, 200, func() {
 				if !done && n.disk.site == nil {
 					done = true
 					n.after(n.fsync, func() {
@@ -265,7 +265,7 @@ func (n *node) seekSite() bool {
 	n.after(enrolTimeout, func() {
 		if !done {
 			done = true
-			n.after(enrolRetry, func() { n.enrolling = false })
+			n.after(enrolRetryDelay, func() { n.enrolling = false })
 		}
 	})
 	return true

@@ -30,9 +30,9 @@ type foundingOnDisk struct {
 	} `json:"aborted"`
 }
 
-// judgeFounding checks what must hold whenever a founder's disk changes: a promise stands until its site is founded or
+// checkFounding checks what must hold whenever a founder's disk changes: a promise stands until its site is founded or
 // aborted, no site is both, and no node founds two (history S1).
-func (w *world) judgeFounding(n *node, raw []byte) {
+func (w *world) checkFounding(n *node, raw []byte) {
 	var state foundingOnDisk
 	if err := json.Unmarshal(raw, &state); err != nil {
 		w.violate("%s: founding on disk: %v", n, err)
@@ -74,14 +74,14 @@ func (w *world) judgeFounding(n *node, raw []byte) {
 		}
 		bound = site
 	}
-	if before := w.boundTo[n.index]; before != "" && before != bound && !w.abortedSites[before] {
+	if before := w.promisedTo[n.index]; before != "" && before != bound && !w.abortedSites[before] {
 		w.violate("%s dropped its promise to %s, which was not aborted", n, before)
 	}
-	w.boundTo[n.index] = bound
+	w.promisedTo[n.index] = bound
 }
 
-// judged is what was true of a site, to be compared with what is.
-type judged struct {
+// invariantState is what was true of a site, to be compared with what is.
+type invariantState struct {
 	owner map[netip.Addr]roles.NodeID
 	addr  map[roles.NodeID]netip.Addr
 	name  map[roles.NodeID]string
@@ -89,28 +89,28 @@ type judged struct {
 	inits map[int]roles.NodeID
 }
 
-func newJudged() judged {
-	return judged{
+func newInvariantState() invariantState {
+	return invariantState{
 		owner: map[netip.Addr]roles.NodeID{}, addr: map[roles.NodeID]netip.Addr{}, name: map[roles.NodeID]string{},
 		inits: map[int]roles.NodeID{},
 	}
 }
 
-// judge checks the newest entry.
-func (s *site) judge(what string) {
+// checkEntry checks the newest entry.
+func (s *site) checkEntry(description string) {
 	w, state := s.w, s.entries[s.head()].state
 	fail := func(format string, args ...any) {
-		w.violate("site %s, after %q: %s", s.id, what, fmt.Sprintf(format, args...))
+		w.violate("site %s, after %q: %s", s.id, description, fmt.Sprintf(format, args...))
 	}
 	// A removed member may lose its record; its address stays its own for ever.
 	for id, addr := range state.Addresses {
-		if owner, given := s.judged.owner[addr]; given && owner != id {
+		if owner, given := s.invariants.owner[addr]; given && owner != id {
 			fail("address %s of n%d is given to n%d", addr, w.byID[string(owner)]+1, w.byID[string(id)]+1)
 		}
-		if had, has := s.judged.addr[id]; has && had != addr {
+		if had, has := s.invariants.addr[id]; has && had != addr {
 			fail("n%d had %s and has %s", w.byID[string(id)]+1, had, addr)
 		}
-		s.judged.owner[addr], s.judged.addr[id] = id, addr
+		s.invariants.owner[addr], s.invariants.addr[id] = id, addr
 	}
 	masters, inits := 0, 0
 	names := map[string]roles.NodeID{}
@@ -122,10 +122,10 @@ func (s *site) judge(what string) {
 			if other, taken := names[name]; taken {
 				fail("n%d and n%d are both called %s", w.byID[string(other)]+1, w.byID[string(m.ID)]+1, name)
 			}
-			if had := s.judged.name[m.ID]; had != "" && had != name {
+			if had := s.invariants.name[m.ID]; had != "" && had != name {
 				fail("n%d was called %s and is called %s", w.byID[string(m.ID)]+1, had, name)
 			}
-			names[name], s.judged.name[m.ID] = m.ID, name
+			names[name], s.invariants.name[m.ID] = m.ID, name
 		}
 		role := state.Roles[m.ID]
 		if role.IsMaster() {
@@ -144,17 +144,17 @@ func (s *site) judge(what string) {
 	if inits > 1 {
 		fail("%d masters initialise the cluster", inits)
 	}
-	s.judgeEpoch(state.Epoch, fail)
+	s.checkEpoch(state.Epoch, fail)
 }
 
-func (s *site) judgeEpoch(epoch *roles.Epoch, fail func(string, ...any)) {
+func (s *site) checkEpoch(epoch *roles.Epoch, fail func(string, ...any)) {
 	if epoch == nil {
-		if s.judged.epoch != (roles.Epoch{}) {
+		if s.invariants.epoch != (roles.Epoch{}) {
 			fail("the cluster epoch is gone")
 		}
 		return
 	}
-	old, now := s.judged.epoch, *epoch
+	old, now := s.invariants.epoch, *epoch
 	switch {
 	case now.N < old.N:
 		fail("epoch %d follows epoch %d", now.N, old.N)
@@ -165,24 +165,24 @@ func (s *site) judgeEpoch(epoch *roles.Epoch, fail func(string, ...any)) {
 	case now.N > old.N && old.CAHash != "":
 		fail("epoch %d has a CA and is superseded", old.N)
 	}
-	s.judged.epoch = now
+	s.invariants.epoch = now
 }
 
-// judgeInit checks that a cluster is initialised once in its epoch, and by whom it should be.
-func (s *site) judgeInit(n *node, epoch roles.Epoch) {
+// checkInit checks that a cluster is initialised once in its epoch, and by whom it should be.
+func (s *site) checkInit(n *node, epoch roles.Epoch) {
 	id := roles.NodeID(n.id)
 	if epoch.Init != id {
 		s.w.violate("%s joins epoch %d before its CA is committed", n, epoch.N)
 	}
-	if other, done := s.judged.inits[epoch.N]; done && other != id {
+	if other, done := s.invariants.inits[epoch.N]; done && other != id {
 		s.w.violate("epoch %d is initialised by n%d and by %s", epoch.N, s.w.byID[string(other)]+1, n)
 	}
-	s.judged.inits[epoch.N] = id
+	s.invariants.inits[epoch.N] = id
 }
 
-// judgeDecision checks a decision against what is true, whatever its proposer believes: it has watched an init master
+// checkDecision checks a decision against what is true, whatever its proposer believes: it has watched an init master
 // that it supersedes for long enough in its own office (history S10).
-func (s *site) judgeDecision(c *node, in roles.Input, d roles.Decision) {
+func (s *site) checkDecision(c *node, in roles.Input, d roles.Decision) {
 	if e, starts := d.(roles.StartEpoch); starts && e.Supersedes > 0 {
 		if in.Now < planner.FormationGrace {
 			s.w.violate("%s supersedes epoch %d after %v in office", c, e.Supersedes, in.Now)
@@ -190,9 +190,9 @@ func (s *site) judgeDecision(c *node, in roles.Input, d roles.Decision) {
 	}
 }
 
-// judgeEnd checks a site in peace: everybody has a place, or the planner says why not; everybody has the same copy; and
+// checkFinalState checks a site in peace: everybody has a place, or the planner says why not; everybody has the same copy; and
 // if Kubernetes is wanted there is one cluster.
-func (w *world) judgeEnd() {
+func (w *world) checkFinalState() {
 	for _, s := range w.siteOrder {
 		if s.head() == 0 && s.coordinator < 0 {
 			continue // decided, and too few of its masters came to bootstrap it
@@ -202,18 +202,18 @@ func (w *world) judgeEnd() {
 			w.violate("site %s has no coordinator in the end", s.id)
 			continue
 		}
-		s.judgeVoters(state)
+		s.checkVoters(state)
 		c := w.nodes[s.coordinator]
 		in := c.input(*state)
-		in.Now = c.clock() - s.office
+		in.Now = c.clock() - s.leaderSince
 		plan := planner.Next(in)
 		for _, m := range state.Members {
 			i := w.byID[string(m.ID)]
-			excused := false
+			explained := false
 			for _, waiting := range plan.Waiting {
-				excused = excused || waiting.ID == m.ID
+				explained = explained || waiting.ID == m.ID
 			}
-			if state.Roles[m.ID] == roles.None && !excused {
+			if state.Roles[m.ID] == roles.None && !explained {
 				w.violate("n%d has no role in the end, and nobody says why", i+1)
 			}
 		}
@@ -221,8 +221,8 @@ func (w *world) judgeEnd() {
 			if !n.up || n.disk.site != s {
 				continue
 			}
-			if n.disk.copy != s.head() {
-				w.violate("the copy of %s is at %d of %d in the end (server n%d)", n, n.disk.copy, s.head(), n.server+1)
+			if n.disk.appliedIndex != s.head() {
+				w.violate("the copy of %s is at %d of %d in the end (server n%d)", n, n.disk.appliedIndex, s.head(), n.server+1)
 			}
 			if state.Policy.Kubernetes && state.Epoch != nil && state.Epoch.CAHash != "" && n.disk.caHash != "" &&
 				n.ready && n.disk.caHash != state.Epoch.CAHash {
@@ -235,19 +235,19 @@ func (w *world) judgeEnd() {
 	}
 }
 
-// judgeVoters checks that in the end the masters are the voters, and no replacement is left half done.
-func (s *site) judgeVoters(state *roles.State) {
+// checkVoters checks that in the end the masters are the voters, and no replacement is left half done.
+func (s *site) checkVoters(state *roles.State) {
 	if r := state.Replacement; r != nil {
 		s.w.violate("site %s: the replacement of n%d is at %q in the end", s.id, s.w.byID[string(r.Old)]+1, r.Step)
 	}
 	masters := state.Voters()
 	for _, v := range s.servers {
-		if i := slices.Index(masters, roles.NodeID(v.node.id)); i >= 0 && v.votes && s.serves(v) {
+		if i := slices.Index(masters, roles.NodeID(v.node.id)); i >= 0 && v.isVoter && s.isServing(v) {
 			masters = slices.Delete(masters, i, i+1)
 			continue
 		}
 		s.w.violate("site %s: %s is a server in the end (votes %t, seat %d, has %d)",
-			s.id, v.node, v.votes, v.seat, v.node.disk.seat)
+			s.id, v.node, v.isVoter, v.incarnation, v.node.disk.incarnation)
 	}
 	for _, id := range masters {
 		s.w.violate("site %s: master n%d does not vote in the end", s.id, s.w.byID[string(id)]+1)

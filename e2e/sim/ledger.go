@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	raftCheck     = 250 * time.Millisecond
-	followCheck   = 500 * time.Millisecond
-	entryOverhead = 400 // bytes of an entry with its signature
-	decisionSize  = 160
-	heartbeatSize = 120
+	raftTickInterval = 250 * time.Millisecond
+	followInterval   = 500 * time.Millisecond
+	entryOverhead    = 400 // bytes of an entry with its signature
+	decisionSize     = 160
+	heartbeatSize    = 120
 )
 
 // site is one founded site: its log, and who coordinates it. It stands for Raft, see the package comment.
@@ -28,23 +28,23 @@ type site struct {
 
 	entries []entry // entry 0 is genesis
 
-	coordinator int // -1: nobody
-	term        int
-	life        int           // of the coordinator, in which it took office
-	office      time.Duration // since when, own clock of the coordinator
-	lease       time.Duration // last time that it reached a quorum
-	electAt     time.Duration
+	coordinator  int // -1: nobody
+	term         int
+	leaderBootID int           // of the coordinator, in which it took office
+	leaderSince  time.Duration // since when, own clock of the coordinator
+	lastQuorumAt time.Duration // last time that it reached a quorum
+	electAt      time.Duration
 
-	queue      []*proposal
-	committing bool
-	limbo      []*proposal // of a coordinator that lost its office before it heard of them: they may still commit
-	planning   bool
-	planAt     time.Duration
-	planIndex  int // of the entry that last changed what plans compare
+	queue       []*proposal
+	committing  bool
+	uncommitted []*proposal // of a coordinator that lost its office before it heard of them: they may still commit
+	planning    bool
+	planAt      time.Duration
+	planIndex   int // of the entry that last changed what plans compare
 
 	replaced int // masters
 
-	judged judged
+	invariants invariantState
 }
 
 // entry is one committed entry, and the state after it.
@@ -58,13 +58,13 @@ type entry struct {
 // proposal is a transaction on its way. apply returns the state after it, or nil if what it compares does not hold any
 // more.
 type proposal struct {
-	what   string
-	apply  func(roles.State) *roles.State
-	size   int
-	mark   string
-	done   func(index int) // committed; -1: refused
-	handed int             // how often it has been proposed
-	waited time.Duration   // for a coordinator
+	description string
+	apply       func(roles.State) *roles.State
+	size        int
+	mark        string
+	done        func(index int) // committed; -1: refused
+	attempts    int             // how often it has been proposed
+	waited      time.Duration   // for a coordinator
 }
 
 // site returns the site of a certificate, known or new.
@@ -82,13 +82,13 @@ func (w *world) site(cert founding.Certificate) *site {
 	s := &site{w: w, id: id, cert: cert, coordinator: -1, electAt: w.now}
 	for _, m := range cert.Genesis.Masters {
 		state.Masters = append(state.Masters, roles.NodeID(m))
-		s.servers = append(s.servers, server{node: w.nodes[w.byID[m]], seat: 1, votes: true})
+		s.servers = append(s.servers, server{node: w.nodes[w.byID[m]], incarnation: 1, isVoter: true})
 	}
 	for _, f := range cert.Genesis.Founders {
 		state.Members = append(state.Members, w.member(w.byID[f], 1))
 	}
 	s.entries = []entry{{state: state, size: 4096, at: w.now}}
-	s.judged = newJudged()
+	s.invariants = newInvariantState()
 	w.sites[id] = s
 	w.siteOrder = append(w.siteOrder, s)
 	s.tick()
@@ -97,45 +97,45 @@ func (w *world) site(cert founding.Certificate) *site {
 
 func (s *site) head() int { return len(s.entries) - 1 }
 
-func (s *site) inOffice() bool {
+func (s *site) hasLeader() bool {
 	if s.coordinator < 0 {
 		return false
 	}
 	n := s.w.nodes[s.coordinator]
-	return n.up && n.life == s.life
+	return n.up && n.bootID == s.leaderBootID
 }
 
 // tick is Raft's timers: the lease, heartbeats, and elections.
 func (s *site) tick() {
-	defer s.w.after(raftCheck, s.tick)
+	defer s.w.after(raftTickInterval, s.tick)
 	timing := s.w.cfg.ledger
 	switch {
-	case s.coordinator >= 0 && !s.inOffice():
-		s.vacate()
-	case s.coordinator >= 0 && s.quorate(s.w.nodes[s.coordinator]):
-		s.lease = s.w.now
+	case s.coordinator >= 0 && !s.hasLeader():
+		s.stepDown()
+	case s.coordinator >= 0 && s.hasQuorum(s.w.nodes[s.coordinator]):
+		s.lastQuorumAt = s.w.now
 		s.replicate()
-		s.keepVoters()
-	case s.coordinator >= 0 && s.w.now-s.lease > timing.LeaderLease:
-		s.vacate()
+		s.reconcileVoters()
+	case s.coordinator >= 0 && s.w.now-s.lastQuorumAt > timing.LeaderLeaseTimeout:
+		s.stepDown()
 	case s.coordinator < 0 && s.w.now >= s.electAt:
 		s.elect()
 	}
 }
 
-// vacate ends the office. What was not committed may be on some voter's disk, and may come back with
+// stepDown ends the office. What was not committed may be on some voter's disk, and may come back with
 // the next coordinator.
-func (s *site) vacate() {
+func (s *site) stepDown() {
 	s.coordinator, s.committing = -1, false
-	s.limbo = append(s.limbo, s.queue...)
+	s.uncommitted = append(s.uncommitted, s.queue...)
 	s.queue = nil
-	s.electAt = s.w.now + s.w.between(s.w.cfg.ledger.HeartbeatTimeout, 2*s.w.cfg.ledger.HeartbeatTimeout)
+	s.electAt = s.w.now + s.w.randomDuration(s.w.cfg.ledger.HeartbeatTimeout, 2*s.w.cfg.ledger.HeartbeatTimeout)
 }
 
-// able are the voters that can have the office: they reach a majority and have every committed entry.
-func (s *site) able() (all []*node) {
+// electable are the voters that can have the office: they reach a majority and have every committed entry.
+func (s *site) electable() (all []*node) {
 	for _, n := range s.voters() {
-		if n.disk.raft >= s.head() && s.quorate(n) && n.fsync < s.w.cfg.ledger.HeartbeatTimeout {
+		if n.disk.raftIndex >= s.head() && s.hasQuorum(n) && n.fsync < s.w.cfg.ledger.HeartbeatTimeout {
 			all = append(all, n)
 		}
 	}
@@ -144,28 +144,28 @@ func (s *site) able() (all []*node) {
 
 // elect gives the office to one of those that can have it.
 func (s *site) elect() {
-	if able := s.able(); len(able) > 0 {
-		s.takeOffice(able[s.w.rand.IntN(len(able))])
+	if eligible := s.electable(); len(eligible) > 0 {
+		s.becomeLeader(eligible[s.w.rand.IntN(len(eligible))])
 	}
 }
 
-func (s *site) takeOffice(c *node) {
-	s.coordinator, s.life, s.office, s.lease = c.index, c.life, c.clock(), s.w.now
+func (s *site) becomeLeader(c *node) {
+	s.coordinator, s.leaderBootID, s.leaderSince, s.lastQuorumAt = c.index, c.bootID, c.clock(), s.w.now
 	s.term++
 	s.w.trace("site %s: %s coordinates, term %d", s.id, c, s.term)
-	if s.w.founded == 0 {
-		s.w.founded = s.w.now
+	if s.w.foundedAt == 0 {
+		s.w.foundedAt = s.w.now
 	}
-	for _, p := range s.limbo {
+	for _, p := range s.uncommitted {
 		if s.w.rand.IntN(2) == 0 {
 			s.queue = append(s.queue, p)
 		}
 	}
-	s.limbo = nil
+	s.uncommitted = nil
 	c.after(c.fsync, func() { // the first entry of its term, with which it applies all that were committed before
 		if s.coordinator == c.index {
-			c.show(s.head())
-			s.feed(c.index)
+			c.applyUpTo(s.head())
+			s.pushToFollowers(c.index)
 			s.wake()
 		}
 	})
@@ -175,21 +175,21 @@ func (s *site) takeOffice(c *node) {
 // replicate brings servers that are behind up to date, and costs the heartbeats.
 func (s *site) replicate() {
 	c := s.w.nodes[s.coordinator]
-	c.led = c.clock()
+	c.lastLeaderContact = c.clock()
 	for _, v := range s.servers {
 		n := v.node
-		if n == c || !s.serves(v) || !s.w.bothWays(c.index, n.index) {
+		if n == c || !s.isServing(v) || !s.w.isConnected(c.index, n.index) {
 			continue
 		}
-		n.led = n.clock()
-		c.bytes[forLedger] += heartbeatSize / 2 // one in half a second, see ledger.SiteTiming
-		n.bytes[forLedger] += heartbeatSize / 2
-		if n.disk.raft < s.head() {
+		n.lastLeaderContact = n.clock()
+		c.bytes[trafficLedger] += heartbeatSize / 2 // one in half a second, see ledger.DefaultTiming
+		n.bytes[trafficLedger] += heartbeatSize / 2
+		if n.disk.raftIndex < s.head() {
 			head := s.head()
-			s.w.send(c.index, n.index, forLedger, heartbeatSize, func() {
+			s.w.send(c.index, n.index, trafficLedger, heartbeatSize, func() {
 				n.after(n.fsync, func() {
-					if s.serves(v) {
-						n.disk.raft = max(n.disk.raft, head)
+					if s.isServing(v) {
+						n.disk.raftIndex = max(n.disk.raftIndex, head)
 					}
 				})
 			})
@@ -199,23 +199,23 @@ func (s *site) replicate() {
 
 // propose takes a transaction to the coordinator, which the proposer finds through any voter.
 func (s *site) propose(from int, p *proposal) {
-	if !s.inOffice() {
-		if p.waited += followCheck; p.waited < s.w.cfg.ledger.ProposeGiveUp {
-			s.w.nodes[from].after(followCheck, func() { s.propose(from, p) })
+	if !s.hasLeader() {
+		if p.waited += followInterval; p.waited < s.w.cfg.ledger.ProposeTimeout {
+			s.w.nodes[from].after(followInterval, func() { s.propose(from, p) })
 		}
 		return
 	}
-	to, life := s.coordinator, s.life
-	s.w.send(from, to, forLedger, p.size, func() {
-		if s.coordinator != to || s.life != life {
+	to, bootID := s.coordinator, s.leaderBootID
+	s.w.send(from, to, trafficLedger, p.size, func() {
+		if s.coordinator != to || s.leaderBootID != bootID {
 			return
 		}
 		s.queue = append(s.queue, p)
 		s.commit()
 		// A proposer that hears nothing proposes again; what then arrives twice must do nothing twice.
-		if p.handed++; p.handed == 1 && s.w.rand.Float64() < s.w.cfg.repeat {
-			s.w.after(s.w.between(0, 20*time.Second), func() {
-				if s.inOffice() {
+		if p.attempts++; p.attempts == 1 && s.w.rand.Float64() < s.w.cfg.duplicateRate {
+			s.w.after(s.w.randomDuration(0, 20*time.Second), func() {
+				if s.hasLeader() {
 					again := *p
 					again.done = func(int) {}
 					s.queue = append(s.queue, &again)
@@ -228,7 +228,7 @@ func (s *site) propose(from int, p *proposal) {
 
 // commit replicates what has been proposed, all at once, and applies it when a majority has it on disk.
 func (s *site) commit() {
-	if s.committing || len(s.queue) == 0 || !s.inOffice() {
+	if s.committing || len(s.queue) == 0 || !s.hasLeader() {
 		return
 	}
 	batch := s.queue
@@ -238,32 +238,32 @@ func (s *site) commit() {
 		size += p.size
 	}
 	c := s.w.nodes[s.coordinator]
-	var answers []time.Duration
+	var acks []time.Duration
 	for _, n := range s.voters() {
-		if !s.w.bothWays(c.index, n.index) || n.disk.raft < s.head() {
+		if !s.w.isConnected(c.index, n.index) || n.disk.raftIndex < s.head() {
 			continue
 		}
-		took := n.fsync
+		delay := n.fsync
 		if n != c {
-			c.bytes[forLedger] += int64(size)
-			took += s.w.latency(c.index, n.index) + s.w.latency(n.index, c.index)
-			for pause := retransmit; s.w.rand.Float64() < s.w.net.loss && pause < 8*retransmit; pause *= 2 {
-				took += pause
+			c.bytes[trafficLedger] += int64(size)
+			delay += s.w.latency(c.index, n.index) + s.w.latency(n.index, c.index)
+			for pause := retransmitTimeout; s.w.rand.Float64() < s.w.net.loss && pause < 8*retransmitTimeout; pause *= 2 {
+				delay += pause
 			}
 		}
-		answers = append(answers, took)
+		acks = append(acks, delay)
 	}
 	quorum := majority(s.servers)
-	if len(answers) < quorum {
-		s.limbo = append(s.limbo, batch...)
+	if len(acks) < quorum {
+		s.uncommitted = append(s.uncommitted, batch...)
 		return
 	}
-	slices.Sort(answers)
+	slices.Sort(acks)
 	s.committing = true
 	term := s.term
-	s.w.after(answers[quorum-1], func() {
-		if s.term != term || !s.inOffice() || !s.quorate(c) {
-			s.limbo = append(s.limbo, batch...)
+	s.w.after(acks[quorum-1], func() {
+		if s.term != term || !s.hasLeader() || !s.hasQuorum(c) {
+			s.uncommitted = append(s.uncommitted, batch...)
 			s.committing = false
 			return
 		}
@@ -276,7 +276,7 @@ func (s *site) commit() {
 // apply makes each proposal whose comparisons still hold an entry.
 func (s *site) apply(batch []*proposal) {
 	c := s.w.nodes[s.coordinator]
-	if !s.quorate(c) {
+	if !s.hasQuorum(c) {
 		s.w.violate("site %s decides without a majority", s.id)
 	}
 	for _, p := range batch {
@@ -289,26 +289,26 @@ func (s *site) apply(batch []*proposal) {
 			continue
 		}
 		s.entries = append(s.entries, entry{state: next, size: p.size, at: s.w.now, mark: p.mark})
-		s.judge(p.what)
+		s.checkEntry(p.description)
 		if p.done != nil {
 			p.done(s.head())
 		}
 	}
 	// Everybody who acknowledged has it; they were counted above.
 	for _, n := range s.voters() {
-		if s.w.bothWays(c.index, n.index) {
-			n.disk.raft = s.head()
+		if s.w.isConnected(c.index, n.index) {
+			n.disk.raftIndex = s.head()
 		}
 	}
-	c.show(s.head())
-	s.feed(s.coordinator)
+	c.applyUpTo(s.head())
+	s.pushToFollowers(s.coordinator)
 }
 
-// feed sends what is new to everybody who follows a server.
-func (s *site) feed(server int) {
+// pushToFollowers sends what is new to everybody who follows a server.
+func (s *site) pushToFollowers(server int) {
 	from := s.w.nodes[server]
 	for _, n := range s.w.nodes {
-		if n.up && n.disk.site == s && n.index != server && n.server == server && n.serverLife == from.life {
+		if n.up && n.disk.site == s && n.index != server && n.server == server && n.serverBootID == from.bootID {
 			s.push(from, n)
 		}
 	}
@@ -316,7 +316,7 @@ func (s *site) feed(server int) {
 
 // push sends one follower what its server has and it has not, in order.
 func (s *site) push(from, to *node) {
-	head := from.disk.copy
+	head := from.disk.appliedIndex
 	if head <= to.receiving {
 		return
 	}
@@ -326,45 +326,45 @@ func (s *site) push(from, to *node) {
 	}
 	first := to.receiving
 	to.receiving = head
-	s.w.send(from.index, to.index, forLedger, size, func() {
+	s.w.send(from.index, to.index, trafficLedger, size, func() {
 		if to.server != from.index {
 			return
 		}
-		if first > max(to.disk.copy, to.receiving) {
+		if first > max(to.disk.appliedIndex, to.receiving) {
 			return
 		}
-		to.heard = to.clock()
+		to.lastReceived = to.clock()
 		to.after(to.fsync, func() {
-			if head > to.disk.copy {
-				to.show(head)
-				s.feed(to.index) // a voter's own followers
+			if head > to.disk.appliedIndex {
+				to.applyUpTo(head)
+				s.pushToFollowers(to.index) // a voter's own followers
 			}
 		})
 	})
 }
 
-// show makes entries up to index the node's own copy, on its disk.
-func (n *node) show(index int) {
-	if index < n.disk.copy {
-		n.w.violate("the copy of %s goes back from %d to %d", n, n.disk.copy, index)
+// applyUpTo makes entries up to index the node's own copy, on its disk.
+func (n *node) applyUpTo(index int) {
+	if index < n.disk.appliedIndex {
+		n.w.violate("the copy of %s goes back from %d to %d", n, n.disk.appliedIndex, index)
 		return
 	}
 	s := n.disk.site
-	for i := n.disk.copy + 1; i <= index; i++ {
+	for i := n.disk.appliedIndex + 1; i <= index; i++ {
 		if s.entries[i].mark != "" {
-			n.w.held[s.entries[i].mark]++
-			if n.w.held[s.entries[i].mark] == n.w.upMembers(s) {
-				n.w.heldBy[s.entries[i].mark] = n.w.now
+			n.w.replicaCount[s.entries[i].mark]++
+			if n.w.replicaCount[s.entries[i].mark] == n.w.upMembers(s) {
+				n.w.replicatedAt[s.entries[i].mark] = n.w.now
 			}
 		}
 	}
-	n.disk.copy = index
+	n.disk.appliedIndex = index
 	n.receiving = max(n.receiving, index)
 	if n.server < 0 {
 		n.receiving = index
 	}
-	n.vote()
-	n.w.placed(n)
+	n.reconcileVoter()
+	n.w.recordAssigned(n)
 }
 
 // follow keeps one stream open: a voter follows the coordinator, everybody else a random voter. A voter that knows no
@@ -372,31 +372,31 @@ func (n *node) show(index int) {
 func (n *node) follow() bool {
 	s := n.disk.site
 	if s != nil {
-		n.vote()
+		n.reconcileVoter()
 	}
 	if s == nil || s.coordinator == n.index {
 		n.server = -1
 		return true
 	}
 	timing := n.w.cfg.ledger
-	voter := n.disk.seat != 0 && !n.forlorn()
+	voter := n.disk.incarnation != 0 && !n.isLeaderless()
 	if n.server >= 0 {
 		server := n.w.nodes[n.server]
-		silent := n.clock()-n.heard > 2*timing.Keepalive+time.Second
+		silent := n.clock()-n.lastReceived > 2*timing.KeepaliveInterval+time.Second
 		lost := n.gossip != nil && n.gossip.views[n.server].state == dead &&
 			n.serverSince < n.gossip.views[n.server].since
 		// Who votes no more, or knows no coordinator, ends its streams.
-		useless := server.up && (server.life != n.serverLife || server.disk.seat == 0 || server.forlorn())
-		if voter && s.inOffice() && n.server != s.coordinator || silent || lost || useless {
+		useless := server.up && (server.bootID != n.serverBootID || server.disk.incarnation == 0 || server.isLeaderless())
+		if voter && s.hasLeader() && n.server != s.coordinator || silent || lost || useless {
 			n.server = -1
-		} else if server.up && n.w.bothWays(n.index, n.server) {
+		} else if server.up && n.w.isConnected(n.index, n.server) {
 			// A keepalive, or bytes that get through again after a cut.
-			if n.clock()-n.heard > timing.Keepalive {
-				n.heard = n.clock()
-				server.bytes[forLedger] += 60
+			if n.clock()-n.lastReceived > timing.KeepaliveInterval {
+				n.lastReceived = n.clock()
+				server.bytes[trafficLedger] += 60
 			}
-			if n.disk.copy < server.disk.copy && n.receiving >= server.disk.copy && n.w.rand.Float64() < 0.1 {
-				n.receiving = n.disk.copy // the stream carries on with what was lost
+			if n.disk.appliedIndex < server.disk.appliedIndex && n.receiving >= server.disk.appliedIndex && n.w.rand.Float64() < 0.1 {
+				n.receiving = n.disk.appliedIndex // the stream carries on with what was lost
 			}
 			s.push(server, n)
 		}
@@ -404,25 +404,25 @@ func (n *node) follow() bool {
 	if n.server >= 0 {
 		return true
 	}
-	var able []int
+	var eligible []int
 	for _, m := range s.voters() {
-		if m != n && n.w.bothWays(n.index, m.index) && (!voter || m.index == s.coordinator) {
-			able = append(able, m.index)
+		if m != n && n.w.isConnected(n.index, m.index) && (!voter || m.index == s.coordinator) {
+			eligible = append(eligible, m.index)
 		}
 	}
-	if len(able) == 0 {
+	if len(eligible) == 0 {
 		return true
 	}
-	server := n.w.nodes[able[n.w.rand.IntN(len(able))]]
-	n.server, n.serverLife, n.serverSince = server.index, server.life, n.clock()
-	n.heard, n.receiving = n.serverSince, n.disk.copy
+	server := n.w.nodes[eligible[n.w.rand.IntN(len(eligible))]]
+	n.server, n.serverBootID, n.serverSince = server.index, server.bootID, n.clock()
+	n.lastReceived, n.receiving = n.serverSince, n.disk.appliedIndex
 	s.push(server, n)
 	return true
 }
 
 // enrol is a member passing a newcomer's request on. done gets the index of the entry that has it.
-func (s *site) enrol(via, newcomer int, done func(index int)) {
-	id := roles.NodeID(s.w.nodes[newcomer].id)
+func (s *site) enrol(via, joiner int, done func(index int)) {
+	id := roles.NodeID(s.w.nodes[joiner].id)
 	for _, m := range s.entries[s.head()].state.Members {
 		if m.ID == id {
 			done(s.head())
@@ -430,13 +430,13 @@ func (s *site) enrol(via, newcomer int, done func(index int)) {
 		}
 	}
 	s.propose(via, &proposal{
-		what: fmt.Sprintf("enrol n%d", newcomer+1), size: entryOverhead + enrolSize,
+		description: fmt.Sprintf("enrol n%d", joiner+1), size: entryOverhead + enrolSize,
 		apply: func(state roles.State) *roles.State {
 			if slices.ContainsFunc(state.Members, func(m roles.Member) bool { return m.ID == id }) {
 				return nil
 			}
 			next := state
-			next.Members = append(slices.Clip(state.Members), s.w.member(newcomer, uint64(s.head()+2)))
+			next.Members = append(slices.Clip(state.Members), s.w.member(joiner, uint64(s.head()+2)))
 			return &next
 		},
 		done: done,

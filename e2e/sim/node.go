@@ -21,52 +21,52 @@ type node struct {
 	id    string
 
 	// The machine.
-	up    bool
-	life  int           // counts boots; an event of an earlier life never happens
-	fsync time.Duration // of one write
-	skew  time.Duration // of its wall clock
-	slow  bool
-	boot  time.Duration
+	up       bool
+	bootID   int           // counts boots; an event of an earlier life never happens
+	fsync    time.Duration // of one write
+	skew     time.Duration // of its wall clock
+	slow     bool
+	bootTime time.Duration
 
 	// On the disk.
 	disk disk
 
 	// In memory.
-	known       []bool // whom discovery has found
-	knownList   []int
-	dialling    map[int]bool
-	gossip      *gossip
-	factVersion uint32
-	stepper     *founding.Stepper
-	busyUntil   time.Duration // the disk has not answered yet
-	pending     *pendingWrite
-	engaged     bool // a founding message or an own offer came up: the machine wants its ticks
-	settling    settling
-	enrolling   bool
-	server      int // whose follower stream is open, -1: nobody's
-	serverLife  int
-	serverSince time.Duration // when the stream began
-	heard       time.Duration // from the server, last
-	receiving   int           // entries under way to the disk
-	views       time.Duration // since when it watches the others, own clock
-	led         time.Duration // when a coordinator that counts it among its servers last reached it, own clock
-	ready       bool
-	starting    bool
+	known             []bool // whom discovery has found
+	knownList         []int
+	dialling          map[int]bool
+	gossip            *gossip
+	factVersion       uint32
+	stepper           *founding.Stepper
+	busyUntil         time.Duration // the disk has not answered yet
+	pending           *pendingWrite
+	engaged           bool // a founding message or an own offer came up: the machine wants its ticks
+	settle            settleState
+	enrolling         bool
+	server            int // whose follower stream is open, -1: nobody's
+	serverBootID      int
+	serverSince       time.Duration // when the stream began
+	lastReceived      time.Duration // from the server, last
+	receiving         int           // entries under way to the disk
+	watchingSince     time.Duration // since when it watches the others, own clock
+	lastLeaderContact time.Duration // when a coordinator that counts it among its servers last reached it, own clock
+	ready             bool
+	starting          bool
 
 	bytes [trafficKinds]int64
 }
 
 // disk is what a node finds again after a crash.
 type disk struct {
-	book        []int // whom it was ever connected to
-	founding    []byte
-	site        *site // whose member it is
-	copy        int   // index of the newest entry shown
-	seats, seat int   // how many seats among the voters it has taken, and which one it has, 0: none
-	raft        int   // the log of that seat: index of the newest entry that it has acknowledged
-	factVersion uint32
-	dataEpoch   int // of the Kubernetes data, 0: none
-	caHash      string
+	addressBook               []int // whom it was ever connected to
+	founding                  []byte
+	site                      *site // whose member it is
+	appliedIndex              int   // index of the newest entry shown
+	incarnations, incarnation int   // how many seats among the voters it has taken, and which one it has, 0: none
+	raftIndex                 int   // the log of that seat: index of the newest entry that it has acknowledged
+	factVersion               uint32
+	dataEpoch                 int // of the Kubernetes data, 0: none
+	caHash                    string
 }
 
 type pendingWrite struct{ apply func() }
@@ -91,24 +91,24 @@ func newNodeID(index int) string {
 func (n *node) clock() time.Duration { return 24*time.Hour + n.w.now + n.skew }
 
 // after lets something happen in this life of the node.
-func (n *node) after(d time.Duration, do func()) {
-	life := n.life
+func (n *node) after(d time.Duration, fn func()) {
+	bootID := n.bootID
 	n.w.after(d, func() {
-		if n.up && n.life == life {
-			do()
+		if n.up && n.bootID == bootID {
+			fn()
 		}
 	})
 }
 
 // every repeats at even intervals from a random moment on, until do says no.
-func (n *node) every(d time.Duration, do func() bool) {
+func (n *node) every(d time.Duration, fn func() bool) {
 	var again func()
 	again = func() {
-		if do() {
+		if fn() {
 			n.after(d, again)
 		}
 	}
-	n.after(n.w.between(0, d), again)
+	n.after(n.w.randomDuration(0, d), again)
 }
 
 // write makes a change durable and goes on when it is. Until then the node's founding takes no message.
@@ -130,32 +130,32 @@ func (n *node) powerOn() {
 	if n.up {
 		return
 	}
-	n.up, n.boot = true, n.w.now
-	n.life++
+	n.up, n.bootTime = true, n.w.now
+	n.bootID++
 	n.known, n.knownList, n.dialling = make([]bool, len(n.w.nodes)), nil, map[int]bool{}
 	n.engaged, n.enrolling, n.pending, n.busyUntil = false, false, nil, 0
-	n.settling = settling{}
+	n.settle = settleState{}
 	n.server, n.receiving = -1, 0
 	n.ready, n.starting = false, false
 	n.factVersion = n.disk.factVersion + 1
 	n.disk.factVersion = n.factVersion // on disk before anybody sees it
-	n.views, n.led = n.clock(), n.clock()
+	n.watchingSince, n.lastLeaderContact = n.clock(), n.clock()
 	n.openFounding()
 	n.engaged = n.disk.founding != nil
 	n.join()
-	n.announce(mdnsFirst)
-	n.every(founding.Tick, n.tickFounding)
-	n.every(lookAround, n.seekSite)
-	n.every(reconcileKubernetes, n.reconcileKubernetes)
-	n.every(followCheck, n.follow)
-	n.every(redialEvery, n.redial)
+	n.announce(mdnsMinInterval)
+	n.every(founding.TickInterval, n.tickFounding)
+	n.every(seekInterval, n.seekSite)
+	n.every(kubernetesInterval, n.reconcileKubernetes)
+	n.every(followInterval, n.follow)
+	n.every(redialInterval, n.redial)
 }
 
 // openFounding takes part in foundings from where the disk says that the node left off.
 func (n *node) openFounding() {
 	stepper, err := founding.NewStepper(founding.StepperConfig{
-		Self: n.id, Incarnation: fmt.Sprintf("%016x", n.index+1), Witness: n.disk.site != nil,
-		Sign: cheapSign(n.id), Verify: cheapVerify, Disk: n.disk.founding,
+		Self: n.id, Incarnation: fmt.Sprintf("%016x", n.index+1), IsMember: n.disk.site != nil,
+		Sign: fakeSign(n.id), Verify: fakeVerify, State: n.disk.founding,
 	})
 	if err != nil {
 		n.w.violate("%s cannot read its own founding: %v", n, err)
@@ -165,15 +165,15 @@ func (n *node) openFounding() {
 }
 
 // announce is mDNS: with growing pauses a node says that it is there.
-func (n *node) announce(pause time.Duration) {
-	n.w.shout(n.index, mdnsSize, func(to int) { n.w.nodes[to].discover(n.index) })
-	n.after(n.w.between(pause/2, pause), func() { n.announce(min(2*pause, mdnsLast)) })
+func (n *node) announce(delay time.Duration) {
+	n.w.multicast(n.index, mdnsSize, func(to int) { n.w.nodes[to].discover(n.index) })
+	n.after(n.w.randomDuration(delay/2, delay), func() { n.announce(min(2*delay, mdnsMaxInterval)) })
 }
 
 const (
-	mdnsFirst = time.Second
-	mdnsLast  = time.Minute
-	mdnsSize  = 300
+	mdnsMinInterval = time.Second
+	mdnsMaxInterval = time.Minute
+	mdnsSize        = 300
 )
 
 // powerOff cuts the power. A write that was under way has reached the disk or not; nobody was told in either case.
@@ -185,7 +185,7 @@ func (n *node) powerOff() {
 		n.pending.apply()
 	}
 	n.up, n.gossip, n.stepper = false, nil, nil
-	n.w.died(n.index)
+	n.w.recordFailure(n.index)
 }
 
 // join enters the gossip of the node's site, or of those that have none.
@@ -203,44 +203,44 @@ func (n *node) discover(other int) {
 	if n.known[other] || n.dialling[other] {
 		return
 	}
-	there := n.w.nodes[other]
-	took := n.w.handshake(n.index, other)
-	if took == 0 {
-		n.greeted(other)
-		there.greeted(n.index)
+	target := n.w.nodes[other]
+	delay := n.w.handshake(n.index, other)
+	if delay == 0 {
+		n.addPeer(other)
+		target.addPeer(n.index)
 		return
 	}
 	n.dialling[other] = true
-	n.after(took, func() {
+	n.after(delay, func() {
 		n.dialling[other] = false
-		if there.up && n.w.bothWays(n.index, other) {
-			n.greeted(other)
-			there.greeted(n.index)
+		if target.up && n.w.isConnected(n.index, other) {
+			n.addPeer(other)
+			target.addPeer(n.index)
 		}
 	})
 }
 
-func (n *node) greeted(other int) {
+func (n *node) addPeer(other int) {
 	if n.up && !n.known[other] {
 		n.known[other] = true
 		n.knownList = append(n.knownList, other)
-		if !slices.Contains(n.disk.book, other) {
-			n.disk.book = append(n.disk.book, other)
+		if !slices.Contains(n.disk.addressBook, other) {
+			n.disk.addressBook = append(n.disk.addressBook, other)
 		}
 	}
 }
 
 // redial is the address book: whoever was known before is looked for again.
 func (n *node) redial() bool {
-	for _, other := range n.disk.book {
-		if !n.known[other] && n.w.nodes[other].up && n.w.bothWays(n.index, other) {
+	for _, other := range n.disk.addressBook {
+		if !n.known[other] && n.w.nodes[other].up && n.w.isConnected(n.index, other) {
 			n.discover(other)
 		}
 	}
 	return true
 }
 
-const redialEvery = 2 * time.Second // between the dialer's first pause and its longest
+const redialInterval = 2 * time.Second // between the dialer's first pause and its longest
 
 // candidates is whom gossip should hold alive.
 func (n *node) candidates() []int { return n.knownList }
@@ -252,9 +252,9 @@ func (n *node) publish() {
 	n.gossip.publish()
 }
 
-// changed wakes what looks at facts and members.
-func (n *node) changed() {
-	n.settling.changed = true
+// notifyChange wakes what looks at facts and members.
+func (n *node) notifyChange() {
+	n.settle.changed = true
 	if s := n.disk.site; s != nil && s.coordinator == n.index {
 		s.wake()
 	}
@@ -268,15 +268,15 @@ func (n *node) state() *roles.State {
 	if n.disk.site == nil {
 		return nil
 	}
-	return n.disk.site.entries[n.disk.copy].state
+	return n.disk.site.entries[n.disk.appliedIndex].state
 }
 
-// cheapSign stands in for Ed25519.
-func cheapSign(id string) func(string, []byte) ([]byte, error) {
-	return func(context string, msg []byte) ([]byte, error) { return cheapSignature(id, context, msg), nil }
+// fakeSign stands in for Ed25519.
+func fakeSign(id string) func(string, []byte) ([]byte, error) {
+	return func(context string, msg []byte) ([]byte, error) { return fakeSignature(id, context, msg), nil }
 }
 
-func cheapSignature(id, context string, msg []byte) []byte {
+func fakeSignature(id, context string, msg []byte) []byte {
 	h := uint64(14695981039346656037) // FNV-1a
 	for _, part := range [...]string{id, context} {
 		for i := range len(part) {
@@ -291,8 +291,8 @@ func cheapSignature(id, context string, msg []byte) []byte {
 	return signature
 }
 
-func cheapVerify(id peer.ID, context string, msg, sig []byte) error {
-	if string(sig) != string(cheapSignature(id.String(), context, msg)) {
+func fakeVerify(id peer.ID, context string, msg, sig []byte) error {
+	if string(sig) != string(fakeSignature(id.String(), context, msg)) {
 		return fmt.Errorf("bad signature")
 	}
 	return nil

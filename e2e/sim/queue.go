@@ -9,7 +9,7 @@ import (
 type event struct {
 	at  time.Duration
 	seq uint64
-	do  func()
+	fn  func()
 }
 
 // queue orders events; it is the only clock.
@@ -34,9 +34,9 @@ func (q *queue) Pop() any {
 	return e
 }
 
-func (q *queue) after(d time.Duration, do func()) {
+func (q *queue) after(d time.Duration, fn func()) {
 	q.seq++
-	heap.Push(q, event{q.now + max(d, 0), q.seq, do})
+	heap.Push(q, event{q.now + max(d, 0), q.seq, fn})
 }
 
 // run lets everything happen until the given time, or until done says so; done is asked after every event.
@@ -44,7 +44,7 @@ func (q *queue) run(until time.Duration, done func() bool) {
 	for len(q.events) > 0 && q.events[0].at <= until {
 		e := heap.Pop(q).(event)
 		q.now = e.at
-		e.do()
+		e.fn()
 		if done() {
 			return
 		}

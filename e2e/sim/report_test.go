@@ -17,9 +17,9 @@ import (
 // `make bench-sim` runs it, and writes the section when MUSTER_BENCH_OUT names the file.
 func BenchmarkConvergence(b *testing.B) {
 	const (
-		rounds   = 20
-		barNodes = 1000
-		bar      = 15 * time.Second
+		rounds     = 20
+		limitNodes = 1000
+		limit      = 15 * time.Second
 	)
 	verdict := ""
 	var table strings.Builder
@@ -32,22 +32,22 @@ func BenchmarkConvergence(b *testing.B) {
 			for seed := range uint64(rounds) {
 				r := Run(Config{Seed: seed + 1, Nodes: nodes, Decision: true, Idle: seed == 0})
 				require.Empty(b, r.Violations, "MUSTER_SIM_SEED=%d", seed+1)
-				founded, placed, held = append(founded, r.Founded), append(placed, r.Placed), append(held, r.Held)
+				founded, placed, held = append(founded, r.Founded), append(placed, r.Assigned), append(held, r.Replicated)
 				sent += float64(r.Gossip+r.Founding+r.Ledger) / float64(nodes) / float64(rounds)
 				idle += r.Idle
 				lossy = append(lossy,
-					Run(Config{Seed: seed + 1, Nodes: nodes, Settled: true, Decision: true, Loss: 0.1}).Held)
+					Run(Config{Seed: seed + 1, Nodes: nodes, Preformed: true, Decision: true, Loss: 0.1}).Replicated)
 				lost = append(lost, Run(Config{
-					Seed: seed + 1, Nodes: nodes, Settled: true, Decision: true, CoordinatorLost: true,
-				}).Held)
+					Seed: seed + 1, Nodes: nodes, Preformed: true, Decision: true, CoordinatorLost: true,
+				}).Replicated)
 			}
 			fmt.Fprintf(&table, "| %d | %d | %s | %s | %s | %s | %s | %.0f kB | %.2f kB/s |\n", nodes, rounds,
 				section.FormatMedianP95(founded), section.FormatMedianP95(placed), section.FormatMedianP95(held), section.FormatMedianP95(lossy),
 				section.FormatMedianP95(lost), sent/1e3, idle/1e3)
-			if nodes == barNodes {
+			if nodes == limitNodes {
 				verdict = fmt.Sprintf("\nBar: %d nodes hold a decision within %s: the slowest of %d took %.2f s: ",
-					nodes, bar, rounds, slices.Max(held).Seconds())
-				if slices.Max(held) <= bar && slices.Min(held) > 0 {
+					nodes, limit, rounds, slices.Max(held).Seconds())
+				if slices.Max(held) <= limit && slices.Min(held) > 0 {
 					verdict += "PASS\n"
 				} else {
 					verdict += "FAIL\n"
@@ -59,11 +59,11 @@ func BenchmarkConvergence(b *testing.B) {
 	table.WriteString(verdict)
 	b.Logf("\n%s", table.String())
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, "simulation", about+"\n"+table.String(), "make bench-sim"))
+		require.NoError(b, section.Write(path, "simulation", reportHeader+"\n"+table.String(), "make bench-sim"))
 	}
 }
 
-const about = `## Convergence and bytes in simulation
+const reportHeader = `## Convergence and bytes in simulation
 
 Virtual time (package e2e/sim: the planner and the founding machine as they are, models of gossip, Raft and streams): machines are
 switched on within 3 s, packets take 1 ms, three masters, no Kubernetes. From the first power-on; a decision from its

@@ -23,8 +23,8 @@ type Config struct {
 	// Delay and Loss are those of every packet. Default: 1 ms, none.
 	Delay time.Duration
 	Loss  float64
-	// Spread is over how long the machines are switched on. Default: 3 s.
-	Spread time.Duration
+	// PowerOnSpread is over how long the machines are switched on. Default: 3 s.
+	PowerOnSpread time.Duration
 	// Handshake is how long two nodes take, at most, from hearing of each other to being connected. Default: nothing.
 	Handshake time.Duration
 	// Slow is the part of nodes that take ten times as long for handshakes, packets and writes.
@@ -32,20 +32,20 @@ type Config struct {
 	// LatePorts is the part of nodes that reach nobody until late: a switch opens their ports half a minute
 	// after the power came.
 	LatePorts float64
-	// Strangers is the part of the pairs of nodes without a path of their own: they connect through
+	// IndirectPairs is the part of the pairs of nodes without a path of their own: they connect through
 	// others, within a minute.
-	Strangers float64
+	IndirectPairs float64
 	// Skew sets the wall clocks up to an hour off, each way.
 	Skew bool
 	// SlowDisks is the part of nodes whose writes take up to two seconds.
 	SlowDisks float64
-	// Faults is for how long faults are made, from the first power-on. Afterwards all is repaired.
-	Faults time.Duration
-	// Settle is how long the site has afterwards. Default: 3 minutes.
-	Settle time.Duration
-	// Settled starts with a site that has been there for long: everybody a member with its place,
+	// FaultDuration is for how long faults are made, from the first power-on. Afterwards all is repaired.
+	FaultDuration time.Duration
+	// SettleTimeout is how long the site has afterwards. Default: 3 minutes.
+	SettleTimeout time.Duration
+	// Preformed starts with a site that has been there for long: everybody a member with its place,
 	// and known to everybody.
-	Settled bool
+	Preformed bool
 	// Decision proposes one decision when every node has its place, and waits until all that live hold it.
 	Decision bool
 	// CoordinatorLost cuts the coordinator's power just before that.
@@ -55,8 +55,8 @@ type Config struct {
 	// Trace receives a line for each fault and each change of office.
 	Trace func(string)
 
-	ledger ledger.Timing
-	repeat float64 // of proposals that are proposed once more, late
+	ledger        ledger.Timing
+	duplicateRate float64 // of proposals that are proposed once more, late
 }
 
 // Result is what came of a simulation.
@@ -64,11 +64,11 @@ type Result struct {
 	Violations []string
 	Sites      int // that have decided something
 	Replaced   int // masters whose place was given to another node
-	// Founded, Placed and Held are when the first site was there, when every node had role and address in its own copy,
+	// Founded, Assigned and Replicated are when the first site was there, when every node had role and address in its own copy,
 	// and how long the decision took until every node held it; 0: never.
-	Founded, Placed, Held time.Duration
-	// Noticed is how long after each power cut every living node of the site had noticed.
-	Noticed []time.Duration
+	Founded, Assigned, Replicated time.Duration
+	// DetectionTimes is how long after each power cut every living node of the site had noticed.
+	DetectionTimes []time.Duration
 	// FalseDeaths counts beliefs that a node was dead while it lived and was reachable.
 	FalseDeaths int
 	// Gossip, Founding and Ledger are bytes sent until every node had its place, of all nodes.
@@ -90,70 +90,70 @@ type world struct {
 
 	sites     map[string]*site
 	siteOrder []*site
-	plans     map[uint64]*founders
+	plans     map[uint64]*foundingPlan
 
 	violations   []string
 	abortedSites map[string]bool
 	foundedBy    map[string]string
 	founderOf    map[string]string
-	boundTo      []string
+	promisedTo   []string
 
-	founded     time.Duration
-	firstMember []time.Duration
-	hasPlace    []bool
-	placedCount int
-	allPlaced   time.Duration
-	held        map[string]int
-	heldBy      map[string]time.Duration
-	plansMade   int
+	foundedAt     time.Duration
+	firstMember   []time.Duration
+	assigned      []bool
+	assignedCount int
+	allAssignedAt time.Duration
+	replicaCount  map[string]int
+	replicatedAt  map[string]time.Duration
+	planCount     int
 
-	deaths      map[int]*death
-	noticed     []time.Duration
-	falseDeaths int
+	failures       map[int]*failure
+	detectionTimes []time.Duration
+	falseDeaths    int
 }
 
-type death struct {
-	at    time.Duration
-	by    map[int]bool
-	whole bool
+type failure struct {
+	at         time.Duration
+	detectedBy map[int]bool
+	complete   bool
 }
 
 // Run simulates one site, or what becomes of it.
 func Run(cfg Config) Result {
 	w := newWorld(cfg)
-	if w.cfg.Settled {
-		w.settle()
+	if w.cfg.Preformed {
+		w.preform()
 		w.run(5*time.Second, never)
 	} else {
-		w.switchOn()
+		w.powerOnAll()
 	}
-	if w.cfg.Faults > 0 {
-		w.makeFaults()
-		w.run(w.cfg.Faults, never)
+	if w.cfg.FaultDuration > 0 {
+		w.scheduleFaults()
+		w.run(w.cfg.FaultDuration, never)
 		w.repair()
-		w.run(w.now+w.cfg.Settle, never)
-	} else if !w.cfg.Settled {
-		w.run(w.cfg.Settle, func() bool { return w.allPlaced > 0 })
+		w.run(w.now+w.cfg.SettleTimeout, never)
+	} else if !w.cfg.Preformed {
+		w.run(w.cfg.SettleTimeout, func() bool { return w.allAssignedAt > 0 })
 	}
 	r := Result{}
 	for _, n := range w.nodes {
-		r.Gossip += n.bytes[forGossip]
-		r.Founding += n.bytes[forFounding]
-		r.Ledger += n.bytes[forLedger]
+		r.Gossip += n.bytes[trafficGossip]
+		r.Founding += n.bytes[trafficFounding]
+		r.Ledger += n.bytes[trafficLedger]
 	}
 	if w.cfg.Decision {
-		r.Held = w.decide()
+		r.Replicated = w.measureDecision()
 	}
 	if w.cfg.Idle {
 		w.run(w.now+2*time.Minute, never) // for the gossip of the beginning to end
-		before := w.sent()
+		before := w.bytesSent()
 		w.run(w.now+time.Minute, never)
-		r.Idle = float64(w.sent()-before) / 60 / float64(len(w.nodes))
+		r.Idle = float64(w.bytesSent()-before) / 60 / float64(len(w.nodes))
 	}
 	w.run(w.now+5*time.Second, never) // what was sent arrives
-	w.judgeEnd()
-	r.Violations, r.Founded, r.Placed = w.violations, w.founded, w.allPlaced
-	r.Noticed, r.FalseDeaths, r.Events, r.Plans = w.noticed, w.falseDeaths, w.seq, w.plansMade
+	w.checkFinalState()
+	r.Violations, r.Founded, r.Assigned = w.violations, w.foundedAt, w.allAssignedAt
+	r.DetectionTimes, r.FalseDeaths, r.Events, r.Plans = w.detectionTimes, w.falseDeaths, w.seq, w.planCount
 	for _, s := range w.siteOrder {
 		if s.term > 0 {
 			r.Sites++
@@ -182,35 +182,35 @@ func newWorld(cfg Config) *world {
 	if cfg.Delay == 0 {
 		cfg.Delay = time.Millisecond
 	}
-	if cfg.Spread == 0 {
-		cfg.Spread = 3 * time.Second
+	if cfg.PowerOnSpread == 0 {
+		cfg.PowerOnSpread = 3 * time.Second
 	}
-	if cfg.Settle == 0 {
-		cfg.Settle = 3 * time.Minute
+	if cfg.SettleTimeout == 0 {
+		cfg.SettleTimeout = 3 * time.Minute
 	}
-	cfg.ledger = ledger.SiteTiming()
-	cfg.repeat = 0.05
+	cfg.ledger = ledger.DefaultTiming()
+	cfg.duplicateRate = 0.05
 	w := &world{
 		cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0x6d7573746572)), byID: map[string]int{},
 		lans:  []netip.Prefix{netip.MustParsePrefix("192.168.1.0/24")},
-		sites: map[string]*site{}, plans: map[uint64]*founders{}, abortedSites: map[string]bool{},
-		foundedBy: map[string]string{}, founderOf: map[string]string{}, held: map[string]int{},
-		heldBy: map[string]time.Duration{}, deaths: map[int]*death{},
-		boundTo: make([]string, cfg.Nodes), firstMember: make([]time.Duration, cfg.Nodes),
-		hasPlace: make([]bool, cfg.Nodes),
+		sites: map[string]*site{}, plans: map[uint64]*foundingPlan{}, abortedSites: map[string]bool{},
+		foundedBy: map[string]string{}, founderOf: map[string]string{}, replicaCount: map[string]int{},
+		replicatedAt: map[string]time.Duration{}, failures: map[int]*failure{},
+		promisedTo: make([]string, cfg.Nodes), firstMember: make([]time.Duration, cfg.Nodes),
+		assigned: make([]bool, cfg.Nodes),
 	}
-	w.net = network{delay: cfg.Delay, loss: cfg.Loss, group: make([]int, cfg.Nodes), deaf: map[link]bool{}}
+	w.net = network{delay: cfg.Delay, loss: cfg.Loss, group: make([]int, cfg.Nodes), cutLinks: map[link]bool{}}
 	// Skew has a generator of its own, so that a run with and one without it are the same run.
 	skew := rand.New(rand.NewPCG(cfg.Seed, 0x636c6f636b))
 	for i := range cfg.Nodes {
 		n := &node{w: w, index: i, id: newNodeID(i), server: -1}
-		n.fsync = w.between(500*time.Microsecond, 8*time.Millisecond)
+		n.fsync = w.randomDuration(500*time.Microsecond, 8*time.Millisecond)
 		if w.rand.Float64() < cfg.SlowDisks {
-			n.fsync = w.between(100*time.Millisecond, 2*time.Second)
+			n.fsync = w.randomDuration(100*time.Millisecond, 2*time.Second)
 		}
 		if cfg.Slow > 0 && w.rand.Float64() < cfg.Slow {
 			n.slow = true
-			n.fsync *= slowness
+			n.fsync *= slowFactor
 		}
 		if off := time.Duration(skew.Int64N(int64(2*time.Hour))) - time.Hour; cfg.Skew {
 			n.skew = off
@@ -221,10 +221,10 @@ func newWorld(cfg Config) *world {
 	return w
 }
 
-// switchOn gives the machines power within the spread, in any order.
-func (w *world) switchOn() {
+// powerOnAll gives the machines power within the spread, in any order.
+func (w *world) powerOnAll() {
 	for _, n := range w.nodes {
-		power := w.between(0, w.cfg.Spread)
+		power := w.randomDuration(0, w.cfg.PowerOnSpread)
 		w.after(power, n.powerOn)
 		if w.cfg.LatePorts > 0 && w.rand.Float64() < w.cfg.LatePorts {
 			w.net.group[n.index] = len(w.nodes) + n.index
@@ -236,15 +236,15 @@ func (w *world) switchOn() {
 // portDelay is how long a switch with spanning tree listens and learns before it forwards (IEEE 802.1D).
 const portDelay = 30 * time.Second
 
-// settle makes a site whose beginning is long over. Its first nodes are the masters.
-func (w *world) settle() {
+// preform makes a site whose beginning is long over. Its first nodes are the masters.
+func (w *world) preform() {
 	var all []planner.Candidate
 	for i := range min(len(w.nodes), roles.MaxFounders) {
 		all = append(all, w.candidate(i))
 	}
-	plan, why := planner.PlanFounding(all[0].ID, all)
-	if len(why) > 0 {
-		w.violate("a settled site cannot be founded: %v", why)
+	plan, reasons := planner.PlanFounding(all[0].ID, all)
+	if len(reasons) > 0 {
+		w.violate("a settled site cannot be founded: %v", reasons)
 		return
 	}
 	cert := founding.Certificate{Genesis: founding.Genesis{
@@ -269,20 +269,20 @@ func (w *world) settle() {
 	state = roles.Apply(state, planner.Next(in).Decisions...)
 	s.entries = append(s.entries, entry{state: &state, at: w.now, size: 4096})
 	for _, n := range w.nodes {
-		n.disk.site, n.disk.copy = s, s.head()
-		n.vote()
-		n.disk.raft = s.head()
+		n.disk.site, n.disk.appliedIndex = s, s.head()
+		n.reconcileVoter()
+		n.disk.raftIndex = s.head()
 		n.powerOn()
 		n.receiving = s.head()
-		w.placed(n)
+		w.recordAssigned(n)
 	}
 	for _, n := range w.nodes {
 		g := n.gossip
-		g.rumours, g.aliveCount, g.hash, g.settled = nil, len(w.nodes), 0, n.clock()
+		g.broadcasts, g.aliveCount, g.hash, g.lastChange = nil, len(w.nodes), 0, n.clock()
 		n.knownList = n.knownList[:0]
 		for i := range w.nodes {
-			g.views[i] = standing{state: alive, incarnation: 1, fact: 1, since: n.clock()}
-			g.hash += mix(i, 1)
+			g.views[i] = peerState{state: alive, incarnation: 1, fact: 1, since: n.clock()}
+			g.hash += hashVersion(i, 1)
 			n.known[i] = true
 			n.knownList = append(n.knownList, i)
 		}
@@ -296,7 +296,7 @@ func must(raw []byte, err error) []byte {
 	return raw
 }
 
-func (w *world) between(low, high time.Duration) time.Duration {
+func (w *world) randomDuration(low, high time.Duration) time.Duration {
 	if high <= low {
 		return low
 	}
@@ -309,7 +309,7 @@ func (w *world) trace(format string, args ...any) {
 	}
 }
 
-func (w *world) sent() (all int64) {
+func (w *world) bytesSent() (all int64) {
 	for _, n := range w.nodes {
 		for _, b := range n.bytes {
 			all += b
@@ -328,8 +328,8 @@ func (w *world) upMembers(s *site) int {
 	return count
 }
 
-// decide commits one decision in the largest site and returns how long every living member took to hold it.
-func (w *world) decide() time.Duration {
+// measureDecision commits one decision in the largest site and returns how long every living member took to hold it.
+func (w *world) measureDecision() time.Duration {
 	const mark = "decision"
 	var s *site
 	for _, other := range w.siteOrder {
@@ -346,13 +346,13 @@ func (w *world) decide() time.Duration {
 	start := w.now
 	var try func()
 	try = func() {
-		if w.held[mark] > 0 {
+		if w.replicaCount[mark] > 0 {
 			return
 		}
 		from := w.rand.IntN(len(w.nodes))
 		if n := w.nodes[from]; n.up && n.disk.site == s {
 			s.propose(from, &proposal{
-				what: "a decision", size: entryOverhead + decisionSize, mark: mark,
+				description: "a decision", size: entryOverhead + decisionSize, mark: mark,
 				apply: func(state roles.State) *roles.State {
 					for _, e := range s.entries {
 						if e.mark == mark {
@@ -364,44 +364,44 @@ func (w *world) decide() time.Duration {
 				},
 			})
 		}
-		w.after(w.cfg.ledger.ProposeAttempt, try)
+		w.after(w.cfg.ledger.ProposeAttemptTimeout, try)
 	}
 	try()
-	w.run(w.now+2*time.Minute, func() bool { return w.heldBy[mark] > 0 })
-	if w.heldBy[mark] == 0 {
+	w.run(w.now+2*time.Minute, func() bool { return w.replicatedAt[mark] > 0 })
+	if w.replicatedAt[mark] == 0 {
 		return 0
 	}
-	return w.heldBy[mark] - start
+	return w.replicatedAt[mark] - start
 }
 
-// died starts the watch for who notices a death.
-func (w *world) died(index int) {
-	w.deaths[index] = &death{at: w.now, by: map[int]bool{}}
+// recordFailure starts the watch for who notices a death.
+func (w *world) recordFailure(index int) {
+	w.failures[index] = &failure{at: w.now, detectedBy: map[int]bool{}}
 	w.trace("n%d loses power", index+1)
 }
 
-// noteDeath is one node believing another dead.
-func (w *world) noteDeath(by, index int) {
+// recordDetection is one node believing another dead.
+func (w *world) recordDetection(by, index int) {
 	n := w.nodes[index]
 	if n.up {
 		if n.gossip != nil && w.nodes[by].gossip != nil && n.gossip.label == w.nodes[by].gossip.label &&
-			w.bothWays(by, index) {
+			w.isConnected(by, index) {
 			w.falseDeaths++
 		}
 		return
 	}
-	d := w.deaths[index]
-	if d == nil || d.whole {
+	d := w.failures[index]
+	if d == nil || d.complete {
 		return
 	}
-	d.by[by] = true
+	d.detectedBy[by] = true
 	for _, other := range w.nodes {
-		if other.up && other.disk.site == n.disk.site && other.disk.site != nil && !d.by[other.index] {
+		if other.up && other.disk.site == n.disk.site && other.disk.site != nil && !d.detectedBy[other.index] {
 			return
 		}
 	}
-	d.whole = true
-	w.noticed = append(w.noticed, w.now-d.at)
+	d.complete = true
+	w.detectionTimes = append(w.detectionTimes, w.now-d.at)
 }
 
 // history names every entry, so that two runs can be compared.

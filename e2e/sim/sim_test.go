@@ -43,7 +43,7 @@ func check(t *testing.T, cfg Config) Result {
 	return r
 }
 
-func ha(masters, minimum int, kubernetes bool) roles.Policy {
+func haPolicy(masters, minimum int, kubernetes bool) roles.Policy {
 	p := roles.DefaultPolicy()
 	p.DynamicRoles = !kubernetes // nobody here takes a lost master out of etcd
 	p.HA, p.AdditionalMasters, p.MinimumNodes, p.Kubernetes = masters > 1, masters-1, minimum, kubernetes
@@ -53,11 +53,11 @@ func ha(masters, minimum int, kubernetes bool) roles.Policy {
 func TestPromisesHoldUnderFaults(t *testing.T) {
 	for _, seed := range seeds(t, 16) {
 		cfg := Config{
-			Seed: seed, Nodes: 3 + int(seed%6), Policy: ha(3, 3, seed%2 == 0), Skew: true, SlowDisks: 0.2,
-			Spread: 20 * time.Second, Faults: 4 * time.Minute, Settle: 6 * time.Minute,
+			Seed: seed, Nodes: 3 + int(seed%6), Policy: haPolicy(3, 3, seed%2 == 0), Skew: true, SlowDisks: 0.2,
+			PowerOnSpread: 20 * time.Second, FaultDuration: 4 * time.Minute, SettleTimeout: 6 * time.Minute,
 		}
 		if seed%5 == 0 {
-			cfg.Nodes, cfg.Policy = 7, ha(5, 5, true)
+			cfg.Nodes, cfg.Policy = 7, haPolicy(5, 5, true)
 		}
 		if cfg.Nodes == 6 || cfg.Nodes == 8 {
 			cfg.Static = map[int]roles.Role{0: roles.Worker, 5: roles.Master}
@@ -73,11 +73,11 @@ func TestLostMastersAreReplacedUnderFaults(t *testing.T) {
 	all := seeds(t, 12)
 	for _, seed := range all {
 		cfg := Config{
-			Seed: seed, Nodes: 4 + int(seed%5), Policy: ha(3, 3, false), Skew: true, SlowDisks: 0.2,
-			Spread: 20 * time.Second, Faults: 6 * time.Minute, Settle: 6 * time.Minute,
+			Seed: seed, Nodes: 4 + int(seed%5), Policy: haPolicy(3, 3, false), Skew: true, SlowDisks: 0.2,
+			PowerOnSpread: 20 * time.Second, FaultDuration: 6 * time.Minute, SettleTimeout: 6 * time.Minute,
 		}
 		if seed%4 == 0 {
-			cfg.Nodes, cfg.Policy = 9, ha(5, 5, false)
+			cfg.Nodes, cfg.Policy = 9, haPolicy(5, 5, false)
 			cfg.Static = map[int]roles.Role{2: roles.Worker, 8: roles.Master}
 		}
 		cfg.Policy.ReplaceAfter = time.Duration(10+10*(seed%4)) * time.Second
@@ -91,8 +91,8 @@ func TestLostMastersAreReplacedUnderFaults(t *testing.T) {
 func TestS1OverlappingViewsMakeOneSite(t *testing.T) {
 	for _, seed := range seeds(t, 8) {
 		r := check(t, Config{
-			Seed: seed, Nodes: 5, Policy: ha(3, 3, false), SlowDisks: 0.3, Spread: 10 * time.Second,
-			Faults: 90 * time.Second, Settle: 5 * time.Minute,
+			Seed: seed, Nodes: 5, Policy: haPolicy(3, 3, false), SlowDisks: 0.3, PowerOnSpread: 10 * time.Second,
+			FaultDuration: 90 * time.Second, SettleTimeout: 5 * time.Minute,
 		})
 		require.Equal(t, 1, r.Sites, "MUSTER_SIM_SEED=%d", seed)
 	}
@@ -104,13 +104,13 @@ func TestS10ClocksAnHourOffChangeNothing(t *testing.T) {
 	replaced := 0
 	for _, seed := range seeds(t, 8) {
 		cfg := Config{
-			Seed: seed, Nodes: 5, Policy: ha(3, 3, seed%4 == 0), Faults: 6 * time.Minute, Settle: 4 * time.Minute,
+			Seed: seed, Nodes: 5, Policy: haPolicy(3, 3, seed%4 == 0), FaultDuration: 6 * time.Minute, SettleTimeout: 4 * time.Minute,
 		}
 		cfg.Policy.ReplaceAfter = 20 * time.Second
-		right := check(t, cfg)
+		unskewed := check(t, cfg)
 		cfg.Skew = true
-		require.Equal(t, right, check(t, cfg), "MUSTER_SIM_SEED=%d", seed)
-		replaced += right.Replaced
+		require.Equal(t, unskewed, check(t, cfg), "MUSTER_SIM_SEED=%d", seed)
+		replaced += unskewed.Replaced
 	}
 	require.NotZero(t, replaced, "no master was ever dead for long enough to show anything")
 }
@@ -119,8 +119,8 @@ func TestASeedReplaysItsHistory(t *testing.T) {
 	for _, seed := range seeds(t, 2) {
 		var first, second []string
 		cfg := Config{
-			Seed: seed, Nodes: 6, Policy: ha(3, 3, true), SlowDisks: 0.5, Faults: 2 * time.Minute,
-			Settle: 4 * time.Minute,
+			Seed: seed, Nodes: 6, Policy: haPolicy(3, 3, true), SlowDisks: 0.5, FaultDuration: 2 * time.Minute,
+			SettleTimeout: 4 * time.Minute,
 		}
 		cfg.Trace = func(line string) { first = append(first, line) }
 		one := Run(cfg)
@@ -135,7 +135,7 @@ func TestManyNodesFindTheirPlaces(t *testing.T) {
 	for _, seed := range seeds(t, 1) {
 		r := check(t, Config{Seed: seed, Nodes: 60, Loss: 0.05, Skew: true})
 		require.Equal(t, 1, r.Sites, "MUSTER_SIM_SEED=%d", seed)
-		require.NotZero(t, r.Placed, "MUSTER_SIM_SEED=%d", seed)
+		require.NotZero(t, r.Assigned, "MUSTER_SIM_SEED=%d", seed)
 	}
 }
 
@@ -146,43 +146,43 @@ func TestACrowdBecomesOneSite(t *testing.T) {
 		"slow machines":     {Nodes: 40, Handshake: 3 * time.Second, Slow: 0.1},
 		"busy machines":     {Nodes: 40, Handshake: 20 * time.Second, Delay: time.Second},
 		"ports open late":   {Nodes: 30, Handshake: time.Second, LatePorts: 0.5},
-		"partial views":     {Nodes: 30, Handshake: 5 * time.Second, Strangers: 0.7},
-		"one after another": {Nodes: 30, Handshake: 2 * time.Second, Spread: time.Minute},
+		"partial views":     {Nodes: 30, Handshake: 5 * time.Second, IndirectPairs: 0.7},
+		"one after another": {Nodes: 30, Handshake: 2 * time.Second, PowerOnSpread: time.Minute},
 		"all of it": {
-			Nodes: 40, Handshake: 10 * time.Second, Slow: 0.1, LatePorts: 0.2, Strangers: 0.5, Loss: 0.05,
+			Nodes: 40, Handshake: 10 * time.Second, Slow: 0.1, LatePorts: 0.2, IndirectPairs: 0.5, Loss: 0.05,
 		},
 	} {
-		t.Run(name, func(t *testing.T) { oneSite(t, cfg, seeds(t, 1)) })
+		t.Run(name, func(t *testing.T) { requireOneSite(t, cfg, seeds(t, 1)) })
 	}
 }
 
 func TestLongALargeCrowdWithSlowMachinesBecomesOneSite(t *testing.T) {
 	for _, nodes := range []int{250, 1000} {
 		t.Run(strconv.Itoa(nodes), func(t *testing.T) {
-			oneSite(t, Config{Nodes: nodes, Handshake: 5 * time.Second, Slow: 0.1}, seeds(t, 2))
+			requireOneSite(t, Config{Nodes: nodes, Handshake: 5 * time.Second, Slow: 0.1}, seeds(t, 2))
 		})
 	}
 }
 
-func oneSite(t *testing.T, cfg Config, seeds []uint64) {
+func requireOneSite(t *testing.T, cfg Config, seeds []uint64) {
 	t.Helper()
-	cfg.Policy, cfg.Settle = ha(3, 5, false), 6*time.Minute
+	cfg.Policy, cfg.SettleTimeout = haPolicy(3, 5, false), 6*time.Minute
 	for _, cfg.Seed = range seeds {
 		r := check(t, cfg)
 		t.Logf("seed %d: %d sites, the first after %v, all have a place after %v",
-			cfg.Seed, r.Sites, r.Founded, r.Placed)
+			cfg.Seed, r.Sites, r.Founded, r.Assigned)
 		require.Equal(t, 1, r.Sites, "MUSTER_SIM_SEED=%d", cfg.Seed)
-		require.NotZero(t, r.Placed, "MUSTER_SIM_SEED=%d: somebody has no place", cfg.Seed)
+		require.NotZero(t, r.Assigned, "MUSTER_SIM_SEED=%d: somebody has no place", cfg.Seed)
 	}
 }
 
 // The bar of issue 4. It is about virtual time: no machine is too slow for it.
 func TestAThousandNodesHoldADecisionWithin15VirtualSeconds(t *testing.T) {
 	for _, seed := range seeds(t, 2) {
-		r := check(t, Config{Seed: seed, Nodes: 1000, Settled: true, Decision: true, Loss: 0.1 * float64(seed%2)})
-		require.NotZero(t, r.Held, "MUSTER_SIM_SEED=%d: not held by all", seed)
-		require.LessOrEqual(t, r.Held, 15*time.Second, "MUSTER_SIM_SEED=%d", seed)
-		t.Logf("seed %d: held by all after %v", seed, r.Held)
+		r := check(t, Config{Seed: seed, Nodes: 1000, Preformed: true, Decision: true, Loss: 0.1 * float64(seed%2)})
+		require.NotZero(t, r.Replicated, "MUSTER_SIM_SEED=%d: not held by all", seed)
+		require.LessOrEqual(t, r.Replicated, 15*time.Second, "MUSTER_SIM_SEED=%d", seed)
+		t.Logf("seed %d: held by all after %v", seed, r.Replicated)
 	}
 }
 
@@ -191,8 +191,8 @@ func TestAThousandNodesHoldADecisionWithin15VirtualSeconds(t *testing.T) {
 func TestLongAThousandNodesKeepTheirPromisesWhileThingsFail(t *testing.T) {
 	for _, seed := range seeds(t, 2) {
 		r := check(t, Config{
-			Seed: seed, Nodes: 1000, Policy: ha(5, 5, false), Settled: true, Skew: true, SlowDisks: 0.1, Loss: 0.02,
-			Faults: time.Minute, Settle: 4 * time.Minute,
+			Seed: seed, Nodes: 1000, Policy: haPolicy(5, 5, false), Preformed: true, Skew: true, SlowDisks: 0.1, Loss: 0.02,
+			FaultDuration: time.Minute, SettleTimeout: 4 * time.Minute,
 		})
 		require.NotZero(t, r.Sites, "MUSTER_SIM_SEED=%d", seed)
 	}

@@ -17,7 +17,7 @@ import (
 // whoever writes. Only the clock on the wall does, as when somebody sets it. To set the machine's own would be felt by all
 // that runs on it, so the processes are built with another package time.
 func TestLongClocksThatJumpChangeNothing(t *testing.T) {
-	folder := t.TempDir()
+	dir := t.TempDir()
 	goroot, err := exec.Command("go", "env", "GOROOT").Output()
 	require.NoError(t, err)
 	source := filepath.Join(strings.TrimSpace(string(goroot)), "src/time/time.go")
@@ -25,30 +25,30 @@ func TestLongClocksThatJumpChangeNothing(t *testing.T) {
 	require.NoError(t, err)
 	const now = "func Now() Time {\n\tsec, nsec, mono := runtimeNow()\n"
 	require.Contains(t, string(text), now, "package time reads its clocks in another way")
-	jumping := filepath.Join(folder, "time.go")
-	require.NoError(t, os.WriteFile(jumping, []byte(strings.Replace(string(text), now, now+"\tsec += jumped(mono)\n", 1)+jumped), 0o600))
-	overlay := filepath.Join(folder, "overlay.json")
+	jumping := filepath.Join(dir, "time.go")
+	require.NoError(t, os.WriteFile(jumping, []byte(strings.Replace(string(text), now, now+"\tsec += jumped(mono)\n", 1)+clockJumpSource), 0o600))
+	overlay := filepath.Join(dir, "overlay.json")
 	text, err = json.Marshal(map[string]map[string]string{"Replace": {source: jumping}})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(overlay, text, 0o600))
 
 	t.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -overlay="+overlay)
-	t.Setenv("TWO_LOGS", folder)
-	self := filepath.Join(folder, "self")
+	t.Setenv("TWO_LOGS", dir)
+	self := filepath.Join(dir, "self")
 	run(t, "go", "test", "-vet=off", "-c", "-o", self, ".")
 	out, err := exec.Command(self, "-test.v", "-test.run=^TestLongEitherMachineMayBeLost$").CombinedOutput()
 	t.Logf("%s", out)
 	require.NoError(t, err)
 	for _, log := range []string{"a-etcd.log", "b-etcd.log"} {
-		back, forwards := jumps(t, filepath.Join(folder, log))
+		back, forwards := countJumps(t, filepath.Join(dir, log))
 		t.Logf("%s: the clock jumped back %d times, and forwards %d times", log, back, forwards)
 		require.Positive(t, min(back, forwards))
 	}
 }
 
-// jumped is right while a process starts and signs its certificates. Then it is up to two days ahead, and another time
+// clockJumpSource is right while a process starts and signs its certificates. Then it is up to two days ahead, and another time
 // every few seconds.
-const jumped = `
+const clockJumpSource = `
 func jumped(mono int64) int64 {
 	if mono-startNano < 5e9 {
 		return 0
@@ -57,8 +57,8 @@ func jumped(mono int64) int64 {
 }
 `
 
-// jumps counts by how many hours or more the clock jumps in a log of etcd.
-func jumps(t *testing.T, path string) (back, forwards int) {
+// countJumps counts by how many hours or more the clock jumps in a log of etcd.
+func countJumps(t *testing.T, path string) (back, forwards int) {
 	file, err := os.Open(path)
 	require.NoError(t, err)
 	defer file.Close()

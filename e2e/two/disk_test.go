@@ -16,32 +16,32 @@ import (
 func TestLongAMachineWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	s := newSite(t)
 	a, b := s.machines[0], s.machines[1]
-	w := s.write()
+	w := s.startWorkload()
 	former, err := newClient(t, b).id()
 	require.NoError(t, err)
 	b.cutPower()
-	w.goOn(time.Now())
+	w.waitForWrite(time.Now())
 	require.NoError(t, os.RemoveAll(b.root))
-	a.change(takes, fmt.Sprintf("%x", former))
-	b.trust(a)
+	a.changeMember(cmdRemove, fmt.Sprintf("%x", former))
+	b.copyCAs(a)
 	b.run("ip", "link", "set", "eth0", "up")
 	b.startEtcd(a.ip)
-	b.startSpeaker()
-	within(t, time.Minute, "b has begun to join", func() error {
+	b.startProxy()
+	eventually(t, time.Minute, "b has begun to join", func() error {
 		_, err := os.Stat(filepath.Join(b.root, "var/lib/rancher/k3s/server/db/etcd/member"))
 		return err
 	})
 	a.cutPower()
 	b.cutPower() // as K3s, which ends when it cannot join
 	a.powerOn()
-	w.goOn(time.Now())
+	w.waitForWrite(time.Now())
 	b.run("ip", "link", "set", "eth0", "up")
 	b.startEtcd(a.ip)
-	b.startSpeaker()
-	w.together()
-	w.same()
+	b.startProxy()
+	w.waitForRedundancy()
+	w.requireSameHash()
 	for _, leader := range []bool{true, false} {
-		t.Logf("a power cut; writes went on after %s", powerCut.hit(w, leader))
+		t.Logf("a power cut; writes went on after %s", powerCut.measure(w, leader))
 	}
-	t.Log(w.account())
+	t.Log(w.verify())
 }

@@ -12,58 +12,58 @@ import (
 // One machine becomes two, and one again. The third member comes first and goes last, so that there are never two
 // machines which need each other.
 func TestLongOneMachineBecomesTwoAndOneAgain(t *testing.T) {
-	s := newSiteOfOne(t)
+	s := newSingleMachineSite(t)
 	a, b := s.machines[0], s.machines[1]
-	w := steadily(a)
-	s.addThird()
-	a.startSpeaker()
-	a.change(lets, s.third)
-	t.Logf("the third member votes; no write for %s at most", w.longest())
+	w := startSerialWriter(a)
+	s.addTiebreaker()
+	a.startProxy()
+	a.changeMember(cmdPromote, s.tiebreakerID)
+	t.Logf("the third member votes; no write for %s at most", w.takeMaxGap())
 
 	b.startEtcd(a.ip)
-	b.startSpeaker()
-	within(t, time.Minute, "the second member", func() error { _, err := newClient(t, b).put("first", ""); return err })
-	s.together()
-	t.Logf("the second machine votes; no write for %s at most", w.longest())
+	b.startProxy()
+	eventually(t, time.Minute, "the second member", func() error { _, err := newClient(t, b).put("first", ""); return err })
+	s.waitForRedundancy()
+	t.Logf("the second machine votes; no write for %s at most", w.takeMaxGap())
 
-	all := s.write()
+	all := s.startWorkload()
 	for _, leader := range []bool{true, false} {
-		t.Logf("a power cut; writes went on after %s", powerCut.hit(all, leader))
+		t.Logf("a power cut; writes went on after %s", powerCut.measure(all, leader))
 	}
-	all.end()
-	t.Log(all.account())
-	w.longest()
+	all.close()
+	t.Log(all.verify())
+	w.takeMaxGap()
 
 	id, err := newClient(t, b).id()
 	require.NoError(t, err)
 	b.stopEtcd()
-	a.change(takes, fmt.Sprintf("%x", id))
-	t.Logf("the second machine is gone; no write for %s at most", w.longest())
-	a.change(takes, s.third)
-	require.NoError(t, a.speaker.Process.Kill())
-	_ = a.speaker.Wait()
-	a.speaker = nil
+	a.changeMember(cmdRemove, fmt.Sprintf("%x", id))
+	t.Logf("the second machine is gone; no write for %s at most", w.takeMaxGap())
+	a.changeMember(cmdRemove, s.tiebreakerID)
+	require.NoError(t, a.proxy.Process.Kill())
+	_ = a.proxy.Wait()
+	a.proxy = nil
 	time.Sleep(2 * time.Second)
-	t.Logf("the third member is gone; no write for %s at most", w.longest())
+	t.Logf("the third member is gone; no write for %s at most", w.takeMaxGap())
 	_, err = newClient(t, a).put("last", "")
 	require.NoError(t, err)
-	w.nothingIsLost()
+	w.requireNoLoss()
 }
 
-// steady writes to one machine, one key after the other.
-type steady struct {
+// serialWriter writes to one machine, one key after the other.
+type serialWriter struct {
 	*machine
-	mu     sync.Mutex
-	acked  []string
-	last   time.Time
-	gap    time.Duration
-	ending chan struct{}
-	ended  sync.WaitGroup
+	mu    sync.Mutex
+	acked []string
+	last  time.Time
+	gap   time.Duration
+	stop  chan struct{}
+	wg    sync.WaitGroup
 }
 
-func steadily(m *machine) *steady {
-	w := &steady{machine: m, last: time.Now(), ending: make(chan struct{})}
-	w.ended.Go(func() {
+func startSerialWriter(m *machine) *serialWriter {
+	w := &serialWriter{machine: m, last: time.Now(), stop: make(chan struct{})}
+	w.wg.Go(func() {
 		for i := 0; ; i++ {
 			key := fmt.Sprintf("s/%d", i)
 			_, err := newClient(m.TB, m).put(key, "")
@@ -73,27 +73,27 @@ func steadily(m *machine) *steady {
 			}
 			w.mu.Unlock()
 			select {
-			case <-w.ending:
+			case <-w.stop:
 				return
-			case <-time.After(writePause):
+			case <-time.After(writeInterval):
 			}
 		}
 	})
-	m.Cleanup(w.end)
+	m.Cleanup(w.close)
 	return w
 }
 
-func (w *steady) end() {
+func (w *serialWriter) close() {
 	select {
-	case <-w.ending:
+	case <-w.stop:
 	default:
-		close(w.ending)
+		close(w.stop)
 	}
-	w.ended.Wait()
+	w.wg.Wait()
 }
 
-// longest returns for how long nothing was acknowledged at most since it was asked last.
-func (w *steady) longest() time.Duration {
+// takeMaxGap returns for how long nothing was acknowledged at most since it was asked last.
+func (w *serialWriter) takeMaxGap() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	gap := max(w.gap, time.Since(w.last))
@@ -101,15 +101,15 @@ func (w *steady) longest() time.Duration {
 	return gap
 }
 
-func (w *steady) nothingIsLost() {
-	w.end()
+func (w *serialWriter) requireNoLoss() {
+	w.close()
 	c := newClient(w.TB, w.machine)
 	revision, err := c.revision()
 	require.NoError(w, err)
-	there, err := c.keys("s/", revision)
+	present, err := c.keys("s/", revision)
 	require.NoError(w, err)
 	for _, key := range w.acked {
-		require.True(w, there[key], "%s was acknowledged", key)
+		require.True(w, present[key], "%s was acknowledged", key)
 	}
 	w.Logf("all of %d acknowledged writes are there", len(w.acked))
 }

@@ -21,34 +21,34 @@ import (
 
 // This program is also the processes of the machines. Their first word says which.
 const (
-	speaks = "speak" // ROOT ID PLACE BALLOT
-	adds   = "add"   // ROOT: adds the third member, and prints its ID
-	lets   = "let"   // ROOT ID: has that member vote
-	takes  = "take"  // ROOT ID: takes that member out of etcd
-	inside = "TWO_INSIDE"
+	cmdProxy       = "speak" // ROOT ID PLACE BALLOT
+	cmdAdd         = "add"   // ROOT: adds the third member, and prints its ID
+	cmdPromote     = "let"   // ROOT ID: has that member vote
+	cmdRemove      = "take"  // ROOT ID: takes that member out of etcd
+	envInNamespace = "TWO_INSIDE"
 )
 
 func TestMain(m *testing.M) {
 	switch {
-	case len(os.Args) == 6 && os.Args[1] == speaks:
-		exit(speak(os.Args[2], os.Args[3], os.Args[4], os.Args[5]))
-	case len(os.Args) == 3 && os.Args[1] == adds:
+	case len(os.Args) == 6 && os.Args[1] == cmdProxy:
+		exit(runProxy(os.Args[2], os.Args[3], os.Args[4], os.Args[5]))
+	case len(os.Args) == 3 && os.Args[1] == cmdAdd:
 		id, err := (&admin.Cluster{Root: os.Args[2]}).AddMember(context.Background(), "https://"+thirdmember.Address)
 		fmt.Println(strconv.FormatUint(id, 16))
 		exit(err)
-	case len(os.Args) == 4 && (os.Args[1] == lets || os.Args[1] == takes):
+	case len(os.Args) == 4 && (os.Args[1] == cmdPromote || os.Args[1] == cmdRemove):
 		id, err := strconv.ParseUint(os.Args[3], 16, 64)
 		etcd := &admin.Cluster{Root: os.Args[2]}
-		if err == nil && os.Args[1] == lets {
+		if err == nil && os.Args[1] == cmdPromote {
 			err = etcd.Promote(context.Background(), id)
 		} else if err == nil {
 			err = etcd.Remove(context.Background(), id)
 		}
 		exit(err)
-	case os.Getenv(inside) == "" && os.Geteuid() == 0:
+	case os.Getenv(envInNamespace) == "" && os.Geteuid() == 0:
 		// All that is made here is gone with the namespace of this process.
 		cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-		cmd.Env = append(os.Environ(), inside+"=yes")
+		cmd.Env = append(os.Environ(), envInNamespace+"=yes")
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 		exit(cmd.Run())
@@ -57,8 +57,8 @@ func TestMain(m *testing.M) {
 }
 
 func exit(err error) {
-	if ended, ok := errors.AsType[*exec.ExitError](err); ok {
-		os.Exit(ended.ExitCode())
+	if exitErr, ok := errors.AsType[*exec.ExitError](err); ok {
+		os.Exit(exitErr.ExitCode())
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -67,19 +67,19 @@ func exit(err error) {
 	os.Exit(0)
 }
 
-func speak(root, member, at, ballot string) error {
+func runProxy(root, member, at, secret string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	id, err := strconv.ParseUint(member, 16, 64)
 	if err != nil {
 		return err
 	}
-	place, err := witness.ParsePlace(at)
+	addr, err := witness.ParsePlace(at)
 	if err != nil {
 		return err
 	}
 	m := &thirdmember.Member{
-		ID: id, Address: thirdmember.Address, Root: root, Ballot: witness.NewClient(place, []byte(ballot)), Etcd: &admin.Cluster{Root: root},
+		ID: id, Address: thirdmember.Address, Root: root, Ballot: witness.NewClient(addr, []byte(secret)), Etcd: &admin.Cluster{Root: root},
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 	return m.Run(ctx)

@@ -22,60 +22,60 @@ import (
 
 func TestLongEitherMachineMayBeLost(t *testing.T) {
 	s := newSite(t)
-	w := s.write()
+	w := s.startWorkload()
 	for _, o := range []outage{powerCut, stopped} {
 		for _, leader := range []bool{true, false} {
-			t.Logf("%s: writes went on after %s", o, o.hit(w, leader))
+			t.Logf("%s: writes went on after %s", o, o.measure(w, leader))
 		}
 	}
-	t.Log(w.account())
+	t.Log(w.verify())
 }
 
 // A machine under heavy load is not dead: it goes on later with what it believed before. First each machine stands
 // still until the other one writes alone. Then both stand still again and again, for up to 12 seconds.
 func TestLongMachinesThatStandStillLoseNothing(t *testing.T) {
 	s := newSite(t)
-	w := s.write()
+	w := s.startWorkload()
 	for _, leader := range []bool{true, false} {
-		t.Logf("%s: writes went on after %s", frozen, frozen.hit(w, leader))
+		t.Logf("%s: writes went on after %s", frozen, frozen.measure(w, leader))
 	}
 	var load sync.WaitGroup
 	for i, m := range s.machines {
 		load.Go(func() {
-			chance := rand.New(rand.NewPCG(uint64(i), 0))
+			rng := rand.New(rand.NewPCG(uint64(i), 0))
 			for range 10 {
-				frozen.begin(m)
-				time.Sleep(time.Duration(chance.Int64N(int64(12 * time.Second))))
-				frozen.end(m)
-				time.Sleep(time.Duration(chance.Int64N(int64(3 * time.Second))))
+				frozen.inject(m)
+				time.Sleep(time.Duration(rng.Int64N(int64(12 * time.Second))))
+				frozen.repair(m)
+				time.Sleep(time.Duration(rng.Int64N(int64(3 * time.Second))))
 			}
 		})
 	}
 	load.Wait()
-	w.goOn(time.Now())
-	w.together()
-	w.same()
-	t.Log(w.account())
+	w.waitForWrite(time.Now())
+	w.waitForRedundancy()
+	w.requireSameHash()
+	t.Log(w.verify())
 }
 
 // BenchmarkEitherMachineLost cuts the power N times, and the link N times. Every other time it hits the machine whose etcd
 // leads.
 func BenchmarkEitherMachineLost(b *testing.B) {
 	s := newSite(b)
-	w := s.write()
+	w := s.startWorkload()
 	took := map[string][]time.Duration{}
 	for i := range b.N {
-		for _, o := range []outage{powerCut, []outage{cablePulled, apart}[i/2%2]} {
+		for _, o := range []outage{powerCut, []outage{cablePulled, partitioned}[i/2%2]} {
 			what := string(o)
-			if o != apart {
+			if o != partitioned {
 				what += []string{" of the one whose etcd leads", " of the other one"}[i%2]
 			}
-			took[what] = append(took[what], o.hit(w, i%2 == 0))
+			took[what] = append(took[what], o.measure(w, i%2 == 0))
 			b.Logf("%d: %s: %s", i, what, took[what][len(took[what])-1])
 		}
 	}
 	body := &strings.Builder{}
-	body.WriteString(twoMachines)
+	body.WriteString(reportHeader)
 	var all []time.Duration
 	for _, what := range slices.Sorted(maps.Keys(took)) {
 		all = append(all, took[what]...)
@@ -83,22 +83,22 @@ func BenchmarkEitherMachineLost(b *testing.B) {
 			section.Quantile(took[what], 0.5).Seconds(), section.Quantile(took[what], 1).Seconds())
 	}
 	slowest, verdict := section.Quantile(all, 1), "PASS"
-	if slowest >= bar {
+	if slowest >= maxDowntime {
 		verdict = "FAIL"
 		b.Errorf("writes went on after %s", slowest)
 	}
 	fmt.Fprintf(body, "\n- %s: PASS\n- writes go on within %s, every time; the slowest took %.1f s: %s\n",
-		w.account(), bar, slowest.Seconds(), verdict)
+		w.verify(), maxDowntime, slowest.Seconds(), verdict)
 	b.Log("\n" + body.String())
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
 		require.NoError(b, section.Write(path, "Two", body.String(), fmt.Sprintf("make bench-etcd N=%d", b.N)))
 	}
 }
 
-// bar is for how long nobody may write.
-const bar = 15 * time.Second
+// maxDowntime is for how long nobody may write.
+const maxDowntime = 15 * time.Second
 
-const twoMachines = `## Two machines, either of which is lost
+const reportHeader = `## Two machines, either of which is lost
 
 Etcd 3.6.8 with K3s's timers on two machines, each in its own network namespace, and a witness. Six clients write all the
 time, three through each machine, and two read. From the moment of the loss until a write is acknowledged that began after
@@ -116,10 +116,10 @@ const (
 	cablePulled outage = "cable"
 	stopped     outage = "etcd, on purpose,"
 	frozen      outage = "processor"
-	apart       outage = "link between both machines" // each still reaches the witness
+	partitioned outage = "link between both machines" // each still reaches the witness
 )
 
-func (o outage) begin(m *machine) {
+func (o outage) inject(m *machine) {
 	switch o {
 	case powerCut:
 		m.cutPower()
@@ -128,13 +128,13 @@ func (o outage) begin(m *machine) {
 	case frozen:
 		m.signal(syscall.SIGSTOP)
 	case cablePulled:
-		m.cable("down")
-	case apart:
-		m.apart("on")
+		m.setLink("down")
+	case partitioned:
+		m.setIsolated("on")
 	}
 }
 
-func (o outage) end(m *machine) {
+func (o outage) repair(m *machine) {
 	switch o {
 	case powerCut:
 		m.powerOn()
@@ -143,32 +143,32 @@ func (o outage) end(m *machine) {
 	case frozen:
 		m.signal(syscall.SIGCONT)
 	case cablePulled:
-		m.cable("up")
-	case apart:
-		m.apart("off")
+		m.setLink("up")
+	case partitioned:
+		m.setIsolated("off")
 	}
 }
 
-// hit has the outage begin at the machine whose etcd leads, or at the other one. It returns after what time writes went on,
+// measure has the outage begin at the machine whose etcd leads, or at the other one. It returns after what time writes went on,
 // once all is well again.
-func (o outage) hit(w *writes, leader bool) time.Duration {
+func (o outage) measure(w *workload, leader bool) time.Duration {
 	w.Helper()
 	var m *machine
-	within(w.TB, time.Minute, "a leader", func() (err error) { m, err = w.machine(leader); return err })
+	eventually(w.TB, time.Minute, "a leader", func() (err error) { m, err = w.findMachine(leader); return err })
 	event := time.Now()
-	o.begin(m)
-	w.goOn(time.Now())
+	o.inject(m)
+	w.waitForWrite(time.Now())
 	took := time.Since(event)
-	o.end(m)
-	w.together()
-	w.same()
+	o.repair(m)
+	w.waitForRedundancy()
+	w.requireSameHash()
 	return took
 }
 
-// machine returns the one whose etcd leads, or the other one.
-func (s *site) machine(leader bool) (*machine, error) {
+// findMachine returns the one whose etcd leads, or the other one.
+func (s *site) findMachine(leader bool) (*machine, error) {
 	for i, m := range s.machines {
-		leads, err := newClient(s.TB, m).leads()
+		leads, err := newClient(s.TB, m).isLeader()
 		if err != nil {
 			return nil, err
 		}
@@ -182,14 +182,14 @@ func (s *site) machine(leader bool) (*machine, error) {
 	return nil, errors.New("none leads yet")
 }
 
-// together waits until both machines answer and have everything.
-func (s *site) together() {
+// waitForRedundancy waits until both machines answer and have everything.
+func (s *site) waitForRedundancy() {
 	s.Helper()
-	place, err := witness.ParsePlace(s.witness)
+	addr, err := witness.ParsePlace(s.witness)
 	require.NoError(s, err)
-	c := witness.NewClient(place, []byte(ballot))
+	c := witness.NewClient(addr, []byte(witnessSecret))
 	defer c.Close()
-	within(s.TB, 2*time.Minute, "both machines have everything", func() error {
+	eventually(s.TB, 2*time.Minute, "both machines have everything", func() error {
 		for _, m := range s.machines {
 			if _, err := newClient(s.TB, m).revision(); err != nil {
 				return err

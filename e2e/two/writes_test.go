@@ -10,69 +10,69 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// writes is somebody who writes to both machines all the time, and reads.
-type writes struct {
+// workload is somebody who writes to both machines all the time, and reads.
+type workload struct {
 	*site
 	stop context.CancelFunc
-	all  sync.WaitGroup
+	wg   sync.WaitGroup
 
-	mu       sync.Mutex
-	keys     map[int64]string // that etcd acknowledged, by revision
-	newest   int64
-	wrong    []string // reads and writes that must not be
-	answered time.Time
-	reads    int
+	mu         sync.Mutex
+	keys       map[int64]string // that etcd acknowledged, by revision
+	newest     int64
+	violations []string // reads and writes that must not be
+	lastAck    time.Time
+	reads      int
 }
 
-// writers is how many write to each machine at once, and writePause how long each waits between two writes.
+// writersPerMachine is how many write to each machine at once, and writeInterval how long each waits between two writes.
 const (
-	writers    = 3
-	writePause = 30 * time.Millisecond
+	writersPerMachine = 3
+	writeInterval     = 30 * time.Millisecond
 )
 
-func (s *site) write() *writes {
+func (s *site) startWorkload() *workload {
 	ctx, stop := context.WithCancel(context.Background())
-	w := &writes{site: s, stop: stop, keys: map[int64]string{}}
-	s.Cleanup(w.end)
+	w := &workload{site: s, stop: stop, keys: map[int64]string{}}
+	s.Cleanup(w.close)
 	for _, m := range s.machines {
-		for i := range writers {
-			w.all.Go(func() { w.writeTo(ctx, m, fmt.Sprintf("%s%d", m.name, i)) })
+		for i := range writersPerMachine {
+			w.wg.Go(func() { w.writeTo(ctx, m, fmt.Sprintf("%s%d", m.name, i)) })
 		}
-		w.all.Go(func() { w.readFrom(ctx, m) })
+		w.wg.Go(func() { w.readFrom(ctx, m) })
 	}
 	return w
 }
 
-func (w *writes) end() {
+func (w *workload) close() {
 	w.stop()
-	w.all.Wait()
+	w.wg.Wait()
 }
 
-func (w *writes) writeTo(ctx context.Context, m *machine, who string) {
+func (w *workload) writeTo(ctx context.Context, m *machine, writer string) {
 	c := newClient(w.TB, m)
 	for i := 0; ctx.Err() == nil; i++ {
-		key, begun := fmt.Sprintf("w/%s/%d", who, i), time.Now()
+		key, start := fmt.Sprintf("w/%s/%d", writer, i), time.Now()
 		if revision, err := c.put(key, ""); err == nil {
-			w.acknowledged(key, revision, begun)
+			w.recordAck(key, revision, start)
 		}
-		time.Sleep(writePause)
+		time.Sleep(writeInterval)
 	}
 }
 
-func (w *writes) acknowledged(key string, revision int64, begun time.Time) {
+func (w *workload) recordAck(key string, revision int64, start time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if other, taken := w.keys[revision]; taken {
-		w.wrong = append(w.wrong, fmt.Sprintf("two writers: revision %d is %s and %s", revision, other, key))
+		w.violations = append(w.violations, fmt.Sprintf("two writers: revision %d is %s and %s", revision, other, key))
 	}
 	w.keys[revision] = key
 	w.newest = max(w.newest, revision)
-	if begun.After(w.answered) {
-		w.answered = begun
+	if start.After(w.lastAck) {
+		w.lastAck = start
 	}
 }
 
-func (w *writes) readFrom(ctx context.Context, m *machine) {
+func (w *workload) readFrom(ctx context.Context, m *machine) {
 	c := newClient(w.TB, m)
 	for ctx.Err() == nil {
 		w.mu.Lock()
@@ -81,51 +81,51 @@ func (w *writes) readFrom(ctx context.Context, m *machine) {
 		if revision, err := c.revision(); err == nil {
 			w.mu.Lock()
 			if w.reads++; revision < newest {
-				w.wrong = append(w.wrong, fmt.Sprintf("old read: %s answered as of %d, and %d was acknowledged before", m.name, revision, newest))
+				w.violations = append(w.violations, fmt.Sprintf("old read: %s answered as of %d, and %d was acknowledged before", m.name, revision, newest))
 			}
 			w.mu.Unlock()
 		}
-		time.Sleep(writePause)
+		time.Sleep(writeInterval)
 	}
 }
 
-// goOn waits until a write is acknowledged that began after the event.
-func (w *writes) goOn(event time.Time) {
+// waitForWrite waits until a write is acknowledged that began after the event.
+func (w *workload) waitForWrite(event time.Time) {
 	w.Helper()
-	within(w.TB, 2*time.Minute, "writes go on", func() error {
+	eventually(w.TB, 2*time.Minute, "writes go on", func() error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if !w.answered.After(event) {
-			return fmt.Errorf("the last was acknowledged %s before", event.Sub(w.answered))
+		if !w.lastAck.After(event) {
+			return fmt.Errorf("the last was acknowledged %s before", event.Sub(w.lastAck))
 		}
 		return nil
 	})
 }
 
-// account ends the writes, checks that nothing is missing on either machine, and nothing happened that must not, and says
+// verify ends the writes, checks that nothing is missing on either machine, and nothing happened that must not, and says
 // how many there were.
-func (w *writes) account() string {
+func (w *workload) verify() string {
 	w.Helper()
-	w.end()
+	w.close()
 	for _, m := range w.machines {
-		var there map[string]bool
-		within(w.TB, time.Minute, "read all of "+m.name, func() (err error) {
-			there, err = newClient(w.TB, m).keys("w/", w.newest)
+		var present map[string]bool
+		eventually(w.TB, time.Minute, "read all of "+m.name, func() (err error) {
+			present, err = newClient(w.TB, m).keys("w/", w.newest)
 			return err
 		})
 		for revision, key := range w.keys {
-			require.True(w.TB, there[key], "%s lacks %s, which was acknowledged as revision %d", m.name, key, revision)
+			require.True(w.TB, present[key], "%s lacks %s, which was acknowledged as revision %d", m.name, key, revision)
 		}
 	}
-	require.Empty(w.TB, strings.Join(w.wrong[:min(len(w.wrong), 10)], "\n"))
+	require.Empty(w.TB, strings.Join(w.violations[:min(len(w.violations), 10)], "\n"))
 	return fmt.Sprintf("0 of %d acknowledged writes are lost, 0 of %d reads were old, and never two machines wrote apart", len(w.keys), w.reads)
 }
 
-// same checks that both machines have the same at one revision.
-func (w *writes) same() {
+// requireSameHash checks that both machines have the same at one revision.
+func (w *workload) requireSameHash() {
 	w.Helper()
 	a, b := newClient(w.TB, w.machines[0]), newClient(w.TB, w.machines[1])
-	within(w.TB, time.Minute, "both machines have the same", func() error {
+	eventually(w.TB, time.Minute, "both machines have the same", func() error {
 		revision, err := a.revision()
 		if err != nil {
 			return err

@@ -84,7 +84,7 @@ A host name is not accepted, because nodes choose their own.
 			return err
 		}
 		return cmdutil.Answer(c, *asJSON, recovery, func(w io.Writer, r api.Recovery) error {
-			_, err := fmt.Fprintf(w, "Generation %s, started by %s, %s\n", generations.Spell(r.Generation), r.Hostname, outcome)
+			_, err := fmt.Fprintf(w, "Generation %s, started by %s, %s\n", generations.Format(r.Generation), r.Hostname, outcome)
 			return err
 		})
 	}

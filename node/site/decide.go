@@ -27,7 +27,7 @@ func Transaction(view decisions.View, made []roles.Decision) (decisions.Txn, err
 	for _, r := range records {
 		txn = txn.If(r.Key, r.Index)
 		if r.Value == nil {
-			txn = txn.Del(r.Key)
+			txn = txn.Delete(r.Key)
 		} else {
 			txn = txn.Set(r.Key, r.Value)
 		}

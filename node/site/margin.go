@@ -28,7 +28,7 @@ func (s *Snapshot) MayFail(decides ledger.Status) string {
 	}
 	third := 0
 	if t := s.State.ThirdVote; t != nil && t.Kept && !t.Exposed && (t.Member != "" || !s.State.KeepsEtcd()) &&
-		(!decides.Voter || slices.Contains(decides.Thirds, t.N)) {
+		(!decides.Voter || slices.Contains(decides.Tiebreakers, t.N)) {
 		third = 1
 	}
 	spare := there + third - ((len(masters)+third)/2 + 1)

@@ -84,7 +84,7 @@ func TestNobodyMayFailBeforeAllVotesCount(t *testing.T) {
 		s.State.Members, s.State.Roles[id] = append(s.State.Members, roles.Member{ID: id}), roles.MasterHA
 		s.nodes[id] = &sight{heard: true, health: roles.Health{Alive: true}}
 	}
-	require.Contains(t, s.MayFail(ledger.Status{Voter: true, Voters: voters, Thirds: []int{2}}), "either master")
-	require.Contains(t, s.MayFail(ledger.Status{Voter: true, Voters: voters, Thirds: []int{1}}), "third vote does not count yet")
-	require.Contains(t, s.MayFail(ledger.Status{Voter: true, Voters: voters[:1], Thirds: []int{2}}), "does not have everything yet")
+	require.Contains(t, s.MayFail(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{2}}), "either master")
+	require.Contains(t, s.MayFail(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{1}}), "third vote does not count yet")
+	require.Contains(t, s.MayFail(ledger.Status{Voter: true, Voters: voters[:1], Tiebreakers: []int{2}}), "does not have everything yet")
 }

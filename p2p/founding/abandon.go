@@ -7,23 +7,23 @@ import (
 	"slices"
 )
 
-// Abandonment is what a founder that is bound to an attempt without an outcome
+// BlockedAttempt is what a founder that is bound to an attempt without an outcome
 // would give up.
-type Abandonment struct {
+type BlockedAttempt struct {
 	Site     string   `json:"site"`
 	Proposer string   `json:"proposer"`
 	Founders []string `json:"founders"`
 	Masters  []string `json:"masters"`
-	// Away are the founding masters that are not seen, without whom the attempt can
+	// Unreachable are the founding masters that are not seen, without whom the attempt can
 	// neither be finished nor given up.
-	Away []string `json:"away"`
+	Unreachable []string `json:"away"`
 }
 
 var (
-	// ErrNothingPromised: this node is bound to no founding.
-	ErrNothingPromised = errors.New("this node has promised itself to no site that is being founded")
-	// errGoesOn: the founding is brought to an end without an operator.
-	errGoesOn = errors.New("the founding comes to its end by itself")
+	// ErrNotPromised: this node is bound to no founding.
+	ErrNotPromised = errors.New("this node has promised itself to no site that is being founded")
+	// errNotBlocked: the founding is brought to an end without an operator.
+	errNotBlocked = errors.New("the founding comes to its end by itself")
 )
 
 func (m *machine) abandon(site string) error {
@@ -32,30 +32,30 @@ func (m *machine) abandon(site string) error {
 		return err
 	}
 	if b.Site != site {
-		return fmt.Errorf("this node is bound to site %s by now, not to %s: %w", b.Site, site, ErrNothingPromised)
+		return fmt.Errorf("this node is bound to site %s by now, not to %s: %w", b.Site, site, ErrNotPromised)
 	}
 	delete(m.attempts, site)
 	m.state.Abandoned = append(slices.Clip(m.state.Abandoned), site)
-	m.gathering.patience = 0
-	m.node.persist()
+	m.discovery.waitTicks = 0
+	m.node.markDirty()
 	return nil
 }
 
-func (m *machine) blocked() (Abandonment, error) {
-	a := m.attempts.bound()
+func (m *machine) blocked() (BlockedAttempt, error) {
+	a := m.attempts.promised()
 	if a == nil && len(m.attempts) >= maxAttempts {
 		a = m.attempts[slices.Min(slices.Collect(maps.Keys(m.attempts)))] // it promises itself to none for them
 	}
 	if a == nil || m.state.Founded != nil {
-		return Abandonment{}, ErrNothingPromised
+		return BlockedAttempt{}, ErrNotPromised
 	}
 	g := a.Genesis
-	b := Abandonment{
-		Site: g.Site, Proposer: g.Proposer, Founders: g.Founders, Masters: g.Masters, Away: m.node.away(g.Masters),
+	b := BlockedAttempt{
+		Site: g.Site, Proposer: g.Proposer, Founders: g.Founders, Masters: g.Masters, Unreachable: m.node.unreachable(g.Masters),
 	}
-	if seen := len(g.Masters) - len(b.Away); seen >= g.quorum() {
+	if seen := len(g.Masters) - len(b.Unreachable); seen >= g.quorum() {
 		return b, fmt.Errorf("%d of %d founding masters of site %s are seen, who finish it or give it up: %w",
-			seen, len(g.Masters), g.Site, errGoesOn)
+			seen, len(g.Masters), g.Site, errNotBlocked)
 	}
 	return b, nil
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// soleMaster is a site of A, B and C that A alone would vote for, and A gone with
+// newSoleMasterSim is a site of A, B and C that A alone would vote for, and A gone with
 // B's and C's promises in its hands.
-func soleMaster(t *testing.T) (*sim, Abandonment) {
+func newSoleMasterSim(t *testing.T) (*sim, BlockedAttempt) {
 	s := newSim(t, "ABC")
 	s.masters = 1
 	s.tick("A")
@@ -20,33 +20,33 @@ func soleMaster(t *testing.T) (*sim, Abandonment) {
 		s.deliver(0, false, -1)
 	}
 	s.kill("A")
-	s.flight = nil
-	s.calm(2 * simTicks.Stall)
+	s.inFlight = nil
+	s.runRounds(2 * simTicks.Stall)
 	require.Empty(t, s.founded)
 	require.Empty(t, s.aborted)
 	b, err := s.nodes["B"].blocked()
 	require.NoError(t, err)
-	require.Equal(t, []string{simID("A")}, b.Away)
-	require.Contains(t, strings.Join(s.nodes["B"].Waiting(nil), "\n"), "muster site abandon")
+	require.Equal(t, []string{simID("A")}, b.Unreachable)
+	require.Contains(t, strings.Join(s.nodes["B"].WaitReasons(nil), "\n"), "muster site abandon")
 	return s, b
 }
 
 func (s *sim) abandon(t *testing.T, name, site string) {
 	t.Helper()
 	require.NoError(t, s.nodes[name].abandon(site))
-	s.carryOut(name, -1)
+	s.execute(name, -1)
 }
 
 func TestS2AFoundingWhoseOnlyMasterIsGoneIsAbandonedAndSearchedAnew(t *testing.T) {
-	s, b := soleMaster(t)
+	s, b := newSoleMasterSim(t)
 	s.abandon(t, "B", b.Site)
-	require.Nil(t, s.nodes["B"].attempts.bound())
+	require.Nil(t, s.nodes["B"].attempts.promised())
 	s.kill("B") // and a power cut does not bring the promise back
 	s.start("B")
-	require.True(t, s.nodes["B"].state.abandoned(b.Site))
+	require.True(t, s.nodes["B"].state.isAbandoned(b.Site))
 	s.abandon(t, "C", b.Site)
 	s.views["B"], s.views["C"] = []string{"B", "C"}, []string{"B", "C"}
-	s.calm(4 * simTicks.Propose)
+	s.runRounds(4 * simTicks.Propose)
 	require.Len(t, s.founded, 1)
 	for site, c := range s.founded {
 		require.NotEqual(t, b.Site, site)
@@ -55,12 +55,12 @@ func TestS2AFoundingWhoseOnlyMasterIsGoneIsAbandonedAndSearchedAnew(t *testing.T
 }
 
 func TestS2AMasterThatReturnsDoesNotTakeBackWhoAbandonedItsFounding(t *testing.T) {
-	s, b := soleMaster(t)
+	s, b := newSoleMasterSim(t)
 	s.abandon(t, "B", b.Site)
 	before := s.disks["B"]
 	s.views["B"] = nil
 	s.start("A")
-	s.calm(simTicks.Stall)
+	s.runRounds(simTicks.Stall)
 	require.NotContains(t, s.founded, b.Site)
 	require.Contains(t, s.aborted, b.Site, "A gives it up, as B refuses it")
 	if c, founded := s.nodes["B"].Founded(); founded {
@@ -79,21 +79,21 @@ func TestAbandoningIsRefusedWhereTheFoundingEndsByItself(t *testing.T) {
 		s.deliver(0, false, -1)
 	}
 	s.kill("A")
-	s.flight = nil
+	s.inFlight = nil
 	s.tick("B")
 	_, err := s.nodes["B"].blocked()
-	require.ErrorIs(t, err, errGoesOn, "B and C can give it up")
-	require.ErrorIs(t, s.nodes["B"].abandon(s.nodes["B"].attempts.bound().Genesis.Site), errGoesOn)
+	require.ErrorIs(t, err, errNotBlocked, "B and C can give it up")
+	require.ErrorIs(t, s.nodes["B"].abandon(s.nodes["B"].attempts.promised().Genesis.Site), errNotBlocked)
 	_, err = s.nodes["C"].blocked()
-	require.ErrorIs(t, err, ErrNothingPromised)
+	require.ErrorIs(t, err, ErrNotPromised)
 
 	founded := newSim(t, "ABC")
-	founded.calm(1)
+	founded.runRounds(1)
 	_, err = founded.nodes["B"].blocked()
-	require.ErrorIs(t, err, ErrNothingPromised, "a founder of a site has nothing to abandon")
+	require.ErrorIs(t, err, ErrNotPromised, "a founder of a site has nothing to abandon")
 
-	late, b := soleMaster(t)
-	require.ErrorIs(t, late.nodes["B"].abandon("0000000000000099"), ErrNothingPromised,
+	late, b := newSoleMasterSim(t)
+	require.ErrorIs(t, late.nodes["B"].abandon("0000000000000099"), ErrNotPromised,
 		"the operator has seen another attempt")
 	require.NotEmpty(t, b.Site)
 }
@@ -111,14 +111,14 @@ func TestInventedFoundingsAreAbandoned(t *testing.T) {
 		invented.Site = fmt.Sprintf("%016x", 1<<32+i)
 		s.nodes["B"].Step(simID("C"),
 			message{Kind: kindPrepare, Site: invented.Site, Genesis: &invented, Ballot: Ballot{1, simID("C")}})
-		s.carryOut("B", -1)
+		s.execute("B", -1)
 	}
-	s.flight = nil
-	s.calm(2)
+	s.inFlight = nil
+	s.runRounds(2)
 	require.Empty(t, s.founded)
 	b, err := s.nodes["B"].blocked()
 	require.NoError(t, err)
 	s.abandon(t, "B", b.Site)
-	s.calm(4)
+	s.runRounds(4)
 	require.Len(t, s.founded, 1)
 }

@@ -15,8 +15,8 @@ const (
 // attempts are the undecided records that a node knows of, by site.
 type attempts map[string]*attempt
 
-// bound returns the attempt to which this node has promised itself.
-func (all attempts) bound() *attempt {
+// promised returns the attempt to which this node has promised itself.
+func (all attempts) promised() *attempt {
 	for _, a := range all {
 		if a.Promise != nil {
 			return a
@@ -28,16 +28,16 @@ func (all attempts) bound() *attempt {
 // attempt is one undecided record on its way to an outcome, with what may be lost in a crash.
 type attempt struct {
 	attemptState
-	node     *node
-	promises map[string]Promise
-	refusals map[string]string // founder -> why
-	drive    *drive
-	age      int    // ticks since it was seen first, or since the start
-	gone     int    // ticks for which a needed founder was not alive
-	overdue  int    // ticks for which somebody should have taken over
-	backoff  int    // ticks to leave to whoever outbid us
-	highest  uint64 // round of the highest ballot that we lost to
-	yield    bool   // the proposer gives up in favour of another record
+	node         *node
+	promises     map[string]Promise
+	refusals     map[string]string // founder -> why
+	proposal     *proposal
+	age          int    // ticks since it was seen first, or since the start
+	absentTicks  int    // ticks for which a needed founder was not alive
+	overdueTicks int    // ticks for which somebody should have taken over
+	backoff      int    // ticks to leave to whoever outbid us
+	highestRound uint64 // round of the highest ballot that we lost to
+	yield        bool   // the proposer gives up in favour of another record
 }
 
 func newAttempt(n *node, s attemptState) *attempt {
@@ -52,104 +52,104 @@ func newAttempt(n *node, s attemptState) *attempt {
 func (a *attempt) tick() {
 	t := a.node.Ticks
 	if a.age%t.Retry == 0 {
-		a.pursue()
+		a.resend()
 	}
 	a.age++
-	if a.lacksSomebody() {
-		a.gone++
+	if a.isMissingFounder() {
+		a.absentTicks++
 	} else {
-		a.gone = 0
+		a.absentTicks = 0
 	}
-	if a.node.alive[a.Genesis.Proposer] && !a.mayAbort() {
-		a.overdue = 0
-	} else if a.overdue++; a.overdue > a.node.rank(a.Genesis.Founders)*t.Stagger+a.backoff || a.yield {
-		if a.drive == nil || a.drive.ballot.Round == 0 {
+	if a.node.alive[a.Genesis.Proposer] && !a.canAbort() {
+		a.overdueTicks = 0
+	} else if a.overdueTicks++; a.overdueTicks > a.node.rank(a.Genesis.Founders)*t.Stagger+a.backoff || a.yield {
+		if a.proposal == nil || a.proposal.ballot.Round == 0 {
 			a.takeOver()
 		}
 	}
 	a.advance()
 }
 
-// pursue says again whatever has not been answered.
-func (a *attempt) pursue() {
+// resend says again whatever has not been answered.
+func (a *attempt) resend() {
 	g := a.Genesis
-	if g.Proposer == a.node.Self && a.Promise != nil || a.drive != nil {
+	if g.Proposer == a.node.Self && a.Promise != nil || a.proposal != nil {
 		for _, id := range g.Founders {
 			if _, ok := a.promises[id]; !ok && a.node.alive[id] && id != a.node.Self {
-				a.node.send(id, message{Kind: kindAsk, Site: g.Site, Genesis: &g})
+				a.node.send(id, message{Kind: kindPromiseRequest, Site: g.Site, Genesis: &g})
 			}
 		}
 	}
 	if a.Promise != nil {
-		a.node.broadcast(g.Founders, a.promised())
+		a.node.broadcast(g.Founders, a.promiseMessage())
 	}
-	if a.drive != nil {
-		a.drive.canvass(a.node, g)
+	if a.proposal != nil {
+		a.proposal.sendRequests(a.node, g)
 	}
 	a.advance()
 }
 
-func (a *attempt) promised() message {
+func (a *attempt) promiseMessage() message {
 	return message{Kind: kindPromised, Site: a.Genesis.Site, Promise: a.Promise}
 }
 
-// lacksSomebody says whether a founder that the attempt still needs is away.
-func (a *attempt) lacksSomebody() bool {
-	return slices.ContainsFunc(a.node.away(a.Genesis.Founders), func(id string) bool {
+// isMissingFounder says whether a founder that the attempt still needs is away.
+func (a *attempt) isMissingFounder() bool {
+	return slices.ContainsFunc(a.node.unreachable(a.Genesis.Founders), func(id string) bool {
 		_, promised := a.promises[id]
 		return !promised || id == a.Genesis.Proposer
 	})
 }
 
-func (a *attempt) mayAbort() bool {
-	return a.yield || a.gone >= a.node.Ticks.Abort || a.age >= a.node.Ticks.Stall
+func (a *attempt) canAbort() bool {
+	return a.yield || a.absentTicks >= a.node.Ticks.Abort || a.age >= a.node.Ticks.Stall
 }
 
 func (a *attempt) takeOver() {
-	a.Driven = a.round() + 1
-	a.overdue, a.backoff = 0, 0
-	a.drive = newDrive(Ballot{Round: a.Driven, By: a.node.Self})
-	a.node.persist()
-	a.pursue()
+	a.LastRound = a.round() + 1
+	a.overdueTicks, a.backoff = 0, 0
+	a.proposal = newProposal(Ballot{Round: a.LastRound, By: a.node.Self})
+	a.node.markDirty()
+	a.resend()
 }
 
 // advance takes the attempt as far as what is known allows.
 func (a *attempt) advance() {
 	g := a.Genesis
 	complete := len(a.promises) == len(g.Founders)
-	if a.drive == nil && complete && g.Proposer == a.node.Self && a.round() == 0 {
+	if a.proposal == nil && complete && g.Proposer == a.node.Self && a.round() == 0 {
 		// Ballot 0 is the proposer's alone and can only ever carry "commit":
 		// there is nothing to ask for beforehand.
-		a.drive = newDrive(Ballot{})
-		a.drive.nominate(a.node, g, true, sortedValues(a.promises))
+		a.proposal = newProposal(Ballot{})
+		a.proposal.startVoting(a.node, g, true, sortedValues(a.promises))
 	}
-	d := a.drive
-	if d == nil || d.voting || len(d.prepared) < g.quorum() {
+	p := a.proposal
+	if p == nil || p.voting || len(p.prepared) < g.quorum() {
 		return
 	}
-	switch last := d.lastVote(); {
+	switch last := p.lastVote(); {
 	case last != nil:
-		d.nominate(a.node, g, last.Commit, last.Promises)
+		p.startVoting(a.node, g, last.Commit, last.Promises)
 	case complete:
-		d.nominate(a.node, g, true, sortedValues(a.promises))
-	case a.mayAbort():
-		d.nominate(a.node, g, false, nil)
+		p.startVoting(a.node, g, true, sortedValues(a.promises))
+	case a.canAbort():
+		p.startVoting(a.node, g, false, nil)
 	}
 }
 
-// maxOutbid is by how many rounds a ballot may go beyond what is known. A liar's highest
+// maxRoundJump is by how many rounds a ballot may go beyond what is known. A liar's highest
 // of all could never be gone beyond.
-const maxOutbid = 1 << 20
+const maxRoundJump = 1 << 20
 
-func (a *attempt) follows(b Ballot) bool { return b.Round <= a.round()+maxOutbid }
+func (a *attempt) isPlausible(b Ballot) bool { return b.Round <= a.round()+maxRoundJump }
 
 // round is the highest that this node knows of.
-func (a *attempt) round() uint64 { return max(a.highest, a.Prepared.Round, a.Driven) }
+func (a *attempt) round() uint64 { return max(a.highestRound, a.Prepared.Round, a.LastRound) }
 
-// answered takes what somebody says to this node's question, or of its own promise. It tells whether the masters have
-// decided: [drive.value] is the outcome, then.
-func (a *attempt) answered(from string, msg message) (decided bool) {
-	g, d := a.Genesis, a.drive
+// handleResponse takes what somebody says to this node's question, or of its own promise. It tells whether the masters have
+// decided: [proposal.value] is the outcome, then.
+func (a *attempt) handleResponse(from string, msg message) (decided bool) {
+	g, p := a.Genesis, a.proposal
 	switch msg.Kind {
 	case kindPromised:
 		if _, known := a.promises[from]; known || msg.Promise.Founder != from ||
@@ -160,30 +160,30 @@ func (a *attempt) answered(from string, msg message) (decided bool) {
 		delete(a.refusals, from)
 		a.advance()
 	case kindRefused:
-		a.refused(from, msg)
+		a.handleRefusal(from, msg)
 	case kindPrepared:
-		if d == nil || d.voting || d.ballot != msg.Ballot || !g.Master(from) ||
-			msg.Accepted != nil && !msg.Accepted.votable(g, a.node.Verify) {
+		if p == nil || p.voting || p.ballot != msg.Ballot || !g.IsMaster(from) ||
+			msg.Accepted != nil && !msg.Accepted.isValid(g, a.node.Verify) {
 			return false
 		}
-		d.prepared[from] = msg.Accepted
+		p.prepared[from] = msg.Accepted
 		a.advance()
-	case kindOutbid:
-		if d != nil && d.ballot.less(msg.Ballot) && a.follows(msg.Ballot) {
-			a.highest = max(a.highest, msg.Ballot.Round)
-			a.drive, a.overdue, a.backoff = nil, 0, a.node.Ticks.Stagger
+	case kindPreempted:
+		if p != nil && p.ballot.less(msg.Ballot) && a.isPlausible(msg.Ballot) {
+			a.highestRound = max(a.highestRound, msg.Ballot.Round)
+			a.proposal, a.overdueTicks, a.backoff = nil, 0, a.node.Ticks.Stagger
 		}
 	case kindVoted:
-		return d != nil && d.voted(a.node, g, from, *msg.Vote)
+		return p != nil && p.recordVote(a.node, g, from, *msg.Vote)
 	}
 	return false
 }
 
-func (a *attempt) refused(by string, msg message) {
-	if !a.Genesis.Founder(by) {
+func (a *attempt) handleRefusal(from string, msg message) {
+	if !a.Genesis.IsFounder(from) {
 		return
 	}
-	a.refusals[by] = msg.Reason
+	a.refusals[from] = msg.Reason
 	if a.Genesis.Proposer == a.node.Self {
 		// A node that promised to a proposer with a higher ID will be free soon, for that proposer yields. Any other
 		// promise holds.
@@ -191,22 +191,22 @@ func (a *attempt) refused(by string, msg message) {
 	}
 }
 
-// asked answers, as a master, whoever prepares a ballot or wants a vote on it.
-func (a *attempt) asked(by string, msg message) {
+// handleBallot answers, as a master, whoever prepares a ballot or wants a vote on it.
+func (a *attempt) handleBallot(from string, msg message) {
 	g := a.Genesis
 	if msg.Ballot.less(a.Prepared) {
-		a.node.send(by, message{Kind: kindOutbid, Site: g.Site, Ballot: a.Prepared})
+		a.node.send(from, message{Kind: kindPreempted, Site: g.Site, Ballot: a.Prepared})
 		return
 	}
 	a.Prepared = msg.Ballot
-	a.node.persist()
+	a.node.markDirty()
 	if msg.Kind == kindAccept {
 		a.Accepted = msg.Accepted
-		a.node.vote(by, g, *msg.Accepted)
+		a.node.vote(from, g, *msg.Accepted)
 		return
 	}
-	if by != a.node.Self {
-		a.overdue, a.backoff = 0, a.node.Ticks.Stagger // somebody sees to it
+	if from != a.node.Self {
+		a.overdueTicks, a.backoff = 0, a.node.Ticks.Stagger // somebody sees to it
 	}
-	a.node.send(by, message{Kind: kindPrepared, Site: g.Site, Ballot: msg.Ballot, Accepted: a.Accepted})
+	a.node.send(from, message{Kind: kindPrepared, Site: g.Site, Ballot: msg.Ballot, Accepted: a.Accepted})
 }

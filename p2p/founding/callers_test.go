@@ -7,23 +7,23 @@ import (
 )
 
 func TestS44OfSeveralCallersTheLowestIDIsFollowedForATime(t *testing.T) {
-	c := callers{hold: 3, since: make(map[string]int)}
-	require.Empty(t, c.first())
+	c := callers{holdTicks: 3, ages: make(map[string]int)}
+	require.Empty(t, c.lowest())
 	c.follow("C")
 	c.tick()
 	c.follow("B")
-	require.Equal(t, "B", c.first())
-	require.Equal(t, "B", c.before("D"))
-	require.Empty(t, c.before("A"), "a lower ID is promised to all the same")
+	require.Equal(t, "B", c.lowest())
+	require.Equal(t, "B", c.precedingCaller("D"))
+	require.Empty(t, c.precedingCaller("A"), "a lower ID is promised to all the same")
 
-	for range c.hold {
+	for range c.holdTicks {
 		c.tick()
 	}
 	c.follow("B")
-	require.Empty(t, c.first(), "who calls again soon after is not waited for")
-	for range 5 * c.hold {
+	require.Empty(t, c.lowest(), "who calls again soon after is not waited for")
+	for range 5 * c.holdTicks {
 		c.tick()
 	}
 	c.follow("B")
-	require.Equal(t, "B", c.first(), "who calls again much later is")
+	require.Equal(t, "B", c.lowest(), "who calls again much later is")
 }

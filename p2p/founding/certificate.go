@@ -22,23 +22,23 @@ type Certificate struct {
 // until the record is aborted. Incarnation names the storage that its Raft
 // would use: a founder that lost its disk is another server (history S5).
 type Promise struct {
-	Site        string `json:"site"`
-	Record      Digest `json:"record"`
-	Founder     string `json:"founder"`
-	Incarnation string `json:"incarnation"`
-	Signature   []byte `json:"signature"`
+	Site          string `json:"site"`
+	GenesisDigest Digest `json:"record"`
+	Founder       string `json:"founder"`
+	Incarnation   string `json:"incarnation"`
+	Signature     []byte `json:"signature"`
 }
 
 // Vote is one founding master's durable choice about a record on which all
 // promises are known (Commit), or that has to be given up (not Commit). A
 // majority of equal votes on one ballot is final, whoever comes back later.
 type Vote struct {
-	Site      string `json:"site"`
-	Record    Digest `json:"record"`
-	Master    string `json:"master"`
-	Ballot    Ballot `json:"ballot"`
-	Commit    bool   `json:"commit"`
-	Signature []byte `json:"signature"`
+	Site          string `json:"site"`
+	GenesisDigest Digest `json:"record"`
+	Master        string `json:"master"`
+	Ballot        Ballot `json:"ballot"`
+	Commit        bool   `json:"commit"`
+	Signature     []byte `json:"signature"`
 }
 
 // Ballot orders attempts to decide about one record. The zero ballot belongs
@@ -112,21 +112,21 @@ func (c Certificate) verifyPromises(check verifier) error {
 
 func verifyPromise(g Genesis, p Promise, check verifier) error {
 	switch {
-	case !g.Founder(p.Founder):
+	case !g.IsFounder(p.Founder):
 		return fmt.Errorf("%w: promise of %q, who is not a founder", errBadGenesis, p.Founder)
-	case p.Site != g.Site || p.Record != g.Digest():
+	case p.Site != g.Site || p.GenesisDigest != g.Digest():
 		return fmt.Errorf("%w: promise of %s is for another record", errBadGenesis, p.Founder)
-	case !validIncarnation(p.Incarnation):
+	case !isValidIncarnation(p.Incarnation):
 		return fmt.Errorf("%w: promise of %s: bad storage incarnation", errBadGenesis, p.Founder)
 	}
-	if err := verifySigned(p.Founder, promiseContext, p.message(), p.Signature, check); err != nil {
+	if err := verifySigned(p.Founder, promiseContext, p.signedBytes(), p.Signature, check); err != nil {
 		return fmt.Errorf("%w: promise of %s: %v", errBadGenesis, p.Founder, err)
 	}
 	return nil
 }
 
-func (p Promise) message() []byte {
-	return identity.SignedFields(p.Site, string(p.Record[:]), p.Founder, p.Incarnation)
+func (p Promise) signedBytes() []byte {
+	return identity.SignedFields(p.Site, string(p.GenesisDigest[:]), p.Founder, p.Incarnation)
 }
 
 // verifyVotes checks that a majority of the masters voted the same way on the
@@ -151,20 +151,20 @@ func verifyVotes(g Genesis, votes []Vote, commit bool, check verifier) error {
 }
 
 func verifyVote(g Genesis, v Vote, check verifier) error {
-	if !g.Master(v.Master) {
+	if !g.IsMaster(v.Master) {
 		return fmt.Errorf("%w: vote of %q, who is not a master", errBadGenesis, v.Master)
 	}
-	if v.Site != g.Site || v.Record != g.Digest() {
+	if v.Site != g.Site || v.GenesisDigest != g.Digest() {
 		return fmt.Errorf("%w: vote of %s is for another record", errBadGenesis, v.Master)
 	}
-	if err := verifySigned(v.Master, voteContext, v.message(), v.Signature, check); err != nil {
+	if err := verifySigned(v.Master, voteContext, v.signedBytes(), v.Signature, check); err != nil {
 		return fmt.Errorf("%w: vote of %s: %v", errBadGenesis, v.Master, err)
 	}
 	return nil
 }
 
-func (v Vote) message() []byte {
-	return identity.SignedFields(v.Site, string(v.Record[:]), v.Master, v.Ballot.String(), fmt.Sprint(v.Commit))
+func (v Vote) signedBytes() []byte {
+	return identity.SignedFields(v.Site, string(v.GenesisDigest[:]), v.Master, v.Ballot.String(), fmt.Sprint(v.Commit))
 }
 
 func verifySigned(id, context string, msg, sig []byte, check verifier) error {

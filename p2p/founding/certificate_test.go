@@ -9,13 +9,13 @@ import (
 func testCertificate() Certificate {
 	c := Certificate{Genesis: testGenesis()}
 	for _, id := range c.Genesis.Founders {
-		p := Promise{Site: c.Genesis.Site, Record: c.Genesis.Digest(), Founder: id, Incarnation: "00000000000000bb"}
-		p.Signature, _ = simSign(id)(promiseContext, p.message())
+		p := Promise{Site: c.Genesis.Site, GenesisDigest: c.Genesis.Digest(), Founder: id, Incarnation: "00000000000000bb"}
+		p.Signature, _ = simSign(id)(promiseContext, p.signedBytes())
 		c.Promises = append(c.Promises, p)
 	}
 	for _, id := range c.Genesis.Masters[:2] {
-		v := Vote{Site: c.Genesis.Site, Record: c.Genesis.Digest(), Master: id, Commit: true}
-		v.Signature, _ = simSign(id)(voteContext, v.message())
+		v := Vote{Site: c.Genesis.Site, GenesisDigest: c.Genesis.Digest(), Master: id, Commit: true}
+		v.Signature, _ = simSign(id)(voteContext, v.signedBytes())
 		c.Votes = append(c.Votes, v)
 	}
 	return c
@@ -23,7 +23,7 @@ func testCertificate() Certificate {
 
 func TestCertificateProvesEveryPromiseAndAMajority(t *testing.T) {
 	require.NoError(t, testCertificate().verify(simVerify))
-	for name, spoil := range map[string]func(c *Certificate){
+	for name, mutate := range map[string]func(c *Certificate){
 		"promise missing":      func(c *Certificate) { c.Promises = c.Promises[1:] },
 		"promise twice":        func(c *Certificate) { c.Promises[1] = c.Promises[0] },
 		"promise forged":       func(c *Certificate) { c.Promises[1].Signature = c.Promises[0].Signature },
@@ -38,7 +38,7 @@ func TestCertificateProvesEveryPromiseAndAMajority(t *testing.T) {
 		"vote forged":          func(c *Certificate) { c.Votes[1].Signature = c.Votes[0].Signature },
 	} {
 		c := testCertificate()
-		spoil(&c)
+		mutate(&c)
 		require.ErrorIs(t, c.verify(simVerify), errBadGenesis, name)
 	}
 	c := testCertificate()

@@ -40,11 +40,11 @@ type abortedSite struct {
 // attemptState is one undecided record: this node's promise to it, and its
 // voice as one of the masters.
 type attemptState struct {
-	Genesis  Genesis     `json:"genesis"`
-	Promise  *Promise    `json:"promise,omitempty"`
-	Prepared Ballot      `json:"prepared"`
-	Accepted *acceptance `json:"accepted,omitempty"`
-	Driven   uint64      `json:"driven,omitempty"` // last round of our own: a ballot is used once
+	Genesis   Genesis     `json:"genesis"`
+	Promise   *Promise    `json:"promise,omitempty"`
+	Prepared  Ballot      `json:"prepared"`
+	Accepted  *acceptance `json:"accepted,omitempty"`
+	LastRound uint64      `json:"driven,omitempty"` // last round of our own: a ballot is used once
 }
 
 // readState refuses a damaged file: a promise or vote that was given must not be forgotten (history S5).
@@ -69,8 +69,8 @@ func readState(path string) (diskState, error) {
 	return state, nil
 }
 
-// Carry copies what this node knows of its founding, if anything, from one ledger's directory into another's.
-func Carry(from, to string) error {
+// CopyState copies what this node knows of its founding, if anything, from one ledger's directory into another's.
+func CopyState(from, to string) error {
 	raw, err := os.ReadFile(filepath.Join(from, stateFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

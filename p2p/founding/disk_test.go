@@ -28,7 +28,7 @@ func FuzzState(f *testing.F) {
 				Ticks: simTicks,
 			}, state)
 			m.Tick(nil, nil)
-			m.Step(simIDs[0], message{Kind: kindAsk, Site: founded.Genesis.Site, Genesis: &founded.Genesis})
+			m.Step(simIDs[0], message{Kind: kindPromiseRequest, Site: founded.Genesis.Site, Genesis: &founded.Genesis})
 			require.NoError(t, m.Output().Err)
 		}
 	})

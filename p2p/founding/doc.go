@@ -9,7 +9,7 @@
 //   - All founders come to the same outcome. Whoever was off when the site came to be asks the others for it.
 //   - Power may fail on any line. A promise or a vote is on the disk before anybody hears of it.
 //   - A majority of the founding masters can always end a founding: as a site, or given up. Without them nobody can.
-//     Then [Founding.Waiting] names who is away. If they never return, an operator takes this node out with
+//     Then [Founding.WaitReasons] names who is away. If they never return, an operator takes this node out with
 //     [Founding.Abandon]; if they do return, there may be two sites.
 //
 // # The protocol in one paragraph

@@ -24,19 +24,19 @@ import (
 // Founding takes part in the creation of a site on behalf of this node, and answers other founders about it until it is
 // closed. All methods may be called at the same time.
 type Founding struct {
-	cfg   Config
-	self  string
-	log   *slog.Logger
-	mail  *mailroom
-	inbox chan letter
-	ctx   context.Context // ends at Close, or when the disk fails
-	stop  context.CancelCauseFunc
-	done  chan struct{} // the loop has ended
-	ready chan struct{} // there is a certificate, on disk
+	cfg       Config
+	self      string
+	log       *slog.Logger
+	transport *transport
+	inbox     chan envelope
+	ctx       context.Context // ends at Close, or when the disk fails
+	stop      context.CancelCauseFunc
+	done      chan struct{} // the loop has ended
+	ready     chan struct{} // there is a certificate, on disk
 
-	mu      sync.Mutex
-	stepper *Stepper
-	whyNot  []string
+	mu       sync.Mutex
+	stepper  *Stepper
+	blockers []string
 }
 
 // Host is the part of *p2p.Host that a founding uses.
@@ -89,18 +89,18 @@ func New(cfg Config) (*Founding, error) {
 	}
 	f := &Founding{
 		cfg: cfg, self: cfg.Identity.ID().String(), log: cfg.Log.With("component", "founding"),
-		inbox: make(chan letter), done: make(chan struct{}), ready: make(chan struct{}),
+		inbox: make(chan envelope), done: make(chan struct{}), ready: make(chan struct{}),
 	}
 	f.ctx, f.stop = context.WithCancelCause(context.Background())
 	f.stepper = StepperConfig{
-		Self: f.self, Incarnation: incarnation, Witness: cfg.Propose == nil,
+		Self: f.self, Incarnation: incarnation, IsMember: cfg.Propose == nil,
 		Sign: cfg.Identity.Sign, Verify: identity.Verify,
-	}.stepper(state)
+	}.newStepper(state)
 	if state.Founded != nil {
 		close(f.ready)
 	}
-	f.mail = newMailroom(f.ctx, cfg.Host, f.log, f.inbox)
-	cfg.Host.Handle(genesisProtocol, p2p.AccessAdmitted, f.mail.Serve(f.mail.receive))
+	f.transport = newTransport(f.ctx, cfg.Host, f.log, f.inbox)
+	cfg.Host.Handle(genesisProtocol, p2p.AccessAdmitted, f.transport.Serve(f.transport.receive))
 	go f.loop()
 	return f, nil
 }
@@ -122,20 +122,20 @@ func (f *Founding) Run(ctx context.Context) (Certificate, error) {
 	}
 }
 
-// Waiting says in sentences what the founding waits for; empty when a site is
+// WaitReasons says in sentences what the founding waits for; empty when a site is
 // founded or this node takes no part.
-func (f *Founding) Waiting() []string {
+func (f *Founding) WaitReasons() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.stepper.Waiting(f.whyNot)
+	return f.stepper.WaitReasons(f.blockers)
 }
 
-// Promised says whether this node is bound to a founding attempt that has no
+// HasPromised says whether this node is bound to a founding attempt that has no
 // outcome yet. Until it has one, the node may not join another site.
-func (f *Founding) Promised() bool {
+func (f *Founding) HasPromised() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.stepper.Promised()
+	return f.stepper.HasPromised()
 }
 
 // Certificate returns the certificate of the site that this node founded with
@@ -146,9 +146,9 @@ func (f *Founding) Certificate() (Certificate, bool) {
 	return f.stepper.Founded()
 }
 
-// Blocked says which attempt this node is bound to and cannot leave by itself. It is [ErrNothingPromised] when there is
+// Blocked says which attempt this node is bound to and cannot leave by itself. It is [ErrNotPromised] when there is
 // none, and another error when the founding comes to its end without an operator.
-func (f *Founding) Blocked() (Abandonment, error) {
+func (f *Founding) Blocked() (BlockedAttempt, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.stepper.blocked()
@@ -160,7 +160,7 @@ func (f *Founding) Blocked() (Abandonment, error) {
 // or why the disk did not take it.
 func (f *Founding) Abandon(site string) error {
 	var refused error
-	err := f.carryOut(func() { refused = f.stepper.abandon(site) })
+	err := f.execute(func() { refused = f.stepper.abandon(site) })
 	if err != nil {
 		f.stop(err)
 	}
@@ -174,67 +174,67 @@ func (f *Founding) Close() {
 	f.cfg.Host.Unhandle(genesisProtocol)
 	f.stop(errClosed)
 	<-f.done
-	f.mail.End()
-	f.mail.Wait()
+	f.transport.End()
+	f.transport.Wait()
 }
 
 func (f *Founding) loop() {
 	defer close(f.done)
-	ticker := time.NewTicker(Tick)
+	ticker := time.NewTicker(TickInterval)
 	defer ticker.Stop()
-	var seen sight
+	var cache peerNameCache
 	for f.ctx.Err() == nil {
-		var act func()
-		tick, resting := ticker.C, f.resting()
-		if resting {
+		var fn func()
+		tick, idle := ticker.C, f.isIdle()
+		if idle {
 			tick = nil
 		}
 		select {
 		case <-f.ctx.Done():
 			return
-		case l := <-f.inbox:
-			if resting {
-				alive := seen.names(f.cfg.Alive())
-				act = func() { f.stepper.Tick(alive, nil); f.stepper.machine.Step(l.Peer, l.Message) }
+		case env := <-f.inbox:
+			if idle {
+				alive := cache.names(f.cfg.Alive())
+				fn = func() { f.stepper.Tick(alive, nil); f.stepper.machine.Step(env.Peer, env.Message) }
 				break
 			}
-			act = func() { f.stepper.machine.Step(l.Peer, l.Message) }
+			fn = func() { f.stepper.machine.Step(env.Peer, env.Message) }
 		case <-tick:
-			alive := seen.names(f.cfg.Alive())
-			offer, whyNot := f.propose()
-			act = func() {
-				f.whyNot = whyNot
+			alive := cache.names(f.cfg.Alive())
+			offer, blockers := f.propose()
+			fn = func() {
+				f.blockers = blockers
 				f.stepper.Tick(alive, offer)
 			}
 		}
-		if err := f.carryOut(act); err != nil {
+		if err := f.execute(fn); err != nil {
 			f.log.Error("founding stops", "error", err)
 			f.stop(err)
 		}
 	}
 }
 
-// resting tells that only a message can give this node something to do.
-func (f *Founding) resting() bool {
+// isIdle tells that only a message can give this node something to do.
+func (f *Founding) isIdle() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.stepper.Resting()
+	return f.stepper.IsIdle()
 }
 
-// sight spells the peers that are seen alive. It is asked ten times a second, and they rarely change.
-type sight struct {
-	peers   []peer.ID
-	spelled []string
+// peerNameCache spells the peers that are seen alive. It is asked ten times a second, and they rarely change.
+type peerNameCache struct {
+	peers  []peer.ID
+	cached []string
 }
 
-func (s *sight) names(peers []peer.ID) []string {
+func (s *peerNameCache) names(peers []peer.ID) []string {
 	if !slices.Equal(s.peers, peers) {
-		s.peers, s.spelled = slices.Clone(peers), make([]string, len(peers))
+		s.peers, s.cached = slices.Clone(peers), make([]string, len(peers))
 		for i, id := range peers {
-			s.spelled[i] = id.String()
+			s.cached[i] = id.String()
 		}
 	}
-	return s.spelled
+	return s.cached
 }
 
 func (f *Founding) propose() (*Genesis, []string) {
@@ -244,9 +244,9 @@ func (f *Founding) propose() (*Genesis, []string) {
 	f.mu.Lock()
 	present := f.stepper.Present()
 	f.mu.Unlock()
-	g, whyNot := f.cfg.Propose(present)
+	g, blockers := f.cfg.Propose(present)
 	if g == nil {
-		return nil, whyNot
+		return nil, blockers
 	}
 	offer := *g
 	offer.Version, offer.Proposer = GenesisVersion, f.self
@@ -257,33 +257,33 @@ func (f *Founding) propose() (*Genesis, []string) {
 	slices.Sort(offer.Founders)
 	slices.Sort(offer.Masters)
 	if err := offer.validate(); err != nil {
-		return nil, append(whyNot, fmt.Sprintf("this node's own proposal is refused: %v", err))
+		return nil, append(blockers, fmt.Sprintf("this node's own proposal is refused: %v", err))
 	}
-	return &offer, whyNot
+	return &offer, blockers
 }
 
-// carryOut lets the machine act, and lets nobody know before the disk does.
-func (f *Founding) carryOut(act func()) error {
+// execute lets the machine act, and lets nobody know before the disk does.
+func (f *Founding) execute(fn func()) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	act()
+	fn()
 	out, err := f.stepper.Output()
 	if err != nil {
 		return err
 	}
-	if out.Disk != nil {
-		if err := f.cfg.write(filepath.Join(f.cfg.Dir, stateFile), out.Disk, 0o600); err != nil {
+	if out.State != nil {
+		if err := f.cfg.write(filepath.Join(f.cfg.Dir, stateFile), out.State, 0o600); err != nil {
 			return fmt.Errorf("save founding: %w", err)
 		}
-		f.announce()
+		f.signalFounded()
 	}
-	for _, l := range out.Send {
-		f.mail.post(l)
+	for _, env := range out.Send {
+		f.transport.enqueue(env)
 	}
 	return nil
 }
 
-func (f *Founding) announce() {
+func (f *Founding) signalFounded() {
 	c, ok := f.stepper.Founded()
 	if !ok {
 		return

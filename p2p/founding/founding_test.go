@@ -97,8 +97,8 @@ func (n *pipeNet) alive() []peer.ID {
 	return out
 }
 
-// foundingLab is a site of real Foundings with real files.
-type foundingLab struct {
+// fixture is a site of real Foundings with real files.
+type fixture struct {
 	t     *testing.T
 	net   *pipeNet
 	ids   []*identity.Identity // sorted by peer ID
@@ -106,32 +106,32 @@ type foundingLab struct {
 	nodes []*Founding
 }
 
-func newFoundingLab(t *testing.T, n int) *foundingLab {
-	lab := &foundingLab{t: t, net: &pipeNet{handlers: map[peer.ID]func(network.Stream){}}, nodes: make([]*Founding, n)}
+func newFixture(t *testing.T, n int) *fixture {
+	fx := &fixture{t: t, net: &pipeNet{handlers: map[peer.ID]func(network.Stream){}}, nodes: make([]*Founding, n)}
 	root := t.TempDir()
 	for i := range n {
 		id, _, err := identity.Open(filepath.Join(root, fmt.Sprint("id", i)),
 			identity.Hardware{ID: fmt.Sprint("machine ", i)})
 		require.NoError(t, err)
-		lab.ids = append(lab.ids, id)
-		lab.dirs = append(lab.dirs, filepath.Join(root, fmt.Sprint("ledger", i)))
+		fx.ids = append(fx.ids, id)
+		fx.dirs = append(fx.dirs, filepath.Join(root, fmt.Sprint("ledger", i)))
 	}
-	slices.SortFunc(lab.ids, func(a, b *identity.Identity) int {
+	slices.SortFunc(fx.ids, func(a, b *identity.Identity) int {
 		return strings.Compare(a.ID().String(), b.ID().String())
 	})
-	return lab
+	return fx
 }
 
-func (lab *foundingLab) propose([]string) (*Genesis, []string) {
+func (fx *fixture) propose([]string) (*Genesis, []string) {
 	g := &Genesis{Range: "10.1.0.0/16", Policy: json.RawMessage(`{"ha": true}`)}
-	alive := lab.net.alive()
-	for _, id := range lab.ids {
+	alive := fx.net.alive()
+	for _, id := range fx.ids {
 		if slices.Contains(alive, id.ID()) {
 			g.Founders = append(g.Founders, id.ID().String())
 		}
 	}
-	if len(g.Founders) < len(lab.ids) {
-		return nil, []string{fmt.Sprintf("%d of %d nodes are seen", len(g.Founders), len(lab.ids))}
+	if len(g.Founders) < len(fx.ids) {
+		return nil, []string{fmt.Sprintf("%d of %d nodes are seen", len(g.Founders), len(fx.ids))}
 	}
 	g.Masters = g.Founders[:min(3, (len(g.Founders)-1)|1)]
 	return g, nil
@@ -139,82 +139,82 @@ func (lab *foundingLab) propose([]string) (*Genesis, []string) {
 
 type writeFunc func(path string, data []byte, perm os.FileMode) error
 
-func (lab *foundingLab) start(i int, write writeFunc) {
+func (fx *fixture) start(i int, write writeFunc) {
 	f, err := New(Config{
-		Dir: lab.dirs[i], Identity: lab.ids[i], Host: pipeHost{lab.net, lab.ids[i].ID()}, Alive: lab.net.alive,
-		Propose: lab.propose, Log: slog.New(slog.DiscardHandler), write: write,
+		Dir: fx.dirs[i], Identity: fx.ids[i], Host: pipeHost{fx.net, fx.ids[i].ID()}, Alive: fx.net.alive,
+		Propose: fx.propose, Log: slog.New(slog.DiscardHandler), write: write,
 	})
-	require.NoError(lab.t, err)
-	lab.nodes[i] = f
+	require.NoError(fx.t, err)
+	fx.nodes[i] = f
 }
 
-func (lab *foundingLab) stop(i int) {
-	if lab.nodes[i] != nil {
-		lab.nodes[i].Close()
-		lab.nodes[i] = nil
+func (fx *fixture) stop(i int) {
+	if fx.nodes[i] != nil {
+		fx.nodes[i].Close()
+		fx.nodes[i] = nil
 	}
 }
 
-func (lab *foundingLab) close() {
-	for i := range lab.nodes {
-		lab.stop(i)
+func (fx *fixture) close() {
+	for i := range fx.nodes {
+		fx.stop(i)
 	}
 	synctest.Wait()
 }
 
-// requireOne waits until all have the same certificate, on disk.
-func (lab *foundingLab) requireOne(within time.Duration) Certificate {
-	lab.t.Helper()
-	ctx, cancel := context.WithTimeout(lab.t.Context(), within)
+// requireOneSite waits until all have the same certificate, on disk.
+func (fx *fixture) requireOneSite(within time.Duration) Certificate {
+	fx.t.Helper()
+	ctx, cancel := context.WithTimeout(fx.t.Context(), within)
 	defer cancel()
 	var first Certificate
-	for i, f := range lab.nodes {
+	for i, f := range fx.nodes {
 		c, err := f.Run(ctx)
-		require.NoError(lab.t, err, "node %d waits: %v", i, f.Waiting())
-		require.NoError(lab.t, c.Verify())
-		require.Empty(lab.t, f.Waiting())
+		require.NoError(fx.t, err, "node %d waits: %v", i, f.WaitReasons())
+		require.NoError(fx.t, c.Verify())
+		require.Empty(fx.t, f.WaitReasons())
 		if i == 0 {
 			first = c
 		}
-		require.Equal(lab.t, first.Genesis.Digest(), c.Genesis.Digest())
-		require.Equal(lab.t, first.Promises, c.Promises)
-		state, err := readState(filepath.Join(lab.dirs[i], stateFile))
-		require.NoError(lab.t, err)
-		require.Equal(lab.t, c.Genesis.Site, state.Founded.Genesis.Site, "on disk before Run returns")
+		require.Equal(fx.t, first.Genesis.Digest(), c.Genesis.Digest())
+		require.Equal(fx.t, first.Promises, c.Promises)
+		state, err := readState(filepath.Join(fx.dirs[i], stateFile))
+		require.NoError(fx.t, err)
+		require.Equal(fx.t, c.Genesis.Site, state.Founded.Genesis.Site, "on disk before Run returns")
 	}
 	return first
 }
 
 func TestTenFoundersStartedAtOnceHaveASiteWithinTwoSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newFoundingLab(t, 10)
-		defer lab.close()
-		for i := range lab.nodes {
-			lab.start(i, nil)
+		fx := newFixture(t, 10)
+		defer fx.close()
+		for i := range fx.nodes {
+			fx.start(i, nil)
 		}
-		c := lab.requireOne(2 * time.Second)
-		require.Equal(t, lab.ids[0].ID().String(), c.Genesis.Proposer, "the lowest ID proposes")
-		for i, dir := range lab.dirs {
+		c := fx.requireOneSite(2 * time.Second)
+		require.Equal(t, fx.ids[0].ID().String(), c.Genesis.Proposer, "the lowest ID proposes")
+		for i, dir := range fx.dirs {
 			incarnation, err := Incarnation(dir)
 			require.NoError(t, err)
-			require.Equal(t, incarnation, c.Incarnation(lab.ids[i].ID().String()))
+			require.Equal(t, incarnation, c.Incarnation(fx.ids[i].ID().String()))
 		}
 	})
 }
 
 func TestFoundingWaitsForWhatProposeSays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newFoundingLab(t, 3)
-		defer lab.close()
-		lab.start(0, nil)
-		lab.start(1, nil)
+		fx := newFixture(t, 3)
+		defer fx.close()
+		fx.start(0, nil)
+		fx.start(1, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		_, err := lab.nodes[0].Run(ctx)
+		_, err := fx.nodes[0].Run(ctx)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.Equal(t, []string{"2 of 3 nodes are seen"}, lab.nodes[0].Waiting())
-		lab.start(2, nil)
-		lab.requireOne(2 * time.Second)
+		require.Equal(t, []string{"2 of 3 nodes are seen"}, fx.nodes[0].WaitReasons())
+		fx.start(2, nil)
+		fx.requireOneSite(2 * time.Second)
 	})
 }
 
@@ -224,26 +224,26 @@ func TestFounderKilledAtEachStepComesBackToTheSameSite(t *testing.T) {
 	for node := range 4 {
 		for step := 1; step <= 3; step++ {
 			for _, written := range []bool{false, true} {
-				for _, away := range []time.Duration{time.Second, 15 * time.Second} {
+				for _, unreachable := range []time.Duration{time.Second, 15 * time.Second} {
 					t.Run(fmt.Sprintf("founder %d, write %d, written %v, away %v",
-						node, step, written, away), func(t *testing.T) {
+						node, step, written, unreachable), func(t *testing.T) {
 						synctest.Test(t, func(t *testing.T) {
-							lab := newFoundingLab(t, 4)
-							defer lab.close()
-							for i := range lab.nodes {
+							fx := newFixture(t, 4)
+							defer fx.close()
+							for i := range fx.nodes {
 								if i == node {
-									lab.start(i, powerCut(step, written))
+									fx.start(i, powerCut(step, written))
 								} else {
-									lab.start(i, nil)
+									fx.start(i, nil)
 								}
 							}
 							ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 							defer cancel()
-							_, _ = lab.nodes[node].Run(ctx) // until the power fails, or past that step
-							lab.stop(node)
-							time.Sleep(away) // virtual
-							lab.start(node, nil)
-							lab.requireOne(time.Minute)
+							_, _ = fx.nodes[node].Run(ctx) // until the power fails, or past that step
+							fx.stop(node)
+							time.Sleep(unreachable) // virtual
+							fx.start(node, nil)
+							fx.requireOneSite(time.Minute)
 						})
 					})
 				}
@@ -271,13 +271,13 @@ func powerCut(at int, written bool) writeFunc {
 
 func TestRunNamesTheDiskThatFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newFoundingLab(t, 2)
-		defer lab.close()
-		lab.start(0, powerCut(1, false))
-		lab.start(1, nil)
-		_, err := lab.nodes[0].Run(t.Context())
+		fx := newFixture(t, 2)
+		defer fx.close()
+		fx.start(0, powerCut(1, false))
+		fx.start(1, nil)
+		_, err := fx.nodes[0].Run(t.Context())
 		require.ErrorIs(t, err, errPowerCut)
-		state, err := readState(filepath.Join(lab.dirs[0], stateFile))
+		state, err := readState(filepath.Join(fx.dirs[0], stateFile))
 		require.NoError(t, err)
 		require.Empty(t, state.Attempts)
 	})
@@ -287,19 +287,19 @@ func TestAllFoundersKilledAtOnceAndStartedAgain(t *testing.T) {
 	for step := 1; step <= 3; step++ {
 		t.Run(fmt.Sprint("write ", step), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				lab := newFoundingLab(t, 5)
-				defer lab.close()
-				for i := range lab.nodes {
-					lab.start(i, powerCut(step, i%2 == 0))
+				fx := newFixture(t, 5)
+				defer fx.close()
+				for i := range fx.nodes {
+					fx.start(i, powerCut(step, i%2 == 0))
 				}
 				time.Sleep(3 * time.Second) // virtual
-				for i := range lab.nodes {
-					lab.stop(i)
+				for i := range fx.nodes {
+					fx.stop(i)
 				}
 				for _, i := range []int{3, 1, 4, 0, 2} {
-					lab.start(i, nil)
+					fx.start(i, nil)
 				}
-				lab.requireOne(2 * time.Minute)
+				fx.requireOneSite(2 * time.Minute)
 			})
 		})
 	}
@@ -307,17 +307,17 @@ func TestAllFoundersKilledAtOnceAndStartedAgain(t *testing.T) {
 
 func TestFoundedNodeReturnsItsCertificateAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newFoundingLab(t, 3)
-		defer lab.close()
-		for i := range lab.nodes {
-			lab.start(i, nil)
+		fx := newFixture(t, 3)
+		defer fx.close()
+		for i := range fx.nodes {
+			fx.start(i, nil)
 		}
-		before := lab.requireOne(2 * time.Second)
-		for i := range lab.nodes {
-			lab.stop(i)
+		before := fx.requireOneSite(2 * time.Second)
+		for i := range fx.nodes {
+			fx.stop(i)
 		}
-		lab.start(1, nil)
-		after, err := lab.nodes[1].Run(t.Context())
+		fx.start(1, nil)
+		after, err := fx.nodes[1].Run(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, before.Genesis.Digest(), after.Genesis.Digest())
 	})
@@ -325,19 +325,19 @@ func TestFoundedNodeReturnsItsCertificateAtOnce(t *testing.T) {
 
 func TestClosedFoundingSaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newFoundingLab(t, 2)
-		lab.start(0, nil)
-		f := lab.nodes[0]
-		lab.close()
+		fx := newFixture(t, 2)
+		fx.start(0, nil)
+		f := fx.nodes[0]
+		fx.close()
 		_, err := f.Run(t.Context())
 		require.ErrorIs(t, err, errClosed)
 	})
 }
 
 func TestS5DamagedOrNewerFoundingFileIsRefused(t *testing.T) {
-	lab := newFoundingLab(t, 1)
+	fx := newFixture(t, 1)
 	cfg := Config{
-		Dir: lab.dirs[0], Identity: lab.ids[0], Host: pipeHost{lab.net, lab.ids[0].ID()}, Alive: lab.net.alive,
+		Dir: fx.dirs[0], Identity: fx.ids[0], Host: pipeHost{fx.net, fx.ids[0].ID()}, Alive: fx.net.alive,
 	}
 	require.NoError(t, os.MkdirAll(cfg.Dir, 0o700))
 	for content, want := range map[string]string{`{"version":`: "damaged", `{"version":9}`: "version 9"} {

@@ -57,11 +57,11 @@ func (g Genesis) validate() error {
 		return fmt.Errorf("%w: %d masters, want 2 or an odd number", errBadGenesis, n)
 	}
 	for _, m := range g.Masters {
-		if !g.Founder(m) {
+		if !g.IsFounder(m) {
 			return fmt.Errorf("%w: master %s is not a founder", errBadGenesis, m)
 		}
 	}
-	if !g.Founder(g.Proposer) {
+	if !g.IsFounder(g.Proposer) {
 		return fmt.Errorf("%w: proposer %q is not a founder", errBadGenesis, g.Proposer)
 	}
 	if _, err := netip.ParsePrefix(g.Range); err != nil {
@@ -88,14 +88,14 @@ func validatePeers(what string, ids []string) error {
 	return nil
 }
 
-// Founder says whether the node with this peer ID is one of the founders.
-func (g Genesis) Founder(id string) bool {
+// IsFounder says whether the node with this peer ID is one of the founders.
+func (g Genesis) IsFounder(id string) bool {
 	_, ok := slices.BinarySearch(g.Founders, id)
 	return ok
 }
 
-// Master says whether the node with this peer ID is one of the founding masters.
-func (g Genesis) Master(id string) bool {
+// IsMaster says whether the node with this peer ID is one of the founding masters.
+func (g Genesis) IsMaster(id string) bool {
 	_, ok := slices.BinarySearch(g.Masters, id)
 	return ok
 }

@@ -21,7 +21,7 @@ func testGenesis() Genesis {
 
 func TestGenesisRecordIsRefusedForWhatIsWrongWithIt(t *testing.T) {
 	require.NoError(t, testGenesis().validate())
-	for want, spoil := range map[string]func(g *Genesis){
+	for want, mutate := range map[string]func(g *Genesis){
 		"version 2":        func(g *Genesis) { g.Version = 2 },
 		"site ID":          func(g *Genesis) { g.Site = "berlin" },
 		"0 founders":       func(g *Genesis) { g.Founders = nil },
@@ -38,7 +38,7 @@ func TestGenesisRecordIsRefusedForWhatIsWrongWithIt(t *testing.T) {
 		},
 	} {
 		g := testGenesis()
-		spoil(&g)
+		mutate(&g)
 		err := g.validate()
 		require.ErrorIs(t, err, errBadGenesis, want)
 		require.ErrorContains(t, err, want)

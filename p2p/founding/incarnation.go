@@ -27,7 +27,7 @@ func Incarnation(dir string) (string, error) {
 	switch {
 	case err == nil:
 		s := strings.TrimSpace(string(raw))
-		if !validIncarnation(s) {
+		if !isValidIncarnation(s) {
 			return "", fmt.Errorf("read storage incarnation: %w",
 				&durable.CorruptError{File: path, Reason: "it holds no name"})
 		}
@@ -48,7 +48,7 @@ func Incarnation(dir string) (string, error) {
 // NewIncarnation returns a name that no storage had before: 16 hexadecimal characters.
 func NewIncarnation() string { return randomHex(incarnationBytes) }
 
-func validIncarnation(s string) bool {
+func isValidIncarnation(s string) bool {
 	raw, err := hex.DecodeString(s)
 	return err == nil && len(raw) == incarnationBytes
 }

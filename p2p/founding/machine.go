@@ -4,27 +4,27 @@ package founding
 // in, state to persist and messages to send come out ([machine.Output]). It does
 // no I/O, reads no clock and is not safe for concurrent use.
 type machine struct {
-	node      *node
-	state     diskState
-	attempts  attempts
-	gathering *gathering
-	elsewhere string // a site that exists without this node, as long as it is likely to be met
-	met       int    // ticks since that was heard
-	told      int    // Ticks.Hold for each abort that others told of, less one a tick
+	node         *node
+	state        diskState
+	attempts     attempts
+	discovery    *discovery
+	otherSite    string // a site that exists without this node, as long as it is likely to be met
+	otherSiteAge int    // ticks since that was heard
+	abortCost    int    // Ticks.Hold for each abort that others told of, less one a tick
 }
 
 type machineConfig struct {
 	Self        string // peer ID
 	Incarnation string
-	Witness     bool // a member: helps others to an outcome, never promises
+	IsMember    bool // a member: helps others to an outcome, never promises
 	Sign        func(context string, msg []byte) ([]byte, error)
 	Verify      verifier
-	Ticks       tickCounts
+	Ticks       tickTimeouts
 }
 
 func newMachine(cfg machineConfig, state diskState) *machine {
 	n := newNode(cfg)
-	m := &machine{node: n, state: state, attempts: make(attempts), gathering: newGathering(n)}
+	m := &machine{node: n, state: state, attempts: make(attempts), discovery: newDiscovery(n)}
 	for _, s := range state.Attempts {
 		m.attempts[s.Genesis.Site] = newAttempt(n, s)
 	}
@@ -40,29 +40,29 @@ func (m *machine) Founded() (Certificate, bool) {
 	return *m.state.Founded, true
 }
 
-// Resting tells that a Tick would change nothing: this node is a member, and nobody whom it knows needs its help. So
+// IsIdle tells that a Tick would change nothing: this node is a member, and nobody whom it knows needs its help. So
 // the members of a site spend no time on foundings.
-func (m *machine) Resting() bool { return m.node.Witness && len(m.attempts) == 0 }
+func (m *machine) IsIdle() bool { return m.node.IsMember && len(m.attempts) == 0 }
 
-// elsewhereStalls is for how many times [tickCounts].Stall a node waits for a site that it has only heard of.
-const elsewhereStalls = 15
+// otherSiteTimeoutFactor is for how many times [tickTimeouts].Stall a node waits for a site that it has only heard of.
+const otherSiteTimeoutFactor = 15
 
 // Tick is to be called at even intervals with the peers that are seen alive and
 // the record that this node would propose, or nil.
 func (m *machine) Tick(alive []string, offer *Genesis) {
-	m.node.see(alive)
-	m.told = max(0, m.told-1)
+	m.node.setAlive(alive)
+	m.abortCost = max(0, m.abortCost-1)
 	for _, a := range sortedValues(m.attempts) {
 		a.tick()
 	}
-	if m.met++; m.met > elsewhereStalls*m.node.Ticks.Stall {
-		m.elsewhere = "" // its masters may have been wiped before its first decision
+	if m.otherSiteAge++; m.otherSiteAge > otherSiteTimeoutFactor*m.node.Ticks.Stall {
+		m.otherSite = "" // its masters may have been wiped before its first decision
 	}
-	if m.attempts.bound() != nil || m.state.Founded != nil || m.node.Witness || m.elsewhere != "" {
+	if m.attempts.promised() != nil || m.state.Founded != nil || m.node.IsMember || m.otherSite != "" {
 		offer = nil
 	}
-	m.propose(m.gathering.tick(offer))
-	m.settle()
+	m.propose(m.discovery.tick(offer))
+	m.drainInbox()
 }
 
 // Step takes a message that came from the authenticated peer from. A message
@@ -70,11 +70,11 @@ func (m *machine) Tick(alive []string, offer *Genesis) {
 func (m *machine) Step(from string, msg message) {
 	m.node.alive[from] = true // until the next tick knows better
 	m.step(from, msg)
-	m.settle()
+	m.drainInbox()
 }
 
-// settle delivers what the machine said to itself.
-func (m *machine) settle() {
+// drainInbox delivers what the machine said to itself.
+func (m *machine) drainInbox() {
 	for len(m.node.inbox) > 0 {
 		next := m.node.inbox[0]
 		m.node.inbox = m.node.inbox[1:]
@@ -83,35 +83,35 @@ func (m *machine) settle() {
 }
 
 func (m *machine) step(from string, msg message) {
-	if msg.check() != nil {
+	if msg.validate() != nil {
 		return
 	}
 	if msg.Genesis != nil && msg.Genesis.validate() != nil {
 		return
 	}
-	if m.state.answer(m.node, from, msg) {
+	if m.state.replyIfDecided(m.node, from, msg) {
 		return
 	}
 	switch msg.Kind {
-	case kindCall:
-		busy, _ := m.engaged(from)
-		m.gathering.answer(from, message{Kind: kindHere, Site: msg.Site, Busy: busy, Certificate: m.state.Founded})
-	case kindHere:
-		m.onHere(from, msg)
-	case kindAsk:
-		m.onAsk(from, *msg.Genesis)
+	case kindRollCall:
+		busy, _ := m.busyWith(from)
+		m.discovery.handleCall(from, message{Kind: kindRollReply, Site: msg.Site, BusyWith: busy, Certificate: m.state.Founded})
+	case kindRollReply:
+		m.onRollReply(from, msg)
+	case kindPromiseRequest:
+		m.onPromiseRequest(from, *msg.Genesis)
 	case kindPrepare, kindAccept:
 		m.onBallot(from, msg)
 	case kindFounded:
 		m.onFounded(*msg.Certificate)
 	case kindAborted:
 		// Each is on the disk for good. More than there can be are as good as lost on the way.
-		if m.told < maxAttempts*m.node.Ticks.Hold {
-			m.told += m.node.Ticks.Hold
+		if m.abortCost < maxAttempts*m.node.Ticks.Hold {
+			m.abortCost += m.node.Ticks.Hold
 			m.onAborted(*msg.Abort)
 		}
 	default:
-		m.onAnswer(from, msg)
+		m.onResponse(from, msg)
 	}
 }
 
@@ -119,15 +119,15 @@ func (m *machine) step(from string, msg message) {
 // then send. Err means that nothing may be persisted or sent.
 type output struct {
 	State *diskState
-	Send  []letter
+	Send  []envelope
 	Err   error
 }
 
 // Output returns what has come up since the last call.
 func (m *machine) Output() output {
 	n := m.node
-	out := output{Send: n.sent, Err: n.err}
-	if n.changed {
+	out := output{Send: n.outbox, Err: n.err}
+	if n.dirty {
 		m.state.Version, m.state.Attempts = stateVersion, nil
 		for _, a := range sortedValues(m.attempts) {
 			m.state.Attempts = append(m.state.Attempts, a.attemptState)
@@ -135,6 +135,6 @@ func (m *machine) Output() output {
 		state := m.state
 		out.State = &state
 	}
-	n.sent, n.changed, n.err = nil, false, nil
+	n.outbox, n.dirty, n.err = nil, false, nil
 	return out
 }

@@ -18,19 +18,19 @@ import (
 // Each transcript is what goes over the wire in one history. With UPDATE=1 they
 // are written anew; read the difference.
 func TestFoundingTranscripts(t *testing.T) {
-	for name, play := range map[string]func(t *testing.T, s *sim){
+	for name, run := range map[string]func(t *testing.T, s *sim){
 		"three founders": func(t *testing.T, s *sim) {
-			s.calm(1)
+			s.runRounds(1)
 			s.requireOneSite(t, "ABC")
 		},
 		"S1 overlapping views": func(t *testing.T, s *sim) {
 			s.masters = 1
 			s.views["A"], s.views["B"], s.views["C"] = []string{"A", "B"}, []string{"B", "C"}, []string{"B", "C"}
 			s.propose("A")
-			s.nodes["B"].gathering.patience = simTicks.Propose // B does not wait for A
-			s.nodes["C"].gathering.patience = -1000
+			s.nodes["B"].discovery.waitTicks = simTicks.Propose // B does not wait for A
+			s.nodes["C"].discovery.waitTicks = -1000
 			s.tick("B")
-			s.calm(8)
+			s.runRounds(8)
 			require.Len(t, s.founded, 1)
 		},
 		"S2 proposer dies before it tells": func(t *testing.T, s *sim) {
@@ -38,46 +38,46 @@ func TestFoundingTranscripts(t *testing.T) {
 			s.deliver(0, false, -1) // ask B
 			s.deliver(0, false, -1) // ask C
 			s.kill("A")
-			s.calm(2)
+			s.runRounds(2)
 			s.start("A")
-			s.calm(1)
+			s.runRounds(1)
 			s.requireOneSite(t, "ABC")
 		},
 		"S2 founder dies before it promises": func(t *testing.T, s *sim) {
 			s.propose("A")
 			s.kill("C")
-			s.calm(simTicks.Abort + 2)
+			s.runRounds(simTicks.Abort + 2)
 			require.Len(t, s.aborted, 1)
 			s.start("C")
-			s.calm(6)
+			s.runRounds(6)
 			s.requireOneSite(t, "ABC")
 		},
 		"S2 proposer and its disk are gone": func(t *testing.T, s *sim) {
 			s.propose("A")
 			s.deliver(0, false, -1) // ask B; C is never asked
-			s.flight = nil
+			s.inFlight = nil
 			s.kill("A")
-			s.calm(simTicks.Abort + 2)
-			require.Len(t, s.aborted, 1, "%v", s.nodes["B"].Waiting(nil))
-			require.Nil(t, s.nodes["B"].attempts.bound())
+			s.runRounds(simTicks.Abort + 2)
+			require.Len(t, s.aborted, 1, "%v", s.nodes["B"].WaitReasons(nil))
+			require.Nil(t, s.nodes["B"].attempts.promised())
 		},
 		"S2 one master of three decides nothing alone": func(t *testing.T, s *sim) {
 			s.propose("A")
-			for len(s.flight) > 0 && !strings.Contains(string(s.flight[0].raw), `"accept"`) {
+			for len(s.inFlight) > 0 && !strings.Contains(string(s.inFlight[0].raw), `"accept"`) {
 				s.deliver(0, false, -1)
 			}
-			kept := s.flight // A's disk says commit; nobody heard
-			s.flight = nil
+			kept := s.inFlight // A's disk says commit; nobody heard
+			s.inFlight = nil
 			s.kill("A")
 			s.kill("B") // one master left, which must not decide alone
-			s.calm(simTicks.Stall)
+			s.runRounds(simTicks.Stall)
 			require.Empty(t, s.founded)
 			require.Empty(t, s.aborted)
-			s.flight = kept
+			s.inFlight = kept
 			s.start("B")
-			s.calm(3)
+			s.runRounds(3)
 			s.start("A")
-			s.calm(3)
+			s.runRounds(3)
 			s.requireOneSite(t, "ABC")
 		},
 		"S2 what a majority voted for is repeated": func(t *testing.T, s *sim) {
@@ -87,21 +87,21 @@ func TestFoundingTranscripts(t *testing.T) {
 			}
 			s.cut = func(from, to string) bool { return from == "D" && to != "A" } // A alone hears D promise
 			s.propose("A")
-			for s.nodes["A"].attempts.bound().drive == nil {
+			for s.nodes["A"].attempts.promised().proposal == nil {
 				s.deliver(0, false, -1)
 			}
 			s.cut = func(_, to string) bool { return to == "C" }
 			for len(s.founded) == 0 { // A and B have voted, and A alone knows
 				s.deliver(0, false, -1)
 			}
-			s.flight = nil
+			s.inFlight = nil
 			s.kill("A")
 			s.kill("D")
 			s.cut = func(string, string) bool { return false }
-			s.calm(2 * simTicks.Abort) // B and C have not heard D's promise, and must not abort
+			s.runRounds(2 * simTicks.Abort) // B and C have not heard D's promise, and must not abort
 			s.start("A")
 			s.start("D")
-			s.calm(2)
+			s.runRounds(2)
 			s.requireOneSite(t, "ABCD")
 		},
 		"S2 proposer returns with a commit that was aborted": func(t *testing.T, s *sim) {
@@ -111,18 +111,18 @@ func TestFoundingTranscripts(t *testing.T) {
 			}
 			s.cut = func(from, to string) bool { return from == "D" && to != "A" } // A alone hears D promise
 			s.propose("A")
-			for s.nodes["A"].attempts.bound().drive == nil {
+			for s.nodes["A"].attempts.promised().proposal == nil {
 				s.deliver(0, false, -1)
 			}
-			require.True(t, s.nodes["A"].attempts.bound().Accepted.Commit)
-			s.flight = nil
+			require.True(t, s.nodes["A"].attempts.promised().Accepted.Commit)
+			s.inFlight = nil
 			s.kill("A")
 			s.kill("D")
-			s.calm(simTicks.Abort + 2)
+			s.runRounds(simTicks.Abort + 2)
 			require.Len(t, s.aborted, 1)
 			s.start("A")
-			s.calm(2)
-			require.Nil(t, s.nodes["A"].attempts.bound())
+			s.runRounds(2)
+			require.Nil(t, s.nodes["A"].attempts.promised())
 			require.Empty(t, s.founded)
 		},
 	} {
@@ -130,7 +130,7 @@ func TestFoundingTranscripts(t *testing.T) {
 			s := newSim(t, "ABC")
 			var log bytes.Buffer
 			s.log = &log
-			play(t, s)
+			run(t, s)
 			for _, n := range slices.Sorted(maps.Keys(s.nodes)) {
 				c, ok := s.nodes[n].Founded()
 				if ok {
@@ -187,12 +187,12 @@ func TestFoundingIsSafeAlwaysAndLiveWhenAllAreBack(t *testing.T) {
 			}
 			s.views[string(n)] = strings.Split(names, "")
 		}
-		s.calm(6 * simTicks.Stall)
+		s.runRounds(6 * simTicks.Stall)
 		for _, n := range names {
 			m := s.nodes[string(n)]
 			_, founded := m.Founded()
-			require.True(t, founded || m.elsewhere != "" || len(s.founded) > 0 && m.attempts.bound() == nil,
-				"%c hangs: %v", n, m.Waiting(nil))
+			require.True(t, founded || m.otherSite != "" || len(s.founded) > 0 && m.attempts.promised() == nil,
+				"%c hangs: %v", n, m.WaitReasons(nil))
 		}
 		require.NotEmpty(t, s.founded)
 	})
@@ -200,9 +200,9 @@ func TestFoundingIsSafeAlwaysAndLiveWhenAllAreBack(t *testing.T) {
 
 func chaos(t *rapid.T, s *sim, node *rapid.Generator[string], steps int) {
 	for range steps {
-		power := -1
+		crashAfter := -1
 		if rapid.IntRange(0, 9).Draw(t, "power") == 0 {
-			power = rapid.IntRange(0, 3).Draw(t, "power for")
+			crashAfter = rapid.IntRange(0, 3).Draw(t, "power for")
 		}
 		switch rapid.SampledFrom([]string{
 			"deliver", "deliver", "deliver", "tick", "tick", "lose", "again", "kill", "start", "start", "cut", "burst",
@@ -212,18 +212,18 @@ func chaos(t *rapid.T, s *sim, node *rapid.Generator[string], steps int) {
 			n := node.Draw(t, "node")
 			if m := s.nodes[n]; m != nil {
 				m.Tick(s.alive(n), s.offer(n))
-				s.carryOut(n, power)
+				s.execute(n, crashAfter)
 			}
 		case "deliver", "again", "lose":
-			if len(s.flight) == 0 {
+			if len(s.inFlight) == 0 {
 				continue
 			}
-			i := rapid.IntRange(0, len(s.flight)-1).Draw(t, "letter")
+			i := rapid.IntRange(0, len(s.inFlight)-1).Draw(t, "letter")
 			if rapid.IntRange(0, 5).Draw(t, "fate") == 0 {
-				s.flight = slices.Delete(s.flight, i, i+1)
+				s.inFlight = slices.Delete(s.inFlight, i, i+1)
 				continue
 			}
-			s.deliver(i, rapid.IntRange(0, 3).Draw(t, "twice") == 0, power)
+			s.deliver(i, rapid.IntRange(0, 3).Draw(t, "twice") == 0, crashAfter)
 		case "kill":
 			s.kill(node.Draw(t, "node"))
 		case "start":
@@ -231,14 +231,14 @@ func chaos(t *rapid.T, s *sim, node *rapid.Generator[string], steps int) {
 				s.start(n)
 			}
 		case "cut":
-			lonely := node.Draw(t, "node")
+			isolated := node.Draw(t, "node")
 			if rapid.Bool().Draw(t, "heal") {
-				lonely = ""
+				isolated = ""
 			}
-			s.cut = func(a, b string) bool { return (a == lonely) != (b == lonely) }
+			s.cut = func(a, b string) bool { return (a == isolated) != (b == isolated) }
 		case "flow": // the network is quick for a moment
 			for range rapid.IntRange(1, 20).Draw(t, "letters") {
-				if len(s.flight) > 0 {
+				if len(s.inFlight) > 0 {
 					s.deliver(0, false, -1)
 				}
 			}
@@ -256,7 +256,7 @@ func chaos(t *rapid.T, s *sim, node *rapid.Generator[string], steps int) {
 func TestABallotIsUsedOnceEvenOverACrash(t *testing.T) {
 	s := newSim(t, "ABCD")
 	s.propose("A")
-	for s.nodes["D"].attempts.bound() == nil {
+	for s.nodes["D"].attempts.promised() == nil {
 		s.deliver(0, false, -1)
 	}
 	for _, n := range "ABC" {
@@ -264,10 +264,10 @@ func TestABallotIsUsedOnceEvenOverACrash(t *testing.T) {
 	}
 	used := map[Ballot]bool{}
 	for range 3 {
-		for s.nodes["D"].attempts.bound().drive == nil {
+		for s.nodes["D"].attempts.promised().proposal == nil {
 			s.tick("D")
 		}
-		b := s.nodes["D"].attempts.bound().drive.ballot
+		b := s.nodes["D"].attempts.promised().proposal.ballot
 		require.False(t, used[b], "ballot %v twice", b)
 		used[b] = true
 		s.kill("D")
@@ -280,71 +280,71 @@ func TestSoleMasterThatIsGoneIsNamed(t *testing.T) {
 	s.propose("A")
 	s.deliver(0, false, -1)
 	s.kill("A")
-	s.calm(2 * simTicks.Stall)
+	s.runRounds(2 * simTicks.Stall)
 	require.Empty(t, s.aborted, "one founder must not decide without the only master")
-	why := strings.Join(s.nodes["B"].Waiting(nil), "\n")
-	require.Contains(t, why, simID("A"))
-	require.Contains(t, why, "can neither be finished nor given up")
+	reason := strings.Join(s.nodes["B"].WaitReasons(nil), "\n")
+	require.Contains(t, reason, simID("A"))
+	require.Contains(t, reason, "can neither be finished nor given up")
 	s.start("A")
-	s.calm(4)
+	s.runRounds(4)
 	s.requireOneSite(t, "AB")
 }
 
 func TestMemberNeverPromises(t *testing.T) {
 	s := newSim(t, "ABC")
-	s.calm(1)
+	s.runRounds(1)
 	first := s.requireOneSite(t, "ABC")
 	s.start("D")
 	s.views["D"] = []string{"A", "B", "D"}
-	s.nodes["D"].gathering.patience = 100
-	s.calm(2 * simTicks.Stall)
+	s.nodes["D"].discovery.waitTicks = 100
+	s.runRounds(2 * simTicks.Stall)
 	require.Equal(t, map[string]Certificate{first.Genesis.Site: first}, s.founded)
-	require.Contains(t, s.nodes["D"].Waiting(nil)[0], "was founded without this node")
+	require.Contains(t, s.nodes["D"].WaitReasons(nil)[0], "was founded without this node")
 }
 
 func TestWitnessHelpsToAbortAndNeverPromises(t *testing.T) {
 	s := newSim(t, "ABC")
 	s.propose("A")
-	s.nodes["C"].node.Witness = true // let into another site since it was called
+	s.nodes["C"].node.IsMember = true // let into another site since it was called
 	delete(s.views, "C")
-	s.calm(3)
+	s.runRounds(3)
 	require.Len(t, s.aborted, 1)
 	require.Empty(t, s.founded)
-	require.Empty(t, s.live[simID("C")])
+	require.Empty(t, s.promisedTo[simID("C")])
 }
 
 func TestOutcomeWithoutItsProofCanBeProvedAgain(t *testing.T) {
 	s := newSim(t, "ABC")
 	s.propose("A")
 	s.deliver(0, false, -1) // B promises, and nobody hears it
-	s.flight = nil
+	s.inFlight = nil
 	s.kill("B")
-	s.calm(simTicks.Abort + 4)
+	s.runRounds(simTicks.Abort + 4)
 	s.kill("B")
 	site := slices.Collect(maps.Keys(s.aborted))[0]
 	for _, n := range "AC" {
 		s.nodes[string(n)].state.Proofs = nil
 	}
 	s.start("B")
-	require.NotNil(t, s.nodes["B"].attempts.bound())
+	require.NotNil(t, s.nodes["B"].attempts.promised())
 	for _, n := range "AC" {
 		s.views[string(n)] = []string{"X"}
 	}
 	s.views["X"] = nil
-	s.calm(2 * simTicks.Stall)
+	s.runRounds(2 * simTicks.Stall)
 	require.True(t, slices.ContainsFunc(s.nodes["B"].state.Aborted, func(a abortedSite) bool { return a.Site == site }))
 }
 
 func TestForgedMessagesChangeNothing(t *testing.T) {
 	s := newSim(t, "ABC")
 	s.propose("A")
-	for len(s.flight) > 0 && !strings.Contains(string(s.flight[0].raw), `"accept"`) {
+	for len(s.inFlight) > 0 && !strings.Contains(string(s.inFlight[0].raw), `"accept"`) {
 		s.deliver(0, false, -1)
 	}
-	a := s.nodes["A"].attempts.bound()
+	a := s.nodes["A"].attempts.promised()
 	g := a.Genesis
-	vote := Vote{Site: g.Site, Record: g.Digest(), Master: simID("C"), Commit: true}
-	vote.Signature, _ = simSign(simID("B"))(voteContext, vote.message())
+	vote := Vote{Site: g.Site, GenesisDigest: g.Digest(), Master: simID("C"), Commit: true}
+	vote.Signature, _ = simSign(simID("B"))(voteContext, vote.signedBytes())
 	b := s.nodes["B"]
 	before := fmt.Sprintf("%+v", b.state)
 	for name, msg := range map[string]message{
@@ -359,7 +359,7 @@ func TestForgedMessagesChangeNothing(t *testing.T) {
 			Kind: kindFounded, Site: g.Site, Certificate: &Certificate{Genesis: g, Promises: sortedValues(a.promises)},
 		},
 		"abort without votes": {Kind: kindAborted, Site: g.Site, Abort: &abortProof{Genesis: g}},
-		"no record":           {Kind: kindAsk, Site: g.Site},
+		"no record":           {Kind: kindPromiseRequest, Site: g.Site},
 		"unknown kind":        {Kind: "x", Site: g.Site},
 	} {
 		b.Step(simID("C"), msg)

@@ -9,9 +9,9 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// maxMessage bounds one message on the wire, in bytes: a certificate of
+// maxMessageSize bounds one message on the wire, in bytes: a certificate of
 // [maxFounders] with the largest policy fits.
-const maxMessage = 256 << 10
+const maxMessageSize = 256 << 10
 
 // maxValues bounds what a message of that many bytes names: an empty value of a list is three bytes of JSON, and 120 in
 // memory. A founding has some 50 bytes for each, and the base is for a policy, which has fewer.
@@ -22,7 +22,7 @@ var errBadMessage = errors.New("bad genesis message")
 // message is one message of the protocol /muster/genesis/1. Which fields are set depends on Kind. Fields of a later
 // release are ignored: what counts is signed, and the record itself has a version.
 type message struct {
-	Kind        kind         `json:"kind"`
+	Kind        messageKind  `json:"kind"`
 	Site        string       `json:"site"`
 	Genesis     *Genesis     `json:"genesis,omitempty"`
 	Promise     *Promise     `json:"promise,omitempty"`
@@ -32,8 +32,8 @@ type message struct {
 	Certificate *Certificate `json:"certificate,omitempty"`
 	Abort       *abortProof  `json:"abort,omitempty"`
 	Reason      string       `json:"reason,omitempty"`
-	Busy        string       `json:"busy,omitempty"`
-	Sees        []string     `json:"sees,omitempty"`
+	BusyWith    string       `json:"busy,omitempty"`
+	AlivePeers  []string     `json:"sees,omitempty"`
 }
 
 // acceptance is what a master voted for. A vote to commit carries the promises
@@ -44,48 +44,48 @@ type acceptance struct {
 	Promises []Promise `json:"promises,omitempty"`
 }
 
-type kind string
+type messageKind string
 
 const (
-	// kindCall: the sender is about to propose and asks who is free.
-	kindCall kind = "call"
-	// kindHere: the sender is free, or Busy names the proposer whose founding it
+	// kindRollCall: the sender is about to propose and asks who is free.
+	kindRollCall messageKind = "call"
+	// kindRollReply: the sender is free, or BusyWith names the proposer whose founding it
 	// belongs to or waits for; Certificate is of the site that it founded. Sees
 	// are the peers that it sees alive.
-	kindHere kind = "here"
+	kindRollReply messageKind = "here"
 
-	// kindAsk: the proposer asks a founder to promise itself to Genesis.
-	kindAsk kind = "ask"
+	// kindPromiseRequest: the proposer asks a founder to promise itself to Genesis.
+	kindPromiseRequest messageKind = "ask"
 	// kindPromised: the sender's promise, told to every founder, so that any of
 	// them can finish what the proposer began. Repeated until the outcome is
 	// known, which makes it the question for the outcome, too.
-	kindPromised kind = "promised"
+	kindPromised messageKind = "promised"
 	// kindRefused: the sender will not promise to Site; Reason is for people.
 	// Genesis is the record it is bound to instead, or Certificate the site
 	// that it belongs to.
-	kindRefused kind = "refused"
+	kindRefused messageKind = "refused"
 
 	// kindPrepare: the sender wants to decide about Genesis on Ballot.
-	kindPrepare kind = "prepare"
+	kindPrepare messageKind = "prepare"
 	// kindPrepared: the sender will vote on no lower ballot; Accepted is how it
 	// voted last, if it did.
-	kindPrepared kind = "prepared"
-	// kindOutbid: the sender promised Ballot, which is higher, to somebody else.
-	kindOutbid kind = "outbid"
+	kindPrepared messageKind = "prepared"
+	// kindPreempted: the sender promised Ballot, which is higher, to somebody else.
+	kindPreempted messageKind = "outbid"
 	// kindAccept: vote for Accepted, please.
-	kindAccept kind = "accept"
+	kindAccept messageKind = "accept"
 	// kindVoted: the sender's vote, durable.
-	kindVoted kind = "voted"
+	kindVoted messageKind = "voted"
 
 	// kindFounded and kindAborted: the outcome, with its proof.
-	kindFounded kind = "founded"
-	kindAborted kind = "aborted"
+	kindFounded messageKind = "founded"
+	kindAborted messageKind = "aborted"
 )
 
 func encodeMessage(m message) ([]byte, error) {
 	raw, err := json.Marshal(m)
-	if err == nil && len(raw) > maxMessage {
-		err = fmt.Errorf("%w: %d bytes, limit %d", errBadMessage, len(raw), maxMessage)
+	if err == nil && len(raw) > maxMessageSize {
+		err = fmt.Errorf("%w: %d bytes, limit %d", errBadMessage, len(raw), maxMessageSize)
 	}
 	return raw, err
 }
@@ -99,19 +99,19 @@ func decodeMessage(raw []byte) (message, error) {
 		return message{}, fmt.Errorf("%w: %v", errBadMessage, err)
 	}
 	m.Reason = sanitize.Line(m.Reason) // the rest is signed, or an ID
-	return m, m.check()
+	return m, m.validate()
 }
 
-// check refuses a message that lacks what its kind needs, before anything acts
+// validate refuses a message that lacks what its kind needs, before anything acts
 // on it.
-func (m message) check() error {
+func (m message) validate() error {
 	if m.Site == "" || len(m.Site) > 2*siteIDBytes || len(m.Reason) > 1<<10 ||
-		len(m.Ballot.By) > 128 || len(m.Busy) > 128 || len(m.Sees) > maxRoll {
+		len(m.Ballot.By) > 128 || len(m.BusyWith) > 128 || len(m.AlivePeers) > maxRollSize {
 		return fmt.Errorf("%w: %s: a field is missing or too long", errBadMessage, m.Kind)
 	}
 	ok := false
 	switch m.Kind {
-	case kindAsk, kindPrepare:
+	case kindPromiseRequest, kindPrepare:
 		ok = m.Genesis != nil && m.Genesis.Site == m.Site
 	case kindAccept:
 		ok = m.Genesis != nil && m.Genesis.Site == m.Site && m.Accepted != nil && m.Accepted.Ballot == m.Ballot
@@ -123,7 +123,7 @@ func (m message) check() error {
 		ok = m.Certificate != nil && m.Certificate.Genesis.Site == m.Site
 	case kindAborted:
 		ok = m.Abort != nil && m.Abort.Genesis.Site == m.Site
-	case kindCall, kindHere, kindRefused, kindPrepared, kindOutbid:
+	case kindRollCall, kindRollReply, kindRefused, kindPrepared, kindPreempted:
 		ok = true
 	default:
 		return fmt.Errorf("%w: unknown kind", errBadMessage)

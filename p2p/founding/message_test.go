@@ -18,7 +18,7 @@ func TestListsOfNothingAreNotDecoded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			const tail = `{}]}}`
-			text := head + strings.Repeat("{},", (maxMessage-len(head)-len(tail))/3) + tail
+			text := head + strings.Repeat("{},", (maxMessageSize-len(head)-len(tail))/3) + tail
 			raw := []byte(text)
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
@@ -26,7 +26,7 @@ func TestListsOfNothingAreNotDecoded(t *testing.T) {
 			runtime.ReadMemStats(&after)
 			require.ErrorIs(t, err, errBadMessage)
 			t.Logf("%d bytes cost %d", len(raw), after.TotalAlloc-before.TotalAlloc)
-			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(8*maxMessage))
+			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(8*maxMessageSize))
 		})
 	}
 }
@@ -46,7 +46,7 @@ func TestTheLargestCertificateIsRead(t *testing.T) {
 func FuzzGenesisMessage(f *testing.F) {
 	c := testCertificate()
 	for _, m := range []message{
-		{Kind: kindAsk, Site: c.Genesis.Site, Genesis: &c.Genesis},
+		{Kind: kindPromiseRequest, Site: c.Genesis.Site, Genesis: &c.Genesis},
 		{Kind: kindFounded, Site: c.Genesis.Site, Certificate: &c},
 		{Kind: kindVoted, Site: c.Genesis.Site, Vote: &c.Votes[0]},
 		{

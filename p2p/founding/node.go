@@ -3,14 +3,14 @@ package founding
 // node is this node among the others: who it is, whom it sees, and what it has to say. The parts of a machine share it.
 type node struct {
 	machineConfig
-	alive   map[string]bool // itself included
-	inbox   []letter        // messages to itself
-	sent    []letter
-	changed bool  // there is something to persist before anything is sent
-	err     error // of a signature: nothing may be persisted or sent
+	alive  map[string]bool // itself included
+	inbox  []envelope      // messages to itself
+	outbox []envelope
+	dirty  bool  // there is something to persist before anything is sent
+	err    error // of a signature: nothing may be persisted or sent
 }
 
-type letter struct {
+type envelope struct {
 	Peer    string // sender or receiver
 	Message message
 }
@@ -19,8 +19,8 @@ func newNode(cfg machineConfig) *node {
 	return &node{machineConfig: cfg, alive: map[string]bool{cfg.Self: true}}
 }
 
-// see replaces the peers that are seen alive.
-func (n *node) see(alive []string) {
+// setAlive replaces the peers that are seen alive.
+func (n *node) setAlive(alive []string) {
 	clear(n.alive)
 	n.alive[n.Self] = true
 	for _, id := range alive {
@@ -28,21 +28,21 @@ func (n *node) see(alive []string) {
 	}
 }
 
-// away returns those of these nodes that are not seen.
-func (n *node) away(of []string) []string {
-	away := []string{}
-	for _, id := range of {
+// unreachable returns those of these nodes that are not seen.
+func (n *node) unreachable(ids []string) []string {
+	unreachable := []string{}
+	for _, id := range ids {
 		if !n.alive[id] {
-			away = append(away, id)
+			unreachable = append(unreachable, id)
 		}
 	}
-	return away
+	return unreachable
 }
 
 // rank is how many of these nodes are alive and have a lower ID.
-func (n *node) rank(of []string) int {
+func (n *node) rank(ids []string) int {
 	rank := 0
-	for _, id := range of {
+	for _, id := range ids {
 		if n.alive[id] && id < n.Self {
 			rank++
 		}
@@ -50,7 +50,7 @@ func (n *node) rank(of []string) int {
 	return rank
 }
 
-func (n *node) persist() { n.changed = true }
+func (n *node) markDirty() { n.dirty = true }
 
 // broadcast sends to all that are alive: to others it would be in vain.
 func (n *node) broadcast(to []string, msg message) {
@@ -63,10 +63,10 @@ func (n *node) broadcast(to []string, msg message) {
 
 func (n *node) send(to string, msg message) {
 	if to == n.Self {
-		n.inbox = append(n.inbox, letter{to, msg})
+		n.inbox = append(n.inbox, envelope{to, msg})
 		return
 	}
-	n.sent = append(n.sent, letter{to, msg})
+	n.outbox = append(n.outbox, envelope{to, msg})
 }
 
 func (n *node) sign(context string, msg []byte) []byte {

@@ -8,7 +8,7 @@ const maxAbortProofs = 16
 
 // conclude tells everybody what a majority of the masters has decided.
 func (m *machine) conclude(a *attempt) {
-	g, value, votes := a.Genesis, a.drive.value, sortedValues(a.drive.votes)
+	g, value, votes := a.Genesis, a.proposal.value, sortedValues(a.proposal.votes)
 	if value.Commit {
 		c := Certificate{Genesis: g, Promises: value.Promises, Votes: votes}
 		m.node.broadcast(g.Founders, message{Kind: kindFounded, Site: g.Site, Certificate: &c})
@@ -23,11 +23,11 @@ func (m *machine) conclude(a *attempt) {
 
 // onFounded takes note of a site: this node is a founder of it, or waits to be let in.
 func (m *machine) onFounded(c Certificate) {
-	if m.state.Founded != nil || m.state.abandoned(c.Genesis.Site) || c.verify(m.node.Verify) != nil {
+	if m.state.Founded != nil || m.state.isAbandoned(c.Genesis.Site) || c.verify(m.node.Verify) != nil {
 		return
 	}
-	if !c.Genesis.Founder(m.node.Self) {
-		m.elsewhere, m.met = c.Genesis.Site, 0
+	if !c.Genesis.IsFounder(m.node.Self) {
+		m.otherSite, m.otherSiteAge = c.Genesis.Site, 0
 		return
 	}
 	if c.Incarnation(m.node.Self) != m.node.Incarnation {
@@ -35,7 +35,7 @@ func (m *machine) onFounded(c Certificate) {
 	}
 	m.state.Founded = &c
 	delete(m.attempts, c.Genesis.Site)
-	m.node.persist()
+	m.node.markDirty()
 }
 
 // onAborted frees this node from an attempt that can never become a site.
@@ -54,21 +54,21 @@ func (m *machine) onAborted(proof abortProof) {
 		m.state.Proofs = slices.Clone(m.state.Proofs[n-maxAbortProofs:])
 	}
 	// A pause, so that whoever made this attempt fail can ask first.
-	m.gathering.patience = -2 * m.node.Ticks.Retry
-	m.node.persist()
+	m.discovery.waitTicks = -2 * m.node.Ticks.Retry
+	m.node.markDirty()
 }
 
-// answer tells whoever still works on an attempt what became of it. It returns false for one without an outcome.
-func (o *outcomes) answer(n *node, from string, msg message) (known bool) {
+// replyIfDecided tells whoever still works on an attempt what became of it. It returns false for one without an outcome.
+func (o *outcomes) replyIfDecided(n *node, from string, msg message) (known bool) {
 	aborted := slices.IndexFunc(o.Aborted, func(s abortedSite) bool { return s.Site == msg.Site })
 	proof := slices.IndexFunc(o.Proofs, func(p abortProof) bool { return p.Genesis.Site == msg.Site })
 	founded := o.Founded != nil && o.Founded.Genesis.Site == msg.Site
 	switch {
-	case !founded && aborted < 0 && !o.abandoned(msg.Site):
+	case !founded && aborted < 0 && !o.isAbandoned(msg.Site):
 		return false
 	case from == n.Self:
-	case o.abandoned(msg.Site):
-		if msg.Kind == kindAsk {
+	case o.isAbandoned(msg.Site):
+		if msg.Kind == kindPromiseRequest {
 			n.send(from, message{
 				Kind: kindRefused, Site: msg.Site, Reason: "was told by an operator to abandon this attempt",
 			})
@@ -83,18 +83,18 @@ func (o *outcomes) answer(n *node, from string, msg message) (known bool) {
 		}
 	// The proof is forgotten, the outcome is not. A vote for what was chosen
 	// can be given again, on any ballot.
-	case msg.Kind == kindAsk:
+	case msg.Kind == kindPromiseRequest:
 		n.send(from, message{Kind: kindRefused, Site: msg.Site, Reason: "this attempt was aborted"})
-	case msg.Kind == kindPrepare && msg.Genesis.Master(n.Self):
+	case msg.Kind == kindPrepare && msg.Genesis.IsMaster(n.Self):
 		n.send(from, message{
 			Kind: kindPrepared, Site: msg.Site, Ballot: msg.Ballot, Accepted: &acceptance{Ballot: o.Aborted[aborted].Ballot},
 		})
-	case msg.Kind == kindAccept && msg.Genesis.Master(n.Self) && !msg.Accepted.Commit:
+	case msg.Kind == kindAccept && msg.Genesis.IsMaster(n.Self) && !msg.Accepted.Commit:
 		n.vote(from, *msg.Genesis, *msg.Accepted)
 	}
 	return true
 }
 
-// abandoned says whether an operator took this node out of an attempt. It has no
+// isAbandoned says whether an operator took this node out of an attempt. It has no
 // voice in it any more, and is no founder of what comes of it.
-func (o *outcomes) abandoned(site string) bool { return slices.Contains(o.Abandoned, site) }
+func (o *outcomes) isAbandoned(site string) bool { return slices.Contains(o.Abandoned, site) }

@@ -1,13 +1,13 @@
 package founding
 
-func (m *machine) onHere(from string, msg message) {
-	if r := m.gathering.roll; r == nil || r.names[from] == nil {
+func (m *machine) onRollReply(from string, msg message) {
+	if r := m.discovery.roll; r == nil || r.entries[from] == nil {
 		return
 	}
 	if msg.Certificate != nil {
 		m.onFounded(*msg.Certificate)
 	}
-	m.propose(m.gathering.heard(from, msg))
+	m.propose(m.discovery.handleReply(from, msg))
 }
 
 // propose has this node be the first to promise itself to its own offer.
@@ -15,19 +15,19 @@ func (m *machine) propose(offer *Genesis) {
 	if offer == nil || offer.Proposer != m.node.Self || offer.validate() != nil {
 		return
 	}
-	if busy, _ := m.engaged(m.node.Self); busy == "" {
+	if busy, _ := m.busyWith(m.node.Self); busy == "" {
 		m.promise(*offer)
 	}
 }
 
-// engaged returns the proposer whose founding this node belongs to, or waits for before that of another, and why in
+// busyWith returns the proposer whose founding this node belongs to, or waits for before that of another, and why in
 // words; "" if it is free for that one.
-func (m *machine) engaged(other string) (proposer, why string) {
-	bound, first := m.attempts.bound(), m.gathering.callers.before(other)
+func (m *machine) busyWith(other string) (proposer, reason string) {
+	bound, first := m.attempts.promised(), m.discovery.callers.precedingCaller(other)
 	switch {
 	case m.state.Founded != nil:
 		return m.state.Founded.Genesis.Proposer, "is a founder of site " + m.state.Founded.Genesis.Site
-	case m.node.Witness:
+	case m.node.IsMember:
 		return m.node.Self, "is a member of a site"
 	case bound != nil:
 		return bound.Genesis.Proposer, "has promised itself to the attempt of " + bound.Genesis.Proposer
@@ -39,8 +39,8 @@ func (m *machine) engaged(other string) (proposer, why string) {
 	return "", ""
 }
 
-func (m *machine) onAsk(from string, g Genesis) {
-	if !g.Founder(m.node.Self) || !g.Founder(from) {
+func (m *machine) onPromiseRequest(from string, g Genesis) {
+	if !g.IsFounder(m.node.Self) || !g.IsFounder(from) {
 		return
 	}
 	a := m.attempts[g.Site]
@@ -48,27 +48,27 @@ func (m *machine) onAsk(from string, g Genesis) {
 		return // two records under one random site ID: somebody lies
 	}
 	if a != nil && a.Promise != nil {
-		m.node.send(from, a.promised())
+		m.node.send(from, a.promiseMessage())
 		return
 	}
-	busy, why := m.engaged(g.Proposer)
+	busy, reason := m.busyWith(g.Proposer)
 	if busy == "" && from == g.Proposer {
 		m.promise(g)
 		return
 	}
-	no := message{Kind: kindRefused, Site: g.Site, Reason: why, Certificate: m.state.Founded}
+	refusal := message{Kind: kindRefused, Site: g.Site, Reason: reason, Certificate: m.state.Founded}
 	if busy == "" {
 		// The new proposer is about to end the attempt. A first promise now would only tie this node to it.
-		no.Reason = "has not promised before its proposer was gone"
+		refusal.Reason = "has not promised before its proposer was gone"
 	}
-	mine := m.attempts.bound()
-	if mine != nil && !m.node.Witness {
-		no.Genesis = &mine.Genesis
+	own := m.attempts.promised()
+	if own != nil && !m.node.IsMember {
+		refusal.Genesis = &own.Genesis
 	}
-	if mine != nil && mine.Genesis.Proposer == m.node.Self && g.Proposer < m.node.Self {
-		mine.yield = true
+	if own != nil && own.Genesis.Proposer == m.node.Self && g.Proposer < m.node.Self {
+		own.yield = true
 	}
-	m.node.send(from, no)
+	m.node.send(from, refusal)
 }
 
 // promise binds this node to g, durably before anybody hears of it.
@@ -78,12 +78,12 @@ func (m *machine) promise(g Genesis) {
 		a = newAttempt(m.node, attemptState{Genesis: g})
 		m.attempts[g.Site] = a
 	}
-	p := Promise{Site: g.Site, Record: g.Digest(), Founder: m.node.Self, Incarnation: m.node.Incarnation}
-	p.Signature = m.node.sign(promiseContext, p.message())
+	p := Promise{Site: g.Site, GenesisDigest: g.Digest(), Founder: m.node.Self, Incarnation: m.node.Incarnation}
+	p.Signature = m.node.sign(promiseContext, p.signedBytes())
 	a.Promise = &p
 	a.promises[p.Founder] = p
 	a.age = 1 // said once, below
-	m.gathering.end()
-	m.node.persist()
-	a.pursue()
+	m.discovery.reset()
+	m.node.markDirty()
+	a.resend()
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var simTicks = tickCounts{Retry: 2, Answer: 4, Hold: 10, Propose: 4, Stagger: 6, Abort: 12, Stall: 30}
+var simTicks = tickTimeouts{Retry: 2, Reply: 4, Hold: 10, Propose: 4, Stagger: 6, Abort: 12, Stall: 30}
 
 // simIDs are peer IDs that are the same in every run, sorted.
 var simIDs = func() []string {
@@ -59,24 +59,24 @@ func simVerify(id peer.ID, context string, msg, sig []byte) error {
 // sim is a LAN of nodes that found a site. A node's disk is the JSON that its
 // machine asked to persist.
 type sim struct {
-	t        require.TestingT
-	nodes    map[string]*machine // the running ones
-	disks    map[string][]byte
-	views    map[string][]string // node -> founders that it would propose
-	masters  int
-	enough   int // founders; 0: all that it would propose
-	flight   []simLetter
-	cut      func(from, to string) bool
-	attempts int
-	log      io.Writer
+	t           require.TestingT
+	nodes       map[string]*machine // the running ones
+	disks       map[string][]byte
+	views       map[string][]string // node -> founders that it would propose
+	masters     int
+	minFounders int // founders; 0: all that it would propose
+	inFlight    []simEnvelope
+	cut         func(from, to string) bool
+	attempts    int
+	log         io.Writer
 
 	// What ever became true, to be checked against what must stay true.
-	founded map[string]Certificate // site -> certificate
-	aborted map[string]bool
-	live    map[string]string // founder -> record that it is bound to
+	founded    map[string]Certificate // site -> certificate
+	aborted    map[string]bool
+	promisedTo map[string]string // founder -> record that it is bound to
 }
 
-type simLetter struct {
+type simEnvelope struct {
 	from, to string
 	raw      []byte
 }
@@ -85,7 +85,7 @@ func newSim(t require.TestingT, names string) *sim {
 	s := &sim{
 		t: t, nodes: map[string]*machine{}, disks: map[string][]byte{}, views: map[string][]string{}, masters: 3,
 		cut: func(string, string) bool { return false }, log: io.Discard,
-		founded: map[string]Certificate{}, aborted: map[string]bool{}, live: map[string]string{},
+		founded: map[string]Certificate{}, aborted: map[string]bool{}, promisedTo: map[string]string{},
 	}
 	for _, n := range names {
 		s.start(string(n))
@@ -120,13 +120,13 @@ func (s *sim) alive(name string) (ids []string) {
 
 func (s *sim) offer(name string) *Genesis {
 	var founders []string
-	present := s.nodes[name].gathering.present()
+	present := s.nodes[name].discovery.present()
 	for _, v := range s.views[name] {
 		if s.nodes[v] != nil && !s.cut(name, v) && (present == nil || slices.Contains(present, simID(v))) {
 			founders = append(founders, simID(v))
 		}
 	}
-	if len(founders) < max(2, cmp.Or(s.enough, len(s.views[name]))) {
+	if len(founders) < max(2, cmp.Or(s.minFounders, len(s.views[name]))) {
 		return nil
 	}
 	slices.Sort(founders)
@@ -141,21 +141,21 @@ func (s *sim) offer(name string) *Genesis {
 func (s *sim) tick(name string) {
 	if m := s.nodes[name]; m != nil {
 		m.Tick(s.alive(name), s.offer(name))
-		s.carryOut(name, -1)
+		s.execute(name, -1)
 	}
 }
 
 // propose takes a node to its own promise: whoever it called has answered.
 func (s *sim) propose(name string) {
 	s.tick(name)
-	for s.nodes[name].attempts.bound() == nil {
+	for s.nodes[name].attempts.promised() == nil {
 		s.deliver(0, false, -1)
 	}
 }
 
-// carryOut persists and sends; a node that loses power after n of its messages
+// execute persists and sends; a node that loses power after n of its messages
 // (0: after the disk write) is gone.
-func (s *sim) carryOut(name string, powerFor int) {
+func (s *sim) execute(name string, crashAfter int) {
 	m := s.nodes[name]
 	out := m.Output()
 	require.NoError(s.t, out.Err)
@@ -163,54 +163,54 @@ func (s *sim) carryOut(name string, powerFor int) {
 		raw, err := json.Marshal(out.State)
 		require.NoError(s.t, err)
 		s.disks[name] = raw
-		s.judge(name, *out.State)
+		s.checkInvariants(name, *out.State)
 	}
-	for i, l := range out.Send {
-		if i == powerFor {
+	for i, env := range out.Send {
+		if i == crashAfter {
 			break
 		}
-		require.NoError(s.t, l.Message.check())
-		raw, err := encodeMessage(l.Message)
+		require.NoError(s.t, env.Message.validate())
+		raw, err := encodeMessage(env.Message)
 		require.NoError(s.t, err)
-		s.flight = append(s.flight, simLetter{name, simName(l.Peer), raw})
+		s.inFlight = append(s.inFlight, simEnvelope{name, simName(env.Peer), raw})
 	}
-	if powerFor >= 0 {
+	if crashAfter >= 0 {
 		fmt.Fprintf(s.log, "%s loses power\n", name)
 		s.kill(name)
 	}
 }
 
 // deliver hands over the i-th letter; keep leaves a copy in flight.
-func (s *sim) deliver(i int, keep bool, powerFor int) {
-	l := s.flight[i]
+func (s *sim) deliver(i int, keep bool, crashAfter int) {
+	env := s.inFlight[i]
 	if !keep {
-		s.flight = slices.Delete(s.flight, i, i+1)
+		s.inFlight = slices.Delete(s.inFlight, i, i+1)
 	}
-	m := s.nodes[l.to]
-	if m == nil || s.cut(l.from, l.to) {
+	m := s.nodes[env.to]
+	if m == nil || s.cut(env.from, env.to) {
 		return
 	}
-	msg, err := decodeMessage(l.raw)
+	msg, err := decodeMessage(env.raw)
 	require.NoError(s.t, err)
-	fmt.Fprintf(s.log, "%s -> %s %s\n", l.from, l.to, describe(msg))
-	m.Step(simID(l.from), msg)
-	s.carryOut(l.to, powerFor)
+	fmt.Fprintf(s.log, "%s -> %s %s\n", env.from, env.to, describe(msg))
+	m.Step(simID(env.from), msg)
+	s.execute(env.to, crashAfter)
 }
 
-// calm runs until nothing changes any more, with all links as they are.
-func (s *sim) calm(rounds int) {
+// runRounds runs until nothing changes any more, with all links as they are.
+func (s *sim) runRounds(rounds int) {
 	for range rounds {
 		for _, name := range slices.Sorted(maps.Keys(s.nodes)) {
 			s.tick(name)
 		}
-		for len(s.flight) > 0 {
+		for len(s.inFlight) > 0 {
 			s.deliver(0, false, -1)
 		}
 	}
 }
 
-// judge checks what must hold in every history, whenever a disk changes.
-func (s *sim) judge(name string, state diskState) {
+// checkInvariants checks what must hold in every history, whenever a disk changes.
+func (s *sim) checkInvariants(name string, state diskState) {
 	id := simID(name)
 	for _, a := range state.Proofs {
 		require.NoError(s.t, a.verify(simVerify))
@@ -235,17 +235,17 @@ func (s *sim) judge(name string, state diskState) {
 				continue
 			}
 			for _, f := range c.Genesis.Founders {
-				require.False(s.t, other.Genesis.Founder(f), "%s founds two sites", simName(f))
+				require.False(s.t, other.Genesis.IsFounder(f), "%s founds two sites", simName(f))
 			}
 		}
 		s.founded[c.Genesis.Site] = *c
 		bound = c.Genesis.Site
 	}
-	if before := s.live[id]; before != "" && before != bound {
+	if before := s.promisedTo[id]; before != "" && before != bound {
 		require.True(s.t, slices.Contains(state.Abandoned, before) || s.aborted[before],
 			"%s dropped its promise to %s, which was not aborted", name, before)
 	}
-	s.live[id] = bound
+	s.promisedTo[id] = bound
 }
 
 func describe(m message) string {
@@ -270,21 +270,21 @@ func describe(m message) string {
 	}
 	ballot := fmt.Sprintf("ballot %d%s", m.Ballot.Round, name(m.Ballot.By))
 	switch m.Kind {
-	case kindAsk:
+	case kindPromiseRequest:
 		return fmt.Sprintf("ask: site %s, founders %s, masters %s",
 			site, names(m.Genesis.Founders), names(m.Genesis.Masters))
-	case kindHere:
-		if m.Busy == "" {
+	case kindRollReply:
+		if m.BusyWith == "" {
 			return "here, free"
 		}
-		return "here, busy" + name(m.Busy)
+		return "here, busy" + name(m.BusyWith)
 	case kindRefused:
 		reason := m.Reason
 		for _, id := range simIDs {
 			reason = strings.ReplaceAll(reason, id, simName(id))
 		}
 		return fmt.Sprintf("refused: site %s: %s", site, reason)
-	case kindPrepare, kindOutbid:
+	case kindPrepare, kindPreempted:
 		return fmt.Sprintf("%s: site %s, %s", m.Kind, site, ballot)
 	case kindPrepared:
 		if m.Accepted == nil {
@@ -314,7 +314,7 @@ func (s *sim) requireOneSite(t *testing.T, names string) Certificate {
 	}
 	for _, n := range names {
 		got, ok := s.nodes[string(n)].Founded()
-		require.True(t, ok, "%c does not know of the site: %v", n, s.nodes[string(n)].Waiting(nil))
+		require.True(t, ok, "%c does not know of the site: %v", n, s.nodes[string(n)].WaitReasons(nil))
 		require.Equal(t, c.Genesis.Site, got.Genesis.Site)
 	}
 	return c

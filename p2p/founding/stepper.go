@@ -12,36 +12,36 @@ import (
 // It is not safe for concurrent use.
 type Stepper struct{ *machine }
 
-// StepperConfig is what a stepper is made of. All fields but Witness are required.
+// StepperConfig is what a stepper is made of. All fields but IsMember are required.
 type StepperConfig struct {
 	Self        string // peer ID
 	Incarnation string // of the storage, see [Incarnation]
-	Witness     bool   // a member of a site: helps others to an outcome, never promises
+	IsMember    bool   // a member of a site: helps others to an outcome, never promises
 	Sign        func(context string, msg []byte) ([]byte, error)
 	Verify      func(id peer.ID, context string, msg, sig []byte) error
-	// Disk is what was persisted last; nil for a node that starts for the first time.
-	Disk []byte
+	// State is what was persisted last; nil for a node that starts for the first time.
+	State []byte
 }
 
 // NewStepper picks up what the disk says. A disk that cannot be read is refused: a promise must not be forgotten.
 func NewStepper(cfg StepperConfig) (*Stepper, error) {
 	var state diskState
-	if cfg.Disk != nil {
-		if err := json.Unmarshal(cfg.Disk, &state); err != nil {
+	if cfg.State != nil {
+		if err := json.Unmarshal(cfg.State, &state); err != nil {
 			return nil, fmt.Errorf("read founding: %w", err)
 		}
 	}
-	return cfg.stepper(state), nil
+	return cfg.newStepper(state), nil
 }
 
-func (cfg StepperConfig) stepper(state diskState) *Stepper {
+func (cfg StepperConfig) newStepper(state diskState) *Stepper {
 	return &Stepper{newMachine(machineConfig{
-		Self: cfg.Self, Incarnation: cfg.Incarnation, Witness: cfg.Witness, Sign: cfg.Sign, Verify: cfg.Verify,
-		Ticks: siteTicks,
+		Self: cfg.Self, Incarnation: cfg.Incarnation, IsMember: cfg.IsMember, Sign: cfg.Sign, Verify: cfg.Verify,
+		Ticks: defaultTicks,
 	}, state)}
 }
 
-// Tick passes one [Tick] with the peers that are seen alive and the record that this node would propose,
+// Tick passes one [TickInterval] with the peers that are seen alive and the record that this node would propose,
 // or nil. Site must be set in it; Version and Proposer are filled in.
 func (s *Stepper) Tick(alive []string, offer *Genesis) {
 	if offer != nil {
@@ -62,16 +62,16 @@ func (s *Stepper) Step(from string, message []byte) error {
 	return nil
 }
 
-// Letter is one encoded message to another founder.
-type Letter struct {
+// Envelope is one encoded message to another founder.
+type Envelope struct {
 	To      string
-	Message []byte
+	Payload []byte
 }
 
-// Output is to be carried out in this order: persist Disk if it is not nil, then send.
+// Output is to be carried out in this order: persist State if it is not nil, then send.
 type Output struct {
-	Disk []byte
-	Send []Letter
+	State []byte
+	Send  []Envelope
 }
 
 // Output returns what has come up since the last call.
@@ -83,21 +83,21 @@ func (s *Stepper) Output() (Output, error) {
 	var encoded Output
 	var err error
 	if out.State != nil {
-		if encoded.Disk, err = json.Marshal(out.State); err != nil {
+		if encoded.State, err = json.Marshal(out.State); err != nil {
 			return Output{}, fmt.Errorf("save founding: %w", err)
 		}
 	}
-	for _, l := range out.Send {
-		if raw, err := encodeMessage(l.Message); err == nil { // else it is as good as lost on the way
-			encoded.Send = append(encoded.Send, Letter{To: l.Peer, Message: raw})
+	for _, env := range out.Send {
+		if raw, err := encodeMessage(env.Message); err == nil { // else it is as good as lost on the way
+			encoded.Send = append(encoded.Send, Envelope{To: env.Peer, Payload: raw})
 		}
 	}
 	return encoded, nil
 }
 
 // Present returns whom the next offer is to be made of; nil: of everybody in sight.
-func (s *Stepper) Present() []string { return s.gathering.present() }
+func (s *Stepper) Present() []string { return s.discovery.present() }
 
-// Promised says whether this node is bound to an attempt that has no outcome yet. Until it has one, the node may not join
+// HasPromised says whether this node is bound to an attempt that has no outcome yet. Until it has one, the node may not join
 // another site.
-func (s *Stepper) Promised() bool { return s.attempts.bound() != nil }
+func (s *Stepper) HasPromised() bool { return s.attempts.promised() != nil }

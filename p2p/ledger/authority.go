@@ -43,7 +43,7 @@ type promotion struct {
 	Signature []byte    `json:"signature"`
 }
 
-func (p promotion) message() []byte {
+func (p promotion) signedBytes() []byte {
 	fields := []string{p.Site.ID, strconv.FormatUint(p.Site.Generation, 10), strconv.FormatUint(p.After, 10)}
 	for _, id := range p.Nodes {
 		fields = append(fields, id.String())
@@ -51,8 +51,8 @@ func (p promotion) message() []byte {
 	return identity.SignedFields(fields...)
 }
 
-// follows reports whether the promotion happened after an index of a generation.
-func (p promotion) follows(site Site, index uint64) bool {
+// isAfter reports whether the promotion happened after an index of a generation.
+func (p promotion) isAfter(site Site, index uint64) bool {
 	return generations.Supersedes(p.Site.Generation, site.Generation) || (p.Site == site && p.After >= index)
 }
 
@@ -74,7 +74,7 @@ func withPromotion(self *identity.Identity, site Site, v decisions.View, txn dec
 		return txn, nil
 	}
 	var err error
-	if p.Signature, err = self.Sign(promotionContext, p.message()); err != nil {
+	if p.Signature, err = self.Sign(promotionContext, p.signedBytes()); err != nil {
 		return txn, err
 	}
 	value, err := roles.EncodeRecord(p)
@@ -82,7 +82,7 @@ func withPromotion(self *identity.Identity, site Site, v decisions.View, txn dec
 		return txn, err
 	}
 	if earlier := v.List(roles.PrefixPromotion); len(earlier) >= maxPromotions {
-		txn = txn.Del(earlier[0].Key)
+		txn = txn.Delete(earlier[0].Key)
 	}
 	return txn.Set(fmt.Sprintf("%s%020d", roles.PrefixPromotion, p.After), value), nil // keys sort by index
 }
@@ -102,7 +102,7 @@ type confirmedRecovery struct {
 func chainSince(v decisions.View, site Site, index uint64) chain {
 	var c chain
 	for _, p := range roles.All[promotion](v, roles.PrefixPromotion) {
-		if p.follows(site, index) {
+		if p.isAfter(site, index) {
 			c.Promotions = append(c.Promotions, p)
 		}
 	}
@@ -128,10 +128,10 @@ func (a anchor) extend(c chain, confirmed func(confirmedRecovery) bool) authorit
 	proven := authority{masters: slices.Clone(a.Masters)}
 	promote := func(site Site) {
 		for _, p := range c.Promotions[:min(len(c.Promotions), maxPromotions)] {
-			if p.Site != site || !p.follows(a.Site, a.Index) || !slices.Contains(proven.masters, p.By) {
+			if p.Site != site || !p.isAfter(a.Site, a.Index) || !slices.Contains(proven.masters, p.By) {
 				continue
 			}
-			if identity.Verify(p.By, promotionContext, p.message(), p.Signature) != nil {
+			if identity.Verify(p.By, promotionContext, p.signedBytes(), p.Signature) != nil {
 				return // a forged chain gets no more of this node's time
 			}
 			proven.masters = append(proven.masters, p.Nodes...)

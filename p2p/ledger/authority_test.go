@@ -21,41 +21,41 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func record(t testing.TB, key string, value any) decisions.Op {
+func recordOp(t testing.TB, key string, value any) decisions.Op {
 	t.Helper()
 	text, err := roles.EncodeRecord(value)
 	require.NoError(t, err)
 	return decisions.Op{Key: key, Value: text}
 }
 
-func master(t *testing.T, n *testNode) decisions.Op {
-	return record(t, roles.RoleKey(nodeID(n.id())), roles.RoleRecord{Role: roles.MasterHA})
+func masterOp(t *testing.T, n *testNode) decisions.Op {
+	return recordOp(t, roles.RoleKey(nodeID(n.id())), roles.RoleRecord{Role: roles.MasterHA})
 }
 
-// decide commits changes on the coordinator and waits until all running nodes have them.
-func (s *testSite) decide(changes ...decisions.Op) {
+// commit commits changes on the coordinator and waits until all running nodes have them.
+func (s *testSite) commit(changes ...decisions.Op) {
 	s.t.Helper()
 	index, err := s.coordinator().Propose(testContext(s.t), decisions.Txn{Ops: changes})
 	require.NoError(s.t, err)
-	s.settled(index)
+	s.waitForIndex(index)
 }
 
 // takeOver recovers the ledger on a worker, which makes itself the only master.
 func (n *testNode) takeOver(t *testing.T) {
 	t.Helper()
-	changes := []decisions.Op{master(t, n)}
+	changes := []decisions.Op{masterOp(t, n)}
 	for _, other := range n.site.nodes {
 		if slices.Contains(Masters(n.View()), other.id()) {
-			changes = append(changes, worker(t, other))
+			changes = append(changes, workerOp(t, other))
 		}
 	}
-	n.recover(n.copyNow(), Recovery{}, changes...)
+	n.recover(n.mustSnapshot(), Recovery{}, changes...)
 	eventually(t, "it decides", n.IsCoordinator)
 }
 
 func TestSuccessors_RecoveryByAWorkerIsNeverValidByItself(t *testing.T) {
 	s := newSite(t, 5, 3).found()
-	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...)
 	attacker := s.nodes[4]
 	attacker.takeOver(t)
 	ignored := func(when string, nodes ...*testNode) {
@@ -70,9 +70,9 @@ func TestSuccessors_RecoveryByAWorkerIsNeverValidByItself(t *testing.T) {
 	ignored("just after a restart", s.nodes[0])
 	s.nodes[1].stop()
 	s.nodes[2].stop()
-	eventually(t, "quorum is lost", func() bool { return !s.nodes[0].Status().Quorum && !s.nodes[3].Status().Quorum })
+	eventually(t, "quorum is lost", func() bool { return !s.nodes[0].Status().HasQuorum && !s.nodes[3].Status().HasQuorum })
 	ignored("without quorum", s.nodes[0], s.nodes[3])
-	attacker.recover(attacker.copyNow(), Recovery{})
+	attacker.recover(attacker.mustSnapshot(), Recovery{})
 	ignored("recovered again, now as a master of its own generation", s.nodes[0], s.nodes[3])
 }
 
@@ -81,32 +81,32 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 	admin, _ := newIdentity(t, "admin")
 	operator, _ := newIdentity(t, "operator")
 	owner, _ := newIdentity(t, "owner")
-	stranger, _ := newIdentity(t, "stranger")
+	outsider, _ := newIdentity(t, "stranger")
 	ownerKey, err := sshKeyOf(nodeID(owner.ID()))
 	require.NoError(t, err)
 	for _, n := range s.nodes {
-		n.tune = func(c *Config) { c.SSHKeys = func() []ssh.PublicKey { return []ssh.PublicKey{ownerKey} } }
+		n.configure = func(c *Config) { c.SSHKeys = func() []ssh.PublicKey { return []ssh.PublicKey{ownerKey} } }
 	}
-	lost, heir, other := s.found().nodes[0], s.nodes[1], s.nodes[2]
-	user := func(id peer.ID, right roles.Right) decisions.Op {
-		return record(t, roles.OperatorKey(nodeID(id)), roles.Operator{Name: "a", Right: right, Left: 9, By: nodeID(lost.id())})
+	lost, successor, other := s.found().nodes[0], s.nodes[1], s.nodes[2]
+	user := func(id peer.ID, level roles.Right) decisions.Op {
+		return recordOp(t, roles.OperatorKey(nodeID(id)), roles.Operator{Name: "a", Right: level, Left: 9, By: nodeID(lost.id())})
 	}
 	sealed, err := secrets.Seal([]byte("snapshot key"), []peer.ID{lost.id()})
 	require.NoError(t, err)
 	public, err := SnapshotKeyRecord("snapshot key")
 	require.NoError(t, err)
-	s.decide(user(admin.ID(), roles.RightAdmin), user(operator.ID(), roles.RightOperator),
-		record(t, roles.SecretKey(roles.SecretSnapshotKey), sealed), decisions.Op{Key: roles.KeySnapshotKey, Value: public})
-	heir.takeOver(t)
+	s.commit(user(admin.ID(), roles.RightAdmin), user(operator.ID(), roles.RightOperator),
+		recordOp(t, roles.SecretKey(roles.SecretSnapshotKey), sealed), decisions.Op{Key: roles.KeySnapshotKey, Value: public})
+	successor.takeOver(t)
 	public, err = SnapshotKeyRecord("next snapshot key") // the new master cannot unseal the old one, and replaces it
 	require.NoError(t, err)
-	secret, err := secrets.Read(heir.View(), roles.SecretSnapshotKey)
+	secret, err := secrets.Read(successor.View(), roles.SecretSnapshotKey)
 	require.NoError(t, err)
-	replace, err := secret.Replace(decisions.Txn{}.Set(roles.KeySnapshotKey, public), []byte("next snapshot key"), []peer.ID{heir.id()})
+	replace, err := secret.Replace(decisions.Txn{}.Set(roles.KeySnapshotKey, public), []byte("next snapshot key"), []peer.ID{successor.id()})
 	require.NoError(t, err)
-	_, err = heir.Propose(testContext(t), replace)
+	_, err = successor.Propose(testContext(t), replace)
 	require.NoError(t, err)
-	recovery, _ := LastRecovery(heir.View())
+	recovery, _ := LastRecovery(successor.View())
 	statement := recovery.Statement()
 	otherNode, otherGeneration := statement, statement
 	otherNode.Node, otherGeneration.Site.Generation = other.id().String(), statement.Site.Generation+1
@@ -121,49 +121,49 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 		"an SSH key":         {owner.Ed25519(), statement, true},
 		"a new snapshot key": {generations.SnapshotSigningKey("next snapshot key"), statement, false},
 		"an operator's key":  {operator.Ed25519(), statement, false},
-		"the node's own key": {heir.identity.Ed25519(), statement, false},
-		"a stranger's key":   {stranger.Ed25519(), statement, false},
+		"the node's own key": {successor.identity.Ed25519(), statement, false},
+		"a stranger's key":   {outsider.Ed25519(), statement, false},
 		"another node":       {admin.Ed25519(), otherNode, false},
 		"another generation": {admin.Ed25519(), otherGeneration, false},
 	} {
 		signature, err := c.statement.Sign(c.key)
 		require.NoError(t, err)
-		require.Equal(t, c.valid, heir.Confirm(testContext(t), signature) == nil, name)
+		require.Equal(t, c.valid, successor.Confirm(testContext(t), signature) == nil, name)
 		// The new master can store what it likes, and call the stranger an admin. Other nodes verify for themselves.
-		_, err = heir.Propose(testContext(t), decisions.Txn{Ops: []decisions.Op{
-			record(t, confirmationKey(recovery.Generation), roles.Confirmation{Signatures: [][]byte{signature}}),
-			record(t, roles.OperatorKey(nodeID(stranger.ID())),
-				roles.Operator{Name: "b", Right: roles.RightAdmin, Left: 9, By: nodeID(heir.id())}),
+		_, err = successor.Propose(testContext(t), decisions.Txn{Ops: []decisions.Op{
+			recordOp(t, confirmationKey(recovery.Generation), roles.Confirmation{Signatures: [][]byte{signature}}),
+			recordOp(t, roles.OperatorKey(nodeID(outsider.ID())),
+				roles.Operator{Name: "b", Right: roles.RightAdmin, Left: 9, By: nodeID(successor.id())}),
 		}})
 		require.NoError(t, err)
 		for _, n := range []*testNode{lost, other} {
-			require.Equal(t, c.valid, n.successors(heir)[0].Valid, name)
+			require.Equal(t, c.valid, n.successors(successor)[0].Valid, name)
 		}
-		_, err = heir.Propose(testContext(t), decisions.Txn{}.Del(roles.OperatorKey(nodeID(stranger.ID()))))
+		_, err = successor.Propose(testContext(t), decisions.Txn{}.Delete(roles.OperatorKey(nodeID(outsider.ID()))))
 		require.NoError(t, err)
 	}
 }
 
 func TestSuccessors_RootConfirmsForOneNodeOnly(t *testing.T) {
 	s := newSite(t, 4, 3).found()
-	s.decide(dns("a", "192.0.2.1", 0).Ops...)
-	first, second, heir := s.nodes[0], s.nodes[1], s.nodes[3]
-	heir.takeOver(t)
-	require.False(t, first.Successors(testContext(t), []peer.ID{heir.id()}, second.id())[0].Valid, "root named another node")
-	require.True(t, first.Successors(testContext(t), []peer.ID{heir.id()}, heir.id())[0].Valid)
+	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...)
+	first, second, successor := s.nodes[0], s.nodes[1], s.nodes[3]
+	successor.takeOver(t)
+	require.False(t, first.Successors(testContext(t), []peer.ID{successor.id()}, second.id())[0].Valid, "root named another node")
+	require.True(t, first.Successors(testContext(t), []peer.ID{successor.id()}, successor.id())[0].Valid)
 	require.Zero(t, first.Status().Superseded, "root's command may still fail")
-	first.adoptCopy(heir.copyNow())
-	require.False(t, second.successors(first, heir)[0].Valid, "a master that follows does not confirm")
+	first.adoptSnapshot(successor.mustSnapshot())
+	require.False(t, second.successors(first, successor)[0].Valid, "a master that follows does not confirm")
 }
 
 func TestSuccessors_DemotedMasterCannotRecover(t *testing.T) {
-	s, survivor, follower, lost := lostMajority(t)
-	survivor.recover(survivor.copyNow(), Recovery{}, worker(t, lost[0]), worker(t, lost[1]))
+	s, survivor, follower, lost := newSiteWithoutQuorum(t)
+	survivor.recover(survivor.mustSnapshot(), Recovery{}, workerOp(t, lost[0]), workerOp(t, lost[1]))
 	follower.adopt(survivor)
 	demoted := lost[0]
 	demoted.restart() // in its own copy it is still a master
-	demoted.recover(demoted.copyNow(), Recovery{})
-	demoted.recover(demoted.copyNow(), Recovery{})
+	demoted.recover(demoted.mustSnapshot(), Recovery{})
+	demoted.recover(demoted.mustSnapshot(), Recovery{})
 	for _, n := range []*testNode{survivor, follower} {
 		require.False(t, n.successors(demoted)[0].Valid)
 	}
@@ -172,8 +172,8 @@ func TestSuccessors_DemotedMasterCannotRecover(t *testing.T) {
 
 // A worker can serve the real recovery record with any other content, and can claim a higher generation beside it.
 func TestSuccessors_WorkerNeitherSuppliesNorHidesAValidGeneration(t *testing.T) {
-	_, survivor, attacker, lost := lostMajority(t)
-	next := survivor.recover(survivor.copyNow(), Recovery{}, worker(t, lost[0]), worker(t, lost[1]))
+	_, survivor, attacker, lost := newSiteWithoutQuorum(t)
+	next := survivor.recover(survivor.mustSnapshot(), Recovery{}, workerOp(t, lost[0]), workerOp(t, lost[1]))
 	attacker.adopt(survivor)
 	returned := lost[0]
 	returned.restart()
@@ -200,7 +200,7 @@ func TestSuccessors_PreferAGenerationThatHasAMaster(t *testing.T) {
 
 func TestSuccessors_WorkerProvesAMasterThatIsNotConnected(t *testing.T) {
 	s := newSite(t, 4, 1).found()
-	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...)
 	next, witness, offline := s.nodes[1], s.nodes[2], s.nodes[3]
 	offline.stop()
 	s.replaceMaster(t, s.nodes[0], next)
@@ -234,12 +234,12 @@ func TestDecodeBlock_AcceptsTheLongestChainAndNoAmplifiedOne(t *testing.T) {
 }
 
 func TestYield_StopsVotingForGood(t *testing.T) {
-	_, survivor, _, lost := lostMajority(t)
-	next := survivor.recover(survivor.copyNow(), Recovery{}, worker(t, lost[0]), worker(t, lost[1]))
+	_, survivor, _, lost := newSiteWithoutQuorum(t)
+	next := survivor.recover(survivor.mustSnapshot(), Recovery{}, workerOp(t, lost[0]), workerOp(t, lost[1]))
 	n := lost[0]
 	require.NoError(t, Yield(n.config(), next))
 	n.restart()
-	require.NoError(t, n.Vote(true))
+	require.NoError(t, n.SetVoter(true))
 	require.False(t, n.Status().Voter)
 	n.adopt(survivor)
 }
@@ -247,33 +247,33 @@ func TestYield_StopsVotingForGood(t *testing.T) {
 // replaceMaster gives the only master's place to another node, and stops the old one.
 func (s *testSite) replaceMaster(t *testing.T, old, next *testNode) {
 	t.Helper()
-	keep := func(on *testNode, voters ...peer.ID) {
+	waitForVoters := func(on *testNode, voters ...peer.ID) {
 		eventually(t, "the voters follow the masters", func() bool {
-			_, _ = on.KeepVoters(testContext(t), voters) // it may be electing
+			_, _ = on.ReconcileVoters(testContext(t), voters) // it may be electing
 			return len(on.Voters()) == len(voters)
 		})
 	}
-	s.decide(master(t, next))
-	require.NoError(t, next.Vote(true))
-	keep(old, old.id(), next.id())
+	s.commit(masterOp(t, next))
+	require.NoError(t, next.SetVoter(true))
+	waitForVoters(old, old.id(), next.id())
 	eventually(t, "the new master decides", func() bool {
 		_ = old.TransferLeadership(testContext(t), next.id()) // it may not have caught up yet
 		return next.IsCoordinator()
 	})
-	s.decide(worker(t, old))
-	keep(next, next.id())
+	s.commit(workerOp(t, old))
+	waitForVoters(next, next.id())
 	old.stop()
 }
 
 func TestFollow_NodeThatWasOfflineVerifiesTheMastersThatItMissed(t *testing.T) {
 	s := newSite(t, 4, 1).found()
-	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...)
 	offline := s.nodes[3]
 	offline.stop()
 	s.replaceMaster(t, s.nodes[0], s.nodes[1])
 	s.replaceMaster(t, s.nodes[1], s.nodes[2])
 	offline.restart()
-	s.decide(dns("b", "192.0.2.2", 0).Ops...)
+	s.commit(dnsTxn("b", "192.0.2.2", 0).Ops...)
 	require.Equal(t, []peer.ID{s.nodes[2].id()}, Masters(offline.View()))
 }
 
@@ -286,7 +286,7 @@ func TestAnchor_ExtendsOnlyByGenuineLaterPromotions(t *testing.T) {
 	signed := func(by *identity.Identity, p promotion) promotion {
 		var err error
 		p.By = by.ID()
-		p.Signature, err = by.Sign(promotionContext, p.message())
+		p.Signature, err = by.Sign(promotionContext, p.signedBytes())
 		require.NoError(t, err)
 		return p
 	}
@@ -305,11 +305,11 @@ func TestAnchor_ExtendsOnlyByGenuineLaterPromotions(t *testing.T) {
 
 func TestFollow_NodeWithADamagedCopyStillKnowsItsMasters(t *testing.T) {
 	s := newSite(t, 2, 1).found()
-	n := s.add("joined")
-	site, err := Enrol(testContext(t), n.host, s.coordinator().id(), n.identity, newcomer)
+	n := s.addNode("joined")
+	site, err := Enrol(testContext(t), n.host, s.coordinator().id(), n.identity, joinerRequest)
 	require.NoError(t, err)
 	n.join(site)
-	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...)
 	eventually(t, "it has saved the masters", func() bool {
 		_, err := os.Stat(n.anchorPath())
 		return err == nil
@@ -324,15 +324,15 @@ func TestFollow_NodeWithADamagedCopyStillKnowsItsMasters(t *testing.T) {
 		require.Zero(t, n.Index())
 	}
 	s.net.Heal()
-	s.settled(s.nodes[0].Index())
+	s.waitForIndex(s.nodes[0].Index())
 }
 
 func TestEnrol_ApprovesOnlyFoundersAndNodesOfTheFirstHour(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c, founder := s.coordinator(), s.nodes[1]
 	enrol := func(name string) (*testNode, error) {
-		n := s.add(name)
-		_, err := Enrol(testContext(t), n.host, c.id(), n.identity, newcomer)
+		n := s.addNode(name)
+		_, err := Enrol(testContext(t), n.host, c.id(), n.identity, joinerRequest)
 		return n, err
 	}
 	approved := func(n *testNode) bool { return roles.IsApproved(c.View(), nodeID(n.id())) }
@@ -340,52 +340,52 @@ func TestEnrol_ApprovesOnlyFoundersAndNodesOfTheFirstHour(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, approved(early))
 
-	s.decide(dns("a", "192.0.2.1", 0).Ops...) // using the site ends its first hour
+	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...) // using the site ends its first hour
 	late, err := enrol("late")
 	require.NoError(t, err)
 	require.False(t, approved(late))
-	require.NoError(t, founder.Enrol(testContext(t), newcomer))
+	require.NoError(t, founder.Enrol(testContext(t), joinerRequest))
 	require.True(t, approved(founder))
 	late.join(c.Site())
 	_, err = late.Propose(testContext(t), decisions.Txn{Ops: []decisions.Op{
-		record(t, roles.ApprovalKey(nodeID(late.id())), roles.Approval{}),
+		recordOp(t, roles.ApprovalKey(nodeID(late.id())), roles.Approval{}),
 	}})
 	require.ErrorIs(t, err, ErrRefused)
 
-	s.decide(decisions.Op{Key: roles.KeyPolicy, Value: []byte(`{"enrolment_closed":true}`)})
-	refused := s.add("passed on by a member")
-	_, err = Enrol(testContext(t), refused.host, late.id(), refused.identity, newcomer)
+	s.commit(decisions.Op{Key: roles.KeyPolicy, Value: []byte(`{"enrolment_closed":true}`)})
+	refused := s.addNode("passed on by a member")
+	_, err = Enrol(testContext(t), refused.host, late.id(), refused.identity, joinerRequest)
 	require.ErrorContains(t, err, "closed to new nodes")
 }
 
 func TestJudge_NodesCannotFillTheLedger(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c, attacker := s.coordinator(), s.nodes[1]
-	require.NoError(t, attacker.Enrol(testContext(t), newcomer))
-	var ballast []decisions.Op
+	require.NoError(t, attacker.Enrol(testContext(t), joinerRequest))
+	var filler []decisions.Op
 	for i := range 3 {
-		ballast = append(ballast, decisions.Op{Key: fmt.Sprint("ballast/", i), Value: make([]byte, decisions.MaxValueSize)})
+		filler = append(filler, decisions.Op{Key: fmt.Sprint("ballast/", i), Value: make([]byte, decisions.MaxValueSize)})
 	}
-	state := c.copyNow()
-	for n := 0; state.state.Size() <= maxEnrolledState; n++ {
-		for i := range ballast {
-			ballast[i].Key = fmt.Sprint("ballast/", n, "/", i)
+	state := c.mustSnapshot()
+	for n := 0; state.state.Size() <= maxStateSizeForEnrol; n++ {
+		for i := range filler {
+			filler[i].Key = fmt.Sprint("ballast/", n, "/", i)
 		}
-		state.state.Apply(state.state.Index()+1, encoded(t, "A", decisions.Txn{ID: decisions.NewTxnID(), Ops: ballast}))
+		state.state.Apply(state.state.Index()+1, encodeCommand(t, "A", decisions.Txn{ID: decisions.NewTxnID(), Ops: filler}))
 	}
 	c.recover(state, Recovery{})
 	attacker.adopt(c)
 	s.coordinator()
 
-	longer := newcomer
+	longer := joinerRequest
 	longer.Hostname += "-longer"
 	require.ErrorIs(t, attacker.Enrol(testContext(t), longer), ErrRefused)
-	s.decide(dns("a", "192.0.2.1", 0).Ops...)
+	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...)
 }
 
 // Without a master's signature or a trusted key, no chain makes anybody a master.
 func FuzzChain(f *testing.F) {
-	own := anchor{Site: Site{ID: "site"}, Index: 1, Masters: peersOf(testGenesis().Masters)}
+	own := anchor{Site: Site{ID: "site"}, Index: 1, Masters: peerIDs(testGenesis().Masters)}
 	by := own.Masters[0].String()
 	f.Add([]byte(`{"recoveries":[{"site":"site","generation":4294967301,"by":"` + by + `","signature":"AAAA","confirmations":["U1NIU0lH"]}]}`))
 	f.Add([]byte(`{"promotions":[{"site":{"id":"site"},"after":1,"nodes":["` + by + `"],"by":"` + by + `","signature":"AAAA"}]}`))
@@ -394,7 +394,7 @@ func FuzzChain(f *testing.F) {
 		if json.Unmarshal(text, &c) != nil {
 			return
 		}
-		proven := own.extend(c, func(r confirmedRecovery) bool { return r.confirmedBy(nil) })
+		proven := own.extend(c, func(r confirmedRecovery) bool { return r.isConfirmedBy(nil) })
 		require.Equal(t, authority{masters: own.Masters}, proven)
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// ErrNotRecovered is returned by [Ledger.Confirm] on a node whose ledger is the one that the site was founded with.
+// ErrNotRecovered is returned by [Ledger.ConfirmKey] on a node whose ledger is the one that the site was founded with.
 var ErrNotRecovered = errors.New("this node's ledger was never recovered")
 
 func confirmationKey(generation uint64) string {
@@ -51,8 +51,8 @@ func (l *local) trustedKeys(snapshot []byte) []ssh.PublicKey {
 	if l.cfg.SSHKeys != nil {
 		keys = slices.Clone(l.cfg.SSHKeys()) // the list may be cached, and concurrent callers append to it
 	}
-	for id, operator := range roles.All[roles.Operator](l.View(), roles.PrefixOperator) {
-		if key, err := sshKeyOf(id); err == nil && operator.Right == roles.RightAdmin {
+	for id, user := range roles.All[roles.Operator](l.View(), roles.PrefixOperator) {
+		if key, err := sshKeyOf(id); err == nil && user.Right == roles.RightAdmin {
 			keys = append(keys, key)
 		}
 	}
@@ -74,8 +74,8 @@ func sshKeyOf(id roles.NodeID) (ssh.PublicKey, error) {
 	return ssh.NewPublicKey(key)
 }
 
-// confirmedBy reports whether one of the keys has signed the recovery.
-func (r confirmedRecovery) confirmedBy(keys []ssh.PublicKey) bool {
+// isConfirmedBy reports whether one of the keys has signed the recovery.
+func (r confirmedRecovery) isConfirmedBy(keys []ssh.PublicKey) bool {
 	signatures := r.Confirmations[:min(len(r.Confirmations), roles.MaxConfirmations)]
 	return slices.ContainsFunc(signatures, func(s []byte) bool { return r.Statement().Verify(s, keys) == nil })
 }

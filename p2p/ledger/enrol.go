@@ -41,32 +41,32 @@ type signedRequest struct {
 	Signature []byte          `json:"signature"`
 }
 
-type enrolMessage struct {
+type enrolRequest struct {
 	Version int           `json:"version"`
 	Signed  signedRequest `json:"signed"`
 	// Epoch is by which of the site's tokens the newcomer was let in where it first asked. A member says it when it passes
 	// the request on; what a newcomer says of itself does not count.
 	Epoch uint64 `json:"epoch,omitempty"`
-	// End is how the site ended that the newcomer comes from.
-	End *roles.End `json:"end,omitempty"`
+	// Merge is how the site ended that the newcomer comes from.
+	Merge *roles.End `json:"end,omitempty"`
 }
 
-type enrolAnswer struct {
-	Version int    `json:"version"`
-	Site    Site   `json:"site"`
-	Index   uint64 `json:"index,omitempty"`
-	Refused string `json:"refused,omitempty"`
-	Later   string `json:"later,omitempty"`
+type enrolResponse struct {
+	Version     int    `json:"version"`
+	Site        Site   `json:"site"`
+	Index       uint64 `json:"index,omitempty"`
+	Refused     string `json:"refused,omitempty"`
+	RetryReason string `json:"later,omitempty"`
 }
 
 // Enrol asks a member of a site to let this node in. Once it returns the node is a member, and Join starts its ledger.
 // Errors: ErrRefused with the reason; ErrNoQuorum, try again later; anything else is a failure on the way to via.
 func Enrol(ctx context.Context, host Host, via peer.ID, self *identity.Identity, r EnrolmentRequest) (Site, error) {
-	return enrolAt(ctx, host, via, self, r, nil)
+	return enrolVia(ctx, host, via, self, r, nil)
 }
 
-func enrolAt(
-	ctx context.Context, host Host, via peer.ID, self *identity.Identity, r EnrolmentRequest, end *roles.End,
+func enrolVia(
+	ctx context.Context, host Host, via peer.ID, self *identity.Identity, r EnrolmentRequest, merge *roles.End,
 ) (Site, error) {
 	signed, err := signEnrolment(self, r)
 	if err != nil {
@@ -74,28 +74,28 @@ func enrolAt(
 	}
 	ctx, cancel := context.WithTimeout(ctx, enrolTimeout+5*time.Second)
 	defer cancel()
-	var a enrolAnswer
-	if err := call(ctx, host, via, protocolEnrol, enrolMessage{Version: 1, Signed: signed, End: end}, &a); err != nil {
+	var resp enrolResponse
+	if err := call(ctx, host, via, protocolEnrol, enrolRequest{Version: 1, Signed: signed, Merge: merge}, &resp); err != nil {
 		return Site{}, fmt.Errorf("enrol through %s: %w", identity.ShortID(via), err)
 	}
-	return a.result(via)
+	return resp.result(via)
 }
 
-func (a enrolAnswer) result(via peer.ID) (Site, error) {
+func (resp enrolResponse) result(via peer.ID) (Site, error) {
 	switch {
-	case a.Refused != "":
-		return Site{}, fmt.Errorf("enrol: %w", &RefusedError{Reason: a.Refused})
-	case a.Later != "":
-		return Site{}, fmt.Errorf("enrol through %s: %w (%s)", identity.ShortID(via), ErrNoQuorum, a.Later)
-	case a.Site.ID == "" || len(a.Site.ID) > generations.MaxSiteSize:
+	case resp.Refused != "":
+		return Site{}, fmt.Errorf("enrol: %w", &RefusedError{Reason: resp.Refused})
+	case resp.RetryReason != "":
+		return Site{}, fmt.Errorf("enrol through %s: %w (%s)", identity.ShortID(via), ErrNoQuorum, resp.RetryReason)
+	case resp.Site.ID == "" || len(resp.Site.ID) > generations.MaxSiteIDSize:
 		return Site{}, fmt.Errorf("enrol through %s: it answered without a site", identity.ShortID(via))
 	}
-	return a.Site, nil
+	return resp.Site, nil
 }
 
 func signEnrolment(self *identity.Identity, r EnrolmentRequest) (signedRequest, error) {
 	r.Version, r.ID = 1, self.ID().String()
-	if err := r.check(); err != nil {
+	if err := r.validate(); err != nil {
 		return signedRequest{}, &RefusedError{Reason: err.Error()}
 	}
 	b, err := json.Marshal(r)
@@ -106,16 +106,16 @@ func signEnrolment(self *identity.Identity, r EnrolmentRequest) (signedRequest, 
 	return signedRequest{Request: b, Signature: sig}, err
 }
 
-// member is the record that a node asks for.
-func (r EnrolmentRequest) member(id roles.NodeID) roles.MemberRecord {
+// memberRecord is the record that a node asks for.
+func (r EnrolmentRequest) memberRecord(id roles.NodeID) roles.MemberRecord {
 	return roles.MemberRecord{
 		Member:   roles.Member{ID: id, Hostname: r.Hostname, StaticRole: roles.Role(r.StaticRole)},
 		Hardware: r.Hardware,
 	}
 }
 
-// openEnrolment reads a signed request of that node.
-func openEnrolment(id roles.NodeID, b []byte) (EnrolmentRequest, error) {
+// verifyEnrolment reads a signed request of that node.
+func verifyEnrolment(id roles.NodeID, b []byte) (EnrolmentRequest, error) {
 	var s signedRequest
 	if len(b) > maxEnrolSize {
 		return EnrolmentRequest{}, fmt.Errorf("%d bytes, more than %d", len(b), maxEnrolSize)
@@ -123,15 +123,15 @@ func openEnrolment(id roles.NodeID, b []byte) (EnrolmentRequest, error) {
 	if err := json.Unmarshal(b, &s); err != nil {
 		return EnrolmentRequest{}, err
 	}
-	signer, r, err := s.open()
+	signer, r, err := s.verify()
 	if err == nil && nodeID(signer) != id {
 		err = fmt.Errorf("it is of %s", signer)
 	}
 	return r, err
 }
 
-// open returns the request and who signed it.
-func (s signedRequest) open() (peer.ID, EnrolmentRequest, error) {
+// verify returns the request and who signed it.
+func (s signedRequest) verify() (peer.ID, EnrolmentRequest, error) {
 	var r EnrolmentRequest
 	if err := json.Unmarshal(s.Request, &r); err != nil {
 		return "", r, err
@@ -143,10 +143,10 @@ func (s signedRequest) open() (peer.ID, EnrolmentRequest, error) {
 	if err := identity.Verify(id, enrolContext, s.Request, s.Signature); err != nil {
 		return "", r, err
 	}
-	return id, r, r.check()
+	return id, r, r.validate()
 }
 
-func (r EnrolmentRequest) check() error {
+func (r EnrolmentRequest) validate() error {
 	switch role := roles.Role(r.StaticRole); {
 	case r.Version < 1:
 		return errors.New("the request has no version")

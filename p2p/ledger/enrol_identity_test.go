@@ -18,14 +18,14 @@ func forwardEnrolment(t *testing.T, id peer.ID, sign func(request []byte) []byte
 	t.Helper()
 	s := newSite(t, 2, 1).found()
 	c, worker := s.coordinator(), s.nodes[1]
-	r := newcomer
+	r := joinerRequest
 	r.Version, r.ID = 1, id.String()
 	request, err := json.Marshal(r)
 	require.NoError(t, err)
-	message, err := json.Marshal(enrolMessage{Version: 1, Signed: signedRequest{request, sign(request)}})
+	message, err := json.Marshal(enrolRequest{Version: 1, Signed: signedRequest{request, sign(request)}})
 	require.NoError(t, err)
 
-	answer := c.answerEnrol(testContext(t), worker.id(), message)
+	resp := c.handleEnrol(testContext(t), worker.id(), message)
 
 	recipients := []peer.ID{c.id()}
 	if IsMember(c.View(), id) {
@@ -33,7 +33,7 @@ func forwardEnrolment(t *testing.T, id peer.ID, sign func(request []byte) []byte
 	}
 	_, err = secrets.Seal([]byte("token"), recipients)
 	require.NoError(t, err, "secrets can be sealed to all members")
-	require.NotEmpty(t, answer.Refused)
+	require.NotEmpty(t, resp.Refused)
 	require.Empty(t, c.List(roles.PrefixMember))
 }
 

@@ -22,18 +22,18 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-var newcomer = EnrolmentRequest{Hostname: "box", Hardware: "abc", Muster: "1.0"}
+var joinerRequest = EnrolmentRequest{Hostname: "box", Hardware: "abc", Muster: "1.0"}
 
 func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
 	s := newSite(t, 4, 3)
-	s.timing = SiteTiming() // one coordinator throughout
+	s.timing = DefaultTiming() // one coordinator throughout
 	s.found()
 	c := s.coordinator()
-	s.settled(c.Index())
+	s.waitForIndex(c.Index())
 	for i, via := range s.nodes[:4] {
-		n := s.add("new" + string(rune('a'+i)))
+		n := s.addNode("new" + string(rune('a'+i)))
 		n.host.Stranger = true
-		site, err := Enrol(testContext(t), n.host, via.id(), n.identity, newcomer)
+		site, err := Enrol(testContext(t), n.host, via.id(), n.identity, joinerRequest)
 		require.NoError(t, err)
 		require.Equal(t, c.Site(), site)
 		r, ok, err := roles.Read[roles.MemberRecord](c.View(), roles.MemberKey(nodeID(n.id())))
@@ -43,12 +43,12 @@ func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
 		n.host.Stranger = false
 		n.join(site)
 	}
-	s.settled(c.Index())
+	s.waitForIndex(c.Index())
 
 	// A founder has no record until it enrols; a renamed node changes its own.
 	founder := s.nodes[3]
-	require.NoError(t, founder.Enrol(testContext(t), newcomer))
-	renamed := newcomer
+	require.NoError(t, founder.Enrol(testContext(t), joinerRequest))
+	renamed := joinerRequest
 	renamed.Hostname = "other"
 	require.NoError(t, founder.Enrol(testContext(t), renamed))
 	at := c.Index()
@@ -61,13 +61,13 @@ func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
 
 func TestAnEnrolmentDoesNotWaitForACoordinatorThatWasLost(t *testing.T) {
 	s := newSite(t, 4, 3)
-	s.timing = SiteTiming() // a stall of the machine gives nobody the office back
+	s.timing = DefaultTiming() // a stall of the machine gives nobody the office back
 	s.found()
 	end := make(chan struct{})
 	defer close(end)
 	for _, name := range []string{"a", "b", "c"} { // who has the office may have lost it when it is asked
 		lost := s.coordinator()
-		s.settled(lost.Index())
+		s.waitForIndex(lost.Index())
 		// It takes the request and never answers, as a machine without power does
 		// until its connections time out.
 		asked := make(chan struct{}, 16)
@@ -75,12 +75,12 @@ func TestAnEnrolmentDoesNotWaitForACoordinatorThatWasLost(t *testing.T) {
 			asked <- struct{}{}
 			<-end
 		})
-		request, enrolled := newcomer, make(chan error, 1)
+		request, enrolled := joinerRequest, make(chan error, 1)
 		request.Hostname = name
 		go func() { enrolled <- s.nodes[3].Enrol(testContext(t), request) }()
 		select {
 		case <-asked:
-			handOver(t, lost)
+			transferLeadership(t, lost)
 			require.NoError(t, <-enrolled)
 			return
 		case err := <-enrolled:
@@ -92,7 +92,7 @@ func TestAnEnrolmentDoesNotWaitForACoordinatorThatWasLost(t *testing.T) {
 
 func TestNewcomerHearsWhyItIsNotLetIn(t *testing.T) {
 	s := newSite(t, 1, 1)
-	s.nodes[0].tune = func(c *Config) {
+	s.nodes[0].configure = func(c *Config) {
 		c.Admit = func(_ peer.ID, r EnrolmentRequest, _ string) error {
 			if r.StaticRole != "" {
 				return errors.New("all masters are there")
@@ -102,32 +102,32 @@ func TestNewcomerHearsWhyItIsNotLetIn(t *testing.T) {
 	}
 	s.found()
 	c := s.coordinator()
-	n := s.add("new")
-	wants := newcomer
+	n := s.addNode("new")
+	wants := joinerRequest
 	wants.StaticRole = string(roles.Master)
 	_, err := Enrol(testContext(t), n.host, c.id(), n.identity, wants)
 	require.ErrorIs(t, err, ErrRefused)
 	require.ErrorContains(t, err, "all masters are there")
-	_, err = Enrol(testContext(t), n.host, c.id(), n.identity, newcomer)
+	_, err = Enrol(testContext(t), n.host, c.id(), n.identity, joinerRequest)
 	require.ErrorIs(t, err, ErrNoQuorum, "too soon after the last time")
 	wants.Hostname = "Not A Name"
 	_, err = Enrol(testContext(t), n.host, c.id(), n.identity, wants)
 	require.ErrorIs(t, err, ErrRefused)
 
 	// For somebody else, or forged, is refused; what is too long is cut off.
-	other := s.add("other")
-	signed, err := signEnrolment(n.identity, newcomer)
+	other := s.addNode("other")
+	signed, err := signEnrolment(n.identity, joinerRequest)
 	require.NoError(t, err)
-	b, err := json.Marshal(enrolMessage{Version: 1, Signed: signed})
+	b, err := json.Marshal(enrolRequest{Version: 1, Signed: signed})
 	require.NoError(t, err)
-	require.Contains(t, c.answerEnrol(testContext(t), other.id(), b).Refused, "itself only")
+	require.Contains(t, c.handleEnrol(testContext(t), other.id(), b).Refused, "itself only")
 	signed.Signature[0]++
-	b, err = json.Marshal(enrolMessage{Version: 1, Signed: signed})
+	b, err = json.Marshal(enrolRequest{Version: 1, Signed: signed})
 	require.NoError(t, err)
-	require.Contains(t, c.answerEnrol(testContext(t), n.id(), b).Refused, "signature")
-	require.Contains(t, c.answerEnrol(testContext(t), n.id(), []byte(`{"signed":{"request":{}}}`)).Refused,
+	require.Contains(t, c.handleEnrol(testContext(t), n.id(), b).Refused, "signature")
+	require.Contains(t, c.handleEnrol(testContext(t), n.id(), []byte(`{"signed":{"request":{}}}`)).Refused,
 		"not a peer ID")
-	var a enrolAnswer
+	var a enrolResponse
 	require.Error(t, call(testContext(t), other.host, c.id(), protocolEnrol, strings.Repeat("x", maxEnrolSize), &a))
 	require.Len(t, c.List(""), 2, "nothing was decided since the site was founded")
 }
@@ -135,7 +135,7 @@ func TestNewcomerHearsWhyItIsNotLetIn(t *testing.T) {
 func TestWhoComesTogetherIsLetInTogether(t *testing.T) {
 	s := newSite(t, 1, 1).found()
 	c := s.coordinator()
-	c.together.busy = true // another is being let in
+	c.batcher.running = true // another is being let in
 	errs := make(map[string]chan error)
 	for _, name := range []string{"a", "b", "c", "changed meanwhile"} {
 		old := uint64(0)
@@ -143,11 +143,11 @@ func TestWhoComesTogetherIsLetInTogether(t *testing.T) {
 			old = 7
 		}
 		identity, _ := newIdentity(t, name)
-		signed, err := signEnrolment(identity, newcomer)
+		signed, err := signEnrolment(identity, joinerRequest)
 		require.NoError(t, err)
 		request, err := json.Marshal(signed)
 		require.NoError(t, err)
-		record := newcomer.member(nodeID(identity.ID()))
+		record := joinerRequest.memberRecord(nodeID(identity.ID()))
 		record.Request = request
 		value, err := roles.EncodeRecord(record)
 		require.NoError(t, err)
@@ -155,16 +155,16 @@ func TestWhoComesTogetherIsLetInTogether(t *testing.T) {
 		errs[name] = decided
 		go func() {
 			key := roles.MemberKey(nodeID(identity.ID()))
-			_, err := c.together.letIn(testContext(t), identity.ID(), decisions.Txn{}.If(key, old).Set(key, value))
+			_, err := c.batcher.submit(testContext(t), identity.ID(), decisions.Txn{}.If(key, old).Set(key, value))
 			decided <- err
 		}()
 	}
 	require.Eventually(t, func() bool {
-		c.together.mu.Lock()
-		defer c.together.mu.Unlock()
-		return len(c.together.waiting) == len(errs)
+		c.batcher.mu.Lock()
+		defer c.batcher.mu.Unlock()
+		return len(c.batcher.pending) == len(errs)
 	}, 10*time.Second, time.Millisecond)
-	require.True(t, c.work.Go(c.together.admitWaiting))
+	require.True(t, c.tasks.Go(c.batcher.commitPending))
 	for name, decided := range errs {
 		err := <-decided
 		if name == "changed meanwhile" {
@@ -179,8 +179,8 @@ func TestWhoComesTogetherIsLetInTogether(t *testing.T) {
 func TestAHundredMachinesThatComeTogetherCostAFewDecisions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		decided := 0
-		a := &admissions{
-			work: newWork(slog.Default()), coordinates: func() bool { return true },
+		a := &enrolBatcher{
+			tasks: newTaskGroup(slog.Default()), isCoordinator: func() bool { return true },
 			propose: func(context.Context, decisions.Txn) (uint64, error) {
 				time.Sleep(time.Second) // others come meanwhile
 				decided++
@@ -190,38 +190,38 @@ func TestAHundredMachinesThatComeTogetherCostAFewDecisions(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range 100 {
 			all.Go(func() {
-				if _, err := a.letIn(t.Context(), peer.ID(strconv.Itoa(i)), decisions.Txn{}); err != nil {
+				if _, err := a.submit(t.Context(), peer.ID(strconv.Itoa(i)), decisions.Txn{}); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		all.Wait()
-		require.LessOrEqual(t, decided, 2+100/maxTogether)
+		require.LessOrEqual(t, decided, 2+100/maxEnrolBatch)
 	})
 }
 
 func TestNewcomersDoNotFillTheHandsOfAMember(t *testing.T) {
-	e := newEnrolLimit()
+	e := newEnrolLimiter()
 	now := time.Unix(0, 0)
-	leave, err := e.enter("a", false, now)
+	release, err := e.acquire("a", false, now)
 	require.NoError(t, err)
-	_, err = e.enter("a", false, now.Add(enrolPause/2))
+	_, err = e.acquire("a", false, now.Add(minEnrolInterval/2))
 	require.ErrorContains(t, err, "again within")
-	leave()
-	var leaves []func()
+	release()
+	var releases []func()
 	for _, member := range []peer.ID{"b", "c"} {
-		for range maxEnrolsOfPeer {
-			leave, err := e.enter(member, true, now)
+		for range maxInFlightEnrolsPerPeer {
+			release, err := e.acquire(member, true, now)
 			require.NoError(t, err)
-			leaves = append(leaves, leave)
+			releases = append(releases, release)
 		}
-		_, err = e.enter(member, true, now)
+		_, err = e.acquire(member, true, now)
 		require.ErrorContains(t, err, "too many")
 	}
-	_, err = e.enter("d", true, now)
+	_, err = e.acquire("d", true, now)
 	require.ErrorContains(t, err, "too many")
-	leaves[0]()
-	_, err = e.enter("a", false, now.Add(enrolPause))
+	releases[0]()
+	_, err = e.acquire("a", false, now.Add(minEnrolInterval))
 	require.NoError(t, err)
 }
 
@@ -230,15 +230,15 @@ func FuzzEnrolMessage(f *testing.F) {
 	identity, _ := newIdentity(f, "stranger")
 	f.Add([]byte(`{"version":1,"id":"` + identity.ID().String() + `","hostname":"box"}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var m enrolMessage
+		var m enrolRequest
 		if json.Unmarshal(b, &m) == nil {
-			_, _, err := m.Signed.open()
+			_, _, err := m.Signed.verify()
 			require.Error(t, err)
 		}
 		// A stranger signs what it likes.
 		signature, err := identity.Sign(enrolContext, b)
 		require.NoError(t, err)
-		signer, _, err := signedRequest{Request: b, Signature: signature}.open()
+		signer, _, err := signedRequest{Request: b, Signature: signature}.verify()
 		require.True(t, err != nil || signer == identity.ID())
 	})
 }
@@ -247,7 +247,7 @@ func FuzzEnrolMessage(f *testing.F) {
 func TestS20ATokenThatWasReplacedEnrolsNobodyThroughAMemberThatIsBehind(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	c := s.coordinator()
-	s.settled(c.Index())
+	s.waitForIndex(c.Index())
 	var ids []peer.ID
 	for _, n := range s.nodes {
 		ids = append(ids, n.id())
@@ -259,18 +259,18 @@ func TestS20ATokenThatWasReplacedEnrolsNobodyThroughAMemberThatIsBehind(t *testi
 	index, err := c.Propose(testContext(t),
 		decisions.Txn{}.Set(roles.KeyEnrolment, []byte(`{"epoch":1}`)).Set(roles.SecretKey(roles.SecretNetworkToken), secret))
 	require.NoError(t, err)
-	s.settled(index)
+	s.waitForIndex(index)
 	for i, via := range s.nodes {
-		n := s.add("new" + string(rune('a'+i)))
+		n := s.addNode("new" + string(rune('a'+i)))
 		n.host.Stranger = true
-		_, err = Enrol(testContext(t), n.host, via.id(), n.identity, newcomer)
+		_, err = Enrol(testContext(t), n.host, via.id(), n.identity, joinerRequest)
 		require.ErrorIs(t, err, ErrRefused)
 		require.ErrorContains(t, err, "this token was replaced")
 		require.False(t, IsMember(c.View(), n.id()))
 
-		again := s.add("again" + string(rune('a'+i)))
+		again := s.addNode("again" + string(rune('a'+i)))
 		again.host.Stranger, again.host.Epoch = true, 1
-		_, err = Enrol(testContext(t), again.host, via.id(), again.identity, newcomer)
+		_, err = Enrol(testContext(t), again.host, via.id(), again.identity, joinerRequest)
 		require.NoError(t, err)
 		r, _, err := roles.Read[roles.MemberRecord](c.View(), roles.MemberKey(nodeID(again.id())))
 		require.NoError(t, err)
@@ -279,26 +279,26 @@ func TestS20ATokenThatWasReplacedEnrolsNobodyThroughAMemberThatIsBehind(t *testi
 }
 
 func TestASiteThatIsFullSaysSo(t *testing.T) {
-	entries := make([]roles.Entry, maxEnrolled-1)
+	entries := make([]roles.Entry, maxMembers-1)
 	for i := range entries {
 		entries[i].Key = roles.PrefixMember + strconv.Itoa(i)
 	}
-	require.Empty(t, full(decisions.NewView(1, entries...), maxEnrolledState))
-	require.Contains(t, full(decisions.NewView(1, entries...), maxEnrolledState+1), "bytes")
+	require.Empty(t, enrolLimitReason(decisions.NewView(1, entries...), maxStateSizeForEnrol))
+	require.Contains(t, enrolLimitReason(decisions.NewView(1, entries...), maxStateSizeForEnrol+1), "bytes")
 	one := roles.Entry{Key: roles.PrefixMember + "one"}
 	entries = append(entries, one)
-	require.Contains(t, full(decisions.NewView(1, entries...), 0), "2000 members")
+	require.Contains(t, enrolLimitReason(decisions.NewView(1, entries...), 0), "2000 members")
 	entries = append(entries, roles.Entry{Key: roles.RemovedKey("one")})
-	require.Empty(t, full(decisions.NewView(1, entries...), 0), "who was removed takes no place")
+	require.Empty(t, enrolLimitReason(decisions.NewView(1, entries...), 0), "who was removed takes no place")
 }
 
 // Else nobody hears what a founder waits for that has yet to enrol itself.
 func TestAMemberThatEnrolsSaysThatNobodyDecides(t *testing.T) {
 	s := newSite(t, 2, 1)
-	s.timing.ProposeGiveUp = time.Second
+	s.timing.ProposeTimeout = time.Second
 	s.found()
 	founder := s.nodes[1]
-	s.settled(s.coordinator().Index())
+	s.waitForIndex(s.coordinator().Index())
 	s.net.Cut(s.nodes[0].id(), founder.id())
-	require.ErrorIs(t, founder.Enrol(t.Context(), newcomer), ErrNoQuorum)
+	require.ErrorIs(t, founder.Enrol(t.Context(), joinerRequest), ErrNoQuorum)
 }

@@ -44,15 +44,15 @@ type followStatus struct {
 }
 
 const (
-	// maxStatusBlock holds the longest chain.
-	maxStatusBlock = 256 << 10
+	// maxStatusBlockSize holds the longest chain.
+	maxStatusBlockSize = 256 << 10
 	// maxStatusObjects and maxStatusValues hold it too. Without them a status of "{}," decodes to 50 times its size.
 	maxStatusObjects = 4 * (maxPromotions + maxRecoveries)
 	maxStatusValues  = 4096
-	// maxBlock holds the largest block, a snapshot, and its kind.
-	maxBlock = max(decisions.MaxSnapshotSize, maxStatusBlock) + 1
-	// commandsPerBlock bounds one block of commands, in bytes before the last.
-	commandsPerBlock = 256 << 10
+	// maxBlockSize holds the largest block, a snapshot, and its kind.
+	maxBlockSize = max(decisions.MaxSnapshotSize, maxStatusBlockSize) + 1
+	// commandBlockSize bounds one block of commands, in bytes before the last.
+	commandBlockSize = 256 << 10
 )
 
 // block is a decoded part of the stream: one of the three is set.
@@ -83,8 +83,8 @@ func decodeBlock(b []byte) (block, error) {
 	switch kind {
 	case blockStatus:
 		var s followStatus
-		if len(body) > maxStatusBlock {
-			return block{}, fmt.Errorf("status of %d bytes, more than %d", len(body), maxStatusBlock)
+		if len(body) > maxStatusBlockSize {
+			return block{}, fmt.Errorf("status of %d bytes, more than %d", len(body), maxStatusBlockSize)
 		}
 		if bytes.Count(body, []byte("{")) > maxStatusObjects || bytes.Count(body, []byte(",")) > maxStatusValues {
 			return block{}, errors.New("status with more values than the longest chain has")

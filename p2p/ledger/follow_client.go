@@ -21,71 +21,71 @@ import (
 // voter what is committed only with the next entry or after CommitInterval, the stream tells it at once.
 type followClient struct {
 	*local
-	seat   *seat
-	others *others
+	raftNode *raftNode
+	peers    *peerSet
 
-	mu     sync.Mutex
-	wish   peer.ID // asked first, once
-	avoid  peer.ID // asked last, once
-	server peer.ID // whose stream is open
-	begun  time.Time
-	leave  context.CancelFunc
-	last   followStatus
-	// hearsay is the highest index that an approved worker has reported.
-	hearsay uint64
+	mu           sync.Mutex
+	preferred    peer.ID // asked first, once
+	avoided      peer.ID // asked last, once
+	server       peer.ID // whose stream is open
+	streamStart  time.Time
+	cancelStream context.CancelFunc
+	lastStatus   followStatus
+	// unverifiedIndex is the highest index that an approved worker has reported.
+	unverifiedIndex uint64
 }
 
 // Coordinator returns the node that decides, as far as this one knows. It may be gone already.
 func (f *followClient) Coordinator() (peer.ID, bool) {
-	if v := f.seat.voting(); v != nil {
-		if id, known := v.Coordinator(); known || !v.Forlorn() {
+	if v := f.raftNode.currentVoter(); v != nil {
+		if id, known := v.Coordinator(); known || !v.IsLeaderless() {
 			return id, known
 		}
 	}
-	return f.named()
+	return f.reportedCoordinator()
 }
 
-// VoteCounts tells whether the voters still count on this node, as far as it knows. One that is no master any more
+// InRaftConfig tells whether the voters still count on this node, as far as it knows. One that is no master any more
 // keeps its seat until they have let it go: else the others have one failure less to spare meanwhile (history S9). Raft
 // says so to one that is up; one that was away hears no coordinator any more, while others have one.
-func (f *followClient) VoteCounts() bool {
-	v := f.seat.voting()
-	if v == nil || !v.Counts() {
+func (f *followClient) InRaftConfig() bool {
+	v := f.raftNode.currentVoter()
+	if v == nil || !v.InConfig() {
 		return false
 	}
-	if !v.Forlorn() {
+	if !v.IsLeaderless() {
 		return true
 	}
-	_, others := f.named()
+	_, others := f.reportedCoordinator()
 	return !others
 }
 
-// Lost says that gossip has held a node for dead since then. A follower leaves that node's stream for another's,
+// ReportDead says that gossip has held a node for dead since then. A follower leaves that node's stream for another's,
 // instead of waiting until its silence is long enough. A stream that began later works in spite of gossip, and stays.
-func (f *followClient) Lost(id peer.ID, since time.Time) {
+func (f *followClient) ReportDead(id peer.ID, since time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if id == f.server && f.begun.Before(since) {
-		f.avoid = id
-		f.leave()
+	if id == f.server && f.streamStart.Before(since) {
+		f.avoided = id
+		f.cancelStream()
 	}
 }
 
-// named returns the coordinator that the server named.
-func (f *followClient) named() (peer.ID, bool) {
+// reportedCoordinator returns the coordinator that the server named.
+func (f *followClient) reportedCoordinator() (peer.ID, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.server == "" || f.last.Coordinator == "" {
+	if f.server == "" || f.lastStatus.Coordinator == "" {
 		return "", false
 	}
-	id, err := peer.Decode(f.last.Coordinator)
+	id, err := peer.Decode(f.lastStatus.Coordinator)
 	return id, err == nil
 }
 
-// await returns when the local copy holds index. The stream may be on its way,
+// waitForIndex returns when the local copy holds index. The stream may be on its way,
 // or from a server that is itself behind: then via, who knows, is followed.
-func (f *followClient) await(ctx context.Context, index uint64, via peer.ID) error {
-	patience := time.After(f.cfg.Timing.FollowRetry)
+func (f *followClient) waitForIndex(ctx context.Context, index uint64, via peer.ID) error {
+	timeout := time.After(f.cfg.Timing.FollowRetryInterval)
 	for {
 		changed := f.Changed()
 		if f.Index() >= index {
@@ -93,7 +93,7 @@ func (f *followClient) await(ctx context.Context, index uint64, via peer.ID) err
 		}
 		select {
 		case <-changed:
-		case <-patience:
+		case <-timeout:
 			f.prefer(via)
 		case <-ctx.Done():
 			return ctx.Err()
@@ -108,33 +108,33 @@ func (f *followClient) prefer(id peer.ID) {
 	if id == "" || id == f.server || id == f.self() {
 		return
 	}
-	f.wish = id
-	if f.leave != nil {
-		f.leave()
+	f.preferred = id
+	if f.cancelStream != nil {
+		f.cancelStream()
 	}
 }
 
 func (f *followClient) run(ctx context.Context) {
 	for rounds := 1; ctx.Err() == nil; rounds++ {
 		changed := f.Changed()
-		candidates := f.order(f.others.following())
+		candidates := f.rankServers(f.peers.upstreams())
 		outcome := streamFailed
 		for _, id := range candidates {
-			if outcome = f.stream(ctx, id); outcome != streamFailed {
+			if outcome = f.runStream(ctx, id); outcome != streamFailed {
 				break
 			}
 		}
 		switch {
-		case outcome == streamLeft:
+		case outcome == streamCanceled:
 			rounds = 0
 			continue // for somebody better
-		case outcome == streamEnded && f.copy.Err() == nil: // a full disk takes no decisions the next time either
+		case outcome == streamEnded && f.replica.Err() == nil: // a full disk takes no decisions the next time either
 			rounds = 1
 		case len(candidates) > 0:
 			changed = nil // no reason to hurry back to who failed
 		}
 		// Nobody there: ask less often, since each round asks every voter.
-		retry := f.cfg.Timing.FollowRetry * time.Duration(min(rounds, maxFollowBackoff))
+		retry := f.cfg.Timing.FollowRetryInterval * time.Duration(min(rounds, maxFollowBackoff))
 		select {
 		case <-changed:
 		case <-time.After(retry + rand.N(retry)):
@@ -143,7 +143,7 @@ func (f *followClient) run(ctx context.Context) {
 	}
 }
 
-// maxFollowBackoff bounds the pause between two rounds, in FollowRetry.
+// maxFollowBackoff bounds the pause between two rounds, in FollowRetryInterval.
 const maxFollowBackoff = 6
 
 type streamOutcome int
@@ -152,27 +152,27 @@ const (
 	streamFailed   streamOutcome = iota // it brought nothing: ask the next server
 	streamCaughtUp                      // a follower gave what it had
 	streamEnded                         // a voter's stream ended after some time
-	streamLeft                          // left on purpose
+	streamCanceled                      // left on purpose
 )
 
 // maxOtherPeers limits how many peers beside the voters one round asks. Each can stall, and a token holder can be any
 // number of them.
 const maxOtherPeers = 3
 
-// order returns whom to ask, in turn: the wish, then voters in random order (so
+// rankServers returns whom to ask, in turn: the wish, then voters in random order (so
 // that they share the followers), then a few other peers, and last who was lost.
-func (f *followClient) order(from []peer.ID) []peer.ID {
-	voters := f.others.Voters()
+func (f *followClient) rankServers(from []peer.ID) []peer.ID {
+	voters := f.peers.Voters()
 	rand.Shuffle(len(from), func(i, j int) { from[i], from[j] = from[j], from[i] })
 	f.mu.Lock()
-	wish, avoid := f.wish, f.avoid
-	f.wish, f.avoid = "", ""
+	preferred, avoided := f.preferred, f.avoided
+	f.preferred, f.avoided = "", ""
 	f.mu.Unlock()
 	rank := func(p peer.ID) int {
 		switch {
-		case p == wish:
+		case p == preferred:
 			return 0
-		case p == avoid:
+		case p == avoided:
 			return 3
 		case slices.Contains(voters, p):
 			return 1
@@ -190,49 +190,49 @@ func (f *followClient) order(from []peer.ID) []peer.ID {
 	})
 }
 
-// stream follows one server until the stream ends or there is a better one.
-func (f *followClient) stream(ctx context.Context, id peer.ID) streamOutcome {
+// runStream follows one server until the stream ends or there is a better one.
+func (f *followClient) runStream(ctx context.Context, id peer.ID) streamOutcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	left := make(chan struct{})
-	leave := sync.OnceFunc(func() { close(left); cancel() })
+	stopped := make(chan struct{})
+	stop := sync.OnceFunc(func() { close(stopped); cancel() })
 	f.mu.Lock()
-	f.leave, f.begun = leave, time.Now()
+	f.cancelStream, f.streamStart = stop, time.Now()
 	f.mu.Unlock()
 
 	var watch sync.WaitGroup
-	if f.seat.voting() != nil {
-		watch.Go(func() { f.watchCoordinator(ctx, id, leave) })
+	if f.raftNode.currentVoter() != nil {
+		watch.Go(func() { f.watchCoordinator(ctx, id, stop) })
 	}
-	outcome, err := f.follow(ctx, id)
+	outcome, err := f.readStream(ctx, id)
 	cancel()
 	watch.Wait()
 
 	f.mu.Lock()
-	f.leave = nil
-	named := f.server != ""
+	f.cancelStream = nil
+	hadServer := f.server != ""
 	f.server = ""
 	f.mu.Unlock()
-	if named {
+	if hadServer {
 		f.changed.Notify() // the coordinator that it named is hearsay now
 	}
 	select {
-	case <-left:
-		return streamLeft
+	case <-stopped:
+		return streamCanceled
 	default:
 	}
-	if err != nil && f.work.Ctx.Err() == nil {
+	if err != nil && f.tasks.Ctx.Err() == nil {
 		f.cfg.Log.Debug("follower stream ended", "peer", id, "error", err)
 	}
 	return outcome
 }
 
 // watchCoordinator leaves a voter's stream when its server is not the coordinator any more.
-func (f *followClient) watchCoordinator(ctx context.Context, id peer.ID, leave func()) {
+func (f *followClient) watchCoordinator(ctx context.Context, id peer.ID, stop func()) {
 	for {
 		changed := f.Changed()
-		if !slices.Contains(f.others.following(), id) {
-			leave()
+		if !slices.Contains(f.peers.upstreams(), id) {
+			stop()
 			return
 		}
 		select {
@@ -243,20 +243,20 @@ func (f *followClient) watchCoordinator(ctx context.Context, id peer.ID, leave f
 	}
 }
 
-func (f *followClient) follow(ctx context.Context, id peer.ID) (outcome streamOutcome, err error) {
+func (f *followClient) readStream(ctx context.Context, id peer.ID) (outcome streamOutcome, err error) {
 	if err := f.authorize(ctx, id); err != nil {
 		return streamFailed, err
 	}
-	opening, opened := context.WithTimeout(ctx, f.cfg.Timing.ProposeAttempt)
-	s, err := f.cfg.Host.Open(opening, id, protocolFollow)
-	opened()
+	openCtx, cancelOpen := context.WithTimeout(ctx, f.cfg.Timing.ProposeAttemptTimeout)
+	s, err := f.cfg.Host.Open(openCtx, id, protocolFollow)
+	cancelOpen()
 	if err != nil {
 		return streamFailed, err
 	}
 	defer func() { _ = s.Reset() }() // nothing is owed to the server
 	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
-	patience := 2*f.cfg.Timing.Keepalive + time.Second
-	if err := s.SetDeadline(time.Now().Add(patience)); err != nil {
+	timeout := 2*f.cfg.Timing.KeepaliveInterval + time.Second
+	if err := s.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return streamFailed, err
 	}
 	request := followRequest{Version: 1, Site: f.site, Index: f.Index()}
@@ -265,11 +265,11 @@ func (f *followClient) follow(ctx context.Context, id peer.ID) (outcome streamOu
 	}
 	in := bufio.NewReader(s)
 	leaderless := 0 // keepalives in a row that name no coordinator
-	for said := 0; ; {
-		if err := s.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	for blocks := 0; ; {
+		if err := s.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 			return outcome, err
 		}
-		raw, err := wire.ReadBlock(in, maxBlock)
+		raw, err := wire.ReadBlock(in, maxBlockSize)
 		if wire.ClosedByPeer(err) {
 			return outcome, nil
 		}
@@ -280,18 +280,18 @@ func (f *followClient) follow(ctx context.Context, id peer.ID) (outcome streamOu
 		if err != nil {
 			return outcome, fmt.Errorf("follow %s: %w", identity.ShortID(id), err)
 		}
-		if said++; b.status != nil && said > 1 && !f.others.knowsMaster(id) {
+		if blocks++; b.status != nil && blocks > 1 && !f.peers.isKnownMaster(id) {
 			return outcome, nil // a follower has given what it had, whatever it calls itself
 		}
 		switch {
 		case b.state != nil:
-			err = f.copy.Install(b.state, false)
+			err = f.replica.Install(b.state, false)
 			outcome = max(outcome, streamCaughtUp)
 		case b.commands != nil:
-			err = f.copy.Follow(b.commands)
+			err = f.replica.Follow(b.commands)
 			outcome = max(outcome, streamCaughtUp)
 		default:
-			if err = f.note(id, *b.status); err == nil && b.status.Voter {
+			if err = f.recordStatus(id, *b.status); err == nil && b.status.Voter {
 				outcome = streamEnded
 			}
 			if leaderless++; b.status.Coordinator != "" {
@@ -301,7 +301,7 @@ func (f *followClient) follow(ctx context.Context, id peer.ID) (outcome streamOu
 		if err != nil {
 			return outcome, err
 		}
-		if leaderless > 2 && len(f.others.Voters()) > 1 {
+		if leaderless > 2 && len(f.peers.Voters()) > 1 {
 			// It may be on the smaller side of a cut.
 			return streamFailed, errors.New("the server knows no coordinator")
 		}
@@ -311,8 +311,8 @@ func (f *followClient) follow(ctx context.Context, id peer.ID) (outcome streamOu
 // authorize returns nil if this node may take decisions from a peer: the peer is a master in this node's copy, or proves
 // that it became one since. A worker could otherwise forge any decision, such as a configuration with its own commands.
 func (f *followClient) authorize(ctx context.Context, id peer.ID) error {
-	own, known := f.others.anchor()
-	if !known || f.others.knowsMaster(id) {
+	own, known := f.peers.anchor()
+	if !known || f.peers.isKnownMaster(id) {
 		return nil // a node that has just enrolled has only the token to go by
 	}
 	status, err := f.probe(ctx, id, own)
@@ -324,20 +324,20 @@ func (f *followClient) authorize(ctx context.Context, id peer.ID) error {
 	}
 	// A recovery makes masters of another generation only.
 	proven := own.extend(chain{Promotions: status.Chain.Promotions}, nil)
-	f.others.noteProven(proven)
+	f.peers.recordProven(proven)
 	if slices.Contains(proven.masters, id) {
 		return nil
 	}
 	if roles.IsApproved(f.View(), nodeID(id)) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.hearsay = max(f.hearsay, status.Index)
+		f.unverifiedIndex = max(f.unverifiedIndex, status.Index)
 	}
 	return fmt.Errorf("%s is not a master", identity.ShortID(id))
 }
 
-// note keeps what the server says of itself.
-func (f *followClient) note(id peer.ID, s followStatus) error {
+// recordStatus keeps what the server says of itself.
+func (f *followClient) recordStatus(id peer.ID, s followStatus) error {
 	if s.Refused != "" {
 		return fmt.Errorf("refused: %s", s.Refused)
 	}
@@ -345,10 +345,10 @@ func (f *followClient) note(id peer.ID, s followStatus) error {
 		return fmt.Errorf("the server is of %v", s.Site)
 	}
 	f.mu.Lock()
-	news := f.server != id || f.last.Coordinator != s.Coordinator
-	f.server, f.last = id, s
+	changed := f.server != id || f.lastStatus.Coordinator != s.Coordinator
+	f.server, f.lastStatus = id, s
 	f.mu.Unlock()
-	if news {
+	if changed {
 		f.changed.Notify()
 	}
 	return nil

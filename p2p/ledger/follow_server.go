@@ -15,31 +15,31 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
 
-// blockTimeout bounds one write to a follower that does not read.
-const blockTimeout = 20 * time.Second
+// blockWriteTimeout bounds one write to a follower that does not read.
+const blockWriteTimeout = 20 * time.Second
 
-// Streams that a node feeds. One that is not read lasts for a blockTimeout: a follower has one, and for that long the one
+// Streams that a node feeds. One that is not read lasts for a blockWriteTimeout: a follower has one, and for that long the one
 // that it lost.
 const (
-	maxFollowers         = 4096
-	maxStreamsOfFollower = 4
+	maxFollowers          = 4096
+	maxStreamsPerFollower = 4
 )
 
 // followServer feeds the copies of others.
 type followServer struct {
 	*local
-	seat    *seat
-	follow  *followClient
-	streams *p2p.Limiter
+	raftNode *raftNode
+	follower *followClient
+	streams  *p2p.Limiter
 }
 
 // serve feeds one follower until it, or the ledger, goes away.
 func (f *followServer) serve(ctx context.Context, s network.Stream) error {
-	if err := s.SetDeadline(time.Now().Add(blockTimeout)); err != nil {
+	if err := s.SetDeadline(time.Now().Add(blockWriteTimeout)); err != nil {
 		return err
 	}
 	var req followRequest
-	if err := f.work.read(s, &req); err != nil {
+	if err := f.tasks.read(s, &req); err != nil {
 		return err
 	}
 	release, ok := f.streams.Acquire(s.Conn().RemotePeer())
@@ -52,7 +52,7 @@ func (f *followServer) serve(ctx context.Context, s network.Stream) error {
 		status.Chain = chainSince(f.View(), req.Site, req.Index)
 		return sendStatus(s, status)
 	}
-	if err := f.check(ctx, req); err != nil {
+	if err := f.validate(ctx, req); err != nil {
 		status.Refused = err.Error()
 		return sendStatus(s, status)
 	}
@@ -68,7 +68,7 @@ func (f *followServer) serve(ctx context.Context, s network.Stream) error {
 		defer cancel()
 		_, _ = io.Copy(io.Discard, s) // any end is the end
 	}()
-	err := f.feed(ctx, s, req.Index, status)
+	err := f.replicate(ctx, s, req.Index, status)
 	if err != nil || ctx.Err() != nil {
 		_ = s.Reset() // ends the read above
 	} else {
@@ -80,15 +80,15 @@ func (f *followServer) serve(ctx context.Context, s network.Stream) error {
 
 // status returns what this node tells its followers.
 func (f *followServer) status() followStatus {
-	s := followStatus{Version: 1, Site: f.site, Index: f.Index(), Voter: f.seat.voting() != nil}
-	if c, ok := f.follow.Coordinator(); ok {
+	s := followStatus{Version: 1, Site: f.site, Index: f.Index(), Voter: f.raftNode.currentVoter() != nil}
+	if c, ok := f.follower.Coordinator(); ok {
 		s.Coordinator = c.String()
 	}
 	return s
 }
 
-// check says why a request is refused.
-func (f *followServer) check(ctx context.Context, req followRequest) error {
+// validate says why a request is refused.
+func (f *followServer) validate(ctx context.Context, req followRequest) error {
 	switch {
 	case ctx.Err() != nil:
 		return ErrClosed
@@ -98,33 +98,33 @@ func (f *followServer) check(ctx context.Context, req followRequest) error {
 		return fmt.Errorf("this is %v, not %v", f.site, req.Site)
 	case req.Site.Generation != f.site.Generation:
 		return fmt.Errorf("this is generation %s of the site, not %s",
-			generations.Spell(f.site.Generation), generations.Spell(req.Site.Generation))
+			generations.Format(f.site.Generation), generations.Format(req.Site.Generation))
 	}
 	return nil
 }
 
-func (f *followServer) feed(ctx context.Context, s network.Stream, at uint64, said followStatus) error {
-	if err := sendStatus(s, said); err != nil {
+func (f *followServer) replicate(ctx context.Context, s network.Stream, index uint64, sent followStatus) error {
+	if err := sendStatus(s, sent); err != nil {
 		return err
 	}
-	keepalive := time.NewTicker(f.cfg.Timing.Keepalive)
+	keepalive := time.NewTicker(f.cfg.Timing.KeepaliveInterval)
 	defer keepalive.Stop()
 	for {
 		changed := f.Changed()
-		next, err := f.sendSince(s, at)
+		next, err := f.sendSince(s, index)
 		if err != nil {
 			return err
 		}
-		at = next
-		if f.seat.voting() == nil {
+		index = next
+		if f.raftNode.currentVoter() == nil {
 			return nil // what this node has is all that it can promise
 		}
 		status := f.status()
-		if status.Coordinator != said.Coordinator {
+		if status.Coordinator != sent.Coordinator {
 			if err := sendStatus(s, status); err != nil {
 				return err
 			}
-			said = status
+			sent = status
 		}
 		select {
 		case <-changed:
@@ -139,29 +139,29 @@ func (f *followServer) feed(ctx context.Context, s network.Stream, at uint64, sa
 }
 
 // sendSince sends what a copy at that index lacks and returns where it is then.
-func (f *followServer) sendSince(s network.Stream, at uint64) (uint64, error) {
-	batch, state := f.copy.Since(at)
+func (f *followServer) sendSince(s network.Stream, index uint64) (uint64, error) {
+	batch, state := f.replica.Since(index)
 	for state != nil {
 		if err := sendState(s, state); err != nil {
-			return at, err
+			return index, err
 		}
 		head := &wire.Reader{Rest: state[1:]} // behind the version
-		at = head.Uint()
-		batch, state = f.copy.Since(at)
+		index = head.Uint()
+		batch, state = f.replica.Since(index)
 	}
 	for len(batch) > 0 {
 		n, size := 0, 0
-		for n < len(batch) && size < commandsPerBlock {
+		for n < len(batch) && size < commandBlockSize {
 			size += len(batch[n].Data)
 			n++
 		}
 		if err := sendBlock(s, encodeCommands(batch[:n])); err != nil {
-			return at, err
+			return index, err
 		}
-		at = batch[n-1].Index
+		index = batch[n-1].Index
 		batch = batch[n:]
 	}
-	return at, nil
+	return index, nil
 }
 
 func sendStatus(s network.Stream, st followStatus) error {
@@ -174,7 +174,7 @@ func sendStatus(s network.Stream, st followStatus) error {
 
 // sendState sends a block without a copy of what is in it.
 func sendState(s network.Stream, state []byte) error {
-	if err := s.SetWriteDeadline(time.Now().Add(blockTimeout)); err != nil {
+	if err := s.SetWriteDeadline(time.Now().Add(blockWriteTimeout)); err != nil {
 		return err
 	}
 	head := binary.AppendUvarint(nil, uint64(1+len(state)))
@@ -186,7 +186,7 @@ func sendState(s network.Stream, state []byte) error {
 }
 
 func sendBlock(s network.Stream, b []byte) error {
-	if err := s.SetWriteDeadline(time.Now().Add(blockTimeout)); err != nil {
+	if err := s.SetWriteDeadline(time.Now().Add(blockWriteTimeout)); err != nil {
 		return err
 	}
 	return wire.WriteBlock(s, b)

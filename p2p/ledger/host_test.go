@@ -20,7 +20,7 @@ func TestLedgerOverRealHosts(t *testing.T) {
 	require.NoError(t, err)
 	var ledgers []*Ledger
 	standing := func(id peer.ID) identity.Standing {
-		if s.cert.Genesis.Founder(id.String()) {
+		if s.cert.Genesis.IsFounder(id.String()) {
 			return identity.StandingMember
 		}
 		return identity.StandingUnknown
@@ -50,7 +50,7 @@ func TestLedgerOverRealHosts(t *testing.T) {
 		t.Cleanup(func() { require.NoError(t, l.Close()) })
 		ledgers = append(ledgers, l)
 	}
-	index, err := ledgers[0].Propose(testContext(t), dns("a", "10.0.0.1", 0))
+	index, err := ledgers[0].Propose(testContext(t), dnsTxn("a", "10.0.0.1", 0))
 	require.NoError(t, err)
 	for _, l := range ledgers {
 		eventually(t, "the decision everywhere", func() bool { return l.Index() >= index })
@@ -59,7 +59,7 @@ func TestLedgerOverRealHosts(t *testing.T) {
 	id, _ := newIdentity(t, "new")
 	h := host(id)
 	require.NoError(t, h.Connect(testContext(t), peer.AddrInfo{ID: hosts[3].ID(), Addrs: hosts[3].Addrs()}))
-	site, err := Enrol(testContext(t), h, hosts[3].ID(), id, newcomer)
+	site, err := Enrol(testContext(t), h, hosts[3].ID(), id, joinerRequest)
 	require.NoError(t, err)
 	require.Equal(t, ledgers[0].Site(), site)
 	eventually(t, "the newcomer is a member", func() bool { return IsMember(ledgers[3].View(), id.ID()) })

@@ -44,49 +44,49 @@ type Config struct {
 	Identity *identity.Identity
 	Host     Host
 	Log      *slog.Logger // nil: slog.Default
-	Timing   Timing       // zero: SiteTiming
+	Timing   Timing       // zero: DefaultTiming
 
 	// Admit decides about a newcomer whose request is well formed and signed, on the node that it asks and again on the
 	// coordinator. left is the site that has ended and that it comes from, or "". An error is the reason that the newcomer
 	// hears. nil lets in everybody who passed admission.
-	Admit func(newcomer peer.ID, r EnrolmentRequest, left string) error
+	Admit func(joiner peer.ID, r EnrolmentRequest, formerSite string) error
 
 	// SSHKeys returns the keys of this node's configuration that may confirm a recovery. nil is none.
 	SSHKeys func() []ssh.PublicKey
 
-	disk replica.Disk            // tests break it
-	step func(name string) error // tests cut the power
+	disk      replica.Disk            // tests break it
+	afterStep func(name string) error // tests cut the power
 }
 
-// filled returns c with what was left out.
-func (c Config) filled() Config {
-	c.Log, c.Timing = cmp.Or(c.Log, slog.Default()), cmp.Or(c.Timing, SiteTiming())
+// withDefaults returns c with what was left out.
+func (c Config) withDefaults() Config {
+	c.Log, c.Timing = cmp.Or(c.Log, slog.Default()), cmp.Or(c.Timing, DefaultTiming())
 	if c.disk == nil {
-		c.disk = replica.RealDisk{}
+		c.disk = replica.OSDisk{}
 	}
 	return c
 }
 
-// reached names a durable step of a recovery, after it is on the disk.
-func (c Config) reached(step string) error {
-	if c.step == nil {
+// stepDone names a durable step of a recovery, after it is on the disk.
+func (c Config) stepDone(step string) error {
+	if c.afterStep == nil {
 		return nil
 	}
-	return c.step(step)
+	return c.afterStep(step)
 }
 
 // Ledger is this node's copy of what the site decided, and its part in deciding. It opens and closes its parts, each of
 // which owns one thing. All methods may be called at the same time.
 type Ledger struct {
 	*local        // this node's copy of the decisions
-	*seat         // its vote, if it has one
-	*others       // who decides, and whom this node can ask
+	*raftNode     // its vote, if it has one
+	*peerSet      // who decides, and whom this node can ask
 	*followClient // keeps the copy up to date
 	*proposer     // has the coordinator decide
-	*ending       // how this site ends, or that it never does
-	*meeting      // what members of two sites with one token ask each other
-	*gate         // lets nodes in
-	*copies       // what others have of the decisions
+	*merger       // how this site ends, or that it never does
+	*mergeRPC     // what members of two sites with one token ask each other
+	*enroller     // lets nodes in
+	*surveyor     // what others have of the decisions
 }
 
 // Found starts the ledger of a new site on one of its founders. The masters of the certificate bootstrap Raft, all with
@@ -98,15 +98,15 @@ func Found(cfg Config, cert founding.Certificate) (*Ledger, error) {
 	if err != nil {
 		return nil, fmt.Errorf("found site %q: %w", cert.Genesis.Site, err)
 	}
-	return begin(cfg, m)
+	return create(cfg, m)
 }
 
 // Join starts the ledger of an enrolled newcomer: a follower with an empty copy.
 func Join(cfg Config, site Site) (*Ledger, error) {
-	if site.ID == "" || len(site.ID) > generations.MaxSiteSize {
+	if site.ID == "" || len(site.ID) > generations.MaxSiteIDSize {
 		return nil, fmt.Errorf("join %v: not a site ID", site)
 	}
-	return begin(cfg, meta{Version: metaVersion, Site: site, Self: cfg.Identity.ID().String()})
+	return create(cfg, meta{Version: metaVersion, Site: site, Self: cfg.Identity.ID().String()})
 }
 
 // Open starts the ledger that is on the disk: ErrNoLedger when there is none, a
@@ -124,8 +124,8 @@ func Open(cfg Config) (*Ledger, error) {
 	return start(cfg, m)
 }
 
-// begin writes m unless the disk already says the same.
-func begin(cfg Config, m meta) (*Ledger, error) {
+// create writes m unless the disk already says the same.
+func create(cfg Config, m meta) (*Ledger, error) {
 	old, err := readMeta(cfg.Dir)
 	switch {
 	case errors.Is(err, ErrNoLedger):
@@ -135,10 +135,10 @@ func begin(cfg Config, m meta) (*Ledger, error) {
 		return nil, fmt.Errorf("start ledger: %s holds %v, not %v", cfg.Dir, old.Site, m.Site)
 	case old.Site.Generation > m.Site.Generation:
 		return nil, fmt.Errorf("start ledger: %s holds generation %s, newer than %s",
-			cfg.Dir, generations.Spell(old.Site.Generation), generations.Spell(m.Site.Generation))
+			cfg.Dir, generations.Format(old.Site.Generation), generations.Format(m.Site.Generation))
 	case old.Site.Generation < m.Site.Generation:
 		return nil, fmt.Errorf("start ledger: %s holds generation %s; wipe it before joining generation %s",
-			cfg.Dir, generations.Spell(old.Site.Generation), generations.Spell(m.Site.Generation))
+			cfg.Dir, generations.Format(old.Site.Generation), generations.Format(m.Site.Generation))
 	default:
 		return start(cfg, old)
 	}
@@ -158,60 +158,60 @@ func start(cfg Config, m meta) (*Ledger, error) {
 			Reason: fmt.Sprintf("it belongs to node %s, this is %s", m.Self, self),
 		}
 	}
-	cfg = cfg.filled()
+	cfg = cfg.withDefaults()
 	own, err := openLocal(cfg, m)
 	if err != nil {
 		return nil, fmt.Errorf("open ledger: %w", err)
 	}
-	l := &Ledger{local: own, seat: &seat{local: own, superseded: m.Superseded}}
+	l := &Ledger{local: own, raftNode: &raftNode{local: own, superseded: m.Superseded}}
 	if m.Voter && m.Superseded == 0 {
-		begun := m.Bootstrapped && own.Index() == 0
-		err := l.seat.open(m)
-		if err == nil && begun {
-			err = l.seat.recall()
+		needsReplay := m.Bootstrapped && own.Index() == 0
+		err := l.raftNode.open(m)
+		if err == nil && needsReplay {
+			err = l.raftNode.waitForReplay()
 		}
 		if errors.Is(err, syscall.ENOSPC) {
 			cfg.Log.Error("this node votes once there is room on its disk", "error", err)
-			own.work.Go(l.seat.takeLater)
+			own.tasks.Go(l.raftNode.retryStartVoter)
 		} else if err != nil {
-			return nil, errors.Join(fmt.Errorf("open ledger: %w", err), l.seat.close(), own.close())
+			return nil, errors.Join(fmt.Errorf("open ledger: %w", err), l.raftNode.close(), own.close())
 		}
 	}
-	l.others = newOthers(own, l.seat)
-	l.followClient = &followClient{local: own, seat: l.seat, others: l.others}
-	followers := &followServer{own, l.seat, l.followClient, p2p.NewLimiter(maxFollowers, maxStreamsOfFollower)}
-	office := &office{local: own, seat: l.seat}
-	l.proposer = &proposer{own, l.seat, l.others, l.followClient, office}
-	l.ending = &ending{own, l.others, l.proposer}
-	l.meeting = &meeting{own, l.seat, l.followClient, office, l.ending}
-	together := &admissions{work: own.work, propose: l.Propose, coordinates: l.IsCoordinator}
-	l.gate = &gate{own, l.seat, l.followClient, l.ending, newEnrolLimit(), together}
-	l.copies = &copies{local: own, others: l.others, followers: followers}
+	l.peerSet = newPeerSet(own, l.raftNode)
+	l.followClient = &followClient{local: own, raftNode: l.raftNode, peers: l.peerSet}
+	followers := &followServer{own, l.raftNode, l.followClient, p2p.NewLimiter(maxFollowers, maxStreamsPerFollower)}
+	lead := &leader{local: own, raftNode: l.raftNode}
+	l.proposer = &proposer{own, l.raftNode, l.peerSet, l.followClient, lead}
+	l.merger = &merger{own, l.peerSet, l.proposer}
+	l.mergeRPC = &mergeRPC{own, l.raftNode, l.followClient, lead, l.merger}
+	batcher := &enrolBatcher{tasks: own.tasks, propose: l.Propose, isCoordinator: l.IsCoordinator}
+	l.enroller = &enroller{own, l.raftNode, l.followClient, l.merger, newEnrolLimiter(), batcher}
+	l.surveyor = &surveyor{local: own, peers: l.peerSet, followers: followers}
 
-	own.work.Go(func() { l.followClient.run(own.work.Ctx) })
-	own.work.Go(func() { l.keepAnchor(own.work.Ctx) })
-	serve, attempt := own.work.serve, cfg.Timing.ProposeAttempt
+	own.tasks.Go(func() { l.followClient.run(own.tasks.Ctx) })
+	own.tasks.Go(func() { l.persistAnchor(own.tasks.Ctx) })
+	serve, attempt := own.tasks.serve, cfg.Timing.ProposeAttemptTimeout
 	cfg.Host.Handle(protocolPropose, p2p.AccessMember,
-		serve(within(attempt, answering(own.work, l.answer, later(tooMany)))))
+		serve(withTimeout(attempt, rpcHandler(own.tasks, l.handlePropose, retryLater(busyReason)))))
 	cfg.Host.Handle(protocolFollow, p2p.AccessMember, serve(followers.serve))
 	cfg.Host.Handle(protocolEnrol, p2p.AccessMet, // who has a former token is told so
-		serve(within(enrolTimeout, l.serveEnrol)))
+		serve(withTimeout(enrolTimeout, l.serveEnrol)))
 	cfg.Host.Handle(protocolSync, p2p.AccessMember,
-		serve(within(attempt, answering(own.work, l.answerSync, syncAnswer{Version: 1, Later: tooMany}))))
-	cfg.Host.Handle(protocolMeet, p2p.AccessAdmitted,
-		serve(within(enrolTimeout, answering(own.work, l.answerMeet, meetAnswer{Version: 1, Later: tooMany}))))
+		serve(withTimeout(attempt, rpcHandler(own.tasks, l.handleSync, syncResponse{Version: 1, RetryReason: busyReason}))))
+	cfg.Host.Handle(protocolMerge, p2p.AccessAdmitted,
+		serve(withTimeout(enrolTimeout, rpcHandler(own.tasks, l.handleMerge, mergeResponse{Version: 1, RetryReason: busyReason}))))
 	return l, nil
 }
 
 // Close stops following and voting, and waits for everything that it started.
 func (l *Ledger) Close() error {
-	if !l.work.End() {
+	if !l.tasks.End() {
 		return nil
 	}
-	for _, p := range []protocol.ID{protocolPropose, protocolFollow, protocolEnrol, protocolSync, protocolMeet} {
+	for _, p := range []protocol.ID{protocolPropose, protocolFollow, protocolEnrol, protocolSync, protocolMerge} {
 		l.cfg.Host.Unhandle(p)
 	}
-	err := l.seat.close()
-	l.work.Wait()
+	err := l.raftNode.close()
+	l.tasks.Wait()
 	return errors.Join(err, l.local.close())
 }

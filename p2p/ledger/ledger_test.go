@@ -30,7 +30,7 @@ func TestFoundersCommitTheGenesisRecordFirst(t *testing.T) {
 	for _, tt := range []struct{ founders, masters int }{{1, 1}, {2, 1}, {4, 3}, {6, 5}} {
 		s := newSite(t, tt.founders, tt.masters).found()
 		c := s.coordinator()
-		s.settled(c.Index())
+		s.waitForIndex(c.Index())
 		for _, n := range s.nodes {
 			g, ok := n.View().Genesis()
 			require.True(t, ok)
@@ -50,7 +50,7 @@ func TestFounderFindsTheMastersBeforeAnybodyGreetsWithTheSite(t *testing.T) {
 		n.host.SetGreeting(p2p.Greeting{})
 	}
 	s.found()
-	s.settled(s.coordinator().Index())
+	s.waitForIndex(s.coordinator().Index())
 }
 
 func TestAnyNodeProposesAndReadsItsOwnWrite(t *testing.T) {
@@ -60,20 +60,20 @@ func TestAnyNodeProposesAndReadsItsOwnWrite(t *testing.T) {
 		if i == 3 {
 			break // no master
 		}
-		index, err := n.Propose(testContext(t), dns("a", "10.0.0.1", n.View().IndexOf(roles.DNSKey("a"))))
+		index, err := n.Propose(testContext(t), dnsTxn("a", "10.0.0.1", n.View().IndexOf(roles.DNSKey("a"))))
 		require.NoError(t, err)
 		e, ok := n.View().Get(roles.DNSKey("a"))
 		require.True(t, ok)
 		require.Equal(t, index, e.Index)
 		require.Equal(t, string(n.id()), e.Author)
-		s.settled(index)
+		s.waitForIndex(index)
 	}
 }
 
 func TestAnotherMasterDecidesWhenTheCoordinatorIsGone(t *testing.T) {
 	s := newSite(t, 4, 3).found()
 	old := s.coordinator()
-	first, err := old.Propose(testContext(t), dns("a", "10.0.0.1", 0))
+	first, err := old.Propose(testContext(t), dnsTxn("a", "10.0.0.1", 0))
 	require.NoError(t, err)
 	old.stop()
 
@@ -81,15 +81,15 @@ func TestAnotherMasterDecidesWhenTheCoordinatorIsGone(t *testing.T) {
 	require.NotEqual(t, old.id(), now.id())
 	_, ok := now.View().Get(roles.DNSKey("a"))
 	require.True(t, ok, "a coordinator holds everything that was committed")
-	second, err := now.Propose(testContext(t), dns("a", "10.0.0.2", first))
+	second, err := now.Propose(testContext(t), dnsTxn("a", "10.0.0.2", first))
 	require.NoError(t, err)
-	s.settled(second)
+	s.waitForIndex(second)
 
 	old.restart()
-	s.settled(second)
-	third, err := old.Propose(testContext(t), dns("b", "10.0.0.2", 0))
+	s.waitForIndex(second)
+	third, err := old.Propose(testContext(t), dnsTxn("b", "10.0.0.2", 0))
 	require.NoError(t, err)
-	s.settled(third)
+	s.waitForIndex(third)
 }
 
 // A voter that stood in vain, as it does when several start at once, and is cut off
@@ -100,7 +100,7 @@ func TestAVoterThatStoodInVainNoticesThatItIsCutOff(t *testing.T) {
 	c := s.coordinator()
 	for _, n := range s.nodes {
 		if n != c {
-			n.voting().Stand()
+			n.currentVoter().Campaign()
 		}
 	}
 	eventually(t, "all know the same coordinator", func() bool {
@@ -115,13 +115,13 @@ func TestAVoterThatStoodInVainNoticesThatItIsCutOff(t *testing.T) {
 		s.net.Isolate(n.id())
 	}
 	for _, n := range s.nodes {
-		eventually(t, "it knows none", func() bool { return !n.Status().Quorum })
+		eventually(t, "it knows none", func() bool { return !n.Status().HasQuorum })
 	}
 }
 
-// handOver makes a coordinator another node than n. Raft gives a transfer the time of one election, which a slow
+// transferLeadership makes a coordinator another node than n. Raft gives a transfer the time of one election, which a slow
 // disk may need alone.
-func handOver(t *testing.T, n *testNode) {
+func transferLeadership(t *testing.T, n *testNode) {
 	t.Helper()
 	eventually(t, "it hands over", func() bool {
 		return n.TransferLeadership(testContext(t), "") == nil || !n.IsCoordinator()
@@ -131,7 +131,7 @@ func handOver(t *testing.T, n *testNode) {
 func TestLeadershipIsHandedOverOnRequest(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	old := s.coordinator()
-	handOver(t, old)
+	transferLeadership(t, old)
 	eventually(t, "another coordinator", func() bool {
 		return slices.ContainsFunc(s.nodes, func(n *testNode) bool { return n != old && n.IsCoordinator() })
 	})
@@ -142,9 +142,9 @@ func TestLeadershipIsHandedOverOnRequest(t *testing.T) {
 func TestEverythingDecidedIsReadFromDiskBeforeAnyPeerIsThere(t *testing.T) {
 	s := newSite(t, 4, 3).found()
 	c := s.coordinator()
-	index, err := c.Propose(testContext(t), dns("a", "10.0.0.1", 0))
+	index, err := c.Propose(testContext(t), dnsTxn("a", "10.0.0.1", 0))
 	require.NoError(t, err)
-	s.settled(index)
+	s.waitForIndex(index)
 	for _, n := range s.nodes {
 		n.stop()
 	}
@@ -159,9 +159,9 @@ func TestEverythingDecidedIsReadFromDiskBeforeAnyPeerIsThere(t *testing.T) {
 	for _, n := range slices.Backward(s.nodes) {
 		n.restart()
 	}
-	again, err := s.coordinator().Propose(testContext(t), dns("b", "10.0.0.1", 0))
+	again, err := s.coordinator().Propose(testContext(t), dnsTxn("b", "10.0.0.1", 0))
 	require.NoError(t, err)
-	s.settled(again)
+	s.waitForIndex(again)
 }
 
 func TestNodesThatWereAwayCatchUpByLogOrBySnapshot(t *testing.T) {
@@ -183,12 +183,12 @@ func TestNodesThatWereAwayCatchUpByLogOrBySnapshot(t *testing.T) {
 		for i := range many {
 			name := fmt.Sprintf("d%d-%d", many, i)
 			var err error
-			index, err = c.Propose(testContext(t), dns(name, "10.0.0.1", 0))
+			index, err = c.Propose(testContext(t), dnsTxn(name, "10.0.0.1", 0))
 			require.NoError(t, err)
 		}
 		voter.restart()
 		follower.restart()
-		s.settled(index)
+		s.waitForIndex(index)
 		require.Equal(t, c.List(""), voter.List(""))
 		require.Equal(t, c.List(""), follower.List(""))
 	}
@@ -197,7 +197,7 @@ func TestNodesThatWereAwayCatchUpByLogOrBySnapshot(t *testing.T) {
 func TestRepeatedProposalTakesEffectOnce(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	c := s.coordinator()
-	txn := dns("a", "10.0.0.1", 0)
+	txn := dnsTxn("a", "10.0.0.1", 0)
 	txn.ID = decisions.NewTxnID()
 	first, err := c.Propose(testContext(t), txn)
 	require.NoError(t, err)
@@ -205,10 +205,10 @@ func TestRepeatedProposalTakesEffectOnce(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, first, again)
 
-	s.settled(first)
+	s.waitForIndex(first)
 	for _, n := range s.nodes {
 		if n == c {
-			handOver(t, n)
+			transferLeadership(t, n)
 		}
 	}
 	eventually(t, "another coordinator", func() bool {
@@ -222,14 +222,14 @@ func TestRepeatedProposalTakesEffectOnce(t *testing.T) {
 func TestConflictNamesTheKeyAndTheCopyHoldsWhatWasInTheWay(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	c := s.coordinator()
-	index, err := c.Propose(testContext(t), dns("a", "10.0.0.1", 0))
+	index, err := c.Propose(testContext(t), dnsTxn("a", "10.0.0.1", 0))
 	require.NoError(t, err)
 	for _, n := range s.nodes {
-		_, err := n.Propose(testContext(t), dns("a", "10.0.0.2", 0))
+		_, err := n.Propose(testContext(t), dnsTxn("a", "10.0.0.2", 0))
 		require.ErrorIs(t, err, ErrConflict)
 		require.ErrorContains(t, err, roles.DNSKey("a"))
 		require.Equal(t, index, n.View().IndexOf(roles.DNSKey("a")))
-		_, err = n.Propose(testContext(t), dns("a", "no address", 0))
+		_, err = n.Propose(testContext(t), dnsTxn("a", "no address", 0))
 		require.ErrorIs(t, err, ErrConflict, "the rules do not look at what was made from an older state")
 	}
 }
@@ -248,10 +248,10 @@ func TestARecordIsKeptAsItsJudgeReadIt(t *testing.T) {
 
 func TestWithoutMajorityNothingIsDecidedAndEverythingIsReadable(t *testing.T) {
 	s := newSite(t, 3, 3)
-	s.timing.ProposeGiveUp = time.Second
+	s.timing.ProposeTimeout = time.Second
 	s.found()
 	c := s.coordinator()
-	first := dns("a", "10.0.0.1", 0)
+	first := dnsTxn("a", "10.0.0.1", 0)
 	first.ID = decisions.NewTxnID()
 	var index uint64
 	eventually(t, "a first decision", func() (done bool) {
@@ -261,27 +261,27 @@ func TestWithoutMajorityNothingIsDecidedAndEverythingIsReadable(t *testing.T) {
 	})
 	c = s.coordinator()
 	s.net.Isolate(c.id())
-	eventually(t, "the old coordinator steps down", func() bool { return !c.IsCoordinator() && !c.Status().Quorum })
-	txn := dns("b", "10.0.0.1", 0)
+	eventually(t, "the old coordinator steps down", func() bool { return !c.IsCoordinator() && !c.Status().HasQuorum })
+	txn := dnsTxn("b", "10.0.0.1", 0)
 	txn.ID = decisions.NewTxnID()
 	_, err := c.Propose(testContext(t), txn)
 	require.ErrorIs(t, err, ErrNoQuorum)
-	require.True(t, c.Status().waits())
+	require.True(t, c.Status().isBlocked())
 	require.Equal(t, index, c.View().IndexOf(roles.DNSKey("a")))
 
 	s.net.Heal()
-	eventually(t, "a coordinator again", func() bool { return c.Status().Quorum })
+	eventually(t, "a coordinator again", func() bool { return c.Status().HasQuorum })
 	eventually(t, "the same proposal is taken, later", func() bool {
 		_, err := c.Propose(testContext(t), txn)
 		return err == nil
 	})
-	eventually(t, "it waits for nothing", func() bool { return !c.Status().waits() })
+	eventually(t, "it waits for nothing", func() bool { return !c.Status().isBlocked() })
 }
 
-// waits tells whether something keeps a node from deciding or following.
-func (s Status) waits() bool {
-	return s.Superseded > 0 || s.Problem != nil || !s.Quorum || s.Hearsay > 0 ||
-		!s.Voter && s.Following == "" || s.Behind > 0
+// isBlocked tells whether something keeps a node from deciding or following.
+func (s Status) isBlocked() bool {
+	return s.Superseded > 0 || s.WriteErr != nil || !s.HasQuorum || s.UnverifiedIndex > 0 ||
+		!s.Voter && s.Upstream == "" || s.Lag > 0
 }
 
 // Increments through compare-and-set by every node, while links are cut at
@@ -289,7 +289,7 @@ func (s Status) waits() bool {
 // say anything about.
 func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
 	s := newSite(t, 5, 3)
-	s.timing.ProposeGiveUp = 3 * time.Second
+	s.timing.ProposeTimeout = 3 * time.Second
 	s.found()
 	s.coordinator()
 	type tally struct{ acknowledged, unknown int }
@@ -307,9 +307,9 @@ func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
 				}
 				var v int
 				if len(r.Value.A) > 0 {
-					v = countOf(t, r.Value)
+					v = counterValue(t, r.Value)
 				}
-				_, err = n.Propose(ctx, dns("count",
+				_, err = n.Propose(ctx, dnsTxn("count",
 					netip.AddrFrom4([4]byte{10, 0, byte((v + 1) >> 8), byte(v + 1)}).String(), r.Index))
 				switch {
 				case err == nil:
@@ -338,7 +338,7 @@ func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
 	}
 	work.Wait()
 	s.net.Heal()
-	end := dns("end", "10.0.0.1", 0)
+	end := dnsTxn("end", "10.0.0.1", 0)
 	end.ID = decisions.NewTxnID()
 	var index uint64
 	eventually(t, "a decision after all that", func() (ok bool) {
@@ -346,7 +346,7 @@ func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
 		index, err = s.coordinator().Propose(testContext(t), end)
 		return err == nil
 	})
-	s.settled(index)
+	s.waitForIndex(index)
 	var sum tally
 	for _, w := range tallies {
 		sum.acknowledged += w.acknowledged
@@ -354,7 +354,7 @@ func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
 	}
 	r, _, err := roles.Read[roles.DNS](s.nodes[0].View(), roles.DNSKey("count"))
 	require.NoError(t, err)
-	v := countOf(t, r.Value)
+	v := counterValue(t, r.Value)
 	require.GreaterOrEqual(t, v, sum.acknowledged)
 	require.LessOrEqual(t, v, sum.acknowledged+sum.unknown)
 	t.Logf("value %d, acknowledged %d, unknown %d", v, sum.acknowledged, sum.unknown)
@@ -363,7 +363,7 @@ func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
 	}
 }
 
-func countOf(t *testing.T, d roles.DNS) int {
+func counterValue(t *testing.T, d roles.DNS) int {
 	a, err := netip.ParseAddr(d.A[0])
 	if err != nil {
 		t.Error(err)
@@ -375,7 +375,7 @@ func countOf(t *testing.T, d roles.DNS) int {
 
 func TestS5AVoterThatLostItsVotesRefusesToVoteAgain(t *testing.T) {
 	s := newSite(t, 3, 3).found()
-	s.settled(s.coordinator().Index())
+	s.waitForIndex(s.coordinator().Index())
 	n := s.nodes[0]
 	n.stop()
 	require.NoError(t, os.RemoveAll(filepath.Join(n.dir, voter.Dir)))
@@ -392,7 +392,7 @@ func TestS5AVoterThatLostItsVotesRefusesToVoteAgain(t *testing.T) {
 	require.ErrorContains(t, err, "was made with storage")
 	n.host = s.net.Host(n.id(), s.cert.Genesis.Site)
 	n.join(Site{ID: s.cert.Genesis.Site})
-	s.settled(s.coordinator().Index())
+	s.waitForIndex(s.coordinator().Index())
 	require.False(t, n.Status().Voter)
 }
 
@@ -418,30 +418,30 @@ func TestPowerCutInTheMiddleOfTheBootstrapCostsNothing(t *testing.T) {
 func TestNewcomerWithEmptyCopyFollowsWhoeverIsThere(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c := s.coordinator()
-	s.settled(c.Index())
-	n := s.add("late")
+	s.waitForIndex(c.Index())
+	n := s.addNode("late")
 	for _, o := range s.nodes[:2] {
 		if o != c {
 			s.net.Cut(c.id(), n.id()) // only another follower can be reached
 		}
 	}
 	n.join(c.Site())
-	s.settled(c.Index())
+	s.waitForIndex(c.Index())
 	require.Equal(t, c.List(""), n.List(""))
-	eventually(t, "it says that it waits", func() bool { return n.Status().waits() })
+	eventually(t, "it says that it waits", func() bool { return n.Status().isBlocked() })
 	s.net.Heal()
-	index, err := c.Propose(testContext(t), dns("a", "10.0.0.1", 0))
+	index, err := c.Propose(testContext(t), dnsTxn("a", "10.0.0.1", 0))
 	require.NoError(t, err)
-	s.settled(index)
+	s.waitForIndex(index)
 	eventually(t, "the coordinator is known", func() bool { id, ok := n.Coordinator(); return ok && id == c.id() })
-	require.False(t, n.Status().waits())
+	require.False(t, n.Status().isBlocked())
 }
 
 func TestAFollowerLeavesAServerThatGossipLost(t *testing.T) {
 	s := newSite(t, 4, 3)
-	s.timing.Keepalive = time.Hour // nothing is found out by silence
+	s.timing.KeepaliveInterval = time.Hour // nothing is found out by silence
 	s.found()
-	s.settled(s.coordinator().Index())
+	s.waitForIndex(s.coordinator().Index())
 	follower := s.nodes[3]
 	server := func() peer.ID {
 		follower.followClient.mu.Lock()
@@ -450,10 +450,10 @@ func TestAFollowerLeavesAServerThatGossipLost(t *testing.T) {
 	}
 	eventually(t, "it follows a master", func() bool { return server() != "" })
 	lost := server()
-	follower.Lost(lost, time.Now().Add(-time.Hour))
+	follower.ReportDead(lost, time.Now().Add(-time.Hour))
 	require.Never(t, func() bool { return server() != lost },
-		10*s.timing.FollowRetry, s.timing.FollowRetry, "a stream younger than the death")
-	follower.Lost(lost, time.Now())
+		10*s.timing.FollowRetryInterval, s.timing.FollowRetryInterval, "a stream younger than the death")
+	follower.ReportDead(lost, time.Now())
 	eventually(t, "it follows another", func() bool { now := server(); return now != "" && now != lost })
 	require.Contains(t, Masters(follower.View()), server())
 }
@@ -462,9 +462,9 @@ func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
 	s := newSite(t, 3, 1).found()
 	c := s.coordinator()
 	for i := range 5 {
-		index, err := c.Propose(testContext(t), dns(fmt.Sprint("d", i), "192.0.2.1", 0))
+		index, err := c.Propose(testContext(t), dnsTxn(fmt.Sprint("d", i), "192.0.2.1", 0))
 		require.NoError(t, err)
-		s.settled(index) // a block of its own: damage in the last one would be a write that was cut off
+		s.waitForIndex(index) // a block of its own: damage in the last one would be a write that was cut off
 	}
 	rand := rand.New(rand.NewPCG(1, 1))
 	for _, n := range s.nodes {
@@ -478,14 +478,14 @@ func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
 		b[8+rand.IntN(len(b)/2)] ^= 0x10
 		require.NoError(t, os.WriteFile(path, b, 0o600))
 		n.restart()
-		damage, was := n.Damage()
-		require.True(t, was)
-		require.Contains(t, damage.File, "copy.log")
+		corrupt, ok := n.Corruption()
+		require.True(t, ok)
+		require.Contains(t, corrupt.File, "copy.log")
 		kept, err := os.ReadFile(path + ".damaged")
 		require.NoError(t, err)
 		require.Equal(t, b, kept)
 	}
-	s.settled(c.Index())
+	s.waitForIndex(c.Index())
 	for _, n := range s.nodes {
 		require.Equal(t, c.List(""), n.List(""))
 	}
@@ -496,52 +496,52 @@ func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(c.dir, "copy.snapshot"), []byte("rubbish"), 0o600))
 	c.restart()
 	require.Equal(t, before, c.List(""), "at once: an older copy would begin a cluster that is there")
-	_, was := c.Damage()
-	require.True(t, was)
+	_, ok := c.Corruption()
+	require.True(t, ok)
 }
 
 func TestTheDamagedCopyOfOneOfSeveralMastersIsKept(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	n := s.nodes[0]
-	s.settled(n.Index())
+	s.waitForIndex(n.Index())
 	n.stop()
 	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "copy.snapshot"), []byte("rubbish"), 0o600))
-	var damage *durable.CorruptError
+	var corrupt *durable.CorruptError
 	_, err := Open(n.config())
-	require.ErrorAs(t, err, &damage)
+	require.ErrorAs(t, err, &corrupt)
 }
 
 func TestAStrangerThatNamesTheSiteDecidesNothingForAFollower(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c := s.coordinator()
-	s.settled(c.Index())
+	s.waitForIndex(c.Index())
 	follower := s.nodes[1]
 	before := follower.List("")
 
 	// The stranger has a ledger of the same site ID that is further, and says so
 	// to everybody. The master is gone.
-	stranger := s.add("stranger")
-	stranger.join(c.Site())
-	s.settled(c.Index())
+	outsider := s.addNode("stranger")
+	outsider.join(c.Site())
+	s.waitForIndex(c.Index())
 	require.NoError(t,
-		stranger.copy.Follow([]replica.Command{{Prev: stranger.Index(), Index: 1000, Data: forged(t, stranger)}}))
-	require.Equal(t, uint64(1000), stranger.Index())
+		outsider.replica.Follow([]replica.Command{{Prev: outsider.Index(), Index: 1000, Data: forgedPromotion(t, outsider)}}))
+	require.Equal(t, uint64(1000), outsider.Index())
 	c.stop()
 
 	for range 3 {
-		require.Error(t, follower.authorize(testContext(t), stranger.id()))
+		require.Error(t, follower.authorize(testContext(t), outsider.id()))
 		changed := follower.Changed()
 		select {
 		case <-changed:
-		case <-time.After(5 * s.timing.FollowRetry):
+		case <-time.After(5 * s.timing.FollowRetryInterval):
 		}
 	}
 	require.Equal(t, before, follower.List(""))
-	require.NotContains(t, Masters(follower.View()), stranger.id())
+	require.NotContains(t, Masters(follower.View()), outsider.id())
 }
 
-// forged is a decision that nobody made: the node is a master.
-func forged(t *testing.T, n *testNode) []byte {
+// forgedPromotion is a decision that nobody made: the node is a master.
+func forgedPromotion(t *testing.T, n *testNode) []byte {
 	t.Helper()
 	v, err := roles.EncodeRecord(roles.RoleRecord{Role: roles.Master})
 	require.NoError(t, err)

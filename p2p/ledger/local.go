@@ -18,26 +18,26 @@ import (
 
 // local is what this node has of its site. Every part of its ledger stands on it.
 type local struct {
-	cfg     Config
-	site    Site
-	genesis *founding.Genesis // nil on a node that joined later
-	lock    *flock.Flock
-	copy    *replica.Replica
-	damage  *durable.CorruptError // of the copy that was there
-	changed notify.Notifier
-	work    *work
+	cfg        Config
+	site       Site
+	genesis    *founding.Genesis // nil on a node that joined later
+	lock       *flock.Flock
+	replica    *replica.Replica
+	corruption *durable.CorruptError // of the copy that was there
+	changed    notify.Notifier
+	tasks      *taskGroup
 }
 
 func openLocal(cfg Config, m meta) (_ *local, err error) {
-	l := &local{cfg: cfg, site: m.Site, genesis: m.Genesis, work: newWork(cfg.Log)}
+	l := &local{cfg: cfg, site: m.Site, genesis: m.Genesis, tasks: newTaskGroup(cfg.Log)}
 	if l.lock, err = lockDir(cfg.Dir); err != nil {
 		return nil, err
 	}
 	dir := dataDir(cfg.Dir, m.Site)
-	l.copy, err = replica.Open(dir, m.Site, cfg.disk, &l.changed)
-	if errors.As(err, &l.damage) && l.hasAllElsewhere(dir, m) {
-		cfg.Log.Error("this node's copy of the decisions is set aside, and made anew", "error", l.damage)
-		l.copy, err = replica.Renew(dir, m.Site, cfg.disk, &l.changed)
+	l.replica, err = replica.Open(dir, m.Site, cfg.disk, &l.changed)
+	if errors.As(err, &l.corruption) && l.canRebuild(dir, m) {
+		cfg.Log.Error("this node's copy of the decisions is set aside, and made anew", "error", l.corruption)
+		l.replica, err = replica.Recreate(dir, m.Site, cfg.disk, &l.changed)
 	}
 	if err != nil {
 		return nil, errors.Join(err, l.lock.Close())
@@ -45,17 +45,17 @@ func openLocal(cfg Config, m meta) (_ *local, err error) {
 	return l, nil
 }
 
-// hasAllElsewhere tells whether the copy can be made anew: others have what a follower's had, and a master that decides
+// canRebuild tells whether the copy can be made anew: others have what a follower's had, and a master that decides
 // alone has it in Raft's log. Of several masters one that knows no members could not hear the others.
-func (l *local) hasAllElsewhere(dir string, m meta) bool {
+func (l *local) canRebuild(dir string, m meta) bool {
 	if !m.Voter {
 		return true
 	}
-	alone, err := voter.Alone(dir, raft.ServerID(m.Server), l.cfg.Timing.Timing, l.cfg.Log)
+	sole, err := voter.IsSoleVoter(dir, raft.ServerID(m.Server), l.cfg.Timing.Timing, l.cfg.Log)
 	if err != nil {
 		l.cfg.Log.Error("this node's votes cannot be read either", "error", err)
 	}
-	return err == nil && alone
+	return err == nil && sole
 }
 
 // Site returns what this ledger belongs to.
@@ -68,18 +68,18 @@ func (l *local) Index() uint64 { return l.View().Index() }
 func (l *local) List(prefix string) []roles.Entry { return l.View().List(prefix) }
 
 // View returns the local copy as it is now.
-func (l *local) View() decisions.View { return l.copy.View() }
+func (l *local) View() decisions.View { return l.replica.View() }
 
 // Changed is closed when the copy, the coordinator or the status changed. Take it before reading.
 func (l *local) Changed() <-chan struct{} { return l.changed.Changed() }
 
-// Rewrite writes this node's copy of the decisions if the disk did not take it before.
+// RetryWrite writes this node's copy of the decisions if the disk did not take it before.
 // Status says what is still in the way.
-func (l *local) Rewrite() { _ = l.copy.Retry() }
+func (l *local) RetryWrite() { _ = l.replica.Retry() }
 
-// Damage is what was wrong with the copy that was here, if it had to be set aside and begun anew.
-func (l *local) Damage() (*durable.CorruptError, bool) { return l.damage, l.damage != nil }
+// Corruption is what was wrong with the copy that was here, if it had to be set aside and begun anew.
+func (l *local) Corruption() (*durable.CorruptError, bool) { return l.corruption, l.corruption != nil }
 
 func (l *local) self() peer.ID { return l.cfg.Identity.ID() }
 
-func (l *local) close() error { return errors.Join(l.copy.Close(), l.lock.Close()) }
+func (l *local) close() error { return errors.Join(l.replica.Close(), l.lock.Close()) }

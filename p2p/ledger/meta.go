@@ -24,14 +24,14 @@ const (
 
 // meta says what the other files are. It is written before any of them.
 type meta struct {
-	Version      int               `json:"version"`
-	Site         Site              `json:"site"`
-	Self         string            `json:"self"` // peer ID: the folder is of no use to another node
-	Voter        bool              `json:"voter"`
-	Server       string            `json:"server,omitempty"` // Raft server ID
-	Founding     []raft.Server     `json:"founding,omitempty"`
-	Genesis      *founding.Genesis `json:"genesis,omitempty"`
-	Bootstrapped bool              `json:"bootstrapped,omitempty"`
+	Version        int               `json:"version"`
+	Site           Site              `json:"site"`
+	Self           string            `json:"self"` // peer ID: the folder is of no use to another node
+	Voter          bool              `json:"voter"`
+	Server         string            `json:"server,omitempty"` // Raft server ID
+	InitialServers []raft.Server     `json:"founding,omitempty"`
+	Genesis        *founding.Genesis `json:"genesis,omitempty"`
+	Bootstrapped   bool              `json:"bootstrapped,omitempty"`
 	// Superseded is a generation to which this node has given way and whose copy it does not have yet: it votes no more.
 	Superseded uint64 `json:"superseded,omitempty"`
 }
@@ -41,7 +41,7 @@ func foundingMeta(cfg Config, cert founding.Certificate) (meta, error) {
 		return meta{}, err
 	}
 	self := cfg.Identity.ID().String()
-	if !cert.Genesis.Founder(self) {
+	if !cert.Genesis.IsFounder(self) {
 		return meta{}, errors.New("this node is not one of the founders")
 	}
 	m := meta{
@@ -55,13 +55,13 @@ func foundingMeta(cfg Config, cert founding.Certificate) (meta, error) {
 		if err != nil {
 			return meta{}, err
 		}
-		m.Founding = append(m.Founding, raft.Server{
+		m.InitialServers = append(m.InitialServers, raft.Server{
 			Suffrage: raft.Voter,
 			ID:       voter.ServerID(id, cert.Incarnation(master)),
 			Address:  raft.ServerAddress(master),
 		})
 	}
-	if !cert.Genesis.Master(self) {
+	if !cert.Genesis.IsMaster(self) {
 		return m, nil
 	}
 	incarnation, err := founding.Incarnation(cfg.Dir)
@@ -93,7 +93,7 @@ func readMeta(dir string) (meta, error) {
 	if m.Version != metaVersion {
 		return meta{}, &durable.CorruptError{File: path, Reason: fmt.Sprintf("unknown version %d", m.Version)}
 	}
-	if m.Site.ID == "" || len(m.Site.ID) > generations.MaxSiteSize {
+	if m.Site.ID == "" || len(m.Site.ID) > generations.MaxSiteIDSize {
 		return meta{}, &durable.CorruptError{File: path, Reason: "it names no site"}
 	}
 	return m, nil

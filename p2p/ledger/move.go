@@ -27,12 +27,12 @@ func Move(cfg Config, to Site) error {
 }
 
 func move(cfg Config, to Site) (err error) {
-	m, unlock, err := openClosed(cfg)
+	m, unlock, err := lockMeta(cfg)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	if to.ID == "" || len(to.ID) > generations.MaxSiteSize || to.ID == m.Site.ID {
+	if to.ID == "" || len(to.ID) > generations.MaxSiteIDSize || to.ID == m.Site.ID {
 		return fmt.Errorf("this node is of %v", m.Site)
 	}
 	next := cfg.Dir + nextSuffix
@@ -40,18 +40,18 @@ func move(cfg Config, to Site) (err error) {
 		return err
 	}
 	// A founder of the site that ended, and was off since, still asks how its founding went.
-	if err := founding.Carry(cfg.Dir, next); err != nil {
+	if err := founding.CopyState(cfg.Dir, next); err != nil {
 		return err
 	}
 	if err := writeMeta(next, meta{Version: metaVersion, Site: to, Self: m.Self}); err != nil {
 		return err
 	}
 	parent := filepath.Dir(cfg.Dir)
-	if err := errors.Join(durable.Sync(parent), cfg.reached("ledger.next")); err != nil {
+	if err := errors.Join(durable.Sync(parent), cfg.stepDone("ledger.next")); err != nil {
 		return err
 	}
 	if err := unix.Renameat2(unix.AT_FDCWD, next, unix.AT_FDCWD, cfg.Dir, unix.RENAME_EXCHANGE); err != nil {
 		return fmt.Errorf("exchange %s and %s: %w", next, cfg.Dir, err)
 	}
-	return errors.Join(durable.Sync(parent), cfg.reached("ledger"))
+	return errors.Join(durable.Sync(parent), cfg.stepDone("ledger"))
 }

@@ -25,7 +25,7 @@ func signProposal(id *identity.Identity, site Site, t decisions.Txn) (proposal, 
 	if err != nil {
 		return proposal{}, err
 	}
-	sig, err := id.Sign(proposalContext, proposalMessage(site, cmd))
+	sig, err := id.Sign(proposalContext, proposalSignedBytes(site, cmd))
 	if err != nil {
 		return proposal{}, err
 	}
@@ -38,13 +38,13 @@ func (p proposal) verify(site Site) (decisions.Command, error) {
 	if err != nil {
 		return decisions.Command{}, err
 	}
-	if err := identity.Verify(c.Author, proposalContext, proposalMessage(site, p.Command), p.Signature); err != nil {
+	if err := identity.Verify(c.Author, proposalContext, proposalSignedBytes(site, p.Command), p.Signature); err != nil {
 		return decisions.Command{}, fmt.Errorf("proposal of %s: %w", identity.ShortID(c.Author), err)
 	}
 	return c, nil
 }
 
-func proposalMessage(site Site, cmd []byte) []byte {
+func proposalSignedBytes(site Site, cmd []byte) []byte {
 	b := wire.AppendBytes(nil, site.ID)
 	b = binary.AppendUvarint(b, site.Generation)
 	return append(b, cmd...)
@@ -58,8 +58,8 @@ type proposeRequest struct {
 	Proposal proposal `json:"proposal"`
 }
 
-// verdict is the coordinator's answer.
-type verdict struct {
+// proposeResponse is the coordinator's answer.
+type proposeResponse struct {
 	Version int    `json:"version"`
 	Status  string `json:"status"`
 	Index   uint64 `json:"index,omitempty"`  // committed: of the command; conflict: of the state that conflicts
@@ -71,18 +71,18 @@ const (
 	statusCommitted = "committed"
 	statusConflict  = "conflict"
 	statusRefused   = "refused"
-	statusLater     = "later" // not decided, perhaps undecided for good: ask again with the same ID
+	statusRetry     = "later" // not decided, perhaps undecided for good: ask again with the same ID
 )
 
-func later(format string, args ...any) verdict {
-	return verdict{Version: 1, Status: statusLater, Reason: fmt.Sprintf(format, args...)}
+func retryLater(format string, args ...any) proposeResponse {
+	return proposeResponse{Version: 1, Status: statusRetry, Reason: fmt.Sprintf(format, args...)}
 }
 
-func refuse(err error) verdict {
+func refuse(err error) proposeResponse {
 	var r *RefusedError
 	reason := err.Error()
 	if errors.As(err, &r) {
 		reason = r.Reason
 	}
-	return verdict{Version: 1, Status: statusRefused, Reason: reason}
+	return proposeResponse{Version: 1, Status: statusRefused, Reason: reason}
 }

@@ -16,17 +16,17 @@ import (
 // proposer has the coordinator decide, and passes on what others propose.
 type proposer struct {
 	*local
-	seat   *seat
-	others *others
-	follow *followClient
-	office *office
+	raftNode *raftNode
+	peers    *peerSet
+	follower *followClient
+	leader   *leader
 }
 
 // Propose asks the coordinator to commit t, in the name of this node, and returns the index when the local copy holds
 // it. The request is repeated with the same ID until somebody knows what became of it, so it takes effect once.
 //
 // Errors: ErrConflict (read again, decide again; the local copy then holds what was in the way), ErrRefused,
-// ErrNoQuorum when nobody could say within ctx or Timing.ProposeGiveUp (t may still commit), ErrClosed.
+// ErrNoQuorum when nobody could say within ctx or Timing.ProposeTimeout (t may still commit), ErrClosed.
 func (p *proposer) Propose(ctx context.Context, t decisions.Txn) (uint64, error) {
 	if t.ID == (decisions.TxnID{}) {
 		t.ID = decisions.NewTxnID()
@@ -35,36 +35,36 @@ func (p *proposer) Propose(ctx context.Context, t decisions.Txn) (uint64, error)
 	if err != nil {
 		return 0, fmt.Errorf("propose: %w", &RefusedError{Reason: err.Error()})
 	}
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.ProposeGiveUp)
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.ProposeTimeout)
 	defer cancel()
-	defer context.AfterFunc(p.work.Ctx, cancel)()
+	defer context.AfterFunc(p.tasks.Ctx, cancel)()
 
-	v, via := p.insist(ctx, signed)
+	v, via := p.sendWithRetry(ctx, signed)
 	switch v.Status {
 	case statusCommitted:
-		if err := p.follow.await(ctx, v.Index, via); err != nil {
+		if err := p.follower.waitForIndex(ctx, v.Index, via); err != nil {
 			return 0, fmt.Errorf("propose: committed at %d, but not here yet: %w", v.Index, err)
 		}
 		return v.Index, nil
 	case statusConflict:
 		// An early return only makes the caller decide from old state again.
-		_ = p.follow.await(ctx, v.Index, via)
+		_ = p.follower.waitForIndex(ctx, v.Index, via)
 		return 0, fmt.Errorf("propose: %w on %q", ErrConflict, v.Key)
 	case statusRefused:
 		return 0, fmt.Errorf("propose: %w", &RefusedError{Reason: v.Reason})
 	}
-	if p.work.Ctx.Err() != nil {
+	if p.tasks.Ctx.Err() != nil {
 		return 0, fmt.Errorf("propose: %w", ErrClosed)
 	}
 	return 0, fmt.Errorf("propose: %w (%s)", ErrNoQuorum, v.Reason)
 }
 
-// insist tries until there is a verdict or ctx ends; via is who gave it.
-func (p *proposer) insist(ctx context.Context, signed proposal) (v verdict, via peer.ID) {
+// sendWithRetry tries until there is a verdict or ctx ends; via is who gave it.
+func (p *proposer) sendWithRetry(ctx context.Context, signed proposal) (v proposeResponse, via peer.ID) {
 	for try := 1; ; try++ {
 		changed := p.Changed()
 		v, via = p.attempt(ctx, signed)
-		if v.Status != statusLater {
+		if v.Status != statusRetry {
 			return v, via
 		}
 		// Another coordinator may be there at once, or after an election.
@@ -81,20 +81,20 @@ func (p *proposer) insist(ctx context.Context, signed proposal) (v verdict, via 
 	}
 }
 
-func (p *proposer) attempt(ctx context.Context, signed proposal) (verdict, peer.ID) {
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.ProposeAttempt)
+func (p *proposer) attempt(ctx context.Context, signed proposal) (proposeResponse, peer.ID) {
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.ProposeAttemptTimeout)
 	defer cancel()
-	if p.seat.IsCoordinator() {
-		return p.office.decide(ctx, signed), p.self()
+	if p.raftNode.IsCoordinator() {
+		return p.leader.commit(ctx, signed), p.self()
 	}
-	last := later("no coordinator is known")
+	last := retryLater("no coordinator is known")
 	for _, to := range p.coordinators() {
 		v, err := p.send(ctx, to, proposeRequest{Version: 1, Site: p.site, Proposal: signed})
 		if err != nil {
-			last = later("%v", err)
+			last = retryLater("%v", err)
 			continue
 		}
-		if v.Status != statusLater {
+		if v.Status != statusRetry {
 			return v, to
 		}
 		last = v
@@ -107,15 +107,15 @@ func (p *proposer) attempt(ctx context.Context, signed proposal) (verdict, peer.
 func (p *proposer) coordinators() []peer.ID {
 	var out []peer.ID
 	self := p.self()
-	if c, ok := p.follow.Coordinator(); ok && c != self {
+	if c, ok := p.follower.Coordinator(); ok && c != self {
 		out = append(out, c)
 	}
-	if p.seat.voting() != nil {
+	if p.raftNode.currentVoter() != nil {
 		return out
 	}
-	rest := p.others.Voters()
+	rest := p.peers.Voters()
 	if len(rest) == 0 {
-		rest = p.others.members()
+		rest = p.peers.members()
 	}
 	rand.Shuffle(len(rest), func(i, j int) { rest[i], rest[j] = rest[j], rest[i] })
 	for _, id := range rest {
@@ -126,37 +126,37 @@ func (p *proposer) coordinators() []peer.ID {
 	return out
 }
 
-func (p *proposer) send(ctx context.Context, to peer.ID, req proposeRequest) (verdict, error) {
-	var v verdict
+func (p *proposer) send(ctx context.Context, to peer.ID, req proposeRequest) (proposeResponse, error) {
+	var v proposeResponse
 	if err := call(ctx, p.cfg.Host, to, protocolPropose, req, &v); err != nil {
-		return verdict{}, fmt.Errorf("ask %s: %w", identity.ShortID(to), err)
+		return proposeResponse{}, fmt.Errorf("ask %s: %w", identity.ShortID(to), err)
 	}
 	switch v.Status {
-	case statusCommitted, statusConflict, statusRefused, statusLater:
+	case statusCommitted, statusConflict, statusRefused, statusRetry:
 		return v, nil
 	}
-	return verdict{}, fmt.Errorf("ask %s: unknown answer %q", identity.ShortID(to), v.Status)
+	return proposeResponse{}, fmt.Errorf("ask %s: unknown answer %q", identity.ShortID(to), v.Status)
 }
 
-// answer answers a proposal of another node.
-func (p *proposer) answer(ctx context.Context, req proposeRequest) verdict {
+// handlePropose answers a proposal of another node.
+func (p *proposer) handlePropose(ctx context.Context, req proposeRequest) proposeResponse {
 	if req.Version != 1 {
 		return refuse(refusedf("unknown version %d of the proposal", req.Version))
 	}
 	if req.Site != p.site {
 		return refuse(refusedf("the proposal is for %v, this is %v", req.Site, p.site))
 	}
-	if p.seat.IsCoordinator() {
-		return p.office.decide(ctx, req.Proposal)
+	if p.raftNode.IsCoordinator() {
+		return p.leader.commit(ctx, req.Proposal)
 	}
-	c, known := p.follow.Coordinator()
+	c, known := p.follower.Coordinator()
 	if !known || c == p.self() || req.Hops > 0 {
-		return later("no coordinator: too few masters are reachable")
+		return retryLater("no coordinator: too few masters are reachable")
 	}
 	req.Hops++
 	v, err := p.send(ctx, c, req)
 	if err != nil {
-		return later("%v", err)
+		return retryLater("%v", err)
 	}
 	return v
 }

@@ -14,10 +14,10 @@ import (
 
 func TestAMemberThatFloodsKeepsNobodyElseFromDeciding(t *testing.T) {
 	s := newSite(t, 3, 3)
-	s.timing.ProposeAttempt = 20 * time.Second // nobody gives up meanwhile
+	s.timing.ProposeAttemptTimeout = 20 * time.Second // nobody gives up meanwhile
 	s.found()
 	c := s.coordinator()
-	s.settled(c.Index())
+	s.waitForIndex(c.Index())
 	var others []*testNode
 	for _, n := range s.nodes {
 		if n != c {
@@ -25,57 +25,57 @@ func TestAMemberThatFloodsKeepsNobodyElseFromDeciding(t *testing.T) {
 		}
 	}
 	flooding, other := others[0], others[1]
-	inHand := func(n *testNode) int { return c.work.inHand.Held(n.id()) }
-	release, ok := c.voting().Turn(t.Context()) // proposals wait for theirs
+	inFlight := func(n *testNode) int { return c.tasks.inFlight.Held(n.id()) }
+	release, ok := c.currentVoter().LockProposals(t.Context()) // proposals wait for theirs
 	require.True(t, ok)
-	txn := dns("flood", "192.0.2.1", 0)
+	txn := dnsTxn("flood", "192.0.2.1", 0)
 	txn.ID = decisions.NewTxnID()
 	p, err := signProposal(flooding.identity, flooding.Site(), txn)
 	require.NoError(t, err)
-	answers := make(chan verdict, 2*maxInHand)
-	for range cap(answers) {
+	responses := make(chan proposeResponse, 2*maxInFlight)
+	for range cap(responses) {
 		go func() {
 			v, err := flooding.send(testContext(t), c.id(),
 				proposeRequest{Version: 1, Site: flooding.Site(), Proposal: p})
 			if err != nil {
-				v = later("%v", err)
+				v = retryLater("%v", err)
 			}
-			answers <- v
+			responses <- v
 		}()
 	}
-	for range cap(answers) - maxInHandOfPeer {
-		require.Contains(t, (<-answers).Reason, "too many")
+	for range cap(responses) - maxInFlightPerPeer {
+		require.Contains(t, (<-responses).Reason, "too many")
 	}
-	require.Equal(t, maxInHandOfPeer, inHand(flooding))
+	require.Equal(t, maxInFlightPerPeer, inFlight(flooding))
 
-	decided := make(chan error, 1)
+	result := make(chan error, 1)
 	go func() {
-		_, err := other.Propose(testContext(t), dns("other", "192.0.2.1", 0))
-		decided <- err
+		_, err := other.Propose(testContext(t), dnsTxn("other", "192.0.2.1", 0))
+		result <- err
 	}()
-	eventually(t, "the other's proposal is in hand", func() bool { return inHand(other) == 1 })
+	eventually(t, "the other's proposal is in hand", func() bool { return inFlight(other) == 1 })
 	release()
-	require.NoError(t, <-decided)
-	for range maxInHandOfPeer {
-		require.NotContains(t, (<-answers).Reason, "too many")
+	require.NoError(t, <-result)
+	for range maxInFlightPerPeer {
+		require.NotContains(t, (<-responses).Reason, "too many")
 	}
 }
 
 // Each of these messages lacks its last byte, which never comes.
 func TestFewUnfinishedProposalsAreHeld(t *testing.T) {
 	s := newSite(t, 3, 3)
-	s.timing.ProposeAttempt = 20 * time.Second // nobody gives up meanwhile
+	s.timing.ProposeAttemptTimeout = 20 * time.Second // nobody gives up meanwhile
 	s.found()
 	c := s.coordinator()
-	s.settled(c.Index())
-	liar := s.nodes[0]
-	if liar == c {
-		liar = s.nodes[1]
+	s.waitForIndex(c.Index())
+	attacker := s.nodes[0]
+	if attacker == c {
+		attacker = s.nodes[1]
 	}
 	const unfinished, size = 100, 512 << 10
 	refused := make(chan error, unfinished)
 	for range unfinished {
-		stream, err := liar.host.Open(testContext(t), c.id(), protocolPropose)
+		stream, err := attacker.host.Open(testContext(t), c.id(), protocolPropose)
 		require.NoError(t, err)
 		// It may be refused by then.
 		_, _ = stream.Write(append(binary.AppendUvarint(nil, size), make([]byte, size-1)...))
@@ -90,7 +90,7 @@ func TestFewUnfinishedProposalsAreHeld(t *testing.T) {
 	}
 	require.Empty(t, refused)
 	for i, n := range s.nodes {
-		_, err := n.Propose(testContext(t), dns(fmt.Sprint("n", i), "192.0.2.1", 0))
+		_, err := n.Propose(testContext(t), dnsTxn(fmt.Sprint("n", i), "192.0.2.1", 0))
 		require.NoError(t, err, "also for the liar")
 	}
 }

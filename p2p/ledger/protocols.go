@@ -19,11 +19,11 @@ const (
 	protocolFollow  = protocol.ID("/muster/follow/1")
 	protocolEnrol   = protocol.ID("/muster/enrol/1")
 	protocolSync    = protocol.ID("/muster/sync/1")
-	protocolMeet    = protocol.ID("/muster/meet/1")
+	protocolMerge   = protocol.ID("/muster/meet/1")
 )
 
-// maxMessage bounds a question or an answer: the largest holds a signed proposal in base64.
-const maxMessage = 512 << 10
+// maxMessageSize bounds a question or an answer: the largest holds a signed proposal in base64.
+const maxMessageSize = 512 << 10
 
 // ProtocolRaft names site and generation, so that a voter of a lower generation cannot even ask for a vote.
 func ProtocolRaft(s Site) protocol.ID {
@@ -33,10 +33,10 @@ func ProtocolRaft(s Site) protocol.ID {
 // streamHandler answers on a stream that ends with it.
 type streamHandler = func(ctx context.Context, s network.Stream) error
 
-// within bounds an answer by the time for which somebody waits for it.
-func within(patience time.Duration, fn streamHandler) streamHandler {
+// withTimeout bounds an answer by the time for which somebody waits for it.
+func withTimeout(timeout time.Duration, fn streamHandler) streamHandler {
 	return func(ctx context.Context, s network.Stream) error {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		deadline, _ := ctx.Deadline()
 		if err := s.SetDeadline(deadline.Add(time.Second)); err != nil {
@@ -47,7 +47,7 @@ func within(patience time.Duration, fn streamHandler) streamHandler {
 }
 
 // call sends one message to a peer and reads one answer.
-func call(ctx context.Context, host Host, to peer.ID, proto protocol.ID, req, answer any) (err error) {
+func call(ctx context.Context, host Host, to peer.ID, proto protocol.ID, req, resp any) (err error) {
 	s, err := host.Open(ctx, to, proto)
 	if err != nil {
 		return err
@@ -68,5 +68,5 @@ func call(ctx context.Context, host Host, to peer.ID, proto protocol.ID, req, an
 	if err := wire.WriteMessage(s, req); err != nil {
 		return err
 	}
-	return wire.ReadMessage(bufio.NewReader(s), maxMessage, answer)
+	return wire.ReadMessage(bufio.NewReader(s), maxMessageSize, resp)
 }

@@ -12,7 +12,7 @@ import (
 func TestOnlyMastersSpeakRaft(t *testing.T) {
 	s := newSite(t, 4, 3).found()
 	master := s.coordinator()
-	s.settled(master.Index())
+	s.waitForIndex(master.Index())
 	reach := func(from *testNode) error {
 		stream, err := from.host.Open(t.Context(), master.id(), ProtocolRaft(master.Site()))
 		if err != nil {
@@ -23,7 +23,7 @@ func TestOnlyMastersSpeakRaft(t *testing.T) {
 			return err
 		}
 		var hello map[string]any
-		return wire.ReadMessage(bufio.NewReader(stream), maxMessage, &hello)
+		return wire.ReadMessage(bufio.NewReader(stream), maxMessageSize, &hello)
 	}
 	for _, n := range s.nodes {
 		switch {

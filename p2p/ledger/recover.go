@@ -22,17 +22,17 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// RecoveryOrder describes a new generation.
-type RecoveryOrder struct {
+// RecoveryOptions describes a new generation.
+type RecoveryOptions struct {
 	// From is the copy that the generation starts with, and Changes are applied to it in the same step.
-	From    Copy
+	From    Snapshot
 	Changes []decisions.Op
-	// Highest is the highest generation that was seen on any node.
-	Highest uint64
+	// HighestGeneration is the highest generation that was seen on any node.
+	HighestGeneration uint64
 	// Record lists the kept and the lost masters. Recover fills in the other fields.
 	Record Recovery
-	// Confirm, if set, signs a confirmation that is stored with the generation.
-	Confirm ed25519.PrivateKey
+	// ConfirmKey, if set, signs a confirmation that is stored with the generation.
+	ConfirmKey ed25519.PrivateKey
 }
 
 // Recover begins a new generation of the site on this node, which is its only voter. Other nodes follow it if they know
@@ -40,17 +40,17 @@ type RecoveryOrder struct {
 //
 // The ledger of this node must be closed. Nothing has happened until the last step, a rename, is on the disk; a power
 // cut before it leaves the ledger as it was, and Recover may be called again.
-func Recover(cfg Config, order RecoveryOrder) (Site, error) {
-	next, err := recoverAs(cfg.filled(), order)
+func Recover(cfg Config, opts RecoveryOptions) (Site, error) {
+	next, err := recoverAs(cfg.withDefaults(), opts)
 	if err != nil {
-		return Site{}, fmt.Errorf("recover %v: %w", order.From.site, err)
+		return Site{}, fmt.Errorf("recover %v: %w", opts.From.site, err)
 	}
 	return next, nil
 }
 
-func recoverAs(cfg Config, order RecoveryOrder) (_ Site, err error) {
-	c := order.From
-	m, unlock, err := openClosed(cfg)
+func recoverAs(cfg Config, opts RecoveryOptions) (_ Site, err error) {
+	c := opts.From
+	m, unlock, err := lockMeta(cfg)
 	if err != nil {
 		return Site{}, err
 	}
@@ -59,41 +59,41 @@ func recoverAs(cfg Config, order RecoveryOrder) (_ Site, err error) {
 		return Site{}, fmt.Errorf("this node is of %v", m.Site)
 	}
 	next := Site{
-		ID: c.site.ID, Generation: generations.Next(max(order.Highest, c.site.Generation, m.Site.Generation, m.Superseded)),
+		ID: c.site.ID, Generation: generations.Next(max(opts.HighestGeneration, c.site.Generation, m.Site.Generation, m.Superseded)),
 	}
 	incarnation, err := founding.Incarnation(cfg.Dir)
 	if err != nil {
 		return Site{}, err
 	}
-	state, err := recovered(cfg.Identity, next, order)
+	state, err := recoveredState(cfg.Identity, next, opts)
 	if err != nil {
 		return Site{}, err
 	}
-	if err := removeUnborn(cfg.Dir, m.Site.Generation); err != nil {
+	if err := removeUncommittedGenerations(cfg.Dir, m.Site.Generation); err != nil {
 		return Site{}, err
 	}
-	if err := bearCopy(cfg, next, state); err != nil {
+	if err := initReplica(cfg, next, state); err != nil {
 		return Site{}, err
 	}
 	self := raft.Server{
 		Suffrage: raft.Voter, ID: voter.ServerID(cfg.Identity.ID(), incarnation),
 		Address: raft.ServerAddress(cfg.Identity.ID().String()),
 	}
-	if err := bearRaft(cfg, dataDir(cfg.Dir, next), self, state); err != nil {
+	if err := initRaft(cfg, dataDir(cfg.Dir, next), self, state); err != nil {
 		return Site{}, err
 	}
 	m.Site, m.Superseded = next, 0
-	m.Voter, m.Bootstrapped, m.Server, m.Founding = true, true, string(self.ID), []raft.Server{self}
+	m.Voter, m.Bootstrapped, m.Server, m.InitialServers = true, true, string(self.ID), []raft.Server{self}
 	if err := writeMeta(cfg.Dir, m); err != nil {
 		return Site{}, err
 	}
-	return next, cfg.reached("ledger.json")
+	return next, cfg.stepDone("ledger.json")
 }
 
-// recovered returns the first state of the generation: the copy's, and on top of
+// recoveredState returns the first state of the generation: the copy's, and on top of
 // it the recovery record and the changes, as one decision of this node.
-func recovered(self *identity.Identity, next Site, order RecoveryOrder) (*decisions.State, error) {
-	c, r := order.From, order.Record
+func recoveredState(self *identity.Identity, next Site, opts RecoveryOptions) (*decisions.State, error) {
+	c, r := opts.From, opts.Record
 	r.Version, r.By, r.ByWorker = 1, self.ID().String(), !slices.Contains(Masters(c.View()), self.ID())
 	r.Site, r.From, r.Generation, r.Index = next.ID, c.site.Generation, next.Generation, c.state.Index()
 	r.SnapshotKey = snapshotKey(c.View())
@@ -105,9 +105,9 @@ func recovered(self *identity.Identity, next Site, order RecoveryOrder) (*decisi
 	if err != nil {
 		return nil, err
 	}
-	t := decisions.Txn{ID: decisions.NewTxnID(), Ops: order.Changes}.Set(recoveryKey(r.Generation), value)
-	if order.Confirm != nil {
-		signature, err := r.Statement().Sign(order.Confirm)
+	t := decisions.Txn{ID: decisions.NewTxnID(), Ops: opts.Changes}.Set(recoveryKey(r.Generation), value)
+	if opts.ConfirmKey != nil {
+		signature, err := r.Statement().Sign(opts.ConfirmKey)
 		if err != nil {
 			return nil, err
 		}
@@ -129,15 +129,15 @@ func recovered(self *identity.Identity, next Site, order RecoveryOrder) (*decisi
 // Adopt makes this node, whose ledger must be closed, a follower in the generation of c. From its first step on the
 // node neither votes nor decides in the old one, whose Raft state stays where nothing reads it. c must come from one
 // of the masters of a valid [Successor]. A power cut leaves the node in the old generation without a vote, or in the new one.
-func Adopt(cfg Config, c Copy) error {
-	if err := adopt(cfg.filled(), c); err != nil {
+func Adopt(cfg Config, c Snapshot) error {
+	if err := adopt(cfg.withDefaults(), c); err != nil {
 		return fmt.Errorf("adopt %v: %w", c.site, err)
 	}
 	return nil
 }
 
-func adopt(cfg Config, c Copy) (err error) {
-	m, unlock, err := openClosed(cfg)
+func adopt(cfg Config, c Snapshot) (err error) {
+	m, unlock, err := lockMeta(cfg)
 	if err != nil {
 		return err
 	}
@@ -145,21 +145,21 @@ func adopt(cfg Config, c Copy) (err error) {
 	if err := yield(cfg, m, c.site); err != nil {
 		return err
 	}
-	if err := removeUnborn(cfg.Dir, m.Site.Generation); err != nil {
+	if err := removeUncommittedGenerations(cfg.Dir, m.Site.Generation); err != nil {
 		return err
 	}
-	if err := bearCopy(cfg, c.site, c.state); err != nil {
+	if err := initReplica(cfg, c.site, c.state); err != nil {
 		return err
 	}
 	m.Site, m.Superseded = c.site, 0
-	m.Voter, m.Bootstrapped, m.Server, m.Founding = false, false, "", nil
-	return errors.Join(writeMeta(cfg.Dir, m), cfg.reached("ledger.json"))
+	m.Voter, m.Bootstrapped, m.Server, m.InitialServers = false, false, "", nil
+	return errors.Join(writeMeta(cfg.Dir, m), cfg.stepDone("ledger.json"))
 }
 
 // Yield is the first step of Adopt, for a valid [Successor] whose copy cannot be fetched yet: the node never votes in
 // its present generation again. The ledger must be closed.
 func Yield(cfg Config, to Site) error {
-	m, unlock, err := openClosed(cfg)
+	m, unlock, err := lockMeta(cfg)
 	if err == nil {
 		err = errors.Join(yield(cfg, m, to), unlock())
 	}
@@ -174,11 +174,11 @@ func yield(cfg Config, m meta, to Site) error {
 		return fmt.Errorf("it does not follow %v", m.Site)
 	}
 	m.Superseded = to.Generation
-	return errors.Join(writeMeta(cfg.Dir, m), cfg.reached("superseded"))
+	return errors.Join(writeMeta(cfg.Dir, m), cfg.stepDone("superseded"))
 }
 
-// openClosed reads what a ledger says of itself and keeps others from opening it.
-func openClosed(cfg Config) (meta, func() error, error) {
+// lockMeta reads what a ledger says of itself and keeps others from opening it.
+func lockMeta(cfg Config) (meta, func() error, error) {
 	m, err := readMeta(cfg.Dir)
 	if err != nil {
 		return meta{}, nil, err
@@ -190,23 +190,23 @@ func openClosed(cfg Config) (meta, func() error, error) {
 	return m, lock.Close, nil
 }
 
-// bearCopy writes the copy of a generation that is not there yet.
-func bearCopy(cfg Config, site Site, s *decisions.State) error {
+// initReplica writes the copy of a generation that is not there yet.
+func initReplica(cfg Config, site Site, s *decisions.State) error {
 	dir := dataDir(cfg.Dir, site)
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
 		return err
 	}
-	var nobody notify.Notifier
-	r, err := replica.Open(dir, site, cfg.disk, &nobody)
+	var unused notify.Notifier
+	r, err := replica.Open(dir, site, cfg.disk, &unused)
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.WriteSnapshot(s), r.Close(), durable.Sync(cfg.Dir), cfg.reached("copy.snapshot"))
+	return errors.Join(r.WriteSnapshot(s), r.Close(), durable.Sync(cfg.Dir), cfg.stepDone("copy.snapshot"))
 }
 
-// bearRaft writes the Raft state of a cluster of one that begins with s: a snapshot, and a term. It is what
+// initRaft writes the Raft state of a cluster of one that begins with s: a snapshot, and a term. It is what
 // raft.RecoverCluster leaves, made without a log: a follower's copy has none.
-func bearRaft(cfg Config, dir string, self raft.Server, s *decisions.State) error {
+func initRaft(cfg Config, dir string, self raft.Server, s *decisions.State) error {
 	dir = filepath.Join(dir, voter.Dir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -230,5 +230,5 @@ func bearRaft(cfg Config, dir string, self raft.Server, s *decisions.State) erro
 		return fmt.Errorf("make Raft log: %w", err)
 	}
 	err = w.SetUint64([]byte(storage.TermKey), 1)
-	return errors.Join(err, w.Close(), durable.Sync(filepath.Dir(dir)), cfg.reached("raft"))
+	return errors.Join(err, w.Close(), durable.Sync(filepath.Dir(dir)), cfg.stepDone("raft"))
 }

@@ -20,18 +20,18 @@ import (
 )
 
 // recover takes the node's ledger through a recovery of c.
-func (n *testNode) recover(c Copy, r Recovery, changes ...decisions.Op) Site {
+func (n *testNode) recover(c Snapshot, r Recovery, changes ...decisions.Op) Site {
 	n.site.t.Helper()
 	n.stop()
-	site, err := Recover(n.config(), RecoveryOrder{From: c, Record: r, Changes: changes})
+	site, err := Recover(n.config(), RecoveryOptions{From: c, Record: r, Changes: changes})
 	require.NoError(n.site.t, err)
 	n.restart()
 	return site
 }
 
-func (n *testNode) copyNow() Copy {
+func (n *testNode) mustSnapshot() Snapshot {
 	n.site.t.Helper()
-	c, err := n.Copy()
+	c, err := n.Snapshot()
 	require.NoError(n.site.t, err)
 	return c
 }
@@ -52,33 +52,33 @@ func (n *testNode) adopt(master *testNode) {
 	require.Len(t, all, 1)
 	require.Equal(t, []peer.ID{master.id()}, all[0].Masters)
 	require.Equal(t, master.Site().Generation, n.Status().Superseded)
-	c, err := FetchCopy(testContext(t), n.host, master.id(), master.Site())
+	c, err := FetchSnapshot(testContext(t), n.host, master.id(), master.Site())
 	require.NoError(t, err)
-	n.adoptCopy(c)
+	n.adoptSnapshot(c)
 }
 
-func (n *testNode) adoptCopy(c Copy) {
+func (n *testNode) adoptSnapshot(c Snapshot) {
 	n.site.t.Helper()
 	n.stop()
 	require.NoError(n.site.t, Adopt(n.config(), c))
 	n.restart()
 }
 
-// worker is a change that takes a node's master role.
-func worker(t *testing.T, n *testNode) decisions.Op {
+// workerOp is a change that takes a node's master role.
+func workerOp(t *testing.T, n *testNode) decisions.Op {
 	t.Helper()
 	v, err := roles.EncodeRecord(roles.RoleRecord{Role: roles.Worker, Reason: "lost"})
 	require.NoError(t, err)
 	return decisions.Op{Key: roles.RoleKey(nodeID(n.id())), Value: v}
 }
 
-// lostMajority is a site of three masters and a worker with a decision, of which
+// newSiteWithoutQuorum is a site of three masters and a worker with a decision, of which
 // two masters lose power for good. The survivor is the first, the worker last.
-func lostMajority(t *testing.T) (s *testSite, survivor, worker *testNode, lost []*testNode) {
+func newSiteWithoutQuorum(t *testing.T) (s *testSite, survivor, worker *testNode, lost []*testNode) {
 	s = newSite(t, 4, 3).found()
-	index, err := s.coordinator().Propose(testContext(t), dns("before", "10.0.0.1", 0))
+	index, err := s.coordinator().Propose(testContext(t), dnsTxn("before", "10.0.0.1", 0))
 	require.NoError(t, err)
-	s.settled(index)
+	s.waitForIndex(index)
 	lost = s.nodes[1:3]
 	for _, n := range lost {
 		n.stop()
@@ -87,16 +87,16 @@ func lostMajority(t *testing.T) (s *testSite, survivor, worker *testNode, lost [
 }
 
 func TestS7RecoveryGoesOnFromTheSurvivorAndTheLostMastersGiveWay(t *testing.T) {
-	s, survivor, follower, lost := lostMajority(t)
-	before, changes := survivor.List(""), []decisions.Op{worker(t, lost[0]), worker(t, lost[1])}
-	next := survivor.recover(survivor.copyNow(), Recovery{
+	s, survivor, follower, lost := newSiteWithoutQuorum(t)
+	before, changes := survivor.List(""), []decisions.Op{workerOp(t, lost[0]), workerOp(t, lost[1])}
+	next := survivor.recover(survivor.mustSnapshot(), Recovery{
 		Kept: []string{survivor.id().String()}, Lost: []string{lost[0].id().String(), lost[1].id().String()},
 	}, changes...)
 	require.Equal(t, uint64(1), generations.Number(next.Generation))
 
 	// It decides at once, alone, with all that was decided before.
 	require.Equal(t, survivor, s.coordinator())
-	index, err := survivor.Propose(testContext(t), dns("after", "10.0.0.2", 0))
+	index, err := survivor.Propose(testContext(t), dnsTxn("after", "10.0.0.2", 0))
 	require.NoError(t, err)
 	for _, e := range before {
 		now, ok := survivor.View().Get(e.Key)
@@ -115,75 +115,75 @@ func TestS7RecoveryGoesOnFromTheSurvivorAndTheLostMastersGiveWay(t *testing.T) {
 	for _, n := range append(lost, follower) {
 		n.adopt(survivor)
 		require.Equal(t, next, n.Site())
-		require.Nil(t, n.voting(), "it votes no more")
+		require.Nil(t, n.currentVoter(), "it votes no more")
 	}
-	s.settled(index)
+	s.waitForIndex(index)
 	for _, n := range append(lost, follower) {
 		require.Equal(t, survivor.List(""), n.List(""))
 		// What it voted with is set aside and not deleted.
 		if n != follower {
 			require.DirExists(t, filepath.Join(n.dir, voter.Dir))
 		}
-		_, err := n.Propose(testContext(t), dns("x", "10.0.0.1", 0))
+		_, err := n.Propose(testContext(t), dnsTxn("x", "10.0.0.1", 0))
 		require.ErrorIs(t, err, ErrRefused, "a worker now")
 	}
 }
 
 func TestRecoveryWorksFromAFollowersCopy(t *testing.T) { // S3
 	s := newSite(t, 3, 1).found()
-	index, err := s.coordinator().Propose(testContext(t), dns("before", "10.0.0.1", 0))
+	index, err := s.coordinator().Propose(testContext(t), dnsTxn("before", "10.0.0.1", 0))
 	require.NoError(t, err)
-	s.settled(index)
+	s.waitForIndex(index)
 	s.nodes[0].stop() // the sole voter, for good
-	heir, other := s.nodes[1], s.nodes[2]
+	successor, other := s.nodes[1], s.nodes[2]
 
-	seen := heir.Survey(testContext(t))
+	seen := successor.Survey(testContext(t))
 	require.Len(t, seen, 2)
-	c, err := FetchCopy(testContext(t), heir.host, other.id(), heir.Site())
+	c, err := FetchSnapshot(testContext(t), successor.host, other.id(), successor.Site())
 	require.NoError(t, err)
 	require.Equal(t, other.List(""), c.View().List(""))
 	v, err := roles.EncodeRecord(roles.RoleRecord{Role: roles.Master})
 	require.NoError(t, err)
-	next := heir.recover(c, Recovery{}, worker(t, s.nodes[0]), decisions.Op{Key: roles.RoleKey(nodeID(heir.id())), Value: v})
-	require.Equal(t, heir, s.coordinator())
-	_, err = heir.Propose(testContext(t), dns("after", "10.0.0.1", 0))
+	next := successor.recover(c, Recovery{}, workerOp(t, s.nodes[0]), decisions.Op{Key: roles.RoleKey(nodeID(successor.id())), Value: v})
+	require.Equal(t, successor, s.coordinator())
+	_, err = successor.Propose(testContext(t), dnsTxn("after", "10.0.0.1", 0))
 	require.NoError(t, err)
 
-	all := other.Successors(testContext(t), []peer.ID{heir.id()}, heir.id())
-	require.Equal(t, []Successor{{Generation: next.Generation, By: heir.id(), Valid: true, Masters: []peer.ID{heir.id()}}}, all)
-	other.adoptCopy(heir.copyNow())
-	s.settled(heir.Index())
-	require.Equal(t, heir.List(""), other.List(""))
+	all := other.Successors(testContext(t), []peer.ID{successor.id()}, successor.id())
+	require.Equal(t, []Successor{{Generation: next.Generation, By: successor.id(), Valid: true, Masters: []peer.ID{successor.id()}}}, all)
+	other.adoptSnapshot(successor.mustSnapshot())
+	s.waitForIndex(successor.Index())
+	require.Equal(t, successor.List(""), other.List(""))
 }
 
 func TestS7AfterAPowerCutAtAnyStepOfRecoveryThereIsTheOldGenerationOrTheNew(t *testing.T) {
 	cut := errors.New("power cut")
 	for _, step := range []string{"copy.snapshot", "raft", "ledger.json"} {
 		t.Run(step, func(t *testing.T) {
-			s, survivor, _, _ := lostMajority(t)
-			before, c := survivor.Site(), survivor.copyNow()
+			s, survivor, _, _ := newSiteWithoutQuorum(t)
+			before, c := survivor.Site(), survivor.mustSnapshot()
 			config := survivor.config()
 			survivor.stop()
-			config.step = func(name string) error {
+			config.afterStep = func(name string) error {
 				if name == step {
 					return cut
 				}
 				return nil
 			}
-			_, err := Recover(config, RecoveryOrder{From: c})
+			_, err := Recover(config, RecoveryOptions{From: c})
 			require.ErrorIs(t, err, cut)
 			survivor.restart()
 			if step != "ledger.json" {
 				require.Equal(t, before, survivor.Site(), "as it was")
-				survivor.recover(survivor.copyNow(), Recovery{})
+				survivor.recover(survivor.mustSnapshot(), Recovery{})
 			}
 			require.Equal(t, uint64(1), generations.Number(survivor.Site().Generation))
 			require.Equal(t, survivor, s.coordinator())
-			_, err = survivor.Propose(testContext(t), dns("after", "10.0.0.2", 0))
+			_, err = survivor.Propose(testContext(t), dnsTxn("after", "10.0.0.2", 0))
 			require.NoError(t, err)
-			folders, err := filepath.Glob(filepath.Join(survivor.dir, generationPrefix+"*"))
+			dirs, err := filepath.Glob(filepath.Join(survivor.dir, generationPrefix+"*"))
 			require.NoError(t, err)
-			require.Len(t, folders, 1, "nothing is left of what was cut")
+			require.Len(t, dirs, 1, "nothing is left of what was cut")
 		})
 	}
 }
@@ -192,16 +192,16 @@ func TestS7AfterAPowerCutAtAnyStepOfGivingWayANodeNeverVotesAgain(t *testing.T) 
 	cut := errors.New("power cut")
 	for _, step := range []string{"superseded", "copy.snapshot", "ledger.json"} {
 		t.Run(step, func(t *testing.T) {
-			s, survivor, follower, lost := lostMajority(t)
+			s, survivor, follower, lost := newSiteWithoutQuorum(t)
 			follower.stop()
-			next := survivor.recover(survivor.copyNow(), Recovery{}, worker(t, lost[0]), worker(t, lost[1]))
+			next := survivor.recover(survivor.mustSnapshot(), Recovery{}, workerOp(t, lost[0]), workerOp(t, lost[1]))
 			s.coordinator()
 			n := lost[0]
 			n.restart()
-			c := survivor.copyNow()
+			c := survivor.mustSnapshot()
 			config := n.config()
 			n.stop()
-			config.step = func(name string) error {
+			config.afterStep = func(name string) error {
 				if name == step {
 					return cut
 				}
@@ -209,8 +209,8 @@ func TestS7AfterAPowerCutAtAnyStepOfGivingWayANodeNeverVotesAgain(t *testing.T) 
 			}
 			require.ErrorIs(t, Adopt(config, c), cut)
 			n.restart()
-			require.NoError(t, n.Vote(step == "ledger.json"))
-			require.Equal(t, step == "ledger.json", n.voting() != nil)
+			require.NoError(t, n.SetVoter(step == "ledger.json"))
+			require.Equal(t, step == "ledger.json", n.currentVoter() != nil)
 			if step != "ledger.json" {
 				require.True(t, n.Status().Yielded)
 				require.Equal(t, next.Generation, n.Status().Superseded)
@@ -221,17 +221,17 @@ func TestS7AfterAPowerCutAtAnyStepOfGivingWayANodeNeverVotesAgain(t *testing.T) 
 			}
 			require.Equal(t, next, n.Site())
 			require.False(t, n.Status().Yielded)
-			s.settled(survivor.Index())
+			s.waitForIndex(survivor.Index())
 		})
 	}
 }
 
 func TestTwoRecoveriesOfOneGenerationKeepApart(t *testing.T) {
-	s, survivor, _, lost := lostMajority(t)
-	one := survivor.recover(survivor.copyNow(), Recovery{})
+	s, survivor, _, lost := newSiteWithoutQuorum(t)
+	one := survivor.recover(survivor.mustSnapshot(), Recovery{})
 	other := lost[0]
 	other.restart()
-	two := other.recover(other.copyNow(), Recovery{})
+	two := other.recover(other.mustSnapshot(), Recovery{})
 	require.NotEqual(t, one, two)
 	require.False(t, generations.Supersedes(one.Generation, two.Generation))
 	require.False(t, generations.Supersedes(two.Generation, one.Generation))
@@ -241,24 +241,24 @@ func TestTwoRecoveriesOfOneGenerationKeepApart(t *testing.T) {
 
 	// An operator ends it: one more recovery, above both.
 	eventually(t, "each decides for itself", func() bool { return survivor.IsCoordinator() && other.IsCoordinator() })
-	survivor.recover(survivor.copyNow(), Recovery{})
+	survivor.recover(survivor.mustSnapshot(), Recovery{})
 	other.adopt(survivor)
 	require.Len(t, Recoveries(other.View()), 2)
 }
 
 func TestARecoveryChangesNothingWhereTheLedgerIsOpenOrAnothers(t *testing.T) {
-	s, survivor, _, _ := lostMajority(t)
-	c := survivor.copyNow()
-	_, err := Recover(survivor.config(), RecoveryOrder{From: c})
+	s, survivor, _, _ := newSiteWithoutQuorum(t)
+	c := survivor.mustSnapshot()
+	_, err := Recover(survivor.config(), RecoveryOptions{From: c})
 	require.ErrorContains(t, err, "in use by another process")
-	stranger := s.add("elsewhere")
-	stranger.join(Site{ID: "another"})
-	config := stranger.config()
-	stranger.stop()
-	_, err = Recover(config, RecoveryOrder{From: c})
+	outsider := s.addNode("elsewhere")
+	outsider.join(Site{ID: "another"})
+	config := outsider.config()
+	outsider.stop()
+	_, err = Recover(config, RecoveryOptions{From: c})
 	require.ErrorContains(t, err, "this node is of")
 	require.Error(t, Adopt(config, c))
-	_, err = os.Stat(filepath.Join(stranger.dir, generationPrefix+"1"))
+	_, err = os.Stat(filepath.Join(outsider.dir, generationPrefix+"1"))
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
@@ -272,15 +272,15 @@ func TestNoClaimOfAGenerationLeavesNoneToMint(t *testing.T) {
 }
 
 func TestTheHighestGenerationSeenIsTheFloorOfTheNext(t *testing.T) {
-	_, survivor, _, _ := lostMajority(t)
-	c := survivor.copyNow()
+	_, survivor, _, _ := newSiteWithoutQuorum(t)
+	c := survivor.mustSnapshot()
 	config := survivor.config()
 	survivor.stop()
-	next, err := Recover(config, RecoveryOrder{From: c, Highest: 7 << 32})
+	next, err := Recover(config, RecoveryOptions{From: c, HighestGeneration: 7 << 32})
 	require.NoError(t, err)
 	require.Equal(t, uint64(8), generations.Number(next.Generation))
-	require.Equal(t, "8-", generations.Spell(next.Generation)[:2])
-	require.Equal(t, "0", generations.Spell(0))
+	require.Equal(t, "8-", generations.Format(next.Generation)[:2])
+	require.Equal(t, "0", generations.Format(0))
 	survivor.restart()
 	_, err = Join(survivor.config(), Site{ID: next.ID})
 	require.ErrorContains(t, err, "newer than")
@@ -288,13 +288,13 @@ func TestTheHighestGenerationSeenIsTheFloorOfTheNext(t *testing.T) {
 
 func TestANodeThatDoesNotAnswerIsLeftOutOfASurvey(t *testing.T) {
 	s := newSite(t, 2, 1).found()
-	s.settled(s.coordinator().Index())
-	mute := s.nodes[1]
-	mute.host.Unhandle(protocolFollow)
-	mute.host.Handle(protocolFollow, p2p.AccessMember, func(s network.Stream) { _ = s.Reset() })
+	s.waitForIndex(s.coordinator().Index())
+	unresponsive := s.nodes[1]
+	unresponsive.host.Unhandle(protocolFollow)
+	unresponsive.host.Handle(protocolFollow, p2p.AccessMember, func(s network.Stream) { _ = s.Reset() })
 	seen := s.nodes[0].Survey(testContext(t))
 	require.Len(t, seen, 1)
 	require.Equal(t, s.nodes[0].id(), seen[0].Node)
-	_, err := FetchCopy(testContext(t), s.nodes[0].host, mute.id(), s.nodes[0].Site())
+	_, err := FetchSnapshot(testContext(t), s.nodes[0].host, unresponsive.id(), s.nodes[0].Site())
 	require.Error(t, err)
 }

@@ -44,7 +44,7 @@ func recoveryKey(generation uint64) string {
 	return roles.PrefixRecovery + strconv.FormatUint(generations.Number(generation), 10)
 }
 
-func (r Recovery) message() []byte {
+func (r Recovery) signedBytes() []byte {
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	fields := []string{r.Site, number(r.From), number(r.Generation), number(r.Index), r.By, fmt.Sprint(len(r.Kept))}
 	return identity.SignedFields(append(append(fields, r.Kept...), r.Lost...)...)
@@ -54,9 +54,9 @@ func (r Recovery) message() []byte {
 func (r Recovery) verify() (peer.ID, error) {
 	id, valid := identity.Parse(r.By)
 	if !valid {
-		return "", fmt.Errorf("recovery as generation %s: %q is not a peer ID", generations.Spell(r.Generation), r.By)
+		return "", fmt.Errorf("recovery as generation %s: %q is not a peer ID", generations.Format(r.Generation), r.By)
 	}
-	return id, identity.Verify(id, recoveryContext, r.message(), r.Signature)
+	return id, identity.Verify(id, recoveryContext, r.signedBytes(), r.Signature)
 }
 
 // Statement returns what a key signs to confirm the recovery.
@@ -93,18 +93,18 @@ func Recoveries(v decisions.View) []Recovery {
 	return out
 }
 
-// Copy is the decisions of a site at one index, in one generation, as some node had them.
-type Copy struct {
+// Snapshot is the decisions of a site at one index, in one generation, as some node had them.
+type Snapshot struct {
 	site  Site
 	state *decisions.State
 }
 
 // View returns the decisions.
-func (c Copy) View() decisions.View { return c.state.View() }
+func (c Snapshot) View() decisions.View { return c.state.View() }
 
 // signRecovery returns the record as it is stored.
 func signRecovery(self *identity.Identity, r Recovery) (value []byte, err error) {
-	if r.Signature, err = self.Sign(recoveryContext, r.message()); err != nil {
+	if r.Signature, err = self.Sign(recoveryContext, r.signedBytes()); err != nil {
 		return nil, err
 	}
 	return json.Marshal(r)

@@ -19,7 +19,7 @@ type Successor struct {
 	By peer.ID
 	// Valid reports whether this node must follow it: a master started it, or it is confirmed.
 	Valid bool
-	// Masters are the peers that may supply its copy (see FetchCopy). It is empty unless the generation is valid.
+	// Masters are the peers that may supply its copy (see FetchSnapshot). It is empty unless the generation is valid.
 	Masters []peer.ID
 }
 
@@ -28,35 +28,35 @@ type Successor struct {
 // left out. Generations that the node confirmed has started are valid; the zero ID confirms none.
 //
 // With the zero ID, Status reports this node as superseded from the first valid answer on.
-func (c *copies) Successors(ctx context.Context, peers []peer.ID, confirmed peer.ID) []Successor {
-	own, _ := c.others.anchor()
-	keys := sync.OnceValue(func() []ssh.PublicKey { return c.trustedKeys(snapshotKey(c.View())) })
+func (sv *surveyor) Successors(ctx context.Context, peers []peer.ID, confirmed peer.ID) []Successor {
+	own, _ := sv.peers.anchor()
+	keys := sync.OnceValue(func() []ssh.PublicKey { return sv.trustedKeys(snapshotKey(sv.View())) })
 	isConfirmed := func(r confirmedRecovery) bool {
-		return (confirmed != "" && r.By == confirmed.String()) || r.confirmedBy(keys())
+		return (confirmed != "" && r.By == confirmed.String()) || r.isConfirmedBy(keys())
 	}
 	var mu sync.Mutex
 	var all []Successor
-	c.probeAll(ctx, peers, own, func(id peer.ID, status followStatus) {
-		found, shown := c.verifySuccessor(own, id, status, isConfirmed)
-		if !shown {
+	sv.probeAll(ctx, peers, own, func(id peer.ID, status followStatus) {
+		found, ok := sv.verifySuccessor(own, id, status, isConfirmed)
+		if !ok {
 			return
 		}
 		mu.Lock()
 		defer mu.Unlock()
 		all = withSuccessor(all, found)
 		if all[0].Valid && confirmed == "" {
-			c.superseded.Store(all[0].Generation)
+			sv.superseded.Store(all[0].Generation)
 		}
 	})
 	return all
 }
 
 // verifySuccessor returns the generation in a peer's status, and false if it is not a higher one with a signed recovery.
-func (c *copies) verifySuccessor(
+func (sv *surveyor) verifySuccessor(
 	own anchor, from peer.ID, status followStatus, confirmed func(confirmedRecovery) bool,
 ) (Successor, bool) {
 	recoveries := status.Chain.Recoveries
-	if !generations.Supersedes(status.Site.Generation, c.site.Generation) || len(recoveries) == 0 {
+	if !generations.Supersedes(status.Site.Generation, sv.site.Generation) || len(recoveries) == 0 {
 		return Successor{}, false
 	}
 	last := recoveries[len(recoveries)-1]
@@ -65,7 +65,7 @@ func (c *copies) verifySuccessor(
 		return Successor{}, false
 	}
 	proven := own.extend(status.Chain, confirmed)
-	c.others.noteProven(proven)
+	sv.peers.recordProven(proven)
 	found := Successor{Generation: last.Generation, By: by, Valid: slices.Contains(proven.recoveries, last.Statement())}
 	if found.Valid && slices.Contains(proven.masters, from) {
 		found.Masters = []peer.ID{from}

@@ -13,49 +13,49 @@ type syncRequest struct {
 	Site    Site `json:"site"`
 }
 
-type syncAnswer struct {
-	Version int    `json:"version"`
-	Index   uint64 `json:"index,omitempty"`
-	Later   string `json:"later,omitempty"` // why nothing can be said
+type syncResponse struct {
+	Version     int    `json:"version"`
+	Index       uint64 `json:"index,omitempty"`
+	RetryReason string `json:"later,omitempty"` // why nothing can be said
 }
 
 // Sync returns nil when the local copy holds everything that was decided before Sync was called. A majority of the
 // masters has then confirmed, after the call, who coordinates; nothing is written. It is what a lease rests on: what
 // the copy says after Sync was still true when Sync was called.
 //
-// Errors: ErrNoQuorum when nobody could say within ctx or Timing.ProposeAttempt, ErrClosed.
+// Errors: ErrNoQuorum when nobody could say within ctx or Timing.ProposeAttemptTimeout, ErrClosed.
 func (p *proposer) Sync(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.ProposeAttempt)
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.ProposeAttemptTimeout)
 	defer cancel()
-	defer context.AfterFunc(p.work.Ctx, cancel)()
-	if p.seat.IsCoordinator() {
-		index, err := p.office.confirm(ctx)
+	defer context.AfterFunc(p.tasks.Ctx, cancel)()
+	if p.raftNode.IsCoordinator() {
+		index, err := p.leader.readIndex(ctx)
 		if err != nil {
 			return fmt.Errorf("sync: %w", err)
 		}
-		return p.caughtUp(ctx, index)
+		return p.waitCaughtUp(ctx, index)
 	}
-	c, known := p.follow.Coordinator()
+	c, known := p.follower.Coordinator()
 	if !known || c == p.self() {
 		return fmt.Errorf("sync: %w (no coordinator is known)", ErrNoQuorum)
 	}
-	var a syncAnswer
-	if err := call(ctx, p.cfg.Host, c, protocolSync, syncRequest{Version: 1, Site: p.site}, &a); err != nil {
+	var resp syncResponse
+	if err := call(ctx, p.cfg.Host, c, protocolSync, syncRequest{Version: 1, Site: p.site}, &resp); err != nil {
 		return fmt.Errorf("sync: %w (ask %s: %w)", ErrNoQuorum, identity.ShortID(c), err)
 	}
-	if a.Version != 1 || a.Later != "" {
-		return fmt.Errorf("sync: %w (%s: %.200s)", ErrNoQuorum, identity.ShortID(c), a.Later)
+	if resp.Version != 1 || resp.RetryReason != "" {
+		return fmt.Errorf("sync: %w (%s: %.200s)", ErrNoQuorum, identity.ShortID(c), resp.RetryReason)
 	}
-	return p.caughtUp(ctx, a.Index)
+	return p.waitCaughtUp(ctx, resp.Index)
 }
 
-func (p *proposer) caughtUp(ctx context.Context, index uint64) error {
-	if c, ok := p.follow.Coordinator(); ok {
-		if err := p.follow.await(ctx, index, c); err == nil {
+func (p *proposer) waitCaughtUp(ctx context.Context, index uint64) error {
+	if c, ok := p.follower.Coordinator(); ok {
+		if err := p.follower.waitForIndex(ctx, index, c); err == nil {
 			return nil
 		}
 	}
-	if p.work.Ctx.Err() != nil {
+	if p.tasks.Ctx.Err() != nil {
 		return fmt.Errorf("sync: %w", ErrClosed)
 	}
 	if p.Index() >= index {
@@ -64,14 +64,14 @@ func (p *proposer) caughtUp(ctx context.Context, index uint64) error {
 	return fmt.Errorf("sync: %w (decision %d is not here yet)", ErrNoQuorum, index)
 }
 
-// answerSync answers Sync of another node.
-func (p *proposer) answerSync(ctx context.Context, req syncRequest) syncAnswer {
+// handleSync answers Sync of another node.
+func (p *proposer) handleSync(ctx context.Context, req syncRequest) syncResponse {
 	if req.Version != 1 || req.Site != p.site {
-		return syncAnswer{Version: 1, Later: fmt.Sprintf("the question is for %v, this is %v", req.Site, p.site)}
+		return syncResponse{Version: 1, RetryReason: fmt.Sprintf("the question is for %v, this is %v", req.Site, p.site)}
 	}
-	index, err := p.office.confirm(ctx)
+	index, err := p.leader.readIndex(ctx)
 	if err != nil {
-		return syncAnswer{Version: 1, Later: err.Error()}
+		return syncResponse{Version: 1, RetryReason: err.Error()}
 	}
-	return syncAnswer{Version: 1, Index: index}
+	return syncResponse{Version: 1, Index: index}
 }

@@ -20,7 +20,7 @@ func TestAfterSyncTheCopyHoldsWhatWasDecidedBefore(t *testing.T) {
 		var index uint64
 		eventually(t, "a decision", func() (done bool) {
 			var err error
-			index, err = c.Propose(testContext(t), dns("a", "10.0.0.1", c.View().IndexOf(roles.DNSKey("a"))))
+			index, err = c.Propose(testContext(t), dnsTxn("a", "10.0.0.1", c.View().IndexOf(roles.DNSKey("a"))))
 			return err == nil
 		})
 		eventually(t, "it is in sync", func() bool { return n.Sync(testContext(t)) == nil })
@@ -32,7 +32,7 @@ func TestAfterSyncTheCopyHoldsWhatWasDecidedBefore(t *testing.T) {
 // nothing about what is decided.
 func TestSyncNeedsAMajorityOfTheMasters(t *testing.T) {
 	s := newSite(t, 4, 3)
-	s.timing.ProposeAttempt = time.Second
+	s.timing.ProposeAttemptTimeout = time.Second
 	s.found()
 	c := s.coordinator()
 	s.net.Isolate(c.id())

@@ -13,9 +13,9 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-// vector fixes one encoding for ever. The file is what other implementations,
+// checkVector fixes one encoding for ever. The file is what other implementations,
 // and later versions of this one, are checked against. With UPDATE=1 it is written anew.
-func vector(t *testing.T, name string, got any) {
+func checkVector(t *testing.T, name string, got any) {
 	t.Helper()
 	b, err := json.MarshalIndent(got, "", "  ")
 	require.NoError(t, err)
@@ -36,7 +36,7 @@ func testID(n int) decisions.TxnID {
 	return id
 }
 
-func encoded(t require.TestingT, author peer.ID, txn decisions.Txn) []byte {
+func encodeCommand(t require.TestingT, author peer.ID, txn decisions.Txn) []byte {
 	b, err := decisions.EncodeCommand(decisions.Command{Author: author, Txn: txn})
 	require.NoError(t, err)
 	return b

@@ -25,14 +25,14 @@ func TestMessagesOfTheWireAreAsDocumented(t *testing.T) {
 		Version: 1, Site: Site{ID: "s", Generation: 2}, Index: 9, Coordinator: "c", Voter: true,
 	})
 	require.NoError(t, err)
-	cmd := encoded(t, "A", decisions.Txn{ID: testID(1)}.If("k", 2).Set("k", []byte("v")))
+	cmd := encodeCommand(t, "A", decisions.Txn{ID: testID(1)}.If("k", 2).Set("k", []byte("v")))
 	var request bytes.Buffer
 	require.NoError(t, wire.WriteMessage(&request, followRequest{Version: 1, Site: Site{ID: "s", Generation: 2}, Index: 9}))
-	vector(t, "wire", map[string]string{
+	checkVector(t, "wire", map[string]string{
 		"follow request":   hex.EncodeToString(request.Bytes()),
 		"status block":     hex.EncodeToString(status),
 		"commands block":   hex.EncodeToString(encodeCommands([]replica.Command{{Prev: 3, Index: 300, Data: cmd}})),
-		"proposal message": hex.EncodeToString(proposalMessage(Site{ID: "s", Generation: 2}, cmd)),
+		"proposal message": hex.EncodeToString(proposalSignedBytes(Site{ID: "s", Generation: 2}, cmd)),
 	})
 }
 
@@ -50,10 +50,10 @@ func TestProposalIsWorthNothingElsewhereOrChanged(t *testing.T) {
 		_, err := p.verify(s)
 		require.ErrorIs(t, err, identity.ErrBadSignature)
 	}
-	forged := proposal{Command: encoded(t, other.ID(), txn), Signature: p.Signature}
+	forged := proposal{Command: encodeCommand(t, other.ID(), txn), Signature: p.Signature}
 	_, err = forged.verify(site)
 	require.ErrorIs(t, err, identity.ErrBadSignature)
-	forged = proposal{Command: encoded(t, id.ID(), txn.Set("l", nil)), Signature: p.Signature}
+	forged = proposal{Command: encodeCommand(t, id.ID(), txn.Set("l", nil)), Signature: p.Signature}
 	_, err = forged.verify(site)
 	require.ErrorIs(t, err, identity.ErrBadSignature)
 }
@@ -62,20 +62,20 @@ func TestCoordinatorRefusesWhatItMayNotTake(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c, worker := s.nodes[0], s.nodes[1]
 	s.coordinator()
-	s.settled(c.Index())
-	_, err := worker.Propose(testContext(t), dns("a", "10.0.0.1", 0))
+	s.waitForIndex(c.Index())
+	_, err := worker.Propose(testContext(t), dnsTxn("a", "10.0.0.1", 0))
 	require.ErrorIs(t, err, ErrRefused)
 	require.ErrorContains(t, err, "not a master")
 	_, err = c.Propose(testContext(t), decisions.Txn{})
 	require.ErrorIs(t, err, ErrRefused)
 
 	// A worker that signs in the coordinator's name.
-	txn := dns("a", "10.0.0.1", 0)
+	txn := dnsTxn("a", "10.0.0.1", 0)
 	txn.ID = decisions.NewTxnID()
 	p, err := signProposal(worker.identity, c.Site(), txn)
 	require.NoError(t, err)
-	p.Command = encoded(t, c.id(), txn)
-	for why, req := range map[string]proposeRequest{
+	p.Command = encodeCommand(t, c.id(), txn)
+	for reason, req := range map[string]proposeRequest{
 		"signature":       {Version: 1, Site: c.Site(), Proposal: p},
 		"unknown version": {Version: 2, Site: c.Site(), Proposal: p},
 		"this is":         {Version: 1, Site: Site{ID: "other"}, Proposal: p},
@@ -84,9 +84,9 @@ func TestCoordinatorRefusesWhatItMayNotTake(t *testing.T) {
 		v, err := worker.send(testContext(t), c.id(), req)
 		require.NoError(t, err)
 		require.Equal(t, statusRefused, v.Status)
-		require.Contains(t, v.Reason, why)
+		require.Contains(t, v.Reason, reason)
 	}
-	var v verdict
+	var v proposeResponse
 	require.Error(t, call(testContext(t), worker.host, c.id(), protocolPropose, strings.Repeat("x", 512<<10), &v))
 	require.Len(t, c.List(""), 2)
 }
@@ -115,15 +115,15 @@ func TestDescriptionOfTheLedgerIsChecked(t *testing.T) {
 	require.ErrorContains(t, err, "holds")
 	_, err = Join(n.config(), Site{})
 	require.Error(t, err)
-	stranger := s.add("stranger")
-	_, err = Found(stranger.config(), s.cert)
+	outsider := s.addNode("stranger")
+	_, err = Found(outsider.config(), s.cert)
 	require.ErrorContains(t, err, "not one of the founders")
 }
 
 func FuzzDecodeBlock(f *testing.F) {
 	status, _ := encodeStatus(followStatus{Version: 1})
 	f.Add(status)
-	cmd := encoded(f, "A", decisions.Txn{ID: testID(1)}.Set("k1", []byte{1}))
+	cmd := encodeCommand(f, "A", decisions.Txn{ID: testID(1)}.Set("k1", []byte{1}))
 	f.Add(encodeCommands([]replica.Command{{Prev: 0, Index: 1, Data: cmd}}))
 	f.Add([]byte{blockState, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -141,7 +141,7 @@ func FuzzReadMessage(f *testing.F) {
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0x0f})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var req proposeRequest
-		if wire.ReadMessage(bufio.NewReader(bytes.NewReader(b)), maxMessage, &req) != nil {
+		if wire.ReadMessage(bufio.NewReader(bytes.NewReader(b)), maxMessageSize, &req) != nil {
 			return
 		}
 		_, err := req.Proposal.verify(req.Site)
@@ -162,12 +162,12 @@ func FuzzRecords(f *testing.F) {
 	view := decisions.NewView(1, roles.Entry{Key: roles.KeyGenesis, Value: g, Index: 1})
 	author := Masters(view)[0]
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
-		kept, err := judge(view, author, decisions.Command{Author: author, Txn: decisions.Txn{}.Set(key, value)})
+		kept, err := validateCommand(view, author, decisions.Command{Author: author, Txn: decisions.Txn{}.Set(key, value)})
 		if err != nil {
 			require.ErrorIs(t, err, ErrRefused)
 			return
 		}
-		again, err := judge(view, author, decisions.Command{Author: author, Txn: kept})
+		again, err := validateCommand(view, author, decisions.Command{Author: author, Txn: kept})
 		require.NoError(t, err)
 		require.Equal(t, kept, again)
 	})

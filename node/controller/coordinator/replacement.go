@@ -40,8 +40,8 @@ type Replacement struct {
 type ReplacementLedger interface {
 	site.Proposer
 	site.Asker
-	// KeepVoters lets the masters vote, and says who cannot yet, and why.
-	KeepVoters(ctx context.Context, voters []peer.ID) (late map[peer.ID]string, err error)
+	// ReconcileVoters lets the masters vote, and says who cannot yet, and why.
+	ReconcileVoters(ctx context.Context, voters []peer.ID) (late map[peer.ID]string, err error)
 	Office
 }
 
@@ -67,7 +67,7 @@ func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 	if err != nil {
 		return nil, err
 	}
-	late, err := r.Ledger.KeepVoters(ctx, voters)
+	late, err := r.Ledger.ReconcileVoters(ctx, voters)
 	if err != nil {
 		return nil, err
 	}

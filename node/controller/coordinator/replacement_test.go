@@ -28,7 +28,9 @@ func newLANSite(t *testing.T) *lanSite {
 	return &lanSite{LANSite: controllertest.NewLANSite(t), t: t, cluster: &fakeEtcdCluster{}}
 }
 
-func (s *lanSite) KeepVoters(context.Context, []peer.ID) (map[peer.ID]string, error) { return nil, nil }
+func (s *lanSite) ReconcileVoters(context.Context, []peer.ID) (map[peer.ID]string, error) {
+	return nil, nil
+}
 
 // changeCluster runs one step of the replacement controller on a node's snapshot.
 func (s *lanSite) changeCluster(on string) {

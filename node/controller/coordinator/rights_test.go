@@ -62,7 +62,7 @@ func (l *lawful) let(name string, right roles.Right) {
 }
 
 func (l *lawful) out(name string) {
-	_, err := l.Box.Ledger.Propose(l.t.Context(), decisions.Txn{}.Del(roles.OperatorKey(roles.NodeID("12D3"+name))))
+	_, err := l.Box.Ledger.Propose(l.t.Context(), decisions.Txn{}.Delete(roles.OperatorKey(roles.NodeID("12D3"+name))))
 	require.NoError(l.t, err)
 }
 

@@ -154,5 +154,5 @@ func siteOfAll(b *testing.B, all []speaker) decisions.View {
 // seatOf is that of the one voter.
 type seatOf struct{ *sitetest.Ledger }
 
-func (seatOf) VoteCounts() bool { return true }
-func (seatOf) Vote(bool) error  { return nil }
+func (seatOf) InRaftConfig() bool  { return true }
+func (seatOf) SetVoter(bool) error { return nil }

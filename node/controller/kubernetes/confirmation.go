@@ -53,7 +53,7 @@ func (c *Confirmation) Wait(s *site.Snapshot) string {
 		return ""
 	}
 	patience := askFirst
-	if status.Hearsay > 0 {
+	if status.UnverifiedIndex > 0 {
 		patience = askLonger
 	}
 	left := patience - time.Since(c.begun)
@@ -69,7 +69,7 @@ func (c *Confirmation) Wait(s *site.Snapshot) string {
 
 // confirms tells whether another node has said that this copy lacks nothing. A voter that merely hears its coordinator
 // has not caught up yet, and may find that it was replaced.
-func confirms(s ledger.Status) bool { return s.Quorum && s.Behind == 0 && s.Following != "" }
+func confirms(s ledger.Status) bool { return s.HasQuorum && s.Lag == 0 && s.Upstream != "" }
 
 // MasterNames names the masters in a sentence.
 func MasterNames(state roles.State, name func(roles.NodeID) string) string {

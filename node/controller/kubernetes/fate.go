@@ -275,7 +275,7 @@ func afterRecovery(note Note, recoveries []ledger.Recovery, self string) (deed, 
 		}
 		if !slices.Contains(r.Kept, self) {
 			return wipes, fmt.Sprintf("its data is of ledger generation %s, and the site was recovered as generation %s without it: it wipes before it joins",
-				generations.Spell(note.Generation), generations.Spell(r.Generation))
+				generations.Format(note.Generation), generations.Format(r.Generation))
 		}
 		verdict = resets
 	}

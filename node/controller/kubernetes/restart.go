@@ -80,7 +80,7 @@ func (k *Kubernetes) takeTurn(ctx context.Context, s *site.Snapshot) (begun bool
 	turn := s.Target.Leases[string(s.Self)]
 	ill := turn.Begun && turn.Kind != rollout.ForK3s && !k.Turns.Proved()
 	switch {
-	case !k.Ledger.Status().Quorum:
+	case !k.Ledger.Status().HasQuorum:
 		return false, "the masters cannot decide who is next; it goes on as it is until they can", nil
 	case ill:
 	case turn.Kind != rollout.ForK3s || turn.Begun:

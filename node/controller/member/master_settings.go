@@ -144,7 +144,7 @@ func AddConfiguration(view decisions.View, txn decisions.Txn, slot string, full 
 		return AddSecret(view, txn, name, packedFull, ledger.Masters(view))
 	}
 	for _, e := range view.List(roles.SecretKey(name)) {
-		txn = txn.Del(e.Key)
+		txn = txn.Delete(e.Key)
 	}
 	return txn, nil
 }

@@ -23,8 +23,8 @@ type Seat struct {
 // SeatLedger is what of the ledger it needs; *ledger.Ledger is one.
 type SeatLedger interface {
 	Status() ledger.Status
-	VoteCounts() bool
-	Vote(bool) error
+	InRaftConfig() bool
+	SetVoter(bool) error
 }
 
 // Run takes the seat or leaves it.
@@ -33,13 +33,13 @@ func (c *Seat) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 		return nil, nil // the founding masters vote before there is a role
 	}
 	wanted := slices.Contains(s.State.Voters(), s.Self)
-	if wanted == c.Ledger.Status().Voter || !wanted && !roles.IsRemoved(s.View, s.Self) && c.Ledger.VoteCounts() {
+	if wanted == c.Ledger.Status().Voter || !wanted && !roles.IsRemoved(s.View, s.Self) && c.Ledger.InRaftConfig() {
 		return nil, nil
 	}
 	if third := s.State.ThirdVote; wanted && third.Placed() && !third.Kept && len(s.State.Holders()) == 2 {
 		return []string{"this master votes on decisions once there is a third vote"}, nil
 	}
-	if err := c.Ledger.Vote(wanted); err != nil {
+	if err := c.Ledger.SetVoter(wanted); err != nil {
 		return nil, err
 	}
 	what := "this node votes on decisions"
@@ -61,8 +61,8 @@ type Handover struct {
 
 // HandoverLedger is what of the ledger it needs; *ledger.Ledger is one.
 type HandoverLedger interface {
-	Rewrite()
-	Leads() bool
+	RetryWrite()
+	IsLeader() bool
 	Status() ledger.Status
 	TransferLeadership(ctx context.Context, to peer.ID) error
 }
@@ -72,9 +72,9 @@ const handoverTimeout = 10 * time.Second
 
 // Run hands over if need be.
 func (h *Handover) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	h.Ledger.Rewrite()
+	h.Ledger.RetryWrite()
 	status := h.Ledger.Status()
-	if status.Problem == nil || !h.Ledger.Leads() || len(status.Voters) < 2 {
+	if status.WriteErr == nil || !h.Ledger.IsLeader() || len(status.Voters) < 2 {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
@@ -83,8 +83,8 @@ func (h *Handover) Run(ctx context.Context, s *site.Snapshot) ([]string, error) 
 	others := slices.DeleteFunc(slices.Clone(status.Voters), func(id peer.ID) bool { return site.NodeID(id) == s.Self })
 	h.tries++
 	if err := h.Ledger.TransferLeadership(ctx, others[h.tries%len(others)]); err != nil {
-		return nil, fmt.Errorf("this node cannot write (%w) and nobody takes its office over: %w", status.Problem, err)
+		return nil, fmt.Errorf("this node cannot write (%w) and nobody takes its office over: %w", status.WriteErr, err)
 	}
-	h.Event("coordinator", "this node handed its office over", status.Problem.Error())
+	h.Event("coordinator", "this node handed its office over", status.WriteErr.Error())
 	return nil, nil
 }

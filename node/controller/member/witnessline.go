@@ -32,7 +32,7 @@ func (k *Secrets) WitnessLine(s *site.Snapshot) (string, error) {
 func AddWitnessLine(view decisions.View, txn decisions.Txn, line string) (decisions.Txn, error) {
 	if line == "" {
 		if key := roles.SecretKey(roles.SecretWitness); view.IndexOf(key) > 0 {
-			txn = txn.If(key, view.IndexOf(key)).Del(key)
+			txn = txn.If(key, view.IndexOf(key)).Delete(key)
 		}
 		return txn, nil
 	}

@@ -40,9 +40,9 @@ type Ending struct {
 type EndingLedger interface {
 	View() decisions.View
 	Claim() ledger.Claim
-	Meet(ctx context.Context, via peer.ID) (ledger.Claim, *roles.End, error)
-	AskToStand(ctx context.Context, via peer.ID, asked bool) error
-	Settle(ctx context.Context) error
+	QuerySite(ctx context.Context, via peer.ID) (ledger.Claim, *roles.End, error)
+	RequestMerge(ctx context.Context, via peer.ID, asked bool) error
+	EndMergeGracePeriod(ctx context.Context) error
 	Propose(ctx context.Context, t decisions.Txn) (uint64, error)
 }
 
@@ -77,7 +77,7 @@ func (e *Ending) Grow(ctx context.Context, office time.Duration) error {
 }
 
 func (e *Ending) settle(ctx context.Context, why string) error {
-	if err := e.Ledger.Settle(ctx); err != nil {
+	if err := e.Ledger.EndMergeGracePeriod(ctx); err != nil {
 		return fmt.Errorf("settle the site: %w", err)
 	}
 	e.Stays(why)
@@ -129,7 +129,7 @@ func (e *Ending) Meet(
 			return "", errors.Join(e.settle(ctx, "somebody uses its cluster: "+roles.Enumerate(made)), e.Open(ctx, state))
 		}
 	}
-	if err := e.Ledger.AskToStand(ctx, via, false); err != nil {
+	if err := e.Ledger.RequestMerge(ctx, via, false); err != nil {
 		return why("that site has to agree: " + sanitize.Line(err.Error())), e.Open(ctx, state)
 	}
 	if Began(state) && !lookLast {

@@ -50,11 +50,11 @@ type Meeting struct {
 // MeetingLedger is what of the ledger it needs; *ledger.Ledger is one.
 type MeetingLedger interface {
 	EndingLedger
-	Ended() (roles.End, bool)
-	Believes(roles.End) bool
-	SignEnd(ctx context.Context) error
-	KnowsEnd(ctx context.Context, via peer.ID, site string) bool
-	EnrolElsewhere(ctx context.Context, via peer.ID, r ledger.EnrolmentRequest, end roles.End) (ledger.Site, error)
+	Merged() (roles.End, bool)
+	VerifyMerge(roles.End) bool
+	SignMerge(ctx context.Context) error
+	HasAbsorbed(ctx context.Context, via peer.ID, site string) bool
+	EnrolAfterMerge(ctx context.Context, via peer.ID, r ledger.EnrolmentRequest, end roles.End) (ledger.Site, error)
 }
 
 // Ended tells how this node's site has ended, by its own decisions or by what another site has shown.
@@ -62,7 +62,7 @@ func (m *Meeting) Ended() (roles.End, bool) {
 	if heard := m.heard.Load(); heard != nil {
 		return *heard, true
 	}
-	return m.Ledger.Ended()
+	return m.Ledger.Merged()
 }
 
 // Run takes the next step.
@@ -75,7 +75,7 @@ func (m *Meeting) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		return m.moveOn(ctx, end, others)
 	}
 	if s.View.IndexOf(roles.KeyEnd) > 0 {
-		return []string{"this site has ended; a majority of its masters has to sign that"}, m.Ledger.SignEnd(ctx)
+		return []string{"this site has ended; a majority of its masters has to sign that"}, m.Ledger.SignMerge(ctx)
 	}
 	coordinates := !s.Office.IsZero()
 	young := coordinates && s.View.IndexOf(roles.KeyYouth) > 0
@@ -111,11 +111,11 @@ func (m *Meeting) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 func (m *Meeting) meet(ctx context.Context, s *site.Snapshot, others []Foreigner, young bool) ([]string, error) {
 	for _, other := range others {
 		via := other.Nodes[m.times%len(other.Nodes)] // not always the same, which may not answer
-		claim, end, err := m.Ledger.Meet(ctx, via)
+		claim, end, err := m.Ledger.QuerySite(ctx, via)
 		switch {
 		case err != nil:
 			m.Log.Debug("ask another site", "site", other.Site.ID, "error", err)
-		case end != nil && m.Ledger.Believes(*end):
+		case end != nil && m.Ledger.VerifyMerge(*end):
 			m.heard.Store(end)
 			return m.moveOn(ctx, *end, others)
 		case end != nil:
@@ -139,7 +139,7 @@ func (m *Meeting) moveOn(ctx context.Context, end roles.End, others []Foreigner)
 	m.Greet()
 	to := slices.IndexFunc(others, func(f Foreigner) bool { return f.Site.ID == end.Into })
 	if to < 0 { // that one may have ended as well
-		to = slices.IndexFunc(others, func(f Foreigner) bool { return m.Ledger.KnowsEnd(ctx, f.Nodes[0], end.Into) })
+		to = slices.IndexFunc(others, func(f Foreigner) bool { return m.Ledger.HasAbsorbed(ctx, f.Nodes[0], end.Into) })
 	}
 	switch {
 	case to < 0:
@@ -161,7 +161,7 @@ func (m *Meeting) moveOn(ctx context.Context, end roles.End, others []Foreigner)
 func (m *Meeting) enrolAt(ctx context.Context, other Foreigner, end roles.End) (ledger.Site, error) {
 	var all error
 	for _, id := range other.Nodes {
-		joined, err := m.Ledger.EnrolElsewhere(ctx, id, m.Enrol, end)
+		joined, err := m.Ledger.EnrolAfterMerge(ctx, id, m.Enrol, end)
 		if err == nil || ctx.Err() != nil {
 			return joined, err
 		}

@@ -29,14 +29,14 @@ type outranked struct {
 func (outranked) Claim() ledger.Claim {
 	return ledger.Claim{Site: ledger.Site{ID: "5a17e"}, Founders: 1}
 }
-func (outranked) Ended() (roles.End, bool) { return roles.End{}, false }
-func (o outranked) View() decisions.View   { return o.Ledger.View() }
+func (outranked) Merged() (roles.End, bool) { return roles.End{}, false }
+func (o outranked) View() decisions.View    { return o.Ledger.View() }
 
-func (outranked) Meet(context.Context, peer.ID) (ledger.Claim, *roles.End, error) {
+func (outranked) QuerySite(context.Context, peer.ID) (ledger.Claim, *roles.End, error) {
 	return ledger.Claim{Site: ledger.Site{ID: "other"}, Founders: 9}, nil, nil
 }
 
-func (o outranked) AskToStand(context.Context, peer.ID, bool) error { return o.agrees }
+func (o outranked) RequestMerge(context.Context, peer.ID, bool) error { return o.agrees }
 
 func (o outranked) Propose(ctx context.Context, t decisions.Txn) (uint64, error) {
 	return o.Ledger.Propose(ctx, t)

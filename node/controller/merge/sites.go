@@ -138,7 +138,7 @@ func memberConflicts(own ledger.Site, seen map[ledger.Site][]string) []string {
 		case s != own && !generations.Supersedes(s.Generation, own.Generation) &&
 			!generations.Supersedes(own.Generation, s.Generation):
 			all = append(all, fmt.Sprintf("SiteConflict: the site was recovered twice, and %s belong to generation %s beside this node's %s: reset the nodes of one of the two",
-				roles.Enumerate(nodes), generations.Spell(s.Generation), generations.Spell(own.Generation)))
+				roles.Enumerate(nodes), generations.Format(s.Generation), generations.Format(own.Generation)))
 		}
 	}
 	slices.Sort(all)
@@ -149,7 +149,7 @@ func spellSite(s ledger.Site) string {
 	if s.Generation == 0 {
 		return "site " + s.ID
 	}
-	return "site " + s.ID + " generation " + generations.Spell(s.Generation)
+	return "site " + s.ID + " generation " + generations.Format(s.Generation)
 }
 
 // Admit refuses newcomers while another site with this token is in sight: one may ask before it sees both, and is to

@@ -104,7 +104,7 @@ func (g *Generation) peers() (ahead, behind []peer.ID) {
 func (g *Generation) follow(ctx context.Context, next ledger.Successor) error {
 	var err error
 	if len(next.Masters) > 0 {
-		var decisions ledger.Copy
+		var decisions ledger.Snapshot
 		if decisions, err = g.fetch(ctx, next); err == nil {
 			return g.adopt(ctx, next, decisions)
 		}
@@ -120,20 +120,20 @@ func (g *Generation) siteOf(next ledger.Successor) ledger.Site {
 }
 
 // fetch returns the copy of the first master of next that supplies one. next must have a master.
-func (g *Generation) fetch(ctx context.Context, next ledger.Successor) (_ ledger.Copy, failed error) {
+func (g *Generation) fetch(ctx context.Context, next ledger.Successor) (_ ledger.Snapshot, failed error) {
 	for _, master := range next.Masters {
-		decisions, err := ledger.FetchCopy(ctx, g.Host, master, g.siteOf(next))
+		decisions, err := ledger.FetchSnapshot(ctx, g.Host, master, g.siteOf(next))
 		if err == nil {
 			return decisions, nil
 		}
 		failed = errors.Join(failed, err)
 	}
-	return ledger.Copy{}, failed
+	return ledger.Snapshot{}, failed
 }
 
-func (g *Generation) adopt(ctx context.Context, next ledger.Successor, decisions ledger.Copy) error {
+func (g *Generation) adopt(ctx context.Context, next ledger.Successor, decisions ledger.Snapshot) error {
 	own := g.Ledger.Site()
-	what := fmt.Sprintf("generation %s replaces %s", generations.Spell(next.Generation), generations.Spell(own.Generation))
+	what := fmt.Sprintf("generation %s replaces %s", generations.Format(next.Generation), generations.Format(own.Generation))
 	g.Log.Warn("this node follows a recovered ledger", "site", own.ID, "reason", what)
 	g.Event("generation", what, "started by "+g.Name(next.By))
 	return g.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Adopt(cfg, decisions) })
@@ -145,7 +145,7 @@ func (g *Generation) unconfirmed(next ledger.Successor) string {
 	return fmt.Sprintf("%s has started generation %s of the ledger. It is not a master, so this node does not follow it. "+
 		"If you ran `muster ledger recover` there, see `muster ledger confirm --help`. "+
 		"Otherwise treat that node as compromised and run `muster node revoke` on a master",
-		g.Name(next.By), generations.Spell(next.Generation))
+		g.Name(next.By), generations.Format(next.Generation))
 }
 
 // awaitsConfirmation tells the worker that started a generation which members do not follow it. A stored confirmation is
@@ -170,5 +170,5 @@ func (g *Generation) Yields() string {
 		return ""
 	}
 	return fmt.Sprintf("Kubernetes is not started here before this node has the decisions of generation %s",
-		generations.Spell(superseded))
+		generations.Format(superseded))
 }

@@ -25,9 +25,9 @@ import (
 type RecoveryInput struct {
 	Self      peer.ID
 	Status    ledger.Status
-	Sightings []ledger.Sighting      // this node's first
+	Sightings []ledger.SurveyResult  // this node's first
 	Own       decisions.View         // what this node itself has
-	From      ledger.Copy            // the source's
+	From      ledger.Snapshot        // the source's
 	State     roles.State            // what it says
 	Facts     map[peer.ID]site.Facts // of others
 	Serving   bool                   // this node's own API server answers
@@ -72,7 +72,7 @@ func (in RecoveryInput) Source() peer.ID {
 // could otherwise block every recovery: nodes cannot be revoked while quorum is lost.
 func (in *RecoveryInput) DropUnapproved() {
 	unapproved := func(id peer.ID) bool { return !in.believed(id) && !roles.IsApproved(in.Own, site.NodeID(id)) }
-	in.Sightings = slices.DeleteFunc(in.Sightings, func(s ledger.Sighting) bool {
+	in.Sightings = slices.DeleteFunc(in.Sightings, func(s ledger.SurveyResult) bool {
 		if unapproved(s.Node) && (s.Index > in.Own.Index() || s.Coordinator != "") {
 			in.ignored = append(in.ignored, s.Node)
 		}
@@ -126,7 +126,7 @@ func privilegedChanges(own, theirs decisions.View) []string {
 }
 
 func (in RecoveryInput) reached(id peer.ID) bool {
-	return slices.ContainsFunc(in.Sightings, func(s ledger.Sighting) bool { return s.Node == id })
+	return slices.ContainsFunc(in.Sightings, func(s ledger.SurveyResult) bool { return s.Node == id })
 }
 
 func (in RecoveryInput) isMaster() bool { return in.State.Roles[site.NodeID(in.Self)].IsMaster() }
@@ -154,7 +154,7 @@ func (in RecoveryInput) holds(id peer.ID) bool {
 func (in RecoveryInput) Plan() api.RecoveryPlan {
 	own := in.Status.Site
 	p := api.RecoveryPlan{
-		Site: own.ID, From: generations.Spell(own.Generation),
+		Site: own.ID, From: generations.Format(own.Generation),
 		Generation: fmt.Sprint(generations.Number(in.highest()) + 1),
 		Node:       in.Name(in.Self), NodeID: in.Self.String(), Source: in.Name(in.Source()), Index: in.From.View().Index(),
 		Copies: []api.RecoveryCopy{}, Masters: []string{in.Name(in.Self)}, Lost: []string{}, Loses: []string{},
@@ -162,7 +162,7 @@ func (in RecoveryInput) Plan() api.RecoveryPlan {
 	}
 	for _, s := range in.Sightings {
 		p.Copies = append(p.Copies, api.RecoveryCopy{
-			Node: in.Name(s.Node), ID: s.Node.String(), Generation: generations.Spell(s.Site.Generation),
+			Node: in.Name(s.Node), ID: s.Node.String(), Generation: generations.Format(s.Site.Generation),
 			Index: s.Index, Voter: s.Voter,
 		})
 	}
@@ -214,10 +214,10 @@ func (in RecoveryInput) refusals() []string {
 		case s.Site != own && in.LoseNewer && !in.believed(s.Node):
 		case generations.Supersedes(s.Site.Generation, own.Generation):
 			all = append(all, fmt.Sprintf("%s is in generation %s already: `muster why` says what keeps this node from following it",
-				in.Name(s.Node), generations.Spell(s.Site.Generation)))
+				in.Name(s.Node), generations.Format(s.Site.Generation)))
 		case s.Site != own:
 			all = append(all, fmt.Sprintf("%s is in generation %s, which was recovered beside this node's %s: reset the nodes of the one that is to end",
-				in.Name(s.Node), generations.Spell(s.Site.Generation), generations.Spell(own.Generation)))
+				in.Name(s.Node), generations.Format(s.Site.Generation), generations.Format(own.Generation)))
 		case s.Coordinator == in.Self.String() && in.strands():
 		case s.Coordinator != "":
 			who := site.NameOf(roles.NodeID(s.Coordinator), in.Name)
@@ -288,7 +288,7 @@ func (in RecoveryInput) newer() []string {
 		case generations.Supersedes(l.Generation, in.Status.Site.Generation):
 			all = append(all, fmt.Sprintf(
 				"%s, which cannot be reached, was seen in generation %s: bring it in reach, or say --lose-newer",
-				in.Name(id), generations.Spell(l.Generation)))
+				in.Name(id), generations.Format(l.Generation)))
 		case l.Generation == in.Status.Site.Generation && l.Index > index:
 			all = append(all, fmt.Sprintf("%s, which cannot be reached, was seen with decision %d, and the newest here is %d: bring it in reach, or say --lose-newer", in.Name(id), l.Index, index))
 		}
@@ -370,8 +370,8 @@ func (in RecoveryInput) loses(p api.RecoveryPlan) []string {
 }
 
 // Order is what the ledger has to be told.
-func (in RecoveryInput) Order(p api.RecoveryPlan) (ledger.RecoveryOrder, error) {
-	o := ledger.RecoveryOrder{From: in.From, Highest: in.highest()}
+func (in RecoveryInput) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
+	o := ledger.RecoveryOptions{From: in.From, HighestGeneration: in.highest()}
 	var all error
 	set := func(key string) func([]byte, error) {
 		return func(value []byte, err error) {
@@ -451,7 +451,7 @@ func (in RecoveryInput) Order(p api.RecoveryPlan) (ledger.RecoveryOrder, error) 
 		known := map[string]string{}
 		if in.Found != nil {
 			known[roles.SecretServerToken], known[roles.SecretSnapshotKey] = in.Found.ServerToken, in.Found.Key
-			o.Confirm = generations.SnapshotSigningKey(in.Found.Key)
+			o.ConfirmKey = generations.SnapshotSigningKey(in.Found.Key)
 		}
 		// Sealed to who is gone.
 		for _, name := range []string{

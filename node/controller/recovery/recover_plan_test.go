@@ -47,11 +47,11 @@ func TestRecovery_IgnoresUnapprovedWorkers(t *testing.T) {
 	worker, err := site.PeerOf(sitetest.B)
 	require.NoError(t, err)
 	far := ledger.Site{Generation: 1000 << 32}
-	for _, claim := range []ledger.Sighting{{Coordinator: sitetest.A}, {Index: 1000}, {Site: far}} {
+	for _, claim := range []ledger.SurveyResult{{Coordinator: sitetest.A}, {Index: 1000}, {Site: far}} {
 		input := func(own decisions.View) RecoveryInput {
 			claim.Node = worker
 			in := RecoveryInput{
-				Self: self, Own: own, Sightings: []ledger.Sighting{{Node: self, Index: own.Index()}, claim},
+				Self: self, Own: own, Sightings: []ledger.SurveyResult{{Node: self, Index: own.Index()}, claim},
 				State: roles.State{Roles: map[roles.NodeID]roles.Role{sitetest.A: roles.Master}}, Name: peer.ID.String,
 				LoseNewer: true,
 			}
@@ -75,7 +75,7 @@ func TestARecoveryBesideAQuorumIsRefused(t *testing.T) {
 	in := RecoveryInput{
 		Self: self, Status: ledger.Status{Voters: []peer.ID{self, other}}, LoseNewer: true,
 		State:     roles.State{Roles: map[roles.NodeID]roles.Role{site.NodeID(self): roles.MasterInit}},
-		Sightings: []ledger.Sighting{{Node: self, Voter: true}, {Node: other}},
+		Sightings: []ledger.SurveyResult{{Node: self, Voter: true}, {Node: other}},
 		Name:      func(peer.ID) string { return "kiosk-2" },
 	}
 	require.Empty(t, in.refusals())
@@ -96,7 +96,7 @@ func TestAMasterWhoseEtcdWaitsForALostDiskMayGoOn(t *testing.T) {
 		State: roles.State{Roles: map[roles.NodeID]roles.Role{
 			site.NodeID(self): roles.MasterInit, site.NodeID(other): roles.MasterHA,
 		}, Members: []roles.Member{{ID: site.NodeID(self)}, {ID: site.NodeID(other)}}, ThirdVote: &roles.ThirdVote{Witness: "w"}},
-		Sightings: []ledger.Sighting{{Node: self, Voter: true, Coordinator: self.String()}},
+		Sightings: []ledger.SurveyResult{{Node: self, Voter: true, Coordinator: self.String()}},
 		Name:      func(peer.ID) string { return "kiosk-2" },
 	}
 	require.Empty(t, in.refusals())
@@ -104,7 +104,7 @@ func TestAMasterWhoseEtcdWaitsForALostDiskMayGoOn(t *testing.T) {
 	require.Contains(t, in.refusals()[0], "there is a quorum")
 	in.Serving, in.Behind = false, false
 	require.Contains(t, in.refusals()[0], "there is a quorum", "its etcd elects a leader by itself")
-	in.Behind, in.Sightings = true, append(in.Sightings, ledger.Sighting{Node: other, Coordinator: self.String()})
+	in.Behind, in.Sightings = true, append(in.Sightings, ledger.SurveyResult{Node: other, Coordinator: self.String()})
 	require.Contains(t, in.refusals()[0], "there is a quorum", "the other master is there")
 
 	in.Behind, in.Sightings = false, in.Sightings[:1]

@@ -40,7 +40,7 @@ type Pods interface {
 
 // Office is the coordinator's, as far as this machine may hold it; *ledger.Ledger knows.
 type Office interface {
-	Leads() bool
+	IsLeader() bool
 	Voters() []peer.ID
 	TransferLeadership(ctx context.Context, to peer.ID) error
 }
@@ -76,7 +76,7 @@ func (d *Departure) Take(ctx context.Context, s *site.Snapshot) (waiting string)
 	if wait := d.Pods.Leave(ctx, s, &d.leaving); wait != "" {
 		return wait
 	}
-	if d.Office.Leads() && len(d.Office.Voters()) > 1 {
+	if d.Office.IsLeader() && len(d.Office.Voters()) > 1 {
 		ctx, cancel := context.WithTimeout(ctx, handOver)
 		defer cancel()
 		if err := d.Office.TransferLeadership(ctx, ""); err != nil {

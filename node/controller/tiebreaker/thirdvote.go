@@ -70,8 +70,8 @@ func (b *ballot) Ask(ctx context.Context, q witness.Question) (witness.Answer, e
 // ThirdVoteLedger is what of the ledger it needs; *ledger.Ledger is one.
 type ThirdVoteLedger interface {
 	site.Proposer
-	// SetThird has a third server vote beside two masters. 0 is for none.
-	SetThird(n int, ask func(context.Context, witness.Question) (witness.Answer, error))
+	// SetTiebreaker has a third server vote beside two masters. 0 is for none.
+	SetTiebreaker(n int, ask func(context.Context, witness.Question) (witness.Answer, error))
 	Status() ledger.Status
 }
 
@@ -97,7 +97,7 @@ const (
 
 // Tell puts into this node's facts whether its etcd, or its ledger, goes on without the other master's.
 func (t *ThirdVote) Tell(f *site.Facts) {
-	f.Kubernetes.Alone = t.alone.Load() || t.Ledger.Status().Alone
+	f.Kubernetes.Alone = t.alone.Load() || t.Ledger.Status().Solo
 }
 
 // Behind tells whether the other master's etcd goes on alone, and this one lacks what was written since.
@@ -145,7 +145,7 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 	if !third.Kept {
 		return nil, failed
 	}
-	t.Ledger.SetThird(third.N, t.decisions.Ask)
+	t.Ledger.SetTiebreaker(third.N, t.decisions.Ask)
 	settled := third.Member != "" || !s.State.KeepsEtcd()
 	if settled && t.forget(ctx, third) && third.Keeper != s.Self {
 		// Nobody counts any more with a vote that this master has kept before.
@@ -204,7 +204,7 @@ func (t *ThirdVote) leave() {
 	if t.n == 0 {
 		return
 	}
-	t.Ledger.SetThird(0, nil)
+	t.Ledger.SetTiebreaker(0, nil)
 	t.former = append(t.former, [2]*ballot{t.decisions, t.datastore})
 	t.n, t.next, t.missed, t.mute = 0, time.Time{}, time.Time{}, nil
 	t.behind.Store(false)
@@ -218,7 +218,7 @@ func (t *ThirdVote) leave() {
 // keeps what it has: it may have been replaced because it is broken.
 func (t *ThirdVote) forget(ctx context.Context, now *roles.ThirdVote) bool {
 	isFormer := func(n int) bool { return !now.Placed() || n != now.N }
-	if now.Placed() && now.Former != "" || slices.ContainsFunc(t.Ledger.Status().Thirds, isFormer) {
+	if now.Placed() && now.Former != "" || slices.ContainsFunc(t.Ledger.Status().Tiebreakers, isFormer) {
 		return false
 	}
 	for _, f := range t.former {
@@ -259,7 +259,7 @@ func (t *ThirdVote) carryOn(ctx context.Context, s *site.Snapshot, third roles.T
 		if err := t.open(ctx, s, third); err != nil {
 			return err
 		}
-		t.Ledger.SetThird(third.N, t.decisions.Ask) // before anybody takes a seat beside the only master
+		t.Ledger.SetTiebreaker(third.N, t.decisions.Ask) // before anybody takes a seat beside the only master
 		next.Kept = true
 	case etcd && t.learns(s, third.Member):
 		id, err := strconv.ParseUint(third.Member, 16, 64)

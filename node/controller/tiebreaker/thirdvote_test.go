@@ -32,7 +32,8 @@ import (
 // votingLedger is a ledger that takes any third voter.
 type votingLedger struct{ *sitetest.Ledger }
 
-func (votingLedger) SetThird(int, func(context.Context, witness.Question) (witness.Answer, error)) {}
+func (votingLedger) SetTiebreaker(int, func(context.Context, witness.Question) (witness.Answer, error)) {
+}
 
 // members takes down what becomes of the members of etcd.
 type members struct{ done []string }
@@ -165,7 +166,7 @@ type letting struct {
 	thirds []int
 }
 
-func (l letting) Status() ledger.Status { return ledger.Status{Thirds: l.thirds} }
+func (l letting) Status() ledger.Status { return ledger.Status{Tiebreakers: l.thirds} }
 
 func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))

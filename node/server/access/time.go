@@ -43,7 +43,7 @@ func (o *Time) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		}
 		txn = txn.If(e.Key, e.Index)
 		if operator.Value.Left -= steps; operator.Value.Left < 1 {
-			txn, over = txn.Del(e.Key), append(over, operator.Value.Name)
+			txn, over = txn.Delete(e.Key), append(over, operator.Value.Name)
 			continue
 		}
 		value, err := operator.Encode()

@@ -232,7 +232,7 @@ func (o *Commands) cancelChange(ctx context.Context, c api.Change, planned error
 	case c.State == api.ChangeRunning || c.State == api.ChangeDone:
 		return c, fmt.Errorf("%w: to %s %s has begun already", api.ErrRefused, c.Do, c.Hostname)
 	case there:
-		if err := o.propose(ctx, decisions.Txn{}.If(key, asked.Index).Del(key)); err != nil {
+		if err := o.propose(ctx, decisions.Txn{}.If(key, asked.Index).Delete(key)); err != nil {
 			return c, fmt.Errorf("take back what was asked for %s: %w", c.Hostname, err)
 		}
 		o.Event("request", "nothing is asked for "+c.Hostname+" any more", "")

@@ -59,7 +59,7 @@ type Ledger interface {
 	merge.EndingLedger
 	Status() ledger.Status
 	Site() ledger.Site
-	AskToStand(ctx context.Context, via peer.ID, asked bool) error
+	RequestMerge(ctx context.Context, via peer.ID, asked bool) error
 	Sync(ctx context.Context) error
 	Confirm(ctx context.Context, signature []byte) error
 }

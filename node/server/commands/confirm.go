@@ -31,7 +31,7 @@ func (o *Commands) ConfirmRecovery(ctx context.Context, asked api.Confirmation) 
 	if err := o.Ledger.Confirm(ctx, asked.Signature); err != nil {
 		return nil, undecided(err)
 	}
-	generation := generations.Spell(o.Ledger.Site().Generation)
+	generation := generations.Format(o.Ledger.Site().Generation)
 	o.Event("recovery", "generation "+generation+" is confirmed", "asked by "+api.CallerOf(ctx).Name)
 	return nil, nil
 }

@@ -76,7 +76,7 @@ func (o *Commands) RemoveDNS(ctx context.Context, name string) (api.None, error)
 	if index == 0 {
 		return nil, api.Misused(fmt.Errorf("there is no DNS record %s; `muster dns list` shows all", name))
 	}
-	if err := o.propose(ctx, decisions.Txn{}.If(key, index).Del(key)); err != nil {
+	if err := o.propose(ctx, decisions.Txn{}.If(key, index).Delete(key)); err != nil {
 		return nil, fmt.Errorf("remove DNS record %s: %w", name, err)
 	}
 	return nil, nil

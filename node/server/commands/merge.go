@@ -53,7 +53,7 @@ func (o *Commands) Merge(ctx context.Context, ask api.MergeRequest) (api.MergePl
 		return p, nil
 	}
 	for _, via := range others[to].Nodes {
-		if err = o.Ledger.AskToStand(ctx, via, true); err == nil || errors.Is(err, ledger.ErrRefused) {
+		if err = o.Ledger.RequestMerge(ctx, via, true); err == nil || errors.Is(err, ledger.ErrRefused) {
 			break
 		}
 	}

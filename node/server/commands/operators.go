@@ -72,7 +72,7 @@ func (o *Commands) RemoveOperator(ctx context.Context, id string) (api.None, err
 	if !known {
 		return nil, api.Misused(fmt.Errorf("there is no operator with the ID %.64q; `muster operator list` shows all", id))
 	}
-	if err := o.propose(ctx, decisions.Txn{}.If(key, operator.Index).Del(key)); err != nil {
+	if err := o.propose(ctx, decisions.Txn{}.If(key, operator.Index).Delete(key)); err != nil {
 		return nil, fmt.Errorf("take an operator out: %w", err)
 	}
 	o.Event("operator", operator.Value.Name+" is an operator no more", "asked by "+api.CallerOf(ctx).Name)

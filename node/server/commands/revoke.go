@@ -91,11 +91,11 @@ func expulsion(view decisions.View, node roles.NodeID, record roles.Revoked) (de
 	}
 	txn := decisions.Txn{}.If(roles.RevokedKey(node), 0).Set(roles.RevokedKey(node), value)
 	// The node writes its member record itself. A comparison would let it defeat every revocation by rewriting that.
-	txn = txn.Del(roles.MemberKey(node)).Del(roles.ApprovalKey(node)).Del(roles.RequestKey(node))
+	txn = txn.Delete(roles.MemberKey(node)).Delete(roles.ApprovalKey(node)).Delete(roles.RequestKey(node))
 	for _, key := range []string{roles.RoleKey(node), roles.NameKey(node)} {
 		index := view.IndexOf(key)
 		if txn = txn.If(key, index); index > 0 {
-			txn = txn.Del(key)
+			txn = txn.Delete(key)
 		}
 	}
 	return txn, nil

@@ -62,7 +62,7 @@ func (l *Ledger) Sync(context.Context) error { return nil }
 
 func (l *Ledger) IsCoordinator() bool { return !l.Idle }
 
-func (l *Ledger) Leads() bool { return !l.Idle }
+func (l *Ledger) IsLeader() bool { return !l.Idle }
 
 func (l *Ledger) Coordinator() (peer.ID, bool) { return l.voter, !l.Idle }
 
@@ -71,7 +71,7 @@ func (l *Ledger) Voters() []peer.ID { return []peer.ID{l.voter} }
 func (l *Ledger) Site() ledger.Site { return ledger.Site{ID: "5a17e"} }
 
 func (l *Ledger) Status() ledger.Status {
-	return ledger.Status{Site: l.Site(), Voter: true, Voters: l.Voters(), Quorum: !l.Idle, Index: l.View().Index()}
+	return ledger.Status{Site: l.Site(), Voter: true, Voters: l.Voters(), HasQuorum: !l.Idle, Index: l.View().Index()}
 }
 
 func (l *Ledger) TransferLeadership(context.Context, peer.ID) error { return nil }

@@ -37,7 +37,7 @@ func Certify(t require.TestingT, genesis founding.Genesis, founders []Founder, m
 		require.NoError(t, err)
 		senders = senders[1:]
 		for _, l := range out.Send {
-			require.NoError(t, steppers[l.To].Step(from, l.Message))
+			require.NoError(t, steppers[l.To].Step(from, l.Payload))
 			senders = append(senders, l.To)
 		}
 	}

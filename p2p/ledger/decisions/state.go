@@ -96,9 +96,9 @@ func (s *State) Apply(index uint64, data []byte) Result {
 	res := s.DryRun(c.Txn)
 	res.Index = index
 	if res.Outcome == Committed {
-		s.change(index, c)
+		s.applyOps(index, c)
 	}
-	s.remember(key, res)
+	s.recordResult(key, res)
 	return res
 }
 
@@ -108,8 +108,8 @@ func (s *State) Lookup(author peer.ID, id TxnID) (Result, bool) {
 	return r, ok
 }
 
-// Recall returns the answer to a command that has been applied at that index.
-func (s *State) Recall(index uint64, data []byte) Result {
+// ResultOf returns the answer to a command that has been applied at that index.
+func (s *State) ResultOf(index uint64, data []byte) Result {
 	cmd, err := DecodeCommand(data)
 	if err != nil {
 		return Result{Outcome: Malformed, Index: index}
@@ -144,7 +144,7 @@ func (s *State) DryRun(t Txn) Result {
 	return Result{Outcome: Committed}
 }
 
-func (s *State) change(index uint64, c Command) {
+func (s *State) applyOps(index uint64, c Command) {
 	if s.shared {
 		s.entries = maps.Clone(s.entries)
 		s.shared = false
@@ -165,7 +165,7 @@ func (s *State) change(index uint64, c Command) {
 	}
 }
 
-func (s *State) remember(key dedupKey, res Result) {
+func (s *State) recordResult(key dedupKey, res Result) {
 	if len(s.window) == dedupWindow {
 		delete(s.results, s.window[0])
 		s.window = slices.Delete(s.window, 0, 1)
@@ -228,7 +228,7 @@ func Decode(b []byte) (*State, error) {
 		if r.Err != nil {
 			break
 		}
-		if err := checkKey(e.Key); err != nil {
+		if err := validateKey(e.Key); err != nil {
 			r.Fail(err)
 		} else if e.Key <= last {
 			r.Fail(fmt.Errorf("key %q out of order", e.Key))
@@ -248,7 +248,7 @@ func Decode(b []byte) (*State, error) {
 		if r.Err != nil {
 			break
 		}
-		if _, twice := s.results[k]; twice {
+		if _, duplicate := s.results[k]; duplicate {
 			r.Fail(fmt.Errorf("result %s is there twice", k.id))
 		} else if res.Outcome < Committed || res.Outcome > Full {
 			r.Fail(fmt.Errorf("unknown outcome %d", res.Outcome))

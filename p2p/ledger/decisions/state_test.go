@@ -19,9 +19,9 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// vector fixes one encoding for ever. The file is what other implementations,
+// checkVector fixes one encoding for ever. The file is what other implementations,
 // and later versions of this one, are checked against. With UPDATE=1 it is written anew.
-func vector(t *testing.T, name string, got any) {
+func checkVector(t *testing.T, name string, got any) {
 	t.Helper()
 	b, err := json.MarshalIndent(got, "", "  ")
 	require.NoError(t, err)
@@ -42,7 +42,7 @@ func testID(n int) TxnID {
 	return id
 }
 
-func encoded(t require.TestingT, author peer.ID, txn Txn) []byte {
+func mustEncode(t require.TestingT, author peer.ID, txn Txn) []byte {
 	b, err := EncodeCommand(Command{Author: author, Txn: txn})
 	require.NoError(t, err)
 	return b
@@ -68,7 +68,7 @@ func TestStateMachineIsFrozen(t *testing.T) {
 		{3, "B", Txn{ID: testID(1)}.If("k", 0).Set("k", []byte("v2")), Conflict}, // same ID, other author
 		{5, "B", Txn{ID: testID(2)}.If("k", 2).Set("k", []byte("v2")).Set("l", nil), Committed},
 		{6, "B", Txn{ID: testID(2)}.If("k", 2).Set("k", []byte("v2")).Set("l", nil), Committed}, // retry
-		{300, "A", Txn{ID: testID(3)}.If("l", 5).Del("l").Del("nothing"), Committed},
+		{300, "A", Txn{ID: testID(3)}.If("l", 5).Delete("l").Delete("nothing"), Committed},
 		{301, "A", Txn{ID: testID(4)}.Set("größe", []byte{0, 255}), Committed},
 	}
 	var v struct {
@@ -76,7 +76,7 @@ func TestStateMachineIsFrozen(t *testing.T) {
 		Snapshot string        `json:"snapshot"`
 	}
 	for _, st := range steps {
-		cmd := encoded(t, st.author, st.txn)
+		cmd := mustEncode(t, st.author, st.txn)
 		r := s.Apply(st.index, cmd)
 		require.Equal(t, st.outcome, r.Outcome)
 		v.Steps = append(v.Steps, stateVector{st.index, hex.EncodeToString(cmd), int(r.Outcome), r.Index, r.Key})
@@ -85,7 +85,7 @@ func TestStateMachineIsFrozen(t *testing.T) {
 	r := s.Apply(302, bad)
 	v.Steps = append(v.Steps, stateVector{302, hex.EncodeToString(bad), int(r.Outcome), r.Index, r.Key})
 	v.Snapshot = hex.EncodeToString(s.Encode())
-	vector(t, "state", v)
+	checkVector(t, "state", v)
 
 	back, err := Decode(s.Encode())
 	require.NoError(t, err)
@@ -95,13 +95,13 @@ func TestStateMachineIsFrozen(t *testing.T) {
 
 func TestRepetitionOutsideTheWindowIsANewTransaction(t *testing.T) {
 	s := NewState()
-	first := encoded(t, "A", Txn{ID: testID(0)}.Set("k", nil))
+	first := mustEncode(t, "A", Txn{ID: testID(0)}.Set("k", nil))
 	s.Apply(1, first)
 	for i := range dedupWindow - 1 {
-		s.Apply(uint64(2+i), encoded(t, "A", Txn{ID: testID(1 + i)}.Set("other", nil)))
+		s.Apply(uint64(2+i), mustEncode(t, "A", Txn{ID: testID(1 + i)}.Set("other", nil)))
 	}
 	require.Equal(t, uint64(1), s.Apply(5000, first).Index, "the oldest of the window")
-	s.Apply(5001, encoded(t, "A", Txn{ID: testID(9999)}.Set("other", nil)))
+	s.Apply(5001, mustEncode(t, "A", Txn{ID: testID(9999)}.Set("other", nil)))
 	require.Equal(t, uint64(5002), s.Apply(5002, first).Index)
 	require.Len(t, s.window, dedupWindow)
 	require.Len(t, s.results, dedupWindow)
@@ -112,7 +112,7 @@ func TestStateDoesNotOutgrowItsLimitAndCanAlwaysShrink(t *testing.T) {
 	value := make([]byte, MaxValueSize)
 	n := 0
 	for s.Apply(
-		uint64(n+1), encoded(t, "A", Txn{ID: testID(n)}.Set(fmt.Sprint("k", n), value)),
+		uint64(n+1), mustEncode(t, "A", Txn{ID: testID(n)}.Set(fmt.Sprint("k", n), value)),
 	).Outcome == Committed {
 		n++
 	}
@@ -120,7 +120,7 @@ func TestStateDoesNotOutgrowItsLimitAndCanAlwaysShrink(t *testing.T) {
 	require.Equal(t, Full, s.results[dedupKey{"A", testID(n)}].Outcome)
 	_, err := Decode(s.Encode())
 	require.NoError(t, err)
-	r := s.Apply(uint64(n+2), encoded(t, "A", Txn{ID: testID(n + 1)}.Del("k0").Set("k1", nil)))
+	r := s.Apply(uint64(n+2), mustEncode(t, "A", Txn{ID: testID(n + 1)}.Delete("k0").Set("k1", nil)))
 	require.Equal(t, Committed, r.Outcome)
 }
 
@@ -129,21 +129,21 @@ func TestStateDoesNotOutgrowItsLimitAndCanAlwaysShrink(t *testing.T) {
 type model struct {
 	entries map[string]roles.Entry
 	history []dedupKey
-	answers map[dedupKey]Result
+	results map[dedupKey]Result
 }
 
 func (m *model) apply(index uint64, author peer.ID, t Txn) Result {
 	key := dedupKey{author, t.ID}
 	recent := m.history[max(0, len(m.history)-dedupWindow):]
 	if slices.Contains(recent, key) {
-		return m.answers[key]
+		return m.results[key]
 	}
 	m.history = append(m.history, key)
 	res := Result{Outcome: Committed, Index: index}
 	for _, c := range t.Compare {
 		if m.entries[c.Key].Index != c.Index {
 			res.Outcome, res.Key = Conflict, c.Key
-			m.answers[key] = res
+			m.results[key] = res
 			return res
 		}
 	}
@@ -155,7 +155,7 @@ func (m *model) apply(index uint64, author peer.ID, t Txn) Result {
 		}
 	}
 	m.entries = next
-	m.answers[key] = res
+	m.results[key] = res
 	return res
 }
 
@@ -171,7 +171,7 @@ func genTxn(t *rapid.T, view View) Txn {
 	}
 	for _, k := range rapid.SliceOfNDistinct(rapid.SampledFrom(keys), 1, 3, rapid.ID).Draw(t, "ops") {
 		if rapid.Bool().Draw(t, "delete") {
-			txn = txn.Del(k)
+			txn = txn.Delete(k)
 		} else {
 			txn = txn.Set(k, rapid.SliceOfN(rapid.Byte(), 0, 8).Draw(t, "value"))
 		}
@@ -182,7 +182,7 @@ func genTxn(t *rapid.T, view View) Txn {
 func TestStateMachineDoesWhatItsModelDoes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, other := NewState(), NewState()
-		m := &model{entries: map[string]roles.Entry{}, answers: map[dedupKey]Result{}}
+		m := &model{entries: map[string]roles.Entry{}, results: map[dedupKey]Result{}}
 		var views []View
 		var copies []map[string]roles.Entry
 		index := uint64(0)
@@ -190,7 +190,7 @@ func TestStateMachineDoesWhatItsModelDoes(t *testing.T) {
 			index += rapid.Uint64Range(1, 3).Draw(t, "gap")
 			author := peer.ID(rapid.SampledFrom([]string{"A", "B"}).Draw(t, "author"))
 			txn := genTxn(t, s.View())
-			cmd := encoded(t, author, txn)
+			cmd := mustEncode(t, author, txn)
 			dry := s.DryRun(txn)
 			_, repeated := s.Lookup(author, txn.ID)
 			got := s.Apply(index, cmd)
@@ -230,7 +230,7 @@ func TestTransactionsThatCannotBeAppliedAreRefusedWhenEncoded(t *testing.T) {
 		"changes nothing":        {ID: testID(1)},
 		"key is empty":           ok.Set("", nil),
 		"more than 256":          ok.Set(long, nil),
-		"changed twice":          ok.Del("k"),
+		"changed twice":          ok.Delete("k"),
 		"control character":      ok.Set("a\nb", nil),
 		"not UTF-8":              ok.If("\xff", 0),
 		"bytes, more than 65536": ok.Set("l", make([]byte, MaxValueSize+1)),
@@ -249,7 +249,7 @@ func TestTransactionsThatCannotBeAppliedAreRefusedWhenEncoded(t *testing.T) {
 }
 
 func FuzzDecodeCommand(f *testing.F) {
-	f.Add(encoded(f, "A", Txn{ID: testID(1)}.If("k", 300).Set("k", []byte("v")).Del("l")))
+	f.Add(mustEncode(f, "A", Txn{ID: testID(1)}.If("k", 300).Set("k", []byte("v")).Delete("l")))
 	f.Add([]byte{1, 1, 'A'})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := DecodeCommand(b)
@@ -264,8 +264,8 @@ func FuzzDecodeCommand(f *testing.F) {
 
 func FuzzDecodeState(f *testing.F) {
 	s := NewState()
-	s.Apply(1, encoded(f, "A", Txn{ID: testID(1)}.Set("k", []byte("v"))))
-	s.Apply(2, encoded(f, "A", Txn{ID: testID(2)}.If("k", 9).Set("k", []byte("v"))))
+	s.Apply(1, mustEncode(f, "A", Txn{ID: testID(1)}.Set("k", []byte("v"))))
+	s.Apply(2, mustEncode(f, "A", Txn{ID: testID(2)}.If("k", 9).Set("k", []byte("v"))))
 	f.Add(s.Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := Decode(b)

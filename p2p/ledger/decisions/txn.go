@@ -70,8 +70,8 @@ func (t Txn) Set(key string, value []byte) Txn {
 	return t
 }
 
-// Del returns t with one more deletion.
-func (t Txn) Del(key string) Txn {
+// Delete returns t with one more deletion.
+func (t Txn) Delete(key string) Txn {
 	t.Ops = append(t.Ops[:len(t.Ops):len(t.Ops)], Op{Key: key, Delete: true})
 	return t
 }
@@ -87,8 +87,8 @@ func (t Txn) Sets(key string) bool {
 	return slices.ContainsFunc(t.Ops, func(op Op) bool { return op.Key == key && !op.Delete })
 }
 
-// check says what about t can never be applied.
-func (t Txn) check() error {
+// validate says what about t can never be applied.
+func (t Txn) validate() error {
 	if t.ID == (TxnID{}) {
 		return errors.New("transaction has no ID")
 	}
@@ -102,13 +102,13 @@ func (t Txn) check() error {
 		return fmt.Errorf("transaction has %d comparisons, more than %d", len(t.Compare), MaxCompares)
 	}
 	for _, c := range t.Compare {
-		if err := checkKey(c.Key); err != nil {
+		if err := validateKey(c.Key); err != nil {
 			return err
 		}
 	}
 	seen := make(map[string]bool, len(t.Ops))
 	for _, op := range t.Ops {
-		if err := checkKey(op.Key); err != nil {
+		if err := validateKey(op.Key); err != nil {
 			return err
 		}
 		if seen[op.Key] {
@@ -125,7 +125,7 @@ func (t Txn) check() error {
 	return nil
 }
 
-func checkKey(key string) error {
+func validateKey(key string) error {
 	switch {
 	case key == "":
 		return errors.New("key is empty")
@@ -166,7 +166,7 @@ func EncodeCommand(c Command) ([]byte, error) {
 	if len(c.Author) == 0 || len(c.Author) > maxAuthorSize {
 		return nil, fmt.Errorf("author has %d bytes", len(c.Author))
 	}
-	if err := c.Txn.check(); err != nil {
+	if err := c.Txn.validate(); err != nil {
 		return nil, err
 	}
 	b := []byte{commandVersion}
@@ -231,7 +231,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	if len(c.Author) == 0 {
 		return Command{}, errors.New("decode transaction: no author")
 	}
-	if err := c.Txn.check(); err != nil {
+	if err := c.Txn.validate(); err != nil {
 		return Command{}, fmt.Errorf("decode transaction: %w", err)
 	}
 	return c, nil

@@ -20,7 +20,7 @@ type View struct {
 // genesisRecord is what the entry says that the site was made of, decoded once: it never changes, is large, and is
 // asked for at every look at a peer.
 type genesisRecord struct {
-	read    sync.Once
+	once    sync.Once
 	genesis roles.Genesis
 	valid   bool
 }
@@ -52,7 +52,7 @@ func (v View) Genesis() (roles.Genesis, bool) {
 	if v.genesis == nil { // not made by NewView, or of nothing
 		v.genesis = new(genesisRecord)
 	}
-	v.genesis.read.Do(func() {
+	v.genesis.once.Do(func() {
 		r, ok, err := roles.Read[roles.Genesis](v, roles.KeyGenesis)
 		v.genesis.genesis, v.genesis.valid = r.Value, ok && err == nil
 	})

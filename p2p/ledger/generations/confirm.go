@@ -28,7 +28,7 @@ type Statement struct {
 
 // String returns the signed text without its final newline, which echo adds.
 func (s Statement) String() string {
-	return fmt.Sprintf("site=%s generation=%s node=%s", s.Site.ID, Spell(s.Site.Generation), s.Node)
+	return fmt.Sprintf("site=%s generation=%s node=%s", s.Site.ID, Format(s.Site.Generation), s.Node)
 }
 
 // Sign returns a confirmation in OpenSSH's binary SSHSIG format (PROTOCOL.sshsig).

@@ -17,42 +17,42 @@ type Site struct {
 }
 
 func (s Site) String() string {
-	return fmt.Sprintf("site %q generation %s", s.ID, Spell(s.Generation))
+	return fmt.Sprintf("site %q generation %s", s.ID, Format(s.Generation))
 }
 
-// MaxSiteSize is more than any site ID has.
-const MaxSiteSize = 64
+// MaxSiteIDSize is more than any site ID has.
+const MaxSiteIDSize = 64
 
 // A generation says how often a site's ledger was recovered by an operator. Its
 // number is in the upper half; the lower half is random, so that two operators
 // who recover two halves of a cut site make two generations that can be told
 // apart: neither follows, votes for or feeds the other. 0 is the founded site.
-const mintBits = 32
+const nonceBits = 32
 
 // Number returns how often the ledger was recovered, for people.
-func Number(generation uint64) uint64 { return generation >> mintBits }
+func Number(generation uint64) uint64 { return generation >> nonceBits }
 
-// maxMissed is more recoveries than a site ever had while a node was away. Whoever
+// maxGenerationGap is more recoveries than a site ever had while a node was away. Whoever
 // claims more lies: the highest number of all would leave nothing to mint.
-const maxMissed = 1024
+const maxGenerationGap = 1024
 
 // Supersedes says whether generation a ends generation b. Two that were minted
 // from the same one end neither each other nor themselves: an operator has to.
 func Supersedes(a, b uint64) bool {
-	missed := Number(a) - Number(b)
-	return Number(a) > Number(b) && missed <= maxMissed
+	gap := Number(a) - Number(b)
+	return Number(a) > Number(b) && gap <= maxGenerationGap
 }
 
 // Next mints a generation above the highest that was seen.
 func Next(highest uint64) uint64 {
-	var mint [mintBits / 8]byte
-	_, _ = rand.Read(mint[:]) // never fails (crypto/rand since Go 1.24)
-	return (Number(highest)+1)<<mintBits | uint64(binary.BigEndian.Uint32(mint[:]))
+	var nonce [nonceBits / 8]byte
+	_, _ = rand.Read(nonce[:]) // never fails (crypto/rand since Go 1.24)
+	return (Number(highest)+1)<<nonceBits | uint64(binary.BigEndian.Uint32(nonce[:]))
 }
 
-// Spell writes a generation so that two of one number differ.
-func Spell(generation uint64) string {
-	if generation>>mintBits == 0 {
+// Format writes a generation so that two of one number differ.
+func Format(generation uint64) string {
+	if generation>>nonceBits == 0 {
 		return strconv.FormatUint(generation, 10)
 	}
 	return fmt.Sprintf("%d-%08x", Number(generation), uint32(generation))

@@ -24,19 +24,19 @@ import (
 )
 
 const (
-	copySnapshotFile = "copy.snapshot"
-	copyLogFile      = "copy.log"
-	copyMagic        = "MUSTERC1"
+	snapshotFile  = "copy.snapshot"
+	logFile       = "copy.log"
+	snapshotMagic = "MUSTERC1"
 
-	// compactAt bounds the copy's log: beyond it the whole state is written
+	// compactThreshold bounds the copy's log: beyond it the whole state is written
 	// anew. A state has some hundred kB, so a full write per MiB of changes
 	// wears a flash disk less than the changes themselves.
-	compactAt = 1 << 20
+	compactThreshold = 1 << 20
 
-	// recentLimit is how many commands are kept in memory for followers that
+	// maxRecentCommands is how many commands are kept in memory for followers that
 	// were away for a moment. One that lags further gets the whole state.
-	recentLimit = 512
-	recentBytes = 2 << 20
+	maxRecentCommands = 512
+	maxRecentBytes    = 2 << 20
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -60,17 +60,17 @@ type Replica struct {
 	changed *notify.Notifier
 	current atomic.Pointer[decisions.View]
 
-	mu      sync.Mutex
-	state   *decisions.State
-	log     *os.File
-	logSize int64
-	stale   bool // the log on disk lacks commands that memory has
-	problem error
-	recent  []Command
-	bytes   int // of the commands in recent
-	// whole is the state at wholeAt, as it is sent to copies that lag.
-	whole   []byte
-	wholeAt uint64
+	mu          sync.Mutex
+	state       *decisions.State
+	log         *os.File
+	logSize     int64
+	stale       bool // the log on disk lacks commands that memory has
+	writeErr    error
+	recent      []Command
+	recentBytes int // of the commands in recent
+	// snapshot is the state at snapshotIndex, as it is sent to copies that lag.
+	snapshot      []byte
+	snapshotIndex uint64
 }
 
 // Disk is the seam for tests that break the disk.
@@ -79,16 +79,16 @@ type Disk interface {
 	WriteFile(path string, b []byte) error
 }
 
-type RealDisk struct{}
+type OSDisk struct{}
 
-func (RealDisk) Append(f *os.File, b []byte) error {
+func (OSDisk) Append(f *os.File, b []byte) error {
 	if _, err := f.Write(b); err != nil {
 		return err
 	}
 	return f.Sync()
 }
 
-func (RealDisk) WriteFile(path string, b []byte) error { return durable.WriteFile(path, b, 0o600) }
+func (OSDisk) WriteFile(path string, b []byte) error { return durable.WriteFile(path, b, 0o600) }
 
 // Open reads the copy in dir, or begins an empty one. A file that is not
 // what it should be is a *durable.CorruptError; a log whose last write was cut short by
@@ -98,7 +98,7 @@ func Open(dir string, site generations.Site, disk Disk, changed *notify.Notifier
 	if err := r.readSnapshot(); err != nil {
 		return nil, err
 	}
-	f, err := os.OpenFile(filepath.Join(dir, copyLogFile), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, logFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open ledger copy: %w", err)
 	}
@@ -110,10 +110,10 @@ func Open(dir string, site generations.Site, disk Disk, changed *notify.Notifier
 	return r, nil
 }
 
-// Renew begins an empty copy in the place of a damaged one, which is kept
+// Recreate begins an empty copy in the place of a damaged one, which is kept
 // beside it: the last one, under names that nothing reads.
-func Renew(dir string, site generations.Site, disk Disk, changed *notify.Notifier) (*Replica, error) {
-	for _, name := range []string{copySnapshotFile, copyLogFile} {
+func Recreate(dir string, site generations.Site, disk Disk, changed *notify.Notifier) (*Replica, error) {
+	for _, name := range []string{snapshotFile, logFile} {
 		path := filepath.Join(dir, name)
 		if err := os.Rename(path, path+".damaged"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("set a damaged ledger copy aside: %w", err)
@@ -134,17 +134,17 @@ func (r *Replica) View() decisions.View { return *r.current.Load() }
 func (r *Replica) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.problem
+	return r.writeErr
 }
 
 // Retry writes what could not be written, without waiting for the next decision.
 func (r *Replica) Retry() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.problem != nil {
-		r.problem = r.persist(nil)
+	if r.writeErr != nil {
+		r.writeErr = r.persist(nil)
 	}
-	return r.problem
+	return r.writeErr
 }
 
 // Apply takes commands from Raft, which are committed, durable on a quorum and
@@ -162,11 +162,11 @@ func (r *Replica) Apply(batch []Command) []decisions.Result {
 			fresh = append(fresh, c)
 		}
 	}
-	r.problem = r.persist(fresh)
+	r.writeErr = r.persist(fresh)
 	r.advance(fresh)
 	results := make([]decisions.Result, len(batch))
 	for i, c := range batch {
-		results[i] = r.state.Recall(c.Index, c.Data)
+		results[i] = r.state.ResultOf(c.Index, c.Data)
 	}
 	return results
 }
@@ -189,17 +189,17 @@ func (r *Replica) Follow(batch []Command) error {
 		fresh = append(fresh, c)
 	}
 	if err := r.persist(fresh); err != nil {
-		r.problem = err
+		r.writeErr = err
 		return err
 	}
-	r.problem = nil
+	r.writeErr = nil
 	r.advance(fresh)
 	return nil
 }
 
 // Install replaces the state by a snapshot, if that is further. One that is kept
 // elsewhere counts also when this disk does not take it.
-func (r *Replica) Install(encoded []byte, kept bool) error {
+func (r *Replica) Install(encoded []byte, storedElsewhere bool) error {
 	s, err := decisions.Decode(encoded)
 	if err != nil {
 		return err
@@ -209,13 +209,13 @@ func (r *Replica) Install(encoded []byte, kept bool) error {
 	if s.Index() <= r.state.Index() {
 		return nil
 	}
-	if r.problem = r.WriteSnapshot(s); r.problem != nil {
+	if r.writeErr = r.WriteSnapshot(s); r.writeErr != nil {
 		r.stale = true
-		if !kept {
-			return r.problem
+		if !storedElsewhere {
+			return r.writeErr
 		}
 	}
-	r.state, r.recent, r.bytes = s, nil, 0
+	r.state, r.recent, r.recentBytes = s, nil, 0
 	r.publish()
 	return nil
 }
@@ -240,10 +240,10 @@ func (r *Replica) Since(index uint64) (batch []Command, snapshot []byte) {
 	if len(r.recent) > 0 {
 		oldest = r.recent[0].Prev
 	}
-	if r.whole == nil || r.wholeAt < oldest || r.wholeAt <= index {
-		r.whole, r.wholeAt = r.state.Encode(), r.state.Index()
+	if r.snapshot == nil || r.snapshotIndex < oldest || r.snapshotIndex <= index {
+		r.snapshot, r.snapshotIndex = r.state.Encode(), r.state.Index()
 	}
-	return nil, r.whole
+	return nil, r.snapshot
 }
 
 // Size is that of all keys and values, in bytes.
@@ -260,8 +260,8 @@ func (r *Replica) Encode() []byte {
 	return r.state.Encode()
 }
 
-// Recall returns what became of an intent, if the window still holds it.
-func (r *Replica) Recall(author peer.ID, id decisions.TxnID) (decisions.Result, bool) {
+// Lookup returns what became of an intent, if the window still holds it.
+func (r *Replica) Lookup(author peer.ID, id decisions.TxnID) (decisions.Result, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state.Lookup(author, id)
@@ -280,17 +280,17 @@ func (r *Replica) advance(batch []Command) {
 	}
 	for _, c := range batch {
 		r.state.Apply(c.Index, c.Data)
-		r.keep(c)
+		r.addRecent(c)
 	}
 	r.publish()
 }
 
-func (r *Replica) keep(c Command) {
+func (r *Replica) addRecent(c Command) {
 	r.recent = append(r.recent, c)
-	r.bytes += len(c.Data)
+	r.recentBytes += len(c.Data)
 	drop := 0
-	for len(r.recent)-drop > recentLimit || r.bytes > recentBytes {
-		r.bytes -= len(r.recent[drop].Data)
+	for len(r.recent)-drop > maxRecentCommands || r.recentBytes > maxRecentBytes {
+		r.recentBytes -= len(r.recent[drop].Data)
 		drop++
 	}
 	r.recent = append([]Command(nil), r.recent[drop:]...)
@@ -304,7 +304,7 @@ func (r *Replica) publish() {
 
 // persist makes the batch durable before it is shown.
 func (r *Replica) persist(batch []Command) error {
-	if r.stale || r.logSize > compactAt {
+	if r.stale || r.logSize > compactThreshold {
 		if err := r.WriteSnapshot(r.state); err != nil {
 			r.stale = r.stale || len(batch) > 0
 			return err
@@ -338,9 +338,9 @@ func (r *Replica) WriteSnapshot(s *decisions.State) error {
 	payload := wire.AppendBytes(nil, r.site.ID)
 	payload = binary.AppendUvarint(payload, r.site.Generation)
 	payload = append(payload, s.Encode()...)
-	b := append([]byte(copyMagic), 0, 0, 0, 0)
-	binary.BigEndian.PutUint32(b[len(copyMagic):], crc32.Checksum(payload, castagnoli))
-	path := filepath.Join(r.dir, copySnapshotFile)
+	b := append([]byte(snapshotMagic), 0, 0, 0, 0)
+	binary.BigEndian.PutUint32(b[len(snapshotMagic):], crc32.Checksum(payload, castagnoli))
+	path := filepath.Join(r.dir, snapshotFile)
 	if err := r.disk.WriteFile(path, append(b, payload...)); err != nil {
 		return fmt.Errorf("write ledger copy: %w", err)
 	}
@@ -356,7 +356,7 @@ func (r *Replica) WriteSnapshot(s *decisions.State) error {
 
 func (r *Replica) readSnapshot() error {
 	r.state = decisions.NewState()
-	path := filepath.Join(r.dir, copySnapshotFile)
+	path := filepath.Join(r.dir, snapshotFile)
 	b, err := durable.ReadBounded(path, decisions.MaxSnapshotSize+1024)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -365,15 +365,15 @@ func (r *Replica) readSnapshot() error {
 		return &durable.CorruptError{File: path, Reason: err.Error()}
 	}
 	corrupt := func(reason string) error { return &durable.CorruptError{File: path, Reason: reason} }
-	if len(b) < len(copyMagic)+4 || string(b[:len(copyMagic)]) != copyMagic {
+	if len(b) < len(snapshotMagic)+4 || string(b[:len(snapshotMagic)]) != snapshotMagic {
 		return corrupt("it does not begin as a ledger copy")
 	}
-	sum, payload := binary.BigEndian.Uint32(b[len(copyMagic):]), b[len(copyMagic)+4:]
+	sum, payload := binary.BigEndian.Uint32(b[len(snapshotMagic):]), b[len(snapshotMagic)+4:]
 	if crc32.Checksum(payload, castagnoli) != sum {
 		return corrupt("its checksum does not match")
 	}
 	head := &wire.Reader{Rest: payload}
-	site := generations.Site{ID: string(head.Bytes("site", generations.MaxSiteSize)), Generation: head.Uint()}
+	site := generations.Site{ID: string(head.Bytes("site", generations.MaxSiteIDSize)), Generation: head.Uint()}
 	if head.Err != nil {
 		return corrupt(head.Err.Error())
 	}
@@ -390,16 +390,16 @@ func (r *Replica) readSnapshot() error {
 
 // replay applies what the log has beyond the snapshot.
 func (r *Replica) replay() error {
-	b, err := io.ReadAll(io.LimitReader(r.log, maxCopyLog+1))
+	b, err := io.ReadAll(io.LimitReader(r.log, maxLogSize+1))
 	if err != nil {
 		return &durable.CorruptError{File: r.log.Name(), Reason: err.Error()}
 	}
-	good := 0
-	for good < len(b) {
-		batch, size, err := takeFrame(b[good:])
+	offset := 0
+	for offset < len(b) {
+		batch, size, err := decodeFrame(b[offset:])
 		if err != nil {
-			if size > 0 && frameFollows(b[good+size:]) {
-				return &durable.CorruptError{File: r.log.Name(), Reason: fmt.Sprintf("at byte %d: %v", good, err)}
+			if size > 0 && startsWithFrame(b[offset+size:]) {
+				return &durable.CorruptError{File: r.log.Name(), Reason: fmt.Sprintf("at byte %d: %v", offset, err)}
 			}
 			break // the write that a power cut interrupted: the last one
 		}
@@ -414,11 +414,11 @@ func (r *Replica) replay() error {
 				}
 			}
 			r.state.Apply(c.Index, c.Data)
-			r.keep(c)
+			r.addRecent(c)
 		}
-		good += size
+		offset += size
 	}
-	r.logSize = int64(good)
+	r.logSize = int64(offset)
 	if err := r.log.Truncate(r.logSize); err != nil {
 		return fmt.Errorf("trim ledger log %s: %w", r.log.Name(), err)
 	}
@@ -429,37 +429,37 @@ func (r *Replica) replay() error {
 }
 
 const (
-	frameHead    = 8 // length and checksum, 4 bytes each
-	maxFrameSize = recentBytes + 64*(decisions.MaxTxnSize+32)
-	maxCopyLog   = compactAt + maxFrameSize + frameHead
+	frameHeaderSize = 8 // length and checksum, 4 bytes each
+	maxFrameSize    = maxRecentBytes + 64*(decisions.MaxTxnSize+32)
+	maxLogSize      = compactThreshold + maxFrameSize + frameHeaderSize
 )
 
 // appendFrame writes a batch as one frame with one checksum: a batch is shown
 // as a whole, so it must survive as a whole.
 func appendFrame(b []byte, batch []Command) []byte {
 	start := len(b)
-	b = append(b, make([]byte, frameHead)...)
+	b = append(b, make([]byte, frameHeaderSize)...)
 	for _, c := range batch {
 		b = AppendCommand(b, c)
 	}
-	payload := b[start+frameHead:]
+	payload := b[start+frameHeaderSize:]
 	binary.BigEndian.PutUint32(b[start:], uint32(len(payload)))
 	binary.BigEndian.PutUint32(b[start+4:], crc32.Checksum(payload, castagnoli))
 	return b
 }
 
-// takeFrame returns the first frame and its size. On an error size is that of
+// decodeFrame returns the first frame and its size. On an error size is that of
 // the frame as its head claims, 0 if the input is shorter.
-func takeFrame(b []byte) (batch []Command, size int, err error) {
-	if len(b) < frameHead {
+func decodeFrame(b []byte) (batch []Command, size int, err error) {
+	if len(b) < frameHeaderSize {
 		return nil, 0, wire.ErrShort
 	}
 	n := binary.BigEndian.Uint32(b)
-	if n == 0 || n > maxFrameSize || int(n) > len(b)-frameHead {
+	if n == 0 || n > maxFrameSize || int(n) > len(b)-frameHeaderSize {
 		return nil, 0, wire.ErrShort
 	}
-	size = frameHead + int(n)
-	payload := b[frameHead:size]
+	size = frameHeaderSize + int(n)
+	payload := b[frameHeaderSize:size]
 	if crc32.Checksum(payload, castagnoli) != binary.BigEndian.Uint32(b[4:]) {
 		return nil, size, errors.New("a checksum does not match")
 	}
@@ -473,10 +473,10 @@ func takeFrame(b []byte) (batch []Command, size int, err error) {
 	return batch, size, nil
 }
 
-// frameFollows says whether b begins with a whole frame: then the bad one
+// startsWithFrame says whether b begins with a whole frame: then the bad one
 // before it was not the last write, and its loss is damage.
-func frameFollows(b []byte) bool {
-	_, _, err := takeFrame(b)
+func startsWithFrame(b []byte) bool {
+	_, _, err := decodeFrame(b)
 	return err == nil
 }
 

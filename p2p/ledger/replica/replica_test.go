@@ -39,7 +39,7 @@ func (d *brokenDisk) WriteFile(path string, b []byte) error {
 	return os.WriteFile(path, b, 0o600)
 }
 
-func openCopy(t require.TestingT, dir string, disk Disk) *Replica {
+func mustOpen(t require.TestingT, dir string, disk Disk) *Replica {
 	r, err := Open(dir, generations.Site{ID: "s"}, disk, &notify.Notifier{})
 	require.NoError(t, err)
 	return r
@@ -52,17 +52,17 @@ func testID(n int) decisions.TxnID {
 	return id
 }
 
-func encoded(t require.TestingT, author peer.ID, txn decisions.Txn) []byte {
+func encodeCommand(t require.TestingT, author peer.ID, txn decisions.Txn) []byte {
 	b, err := decisions.EncodeCommand(decisions.Command{Author: author, Txn: txn})
 	require.NoError(t, err)
 	return b
 }
 
-func change1(t require.TestingT, prev, index uint64) Command {
+func testCommand(t require.TestingT, prev, index uint64) Command {
 	return Command{
 		Prev:  prev,
 		Index: index,
-		Data:  encoded(t, "A", decisions.Txn{ID: testID(int(index))}.Set(fmt.Sprint("k", index%5), []byte{byte(index)})),
+		Data:  encodeCommand(t, "A", decisions.Txn{ID: testID(int(index))}.Set(fmt.Sprint("k", index%5), []byte{byte(index)})),
 	}
 }
 
@@ -76,7 +76,7 @@ func TestFollowersCopyNeverGoesBack(t *testing.T) {
 		dir := filepath.Join(base, fmt.Sprint(run))
 		require.NoError(t, os.MkdirAll(dir, 0o700))
 		disk := &brokenDisk{}
-		r := openCopy(t, dir, disk)
+		r := mustOpen(t, dir, disk)
 		want := decisions.NewState()
 		index := uint64(0)
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
@@ -86,23 +86,23 @@ func TestFollowersCopyNeverGoesBack(t *testing.T) {
 			case 1: // power cut: nothing is closed properly
 				require.NoError(t, r.Close())
 				if rapid.Bool().Draw(t, "torn") {
-					f, err := os.OpenFile(filepath.Join(dir, copyLogFile), os.O_APPEND|os.O_WRONLY, 0)
+					f, err := os.OpenFile(filepath.Join(dir, logFile), os.O_APPEND|os.O_WRONLY, 0)
 					require.NoError(t, err)
-					junk := appendFrame(nil, []Command{change1(t, index, index+9)})
+					junk := appendFrame(nil, []Command{testCommand(t, index, index+9)})
 					_, err = f.Write(junk[:rapid.IntRange(1, len(junk)-1).Draw(t, "length")])
 					require.NoError(t, err)
 					require.NoError(t, f.Close())
 				}
-				r = openCopy(t, dir, disk)
+				r = mustOpen(t, dir, disk)
 			case 2:
 				far := decisions.NewState()
 				require.NoError(t, copyState(far, want))
-				far.Apply(index+7, change1(t, 0, index+7).Data)
+				far.Apply(index+7, testCommand(t, 0, index+7).Data)
 				if r.Install(far.Encode(), false) == nil {
 					want, index = far, index+7
 				}
 			default:
-				batch := []Command{change1(t, index, index+2), change1(t, index+2, index+3)}
+				batch := []Command{testCommand(t, index, index+2), testCommand(t, index+2, index+3)}
 				if err := r.Follow(batch); err == nil {
 					for _, c := range batch {
 						want.Apply(c.Index, c.Data)
@@ -131,8 +131,8 @@ func copyState(to, from *decisions.State) error {
 func TestVoterDecidesOnWhileItsCopyCannotBeWritten(t *testing.T) {
 	dir := t.TempDir()
 	disk := &brokenDisk{full: true}
-	r := openCopy(t, dir, disk)
-	res := r.Apply([]Command{change1(t, 0, 3)})
+	r := mustOpen(t, dir, disk)
+	res := r.Apply([]Command{testCommand(t, 0, 3)})
 	require.Equal(t, decisions.Committed, res[0].Outcome)
 	require.ErrorIs(t, r.Err(), errDisk)
 	require.Equal(t, uint64(3), r.View().Index())
@@ -140,17 +140,17 @@ func TestVoterDecidesOnWhileItsCopyCannotBeWritten(t *testing.T) {
 	require.ErrorIs(t, r.Retry(), errDisk)
 	disk.full = false
 	require.NoError(t, r.Retry(), "an idle site decides nothing for days")
-	r.Apply([]Command{change1(t, 0, 4), change1(t, 0, 4)}) // Raft's commands carry no prev, and may repeat
+	r.Apply([]Command{testCommand(t, 0, 4), testCommand(t, 0, 4)}) // Raft's commands carry no prev, and may repeat
 	require.NoError(t, r.Err())
 	require.NoError(t, r.Close())
-	require.Equal(t, uint64(4), openCopy(t, dir, disk).View().Index())
+	require.Equal(t, uint64(4), mustOpen(t, dir, disk).View().Index())
 }
 
 func TestGapInTheStreamIsNoticed(t *testing.T) {
-	r := openCopy(t, t.TempDir(), RealDisk{})
-	require.NoError(t, r.Follow([]Command{change1(t, 0, 3)}))
-	require.ErrorContains(t, r.Follow([]Command{change1(t, 4, 5)}), "follows 4")
-	require.NoError(t, r.Follow([]Command{change1(t, 0, 3), change1(t, 3, 5)}), "what is there already is skipped")
+	r := mustOpen(t, t.TempDir(), OSDisk{})
+	require.NoError(t, r.Follow([]Command{testCommand(t, 0, 3)}))
+	require.ErrorContains(t, r.Follow([]Command{testCommand(t, 4, 5)}), "follows 4")
+	require.NoError(t, r.Follow([]Command{testCommand(t, 0, 3), testCommand(t, 3, 5)}), "what is there already is skipped")
 	require.NoError(t, r.Install(decisions.NewState().Encode(), false), "an older snapshot changes nothing")
 	require.Equal(t, uint64(5), r.View().Index())
 	batch, state := r.Since(3)
@@ -163,24 +163,24 @@ func TestGapInTheStreamIsNoticed(t *testing.T) {
 
 // With a copy for each, ten members that ask and do not read hold the ledger a hundred times.
 func TestAllWhoLagAreSentTheSameState(t *testing.T) {
-	r := openCopy(t, t.TempDir(), RealDisk{})
+	r := mustOpen(t, t.TempDir(), OSDisk{})
 	index := uint64(0)
-	decide := func(n int) {
+	commit := func(n int) {
 		for range n {
-			require.NoError(t, r.Follow([]Command{change1(t, index, index+1)}))
+			require.NoError(t, r.Follow([]Command{testCommand(t, index, index+1)}))
 			index++
 		}
 	}
-	decide(recentLimit + 10)
+	commit(maxRecentCommands + 10)
 	_, first := r.Since(0)
-	decide(recentLimit / 2)
+	commit(maxRecentCommands / 2)
 	_, second := r.Since(1)
 	require.Same(t, &first[0], &second[0])
-	batch, state := r.Since(recentLimit + 10)
+	batch, state := r.Since(maxRecentCommands + 10)
 	require.Nil(t, state)
-	require.Len(t, batch, recentLimit/2, "the rest follows")
+	require.Len(t, batch, maxRecentCommands/2, "the rest follows")
 
-	decide(recentLimit)
+	commit(maxRecentCommands)
 	_, third := r.Since(0)
 	require.NotSame(t, &first[0], &third[0], "commands are missing behind the first")
 	s, err := decisions.Decode(third)
@@ -191,22 +191,22 @@ func TestAllWhoLagAreSentTheSameState(t *testing.T) {
 
 func TestALongLogIsReplacedByASnapshot(t *testing.T) {
 	dir := t.TempDir()
-	r := openCopy(t, dir, &brokenDisk{})
+	r := mustOpen(t, dir, &brokenDisk{})
 	value := make([]byte, decisions.MaxValueSize)
 	for i := range uint64(64) {
-		data := encoded(t, "A", decisions.Txn{ID: testID(int(i))}.Set("k", value))
+		data := encodeCommand(t, "A", decisions.Txn{ID: testID(int(i))}.Set("k", value))
 		require.NoError(t, r.Follow([]Command{{Prev: i, Index: i + 1, Data: data}}))
 	}
-	info, err := os.Stat(filepath.Join(dir, copyLogFile))
+	info, err := os.Stat(filepath.Join(dir, logFile))
 	require.NoError(t, err)
-	require.Less(t, info.Size(), int64(2*compactAt))
+	require.Less(t, info.Size(), int64(2*compactThreshold))
 	want := r.Encode()
 	require.NoError(t, r.Close())
-	require.Equal(t, want, openCopy(t, dir, &brokenDisk{}).Encode())
+	require.Equal(t, want, mustOpen(t, dir, &brokenDisk{}).Encode())
 }
 
 func TestDamagedFilesAreNamed(t *testing.T) {
-	spoil := func(file string, at int) func(dir string) {
+	damage := func(file string, at int) func(dir string) {
 		return func(dir string) {
 			path := filepath.Join(dir, file)
 			b, err := os.ReadFile(path)
@@ -216,44 +216,44 @@ func TestDamagedFilesAreNamed(t *testing.T) {
 		}
 	}
 	for name, tt := range map[string]struct {
-		file  string
-		spoil func(string)
+		file   string
+		damage func(string)
 	}{
-		"snapshot head": {copySnapshotFile, spoil(copySnapshotFile, 0)},
-		"snapshot body": {copySnapshotFile, spoil(copySnapshotFile, 20)},
-		"middle of log": {copyLogFile, spoil(copyLogFile, frameHead+2)},
+		"snapshot head": {snapshotFile, damage(snapshotFile, 0)},
+		"snapshot body": {snapshotFile, damage(snapshotFile, 20)},
+		"middle of log": {logFile, damage(logFile, frameHeaderSize+2)},
 		"short snapshot": {
-			copySnapshotFile,
-			func(dir string) { require.NoError(t, os.Truncate(filepath.Join(dir, copySnapshotFile), 5)) },
+			snapshotFile,
+			func(dir string) { require.NoError(t, os.Truncate(filepath.Join(dir, snapshotFile), 5)) },
 		},
-		"missing command": {copyLogFile, func(dir string) {
-			require.NoError(t, os.Remove(filepath.Join(dir, copySnapshotFile)))
+		"missing command": {logFile, func(dir string) {
+			require.NoError(t, os.Remove(filepath.Join(dir, snapshotFile)))
 		}},
 	} {
 		dir := t.TempDir()
-		r := openCopy(t, dir, RealDisk{})
-		require.NoError(t, r.Follow([]Command{change1(t, 0, 1)}))
+		r := mustOpen(t, dir, OSDisk{})
+		require.NoError(t, r.Follow([]Command{testCommand(t, 0, 1)}))
 		require.NoError(t, r.WriteSnapshot(r.state))
-		require.NoError(t, r.Follow([]Command{change1(t, 1, 2)}))
-		require.NoError(t, r.Follow([]Command{change1(t, 2, 3)}))
+		require.NoError(t, r.Follow([]Command{testCommand(t, 1, 2)}))
+		require.NoError(t, r.Follow([]Command{testCommand(t, 2, 3)}))
 		require.NoError(t, r.Close())
-		tt.spoil(dir)
-		_, err := Open(dir, generations.Site{ID: "s"}, RealDisk{}, &notify.Notifier{})
+		tt.damage(dir)
+		_, err := Open(dir, generations.Site{ID: "s"}, OSDisk{}, &notify.Notifier{})
 		var corrupt *durable.CorruptError
 		require.ErrorAs(t, err, &corrupt, name)
 		require.Contains(t, corrupt.File, tt.file, name)
 	}
 	dir := t.TempDir()
-	require.NoError(t, openCopy(t, dir, RealDisk{}).WriteSnapshot(decisions.NewState()))
-	_, err := Open(dir, generations.Site{ID: "other"}, RealDisk{}, &notify.Notifier{})
+	require.NoError(t, mustOpen(t, dir, OSDisk{}).WriteSnapshot(decisions.NewState()))
+	_, err := Open(dir, generations.Site{ID: "other"}, OSDisk{}, &notify.Notifier{})
 	require.ErrorContains(t, err, "belongs to")
 }
 
 func FuzzTakeFrame(f *testing.F) {
-	f.Add(appendFrame(nil, []Command{change1(f, 0, 1), change1(f, 1, 5)}))
+	f.Add(appendFrame(nil, []Command{testCommand(f, 0, 1), testCommand(f, 1, 5)}))
 	f.Add(binary.BigEndian.AppendUint32(nil, 9))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		batch, size, err := takeFrame(b)
+		batch, size, err := decodeFrame(b)
 		if err == nil {
 			require.Equal(t, b[:size], appendFrame(nil, batch))
 		}
@@ -263,8 +263,8 @@ func FuzzTakeFrame(f *testing.F) {
 func TestACopyOnAWornOutDiskIsDamaged(t *testing.T) {
 	dir := t.TempDir()
 	// to read it is an error, as of a bad sector
-	require.NoError(t, os.Mkdir(filepath.Join(dir, copySnapshotFile), 0o700))
-	_, err := Open(dir, generations.Site{ID: "s"}, RealDisk{}, &notify.Notifier{})
+	require.NoError(t, os.Mkdir(filepath.Join(dir, snapshotFile), 0o700))
+	_, err := Open(dir, generations.Site{ID: "s"}, OSDisk{}, &notify.Notifier{})
 	var damage *durable.CorruptError
 	require.ErrorAs(t, err, &damage)
 }

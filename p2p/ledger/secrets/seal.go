@@ -51,11 +51,11 @@ func Seal(secret []byte, to []peer.ID) (Sealed, error) {
 		if err != nil {
 			return Sealed{}, fmt.Errorf("seal to %s: %w", id, err)
 		}
-		r, err := agessh.NewEd25519Recipient(key)
+		f, err := agessh.NewEd25519Recipient(key)
 		if err != nil {
 			return Sealed{}, fmt.Errorf("seal to %s: %w", id, err)
 		}
-		recipients = append(recipients, r)
+		recipients = append(recipients, f)
 		s.To = append(s.To, id.String())
 	}
 	slices.Sort(s.To)
@@ -83,7 +83,7 @@ func (s Sealed) Open(id *identity.Identity) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open sealed secret: %w", err)
 	}
-	r, err := age.Decrypt(bytes.NewReader(s.Data), key)
+	f, err := age.Decrypt(bytes.NewReader(s.Data), key)
 	var none *age.NoIdentityMatchError
 	switch {
 	case errors.As(err, &none):
@@ -91,7 +91,7 @@ func (s Sealed) Open(id *identity.Identity) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("open sealed secret: %w", err)
 	}
-	secret, err := io.ReadAll(io.LimitReader(r, maxSecretSize+1))
+	secret, err := io.ReadAll(io.LimitReader(f, maxSecretSize+1))
 	if err != nil {
 		return nil, fmt.Errorf("open sealed secret: %w", err)
 	}

@@ -12,9 +12,9 @@ import (
 )
 
 func TestSealedSecretOpensForItsRecipientsOnly(t *testing.T) {
-	a := madeIdentity(t)
-	b := madeIdentity(t)
-	c := madeIdentity(t)
+	a := newIdentity(t)
+	b := newIdentity(t)
+	c := newIdentity(t)
 	s, err := Seal([]byte("K10secret"), []peer.ID{b.ID(), a.ID()})
 	require.NoError(t, err)
 	record, err := s.Encode()
@@ -50,7 +50,7 @@ func TestSealedSecretOpensForItsRecipientsOnly(t *testing.T) {
 func TestLargestSecretsFitIntoARecord(t *testing.T) {
 	var to []peer.ID
 	for range maxRecipients {
-		id := madeIdentity(t)
+		id := newIdentity(t)
 		to = append(to, id.ID())
 	}
 	s, err := Seal(make([]byte, maxSecretSize/2), to)
@@ -80,7 +80,7 @@ func FuzzParseSealed(f *testing.F) {
 	})
 }
 
-func madeIdentity(t testing.TB) *identity.Identity {
+func newIdentity(t testing.TB) *identity.Identity {
 	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:a"})
 	require.NoError(t, err)
 	return id

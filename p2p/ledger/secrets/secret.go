@@ -35,11 +35,11 @@ func Read(v decisions.View, name string) (Secret, error) {
 		if e.Key != s.key && !strings.HasPrefix(e.Key, s.key+"/") {
 			continue // another, whose name begins alike
 		}
-		r, err := roles.Decode[Sealed](e)
+		f, err := roles.Decode[Sealed](e)
 		if err != nil {
 			return Secret{}, err
 		}
-		s.parts = append(s.parts, secretPart{key: e.Key, index: e.Index, sealed: r.Value})
+		s.parts = append(s.parts, secretPart{key: e.Key, index: e.Index, sealed: f.Value})
 	}
 	return s, nil
 }
@@ -78,7 +78,7 @@ func (s Secret) Replace(txn decisions.Txn, secret []byte, to []peer.ID) (decisio
 	}
 	for _, p := range s.parts {
 		if p.key != first.key {
-			txn = txn.If(p.key, p.index).Del(p.key)
+			txn = txn.If(p.key, p.index).Delete(p.key)
 		}
 	}
 	return txn, nil

@@ -23,9 +23,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// walSegment is what raft-wal preallocates per file; a decision has some hundred
+// walSegmentSize is what raft-wal preallocates per file; a decision has some hundred
 // bytes, so one segment holds more than TrailingLogs of them.
-const walSegment = 1 << 20
+const walSegmentSize = 1 << 20
 
 // Log is Raft's log and its votes on disk, each write fsynced.
 type Log struct {
@@ -55,7 +55,7 @@ func (l *Log) open() error {
 		// It can be read all the same; StoreLogs tries again.
 		l.logger.Error("the log takes no entries", "error", err)
 	}
-	w, err := wal.Open(l.dir, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegment), wal.WithLogger(l.logger))
+	w, err := wal.Open(l.dir, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegmentSize), wal.WithLogger(l.logger))
 	if err != nil {
 		return errors.Join(err, meta.Close()) // raft-wal v0.4.1 leaves it open and locked when it cannot open the log
 	}
@@ -65,19 +65,19 @@ func (l *Log) open() error {
 
 // StoreLogs implements raft.LogStore.
 func (l *Log) StoreLogs(logs []*raft.Log) error {
-	return l.change(func(w *wal.WAL) error { return w.StoreLogs(logs) })
+	return l.mutate(func(w *wal.WAL) error { return w.StoreLogs(logs) })
 }
 
 // DeleteRange implements raft.LogStore.
 func (l *Log) DeleteRange(first, last uint64) error {
-	return l.change(func(w *wal.WAL) error { return w.DeleteRange(first, last) })
+	return l.mutate(func(w *wal.WAL) error { return w.DeleteRange(first, last) })
 }
 
-// change does it, and opens a log anew that got stuck: raft-wal v0.4.1 tries once to begin another segment. If the disk
+// mutate does it, and opens a log anew that got stuck: raft-wal v0.4.1 tries once to begin another segment. If the disk
 // is full at that moment, the log refuses every entry from then on.
-func (l *Log) change(do func(*wal.WAL) error) error {
+func (l *Log) mutate(fn func(*wal.WAL) error) error {
 	l.mu.RLock()
-	err := do(l.wal)
+	err := fn(l.wal)
 	l.mu.RUnlock()
 	stuck := errors.Is(err, wal.ErrSealed) || errors.Is(err, wal.ErrClosed) || errors.Is(err, syscall.ENOSPC) ||
 		errors.Is(err, fs.ErrExist)
@@ -90,18 +90,18 @@ func (l *Log) change(do func(*wal.WAL) error) error {
 		return err
 	}
 	var disk unix.Statfs_t
-	if unix.Statfs(l.dir, &disk) == nil && int64(disk.Bfree)*disk.Bsize < 4*walSegment {
+	if unix.Statfs(l.dir, &disk) == nil && int64(disk.Bfree)*disk.Bsize < 4*walSegmentSize {
 		return fmt.Errorf("begin another segment of the log: %w", syscall.ENOSPC)
 	}
 	if err := errors.Join(l.wal.Close(), l.open()); err != nil {
 		return fmt.Errorf("open a log anew that took no entries: %w", err)
 	}
 	l.logger.Info("the log takes entries again")
-	return do(l.wal)
+	return fn(l.wal)
 }
 
-// use returns the log of the moment, which stays open until done is called.
-func (l *Log) use() (w *wal.WAL, done func()) {
+// acquire returns the log of the moment, which stays open until done is called.
+func (l *Log) acquire() (w *wal.WAL, release func()) {
 	l.mu.RLock()
 	return l.wal, l.mu.RUnlock
 }
@@ -111,22 +111,22 @@ func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log
 
 // FirstIndex implements raft.LogStore.
 func (l *Log) FirstIndex() (uint64, error) {
-	w, done := l.use()
-	defer done()
+	w, release := l.acquire()
+	defer release()
 	return w.FirstIndex()
 }
 
 // LastIndex implements raft.LogStore.
 func (l *Log) LastIndex() (uint64, error) {
-	w, done := l.use()
-	defer done()
+	w, release := l.acquire()
+	defer release()
 	return w.LastIndex()
 }
 
 // GetLog implements raft.LogStore.
 func (l *Log) GetLog(index uint64, log *raft.Log) error {
-	w, done := l.use()
-	defer done()
+	w, release := l.acquire()
+	defer release()
 	return w.GetLog(index, log)
 }
 
@@ -135,29 +135,29 @@ func (l *Log) IsMonotonic() bool { return true }
 
 // Set implements raft.StableStore.
 func (l *Log) Set(key, value []byte) error {
-	w, done := l.use()
-	defer done()
+	w, release := l.acquire()
+	defer release()
 	return w.Set(key, value)
 }
 
 // Get implements raft.StableStore.
 func (l *Log) Get(key []byte) ([]byte, error) {
-	w, done := l.use()
-	defer done()
+	w, release := l.acquire()
+	defer release()
 	return w.Get(key)
 }
 
 // SetUint64 implements raft.StableStore.
 func (l *Log) SetUint64(key []byte, value uint64) error {
-	w, done := l.use()
-	defer done()
+	w, release := l.acquire()
+	defer release()
 	return w.SetUint64(key, value)
 }
 
 // GetUint64 implements raft.StableStore; a value that is not there is 0.
 func (l *Log) GetUint64(key []byte) (uint64, error) {
-	w, done := l.use()
-	defer done()
+	w, release := l.acquire()
+	defer release()
 	return w.GetUint64(key)
 }
 

@@ -46,7 +46,7 @@ func TestASnapshotThatFindsNoRoomLeavesNothing(t *testing.T) {
 	require.NoError(t, persist([]byte("state")))
 	require.Len(t, left(), 1)
 
-	require.NoError(t, os.MkdirAll(filepath.Join(kept, "1-8-1"+unfinished), 0o700)) // a power cut
+	require.NoError(t, os.MkdirAll(filepath.Join(kept, "1-8-1"+tmpSuffix), 0o700)) // a power cut
 	s, err = OpenSnapshots(dir, hclog.NewNullLogger())
 	require.NoError(t, err)
 	require.Len(t, left(), 1)

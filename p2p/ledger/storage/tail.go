@@ -38,7 +38,7 @@ func unsealTail(dir string, meta types.MetaStore) (err error) {
 
 	next := *tail
 	next.ID, next.BaseIndex, next.CreateTime = state.NextSegmentID, tail.MinIndex, time.Now()
-	next.SizeLimit = walSegment // beyond what is copied, or the copy would be full too
+	next.SizeLimit = walSegmentSize // beyond what is copied, or the copy would be full too
 	var entries []types.LogEntry
 	for i := tail.MinIndex; i <= full.LastIndex(); i++ {
 		b, err := full.GetLog(i)

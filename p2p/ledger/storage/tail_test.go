@@ -15,14 +15,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// cutMeta notes no segment any more once the power is cut.
-type cutMeta struct {
+// failingMeta notes no segment any more once the power is cut.
+type failingMeta struct {
 	metadb.BoltMetaDB
-	cut bool
+	fail bool
 }
 
-func (m *cutMeta) CommitState(s types.PersistentState) error {
-	if m.cut {
+func (m *failingMeta) CommitState(s types.PersistentState) error {
+	if m.fail {
 		return errors.New("the power is cut")
 	}
 	return m.BoltMetaDB.CommitState(s)
@@ -43,10 +43,10 @@ func TestAPowerCutWhenASegmentIsFullCostsNothing(t *testing.T) {
 				return &raft.Log{Index: i, Term: 1, Data: bytes.Repeat([]byte{byte(i)}, 50_000)}
 			}
 
-			meta := &cutMeta{}
-			w, err := wal.Open(dir, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegment), wal.WithLogger(log))
+			meta := &failingMeta{}
+			w, err := wal.Open(dir, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegmentSize), wal.WithLogger(log))
 			require.NoError(t, err)
-			meta.cut = true
+			meta.fail = true
 			last := uint64(0)
 			for err = w.StoreLog(entry(1)); err == nil; err = w.StoreLog(entry(last + 1)) {
 				last++
@@ -62,7 +62,7 @@ func TestAPowerCutWhenASegmentIsFullCostsNothing(t *testing.T) {
 			last -= test.lost
 
 			// The power is cut again, when the copy is written and not named yet.
-			meta = &cutMeta{cut: true}
+			meta = &failingMeta{fail: true}
 			require.ErrorContains(t, unsealTail(dir, meta), "the power is cut")
 			require.NoError(t, meta.Close())
 

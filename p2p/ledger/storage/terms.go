@@ -12,27 +12,27 @@ import (
 const (
 	// TermKey is where Raft keeps its term, the one value whose loss it answers
 	// with a panic.
-	TermKey   = "CurrentTerm"
-	termRetry = time.Second
+	TermKey           = "CurrentTerm"
+	termRetryInterval = time.Second
 )
 
-// Terms is the Raft storage of terms and votes on a disk that may refuse
+// TermStore is the Raft storage of terms and votes on a disk that may refuse
 // to write. Raft v1.8.0 ends the whole process when a term cannot be saved, and with it
 // a data path in user space; here it waits until the disk writes again. A voter
 // that waits is as good as dead to the others, who go on without it.
-type Terms struct {
+type TermStore struct {
 	raft.StableStore
 	log  *slog.Logger
 	done chan struct{}
 	stop func()
 
-	mu      sync.Mutex
-	problem error
+	mu       sync.Mutex
+	writeErr error
 }
 
-// NewTerms returns the storage of terms and votes in inner. Stop it before Raft shuts down.
-func NewTerms(inner raft.StableStore, log *slog.Logger) *Terms {
-	s := &Terms{StableStore: inner, log: log, done: make(chan struct{})}
+// NewTermStore returns the storage of terms and votes in inner. Stop it before Raft shuts down.
+func NewTermStore(inner raft.StableStore, log *slog.Logger) *TermStore {
+	s := &TermStore{StableStore: inner, log: log, done: make(chan struct{})}
 	s.stop = sync.OnceFunc(func() { close(s.done) })
 	return s
 }
@@ -43,7 +43,7 @@ func NewTerms(inner raft.StableStore, log *slog.Logger) *Terms {
 //
 // A term that is on disk already is not written again: Raft does that at every
 // start, which must work on a disk that cannot be written.
-func (s *Terms) SetUint64(key []byte, value uint64) error {
+func (s *TermStore) SetUint64(key []byte, value uint64) error {
 	if saved, err := s.GetUint64(key); string(key) == TermKey && err == nil && saved == value {
 		return nil
 	}
@@ -52,11 +52,11 @@ func (s *Terms) SetUint64(key []byte, value uint64) error {
 		if string(key) != TermKey {
 			return err
 		}
-		s.note(err)
+		s.recordErr(err)
 		if err == nil {
 			return nil
 		}
-		retry := time.NewTimer(termRetry)
+		retry := time.NewTimer(termRetryInterval)
 		select {
 		case <-retry.C:
 		case <-s.done:
@@ -67,13 +67,13 @@ func (s *Terms) SetUint64(key []byte, value uint64) error {
 }
 
 // Stop ends every wait. It may be called again.
-func (s *Terms) Stop() { s.stop() }
+func (s *TermStore) Stop() { s.stop() }
 
-func (s *Terms) note(err error) {
+func (s *TermStore) recordErr(err error) {
 	s.mu.Lock()
-	first := s.problem == nil && err != nil
-	if s.problem = err; err != nil {
-		s.problem = fmt.Errorf("write Raft's term: %w", err)
+	first := s.writeErr == nil && err != nil
+	if s.writeErr = err; err != nil {
+		s.writeErr = fmt.Errorf("write Raft's term: %w", err)
 	}
 	s.mu.Unlock()
 	if first {
@@ -82,8 +82,8 @@ func (s *Terms) note(err error) {
 }
 
 // Err says what keeps a term from being saved, nil if nothing does.
-func (s *Terms) Err() error {
+func (s *TermStore) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.problem
+	return s.writeErr
 }

@@ -14,11 +14,11 @@ import (
 // brokenStore writes nothing until it is mended.
 type brokenStore struct {
 	raft.StableStore
-	mended time.Time
+	repairedAt time.Time
 }
 
 func (b *brokenStore) SetUint64(key []byte, value uint64) error {
-	if time.Now().Before(b.mended) {
+	if time.Now().Before(b.repairedAt) {
 		return errors.New("no space left on device")
 	}
 	return b.StableStore.SetUint64(key, value)
@@ -26,8 +26,8 @@ func (b *brokenStore) SetUint64(key []byte, value uint64) error {
 
 func TestATermWaitsForTheDiskInsteadOfEndingTheProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := &brokenStore{StableStore: raft.NewInmemStore(), mended: time.Now().Add(time.Minute)}
-		s := NewTerms(disk, slog.New(slog.DiscardHandler))
+		disk := &brokenStore{StableStore: raft.NewInmemStore(), repairedAt: time.Now().Add(time.Minute)}
+		s := NewTermStore(disk, slog.New(slog.DiscardHandler))
 		require.Error(t, s.SetUint64([]byte("LastVoteTerm"), 2), "a vote that is not on disk is not given")
 
 		saved := make(chan error, 1)
@@ -45,8 +45,8 @@ func TestATermWaitsForTheDiskInsteadOfEndingTheProcess(t *testing.T) {
 
 func TestAWaitForTheDiskEndsWithTheLedger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := &brokenStore{StableStore: raft.NewInmemStore(), mended: time.Now().Add(time.Hour)}
-		s := NewTerms(disk, slog.New(slog.DiscardHandler))
+		disk := &brokenStore{StableStore: raft.NewInmemStore(), repairedAt: time.Now().Add(time.Hour)}
+		s := NewTermStore(disk, slog.New(slog.DiscardHandler))
 		saved := make(chan error, 1)
 		go func() { saved <- s.SetUint64([]byte(TermKey), 2) }()
 		synctest.Wait()
@@ -60,7 +60,7 @@ func TestAWaitForTheDiskEndsWithTheLedger(t *testing.T) {
 func TestATermThatIsOnDiskNeedsNoDisk(t *testing.T) {
 	inner := raft.NewInmemStore()
 	require.NoError(t, inner.SetUint64([]byte(TermKey), 2))
-	s := NewTerms(&brokenStore{StableStore: inner, mended: time.Now().Add(time.Hour)}, slog.New(slog.DiscardHandler))
+	s := NewTermStore(&brokenStore{StableStore: inner, repairedAt: time.Now().Add(time.Hour)}, slog.New(slog.DiscardHandler))
 	require.NoError(t, s.SetUint64([]byte(TermKey), 2))
 	require.NoError(t, s.Err())
 }

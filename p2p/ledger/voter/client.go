@@ -12,31 +12,31 @@ import (
 // client is Raft, with a count of what it was asked and has not answered.
 type client struct {
 	*raft.Raft
-	asked sync.WaitGroup
+	inFlight sync.WaitGroup
 
 	mu     sync.Mutex
 	closed bool // Raft is asked nothing any more
 }
 
-// ask makes a request to Raft and waits for the answer, and Close waits for that before it shuts Raft down: what was
+// doRequest makes a request to Raft and waits for the answer, and Close waits for that before it shuts Raft down: what was
 // committed but not applied by then would never be answered. While Raft runs everything is, at the latest when the
 // coordinator's lease ends.
-func ask[F raft.Future](c *client, request func() F) (F, error) {
+func doRequest[F raft.Future](c *client, request func() F) (F, error) {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
 		var none F
 		return none, raft.ErrRaftShutdown
 	}
-	c.asked.Add(1)
+	c.inFlight.Add(1)
 	c.mu.Unlock()
-	defer c.asked.Done()
+	defer c.inFlight.Done()
 	f := request()
 	return f, f.Error()
 }
 
-func (c *client) decide(command []byte, patience time.Duration) (decisions.Result, error) {
-	f, err := ask(c, func() raft.ApplyFuture { return c.Apply(command, patience) })
+func (c *client) apply(command []byte, timeout time.Duration) (decisions.Result, error) {
+	f, err := doRequest(c, func() raft.ApplyFuture { return c.Apply(command, timeout) })
 	if err != nil {
 		return decisions.Result{}, err
 	}
@@ -44,7 +44,7 @@ func (c *client) decide(command []byte, patience time.Duration) (decisions.Resul
 	return r, nil
 }
 
-func (c *client) leads() bool { return c.State() == raft.Leader }
+func (c *client) isLeader() bool { return c.State() == raft.Leader }
 
 // servers are all that Raft counts with.
 func (c *client) servers() []raft.Server {

@@ -9,19 +9,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// contacts are what Raft notices of the other voters.
-type contacts struct {
+// contactTracker are what Raft notices of the other voters.
+type contactTracker struct {
 	observations chan raft.Observation
 	observer     *raft.Observer
 
-	mu         sync.Mutex
-	lost       map[raft.ServerID]time.Time // voters that miss heartbeats: last contact
-	leaderless time.Time                   // since when no coordinator is known, zero while one is
+	mu              sync.Mutex
+	unreachable     map[raft.ServerID]time.Time // voters that miss heartbeats: last contact
+	leaderlessSince time.Time                   // since when no coordinator is known, zero while one is
 }
 
-func newContacts() *contacts {
-	c := &contacts{
-		observations: make(chan raft.Observation, 64), lost: map[raft.ServerID]time.Time{}, leaderless: time.Now(),
+func newContactTracker() *contactTracker {
+	c := &contactTracker{
+		observations: make(chan raft.Observation, 64), unreachable: map[raft.ServerID]time.Time{}, leaderlessSince: time.Now(),
 	}
 	c.observer = raft.NewObserver(c.observations, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
@@ -33,55 +33,55 @@ func newContacts() *contacts {
 	return c
 }
 
-func (c *contacts) watch(ctx context.Context, changed func()) {
+func (c *contactTracker) watch(ctx context.Context, changed func()) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case o := <-c.observations:
-			c.note(o.Data)
+			c.observe(o.Data)
 			changed()
 		}
 	}
 }
 
-func (c *contacts) note(observation any) {
+func (c *contactTracker) observe(observation any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch o := observation.(type) {
 	case raft.LeaderObservation:
-		clear(c.lost)
-		c.leaderless = time.Time{}
+		clear(c.unreachable)
+		c.leaderlessSince = time.Time{}
 		if o.LeaderID == "" {
-			c.leaderless = time.Now()
+			c.leaderlessSince = time.Now()
 		}
 	case raft.FailedHeartbeatObservation:
-		c.lost[o.PeerID] = o.LastContact
+		c.unreachable[o.PeerID] = o.LastContact
 	case raft.ResumedHeartbeatObservation:
-		delete(c.lost, o.PeerID)
+		delete(c.unreachable, o.PeerID)
 	}
 }
 
-// missing returns the voters that the coordinator misses, with the time of their last answer.
-func (c *contacts) missing() map[raft.ServerID]time.Time {
+// unreachableVoters returns the voters that the coordinator misses, with the time of their last answer.
+func (c *contactTracker) unreachableVoters() map[raft.ServerID]time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return maps.Clone(c.lost)
+	return maps.Clone(c.unreachable)
 }
 
-// forget is for a voter that Raft begins anew to miss.
-func (c *contacts) forget(id raft.ServerID) {
+// reset is for a voter that Raft begins anew to miss.
+func (c *contactTracker) reset(id raft.ServerID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.lost, id)
+	delete(c.unreachable, id)
 }
 
-// withoutCoordinator is for how long none has been known, 0 while one is.
-func (c *contacts) withoutCoordinator() time.Duration {
+// leaderlessFor is for how long none has been known, 0 while one is.
+func (c *contactTracker) leaderlessFor() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.leaderless.IsZero() {
+	if c.leaderlessSince.IsZero() {
 		return 0
 	}
-	return time.Since(c.leaderless)
+	return time.Since(c.leaderlessSince)
 }

@@ -13,8 +13,8 @@ import (
 // earlier ones (see [wire.History]), which makes a heartbeat six bytes: at two per second and voter that is the
 // difference between a mesh that is idle and one that is not.
 
-// deltaMax is the largest piece of a write, in bytes.
-const deltaMax = 64 << 10
+// maxDeltaChunk is the largest piece of a write, in bytes.
+const maxDeltaChunk = 64 << 10
 
 type deltaWriter struct {
 	mu   sync.Mutex
@@ -27,8 +27,8 @@ func (d *deltaWriter) Write(p []byte) (int, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.buf = d.buf[:0]
-	for piece := range slices.Chunk(p, deltaMax) {
-		d.buf = d.sent.Encode(d.buf, piece)
+	for chunk := range slices.Chunk(p, maxDeltaChunk) {
+		d.buf = d.sent.Encode(d.buf, chunk)
 	}
 	if _, err := d.w.Write(d.buf); err != nil {
 		return 0, err
@@ -45,7 +45,7 @@ type deltaReader struct {
 
 func (d *deltaReader) Read(p []byte) (int, error) {
 	for len(d.rest) == 0 && len(p) > 0 && d.err == nil {
-		d.rest, d.err = d.received.Decode(d.r, deltaMax)
+		d.rest, d.err = d.received.Decode(d.r, maxDeltaChunk)
 	}
 	if d.err != nil {
 		return 0, d.err

@@ -33,7 +33,7 @@ func TestDeltaStreamIsTransparent(t *testing.T) {
 			case 0:
 				next = rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "other")
 			case 1:
-				next = bytes.Repeat([]byte{7}, deltaMax+rapid.IntRange(-2, 2).Draw(t, "around"))
+				next = bytes.Repeat([]byte{7}, maxDeltaChunk+rapid.IntRange(-2, 2).Draw(t, "around"))
 			case 2:
 				if len(next) > 0 {
 					next[rapid.IntRange(0, len(next)-1).Draw(t, "at")]++
@@ -75,7 +75,7 @@ func FuzzDeltaReader(f *testing.F) {
 	f.Add([]byte{1, 0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		out, err := io.ReadAll(io.LimitReader(&deltaReader{r: bufio.NewReader(bytes.NewReader(b))}, 1<<22))
-		if err == nil && len(out) > (len(b)+1)*deltaMax {
+		if err == nil && len(out) > (len(b)+1)*maxDeltaChunk {
 			t.Fatalf("%d bytes of %d", len(out), len(b))
 		}
 	})

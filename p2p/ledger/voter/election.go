@@ -11,21 +11,21 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// hurry elects a first coordinator without waiting for a heartbeat timeout,
+// campaignEarly elects a first coordinator without waiting for a heartbeat timeout,
 // which is long because heartbeats are rare: a voter that has just started asks
 // the others. When a majority is up, none of them knows a coordinator, and this
 // one has the longest log (ties: the smallest ID), it starts an election at
 // once. Whom it may elect is Raft's business, so a wrong guess costs an election
 // and no more.
-func (v *Voter) hurry(ctx context.Context) {
+func (v *Voter) campaignEarly(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*v.timing.HeartbeatTimeout)
 	defer cancel()
 	for try := time.Duration(1); ; try++ {
 		if _, known := v.Coordinator(); known {
 			return
 		}
-		if v.shouldStand(ctx) {
-			v.Stand()
+		if v.shouldCampaign(ctx) {
+			v.Campaign()
 			return
 		}
 		if process.Sleep(ctx, min(try*20*time.Millisecond, 200*time.Millisecond)) != nil {
@@ -34,7 +34,7 @@ func (v *Voter) hurry(ctx context.Context) {
 	}
 }
 
-func (v *Voter) shouldStand(ctx context.Context) bool {
+func (v *Voter) shouldCampaign(ctx context.Context) bool {
 	// The guess leaves out voters that do not answer in time.
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -42,7 +42,7 @@ func (v *Voter) shouldStand(ctx context.Context) bool {
 	if !slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == v.self && s.Suffrage == raft.Voter }) {
 		return false
 	}
-	answers := make([]hello, len(servers))
+	hellos := make([]hello, len(servers))
 	var wg sync.WaitGroup
 	for i, s := range servers {
 		p, ok := PeerOf(s.ID)
@@ -50,22 +50,22 @@ func (v *Voter) shouldStand(ctx context.Context) bool {
 			continue
 		}
 		wg.Go(func() {
-			if h, err := v.layer.ask(ctx, p); err == nil && h.Server == string(s.ID) {
-				answers[i] = h // else it is not there, or not with the storage that votes
+			if h, err := v.layer.probe(ctx, p); err == nil && h.Server == string(s.ID) {
+				hellos[i] = h // else it is not there, or not with the storage that votes
 			}
 		})
 	}
 	wg.Wait()
-	return foremost(v.hello(), answers)
+	return isBestCandidate(v.hello(), hellos)
 }
 
-// foremost tells whether an election is this voter's to win. Whoever does not answer is an empty hello.
-func foremost(mine hello, voters []hello) bool {
+// isBestCandidate tells whether an election is this voter's to win. Whoever does not answer is an empty hello.
+func isBestCandidate(local hello, voters []hello) bool {
 	up := 1
 	for _, h := range voters {
 		switch {
 		case h.Server == "":
-		case h.Leader != "", h.Last > mine.Last, h.Last == mine.Last && h.Server < mine.Server:
+		case h.Leader != "", h.LastIndex > local.LastIndex, h.LastIndex == local.LastIndex && h.Server < local.Server:
 			return false
 		default:
 			up++
@@ -74,13 +74,13 @@ func foremost(mine hello, voters []hello) bool {
 	return up > len(voters)/2
 }
 
-// headStart is by how much Stand shortens the heartbeat timeout.
-const headStart = time.Millisecond
+// campaignOffset is by how much Campaign shortens the heartbeat timeout.
+const campaignOffset = time.Millisecond
 
-// Stand makes Raft look now, not at the end of its heartbeat timeout, whether it
+// Campaign makes Raft look now, not at the end of its heartbeat timeout, whether it
 // hears a coordinator: that is what it does when the timeout is shortened. If it
 // heard none it stands for election, with a pre-vote.
-func (v *Voter) Stand() {
+func (v *Voter) Campaign() {
 	c := v.raft.ReloadableConfig()
 	c.HeartbeatTimeout = v.timing.HeartbeatTimeout
 	if err := v.raft.ReloadConfig(c); err != nil {

@@ -7,19 +7,19 @@ import (
 )
 
 func TestTheVoterWithTheLongestLogStandsAtOnceIfAMajorityIsUp(t *testing.T) {
-	mine := hello{Server: "b", Last: 7}
+	local := hello{Server: "b", LastIndex: 7}
 	away := hello{}
 	for name, c := range map[string]struct {
 		others []hello
-		stands bool
+		want   bool
 	}{
 		"alone in its site":            {nil, true},
-		"two of three":                 {[]hello{{Server: "c", Last: 7}, away}, true},
+		"two of three":                 {[]hello{{Server: "c", LastIndex: 7}, away}, true},
 		"one of three":                 {[]hello{away, away}, false},
-		"another one has a longer log": {[]hello{{Server: "c", Last: 8}, away}, false},
-		"the smaller ID stands":        {[]hello{{Server: "a", Last: 7}, away}, false},
-		"there is a coordinator":       {[]hello{{Server: "c", Last: 7, Leader: "d"}, away}, false},
+		"another one has a longer log": {[]hello{{Server: "c", LastIndex: 8}, away}, false},
+		"the smaller ID stands":        {[]hello{{Server: "a", LastIndex: 7}, away}, false},
+		"there is a coordinator":       {[]hello{{Server: "c", LastIndex: 7, Leader: "d"}, away}, false},
 	} {
-		require.Equal(t, c.stands, foremost(mine, append(c.others, away)), name) // its own place is empty
+		require.Equal(t, c.want, isBestCandidate(local, append(c.others, away)), name) // its own place is empty
 	}
 }

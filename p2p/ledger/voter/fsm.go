@@ -12,7 +12,7 @@ import (
 )
 
 // fsm shows the replica to Raft.
-type fsm struct{ copy *replica.Replica }
+type fsm struct{ replica *replica.Replica }
 
 var _ raft.BatchingFSM = fsm{}
 
@@ -31,7 +31,7 @@ func (f fsm) ApplyBatch(logs []*raft.Log) []any {
 	if len(batch) == 0 {
 		return out
 	}
-	for i, r := range f.copy.Apply(batch) {
+	for i, r := range f.replica.Apply(batch) {
 		out[at[i]] = r
 	}
 	return out
@@ -44,7 +44,7 @@ func (f fsm) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 // here (the follower stream is faster); a snapshot that holds more than its
 // index says is sound, because everything in it is committed and what comes
 // twice is skipped.
-func (f fsm) Snapshot() (raft.FSMSnapshot, error) { return Snapshot(f.copy.Encode()), nil }
+func (f fsm) Snapshot() (raft.FSMSnapshot, error) { return Snapshot(f.replica.Encode()), nil }
 
 // Restore implements raft.FSM.
 func (f fsm) Restore(rc io.ReadCloser) error {
@@ -53,7 +53,7 @@ func (f fsm) Restore(rc io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("restore ledger snapshot: %w", err)
 	}
-	if err := f.copy.Install(b, true); err != nil {
+	if err := f.replica.Install(b, true); err != nil {
 		return fmt.Errorf("restore ledger snapshot: %w", err)
 	}
 	return nil

@@ -16,21 +16,21 @@ type Candidate struct {
 	CaughtUp bool
 }
 
-// Change is what happens to one voter.
-type Change string
+// Action is what happens to one voter.
+type Action string
 
 const (
-	Keep     Change = ""
-	Listen   Change = "let listen"
-	Seat     Change = "give a vote to"
-	Remove   Change = "take the vote of"
-	HandOver Change = "hand over from"
+	NoChange           Action = ""
+	AddNonvoter        Action = "let listen"
+	Promote            Action = "give a vote to"
+	Remove             Action = "take the vote of"
+	TransferLeadership Action = "hand over from"
 )
 
 // Step is the next change of the voters. Waiting is what stands in the way of
 // others, in sentences without the peer's name.
 type Step struct {
-	Do      Change
+	Action  Action
 	Server  raft.ServerID
 	Waiting map[peer.ID]string
 }
@@ -39,15 +39,15 @@ type Step struct {
 // pure, and exported for package e2e/sim. lost are the servers that miss the coordinator's heartbeats. third is the voter
 // that two masters have beside them, without an ID; the zero Candidate where the site has none.
 func Plan(
-	servers []raft.Server, self raft.ServerID, candidates []Candidate, lost map[raft.ServerID]time.Time, third Candidate,
+	servers []raft.Server, self raft.ServerID, candidates []Candidate, unreachable map[raft.ServerID]time.Time, tb Candidate,
 ) Step {
-	masters := slices.DeleteFunc(slices.Clone(servers), isThird)
-	thirds := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return !isThird(s) })
-	return withThird(planMasters(masters, self, candidates, lost), masters, thirds, lost, third)
+	masters := slices.DeleteFunc(slices.Clone(servers), isTiebreaker)
+	tiebreakers := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return !isTiebreaker(s) })
+	return planTiebreaker(planMasters(masters, self, candidates, unreachable), masters, tiebreakers, unreachable, tb)
 }
 
 func planMasters(
-	servers []raft.Server, self raft.ServerID, candidates []Candidate, lost map[raft.ServerID]time.Time,
+	servers []raft.Server, self raft.ServerID, candidates []Candidate, unreachable map[raft.ServerID]time.Time,
 ) Step {
 	step := Step{Waiting: map[peer.ID]string{}}
 	server := func(id raft.ServerID) (raft.Server, bool) {
@@ -65,10 +65,10 @@ func planMasters(
 			continue
 		}
 		wanted[c.Server] = true
-		s, there := server(c.Server)
+		s, ok := server(c.Server)
 		switch {
-		case !there:
-			step.Do, step.Server = Listen, c.Server
+		case !ok:
+			step.Action, step.Server = AddNonvoter, c.Server
 			return step
 		case s.Suffrage != raft.Voter && !c.CaughtUp:
 			complete = false
@@ -79,7 +79,7 @@ func planMasters(
 	for _, s := range servers {
 		if s.Suffrage == raft.Voter {
 			voters++
-			if _, missing := lost[s.ID]; !missing {
+			if _, missing := unreachable[s.ID]; !missing {
 				live++
 			}
 		}
@@ -87,37 +87,37 @@ func planMasters(
 	// New voters answer masters only, so a coordinator that is none can let nobody in.
 	if !wanted[self] {
 		for _, s := range servers {
-			if _, missing := lost[s.ID]; wanted[s.ID] && s.Suffrage == raft.Voter && !missing {
-				step.Do, step.Server = HandOver, self
+			if _, missing := unreachable[s.ID]; wanted[s.ID] && s.Suffrage == raft.Voter && !missing {
+				step.Action, step.Server = TransferLeadership, self
 				return step
 			}
 		}
 	}
 	// Remove a dead voter before the new one gets its vote, a live one after. At no moment may one more failure cost the
 	// majority.
-	later := Step{Waiting: step.Waiting}
+	deferred := Step{Waiting: step.Waiting}
 	for _, s := range servers {
-		_, missing := lost[s.ID]
+		_, missing := unreachable[s.ID]
 		id, _ := PeerOf(s.ID)
 		switch {
 		case wanted[s.ID]:
 		case s.Suffrage != raft.Voter, complete && missing && s.ID != self:
-			step.Do, step.Server = Remove, s.ID
+			step.Action, step.Server = Remove, s.ID
 			return step
 		case !complete:
 			// Its vote may be needed until there is another one.
 		case s.ID == self:
 		case live-1 <= (voters-1)/2:
 			step.Waiting[id] = "it is no master any more, and its vote is still needed for a majority"
-		case later.Do == Keep:
-			later.Do, later.Server = Remove, s.ID
+		case deferred.Action == NoChange:
+			deferred.Action, deferred.Server = Remove, s.ID
 		}
 	}
 	for _, c := range candidates {
-		if s, there := server(c.Server); there && s.Suffrage != raft.Voter && c.CaughtUp {
-			step.Do, step.Server = Seat, c.Server
+		if s, ok := server(c.Server); ok && s.Suffrage != raft.Voter && c.CaughtUp {
+			step.Action, step.Server = Promote, c.Server
 			return step
 		}
 	}
-	return later
+	return deferred
 }

@@ -28,29 +28,29 @@ func TestS9ThePlanOfTheVotersNeverGivesAMajorityAway(t *testing.T) {
 	dead := map[raft.ServerID]time.Time{three[2].ID: {}}
 	ab := []Candidate{candidate(0, true), candidate(1, true)}
 
-	plan := func(servers []raft.Server, c []Candidate, lost map[raft.ServerID]time.Time) Step {
-		return Plan(servers, self, c, lost, Candidate{})
+	plan := func(servers []raft.Server, c []Candidate, unreachable map[raft.ServerID]time.Time) Step {
+		return Plan(servers, self, c, unreachable, Candidate{})
 	}
 	step := plan(three, append(ab, candidate(3, false)), dead)
-	require.Equal(t, Listen, step.Do, "the successor listens first")
+	require.Equal(t, AddNonvoter, step.Action, "the successor listens first")
 	withD := append(three[:3:3], server(3, raft.Nonvoter))
 	step = plan(withD, append(ab, candidate(3, false)), dead)
-	require.Equal(t, Keep, step.Do, "nobody goes before it has caught up")
+	require.Equal(t, NoChange, step.Action, "nobody goes before it has caught up")
 	step = plan(withD, append(ab, candidate(3, true)), dead)
-	require.Equal(t, Step{Do: Remove, Server: three[2].ID, Waiting: step.Waiting}, step)
+	require.Equal(t, Step{Action: Remove, Server: three[2].ID, Waiting: step.Waiting}, step)
 	step = plan([]raft.Server{three[0], three[1], withD[3]}, append(ab, candidate(3, true)), none)
-	require.Equal(t, Seat, step.Do)
+	require.Equal(t, Promote, step.Action)
 	step = plan(withD, append(ab, candidate(3, true)), none)
-	require.Equal(t, Step{Do: Seat, Server: withD[3].ID, Waiting: step.Waiting}, step,
+	require.Equal(t, Step{Action: Promote, Server: withD[3].ID, Waiting: step.Waiting}, step,
 		"one that lives votes until another one does")
 	four := append(three[:3:3], server(3, raft.Voter))
 	step = plan(four, append(ab, candidate(3, true)), none)
-	require.Equal(t, Step{Do: Remove, Server: three[2].ID, Waiting: step.Waiting}, step)
+	require.Equal(t, Step{Action: Remove, Server: three[2].ID, Waiting: step.Waiting}, step)
 	step = plan(three, append(ab, Candidate{ID: ids[3]}), dead)
-	require.Equal(t, Keep, step.Do, "the successor has not come: the dead may come back")
+	require.Equal(t, NoChange, step.Action, "the successor has not come: the dead may come back")
 	step = plan(three, ab, map[raft.ServerID]time.Time{three[1].ID: {}})
-	require.Equal(t, Keep, step.Do, "a live vote that is needed stays")
+	require.Equal(t, NoChange, step.Action, "a live vote that is needed stays")
 	require.Contains(t, step.Waiting, ids[2])
 	step = plan(three, []Candidate{candidate(1, true), candidate(2, true)}, none)
-	require.Equal(t, HandOver, step.Do, "a coordinator that goes hands over first")
+	require.Equal(t, TransferLeadership, step.Action, "a coordinator that goes hands over first")
 }

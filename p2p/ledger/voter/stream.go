@@ -24,17 +24,17 @@ import (
 // hello opens every Raft stream, both ways. It is how a voter learns that
 // another one is up, and whether a coordinator is known there.
 type hello struct {
-	Version int    `json:"version"`
-	Server  string `json:"server"`           // Raft server ID of the sender
-	Leader  string `json:"leader,omitempty"` // Raft server ID of the coordinator that the sender knows
-	Last    uint64 `json:"last"`             // last index in the sender's log
-	Probe   bool   `json:"probe,omitempty"`  // only asking; no Raft messages follow
+	Version   int    `json:"version"`
+	Server    string `json:"server"`           // Raft server ID of the sender
+	Leader    string `json:"leader,omitempty"` // Raft server ID of the coordinator that the sender knows
+	LastIndex uint64 `json:"last"`             // last index in the sender's log
+	Probe     bool   `json:"probe,omitempty"`  // only asking; no Raft messages follow
 }
 
 const helloTimeout = 3 * time.Second
 
-// maxHello is more than any node says of itself, in bytes.
-const maxHello = 4 << 10
+// maxHelloSize is more than any node says of itself, in bytes.
+const maxHelloSize = 4 << 10
 
 // Host is the part of *p2p.Host that a voter uses.
 type Host interface {
@@ -47,28 +47,28 @@ type Host interface {
 // streamLayer carries Raft's connections over streams of the mesh. Addresses
 // are peer IDs: they stay what they are when the IP addresses change (S19).
 type streamLayer struct {
-	host  Host
-	proto protocol.ID
-	hello func() hello
-	voter func(peer.ID) bool // may this member speak Raft to us
+	host      Host
+	proto     protocol.ID
+	hello     func() hello
+	isAllowed func(peer.ID) bool // may this member speak Raft to us
 
 	accepted chan net.Conn
 	done     chan struct{}
 
 	mu     sync.Mutex
 	closed bool
-	open   map[net.Conn]struct{} // raft forgets inbound ones at shutdown
+	conns  map[net.Conn]struct{} // raft forgets inbound ones at shutdown
 }
 
-func newStreamLayer(host Host, proto protocol.ID, say func() hello, voter func(peer.ID) bool) *streamLayer {
+func newStreamLayer(host Host, proto protocol.ID, localHello func() hello, isAllowed func(peer.ID) bool) *streamLayer {
 	return &streamLayer{
-		host:     host,
-		proto:    proto,
-		hello:    say,
-		voter:    voter,
-		accepted: make(chan net.Conn),
-		done:     make(chan struct{}),
-		open:     map[net.Conn]struct{}{},
+		host:      host,
+		proto:     proto,
+		hello:     localHello,
+		isAllowed: isAllowed,
+		accepted:  make(chan net.Conn),
+		done:      make(chan struct{}),
+		conns:     map[net.Conn]struct{}{},
 	}
 }
 
@@ -79,7 +79,7 @@ func (l *streamLayer) listen() { l.host.Handle(l.proto, p2p.AccessMember, l.hand
 // handle takes a stream of another master. Raft believes whoever names a higher
 // term, so a worker that could speak to it would decide for the site.
 func (l *streamLayer) handle(s network.Stream) {
-	if !l.voter(s.Conn().RemotePeer()) {
+	if !l.isAllowed(s.Conn().RemotePeer()) {
 		_ = s.Reset() // refusing is all there is to do
 		return
 	}
@@ -87,8 +87,8 @@ func (l *streamLayer) handle(s network.Stream) {
 	if !ok {
 		return
 	}
-	theirs, err := conn.exchange(l.hello())
-	if err != nil || theirs.Probe {
+	remote, err := conn.exchange(l.hello())
+	if err != nil || remote.Probe {
 		_ = conn.Close() // the other side sees the end, whatever Close says
 		return
 	}
@@ -117,7 +117,7 @@ func (l *streamLayer) Close() error {
 		l.host.Unhandle(l.proto)
 		close(l.done)
 	}
-	conns := slices.Collect(maps.Keys(l.open))
+	conns := slices.Collect(maps.Keys(l.conns))
 	l.mu.Unlock()
 	for _, c := range conns {
 		_ = c.Close() // shutting down
@@ -139,14 +139,14 @@ func (l *streamLayer) track(s network.Stream) (*streamConn, bool) {
 		_ = s.Reset() // nobody to tell
 		return nil, false
 	}
-	l.open[conn] = struct{}{}
+	l.conns[conn] = struct{}{}
 	return conn, true
 }
 
 func (l *streamLayer) untrack(c net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.open, c)
+	delete(l.conns, c)
 }
 
 // Addr implements net.Listener; raft takes it for its own address.
@@ -162,25 +162,25 @@ func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	conn, theirs, err := l.reach(ctx, id, false)
-	if err == nil && string(address) != id.String() && theirs.Server != string(address) {
+	conn, remote, err := l.connect(ctx, id, false)
+	if err == nil && string(address) != id.String() && remote.Server != string(address) {
 		_ = conn.Close() // it is not who was called
 		return nil, fmt.Errorf("dial voter %s: it answers with another storage", identity.ShortID(id))
 	}
 	return conn, err
 }
 
-// ask says hello to another voter and returns its answer.
-func (l *streamLayer) ask(ctx context.Context, id peer.ID) (hello, error) {
-	conn, theirs, err := l.reach(ctx, id, true)
+// probe says hello to another voter and returns its answer.
+func (l *streamLayer) probe(ctx context.Context, id peer.ID) (hello, error) {
+	conn, remote, err := l.connect(ctx, id, true)
 	if err != nil {
 		return hello{}, err
 	}
 	_ = conn.Close() // it has answered, and may have closed first
-	return theirs, nil
+	return remote, nil
 }
 
-func (l *streamLayer) reach(ctx context.Context, id peer.ID, probe bool) (net.Conn, hello, error) {
+func (l *streamLayer) connect(ctx context.Context, id peer.ID, probe bool) (net.Conn, hello, error) {
 	s, err := l.host.Open(ctx, id, l.proto)
 	if err != nil {
 		return nil, hello{}, fmt.Errorf("dial voter %s: %w", identity.ShortID(id), err)
@@ -189,14 +189,14 @@ func (l *streamLayer) reach(ctx context.Context, id peer.ID, probe bool) (net.Co
 	if !ok {
 		return nil, hello{}, net.ErrClosed
 	}
-	mine := l.hello()
-	mine.Probe = probe
-	theirs, err := conn.exchange(mine)
+	local := l.hello()
+	local.Probe = probe
+	remote, err := conn.exchange(local)
 	if err != nil {
 		_ = conn.Close() // the exchange's error says more
 		return nil, hello{}, fmt.Errorf("dial voter %s: %w", identity.ShortID(id), err)
 	}
-	return conn, theirs, nil
+	return conn, remote, nil
 }
 
 // streamConn is a libp2p stream as a net.Conn.
@@ -207,23 +207,23 @@ type streamConn struct {
 	out   *deltaWriter
 }
 
-func (c *streamConn) exchange(mine hello) (hello, error) {
+func (c *streamConn) exchange(local hello) (hello, error) {
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return hello{}, err
 	}
-	if err := wire.WriteMessage(c.HalfConn, mine); err != nil {
+	if err := wire.WriteMessage(c.HalfConn, local); err != nil {
 		return hello{}, err
 	}
-	theirs, err := readHello(c.in.r)
+	remote, err := readHello(c.in.r)
 	if err != nil {
 		return hello{}, err
 	}
-	return theirs, c.SetDeadline(time.Time{})
+	return remote, c.SetDeadline(time.Time{})
 }
 
 func readHello(r *bufio.Reader) (hello, error) {
 	var h hello
-	if err := wire.ReadMessage(r, maxHello, &h); err != nil {
+	if err := wire.ReadMessage(r, maxHelloSize, &h); err != nil {
 		return hello{}, err
 	}
 	if h.Version != 1 {

@@ -12,7 +12,7 @@ import (
 
 func FuzzReadHello(f *testing.F) {
 	var b bytes.Buffer
-	require.NoError(f, wire.WriteMessage(&b, hello{Version: 1, Server: "12D3Koo", Last: 7}))
+	require.NoError(f, wire.WriteMessage(&b, hello{Version: 1, Server: "12D3Koo", LastIndex: 7}))
 	f.Add(b.Bytes())
 	f.Add([]byte{0xff, 0xff, 0xff, 0x7f, '{'})
 	f.Fuzz(func(t *testing.T, data []byte) {

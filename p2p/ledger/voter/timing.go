@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Timing holds the durations and thresholds of Raft; SiteTiming has those of sites.
+// Timing holds the durations and thresholds of Raft; DefaultTiming has those of sites.
 type Timing struct {
 	// HeartbeatTimeout: a voter that heard nothing from the coordinator for
 	// this long (drawn between once and twice) asks for a pre-vote. Raft sends
@@ -15,10 +15,10 @@ type Timing struct {
 	// ElectionTimeout: a candidate without a majority tries again after once to
 	// twice this. Not below HeartbeatTimeout (a rule of hashicorp/raft).
 	ElectionTimeout time.Duration
-	// LeaderLease: a coordinator that did not reach a quorum for this long
+	// LeaderLeaseTimeout: a coordinator that did not reach a quorum for this long
 	// steps down. Below HeartbeatTimeout, so that the old one has stopped
 	// deciding before a new one can start.
-	LeaderLease time.Duration
+	LeaderLeaseTimeout time.Duration
 	// CommitInterval: how often Raft itself tells voters, unasked, how far the
 	// log is committed (once to twice this). They hear it at once on the
 	// follower stream, so this is only the way for a stream that is broken.
@@ -34,9 +34,9 @@ type Timing struct {
 	TrailingLogs      uint64
 }
 
-// SiteTiming suits a site: nodes are on LANs or behind ordinary Internet links, idle bytes cost money, and a new
+// DefaultTiming suits a site: nodes are on LANs or behind ordinary Internet links, idle bytes cost money, and a new
 // coordinator within ten seconds is soon enough because nothing that runs depends on it.
-func SiteTiming() Timing {
+func DefaultTiming() Timing {
 	return Timing{
 		// 3 s: heartbeats each 0.3 to 0.6 s, about 2 per second and voter of
 		// some 60 bytes and as many of headers (see delta.go). The vote needs a
@@ -44,9 +44,9 @@ func SiteTiming() Timing {
 		HeartbeatTimeout: 3 * time.Second,
 		ElectionTimeout:  3 * time.Second,
 		// Four heartbeats may get lost before a coordinator steps down.
-		LeaderLease:    2500 * time.Millisecond,
-		CommitInterval: 5 * time.Second,
-		RPCTimeout:     3 * time.Second,
+		LeaderLeaseTimeout: 2500 * time.Millisecond,
+		CommitInterval:     5 * time.Second,
+		RPCTimeout:         3 * time.Second,
 
 		SnapshotInterval:  2 * time.Minute,
 		SnapshotThreshold: 1024,
@@ -57,9 +57,9 @@ func SiteTiming() Timing {
 func (t Timing) raftConfig(self raft.ServerID) *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = self
-	c.HeartbeatTimeout = t.HeartbeatTimeout + headStart // until Stand
-	c.ElectionTimeout = t.ElectionTimeout + headStart
-	c.LeaderLeaseTimeout = t.LeaderLease
+	c.HeartbeatTimeout = t.HeartbeatTimeout + campaignOffset // until Stand
+	c.ElectionTimeout = t.ElectionTimeout + campaignOffset
+	c.LeaderLeaseTimeout = t.LeaderLeaseTimeout
 	c.CommitTimeout = t.CommitInterval
 	c.SnapshotInterval = t.SnapshotInterval
 	c.SnapshotThreshold = t.SnapshotThreshold

@@ -22,28 +22,28 @@ const (
 	// Dir is where a voter keeps its log and votes, in the directory of its ledger.
 	Dir = "raft"
 
-	logCache = 128 // log entries kept in memory for voters that lag a little
+	logCacheSize = 128 // log entries kept in memory for voters that lag a little
 )
 
 // Voter is a master's part in Raft. All methods may be called at the same time.
 type Voter struct {
-	raft     *client
-	ready    chan struct{} // closed when raft is set
-	trans    *transport
-	layer    *streamLayer
-	wal      *storage.Log
-	stable   *storage.Terms
-	self     raft.ServerID
-	timing   Timing
-	log      *slog.Logger
-	notify   func()
-	office   *office
-	contacts *contacts
-	stop     context.CancelFunc
-	wg       sync.WaitGroup
+	raft       *client
+	ready      chan struct{} // closed when raft is set
+	transport  *transport
+	layer      *streamLayer
+	wal        *storage.Log
+	stable     *storage.TermStore
+	self       raft.ServerID
+	timing     Timing
+	log        *slog.Logger
+	notify     func()
+	leadership *leadership
+	contacts   *contactTracker
+	stop       context.CancelFunc
+	wg         sync.WaitGroup
 
-	// deciding is held from the check of a proposal until its outcome is known.
-	deciding chan struct{}
+	// proposalLock is held from the check of a proposal until its outcome is known.
+	proposalLock chan struct{}
 }
 
 // ServerID names a voter together with its storage: one that lost its disk, and with it its votes, comes back as a
@@ -61,18 +61,18 @@ func PeerOf(id raft.ServerID) (peer.ID, bool) {
 
 // Config is what a voter is made of.
 type Config struct {
-	Dir      string // of the ledger
-	Host     Host
-	Protocol protocol.ID // of Raft's streams: it names site and generation
-	Self     raft.ServerID
-	Founding []raft.Server      // the first configuration; none where the coordinator gives it
-	Fresh    bool               // it has not begun yet, as far as anybody knows
-	Copy     *replica.Replica   // to which decisions are applied
-	Master   func(peer.ID) bool // a member that may speak Raft though the configuration lacks it
-	Ballots  *Ballots           // of the third voter beside two masters
-	Timing   Timing
-	Log      *slog.Logger
-	Changed  func() // the coordinator, or whom it hears, is another; must not block
+	Dir            string // of the ledger
+	Host           Host
+	Protocol       protocol.ID // of Raft's streams: it names site and generation
+	Self           raft.ServerID
+	InitialServers []raft.Server      // the first configuration; none where the coordinator gives it
+	Fresh          bool               // it has not begun yet, as far as anybody knows
+	Replica        *replica.Replica   // to which decisions are applied
+	IsMaster       func(peer.ID) bool // a member that may speak Raft though the configuration lacks it
+	Tiebreakers    *Tiebreakers       // of the third voter beside two masters
+	Timing         Timing
+	Log            *slog.Logger
+	Changed        func() // the coordinator, or whom it hears, is another; must not block
 
 	// Genesis returns the first command of a site, nil if it is there.
 	Genesis func() ([]byte, error)
@@ -83,31 +83,31 @@ type Config struct {
 func Open(cfg Config) (_ *Voter, err error) {
 	logger := Logger(cfg.Log)
 	dir := filepath.Join(cfg.Dir, Dir)
-	disk, err := openDisk(dir, cfg.Fresh, logger)
+	store, err := openStorage(dir, cfg.Fresh, logger)
 	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, disk.log.Close())
+			err = errors.Join(err, store.log.Close())
 		}
 	}()
 	v := &Voter{
-		ready:    make(chan struct{}),
-		wal:      disk.log,
-		stable:   storage.NewTerms(disk.log, cfg.Log),
-		self:     cfg.Self,
-		timing:   cfg.Timing,
-		log:      cfg.Log,
-		notify:   cfg.Changed,
-		contacts: newContacts(),
-		deciding: make(chan struct{}, 1),
+		ready:        make(chan struct{}),
+		wal:          store.log,
+		stable:       storage.NewTermStore(store.log, cfg.Log),
+		self:         cfg.Self,
+		timing:       cfg.Timing,
+		log:          cfg.Log,
+		notify:       cfg.Changed,
+		contacts:     newContactTracker(),
+		proposalLock: make(chan struct{}, 1),
 	}
 	v.layer = newStreamLayer(cfg.Host, cfg.Protocol, v.hello, func(id peer.ID) bool {
-		_, known := serverOf(v.Servers(), id)
-		return known || cfg.Master(id)
+		_, known := findServer(v.Servers(), id)
+		return known || cfg.IsMaster(id)
 	})
-	v.trans = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+	v.transport = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:  v.layer,
 		MaxPool: 2, // one for heartbeats, one for entries
 		Timeout: cfg.Timing.RPCTimeout,
@@ -117,27 +117,27 @@ func Open(cfg Config) (_ *Voter, err error) {
 	}), cfg)
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, v.trans.Close())
+			err = errors.Join(err, v.transport.Close())
 		}
 	}()
 	conf := cfg.Timing.raftConfig(cfg.Self)
 	conf.Logger = logger
-	if !disk.begun {
-		if err := disk.begin(conf, v.trans, cfg.Founding); err != nil {
+	if !store.initialized {
+		if err := store.bootstrap(conf, v.transport, cfg.InitialServers); err != nil {
 			return nil, err
 		}
 	}
-	logs, err := raft.NewLogCache(logCache, disk.log)
+	logs, err := raft.NewLogCache(logCacheSize, store.log)
 	if err != nil {
 		return nil, fmt.Errorf("open Raft log: %w", err)
 	}
-	r, err := raft.NewRaft(conf, fsm{cfg.Copy}, logs, v.stable, disk.snapshots, v.trans)
+	r, err := raft.NewRaft(conf, fsm{cfg.Replica}, logs, v.stable, store.snapshots, v.transport)
 	if err != nil {
 		return nil, fmt.Errorf("start Raft in %s: %w", dir, err)
 	}
 	v.raft = &client{Raft: r}
-	v.trans.raft.Store(v.raft)
-	v.office = &office{raft: v.raft, genesis: cfg.Genesis, timing: cfg.Timing, log: cfg.Log}
+	v.transport.raft.Store(v.raft)
+	v.leadership = &leadership{raft: v.raft, genesis: cfg.Genesis, timing: cfg.Timing, log: cfg.Log}
 	close(v.ready)
 	v.start()
 	return v, nil
@@ -148,8 +148,8 @@ func (v *Voter) start() {
 	ctx, v.stop = context.WithCancel(context.Background())
 	v.raft.RegisterObserver(v.contacts.observer)
 	v.wg.Go(func() { v.contacts.watch(ctx, v.notify) })
-	v.wg.Go(func() { v.office.watch(ctx, v.notify) })
-	v.wg.Go(func() { v.hurry(ctx) })
+	v.wg.Go(func() { v.leadership.watch(ctx, v.notify) })
+	v.wg.Go(func() { v.campaignEarly(ctx) })
 	v.layer.listen()
 }
 
@@ -160,11 +160,11 @@ func (v *Voter) Close() error {
 	v.raft.DeregisterObserver(v.contacts.observer)
 	v.stable.Stop()
 	v.wg.Wait()
-	v.raft.asked.Wait()
-	v.trans.end()
+	v.raft.inFlight.Wait()
+	v.transport.shutdown()
 	// Shutdown closes the transport too, once Raft no longer uses it.
 	err := v.raft.Shutdown().Error()
-	return errors.Join(err, v.trans.Close(), v.wal.Close())
+	return errors.Join(err, v.transport.Close(), v.wal.Close())
 }
 
 // hello is what this voter says of itself to another one.
@@ -176,7 +176,7 @@ func (v *Voter) hello() hello {
 		return h
 	}
 	_, leader := v.raft.LeaderWithID()
-	h.Leader, h.Last = string(leader), v.raft.LastIndex()
+	h.Leader, h.LastIndex = string(leader), v.raft.LastIndex()
 	return h
 }
 
@@ -196,17 +196,17 @@ func (v *Voter) Coordinator() (peer.ID, bool) {
 // with two masters is one of them, and no peer.
 func (v *Voter) Servers() []raft.Server { return v.raft.servers() }
 
-// Thirds are the numbers of the third voters among them, without one that has yet to get its vote.
-func (v *Voter) Thirds() (numbers []int) {
+// Tiebreakers are the numbers of the third voters among them, without one that has yet to get its vote.
+func (v *Voter) Tiebreakers() (numbers []int) {
 	for _, s := range v.Servers() {
-		if number, yes := thirdNumber(s.ID); yes && s.Suffrage == raft.Voter {
+		if number, ok := tiebreakerNumber(s.ID); ok && s.Suffrage == raft.Voter {
 			numbers = append(numbers, number)
 		}
 	}
 	return numbers
 }
 
-func serverOf(servers []raft.Server, id peer.ID) (raft.Server, bool) {
+func findServer(servers []raft.Server, id peer.ID) (raft.Server, bool) {
 	for _, s := range servers {
 		if p, ok := PeerOf(s.ID); ok && p == id {
 			return s, true
@@ -215,13 +215,13 @@ func serverOf(servers []raft.Server, id peer.ID) (raft.Server, bool) {
 	return raft.Server{}, false
 }
 
-// Counts tells whether the voters count on this one, as far as it knows.
-func (v *Voter) Counts() bool {
+// InConfig tells whether the voters count on this one, as far as it knows.
+func (v *Voter) InConfig() bool {
 	return slices.ContainsFunc(v.Servers(), func(s raft.Server) bool { return s.ID == v.self })
 }
 
-// Alone tells whether this voter decides without the other one of two masters.
-func (v *Voter) Alone() bool { return v.trans.alone() }
+// IsSolo tells whether this voter decides without the other one of two masters.
+func (v *Voter) IsSolo() bool { return v.transport.isSolo() }
 
-// Forlorn tells whether this voter has known no coordinator for longer than an election takes.
-func (v *Voter) Forlorn() bool { return v.contacts.withoutCoordinator() > 2*v.timing.HeartbeatTimeout }
+// IsLeaderless tells whether this voter has known no coordinator for longer than an election takes.
+func (v *Voter) IsLeaderless() bool { return v.contacts.leaderlessFor() > 2*v.timing.HeartbeatTimeout }

@@ -25,60 +25,60 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/replica"
 )
 
-// patience is for what takes milliseconds on an idle machine.
-const patience = 30 * time.Second
+// testTimeout is for what takes milliseconds on an idle machine.
+const testTimeout = 30 * time.Second
 
-// alone is a host that meets nobody.
-type alone peer.ID
+// isolatedHost is a host that meets nobody.
+type isolatedHost peer.ID
 
-func (a alone) ID() peer.ID { return peer.ID(a) }
+func (h isolatedHost) ID() peer.ID { return peer.ID(h) }
 
-func (alone) Handle(protocol.ID, p2p.Access, func(network.Stream)) {}
-func (alone) Unhandle(protocol.ID)                                 {}
+func (isolatedHost) Handle(protocol.ID, p2p.Access, func(network.Stream)) {}
+func (isolatedHost) Unhandle(protocol.ID)                                 {}
 
-func (alone) Open(context.Context, peer.ID, protocol.ID) (network.Stream, error) {
+func (isolatedHost) Open(context.Context, peer.ID, protocol.ID) (network.Stream, error) {
 	return nil, errors.New("nobody is there")
 }
 
-// open starts the only voter of a site, on what is in dir.
-func open(t *testing.T, dir string, fresh bool, disk replica.Disk) (*Voter, error) {
+// openVoter starts the only voter of a site, on what is in dir.
+func openVoter(t *testing.T, dir string, fresh bool, disk replica.Disk) (*Voter, error) {
 	t.Helper()
 	var changed notify.Notifier
-	copied, err := replica.Open(dir, generations.Site{ID: "alone"}, disk, &changed)
+	rep, err := replica.Open(dir, generations.Site{ID: "alone"}, disk, &changed)
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = copied.Close() }) // a test may have broken its disk
+	t.Cleanup(func() { _ = rep.Close() }) // a test may have broken its disk
 	id := identitytest.PeerID(t, 1)
 	self := ServerID(id, "1")
-	timing := SiteTiming()
+	timing := DefaultTiming()
 	timing.HeartbeatTimeout, timing.ElectionTimeout = 100*time.Millisecond, 100*time.Millisecond
-	timing.LeaderLease = 90 * time.Millisecond
+	timing.LeaderLeaseTimeout = 90 * time.Millisecond
 	return Open(Config{
-		Dir: dir, Host: alone(id), Protocol: "/raft", Self: self, Fresh: fresh, Copy: copied, Timing: timing,
-		Ballots:  &Ballots{},
-		Founding: []raft.Server{{Suffrage: raft.Voter, ID: self, Address: raft.ServerAddress(id.String())}},
-		Master:   func(peer.ID) bool { return false },
-		Log:      slog.New(slog.DiscardHandler), Changed: changed.Notify,
+		Dir: dir, Host: isolatedHost(id), Protocol: "/raft", Self: self, Fresh: fresh, Replica: rep, Timing: timing,
+		Tiebreakers:    &Tiebreakers{},
+		InitialServers: []raft.Server{{Suffrage: raft.Voter, ID: self, Address: raft.ServerAddress(id.String())}},
+		IsMaster:       func(peer.ID) bool { return false },
+		Log:            slog.New(slog.DiscardHandler), Changed: changed.Notify,
 		Genesis: func() ([]byte, error) { return nil, nil },
 	})
 }
 
-func inOffice(t *testing.T, v *Voter) {
+func waitForLeadership(t *testing.T, v *Voter) {
 	t.Helper()
-	require.Eventually(t, v.InOffice, patience, time.Millisecond)
+	require.Eventually(t, v.IsReadyLeader, testTimeout, time.Millisecond)
 }
 
 func TestS5AVoterWithoutItsVotesRefusesEvenIfItHasItsSnapshots(t *testing.T) {
 	dir := t.TempDir()
-	v, err := open(t, dir, true, replica.RealDisk{})
+	v, err := openVoter(t, dir, true, replica.OSDisk{})
 	require.NoError(t, err)
-	inOffice(t, v)
-	_, err = v.Decide([]byte("not a command"), patience)
+	waitForLeadership(t, v)
+	_, err = v.Apply([]byte("not a command"), testTimeout)
 	require.NoError(t, err)
 	require.NoError(t, v.raft.Snapshot().Error())
 	require.NoError(t, v.Close())
 	require.NoError(t, os.Remove(filepath.Join(dir, Dir, metadb.FileName)))
 
-	_, err = open(t, dir, false, replica.RealDisk{})
+	_, err = openVoter(t, dir, false, replica.OSDisk{})
 	var corrupt *durable.CorruptError
 	require.ErrorAs(t, err, &corrupt)
 	require.Contains(t, corrupt.File, Dir)
@@ -86,32 +86,32 @@ func TestS5AVoterWithoutItsVotesRefusesEvenIfItHasItsSnapshots(t *testing.T) {
 
 // slowDisk writes no decision while it is busy.
 type slowDisk struct {
-	replica.RealDisk
+	replica.OSDisk
 	busy sync.Mutex
 }
 
 func (d *slowDisk) Append(f *os.File, b []byte) error {
 	d.busy.Lock()
 	defer d.busy.Unlock()
-	return d.RealDisk.Append(f, b)
+	return d.OSDisk.Append(f, b)
 }
 
 // Raft answers nobody for what it has committed and not applied when it shuts down, so nobody may be waiting then.
 func TestClosingWaitsForWhatRaftHasInHand(t *testing.T) {
 	disk := &slowDisk{}
-	v, err := open(t, t.TempDir(), true, disk)
+	v, err := openVoter(t, t.TempDir(), true, disk)
 	require.NoError(t, err)
-	inOffice(t, v)
+	waitForLeadership(t, v)
 	const waiting = 16
-	answers := make(chan error, waiting)
+	results := make(chan error, waiting)
 	disk.busy.Lock() // the state machine stands still
 	for range waiting {
 		before := v.raft.CommitIndex()
 		go func() {
-			_, err := v.Decide([]byte("not a command"), patience)
-			answers <- err
+			_, err := v.Apply([]byte("not a command"), testTimeout)
+			results <- err
 		}()
-		require.Eventually(t, func() bool { return v.raft.CommitIndex() > before }, patience, time.Millisecond, "committed")
+		require.Eventually(t, func() bool { return v.raft.CommitIndex() > before }, testTimeout, time.Millisecond, "committed")
 	}
 	closed := make(chan error, 1)
 	go func() { closed <- v.Close() }()
@@ -119,10 +119,10 @@ func TestClosingWaitsForWhatRaftHasInHand(t *testing.T) {
 		v.raft.mu.Lock()
 		defer v.raft.mu.Unlock()
 		return v.raft.closed
-	}, patience, time.Millisecond, "nothing more is asked")
+	}, testTimeout, time.Millisecond, "nothing more is asked")
 	disk.busy.Unlock()
 	for range waiting {
-		require.NoError(t, <-answers)
+		require.NoError(t, <-results)
 	}
 	require.NoError(t, <-closed)
 }

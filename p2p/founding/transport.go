@@ -1,0 +1,107 @@
+package founding
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/p2p"
+)
+
+// genesisProtocol is what founders speak with each other, see message.go.
+const genesisProtocol protocol.ID = "/muster/genesis/1"
+
+const (
+	// maxQueuedPerPeer is how many messages are on their way to one slow peer. More are
+	// lost, as the machine says again what matters.
+	maxQueuedPerPeer = 16
+	// messageTimeout bounds opening a stream and writing one message, and reading it.
+	messageTimeout = 5 * time.Second
+)
+
+// transport carries messages to and from other founders: a stream for each, in any
+// order, no promise of delivery.
+type transport struct {
+	*p2p.Tasks
+
+	host     Host
+	log      *slog.Logger
+	inbox    chan<- envelope
+	inbound  p2p.MessageLimiter
+	outbound *p2p.Limiter
+}
+
+func newTransport(ctx context.Context, host Host, log *slog.Logger, inbox chan<- envelope) *transport {
+	return &transport{
+		Tasks: p2p.NewTasks(ctx), host: host, log: log, inbox: inbox,
+		inbound: p2p.NewMessageLimiter(), outbound: p2p.NewLimiter(maxQueuedPerPeer*maxFounders, maxQueuedPerPeer),
+	}
+}
+
+// enqueue never blocks.
+func (t *transport) enqueue(env Envelope) {
+	to, err := peer.Decode(env.To)
+	if err != nil {
+		return // no message ever came from such a name
+	}
+	release, ok := t.outbound.Acquire(to)
+	if !ok {
+		return
+	}
+	t.Go(func() {
+		defer release()
+		if err := t.send(to, env.Payload); err != nil && t.Ctx.Err() == nil {
+			t.log.Debug("founding message lost", "peer", to, "error", err)
+		}
+	})
+}
+
+func (t *transport) send(to peer.ID, raw []byte) error {
+	ctx, cancel := context.WithTimeout(t.Ctx, messageTimeout)
+	defer cancel()
+	s, err := t.host.Open(ctx, to, genesisProtocol)
+	if err != nil {
+		return fmt.Errorf("open stream: %w", err)
+	}
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // a peer that takes nothing must not hold up Close
+	if err := wire.WriteBlock(s, raw); err != nil {
+		return errors.Join(err, s.Reset())
+	}
+	_ = s.Close() // whoever has read the message has hung up already
+	return nil
+}
+
+// receive reads a peer's message. The sender's name is the one that the connection
+// authenticated.
+func (t *transport) receive(s network.Stream) {
+	defer func() { _ = s.Reset() }() // nothing is ever sent back on it
+	err := s.SetReadDeadline(time.Now().Add(2 * messageTimeout))
+	if err == nil {
+		from := s.Conn().RemotePeer().String()
+		err = t.inbound.Read(s, maxMessageSize, func(raw []byte) error { return t.deliver(from, raw) })
+	}
+	if err != nil {
+		t.log.Debug("founding message refused", "peer", s.Conn().RemotePeer().String(), "error", err)
+	}
+}
+
+// deliver waits until the machine takes the message: it may be busy with signatures, or with its disk.
+func (t *transport) deliver(from string, raw []byte) error {
+	msg, err := decodeMessage(raw)
+	if err != nil {
+		return err
+	}
+	select {
+	case t.inbox <- envelope{from, msg}:
+		return nil
+	case <-t.Ctx.Done():
+		return t.Ctx.Err()
+	}
+}

@@ -1,0 +1,42 @@
+package ledger
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+)
+
+const generationPrefix = "generation-"
+
+// dataDir is where a generation keeps its copy and its Raft state. Each has its own, so that entering another one is a
+// single rename (of ledger.json) and the old one's votes are set aside where nothing reads them.
+func dataDir(dir string, s Site) string {
+	if s.Generation == 0 {
+		return dir
+	}
+	return filepath.Join(dir, generationPrefix+generations.Format(s.Generation))
+}
+
+// removeUncommittedGenerations removes what an interrupted recovery or adoption left: folders of
+// generations that ledger.json never named.
+func removeUncommittedGenerations(dir string, current uint64) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("clean up unfinished generations: %w", err)
+	}
+	for _, e := range entries {
+		number, _, ok := strings.Cut(strings.TrimPrefix(e.Name(), generationPrefix), "-")
+		n, err := strconv.ParseUint(number, 10, 32)
+		if !ok || err != nil || !strings.HasPrefix(e.Name(), generationPrefix) || n <= generations.Number(current) {
+			continue
+		}
+		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
+			return fmt.Errorf("clean up unfinished generations: %w", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,68 @@
+package ledger
+
+import (
+	"bufio"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/replica"
+	"github.com/muster-edge/muster/roles"
+)
+
+// A compromised worker offers a forged decision to every node that is cut off from the masters. A master that took it
+// would let the worker speak Raft. A worker that took it would run the attacker's configuration.
+func TestFollow_AcceptsDecisionsOnlyFromMasters(t *testing.T) {
+	t.Run("master", func(t *testing.T) { testForgedDecision(t, 0) })
+	t.Run("worker", func(t *testing.T) { testForgedDecision(t, 4) })
+}
+
+func testForgedDecision(t *testing.T, node int) {
+	s := newSite(t, 5, 3).found()
+	c, attacker := s.coordinator(), s.nodes[3]
+	require.NoError(t, attacker.Enrol(testContext(t), joinerRequest)) // which approves a founder
+	index, err := c.Propose(testContext(t), dnsTxn("a", "192.0.2.1", 0))
+	require.NoError(t, err)
+	s.waitForIndex(index)
+	role, err := roles.EncodeRecord(roles.RoleRecord{Role: roles.Master})
+	require.NoError(t, err)
+	forged, err := decisions.EncodeCommand(decisions.Command{
+		Author: c.id(), Txn: decisions.Txn{ID: decisions.NewTxnID()}.Set(roles.RoleKey(nodeID(attacker.id())), role),
+	})
+	require.NoError(t, err)
+
+	var asked atomic.Int64
+	attacker.host.Handle(protocolFollow, p2p.AccessMember, func(stream network.Stream) {
+		defer stream.Close()
+		var req followRequest
+		if wire.ReadMessage(bufio.NewReader(stream), maxMessageSize, &req) != nil {
+			return
+		}
+		status, err := encodeStatus(followStatus{
+			Version: 1, Site: req.Site, Index: index + 1, Coordinator: attacker.id().String(), Voter: true,
+		})
+		if err != nil || wire.WriteBlock(stream, status) != nil {
+			return
+		}
+		asked.Add(1)
+		// it may have hung up
+		_ = wire.WriteBlock(stream, encodeCommands([]replica.Command{{Prev: index, Index: index + 1, Data: forged}}))
+		time.Sleep(10 * time.Millisecond)
+	})
+	victim := s.nodes[node]
+	for _, other := range s.nodes[:3] {
+		s.net.Cut(victim.id(), other.id())
+	}
+	eventually(t, "the victim asks the worker, for want of others", func() bool { return asked.Load() > 2 })
+	require.NotContains(t, Masters(victim.View()), attacker.id())
+	require.Equal(t, index, victim.Index())
+	eventually(t, "it says that it may lack something", func() bool { return victim.Status().UnverifiedIndex == index+1 })
+	s.net.Heal()
+	eventually(t, "it hears the others again", func() bool { return victim.Status().HasQuorum })
+}

@@ -1,0 +1,31 @@
+package ledger
+
+import (
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// The mesh knows nodes by their binary peer IDs, records by how those are written.
+
+func nodeID(id peer.ID) roles.NodeID { return roles.NodeID(id.String()) }
+
+// peerIDs returns the peer IDs of nodes, sorted. What is none was never proposed.
+func peerIDs[T ~string](nodes []T) (all []peer.ID) {
+	for _, text := range nodes {
+		if id, err := peer.Decode(string(text)); err == nil {
+			all = append(all, id)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// Masters returns the nodes that are masters, sorted.
+func Masters(v decisions.View) []peer.ID { return peerIDs(roles.Masters(v)) }
+
+// IsMember tells whether a node belongs to the site.
+func IsMember(v decisions.View, id peer.ID) bool { return roles.IsMember(v, nodeID(id)) }

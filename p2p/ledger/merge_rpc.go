@@ -1,0 +1,137 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/roles"
+)
+
+// mergeRequest is a node's question to a member of another site with its token.
+type mergeRequest struct {
+	Version int   `json:"version"`
+	Claim   Claim `json:"claim"` // of the asker's site
+	// AboutSite is the site of which the asker wants to know how it ended; "" is its own.
+	AboutSite string `json:"about,omitempty"`
+	// AcceptMerge asks the site to take the asker's in: from then on it never ends by itself.
+	AcceptMerge bool `json:"stand,omitempty"`
+	// UserRequested is set when an operator wants it.
+	UserRequested bool `json:"asked,omitempty"`
+	Hops          int  `json:"hops,omitempty"` // 1: passed on to the coordinator
+}
+
+type mergeResponse struct {
+	Version int   `json:"version"`
+	Claim   Claim `json:"claim"`
+	// Merge of the site that was asked about, if this one knows of it.
+	Merge       *roles.End `json:"end,omitempty"`
+	Refused     string     `json:"refused,omitempty"`
+	RetryReason string     `json:"later,omitempty"`
+}
+
+// mergeRPC is what members of two sites with one token ask each other.
+type mergeRPC struct {
+	*local
+	raftNode *raftNode
+	follower *followClient
+	leader   *leader
+	merger   *merger
+}
+
+// QuerySite asks a member of another site what that site says of itself, and whether it knows how this one ended.
+func (m *mergeRPC) QuerySite(ctx context.Context, via peer.ID) (Claim, *roles.End, error) {
+	resp, err := m.callSite(ctx, via, mergeRequest{})
+	return resp.Claim, resp.Merge, err
+}
+
+// HasAbsorbed asks a member of another site whether a third one has ended in it.
+func (m *mergeRPC) HasAbsorbed(ctx context.Context, via peer.ID, site string) bool {
+	resp, err := m.callSite(ctx, via, mergeRequest{AboutSite: site})
+	return err == nil && resp.Merge != nil && resp.Merge.Site == site
+}
+
+// RequestMerge asks another site, through a member, to take this one in. Once it returns without an error, that site does
+// not end by itself any more. Errors: ErrRefused with the reason, ErrNoQuorum.
+func (m *mergeRPC) RequestMerge(ctx context.Context, via peer.ID, userRequested bool) error {
+	_, err := m.callSite(ctx, via, mergeRequest{AcceptMerge: true, UserRequested: userRequested})
+	return err
+}
+
+// EnrolAfterMerge asks a member of another site to let this node in, whose own site has ended. Once it returns the node
+// is a member of both, and Move takes it to the other. Errors as Enrol's.
+func (m *mergeRPC) EnrolAfterMerge(ctx context.Context, via peer.ID, r EnrolmentRequest, merge roles.End) (Site, error) {
+	return enrolVia(ctx, m.cfg.Host, via, m.cfg.Identity, r, &merge)
+}
+
+func (m *mergeRPC) callSite(ctx context.Context, via peer.ID, r mergeRequest) (mergeResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, enrolTimeout)
+	defer cancel()
+	r.Version, r.Claim = 1, m.merger.Claim()
+	var resp mergeResponse
+	err := call(ctx, m.cfg.Host, via, protocolMerge, r, &resp)
+	switch {
+	case err != nil:
+	case resp.Refused != "":
+		err = &RefusedError{Reason: resp.Refused}
+	case resp.RetryReason != "":
+		err = fmt.Errorf("%w (%s)", ErrNoQuorum, resp.RetryReason)
+	case resp.Claim.Site.ID == "" || resp.Claim.Site.ID == m.site.ID:
+		err = errors.New("it does not speak for another site")
+	}
+	if err != nil {
+		return resp, fmt.Errorf("meet another site through %s: %w", identity.ShortID(via), err)
+	}
+	return resp, nil
+}
+
+// handleMerge answers a member of another site, or of this one that passes such a question on.
+func (m *mergeRPC) handleMerge(ctx context.Context, r mergeRequest) mergeResponse {
+	resp := mergeResponse{Version: 1, Claim: m.merger.Claim()}
+	if merge, ok, err := roles.Read[roles.End](
+		m.View(), roles.EndedKey(cmp.Or(r.AboutSite, r.Claim.Site.ID)),
+	); err == nil && ok {
+		resp.Merge = &merge.Value
+	}
+	if !r.AcceptMerge {
+		return resp
+	}
+	if coordinator, known := m.follower.Coordinator(); known && coordinator != m.self() && r.Hops == 0 {
+		r.Hops++
+		var forwarded mergeResponse
+		if err := call(ctx, m.cfg.Host, coordinator, protocolMerge, r, &forwarded); err != nil {
+			resp.RetryReason = err.Error()
+			return resp
+		}
+		return forwarded
+	}
+	err := m.acceptMerge(ctx, r)
+	var refused *RefusedError
+	switch {
+	case errors.As(err, &refused):
+		resp.Refused = refused.Reason
+	case err != nil:
+		resp.RetryReason = err.Error()
+	}
+	resp.Claim = m.merger.Claim()
+	return resp
+}
+
+// acceptMerge settles this site for another one, on the coordinator.
+func (m *mergeRPC) acceptMerge(ctx context.Context, r mergeRequest) error {
+	if !m.raftNode.IsCoordinator() {
+		return fmt.Errorf("%w: no coordinator is known", ErrNoQuorum)
+	}
+	if merge, ok, err := roles.Read[roles.End](m.View(), roles.KeyEnd); err != nil || ok {
+		return errors.Join(err, refusedf("site %s has ended itself, in site %s", m.site.ID, merge.Value.Into))
+	}
+	if !r.UserRequested && !m.merger.Claim().Outranks(r.Claim) {
+		return refusedf("site %s outranks site %s", r.Claim.Site.ID, m.site.ID)
+	}
+	m.leader.markMergeTarget()
+	return m.merger.EndMergeGracePeriod(ctx)
+}

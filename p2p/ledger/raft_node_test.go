@@ -1,0 +1,149 @@
+package ledger
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/voter"
+	"github.com/muster-edge/muster/roles"
+)
+
+// setMasters decides who is master, by the coordinator.
+func (s *testSite) setMasters(wanted map[*testNode]roles.Role) {
+	s.t.Helper()
+	c := s.coordinator()
+	txn := decisions.Txn{}
+	for n, role := range wanted {
+		value, err := roles.EncodeRecord(roles.RoleRecord{Role: role})
+		require.NoError(s.t, err)
+		txn = txn.Set(roles.RoleKey(nodeID(n.id())), value)
+	}
+	_, err := c.Ledger.Propose(testContext(s.t), txn)
+	require.NoError(s.t, err)
+}
+
+// waitForVoters runs what the coordinator's agent does until the voters are those.
+func (s *testSite) waitForVoters(want ...*testNode) {
+	s.t.Helper()
+	var ids []peer.ID
+	for _, n := range want {
+		ids = append(ids, n.id())
+	}
+	eventually(s.t, "the voters are the masters", func() bool {
+		c := s.coordinator()
+		_, err := c.Ledger.ReconcileVoters(testContext(s.t), Masters(c.Ledger.View()))
+		if err != nil {
+			s.t.Log(err)
+			return false
+		}
+		v := c.Ledger.currentVoter()
+		if v == nil {
+			return false
+		}
+		servers := v.Servers()
+		if len(servers) != len(want) {
+			return false
+		}
+		for _, server := range servers {
+			id, _ := voter.PeerOf(server.ID)
+			if server.Suffrage != raft.Voter || !containsID(ids, id) {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+func containsID(ids []peer.ID, id peer.ID) bool {
+	for _, other := range ids {
+		if other == id {
+			return true
+		}
+	}
+	return false
+}
+
+func TestS9VotersFollowTheMasters(t *testing.T) {
+	s := newSite(t, 4, 3).found()
+	c := s.coordinator()
+	var dead, worker *testNode
+	for _, n := range s.nodes {
+		switch {
+		case n.Ledger.currentVoter() == nil:
+			worker = n
+		case n != c && dead == nil:
+			dead = n
+		}
+	}
+	dead.stop()
+	s.setMasters(map[*testNode]roles.Role{dead: roles.Worker, worker: roles.MasterHA})
+	require.NoError(t, worker.Ledger.SetVoter(true))
+	require.NoError(t, worker.Ledger.SetVoter(true), "idempotent")
+
+	var masters []*testNode
+	for _, n := range s.nodes {
+		if n != dead {
+			masters = append(masters, n)
+		}
+	}
+	s.waitForVoters(masters...)
+
+	// The new voter decides with the others, also after a restart.
+	worker.stop()
+	worker.restart()
+	_, err := worker.Ledger.Propose(testContext(t), dnsTxn("a.example", "192.0.2.1", 0))
+	require.NoError(t, err)
+	eventually(t, "it sees itself among the voters", func() bool { return len(worker.Ledger.Status().Voters) == 3 })
+
+	// The one that was replaced comes back as a voter, hears so, and follows.
+	dead.restart()
+	eventually(t, "it learns what was decided without it", func() bool {
+		_, known := dead.Ledger.View().Get(roles.DNSKey("a.example"))
+		return known && isInSync(dead.Ledger.Status())
+	})
+	require.NotContains(t, Masters(dead.Ledger.View()), dead.id())
+	eventually(t, "it learns that its vote counts no more", func() bool { return !dead.Ledger.InRaftConfig() })
+	require.NoError(t, dead.Ledger.SetVoter(false))
+	index, err := worker.Ledger.Propose(testContext(t), dnsTxn("b.example", "192.0.2.1", 0))
+	require.NoError(t, err)
+	s.waitForIndex(index)
+	dead.stop()
+	dead.restart()
+	require.False(t, dead.Ledger.Status().Voter)
+
+	// And may be made one again, as a new server.
+	s.setMasters(map[*testNode]roles.Role{dead: roles.MasterHA, worker: roles.Worker})
+	require.NoError(t, dead.Ledger.SetVoter(true))
+	masters = masters[:0]
+	for _, n := range s.nodes {
+		if n != worker {
+			masters = append(masters, n)
+		}
+	}
+	require.True(t, worker.Ledger.InRaftConfig(), "it is no master, and still one of three voters")
+	s.waitForVoters(masters...)
+	eventually(t, "the voters let it go", func() bool { return !worker.Ledger.InRaftConfig() })
+	require.NoError(t, worker.Ledger.SetVoter(false))
+	_, err = dead.Ledger.Propose(testContext(t), dnsTxn("c.example", "192.0.2.1", 0))
+	require.NoError(t, err)
+}
+
+// isInSync is what an agent takes for word from the site.
+func isInSync(s Status) bool { return s.HasQuorum && s.Lag == 0 && s.Upstream != "" }
+
+func TestS5AVoterThatLostItsSeatsStorageDoesNotVoteAgain(t *testing.T) {
+	s := newSite(t, 2, 1).found()
+	worker := s.nodes[0]
+	if worker.Ledger.currentVoter() != nil {
+		worker = s.nodes[1]
+	}
+	require.NoError(t, worker.Ledger.SetVoter(true))
+	first := worker.Ledger.currentVoter().Self()
+	require.NoError(t, worker.Ledger.SetVoter(false))
+	require.NoError(t, worker.Ledger.SetVoter(true))
+	require.NotEqual(t, first, worker.Ledger.currentVoter().Self(), "another storage is another server")
+}

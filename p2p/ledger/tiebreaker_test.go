@@ -1,0 +1,241 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/p2p/ledger/voter"
+	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles"
+)
+
+// testWitness is a witness that two masters reach or not.
+type testWitness struct {
+	store    *witness.Keeper
+	offline  atomic.Bool
+	lossy    atomic.Bool // questions and answers take a while, and some are lost
+	requests atomic.Int64
+}
+
+func newTestWitness(t testing.TB) *testWitness {
+	t.Helper()
+	k, err := witness.OpenKeeper(t.TempDir(), time.Now)
+	require.NoError(t, err)
+	return &testWitness{store: k}
+}
+
+// client returns how to ask a ballot, which is opened.
+func (w *testWitness) client(t testing.TB, number int) func(context.Context, witness.Question) (witness.Answer, error) {
+	t.Helper()
+	name := fmt.Sprint("ballot", number)
+	require.NoError(t, w.store.Open(name))
+	return func(ctx context.Context, q witness.Question) (witness.Answer, error) {
+		if err := w.simulateNetwork(ctx); err != nil {
+			return witness.Answer{}, err
+		}
+		w.requests.Add(1)
+		answer, err := w.store.Answer(name, q)
+		return answer, errors.Join(err, w.simulateNetwork(ctx))
+	}
+}
+
+// simulateNetwork is the way of a question or an answer.
+func (w *testWitness) simulateNetwork(ctx context.Context) error {
+	if w.lossy.Load() {
+		if process.Sleep(ctx, rand.N(300*time.Millisecond)) != nil {
+			return ctx.Err()
+		}
+		if rand.IntN(20) == 0 {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+	}
+	if w.offline.Load() {
+		return errors.New("the witness is away")
+	}
+	return nil
+}
+
+// twoMasterSite is a site of two masters with a third vote.
+type twoMasterSite struct {
+	*testSite
+	*testWitness
+	number int
+	query  func(context.Context, witness.Question) (witness.Answer, error)
+}
+
+// newTwoMasterSite has the first two of some machines become masters, after one was it alone.
+func newTwoMasterSite(t testing.TB, machines int) *twoMasterSite {
+	t.Helper()
+	p := &twoMasterSite{testSite: newSite(t, machines, 1), testWitness: newTestWitness(t), number: 1}
+	p.timing = DefaultTiming()
+	p.query = p.client(t, p.number)
+	p.found()
+	for _, n := range p.nodes {
+		n.SetTiebreaker(p.number, p.query)
+	}
+	p.scaleMasters(2, tiebreakerID(p.number))
+	return p
+}
+
+// scaleMasters has the first machines be the masters, and waits until they vote, and that third with them; "" for none.
+func (p *twoMasterSite) scaleMasters(masters int, tiebreaker string) {
+	p.t.Helper()
+	roleOf := map[*testNode]roles.Role{}
+	for i, n := range p.nodes {
+		roleOf[n] = roles.Worker
+		if i < masters {
+			roleOf[n] = roles.MasterHA
+		}
+	}
+	p.setMasters(roleOf)
+	p.waitForIndex(p.coordinator().Index())
+	for _, n := range p.nodes[:masters] {
+		require.NoError(p.t, n.SetVoter(true))
+	}
+	p.waitForTiebreaker(masters, tiebreaker)
+	for _, n := range p.nodes[masters:] {
+		eventually(p.t, "the others let it go", func() bool { return !n.InRaftConfig() })
+		require.NoError(p.t, n.SetVoter(false))
+	}
+}
+
+// waitForRedundancy waits until either master may be lost.
+func (p *twoMasterSite) waitForRedundancy() {
+	p.t.Helper()
+	for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		a, err := p.store.Answer(fmt.Sprint("ballot", p.number), witness.Question{Ask: witness.PreVote}) // changes nothing
+		if err == nil && a.Term > 0 && a.Alone == 0 && len(p.coordinator().currentVoter().Servers()) == 3 {
+			return
+		}
+		require.Less(p.t, time.Since(start), 5*time.Minute, "the masters do not join again")
+	}
+}
+
+func tiebreakerID(number int) string { return fmt.Sprint("third/", number) }
+
+// waitForTiebreaker does what the coordinator's agent does until so many masters vote, and that third; "" for none.
+func (p *twoMasterSite) waitForTiebreaker(masters int, tiebreaker string) {
+	p.t.Helper()
+	eventually(p.t, fmt.Sprintf("%d masters and the third %q vote", masters, tiebreaker), func() bool {
+		c := p.coordinator()
+		waiting, err := c.ReconcileVoters(testContext(p.t), Masters(c.View()))
+		v := c.currentVoter()
+		if err != nil || v == nil || len(waiting) > 0 {
+			return false
+		}
+		voting := 0
+		for _, s := range v.Servers() {
+			switch _, peer := voter.PeerOf(s.ID); {
+			case s.Suffrage != raft.Voter, !peer && string(s.ID) != tiebreaker:
+				return false
+			default:
+				voting++
+			}
+		}
+		return voting == masters+min(1, len(tiebreaker))
+	})
+}
+
+func TestASiteGrowsFromOneMasterToThreeAndBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTwoMasterSite(t, 3)
+		for i, masters := range []int{2, 3, 2, 1, 2} {
+			tiebreaker := ""
+			if masters == 2 {
+				tiebreaker = tiebreakerID(p.number)
+			}
+			p.scaleMasters(masters, tiebreaker)
+			index, err := p.coordinator().Propose(testContext(t), dnsTxn(fmt.Sprint("a", i), "10.0.0.1", 0))
+			require.NoError(t, err)
+			p.waitForIndex(index)
+		}
+	})
+}
+
+func TestACoordinatorHandsOverToAMasterAndNotToTheThird(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTwoMasterSite(t, 2)
+		for range 4 {
+			old := p.coordinator()
+			require.NoError(t, old.TransferLeadership(testContext(t), ""))
+			eventually(t, "the other one decides", func() bool { return !old.IsLeader() && p.coordinator() != old })
+		}
+	})
+}
+
+func TestAnIdleCoordinatorStaysWhenTheOtherMasterIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTwoMasterSite(t, 2)
+		c := p.coordinator()
+		p.waitForRedundancy()
+		time.Sleep(time.Minute)
+		for _, n := range p.nodes {
+			if n != c {
+				n.stop()
+			}
+		}
+		for lost := time.Now(); time.Since(lost) < time.Minute; time.Sleep(10 * time.Millisecond) {
+			require.True(t, c.IsCoordinator(), "after %v", time.Since(lost))
+		}
+		require.True(t, c.Status().Solo)
+	})
+}
+
+// Raft offers the third a snapshot when the log begins after what it acknowledged last.
+func TestTheThirdNeedsNoSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTwoMasterSite(t, 2)
+		for _, n := range p.nodes {
+			n.stop()
+		}
+		p.timing.SnapshotInterval, p.timing.SnapshotThreshold, p.timing.TrailingLogs = time.Second, 8, 4
+		for _, n := range p.nodes {
+			n.restart()
+			n.SetTiebreaker(p.number, p.query)
+		}
+		c := p.coordinator()
+		p.waitForRedundancy()
+		big := make([]byte, 20<<10) // some files of the log, and more entries than Raft keeps in memory
+		for range 200 {
+			_, err := c.currentVoter().Apply(big, time.Second)
+			require.NoError(t, err)
+			time.Sleep(100 * time.Millisecond)
+		}
+		for _, n := range p.nodes {
+			if n != c {
+				n.stop()
+			}
+		}
+		_, err := c.Propose(testContext(t), dnsTxn("b", "10.0.0.1", 0))
+		require.NoError(t, err)
+		require.True(t, c.Status().Solo)
+	})
+}
+
+// The third answers heartbeats on the machine that sends them.
+func TestTheThirdVoteCostsAQuestionAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTwoMasterSite(t, 2)
+		c := p.coordinator()
+		p.waitForRedundancy()
+		const idle = 30 * time.Minute
+		traffic := p.net.Bytes(ProtocolRaft(c.Site()))
+		asked, sent := p.requests.Load(), traffic.Load()
+		time.Sleep(idle)
+		require.Same(t, c, p.coordinator())
+		require.LessOrEqual(t, p.requests.Load()-asked, int64(idle/time.Minute)+1)
+		t.Logf("%d questions in %v; the masters send each other %d bytes a second",
+			p.requests.Load()-asked, idle, (traffic.Load()-sent)/int64(idle/time.Second))
+	})
+}

@@ -1,0 +1,67 @@
+package ledger
+
+import (
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/roles"
+)
+
+// validateCommand returns a transaction as it is to be committed, in its author's name: each record as it was read. Err is a
+// *RefusedError when the author may not propose this, or a record is not valid. What a record means, and what must hold,
+// is package roles's.
+func validateCommand(v decisions.View, coordinator peer.ID, c decisions.Command) (decisions.Txn, error) {
+	p := roles.Proposal{Author: nodeID(c.Author), Coordinator: nodeID(coordinator), Before: v, Proofs: proofs{}}
+	var changes []roles.Written
+	for _, op := range c.Txn.Ops {
+		changes = append(changes, roles.Written{Key: op.Key, Value: op.Value})
+	}
+	normalized, err := p.Judge(changes, func(changes []roles.Written) roles.View { return v.With(changes) })
+	if err != nil {
+		return decisions.Txn{}, &RefusedError{Reason: err.Error()}
+	}
+	txn := c.Txn
+	txn.Ops = nil
+	for _, change := range normalized {
+		txn.Ops = append(txn.Ops, decisions.Op{Key: change.Key, Value: change.Value, Delete: change.Value == nil})
+	}
+	return txn, nil
+}
+
+// proofs answers what roles cannot know without keys.
+type proofs struct{}
+
+func (proofs) IsNode(id roles.NodeID) bool {
+	_, ok := identity.Parse(string(id))
+	return ok
+}
+
+func (proofs) Asked(id roles.NodeID, request []byte) (roles.MemberRecord, error) {
+	r, err := verifyEnrolment(id, request)
+	return r.memberRecord(id), err
+}
+
+func (proofs) SealedTo(secret []byte) ([]roles.NodeID, error) {
+	s, err := secrets.ParseSealed(secret)
+	var to []roles.NodeID
+	for _, id := range s.To {
+		to = append(to, roles.NodeID(id))
+	}
+	return to, err
+}
+
+func (proofs) SignedEnd(e roles.End, id roles.NodeID) bool { return hasSignedMerge(e, id) }
+
+// mergeContext keeps the signature of an End from being used for anything else.
+const mergeContext = "muster site end 1"
+
+func mergeSignedBytes(e roles.End) []byte { return identity.SignedFields(e.Site, e.Into) }
+
+// hasSignedMerge tells whether a node has signed the end of its site.
+func hasSignedMerge(e roles.End, id roles.NodeID) bool {
+	signature, ok := e.Signatures[id]
+	node, err := peer.Decode(string(id))
+	return ok && err == nil && identity.Verify(node, mergeContext, mergeSignedBytes(e), signature) == nil
+}

@@ -1,0 +1,118 @@
+package voter
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"unicode"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+)
+
+// Masters are letters here, and thirds are numbers: "AB1" are two masters and the first third.
+const masterNames = "ABCDE"
+
+// runPlan changes the voters as planned until nothing is left to do, and returns who voted in between. Lower letters are
+// masters that do not answer.
+func runPlan(t *testing.T, from, masters string, tb Candidate) string {
+	t.Helper()
+	server := map[string]raft.Server{}
+	for i, letter := range masterNames {
+		server[string(letter)] = raft.Server{ID: ServerID(identitytest.PeerID(t, i), "1")}
+	}
+	for n := 1; n <= 2; n++ {
+		server[fmt.Sprint(n)] = raft.Server{ID: tiebreakerID(n)}
+	}
+	unreachable := map[raft.ServerID]time.Time{}
+	var servers []raft.Server
+	for _, letter := range from {
+		s := server[string(unicode.ToUpper(letter))]
+		if unicode.IsLower(letter) {
+			unreachable[s.ID] = time.Time{}
+		}
+		servers = append(servers, s)
+	}
+	var candidates []Candidate
+	for _, letter := range masters {
+		s := server[string(letter)]
+		id, _ := PeerOf(s.ID)
+		candidates = append(candidates, Candidate{ID: id, Server: s.ID, CaughtUp: true})
+	}
+	steps := []string{from}
+	for range 20 {
+		step := Plan(servers, server["A"].ID, candidates, unreachable, tb)
+		i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == step.Server })
+		switch step.Action {
+		case NoChange:
+			for _, reason := range step.Waiting {
+				steps = append(steps, reason)
+			}
+			return strings.Join(steps, " ")
+		case AddNonvoter:
+			servers = append(servers, raft.Server{ID: step.Server, Suffrage: raft.Nonvoter})
+			continue
+		case Promote:
+			servers[i].Suffrage = raft.Voter
+		case Remove:
+			votes := servers[i].Suffrage == raft.Voter
+			if servers = slices.Delete(servers, i, i+1); !votes {
+				continue
+			}
+		}
+		now := ""
+		for _, letter := range masterNames + "12" {
+			s := server[string(letter)]
+			if !slices.ContainsFunc(servers, func(o raft.Server) bool { return o.ID == s.ID && o.Suffrage == raft.Voter }) {
+				continue
+			}
+			if _, missing := unreachable[s.ID]; missing {
+				letter = unicode.ToLower(letter)
+			}
+			now += string(letter)
+		}
+		steps = append(steps, now)
+	}
+	t.Fatalf("the voters never settle: %v", steps)
+	return ""
+}
+
+func TestTwoMastersVoteWithAThirdAndOthersWithout(t *testing.T) {
+	first, second := Candidate{Server: tiebreakerID(1), CaughtUp: true}, Candidate{Server: tiebreakerID(2), CaughtUp: true}
+	silent := Candidate{Server: tiebreakerID(1)}
+	for _, c := range []struct {
+		name          string
+		from, masters string
+		tiebreaker    Candidate
+		want          string
+	}{
+		{"one becomes two", "A", "AB", first, "A A1 AB1"},
+		{"two become three", "AB1", "ABC", first, "AB1 ABC1 ABC"},
+		{"three become two", "ABC", "AB", first, "ABC ABC1 AB1"},
+		{"two become one", "AB1", "A", first, "AB1 A1 A"},
+		{"one becomes three", "A", "ABC", first, "A A1 AB1 ABC1 ABC"},
+		{"one becomes five", "A", "ABCDE", first, "A A1 AB1 ABC1 ABC ABCD ABCDE"},
+		{"five become two", "ABCDE", "AB", first, "ABCDE ABDE ABE ABE1 AB1"},
+		{"two founded without a third", "AB", "AB", first, "AB AB1"},
+		{"the third of three is lost, and nobody takes its place", "ABc", "AB", first, "ABc AB AB1"},
+		{"one of two is lost", "Ab1", "AB", first, "Ab1"},
+		{"another machine takes the place of the one that is lost", "Ab1", "AC", first, "Ab1 A1 AC1"},
+		{"another machine takes the place of one that runs", "AB1", "AC", first, "AB1 ABC1 AC1"},
+		{"another witness", "AB1", "AB", second, "AB1 AB AB2"},
+		{"another witness, and one master is away", "Ab1", "AB", second, "Ab1"},
+		{"the site has no witness any more", "AB1", "AB", Candidate{}, "AB1"},
+		{"one becomes two, and the witness is silent", "A", "AB", silent, "A it is to vote on decisions once the witness answers"},
+		{
+			"three become two, and the witness is silent", "ABC", "AB", silent,
+			"ABC it is no master any more, and its vote is needed until the witness answers",
+		},
+		{"two become one, and the witness is silent", "AB1", "A", silent, "AB1 AB A"},
+		{"three without a witness", "A", "ABC", Candidate{}, "A AB ABC"},
+	} {
+		require.Equal(t, c.want, runPlan(t, c.from, c.masters, c.tiebreaker), c.name)
+	}
+}

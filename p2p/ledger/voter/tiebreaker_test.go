@@ -1,0 +1,24 @@
+package voter
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/p2p/witness"
+)
+
+func TestAFormerThirdAnswersUntilRaftHasLetItGo(t *testing.T) {
+	var b Tiebreakers
+	ask := func(context.Context, witness.Question) (witness.Answer, error) { return witness.Answer{}, nil }
+	b.Set(1, ask)
+	b.Set(0, nil)
+	require.Empty(t, b.desiredID())
+	b.Set(2, ask)
+	require.Equal(t, tiebreakerID(2), b.desiredID())
+	_, err := b.query(t.Context(), 1, witness.Question{})
+	require.NoError(t, err)
+	_, err = b.query(t.Context(), 3, witness.Question{})
+	require.Error(t, err)
+}
