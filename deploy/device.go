@@ -54,8 +54,8 @@ func disks() (found []disk, err error) {
 		sys := filepath.Join("/sys/block", d.Name())
 		// Memory, loop devices and what is made of disks have no device. Readers without a card have no size, and the boot
 		// areas of an eMMC cannot be written. One way of several to the same NVMe disk is hidden.
-		if _, err := os.Stat(filepath.Join(sys, "device")); err != nil || upgrade.Attribute(sys, "size") == "0" ||
-			upgrade.Attribute(sys, "ro") == "1" || upgrade.Attribute(sys, "hidden") == "1" || strings.HasPrefix(d.Name(), "sr") || strings.HasPrefix(d.Name(), "fd") {
+		if _, err := os.Stat(filepath.Join(sys, "device")); err != nil || upgrade.SysfsAttribute(sys, "size") == "0" ||
+			upgrade.SysfsAttribute(sys, "ro") == "1" || upgrade.SysfsAttribute(sys, "hidden") == "1" || strings.HasPrefix(d.Name(), "sr") || strings.HasPrefix(d.Name(), "fd") {
 			continue
 		}
 		device, err := inspect("/dev/" + d.Name())
@@ -86,7 +86,7 @@ func inspect(path string) (Device, error) {
 	if _, err := os.Stat(filepath.Join(sys, "partition")); err == nil {
 		return d, fmt.Errorf("%w: %s is a partition; name the whole disk", ErrNotADisk, path)
 	}
-	d.Model = cmp.Or(upgrade.Attribute(sys, "device/model"), upgrade.Attribute(sys, "device/name")) // a memory card has a name
+	d.Model = cmp.Or(upgrade.SysfsAttribute(sys, "device/model"), upgrade.SysfsAttribute(sys, "device/name")) // a memory card has a name
 	d.Removable = upgrade.IsRemovable(sys)
 	d.Names = namesOf(resolved)
 	f, err := os.Open(resolved)

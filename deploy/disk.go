@@ -49,7 +49,7 @@ func withImage(
 ) (Result, error) {
 	src, err := image.Parse(reference)
 	if err == nil {
-		err = upgrade.MayMount(ctx)
+		err = upgrade.CheckMountSupport(ctx)
 	}
 	if err != nil {
 		return Result{}, err
@@ -114,13 +114,13 @@ func aside(out string, bytes int64, do func(file string) error) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(partial)) }()
 	const elsewhere = "name a file in another folder"
-	if err := image.Room(filepath.Dir(partial), bytes, elsewhere); err != nil {
+	if err := image.CheckSpace(filepath.Dir(partial), bytes, elsewhere); err != nil {
 		return err
 	}
 	file := filepath.Join(partial, "file")
 	if err := do(file); err != nil {
 		// A file system behind a loop device calls it an input/output error.
-		if full := image.Room(filepath.Dir(partial), mib, elsewhere); full != nil {
+		if full := image.CheckSpace(filepath.Dir(partial), mib, elsewhere); full != nil {
 			err = fmt.Errorf("%w: %w", err, full)
 		}
 		return err

@@ -26,7 +26,7 @@ var grown = []string{"-i", "16384", "-J", "size=64"}
 func makeFilesystem(ctx context.Context, disk string, p Partition, fill func(dir string) error, options ...string) error {
 	piece := unix.LoopInfo64{Offset: uint64(p.Start), Sizelimit: uint64(p.Size)}
 	err := upgrade.WithLoop(disk, true, piece, func(device string) error {
-		args := []string{"-q", "-F", "-O", upgrade.Features, "-b", blockSize, "-L", p.Label}
+		args := []string{"-q", "-F", "-O", upgrade.Ext4Features, "-b", blockSize, "-L", p.Label}
 		if p.slots {
 			args = append(args, "-m", "0", "-N", "1024")
 		}

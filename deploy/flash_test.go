@@ -38,7 +38,7 @@ func smallImage(t *testing.T, config string) string {
 	require.NoError(t, sparseFile(disk, smallSize))
 	w := &writer{disk: disk, size: smallSize, parts: smallParts, config: []byte(config)}
 	require.NoError(t, w.fillOEM(oem))
-	tool(t, "mkfs.ext4", "-q", "-F", "-O", upgrade.Features, "-b", blockSize, "-L", upgrade.LabelOEM, "-d", oem,
+	tool(t, "mkfs.ext4", "-q", "-F", "-O", upgrade.Ext4Features, "-b", blockSize, "-L", upgrade.LabelOEM, "-d", oem,
 		"-E", "offset="+strconv.Itoa(2*mib), disk, "64M")
 	f, err := os.OpenFile(disk, os.O_RDWR, 0)
 	require.NoError(t, err)

@@ -98,7 +98,7 @@ func (f *fakeImage) Identity() image.Identity {
 
 func (f *fakeImage) Pull(context.Context) error { return nil }
 func (f *fakeImage) Reuse(...image.Tree)        {}
-func (f *fakeImage) Measured() bool             { return true }
+func (f *fakeImage) IsMeasured() bool           { return true }
 func (f *fakeImage) Sums() image.Sums           { return nil }
 func (f *fakeImage) Bytes() (n int64) {
 	for _, text := range f.files {

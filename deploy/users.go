@@ -71,7 +71,7 @@ func usersOf(name string) (all []user, err error) {
 	if err != nil {
 		return nil, err
 	}
-	number, mapped := upgrade.Attribute(dir, "dev"), "/dev/mapper/"+upgrade.Attribute(dir, "dm/name")
+	number, mapped := upgrade.SysfsAttribute(dir, "dev"), "/dev/mapper/"+upgrade.SysfsAttribute(dir, "dm/name")
 	for _, m := range mounts {
 		// btrfs reports a virtual device number, so only the source identifies its disk.
 		if m.Device == number || m.Source == device || m.Source == mapped {
@@ -109,7 +109,7 @@ func usersOf(name string) (all []user, err error) {
 // partOf says how a disk, or a partition, is taken out of the device that was made of it.
 func partOf(name, holder string) user {
 	u := user{what: name + " is part of " + holder}
-	switch mapped := upgrade.Attribute("/sys/class/block/"+holder, "dm/name"); {
+	switch mapped := upgrade.SysfsAttribute("/sys/class/block/"+holder, "dm/name"); {
 	case mapped != "": // LVM, encryption, several ways to one disk
 		u.what += " (" + mapped + ")"
 		u.end = "dmsetup remove " + mapped

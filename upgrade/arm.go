@@ -25,7 +25,7 @@ func (m *Machine) Arm(ctx context.Context, id string, o Options) (Result, error)
 		})
 	}
 	if err != nil || passive.ID != id {
-		return m.Upgrade(ctx, onDisk(id), o)
+		return m.Upgrade(ctx, stagedImage(id), o)
 	}
 	return Result{Slot: Passive, ID: id, Version: passive.Version}, m.Rollback(o)
 }
@@ -33,10 +33,10 @@ func (m *Machine) Arm(ctx context.Context, id string, o Options) (Result, error)
 // WithImage calls read with the root directory of the image with that id, which is staged or armed. Other operations
 // wait until read returns. Errors are ErrBusy, and ErrRefused if the image is neither.
 func (m *Machine) WithImage(id string, read func(root string) error) error {
-	return m.noting("read the staged image", Options{}, func(Boot, memory) error {
+	return m.lockedBriefly("read the staged image", Options{}, func(Boot, metadataStore) error {
 		return withVolume(m.StateDevice, func(v volume) error {
 			path := v.path(transitionSlot)
-			if !isWhole(path) {
+			if !isComplete(path) {
 				path = v.path(Active)
 			}
 			found, err := ReadSlot(path)
@@ -51,19 +51,19 @@ func (m *Machine) WithImage(id string, read func(root string) error) error {
 	})
 }
 
-// onDisk is the id of an image that can be had from nowhere but the disk.
-type onDisk string
+// stagedImage is the id of an image that can be had from nowhere but the disk.
+type stagedImage string
 
-func (id onDisk) Identity() image.Identity { return image.Identity{ID: string(id)} }
-func (onDisk) Reuse(...image.Tree)         {}
-func (onDisk) Bytes() int64                { return 0 }
-func (onDisk) Measured() bool              { return false }
-func (onDisk) Sums() image.Sums            { return nil }
+func (id stagedImage) Identity() image.Identity { return image.Identity{ID: string(id)} }
+func (stagedImage) Reuse(...image.Tree)         {}
+func (stagedImage) Bytes() int64                { return 0 }
+func (stagedImage) IsMeasured() bool            { return false }
+func (stagedImage) Sums() image.Sums            { return nil }
 
-func (onDisk) Pull(context.Context) error {
+func (stagedImage) Pull(context.Context) error {
 	return fmt.Errorf("%w: it is not staged, or was damaged since", ErrRefused)
 }
 
-func (id onDisk) Unpack(ctx context.Context, _ string, _ func(image.Progress)) error {
+func (id stagedImage) Unpack(ctx context.Context, _ string, _ func(image.Progress)) error {
 	return id.Pull(ctx)
 }

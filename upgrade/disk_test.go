@@ -31,13 +31,13 @@ type fakeImage struct {
 	trees   []string // what each of them said that it is
 }
 
-func idOf(version string) string {
+func imageID(version string) string {
 	sum := sha256.Sum256([]byte(version))
 	return hex.EncodeToString(sum[:])
 }
 
 func (f *fakeImage) Identity() image.Identity {
-	return image.Identity{ID: idOf(f.version), Version: f.version, Platform: "linux/amd64"}
+	return image.Identity{ID: imageID(f.version), Version: f.version, Platform: "linux/amd64"}
 }
 func (f *fakeImage) Pull(ctx context.Context) error { f.pulled = true; return ctx.Err() }
 func (f *fakeImage) Reuse(trees ...image.Tree) {
@@ -50,7 +50,7 @@ func (f *fakeImage) Reuse(trees ...image.Tree) {
 	}
 }
 func (f *fakeImage) Bytes() int64     { return 64 << 10 }
-func (f *fakeImage) Measured() bool   { return true }
+func (f *fakeImage) IsMeasured() bool { return true }
 func (f *fakeImage) Sums() image.Sums { return nil }
 func (f *fakeImage) Unpack(ctx context.Context, dir string, progress func(image.Progress)) error {
 	names := []string{
@@ -111,14 +111,14 @@ func newDisk(t testing.TB, active, passive string) testDisk {
 	t.Helper()
 	d := testDisk{tempDir(t)}
 	for partition, size := range partitions {
-		tool(t, "mkfs.ext4", "-q", "-L", "COS_"+strings.ToUpper(partition), "-b", "1024", d.file(partition), size)
+		runTool(t, "mkfs.ext4", "-q", "-L", "COS_"+strings.ToUpper(partition), "-b", "1024", d.file(partition), size)
 	}
-	fill := func(partition string, do func(dir string)) {
+	fill := func(partition string, fn func(dir string)) {
 		at := tempDir(t)
-		mountLoop(t, d.file(partition), at, 0, "", func() { do(at) })
+		mountLoop(t, d.file(partition), at, 0, "", func() { fn(at) })
 	}
 	fill("oem", func(dir string) {
-		env := grub.Env{Good: []string{idOf(active), idOf(passive)}}
+		env := grub.Env{Good: []string{imageID(active), imageID(passive)}}
 		require.NoError(t, grub.CreateEnv(filepath.Join(dir, "grubenv"), env))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "90_site.yaml"), []byte("#cloud-config\n"), 0o600))
 	})
@@ -130,7 +130,7 @@ func newDisk(t testing.TB, active, passive string) testDisk {
 	fill("state", func(dir string) {
 		slot(dir, Active, active)
 		slot(dir, Passive, passive)
-		put(t, filepath.Join(dir, grub.ConfigFile), "")
+		writeFile(t, filepath.Join(dir, grub.ConfigFile), "")
 	})
 	fill("recovery", func(dir string) { slot(dir, Recovery, "recovery") })
 	fill("persistent", func(dir string) {
@@ -179,14 +179,14 @@ func (d testDisk) copyTo(t testing.TB, dir string) testDisk {
 	return d.snapshot(t).write(t, dir)
 }
 
-// started is a machine that runs: /oem mounted, boot.json written.
-type started struct {
+// bootedMachine is a machine that runs: /oem mounted, boot.json written.
+type bootedMachine struct {
 	*Machine
-	off func()
+	powerOff func()
 }
 
 // start starts the machine from a slot, as muster-init does.
-func (d testDisk) start(t testing.TB, boot Boot) started {
+func (d testDisk) start(t testing.TB, boot Boot) bootedMachine {
 	t.Helper()
 	dir, err := os.MkdirTemp(d.dir, "run-")
 	require.NoError(t, err)
@@ -211,7 +211,7 @@ func (d testDisk) start(t testing.TB, boot Boot) started {
 	require.NoError(t, os.MkdirAll(filepath.Join(m.Root, ImageDir), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(m.Root, ImageDir, fileImage),
 		fmt.Appendf(nil, `{"id":%q}`, boot.Image), 0o600))
-	return started{m, func() {
+	return bootedMachine{m, func() {
 		writeBack(t, m.OEM)
 		require.NoError(t, unmount(m.OEM))
 		for _, loop := range loops {
@@ -222,23 +222,23 @@ func (d testDisk) start(t testing.TB, boot Boot) started {
 	}}
 }
 
-// asGRUB reads the file systems without their journals, decides as GRUB does and writes what GRUB would write.
-func (d testDisk) asGRUB(t testing.TB) grub.Decision {
+// simulateGRUB reads the file systems without their journals, decides as GRUB does and writes what GRUB would write.
+func (d testDisk) simulateGRUB(t testing.TB) grub.Decision {
 	t.Helper()
 	views := map[string]grub.SlotView{}
 	at := tempDirIn(t, d.dir)
-	look := func(partition string, slots ...string) {
+	inspect := func(partition string, slots ...string) {
 		if !hasFilesystem(t, d.file(partition)) {
 			return
 		}
 		mountLoop(t, d.file(partition), at, unix.MS_RDONLY, "noload", func() {
 			for _, slot := range slots {
-				views[slot] = view(filepath.Join(at, SlotFile(slot)))
+				views[slot] = slotView(filepath.Join(at, SlotFile(slot)))
 			}
 		})
 	}
-	look("state", Active, Passive)
-	look("recovery", Recovery)
+	inspect("state", Active, Passive)
+	inspect("recovery", Recovery)
 	var env *grub.Env
 	mountLoop(t, d.file("oem"), at, unix.MS_RDONLY, "noload", func() {
 		if e, err := grub.ReadEnv(filepath.Join(at, "grubenv")); err == nil {
@@ -262,14 +262,14 @@ func hasFilesystem(t testing.TB, file string) bool {
 	return bytes.HasPrefix(data[1024+56:], []byte{0x53, 0xef})
 }
 
-func put(t testing.TB, path, text string) {
+func writeFile(t testing.TB, path, text string) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 }
 
-// view is what GRUB sees of a slot file.
-func view(file string) (v grub.SlotView) {
+// slotView is what GRUB sees of a slot file.
+func slotView(file string) (v grub.SlotView) {
 	_ = WithSlot(file, false, func(dir string) error { // what cannot be read is what is to be seen
 		id, err := readIdentity(dir)
 		if err != nil {
@@ -282,7 +282,7 @@ func view(file string) (v grub.SlotView) {
 		}
 		v.Match = true
 		for _, line := range strings.Split(strings.TrimSpace(string(want)), "\n") {
-			sum, err := hashFile(context.Background(), filepath.Join(dir, path(line)))
+			sum, err := hashFile(context.Background(), filepath.Join(dir, hashLinePath(line)))
 			v.Match = v.Match && err == nil && strings.HasPrefix(line, hex.EncodeToString(sum))
 		}
 		return nil
@@ -294,17 +294,17 @@ func attach(t testing.TB, file string) *os.File {
 	t.Helper()
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
 	require.NoError(t, err)
-	loop, err := boot.Attach(f, os.O_RDWR, unix.LoopInfo64{})
+	loop, err := boot.AttachLoop(f, os.O_RDWR, unix.LoopInfo64{})
 	require.NoError(t, err)
 	require.NoError(t, f.Close())
 	return loop
 }
 
-func mountLoop(t testing.TB, file, at string, flags uintptr, options string, do func()) {
+func mountLoop(t testing.TB, file, at string, flags uintptr, options string, fn func()) {
 	t.Helper()
 	loop := attach(t, file)
 	require.NoError(t, unix.Mount(loop.Name(), at, "ext4", flags, options), "mount %s", file)
-	do()
+	fn()
 	if flags&unix.MS_RDONLY == 0 {
 		writeBack(t, at)
 	}
@@ -317,14 +317,14 @@ func mountLoop(t testing.TB, file, at string, flags uintptr, options string, do 
 // namespace of its own.
 func writeBack(t testing.TB, at string) {
 	t.Helper()
-	err := whileBusy(context.Background(), func() error {
+	err := retryWhileBusy(context.Background(), func() error {
 		return unix.Mount("", at, "", unix.MS_REMOUNT|unix.MS_RDONLY, "")
 	})
 	require.NoError(t, err)
 }
 
 func unmount(dir string) error {
-	return whileBusy(context.Background(), func() error { return unix.Unmount(dir, 0) })
+	return retryWhileBusy(context.Background(), func() error { return unix.Unmount(dir, 0) })
 }
 
 func tempDirIn(t testing.TB, dir string) string {
@@ -334,7 +334,7 @@ func tempDirIn(t testing.TB, dir string) string {
 	return made
 }
 
-func tool(t testing.TB, name string, args ...string) {
+func runTool(t testing.TB, name string, args ...string) {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	require.NoError(t, err, "%s %v: %s", name, args, out)

@@ -18,8 +18,8 @@ type Drift struct {
 	Change string `json:"change"` // added, changed or removed
 }
 
-// explained are the paths that Muster, systemd and Kubernetes write on every machine, and what lies below them.
-var explained = []string{
+// expectedPaths are the paths that Muster, systemd and Kubernetes write on every machine, and what lies below them.
+var expectedPaths = []string{
 	"/etc/machine-id", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/etc/mtab", "/etc/adjtime", "/etc/.updated",
 	"/etc/.pwd.lock", "/etc/passwd-", "/etc/shadow-", "/etc/group-", "/etc/gshadow-",
 	"/etc/ssh/ssh_host_", "/etc/ssh/sshd_config.d/05-muster-logins.conf", "/etc/rancher/", "/etc/cni/", "/etc/muster/",
@@ -44,7 +44,7 @@ func (m *Machine) Drift(ctx context.Context) (found []Drift, err error) {
 		device = m.RecoveryDevice
 	}
 	err = withVolume(device, func(v volume) error {
-		file, err := v.running(boot)
+		file, err := v.runningSlotPath(boot)
 		if err != nil {
 			return err
 		}
@@ -60,25 +60,25 @@ func (m *Machine) Drift(ctx context.Context) (found []Drift, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("look at %s: %w", m.OEM, err)
 	}
-	beside, err := notExplained(ctx, filepath.Join(m.Root, "usr/local"), "/usr/local")
+	inLocal, err := unexpectedFiles(ctx, filepath.Join(m.Root, "usr/local"), "/usr/local")
 	if err != nil {
 		return nil, fmt.Errorf("look at /usr/local: %w", err)
 	}
-	found = slices.DeleteFunc(slices.Concat(found, inOEM, beside), func(d Drift) bool {
+	found = slices.DeleteFunc(slices.Concat(found, inOEM, inLocal), func(d Drift) bool {
 		extension := filepath.Ext(d.Path)
 		configuration := filepath.Dir(d.Path) == "/oem" && (extension == ".yaml" || extension == ".yml")
-		return configuration || isExplained(d.Path)
+		return configuration || isExpected(d.Path)
 	})
 	return found, nil
 }
 
-func isExplained(path string) bool {
-	return slices.ContainsFunc(explained, func(p string) bool { return strings.HasPrefix(path, p) })
+func isExpected(path string) bool {
+	return slices.ContainsFunc(expectedPaths, func(p string) bool { return strings.HasPrefix(path, p) })
 }
 
-// notExplained lists the files of a tree that is no part of the image, and does not look into folders that are
+// unexpectedFiles lists the files of a tree that is no part of the image, and does not look into folders that are
 // explained: they are large.
-func notExplained(ctx context.Context, tree, name string) (found []Drift, err error) {
+func unexpectedFiles(ctx context.Context, tree, name string) (found []Drift, err error) {
 	err = filepath.WalkDir(tree, func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case errors.Is(err, fs.ErrNotExist): // or gone meanwhile
@@ -88,7 +88,7 @@ func notExplained(ctx context.Context, tree, name string) (found []Drift, err er
 		}
 		at := name + strings.TrimPrefix(path, tree)
 		switch {
-		case d.IsDir() && isExplained(at+"/"):
+		case d.IsDir() && isExpected(at+"/"):
 			return fs.SkipDir
 		case !d.IsDir():
 			found = append(found, Drift{at, "added"})
@@ -100,16 +100,16 @@ func notExplained(ctx context.Context, tree, name string) (found []Drift, err er
 
 // compareTrees lists how the files and links of tree differ from those of base; an empty base holds nothing.
 func compareTrees(ctx context.Context, base, tree, name string) (found []Drift, err error) {
-	was, err := leaves(ctx, base)
+	before, err := hashLeaves(ctx, base)
 	if err != nil {
 		return nil, err
 	}
-	is, err := leaves(ctx, tree)
+	is, err := hashLeaves(ctx, tree)
 	if err != nil {
 		return nil, err
 	}
 	for path, content := range is {
-		before, ok := was[path]
+		before, ok := before[path]
 		switch {
 		case !ok:
 			found = append(found, Drift{filepath.Join(name, path), "added"})
@@ -117,7 +117,7 @@ func compareTrees(ctx context.Context, base, tree, name string) (found []Drift, 
 			found = append(found, Drift{filepath.Join(name, path), "changed"})
 		}
 	}
-	for path := range was {
+	for path := range before {
 		if _, ok := is[path]; !ok {
 			found = append(found, Drift{filepath.Join(name, path), "removed"})
 		}
@@ -126,8 +126,8 @@ func compareTrees(ctx context.Context, base, tree, name string) (found []Drift, 
 	return found, nil
 }
 
-// leaves returns the hash of each regular file, and the target of each link.
-func leaves(ctx context.Context, tree string) (map[string][]byte, error) {
+// hashLeaves returns the hash of each regular file, and the target of each link.
+func hashLeaves(ctx context.Context, tree string) (map[string][]byte, error) {
 	all := map[string][]byte{}
 	if tree == "" {
 		return all, nil

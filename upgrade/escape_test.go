@@ -11,13 +11,13 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// linkingImage has a link out of its tree where the slot's description goes.
-type linkingImage struct {
+// escapingImage has a link out of its tree where the slot's description goes.
+type escapingImage struct {
 	fakeImage
 	to string
 }
 
-func (l *linkingImage) Unpack(ctx context.Context, dir string, progress func(image.Progress)) error {
+func (l *escapingImage) Unpack(ctx context.Context, dir string, progress func(image.Progress)) error {
 	if err := l.fakeImage.Unpack(ctx, dir, progress); err != nil {
 		return err
 	}
@@ -27,7 +27,7 @@ func (l *linkingImage) Unpack(ctx context.Context, dir string, progress func(ima
 func TestALinkInAnImageLeadsNoWriteOutOfIt(t *testing.T) {
 	outside := t.TempDir()
 	slot := filepath.Join(tempDir(t), "slot.img")
-	err := WriteSlot(t.Context(), &linkingImage{fakeImage{version: "v1"}, outside}, slot,
+	err := WriteSlot(t.Context(), &escapingImage{fakeImage{version: "v1"}, outside}, slot,
 		SlotOptions{Size: testSlotSize})
 	require.Error(t, err)
 	require.NoFileExists(t, slot)
@@ -49,10 +49,10 @@ func (c *copiedImage) Unpack(ctx context.Context, dir string, progress func(imag
 
 func TestField04ASlotHasNoMountsOfAnotherMachine(t *testing.T) {
 	slot := filepath.Join(tempDir(t), "slot.img")
-	var said []string
-	o := SlotOptions{Size: testSlotSize, Progress: func(p image.Progress) { said = append(said, p.Step) }}
+	var output []string
+	o := SlotOptions{Size: testSlotSize, Progress: func(p image.Progress) { output = append(output, p.Step) }}
 	require.NoError(t, WriteSlot(t.Context(), &copiedImage{fakeImage{version: "v1"}}, slot, o))
-	require.Contains(t, said,
+	require.Contains(t, output,
 		"/etc/fstab: is for another machine; in a slot it differs: without UUID=ABCD-1234 on /boot/efi")
 	require.NoError(t, VerifySlot(t.Context(), slot), "its hashes are of what it has")
 	require.NoError(t, WithSlot(slot, false, func(dir string) error {

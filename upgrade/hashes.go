@@ -19,9 +19,9 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// hashes returns "HEX64  /path" of every regular file of the tree but those that describe it, sorted by path. It reads
+// hashTree returns "HEX64  /path" of every regular file of the tree but those that describe it, sorted by path. It reads
 // the files that known lacks.
-func hashes(ctx context.Context, tree string, known image.Sums) (lines []string, err error) {
+func hashTree(ctx context.Context, tree string, cached image.Sums) (lines []string, err error) {
 	var paths []string
 	err = filepath.WalkDir(tree, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -47,7 +47,7 @@ func hashes(ctx context.Context, tree string, known image.Sums) (lines []string,
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(runtime.GOMAXPROCS(0))
 	for i, path := range paths {
-		if sum := known.Of(filepath.Join(tree, path)); sum != nil {
+		if sum := cached.Lookup(filepath.Join(tree, path)); sum != nil {
 			lines[i] = hashLine(sum, "/"+path)
 			continue
 		}
@@ -96,33 +96,33 @@ func verifyTree(ctx context.Context, tree string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	got, err := hashes(ctx, tree, nil)
+	got, err := hashTree(ctx, tree, nil)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	if bytes.Equal(want, []byte(text(got))) {
+	if bytes.Equal(want, []byte(joinLines(got))) {
 		return nil
 	}
 	listed := strings.Split(strings.TrimSuffix(string(want), "\n"), "\n")
 	for _, line := range listed {
 		if !slices.Contains(got, line) {
-			return fmt.Errorf("%w: %s is missing or changed", ErrDamaged, path(line))
+			return fmt.Errorf("%w: %s is missing or changed", ErrDamaged, hashLinePath(line))
 		}
 	}
 	for _, line := range got {
 		if !slices.Contains(listed, line) {
-			return fmt.Errorf("%w: %s is not of the image", ErrDamaged, path(line))
+			return fmt.Errorf("%w: %s is not of the image", ErrDamaged, hashLinePath(line))
 		}
 	}
 	return fmt.Errorf("%w: its list of files is out of order", ErrDamaged)
 }
 
-func path(line string) string {
+func hashLinePath(line string) string {
 	_, name, _ := strings.Cut(line, "  ")
 	return name
 }
 
-func text(lines []string) string { return strings.Join(lines, "\n") + "\n" }
+func joinLines(lines []string) string { return strings.Join(lines, "\n") + "\n" }

@@ -43,14 +43,14 @@ const (
 
 const mib = 1 << 20
 
-// DiskLock returns where the lock of an encrypted disk lies, if COS_OEM is mounted at oem.
-func DiskLock(oem string) string { return diskcrypt.LockPath(oem) }
+// DiskLockPath returns where the lock of an encrypted disk lies, if COS_OEM is mounted at oem.
+func DiskLockPath(oem string) string { return diskcrypt.LockPath(oem) }
 
 // WorksWhileLocked tells whether a machine whose disk is locked has the link of this network interface, too.
 func WorksWhileLocked(name string) bool { return diskcrypt.WorksWhileLocked(name) }
 
-// RecoveryKey returns where the recovery key of an encrypted disk lies, encrypted for its owners.
-func RecoveryKey(oem string) string { return diskcrypt.RecoveryPath(oem) }
+// RecoveryKeyPath returns where the recovery key of an encrypted disk lies, encrypted for its owners.
+func RecoveryKeyPath(oem string) string { return diskcrypt.RecoveryPath(oem) }
 
 // SlotSize returns the size of the slot file, in bytes, of an image whose files take so many.
 func SlotSize(imageBytes int64) int64 { return roundUp(imageBytes+imageBytes/10+64*mib, mib) }
@@ -58,7 +58,7 @@ func SlotSize(imageBytes int64) int64 { return roundUp(imageBytes+imageBytes/10+
 // SlotFile returns the path of a slot inside its file system.
 func SlotFile(slot string) string { return SlotDir + "/" + slot + ".img" }
 
-// DiskKey returns where the key of an encrypted disk lies once more, among the encrypted secrets of COS_OEM.
-func DiskKey(oem string) string { return diskcrypt.KeyPath(oem) }
+// DiskKeyPath returns where the key of an encrypted disk lies once more, among the encrypted secrets of COS_OEM.
+func DiskKeyPath(oem string) string { return diskcrypt.KeyPath(oem) }
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }

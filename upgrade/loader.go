@@ -22,8 +22,8 @@ type Loaders struct {
 	EFI        grub.Files
 }
 
-// maxLoader is what a part of it may have in bytes: the partitions for them are small.
-const maxLoader = 32 * mib
+// maxLoaderSize is what a part of it may have in bytes: the partitions for them are small.
+const maxLoaderSize = 32 * mib
 
 // ReadLoaders reads the boot loader of an image for a platform out of its tree.
 func ReadLoaders(tree, platform string) (l Loaders, err error) {
@@ -42,20 +42,20 @@ func ReadLoaders(tree, platform string) (l Loaders, err error) {
 
 // ReadLoader reads one file of it.
 func ReadLoader(tree, name string) ([]byte, error) {
-	return rootfs.ReadFile(tree, "usr/lib/muster/grub/"+name, maxLoader)
+	return rootfs.ReadFile(tree, "usr/lib/muster/grub/"+name, maxLoaderSize)
 }
 
-// loaderPlaces are the devices that the boot loader of this machine is on; "" where there is none.
-type loaderPlaces struct {
+// loaderDevices are the devices that the boot loader of this machine is on; "" where there is none.
+type loaderDevices struct {
 	disk string // its first sector, and then bios, start a BIOS
 	bios string
 	efi  string
 }
 
-// renewLoader gives the machine the boot loader of the image that it tries next. So a new one is tried by one machine of a
+// updateLoader gives the machine the boot loader of the image that it tries next. So a new one is tried by one machine of a
 // site first, as the image is.
-func (t transition) renewLoader(places loaderPlaces, platform string) error {
-	if places.efi == "" && places.bios == "" {
+func (t transition) updateLoader(devices loaderDevices, platform string) error {
+	if devices.efi == "" && devices.bios == "" {
 		return nil
 	}
 	var next Loaders
@@ -64,7 +64,7 @@ func (t transition) renewLoader(places loaderPlaces, platform string) error {
 		return err
 	})
 	if err == nil {
-		err = errors.Join(places.writeEFI(next), places.writeBIOS(next))
+		err = errors.Join(devices.writeEFI(next), devices.writeBIOS(next))
 	}
 	if err == nil {
 		t.o.step("boot loader")
@@ -72,11 +72,11 @@ func (t transition) renewLoader(places loaderPlaces, platform string) error {
 	return err
 }
 
-func (p loaderPlaces) writeEFI(l Loaders) error {
+func (p loaderDevices) writeEFI(l Loaders) error {
 	if p.efi == "" {
 		return nil
 	}
-	if SecureBoot("") && !isTrusted(l.EFI) {
+	if SecureBootEnabled("") && !isTrusted(l.EFI) {
 		return errors.New("with Secure Boot, this machine's firmware would refuse the new one")
 	}
 	// One that is mounted is somebody's who looks at it, and the kernel would write over what is written here.
@@ -91,25 +91,25 @@ func (p loaderPlaces) writeEFI(l Loaders) error {
 	return errors.Join(err, f.Close())
 }
 
-func (p loaderPlaces) writeBIOS(l Loaders) error {
+func (p loaderDevices) writeBIOS(l Loaders) error {
 	if p.bios == "" || l.Boot == nil {
 		return nil
 	}
-	begin, beginErr := sectorsOf(p.bios, "start")
-	room, roomErr := sectorsOf(p.bios, "size")
-	if err := errors.Join(beginErr, roomErr); err != nil {
+	begin, beginErr := readSectors(p.bios, "start")
+	sectors, sectorsErr := readSectors(p.bios, "size")
+	if err := errors.Join(beginErr, sectorsErr); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(p.disk, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
-	return errors.Join(grub.RenewBIOS(f, l.Boot, l.Core, begin, room), f.Close())
+	return errors.Join(grub.UpdateBIOS(f, l.Boot, l.Core, begin, sectors), f.Close())
 }
 
-// sectorsOf reads what the kernel says of a partition, in sectors of 512 bytes.
-func sectorsOf(partition, what string) (uint64, error) {
-	text, err := os.ReadFile(filepath.Join("/sys/class/block", filepath.Base(partition), what))
+// readSectors reads what the kernel says of a partition, in sectors of 512 bytes.
+func readSectors(partition, op string) (uint64, error) {
+	text, err := os.ReadFile(filepath.Join("/sys/class/block", filepath.Base(partition), op))
 	if err != nil {
 		return 0, err
 	}

@@ -16,19 +16,19 @@ func TestTheBootLoaderIsRenewedWithTheImage(t *testing.T) {
 	const size = 4 * mib
 	esp := filepath.Join(t.TempDir(), "esp")
 	require.NoError(t, os.WriteFile(esp, make([]byte, size), 0o600))
-	change := func(do func(*os.File)) {
+	change := func(fn func(*os.File)) {
 		f, err := os.OpenFile(esp, os.O_RDWR, 0)
 		require.NoError(t, err)
 		defer f.Close()
-		do(f)
+		fn(f)
 	}
 	change(func(f *os.File) {
 		fat, err := fat32.Create(file.New(f, false), size-4096, 0, 512, LabelGRUB, true)
 		require.NoError(t, err)
 		require.NoError(t, grub.Files{"/EFI/BOOT/BOOTX64.EFI": []byte("first")}.Create(fat))
 	})
-	_, m := on(t, runsActive)
-	m.loader = loaderPlaces{efi: esp}
+	_, m := bootFresh(t, bootedActive)
+	m.loader = loaderDevices{efi: esp}
 	for _, step := range []struct{ version, loader, starts string }{
 		{"v2", "first", "first"}, {"v3", "second", "second"}, {"v4", "", "second"}, {"v5", "third", "third"},
 	} {

@@ -9,27 +9,27 @@ import (
 	"github.com/muster-edge/muster/internal/flock"
 )
 
-// holder is flock.Long or flock.Brief.
-type holder func(path string) (unlock func(), err error)
+// lockFunc is flock.Long or flock.Brief.
+type lockFunc func(path string) (unlock func(), err error)
 
 // locked calls do while no other operation is at work on this machine (ErrBusy), with how the machine was started and
 // what it remembers. What is done is in the error.
-func (m *Machine) locked(what string, o Options, do func(Boot, memory) error) error {
-	return m.lockedAs(flock.Long, what, o, do)
+func (m *Machine) locked(op string, o Options, fn func(Boot, metadataStore) error) error {
+	return m.withLock(flock.Long, op, o, fn)
 }
 
-// noting is locked for the notes that the agent makes by itself. Other operations wait for a note.
-func (m *Machine) noting(what string, o Options, do func(Boot, memory) error) error {
-	return m.lockedAs(flock.Brief, what, o, do)
+// lockedBriefly is locked for the notes that the agent makes by itself. Other operations wait for a note.
+func (m *Machine) lockedBriefly(op string, o Options, fn func(Boot, metadataStore) error) error {
+	return m.withLock(flock.Brief, op, o, fn)
 }
 
-func (m *Machine) lockedAs(take holder, what string, o Options, do func(Boot, memory) error) (err error) {
+func (m *Machine) withLock(acquire lockFunc, op string, o Options, fn func(Boot, metadataStore) error) (err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("%s: %w", what, err)
+			err = fmt.Errorf("%s: %w", op, err)
 		}
 	}()
-	unlock, err := m.lock(take)
+	unlock, err := m.lock(acquire)
 	if err != nil {
 		return err
 	}
@@ -38,13 +38,13 @@ func (m *Machine) lockedAs(take holder, what string, o Options, do func(Boot, me
 	if err != nil {
 		return err
 	}
-	return do(boot, memory{m.OEM, o.step})
+	return fn(boot, metadataStore{m.OEM, o.step})
 }
 
 // lock keeps others from changing the slots until unlock. ErrBusy: another one does.
-func (m *Machine) lock(take holder) (unlock func(), err error) {
+func (m *Machine) lock(acquire lockFunc) (unlock func(), err error) {
 	if err = os.MkdirAll(m.Run, 0o755); err == nil {
-		unlock, err = take(filepath.Join(m.Run, "upgrade.lock"))
+		unlock, err = acquire(filepath.Join(m.Run, "upgrade.lock"))
 	}
 	if errors.Is(err, flock.ErrHeld) {
 		return nil, ErrBusy

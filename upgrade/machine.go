@@ -23,20 +23,20 @@ type Machine struct {
 	PersistentDevice string // device of COS_PERSISTENT
 	Model            string // of the hardware: an image is quarantined per model
 
-	loader   loaderPlaces
+	loader   loaderDevices
 	slotSize int64 // bytes; 0 is SlotSize of the image
-	check    func(tree, platform string) []contract.Missing
-	start    starter
+	check    func(tree, platform string) []contract.Violation
+	start    startFunc
 }
 
-// This returns the machine that the program runs on.
-func This() *Machine {
+// Local returns the machine that the program runs on.
+func Local() *Machine {
 	m := &Machine{
 		check: contract.Check, start: contract.Start,
 		Root: "/", OEM: "/oem", Run: "/run/muster", Model: hardwareModel("/sys/class/dmi/id"),
 	}
 	boot, _ := m.Booted() // who needs to know asks again
-	f := finder{sys: "/sys/class/block", links: "/dev/disk", from: boot.StateDevice}
+	f := deviceFinder{sysfs: "/sys/class/block", linkDir: "/dev/disk", bootDevice: boot.StateDevice}
 	m.StateDevice, m.RecoveryDevice = f.device(LabelState, "state"), f.device(LabelRecovery, "recovery")
 	m.PersistentDevice = f.device(LabelPersistent, "persistent")
 	m.loader = f.loader()
@@ -44,14 +44,14 @@ func This() *Machine {
 }
 
 // IsEncrypted tells whether COS_PERSISTENT is.
-func (m *Machine) IsEncrypted() bool { return boot.ContentOf(m.PersistentDevice) == boot.Encrypted }
+func (m *Machine) IsEncrypted() bool { return boot.ProbeContent(m.PersistentDevice) == boot.Encrypted }
 
-// contract is what an image must hold for this machine.
-func (m *Machine) contract() func(tree, platform string) []contract.Missing {
+// contractCheck is what an image must hold for this machine.
+func (m *Machine) contractCheck() func(tree, platform string) []contract.Violation {
 	if m.check == nil || !m.IsEncrypted() {
 		return m.check
 	}
-	return func(tree, platform string) []contract.Missing {
+	return func(tree, platform string) []contract.Violation {
 		return append(m.check(tree, platform), contract.CheckEncrypted(tree)...)
 	}
 }
@@ -65,8 +65,8 @@ type Boot struct {
 	// StateDevice is the partition that the slot is on: COS_STATE or COS_RECOVERY.
 	StateDevice string `json:"state_device"`
 
-	// givenUp says that the image was rolled back since: until the restart it is not judged any more.
-	givenUp bool
+	// rolledBack says that the image was rolled back since: until the restart it is not judged any more.
+	rolledBack bool
 }
 
 // rolledBackFile, in Run, names the image that was rolled back. It is gone with the restart, which is what a rollback
@@ -89,7 +89,7 @@ func (m *Machine) Booted() (b Boot, err error) {
 		return Boot{}, fmt.Errorf("%w: slot %q, image %q", ErrNotBooted, b.Slot, b.Image)
 	}
 	rolledBack, err := os.ReadFile(filepath.Join(m.Run, rolledBackFile))
-	b.givenUp = err == nil && b.Slot == Active && b.Image == string(rolledBack)
+	b.rolledBack = err == nil && b.Slot == Active && b.Image == string(rolledBack)
 	return b, nil
 }
 

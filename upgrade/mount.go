@@ -72,7 +72,7 @@ func (v volume) reconfigure(option string) error {
 
 // withVolume mounts the device, calls do and takes the mount away. A device that is mounted read-only
 // elsewhere stays so there.
-func withVolume(device string, do func(volume) error) (err error) {
+func withVolume(device string, fn func(volume) error) (err error) {
 	// Read-only first: the kernel refuses a second mount that disagrees with the first, and a remount changes both.
 	v, err := mount(device, "ro")
 	if errors.Is(err, unix.EBUSY) { // it is writable elsewhere, for an upgrade or by hand
@@ -82,39 +82,39 @@ func withVolume(device string, do func(volume) error) (err error) {
 		return fmt.Errorf("mount %s: %w", device, err)
 	}
 	defer func() { err = errors.Join(err, v.unmount()) }()
-	return do(v)
+	return fn(v)
 }
 
 // writable lets do write. Afterwards the file system is read-only and its journal written back.
-func (v volume) writable(ctx context.Context, do func() error) (err error) {
+func (v volume) writable(ctx context.Context, fn func() error) (err error) {
 	if err := v.reconfigure("rw"); err != nil {
 		return fmt.Errorf("make %s writable: %w", v.device, err)
 	}
-	defer func() { err = errors.Join(err, v.settle(ctx)) }()
-	return do()
+	defer func() { err = errors.Join(err, v.syncReadOnly(ctx)) }()
+	return fn()
 }
 
-// settle writes everything to its place, and makes the file system read-only.
-func (v volume) settle(ctx context.Context) error {
+// syncReadOnly writes everything to its place, and makes the file system read-only.
+func (v volume) syncReadOnly(ctx context.Context) error {
 	if err := boot.SyncFS(v.dir()); err != nil {
 		return fmt.Errorf("sync %s: %w", v.device, err)
 	}
-	if err := whileBusy(ctx, func() error { return v.reconfigure("ro") }); err != nil {
+	if err := retryWhileBusy(ctx, func() error { return v.reconfigure("ro") }); err != nil {
 		return fmt.Errorf("make %s read-only: %w", v.device, err)
 	}
 	return nil
 }
 
-// whileBusy tries again for some seconds. The kernel lets go of a loop device's file shortly after its unmount, and a
+// retryWhileBusy tries again for some seconds. The kernel lets go of a loop device's file shortly after its unmount, and a
 // process that another goroutine starts holds this one's open files until it has become its program. An interrupt is no
 // reason to leave a mount behind.
-func whileBusy(ctx context.Context, do func() error) error {
+func retryWhileBusy(ctx context.Context, fn func() error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		err := do()
+		err := fn()
 		if !errors.Is(err, unix.EBUSY) {
 			return err
 		}
@@ -128,7 +128,7 @@ func whileBusy(ctx context.Context, do func() error) error {
 
 // checkpoint is settle, and writable again: what was written is where GRUB looks for it.
 func (v volume) checkpoint(ctx context.Context) error {
-	if err := v.settle(ctx); err != nil {
+	if err := v.syncReadOnly(ctx); err != nil {
 		return err
 	}
 	if err := v.reconfigure("rw"); err != nil {
@@ -138,8 +138,8 @@ func (v volume) checkpoint(ctx context.Context) error {
 }
 
 // WithSlot mounts the slot file for as long as do runs.
-func WithSlot(path string, writable bool, do func(dir string) error) error {
-	return withSlot(path, writable, func(v volume) error { return do(v.dir()) })
+func WithSlot(path string, writable bool, fn func(dir string) error) error {
+	return withSlot(path, writable, func(v volume) error { return fn(v.dir()) })
 }
 
 // withSlot uses direct I/O. Without it every byte would be in memory twice, as a file of the slot and as a piece of the
@@ -147,15 +147,15 @@ func WithSlot(path string, writable bool, do func(dir string) error) error {
 //
 // A slot is of no use until it is complete, so the order of its writes does not matter (nobarrier). WithLoop flushes
 // the disk once at the end. Each flush more would hold up etcd's writes to the same disk.
-func withSlot(path string, writable bool, do func(volume) error) error {
+func withSlot(path string, writable bool, fn func(volume) error) error {
 	return WithLoop(path, writable, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}, func(device string) error {
-		return withMount(device, writable, do, "nobarrier")
+		return withMount(device, writable, fn, "nobarrier")
 	})
 }
 
 // WithLoop gives a file or a disk, or the piece of it that info names, a loop device for as long as do runs. What was
 // written to the device is on the disk afterwards.
-func WithLoop(path string, writable bool, info unix.LoopInfo64, do func(device string) error) (err error) {
+func WithLoop(path string, writable bool, info unix.LoopInfo64, fn func(device string) error) (err error) {
 	mode := os.O_RDWR
 	if !writable {
 		mode, info.Flags = os.O_RDONLY, info.Flags|unix.LO_FLAGS_READ_ONLY
@@ -165,7 +165,7 @@ func WithLoop(path string, writable bool, info unix.LoopInfo64, do func(device s
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	loop, err := boot.Attach(f, mode, info)
+	loop, err := boot.AttachLoop(f, mode, info)
 	if err != nil {
 		return fmt.Errorf("loop %s: %w", path, err)
 	}
@@ -177,15 +177,15 @@ func WithLoop(path string, writable bool, info unix.LoopInfo64, do func(device s
 		_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear does it otherwise
 		err = errors.Join(err, loop.Close())
 	}()
-	return do(loop.Name())
+	return fn(loop.Name())
 }
 
 // WithMount mounts an ext4 for as long as do runs. ErrDamaged: it cannot be mounted.
-func WithMount(device string, writable bool, do func(dir string) error) error {
-	return withMount(device, writable, func(v volume) error { return do(v.dir()) })
+func WithMount(device string, writable bool, fn func(dir string) error) error {
+	return withMount(device, writable, func(v volume) error { return fn(v.dir()) })
 }
 
-func withMount(device string, writable bool, do func(volume) error, options ...string) (err error) {
+func withMount(device string, writable bool, fn func(volume) error, options ...string) (err error) {
 	option := "ro"
 	if writable {
 		option = "noinit_itable" // the background task that clears inode tables would write after hashes were taken
@@ -201,16 +201,16 @@ func withMount(device string, writable bool, do func(volume) error, options ...s
 		if writable {
 			// Make the file system read-only before the unmount. A process that another goroutine has just forked may
 			// hold the mount for a moment, and the disk must be complete by now.
-			err = errors.Join(err, v.settle(context.Background()))
+			err = errors.Join(err, v.syncReadOnly(context.Background()))
 		}
 		err = errors.Join(err, v.unmount())
 	}()
-	return do(v)
+	return fn(v)
 }
 
-// MayMount makes and mounts a small slot, before anybody waits for an image: most containers may not. ErrNoMounts: neither
+// CheckMountSupport makes and mounts a small slot, before anybody waits for an image: most containers may not. ErrNoMounts: neither
 // may this process.
-func MayMount(ctx context.Context) error {
+func CheckMountSupport(ctx context.Context) error {
 	if os.Geteuid() != 0 { // who is not root may not even find mkfs
 		return fmt.Errorf("%w: only root may use them", ErrNoMounts)
 	}

@@ -12,10 +12,10 @@ import (
 func TestWhoMayNotMountIsToldSo(t *testing.T) {
 	const mark = "MUSTER_MAY_NOT_MOUNT"
 	if os.Getenv(mark) != "" {
-		require.ErrorIs(t, MayMount(t.Context()), ErrNoMounts)
+		require.ErrorIs(t, CheckMountSupport(t.Context()), ErrNoMounts)
 		return
 	}
-	require.NoError(t, MayMount(t.Context()))
+	require.NoError(t, CheckMountSupport(t.Context()))
 	again := exec.Command("setpriv", "--bounding-set=-sys_admin", "--inh-caps=-sys_admin", os.Args[0],
 		"-test.run=^"+t.Name()+"$")
 	again.Env = append(os.Environ(), mark+"=1")

@@ -23,8 +23,8 @@ type cutScenario struct {
 	name    string
 	disk    func(t testing.TB) testDisk
 	boot    Boot
-	do      func(m *Machine, o Options) error
-	done    func(t testing.TB, d testDisk) // what must hold once it was done, perhaps again
+	run     func(m *Machine, o Options) error
+	verify  func(t testing.TB, d testDisk) // what must hold once it was done, perhaps again
 	mayBoot []string                       // versions that may start after a cut
 }
 
@@ -36,7 +36,7 @@ func upgradeTo(version string, recovery bool) func(*Machine, Options) error {
 	}
 }
 
-func holds(slot, version string) func(testing.TB, testDisk) {
+func expectSlot(slot, version string) func(testing.TB, testDisk) {
 	return func(t testing.TB, d testDisk) {
 		partition := "state"
 		if slot == Recovery {
@@ -58,76 +58,76 @@ func cutScenarios() []cutScenario {
 	return []cutScenario{
 		{
 			"upgrade from active", fresh,
-			Boot{Slot: Active, Image: idOf("v1")},
+			Boot{Slot: Active, Image: imageID("v1")},
 			upgradeTo("v2", false),
-			func(t testing.TB, d testDisk) { holds(Active, "v2")(t, d); holds(Passive, "v1")(t, d) },
+			func(t testing.TB, d testDisk) { expectSlot(Active, "v2")(t, d); expectSlot(Passive, "v1")(t, d) },
 			[]string{"v1", "v2"},
 		},
 		{
 			"upgrade from passive", fresh,
-			Boot{Slot: Passive, Image: idOf("v0")},
+			Boot{Slot: Passive, Image: imageID("v0")},
 			upgradeTo("v2", false),
-			func(t testing.TB, d testDisk) { holds(Active, "v2")(t, d); holds(Passive, "v0")(t, d) },
+			func(t testing.TB, d testDisk) { expectSlot(Active, "v2")(t, d); expectSlot(Passive, "v0")(t, d) },
 			[]string{"v1", "v2"},
 		},
 		{
 			"upgrade of recovery", fresh,
-			Boot{Slot: Active, Image: idOf("v1")},
+			Boot{Slot: Active, Image: imageID("v1")},
 			upgradeTo("v2", true),
-			func(t testing.TB, d testDisk) { holds(Recovery, "v2")(t, d); holds(Active, "v1")(t, d) },
+			func(t testing.TB, d testDisk) { expectSlot(Recovery, "v2")(t, d); expectSlot(Active, "v1")(t, d) },
 			[]string{"v1"},
 		},
 		{
 			"upgrade over a stale transition", func(t testing.TB) testDisk {
 				d := fresh(t)
-				m := d.start(t, Boot{Slot: Active, Image: idOf("v1")})
+				m := d.start(t, Boot{Slot: Active, Image: imageID("v1")})
 				require.NoError(t, withVolume(m.StateDevice, func(v volume) error {
 					return v.writable(t.Context(), func() error {
 						return os.WriteFile(v.path(transitionSlot), make([]byte, testSlotSize/2), 0o600)
 					})
 				}))
-				m.off()
+				m.powerOff()
 				return d
 			},
-			Boot{Slot: Active, Image: idOf("v1")},
+			Boot{Slot: Active, Image: imageID("v1")},
 			upgradeTo("v3", false),
-			func(t testing.TB, d testDisk) { holds(Active, "v3")(t, d); holds(Passive, "v1")(t, d) },
+			func(t testing.TB, d testDisk) { expectSlot(Active, "v3")(t, d); expectSlot(Passive, "v1")(t, d) },
 			[]string{"v1", "v3"},
 		},
 		{
-			"stage over a staged image", func(t testing.TB) testDisk { return staged(t, "v2") },
-			runsActive,
+			"stage over a staged image", func(t testing.TB) testDisk { return diskWithStaged(t, "v2") },
+			bootedActive,
 			func(m *Machine, o Options) error { o.Stage = true; return upgradeTo("v3", false)(m, o) },
-			stagedBeside("v3"),
+			expectStaged("v3"),
 			[]string{"v1"},
 		},
 		{
-			"arm a staged image", func(t testing.TB) testDisk { return staged(t, "v2") },
-			runsActive,
+			"arm a staged image", func(t testing.TB) testDisk { return diskWithStaged(t, "v2") },
+			bootedActive,
 			func(m *Machine, o Options) error {
-				_, err := m.Arm(context.Background(), idOf("v2"), o)
+				_, err := m.Arm(context.Background(), imageID("v2"), o)
 				return err
 			},
-			func(t testing.TB, d testDisk) { holds(Active, "v2")(t, d); holds(Passive, "v1")(t, d) },
+			func(t testing.TB, d testDisk) { expectSlot(Active, "v2")(t, d); expectSlot(Passive, "v1")(t, d) },
 			[]string{"v1", "v2"},
 		},
 		{
 			"reset with a damaged active", func(t testing.TB) testDisk {
 				d := fresh(t)
-				m := d.start(t, Boot{Slot: Active, Image: idOf("v1")})
+				m := d.start(t, Boot{Slot: Active, Image: imageID("v1")})
 				require.NoError(t, m.RequestReset(Options{}))
-				m.off()
-				require.True(t, d.asGRUB(t).Reset)
+				m.powerOff()
+				require.True(t, d.simulateGRUB(t).Reset)
 				at := tempDirIn(t, d.dir)
 				mountLoop(t, d.file("state"), at, 0, "", func() {
 					require.NoError(t, os.Truncate(filepath.Join(at, SlotFile(Active)), testSlotSize/2))
 				})
 				return d
 			},
-			Boot{Slot: Recovery, Image: idOf("recovery"), Reset: true},
+			Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true},
 			func(m *Machine, o Options) error { return m.Reset(context.Background(), o) },
 			func(t testing.TB, d testDisk) {
-				holds(Active, "recovery")(t, d)
+				expectSlot(Active, "recovery")(t, d)
 				at := tempDirIn(t, d.dir)
 				mountLoop(t, d.file("persistent"), at, unix.MS_RDONLY, "noload", func() {
 					require.NoFileExists(t, filepath.Join(at, "data"))
@@ -146,15 +146,15 @@ func cutScenarios() []cutScenario {
 				d := fresh(t)
 				// a journal of 4 MiB comes into it
 				require.NoError(t, os.WriteFile(d.file("state"), make([]byte, 10*mib), 0o600))
-				m := d.start(t, runsRecovery)
+				m := d.start(t, bootedRecovery)
 				require.NoError(t, m.RequestReset(Options{}))
-				m.off()
-				require.True(t, d.asGRUB(t).Reset)
+				m.powerOff()
+				require.True(t, d.simulateGRUB(t).Reset)
 				return d
 			},
-			Boot{Slot: Recovery, Image: idOf("recovery"), Reset: true},
+			Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true},
 			func(m *Machine, o Options) error { return m.Reset(context.Background(), o) },
-			holds(Active, "recovery"),
+			expectSlot(Active, "recovery"),
 			[]string{"recovery"},
 		},
 	}
@@ -163,19 +163,19 @@ func cutScenarios() []cutScenario {
 // cutRounds differ in what the kernel happens to have written back by the time of a cut. One has every step: the race
 // detector, under which a round takes seven times as long, need not see more.
 func cutRounds() int {
-	if underRace {
+	if raceEnabled {
 		return 1
 	}
 	return 8
 }
 
 func TestAPowerCutAtAnyStepLeavesAGoodImageThatStarts(t *testing.T) {
-	var total, judged atomic.Int64
+	var total, checked atomic.Int64
 	var writtenBack atomic.Int64
 	t.Cleanup(func() { // the scenarios have ended then
 		t.Logf("power-cut: %d cuts, %d different disks; %d times GRUB and Linux would have seen different images",
-			total.Load(), judged.Load(), mixed.Load())
-		if !underRace {
+			total.Load(), checked.Load(), mixedBoots.Load())
+		if !raceEnabled {
 			require.GreaterOrEqual(t, total.Load(), int64(1000))
 			require.NotZero(t, writtenBack.Load(), "no file system was mounted that could be written back")
 		}
@@ -186,13 +186,13 @@ func TestAPowerCutAtAnyStepLeavesAGoodImageThatStarts(t *testing.T) {
 			cuts, different := 0, map[[4]uint64]bool{}
 			origin := s.disk(t)
 			cutsDir, free := tempDir(t), make(chan struct{}, 12)
-			var judges sync.WaitGroup
-			defer judges.Wait()
+			var checkers sync.WaitGroup
+			defer checkers.Wait()
 			for round := range cutRounds() {
 				work := origin.copyTo(t, filepath.Join(tempDir(t), "work"))
 				random := rand.New(rand.NewPCG(uint64(round), 1)) //nolint:gosec // a test that can be repeated
 				m := work.start(t, s.boot)
-				err := s.do(m.Machine, Options{Step: func(step string) {
+				err := s.run(m.Machine, Options{Step: func(step string) {
 					// Memory reaches the disk when the kernel likes; a cut may come before and after.
 					for _, writeBack := range []bool{false, true} {
 						if writeBack {
@@ -212,20 +212,20 @@ func TestAPowerCutAtAnyStepLeavesAGoodImageThatStarts(t *testing.T) {
 						different[now.sum] = true
 						cut := now.write(t, filepath.Join(cutsDir, fmt.Sprint(cuts)))
 						free <- struct{}{}
-						judges.Go(func() {
+						checkers.Go(func() {
 							defer func() { <-free }()
-							judge(t, s, cut, fmt.Sprintf("round %d, after %q, write back %v", round, step, writeBack))
+							checkAfterCut(t, s, cut, fmt.Sprintf("round %d, after %q, write back %v", round, step, writeBack))
 							require.NoError(t, os.RemoveAll(cut.dir))
 						})
 					}
 				}})
 				require.NoError(t, err)
-				m.off()
-				s.done(t, work)
+				m.powerOff()
+				s.verify(t, work)
 			}
-			judges.Wait()
+			checkers.Wait()
 			total.Add(int64(cuts))
-			judged.Add(int64(len(different)))
+			checked.Add(int64(len(different)))
 			t.Logf("%d cuts", cuts)
 		})
 	}
@@ -252,36 +252,36 @@ func syncMounted(t testing.TB, device string) (found int) {
 	return found
 }
 
-// judge starts the machine from a disk as the cut left it, and does the operation again.
-func judge(t testing.TB, s cutScenario, d testDisk, when string) {
+// checkAfterCut starts the machine from a disk as the cut left it, and does the operation again.
+func checkAfterCut(t testing.TB, s cutScenario, d testDisk, when string) {
 	t.Helper()
 	again := d.copyTo(t, filepath.Join(d.dir, "again"))
 
-	if !starts(t, s, d, when) {
-		mixed.Add(1)
-		require.True(t, starts(t, s, d, when+", second start"), "%s: nothing starts", when)
+	if !checkBootable(t, s, d, when) {
+		mixedBoots.Add(1)
+		require.True(t, checkBootable(t, s, d, when+", second start"), "%s: nothing starts", when)
 	}
 
 	m := again.start(t, s.boot)
 	// The cut may have come after the swap: then the machine runs what it ran, from where that is now.
-	err := s.do(m.Machine, Options{})
-	m.off()
+	err := s.run(m.Machine, Options{})
+	m.powerOff()
 	require.NoError(t, err, when)
-	s.done(t, again)
+	s.verify(t, again)
 }
 
-// starts tells whether Linux finds the slot that GRUB chose, which must be whole then. GRUB may have seen active before
+// checkBootable tells whether Linux finds the slot that GRUB chose, which must be whole then. GRUB may have seen active before
 // it was renamed, and Linux afterwards: muster-init restarts the machine, and GRUB sees what Linux saw.
-func starts(t testing.TB, s cutScenario, d testDisk, when string) (found bool) {
+func checkBootable(t testing.TB, s cutScenario, d testDisk, when string) (found bool) {
 	t.Helper()
-	decision := d.asGRUB(t)
+	decision := d.simulateGRUB(t)
 	require.NotEmpty(t, decision.Slot, "%s: nothing starts", when)
 	partition := "state"
 	if decision.Slot == Recovery {
 		partition = "recovery"
 	}
 	if s.boot.Reset && !decision.Reset {
-		s.done(t, d)
+		s.verify(t, d)
 	}
 	// Linux replays the journal; what GRUB chose must be whole for it.
 	at := tempDirIn(t, d.dir)
@@ -298,11 +298,11 @@ func starts(t testing.TB, s cutScenario, d testDisk, when string) (found bool) {
 			require.Contains(t, s.mayBoot, id.Version, when)
 		}
 		if id.ID != decision.ID {
-			mixed.Add(1) // GRUB saw the names from before the swap, Linux those after it
+			mixedBoots.Add(1) // GRUB saw the names from before the swap, Linux those after it
 		}
 	})
 	return found
 }
 
-// mixed counts the cuts where the kernel of one image would find the root of the other.
-var mixed atomic.Int64
+// mixedBoots counts the cuts where the kernel of one image would find the root of the other.
+var mixedBoots atomic.Int64

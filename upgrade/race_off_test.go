@@ -2,5 +2,5 @@
 
 package upgrade
 
-// underRace says whether the race detector watches.
-const underRace = false
+// raceEnabled says whether the race detector watches.
+const raceEnabled = false

@@ -12,7 +12,7 @@ import (
 
 // RequestReset makes the next boot start recovery to wipe COS_PERSISTENT. ErrRefused: there is no recovery to start.
 func (m *Machine) RequestReset(o Options) error {
-	return m.locked("ask for a reset", o, func(_ Boot, memory memory) error {
+	return m.locked("ask for a reset", o, func(_ Boot, store metadataStore) error {
 		err := withVolume(m.RecoveryDevice, func(v volume) error {
 			_, err := ReadSlot(v.path(Recovery))
 			return err
@@ -20,21 +20,21 @@ func (m *Machine) RequestReset(o Options) error {
 		if err != nil {
 			return fmt.Errorf("%w: recovery cannot be read: %w", ErrRefused, err)
 		}
-		if err := diskcrypt.PrepareReset(memory.oem); err != nil {
+		if err := diskcrypt.PrepareReset(store.oem); err != nil {
 			return fmt.Errorf("have /oem open after the reset: %w", err)
 		}
-		return memory.nextEntry(grub.EntryStateReset)
+		return store.setNextEntry(grub.EntryStateReset)
 	})
 }
 
 // CancelReset takes that back, and what else the next boot alone was to start. In recovery,
 // started for a reset, it is too late (ErrRefused).
 func (m *Machine) CancelReset(o Options) error {
-	return m.locked("take a reset back", o, func(boot Boot, memory memory) error {
+	return m.locked("take a reset back", o, func(boot Boot, store metadataStore) error {
 		if boot.Reset {
 			return fmt.Errorf("%w: it has begun", ErrRefused)
 		}
-		return errors.Join(memory.nextEntry(""), diskcrypt.CancelReset(memory.oem))
+		return errors.Join(store.setNextEntry(""), diskcrypt.CancelReset(store.oem))
 	})
 }
 
@@ -42,22 +42,22 @@ func (m *Machine) CancelReset(o Options) error {
 // It runs in recovery, started for a reset (ErrRefused elsewhere); the caller restarts the machine. A cut at any step
 // starts it again, and so does one before it has begun, a few times in a row; a failure does not.
 func (m *Machine) Reset(ctx context.Context, o Options) error {
-	return m.locked("reset", o, func(boot Boot, memory memory) error {
+	return m.locked("reset", o, func(boot Boot, store metadataStore) error {
 		if boot.Slot != Recovery || !boot.Reset {
 			return fmt.Errorf("%w: only recovery, started for it, resets the machine", ErrRefused)
 		}
-		if _, err := memory.envIn(boot.Slot); err != nil {
+		if _, err := store.readOrCreateEnv(boot.Slot); err != nil {
 			return err
 		}
 		// GRUB counts the starts of a reset that does not begin; until the work is done every boot comes back here.
-		if err := memory.nextEntry(grub.EntryStateReset); err != nil {
+		if err := store.setNextEntry(grub.EntryStateReset); err != nil {
 			return err
 		}
-		err := m.repair(memory, o).reset(ctx)
+		err := m.newRepair(store, o).reset(ctx)
 		if err != nil && ctx.Err() != nil {
 			return err // somebody switched the machine off: its next start goes on here
 		}
-		return errors.Join(err, memory.nextEntry(""))
+		return errors.Join(err, store.setNextEntry(""))
 	})
 }
 
@@ -74,11 +74,11 @@ func (r repair) reset(ctx context.Context) error {
 }
 
 func (r repair) wipe(ctx context.Context) error {
-	if err := diskcrypt.Wipe(ctx, r.persistent, r.memory.oem, r.o.step); err != nil {
+	if err := diskcrypt.Wipe(ctx, r.persistent, r.store.oem, r.o.step); err != nil {
 		return err
 	}
 	// The copy is for a recovery that has lost the disk's own. A machine that begins anew is another one to DHCP.
-	if err := removeIfThere(filepath.Join(r.memory.oem, "muster", "machine-id")); err != nil {
+	if err := removeIfExists(filepath.Join(r.store.oem, "muster", "machine-id")); err != nil {
 		return fmt.Errorf("forget the machine-id: %w", err)
 	}
 	return nil
@@ -86,10 +86,10 @@ func (r repair) wipe(ctx context.Context) error {
 
 // restoreActive writes active from recovery unless it is whole and GRUB would start it.
 func (r repair) restoreActive(ctx context.Context) error {
-	if err := r.mendState(ctx); err != nil {
+	if err := r.repairState(ctx); err != nil {
 		return err
 	}
-	env, err := r.memory.env()
+	env, err := r.store.readEnv()
 	if err != nil {
 		return err
 	}
@@ -103,8 +103,8 @@ func (r repair) restoreActive(ctx context.Context) error {
 		}
 		// GRUB begins to count anew when it starts recovery as the last resort; one that came up is not in the
 		// environment any more.
-		givenUp := env.Active.ID == id.ID && (env.Active.Tries == 0 || env.Active.Tries >= env.Enough(id.ID))
-		if err == nil && !givenUp {
+		exhausted := env.Active.ID == id.ID && (env.Active.Tries == 0 || env.Active.Tries >= env.TryLimit(id.ID))
+		if err == nil && !exhausted {
 			return nil
 		}
 		return r.copyRecovery(ctx, v, env)

@@ -13,8 +13,8 @@ import (
 // Rollback makes passive the slot that starts next, and active one that is not tried again. ErrRefused: passive cannot
 // be read, did not prove good (unless forced), or is what active is.
 func (m *Machine) Rollback(o Options) error {
-	return m.locked("roll back", o, func(_ Boot, memory memory) error {
-		env, err := memory.env()
+	return m.locked("roll back", o, func(_ Boot, store metadataStore) error {
+		env, err := store.readEnv()
 		if err != nil {
 			return err
 		}
@@ -28,30 +28,30 @@ func (m *Machine) Rollback(o Options) error {
 			case err != nil:
 				return fmt.Errorf("%w: passive cannot be read: %w", ErrRefused, err)
 			case passive.ID == active.ID:
-				return fmt.Errorf("%w: both slots hold %s", ErrRefused, name(active))
+				return fmt.Errorf("%w: both slots hold %s", ErrRefused, displayName(active))
 			case !slices.Contains(env.Good, passive.ID) && !o.Force:
 				return fmt.Errorf("%w: %s in passive did not prove good; --force starts it all the same",
-					ErrRefused, name(passive))
+					ErrRefused, displayName(passive))
 			}
-			story, err := memory.record()
+			hist, err := store.readHistory()
 			if err != nil {
 				return err
 			}
 			// First: an agent that finds the image healthy would undo the rest.
-			note := filepath.Join(m.Run, rolledBackFile)
-			if err := os.WriteFile(note, []byte(active.ID), 0o600); err != nil {
+			marker := filepath.Join(m.Run, rolledBackFile)
+			if err := os.WriteFile(marker, []byte(active.ID), 0o600); err != nil {
 				return err
 			}
 			defer func() {
 				if err != nil {
-					err = errors.Join(err, removeIfThere(note))
+					err = errors.Join(err, removeIfExists(marker))
 				}
 			}()
-			story.RolledBack, story.FallbackReason = active.ID, "rolled back by hand from "+name(active)
-			if s := story.LastUpgrade; s != nil && s.To == active.ID {
+			hist.RolledBack, hist.FallbackReason = active.ID, "rolled back by hand from "+displayName(active)
+			if s := hist.LastUpgrade; s != nil && s.To == active.ID {
 				s.Outcome, s.Reason = OutcomeRolledBack, ""
 			}
-			if err := memory.writeRecord(story); err != nil {
+			if err := store.writeHistory(hist); err != nil {
 				return err
 			}
 			after := env
@@ -61,7 +61,7 @@ func (m *Machine) Rollback(o Options) error {
 			if passiveTrial := after.Passive; passiveTrial.ID == passive.ID && o.Force {
 				after.Passive = grub.Trial{}
 			}
-			return memory.writeEnv(env, after)
+			return store.writeEnv(env, after)
 		})
 	})
 }

@@ -9,25 +9,25 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// efiVariables has a file for each variable of the firmware: four bytes of attributes, and the value.
-const efiVariables = "/sys/firmware/efi/efivars/"
+// efiVarsDir has a file for each variable of the firmware: four bytes of attributes, and the value.
+const efiVarsDir = "/sys/firmware/efi/efivars/"
 
-// SecureBoot tells whether the machine below root started with Secure Boot.
-func SecureBoot(root string) bool {
-	value, _ := os.ReadFile(root + efiVariables + "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c") // absent: no
+// SecureBootEnabled tells whether the machine below root started with Secure Boot.
+func SecureBootEnabled(root string) bool {
+	value, _ := os.ReadFile(root + efiVarsDir + "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c") // absent: no
 	return len(value) == 5 && value[4] == 1
 }
 
 // isTrusted tells whether this machine's firmware knows who signed the first loader. Microsoft signs with another certificate
 // every some years, and old machines do not have the next one.
 func isTrusted(files grub.Files) bool {
-	value, err := os.ReadFile(efiVariables + "db-d719b2cb-3d3a-4596-a3bc-dad00e67656f")
-	return err == nil && len(value) > 4 && isSignedBy(files.First(), value[4:])
+	value, err := os.ReadFile(efiVarsDir + "db-d719b2cb-3d3a-4596-a3bc-dad00e67656f")
+	return err == nil && len(value) > 4 && isSignedBy(files.DefaultLoader(), value[4:])
 }
 
 // isSignedBy looks in a program for the name of a certificate in a list of the firmware's (UEFI specification 2.10, 32.4.1).
 // Whether the signature is right is for the firmware to say.
-func isSignedBy(program, lists []byte) bool {
+func isSignedBy(executable, lists []byte) bool {
 	const header, owner = 28, 16
 	for len(lists) >= header {
 		size := binary.LittleEndian.Uint32(lists[16:])
@@ -37,7 +37,7 @@ func isSignedBy(program, lists []byte) bool {
 		}
 		for entries := lists[header+skip : size]; len(entries) >= int(each); entries = entries[each:] {
 			certificate, err := x509.ParseCertificate(entries[owner:each]) // hashes are in such lists, too
-			if err == nil && bytes.Contains(program, certificate.RawSubject) {
+			if err == nil && bytes.Contains(executable, certificate.RawSubject) {
 				return true
 			}
 		}

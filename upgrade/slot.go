@@ -24,9 +24,9 @@ import (
 
 const (
 	slotFeatures = "none,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum"
-	// Features of every ext4 that the boot loader reads (mkfs.ext4 -O): named, for those that a newer mkfs chooses by
+	// Ext4Features of every ext4 that the boot loader reads (mkfs.ext4 -O): named, for those that a newer mkfs chooses by
 	// itself may be unknown to the GRUB that was installed years before.
-	Features = slotFeatures + ",has_journal"
+	Ext4Features = slotFeatures + ",has_journal"
 )
 
 // Image is what a slot is made from; *image.Image is one.
@@ -36,8 +36,8 @@ type Image interface {
 	Reuse(trees ...image.Tree)
 	Pull(ctx context.Context) error
 	Bytes() int64
-	// Measured says that Bytes is no guess.
-	Measured() bool
+	// IsMeasured says that Bytes is no guess.
+	IsMeasured() bool
 	Unpack(ctx context.Context, dir string, progress func(image.Progress)) error
 	// Sums returns the hashes of the files that Unpack has written. Other files are read for theirs.
 	Sums() image.Sums
@@ -45,11 +45,11 @@ type Image interface {
 
 // SlotOptions say how a slot file is made.
 type SlotOptions struct {
-	Name     string                                         // of the step that CopySlot tells its progress of
-	Size     int64                                          // bytes; 0 is SlotSize of the image
-	Check    func(tree, platform string) []contract.Missing // contract.Check, for whoever has not called it; may be nil
-	Progress func(image.Progress)                           // may be nil
-	Step     func(name string)                              // called after each durable step; may be nil
+	Name     string                                           // of the step that CopySlot tells its progress of
+	Size     int64                                            // bytes; 0 is SlotSize of the image
+	Check    func(tree, platform string) []contract.Violation // contract.Check, for whoever has not called it; may be nil
+	Progress func(image.Progress)                             // may be nil
+	Step     func(name string)                                // called after each durable step; may be nil
 }
 
 func (o *SlotOptions) step(name string) {
@@ -118,7 +118,7 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 				return contractError(missing)
 			}
 		}
-		return describe(ctx, dir, img.Identity(), img.Sums())
+		return writeMetadata(ctx, dir, img.Identity(), img.Sums())
 	})
 	if err != nil {
 		return err
@@ -151,7 +151,7 @@ func CopySlot(ctx context.Context, from, to string, o SlotOptions) error {
 	if err != nil {
 		return err
 	}
-	err = copyPieces(ctx, source, target, info.Size(), o)
+	err = copySparse(ctx, source, target, info.Size(), o)
 	if err = errors.Join(err, target.Sync(), target.Close()); err != nil {
 		return err
 	}
@@ -160,19 +160,19 @@ func CopySlot(ctx context.Context, from, to string, o SlotOptions) error {
 	return VerifySlot(ctx, to)
 }
 
-// copyPieces makes holes where nothing is: they take no room in a disk image. What is only allocated would not do: the
+// copySparse makes holes where nothing is: they take no room in a disk image. What is only allocated would not do: the
 // kernel reads it as empty, and GRUB as whatever was on the disk there.
-func copyPieces(ctx context.Context, from io.ReaderAt, to *os.File, size int64, o SlotOptions) error {
-	piece, empty := make([]byte, 64<<10), make([]byte, 64<<10)
+func copySparse(ctx context.Context, from io.ReaderAt, to *os.File, size int64, o SlotOptions) error {
+	chunk, empty := make([]byte, 64<<10), make([]byte, 64<<10)
 	for at := int64(0); at < size; {
-		n, err := from.ReadAt(piece[:min(int64(len(piece)), size-at)], at)
+		n, err := from.ReadAt(chunk[:min(int64(len(chunk)), size-at)], at)
 		if n == 0 {
 			return err
 		}
-		if bytes.Equal(piece[:n], empty[:n]) {
+		if bytes.Equal(chunk[:n], empty[:n]) {
 			err = unix.Fallocate(int(to.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, at, int64(n))
 		} else {
-			_, err = to.WriteAt(piece[:n], at)
+			_, err = to.WriteAt(chunk[:n], at)
 		}
 		if err != nil {
 			return err
@@ -230,7 +230,7 @@ func readIdentity(tree string) (id image.Identity, err error) {
 	return id, nil
 }
 
-func contractError(missing []contract.Missing) error {
+func contractError(missing []contract.Violation) error {
 	var list []string
 	for _, m := range missing {
 		list = append(list, m.String())
@@ -267,8 +267,8 @@ func featureLevel(tree string) int {
 	return level
 }
 
-// describe writes identity and hashes into the tree.
-func describe(ctx context.Context, tree string, id image.Identity, known image.Sums) error {
+// writeMetadata writes identity and hashes into the tree.
+func writeMetadata(ctx context.Context, tree string, id image.Identity, cached image.Sums) error {
 	root, err := os.OpenRoot(tree) // a link in the image must not lead out of it
 	if err != nil {
 		return err
@@ -277,12 +277,12 @@ func describe(ctx context.Context, tree string, id image.Identity, known image.S
 	if err := root.MkdirAll(ImageDir, 0o755); err != nil {
 		return err
 	}
-	all, err := hashes(ctx, tree, known)
+	all, err := hashTree(ctx, tree, cached)
 	if err != nil {
 		return err
 	}
 	boot := slices.DeleteFunc(slices.Clone(all), func(line string) bool {
-		return path(line) != fileKernel && path(line) != fileInitrd
+		return hashLinePath(line) != fileKernel && hashLinePath(line) != fileInitrd
 	})
 	if len(boot) != 2 {
 		return fmt.Errorf("%w: no %s or no %s", ErrContract, fileKernel, fileInitrd)
@@ -302,8 +302,8 @@ func describe(ctx context.Context, tree string, id image.Identity, known image.S
 	for name, content := range map[string]string{
 		fileGRUB:   fmt.Sprintf("set image_id=%s\nset image_version=\"%s\"\n", id.ID, version),
 		fileImage:  string(description) + "\n",
-		fileBoot:   text(boot),
-		fileHashes: text(all),
+		fileBoot:   joinLines(boot),
+		fileHashes: joinLines(all),
 	} {
 		if err := root.WriteFile(filepath.Join(ImageDir, name), []byte(content), 0o644); err != nil {
 			return err

@@ -16,81 +16,81 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-func (m started) stages(t testing.TB, version string) {
+func (m bootedMachine) stage(t testing.TB, version string) {
 	t.Helper()
 	r, err := m.Upgrade(t.Context(), &fakeImage{version: version}, Options{Stage: true})
 	require.NoError(t, err)
-	require.Equal(t, Result{Slot: Staged, ID: idOf(version), Version: version}, r)
+	require.Equal(t, Result{Slot: Staged, ID: imageID(version), Version: version}, r)
 }
 
-func (m started) waits(t testing.TB, digest string) {
+func (m bootedMachine) requirePending(t testing.TB, digest string) {
 	t.Helper()
-	waiting, err := m.Waiting()
+	waiting, err := m.PendingDigest()
 	require.NoError(t, err)
 	require.Equal(t, digest, waiting)
 }
 
-// beside is what the slots of `untouched` and an image that is staged hold.
-func beside(version string) map[string]string {
-	all := maps.Clone(untouched)
+// slotsWithStaged is what the slots of `untouched` and an image that is staged hold.
+func slotsWithStaged(version string) map[string]string {
+	all := maps.Clone(initialVersions)
 	all[Staged] = version
 	return all
 }
 
-// staged is a disk with that image beside v1 and v0.
-func staged(t testing.TB, version string) testDisk {
+// diskWithStaged is a disk with that image beside v1 and v0.
+func diskWithStaged(t testing.TB, version string) testDisk {
 	t.Helper()
 	d := newDisk(t, "v1", "v0")
-	m := d.start(t, runsActive)
-	m.waits(t, "")
-	m.stages(t, version)
-	m.off()
+	m := d.start(t, bootedActive)
+	m.requirePending(t, "")
+	m.stage(t, version)
+	m.powerOff()
 	return d
 }
 
 func TestWithImage_ReadsAStagedOrArmedImage(t *testing.T) {
-	m := staged(t, "v2").start(t, runsActive)
-	defer m.off()
+	m := diskWithStaged(t, "v2").start(t, bootedActive)
+	defer m.powerOff()
 	identity := func(root string) error {
 		text, err := os.ReadFile(filepath.Join(root, ImageDir, fileImage))
-		require.Contains(t, string(text), idOf("v2"))
+		require.Contains(t, string(text), imageID("v2"))
 		return err
 	}
-	require.NoError(t, m.WithImage(idOf("v2"), identity))
-	require.ErrorIs(t, m.WithImage(idOf("v3"), identity), ErrRefused)
-	_, err := m.Arm(t.Context(), idOf("v2"), Options{})
+	require.NoError(t, m.WithImage(imageID("v2"), identity))
+	require.ErrorIs(t, m.WithImage(imageID("v3"), identity), ErrRefused)
+	_, err := m.Arm(t.Context(), imageID("v2"), Options{})
 	require.NoError(t, err)
-	require.NoError(t, m.WithImage(idOf("v2"), identity))
+	require.NoError(t, m.WithImage(imageID("v2"), identity))
 }
 
 func TestAStagedImageWaitsThroughRestartsUntilItIsArmed(t *testing.T) {
 	gone := &fakeImage{version: "v2", chunk: func() error { return image.ErrUnreachable }}
-	for name, arm := range map[string]func(started) (Result, error){
-		"by its id":           func(m started) (Result, error) { return m.Arm(t.Context(), idOf("v2"), Options{}) },
-		"by the same upgrade": func(m started) (Result, error) { return m.Upgrade(t.Context(), gone, Options{}) },
+	for name, arm := range map[string]func(bootedMachine) (Result, error){
+		"by its id":           func(m bootedMachine) (Result, error) { return m.Arm(t.Context(), imageID("v2"), Options{}) },
+		"by the same upgrade": func(m bootedMachine) (Result, error) { return m.Upgrade(t.Context(), gone, Options{}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := staged(t, "v2")
+			d := diskWithStaged(t, "v2")
 			for range 3 {
-				require.Equal(t, Active, d.asGRUB(t).Slot)
+				require.Equal(t, Active, d.simulateGRUB(t).Slot)
 			}
-			m := d.start(t, runsActive)
-			require.Equal(t, beside("v2"), m.versions(t))
-			m.waits(t, "sha256:"+idOf("v2"))
+			m := d.start(t, bootedActive)
+			require.Equal(t, slotsWithStaged("v2"), m.versions(t))
+			m.requirePending(t, "sha256:"+imageID("v2"))
 			r, err := arm(m)
 			require.NoError(t, err)
-			m.waits(t, "sha256:"+idOf("v2"))
-			require.Equal(t, Result{Slot: Active, ID: idOf("v2"), Version: "v2"}, r)
+			m.requirePending(t, "sha256:"+imageID("v2"))
+			require.Equal(t, Result{Slot: Active, ID: imageID("v2"), Version: "v2"}, r)
 			require.False(t, gone.pulled)
 			require.Equal(t, map[string]string{Active: "v2", Passive: "v1", Recovery: "recovery"}, m.versions(t))
-			m.off()
-			require.Equal(t, idOf("v2"), d.asGRUB(t).ID)
+			m.powerOff()
+			require.Equal(t, imageID("v2"), d.simulateGRUB(t).ID)
 		})
 	}
 }
 
 func TestAStagedImageThatRottedIsNotArmed(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	rot := func() {
 		require.NoError(t, withVolume(m.StateDevice, func(v volume) error {
 			return v.writable(t.Context(), func() error {
@@ -105,13 +105,13 @@ func TestAStagedImageThatRottedIsNotArmed(t *testing.T) {
 			})
 		}))
 	}
-	m.stages(t, "v2")
+	m.stage(t, "v2")
 	rot()
-	_, err := m.Arm(t.Context(), idOf("v2"), Options{})
+	_, err := m.Arm(t.Context(), imageID("v2"), Options{})
 	require.ErrorIs(t, err, ErrRefused)
-	require.Equal(t, untouched, m.versions(t), "nobody counts on it any more")
+	require.Equal(t, initialVersions, m.versions(t), "nobody counts on it any more")
 
-	m.stages(t, "v2")
+	m.stage(t, "v2")
 	rot()
 	img := &fakeImage{version: "v2"}
 	_, err = m.Upgrade(t.Context(), img, Options{})
@@ -120,74 +120,74 @@ func TestAStagedImageThatRottedIsNotArmed(t *testing.T) {
 	require.Equal(t, "v2", m.versions(t)[Active])
 }
 
-// unreachable is an image whose registry is away.
-type unreachable struct{ fakeImage }
+// unreachableImage is an image whose registry is away.
+type unreachableImage struct{ fakeImage }
 
-func (*unreachable) Pull(context.Context) error { return image.ErrUnreachable }
+func (*unreachableImage) Pull(context.Context) error { return image.ErrUnreachable }
 
 func TestANewerImageTakesTheRoomOfTheStagedOneOnceItIsAtHand(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	m.slotSize = 2 * mib // there is room for one
-	m.stages(t, "v2")
-	_, err := m.Upgrade(t.Context(), &unreachable{fakeImage{version: "v3"}}, Options{Stage: true})
+	m.stage(t, "v2")
+	_, err := m.Upgrade(t.Context(), &unreachableImage{fakeImage{version: "v3"}}, Options{Stage: true})
 	require.ErrorIs(t, err, image.ErrUnreachable)
-	require.Equal(t, beside("v2"), m.versions(t))
-	m.stages(t, "v3")
-	require.Equal(t, beside("v3"), m.versions(t))
-	_, err = m.Arm(t.Context(), idOf("v2"), Options{})
+	require.Equal(t, slotsWithStaged("v2"), m.versions(t))
+	m.stage(t, "v3")
+	require.Equal(t, slotsWithStaged("v3"), m.versions(t))
+	_, err = m.Arm(t.Context(), imageID("v2"), Options{})
 	require.ErrorIs(t, err, ErrRefused)
-	require.Equal(t, beside("v3"), m.versions(t))
+	require.Equal(t, slotsWithStaged("v3"), m.versions(t))
 }
 
 func TestAStagedImageStaysWhereItIsNotInTheWay(t *testing.T) {
 	for name, c := range map[string]struct {
 		boot Boot
-		do   func(m started) error
+		do   func(m bootedMachine) error
 	}{
-		"a rollback": {runsActive, func(m started) error { return m.Rollback(Options{}) }},
-		"an upgrade of recovery": {runsActive, func(m started) error {
+		"a rollback": {bootedActive, func(m bootedMachine) error { return m.Rollback(Options{}) }},
+		"an upgrade of recovery": {bootedActive, func(m bootedMachine) error {
 			_, err := m.Upgrade(t.Context(), &fakeImage{version: "recovery"}, Options{Recovery: true, Force: true})
 			return err
 		}},
-		"an upgrade to what runs": {runsActive, func(m started) error {
+		"an upgrade to what runs": {bootedActive, func(m bootedMachine) error {
 			_, err := m.Upgrade(t.Context(), &fakeImage{version: "v1"}, Options{})
 			return err
 		}},
-		"the last resort": {runsRecovery, func(m started) error { return m.TryAgain(t.Context(), Options{}) }},
-		"a reset": {Boot{Slot: Recovery, Image: idOf("recovery"), Reset: true}, func(m started) error {
+		"the last resort": {bootedRecovery, func(m bootedMachine) error { return m.RetrySlots(t.Context(), Options{}) }},
+		"a reset": {Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true}, func(m bootedMachine) error {
 			return m.Reset(t.Context(), Options{})
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := staged(t, "v2").start(t, c.boot)
-			defer m.off()
+			m := diskWithStaged(t, "v2").start(t, c.boot)
+			defer m.powerOff()
 			require.NoError(t, c.do(m))
-			require.Equal(t, beside("v2"), m.versions(t))
+			require.Equal(t, slotsWithStaged("v2"), m.versions(t))
 		})
 	}
 }
 
 func TestAfterAFallbackTheStagedImageReplacesTheOneThatFailed(t *testing.T) {
-	_, m := on(t, Boot{Slot: Passive, Image: idOf("v0")})
-	m.stages(t, "v2")
-	m.change(t, func(e *grub.Env) {
-		e.Good, e.FellBack, e.Active = []string{idOf("v0")}, "active:tries", grub.Trial{ID: idOf("v1"), Tries: 2}
+	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
+	m.stage(t, "v2")
+	m.updateEnv(t, func(e *grub.Env) {
+		e.Good, e.FellBack, e.Active = []string{imageID("v0")}, "active:tries", grub.Trial{ID: imageID("v1"), Tries: 2}
 	})
-	_, err := m.Arm(t.Context(), idOf("v2"), Options{})
+	_, err := m.Arm(t.Context(), imageID("v2"), Options{})
 	require.ErrorIs(t, err, ErrRefused, "the other is not quarantined yet")
-	require.Equal(t, beside("v2"), m.versions(t))
+	require.Equal(t, slotsWithStaged("v2"), m.versions(t))
 	require.NoError(t, m.MarkGood(Options{}))
-	_, err = m.Arm(t.Context(), idOf("v2"), Options{})
+	_, err = m.Arm(t.Context(), imageID("v2"), Options{})
 	require.NoError(t, err)
 	require.Equal(t, map[string]string{Active: "v2", Passive: "v0", Recovery: "recovery"}, m.versions(t))
 }
 
 // A site that went back, and then goes on after all, has machines that hold the image already.
 func TestWhatWasRolledBackIsStagedAndTriedAgain(t *testing.T) {
-	_, m := on(t, Boot{Slot: Passive, Image: idOf("v0")})
+	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	require.NoError(t, m.Rollback(Options{}))
-	m.stages(t, "v1")
-	_, err := m.Arm(t.Context(), idOf("v1"), Options{})
+	m.stage(t, "v1")
+	_, err := m.Arm(t.Context(), imageID("v1"), Options{})
 	require.NoError(t, err)
 	require.Equal(t, grub.Trial{}, m.env(t).Active)
 	s, err := m.State(t.Context(), false)
@@ -197,8 +197,8 @@ func TestWhatWasRolledBackIsStagedAndTriedAgain(t *testing.T) {
 
 // An image that was given up for the power's sake is in active still: to stage it must not have the next boot try it.
 func TestStagingWhatIsInActiveArmsNothing(t *testing.T) {
-	_, m := on(t, Boot{Slot: Passive, Image: idOf("v0")})
-	m.change(t, func(e *grub.Env) { e.Active = grub.Trial{ID: idOf("v1"), Tries: grub.GoodTries} })
+	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
+	m.updateEnv(t, func(e *grub.Env) { e.Active = grub.Trial{ID: imageID("v1"), Tries: grub.GoodTries} })
 	before := m.env(t)
 	r, err := m.Upgrade(t.Context(), &fakeImage{version: "v1"}, Options{Stage: true})
 	require.NoError(t, err)
@@ -206,8 +206,8 @@ func TestStagingWhatIsInActiveArmsNothing(t *testing.T) {
 	require.Equal(t, before, m.env(t))
 }
 
-// stagedBeside is holds for an image that is staged: the slots are as they were.
-func stagedBeside(version string) func(testing.TB, testDisk) {
+// expectStaged is holds for an image that is staged: the slots are as they were.
+func expectStaged(version string) func(testing.TB, testDisk) {
 	return func(t testing.TB, d testDisk) {
 		at := tempDirIn(t, d.dir)
 		mountLoop(t, d.file("state"), at, unix.MS_RDONLY, "noload", func() {
@@ -218,7 +218,7 @@ func stagedBeside(version string) func(testing.TB, testDisk) {
 				require.NoError(t, err)
 				require.Equal(t, version, id.Version)
 			}
-			require.True(t, isWhole(filepath.Join(at, SlotFile(transitionSlot))))
+			require.True(t, isComplete(filepath.Join(at, SlotFile(transitionSlot))))
 		})
 	}
 }

@@ -15,8 +15,8 @@ import (
 type State struct {
 	Booted         string               `json:"booted"` // active, passive or recovery
 	Slots          map[string]SlotState `json:"slots"`  // and what is Staged, if anything is
-	Quarantined    []Quarantined        `json:"quarantined"`
-	LastUpgrade    *Story               `json:"last_upgrade"`
+	Quarantined    []QuarantineEntry    `json:"quarantined"`
+	LastUpgrade    *LastUpgrade         `json:"last_upgrade"`
 	FallbackReason string               `json:"fallback_reason"`
 	Problems       []string             `json:"problems"`            // of this boot, in sentences
 	Encrypted      []string             `json:"encrypted,omitempty"` // labels of partitions
@@ -49,7 +49,7 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 		}
 		defer unlock()
 	}
-	s := State{Model: m.Model, Slots: map[string]SlotState{}, Quarantined: []Quarantined{}, Problems: []string{}}
+	s := State{Model: m.Model, Slots: map[string]SlotState{}, Quarantined: []QuarantineEntry{}, Problems: []string{}}
 	booted, err := m.Booted()
 	if err != nil {
 		return State{}, err
@@ -62,29 +62,29 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 	if m.IsEncrypted() {
 		s.Encrypted = append(s.Encrypted, LabelPersistent)
 	}
-	memory := memory{oem: m.OEM}
-	env, err := memory.env()
+	store := metadataStore{oem: m.OEM}
+	env, err := store.readEnv()
 	if errors.Is(err, grub.ErrEnvUnreadable) {
 		s.Problems = append(s.Problems, err.Error())
 	} else if err != nil {
 		return State{}, err
 	}
-	story, err := memory.record()
+	hist, err := store.readHistory()
 	if err != nil {
 		return State{}, err
 	}
-	s.Quarantined = append(s.Quarantined, story.Quarantined...)
-	s.LastUpgrade, s.FallbackReason = story.LastUpgrade, story.FallbackReason
+	s.Quarantined = append(s.Quarantined, hist.Quarantined...)
+	s.LastUpgrade, s.FallbackReason = hist.LastUpgrade, hist.FallbackReason
 	if s.FallbackReason == "" {
-		s.FallbackReason = explain(env.FellBack)
+		s.FallbackReason = describeFallback(env.FellBack)
 	}
-	look := func(device string, slots ...string) {
+	inspect := func(device string, slots ...string) {
 		err := withVolume(device, func(v volume) error {
 			for _, slot := range slots {
-				s.Slots[slot] = v.look(ctx, slot, env, verify)
+				s.Slots[slot] = v.inspect(ctx, slot, env, verify)
 			}
-			if device == m.StateDevice && isWhole(v.path(transitionSlot)) {
-				s.Slots[Staged] = v.look(ctx, transitionSlot, env, verify)
+			if device == m.StateDevice && isComplete(v.path(transitionSlot)) {
+				s.Slots[Staged] = v.inspect(ctx, transitionSlot, env, verify)
 			}
 			return nil
 		})
@@ -95,29 +95,29 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 			s.Slots[slot] = SlotState{Problem: err.Error()}
 		}
 	}
-	look(m.StateDevice, Active, Passive)
-	look(m.RecoveryDevice, Recovery)
+	inspect(m.StateDevice, Active, Passive)
+	inspect(m.RecoveryDevice, Recovery)
 	if ctx.Err() != nil {
 		return State{}, ctx.Err()
 	}
-	if u := s.LastUpgrade; u != nil && u.Outcome == OutcomeStarted && !s.holds(u.To) {
+	if u := s.LastUpgrade; u != nil && u.Outcome == OutcomeStarted && !s.mayContain(u.To) {
 		u.Outcome, u.Reason = OutcomeInterrupted, "the machine went off before the image was in its slot"
 	}
 	return s, nil
 }
 
-// Waiting returns the digest of the image that is staged, else of the one that an upgrade has armed and no boot has
+// PendingDigest returns the digest of the image that is staged, else of the one that an upgrade has armed and no boot has
 // judged yet, else "". It mounts one slot at most, where State mounts all of them.
-func (m *Machine) Waiting() (digest string, err error) {
-	story, err := memory{oem: m.OEM}.record()
+func (m *Machine) PendingDigest() (digest string, err error) {
+	hist, err := metadataStore{oem: m.OEM}.readHistory()
 	if err != nil {
 		return "", err
 	}
-	if u := story.LastUpgrade; u != nil && u.Outcome == OutcomeStarted {
+	if u := hist.LastUpgrade; u != nil && u.Outcome == OutcomeStarted {
 		digest = Digest(u.To)
 	}
 	err = withVolume(m.StateDevice, func(v volume) error {
-		if !isWhole(v.path(transitionSlot)) {
+		if !isComplete(v.path(transitionSlot)) {
 			return nil
 		}
 		staged, err := ReadSlot(v.path(transitionSlot))
@@ -130,8 +130,8 @@ func (m *Machine) Waiting() (digest string, err error) {
 	return digest, nil
 }
 
-// holds says whether active or passive is that image, or may be: a slot that cannot be read.
-func (s State) holds(id string) bool {
+// mayContain says whether active or passive is that image, or may be: a slot that cannot be read.
+func (s State) mayContain(id string) bool {
 	for _, slot := range []string{Active, Passive} {
 		if held := s.Slots[slot]; held.Digest == "" || held.Digest == Digest(id) {
 			return true
@@ -140,7 +140,7 @@ func (s State) holds(id string) bool {
 	return false
 }
 
-func (v volume) look(ctx context.Context, slot string, env grub.Env, verify bool) (s SlotState) {
+func (v volume) inspect(ctx context.Context, slot string, env grub.Env, verify bool) (s SlotState) {
 	id, err := ReadSlot(v.path(slot))
 	if err != nil {
 		s.Problem = err.Error()
@@ -153,8 +153,8 @@ func (v volume) look(ctx context.Context, slot string, env grub.Env, verify bool
 	}
 	if verify {
 		err := VerifySlot(ctx, v.path(slot))
-		whole := err == nil
-		s.Verified = &whole
+		intact := err == nil
+		s.Verified = &intact
 		if err != nil {
 			s.Problem = err.Error()
 		}

@@ -18,7 +18,7 @@ type Options struct {
 	Force    bool   // what policy refuses and force may do
 	Progress func(image.Progress)
 	Step     func(name string) // called after every durable step
-	Look     func(root string) // called with the tree of an image that is written, complete and checked; may be nil
+	Inspect  func(root string) // called with the tree of an image that is written, complete and checked; may be nil
 }
 
 func (o *Options) step(name string) {
@@ -47,62 +47,62 @@ type Result struct {
 // Errors are ErrBusy, ErrRefused (the running slot is on trial; the image is quarantined or fell back), ErrNoSpace,
 // ErrContract, ErrDamaged, ErrNotBooted, and those of packages image and grub.
 func (m *Machine) Upgrade(ctx context.Context, img Image, o Options) (res Result, err error) {
-	err = m.locked("upgrade to "+name(img.Identity()), o, func(boot Boot, memory memory) error {
-		res, err = m.upgrade(ctx, img, boot, memory, o)
+	err = m.locked("upgrade to "+displayName(img.Identity()), o, func(boot Boot, store metadataStore) error {
+		res, err = m.upgrade(ctx, img, boot, store, o)
 		return err
 	})
 	return res, err
 }
 
-func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, memory memory, o Options) (Result, error) {
+func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metadataStore, o Options) (Result, error) {
 	target, device := Active, m.StateDevice
 	if o.Recovery {
 		target, device = Recovery, m.RecoveryDevice
 	}
-	env, err := memory.envIn(boot.Slot)
+	env, err := store.readOrCreateEnv(boot.Slot)
 	if err != nil {
 		return Result{}, err
 	}
-	story, err := memory.record()
+	hist, err := store.readHistory()
 	if err != nil {
 		return Result{}, err
 	}
-	known, to := evidence{boot, env, story, m.Model}, img.Identity()
-	if err := known.allow(to.ID, o); err != nil {
+	state, to := bootState{boot, env, hist, m.Model}, img.Identity()
+	if err := state.checkUpgrade(to.ID, o); err != nil {
 		return Result{}, err
 	}
 	if boot.Slot == Recovery {
-		if err := m.repair(memory, o).mendState(ctx); err != nil {
+		if err := m.newRepair(store, o).repairState(ctx); err != nil {
 			return Result{}, err
 		}
 	}
 	res := Result{Slot: target, ID: to.ID, Version: to.Version}
 	err = withVolume(device, func(v volume) error {
-		was, unreadable := ReadSlot(v.path(target))
-		_, wasStaged := img.(onDisk)
-		if unreadable == nil && was.ID == to.ID && !known.anew(to.ID, o, wasStaged) {
-			if tries := known.triedInVain(to.ID); tries > 0 && target == Active {
+		before, readErr := ReadSlot(v.path(target))
+		_, wasStaged := img.(stagedImage)
+		if readErr == nil && before.ID == to.ID && !state.needsRewrite(to.ID, o, wasStaged) {
+			if tries := state.failedTries(to.ID); tries > 0 && target == Active {
 				return fmt.Errorf(
 					"%w: this image was tried %d times and did not prove good, or was rolled back; --force tries again",
 					ErrRefused, tries)
 			}
 			if VerifySlot(ctx, v.path(target)) == nil {
-				res.Unchanged, res.Version = true, was.Version
+				res.Unchanged, res.Version = true, before.Version
 				if target != Active || boot.Slot == Active || o.Stage {
 					return nil
 				}
 				after := env
 				after.Active = grub.Trial{} // it was given up for not coming up, and there is nothing wrong with it
-				return memory.writeEnv(env, after)
+				return store.writeEnv(env, after)
 			}
 		}
-		t := transition{volume: v, o: o, root: m.Root, size: m.slotSize, check: m.contract(), start: m.start}
+		t := transition{volume: v, o: o, root: m.Root, size: m.slotSize, check: m.contractCheck(), startCheck: m.start}
 		// A cut left it, or a rename that GRUB does not see yet: nothing is known of it.
 		return v.writable(ctx, func() error {
 			to, err := t.stage(ctx, img)
 			if errors.Is(err, ErrContract) && o.Stage {
 				// A site asks for its image until it is there. Without a quarantine it would be unpacked for ever.
-				err = errors.Join(memory.writeRecord(known.unfit(img.Identity().ID, err, time.Now().UTC())), err)
+				err = errors.Join(store.writeHistory(state.quarantineUnbootable(img.Identity().ID, err, time.Now().UTC())), err)
 			}
 			if err != nil {
 				return err
@@ -118,34 +118,34 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, memory memo
 			// the last moment: what is told of an upgrade is told of one that was done
 			if err := ctx.Err(); err != nil {
 				if o.Recovery { // there nobody looks for what is staged
-					err = errors.Join(err, removeIfThere(v.path(transitionSlot)))
+					err = errors.Join(err, removeIfExists(v.path(transitionSlot)))
 				}
 				return err
 			}
 			if target == Recovery {
-				return t.become(ctx, target, false)
+				return t.promote(ctx, target, false)
 			}
-			story, after := known.announced(Story{
-				Source: o.Source, Slot: target, From: was.ID, To: to.ID, Version: to.Version,
+			hist, after := state.beginUpgrade(LastUpgrade{
+				Source: o.Source, Slot: target, From: before.ID, To: to.ID, Version: to.Version,
 				Started: time.Now().UTC(), Outcome: OutcomeStarted,
 			})
-			if err := t.renewLoader(m.loader, to.Platform); err != nil {
+			if err := t.updateLoader(m.loader, to.Platform); err != nil {
 				o.progress(image.Progress{Step: "the boot loader stays as it was: " + err.Error()})
 			}
 			// Before the swap: when COS_OEM is full this fails, with nothing changed.
-			if err := memory.writeRecord(story); err != nil {
+			if err := store.writeHistory(hist); err != nil {
 				return err
 			}
-			if err := memory.writeEnv(env, after); err != nil {
+			if err := store.writeEnv(env, after); err != nil {
 				return err
 			}
-			return t.become(ctx, target, t.keeps(ctx, known, was.ID))
+			return t.promote(ctx, target, t.shouldKeepActive(ctx, state, before.ID))
 		})
 	})
 	return res, err
 }
 
-func name(id image.Identity) string {
+func displayName(id image.Identity) string {
 	short := id.ID[:min(12, len(id.ID))]
 	if id.Version == "" {
 		return short

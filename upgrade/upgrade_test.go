@@ -18,41 +18,41 @@ import (
 	"github.com/muster-edge/muster/upgrade/sandbox"
 )
 
-var runsActive = Boot{Slot: Active, Image: idOf("v1")}
+var bootedActive = Boot{Slot: Active, Image: imageID("v1")}
 
-// on starts a fresh machine (v1 in active, v0 in passive, both good) for the time of a test.
-func on(t *testing.T, boot Boot) (testDisk, started) {
+// bootFresh starts a fresh machine (v1 in active, v0 in passive, both good) for the time of a test.
+func bootFresh(t *testing.T, boot Boot) (testDisk, bootedMachine) {
 	t.Helper()
 	d := newDisk(t, "v1", "v0")
 	m := d.start(t, boot)
-	t.Cleanup(m.off)
+	t.Cleanup(m.powerOff)
 	return d, m
 }
 
-func (m started) env(t testing.TB) grub.Env {
+func (m bootedMachine) env(t testing.TB) grub.Env {
 	t.Helper()
 	env, err := grub.ReadEnv(envPath(m.OEM))
 	require.NoError(t, err)
 	return env
 }
 
-func (m started) change(t testing.TB, change func(*grub.Env)) {
+func (m bootedMachine) updateEnv(t testing.TB, change func(*grub.Env)) {
 	t.Helper()
 	env := m.env(t)
 	change(&env)
 	require.NoError(t, env.Write(envPath(m.OEM)))
 }
 
-// runs makes it a machine that was started from another slot.
-func (m started) runs(t testing.TB, slot, version string) {
+// setBooted makes it a machine that was started from another slot.
+func (m bootedMachine) setBooted(t testing.TB, slot, version string) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(filepath.Join(m.Run, "boot.json"),
-		[]byte(`{"slot":"`+slot+`","image":"`+idOf(version)+`"}`), 0o600))
+		[]byte(`{"slot":"`+slot+`","image":"`+imageID(version)+`"}`), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(m.Root, ImageDir, fileImage),
-		[]byte(`{"id":"`+idOf(version)+`"}`), 0o600))
+		[]byte(`{"id":"`+imageID(version)+`"}`), 0o600))
 }
 
-func (m started) versions(t testing.TB) map[string]string {
+func (m bootedMachine) versions(t testing.TB) map[string]string {
 	t.Helper()
 	s, err := m.State(t.Context(), true)
 	require.NoError(t, err)
@@ -65,18 +65,18 @@ func (m started) versions(t testing.TB) map[string]string {
 	return all
 }
 
-var untouched = map[string]string{Active: "v1", Passive: "v0", Recovery: "recovery"}
+var initialVersions = map[string]string{Active: "v1", Passive: "v0", Recovery: "recovery"}
 
 func TestS26AnUpgradeIsRefusedOnTrial(t *testing.T) {
-	_, m := on(t, runsActive)
-	m.change(t, func(e *grub.Env) { e.Good = []string{idOf("v0")} })
+	_, m := bootFresh(t, bootedActive)
+	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v0")} })
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{Force: true})
 	require.ErrorIs(t, err, ErrRefused)
-	require.Equal(t, untouched, m.versions(t))
+	require.Equal(t, initialVersions, m.versions(t))
 }
 
 func TestAnImageThatIsInstalledIsNotInstalledAgain(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	r, err := m.Upgrade(t.Context(),
 		&fakeImage{version: "v1", chunk: func() error { return errors.New("unpacked") }}, Options{})
 	require.NoError(t, err)
@@ -84,21 +84,21 @@ func TestAnImageThatIsInstalledIsNotInstalledAgain(t *testing.T) {
 }
 
 func TestAnUpgradeShowsTheNewTreeOnceItIsComplete(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	var seen []string
-	look := func(root string) {
+	inspect := func(root string) {
 		entries, err := os.ReadDir(root)
 		require.NoError(t, err)
 		require.NotEmpty(t, entries)
 		seen = append(seen, root)
 	}
-	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{Look: look})
+	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{Inspect: inspect})
 	require.NoError(t, err)
 	require.Len(t, seen, 1)
 }
 
 func TestAnUpgradeMayTakeFilesFromTheSlots(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	img := &fakeImage{version: "v2"}
 	_, err := m.Upgrade(t.Context(), img, Options{})
 	require.NoError(t, err)
@@ -106,7 +106,7 @@ func TestAnUpgradeMayTakeFilesFromTheSlots(t *testing.T) {
 }
 
 func TestASecondUpgradeBeforeTheRestartKeepsTheImageThatRuns(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	for _, version := range []string{"v2", "v3"} {
 		_, err := m.Upgrade(t.Context(), &fakeImage{version: version}, Options{})
 		require.NoError(t, err)
@@ -136,21 +136,21 @@ func TestAnUpgradeThatFailsLeavesTheMachineAsItWas(t *testing.T) {
 		"no space": {t.Context(), &fakeImage{version: "v2"}, 64 * mib, ErrNoSpace},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d, m := on(t, runsActive)
+			d, m := bootFresh(t, bootedActive)
 			m.slotSize = c.size
 			before := m.env(t)
 			_, err := m.Upgrade(c.ctx, c.img, Options{})
 			require.ErrorIs(t, err, c.want)
-			require.Equal(t, untouched, m.versions(t))
+			require.Equal(t, initialVersions, m.versions(t))
 			require.Equal(t, before, m.env(t))
-			holds(Active, "v1")(t, d) // and no transition
+			expectSlot(Active, "v1")(t, d) // and no transition
 			require.Equal(t, c.want != ErrNoSpace, c.img.pulled, "what has no room is not pulled")
 		})
 	}
 }
 
 func TestAFullOEMStopsTheUpgradeBeforeTheSwap(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	f, err := os.Create(filepath.Join(m.OEM, "full"))
 	require.NoError(t, err)
 	for _, size := range []int{64 << 10, 1 << 10} { // the last blocks, too
@@ -164,11 +164,11 @@ func TestAFullOEMStopsTheUpgradeBeforeTheSwap(t *testing.T) {
 	require.NoError(t, f.Close())
 	_, err = m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
 	require.ErrorIs(t, err, unix.ENOSPC)
-	require.Equal(t, beside("v2"), m.versions(t), "once there is space, it need not be written again")
+	require.Equal(t, slotsWithStaged("v2"), m.versions(t), "once there is space, it need not be written again")
 }
 
 func TestOneUpgradeAtATime(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2", chunk: func() error {
 		require.ErrorIs(t, m.Rollback(Options{}), ErrBusy)
 		_, err := m.State(t.Context(), false)
@@ -179,7 +179,7 @@ func TestOneUpgradeAtATime(t *testing.T) {
 
 // The agent marks the image good some seconds after each start, also when it was good before.
 func TestAnUpgradeDoesNotFailBecauseTheAgentMakesANote(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	ctx, stop := context.WithCancel(t.Context())
 	var agent sync.WaitGroup
 	defer agent.Wait()
@@ -196,9 +196,9 @@ func TestAnUpgradeDoesNotFailBecauseTheAgentMakesANote(t *testing.T) {
 }
 
 func TestWhatFellBackIsQuarantinedOnceTheOtherImageProvedGood(t *testing.T) {
-	_, m := on(t, Boot{Slot: Passive, Image: idOf("v0")})
-	m.change(t, func(e *grub.Env) {
-		e.Good, e.FellBack, e.Active = []string{idOf("v0")}, "active:tries", grub.Trial{ID: idOf("v1"), Tries: 3}
+	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
+	m.updateEnv(t, func(e *grub.Env) {
+		e.Good, e.FellBack, e.Active = []string{imageID("v0")}, "active:tries", grub.Trial{ID: imageID("v1"), Tries: 3}
 	})
 	upgrade := func(force bool) error {
 		_, err := m.Upgrade(t.Context(), &fakeImage{version: "v1"}, Options{Force: force})
@@ -209,14 +209,14 @@ func TestWhatFellBackIsQuarantinedOnceTheOtherImageProvedGood(t *testing.T) {
 	s, err := m.State(t.Context(), false)
 	require.NoError(t, err)
 	require.Len(t, s.Quarantined, 1)
-	require.Equal(t, idOf("v1"), s.Quarantined[0].ID)
+	require.Equal(t, imageID("v1"), s.Quarantined[0].ID)
 	require.Contains(t, s.FallbackReason, "did not prove good")
 	require.Empty(t, m.env(t).FellBack)
 
 	require.ErrorIs(t, upgrade(false), ErrRefused)
-	require.NoError(t, m.Unquarantine("sha256:"+idOf("v1"), "it was the switch", Options{}))
-	require.ErrorIs(t, m.Unquarantine(idOf("v1"), "again", Options{}), ErrRefused)
-	m.change(t, func(e *grub.Env) { e.FellBack = "active:tries" }) // a restart
+	require.NoError(t, m.Unquarantine("sha256:"+imageID("v1"), "it was the switch", Options{}))
+	require.ErrorIs(t, m.Unquarantine(imageID("v1"), "again", Options{}), ErrRefused)
+	m.updateEnv(t, func(e *grub.Env) { e.FellBack = "active:tries" }) // a restart
 	require.NoError(t, m.MarkGood(Options{}))
 	s, err = m.State(t.Context(), false)
 	require.NoError(t, err)
@@ -227,12 +227,12 @@ func TestWhatFellBackIsQuarantinedOnceTheOtherImageProvedGood(t *testing.T) {
 }
 
 func TestAnImageThatWasRestartedWhileItsSiteWasDownMayBeInstalledAgain(t *testing.T) {
-	_, m := on(t, runsActive)
-	m.change(t, func(e *grub.Env) { e.Good = []string{idOf("v0")} })
-	require.NoError(t, m.Excuse(Options{}))
-	require.NoError(t, m.Excuse(Options{}))
-	m.change(t, func(e *grub.Env) { e.FellBack, e.Active = "active:tries", grub.Trial{ID: idOf("v1"), Tries: 2} })
-	m.runs(t, Passive, "v0")
+	_, m := bootFresh(t, bootedActive)
+	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v0")} })
+	require.NoError(t, m.MarkInconclusive(Options{}))
+	require.NoError(t, m.MarkInconclusive(Options{}))
+	m.updateEnv(t, func(e *grub.Env) { e.FellBack, e.Active = "active:tries", grub.Trial{ID: imageID("v1"), Tries: 2} })
+	m.setBooted(t, Passive, "v0")
 	require.NoError(t, m.MarkGood(Options{}))
 	s, err := m.State(t.Context(), false)
 	require.NoError(t, err)
@@ -242,15 +242,15 @@ func TestAnImageThatWasRestartedWhileItsSiteWasDownMayBeInstalledAgain(t *testin
 	require.NoError(t, err)
 	require.False(t, res.Unchanged)
 	require.Empty(t, m.env(t).Active, "it is tried from the beginning")
-	rec, err := memory{oem: m.OEM}.record()
+	rec, err := metadataStore{oem: m.OEM}.readHistory()
 	require.NoError(t, err)
-	require.Empty(t, rec.Excused)
+	require.Empty(t, rec.Inconclusive)
 }
 
 func TestS27WhatFellBackOnOneModelOfHardwareMayBeTriedOnAnother(t *testing.T) {
-	_, m := on(t, runsActive)
-	require.NoError(t, memory{m.OEM, func(string) {}}.writeRecord(
-		record{Quarantined: []Quarantined{{idOf("v2"), "an older box", "panic", time.Now()}}}))
+	_, m := bootFresh(t, bootedActive)
+	require.NoError(t, metadataStore{m.OEM, func(string) {}}.writeHistory(
+		history{Quarantined: []QuarantineEntry{{imageID("v2"), "an older box", "panic", time.Now()}}}))
 	upgrade := func() error {
 		_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
 		return err
@@ -263,13 +263,13 @@ func TestS27WhatFellBackOnOneModelOfHardwareMayBeTriedOnAnother(t *testing.T) {
 }
 
 func TestWhatWasExcusedOnceAndIsBadNowIsQuarantined(t *testing.T) {
-	_, m := on(t, runsActive)
-	m.change(t, func(e *grub.Env) { e.Good = []string{idOf("v0")} })
-	require.NoError(t, m.Excuse(Options{}))
+	_, m := bootFresh(t, bootedActive)
+	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v0")} })
+	require.NoError(t, m.MarkInconclusive(Options{}))
 	require.NoError(t, m.RecordBad("K3s is dead", Options{}))
-	require.NoError(t, m.Excuse(Options{}), "which comes too late")
-	m.change(t, func(e *grub.Env) { e.FellBack, e.Active = "active:tries", grub.Trial{ID: idOf("v1"), Tries: 2} })
-	m.runs(t, Passive, "v0")
+	require.NoError(t, m.MarkInconclusive(Options{}), "which comes too late")
+	m.updateEnv(t, func(e *grub.Env) { e.FellBack, e.Active = "active:tries", grub.Trial{ID: imageID("v1"), Tries: 2} })
+	m.setBooted(t, Passive, "v0")
 	require.NoError(t, m.MarkGood(Options{}))
 	s, err := m.State(t.Context(), false)
 	require.NoError(t, err)
@@ -278,15 +278,15 @@ func TestWhatWasExcusedOnceAndIsBadNowIsQuarantined(t *testing.T) {
 }
 
 func TestARollbackIsNotTheImagesFault(t *testing.T) {
-	d, m := on(t, runsActive)
+	d, m := bootFresh(t, bootedActive)
 	require.NoError(t, m.Rollback(Options{}))
 	require.NoError(t, syncFS(m.OEM))
 	copied := d.copyTo(t, filepath.Join(tempDir(t), "copy"))
-	decision := copied.asGRUB(t)
+	decision := copied.simulateGRUB(t)
 	require.Equal(t, Passive, decision.Slot)
 
-	m.change(t, func(e *grub.Env) { e.FellBack = decision.Env.FellBack })
-	m.runs(t, Passive, "v0")
+	m.updateEnv(t, func(e *grub.Env) { e.FellBack = decision.Env.FellBack })
+	m.setBooted(t, Passive, "v0")
 	require.NoError(t, m.MarkGood(Options{}))
 	s, err := m.State(t.Context(), false)
 	require.NoError(t, err)
@@ -294,27 +294,27 @@ func TestARollbackIsNotTheImagesFault(t *testing.T) {
 }
 
 func TestWhatWasRolledBackDoesNotProveGoodUntilTheRestart(t *testing.T) {
-	for name, good := range map[string][]string{"on trial": {idOf("v0")}, "good before": {idOf("v1"), idOf("v0")}} {
+	for name, good := range map[string][]string{"on trial": {imageID("v0")}, "good before": {imageID("v1"), imageID("v0")}} {
 		t.Run(name, func(t *testing.T) {
-			d, m := on(t, runsActive)
-			m.change(t, func(e *grub.Env) { e.Good = good })
+			d, m := bootFresh(t, bootedActive)
+			m.updateEnv(t, func(e *grub.Env) { e.Good = good })
 			require.NoError(t, m.Rollback(Options{}))
 			require.NoError(t, m.MarkGood(Options{}))
-			onTrial, err := m.OnTrial()
+			onTrial, err := m.IsOnTrial()
 			require.NoError(t, err)
 			require.False(t, onTrial)
 			_, err = m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
 			require.ErrorIs(t, err, ErrRefused)
 			require.ErrorContains(t, err, "restart")
 			require.NoError(t, syncFS(m.OEM))
-			require.Equal(t, Passive, d.copyTo(t, filepath.Join(tempDir(t), "copy")).asGRUB(t).Slot)
+			require.Equal(t, Passive, d.copyTo(t, filepath.Join(tempDir(t), "copy")).simulateGRUB(t).Slot)
 		})
 	}
 }
 
 func TestARollbackThatFailsIsNone(t *testing.T) {
-	_, m := on(t, runsActive)
-	obstacle := filepath.Dir(recordPath(m.OEM)) // a link to nowhere: nothing to read in it, and nothing can be written
+	_, m := bootFresh(t, bootedActive)
+	obstacle := filepath.Dir(historyPath(m.OEM)) // a link to nowhere: nothing to read in it, and nothing can be written
 	require.NoError(t, os.RemoveAll(obstacle))
 	require.NoError(t, os.Symlink("nowhere", obstacle))
 	require.Error(t, m.Rollback(Options{}))
@@ -324,12 +324,12 @@ func TestARollbackThatFailsIsNone(t *testing.T) {
 }
 
 func TestAnImageThatWasRolledBackOnceIsJudgedWhenItIsInstalledAgain(t *testing.T) {
-	_, m := on(t, Boot{Slot: Passive, Image: idOf("v0")})
+	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	require.NoError(t, m.Rollback(Options{}))
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v1"}, Options{Force: true})
 	require.NoError(t, err)
-	m.change(t, func(e *grub.Env) {
-		e.FellBack, e.Active = "active:tries", grub.Trial{ID: idOf("v1"), Tries: 2}
+	m.updateEnv(t, func(e *grub.Env) {
+		e.FellBack, e.Active = "active:tries", grub.Trial{ID: imageID("v1"), Tries: 2}
 	})
 	require.NoError(t, m.MarkGood(Options{}))
 	s, err := m.State(t.Context(), false)
@@ -338,9 +338,9 @@ func TestAnImageThatWasRolledBackOnceIsJudgedWhenItIsInstalledAgain(t *testing.T
 }
 
 func TestAnUpgradeWaitsUntilWhatFellBackIsQuarantined(t *testing.T) {
-	_, m := on(t, Boot{Slot: Passive, Image: idOf("v0")})
-	m.change(t, func(e *grub.Env) {
-		e.Good, e.FellBack, e.Active = []string{idOf("v0")}, "active:tries", grub.Trial{ID: idOf("v1"), Tries: 2}
+	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
+	m.updateEnv(t, func(e *grub.Env) {
+		e.Good, e.FellBack, e.Active = []string{imageID("v0")}, "active:tries", grub.Trial{ID: imageID("v1"), Tries: 2}
 	})
 	v2 := func(o Options) error {
 		_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, o)
@@ -356,19 +356,19 @@ func TestAnUpgradeWaitsUntilWhatFellBackIsQuarantined(t *testing.T) {
 }
 
 func TestAnUpgradeThatACutKeptOutOfItsSlotIsToldAsInterrupted(t *testing.T) {
-	_, m := on(t, runsActive)
-	rec, err := memory{oem: m.OEM}.record()
+	_, m := bootFresh(t, bootedActive)
+	rec, err := metadataStore{oem: m.OEM}.readHistory()
 	require.NoError(t, err)
-	rec.LastUpgrade = &Story{Slot: Active, To: idOf("v2"), Outcome: OutcomeStarted}
-	require.NoError(t, memory{m.OEM, func(string) {}}.writeRecord(rec))
+	rec.LastUpgrade = &LastUpgrade{Slot: Active, To: imageID("v2"), Outcome: OutcomeStarted}
+	require.NoError(t, metadataStore{m.OEM, func(string) {}}.writeHistory(rec))
 	s, err := m.State(t.Context(), false)
 	require.NoError(t, err)
 	require.Equal(t, OutcomeInterrupted, s.LastUpgrade.Outcome)
 }
 
 func TestAResetWipesAlsoWhenActiveCannotBeWritten(t *testing.T) {
-	_, m := on(t, Boot{Slot: Recovery, Image: idOf("recovery"), Reset: true})
-	m.change(t, func(e *grub.Env) { e.Good, e.Active = nil, grub.Trial{ID: idOf("v1"), Tries: 2} })
+	_, m := bootFresh(t, Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true})
+	m.updateEnv(t, func(e *grub.Env) { e.Good, e.Active = nil, grub.Trial{ID: imageID("v1"), Tries: 2} })
 	require.NoError(t, withVolume(m.RecoveryDevice, func(v volume) error {
 		return v.writable(t.Context(), func() error { return os.Truncate(v.path(Recovery), testSlotSize/2) })
 	}))
@@ -382,36 +382,36 @@ func TestAResetWipesAlsoWhenActiveCannotBeWritten(t *testing.T) {
 }
 
 func TestARollbackToAnImageThatNeverProvedGoodNeedsForce(t *testing.T) {
-	_, m := on(t, runsActive)
-	m.change(t, func(e *grub.Env) { e.Good = []string{idOf("v1")} })
+	_, m := bootFresh(t, bootedActive)
+	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v1")} })
 	require.ErrorIs(t, m.Rollback(Options{}), ErrRefused)
 	require.NoError(t, m.Rollback(Options{Force: true}))
 }
 
 func TestAnImageWithTheKernelOfAnotherIsNotMarkedGood(t *testing.T) {
-	_, m := on(t, runsActive)
-	m.change(t, func(e *grub.Env) { e.Good = nil })
+	_, m := bootFresh(t, bootedActive)
+	m.updateEnv(t, func(e *grub.Env) { e.Good = nil })
 	require.NoError(t, os.WriteFile(filepath.Join(m.Root, ImageDir, fileImage), []byte(`{"id":"other"}`), 0o600))
 	require.ErrorIs(t, m.MarkGood(Options{}), ErrDamaged)
 	require.Empty(t, m.env(t).Good)
 }
 
 func TestAGoodImageMakesALostEnvironmentAnew(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	require.NoError(t, os.Remove(envPath(m.OEM)))
 	require.NoError(t, m.MarkGood(Options{}))
-	require.Equal(t, []string{idOf("v1")}, m.env(t).Good)
+	require.Equal(t, []string{imageID("v1")}, m.env(t).Good)
 }
 
 func TestAResetOnlyRunsInRecovery(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	require.ErrorIs(t, m.Reset(t.Context(), Options{}), ErrRefused)
 	require.NoError(t, m.RequestReset(Options{}))
 	require.Equal(t, grub.EntryStateReset, m.env(t).NextEntry)
 }
 
 func TestDriftNamesWhatTheImageDoesNotExplain(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	etc := filepath.Join(m.Root, "etc")
 	require.NoError(t, os.Mkdir(etc, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(etc, "mine"), nil, 0o600))
@@ -433,7 +433,7 @@ func TestDriftNamesWhatTheImageDoesNotExplain(t *testing.T) {
 }
 
 func TestWhatANewerVersionWroteIntoTheStoryStays(t *testing.T) {
-	r, err := decodeRecord([]byte(`{"future":{"a":1},"rolled_back":"x"}`))
+	r, err := decodeHistory([]byte(`{"future":{"a":1},"rolled_back":"x"}`))
 	require.NoError(t, err)
 	r.RolledBack = "y"
 	data, err := r.encode()
@@ -445,20 +445,20 @@ func TestWhatANewerVersionWroteIntoTheStoryStays(t *testing.T) {
 func FuzzDecodeRecord(f *testing.F) {
 	f.Add([]byte(`{"quarantined":[{"id":"a","model":"b"}],"x":1}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		r, err := decodeRecord(data)
+		r, err := decodeHistory(data)
 		if err != nil {
 			return
 		}
 		again, err := r.encode()
 		require.NoError(t, err)
-		_, err = decodeRecord(again)
+		_, err = decodeHistory(again)
 		require.NoError(t, err)
 	})
 }
 
 func TestAnOrderlyShutdownDuringAResetDoesNotEndIt(t *testing.T) {
-	_, m := on(t, Boot{Slot: Recovery, Image: idOf("recovery"), Reset: true})
-	m.change(t, func(e *grub.Env) { e.Active = grub.Trial{ID: idOf("v1"), Tries: grub.GoodTries} })
+	_, m := bootFresh(t, Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true})
+	m.updateEnv(t, func(e *grub.Env) { e.Active = grub.Trial{ID: imageID("v1"), Tries: grub.GoodTries} })
 	ctx, cancel := context.WithCancel(t.Context())
 	err := m.Reset(ctx, Options{Step: func(name string) {
 		if name == "write chunk" {
@@ -472,24 +472,24 @@ func TestAnOrderlyShutdownDuringAResetDoesNotEndIt(t *testing.T) {
 }
 
 func TestWhatWasRolledBackIsJudgedAgainWhenItIsStartedAgain(t *testing.T) {
-	d, m := on(t, runsActive)
+	d, m := bootFresh(t, bootedActive)
 	require.NoError(t, m.Rollback(Options{}))
 	require.NoError(t, syncFS(m.OEM))
 	// A reset, or recovery's last resort, lets it be tried again.
-	again := d.copyTo(t, filepath.Join(tempDir(t), "again")).start(t, runsActive)
-	defer again.off()
-	again.change(t, func(e *grub.Env) { e.Active = grub.Trial{ID: idOf("v1"), Tries: 1} })
-	onTrial, err := again.OnTrial()
+	again := d.copyTo(t, filepath.Join(tempDir(t), "again")).start(t, bootedActive)
+	defer again.powerOff()
+	again.updateEnv(t, func(e *grub.Env) { e.Active = grub.Trial{ID: imageID("v1"), Tries: 1} })
+	onTrial, err := again.IsOnTrial()
 	require.NoError(t, err)
 	require.True(t, onTrial)
 	require.NoError(t, again.MarkGood(Options{}))
-	require.Contains(t, again.env(t).Good, idOf("v1"))
+	require.Contains(t, again.env(t).Good, imageID("v1"))
 	_, err = again.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
 	require.NoError(t, err)
 }
 
 func TestWhoChangesHisMindBeforeTheRestartTakesNoRunningSlotAway(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	require.NoError(t, withVolume(m.StateDevice, func(v volume) error {
 		return WithSlot(v.path(Active), false, func(root string) error {
 			m.Root = root // as that of a machine: the slot file, through a loop device
@@ -497,10 +497,10 @@ func TestWhoChangesHisMindBeforeTheRestartTakesNoRunningSlotAway(t *testing.T) {
 				_, err := m.Upgrade(t.Context(), &fakeImage{version: version}, Options{})
 				require.NoError(t, err, version)
 			}
-			require.True(t, isRoot(m.Root, v.path(Passive)))
+			require.True(t, backsRoot(m.Root, v.path(Passive)))
 			id, err := ReadSlot(v.path(Passive))
 			require.NoError(t, err)
-			require.Equal(t, idOf("v1"), id.ID)
+			require.Equal(t, imageID("v1"), id.ID)
 			return nil
 		})
 	}))
@@ -537,19 +537,19 @@ func FuzzReadIdentity(f *testing.F) {
 // The site asks for its image until it lies on every machine. One that does not start is unpacked once, and costs no
 // restart.
 func TestAnImageThatDoesNotStartIsNeitherStagedNorWrittenAgain(t *testing.T) {
-	_, m := on(t, runsActive)
+	_, m := bootFresh(t, bootedActive)
 	starts := 0
-	m.start = func(_ context.Context, tree sandbox.Tree, platform string) ([]contract.Missing, []contract.Note, error) {
+	m.start = func(_ context.Context, tree sandbox.Tree, platform string) ([]contract.Violation, []contract.Note, error) {
 		starts++
 		require.Equal(t, "linux/amd64", platform)
 		require.FileExists(t, filepath.Join(tree.Dir, "usr/bin/muster"))
-		return []contract.Missing{{Path: "/bin/sh", Reason: "is missing"}}, nil, nil
+		return []contract.Violation{{Path: "/bin/sh", Reason: "is missing"}}, nil, nil
 	}
 	for _, o := range []Options{{}, {Stage: true}} {
 		_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, o)
 		require.ErrorIs(t, err, ErrContract)
 		require.ErrorContains(t, err, "/bin/sh: is missing")
-		require.Equal(t, untouched, m.versions(t))
+		require.Equal(t, initialVersions, m.versions(t))
 	}
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{Stage: true})
 	require.ErrorIs(t, err, ErrRefused)
@@ -557,26 +557,26 @@ func TestAnImageThatDoesNotStartIsNeitherStagedNorWrittenAgain(t *testing.T) {
 	require.Equal(t, 2, starts)
 	state, err := m.State(t.Context(), false)
 	require.NoError(t, err)
-	require.Equal(t, idOf("v2"), state.Quarantined[0].ID)
+	require.Equal(t, imageID("v2"), state.Quarantined[0].ID)
 
 	m.start = nil
 	_, err = m.Upgrade(t.Context(), &fakeImage{version: "v3"}, Options{Stage: true})
 	require.NoError(t, err, "a mended image")
 }
 
-// misread is an image on a faulty disk, which returns its kernel with other bytes than were written.
-type misread struct{ *image.Image }
+// misreadImage is an image on a faulty disk, which returns its kernel with other bytes than were written.
+type misreadImage struct{ *image.Image }
 
-func (m misread) Unpack(ctx context.Context, dir string, progress func(image.Progress)) error {
+func (m misreadImage) Unpack(ctx context.Context, dir string, progress func(image.Progress)) error {
 	if err := m.Image.Unpack(ctx, dir, progress); err != nil {
 		return err
 	}
 	kernel := filepath.Join(dir, fileKernel)
-	was, err := os.Stat(kernel)
+	before, err := os.Stat(kernel)
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.WriteFile(kernel, make([]byte, was.Size()), 0), os.Chtimes(kernel, time.Time{}, was.ModTime()))
+	return errors.Join(os.WriteFile(kernel, make([]byte, before.Size()), 0), os.Chtimes(kernel, time.Time{}, before.ModTime()))
 }
 
 func TestAFileThatTheDiskHasChangedBeforeTheSlotIsCompleteIsFound(t *testing.T) {
@@ -588,9 +588,9 @@ func TestAFileThatTheDiskHasChangedBeforeTheSlotIsCompleteIsFound(t *testing.T) 
 	require.NoError(t, err)
 	defer img.Close()
 
-	_, m := on(t, runsActive)
-	_, err = m.Upgrade(t.Context(), misread{img}, Options{})
+	_, m := bootFresh(t, bootedActive)
+	_, err = m.Upgrade(t.Context(), misreadImage{img}, Options{})
 	require.ErrorIs(t, err, ErrDamaged)
 	require.ErrorContains(t, err, fileKernel+" is missing or changed")
-	require.Equal(t, untouched, m.versions(t))
+	require.Equal(t, initialVersions, m.versions(t))
 }

@@ -143,7 +143,7 @@ func (h Host) limitsMemory() bool {
 
 // missingModules says which modules the kernel has neither built in nor as a file.
 func (h Host) missingModules() []string {
-	lacking, err := contract.LackingModules(h.Root+"/", h.Kernel)
+	lacking, err := contract.MissingModules(h.Root+"/", h.Kernel)
 	if err != nil {
 		if others, _ := filepath.Glob(h.Root + "/lib/modules/*/modules.dep"); len(others) > 0 {
 			return []string{"the kernel was replaced by an update, and the modules of the one that runs are gone: restart the machine"}
@@ -166,7 +166,7 @@ func (h Host) Neighbours(port int) []string {
 	firewalls, _ := contract.Firewalls(h.Root + "/") // none where there is no such folder
 	for _, f := range firewalls {
 		all = append(all, fmt.Sprintf("The firewall %s is on. Let the other machines and the pods through:\n%s",
-			f.Name, strings.ReplaceAll(f.Opens, "PORT", strconv.Itoa(port))))
+			f.Name, strings.ReplaceAll(f.Instructions, "PORT", strconv.Itoa(port))))
 	}
 	for _, web := range []int{80, 443} {
 		if holder := h.Listener("tcp", web); holder != "" {
@@ -185,7 +185,7 @@ func (h Host) Neighbours(port int) []string {
 			"the kernel command line and reboot.")
 	}
 	// Without a module list, as in a container, nothing is known to be missing.
-	if lacking, _ := contract.LackingPolicyModules(h.Root+"/", h.Kernel); len(lacking) > 0 {
+	if lacking, _ := contract.MissingPolicyModules(h.Root+"/", h.Kernel); len(lacking) > 0 {
 		all = append(all, fmt.Sprintf("K3s will not enforce network policies on this machine: Linux %s lacks %s. "+
 			"Install the package with the kernel's other modules.", h.Kernel, strings.Join(lacking, ", ")))
 	}

@@ -232,7 +232,7 @@ func plugIn(ctx context.Context, path string) (*os.File, error) {
 	defer f.Close() // the device has it
 	// Direct I/O: a real disk does not cost its machine a copy of all its bytes in memory.
 	const flags = unix.LO_FLAGS_PARTSCAN | unix.LO_FLAGS_DIRECT_IO
-	disk, err := initramfs.Attach(f, os.O_RDWR, unix.LoopInfo64{Flags: flags})
+	disk, err := initramfs.AttachLoop(f, os.O_RDWR, unix.LoopInfo64{Flags: flags})
 	if err != nil {
 		return nil, fmt.Errorf("loop %s: %w", path, err)
 	}
@@ -307,7 +307,7 @@ func mountSlot(path, at string) error {
 		return err
 	}
 	defer f.Close()
-	loop, err := initramfs.Attach(f, os.O_RDONLY, unix.LoopInfo64{Flags: unix.LO_FLAGS_READ_ONLY})
+	loop, err := initramfs.AttachLoop(f, os.O_RDONLY, unix.LoopInfo64{Flags: unix.LO_FLAGS_READ_ONLY})
 	if err != nil {
 		return fmt.Errorf("loop %s: %w", path, err)
 	}

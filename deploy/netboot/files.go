@@ -67,7 +67,7 @@ func MakeFiles(ctx context.Context, img upgrade.Image, dir string, o FilesOption
 var imageFolder = regexp.MustCompile(`^[0-9a-f]{64}(\.partial)?$`)
 
 func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesOptions) error {
-	if err := upgrade.MayMount(ctx); err != nil { // before the images that are there make room
+	if err := upgrade.CheckMountSupport(ctx); err != nil { // before the images that are there make room
 		return err
 	}
 	earlier, err := os.ReadDir(dir)
@@ -89,13 +89,13 @@ func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesO
 	var copied error
 	err = img.Pull(ctx)
 	if err == nil { // what is copied out of the slot is small beside it
-		err = image.Room(dir, upgrade.SlotSize(img.Bytes()), "name another folder with --state")
+		err = image.CheckSpace(dir, upgrade.SlotSize(img.Bytes()), "name another folder with --state")
 	}
 	if err == nil {
 		err = upgrade.WriteSlot(ctx, img, filepath.Join(partial, LiveFile), upgrade.SlotOptions{
 			Progress: o.Progress,
 			// The tree is there while it is checked.
-			Check: func(tree, platform string) []contract.Missing {
+			Check: func(tree, platform string) []contract.Violation {
 				missing := contract.Check(tree, platform)
 				if len(missing) == 0 {
 					copied = errors.Join(copyBootFiles(tree, partial, o.Modules), copyLoaders(tree, partial, platform))

@@ -28,7 +28,7 @@ func (i *treeImage) Identity() image.Identity {
 }
 func (i *treeImage) Pull(context.Context) error { return nil }
 func (i *treeImage) Reuse(...image.Tree)        {}
-func (i *treeImage) Measured() bool             { return true }
+func (i *treeImage) IsMeasured() bool           { return true }
 func (i *treeImage) Sums() image.Sums           { return nil }
 func (i *treeImage) Bytes() int64               { return 64 << 20 }
 func (i *treeImage) Unpack(ctx context.Context, dir string, _ func(image.Progress)) error {

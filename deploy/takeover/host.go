@@ -232,7 +232,7 @@ func facts(root string) (s state) {
 			s.container = kind
 		}
 	}
-	s.secureBoot = upgrade.SecureBoot(root)
+	s.secureBoot = upgrade.SecureBootEnabled(root)
 	s.locked = read("/proc/sys/kernel/kexec_load_disabled") == "1"
 	total, available := host.Memory(root)
 	s.memory, s.available = int64(total), int64(available)

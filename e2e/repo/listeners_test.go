@@ -34,7 +34,7 @@ var unlimitedListeners = map[string]string{
 	"deploy/netboot/server.go: net.ListenUDP":            "TFTP, whose transfers each take a place: see loader",
 	"upgrade/unlock/serve.go: net.ListenConfig":          "one packet is answered at a time, and a stranger's costs two hashes",
 	"upgrade/unlock/serve.go: net.ListenUDP":             "the same",
-	"upgrade/unlock/links.go: net.ListenUDP":             "hears what neighbours answer; one packet is read at a time",
+	"upgrade/unlock/transport.go: net.ListenUDP":             "hears what neighbours answer; one packet is read at a time",
 }
 
 // listenerConstructors are functions beside those that begin with "Listen", and types, that make a listener or a server.

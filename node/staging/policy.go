@@ -14,7 +14,7 @@ import (
 type Policy struct {
 	source, recovery string   // upgrade.system.source, upgrade.recovery-system.source
 	key              []byte   // cosign-key; nil if no signature is required
-	authorities      []string // ca_certs.trusted
+	caCerts          []string // ca_certs.trusted
 	insecure         bool     // upgrade.allow-insecure-registries
 	Reboot           bool     // upgrade.reboot
 }
@@ -24,11 +24,11 @@ func (p Policy) Apply(o *image.Options) {
 	if o.Key == nil {
 		o.Key = p.key
 	}
-	o.Insecure, o.Authorities = o.Insecure || p.insecure, p.authorities
+	o.Insecure, o.CACerts = o.Insecure || p.insecure, p.caCerts
 }
 
-// PolicyOf returns the image policy of cfg. It reads the signature key only if withKey is set.
-func PolicyOf(cfg *config.Config, withKey bool) (p Policy, err error) {
+// PolicyFromConfig returns the image policy of cfg. It reads the signature key only if withKey is set.
+func PolicyFromConfig(cfg *config.Config, withKey bool) (p Policy, err error) {
 	var block struct {
 		System   struct{ Source, URI string }
 		Recovery struct{ Source, URI string } `yaml:"recovery-system"`
@@ -36,10 +36,10 @@ func PolicyOf(cfg *config.Config, withKey bool) (p Policy, err error) {
 		Reboot   config.Bool
 	}
 	if _, err := cfg.Block("upgrade", &block); err != nil {
-		return p, usage(err)
+		return p, usageError(err)
 	}
 	p = Policy{
-		source: block.System.Source, recovery: block.Recovery.Source, authorities: cfg.CACerts,
+		source: block.System.Source, recovery: block.Recovery.Source, caCerts: cfg.CACerts,
 		insecure: bool(block.Insecure), Reboot: bool(block.Reboot),
 	}
 	if p.source == "" {
@@ -59,9 +59,9 @@ func PolicyOf(cfg *config.Config, withKey bool) (p Policy, err error) {
 func LoadPolicy(ctx context.Context, src config.Sources, withKey bool) (Policy, error) {
 	cfg, _, err := config.Load(ctx, src)
 	if err == nil {
-		p, err := PolicyOf(cfg, withKey)
+		p, err := PolicyFromConfig(cfg, withKey)
 		if err == nil && withKey && p.key == nil && cfg.Incomplete() {
-			err = usage(errors.New("what config_url names cannot be had, so that it is not known whether a signature is demanded: --key FILE says who must have signed; " +
+			err = usageError(errors.New("what config_url names cannot be had, so that it is not known whether a signature is demanded: --key FILE says who must have signed; " +
 				"--config FILE, a file with the lines \"#cloud-config\" and \"cosign: false\", that nobody must"))
 		}
 		return p, err
@@ -81,14 +81,14 @@ func (p Policy) Source(recovery bool) (string, error) {
 		source, key = p.recovery, "upgrade.recovery-system.source"
 	}
 	if source == "" {
-		return "", usage(fmt.Errorf("which image? --source REF, or %s in the cloud-config; see `muster upgrade --help`",
+		return "", usageError(fmt.Errorf("which image? --source REF, or %s in the cloud-config; see `muster upgrade --help`",
 			key))
 	}
 	if _, err := image.Parse(source); err != nil {
-		return "", usage(fmt.Errorf("%s of the cloud-config: %w", key, err))
+		return "", usageError(fmt.Errorf("%s of the cloud-config: %w", key, err))
 	}
 	return source, nil
 }
 
-// usage marks err as a mistake in the request or the configuration.
-func usage(err error) error { return &api.ExitError{Code: api.ExitUsage, Err: err} }
+// usageError marks err as a mistake in the request or the configuration.
+func usageError(err error) error { return &api.ExitError{Code: api.ExitUsage, Err: err} }

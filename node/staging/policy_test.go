@@ -13,12 +13,12 @@ import (
 	"github.com/muster-edge/muster/internal/config/trial"
 )
 
-const cosigned = "../../upgrade/image/testdata/cosign/"
+const cosignTestdata = "../../upgrade/image/testdata/cosign/"
 
 func TestTheKeyOfTheCloudConfigCountsAsKairosSays(t *testing.T) {
-	pem, err := os.ReadFile(cosigned + "ec.pub")
+	pem, err := os.ReadFile(cosignTestdata + "ec.pub")
 	require.NoError(t, err)
-	file, err := filepath.Abs(cosigned + "ec.pub")
+	file, err := filepath.Abs(cosignTestdata + "ec.pub")
 	require.NoError(t, err)
 	inline := "cosign-key: |\n  " + strings.ReplaceAll(strings.TrimSpace(string(pem)), "\n", "\n  ") + "\n"
 	for name, c := range map[string]struct {
@@ -38,7 +38,7 @@ func TestTheKeyOfTheCloudConfigCountsAsKairosSays(t *testing.T) {
 		"a wrong type":         {"cosign: [1]\n", false, "decode block cosign"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p, err := policyOfText("#cloud-config\nhostname: box\n" + c.text)
+			p, err := parsePolicy("#cloud-config\nhostname: box\n" + c.text)
 			cfg, _, wrong := config.Parse("c", []byte("#cloud-config\nhostname: box\n"+c.text), nil)
 			require.NoError(t, wrong)
 			require.Equal(t, c.signed || c.want != "", VerifyConfig(cfg, trial.Document{Text: []byte("#cloud-config\n")}) != nil)
@@ -58,16 +58,16 @@ func TestTheKeyOfTheCloudConfigCountsAsKairosSays(t *testing.T) {
 	}
 }
 
-func policyOfText(text string) (Policy, error) {
+func parsePolicy(text string) (Policy, error) {
 	cfg, _, err := config.Parse("c", []byte(text), nil)
 	if err != nil {
 		return Policy{}, err
 	}
-	return PolicyOf(cfg, true)
+	return PolicyFromConfig(cfg, true)
 }
 
 func TestOtherNamesOfTheSourceAreReadToo(t *testing.T) {
-	p, err := policyOfText("#cloud-config\nupgrade:\n  allow-insecure-registries: true\n  system: {uri: 'dir:/a'}\n  recovery-system: {source: 'dir:/b'}\n")
+	p, err := parsePolicy("#cloud-config\nupgrade:\n  allow-insecure-registries: true\n  system: {uri: 'dir:/a'}\n  recovery-system: {source: 'dir:/b'}\n")
 	require.NoError(t, err)
 	require.Equal(t, Policy{source: "dir:/a", recovery: "dir:/b", insecure: true}, p)
 }

@@ -24,9 +24,9 @@ import (
 func (s Stager) Share(
 	ctx context.Context, source image.Source, o image.Options, warnings io.Writer,
 ) (image.Source, image.Options, error) {
-	kept := o
-	kept.Cache, kept.KeepFree = s.Cache, keepFree
-	switch shared, err := source.Keep(ctx, kept); {
+	cached := o
+	cached.Cache, cached.MinFree = s.Cache, minFreeBytes
+	switch shared, err := source.Import(ctx, cached); {
 	case errors.Is(err, unix.ENOSPC) && !strings.HasPrefix(source.String(), "dir:"):
 		fmt.Fprintf(warnings, "warning: other machines cannot have the image from this one, and need %s themselves: %v\n",
 			source, err)
@@ -44,13 +44,13 @@ func (s Stager) Stage(
 	ctx context.Context, source image.Source, running string, imageOptions image.Options, r Reporter,
 ) (found rollout.Image, err error) {
 	minor := 0 // an image without K3s is one for a site without Kubernetes
-	o := upgrade.Options{Source: source.String(), Stage: true, Look: func(root string) {
+	o := upgrade.Options{Source: source.String(), Stage: true, Inspect: func(root string) {
 		minor = k3s.MinorIn(ctx, root)
 	}}
 	result, err := s.install(ctx, o, imageOptions, r, func(i *image.Image) {
 		found.Digest, found.Platforms = i.Platforms()
 		// If the agent does not hear of it, the others fetch the image later, when it is the target.
-		_ = imageshare.Announce(ctx, membersSocket, "sha256:"+i.Identity().ID, source.String(), int64(imageOptions.Rate))
+		_ = imageshare.Announce(ctx, peerSocket, "sha256:"+i.Identity().ID, source.String(), int64(imageOptions.Rate))
 	})
 	if err != nil {
 		return found, err
@@ -66,10 +66,10 @@ func (s Stager) Stage(
 	return found, nil
 }
 
-// Published returns the image that a pinned source names, with the claims that the holder of o.Key has signed.
-func Published(ctx context.Context, source image.Source, o image.Options) (published rollout.Published, err error) {
+// Inspect returns the image that a pinned source names, with the claims that the holder of o.Key has signed.
+func Inspect(ctx context.Context, source image.Source, o image.Options) (published rollout.Published, err error) {
 	if o.Key == nil {
-		return published, usage(errors.New("what a site runs by itself has to be signed, and the configuration switches that off (cosign: false)"))
+		return published, usageError(errors.New("what a site runs by itself has to be signed, and the configuration switches that off (cosign: false)"))
 	}
 	found, err := source.Open(ctx, o)
 	if err != nil {
@@ -80,7 +80,7 @@ func Published(ctx context.Context, source image.Source, o image.Options) (publi
 	if err != nil {
 		return published, err
 	}
-	given := rollout.Image{Version: found.Identity().Version, Source: source.String()}
-	given.Digest, given.Platforms = found.Platforms()
-	return rollout.Published{Image: given, Claims: claims}, nil
+	candidate := rollout.Image{Version: found.Identity().Version, Source: source.String()}
+	candidate.Digest, candidate.Platforms = found.Platforms()
+	return rollout.Published{Image: candidate, Claims: claims}, nil
 }

@@ -15,31 +15,31 @@ import (
 // cosignKey returns the key that Kairos's cosign and cosign-key name. Whoever names a key wants it used: cosign: true
 // is not needed, cosign: false switches it off.
 func cosignKey(cfg *config.Config) ([]byte, error) {
-	var demanded config.Bool
-	said, err := cfg.Block("cosign", &demanded)
+	var required config.Bool
+	isSet, err := cfg.Block("cosign", &required)
 	if err != nil {
-		return nil, usage(err)
+		return nil, usageError(err)
 	}
-	var at string
-	if _, err := cfg.Block("cosign-key", &at); err != nil {
-		return nil, usage(err)
+	var keyRef string
+	if _, err := cfg.Block("cosign-key", &keyRef); err != nil {
+		return nil, usageError(err)
 	}
 	switch {
-	case !bool(demanded) && (said || at == ""):
+	case !bool(required) && (isSet || keyRef == ""):
 		return nil, nil
-	case at == "":
-		return nil, usage(errors.New("the configuration demands signatures (cosign: true) and names no cosign-key; signatures without a key cannot be checked, for that takes a transparency log"))
-	case strings.Contains(at, "-----BEGIN"):
-		if err := checkKey("cosign-key", []byte(at)); err != nil {
-			return nil, usage(err)
+	case keyRef == "":
+		return nil, usageError(errors.New("the configuration demands signatures (cosign: true) and names no cosign-key; signatures without a key cannot be checked, for that takes a transparency log"))
+	case strings.Contains(keyRef, "-----BEGIN"):
+		if err := checkKey("cosign-key", []byte(keyRef)); err != nil {
+			return nil, usageError(err)
 		}
-		return []byte(at), nil
-	case strings.Contains(at, "://"):
-		return nil, usage(fmt.Errorf("cosign-key %q: Muster reads a file on this machine, or the key itself", at))
+		return []byte(keyRef), nil
+	case strings.Contains(keyRef, "://"):
+		return nil, usageError(fmt.Errorf("cosign-key %q: Muster reads a file on this machine, or the key itself", keyRef))
 	}
-	key, err := ReadKey(at)
+	key, err := ReadKey(keyRef)
 	if err != nil {
-		return nil, usage(fmt.Errorf("cosign-key of the configuration: %w; --key FILE names another", err))
+		return nil, usageError(fmt.Errorf("cosign-key of the configuration: %w; --key FILE names another", err))
 	}
 	return key, nil
 }
@@ -67,10 +67,10 @@ func checkKey(name string, data []byte) error {
 }
 
 // VerifyConfig returns an error if cfg names a cosign-key and the new configuration is not signed with it.
-func VerifyConfig(cfg *config.Config, given trial.Document) error {
+func VerifyConfig(cfg *config.Config, candidate trial.Document) error {
 	key, err := cosignKey(cfg)
 	if err == nil && key != nil {
-		err = image.VerifyText(key, given.Text, given.Signature)
+		err = image.VerifyBlob(key, candidate.Text, candidate.Signature)
 	}
 	if err != nil {
 		return fmt.Errorf("this machine's cosign-key says who may change its configuration: %w", err)

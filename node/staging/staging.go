@@ -25,16 +25,16 @@ import (
 // resumes after a power cut.
 var DefaultCache = filepath.Join(node.DefaultStateDir, "images")
 
-// membersSocket is where the agent serves the parts of an image that its peers have.
-var membersSocket = filepath.Join(node.DefaultRunDir, imageshare.Socket)
+// peerSocket is where the agent serves the parts of an image that its peers have.
+var peerSocket = filepath.Join(node.DefaultRunDir, imageshare.Socket)
 
-// keepFree is how many bytes a pull leaves free: etcd, K3s and the agent write to the same disk.
-const keepFree = 256 << 20
+// minFreeBytes is how many bytes a pull leaves free: etcd, K3s and the agent write to the same disk.
+const minFreeBytes = 256 << 20
 
 // A Reporter receives the progress and the warnings of an operation.
 type Reporter interface {
-	Show(image.Progress)
-	Say(line string)
+	ShowProgress(image.Progress)
+	Println(line string)
 }
 
 // A Stager writes images to the slots of a machine.
@@ -47,7 +47,7 @@ type Stager struct {
 func Open(ctx context.Context, ref string, o image.Options) (*image.Image, error) {
 	source, err := image.Parse(ref)
 	if err != nil {
-		return nil, usage(err)
+		return nil, usageError(err)
 	}
 	return source.Open(ctx, o)
 }
@@ -64,16 +64,16 @@ func (s Stager) install(
 	ctx context.Context, o upgrade.Options, imageOptions image.Options, r Reporter, opened func(*image.Image),
 ) (upgrade.Result, error) {
 	memory.StartLarge()
-	ours := imageOptions.Cache == ""
-	if ours {
+	defaultCache := imageOptions.Cache == ""
+	if defaultCache {
 		imageOptions.Cache = s.Cache
 		if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery { // where it is memory
-			imageOptions.KeepFree = keepFree
+			imageOptions.MinFree = minFreeBytes
 		}
 	}
-	imageOptions.Members = membersSocket
-	imageOptions.Progress, o.Progress = r.Show, r.Show
-	r.Show(image.Progress{Step: "look at " + o.Source})
+	imageOptions.PeerSocket = peerSocket
+	imageOptions.Progress, o.Progress = r.ShowProgress, r.ShowProgress
+	r.ShowProgress(image.Progress{Step: "look at " + o.Source})
 	img, err := Open(ctx, o.Source, imageOptions)
 	if err != nil {
 		return upgrade.Result{}, err
@@ -85,9 +85,9 @@ func (s Stager) install(
 		return upgrade.Result{}, err
 	}
 	warn()
-	if _, err := os.Stat(membersSocket); ours && !o.Stage && err != nil { // the agent does so when no other machine needs it
+	if _, err := os.Stat(peerSocket); defaultCache && !o.Stage && err != nil { // the agent does so when no other machine needs it
 		if err := image.Prune(imageOptions.Cache); err != nil {
-			r.Say("warning: " + err.Error()) // the upgrade is done all the same
+			r.Println("warning: " + err.Error()) // the upgrade is done all the same
 		}
 	}
 	return result, nil
@@ -109,7 +109,7 @@ func (s Stager) Arm(ctx context.Context, o upgrade.Options, r Reporter) (upgrade
 		err := fmt.Errorf("%w: no image is staged; `muster upgrade --stage` writes one", upgrade.ErrRefused)
 		return upgrade.Result{}, err
 	}
-	o.Source, o.Progress = "the staged image", r.Show
+	o.Source, o.Progress = "the staged image", r.ShowProgress
 	warn := s.checkK3sSkew(ctx, &o, r)
 	result, err := s.Machine.Arm(ctx, strings.TrimPrefix(staged.Digest, "sha256:"), o)
 	if err == nil {
@@ -121,13 +121,13 @@ func (s Stager) Arm(ctx context.Context, o upgrade.Options, r Reporter) (upgrade
 // checkK3sSkew makes the upgrade o compare the image's K3s version with the running one. Afterwards, warn reports
 // a version that has to run in between.
 func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter) (warn func()) {
-	hurdle := ""
+	skew := ""
 	if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery && !o.Recovery {
-		before := o.Look
-		o.Look = func(root string) {
+		before := o.Inspect
+		o.Inspect = func(root string) {
 			if next, err := k3s.VersionIn(ctx, root); err == nil { // an image may be without K3s
-				runs, _ := k3s.VersionIn(ctx, "/") // and this machine, too
-				hurdle = release.Hurdle(runs, next)
+				running, _ := k3s.VersionIn(ctx, "/") // and this machine, too
+				skew = release.Hurdle(running, next)
 			}
 			if before != nil {
 				before(root)
@@ -135,8 +135,8 @@ func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter
 		}
 	}
 	return func() {
-		if hurdle != "" {
-			r.Say("warning: " + hurdle + " (`muster upgrade --source …` replaces this one)")
+		if skew != "" {
+			r.Println("warning: " + skew + " (`muster upgrade --source …` replaces this one)")
 		}
 	}
 }

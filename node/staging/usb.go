@@ -20,12 +20,12 @@ import (
 // ImportUSB copies the newest image on a USB drive into the cache. It returns the zero Image if there is none, or if
 // its ID is running.
 func (s Stager) ImportUSB(ctx context.Context, running string, o image.Options) (found rollout.Image, err error) {
-	o.Cache, o.KeepFree = s.Cache, keepFree
-	for _, stick := range upgrade.Sticks() {
+	o.Cache, o.MinFree = s.Cache, minFreeBytes
+	for _, drive := range upgrade.USBDrives() {
 		// A drive that cannot be mounted, or is in use, holds no image for this site.
-		_ = stick.Mount(func(dir string) error {
+		_ = drive.Mount(func(dir string) error {
 			var problem error
-			found, problem = keepNewest(ctx, dir, running, o)
+			found, problem = importNewest(ctx, dir, running, o)
 			err = cmp.Or(err, problem)
 			return nil
 		})
@@ -36,9 +36,9 @@ func (s Stager) ImportUSB(ctx context.Context, running string, o image.Options) 
 	return found, err
 }
 
-// keepNewest keeps the image that was last written to a folder, of those that the site can have, unless this machine runs
+// importNewest keeps the image that was last written to a folder, of those that the site can have, unless this machine runs
 // it. Other archives are nobody's business. If there is no image, the error is what is wrong with the newest one.
-func keepNewest(ctx context.Context, dir, runs string, o image.Options) (found rollout.Image, err error) {
+func importNewest(ctx context.Context, dir, running string, o image.Options) (found rollout.Image, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return found, err
@@ -53,20 +53,20 @@ func keepNewest(ctx context.Context, dir, runs string, o image.Options) (found r
 		return cmp.Or(b.ModTime().Compare(a.ModTime()), cmp.Compare(b.Name(), a.Name()))
 	})
 	for _, f := range files {
-		found, problem := keepArchive(ctx, filepath.Join(dir, f.Name()), runs, o)
+		found, problem := importArchive(ctx, filepath.Join(dir, f.Name()), running, o)
 		if problem == nil {
 			return found, nil
 		}
-		isNone := func(is error) bool { return errors.Is(problem, is) }
-		if !slices.ContainsFunc([]error{image.ErrNotFound, image.ErrMalformed, image.ErrTooLarge}, isNone) {
+		matches := func(is error) bool { return errors.Is(problem, is) }
+		if !slices.ContainsFunc([]error{image.ErrNotFound, image.ErrMalformed, image.ErrTooLarge}, matches) {
 			err = cmp.Or(err, problem)
 		}
 	}
 	return found, err
 }
 
-// keepArchive keeps the image in a file. The zero value: this machine runs it.
-func keepArchive(ctx context.Context, path, runs string, o image.Options) (found rollout.Image, err error) {
+// importArchive keeps the image in a file. The zero value: this machine runs it.
+func importArchive(ctx context.Context, path, running string, o image.Options) (found rollout.Image, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return found, err
@@ -86,14 +86,14 @@ func keepArchive(ctx context.Context, path, runs string, o image.Options) (found
 	}
 	digest, platforms := img.Platforms()
 	id := img.Identity()
-	if err := img.Close(); err != nil || id.ID == runs {
+	if err := img.Close(); err != nil || id.ID == running {
 		return found, err
 	}
-	kept, err := source.Keep(ctx, o)
+	cached, err := source.Import(ctx, o)
 	if err != nil {
 		return found, err
 	}
 	return rollout.Image{
-		Digest: digest, Platforms: platforms, Version: cmp.Or(id.Version, filepath.Base(path)), Source: kept.String(),
+		Digest: digest, Platforms: platforms, Version: cmp.Or(id.Version, filepath.Base(path)), Source: cached.String(),
 	}, nil
 }

@@ -18,8 +18,8 @@ func TestTheNewestImageOfAStickIsOffered(t *testing.T) {
 	put := func(name string, age time.Duration, write func(path string)) {
 		path := filepath.Join(dir, name)
 		write(path)
-		at := time.Now().Add(-age)
-		require.NoError(t, os.Chtimes(path, at, at))
+		keyRef := time.Now().Add(-age)
+		require.NoError(t, os.Chtimes(path, keyRef, keyRef))
 	}
 	digests := map[string]string{}
 	pack := func(version string) func(string) {
@@ -33,21 +33,21 @@ func TestTheNewestImageOfAStickIsOffered(t *testing.T) {
 	put("box-v9.tar", time.Minute, pack("v9"))
 	put("photos.tar", 0, func(path string) { require.NoError(t, os.WriteFile(path, make([]byte, 1024), 0o600)) })
 	o := image.Options{Cache: t.TempDir()}
-	found, err := keepNewest(t.Context(), dir, "", o)
+	found, err := importNewest(t.Context(), dir, "", o)
 	require.NoError(t, err)
 	require.Equal(t, "v9", found.Version)
 	require.Equal(t, digests["v9"], found.Digest)
 	require.Equal(t, "site:"+digests["v9"], found.Source)
-	_, whole := image.OpenHeld(o.Cache).Image(found.Digest)
+	_, whole := image.OpenBlobStore(o.Cache).HasImage(found.Digest)
 	require.True(t, whole, "the stick may be taken out")
 
-	found, err = keepNewest(t.Context(), dir, digests["v9"][len("sha256:"):], o)
+	found, err = importNewest(t.Context(), dir, digests["v9"][len("sha256:"):], o)
 	require.NoError(t, err)
 	require.Empty(t, found, "this machine runs it")
 
 	o.Key, err = os.ReadFile("../../upgrade/image/testdata/cosign/ec.pub")
 	require.NoError(t, err)
-	_, err = keepNewest(t.Context(), dir, "", o)
+	_, err = importNewest(t.Context(), dir, "", o)
 	require.ErrorIs(t, err, image.ErrUnsigned)
 
 	// What is newer hides nothing, and is not even unpacked.
@@ -59,7 +59,7 @@ func TestTheNewestImageOfAStickIsOffered(t *testing.T) {
 	put("packed.tar", 0, func(path string) {
 		require.NoError(t, exec.CommandContext(t.Context(), "sh", "-c", `gzip <"$0" >"$1"`, filepath.Join(dir, "box-v8.tar"), path).Run())
 	})
-	found, err = keepNewest(t.Context(), dir, "", o)
+	found, err = importNewest(t.Context(), dir, "", o)
 	require.NoError(t, err)
 	require.Equal(t, "v9", found.Version)
 	require.Equal(t, digests["v9"], found.Digest)

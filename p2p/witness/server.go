@@ -41,8 +41,8 @@ const maxConnections = 512
 // Disks helps machines on the witness's own link to open their disks (upgrade/unlock.Helper). Only the two of them
 // understand what a machine says of itself, and what the answer to that is.
 type Disks interface {
-	Help(name string, machine []byte) (self []byte, err error)
-	Drop(name string) error
+	Register(name string, machine []byte) (self []byte, err error)
+	Revoke(name string) error
 	Serve(ctx context.Context, log *slog.Logger) error
 }
 
@@ -155,7 +155,7 @@ func (s *Server) answer(q request, name string) (answer any, err error) {
 	case q.Disk != nil && s.Disks == nil:
 		return nil, ErrNoDisks
 	case q.Disk != nil:
-		self, err := s.Disks.Help(name, q.Disk)
+		self, err := s.Disks.Register(name, q.Disk)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", errHelp, err)
 		}
@@ -165,7 +165,7 @@ func (s *Server) answer(q request, name string) (answer any, err error) {
 	case q.Drop:
 		err := s.Keeper.Drop(name)
 		if s.Disks != nil {
-			err = errors.Join(err, s.Disks.Drop(name))
+			err = errors.Join(err, s.Disks.Revoke(name))
 		}
 		return Answer{}, err
 	case q.Question != nil:

@@ -133,7 +133,7 @@ type disks struct {
 	helped map[string]string
 }
 
-func (d *disks) Help(name string, machine []byte) ([]byte, error) {
+func (d *disks) Register(name string, machine []byte) ([]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if string(machine) == `"stranger"` {
@@ -143,7 +143,7 @@ func (d *disks) Help(name string, machine []byte) ([]byte, error) {
 	return []byte(`"the witness"`), nil
 }
 
-func (d *disks) Drop(name string) error {
+func (d *disks) Revoke(name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.helped, name)

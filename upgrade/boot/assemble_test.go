@@ -39,7 +39,7 @@ func inNamespace(t *testing.T, test func()) {
 func newInitramfs(t *testing.T) *initramfs {
 	t.Helper()
 	root := t.TempDir()
-	for _, m := range append([]string{sysroot, stateMount}, moved...) {
+	for _, m := range append([]string{sysroot, stateMount}, kernelMounts...) {
 		require.NoError(t, os.MkdirAll(root+m, 0o755))
 	}
 	require.NoError(t, mount("proc", root+"/proc", "proc", ""))
@@ -57,7 +57,7 @@ func newInitramfs(t *testing.T) *initramfs {
 	require.NoError(t, os.WriteFile(image+"/etc/ssh/sshd_config", []byte("of the image"), 0o600))
 	require.NoError(t, os.WriteFile(image+"/usr/lib/systemd/systemd", []byte("\x7fELF"), 0o755))
 	require.NoError(t, os.Mkdir(state+"/cOS", 0o755))
-	command(t, "mkfs.ext4", "-q", "-O", "^has_journal", "-m", "0", "-d", image, state+"/cOS/active.img", "8M")
+	runCommand(t, "mkfs.ext4", "-q", "-O", "^has_journal", "-m", "0", "-d", image, state+"/cOS/active.img", "8M")
 	return &initramfs{t: t, machine: newMachine(root, &console{}, nil), devices: map[string]string{
 		labelState: loopDevice(t, labelState, "-d", state), labelOEM: loopDevice(t, labelOEM),
 		labelPersistent: loopDevice(t, labelPersistent),
@@ -67,9 +67,9 @@ func newInitramfs(t *testing.T) *initramfs {
 func loopDevice(t *testing.T, label string, args ...string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), label)
-	command(t, "mkfs.ext4", append(append([]string{"-q", "-L", label}, args...), file, "24M")...)
-	loop := command(t, "losetup", "-f", "--show", file)
-	t.Cleanup(func() { command(t, "losetup", "-d", loop) })
+	runCommand(t, "mkfs.ext4", append(append([]string{"-q", "-L", label}, args...), file, "24M")...)
+	loop := runCommand(t, "losetup", "-f", "--show", file)
+	t.Cleanup(func() { runCommand(t, "losetup", "-d", loop) })
 	return loop
 }
 
@@ -84,16 +84,16 @@ func (i *initramfs) read(p string) string {
 
 func (i *initramfs) boot(slot string, layout ...[]byte) error {
 	i.t.Helper()
-	return i.follow("root=LABEL=COS_STATE cos-img/filename=/cOS/active.img muster.slot="+slot, layout...)
+	return i.runPlan("root=LABEL=COS_STATE cos-img/filename=/cOS/active.img muster.slot="+slot, layout...)
 }
 
-// follow does all of a plan.
-func (i *initramfs) follow(commandLine string, layout ...[]byte) error {
+// runPlan does all of a plan.
+func (i *initramfs) runPlan(commandLine string, layout ...[]byte) error {
 	i.t.Helper()
 	steps, err := Plan(Input{CommandLine: commandLine, Layout: layout, Devices: i.devices, Secrets: i.secrets})
 	require.NoError(i.t, err)
 	for _, s := range steps {
-		if err := i.machine.do(s); err != nil {
+		if err := i.machine.runStep(s); err != nil {
 			return err
 		}
 	}
@@ -180,11 +180,11 @@ func TestRecoveryLeavesWhatPersistsAlone(t *testing.T) {
 }
 
 func TestALiveSystemRunsFromMemoryAndTouchesNoDisk(t *testing.T) {
-	onNetwork(t, func(server string, card Card) {
+	withNetwork(t, func(server string, nic NIC) {
 		i := newInitramfs(t)
 		serve(t, server, http.FileServer(http.Dir(i.state)))
-		require.NoError(t, i.follow("root=http://"+server+"/cOS/active.img muster.slot=live BOOTIF=01-"+
-			strings.ReplaceAll(card.MAC, ":", "-")+" ip="+card.Address.Addr().String()+":::255.255.255.0",
+		require.NoError(t, i.runPlan("root=http://"+server+"/cOS/active.img muster.slot=live BOOTIF=01-"+
+			strings.ReplaceAll(nic.MAC, ":", "-")+" ip="+nic.Address.Addr().String()+":::255.255.255.0",
 			[]byte("VOLUMES=LABEL=COS_STATE:/srv/disk")))
 		require.Empty(t, withoutStages(i.report().Problems))
 		require.Equal(t, "of the image", i.read("/sysroot/etc/ssh/sshd_config"))

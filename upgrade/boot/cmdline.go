@@ -30,7 +30,7 @@ type CommandLine struct {
 	FS    string // UUID of that file system, as far as the boot loader knew it: labels may be there twice
 	File  string // the slot file in it, absolute
 	URL   string // where the slot file is fetched from, into memory; empty when it is on a device
-	Card  Card   // the network card for URL
+	NIC   NIC    // the network card for URL
 	Slot  string // active, passive, recovery or live
 	Image string // id of the image, empty when the boot loader gave none
 	Reset bool   // persistent state is to be wiped
@@ -45,7 +45,7 @@ func (c CommandLine) inMemory() bool { return c.Label == "" && c.URL == "" }
 // counts, as for the kernel.
 func ParseCommandLine(line string) (CommandLine, error) {
 	values := map[string]string{}
-	for _, word := range words(line) {
+	for _, word := range splitWords(line) {
 		if word == "--" {
 			break // the rest is for init
 		}
@@ -99,7 +99,7 @@ func fromNetwork(c CommandLine, values map[string]string) (CommandLine, error) {
 	c.URL, c.File = values["root"], liveFile
 	_, _, err := splitURL(c.URL)
 	if err == nil {
-		c.Card, err = parseCard(values["BOOTIF"], values["ip"])
+		c.NIC, err = parseNIC(values["BOOTIF"], values["ip"])
 	}
 	if err != nil {
 		return CommandLine{}, fmt.Errorf("%w: %w", ErrCommandLine, err)
@@ -107,8 +107,8 @@ func fromNetwork(c CommandLine, values map[string]string) (CommandLine, error) {
 	return c, nil
 }
 
-// words splits as the kernel does: at white space that is not in double quotes.
-func words(line string) []string {
+// splitWords splits as the kernel does: at white space that is not in double quotes.
+func splitWords(line string) []string {
 	var all []string
 	var word strings.Builder
 	quoted, started := false, false

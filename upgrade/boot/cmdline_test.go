@@ -53,7 +53,7 @@ func TestCommandLines(t *testing.T) {
 		"a live system from the network": {
 			line: network + "ip=192.0.2.7::192.0.2.1:255.255.255.0::: BOOTIF=01-52-54-00-12-AB-cd",
 			want: CommandLine{
-				URL: "http://192.0.2.1:8080/a/live.img", File: "/cOS/live.img", Slot: "live", Card: Card{
+				URL: "http://192.0.2.1:8080/a/live.img", File: "/cOS/live.img", Slot: "live", NIC: NIC{
 					MAC:     "52:54:00:12:ab:cd",
 					Address: netip.MustParsePrefix("192.0.2.7/24"), Gateway: netip.MustParseAddr("192.0.2.1"),
 				},
@@ -64,7 +64,7 @@ func TestCommandLines(t *testing.T) {
 				"BOOTIF=01-52-54-00-12-ab-cd",
 			want: CommandLine{
 				URL: "http://[fd00::1]/live.img", File: "/cOS/live.img", Slot: "live",
-				Card: Card{MAC: "52:54:00:12:ab:cd", Address: netip.MustParsePrefix("192.0.2.7/16")},
+				NIC: NIC{MAC: "52:54:00:12:ab:cd", Address: netip.MustParsePrefix("192.0.2.7/16")},
 			},
 		},
 		"a disk's slot from the network": {

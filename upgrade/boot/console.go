@@ -23,8 +23,8 @@ func (c *console) openConsole() {
 	}
 }
 
-// problem notes what went wrong without ending the boot.
-func (c *console) problem(format string, args ...any) {
+// addProblem notes what went wrong without ending the boot.
+func (c *console) addProblem(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	c.logf("problem: %s", text)
 	c.problems = append(c.problems, text)
@@ -47,9 +47,9 @@ func (c *console) logf(format string, args ...any) {
 	}
 }
 
-// tell is for a person whom the machine waits for: it also shows on the consoles that logf does not write to, as a screen
+// notify is for a person whom the machine waits for: it also shows on the consoles that logf does not write to, as a screen
 // beside a serial line.
-func (c *console) tell(text string) {
+func (c *console) notify(text string) {
 	if c.kmsg == nil {
 		c.logf("%s", text)
 		return

@@ -5,13 +5,13 @@ import (
 	"io"
 )
 
-// cpio writes the newc format (Documentation/driver-api/early-userspace/buffer-format.rst), all of it root's and
+// cpioWriter writes the newc format (Documentation/driver-api/early-userspace/buffer-format.rst), all of it root's and
 // of 1970. Go's standard library has none, and the kernel wants nothing but this.
-type cpio struct {
-	w     io.Writer
-	err   error
-	inode int
-	at    int
+type cpioWriter struct {
+	w      io.Writer
+	err    error
+	inode  int
+	offset int
 }
 
 const (
@@ -20,21 +20,23 @@ const (
 	cpioDevice = 0o020000
 )
 
-func (c *cpio) dir(name string) { c.entry(name, cpioDir|0o755, nil, 0, 0) }
+func (c *cpioWriter) dir(name string) { c.entry(name, cpioDir|0o755, nil, 0, 0) }
 
-func (c *cpio) file(name string, mode int, data []byte) { c.entry(name, cpioFile|mode, data, 0, 0) }
+func (c *cpioWriter) file(name string, mode int, data []byte) {
+	c.entry(name, cpioFile|mode, data, 0, 0)
+}
 
-func (c *cpio) device(name string, mode, major, minor int) {
+func (c *cpioWriter) device(name string, mode, major, minor int) {
 	c.entry(name, cpioDevice|mode, nil, major, minor)
 }
 
-// end must be called last; the error of the first call that failed is in err.
-func (c *cpio) end() {
+// finish must be called last; the error of the first call that failed is in err.
+func (c *cpioWriter) finish() {
 	c.inode = -1
 	c.entry("TRAILER!!!", 0, nil, 0, 0)
 }
 
-func (c *cpio) entry(name string, mode int, data []byte, major, minor int) {
+func (c *cpioWriter) entry(name string, mode int, data []byte, major, minor int) {
 	c.inode++
 	c.write(fmt.Appendf(nil, "070701%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%s\x00",
 		c.inode, mode, 0, 0, 1, 0, len(data), 0, 0, major, minor, len(name)+1, 0, name))
@@ -43,12 +45,12 @@ func (c *cpio) entry(name string, mode int, data []byte, major, minor int) {
 	c.pad()
 }
 
-func (c *cpio) pad() { c.write(make([]byte, -c.at&3)) }
+func (c *cpioWriter) pad() { c.write(make([]byte, -c.offset&3)) }
 
-func (c *cpio) write(data []byte) {
+func (c *cpioWriter) write(data []byte) {
 	if c.err != nil {
 		return
 	}
 	_, c.err = c.w.Write(data)
-	c.at += len(data)
+	c.offset += len(data)
 }

@@ -37,7 +37,7 @@ func DryRun(args []string, out, errs io.Writer) int {
 		in.Layout = append(in.Layout, data)
 	}
 	if c, err := ParseCommandLine(*line); err == nil { // Plan says what is wrong with it
-		for _, label := range append(labels(c, in.Layout), c.Label) {
+		for _, label := range append(requiredLabels(c, in.Layout), c.Label) {
 			in.Devices[label] = "LABEL=" + label
 		}
 	}

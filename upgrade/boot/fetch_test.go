@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onNetwork runs the test in a network of its own: a card without an address, and the address that a server there has.
-func onNetwork(t *testing.T, test func(server string, card Card)) {
+// withNetwork runs the test in a network of its own: a card without an address, and the address that a server there has.
+func withNetwork(t *testing.T, test func(server string, nic NIC)) {
 	t.Helper()
 	inNamespace(t, func() {
 		require.NoError(t, unix.Unshare(unix.CLONE_NEWNET))
@@ -29,7 +29,7 @@ func onNetwork(t *testing.T, test func(server string, card Card)) {
 		require.NoError(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "card"}, PeerName: "wire"}))
 		link, err := netlink.LinkByName("card")
 		require.NoError(t, err)
-		test("192.0.2.7:8080", Card{
+		test("192.0.2.7:8080", NIC{
 			MAC: link.Attrs().HardwareAddr.String(), Address: netip.MustParsePrefix("192.0.2.7/24"),
 		})
 		link, err = netlink.LinkByName("card")
@@ -57,27 +57,27 @@ func serve(t *testing.T, address string, handler http.Handler) {
 	})
 }
 
-// version is a file as a server has it.
-type version struct {
+// fileVersion is a file as a server has it.
+type fileVersion struct {
 	name string
 	data []byte
 }
 
-func newVersion(name string, seed uint64) version {
+func newFileVersion(name string, seed uint64) fileVersion {
 	data := make([]byte, 3<<20)
 	random := rand.NewChaCha8([32]byte{byte(seed)})
 	_, _ = random.Read(data[:1<<20]) // never fails
 	_, _ = random.Read(data[2<<20:]) // what lies between is empty
-	return version{name, data}
+	return fileVersion{name, data}
 }
 
-// cutOff ends an answer after so many bytes.
-type cutOff struct {
+// truncatingWriter ends an answer after so many bytes.
+type truncatingWriter struct {
 	http.ResponseWriter
 	left int
 }
 
-func (c *cutOff) Write(data []byte) (int, error) {
+func (c *truncatingWriter) Write(data []byte) (int, error) {
 	if c.left -= len(data); c.left < 0 {
 		panic(http.ErrAbortHandler)
 	}
@@ -85,10 +85,10 @@ func (c *cutOff) Write(data []byte) (int, error) {
 }
 
 func TestASlotFileIsFetchedWhateverTheServerDoes(t *testing.T) {
-	first, second := newVersion("first", 1), newVersion("second", 2)
+	first, second := newFileVersion("first", 1), newFileVersion("second", 2)
 	for name, test := range map[string]struct {
 		answers []string // one after the other; the last one stays
-		want    version
+		want    fileVersion
 		ranges  int // how often the server was asked for the rest
 	}{
 		"at once":                     {[]string{"first"}, first, 0},
@@ -98,19 +98,19 @@ func TestASlotFileIsFetchedWhateverTheServerDoes(t *testing.T) {
 		"a server that tells nothing": {[]string{"nameless cut", "nameless"}, first, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onNetwork(t, func(server string, card Card) {
-				asked, ranges := 0, 0
+			withNetwork(t, func(server string, nic NIC) {
+				searched, ranges := 0, 0
 				serve(t, server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					answer := test.answers[min(asked, len(test.answers)-1)]
-					asked++
+					resp := test.answers[min(searched, len(test.answers)-1)]
+					searched++
 					if r.Header.Get("Range") != "" {
 						ranges++
 					}
 					var file string
 					var cut string
-					_, _ = fmt.Sscan(answer, &file, &cut)
+					_, _ = fmt.Sscan(resp, &file, &cut)
 					if cut != "" {
-						w = &cutOff{w, 1 << 20}
+						w = &truncatingWriter{w, 1 << 20}
 					}
 					content := first
 					switch file {
@@ -127,15 +127,15 @@ func TestASlotFileIsFetchedWhateverTheServerDoes(t *testing.T) {
 				}))
 				m := newMachine(t.TempDir(), &console{}, nil)
 				target := m.path("/cOS/live.img")
-				require.NoError(t, m.fetch("http://"+server+"/live.img", target, card))
+				require.NoError(t, m.fetch("http://"+server+"/live.img", target, nic))
 				got, err := os.ReadFile(target)
 				require.NoError(t, err)
 				require.True(t, bytes.Equal(test.want.data, got))
 				require.Equal(t, test.ranges, ranges)
-				require.Equal(t, len(test.answers), asked)
+				require.Equal(t, len(test.answers), searched)
 				info, err := os.Stat(target)
 				require.NoError(t, err)
-				require.LessOrEqual(t, info.Sys().(*syscall.Stat_t).Blocks*512, int64(2<<20+fetchPiece*2),
+				require.LessOrEqual(t, info.Sys().(*syscall.Stat_t).Blocks*512, int64(2<<20+fetchChunkSize*2),
 					"what is empty takes no memory")
 				require.Empty(t, m.problems)
 			})
@@ -144,7 +144,7 @@ func TestASlotFileIsFetchedWhateverTheServerDoes(t *testing.T) {
 }
 
 func TestAnImageThatDoesNotFitIsNotFetched(t *testing.T) {
-	onNetwork(t, func(server string, card Card) {
+	withNetwork(t, func(server string, nic NIC) {
 		serve(t, server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(make([]byte, 100<<20)))
 		}))
@@ -152,13 +152,13 @@ func TestAnImageThatDoesNotFitIsNotFetched(t *testing.T) {
 		require.NoError(t, err)
 		defer file.Close()
 		d := download{
-			console: &console{}, url: "http://" + server + "/live.img", card: card, file: file,
-			memory: func() (int64, error) { return 300 << 20, nil },
+			console: &console{}, url: "http://" + server + "/live.img", nic: nic, file: file,
+			freeMemory: func() (int64, error) { return 300 << 20, nil },
 		}
 		err = d.run()
 		require.ErrorIs(t, err, errNoMemory)
 		require.ErrorContains(t, err, "300 MiB are free, and 356 are needed: 100 for the image and 256 to run it")
-		require.NoError(t, card.down())
+		require.NoError(t, nic.down())
 	})
 	free, err := freeMemory()
 	require.NoError(t, err)
@@ -168,26 +168,26 @@ func TestAnImageThatDoesNotFitIsNotFetched(t *testing.T) {
 // Machines of an office may try the network first, and the laptop that served them may be gone.
 func TestAMachineWithAnotherSystemDoesNotWaitForeverForAServer(t *testing.T) {
 	m := newMachine(t.TempDir(), &console{}, nil)
-	require.False(t, m.devices.havePartitions())
+	require.False(t, m.devices.hasPartitions())
 	partition := m.path("/sys/devices/pci/sda/sda1")
 	require.NoError(t, os.MkdirAll(partition, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(partition, "partition"), []byte("1"), 0o600))
 	require.NoError(t, os.MkdirAll(m.devices.sysfs, 0o755))
 	require.NoError(t, os.Symlink(partition, filepath.Join(m.devices.sysfs, "sda1")))
-	require.True(t, m.devices.havePartitions())
+	require.True(t, m.devices.hasPartitions())
 
-	onNetwork(t, func(server string, card Card) {
-		asked := 0
+	withNetwork(t, func(server string, nic NIC) {
+		searched := 0
 		serve(t, server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			asked++
+			searched++
 			http.NotFound(w, r)
 		}))
 		d := download{
-			console: &console{}, url: "http://" + server + "/live.img", card: card, pause: time.Millisecond,
-			patience: time.Millisecond, other: func() bool { return asked > 1 && m.devices.havePartitions() },
+			console: &console{}, url: "http://" + server + "/live.img", nic: nic, retryInterval: time.Millisecond,
+			timeout: time.Millisecond, hasLocalSystem: func() bool { return searched > 1 && m.devices.hasPartitions() },
 		}
-		require.ErrorIs(t, d.run(), errAway)
-		require.Greater(t, asked, 1)
-		require.NoError(t, card.down())
+		require.ErrorIs(t, d.run(), errServerUnreachable)
+		require.Greater(t, searched, 1)
+		require.NoError(t, nic.down())
 	})
 }

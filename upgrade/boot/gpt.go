@@ -32,8 +32,8 @@ const (
 
 var errGPT = errors.New("no valid partition table")
 
-// growth is what writing a larger last partition takes.
-type growth struct {
+// growPlan is what writing a larger last partition takes.
+type growPlan struct {
 	start, size uint64 // of the partition in bytes, size after growing
 	grown       bool
 	// backup goes to the end of the disk and is synced before primary goes to its front, so that a
@@ -43,40 +43,40 @@ type growth struct {
 }
 
 // planGrowth works out how partition n (from 1) takes the rest of a disk of size bytes. It must be the last one on it.
-func planGrowth(disk io.ReaderAt, size uint64, sector uint64, n int) (growth, error) {
+func planGrowth(disk io.ReaderAt, size uint64, sector uint64, n int) (growPlan, error) {
 	if sector < 512 || sector > 4096 || sector&(sector-1) != 0 || size < 1<<20 {
-		return growth{}, fmt.Errorf("%w: disk of %d bytes, sectors of %d", errGPT, size, sector)
+		return growPlan{}, fmt.Errorf("%w: disk of %d bytes, sectors of %d", errGPT, size, sector)
 	}
 	header := make([]byte, sector)
 	if _, err := disk.ReadAt(header, int64(sector)); err != nil {
-		return growth{}, err
+		return growPlan{}, err
 	}
 	count, entrySize, err := checkHeader(header)
 	if err != nil {
-		return growth{}, err
+		return growPlan{}, err
 	}
 	if n < 1 || n > count {
-		return growth{}, fmt.Errorf("%w: no entry %d", errGPT, n)
+		return growPlan{}, fmt.Errorf("%w: no entry %d", errGPT, n)
 	}
 	tableLBA := binary.LittleEndian.Uint64(header[gptEntriesLBA:])
 	tableSectors := (uint64(count)*uint64(entrySize) + sector - 1) / sector
 	total := size / sector
 	if tableLBA < 2 || tableLBA > gptTableMax || tableSectors+2 > total-tableLBA {
-		return growth{}, fmt.Errorf("%w: entries at sector %d", errGPT, tableLBA)
+		return growPlan{}, fmt.Errorf("%w: entries at sector %d", errGPT, tableLBA)
 	}
 	entries := make([]byte, count*entrySize)
 	if _, err := disk.ReadAt(entries, int64(tableLBA*sector)); err != nil {
-		return growth{}, err
+		return growPlan{}, err
 	}
 	if crc32.ChecksumIEEE(entries) != binary.LittleEndian.Uint32(header[gptEntriesCRC:]) {
-		return growth{}, fmt.Errorf("%w: checksum of the entries", errGPT)
+		return growPlan{}, fmt.Errorf("%w: checksum of the entries", errGPT)
 	}
 	entry := entries[(n-1)*entrySize : n*entrySize]
 	first, last := binary.LittleEndian.Uint64(entry[gptEntryFirst:]), binary.LittleEndian.Uint64(entry[gptEntryLast:])
 	if bytes.Equal(entry[:16], make([]byte, 16)) || first == 0 || last < first || last >= total {
-		return growth{}, fmt.Errorf("%w: partition %d is %d to %d", errGPT, n, first, last)
+		return growPlan{}, fmt.Errorf("%w: partition %d is %d to %d", errGPT, n, first, last)
 	}
-	g := growth{start: first * sector, size: (last - first + 1) * sector}
+	g := growPlan{start: first * sector, size: (last - first + 1) * sector}
 	for i := range count {
 		if binary.LittleEndian.Uint64(entries[i*entrySize+gptEntryFirst:]) > last {
 			return g, nil // something lies behind it
@@ -105,7 +105,7 @@ func planGrowth(disk io.ReaderAt, size uint64, sector uint64, n int) (growth, er
 	g.primary = make([]byte, (tableLBA+tableSectors-1)*sector)
 	g.primaryAt = int64(sector)
 	if _, err := disk.ReadAt(g.primary, g.primaryAt); err != nil {
-		return growth{}, err
+		return growPlan{}, err
 	}
 	copy(g.primary, primary)
 	copy(g.primary[(tableLBA-1)*sector:], padded)

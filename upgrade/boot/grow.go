@@ -23,16 +23,16 @@ const (
 // grow makes the partition the rest of its disk, in the table and in the kernel. Done twice it does nothing.
 func (m *machine) grow(device string) error {
 	name := filepath.Base(device)
-	number, err := sysNumber(name, "partition")
+	number, err := readSysfsUint(name, "partition")
 	if err != nil {
 		return nil //nolint:nilerr // a whole disk has no partition table to write
 	}
 	parent := m.devices.disk(device)
-	sectors, err := sysNumber(parent, "size")
+	sectors, err := readSysfsUint(parent, "size")
 	if err != nil {
 		return err
 	}
-	logical, err := sysNumber(parent, "queue/logical_block_size")
+	logical, err := readSysfsUint(parent, "queue/logical_block_size")
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (m *machine) grow(device string) error {
 			return fmt.Errorf("write the partition table of %s: %w", parent, err)
 		}
 	}
-	if now, err := sysNumber(name, "size"); err == nil && now*512 >= g.size {
+	if now, err := readSysfsUint(name, "size"); err == nil && now*512 >= g.size {
 		return nil
 	}
 	if err := resizePartition(f, int32(number), g); err != nil {
@@ -60,7 +60,7 @@ func (m *machine) grow(device string) error {
 	return nil
 }
 
-func (g growth) write(f *os.File) error {
+func (g growPlan) write(f *os.File) error {
 	if _, err := f.WriteAt(g.backup, g.backupAt); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (g growth) write(f *os.File) error {
 }
 
 // resizePartition needs no rereading of the table, which fails while another partition is mounted.
-func resizePartition(disk *os.File, number int32, g growth) error {
+func resizePartition(disk *os.File, number int32, g growPlan) error {
 	part := unix.BlkpgPartition{Start: int64(g.start), Length: int64(g.size), Pno: number}
 	arg := unix.BlkpgIoctlArg{
 		Op: blkpgResizePartition, Datalen: int32(unsafe.Sizeof(part)), Data: (*byte)(unsafe.Pointer(&part)),
@@ -97,8 +97,8 @@ func (m *machine) resize(device, target string) error {
 	if err != nil || !ok {
 		return errors.Join(err, fmt.Errorf("%s: %w", device, errFileSystem))
 	}
-	blocks := uint64(size) / s.block
-	if blocks <= s.blocks || (blocks-s.blocks)*s.block < gptSlack {
+	blocks := uint64(size) / s.blockSize
+	if blocks <= s.blocks || (blocks-s.blocks)*s.blockSize < gptSlack {
 		return nil
 	}
 	dir, err := os.Open(target)
@@ -108,16 +108,16 @@ func (m *machine) resize(device, target string) error {
 	defer dir.Close()
 	for now := s.blocks; now < blocks; {
 		m.watchdog.ping()
-		now = min(blocks, now+growStep/s.block)
+		now = min(blocks, now+growStep/s.blockSize)
 		if _, _, e := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), ext4IOCResize, uintptr(unsafe.Pointer(&now))); e != 0 {
 			return fmt.Errorf("grow the file system on %s to %d blocks: %w", device, now, e)
 		}
 	}
-	m.logf("%s: %d MiB", device, blocks*s.block>>20)
+	m.logf("%s: %d MiB", device, blocks*s.blockSize>>20)
 	return nil
 }
 
-func sysNumber(device, attribute string) (uint64, error) {
+func readSysfsUint(device, attribute string) (uint64, error) {
 	data, err := os.ReadFile(filepath.Join("/sys/class/block", device, attribute))
 	if err != nil {
 		return 0, err

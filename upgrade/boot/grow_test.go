@@ -22,7 +22,7 @@ func newDisk(t *testing.T, size int64) *os.File {
 	name := filepath.Join(t.TempDir(), "disk")
 	require.NoError(t, os.WriteFile(name, nil, 0o600))
 	require.NoError(t, os.Truncate(name, 32*mib))
-	command(t, "sgdisk", "-a", "2048", "-n", "1:2048:+4M", "-n", "6:0:+20M", "-c", "6:persistent", name)
+	runCommand(t, "sgdisk", "-a", "2048", "-n", "1:2048:+4M", "-n", "6:0:+20M", "-c", "6:persistent", name)
 	require.NoError(t, os.Truncate(name, size))
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
 	require.NoError(t, err)
@@ -30,7 +30,7 @@ func newDisk(t *testing.T, size int64) *os.File {
 	return f
 }
 
-func command(t *testing.T, name string, args ...string) string {
+func runCommand(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	require.NoError(t, err, "%s %v: %s", name, args, out)
@@ -43,9 +43,9 @@ func TestTheLastPartitionGrowsToTheDisk(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, g.grown)
 	require.NoError(t, g.write(f))
-	require.Contains(t, command(t, "sgdisk", "-v", f.Name()), "No problems found")
-	require.Contains(t, command(t, "sgdisk", "-i", "6", f.Name()), "Partition name: 'persistent'")
-	require.Contains(t, command(t, "sgdisk", "-i", "6", f.Name()),
+	require.Contains(t, runCommand(t, "sgdisk", "-v", f.Name()), "No problems found")
+	require.Contains(t, runCommand(t, "sgdisk", "-i", "6", f.Name()), "Partition name: 'persistent'")
+	require.Contains(t, runCommand(t, "sgdisk", "-i", "6", f.Name()),
 		fmt.Sprintf("Partition size: %d sectors", g.size/512))
 	require.EqualValues(t, 5*mib, g.start)
 	require.EqualValues(t, 94*mib, g.size, "aligned to a MiB, before the backup of the table")
@@ -74,7 +74,7 @@ func TestAPowerCutWhileGrowingLeavesATable(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, g, again, "the next boot goes on as if nothing had happened")
 	require.NoError(t, again.write(f))
-	require.Contains(t, command(t, "sgdisk", "-v", f.Name()), "No problems found")
+	require.Contains(t, runCommand(t, "sgdisk", "-v", f.Name()), "No problems found")
 }
 
 func TestADamagedTableIsLeftAlone(t *testing.T) {
@@ -116,22 +116,22 @@ func FuzzPlanGrowth(f *testing.F) {
 // This kernel reads no partition table; partx tells it of the partitions, as the kernel of an image would know them.
 func TestAFileSystemGrowsWithItsPartition(t *testing.T) {
 	f := newDisk(t, 32*mib)
-	command(t, "mkfs.ext4", "-q", "-L", labelPersistent, "-E", fmt.Sprintf("offset=%d", 5*mib), f.Name(), "20M")
+	runCommand(t, "mkfs.ext4", "-q", "-L", labelPersistent, "-E", fmt.Sprintf("offset=%d", 5*mib), f.Name(), "20M")
 	require.NoError(t, f.Truncate(300*mib))
-	loop := command(t, "losetup", "-f", "--show", f.Name())
-	t.Cleanup(func() { command(t, "losetup", "-d", loop) })
+	loop := runCommand(t, "losetup", "-f", "--show", f.Name())
+	t.Cleanup(func() { runCommand(t, "losetup", "-d", loop) })
 	// a killed run leaves its partitions to the next holder of the loop device
-	command(t, "partx", "-d", "--nr", "1:128", loop)
-	command(t, "partx", "-a", loop)
-	t.Cleanup(func() { command(t, "partx", "-d", loop) })
+	runCommand(t, "partx", "-d", "--nr", "1:128", loop)
+	runCommand(t, "partx", "-a", loop)
+	t.Cleanup(func() { runCommand(t, "partx", "-d", loop) })
 	device := loop + "p6"
 	require.Equal(t, labelPersistent, readDevice(device).label)
 	require.Equal(t, filepath.Base(loop), newMachine("", &console{}, nil).devices.disk(device))
 
 	m := newMachine("", &console{}, nil)
 	require.NoError(t, m.grow(device))
-	require.Contains(t, command(t, "sgdisk", "-v", loop), "No problems found")
-	sectors, err := sysNumber(filepath.Base(device), "size")
+	require.Contains(t, runCommand(t, "sgdisk", "-v", loop), "No problems found")
+	sectors, err := readSysfsUint(filepath.Base(device), "size")
 	require.NoError(t, err)
 	require.EqualValues(t, 294*mib/512, sectors)
 

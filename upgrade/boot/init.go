@@ -15,21 +15,21 @@ import (
 )
 
 const (
-	// stateDeadline is how long the slot's disk may take to appear: USB disks take seconds, those behind a RAID
+	// stateTimeout is how long the slot's disk may take to appear: USB disks take seconds, those behind a RAID
 	// controller most of a minute.
-	stateDeadline = 90 * time.Second
-	// volumeDeadline is for each volume of a layout; without one the machine boots all the same.
-	volumeDeadline = 30 * time.Second
-	// otherDeadline is for our other partitions: they are on the same disk and appear with it, or are on one that died.
-	otherDeadline = 5 * time.Second
-	// seedDeadline is for copying what an image has in its persistent paths to a slow card: gigabytes in /opt.
-	seedDeadline = 10 * time.Minute
-	// fatalPause leaves the reason on the screen, and a serial line the time to send it.
-	fatalPause = time.Second
-	// readPause is for a live system and a command line that was typed: no boot loader counts them, and somebody may be
+	stateTimeout = 90 * time.Second
+	// volumeTimeout is for each volume of a layout; without one the machine boots all the same.
+	volumeTimeout = 30 * time.Second
+	// partitionTimeout is for our other partitions: they are on the same disk and appear with it, or are on one that died.
+	partitionTimeout = 5 * time.Second
+	// seedTimeout is for copying what an image has in its persistent paths to a slow card: gigabytes in /opt.
+	seedTimeout = 10 * time.Minute
+	// fatalDelay leaves the reason on the screen, and a serial line the time to send it.
+	fatalDelay = time.Second
+	// interactiveDelay is for a live system and a command line that was typed: no boot loader counts them, and somebody may be
 	// there to read.
-	readPause    = 30 * time.Second
-	syncDeadline = 10 * time.Second
+	interactiveDelay = 30 * time.Second
+	syncTimeout      = 10 * time.Second
 )
 
 // errLive says that what failed is no slot of a disk.
@@ -39,21 +39,21 @@ var errLive = errors.New("the system to install from does not start")
 // console, and the machine reboots for the boot loader to count.
 func Init() {
 	var c console
-	err := guarded(func() error { return start(&c) })
+	err := recoverPanic(func() error { return start(&c) })
 	c.logf("FATAL %v", err)
 	synced := make(chan struct{})
 	go func() {
 		unix.Sync()
 		close(synced)
 	}()
-	pause := fatalPause
+	pause := fatalDelay
 	if errors.Is(err, errLive) || errors.Is(err, ErrCommandLine) {
-		pause = readPause
+		pause = interactiveDelay
 	}
 	<-time.After(pause)
 	select {
 	case <-synced:
-	case <-time.After(syncDeadline): // the disk that failed may never answer
+	case <-time.After(syncTimeout): // the disk that failed may never answer
 	}
 	// A reboot, not a panic: a panic waits for panic=N, which a typed command line may lack.
 	if err := unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART); err != nil {
@@ -62,8 +62,8 @@ func Init() {
 	os.Exit(1) // PID 1 ends: the kernel panics
 }
 
-// guarded makes a reason of a panic: PID 1 that dies hangs a kernel without panic=N.
-func guarded(f func() error) (err error) {
+// recoverPanic makes a reason of a panic: PID 1 that dies hangs a kernel without panic=N.
+func recoverPanic(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("panic: %v: %s", r, debug.Stack())
@@ -88,15 +88,15 @@ func start(c *console) error {
 // machine is one boot.
 type machine struct {
 	*console
-	watchdog *watchdog
-	prefix   string // before every path of a plan; empty but in tests
-	devices  *devices
-	programs *programs
-	damaged  map[string]bool   // devices that are only read
-	unlocked map[string]string // what is on encrypted ones, as a device; empty: nobody gets at it
-	openers  []*opener
-	secrets  bool // /oem shows what is encrypted on COS_OEM
-	report   Report
+	watchdog       *watchdog
+	prefix         string // before every path of a plan; empty but in tests
+	devices        *devices
+	chroot         *chrootRunner
+	damaged        map[string]bool   // devices that are only read
+	unlocked       map[string]string // what is on encrypted ones, as a device; empty: nobody gets at it
+	unlockers      []*unlocker
+	secretsMounted bool // /oem shows what is encrypted on COS_OEM
+	report         Report
 }
 
 func newMachine(prefix string, c *console, w *watchdog) *machine {
@@ -105,7 +105,7 @@ func newMachine(prefix string, c *console, w *watchdog) *machine {
 		devices: &devices{
 			console: c, watchdog: w, sysfs: prefix + sysBlock, probe: readDevice, stuck: map[string]bool{},
 		},
-		programs: &programs{console: c, watchdog: w, root: prefix + sysroot, muster: "/usr/bin/muster"},
+		chroot: &chrootRunner{console: c, watchdog: w, root: prefix + sysroot, muster: "/usr/bin/muster"},
 	}
 }
 
@@ -140,20 +140,20 @@ func (m *machine) assemble(line string) error {
 	}
 	if c.Label != "" {
 		m.devices.optical = c.Slot == SlotLive
-		m.report.StateDevice, err = m.devices.find(wanted{label: c.Label, uuid: c.FS}, stateDeadline)
+		m.report.StateDevice, err = m.devices.find(deviceQuery{label: c.Label, uuid: c.FS}, stateTimeout)
 		if err != nil {
 			return err
 		}
 		in.Devices[c.Label] = m.report.StateDevice
 	}
-	m.findOthers(&in, labels(c, nil))
+	m.findDevices(&in, requiredLabels(c, nil))
 	steps, err := Plan(in)
 	if err != nil {
 		return err
 	}
 	done := 0
 	for i, s := range steps {
-		if err := m.do(s); err != nil {
+		if err := m.runStep(s); err != nil {
 			return err
 		}
 		if s.Op == OpStage {
@@ -162,37 +162,37 @@ func (m *machine) assemble(line string) error {
 		}
 	}
 	if in.Layout, err = m.readLayout(); err != nil {
-		m.problem("read the layout: %v", err)
+		m.addProblem("read the layout: %v", err)
 	}
-	m.findOthers(&in, labels(c, in.Layout))
+	m.findDevices(&in, requiredLabels(c, in.Layout))
 	if steps, err = Plan(in); err != nil {
 		return err
 	}
 	for _, s := range steps[done:] {
-		if err := m.do(s); err != nil {
+		if err := m.runStep(s); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// findOthers looks for file systems that were not looked for yet.
-func (m *machine) findOthers(in *Input, labels []string) {
+// findDevices looks for file systems that were not looked for yet.
+func (m *machine) findDevices(in *Input, labels []string) {
 	for _, label := range labels {
-		if _, asked := in.Devices[label]; asked {
+		if _, searched := in.Devices[label]; searched {
 			continue
 		}
-		deadline := otherDeadline
+		deadline := partitionTimeout
 		if label != labelOEM && label != labelPersistent {
-			deadline = volumeDeadline // on any disk
+			deadline = volumeTimeout // on any disk
 		}
-		device, err := m.devices.find(wanted{label: label, near: m.report.StateDevice}, deadline)
+		device, err := m.devices.find(deviceQuery{label: label, sibling: m.report.StateDevice}, deadline)
 		if err != nil {
 			m.logf("%v", err)
 		}
 		in.Devices[label] = device
 		if label == labelOEM && device != "" {
-			in.Secrets = m.devices.superblock(device).folders
+			in.Secrets = m.devices.superblock(device).fscrypt
 		}
 	}
 }
@@ -209,11 +209,11 @@ func (m *machine) readLayout() ([][]byte, error) {
 	return all, nil
 }
 
-// do does a step, or what the plan has in its place.
-func (m *machine) do(s Step) error {
+// runStep does a step, or what the plan has in its place.
+func (m *machine) runStep(s Step) error {
 	m.watchdog.ping()
 	start := time.Now()
-	err := m.try(s)
+	err := m.execute(s)
 	if took := time.Since(start); took > time.Second {
 		m.logf("%s took %.1f s", string(s.Op)+" "+cmp.Or(s.Target, s.Source), took.Seconds())
 	}
@@ -225,16 +225,16 @@ func (m *machine) do(s Step) error {
 	case !s.Optional:
 		return fmt.Errorf("%s: %w", s.Op, err)
 	}
-	m.problem("%s: %v", s.Op, err)
-	for _, i := range s.Instead {
-		if err := m.do(i); err != nil {
+	m.addProblem("%s: %v", s.Op, err)
+	for _, i := range s.Fallback {
+		if err := m.runStep(i); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *machine) try(s Step) error {
+func (m *machine) execute(s Step) error {
 	source, target := m.path(s.Source), m.path(s.Target)
 	switch s.Op {
 	case OpMount:
@@ -251,13 +251,13 @@ func (m *machine) try(s Step) error {
 		}
 		return mount(source, target, s.Type, s.Options)
 	case OpFetch:
-		return m.fetch(s.Source, target, s.Card)
-	case OpGather:
-		return m.watchdog.during(seedDeadline, func() error { return gather(source, target) })
+		return m.fetch(s.Source, target, s.NIC)
+	case OpJoin:
+		return m.watchdog.keepAlive(seedTimeout, func() error { return joinChunks(source, target) })
 	case OpLoop:
 		return mountLoop(source, target)
-	case OpSame:
-		return sameImage(target, s.Options)
+	case OpVerifyID:
+		return verifyImageID(target, s.Options)
 	case OpMove:
 		return moveMount(source, target)
 	case OpCheck:
@@ -265,7 +265,7 @@ func (m *machine) try(s Step) error {
 		if err != nil {
 			return nil //nolint:nilerr // the mount says so
 		}
-		err = m.programs.check(device)
+		err = m.chroot.fsck(device)
 		if errors.Is(err, errDamaged) {
 			m.damaged[s.Source] = true
 		}
@@ -273,9 +273,9 @@ func (m *machine) try(s Step) error {
 	case OpGrow:
 		return m.grow(s.Source)
 	case OpUnlock:
-		return m.unlock(s.Source, s.Options == encryptNew)
+		return m.unlock(s.Source, s.Options == optionEncrypt)
 	case OpSecrets:
-		return m.showSecrets(target, s.Options)
+		return m.openSecrets(target, s.Options)
 	case OpResize:
 		device, err := m.device(s.Source)
 		if err != nil {
@@ -283,26 +283,26 @@ func (m *machine) try(s Step) error {
 		}
 		return m.resize(device, target)
 	case OpStage:
-		return m.programs.stage(s.Target)
+		return m.chroot.runStage(s.Target)
 	case OpOverlay:
 		return mountOverlay(target, source)
 	case OpCopy:
 		return CopyAll(source, target)
 	case OpSeed:
-		return m.watchdog.during(seedDeadline, func() error { return seed(source, target, s.Paths) })
+		return m.watchdog.keepAlive(seedTimeout, func() error { return seed(source, target, s.Paths) })
 	case OpBind:
 		return bind(source, target)
-	case OpID:
-		return persistID(source, m.path(s.Paths[0]), target)
+	case OpMachineID:
+		return persistMachineID(source, m.path(s.Paths[0]), target)
 	case OpWrite:
 		return writeFile(target, []byte(s.Options))
-	case OpLeave:
-		return leaveMounts(source, target)
+	case OpWriteUtab:
+		return writeUtab(source, target)
 	case OpReport:
 		m.report.Problems = m.problems
 		return m.report.write(target)
 	case OpProblem:
-		m.problem("%s", s.Options)
+		m.addProblem("%s", s.Options)
 		return nil
 	}
 	return fmt.Errorf("unknown step %q", s.Op)

@@ -71,7 +71,7 @@ func WriteInitrd(w io.Writer, o InitrdOptions) error {
 	if names == nil {
 		names = DefaultModules
 	}
-	err = writeArchive(w, true, func(archive *cpio) error {
+	err = writeArchive(w, true, func(archive *cpioWriter) error {
 		for _, d := range []string{"dev", "proc", "run", "sys", "sysroot"} {
 			archive.dir(d)
 		}
@@ -91,7 +91,7 @@ func WriteInitrd(w io.Writer, o InitrdOptions) error {
 func WriteNetworkInitrd(w io.Writer, root string) error {
 	dir, err := modulesDir(root, "")
 	if err == nil {
-		err = writeArchive(w, true, func(archive *cpio) error {
+		err = writeArchive(w, true, func(archive *cpioWriter) error {
 			return addModules(archive, networkList, dir, NetworkModules)
 		})
 	}
@@ -102,7 +102,7 @@ func WriteNetworkInitrd(w io.Writer, root string) error {
 }
 
 // writeArchive packs tightly what is made once and read with every boot.
-func writeArchive(w io.Writer, tight bool, fill func(*cpio) error) error {
+func writeArchive(w io.Writer, tight bool, fill func(*cpioWriter) error) error {
 	options := []zstd.EOption{zstd.WithEncoderLevel(zstd.SpeedDefault)}
 	if tight {
 		options = []zstd.EOption{zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithEncoderConcurrency(1)}
@@ -111,16 +111,16 @@ func writeArchive(w io.Writer, tight bool, fill func(*cpio) error) error {
 	if err != nil {
 		return err
 	}
-	archive := &cpio{w: out}
+	archive := &cpioWriter{w: out}
 	if err := fill(archive); err != nil {
 		return err
 	}
-	archive.end()
+	archive.finish()
 	return errors.Join(archive.err, out.Close())
 }
 
 // addModules adds the modules of those names, all that they need, and the list by which muster-init loads them.
-func addModules(archive *cpio, listFile, dir string, names []string) error {
+func addModules(archive *cpioWriter, listFile, dir string, names []string) error {
 	modules, err := resolveModules(dir, names)
 	if err != nil {
 		return err
@@ -208,8 +208,8 @@ func resolveModules(dir string, names []string) ([]string, error) {
 	return ordered, nil
 }
 
-// maxModule bounds what a compressed module unpacks to; the largest of Linux's own have 20 MB.
-const maxModule = 256 << 20
+// maxModuleSize bounds what a compressed module unpacks to; the largest of Linux's own have 20 MB.
+const maxModuleSize = 256 << 20
 
 // readModule returns a module as it was before it was compressed, which most distributions do: the kernel that boots
 // may not be able to unpack it, and the initramfs is compressed as a whole.
@@ -237,10 +237,10 @@ func readModule(file string) ([]byte, error) {
 	}
 	var data []byte
 	if err == nil {
-		data, err = io.ReadAll(io.LimitReader(plain, maxModule+1))
+		data, err = io.ReadAll(io.LimitReader(plain, maxModuleSize+1))
 	}
-	if err == nil && len(data) > maxModule {
-		err = fmt.Errorf("more than %d bytes", maxModule)
+	if err == nil && len(data) > maxModuleSize {
+		err = fmt.Errorf("more than %d bytes", maxModuleSize)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("module %s: %w", file, err)

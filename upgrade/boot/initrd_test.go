@@ -50,10 +50,10 @@ func TestAnInitrdIsWhatCPIOReads(t *testing.T) {
 		"/modules/virtio_ring.ko", "/modules/virtio.ko", "/modules/virtio_blk.ko", "/modules/crc32c-intel.ko",
 		"/modules/ext4.ko",
 	}, strings.Fields(string(list)))
-	program, err := os.ReadFile(dir + "/init")
+	executable, err := os.ReadFile(dir + "/init")
 	require.NoError(t, err)
-	require.Equal(t, "\x7fELF program", string(program))
-	for _, m := range moved {
+	require.Equal(t, "\x7fELF program", string(executable))
+	for _, m := range kernelMounts {
 		require.DirExists(t, dir+m)
 	}
 	info, err := os.Stat(dir + "/dev/console")

@@ -70,58 +70,58 @@ func NewLayout(files [][]byte) Layout {
 			if i < len(LayoutFiles) {
 				name = LayoutFiles[i]
 			}
-			l.problem("read %s: %v", name, err)
+			l.addProblem("read %s: %v", name, err)
 		}
-		if v := list(env["RW_PATHS"]); len(v) > 0 {
+		if v := splitList(env["RW_PATHS"]); len(v) > 0 {
 			ephemeral = addOrSet(ephemeral, v, i)
 		}
-		if v := list(env["PERSISTENT_STATE_PATHS"]); len(v) > 0 {
+		if v := splitList(env["PERSISTENT_STATE_PATHS"]); len(v) > 0 {
 			persistent = addOrSet(persistent, v, i)
 		}
-		ephemeral = append(slices.Clone(ephemeral), list(env["CUSTOM_EPHEMERAL_MOUNTS"])...)
-		persistent = append(slices.Clone(persistent), list(env["CUSTOM_BIND_MOUNTS"])...)
+		ephemeral = append(slices.Clone(ephemeral), splitList(env["CUSTOM_EPHEMERAL_MOUNTS"])...)
+		persistent = append(slices.Clone(persistent), splitList(env["CUSTOM_BIND_MOUNTS"])...)
 		if v := env["PERSISTENT_STATE_TARGET"]; v != "" {
-			if within(path.Clean(v), pathPersistent) && path.Clean(v) != pathPersistent {
+			if isWithin(path.Clean(v), pathPersistent) && path.Clean(v) != pathPersistent {
 				l.State = path.Clean(v)
 			} else {
-				l.problem("PERSISTENT_STATE_TARGET=%q is not below %s", v, pathPersistent)
+				l.addProblem("PERSISTENT_STATE_TARGET=%q is not below %s", v, pathPersistent)
 			}
 		}
 		if v := env["OVERLAY"]; v != "" {
 			l.setOverlay(v)
 		}
-		for _, v := range list(env["VOLUMES"]) {
+		for _, v := range splitList(env["VOLUMES"]) {
 			l.addVolume(v)
 		}
-		for _, v := range list(env["ENCRYPTED_PARTITIONS"]) {
+		for _, v := range splitList(env["ENCRYPTED_PARTITIONS"]) {
 			if v == labelPersistent {
 				l.Encrypted = true
 			} else {
-				l.problem("%s stays as it is: %s alone can be encrypted", v, labelPersistent)
+				l.addProblem("%s stays as it is: %s alone can be encrypted", v, labelPersistent)
 			}
 		}
 	}
-	l.Ephemeral = l.paths("ephemeral", append(slices.Clone(ephemeral), requiredEphemeral...))
+	l.Ephemeral = l.cleanPaths("ephemeral", append(slices.Clone(ephemeral), requiredEphemeral...))
 	l.Ephemeral = slices.DeleteFunc(l.Ephemeral, func(p string) bool {
-		if within(p, pathPersistent) || within(pathPersistent, p) {
-			l.problem("ephemeral path %s is %s's", p, labelPersistent)
+		if isWithin(p, pathPersistent) || isWithin(pathPersistent, p) {
+			l.addProblem("ephemeral path %s is %s's", p, labelPersistent)
 			return true
 		}
 		return l.isVolume(p)
 	})
-	l.Persistent = l.paths("persistent", append(slices.Clone(persistent), requiredPaths...))
+	l.Persistent = l.cleanPaths("persistent", append(slices.Clone(persistent), requiredPaths...))
 	names := map[string]string{}
 	l.Persistent = slices.DeleteFunc(l.Persistent, func(p string) bool {
 		if other, taken := names[bindName(p)]; taken { // /a/b-c and /a/b/c: one would show the other's files
-			l.problem("persistent path %s is kept under the same name as %s", p, other)
+			l.addProblem("persistent path %s is kept under the same name as %s", p, other)
 			return true
 		}
 		names[bindName(p)] = p
 		if l.isVolume(p) {
 			return true // it persists by itself
 		}
-		if within(l.State, p) { // binding it would hide the state in itself
-			l.problem("persistent path %s holds the state itself", p)
+		if isWithin(l.State, p) { // binding it would hide the state in itself
+			l.addProblem("persistent path %s holds the state itself", p)
 			return true
 		}
 		return false
@@ -129,7 +129,7 @@ func NewLayout(files [][]byte) Layout {
 	return l
 }
 
-func (l *Layout) problem(format string, args ...any) {
+func (l *Layout) addProblem(format string, args ...any) {
 	l.Problems = append(l.Problems, "layout: "+fmt.Sprintf(format, args...))
 }
 
@@ -143,7 +143,7 @@ func (l *Layout) setOverlay(v string) {
 	digits := strings.TrimRight(size, "%kKmMgG")
 	if digits == "" || len(size)-len(digits) > 1 || len(digits) > 12 || strings.Trim(digits, "0123456789") != "" ||
 		strings.Trim(digits, "0") == "" {
-		l.problem("OVERLAY=%q is not tmpfs:SIZE", v)
+		l.addProblem("OVERLAY=%q is not tmpfs:SIZE", v)
 		return
 	}
 	l.Overlay = size
@@ -156,16 +156,16 @@ func (l *Layout) addVolume(v string) {
 		return // /oem is mounted before any layout is read
 	}
 	if !ok || !strings.HasPrefix(v, "LABEL=") || label == "" || len(label) > 16 || strings.Contains(label, "/") {
-		l.problem("volume %q is not LABEL=NAME:PATH", v)
+		l.addProblem("volume %q is not LABEL=NAME:PATH", v)
 		return
 	}
-	cleaned := l.paths("volume", []string{mountpoint})
+	cleaned := l.cleanPaths("volume", []string{mountpoint})
 	if len(cleaned) == 0 {
 		return
 	}
 	volume := Volume{label, cleaned[0]}
 	if label == labelPersistent && volume.Path != pathPersistent {
-		l.problem("%s belongs on %s, not on %s", label, pathPersistent, volume.Path)
+		l.addProblem("%s belongs on %s, not on %s", label, pathPersistent, volume.Path)
 		return
 	}
 	if slices.Contains(l.Volumes, volume) {
@@ -173,27 +173,27 @@ func (l *Layout) addVolume(v string) {
 	}
 	if l.isVolume(volume.Path) || slices.Contains(requiredPaths, volume.Path) ||
 		slices.Contains(requiredEphemeral, volume.Path) {
-		l.problem("volume %s: %s is taken", label, volume.Path)
+		l.addProblem("volume %s: %s is taken", label, volume.Path)
 		return
 	}
 	l.Volumes = append(l.Volumes, volume)
 }
 
-// reserved are mounted by muster-init itself; a mount over them, or over a parent, breaks the boot.
-var reserved = []string{"/proc", "/sys", "/dev", "/run", "/tmp", "/oem", "/usr/lib", "/usr/bin", "/usr/sbin", "/boot"}
+// reservedPaths are mounted by muster-init itself; a mount over them, or over a parent, breaks the boot.
+var reservedPaths = []string{"/proc", "/sys", "/dev", "/run", "/tmp", "/oem", "/usr/lib", "/usr/bin", "/usr/sbin", "/boot"}
 
-// paths returns what can be mounted over, cleaned, parents first, each once.
-func (l *Layout) paths(what string, all []string) []string {
+// cleanPaths returns what can be mounted over, cleaned, parents first, each once.
+func (l *Layout) cleanPaths(what string, all []string) []string {
 	var good []string
 	for _, p := range all {
 		cleaned := path.Clean(p)
 		bad := !path.IsAbs(p) || cleaned == "/" || slices.Contains(strings.Split(p, "/"), "..") ||
-			strings.ContainsFunc(p, unprintable)
-		for _, r := range reserved {
-			bad = bad || within(r, cleaned) || within(cleaned, r)
+			strings.ContainsFunc(p, isUnsafeRune)
+		for _, r := range reservedPaths {
+			bad = bad || isWithin(r, cleaned) || isWithin(cleaned, r)
 		}
 		if bad {
-			l.problem("%s path %q cannot be mounted over", what, p)
+			l.addProblem("%s path %q cannot be mounted over", what, p)
 			continue
 		}
 		good = append(good, cleaned)
@@ -202,13 +202,13 @@ func (l *Layout) paths(what string, all []string) []string {
 	return slices.Compact(good)
 }
 
-// unprintable are the characters that overlayfs's options or a console would take for something else.
-func unprintable(c rune) bool {
+// isUnsafeRune are the characters that overlayfs's options or a console would take for something else.
+func isUnsafeRune(c rune) bool {
 	return c <= ' ' || c == 0x7f || c == ',' || c == ':' || c == '\\' || c == 0xfffd
 }
 
-// within says whether p is dir or lies below it.
-func within(p, dir string) bool {
+// isWithin says whether p is dir or lies below it.
+func isWithin(p, dir string) bool {
 	return p == dir || strings.HasPrefix(p, strings.TrimSuffix(dir, "/")+"/")
 }
 
@@ -219,19 +219,19 @@ func addOrSet(old, v []string, file int) []string {
 	return append(slices.Clone(old), v...)
 }
 
-func list(v string) []string {
+func splitList(v string) []string {
 	return strings.FieldsFunc(v, func(c rune) bool { return c == ' ' || c == '\t' || c == '\n' || c == ',' })
 }
 
-// maxEnv bounds a layout file; stages write a few hundred bytes.
-const maxEnv = 64 << 10
+// maxEnvSize bounds a layout file; stages write a few hundred bytes.
+const maxEnvSize = 64 << 10
 
 // ParseEnv reads KEY=value lines as systemd's EnvironmentFile= and a shell would: comments, `export`, single and double
 // quotes. Lines that are none of this are left out and named in the error, beside what was understood.
 func ParseEnv(data []byte) (map[string]string, error) {
 	env := map[string]string{}
-	if len(data) > maxEnv {
-		return env, fmt.Errorf("%d bytes, more than %d", len(data), maxEnv)
+	if len(data) > maxEnvSize {
+		return env, fmt.Errorf("%d bytes, more than %d", len(data), maxEnvSize)
 	}
 	var bad []string
 	for i, line := range strings.Split(string(data), "\n") {

@@ -17,74 +17,74 @@ import (
 // the slot file in pieces. A cpio archive knows no holes, and a slot file that lay there whole would be in memory twice when it is
 // moved to where a system runs from.
 const (
-	livePieces = "/live/slot"
-	liveConfig = "/live/oem"
-	liveLocal  = "/live/local"
+	liveChunkDir = "/live/slot"
+	liveOEMDir   = "/live/oem"
+	liveLocalDir = "/live/local"
 )
 
 const (
-	// livePiece in bytes is how much of the slot file is in memory twice for a moment.
-	livePiece = 8 << 20
-	// liveBlock in bytes is left out where it is empty.
-	liveBlock = 64 << 10
+	// liveChunkSize in bytes is how much of the slot file is in memory twice for a moment.
+	liveChunkSize = 8 << 20
+	// liveBlockSize in bytes is left out where it is empty.
+	liveBlockSize = 64 << 10
 )
 
 // WriteLive writes the initramfs that a live system needs beside the image's own, to start from [RootInMemory]. It
 // returns how many bytes the slot file takes there.
-func WriteLive(w io.Writer, slot io.ReaderAt, size int64) (takes int64, err error) {
-	err = writeArchive(w, false, func(archive *cpio) error {
+func WriteLive(w io.Writer, slot io.ReaderAt, size int64) (used int64, err error) {
+	err = writeArchive(w, false, func(archive *cpioWriter) error {
 		archive.dir("live")
-		archive.dir(livePieces[1:])
-		block, empty, piece := make([]byte, liveBlock), make([]byte, liveBlock), make([]byte, 0, livePiece)
+		archive.dir(liveChunkDir[1:])
+		block, empty, chunk := make([]byte, liveBlockSize), make([]byte, liveBlockSize), make([]byte, 0, liveChunkSize)
 		var at int64 // of the piece
 		flush := func() {
-			if len(piece) > 0 {
-				archive.file(pieceName(at), 0o600, piece)
-				takes += int64(len(piece))
+			if len(chunk) > 0 {
+				archive.file(chunkName(at), 0o600, chunk)
+				used += int64(len(chunk))
 			}
-			piece = piece[:0]
+			chunk = chunk[:0]
 		}
-		for from := int64(0); from < size && archive.err == nil; from += liveBlock {
-			part := block[:min(liveBlock, size-from)]
+		for from := int64(0); from < size && archive.err == nil; from += liveBlockSize {
+			part := block[:min(liveBlockSize, size-from)]
 			if n, err := slot.ReadAt(part, from); n < len(part) {
 				return fmt.Errorf("read the slot file: %w", err)
 			}
 			isEmpty := bytes.Equal(part, empty[:len(part)])
-			if isEmpty || len(piece)+len(part) > livePiece {
+			if isEmpty || len(chunk)+len(part) > liveChunkSize {
 				flush()
 			}
 			if isEmpty {
 				continue
 			}
-			if len(piece) == 0 {
+			if len(chunk) == 0 {
 				at = from
 			}
-			piece = append(piece, part...)
+			chunk = append(chunk, part...)
 		}
 		flush()
-		archive.file(pieceName(size), 0o600, nil) // an empty one says where the file ends
+		archive.file(chunkName(size), 0o600, nil) // an empty one says where the file ends
 		return nil
 	})
 	if err != nil {
 		return 0, fmt.Errorf("initrd with the system: %w", err)
 	}
-	return takes, nil
+	return used, nil
 }
 
-// pieceName is by the place in the slot file.
-func pieceName(at int64) string { return fmt.Sprintf("%s/%016x", livePieces[1:], at) }
+// chunkName is by the place in the slot file.
+func chunkName(at int64) string { return fmt.Sprintf("%s/%016x", liveChunkDir[1:], at) }
 
 // WriteLiveFiles writes the initramfs with files that a live system gets, by name: oem/FILE is one in /oem, local/FILE one
 // in /usr/local. The installed system gets those of /oem, too.
 func WriteLiveFiles(w io.Writer, files map[string][]byte) error {
-	err := writeArchive(w, false, func(archive *cpio) error {
+	err := writeArchive(w, false, func(archive *cpioWriter) error {
 		made := map[string]bool{}
 		for _, name := range slices.Sorted(maps.Keys(files)) {
 			name := "live/" + name
 			for i, c := range name {
-				if folder := name[:i]; c == '/' && !made[folder] {
-					archive.dir(folder)
-					made[folder] = true
+				if dir := name[:i]; c == '/' && !made[dir] {
+					archive.dir(dir)
+					made[dir] = true
 				}
 			}
 			archive.file(name, 0o600, files[strings.TrimPrefix(name, "live/")])
@@ -97,9 +97,9 @@ func WriteLiveFiles(w io.Writer, files map[string][]byte) error {
 	return nil
 }
 
-// gather makes the slot file of its pieces. Each piece goes as soon as it is there.
-func gather(pieces, target string) (err error) {
-	found, err := os.ReadDir(pieces)
+// joinChunks makes the slot file of its pieces. Each piece goes as soon as it is there.
+func joinChunks(chunks, target string) (err error) {
+	found, err := os.ReadDir(chunks)
 	if err != nil {
 		return fmt.Errorf("the system did not come with the initramfs: %w", err)
 	}
@@ -112,12 +112,12 @@ func gather(pieces, target string) (err error) {
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 	complete := false
-	for _, piece := range found {
-		at, err := strconv.ParseInt(piece.Name(), 16, 64)
+	for _, chunk := range found {
+		at, err := strconv.ParseInt(chunk.Name(), 16, 64)
 		if err != nil {
-			return fmt.Errorf("a piece of the system is called %q", piece.Name())
+			return fmt.Errorf("a piece of the system is called %q", chunk.Name())
 		}
-		name := filepath.Join(pieces, piece.Name())
+		name := filepath.Join(chunks, chunk.Name())
 		data, err := os.ReadFile(name)
 		if err != nil {
 			return err

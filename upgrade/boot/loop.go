@@ -20,7 +20,7 @@ func mountLoop(file, target string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
-	loop, err := Attach(image, os.O_RDONLY, unix.LoopInfo64{Flags: unix.LO_FLAGS_READ_ONLY})
+	loop, err := AttachLoop(image, os.O_RDONLY, unix.LoopInfo64{Flags: unix.LO_FLAGS_READ_ONLY})
 	if err != nil {
 		return fmt.Errorf("loop %s: %w", file, err)
 	}
@@ -33,10 +33,10 @@ func mountLoop(file, target string) error {
 // real disk the kernel uses no direct I/O now.
 const loopSector = 512
 
-// Attach gives the file a loop device, which lets go of it with its last user: whoever has the device open, and its
+// AttachLoop gives the file a loop device, which lets go of it with its last user: whoever has the device open, and its
 // mounts. mode is how the device is opened; info has more flags, and which piece of the file is meant. Direct I/O is
 // used for files on ext4 alone. Another process may take a free device first, then the next is tried.
-func Attach(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
+func AttachLoop(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
 	info.Flags |= unix.LO_FLAGS_AUTOCLEAR
 	// Overlayfs claims direct I/O even where the file system below it has none, and then every read fails.
 	if on := new(unix.Statfs_t); unix.Fstatfs(int(f.Fd()), on) != nil || on.Type != unix.EXT4_SUPER_MAGIC {

@@ -18,7 +18,7 @@ func TestALoopDeviceWithoutANodeGetsOne(t *testing.T) {
 		f, err := os.Open(file)
 		require.NoError(t, err)
 		defer f.Close()
-		loop, err := Attach(f, os.O_RDONLY, unix.LoopInfo64{Flags: unix.LO_FLAGS_READ_ONLY})
+		loop, err := AttachLoop(f, os.O_RDONLY, unix.LoopInfo64{Flags: unix.LO_FLAGS_READ_ONLY})
 		require.NoError(t, err)
 		require.NoError(t, loop.Close())
 	})

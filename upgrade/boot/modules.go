@@ -15,9 +15,9 @@ import (
 // softdog is loaded only where there is no other watchdog.
 const softdog = "softdog"
 
-// inOrder are watchdogs and what makes their devices: each has to be there when the next is loaded, and all before
+// syncProbeModules are watchdogs and what makes their devices: each has to be there when the next is loaded, and all before
 // softdog is thought of.
-var inOrder = []string{"i2c_i801", "lpc_ich", "wdat_wdt", "i6300esb", "iTCO_wdt", "sp5100_tco", "sbsa_gwdt"}
+var syncProbeModules = []string{"i2c_i801", "lpc_ich", "wdat_wdt", "i6300esb", "iTCO_wdt", "sp5100_tco", "sbsa_gwdt"}
 
 // Modules to load: those of an image's own initrd, and those that the one for the network adds.
 const (
@@ -30,7 +30,7 @@ const (
 func loadModules(c *console, listFile string) {
 	data, err := os.ReadFile(listFile)
 	if err != nil {
-		c.problem("read the list of modules: %v", err)
+		c.addProblem("read the list of modules: %v", err)
 		return
 	}
 	var count int
@@ -73,7 +73,7 @@ func loadModule(file string) error {
 	defer f.Close()
 	// Not to wait for every disk that a driver finds: one that is dying may keep its controller for minutes.
 	options := "async_probe"
-	if slices.Contains(inOrder, ModuleName(file)) {
+	if slices.Contains(syncProbeModules, ModuleName(file)) {
 		options = ""
 	}
 	if err := unix.FinitModule(int(f.Fd()), options, 0); err != nil && !errors.Is(err, unix.EEXIST) {

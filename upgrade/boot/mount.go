@@ -22,7 +22,7 @@ var mountFlags = map[string]uintptr{
 }
 
 func mount(source, target, fstype, options string) error {
-	if err := mountpoint(target); err != nil {
+	if err := ensureMountpoint(target); err != nil {
 		return err
 	}
 	var flags uintptr
@@ -40,8 +40,8 @@ func mount(source, target, fstype, options string) error {
 	return nil
 }
 
-// mountpoint makes the directory, where that can be.
-func mountpoint(target string) error {
+// ensureMountpoint makes the directory, where that can be.
+func ensureMountpoint(target string) error {
 	err := os.MkdirAll(target, 0o755)
 	if errors.Is(err, unix.EROFS) {
 		return fmt.Errorf("%s: %w", target, errNotInImage)
@@ -52,7 +52,7 @@ func mountpoint(target string) error {
 func mountOverlay(target, layer string) error {
 	info, err := os.Stat(target)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err := mountpoint(target); err != nil {
+		if err := ensureMountpoint(target); err != nil {
 			return err
 		}
 		info, err = os.Stat(target)
@@ -78,7 +78,7 @@ func bind(source, target string) error {
 	} else if err != nil {
 		return fmt.Errorf("bind on %s: %w", target, err)
 	}
-	if err := mountpoint(target); err != nil {
+	if err := ensureMountpoint(target); err != nil {
 		return err
 	}
 	if err := unix.Mount(source, target, "", unix.MS_BIND, ""); err != nil {
@@ -89,7 +89,7 @@ func bind(source, target string) error {
 
 // moveMount leaves a link behind, so that a path means the same before and after.
 func moveMount(source, target string) error {
-	if err := mountpoint(target); err != nil {
+	if err := ensureMountpoint(target); err != nil {
 		return err
 	}
 	if err := unix.Mount(source, target, "", unix.MS_MOVE, ""); err != nil {
@@ -122,7 +122,7 @@ func mountKernel() error {
 }
 
 func copyOwner(name string, info fs.FileInfo) error {
-	uid, gid := owner(info)
+	uid, gid := fileOwner(info)
 	if err := os.Lchown(name, uid, gid); err != nil {
 		return err
 	}

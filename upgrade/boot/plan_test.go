@@ -104,8 +104,8 @@ func TestNoLayoutMountsOverWhatTheBootNeeds(t *testing.T) {
 			}
 			require.True(t, strings.HasPrefix(s.Target, sysroot+"/"), s.String())
 			require.NotContains(t, strings.Split(s.Target, "/"), "..")
-			for _, r := range reserved {
-				require.False(t, within(s.Target, sysroot+r), s.String())
+			for _, r := range reservedPaths {
+				require.False(t, isWithin(s.Target, sysroot+r), s.String())
 			}
 			require.NotContains(t, mounted, s.Target, "mounted twice")
 			mounted = append(mounted, s.Target)

@@ -12,48 +12,48 @@ import (
 
 // Entries of COS_OEM, where a part of it is encrypted. People put files of their own beside these.
 const (
-	SecretsFolder   = "muster-secrets" // what is in it, is in /oem
-	UnlockFolder    = "muster-disk"    // what opens it
+	SecretsDir      = "muster-secrets" // what is in it, is in /oem
+	UnlockDir       = "muster-disk"    // what opens it
 	EnvironmentFile = "grubenv"        // the boot loader's
 )
 
 // plainOEM is where COS_OEM is mounted while /oem shows its secrets.
 const plainOEM = "/run/initramfs/cos-oem"
 
-// briefly is how long a recovery system waits for what opens the secrets, or for somebody who types the recovery key.
-const briefly = "2m"
+// shortWaitTimeout is how long a recovery system waits for what opens the secrets, or for somebody who types the recovery key.
+const shortWaitTimeout = "2m"
 
-// showSecrets has oem, where COS_OEM is mounted, show what is encrypted there.
-func (m *machine) showSecrets(oem, how string) error {
-	folder := filepath.Join(oem, SecretsFolder)
-	_, err := os.Stat(folder)
-	there := err == nil
-	if m.secrets || !there && (how != encryptNew || !m.isEncrypted()) {
+// openSecrets has oem, where COS_OEM is mounted, show what is encrypted there.
+func (m *machine) openSecrets(oem, option string) error {
+	dir := filepath.Join(oem, SecretsDir)
+	_, err := os.Stat(dir)
+	exists := err == nil
+	if m.secretsMounted || !exists && (option != optionEncrypt || !m.isEncrypted()) {
 		return nil
 	}
 	args := []string{"disk", "secrets"}
 	switch {
-	case !there:
+	case !exists:
 		args = append(args, "--encrypt")
-	case how == waitBriefly:
-		args = append(args, "--for", briefly)
+	case option == optionShortWait:
+		args = append(args, "--for", shortWaitTimeout)
 	}
-	_, err = m.open(args...)
-	if _, open := os.Stat(filepath.Join(folder, "muster")); open != nil {
-		_, plain := os.Stat(filepath.Join(oem, UnlockFolder))
-		switch _, locked := os.Stat(folder); {
-		case locked == nil && how == waitBriefly:
+	_, err = m.runUnlocker(args...)
+	if _, open := os.Stat(filepath.Join(dir, "muster")); open != nil {
+		_, plain := os.Stat(filepath.Join(oem, UnlockDir))
+		switch _, locked := os.Stat(dir); {
+		case locked == nil && option == optionShortWait:
 			return errors.New("/oem is locked: this system has nothing of it but who may log in with an SSH key")
 		case locked == nil, plain != nil:
 			return fmt.Errorf("open the secrets of /oem: %w", cmp.Or(err, open))
 		}
-		m.problem("the secrets of /oem are not encrypted: %v", err)
+		m.addProblem("the secrets of /oem are not encrypted: %v", err)
 		return nil
 	}
 	if err != nil {
-		m.problem("%v", err) // they are open
+		m.addProblem("%v", err) // they are open
 	}
-	m.secrets = true
+	m.secretsMounted = true
 	return mountSecrets(oem, m.path(plainOEM))
 }
 
@@ -76,10 +76,10 @@ func mountSecrets(oem, plain string) error {
 	if err := unix.Mount(oem, plain, "", unix.MS_MOVE, ""); err != nil {
 		return fmt.Errorf("move %s to %s: %w", oem, plain, err)
 	}
-	if err := bind(filepath.Join(plain, SecretsFolder), oem); err != nil {
+	if err := bind(filepath.Join(plain, SecretsDir), oem); err != nil {
 		return err
 	}
-	for _, name := range []string{EnvironmentFile, UnlockFolder} {
+	for _, name := range []string{EnvironmentFile, UnlockDir} {
 		from, to := filepath.Join(plain, name), filepath.Join(oem, name)
 		if name == EnvironmentFile {
 			if f, err := os.OpenFile(from, os.O_CREATE, 0o644); err == nil { // muster makes a new one, in place

@@ -25,11 +25,11 @@ func withSecrets(t *testing.T, script string) *initramfs {
 		require.NoError(t, os.WriteFile(filepath.Join(oem, name), []byte(text), 0o600))
 	}
 	i.devices[labelOEM] = loopDevice(t, labelOEM, "-O", "encrypt", "-d", oem)
-	require.True(t, MayEncrypt(i.devices[labelOEM]))
+	require.True(t, SupportsFscrypt(i.devices[labelOEM]))
 	i.secrets = true
 	m := i.machine
-	m.programs.root, m.programs.muster = "/", filepath.Join(t.TempDir(), "muster")
-	require.NoError(t, os.WriteFile(m.programs.muster, []byte("#!/bin/sh\nat="+i.path(sysroot)+"/oem/muster-secrets\n"+
+	m.chroot.root, m.chroot.muster = "/", filepath.Join(t.TempDir(), "muster")
+	require.NoError(t, os.WriteFile(m.chroot.muster, []byte("#!/bin/sh\nat="+i.path(sysroot)+"/oem/muster-secrets\n"+
 		"case \"$*\" in 'disk secrets'*) ;; *) exit ;; esac\n"+script+"\n"), 0o755))
 	return i
 }
@@ -75,12 +75,12 @@ func TestSecretsAreEncryptedWhereTheDiskIs(t *testing.T) {
 	m, _ := withMuster(t, "echo 'muster: this kernel cannot' >&2; exit 1\n")
 	m.prefix = t.TempDir()
 	require.NoError(t, os.MkdirAll(m.path("/oem/muster-disk"), 0o755))
-	step := Step{Op: OpSecrets, Target: "/oem", Options: encryptNew}
-	require.NoError(t, m.do(step))
+	step := Step{Op: OpSecrets, Target: "/oem", Options: optionEncrypt}
+	require.NoError(t, m.runStep(step))
 	require.Empty(t, m.problems, "the disk is not, and a problem of its own")
 
 	m.unlocked["/dev/vda6"] = "/dev/mapper/persistent"
-	require.NoError(t, m.do(step))
+	require.NoError(t, m.runStep(step))
 	require.Len(t, m.problems, 1)
 	require.Contains(t, m.problems[0], "the secrets of /oem are not encrypted: exit status 1: muster: this kernel cannot")
 }

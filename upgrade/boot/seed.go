@@ -128,7 +128,7 @@ func copyEntry(source, target string, info fs.FileInfo) error {
 		if err := os.Symlink(link, target); err != nil {
 			return err
 		}
-		uid, gid := owner(info)
+		uid, gid := fileOwner(info)
 		return os.Lchown(target, uid, gid)
 	default:
 		return nil
@@ -182,20 +182,20 @@ func copyAttributes(source, target string) error {
 	return nil
 }
 
-func owner(info fs.FileInfo) (uid, gid int) {
+func fileOwner(info fs.FileInfo) (uid, gid int) {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		return int(st.Uid), int(st.Gid)
 	}
 	return 0, 0
 }
 
-// persistID gives the machine the id that kept holds, else its copy, and makes it one when there is none: the id must
+// persistMachineID gives the machine the id that kept holds, else its copy, and makes it one when there is none: the id must
 // be older than what systemd starts, and outlive the image. Recovery has the copy alone, and by the same id networkd
 // gets the same address from DHCP: a machine that needs help is where it was.
-func persistID(kept, duplicate, target string) error {
-	id, err := readID(kept)
+func persistMachineID(kept, duplicate, target string) error {
+	id, err := readMachineID(kept)
 	if err != nil {
-		id, err = readID(duplicate)
+		id, err = readMachineID(duplicate)
 	}
 	if err != nil {
 		raw := make([]byte, 16)
@@ -204,35 +204,35 @@ func persistID(kept, duplicate, target string) error {
 		id = hex.EncodeToString(raw)
 	}
 	for _, name := range []string{kept, duplicate} {
-		if has, err := readID(name); err == nil && has == id {
+		if has, err := readMachineID(name); err == nil && has == id {
 			continue
 		}
-		if err := writeID(name, id); err != nil {
+		if err := writeMachineID(name, id); err != nil {
 			// The boot still gets an id, if a new one each time.
 			return errors.Join(fmt.Errorf("keep the machine-id: %w", err), os.WriteFile(target, []byte(id+"\n"), 0o444))
 		}
 	}
-	if err := writeID(target, id); err != nil {
+	if err := writeMachineID(target, id); err != nil {
 		return fmt.Errorf("write the machine-id: %w", err)
 	}
 	return nil
 }
 
-var errNoID = errors.New("no machine-id")
+var errNoMachineID = errors.New("no machine-id")
 
-func readID(name string) (string, error) {
+func readMachineID(name string) (string, error) {
 	data, err := os.ReadFile(name)
 	if err != nil {
 		return "", err
 	}
 	id := strings.TrimSpace(string(data))
 	if len(id) != 32 || strings.Trim(id, "0123456789abcdef") != "" || strings.Trim(id, "0") == "" {
-		return "", fmt.Errorf("%s: %w", name, errNoID)
+		return "", fmt.Errorf("%s: %w", name, errNoMachineID)
 	}
 	return id, nil
 }
 
-func writeID(name, id string) error {
+func writeMachineID(name, id string) error {
 	_, err := durable.WriteChanged(name, []byte(id+"\n"), 0o444)
 	return err
 }

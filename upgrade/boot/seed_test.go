@@ -81,13 +81,13 @@ func TestAPathThatCannotBeSeededDoesNotKeepTheOthersFromIt(t *testing.T) {
 func TestAMachineKeepsItsID(t *testing.T) {
 	dir := t.TempDir()
 	kept, target := dir+"/local/etc/machine-id", dir+"/machine-id"
-	require.NoError(t, persistID(kept, dir+"/oem/machine-id", target))
-	first, err := readID(target)
+	require.NoError(t, persistMachineID(kept, dir+"/oem/machine-id", target))
+	first, err := readMachineID(target)
 	require.NoError(t, err)
 	require.Equal(t, byte('4'), first[12], "a version 4 UUID")
 	require.NoError(t, os.Remove(target))
-	require.NoError(t, persistID(kept, dir+"/oem/machine-id", target))
-	second, err := readID(target)
+	require.NoError(t, persistMachineID(kept, dir+"/oem/machine-id", target))
+	second, err := readMachineID(target)
 	require.NoError(t, err)
 	require.Equal(t, first, second)
 }
@@ -97,8 +97,8 @@ func TestField07RecoveryAsksDHCPAsTheMachineThatItIs(t *testing.T) {
 	dir := t.TempDir()
 	duplicate := dir + "/oem/muster/machine-id"
 	id := func(data string) string {
-		require.NoError(t, persistID(dir+data+"/etc/machine-id", duplicate, dir+"/machine-id"))
-		id, err := readID(dir + "/machine-id")
+		require.NoError(t, persistMachineID(dir+data+"/etc/machine-id", duplicate, dir+"/machine-id"))
+		id, err := readMachineID(dir + "/machine-id")
 		require.NoError(t, err)
 		return id
 	}
@@ -119,8 +119,8 @@ func TestANonsenseIDIsReplaced(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		require.NoError(t, os.WriteFile(dir+"/kept", []byte(bad), 0o644))
-		require.NoError(t, persistID(dir+"/kept", dir+"/copy", dir+"/machine-id"))
-		id, err := readID(dir + "/kept")
+		require.NoError(t, persistMachineID(dir+"/kept", dir+"/copy", dir+"/machine-id"))
+		id, err := readMachineID(dir + "/kept")
 		require.NoError(t, err, bad)
 		require.NotEqual(t, bad, id)
 	}
@@ -129,7 +129,7 @@ func TestANonsenseIDIsReplaced(t *testing.T) {
 func TestAMachineHasAnIDEvenWhenItCannotBeKept(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(dir+"/local", nil, 0o644)) // in the way of a directory
-	require.ErrorContains(t, persistID(dir+"/local/machine-id", dir+"/copy", dir+"/machine-id"), "keep the machine-id")
-	_, err := readID(dir + "/machine-id")
+	require.ErrorContains(t, persistMachineID(dir+"/local/machine-id", dir+"/copy", dir+"/machine-id"), "keep the machine-id")
+	_, err := readMachineID(dir + "/machine-id")
 	require.NoError(t, err)
 }

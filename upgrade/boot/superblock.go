@@ -19,13 +19,13 @@ const (
 )
 
 type superblock struct {
-	label  string
-	uuid   string // as blkid writes it
-	blocks uint64
-	block  uint64 // bytes
+	label     string
+	uuid      string // as blkid writes it
+	blocks    uint64
+	blockSize uint64 // bytes
 
 	encrypted bool
-	folders   bool // some of them may be encrypted
+	fscrypt   bool // some of them may be encrypted
 	unused    bool // nobody has mounted it to write, and nothing was put into it when it was made
 }
 
@@ -40,14 +40,14 @@ func readExt(r io.ReaderAt) (superblock, bool) {
 		return superblock{}, false
 	}
 	s := superblock{
-		label:  string(b[0x78 : 0x78+16]),
-		uuid:   fmt.Sprintf("%x-%x-%x-%x-%x", b[0x68:0x6c], b[0x6c:0x6e], b[0x6e:0x70], b[0x70:0x72], b[0x72:0x78]),
-		blocks: uint64(binary.LittleEndian.Uint32(b[0x4:])),
-		block:  1024 << shift,
+		label:     string(b[0x78 : 0x78+16]),
+		uuid:      fmt.Sprintf("%x-%x-%x-%x-%x", b[0x68:0x6c], b[0x6c:0x6e], b[0x6e:0x70], b[0x70:0x72], b[0x72:0x78]),
+		blocks:    uint64(binary.LittleEndian.Uint32(b[0x4:])),
+		blockSize: 1024 << shift,
 	}
 	inodes, free, first := binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[0x10:]), binary.LittleEndian.Uint32(b[0x54:])
 	s.unused = binary.LittleEndian.Uint16(b[0x34:]) == 0 && inodes-free == first // the first is lost+found
-	s.folders = binary.LittleEndian.Uint32(b[0x60:])&0x10000 != 0                // INCOMPAT_ENCRYPT
+	s.fscrypt = binary.LittleEndian.Uint32(b[0x60:])&0x10000 != 0                // INCOMPAT_ENCRYPT
 	if binary.LittleEndian.Uint32(b[0x60:])&0x80 != 0 {                          // INCOMPAT_64BIT
 		s.blocks |= uint64(binary.LittleEndian.Uint32(b[0x150:])) << 32
 	}
@@ -105,21 +105,21 @@ const (
 	Encrypted         // LUKS2, open or not
 )
 
-// ContentOf looks at a device.
-func ContentOf(device string) Content {
+// ProbeContent looks at a device.
+func ProbeContent(device string) Content {
 	switch s := readDevice(device); {
 	case s.encrypted:
 		return Encrypted
 	case s.unused:
 		return Unused
-	case s.block != 0:
+	case s.blockSize != 0:
 		return Used
 	}
 	return Unknown
 }
 
-// MayEncrypt tells whether the ext4 on a device takes encrypted folders.
-func MayEncrypt(device string) bool { return readDevice(device).folders }
+// SupportsFscrypt tells whether the ext4 on a device takes encrypted folders.
+func SupportsFscrypt(device string) bool { return readDevice(device).fscrypt }
 
 func imageType(r io.ReaderAt) (string, error) {
 	magic := make([]byte, 4)

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inits are what becomes PID 1, the first that the image has.
-var inits = []string{"/usr/lib/systemd/systemd", "/lib/systemd/systemd", "/sbin/init", "/usr/sbin/init"}
+// initPaths are what becomes PID 1, the first that the image has.
+var initPaths = []string{"/usr/lib/systemd/systemd", "/lib/systemd/systemd", "/sbin/init", "/usr/sbin/init"}
 
 var initEnvironment = []string{
 	"HOME=/", "TERM=linux", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -41,10 +41,10 @@ func (m *machine) switchRoot(wanted string) error {
 	if err != nil {
 		return err
 	}
-	for _, o := range m.openers {
-		o.end()
+	for _, o := range m.unlockers {
+		o.stop()
 	}
-	if err := m.handWatchdog(name); err != nil {
+	if err := m.handOverWatchdog(name); err != nil {
 		m.logf("watchdog: %v", err)
 	}
 	m.logf("switching root, %d problems, then %s", len(m.problems), name)
@@ -74,7 +74,7 @@ func (m *machine) switchRoot(wanted string) error {
 
 // findInit looks with the image's eyes: its links are absolute.
 func (m *machine) findInit(wanted string) (string, error) {
-	candidates := inits
+	candidates := initPaths
 	if wanted != "" {
 		candidates = []string{wanted}
 	}
@@ -95,8 +95,8 @@ func (m *machine) findInit(wanted string) (string, error) {
 	return "", fmt.Errorf("none of %q is a program in the image", candidates)
 }
 
-// handWatchdog leaves it armed for systemd and stops it for any other PID 1.
-func (m *machine) handWatchdog(name string) error {
+// handOverWatchdog leaves it armed for systemd and stops it for any other PID 1.
+func (m *machine) handOverWatchdog(name string) error {
 	target := name
 	if link, err := os.Readlink(m.path(sysroot) + name); err == nil {
 		target = link
@@ -116,7 +116,7 @@ func (m *machine) handWatchdog(name string) error {
 	if err != nil {
 		m.logf("a start that fails may wait for a person: %v", err)
 	}
-	m.watchdog.leave()
+	m.watchdog.release()
 	return nil
 }
 

@@ -11,16 +11,16 @@ import (
 )
 
 // withMuster is a machine whose image has a script in muster's place. What it tells is in the file that is returned.
-func withMuster(t *testing.T, script string) (m *machine, told string) {
+func withMuster(t *testing.T, script string) (m *machine, output string) {
 	t.Helper()
-	told = filepath.Join(t.TempDir(), "console")
-	screen, err := os.Create(told)
+	output = filepath.Join(t.TempDir(), "console")
+	screen, err := os.Create(output)
 	require.NoError(t, err)
 	t.Cleanup(func() { screen.Close() })
 	m = newMachine("", &console{screen: screen}, nil)
-	m.programs.root, m.programs.muster = "/", filepath.Join(t.TempDir(), "muster")
-	require.NoError(t, os.WriteFile(m.programs.muster, []byte("#!/bin/sh\n"+script), 0o755))
-	return m, told
+	m.chroot.root, m.chroot.muster = "/", filepath.Join(t.TempDir(), "muster")
+	require.NoError(t, os.WriteFile(m.chroot.muster, []byte("#!/bin/sh\n"+script), 0o755))
+	return m, output
 }
 
 func TestAnEncryptedPartitionIsWhatItsOpenerSays(t *testing.T) {
@@ -37,11 +37,11 @@ func TestAnEncryptedPartitionIsWhatItsOpenerSays(t *testing.T) {
 		"says nothing": {script: "exit 0", problem: "was not opened"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, told := withMuster(t, "[ \"$*\" = 'disk open /dev/vda6 persistent --encrypt' ] || exit 9\necho it waits\n"+test.script+"\n")
-			require.NoError(t, m.do(Step{Op: OpUnlock, Source: partition, Options: encryptNew, Optional: true}))
-			said, err := os.ReadFile(told)
+			m, output := withMuster(t, "[ \"$*\" = 'disk open /dev/vda6 persistent --encrypt' ] || exit 9\necho it waits\n"+test.script+"\n")
+			require.NoError(t, m.runStep(Step{Op: OpUnlock, Source: partition, Options: optionEncrypt, Optional: true}))
+			stdout, err := os.ReadFile(output)
 			require.NoError(t, err)
-			require.Contains(t, string(said), "it waits")
+			require.Contains(t, string(stdout), "it waits")
 			device, err := m.device(partition)
 			require.Equal(t, test.device, device)
 			require.Equal(t, test.device == "", err != nil)
@@ -52,11 +52,11 @@ func TestAnEncryptedPartitionIsWhatItsOpenerSays(t *testing.T) {
 				require.Contains(t, m.problems[0], test.problem)
 			}
 			if test.device == "" { // an ext4 of before may shine through
-				require.NoError(t, m.do(Step{Op: OpCheck, Source: partition}))
-				require.ErrorIs(t, m.try(Step{Op: OpMount, Source: partition, Target: t.TempDir(), Type: "ext4"}), errLocked)
+				require.NoError(t, m.runStep(Step{Op: OpCheck, Source: partition}))
+				require.ErrorIs(t, m.execute(Step{Op: OpMount, Source: partition, Target: t.TempDir(), Type: "ext4"}), errLocked)
 			}
-			for _, o := range m.openers {
-				o.end()
+			for _, o := range m.unlockers {
+				o.stop()
 			}
 		})
 	}
@@ -68,17 +68,17 @@ func TestNobodyIsToldOfADiskThatNobodyWantsEncrypted(t *testing.T) {
 		"muster fails":        "exit 1\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, told := withMuster(t, script)
+			m, output := withMuster(t, script)
 			disk := filepath.Join(t.TempDir(), "disk")
-			command(t, "mkfs.ext4", "-q", disk, "8m")
-			require.NoError(t, m.do(Step{Op: OpUnlock, Source: disk, Optional: true}))
+			runCommand(t, "mkfs.ext4", "-q", disk, "8m")
+			require.NoError(t, m.runStep(Step{Op: OpUnlock, Source: disk, Optional: true}))
 			device, err := m.device(disk)
 			require.NoError(t, err)
 			require.Equal(t, disk, device)
 			require.Empty(t, m.problems)
-			said, err := os.ReadFile(told)
+			stdout, err := os.ReadFile(output)
 			require.NoError(t, err)
-			require.Contains(t, string(said), "is not encrypted")
+			require.Contains(t, string(stdout), "is not encrypted")
 		})
 	}
 }
@@ -86,36 +86,36 @@ func TestNobodyIsToldOfADiskThatNobodyWantsEncrypted(t *testing.T) {
 func TestAnOpenerThatDoesNotEndIsKilled(t *testing.T) {
 	m, _ := withMuster(t, "trap '' TERM; echo /dev/mapper/x; while :; do read x </dev/null; done\n")
 	require.NoError(t, m.unlock("/dev/vda6", false))
-	o := m.openers[0]
-	o.patience = time.Millisecond
-	o.end()
-	require.Error(t, <-o.ended)
+	o := m.unlockers[0]
+	o.stopTimeout = time.Millisecond
+	o.stop()
+	require.Error(t, <-o.exited)
 }
 
 func TestWhatAPartitionHoldsIsSeen(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "partition")
 	require.NoError(t, os.WriteFile(file, make([]byte, 4096), 0o600))
 	require.NoError(t, os.Truncate(file, 32*mib))
-	require.Equal(t, Unknown, ContentOf(file))
-	command(t, "mkfs.ext4", "-q", "-F", file)
-	require.Equal(t, Unused, ContentOf(file))
+	require.Equal(t, Unknown, ProbeContent(file))
+	runCommand(t, "mkfs.ext4", "-q", "-F", file)
+	require.Equal(t, Unused, ProbeContent(file))
 
 	key := filepath.Join(t.TempDir(), "key")
 	require.NoError(t, os.WriteFile(key, []byte("key"), 0o600))
-	command(t, "cryptsetup", "luksFormat", "--batch-mode", "--type", "luks2", "--label", labelPersistent, "--uuid",
+	runCommand(t, "cryptsetup", "luksFormat", "--batch-mode", "--type", "luks2", "--label", labelPersistent, "--uuid",
 		"01234567-89ab-cdef-0123-456789abcdef", "--pbkdf", "pbkdf2", "--pbkdf-force-iterations", "1000", "--key-file", key, file)
-	require.Equal(t, Encrypted, ContentOf(file))
+	require.Equal(t, Encrypted, ProbeContent(file))
 	require.Equal(t, superblock{label: labelPersistent, uuid: "01234567-89ab-cdef-0123-456789abcdef", encrypted: true}, readDevice(file))
 
-	command(t, "mkfs.ext4", "-q", "-F", file)
-	require.Equal(t, Unused, ContentOf(file), "mkfs leaves the first bytes as they were")
+	runCommand(t, "mkfs.ext4", "-q", "-F", file)
+	require.Equal(t, Unused, ProbeContent(file), "mkfs leaves the first bytes as they were")
 	inNamespace(t, func() {
-		loop := command(t, "losetup", "-f", "--show", file)
-		defer command(t, "losetup", "-d", loop)
+		loop := runCommand(t, "losetup", "-f", "--show", file)
+		defer runCommand(t, "losetup", "-d", loop)
 		at := t.TempDir()
 		require.NoError(t, mount(loop, at, "ext4", "rw"))
-		require.Equal(t, Used, ContentOf(loop), "nothing was written, and it may be soon")
+		require.Equal(t, Used, ProbeContent(loop), "nothing was written, and it may be soon")
 		require.NoError(t, unix.Unmount(at, 0))
 	})
-	require.Equal(t, Used, ContentOf(file))
+	require.Equal(t, Used, ProbeContent(file))
 }

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// leaveMounts writes libmount's table of what the kernel's does not hold (utab) to name: all mounts below root are the
+// writeUtab writes libmount's table of what the kernel's does not hold (utab) to name: all mounts below root are the
 // initramfs's. It is what libmount does for mounts of a systemd in an initramfs. Without it systemd runs a umount(8)
 // for each of the bind mounts, one after another, before every reboot, and for those that a container still uses in
 // vain; systemd-shutdown unmounts with system calls, when no process is left.
-func leaveMounts(root, name string) error {
+func writeUtab(root, name string) error {
 	mounts, err := os.ReadFile("/proc/thread-self/mountinfo")
 	if err != nil {
 		return err
@@ -23,8 +23,8 @@ func leaveMounts(root, name string) error {
 func utab(mountinfo, root string) string {
 	var table strings.Builder
 	for line := range strings.Lines(mountinfo) {
-		place, device, ok := strings.Cut(line, " - ") // after any number of optional fields
-		fields, filesystem := strings.Fields(place), strings.Fields(device)
+		mountFields, device, ok := strings.Cut(line, " - ") // after any number of optional fields
+		fields, filesystem := strings.Fields(mountFields), strings.Fields(device)
 		if !ok || len(fields) < 6 || len(filesystem) < 2 {
 			continue
 		}

@@ -56,16 +56,16 @@ func (w *watchdog) ping() {
 	w.pings.Add(1)
 }
 
-// during pings while do runs, for no longer than the limit: what takes longer is a hang.
-func (w *watchdog) during(limit time.Duration, do func() error) error {
+// keepAlive pings while do runs, for no longer than the limit: what takes longer is a hang.
+func (w *watchdog) keepAlive(limit time.Duration, fn func() error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	defer func() {
 		cancel()
-		<-ended
+		<-done
 	}()
 	go func() {
-		defer close(ended)
+		defer close(done)
 		tick := time.NewTicker(time.Second)
 		defer tick.Stop()
 		for {
@@ -77,11 +77,11 @@ func (w *watchdog) during(limit time.Duration, do func() error) error {
 			}
 		}
 	}()
-	return do()
+	return fn()
 }
 
-// leave closes without the letter V: a watchdog with magic close goes on counting until PID 1 opens it.
-func (w *watchdog) leave() {
+// release closes without the letter V: a watchdog with magic close goes on counting until PID 1 opens it.
+func (w *watchdog) release() {
 	if w == nil {
 		return
 	}

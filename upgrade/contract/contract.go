@@ -1,9 +1,9 @@
 // Package contract checks a root file system against the image contract (docs/OS.md): what an OS image must contain
 // for a machine to boot it, assess it and roll it back.
 //
-// [Check] inspects the files and [Start] runs the essential programs in a sandbox; both report violations as [Missing].
+// [Check] inspects the files and [Start] runs the essential programs in a sandbox; both report violations as [Violation].
 // [Notes] lists problems that do not prevent a boot, such as a machine identity left by the build, and [Tidy] fixes
-// those that have only one correct fix. [LackingModules] and [Firewalls] also apply to a running host.
+// those that have only one correct fix. [MissingModules] and [Firewalls] also apply to a running host.
 package contract
 
 import (
@@ -24,24 +24,24 @@ import (
 	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
-// Missing is a thing of the image contract (docs/OS.md) that a tree lacks, or has and must not.
-type Missing struct {
+// Violation is a thing of the image contract (docs/OS.md) that a tree lacks, or has and must not.
+type Violation struct {
 	Path   string `json:"path"`
 	Reason string `json:"reason"`
 }
 
 // String is for a terminal: names in an image may be anything.
-func (m Missing) String() string { return sanitize.Line(m.Path + ": " + m.Reason) }
+func (m Violation) String() string { return sanitize.Line(m.Path + ": " + m.Reason) }
 
 var (
-	contractDirs = []string{"oem", "usr/local", "proc", "sys", "dev", "run", "tmp", "var", "etc", "root", "home"}
+	requiredDirs = []string{"oem", "usr/local", "proc", "sys", "dev", "run", "tmp", "var", "etc", "root", "home"}
 	// persistentDirs are on the machine's disk. Systems that ostree made have links in their place.
 	persistentDirs = []string{
 		"home", "root", "opt", "oem", "usr/local", "var", "etc", "var/log", "var/lib/rancher", "var/lib/kubelet",
 	}
-	// contractUnits judge an image on trial: without them it would run, and never prove good nor be left.
-	contractUnits = []string{"muster.service", "muster-health.timer"}
-	contractNot   = []struct{ path, reason string }{
+	// requiredUnits judge an image on trial: without them it would run, and never prove good nor be left.
+	requiredUnits  = []string{"muster.service", "muster-health.timer"}
+	forbiddenPaths = []struct{ path, reason string }{
 		{"usr/lib/muster/image", "must not exist: it is written when a slot is made"},
 		{"usr/local/bin/muster", "must not exist: /usr/local is mounted over"},
 		{"usr/local/sbin/muster", "must not exist: /usr/local is mounted over"},
@@ -55,85 +55,85 @@ const initPath = "cmd/muster-init"
 
 // Check returns what the tree at root lacks to be an image for the platform ("linux/amd64"), or nil. It reads
 // and changes nothing.
-func Check(root, platform string) []Missing {
+func Check(root, platform string) []Violation {
 	r, err := openRootDir(root)
 	if err != nil {
-		return []Missing{{"/", err.Error()}}
+		return []Violation{{"/", err.Error()}}
 	}
 	defer r.Close()
 	want, err := v1.ParsePlatform(platform)
 	if err != nil {
-		return []Missing{{"/", fmt.Sprintf("platform %q: %v", platform, err)}}
+		return []Violation{{"/", fmt.Sprintf("platform %q: %v", platform, err)}}
 	}
-	c := &check{root: r, want: *want}
-	c.kernel()
-	c.links()
-	c.oneOf([]string{"usr/lib/systemd/systemd", "sbin/init"}, "a PID 1", c.root.executable)
-	if err := c.binary("usr/bin/muster"); errors.Is(err, unix.ENOENT) {
-		c.miss("usr/bin/muster", "is missing: `deploy/os/adopt TREE VERSION` of Muster's source puts in all that is Muster's, and the kernel to its place")
+	c := &checker{root: r, want: *want}
+	c.checkKernel()
+	c.checkLinks()
+	c.requireAny([]string{"usr/lib/systemd/systemd", "sbin/init"}, "a PID 1", c.root.checkExecutable)
+	if err := c.checkBinary("usr/bin/muster"); errors.Is(err, unix.ENOENT) {
+		c.failf("usr/bin/muster", "is missing: `deploy/os/adopt TREE VERSION` of Muster's source puts in all that is Muster's, and the kernel to its place")
 	} else if err != nil {
-		c.miss("usr/bin/muster", "%s", plainly(err))
+		c.failf("usr/bin/muster", "%s", describeError(err))
 	}
 	// An image needs no K3s, and a script may stand for it.
-	if err := c.serves(image.ELFPlatform(r.head(k3sPath))); err != nil {
-		c.miss(k3sPath, "%s", err)
+	if err := c.checkPlatform(image.ELFPlatform(r.head(k3sPath))); err != nil {
+		c.failf(k3sPath, "%s", err)
 	}
-	c.release()
-	if c.root.executable("usr/lib/systemd/systemd") == nil { // another PID 1 starts them in ways of its own
-		for _, unit := range contractUnits {
-			if !startsIn(r, unit, unitDir) {
-				c.miss(path.Join(unitDir, unit), "is missing, or not enabled there: no *.wants folder beside it has it (/etc/systemd is the machine's, and outlives an image)")
+	c.checkRelease()
+	if c.root.checkExecutable("usr/lib/systemd/systemd") == nil { // another PID 1 starts them in ways of its own
+		for _, unit := range requiredUnits {
+			if !isUnitEnabled(r, unit, unitDir) {
+				c.failf(path.Join(unitDir, unit), "is missing, or not enabled there: no *.wants folder beside it has it (/etc/systemd is the machine's, and outlives an image)")
 			}
 		}
 	}
-	c.loaders()
-	for _, name := range contractDirs {
-		c.demand(name, c.root.directory)
+	c.checkLoaders()
+	for _, name := range requiredDirs {
+		c.require(name, c.root.checkDir)
 	}
 	for _, name := range persistentDirs {
-		c.stays(name)
+		c.checkPersistentDir(name)
 	}
-	c.demandedMounts()
+	c.checkFstab()
 	if st, err := r.Stat("usr/bin"); err == nil && st.Uid != 0 {
-		c.miss("usr/bin", "belongs to user %d and not to root: pack the tree as root, or under fakeroot", st.Uid)
+		c.failf("usr/bin", "belongs to user %d and not to root: pack the tree as root, or under fakeroot", st.Uid)
 	}
-	c.oneOf([]string{"sbin/mkfs.ext4", "usr/sbin/mkfs.ext4"}, "it makes file systems", c.root.executable)
-	for _, not := range contractNot {
+	c.requireAny([]string{"sbin/mkfs.ext4", "usr/sbin/mkfs.ext4"}, "it makes file systems", c.root.checkExecutable)
+	for _, not := range forbiddenPaths {
 		if _, err := r.Lstat(not.path); err == nil {
-			c.miss(not.path, "%s", not.reason)
+			c.failf(not.path, "%s", not.reason)
 		}
 	}
-	return c.missing
+	return c.violations
 }
 
-// check gathers what a tree is missing.
-type check struct {
-	root    *rootDir
-	want    v1.Platform
-	missing []Missing
+// checker gathers what a tree is missing.
+type checker struct {
+	root       *rootDir
+	want       v1.Platform
+	violations []Violation
 }
 
-func (c *check) miss(name, format string, args ...any) {
-	c.missing = append(c.missing, Missing{"/" + name, fmt.Sprintf(format, args...)})
+func (c *checker) failf(name, format string, args ...any) {
+	c.violations = append(c.violations, Violation{"/" + name, fmt.Sprintf(format, args...)})
 }
 
-// demand notes what is wrong with name.
-func (c *check) demand(name string, look func(name string) error) {
-	if err := look(name); err != nil {
-		c.miss(name, "%s", plainly(err))
+// require notes what is wrong with name.
+func (c *checker) require(name string, visit func(name string) error) {
+	if err := visit(name); err != nil {
+		c.failf(name, "%s", describeError(err))
 	}
 }
 
-func (c *check) oneOf(names []string, what string, look func(name string) error) {
+func (c *checker) requireAny(names []string, what string, visit func(name string) error) {
 	for _, name := range names {
-		if look(name) == nil {
+		if visit(name) == nil {
 			return
 		}
 	}
-	c.miss(names[0], "%s (%s); or /%s", plainly(look(names[0])), what, strings.Join(names[1:], ", /"))
+	c.failf(names[0], "%s (%s); or /%s", describeError(visit(names[0])), what, strings.Join(names[1:], ", /"))
 }
 
-func plainly(err error) string {
+func describeError(err error) string {
 	switch {
 	case errors.Is(err, unix.ENOENT):
 		return "is missing"
@@ -143,8 +143,8 @@ func plainly(err error) string {
 	return err.Error()
 }
 
-func (c *check) binary(name string) error {
-	if err := c.root.executable(name); err != nil {
+func (c *checker) checkBinary(name string) error {
+	if err := c.root.checkExecutable(name); err != nil {
 		return err
 	}
 	f, err := c.root.Open(name)
@@ -156,47 +156,47 @@ func (c *check) binary(name string) error {
 	if _, err := io.ReadFull(f, start); err != nil {
 		return errors.New("is not a program")
 	}
-	return c.runs(start)
+	return c.checkELF(start)
 }
 
-// runs says whether a program that starts like this runs on the platform.
-func (c *check) runs(start []byte) error {
+// checkELF says whether a program that starts like this runs on the platform.
+func (c *checker) checkELF(start []byte) error {
 	platform := image.ELFPlatform(start)
 	if platform == "" {
 		return errors.New("is not an ELF program")
 	}
-	return c.serves(platform)
+	return c.checkPlatform(platform)
 }
 
-// serves says whether a program for a platform is for the one that is wanted. "" is one that does not say it.
-func (c *check) serves(platform string) error {
+// checkPlatform says whether a program for a platform is for the one that is wanted. "" is one that does not say it.
+func (c *checker) checkPlatform(platform string) error {
 	if platform != "" && platform != c.want.OS+"/"+c.want.Architecture {
 		return fmt.Errorf("is for %s, wanted is %s", platform, c.want.String())
 	}
 	return nil
 }
 
-// startsIn says whether a link in one of the folders makes systemd start the unit by itself.
-func startsIn(r *rootDir, unit string, folders ...string) bool {
-	return slices.ContainsFunc(folders, func(folder string) bool {
-		return slices.ContainsFunc(r.list(folder), func(wants string) bool {
-			return strings.HasSuffix(wants, ".wants") && r.file(path.Join(folder, wants, unit)) == nil
+// isUnitEnabled says whether a link in one of the folders makes systemd start the unit by itself.
+func isUnitEnabled(r *rootDir, unit string, dirs ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool {
+		return slices.ContainsFunc(r.list(dir), func(wants string) bool {
+			return strings.HasSuffix(wants, ".wants") && r.checkFile(path.Join(dir, wants, unit)) == nil
 		})
 	})
 }
 
-// stays demands that a folder whose content outlives a restart is one: muster-init mounts the machine's disk over it,
+// checkPersistentDir demands that a folder whose content outlives a restart is one: muster-init mounts the machine's disk over it,
 // and not over what a link leads to.
-func (c *check) stays(name string) {
+func (c *checker) checkPersistentDir(name string) {
 	if st, err := c.root.Lstat(name); err == nil && st.Mode&unix.S_IFMT == unix.S_IFLNK {
-		c.miss(name, "is a link to %s: what is written there would be gone after a restart; `rm /%s && mkdir /%[2]s`",
+		c.failf(name, "is a link to %s: what is written there would be gone after a restart; `rm /%s && mkdir /%[2]s`",
 			sanitize.Truncate(c.root.Readlink(name)), name)
 	}
 }
 
-// links reports directories that have replaced the links of a merged /usr. The evidence is a file that must be
+// checkLinks reports directories that have replaced the links of a merged /usr. The evidence is a file that must be
 // reachable through the link: a system without a merged /usr has it in both places.
-func (c *check) links() {
+func (c *checker) checkLinks() {
 	for _, link := range []struct{ name, proof string }{
 		{"bin", "sh"}, {"sbin", "modprobe"}, {"lib", "modules"}, {"lib64", "ld-linux-x86-64.so.2"},
 	} {
@@ -209,75 +209,75 @@ func (c *check) links() {
 			return err == nil
 		}
 		if below := path.Join("usr", link.name); in(below) && !in(link.name) {
-			c.miss(link.name, "is a folder and not a link to %s, so that /%[2]s/%[3]s is not found; in the tree: "+
+			c.failf(link.name, "is a folder and not a link to %s, so that /%[2]s/%[3]s is not found; in the tree: "+
 				"`cp -a %[2]s/. %[1]s/ && rm -r %[2]s && ln -s %[1]s %[2]s`", below, link.name, link.proof)
 		}
 	}
 }
 
-func (c *check) kernel() {
-	if err := c.root.real("boot/vmlinuz"); err != nil {
-		c.miss("boot/vmlinuz", "%s%s", plainly(err), installedKernel(c.root))
+func (c *checker) checkKernel() {
+	if err := c.root.checkNonLink("boot/vmlinuz"); err != nil {
+		c.failf("boot/vmlinuz", "%s%s", describeError(err), kernelLocationHint(c.root))
 	}
 	version := ""
 	if f, err := c.root.Open("boot/vmlinuz"); err == nil { // else it is said already
 		defer f.Close()
-		err := c.serves(kernelPlatform(f))
+		err := c.checkPlatform(kernelPlatform(f))
 		if err == nil {
-			version, err = kernelVersion(f), unpacks(f)
+			version, err = kernelVersion(f), checkKernelPayload(f)
 		}
 		if err != nil {
-			c.miss("boot/vmlinuz", "%s", err)
+			c.failf("boot/vmlinuz", "%s", err)
 		}
 	}
 	const modules = "usr/lib/modules"
-	isDirectory := func(name string) bool { return c.root.directory(path.Join(modules, name)) == nil }
-	if name := path.Join(modules, version); version != "" && c.root.directory(name) != nil {
-		c.miss(name, "%s%s", plainly(c.root.directory(name)), otherModules(c.root.list(modules)))
+	isDirectory := func(name string) bool { return c.root.checkDir(path.Join(modules, name)) == nil }
+	if name := path.Join(modules, version); version != "" && c.root.checkDir(name) != nil {
+		c.failf(name, "%s%s", describeError(c.root.checkDir(name)), moduleMismatchHint(c.root.list(modules)))
 	} else if version == "" && !slices.ContainsFunc(c.root.list(modules), isDirectory) {
-		c.miss(modules, "holds no directory with the modules of the kernel")
+		c.failf(modules, "holds no directory with the modules of the kernel")
 	}
-	if err := c.root.real("boot/initrd"); err != nil {
-		c.miss("boot/initrd", "%s", plainly(err))
+	if err := c.root.checkNonLink("boot/initrd"); err != nil {
+		c.failf("boot/initrd", "%s", describeError(err))
 		return
 	}
-	if err := c.initrd("boot/initrd"); err != nil {
-		c.miss("boot/initrd", "%s", err)
+	if err := c.checkInitrd("boot/initrd"); err != nil {
+		c.failf("boot/initrd", "%s", err)
 	}
 }
 
-// initrd looks for muster-init in a chain of cpio archives: plain ones with microcode first, then a compressed one.
-func (c *check) initrd(name string) error {
+// checkInitrd looks for muster-init in a chain of cpio archives: plain ones with microcode first, then a compressed one.
+func (c *checker) checkInitrd(name string) error {
 	f, err := c.root.Open(name)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	program, err := findInit(f, initrdRoom)
+	exe, err := findInit(f, maxInitrdSize)
 	if err != nil {
 		return err
 	}
-	if err := c.runs(program); err != nil {
+	if err := c.checkELF(exe); err != nil {
 		return fmt.Errorf("its /init %w", err)
 	}
-	if info, err := buildinfo.Read(bytes.NewReader(program)); err != nil || !strings.HasSuffix(info.Path, initPath) {
+	if info, err := buildinfo.Read(bytes.NewReader(exe)); err != nil || !strings.HasSuffix(info.Path, initPath) {
 		return errors.New("its /init is not muster-init")
 	}
 	return nil
 }
 
-// release demands what os-release(5) calls the image.
-func (c *check) release() {
+// checkRelease demands what os-release(5) calls the image.
+func (c *checker) checkRelease() {
 	name, values, err := c.root.OSRelease()
 	switch {
 	case err != nil:
-		c.miss(name, "%s", plainly(err))
+		c.failf(name, "%s", describeError(err))
 	case name == "":
-		c.miss(rootfs.OSReleasePaths[0], "is missing (IMAGE_ID and IMAGE_VERSION); or /%s", rootfs.OSReleasePaths[1])
+		c.failf(rootfs.OSReleasePaths[0], "is missing (IMAGE_ID and IMAGE_VERSION); or /%s", rootfs.OSReleasePaths[1])
 	default:
 		for _, key := range []string{"IMAGE_ID", "IMAGE_VERSION"} {
 			if values[key] == "" {
-				c.miss(name, "%s is not set", key)
+				c.failf(name, "%s is not set", key)
 			}
 		}
 	}

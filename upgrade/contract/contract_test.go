@@ -21,10 +21,10 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-var built []byte
+var builtInit []byte
 
-// endsAtOnce is a program that does nothing. Like that of coreutils, it knows its name when it is called true.
-const endsAtOnce = `package main
+// noopSource is a program that does nothing. Like that of coreutils, it knows its name when it is called true.
+const noopSource = `package main
 
 import "os"
 
@@ -35,24 +35,24 @@ func main() {
 }
 `
 
-// program is a real Go program whose build information carries the path of muster-init.
-func program(t testing.TB) []byte {
+// buildInit is a real Go program whose build information carries the path of muster-init.
+func buildInit(t testing.TB) []byte {
 	t.Helper()
-	if built != nil {
-		return built
+	if builtInit != nil {
+		return builtInit
 	}
 	dir := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "cmd/muster-init"), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module example.com/os\n\ngo 1.26\n"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cmd/muster-init/main.go"),
-		[]byte(endsAtOnce), 0o600))
+		[]byte(noopSource), 0o600))
 	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", "init", "./cmd/muster-init")
 	build.Dir, build.Env = dir, append(os.Environ(), "CGO_ENABLED=0", "GOARCH=amd64", "GOFLAGS=", "GOWORK=off")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, string(out))
-	built, err = os.ReadFile(filepath.Join(dir, "init"))
+	builtInit, err = os.ReadFile(filepath.Join(dir, "init"))
 	require.NoError(t, err)
-	return built
+	return builtInit
 }
 
 func cpio(files ...file) []byte {
@@ -68,8 +68,8 @@ func cpio(files ...file) []byte {
 	return b.Bytes()
 }
 
-// kernel is the start of an x86 kernel that says its version.
-func kernel(version string) []byte {
+// fakeKernel is the start of an x86 kernel that says its version.
+func fakeKernel(version string) []byte {
 	b := make([]byte, 0x400)
 	copy(b[0x202:], "HdrS")
 	binary.LittleEndian.PutUint16(b[0x20e:], 0x100)
@@ -78,25 +78,25 @@ func kernel(version string) []byte {
 }
 
 // packedKernel is a kernel with that in it, which must be an ELF program to start.
-func packedKernel(t testing.TB, version, program string) []byte {
+func packedKernel(t testing.TB, version, exe string) []byte {
 	var packed bytes.Buffer
 	w := lz4.NewWriter(&packed)
 	require.NoError(t, w.Apply(lz4.LegacyOption(true)))
-	_, err := w.Write([]byte(program))
+	_, err := w.Write([]byte(exe))
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
 	packed.Write([]byte{0, 0, 0, 0}) // the size of the program
-	b := kernel(version)
+	b := fakeKernel(version)
 	b[0x1f1] = 1
 	binary.LittleEndian.PutUint32(b[0x24c:], uint32(packed.Len()))
 	return append(b, packed.Bytes()...)
 }
 
 func TestAKernelUnpacksWhateverItIsPackedWith(t *testing.T) {
-	program := []byte("\x7fELF" + strings.Repeat("code", 10000))
+	exe := []byte("\x7fELF" + strings.Repeat("code", 10000))
 	var zipped bytes.Buffer
 	z := gzip.NewWriter(&zipped)
-	_, err := z.Write(program)
+	_, err := z.Write(exe)
 	require.NoError(t, err)
 	require.NoError(t, z.Close())
 	s, err := zstd.NewWriter(nil)
@@ -105,18 +105,18 @@ func TestAKernelUnpacksWhateverItIsPackedWith(t *testing.T) {
 	xzed, err := os.ReadFile("testdata/kernel.xz")
 	require.NoError(t, err)
 	with := func(packed []byte) io.ReaderAt {
-		b := kernel("6.1.0-56")
+		b := fakeKernel("6.1.0-56")
 		b[0x1f1] = 1
 		binary.LittleEndian.PutUint32(b[0x24c:], uint32(len(packed)))
 		return bytes.NewReader(append(b, packed...))
 	}
-	require.NoError(t, unpacks(with([]byte("whatever this is"))))
+	require.NoError(t, checkKernelPayload(with([]byte("whatever this is"))))
 	for name, packed := range map[string][]byte{
-		"gzip": zipped.Bytes(), "zstd": append(s.EncodeAll(program, nil), 0, 0, 0, 0), "xz": append(xzed, 0, 0, 0, 0),
+		"gzip": zipped.Bytes(), "zstd": append(s.EncodeAll(exe, nil), 0, 0, 0, 0), "xz": append(xzed, 0, 0, 0, 0),
 	} {
-		require.NoError(t, unpacks(with(packed)), name)
+		require.NoError(t, checkKernelPayload(with(packed)), name)
 		packed[len(packed)/2] ^= 1
-		require.Error(t, unpacks(with(packed)), "%s, damaged", name)
+		require.Error(t, checkKernelPayload(with(packed)), "%s, damaged", name)
 	}
 }
 
@@ -131,24 +131,24 @@ const (
 	arm64 = 183
 )
 
-// complete is a tree that lacks nothing.
-func complete(t testing.TB, program []byte) string {
+// completeTree is a tree that lacks nothing.
+func completeTree(t testing.TB, exe []byte) string {
 	t.Helper()
 	root := t.TempDir()
-	for _, d := range append(contractDirs, "usr/lib/modules/6.1.0-56") {
+	for _, d := range append(requiredDirs, "usr/lib/modules/6.1.0-56") {
 		require.NoError(t, os.MkdirAll(filepath.Join(root, d), 0o755))
 	}
 	z, err := zstd.NewWriter(nil)
 	require.NoError(t, err)
 	initrd := append(cpio(file{name: "kernel/microcode", body: "x"}), make([]byte, 512)...)
-	initrd = z.EncodeAll(cpio(file{name: "lib/x.ko", body: "module"}, file{name: "init", body: string(program)}),
+	initrd = z.EncodeAll(cpio(file{name: "lib/x.ko", body: "module"}, file{name: "init", body: string(exe)}),
 		initrd)
 	for name, body := range map[string]string{
 		"boot/vmlinuz": string(packedKernel(t, "6.1.0-56", "\x7fELF"+strings.Repeat("code", 1000))),
 		"boot/initrd":  string(initrd), "usr/lib/systemd/systemd": "x",
 		"usr/bin/muster": string(elfHeader(amd64)), "usr/lib/os-release": "IMAGE_ID=box\nIMAGE_VERSION='v7'\n",
 		"usr/lib/muster/grub/boot.img": "x", "usr/lib/muster/grub/core.img": "x",
-		"usr/lib/muster/grub/BOOTX64.EFI": efiProgram(pe.IMAGE_FILE_MACHINE_AMD64), "usr/sbin/mkfs.ext4": "x",
+		"usr/lib/muster/grub/BOOTX64.EFI": fakeEFIBinary(pe.IMAGE_FILE_MACHINE_AMD64), "usr/sbin/mkfs.ext4": "x",
 		"usr/lib/systemd/system/multi-user.target.wants/muster.service":  "x",
 		"usr/lib/systemd/system/timers.target.wants/muster-health.timer": "x",
 	} {
@@ -162,11 +162,11 @@ func complete(t testing.TB, program []byte) string {
 	return root
 }
 
-const itsKernel = "; the kernel is /usr/lib/modules/6.1.0-56/vmlinuz: `deploy/os/adopt TREE VERSION` puts it to its place"
+const kernelHint = "; the kernel is /usr/lib/modules/6.1.0-56/vmlinuz: `deploy/os/adopt TREE VERSION` puts it to its place"
 
 func TestEverythingThatAnImageLacksIsNamed(t *testing.T) {
-	program := program(t)
-	require.Empty(t, Check(complete(t, program), "linux/amd64"))
+	exe := buildInit(t)
+	require.Empty(t, Check(completeTree(t, exe), "linux/amd64"))
 	write := func(name string, data []byte) func(*testing.T, string) {
 		return func(t *testing.T, root string) {
 			path := filepath.Join(root, name)
@@ -180,121 +180,121 @@ func TestEverythingThatAnImageLacksIsNamed(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		spoil func(*testing.T, string)
-		want  Missing
+		want  Violation
 	}{
-		"kernel": {gone("boot/vmlinuz"), Missing{"/boot/vmlinuz", "is missing"}},
+		"kernel": {gone("boot/vmlinuz"), Violation{"/boot/vmlinuz", "is missing"}},
 		"kernel as a link": {func(t *testing.T, root string) {
 			require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/boot/k"))
 			require.NoError(t, os.Symlink("k", root+"/boot/vmlinuz"))
-		}, Missing{"/boot/vmlinuz", "is a link, it must be the file itself"}},
-		"empty kernel": {write("boot/vmlinuz", nil), Missing{"/boot/vmlinuz", "is empty"}},
+		}, Violation{"/boot/vmlinuz", "is a link, it must be the file itself"}},
+		"empty kernel": {write("boot/vmlinuz", nil), Violation{"/boot/vmlinuz", "is empty"}},
 		"damaged kernel": {
 			write("boot/vmlinuz", packedKernel(t, "6.1.0-56", strings.Repeat("nonsense", 1000))),
-			Missing{"/boot/vmlinuz", "is damaged: it cannot unpack itself"},
+			Violation{"/boot/vmlinuz", "is damaged: it cannot unpack itself"},
 		},
 		"cut kernel": {
 			write("boot/vmlinuz", packedKernel(t, "6.1.0-56", "\x7fELF"+strings.Repeat("code", 10000))[:1100]),
-			Missing{"/boot/vmlinuz", "is damaged: it cannot unpack itself"},
+			Violation{"/boot/vmlinuz", "is damaged: it cannot unpack itself"},
 		},
-		"another kernel": {write("boot/vmlinuz", kernel("6.9.9")), Missing{
+		"another kernel": {write("boot/vmlinuz", fakeKernel("6.9.9")), Violation{
 			"/usr/lib/modules/6.9.9",
 			"is missing: /boot/vmlinuz is not the kernel of 6.1.0-56; run `deploy/os/adopt` again when a build has changed the kernel",
 		}},
 		"Rocky's kernel": {func(t *testing.T, root string) {
 			require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/usr/lib/modules/6.1.0-56/vmlinuz"))
-		}, Missing{"/boot/vmlinuz", "is missing" + itsKernel}},
+		}, Violation{"/boot/vmlinuz", "is missing" + kernelHint}},
 		"openSUSE's kernel": {func(t *testing.T, root string) {
 			require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/usr/lib/modules/6.1.0-56/vmlinuz"))
 			require.NoError(t, os.Symlink("../usr/lib/modules/6.1.0-56/vmlinuz", root+"/boot/vmlinuz-6.1.0-56"))
 			require.NoError(t, os.Symlink("vmlinuz-6.1.0-56", root+"/boot/vmlinuz"))
-		}, Missing{"/boot/vmlinuz", "is a link, it must be the file itself" + itsKernel}},
+		}, Violation{"/boot/vmlinuz", "is a link, it must be the file itself" + kernelHint}},
 		"a folder in the place of a link": {func(t *testing.T, root string) {
 			write("usr/bin/sh", nil)(t, root)
 			write("bin/tool", nil)(t, root)
-		}, Missing{
+		}, Violation{
 			"/bin", "is a folder and not a link to usr/bin, so that /bin/sh is not found; in the tree: " +
 				"`cp -a bin/. usr/bin/ && rm -r bin && ln -s usr/bin bin`",
 		}},
-		"modules":    {gone("usr/lib/modules"), Missing{"/usr/lib/modules/6.1.0-56", "is missing"}},
-		"initrd":     {gone("boot/initrd"), Missing{"/boot/initrd", "is missing"}},
-		"no archive": {write("boot/initrd", []byte("hello")), Missing{"/boot/initrd", "is not a cpio archive"}},
-		"no /init":   {write("boot/initrd", cpio(file{name: "x"})), Missing{"/boot/initrd", "holds no /init"}},
+		"modules":    {gone("usr/lib/modules"), Violation{"/usr/lib/modules/6.1.0-56", "is missing"}},
+		"initrd":     {gone("boot/initrd"), Violation{"/boot/initrd", "is missing"}},
+		"no archive": {write("boot/initrd", []byte("hello")), Violation{"/boot/initrd", "is not a cpio archive"}},
+		"no /init":   {write("boot/initrd", cpio(file{name: "x"})), Violation{"/boot/initrd", "holds no /init"}},
 		"script as /init": {
 			write("boot/initrd", cpio(file{name: "init", body: "#!/bin/sh"})),
-			Missing{"/boot/initrd", "its /init is not an ELF program"},
+			Violation{"/boot/initrd", "its /init is not an ELF program"},
 		},
 		"another /init": {
 			write("boot/initrd", cpio(file{name: "./init", body: string(elfHeader(amd64))})),
-			Missing{"/boot/initrd", "its /init is not muster-init"},
+			Violation{"/boot/initrd", "its /init is not muster-init"},
 		},
 		"checksums that Linux does not know": {
 			write("boot/initrd", append([]byte("\xfd7zXZ\x00\x00\x04"), make([]byte, 64)...)),
-			Missing{"/boot/initrd", "has checksums that Linux does not know: compress it with `xz --check=crc32`"},
+			Violation{"/boot/initrd", "has checksums that Linux does not know: compress it with `xz --check=crc32`"},
 		},
 		"cut initrd": {
 			write("boot/initrd", cpio(file{name: "init", body: "12345"})[:113]),
-			Missing{"/boot/initrd", "is a cpio archive that ends too early"},
+			Violation{"/boot/initrd", "is a cpio archive that ends too early"},
 		},
 		"PID 1": {
-			gone("usr/lib/systemd"), Missing{"/usr/lib/systemd/systemd", "is missing (a PID 1); or /sbin/init"},
+			gone("usr/lib/systemd"), Violation{"/usr/lib/systemd/systemd", "is missing (a PID 1); or /sbin/init"},
 		},
-		"muster": {gone("usr/bin/muster"), Missing{
+		"muster": {gone("usr/bin/muster"), Violation{
 			"/usr/bin/muster", "is missing: `deploy/os/adopt TREE VERSION` of Muster's source puts in all that is Muster's, and the kernel to its place",
 		}},
 		"muster as script": {
 			write("usr/bin/muster", bytes.Repeat([]byte("#!/bin/sh\n"), 10)),
-			Missing{"/usr/bin/muster", "is not an ELF program"},
+			Violation{"/usr/bin/muster", "is not an ELF program"},
 		},
 		"foreign muster": {
 			write("usr/bin/muster", elfHeader(arm64)),
-			Missing{"/usr/bin/muster", "is for linux/arm64, wanted is linux/amd64"},
+			Violation{"/usr/bin/muster", "is for linux/arm64, wanted is linux/amd64"},
 		},
 		"muster unmarked": {
 			func(t *testing.T, root string) { require.NoError(t, os.Chmod(root+"/usr/bin/muster", 0o644)) },
-			Missing{"/usr/bin/muster", "is not executable"},
+			Violation{"/usr/bin/muster", "is not executable"},
 		},
 		"os-release": {
 			gone("usr/lib/os-release"),
-			Missing{"/etc/os-release", "is missing (IMAGE_ID and IMAGE_VERSION); or /usr/lib/os-release"},
+			Violation{"/etc/os-release", "is missing (IMAGE_ID and IMAGE_VERSION); or /usr/lib/os-release"},
 		},
 		"no version": {
 			write("usr/lib/os-release", []byte("IMAGE_ID=box\n")),
-			Missing{"/etc/os-release", "IMAGE_VERSION is not set"},
+			Violation{"/etc/os-release", "IMAGE_VERSION is not set"},
 		},
 		"boot loader": {
-			gone("usr/lib/muster/grub/BOOTX64.EFI"), Missing{"/usr/lib/muster/grub/BOOTX64.EFI", "is missing"},
+			gone("usr/lib/muster/grub/BOOTX64.EFI"), Violation{"/usr/lib/muster/grub/BOOTX64.EFI", "is missing"},
 		},
-		"directory":        {gone("oem"), Missing{"/oem", "is missing"}},
-		"directory a file": {write("home", []byte("x")), Missing{"/home", "is not a directory"}},
+		"directory":        {gone("oem"), Violation{"/oem", "is missing"}},
+		"directory a file": {write("home", []byte("x")), Violation{"/home", "is not a directory"}},
 		"mkfs": {
 			gone("usr/sbin/mkfs.ext4"),
-			Missing{"/sbin/mkfs.ext4", "is missing (it makes file systems); or /usr/sbin/mkfs.ext4"},
+			Violation{"/sbin/mkfs.ext4", "is missing (it makes file systems); or /usr/sbin/mkfs.ext4"},
 		},
 		"a slot's files": {
 			write("usr/lib/muster/image/image.json", nil),
-			Missing{"/usr/lib/muster/image", "must not exist: it is written when a slot is made"},
+			Violation{"/usr/lib/muster/image", "must not exist: it is written when a slot is made"},
 		},
 		"muster in local": {
 			write("usr/local/bin/muster", nil),
-			Missing{"/usr/local/bin/muster", "must not exist: /usr/local is mounted over"},
+			Violation{"/usr/local/bin/muster", "must not exist: /usr/local is mounted over"},
 		},
 		"agent disabled": {
 			gone("usr/lib/systemd/system/multi-user.target.wants"),
-			Missing{"/usr/lib/systemd/system/muster.service", "is missing, or not enabled there: no *.wants folder beside it has it (/etc/systemd is the machine's, and outlives an image)"},
+			Violation{"/usr/lib/systemd/system/muster.service", "is missing, or not enabled there: no *.wants folder beside it has it (/etc/systemd is the machine's, and outlives an image)"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			root := complete(t, program)
+			root := completeTree(t, exe)
 			c.spoil(t, root)
-			require.Equal(t, []Missing{c.want}, Check(root, "linux/amd64"))
+			require.Equal(t, []Violation{c.want}, Check(root, "linux/amd64"))
 		})
 	}
 	require.Greater(t, len(Check(t.TempDir(), image.DefaultPlatform())), 15)
 	require.Equal(t, "/", Check("/nowhere", "linux/"+runtime.GOARCH)[0].Path)
 }
 
-// efiProgram is as much of a program for UEFI as says its processor.
-func efiProgram(machine uint16) string {
+// fakeEFIBinary is as much of a program for UEFI as says its processor.
+func fakeEFIBinary(machine uint16) string {
 	b := make([]byte, 0x80)
 	copy(b, "MZ")
 	b[0x3c] = 0x40
@@ -304,13 +304,13 @@ func efiProgram(machine uint16) string {
 }
 
 func TestEachPartOfAnImageIsForItsProcessor(t *testing.T) {
-	root := complete(t, program(t))
-	put(t, root, "boot/vmlinuz", string(zipped(t, []byte(efiProgram(pe.IMAGE_FILE_MACHINE_ARM64)+
+	root := completeTree(t, buildInit(t))
+	writeFile(t, root, "boot/vmlinuz", string(gzipped(t, []byte(fakeEFIBinary(pe.IMAGE_FILE_MACHINE_ARM64)+
 		strings.Repeat("code", 1<<19)+"Linux version %s Linux version 6.1.0-56 (somebody@somewhere)"))))
-	put(t, root, "usr/lib/muster/grub/BOOTX64.EFI", efiProgram(pe.IMAGE_FILE_MACHINE_ARM64))
-	put(t, root, "usr/bin/k3s", string(elfHeader(arm64)))
+	writeFile(t, root, "usr/lib/muster/grub/BOOTX64.EFI", fakeEFIBinary(pe.IMAGE_FILE_MACHINE_ARM64))
+	writeFile(t, root, "usr/bin/k3s", string(elfHeader(arm64)))
 	const isOther, isOurs = "is for linux/arm64, wanted is linux/amd64", "is for linux/amd64, wanted is linux/arm64"
-	require.Equal(t, []Missing{
+	require.Equal(t, []Violation{
 		{"/boot/vmlinuz", isOther},
 		{"/usr/bin/k3s", isOther},
 		{"/usr/lib/muster/grub/BOOTX64.EFI", isOther},
@@ -320,19 +320,19 @@ func TestEachPartOfAnImageIsForItsProcessor(t *testing.T) {
 	for _, name := range []string{"boot.img", "core.img", "BOOTX64.EFI"} {
 		require.NoError(t, os.Remove(filepath.Join(root, loaderDir, name)))
 	}
-	require.Equal(t, []Missing{
+	require.Equal(t, []Violation{
 		{"/boot/initrd", "its /init " + isOurs},
 		{"/usr/bin/muster", isOurs},
 		{"/usr/lib/muster/grub/BOOTAA64.EFI", "is missing"},
 	}, Check(root, "linux/arm64"))
 
-	put(t, root, "usr/lib/muster/grub/BOOTAA64.EFI", efiProgram(pe.IMAGE_FILE_MACHINE_ARM64))
+	writeFile(t, root, "usr/lib/muster/grub/BOOTAA64.EFI", fakeEFIBinary(pe.IMAGE_FILE_MACHINE_ARM64))
 	require.NoError(t, os.Rename(root+"/usr/lib/modules/6.1.0-56", root+"/usr/lib/modules/6.1.0-57"))
 	require.Equal(t, "/usr/lib/modules/6.1.0-56", Check(root, "linux/arm64")[0].Path, "the kernel says its version inside")
 
 	kernel, err := os.ReadFile(root + "/boot/vmlinuz")
 	require.NoError(t, err)
-	require.ErrorContains(t, unpacks(bytes.NewReader(kernel[:len(kernel)/2])), "cannot be unpacked")
+	require.ErrorContains(t, checkKernelPayload(bytes.NewReader(kernel[:len(kernel)/2])), "cannot be unpacked")
 }
 
 // Linux would start with a part of it (projectbluefin/server#65).
@@ -340,18 +340,18 @@ func TestAnInitrdHasToFitIntoTheMemory(t *testing.T) {
 	fat := file{name: "usr/lib/modules/vmlinux", body: strings.Repeat("x", 2<<20)}
 	init := file{name: "init", body: "x"}
 	for _, files := range [][]file{{init, fat}, {fat, init}} {
-		_, err := findInit(bytes.NewReader(zipped(t, cpio(files...))), 1<<20)
+		_, err := findInit(bytes.NewReader(gzipped(t, cpio(files...))), 1<<20)
 		require.ErrorContains(t, err, "more than 1 MiB, for which a machine with 2 MiB")
-		_, err = findInit(bytes.NewReader(zipped(t, cpio(files...))), 3<<20)
+		_, err = findInit(bytes.NewReader(gzipped(t, cpio(files...))), 3<<20)
 		require.NoError(t, err)
 	}
 }
 
 func FuzzInitrd(f *testing.F) {
 	f.Add(cpio(file{name: "init", body: "x"}))
-	f.Add(zipped(f, cpio(file{name: "a"}, file{name: "init", body: "x"})))
+	f.Add(gzipped(f, cpio(file{name: "a"}, file{name: "init", body: "x"})))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		program, err := findInit(bytes.NewReader(data), initrdRoom)
-		require.True(t, err != nil || len(program) <= maxProgram)
+		exe, err := findInit(bytes.NewReader(data), maxInitrdSize)
+		require.True(t, err != nil || len(exe) <= maxInitSize)
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 func TestAnEncryptedMachineTakesNoImageThatLeavesItLocked(t *testing.T) {
 	const modules = "usr/lib/modules/6.1.0-56/"
-	tree := complete(t, program(t))
+	tree := completeTree(t, buildInit(t))
 	write := func(name, text string) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(tree, name)), 0o755))
 		require.NoError(t, os.WriteFile(filepath.Join(tree, name), []byte(text), 0o755))

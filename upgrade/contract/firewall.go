@@ -8,10 +8,10 @@ import (
 // Firewall is one of a distribution's.
 type Firewall struct {
 	Name string
-	// Opens says how a person lets the mesh and pods through, with PORT for WireGuard's.
-	Opens string
+	// Instructions says how a person lets the mesh and pods through, with PORT for WireGuard's.
+	Instructions string
 
-	unit, settings, closed string // closed is what the settings of one have that keeps others out
+	unit, configPath, denyMarker string // closed is what the settings of one have that keeps others out
 }
 
 var firewalls = []Firewall{
@@ -44,13 +44,13 @@ func Firewalls(root string) ([]Firewall, error) {
 		return nil, err
 	}
 	defer r.Close()
-	return closedFirewalls(r), nil
+	return blockingFirewalls(r), nil
 }
 
-func closedFirewalls(r *rootDir) []Firewall {
+func blockingFirewalls(r *rootDir) []Firewall {
 	return slices.DeleteFunc(slices.Clone(firewalls), func(f Firewall) bool {
-		text := string(r.readAll(f.settings))
-		return !startsIn(r, f.unit, unitDir, "etc/systemd/system") || !strings.Contains(text, f.closed) ||
+		text := string(r.readAll(f.configPath))
+		return !isUnitEnabled(r, f.unit, unitDir, "etc/systemd/system") || !strings.Contains(text, f.denyMarker) ||
 			strings.Contains(text, "4847")
 	})
 }

@@ -9,28 +9,28 @@ import (
 
 const fstab = "etc/fstab"
 
-// mounts takes out of fstab(5) what is for another machine and has one right answer: muster-init has mounted all there
+// fstabNotes takes out of fstab(5) what is for another machine and has one right answer: muster-init has mounted all there
 // is of the system, and nobody should wait for swap.
-func mounts(r *rootDir) []Note {
-	text, changed, _ := readMounts(string(r.read(fstab)))
+func fstabNotes(r *rootDir) []Note {
+	text, changed, _ := tidyFstab(string(r.read(fstab)))
 	if len(changed) == 0 {
 		return nil
 	}
-	return []Note{note(fstab, "is for another machine; in a slot it differs: "+strings.Join(changed, ", "),
-		withText(fstab, text))}
+	return []Note{newNote(fstab, "is for another machine; in a slot it differs: "+strings.Join(changed, ", "),
+		fileChange(fstab, text))}
 }
 
-// demandedMounts are those that a machine may lack, and that would end its boot in emergency mode.
-func (c *check) demandedMounts() {
-	_, _, demanded := readMounts(string(c.root.read(fstab)))
-	for _, m := range demanded {
-		c.miss(fstab, "demands %s: without that disk a machine ends in emergency mode, at every start; "+
+// checkFstab are those that a machine may lack, and that would end its boot in emergency mode.
+func (c *checker) checkFstab() {
+	_, _, required := tidyFstab(string(c.root.read(fstab)))
+	for _, m := range required {
+		c.failf(fstab, "demands %s: without that disk a machine ends in emergency mode, at every start; "+
 			"add the option nofail, or take the line out", sanitize.Truncate(m))
 	}
 }
 
-// readMounts returns fstab(5) as a slot has it, what is different there, and the mounts of disks without nofail.
-func readMounts(text string) (tidied string, changed, demanded []string) {
+// tidyFstab returns fstab(5) as a slot has it, what is different there, and the mounts of disks without nofail.
+func tidyFstab(text string) (tidied string, changed, required []string) {
 	var lines []string
 	for line := range strings.Lines(text) {
 		f := strings.Fields(line)
@@ -42,7 +42,7 @@ func readMounts(text string) (tidied string, changed, demanded []string) {
 		what, options := f[0]+" on "+f[1], strings.Split(f[3], ",")
 		switch {
 		case slices.Contains(options, "noauto"):
-		case ofTheSystem(f[1]):
+		case isSystemMount(f[1]):
 			changed = append(changed, "without "+what)
 			line = "# " + line
 		case slices.Contains(options, "nofail"), slices.Contains(options, "x-systemd.automount"):
@@ -52,16 +52,16 @@ func readMounts(text string) (tidied string, changed, demanded []string) {
 			f[3] = strings.TrimPrefix(f[3]+",nofail", ",")
 			line = strings.Join(f, " ") + "\n"
 		case isDisk(f[0]):
-			demanded = append(demanded, what)
+			required = append(required, what)
 		}
 		lines = append(lines, line)
 	}
-	return strings.Join(lines, ""), changed, demanded
+	return strings.Join(lines, ""), changed, required
 }
 
-// ofTheSystem says whether muster-init mounts something there, or a machine of Muster's has nothing to mount: its
+// isSystemMount says whether muster-init mounts something there, or a machine of Muster's has nothing to mount: its
 // kernel is in the image, and nobody writes to the boot loader's partition.
-func ofTheSystem(at string) bool {
+func isSystemMount(at string) bool {
 	return slices.Contains([]string{"/", "/boot", "/efi", "/oem", "/usr/local"}, at) || strings.HasPrefix(at, "/boot/")
 }
 

@@ -13,7 +13,7 @@ import (
 // file is one entry of a cpio archive.
 type file struct{ name, body string }
 
-func zipped(t testing.TB, data []byte) []byte {
+func gzipped(t testing.TB, data []byte) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
@@ -23,8 +23,8 @@ func zipped(t testing.TB, data []byte) []byte {
 	return b.Bytes()
 }
 
-// listing maps each path of a tree to its content, link target or file type.
-func listing(t testing.TB, root string) map[string]string {
+// listTree maps each path of a tree to its content, link target or file type.
+func listTree(t testing.TB, root string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	require.NoError(t, filepath.Walk(root, func(path string, st os.FileInfo, err error) error {

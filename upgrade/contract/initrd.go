@@ -19,19 +19,19 @@ const (
 	cpioHeader  = 110
 	cpioTrailer = "TRAILER!!!"
 	// A muster-init of more than this is not one, and neither is an archive of so many files.
-	maxProgram   = 64 << 20
+	maxInitSize  = 64 << 20
 	maxCpioFiles = 1 << 16
 	maxArchives  = 8
-	// initrdRoom is what an initrd may unpack to. Linux gives it half of the memory, and goes on with a part of it if that is
+	// maxInitrdSize is what an initrd may unpack to. Linux gives it half of the memory, and goes on with a part of it if that is
 	// not enough; a machine for K3s has 2 GiB.
-	initrdRoom = 1 << 30
+	maxInitrdSize = 1 << 30
 	// xzCRC32 is the newest kind of checksum that the kernel's decoder has (Documentation/staging/xz.rst).
 	xzCRC32 = 1
 )
 
 // findInit returns the program /init of an initrd: cpio archives one after another, each plain or compressed, zeros
 // between. The first that is compressed may unpack to room bytes.
-func findInit(r io.Reader, room int64) ([]byte, error) {
+func findInit(r io.Reader, limit int64) ([]byte, error) {
 	b := bufio.NewReaderSize(r, 64<<10)
 	for range maxArchives {
 		if err := skipZeros(b); err != nil {
@@ -39,9 +39,9 @@ func findInit(r io.Reader, room int64) ([]byte, error) {
 		}
 		start, _ := b.Peek(len(cpioMagic)) // what is shorter is no archive
 		if string(start) == cpioMagic {
-			program, err := cpioInit(b)
-			if program != nil || err != nil {
-				return program, err
+			exe, err := cpioInit(b)
+			if exe != nil || err != nil {
+				return exe, err
 			}
 			continue
 		}
@@ -53,17 +53,17 @@ func findInit(r io.Reader, room int64) ([]byte, error) {
 			return nil, fmt.Errorf("is not a cpio archive: %w", err)
 		}
 		defer plain.Close()
-		unpacked := &io.LimitedReader{R: plain, N: room + 1}
-		program, err := cpioInit(bufio.NewReader(unpacked))
+		unpacked := &io.LimitedReader{R: plain, N: limit + 1}
+		exe, err := cpioInit(bufio.NewReader(unpacked))
 		if err == nil {
 			_, _ = io.Copy(io.Discard, unpacked) // Linux unpacks what follows /init, too; an error is that of another archive
 		}
 		if unpacked.N == 0 {
 			return nil, fmt.Errorf("unpacks to more than %d MiB, for which a machine with %d MiB of memory has no room: take out what it does not need to start",
-				room>>20, room>>19)
+				limit>>20, limit>>19)
 		}
-		if program != nil || err != nil {
-			return program, err
+		if exe != nil || err != nil {
+			return exe, err
 		}
 		break // where a compressed archive ends, the decompressor knows; what follows is not looked at
 	}
@@ -109,14 +109,14 @@ func cpioInit(b *bufio.Reader) ([]byte, error) {
 			return nil, nil
 		}
 		if path.Clean("/"+string(name)) == "/init" {
-			if size > maxProgram {
+			if size > maxInitSize {
 				return nil, fmt.Errorf("its /init has %d bytes", size)
 			}
-			program := make([]byte, size)
-			if _, err := io.ReadFull(b, program); err != nil {
+			exe := make([]byte, size)
+			if _, err := io.ReadFull(b, exe); err != nil {
 				return nil, errors.New("is a cpio archive that ends too early")
 			}
-			return program, nil
+			return exe, nil
 		}
 		if _, err := io.CopyN(io.Discard, b, size+pad(size)); err != nil {
 			return nil, errors.New("is a cpio archive that ends too early")

@@ -19,17 +19,17 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// installedKernel says where a distribution has put the kernel that is not at boot/vmlinuz, or nothing.
-func installedKernel(r *rootDir) string {
+// kernelLocationHint says where a distribution has put the kernel that is not at boot/vmlinuz, or nothing.
+func kernelLocationHint(r *rootDir) string {
 	var found []string
 	for _, name := range r.list("boot") {
-		if strings.HasPrefix(name, "vmlinuz-") && r.real(path.Join("boot", name)) == nil {
+		if strings.HasPrefix(name, "vmlinuz-") && r.checkNonLink(path.Join("boot", name)) == nil {
 			found = append(found, path.Join("/boot", name))
 		}
 	}
 	const modules = "usr/lib/modules" // Fedora, Rocky, openSUSE
 	for _, version := range r.list(modules) {
-		if name := path.Join(modules, version, "vmlinuz"); r.real(name) == nil {
+		if name := path.Join(modules, version, "vmlinuz"); r.checkNonLink(name) == nil {
 			found = append(found, "/"+name)
 		}
 	}
@@ -41,8 +41,8 @@ func installedKernel(r *rootDir) string {
 		sanitize.Truncate(strings.Join(found, ", ")) + ": `deploy/os/adopt TREE VERSION` puts it to its place"
 }
 
-// otherModules says what is wrong when there are modules, and none of them for the kernel.
-func otherModules(versions []string) string {
+// moduleMismatchHint says what is wrong when there are modules, and none of them for the kernel.
+func moduleMismatchHint(versions []string) string {
 	if len(versions) == 0 {
 		return ""
 	}
@@ -61,8 +61,8 @@ func setupHeader(kernel io.ReaderAt) []byte {
 	return header
 }
 
-// unpackedKernel returns the kernel as it starts. GRUB unpacks one that gzip has packed: those of arm64 do not do it themselves.
-func unpackedKernel(kernel io.ReaderAt) (io.ReadCloser, error) {
+// decompressKernel returns the kernel as it starts. GRUB unpacks one that gzip has packed: those of arm64 do not do it themselves.
+func decompressKernel(kernel io.ReaderAt) (io.ReadCloser, error) {
 	plain, err := image.Decompress(io.NewSectionReader(kernel, 0, math.MaxInt64))
 	if err != nil {
 		return nil, err
@@ -70,15 +70,15 @@ func unpackedKernel(kernel io.ReaderAt) (io.ReadCloser, error) {
 	return struct {
 		io.Reader
 		io.Closer
-	}{io.LimitReader(plain, maxKernel), plain}, nil
+	}{io.LimitReader(plain, maxKernelSize), plain}, nil
 }
 
-// maxKernel is what is read of one in bytes: a small file may unpack for hours.
-const maxKernel = 1 << 30
+// maxKernelSize is what is read of one in bytes: a small file may unpack for hours.
+const maxKernelSize = 1 << 30
 
 // kernelPlatform returns what a kernel runs on, "" if it does not say it.
 func kernelPlatform(kernel io.ReaderAt) string {
-	plain, err := unpackedKernel(kernel)
+	plain, err := decompressKernel(kernel)
 	if err != nil {
 		return "" // unpacks says why
 	}
@@ -88,11 +88,11 @@ func kernelPlatform(kernel io.ReaderAt) string {
 	return efiPlatform(bytes.NewReader(start[:n]))
 }
 
-// banner is what a kernel prints first. One of arm64 has its version nowhere else.
-var banner = regexp.MustCompile(`Linux version (\d[^ /]*) \(`)
+// bannerPattern is what a kernel prints first. One of arm64 has its version nowhere else.
+var bannerPattern = regexp.MustCompile(`Linux version (\d[^ /]*) \(`)
 
 func bannerVersion(kernel io.ReaderAt) string {
-	plain, err := unpackedKernel(kernel)
+	plain, err := decompressKernel(kernel)
 	if err != nil {
 		return ""
 	}
@@ -100,7 +100,7 @@ func bannerVersion(kernel io.ReaderAt) string {
 	const window, longest = 1 << 20, 256
 	for r := bufio.NewReaderSize(plain, window); ; {
 		text, err := r.Peek(window)
-		if found := banner.FindSubmatch(text); found != nil {
+		if found := bannerPattern.FindSubmatch(text); found != nil {
 			return string(found[1])
 		}
 		if err != nil { // the end
@@ -127,13 +127,13 @@ func kernelVersion(kernel io.ReaderAt) string {
 	return version
 }
 
-// unpacks says whether an x86 kernel can unpack itself. One that cannot halts, without a panic and before any
+// checkKernelPayload says whether an x86 kernel can unpack itself. One that cannot halts, without a panic and before any
 // watchdog, until somebody switches the machine off. Other kinds of kernels pass if they can be unpacked, and so do
 // compressions that only Linux reads (lzma, lzo).
-func unpacks(kernel io.ReaderAt) error {
+func checkKernelPayload(kernel io.ReaderAt) error {
 	header := setupHeader(kernel)
 	if header == nil {
-		plain, err := unpackedKernel(kernel)
+		plain, err := decompressKernel(kernel)
 		if err == nil {
 			defer plain.Close()
 			_, err = io.Copy(io.Discard, plain)
@@ -170,8 +170,8 @@ func unpacks(kernel io.ReaderAt) error {
 	default:
 		return nil
 	}
-	program := make([]byte, 4)
-	if _, err := io.ReadFull(packed, program); err == nil && string(program) == "\x7fELF" {
+	exe := make([]byte, 4)
+	if _, err := io.ReadFull(packed, exe); err == nil && string(exe) == "\x7fELF" {
 		if _, err = io.Copy(io.Discard, packed); err == nil {
 			return nil
 		}

@@ -26,41 +26,41 @@ func HasBIOS(platform string) bool {
 	return err != nil || p.Architecture != "arm64"
 }
 
-// loaders looks for GRUB, as the machines of the platform start it.
-func (c *check) loaders() {
+// checkLoaders looks for GRUB, as the machines of the platform start it.
+func (c *checker) checkLoaders() {
 	platform := c.want.String()
 	if HasBIOS(platform) {
-		c.demand(loaderDir+"/boot.img", c.root.file)
-		c.demand(loaderDir+"/core.img", c.root.file)
+		c.require(loaderDir+"/boot.img", c.root.checkFile)
+		c.require(loaderDir+"/core.img", c.root.checkFile)
 	}
-	c.demand(loaderDir+"/"+EFILoader(platform), c.root.file)
+	c.require(loaderDir+"/"+EFILoader(platform), c.root.checkFile)
 	for _, name := range []string{EFILoader(platform), "shimx64.efi", "grubx64.efi"} { // the last two are for Secure Boot
-		c.efiProgram(loaderDir + "/" + name)
+		c.checkEFIBinary(loaderDir + "/" + name)
 	}
 }
 
-// efiProgram says what is wrong with a program that is there: an upgrade puts it where the firmware starts it.
-func (c *check) efiProgram(name string) {
+// checkEFIBinary says what is wrong with a program that is there: an upgrade puts it where the firmware starts it.
+func (c *checker) checkEFIBinary(name string) {
 	f, err := c.root.Open(name)
 	if err != nil {
 		return
 	}
 	defer f.Close()
 	if platform := efiPlatform(f); platform == "" {
-		c.miss(name, "is no program for UEFI")
-	} else if err := c.serves(platform); err != nil {
-		c.miss(name, "%s", err)
+		c.failf(name, "is no program for UEFI")
+	} else if err := c.checkPlatform(platform); err != nil {
+		c.failf(name, "%s", err)
 	}
 }
 
 // efiPlatform reads what a program for UEFI runs on, "" if the file is none. Linux's kernels are such programs, too.
-func efiPlatform(program io.ReaderAt) string {
+func efiPlatform(exe io.ReaderAt) string {
 	start := make([]byte, 64)
-	if _, err := program.ReadAt(start, 0); err != nil || string(start[:2]) != "MZ" {
+	if _, err := exe.ReadAt(start, 0); err != nil || string(start[:2]) != "MZ" {
 		return ""
 	}
 	header := make([]byte, 6) // PE format: the signature, and the machine
-	if _, err := program.ReadAt(header, int64(binary.LittleEndian.Uint32(start[0x3c:]))); err != nil || string(header[:4]) != "PE\x00\x00" {
+	if _, err := exe.ReadAt(header, int64(binary.LittleEndian.Uint32(start[0x3c:]))); err != nil || string(header[:4]) != "PE\x00\x00" {
 		return ""
 	}
 	return map[uint16]string{pe.IMAGE_FILE_MACHINE_AMD64: "linux/amd64", pe.IMAGE_FILE_MACHINE_ARM64: "linux/arm64"}[binary.LittleEndian.Uint16(header[4:])]

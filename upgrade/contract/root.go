@@ -23,9 +23,9 @@ func openRootDir(dir string) (*rootDir, error) {
 	return &rootDir{d}, nil
 }
 
-// file requires a regular file that is not empty. Its errors, and those of real, executable and directory, are phrased
-// to follow the name in a [Missing].
-func (r *rootDir) file(name string) error {
+// checkFile requires a regular file that is not empty. Its errors, and those of real, executable and directory, are phrased
+// to follow the name in a [Violation].
+func (r *rootDir) checkFile(name string) error {
 	st, err := r.Stat(name)
 	switch {
 	case err != nil:
@@ -38,17 +38,17 @@ func (r *rootDir) file(name string) error {
 	return nil
 }
 
-// real is like file, but rejects a symbolic link: GRUB resolves links differently.
-func (r *rootDir) real(name string) error {
+// checkNonLink is like file, but rejects a symbolic link: GRUB resolves links differently.
+func (r *rootDir) checkNonLink(name string) error {
 	st, err := r.Lstat(name)
 	if err == nil && st.Mode&unix.S_IFMT == unix.S_IFLNK {
 		return errors.New("is a link, it must be the file itself")
 	}
-	return r.file(name)
+	return r.checkFile(name)
 }
 
-func (r *rootDir) executable(name string) error {
-	if err := r.file(name); err != nil {
+func (r *rootDir) checkExecutable(name string) error {
+	if err := r.checkFile(name); err != nil {
 		return err
 	}
 	if st, err := r.Stat(name); err != nil || st.Mode&0o111 == 0 {
@@ -57,7 +57,7 @@ func (r *rootDir) executable(name string) error {
 	return nil
 }
 
-func (r *rootDir) directory(name string) error {
+func (r *rootDir) checkDir(name string) error {
 	st, err := r.Stat(name)
 	if err == nil && st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		return errors.New("is not a directory")
@@ -99,8 +99,8 @@ func (r *rootDir) readAll(name string) []byte {
 	return text
 }
 
-// configuration returns the *.conf files of a drop-in directory, first from /usr/lib and then from /etc.
-func (r *rootDir) configuration(dropIn string) iter.Seq2[string, []byte] {
+// dropIns returns the *.conf files of a drop-in directory, first from /usr/lib and then from /etc.
+func (r *rootDir) dropIns(dropIn string) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		for _, dir := range []string{path.Join("usr/lib", dropIn), path.Join("etc", dropIn)} {
 			for _, name := range r.list(dir) {

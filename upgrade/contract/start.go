@@ -28,14 +28,14 @@ import (
 
 const k3sPath = "usr/bin/k3s"
 
-// startWithin is how long a program may take to say its version. K3s is large, and a slow disk takes long to read it.
-const startWithin = 2 * time.Minute
+// startTimeout is how long a program may take to say its version. K3s is large, and a slow disk takes long to read it.
+const startTimeout = 2 * time.Minute
 
-// programs are what a machine calls from its image, with arguments by which each ends at once. Check names those that
+// requiredCommands are what a machine calls from its image, with arguments by which each ends at once. Check names those that
 // must be there and are not; `why` is for the others, and empty where a machine does without.
-var programs = []struct {
-	path, why string
-	args      []string
+var requiredCommands = []struct {
+	path, reason string
+	args         []string
 }{
 	{"bin/sh", "units, stages and K3s run scripts with it", []string{"-c", "exit 0"}},
 	{"usr/lib/systemd/systemd", "", []string{"--version"}},
@@ -56,7 +56,7 @@ var programs = []struct {
 // Start starts the programs of a tree that have to work on a machine, apart from this one (package sandbox), and looks
 // for the modules of its kernel. Who calls it knows by then who made the image. It returns what would keep a machine from
 // coming up. The notes say what else does not start, and what was not tried.
-func Start(ctx context.Context, tree sandbox.Tree, platform string) (missing []Missing, notes []Note, err error) {
+func Start(ctx context.Context, tree sandbox.Tree, platform string) (missing []Violation, notes []Note, err error) {
 	r, err := openRootDir(tree.Dir)
 	if err != nil {
 		return nil, nil, err
@@ -66,131 +66,131 @@ func Start(ctx context.Context, tree sandbox.Tree, platform string) (missing []M
 	if err != nil {
 		return nil, nil, err
 	}
-	s := &starts{check: check{root: r, want: *want}}
-	s.modules(modulesNeeded)
+	s := &startChecker{checker: checker{root: r, want: *want}}
+	s.checkModules(requiredModules)
 	s.notes = s.policyModuleNotes()
 	s.collect()
-	if len(s.all) == 0 {
-		return s.missing, s.notes, nil
+	if len(s.probes) == 0 {
+		return s.violations, s.notes, nil
 	}
 	if want.Architecture != runtime.GOARCH {
-		tree.Emulator = emulator(want.Architecture)
+		tree.Emulator = findEmulator(want.Architecture)
 	}
-	results, err := sandbox.Run(ctx, tree, startWithin, s.commands()...)
+	results, err := sandbox.Run(ctx, tree, startTimeout, s.commands()...)
 	if errors.Is(err, sandbox.ErrUnavailable) {
-		s.untried("", err.Error())
+		s.skip("", err.Error())
 	} else if err != nil {
 		return nil, nil, err
 	}
 	for i, result := range results {
-		why, untried := s.judge(s.all[i], result, tree.Emulator != "")
-		s.fails(s.all[i], why, untried)
+		reason, skipped := s.evaluate(s.probes[i], result, tree.Emulator != "")
+		s.addFailure(s.probes[i], reason, skipped)
 	}
 	s.report()
-	return s.missing, s.notes, nil
+	return s.violations, s.notes, nil
 }
 
-// starts gathers what does not start.
-type starts struct {
-	check
+// startChecker gathers what does not start.
+type startChecker struct {
+	checker
 	notes    []Note
-	all      []start
+	probes   []probe
 	failures []*failure
 }
 
-// start is a program that is to be started.
-type start struct {
-	path  string
-	args  []string
-	env   []string
-	vital bool   // a machine does not come up without it
-	unit  string // that starts it, if one does
+// probe is a program that is to be started.
+type probe struct {
+	path     string
+	args     []string
+	env      []string
+	critical bool   // a machine does not come up without it
+	unit     string // that starts it, if one does
 }
 
 // failure is why programs do not start. A library that is gone may keep all from it, and is said once.
 type failure struct {
-	why     string
-	untried bool
-	of      []start
+	reason  string
+	skipped bool
+	probes  []probe
 }
 
-func (s *starts) untried(name, why string) {
-	s.notes = append(s.notes, Note{Path: "/" + name, Text: "was not tried: " + why, Untried: true})
+func (s *startChecker) skip(name, reason string) {
+	s.notes = append(s.notes, Note{Path: "/" + name, Text: "was not tried: " + reason, Skipped: true})
 }
 
-// fails notes why a program does not start; an empty reason says that it does.
-func (s *starts) fails(p start, why string, untried bool) {
-	if why == "" {
+// addFailure notes why a program does not start; an empty reason says that it does.
+func (s *startChecker) addFailure(p probe, reason string, skipped bool) {
+	if reason == "" {
 		return
 	}
 	for _, f := range s.failures {
-		if f.why == why && f.untried == untried {
-			f.of = append(f.of, p)
+		if f.reason == reason && f.skipped == skipped {
+			f.probes = append(f.probes, p)
 			return
 		}
 	}
-	s.failures = append(s.failures, &failure{why, untried, []start{p}})
+	s.failures = append(s.failures, &failure{reason, skipped, []probe{p}})
 }
 
-func (s *starts) report() {
+func (s *startChecker) report() {
 	for _, f := range s.failures {
-		first := max(0, slices.IndexFunc(f.of, func(p start) bool { return p.vital }))
-		p, why := f.of[first], f.why
-		switch others := slices.Delete(slices.Clone(f.of), first, first+1); {
+		first := max(0, slices.IndexFunc(f.probes, func(p probe) bool { return p.critical }))
+		p, reason := f.probes[first], f.reason
+		switch others := slices.Delete(slices.Clone(f.probes), first, first+1); {
 		case len(others) > 1:
-			why += fmt.Sprintf("; the same with /%s and %d more", others[0].path, len(others)-1)
+			reason += fmt.Sprintf("; the same with /%s and %d more", others[0].path, len(others)-1)
 		case len(others) > 0:
-			why += "; the same with /" + others[0].path
+			reason += "; the same with /" + others[0].path
 		case p.unit != "":
-			why += " (" + p.unit + ")"
+			reason += " (" + p.unit + ")"
 		}
-		if p.path == analyzer && !strings.HasPrefix(why, "needs ") && !f.untried {
+		if p.path == analyzerPath && !strings.HasPrefix(reason, "needs ") && !f.skipped {
 			p.path = unitDir // it works, and what it looked at does not
 		}
 		switch {
-		case f.untried:
-			s.untried(p.path, why)
-		case p.vital:
-			s.miss(p.path, "%s", why)
+		case f.skipped:
+			s.skip(p.path, reason)
+		case p.critical:
+			s.failf(p.path, "%s", reason)
 		default:
-			s.notes = append(s.notes, note(p.path, why))
+			s.notes = append(s.notes, newNote(p.path, reason))
 		}
 	}
 }
 
-func (s *starts) commands() (all []sandbox.Command) {
-	for _, p := range s.all {
+func (s *startChecker) commands() (all []sandbox.Command) {
+	for _, p := range s.probes {
 		all = append(all, sandbox.Command{Args: append([]string{"/" + p.path}, p.args...), Env: p.env})
 	}
 	return all
 }
 
-func (s *starts) collect() {
-	withSystemd := s.root.executable("usr/lib/systemd/systemd") == nil
-	for _, p := range programs {
+func (s *startChecker) collect() {
+	withSystemd := s.root.checkExecutable("usr/lib/systemd/systemd") == nil
+	for _, p := range requiredCommands {
 		name := p.path
-		err := s.root.executable(name)
-		if err != nil && s.root.executable(path.Join("usr", name)) == nil && p.why == "" {
+		err := s.root.checkExecutable(name)
+		if err != nil && s.root.checkExecutable(path.Join("usr", name)) == nil && p.reason == "" {
 			name, err = path.Join("usr", name), nil
 		}
 		switch {
 		case err == nil:
-			s.all = append(s.all, start{path: name, args: p.args, vital: true})
-		case p.why != "" && withSystemd: // another PID 1 has ways of its own
-			s.miss(name, "%s (%s)", plainly(err), p.why)
+			s.probes = append(s.probes, probe{path: name, args: p.args, critical: true})
+		case p.reason != "" && withSystemd: // another PID 1 has ways of its own
+			s.failf(name, "%s (%s)", describeError(err), p.reason)
 		}
 	}
 	if withSystemd {
-		s.questions()
-		s.units()
+		s.checkInteractiveUnits()
+		s.collectUnits()
 	}
 }
 
-// judge says what came of starting a program, "" if it went well. What is the fault of this machine, or nobody's that is
+// evaluate says what came of starting a program, "" if it went well. What is the fault of this machine, or nobody's that is
 // known, says nothing about the program: it is untried.
-func (s *starts) judge(p start, r sandbox.Result, emulated bool) (why string, untried bool) {
+func (s *startChecker) evaluate(p probe, r sandbox.Result, emulated bool) (reason string, skipped bool) {
 	if emulated {
-		if err := s.serves(image.ELFPlatform(s.root.head(p.path))); err != nil {
+		if err := s.checkPlatform(image.ELFPlatform(s.root.head(p.path))); err != nil {
 			return err.Error(), false
 		}
 	}
@@ -198,22 +198,22 @@ func (s *starts) judge(p start, r sandbox.Result, emulated bool) (why string, un
 	case emulated && bytes.HasPrefix(s.root.head(p.path), scriptMagic): // qemu runs none
 		return "", false
 	case r.Errno == unix.ENOENT: // the program is there
-		return "needs " + cmp.Or(s.root.lacks(p.path), "something") + ", which is missing", false
+		return "needs " + cmp.Or(s.root.missingInterpreter(p.path), "something") + ", which is missing", false
 	case r.Errno == unix.ENOEXEC:
-		if why := s.foreign(p.path); why != "" {
-			return why, false
+		if reason := s.describeExecError(p.path); reason != "" {
+			return reason, false
 		}
 		return fmt.Sprintf("this machine runs no programs for %s; install qemu-user-static", s.want.String()), true
 	case r.Errno == unix.EACCES && os.Geteuid() != 0:
 		return "only its owner may start it; run this as root", true
 	case r.Errno == unix.EACCES, r.Errno == unix.EINVAL, r.Errno == unix.ELIBBAD:
 		return "does not start: " + r.Errno.Error(), false
-	case r.Errno != 0, r.Signal == unix.SIGKILL && r.Ended == "":
+	case r.Errno != 0, r.Signal == unix.SIGKILL && r.KillReason == "":
 		return "this machine lacks memory or processes", true
-	case r.Ended != "":
-		return r.Ended + "; this machine may be too busy", true
+	case r.KillReason != "":
+		return r.KillReason + "; this machine may be too busy", true
 	}
-	if missing := libraries.FindStringSubmatch(r.Output); missing != nil && (r.Code != 0 || p.env != nil) {
+	if missing := linkerErrorPattern.FindStringSubmatch(r.Output); missing != nil && (r.Code != 0 || p.env != nil) {
 		switch {
 		case missing[3] != "":
 			return "was built for a newer system: it needs a newer " + missing[3] + " than the image has", false
@@ -225,23 +225,23 @@ func (s *starts) judge(p start, r sandbox.Result, emulated bool) (why string, un
 	switch {
 	case r.Signal != 0:
 		return fmt.Sprintf("does not work: it ends with the signal %q", r.Signal), false
-	case p.path == analyzer && strings.Contains(r.Output, "Failed to initialize manager"): // it has looked at no unit
+	case p.path == analyzerPath && strings.Contains(r.Output, "Failed to initialize manager"): // it has looked at no unit
 		return lastLines(r.Output), true
-	case p.path == analyzer && r.Code != 0:
+	case p.path == analyzerPath && r.Code != 0:
 		return lastLines(r.Output), false
 	case r.Code != 0 && emulated && strings.Contains(r.Output, "Protocol not supported"): // iptables asks for netfilter's sockets
 		return "the emulator does not know all of Linux", true
 	case r.Code != 0:
 		return "does not work: " + cmp.Or(lastLines(r.Output), fmt.Sprintf("it ends with exit code %d", r.Code)), false
-	case p.env == nil && p.path != analyzer && strings.HasPrefix(r.Output, "true ("): // builds link systemctl and others to /bin/true
+	case p.env == nil && p.path != analyzerPath && strings.HasPrefix(r.Output, "true ("): // builds link systemctl and others to /bin/true
 		return "does nothing: it is not the program of that name", false
 	}
 	return "", false
 }
 
-// libraries is how the dynamic linker names what it lacks: when it starts a program, when it lists the libraries, when one
+// linkerErrorPattern is how the dynamic linker names what it lacks: when it starts a program, when it lists the libraries, when one
 // is too old, and what else is wrong with them.
-var libraries = regexp.MustCompile("error while loading shared libraries: (\\S+): cannot open|(\\S+) => not found|" +
+var linkerErrorPattern = regexp.MustCompile("error while loading shared libraries: (\\S+): cannot open|(\\S+) => not found|" +
 	"version `(\\w+?)_[^']*' not found|error while loading shared libraries: (.*)")
 
 // lastLines are those that say what went wrong.
@@ -250,9 +250,9 @@ func lastLines(output string) string {
 	return sanitize.Truncate(strings.Join(lines[max(0, len(lines)-4):], "; "))
 }
 
-// foreign says why the kernel took a program for none, "" if that is because of this machine.
-func (s *starts) foreign(name string) string {
-	if err := s.runs(s.root.head(name)); err != nil {
+// describeExecError says why the kernel took a program for none, "" if that is because of this machine.
+func (s *startChecker) describeExecError(name string) string {
+	if err := s.checkELF(s.root.head(name)); err != nil {
 		return err.Error()
 	}
 	if s.want.Architecture == runtime.GOARCH {
@@ -261,63 +261,63 @@ func (s *starts) foreign(name string) string {
 	return ""
 }
 
-// analyzer looks at units as systemd would, and says what keeps them from starting.
-const analyzer = "usr/bin/systemd-analyze"
+// analyzerPath looks at units as systemd would, and says what keeps them from starting.
+const analyzerPath = "usr/bin/systemd-analyze"
 
-// vitalUnits are those without which a machine does not come up, or nobody reaches it.
-var vitalUnits = []string{
+// criticalUnits are those without which a machine does not come up, or nobody reaches it.
+var criticalUnits = []string{
 	"systemd-journald.service", "systemd-udevd.service", "dbus.service", "dbus-broker.service", "muster.service",
 	"systemd-networkd.service", "NetworkManager.service",
 }
 
 var (
-	unitProgram = regexp.MustCompile(`(?m)^ExecStart=[-@:+!|]*/(\S+)`)
-	unitUser    = regexp.MustCompile(`(?m)^User=([a-z_][\w-]*)\s*$`)
-	unitName    = regexp.MustCompile(`^\w[\w.:@-]*\.(service|socket|timer|target|mount|path)$`)
+	execStartPattern = regexp.MustCompile(`(?m)^ExecStart=[-@:+!|]*/(\S+)`)
+	unitUserPattern  = regexp.MustCompile(`(?m)^User=([a-z_][\w-]*)\s*$`)
+	unitNamePattern  = regexp.MustCompile(`^\w[\w.:@-]*\.(service|socket|timer|target|mount|path)$`)
 )
 
-// units has systemd look at what it would start, and the dynamic linker at the programs of that.
-func (s *starts) units() {
-	vital, others := []string{"default.target"}, []string(nil)
-	programs := map[string]*start{}
-	for _, unit := range s.enabled() {
-		isVital := slices.Contains(vitalUnits, unit)
-		if isVital {
-			vital = append(vital, unit)
+// collectUnits has systemd look at what it would start, and the dynamic linker at the programs of that.
+func (s *startChecker) collectUnits() {
+	critical, others := []string{"default.target"}, []string(nil)
+	probes := map[string]*probe{}
+	for _, unit := range s.enabledUnits() {
+		isCritical := slices.Contains(criticalUnits, unit)
+		if isCritical {
+			critical = append(critical, unit)
 		} else {
 			others = append(others, unit)
 		}
 		text := s.root.read(s.unitFile(unit))
-		if user := unitUser.FindSubmatch(text); isVital && user != nil && !s.knowsUser(string(user[1])) {
-			s.miss("etc/passwd", "does not have the user %s, as whom %s runs", user[1], unit)
+		if user := unitUserPattern.FindSubmatch(text); isCritical && user != nil && !s.hasUser(string(user[1])) {
+			s.failf("etc/passwd", "does not have the user %s, as whom %s runs", user[1], unit)
 		}
-		for _, found := range unitProgram.FindAllSubmatch(text, -1) {
+		for _, found := range execStartPattern.FindAllSubmatch(text, -1) {
 			name := string(found[1])
 			linker := path.Base(s.root.interpreter(name))
 			if !strings.HasPrefix(linker, "ld-linux") && !strings.HasPrefix(linker, "ld64") {
 				continue // glibc's alone can be asked
 			}
-			if programs[name] == nil {
+			if probes[name] == nil {
 				// The dynamic linker lists the libraries, and does not start the program (ld.so(8)).
-				programs[name] = &start{path: name, env: []string{"LD_TRACE_LOADED_OBJECTS=1"}, unit: unit}
+				probes[name] = &probe{path: name, env: []string{"LD_TRACE_LOADED_OBJECTS=1"}, unit: unit}
 			}
-			programs[name].vital = programs[name].vital || isVital
+			probes[name].critical = probes[name].critical || isCritical
 		}
 	}
-	if s.root.executable(analyzer) == nil {
+	if s.root.checkExecutable(analyzerPath) == nil {
 		verify := []string{"verify", "--man=no"}
-		s.all = append(s.all, start{path: analyzer, args: append(verify, vital...), vital: true})
+		s.probes = append(s.probes, probe{path: analyzerPath, args: append(verify, critical...), critical: true})
 		if others != nil {
-			s.all = append(s.all, start{path: analyzer, args: append(verify, others...)})
+			s.probes = append(s.probes, probe{path: analyzerPath, args: append(verify, others...)})
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(programs)) {
-		s.all = append(s.all, *programs[name])
+	for _, name := range slices.Sorted(maps.Keys(probes)) {
+		s.probes = append(s.probes, *probes[name])
 	}
 }
 
-// knowsUser tells whether a user is there once the machine has started: systemd-sysusers makes those that are missing.
-func (s *starts) knowsUser(name string) bool {
+// hasUser tells whether a user is there once the machine has started: systemd-sysusers makes those that are missing.
+func (s *startChecker) hasUser(name string) bool {
 	named := regexp.MustCompile(`(?m)^(u!?\s+"?)?` + regexp.QuoteMeta(name) + `\b`)
 	if named.Match(s.root.read("etc/passwd")) {
 		return true
@@ -326,20 +326,20 @@ func (s *starts) knowsUser(name string) bool {
 	return slices.ContainsFunc(s.root.list(made), func(file string) bool { return named.Match(s.root.read(path.Join(made, file))) })
 }
 
-// unitFolders are where systemd looks for units; the first that has one counts.
-var unitFolders = []string{"etc/systemd/system", unitDir}
+// unitDirs are where systemd looks for units; the first that has one counts.
+var unitDirs = []string{"etc/systemd/system", unitDir}
 
 // unitFile returns the file of a unit, "" if systemd has nothing to start: packages that were removed leave links in
 // *.wants, and mask the unit.
-func (s *starts) unitFile(unit string) string {
+func (s *startChecker) unitFile(unit string) string {
 	name, _, isInstance := strings.Cut(unit, "@")
-	for _, folder := range unitFolders {
-		at := path.Join(folder, unit)
+	for _, dir := range unitDirs {
+		at := path.Join(dir, unit)
 		if _, err := s.root.Lstat(at); err != nil && isInstance {
-			at = path.Join(folder, name+"@"+path.Ext(unit))
+			at = path.Join(dir, name+"@"+path.Ext(unit))
 		}
 		if _, err := s.root.Lstat(at); err == nil {
-			if s.root.file(at) != nil { // a link to /dev/null, or an empty file
+			if s.root.checkFile(at) != nil { // a link to /dev/null, or an empty file
 				return ""
 			}
 			return at
@@ -348,19 +348,19 @@ func (s *starts) unitFile(unit string) string {
 	return ""
 }
 
-// enabled returns the units that start by themselves, and those that a socket starts.
-func (s *starts) enabled() (units []string) {
-	for _, folder := range unitFolders {
-		for _, wants := range s.root.list(folder) {
+// enabledUnits returns the units that start by themselves, and those that a socket starts.
+func (s *startChecker) enabledUnits() (units []string) {
+	for _, dir := range unitDirs {
+		for _, wants := range s.root.list(dir) {
 			if !strings.HasSuffix(wants, ".wants") {
 				continue
 			}
-			for _, unit := range s.root.list(path.Join(folder, wants)) {
+			for _, unit := range s.root.list(path.Join(dir, wants)) {
 				service := strings.TrimSuffix(unit, ".socket") + ".service"
-				if unitName.MatchString(unit) && s.unitFile(unit) != "" {
+				if unitNamePattern.MatchString(unit) && s.unitFile(unit) != "" {
 					units = append(units, unit)
 				}
-				if service != unit+".service" && unitName.MatchString(service) && s.unitFile(service) != "" {
+				if service != unit+".service" && unitNamePattern.MatchString(service) && s.unitFile(service) != "" {
 					units = append(units, service)
 				}
 			}
@@ -371,29 +371,29 @@ func (s *starts) enabled() (units []string) {
 }
 
 var (
-	fromKeyboard = regexp.MustCompile(`(?m)^StandardInput=tty`)
-	onceAtStart  = regexp.MustCompile(`(?m)^Type=oneshot`)
-	// firstBoot never comes on a machine of ours: muster-init has given it a machine-id.
-	firstBoot = regexp.MustCompile(`(?m)^ConditionFirstBoot=yes`)
+	ttyInputPattern = regexp.MustCompile(`(?m)^StandardInput=tty`)
+	oneshotPattern  = regexp.MustCompile(`(?m)^Type=oneshot`)
+	// firstBootPattern never comes on a machine of ours: muster-init has given it a machine-id.
+	firstBootPattern = regexp.MustCompile(`(?m)^ConditionFirstBoot=yes`)
 )
 
-// questions looks for units that ask somebody at the keyboard before anything else starts.
-func (s *starts) questions() {
-	for _, folder := range unitFolders {
+// checkInteractiveUnits looks for units that ask somebody at the keyboard before anything else starts.
+func (s *startChecker) checkInteractiveUnits() {
+	for _, dir := range unitDirs {
 		for _, target := range []string{"sysinit.target.wants", "basic.target.wants"} {
-			for _, unit := range s.root.list(path.Join(folder, target)) {
+			for _, unit := range s.root.list(path.Join(dir, target)) {
 				text := s.root.read(s.unitFile(unit))
-				if fromKeyboard.Match(text) && onceAtStart.Match(text) && !firstBoot.Match(text) {
-					s.miss(path.Join(folder, unit), "waits for an answer at the keyboard, and the machine with it: disable it")
+				if ttyInputPattern.Match(text) && oneshotPattern.Match(text) && !firstBootPattern.Match(text) {
+					s.failf(path.Join(dir, unit), "waits for an answer at the keyboard, and the machine with it: disable it")
 				}
 			}
 		}
 	}
 }
 
-// lacks returns the interpreter that the kernel looks for in vain when it starts the program: the dynamic linker, or what
+// missingInterpreter returns the interpreter that the kernel looks for in vain when it starts the program: the dynamic linker, or what
 // a script names; "" if there is none.
-func (r *rootDir) lacks(name string) string {
+func (r *rootDir) missingInterpreter(name string) string {
 	for range 5 { // a script's may be a script
 		name = r.interpreter(name)
 		if name == "" {
@@ -419,11 +419,11 @@ func (r *rootDir) interpreter(name string) string {
 		return ""
 	}
 	defer f.Close()
-	program, err := elf.NewFile(f)
+	exe, err := elf.NewFile(f)
 	if err != nil {
 		return ""
 	}
-	for _, part := range program.Progs {
+	for _, part := range exe.Progs {
 		if part.Type == elf.PT_INTERP && part.Filesz < unix.PathMax-1 {
 			text, _ := io.ReadAll(part.Open()) // a short one is not found
 			return string(bytes.TrimRight(text, "\x00"))
@@ -446,13 +446,13 @@ func (r *rootDir) head(name string) []byte {
 	return start[:n]
 }
 
-// emulator returns the program of this machine that runs those for another processor, "" if the kernel calls one by
+// findEmulator returns the program of this machine that runs those for another processor, "" if the kernel calls one by
 // itself, or none is there.
-func emulator(architecture string) string {
+func findEmulator(architecture string) string {
 	name := cmp.Or(map[string]string{"amd64": "x86_64", "arm64": "aarch64", "386": "i386"}[architecture], architecture)
 	if _, err := os.Stat("/proc/sys/fs/binfmt_misc/qemu-" + name); err == nil {
 		return ""
 	}
-	program, _ := exec.LookPath("qemu-" + name + "-static") // "" if there is none
-	return program
+	exe, _ := exec.LookPath("qemu-" + name + "-static") // "" if there is none
+	return exe
 }

@@ -13,20 +13,20 @@ import (
 	"github.com/muster-edge/muster/upgrade/sandbox"
 )
 
-// startable is a tree in which everything starts that has to: each program is one that ends at once.
-func startable(t *testing.T) string {
+// startableTree is a tree in which everything starts that has to: each program is one that ends at once.
+func startableTree(t *testing.T) string {
 	t.Helper()
 	if runtime.GOARCH != "amd64" {
 		t.Skip("the test's program is for amd64")
 	}
-	root := complete(t, program(t))
-	require.NoError(t, os.WriteFile(filepath.Join(root, "usr/bin/muster"), program(t), 0o755))
+	root := completeTree(t, buildInit(t))
+	require.NoError(t, os.WriteFile(filepath.Join(root, "usr/bin/muster"), buildInit(t), 0o755))
 	require.NoError(t, os.Symlink("usr/bin", filepath.Join(root, "bin")))
 	for _, name := range []string{
 		"usr/bin/sh", "usr/bin/mount", "usr/bin/umount", "usr/bin/systemctl", "usr/bin/k3s", "usr/sbin/modprobe",
 		"usr/sbin/mkfs.ext4", "usr/lib/systemd/systemd",
 	} {
-		lead(t, root, name, "/usr/bin/muster")
+		symlink(t, root, name, "/usr/bin/muster")
 	}
 	modules := filepath.Join(root, "usr/lib/modules/6.1.0-56")
 	lines := ""
@@ -36,13 +36,13 @@ func startable(t *testing.T) string {
 		"ip_set", "ip_set_hash_ip", "ip_set_hash_net", "xt_set", "xt_physdev", "xt_addrtype", "xt_NFLOG", "xt_limit", "ipt_REJECT",
 	} {
 		lines += "kernel/" + m + ".ko:\n"
-		put(t, modules, "kernel/"+m+".ko", "\x7fELF license=GPL\x00vermagic=6.1.0-56 SMP preempt \x00__this_module\x00")
+		writeFile(t, modules, "kernel/"+m+".ko", "\x7fELF license=GPL\x00vermagic=6.1.0-56 SMP preempt \x00__this_module\x00")
 	}
-	put(t, modules, "modules.dep", lines)
+	writeFile(t, modules, "modules.dep", lines)
 	return root
 }
 
-func put(t *testing.T, root, name, text string) {
+func writeFile(t *testing.T, root, name, text string) {
 	t.Helper()
 	path := filepath.Join(root, name)
 	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
@@ -50,7 +50,7 @@ func put(t *testing.T, root, name, text string) {
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o755))
 }
 
-func lead(t *testing.T, root, name, to string) {
+func symlink(t *testing.T, root, name, to string) {
 	t.Helper()
 	path := filepath.Join(root, name)
 	require.NoError(t, os.RemoveAll(path))
@@ -59,22 +59,22 @@ func lead(t *testing.T, root, name, to string) {
 
 func TestAnEmulatorIsNoJudgeOfItself(t *testing.T) {
 	root := t.TempDir()
-	put(t, root, "usr/bin/k3s", string(elfHeader(amd64)))
-	put(t, root, "sbin/iptables", string(elfHeader(arm64)))
+	writeFile(t, root, "usr/bin/k3s", string(elfHeader(amd64)))
+	writeFile(t, root, "sbin/iptables", string(elfHeader(arm64)))
 	r, err := openRootDir(root)
 	require.NoError(t, err)
 	defer r.Close()
-	s := &starts{check: check{root: r, want: v1.Platform{OS: "linux", Architecture: "arm64"}}}
-	said, untried := s.judge(start{path: "usr/bin/k3s"}, sandbox.Result{Code: 255, Output: "emulator: Invalid ELF image"}, true)
-	require.Equal(t, "is for linux/amd64, wanted is linux/arm64", said)
-	require.False(t, untried)
-	_, untried = s.judge(start{path: "sbin/iptables"},
+	s := &startChecker{checker: checker{root: r, want: v1.Platform{OS: "linux", Architecture: "arm64"}}}
+	output, skipped := s.evaluate(probe{path: "usr/bin/k3s"}, sandbox.Result{Code: 255, Output: "emulator: Invalid ELF image"}, true)
+	require.Equal(t, "is for linux/amd64, wanted is linux/arm64", output)
+	require.False(t, skipped)
+	_, skipped = s.evaluate(probe{path: "sbin/iptables"},
 		sandbox.Result{Code: 1, Output: "iptables: Failed to initialize nft: Protocol not supported"}, true)
-	require.True(t, untried)
+	require.True(t, skipped)
 }
 
-// found is what Start says of a tree. It skips the test where no program can be started.
-func found(t *testing.T, root, platform string) (missing, notes []string) {
+// runStart is what Start says of a tree. It skips the test where no program can be started.
+func runStart(t *testing.T, root, platform string) (missing, notes []string) {
 	t.Helper()
 	bad, more, err := Start(t.Context(), sandbox.Tree{Dir: root}, platform)
 	require.NoError(t, err)
@@ -82,7 +82,7 @@ func found(t *testing.T, root, platform string) (missing, notes []string) {
 		missing = append(missing, m.String())
 	}
 	for _, n := range more {
-		if n.Path == "/" && n.Untried && testing.Short() {
+		if n.Path == "/" && n.Skipped && testing.Short() {
 			t.Skip(n)
 		}
 		notes = append(notes, n.String())
@@ -91,7 +91,7 @@ func found(t *testing.T, root, platform string) (missing, notes []string) {
 }
 
 func TestWhatDoesNotStartIsNamed(t *testing.T) {
-	missing, notes := found(t, startable(t), "linux/amd64")
+	missing, notes := runStart(t, startableTree(t), "linux/amd64")
 	require.Empty(t, missing)
 	require.Empty(t, notes)
 
@@ -105,43 +105,43 @@ func TestWhatDoesNotStartIsNamed(t *testing.T) {
 	}{
 		"no shell": {func(root string) { require.NoError(t, os.Remove(root+"/usr/bin/sh")) }, "/bin/sh: is missing (units, stages and K3s run scripts with it)"},
 		"a closed shell": {func(root string) {
-			put(t, root, "usr/bin/sh", "#!")
+			writeFile(t, root, "usr/bin/sh", "#!")
 			require.NoError(t, os.Chmod(root+"/usr/bin/sh", 0o644))
 		}, "/bin/sh: is not executable (units, stages and K3s run scripts with it)"},
-		"no linker": {func(root string) { put(t, root, "usr/bin/k3s", string(dynamic)) }, "/usr/bin/k3s: needs " + linker + ", which is missing"},
+		"no linker": {func(root string) { writeFile(t, root, "usr/bin/k3s", string(dynamic)) }, "/usr/bin/k3s: needs " + linker + ", which is missing"},
 		"no library": {func(root string) {
 			data, err := os.ReadFile(linker)
 			require.NoError(t, err)
-			put(t, root, linker, string(data))
-			put(t, root, "usr/bin/k3s", string(dynamic))
+			writeFile(t, root, linker, string(data))
+			writeFile(t, root, "usr/bin/k3s", string(dynamic))
 		}, "/usr/bin/k3s: needs libc.so.6, which is missing"},
-		"no interpreter":    {func(root string) { put(t, root, "usr/bin/k3s", "#!/usr/bin/python3 -u\n") }, "/usr/bin/k3s: needs /usr/bin/python3, which is missing"},
-		"another processor": {func(root string) { put(t, root, "usr/bin/k3s", string(elfHeader(arm64))) }, "/usr/bin/k3s: is for linux/arm64, wanted is linux/amd64"},
-		"a download page":   {func(root string) { put(t, root, "usr/bin/k3s", strings.Repeat("<html>", 20)) }, "/usr/bin/k3s: is not an ELF program"},
-		"half a program":    {func(root string) { put(t, root, "usr/bin/k3s", string(elfHeader(amd64))) }, "/usr/bin/k3s: is damaged: the kernel does not know it as a program"},
+		"no interpreter":    {func(root string) { writeFile(t, root, "usr/bin/k3s", "#!/usr/bin/python3 -u\n") }, "/usr/bin/k3s: needs /usr/bin/python3, which is missing"},
+		"another processor": {func(root string) { writeFile(t, root, "usr/bin/k3s", string(elfHeader(arm64))) }, "/usr/bin/k3s: is for linux/arm64, wanted is linux/amd64"},
+		"a download page":   {func(root string) { writeFile(t, root, "usr/bin/k3s", strings.Repeat("<html>", 20)) }, "/usr/bin/k3s: is not an ELF program"},
+		"half a program":    {func(root string) { writeFile(t, root, "usr/bin/k3s", string(elfHeader(amd64))) }, "/usr/bin/k3s: is damaged: the kernel does not know it as a program"},
 		"a link of the build": {
-			func(root string) { put(t, root, "usr/bin/systemctl", "#!/usr/bin/muster true\n") },
+			func(root string) { writeFile(t, root, "usr/bin/systemctl", "#!/usr/bin/muster true\n") },
 			"/bin/systemctl: does nothing: it is not the program of that name",
 		},
 		"a question at the keyboard": {
 			func(root string) {
-				put(t, root, "usr/lib/systemd/system/setup.service", "[Service]\nType=oneshot\nStandardInput=tty\n")
-				put(t, root, "usr/lib/systemd/system/sysinit.target.wants/setup.service", "")
+				writeFile(t, root, "usr/lib/systemd/system/setup.service", "[Service]\nType=oneshot\nStandardInput=tty\n")
+				writeFile(t, root, "usr/lib/systemd/system/sysinit.target.wants/setup.service", "")
 			},
 			"/usr/lib/systemd/system/setup.service: waits for an answer at the keyboard, and the machine with it: disable it",
 		},
 		"no module after the start": {
-			func(root string) { put(t, root, "etc/sysctl.d/hard.conf", "kernel.modules_disabled = 1\n") },
+			func(root string) { writeFile(t, root, "etc/sysctl.d/hard.conf", "kernel.modules_disabled = 1\n") },
 			"/etc/sysctl.d/hard.conf: has kernel.modules_disabled=1: leave it out, or the kernel takes no module for the mesh and for pods",
 		},
 		"a forbidden module": {
 			func(root string) {
-				put(t, root, "etc/modprobe.d/cis.conf", "install overlay /bin/false\ninstall vxlan /bin/true\n")
+				writeFile(t, root, "etc/modprobe.d/cis.conf", "install overlay /bin/false\ninstall vxlan /bin/true\n")
 			},
 			"/etc/modprobe.d/cis.conf: keeps the module vxlan from being loaded (pods reach those on other machines by it): leave that line out",
 		},
 		"a stripped module": {
-			func(root string) { put(t, root, modules+"kernel/veth.ko", "vermagic=6.1.0-56 SMP") },
+			func(root string) { writeFile(t, root, modules+"kernel/veth.ko", "vermagic=6.1.0-56 SMP") },
 			"/" + modules + "kernel/veth.ko: has lost its symbols, and the kernel refuses it: `strip` only with --strip-debug (pods have their network by it)",
 		},
 		"no depmod": {
@@ -150,19 +150,21 @@ func TestWhatDoesNotStartIsNamed(t *testing.T) {
 		},
 		"a module less": {
 			func(root string) {
-				put(t, root, modules+"modules.dep", strings.ReplaceAll(string(mustRead(t, root, modules+"modules.dep")), "overlay", "underlay"))
+				writeFile(t, root, modules+"modules.dep", strings.ReplaceAll(string(mustRead(t, root, modules+"modules.dep")), "overlay", "underlay"))
 			},
 			"/usr/lib/modules/6.1.0-56: has no module overlay (/etc and /var are mounted with it): install the distribution's package with the other modules, and `depmod -b TREE 6.1.0-56`",
 		},
 		"another kernel's module": {
-			func(root string) { put(t, root, modules+"kernel/vxlan.ko", "vermagic=6.1.0-55 SMP __this_module") },
+			func(root string) {
+				writeFile(t, root, modules+"kernel/vxlan.ko", "vermagic=6.1.0-55 SMP __this_module")
+			},
 			"/" + modules + "kernel/vxlan.ko: was built for the kernel 6.1.0-55, and the image has 6.1.0-56 (pods reach those on other machines by it)",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			root := startable(t)
+			root := startableTree(t)
 			c.spoil(root)
-			missing, notes := found(t, root, "linux/amd64")
+			missing, notes := runStart(t, root, "linux/amd64")
 			require.Equal(t, []string{c.want}, missing)
 			require.Empty(t, notes)
 		})
@@ -171,41 +173,41 @@ func TestWhatDoesNotStartIsNamed(t *testing.T) {
 
 // What is refused here is in quarantine on all machines of a model.
 func TestWhatAMachineDoesWithoutIsNotHeldAgainstAnImage(t *testing.T) {
-	root := startable(t)
-	put(t, root, "etc/modprobe.d/cis.conf", "install wireguard /bin/false\n")
+	root := startableTree(t)
+	writeFile(t, root, "etc/modprobe.d/cis.conf", "install wireguard /bin/false\n")
 	dep := "usr/lib/modules/6.1.0-56/modules.dep"
-	put(t, root, dep, string(mustRead(t, root, dep))+"kernel/tun.ko:\n")
-	put(t, root, "usr/lib/modules/6.1.0-56/kernel/tun.ko", "vermagic=6.1.0-55 SMP __versions __this_module")
+	writeFile(t, root, dep, string(mustRead(t, root, dep))+"kernel/tun.ko:\n")
+	writeFile(t, root, "usr/lib/modules/6.1.0-56/kernel/tun.ko", "vermagic=6.1.0-55 SMP __versions __this_module")
 	// Debian's way to remove a package.
-	put(t, root, "usr/lib/systemd/system/setup.service", "[Service]\nType=oneshot\nStandardInput=tty\n")
+	writeFile(t, root, "usr/lib/systemd/system/setup.service", "[Service]\nType=oneshot\nStandardInput=tty\n")
 	for _, unit := range []string{"NetworkManager.service", "setup.service"} {
 		wants := filepath.Join(root, "etc/systemd/system/sysinit.target.wants")
 		require.NoError(t, os.MkdirAll(wants, 0o755))
-		lead(t, wants, unit, "/usr/lib/systemd/system/"+unit)
-		lead(t, root, "etc/systemd/system/"+unit, "/dev/null")
+		symlink(t, wants, unit, "/usr/lib/systemd/system/"+unit)
+		symlink(t, root, "etc/systemd/system/"+unit, "/dev/null")
 	}
-	put(t, root, "usr/lib/systemd/system/getty@.service", "[Service]\nExecStart=/usr/bin/muster\n")
-	lead(t, root, "etc/systemd/system/sysinit.target.wants/getty@tty1.service", "/usr/lib/systemd/system/getty@.service")
-	missing, notes := found(t, root, "linux/amd64")
+	writeFile(t, root, "usr/lib/systemd/system/getty@.service", "[Service]\nExecStart=/usr/bin/muster\n")
+	symlink(t, root, "etc/systemd/system/sysinit.target.wants/getty@tty1.service", "/usr/lib/systemd/system/getty@.service")
+	missing, notes := runStart(t, root, "linux/amd64")
 	require.Empty(t, missing)
 	require.Empty(t, notes)
 
-	why, untried := (&starts{}).judge(start{}, sandbox.Result{Code: -1, Ended: "it did not end within 2m0s"}, false)
-	require.True(t, untried)
-	require.Equal(t, "it did not end within 2m0s; this machine may be too busy", why)
+	reason, skipped := (&startChecker{}).evaluate(probe{}, sandbox.Result{Code: -1, KillReason: "it did not end within 2m0s"}, false)
+	require.True(t, skipped)
+	require.Equal(t, "it did not end within 2m0s; this machine may be too busy", reason)
 
 	r, err := openRootDir(root)
 	require.NoError(t, err)
 	defer r.Close()
-	require.NotContains(t, (&starts{check: check{root: r}}).enabled(), "NetworkManager.service")
-	require.Contains(t, (&starts{check: check{root: r}}).enabled(), "getty@tty1.service")
+	require.NotContains(t, (&startChecker{checker: checker{root: r}}).enabledUnits(), "NetworkManager.service")
+	require.Contains(t, (&startChecker{checker: checker{root: r}}).enabledUnits(), "getty@tty1.service")
 }
 
 func TestStart_WarnsOfAMissingNetworkPolicyModule(t *testing.T) {
-	root := startable(t)
+	root := startableTree(t)
 	const dep = "usr/lib/modules/6.1.0-56/modules.dep"
-	put(t, root, dep, strings.Replace(string(mustRead(t, root, dep)), "kernel/ip_set.ko:\n", "", 1))
-	missing, notes := found(t, root, "linux/amd64")
+	writeFile(t, root, dep, strings.Replace(string(mustRead(t, root, dep)), "kernel/ip_set.ko:\n", "", 1))
+	missing, notes := runStart(t, root, "linux/amd64")
 	require.Empty(t, missing, "the machine still boots and runs pods")
 	require.Len(t, notes, 1)
 	require.Contains(t, notes[0], "ip_set")
@@ -219,23 +221,23 @@ func mustRead(t *testing.T, root, name string) []byte {
 }
 
 func TestWhatIsBuiltInNeedsNoModule(t *testing.T) {
-	root := startable(t)
+	root := startableTree(t)
 	require.NoError(t, os.RemoveAll(root+"/usr/lib/modules/6.1.0-56"))
-	put(t, root, "usr/lib/modules/6.1.0-56/modules.builtin",
+	writeFile(t, root, "usr/lib/modules/6.1.0-56/modules.builtin",
 		"a/loop.ko\na/ext4.ko\na/overlay.ko\na/tun.ko\na/br_netfilter.ko\na/vxlan.ko\na/veth.ko\na/ip_tables.ko\na/xt_comment.ko\n"+
 			"a/xt_conntrack.ko\na/xt_mark.ko\na/xt_multiport.ko\na/xt_statistic.ko\n")
-	missing, _ := found(t, root, "linux/amd64")
+	missing, _ := runStart(t, root, "linux/amd64")
 	require.Empty(t, missing)
 }
 
 func TestAnotherProcessorsProgramsAreNotBlamed(t *testing.T) {
-	root := startable(t)
-	put(t, root, "usr/bin/muster", string(elfHeader(arm64)))
+	root := startableTree(t)
+	writeFile(t, root, "usr/bin/muster", string(elfHeader(arm64)))
 	t.Setenv("PATH", "") // no qemu-aarch64-static
 	if _, err := os.Stat("/proc/sys/fs/binfmt_misc/qemu-aarch64"); err == nil {
 		t.Skip("this machine runs them")
 	}
-	missing, notes := found(t, root, "linux/arm64")
+	missing, notes := runStart(t, root, "linux/arm64")
 	require.Empty(t, missing)
 	require.Equal(t, []string{
 		"/bin/sh: was not tried: this machine runs no programs for linux/arm64; install qemu-user-static; " +

@@ -18,10 +18,10 @@ import (
 type Note struct {
 	Path string
 	Text string
-	// Untried says that nobody knows whether the image would come up, as far as this goes.
-	Untried bool
+	// Skipped says that nobody knows whether the image would come up, as far as this goes.
+	Skipped bool
 
-	instead []image.Change // what a slot has in its place; none: the machine hides it by itself
+	fixes []image.Change // what a slot has in its place; none: the machine hides it by itself
 }
 
 // String is for a terminal: names in an image may be anything.
@@ -34,7 +34,7 @@ func Notes(root string) ([]Note, error) {
 		return nil, err
 	}
 	defer r.Close()
-	return notesOf(r), nil
+	return collectNotes(r), nil
 }
 
 // Tidy puts right in a tree what a build or another machine left there, as far as it harms a machine that boots from it
@@ -47,63 +47,63 @@ func Tidy(root string, sums image.Sums) ([]Note, error) {
 		return nil, err
 	}
 	for _, n := range notes {
-		if err := image.Patch(root, sums, n.instead...); err != nil {
+		if err := image.Patch(root, sums, n.fixes...); err != nil {
 			return nil, fmt.Errorf("tidy %s: %w", n.Path, err)
 		}
 	}
 	return notes, nil
 }
 
-func notesOf(r *rootDir) []Note {
-	return slices.Concat(top(r), runtimeLinks(r), belongings(r), sshKeys(r), storageNames(r), likenesses(r), resolver(r),
-		localhost(r), mounts(r), labels(r), network(r), firewall(r), hidden(r))
+func collectNotes(r *rootDir) []Note {
+	return slices.Concat(rootDirNotes(r), runtimeLinkNotes(r), machineFileNotes(r), sshKeyNotes(r), storageNameNotes(r), suspectedIdentityNotes(r), resolverNotes(r),
+		hostsNotes(r), fstabNotes(r), selinuxNotes(r), networkNotes(r), firewallNotes(r), hiddenFileNotes(r))
 }
 
-func note(name, text string, instead ...image.Change) Note {
-	return Note{Path: "/" + name, Text: text, instead: instead}
+func newNote(name, text string, fixes ...image.Change) Note {
+	return Note{Path: "/" + name, Text: text, fixes: fixes}
 }
 
-func without(name string) image.Change {
+func removeChange(name string) image.Change {
 	return image.Change{Header: tar.Header{Name: name}, Remove: true}
 }
 
-func withText(name, text string) image.Change {
+func fileChange(name, text string) image.Change {
 	return image.Change{Header: tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o644}, Content: text}
 }
 
-// withUnit is a unit that a slot starts by itself, before what target stands for is reached.
-func withUnit(name, target, text string) []image.Change {
+// unitChanges is a unit that a slot starts by itself, before what target stands for is reached.
+func unitChanges(name, target, text string) []image.Change {
 	return []image.Change{
-		withText(path.Join(unitDir, name), text), withLink(path.Join(unitDir, target+".wants", name), "../"+name),
+		fileChange(path.Join(unitDir, name), text), linkChange(path.Join(unitDir, target+".wants", name), "../"+name),
 	}
 }
 
-func withLink(name, target string) image.Change {
+func linkChange(name, target string) image.Change {
 	return image.Change{Header: tar.Header{Name: name, Typeflag: tar.TypeSymlink, Linkname: target}}
 }
 
-// runtimeLinks looks for folders in the place of links to /run, as a layer with a file in /var/run brings them. Half of a
+// runtimeLinkNotes looks for folders in the place of links to /run, as a layer with a file in /var/run brings them. Half of a
 // system's programs would look for sockets in one place, and half in the other.
-func runtimeLinks(r *rootDir) (notes []Note) {
+func runtimeLinkNotes(r *rootDir) (notes []Note) {
 	for _, link := range []struct{ name, target string }{{"var/run", "/run"}, {"var/lock", "/run/lock"}} {
 		if st, err := r.Lstat(link.name); err == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR {
-			notes = append(notes, note(link.name,
+			notes = append(notes, newNote(link.name,
 				"is a folder; in a slot it is a link to "+link.target+", where services look",
-				withLink(link.name, link.target)))
+				linkChange(link.name, link.target)))
 		}
 	}
 	return notes
 }
 
-// top looks at the root folder, which is its maker's alone when mktemp made it.
-func top(r *rootDir) []Note {
+// rootDirNotes looks at the root folder, which is its maker's alone when mktemp made it.
+func rootDirNotes(r *rootDir) []Note {
 	st, err := r.Stat("")
 	if err != nil || st.Mode&0o055 == 0o055 && st.Uid == 0 {
 		return nil
 	}
 	text := fmt.Sprintf("is %#o and belongs to user %d, which keeps services from starting; in a slot it is 0755, and root's",
 		st.Mode&0o7777, st.Uid)
-	return []Note{note("", text, image.Change{Header: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}})}
+	return []Note{newNote("", text, image.Change{Header: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}})}
 }
 
 const (
@@ -113,7 +113,7 @@ const (
 )
 
 // resolvers write files in /run that /etc/resolv.conf may be a link to.
-var resolvers = []struct{ in, program string }{
+var resolvers = []struct{ in, binary string }{
 	{"run/systemd/resolve/", "usr/lib/systemd/systemd-resolved"},
 	{"run/resolvconf/", "sbin/resolvconf"},
 	{"run/NetworkManager/", "usr/sbin/NetworkManager"},
@@ -126,9 +126,9 @@ var dhcpClients = []string{
 	"usr/sbin/wicked",
 }
 
-// resolver looks for a resolv.conf that nobody will ever fill: `docker build` mounts its own over that of the image,
+// resolverNotes looks for a resolv.conf that nobody will ever fill: `docker build` mounts its own over that of the image,
 // and leaves an empty file.
-func resolver(r *rootDir) []Note {
+func resolverNotes(r *rootDir) []Note {
 	text := "names no server"
 	link := r.Readlink(resolvConf)
 	if link != "" {
@@ -138,7 +138,7 @@ func resolver(r *rootDir) []Note {
 		text = "is a link to " + link + ", which nothing in the image writes"
 		target := strings.TrimPrefix(strings.TrimPrefix(path.Clean(link), "/"), "var/") // /var/run is /run
 		for _, by := range resolvers {
-			if strings.HasPrefix(target, by.in) && r.executable(by.program) == nil {
+			if strings.HasPrefix(target, by.in) && r.checkExecutable(by.binary) == nil {
 				return nil
 			}
 		}
@@ -149,45 +149,45 @@ func resolver(r *rootDir) []Note {
 			return nil
 		}
 	}
-	if startsIn(r, "systemd-resolved.service", unitDir, "etc/systemd/system") {
-		return []Note{note(resolvConf, text+"; in a slot it leads to systemd-resolved",
-			withLink(resolvConf, stubResolver))}
+	if isUnitEnabled(r, "systemd-resolved.service", unitDir, "etc/systemd/system") {
+		return []Note{newNote(resolvConf, text+"; in a slot it leads to systemd-resolved",
+			linkChange(resolvConf, stubResolver))}
 	}
-	var instead []image.Change
+	var fixes []image.Change
 	if link != "" {
 		text += "; in a slot it is an empty file"
-		instead = append(instead, withText(resolvConf, ""))
+		fixes = append(fixes, fileChange(resolvConf, ""))
 	}
-	if !slices.ContainsFunc(dhcpClients, func(program string) bool { return r.executable(program) == nil }) {
+	if !slices.ContainsFunc(dhcpClients, func(exe string) bool { return r.checkExecutable(exe) == nil }) {
 		text += "; nothing in the image writes one, so that a machine finds no name: enable systemd-resolved"
 	} else if link == "" {
 		return nil // one of them fills it
 	}
-	return []Note{note(resolvConf, text, instead...)}
+	return []Note{newNote(resolvConf, text, fixes...)}
 }
 
-func localhost(r *rootDir) []Note {
+func hostsNotes(r *rootDir) []Note {
 	const name, lines = "etc/hosts", "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n"
 	text := string(r.read(name))
 	if slices.Contains(strings.Fields(text), "localhost") {
 		return nil
 	}
-	return []Note{note(name, "does not know localhost; in a slot it does", withText(name, text+lines))}
+	return []Note{newNote(name, "does not know localhost; in a slot it does", fileChange(name, text+lines))}
 }
 
-// labels looks at SELinux: a container image has no labels, a slot cannot be given any, and nothing may start without.
-func labels(r *rootDir) []Note {
+// selinuxNotes looks at SELinux: a container image has no labels, a slot cannot be given any, and nothing may start without.
+func selinuxNotes(r *rootDir) []Note {
 	const config, enforcing = "etc/selinux/config", "SELINUX=enforcing"
 	text := string(r.read(config))
-	if !slices.Contains(strings.Fields(text), enforcing) || labelled(r, "usr/lib/systemd/systemd") {
+	if !slices.Contains(strings.Fields(text), enforcing) || hasSELinuxLabel(r, "usr/lib/systemd/systemd") {
 		return nil
 	}
-	permissive := withText(config, strings.ReplaceAll(text, enforcing, "SELINUX=permissive"))
-	return []Note{note(config,
+	permissive := fileChange(config, strings.ReplaceAll(text, enforcing, "SELINUX=permissive"))
+	return []Note{newNote(config,
 		"is enforcing, and the image has no labels: nothing could start; in a slot it is permissive", permissive)}
 }
 
-func labelled(r *rootDir, name string) bool {
+func hasSELinuxLabel(r *rootDir, name string) bool {
 	f, err := r.Open(name)
 	if err != nil {
 		return false
@@ -197,20 +197,20 @@ func labelled(r *rootDir, name string) bool {
 	return err == nil && n > 0
 }
 
-// networks are the services of which one brings up the network. netplan starts one when the machine boots.
-var networks = []string{
+// networkUnits are the services of which one brings up the network. netplan starts one when the machine boots.
+var networkUnits = []string{
 	"systemd-networkd.service", "NetworkManager.service", "networking.service", "dhcpcd.service", "connman.service",
 	"wicked.service",
 }
 
-func network(r *rootDir) []Note {
-	starts := func(unit string) bool { return startsIn(r, unit, unitDir, "etc/systemd/system") }
-	if r.executable("usr/lib/systemd/systemd") != nil || r.executable("usr/sbin/netplan") == nil ||
-		slices.ContainsFunc(networks, starts) {
-		return cards(r)
+func networkNotes(r *rootDir) []Note {
+	starts := func(unit string) bool { return isUnitEnabled(r, unit, unitDir, "etc/systemd/system") }
+	if r.checkExecutable("usr/lib/systemd/systemd") != nil || r.checkExecutable("usr/sbin/netplan") == nil ||
+		slices.ContainsFunc(networkUnits, starts) {
+		return nicNotes(r)
 	}
-	return append(cards(r),
-		note(unitDir, "nothing starts the network: enable systemd-networkd, NetworkManager or another"))
+	return append(nicNotes(r),
+		newNote(unitDir, "nothing starts the network: enable systemd-networkd, NetworkManager or another"))
 }
 
 // networkFiles say which cards get an address, each kind with what matches all of them there. ifupdown has nothing that
@@ -224,58 +224,58 @@ var networkFiles = []struct{ in, remedy string }{
 }
 
 var (
-	firstCard = regexp.MustCompile(`(?m)^[^#\n]*\b(eth\d+)\b`)
-	ofOneCard = regexp.MustCompile(`(?mi)^[^#\n]*(?:mac-?address|hwaddress(?: ether)?)\s*[=: ]\s*"?((?:[0-9a-f]{2}:){5}[0-9a-f]{2})`)
-	anyCard   = regexp.MustCompile(`(?m)^[^#\n]*(\ben\*|[\s=/"']e?\*)`)
-	someCard  = regexp.MustCompile(`(?m)^[^#\n]*\ben[opsx]`)
+	legacyNICPattern      = regexp.MustCompile(`(?m)^[^#\n]*\b(eth\d+)\b`)
+	macAddressPattern     = regexp.MustCompile(`(?mi)^[^#\n]*(?:mac-?address|hwaddress(?: ether)?)\s*[=: ]\s*"?((?:[0-9a-f]{2}:){5}[0-9a-f]{2})`)
+	wildcardNICPattern    = regexp.MustCompile(`(?m)^[^#\n]*(\ben\*|[\s=/"']e?\*)`)
+	predictableNICPattern = regexp.MustCompile(`(?m)^[^#\n]*\ben[opsx]`)
 )
 
-// cards looks for a network that is for eth0 alone. Machines start with names that say where a card is (net.ifnames=1),
+// nicNotes looks for a network that is for eth0 alone. Machines start with names that say where a card is (net.ifnames=1),
 // so that they stay the same when a card is added.
-func cards(r *rootDir) (notes []Note) {
+func nicNotes(r *rootDir) (notes []Note) {
 	for _, kind := range networkFiles {
 		text := r.readAll(kind.in)
-		if anyCard.Match(text) {
+		if wildcardNICPattern.Match(text) {
 			continue
 		}
-		if address := ofOneCard.FindSubmatch(text); address != nil {
-			notes = append(notes, note(kind.in, fmt.Sprintf("is for the card %s, and no other machine has that: "+
+		if address := macAddressPattern.FindSubmatch(text); address != nil {
+			notes = append(notes, newNote(kind.in, fmt.Sprintf("is for the card %s, and no other machine has that: "+
 				"they would have no network; %sdelete it", address[1], kind.remedy)))
-		} else if card := firstCard.FindSubmatch(text); card != nil && !someCard.Match(text) {
-			notes = append(notes, note(kind.in, fmt.Sprintf("is for %s, and most machines call their first card enp1s0 or the like: they would have no network; "+
-				"%sinstall with --cmdline net.ifnames=0", card[1], kind.remedy)))
+		} else if nic := legacyNICPattern.FindSubmatch(text); nic != nil && !predictableNICPattern.Match(text) {
+			notes = append(notes, newNote(kind.in, fmt.Sprintf("is for %s, and most machines call their first card enp1s0 or the like: they would have no network; "+
+				"%sinstall with --cmdline net.ifnames=0", nic[1], kind.remedy)))
 		}
 	}
 	return notes
 }
 
-// firewall looks for one that starts with the machine and knows nothing of the mesh.
-func firewall(r *rootDir) (notes []Note) {
-	for _, f := range closedFirewalls(r) {
-		notes = append(notes, note(f.settings, "keeps other machines out: open 4847 (TCP and UDP) and 51820 (UDP), and let all in "+
+// firewallNotes looks for one that starts with the machine and knows nothing of the mesh.
+func firewallNotes(r *rootDir) (notes []Note) {
+	for _, f := range blockingFirewalls(r) {
+		notes = append(notes, newNote(f.configPath, "keeps other machines out: open 4847 (TCP and UDP) and 51820 (UDP), and let all in "+
 			"that comes by muster0, or disable "+f.unit))
 	}
 	return notes
 }
 
-// hidden is what lies where a machine mounts its own disk.
-func hidden(r *rootDir) (notes []Note) {
+// hiddenFileNotes is what lies where a machine mounts its own disk.
+func hiddenFileNotes(r *rootDir) (notes []Note) {
 	for _, over := range []struct{ dir, remedy string }{
 		{"usr/local", "install to /usr"},
 		{"oem", "a cloud-config is given with --config"},
 	} {
-		if first, n := filesIn(r, over.dir); n > 0 {
+		if first, n := countFiles(r, over.dir); n > 0 {
 			text := fmt.Sprintf("is hidden on a machine, which has its own disk on /%s (%d files); %s",
 				over.dir, n, over.remedy)
-			notes = append(notes, note(first, text))
+			notes = append(notes, newNote(first, text))
 		}
 	}
 	return notes
 }
 
-// filesIn returns the first file below a folder, and how many there are. Links do not count: Debian
+// countFiles returns the first file below a folder, and how many there are. Links do not count: Debian
 // has some in /usr/local.
-func filesIn(r *rootDir, dir string) (first string, n int) {
+func countFiles(r *rootDir, dir string) (first string, n int) {
 	names := r.list(dir)
 	slices.Sort(names)
 	for _, name := range names {
@@ -289,7 +289,7 @@ func filesIn(r *rootDir, dir string) (first string, n int) {
 		case unix.S_IFLNK:
 			continue
 		case unix.S_IFDIR:
-			below, more = filesIn(r, at)
+			below, more = countFiles(r, at)
 		}
 		if n == 0 {
 			first = below

@@ -13,9 +13,9 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// foreign is a tree as `docker build` and a machine that was copied leave it.
-func foreign(t *testing.T) string {
-	root := complete(t, program(t))
+// untidyTree is a tree as `docker build` and a machine that was copied leave it.
+func untidyTree(t *testing.T) string {
+	root := completeTree(t, buildInit(t))
 	for name, body := range map[string]string{
 		"etc/fstab":                        "# old\nUUID=2f1c / ext4 errors=remount-ro 0 1\nUUID=ABCD-1234 /boot/efi vfat umask=0077 0 1\nUUID=9a8b none swap sw 0 0\n/dev/sr0 /media udf noauto 0 0\ntmpfs /srv tmpfs\n",
 		"etc/resolv.conf":                  "",
@@ -42,11 +42,11 @@ func foreign(t *testing.T) string {
 }
 
 func TestField04To06WhatAnotherMachineLeftIsPutRight(t *testing.T) {
-	root := foreign(t)
-	before := listing(t, root)
+	root := untidyTree(t)
+	before := listTree(t, root)
 	noted, err := Notes(root)
 	require.NoError(t, err)
-	require.Equal(t, before, listing(t, root), "to look changes nothing")
+	require.Equal(t, before, listTree(t, root), "to look changes nothing")
 	var paths []string
 	for _, n := range noted {
 		paths = append(paths, n.Path)
@@ -62,7 +62,7 @@ func TestField04To06WhatAnotherMachineLeftIsPutRight(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, tidied, len(noted))
 	require.Empty(t, Check(root, "linux/amd64"))
-	after := listing(t, root)
+	after := listTree(t, root)
 	for _, name := range []string{
 		".dockerenv", "etc/hostname", "etc/ssh/ssh_host_rsa_key", "etc/ssh/ssh_host_rsa_key.pub",
 		"var/lib/systemd/random-seed",
@@ -87,7 +87,7 @@ func TestField04To06WhatAnotherMachineLeftIsPutRight(t *testing.T) {
 }
 
 func TestField04WhatAPersonHasToDecideIsNamed(t *testing.T) {
-	program := program(t)
+	exe := buildInit(t)
 	for name, c := range map[string]struct {
 		spoil      func(root string) error
 		path, text string
@@ -104,7 +104,7 @@ func TestField04WhatAPersonHasToDecideIsNamed(t *testing.T) {
 			"/usr/bin", "belongs to user 1000",
 		},
 	} {
-		root := complete(t, program)
+		root := completeTree(t, exe)
 		require.NoError(t, c.spoil(root))
 		if c.path == "/home" {
 			require.NoError(t, os.Symlink("var/home", root+"/home"))
@@ -172,7 +172,7 @@ func TestField05AResolvConfThatSomebodyFillsStays(t *testing.T) {
 		}
 		notes, err := Tidy(root, nil)
 		require.NoError(t, err)
-		require.Equal(t, c.want, listing(t, root)["etc/resolv.conf"], name)
+		require.Equal(t, c.want, listTree(t, root)["etc/resolv.conf"], name)
 		require.Equal(t, c.noted,
 			slices.ContainsFunc(notes, func(n Note) bool { return n.Path == "/etc/resolv.conf" }), name)
 	}
@@ -232,9 +232,9 @@ func TestAFirewallThatKeepsTheMeshOutIsNamed(t *testing.T) {
 		"type filter hook input priority 0; policy accept;":                      false,
 	} {
 		root := t.TempDir()
-		put(t, root, "etc/nftables.conf", text)
+		writeFile(t, root, "etc/nftables.conf", text)
 		wants := "etc/systemd/system/sysinit.target.wants/nftables.service"
-		put(t, root, wants, "[Service]")
+		writeFile(t, root, wants, "[Service]")
 		notes, err := Notes(root)
 		require.NoError(t, err)
 		named := slices.ContainsFunc(notes, func(n Note) bool { return n.Path == "/etc/nftables.conf" })
@@ -247,7 +247,7 @@ func TestAFileThatTidyReplacesWithOneOfTheSameSizeAndTimeHasItsNewHash(t *testin
 	root := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))
 	sums := image.Sums{}
-	require.NoError(t, image.Patch(root, sums, withText(fstab, before)))
+	require.NoError(t, image.Patch(root, sums, fileChange(fstab, before)))
 
 	_, err := Tidy(root, sums)
 	require.NoError(t, err)
@@ -256,5 +256,5 @@ func TestAFileThatTidyReplacesWithOneOfTheSameSizeAndTimeHasItsNewHash(t *testin
 	require.NotEqual(t, before, string(after))
 	require.Len(t, after, len(before))
 	want := sha256.Sum256(after)
-	require.Equal(t, want[:], sums.Of(filepath.Join(root, fstab)))
+	require.Equal(t, want[:], sums.Lookup(filepath.Join(root, fstab)))
 }

@@ -25,26 +25,26 @@ const benchMiB = 100
 // user-mode-linux, whose ciphers are plain C.
 func BenchmarkDisk(b *testing.B) {
 	for _, encrypted := range []bool{false, true} {
-		b.Run(fmt.Sprintf("instructions/encrypted=%t", encrypted), func(b *testing.B) { benchHere(b, encrypted) })
+		b.Run(fmt.Sprintf("instructions/encrypted=%t", encrypted), func(b *testing.B) { benchmarkHost(b, encrypted) })
 	}
 	b.Run("C", benchUserMode)
 }
 
-func benchHere(b *testing.B, encrypted bool) {
+func benchmarkHost(b *testing.B, encrypted bool) {
 	disk, at := filepath.Join(tempDir(b), "disk"), b.TempDir()
-	command(b, "mkfs.ext4", "-q", "-O", "encrypt", "-b", "4096", disk, fmt.Sprint(benchMiB+100, "m"))
+	runCommand(b, "mkfs.ext4", "-q", "-O", "encrypt", "-b", "4096", disk, fmt.Sprint(benchMiB+100, "m"))
 	loop := attach(b, disk, 0)
 	defer loop.Close()
 	key := append(unlock.NewDiskKey(), unlock.NewDiskKey()...)
 	var took []time.Duration
 	for range b.N {
-		folder := filepath.Join(at, "folder")
+		dirErr := filepath.Join(at, "folder")
 		during := func(do func()) time.Duration {
 			require.NoError(b, unix.Mount(loop.Name(), at, "ext4", 0, ""))
-			name, err := giveKey(at, key)
+			name, err := addKey(at, key)
 			require.NoError(b, err)
-			if os.Mkdir(folder, 0o700) == nil && encrypted {
-				require.NoError(b, encryptFolder(folder, name))
+			if os.Mkdir(dirErr, 0o700) == nil && encrypted {
+				require.NoError(b, setEncryptionPolicy(dirErr, name))
 			}
 			begun := time.Now()
 			do()
@@ -52,18 +52,18 @@ func benchHere(b *testing.B, encrypted bool) {
 			require.NoError(b, unix.Unmount(at, 0)) // nothing is read from memory then
 			return took
 		}
-		file := folder + "/file"
+		file := dirErr + "/file"
 		took = append(took, during(func() {
-			command(b, "dd", "if=/dev/zero", "of="+file, "bs=1M", fmt.Sprint("count=", benchMiB), "conv=fsync")
-		}), during(func() { command(b, "dd", "if="+file, "of=/dev/null", "bs=1M") }))
-		during(func() { require.NoError(b, os.RemoveAll(folder)) })
+			runCommand(b, "dd", "if=/dev/zero", "of="+file, "bs=1M", fmt.Sprint("count=", benchMiB), "conv=fsync")
+		}), during(func() { runCommand(b, "dd", "if="+file, "of=/dev/null", "bs=1M") }))
+		during(func() { require.NoError(b, os.RemoveAll(dirErr)) })
 	}
-	speed(b, "", took)
+	reportSpeed(b, "", took)
 }
 
-// speed reports the fastest of each: whatever else the machine does takes time from the others. took has writes and reads
+// reportSpeed reports the fastest of each: whatever else the machine does takes time from the others. took has writes and reads
 // in turn.
-func speed(b *testing.B, of string, took []time.Duration) {
+func reportSpeed(b *testing.B, of string, took []time.Duration) {
 	b.ReportMetric(0, "ns/op") // says nothing
 	for i, what := range []string{"written", "read"} {
 		fastest := took[i]
@@ -74,8 +74,8 @@ func speed(b *testing.B, of string, took []time.Duration) {
 	}
 }
 
-// userMode is the first program there. The root file system is the one here, and cannot be written to.
-const userMode = `#!/bin/sh
+// userModeInit is the first program there. The root file system is the one here, and cannot be written to.
+const userModeInit = `#!/bin/sh
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin DM_DISABLE_UDEV=1
 mount -t proc proc /proc && mount -t sysfs sys /sys && mount -t tmpfs -o size=90% tmpfs /mnt
 mkdir -p /mnt/lib && ln -s /usr/lib/uml/modules /mnt/lib/modules
@@ -105,17 +105,17 @@ sleep 60
 
 func benchUserMode(b *testing.B) {
 	dir := b.TempDir()
-	names := map[string]string{"none": "plain-", strings.Join(aes, " "): "AES-", strings.Join(adiantum, " "): "Adiantum-"}
-	script := strings.NewReplacer("MIB", fmt.Sprint(benchMiB), "TIMES", fmt.Sprint(b.N), "AES", strings.Join(aes, " "),
-		"ADIANTUM", strings.Join(adiantum, " ")).Replace(userMode)
+	names := map[string]string{"none": "plain-", strings.Join(aesArgs, " "): "AES-", strings.Join(adiantumArgs, " "): "Adiantum-"}
+	script := strings.NewReplacer("MIB", fmt.Sprint(benchMiB), "TIMES", fmt.Sprint(b.N), "AES", strings.Join(aesArgs, " "),
+		"ADIANTUM", strings.Join(adiantumArgs, " ")).Replace(userModeInit)
 	require.NoError(b, os.WriteFile(dir+"/init", []byte(script), 0o755))
 	cmd := exec.Command("linux.uml", "mem=512M", "root=/dev/root", "rootfstype=hostfs", "rootflags=/", "ro", "init="+dir+"/init",
 		"con=null", "con0=null,fd:1", "quiet", "uml_dir="+dir)
 	cmd.Env = append(os.Environ(), "TMPDIR=/dev/shm")
-	said, err := cmd.Output()
-	require.NoError(b, err, "apt-get install user-mode-linux: %s", said)
+	output, err := cmd.Output()
+	require.NoError(b, err, "apt-get install user-mode-linux: %s", output)
 	took, of := map[string][]time.Duration{}, ""
-	for _, line := range strings.Split(string(said), "\n") {
+	for _, line := range strings.Split(string(output), "\n") {
 		if cipher, begins := strings.CutPrefix(strings.TrimSpace(line), "cipher "); begins {
 			of = names[cipher]
 		}
@@ -125,8 +125,8 @@ func benchUserMode(b *testing.B) {
 			took[of] = append(took[of], time.Duration(seconds*float64(time.Second)))
 		}
 	}
-	require.Len(b, took, len(names), "%s", said)
+	require.Len(b, took, len(names), "%s", output)
 	for of, times := range took {
-		speed(b, of, times)
+		reportSpeed(b, of, times)
 	}
 }

@@ -12,31 +12,31 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
-// tool is a program to run, with keys that are in no file and on no command line.
-type tool struct {
+// toolCommand is a program to run, with keys that are in no file and on no command line.
+type toolCommand struct {
 	name string
 	args []string
 	keys [][]byte // the first is /proc/self/fd/3 there
 }
 
-// firstKey is the path of the first key, for the program that gets it.
-const firstKey = "/proc/self/fd/3"
+// firstKeyPath is the path of the first key, for the program that gets it.
+const firstKeyPath = "/proc/self/fd/3"
 
-// toolTime is more than any of them takes: most of it is for the superblocks of a large and slow disk.
-const toolTime = 10 * time.Minute
+// toolTimeout is more than any of them takes: most of it is for the superblocks of a large and slow disk.
+const toolTimeout = 10 * time.Minute
 
-// errTool has what a program complained about.
-type errTool struct {
-	name, text string
-	exit       int // 0: it did not end by itself
-	err        error
+// toolError has what a program complained about.
+type toolError struct {
+	name, output string
+	exitCode     int // 0: it did not end by itself
+	err          error
 }
 
-func (e *errTool) Error() string { return e.name + ": " + e.text }
-func (e *errTool) Unwrap() error { return e.err }
+func (e *toolError) Error() string { return e.name + ": " + e.output }
+func (e *toolError) Unwrap() error { return e.err }
 
-func runTool(ctx context.Context, t tool) error {
-	ctx, cancel := context.WithTimeout(ctx, toolTime)
+func runTool(ctx context.Context, t toolCommand) error {
+	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, t.name, t.args...)
 	cmd.Env = os.Environ()
@@ -59,55 +59,55 @@ func runTool(ctx context.Context, t tool) error {
 	if err == nil {
 		return nil
 	}
-	failed := &errTool{name: t.name, text: strings.Join(strings.Fields(string(out)+" "+err.Error()), " "), err: err}
+	failed := &toolError{name: t.name, output: strings.Join(strings.Fields(string(out)+" "+err.Error()), " "), err: err}
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && exit.Exited() {
-		failed.exit = exit.ExitCode()
+		failed.exitCode = exit.ExitCode()
 	}
 	return failed
 }
 
 // cryptsetup runs it in the way that asks nobody.
 func (p *Partition) cryptsetup(ctx context.Context, keys [][]byte, args ...string) error {
-	return p.run(ctx, tool{name: "cryptsetup", args: append([]string{"--batch-mode"}, args...), keys: keys})
+	return p.run(ctx, toolCommand{name: "cryptsetup", args: append([]string{"--batch-mode"}, args...), keys: keys})
 }
 
-// wrongKey tells whether cryptsetup found that a key opens nothing: its exit code 2.
-func wrongKey(err error) bool {
-	var failed *errTool
-	return errors.As(err, &failed) && failed.exit == 2
+// isWrongKey tells whether cryptsetup found that a key opens nothing: its exit code 2.
+func isWrongKey(err error) bool {
+	var failed *toolError
+	return errors.As(err, &failed) && failed.exitCode == 2
 }
 
-// storeKey is how a key slot keeps the key of the data. What makes guessing slow would make each start slow, and nobody
+// keyslotArgs is how a key slot keeps the key of the data. What makes guessing slow would make each start slow, and nobody
 // guesses a random key. cryptsetup encrypts a slot without the kernel, and knows AES alone.
-var storeKey = []string{
+var keyslotArgs = []string{
 	"--pbkdf", "pbkdf2", "--pbkdf-force-iterations", "1000", "--keyslot-cipher", "aes-xts-plain64", "--keyslot-key-size", "512",
 }
 
 // How data are encrypted.
 var (
-	aes = []string{"--cipher", "aes-xts-plain64", "--key-size", "512"}
-	// adiantum is many times faster on a processor without instructions for AES. Android has it for the same reason.
-	adiantum = []string{"--cipher", "xchacha20,aes-adiantum-plain64", "--key-size", "256"}
+	aesArgs = []string{"--cipher", "aes-xts-plain64", "--key-size", "512"}
+	// adiantumArgs is many times faster on a processor without instructions for AES. Android has it for the same reason.
+	adiantumArgs = []string{"--cipher", "xchacha20,aes-adiantum-plain64", "--key-size", "256"}
 )
 
-// cipher is the one for this processor.
-func cipher() []string {
+// preferredCipher is the one for this processor.
+func preferredCipher() []string {
 	if cpu.X86.HasAES || cpu.ARM64.HasAES {
-		return aes
+		return aesArgs
 	}
-	return adiantum
+	return adiantumArgs
 }
 
-// modules are what the kernel would load by itself if it found modprobe, which it looks for in the initramfs.
-var modules = []string{
+// cryptoModules are what the kernel would load by itself if it found modprobe, which it looks for in the initramfs.
+var cryptoModules = []string{
 	"dm-crypt", "aesni-intel", "aes-ce-blk", "ecb", "xts", "cts", "sha512", "chacha-x86_64", "chacha-neon",
 	"chacha_generic", "chacha", "nhpoly1305", "nhpoly1305-sse2", "nhpoly1305-avx2", "nhpoly1305-neon", "adiantum",
 }
 
 // loadModules loads those that there are. What is missing in the end, cryptsetup says.
 func (k *Keys) loadModules(ctx context.Context) {
-	_ = k.run(ctx, tool{name: "modprobe", args: append([]string{"--all", "--quiet"}, modules...)})
+	_ = k.run(ctx, toolCommand{name: "modprobe", args: append([]string{"--all", "--quiet"}, cryptoModules...)})
 }
 
 func (p *Partition) openWith(ctx context.Context, key []byte) error {
@@ -116,10 +116,10 @@ func (p *Partition) openWith(ctx context.Context, key []byte) error {
 }
 
 func (p *Partition) tryKey(ctx context.Context, key []byte, args ...string) error {
-	args = append([]string{"open", "--type", "luks2", "--key-file", firstKey}, args...)
+	args = append([]string{"open", "--type", "luks2", "--key-file", firstKeyPath}, args...)
 	err := p.cryptsetup(ctx, [][]byte{key}, args...)
-	if wrongKey(err) {
-		return ErrNotTheKey
+	if isWrongKey(err) {
+		return ErrWrongKey
 	}
 	if err != nil {
 		return fmt.Errorf("open %s: %w", p.Device, err)

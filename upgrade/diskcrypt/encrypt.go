@@ -12,65 +12,65 @@ import (
 const Label = "COS_PERSISTENT"
 
 // encrypt makes a partition with nothing on it an encrypted one with an empty file system, and leaves it open. Whatever may
-// keep the machine from that is found out before the partition is touched: the error is ErrPlain then. half says that the
+// keep the machine from that is found out before the partition is touched: the error is ErrNotEncrypted then. half says that the
 // power failed while this was done before, so that there is nothing to go back to.
-func (p *Partition) encrypt(ctx context.Context, owners []string, half bool) error {
-	recipients, err := recipientsOf(owners)
+func (p *Partition) encrypt(ctx context.Context, owners []string, interrupted bool) error {
+	recipients, err := parseRecipients(owners)
 	if err == nil {
-		err = p.tryCipher(ctx)
+		err = p.probeCipher(ctx)
 	}
 	var key []byte
 	if err == nil {
 		key, err = p.newKey()
 	}
 	switch {
-	case err != nil && half:
+	case err != nil && interrupted:
 		return fmt.Errorf("encrypt %s: %w", p.Device, err)
 	case err != nil:
-		return fmt.Errorf("%w: %w", ErrPlain, err)
+		return fmt.Errorf("%w: %w", ErrNotEncrypted, err)
 	}
 	p.step("lock")
-	if err := durable.WriteFile(p.file(halfFile), nil, 0o600); err != nil {
-		return fmt.Errorf("%w: %w", ErrPlain, err)
+	if err := durable.WriteFile(p.path(inProgressFile), nil, 0o600); err != nil {
+		return fmt.Errorf("%w: %w", ErrNotEncrypted, err)
 	}
 	p.step("begin")
-	format := append([]string{"luksFormat", "--type", "luks2", "--label", Label, "--key-file", firstKey}, storeKey...)
+	format := append([]string{"luksFormat", "--type", "luks2", "--label", Label, "--key-file", firstKeyPath}, keyslotArgs...)
 	if err := p.cryptsetup(ctx, [][]byte{key}, append(append(format, p.cipher...), p.Device)...); err != nil {
 		return fmt.Errorf("encrypt %s: %w", p.Device, err)
 	}
 	p.step("format")
-	if err := p.keepForOwners(key, recipients); err != nil {
+	if err := p.writeRecoveryKey(key, recipients); err != nil {
 		return fmt.Errorf("write the recovery key: %w", err)
 	}
 	p.step("recovery key")
 	if err := p.openWith(ctx, key); err != nil {
 		return err
 	}
-	if err := makeFileSystem(ctx, p.run, p.Opened()); err != nil {
+	if err := makeFileSystem(ctx, p.run, p.MappedDevice()); err != nil {
 		return err
 	}
 	p.step("file system")
-	if err := removeDurably(p.file(halfFile)); err != nil {
+	if err := removeDurably(p.path(inProgressFile)); err != nil {
 		return err
 	}
 	p.step("end")
 	return nil
 }
 
-// tryCipher has the kernel open the partition as if it were encrypted, without writing to it.
-func (p *Partition) tryCipher(ctx context.Context) error {
+// probeCipher has the kernel open the partition as if it were encrypted, without writing to it.
+func (p *Partition) probeCipher(ctx context.Context) error {
 	name := p.Name + "-trial"
-	args := append([]string{"open", "--type", "plain", "--readonly", "--key-file", firstKey}, p.cipher...)
-	any := append(unlock.NewDiskKey(), unlock.NewDiskKey()...) // as long as the longest that a cipher takes
-	if err := p.cryptsetup(ctx, [][]byte{any}, append(args, p.Device, name)...); err != nil {
+	args := append([]string{"open", "--type", "plain", "--readonly", "--key-file", firstKeyPath}, p.cipher...)
+	probeKey := append(unlock.NewDiskKey(), unlock.NewDiskKey()...) // as long as the longest that a cipher takes
+	if err := p.cryptsetup(ctx, [][]byte{probeKey}, append(args, p.Device, name)...); err != nil {
 		return fmt.Errorf("this image cannot encrypt: %w", err)
 	}
 	return p.cryptsetup(ctx, nil, "close", name)
 }
 
 // makeFileSystem makes an empty one, and has it on the disk.
-func makeFileSystem(ctx context.Context, run func(context.Context, tool) error, device string) error {
-	err := run(ctx, tool{name: "mkfs.ext4", args: []string{"-q", "-F", "-b", "4096", "-L", Label, device}}) // refuses one that is mounted
+func makeFileSystem(ctx context.Context, run func(context.Context, toolCommand) error, device string) error {
+	err := run(ctx, toolCommand{name: "mkfs.ext4", args: []string{"-q", "-F", "-b", "4096", "-L", Label, device}}) // refuses one that is mounted
 	if err == nil {
 		err = durable.Sync(device)
 	}

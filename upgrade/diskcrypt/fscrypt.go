@@ -10,24 +10,24 @@ import (
 
 // The kernel encrypts single folders of an ext4 (fscrypt, Documentation/filesystems/fscrypt.rst): names and contents.
 
-// keyName is what the kernel calls a key: a sum that it makes of it.
-type keyName [unix.FSCRYPT_KEY_IDENTIFIER_SIZE]byte
+// keyIdentifier is what the kernel calls a key: a sum that it makes of it.
+type keyIdentifier [unix.FSCRYPT_KEY_IDENTIFIER_SIZE]byte
 
-// giveKey gives the file system that dir is on a key, until it is unmounted.
-func giveKey(dir string, key []byte) (keyName, error) {
+// addKey gives the file system that dir is on a key, until it is unmounted.
+func addKey(dir string, key []byte) (keyIdentifier, error) {
 	var request struct {
 		unix.FscryptAddKeyArg
 		key [unix.FSCRYPT_MAX_KEY_SIZE]byte
 	}
 	request.Key_spec.Type = unix.FSCRYPT_KEY_SPEC_TYPE_IDENTIFIER
 	request.Raw_size = uint32(copy(request.key[:], key))
-	err := control(dir, unix.FS_IOC_ADD_ENCRYPTION_KEY, unsafe.Pointer(&request))
-	return keyName(request.Key_spec.U[:]), err
+	err := fscryptIoctl(dir, unix.FS_IOC_ADD_ENCRYPTION_KEY, unsafe.Pointer(&request))
+	return keyIdentifier(request.Key_spec.U[:]), err
 }
 
-// encryptFolder has all that will be in an empty folder encrypted.
-func encryptFolder(dir string, name keyName) error {
-	return control(dir, unix.FS_IOC_SET_ENCRYPTION_POLICY, unsafe.Pointer(&unix.FscryptPolicyV2{
+// setEncryptionPolicy has all that will be in an empty folder encrypted.
+func setEncryptionPolicy(dir string, name keyIdentifier) error {
+	return fscryptIoctl(dir, unix.FS_IOC_SET_ENCRYPTION_POLICY, unsafe.Pointer(&unix.FscryptPolicyV2{
 		Version:                   unix.FSCRYPT_POLICY_V2,
 		Contents_encryption_mode:  unix.FSCRYPT_MODE_AES_256_XTS,
 		Filenames_encryption_mode: unix.FSCRYPT_MODE_AES_256_CTS,
@@ -36,16 +36,16 @@ func encryptFolder(dir string, name keyName) error {
 	}))
 }
 
-// keyOf is what the kernel calls the key of an encrypted folder.
-func keyOf(dir string) (keyName, error) {
+// policyKeyID is what the kernel calls the key of an encrypted folder.
+func policyKeyID(dir string) (keyIdentifier, error) {
 	answer := unix.FscryptGetPolicyExArg{Size: uint64(unsafe.Sizeof(unix.FscryptPolicyV2{}))}
-	if err := control(dir, unix.FS_IOC_GET_ENCRYPTION_POLICY_EX, unsafe.Pointer(&answer)); err != nil {
-		return keyName{}, err
+	if err := fscryptIoctl(dir, unix.FS_IOC_GET_ENCRYPTION_POLICY_EX, unsafe.Pointer(&answer)); err != nil {
+		return keyIdentifier{}, err
 	}
-	return keyName(answer.Policy[8:]), nil // the end of FscryptPolicyV2
+	return keyIdentifier(answer.Policy[8:]), nil // the end of FscryptPolicyV2
 }
 
-func control(dir string, request uintptr, argument unsafe.Pointer) error {
+func fscryptIoctl(dir string, request uintptr, argument unsafe.Pointer) error {
 	f, err := os.Open(dir)
 	if err != nil {
 		return err

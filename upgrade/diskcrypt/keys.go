@@ -19,122 +19,122 @@ import (
 )
 
 const (
-	// remindEvery is how often the console says again what the disk waits for: somebody may have come since.
-	remindEvery = time.Minute
-	// tryEvery is how often the machine tries again to open the disk by itself.
-	tryEvery = 10 * time.Second
-	// askTime is how long neighbours are asked until the console may say that none answers. Then they are asked again.
-	askTime = 20 * time.Second
-	// chipTime is how long a TPM may take to appear that the firmware has told of.
-	chipTime = 30 * time.Second
+	// reminderInterval is how often the console says again what the disk waits for: somebody may have come since.
+	reminderInterval = time.Minute
+	// retryInterval is how often the machine tries again to open the disk by itself.
+	retryInterval = 10 * time.Second
+	// peerTimeout is how long neighbours are asked until the console may say that none answers. Then they are asked again.
+	peerTimeout = 20 * time.Second
+	// tpmTimeout is how long a TPM may take to appear that the firmware has told of.
+	tpmTimeout = 30 * time.Second
 )
 
-// Files in boot.UnlockFolder of /oem, which stays readable when the secrets of /oem are encrypted.
+// Files in boot.UnlockDir of /oem, which stays readable when the secrets of /oem are encrypted.
 const (
 	// lockFile keeps the key of the disk (package unlock).
 	lockFile = "unlock.json"
-	// resetLock is another one with the same key, which needs no neighbours. Those of a site that the machine has left
+	// resetLockFile is another one with the same key, which needs no neighbours. Those of a site that the machine has left
 	// do not help it.
-	resetLock = "reset.json"
+	resetLockFile = "reset.json"
 	// recoveryFile has the same key, encrypted with age for the owner's SSH keys: it is the recovery key.
 	recoveryFile = "recovery.age"
-	// halfFile is there while the partition is being encrypted. Nothing is on it then that could be lost, so a machine
+	// inProgressFile is there while the partition is being encrypted. Nothing is on it then that could be lost, so a machine
 	// that finds the file begins anew.
-	halfFile = "encrypting"
+	inProgressFile = "encrypting"
 )
 
 // Keys opens what is encrypted on a machine's disk: with the machine's own key, or with the one that its owner types.
 type Keys struct {
 	OEM string // where COS_OEM is mounted
-	// Tell is for a person at the machine.
-	Tell func(text string)
+	// Notify is for a person at the machine.
+	Notify func(text string)
 
-	consoles []string                          // where somebody may type the recovery key
-	chip     func() (unlock.Chip, error)       // the machine's TPM
-	run      func(context.Context, tool) error // starts a program
-	step     func(name string)                 // is told each step that is on the disk
-	patience time.Duration                     // until somebody is told what the disk waits for
+	consoles    []string                                 // where somebody may type the recovery key
+	openSealer  func() (unlock.Sealer, error)            // the machine's TPM
+	run         func(context.Context, toolCommand) error // starts a program
+	step        func(name string)                        // is told each step that is on the disk
+	promptDelay time.Duration                            // until somebody is told what the disk waits for
 
-	meet       sync.Once
+	serveOnce  sync.Once
 	background sync.WaitGroup // what answers neighbours
 }
 
 func newKeys(oem string) Keys {
 	return Keys{
-		OEM: oem, Tell: func(string) {}, consoles: []string{"/dev/console", "/dev/tty1"}, chip: findChip, run: runTool,
-		step: func(string) {}, patience: 10 * time.Second,
+		OEM: oem, Notify: func(string) {}, consoles: []string{"/dev/console", "/dev/tty1"}, openSealer: waitForSealer, run: runTool,
+		step: func(string) {}, promptDelay: 10 * time.Second,
 	}
 }
 
 // LockPath is where the lock of a machine's disk lies (package unlock), if the disk is encrypted.
 func LockPath(oem string) string {
 	k := newKeys(oem)
-	return k.file(lockFile)
+	return k.path(lockFile)
 }
 
 // RecoveryPath is where the recovery key of a machine's disk lies, encrypted for its owners.
 func RecoveryPath(oem string) string {
 	k := newKeys(oem)
-	return k.file(recoveryFile)
+	return k.path(recoveryFile)
 }
 
-func (k *Keys) file(name string) string { return filepath.Join(k.OEM, boot.UnlockFolder, name) }
+func (k *Keys) path(name string) string { return filepath.Join(k.OEM, boot.UnlockDir, name) }
 
-// kept is the key once more, among the secrets of /oem: where those are open, nobody has to be asked again.
-func (k *Keys) kept() string { return filepath.Join(k.OEM, "muster", "disk.key") }
+// cachedKeyPath is the key once more, among the secrets of /oem: where those are open, nobody has to be asked again.
+func (k *Keys) cachedKeyPath() string { return filepath.Join(k.OEM, "muster", "disk.key") }
 
-// opening opens something with a key. The error is ErrNotTheKey when that is the key of another disk.
-type opening func(ctx context.Context, key []byte) error
+// openFunc opens something with a key. The error is ErrWrongKey when that is the key of another disk.
+type openFunc func(ctx context.Context, key []byte) error
 
 // unlock opens what, with the machine's own key, or with the recovery key that somebody types. It waits for either: a
 // restart would change nothing. Neighbours are answered until life ends.
-func (k *Keys) unlock(life context.Context, what string, open opening) error {
-	ctx, cancel := context.WithCancel(life)
+func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) error {
+	ctx, cancel := context.WithCancel(serveCtx)
 	var work sync.WaitGroup
 	defer work.Wait()
 	defer cancel()
 	keys, reasons, typed := make(chan []byte), make(chan string), make(chan string)
-	work.Go(func() { k.findKey(ctx, life, keys, reasons) })
+	work.Go(func() { k.findKey(ctx, serveCtx, keys, reasons) })
 
-	why, listens := "what opens it has not answered yet", false
-	remind := time.NewTimer(k.patience)
+	status, listening := "what opens it has not answered yet", false
+	remind := time.NewTimer(k.promptDelay)
 	defer remind.Stop()
 	for {
 		select {
 		case key := <-keys:
 			err := open(ctx, key)
-			if !errors.Is(err, ErrNotTheKey) {
+			if !errors.Is(err, ErrWrongKey) {
 				return err // nil, or what no key can mend
 			}
-			why = "the key that this machine keeps is that of another disk"
+			status = "the key that this machine keeps is that of another disk"
 			remind.Reset(0)
 		case reason := <-reasons:
-			if reason != why {
-				why = reason
+			if reason != status {
+				status = reason
 				remind.Reset(0)
 			}
 		case <-remind.C:
-			if !listens {
-				listens = true
+			if !listening {
+				listening = true
 				for _, console := range k.consoles {
-					work.Go(func() { listen(ctx, console, typed) })
+					work.Go(func() { readConsole(ctx, console, typed) })
 				}
 			}
-			k.Tell(what + " is LOCKED: " + why + ".")
-			k.Tell("It opens when that changes, or when you type the recovery key here, and Enter. Any other machine of the site has " +
+			k.Notify(what + " is LOCKED: " + status + ".")
+			k.Notify("It opens when that changes, or when you type the recovery key here, and Enter. Any other machine of the site has " +
 				"that: muster node recovery-key NAME (docs/encryption.md).")
-			remind.Reset(remindEvery)
+			remind.Reset(reminderInterval)
 		case word := <-typed:
-			key := readTyped(word)
+			key := parseRecoveryKey(word)
 			if err := open(ctx, key); err != nil {
-				k.Tell(err.Error())
+				k.Notify(err.Error())
 				continue
 			}
-			if err := k.keepWithTPM(key, lockFile); err != nil {
-				k.Tell("The key is right, and this machine asks for it again with its next start: " + err.Error())
+			if err := k.storeWithTPM(key, lockFile); err != nil {
+				k.Notify("The key is right, and this machine asks for it again with its next start: " + err.Error())
 				return nil
 			}
-			k.Tell("The key is right. This machine opens the disk by itself from now on.")
+			k.Notify("The key is right. This machine opens the disk by itself from now on.")
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -143,11 +143,11 @@ func (k *Keys) unlock(life context.Context, what string, open opening) error {
 }
 
 // findKey sends the key of the disk once this machine has it, and until then why it has not.
-func (k *Keys) findKey(ctx, life context.Context, keys chan<- []byte, reasons chan<- string) {
-	again := time.NewTicker(tryEvery)
-	defer again.Stop()
+func (k *Keys) findKey(ctx, serveCtx context.Context, keys chan<- []byte, reasons chan<- string) {
+	retry := time.NewTicker(retryInterval)
+	defer retry.Stop()
 	for {
-		key, err := k.key(ctx, life)
+		key, err := k.key(ctx, serveCtx)
 		if err == nil {
 			select {
 			case keys <- key:
@@ -156,52 +156,52 @@ func (k *Keys) findKey(ctx, life context.Context, keys chan<- []byte, reasons ch
 			return
 		}
 		select {
-		case reasons <- reasonOf(err):
+		case reasons <- describeUnlockError(err):
 		case <-ctx.Done():
 			return
 		}
 		select {
-		case <-again.C:
+		case <-retry.C:
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-func (k *Keys) key(ctx, life context.Context) ([]byte, error) {
-	if key, err := os.ReadFile(k.kept()); err == nil {
+func (k *Keys) key(ctx, serveCtx context.Context) ([]byte, error) {
+	if key, err := os.ReadFile(k.cachedKeyPath()); err == nil {
 		return key, nil
 	}
-	chip, err := k.chip()
+	sealer, err := k.openSealer()
 	if err != nil {
 		return nil, err
 	}
-	defer chip.Close() // nothing was written to it
-	lock, err := unlock.Open(k.file(resetLock), chip)
+	defer sealer.Close() // nothing was written to it
+	lock, err := unlock.Open(k.path(resetLockFile), sealer)
 	if err != nil {
-		lock, err = unlock.Open(k.file(lockFile), chip)
+		lock, err = unlock.Open(k.path(lockFile), sealer)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if len(lock.Neighbours()) > 0 {
-		k.meetNeighbours(life, lock)
+	if len(lock.Peers()) > 0 {
+		k.servePeers(serveCtx, lock)
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	return lock.Key(ctx)
 }
 
-func reasonOf(err error) string {
-	var silence *unlock.SilenceError
+func describeUnlockError(err error) string {
+	var noResponse *unlock.NoResponseError
 	switch {
 	case errors.Is(err, unlock.ErrOtherMachine):
 		return "this machine's TPM does not know the disk. The disk is of another machine, or the mainboard was changed, " +
 			"or the TPM was cleared"
-	case errors.Is(err, unlock.ErrTPMGone):
-		return unlock.ErrTPMGone.Error()
-	case errors.As(err, &silence):
-		return silence.Error() + ". Switch on another machine of its site, and look at the cable. " +
+	case errors.Is(err, unlock.ErrTPMMissing):
+		return unlock.ErrTPMMissing.Error()
+	case errors.As(err, &noResponse):
+		return noResponse.Error() + ". Switch on another machine of its site, and look at the cable. " +
 			"Nobody helps a machine that was moved to another site, removed or revoked"
 	case errors.Is(err, fs.ErrNotExist):
 		return "what opens it is gone from COS_OEM"
@@ -211,7 +211,7 @@ func reasonOf(err error) string {
 
 // newKey returns the key for a disk that nothing is on yet. Where the secrets of /oem have one, the disk gets the same.
 func (k *Keys) newKey() ([]byte, error) {
-	if key, err := os.ReadFile(k.kept()); err == nil {
+	if key, err := os.ReadFile(k.cachedKeyPath()); err == nil {
 		return key, nil
 	}
 	var at unix.Statfs_t
@@ -222,52 +222,52 @@ func (k *Keys) newKey() ([]byte, error) {
 		return nil, errors.New("there is no COS_OEM, which would keep the key")
 	}
 	key := []byte((rand.Text() + rand.Text())[:32]) // 160 bits, in letters and digits that its owner can type
-	return key, k.keep(key, lockFile)
+	return key, k.store(key, lockFile)
 }
 
-// keepWithTPM is keep, but changes nothing while the machine's TPM is switched off: the new lock would have the key in
-// the clear, for good. The error is unlock.ErrTPMGone then.
-func (k *Keys) keepWithTPM(key []byte, file string) error {
-	chip, err := k.chip()
+// storeWithTPM is keep, but changes nothing while the machine's TPM is switched off: the new lock would have the key in
+// the clear, for good. The error is unlock.ErrTPMMissing then.
+func (k *Keys) storeWithTPM(key []byte, file string) error {
+	sealer, err := k.openSealer()
 	if err != nil {
 		return err
 	}
-	defer chip.Close() // nothing was written to it
-	if _, err := unlock.Open(k.file(lockFile), chip); errors.Is(err, unlock.ErrTPMGone) {
-		return unlock.ErrTPMGone
+	defer sealer.Close() // nothing was written to it
+	if _, err := unlock.Open(k.path(lockFile), sealer); errors.Is(err, unlock.ErrTPMMissing) {
+		return unlock.ErrTPMMissing
 	}
-	return makeLock(k.file(file), chip, key)
+	return createLock(k.path(file), sealer, key)
 }
 
-// keep has this machine open the disk by itself, with a key that was tried or is new.
-func (k *Keys) keep(key []byte, file string) error {
-	chip, err := k.chip()
+// store has this machine open the disk by itself, with a key that was tried or is new.
+func (k *Keys) store(key []byte, file string) error {
+	sealer, err := k.openSealer()
 	if err != nil {
 		return err
 	}
-	defer chip.Close() // nothing was written to it
-	return makeLock(k.file(file), chip, key)
+	defer sealer.Close() // nothing was written to it
+	return createLock(k.path(file), sealer, key)
 }
 
-// makeLock makes the lock at path keep key.
-func makeLock(path string, chip unlock.Chip, key []byte) error {
+// createLock makes the lock at path keep key.
+func createLock(path string, sealer unlock.Sealer, key []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	_, err := unlock.Create(path, chip, key)
-	if !errors.Is(err, unlock.ErrOtherKey) && !errors.As(err, new(*durable.CorruptError)) {
+	_, err := unlock.Create(path, sealer, key)
+	if !errors.Is(err, unlock.ErrKeyMismatch) && !errors.As(err, new(*durable.CorruptError)) {
 		return err
 	}
 	// It keeps the key of a disk before, which is of no use any more, or is damaged.
 	if err := unlock.Remove(path); err != nil {
 		return err
 	}
-	_, err = unlock.Create(path, chip, key)
+	_, err = unlock.Create(path, sealer, key)
 	return err
 }
 
-// readTyped takes a recovery key as people type it.
-func readTyped(line string) []byte {
+// parseRecoveryKey takes a recovery key as people type it.
+func parseRecoveryKey(line string) []byte {
 	words := strings.FieldsFunc(line, func(c rune) bool { return c <= ' ' || c == '-' })
 	return []byte(strings.ToUpper(strings.Join(words, "")))
 }
@@ -281,16 +281,16 @@ func removeDurably(path string) error {
 	return errors.Join(err, durable.Sync(filepath.Dir(path)))
 }
 
-// findChip waits for a TPM that the firmware has told of: its driver may come after the disk's.
-func findChip() (unlock.Chip, error) {
+// waitForSealer waits for a TPM that the firmware has told of: its driver may come after the disk's.
+func waitForSealer() (unlock.Sealer, error) {
 	if _, err := os.Stat("/sys/firmware/acpi/tables/TPM2"); err == nil {
 		tick := time.NewTicker(50 * time.Millisecond)
 		defer tick.Stop()
-		for end := time.Now().Add(chipTime); time.Now().Before(end); <-tick.C {
+		for end := time.Now().Add(tpmTimeout); time.Now().Before(end); <-tick.C {
 			if _, err := os.Stat(unlock.TPMDevice); err == nil {
 				break
 			}
 		}
 	}
-	return unlock.FindChip(unlock.TPMDevice)
+	return unlock.OpenSealer(unlock.TPMDevice)
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// ErrPlain says that the partition is not encrypted, and stays as it is.
-var ErrPlain = errors.New("it stays as it is")
+// ErrNotEncrypted says that the partition is not encrypted, and stays as it is.
+var ErrNotEncrypted = errors.New("it stays as it is")
 
 // Partition is COS_PERSISTENT, or a device that will be.
 type Partition struct {
@@ -31,25 +31,25 @@ type Partition struct {
 
 // New returns the partition on a device. What opens it lies on COS_OEM, which is mounted at oem.
 func New(device, name, oem string) *Partition {
-	return &Partition{Keys: newKeys(oem), Device: device, Name: name, cipher: cipher(), mapper: "/dev/mapper"}
+	return &Partition{Keys: newKeys(oem), Device: device, Name: name, cipher: preferredCipher(), mapper: "/dev/mapper"}
 }
 
-// Opened is the device of what is on the partition, while that is open.
-func (p *Partition) Opened() string { return filepath.Join(p.mapper, p.Name) }
+// MappedDevice is the device of what is on the partition, while that is open.
+func (p *Partition) MappedDevice() string { return filepath.Join(p.mapper, p.Name) }
 
 // Open makes what is on the partition available as /dev/mapper/NAME. It waits until somebody or something opens the
 // disk, or ctx ends. If encrypt is set, a partition that was never used is encrypted first; owners are the SSH keys, as
-// in authorized_keys, that the recovery key is for. The error is ErrPlain where the partition is not encrypted and stays
+// in authorized_keys, that the recovery key is for. The error is ErrNotEncrypted where the partition is not encrypted and stays
 // so.
 func (p *Partition) Open(ctx context.Context, encrypt bool, owners []string) error {
-	if _, err := os.Stat(p.Opened()); err == nil {
+	if _, err := os.Stat(p.MappedDevice()); err == nil {
 		return nil
 	}
-	_, err := os.Stat(p.file(halfFile))
-	half := err == nil
-	content := boot.ContentOf(p.Device)
+	_, err := os.Stat(p.path(inProgressFile))
+	interrupted := err == nil
+	content := boot.ProbeContent(p.Device)
 	switch {
-	case content == boot.Encrypted && !half:
+	case content == boot.Encrypted && !interrupted:
 		p.loadModules(ctx)
 		if err := p.unlock(ctx, "/usr/local", p.openWith); err != nil {
 			return err
@@ -57,14 +57,14 @@ func (p *Partition) Open(ctx context.Context, encrypt bool, owners []string) err
 		// This start is no reset. One that was prepared did not come: the power failed just then. Its lock would open the
 		// disk for a thief of the machine.
 		if err := CancelReset(p.OEM); err != nil {
-			p.Tell(err.Error()) // the disk is open all the same
+			p.Notify(err.Error()) // the disk is open all the same
 		}
 		return nil
-	case content == boot.Used, content == boot.Unknown && !half:
-		return fmt.Errorf("%w: it has data already. `muster reset` wipes them, and the start after that encrypts it", ErrPlain)
-	case !half && !encrypt:
-		return fmt.Errorf("%w: install.encrypted_partitions is not set", ErrPlain)
+	case content == boot.Used, content == boot.Unknown && !interrupted:
+		return fmt.Errorf("%w: it has data already. `muster reset` wipes them, and the start after that encrypts it", ErrNotEncrypted)
+	case !interrupted && !encrypt:
+		return fmt.Errorf("%w: install.encrypted_partitions is not set", ErrNotEncrypted)
 	}
 	p.loadModules(ctx)
-	return p.encrypt(ctx, owners, half)
+	return p.encrypt(ctx, owners, interrupted)
 }

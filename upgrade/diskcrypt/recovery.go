@@ -13,12 +13,12 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// ErrNotTheKey says that something else was typed than the recovery key of this disk.
-var ErrNotTheKey = errors.New("this is not the recovery key of this disk")
+// ErrWrongKey says that something else was typed than the recovery key of this disk.
+var ErrWrongKey = errors.New("this is not the recovery key of this disk")
 
-// recipientsOf returns those of SSH keys that something can be encrypted for: keys on cards and those of the kind ECDSA can
+// parseRecipients returns those of SSH keys that something can be encrypted for: keys on cards and those of the kind ECDSA can
 // only sign.
-func recipientsOf(owners []string) (all []age.Recipient, err error) {
+func parseRecipients(owners []string) (all []age.Recipient, err error) {
 	for _, line := range owners {
 		if r, err := agessh.ParseRecipient(line); err == nil {
 			all = append(all, r)
@@ -31,8 +31,8 @@ func recipientsOf(owners []string) (all []age.Recipient, err error) {
 	return all, nil
 }
 
-// keepForOwners writes the key down for its owners alone.
-func (k *Keys) keepForOwners(key []byte, owners []age.Recipient) error {
+// writeRecoveryKey writes the key down for its owners alone.
+func (k *Keys) writeRecoveryKey(key []byte, owners []age.Recipient) error {
 	var text bytes.Buffer
 	armored := armor.NewWriter(&text)
 	sealed, err := age.Encrypt(armored, owners...)
@@ -45,15 +45,15 @@ func (k *Keys) keepForOwners(key []byte, owners []age.Recipient) error {
 	if err := errors.Join(sealed.Close(), armored.Close()); err != nil {
 		return err
 	}
-	return durable.WriteFile(k.file(recoveryFile), text.Bytes(), 0o644) // who may log in may fetch it
+	return durable.WriteFile(k.path(recoveryFile), text.Bytes(), 0o644) // who may log in may fetch it
 }
 
-// Recover has this machine open the disk by itself again, for whoever has the recovery key. It ends with ErrNotTheKey, and
+// Recover has this machine open the disk by itself again, for whoever has the recovery key. It ends with ErrWrongKey, and
 // nothing is changed, when that is another one.
 func (p *Partition) Recover(ctx context.Context, typed string) error {
-	key := readTyped(typed)
+	key := parseRecoveryKey(typed)
 	if err := p.tryKey(ctx, key, "--test-passphrase", p.Device); err != nil {
 		return err
 	}
-	return p.keep(key, lockFile)
+	return p.store(key, lockFile)
 }

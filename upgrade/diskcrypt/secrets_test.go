@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	token = "a token that nobody may find"
-	guest = "#cloud-config\n"
+	token              = "a token that nobody may find"
+	testRecoveryConfig = "#cloud-config\n"
 )
 
-// secretsOf are those of a machine that runs.
-func secretsOf(p *Partition) *Secrets {
+// newTestSecrets are those of a machine that runs.
+func newTestSecrets(p *Partition) *Secrets {
 	s := NewSecrets(p.OEM)
-	s.consoles, s.run, s.chip, s.Tell = nil, p.run, p.chip, p.Tell
+	s.consoles, s.run, s.openSealer, s.Notify = nil, p.run, p.openSealer, p.Notify
 	return s
 }
 
@@ -50,7 +50,7 @@ func withToken(t *testing.T) (d testDisk, key string) {
 func requireSecrets(t *testing.T, s *Secrets, after string) {
 	t.Helper()
 	for _, name := range []string{"90_custom.yaml", "muster/token.json", "95_userdata/userdata.yaml"} {
-		data, err := os.ReadFile(filepath.Join(s.folder(), name))
+		data, err := os.ReadFile(filepath.Join(s.dir(), name))
 		require.NoError(t, err, after)
 		require.Equal(t, token, string(data), after)
 	}
@@ -71,12 +71,12 @@ func TestNoSecretIsFoundOnTheDiskWheneverThePowerIsCut(t *testing.T) {
 	require.Equal(t, 4, bytes.Count(raw, []byte(token)))
 	finish := func(t *testing.T, after string, d testDisk) {
 		p, off := d.start(t)
-		s := secretsOf(p)
-		if _, err := os.Stat(s.folder()); err != nil {
+		s := newTestSecrets(p)
+		if _, err := os.Stat(s.dir()); err != nil {
 			data, err := os.ReadFile(filepath.Join(p.OEM, "90_custom.yaml"))
 			require.NoError(t, err, after)
 			require.Equal(t, token, string(data), after)
-			require.NoError(t, s.Encrypt(t.Context(), []byte(guest)), after)
+			require.NoError(t, s.Encrypt(t.Context(), []byte(testRecoveryConfig)), after)
 		} else {
 			require.NoError(t, s.Open(t.Context()), after)
 		}
@@ -91,16 +91,16 @@ func TestNoSecretIsFoundOnTheDiskWheneverThePowerIsCut(t *testing.T) {
 		require.Equal(t, clear, strings.Join(names, " "), after)
 		off()
 		requireNoToken(t, d, after)
-		command(t, "e2fsck", "-f", "-n", d.oem())
+		runCommand(t, "e2fsck", "-f", "-n", d.oem())
 	}
 	p, off := d.start(t)
-	s := secretsOf(p)
+	s := newTestSecrets(p)
 	steps := 0
 	s.step = func(name string) {
 		steps++
 		finish(t, name, d.copy(t))
 	}
-	require.NoError(t, s.Encrypt(t.Context(), []byte(guest)))
+	require.NoError(t, s.Encrypt(t.Context(), []byte(testRecoveryConfig)))
 	require.Equal(t, 6, steps)
 	off()
 	finish(t, "end", d)
@@ -109,40 +109,40 @@ func TestNoSecretIsFoundOnTheDiskWheneverThePowerIsCut(t *testing.T) {
 func TestTheSecretsOpenWithTheKeyOfTheDisk(t *testing.T) {
 	d, key := withToken(t)
 	p, off := d.start(t)
-	require.NoError(t, secretsOf(p).Encrypt(t.Context(), []byte(guest)))
+	require.NoError(t, newTestSecrets(p).Encrypt(t.Context(), []byte(testRecoveryConfig)))
 	off()
 
 	p, off = d.start(t)
-	s := secretsOf(p)
-	_, err := os.Stat(filepath.Join(s.folder(), "muster"))
+	s := newTestSecrets(p)
+	_, err := os.Stat(filepath.Join(s.dir(), "muster"))
 	require.ErrorIs(t, err, os.ErrNotExist, "nobody opened them")
 	require.NoError(t, s.Open(t.Context()))
 	requireSecrets(t, s, "open")
-	require.NoError(t, os.Remove(s.file(lockFile)))
+	require.NoError(t, os.Remove(s.path(lockFile)))
 	off()
 
 	p, off = d.start(t)
-	s = secretsOf(p)
-	require.ErrorIs(t, s.Recover(t.Context(), "ABCD"), ErrNotTheKey)
+	s = newTestSecrets(p)
+	require.ErrorIs(t, s.Recover(t.Context(), "ABCD"), ErrWrongKey)
 	require.NoError(t, s.Recover(t.Context(), key))
 	off()
 	p, off = d.start(t)
-	s = secretsOf(p)
+	s = newTestSecrets(p)
 	require.NoError(t, s.Open(t.Context()))
 	requireSecrets(t, s, "recovered")
 	off()
 }
 
-// shown starts a machine whose secrets are encrypted, as muster-init shows it: what opens them is mounted into them.
-func (d testDisk) shown(t *testing.T) (p *Partition, off func()) {
+// startWithSecrets starts a machine whose secrets are encrypted, as muster-init shows it: what opens them is mounted into them.
+func (d testDisk) startWithSecrets(t *testing.T) (p *Partition, off func()) {
 	t.Helper()
 	p, stop := d.start(t)
-	s := secretsOf(p)
+	s := newTestSecrets(p)
 	require.NoError(t, s.Open(t.Context()))
 	requireSecrets(t, s, "shown")
-	clear, shown := p.file(""), filepath.Join(s.folder(), boot.UnlockFolder)
+	clear, shown := p.path(""), filepath.Join(s.dir(), boot.UnlockDir)
 	require.NoError(t, unix.Mount(clear, shown, "", unix.MS_BIND, ""))
-	p.OEM = s.folder()
+	p.OEM = s.dir()
 	return p, func() {
 		require.NoError(t, unix.Unmount(shown, 0))
 		stop()
@@ -152,29 +152,29 @@ func (d testDisk) shown(t *testing.T) (p *Partition, off func()) {
 func TestAResetKeepsTheSecretsAndTheirKeyWheneverThePowerIsCut(t *testing.T) {
 	d, key := withToken(t)
 	p, off := d.start(t)
-	require.NoError(t, secretsOf(p).Encrypt(t.Context(), []byte(guest)))
+	require.NoError(t, newTestSecrets(p).Encrypt(t.Context(), []byte(testRecoveryConfig)))
 	off()
 
-	p, off = d.shown(t)
+	p, off = d.startWithSecrets(t)
 	require.NoError(t, PrepareReset(p.OEM))
-	require.NoError(t, os.Remove(p.file(lockFile)), "the neighbours help it no more")
+	require.NoError(t, os.Remove(p.path(lockFile)), "the neighbours help it no more")
 	off()
 	begunAnew := func(t *testing.T, after string, d testDisk) {
-		p, off := d.shown(t)
+		p, off := d.startWithSecrets(t)
 		require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(string) {}), after)
-		require.Error(t, try(t, p, key), after)
-		require.NoFileExists(t, p.file(resetLock), after)
+		require.Error(t, tryRecoveryKey(t, p, key), after)
+		require.NoFileExists(t, p.path(resetLockFile), after)
 		off()
-		p, off = d.shown(t)
+		p, off = d.startWithSecrets(t)
 		require.NoError(t, p.Open(t.Context(), true, []string{newOwner(t).line}), after)
-		require.NoError(t, try(t, p, key), "%s: one key opens both", after)
+		require.NoError(t, tryRecoveryKey(t, p, key), "%s: one key opens both", after)
 		off()
-		p, off = d.shown(t)
+		p, off = d.startWithSecrets(t)
 		defer off()
-		require.NoError(t, os.Remove(p.file(lockFile)))
+		require.NoError(t, os.Remove(p.path(lockFile)))
 		require.NoError(t, p.Open(t.Context(), false, nil), "%s: who opened the secrets has the key", after)
 	}
-	p, off = d.shown(t)
+	p, off = d.startWithSecrets(t)
 	steps := 0
 	require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(name string) {
 		steps++
@@ -188,14 +188,14 @@ func TestAResetKeepsTheSecretsAndTheirKeyWheneverThePowerIsCut(t *testing.T) {
 func TestAResetThatDidNotComeLeavesNoWayAroundTheNeighbours(t *testing.T) {
 	d, _ := withToken(t)
 	p, off := d.start(t)
-	require.NoError(t, secretsOf(p).Encrypt(t.Context(), []byte(guest)))
+	require.NoError(t, newTestSecrets(p).Encrypt(t.Context(), []byte(testRecoveryConfig)))
 	off()
-	p, off = d.shown(t)
+	p, off = d.startWithSecrets(t)
 	require.NoError(t, PrepareReset(p.OEM))
-	require.FileExists(t, p.file(resetLock))
+	require.FileExists(t, p.path(resetLockFile))
 	off() // before GRUB was told
-	p, off = d.shown(t)
+	p, off = d.startWithSecrets(t)
 	defer off()
 	require.NoError(t, p.Open(t.Context(), true, nil))
-	require.NoFileExists(t, p.file(resetLock))
+	require.NoFileExists(t, p.path(resetLockFile))
 }

@@ -20,20 +20,20 @@ const headerSize = 16 << 20
 // machine leaves its site before.
 func PrepareReset(oem string) error {
 	k := newKeys(oem)
-	key, err := os.ReadFile(k.kept())
+	key, err := os.ReadFile(k.cachedKeyPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return k.keepWithTPM(key, resetLock)
+	return k.storeWithTPM(key, resetLockFile)
 }
 
 // CancelReset takes PrepareReset back.
 func CancelReset(oem string) error {
 	k := newKeys(oem)
-	return unlock.Remove(k.file(resetLock))
+	return unlock.Remove(k.path(resetLockFile))
 }
 
 // Wipe leaves an empty file system. What was encrypted before is so again with the next start, if the configuration still
@@ -43,8 +43,8 @@ func CancelReset(oem string) error {
 // system has the same recovery key.
 func Wipe(ctx context.Context, device, oem string, step func(name string)) error {
 	p := New(device, "", oem)
-	if boot.ContentOf(device) == boot.Encrypted {
-		if err := forgetKeys(device); err != nil {
+	if boot.ProbeContent(device) == boot.Encrypted {
+		if err := eraseKeyslots(device); err != nil {
 			return fmt.Errorf("destroy the keys of %s: %w", device, err)
 		}
 		step("forget keys")
@@ -53,26 +53,26 @@ func Wipe(ctx context.Context, device, oem string, step func(name string)) error
 		return err
 	}
 	step("make persistent")
-	forgotten := []string{lockFile, recoveryFile, halfFile}
+	obsolete := []string{lockFile, recoveryFile, inProgressFile}
 	if HasSecrets(oem) {
-		forgotten = []string{resetLock, halfFile}
-		if key, err := os.ReadFile(p.kept()); err == nil {
-			if err := p.keep(key, lockFile); err != nil { // of a new machine, which has no neighbours yet
+		obsolete = []string{resetLockFile, inProgressFile}
+		if key, err := os.ReadFile(p.cachedKeyPath()); err == nil {
+			if err := p.store(key, lockFile); err != nil { // of a new machine, which has no neighbours yet
 				return fmt.Errorf("keep the key of the secrets: %w", err)
 			}
 			step("keep the key")
 		}
 	}
-	for _, name := range forgotten { // the recovery key is overwritten as a lock is, for it holds the same key
-		if err := unlock.Remove(p.file(name)); err != nil {
+	for _, name := range obsolete { // the recovery key is overwritten as a lock is, for it holds the same key
+		if err := unlock.Remove(p.path(name)); err != nil {
 			return fmt.Errorf("forget what opened the disk: %w", err)
 		}
 	}
 	return nil
 }
 
-// forgetKeys overwrites them. The first block says that there are some, and goes last.
-func forgetKeys(device string) error {
+// eraseKeyslots overwrites them. The first block says that there are some, and goes last.
+func eraseKeyslots(device string) error {
 	f, err := os.OpenFile(device, os.O_WRONLY, 0)
 	if err != nil {
 		return err

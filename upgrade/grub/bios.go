@@ -30,14 +30,14 @@ type Disk interface {
 	Sync() error
 }
 
-// RenewBIOS is InstallBIOS for a disk that started by another core there. Other disks stay as they are.
-func RenewBIOS(disk Disk, boot, core []byte, lba, room uint64) error {
+// UpdateBIOS is InstallBIOS for a disk that started by another core there. Other disks stay as they are.
+func UpdateBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 	first, present := make([]byte, sectorSize), make([]byte, len(core))
 	if _, err := disk.ReadAt(first, 0); err != nil {
 		return fmt.Errorf("read boot sector: %w", err)
 	}
 	now := binary.LittleEndian.Uint64(first[bootKernelSector:])
-	if now != lba && now != lba+room/2 {
+	if now != lba && now != lba+capacity/2 {
 		return nil
 	}
 	if _, err := disk.ReadAt(present, int64(now)*sectorSize); err != nil {
@@ -47,26 +47,26 @@ func RenewBIOS(disk Disk, boot, core []byte, lba, room uint64) error {
 	if len(core) > sectorSize && bytes.Equal(present[sectorSize:], core[sectorSize:]) && bytes.Equal(present[:coreBlockList], core[:coreBlockList]) {
 		return nil
 	}
-	return InstallBIOS(disk, boot, core, lba, room)
+	return InstallBIOS(disk, boot, core, lba, capacity)
 }
 
 // InstallBIOS writes core into the partition of room sectors that begins at sector lba, and then the boot sector that starts
 // it, as grub-bios-setup does. What a partition table keeps in the first sector stays. Core has one half of the partition,
 // and the next one the other half: so a power cut leaves a disk that starts by the old loader or by the new one.
-func InstallBIOS(disk Disk, boot, core []byte, lba, room uint64) error {
+func InstallBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 	if len(boot) != sectorSize || boot[510] != 0x55 || boot[511] != 0xaa {
 		return fmt.Errorf("%w: boot.img of %d bytes", ErrBootImage, len(boot))
 	}
 	sectors := uint64(len(core)+sectorSize-1) / sectorSize
-	if room /= 2; sectors < 2 || sectors > room {
-		return fmt.Errorf("%w: core.img of %d sectors, there is room for %d", ErrBootImage, sectors, room)
+	if capacity /= 2; sectors < 2 || sectors > capacity {
+		return fmt.Errorf("%w: core.img of %d sectors, there is room for %d", ErrBootImage, sectors, capacity)
 	}
 	first := make([]byte, sectorSize)
 	if _, err := disk.ReadAt(first, 0); err != nil {
 		return fmt.Errorf("read boot sector: %w", err)
 	}
 	if binary.LittleEndian.Uint64(first[bootKernelSector:]) == lba {
-		lba += room
+		lba += capacity
 	}
 	sector := append([]byte(nil), boot...)
 	copy(sector[bootPartitions:510], first[bootPartitions:510])

@@ -38,7 +38,7 @@ func (d *memoryDisk) Sync() error { return nil }
 
 func loaderFiles(t *testing.T) (boot, core []byte) {
 	dir := t.TempDir()
-	tool(t, "./mkimage", dir)
+	runTool(t, "./mkimage", dir)
 	boot, err := os.ReadFile(filepath.Join(dir, "boot.img"))
 	require.NoError(t, err)
 	core, err = os.ReadFile(filepath.Join(dir, "core.img"))
@@ -83,14 +83,14 @@ func TestTheNextLoaderLeavesTheOneThatStartsTheDiskAlone(t *testing.T) {
 func TestOnlyADiskThatStartsByGRUBThereGetsAnother(t *testing.T) {
 	boot, core := loaderFiles(t)
 	disk := &memoryDisk{data: make([]byte, 2<<20)}
-	require.NoError(t, RenewBIOS(disk, boot, core, 2048, 2048))
+	require.NoError(t, UpdateBIOS(disk, boot, core, 2048, 2048))
 	require.Empty(t, disk.writes, "a disk for UEFI alone")
 	require.NoError(t, InstallBIOS(disk, boot, core, 2048, 2048))
 	disk.writes = nil
-	require.NoError(t, RenewBIOS(disk, boot, core, 2048, 2048))
+	require.NoError(t, UpdateBIOS(disk, boot, core, 2048, 2048))
 	require.Empty(t, disk.writes, "the same")
 	next := append(bytes.Clone(core), "another"...)
-	require.NoError(t, RenewBIOS(disk, boot, next, 2048, 2048))
+	require.NoError(t, UpdateBIOS(disk, boot, next, 2048, 2048))
 	require.Equal(t, []int64{3072 * 512, 0}, disk.writes)
 }
 

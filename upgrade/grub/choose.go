@@ -11,19 +11,19 @@ const (
 
 // EntryStateReset is the next_entry that boots recovery with muster.reset. A power cut before the reset has
 // begun must not lose it, and a recovery that cannot begin it must not be started for ever: GRUB leaves what
-// follows in resetAgain.
+// follows in resetSequence.
 const EntryStateReset = "statereset"
 
-// resetAgain are the values of next_entry of which each gives way to the next one when GRUB starts a reset.
-var resetAgain = []string{EntryStateReset, "reset3", "reset2", "reset1", ""}
+// resetSequence are the values of next_entry of which each gives way to the next one when GRUB starts a reset.
+var resetSequence = []string{EntryStateReset, "reset3", "reset2", "reset1", ""}
 
-// resets says whether a next_entry starts a reset, and which one is left behind.
-func resets(entry string) (next string, is bool) {
-	i := slices.Index(resetAgain, entry)
+// nextResetEntry says whether a next_entry starts a reset, and which one is left behind.
+func nextResetEntry(entry string) (next string, is bool) {
+	i := slices.Index(resetSequence, entry)
 	if i < 0 || entry == "" {
 		return "", false
 	}
-	return resetAgain[i+1], true
+	return resetSequence[i+1], true
 }
 
 // Why a slot was passed over.
@@ -45,12 +45,12 @@ type SlotView struct {
 
 // Decision is what GRUB does.
 type Decision struct {
-	Slot  string // empty: nothing boots, GRUB starts the machine again
-	ID    string // the image that boots
-	Reset bool   // recovery is started to reset the machine
-	Last  bool   // recovery is started because no slot can be, not because someone asked for it
-	Try   int    // which try this is; 0: not counted
-	Env   *Env   // what the environment says when the kernel starts; nil when it cannot be read
+	Slot       string // empty: nothing boots, GRUB starts the machine again
+	ID         string // the image that boots
+	Reset      bool   // recovery is started to reset the machine
+	LastResort bool   // recovery is started because no slot can be, not because someone asked for it
+	Try        int    // which try this is; 0: not counted
+	Env        *Env   // what the environment says when the kernel starts; nil when it cannot be read
 }
 
 // Choose says what GRUB does with this environment (nil: it cannot be read) and these slots; Config is the
@@ -58,11 +58,11 @@ type Decision struct {
 func Choose(env *Env, slots map[string]SlotView) Decision {
 	order := []string{SlotActive, SlotPassive, SlotRecovery}
 	if env == nil {
-		return take([]string{SlotPassive, SlotActive, SlotRecovery}, "", nil, slots)
+		return firstBootable([]string{SlotPassive, SlotActive, SlotRecovery}, "", nil, slots)
 	}
 	after := *env
 	entry := after.NextEntry
-	again, reset := resets(entry)
+	again, reset := nextResetEntry(entry)
 	after.NextEntry = again
 	switch {
 	case entry == SlotPassive:
@@ -70,30 +70,30 @@ func Choose(env *Env, slots map[string]SlotView) Decision {
 	case entry == SlotRecovery || reset:
 		order = []string{SlotRecovery}
 	}
-	d := take(order, entry, &after, slots)
+	d := firstBootable(order, entry, &after, slots)
 	d.Reset = reset && d.Slot != ""
-	if d.Last || d.Slot == "" && len(order) > 1 {
+	if d.LastResort || d.Slot == "" && len(order) > 1 {
 		// Nobody may be there to see: the next start tries the slots again.
 		after.Active.Tries, after.Passive.Tries = 0, 0
 	}
 	return d
 }
 
-// take boots the first slot of the order that can be. The slot that was asked for by name is not
+// firstBootable boots the first slot of the order that can be. The slot that was asked for by name is not
 // passed over for its tries.
-func take(order []string, asked string, env *Env, slots map[string]SlotView) Decision {
-	passOver := func(slot, reason string) {
+func firstBootable(order []string, requested string, env *Env, slots map[string]SlotView) Decision {
+	skip := func(slot, reason string) {
 		if env != nil && slot != SlotRecovery {
 			env.FellBack = slot + ":" + reason
 		}
 	}
 	for _, slot := range order {
 		view := slots[slot]
-		if !validID(view.ID) {
-			passOver(slot, ReasonUnreadable)
+		if !isValidID(view.ID) {
+			skip(slot, ReasonUnreadable)
 			continue
 		}
-		d := Decision{Slot: slot, ID: view.ID, Env: env, Last: slot == SlotRecovery && len(order) > 1}
+		d := Decision{Slot: slot, ID: view.ID, Env: env, LastResort: slot == SlotRecovery && len(order) > 1}
 		if env != nil && slot != SlotRecovery {
 			trial := &env.Active
 			if slot == SlotPassive {
@@ -103,23 +103,23 @@ func take(order []string, asked string, env *Env, slots map[string]SlotView) Dec
 			if trial.ID != view.ID {
 				tries = 0
 			}
-			if tries >= env.Enough(view.ID) && asked != slot {
-				passOver(slot, ReasonTries)
+			if tries >= env.TryLimit(view.ID) && requested != slot {
+				skip(slot, ReasonTries)
 				continue
 			}
 			if !view.Match {
-				passOver(slot, ReasonHash)
+				skip(slot, ReasonHash)
 				continue
 			}
 			*trial = Trial{view.ID, min(tries+1, 9)}
 			d.Try = trial.Tries
 		}
 		if !view.Match {
-			passOver(slot, ReasonHash)
+			skip(slot, ReasonHash)
 			continue
 		}
 		if view.Refused {
-			passOver(slot, ReasonRefused)
+			skip(slot, ReasonRefused)
 			continue
 		}
 		return d

@@ -33,8 +33,8 @@ func Config(timeout int) []byte {
 		}
 	}
 	var again []map[string]string
-	for _, entry := range resetAgain {
-		if next, is := resets(entry); is {
+	for _, entry := range resetSequence {
+		if next, is := nextResetEntry(entry); is {
 			again = append(again, map[string]string{"Entry": entry, "Next": fmt.Sprintf("%-*s", widthNextEntry, next)})
 		}
 	}
@@ -54,21 +54,21 @@ func Config(timeout int) []byte {
 }
 
 // MediumConfig returns the script of a medium to install from. It starts the machine's disk where that is finished.
-func MediumConfig() []byte { return []byte(medium) }
+func MediumConfig() []byte { return []byte(mediumScript) }
 
 //go:embed medium.cfg
-var medium string
+var mediumScript string
 
 // EmbeddedConfig returns the script inside core.img and BOOTX64.EFI: it finds the file system that holds grub.cfg. A
 // medium to install from has that beside the boot loader, and a disk on COS_STATE; COS_RECOVERY has one for when that
 // cannot be read; the medium is looked for at the end, as some firmware does not say what it started. GRUB runs this
 // script before it knows `if` and comments.
 func EmbeddedConfig() []byte {
-	return []byte(embedded)
+	return []byte(embeddedScript)
 }
 
 //go:embed embedded.cfg
-var embedded string
+var embeddedScript string
 
 // Modules are those that core.img and BOOTX64.EFI are made of, besides biosdisk and efi_gop for the one and the other.
 // Everything that grub.cfg needs is in the core: there is no folder of modules on the disk.

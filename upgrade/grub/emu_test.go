@@ -28,13 +28,13 @@ type emulator struct {
 	slots map[SlotView]string
 }
 
-func good(id string) SlotView    { return SlotView{ID: id, Match: true} }
-func refused(id string) SlotView { return SlotView{ID: id, Match: true, Refused: true} }
+func goodSlot(id string) SlotView    { return SlotView{ID: id, Match: true} }
+func refusedSlot(id string) SlotView { return SlotView{ID: id, Match: true, Refused: true} }
 
 func newEmulator(t *testing.T) *emulator {
 	e := &emulator{t.TempDir(), map[SlotView]string{}}
 	for _, id := range []string{idA, idB, idC, "short"} {
-		for _, view := range []SlotView{good(id), {ID: id}, refused(id)} {
+		for _, view := range []SlotView{goodSlot(id), {ID: id}, refusedSlot(id)} {
 			e.slots[view] = filepath.Join(e.dir, fmt.Sprintf("%.8s-%v-%v.img", id, view.Match, view.Refused))
 			makeSlot(t, e.slots[view], view)
 		}
@@ -42,7 +42,7 @@ func newEmulator(t *testing.T) *emulator {
 	return e
 }
 
-func tool(t *testing.T, name string, args ...string) string {
+func runTool(t *testing.T, name string, args ...string) string {
 	out, err := exec.Command(name, args...).CombinedOutput()
 	require.NoError(t, err, "%s %v: %s", name, args, out)
 	return string(out)
@@ -50,10 +50,10 @@ func tool(t *testing.T, name string, args ...string) string {
 
 // grubEmu runs GRUB until it halts and returns what it showed. GRUB reads keys from a terminal, which is ours:
 // script(1) stops itself, for ever, when the terminal's job control stops GRUB.
-func grubEmu(t *testing.T, devices, root, folder string) (console string) {
+func grubEmu(t *testing.T, devices, root, dir string) (console string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "grub-emu", "-m", devices, "-r", root, "-d", folder)
+	cmd := exec.CommandContext(ctx, "grub-emu", "-m", devices, "-r", root, "-d", dir)
 	cmd.Env = append(os.Environ(), "TERM=xterm")
 	terminal, err := pty.StartWithSize(cmd, &pty.Winsize{Rows: 24, Cols: 80})
 	require.NoError(t, err)
@@ -72,26 +72,26 @@ func grubEmu(t *testing.T, devices, root, folder string) (console string) {
 	return out.String()
 }
 
-func put(t *testing.T, path, text string) {
+func writeFile(t *testing.T, path, text string) {
 	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o644))
 }
 
 func makeSlot(t *testing.T, out string, view SlotView) {
 	tree := t.TempDir()
-	put(t, tree+"/boot/vmlinuz", "kernel")
-	put(t, tree+"/boot/initrd", "initrd")
+	writeFile(t, tree+"/boot/vmlinuz", "kernel")
+	writeFile(t, tree+"/boot/initrd", "initrd")
 	kernel := "kernel"
 	if !view.Match {
 		kernel = "another"
 	}
-	put(t, tree+"/usr/lib/muster/image/grub.cfg", "set image_id="+view.ID+"\nset image_version=\"1.0\"\n")
-	put(t, tree+"/usr/lib/muster/image/boot.sha256", fmt.Sprintf("%x  /boot/vmlinuz\n%x  /boot/initrd\n",
+	writeFile(t, tree+"/usr/lib/muster/image/grub.cfg", "set image_id="+view.ID+"\nset image_version=\"1.0\"\n")
+	writeFile(t, tree+"/usr/lib/muster/image/boot.sha256", fmt.Sprintf("%x  /boot/vmlinuz\n%x  /boot/initrd\n",
 		sha256.Sum256([]byte(kernel)), sha256.Sum256([]byte("initrd"))))
 	if view.Refused {
-		put(t, tree+"/refused", "")
+		writeFile(t, tree+"/refused", "")
 	}
-	tool(t, "mkfs.ext4", "-q", "-F", "-O", "^has_journal", "-d", tree, out, "1M")
+	runTool(t, "mkfs.ext4", "-q", "-F", "-O", "^has_journal", "-d", tree, out, "1M")
 }
 
 // run returns what GRUB decided.
@@ -107,10 +107,10 @@ func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d D
 	} {
 		script = regexp.MustCompile(from).ReplaceAllString(script, to)
 	}
-	put(t, dir+"/state/grub2/grub.cfg", script)
+	writeFile(t, dir+"/state/grub2/grub.cfg", script)
 	require.NoError(t, os.MkdirAll(dir+"/oem", 0o755))
 	if env != nil {
-		put(t, dir+"/oem/grubenv", string(env))
+		writeFile(t, dir+"/oem/grubenv", string(env))
 	}
 	for slot, view := range slots {
 		path := dir + "/state/cOS/" + slot + ".img"
@@ -119,21 +119,21 @@ func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d D
 		}
 		data, err := os.ReadFile(e.slots[view])
 		require.NoError(t, err)
-		put(t, path, string(data))
+		writeFile(t, path, string(data))
 	}
 	require.NoError(t, os.MkdirAll(dir+"/recovery", 0o755))
 	devices := ""
 	for i, label := range []string{"STATE", "OEM", "RECOVERY"} {
 		name := dir + "/" + strings.ToLower(label)
-		tool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_"+label, "-d", name, name+".img", "8M")
+		runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_"+label, "-d", name, name+".img", "8M")
 		devices += fmt.Sprintf("(hd%d) %s.img\n", i, name)
 	}
-	put(t, dir+"/device.map", devices)
+	writeFile(t, dir+"/device.map", devices)
 	console = grubEmu(t, dir+"/device.map", "hd0", "/grub2")
 
 	last := console[max(0, strings.LastIndex(console, "MUSTER-GRUB pass over")):] // what was refused did not boot
 	if m := regexp.MustCompile(`MUSTER-GRUB boot (\w+) try (\d) (muster.reset)?`).FindStringSubmatch(last); m != nil {
-		d.Slot, d.Reset, d.Last = m[1], m[3] != "", strings.Contains(console, "muster.last_resort")
+		d.Slot, d.Reset, d.LastResort = m[1], m[3] != "", strings.Contains(console, "muster.last_resort")
 		d.Try, err = strconv.Atoi(m[2])
 		require.NoError(t, err)
 		d.ID = slots[d.Slot].ID
@@ -166,7 +166,7 @@ func isEncoded(block []byte) bool {
 
 func TestGRUBDecidesAsTheModelSays(t *testing.T) {
 	e := newEmulator(t)
-	a, b, c := good(idA), good(idB), good(idC)
+	a, b, c := goodSlot(idA), goodSlot(idB), goodSlot(idC)
 	all := map[string]SlotView{SlotActive: a, SlotPassive: b, SlotRecovery: c}
 	with := func(slot string, view SlotView) map[string]SlotView {
 		slots := map[string]SlotView{SlotActive: a, SlotPassive: b, SlotRecovery: c}
@@ -210,24 +210,24 @@ func TestGRUBDecidesAsTheModelSays(t *testing.T) {
 			Env{}, with(SlotActive, SlotView{ID: idA}), "passive 1", "active:hash",
 		},
 		"an identity that is none": {
-			Env{}, with(SlotActive, good("short")), "passive 1", "active:unreadable",
+			Env{}, with(SlotActive, goodSlot("short")), "passive 1", "active:unreadable",
 		},
 		"a kernel that GRUB refuses is counted": {
-			Env{Good: []string{idB}}, with(SlotActive, refused(idA)), "passive 1", "active:refused",
+			Env{Good: []string{idB}}, with(SlotActive, refusedSlot(idA)), "passive 1", "active:refused",
 		},
 		"both refused": {
 			Env{},
-			map[string]SlotView{SlotActive: refused(idA), SlotPassive: refused(idB), SlotRecovery: c},
+			map[string]SlotView{SlotActive: refusedSlot(idA), SlotPassive: refusedSlot(idB), SlotRecovery: c},
 			"recovery 0", "passive:refused",
 		},
 		"refused after its tries": {
-			Env{Active: Trial{idA, 3}}, with(SlotActive, refused(idA)), "passive 1", "active:tries",
+			Env{Active: Trial{idA, 3}}, with(SlotActive, refusedSlot(idA)), "passive 1", "active:tries",
 		},
 		"passive once, on trial beyond its tries": {
 			Env{NextEntry: SlotPassive, Passive: Trial{idB, 3}}, all, "passive 4", "",
 		},
 		"active once, unreadable": {
-			Env{NextEntry: SlotActive}, with(SlotActive, good("short")), "passive 1", "active:unreadable",
+			Env{NextEntry: SlotActive}, with(SlotActive, goodSlot("short")), "passive 1", "active:unreadable",
 		},
 		"recovery once":            {Env{NextEntry: SlotRecovery}, all, "recovery 0", ""},
 		"reset":                    {Env{NextEntry: EntryStateReset}, all, "recovery 0", ""},
@@ -299,7 +299,7 @@ func TestGRUBDecidesAsTheModelSays(t *testing.T) {
 	})
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			env, slots := random(rand.New(rand.NewPCG(seed, 1)))
+			env, slots := randomState(rand.New(rand.NewPCG(seed, 1)))
 			block, err := env.Encode()
 			require.NoError(t, err)
 			got, console := e.run(t, block, slots)
@@ -308,7 +308,7 @@ func TestGRUBDecidesAsTheModelSays(t *testing.T) {
 	}
 }
 
-func random(r *rand.Rand) (Env, map[string]SlotView) {
+func randomState(r *rand.Rand) (Env, map[string]SlotView) {
 	ids := []string{idA, idB, idC}
 	trial := func() Trial { return Trial{ids[r.IntN(3)], []int{0, 1, 2, 3, 4, 9}[r.IntN(6)]} }
 	env := Env{Active: trial(), Passive: trial(), MaxTries: 1 + r.IntN(4)}
@@ -324,7 +324,7 @@ func random(r *rand.Rand) (Env, map[string]SlotView) {
 	for _, slot := range []string{SlotActive, SlotPassive, SlotRecovery} {
 		if r.IntN(5) > 0 {
 			id := ids[r.IntN(3)]
-			slots[slot] = []SlotView{good(id), good(id), refused(id), {ID: id}}[r.IntN(4)]
+			slots[slot] = []SlotView{goodSlot(id), goodSlot(id), refusedSlot(id), {ID: id}}[r.IntN(4)]
 		}
 	}
 	return env, slots
@@ -332,16 +332,16 @@ func random(r *rand.Rand) (Env, map[string]SlotView) {
 
 func TestRecoveryHasAConfigurationOfItsOwn(t *testing.T) {
 	dir := t.TempDir()
-	put(t, dir+"/start/embedded/grub.cfg", embedded)
-	put(t, dir+"/state/nothing", "")
-	put(t, dir+"/recovery/grub2/grub.cfg", "echo CHOSEN-recovery\nhalt\n")
+	writeFile(t, dir+"/start/embedded/grub.cfg", embeddedScript)
+	writeFile(t, dir+"/state/nothing", "")
+	writeFile(t, dir+"/recovery/grub2/grub.cfg", "echo CHOSEN-recovery\nhalt\n")
 	devices := ""
 	for i, label := range []string{"START", "STATE", "RECOVERY"} {
 		name := dir + "/" + strings.ToLower(label)
-		tool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_"+label, "-d", name, name+".img", "8M")
+		runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_"+label, "-d", name, name+".img", "8M")
 		devices += fmt.Sprintf("(hd%d) %s.img\n", i, name)
 	}
-	put(t, dir+"/device.map", devices)
+	writeFile(t, dir+"/device.map", devices)
 	require.Contains(t, grubEmu(t, dir+"/device.map", "hd0", "/embedded"), "CHOSEN-recovery")
 }
 
@@ -355,10 +355,10 @@ func TestGRUBStaysOnTheDiskThatItWasStartedFrom(t *testing.T) {
 				file := filepath.Join(dir, disk+".disk")
 				require.NoError(t, os.WriteFile(file, nil, 0o600))
 				require.NoError(t, os.Truncate(file, 40<<20))
-				tool(t, "sgdisk", "-n", "1:1M:+8M", "-n", "2:0:+8M", "-n", "3:0:+8M", file)
+				runTool(t, "sgdisk", "-n", "1:1M:+8M", "-n", "2:0:+8M", "-n", "3:0:+8M", file)
 				for i, label := range []string{"STATE", "OEM", "RECOVERY"} {
 					tree, part := t.TempDir(), filepath.Join(t.TempDir(), "part")
-					put(t, tree+"/which", disk)
+					writeFile(t, tree+"/which", disk)
 					script := fmt.Sprintf("echo CHOSEN-%s\nhalt\n", disk)
 					if !embed {
 						script = strings.SplitAfter(string(Config(0)),
@@ -367,17 +367,17 @@ func TestGRUBStaysOnTheDiskThatItWasStartedFrom(t *testing.T) {
 						script = regexp.MustCompile(`(?m)^(serial|terminal_).*$`).ReplaceAllString(script, "true")
 					}
 					if !embed || label == "STATE" {
-						put(t, tree+"/grub2/grub.cfg", script)
+						writeFile(t, tree+"/grub2/grub.cfg", script)
 					}
-					put(t, tree+"/embedded/grub.cfg", embedded)
-					tool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_"+label, "-U",
+					writeFile(t, tree+"/embedded/grub.cfg", embeddedScript)
+					runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_"+label, "-U",
 						fmt.Sprintf("00000000-0000-0000-0000-0000000000%d%d", n, i), "-d", tree, part, "8M")
-					tool(t, "dd", "status=none", "conv=notrunc", "bs=1M", "if="+part, "of="+file,
+					runTool(t, "dd", "status=none", "conv=notrunc", "bs=1M", "if="+part, "of="+file,
 						fmt.Sprintf("seek=%d", 1+8*i))
 				}
 				devices += fmt.Sprintf("(hd%d) %s\n", n, file)
 			}
-			put(t, dir+"/device.map", devices)
+			writeFile(t, dir+"/device.map", devices)
 			for root, want := range map[string]string{"hd0,gpt2": "old", "hd1,gpt2": "new"} {
 				folder := "/grub2"
 				if embed {

@@ -49,8 +49,8 @@ type Trial struct {
 	Tries int    // how often it was started, 0 to 9
 }
 
-// Enough is how often the image is started before it is passed over.
-func (e Env) Enough(id string) int {
+// TryLimit is how often the image is started before it is passed over.
+func (e Env) TryLimit(id string) int {
 	if slices.Contains(e.Good, id) {
 		return GoodTries
 	}
@@ -84,7 +84,7 @@ const (
 	varExtra        = "extra_cmdline"
 )
 
-var known = []string{
+var knownVariables = []string{
 	varGood, varActiveID, varActiveTries, varPassiveID, varPassiveTries, varMaxTries, varNextEntry, varFellBack,
 	varExtra,
 }
@@ -96,29 +96,29 @@ func DecodeEnv(block []byte) (Env, error) {
 		return Env{}, fmt.Errorf("%w: no GRUB signature", ErrEnvUnreadable)
 	}
 	env := Env{MaxTries: DefaultMaxTries}
-	for _, v := range variables(block[len(signature):]) {
+	for _, v := range parseVariables(block[len(signature):]) {
 		trimmed := strings.TrimRight(v.Value, " ")
 		switch v.Name {
 		case varGood:
-			env.Good = slices.DeleteFunc(strings.Split(v.Value, " "), func(id string) bool { return !validID(id) })
+			env.Good = slices.DeleteFunc(strings.Split(v.Value, " "), func(id string) bool { return !isValidID(id) })
 		case varActiveID:
-			env.Active.ID = knownID(trimmed)
+			env.Active.ID = idOrEmpty(trimmed)
 		case varPassiveID:
-			env.Passive.ID = knownID(trimmed)
+			env.Passive.ID = idOrEmpty(trimmed)
 		case varActiveTries:
-			env.Active.Tries = digit(v.Value, 0)
+			env.Active.Tries = parseDigit(v.Value, 0)
 		case varPassiveTries:
-			env.Passive.Tries = digit(v.Value, 0)
+			env.Passive.Tries = parseDigit(v.Value, 0)
 		case varMaxTries:
-			env.MaxTries = cmp.Or(digit(v.Value, 0), DefaultMaxTries)
+			env.MaxTries = cmp.Or(parseDigit(v.Value, 0), DefaultMaxTries)
 		case varNextEntry:
 			env.NextEntry = ""
-			if entry := kairosEntry(trimmed); ValidNextEntry(entry) {
+			if entry := kairosEntry(trimmed); IsValidNextEntry(entry) {
 				env.NextEntry = entry
 			}
 		case varFellBack:
 			env.FellBack = ""
-			if validFellBack(trimmed) {
+			if isValidFellBack(trimmed) {
 				env.FellBack = trimmed
 			}
 		case varExtra:
@@ -170,7 +170,7 @@ func (e Env) Encode() ([]byte, error) {
 
 func (e Env) validate() error {
 	for _, id := range append([]string{e.Active.ID, e.Passive.ID}, e.Good...) {
-		if id != "" && !validID(id) {
+		if id != "" && !isValidID(id) {
 			return fmt.Errorf("%w: %q is not an image id", ErrEnvValue, id)
 		}
 	}
@@ -179,10 +179,10 @@ func (e Env) validate() error {
 			return fmt.Errorf("%w: %d tries, want 0 to 9", ErrEnvValue, n)
 		}
 	}
-	if e.NextEntry != "" && !ValidNextEntry(e.NextEntry) {
+	if e.NextEntry != "" && !IsValidNextEntry(e.NextEntry) {
 		return fmt.Errorf("%w: next_entry %q, want active, passive, recovery or statereset", ErrEnvValue, e.NextEntry)
 	}
-	if e.FellBack != "" && !validFellBack(e.FellBack) {
+	if e.FellBack != "" && !isValidFellBack(e.FellBack) {
 		return fmt.Errorf("%w: fell_back %q", ErrEnvValue, e.FellBack)
 	}
 	if slices.Contains(e.Good, "") {
@@ -192,7 +192,7 @@ func (e Env) validate() error {
 		return fmt.Errorf("%w: extra_cmdline of more than one line", ErrEnvValue)
 	}
 	for _, v := range e.Other {
-		if slices.Contains(known, v.Name) || v.Name == "" || v.Name[0] == '#' ||
+		if slices.Contains(knownVariables, v.Name) || v.Name == "" || v.Name[0] == '#' ||
 			strings.ContainsAny(v.Name, "=\n\\\x00") || strings.ContainsAny(v.Value, "\n\x00") {
 			return fmt.Errorf("%w: variable %q", ErrEnvValue, v.Name)
 		}
@@ -200,9 +200,9 @@ func (e Env) validate() error {
 	return nil
 }
 
-// variables splits what follows the signature as grub_envblk_iterate does: a backslash takes the next byte literally, a
+// parseVariables splits what follows the signature as grub_envblk_iterate does: a backslash takes the next byte literally, a
 // line that begins with # is no variable.
-func variables(block []byte) (all []Variable) {
+func parseVariables(block []byte) (all []Variable) {
 	for len(block) > 0 {
 		line, rest := cutLine(block)
 		block = rest
@@ -241,9 +241,9 @@ func unescape(value string) string {
 	return b.String()
 }
 
-// ValidNextEntry says whether GRUB would follow this next_entry.
-func ValidNextEntry(entry string) bool {
-	_, reset := resets(entry)
+// IsValidNextEntry says whether GRUB would follow this next_entry.
+func IsValidNextEntry(entry string) bool {
+	_, reset := nextResetEntry(entry)
 	return reset || slices.Contains([]string{SlotActive, SlotPassive, SlotRecovery}, entry)
 }
 
@@ -258,23 +258,23 @@ func kairosEntry(entry string) string {
 	return entry
 }
 
-func validFellBack(reason string) bool {
-	slot, why, _ := strings.Cut(reason, ":")
-	return (slot == SlotActive || slot == SlotPassive) && slices.Contains(reasons, why)
+func isValidFellBack(reason string) bool {
+	slot, cause, _ := strings.Cut(reason, ":")
+	return (slot == SlotActive || slot == SlotPassive) && slices.Contains(reasons, cause)
 }
 
-func validID(id string) bool {
+func isValidID(id string) bool {
 	return len(id) == widthID && strings.Trim(id, "0123456789abcdef") == ""
 }
 
-func knownID(id string) string {
-	if validID(id) {
+func idOrEmpty(id string) string {
+	if isValidID(id) {
 		return id
 	}
 	return ""
 }
 
-func digit(value string, otherwise int) int {
+func parseDigit(value string, otherwise int) int {
 	if len(value) == 1 && value[0] >= '0' && value[0] <= '9' {
 		return int(value[0] - '0')
 	}

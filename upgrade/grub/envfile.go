@@ -77,7 +77,7 @@ func CreateEnv(path string, e Env) error {
 	// Written bytes, not a hole: GRUB can only write to blocks that exist, and the fsync allocates them.
 	err = durable.WriteFile(path, block, 0o644)
 	if errors.Is(err, syscall.EBUSY) { // the file is a mount of its own, where /oem is encrypted
-		err = refill(path, block)
+		err = overwriteInPlace(path, block)
 	}
 	if err != nil {
 		return fmt.Errorf("create boot environment: %w", err)
@@ -85,7 +85,7 @@ func CreateEnv(path string, e Env) error {
 	return nil
 }
 
-func refill(path string, block []byte) error {
+func overwriteInPlace(path string, block []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_TRUNC, 0)
 	if err != nil {
 		return err

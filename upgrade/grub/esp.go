@@ -27,7 +27,7 @@ import (
 // (8.3, capitals), and no two of a folder differ in their endings alone: Replace needs those names.
 type Files map[string][]byte
 
-const efiFolder = "/EFI/BOOT/"
+const efiBootDir = "/EFI/BOOT/"
 
 // Loaders returns what starts a machine by UEFI, of what an image has in its folder for GRUB. name is what firmware looks
 // for on the image's processor (BOOTX64.EFI). read returns fs.ErrNotExist for a file that is not there.
@@ -41,17 +41,17 @@ func Loaders(name string, read func(name string) ([]byte, error)) (Files, error)
 	}
 	shim, err := read("shimx64.efi")
 	if errors.Is(err, fs.ErrNotExist) {
-		return Files{efiFolder + name: own}, nil
+		return Files{efiBootDir + name: own}, nil
 	}
 	signed, signedErr := read("grubx64.efi")
 	if err := errors.Join(err, signedErr); err != nil {
 		return nil, err
 	}
 	return Files{
-		efiFolder + name:          shim,
-		efiFolder + "GRUBX64.EFI": signed, // the name is built into shim
-		efiFolder + "MUSTER.EFI":  own,
-		efiFolder + "SIGNED.CFG":  []byte(signedConfig),
+		efiBootDir + name:          shim,
+		efiBootDir + "GRUBX64.EFI": signed, // the name is built into shim
+		efiBootDir + "MUSTER.EFI":  own,
+		efiBootDir + "SIGNED.CFG":  []byte(signedConfig),
 		// The path is built into Debian's GRUB. The text stays as it is: a power cut may leave it beside other loaders.
 		"/EFI/DEBIAN/GRUB.CFG": []byte("configfile $cmdpath/SIGNED.CFG\n"),
 	}, nil
@@ -66,14 +66,14 @@ func (f Files) Create(into filesystem.FileSystem) error {
 		if err := into.Mkdir(path.Dir(name)); err != nil {
 			return err
 		}
-		if err := write(into, name, f[name]); err != nil {
+		if err := writeFATFile(into, name, f[name]); err != nil {
 			return fmt.Errorf("write %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-func write(into filesystem.FileSystem, name string, data []byte) error {
+func writeFATFile(into filesystem.FileSystem, name string, data []byte) error {
 	w, err := into.OpenFile(name, os.O_CREATE|os.O_TRUNC|os.O_RDWR)
 	if err != nil {
 		return err
@@ -82,8 +82,8 @@ func write(into filesystem.FileSystem, name string, data []byte) error {
 	return errors.Join(err, w.Close())
 }
 
-// read returns a file whole. go-diskfs 1.9 returns more than there is when it reads in parts.
-func read(from filesystem.FileSystem, name string) ([]byte, error) {
+// readFATFile returns a file whole. go-diskfs 1.9 returns more than there is when it reads in parts.
+func readFATFile(from filesystem.FileSystem, name string) ([]byte, error) {
 	f, err := from.OpenFile(name, os.O_RDONLY)
 	if err != nil {
 		return nil, err
@@ -117,7 +117,7 @@ func (f Files) Replace(on Volume, size int64) error {
 	}
 	present, missing, other := Files{}, Files{}, Files{}
 	for name, data := range f {
-		old, err := read(p.fat, name)
+		old, err := readFATFile(p.fat, name)
 		switch {
 		case err != nil:
 			missing[name] = data
@@ -126,19 +126,19 @@ func (f Files) Replace(on Volume, size int64) error {
 		}
 		present[name] = old
 	}
-	if _, starts := missing[f.first()]; starts || len(missing)+len(other) == 0 || f.isOlder(present) {
+	if _, starts := missing[f.defaultLoaderPath()]; starts || len(missing)+len(other) == 0 || f.isOlder(present) {
 		return nil
 	}
-	folders, spares := map[string][]string{}, Files{}
+	dirs, spares := map[string][]string{}, Files{}
 	for _, name := range slices.Sorted(maps.Keys(other)) {
-		folders[path.Dir(name)], spares[spare(name)] = append(folders[path.Dir(name)], path.Base(name)), other[name]
+		dirs[path.Dir(name)], spares[spareName(name)] = append(dirs[path.Dir(name)], path.Base(name)), other[name]
 	}
-	for folder, names := range folders {
-		if err := p.change(folder, func(entries []byte) error { return forget(entries, names) }); err != nil {
+	for dir, names := range dirs {
+		if err := p.updateDir(dir, func(entries []byte) error { return removeSpares(entries, names) }); err != nil {
 			return err
 		}
 	}
-	if p, err = p.free(); err != nil {
+	if p, err = p.reclaimClusters(); err != nil {
 		return err
 	}
 	if err := errors.Join(missing.Create(p.fat), spares.Create(p.fat), on.Sync()); err != nil {
@@ -148,24 +148,24 @@ func (f Files) Replace(on Volume, size int64) error {
 		return err
 	}
 	for name := range spares {
-		if written, err := read(p.fat, name); err != nil || !bytes.Equal(written, spares[name]) {
+		if written, err := readFATFile(p.fat, name); err != nil || !bytes.Equal(written, spares[name]) {
 			return fmt.Errorf("%s is not what was written", name)
 		}
 	}
-	for _, folder := range slices.Sorted(maps.Keys(folders)) {
-		if err := p.change(folder, func(entries []byte) error { return exchange(entries, folders[folder]) }); err != nil {
+	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
+		if err := p.updateDir(dir, func(entries []byte) error { return swapWithSpares(entries, dirs[dir]) }); err != nil {
 			return err
 		}
 	}
 	return on.Sync()
 }
 
-// First returns the program that firmware starts.
-func (f Files) First() []byte { return f[f.first()] }
+// DefaultLoader returns the program that firmware starts.
+func (f Files) DefaultLoader() []byte { return f[f.defaultLoaderPath()] }
 
-func (f Files) first() string {
+func (f Files) defaultLoaderPath() string {
 	for name := range f {
-		if strings.HasPrefix(name, efiFolder+"BOOT") {
+		if strings.HasPrefix(name, efiBootDir+"BOOT") {
 			return name
 		}
 	}
@@ -176,8 +176,8 @@ func (f Files) first() string {
 // the newer one it may refuse the older one, which is known to be unsafe: each has generations for that
 // (https://github.com/rhboot/shim/blob/main/SBAT.md).
 func (f Files) isOlder(others Files) bool {
-	own := f.generations()
-	for component, generation := range others.generations() {
+	own := f.sbatGenerations()
+	for component, generation := range others.sbatGenerations() {
 		if has, known := own[component]; known && has < generation || !known && !strings.Contains(component, ".") {
 			return true // with a point it is of one distribution's release, and the next one has another
 		}
@@ -185,14 +185,14 @@ func (f Files) isOlder(others Files) bool {
 	return false
 }
 
-func (f Files) generations() map[string]int {
+func (f Files) sbatGenerations() map[string]int {
 	all := map[string]int{}
 	for _, data := range f {
-		program, err := pe.NewFile(bytes.NewReader(data))
+		executable, err := pe.NewFile(bytes.NewReader(data))
 		if err != nil {
 			continue // a configuration
 		}
-		section := program.Section(".sbat")
+		section := executable.Section(".sbat")
 		if section == nil {
 			continue
 		}
@@ -207,16 +207,16 @@ func (f Files) generations() map[string]int {
 	return all
 }
 
-// spare is the name of the file that changes places with another one.
-func spare(name string) string { return strings.TrimSuffix(name, path.Ext(name)) + ".NEW" }
+// spareName is the name of the file that changes places with another one.
+func spareName(name string) string { return strings.TrimSuffix(name, path.Ext(name)) + ".NEW" }
 
 // partition is an EFI system partition whose file system is open.
 type partition struct {
-	on          Volume
-	size        int64
-	fat         *fat32.FileSystem
-	sector      int64 // bytes
-	table, room int64 // the first of two tables of clusters, and the size of each, in bytes
+	volume                 Volume
+	size                   int64
+	fat                    *fat32.FileSystem
+	sectorSize             int64 // bytes
+	tableOffset, tableSize int64 // the first of two tables of clusters, and the size of each, in bytes
 }
 
 // openPartition opens the file system. It makes the second table what the first one is, by which firmware goes: a power cut
@@ -231,33 +231,33 @@ func openPartition(on Volume, size int64) (p partition, err error) {
 	if _, err := on.ReadAt(first, 0); err != nil {
 		return p, err
 	}
-	p = partition{on: on, size: size, sector: int64(binary.LittleEndian.Uint16(first[11:]))}
-	p.table = p.sector * int64(binary.LittleEndian.Uint16(first[14:]))
-	p.room = p.sector * int64(binary.LittleEndian.Uint32(first[36:]))
-	if first[510] != 0x55 || first[511] != 0xaa || p.room == 0 || p.room > 1<<24 || first[16] != 2 {
+	p = partition{volume: on, size: size, sectorSize: int64(binary.LittleEndian.Uint16(first[11:]))}
+	p.tableOffset = p.sectorSize * int64(binary.LittleEndian.Uint16(first[14:]))
+	p.tableSize = p.sectorSize * int64(binary.LittleEndian.Uint32(first[36:]))
+	if first[510] != 0x55 || first[511] != 0xaa || p.tableSize == 0 || p.tableSize > 1<<24 || first[16] != 2 {
 		return p, errors.New("it has no FAT32")
 	}
-	tables := make([]byte, 2*p.room)
-	if _, err := on.ReadAt(tables, p.table); err != nil {
+	tables := make([]byte, 2*p.tableSize)
+	if _, err := on.ReadAt(tables, p.tableOffset); err != nil {
 		return p, err
 	}
-	if !bytes.Equal(tables[:p.room], tables[p.room:]) {
-		if _, err := on.WriteAt(tables[:p.room], p.table+p.room); err != nil {
+	if !bytes.Equal(tables[:p.tableSize], tables[p.tableSize:]) {
+		if _, err := on.WriteAt(tables[:p.tableSize], p.tableOffset+p.tableSize); err != nil {
 			return p, err
 		}
 	}
-	p.fat, err = fat32.Read(file.New(on, false), size, 0, p.sector)
+	p.fat, err = fat32.Read(file.New(on, false), size, 0, p.sectorSize)
 	return p, err
 }
 
-// free gives back what no file has: the last loaders, and what a power cut left half written.
-func (p partition) free() (partition, error) {
+// reclaimClusters gives back what no file has: the last loaders, and what a power cut left half written.
+func (p partition) reclaimClusters() (partition, error) {
 	used := map[uint32]bool{}
-	if err := p.collect(".", used); err != nil {
+	if err := p.collectClusters(".", used); err != nil {
 		return p, fmt.Errorf("look what the EFI system partition has: %w", err)
 	}
-	table := make([]byte, p.room)
-	if _, err := p.on.ReadAt(table, p.table); err != nil {
+	table := make([]byte, p.tableSize)
+	if _, err := p.volume.ReadAt(table, p.tableOffset); err != nil {
 		return p, err
 	}
 	const entry, reserved = 4, 2
@@ -266,16 +266,16 @@ func (p partition) free() (partition, error) {
 			clear(table[n*entry : (n+1)*entry])
 		}
 	}
-	for _, at := range []int64{p.table, p.table + p.room} {
-		if _, err := p.on.WriteAt(table, at); err != nil {
+	for _, at := range []int64{p.tableOffset, p.tableOffset + p.tableSize} {
+		if _, err := p.volume.WriteAt(table, at); err != nil {
 			return p, err
 		}
 	}
-	return openPartition(p.on, p.size)
+	return openPartition(p.volume, p.size)
 }
 
-// collect notes the clusters of a folder, and of all that is in it.
-func (p partition) collect(folder string, used map[uint32]bool) error {
+// collectClusters notes the clusters of a folder, and of all that is in it.
+func (p partition) collectClusters(dir string, used map[uint32]bool) error {
 	chain := func(name string) error {
 		f, err := p.fat.OpenFile(name, os.O_RDONLY)
 		if err != nil {
@@ -287,18 +287,18 @@ func (p partition) collect(folder string, used map[uint32]bool) error {
 		}
 		return errors.Join(err, f.Close())
 	}
-	entries, err := p.fat.ReadDir(folder)
+	entries, err := p.fat.ReadDir(dir)
 	if err == nil {
-		err = chain(folder)
+		err = chain(dir)
 	}
 	for _, e := range entries {
-		name := path.Join(folder, e.Name())
+		name := path.Join(dir, e.Name())
 		info, infoErr := e.Info()
 		switch {
 		case err != nil || infoErr != nil:
 			return errors.Join(err, infoErr)
 		case e.IsDir():
-			err = p.collect(name, used)
+			err = p.collectClusters(name, used)
 		case info.Size() > 0: // others may have no cluster
 			err = chain(name)
 		}
@@ -306,9 +306,9 @@ func (p partition) collect(folder string, used map[uint32]bool) error {
 	return err
 }
 
-// change changes the first sector of a folder, in one write.
-func (p partition) change(folder string, do func(entries []byte) error) error {
-	f, err := p.fat.OpenFile(folder, os.O_RDONLY)
+// updateDir changes the first sector of a folder, in one write.
+func (p partition) updateDir(dir string, do func(entries []byte) error) error {
+	f, err := p.fat.OpenFile(dir, os.O_RDONLY)
 	if err != nil {
 		return err
 	}
@@ -316,23 +316,23 @@ func (p partition) change(folder string, do func(entries []byte) error) error {
 	if err != nil {
 		return err
 	}
-	entries := make([]byte, p.sector)
-	if _, err = p.on.ReadAt(entries, int64(ranges[0].Offset)); err == nil {
+	entries := make([]byte, p.sectorSize)
+	if _, err = p.volume.ReadAt(entries, int64(ranges[0].Offset)); err == nil {
 		err = do(entries)
 	}
 	if err != nil {
-		return fmt.Errorf("change %s: %w", folder, err)
+		return fmt.Errorf("change %s: %w", dir, err)
 	}
-	_, err = p.on.WriteAt(entries, int64(ranges[0].Offset))
+	_, err = p.volume.WriteAt(entries, int64(ranges[0].Offset))
 	return err
 }
 
-// exchange has files of a folder change places with their spares.
-func exchange(entries []byte, names []string) error {
+// swapWithSpares has files of a folder change places with their spares.
+func swapWithSpares(entries []byte, names []string) error {
 	for _, name := range names {
-		one, other := entryOf(entries, name), entryOf(entries, spare(name))
+		one, other := findDirEntry(entries, name), findDirEntry(entries, spareName(name))
 		if one == nil || other == nil {
-			return fmt.Errorf("%s and %s are not in its first %d bytes: remove what else is in there", name, spare(name), len(entries))
+			return fmt.Errorf("%s and %s are not in its first %d bytes: remove what else is in there", name, spareName(name), len(entries))
 		}
 		for _, field := range [][2]int{{20, 22}, {26, 32}} { // where it begins, and its size
 			kept := bytes.Clone(one[field[0]:field[1]])
@@ -343,21 +343,21 @@ func exchange(entries []byte, names []string) error {
 	return nil
 }
 
-// forget removes the spares of files from their folder.
-func forget(entries []byte, names []string) error {
+// removeSpares removes the spares of files from their folder.
+func removeSpares(entries []byte, names []string) error {
 	for _, name := range names {
-		if spare := entryOf(entries, spare(name)); spare != nil {
+		if spare := findDirEntry(entries, spareName(name)); spare != nil {
 			spare[0] = 0xe5 // nothing is there
 		}
 	}
 	return nil
 }
 
-// entryOf finds the 32 bytes of a file in a folder, nil if it is not there.
-func entryOf(entries []byte, name string) []byte {
+// findDirEntry finds the 32 bytes of a file in a folder, nil if it is not there.
+func findDirEntry(entries []byte, name string) []byte {
 	const size = 32
-	base, ending, _ := strings.Cut(name, ".")
-	short := fmt.Sprintf("%-8s%-3s", base, ending)
+	base, ext, _ := strings.Cut(name, ".")
+	short := fmt.Sprintf("%-8s%-3s", base, ext)
 	for at := 0; at < len(entries); at += size {
 		if string(entries[at:at+len(short)]) == short {
 			return entries[at : at+size]

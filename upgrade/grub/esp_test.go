@@ -70,14 +70,14 @@ func (e *esp) read(t require.TestingT, names Files) Files {
 	require.NoError(t, err)
 	found := Files{}
 	for name := range names {
-		if data, err := read(p.fat, name); err == nil {
+		if data, err := readFATFile(p.fat, name); err == nil {
 			found[name] = data
 		}
 	}
 	return found
 }
 
-func loaders(version int) Files {
+func fakeLoaders(version int) Files {
 	files, err := Loaders("BOOTX64.EFI", func(name string) ([]byte, error) {
 		return bytes.Repeat(fmt.Appendf(nil, "%s %d ", name, version), 4000+500*(version%3)), nil
 	})
@@ -88,10 +88,10 @@ func loaders(version int) Files {
 }
 
 func TestLoadersAreReplacedAsOftenAsTheyChange(t *testing.T) {
-	e := newESP(t, loaders(0))
+	e := newESP(t, fakeLoaders(0))
 	for version := range 40 { // more than there is room for one beside the other
-		require.NoError(t, loaders(version).Replace(e, espSize))
-		require.Equal(t, loaders(version), e.read(t, loaders(version)))
+		require.NoError(t, fakeLoaders(version).Replace(e, espSize))
+		require.Equal(t, fakeLoaders(version), e.read(t, fakeLoaders(version)))
 	}
 }
 
@@ -106,12 +106,12 @@ func TestAMachineGetsWhatSecureBootNeeds(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, before, 1)
 	e := newESP(t, before)
-	require.NoError(t, loaders(1).Replace(e, espSize))
-	require.Equal(t, loaders(1), e.read(t, loaders(1)))
+	require.NoError(t, fakeLoaders(1).Replace(e, espSize))
+	require.Equal(t, fakeLoaders(1), e.read(t, fakeLoaders(1)))
 }
 
-// signed is a program for UEFI that names its generations.
-func signed(generations string) []byte {
+// signedLoader is a program for UEFI that names its generations.
+func signedLoader(generations string) []byte {
 	data := make([]byte, 0x200)
 	copy(data, "MZ")
 	data[0x3c] = 0x40
@@ -127,7 +127,7 @@ func signed(generations string) []byte {
 // Firmware that has started a newer loader may refuse the older one.
 func TestANewerLoaderStays(t *testing.T) {
 	const first = "/EFI/BOOT/BOOTX64.EFI"
-	now := Files{first: signed("sbat,1,SBAT Version\nshim,4,UEFI shim\nshim.debian12,2,Debian\n")}
+	now := Files{first: signedLoader("sbat,1,SBAT Version\nshim,4,UEFI shim\nshim.debian12,2,Debian\n")}
 	for next, taken := range map[string]bool{
 		"shim,4\nshim.debian13,1\n": true,
 		"shim,5\n":                  true,
@@ -136,9 +136,9 @@ func TestANewerLoaderStays(t *testing.T) {
 		"":                          false, // it is not signed
 	} {
 		e := newESP(t, now)
-		files := Files{first: signed("sbat,1\n" + next)}
+		files := Files{first: signedLoader("sbat,1\n" + next)}
 		require.NoError(t, files.Replace(e, espSize))
-		require.Equal(t, taken, equal(files, e.read(t, files)), next)
+		require.Equal(t, taken, equalFiles(files, e.read(t, files)), next)
 	}
 	e := newESP(t, Files{})
 	require.NoError(t, now.Replace(e, espSize))
@@ -148,13 +148,13 @@ func TestANewerLoaderStays(t *testing.T) {
 // Between two syncs any of the sectors may have reached the disk, in any order.
 func TestAPowerCutLeavesTheOldLoadersOrTheNewOnes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		e := newESP(t, loaders(0))
+		e := newESP(t, fakeLoaders(0))
 		for version := range rapid.IntRange(0, 3).Draw(t, "replaced before") {
-			require.NoError(t, loaders(version+1).Replace(e, espSize))
+			require.NoError(t, fakeLoaders(version+1).Replace(e, espSize))
 		}
 		e.synced = nil
-		old, before := e.read(t, loaders(0)), bytes.Clone(e.data)
-		require.NoError(t, loaders(9).Replace(e, espSize))
+		old, before := e.read(t, fakeLoaders(0)), bytes.Clone(e.data)
+		require.NoError(t, fakeLoaders(9).Replace(e, espSize))
 
 		cut := &esp{data: before, open: sectors{}}
 		at := rapid.IntRange(0, len(e.synced)-1).Draw(t, "cut after sync")
@@ -169,14 +169,14 @@ func TestAPowerCutLeavesTheOldLoadersOrTheNewOnes(t *testing.T) {
 				copy(cut.data[sector:], all[n-1])
 			}
 		}
-		found := cut.read(t, loaders(0))
-		require.True(t, equal(found, old) || equal(found, loaders(9)), "a mixture of both")
-		require.NoError(t, loaders(9).Replace(cut, espSize))
-		require.Equal(t, loaders(9), cut.read(t, loaders(9)))
+		found := cut.read(t, fakeLoaders(0))
+		require.True(t, equalFiles(found, old) || equalFiles(found, fakeLoaders(9)), "a mixture of both")
+		require.NoError(t, fakeLoaders(9).Replace(cut, espSize))
+		require.Equal(t, fakeLoaders(9), cut.read(t, fakeLoaders(9)))
 	})
 }
 
-func equal(a, b Files) bool {
+func equalFiles(a, b Files) bool {
 	for name := range a {
 		if !bytes.Equal(a[name], b[name]) {
 			return false

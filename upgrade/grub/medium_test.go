@@ -12,7 +12,7 @@ import (
 
 func TestAMediumInstallsOnlyWhereNoDiskIsFinished(t *testing.T) {
 	// What the emulator has no hardware for; everything that decides stays.
-	script := medium
+	script := mediumScript
 	for from, to := range map[string]string{
 		`(?m)^ +linux (.*)$`: "echo LINUX $1", `(?m)^ +initrd .*$`: "true", `(?m)^ +(boot|reboot)$`: "halt",
 		`(?m)^ +sleep .*$`: "true", `(?m)^(serial|terminal_).*$`: "true", `interruptible 5`: "interruptible 0",
@@ -29,22 +29,22 @@ func TestAMediumInstallsOnlyWhereNoDiskIsFinished(t *testing.T) {
 		want []string
 	}{
 		"an empty disk": {
-			slot: good(idA),
+			slot: goodSlot(idA),
 			want: []string{
 				"Muster is installed in 5 seconds", "root=LABEL=MUSTER_LIVE muster.fs=2", "muster.slot=live",
 				"muster.image=" + idA, "console=ttyS1", "MUSTER-GRUB boot live",
 			},
 		},
 		"a finished disk": {
-			slot: good(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "muster",
+			slot: goodSlot(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "muster",
 			want: []string{"which has Muster, is started in 5 seconds", "CHOSEN-disk from hd1"},
 		},
 		"a disk of Kairos": {
-			slot: good(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "kairos",
+			slot: goodSlot(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "kairos",
 			want: []string{"MUSTER-GRUB boot live"},
 		},
 		"a disk that is not finished": {
-			slot: good(idA), disk: map[string]string{"cOS/active.img": ""}, want: []string{"MUSTER-GRUB boot live"},
+			slot: goodSlot(idA), disk: map[string]string{"cOS/active.img": ""}, want: []string{"MUSTER-GRUB boot live"},
 		},
 		"a medium that does not hold what was written": {
 			slot: SlotView{ID: idA}, want: []string{"MUSTER-GRUB this medium is damaged"},
@@ -52,32 +52,32 @@ func TestAMediumInstallsOnlyWhereNoDiskIsFinished(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, tree := t.TempDir(), t.TempDir()
-			put(t, tree+"/grub2/grub.cfg", script)
-			put(t, tree+"/oem/grubenv", string(env))
+			writeFile(t, tree+"/grub2/grub.cfg", script)
+			writeFile(t, tree+"/oem/grubenv", string(env))
 			require.NoError(t, os.Mkdir(tree+"/cOS", 0o755))
 			makeSlot(t, tree+"/cOS/live.img", test.slot)
-			tool(t, "xorriso", "-as", "mkisofs", "-quiet", "-R", "-V", "MUSTER_LIVE", "-o", dir+"/medium.iso", tree)
+			runTool(t, "xorriso", "-as", "mkisofs", "-quiet", "-R", "-V", "MUSTER_LIVE", "-o", dir+"/medium.iso", tree)
 			devices := "(hd0) " + dir + "/medium.iso\n"
 			if test.disk != nil {
 				state := t.TempDir()
 				for path, text := range test.disk {
-					put(t, filepath.Join(state, path), text)
+					writeFile(t, filepath.Join(state, path), text)
 				}
-				tool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_STATE", "-d", state, dir+"/disk.img", "8M")
+				runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_STATE", "-d", state, dir+"/disk.img", "8M")
 				oem := t.TempDir()
 				require.NoError(t, os.MkdirAll(filepath.Join(oem, test.oem), 0o755))
-				tool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_OEM", "-d", oem, dir+"/oem.img", "8M")
+				runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_OEM", "-d", oem, dir+"/oem.img", "8M")
 				devices += "(hd1) " + dir + "/disk.img\n(hd2) " + dir + "/oem.img\n"
 			}
-			put(t, dir+"/device.map", devices)
+			writeFile(t, dir+"/device.map", devices)
 			console := grubEmu(t, dir+"/device.map", "hd0", "/grub2")
 			for _, want := range test.want {
-				require.Contains(t, inOneLine(console), inOneLine(want), console)
+				require.Contains(t, stripWhitespace(console), stripWhitespace(want), console)
 			}
 			require.Equal(t, test.oem == "muster", strings.Contains(console, "CHOSEN-disk"))
 		})
 	}
 }
 
-// inOneLine undoes how GRUB wraps lines: anywhere.
-func inOneLine(text string) string { return strings.Join(strings.Fields(text), "") }
+// stripWhitespace undoes how GRUB wraps lines: anywhere.
+func stripWhitespace(text string) string { return strings.Join(strings.Fields(text), "") }

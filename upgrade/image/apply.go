@@ -54,28 +54,28 @@ func Patch(dir string, sums Sums, changes ...Change) error {
 
 // applier lays layers out in a directory: the target of a survey.
 type applier struct {
-	root  *rootfs.Dir
-	tree  *survey
-	times map[string]time.Time // of directories: set last, for every name made in one changes it
-	wrote func(n int)
-	// leftOut counts the files whose attribute of that name was not taken.
-	leftOut map[string]int
-	behind  writeBehind
-	sums    Sums
-	layer   *layerReader // that is being laid out, if it says where it is
-	sum     []byte       // of the file that create wrote last, nil if it is not known
+	root    *rootfs.Dir
+	tree    *treeModel
+	times   map[string]time.Time // of directories: set last, for every name made in one changes it
+	onWrite func(n int)
+	// skippedXattrs counts the files whose attribute of that name was not taken.
+	skippedXattrs map[string]int
+	behind        writeBehind
+	sums          Sums
+	layer         *layerReader // that is being laid out, if it says where it is
+	sum           []byte       // of the file that create wrote last, nil if it is not known
 }
 
-func newApplier(dir string, wrote func(int)) (*applier, error) {
+func newApplier(dir string, onWrite func(int)) (*applier, error) {
 	root, err := rootfs.Open(dir)
 	if err != nil {
 		return nil, err
 	}
 	a := &applier{
-		root: root, tree: newSurvey(false), times: map[string]time.Time{}, wrote: wrote, leftOut: map[string]int{},
+		root: root, tree: newTreeModel(false), times: map[string]time.Time{}, onWrite: onWrite, skippedXattrs: map[string]int{},
 		sums: Sums{},
 	}
-	a.tree.to = a
+	a.tree.target = a
 	return a, nil
 }
 
@@ -109,8 +109,8 @@ func (a *applier) close() {
 
 // write puts an entry at name. It makes the directories on the way that no entry names.
 func (a *applier) write(name string, e *entry) error {
-	for _, name := range e.leftOut {
-		a.leftOut[name]++
+	for _, name := range e.skippedXattrs {
+		a.skippedXattrs[name]++
 	}
 	parent, base, err := a.root.OpenParent(cmp.Or(name, "."), true)
 	if err != nil {
@@ -128,10 +128,10 @@ func (a *applier) write(name string, e *entry) error {
 			return err
 		}
 	}
-	if err := a.dress(parent, base, e); err != nil {
+	if err := a.setMetadata(parent, base, e); err != nil {
 		return err
 	}
-	return a.sums.note(parent, base, a.sum)
+	return a.sums.record(parent, base, a.sum)
 }
 
 func (a *applier) link(name, existing string) error {
@@ -180,16 +180,16 @@ func (a *applier) create(parent int, base string, e *entry) error {
 	if err != nil {
 		return err
 	}
-	f := &behindFile{writeBehind: &a.behind, f: os.NewFile(uintptr(fd), base)}
+	f := &writeBehindFile{writeBehind: &a.behind, f: os.NewFile(uintptr(fd), base)}
 	sum := newFileSum(a.layer, e.Size)
-	_, err = copyAll(io.MultiWriter(countingWriter{f, a.wrote}, sum), e.content)
+	_, err = copyAll(io.MultiWriter(countingWriter{f, a.onWrite}, sum), e.content)
 	a.sum = sum.sum()
 	return errors.Join(err, f.Close())
 }
 
-// dress gives what create made its owner, mode, attributes and time. The owner comes first: to change it clears setuid
+// setMetadata gives what create made its owner, mode, attributes and time. The owner comes first: to change it clears setuid
 // and file capabilities.
-func (a *applier) dress(parent int, base string, e *entry) error {
+func (a *applier) setMetadata(parent int, base string, e *entry) error {
 	if err := unix.Fchownat(parent, base, e.Uid, e.Gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return fmt.Errorf("set owner %d:%d: %w", e.Uid, e.Gid, err)
 	}
@@ -214,8 +214,8 @@ func (a *applier) setAttributes(parent int, base string, e *entry) error {
 			continue
 		}
 		err := unix.Lsetxattr(procPath(parent)+"/"+base, name, []byte(e.PAXRecords[key]), 0)
-		if slices.ContainsFunc(notTaken, func(no error) bool { return errors.Is(err, no) }) {
-			a.leftOut[name]++
+		if slices.ContainsFunc(unsupportedXattrErrors, func(no error) bool { return errors.Is(err, no) }) {
+			a.skippedXattrs[name]++
 			err = nil
 		}
 		if err != nil {
@@ -225,7 +225,7 @@ func (a *applier) setAttributes(parent int, base string, e *entry) error {
 	return nil
 }
 
-var notTaken = []error{unix.EOPNOTSUPP, unix.EPERM, unix.EINVAL, unix.ENOSPC, unix.E2BIG, unix.ERANGE}
+var unsupportedXattrErrors = []error{unix.EOPNOTSUPP, unix.EPERM, unix.EINVAL, unix.ENOSPC, unix.E2BIG, unix.ERANGE}
 
 // setTime sets what is nearest to t of the times that every file system can hold.
 func setTime(parent int, base string, t time.Time) error {
@@ -254,8 +254,8 @@ func removeAll(parent int, base string) error {
 	return dir.RemoveAll(base)
 }
 
-// emptied removes everything in dir except for what mkfs puts there.
-func emptied(dir string) error {
+// clearDir removes everything in dir except for what mkfs puts there.
+func clearDir(dir string) error {
 	found, err := os.ReadDir(dir)
 	if err != nil {
 		return err
@@ -272,12 +272,12 @@ func emptied(dir string) error {
 const lostAndFound = "lost+found"
 
 type countingWriter struct {
-	w     io.Writer
-	wrote func(int)
+	w       io.Writer
+	onWrite func(int)
 }
 
 func (c countingWriter) Write(p []byte) (int, error) {
 	n, err := c.w.Write(p)
-	c.wrote(n)
+	c.onWrite(n)
 	return n, err
 }

@@ -22,18 +22,18 @@ func BenchmarkUpgrade(b *testing.B) {
 	for n := range files {
 		before[fmt.Sprintf("usr/lib/%03d", n)] = random(size, uint64(n))
 	}
-	tree := haveTree(b, before)
+	tree := localTree(b, before)
 	for _, percent := range []int{1, 10, 100} {
 		after := maps.Clone(before)
 		for n := 0; n < files; n += 100 / percent {
 			after[fmt.Sprintf("usr/lib/%03d", n)] = random(size, uint64(files+n))
 		}
 		b.Run(fmt.Sprintf("20MB/changed=%d%%", percent), func(b *testing.B) {
-			compare(b, tree, haveTree(b, after).Dir)
+			compare(b, tree, localTree(b, after).Dir)
 		})
 	}
 	if trees := filepath.SplitList(os.Getenv("BENCH_TREES")); len(trees) == 2 {
-		b.Run("release", func(b *testing.B) { compare(b, slotOf(b, trees[0]), trees[1]) })
+		b.Run("release", func(b *testing.B) { compare(b, indexTree(b, trees[0]), trees[1]) })
 	}
 }
 
@@ -47,8 +47,8 @@ func random(n int, seed uint64) string {
 	return string(data)
 }
 
-// slotOf makes the list of files that a slot has of itself.
-func slotOf(b *testing.B, dir string) Tree {
+// indexTree makes the list of files that a slot has of itself.
+func indexTree(b *testing.B, dir string) Tree {
 	b.Helper()
 	var sums bytes.Buffer
 	require.NoError(b, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -74,7 +74,7 @@ func compare(b *testing.B, have Tree, next string) {
 	_, err := Pack(b.Context(), PackOptions{Root: next, Out: out, Platform: "linux/amd64", Version: "next"})
 	require.NoError(b, err)
 	var sent atomic.Int64
-	host := site(b, metered(&sent))
+	host := startRegistry(b, metered(&sent))
 	push(b, out, host, "v2")
 	moved := map[string][]int64{}
 	seconds := map[string][]float64{}

@@ -19,14 +19,14 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// errNoTable: a layer cannot have a table of contents; it is an image all the same.
-var errNoTable = errors.New("no table of contents can be made")
+// errNoTOC: a layer cannot have a table of contents; it is an image all the same.
+var errNoTOC = errors.New("no table of contents can be made")
 
-// chunkedWriter writes a tar as a layer with a table (see annotationTable).
+// chunkedWriter writes a tar as a layer with a table (see annotationTOC).
 type chunkedWriter struct {
-	out    placedWriter
+	out    offsetWriter
 	z      *zstd.Encoder // of the frame that is being written
-	table  contents
+	toc    toc
 	split  bytes.Buffer
 	splitZ *zstd.Encoder
 	lines  int
@@ -34,13 +34,13 @@ type chunkedWriter struct {
 	names  map[string]bool
 }
 
-// placedWriter knows where in the blob it is.
-type placedWriter struct {
+// offsetWriter knows where in the blob it is.
+type offsetWriter struct {
 	io.Writer
 	n int64
 }
 
-func (w *placedWriter) Write(b []byte) (int, error) {
+func (w *offsetWriter) Write(b []byte) (int, error) {
 	n, err := w.Writer.Write(b)
 	w.n += int64(n)
 	return n, err
@@ -52,11 +52,11 @@ func newEncoder(w io.Writer) (*zstd.Encoder, error) {
 }
 
 // writeChunked writes the tar that r holds to w as a layer with a table. It returns the layer's annotations and the
-// digest of the tar. errNoTable: it can have none.
+// digest of the tar. errNoTOC: it can have none.
 func writeChunked(
 	ctx context.Context, w io.Writer, r io.Reader,
 ) (annotations map[string]string, diffID v1.Hash, err error) {
-	c := &chunkedWriter{out: placedWriter{Writer: w}, table: contents{Version: 1}, names: map[string]bool{}}
+	c := &chunkedWriter{out: offsetWriter{Writer: w}, toc: toc{Version: 1}, names: map[string]bool{}}
 	if c.z, err = newEncoder(&c.out); err != nil {
 		return nil, diffID, err
 	}
@@ -64,9 +64,9 @@ func writeChunked(
 		return nil, diffID, err
 	}
 	sum := sha256.New()
-	hashed := beside(contextReader{ctx, r}, sum)
+	hashed := newHashingReader(contextReader{ctx, r}, sum)
 	defer hashed.Close()
-	if err := c.tar(hashed); err != nil {
+	if err := c.writeTar(hashed); err != nil {
 		return nil, diffID, err
 	}
 	hashed.Close()
@@ -75,23 +75,23 @@ func writeChunked(
 	return annotations, diffID, err
 }
 
-// keptReader keeps what a tar.Reader reads between the contents of files: the headers as they are.
-type keptReader struct {
-	r    io.Reader
-	kept []byte
-	off  bool
+// recordingReader keeps what a tar.Reader reads between the contents of files: the headers as they are.
+type recordingReader struct {
+	r        io.Reader
+	recorded []byte
+	paused   bool
 }
 
-func (k *keptReader) Read(p []byte) (int, error) {
+func (k *recordingReader) Read(p []byte) (int, error) {
 	n, err := k.r.Read(p)
-	if !k.off {
-		k.kept = append(k.kept, p[:n]...)
+	if !k.paused {
+		k.recorded = append(k.recorded, p[:n]...)
 	}
 	return n, err
 }
 
-func (c *chunkedWriter) tar(r io.Reader) error {
-	kept := &keptReader{r: r}
+func (c *chunkedWriter) writeTar(r io.Reader) error {
+	kept := &recordingReader{r: r}
 	t := tar.NewReader(kept)
 	for {
 		h, err := t.Next()
@@ -99,34 +99,34 @@ func (c *chunkedWriter) tar(r io.Reader) error {
 			break
 		}
 		if err != nil {
-			return unreadable(context.Background(), err)
+			return classifyReadError(context.Background(), err)
 		}
 		if c.names[h.Name] {
-			return fmt.Errorf("%w: %s is in it twice", errNoTable, sanitize.Truncate(h.Name))
+			return fmt.Errorf("%w: %s is in it twice", errNoTOC, sanitize.Truncate(h.Name))
 		}
 		c.names[h.Name] = true
-		f, err := newTableFile(h)
+		f, err := newTOCEntry(h)
 		if err != nil {
 			return err
 		}
-		if err := c.between(kept.kept); err != nil {
+		if err := c.writeRaw(kept.recorded); err != nil {
 			return err
 		}
-		kept.kept, kept.off = kept.kept[:0], true
-		if err := c.file(f, t); err != nil {
+		kept.recorded, kept.paused = kept.recorded[:0], true
+		if err := c.writeFile(f, t); err != nil {
 			return err
 		}
-		kept.off = false
+		kept.paused = false
 	}
-	if err := c.between(kept.kept); err != nil {
+	if err := c.writeRaw(kept.recorded); err != nil {
 		return err
 	}
-	kept.off = true
+	kept.paused = true
 	more := make([]byte, 1<<20) // padding, which belongs to the digest
 	for {
 		n, err := io.ReadFull(kept, more)
 		if n > 0 {
-			if err := c.between(more[:n]); err != nil {
+			if err := c.writeRaw(more[:n]); err != nil {
 				return err
 			}
 		}
@@ -139,18 +139,18 @@ func (c *chunkedWriter) tar(r io.Reader) error {
 	}
 }
 
-// between writes bytes of the tar that are no file's content.
-func (c *chunkedWriter) between(raw []byte) error {
+// writeRaw writes bytes of the tar that are no file's content.
+func (c *chunkedWriter) writeRaw(raw []byte) error {
 	if len(raw) == 0 {
 		return nil
 	}
 	if _, err := c.z.Write(raw); err != nil {
 		return err
 	}
-	return c.line(splitEntry{Type: splitBytes, Payload: raw})
+	return c.writeSplitEntry(splitEntry{Type: splitBytes, Payload: raw})
 }
 
-func (c *chunkedWriter) line(e splitEntry) error {
+func (c *chunkedWriter) writeSplitEntry(e splitEntry) error {
 	e.Position = c.lines
 	c.lines++
 	line, err := json.Marshal(e)
@@ -162,60 +162,60 @@ func (c *chunkedWriter) line(e splitEntry) error {
 	return err
 }
 
-// file writes the content of a file, a frame for each chunk.
-func (c *chunkedWriter) file(f tableFile, content io.Reader) error {
+// writeFile writes the content of a file, a frame for each chunk.
+func (c *chunkedWriter) writeFile(f tocEntry, content io.Reader) error {
 	entry := splitEntry{Type: splitFile, Size: f.Size}
 	entry.setName(f.Name)
-	at := len(c.table.Entries)
-	c.table.Entries = append(c.table.Entries, f)
+	at := len(c.toc.Entries)
+	c.toc.Entries = append(c.toc.Entries, f)
 	if f.Size == 0 || f.Type != typeFile {
 		entry.Size = 0
-		return c.line(entry)
+		return c.writeSplitEntry(entry)
 	}
-	if err := c.frame(); err != nil {
+	if err := c.nextFrame(); err != nil {
 		return err
 	}
-	whole, check, sum := sha256.New(), crc64.New(splitSum), sha256.New()
-	cuts, to := newCutter(content), io.MultiWriter(whole, check, sum, c.z)
+	whole, check, sum := sha256.New(), crc64.New(splitCRCTable), sha256.New()
+	chunks, to := newChunker(content), io.MultiWriter(whole, check, sum, c.z)
 	for from := int64(0); ; {
-		chunk := tableFile{Type: typeChunk, Name: f.Name, Offset: c.out.n, ChunkOffset: from}
-		size, hole, err := cuts.next(to)
+		chunk := tocEntry{Type: typeChunk, Name: f.Name, Offset: c.out.n, ChunkOffset: from}
+		size, hole, err := chunks.next(to)
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err != nil {
-			return unreadable(context.Background(), err)
+			return classifyReadError(context.Background(), err)
 		}
-		if err := c.frame(); err != nil {
+		if err := c.nextFrame(); err != nil {
 			return err
 		}
-		chunk.ChunkSize, chunk.ChunkDigest = size, digestText(sum.Sum(nil))
+		chunk.ChunkSize, chunk.ChunkDigest = size, formatDigest(sum.Sum(nil))
 		if hole {
 			chunk.ChunkType = typeHole
 		}
 		from += size
 		sum.Reset()
-		c.table.Entries = append(c.table.Entries, chunk)
+		c.toc.Entries = append(c.toc.Entries, chunk)
 	}
-	c.describe(at, digestText(whole.Sum(nil)))
+	c.finishEntry(at, formatDigest(whole.Sum(nil)))
 	entry.Payload = check.Sum(nil)
-	return c.line(entry)
+	return c.writeSplitEntry(entry)
 }
 
-// describe completes the entry of a file whose chunks follow it: the first one becomes part of it.
-func (c *chunkedWriter) describe(at int, digest string) {
-	f, first := &c.table.Entries[at], c.table.Entries[at+1]
+// finishEntry completes the entry of a file whose chunks follow it: the first one becomes part of it.
+func (c *chunkedWriter) finishEntry(at int, digest string) {
+	f, first := &c.toc.Entries[at], c.toc.Entries[at+1]
 	f.Digest, f.Offset, f.EndOffset = digest, first.Offset, c.out.n
-	if len(c.table.Entries) > at+2 {
+	if len(c.toc.Entries) > at+2 {
 		f.ChunkSize, f.ChunkDigest, f.ChunkType = first.ChunkSize, first.ChunkDigest, first.ChunkType
 	}
-	c.table.Entries = append(c.table.Entries[:at+1], c.table.Entries[at+2:]...)
+	c.toc.Entries = append(c.toc.Entries[:at+1], c.toc.Entries[at+2:]...)
 }
 
-func digestText(sum []byte) string { return "sha256:" + hex.EncodeToString(sum) }
+func formatDigest(sum []byte) string { return "sha256:" + hex.EncodeToString(sum) }
 
-// frame ends a frame of the blob, and the next one begins.
-func (c *chunkedWriter) frame() error {
+// nextFrame ends a frame of the blob, and the next one begins.
+func (c *chunkedWriter) nextFrame() error {
 	err := c.z.Close()
 	c.z.Reset(&c.out)
 	return err
@@ -226,12 +226,12 @@ func (c *chunkedWriter) finish() (map[string]string, error) {
 	if err := c.splitZ.Close(); err != nil {
 		return nil, err
 	}
-	c.table.SplitSum = sha256Of(c.split.Bytes()).String()
-	return c.behind()
+	c.toc.SplitSum = hashBytes(c.split.Bytes()).String()
+	return c.writeTrailer()
 }
 
-func (c *chunkedWriter) behind() (map[string]string, error) {
-	raw, err := json.Marshal(c.table)
+func (c *chunkedWriter) writeTrailer() (map[string]string, error) {
+	raw, err := json.Marshal(c.toc)
 	if err != nil {
 		return nil, err
 	}
@@ -252,9 +252,9 @@ func (c *chunkedWriter) behind() (map[string]string, error) {
 	}
 	footer = append(footer, "GNUlInUx"...)
 	annotations := map[string]string{
-		annotationTable:    fmt.Sprintf("%d:%d:%d:1", at, table.Len(), len(raw)),
-		annotationTableSum: sha256Of(table.Bytes()).String(),
-		annotationSplit:    fmt.Sprintf("%d:%d:%d", splitAt, c.split.Len(), c.length),
+		annotationTOC:    fmt.Sprintf("%d:%d:%d:1", at, table.Len(), len(raw)),
+		annotationTOCSum: hashBytes(table.Bytes()).String(),
+		annotationSplit:  fmt.Sprintf("%d:%d:%d", splitAt, c.split.Len(), c.length),
 	}
 	for _, data := range [][]byte{table.Bytes(), c.split.Bytes(), footer} {
 		header := binary.LittleEndian.AppendUint32([]byte{0x50, 0x2a, 0x4d, 0x18}, uint32(len(data)))

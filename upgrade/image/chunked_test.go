@@ -11,9 +11,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// cutAll returns the chunks of a file; those that are holes begin with a zero.
-func cutAll(t require.TestingT, data string) (all []string) {
-	c := newCutter(strings.NewReader(data))
+// splitChunks returns the chunks of a file; those that are holes begin with a zero.
+func splitChunks(t require.TestingT, data string) (all []string) {
+	c := newChunker(strings.NewReader(data))
 	for {
 		var b strings.Builder
 		size, hole, err := c.next(&b)
@@ -22,17 +22,17 @@ func cutAll(t require.TestingT, data string) (all []string) {
 			return all
 		}
 		require.EqualValues(t, b.Len(), size)
-		require.Equal(t, hole, b.Len() >= minHole && strings.Trim(b.String(), "\x00") == "")
+		require.Equal(t, hole, b.Len() >= minHoleSize && strings.Trim(b.String(), "\x00") == "")
 		all = append(all, b.String())
 	}
 }
 
 func TestAChangeMovesOnlyTheCutsBesideIt(t *testing.T) {
 	data := noise(2 << 20)
-	before := cutAll(t, data)
+	before := splitChunks(t, data)
 	require.Greater(t, len(before), 10)
 	at := len(data) / 2
-	after := cutAll(t, data[:at]+"one word more"+data[at:])
+	after := splitChunks(t, data[:at]+"one word more"+data[at:])
 	known := map[string]bool{}
 	for _, chunk := range before {
 		known[chunk] = true
@@ -47,16 +47,16 @@ func TestAChangeMovesOnlyTheCutsBesideIt(t *testing.T) {
 }
 
 func TestChunksAreTheFileAndHolesAreChunks(t *testing.T) {
-	require.Equal(t, []int{3, 70000, 2, 1 << 10}, lengths(cutAll(t,
+	require.Equal(t, []int{3, 70000, 2, 1 << 10}, lengths(splitChunks(t,
 		"one"+strings.Repeat("\x00", 70000)+"by"+strings.Repeat("\x00", 1<<10))))
-	require.Equal(t, []int{4 + 1023}, lengths(cutAll(t, "four"+strings.Repeat("\x00", 1023))))
+	require.Equal(t, []int{4 + 1023}, lengths(splitChunks(t, "four"+strings.Repeat("\x00", 1023))))
 	rapid.Check(t, func(t *rapid.T) {
 		var b strings.Builder
 		for range rapid.IntRange(0, 8).Draw(t, "parts") {
 			b.WriteString(noise(rapid.IntRange(0, 100_000).Draw(t, "noise")))
 			b.WriteString(strings.Repeat("\x00", rapid.IntRange(0, 100_000).Draw(t, "zeros")))
 		}
-		if strings.Join(cutAll(t, b.String()), "") != b.String() {
+		if strings.Join(splitChunks(t, b.String()), "") != b.String() {
 			t.Fatal("the chunks are not the file")
 		}
 	})
@@ -77,7 +77,7 @@ func TestALayerWithATableIsATar(t *testing.T) {
 	var blob, again bytes.Buffer
 	annotations, diffID, err := writeChunked(t.Context(), &blob, bytes.NewReader(layer))
 	require.NoError(t, err)
-	require.Equal(t, sha256Of(layer), diffID)
+	require.Equal(t, hashBytes(layer), diffID)
 	plain, err := Decompress(bytes.NewReader(blob.Bytes()))
 	require.NoError(t, err)
 	got, err := io.ReadAll(plain)
@@ -87,9 +87,9 @@ func TestALayerWithATableIsATar(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, bytes.Equal(blob.Bytes(), again.Bytes()), "the same layer is the same blob")
 
-	at, found := placeOfTable(annotations, int64(blob.Len()))
+	at, found := parseTOCPosition(annotations, int64(blob.Len()))
 	require.True(t, found)
-	files, _, err := readTable(blob.Bytes()[at.table.From:at.table.To], at.table.From)
+	files, _, err := parseTOC(blob.Bytes()[at.toc.From:at.toc.To], at.toc.From)
 	require.NoError(t, err)
 	require.Len(t, files, 3)
 }
@@ -103,6 +103,6 @@ func TestSomeLayersCanHaveNoTable(t *testing.T) {
 	require.NoError(t, w.Close())
 	for _, layer := range [][]byte{global.Bytes(), tarOf(t, file{name: "x", body: "1"}, file{name: "x", body: "2"})} {
 		_, _, err := writeChunked(t.Context(), io.Discard, bytes.NewReader(layer))
-		require.ErrorIs(t, err, errNoTable)
+		require.ErrorIs(t, err, errNoTOC)
 	}
 }

@@ -43,7 +43,7 @@ func (i *Image) convert(ctx context.Context, out, archive string) (string, error
 	if err != nil {
 		return "", err
 	}
-	raw, err := i.blobs.small(ctx, i.config)
+	raw, err := i.blobs.readMetadata(ctx, i.config)
 	if err != nil {
 		return "", err
 	}
@@ -55,7 +55,7 @@ func (i *Image) convert(ctx context.Context, out, archive string) (string, error
 	for n, l := range i.layers {
 		i.progress(Progress{Step: fmt.Sprintf("convert layer %d of %d", n+1, len(i.layers))})
 		d, err := i.convertLayer(ctx, w, l)
-		if errors.Is(err, errNoTable) {
+		if errors.Is(err, errNoTOC) {
 			i.progress(Progress{Step: fmt.Sprintf("layer %d stays as it is: %v", n+1, err)})
 			d, err = i.copyLayer(ctx, w, l)
 		}
@@ -64,11 +64,11 @@ func (i *Image) convert(ctx context.Context, out, archive string) (string, error
 		}
 		layers = append(layers, d)
 	}
-	return w.image(ctx, out, archive, epoch, config, layers, *platform, i.identity.Version)
+	return w.writeImage(ctx, out, archive, epoch, config, layers, *platform, i.identity.Version)
 }
 
 func (i *Image) convertLayer(ctx context.Context, w blobWriter, l layer) (d v1.Descriptor, err error) {
-	if _, has := placeOfTable(l.blob.Annotations, l.blob.Size); has {
+	if _, has := parseTOCPosition(l.blob.Annotations, l.blob.Size); has {
 		return i.copyLayer(ctx, w, l)
 	}
 	annotations := maps.Clone(l.blob.Annotations)

@@ -11,9 +11,9 @@ import (
 
 func TestAConvertedImageIsTheSameInOtherLayers(t *testing.T) {
 	out := t.TempDir()
-	listIn(t, out, made{platform: "linux/amd64", edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
+	writeIndex(t, out, imageSpec{platform: "linux/amd64", edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
 		m.MediaType, m.Layers[0].MediaType = types.DockerManifestSchema2, types.DockerLayer
-	}}.into(t, out,
+	}}.writeBlobs(t, out,
 		tarOf(t, file{name: "x", body: "1"}), tarOf(t, file{name: "y", body: "2"}, file{name: "y", body: "3"})))
 	i := open(t, "ocifile:"+out, Options{})
 	to, archive := t.TempDir(), filepath.Join(t.TempDir(), "x.tar")
@@ -23,19 +23,19 @@ func TestAConvertedImageIsTheSameInOtherLayers(t *testing.T) {
 		converted := open(t, ref, Options{})
 		require.Equal(t, Identity{ID: digest[7:], Version: "v1.2.3", Platform: "linux/amd64"}, converted.Identity())
 		require.Equal(t, i.config.Digest, converted.config.Digest)
-		_, cut := placeOfTable(converted.layers[0].blob.Annotations, converted.layers[0].blob.Size)
+		_, cut := parseTOCPosition(converted.layers[0].blob.Annotations, converted.layers[0].blob.Size)
 		require.True(t, cut)
 		require.Equal(t, i.layers[1].blob.Digest, converted.layers[1].blob.Digest, "it has a name twice")
 		tree := t.TempDir()
 		require.NoError(t, converted.Unpack(t.Context(), tree, nil))
-		require.Equal(t, map[string]string{"x": "1", "y": "3"}, listing(t, tree))
+		require.Equal(t, map[string]string{"x": "1", "y": "3"}, listTree(t, tree))
 	}
 	again, err := open(t, "ocifile:"+to, Options{}).Convert(t.Context(), t.TempDir(), "")
 	require.NoError(t, err)
 	require.Equal(t, digest, again, "what is converted already stays as it is")
 
-	_, err = open(t, "dir:"+tree1(t), Options{}).Convert(t.Context(), t.TempDir(), "")
+	_, err = open(t, "dir:"+tinyTree(t), Options{}).Convert(t.Context(), t.TempDir(), "")
 	require.ErrorContains(t, err, "muster image pack")
 }
 
-func tree1(t *testing.T) string { return haveTree(t, map[string]string{"x": "1"}).Dir }
+func tinyTree(t *testing.T) string { return localTree(t, map[string]string{"x": "1"}).Dir }

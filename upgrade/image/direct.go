@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// directUnit divides the offsets, lengths and addresses that direct I/O takes on every common disk, in bytes.
-const directUnit = 4 << 10
+// directAlignment divides the offsets, lengths and addresses that direct I/O takes on every common disk, in bytes.
+const directAlignment = 4 << 10
 
 // directBuffers are larger than other buffers, for the kernel does not read ahead of direct I/O. Go puts an object of
 // this size at the start of a page.
@@ -25,7 +25,7 @@ func CopyDirect(w io.Writer, f *os.File, size int64) error {
 	direct := setFlags(f, unix.O_DIRECT) == nil
 	for at := int64(0); at < size; {
 		left := min(size-at, int64(len(buffer)))
-		n, err := f.Read(buffer[:(left+directUnit-1)/directUnit*directUnit])
+		n, err := f.Read(buffer[:(left+directAlignment-1)/directAlignment*directAlignment])
 		if direct && errors.Is(err, unix.EINVAL) {
 			direct, err = false, setFlags(f, 0)
 		}

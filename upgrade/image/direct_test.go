@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func fileWith(t *testing.T, content string) *os.File {
+func tempFile(t *testing.T, content string) *os.File {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
@@ -22,15 +22,15 @@ func fileWith(t *testing.T, content string) *os.File {
 }
 
 func TestCopyDirectWritesAsManyBytesAsWereAskedForOrSaysThatTheFileIsShorter(t *testing.T) {
-	for _, size := range []int{1, directUnit - 1, directUnit, directUnit + 1, 1 << 20, 2<<20 + 5} {
+	for _, size := range []int{1, directAlignment - 1, directAlignment, directAlignment + 1, 1 << 20, 2<<20 + 5} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			content := random(size, 1)
 			for _, asked := range []int{0, size - 1, size} {
 				var got bytes.Buffer
-				require.NoError(t, CopyDirect(&got, fileWith(t, content), int64(asked)))
+				require.NoError(t, CopyDirect(&got, tempFile(t, content), int64(asked)))
 				require.True(t, content[:asked] == got.String(), "the first %d bytes", asked)
 			}
-			require.ErrorIs(t, CopyDirect(io.Discard, fileWith(t, content), int64(size+1)), io.ErrUnexpectedEOF)
+			require.ErrorIs(t, CopyDirect(io.Discard, tempFile(t, content), int64(size+1)), io.ErrUnexpectedEOF)
 		})
 	}
 }
@@ -45,8 +45,8 @@ func TestCopyDirectReadsWhatCannotBeReadDirectly(t *testing.T) {
 		require.Equal(t, "Linux", got.String())
 	})
 	t.Run("the disk refuses the read", func(t *testing.T) {
-		content := random(3*directUnit, 1)
-		f := fileWith(t, content)
+		content := random(3*directAlignment, 1)
+		f := tempFile(t, content)
 		_, err := f.Seek(1, io.SeekStart) // as an offset of 4 KiB is to a disk with larger sectors
 		require.NoError(t, err)
 		var got bytes.Buffer

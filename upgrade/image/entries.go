@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	maxName    = 4095 // PATH_MAX without its NUL
-	maxPart    = 255  // NAME_MAX
-	maxEntries = 1 << 20
+	maxPathLength = 4095 // PATH_MAX without its NUL
+	maxNameLength = 255  // NAME_MAX
+	maxEntries    = 1 << 20
 
 	whiteoutPrefix = ".wh."
 	opaqueMarker   = ".wh..wh..opq"
@@ -41,11 +41,11 @@ type entry struct {
 	name   string // relative and clean; empty is the root
 	target string // of a hard link, the same form
 
-	whiteout bool     // name is to vanish
-	opaque   bool     // what lower layers put into the directory name is to vanish
-	emptied  bool     // a directory that is opaque by itself
-	leftOut  []string // attributes that this system does not know
-	content  io.Reader
+	whiteout      bool     // name is to vanish
+	opaque        bool     // what lower layers put into the directory name is to vanish
+	opaqueDir     bool     // a directory that is opaque by itself
+	skippedXattrs []string // attributes that this system does not know
+	content       io.Reader
 }
 
 // budget is what may still be unpacked, and what doing so may cost. It is that of all layers together: who makes an
@@ -53,22 +53,22 @@ type entry struct {
 type budget struct {
 	bytes   int64
 	entries int
-	kept    int64 // bytes of names, links, attributes and the like, which stay in memory
+	memory  int64 // bytes of names, links, attributes and the like, which stay in memory
 	steps   int64 // names looked up on the way to entries
 }
 
 const (
-	// maxKept is what half a million entries with names as in a root file system take.
-	maxKept = 48 << 20
+	// maxMetadataBytes is what half a million entries with names as in a root file system take.
+	maxMetadataBytes = 48 << 20
 	// maxSteps take a few seconds. Without links a root file system of a million entries needs a tenth.
 	maxSteps = 1 << 27
 )
 
 func newBudget(bytes int64) *budget {
-	return &budget{bytes: bytes, entries: maxEntries, kept: maxKept, steps: maxSteps}
+	return &budget{bytes: bytes, entries: maxEntries, memory: maxMetadataBytes, steps: maxSteps}
 }
 
-func (b *budget) take(h *tar.Header) error {
+func (b *budget) chargeEntry(h *tar.Header) error {
 	b.entries--
 	b.bytes -= h.Size
 	if b.entries < 0 || h.Size < 0 || b.bytes < 0 {
@@ -80,19 +80,19 @@ func (b *budget) take(h *tar.Header) error {
 			kept += len(key) + len(value)
 		}
 	}
-	return b.keep(kept)
+	return b.chargeMemory(kept)
 }
 
-// keep takes so many bytes of memory.
-func (b *budget) keep(n int) error {
-	if b.kept -= int64(n); b.kept < 0 {
-		return fmt.Errorf("%w: names, links and attributes of more than %d MiB", ErrTooCostly, maxKept>>20)
+// chargeMemory takes so many bytes of memory.
+func (b *budget) chargeMemory(n int) error {
+	if b.memory -= int64(n); b.memory < 0 {
+		return fmt.Errorf("%w: names, links and attributes of more than %d MiB", ErrTooCostly, maxMetadataBytes>>20)
 	}
 	return nil
 }
 
-// step takes so many lookups of a name.
-func (b *budget) step(n int) error {
+// chargeSteps takes so many lookups of a name.
+func (b *budget) chargeSteps(n int) error {
 	if b.steps -= int64(n); b.steps < 0 {
 		return fmt.Errorf("%w: its links and whiteouts take too many steps", ErrTooCostly)
 	}
@@ -109,7 +109,7 @@ func eachEntry(ctx context.Context, r io.Reader, layered bool, b *budget, do fun
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
-			return unreadable(ctx, err)
+			return classifyReadError(ctx, err)
 		case h.Typeflag == tar.TypeXGlobalHeader:
 			continue
 		}
@@ -120,22 +120,22 @@ func eachEntry(ctx context.Context, r io.Reader, layered bool, b *budget, do fun
 		if e == nil {
 			continue
 		}
-		if err := b.take(h); err != nil {
+		if err := b.chargeEntry(h); err != nil {
 			return err
 		}
 		e.content = t
 		err = do(e)
-		if err == nil && e.emptied {
+		if err == nil && e.opaqueDir {
 			err = do(&entry{Header: h, name: e.name, opaque: true})
 		}
 		if err != nil {
-			return fmt.Errorf("%q: %w", sanitize.Truncate(h.Name), unreadable(ctx, err))
+			return fmt.Errorf("%q: %w", sanitize.Truncate(h.Name), classifyReadError(ctx, err))
 		}
 	}
 }
 
-// unreadable gives the errors of tar and of decompression, which do not say whose fault they are, their sentinel.
-func unreadable(ctx context.Context, err error) error {
+// classifyReadError gives the errors of tar and of decompression, which do not say whose fault they are, their sentinel.
+func classifyReadError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -175,7 +175,7 @@ func parseEntry(h *tar.Header, layered bool) (*entry, error) {
 			return nil, fmt.Errorf("%q links to %w", sanitize.Truncate(h.Name), err)
 		}
 	case tar.TypeSymlink:
-		if h.Linkname == "" || len(h.Linkname) > maxName || strings.Contains(h.Linkname, "\x00") {
+		if h.Linkname == "" || len(h.Linkname) > maxPathLength || strings.Contains(h.Linkname, "\x00") {
 			return nil, fmt.Errorf("%q: %w: link to %q",
 				sanitize.Truncate(h.Name), ErrMalformed, sanitize.Truncate(h.Linkname))
 		}
@@ -183,29 +183,29 @@ func parseEntry(h *tar.Header, layered bool) (*entry, error) {
 	if h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeGNUSparse {
 		h.Size = 0 // some writers give links the size of their target
 	}
-	h.Uid, h.Gid = owner(h.Uid), owner(h.Gid)
-	if err := e.readAttributes(); err != nil {
+	h.Uid, h.Gid = clampOwner(h.Uid), clampOwner(h.Gid)
+	if err := e.filterAttributes(); err != nil {
 		return nil, fmt.Errorf("%q: %w", sanitize.Truncate(h.Name), err)
 	}
 	if !layered {
 		return e, nil
 	}
-	return e.hides()
+	return e.parseWhiteout()
 }
 
-func owner(id int) int {
+func clampOwner(id int) int {
 	if id < 0 || id >= math.MaxUint32 {
 		return nobody
 	}
 	return id
 }
 
-// attributes that are kept; those of macOS and of other file systems mean nothing here.
-var attributes = []string{"user.", "security.", "system.posix_acl_"}
+// keptXattrPrefixes that are kept; those of macOS and of other file systems mean nothing here.
+var keptXattrPrefixes = []string{"user.", "security.", "system.posix_acl_"}
 
-// readAttributes takes out what this system does not know, and what overlayfs keeps for itself: that is in an archive
+// filterAttributes takes out what this system does not know, and what overlayfs keeps for itself: that is in an archive
 // of an upper directory, and a tree must not have it.
-func (e *entry) readAttributes() error {
+func (e *entry) filterAttributes() error {
 	for _, key := range slices.Sorted(maps.Keys(e.PAXRecords)) {
 		name, isAttribute := strings.CutPrefix(key, xattrPrefix)
 		space, own, _ := strings.Cut(name, ".overlay.")
@@ -214,11 +214,11 @@ func (e *entry) readAttributes() error {
 		case isAttribute && isOverlay && (own == "redirect" || own == "metacopy"):
 			return fmt.Errorf("%w: attribute %q: its content is in another place", ErrUnsafe, sanitize.Truncate(name))
 		case isAttribute && isOverlay:
-			e.emptied = e.emptied || own == "opaque" && e.PAXRecords[key] == "y" && e.Typeflag == tar.TypeDir
-		case isAttribute && slices.ContainsFunc(attributes, func(p string) bool { return strings.HasPrefix(name, p) }):
+			e.opaqueDir = e.opaqueDir || own == "opaque" && e.PAXRecords[key] == "y" && e.Typeflag == tar.TypeDir
+		case isAttribute && slices.ContainsFunc(keptXattrPrefixes, func(p string) bool { return strings.HasPrefix(name, p) }):
 			continue
 		case isAttribute || strings.HasPrefix(key, aclPrefix):
-			e.leftOut = append(e.leftOut, name)
+			e.skippedXattrs = append(e.skippedXattrs, name)
 		default:
 			continue
 		}
@@ -227,9 +227,9 @@ func (e *entry) readAttributes() error {
 	return nil
 }
 
-// hides understands what a layer says of those below it: as the OCI does (.wh.NAME), and as overlayfs has it on the
+// parseWhiteout understands what a layer says of those below it: as the OCI does (.wh.NAME), and as overlayfs has it on the
 // disk (a device 0:0). It returns nil for what is to be ignored.
-func (e *entry) hides() (*entry, error) {
+func (e *entry) parseWhiteout() (*entry, error) {
 	dir, base := path.Split(e.name)
 	switch hidden, ok := strings.CutPrefix(base, whiteoutPrefix); {
 	case !ok:
@@ -253,7 +253,7 @@ func cleanName(name string) (string, error) {
 	switch {
 	case name == "" || strings.Contains(name, "\x00"):
 		return "", fmt.Errorf("%q: %w: no name", sanitize.Truncate(name), ErrMalformed)
-	case len(name) > maxName:
+	case len(name) > maxPathLength:
 		return "", fmt.Errorf("%q: %w: name of %d bytes", sanitize.Truncate(name), ErrMalformed, len(name))
 	}
 	clean := path.Clean(strings.TrimLeft(name, "/"))
@@ -261,7 +261,7 @@ func cleanName(name string) (string, error) {
 		if part == ".." {
 			return "", fmt.Errorf("%q: %w: leads out of the image", sanitize.Truncate(name), ErrUnsafe)
 		}
-		if len(part) > maxPart {
+		if len(part) > maxNameLength {
 			return "", fmt.Errorf("%q: %w: name of %d bytes", sanitize.Truncate(name), ErrMalformed, len(part))
 		}
 	}

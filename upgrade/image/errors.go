@@ -11,9 +11,9 @@ var (
 	ErrReference = errors.New("not an image reference")
 	// ErrNotFound says that the registry, folder or file does not hold the image.
 	ErrNotFound = errors.New("no such image")
-	// ErrSeveral says that a layout or archive holds several images and nothing says which is meant;
+	// ErrAmbiguous says that a layout or archive holds several images and nothing says which is meant;
 	// the text lists them.
-	ErrSeveral = errors.New("it holds several images")
+	ErrAmbiguous = errors.New("it holds several images")
 	// ErrUnreachable says that a registry did not answer, or stopped answering; trying later may help.
 	ErrUnreachable = errors.New("registry out of reach")
 	// ErrDenied says that a registry refused to hand out the image.
@@ -24,8 +24,8 @@ var (
 	// ErrNoTLS says that a registry has no TLS, and that plain HTTP was not allowed. It comes with ErrDenied, as
 	// do the two after it.
 	ErrNoTLS = errors.New("it has no TLS, and plain HTTP was not allowed")
-	// ErrAuthority says that a registry's certificate was made by an authority that this machine does not trust.
-	ErrAuthority = errors.New("its certificate is of an authority that this machine does not trust")
+	// ErrUnknownAuthority says that a registry's certificate was made by an authority that this machine does not trust.
+	ErrUnknownAuthority = errors.New("its certificate is of an authority that this machine does not trust")
 	// ErrCertificate says that a registry's certificate is for another name or time.
 	ErrCertificate = errors.New("its certificate does not hold")
 	// ErrPlatform says that the image is not for the wanted platform; the text names what is offered.
@@ -48,10 +48,10 @@ var (
 	ErrTooCostly = errors.New("image takes too much memory or time to unpack")
 )
 
-// several are errors that were met side by side, told in one line.
-type several []error
+// multiError are errors that were met side by side, told in one line.
+type multiError []error
 
-func (s several) Error() string {
+func (s multiError) Error() string {
 	texts := make([]string, len(s))
 	for i, err := range s {
 		texts[i] = err.Error()
@@ -59,4 +59,4 @@ func (s several) Error() string {
 	return strings.Join(texts, "; ")
 }
 
-func (s several) Unwrap() []error { return s }
+func (s multiError) Unwrap() []error { return s }

@@ -36,38 +36,38 @@ func TestField01TheRootAndAbsoluteTargetsMeanTheImage(t *testing.T) {
 		to := t.TempDir()
 		require.NoError(t, open(t, "ocifile:"+layout, Options{}).Unpack(t.Context(), to, nil), name)
 		require.Equal(t, map[string]string{"usr": "dir", "usr/perlbug": "x", "usr/perlthanks": "x"},
-			listing(t, to), name)
+			listTree(t, to), name)
 	}
 }
 
 func TestField02AnImageWithSeveralNamesIsOne(t *testing.T) {
 	out := t.TempDir()
-	box := made{}.into(t, out, tarOf(t, file{name: "x", body: "1"}))
+	box := imageSpec{}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "1"}))
 	var entries []v1.Descriptor
 	for _, tag := range []string{"latest", "v8"} {
-		box.Annotations = map[string]string{refName: tag, imageName: "docker.io/library/box:" + tag}
+		box.Annotations = map[string]string{annotationRefName: tag, annotationImageName: "docker.io/library/box:" + tag}
 		entries = append(entries, box)
 	}
-	listIn(t, out, entries...)
+	writeIndex(t, out, entries...)
 	require.Equal(t, box.Digest.Hex, open(t, "ocifile:"+out, Options{}).Identity().ID)
 }
 
 func TestField02OfSeveralImagesOneIsNamed(t *testing.T) {
 	entry := func(out, tag, platform, body string) v1.Descriptor {
-		d := made{platform: platform}.into(t, out, tarOf(t, file{name: "x", body: body}))
+		d := imageSpec{platform: platform}.writeBlobs(t, out, tarOf(t, file{name: "x", body: body}))
 		d.Platform = nil // as Docker writes it
-		d.Annotations = map[string]string{refName: tag, imageName: "docker.io/library/box:" + tag}
+		d.Annotations = map[string]string{annotationRefName: tag, annotationImageName: "docker.io/library/box:" + tag}
 		return d
 	}
 	out := t.TempDir()
 	v7, v8, arm := entry(out, "v7", "linux/amd64", "7"), entry(out, "v8", "linux/amd64", "8"),
 		entry(out, "arm", "linux/arm64", "9")
 	latest := v8
-	latest.Annotations = map[string]string{refName: "latest"}
-	listIn(t, out, v7, v8, latest, arm)
+	latest.Annotations = map[string]string{annotationRefName: "latest"}
+	writeIndex(t, out, v7, v8, latest, arm)
 
 	_, err := tryOpen(t, "ocifile:"+out, Options{})
-	require.ErrorIs(t, err, ErrSeveral)
+	require.ErrorIs(t, err, ErrAmbiguous)
 	require.ErrorContains(t, err, ": docker.io/library/box:v7, docker.io/library/box:v8, latest; add the name of one, as in ocifile:PATH:docker.io/library/box:v7")
 	for _, name := range []string{"v8", "box:v8", "docker.io/library/box:v8", "latest", v8.Digest.String()} {
 		require.Equal(t, v8.Digest.Hex, open(t, "ocifile:"+out+":"+name, Options{}).Identity().ID, name)
@@ -105,23 +105,23 @@ func TestField02ArchivesOfDockerHoldSeveralImages(t *testing.T) {
 	content := func(ref string) string {
 		to := t.TempDir()
 		require.NoError(t, open(t, ref, Options{}).Unpack(t.Context(), to, nil))
-		return listing(t, to)["x"]
+		return listTree(t, to)["x"]
 	}
 	require.Equal(t, "8", content("ocifile:"+archive))
 	require.NoError(t, tarball.MultiRefWriteToFile(archive,
 		map[name.Reference]v1.Image{tag("box:v7"): v7, tag("box:v8"): v8}))
 	_, err := tryOpen(t, "ocifile:"+archive, Options{})
-	require.ErrorIs(t, err, ErrSeveral)
+	require.ErrorIs(t, err, ErrAmbiguous)
 	require.Equal(t, "7", content("ocifile:"+archive+":box:v7"))
 
 	// docker save … | gzip
 	data, err := os.ReadFile(archive)
 	require.NoError(t, err)
 	packed, scratch := filepath.Join(t.TempDir(), "saved.tar.gz"), t.TempDir()
-	require.NoError(t, os.WriteFile(packed, zipped(t, data), 0o600))
+	require.NoError(t, os.WriteFile(packed, gzipped(t, data), 0o600))
 	i := open(t, "ocifile:"+packed+":v8", Options{Cache: scratch})
 	require.NoError(t, i.Unpack(t.Context(), filepath.Join(t.TempDir(), "to"), nil))
-	require.Empty(t, listing(t, scratch))
+	require.Empty(t, listTree(t, scratch))
 }
 
 func TestAFolderOfSkopeoIsALayout(t *testing.T) {
@@ -146,21 +146,21 @@ func TestEveryKindOfLayerIsRead(t *testing.T) {
 		"application/vnd.oci.image.layer.nondistributable.v1.tar+zstd": packed, "": plain, types.OCILayer + " ": packed, // wrong, as often
 	} {
 		out := t.TempDir()
-		d := made{
+		d := imageSpec{
 			platform: "linux/amd64",
 			pack:     pack,
 			edit:     func(m *v1.Manifest, _ *v1.ConfigFile) { m.Layers[0].MediaType = kind },
-		}.into(t, out, tarOf(t, file{name: "x", body: "1"}))
-		listIn(t, out, d)
+		}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "1"}))
+		writeIndex(t, out, d)
 		to := t.TempDir()
 		require.NoError(t, open(t, "ocifile:"+out, Options{}).Unpack(t.Context(), to, nil), kind)
-		require.Equal(t, map[string]string{"x": "1"}, listing(t, to), kind)
+		require.Equal(t, map[string]string{"x": "1"}, listTree(t, to), kind)
 	}
 }
 
 func TestWhatIsNoImageOfASystemSaysWhatItIs(t *testing.T) {
 	none := func(m *v1.Manifest, c *v1.ConfigFile) { m.Layers, c.RootFS.DiffIDs = nil, nil }
-	for want, how := range map[string]made{
+	for want, how := range map[string]imageSpec{
 		"layer 1 is encrypted": {
 			edit: func(m *v1.Manifest, _ *v1.ConfigFile) { m.Layers[0].MediaType += "+encrypted" },
 		},
@@ -168,7 +168,7 @@ func TestWhatIsNoImageOfASystemSaysWhatItIs(t *testing.T) {
 			edit: func(m *v1.Manifest, c *v1.ConfigFile) {
 				none(m, c)
 				m.Layers, m.Config.MediaType = make([]v1.Descriptor, 1), "application/vnd.cncf.helm.config.v1+json"
-				m.Layers[0].Digest = sha256Of(nil)
+				m.Layers[0].Digest = hashBytes(nil)
 			},
 		},
 		"(it is application/wasm, which is no layer of a root file system)": {
@@ -177,7 +177,7 @@ func TestWhatIsNoImageOfASystemSaysWhatItIs(t *testing.T) {
 		},
 	} {
 		out := t.TempDir()
-		listIn(t, out, how.into(t, out, tarOf(t, file{name: "x", body: "1"})))
+		writeIndex(t, out, how.writeBlobs(t, out, tarOf(t, file{name: "x", body: "1"})))
 		i, err := tryOpen(t, "ocifile:"+out, Options{})
 		if err == nil {
 			err = i.Unpack(t.Context(), filepath.Join(t.TempDir(), "to"), nil)
@@ -234,11 +234,11 @@ func TestWhatDockerSavesReachesASite(t *testing.T) {
 	saved, err := Parse("ocifile:testdata/docker/saved.tar:box:v1")
 	require.NoError(t, err)
 	cache := t.TempDir()
-	kept, err := saved.Keep(t.Context(), Options{Cache: cache, Platform: "linux/amd64"})
+	kept, err := saved.Import(t.Context(), Options{Cache: cache, Platform: "linux/amd64"})
 	require.NoError(t, err)
-	socket, _ := agentWith(t, cache, nil)
+	socket, _ := fakeAgent(t, cache, nil)
 	for _, from := range []Source{saved, kept} {
-		i := open(t, from.String(), Options{Cache: t.TempDir(), Members: socket, Platform: "linux/amd64"})
+		i := open(t, from.String(), Options{Cache: t.TempDir(), PeerSocket: socket, Platform: "linux/amd64"})
 		to := t.TempDir()
 		require.NoError(t, i.Unpack(t.Context(), to, nil))
 		require.Equal(t, "v1", i.Identity().Version)
@@ -263,10 +263,10 @@ func TestAnArchiveThatLacksLayersSaysHowToGetThem(t *testing.T) {
 	for name, urls := range map[string][]string{advice: nil, "(oci:NAME)": {"https://example.com/layer"}} {
 		out := t.TempDir()
 		var layer v1.Hash
-		d := made{platform: "linux/amd64", edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
+		d := imageSpec{platform: "linux/amd64", edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
 			m.Layers[0].URLs, layer = urls, m.Layers[0].Digest
-		}}.into(t, out, tarOf(t, file{name: "x", body: "1"}))
-		listIn(t, out, d)
+		}}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "1"}))
+		writeIndex(t, out, d)
 		require.NoError(t, os.Remove(blob(out, layer)))
 		err := unpack(out)
 		require.ErrorIs(t, err, ErrNotFound)
@@ -277,7 +277,7 @@ func TestAnArchiveThatLacksLayersSaysHowToGetThem(t *testing.T) {
 	require.ErrorContains(t, unpack(layout), advice)
 
 	saved := t.TempDir() // the older form
-	config := `{"os":"linux","architecture":"amd64","rootfs":{"type":"layers","diff_ids":["` + sha256Of(nil).String() + `"]}}`
+	config := `{"os":"linux","architecture":"amd64","rootfs":{"type":"layers","diff_ids":["` + hashBytes(nil).String() + `"]}}`
 	require.NoError(t, os.WriteFile(saved+"/manifest.json", []byte(`[{"Config":"c.json","Layers":["a/layer.tar"]}]`), 0o600))
 	require.ErrorContains(t, unpack(saved), "image configuration c.json: no such image: "+advice)
 	require.NoError(t, os.WriteFile(saved+"/c.json", []byte(config), 0o600))
@@ -286,25 +286,25 @@ func TestAnArchiveThatLacksLayersSaysHowToGetThem(t *testing.T) {
 
 func TestAnImageThatNamesNoPlatformIsTaken(t *testing.T) {
 	out := t.TempDir()
-	listIn(t, out, made{}.into(t, out, tarOf(t, file{name: "x", body: "1"})))
+	writeIndex(t, out, imageSpec{}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "1"})))
 	require.Equal(t, "linux/amd64", open(t, "ocifile:"+out, Options{}).Identity().Platform)
 }
 
 func TestOfAnIndexTheImageForMostProcessorsIsTaken(t *testing.T) {
 	out := t.TempDir()
 	entry := func(platform, body string) v1.Descriptor {
-		return made{platform: platform}.into(t, out, tarOf(t, file{name: "x", body: body}))
+		return imageSpec{platform: platform}.writeBlobs(t, out, tarOf(t, file{name: "x", body: body}))
 	}
 	newer, any, attestation := entry("linux/amd64/v3", "3"), entry("linux/amd64", "1"), entry("unknown/unknown", "")
 	any.ArtifactType = string(types.OCIConfigJSON) // as `crane index append` writes it
 	list := entry("linux/amd64", "what is in it")
 	list.ArtifactType = "application/spdx+json"
-	index, err := blobWriter{filepath.Join(out, "blobs", "sha256")}.json(types.OCIImageIndex, v1.IndexManifest{
+	index, err := blobWriter{filepath.Join(out, "blobs", "sha256")}.putJSON(types.OCIImageIndex, v1.IndexManifest{
 		SchemaVersion: 2, MediaType: types.OCIImageIndex,
 		Manifests: []v1.Descriptor{list, attestation, newer, any, entry("linux/arm64", "2")},
 	})
 	require.NoError(t, err)
-	listIn(t, out, index)
+	writeIndex(t, out, index)
 	require.Equal(t, any.Digest.Hex, open(t, "ocifile:"+out, Options{}).Identity().ID)
 	require.Equal(t, newer.Digest.Hex, open(t, "ocifile:"+out, Options{Platform: "linux/amd64/v3"}).Identity().ID)
 	_, err = tryOpen(t, "ocifile:"+out, Options{Platform: "linux/riscv64"})
@@ -337,7 +337,7 @@ func TestOwnersThatLinuxCannotStoreAreNobody(t *testing.T) {
 	for id, want := range map[int]int{
 		0: 0, 1000: 1000, 70000: 70000, 1<<32 - 2: 1<<32 - 2, 1<<32 - 1: nobody, 1 << 33: nobody, -2: nobody,
 	} {
-		require.Equal(t, want, owner(id))
+		require.Equal(t, want, clampOwner(id))
 	}
 }
 

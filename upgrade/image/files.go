@@ -12,7 +12,7 @@ import (
 )
 
 // openFiles opens a folder or a tar. A compressed tar takes room in scratch (empty: TMPDIR) while it is open.
-func openFiles(ctx context.Context, at, scratch string) (files, error) {
+func openFiles(ctx context.Context, at, scratch string) (layoutFiles, error) {
 	st, err := os.Stat(at)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
@@ -24,15 +24,15 @@ func openFiles(ctx context.Context, at, scratch string) (files, error) {
 		if err != nil {
 			return nil, err
 		}
-		return folder{root}, nil
+		return dirFiles{root}, nil
 	}
 	return openTarFiles(ctx, at, scratch)
 }
 
-// folder is a layout as a folder.
-type folder struct{ root *os.Root }
+// dirFiles is a layout as a folder.
+type dirFiles struct{ root *os.Root }
 
-func (d folder) open(name string) (io.ReadCloser, int64, error) {
+func (d dirFiles) open(name string) (io.ReadCloser, int64, error) {
 	f, err := d.root.Open(name)
 	if err != nil {
 		return nil, 0, err
@@ -47,17 +47,17 @@ func (d folder) open(name string) (io.ReadCloser, int64, error) {
 	return f, st.Size(), nil
 }
 
-func (d folder) close() error { return d.root.Close() }
+func (d dirFiles) close() error { return d.root.Close() }
 
 // tarFiles is a layout as a tar, read where it lies.
 type tarFiles struct {
-	f  *os.File
-	at map[string]span
+	f     *os.File
+	spans map[string]span
 }
 
 type span struct{ offset, size int64 }
 
-func openTarFiles(ctx context.Context, at, scratch string) (_ files, err error) {
+func openTarFiles(ctx context.Context, at, scratch string) (_ layoutFiles, err error) {
 	f, err := os.Open(at)
 	if err != nil {
 		return nil, err
@@ -74,14 +74,14 @@ func openTarFiles(ctx context.Context, at, scratch string) (_ files, err error) 
 		return nil, err
 	}
 	if packed {
-		plain, err := unpacked(ctx, f, scratch)
+		plain, err := decompressToTemp(ctx, f, scratch)
 		if err != nil {
-			return nil, fmt.Errorf("decompress archive: %w", full(err))
+			return nil, fmt.Errorf("decompress archive: %w", wrapNoSpace(err))
 		}
 		_ = f.Close() // only read
 		f = plain
 	}
-	t := &tarFiles{f: f, at: map[string]span{}}
+	t := &tarFiles{f: f, spans: map[string]span{}}
 	links := map[string]string{} // older archives link equal layers to each other
 	r := tar.NewReader(contextReadSeeker{contextReader{ctx, f}, f})
 	for n := 0; ; n++ {
@@ -95,34 +95,34 @@ func openTarFiles(ctx context.Context, at, scratch string) (_ files, err error) 
 		if n > 1<<16 {
 			return nil, fmt.Errorf("read archive: %w: more than %d entries", ErrTooLarge, 1<<16)
 		}
-		name := inArchive(h.Name)
+		name := archivePath(h.Name)
 		switch h.Typeflag {
 		case tar.TypeReg:
 			offset, err := f.Seek(0, io.SeekCurrent)
 			if err != nil {
 				return nil, err
 			}
-			t.at[name] = span{offset, h.Size}
+			t.spans[name] = span{offset, h.Size}
 		case tar.TypeSymlink:
 			links[name] = path.Join(path.Dir(name), h.Linkname)
 		case tar.TypeLink:
-			links[name] = inArchive(h.Linkname)
+			links[name] = archivePath(h.Linkname)
 		}
 	}
 	for name, target := range links {
-		if s, ok := t.at[target]; ok {
-			t.at[name] = s
+		if s, ok := t.spans[target]; ok {
+			t.spans[name] = s
 		}
 	}
 	return t, nil
 }
 
-// inArchive is a name as layouts have it, however the archive was made: "/" and "./" mean the archive's root.
-func inArchive(name string) string { return strings.TrimPrefix(path.Clean("/"+name), "/") }
+// archivePath is a name as layouts have it, however the archive was made: "/" and "./" mean the archive's root.
+func archivePath(name string) string { return strings.TrimPrefix(path.Clean("/"+name), "/") }
 
-// unpacked is a compressed file as a plain one without a name: it goes with this process, whatever ends that. Blobs are
+// decompressToTemp is a compressed file as a plain one without a name: it goes with this process, whatever ends that. Blobs are
 // read where they lie, and a compressed file can only be read from its start.
-func unpacked(ctx context.Context, packed *os.File, scratch string) (_ *os.File, err error) {
+func decompressToTemp(ctx context.Context, packed *os.File, scratch string) (_ *os.File, err error) {
 	info, err := packed.Stat()
 	if err != nil {
 		return nil, err
@@ -144,7 +144,7 @@ func unpacked(ctx context.Context, packed *os.File, scratch string) (_ *os.File,
 	}
 	err = os.Remove(f.Name())
 	if err == nil {
-		_, err = io.Copy(f, &boundedReader{plain, info.Size()*maxGrowth + tarRoom})
+		_, err = io.Copy(f, &boundedReader{plain, info.Size()*maxGrowth + tarOverhead})
 	}
 	if err == nil {
 		_, err = f.Seek(0, io.SeekStart)
@@ -162,7 +162,7 @@ type contextReadSeeker struct {
 }
 
 func (t *tarFiles) open(name string) (io.ReadCloser, int64, error) {
-	s, ok := t.at[path.Clean(name)]
+	s, ok := t.spans[path.Clean(name)]
 	if !ok {
 		return nil, 0, &os.PathError{Op: "open", Path: t.f.Name() + ": " + name, Err: os.ErrNotExist}
 	}

@@ -41,18 +41,18 @@ type Progress struct {
 
 // Image is an opened image. Its methods must not be called concurrently.
 type Image struct {
-	identity Identity
-	bytes    int64 // what its files take
-	known    bool  // bytes and identity are all that reading through could tell
-	limit    int64 // of what may come out of its layers
-	layers   []layer
-	layered  bool // whiteouts are whiteouts
-	blobs    blobs
-	progress func(Progress)
-	signed   []v1.Hash // what a signature may be of
-	key      crypto.PublicKey
-	trees    []Tree
-	config   v1.Descriptor // none in a plain tree
+	identity      Identity
+	bytes         int64 // what its files take
+	measured      bool  // bytes and identity are all that reading through could tell
+	limit         int64 // of what may come out of its layers
+	layers        []layer
+	layered       bool // whiteouts are whiteouts
+	blobs         blobSource
+	progress      func(Progress)
+	signedDigests []v1.Hash // what a signature may be of
+	key           crypto.PublicKey
+	trees         []Tree
+	config        v1.Descriptor // none in a plain tree
 	// platforms are the entries of the index that led to it, by platform.
 	platforms map[string]v1.Descriptor
 	sums      Sums // of the tree that Unpack laid out last
@@ -65,15 +65,15 @@ type layer struct {
 	open   func(ctx context.Context) (io.ReadCloser, error) // of a plain tree
 }
 
-// blobs is where the blobs of an image are.
-type blobs interface {
-	// small returns a blob that is not a layer, verified.
-	small(ctx context.Context, d v1.Descriptor) ([]byte, error)
+// blobSource is where the blobs of an image are.
+type blobSource interface {
+	// readMetadata returns a blob that is not a layer, verified.
+	readMetadata(ctx context.Context, d v1.Descriptor) ([]byte, error)
 	// pull makes sure that all layers are at hand. What is in trees need not be pulled, and may turn out to be something
 	// else when a layer is read.
 	pull(ctx context.Context, all []layer, trees []Tree, progress func(Progress)) error
-	// doubt is called when a layer was not what its digest says. It returns whether the next pull may bring another one.
-	doubt() bool
+	// invalidate is called when a layer was not what its digest says. It returns whether the next pull may bring another one.
+	invalidate() bool
 	// open opens the blob of a layer that was pulled, or the tar of one that was rebuilt.
 	open(d v1.Descriptor) (io.ReadCloser, error)
 	// signatures returns the manifests that may hold signatures of a digest.
@@ -84,9 +84,9 @@ type blobs interface {
 const (
 	// An image that announces nothing may grow hundredfold: gzip could a thousandfold, root trees
 	// do three- to fivefold.
-	maxGrowth   = 100
-	usualGrowth = 3
-	tarRoom     = 64 << 20
+	maxGrowth     = 100
+	typicalGrowth = 3
+	tarOverhead   = 64 << 20
 
 	// headerBytes is what a tar may take for an entry beside its content: header, padding, attributes.
 	headerBytes = 64 << 10
@@ -99,7 +99,7 @@ func (i *Image) Identity() Identity { return i.identity }
 // all of it: of an index if there are several. A tree is for one platform, and does not say which.
 func (i *Image) Platforms() (digest string, all map[string]string) {
 	own := "sha256:" + i.identity.ID
-	if len(i.signed) == 0 {
+	if len(i.signedDigests) == 0 {
 		return own, nil
 	}
 	all = map[string]string{}
@@ -109,7 +109,7 @@ func (i *Image) Platforms() (digest string, all map[string]string) {
 	if all[i.identity.Platform] = own; len(all) == 1 {
 		return own, all
 	}
-	return i.signed[0].String(), all
+	return i.signedDigests[0].String(), all
 }
 
 // Bytes returns what the files of the image take when they are unpacked, in blocks of 4 KiB: exact for dir: and file:,
@@ -117,8 +117,8 @@ func (i *Image) Platforms() (digest string, all map[string]string) {
 // what one below it brought it is the most that is taken on the way, or as much as all layers announce.
 func (i *Image) Bytes() int64 { return i.bytes }
 
-// Measured says whether Bytes is what the image takes, and no guess from its size as it is stored.
-func (i *Image) Measured() bool { return i.known }
+// IsMeasured says whether Bytes is what the image takes, and no guess from its size as it is stored.
+func (i *Image) IsMeasured() bool { return i.measured }
 
 // Reuse names trees of this machine. Pull and Unpack take from them what the image has, too, if its layers are in podman's
 // form zstd:chunked, as those that Pack writes. The trees must stay until Unpack has ended.
@@ -127,40 +127,40 @@ func (i *Image) Reuse(trees ...Tree) { i.trees = trees }
 // Pull brings every blob of the image into the cache, and reads through them once unless the image says what it takes
 // and its version: afterwards Bytes is the room that unpacking it needs. Nothing is pulled twice.
 func (i *Image) Pull(ctx context.Context) error {
-	if i.known && i.blobs == nil {
+	if i.measured && i.blobs == nil {
 		return nil
 	}
-	return i.untilSure(ctx, func() error {
-		if err := i.blobs.pull(ctx, i.layers, i.trees, i.progress); err != nil || i.known {
+	return i.retryOnMismatch(ctx, func() error {
+		if err := i.blobs.pull(ctx, i.layers, i.trees, i.progress); err != nil || i.measured {
 			return err
 		}
 		i.progress(Progress{Step: "read through"})
-		s := newSurvey(false)
+		s := newTreeModel(false)
 		if err := i.eachLayer(ctx, s.add); err != nil {
 			return err
 		}
-		i.learn(s)
+		i.applyModel(s)
 		return nil
 	})
 }
 
-// untilSure has read pull the layers and read them, again if what this machine had of them was wrong.
-func (i *Image) untilSure(ctx context.Context, read func() error) error {
+// retryOnMismatch has read pull the layers and read them, again if what this machine had of them was wrong.
+func (i *Image) retryOnMismatch(ctx context.Context, read func() error) error {
 	for {
 		err := read()
 		wrong := slices.ContainsFunc([]error{ErrDigest, ErrMalformed, ErrTruncated, ErrTooLarge, ErrTooCostly, ErrUnsafe},
 			func(content error) bool { return errors.Is(err, content) })
-		if !wrong || ctx.Err() != nil || i.blobs == nil || !i.blobs.doubt() {
+		if !wrong || ctx.Err() != nil || i.blobs == nil || !i.blobs.invalidate() {
 			return err
 		}
 	}
 }
 
-// learn takes what only the content says.
-func (i *Image) learn(s *survey) {
-	i.bytes, i.known = s.peak, true
+// applyModel takes what only the content says.
+func (i *Image) applyModel(s *treeModel) {
+	i.bytes, i.measured = s.peak, true
 	if i.identity.Version == "" {
-		i.identity.Version = cleanVersion(s.release()["IMAGE_VERSION"])
+		i.identity.Version = cleanVersion(s.osRelease()["IMAGE_VERSION"])
 	}
 }
 
@@ -181,7 +181,7 @@ func (i *Image) Unpack(ctx context.Context, dir string, progress func(Progress))
 	if progress == nil {
 		progress = func(Progress) {}
 	}
-	return i.untilSure(ctx, func() error { return i.unpack(ctx, dir, progress) })
+	return i.retryOnMismatch(ctx, func() error { return i.unpack(ctx, dir, progress) })
 }
 
 func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress)) (err error) {
@@ -197,16 +197,16 @@ func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress))
 			return
 		}
 		err = fmt.Errorf("unpack image into %s: %w", dir, err)
-		if cleaned := emptied(dir); cleaned != nil {
+		if cleaned := clearDir(dir); cleaned != nil {
 			err = errors.Join(err, fmt.Errorf("clear %s: %w", dir, cleaned))
 		} else if made {
 			_ = os.Remove(dir) // an empty directory does no harm
 		}
 	}()
-	var done, told int64
+	var done, report int64
 	a, err := newApplier(dir, func(n int) {
-		if done += int64(n); done-told >= 1<<20 {
-			told = done
+		if done += int64(n); done-report >= 1<<20 {
+			report = done
 			progress(Progress{"unpack", min(done, i.bytes), i.bytes})
 		}
 	})
@@ -217,7 +217,7 @@ func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress))
 	if err := i.eachLayer(ctx, a.add); err != nil {
 		return err
 	}
-	if err := a.tree.linked(); err != nil {
+	if err := a.tree.checkSystemLinks(); err != nil {
 		return err
 	}
 	if err := a.finish(); err != nil {
@@ -225,9 +225,9 @@ func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress))
 	}
 	i.sums = a.sums
 	progress(Progress{"unpack", i.bytes, i.bytes})
-	for _, name := range slices.Sorted(maps.Keys(a.leftOut)) {
+	for _, name := range slices.Sorted(maps.Keys(a.skippedXattrs)) {
 		const text = "left out: attribute %s of %d files, which this system does not know"
-		progress(Progress{Step: fmt.Sprintf(text, sanitize.Truncate(name), a.leftOut[name])})
+		progress(Progress{Step: fmt.Sprintf(text, sanitize.Truncate(name), a.skippedXattrs[name])})
 	}
 	return nil
 }
@@ -255,7 +255,7 @@ type addLayer func(ctx context.Context, r io.Reader, layered bool, b *budget) er
 func (i *Image) eachLayer(ctx context.Context, add addLayer) error {
 	b := newBudget(i.limit)
 	for n, l := range i.layers {
-		err := i.oneLayer(ctx, l, add, b)
+		err := i.applyLayer(ctx, l, add, b)
 		if errors.Is(err, ErrTooLarge) {
 			err = fmt.Errorf("%w (at most %d MiB may come out of it: what it announces, or %d times its download)",
 				err, i.limit>>20, maxGrowth)
@@ -274,7 +274,7 @@ func (i *Image) eachLayer(ctx context.Context, add addLayer) error {
 	return nil
 }
 
-func (i *Image) oneLayer(ctx context.Context, l layer, add addLayer, b *budget) (err error) {
+func (i *Image) applyLayer(ctx context.Context, l layer, add addLayer, b *budget) (err error) {
 	raw, err := i.openLayer(ctx, l)
 	if err != nil {
 		return err
@@ -282,7 +282,7 @@ func (i *Image) oneLayer(ctx context.Context, l layer, add addLayer, b *budget) 
 	defer func() { err = errors.Join(err, raw.Close()) }()
 	plain := raw
 	rebuilt, _ := raw.(*rebuiltTar)
-	if _, isTar := raw.(*written); !isTar && rebuilt == nil {
+	if _, isTar := raw.(*bufferedPipe); !isTar && rebuilt == nil {
 		if plain, err = Decompress(raw); err != nil {
 			return err
 		}
@@ -290,17 +290,17 @@ func (i *Image) oneLayer(ctx context.Context, l layer, add addLayer, b *budget) 
 	}
 	bounded := &boundedReader{plain, b.bytes + int64(b.entries)*1024 + headerBytes}
 	sum := sha256.New()
-	hashed := beside(bounded, sum)
+	hashed := newHashingReader(bounded, sum)
 	defer hashed.Close()
 	if err := add(ctx, &layerReader{r: hashed, rebuilt: rebuilt}, i.layered, b); err != nil {
 		return err
 	}
 	// What follows the end of the archive belongs to the digest too.
 	if _, err := io.Copy(io.Discard, contextReader{ctx, hashed}); err != nil {
-		return unreadable(ctx, err)
+		return classifyReadError(ctx, err)
 	}
 	hashed.Close()
-	return checkSum("content of the layer", sum, l.diffID)
+	return verifySum("content of the layer", sum, l.diffID)
 }
 
 func (i *Image) openLayer(ctx context.Context, l layer) (io.ReadCloser, error) {
@@ -310,7 +310,7 @@ func (i *Image) openLayer(ctx context.Context, l layer) (io.ReadCloser, error) {
 	return i.blobs.open(l.blob)
 }
 
-func checkSum(what string, sum hash.Hash, want v1.Hash) error {
+func verifySum(what string, sum hash.Hash, want v1.Hash) error {
 	if got := hex.EncodeToString(sum.Sum(nil)); want.Hex != "" && got != want.Hex {
 		return fmt.Errorf("%s: %w: it is sha256:%s, announced was %s", what, ErrDigest, got, want)
 	}

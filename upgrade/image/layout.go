@@ -44,22 +44,22 @@ func openLayout(
 		}
 	}()
 	l := &layout{files: files}
-	raw, err := l.read("index.json", maxSmall)
+	raw, err := l.read("index.json", maxMetadataSize)
 	if errors.Is(err, os.ErrNotExist) {
-		raw, err = l.archive(ctx, name, want)
+		raw, err = l.readDockerArchive(ctx, name, want)
 	} else if err == nil {
 		raw, err = l.pick(ctx, raw, name, want)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if o.keep == nil {
+	if o.importCache == nil {
 		return openBlobs(ctx, l, raw, want, key, o.Progress)
 	}
-	if err := o.keep.put(sha256Of(raw), raw); err != nil {
+	if err := o.importCache.put(hashBytes(raw), raw); err != nil {
 		return nil, err
 	}
-	return openBlobs(ctx, keeper{l, o.keep}, raw, want, key, o.Progress)
+	return openBlobs(ctx, cachingLayout{l, o.importCache}, raw, want, key, o.Progress)
 }
 
 // splitName takes the name of an image off a path, as skopeo has it. A path that exists is one, whatever colons it has.
@@ -74,7 +74,7 @@ func splitName(ref string) (at, name string) {
 
 // layout is an OCI layout or a docker-archive.
 type layout struct {
-	files files
+	files layoutFiles
 	// index is what index.json lists.
 	index []v1.Descriptor
 	// renamed says where blobs lie that are not at blobs/sha256/HEX.
@@ -83,8 +83,8 @@ type layout struct {
 	flat bool
 }
 
-// files are where a layout is.
-type files interface {
+// layoutFiles are where a layout is.
+type layoutFiles interface {
 	open(name string) (io.ReadCloser, int64, error)
 	close() error
 }
@@ -108,50 +108,50 @@ func (l *layout) pick(ctx context.Context, raw []byte, name string, want v1.Plat
 		return nil, fmt.Errorf("read index.json: %w: %w", ErrMalformed, err)
 	}
 	l.index = index.Manifests
-	d, err := theOne(ctx, l, index.Manifests, name, want)
+	d, err := selectOne(ctx, l, index.Manifests, name, want)
 	if err == nil {
-		err = checkDescriptor(d, maxSmall)
+		err = checkDescriptor(d, maxMetadataSize)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if all := forOthers(index.Manifests, d); len(all) > 1 {
+	if all := platformVariants(index.Manifests, d); len(all) > 1 {
 		raw, err = json.Marshal(v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex, Manifests: all})
 	} else {
-		raw, err = l.small(ctx, d)
+		raw, err = l.readMetadata(ctx, d)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return l.withoutAbsent(ctx, raw, want)
+	return l.pruneIndex(ctx, raw, want)
 }
 
-// withoutAbsent leaves out of an index what the layout lacks for other platforms: Docker lists all of them, and saves those
+// pruneIndex leaves out of an index what the layout lacks for other platforms: Docker lists all of them, and saves those
 // that were pulled. A site would look for the others. A signed index stays as it is.
-func (l *layout) withoutAbsent(ctx context.Context, raw []byte, want v1.Platform) ([]byte, error) {
+func (l *layout) pruneIndex(ctx context.Context, raw []byte, want v1.Platform) ([]byte, error) {
 	index, err := v1.ParseIndexManifest(bytes.NewReader(raw))
 	if err != nil {
 		return raw, nil // who reads it next says what it is
 	}
 	all := len(index.Manifests)
 	index.Manifests = slices.DeleteFunc(index.Manifests, func(d v1.Descriptor) bool {
-		return d.MediaType.IsImage() && !isArtifact(d) && d.Platform != nil && !offers(d.Platform.String(), want) && !l.holds(ctx, d)
+		return d.MediaType.IsImage() && !isArtifact(d) && d.Platform != nil && !matchesPlatform(d.Platform.String(), want) && !l.hasImage(ctx, d)
 	})
 	if len(index.Manifests) == all {
 		return raw, nil
 	}
-	if signed, err := l.signatures(ctx, sha256Of(raw)); err != nil || len(signed) > 0 {
+	if signed, err := l.signatures(ctx, hashBytes(raw)); err != nil || len(signed) > 0 {
 		return raw, err
 	}
 	return json.Marshal(index)
 }
 
-// holds tells whether all blobs of an image are there.
-func (l *layout) holds(ctx context.Context, d v1.Descriptor) bool {
-	if checkDescriptor(d, maxSmall) != nil {
+// hasImage tells whether all blobs of an image are there.
+func (l *layout) hasImage(ctx context.Context, d v1.Descriptor) bool {
+	if checkDescriptor(d, maxMetadataSize) != nil {
 		return false
 	}
-	raw, err := l.small(ctx, d)
+	raw, err := l.readMetadata(ctx, d)
 	if err != nil {
 		return false
 	}
@@ -165,11 +165,11 @@ func (l *layout) holds(ctx context.Context, d v1.Descriptor) bool {
 	})
 }
 
-// forOthers returns what a layout has under the name of an image, one entry for each platform. A site with several
+// platformVariants returns what a layout has under the name of an image, one entry for each platform. A site with several
 // processors needs all of them, and `muster image pack` puts no index of its own around them.
-func forOthers(entries []v1.Descriptor, one v1.Descriptor) (all []v1.Descriptor) {
+func platformVariants(entries []v1.Descriptor, one v1.Descriptor) (all []v1.Descriptor) {
 	same := slices.DeleteFunc(slices.Clone(entries), func(d v1.Descriptor) bool {
-		return d.Annotations[refName] != one.Annotations[refName]
+		return d.Annotations[annotationRefName] != one.Annotations[annotationRefName]
 	})
 	found := byPlatform(same)
 	for _, platform := range slices.Sorted(maps.Keys(found)) {
@@ -181,7 +181,7 @@ func forOthers(entries []v1.Descriptor, one v1.Descriptor) (all []v1.Descriptor)
 
 // isSignature knows signatures as `cosign save` (kind) and as copying tools (the tag) write them.
 func isSignature(d v1.Descriptor) bool {
-	tag := d.Annotations[refName]
+	tag := d.Annotations[annotationRefName]
 	return d.Annotations["kind"] == signatureKind || strings.HasPrefix(path.Base(tag), "sha256-") &&
 		strings.HasSuffix(tag, ".sig") || strings.Contains(tag, ":sha256-") && strings.HasSuffix(tag, ".sig")
 }
@@ -190,13 +190,13 @@ func (l *layout) signatures(ctx context.Context, signed v1.Hash) ([][]byte, erro
 	var all [][]byte
 	for _, d := range l.index {
 		if !isSignature(d) ||
-			d.Annotations["kind"] != signatureKind && !strings.HasSuffix(d.Annotations[refName], signatureTag(signed)) {
+			d.Annotations["kind"] != signatureKind && !strings.HasSuffix(d.Annotations[annotationRefName], signatureTag(signed)) {
 			continue
 		}
-		if err := checkDescriptor(d, maxSmall); err != nil {
+		if err := checkDescriptor(d, maxMetadataSize); err != nil {
 			return nil, err
 		}
-		raw, err := l.small(ctx, d)
+		raw, err := l.readMetadata(ctx, d)
 		if err != nil {
 			return nil, err
 		}
@@ -223,7 +223,7 @@ func (l *layout) open(d v1.Descriptor) (io.ReadCloser, error) {
 			return nil, fmt.Errorf("blob %s: %w: its maker does not let it be copied, so it is not in the archive; "+
 				"take the image from its registry (oci:NAME)", d.Digest, ErrNotFound)
 		}
-		return nil, notHeld("blob " + d.Digest.String())
+		return nil, incompleteArchiveError("blob " + d.Digest.String())
 	case err != nil:
 		return nil, err
 	case size < d.Size:
@@ -236,15 +236,15 @@ func (l *layout) open(d v1.Descriptor) (io.ReadCloser, error) {
 	return f, nil
 }
 
-// notHeld is the error for an archive that lacks what its index names. Docker and containerd save images so that were
+// incompleteArchiveError is the error for an archive that lacks what its index names. Docker and containerd save images so that were
 // pulled for another platform, or in part.
-func notHeld(what string) error {
+func incompleteArchiveError(what string) error {
 	return fmt.Errorf("%s: %w: only a part of the image was saved; pull it for the platform of the machines "+
 		"(`docker pull --platform linux/amd64 NAME`) and save it again, or take it from its registry (oci:NAME)",
 		what, ErrNotFound)
 }
 
-func (l *layout) small(_ context.Context, d v1.Descriptor) ([]byte, error) {
+func (l *layout) readMetadata(_ context.Context, d v1.Descriptor) ([]byte, error) {
 	f, err := l.open(d)
 	if err != nil {
 		return nil, err
@@ -254,10 +254,10 @@ func (l *layout) small(_ context.Context, d v1.Descriptor) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return data, checked(d, data)
+	return data, verifyBlob(d, data)
 }
 
-func (l *layout) doubt() bool { return false }
+func (l *layout) invalidate() bool { return false }
 
 // pull verifies: the blobs are at hand.
 func (l *layout) pull(ctx context.Context, all []layer, _ []Tree, progress func(Progress)) error {
@@ -272,11 +272,11 @@ func (l *layout) pull(ctx context.Context, all []layer, _ []Tree, progress func(
 			return err
 		}
 		sum := sha256.New()
-		_, err = io.Copy(sum, aliveReader{contextReader{ctx, f}, func() {}})
+		_, err = io.Copy(sum, progressReader{contextReader{ctx, f}, func() {}})
 		if err = errors.Join(err, f.Close()); err != nil {
 			return fmt.Errorf("read blob %s: %w", d.Digest, err)
 		}
-		if err := checkSum("blob "+d.Digest.String(), sum, d.Digest); err != nil {
+		if err := verifySum("blob "+d.Digest.String(), sum, d.Digest); err != nil {
 			return err
 		}
 		done += d.Size
@@ -296,10 +296,10 @@ type savedImage struct {
 	diffIDs []v1.Hash // of its configuration
 }
 
-// archive reads the older form of `docker save`. It has no manifest: one is made of what is there, with layers as they
+// readDockerArchive reads the older form of `docker save`. It has no manifest: one is made of what is there, with layers as they
 // lie in the archive, so that the same archive is the same image everywhere.
-func (l *layout) archive(ctx context.Context, name string, want v1.Platform) ([]byte, error) {
-	raw, err := l.read("manifest.json", maxSmall)
+func (l *layout) readDockerArchive(ctx context.Context, name string, want v1.Platform) ([]byte, error) {
+	raw, err := l.read("manifest.json", maxMetadataSize)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("%w: neither an OCI layout (index.json) nor a docker-archive (manifest.json); "+
 			"the tar of a root tree is file:PATH", ErrNotFound)
@@ -319,9 +319,9 @@ func (l *layout) archive(ctx context.Context, name string, want v1.Platform) ([]
 	images := map[v1.Hash]savedImage{}
 	var entries []v1.Descriptor // an image once for each of its names
 	for _, saved := range all {
-		config, err := l.read(saved.Config, maxSmall)
+		config, err := l.read(saved.Config, maxMetadataSize)
 		if errors.Is(err, os.ErrNotExist) {
-			return nil, notHeld("image configuration " + sanitize.Truncate(saved.Config))
+			return nil, incompleteArchiveError("image configuration " + sanitize.Truncate(saved.Config))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("image configuration: %w", err)
@@ -330,18 +330,18 @@ func (l *layout) archive(ctx context.Context, name string, want v1.Platform) ([]
 		if err != nil {
 			return nil, fmt.Errorf("read image configuration: %w: %w", ErrMalformed, err)
 		}
-		d := v1.Descriptor{MediaType: types.OCIConfigJSON, Size: int64(len(config)), Digest: sha256Of(config)}
-		d.Platform, saved.diffIDs = platformOf(c), c.RootFS.DiffIDs
+		d := v1.Descriptor{MediaType: types.OCIConfigJSON, Size: int64(len(config)), Digest: hashBytes(config)}
+		d.Platform, saved.diffIDs = configPlatform(c), c.RootFS.DiffIDs
 		l.renamed[d.Digest], images[d.Digest] = saved.Config, saved
 		if len(saved.RepoTags) == 0 {
 			entries = append(entries, d)
 		}
 		for _, tag := range saved.RepoTags {
-			d.Annotations = map[string]string{refName: tag}
+			d.Annotations = map[string]string{annotationRefName: tag}
 			entries = append(entries, d)
 		}
 	}
-	d, err := theOne(ctx, l, entries, name, want)
+	d, err := selectOne(ctx, l, entries, name, want)
 	if err != nil {
 		return nil, err
 	}
@@ -366,7 +366,7 @@ func (l *layout) archive(ctx context.Context, name string, want v1.Platform) ([]
 func (l *layout) savedLayer(name string, diffID v1.Hash) (v1.Descriptor, error) {
 	f, size, err := l.files.open(name)
 	if errors.Is(err, os.ErrNotExist) {
-		return v1.Descriptor{}, notHeld(sanitize.Truncate(name))
+		return v1.Descriptor{}, incompleteArchiveError(sanitize.Truncate(name))
 	}
 	if err != nil {
 		return v1.Descriptor{}, err

@@ -6,22 +6,22 @@ import (
 	"regexp"
 )
 
-// systemLink are the names that lead to folders below /usr in all distributions of today.
-var systemLink = regexp.MustCompile(`^(usr/)?(bin|sbin|lib|lib32|lib64|libx32)$`)
+// systemLinkPattern are the names that lead to folders below /usr in all distributions of today.
+var systemLinkPattern = regexp.MustCompile(`^(usr/)?(bin|sbin|lib|lib32|lib64|libx32)$`)
 
-// overLink is a folder that a layer put where one below it had a link of the system.
-type overLink struct {
+// replacedLink is a folder that a layer put where one below it had a link of the system.
+type replacedLink struct {
 	name, target string
 	layer        int
-	folder       *node
+	dir          *node
 }
 
-// linked refuses a tree in which a folder took the place of a link of the system. Builders that know no files below
+// checkSystemLinks refuses a tree in which a folder took the place of a link of the system. Builders that know no files below
 // theirs write `bin/` before `bin/tool`, and /bin/sh is gone. Containers lose it the same way, so the folder is not
 // merged into what the link leads to: an image would be one thing here, and another one wherever it was tried.
-func (s *survey) linked() error {
-	for _, o := range s.overLinks {
-		if s.lookup(o.name) != o.folder { // a later layer has put the link back
+func (s *treeModel) checkSystemLinks() error {
+	for _, o := range s.replacedLinks {
+		if s.lookup(o.name) != o.dir { // a later layer has put the link back
 			continue
 		}
 		to := path.Join("/", path.Dir(o.name), o.target)

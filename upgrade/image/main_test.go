@@ -23,8 +23,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// quick is timing for tests.
-var quick = timing{stall: 30 * time.Second, backoff: time.Millisecond}
+// testTiming is timing for tests.
+var testTiming = timing{stall: 30 * time.Second, backoff: time.Millisecond}
 
 // file is one entry of a tar under construction.
 type file struct {
@@ -67,7 +67,7 @@ func hardlink(name, to string) file {
 	return file{name: name, kind: tar.TypeLink, link: to}
 }
 
-func zipped(t testing.TB, data []byte) []byte {
+func gzipped(t testing.TB, data []byte) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
@@ -88,24 +88,24 @@ func layoutOf(t testing.TB, platform string, layers ...[]byte) (string, v1.Hash)
 func announcedLayout(t testing.TB, platform string, announced []string, layers ...[]byte) (string, v1.Hash) {
 	t.Helper()
 	out := t.TempDir()
-	d := made{platform: platform, edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
+	d := imageSpec{platform: platform, edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
 		for n, bytes := range announced {
 			m.Layers[n].Annotations = map[string]string{annotationBytes: bytes}
 		}
-	}}.into(t, out, layers...)
+	}}.writeBlobs(t, out, layers...)
 	require.NoError(t, writeLayout(out, d))
 	return out, d.Digest
 }
 
-// made says how an image is made for a test.
-type made struct {
+// imageSpec says how an image is made for a test.
+type imageSpec struct {
 	platform string                             // empty: it names none
 	pack     func(layer []byte) []byte          // nil: gzip
 	edit     func(*v1.Manifest, *v1.ConfigFile) // may be nil
 }
 
-// into puts the blobs of an image into a layout and returns what its index would say.
-func (how made) into(t testing.TB, out string, layers ...[]byte) v1.Descriptor {
+// writeBlobs puts the blobs of an image into a layout and returns what its index would say.
+func (how imageSpec) writeBlobs(t testing.TB, out string, layers ...[]byte) v1.Descriptor {
 	t.Helper()
 	w := blobWriter{filepath.Join(out, "blobs", "sha256")}
 	require.NoError(t, os.MkdirAll(w.dir, 0o755))
@@ -121,7 +121,7 @@ func (how made) into(t testing.TB, out string, layers ...[]byte) v1.Descriptor {
 	for _, l := range layers {
 		b, err := w.create()
 		require.NoError(t, err)
-		packed := zipped(t, l)
+		packed := gzipped(t, l)
 		if how.pack != nil {
 			packed = how.pack(l)
 		}
@@ -130,26 +130,26 @@ func (how made) into(t testing.TB, out string, layers ...[]byte) v1.Descriptor {
 		d, err := b.commit(types.OCILayer)
 		require.NoError(t, err)
 		m.Layers = append(m.Layers, d)
-		config.RootFS.DiffIDs = append(config.RootFS.DiffIDs, sha256Of(l))
+		config.RootFS.DiffIDs = append(config.RootFS.DiffIDs, hashBytes(l))
 	}
 	if how.edit != nil {
 		how.edit(&m, &config)
 	}
 	kind := m.Config.MediaType
 	var err error
-	m.Config, err = w.json(types.OCIConfigJSON, config)
+	m.Config, err = w.putJSON(types.OCIConfigJSON, config)
 	require.NoError(t, err)
 	if kind != "" {
 		m.Config.MediaType = kind
 	}
-	d, err := w.json(types.OCIManifestSchema1, m)
+	d, err := w.putJSON(types.OCIManifestSchema1, m)
 	require.NoError(t, err)
 	d.Platform = platform
 	return d
 }
 
-// listIn writes the index of a layout.
-func listIn(t testing.TB, out string, entries ...v1.Descriptor) {
+// writeIndex writes the index of a layout.
+func writeIndex(t testing.TB, out string, entries ...v1.Descriptor) {
 	t.Helper()
 	data, err := json.Marshal(v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex, Manifests: entries})
 	require.NoError(t, err)
@@ -172,12 +172,12 @@ func tryOpen(t testing.TB, ref string, o Options) (*Image, error) {
 	if o.Platform == "" {
 		o.Platform = "linux/amd64"
 	}
-	o.times = quick
+	o.timing = testTiming
 	return s.Open(t.Context(), o)
 }
 
-// listing is a tree as text: path, mode and content or target.
-func listing(t testing.TB, root string) map[string]string {
+// listTree is a tree as text: path, mode and content or target.
+func listTree(t testing.TB, root string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	require.NoError(t, filepath.Walk(root, func(path string, st os.FileInfo, err error) error {
@@ -204,8 +204,8 @@ func listing(t testing.TB, root string) map[string]string {
 	return all
 }
 
-// site is a registry in this process; wrap may break it.
-func site(t testing.TB, wrap func(http.Handler) http.Handler) string {
+// startRegistry is a registry in this process; wrap may break it.
+func startRegistry(t testing.TB, wrap func(http.Handler) http.Handler) string {
 	t.Helper()
 	var h http.Handler = fake.New(fake.Logger(log.New(io.Discard, "", 0)))
 	if wrap != nil {

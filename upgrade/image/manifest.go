@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// maxSmall bounds what is read into memory: manifests, configurations, signatures. Registries
+	// maxMetadataSize bounds what is read into memory: manifests, configurations, signatures. Registries
 	// refuse larger manifests.
-	maxSmall = 4 << 20
+	maxMetadataSize = 4 << 20
 	// maxNesting is how many indexes may lie in each other.
 	maxNesting = 3
 
@@ -32,7 +32,7 @@ const (
 	annotationBytes = "io.github.muster-edge.bytes"
 )
 
-func sha256Of(data []byte) v1.Hash {
+func hashBytes(data []byte) v1.Hash {
 	sum := sha256.Sum256(data)
 	return v1.Hash{Algorithm: "sha256", Hex: hex.EncodeToString(sum[:])}
 }
@@ -40,12 +40,12 @@ func sha256Of(data []byte) v1.Hash {
 // openBlobs opens the image whose manifest or index is raw. What it costs to be sure comes first: the platform, then
 // the signature, then the configuration.
 func openBlobs(
-	ctx context.Context, store blobs, raw []byte, want v1.Platform, key crypto.PublicKey, progress func(Progress),
+	ctx context.Context, store blobSource, raw []byte, want v1.Platform, key crypto.PublicKey, progress func(Progress),
 ) (*Image, error) {
 	var chain []v1.Hash // what a signature may be of: the indexes that lead here, and the manifest
 	var platforms map[string]v1.Descriptor
 	for len(chain) < maxNesting {
-		chain = append(chain, sha256Of(raw))
+		chain = append(chain, hashBytes(raw))
 		kind, err := mediaType(raw)
 		if err != nil {
 			return nil, err
@@ -59,7 +59,7 @@ func openBlobs(
 			}
 			i, err := openManifest(ctx, store, raw, want, progress)
 			if err == nil {
-				i.signed, i.key, i.platforms = chain, key, platforms
+				i.signedDigests, i.key, i.platforms = chain, key, platforms
 			}
 			return i, err
 		}
@@ -67,18 +67,18 @@ func openBlobs(
 		if err != nil {
 			return nil, fmt.Errorf("read index: %w: %w", ErrMalformed, err)
 		}
-		found, err := choose(ctx, store, index.Manifests, want)
+		found, err := selectByPlatform(ctx, store, index.Manifests, want)
 		if err != nil {
 			return nil, err
 		}
 		if len(chain) == 1 {
 			platforms = byPlatform(index.Manifests)
 		}
-		d := slices.MinFunc(found, forMostProcessors)
-		if err := checkDescriptor(d, maxSmall); err != nil {
+		d := slices.MinFunc(found, compareVariants)
+		if err := checkDescriptor(d, maxMetadataSize); err != nil {
 			return nil, err
 		}
-		if raw, err = store.small(ctx, d); err != nil {
+		if raw, err = store.readMetadata(ctx, d); err != nil {
 			return nil, err
 		}
 	}
@@ -128,16 +128,16 @@ func isHex(s string) bool {
 }
 
 func openManifest(
-	ctx context.Context, store blobs, raw []byte, want v1.Platform, progress func(Progress),
+	ctx context.Context, store blobSource, raw []byte, want v1.Platform, progress func(Progress),
 ) (*Image, error) {
 	m, err := v1.ParseManifest(bytes.NewReader(raw))
 	if err != nil {
 		return nil, fmt.Errorf("read manifest: %w: %w", ErrMalformed, err)
 	}
-	if err := checkDescriptor(m.Config, maxSmall); err != nil {
+	if err := checkDescriptor(m.Config, maxMetadataSize); err != nil {
 		return nil, err
 	}
-	data, err := store.small(ctx, m.Config)
+	data, err := store.readMetadata(ctx, m.Config)
 	if err != nil {
 		return nil, fmt.Errorf("image configuration: %w", err)
 	}
@@ -151,10 +151,10 @@ func openManifest(
 	}
 	// Where it names none the muster in the image tells it, when a slot is written. The variant stands in the index
 	// alone as often as not.
-	if p := platformOf(config); p != nil {
+	if p := configPlatform(config); p != nil {
 		p.Variant = cmp.Or(p.Variant, want.Variant)
-		if !offers(p.String(), want) {
-			return nil, wrongPlatform(want, []string{p.String()})
+		if !matchesPlatform(p.String(), want) {
+			return nil, platformError(want, []string{p.String()})
 		}
 	}
 	if len(m.Layers) != len(config.RootFS.DiffIDs) {
@@ -162,7 +162,7 @@ func openManifest(
 			ErrMalformed, len(m.Layers), len(config.RootFS.DiffIDs))
 	}
 	i := &Image{blobs: store, layered: true, progress: progress, config: m.Config, identity: Identity{
-		ID: sha256Of(raw).Hex, Version: cleanVersion(config.Config.Labels[labelVersion]), Platform: want.String(),
+		ID: hashBytes(raw).Hex, Version: cleanVersion(config.Config.Labels[labelVersion]), Platform: want.String(),
 	}}
 	var packed, announced int64
 	for n, d := range m.Layers {
@@ -178,19 +178,19 @@ func openManifest(
 				ErrMalformed, n+1)
 		}
 		packed += d.Size
-		announced = plus(announced, d.Annotations[annotationBytes])
+		announced = addAnnouncedSize(announced, d.Annotations[annotationBytes])
 		i.layers = append(i.layers, layer{blob: d, diffID: diffID})
 	}
-	i.bytes, i.limit = packed*usualGrowth, packed*maxGrowth+tarRoom
+	i.bytes, i.limit = packed*typicalGrowth, packed*maxGrowth+tarOverhead
 	if announced > 0 && announced < i.limit {
 		i.bytes, i.limit = announced, announced
-		i.known = i.identity.Version != ""
+		i.measured = i.identity.Version != ""
 	}
 	return i, nil
 }
 
-// plus adds what a layer announces to what those before it do; -1 is for layers of which one announces nothing.
-func plus(sum int64, annotation string) int64 {
+// addAnnouncedSize adds what a layer announces to what those before it do; -1 is for layers of which one announces nothing.
+func addAnnouncedSize(sum int64, annotation string) int64 {
 	bytes, err := strconv.ParseInt(annotation, 10, 64)
 	if sum < 0 || err != nil || bytes < 0 || sum+bytes < sum {
 		return -1
@@ -198,13 +198,13 @@ func plus(sum int64, annotation string) int64 {
 	return sum + bytes
 }
 
-// checked refuses content that is not what its descriptor says.
-func checked(d v1.Descriptor, data []byte) error {
+// verifyBlob refuses content that is not what its descriptor says.
+func verifyBlob(d v1.Descriptor, data []byte) error {
 	if int64(len(data)) < d.Size {
 		return fmt.Errorf("blob %s: %w: %d of %d bytes", d.Digest, ErrTruncated, len(data), d.Size)
 	}
-	if sha256Of(data) != d.Digest || int64(len(data)) != d.Size {
-		return fmt.Errorf("blob %s: %w: %d bytes, %s", d.Digest, ErrDigest, len(data), sha256Of(data))
+	if hashBytes(data) != d.Digest || int64(len(data)) != d.Size {
+		return fmt.Errorf("blob %s: %w: %d bytes, %s", d.Digest, ErrDigest, len(data), hashBytes(data))
 	}
 	return nil
 }

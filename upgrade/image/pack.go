@@ -87,7 +87,7 @@ func pack(ctx context.Context, o PackOptions) (string, error) {
 		labels[labelVersion] = o.Version
 	}
 	maps.Copy(labels, o.Labels)
-	config, err := w.json(types.OCIConfigJSON, v1.ConfigFile{
+	config, err := w.putJSON(types.OCIConfigJSON, v1.ConfigFile{
 		Created: v1.Time{Time: epoch}, OS: platform.OS, Architecture: platform.Architecture, Variant: platform.Variant,
 		Config: v1.Config{Labels: labels}, RootFS: v1.RootFS{Type: "layers", DiffIDs: []v1.Hash{diffID}},
 		History: []v1.History{{Created: v1.Time{Time: epoch}, CreatedBy: "muster image pack"}},
@@ -95,15 +95,15 @@ func pack(ctx context.Context, o PackOptions) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return w.image(ctx, o.Out, o.Tar, epoch, config, []v1.Descriptor{layer}, *platform, o.Version)
+	return w.writeImage(ctx, o.Out, o.Tar, epoch, config, []v1.Descriptor{layer}, *platform, o.Version)
 }
 
-// image writes the manifest of an image whose blobs are there, lists it, and writes the archive if there is to be one.
-func (w blobWriter) image(
+// writeImage writes the manifest of an image whose blobs are there, lists it, and writes the archive if there is to be one.
+func (w blobWriter) writeImage(
 	ctx context.Context, out, archive string, epoch time.Time,
 	config v1.Descriptor, layers []v1.Descriptor, platform v1.Platform, version string,
 ) (string, error) {
-	manifest, err := w.json(types.OCIManifestSchema1, v1.Manifest{
+	manifest, err := w.putJSON(types.OCIManifestSchema1, v1.Manifest{
 		SchemaVersion: 2, MediaType: types.OCIManifestSchema1, Config: config, Layers: layers,
 	})
 	if err != nil {
@@ -111,7 +111,7 @@ func (w blobWriter) image(
 	}
 	manifest.Platform = &platform
 	if version != "" {
-		manifest.Annotations = map[string]string{refName: version}
+		manifest.Annotations = map[string]string{annotationRefName: version}
 	}
 	if err := writeLayout(out, manifest); err != nil {
 		return "", err
@@ -148,7 +148,7 @@ func packLayer(
 	defer b.discard()
 	r, pipe := io.Pipe()
 	done := make(chan error, 1)
-	s := newSurvey(false)
+	s := newTreeModel(false)
 	go func() {
 		err := s.add(ctx, r, true, newBudget(1<<50))
 		if err == nil {
@@ -177,34 +177,34 @@ func newLayout(out string) (blobWriter, error) {
 	return w, os.MkdirAll(w.dir, 0o755)
 }
 
-type newBlob struct {
+type pendingBlob struct {
 	f   *os.File
 	sum hash.Hash
 	n   int64
 	dir string
 }
 
-func (w blobWriter) create() (*newBlob, error) {
+func (w blobWriter) create() (*pendingBlob, error) {
 	f, err := os.CreateTemp(w.dir, ".new-")
 	if err != nil {
 		return nil, err
 	}
-	return &newBlob{f: f, sum: sha256.New(), dir: w.dir}, nil
+	return &pendingBlob{f: f, sum: sha256.New(), dir: w.dir}, nil
 }
 
-func (b *newBlob) Write(p []byte) (int, error) {
+func (b *pendingBlob) Write(p []byte) (int, error) {
 	n, err := b.f.Write(p)
 	b.sum.Write(p[:n])
 	b.n += int64(n)
 	return n, err
 }
 
-func (b *newBlob) discard() {
+func (b *pendingBlob) discard() {
 	_ = b.f.Close()           // a second close after commit
 	_ = os.Remove(b.f.Name()) // gone after commit
 }
 
-func (b *newBlob) commit(kind types.MediaType) (v1.Descriptor, error) {
+func (b *pendingBlob) commit(kind types.MediaType) (v1.Descriptor, error) {
 	d := v1.Descriptor{
 		MediaType: kind, Size: b.n, Digest: v1.Hash{Algorithm: "sha256", Hex: hex.EncodeToString(b.sum.Sum(nil))},
 	}
@@ -214,7 +214,7 @@ func (b *newBlob) commit(kind types.MediaType) (v1.Descriptor, error) {
 	return d, durable.Rename(b.f.Name(), filepath.Join(b.dir, d.Digest.Hex))
 }
 
-func (w blobWriter) json(kind types.MediaType, what any) (v1.Descriptor, error) {
+func (w blobWriter) putJSON(kind types.MediaType, what any) (v1.Descriptor, error) {
 	data, err := json.Marshal(what)
 	if err != nil {
 		return v1.Descriptor{}, err

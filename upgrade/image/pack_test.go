@@ -113,7 +113,7 @@ func requireReadable(t *testing.T, i v1.Image) {
 		require.NoError(t, err)
 		data, err := io.ReadAll(r)
 		require.NoError(t, errors.Join(err, r.Close()))
-		require.Equal(t, config.RootFS.DiffIDs[n], sha256Of(data))
+		require.Equal(t, config.RootFS.DiffIDs[n], hashBytes(data))
 	}
 }
 

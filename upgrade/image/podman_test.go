@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// withPodman runs in a Debian 13, whose /mnt is a folder of this test. $0 is a repository in a registry without TLS.
-const withPodman = `
+// podmanScript runs in a Debian 13, whose /mnt is a folder of this test. $0 is a repository in a registry without TLS.
+const podmanScript = `
 p="podman --log-level error --storage-driver vfs --root /var/tmp/images --runroot /run/images --cgroup-manager cgroupfs"
 rm -rf /var/tmp/images /run/images
 $p pull -q oci:/mnt/packed >/dev/null
@@ -34,31 +34,31 @@ func TestLongPodmanAndSkopeoReadOurImagesAndWeTheirs(t *testing.T) {
 	files := map[string]string{
 		"etc/os-release": "IMAGE_VERSION=v1\n", "usr/bin/k3s": noise(300 << 10), "usr/lib/x": noise(9 << 10),
 	}
-	root, shared := haveTree(t, files), t.TempDir()
+	root, shared := localTree(t, files), t.TempDir()
 	_, err = Pack(t.Context(), PackOptions{Root: root.Dir, Out: filepath.Join(shared, "packed"), Platform: "linux/amd64"})
 	require.NoError(t, err)
-	repository := site(t, nil) + "/os"
+	repository := startRegistry(t, nil) + "/os"
 	out, err := exec.CommandContext(t.Context(), "unshare", "--mount", "sh", "-ec",
 		`mount --rbind "$0" "$0"; mount --bind "$1" "$0/mnt"; mount -t proc proc "$0/proc"; exec chroot "$0" sh -ec "$2" "$3"`,
-		strings.TrimSpace(string(debian)), shared, withPodman, repository).CombinedOutput()
+		strings.TrimSpace(string(debian)), shared, podmanScript, repository).CombinedOutput()
 	require.NoError(t, err, string(out))
 
-	want := listing(t, root.Dir)
-	require.Equal(t, want, listing(t, filepath.Join(shared, "tree")), "as Podman unpacks it")
+	want := listTree(t, root.Dir)
+	require.Equal(t, want, listTree(t, filepath.Join(shared, "tree")), "as Podman unpacks it")
 	for _, name := range []string{"pushed", "saved.tar", "copied"} {
 		to := t.TempDir()
 		require.NoError(t, open(t, "ocifile:"+filepath.Join(shared, name), Options{}).Unpack(t.Context(), to, nil), name)
-		require.Equal(t, want, listing(t, to), name)
+		require.Equal(t, want, listTree(t, to), name)
 	}
 
 	delete(files, "usr/lib/x")
-	have := haveTree(t, files)
+	have := localTree(t, files)
 	for _, by := range []string{"podman", "skopeo"} {
 		i := open(t, "oci:"+repository+":"+by, Options{Insecure: true})
 		i.Reuse(have)
 		to := t.TempDir()
 		require.NoError(t, i.Unpack(t.Context(), to, nil))
 		require.Len(t, i.blobs.(*registry).rebuilt, 1, "what %s has pushed is pulled whole", by)
-		require.Equal(t, want, listing(t, to))
+		require.Equal(t, want, listTree(t, to))
 	}
 }

@@ -14,8 +14,8 @@ import (
 // with flock.ErrHeld while another process pulls into the cache, and a pull that begins meanwhile waits for it. A cache
 // that is not there is empty.
 func Prune(dir string) error {
-	c := &cache{Held: Held{dir}}
-	unlock, err := c.lockAs(flock.Brief)
+	c := &cache{BlobStore: BlobStore{dir}}
+	unlock, err := c.lockWith(flock.Brief)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 
 func TestAPrunedCacheHoldsNothingAndIsFilledAgain(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
-	host := site(t, nil)
+	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
 	dir := t.TempDir()
 	files := func() (n int) {
@@ -50,29 +50,29 @@ func TestAPullLeavesRoomForOthers(t *testing.T) {
 	c, err := openCache(t.TempDir())
 	require.NoError(t, err)
 	const keepFree = 256 << 20
-	c.keepFree = keepFree
-	old, ours := make([]byte, maxSmall+1), []byte("half of it")
-	require.NoError(t, c.put(sha256Of(old), old))
-	wanted := v1.Descriptor{Digest: sha256Of(ours), Size: 1 << 20}
-	keepPart(t, c.dir, wanted, Range{0, 4}, "half")
+	c.minFree = keepFree
+	old, ours := make([]byte, maxMetadataSize+1), []byte("half of it")
+	require.NoError(t, c.put(hashBytes(old), old))
+	wanted := v1.Descriptor{Digest: hashBytes(ours), Size: 1 << 20}
+	storePartial(t, c.dir, wanted, Range{0, 4}, "half")
 
 	free := int64(keepFree + 1<<20 - 4)
 	c.free = func(string) (int64, error) { return free, nil }
-	require.NoError(t, c.makeRoom([]v1.Descriptor{wanted, wanted}))
-	require.FileExists(t, c.path(sha256Of(old)), "there is room for both")
+	require.NoError(t, c.ensureSpace([]v1.Descriptor{wanted, wanted}))
+	require.FileExists(t, c.path(hashBytes(old)), "there is room for both")
 
 	free--
-	err = c.makeRoom([]v1.Descriptor{wanted})
+	err = c.ensureSpace([]v1.Descriptor{wanted})
 	require.ErrorIs(t, err, unix.ENOSPC)
 	require.ErrorContains(t, err, "256 MiB are free; 1 MiB are to be pulled and 256 MiB have to be left")
-	require.NoFileExists(t, c.path(sha256Of(old)))
-	require.FileExists(t, c.partial(wanted.Digest), "what was pulled of this image stays")
+	require.NoFileExists(t, c.path(hashBytes(old)))
+	require.FileExists(t, c.partialPath(wanted.Digest), "what was pulled of this image stays")
 }
 
 func TestAPullThatDoesNotFitSaysHowToUseAnotherFolder(t *testing.T) {
 	c, err := openCache(t.TempDir())
 	require.NoError(t, err)
-	err = c.makeRoom([]v1.Descriptor{{Digest: sha256Of([]byte("large")), Size: 1 << 50}})
+	err = c.ensureSpace([]v1.Descriptor{{Digest: hashBytes([]byte("large")), Size: 1 << 50}})
 	require.ErrorIs(t, err, unix.ENOSPC)
 	require.ErrorContains(t, err, "free, and 1073741824 MiB are needed")
 	require.ErrorContains(t, err, "--cache DIR")

@@ -43,14 +43,14 @@ func (r Rate) limiter() *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(r), int(max(r, minBurst)))
 }
 
-// slowReader reads no faster than its limiter allows.
-type slowReader struct {
+// rateLimitedReader reads no faster than its limiter allows.
+type rateLimitedReader struct {
 	ctx context.Context
 	io.Reader
 	limiter *rate.Limiter
 }
 
-func (s slowReader) Read(p []byte) (int, error) {
+func (s rateLimitedReader) Read(p []byte) (int, error) {
 	if s.limiter == nil {
 		return s.Reader.Read(p)
 	}

@@ -15,7 +15,7 @@ func TestALimitedPullTakesItsTime(t *testing.T) {
 		var rate Rate
 		require.NoError(t, rate.UnmarshalText([]byte("10k")))
 		began := time.Now()
-		read, err := io.ReadAll(slowReader{t.Context(), bytes.NewReader(make([]byte, 100_000)), rate.limiter()})
+		read, err := io.ReadAll(rateLimitedReader{t.Context(), bytes.NewReader(make([]byte, 100_000)), rate.limiter()})
 		require.NoError(t, err)
 		require.Len(t, read, 100_000)
 		require.Equal(t, 9*time.Second, time.Since(began).Round(time.Second), "the first second's bytes come at once")

@@ -20,8 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// haveTree is a tree of this machine that lists its files.
-func haveTree(t testing.TB, files map[string]string) Tree {
+// localTree is a tree of this machine that lists its files.
+func localTree(t testing.TB, files map[string]string) Tree {
 	t.Helper()
 	tree := Tree{t.TempDir(), "sums"}
 	var sums strings.Builder
@@ -45,12 +45,12 @@ func chunkedLayout(t testing.TB, layer []byte, spoil func(blob []byte, annotatio
 		stored = spoil(stored, annotations)
 	}
 	out := t.TempDir()
-	listIn(t, out, made{
+	writeIndex(t, out, imageSpec{
 		platform: "linux/amd64", pack: func([]byte) []byte { return stored },
 		edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
 			m.Layers[0].MediaType, m.Layers[0].Annotations = types.OCILayerZStd, annotations
 		},
-	}.into(t, out, layer))
+	}.writeBlobs(t, out, layer))
 	return out
 }
 
@@ -76,8 +76,8 @@ func (m meteredWriter) Write(p []byte) (int, error) {
 	return m.ResponseWriter.Write(p)
 }
 
-// system is a small one, and a tar of it.
-func system(t testing.TB) (files map[string]string, layer func(map[string]string) []byte) {
+// smallSystem is a small one, and a tar of it.
+func smallSystem(t testing.TB) (files map[string]string, layer func(map[string]string) []byte) {
 	files = map[string]string{"usr/bin/k3s": noise(400 << 10)}
 	for i := range 35 {
 		files[fmt.Sprintf("usr/lib/%02d", i)] = noise(20<<10 + i)
@@ -94,15 +94,15 @@ func system(t testing.TB) (files map[string]string, layer func(map[string]string
 }
 
 func TestOnlyWhatChangedIsPulled(t *testing.T) {
-	files, layer := system(t)
-	tree := haveTree(t, files)
+	files, layer := smallSystem(t)
+	tree := localTree(t, files)
 	next := maps.Clone(files)
 	next["usr/lib/07"] = "another " + files["usr/lib/07"]
 	k3s := files["usr/bin/k3s"]
 	next["usr/bin/k3s"] = k3s[:200<<10] + "a fix" + k3s[200<<10:]
 	layout := chunkedLayout(t, append(layer(next), make([]byte, 5000)...), nil) // some tars are padded
 	var sent atomic.Int64
-	host := site(t, metered(&sent))
+	host := startRegistry(t, metered(&sent))
 	push(t, layout, host, "v2")
 
 	i := open(t, "oci:"+host+"/os:v2", Options{Insecure: true, Cache: t.TempDir()})
@@ -114,20 +114,20 @@ func TestOnlyWhatChangedIsPulled(t *testing.T) {
 	require.NoError(t, i.Unpack(t.Context(), to, nil))
 	require.Equal(t, moved, sent.Load())
 	next["usr/none"] = ""
-	got := listing(t, to)
+	got := listTree(t, to)
 	maps.DeleteFunc(got, func(_, text string) bool { return text == "dir" })
 	require.Equal(t, next, got)
 	requireSums(t, i, to, next)
 }
 
 func TestAFileThatRottedInItsSlotIsPulled(t *testing.T) {
-	files, layer := system(t)
-	tree := haveTree(t, files)
+	files, layer := smallSystem(t)
+	tree := localTree(t, files)
 	require.NoError(t, os.WriteFile(filepath.Join(tree.Dir, "usr/lib/03"), []byte(noise(20<<10+2)+"x"), 0o600))
 	require.NoError(t, os.Remove(filepath.Join(tree.Dir, "usr/lib/04")))
 	require.NoError(t, os.WriteFile(filepath.Join(tree.Dir, "usr/lib/05"), make([]byte, 20<<10+5), 0o600)) // as long as before
 	var sent atomic.Int64
-	host := site(t, metered(&sent))
+	host := startRegistry(t, metered(&sent))
 	push(t, chunkedLayout(t, layer(files), nil), host, "v2")
 	i := open(t, "oci:"+host+"/os:v2", Options{Insecure: true})
 	i.Reuse(tree)
@@ -135,18 +135,18 @@ func TestAFileThatRottedInItsSlotIsPulled(t *testing.T) {
 	require.NoError(t, i.Unpack(t.Context(), to, nil))
 	require.Len(t, i.blobs.(*registry).rebuilt, 1)
 	require.Less(t, sent.Load(), i.layers[0].blob.Size/4)
-	require.Equal(t, files["usr/lib/03"], listing(t, to)["usr/lib/03"])
-	require.Equal(t, files["usr/lib/05"], listing(t, to)["usr/lib/05"])
+	require.Equal(t, files["usr/lib/03"], listTree(t, to)["usr/lib/03"])
+	require.Equal(t, files["usr/lib/05"], listTree(t, to)["usr/lib/05"])
 	requireSums(t, i, to, files)
 }
 
 func TestWhoSendsWrongPiecesIsLeftForTheNext(t *testing.T) {
-	files, layer := system(t)
-	tree := haveTree(t, files)
+	files, layer := smallSystem(t)
+	tree := localTree(t, files)
 	files["usr/lib/07"], files["usr/lib/31"] = noise(9<<10), noise(8<<10)
 	layout := chunkedLayout(t, layer(files), nil)
-	wrong := site(t, breaking(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
-		rec := recorded(next, r)
+	wrong := startRegistry(t, faultyRegistry(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
+		rec := recordResponse(next, r)
 		if rec.Code != http.StatusPartialContent {
 			return false
 		}
@@ -158,25 +158,25 @@ func TestWhoSendsWrongPiecesIsLeftForTheNext(t *testing.T) {
 		return true
 	}))
 	var sent atomic.Int64
-	home := site(t, metered(&sent))
+	home := startRegistry(t, metered(&sent))
 	push(t, layout, wrong, "v2")
 	push(t, layout, home, "v2")
 	i := open(t, "oci:"+home+"/os:v2", Options{Insecure: true, Mirrors: []string{wrong}})
 	i.Reuse(tree)
 	to := t.TempDir()
 	require.NoError(t, i.Unpack(t.Context(), to, nil))
-	require.Equal(t, files["usr/lib/07"], listing(t, to)["usr/lib/07"])
+	require.Equal(t, files["usr/lib/07"], listTree(t, to)["usr/lib/07"])
 	require.Less(t, sent.Load(), i.layers[0].blob.Size/4)
 }
 
-// respun writes table and split anew, after edit.
-func respun(
-	t testing.TB, edit func(*contents, *[]splitEntry),
+// rewriteTOC writes table and split anew, after edit.
+func rewriteTOC(
+	t testing.TB, edit func(*toc, *[]splitEntry),
 ) func(blob []byte, annotations map[string]string) []byte {
 	return func(blob []byte, annotations map[string]string) []byte {
-		at, found := placeOfTable(annotations, int64(len(blob)))
+		at, found := parseTOCPosition(annotations, int64(len(blob)))
 		require.True(t, found)
-		plain, err := Decompress(bytes.NewReader(blob[at.table.From:at.table.To]))
+		plain, err := Decompress(bytes.NewReader(blob[at.toc.From:at.toc.To]))
 		require.NoError(t, err)
 		raw, err := io.ReadAll(plain)
 		require.NoError(t, err)
@@ -185,19 +185,19 @@ func respun(
 			lines = append(lines, e)
 			return nil
 		}))
-		out := bytes.NewBuffer(bytes.Clone(blob[:at.table.From-8]))
-		c := &chunkedWriter{out: placedWriter{out, int64(out.Len())}}
+		out := bytes.NewBuffer(bytes.Clone(blob[:at.toc.From-8]))
+		c := &chunkedWriter{out: offsetWriter{out, int64(out.Len())}}
 		c.splitZ, err = newEncoder(&c.split)
 		require.NoError(t, err)
-		require.NoError(t, json.Unmarshal(raw, &c.table))
-		edit(&c.table, &lines)
+		require.NoError(t, json.Unmarshal(raw, &c.toc))
+		edit(&c.toc, &lines)
 		for _, line := range lines {
-			require.NoError(t, c.line(line))
+			require.NoError(t, c.writeSplitEntry(line))
 		}
 		write := c.finish
-		if c.table.SplitSum == "" { // as older Podmans write it
+		if c.toc.SplitSum == "" { // as older Podmans write it
 			require.NoError(t, c.splitZ.Close())
-			write = c.behind
+			write = c.writeTrailer
 		}
 		changed, err := write()
 		require.NoError(t, err)
@@ -209,10 +209,10 @@ func respun(
 // What others' readers were attacked with (containers/storage and containers/image, by their numbers), and its
 // siblings. A table can waste time: the image is what its configuration says all the same.
 func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
-	files, layer := system(t)
-	tree := haveTree(t, files)
+	files, layer := smallSystem(t)
+	tree := localTree(t, files)
 	files["usr/lib/07"] = noise(9 << 10)
-	fileIn := func(c *contents, name string) *tableFile {
+	fileIn := func(c *toc, name string) *tocEntry {
 		for i := range c.Entries {
 			if c.Entries[i].Name == name {
 				return &c.Entries[i]
@@ -234,75 +234,75 @@ func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
 			}
 		}
 	}
-	for name, spoil := range map[string]func(*contents, *[]splitEntry){
-		"#2014: the split makes a file setuid": func(_ *contents, lines *[]splitEntry) {
+	for name, spoil := range map[string]func(*toc, *[]splitEntry){
+		"#2014: the split makes a file setuid": func(_ *toc, lines *[]splitEntry) {
 			setuid(lines)
 		},
-		"#1888: nobody vouches for the split": func(c *contents, lines *[]splitEntry) { c.SplitSum = ""; setuid(lines) },
-		"container-libs#391: other padding": func(_ *contents, lines *[]splitEntry) {
+		"#1888: nobody vouches for the split": func(c *toc, lines *[]splitEntry) { c.SplitSum = ""; setuid(lines) },
+		"container-libs#391: other padding": func(_ *toc, lines *[]splitEntry) {
 			last := &(*lines)[len(*lines)-1]
 			last.Payload = last.Payload[:512]
 		},
-		"another file of this machine": func(c *contents, _ *[]splitEntry) {
+		"another file of this machine": func(c *toc, _ *[]splitEntry) {
 			a, b := fileIn(c, "usr/lib/00"), fileIn(c, "usr/lib/01")
 			a.Digest, a.Size = b.Digest, b.Size
 		},
-		"overlapping ranges": func(c *contents, _ *[]splitEntry) {
+		"overlapping ranges": func(c *toc, _ *[]splitEntry) {
 			fileIn(c, "usr/lib/08").Offset = fileIn(c, "usr/lib/07").Offset
 		},
-		"a range behind the end": func(c *contents, _ *[]splitEntry) {
+		"a range behind the end": func(c *toc, _ *[]splitEntry) {
 			fileIn(c, "usr/bin/k3s").EndOffset = 1 << 40
 		},
-		"a negative range": func(c *contents, _ *[]splitEntry) {
+		"a negative range": func(c *toc, _ *[]splitEntry) {
 			fileIn(c, "usr/lib/00").Offset = -5
 		},
-		"a file of a terabyte": func(c *contents, _ *[]splitEntry) {
+		"a file of a terabyte": func(c *toc, _ *[]splitEntry) {
 			f := fileIn(c, "usr/lib/07")
 			f.Size = 1 << 40
 		},
-		"a file of less than nothing": func(c *contents, _ *[]splitEntry) {
+		"a file of less than nothing": func(c *toc, _ *[]splitEntry) {
 			fileIn(c, "usr/lib/07").Size = -1
 		},
-		"chunks that are too many for their file": func(c *contents, _ *[]splitEntry) {
+		"chunks that are too many for their file": func(c *toc, _ *[]splitEntry) {
 			fileIn(c, "usr/bin/k3s").ChunkSize++
 		},
-		"chunks of a file that has none": func(c *contents, _ *[]splitEntry) {
+		"chunks of a file that has none": func(c *toc, _ *[]splitEntry) {
 			fileIn(c, "usr/bin/k3s").Type = "dir"
 		},
-		"a hole where none is": func(c *contents, _ *[]splitEntry) {
+		"a hole where none is": func(c *toc, _ *[]splitEntry) {
 			fileIn(c, "usr/lib/07").ChunkType = typeHole
 		},
-		"a file twice in the table": func(c *contents, _ *[]splitEntry) {
+		"a file twice in the table": func(c *toc, _ *[]splitEntry) {
 			fileIn(c, "usr/lib/07").Name = "usr/lib/08"
 		},
-		"a file again and again in the split": func(_ *contents, lines *[]splitEntry) {
+		"a file again and again in the split": func(_ *toc, lines *[]splitEntry) {
 			l := *lines
 			*lines = append(l, l[1], l[1], l[1])
 		},
-		"a version of tomorrow": func(c *contents, _ *[]splitEntry) {
+		"a version of tomorrow": func(c *toc, _ *[]splitEntry) {
 			c.Version = 2
 		},
-		"a table that unpacks to more than makes sense": func(c *contents, _ *[]splitEntry) {
-			c.Entries[0].Linkname = strings.Repeat("x", maxTable)
+		"a table that unpacks to more than makes sense": func(c *toc, _ *[]splitEntry) {
+			c.Entries[0].Linkname = strings.Repeat("x", maxTOCSize)
 		},
-		"a split that unpacks to gigabytes": func(_ *contents, lines *[]splitEntry) {
+		"a split that unpacks to gigabytes": func(_ *toc, lines *[]splitEntry) {
 			for range 30 {
 				*lines = append(*lines, splitEntry{Type: splitBytes, Payload: make([]byte, 2<<20)})
 			}
 		},
-		"a header without end": func(_ *contents, lines *[]splitEntry) {
+		"a header without end": func(_ *toc, lines *[]splitEntry) {
 			(*lines)[0].Payload = make([]byte, maxSplitLine)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			host := site(t, nil)
-			push(t, chunkedLayout(t, layer(files), respun(t, spoil)), host, "v2")
+			host := startRegistry(t, nil)
+			push(t, chunkedLayout(t, layer(files), rewriteTOC(t, spoil)), host, "v2")
 			i := open(t, "oci:"+host+"/os:v2", Options{Insecure: true})
 			i.Reuse(tree)
 			to := t.TempDir()
 			require.NoError(t, i.Unpack(t.Context(), to, nil))
 			require.Empty(t, i.blobs.(*registry).rebuilt, "it was pulled whole")
-			require.Equal(t, files["usr/lib/07"], listing(t, to)["usr/lib/07"])
+			require.Equal(t, files["usr/lib/07"], listTree(t, to)["usr/lib/07"])
 			st, err := os.Stat(filepath.Join(to, "usr/bin/k3s"))
 			require.NoError(t, err)
 			require.Zero(t, st.Mode()&os.ModeSetuid)
@@ -313,8 +313,8 @@ func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
 
 // containers/storage#1627: a layer that claimed another one's digest took its place in the store.
 func TestALayerThatClaimsAnothersDigestIsRefused(t *testing.T) {
-	files, layer := system(t)
-	tree := haveTree(t, files)
+	files, layer := smallSystem(t)
+	tree := localTree(t, files)
 	good := layer(files)
 	files["usr/lib/07"] = "evil"
 	out := chunkedLayout(t, layer(files), nil)
@@ -327,14 +327,14 @@ func TestALayerThatClaimsAnothersDigestIsRefused(t *testing.T) {
 	var m v1.Manifest
 	require.NoError(t, json.Unmarshal(raw, &m))
 	w := blobWriter{filepath.Join(out, "blobs/sha256")}
-	m.Config, err = w.json(types.OCIConfigJSON, v1.ConfigFile{
-		OS: "linux", Architecture: "amd64", RootFS: v1.RootFS{Type: "layers", DiffIDs: []v1.Hash{sha256Of(good)}},
+	m.Config, err = w.putJSON(types.OCIConfigJSON, v1.ConfigFile{
+		OS: "linux", Architecture: "amd64", RootFS: v1.RootFS{Type: "layers", DiffIDs: []v1.Hash{hashBytes(good)}},
 	})
 	require.NoError(t, err)
-	d, err := w.json(types.OCIManifestSchema1, m)
+	d, err := w.putJSON(types.OCIManifestSchema1, m)
 	require.NoError(t, err)
-	listIn(t, out, d)
-	host := site(t, nil)
+	writeIndex(t, out, d)
+	host := startRegistry(t, nil)
 	push(t, out, host, "v2")
 	i := open(t, "oci:"+host+"/os:v2", Options{Insecure: true})
 	i.Reuse(tree)
@@ -346,36 +346,36 @@ func TestAPieceIsUnpackedNoFurtherThanItGoes(t *testing.T) {
 	var bomb bytes.Buffer
 	z, err := newEncoder(&bomb)
 	require.NoError(t, err)
-	_, err = io.CopyN(z, nothing{}, 1<<30)
+	_, err = io.CopyN(z, zeroReader{}, 1<<30)
 	require.NoError(t, errors.Join(err, z.Close()))
-	r, err := newPieceReader(bytes.NewReader(bomb.Bytes()))
+	r, err := newChunkReader(bytes.NewReader(bomb.Bytes()))
 	require.NoError(t, err)
 	defer r.Close()
 	var got bytes.Buffer
-	require.NoError(t, r.copyTo(&got, piece{at: Range{0, int64(bomb.Len())}, size: 10}))
+	require.NoError(t, r.copyTo(&got, blobChunk{at: Range{0, int64(bomb.Len())}, size: 10}))
 	require.Equal(t, 10, got.Len())
 }
 
 // The sample was written by skopeo 1.18 of Debian 13 (`skopeo copy --dest-compress-format zstd:chunked`).
 func TestLayersOfPodmanAreReadAndCutAlike(t *testing.T) {
 	const sample = "testdata/podman"
-	host := site(t, nil)
+	host := startRegistry(t, nil)
 	push(t, sample, host, "v1")
 	i := open(t, "oci:"+host+"/os:v1", Options{Insecure: true})
 	whole := t.TempDir()
 	require.NoError(t, i.Unpack(t.Context(), whole, nil))
-	files := listing(t, whole)
+	files := listTree(t, whole)
 	near := map[string]string{"again": files["again"] + "one more"}
 	for _, name := range []string{"usr/holes", "usr/LICENSE", "etc/os-release"} {
 		near[name] = files[name]
 	}
 
 	i = open(t, "oci:"+host+"/os:v1", Options{Insecure: true})
-	i.Reuse(haveTree(t, near))
+	i.Reuse(localTree(t, near))
 	again := t.TempDir()
 	require.NoError(t, i.Unpack(t.Context(), again, nil))
 	require.Len(t, i.blobs.(*registry).rebuilt, 1)
-	require.Equal(t, files, listing(t, again))
+	require.Equal(t, files, listTree(t, again))
 
 	blob, err := os.ReadFile(filepath.Join(sample, "blobs/sha256", i.layers[0].blob.Digest.Hex))
 	require.NoError(t, err)
@@ -384,16 +384,16 @@ func TestLayersOfPodmanAreReadAndCutAlike(t *testing.T) {
 	var ours bytes.Buffer
 	annotations, _, err := writeChunked(t.Context(), &ours, plain)
 	require.NoError(t, err)
-	read := func(blob []byte, annotations map[string]string) (c contents) {
-		at, found := placeOfTable(annotations, int64(len(blob)))
+	read := func(blob []byte, annotations map[string]string) (c toc) {
+		at, found := parseTOCPosition(annotations, int64(len(blob)))
 		require.True(t, found)
-		plain, err := Decompress(bytes.NewReader(blob[at.table.From:at.table.To]))
+		plain, err := Decompress(bytes.NewReader(blob[at.toc.From:at.toc.To]))
 		require.NoError(t, err)
 		require.NoError(t, json.NewDecoder(plain).Decode(&c))
 		for i := range c.Entries {
 			c.Entries[i].Offset, c.Entries[i].EndOffset = 0, 0
 			if at := c.Entries[i].ModTime; at != nil {
-				c.Entries[i].ModTime = tableTime(*at)
+				c.Entries[i].ModTime = tocTime(*at)
 			}
 		}
 		c.SplitSum = ""
@@ -407,32 +407,32 @@ func FuzzTable(f *testing.F) {
 	annotations, _, err := writeChunked(f.Context(), &blob,
 		bytes.NewReader(tarOf(f, file{name: "x", body: "1"}, file{name: "y", body: noise(200 << 10)})))
 	require.NoError(f, err)
-	at, _ := placeOfTable(annotations, int64(blob.Len()))
-	for _, part := range []Range{at.table, at.split} {
+	at, _ := parseTOCPosition(annotations, int64(blob.Len()))
+	for _, part := range []Range{at.toc, at.split} {
 		plain, err := Decompress(bytes.NewReader(blob.Bytes()[part.From:part.To]))
 		require.NoError(f, err)
 		data, err := io.ReadAll(plain)
 		require.NoError(f, err)
-		f.Add(data, annotations[annotationTable], annotations[annotationSplit])
+		f.Add(data, annotations[annotationTOC], annotations[annotationSplit])
 	}
 	z, err := zstd.NewWriter(nil)
 	require.NoError(f, err)
 	f.Fuzz(func(t *testing.T, data []byte, table, split string) {
 		const size = 1 << 20
-		if at, found := placeOfTable(map[string]string{annotationTable: table, annotationSplit: split}, size); found &&
-			!(ranges{at.table, {at.split.From + 1, at.split.To}}).sane(size) {
+		if at, found := parseTOCPosition(map[string]string{annotationTOC: table, annotationSplit: split}, size); found &&
+			!(ranges{at.toc, {at.split.From + 1, at.split.To}}).isValid(size) {
 			t.Fatalf("%+v does not lie in the blob", at)
 		}
 		packed := z.EncodeAll(data, nil)
 		_ = eachSplit(bytes.NewReader(packed), size, func(splitEntry) error { return nil })
-		files, _, err := readTable(packed, size)
+		files, _, err := parseTOC(packed, size)
 		if err != nil {
 			return
 		}
 		last := int64(0)
 		for _, f := range files {
 			sum := int64(0)
-			for _, p := range f.pieces {
+			for _, p := range f.chunks {
 				if p.at.From < last || p.at.To > size || p.size <= 0 {
 					t.Fatalf("%s: %+v after %d", f.name, p, last)
 				}
@@ -448,7 +448,7 @@ func FuzzTable(f *testing.F) {
 // A machine sees its image up to four times: as the system that runs, and in its slots.
 func TestAFileThatAllTreesHaveIsCutOnce(t *testing.T) {
 	same := map[string]string{"usr/bin/x": "1", "usr/bin/copy": "1"}
-	n := newNear([]Tree{haveTree(t, same), haveTree(t, same), haveTree(t, map[string]string{"usr/bin/x": "2"})})
+	n := newLocalIndex([]Tree{localTree(t, same), localTree(t, same), localTree(t, map[string]string{"usr/bin/x": "2"})})
 	require.Len(t, n.names["usr/bin/x"], 2)
 	require.Len(t, n.files, 2)
 }

@@ -22,11 +22,11 @@ import (
 // has them in one place.
 const RegistriesFile = "/etc/rancher/k3s/registries.yaml"
 
-// maxRegistries bounds that file, in bytes.
-const maxRegistries = 1 << 20
+// maxRegistriesSize bounds that file, in bytes.
+const maxRegistriesSize = 1 << 20
 
-// registries is what the file says, in K3s's form (docs.k3s.io/installation/private-registry).
-type registries struct {
+// registriesConfig is what the file says, in K3s's form (docs.k3s.io/installation/private-registry).
+type registriesConfig struct {
 	path    string
 	Mirrors map[string]struct {
 		Endpoint []string
@@ -48,8 +48,8 @@ type registries struct {
 
 // readRegistries returns what the file says, nothing if there is none, and with an error what of it can be used. Errors
 // do not show its text, which holds passwords.
-func readRegistries(path string) (registries, error) {
-	r := registries{path: path}
+func readRegistries(path string) (registriesConfig, error) {
+	r := registriesConfig{path: path}
 	if path == "" {
 		return r, nil
 	}
@@ -57,8 +57,8 @@ func readRegistries(path string) (registries, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	}
-	if err == nil && info.Size() > maxRegistries {
-		err = fmt.Errorf("%s has more than %d bytes", path, maxRegistries)
+	if err == nil && info.Size() > maxRegistriesSize {
+		err = fmt.Errorf("%s has more than %d bytes", path, maxRegistriesSize)
 	}
 	var text []byte
 	if err == nil {
@@ -68,7 +68,7 @@ func readRegistries(path string) (registries, error) {
 		return r, fmt.Errorf("read registries: %w", err)
 	}
 	if err := yaml.Unmarshal(text, &r); err != nil {
-		return registries{path: path}, fmt.Errorf("read registries: %s is not in K3s's form, with mirrors and configs",
+		return registriesConfig{path: path}, fmt.Errorf("read registries: %s is not in K3s's form, with mirrors and configs",
 			path)
 	}
 	for _, known := range append(slices.Sorted(maps.Keys(r.Mirrors)), slices.Sorted(maps.Keys(r.Configs))...) {
@@ -89,7 +89,7 @@ func registryNames(host string) []string {
 }
 
 // mirrors are the places that the file names before the repository's own, as far as they can be used.
-func (r registries) mirrors(repo name.Repository, insecure bool) ([]*host, error) {
+func (r registriesConfig) mirrors(repo name.Repository, insecure bool) ([]*host, error) {
 	for _, known := range registryNames(repo.RegistryStr()) {
 		m, listed := r.Mirrors[known]
 		if !listed {
@@ -107,21 +107,21 @@ func (r registries) mirrors(repo name.Repository, insecure bool) ([]*host, error
 			}
 		}
 		var hosts []*host
-		var odd error
+		var configErr error
 		for _, endpoint := range m.Endpoint {
 			at, plain, err := splitEndpoint(endpoint)
 			if err != nil {
-				odd = errors.Join(odd, fmt.Errorf("%s: mirrors.%s.endpoint: %w", r.path, known, err))
+				configErr = errors.Join(configErr, fmt.Errorf("%s: mirrors.%s.endpoint: %w", r.path, known, err))
 				continue
 			}
 			h, err := newHost(at+"/"+repository, insecure || plain)
 			if err != nil {
-				odd = errors.Join(odd, fmt.Errorf("%s: mirrors.%s: %w", r.path, known, err))
+				configErr = errors.Join(configErr, fmt.Errorf("%s: mirrors.%s: %w", r.path, known, err))
 				continue
 			}
 			hosts = append(hosts, h)
 		}
-		return hosts, odd
+		return hosts, configErr
 	}
 	return nil, nil
 }
@@ -146,15 +146,15 @@ func splitEndpoint(endpoint string) (at string, plain bool, err error) {
 	return strings.TrimSuffix(u.Host+"/"+prefix, "/"), u.Scheme == "http", nil
 }
 
-// equip gives a host the login and certificates that the file has for it.
-func (r registries) equip(h *host) error {
+// configure gives a host the login and certificates that the file has for it.
+func (r registriesConfig) configure(h *host) error {
 	for _, known := range registryNames(h.repo.RegistryStr()) {
 		c, listed := r.Configs[known]
 		if !listed {
 			continue
 		}
 		if a := c.Auth; a.Username != "" || a.Auth != "" || a.IdentityToken != "" {
-			h.login = authn.FromConfig(authn.AuthConfig{
+			h.credentials = authn.FromConfig(authn.AuthConfig{
 				Username: a.Username, Password: a.Password, Auth: a.Auth, IdentityToken: a.IdentityToken,
 			})
 		}
@@ -164,7 +164,7 @@ func (r registries) equip(h *host) error {
 			if err != nil {
 				return fmt.Errorf("%s: configs.%s.tls.ca_file: %w", r.path, known, err)
 			}
-			if err := h.trust(string(text)); err != nil {
+			if err := h.addRootCAs(string(text)); err != nil {
 				return fmt.Errorf("%s: configs.%s.tls.ca_file: %s %w", r.path, known, c.TLS.CA, err)
 			}
 		}
@@ -180,8 +180,8 @@ func (r registries) equip(h *host) error {
 	return nil
 }
 
-// trust adds certificates (PEM) to those that count at this host.
-func (h *host) trust(certificates string) (err error) {
+// addRootCAs adds certificates (PEM) to those that count at this host.
+func (h *host) addRootCAs(certificates string) (err error) {
 	if h.tls == nil {
 		h.tls = &tls.Config{}
 	}

@@ -12,15 +12,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// companys is a registry with a certificate of its own authority, and the file with that.
-func companys(t *testing.T, login bool) (host, ca string) {
+// privateRegistry is a registry with a certificate of its own authority, and the file with that.
+func privateRegistry(t *testing.T, login bool) (host, ca string) {
 	t.Helper()
 	var registry http.Handler
-	plain := site(t, func(next http.Handler) http.Handler { registry = next; return next })
+	plain := startRegistry(t, func(next http.Handler) http.Handler { registry = next; return next })
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	push(t, layout, plain, "v1")
 	if login {
-		registry = withLogin(registry)
+		registry = withBasicAuth(registry)
 	}
 	s := httptest.NewTLSServer(registry)
 	t.Cleanup(s.Close)
@@ -30,7 +30,7 @@ func companys(t *testing.T, login bool) (host, ca string) {
 	return strings.TrimPrefix(s.URL, "https://"), ca
 }
 
-func withLogin(registry http.Handler) http.Handler {
+func withBasicAuth(registry http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user+password != "opssecret" {
 			w.Header().Set("WWW-Authenticate", `Basic realm="r"`)
@@ -41,7 +41,7 @@ func withLogin(registry http.Handler) http.Handler {
 	})
 }
 
-func registriesWith(t *testing.T, text string) string {
+func writeRegistries(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "registries.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
@@ -49,33 +49,33 @@ func registriesWith(t *testing.T, text string) string {
 }
 
 func TestField14ARegistryOfTheCompanysAuthority(t *testing.T) {
-	host, ca := companys(t, true)
+	host, ca := privateRegistry(t, true)
 	ref := "oci:" + host + "/os:v1"
 	for _, insecure := range []bool{false, true} {
 		_, err := tryOpen(t, ref, Options{Insecure: insecure})
-		require.ErrorIs(t, err, ErrAuthority, "insecure %t", insecure)
+		require.ErrorIs(t, err, ErrUnknownAuthority, "insecure %t", insecure)
 		require.NotErrorIs(t, err, ErrNoTLS)
 	}
 	trusted := "configs:\n  '" + host + "':\n    tls: {ca_file: " + ca + "}\n"
-	_, err := tryOpen(t, ref, Options{Registries: registriesWith(t, trusted)})
+	_, err := tryOpen(t, ref, Options{Registries: writeRegistries(t, trusted)})
 	require.ErrorIs(t, err, ErrDenied)
-	require.NotErrorIs(t, err, ErrAuthority, "now the login is missing")
-	open(t, ref, Options{Registries: registriesWith(t, trusted+"    auth: {username: ops, password: secret}\n")})
+	require.NotErrorIs(t, err, ErrUnknownAuthority, "now the login is missing")
+	open(t, ref, Options{Registries: writeRegistries(t, trusted+"    auth: {username: ops, password: secret}\n")})
 
 	text, err := os.ReadFile(ca)
 	require.NoError(t, err)
-	_, err = tryOpen(t, ref, Options{Authorities: []string{string(text)}})
+	_, err = tryOpen(t, ref, Options{CACerts: []string{string(text)}})
 	require.ErrorIs(t, err, ErrDenied)
-	require.NotErrorIs(t, err, ErrAuthority, "the configuration names it")
+	require.NotErrorIs(t, err, ErrUnknownAuthority, "the configuration names it")
 
 	_, port, _ := strings.Cut(host, ":")
 	_, err = tryOpen(t, "oci:localhost:"+port+"/os:v1", Options{})
 	require.ErrorIs(t, err, ErrCertificate, "it is for another name")
-	require.NotErrorIs(t, err, ErrAuthority)
+	require.NotErrorIs(t, err, ErrUnknownAuthority)
 }
 
 func TestMirrorsAreThoseOfK3s(t *testing.T) {
-	host, ca := companys(t, false)
+	host, ca := privateRegistry(t, false)
 	config := "configs:\n  '" + host + "': {tls: {ca_file: " + ca + "}}\n"
 	for name, c := range map[string]struct{ ref, mirrors string }{
 		"of one registry": {"registry.invalid/os:v1", "registry.invalid: {endpoint: ['https://" + host + "']}"},
@@ -92,25 +92,25 @@ func TestMirrorsAreThoseOfK3s(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			open(t, "oci:"+c.ref, Options{Registries: registriesWith(t, "mirrors:\n  "+c.mirrors+"\n"+config)})
+			open(t, "oci:"+c.ref, Options{Registries: writeRegistries(t, "mirrors:\n  "+c.mirrors+"\n"+config)})
 		})
 	}
-	plain := site(t, nil)
+	plain := startRegistry(t, nil)
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	push(t, layout, plain, "v1")
 	open(t, "oci:"+plain+"/os:v1",
-		Options{Registries: registriesWith(t, "mirrors: {'"+plain+"': {endpoint: ['http://"+plain+"']}}\n")})
+		Options{Registries: writeRegistries(t, "mirrors: {'"+plain+"': {endpoint: ['http://"+plain+"']}}\n")})
 }
 
 // k3s#12326: K3s itself finds no login under "*" for a mirror.
 func TestOneLoginForAllRegistriesBehindOneMirror(t *testing.T) {
 	var registry http.Handler
-	plain := site(t, func(next http.Handler) http.Handler { registry = next; return next })
+	plain := startRegistry(t, func(next http.Handler) http.Handler { registry = next; return next })
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	push(t, layout, plain, "v1")
-	s := httptest.NewServer(withLogin(registry))
+	s := httptest.NewServer(withBasicAuth(registry))
 	t.Cleanup(s.Close)
-	open(t, "oci:registry.invalid/os:v1", Options{Registries: registriesWith(t,
+	open(t, "oci:registry.invalid/os:v1", Options{Registries: writeRegistries(t,
 		"mirrors: {'*': {endpoint: ['"+s.URL+"']}}\nconfigs: {'*': {auth: {username: ops, password: secret}}}\n")})
 }
 
@@ -125,7 +125,7 @@ func TestWhatIsWrongWithTheRegistriesIsNamed(t *testing.T) {
 		"configs: {registry.invalid: {tls: {ca_file: /dev/null}}}":                            "holds no certificate",
 		"configs: {registry.invalid: {tls: {cert_file: /nonexistent}}}":                       "tls.cert_file",
 	} {
-		path := registriesWith(t, text)
+		path := writeRegistries(t, text)
 		_, err := tryOpen(t, "oci:registry.invalid/os:v1", Options{Registries: path})
 		require.ErrorContains(t, err, says, text)
 		require.ErrorContains(t, err, path)

@@ -36,41 +36,41 @@ type timing struct {
 
 const (
 	maxTries = 4 // in a row without progress worth the name
-	// worthTheName is what a broken download must have brought to be tried again as if nothing had happened.
-	worthTheName = 1 << 20
-	// maxComplaint is what is read of an error's text.
-	maxComplaint = 4 << 10
+	// minProgressBytes is what a broken download must have brought to be tried again as if nothing had happened.
+	minProgressBytes = 1 << 20
+	// maxErrorBodySize is what is read of an error's text.
+	maxErrorBodySize = 4 << 10
 )
 
 var defaultTiming = timing{stall: time.Minute, backoff: time.Second}
 
 // registry is one repository, at its mirrors and at home.
 type registry struct {
-	hosts   []*host
-	cache   *cache
-	times   timing
-	limit   *rate.Limiter        // of layers; nil: none
-	near    *near                // what this machine has; nil: nobody said
-	rebuilt map[v1.Hash]*rebuilt // layers that were not pulled whole
-	doubts  int                  // how often those were wrong
-	// signed are the signatures that were asked for: they are needed when an image is opened, and again for what they claim.
-	signed map[v1.Hash][][]byte
+	hosts         []*host
+	cache         *cache
+	timing        timing
+	limiter       *rate.Limiter             // of layers; nil: none
+	local         *localIndex               // what this machine has; nil: nobody said
+	rebuilt       map[v1.Hash]*rebuiltLayer // layers that were not pulled whole
+	invalidations int                       // how often those were wrong
+	// signatureCache are the signatures that were asked for: they are needed when an image is opened, and again for what they claim.
+	signatureCache map[v1.Hash][][]byte
 }
 
 // host is one place where the repository may be, or one blob of it.
 type host struct {
-	repo     name.Repository
-	blobURL  *url.URL // of a layer that its registry may not hand out; nil: everything is in the repository
-	insecure bool
-	login    authn.Authenticator // nil: what this machine's container tools know
-	tls      *tls.Config         // nil: as the system has it
-	client   *http.Client        // after the first request
-	odd      error               // in the machine's file of registries; told when this host fails
-	members  bool                // it stands for the other members of this machine's site
+	repo        name.Repository
+	blobURL     *url.URL // of a layer that its registry may not hand out; nil: everything is in the repository
+	insecure    bool
+	credentials authn.Authenticator // nil: what this machine's container tools know
+	tls         *tls.Config         // nil: as the system has it
+	client      *http.Client        // after the first request
+	configErr   error               // in the machine's file of registries; told when this host fails
+	isPeers     bool                // it stands for the other members of this machine's site
 }
 
 func (h *host) name() string {
-	if h.members {
+	if h.isPeers {
 		return "the other members of the site"
 	}
 	if h.blobURL != nil {
@@ -106,35 +106,35 @@ func resolve(ctx context.Context, ref name.Reference, o Options) (_ v1.Hash, err
 	}
 	defer func() { err = errors.Join(err, r.close()) }()
 	raw, err := r.manifest(ctx, ref.Identifier())
-	return sha256Of(raw), err
+	return hashBytes(raw), err
 }
 
 func newRegistry(ref name.Reference, o Options) (*registry, error) {
 	r := &registry{
-		times: o.times, limit: o.Rate.limiter(), signed: map[v1.Hash][][]byte{}, rebuilt: map[v1.Hash]*rebuilt{},
+		timing: o.timing, limiter: o.Rate.limiter(), signatureCache: map[v1.Hash][][]byte{}, rebuilt: map[v1.Hash]*rebuiltLayer{},
 	}
-	if r.times == (timing{}) {
-		r.times = defaultTiming
+	if r.timing == (timing{}) {
+		r.timing = defaultTiming
 	}
 	var err error
-	if r.hosts, err = hostsOf(ref.Context(), o); err != nil {
+	if r.hosts, err = resolveHosts(ref.Context(), o); err != nil {
 		return nil, err
 	}
 	if r.cache, err = openCache(o.Cache); err != nil {
 		return nil, err
 	}
-	r.cache.keepFree = o.KeepFree
+	r.cache.minFree = o.MinFree
 	return r, nil
 }
 
-// hostsOf are the places to ask for a repository, in that order: members of the site, the mirrors that were asked for,
+// resolveHosts are the places to ask for a repository, in that order: members of the site, the mirrors that were asked for,
 // those of the machine, and home. What is wrong in the machine's file may be about other registries, and K3s lives with
 // it. So it is told only when the last host fails, too.
-func hostsOf(repo name.Repository, o Options) ([]*host, error) {
-	if repo.RegistryStr() == membersHost {
-		return []*host{membersOf(o.Members)}, nil
+func resolveHosts(repo name.Repository, o Options) ([]*host, error) {
+	if repo.RegistryStr() == peersHost {
+		return []*host{newPeersHost(o.PeerSocket)}, nil
 	}
-	known, odd := readRegistries(o.Registries)
+	known, configErr := readRegistries(o.Registries)
 	var hosts []*host
 	for _, mirror := range o.Mirrors {
 		h, err := newHost(mirror+"/"+repo.RepositoryStr(), o.Insecure)
@@ -144,7 +144,7 @@ func hostsOf(repo name.Repository, o Options) ([]*host, error) {
 		hosts = append(hosts, h)
 	}
 	mirrors, err := known.mirrors(repo, o.Insecure)
-	odd = errors.Join(odd, err)
+	configErr = errors.Join(configErr, err)
 	home, err := newHost(repo.Name(), o.Insecure)
 	if err != nil {
 		return nil, err
@@ -155,16 +155,16 @@ func hostsOf(repo name.Repository, o Options) ([]*host, error) {
 		hosts = append(hosts, home)
 	}
 	for _, h := range hosts {
-		odd = errors.Join(odd, known.equip(h))
-		for _, authority := range o.Authorities {
-			if err := h.trust(authority); err != nil {
+		configErr = errors.Join(configErr, known.configure(h))
+		for _, authority := range o.CACerts {
+			if err := h.addRootCAs(authority); err != nil {
 				return nil, err
 			}
 		}
 	}
-	hosts[len(hosts)-1].odd = odd
-	if _, err := os.Stat(o.Members); err == nil { // an agent runs
-		hosts = slices.Insert(hosts, 0, membersOf(o.Members))
+	hosts[len(hosts)-1].configErr = configErr
+	if _, err := os.Stat(o.PeerSocket); err == nil { // an agent runs
+		hosts = slices.Insert(hosts, 0, newPeersHost(o.PeerSocket))
 	}
 	return hosts, nil
 }
@@ -196,7 +196,7 @@ func (r *registry) manifest(ctx context.Context, id string) ([]byte, error) {
 	hex, byDigest := strings.CutPrefix(id, "sha256:")
 	digest := v1.Hash{Algorithm: "sha256", Hex: hex}
 	if byDigest {
-		if raw, err := os.ReadFile(r.cache.path(digest)); err == nil && sha256Of(raw) == digest {
+		if raw, err := os.ReadFile(r.cache.path(digest)); err == nil && hashBytes(raw) == digest {
 			return raw, nil
 		}
 	}
@@ -204,17 +204,17 @@ func (r *registry) manifest(ctx context.Context, id string) ([]byte, error) {
 	if !byDigest {
 		from = r.forTag(id)
 	}
-	raw, err := from.whole(ctx, "manifests", id, maxSmall, func(raw []byte) error {
+	raw, err := from.fetchSmall(ctx, "manifests", id, maxMetadataSize, func(raw []byte) error {
 		switch {
-		case byDigest && sha256Of(raw) != digest:
-			return fmt.Errorf("manifest %s: %w: it is %s", id, ErrDigest, sha256Of(raw))
+		case byDigest && hashBytes(raw) != digest:
+			return fmt.Errorf("manifest %s: %w: it is %s", id, ErrDigest, hashBytes(raw))
 		case !json.Valid(raw):
 			return fmt.Errorf("manifest %s: %w: it is no JSON", id, ErrMalformed)
 		}
 		return nil
 	})
-	signed, is := SignedBy(id)
-	if is && err != nil && len(r.hosts) == 1 && r.hosts[0].members { // this machine may be the one that gives the image to the others
+	signed, is := ParseSignatureTag(id)
+	if is && err != nil && len(r.hosts) == 1 && r.hosts[0].isPeers { // this machine may be the one that gives the image to the others
 		if own, missing := r.cache.Signatures(signed); missing == nil {
 			return own, nil
 		}
@@ -223,22 +223,22 @@ func (r *registry) manifest(ctx context.Context, id string) ([]byte, error) {
 		return nil, err
 	}
 	if is {
-		err = r.cache.keepSignatures(signed, raw)
+		err = r.cache.putSignatures(signed, raw)
 	}
-	return raw, errors.Join(err, r.cache.put(sha256Of(raw), raw))
+	return raw, errors.Join(err, r.cache.put(hashBytes(raw), raw))
 }
 
-// whole fetches something small. A host whose answer does not pass the check is a host that does not have it.
-func (r *registry) whole(
+// fetchSmall fetches something small. A host whose answer does not pass the check is a host that does not have it.
+func (r *registry) fetchSmall(
 	ctx context.Context, kind, id string, limit int64, check func([]byte) error,
 ) (data []byte, err error) {
-	err = r.try(ctx, func(ctx context.Context, h *host, alive func()) (int64, error) {
+	err = r.tryHosts(ctx, func(ctx context.Context, h *host, keepAlive func()) (int64, error) {
 		resp, err := h.get(ctx, kind, id, Range{}, 0)
 		if err != nil {
 			return 0, err
 		}
 		defer resp.Body.Close()
-		if data, err = io.ReadAll(io.LimitReader(aliveReader{resp.Body, alive}, limit+1)); err != nil {
+		if data, err = io.ReadAll(io.LimitReader(progressReader{resp.Body, keepAlive}, limit+1)); err != nil {
 			return 0, err
 		}
 		if int64(len(data)) > limit {
@@ -249,7 +249,7 @@ func (r *registry) whole(
 	return data, err
 }
 
-func (r *registry) small(ctx context.Context, d v1.Descriptor) (data []byte, err error) {
+func (r *registry) readMetadata(ctx context.Context, d v1.Descriptor) (data []byte, err error) {
 	if ok, err := r.cache.has(d); err != nil {
 		return nil, err
 	} else if ok {
@@ -259,7 +259,7 @@ func (r *registry) small(ctx context.Context, d v1.Descriptor) (data []byte, err
 	if d.MediaType.IsImage() || d.MediaType.IsIndex() {
 		kind = "manifests"
 	}
-	data, err = r.whole(ctx, kind, d.Digest.String(), d.Size, func(data []byte) error { return checked(d, data) })
+	data, err = r.fetchSmall(ctx, kind, d.Digest.String(), d.Size, func(data []byte) error { return verifyBlob(d, data) })
 	if err != nil {
 		return nil, err
 	}
@@ -279,12 +279,12 @@ func (r *registry) pull(ctx context.Context, all []layer, trees []Tree, progress
 			missing = append(missing, l.blob)
 		}
 	}
-	if err := r.cache.makeRoom(missing); err != nil {
+	if err := r.cache.ensureSpace(missing); err != nil {
 		return fmt.Errorf("pull: %w", err)
 	}
-	inParts := slices.ContainsFunc(all, func(l layer) bool { _, found := placeOfTable(l.blob.Annotations, l.blob.Size); return found })
-	if r.near == nil && len(trees) > 0 && inParts {
-		r.near = newNear(trees)
+	inParts := slices.ContainsFunc(all, func(l layer) bool { _, found := parseTOCPosition(l.blob.Annotations, l.blob.Size); return found })
+	if r.local == nil && len(trees) > 0 && inParts {
+		r.local = newLocalIndex(trees)
 	}
 	for _, l := range all {
 		if err := r.fetch(ctx, l, func(n int64) { progress(Progress{"pull", done + n, total}) }); err != nil {
@@ -313,7 +313,7 @@ func (r *registry) close() error {
 }
 
 func (r *registry) signatures(ctx context.Context, signed v1.Hash) ([][]byte, error) {
-	if found, asked := r.signed[signed]; asked {
+	if found, asked := r.signatureCache[signed]; asked {
 		return found, nil
 	}
 	raw, err := r.manifest(ctx, signatureTag(signed))
@@ -325,7 +325,7 @@ func (r *registry) signatures(ctx context.Context, signed v1.Hash) ([][]byte, er
 	if err != nil {
 		return nil, err
 	}
-	r.signed[signed] = found
+	r.signatureCache[signed] = found
 	return found, nil
 }
 
@@ -336,56 +336,56 @@ func (r *registry) fetch(ctx context.Context, l layer, progress func(int64)) (er
 	if ok, err := r.cache.has(d); ok || err != nil || r.rebuilt[d.Digest] != nil {
 		return err
 	}
-	p, err := r.cache.begin(d)
+	p, err := r.cache.openPartial(d)
 	if err != nil {
 		return fmt.Errorf("cache blob %s: %w", d.Digest, err)
 	}
 	defer func() {
 		if errors.Is(err, unix.ENOSPC) { // others need the room more
-			err = errors.Join(err, p.restart())
+			err = errors.Join(err, p.reset())
 		}
 		err = errors.Join(err, p.close())
 	}()
-	told := func() { progress(p.held.bytes()) }
-	if at, found := placeOfTable(d.Annotations, d.Size); found && r.near != nil && r.doubts < 2 {
-		err := r.rebuild(ctx, p, l, at, told)
-		if err != nil && !gaveUp(ctx, err) || r.rebuilt[d.Digest] != nil {
+	report := func() { progress(p.received.bytes()) }
+	if at, found := parseTOCPosition(d.Annotations, d.Size); found && r.local != nil && r.invalidations < 2 {
+		err := r.rebuild(ctx, p, l, at, report)
+		if err != nil && !canFallBack(ctx, err) || r.rebuilt[d.Digest] != nil {
 			return err
 		}
 	}
-	return r.receive(ctx, p, ranges{p.whole()}, told, func(Range) error { return p.finish() })
+	return r.receive(ctx, p, ranges{p.fullRange()}, report, func(Range) error { return p.finish() })
 }
 
 // receive receives ranges of a blob, and checks each of them. A host that sends something else is left for the next.
-func (r *registry) receive(ctx context.Context, p *partial, wanted ranges, told func(), check func(Range) error) error {
-	return r.elsewhere(p.d).try(ctx, func(ctx context.Context, h *host, alive func()) (int64, error) {
-		before := p.held.bytes()
-		limit, moved := r.limit, func() { alive(); told() }
-		if h.members { // the limit is for the site's uplink
+func (r *registry) receive(ctx context.Context, p *partialBlob, wanted ranges, report func(), check func(Range) error) error {
+	return r.withLayerURLs(p.d).tryHosts(ctx, func(ctx context.Context, h *host, keepAlive func()) (int64, error) {
+		before := p.received.bytes()
+		limit, moved := r.limiter, func() { keepAlive(); report() }
+		if h.isPeers { // the limit is for the site's uplink
 			limit = nil
 		}
 		for _, at := range wanted {
-			older := !slices.Equal(p.held.missing(at), ranges{at})
+			older := !slices.Equal(p.received.missing(at), ranges{at})
 			err := h.receive(ctx, p, at, limit, moved, check)
 			if errors.Is(err, ErrDigest) && older {
 				// The part from an earlier run or another host may be what is wrong: once more, all of it from here.
 				err = h.receive(ctx, p, at, limit, moved, check)
 			}
 			if err != nil {
-				return p.held.bytes() - before, err
+				return p.received.bytes() - before, err
 			}
 		}
-		return p.held.bytes() - before, nil
+		return p.received.bytes() - before, nil
 	})
 }
 
-// elsewhere is the registry with the places that a layer itself names: most registries do not keep layers that are
+// withLayerURLs is the registry with the places that a layer itself names: most registries do not keep layers that are
 // not to be distributed.
-func (r *registry) elsewhere(d v1.Descriptor) *registry {
-	const most = 4
+func (r *registry) withLayerURLs(d v1.Descriptor) *registry {
+	const limit = 4
 	with := *r
 	with.hosts = slices.Clone(r.hosts)
-	for _, text := range d.URLs[:min(len(d.URLs), most)] {
+	for _, text := range d.URLs[:min(len(d.URLs), limit)] {
 		if u, err := url.Parse(text); err == nil && strings.HasPrefix(u.Scheme, "http") {
 			with.hosts = append(with.hosts, &host{blobURL: u, insecure: r.hosts[len(r.hosts)-1].insecure})
 		}
@@ -395,42 +395,42 @@ func (r *registry) elsewhere(d v1.Descriptor) *registry {
 
 // receive receives what is missing of a range of a blob. What does not pass the check is forgotten.
 func (h *host) receive(
-	ctx context.Context, p *partial, wanted Range, limit *rate.Limiter, alive func(), check func(Range) error,
+	ctx context.Context, p *partialBlob, wanted Range, limit *rate.Limiter, keepAlive func(), check func(Range) error,
 ) error {
-	for _, missing := range p.held.missing(wanted) {
-		if p.held.cover(missing) { // asked for a range before this one, the host sent all of the blob
+	for _, missing := range p.received.missing(wanted) {
+		if p.received.covers(missing) { // asked for a range before this one, the host sent all of the blob
 			continue
 		}
-		if err := h.download(ctx, p, missing, limit, alive); err != nil {
+		if err := h.download(ctx, p, missing, limit, keepAlive); err != nil {
 			return err
 		}
 	}
 	err := check(wanted)
 	if err != nil && !p.cache.verified[p.d.Digest] {
-		err = errors.Join(err, p.forget(wanted))
+		err = errors.Join(err, p.discard(wanted))
 	}
 	return err
 }
 
 // download asks for a range of a blob.
-func (h *host) download(ctx context.Context, p *partial, wanted Range, limit *rate.Limiter, alive func()) error {
+func (h *host) download(ctx context.Context, p *partialBlob, wanted Range, limit *rate.Limiter, keepAlive func()) error {
 	resp, err := h.get(ctx, "blobs", p.d.Digest.String(), wanted, p.d.Size)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	var body io.Reader = aliveReader{slowReader{ctx, resp.Body, limit}, alive}
+	var body io.Reader = progressReader{rateLimitedReader{ctx, resp.Body, limit}, keepAlive}
 	if resp.StatusCode == http.StatusPartialContent {
 		body = io.LimitReader(body, wanted.To-wanted.From)
 	} else { // it sends all of it
-		if err := p.restart(); err != nil {
+		if err := p.reset(); err != nil {
 			return err
 		}
-		wanted = p.whole()
+		wanted = p.fullRange()
 	}
 	n, err := io.Copy(io.NewOffsetWriter(p, wanted.From), body)
 	if errors.Is(err, ErrDigest) {
-		err = errors.Join(err, p.restart())
+		err = errors.Join(err, p.reset())
 	}
 	if err == nil && n < wanted.To-wanted.From {
 		err = fmt.Errorf("blob %s: %w: %s has %d of %d bytes",
@@ -446,10 +446,10 @@ func (h *host) get(ctx context.Context, kind, id string, wanted Range, size int6
 		path := fmt.Sprintf("/v2/%s/%s/%s", h.repo.RepositoryStr(), kind, id)
 		u = &url.URL{Scheme: h.repo.Scheme(), Host: h.repo.RegistryStr(), Path: path}
 	} else if h.client == nil {
-		h.client = &http.Client{Transport: h.base()}
+		h.client = &http.Client{Transport: h.baseTransport()}
 	}
 	if h.client == nil {
-		rt, err := transport.NewWithContext(ctx, h.repo.Registry, h.auth(), h.base(),
+		rt, err := transport.NewWithContext(ctx, h.repo.Registry, h.auth(), h.baseTransport(),
 			[]string{h.repo.Scope(transport.PullScope)})
 		if err != nil {
 			return nil, err
@@ -496,8 +496,8 @@ func (h *host) get(ctx context.Context, kind, id string, wanted Range, size int6
 
 // auth is what K3s knows about the registry, else this machine's container tools (~/.docker/config.json).
 func (h *host) auth() authn.Authenticator {
-	if h.login != nil {
-		return h.login
+	if h.credentials != nil {
+		return h.credentials
 	}
 	a, err := authn.DefaultKeychain.Resolve(h.repo)
 	if err != nil {
@@ -506,7 +506,7 @@ func (h *host) auth() authn.Authenticator {
 	return a
 }
 
-func (h *host) base() http.RoundTripper {
+func (h *host) baseTransport() http.RoundTripper {
 	base := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: h.tls,
 		DialContext:         (&net.Dialer{Timeout: 20 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
@@ -529,15 +529,15 @@ func (s secureTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	resp, err := s.Transport.RoundTrip(r)
 	if err == nil && resp.StatusCode >= http.StatusBadRequest {
-		resp.Body = complaint(resp.Body)
+		resp.Body = sanitizeErrorBody(resp.Body)
 	}
 	return resp, err
 }
 
-// complaint is what a registry says of why it refuses. Errors quote it.
-func complaint(body io.ReadCloser) io.ReadCloser {
+// sanitizeErrorBody is what a registry says of why it refuses. Errors quote it.
+func sanitizeErrorBody(body io.ReadCloser) io.ReadCloser {
 	defer body.Close()
-	text, _ := io.ReadAll(io.LimitReader(body, maxComplaint)) // the code says it, too
+	text, _ := io.ReadAll(io.LimitReader(body, maxErrorBodySize)) // the code says it, too
 	text = sanitize.JSON([]byte(sanitize.Text(string(text))), sanitize.Line)
 	return io.NopCloser(bytes.NewReader(text))
 }

@@ -23,13 +23,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// breaking is a registry whose answers to GET of a blob go through answer; false leaves the answer to the registry.
-func breaking(
-	answer func(w http.ResponseWriter, r *http.Request, next http.Handler) bool,
+// faultyRegistry is a registry whose answers to GET of a blob go through answer; false leaves the answer to the registry.
+func faultyRegistry(
+	resp func(w http.ResponseWriter, r *http.Request, next http.Handler) bool,
 ) func(http.Handler) http.Handler {
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/sha256:") && answer(w, r, next) {
+			if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/sha256:") && resp(w, r, next) {
 				return
 			}
 			next.ServeHTTP(w, r)
@@ -46,16 +46,16 @@ func noise(n int) string {
 	return b.String()[:n]
 }
 
-// recorded keeps an answer's body back.
-func recorded(next http.Handler, r *http.Request) *httptest.ResponseRecorder {
+// recordResponse keeps an answer's body back.
+func recordResponse(next http.Handler, r *http.Request) *httptest.ResponseRecorder {
 	rec := httptest.NewRecorder()
 	next.ServeHTTP(rec, r)
 	return rec
 }
 
-// cut sends the first n bytes of an answer that announced all of them and breaks the connection.
-func cut(w http.ResponseWriter, r *http.Request, next http.Handler, n int) {
-	rec := recorded(next, r)
+// truncateResponse sends the first n bytes of an answer that announced all of them and breaks the connection.
+func truncateResponse(w http.ResponseWriter, r *http.Request, next http.Handler, n int) {
+	rec := recordResponse(next, r)
 	for k, v := range rec.Header() {
 		w.Header()[k] = v
 	}
@@ -70,7 +70,7 @@ func TestAnImageComesOutOfARegistryAndStaysInTheCache(t *testing.T) {
 		tarOf(t, file{name: "y", body: "2"}))
 	var blobs atomic.Int32
 	var gone atomic.Bool
-	host := site(t, func(next http.Handler) http.Handler {
+	host := startRegistry(t, func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if gone.Load() {
 				panic(http.ErrAbortHandler)
@@ -83,15 +83,15 @@ func TestAnImageComesOutOfARegistryAndStaysInTheCache(t *testing.T) {
 	})
 	push(t, layout, host, "v1")
 	cache := t.TempDir()
-	var told []Progress
+	var report []Progress
 	i := open(t, "oci:"+host+"/os:v1",
-		Options{Insecure: true, Cache: cache, Progress: func(p Progress) { told = append(told, p) }})
+		Options{Insecure: true, Cache: cache, Progress: func(p Progress) { report = append(report, p) }})
 	require.Equal(t, Identity{ID: digest.Hex, Version: "v1.2.3", Platform: "linux/amd64"}, i.Identity())
 	require.EqualValues(t, 1, blobs.Load(), "layers are not pulled to be looked at")
 	require.NoError(t, i.Pull(t.Context()))
-	require.EqualValues(t, 2*block, i.Bytes())
-	require.Equal(t, "read through", told[len(told)-1].Step)
-	last := told[len(told)-2]
+	require.EqualValues(t, 2*blockSize, i.Bytes())
+	require.Equal(t, "read through", report[len(report)-1].Step)
+	last := report[len(report)-2]
 	require.Equal(t, "pull", last.Step)
 	require.Equal(t, last.Total, last.Done)
 
@@ -99,9 +99,9 @@ func TestAnImageComesOutOfARegistryAndStaysInTheCache(t *testing.T) {
 	i = open(t, "oci:"+host+"/os@"+digest.String(), Options{Insecure: true, Cache: cache})
 	to := t.TempDir()
 	require.NoError(t, i.Unpack(t.Context(), to, nil), "what a digest names needs no registry once it was pulled")
-	require.Equal(t, map[string]string{"x": "1", "y": "2"}, listing(t, to))
+	require.Equal(t, map[string]string{"x": "1", "y": "2"}, listTree(t, to))
 	require.EqualValues(t, 3, blobs.Load())
-	require.Empty(t, listing(t, filepath.Join(cache, "partial")))
+	require.Empty(t, listTree(t, filepath.Join(cache, "partial")))
 }
 
 func TestACutPullIsContinued(t *testing.T) {
@@ -110,8 +110,8 @@ func TestACutPullIsContinued(t *testing.T) {
 	var mu sync.Mutex
 	var ranges []string
 	down := true
-	host := site(t, breaking(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
-		rec := recorded(next, r)
+	host := startRegistry(t, faultyRegistry(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
+		rec := recordResponse(next, r)
 		mu.Lock()
 		defer mu.Unlock()
 		if rec.Body.Len() < 1000 { // the configuration
@@ -119,7 +119,7 @@ func TestACutPullIsContinued(t *testing.T) {
 		}
 		ranges = append(ranges, r.Header.Get("Range"))
 		if down {
-			cut(w, r, next, 20<<10)
+			truncateResponse(w, r, next, 20<<10)
 		}
 		return false
 	}))
@@ -139,7 +139,7 @@ func TestACutPullIsContinued(t *testing.T) {
 	down, ranges = false, nil
 	mu.Unlock()
 	require.NoError(t, open(t, "oci:"+host+"/os:v1", o).Unpack(t.Context(), to, nil))
-	require.Equal(t, body, listing(t, to)["x"])
+	require.Equal(t, body, listTree(t, to)["x"])
 	require.Len(t, ranges, 1)
 	require.Regexp(t, `^bytes=81920-`, ranges[0], "the next run goes on where this one ended")
 }
@@ -152,17 +152,17 @@ func TestWhatARegistryDoesWrongHasAName(t *testing.T) {
 		asked  int // how often
 	}{
 		"other content": {func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
-			data := recorded(next, r).Body.Bytes()
+			data := recordResponse(next, r).Body.Bytes()
 			data[len(data)/2] ^= 1
 			_, _ = w.Write(data)
 			return true
 		}, ErrDigest, 1},
 		"more content": {func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
-			_, _ = w.Write(append(recorded(next, r).Body.Bytes(), 'x'))
+			_, _ = w.Write(append(recordResponse(next, r).Body.Bytes(), 'x'))
 			return true
 		}, ErrDigest, 1},
 		"half of it": {func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
-			data := recorded(next, r).Body.Bytes()
+			data := recordResponse(next, r).Body.Bytes()
 			_, _ = w.Write(data[:len(data)/2])
 			return true
 		}, ErrTruncated, 1},
@@ -198,8 +198,8 @@ func TestWhatARegistryDoesWrongHasAName(t *testing.T) {
 			t.Parallel()
 			layout, _ := layoutOf(t, "linux/amd64", layer)
 			var asked atomic.Int32
-			host := site(t, breaking(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
-				if recorded(next, r).Body.Len() < 1000 {
+			host := startRegistry(t, faultyRegistry(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
+				if recordResponse(next, r).Body.Len() < 1000 {
 					return false
 				}
 				asked.Add(1)
@@ -209,18 +209,18 @@ func TestWhatARegistryDoesWrongHasAName(t *testing.T) {
 			cache, to := t.TempDir(), filepath.Join(t.TempDir(), "tree")
 			s, err := Parse("oci:" + host + "/os:v1")
 			require.NoError(t, err)
-			times := quick
+			times := testTiming
 			if name == "silence" {
 				times.stall = 2 * time.Second
 			}
-			i, err := s.Open(t.Context(), Options{Platform: "linux/amd64", Insecure: true, Cache: cache, times: times})
+			i, err := s.Open(t.Context(), Options{Platform: "linux/amd64", Insecure: true, Cache: cache, timing: times})
 			require.NoError(t, err)
 			err = i.Unpack(t.Context(), to, nil)
 			require.ErrorIs(t, err, c.want)
 			require.NotContains(t, err.Error(), "\x1b", "it goes to a terminal")
 			require.EqualValues(t, c.asked, asked.Load())
 			require.NoDirExists(t, to)
-			for name := range listing(t, filepath.Join(cache, "blobs", "sha256")) {
+			for name := range listTree(t, filepath.Join(cache, "blobs", "sha256")) {
 				data, err := os.ReadFile(filepath.Join(cache, "blobs", "sha256", name))
 				require.NoError(t, err)
 				require.Equal(t, name, digestOf(data), "only what was verified is in the cache")
@@ -231,12 +231,12 @@ func TestWhatARegistryDoesWrongHasAName(t *testing.T) {
 
 func TestAPartThatRottedIsPulledAnew(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: noise(50 << 10)}))
-	host := site(t, nil)
+	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
 	o := Options{Insecure: true, Cache: t.TempDir()}
 	i := open(t, "oci:"+host+"/os:v1", o)
 	digest := i.layers[0].blob.Digest.Hex
-	keepPart(t, o.Cache, i.layers[0].blob, Range{0, 21}, "what a power cut left")
+	storePartial(t, o.Cache, i.layers[0].blob, Range{0, 21}, "what a power cut left")
 	require.NoError(t, i.Pull(t.Context()))
 
 	// a whole blob that rotted
@@ -250,12 +250,12 @@ func TestAPartThatRottedIsPulledAnew(t *testing.T) {
 
 func TestMirrorsAreAskedFirstAndMayFail(t *testing.T) {
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: noise(50 << 10)}))
-	home := site(t, nil)
+	home := startRegistry(t, nil)
 	push(t, layout, home, "v1")
 	var served atomic.Int32
-	mirror := site(t, breaking(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
-		if served.Add(1); recorded(next, r).Body.Len() > 1000 {
-			cut(w, r, next, 1000)
+	mirror := startRegistry(t, faultyRegistry(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
+		if served.Add(1); recordResponse(next, r).Body.Len() > 1000 {
+			truncateResponse(w, r, next, 1000)
 		}
 		return false
 	}))
@@ -268,7 +268,7 @@ func TestMirrorsAreAskedFirstAndMayFail(t *testing.T) {
 
 func TestPlainHTTPIsSpokenOnlyWhenAllowed(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
-	host := site(t, nil)
+	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
 	_, err := tryOpen(t, "oci:"+host+"/os:v1", Options{})
 	require.Error(t, err)
@@ -279,8 +279,8 @@ func TestPlainHTTPIsSpokenOnlyWhenAllowed(t *testing.T) {
 func TestPullingEndsWithItsContext(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: noise(50 << 10)}))
 	ctx, cancel := context.WithCancel(t.Context())
-	host := site(t, breaking(func(_ http.ResponseWriter, r *http.Request, next http.Handler) bool {
-		if recorded(next, r).Body.Len() < 1000 {
+	host := startRegistry(t, faultyRegistry(func(_ http.ResponseWriter, r *http.Request, next http.Handler) bool {
+		if recordResponse(next, r).Body.Len() < 1000 {
 			return false
 		}
 		cancel()
@@ -296,7 +296,7 @@ func TestPullingEndsWithItsContext(t *testing.T) {
 
 func TestTwoDoNotPullIntoOneCache(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
-	host := site(t, nil)
+	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
 	o := Options{Insecure: true, Cache: t.TempDir()}
 	i := open(t, "oci:"+host+"/os:v1", o)
@@ -311,7 +311,7 @@ func TestTwoDoNotPullIntoOneCache(t *testing.T) {
 
 func TestAWrongPlatformNamesWhatIsOffered(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/arm64", tarOf(t, file{name: "x", body: "1"}))
-	host := site(t, nil)
+	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
 	for _, ref := range []string{"oci:" + host + "/os:v1", "ocifile:" + layout} {
 		_, err := tryOpen(t, ref, Options{Insecure: true})
@@ -328,14 +328,14 @@ func TestARegistryThatIsOffIsOutOfReachAndDidNotRefuse(t *testing.T) {
 	require.NoError(t, l.Close())
 	s, err := Parse("oci:" + l.Addr().String() + "/os:v1")
 	require.NoError(t, err)
-	_, err = s.Open(t.Context(), Options{Platform: "linux/amd64", Cache: t.TempDir(), times: quick})
+	_, err = s.Open(t.Context(), Options{Platform: "linux/amd64", Cache: t.TempDir(), timing: testTiming})
 	require.ErrorIs(t, err, ErrUnreachable)
 	require.NotErrorIs(t, err, ErrDenied)
 
 	// One that speaks no TLS is another matter.
-	s, err = Parse("oci:" + site(t, nil) + "/os:v1")
+	s, err = Parse("oci:" + startRegistry(t, nil) + "/os:v1")
 	require.NoError(t, err)
-	_, err = s.Open(t.Context(), Options{Platform: "linux/amd64", Cache: t.TempDir(), times: quick})
+	_, err = s.Open(t.Context(), Options{Platform: "linux/amd64", Cache: t.TempDir(), timing: testTiming})
 	require.ErrorIs(t, err, ErrDenied)
 	require.ErrorContains(t, err, "no TLS")
 }
@@ -362,17 +362,17 @@ func TestALayerThatARegistryMayNotKeepComesFromWhereItSays(t *testing.T) {
 	layer := tarOf(t, file{name: "x", body: noise(10 << 10)})
 	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		require.Empty(t, r.Header.Get("Authorization"))
-		_, _ = w.Write(zipped(t, layer))
+		_, _ = w.Write(gzipped(t, layer))
 	}))
 	defer vendor.Close()
 	out := t.TempDir()
-	d := made{platform: "linux/amd64", edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
+	d := imageSpec{platform: "linux/amd64", edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
 		m.Layers[0].MediaType, m.Layers[0].URLs = types.DockerForeignLayer,
 			[]string{"ftp://nowhere/x", vendor.URL + "/layer"}
-	}}.into(t, out, layer)
-	listIn(t, out, d)
-	host := site(t, breaking(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
-		if recorded(next, r).Body.Len() < 1000 {
+	}}.writeBlobs(t, out, layer)
+	writeIndex(t, out, d)
+	host := startRegistry(t, faultyRegistry(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
+		if recordResponse(next, r).Body.Len() < 1000 {
 			return false
 		}
 		w.WriteHeader(http.StatusNotFound)
@@ -381,5 +381,5 @@ func TestALayerThatARegistryMayNotKeepComesFromWhereItSays(t *testing.T) {
 	push(t, out, host, "v1")
 	to := t.TempDir()
 	require.NoError(t, open(t, "oci:"+host+"/os:v1", Options{Insecure: true}).Unpack(t.Context(), to, nil))
-	require.Len(t, listing(t, to), 1)
+	require.Len(t, listTree(t, to), 1)
 }

@@ -18,14 +18,14 @@ import (
 
 var errStalled = errors.New("stalled")
 
-// try asks the hosts in turn until one does it. Who answers that it will not or cannot is not asked again; who does not
+// tryHosts asks the hosts in turn until one does it. Who answers that it will not or cannot is not asked again; who does not
 // answer is, a bounded number of times, unless the last round brought something. do returns how many bytes it got.
-func (r *registry) try(ctx context.Context, do func(ctx context.Context, h *host, alive func()) (int64, error)) error {
+func (r *registry) tryHosts(ctx context.Context, do func(ctx context.Context, h *host, keepAlive func()) (int64, error)) error {
 	hosts := slices.Clone(r.hosts)
-	wait := r.times.backoff
-	var final several // of those that are not asked again
-	for fruitless := 1; ; fruitless++ {
-		var round several
+	wait := r.timing.backoff
+	var final multiError // of those that are not asked again
+	for failures := 1; ; failures++ {
+		var round multiError
 		var again []*host
 		for _, h := range hosts {
 			got, err := r.attempt(ctx, h, do)
@@ -38,16 +38,16 @@ func (r *registry) try(ctx context.Context, do func(ctx context.Context, h *host
 			if errors.As(err, new(*fs.PathError)) { // this machine failed
 				return err // a full disk stays full at the next host
 			}
-			if got >= worthTheName {
-				fruitless, wait = 0, r.times.backoff
+			if got >= minProgressBytes {
+				failures, wait = 0, r.timing.backoff
 			}
 			err, transient := classify(err)
 			err = fmt.Errorf("%s: %w", h.name(), err)
-			if h.odd != nil {
-				err = fmt.Errorf("%w; beside that, %w", err, h.odd)
+			if h.configErr != nil {
+				err = fmt.Errorf("%w; beside that, %w", err, h.configErr)
 			}
 			switch {
-			case h.members && len(r.hosts) > 1: // what the registries say is what people need to know
+			case h.isPeers && len(r.hosts) > 1: // what the registries say is what people need to know
 				if transient {
 					again = append(again, h)
 				}
@@ -57,7 +57,7 @@ func (r *registry) try(ctx context.Context, do func(ctx context.Context, h *host
 				final = append(final, err)
 			}
 		}
-		if hosts = again; len(hosts) == 0 || fruitless >= maxTries {
+		if hosts = again; len(hosts) == 0 || failures >= maxTries {
 			return append(final, round...)
 		}
 		timer := time.NewTimer(wait)
@@ -73,19 +73,19 @@ func (r *registry) try(ctx context.Context, do func(ctx context.Context, h *host
 
 // attempt gives do a context that ends when nothing arrives any more.
 func (r *registry) attempt(
-	ctx context.Context, h *host, do func(ctx context.Context, h *host, alive func()) (int64, error),
+	ctx context.Context, h *host, do func(ctx context.Context, h *host, keepAlive func()) (int64, error),
 ) (int64, error) {
-	whole, stall := ctx, r.times.stall
-	if h.members {
-		stall = membersStall
+	whole, stall := ctx, r.timing.stall
+	if h.isPeers {
+		stall = peerStallTimeout
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timer := time.AfterFunc(stall, func() { cancel(errStalled) })
 	defer timer.Stop()
 	got, err := do(ctx, h, func() { timer.Reset(stall) })
-	if h.members && (errors.Is(err, ErrDigest) || errors.Is(err, ErrTruncated) || errors.Is(err, ErrTooLarge)) {
-		err = h.blame(whole)
+	if h.isPeers && (errors.Is(err, ErrDigest) || errors.Is(err, ErrTruncated) || errors.Is(err, ErrTooLarge)) {
+		err = h.reportBadData(whole)
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errStalled) {
 		err = fmt.Errorf("%w: no byte for %s", ErrUnreachable, stall)
@@ -101,22 +101,22 @@ func classify(err error) (_ error, transient bool) {
 	// nobody who could be trusted.
 	switch {
 	case errors.As(err, &certificate) && errors.As(err, new(x509.UnknownAuthorityError)):
-		return fmt.Errorf("%w: %w: %w", ErrDenied, ErrAuthority, certificate), false
+		return fmt.Errorf("%w: %w: %w", ErrDenied, ErrUnknownAuthority, certificate), false
 	case errors.As(err, &certificate):
 		return fmt.Errorf("%w: %w: %w", ErrDenied, ErrCertificate, certificate), false
 	case errors.As(err, &dial) && dial.Op == "dial":
 		return fmt.Errorf("%w: %w", ErrUnreachable, dial), true
 	}
-	var answer *transport.Error
-	if errors.As(err, &answer) {
-		switch answer.StatusCode {
+	var resp *transport.Error
+	if errors.As(err, &resp) {
+		switch resp.StatusCode {
 		case http.StatusNotFound:
 			return fmt.Errorf("%w: %w", ErrNotFound, err), false
 		case http.StatusUnauthorized, http.StatusForbidden:
 			return fmt.Errorf("%w: %w", ErrDenied, err), false
 		}
-		again := answer.StatusCode >= 500 || answer.StatusCode == http.StatusTooManyRequests ||
-			answer.StatusCode == http.StatusRequestTimeout
+		again := resp.StatusCode >= 500 || resp.StatusCode == http.StatusTooManyRequests ||
+			resp.StatusCode == http.StatusRequestTimeout
 		return fmt.Errorf("%w: %w", ErrUnreachable, err), again
 	}
 	for _, verdict := range []error{ErrDigest, ErrTruncated, ErrTooLarge, ErrMalformed} {
@@ -130,16 +130,16 @@ func classify(err error) (_ error, transient bool) {
 	return fmt.Errorf("%w: %w", ErrUnreachable, err), true
 }
 
-// aliveReader tells of every byte.
-type aliveReader struct {
-	r     io.Reader
-	alive func()
+// progressReader tells of every byte.
+type progressReader struct {
+	r      io.Reader
+	onRead func()
 }
 
-func (a aliveReader) Read(p []byte) (int, error) {
+func (a progressReader) Read(p []byte) (int, error) {
 	n, err := a.r.Read(p)
 	if n > 0 {
-		a.alive()
+		a.onRead()
 	}
 	return n, err
 }

@@ -24,14 +24,14 @@ import (
 // annotations are signatures over them. The newer bundles (referrers of OCI 1.1) and everything keyless, which needs to
 // ask a transparency log, are not read.
 const (
-	claimType       = "application/vnd.dev.cosign.simplesigning.v1+json"
-	claimText       = "cosign container image signature"
-	signatureKey    = "dev.cosignproject.cosign/signature"
-	signatureKind   = "dev.cosignproject.cosign/sigs"
-	maxClaims       = 64 // signatures pile up under one tag
-	maxTold         = 4  // of what is wrong with them
-	minimumRSABits  = 2048
-	publicKeyHeader = "PUBLIC KEY"
+	claimType         = "application/vnd.dev.cosign.simplesigning.v1+json"
+	claimText         = "cosign container image signature"
+	signatureKey      = "dev.cosignproject.cosign/signature"
+	signatureKind     = "dev.cosignproject.cosign/sigs"
+	maxClaims         = 64 // signatures pile up under one tag
+	maxReportedErrors = 4  // of what is wrong with them
+	minimumRSABits    = 2048
+	publicKeyHeader   = "PUBLIC KEY"
 )
 
 func signatureTag(signed v1.Hash) string { return "sha256-" + signed.Hex + ".sig" }
@@ -59,9 +59,9 @@ func parseKey(data []byte) (crypto.PublicKey, error) {
 	return nil, fmt.Errorf("signature key: %w: keys of type %T are not read", ErrSignature, key)
 }
 
-// VerifyText refuses a text that the holder of a key has not signed. key is a public one in PEM, and signature what
+// VerifyBlob refuses a text that the holder of a key has not signed. key is a public one in PEM, and signature what
 // `cosign sign-blob --key` prints. Errors are ErrSignature.
-func VerifyText(key, text []byte, signature string) error {
+func VerifyBlob(key, text []byte, signature string) error {
 	public, err := parseKey(key)
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (i *Image) Claims(ctx context.Context) ([]map[string]string, error) {
 	if i.key == nil {
 		return nil, nil
 	}
-	claims, err := validClaims(ctx, i.blobs, i.signed, i.key, maxClaims)
+	claims, err := validClaims(ctx, i.blobs, i.signedDigests, i.key, maxClaims)
 	if err != nil {
 		return nil, fmt.Errorf("read what is signed: %w", err)
 	}
@@ -100,31 +100,31 @@ func (i *Image) Claims(ctx context.Context) ([]map[string]string, error) {
 		if err := json.Unmarshal(claim, &c); err != nil {
 			return nil, fmt.Errorf("read signed claim: %w: %w", ErrSignature, err)
 		}
-		said := map[string]string{}
+		annotations := map[string]string{}
 		for key, value := range c.Optional {
-			said[key] = fmt.Sprint(value)
+			annotations[key] = fmt.Sprint(value)
 		}
-		all = append(all, said)
+		all = append(all, annotations)
 	}
 	return all, nil
 }
 
 // validClaims returns what the key has signed of one of the digests, as many as are enough. None is an error.
 func validClaims(
-	ctx context.Context, store blobs, chain []v1.Hash, key crypto.PublicKey, enough int,
+	ctx context.Context, store blobSource, chain []v1.Hash, key crypto.PublicKey, limit int,
 ) (claims [][]byte, err error) {
-	var problems several
+	var problems multiError
 	for _, signed := range chain {
 		manifests, err := store.signatures(ctx, signed)
 		if err != nil {
 			return nil, fmt.Errorf("fetch signature of %s: %w", signed, err)
 		}
 		for _, raw := range manifests {
-			valid, err := verifyManifest(ctx, store, raw, signed, key, enough-len(claims))
+			valid, err := verifyManifest(ctx, store, raw, signed, key, limit-len(claims))
 			if err != nil {
 				problems = append(problems, err)
 			}
-			if claims = append(claims, valid...); len(claims) >= enough {
+			if claims = append(claims, valid...); len(claims) >= limit {
 				return claims, nil
 			}
 		}
@@ -139,7 +139,7 @@ func validClaims(
 }
 
 func verifyManifest(
-	ctx context.Context, store blobs, raw []byte, signed v1.Hash, key crypto.PublicKey, enough int,
+	ctx context.Context, store blobSource, raw []byte, signed v1.Hash, key crypto.PublicKey, limit int,
 ) (claims [][]byte, err error) {
 	m, err := v1.ParseManifest(bytes.NewReader(raw))
 	if err != nil {
@@ -148,7 +148,7 @@ func verifyManifest(
 	if len(m.Layers) > maxClaims {
 		return nil, fmt.Errorf("%w: %d signatures, at most %d are read", ErrSignature, len(m.Layers), maxClaims)
 	}
-	var problems several
+	var problems multiError
 	for _, d := range m.Layers {
 		signature, ok := d.Annotations[signatureKey]
 		if string(d.MediaType) != claimType || !ok {
@@ -157,17 +157,17 @@ func verifyManifest(
 		if err := checkDescriptor(d, 64<<10); err != nil {
 			return nil, err
 		}
-		claim, err := store.small(ctx, d)
+		claim, err := store.readMetadata(ctx, d)
 		if err != nil {
 			return nil, fmt.Errorf("fetch signed claim: %w", err)
 		}
 		if err := verifyClaim(claim, signature, signed, key); err != nil {
-			if len(problems) < maxTold {
+			if len(problems) < maxReportedErrors {
 				problems = append(problems, err)
 			}
 			continue
 		}
-		if claims = append(claims, claim); len(claims) >= enough {
+		if claims = append(claims, claim); len(claims) >= limit {
 			break
 		}
 	}

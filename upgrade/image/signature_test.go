@@ -25,15 +25,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func key(t testing.TB, name string) []byte {
+func readKey(t testing.TB, name string) []byte {
 	t.Helper()
 	data, err := os.ReadFile("testdata/cosign/" + name + ".pub")
 	require.NoError(t, err)
 	return data
 }
 
-// copied is a layout that a test may spoil.
-func copied(t testing.TB, layout string) string {
+// copyLayout is a layout that a test may spoil.
+func copyLayout(t testing.TB, layout string) string {
 	t.Helper()
 	to := t.TempDir()
 	require.NoError(t, os.CopyFS(to, os.DirFS(layout)))
@@ -57,10 +57,10 @@ func TestSignaturesOfCosignAreUnderstood(t *testing.T) {
 			if c.layout == "" {
 				layout, _ = layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 			}
-			host := site(t, nil)
+			host := startRegistry(t, nil)
 			push(t, layout, host, "v1")
 			for _, ref := range []string{"ocifile:" + layout, "oci:" + host + "/os:v1"} {
-				i, err := tryOpen(t, ref, Options{Insecure: true, Key: key(t, c.key)})
+				i, err := tryOpen(t, ref, Options{Insecure: true, Key: readKey(t, c.key)})
 				if c.want != nil {
 					require.ErrorIs(t, err, c.want, ref)
 					continue
@@ -75,7 +75,7 @@ func TestSignaturesOfCosignAreUnderstood(t *testing.T) {
 }
 
 func TestASignatureIsForItsImageOnly(t *testing.T) {
-	layout := copied(t, "testdata/cosign/image")
+	layout := copyLayout(t, "testdata/cosign/image")
 	other, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	require.NoError(t, os.CopyFS(layout+"/more", os.DirFS(other)))
 	for _, name := range []string{"blobs/sha256/" + digest.Hex} {
@@ -92,29 +92,29 @@ func TestASignatureIsForItsImageOnly(t *testing.T) {
 	raw, err = json.Marshal(index)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(path, raw, 0o600))
-	_, err = tryOpen(t, "ocifile:"+layout, Options{Key: key(t, "ec")})
+	_, err = tryOpen(t, "ocifile:"+layout, Options{Key: readKey(t, "ec")})
 	require.ErrorIs(t, err, ErrSignature)
 	require.ErrorContains(t, err, "the image is "+digest.String())
 }
 
 func TestASignatureIsFoundByItsTagInALayout(t *testing.T) {
-	layout := copied(t, "testdata/cosign/image")
+	layout := copyLayout(t, "testdata/cosign/image")
 	path := filepath.Join(layout, "index.json")
 	raw, err := os.ReadFile(path)
 	require.NoError(t, err)
 	var index v1.IndexManifest
 	require.NoError(t, json.Unmarshal(raw, &index))
 	index.Manifests[1].Annotations = map[string]string{
-		refName: "registry.example/os:" + signatureTag(index.Manifests[0].Digest),
+		annotationRefName: "registry.example/os:" + signatureTag(index.Manifests[0].Digest),
 	}
 	raw, err = json.Marshal(index)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(path, raw, 0o600))
-	open(t, "ocifile:"+layout, Options{Key: key(t, "ec")})
+	open(t, "ocifile:"+layout, Options{Key: readKey(t, "ec")})
 }
 
 func TestOnlyImagesThatCanBeSignedAreAccepted(t *testing.T) {
-	_, err := tryOpen(t, "dir:"+t.TempDir(), Options{Key: key(t, "ec")})
+	_, err := tryOpen(t, "dir:"+t.TempDir(), Options{Key: readKey(t, "ec")})
 	require.ErrorIs(t, err, ErrUnsigned)
 	for name, text := range map[string]string{
 		"nothing": "", "no PEM": "hello",
@@ -147,12 +147,12 @@ func TestClaimsAreReadStrictly(t *testing.T) {
 	require.NoError(t, err)
 	k, err := parseKey(publicPEM(t, public))
 	require.NoError(t, err)
-	digest := sha256Of([]byte("image"))
+	digest := hashBytes([]byte("image"))
 	good := claimFor(digest)
 	sign := func(claim []byte) string { return base64.StdEncoding.EncodeToString(ed25519.Sign(private, claim)) }
 	require.NoError(t, verifyClaim(good, sign(good), digest, k))
 	for name, claim := range map[string][]byte{
-		"another image": claimFor(sha256Of([]byte("other"))), "no JSON": []byte("{"), "empty": {},
+		"another image": claimFor(hashBytes([]byte("other"))), "no JSON": []byte("{"), "empty": {},
 		"another type": bytes.Replace(good, []byte("cosign"), []byte("atomic"), 1),
 	} {
 		require.ErrorIs(t, verifyClaim(claim, sign(claim), digest, k), ErrSignature, name)
@@ -165,7 +165,7 @@ func TestClaimsAreReadStrictly(t *testing.T) {
 func FuzzSignature(f *testing.F) {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(f, err)
-	digest := sha256Of([]byte("image"))
+	digest := hashBytes([]byte("image"))
 	f.Add(claimFor(digest))
 	f.Add([]byte(`{"critical":null}`))
 	f.Fuzz(func(t *testing.T, claim []byte) {
@@ -185,7 +185,7 @@ func TestWhatIsSignedWithAnImageIsRead(t *testing.T) {
 	require.NoError(t, err)
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	asked := 0 // for the signatures
-	host := site(t, func(registry http.Handler) http.Handler {
+	host := startRegistry(t, func(registry http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, signatureTag(digest)) {
 				asked++
@@ -230,21 +230,21 @@ func TestATextIsTakenFromTheHolderOfTheKeyAlone(t *testing.T) {
 		return text
 	}
 	text, signature := read("site.yaml"), string(read("site.yaml.sig"))
-	require.NoError(t, VerifyText(key(t, "site"), text, signature))
-	require.NoError(t, VerifyText(key(t, "site"), text, signature+"\n"))
-	for why, c := range map[string]struct {
+	require.NoError(t, VerifyBlob(readKey(t, "site"), text, signature))
+	require.NoError(t, VerifyBlob(readKey(t, "site"), text, signature+"\n"))
+	for reason, c := range map[string]struct {
 		key, text []byte
 		signature string
 	}{
-		"another key":       {key(t, "ec"), text, signature},
-		"of another text":   {key(t, "site"), append(text, '\n'), signature},
-		"nobody has signed": {key(t, "site"), text, " "},
-		"not base64":        {key(t, "site"), text, "?"},
-		"it is a bundle":    {key(t, "site"), text, string(read("site.yaml.bundle"))},
+		"another key":       {readKey(t, "ec"), text, signature},
+		"of another text":   {readKey(t, "site"), append(text, '\n'), signature},
+		"nobody has signed": {readKey(t, "site"), text, " "},
+		"not base64":        {readKey(t, "site"), text, "?"},
+		"it is a bundle":    {readKey(t, "site"), text, string(read("site.yaml.bundle"))},
 		"it is not a PEM":   {text, text, signature},
 	} {
-		err := VerifyText(c.key, c.text, c.signature)
+		err := VerifyBlob(c.key, c.text, c.signature)
 		require.ErrorIs(t, err, ErrSignature)
-		require.ErrorContains(t, err, why)
+		require.ErrorContains(t, err, reason)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-const forms = "use oci:NAME[:TAG][@DIGEST] (in a registry), ocifile:PATH[:NAME] (OCI layout folder or tar, or what docker " +
+const referenceUsage = "use oci:NAME[:TAG][@DIGEST] (in a registry), ocifile:PATH[:NAME] (OCI layout folder or tar, or what docker " +
 	"or podman save writes), dir:PATH (root tree) or file:PATH (tar of a root tree)"
 
 // Source is where an image is.
@@ -32,7 +32,7 @@ func Parse(ref string) (Source, error) {
 	scheme, rest, ok := strings.Cut(ref, ":")
 	s := Source{scheme: scheme, rest: rest}
 	if !ok || rest == "" || strings.ContainsRune(rest, 0) {
-		return Source{}, fmt.Errorf("image %q: %w: %s", sanitize.Truncate(ref), ErrReference, forms)
+		return Source{}, fmt.Errorf("image %q: %w: %s", sanitize.Truncate(ref), ErrReference, referenceUsage)
 	}
 	switch scheme {
 	case "ocifile", "dir", "file":
@@ -45,14 +45,14 @@ func Parse(ref string) (Source, error) {
 		s.remote = remote
 		return s, nil
 	case siteScheme: // nobody types it
-		remote, err := ofSite(rest)
+		remote, err := siteReference(rest)
 		if err != nil {
 			return Source{}, fmt.Errorf("image %q: %w: %w", sanitize.Truncate(ref), ErrReference, err)
 		}
 		s.remote = remote
 		return s, nil
 	}
-	return Source{}, fmt.Errorf("image %q: %w: %s", sanitize.Truncate(ref), ErrReference, forms)
+	return Source{}, fmt.Errorf("image %q: %w: %s", sanitize.Truncate(ref), ErrReference, referenceUsage)
 }
 
 // String returns the reference.
@@ -65,18 +65,18 @@ type Options struct {
 	Mirrors  []string // registries (host[:port][/prefix]) that are asked first, in this order
 	// Registries is a file with mirrors, logins and certificates in K3s's form ([RegistriesFile]); empty: none.
 	Registries string
-	// Authorities are certificates (PEM) to trust beside the system's.
-	Authorities []string
-	Key         []byte         // cosign public key (PEM); when set a valid signature is demanded
-	Cache       string         // folder for verified blobs, kept and continued; empty: a temporary one until Close
-	KeepFree    int64          // bytes that a pull leaves on the disk of Cache, if need be by removing other images from there
-	Rate        Rate           // of all layers that are pulled from registries
-	Progress    func(Progress) // told about pulling
-	// Members is the socket where this machine's agent gives what other members of its site have; empty: nobody is asked.
-	Members string
+	// CACerts are certificates (PEM) to trust beside the system's.
+	CACerts  []string
+	Key      []byte         // cosign public key (PEM); when set a valid signature is demanded
+	Cache    string         // folder for verified blobs, kept and continued; empty: a temporary one until Close
+	MinFree  int64          // bytes that a pull leaves on the disk of Cache, if need be by removing other images from there
+	Rate     Rate           // of all layers that are pulled from registries
+	Progress func(Progress) // told about pulling
+	// PeerSocket is the socket where this machine's agent gives what other members of its site have; empty: nobody is asked.
+	PeerSocket string
 
-	keep  *cache // gets what is read of an OCI layout
-	times timing // for tests
+	importCache *cache // gets what is read of an OCI layout
+	timing      timing // for tests
 }
 
 // DefaultPlatform is Linux on this machine's processor.
@@ -108,7 +108,7 @@ func (s Source) Pin(ctx context.Context, o Options) (Source, error) {
 	}
 	digest, err := resolve(ctx, s.remote, o)
 	if err != nil {
-		return Source{}, fmt.Errorf("look up image %s: %w", s, s.unpushed(err))
+		return Source{}, fmt.Errorf("look up image %s: %w", s, s.wrapNotPushed(err))
 	}
 	return Parse(s.scheme + ":" + s.remote.Context().Name() + "@" + digest.String())
 }
@@ -127,7 +127,7 @@ func (s Source) open(ctx context.Context, o Options) (*Image, error) {
 	switch s.scheme {
 	case "oci", siteScheme:
 		i, err := openRegistry(ctx, s.remote, *platform, key, o)
-		return i, s.unpushed(err)
+		return i, s.wrapNotPushed(err)
 	case "ocifile":
 		return openLayout(ctx, s.rest, *platform, key, o)
 	case "dir", "file":
@@ -136,12 +136,12 @@ func (s Source) open(ctx context.Context, o Options) (*Image, error) {
 		}
 		return openPlain(ctx, s.scheme, s.rest, *platform)
 	}
-	return nil, fmt.Errorf("%w: %s", ErrReference, forms)
+	return nil, fmt.Errorf("%w: %s", ErrReference, referenceUsage)
 }
 
-// unpushed adds ErrNotPushed to a registry's error, where the name may be that of an image which was only built: Podman
+// wrapNotPushed adds ErrNotPushed to a registry's error, where the name may be that of an image which was only built: Podman
 // puts localhost before it, Docker nothing.
-func (s Source) unpushed(err error) error {
+func (s Source) wrapNotPushed(err error) error {
 	refused := errors.Is(err, ErrNotFound) || errors.Is(err, ErrDenied) || errors.Is(err, ErrUnreachable)
 	at := s.remote.Context().RegistryStr()
 	named := strings.HasPrefix(s.rest, "docker.io/") || strings.HasPrefix(s.rest, at+"/")

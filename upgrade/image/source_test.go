@@ -44,8 +44,8 @@ func TestANameOfAnImageThatWasOnlyBuiltSaysSo(t *testing.T) {
 	} {
 		s, err := Parse(ref)
 		require.NoError(t, err)
-		require.Equal(t, built, errors.Is(s.unpushed(refused), ErrNotPushed), ref)
-		require.NoError(t, s.unpushed(nil))
+		require.Equal(t, built, errors.Is(s.wrapNotPushed(refused), ErrNotPushed), ref)
+		require.NoError(t, s.wrapNotPushed(nil))
 	}
 }
 
@@ -64,7 +64,7 @@ func FuzzLayout(f *testing.F) {
 		dir := t.TempDir()
 		require.NoError(t, os.MkdirAll(filepath.Join(dir, "blobs/sha256"), 0o755))
 		put := func(name, text, into string) string {
-			hex := sha256Of([]byte(text)).Hex
+			hex := hashBytes([]byte(text)).Hex
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "blobs/sha256", hex), []byte(text), 0o600))
 			return strings.NewReplacer(name+"_SIZE", strconv.Itoa(len(text)), name, hex).Replace(into)
 		}

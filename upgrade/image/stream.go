@@ -61,23 +61,23 @@ func Decompress(r io.Reader) (io.ReadCloser, error) {
 		return io.NopCloser(b), nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("decompress: %w", damaged(err))
+		return nil, fmt.Errorf("decompress: %w", wrapDecompressError(err))
 	}
-	return damagedReader{out}, nil
+	return decompressReader{out}, nil
 }
 
-// damagedReader marks the errors of a decompressor.
-type damagedReader struct{ io.ReadCloser }
+// decompressReader marks the errors of a decompressor.
+type decompressReader struct{ io.ReadCloser }
 
-func (d damagedReader) Read(p []byte) (int, error) {
+func (d decompressReader) Read(p []byte) (int, error) {
 	n, err := d.ReadCloser.Read(p)
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = damaged(err)
+		err = wrapDecompressError(err)
 	}
 	return n, err
 }
 
-func damaged(err error) error {
+func wrapDecompressError(err error) error {
 	var path *fs.PathError
 	switch {
 	case errors.As(err, &path): // the disk, not the image
@@ -102,17 +102,17 @@ func (b *boundedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// besideReader hashes what is read through it, on another core: hashing takes as long as decompressing does.
-type besideReader struct {
+// hashingReader hashes what is read through it, on another core: hashing takes as long as decompressing does.
+type hashingReader struct {
 	io.Reader
 	pipe *io.PipeWriter
 	done chan struct{}
 }
 
-// beside returns a reader of r that writes all that is read to sum. The sum is complete when it is closed.
-func beside(r io.Reader, sum hash.Hash) *besideReader {
+// newHashingReader returns a reader of r that writes all that is read to sum. The sum is complete when it is closed.
+func newHashingReader(r io.Reader, sum hash.Hash) *hashingReader {
 	out, in := io.Pipe()
-	b := &besideReader{io.TeeReader(r, in), in, make(chan struct{})}
+	b := &hashingReader{io.TeeReader(r, in), in, make(chan struct{})}
 	go func() {
 		defer close(b.done)
 		_, _ = copyAll(sum, out) // neither fails
@@ -120,7 +120,7 @@ func beside(r io.Reader, sum hash.Hash) *besideReader {
 	return b
 }
 
-func (b *besideReader) Close() {
+func (b *hashingReader) Close() {
 	_ = b.pipe.Close() // never fails
 	<-b.done
 }

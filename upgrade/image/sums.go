@@ -22,30 +22,30 @@ type fileState struct {
 // Sums returns the hashes of the tree that Unpack laid out last.
 func (i *Image) Sums() Sums { return i.sums }
 
-// Of returns the hash of the file at path. It returns nil for a file that is not known, or that was changed since.
-func (s Sums) Of(path string) []byte {
+// Lookup returns the hash of the file at path. It returns nil for a file that is not known, or that was changed since.
+func (s Sums) Lookup(path string) []byte {
 	var st unix.Stat_t
 	if len(s) == 0 || unix.Lstat(path, &st) != nil {
 		return nil // the caller gets the error when it reads the file
 	}
-	sum, known := s[stateOf(&st)]
+	sum, known := s[newFileState(&st)]
 	if !known {
 		return nil
 	}
 	return sum[:]
 }
 
-// note keeps the hash of an entry that has just been written, if the entry is a regular file and sum is not nil.
-func (s Sums) note(parent int, base string, sum []byte) error {
+// record keeps the hash of an entry that has just been written, if the entry is a regular file and sum is not nil.
+func (s Sums) record(parent int, base string, sum []byte) error {
 	var st unix.Stat_t
 	if err := unix.Fstatat(parent, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
-	delete(s, stateOf(&st)) // a file that was removed may have had the same inode, size and time
+	delete(s, newFileState(&st)) // a file that was removed may have had the same inode, size and time
 	if st.Mode&unix.S_IFMT == unix.S_IFREG && sum != nil {
-		s[stateOf(&st)] = [sha256.Size]byte(sum)
+		s[newFileState(&st)] = [sha256.Size]byte(sum)
 	}
 	return nil
 }
 
-func stateOf(st *unix.Stat_t) fileState { return fileState{st.Ino, st.Size, st.Mtim} }
+func newFileState(st *unix.Stat_t) fileState { return fileState{st.Ino, st.Size, st.Mtim} }

@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	block    = 4096
-	maxLinks = 40 // as the kernel
+	blockSize = 4096
+	maxLinks  = 40 // as the kernel
 )
 
-// survey is a tree as its layers make it, without its content: it knows what the tree takes and what it is before a
+// treeModel is a tree as its layers make it, without its content: it knows what the tree takes and what it is before a
 // byte is written. It follows the links and whiteouts of the layers, and tells its target what to put where.
-type survey struct {
-	to     target
+type treeModel struct {
+	target target
 	hash   bool // content too, for the identity of a plain tree
 	root   *node
 	layer  int // the number of the one that is added
@@ -33,8 +33,8 @@ type survey struct {
 	// used is what the tree takes so far, in blocks of 4 KiB, a file with many names
 	// once; peak the most that it took on the way: a layer may replace what one below
 	// it brought.
-	used, peak int64
-	overLinks  []overLink
+	used, peak    int64
+	replacedLinks []replacedLink
 }
 
 // target is where a survey lays its tree out. The names that it gets lead through directories alone, never through
@@ -45,24 +45,24 @@ type target interface {
 	remove(name string) error
 }
 
-// nowhere is the target of a survey that only looks.
-type nowhere struct{}
+// discardTarget is the target of a survey that only looks.
+type discardTarget struct{}
 
-func (nowhere) link(string, string) error { return nil }
-func (nowhere) remove(string) error       { return nil }
-func (nowhere) write(_ string, e *entry) error {
+func (discardTarget) link(string, string) error { return nil }
+func (discardTarget) remove(string) error       { return nil }
+func (discardTarget) write(_ string, e *entry) error {
 	_, err := io.Copy(io.Discard, e.content)
 	return err
 }
 
 type node struct {
-	children map[string]child // of a directory
-	up       *node            // the directory that a directory is in, under the name base; nil for the root
-	base     string
-	names    int
-	link     string // where a symbolic link leads
-	size     int64
-	small    []byte // of files that are looked into
+	children  map[string]child // of a directory
+	parent    *node            // the directory that a directory is in, under the name base; nil for the root
+	base      string
+	linkCount int
+	link      string // where a symbolic link leads
+	size      int64
+	head      []byte // of files that are looked into
 
 	// What the file list says of it, only with hash: type, mode, owner and link; hash or device number; attributes.
 	kind, content, attributes string
@@ -75,27 +75,27 @@ type child struct {
 }
 
 func newDirectory(up *node, base string) *node {
-	return &node{children: map[string]child{}, up: up, base: base}
+	return &node{children: map[string]child{}, parent: up, base: base}
 }
 
-func newSurvey(hash bool) *survey {
-	return &survey{to: nowhere{}, hash: hash, root: newDirectory(nil, ""), budget: newBudget(0)}
+func newTreeModel(hash bool) *treeModel {
+	return &treeModel{target: discardTarget{}, hash: hash, root: newDirectory(nil, ""), budget: newBudget(0)}
 }
 
 // add lays one more layer over the tree.
-func (s *survey) add(ctx context.Context, r io.Reader, layered bool, b *budget) error {
+func (s *treeModel) add(ctx context.Context, r io.Reader, layered bool, b *budget) error {
 	s.layer++
 	s.budget = b
 	return eachEntry(ctx, r, layered, b, s.apply)
 }
 
-func (s *survey) apply(e *entry) error {
+func (s *treeModel) apply(e *entry) error {
 	if e.opaque || e.whiteout {
-		return s.hide(e)
+		return s.applyWhiteout(e)
 	}
 	if e.name == "" {
-		s.describe(s.root, e.Header)
-		return s.to.write("", e)
+		s.recordMetadata(s.root, e.Header)
+		return s.target.write("", e)
 	}
 	parent, base, err := s.parent(e.name, true)
 	if err != nil {
@@ -116,14 +116,14 @@ func (s *survey) apply(e *entry) error {
 	case tar.TypeDir:
 		if n = old; n == nil || n.children == nil {
 			n = newDirectory(parent, base)
-			if old != nil && old.link != "" && systemLink.MatchString(name) {
-				s.overLinks = append(s.overLinks, overLink{name, old.link, s.layer, n})
+			if old != nil && old.link != "" && systemLinkPattern.MatchString(name) {
+				s.replacedLinks = append(s.replacedLinks, replacedLink{name, old.link, s.layer, n})
 			}
 		}
 	case tar.TypeSymlink:
 		n.link = e.Linkname
 	}
-	s.describe(n, e.Header)
+	s.recordMetadata(n, e.Header)
 	if err := s.write(n, name, e); err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (s *survey) apply(e *entry) error {
 }
 
 // hardLink gives a file one more name, in the place of old.
-func (s *survey) hardLink(name, existing string, old *node) (*node, error) {
+func (s *treeModel) hardLink(name, existing string, old *node) (*node, error) {
 	dir, base, err := s.parent(existing, false)
 	if err != nil {
 		return nil, err
@@ -143,20 +143,20 @@ func (s *survey) hardLink(name, existing string, old *node) (*node, error) {
 		return nil, fmt.Errorf("%w: hard link to %q, which is not a file", ErrMalformed, sanitize.Truncate(existing))
 	case n == old:
 		return n, nil // perhaps by the same name
-	case old != nil && old.holds(dir):
+	case old != nil && old.contains(dir):
 		return nil, fmt.Errorf("%w: hard link to %q, which goes with the directory in its place",
 			ErrMalformed, sanitize.Truncate(existing))
 	}
 	if existing, err = s.path(dir, base); err != nil {
 		return nil, err
 	}
-	return n, s.to.link(name, existing)
+	return n, s.target.link(name, existing)
 }
 
 // write hands an entry to the target, and keeps as much of a file's content as is asked for.
-func (s *survey) write(n *node, name string, e *entry) error {
+func (s *treeModel) write(n *node, name string, e *entry) error {
 	if e.Typeflag != tar.TypeReg && e.Typeflag != tar.TypeGNUSparse {
-		return s.to.write(name, e)
+		return s.target.write(name, e)
 	}
 	sum, start := sha256.New(), &limitedBuffer{max: 64 << 10}
 	if s.hash {
@@ -165,59 +165,59 @@ func (s *survey) write(n *node, name string, e *entry) error {
 	if base := path.Base(name); base == "os-release" || base == "muster" {
 		e.content = io.TeeReader(e.content, start)
 	}
-	if err := s.to.write(name, e); err != nil {
+	if err := s.target.write(name, e); err != nil {
 		return err
 	}
 	if s.hash {
 		n.content = hex.EncodeToString(sum.Sum(nil))
 	}
-	n.small = start.kept
-	return s.budget.keep(len(n.small))
+	n.head = start.data
+	return s.budget.chargeMemory(len(n.head))
 }
 
 // put gives n a name, in the place of what has it.
-func (s *survey) put(parent *node, base string, n *node) {
+func (s *treeModel) put(parent *node, base string, n *node) {
 	old := parent.children[base].node
 	parent.children[base] = child{n, s.layer}
 	if old == n {
 		return
 	}
 	if old != nil {
-		s.lose(old)
+		s.unlink(old)
 	}
-	if n.names++; n.names == 1 {
-		s.used += n.takes()
+	if n.linkCount++; n.linkCount == 1 {
+		s.used += n.diskUsage()
 		s.peak = max(s.peak, s.used)
 	}
 }
 
-// lose takes a name away.
-func (s *survey) lose(n *node) {
+// unlink takes a name away.
+func (s *treeModel) unlink(n *node) {
 	for _, child := range n.children {
-		s.lose(child.node)
+		s.unlink(child.node)
 	}
-	if n.names--; n.names == 0 {
-		s.used -= n.takes()
+	if n.linkCount--; n.linkCount == 0 {
+		s.used -= n.diskUsage()
 	}
 }
 
-// takes is what a file or directory takes on the disk.
-func (n *node) takes() int64 {
+// diskUsage is what a file or directory takes on the disk.
+func (n *node) diskUsage() int64 {
 	if n.children != nil {
-		return block
+		return blockSize
 	}
-	return (n.size + block - 1) / block * block
+	return (n.size + blockSize - 1) / blockSize * blockSize
 }
 
-// holds says whether dir is n or lies below it.
-func (n *node) holds(dir *node) bool {
+// contains says whether dir is n or lies below it.
+func (n *node) contains(dir *node) bool {
 	for dir != nil && dir != n {
-		dir = dir.up
+		dir = dir.parent
 	}
 	return dir != nil
 }
 
-func (s *survey) hide(e *entry) error {
+func (s *treeModel) applyWhiteout(e *entry) error {
 	if e.opaque {
 		if dir := s.lookup(e.name); dir != nil {
 			return s.removeLowerIn(dir)
@@ -231,7 +231,7 @@ func (s *survey) hide(e *entry) error {
 	return s.removeLower(dir, base)
 }
 
-func (s *survey) removeLowerIn(dir *node) error {
+func (s *treeModel) removeLowerIn(dir *node) error {
 	for base := range dir.children {
 		if err := s.removeLower(dir, base); err != nil {
 			return err
@@ -241,8 +241,8 @@ func (s *survey) removeLowerIn(dir *node) error {
 }
 
 // removeLower removes what lower layers put at base; what this layer put there or below stays.
-func (s *survey) removeLower(dir *node, base string) error {
-	if err := s.budget.step(1); err != nil {
+func (s *treeModel) removeLower(dir *node, base string) error {
+	if err := s.budget.chargeSteps(1); err != nil {
 		return err
 	}
 	n := dir.children[base]
@@ -255,30 +255,30 @@ func (s *survey) removeLower(dir *node, base string) error {
 	if n.layer == s.layer || len(n.children) > 0 {
 		return nil
 	}
-	s.lose(n.node)
+	s.unlink(n.node)
 	delete(dir.children, base)
 	name, err := s.path(dir, base)
 	if err != nil {
 		return err
 	}
-	return s.to.remove(name)
+	return s.target.remove(name)
 }
 
 // path returns the name of what dir has under base. No link is in it.
-func (s *survey) path(dir *node, base string) (string, error) {
+func (s *treeModel) path(dir *node, base string) (string, error) {
 	parts := []string{base}
-	for ; dir.up != nil; dir = dir.up {
+	for ; dir.parent != nil; dir = dir.parent {
 		parts = append(parts, dir.base)
 	}
 	slices.Reverse(parts)
 	name := strings.Join(parts, "/")
-	if len(name) > maxName {
+	if len(name) > maxPathLength {
 		return "", fmt.Errorf("%w: links lead to a name of %d bytes", ErrMalformed, len(name))
 	}
-	return name, s.budget.step(len(parts))
+	return name, s.budget.chargeSteps(len(parts))
 }
 
-func (s *survey) parent(name string, create bool) (*node, string, error) {
+func (s *treeModel) parent(name string, create bool) (*node, string, error) {
 	dir, base := path.Split(name)
 	dir = strings.TrimSuffix(dir, "/")
 	n, err := s.walk(dir)
@@ -295,7 +295,7 @@ func (s *survey) parent(name string, create bool) (*node, string, error) {
 }
 
 // create makes a directory that no entry names, and those that it is in.
-func (s *survey) create(name string) (*node, error) {
+func (s *treeModel) create(name string) (*node, error) {
 	up, base, err := s.parent(name, true)
 	if err != nil {
 		return nil, err
@@ -304,7 +304,7 @@ func (s *survey) create(name string) (*node, error) {
 		return nil, fmt.Errorf("%w: %q is a link to nothing", ErrMalformed, sanitize.Truncate(name))
 	}
 	// It costs as much as one that an entry names, and one name may make thousands.
-	if err := s.budget.take(&tar.Header{Name: name}); err != nil {
+	if err := s.budget.chargeEntry(&tar.Header{Name: name}); err != nil {
 		return nil, err
 	}
 	n := newDirectory(up, base)
@@ -314,12 +314,12 @@ func (s *survey) create(name string) (*node, error) {
 
 // walk resolves name as the kernel does inside of a root: links are followed, ".." ends at the root. It
 // returns nil for what is not there.
-func (s *survey) walk(name string) (*node, error) {
+func (s *treeModel) walk(name string) (*node, error) {
 	here := s.root
 	todo := strings.Split(name, "/")
 	links := 0
 	for len(todo) > 0 {
-		if err := s.budget.step(1); err != nil {
+		if err := s.budget.chargeSteps(1); err != nil {
 			return nil, err
 		}
 		if here.children == nil {
@@ -331,7 +331,7 @@ func (s *survey) walk(name string) (*node, error) {
 		case "", ".":
 			continue
 		case "..":
-			here = cmp.Or(here.up, here)
+			here = cmp.Or(here.parent, here)
 			continue
 		}
 		next := here.children[part].node
@@ -342,7 +342,7 @@ func (s *survey) walk(name string) (*node, error) {
 			here = next
 			continue
 		}
-		if links++; links > maxLinks || len(todo) > maxName {
+		if links++; links > maxLinks || len(todo) > maxPathLength {
 			return nil, fmt.Errorf("%w: %q has too many links", ErrMalformed, sanitize.Truncate(name))
 		}
 		if strings.HasPrefix(next.link, "/") {
@@ -354,7 +354,7 @@ func (s *survey) walk(name string) (*node, error) {
 }
 
 // lookup returns nil for what is not there or cannot be reached.
-func (s *survey) lookup(name string) *node {
+func (s *treeModel) lookup(name string) *node {
 	n, err := s.walk(name)
 	if err != nil {
 		return nil
@@ -362,8 +362,8 @@ func (s *survey) lookup(name string) *node {
 	return n
 }
 
-// describe takes what the file list says of an entry: a header would take ten times the memory.
-func (s *survey) describe(n *node, h *tar.Header) {
+// recordMetadata takes what the file list says of an entry: a header would take ten times the memory.
+func (s *treeModel) recordMetadata(n *node, h *tar.Header) {
 	if !s.hash {
 		return
 	}
@@ -385,7 +385,7 @@ func (s *survey) describe(n *node, h *tar.Header) {
 }
 
 // id is the SHA-256 of the sorted file list (docs/OS.md).
-func (s *survey) id() string {
+func (s *treeModel) id() string {
 	sum := sha256.New()
 	s.each(func(name string, n *node) {
 		kind := n.kind
@@ -412,7 +412,7 @@ func fileType(flag byte) int64 {
 }
 
 // each calls do for everything below the root, sorted by path.
-func (s *survey) each(do func(name string, n *node)) {
+func (s *treeModel) each(do func(name string, n *node)) {
 	var walk func(prefix string, n *node)
 	walk = func(prefix string, n *node) {
 		for _, base := range slices.Sorted(maps.Keys(n.children)) {
@@ -423,11 +423,11 @@ func (s *survey) each(do func(name string, n *node)) {
 	walk("", s.root)
 }
 
-// release returns what the tree's os-release says.
-func (s *survey) release() map[string]string {
+// osRelease returns what the tree's os-release says.
+func (s *treeModel) osRelease() map[string]string {
 	for _, name := range rootfs.OSReleasePaths {
-		if n := s.lookup(name); n != nil && n.small != nil {
-			return rootfs.ParseOSRelease(n.small)
+		if n := s.lookup(name); n != nil && n.head != nil {
+			return rootfs.ParseOSRelease(n.head)
 		}
 	}
 	return nil
@@ -435,11 +435,11 @@ func (s *survey) release() map[string]string {
 
 // limitedBuffer keeps the start of what is written to it. It embeds no buffer: io.Copy would hand that all there is.
 type limitedBuffer struct {
-	kept []byte
+	data []byte
 	max  int
 }
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {
-	b.kept = append(b.kept, p[:min(len(p), b.max-len(b.kept))]...)
+	b.data = append(b.data, p[:min(len(p), b.max-len(b.data))]...)
 	return len(p), nil
 }

@@ -135,7 +135,7 @@ func TestLayersMakeTheTreeThatTheirRulesSay(t *testing.T) {
 			i := open(t, "ocifile:"+layout, Options{})
 			to := t.TempDir()
 			require.NoError(t, i.Unpack(t.Context(), to, nil))
-			require.Equal(t, c.want, listing(t, to))
+			require.Equal(t, c.want, listTree(t, to))
 
 			again := open(t, "dir:"+to, Options{})
 			require.GreaterOrEqual(t, i.Bytes(), again.Bytes(),
@@ -227,7 +227,7 @@ func TestNothingLeavesTheTree(t *testing.T) {
 			data, err := os.ReadFile(secret)
 			require.NoError(t, err)
 			require.Equal(t, "mine", string(data))
-			require.Len(t, listing(t, outside), 1)
+			require.Len(t, listTree(t, outside), 1)
 
 			// The survey must not be what keeps the applier safe. Here nobody follows links for it.
 			a, err := newApplier(t.TempDir(), func(int) {})
@@ -247,7 +247,7 @@ func TestNothingLeavesTheTree(t *testing.T) {
 			for _, l := range layers {
 				_ = eachEntry(t.Context(), bytes.NewReader(l), true, newBudget(1<<20), alone)
 			}
-			require.Len(t, listing(t, outside), 1)
+			require.Len(t, listTree(t, outside), 1)
 			data, err = os.ReadFile(secret)
 			require.NoError(t, err)
 			require.Equal(t, "mine", string(data))
@@ -302,7 +302,7 @@ func TestABombIsRefusedBeforeItFillsTheDisk(t *testing.T) {
 	require.NoDirExists(t, to)
 
 	packed := filepath.Join(t.TempDir(), "bomb.tar.gz")
-	require.NoError(t, os.WriteFile(packed, zipped(t, bomb), 0o600))
+	require.NoError(t, os.WriteFile(packed, gzipped(t, bomb), 0o600))
 	_, err = tryOpen(t, "file:"+packed, Options{})
 	require.ErrorIs(t, err, ErrTooLarge)
 }
@@ -334,8 +334,8 @@ func TestAnImageThatCostsTooMuchIsRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			data := tarOf(t, files...)
-			small := func() *budget { return &budget{bytes: 1 << 30, entries: maxEntries, kept: 1 << 20, steps: 1 << 20} }
-			require.ErrorIs(t, newSurvey(false).add(t.Context(), bytes.NewReader(data), true, small()), ErrTooCostly)
+			small := func() *budget { return &budget{bytes: 1 << 30, entries: maxEntries, memory: 1 << 20, steps: 1 << 20} }
+			require.ErrorIs(t, newTreeModel(false).add(t.Context(), bytes.NewReader(data), true, small()), ErrTooCostly)
 			a, err := newApplier(t.TempDir(), func(int) {})
 			require.NoError(t, err)
 			defer a.close()
@@ -344,15 +344,15 @@ func TestAnImageThatCostsTooMuchIsRefused(t *testing.T) {
 	}
 	t.Run("no file is kept whole", func(t *testing.T) {
 		data := tarOf(t, file{name: "usr/bin/muster", body: strings.Repeat("x", 2<<20)})
-		require.NoError(t, newSurvey(false).add(t.Context(), bytes.NewReader(data), true,
-			&budget{bytes: 1 << 30, entries: maxEntries, kept: 1 << 20, steps: maxSteps}))
+		require.NoError(t, newTreeModel(false).add(t.Context(), bytes.NewReader(data), true,
+			&budget{bytes: 1 << 30, entries: maxEntries, memory: 1 << 20, steps: maxSteps}))
 	})
 	t.Run("files that are looked into", func(t *testing.T) {
 		data := tarOf(t, many(func(i int) file {
 			return file{name: fmt.Sprint(i, "/os-release"), body: long}
 		})...)
-		err := newSurvey(false).add(t.Context(), bytes.NewReader(data), true,
-			&budget{bytes: 1 << 30, entries: maxEntries, kept: 1 << 20, steps: maxSteps})
+		err := newTreeModel(false).add(t.Context(), bytes.NewReader(data), true,
+			&budget{bytes: 1 << 30, entries: maxEntries, memory: 1 << 20, steps: maxSteps})
 		require.ErrorIs(t, err, ErrTooCostly)
 	})
 }
@@ -374,7 +374,7 @@ func TestAFullDiskLeavesNothing(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: strings.Repeat("y", 1<<20)}))
 	err := open(t, "ocifile:"+layout, Options{}).Unpack(t.Context(), small, nil)
 	require.ErrorIs(t, err, unix.ENOSPC)
-	require.Empty(t, listing(t, small))
+	require.Empty(t, listTree(t, small))
 }
 
 func TestPlainTreesAreTheSameImageHoweverTheyCome(t *testing.T) {
@@ -387,7 +387,7 @@ func TestPlainTreesAreTheSameImageHoweverTheyCome(t *testing.T) {
 	}
 	plain := tarOf(t, append([]file{dir("usr"), dir("usr/lib")}, files...)...)
 	var ids []Identity
-	for name, data := range map[string][]byte{"a.tar": plain, "b.tgz": zipped(t, plain)} {
+	for name, data := range map[string][]byte{"a.tar": plain, "b.tgz": gzipped(t, plain)} {
 		path := filepath.Join(t.TempDir(), name)
 		require.NoError(t, os.WriteFile(path, data, 0o600))
 		i := open(t, "file:"+path, Options{})
@@ -408,7 +408,7 @@ func TestPlainTreesAreTheSameImageHoweverTheyCome(t *testing.T) {
 
 func TestATruncatedTarIsSaidToBeOne(t *testing.T) {
 	plain := tarOf(t, file{name: "x", body: strings.Repeat("z", 5000)})
-	for name, data := range map[string][]byte{"plain": plain[:3000], "compressed": zipped(t, plain)[:60]} {
+	for name, data := range map[string][]byte{"plain": plain[:3000], "compressed": gzipped(t, plain)[:60]} {
 		path := filepath.Join(t.TempDir(), name)
 		require.NoError(t, os.WriteFile(path, data, 0o600))
 		_, err := tryOpen(t, "file:"+path, Options{})
@@ -427,7 +427,7 @@ func FuzzLayer(f *testing.F) {
 		a, err := newApplier(to, func(int) {})
 		require.NoError(t, err)
 		defer a.close()
-		s := newSurvey(true)
+		s := newTreeModel(true)
 		for _, l := range [][]byte{one, two} {
 			applied := a.add(t.Context(), bytes.NewReader(l), true, newBudget(1<<20))
 			surveyed := s.add(t.Context(), bytes.NewReader(l), true, newBudget(1<<20))
@@ -450,13 +450,13 @@ func TestAFilesHashIsKnownUntilAnotherProgramWritesToIt(t *testing.T) {
 	i, to := open(t, "ocifile:"+layout, Options{}), t.TempDir()
 	require.NoError(t, i.Unpack(t.Context(), to, nil))
 	for name, body := range map[string]string{"kept": "one", "linked": "one", "replaced": "new", "empty": ""} {
-		sum := i.Sums().Of(filepath.Join(to, name))
+		sum := i.Sums().Lookup(filepath.Join(to, name))
 		require.Equal(t, digestOf([]byte(body)), hex.EncodeToString(sum), name)
 	}
 	for _, name := range []string{"edited", "added"} {
 		require.NoError(t, os.WriteFile(filepath.Join(to, name), []byte("xyz"), 0o644))
 	}
 	for _, name := range []string{"edited", "added", "link", "missing"} {
-		require.Nil(t, i.Sums().Of(filepath.Join(to, name)), name)
+		require.Nil(t, i.Sums().Lookup(filepath.Join(to, name)), name)
 	}
 }

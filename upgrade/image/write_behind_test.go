@@ -15,7 +15,7 @@ func writeWith(t *testing.T, behind *writeBehind, size int) *os.File {
 	t.Helper()
 	f, err := os.Create(filepath.Join(t.TempDir(), "file"))
 	require.NoError(t, err)
-	w, piece := &behindFile{writeBehind: behind, f: f}, make([]byte, bufferSize-512)
+	w, piece := &writeBehindFile{writeBehind: behind, f: f}, make([]byte, bufferSize-512)
 	for left := size; left > 0; left -= len(piece) {
 		_, err := w.Write(piece[:min(left, len(piece))])
 		require.NoError(t, err)
@@ -59,13 +59,13 @@ func TestALargeFileDoesNotStayInThePageCache(t *testing.T) {
 
 func TestAFileIsClosedOnceEnoughWasWrittenAfterIt(t *testing.T) {
 	var behind writeBehind
-	large := writeWith(t, &behind, behindLeast)
+	large := writeWith(t, &behind, writeBehindMin)
 	require.True(t, isOpen(large))
-	for range behindMost/(behindLeast-1) + 1 {
-		require.False(t, isOpen(writeWith(t, &behind, behindLeast-1)), "a small file is left to the kernel")
+	for range writeBehindMax/(writeBehindMin-1) + 1 {
+		require.False(t, isOpen(writeWith(t, &behind, writeBehindMin-1)), "a small file is left to the kernel")
 	}
 	require.False(t, isOpen(large))
-	last := writeWith(t, &behind, 3*behindEvery)
+	last := writeWith(t, &behind, 3*writeBehindBatch)
 	behind.close()
 	require.False(t, isOpen(last))
 }

@@ -25,11 +25,11 @@ func buildProbe(t *testing.T, dir string) string {
 }
 
 func TestSandbox_EmulatorIsReadOnly(t *testing.T) {
-	emulator := buildProbe(t, shell(t))
+	emulator := buildProbe(t, shellTree(t))
 	before, err := os.ReadFile(emulator)
 	require.NoError(t, err)
 
-	results := runAll(t, Tree{Dir: shell(t), Emulator: emulator}, time.Minute, "overwrite-emulator")
+	results := runAll(t, Tree{Dir: shellTree(t), Emulator: emulator}, time.Minute, "overwrite-emulator")
 
 	require.Contains(t, results[0].Output, "Read-only file system")
 	after, err := os.ReadFile(emulator)
@@ -47,7 +47,7 @@ func TestSandbox_InheritsNoFileDescriptor(t *testing.T) {
 	require.NoError(t, err)
 	defer unix.Close(inherited)
 
-	results := runAll(t, Tree{Dir: shell(t)}, time.Minute,
+	results := runAll(t, Tree{Dir: shellTree(t)}, time.Minute,
 		fmt.Sprintf(`echo x >/proc/self/fd/%d/escaped`, inherited),
 		`cd /proc/self/fd; for fd in *; do [ ! -e $fd ] || echo $fd; done`)
 
@@ -64,20 +64,20 @@ func TestSandbox_InheritsNoKeyring(t *testing.T) {
 	const possessorOnly = 0x3f000000 // KEY_POS_ALL
 	require.NoError(t, unix.KeyctlSetperm(key, possessorOnly))
 
-	results := runAll(t, Tree{Dir: shell(t)}, time.Minute, `while read line; do echo "$line"; done </proc/keys`)
+	results := runAll(t, Tree{Dir: shellTree(t)}, time.Minute, `while read line; do echo "$line"; done </proc/keys`)
 
 	require.Zero(t, results[0].Code)
 	require.NotContains(t, results[0].Output, "muster-test-key")
 }
 
 func TestSandbox_HasItsOwnProcessGroup(t *testing.T) {
-	results := runAll(t, Tree{Dir: shell(t)}, time.Minute,
+	results := runAll(t, Tree{Dir: shellTree(t)}, time.Minute,
 		`read pid name state parent group session rest </proc/self/stat; echo $group $session`)
 	require.Equal(t, "1 1\n", results[0].Output, "0 is a group outside the PID namespace")
 }
 
 func TestSandbox_FiltersSystemCalls(t *testing.T) {
-	tree := shell(t)
+	tree := shellTree(t)
 	buildProbe(t, tree)
 	for call, want := range map[string]error{
 		"keyctl": unix.ENOSYS, "io_uring": unix.ENOSYS, "vsock": unix.EAFNOSUPPORT, "netlink": nil,

@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// memoryFiles is what files in each of the folders in memory may take, in bytes.
-	memoryFiles = 16 << 20
-	// emulator is where the tree's programs find what runs them.
-	emulator = "/dev/emulator"
+	// tmpfsSize is what files in each of the folders in memory may take, in bytes.
+	tmpfsSize = 16 << 20
+	// emulatorPath is where the tree's programs find what runs them.
+	emulatorPath = "/dev/emulator"
 	// mountPoint is any folder that every machine has. Nobody but the sandbox sees that the tree is mounted there.
 	mountPoint = "/tmp"
 )
@@ -21,15 +21,15 @@ const (
 // devices are those that programs need to start, and that lead nowhere.
 var devices = []string{"null", "zero", "full", "random", "urandom"}
 
-// enter makes the tree the root of this process's mount namespace, read-only, and lets go of everything else.
-func enter(o order) error {
+// enterRoot makes the tree the root of this process's mount namespace, read-only, and lets go of everything else.
+func enterRoot(o spec) error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("leave the machine's mounts: %w", err)
 	}
 	tree := treeFD
 	if !o.Mounted {
 		var err error
-		if tree, err = clone(o.Dir); err != nil {
+		if tree, err = cloneMount(o.Dir); err != nil {
 			return err
 		}
 	}
@@ -38,14 +38,14 @@ func enter(o order) error {
 		return fmt.Errorf("make the tree read-only: %w", err)
 	}
 	// Before the tree hides what is at the mount point.
-	shown, err := ofMachine(o.Emulator)
+	hostMounts, err := cloneHostFiles(o.Emulator)
 	if err != nil {
 		return err
 	}
 	if err := unix.MoveMount(tree, "", unix.AT_FDCWD, mountPoint, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		return fmt.Errorf("mount the tree: %w", err)
 	}
-	if err := furnish(tree, shown); err != nil {
+	if err := mountPseudoFilesystems(tree, hostMounts); err != nil {
 		return err
 	}
 	// pivot_root(2), "pivot_root(".", ".")": the old root lies on the new one until it is unmounted.
@@ -65,47 +65,47 @@ func enter(o order) error {
 	return nil
 }
 
-// ofMachine returns mounts of the files of this machine that the programs get, by their names in /dev.
-func ofMachine(emulatorFile string) (map[string]int, error) {
-	shown := map[string]int{}
+// cloneHostFiles returns mounts of the files of this machine that the programs get, by their names in /dev.
+func cloneHostFiles(emulatorFile string) (map[string]int, error) {
+	hostMounts := map[string]int{}
 	files := map[string]string{}
 	for _, name := range devices {
 		files[name] = "/dev/" + name
 	}
 	if emulatorFile != "" {
-		files[path.Base(emulator)] = emulatorFile
+		files[path.Base(emulatorPath)] = emulatorFile
 	}
 	for name, file := range files {
 		var err error
-		if shown[name], err = clone(file); err != nil {
+		if hostMounts[name], err = cloneMount(file); err != nil {
 			return nil, err
 		}
 	}
-	return shown, nil
+	return hostMounts, nil
 }
 
-// furnish mounts what programs expect to find beside their files. A tree that lacks the folder goes without.
-func furnish(tree int, shown map[string]int) error {
+// mountPseudoFilesystems mounts what programs expect to find beside their files. A tree that lacks the folder goes without.
+func mountPseudoFilesystems(tree int, hostMounts map[string]int) error {
 	// A container that hides parts of its own /proc may not have another. Most programs start without.
 	if proc, err := newMount("proc", unix.MOUNT_ATTR_RDONLY); err == nil {
-		if _, err := attach(proc, tree, "proc"); err != nil {
+		if _, err := attachMount(proc, tree, "proc"); err != nil {
 			return err
 		}
 	}
-	for _, folder := range []string{"run", "tmp", "dev"} {
-		memory, err := newMount("tmpfs", 0, "mode", "0755", "nr_inodes", "1000", "size", strconv.Itoa(memoryFiles))
+	for _, dir := range []string{"run", "tmp", "dev"} {
+		memory, err := newMount("tmpfs", 0, "mode", "0755", "nr_inodes", "1000", "size", strconv.Itoa(tmpfsSize))
 		if err != nil {
-			return fmt.Errorf("make /%s: %w", folder, err)
+			return fmt.Errorf("make /%s: %w", dir, err)
 		}
-		there, err := attach(memory, tree, folder)
+		exists, err := attachMount(memory, tree, dir)
 		if err != nil {
 			return err
 		}
-		if !there || folder != "dev" {
+		if !exists || dir != "dev" {
 			continue
 		}
-		for name, file := range shown {
-			if err := show(file, memory, name); err != nil {
+		for name, file := range hostMounts {
+			if err := bindFile(file, memory, name); err != nil {
 				return err
 			}
 		}
@@ -131,10 +131,10 @@ func newMount(kind string, attributes int, options ...string) (int, error) {
 	return unix.Fsmount(fs, unix.FSMOUNT_CLOEXEC, attributes|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOSUID)
 }
 
-// clone returns a read-only mount of what has that name, and of all that is mounted below it. File modes are no
+// cloneMount returns a read-only mount of what has that name, and of all that is mounted below it. File modes are no
 // protection: the programs have CAP_DAC_OVERRIDE, and could overwrite the emulator as in runc's CVE-2019-5736.
 // Devices remain writable on a read-only mount.
-func clone(name string) (int, error) {
+func cloneMount(name string) (int, error) {
 	fd, err := unix.OpenTree(unix.AT_FDCWD, name, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
 	if err != nil {
 		return -1, fmt.Errorf("mount %s: %w", name, err)
@@ -151,9 +151,9 @@ func makeReadOnly(mount int, attributes uint64) error {
 	return unix.MountSetattr(mount, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &attr)
 }
 
-// attach mounts at a folder of the tree, if it is there. Links on the way lead to where they would if the tree were "/".
-func attach(mount, tree int, folder string) (there bool, err error) {
-	at, err := unix.Openat2(tree, folder, &unix.OpenHow{
+// attachMount mounts at a folder of the tree, if it is there. Links on the way lead to where they would if the tree were "/".
+func attachMount(mount, tree int, dir string) (exists bool, err error) {
+	at, err := unix.Openat2(tree, dir, &unix.OpenHow{
 		Flags:   unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
 	})
@@ -162,20 +162,20 @@ func attach(mount, tree int, folder string) (there bool, err error) {
 	}
 	if err == nil {
 		defer unix.Close(at)
-		err = move(mount, at)
+		err = moveMount(mount, at)
 	}
 	if err != nil {
-		return false, fmt.Errorf("mount /%s: %w", folder, err)
+		return false, fmt.Errorf("mount /%s: %w", dir, err)
 	}
 	return true, nil
 }
 
-// show makes a file of this machine one of the folder.
-func show(file, folder int, name string) error {
-	at, err := unix.Openat(folder, name, unix.O_CREAT|unix.O_WRONLY|unix.O_CLOEXEC, 0o666)
+// bindFile makes a file of this machine one of the folder.
+func bindFile(file, dir int, name string) error {
+	at, err := unix.Openat(dir, name, unix.O_CREAT|unix.O_WRONLY|unix.O_CLOEXEC, 0o666)
 	if err == nil {
 		defer unix.Close(at)
-		err = move(file, at)
+		err = moveMount(file, at)
 	}
 	if err != nil {
 		return fmt.Errorf("make /dev/%s: %w", name, err)
@@ -183,6 +183,6 @@ func show(file, folder int, name string) error {
 	return nil
 }
 
-func move(mount, at int) error {
+func moveMount(mount, at int) error {
 	return unix.MoveMount(mount, "", at, "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH)
 }

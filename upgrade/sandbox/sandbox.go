@@ -55,8 +55,8 @@ type Result struct {
 	// Code is its exit code, -1 if a signal ended it.
 	Code   int            `json:"code"`
 	Signal syscall.Signal `json:"signal,omitempty"`
-	// Ended says why the sandbox ended it: it took too long, or too much; "" if it ended by itself.
-	Ended string `json:"ended,omitempty"`
+	// KillReason says why the sandbox ended it: it took too long, or too much; "" if it ended by itself.
+	KillReason string `json:"ended,omitempty"`
 	// Output is the end of what it wrote, and harmless.
 	Output string `json:"output,omitempty"`
 }
@@ -64,8 +64,8 @@ type Result struct {
 // Run runs the commands one after another, each for as long as `within` at most, and returns what came of them. The first
 // that does not end by itself is the last: a tree full of programs that hang must not take hours. ErrUnavailable: this
 // machine is the obstacle.
-func Run(ctx context.Context, tree Tree, within time.Duration, commands ...Command) ([]Result, error) {
-	order, err := json.Marshal(order{tree.Dir, tree.Mount != 0, tree.Emulator, within, commands})
+func Run(ctx context.Context, tree Tree, timeout time.Duration, commands ...Command) ([]Result, error) {
+	encodedSpec, err := json.Marshal(spec{tree.Dir, tree.Mount != 0, tree.Emulator, timeout, commands})
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func Run(ctx context.Context, tree Tree, within time.Duration, commands ...Comma
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd := exec.CommandContext(ctx, "/proc/self/exe")
-	cmd.Args, cmd.Env = []string{firstProcess}, []string{"GOTRACEBACK=none"}
+	cmd.Args, cmd.Env = []string{initProcessName}, []string{"GOTRACEBACK=none"}
 	if tree.Mount != 0 {
 		fd, err := unix.FcntlInt(uintptr(tree.Mount), unix.F_DUPFD_CLOEXEC, 0)
 		if err != nil {
@@ -83,9 +83,9 @@ func Run(ctx context.Context, tree Tree, within time.Duration, commands ...Comma
 		defer mount.Close()
 		cmd.ExtraFiles = []*os.File{mount}
 	}
-	cmd.SysProcAttr = namespaces()
-	var said, problem bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(order), &said, &problem
+	cmd.SysProcAttr = namespaceAttrs()
+	var stdout, stderr bytes.Buffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(encodedSpec), &stdout, &stderr
 	err = cmd.Run()
 	var exit *exec.ExitError
 	switch {
@@ -94,21 +94,21 @@ func Run(ctx context.Context, tree Tree, within time.Duration, commands ...Comma
 	case err != nil && !errors.As(err, &exit):
 		return nil, fmt.Errorf("%w (%w): %s", ErrUnavailable, err, remedy())
 	case err != nil && exit.ExitCode() == exitUnavailable:
-		return nil, fmt.Errorf("%w (%s): %s", ErrUnavailable, sanitize.Line(problem.String()), remedy())
+		return nil, fmt.Errorf("%w (%s): %s", ErrUnavailable, sanitize.Line(stderr.String()), remedy())
 	}
-	results, decoded := decode(&said)
-	if n := len(results); decoded == nil && (n == len(commands) || n > 0 && results[n-1].Ended != "") {
+	results, decodeErr := decodeResults(&stdout)
+	if n := len(results); decodeErr == nil && (n == len(commands) || n > 0 && results[n-1].KillReason != "") {
 		return results, nil
 	}
-	if err != nil && exit.ExitCode() == exitGo {
+	if err != nil && exit.ExitCode() == exitGoRuntime {
 		// Go gives up when it gets no thread or memory, and everything else in the sandbox is the program's.
-		return append(results, Result{Code: -1, Ended: "it takes all processes or memory that it may have"}), nil
+		return append(results, Result{Code: -1, KillReason: "it takes all processes or memory that it may have"}), nil
 	}
-	return results, fmt.Errorf("%w: it ended early: %w", ErrUnavailable, errors.Join(err, decoded))
+	return results, fmt.Errorf("%w: it ended early: %w", ErrUnavailable, errors.Join(err, decodeErr))
 }
 
-func decode(said io.Reader) (results []Result, err error) {
-	for from := json.NewDecoder(said); ; {
+func decodeResults(stdout io.Reader) (results []Result, err error) {
+	for from := json.NewDecoder(stdout); ; {
 		var r Result
 		if err := from.Decode(&r); errors.Is(err, io.EOF) {
 			return results, nil
@@ -123,9 +123,9 @@ func decode(said io.Reader) (results []Result, err error) {
 // nobody is a user without rights and, other than root, with a bounded number of processes (setrlimit(2)).
 const nobody = 65534
 
-// namespaces says what the first process is apart from. Inside, the programs are root. Outside, they are the user who
+// namespaceAttrs says what the first process is apart from. Inside, the programs are root. Outside, they are the user who
 // runs this, or nobody if that is root. Then root itself is user 1 inside, so that its files can be read.
-func namespaces() *syscall.SysProcAttr {
+func namespaceAttrs() *syscall.SysProcAttr {
 	uid, gid := os.Geteuid(), os.Getegid()
 	users := []syscall.SysProcIDMap{{ContainerID: 0, HostID: uid, Size: 1}}
 	groups := []syscall.SysProcIDMap{{ContainerID: 0, HostID: gid, Size: 1}}

@@ -14,19 +14,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// holder is the environment variable by which this test is a program that runs something in a sandbox, for ever.
-const holder = "MUSTER_TEST_HOLDER"
+// holderEnv is the environment variable by which this test is a program that runs something in a sandbox, for ever.
+const holderEnv = "MUSTER_TEST_HOLDER"
 
 func TestMain(m *testing.M) {
-	if tree := os.Getenv(holder); tree != "" {
+	if tree := os.Getenv(holderEnv); tree != "" {
 		_, _ = Run(context.Background(), Tree{Dir: tree}, time.Hour, script(`while :; do :; done`))
 		os.Exit(1)
 	}
 	os.Exit(m.Run())
 }
 
-// shell is a tree with a shell, and what the shell needs.
-func shell(t *testing.T) string {
+// shellTree is a tree with a shell, and what the shell needs.
+func shellTree(t *testing.T) string {
 	t.Helper()
 	tree, err := os.MkdirTemp("", "muster-sandbox-")
 	require.NoError(t, err)
@@ -52,13 +52,13 @@ func shell(t *testing.T) string {
 func script(text string) Command { return Command{Args: []string{"/bin/sh", "-c", text}} }
 
 // run runs scripts in the tree, and skips the test where nobody can.
-func runAll(t *testing.T, tree Tree, within time.Duration, scripts ...string) []Result {
+func runAll(t *testing.T, tree Tree, timeout time.Duration, scripts ...string) []Result {
 	t.Helper()
 	var commands []Command
 	for _, s := range scripts {
 		commands = append(commands, script(s))
 	}
-	results, err := Run(t.Context(), tree, within, commands...)
+	results, err := Run(t.Context(), tree, timeout, commands...)
 	if err != nil && testing.Short() {
 		t.Skip(err)
 	}
@@ -67,7 +67,7 @@ func runAll(t *testing.T, tree Tree, within time.Duration, scripts ...string) []
 }
 
 func TestAProgramSeesItsTreeAndNothingElse(t *testing.T) {
-	tree := shell(t)
+	tree := shellTree(t)
 	outside := filepath.Join(t.TempDir(), "outside")
 	results := runAll(t, Tree{Dir: tree}, time.Minute,
 		`echo /*`,
@@ -94,7 +94,7 @@ func TestAProgramSeesItsTreeAndNothingElse(t *testing.T) {
 }
 
 func TestATreeMayBeNamedFromWhereOneIs(t *testing.T) {
-	tree := shell(t)
+	tree := shellTree(t)
 	t.Chdir(filepath.Dir(tree))
 	require.Equal(t, []Result{{Output: "well\n"}}, runAll(t, Tree{Dir: filepath.Base(tree)}, time.Minute, `echo well`))
 }
@@ -103,13 +103,13 @@ func TestAProgramDoesNotReachADeviceOfTheTree(t *testing.T) {
 	if testing.Short() {
 		t.Skip("device files need root")
 	}
-	tree := shell(t)
+	tree := shellTree(t)
 	require.NoError(t, unix.Mknod(filepath.Join(tree, "zero"), unix.S_IFCHR|0o666, int(unix.Mkdev(1, 5))))
 	require.Contains(t, runAll(t, Tree{Dir: tree}, time.Minute, `: </zero`)[0].Output, "Permission denied")
 }
 
 func TestAProgramThatDoesNotEndIsTheLast(t *testing.T) {
-	tree := shell(t)
+	tree := shellTree(t)
 	for name, c := range map[string]struct {
 		script, ended string
 		within        time.Duration
@@ -120,20 +120,20 @@ func TestAProgramThatDoesNotEndIsTheLast(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			results := runAll(t, Tree{Dir: tree}, c.within, c.script, `echo well`)
 			require.Len(t, results, 1)
-			require.Regexp(t, c.ended, results[0].Ended)
+			require.Regexp(t, c.ended, results[0].KillReason)
 		})
 	}
 }
 
 // Whoever gets no process first is chance: the program, or what ends it.
 func TestAProgramThatMultipliesFails(t *testing.T) {
-	results := runAll(t, Tree{Dir: shell(t)}, 500*time.Millisecond, `b() { b & b; }; b; while :; do :; done`)
+	results := runAll(t, Tree{Dir: shellTree(t)}, 500*time.Millisecond, `b() { b & b; }; b; while :; do :; done`)
 	require.Len(t, results, 1)
 	require.NotZero(t, results[0].Code)
 }
 
 func TestAProgramCannotTakeEverything(t *testing.T) {
-	results := runAll(t, Tree{Dir: shell(t)}, time.Minute,
+	results := runAll(t, Tree{Dir: shellTree(t)}, time.Minute,
 		`while read line; do echo "$line"; done </proc/self/limits`,
 		`while echo "$PATH$PATH$PATH$PATH"; do :; done >/tmp/x; exit 5`,
 		`(while :; do :; done) & exit 0`,
@@ -146,7 +146,7 @@ func TestAProgramCannotTakeEverything(t *testing.T) {
 }
 
 func TestTheKernelSaysWhyItDoesNotStartAProgram(t *testing.T) {
-	tree := shell(t)
+	tree := shellTree(t)
 	for name, text := range map[string]string{"script": "#!/bin/nothing\n", "text": "hello", "closed": "#!/bin/sh\n"} {
 		require.NoError(t, os.WriteFile(filepath.Join(tree, name), []byte(text), 0o755))
 	}
@@ -163,10 +163,10 @@ func TestTheKernelSaysWhyItDoesNotStartAProgram(t *testing.T) {
 }
 
 func TestNothingIsLeftWhenItsStarterIsKilled(t *testing.T) {
-	tree := shell(t)
+	tree := shellTree(t)
 	runAll(t, Tree{Dir: tree}, time.Minute, `:`)
 	starter := exec.Command(os.Args[0])
-	starter.Env = append(os.Environ(), holder+"="+tree)
+	starter.Env = append(os.Environ(), holderEnv+"="+tree)
 	require.NoError(t, starter.Start())
 	ofTree := func() (n int) {
 		programs, err := filepath.Glob("/proc/[0-9]*/exe")

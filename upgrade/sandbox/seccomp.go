@@ -53,30 +53,30 @@ func syscallFilter(arch uint32) []unix.SockFilter {
 	load := func(offset uint32) {
 		filter = append(filter, unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: offset})
 	}
-	answer := func(action uint32) {
+	ret := func(action uint32) {
 		filter = append(filter, unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: action})
 	}
-	answerIf := func(comparison uint16, value, action uint32) {
+	retIf := func(comparison uint16, value, action uint32) {
 		filter = append(filter, unix.SockFilter{Code: unix.BPF_JMP | comparison | unix.BPF_K, K: value, Jf: 1})
-		answer(action)
+		ret(action)
 	}
-	answerUnless := func(value, action uint32) {
+	retUnless := func(value, action uint32) {
 		filter = append(filter, unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: value, Jt: 1})
-		answer(action)
+		ret(action)
 	}
 
 	load(offsetArch)
-	answerUnless(arch, unix.SECCOMP_RET_KILL_PROCESS)
+	retUnless(arch, unix.SECCOMP_RET_KILL_PROCESS)
 	load(offsetNumber)
-	answerIf(unix.BPF_JGE, firstX32Syscall, unix.SECCOMP_RET_ERRNO|uint32(unix.ENOSYS))
+	retIf(unix.BPF_JGE, firstX32Syscall, unix.SECCOMP_RET_ERRNO|uint32(unix.ENOSYS))
 	for _, number := range blockedSyscalls {
-		answerIf(unix.BPF_JEQ, number, unix.SECCOMP_RET_ERRNO|uint32(unix.ENOSYS))
+		retIf(unix.BPF_JEQ, number, unix.SECCOMP_RET_ERRNO|uint32(unix.ENOSYS))
 	}
-	answerUnless(unix.SYS_SOCKET, unix.SECCOMP_RET_ALLOW)
+	retUnless(unix.SYS_SOCKET, unix.SECCOMP_RET_ALLOW)
 	load(offsetFirstArgument)
 	for _, family := range allowedFamilies {
-		answerIf(unix.BPF_JEQ, family, unix.SECCOMP_RET_ALLOW)
+		retIf(unix.BPF_JEQ, family, unix.SECCOMP_RET_ALLOW)
 	}
-	answer(unix.SECCOMP_RET_ERRNO | uint32(unix.EAFNOSUPPORT))
+	ret(unix.SECCOMP_RET_ERRNO | uint32(unix.EAFNOSUPPORT))
 	return filter
 }

@@ -42,7 +42,7 @@
 //
 // Create makes the lock of a new disk, Open reads it at each start, and Key returns the disk's key. Serve answers the
 // others from the first moment on, also while this machine's own disk is still locked. Later the agent says whom to answer
-// (Answer), sees who is on the same link (Present), and has the disk need one of them (SetNeighbours).
+// (Answer), sees who is on the same link (Present), and has the disk need one of them (SetPeers).
 //
 // Two machines have one neighbour each, and with that one alone neither could start without the other. A Helper is another
 // neighbour, which has no disk.

@@ -27,29 +27,29 @@ import (
 type Helper struct {
 	dir string
 
-	mu     sync.Mutex
-	keys   map[string]*helperKey // by name
-	askers map[id][]*helperKey   // by the machine that each is for
+	mu      sync.Mutex
+	keys    map[string]*helperKey // by name
+	clients map[id][]*helperKey   // by the machine that each is for
 }
 
 // helperKey is a file of the helper's.
 type helperKey struct {
-	Seal  []byte   `json:"seal"` // its private half
-	Sign  []byte   `json:"sign"` // only the public half exists: a helper asks nobody
-	Asker Identity `json:"asker"`
+	Seal   []byte   `json:"seal"` // its private half
+	Sign   []byte   `json:"sign"` // only the public half exists: a helper asks nobody
+	Client Identity `json:"asker"`
 
-	own      secrets
-	self     Identity  // the helper, to this machine
-	answerer *answerer // nil until the machine asks for the first time
+	own       secrets
+	self      Identity   // the helper, to this machine
+	responder *responder // nil until the machine asks for the first time
 }
 
 const (
-	// maxHelped bounds what a helper has on its disk and in memory: some hundred bytes for each machine.
-	maxHelped = 10_000
-	// maxKeys is how many names may have a key for the same machine. Each costs a hash when that machine asks.
-	maxKeys = 8
-	// maxKeyFile is more than any key takes, in bytes.
-	maxKeyFile = 1 << 10
+	// maxHelperClients bounds what a helper has on its disk and in memory: some hundred bytes for each machine.
+	maxHelperClients = 10_000
+	// maxKeysPerClient is how many names may have a key for the same machine. Each costs a hash when that machine asks.
+	maxKeysPerClient = 8
+	// maxKeyFileSize is more than any key takes, in bytes.
+	maxKeyFileSize = 1 << 10
 
 	keySuffix = ".key"
 )
@@ -62,7 +62,7 @@ func OpenHelper(dir string) (*Helper, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open the keys for disks: %w", err)
 	}
-	h := &Helper{dir: dir, keys: map[string]*helperKey{}, askers: map[id][]*helperKey{}}
+	h := &Helper{dir: dir, keys: map[string]*helperKey{}, clients: map[id][]*helperKey{}}
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open the keys for disks: %w", err)
@@ -71,7 +71,7 @@ func OpenHelper(dir string) (*Helper, error) {
 		if name, is := strings.CutSuffix(file.Name(), keySuffix); is {
 			// The machine of a damaged key gets another one when it asks next.
 			if k, err := readHelperKey(h.file(name)); err == nil {
-				h.enter(name, k)
+				h.add(name, k)
 			}
 		}
 	}
@@ -79,7 +79,7 @@ func OpenHelper(dir string) (*Helper, error) {
 }
 
 func readHelperKey(path string) (*helperKey, error) {
-	text, err := durable.ReadBounded(path, maxKeyFile)
+	text, err := durable.ReadBounded(path, maxKeyFileSize)
 	if err != nil {
 		return nil, err
 	}
@@ -87,40 +87,40 @@ func readHelperKey(path string) (*helperKey, error) {
 	if err := json.Unmarshal(text, k); err != nil {
 		return nil, err
 	}
-	return k, k.read()
+	return k, k.derive()
 }
 
-func newHelperKey(asker Identity) (*helperKey, error) {
+func newHelperKey(requesterID Identity) (*helperKey, error) {
 	_, sign, err := noTPM{}.newSigner()
 	if err != nil {
 		return nil, err
 	}
-	k := &helperKey{Seal: random(), Sign: sign, Asker: asker}
-	return k, k.read()
+	k := &helperKey{Seal: randomSecret(), Sign: sign, Client: requesterID}
+	return k, k.derive()
 }
 
-// read finds out who the helper is with this key.
-func (k *helperKey) read() (err error) {
+// derive finds out who the helper is with this key.
+func (k *helperKey) derive() (err error) {
 	if k.own.seal, err = ecdh.X25519().NewPrivateKey(k.Seal); err != nil {
 		return err
 	}
 	k.self = Identity{Sign: k.Sign, Seal: k.own.seal.PublicKey().Bytes()}
-	return errors.Join(k.self.Check(), k.Asker.Check())
+	return errors.Join(k.self.Validate(), k.Client.Validate())
 }
 
 func (h *Helper) file(name string) string { return filepath.Join(h.dir, name+keySuffix) }
 
-func (h *Helper) enter(name string, k *helperKey) {
+func (h *Helper) add(name string, k *helperKey) {
 	h.keys[name] = k
-	h.askers[k.Asker.id()] = append(h.askers[k.Asker.id()], k)
+	h.clients[k.Client.id()] = append(h.clients[k.Client.id()], k)
 }
 
-// Help answers a machine from now on, and returns who the helper is to it. The machine is known by a name of some letters
+// Register answers a machine from now on, and returns who the helper is to it. The machine is known by a name of some letters
 // and digits. Both identities are in JSON. Whoever asks twice gets the same answer.
-func (h *Helper) Help(name string, machine []byte) (self []byte, err error) {
-	var asker Identity
-	if err = json.Unmarshal(machine, &asker); err == nil {
-		err = asker.Check()
+func (h *Helper) Register(name string, machine []byte) (self []byte, err error) {
+	var requesterID Identity
+	if err = json.Unmarshal(machine, &requesterID); err == nil {
+		err = requesterID.Validate()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("help a machine that says who it is: %w", err)
@@ -128,32 +128,32 @@ func (h *Helper) Help(name string, machine []byte) (self []byte, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	k := h.keys[name]
-	if k == nil || !reflect.DeepEqual(k.Asker, asker) {
-		if k, err = h.replace(name, asker); err != nil {
+	if k == nil || !reflect.DeepEqual(k.Client, requesterID) {
+		if k, err = h.replace(name, requesterID); err != nil {
 			return nil, fmt.Errorf("help a machine: %w", err)
 		}
 	}
 	return json.Marshal(k.self)
 }
 
-func (h *Helper) replace(name string, asker Identity) (*helperKey, error) {
-	if h.keys[name] == nil && len(h.keys) >= maxHelped || len(h.askers[asker.id()]) >= maxKeys {
+func (h *Helper) replace(name string, requesterID Identity) (*helperKey, error) {
+	if h.keys[name] == nil && len(h.keys) >= maxHelperClients || len(h.clients[requesterID.id()]) >= maxKeysPerClient {
 		return nil, ErrFull
 	}
-	k, err := newHelperKey(asker)
+	k, err := newHelperKey(requesterID)
 	if err != nil {
 		return nil, err
 	}
 	if err := durable.WriteJSON(h.file(name), k); err != nil {
 		return nil, err
 	}
-	h.leave(name)
-	h.enter(name, k)
+	h.remove(name)
+	h.add(name, k)
 	return k, nil
 }
 
-// Drop helps a machine no more, and destroys the key that it was helped with.
-func (h *Helper) Drop(name string) error {
+// Revoke helps a machine no more, and destroys the key that it was helped with.
+func (h *Helper) Revoke(name string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	err := os.Remove(h.file(name))
@@ -161,7 +161,7 @@ func (h *Helper) Drop(name string) error {
 		return nil
 	}
 	if err == nil {
-		h.leave(name)
+		h.remove(name)
 		err = durable.Sync(h.dir)
 	}
 	if err != nil {
@@ -170,42 +170,42 @@ func (h *Helper) Drop(name string) error {
 	return nil
 }
 
-func (h *Helper) leave(name string) {
+func (h *Helper) remove(name string) {
 	k := h.keys[name]
 	if k == nil {
 		return
 	}
 	delete(h.keys, name)
-	asker := k.Asker.id()
-	h.askers[asker] = slices.DeleteFunc(h.askers[asker], func(other *helperKey) bool { return other == k })
-	if len(h.askers[asker]) == 0 {
-		delete(h.askers, asker)
+	requesterID := k.Client.id()
+	h.clients[requesterID] = slices.DeleteFunc(h.clients[requesterID], func(other *helperKey) bool { return other == k })
+	if len(h.clients[requesterID]) == 0 {
+		delete(h.clients, requesterID)
 	}
 }
 
 // Serve answers the machines until ctx ends.
 func (h *Helper) Serve(ctx context.Context, log *slog.Logger) error {
-	return serve(ctx, log, func(packet []byte) (reply []byte, helped string, err error) {
-		reply, helped = h.answer(packet)
-		return reply, helped, nil
+	return serve(ctx, log, func(packet []byte) (reply []byte, servedID string, err error) {
+		reply, servedID = h.respond(packet)
+		return reply, servedID, nil
 	})
 }
 
-func (h *Helper) answer(packet []byte) (reply []byte, helped string) {
+func (h *Helper) respond(packet []byte) (reply []byte, servedID string) {
 	m, ok := decode(packet)
 	if !ok {
 		return nil, ""
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, k := range h.askers[m.from] {
-		if k.answerer == nil {
+	for _, k := range h.clients[m.from] {
+		if k.responder == nil {
 			self := k.self.id()
-			k.answerer = newAnswerer(self, k.own, k.own.knowAll(self, []Identity{k.Asker}))
+			k.responder = newResponder(self, k.own, k.own.newRemotes(self, []Identity{k.Client}))
 		}
-		if reply, helped = k.answerer.answer(packet); reply != nil {
+		if reply, servedID = k.responder.respond(packet); reply != nil {
 			break
 		}
 	}
-	return reply, helped
+	return reply, servedID
 }

@@ -17,35 +17,35 @@ func openHelper(t testing.TB, dir string) *Helper {
 	return h
 }
 
-// help has a helper answer a machine, and returns who it is to that machine.
-func help(t testing.TB, h *Helper, name string, machine *Lock) (self Identity) {
+// register has a helper answer a machine, and returns who it is to that machine.
+func register(t testing.TB, h *Helper, name string, machine *Lock) (self Identity) {
 	t.Helper()
-	asker, err := json.Marshal(machine.Identity())
+	requesterID, err := json.Marshal(machine.Identity())
 	require.NoError(t, err)
-	text, err := h.Help(name, asker)
+	text, err := h.Register(name, requesterID)
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(text, &self))
 	return self
 }
 
 // newPair returns a site of two, each of which needs the other one or the helper, and the keys of their disks.
-func newPair(t testing.TB, h *Helper, chips ...Chip) (machines []*Lock, diskKeys [][]byte) {
+func newPair(t testing.TB, h *Helper, sealers ...Sealer) (machines []*Lock, diskKeys [][]byte) {
 	t.Helper()
-	machines, diskKeys = newSite(t, chips...)
+	machines, diskKeys = newSite(t, sealers...)
 	for i, l := range machines {
-		n := linkOf(machines...)
+		n := newLink(machines...)
 		n.machines = append(n.machines, h)
-		l.converse = n.converse
-		others := append(identities(machines...), help(t, h, fmt.Sprint("m", i), l))
-		require.NoError(t, l.SetNeighbours(t.Context(), diskKeys[i], others))
-		require.Len(t, l.Neighbours(), 2)
+		l.exchange = n.exchange
+		others := append(identities(machines...), register(t, h, fmt.Sprint("m", i), l))
+		require.NoError(t, l.SetPeers(t.Context(), diskKeys[i], others))
+		require.Len(t, l.Peers(), 2)
 	}
 	return machines, diskKeys
 }
 
-// beside returns a link that has the helper and these machines.
-func beside(h *Helper, machines ...*Lock) *link {
-	n := linkOf(machines...)
+// linkWithHelper returns a link that has the helper and these machines.
+func linkWithHelper(h *Helper, machines ...*Lock) *link {
+	n := newLink(machines...)
 	n.machines = append(n.machines, h)
 	return n
 }
@@ -56,9 +56,9 @@ func TestOneOfTwoMachinesOpensBesideAHelper(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		again := openHelper(t, dir) // its machine was restarted, too
 		for i, l := range machines {
-			require.Equal(t, keys[i], beside(again).key(t, l))
-			require.Equal(t, keys[i], linkOf(machines...).key(t, l), "beside the other one")
-			require.Nil(t, linkOf(l).key(t, l), "somebody has carried it away")
+			require.Equal(t, keys[i], linkWithHelper(again).key(t, l))
+			require.Equal(t, keys[i], newLink(machines...).key(t, l), "beside the other one")
+			require.Nil(t, newLink(l).key(t, l), "somebody has carried it away")
 		}
 	})
 }
@@ -68,16 +68,16 @@ func TestADestroyedKeyOpensNothingWhateverComesLate(t *testing.T) {
 	h := openHelper(t, dir)
 	machines, keys := newPair(t, h, withoutTPM(2)...)
 	stolen, left := machines[0], machines[1]
-	before := help(t, h, "m0", stolen)
-	require.NoError(t, h.Drop("m0"))
-	require.NoError(t, h.Drop("m0"))
+	before := register(t, h, "m0", stolen)
+	require.NoError(t, h.Revoke("m0"))
+	require.NoError(t, h.Revoke("m0"))
 	synctest.Test(t, func(t *testing.T) {
 		h := openHelper(t, dir)
-		require.Nil(t, beside(h).key(t, stolen))
-		require.NotEqual(t, before, help(t, h, "m0", stolen), "it asked before it was thrown out, and the message comes now")
-		require.NotEqual(t, before, help(t, h, "of another site", stolen))
-		require.Nil(t, beside(h).key(t, stolen))
-		require.Equal(t, keys[1], beside(h).key(t, left))
+		require.Nil(t, linkWithHelper(h).key(t, stolen))
+		require.NotEqual(t, before, register(t, h, "m0", stolen), "it asked before it was thrown out, and the message comes now")
+		require.NotEqual(t, before, register(t, h, "of another site", stolen))
+		require.Nil(t, linkWithHelper(h).key(t, stolen))
+		require.Equal(t, keys[1], linkWithHelper(h).key(t, left))
 	})
 }
 
@@ -87,14 +87,14 @@ func TestAHelperAloneOpensNothing(t *testing.T) {
 	machines, _ := newPair(t, h, emulatedTPM(t, t.TempDir()), noTPM{})
 	f, owner := machines[0].current(), machines[0].Identity().id()
 	var share []byte
-	for _, n := range f.Neighbours {
-		if opened, err := openShare(h.keys["m0"].own.seal, purpose(kept, owner, n.id()), n.Share); err == nil {
+	for _, n := range f.Peers {
+		if opened, err := openShare(h.keys["m0"].own.seal, sealInfo(purposeStored, owner, n.id()), n.Share); err == nil {
 			share = opened
 		}
 	}
-	require.Equal(t, f.ShareSum, sum(share))
-	for _, chip := range [][]byte{nil, make([]byte, secretSize), share, f.Secrets.Private} {
-		_, err := secrets{chip: chip}.unlockKey(f.DiskKey, share)
+	require.Equal(t, f.ShareSum, fingerprint(share))
+	for _, sealer := range [][]byte{nil, make([]byte, secretSize), share, f.Secrets.Private} {
+		_, err := secrets{local: sealer}.unwrapKey(f.DiskKey, share)
 		require.Error(t, err)
 	}
 }
@@ -104,48 +104,48 @@ func TestAHelperIsSomebodyElseToEachMachine(t *testing.T) {
 	h := openHelper(t, dir)
 	one, _ := newLock(t, noTPM{})
 	other, _ := newLock(t, noTPM{})
-	first := help(t, h, "one", one)
-	require.Equal(t, first, help(t, h, "one", one))
-	require.NotEqual(t, first, help(t, h, "other", other))
+	first := register(t, h, "one", one)
+	require.Equal(t, first, register(t, h, "one", one))
+	require.NotEqual(t, first, register(t, h, "other", other))
 	again := openHelper(t, dir)
-	require.Equal(t, first, help(t, again, "one", one))
-	require.NotEqual(t, first, help(t, again, "one", other), "its TPM was cleared, and it made itself a new lock")
+	require.Equal(t, first, register(t, again, "one", one))
+	require.NotEqual(t, first, register(t, again, "one", other), "its TPM was cleared, and it made itself a new lock")
 
 	require.NoError(t, os.WriteFile(again.file("one"), []byte("{"), 0o600))
-	require.NotEqual(t, first, help(t, openHelper(t, dir), "one", one), "a damaged key is one machine's, which gets another")
+	require.NotEqual(t, first, register(t, openHelper(t, dir), "one", one), "a damaged key is one machine's, which gets another")
 }
 
 func TestAHelperHelpsSoManyMachines(t *testing.T) {
 	h := openHelper(t, t.TempDir())
 	l, _ := newLock(t, noTPM{})
-	asker, err := json.Marshal(l.Identity())
+	requesterID, err := json.Marshal(l.Identity())
 	require.NoError(t, err)
-	for i := range maxKeys {
-		help(t, h, fmt.Sprint(i), l)
+	for i := range maxKeysPerClient {
+		register(t, h, fmt.Sprint(i), l)
 	}
-	_, err = h.Help("one more", asker)
+	_, err = h.Register("one more", requesterID)
 	require.ErrorIs(t, err, ErrFull, "else a single packet could cost a lot")
-	for i := range maxHelped - maxKeys {
+	for i := range maxHelperClients - maxKeysPerClient {
 		h.keys[fmt.Sprint("other", i)] = &helperKey{} // as if they had asked
 	}
-	require.NoError(t, h.Drop("0"))
-	help(t, h, "one more", l)
-	require.NoError(t, h.Drop("1"))
+	require.NoError(t, h.Revoke("0"))
+	register(t, h, "one more", l)
+	require.NoError(t, h.Revoke("1"))
 	h.keys["last"] = &helperKey{}
-	_, err = h.Help("too many", asker)
+	_, err = h.Register("too many", requesterID)
 	require.ErrorIs(t, err, ErrFull)
 }
 
 func FuzzHelp(f *testing.F) {
 	l, _ := newLock(f, noTPM{})
-	asker, err := json.Marshal(l.Identity())
+	requesterID, err := json.Marshal(l.Identity())
 	require.NoError(f, err)
-	f.Add(asker)
+	f.Add(requesterID)
 	f.Add([]byte(`{"sign":"","seal":null}`))
 	dir := f.TempDir()
-	f.Fuzz(func(t *testing.T, asker []byte) {
+	f.Fuzz(func(t *testing.T, requesterID []byte) {
 		h := openHelper(t, dir)
-		if _, err := h.Help("a", asker); err == nil {
+		if _, err := h.Register("a", requesterID); err == nil {
 			require.Contains(t, openHelper(t, dir).keys, "a")
 		}
 	})

@@ -38,26 +38,26 @@ func (i Identity) id() id {
 	return id(sum[:idSize])
 }
 
-// Check returns what is wrong with an identity that came from outside.
-func (i Identity) Check() error {
-	if _, err := i.signer(); err != nil {
+// Validate returns what is wrong with an identity that came from outside.
+func (i Identity) Validate() error {
+	if _, err := i.signingKey(); err != nil {
 		return fmt.Errorf("the signing key: %w", err)
 	}
-	if _, err := i.sealer(); err != nil {
+	if _, err := i.sealingKey(); err != nil {
 		return fmt.Errorf("the sealing key: %w", err)
 	}
 	return nil
 }
 
-func (i Identity) signer() (*ecdsa.PublicKey, error) {
+func (i Identity) signingKey() (*ecdsa.PublicKey, error) {
 	return ecdsa.ParseUncompressedPublicKey(elliptic.P256(), i.Sign)
 }
 
-func (i Identity) sealer() (*ecdh.PublicKey, error) { return ecdh.X25519().NewPublicKey(i.Seal) }
+func (i Identity) sealingKey() (*ecdh.PublicKey, error) { return ecdh.X25519().NewPublicKey(i.Seal) }
 
-// signed tells whether the machine's chip signed the digest.
-func (i Identity) signed(digest [32]byte, signature []byte) bool {
-	key, err := i.signer()
+// verify tells whether the machine's chip signed the digest.
+func (i Identity) verify(digest [32]byte, signature []byte) bool {
+	key, err := i.signingKey()
 	if err != nil || len(signature) != signatureSize {
 		return false
 	}
@@ -67,8 +67,8 @@ func (i Identity) signed(digest [32]byte, signature []byte) bool {
 
 const signatureSize = 64
 
-// signature joins two numbers, to 32 bytes each: a chip leaves out leading zeros.
-func signature(r, s []byte) ([]byte, error) {
+// encodeSignature joins two numbers, to 32 bytes each: a chip leaves out leading zeros.
+func encodeSignature(r, s []byte) ([]byte, error) {
 	if len(r) > 32 || len(s) > 32 {
 		return nil, errors.New("the chip's numbers are too long")
 	}

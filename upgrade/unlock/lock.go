@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// ErrOtherKey is returned before a disk key could be forgotten, or a wrong one kept.
-var ErrOtherKey = errors.New("this is not the key of the disk")
+// ErrKeyMismatch is returned before a disk key could be forgotten, or a wrong one kept.
+var ErrKeyMismatch = errors.New("this is not the key of the disk")
 
 // ErrReplaced is returned when somebody has made another lock of the file. Open reads that one.
 var ErrReplaced = errors.New("another lock took its place")
@@ -23,52 +23,52 @@ var ErrReplaced = errors.New("another lock took its place")
 // Lock keeps the key of this machine's disk. One Lock at a time may change a file; any number may read it.
 type Lock struct {
 	path    string
-	chip    Chip
+	sealer  Sealer
 	secrets secrets
-	// converse asks other machines: (*asking).run, on the links of this one. Tests have links of their own.
-	converse func(*asking, context.Context) error
-	links    func(name string) bool // on which it asks
+	// exchange asks other machines: (*asking).run, on the links of this one. Tests have links of their own.
+	exchange func(*requester, context.Context) error
+	useLink  func(name string) bool // on which it asks
 	step     func(name string)      // is told each step of a change that is on the disk
 
-	changing sync.Mutex // held while neighbours are asked whether a new file works, too
+	changeMu sync.Mutex // held while neighbours are asked whether a new file works, too
 
-	reading sync.Mutex
-	read    os.FileInfo // the file that Follow read last
-	unread  error       // why it did not take it
+	reloadMu  sync.Mutex
+	lastInfo  os.FileInfo // the file that Reload read last
+	reloadErr error       // why it did not take it
 
-	heard heard
+	revocations revocationCache
 
-	mu       sync.Mutex
-	file     file
-	answerer *answerer
+	mu        sync.Mutex
+	file      lockFile
+	responder *responder
 }
 
 // NewDiskKey returns the key for a new disk.
-func NewDiskKey() []byte { return random() }
+func NewDiskKey() []byte { return randomSecret() }
 
 // Create makes the lock of a disk, which opens with the chip alone: it has no neighbours yet. The machine gets a new
 // identity.
 //
 // A lock that is there already is replaced if it keeps the same key. So a machine whose TPM forgot everything gets a new
 // lock for the disk that it has, once the recovery key opened that. A lock with another key must be removed first, by
-// somebody who knows that nothing on the disk is wanted any more: else the error is ErrOtherKey.
-func Create(path string, chip Chip, diskKey []byte) (*Lock, error) {
+// somebody who knows that nothing on the disk is wanted any more: else the error is ErrKeyMismatch.
+func Create(path string, sealer Sealer, diskKey []byte) (*Lock, error) {
 	if len(diskKey) != secretSize {
-		return nil, fmt.Errorf("create %s: %w: it has %d bytes", path, ErrOtherKey, len(diskKey))
+		return nil, fmt.Errorf("create %s: %w: it has %d bytes", path, ErrKeyMismatch, len(diskKey))
 	}
 	old, err := readFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return nil, err
-	case !bytes.Equal(old.DiskKeySum, sum(diskKey)):
-		return nil, fmt.Errorf("create %s: %w", path, ErrOtherKey)
+	case !bytes.Equal(old.DiskKeySum, fingerprint(diskKey)):
+		return nil, fmt.Errorf("create %s: %w", path, ErrKeyMismatch)
 	}
-	f, kept, err := newFile(chip, diskKey)
+	f, kept, err := newFile(sealer, diskKey)
 	if err != nil {
 		return nil, fmt.Errorf("create %s: %w", path, err)
 	}
-	l := lockAt(path, chip)
+	l := newEmptyLock(path, sealer)
 	l.secrets = kept
 	if err := l.write(f); err != nil {
 		return nil, err
@@ -76,49 +76,49 @@ func Create(path string, chip Chip, diskKey []byte) (*Lock, error) {
 	return l, nil
 }
 
-func lockAt(path string, chip Chip) *Lock {
+func newEmptyLock(path string, sealer Sealer) *Lock {
 	return &Lock{
-		path: path, chip: chip, converse: (*asking).run, links: func(string) bool { return true }, step: func(string) {},
+		path: path, sealer: sealer, exchange: (*requester).run, useLink: func(string) bool { return true }, step: func(string) {},
 	}
 }
 
-func newFile(chip Chip, diskKey []byte) (file, secrets, error) {
-	f := file{Version: fileVersion, TPM: IsTPM(chip), DiskKeySum: sum(diskKey)}
+func newFile(sealer Sealer, diskKey []byte) (lockFile, secrets, error) {
+	f := lockFile{Version: fileVersion, TPM: IsTPM(sealer), DiskKeySum: fingerprint(diskKey)}
 	own, err := newSecrets()
 	if err != nil {
 		return f, own, err
 	}
 	f.Identity.Seal = own.seal.PublicKey().Bytes()
-	if f.Secrets, err = chip.seal(own.bytes()); err != nil {
+	if f.Secrets, err = sealer.seal(own.bytes()); err != nil {
 		return f, own, err
 	}
 	// Better now than with the next start, when the disk needs them.
-	if back, err := chip.open(f.Secrets); err != nil || !bytes.Equal(back, own.bytes()) {
+	if back, err := sealer.open(f.Secrets); err != nil || !bytes.Equal(back, own.bytes()) {
 		return f, own, errors.Join(errors.New("the TPM does not give back what it keeps"), err)
 	}
-	if f.Signer, f.Identity.Sign, err = chip.newSigner(); err != nil {
+	if f.Signer, f.Identity.Sign, err = sealer.newSigner(); err != nil {
 		return f, own, err
 	}
-	f.DiskKey, err = own.lockKey(diskKey, nil)
+	f.DiskKey, err = own.wrapKey(diskKey, nil)
 	return f, own, err
 }
 
-// Open returns the lock of a disk. The errors are fs.ErrNotExist, ErrOtherMachine, ErrTPMGone and
+// Open returns the lock of a disk. The errors are fs.ErrNotExist, ErrOtherMachine, ErrTPMMissing and
 // *durable.CorruptError, and those of a TPM that does not work.
-func Open(path string, chip Chip) (*Lock, error) {
+func Open(path string, sealer Sealer) (*Lock, error) {
 	f, err := readFile(path)
 	if err != nil {
 		return nil, err
 	}
-	l := lockAt(path, chip)
+	l := newEmptyLock(path, sealer)
 	if !f.TPM {
-		l.chip = noTPM{} // the machine had none, or its firmware had switched it off
-	} else if !IsTPM(chip) {
-		return nil, fmt.Errorf("open %s: %w", path, ErrTPMGone)
+		l.sealer = noTPM{} // the machine had none, or its firmware had switched it off
+	} else if !IsTPM(sealer) {
+		return nil, fmt.Errorf("open %s: %w", path, ErrTPMMissing)
 	}
-	kept, err := l.chip.open(f.Secrets)
+	kept, err := l.sealer.open(f.Secrets)
 	if err == nil {
-		l.secrets, err = readSecrets(kept)
+		l.secrets, err = parseSecrets(kept)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
@@ -127,35 +127,35 @@ func Open(path string, chip Chip) (*Lock, error) {
 	return l, nil
 }
 
-// AskOn has the lock look for other machines only on the network interfaces for which links returns true. Call it
+// SetLinkFilter has the lock look for other machines only on the network interfaces for which links returns true. Call it
 // before any other method.
-func (l *Lock) AskOn(links func(name string) bool) { l.links = links }
+func (l *Lock) SetLinkFilter(links func(name string) bool) { l.useLink = links }
 
-func (l *Lock) set(f file) {
+func (l *Lock) set(f lockFile) {
 	self := f.Identity.id()
-	answerer := newAnswerer(self, l.secrets, l.secrets.knowAll(self, f.Answered))
-	answerer.dropped = slices.Concat(f.Dropped...)
+	resp := newResponder(self, l.secrets, l.secrets.newRemotes(self, f.Clients))
+	resp.revoked = slices.Concat(f.Revoked...)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.file, l.answerer = f, answerer
+	l.file, l.responder = f, resp
 }
 
-// Follow reads the file again if another process has changed it. The errors are fs.ErrNotExist, *durable.CorruptError and
+// Reload reads the file again if another process has changed it. The errors are fs.ErrNotExist, *durable.CorruptError and
 // ErrReplaced; the lock stays as it was then.
-func (l *Lock) Follow() error {
-	l.reading.Lock()
-	defer l.reading.Unlock()
+func (l *Lock) Reload() error {
+	l.reloadMu.Lock()
+	defer l.reloadMu.Unlock()
 	now, err := os.Stat(l.path)
 	if err != nil {
 		return err
 	}
-	if l.read == nil || !os.SameFile(now, l.read) || !now.ModTime().Equal(l.read.ModTime()) {
-		l.read, l.unread = now, l.readAgain()
+	if l.lastInfo == nil || !os.SameFile(now, l.lastInfo) || !now.ModTime().Equal(l.lastInfo.ModTime()) {
+		l.lastInfo, l.reloadErr = now, l.reload()
 	}
-	return l.unread
+	return l.reloadErr
 }
 
-func (l *Lock) readAgain() error {
+func (l *Lock) reload() error {
 	f, err := readFile(l.path)
 	if err != nil {
 		return err
@@ -170,13 +170,13 @@ func (l *Lock) readAgain() error {
 	return nil
 }
 
-// change replaces the file, if anything in it is to be another.
-func (l *Lock) change(how func(*file) error) error {
-	l.changing.Lock()
-	defer l.changing.Unlock()
+// update replaces the file, if anything in it is to be another.
+func (l *Lock) update(mutate func(*lockFile) error) error {
+	l.changeMu.Lock()
+	defer l.changeMu.Unlock()
 	before := l.current()
 	f := before
-	if err := how(&f); err != nil {
+	if err := mutate(&f); err != nil {
 		return fmt.Errorf("change %s: %w", l.path, err)
 	}
 	if reflect.DeepEqual(f, before) {
@@ -185,7 +185,7 @@ func (l *Lock) change(how func(*file) error) error {
 	return l.write(f)
 }
 
-func (l *Lock) current() file {
+func (l *Lock) current() lockFile {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.file
@@ -196,22 +196,24 @@ func (l *Lock) Identity() Identity { return l.current().Identity }
 
 // Sign signs a SHA-256 digest with the lock's signing key, and returns r and s of 32 bytes each. The signed text must
 // begin with a context of its own, because the same key signs the requests for a share.
-func (l *Lock) Sign(digest [32]byte) ([]byte, error) { return l.chip.sign(l.current().Signer, digest) }
+func (l *Lock) Sign(digest [32]byte) ([]byte, error) {
+	return l.sealer.sign(l.current().Signer, digest)
+}
 
 // HasTPM tells whether somebody who copies the disk lacks something.
 func (l *Lock) HasTPM() bool { return l.current().TPM }
 
-// Neighbours returns the IDs of those of whom one has to answer before the disk opens; none if the chip is enough.
-func (l *Lock) Neighbours() []string {
+// Peers returns the IDs of those of whom one has to answer before the disk opens; none if the chip is enough.
+func (l *Lock) Peers() []string {
 	var ids []string
-	for _, n := range l.current().Neighbours {
+	for _, n := range l.current().Peers {
 		ids = append(ids, n.ID())
 	}
 	return ids
 }
 
 // Key returns the key of the disk. A lock with neighbours asks them on every link, until one gives its share back. If ctx
-// ends before, the error is ErrNobodyAnswered, and says where they were asked. Asking again may help.
+// ends before, the error is ErrNoResponse, and says where they were asked. Asking again may help.
 func (l *Lock) Key(ctx context.Context) ([]byte, error) {
 	key, err := l.key(ctx, l.current())
 	if err != nil {
@@ -220,19 +222,19 @@ func (l *Lock) Key(ctx context.Context) ([]byte, error) {
 	return key, nil
 }
 
-func (l *Lock) key(ctx context.Context, f file) ([]byte, error) {
+func (l *Lock) key(ctx context.Context, f lockFile) ([]byte, error) {
 	var share []byte
-	if len(f.Neighbours) > 0 {
-		a, err := l.asking(f)
+	if len(f.Peers) > 0 {
+		a, err := l.shareRequester(f)
 		if err == nil {
-			err = l.converse(a, ctx)
+			err = l.exchange(a, ctx)
 		}
 		if err != nil {
 			return nil, err
 		}
 		share = a.share
 	}
-	key, err := l.secrets.unlockKey(f.DiskKey, share)
+	key, err := l.secrets.unwrapKey(f.DiskKey, share)
 	if err != nil {
 		return nil, &durable.CorruptError{File: l.path, Reason: "the key in it does not open"}
 	}

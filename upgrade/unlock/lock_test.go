@@ -14,22 +14,22 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-func newLock(t testing.TB, chip Chip) (l *Lock, diskKey []byte) {
+func newLock(t testing.TB, sealer Sealer) (l *Lock, diskKey []byte) {
 	t.Helper()
 	diskKey = NewDiskKey()
-	l, err := Create(filepath.Join(t.TempDir(), "unlock.json"), chip, diskKey)
+	l, err := Create(filepath.Join(t.TempDir(), "unlock.json"), sealer, diskKey)
 	require.NoError(t, err)
-	l.converse = linkOf().converse // never on the links of the machine that runs the tests
+	l.exchange = newLink().exchange // never on the links of the machine that runs the tests
 	return l, diskKey
 }
 
 func TestADiskOpensWithItsOwnTPMAlone(t *testing.T) {
-	chip := emulatedTPM(t, t.TempDir())
-	made, diskKey := newLock(t, chip)
+	sealer := emulatedTPM(t, t.TempDir())
+	made, diskKey := newLock(t, sealer)
 	require.True(t, made.HasTPM())
-	require.Empty(t, made.Neighbours())
+	require.Empty(t, made.Peers())
 
-	again, err := Open(made.path, chip)
+	again, err := Open(made.path, sealer)
 	require.NoError(t, err)
 	key, err := again.Key(t.Context())
 	require.NoError(t, err)
@@ -39,7 +39,7 @@ func TestADiskOpensWithItsOwnTPMAlone(t *testing.T) {
 	_, err = Open(made.path, emulatedTPM(t, t.TempDir()))
 	require.ErrorIs(t, err, ErrOtherMachine)
 	_, err = Open(made.path, noTPM{})
-	require.ErrorIs(t, err, ErrTPMGone, "its firmware has switched the TPM off")
+	require.ErrorIs(t, err, ErrTPMMissing, "its firmware has switched the TPM off")
 }
 
 func TestAMachineThatGetsATPMLaterOpensItsDisk(t *testing.T) {
@@ -55,7 +55,7 @@ func TestAMachineThatGetsATPMLaterOpensItsDisk(t *testing.T) {
 func TestTheKeyOfADiskIsNotForgotten(t *testing.T) {
 	made, diskKey := newLock(t, noTPM{})
 	_, err := Create(made.path, noTPM{}, NewDiskKey())
-	require.ErrorIs(t, err, ErrOtherKey)
+	require.ErrorIs(t, err, ErrKeyMismatch)
 	require.NoError(t, os.WriteFile(made.path+"2", []byte("{"), 0o600))
 	_, err = Create(made.path+"2", noTPM{}, NewDiskKey())
 	require.ErrorAs(t, err, new(*durable.CorruptError), "somebody has to see first whether the disk is needed")
@@ -69,14 +69,14 @@ func TestTheKeyOfADiskIsNotForgotten(t *testing.T) {
 	require.Equal(t, diskKey, key)
 }
 
-// forgetful seals, and opens nothing.
-type forgetful struct{ noTPM }
+// clearedSealer seals, and opens nothing.
+type clearedSealer struct{ noTPM }
 
-func (forgetful) open(object) ([]byte, error) { return nil, ErrOtherMachine }
+func (clearedSealer) open(sealedObject) ([]byte, error) { return nil, ErrOtherMachine }
 
 func TestALockIsTriedBeforeItIsKept(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "unlock.json")
-	_, err := Create(path, forgetful{}, NewDiskKey())
+	_, err := Create(path, clearedSealer{}, NewDiskKey())
 	require.ErrorContains(t, err, "does not give back")
 	require.NoFileExists(t, path)
 }
@@ -94,7 +94,7 @@ func TestNoSecretIsInTheFileOfAMachineWithATPM(t *testing.T) {
 	made, diskKey := newLock(t, emulatedTPM(t, t.TempDir()))
 	f := made.current()
 	all := slices.Concat(f.Secrets.Public, f.Secrets.Private, f.Signer.Public, f.Signer.Private, f.DiskKey, f.DiskKeySum)
-	for _, secret := range [][]byte{diskKey, made.secrets.chip, made.secrets.seal.Bytes()} {
+	for _, secret := range [][]byte{diskKey, made.secrets.local, made.secrets.seal.Bytes()} {
 		require.False(t, bytes.Contains(all, secret))
 	}
 }
@@ -112,9 +112,9 @@ func FuzzOpen(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if len(l.Neighbours()) == 0 {
+		if len(l.Peers()) == 0 {
 			_, _ = l.Key(t.Context())
 		}
-		_, _ = l.answer([]byte("anything"))
+		_, _ = l.respond([]byte("anything"))
 	})
 }

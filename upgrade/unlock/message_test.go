@@ -12,8 +12,8 @@ import (
 func conversation(t testing.TB) (messages [][]byte, machines []*Lock) {
 	t.Helper()
 	machines, _ = newSite(t, noTPM{}, noTPM{})
-	n := linkOf(machines[1:]...)
-	machines[0].converse = n.converse
+	n := newLink(machines[1:]...)
+	machines[0].exchange = n.exchange
 	_, err := machines[0].Key(t.Context())
 	require.NoError(t, err)
 	require.Len(t, n.seen, 4)
@@ -26,10 +26,10 @@ func TestAPacketThatSomebodyTouchedIsNotAnswered(t *testing.T) {
 		for i := range text {
 			changed := bytes.Clone(text)
 			changed[i] ^= 1
-			reply, _ := machines[1].answer(changed)
+			reply, _ := machines[1].respond(changed)
 			require.Nil(t, reply, "byte %d", i)
 		}
-		reply, _ := machines[1].answer(text[:len(text)-1])
+		reply, _ := machines[1].respond(text[:len(text)-1])
 		require.Nil(t, reply)
 	}
 }
@@ -37,41 +37,41 @@ func TestAPacketThatSomebodyTouchedIsNotAnswered(t *testing.T) {
 // Somebody had a machine's box in his hands, and knows everything but the key that cannot leave the TPM.
 func TestNobodyGetsAShareWithoutTheChip(t *testing.T) {
 	messages, machines := conversation(t)
-	locked, neighbour := machines[0], machines[1]
+	locked, peer := machines[0], machines[1]
 	m, ok := decode(messages[2])
 	require.True(t, ok)
-	to, err := locked.secrets.know(neighbour.Identity())
+	to, err := locked.secrets.newRemote(peer.Identity())
 	require.NoError(t, err)
 	other, _ := newLock(t, noTPM{})
-	signature, err := noTPM{}.sign(other.current().Signer, m.signed(to.id))
+	signature, err := noTPM{}.sign(other.current().Signer, m.digest(to.id))
 	require.NoError(t, err)
-	m.body = append(bytes.Clone(m.body[:numberSize+sealedSize]), signature...)
-	neighbour.answerer.askers[m.from].worked = neighbour.answerer.since.Add(-askPause)
-	reply, _ := neighbour.answer(m.encode(to))
+	m.body = append(bytes.Clone(m.body[:nonceSize+sealedSize]), signature...)
+	peer.responder.clients[m.from].lastServed = peer.responder.nonceTime.Add(-minRequestInterval)
+	reply, _ := peer.respond(m.encode(to))
 	require.Nil(t, reply)
 }
 
 // An asker that floods its neighbours gets as much work out of them as one that does not.
 func TestAskingWithoutAnEndIsWorkedOnTenTimesASecond(t *testing.T) {
 	messages, machines := conversation(t)
-	asker := machines[1].answerer.askers[machines[0].Identity().id()]
-	worked := asker.worked
+	requesterID := machines[1].responder.clients[machines[0].Identity().id()]
+	worked := requesterID.lastServed
 	require.NotZero(t, worked)
 	m, ok := decode(messages[2])
 	require.True(t, ok)
-	to, err := machines[0].secrets.know(machines[1].Identity())
+	to, err := machines[0].secrets.newRemote(machines[1].Identity())
 	require.NoError(t, err)
 	m.body = bytes.Clone(m.body)
 	m.body[len(m.body)-1]++
-	asker.worked = worked.Add(waitFor)
-	reply, _ := machines[1].answer(m.encode(to))
+	requesterID.lastServed = worked.Add(testTimeout)
+	reply, _ := machines[1].respond(m.encode(to))
 	require.Nil(t, reply)
-	require.Equal(t, worked.Add(waitFor), asker.worked, "it was not looked at")
+	require.Equal(t, worked.Add(testTimeout), requesterID.lastServed, "it was not looked at")
 }
 
 func TestAHelloFitsIntoAPacketOfEveryLink(t *testing.T) {
 	const smallest, headers = 1280, 40 + 8
-	require.LessOrEqual(t, maxMessage, smallest-headers)
+	require.LessOrEqual(t, maxMessageSize, smallest-headers)
 }
 
 // BenchmarkStranger is what a packet of somebody costs who knows a machine's ID and no key.
@@ -80,7 +80,7 @@ func BenchmarkStranger(b *testing.B) {
 	text := bytes.Clone(messages[2])
 	text[len(text)-1]++
 	for b.Loop() {
-		_, _ = machines[1].answer(text)
+		_, _ = machines[1].respond(text)
 	}
 }
 
@@ -89,25 +89,25 @@ func FuzzAnswer(f *testing.F) {
 	for _, text := range messages {
 		f.Add(text)
 	}
-	a, err := machines[0].asking(machines[0].current())
+	a, err := machines[0].shareRequester(machines[0].current())
 	require.NoError(f, err)
 	f.Fuzz(func(t *testing.T, text []byte) {
 		m, ok := decode(text)
 		if ok {
-			require.Equal(t, text, append(m.text(), m.tags...))
+			require.Equal(t, text, append(m.payload(), m.tags...))
 		}
-		reply, _ := machines[1].answer(text)
+		reply, _ := machines[1].respond(text)
 		if r, _ := decode(reply); r.kind == kindShare {
 			require.Equal(t, messages[3], reply, "the one that was given already")
 		}
 		// As somebody would who has the keys of a machine, and its neighbour's tag.
-		copy(m.asking[:], a.key.PublicKey().Bytes())
+		copy(m.sessionKey[:], a.key.PublicKey().Bytes())
 		if ok && len(m.tags) == tagSize {
 			m.from = machines[1].Identity().id()
-			from, err := machines[1].secrets.know(machines[0].Identity())
+			from, err := machines[1].secrets.newRemote(machines[0].Identity())
 			require.NoError(t, err)
-			a.neighbours[0].asked = true
-			a.take(m.encode(from), netip.AddrPort{})
+			a.peers[0].pending = true
+			a.receive(m.encode(from), netip.AddrPort{})
 			require.False(t, a.done())
 		}
 	})

@@ -15,15 +15,17 @@ import (
 // system only frees the blocks of a file that is replaced, and a thief would find the lock there. So an old lock keeps
 // a name until it is overwritten.
 
-// former is that name. It is one of durable.Unfinished, so overwriteOld finds it together with half-written locks.
-func former(path string) string { return strings.TrimSuffix(durable.Unfinished(path), "*") + "former" }
+// previousPath is that name. It is one of durable.Unfinished, so overwriteOld finds it together with half-written locks.
+func previousPath(path string) string {
+	return strings.TrimSuffix(durable.Unfinished(path), "*") + "former"
+}
 
 // write replaces the lock's file, or makes it.
-func (l *Lock) write(f file) error {
+func (l *Lock) write(f lockFile) error {
 	if err := overwriteOld(l.path); err != nil {
 		return err
 	}
-	if err := os.Link(l.path, former(l.path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Link(l.path, previousPath(l.path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("replace %s: %w", l.path, err)
 	}
 	l.step("name the old lock")
@@ -43,7 +45,7 @@ func Remove(path string) error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err := durable.Rename(path, former(path)); err != nil {
+	if err := durable.Rename(path, previousPath(path)); err != nil {
 		return fmt.Errorf("remove %s: %w", path, err)
 	}
 	return overwriteOld(path)

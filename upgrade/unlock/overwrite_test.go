@@ -20,11 +20,11 @@ func newPartition(t *testing.T) partition {
 		t.Skip("mounts need root")
 	}
 	p := filepath.Join(t.TempDir(), "oem")
-	command(t, "mkfs.ext4", "-q", "-b", "1024", p, "3m")
+	runCommand(t, "mkfs.ext4", "-q", "-b", "1024", p, "3m")
 	return partition(p)
 }
 
-func command(t testing.TB, name string, args ...string) {
+func runCommand(t testing.TB, name string, args ...string) {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	require.NoError(t, err, "%s %q: %s", name, args, out)
@@ -33,9 +33,9 @@ func command(t testing.TB, name string, args ...string) {
 // mounted calls do with the path of the lock on the partition.
 func (p partition) mounted(t *testing.T, do func(path string)) {
 	dir := t.TempDir()
-	command(t, "mount", "-o", "loop", string(p), dir)
+	runCommand(t, "mount", "-o", "loop", string(p), dir)
 	// Lazily, for a process that another test starts holds this one's files for a moment.
-	defer command(t, "umount", "--lazy", dir)
+	defer runCommand(t, "umount", "--lazy", dir)
 	do(filepath.Join(dir, "unlock.json"))
 }
 
@@ -46,12 +46,12 @@ func (p partition) cut(t *testing.T, path string) partition {
 	defer dir.Close()
 	require.NoError(t, unix.Syncfs(int(dir.Fd())))
 	to := filepath.Join(t.TempDir(), "oem")
-	command(t, "cp", string(p), to)
+	runCommand(t, "cp", string(p), to)
 	return partition(to)
 }
 
 // has tells whether a thief finds the disk's key anywhere, encrypted as that lock has it.
-func (p partition) has(t *testing.T, lock file) bool {
+func (p partition) has(t *testing.T, lock lockFile) bool {
 	raw, err := os.ReadFile(string(p))
 	require.NoError(t, err)
 	return bytes.Contains(raw, []byte(base64.StdEncoding.EncodeToString(lock.DiskKey)))
@@ -62,13 +62,13 @@ func TestWhenTheFirstNeighboursComeNoLockStaysThatOpensWithoutThemWheneverThePow
 	key, disk := NewDiskKey(), newPartition(t)
 	arrive := func(l *Lock) {
 		for _, other := range others {
-			require.NoError(t, other.Answer(append(identities(others...), l.Identity())))
+			require.NoError(t, other.SetClients(append(identities(others...), l.Identity())))
 		}
-		l.converse = linkOf(others...).converse
-		require.NoError(t, l.Answer(identities(others...)))
-		require.NoError(t, l.SetNeighbours(t.Context(), key, identities(others...)))
+		l.exchange = newLink(others...).exchange
+		require.NoError(t, l.SetClients(identities(others...)))
+		require.NoError(t, l.SetPeers(t.Context(), key, identities(others...)))
 	}
-	var first file
+	var first lockFile
 	var cuts []partition
 	disk.mounted(t, func(path string) {
 		l, err := Create(path, noTPM{}, key)
@@ -85,7 +85,7 @@ func TestWhenTheFirstNeighboursComeNoLockStaysThatOpensWithoutThemWheneverThePow
 		cut.mounted(t, func(path string) {
 			l, err := Open(path, noTPM{})
 			require.NoError(t, err, "cut %d", i)
-			require.Equal(t, key, linkOf(others...).key(t, l), "cut %d", i)
+			require.Equal(t, key, newLink(others...).key(t, l), "cut %d", i)
 			arrive(l) // as the agent does with each start
 			require.False(t, cut.has(t, first), "cut %d", i)
 			require.True(t, cut.has(t, l.current()), "cut %d", i)

@@ -14,7 +14,7 @@ import (
 // secretSize is the size of every secret here, in bytes.
 const secretSize = 32
 
-func random() []byte {
+func randomSecret() []byte {
 	b := make([]byte, secretSize)
 	_, _ = rand.Read(b) // it never fails (crypto/rand)
 	return b
@@ -22,24 +22,26 @@ func random() []byte {
 
 // secrets is what the chip keeps, as one object.
 type secrets struct {
-	chip []byte           // the chip's part of what opens the disk key
-	seal *ecdh.PrivateKey // opens what others sealed to this machine
+	local []byte           // the chip's part of what opens the disk key
+	seal  *ecdh.PrivateKey // opens what others sealed to this machine
 }
 
-func newSecrets() (secrets, error) { return readSecrets(slices.Concat(random(), random())) }
+func newSecrets() (secrets, error) {
+	return parseSecrets(slices.Concat(randomSecret(), randomSecret()))
+}
 
-func readSecrets(b []byte) (secrets, error) {
+func parseSecrets(b []byte) (secrets, error) {
 	if len(b) != 2*secretSize {
 		return secrets{}, errors.New("the chip's secrets have a wrong size")
 	}
 	seal, err := ecdh.X25519().NewPrivateKey(b[secretSize:])
-	return secrets{chip: b[:secretSize], seal: seal}, err
+	return secrets{local: b[:secretSize], seal: seal}, err
 }
 
-func (s secrets) bytes() []byte { return slices.Concat(s.chip, s.seal.Bytes()) }
+func (s secrets) bytes() []byte { return slices.Concat(s.local, s.seal.Bytes()) }
 
-// lockKey encrypts the disk key with what the chip and the neighbours give. Without neighbours the share is nil.
-func (s secrets) lockKey(diskKey, share []byte) ([]byte, error) {
+// wrapKey encrypts the disk key with what the chip and the neighbours give. Without neighbours the share is nil.
+func (s secrets) wrapKey(diskKey, share []byte) ([]byte, error) {
 	with, err := s.cipher(share)
 	if err != nil {
 		return nil, err
@@ -47,8 +49,8 @@ func (s secrets) lockKey(diskKey, share []byte) ([]byte, error) {
 	return with.Seal(nil, nil, diskKey, nil), nil
 }
 
-// unlockKey returns an error if the share is another one than lockKey had.
-func (s secrets) unlockKey(locked, share []byte) ([]byte, error) {
+// unwrapKey returns an error if the share is another one than wrapKey had.
+func (s secrets) unwrapKey(locked, share []byte) ([]byte, error) {
 	with, err := s.cipher(share)
 	if err != nil {
 		return nil, err
@@ -57,7 +59,7 @@ func (s secrets) unlockKey(locked, share []byte) ([]byte, error) {
 }
 
 func (s secrets) cipher(share []byte) (cipher.AEAD, error) {
-	key, err := hkdf.Key(sha256.New, slices.Concat(s.chip, share), nil, "muster unlock disk v1", secretSize)
+	key, err := hkdf.Key(sha256.New, slices.Concat(s.local, share), nil, "muster unlock disk v1", secretSize)
 	if err != nil {
 		return nil, err
 	}
@@ -68,8 +70,8 @@ func (s secrets) cipher(share []byte) (cipher.AEAD, error) {
 	return cipher.NewGCMWithRandomNonce(block)
 }
 
-// sum recognizes a secret. It tells nothing of one that was drawn at random.
-func sum(secret []byte) []byte {
+// fingerprint recognizes a secret. It tells nothing of one that was drawn at random.
+func fingerprint(secret []byte) []byte {
 	s := sha256.Sum256(append([]byte("muster unlock sum v1"), secret...))
 	return s[:]
 }

@@ -17,25 +17,25 @@ import (
 // Several processes may serve at a time, and another one may change the file: what it says about whom to answer counts from
 // the next packet on. The chip is not needed for this.
 func (l *Lock) Serve(ctx context.Context, log *slog.Logger) error {
-	return serve(ctx, log, func(packet []byte) (reply []byte, helped string, err error) {
+	return serve(ctx, log, func(packet []byte) (reply []byte, servedID string, err error) {
 		// While the file cannot be read, others are answered as before: their disks must not wait for this one.
-		if err := l.Follow(); errors.Is(err, ErrReplaced) {
+		if err := l.Reload(); errors.Is(err, ErrReplaced) {
 			return nil, "", err
 		}
-		reply, helped = l.help(ctx, packet)
-		return reply, helped, nil
+		reply, servedID = l.respondUnlessRevoked(ctx, packet)
+		return reply, servedID, nil
 	})
 }
 
-func (l *Lock) answer(packet []byte) (reply []byte, helped string) {
+func (l *Lock) respond(packet []byte) (reply []byte, servedID string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.answerer.answer(packet)
+	return l.responder.respond(packet)
 }
 
-// serve has answer see what comes to this machine, as [answerer] does, until ctx ends or answer fails.
-func serve(ctx context.Context, log *slog.Logger, answer func([]byte) (reply []byte, helped string, err error)) error {
-	hellos, err := (&net.ListenConfig{Control: sharePort}).ListenPacket(ctx, "udp6", fmt.Sprintf("[::]:%d", Port))
+// serve has answer see what comes to this machine, as [responder] does, until ctx ends or answer fails.
+func serve(ctx context.Context, log *slog.Logger, respond func([]byte) (reply []byte, servedID string, err error)) error {
+	hellos, err := (&net.ListenConfig{Control: reuseAddr}).ListenPacket(ctx, "udp6", fmt.Sprintf("[::]:%d", Port))
 	if err != nil {
 		return fmt.Errorf("answer neighbours: %w", err)
 	}
@@ -46,7 +46,7 @@ func serve(ctx context.Context, log *slog.Logger, answer func([]byte) (reply []b
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	for _, conn := range []*net.UDPConn{hellos.(*net.UDPConn), own} {
-		group.Go(func() error { return answerFrom(conn, own, log, answer) })
+		group.Go(func() error { return serveConn(conn, own, log, respond) })
 	}
 	group.Go(func() error {
 		<-ctx.Done()
@@ -55,8 +55,8 @@ func serve(ctx context.Context, log *slog.Logger, answer func([]byte) (reply []b
 	return group.Wait()
 }
 
-// sharePort lets several processes have the port. What is sent to everybody reaches all of them.
-func sharePort(_, _ string, conn syscall.RawConn) error {
+// reuseAddr lets several processes have the port. What is sent to everybody reaches all of them.
+func reuseAddr(_, _ string, conn syscall.RawConn) error {
 	var refused error
 	err := conn.Control(func(fd uintptr) {
 		refused = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1)
@@ -64,9 +64,9 @@ func sharePort(_, _ string, conn syscall.RawConn) error {
 	return errors.Join(err, refused)
 }
 
-// answerFrom reads one packet at a time. A flood costs one processor at most, and little of it (answerer).
-func answerFrom(conn, own *net.UDPConn, log *slog.Logger, answer func([]byte) ([]byte, string, error)) error {
-	buffer := make([]byte, maxMessage+1)
+// serveConn reads one packet at a time. A flood costs one processor at most, and little of it (answerer).
+func serveConn(conn, own *net.UDPConn, log *slog.Logger, respond func([]byte) ([]byte, string, error)) error {
+	buffer := make([]byte, maxMessageSize+1)
 	for {
 		n, from, err := conn.ReadFromUDPAddrPort(buffer)
 		if errors.Is(err, net.ErrClosed) {
@@ -79,15 +79,15 @@ func answerFrom(conn, own *net.UDPConn, log *slog.Logger, answer func([]byte) ([
 		if !from.Addr().IsLinkLocalUnicast() {
 			continue
 		}
-		reply, helped, err := answer(buffer[:n])
+		reply, servedID, err := respond(buffer[:n])
 		if err != nil {
 			return fmt.Errorf("answer neighbours: %w", err)
 		}
 		if reply == nil {
 			continue
 		}
-		if _, err := own.WriteToUDPAddrPort(reply, from); err == nil && helped != "" {
-			log.Info("helped a neighbour to open its disk", "neighbour", helped, "interface", from.Addr().Zone())
+		if _, err := own.WriteToUDPAddrPort(reply, from); err == nil && servedID != "" {
+			log.Info("helped a neighbour to open its disk", "neighbour", servedID, "interface", from.Addr().Zone())
 		}
 	}
 }

@@ -10,15 +10,15 @@ import (
 // sealedSize is the size of a share that is sealed to somebody: a key of 32 bytes, the share, and a checksum.
 const sealedSize = 32 + secretSize + 16
 
-// purpose says why a share is sealed, and for which two machines. It opens for nothing else. So nobody hands in a share
+// sealInfo says why a share is sealed, and for which two machines. It opens for nothing else. So nobody hands in a share
 // that belongs to another machine as his own.
-func purpose(of string, owner, holder id) []byte {
+func sealInfo(of string, owner, holder id) []byte {
 	return slices.Concat([]byte("muster unlock "+of+" v1"), owner[:], holder[:])
 }
 
 const (
-	kept     = "kept"     // by the holder, though it lies on the owner's disk
-	returned = "returned" // to the owner
+	purposeStored   = "kept"     // by the holder, though it lies on the owner's disk
+	purposeReturned = "returned" // to the owner
 )
 
 func sealShare(to *ecdh.PublicKey, purpose, share []byte) ([]byte, error) {

@@ -48,8 +48,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// untilToldToEnd returns a context that ends with the standard input.
-func untilToldToEnd() context.Context {
+// stdinContext returns a context that ends with the standard input.
+func stdinContext() context.Context {
 	ctx, end := context.WithCancel(context.Background())
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
@@ -64,7 +64,7 @@ func startHelper(dir string) error {
 		return err
 	}
 	fmt.Println("starts")
-	return h.Serve(untilToldToEnd(), slog.New(slog.DiscardHandler))
+	return h.Serve(stdinContext(), slog.New(slog.DiscardHandler))
 }
 
 func startMachine(path, socket, pause string) error {
@@ -72,12 +72,12 @@ func startMachine(path, socket, pause string) error {
 	if err != nil {
 		return err
 	}
-	ctx := untilToldToEnd()
-	chip, err := FindChip(socket)
+	ctx := stdinContext()
+	sealer, err := OpenSealer(socket)
 	if err != nil {
 		return err
 	}
-	l, err := Open(path, chip)
+	l, err := Open(path, sealer)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func startMachine(path, socket, pause string) error {
 			fmt.Println(hex.EncodeToString(key))
 			break
 		}
-		if !errors.Is(err, ErrNobodyAnswered) {
+		if !errors.Is(err, ErrNoResponse) {
 			return err
 		}
 		fmt.Println(err)
@@ -108,17 +108,17 @@ type testMachine struct {
 	namespace string
 }
 
-// newBuilding returns machines that need each other, and have one cable or another: links names it for each. No card is
+// newTopology returns machines that need each other, and have one cable or another: links names it for each. No card is
 // up.
-func newBuilding(t testing.TB, links ...int) []*testMachine {
-	return newBuildingOf(t, newSite, links...)
+func newTopology(t testing.TB, links ...int) []*testMachine {
+	return newTopologyWith(t, newSite, links...)
 }
 
 // linkName is the namespace in which a link is, as a bridge.
 func linkName(link int) string { return fmt.Sprintf("munlock%d-link%d", os.Getpid(), link) }
 
-func newBuildingOf(
-	t testing.TB, newSite func(testing.TB, ...Chip) ([]*Lock, [][]byte), links ...int,
+func newTopologyWith(
+	t testing.TB, newSite func(testing.TB, ...Sealer) ([]*Lock, [][]byte), links ...int,
 ) []*testMachine {
 	if testing.Short() {
 		t.Skip("network namespaces need root")
@@ -129,13 +129,13 @@ func newBuildingOf(
 		ip(t, "-n", name, "link", "add", "br0", "type", "bridge")
 		ip(t, "-n", name, "link", "set", "br0", "up")
 	}
-	var chips []Chip
+	var sealers []Sealer
 	var sockets []string
 	for range links {
 		dir := t.TempDir()
-		chips, sockets = append(chips, emulatedTPM(t, dir)), append(sockets, dir+"/tpm")
+		sealers, sockets = append(sealers, emulatedTPM(t, dir)), append(sockets, dir+"/tpm")
 	}
-	locks, keys := newSite(t, chips...)
+	locks, keys := newSite(t, sealers...)
 	var machines []*testMachine
 	for i, link := range links {
 		m := &testMachine{Lock: locks[i], diskKey: keys[i], socket: sockets[i], namespace: fmt.Sprintf("munlock%d-%d", os.Getpid(), i)}
@@ -153,10 +153,10 @@ func newNamespace(t testing.TB, name string) {
 	t.Cleanup(func() { ip(t, "netns", "del", name) })
 }
 
-func ip(t testing.TB, args ...string) { command(t, "ip", args...) }
+func ip(t testing.TB, args ...string) { runCommand(t, "ip", args...) }
 
-// start is one start of a machine.
-type start struct {
+// process is one start of a machine.
+type process struct {
 	t     testing.TB
 	cmd   *exec.Cmd
 	in    io.Closer
@@ -164,19 +164,19 @@ type start struct {
 }
 
 // powerOn starts machines, whose cards come up once all are there.
-func powerOn(t testing.TB, pause time.Duration, machines ...*testMachine) (starts []*start) {
+func powerOn(t testing.TB, pause time.Duration, machines ...*testMachine) (starts []*process) {
 	for _, m := range machines {
 		ip(t, "-n", m.namespace, "link", "set", "eth0", "down")
-		starts = append(starts, begin(t, m.namespace, fmt.Sprintf("%s=%s %s %s", machineEnv, m.path, m.socket, pause)))
+		starts = append(starts, startProcess(t, m.namespace, fmt.Sprintf("%s=%s %s %s", machineEnv, m.path, m.socket, pause)))
 	}
 	for _, s := range starts {
-		require.True(t, s.says("starts"))
+		require.True(t, s.expect("starts"))
 	}
 	return starts
 }
 
-// begin starts this test binary as somebody else.
-func begin(t testing.TB, namespace, env string) *start {
+// startProcess starts this test binary as somebody else.
+func startProcess(t testing.TB, namespace, env string) *process {
 	cmd := exec.Command("ip", "netns", "exec", namespace, os.Args[0])
 	cmd.Env = append(os.Environ(), env)
 	cmd.Stderr = os.Stderr
@@ -185,7 +185,7 @@ func begin(t testing.TB, namespace, env string) *start {
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
-	return &start{t, cmd, in, bufio.NewReader(out)}
+	return &process{t, cmd, in, bufio.NewReader(out)}
 }
 
 func plugIn(t testing.TB, machines ...*testMachine) {
@@ -194,8 +194,8 @@ func plugIn(t testing.TB, machines ...*testMachine) {
 	}
 }
 
-// says reads what the machine says until it says that. It returns false if the machine ends without.
-func (s *start) says(what string) bool {
+// expect reads what the machine says until it says that. It returns false if the machine ends without.
+func (s *process) expect(what string) bool {
 	for {
 		line, err := s.lines.ReadString('\n')
 		if err != nil || strings.Contains(line, what) {
@@ -205,7 +205,7 @@ func (s *start) says(what string) bool {
 }
 
 // powerOff returns what the machine said since.
-func (s *start) powerOff() string {
+func (s *process) powerOff() string {
 	require.NoError(s.t, s.in.Close())
 	rest, err := io.ReadAll(s.lines)
 	require.NoError(s.t, err)
@@ -214,14 +214,14 @@ func (s *start) powerOff() string {
 }
 
 func TestASiteThatIsSwitchedOnAtOnceOpensItselfAndNobodyElse(t *testing.T) {
-	machines := newBuilding(t, 1, 1, 1, 1, 1, 1, 2)
+	machines := newTopology(t, 1, 1, 1, 1, 1, 1, 2)
 	site, locked := machines[:5], machines[5:] // one was revoked, the other one is on another link
 	var answered []Identity
 	for _, m := range append(slices.Clone(site), machines[6]) {
 		answered = append(answered, m.Identity())
 	}
 	for _, m := range site {
-		require.NoError(t, m.Answer(answered))
+		require.NoError(t, m.SetClients(answered))
 	}
 	starts := powerOn(t, time.Second, machines...)
 	// The agent answers already, and so does what opens the disk. It asks for nothing: an emulated TPM mixes up two programs,
@@ -229,13 +229,13 @@ func TestASiteThatIsSwitchedOnAtOnceOpensItselfAndNobodyElse(t *testing.T) {
 	second := powerOn(t, 0, site[0])[0]
 	plugIn(t, machines...)
 	for i, m := range site {
-		require.True(t, starts[i].says(hex.EncodeToString(m.diskKey)))
+		require.True(t, starts[i].expect(hex.EncodeToString(m.diskKey)))
 	}
 	second.powerOff()
 	for i, m := range locked {
 		s := starts[len(site)+i]
 		for range 2 { // the second one began to ask when all others were there
-			require.True(t, s.says("no neighbour answered on eth0"))
+			require.True(t, s.expect("no neighbour answered on eth0"))
 		}
 		require.NotContains(t, s.powerOff(), hex.EncodeToString(m.diskKey))
 	}
@@ -245,40 +245,40 @@ func TestASiteThatIsSwitchedOnAtOnceOpensItselfAndNobodyElse(t *testing.T) {
 }
 
 func TestARevokedMachineStaysLockedBesideAMemberThatWasOffWhenThatWasSaid(t *testing.T) {
-	machines := newBuilding(t, 1, 1, 1)
+	machines := newTopology(t, 1, 1, 1)
 	running, off, stolen := machines[0], machines[1], machines[2]
-	require.NoError(t, running.Answer(identities(off.Lock)))
+	require.NoError(t, running.SetClients(identities(off.Lock)))
 	defer powerOn(t, 0, running)[0].powerOff()
 	plugIn(t, running)
 	member := powerOn(t, time.Second, off)[0]
 	defer member.powerOff()
 	thief := powerOn(t, time.Second, stolen)[0]
 	plugIn(t, off)
-	require.True(t, member.says(hex.EncodeToString(off.diskKey)))
+	require.True(t, member.expect(hex.EncodeToString(off.diskKey)))
 	plugIn(t, stolen)
 	for range 3 {
-		require.True(t, thief.says("no neighbour answered on eth0"))
+		require.True(t, thief.expect("no neighbour answered on eth0"))
 	}
 	require.NotContains(t, thief.powerOff(), hex.EncodeToString(stolen.diskKey))
 }
 
 func TestALockDoesNotCountOnNeighboursBehindALinkThatItMayNotUse(t *testing.T) {
-	machines := newBuilding(t, 1, 1)
+	machines := newTopology(t, 1, 1)
 	own, other := machines[0], machines[1]
 	defer powerOn(t, 0, other)[0].powerOff()
 	plugIn(t, machines...)
-	own.converse = (*asking).run
+	own.exchange = (*requester).run
 	inNamespace(t, own.namespace, func() {
 		present := func(within time.Duration) []string {
 			ctx, cancel := context.WithTimeout(t.Context(), within)
 			defer cancel()
-			here, err := own.Present(ctx, identities(other.Lock))
+			responsive, err := own.Reachable(ctx, identities(other.Lock))
 			require.NoError(t, err)
-			return here
+			return responsive
 		}
-		require.Len(t, present(waitFor), 1)
-		own.AskOn(func(name string) bool { return name != "eth0" })
-		require.Empty(t, present(2*helloPause))
+		require.Len(t, present(testTimeout), 1)
+		own.SetLinkFilter(func(name string) bool { return name != "eth0" })
+		require.Empty(t, present(2*helloInterval))
 	})
 }
 
@@ -300,13 +300,13 @@ func inNamespace(t *testing.T, name string, do func()) {
 }
 
 // newPairWithHelper returns the two machines of a site, on links of their own, and what starts their helper on a link.
-func newPairWithHelper(t testing.TB) (machines []*testMachine, h *Helper, helpOn func(link int) *start) {
+func newPairWithHelper(t testing.TB) (machines []*testMachine, h *Helper, helpOn func(link int) *process) {
 	dir := t.TempDir()
 	h = openHelper(t, dir)
-	machines = newBuildingOf(t, func(t testing.TB, chips ...Chip) ([]*Lock, [][]byte) { return newPair(t, h, chips...) }, 1, 2)
-	return machines, h, func(link int) *start {
-		s := begin(t, linkName(link), helperEnv+"="+dir)
-		require.True(t, s.says("starts"))
+	machines = newTopologyWith(t, func(t testing.TB, sealers ...Sealer) ([]*Lock, [][]byte) { return newPair(t, h, sealers...) }, 1, 2)
+	return machines, h, func(link int) *process {
+		s := startProcess(t, linkName(link), helperEnv+"="+dir)
+		require.True(t, s.expect("starts"))
 		return s
 	}
 }
@@ -319,10 +319,10 @@ func TestOneOfTwoMachinesOpensWhereItsHelperIsAndNowhereElse(t *testing.T) {
 		plugIn(t, machines...)
 		for i, s := range starts {
 			if i == which {
-				require.True(t, s.says(hex.EncodeToString(machines[i].diskKey)))
+				require.True(t, s.expect(hex.EncodeToString(machines[i].diskKey)))
 			} else {
 				for range 2 {
-					require.True(t, s.says("no neighbour answered on eth0"))
+					require.True(t, s.expect("no neighbour answered on eth0"))
 				}
 				require.NotContains(t, s.powerOff(), hex.EncodeToString(machines[i].diskKey))
 			}
@@ -337,7 +337,7 @@ func TestOneOfTwoMachinesOpensWhereItsHelperIsAndNowhereElse(t *testing.T) {
 		requireOpen(i)
 		helper.powerOff()
 	}
-	require.NoError(t, h.Drop("m0")) // it was revoked
+	require.NoError(t, h.Revoke("m0")) // it was revoked
 	defer helpOn(1).powerOff()
 	requireOpen(-1)
 }
@@ -346,30 +346,30 @@ func TestOneOfTwoMachinesOpensWhereItsHelperIsAndNowhereElse(t *testing.T) {
 func BenchmarkSurvivor(b *testing.B) {
 	machines, _, helpOn := newPairWithHelper(b)
 	defer helpOn(1).powerOff()
-	var took []time.Duration
+	var sent []time.Duration
 	for b.Loop() {
-		s := powerOn(b, waitFor, machines[0])[0]
+		s := powerOn(b, testTimeout, machines[0])[0]
 		up := time.Now()
 		plugIn(b, machines[0])
-		require.True(b, s.says(hex.EncodeToString(machines[0].diskKey)))
-		took = append(took, time.Since(up))
+		require.True(b, s.expect(hex.EncodeToString(machines[0].diskKey)))
+		sent = append(sent, time.Since(up))
 		s.powerOff()
 	}
-	report(b, took)
+	report(b, sent)
 }
 
 // BenchmarkColdStart switches on a site of five, and then one with a sixth machine on another link. It measures from
 // the moment when the links come up. Most of the time is the kernel's, which looks whether an address is free before it
-// uses it. For the sixth machine the others wait hearTime.
+// uses it. For the sixth machine the others wait revocationQueryTimeout.
 func BenchmarkColdStart(b *testing.B) {
 	for name, links := range map[string][]int{"all are there": {1, 1, 1, 1, 1}, "one is elsewhere": {1, 1, 1, 1, 1, 2}} {
 		b.Run(name, func(b *testing.B) {
-			machines := newBuilding(b, links...)
-			var took []time.Duration
+			machines := newTopology(b, links...)
+			var sent []time.Duration
 			for b.Loop() {
-				took = append(took, coldStart(b, machines[:5], machines[5:])...)
+				sent = append(sent, coldStart(b, machines[:5], machines[5:])...)
 			}
-			report(b, took)
+			report(b, sent)
 		})
 	}
 }
@@ -377,15 +377,15 @@ func BenchmarkColdStart(b *testing.B) {
 // coldStart returns how long each machine of the site took. The others have to stay locked.
 func coldStart(b *testing.B, site, others []*testMachine) []time.Duration {
 	all := slices.Concat(site, others)
-	starts := powerOn(b, waitFor, all...)
+	starts := powerOn(b, testTimeout, all...)
 	up := time.Now()
 	plugIn(b, all...)
-	took, open := make([]time.Duration, len(site)), make([]bool, len(site))
+	sent, open := make([]time.Duration, len(site)), make([]bool, len(site))
 	var watching sync.WaitGroup
 	for i, m := range site {
 		watching.Go(func() {
-			open[i] = starts[i].says(hex.EncodeToString(m.diskKey))
-			took[i] = time.Since(up)
+			open[i] = starts[i].expect(hex.EncodeToString(m.diskKey))
+			sent[i] = time.Since(up)
 		})
 	}
 	watching.Wait()
@@ -393,12 +393,12 @@ func coldStart(b *testing.B, site, others []*testMachine) []time.Duration {
 	for i, m := range slices.Backward(all) {
 		require.NotContains(b, starts[i].powerOff(), hex.EncodeToString(m.diskKey))
 	}
-	return took
+	return sent
 }
 
-func report(b *testing.B, took []time.Duration) {
-	slices.Sort(took)
-	b.ReportMetric(took[len(took)/2].Seconds(), "s-median")
-	b.ReportMetric(took[len(took)-1].Seconds(), "s-slowest")
-	b.ReportMetric(float64(len(took)), "disks")
+func report(b *testing.B, sent []time.Duration) {
+	slices.Sort(sent)
+	b.ReportMetric(sent[len(sent)/2].Seconds(), "s-median")
+	b.ReportMetric(sent[len(sent)-1].Seconds(), "s-slowest")
+	b.ReportMetric(float64(len(sent)), "disks")
 }

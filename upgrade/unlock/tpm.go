@@ -26,7 +26,7 @@ func newTPM(conn io.ReadWriteCloser) *tpm {
 
 func (t *tpm) Close() error { return t.conn.Close() }
 
-func (t *tpm) seal(secret []byte) (object, error) {
+func (t *tpm) seal(secret []byte) (sealedObject, error) {
 	return t.create(
 		tpm2.TPMTPublic{
 			Type: tpm2.TPMAlgKeyedHash, NameAlg: tpm2.TPMAlgSHA256,
@@ -38,7 +38,7 @@ func (t *tpm) seal(secret []byte) (object, error) {
 	)
 }
 
-func (t *tpm) newSigner() (signer object, public []byte, err error) {
+func (t *tpm) newSigner() (signer sealedObject, public []byte, err error) {
 	signer, err = t.create(
 		tpm2.TPMTPublic{
 			Type: tpm2.TPMAlgECC, NameAlg: tpm2.TPMAlgSHA256,
@@ -56,25 +56,25 @@ func (t *tpm) newSigner() (signer object, public []byte, err error) {
 		tpm2.TPM2BSensitiveCreate{}, // the TPM draws the key
 	)
 	if err != nil {
-		return object{}, nil, err
+		return sealedObject{}, nil, err
 	}
 	of, err := tpm2.Unmarshal[tpm2.TPMTPublic](signer.Public)
 	if err != nil {
-		return object{}, nil, fmt.Errorf("the TPM's new key: %w", err)
+		return sealedObject{}, nil, fmt.Errorf("the TPM's new key: %w", err)
 	}
 	at, err := of.Unique.ECC()
 	if err != nil {
-		return object{}, nil, fmt.Errorf("the TPM's new key: %w", err)
+		return sealedObject{}, nil, fmt.Errorf("the TPM's new key: %w", err)
 	}
-	point, err := signature(at.X.Buffer, at.Y.Buffer) // two numbers of 32 bytes, as there
-	return signer, append([]byte{4}, point...), err   // 4: uncompressed (SEC 1, §2.3.3)
+	point, err := encodeSignature(at.X.Buffer, at.Y.Buffer) // two numbers of 32 bytes, as there
+	return signer, append([]byte{4}, point...), err         // 4: uncompressed (SEC 1, §2.3.3)
 }
 
-func (t *tpm) open(sealed object) (secret []byte, err error) {
-	err = t.withParent(func(p parent) error {
+func (t *tpm) open(sealed sealedObject) (secret []byte, err error) {
+	err = t.withParent(func(p parentKey) error {
 		return t.withLoaded(p, sealed, func(l *tpm2.LoadResponse) error {
 			u, err := tpm2.Unseal{
-				ItemHandle: tpm2.AuthHandle{Handle: l.ObjectHandle, Name: l.Name, Auth: p.hidden(tpm2.AESEncryption(128, tpm2.EncryptOut))},
+				ItemHandle: tpm2.AuthHandle{Handle: l.ObjectHandle, Name: l.Name, Auth: p.encryptedSession(tpm2.AESEncryption(128, tpm2.EncryptOut))},
 			}.Execute(t.conn)
 			if err == nil {
 				secret = u.OutData.Buffer
@@ -85,8 +85,8 @@ func (t *tpm) open(sealed object) (secret []byte, err error) {
 	return secret, err
 }
 
-func (t *tpm) sign(signer object, digest [32]byte) (signed []byte, err error) {
-	err = t.withParent(func(p parent) error {
+func (t *tpm) sign(signer sealedObject, digest [32]byte) (signed []byte, err error) {
+	err = t.withParent(func(p parentKey) error {
 		return t.withLoaded(p, signer, func(l *tpm2.LoadResponse) error {
 			s, err := tpm2.Sign{
 				KeyHandle:  tpm2.AuthHandle{Handle: l.ObjectHandle, Name: l.Name, Auth: tpm2.PasswordAuth(nil)},
@@ -101,42 +101,42 @@ func (t *tpm) sign(signer object, digest [32]byte) (signed []byte, err error) {
 			if err != nil {
 				return err
 			}
-			signed, err = signature(of.SignatureR.Buffer, of.SignatureS.Buffer)
+			signed, err = encodeSignature(of.SignatureR.Buffer, of.SignatureS.Buffer)
 			return err
 		})
 	})
 	return signed, err
 }
 
-func (t *tpm) create(public tpm2.TPMTPublic, sensitive tpm2.TPM2BSensitiveCreate) (made object, err error) {
-	err = t.withParent(func(p parent) error {
+func (t *tpm) create(public tpm2.TPMTPublic, sensitive tpm2.TPM2BSensitiveCreate) (made sealedObject, err error) {
+	err = t.withParent(func(p parentKey) error {
 		c, err := tpm2.Create{
-			ParentHandle: tpm2.AuthHandle{Handle: p.handle, Name: p.name, Auth: p.hidden(tpm2.AESEncryption(128, tpm2.EncryptIn))},
+			ParentHandle: tpm2.AuthHandle{Handle: p.handle, Name: p.name, Auth: p.encryptedSession(tpm2.AESEncryption(128, tpm2.EncryptIn))},
 			InSensitive:  sensitive,
 			InPublic:     tpm2.New2B(public),
 		}.Execute(t.conn)
 		if err == nil {
-			made = object{Public: c.OutPublic.Bytes(), Private: c.OutPrivate.Buffer}
+			made = sealedObject{Public: c.OutPublic.Bytes(), Private: c.OutPrivate.Buffer}
 		}
 		return err
 	})
 	return made, err
 }
 
-// parent is the key that encrypts our objects: the one that the TCG's guidance has every system make, and the same each
+// parentKey is the key that encrypts our objects: the one that the TCG's guidance has every system make, and the same each
 // time.
-type parent struct {
+type parentKey struct {
 	handle tpm2.TPMHandle
 	name   tpm2.TPM2BName
 	public tpm2.TPMTPublic
 }
 
-// hidden is a session in which somebody who listens on the wires of the mainboard learns no secret.
-func (p parent) hidden(encryption tpm2.AuthOption) tpm2.Session {
+// encryptedSession is a session in which somebody who listens on the wires of the mainboard learns no secret.
+func (p parentKey) encryptedSession(encryption tpm2.AuthOption) tpm2.Session {
 	return tpm2.HMAC(tpm2.TPMAlgSHA256, 16, encryption, tpm2.Salted(p.handle, p.public))
 }
 
-func (t *tpm) withParent(do func(parent) error) error {
+func (t *tpm) withParent(do func(parentKey) error) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	made, err := tpm2.CreatePrimary{
@@ -147,12 +147,12 @@ func (t *tpm) withParent(do func(parent) error) error {
 	}
 	public, err := made.OutPublic.Contents()
 	if err == nil {
-		err = do(parent{made.ObjectHandle, made.Name, *public})
+		err = do(parentKey{made.ObjectHandle, made.Name, *public})
 	}
 	return errors.Join(err, t.flush(made.ObjectHandle))
 }
 
-func (t *tpm) withLoaded(p parent, o object, do func(*tpm2.LoadResponse) error) error {
+func (t *tpm) withLoaded(p parentKey, o sealedObject, do func(*tpm2.LoadResponse) error) error {
 	loaded, err := tpm2.Load{
 		ParentHandle: tpm2.AuthHandle{Handle: p.handle, Name: p.name, Auth: tpm2.PasswordAuth(nil)},
 		InPrivate:    tpm2.TPM2BPrivate{Buffer: o.Private},

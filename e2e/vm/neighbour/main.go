@@ -39,7 +39,7 @@ func serve(dir string) error {
 	if err := json.Unmarshal(text, &client); err != nil {
 		return err
 	}
-	sealer, err := unlock.FindChip(filepath.Join(dir, "no-tpm"))
+	sealer, err := unlock.OpenSealer(filepath.Join(dir, "no-tpm"))
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func serve(dir string) error {
 		lock, err = unlock.Create(path, sealer, unlock.NewDiskKey())
 	}
 	if err == nil {
-		err = lock.Answer([]unlock.Identity{client.Identity})
+		err = lock.SetClients([]unlock.Identity{client.Identity})
 	}
 	if err == nil {
 		err = json.NewEncoder(os.Stdout).Encode(lock.Identity())
@@ -65,7 +65,7 @@ func setPeer(path string) error {
 	if err := json.NewDecoder(os.Stdin).Decode(&peer); err != nil {
 		return err
 	}
-	sealer, err := unlock.FindChip(unlock.TPMDevice)
+	sealer, err := unlock.OpenSealer(unlock.TPMDevice)
 	if err != nil {
 		return err
 	}
@@ -78,5 +78,5 @@ func setPeer(path string) error {
 	if err != nil {
 		return err
 	}
-	return lock.SetNeighbours(context.Background(), key, []unlock.Identity{peer})
+	return lock.SetPeers(context.Background(), key, []unlock.Identity{peer})
 }

@@ -87,7 +87,7 @@ func ParseConfig(c *cobra.Command, name string, data []byte) (*config.Config, er
 	if err != nil {
 		return nil, Invalid(err)
 	}
-	if _, err := staging.PolicyOf(cfg, false); err != nil { // a machine could take no image with it
+	if _, err := staging.PolicyFromConfig(cfg, false); err != nil { // a machine could take no image with it
 		return nil, err
 	}
 	for _, w := range warnings {

@@ -20,7 +20,7 @@ import (
 // mistakes, denials and advice are what errors about images and disks mean for whoever typed the command.
 var (
 	mistakes = []error{
-		image.ErrReference, image.ErrSeveral, deploy.ErrFirmware, deploy.ErrNotADisk, deploy.ErrNotAFile,
+		image.ErrReference, image.ErrAmbiguous, deploy.ErrFirmware, deploy.ErrNotADisk, deploy.ErrNotAFile,
 		deploy.ErrNotADiskImage, deploy.ErrTooSmall,
 	}
 	denials = []error{
@@ -49,7 +49,7 @@ var (
 		{image.ErrPlatform, "the image must be built for this processor; where the command has --platform, that can name another"},
 		// Before the next: a mirror that refuses is the reason, where home is out of reach.
 		{image.ErrNoTLS, "--insecure, or an endpoint http://… in " + image.RegistriesFile + ", allows it"},
-		{image.ErrAuthority, "put the certificate of your company's authority into ca_certs.trusted of the configuration, or name its file as ca_file in " + image.RegistriesFile},
+		{image.ErrUnknownAuthority, "put the certificate of your company's authority into ca_certs.trusted of the configuration, or name its file as ca_file in " + image.RegistriesFile},
 		{image.ErrCertificate, "ask for the registry by the name in its certificate, or renew that"},
 		{
 			image.ErrNotPushed,
@@ -97,7 +97,7 @@ func OSError(err error) error {
 		}
 	}
 	switch {
-	case errors.As(err, new(*image.FullError)): // it says what to do
+	case errors.As(err, new(*image.NoSpaceError)): // it says what to do
 	case fetch.Clock(err) != "":
 		err = fmt.Errorf("%w; %s", err, fetch.Clock(err))
 	case errors.Is(err, unix.ENOSPC):

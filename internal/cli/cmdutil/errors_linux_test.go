@@ -18,7 +18,7 @@ import (
 func TestAMirrorThatRefusesIsTheReasonWhereHomeIsOutOfReach(t *testing.T) {
 	home := fmt.Errorf("registry.example: %w", image.ErrUnreachable)
 	for advice, mirror := range map[string]error{
-		"ca_certs.trusted": fmt.Errorf("%w: %w", image.ErrDenied, image.ErrAuthority),
+		"ca_certs.trusted": fmt.Errorf("%w: %w", image.ErrDenied, image.ErrUnknownAuthority),
 		"by the name":      fmt.Errorf("%w: %w", image.ErrDenied, image.ErrCertificate),
 		"--insecure":       fmt.Errorf("%w: %w", image.ErrDenied, image.ErrNoTLS),
 		"need a login":     image.ErrDenied,

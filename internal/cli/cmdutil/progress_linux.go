@@ -83,7 +83,7 @@ func (m *Meter) run(ctx context.Context) {
 		case <-interrupted:
 			interrupted = nil
 			if m.at() != "" {
-				m.Say("interrupted; taking back what was begun…")
+				m.Println("interrupted; taking back what was begun…")
 			}
 		case <-tick.C:
 			m.Tick()
@@ -98,8 +98,8 @@ var deploySteps = map[string]string{
 	"medium": "write the medium", "table": "write the partition table", "boot sector": "write the boot sector",
 }
 
-// Show takes the progress of packages image, upgrade and deploy.
-func (m *Meter) Show(p image.Progress) {
+// ShowProgress takes the progress of packages image, upgrade and deploy.
+func (m *Meter) ShowProgress(p image.Progress) {
 	m.Report(cmp.Or(deploySteps[p.Step], p.Step), p.Done, p.Total)
 }
 
@@ -155,8 +155,8 @@ func (m *Meter) at() string {
 	return m.step
 }
 
-// Say prints a line of its own.
-func (m *Meter) Say(text string) {
+// Println prints a line of its own.
+func (m *Meter) Println(text string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.end()

@@ -62,7 +62,7 @@ Kubernetes running.`,
 				return errors.Join(err, node.GiveResolverBack())
 			}
 			opts.Warnings = warnings
-			opts.Slots = upgrade.This()
+			opts.Slots = upgrade.Local()
 			if cfg.P2P.NetworkToken == "" && cfg.Incomplete() {
 				return errors.New(
 					"what config_url names could not be had, and there is no p2p.network_token without it")
@@ -75,9 +75,9 @@ Kubernetes running.`,
 			}
 			if dataMissing(cmdutil.RunDir(c)) {
 				// The disk is to blame, and the image has started; one on trial may be what cannot mount it.
-				onTrial, err := opts.Slots.OnTrial()
+				onTrial, err := opts.Slots.IsOnTrial()
 				if err == nil && !onTrial {
-					err = opts.Slots.CameUp(0)
+					err = opts.Slots.MarkBooted(0)
 				}
 				if err != nil {
 					log.Error("the boot loader counts this start as one that failed", "error", err)

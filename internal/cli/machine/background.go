@@ -145,7 +145,7 @@ func (b *background) follow() error {
 	for lines.Scan() {
 		var said word
 		if json.Unmarshal(lines.Bytes(), &said) != nil {
-			b.progress.Say(lines.Text()) // a program that crashes has words of its own
+			b.progress.Println(lines.Text()) // a program that crashes has words of its own
 			continue
 		}
 		err := b.show(said)
@@ -176,16 +176,16 @@ func (b *background) show(said word) error {
 		b.ended = b.Context().Done()
 		b.progress.Started = said.At
 		if said.At.Before(b.began) {
-			b.progress.Say("this " + b.name + " is at work already; Ctrl-C stops it, the end of this session does not")
+			b.progress.Println("this " + b.name + " is at work already; Ctrl-C stops it, the end of this session does not")
 		}
 	case said.Progress != nil:
-		b.progress.Show(*said.Progress)
+		b.progress.ShowProgress(*said.Progress)
 	case said.Out != "":
 		b.progress.Pause()
 		_, err := io.WriteString(b.OutOrStdout(), said.Out)
 		return err
 	case said.Err != "":
-		b.progress.Say(strings.TrimSuffix(said.Err, "\n"))
+		b.progress.Println(strings.TrimSuffix(said.Err, "\n"))
 	case said.Exit != nil && *said.Exit != api.ExitDone:
 		return &api.ExitError{Code: *said.Exit, Err: errors.New("")} // it has said why
 	}

@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 	site.RemoveCommand(open)
 	site.AddCommand(newOpenForTest())
 	if text, given := os.LookupEnv(boxVariable); given {
-		box := upgrade.This()
+		box := upgrade.Local()
 		if err := json.Unmarshal([]byte(text), box); err != nil {
 			panic(err)
 		}

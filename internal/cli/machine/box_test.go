@@ -47,7 +47,7 @@ func (s small) Identity() image.Identity {
 }
 func (small) Pull(context.Context) error { return nil }
 func (small) Reuse(...image.Tree)        {}
-func (small) Measured() bool             { return true }
+func (small) IsMeasured() bool           { return true }
 func (small) Sums() image.Sums           { return nil }
 func (small) Bytes() int64               { return 1 << 10 }
 func (s small) Unpack(_ context.Context, dir string, _ func(image.Progress)) error {

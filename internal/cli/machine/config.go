@@ -69,7 +69,7 @@ func CheckSiteConfig(name string, text []byte) error {
 	}
 	cfg, _, err := config.Parse(name, text, nil)
 	if err == nil {
-		_, err = staging.PolicyOf(cfg, false) // a machine could take no image with it
+		_, err = staging.PolicyFromConfig(cfg, false) // a machine could take no image with it
 	}
 	return err
 }

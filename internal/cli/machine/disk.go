@@ -33,7 +33,7 @@ ended where neighbours may need this machine to open their own disks.
 With --encrypt, a partition that was never used is encrypted first.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			p := diskcrypt.New(args[0], args[1], oemDir)
-			p.Tell = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
+			p.Notify = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
 			var owners []string
 			stages, err := config.LoadStages(stageSources(nil))
 			if err == nil {
@@ -43,11 +43,11 @@ With --encrypt, a partition that was never used is encrypted first.`,
 				fmt.Fprintln(c.ErrOrStderr(), "muster:", err) // whom the recovery key is for is then not known
 			}
 			err = p.Open(c.Context(), encrypt, owners)
-			if errors.Is(err, diskcrypt.ErrPlain) {
+			if errors.Is(err, diskcrypt.ErrNotEncrypted) {
 				return &api.ExitError{Code: api.ExitRefused, Err: err}
 			}
 			if err == nil {
-				_, err = fmt.Fprintln(c.OutOrStdout(), p.Opened())
+				_, err = fmt.Fprintln(c.OutOrStdout(), p.MappedDevice())
 			}
 			p.Wait()
 			return err
@@ -61,7 +61,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 		Long:  "Open what is encrypted in /oem. The command talks as `muster disk open` does.",
 		RunE: func(c *cobra.Command, _ []string) error {
 			s := diskcrypt.NewSecrets(oemDir)
-			s.Tell = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
+			s.Notify = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
 			ctx := c.Context()
 			if patience > 0 {
 				var cancel context.CancelFunc
@@ -90,7 +90,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 		Use: "answer", Args: cobra.NoArgs, Hidden: true,
 		Short: "Help neighbours to open their disks (muster-unlock.service)",
 		RunE: func(c *cobra.Command, _ []string) error {
-			return diskcrypt.Answer(c.Context(), oemDir, slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)))
+			return diskcrypt.Serve(c.Context(), oemDir, slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)))
 		},
 	}
 	recover := &cobra.Command{
@@ -116,7 +116,7 @@ machine supplies: it could be any file that is encrypted to your SSH key.`,
 				return err
 			}
 			recovers := diskcrypt.New(m.PersistentDevice, "", oemDir).Recover
-			if s := diskcrypt.NewSecrets(oemDir); s.Locked() {
+			if s := diskcrypt.NewSecrets(oemDir); s.IsLocked() {
 				recovers = s.Recover
 			}
 			if err := recovers(c.Context(), string(key)); err != nil {

@@ -31,7 +31,7 @@ image proved good, nor one that has no other good image to go back to. A configu
 whose machine says nothing for longer than a start takes goes back to the one before.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			check := assessment.AgentCheck{
-				Slots: upgrade.This(), RunDir: cmdutil.RunDir(c), Deadline: defaultDeadline,
+				Slots: upgrade.Local(), RunDir: cmdutil.RunDir(c), Deadline: defaultDeadline,
 				Uptime: host.Uptime, Restarts: assessment.AgentRestarts, Restart: restartMachine,
 				Log: slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)),
 			}

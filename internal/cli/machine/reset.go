@@ -61,7 +61,7 @@ reset, the same command does the work.`,
 			if boot.Slot == upgrade.Recovery && boot.Reset {
 				progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 				progress.Report("wipe COS_PERSISTENT", 0, 0)
-				err := m.Reset(c.Context(), upgrade.Options{Progress: progress.Show})
+				err := m.Reset(c.Context(), upgrade.Options{Progress: progress.ShowProgress})
 				progress.Close()
 				if err != nil {
 					return cmdutil.OSError(cmdutil.Interrupted(err, "the data may be gone in part; `muster reset` does it again"))

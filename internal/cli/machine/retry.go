@@ -41,7 +41,7 @@ a reset is at work.`,
 			if err != nil {
 				return err
 			}
-			err = m.TryAgain(c.Context(), upgrade.Options{})
+			err = m.RetrySlots(c.Context(), upgrade.Options{})
 			if errors.Is(err, upgrade.ErrRefused) || errors.Is(err, upgrade.ErrBusy) || c.Context().Err() != nil {
 				return cmdutil.OSError(err)
 			}

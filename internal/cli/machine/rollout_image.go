@@ -62,7 +62,7 @@ func newRolloutPublishedCommand() *cobra.Command {
 		if source, err = pinned(c, source, &o); err != nil {
 			return err
 		}
-		published, err := staging.Published(c.Context(), source, o)
+		published, err := staging.Inspect(c.Context(), source, o)
 		if err != nil {
 			return cmdutil.OSError(err)
 		}

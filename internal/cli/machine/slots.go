@@ -10,7 +10,7 @@ import (
 // Tests replace these.
 var (
 	upgradeCache   = staging.DefaultCache
-	thisMachine    = upgrade.This
+	thisMachine    = upgrade.Local
 	restartMachine = restart.Restart
 )
 

@@ -203,7 +203,7 @@ func history(w io.Writer, s upgrade.State) {
 	_ = t.Flush() // the caller's is memory
 }
 
-func outcome(u upgrade.Story) string {
+func outcome(u upgrade.LastUpgrade) string {
 	text := map[string]string{
 		upgrade.OutcomeStarted:     "written; it has not proved good yet",
 		upgrade.OutcomeInterrupted: "not written",

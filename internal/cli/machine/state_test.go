@@ -47,7 +47,7 @@ Last upgrade:  none since this machine was installed
 					"active": slotOf("v2", "2", false), "passive": slotOf("v1", "1", true),
 					"recovery": slotOf("v0", "0", false),
 				},
-				LastUpgrade: &upgrade.Story{
+				LastUpgrade: &upgrade.LastUpgrade{
 					Source: "oci:r/box:v2", Slot: "active", From: id("1"), To: id("2"), Version: "v2", Started: at,
 					Outcome: upgrade.OutcomeStarted,
 				},
@@ -71,11 +71,11 @@ Last upgrade:  2026-11-25 03:40 UTC to v2 (sha256:222222222222) in active, from 
 					"passive":  slotOf("v1", "1", true),
 					"recovery": {Problem: "no such file"},
 				},
-				LastUpgrade: &upgrade.Story{
+				LastUpgrade: &upgrade.LastUpgrade{
 					Source: "oci:r/box:v2", Slot: "active", To: id("2"), Version: "v2", Started: at,
 					Outcome: upgrade.OutcomeFellBack, Reason: "k3s is dead",
 				},
-				Quarantined: []upgrade.Quarantined{
+				Quarantined: []upgrade.QuarantineEntry{
 					{ID: id("2"), Model: "ACME box", Reason: "k3s is dead", Since: at},
 				},
 				FallbackReason: "active did not prove good: k3s is dead",

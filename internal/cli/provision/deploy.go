@@ -77,7 +77,7 @@ func (f *deployFlags) read(
 	if err != nil {
 		return o, nil, err
 	}
-	policy, err := staging.PolicyOf(cfg, o.Options.Key == nil)
+	policy, err := staging.PolicyFromConfig(cfg, o.Options.Key == nil)
 	if err != nil {
 		return o, nil, err
 	}
@@ -174,7 +174,7 @@ func (f *deployFlags) makeFile(c *cobra.Command, do func(deploy.DiskOptions) (de
 		return err
 	}
 	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
-	o.Out, o.Progress, o.Options.Progress = out, progress.Show, progress.Show
+	o.Out, o.Progress, o.Options.Progress = out, progress.ShowProgress, progress.ShowProgress
 	progress.Report("look at "+reference, 0, 0)
 	result, err := do(o)
 	progress.Close()

@@ -67,7 +67,7 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 			progress.Report("look at "+args[0], 0, 0)
 			left := to + " is what it was before"
 			size, err := deploy.Flash(c.Context(), deploy.FlashOptions{
-				Image: args[0], To: to, Config: configuration, Extra: extra, Progress: progress.Show,
+				Image: args[0], To: to, Config: configuration, Extra: extra, Progress: progress.ShowProgress,
 				Confirm: func(d deploy.Device) error {
 					progress.Pause()
 					printDevice(c.OutOrStdout(), d)

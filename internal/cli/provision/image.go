@@ -61,10 +61,10 @@ temporary folder (TMPDIR), which takes root.`,
 			defer os.RemoveAll(tmp)
 			root = filepath.Join(tmp, "root")
 			if err = at.Pull(c.Context()); err == nil {
-				err = image.Room(tmp, at.Bytes(), "name another folder in the variable TMPDIR")
+				err = image.CheckSpace(tmp, at.Bytes(), "name another folder in the variable TMPDIR")
 			}
 			if err == nil {
-				err = at.Unpack(c.Context(), root, at.progress.Show)
+				err = at.Unpack(c.Context(), root, at.progress.ShowProgress)
 			}
 			if err != nil {
 				return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was written"))
@@ -82,7 +82,7 @@ temporary folder (TMPDIR), which takes root.`,
 		}
 		at.progress.Close()
 		// Both name a program for another processor.
-		broken = slices.DeleteFunc(broken, func(m contract.Missing) bool { return slices.Contains(missing, m) })
+		broken = slices.DeleteFunc(broken, func(m contract.Violation) bool { return slices.Contains(missing, m) })
 		return reportCheck(c, at, append(missing, broken...), append(notes, more...))
 	})
 	return c
@@ -113,7 +113,7 @@ func aboutImage(c *cobra.Command, do func(opened) error) {
 		}
 		at.progress = cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 		defer at.progress.Close()
-		at.options.Progress = at.progress.Show
+		at.options.Progress = at.progress.ShowProgress
 		at.progress.Report("look at "+at.ref, 0, 0)
 		if at.Image, err = staging.Open(c.Context(), at.ref, at.options); err != nil {
 			if errors.Is(err, fs.ErrNotExist) {
@@ -128,20 +128,20 @@ func aboutImage(c *cobra.Command, do func(opened) error) {
 
 // finding is what image check prints as JSON.
 type finding struct {
-	contract.Missing
+	contract.Violation
 	Note    bool `json:"note,omitempty"`    // it keeps nobody from booting the image
 	Untried bool `json:"untried,omitempty"` // or so it is hoped
 }
 
 // reportCheck prints what is missing and what is to be noted; that something is missing makes the exit code 1.
-func reportCheck(c *cobra.Command, at opened, missing []contract.Missing, notes []contract.Note) error {
+func reportCheck(c *cobra.Command, at opened, missing []contract.Violation, notes []contract.Note) error {
 	if at.inJSON {
 		all := []finding{}
 		for _, m := range missing {
-			all = append(all, finding{Missing: m})
+			all = append(all, finding{Violation: m})
 		}
 		for _, n := range notes {
-			all = append(all, finding{contract.Missing{Path: n.Path, Reason: n.Text}, true, n.Untried})
+			all = append(all, finding{contract.Violation{Path: n.Path, Reason: n.Text}, true, n.Skipped})
 		}
 		if err := api.WriteJSON(c.OutOrStdout(), all); err != nil {
 			return err
@@ -159,7 +159,7 @@ func reportCheck(c *cobra.Command, at opened, missing []contract.Missing, notes 
 	}
 	if !at.inJSON {
 		verdict := "complete"
-		if slices.ContainsFunc(notes, func(n contract.Note) bool { return n.Untried }) {
+		if slices.ContainsFunc(notes, func(n contract.Note) bool { return n.Skipped }) {
 			verdict = "complete, as far as it was tried"
 		}
 		fmt.Fprintf(c.OutOrStdout(), "%s: %s\n", at.ref, verdict)

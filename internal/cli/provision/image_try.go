@@ -103,15 +103,15 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 	}
 	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 	defer progress.Close()
-	disk.Progress, disk.Options.Progress = progress.Show, progress.Show
+	disk.Progress, disk.Options.Progress = progress.ShowProgress, progress.ShowProgress
 	progress.Report("look at "+reference, 0, 0)
 	o := smoketest.Options{
 		DiskOptions: disk, Alone: cfg == nil || foundsAlone(cfg), Timeout: timeout,
-		Warn: func(text string) { progress.Say("warning: " + text) },
+		Warn: func(text string) { progress.Println("warning: " + text) },
 		At:   func(text string) { progress.Report(text, 0, 0) },
 	}
 	if console {
-		o.Console = func(line string) { progress.Say("  | " + line) }
+		o.Console = func(line string) { progress.Println("  | " + line) }
 	}
 	result, err := smoketest.Run(c.Context(), o)
 	progress.Close()

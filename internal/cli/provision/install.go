@@ -80,11 +80,11 @@ boots nothing, and the same command starts again from the beginning.`,
 			if source == "" {
 				slot = installer.Slot
 			}
-			o.Options.Progress = progress.Show
+			o.Options.Progress = progress.ShowProgress
 			changed := false
 			result, err := i.ByHand(c.Context(), deploy.InstallOptions{
 				Device: device, Image: source, Slot: slot, Options: o.Options, Config: o.Config, Firmware: o.Firmware,
-				Extra: flags.cmdline, Progress: progress.Show,
+				Extra: flags.cmdline, Progress: progress.ShowProgress,
 				Confirm: func(p deploy.Plan) (bool, error) {
 					progress.Pause()
 					printPlan(c.OutOrStdout(), p)
@@ -141,7 +141,7 @@ func installerHere(
 	progress *cmdutil.Meter, out io.Writer, log *installer.Log,
 ) (i installer.Installer, ask installer.Source, err error) {
 	i = installer.Installer{
-		Config: cmdutil.Sources(nil), Choose: deploy.Choose, Progress: progress.Show, Out: out,
+		Config: cmdutil.Sources(nil), Choose: deploy.Choose, Progress: progress.ShowProgress, Out: out,
 		Install: func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error) {
 			defer progress.Pause()
 			return deploy.Install(ctx, o)

@@ -91,7 +91,7 @@ func (f *deployFlags) upLibvirt(c *cobra.Command, reference string, nodes int) (
 	}
 	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 	defer progress.Close()
-	o.Progress, o.Options.Progress = progress.Show, progress.Show
+	o.Progress, o.Options.Progress = progress.ShowProgress, progress.ShowProgress
 	progress.Report("look at "+reference, 0, 0)
 	img, err := staging.Open(c.Context(), reference, o.Options)
 	if err != nil {

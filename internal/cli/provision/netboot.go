@@ -166,7 +166,7 @@ func netbootFiles(
 ) (files netboot.Files, err error) {
 	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 	defer progress.Close()
-	options.Progress = progress.Show
+	options.Progress = progress.ShowProgress
 	progress.Report("look at "+reference, 0, 0)
 	opened, err := staging.Open(c.Context(), reference, options)
 	if err != nil {
@@ -175,7 +175,7 @@ func netbootFiles(
 	defer func() { err = errors.Join(err, opened.Close()) }()
 	return netboot.MakeFiles(c.Context(), opened, folder, netboot.FilesOptions{
 		Modules:  boot.WriteNetworkInitrd,
-		Progress: progress.Show,
+		Progress: progress.ShowProgress,
 	})
 }
 

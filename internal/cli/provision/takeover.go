@@ -98,18 +98,18 @@ func takeOver(
 		return false, err
 	}
 	defer os.RemoveAll(folder)
-	o.Options.Platform, o.Options.Progress = session.Platform, progress.Show
+	o.Options.Platform, o.Options.Progress = session.Platform, progress.ShowProgress
 	progress.Report("look at "+reference, 0, 0)
 	opened, err := staging.Open(c.Context(), reference, o.Options)
 	if err != nil {
 		return false, err
 	}
 	defer opened.Close() // only read
-	image, err := takeover.Prepare(c.Context(), opened, folder, progress.Show)
+	image, err := takeover.Prepare(c.Context(), opened, folder, progress.ShowProgress)
 	if err != nil {
 		return false, err
 	}
-	answer, err := session.Ask(takeover.Request{Wish: wish, Config: o.Config, Cmdline: o.Extra}, image, progress.Show)
+	answer, err := session.Ask(takeover.Request{Wish: wish, Config: o.Config, Cmdline: o.Extra}, image, progress.ShowProgress)
 	if err != nil {
 		return false, err
 	}
@@ -124,7 +124,7 @@ func takeOver(
 			return false, err
 		}
 	}
-	waits, err := session.Start(image, answer.Turn, progress.Show)
+	waits, err := session.Start(image, answer.Turn, progress.ShowProgress)
 	if err != nil {
 		return false, err
 	}

@@ -48,13 +48,13 @@ func CheckAgent(ctx context.Context, c AgentCheck) error {
 	if err != nil {
 		return err
 	}
-	onTrial, err := c.Slots.OnTrial()
+	onTrial, err := c.Slots.IsOnTrial()
 	if err != nil {
 		return fmt.Errorf("look whether the image is on trial: %w", err)
 	}
 	if !onTrial {
 		// The agent says so, too, unless it is dead: then the machine has started all the same.
-		if err := c.Slots.CameUp(0); err != nil {
+		if err := c.Slots.MarkBooted(0); err != nil {
 			c.Log.Warn("the boot loader counts this start as one that failed", "error", err)
 		}
 		return markJudged(c.RunDir) // for this boot, it need not be asked again

@@ -124,7 +124,7 @@ func (inv *Inventory) Has(image string) bool {
 // IsQuarantined reports whether image has failed on this machine.
 func (inv *Inventory) IsQuarantined(image string) bool {
 	state := inv.snapshot()
-	return slices.ContainsFunc(state.Quarantined, func(bad upgrade.Quarantined) bool {
+	return slices.ContainsFunc(state.Quarantined, func(bad upgrade.QuarantineEntry) bool {
 		return upgrade.Digest(bad.ID) == image && bad.Model == state.Model
 	})
 }

@@ -97,7 +97,7 @@ func (j *Judge) Run(ctx context.Context) ([]string, error) {
 		return nil, nil
 	}
 	if !j.looked {
-		onTrial, err := j.Slots.OnTrial()
+		onTrial, err := j.Slots.IsOnTrial()
 		if err != nil {
 			return nil, fmt.Errorf("look whether the image is on trial: %w", err)
 		}
@@ -120,7 +120,7 @@ func (j *Judge) Run(ctx context.Context) ([]string, error) {
 		j.Log.Info(api.LogOnTrial, "image", j.inventory.boot.Image, "reason", how)
 	}
 	if j.onTrial && j.trial.excused >= deadline && !j.excused {
-		err := j.Slots.Excuse(upgrade.Options{})
+		err := j.Slots.MarkInconclusive(upgrade.Options{})
 		j.excused = !errors.Is(err, upgrade.ErrBusy)
 		if err != nil && j.excused {
 			j.Log.Warn("it is not noted that the image is not to blame", "error", err)
@@ -145,7 +145,7 @@ func (j *Judge) introduce(ctx context.Context) error {
 		return nil
 	}
 	// While an upgrade or a reset is at work it goes without saying: the judge says it again.
-	if err := j.Slots.CameUp(j.Tries); err != nil && !errors.Is(err, upgrade.ErrBusy) {
+	if err := j.Slots.MarkBooted(j.Tries); err != nil && !errors.Is(err, upgrade.ErrBusy) {
 		j.Log.Warn("the boot loader counts this start as one that failed", "error", err)
 		j.Note("the boot loader could not be told that this machine has started, and takes the other slot after some more starts: " + sanitize.Line(err.Error()))
 	}
@@ -176,7 +176,7 @@ func (j *Judge) good(ctx context.Context, why string) ([]string, error) {
 	}
 	if err != nil && j.onTrial {
 		// The boot loader may know it already, and only the story of it be missing.
-		if onTrial, unknown := j.Slots.OnTrial(); unknown == nil {
+		if onTrial, unknown := j.Slots.IsOnTrial(); unknown == nil {
 			j.onTrial = onTrial
 		}
 	}
@@ -239,7 +239,7 @@ func (j *Judge) bad(ctx context.Context, why string) ([]string, error) {
 	}
 	record := func() error { return j.Slots.RecordBad(why, upgrade.Options{}) }
 	if j.trial.excused > 0 { // it goes, and nothing is held against it
-		record = func() error { return j.Slots.Excuse(upgrade.Options{}) }
+		record = func() error { return j.Slots.MarkInconclusive(upgrade.Options{}) }
 	}
 	err := condemn(ctx, j.Slots, j.inventory.boot, record, func(ctx context.Context) error {
 		// Before the restart, which ends the agent.

@@ -40,7 +40,7 @@ type fakeSlots struct {
 	up         bool
 	tries      int
 	otherLevel int
-	last       *upgrade.Story
+	last       *upgrade.LastUpgrade
 	armed      []string // ids
 	encrypted  []string // labels
 }
@@ -49,9 +49,9 @@ func newSlots() *fakeSlots {
 	return &fakeSlots{boot: upgrade.Boot{Slot: upgrade.Active, Image: imageTwo}, onTrial: true, otherGood: true}
 }
 
-func (f *fakeSlots) Booted() (upgrade.Boot, error) { return f.boot, f.bootErr }
-func (f *fakeSlots) OnTrial() (bool, error)        { return f.onTrial, nil }
-func (f *fakeSlots) Excuse(upgrade.Options) error  { f.excused++; return nil }
+func (f *fakeSlots) Booted() (upgrade.Boot, error)          { return f.boot, f.bootErr }
+func (f *fakeSlots) IsOnTrial() (bool, error)               { return f.onTrial, nil }
+func (f *fakeSlots) MarkInconclusive(upgrade.Options) error { f.excused++; return nil }
 
 func (f *fakeSlots) Arm(_ context.Context, id string, _ upgrade.Options) (upgrade.Result, error) {
 	f.armed = append(f.armed, id)
@@ -65,11 +65,11 @@ func (f *fakeSlots) State(context.Context, bool) (upgrade.State, error) {
 	}}, nil
 }
 
-func (f *fakeSlots) Waiting() (string, error) { return "", nil }
+func (f *fakeSlots) PendingDigest() (string, error) { return "", nil }
 
 func (f *fakeSlots) WithImage(string, func(string) error) error { return nil }
 
-func (f *fakeSlots) CameUp(maxTries int) error {
+func (f *fakeSlots) MarkBooted(maxTries int) error {
 	f.up, f.tries = true, cmp.Or(maxTries, f.tries)
 	return nil
 }
@@ -384,7 +384,7 @@ func TestARestartThatTriesAnImageSaysWhich(t *testing.T) {
 	slots.boot = upgrade.Boot{Slot: upgrade.Active, Image: imageOne}
 	j := newJudge(t, slots)
 	require.Empty(t, j.inventory.NextBoot(t.Context()), "no upgrade")
-	slots.last = &upgrade.Story{To: imageTwo, Slot: upgrade.Active, Outcome: upgrade.OutcomeStarted}
+	slots.last = &upgrade.LastUpgrade{To: imageTwo, Slot: upgrade.Active, Outcome: upgrade.OutcomeStarted}
 	require.Equal(t, upgrade.Digest(imageTwo), j.inventory.NextBoot(t.Context()))
 	slots.last.Outcome = upgrade.OutcomeRolledBack
 	require.Empty(t, j.inventory.NextBoot(t.Context()), "the restart goes back")

@@ -14,24 +14,24 @@ import (
 type Slots interface {
 	// Booted returns upgrade.ErrNotBooted on a machine that is not started from a slot.
 	Booted() (upgrade.Boot, error)
-	// OnTrial says whether the running image has yet to prove good.
-	OnTrial() (bool, error)
+	// IsOnTrial says whether the running image has yet to prove good.
+	IsOnTrial() (bool, error)
 	// State looks at the slots, which takes a moment.
 	State(ctx context.Context, verify bool) (upgrade.State, error)
-	// Waiting is the digest of the image that is staged or armed, "" if none is. It is cheaper than State.
-	Waiting() (string, error)
+	// PendingDigest is the digest of the image that is staged or armed, "" if none is. It is cheaper than State.
+	PendingDigest() (string, error)
 	// WithImage calls read with the root directory of an image that is staged or armed.
 	WithImage(id string, read func(root string) error) error
 	// MarkGood says that the running image is good. It may be said again.
 	MarkGood(upgrade.Options) error
 	// RecordBad notes why the running image is not.
 	RecordBad(reason string, o upgrade.Options) error
-	// Excuse notes that the running image had its time, and was kept from proving good by others.
-	Excuse(upgrade.Options) error
+	// MarkInconclusive notes that the running image had its time, and was kept from proving good by others.
+	MarkInconclusive(upgrade.Options) error
 	// Arm has the next boot try an image that is on this machine's disk.
 	Arm(ctx context.Context, id string, o upgrade.Options) (upgrade.Result, error)
-	// CameUp says that the running image has started. maxTries is how often one on trial is, 1 to 9; 0: as before.
-	CameUp(maxTries int) error
+	// MarkBooted says that the running image has started. maxTries is how often one on trial is, 1 to 9; 0: as before.
+	MarkBooted(maxTries int) error
 }
 
 // judgedFile is there, in the run directory, once the running image needs no

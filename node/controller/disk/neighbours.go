@@ -59,15 +59,15 @@ type Neighbours struct {
 
 // Lock keeps the key of the disk (unlock.Lock).
 type Lock interface {
-	Follow() error
+	Reload() error
 	Identity() unlock.Identity
 	Sign(digest [32]byte) ([]byte, error)
 	HasTPM() bool
-	Neighbours() []string
-	Answer(machines []unlock.Identity) error
-	Present(ctx context.Context, machines []unlock.Identity) ([]string, error)
+	Peers() []string
+	SetClients(machines []unlock.Identity) error
+	Reachable(ctx context.Context, machines []unlock.Identity) ([]string, error)
 	Key(ctx context.Context) ([]byte, error)
-	SetNeighbours(ctx context.Context, diskKey []byte, machines []unlock.Identity) error
+	SetPeers(ctx context.Context, diskKey []byte, machines []unlock.Identity) error
 	Close() error
 }
 
@@ -111,7 +111,7 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 		witness.Identity = unlock.Identity{}
 	}
 	beside := trustedLocks(s, members)
-	if witness.Identity.Check() == nil {
+	if witness.Identity.Validate() == nil {
 		names[witness.Identity.ID()] = "the witness"
 		beside = append([]unlock.Identity{witness.Identity}, beside...)
 	}
@@ -126,7 +126,7 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	// A node whose copy of the decisions is made anew knows no members. They may need it to start, before it gets that
 	// copy.
 	if s.Founded() {
-		err = n.lock.Answer(members)
+		err = n.lock.SetClients(members)
 	}
 	err = errors.Join(err, n.prove(s.Self))
 	wanted := []string{lockOf(s, s.Self).ID()} // the others answer once the site knows this machine's lock
@@ -139,7 +139,7 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 		err = errors.Join(err, n.count(ctx, running(s), witness.Identity))
 	}
 	n.note(names, advice)
-	if errors.Is(err, unlock.ErrNobodyAnswered) {
+	if errors.Is(err, unlock.ErrNoResponse) {
 		n.Log.Info("no neighbour helps to change who opens the disk: it stays as it is", "error", err)
 		err = nil
 	}
@@ -149,7 +149,7 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 // open reads the lock once, for a TPM takes its time, and again when somebody has made another one.
 func (n *Neighbours) open() error {
 	if n.lock != nil {
-		if err := n.lock.Follow(); !errors.Is(err, unlock.ErrReplaced) {
+		if err := n.lock.Reload(); !errors.Is(err, unlock.ErrReplaced) {
 			return err
 		}
 	}
@@ -207,7 +207,7 @@ func (n *Neighbours) membersWithLocks(
 		_, twice := names[lock.ID()]
 		own := m.ID == s.Self || lock.Equal(n.lock.Identity())
 		gone := m.Removed || revoked[lock.ID()]
-		if own || gone || twice || lock.Check() != nil {
+		if own || gone || twice || lock.Validate() != nil {
 			continue
 		}
 		all = append(all, lock)
@@ -239,13 +239,13 @@ func leaves(s *site.Snapshot) bool {
 // choose has the disk open beside all members that are on the same link. One that is away stays a neighbour; one that is
 // no member any more does not.
 func (n *Neighbours) choose(ctx context.Context, members []unlock.Identity, witness DiskHelper) error {
-	was := n.lock.Neighbours()
+	was := n.lock.Peers()
 	isOne := func(m unlock.Identity) bool { return slices.Contains(was, m.ID()) }
 	stay := slices.DeleteFunc(slices.Clone(members), func(m unlock.Identity) bool { return !isOne(m) })
 	if len(stay) < len(members) {
 		ctx, cancel := context.WithTimeout(ctx, greetTime)
 		defer cancel()
-		here, err := n.lock.Present(ctx, members)
+		here, err := n.lock.Reachable(ctx, members)
 		if err != nil {
 			return err
 		}
@@ -279,7 +279,7 @@ func (n *Neighbours) choose(ctx context.Context, members []unlock.Identity, witn
 	if err != nil {
 		return err
 	}
-	return n.lock.SetNeighbours(ctx, key, stay)
+	return n.lock.SetPeers(ctx, key, stay)
 }
 
 // running returns the locks of the members that gossip sees alive.
@@ -299,13 +299,13 @@ func (n *Neighbours) count(ctx context.Context, running []unlock.Identity, witne
 	if time.Since(n.counted) < countPause && !n.witnessMissed.is() && !n.linkMissed.is() {
 		return nil
 	}
-	neighbours := n.lock.Neighbours()
+	neighbours := n.lock.Peers()
 	expected := slices.DeleteFunc(append(slices.Clone(running), witness), func(m unlock.Identity) bool {
 		return !slices.Contains(neighbours, m.ID())
 	})
 	ctx, cancel := context.WithTimeout(ctx, greetTime)
 	defer cancel()
-	here, err := n.lock.Present(ctx, expected)
+	here, err := n.lock.Reachable(ctx, expected)
 	if err != nil {
 		return err
 	}
@@ -344,7 +344,7 @@ func (m *missed) tooLong(silent bool) bool {
 // note keeps what others and people are told. Advice is for a disk without neighbours.
 func (n *Neighbours) note(names map[string]string, advice string) {
 	var beside []string
-	for _, id := range n.lock.Neighbours() {
+	for _, id := range n.lock.Peers() {
 		if name, known := names[id]; known {
 			beside = append(beside, name)
 		}
@@ -448,7 +448,7 @@ func OpenLock(path string) (Lock, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}
-	chip, err := unlock.FindChip(unlock.TPMDevice)
+	chip, err := unlock.OpenSealer(unlock.TPMDevice)
 	if err != nil {
 		return nil, err
 	}
@@ -456,11 +456,11 @@ func OpenLock(path string) (Lock, error) {
 	if err != nil {
 		return nil, errors.Join(err, chip.Close())
 	}
-	lock.AskOn(upgrade.WorksWhileLocked)
+	lock.SetLinkFilter(upgrade.WorksWhileLocked)
 	return withChip{lock, chip}, nil
 }
 
 type withChip struct {
 	*unlock.Lock
-	unlock.Chip
+	unlock.Sealer
 }

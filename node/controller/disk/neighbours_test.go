@@ -47,7 +47,7 @@ func TestADiskOpensBesideMembersOnItsLink(t *testing.T) {
 	} {
 		l.here = step.here
 		require.NoError(t, n.choose(t.Context(), step.members, DiskHelper{}), step.what)
-		require.ElementsMatch(t, ids(step.want), l.Neighbours(), step.what)
+		require.ElementsMatch(t, ids(step.want), l.Peers(), step.what)
 	}
 }
 
@@ -60,8 +60,8 @@ func TestADiskKeepsItsNeighboursWhenNobodyHelpsToChangeThem(t *testing.T) {
 	require.NoError(t, n.choose(t.Context(), list(a, b), DiskHelper{}))
 	require.Equal(t, 1, l.asked)
 	l.here, l.silent = list(a, b, c), true
-	require.ErrorIs(t, n.choose(t.Context(), list(a, b, c), DiskHelper{}), unlock.ErrNobodyAnswered)
-	require.ElementsMatch(t, ids(list(a, b)), l.Neighbours())
+	require.ErrorIs(t, n.choose(t.Context(), list(a, b, c), DiskHelper{}), unlock.ErrNoResponse)
+	require.ElementsMatch(t, ids(list(a, b)), l.Peers())
 }
 
 // The others may be gone for good.
@@ -69,10 +69,10 @@ func TestADiskIsFreeOfNeighboursThatLeftThoughNobodyHelps(t *testing.T) {
 	a, b := newDisk(t), newDisk(t)
 	l := &linkLock{identity: newDisk(t), neighbours: list(a, b), silent: true}
 	n := &Neighbours{lock: l, Kept: filepath.Join(t.TempDir(), "disk.key")}
-	require.ErrorIs(t, n.choose(t.Context(), nil, DiskHelper{}), unlock.ErrNobodyAnswered)
+	require.ErrorIs(t, n.choose(t.Context(), nil, DiskHelper{}), unlock.ErrNoResponse)
 	require.NoError(t, os.WriteFile(n.Kept, unlock.NewDiskKey(), 0o600))
 	require.NoError(t, n.choose(t.Context(), nil, DiskHelper{}))
-	require.Empty(t, l.Neighbours())
+	require.Empty(t, l.Peers())
 }
 
 func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
@@ -163,7 +163,7 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 		_, err := n.Run(t.Context(), s)
 		require.NoError(t, err)
 	}
-	require.Len(t, l.Neighbours(), 2)
+	require.Len(t, l.Peers(), 2)
 	require.Equal(t, 2, l.greeted, "once to choose them and once to count them: one that is on another link costs next to nothing")
 	neighboursWhen := func(change func(*site.Snapshot)) int {
 		now := *s
@@ -171,7 +171,7 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 		change(&now)
 		_, err := n.Run(t.Context(), &now)
 		require.NoError(t, err)
-		return len(l.Neighbours())
+		return len(l.Peers())
 	}
 	decided := func(s *site.Snapshot, key string, value any) {
 		s.View = decisions.NewView(10, append(s.View.List(""), sitetest.Record(t, key, 10, value))...)
@@ -207,7 +207,7 @@ func TestTwoNodesWithOneLockAreOneNeighbour(t *testing.T) {
 	l := &linkLock{identity: own, here: list(own, other)}
 	_, err := neighboursOf(l).Run(t.Context(), siteWithDisks(t, other, other, own))
 	require.NoError(t, err)
-	require.Empty(t, l.Neighbours(), "the loss of the only other machine would keep this one from starting")
+	require.Empty(t, l.Peers(), "the loss of the only other machine would keep this one from starting")
 }
 
 func neighboursOf(l Lock) *Neighbours {
@@ -238,26 +238,26 @@ func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
 		require.NoError(t, err)
 	}
 	run()
-	require.Empty(t, l.Neighbours())
+	require.Empty(t, l.Peers())
 	require.Contains(t, n.Advice(), "`muster witness`")
 
 	s.State.Policy.Witness, self = "witness1-…@192.0.2.1:4849", helper // somewhere on the Internet
 	run()
-	require.Empty(t, l.Neighbours())
+	require.Empty(t, l.Peers())
 	require.Contains(t, n.Advice(), "does not answer on this machine's link")
 	n.looked, l.here = time.Time{}, list(other, helper)
 	run()
-	require.ElementsMatch(t, ids(list(other, helper)), l.Neighbours())
+	require.ElementsMatch(t, ids(list(other, helper)), l.Peers())
 	require.Equal(t, "with its TPM and n2 or the witness on its link: a thief needs two machines", n.Opens())
 	require.Empty(t, n.Advice())
 
 	failed = errors.New("the disk does not answer")
 	_, err := n.Run(t.Context(), s)
 	require.ErrorIs(t, err, failed)
-	require.Len(t, l.Neighbours(), 2, "it is not known whether there is a witness")
+	require.Len(t, l.Peers(), 2, "it is not known whether there is a witness")
 	failed, self = nil, other
 	run()
-	require.Len(t, l.Neighbours(), 1, "a witness that passes itself off as the other master is no second neighbour")
+	require.Len(t, l.Peers(), 1, "a witness that passes itself off as the other master is no second neighbour")
 }
 
 func TestNeighbours_WitnessCannotReduceADiskToItsTPM(t *testing.T) {
@@ -279,25 +279,25 @@ func TestNeighbours_WitnessCannotReduceADiskToItsTPM(t *testing.T) {
 				return n
 			}
 			run(DiskHelper{"first", helper})
-			require.Len(t, l.Neighbours(), 2)
+			require.Len(t, l.Peers(), 2)
 			for range 2 {
 				n := run(DiskHelper{"first", answer})
-				require.Equal(t, ids(list(other)), l.Neighbours())
+				require.Equal(t, ids(list(other)), l.Peers())
 				require.True(t, n.witnessMissed.is(), "a warning is pending")
 			}
 			run(DiskHelper{"first", helper})
-			require.Len(t, l.Neighbours(), 2, "the witness helps again")
+			require.Len(t, l.Peers(), 2, "the witness helps again")
 
 			run(DiskHelper{"second", answer})
-			require.Empty(t, l.Neighbours(), "the policy names a witness that was never on the link")
+			require.Empty(t, l.Peers(), "the policy names a witness that was never on the link")
 			run(DiskHelper{"first", helper})
 			run(DiskHelper{})
-			require.Empty(t, l.Neighbours(), "the policy names no witness")
+			require.Empty(t, l.Peers(), "the policy names no witness")
 
 			run(DiskHelper{"first", helper})
 			s = siteWithDisks(t)
 			run(DiskHelper{"first", answer})
-			require.Empty(t, l.Neighbours(), "the other master was removed")
+			require.Empty(t, l.Peers(), "the other master was removed")
 		})
 	}
 }
@@ -317,7 +317,7 @@ func TestNeighbours_IgnoreTheLockOfARevokedNode(t *testing.T) {
 	_, err = n.Run(t.Context(), s)
 	require.NoError(t, err)
 	require.ElementsMatch(t, list(a, b), l.answered)
-	require.ElementsMatch(t, ids(list(a, b)), l.Neighbours())
+	require.ElementsMatch(t, ids(list(a, b)), l.Peers())
 }
 
 func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.T) {
@@ -329,7 +329,7 @@ func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.
 		sitetest.Record(t, roles.RevokedKey("former"), 10, roles.Revoked{}))...)
 	_, err := n.Run(t.Context(), s)
 	require.NoError(t, err)
-	require.Empty(t, l.Neighbours())
+	require.Empty(t, l.Peers())
 	require.Equal(t, revokedLockAdvice, n.Advice())
 }
 
@@ -342,7 +342,7 @@ func TestNeighbours_NeverDependOnUnapprovedNodes(t *testing.T) {
 		}
 		_, err := neighboursOf(l).Run(t.Context(), s)
 		require.NoError(t, err)
-		require.Equal(t, approved, len(l.Neighbours()) > 0)
+		require.Equal(t, approved, len(l.Peers()) > 0)
 		require.ElementsMatch(t, disks, l.answered, "every member is helped")
 	}
 }
@@ -376,7 +376,7 @@ func TestNeighbours_ClaimTheLockForThisNode(t *testing.T) {
 func noWitness() (DiskHelper, error) { return DiskHelper{}, nil }
 
 func newDisk(t *testing.T) unlock.Identity {
-	chip, err := unlock.FindChip(filepath.Join(t.TempDir(), "none"))
+	chip, err := unlock.OpenSealer(filepath.Join(t.TempDir(), "none"))
 	require.NoError(t, err)
 	l, err := unlock.Create(filepath.Join(t.TempDir(), "unlock.json"), chip, unlock.NewDiskKey())
 	require.NoError(t, err)
@@ -403,28 +403,28 @@ type linkLock struct {
 	greeted    int
 }
 
-func (l *linkLock) Identity() unlock.Identity          { return l.identity }
-func (l *linkLock) HasTPM() bool                       { return true }
-func (l *linkLock) Neighbours() []string               { return ids(l.neighbours) }
-func (l *linkLock) Answer(all []unlock.Identity) error { l.answered = all; return nil }
-func (l *linkLock) Follow() error                      { return nil }
-func (l *linkLock) Close() error                       { return nil }
+func (l *linkLock) Identity() unlock.Identity              { return l.identity }
+func (l *linkLock) HasTPM() bool                           { return true }
+func (l *linkLock) Peers() []string                        { return ids(l.neighbours) }
+func (l *linkLock) SetClients(all []unlock.Identity) error { l.answered = all; return nil }
+func (l *linkLock) Reload() error                          { return nil }
+func (l *linkLock) Close() error                           { return nil }
 
 func (l *linkLock) Sign(digest [32]byte) ([]byte, error) { return digest[:], nil }
 
-func (l *linkLock) Present(_ context.Context, of []unlock.Identity) ([]string, error) {
+func (l *linkLock) Reachable(_ context.Context, of []unlock.Identity) ([]string, error) {
 	l.greeted++
 	return slices.DeleteFunc(ids(of), func(id string) bool { return !slices.Contains(ids(l.here), id) }), nil
 }
 
 func (l *linkLock) Key(context.Context) ([]byte, error) {
 	if l.asked++; l.silent {
-		return nil, unlock.ErrNobodyAnswered
+		return nil, unlock.ErrNoResponse
 	}
 	return unlock.NewDiskKey(), nil
 }
 
-func (l *linkLock) SetNeighbours(_ context.Context, _ []byte, all []unlock.Identity) error {
+func (l *linkLock) SetPeers(_ context.Context, _ []byte, all []unlock.Identity) error {
 	l.neighbours = all
 	return nil
 }

@@ -24,7 +24,7 @@ import (
 )
 
 // Witness has the site's witness help this master to open its disk, as a neighbour does: two masters have one neighbour
-// each, and need another one. Whether the witness is on the same link is for [Neighbours] to find out.
+// each, and need another one. Whether the witness is on the same link is for [Peers] to find out.
 //
 // The witness has a key for each master. A master asks for its own, and any of them has the witness destroy the keys of
 // those that left the site. So no order of messages counts, and a revoked machine never gets its key back.
@@ -100,7 +100,7 @@ func (w *Witness) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		return w.said(now)
 	}
 	w.told, w.next = now, time.Now().Add(tellEvery)
-	if now.disk.Check() != nil { // it may be read in a moment
+	if now.disk.Validate() != nil { // it may be read in a moment
 		kept, err := w.read()
 		if err != nil || kept.Witness != now.line {
 			return nil, err
@@ -143,7 +143,7 @@ func tell(ctx context.Context, what telling, own roles.NodeID) (self unlock.Iden
 			return self, err
 		}
 	}
-	if what.disk.Check() != nil {
+	if what.disk.Validate() != nil {
 		return self, nil
 	}
 	err = ask(own, func(ctx context.Context, c *witness.Client) error {
@@ -159,7 +159,7 @@ func tell(ctx context.Context, what telling, own roles.NodeID) (self unlock.Iden
 			err = json.Unmarshal(answer, &self)
 		}
 		if err == nil {
-			err = self.Check()
+			err = self.Validate()
 		}
 		return err
 	})
@@ -173,7 +173,7 @@ func tell(ctx context.Context, what telling, own roles.NodeID) (self unlock.Iden
 func (w *Witness) said(now telling) ([]string, error) {
 	kept, err := w.read()
 	// Disks are encrypted in all of a site, or in none. Another witness has never helped them.
-	if err != nil || w.mute == nil || now.disk.Check() != nil || kept.Witness != now.line {
+	if err != nil || w.mute == nil || now.disk.Validate() != nil || kept.Witness != now.line {
 		return nil, err
 	}
 	var unheard []string

@@ -20,10 +20,10 @@ import (
 type Images struct {
 	Dir  string // the cache
 	Held interface {
-		// Image tells whether there is something of an image, and whether all of it is there.
-		Image(digest string) (some, whole bool)
-		// Newest is when the last blob came, the zero time for an empty cache.
-		Newest() time.Time
+		// HasImage tells whether there is something of an image, and whether all of it is there.
+		HasImage(digest string) (some, whole bool)
+		// LastModified is when the last blob came, the zero time for an empty cache.
+		LastModified() time.Time
 	}
 	// Free is the room on a folder's disk, in bytes; image.FreeBytes is one.
 	Free    func(dir string) (int64, error)
@@ -51,12 +51,12 @@ func (i *Images) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	if coming, _ := s.NextImage(); coming.Digest != "" {
 		only = append(only, coming.Digest)
 	}
-	if target := s.Target.Target; image.IsOfSite(target.Source) {
+	if target := s.Target.Target; image.IsSiteReference(target.Source) {
 		only = append(append(only, target.Digest), slices.Sorted(maps.Values(target.Platforms))...)
 	}
 	wanted := append(rollout.Wanted(s.Rollout(time.Now())), only...)
 	for _, digest := range wanted {
-		if some, whole := i.Held.Image(digest); some {
+		if some, whole := i.Held.HasImage(digest); some {
 			next.Holds, next.Part = digest, !whole
 			break
 		}
@@ -71,7 +71,7 @@ func (i *Images) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	if len(only) > 0 || len(wanted) > 0 && !i.crowds(s) {
 		return nil, nil
 	}
-	if newest := i.Held.Newest(); newest.IsZero() || len(wanted) == 0 && time.Since(newest) < keepFor {
+	if newest := i.Held.LastModified(); newest.IsZero() || len(wanted) == 0 && time.Since(newest) < keepFor {
 		return nil, nil
 	}
 	if err := image.Prune(i.Dir); err != nil && !errors.Is(err, flock.ErrHeld) {

@@ -27,8 +27,8 @@ type cached struct {
 	newest time.Time
 }
 
-func (c cached) Image(digest string) (some, whole bool) { return digest == c.digest, !c.part }
-func (c cached) Newest() time.Time                      { return c.newest }
+func (c cached) HasImage(digest string) (some, whole bool) { return digest == c.digest, !c.part }
+func (c cached) LastModified() time.Time                   { return c.newest }
 
 // pair is a site as its master sees it. The other machine is a worker that is off.
 func pair(t *testing.T, target rollout.Target, own site.Facts, otherRuns string) *site.Snapshot {

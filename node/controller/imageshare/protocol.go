@@ -45,7 +45,7 @@ var errRequest = errors.New("malformed request")
 
 // what reads the name of a blob. Its hex becomes a file's name.
 func what(blob string) (h v1.Hash, signatures bool, err error) {
-	if h, signatures = image.SignedBy(blob); signatures {
+	if h, signatures = image.ParseSignatureTag(blob); signatures {
 		return h, true, nil
 	}
 	if h, err = v1.NewHash(blob); err != nil || h.Algorithm != "sha256" {

@@ -133,7 +133,7 @@ func (f *Fetch) wanted(s *site.Snapshot) (image errand) {
 
 func (f *Fetch) fetch(ctx context.Context, image errand) error {
 	// `muster rollout start` has staged the image on the master where somebody typed it, and people stage others by hand.
-	if waiting, err := f.Slots.Waiting(); err != nil || waiting != f.Inventory.Staged() {
+	if waiting, err := f.Slots.PendingDigest(); err != nil || waiting != f.Inventory.Staged() {
 		f.Inventory.Refresh(ctx)
 	}
 	if f.Inventory.Has(image.Digest) {

@@ -43,8 +43,8 @@ type rolling struct {
 	// On the disk: images by slot, those that proved good, and the last upgrade.
 	slots map[string]string
 	good  map[string]bool
-	last  *upgrade.Story
-	bad   []upgrade.Quarantined
+	last  *upgrade.LastUpgrade
+	bad   []upgrade.QuarantineEntry
 	// broken are images that never get well, and excused says that this is held against none.
 	broken  map[string]bool
 	excused bool
@@ -194,10 +194,10 @@ func (r *rolling) Propose(ctx context.Context, txn decisions.Txn) (index uint64,
 	return index, err
 }
 
-func (r *rolling) Booted() (upgrade.Boot, error) { return r.boot, nil }
-func (r *rolling) OnTrial() (bool, error)        { return !r.good[r.boot.Image], nil }
-func (r *rolling) Excuse(upgrade.Options) error  { return nil }
-func (r *rolling) CameUp(int) error              { return nil }
+func (r *rolling) Booted() (upgrade.Boot, error)          { return r.boot, nil }
+func (r *rolling) IsOnTrial() (bool, error)               { return !r.good[r.boot.Image], nil }
+func (r *rolling) MarkInconclusive(upgrade.Options) error { return nil }
+func (r *rolling) MarkBooted(int) error                   { return nil }
 
 func (r *rolling) RecordBad(string, upgrade.Options) error { return nil }
 
@@ -205,7 +205,7 @@ func (r *rolling) MarkGood(upgrade.Options) error {
 	return r.does(func() {
 		r.good[r.boot.Image] = true
 		if r.boot.Slot == upgrade.Passive && !r.excused {
-			r.bad = []upgrade.Quarantined{{ID: r.slots[upgrade.Active]}}
+			r.bad = []upgrade.QuarantineEntry{{ID: r.slots[upgrade.Active]}}
 		}
 	})
 }
@@ -220,7 +220,7 @@ func (r *rolling) Arm(_ context.Context, id string, _ upgrade.Options) (upgrade.
 		}
 		require.True(r.t, r.lease().Begun, "an image is armed before its turn")
 		r.slots = map[string]string{upgrade.Active: id, upgrade.Passive: r.boot.Image}
-		r.last, r.tries = &upgrade.Story{To: id, Started: time.Now(), Outcome: upgrade.OutcomeStarted}, 0
+		r.last, r.tries = &upgrade.LastUpgrade{To: id, Started: time.Now(), Outcome: upgrade.OutcomeStarted}, 0
 	})
 }
 
@@ -235,7 +235,7 @@ func (r *rolling) State(context.Context, bool) (upgrade.State, error) {
 	return s, nil
 }
 
-func (r *rolling) Waiting() (string, error) {
+func (r *rolling) PendingDigest() (string, error) {
 	if id := r.slots[upgrade.Staged]; id != "" {
 		return upgrade.Digest(id), nil
 	}
@@ -556,7 +556,7 @@ func TestAnImageThatDoesNotStartHaltsTheRolloutBeforeARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRolling(t)
 		r.fetch.Stage = func(context.Context, string, int64, func(string)) (upgrade.Result, error) {
-			r.bad = []upgrade.Quarantined{{ID: v2}}
+			r.bad = []upgrade.QuarantineEntry{{ID: v2}}
 			return upgrade.Result{}, errors.New("image cannot be booted: /bin/sh: is missing")
 		}
 		r.until("a good image", r.judge.Settled)
@@ -578,7 +578,7 @@ func TestAnUpgradeByHandHoldsItsMachine(t *testing.T) {
 		require.Empty(t, r.state().Holds)
 
 		r.slots = map[string]string{upgrade.Active: v3, upgrade.Passive: v2}
-		r.last = &upgrade.Story{To: v3, Started: time.Now(), Outcome: upgrade.OutcomeStarted}
+		r.last = &upgrade.LastUpgrade{To: v3, Started: time.Now(), Outcome: upgrade.OutcomeStarted}
 		r.start()
 		r.until("a hold", func() bool { return len(r.state().Holds) > 0 })
 		for range 30 {
@@ -602,7 +602,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 		r.until("a good image", r.judge.Settled)
 		r.decide(target, rollout.Hold{Held: rollout.Held{Reason: "open day"}})
 		r.slots = map[string]string{upgrade.Active: v3, upgrade.Passive: v1}
-		r.last = &upgrade.Story{To: v3, Started: time.Now(), Outcome: upgrade.OutcomeStarted}
+		r.last = &upgrade.LastUpgrade{To: v3, Started: time.Now(), Outcome: upgrade.OutcomeStarted}
 		r.start()
 		r.until("a hold", func() bool { return len(r.state().Holds) > 1 })
 		r.decide(rollout.Resume{ID: r.self.String()})

@@ -20,8 +20,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// initProgram is a program that says of itself that it is muster-init.
-var initProgram = sync.OnceValues(func() ([]byte, error) {
+// initBinary is a program that says of itself that it is muster-init.
+var initBinary = sync.OnceValues(func() ([]byte, error) {
 	dir, err := os.MkdirTemp("", "muster-init-")
 	if err != nil {
 		return nil, err
@@ -55,20 +55,20 @@ func Tree(t *testing.T, version string) string {
 	} {
 		require.NoError(t, os.MkdirAll(filepath.Join(root, d), 0o755))
 	}
-	program, err := initProgram()
+	exe, err := initBinary()
 	require.NoError(t, err)
 	kernel := make([]byte, 0x400)
 	copy(kernel[0x202:], "HdrS")
 	binary.LittleEndian.PutUint16(kernel[0x20e:], 0x100)
 	copy(kernel[0x300:], "6.1.0-56 (somebody@somewhere) #1\x00")
 	// The beginning of a PE program for amd64.
-	efiProgram := "MZ" + strings.Repeat("\x00", 0x3a) + "\x40\x00\x00\x00PE\x00\x00\x64\x86"
+	efiBinary := "MZ" + strings.Repeat("\x00", 0x3a) + "\x40\x00\x00\x00PE\x00\x00\x64\x86"
 	for name, body := range map[string]string{
-		"boot/vmlinuz": string(kernel), "boot/initrd": string(cpio(program)),
-		"usr/bin/muster": string(program), "usr/lib/os-release": "IMAGE_ID=box\nIMAGE_VERSION=" + version + "\n",
+		"boot/vmlinuz": string(kernel), "boot/initrd": string(cpio(exe)),
+		"usr/bin/muster": string(exe), "usr/lib/os-release": "IMAGE_ID=box\nIMAGE_VERSION=" + version + "\n",
 		"usr/lib/modules/6.1.0-56/modules.builtin": "loop.ko ext4.ko overlay.ko tun.ko",
 		"usr/lib/muster/grub/boot.img":             "x", "usr/lib/muster/grub/core.img": "x",
-		"usr/lib/muster/grub/BOOTX64.EFI":                                efiProgram,
+		"usr/lib/muster/grub/BOOTX64.EFI":                                efiBinary,
 		"usr/lib/systemd/system/multi-user.target.wants/muster.service":  "x",
 		"usr/lib/systemd/system/timers.target.wants/muster-health.timer": "x",
 	} {
@@ -86,7 +86,7 @@ func Tree(t *testing.T, version string) string {
 }
 
 // cpio is an initrd whose /init is the program.
-func cpio(program []byte) []byte {
+func cpio(exe []byte) []byte {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
 	at := 0
@@ -97,7 +97,7 @@ func cpio(program []byte) []byte {
 	for _, f := range []struct {
 		name string
 		body []byte
-	}{{"init", program}, {"TRAILER!!!", nil}} {
+	}{{"init", exe}, {"TRAILER!!!", nil}} {
 		put(fmt.Sprintf("070701%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x",
 			0, 0o100755, 0, 0, 1, 0, len(f.body), 0, 0, 0, 0, len(f.name)+1, 0))
 		put(f.name + "\x00")

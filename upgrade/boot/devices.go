@@ -1,0 +1,187 @@
+package boot
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// probeTimeout is for reading one block; a disk that spins up takes some seconds.
+const probeTimeout = 10 * time.Second
+
+// sysBlock is where the kernel lists its block devices.
+const sysBlock = "/sys/class/block"
+
+// partitionNames are those of the partitions whose file system may have lost its label, with all else that it held.
+var partitionNames = map[string]string{labelOEM: "oem", labelPersistent: "persistent"}
+
+// deviceQuery is what a file system is found by.
+type deviceQuery struct {
+	label   string
+	uuid    string // wins over the label; empty is any
+	sibling string // a device on the disk that is preferred; empty is none
+}
+
+// devices are the machine's block devices.
+type devices struct {
+	*console
+	watchdog *watchdog
+	sysfs    string // [sysBlock] but in tests
+	probe    func(device string) superblock
+	stuck    map[string]bool // those that did not answer
+	optical  bool            // CD drives count, too
+}
+
+// find waits for the block device of a file system.
+func (d *devices) find(w deviceQuery, limit time.Duration) (string, error) {
+	var found string
+	if d.wait(limit, func() bool { found = d.scan(w); return found != "" }) {
+		return found, nil
+	}
+	what := "label " + w.label
+	if w.uuid != "" {
+		what += ", UUID " + w.uuid
+	}
+	return "", fmt.Errorf("%w: %s, waited %s, there are: %s", ErrNoState, what, limit,
+		strings.Join(d.blockDevices(), " "))
+}
+
+// wait returns when ready does, every tick, until the deadline; it keeps the watchdog quiet meanwhile.
+func (d *devices) wait(limit time.Duration, ready func() bool) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	ticker := time.NewTicker(50 * time.Millisecond)
+	defer ticker.Stop()
+	for {
+		if ready() {
+			return true
+		}
+		d.watchdog.ping()
+		select {
+		case <-ctx.Done():
+			return false
+		case <-ticker.C:
+		}
+	}
+}
+
+// scan takes of several file systems one on the disk of near: an installer's stick and the disk of an earlier machine
+// have the same labels. Without near it takes the one that the boot loader read.
+func (d *devices) scan(w deviceQuery) string {
+	var found []string
+	for _, name := range d.blockDevices() {
+		d.watchdog.ping()
+		s := d.superblock("/dev/" + name)
+		if w.uuid != "" && s.uuid == w.uuid || w.uuid == "" && s.label == w.label {
+			found = append(found, "/dev/"+name)
+		}
+	}
+	home := d.disk(w.sibling)
+	for _, device := range found {
+		if w.sibling != "" && d.disk(device) == home {
+			return device
+		}
+	}
+	if w.sibling != "" {
+		if device := SiblingPartition(d.sysfs, w.sibling, partitionNames[w.label]); device != "" {
+			return device // what is on it is damaged, and no other machine's is to be taken for it
+		}
+	}
+	switch {
+	case len(found) == 0:
+		return ""
+	case w.sibling != "":
+		d.addProblem("%s is on another disk than the image: %s", w.label, found[0])
+	// A stick with the image of a CD has it as a whole and as a partition.
+	case slices.ContainsFunc(found, func(device string) bool { return d.disk(device) != d.disk(found[0]) }):
+		d.addProblem("more than one disk has %s: %s; %s was taken", w.label, strings.Join(found, ", "), found[0])
+	}
+	return found[0]
+}
+
+// superblock gives a device that does not answer up: a disk that dies and has nothing to do with us must not cost the
+// boot. The read cannot be cancelled, its goroutine ends with it or with this program.
+func (d *devices) superblock(device string) superblock {
+	if d.stuck[device] {
+		return superblock{}
+	}
+	resp := make(chan superblock, 1)
+	go func() { resp <- d.probe(device) }()
+	timer := time.NewTimer(probeTimeout)
+	defer timer.Stop()
+	select {
+	case s := <-resp:
+		return s
+	case <-timer.C:
+	}
+	d.addProblem("%s does not answer", device)
+	d.stuck[device] = true
+	return superblock{}
+}
+
+// blockDevices are the names of all that may hold a partition of ours, sorted.
+func (d *devices) blockDevices() []string {
+	all, err := filepath.Glob(d.sysfs + "/*")
+	if err != nil {
+		return nil
+	}
+	others := []string{"loop", "ram", "zram", "fd", "nbd"}
+	if !d.optical {
+		others = append(others, "sr")
+	}
+	var names []string
+	for _, p := range all {
+		name := filepath.Base(p)
+		if !slices.ContainsFunc(others, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// disk returns the name of the whole disk that a partition is on, or the device's own.
+func (d *devices) disk(device string) string {
+	real, err := filepath.EvalSymlinks(filepath.Join(d.sysfs, filepath.Base(device)))
+	if device == "" || err != nil {
+		return ""
+	}
+	if _, err := os.Stat(real + "/partition"); err == nil {
+		return filepath.Base(filepath.Dir(real))
+	}
+	return filepath.Base(real)
+}
+
+// SiblingPartition returns the partition of that name on the disk that another partition is on, empty when there is none. sysfs is
+// where the kernel lists its block devices: /sys/class/block.
+func SiblingPartition(sysfs, other, name string) string {
+	real, err := filepath.EvalSymlinks(filepath.Join(sysfs, filepath.Base(other)))
+	if other == "" || name == "" || err != nil {
+		return ""
+	}
+	disk := filepath.Dir(real)
+	entries, _ := os.ReadDir(disk) // a disk that is gone has no partitions
+	for _, entry := range entries {
+		if !entry.IsDir() {
+			continue
+		}
+		text, err := os.ReadFile(filepath.Join(disk, entry.Name(), "uevent"))
+		if err == nil && slices.Contains(strings.Split(string(text), "\n"), "PARTNAME="+name) {
+			return "/dev/" + entry.Name()
+		}
+	}
+	return ""
+}
+
+// hasPartitions tells whether there are any on a disk that stays in the machine.
+func (d *devices) hasPartitions() bool {
+	all, _ := filepath.Glob(filepath.Join(d.sysfs, "*", "partition")) // the pattern is right
+	return slices.ContainsFunc(all, func(partition string) bool {
+		at, _ := filepath.EvalSymlinks(filepath.Dir(partition)) // empty: it is gone already
+		return at != "" && !strings.Contains(at, "/usb")
+	})
+}

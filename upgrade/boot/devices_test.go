@@ -1,0 +1,108 @@
+package boot
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestWhatIsNotFoundIsSaidInTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newMachine(t.TempDir(), &console{}, nil).devices
+		d.probe = func(string) superblock { return superblock{} }
+		<-time.After(time.Hour) // a disk was repaired before; each wait has its own time
+		start := time.Now()
+		_, err := d.find(deviceQuery{label: "NO_SUCH_LABEL"}, stateTimeout)
+		require.ErrorIs(t, err, ErrNoState)
+		require.ErrorContains(t, err, "NO_SUCH_LABEL, waited 1m30s")
+		require.Equal(t, stateTimeout, time.Since(start))
+	})
+}
+
+func TestADeviceThatDoesNotAnswerIsGivenUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		end := make(chan struct{})
+		d := newMachine(t.TempDir(), &console{}, nil).devices
+		d.probe = func(string) superblock { <-end; return superblock{label: labelState} }
+		start := time.Now()
+		require.Empty(t, d.superblock("/dev/dead"))
+		require.Equal(t, probeTimeout, time.Since(start))
+		require.Empty(t, d.superblock("/dev/dead"))
+		require.Equal(t, probeTimeout, time.Since(start), "it is not asked twice")
+		require.Equal(t, []string{"/dev/dead does not answer"}, d.problems)
+		close(end)
+	})
+}
+
+// twoDisks is a machine with sda, which another machine had before, and sdb, which it was started from.
+func twoDisks(t *testing.T) (*devices, map[string]superblock) {
+	t.Helper()
+	m := newMachine(t.TempDir(), &console{}, nil)
+	for _, disk := range []string{"sda", "sdb"} {
+		for number, name := range map[string]string{"3": "oem", "5": "state", "6": "persistent"} {
+			real := m.path("/sys/devices/" + disk + "/" + disk + number)
+			require.NoError(t, os.MkdirAll(real, 0o755))
+			require.NoError(t, os.WriteFile(real+"/partition", []byte(number+"\n"), 0o600))
+			require.NoError(t, os.WriteFile(real+"/uevent",
+				[]byte("DEVTYPE=partition\nPARTN="+number+"\nPARTNAME="+name+"\n"), 0o600))
+			require.NoError(t, os.MkdirAll(m.path(sysBlock), 0o755))
+			require.NoError(t, os.Symlink(real, filepath.Join(m.path(sysBlock), disk+number)))
+		}
+	}
+	on := map[string]superblock{}
+	for disk, uuid := range map[string]string{"sda": "old", "sdb": "new"} {
+		on["/dev/"+disk+"3"] = superblock{label: labelOEM, uuid: uuid + "3"}
+		on["/dev/"+disk+"5"] = superblock{label: labelState, uuid: uuid + "5"}
+		on["/dev/"+disk+"6"] = superblock{label: labelPersistent, uuid: uuid + "6"}
+	}
+	m.devices.probe = func(device string) superblock { return on[device] }
+	return m.devices, on
+}
+
+func TestOfTwoDisksWithTheSameLabelsTheOneThatWasStartedFromIsTaken(t *testing.T) {
+	d, _ := twoDisks(t)
+	require.Equal(t, "/dev/sdb5", d.scan(deviceQuery{label: labelState, uuid: "new5"}))
+	require.Equal(t, "/dev/sdb6", d.scan(deviceQuery{label: labelPersistent, sibling: "/dev/sdb5"}))
+	require.Empty(t, d.scan(deviceQuery{label: labelState, uuid: "gone"}), "another disk's image is not this one's")
+	require.Empty(t, d.problems)
+}
+
+func TestTwoDisksThatCannotBeToldApartAreAProblem(t *testing.T) {
+	d, on := twoDisks(t)
+	require.Equal(t, "/dev/sda5", d.scan(deviceQuery{label: labelState}), "a command line that a person typed")
+	on["/dev/sda5"] = on["/dev/sdb5"] // a copy
+	require.Equal(t, "/dev/sda5", d.scan(deviceQuery{label: labelState, uuid: "new5"}))
+	require.Equal(t, []string{
+		"more than one disk has COS_STATE: /dev/sda5, /dev/sdb5; /dev/sda5 was taken",
+		"more than one disk has COS_STATE: /dev/sda5, /dev/sdb5; /dev/sda5 was taken",
+	}, d.problems)
+}
+
+func TestALiveSystemIsFoundOnACDAndOnAStick(t *testing.T) {
+	d, on := twoDisks(t)
+	medium := superblock{label: "MUSTER_LIVE", uuid: "2026-12-21-16-30-45-00"}
+	drive := filepath.Join(d.sysfs, "../../devices/sr0")
+	require.NoError(t, os.MkdirAll(drive, 0o755))
+	require.NoError(t, os.Symlink(drive, filepath.Join(d.sysfs, "sr0")))
+	on["/dev/sr0"] = medium
+	require.Empty(t, d.scan(deviceQuery{label: medium.label}), "a machine's own disk is never a CD")
+	d.optical = true
+	require.Equal(t, "/dev/sr0", d.scan(deviceQuery{label: medium.label, uuid: medium.uuid}))
+	delete(on, "/dev/sr0")
+	on["/dev/sdb3"], on["/dev/sdb5"] = medium, medium // the whole stick, and its first partition
+	require.Equal(t, "/dev/sdb3", d.scan(deviceQuery{label: medium.label, uuid: medium.uuid}))
+	require.Empty(t, d.problems)
+}
+
+func TestADamagedFileSystemIsNotReplacedByThatOfAnotherDisk(t *testing.T) {
+	d, on := twoDisks(t)
+	delete(on, "/dev/sdb6")
+	require.Equal(t, "/dev/sdb6", d.scan(deviceQuery{label: labelPersistent, sibling: "/dev/sdb5"}))
+	require.NoError(t, os.RemoveAll(filepath.Join(d.sysfs, "../../devices/sdb/sdb6")))
+	require.Equal(t, "/dev/sda6", d.scan(deviceQuery{label: labelPersistent, sibling: "/dev/sdb5"}), "a disk for data alone")
+	require.Equal(t, []string{"COS_PERSISTENT is on another disk than the image: /dev/sda6"}, d.problems)
+}

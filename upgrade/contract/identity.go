@@ -1,0 +1,230 @@
+package contract
+
+import (
+	"bytes"
+	_ "embed"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// machineSpecificFiles is what every machine has for itself, and what only a container has. Whose program makes it anew has its
+// folder among the persistent ones (package boot): the machine makes it once, and keeps it over upgrades.
+var machineSpecificFiles = []struct{ path, reason string }{
+	{".dockerenv", "systemd would take the machine for a container"},
+	{"etc/hostname", "all machines would have one name; `hostname` in the cloud-config names them"},
+	{"etc/machine-id", "each machine has its own"},
+	{"var/lib/dbus/machine-id", "each machine has its own"},
+	{"etc/rancher/node", "it is the password of one Kubernetes node"},
+	{"var/lib/rancher/k3s/server/db", "it is the datastore of a cluster that exists"},
+	{"var/lib/NetworkManager/secret_key", "all machines would make the same addresses"},
+	{"var/lib/systemd/random-seed", "all machines would start with the same random numbers"},
+	{"var/lib/systemd/credential.secret", "all machines would have one key"},
+	{"etc/netbird/config.json", reasonIdentity},
+	{"etc/salt/minion_id", "all machines would have one name; it follows from the host name"},
+	{"etc/salt/pki/minion/minion.pem", reasonIdentity},
+	{"etc/salt/pki/minion/minion.pub", reasonIdentity},
+	{"var/lib/netbird/default.json", reasonIdentity},
+	{"var/lib/netdata/registry/netdata.public.unique.id", reasonIdentity},
+	{"var/lib/tailscale/tailscaled.state", reasonIdentity},
+	{"var/lib/teleport/host_uuid", reasonIdentity},
+	{"var/lib/zerotier-one/identity.public", reasonIdentity},
+	{"var/lib/zerotier-one/identity.secret", reasonIdentity},
+}
+
+const reasonIdentity = "each machine makes its own identity"
+
+var netbirdKeyPattern = regexp.MustCompile(`"(PrivateKey|SSHKey)"\s*:\s*"[^"]`)
+
+func machineFileNotes(r *rootDir) (notes []Note) {
+	for _, b := range machineSpecificFiles {
+		st, err := r.Lstat(b.path)
+		if err != nil {
+			continue
+		}
+		fixes := removeChange(b.path)
+		switch path.Base(b.path) {
+		case "hostname":
+			if st.Size == 0 {
+				continue
+			}
+		case "machine-id":
+			if st.Mode&unix.S_IFMT != unix.S_IFREG || st.Size < 32 { // a link to the other one, or "uninitialized"
+				continue
+			}
+			fixes = fileChange(b.path, "")
+		case "config.json", "default.json": // NetBird's, which also name its server
+			if !netbirdKeyPattern.Match(r.read(b.path)) {
+				continue
+			}
+		}
+		notes = append(notes, newNote(b.path, "is left out of a slot: "+b.reason, fixes))
+	}
+	return notes
+}
+
+const (
+	sshKeysUnit = "muster-ssh-keys.service"
+	// Distributions make the keys when the package is installed, and sshd does not start without.
+	sshKeysText = `[Unit]
+Description=SSH host keys of this machine
+RequiresMountsFor=/etc/ssh
+Before=ssh.service sshd.service
+ConditionFileIsExecutable=/usr/bin/ssh-keygen
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/usr/bin/ssh-keygen -A
+`
+)
+
+func sshKeyNotes(r *rootDir) []Note {
+	var fixes []image.Change
+	for _, name := range r.list("etc/ssh") {
+		if strings.HasPrefix(name, "ssh_host_") {
+			fixes = append(fixes, removeChange(path.Join("etc/ssh", name)))
+		}
+	}
+	if fixes == nil {
+		return nil
+	}
+	return []Note{newNote("etc/ssh/ssh_host_*",
+		"is left out of a slot: all machines would have the same keys; each makes its own",
+		append(fixes, unitChanges(sshKeysUnit, "multi-user.target", sshKeysText)...)...)}
+}
+
+const (
+	storageNamesUnit   = "muster-storage-names.service"
+	storageNamesScript = "usr/lib/muster/storage-names"
+	// Packages make the names when they are installed. Debian's iscsid does not start without, and nvme-cli makes up
+	// another one each time. Whatever connects to storage starts after sysinit.target.
+	storageNamesText = `[Unit]
+Description=Names by which storage knows this machine
+DefaultDependencies=no
+Before=sysinit.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/sh /%s "/etc/machine-id /sys/class/dmi/id/product_uuid /sys/firmware/devicetree/base/serial-number" %s
+`
+)
+
+// storageNamesSource is the script that makes them.
+//
+//go:embed storage-names
+var storageNamesSource string
+
+// storageFiles hold the names, for programs that want them.
+var storageFiles = []struct{ path, binary string }{
+	{"etc/iscsi/initiatorname.iscsi", "usr/sbin/iscsid"},
+	{"etc/nvme/hostnqn", "usr/sbin/nvme"},
+	{"etc/nvme/hostid", "usr/sbin/nvme"},
+	{"etc/hostid", ""}, // few systems need one
+}
+
+// storageNameNotes looks for the names by which a NAS tells machines apart. With one name for all, the disk of one machine
+// is mounted by two.
+func storageNameNotes(r *rootDir) (notes []Note) {
+	if r.checkFile(path.Join(unitDir, storageNamesUnit)) == nil {
+		return nil // a slot
+	}
+	var files []string
+	for _, f := range storageFiles {
+		reason, fixes := "is left out of a slot: storage would take all machines for one", []image.Change{removeChange(f.path)}
+		switch text := r.read(f.path); {
+		case len(text) == 0 && (f.binary == "" || r.checkExecutable(f.binary) != nil):
+			continue
+		case len(text) == 0:
+			reason, fixes = "is missing, and /"+f.binary+" wants it", nil
+		case f.path == "etc/iscsi/initiatorname.iscsi" && !initiatorPattern.Match(text): // Debian's GenerateName=yes
+			continue
+		}
+		files = append(files, "/"+f.path)
+		notes = append(notes, newNote(f.path, reason+"; each machine has its own, and keeps it", fixes...))
+	}
+	if files == nil {
+		return nil
+	}
+	last := &notes[len(notes)-1]
+	last.fixes = append(last.fixes, fileChange(storageNamesScript, storageNamesSource))
+	last.fixes = append(last.fixes, unitChanges(storageNamesUnit, "sysinit.target",
+		fmt.Sprintf(storageNamesText, storageNamesScript, strings.Join(files, " ")))...)
+	return notes
+}
+
+var initiatorPattern = regexp.MustCompile(`(?m)^\s*InitiatorName\s*=`)
+
+const (
+	// An identity is a small file, and an image has some thousand files outside of /usr.
+	maxIdentityFileSize = 16 << 10
+	maxScannedFiles     = 1 << 15
+)
+
+var (
+	// skippedDirs are folders of data that came with packages, or that nobody's identity is in.
+	skippedDirs = []string{
+		"usr", "proc", "sys", "dev", "run", "tmp", "boot", "oem", "opt", "etc/ssh", "var/cache", "var/log", "var/tmp",
+		"var/lib/dpkg", "var/lib/rpm", "var/lib/apt", "var/lib/containerd", "var/lib/containers", "var/lib/docker",
+		"var/lib/rancher",
+	}
+	privateKeyPattern = regexp.MustCompile(`-----BEGIN [A-Z ]*PRIVATE KEY-----|(?m)^\s*"?PrivateKey"?\s*[=:]\s*"?[A-Za-z0-9+/]{43}=`)
+	// idFilePattern is a file that holds one UUID or key and hardly more: `{"uuid": "…"}`, `[auto]` and `server-uuid=…`, the line
+	// of Wazuh's client.keys. The UUID of a disk is no identity.
+	idFilePattern   = regexp.MustCompile(`(?i)^(\[\w+\]\s*\n)?[^#\n]{0,80}\b([0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|[0-9a-f]{64})\b[^\n]{0,3}\s*$`)
+	diskUUIDPattern = regexp.MustCompile(`\b(PART)?UUID=`)
+)
+
+// suspectedIdentityNotes looks for identities that machineSpecificFiles does not know: agents that enrolled while the image was built, keys.
+// Some are meant for all machines, so that only a person can tell.
+func suspectedIdentityNotes(r *rootDir) (notes []Note) {
+	scanned := 0
+	var visit func(dir string)
+	visit = func(dir string) {
+		names := r.list(dir)
+		slices.Sort(names)
+		for _, base := range names {
+			name := path.Join(dir, base)
+			st, err := r.Lstat(name)
+			if scanned++; err != nil || scanned > maxScannedFiles || slices.Contains(skippedDirs, name) || isKnownIdentityFile(name) {
+				continue
+			}
+			switch kind := st.Mode & unix.S_IFMT; {
+			case kind == unix.S_IFDIR:
+				visit(name)
+			case kind == unix.S_IFREG && st.Size <= maxIdentityFileSize:
+				if what := classifyIdentity(r.read(name)); what != "" {
+					notes = append(notes, newNote(name, fmt.Sprintf("holds %s, which all machines would share: "+
+						"leave it out of the image if each is to have its own", what)))
+				}
+			}
+		}
+	}
+	visit("")
+	return notes
+}
+
+func classifyIdentity(text []byte) string {
+	switch {
+	case privateKeyPattern.Match(text):
+		return "a private key"
+	case idFilePattern.Match(bytes.TrimSpace(text)) && !diskUUIDPattern.Match(text):
+		return "an id"
+	}
+	return ""
+}
+
+// isKnownIdentityFile says that another note is about the file.
+func isKnownIdentityFile(name string) bool {
+	for _, b := range machineSpecificFiles {
+		if b.path == name {
+			return true
+		}
+	}
+	return strings.HasPrefix(name, "etc/nvme/host")
+}

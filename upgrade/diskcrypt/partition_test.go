@@ -1,0 +1,420 @@
+package diskcrypt
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"filippo.io/age/agessh"
+	"filippo.io/age/armor"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade/boot"
+	"github.com/muster-edge/muster/upgrade/unlock"
+)
+
+// testDisk is a machine's disk, as after a power cut: a file for each partition.
+type testDisk struct{ dir string }
+
+func (d testDisk) oem() string        { return filepath.Join(d.dir, "oem.disk") }
+func (d testDisk) persistent() string { return filepath.Join(d.dir, "persistent.disk") }
+
+// newDisk is as `muster deploy disk` leaves it, after it was grown.
+func newDisk(t testing.TB) testDisk {
+	t.Helper()
+	d := testDisk{tempDir(t)}
+	runCommand(t, "mkfs.ext4", "-q", "-b", "1024", d.oem(), "3m")
+	runCommand(t, "mkfs.ext4", "-q", "-b", "4096", "-L", Label, d.persistent(), "40m")
+	return d
+}
+
+func (d testDisk) copy(t testing.TB) testDisk {
+	t.Helper()
+	to := testDisk{tempDir(t)}
+	runCommand(t, "cp", "--sparse=always", d.oem(), d.persistent(), to.dir)
+	return to
+}
+
+// tempDir is in memory: hundreds of copies are made.
+func tempDir(t testing.TB) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("/dev/shm", "muster-persistent-test-")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
+	return dir
+}
+
+func runCommand(t testing.TB, name string, args ...string) {
+	t.Helper()
+	out, err := exec.Command(name, args...).CombinedOutput()
+	require.NoError(t, err, "%s %v: %s", name, args, out)
+}
+
+// start starts the machine, until off is called.
+func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
+	t.Helper()
+	run := tempDir(t)
+	oem, device := attach(t, d.oem(), 0), attach(t, d.persistent(), 0)
+	require.NoError(t, unix.Mount(oem.Name(), run, "ext4", 0, ""))
+	p = New(device.Name(), "test", run)
+	p.mapper, p.consoles = tempDir(t), nil
+	var inside *os.File
+	p.run = func(ctx context.Context, call toolCommand) error {
+		args := slices.Clone(call.args)
+		opens := slices.Contains(args, "open") && !slices.Contains(args, "--test-passphrase")
+		switch {
+		case call.name == "modprobe", slices.Contains(args, "plain"), slices.Contains(args, "close"):
+			return nil // no device mapper is here: e2e/vm has one
+		case opens:
+			call.args = append(args[:len(args)-1], "--test-passphrase")
+		}
+		if err := runTool(ctx, call); err != nil || !opens {
+			return err
+		}
+		inside = attach(t, d.persistent(), headerSize) // as if nothing were encrypted
+		return os.Symlink(inside.Name(), p.MappedDevice())
+	}
+	return p, func() {
+		require.NoError(t, boot.SyncFS(run))
+		require.NoError(t, unix.Unmount(run, 0))
+		for _, loop := range []*os.File{oem, device, inside} {
+			if loop != nil {
+				_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear does it otherwise
+				require.NoError(t, loop.Close())
+			}
+		}
+	}
+}
+
+func attach(t testing.TB, file string, offset uint64) *os.File {
+	t.Helper()
+	f, err := os.OpenFile(file, os.O_RDWR, 0)
+	require.NoError(t, err)
+	defer f.Close()
+	loop, err := boot.AttachLoop(f, os.O_RDWR, unix.LoopInfo64{Offset: offset})
+	require.NoError(t, err)
+	return loop
+}
+
+// owner has an SSH key.
+type owner struct {
+	line    string // of authorized_keys
+	private ed25519.PrivateKey
+}
+
+func newOwner(t testing.TB) owner {
+	t.Helper()
+	public, private, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	key, err := ssh.NewPublicKey(public)
+	require.NoError(t, err)
+	return owner{string(ssh.MarshalAuthorizedKey(key)), private}
+}
+
+// recoveryKey is what the owner gets out of the file.
+func (o owner) recoveryKey(t testing.TB, p *Partition) string {
+	t.Helper()
+	sealed, err := os.ReadFile(p.path(recoveryFile))
+	require.NoError(t, err)
+	identity, err := agessh.NewEd25519Identity(o.private)
+	require.NoError(t, err)
+	plain, err := age.Decrypt(armor.NewReader(bytes.NewReader(sealed)), identity)
+	require.NoError(t, err)
+	key, err := io.ReadAll(plain)
+	require.NoError(t, err)
+	return string(key)
+}
+
+func TestADiskIsEncryptedOnceAndOpensWithEachStart(t *testing.T) {
+	d, owner := newDisk(t), newOwner(t)
+	p, off := d.start(t)
+	require.NoError(t, p.Open(t.Context(), true, []string{"ecdsa-sha2-nistp256 AAAA card", owner.line}))
+	require.Equal(t, boot.Encrypted, boot.ProbeContent(p.Device))
+	require.Equal(t, boot.Unused, boot.ProbeContent(p.MappedDevice()))
+	require.NoError(t, p.Open(t.Context(), true, nil), "it is open")
+	off()
+	for _, encrypt := range []bool{true, false} {
+		p, off = d.start(t)
+		require.NoError(t, p.Open(t.Context(), encrypt, nil), "the configuration has no word in it any more")
+		off()
+	}
+}
+
+func TestADiskThatCannotBeEncryptedStaysAsItIs(t *testing.T) {
+	owner := newOwner(t)
+	for name, test := range map[string]struct {
+		before func(t *testing.T, p *Partition)
+		owners []string
+		says   string
+	}{
+		"nobody has an SSH key": {says: "nobody could open it"},
+		"nobody has a key that decrypts": {
+			owners: []string{"sk-ssh-ed25519@openssh.com AAAA", "github:somebody"}, says: "none of the 2",
+		},
+		"there are data": {
+			owners: []string{owner.line}, says: "muster reset",
+			before: func(t *testing.T, p *Partition) {
+				at := tempDir(t)
+				require.NoError(t, unix.Mount(p.Device, at, "ext4", 0, ""))
+				require.NoError(t, os.WriteFile(at+"/mine", nil, 0o600))
+				require.NoError(t, unix.Unmount(at, 0))
+			},
+		},
+		"somebody put files in when the disk was made": {
+			owners: []string{owner.line}, says: "muster reset",
+			before: func(t *testing.T, p *Partition) {
+				kept := tempDir(t)
+				require.NoError(t, os.WriteFile(kept+"/mine", nil, 0o600))
+				runCommand(t, "mkfs.ext4", "-q", "-F", "-b", "4096", "-d", kept, p.Device)
+			},
+		},
+		"the kernel cannot": {
+			owners: []string{owner.line}, says: "this image cannot encrypt: no such cipher",
+			before: func(_ *testing.T, p *Partition) {
+				p.run = func(context.Context, toolCommand) error { return fmt.Errorf("no such cipher") }
+			},
+		},
+		"the TPM is broken": {
+			owners: []string{owner.line}, says: "it does not answer",
+			before: func(_ *testing.T, p *Partition) {
+				p.openSealer = func() (unlock.Sealer, error) { return nil, fmt.Errorf("it does not answer") }
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p, off := newDisk(t).start(t)
+			defer off()
+			if test.before != nil {
+				test.before(t, p)
+			}
+			was, err := os.ReadFile(p.Device)
+			require.NoError(t, err)
+			err = p.Open(t.Context(), true, test.owners)
+			require.ErrorIs(t, err, ErrNotEncrypted)
+			require.ErrorContains(t, err, test.says)
+			is, err := os.ReadFile(p.Device)
+			require.NoError(t, err)
+			require.True(t, bytes.Equal(was, is))
+		})
+	}
+}
+
+// emulatedTPM is a machine's, until the test ends.
+func emulatedTPM(t testing.TB) func() (unlock.Sealer, error) {
+	t.Helper()
+	dir := tempDir(t)
+	socket := filepath.Join(dir, "tpm")
+	cmd := exec.Command("swtpm", "socket", "--tpm2", "--tpmstate", "dir="+dir, "--server", "type=unixio,path="+socket,
+		"--ctrl", "type=unixio,path="+filepath.Join(dir, "control"), "--flags", "not-need-init,startup-clear")
+	require.NoError(t, cmd.Start(), "e2e/prepare installs swtpm")
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait() // it was killed
+	})
+	require.Eventually(t, func() bool { _, err := os.Stat(socket); return err == nil }, time.Minute, 10*time.Millisecond)
+	return func() (unlock.Sealer, error) { return unlock.OpenSealer(socket) }
+}
+
+func TestOpen_EncryptsOnlyOnRequest(t *testing.T) {
+	p, off := newDisk(t).start(t)
+	defer off()
+	p.openSealer = emulatedTPM(t)
+	require.ErrorIs(t, p.Open(t.Context(), false, []string{newOwner(t).line}), ErrNotEncrypted)
+	require.Equal(t, boot.Unused, boot.ProbeContent(p.Device))
+	require.NoFileExists(t, p.path(lockFile))
+}
+
+func tryRecoveryKey(t *testing.T, p *Partition, key string) error {
+	return p.tryKey(t.Context(), []byte(key), "--test-passphrase", p.Device)
+}
+
+// forEachPowerCut calls judge with the disk as a power cut would leave it after each step of what do does.
+func forEachPowerCut(t *testing.T, d testDisk, do func(p *Partition) error, check func(t *testing.T, after string, d testDisk)) {
+	t.Helper()
+	p, off := d.start(t)
+	defer off()
+	steps := 0
+	p.step = func(name string) {
+		steps++
+		check(t, name, d.copy(t))
+	}
+	require.NoError(t, do(p))
+	require.GreaterOrEqual(t, steps, 3)
+}
+
+func TestAPowerCutWhileADiskIsEncryptedCostsNothing(t *testing.T) {
+	owner := newOwner(t)
+	sealer := emulatedTPM(t)
+	open := func(p *Partition) error {
+		p.openSealer = sealer
+		return p.Open(t.Context(), true, []string{owner.line})
+	}
+	forEachPowerCut(t, newDisk(t), open, func(t *testing.T, after string, d testDisk) {
+		p, off := d.start(t)
+		require.NoError(t, open(p), after)
+		require.Equal(t, boot.Unused, boot.ProbeContent(p.MappedDevice()), after)
+		require.NoFileExists(t, p.path(inProgressFile))
+		require.NoError(t, tryRecoveryKey(t, p, owner.recoveryKey(t, p)), after)
+		off()
+		p, off = d.start(t)
+		require.NoError(t, open(p), "%s: it is not made again", after)
+		off()
+	})
+}
+
+func TestTheRecoveryKeyOpensADiskWhoseLockIsLost(t *testing.T) {
+	d, owner := newDisk(t), newOwner(t)
+	p, off := d.start(t)
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	key := owner.recoveryKey(t, p)
+	require.NoError(t, os.Remove(p.path(lockFile)))
+	off()
+
+	p, off = d.start(t)
+	require.ErrorIs(t, p.Recover(t.Context(), "ABCD"), ErrWrongKey)
+	require.NoFileExists(t, p.path(lockFile))
+	require.NoError(t, p.Recover(t.Context(), " "+strings.ToLower(key[:13])+"-"+key[13:]+"\n"))
+	off()
+	p, off = d.start(t)
+	defer off()
+	require.NoError(t, p.Open(t.Context(), false, nil))
+}
+
+func TestALockedDiskSaysWhyAndTakesTheRecoveryKey(t *testing.T) {
+	d, owner := newDisk(t), newOwner(t)
+	p, off := d.start(t)
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	key := owner.recoveryKey(t, p)
+	require.NoError(t, os.Remove(p.path(lockFile)))
+	off()
+
+	p, off = d.start(t)
+	defer off()
+	c := p.openAtConsole(t)
+	c.expect("LOCKED: what opens it is gone from COS_OEM")
+	c.enter("\nABCD", "this is not the recovery key")
+	c.enter(key, "The key is right")
+	require.NoError(t, <-c.opened)
+}
+
+func TestARecoveryKeyThatIsTypedWhileTheTPMIsOffLeavesTheLockAsItIs(t *testing.T) {
+	d, owner, sealer := newDisk(t), newOwner(t), emulatedTPM(t)
+	p, off := d.start(t)
+	p.openSealer = sealer
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	key := owner.recoveryKey(t, p)
+	before, err := os.ReadFile(p.path(lockFile))
+	require.NoError(t, err)
+	off()
+
+	p, off = d.start(t)
+	defer off()
+	c := p.openAtConsole(t)
+	c.expect("LOCKED: this machine has no TPM now")
+	c.enter(key, "asks for it again with its next start: this machine has no TPM now")
+	require.NoError(t, <-c.opened)
+	after, err := os.ReadFile(p.path(lockFile))
+	require.NoError(t, err)
+	require.Equal(t, before, after)
+
+	require.NoError(t, os.MkdirAll(filepath.Dir(p.cachedKeyPath()), 0o700))
+	require.NoError(t, os.WriteFile(p.cachedKeyPath(), []byte(key), 0o600))
+	require.ErrorIs(t, PrepareReset(p.OEM), unlock.ErrTPMMissing, "nor does a reset make a lock without it")
+	require.NoFileExists(t, p.path(resetLockFile))
+}
+
+func TestAMachineThatNobodyAnswersSaysWhatThatMayMean(t *testing.T) {
+	noResponse := &unlock.NoResponseError{Links: []string{"eth0", "eth1"}}
+	reason := describeUnlockError(fmt.Errorf("open /oem/muster-disk/unlock.json: %w", noResponse))
+	require.Regexp(t, "^no neighbour answered on eth0, eth1. Switch on .* moved to another site", reason)
+}
+
+// console is where a person stands while a disk is opened.
+type console struct {
+	t        *testing.T
+	keyboard *os.File
+	output   chan string
+	opened   chan error
+}
+
+func (p *Partition) openAtConsole(t *testing.T) console {
+	path := filepath.Join(tempDir(t), "console")
+	require.NoError(t, unix.Mkfifo(path, 0o600))
+	keyboard, err := os.OpenFile(path, os.O_RDWR, 0)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, keyboard.Close()) })
+	c := console{t, keyboard, make(chan string, 100), make(chan error, 1)}
+	p.consoles = []string{path, "/dev/null", "/dev/no-such-console"}
+	p.Notify = func(text string) { c.output <- text }
+	go func() { c.opened <- p.Open(t.Context(), false, nil) }()
+	return c
+}
+
+func (c console) expect(text string) {
+	c.t.Helper()
+	for {
+		select {
+		case line := <-c.output:
+			if strings.Contains(line, text) {
+				return
+			}
+		case <-time.After(time.Minute):
+			require.Fail(c.t, "nobody says "+text)
+		}
+	}
+}
+
+func (c console) enter(line, answer string) {
+	c.t.Helper()
+	_, err := c.keyboard.WriteString(line + "\n")
+	require.NoError(c.t, err)
+	c.expect(answer)
+}
+
+func TestALockedDiskStopsWaitingWithTheMachine(t *testing.T) {
+	d := newDisk(t)
+	p, off := d.start(t)
+	require.NoError(t, p.Open(t.Context(), true, []string{newOwner(t).line}))
+	require.NoError(t, os.Remove(p.path(lockFile)))
+	off()
+	p, off = d.start(t)
+	defer off()
+	ctx, cancel := context.WithCancel(t.Context())
+	p.Notify = func(string) { cancel() }
+	require.ErrorIs(t, p.Open(ctx, false, nil), context.Canceled)
+}
+
+func TestAResetDestroysTheKeysWheneverThePowerIsCut(t *testing.T) {
+	d, owner := newDisk(t), newOwner(t)
+	p, off := d.start(t)
+	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	key := owner.recoveryKey(t, p)
+	off()
+	wiped := func(t *testing.T, after string, d testDisk) {
+		p, off := d.start(t)
+		defer off()
+		require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(string) {}), after)
+		require.Equal(t, boot.Unused, boot.ProbeContent(p.Device), after)
+		require.Error(t, tryRecoveryKey(t, p, key), after)
+		for _, name := range []string{lockFile, recoveryFile, inProgressFile} {
+			require.NoFileExists(t, p.path(name), after)
+		}
+		require.NoError(t, p.Open(t.Context(), true, []string{owner.line}), "%s: the next start encrypts anew", after)
+	}
+	p, off = d.start(t)
+	require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(name string) { wiped(t, name, d.copy(t)) }))
+	off()
+	wiped(t, "end", d)
+}

@@ -1,0 +1,187 @@
+package image
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/sanitize"
+)
+
+// BlobStore is what a cache ([Options.Cache]) has of blobs, whole or in part. Processes may read it while another one pulls.
+type BlobStore struct{ dir string }
+
+// OpenBlobStore returns what the cache in a folder holds. The folder need not exist yet.
+func OpenBlobStore(dir string) *BlobStore { return &BlobStore{dir} }
+
+// Range is the bytes of a blob from From to before To.
+type Range struct {
+	From int64 `json:"from"`
+	To   int64 `json:"to"`
+}
+
+// Ranges returns which bytes of a blob are held, in order, and how large the whole blob is: a whole one is one range. What
+// a pull receives is told half a second later. The error for a blob of which nothing is held is fs.ErrNotExist.
+func (h *BlobStore) Ranges(blob v1.Hash) ([]Range, int64, error) {
+	f, has, err := h.open(blob)
+	if err != nil {
+		return nil, 0, err
+	}
+	return has.Ranges, has.Size, f.Close()
+}
+
+// ReadAt reads from one held range of a blob. The error for bytes that are not there yet is fs.ErrNotExist.
+func (h *BlobStore) ReadAt(blob v1.Hash, p []byte, off int64) (int, error) {
+	f, has, err := h.open(blob)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	if off >= has.Size {
+		return 0, io.EOF
+	}
+	if wanted := (Range{off, min(off+int64(len(p)), has.Size)}); off < 0 || !has.Ranges.covers(wanted) {
+		return 0, fmt.Errorf("blob %s from byte %d: %w", blob, off, fs.ErrNotExist)
+	}
+	return f.ReadAt(p, off)
+}
+
+func (h *BlobStore) open(blob v1.Hash) (*os.File, blobProgress, error) {
+	if blob.Algorithm != "sha256" || !isHex(blob.Hex) { // it becomes a file's name, and may come from another machine
+		return nil, blobProgress{}, fmt.Errorf("%w: digest %q", ErrMalformed, sanitize.Truncate(blob.String()))
+	}
+	f, n, err := h.openComplete(blob)
+	if errors.Is(err, fs.ErrNotExist) {
+		f, n, err = h.openPartial(blob)
+	}
+	if errors.Is(err, fs.ErrNotExist) { // it may have become whole in between
+		f, n, err = h.openComplete(blob)
+	}
+	return f, n, err
+}
+
+func (h *BlobStore) openComplete(blob v1.Hash) (*os.File, blobProgress, error) {
+	f, err := os.Open(h.path(blob))
+	if err != nil {
+		return nil, blobProgress{}, err
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return nil, blobProgress{}, errors.Join(err, f.Close())
+	}
+	return f, blobProgress{info.Size(), ranges{{0, info.Size()}}}, nil
+}
+
+func (h *BlobStore) openPartial(blob v1.Hash) (*os.File, blobProgress, error) {
+	n, err := h.readProgress(blob)
+	if err != nil {
+		return nil, blobProgress{}, err
+	}
+	f, err := os.Open(h.partialPath(blob))
+	return f, n, err
+}
+
+func (h *BlobStore) path(blob v1.Hash) string {
+	return filepath.Join(h.dir, "blobs", "sha256", blob.Hex)
+}
+
+func (h *BlobStore) partialPath(blob v1.Hash) string {
+	return filepath.Join(h.dir, "partial", blob.Hex)
+}
+
+// blobProgress is the file partial/HEX.ranges: which bytes of partial/HEX were received.
+type blobProgress struct {
+	Size   int64  `json:"size"` // of the whole blob
+	Ranges ranges `json:"held"`
+}
+
+const rangesSuffix = ".ranges"
+
+func (h *BlobStore) readProgress(blob v1.Hash) (n blobProgress, err error) {
+	data, err := durable.ReadBounded(h.partialPath(blob)+rangesSuffix, maxMetadataSize)
+	if err != nil {
+		return n, err
+	}
+	if err := json.Unmarshal(data, &n); err != nil || !n.Ranges.isValid(n.Size) {
+		return blobProgress{}, fmt.Errorf("what is held of blob %s: %w", blob, ErrMalformed)
+	}
+	return n, nil
+}
+
+// ranges are in order, and neither touch nor overlap.
+type ranges []Range
+
+func (r ranges) isValid(size int64) bool {
+	end := int64(-1)
+	for _, held := range r {
+		if held.From <= end || held.To <= held.From || held.To > size {
+			return false
+		}
+		end = held.To
+	}
+	return true
+}
+
+func (r ranges) bytes() (sum int64) {
+	for _, held := range r {
+		sum += held.To - held.From
+	}
+	return sum
+}
+
+func (r ranges) covers(wanted Range) bool { return len(r.missing(wanted)) == 0 }
+
+// missing is what of wanted is not held.
+func (r ranges) missing(wanted Range) (missing ranges) {
+	for _, held := range r {
+		if held.To <= wanted.From {
+			continue
+		}
+		if held.From >= wanted.To {
+			break
+		}
+		if held.From > wanted.From {
+			missing = append(missing, Range{wanted.From, held.From})
+		}
+		wanted.From = held.To
+	}
+	if wanted.From < wanted.To {
+		missing = append(missing, wanted)
+	}
+	return missing
+}
+
+// without returns what is left of the ranges when one is taken out.
+func (r ranges) without(less Range) (left ranges) {
+	for _, held := range r {
+		for _, one := range []Range{{held.From, min(held.To, less.From)}, {max(held.From, less.To), held.To}} {
+			if one.From < one.To {
+				left = append(left, one)
+			}
+		}
+	}
+	return left
+}
+
+// with returns the ranges and one more, joined with those that it touches.
+func (r ranges) with(more Range) ranges {
+	first, _ := slices.BinarySearchFunc(r, more.From, func(held Range, from int64) int {
+		if held.To < from {
+			return -1
+		}
+		return 1
+	})
+	end := first
+	for ; end < len(r) && r[end].From <= more.To; end++ {
+		more = Range{min(more.From, r[end].From), max(more.To, r[end].To)}
+	}
+	return slices.Replace(slices.Clone(r), first, end, more)
+}

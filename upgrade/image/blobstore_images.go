@@ -1,0 +1,55 @@
+package image
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+)
+
+// Signatures are those that the cache has of an image, as a registry keeps them: nobody has checked them.
+func (h *BlobStore) Signatures(signed v1.Hash) ([]byte, error) {
+	return os.ReadFile(h.path(signed) + signatureSuffix)
+}
+
+// HasImage tells whether the cache has something of the image with that digest ("sha256:…"), and whether it has all of it.
+func (h *BlobStore) HasImage(digest string) (some, whole bool) {
+	id, err := v1.NewHash(digest)
+	if err != nil {
+		return false, false
+	}
+	_, size, err := h.Ranges(id)
+	if err != nil || size == 0 || size > maxMetadataSize {
+		return false, false
+	}
+	raw := make([]byte, size)
+	if n, err := h.ReadAt(id, raw, 0); err != nil && err != io.EOF || int64(n) < size {
+		return false, false
+	}
+	m, err := v1.ParseManifest(bytes.NewReader(raw))
+	if err != nil {
+		return false, false
+	}
+	for _, l := range m.Layers {
+		ranges, size, err := h.Ranges(l.Digest)
+		if err != nil || len(ranges) != 1 || ranges[0] != (Range{0, size}) {
+			return true, false
+		}
+	}
+	return true, true
+}
+
+// LastModified is when the cache got its last blob, the zero time for an empty one.
+func (h *BlobStore) LastModified() (newest time.Time) {
+	blobs, err := filepath.Glob(filepath.Join(h.dir, "*", "*"))
+	nested, _ := filepath.Glob(filepath.Join(h.dir, "blobs", "sha256", "*")) // the pattern is right
+	for _, path := range append(blobs, nested...) {
+		if info, found := os.Stat(path); err == nil && found == nil && !info.IsDir() && info.ModTime().After(newest) {
+			newest = info.ModTime()
+		}
+	}
+	return newest
+}

@@ -1,0 +1,187 @@
+package image
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+)
+
+// Import puts an image from a file into [Options.Cache], for all platforms that it has, where this machine's agent finds it
+// for the other members of its site. It returns the reference by which they, and this machine, have it. A root tree becomes
+// an image. One in a registry needs no keeping, and is returned as it is.
+func (s Source) Import(ctx context.Context, o Options) (Source, error) {
+	switch s.scheme {
+	case "oci", siteScheme:
+		return s, nil
+	case "file":
+		return Source{}, fmt.Errorf("image %s: %w: the machines of a site take no tar of a root tree from each other; unpack it, and "+
+			"name the folder (dir:PATH)", s, ErrReference)
+	case "dir":
+		digest, err := s.packToCache(ctx, o)
+		if err != nil {
+			return Source{}, err
+		}
+		return Parse(siteScheme + ":" + digest)
+	}
+	kept, platforms, err := s.importPlatform(ctx, o)
+	for _, platform := range platforms {
+		if o.Platform = platform; err == nil {
+			_, _, err = s.importPlatform(ctx, o)
+		}
+	}
+	return kept, err
+}
+
+// packToCache makes an image of a root tree in the cache, which has its blobs where a layout has them.
+func (s Source) packToCache(ctx context.Context, o Options) (digest string, err error) {
+	i, err := s.Open(ctx, o) // which refuses a tree where images have to be signed
+	if err != nil {
+		return "", err
+	}
+	c, err := openCache(o.Cache)
+	if err != nil {
+		return "", err
+	}
+	unlock, err := c.lock()
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	c.minFree = o.MinFree
+	// Compressed it takes less, and nobody knows how much.
+	if err := c.ensureSpace([]v1.Descriptor{{Digest: v1.Hash{Hex: i.identity.ID}, Size: i.Bytes()}}); err != nil {
+		return "", err
+	}
+	return Pack(ctx, PackOptions{Root: s.rest, Out: o.Cache, Platform: o.Platform})
+}
+
+// importPlatform does so for one platform. It returns the others that the image has.
+func (s Source) importPlatform(ctx context.Context, o Options) (kept Source, platforms []string, err error) {
+	c, err := openCache(o.Cache)
+	if err != nil {
+		return kept, nil, err
+	}
+	c.minFree, o.importCache = o.MinFree, c
+	i, err := s.Open(ctx, o)
+	if err != nil {
+		return kept, nil, err
+	}
+	defer func() { err = errors.Join(err, i.Close()) }()
+	if err := i.blobs.pull(ctx, i.layers, nil, i.progress); err != nil {
+		return kept, nil, fmt.Errorf("keep image %s: %w", s, err)
+	}
+	for _, signed := range i.signedDigests {
+		if _, err := i.blobs.signatures(ctx, signed); err != nil {
+			return kept, nil, fmt.Errorf("keep the signatures of %s: %w", s, err)
+		}
+	}
+	_, all := i.Platforms()
+	delete(all, i.identity.Platform)
+	kept, err = Parse(siteScheme + ":" + i.signedDigests[0].String())
+	return kept, slices.Sorted(maps.Keys(all)), err
+}
+
+// cachingLayout is a layout whose blobs go into a cache as they are read.
+type cachingLayout struct {
+	*layout
+	cache *cache
+}
+
+func (k cachingLayout) readMetadata(ctx context.Context, d v1.Descriptor) ([]byte, error) {
+	data, err := k.layout.readMetadata(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+	return data, k.cache.put(d.Digest, data)
+}
+
+func (k cachingLayout) pull(ctx context.Context, all []layer, _ []Tree, progress func(Progress)) error {
+	unlock, err := k.cache.lock()
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	var done, total int64
+	var blobs []v1.Descriptor
+	for _, l := range all {
+		total += l.blob.Size
+		blobs = append(blobs, l.blob)
+	}
+	if err := k.cache.ensureSpace(blobs); err != nil {
+		return err
+	}
+	for _, d := range blobs {
+		if err := k.copy(ctx, d, func(n int64) { progress(Progress{"copy", done + n, total}) }); err != nil {
+			return err
+		}
+		done += d.Size
+	}
+	return nil
+}
+
+// copy copies one blob into the cache, which checks it.
+func (k cachingLayout) copy(ctx context.Context, d v1.Descriptor, progress func(int64)) (err error) {
+	if ok, err := k.cache.has(d); ok || err != nil {
+		return err
+	}
+	f, err := k.open(d)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	p, err := k.cache.openPartial(d)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, p.close()) }()
+	if err := p.reset(); err != nil { // what another source gave of it may be wrong
+		return err
+	}
+	report := func() { progress(p.received.bytes()) }
+	if _, err := io.Copy(io.NewOffsetWriter(p, 0), progressReader{contextReader{ctx, f}, report}); err != nil {
+		return errors.Join(fmt.Errorf("copy blob %s: %w", d.Digest, err), p.reset())
+	}
+	return p.finish()
+}
+
+// signatures keeps them as a registry has them: in one manifest.
+func (k cachingLayout) signatures(ctx context.Context, signed v1.Hash) ([][]byte, error) {
+	all, err := k.layout.signatures(ctx, signed)
+	if err != nil || len(all) == 0 {
+		return all, err
+	}
+	var one v1.Manifest
+	for n, raw := range all {
+		m, err := v1.ParseManifest(bytes.NewReader(raw))
+		if err != nil {
+			return nil, fmt.Errorf("read signature manifest: %w: %w", ErrSignature, err)
+		}
+		for _, claim := range m.Layers {
+			if err := checkDescriptor(claim, maxMetadataSize); err != nil {
+				return nil, err
+			}
+			if _, err := k.readMetadata(ctx, claim); err != nil {
+				return nil, err
+			}
+		}
+		if n == 0 {
+			one = *m
+		} else {
+			one.Layers = append(one.Layers, m.Layers...)
+		}
+	}
+	raw, err := json.Marshal(one)
+	if err != nil {
+		return nil, err
+	}
+	return all, k.cache.putSignatures(signed, raw)
+}
+
+func (k cachingLayout) close() error { return errors.Join(k.layout.close(), k.cache.close()) }

@@ -1,0 +1,211 @@
+package image
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/muster-edge/muster/internal/sanitize"
+)
+
+const (
+	annotationRefName = "org.opencontainers.image.ref.name" // a tag, or the whole name
+	// annotationImageName is the whole name, as containerd and Docker write it.
+	annotationImageName = "io.containerd.image.name"
+	// maxProbedEntries is how many entries of an index are looked into because they do not say what platform they are for.
+	maxProbedEntries = 32
+)
+
+// selectByPlatform returns the entries of an index that are images for the platform, each once however many names it has. Where
+// an entry names no platform its configuration does. One that names none either is taken when nothing else is there:
+// the muster in it says what it runs on.
+func selectByPlatform(ctx context.Context, store blobSource, entries []v1.Descriptor, want v1.Platform) ([]v1.Descriptor, error) {
+	var found, unlabelled []v1.Descriptor
+	var offered []string
+	seen := map[v1.Hash]bool{}
+	probed := 0
+	for _, d := range entries {
+		if isSignature(d) || isArtifact(d) || seen[d.Digest] {
+			continue
+		}
+		seen[d.Digest] = true
+		var platforms []string
+		if d.Platform != nil && d.Platform.OS != "" {
+			platforms = append(platforms, d.Platform.String())
+		} else if probed++; probed <= maxProbedEntries {
+			platforms = probePlatforms(ctx, store, d)
+		}
+		switch {
+		case len(platforms) == 0:
+			unlabelled = append(unlabelled, d)
+		case slices.ContainsFunc(platforms, func(p string) bool { return matchesPlatform(p, want) }):
+			found = append(found, d)
+		default:
+			offered = append(offered, platforms...)
+		}
+	}
+	if len(found) > 0 {
+		return found, nil
+	}
+	if len(unlabelled) > 0 && len(offered) == 0 {
+		return unlabelled, nil
+	}
+	return nil, platformError(want, offered)
+}
+
+// byPlatform returns what an index has for Linux on each processor, as far as it says so.
+func byPlatform(entries []v1.Descriptor) map[string]v1.Descriptor {
+	all := map[string]v1.Descriptor{}
+	for _, d := range entries {
+		if isSignature(d) || isArtifact(d) || d.Platform == nil || d.Platform.OS != "linux" || !d.MediaType.IsImage() {
+			continue
+		}
+		name := d.Platform.OS + "/" + d.Platform.Architecture
+		if known, has := all[name]; !has || compareVariants(d, known) < 0 {
+			all[name] = d
+		}
+	}
+	return all
+}
+
+// isArtifact knows what lies beside images: attestations of BuildKit, lists of what is in them. Of an image crane says
+// there what type its configuration has.
+func isArtifact(d v1.Descriptor) bool {
+	return d.ArtifactType != "" && !types.MediaType(d.ArtifactType).IsConfig() || d.Platform != nil && d.Platform.OS == "unknown"
+}
+
+func platformError(want v1.Platform, offered []string) error {
+	slices.Sort(offered)
+	if len(offered) == 0 {
+		offered = []string{"nothing that names a platform"}
+	}
+	all := sanitize.Truncate(strings.Join(slices.Compact(offered), ", "))
+	return fmt.Errorf("%w: wanted is %s, offered is %s", ErrPlatform, want.String(), all)
+}
+
+// probePlatforms looks into an image, or an index, for what it runs on. What cannot be read is found
+// out when it is opened.
+func probePlatforms(ctx context.Context, store blobSource, d v1.Descriptor) (all []string) {
+	read := func(d v1.Descriptor) []byte {
+		if checkDescriptor(d, maxMetadataSize) != nil {
+			return nil
+		}
+		data, err := store.readMetadata(ctx, d)
+		if err != nil {
+			return nil
+		}
+		return data
+	}
+	raw := read(d)
+	if index, err := v1.ParseIndexManifest(bytes.NewReader(raw)); err == nil {
+		for _, entry := range index.Manifests {
+			if entry.Platform != nil && !isArtifact(entry) {
+				all = append(all, entry.Platform.String())
+			}
+		}
+	}
+	m, err := v1.ParseManifest(bytes.NewReader(raw))
+	if err != nil || m.Config.Digest.Hex == "" {
+		return all
+	}
+	if config, err := v1.ParseConfigFile(bytes.NewReader(read(m.Config))); err == nil && configPlatform(config) != nil {
+		all = append(all, configPlatform(config).String())
+	}
+	return all
+}
+
+// configPlatform returns nil for an image that does not say what it runs on, as some builders make them.
+func configPlatform(c *v1.ConfigFile) *v1.Platform {
+	if p := c.Platform(); p != nil && p.OS != "" && p.Architecture != "" {
+		return p
+	}
+	return nil
+}
+
+// matchesPlatform says whether a platform will do. Who does not name a variant takes any: arm64 is offered as
+// arm64/v8 as often as not.
+func matchesPlatform(offered string, want v1.Platform) bool {
+	p, err := v1.ParsePlatform(offered)
+	return err == nil && p.OS == want.OS && p.Architecture == want.Architecture &&
+		(want.Variant == "" || p.Variant == want.Variant)
+}
+
+// compareVariants puts linux/amd64 before linux/amd64/v3, which does not start on older ones.
+func compareVariants(a, b v1.Descriptor) int {
+	variant := func(d v1.Descriptor) string {
+		if d.Platform == nil {
+			return ""
+		}
+		return d.Platform.Variant
+	}
+	return strings.Compare(variant(a), variant(b))
+}
+
+// entryNames returns what people call an entry, the fullest name first.
+func entryNames(d v1.Descriptor) []string {
+	names := []string{d.Annotations[annotationImageName], d.Annotations[annotationRefName], d.Digest.String()}
+	return slices.DeleteFunc(names, func(n string) bool { return n == "" })
+}
+
+// filterByName returns the entries with a name: all of it, or its end (box:v8 or v8 for docker.io/library/box:v8).
+func filterByName(entries []v1.Descriptor, name string) []v1.Descriptor {
+	if name == "" {
+		return entries
+	}
+	return slices.DeleteFunc(slices.Clone(entries), func(d v1.Descriptor) bool {
+		return !slices.ContainsFunc(entryNames(d), func(n string) bool {
+			return n == name || strings.HasSuffix(n, "/"+name) || strings.HasSuffix(n, ":"+name)
+		})
+	})
+}
+
+// selectOne returns the entry that is meant of those of a layout or archive: the one with the name, or the only
+// image for the platform.
+func selectOne(ctx context.Context, store blobSource, entries []v1.Descriptor, name string, want v1.Platform) (
+	one v1.Descriptor, err error,
+) {
+	entries = slices.DeleteFunc(slices.Clone(entries), isSignature)
+	if len(entries) == 0 {
+		return one, fmt.Errorf("%w: the layout lists no image", ErrNotFound)
+	}
+	matches := filterByName(entries, name)
+	if len(matches) == 0 {
+		return one, fmt.Errorf("%w: none is called %q; there are %s",
+			ErrNotFound, sanitize.Truncate(name), formatNames(entries))
+	}
+	found, err := selectByPlatform(ctx, store, matches, want)
+	if err != nil {
+		return one, err
+	}
+	if len(found) > 1 {
+		matches = slices.DeleteFunc(matches, func(d v1.Descriptor) bool {
+			return !slices.ContainsFunc(found, func(f v1.Descriptor) bool { return f.Digest == d.Digest })
+		})
+		return one, fmt.Errorf("%w: %s; add the name of one, as in ocifile:PATH:%s",
+			ErrAmbiguous, formatNames(matches), entryNames(found[0])[0])
+	}
+	return found[0], nil
+}
+
+// formatNames names entries, as many as fit into a line or two.
+func formatNames(entries []v1.Descriptor) string {
+	var names []string
+	for _, d := range entries {
+		names = append(names, entryNames(d)[0])
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	const limit = 10
+	if len(names) > limit {
+		names = append(names[:limit], fmt.Sprintf("and %d more", len(names)-limit))
+	}
+	for i, n := range names {
+		names[i] = sanitize.Truncate(n)
+	}
+	return strings.Join(names, ", ")
+}

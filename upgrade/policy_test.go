@@ -1,0 +1,104 @@
+package upgrade
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/upgrade/grub"
+)
+
+// fallbackState is a machine that runs v0 from passive, for v1 was given up.
+func fallbackState(cause string) bootState {
+	return bootState{
+		boot:  Boot{Slot: Passive, Image: "v0"},
+		env:   grub.Env{Good: []string{"v0"}, FellBack: "active:" + cause, Active: grub.Trial{ID: "v1", Tries: 2}},
+		model: "box",
+	}
+}
+
+func TestAnImageIsQuarantinedOnlyForItsOwnFault(t *testing.T) {
+	now := time.Now()
+	for name, c := range map[string]struct {
+		why         string
+		change      func(*bootState)
+		quarantined bool
+		reason      string
+	}{
+		"it did not prove good":      {why: grub.ReasonTries, quarantined: true, reason: "did not prove good"},
+		"its kernel cannot start":    {why: grub.ReasonRefused, quarantined: true, reason: "cannot start"},
+		"a kernel that rotted":       {why: grub.ReasonHash, reason: "does not match its hash"},
+		"a disk that cannot be read": {why: grub.ReasonUnreadable, reason: "could not be read"},
+		"the agent said why": {grub.ReasonTries, func(e *bootState) {
+			e.history.Bad = &verdict{ID: "v1", Reason: "K3s is dead"}
+		}, true, "K3s is dead"},
+		"others kept it from it": {grub.ReasonTries, func(e *bootState) { e.history.Inconclusive = "v1" }, false, "installed again"},
+		"a person went back":     {grub.ReasonTries, func(e *bootState) { e.history.RolledBack = "v1" }, false, "active"},
+		"it was good before": {grub.ReasonTries, func(e *bootState) {
+			e.env.Good = []string{"v0", "v1"}
+		}, false, "has not come up"},
+		"a person let it go": {grub.ReasonTries, func(e *bootState) {
+			e.history.LastUpgrade = &LastUpgrade{To: "v1", Started: now.Add(-time.Hour)}
+			e.history.Released = []QuarantineEntry{{"v1", "box", "it was the switch", now}}
+		}, false, "did not prove good"},
+		"a person let it go on another model": {grub.ReasonTries, func(e *bootState) {
+			e.history.Released = []QuarantineEntry{{"v1", "another", "it was the switch", now}}
+		}, true, "did not prove good"},
+	} {
+		e := fallbackState(c.why)
+		if c.change != nil {
+			c.change(&e)
+		}
+		require.True(t, e.recordOutcome(now), name)
+		require.Equal(t, c.quarantined, e.history.findQuarantined("v1", "box") != nil, name)
+		require.Contains(t, e.history.FallbackReason, c.reason, name)
+	}
+}
+
+func TestAPolicyThatRefusesAnUpgradeSaysWhatToDo(t *testing.T) {
+	good := bootState{boot: Boot{Slot: Active, Image: "v1"}, env: grub.Env{Good: []string{"v1"}}, model: "box"}
+	onTrial, rolledBack, quarantined, recovery := good, good, good, good
+	onTrial.env.Good = []string{"v0"}
+	rolledBack.boot.rolledBack = true
+	quarantined.history.Quarantined = []QuarantineEntry{{ID: "v2", Model: "box", Reason: "panic"}}
+	recovery.boot = Boot{Slot: Recovery, Image: "recovery"}
+	elsewhere := quarantined
+	elsewhere.model = "another box"
+	for name, c := range map[string]struct {
+		known  bootState
+		o      Options
+		says   string // empty: it is allowed
+		forced bool   // --force allows it
+	}{
+		"nothing speaks against it":    {known: good},
+		"the running one is on trial":  {known: onTrial, says: "must prove good first"},
+		"it was rolled back":           {known: rolledBack, says: "restart the machine first"},
+		"quarantined":                  {known: quarantined, says: "panic", forced: true},
+		"quarantined on another model": {known: elsewhere},
+		"the one before is not judged": {known: fallbackState(grub.ReasonTries), says: "v1 fell back", forced: true},
+		"recovery takes nothing away":  {known: fallbackState(grub.ReasonTries), o: Options{Recovery: true}},
+		"the disk's own last resort":   {known: recovery},
+		"recovery replaces not itself": {known: recovery, o: Options{Recovery: true}, says: "start active or passive"},
+	} {
+		err := c.known.checkUpgrade("v2", c.o)
+		if c.says == "" {
+			require.NoError(t, err, name)
+			continue
+		}
+		require.ErrorIs(t, err, ErrRefused, name)
+		require.ErrorContains(t, err, c.says, name)
+		c.o.Force = true
+		require.Equal(t, c.forced, c.known.checkUpgrade("v2", c.o) == nil, name)
+	}
+}
+
+func TestAnAnnouncedImageBeginsAnewAndNothingIsHeldAgainstIt(t *testing.T) {
+	e := fallbackState(grub.ReasonTries)
+	e.env.Good, e.env.NextEntry = []string{"v3", "v2", "v0"}, grub.EntryStateReset
+	e.history = history{RolledBack: "v1", Inconclusive: "v1", Bad: &verdict{ID: "v1"}, FallbackReason: "it hung"}
+	hist, env := e.beginUpgrade(LastUpgrade{To: "v1"})
+	require.Equal(t, history{LastUpgrade: &LastUpgrade{To: "v1"}}, hist)
+	require.Equal(t, grub.Env{Good: []string{"v0", "v3", "v2"}}, env, "what runs is what the machine falls back to")
+	require.Equal(t, []string{"v3", "v2", "v0"}, e.env.Good)
+}

@@ -1,0 +1,103 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/upgrade/grub"
+)
+
+// repair is what only recovery does to the disk: neither slot runs.
+type repair struct {
+	state, recovery, persistent string // devices of the file systems
+	store                       metadataStore
+	o                           Options
+}
+
+func (m *Machine) newRepair(store metadataStore, o Options) repair {
+	return repair{m.StateDevice, m.RecoveryDevice, m.PersistentDevice, store, o}
+}
+
+// repairState makes COS_STATE a file system that has the boot loader's script, for slots to be written to. The disk may
+// have lost either. The slots that are there stay as far as they can be read.
+func (r repair) repairState(ctx context.Context) error {
+	// Also one that can be mounted: a folder of it may be what no slot can be read for. One that is mounted is
+	// somebody's who looks at it.
+	if device, err := os.OpenFile(r.state, os.O_RDONLY|syscall.O_EXCL, 0); errors.Is(err, syscall.EBUSY) {
+		return r.ensureScript(ctx)
+	} else if err == nil {
+		_ = device.Close() // it was only asked
+	}
+	if err := process.Run(ctx, "e2fsck", "-f", "-y", r.state); err != nil {
+		var exit *exec.ExitError
+		if !errors.As(err, &exit) || exit.ExitCode() < 0 { // it did not come to its end
+			return fmt.Errorf("mend %s: %w", LabelState, err)
+		}
+	}
+	if withVolume(r.state, func(volume) error { return nil }) != nil {
+		if err := process.Run(ctx, "mkfs.ext4", "-q", "-F", "-O", Ext4Features, "-b", "4096", "-m", "0", "-N", "1024", "-L",
+			LabelState, r.state); err != nil {
+			return fmt.Errorf("make %s anew: %w", LabelState, err)
+		}
+	}
+	if err := r.ensureScript(ctx); err != nil {
+		return fmt.Errorf("mend %s: %w", LabelState, err)
+	}
+	r.o.step("mend state")
+	return nil
+}
+
+// ensureScript writes the script if it is not there.
+func (r repair) ensureScript(ctx context.Context) error {
+	return withVolume(r.state, func(v volume) error {
+		if _, err := os.Stat(scriptPath(v.dir())); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return v.writable(ctx, func() error { return WriteScript(v.dir()) })
+	})
+}
+
+func scriptPath(dir string) string { return filepath.Join(dir, grub.ConfigFile) }
+
+// WriteScript makes what COS_STATE and COS_RECOVERY have beside slots: their folder, and then the boot loader's script.
+// Where the script is, nothing is missing.
+func WriteScript(dir string) error {
+	for _, made := range []string{filepath.Join(dir, SlotDir), filepath.Dir(scriptPath(dir))} {
+		if err := os.MkdirAll(made, 0o755); err != nil {
+			return err
+		}
+	}
+	return durable.WriteFile(scriptPath(dir), grub.Config(grub.MenuTimeout), 0o644)
+}
+
+// copyRecovery makes active what recovery is.
+func (r repair) copyRecovery(ctx context.Context, v volume, env grub.Env) error {
+	return withVolume(r.recovery, func(from volume) error {
+		to, err := ReadSlot(from.path(Recovery))
+		if err != nil {
+			return err
+		}
+		t := transition{volume: v, o: r.o}
+		return v.writable(ctx, func() error {
+			if err := t.copy(ctx, from.path(Recovery)); err != nil {
+				return errors.Join(err, removeIfExists(v.path(transitionSlot)))
+			}
+			after := env
+			if after.Active.ID == to.ID {
+				after.Active = grub.Trial{}
+			}
+			if err := r.store.writeEnv(env, after); err != nil {
+				return err
+			}
+			return t.promote(ctx, Active, false)
+		})
+	})
+}

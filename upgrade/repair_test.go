@@ -1,0 +1,97 @@
+package upgrade
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade/grub"
+)
+
+// corruptSuperblock has a file system that ext4 cannot mount and e2fsck can repair.
+func corruptSuperblock(t *testing.T, file string) {
+	t.Helper()
+	require.NoError(t, os.Truncate(file, 20*mib))
+	// a backup is at 8 MiB
+	out, err := exec.Command("sh", "-c", `e2fsck -fp "$0"; resize2fs "$0"`, file).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	f, err := os.OpenFile(file, os.O_RDWR, 0)
+	require.NoError(t, err)
+	_, err = f.WriteAt(make([]byte, 1024), 1024)
+	require.NoError(t, err)
+	require.NoError(t, f.Close())
+}
+
+func TestRecoveryRepairsTheVolumeOfTheSlots(t *testing.T) {
+	d := newDisk(t, "v1", "v0")
+	corruptSuperblock(t, d.file("state"))
+	require.Equal(t, Recovery, d.simulateGRUB(t).Slot)
+	m := d.start(t, bootedRecovery)
+	s, err := m.State(t.Context(), false)
+	require.NoError(t, err)
+	require.NotEmpty(t, s.Slots[Active].Problem)
+	require.NoError(t, m.RetrySlots(t.Context(), Options{}))
+	require.Equal(t, initialVersions, m.versions(t))
+	m.powerOff()
+	require.Equal(t, Active, d.simulateGRUB(t).Slot)
+}
+
+func TestWithoutASlotTheMachineGoesOnWithWhatRecoveryIs(t *testing.T) {
+	d := newDisk(t, "v1", "v0")
+	m := d.start(t, bootedRecovery)
+	require.NoError(t, withVolume(m.StateDevice, func(v volume) error {
+		return v.writable(t.Context(), func() error {
+			return errors.Join(os.Truncate(v.path(Active), 1000), os.Remove(v.path(Passive)))
+		})
+	}))
+	require.NoError(t, m.RetrySlots(t.Context(), Options{}))
+	m.powerOff()
+	expectSlot(Active, "recovery")(t, d)
+	require.Equal(t, Active, d.simulateGRUB(t).Slot)
+}
+
+func TestAnUpgradeInRecoveryMakesTheVolumeOfTheSlotsAnew(t *testing.T) {
+	d := newDisk(t, "v1", "v0")
+	require.NoError(t, os.Truncate(d.file("state"), 0))
+	require.NoError(t, os.Truncate(d.file("state"), 6*mib))
+	m := d.start(t, bootedRecovery)
+	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
+	require.NoError(t, err)
+	m.powerOff()
+	expectSlot(Active, "v2")(t, d)
+	require.Equal(t, Active, d.simulateGRUB(t).Slot)
+	at := tempDirIn(t, d.dir)
+	mountLoop(t, d.file("state"), at, unix.MS_RDONLY, "noload", func() {
+		script, err := os.ReadFile(filepath.Join(at, grub.ConfigFile))
+		require.NoError(t, err)
+		require.NotEmpty(t, script)
+	})
+}
+
+func TestAGoodImageThatDidNotComeUpIsNotToBlame(t *testing.T) {
+	d, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
+	m.updateEnv(t, func(e *grub.Env) {
+		e.FellBack, e.Active = "active:tries", grub.Trial{ID: imageID("v1"), Tries: grub.GoodTries}
+	})
+	require.NoError(t, m.MarkGood(Options{}))
+	s, err := m.State(t.Context(), false)
+	require.NoError(t, err)
+	require.Empty(t, s.Quarantined)
+	require.Contains(t, s.FallbackReason, "not come up 9 times")
+	require.NoError(t, syncFS(m.OEM))
+	next := d.copyTo(t, filepath.Join(tempDir(t), "copy"))
+	require.Equal(t, Active, next.simulateGRUB(t).Slot, "it may have been the power")
+	require.Equal(t, Passive, next.simulateGRUB(t).Slot)
+
+	// Its slot is whole: an upgrade to the same image has it started again.
+	r, err := m.Upgrade(t.Context(), &fakeImage{version: "v1"}, Options{})
+	require.NoError(t, err)
+	require.True(t, r.Unchanged)
+	require.NoError(t, syncFS(m.OEM))
+	require.Equal(t, Active, d.copyTo(t, filepath.Join(tempDir(t), "copy")).simulateGRUB(t).Slot)
+}

@@ -1,0 +1,40 @@
+package upgrade
+
+import (
+	"context"
+	"fmt"
+)
+
+// RetrySlots lets the boot loader try the slots again that it gave up, and forgets what it gave them up for. It is for
+// recovery that was started because nothing else could be (ErrRefused elsewhere): power that failed some times in a row
+// is no fault of an image, and nobody may be there to see. When neither slot is whole, active becomes what recovery is.
+// The caller restarts the machine.
+func (m *Machine) RetrySlots(ctx context.Context, o Options) error {
+	return m.locked("try the slots again", o, func(boot Boot, store metadataStore) error {
+		if boot.Slot != Recovery || boot.Reset {
+			return fmt.Errorf("%w: only recovery lets the slots be tried again, and this is %s", ErrRefused, boot.Slot)
+		}
+		repair := m.newRepair(store, o)
+		if err := repair.repairState(ctx); err != nil {
+			return err
+		}
+		env, err := store.readOrCreateEnv(boot.Slot)
+		if err != nil {
+			return err
+		}
+		after := env
+		after.Active.Tries, after.Passive.Tries = 0, 0
+		if err := store.writeEnv(env, after); err != nil {
+			return err
+		}
+		return withVolume(m.StateDevice, func(v volume) error {
+			if VerifySlot(ctx, v.path(Active)) == nil || VerifySlot(ctx, v.path(Passive)) == nil {
+				return nil
+			}
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			return repair.copyRecovery(ctx, v, after)
+		})
+	})
+}

@@ -1,0 +1,48 @@
+package upgrade
+
+import (
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// OpenRunning opens the slot file of the image that runs, for other machines to start from. The file stays what it is
+// while it is open, also when an upgrade moves the slots. ErrRefused: the image has not proved good on this machine.
+func (m *Machine) OpenRunning() (slot *os.File, id image.Identity, err error) {
+	boot, err := m.Booted()
+	if err != nil {
+		return nil, id, err
+	}
+	env, err := metadataStore{oem: m.OEM}.readEnv()
+	if err != nil {
+		return nil, id, err
+	}
+	if !slices.Contains(env.Good, boot.Image) {
+		return nil, id, fmt.Errorf(
+			"%w: the image that runs is on trial, or was rolled back (`muster state`): only one that proved good is handed on",
+			ErrRefused)
+	}
+	if id, err = readIdentity(m.Root); err != nil {
+		return nil, id, err
+	}
+	err = withVolume(m.StateDevice, func(v volume) error {
+		file, err := v.runningSlotPath(boot)
+		if err == nil {
+			slot, err = os.Open(file)
+		}
+		return err
+	})
+	return slot, id, err
+}
+
+// runningSlotPath returns the slot file with the image that runs: an upgrade moves it while it runs.
+func (v volume) runningSlotPath(boot Boot) (string, error) {
+	for _, slot := range []string{boot.Slot, Passive} {
+		if id, err := ReadSlot(v.path(slot)); err == nil && id.ID == boot.Image {
+			return v.path(slot), nil
+		}
+	}
+	return "", fmt.Errorf("%w: no slot holds the running image %s", ErrDamaged, boot.Image)
+}

@@ -1,0 +1,141 @@
+package unlock
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// SetClients says which machines this one answers from now on. It drops all others, and tells the machines on its link so.
+// A machine that nobody answers any more cannot open its disk, wherever it is.
+func (l *Lock) SetClients(machines []Identity) error {
+	self := l.Identity().id()
+	known := l.secrets.newRemotes(self, machines)
+	if len(known) > maxClients {
+		return fmt.Errorf("answer %d machines: %d are the most", len(known), maxClients)
+	}
+	return l.update(func(f *lockFile) error {
+		f.Revoked, f.Clients = f.revokedAfter(known), nil
+		for _, m := range known {
+			f.Clients = append(f.Clients, m.Identity)
+		}
+		return nil
+	})
+}
+
+// SetPeers says whose help the disk needs from now on: that of any one of these machines. Each gets a new share that
+// only it can read, so nobody who had one before is of use any more. Nothing changes if they are the same machines.
+//
+// The new lock is tried before it is kept: one of the machines has to give its share back before ctx ends. Else the error
+// is ErrNoResponse, and the disk opens as before.
+//
+// A lock has at most 64 neighbours. Those that it already has keep their place, and the others get the remaining places
+// in the order given.
+//
+// With no machines the chip alone opens the disk again. That is less protection, so only the owner decides it.
+func (l *Lock) SetPeers(ctx context.Context, diskKey []byte, machines []Identity) error {
+	self := l.Identity().id()
+	return l.update(func(f *lockFile) error {
+		chosen := l.selectPeers(*f, machines)
+		if !bytes.Equal(f.DiskKeySum, fingerprint(diskKey)) {
+			return ErrKeyMismatch
+		}
+		if slices.EqualFunc(f.Peers, chosen, func(n peerShare, m remote) bool { return n.id() == m.id }) {
+			return nil
+		}
+		var share []byte
+		f.Peers, f.ShareSum = nil, nil
+		if len(chosen) > 0 {
+			share = randomSecret()
+			f.ShareSum = fingerprint(share)
+		}
+		for _, m := range chosen {
+			to, err := m.sealingKey()
+			if err != nil {
+				return err
+			}
+			sealed, err := sealShare(to, sealInfo(purposeStored, self, m.id), share)
+			if err != nil {
+				return err
+			}
+			f.Peers = append(f.Peers, peerShare{Identity: m.Identity, Share: sealed})
+		}
+		var err error
+		if f.DiskKey, err = l.secrets.wrapKey(diskKey, share); err != nil {
+			return err
+		}
+		_, err = l.key(ctx, *f)
+		return err
+	})
+}
+
+// Reachable returns the IDs of those machines that answer on a link now, once all have answered or ctx ends. They answer if
+// their own locks say so (Lock.SetClients).
+func (l *Lock) Reachable(ctx context.Context, machines []Identity) ([]string, error) {
+	a, err := l.discover(ctx, machines)
+	if err != nil {
+		return nil, err
+	}
+	return a.respondedIDs(), nil
+}
+
+// discover asks who is there, and for nothing else.
+func (l *Lock) discover(ctx context.Context, machines []Identity) (*requester, error) {
+	self := l.Identity().id()
+	var targets []*candidate
+	for _, m := range l.secrets.newRemotes(self, machines) {
+		targets = append(targets, &candidate{remote: m})
+	}
+	a, err := newRequester(self, targets, l.useLink)
+	if err == nil {
+		err = l.exchange(a, ctx)
+	}
+	if err != nil && !errors.Is(err, ErrNoResponse) {
+		return nil, fmt.Errorf("see who is on the same link: %w", err)
+	}
+	return a, nil
+}
+
+// shareRequester is for the share of a lock that has neighbours.
+func (l *Lock) shareRequester(f lockFile) (*requester, error) {
+	var peers []*candidate
+	for _, n := range f.Peers {
+		if m, err := l.secrets.newRemote(n.Identity); err == nil && len(n.Share) == sealedSize {
+			peers = append(peers, &candidate{remote: m, sealedShare: n.Share})
+		}
+	}
+	a, err := newRequester(f.Identity.id(), peers, l.useLink)
+	if err != nil {
+		return nil, err
+	}
+	a.shareSum = f.ShareSum
+	a.sign = func(digest [32]byte) ([]byte, error) { return l.sealer.sign(f.Signer, digest) }
+	return a, nil
+}
+
+// selectPeers returns the next neighbours of f, sorted by ID. Nothing that a machine controls, such as its keys, may
+// decide who gets a place: an attacker would generate identities that displace the real machines.
+func (l *Lock) selectPeers(f lockFile, offered []Identity) []remote {
+	var current, added []Identity
+	for _, m := range offered {
+		if slices.ContainsFunc(f.Peers, func(n peerShare) bool { return n.Equal(m) }) {
+			current = append(current, m)
+		} else {
+			added = append(added, m)
+		}
+	}
+	var chosen []remote
+	seen := map[id]bool{f.Identity.id(): true}
+	for _, candidate := range slices.Concat(current, added) {
+		if len(chosen) == maxPeers {
+			break
+		}
+		if m, err := l.secrets.newRemote(candidate); err == nil && !seen[m.id] {
+			seen[m.id] = true
+			chosen = append(chosen, m)
+		}
+	}
+	return sortByID(chosen)
+}

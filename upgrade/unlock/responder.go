@@ -1,0 +1,125 @@
+package unlock
+
+import (
+	"bytes"
+	"crypto/ecdh"
+	"slices"
+	"time"
+)
+
+const (
+	// nonceTTL is how long a number counts, at least; at most twice as long. A slow TPM needs a second to sign.
+	nonceTTL = 30 * time.Second
+	// minRequestInterval is how long a machine has to wait until another ask of its is looked at. Nobody honest asks sooner.
+	minRequestInterval = 100 * time.Millisecond
+	// logInterval keeps a machine that asks without an end from filling the log.
+	logInterval = time.Minute
+)
+
+// responder says what this machine answers to a packet. It has no network.
+//
+// Whoever floods it gets little work out of it: a packet of a stranger costs two hashes. The work for an ask is done once
+// in minRequestInterval for each machine that it knows.
+type responder struct {
+	self    id
+	secrets secrets
+	clients map[id]*client
+	revoked []byte // IDs, one after the other
+
+	nonces    [2][]byte // the one that is given out, and the one before
+	nonceTime time.Time // when the first one was drawn
+}
+
+// client is a machine that may ask.
+type client struct {
+	remote
+	lastServed  time.Time // for it, last
+	lastRequest []byte    // that it was for
+	lastReply   []byte
+	lastLogged  time.Time // somebody was told that it was helped
+}
+
+func newResponder(self id, s secrets, known []remote) *responder {
+	a := &responder{self: self, secrets: s, clients: map[id]*client{}}
+	for _, m := range known {
+		a.clients[m.id] = &client{remote: m}
+	}
+	return a
+}
+
+// respond returns nil for what deserves no reply. Helped is the ID of a machine that gets its share with it, if that is worth
+// telling.
+func (a *responder) respond(packet []byte) (reply []byte, servedID string) {
+	m, ok := decode(packet)
+	if !ok {
+		return nil, ""
+	}
+	from := a.clients[m.from]
+	if from == nil || !m.isFor(a.self, from.remote) {
+		return nil, ""
+	}
+	switch m.kind {
+	case kindHello:
+		a.rotateNonce()
+		return a.message(kindNonce, m, slices.Concat(a.nonces[0], a.revoked)).encode(from.remote), ""
+	case kindRequest:
+		// A packet that comes twice was copied by the network, or by somebody.
+		if bytes.Equal(from.lastRequest, packet) {
+			return from.lastReply, ""
+		}
+		if time.Since(from.lastServed) < minRequestInterval {
+			return nil, ""
+		}
+		a.rotateNonce()
+		from.lastServed = time.Now()
+		if sealed := a.releaseShare(m, from.remote); sealed != nil {
+			from.lastRequest = bytes.Clone(packet)
+			from.lastReply = a.message(kindShare, m, sealed).encode(from.remote)
+			if time.Since(from.lastLogged) >= logInterval {
+				from.lastLogged = time.Now()
+				servedID = from.ID()
+			}
+			return from.lastReply, servedID
+		}
+	}
+	return nil, ""
+}
+
+func (a *responder) message(kind kind, to message, body []byte) message {
+	return message{kind: kind, from: a.self, sessionKey: to.sessionKey, body: body}
+}
+
+// rotateNonce draws numbers that nobody could know before. Somebody who had a box for an hour, and its TPM sign whatever he
+// liked, has no signature of the number that counts when he comes back without the box.
+func (a *responder) rotateNonce() {
+	switch age := time.Since(a.nonceTime); {
+	case a.nonces[0] != nil && age < nonceTTL:
+		return
+	case age < 2*nonceTTL:
+		a.nonces[1] = a.nonces[0]
+	default:
+		a.nonces[1] = nil
+	}
+	a.nonces[0], a.nonceTime = randomSecret(), time.Now()
+}
+
+// releaseShare returns the asker's share as only this asking of its can read it, or nil.
+func (a *responder) releaseShare(m message, to remote) []byte {
+	fresh := bytes.Equal(m.nonce(), a.nonces[0]) || bytes.Equal(m.nonce(), a.nonces[1])
+	if !fresh || !to.verify(m.digest(a.self), m.signature()) {
+		return nil
+	}
+	opened, err := openShare(a.secrets.seal, sealInfo(purposeStored, to.id, a.self), m.share())
+	if err != nil {
+		return nil
+	}
+	sessionKey, err := ecdh.X25519().NewPublicKey(m.sessionKey[:])
+	if err != nil {
+		return nil
+	}
+	sealed, err := sealShare(sessionKey, sealInfo(purposeReturned, to.id, a.self), opened)
+	if err != nil {
+		return nil // a key that nobody can have
+	}
+	return sealed
+}

@@ -1,0 +1,129 @@
+package unlock
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/google/go-tpm/tpm2"
+	"github.com/stretchr/testify/require"
+)
+
+// testTimeout is longer than anything takes on a machine that is busy with other tests.
+const testTimeout = time.Minute
+
+// emulatedTPM starts a TPM that has never been used, and ends it with the test. Its state stays in the folder.
+func emulatedTPM(t testing.TB, dir string) Sealer {
+	t.Helper()
+	socket := filepath.Join(dir, "tpm")
+	cmd := exec.Command("swtpm", "socket", "--tpm2", "--tpmstate", "dir="+dir, "--server", "type=unixio,path="+socket,
+		"--ctrl", "type=unixio,path="+filepath.Join(dir, "control"), "--flags", "not-need-init,startup-clear")
+	require.NoError(t, cmd.Start(), "e2e/prepare installs swtpm")
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait() // it was killed
+	})
+	var sealer Sealer
+	require.Eventually(t, func() bool {
+		var err error
+		sealer, err = OpenSealer(socket)
+		return err == nil && sealer != Sealer(noTPM{})
+	}, testTimeout, testTimeout/1000)
+	t.Cleanup(func() { _ = sealer.Close() })
+	return sealer
+}
+
+func TestAChipKeepsWhatNoOtherOneOpens(t *testing.T) {
+	one, other := emulatedTPM(t, t.TempDir()), emulatedTPM(t, t.TempDir())
+	secret := []byte(rand.Text())
+	sealed, err := one.seal(secret)
+	require.NoError(t, err)
+	require.NotContains(t, string(sealed.Private), string(secret))
+	for range 5 { // it holds three objects at a time
+		opened, err := one.open(sealed)
+		require.NoError(t, err)
+		require.Equal(t, secret, opened)
+	}
+	_, err = other.open(sealed)
+	require.ErrorIs(t, err, ErrOtherMachine)
+	signer, _, err := one.newSigner()
+	require.NoError(t, err)
+	_, err = other.sign(signer, sha256.Sum256(nil))
+	require.ErrorIs(t, err, ErrOtherMachine)
+}
+
+func TestEveryKindOfChipSignsAlike(t *testing.T) {
+	none, err := OpenSealer(filepath.Join(t.TempDir(), "no TPM"))
+	require.NoError(t, err)
+	for name, sealer := range map[string]Sealer{"TPM": emulatedTPM(t, t.TempDir()), "none": none} {
+		t.Run(name, func(t *testing.T) {
+			signer, public, err := sealer.newSigner()
+			require.NoError(t, err)
+			who := Identity{Sign: public}
+			for i := range 20 { // one signature in 128 has a number with a leading zero
+				digest := sha256.Sum256([]byte{byte(i)})
+				signed, err := sealer.sign(signer, digest)
+				require.NoError(t, err)
+				require.True(t, who.verify(digest, signed))
+				require.False(t, who.verify(sha256.Sum256(nil), signed))
+			}
+		})
+	}
+}
+
+func TestNeitherFirmwareNorWrongGuessesKeepATPMFromOpening(t *testing.T) {
+	sealer := emulatedTPM(t, t.TempDir())
+	sealed, err := sealer.seal([]byte("secret"))
+	require.NoError(t, err)
+	opens := func() {
+		opened, err := sealer.open(sealed)
+		require.NoError(t, err)
+		require.Equal(t, "secret", string(opened))
+	}
+
+	conn := sealer.(*tpm).conn
+	for register := range 16 { // all that firmware, boot loader and kernel measure into
+		digest := tpm2.TPMTHA{HashAlg: tpm2.TPMAlgSHA256, Digest: make([]byte, sha256.Size)}
+		_, err := tpm2.PCRExtend{
+			PCRHandle: tpm2.AuthHandle{Handle: tpm2.TPMHandle(register), Auth: tpm2.PasswordAuth(nil)},
+			Digests:   tpm2.TPMLDigestValues{Digests: []tpm2.TPMTHA{digest}},
+		}.Execute(conn)
+		require.NoError(t, err)
+	}
+	opens()
+
+	guarded, err := sealer.(*tpm).create(tpm2.TPMTPublic{
+		Type: tpm2.TPMAlgKeyedHash, NameAlg: tpm2.TPMAlgSHA256,
+		ObjectAttributes: tpm2.TPMAObject{FixedTPM: true, FixedParent: true, UserWithAuth: true},
+	}, tpm2.TPM2BSensitiveCreate{Sensitive: &tpm2.TPMSSensitiveCreate{
+		UserAuth: tpm2.TPM2BAuth{Buffer: []byte("right")},
+		Data:     tpm2.NewTPMUSensitiveCreate(&tpm2.TPM2BSensitiveData{Buffer: []byte("of another program")}),
+	}})
+	require.NoError(t, err)
+	require.Eventually(t, func() bool {
+		_, err = sealer.open(guarded) // with a wrong password
+		return errors.Is(err, tpm2.TPMRCLockout)
+	}, testTimeout, time.Millisecond)
+	opens()
+}
+
+func TestAClearedTPMOpensTheDiskAgainWithItsKey(t *testing.T) {
+	sealer := emulatedTPM(t, t.TempDir())
+	l, diskKey := newLock(t, sealer)
+	_, err := tpm2.Clear{AuthHandle: tpm2.AuthHandle{Handle: tpm2.TPMRHLockout, Auth: tpm2.PasswordAuth(nil)}}.Execute(sealer.(*tpm).conn)
+	require.NoError(t, err)
+	_, err = Open(l.path, sealer)
+	require.ErrorIs(t, err, ErrOtherMachine)
+
+	_, err = Create(l.path, sealer, diskKey) // which the recovery key led to
+	require.NoError(t, err)
+	again, err := Open(l.path, sealer)
+	require.NoError(t, err)
+	key, err := again.Key(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, diskKey, key)
+}
