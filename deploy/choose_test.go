@@ -20,56 +20,56 @@ import (
 func TestTheDiskRule(t *testing.T) {
 	const gb = 1 << 30
 	empty := disk{Device: Device{
-		Path: "/dev/sda", Size: 20 * gb, Model: "ACME", Names: []string{"/dev/disk/by-id/ata-ACME_1", "/dev/disk/by-path/pci-1"},
+		Path: "/dev/sda", Size: 20 * gb, Model: "ACME", Aliases: []string{"/dev/disk/by-id/ata-ACME_1", "/dev/disk/by-path/pci-1"},
 	}}
-	nvme := disk{Device: Device{Path: "/dev/nvme0n1", Size: 500 * gb, Names: []string{"/dev/disk/by-id/nvme-Fast_7"}}}
-	data := disk{Device: Device{Path: "/dev/sdb", Size: 900 * gb, Holds: []string{`partition "Windows", 9 MiB`, "x"}}}
-	stick := disk{Device: Device{Path: "/dev/sdc", Size: 30 * gb, Removable: true}}
+	nvme := disk{Device: Device{Path: "/dev/nvme0n1", Size: 500 * gb, Aliases: []string{"/dev/disk/by-id/nvme-Fast_7"}}}
+	data := disk{Device: Device{Path: "/dev/sdb", Size: 900 * gb, Contents: []string{`partition "Windows", 9 MiB`, "x"}}}
+	usb := disk{Device: Device{Path: "/dev/sdc", Size: 30 * gb, Removable: true}}
 	small := disk{Device: Device{Path: "/dev/mmcblk0", Size: 4 * gb}}
-	installed := disk{Device: Device{Path: "/dev/vda", Size: 20 * gb, Holds: []string{"x"}, Installed: true}}
+	installed := disk{Device: Device{Path: "/dev/vda", Size: 20 * gb, Contents: []string{"x"}, Installed: true}}
 	volumes := disk{
-		Device:  Device{Path: "/dev/sdd", Size: 20 * gb, Holds: []string{"x"}},
-		refused: fmt.Errorf("%w: sdd1 is part of dm-0", ErrInUse),
+		Device:   Device{Path: "/dev/sdd", Size: 20 * gb, Contents: []string{"x"}},
+		unusable: fmt.Errorf("%w: sdd1 is part of dm-0", ErrInUse),
 	}
 	for name, c := range map[string]struct {
 		disks []disk
-		wish  Wish
+		wish  DiskSelector
 		want  string // a path, or what the error says
 	}{
 		"one empty disk":                    {disks: []disk{empty}, want: "/dev/sda"},
-		"auto is the rule":                  {disks: []disk{empty}, wish: Wish{Device: "auto"}, want: "/dev/sda"},
-		"beside a stick":                    {disks: []disk{stick, nvme}, want: "/dev/nvme0n1"},
+		"auto is the rule":                  {disks: []disk{empty}, wish: DiskSelector{Device: "auto"}, want: "/dev/sda"},
+		"beside a stick":                    {disks: []disk{usb, nvme}, want: "/dev/nvme0n1"},
 		"beside data":                       {disks: []disk{data, empty}, want: "/dev/sda"},
 		"beside a member of a volume":       {disks: []disk{volumes, empty}, want: "/dev/sda"},
 		"beside one that is too small":      {disks: []disk{small, nvme}, want: "/dev/nvme0n1"},
 		"no disk":                           {want: "this machine has no disk, or Linux does not see it: put one in"},
-		"the stick alone":                   {disks: []disk{stick}, want: "/dev/sdc (30.0 GiB) is a stick, a card or on USB, which an installer never takes: put in a disk that stays in the machine"},
-		"the stick by name":                 {disks: []disk{stick}, wish: Wish{Device: "/dev/sdc", Wipe: []string{"/dev/sdc"}}, want: "never takes"},
+		"the stick alone":                   {disks: []disk{usb}, want: "/dev/sdc (30.0 GiB) is a stick, a card or on USB, which an installer never takes: put in a disk that stays in the machine"},
+		"the stick by name":                 {disks: []disk{usb}, wish: DiskSelector{Device: "/dev/sdc", Wipe: []string{"/dev/sdc"}}, want: "never takes"},
 		"too small":                         {disks: []disk{small}, want: "/dev/mmcblk0 (4.0 GiB) is too small: put in one of 7 GiB or more"},
-		"a volume alone":                    {disks: []disk{volumes}, wish: Wish{Wipe: []string{"/dev/sdd"}}, want: "cannot be taken: disk is in use: sdd1 is part of dm-0; or put in another disk"},
+		"a volume alone":                    {disks: []disk{volumes}, wish: DiskSelector{Wipe: []string{"/dev/sdd"}}, want: "cannot be taken: disk is in use: sdd1 is part of dm-0; or put in another disk"},
 		"data":                              {disks: []disk{data}, want: `/dev/sdb (900.0 GiB) holds partition "Windows", 9 MiB and 1 more: if that may be lost, say so in the configuration, as install.wipe: /dev/sdb`},
-		"data on the disk that is named":    {disks: []disk{data, empty}, wish: Wish{Device: "/dev/sdb"}, want: "install.wipe: /dev/sdb"},
-		"data that may be lost":             {disks: []disk{data}, wish: Wish{Wipe: []string{"/dev/sdb"}}, want: "/dev/sdb"},
-		"data on another disk may be":       {disks: []disk{data}, wish: Wish{Wipe: []string{"/dev/sda"}}, want: "install.wipe"},
-		"a name that moves to another disk": {disks: []disk{data, small}, wish: Wish{Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
-		"the same name, twice":              {disks: []disk{data, empty}, wish: Wish{Device: "/dev/sdb", Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
+		"data on the disk that is named":    {disks: []disk{data, empty}, wish: DiskSelector{Device: "/dev/sdb"}, want: "install.wipe: /dev/sdb"},
+		"data that may be lost":             {disks: []disk{data}, wish: DiskSelector{Wipe: []string{"/dev/sdb"}}, want: "/dev/sdb"},
+		"data on another disk may be":       {disks: []disk{data}, wish: DiskSelector{Wipe: []string{"/dev/sda"}}, want: "install.wipe"},
+		"a name that moves to another disk": {disks: []disk{data, small}, wish: DiskSelector{Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
+		"the same name, twice":              {disks: []disk{data, empty}, wish: DiskSelector{Device: "/dev/sdb", Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
 		"two empty disks": {
 			disks: []disk{empty, nvme},
 			want:  "2 disks could be taken: /dev/sda (ACME, 20.0 GiB), /dev/nvme0n1 (500.0 GiB); name one in the configuration, as install.device: /dev/disk/by-id/ata-ACME_1",
 		},
-		"two, one by its path":          {disks: []disk{empty, nvme}, wish: Wish{Device: "/dev/nvme0n1"}, want: "/dev/nvme0n1"},
-		"two, one by its serial number": {disks: []disk{empty, nvme}, wish: Wish{Device: "/dev/disk/by-id/ata-ACME_1"}, want: "/dev/sda"},
-		"two, one by its model":         {disks: []disk{empty, nvme}, wish: Wish{Device: "/dev/disk/by-id/nvme-Fast_*"}, want: "/dev/nvme0n1"},
-		"a name for both":               {disks: []disk{empty, nvme}, wish: Wish{Device: "/dev/*"}, want: "2 disks could be taken"},
+		"two, one by its path":          {disks: []disk{empty, nvme}, wish: DiskSelector{Device: "/dev/nvme0n1"}, want: "/dev/nvme0n1"},
+		"two, one by its serial number": {disks: []disk{empty, nvme}, wish: DiskSelector{Device: "/dev/disk/by-id/ata-ACME_1"}, want: "/dev/sda"},
+		"two, one by its model":         {disks: []disk{empty, nvme}, wish: DiskSelector{Device: "/dev/disk/by-id/nvme-Fast_*"}, want: "/dev/nvme0n1"},
+		"a name for both":               {disks: []disk{empty, nvme}, wish: DiskSelector{Device: "/dev/*"}, want: "2 disks could be taken"},
 		"a name for none": {
-			disks: []disk{nvme}, wish: Wish{Device: "/dev/sda"},
+			disks: []disk{nvme}, wish: DiskSelector{Device: "/dev/sda"},
 			want: "no disk of this machine is called /dev/sda, which install.device names; there are /dev/nvme0n1 (500.0 GiB)",
 		},
 		"a finished Muster":                 {disks: []disk{installed}, want: "/dev/vda (20.0 GiB) has a finished Muster already: take the installer out, and start the machine from this disk"},
-		"a finished Muster that may go":     {disks: []disk{installed}, wish: Wish{Device: "/dev/vda", Wipe: []string{"/dev/vda"}}, want: "finished Muster"},
+		"a finished Muster that may go":     {disks: []disk{installed}, wish: DiskSelector{Device: "/dev/vda", Wipe: []string{"/dev/vda"}}, want: "finished Muster"},
 		"a finished Muster, and an empty":   {disks: []disk{empty, installed}, want: "finished Muster"},
-		"the empty one beside it, by name":  {disks: []disk{empty, installed}, wish: Wish{Device: "/dev/sda"}, want: "/dev/sda"},
-		"a broken pattern fits itself only": {disks: []disk{empty}, wish: Wish{Device: "/dev/[a"}, want: "no disk of this machine"},
+		"the empty one beside it, by name":  {disks: []disk{empty, installed}, wish: DiskSelector{Device: "/dev/sda"}, want: "/dev/sda"},
+		"a broken pattern fits itself only": {disks: []disk{empty}, wish: DiskSelector{Device: "/dev/[a"}, want: "no disk of this machine"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := c.wish.choose(c.disks, 6*gb+1)
@@ -81,22 +81,22 @@ func TestTheDiskRule(t *testing.T) {
 			require.Equal(t, c.want, got.Path)
 		})
 	}
-	_, err := Wish{}.choose([]disk{stick, data}, gb)
+	_, err := DiskSelector{}.choose([]disk{usb, data}, gb)
 	require.Len(t, strings.Split(err.Error(), "\n"), 2, "a line for each disk")
 	for _, c := range []struct {
 		disks []disk
 		other bool // somebody may wait for another system
 	}{
 		{[]disk{data}, true},
-		{[]disk{stick}, true},
+		{[]disk{usb}, true},
 		{nil, true},
 		{[]disk{volumes, small}, true},
 		{[]disk{small}, false},
 		{[]disk{empty, nvme}, false},
-		{[]disk{empty, nvme, stick}, false},
+		{[]disk{empty, nvme, usb}, false},
 		{[]disk{installed}, false},
 	} {
-		_, err := Wish{}.choose(c.disks, 6*gb)
+		_, err := DiskSelector{}.choose(c.disks, 6*gb)
 		require.Error(t, err)
 		require.Equal(t, c.other, errors.As(err, new(OccupiedError)), "%v", c.disks)
 	}
@@ -120,9 +120,9 @@ func TestADiskSaysWhatIsOnIt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "disk")
-			require.NoError(t, sparseFile(path, size))
-			tool(t, "sh", "-ec", c.make, "sh", path)
-			holds, installed := contents(path, size)
+			require.NoError(t, createSparseFile(path, size))
+			runTool(t, "sh", "-ec", c.make, "sh", path)
+			holds, installed := probeContents(path, size)
 			require.False(t, installed)
 			if c.holds == "" {
 				require.Empty(t, holds)
@@ -135,11 +135,11 @@ func TestADiskSaysWhatIsOnIt(t *testing.T) {
 
 func TestAHostileTableIsDataAndNothingElse(t *testing.T) {
 	path, size := filepath.Join(t.TempDir(), "disk"), int64(smallSize)
-	require.NoError(t, sparseFile(path, size))
+	require.NoError(t, createSparseFile(path, size))
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	require.NoError(t, err)
 	defer f.Close()
-	require.NoError(t, table(smallParts, sectorSize).Write(f, size))
+	require.NoError(t, partitionTable(smallParts, sectorSize).Write(f, size))
 	header := make([]byte, 92)
 	for _, at := range []int64{sectorSize, size - sectorSize} {
 		_, err = f.ReadAt(header, at)
@@ -150,22 +150,22 @@ func TestAHostileTableIsDataAndNothingElse(t *testing.T) {
 			binary.LittleEndian.PutUint32(header[84:], claim[1])
 			clear(header[16:20])
 			binary.LittleEndian.PutUint32(header[16:], crc32.ChecksumIEEE(header))
-			require.NoError(t, put(f, header, at))
-			holds, installed := contents(path, size)
+			require.NoError(t, writeSync(f, header, at))
+			holds, installed := probeContents(path, size)
 			require.False(t, installed)
 			require.NotEmpty(t, holds)
 		}
-		require.NoError(t, put(f, whole, at))
+		require.NoError(t, writeSync(f, whole, at))
 	}
 }
 
 func TestTheDisksOfThisMachineAreFound(t *testing.T) {
-	found, err := disks()
+	found, err := listDisks()
 	require.NoError(t, err)
 	for _, d := range found {
 		require.True(t, strings.HasPrefix(d.Path, "/dev/"))
 		require.NotContains(t, d.Path, "loop")
-		require.True(t, d.refused != nil || d.Size > 0, d.Path)
+		require.True(t, d.unusable != nil || d.Size > 0, d.Path)
 	}
 }
 
@@ -176,8 +176,8 @@ func TestALiveSystemIsInstalledFromItsOwnSlot(t *testing.T) {
 	require.NoError(t, upgrade.WriteSlot(t.Context(), img, live, upgrade.SlotOptions{}))
 	info, err := os.Stat(live)
 	require.NoError(t, err)
-	wanted := Sizes{State: 2 << 30, OEM: 60 * mib}
-	size := smallestDisk(info.Size(), wanted)
+	want := Sizes{State: 2 << 30, OEM: 60 * mib}
+	size := minDiskSize(info.Size(), want)
 	device := blockDevice(t, filepath.Join(dir, "disk"), size)
 	own := filepath.Join(dir, "oem")
 	for name, text := range map[string]string{
@@ -189,21 +189,21 @@ func TestALiveSystemIsInstalledFromItsOwnSlot(t *testing.T) {
 	}
 	var steps []string
 	o := InstallOptions{
-		Device: device, Slot: live, Firmware: FirmwareBoth, Confirm: yes, Config: []byte("#cloud-config\n"), Sizes: wanted,
+		Device: device, Slot: live, Firmware: FirmwareBoth, Confirm: alwaysConfirm, Config: []byte("#cloud-config\n"), Sizes: want,
 		OEM:      own,
-		Leave:    func() map[string][]byte { return map[string][]byte{"muster/install.log": []byte("so far so good\n")} },
+		OEMFiles: func() map[string][]byte { return map[string][]byte{"muster/install.log": []byte("so far so good\n")} },
 		Progress: func(p image.Progress) { steps = append(steps, p.Step) },
 	}
-	o.Kept = filepath.Join(dir, "kept")
-	require.NoError(t, os.Mkdir(o.Kept, 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(o.Kept, "kept.tar"), []byte("of the system before"), 0o600))
-	o.Extra = strings.Repeat("x", 2000)
+	o.PreservedDir = filepath.Join(dir, "kept")
+	require.NoError(t, os.Mkdir(o.PreservedDir, 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(o.PreservedDir, "kept.tar"), []byte("of the system before"), 0o600))
+	o.ExtraCmdline = strings.Repeat("x", 2000)
 	_, err = Install(t.Context(), o)
 	require.ErrorContains(t, err, "boot environment is full")
-	holds, _ := contents(device, size)
+	holds, _ := probeContents(device, size)
 	require.Empty(t, holds)
 
-	o.Extra = "quiet"
+	o.ExtraCmdline = "quiet"
 	r, err := Install(t.Context(), o)
 	require.NoError(t, err)
 	require.Equal(t, fakeID.ID, r.Identity.ID)
@@ -211,24 +211,24 @@ func TestALiveSystemIsInstalledFromItsOwnSlot(t *testing.T) {
 	require.EqualValues(t, 64*mib, r.Partitions[partOEM].Size, "at least")
 	require.Contains(t, steps, "active")
 	backing := filepath.Join(dir, "disk")
-	requireWholeSlots(t, carve(t, backing, r.Partitions[partState]), upgrade.Active, upgrade.Passive)
-	requireWholeSlots(t, carve(t, backing, r.Partitions[partRecovery]), upgrade.Recovery)
-	oem := carve(t, backing, r.Partitions[partOEM])
+	requireWholeSlots(t, extractPartition(t, backing, r.Partitions[partState]), upgrade.Active, upgrade.Passive)
+	requireWholeSlots(t, extractPartition(t, backing, r.Partitions[partRecovery]), upgrade.Recovery)
+	oem := extractPartition(t, backing, r.Partitions[partOEM])
 	for name, text := range map[string]string{
 		"muster/install.log": "so far so good\n", "95_userdata/userdata.yaml": "another medium's", "cosign.pub": "a key",
 		"90_custom.yaml": "#cloud-config\n",
 	} {
-		require.Equal(t, text, tool(t, "grub-fstest", oem, "cat", "/"+name))
-		require.Contains(t, tool(t, "debugfs", "-R", "stat /"+name, oem), "Mode:  0600", name)
+		require.Equal(t, text, runTool(t, "grub-fstest", oem, "cat", "/"+name))
+		require.Contains(t, runTool(t, "debugfs", "-R", "stat /"+name, oem), "Mode:  0600", name)
 	}
-	require.NotContains(t, tool(t, "grub-fstest", oem, "ls", "/muster"), "machine-id")
-	require.Equal(t, "of the system before", tool(t, "grub-fstest", carve(t, backing, r.Partitions[partPersistent]), "cat", "/kept.tar"))
-	require.Len(t, tool(t, "grub-fstest", oem, "cat", "/grubenv"), 1024)
-	_, installed := contents(device, size)
+	require.NotContains(t, runTool(t, "grub-fstest", oem, "ls", "/muster"), "machine-id")
+	require.Equal(t, "of the system before", runTool(t, "grub-fstest", extractPartition(t, backing, r.Partitions[partPersistent]), "cat", "/kept.tar"))
+	require.Len(t, runTool(t, "grub-fstest", oem, "cat", "/grubenv"), 1024)
+	_, installed := probeContents(device, size)
 	require.True(t, installed)
 
 	_, err = Install(t.Context(), InstallOptions{
-		Device: device, Slot: live, Firmware: FirmwareBoth, Confirm: yes, Sizes: Sizes{Persistent: 1 << 40},
+		Device: device, Slot: live, Firmware: FirmwareBoth, Confirm: alwaysConfirm, Sizes: Sizes{Persistent: 1 << 40},
 	})
 	require.ErrorIs(t, err, ErrTooSmall)
 	data, err := os.ReadFile(live)
@@ -237,44 +237,44 @@ func TestALiveSystemIsInstalledFromItsOwnSlot(t *testing.T) {
 	require.Positive(t, kernel)
 	data[kernel]++
 	require.NoError(t, os.WriteFile(live, data, 0o600))
-	_, err = Install(t.Context(), InstallOptions{Device: device, Slot: live, Firmware: FirmwareBoth, Confirm: yes})
+	_, err = Install(t.Context(), InstallOptions{Device: device, Slot: live, Firmware: FirmwareBoth, Confirm: alwaysConfirm})
 	require.ErrorIs(t, err, upgrade.ErrDamaged, "a stick that lost some of it")
 }
 
 func TestARunningSystemGivesUpTheDiskThatItIsOn(t *testing.T) {
 	const gb = 1 << 30
 	used := fmt.Errorf("%w: this system runs from it", ErrInUse)
-	root := disk{refused: used, Device: Device{
-		Path: "/dev/vda", Size: 20 * gb, Holds: []string{"x"}, Names: []string{"/dev/disk/by-label/x", "/dev/disk/by-path/pci-4"},
+	root := disk{unusable: used, Device: Device{
+		Path: "/dev/vda", Size: 20 * gb, Contents: []string{"x"}, Aliases: []string{"/dev/disk/by-label/x", "/dev/disk/by-path/pci-4"},
 	}}
-	other := disk{Device: Device{Path: "/dev/vdb", Size: 90 * gb, Holds: []string{"x"}, Names: []string{"/dev/disk/by-id/vdb"}}}
+	other := disk{Device: Device{Path: "/dev/vdb", Size: 90 * gb, Contents: []string{"x"}, Aliases: []string{"/dev/disk/by-id/vdb"}}}
 	second := root
-	second.Path, second.Names = "/dev/vdc", []string{"/dev/disk/by-id/vdc"}
-	stick, small, ours, nameless := root, root, root, root
-	stick.Removable, small.Size, ours.Installed, nameless.Names = true, 2*gb, true, nil
+	second.Path, second.Aliases = "/dev/vdc", []string{"/dev/disk/by-id/vdc"}
+	usb, small, muster, nameless := root, root, root, root
+	usb.Removable, small.Size, muster.Installed, nameless.Aliases = true, 2*gb, true, nil
 	for name, c := range map[string]struct {
 		disks []disk
 		roots []string
-		wish  Wish
+		wish  DiskSelector
 		want  string // a path, or what the error says
 	}{
 		"the only one":         {disks: []disk{root}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
 		"beside another":       {disks: []disk{other, root}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
-		"another, by its name": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, wish: Wish{Device: "/dev/disk/by-id/v*"}, want: "/dev/vdb"},
-		"a name that is wrong": {disks: []disk{root}, roots: []string{"/dev/vda"}, wish: Wish{Device: "/dev/sda"}, want: "no disk of this machine is called /dev/sda"},
+		"another, by its name": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, wish: DiskSelector{Device: "/dev/disk/by-id/v*"}, want: "/dev/vdb"},
+		"a name that is wrong": {disks: []disk{root}, roots: []string{"/dev/vda"}, wish: DiskSelector{Device: "/dev/sda"}, want: "no disk of this machine is called /dev/sda"},
 		"a RAID": {
 			disks: []disk{root, second}, roots: []string{"/dev/vda", "/dev/vdc"},
 			want: "runs from /dev/vda (20.0 GiB), /dev/vdc (20.0 GiB) together: name the one for Muster in the configuration, as install.device: /dev/disk/by-path/pci-4",
 		},
-		"a disk of the RAID":   {disks: []disk{root, second}, roots: []string{"/dev/vda", "/dev/vdc"}, wish: Wish{Device: "/dev/vdc"}, want: "/dev/vdc"},
+		"a disk of the RAID":   {disks: []disk{root, second}, roots: []string{"/dev/vda", "/dev/vdc"}, wish: DiskSelector{Device: "/dev/vdc"}, want: "/dev/vdc"},
 		"nobody knows":         {disks: []disk{root}, want: "nobody knows which disk this system runs from"},
-		"a stick":              {disks: []disk{stick}, roots: []string{"/dev/vda"}, want: "never takes"},
+		"a stick":              {disks: []disk{usb}, roots: []string{"/dev/vda"}, want: "never takes"},
 		"too small":            {disks: []disk{small}, roots: []string{"/dev/vda"}, want: "too small"},
-		"Muster":               {disks: []disk{ours, other}, roots: []string{"/dev/vda"}, want: "`muster upgrade`"},
+		"Muster":               {disks: []disk{muster, other}, roots: []string{"/dev/vda"}, want: "`muster upgrade`"},
 		"nameless, alone":      {disks: []disk{nameless}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
 		"nameless, not alone":  {disks: []disk{nameless, other}, roots: []string{"/dev/vda"}, want: "take the others out"},
-		"an auto in the wish":  {disks: []disk{root}, roots: []string{"/dev/vda"}, wish: Wish{Device: "auto"}, want: "/dev/vda"},
-		"data elsewhere stays": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, wish: Wish{Wipe: []string{"/dev/vdb"}}, want: "/dev/vda"},
+		"an auto in the wish":  {disks: []disk{root}, roots: []string{"/dev/vda"}, wish: DiskSelector{Device: "auto"}, want: "/dev/vda"},
+		"data elsewhere stays": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, wish: DiskSelector{Wipe: []string{"/dev/vdb"}}, want: "/dev/vda"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d, err := c.wish.chooseRunning(c.disks, c.roots, 7*gb)
@@ -284,12 +284,12 @@ func TestARunningSystemGivesUpTheDiskThatItIsOn(t *testing.T) {
 			}
 			require.Equal(t, c.want, d.Path)
 			// The installer sees the same disks with nobody's system on them, and has the permission for one.
-			later := make([]disk, len(c.disks))
+			updated := make([]disk, len(c.disks))
 			for i, l := range c.disks {
-				l.refused = nil
-				later[i] = l
+				l.unusable = nil
+				updated[i] = l
 			}
-			chosen, err := d.permission(len(c.disks) > 1).choose(later, 7*gb)
+			chosen, err := d.selector(len(c.disks) > 1).choose(updated, 7*gb)
 			require.NoError(t, err)
 			require.Equal(t, c.want, chosen.Path)
 		})

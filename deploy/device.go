@@ -28,24 +28,24 @@ var (
 
 // Device is the disk of a running machine.
 type Device struct {
-	Path      string   // /dev/NAME, links resolved
-	Names     []string // its other names, such as /dev/disk/by-id/MODEL_SERIAL
-	Model     string   // what the disk says it is; may be empty
-	Size      int64    // bytes
-	Sector    int64    // bytes of a sector: 512, or 4096
-	Holds     []string // what is on it, in words; empty: nothing that is known
-	Removable bool     // a stick, a memory card, or another disk that people plug in
-	Installed bool     // it holds a finished Muster
+	Path       string   // /dev/NAME, links resolved
+	Aliases    []string // its other names, such as /dev/disk/by-id/MODEL_SERIAL
+	Model      string   // what the disk says it is; may be empty
+	Size       int64    // bytes
+	SectorSize int64    // bytes of a sector: 512, or 4096
+	Contents   []string // what is on it, in words; empty: nothing that is known
+	Removable  bool     // a stick, a memory card, or another disk that people plug in
+	Installed  bool     // it holds a finished Muster
 }
 
 // disk is one that the disk rule looks at.
 type disk struct {
 	Device
-	refused error // why nothing can be written to it: ErrInUse or ErrNotADisk; nil: it can
+	unusable error // why nothing can be written to it: ErrInUse or ErrNotADisk; nil: it can
 }
 
-// disks returns those of this machine, in the order of their names.
-func disks() (found []disk, err error) {
+// listDisks returns those of this machine, in the order of their names.
+func listDisks() (found []disk, err error) {
 	all, err := os.ReadDir("/sys/block")
 	if err != nil {
 		return nil, fmt.Errorf("look for disks: %w", err)
@@ -60,7 +60,7 @@ func disks() (found []disk, err error) {
 		}
 		device, err := inspect("/dev/" + d.Name())
 		if err == nil {
-			_, err = device.startedBy(FirmwareBoth)
+			_, err = device.bootFirmware(FirmwareBoth)
 		}
 		found = append(found, disk{device, err})
 	}
@@ -88,25 +88,25 @@ func inspect(path string) (Device, error) {
 	}
 	d.Model = cmp.Or(upgrade.SysfsAttribute(sys, "device/model"), upgrade.SysfsAttribute(sys, "device/name")) // a memory card has a name
 	d.Removable = upgrade.IsRemovable(sys)
-	d.Names = namesOf(resolved)
+	d.Aliases = udevLinks(resolved)
 	f, err := os.Open(resolved)
 	if err != nil {
 		return d, fmt.Errorf("open disk: %w", err)
 	}
 	defer f.Close() // only read
-	d.Sector = sectorOf(f)
+	d.SectorSize = sectorSizeOf(f)
 	if d.Size, err = f.Seek(0, 2); err != nil {
 		return d, fmt.Errorf("ask %s for its size: %w", resolved, err)
 	}
-	d.Holds, d.Installed = contents(resolved, d.Size)
-	if err := inUse(name); err != nil {
+	d.Contents, d.Installed = probeContents(resolved, d.Size)
+	if err := checkNotInUse(name); err != nil {
 		return d, fmt.Errorf("%s: %w", resolved, err)
 	}
 	return d, nil
 }
 
-// sectorOf returns the size of a sector in bytes. A file has those of most disks.
-func sectorOf(f *os.File) int64 {
+// sectorSizeOf returns the size of a sector in bytes. A file has those of most disks.
+func sectorSizeOf(f *os.File) int64 {
 	sector, err := unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET)
 	if err != nil {
 		return sectorSize
@@ -114,8 +114,8 @@ func sectorOf(f *os.File) int64 {
 	return int64(sector)
 }
 
-// namesOf returns the links that udev made for a device.
-func namesOf(path string) (names []string) {
+// udevLinks returns the links that udev made for a device.
+func udevLinks(path string) (names []string) {
 	links, _ := filepath.Glob("/dev/disk/by-*/*") // the pattern is a constant
 	for _, link := range links {
 		if to, err := filepath.EvalSymlinks(link); err == nil && to == path {
@@ -125,9 +125,9 @@ func namesOf(path string) (names []string) {
 	return names
 }
 
-// contents says what is on a disk, as far as its partition table tells, and whether that is a finished Muster. A disk
+// probeContents says what is on a disk, as far as its partition table tells, and whether that is a finished Muster. A disk
 // whose installation was cut off holds nothing.
-func contents(path string, size int64) (holds []string, installed bool) {
+func probeContents(path string, size int64) (contents []string, installed bool) {
 	f, err := os.Open(path)
 	if err != nil {
 		return []string{"what cannot be read: " + err.Error()}, false
@@ -144,49 +144,49 @@ func contents(path string, size int64) (holds []string, installed bool) {
 	table, err := readTable(f, size)
 	switch {
 	// A table that is only at the disk's end is of something earlier, and says nothing of what is here now.
-	case err == nil && !table.RecoveredFromBackup && !bytes.HasPrefix(first, []byte(cut+older)) &&
-		!(unfinished(first) && !started(f, table)):
+	case err == nil && !table.RecoveredFromBackup && !bytes.HasPrefix(first, []byte(unfinishedMarker+staleTableMarker)) &&
+		!(isUnfinished(first) && !hasBooted(f, table)):
 		for _, p := range table.Partitions {
 			if p.Type != gpt.Unused {
-				holds = append(holds, fmt.Sprintf("partition %q, %d MiB", p.Name, p.Size/mib))
+				contents = append(contents, fmt.Sprintf("partition %q, %d MiB", p.Name, p.Size/mib))
 			}
 		}
-		tableEnd := 2*table.LogicalSectorSize + 128*entrySize
-		if len(holds) == 0 && !blank(first[tableEnd:]) {
-			holds = []string{"data beside an empty partition table"}
+		tableEnd := 2*table.LogicalSectorSize + 128*gptEntrySize
+		if len(contents) == 0 && !isZero(first[tableEnd:]) {
+			contents = []string{"data beside an empty partition table"}
 		}
-		return holds, ours(table)
-	case unfinished(first), blank(first) && blank(last):
+		return contents, isMusterLayout(table)
+	case isUnfinished(first), isZero(first) && isZero(last):
 		return nil, false
 	}
 	return []string{"data without a GUID partition table"}, false
 }
 
-// entrySize in bytes is that of every partition table that has been seen.
-const entrySize = 128
+// gptEntrySize in bytes is that of every partition table that has been seen.
+const gptEntrySize = 128
 
 // readTable reads the partition table of a disk or a file of that size. Its header may claim any number of entries of any
 // size, and go-diskfs 1.9 takes memory for them all, or never ends: a stick could keep a machine from being installed.
 func readTable(f *os.File, size int64) (*gpt.Table, error) {
-	const most = 1024
-	sector := sectorOf(f)
+	const maxEntries = 1024
+	sector := sectorSizeOf(f)
 	header := make([]byte, sector)
-	for _, at := range []int64{sector, size - sector} { // the second one counts where the first is damaged
-		if _, err := f.ReadAt(header, at); err != nil {
+	for _, offset := range []int64{sector, size - sector} { // the second one counts where the first is damaged
+		if _, err := f.ReadAt(header, offset); err != nil {
 			return nil, err
 		}
 		count := binary.LittleEndian.Uint32(header[80:])
 		if string(header[:8]) == "EFI PART" &&
-			(count == 0 || count > most || binary.LittleEndian.Uint32(header[84:]) != entrySize) {
+			(count == 0 || count > maxEntries || binary.LittleEndian.Uint32(header[84:]) != gptEntrySize) {
 			return nil, errors.New("the partition table claims what none has")
 		}
 	}
 	return gpt.Read(file.New(f, true), int(sector), int(sector))
 }
 
-// ours tells whether the partitions are those of docs/OS.md. Kairos has no "bios" beside "efi".
-func ours(t *gpt.Table) bool {
-	for i, p := range fixed(0, Sizes{}) {
+// isMusterLayout tells whether the partitions are those of docs/OS.md. Kairos has no "bios" beside "efi".
+func isMusterLayout(t *gpt.Table) bool {
+	for i, p := range minLayout(0, Sizes{}) {
 		if i >= len(t.Partitions) || t.Partitions[i].Name != p.Name {
 			return false
 		}
@@ -194,23 +194,23 @@ func ours(t *gpt.Table) bool {
 	return true
 }
 
-// started tells whether a machine ever started from a disk of ours, its first sector or not: some firmware does without.
+// hasBooted tells whether a machine ever started from a disk of ours, its first sector or not: some firmware does without.
 // The first start mounts the last file system, or encrypts it.
-func started(disk *os.File, t *gpt.Table) bool {
-	if !ours(t) {
+func hasBooted(disk *os.File, t *gpt.Table) bool {
+	if !isMusterLayout(t) {
 		return true // who knows
 	}
 	// s_mnt_count of the superblock: https://docs.kernel.org/filesystems/ext4/super.html
-	const mounts = 1024 + 52
-	begin := make([]byte, mounts+2)
-	_, err := disk.ReadAt(begin, int64(t.Partitions[partPersistent].Start)*int64(t.LogicalSectorSize))
-	return err != nil || !blank(begin[mounts:]) || bytes.HasPrefix(begin, []byte("LUKS"))
+	const mountCountOffset = 1024 + 52
+	superblock := make([]byte, mountCountOffset+2)
+	_, err := disk.ReadAt(superblock, int64(t.Partitions[partPersistent].Start)*int64(t.LogicalSectorSize))
+	return err != nil || !isZero(superblock[mountCountOffset:]) || bytes.HasPrefix(superblock, []byte("LUKS"))
 }
 
-// withClaim calls do with the disk, open for writing. Until do returns, nobody else can mount the disk. What the kernel
+// withExclusiveOpen calls do with the disk, open for writing. Until do returns, nobody else can mount the disk. What the kernel
 // knows to be in use is ErrInUse.
-func withClaim(path string, do func(disk *os.File) error) error {
-	claim, err := os.OpenFile(path, os.O_RDWR|unix.O_EXCL, 0)
+func withExclusiveOpen(path string, do func(disk *os.File) error) error {
+	f, err := os.OpenFile(path, os.O_RDWR|unix.O_EXCL, 0)
 	if errors.Is(err, unix.EBUSY) {
 		return fmt.Errorf("%w: the kernel says so, and not by whom. `zpool export -a` frees the disks of ZFS; a container "+
 			"that mounted the disk has to be stopped", ErrInUse)
@@ -218,10 +218,10 @@ func withClaim(path string, do func(disk *os.File) error) error {
 	if err != nil {
 		return err
 	}
-	err = do(claim)
+	err = do(f)
 	if err == nil {
 		// Best effort: a machine starts from the disk anyhow, and some kernels know no partitions.
-		_ = unix.IoctlSetInt(int(claim.Fd()), unix.BLKRRPART, 0)
+		_ = unix.IoctlSetInt(int(f.Fd()), unix.BLKRRPART, 0)
 	}
-	return errors.Join(err, claim.Close())
+	return errors.Join(err, f.Close())
 }

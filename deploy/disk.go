@@ -14,15 +14,15 @@ import (
 
 // DiskOptions say which disk image Disk makes, or which medium ISO: that takes no firmware and no sizes.
 type DiskOptions struct {
-	Image    string // reference (image.Parse)
-	Options  image.Options
-	Config   []byte // cloud-config, checked by the caller; becomes /oem/90_custom.yaml. Nil: none
-	Out      string // replaced when the new one is complete
-	Firmware Firmware
-	Size     int64 // bytes; 0 is the smallest that holds the image
-	Sizes    Sizes
-	Extra    string // appended to every kernel command line
-	Progress func(image.Progress)
+	Image        string // reference (image.Parse)
+	Options      image.Options
+	Config       []byte // cloud-config, checked by the caller; becomes /oem/90_custom.yaml. Nil: none
+	Out          string // replaced when the new one is complete
+	Firmware     Firmware
+	Size         int64 // bytes; 0 is the smallest that holds the image
+	Sizes        Sizes
+	ExtraCmdline string // appended to every kernel command line
+	Progress     func(image.Progress)
 }
 
 // Result is what was made.
@@ -68,39 +68,39 @@ func makeDisk(ctx context.Context, o DiskOptions, img upgrade.Image, step func(s
 			err = fmt.Errorf("make disk %s: %w", o.Out, err)
 		}
 	}()
-	if o.Firmware, err = o.Firmware.On(img.Identity().Platform); err != nil {
+	if o.Firmware, err = o.Firmware.ForPlatform(img.Identity().Platform); err != nil {
 		return r, err
 	}
 	if err := img.Pull(ctx); err != nil {
 		return r, err
 	}
-	s := unpacked(img)
+	s := sourceFromImage(img)
 	r = Result{Identity: s.identity, Size: o.Size}
 	if r.Size == 0 {
-		r.Size = smallestDisk(s.size, o.Sizes)
+		r.Size = minDiskSize(s.size, o.Sizes)
 	}
 	r.Size = r.Size / mib * mib
-	if r.Partitions, err = layOut(r.Size, s.size, o.Sizes); err != nil {
+	if r.Partitions, err = planLayout(r.Size, s.size, o.Sizes); err != nil {
 		return r, err
 	}
-	err = aside(o.Out, 3*(img.Bytes()+img.Bytes()/32)+besideSlots, func(file string) error {
-		if err := sparseFile(file, r.Size); err != nil {
+	err = writeAtomically(o.Out, 3*(img.Bytes()+img.Bytes()/32)+diskOverhead, func(file string) error {
+		if err := createSparseFile(file, r.Size); err != nil {
 			return err
 		}
-		w := writer{disk: file, system: s, config: o.Config, extra: o.Extra, firmware: o.Firmware}
+		w := writer{disk: file, source: s, config: o.Config, extraCmdline: o.ExtraCmdline, firmware: o.Firmware}
 		return w.write(ctx, r, step, o.Progress)
 	})
 	return r, err
 }
 
-// besideSlots in bytes is what journals and boot loaders take of the room for a disk image. Tables of inodes take less than
+// diskOverhead in bytes is what journals and boot loaders take of the room for a disk image. Tables of inodes take less than
 // a 32nd of what the slots hold.
-const besideSlots = 128 * mib
+const diskOverhead = 128 * mib
 
-// aside has do make a file in the folder OUT.partial, which is its own: the configuration is secret. Out is that file
+// writeAtomically has do make a file in the folder OUT.partial, which is its own: the configuration is secret. Out is that file
 // once it is complete, and what it was before if it never is. Nothing else is left. When there is less room than so many
 // bytes, or it has become full, the error is ENOSPC.
-func aside(out string, bytes int64, do func(file string) error) (err error) {
+func writeAtomically(out string, bytes int64, do func(file string) error) (err error) {
 	if info, err := os.Stat(out); err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("%w: it would be replaced, and is no regular file; `muster install --device` writes to a disk",
 			ErrNotAFile)
@@ -113,14 +113,14 @@ func aside(out string, bytes int64, do func(file string) error) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(partial)) }()
-	const elsewhere = "name a file in another folder"
-	if err := image.CheckSpace(filepath.Dir(partial), bytes, elsewhere); err != nil {
+	const hint = "name a file in another folder"
+	if err := image.CheckSpace(filepath.Dir(partial), bytes, hint); err != nil {
 		return err
 	}
 	file := filepath.Join(partial, "file")
 	if err := do(file); err != nil {
 		// A file system behind a loop device calls it an input/output error.
-		if full := image.CheckSpace(filepath.Dir(partial), mib, elsewhere); full != nil {
+		if full := image.CheckSpace(filepath.Dir(partial), mib, hint); full != nil {
 			err = fmt.Errorf("%w: %w", err, full)
 		}
 		return err
@@ -128,8 +128,8 @@ func aside(out string, bytes int64, do func(file string) error) (err error) {
 	return durable.Rename(file, out)
 }
 
-// change opens a disk or a file for do; what that writes is on the disk afterwards.
-func change(path string, do func(*os.File) error) error {
+// updateFile opens a disk or a file for do; what that writes is on the disk afterwards.
+func updateFile(path string, do func(*os.File) error) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -140,8 +140,8 @@ func change(path string, do func(*os.File) error) error {
 	return errors.Join(err, f.Close())
 }
 
-// sparseFile makes an empty file of that size.
-func sparseFile(path string, size int64) error {
+// createSparseFile makes an empty file of that size.
+func createSparseFile(path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err

@@ -23,10 +23,10 @@ func TestADiskHoldsWhatTheContractSays(t *testing.T) {
 	out := filepath.Join(dir, "disk.raw")
 	var steps []string
 	r, err := makeDisk(t.Context(),
-		DiskOptions{Out: out, Firmware: FirmwareBoth, Config: []byte("#cloud-config\n"), Extra: "quiet"},
+		DiskOptions{Out: out, Firmware: FirmwareBoth, Config: []byte("#cloud-config\n"), ExtraCmdline: "quiet"},
 		newFakeImage(t), func(s string) { steps = append(steps, s) })
 	require.NoError(t, err)
-	nothingLeft(t, dir)
+	requireNoLeaks(t, dir)
 	require.Equal(t, []string{
 		"forgotten", "allocate slot", "make file system", "unmount slot", "sync slot", "copy passive", "slots",
 		"persistent", "esp", "oem", "table", "boot sector",
@@ -36,42 +36,42 @@ func TestADiskHoldsWhatTheContractSays(t *testing.T) {
 	require.Equal(t, r.Size, info.Size())
 	require.Less(t, info.Sys().(*syscall.Stat_t).Blocks*512, r.Size/2, "what is empty takes no room")
 
-	require.Contains(t, tool(t, "sgdisk", "-v", out), "No problems found")
-	listed := tool(t, "sgdisk", "-p", out)
+	require.Contains(t, runTool(t, "sgdisk", "-v", out), "No problems found")
+	listed := runTool(t, "sgdisk", "-p", out)
 	for i, p := range r.Partitions {
 		require.Regexp(t, fmt.Sprintf(`(?m)^ +%d +%d +%d .* %s$`, i+1, p.Start/512, (p.Start+p.Size)/512-1, p.Name),
 			listed)
 	}
 	for _, i := range []int{partOEM, partRecovery, partState, partPersistent} {
-		part := carve(t, out, r.Partitions[i])
-		tool(t, "e2fsck", "-fn", part)
-		require.Equal(t, r.Partitions[i].Label+"\n", tool(t, "e2label", part))
+		part := extractPartition(t, out, r.Partitions[i])
+		runTool(t, "e2fsck", "-fn", part)
+		require.Equal(t, r.Partitions[i].Label+"\n", runTool(t, "e2label", part))
 	}
-	oem := carve(t, out, r.Partitions[partOEM])
-	require.Equal(t, "#cloud-config\n", tool(t, "grub-fstest", oem, "cat", "/90_custom.yaml"))
-	require.Contains(t, tool(t, "debugfs", "-R", "stat /90_custom.yaml", oem), "Mode:  0600")
-	env, err := grub.DecodeEnv([]byte(tool(t, "grub-fstest", oem, "cat", "/grubenv")))
+	oem := extractPartition(t, out, r.Partitions[partOEM])
+	require.Equal(t, "#cloud-config\n", runTool(t, "grub-fstest", oem, "cat", "/90_custom.yaml"))
+	require.Contains(t, runTool(t, "debugfs", "-R", "stat /90_custom.yaml", oem), "Mode:  0600")
+	env, err := grub.DecodeEnv([]byte(runTool(t, "grub-fstest", oem, "cat", "/grubenv")))
 	require.NoError(t, err)
 	require.Equal(t, grub.Env{MaxTries: grub.DefaultMaxTries, ExtraCmdline: "quiet"}, env)
 
-	state := carve(t, out, r.Partitions[partState])
-	require.Equal(t, string(grub.Config(grub.MenuTimeout)), tool(t, "grub-fstest", state, "cat",
+	state := extractPartition(t, out, r.Partitions[partState])
+	require.Equal(t, string(grub.Config(grub.MenuTimeout)), runTool(t, "grub-fstest", state, "cat",
 		"/grub2/grub.cfg"))
-	recovery := carve(t, out, r.Partitions[partRecovery])
+	recovery := extractPartition(t, out, r.Partitions[partRecovery])
 	for part, slots := range map[string][]string{state: {"active", "passive"}, recovery: {"recovery"}} {
 		for _, slot := range slots {
 			slotFile := filepath.Join(dir, slot)
-			tool(t, "debugfs", "-R", "dump /cOS/"+slot+".img "+slotFile, part)
-			tool(t, "e2fsck", "-fn", slotFile)
-			require.Equal(t, "a kernel", tool(t, "grub-fstest", slotFile, "cat", "/boot/vmlinuz"))
+			runTool(t, "debugfs", "-R", "dump /cOS/"+slot+".img "+slotFile, part)
+			runTool(t, "e2fsck", "-fn", slotFile)
+			require.Equal(t, "a kernel", runTool(t, "grub-fstest", slotFile, "cat", "/boot/vmlinuz"))
 			require.Equal(t, "set image_id="+fakeID.ID+"\nset image_version=\"v1 __x\"\n",
-				tool(t, "grub-fstest", slotFile, "cat", "/usr/lib/muster/image/grub.cfg"))
+				runTool(t, "grub-fstest", slotFile, "cat", "/usr/lib/muster/image/grub.cfg"))
 		}
 	}
 
-	esp := carve(t, out, r.Partitions[partEFI])
-	require.Contains(t, tool(t, "mdir", "-i", esp, "::/EFI/BOOT"), "BOOTX64  EFI")
-	boot := tool(t, "mtype", "-i", esp, "::/EFI/BOOT/BOOTX64.EFI")
+	esp := extractPartition(t, out, r.Partitions[partEFI])
+	require.Contains(t, runTool(t, "mdir", "-i", esp, "::/EFI/BOOT"), "BOOTX64  EFI")
+	boot := runTool(t, "mtype", "-i", esp, "::/EFI/BOOT/BOOTX64.EFI")
 	require.Equal(t, "MZ", boot[:2])
 	label := make([]byte, 8)
 	f, err := os.Open(esp)
@@ -98,7 +98,7 @@ func TestAnInterruptLeavesNothing(t *testing.T) {
 			}
 		})
 		require.ErrorIs(t, err, context.Canceled, at)
-		nothingLeft(t, dir)
+		requireNoLeaks(t, dir)
 		data, err := os.ReadFile(out)
 		require.NoError(t, err)
 		require.Equal(t, "the one before", string(data), at)
@@ -115,7 +115,7 @@ func TestAFullFolderIsSaidWithNumbersAndKeepsNothing(t *testing.T) {
 	require.ErrorIs(t, err, unix.ENOSPC)
 	require.ErrorContains(t, err, "12 MiB free, and ")
 	require.ErrorContains(t, err, "name a file in another folder")
-	nothingLeft(t, dir)
+	requireNoLeaks(t, dir)
 
 	// Somebody else may take the room meanwhile.
 	require.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", unix.MS_REMOUNT, "size=512m"))
@@ -126,7 +126,7 @@ func TestAFullFolderIsSaidWithNumbersAndKeepsNothing(t *testing.T) {
 		}
 	})
 	require.ErrorIs(t, err, unix.ENOSPC)
-	nothingLeft(t, dir)
+	requireNoLeaks(t, dir)
 	entries, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.Len(t, entries, 1)
@@ -151,7 +151,7 @@ func TestWhatCannotBeMadeIsRefusedWithNumbers(t *testing.T) {
 	_, err = makeDisk(t.Context(), DiskOptions{Out: out, Firmware: FirmwareUEFI}, img, nil)
 	require.ErrorContains(t, err, "BOOTX64.EFI")
 	require.ErrorIs(t, err, upgrade.ErrContract)
-	nothingLeft(t, dir)
+	requireNoLeaks(t, dir)
 	_, err = Disk(t.Context(), DiskOptions{Image: "dir:/", Firmware: "coreboot", Out: out})
 	require.ErrorIs(t, err, ErrFirmware)
 	img.platform = "linux/arm64"
@@ -165,8 +165,8 @@ func TestWhatCannotBeMadeIsRefusedWithNumbers(t *testing.T) {
 func TestPartitionsFollowEachOtherAndEndOnTheDisk(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bytes := rapid.Int64Range(1, 20<<30).Draw(t, "image")
-		size := smallestDisk(bytes, Sizes{}) + rapid.Int64Range(0, 1<<40).Draw(t, "more")
-		parts, err := layOut(size, bytes, Sizes{})
+		size := minDiskSize(bytes, Sizes{}) + rapid.Int64Range(0, 1<<40).Draw(t, "more")
+		parts, err := planLayout(size, bytes, Sizes{})
 		require.NoError(t, err)
 		end := int64(mib)
 		for _, p := range parts {
@@ -175,7 +175,7 @@ func TestPartitionsFollowEachOtherAndEndOnTheDisk(t *testing.T) {
 			end += p.Size
 		}
 		require.LessOrEqual(t, end, size-34*sectorSize)
-		_, err = layOut(smallestDisk(bytes, Sizes{})-1, bytes, Sizes{})
+		_, err = planLayout(minDiskSize(bytes, Sizes{})-1, bytes, Sizes{})
 		require.ErrorIs(t, err, ErrTooSmall)
 		require.True(t, strings.Contains(err.Error(), "MiB"))
 	})

@@ -22,18 +22,18 @@ import (
 // ErrNotADiskImage says that a file is no disk image that a configuration can be put into.
 var ErrNotADiskImage = errors.New("not a disk image of Muster")
 
-// maxFront bounds what is kept in memory of a disk image: all up to the end of COS_OEM, which Disk ends at 130 MiB.
-const maxFront = 512 * mib
+// maxHeadSize bounds what is kept in memory of a disk image: all up to the end of COS_OEM, which Disk ends at 130 MiB.
+const maxHeadSize = 512 * mib
 
 // withDiskImage calls do with the bytes of a disk image: unpacked, and with the configuration and the end of the kernel's
 // command line in it, if they are given.
-func withDiskImage(path string, config []byte, extra string, do func(img io.Reader, size int64) error) error {
-	packed, err := os.Open(path)
+func withDiskImage(path string, config []byte, extraCmdline string, do func(img io.Reader, size int64) error) error {
+	compressed, err := os.Open(path)
 	if err != nil {
 		return fmt.Errorf("open disk image: %w", err)
 	}
-	defer packed.Close() // only read
-	plain, err := image.Decompress(packed)
+	defer compressed.Close() // only read
+	plain, err := image.Decompress(compressed)
 	if err != nil {
 		return fmt.Errorf("read disk image %s: %w", path, err)
 	}
@@ -43,35 +43,35 @@ func withDiskImage(path string, config []byte, extra string, do func(img io.Read
 	if err != nil {
 		return fmt.Errorf("take memory for a disk image: %w", err)
 	}
-	front := os.NewFile(uintptr(fd), "front of the disk image")
-	defer front.Close() // gone with it
-	size, err := readFront(front, plain, config, extra)
+	head := os.NewFile(uintptr(fd), "front of the disk image")
+	defer head.Close() // gone with it
+	size, err := readHead(head, plain, config, extraCmdline)
 	if err == nil {
-		_, err = front.Seek(0, io.SeekStart)
+		_, err = head.Seek(0, io.SeekStart)
 	}
 	if err != nil {
 		return fmt.Errorf("read disk image %s: %w", path, err)
 	}
-	return do(io.MultiReader(front, plain), size)
+	return do(io.MultiReader(head, plain), size)
 }
 
-// readFront copies the image up to the end of COS_OEM, and puts the configuration there. It returns the image's size.
-func readFront(front *os.File, img io.Reader, config []byte, extra string) (int64, error) {
-	if _, err := io.CopyN(front, img, mib); errors.Is(err, io.EOF) {
+// readHead copies the image up to the end of COS_OEM, and puts the configuration there. It returns the image's size.
+func readHead(head *os.File, img io.Reader, config []byte, extraCmdline string) (int64, error) {
+	if _, err := io.CopyN(head, img, mib); errors.Is(err, io.EOF) {
 		return 0, fmt.Errorf("%w: it has less than 1 MiB", ErrNotADiskImage)
 	} else if err != nil {
 		return 0, err
 	}
-	if err := otherKind(front); err != nil {
+	if err := rejectOtherFormats(head); err != nil {
 		return 0, err
 	}
-	table, err := readTable(front, mib)
+	table, err := readTable(head, mib)
 	if err != nil {
 		return 0, fmt.Errorf("%w: it has no GUID partition table", ErrNotADiskImage)
 	}
 	// The header, in the second sector, says where its copy is: in the last one.
 	last := make([]byte, 8)
-	if _, err := front.ReadAt(last, sectorSize+32); err != nil {
+	if _, err := head.ReadAt(last, sectorSize+32); err != nil {
 		return 0, err
 	}
 	sectors := binary.LittleEndian.Uint64(last) + 1
@@ -80,24 +80,24 @@ func readFront(front *os.File, img io.Reader, config []byte, extra string) (int6
 		return 0, fmt.Errorf("%w: it has no partition \"oem\"", ErrNotADiskImage)
 	}
 	oem := table.Partitions[i]
-	if oem.Start < mib/sectorSize || oem.End < oem.Start || oem.End >= maxFront/sectorSize ||
+	if oem.Start < mib/sectorSize || oem.End < oem.Start || oem.End >= maxHeadSize/sectorSize ||
 		sectors > 1<<50/sectorSize || sectors < oem.End+1+mib/sectorSize {
 		return 0, fmt.Errorf("%w: its partition \"oem\" is in another place", ErrNotADiskImage)
 	}
 	start, end := int64(oem.Start)*sectorSize, int64(oem.End+1)*sectorSize
-	if _, err := io.CopyN(front, img, end-mib); err != nil {
-		return 0, shortened(err)
+	if _, err := io.CopyN(head, img, end-mib); err != nil {
+		return 0, wrapTruncated(err)
 	}
-	if config != nil || extra != "" {
-		if err := putConfig(front, start, end-start, config, extra); err != nil {
+	if config != nil || extraCmdline != "" {
+		if err := injectConfig(head, start, end-start, config, extraCmdline); err != nil {
 			return 0, fmt.Errorf("put the configuration into %s: %w", upgrade.LabelOEM, err)
 		}
 	}
 	return int64(sectors) * sectorSize, nil
 }
 
-// otherKind says what to do with a file that people take for a disk image: it may well hold one.
-func otherKind(f *os.File) error {
+// rejectOtherFormats says what to do with a file that people take for a disk image: it may well hold one.
+func rejectOtherFormats(f *os.File) error {
 	for _, kind := range []struct {
 		at            int64
 		magic, is, do string
@@ -115,12 +115,12 @@ func otherKind(f *os.File) error {
 	return nil
 }
 
-// putConfig writes into the ext4 at start, without mounting it.
-func putConfig(disk *os.File, start, size int64, config []byte, extra string) (err error) {
+// injectConfig writes into the ext4 at start, without mounting it.
+func injectConfig(disk *os.File, start, size int64, config []byte, extraCmdline string) (err error) {
 	defer func() {
 		// go-diskfs 1.9 panics on some damaged file systems. What it left half done is only in memory.
-		if damage := recover(); damage != nil {
-			err = fmt.Errorf("%w: its file system is damaged: %v", ErrNotADiskImage, damage)
+		if r := recover(); r != nil {
+			err = fmt.Errorf("%w: its file system is damaged: %v", ErrNotADiskImage, r)
 		}
 	}()
 	// Fields of the superblock: https://docs.kernel.org/filesystems/ext4/super.html
@@ -138,8 +138,8 @@ func putConfig(disk *os.File, start, size int64, config []byte, extra string) (e
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNotADiskImage, err)
 	}
-	if extra != "" {
-		block, err := filesystem.ReadFile(environmentFile)
+	if extraCmdline != "" {
+		block, err := filesystem.ReadFile(grubEnvFile)
 		if err != nil {
 			return err
 		}
@@ -147,11 +147,11 @@ func putConfig(disk *os.File, start, size int64, config []byte, extra string) (e
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrNotADiskImage, err)
 		}
-		env.ExtraCmdline = extra
+		env.ExtraCmdline = extraCmdline
 		if block, err = env.Encode(); err != nil {
 			return err
 		}
-		if err := overwrite(filesystem, environmentFile, block); err != nil {
+		if err := overwrite(filesystem, grubEnvFile, block); err != nil {
 			return err
 		}
 	}

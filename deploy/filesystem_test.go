@@ -15,22 +15,22 @@ import (
 func TestAFailureDetachesTheDevice(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "disk")
-	require.NoError(t, sparseFile(disk, 64*mib))
-	ill := errors.New("ill")
+	require.NoError(t, createSparseFile(disk, 64*mib))
+	invalid := errors.New("ill")
 	ctx, cancel := context.WithCancel(t.Context())
 	err := makeFilesystem(ctx, disk, Partition{Name: "x", Label: "X", Start: mib, Size: 32 * mib}, func(string) error {
 		cancel()
-		return ill
+		return invalid
 	})
-	require.ErrorIs(t, err, ill)
-	nothingLeft(t, dir)
+	require.ErrorIs(t, err, invalid)
+	requireNoLeaks(t, dir)
 }
 
 func TestTheSlotsOfAnImageFitWhateverItsSize(t *testing.T) {
 	for _, imageBytes := range []int64{100 * mib, 1 << 30, 4 << 30} {
 		disk := filepath.Join(t.TempDir(), "disk")
-		require.NoError(t, sparseFile(disk, smallestDisk(upgrade.SlotSize(imageBytes), Sizes{})))
-		parts, err := layOut(smallestDisk(upgrade.SlotSize(imageBytes), Sizes{}), upgrade.SlotSize(imageBytes), Sizes{})
+		require.NoError(t, createSparseFile(disk, minDiskSize(upgrade.SlotSize(imageBytes), Sizes{})))
+		parts, err := planLayout(minDiskSize(upgrade.SlotSize(imageBytes), Sizes{}), upgrade.SlotSize(imageBytes), Sizes{})
 		require.NoError(t, err)
 		for part, slots := range map[int]int64{partState: 3, partRecovery: 2} { // with the one that an upgrade writes
 			require.NoError(t, makeFilesystem(t.Context(), disk, parts[part], func(dir string) error {

@@ -35,10 +35,10 @@ const smallSize = 80 * mib
 func smallImage(t *testing.T, config string) string {
 	t.Helper()
 	disk, oem := filepath.Join(t.TempDir(), "disk.raw"), t.TempDir()
-	require.NoError(t, sparseFile(disk, smallSize))
+	require.NoError(t, createSparseFile(disk, smallSize))
 	w := &writer{disk: disk, size: smallSize, parts: smallParts, config: []byte(config)}
 	require.NoError(t, w.fillOEM(oem))
-	tool(t, "mkfs.ext4", "-q", "-F", "-O", upgrade.Ext4Features, "-b", blockSize, "-L", upgrade.LabelOEM, "-d", oem,
+	runTool(t, "mkfs.ext4", "-q", "-F", "-O", upgrade.Ext4Features, "-b", blockSize, "-L", upgrade.LabelOEM, "-d", oem,
 		"-E", "offset="+strconv.Itoa(2*mib), disk, "64M")
 	f, err := os.OpenFile(disk, os.O_RDWR, 0)
 	require.NoError(t, err)
@@ -48,7 +48,7 @@ func smallImage(t *testing.T, config string) string {
 	require.NoError(t, err)
 	_, err = f.WriteAt(noise, 66*mib)
 	require.NoError(t, err)
-	require.NoError(t, table(smallParts, sectorSize).Write(f, smallSize))
+	require.NoError(t, partitionTable(smallParts, sectorSize).Write(f, smallSize))
 	_, err = f.WriteAt([]byte("boot"), 0)
 	require.NoError(t, err)
 	return disk
@@ -63,16 +63,16 @@ func requireFlashed(t *testing.T, img, disk, config string) {
 	require.NoError(t, err)
 	require.True(t, bytes.Equal(want[:2*mib], got[:2*mib]), "what is before COS_OEM")
 	require.True(t, bytes.Equal(want[66*mib:], got[66*mib:smallSize]), "what is behind COS_OEM")
-	require.Contains(t, tool(t, "sgdisk", "-v", disk), "No problems found")
-	requireConfig(t, carve(t, disk, smallParts[1]), config)
+	require.Contains(t, runTool(t, "sgdisk", "-v", disk), "No problems found")
+	requireConfig(t, extractPartition(t, disk, smallParts[1]), config)
 }
 
 func requireConfig(t *testing.T, oem, config string) {
 	t.Helper()
-	tool(t, "e2fsck", "-fn", oem)
-	require.Equal(t, config, strings.TrimRight(tool(t, "grub-fstest", oem, "cat", "/90_custom.yaml"), "\n")+"\n")
-	require.Contains(t, tool(t, "debugfs", "-R", "stat /90_custom.yaml", oem), "Mode:  0600")
-	require.Len(t, tool(t, "grub-fstest", oem, "cat", "/grubenv"), 1024)
+	runTool(t, "e2fsck", "-fn", oem)
+	require.Equal(t, config, strings.TrimRight(runTool(t, "grub-fstest", oem, "cat", "/90_custom.yaml"), "\n")+"\n")
+	require.Contains(t, runTool(t, "debugfs", "-R", "stat /90_custom.yaml", oem), "Mode:  0600")
+	require.Len(t, runTool(t, "grub-fstest", oem, "cat", "/grubenv"), 1024)
 }
 
 func TestAFileGetsTheImageWithItsConfiguration(t *testing.T) {
@@ -88,15 +88,15 @@ func TestAFileGetsTheImageWithItsConfiguration(t *testing.T) {
 			packed := img
 			if c.pack != "" {
 				packed = img + ".what-it-is-called-does-not-matter"
-				tool(t, "sh", "-c", c.pack+" -1 -c <"+img+" >"+packed)
+				runTool(t, "sh", "-c", c.pack+" -1 -c <"+img+" >"+packed)
 			}
 			out := filepath.Join(t.TempDir(), "copy.raw")
 			require.NoError(t, os.WriteFile(out+".partial", []byte("left by a killed run"), 0o666))
-			size, err := Flash(t.Context(), FlashOptions{Image: packed, To: out, Config: []byte(c.config), Extra: c.extra})
+			size, err := Flash(t.Context(), FlashOptions{Image: packed, Target: out, Config: []byte(c.config), ExtraCmdline: c.extra})
 			require.NoError(t, err)
 			require.EqualValues(t, smallSize, size)
 			requireFlashed(t, img, out, c.config)
-			require.Contains(t, tool(t, "grub-fstest", carve(t, out, smallParts[1]), "cat", "/grubenv"), "\nextra_cmdline="+c.extra+"\n")
+			require.Contains(t, runTool(t, "grub-fstest", extractPartition(t, out, smallParts[1]), "cat", "/grubenv"), "\nextra_cmdline="+c.extra+"\n")
 			info, err := os.Stat(out)
 			require.NoError(t, err)
 			require.Equal(t, os.FileMode(0o600), info.Mode())
@@ -111,16 +111,16 @@ func TestWhatDiskMadeCanBeFlashed(t *testing.T) {
 	img, out := filepath.Join(dir, "disk.raw"), filepath.Join(dir, "copy.raw")
 	r, err := makeDisk(t.Context(), DiskOptions{Out: img, Firmware: FirmwareBoth}, newFakeImage(t), nil)
 	require.NoError(t, err)
-	size, err := Flash(t.Context(), FlashOptions{Image: img, To: out, Config: []byte(oldConfig)})
+	size, err := Flash(t.Context(), FlashOptions{Image: img, Target: out, Config: []byte(oldConfig)})
 	require.NoError(t, err)
 	require.Equal(t, r.Size, size)
-	requireConfig(t, carve(t, out, r.Partitions[partOEM]), oldConfig)
+	requireConfig(t, extractPartition(t, out, r.Partitions[partOEM]), oldConfig)
 
-	same, err := Flash(t.Context(), FlashOptions{Image: out, To: out}) // without a configuration nothing changes
+	same, err := Flash(t.Context(), FlashOptions{Image: out, Target: out}) // without a configuration nothing changes
 	require.NoError(t, err)
 	require.Equal(t, size, same)
-	requireConfig(t, carve(t, out, r.Partitions[partOEM]), oldConfig)
-	requireWholeSlots(t, carve(t, out, r.Partitions[partState]), upgrade.Active, upgrade.Passive)
+	requireConfig(t, extractPartition(t, out, r.Partitions[partOEM]), oldConfig)
+	requireWholeSlots(t, extractPartition(t, out, r.Partitions[partState]), upgrade.Active, upgrade.Passive)
 }
 
 // The last partition grows to where an earlier one ended. RAID and ZFS keep their marks before the end of a partition.
@@ -131,15 +131,15 @@ func TestNoMarkOfAFormerRAIDIsLeftWhereTheLastPartitionWillEnd(t *testing.T) {
 		defer f.Close()
 		_, err = f.Write(bytes.Repeat([]byte{1}, int(size)))
 		require.NoError(t, err)
-		require.NoError(t, forget(f, size))
-		parts, err := layOut(1<<30+size%mib, mib, Sizes{}) // as far from the end as on any disk
+		require.NoError(t, wipeSignatures(f, size))
+		parts, err := planLayout(1<<30+size%mib, mib, Sizes{}) // as far from the end as on any disk
 		require.NoError(t, err)
 		last := parts[partPersistent]
 		fromEnd := 1<<30 + size%mib - last.Start - last.Size
 		marks := make([]byte, 512<<10)
 		_, err = f.ReadAt(marks, size-fromEnd-int64(len(marks)))
 		require.NoError(t, err)
-		require.True(t, blank(marks))
+		require.True(t, isZero(marks))
 	}
 }
 
@@ -148,7 +148,7 @@ func TestACutFlashBootsNothingAndCanBeRepeated(t *testing.T) {
 	for _, size := range []int64{smallSize, smallSize + 5*mib} {
 		backing := filepath.Join(dir, strconv.FormatInt(size, 10))
 		device := blockDevice(t, backing, size)
-		o := FlashOptions{Image: img, To: device, Config: []byte(oldConfig), Confirm: func(Device) error { return nil }}
+		o := FlashOptions{Image: img, Target: device, Config: []byte(oldConfig), Confirm: func(Device) error { return nil }}
 		_, err := Flash(t.Context(), o)
 		require.NoError(t, err)
 
@@ -164,8 +164,8 @@ func TestACutFlashBootsNothingAndCanBeRepeated(t *testing.T) {
 			start := make([]byte, sectorSize)
 			_, err = f.ReadAt(start, 0)
 			require.NoError(t, err)
-			require.True(t, unfinished(start), name)
-			require.True(t, blank(start[510:]), "%s: a BIOS passes it over", name)
+			require.True(t, isUnfinished(start), name)
+			require.True(t, isZero(start[510:]), "%s: a BIOS passes it over", name)
 		}
 		_, err = Flash(t.Context(), o)
 		require.NoError(t, err)
@@ -190,7 +190,7 @@ func TestADiskThatLosesWhatIsWrittenIsNoticed(t *testing.T) {
 	backing := filepath.Join(dir, "disk")
 	device := blockDevice(t, backing, smallSize)
 	_, err := Flash(t.Context(), FlashOptions{
-		Image: img, To: device, Confirm: func(Device) error { return nil },
+		Image: img, Target: device, Confirm: func(Device) error { return nil },
 		Step: func(name string) {
 			if name == "written" {
 				f, err := os.OpenFile(backing, os.O_RDWR, 0)
@@ -208,9 +208,9 @@ func TestADiskThatLosesWhatIsWrittenIsNoticed(t *testing.T) {
 	require.NoError(t, unix.Mount("tmpfs", small, "tmpfs", 0, "size=5m"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(small, 0)) })
 	device = blockDevice(t, filepath.Join(small, "disk"), smallSize)
-	_, err = Flash(t.Context(), FlashOptions{Image: img, To: device, Confirm: func(Device) error { return nil }})
+	_, err = Flash(t.Context(), FlashOptions{Image: img, Target: device, Confirm: func(Device) error { return nil }})
 	require.Error(t, err)
-	require.Contains(t, tool(t, "sgdisk", "-p", device), "Creating new GPT entries", "it boots nothing")
+	require.Contains(t, runTool(t, "sgdisk", "-p", device), "Creating new GPT entries", "it boots nothing")
 }
 
 func TestWhatHoldsADiskImageIsNamedWithWhatGetsItOut(t *testing.T) {
@@ -220,7 +220,7 @@ func TestWhatHoldsADiskImageIsNamedWithWhatGetsItOut(t *testing.T) {
 		"PK\x03\x04": "zip; unpack",
 	} {
 		require.NoError(t, os.WriteFile(img, append([]byte(start), make([]byte, mib)...), 0o600))
-		_, err := Flash(t.Context(), FlashOptions{Image: img, To: img + ".raw"})
+		_, err := Flash(t.Context(), FlashOptions{Image: img, Target: img + ".raw"})
 		require.ErrorIs(t, err, ErrNotADiskImage)
 		require.ErrorContains(t, err, want)
 	}
@@ -236,7 +236,7 @@ func TestAFlashThatFailsLeavesTheFileAsItWas(t *testing.T) {
 		return path
 	}
 	out := write("out", []byte("the one before"))
-	tool(t, "sh", "-c", "gzip -1 -c <"+img+" >"+filepath.Join(dir, "packed"))
+	runTool(t, "sh", "-c", "gzip -1 -c <"+img+" >"+filepath.Join(dir, "packed"))
 	packed, err := os.ReadFile(filepath.Join(dir, "packed"))
 	require.NoError(t, err)
 	inUse := bytes.Clone(raw)
@@ -257,7 +257,7 @@ func TestAFlashThatFailsLeavesTheFileAsItWas(t *testing.T) {
 		{write("damaged", damaged), ErrNotADiskImage},
 		{filepath.Join(dir, "none"), os.ErrNotExist},
 	} {
-		_, err := Flash(t.Context(), FlashOptions{Image: c.img, To: out, Config: []byte(oldConfig)})
+		_, err := Flash(t.Context(), FlashOptions{Image: c.img, Target: out, Config: []byte(oldConfig)})
 		require.ErrorIs(t, err, c.want, c.img)
 		left, err := os.ReadFile(out)
 		require.NoError(t, err)
@@ -270,20 +270,20 @@ func TestAFlashOfWhatIsNoFreeDiskChangesNothing(t *testing.T) {
 	img, dir := smallImage(t, oldConfig), t.TempDir()
 	o := FlashOptions{Image: img, Confirm: func(Device) error { t.Error("asked"); return nil }}
 	for _, path := range []string{"/dev/null", dir, "/dev/a-stick-that-is-not-there"} {
-		o.To = path
+		o.Target = path
 		_, err := Flash(t.Context(), o)
 		require.ErrorIs(t, err, ErrNotADisk, path)
 		require.NoDirExists(t, path+".partial")
 	}
-	o.To = blockDevice(t, filepath.Join(dir, "small"), smallSize-mib)
+	o.Target = blockDevice(t, filepath.Join(dir, "small"), smallSize-mib)
 	_, err := Flash(t.Context(), o)
 	require.ErrorIs(t, err, ErrTooSmall)
 	require.ErrorContains(t, err, "79 MiB, this image needs 80 MiB")
 
-	o.To = blockDevice(t, filepath.Join(dir, "used"), smallSize)
-	tool(t, "mkfs.ext4", "-q", "-F", o.To)
+	o.Target = blockDevice(t, filepath.Join(dir, "used"), smallSize)
+	runTool(t, "mkfs.ext4", "-q", "-F", o.Target)
 	mounted := t.TempDir()
-	require.NoError(t, unix.Mount(o.To, mounted, "ext4", unix.MS_RDONLY, ""))
+	require.NoError(t, unix.Mount(o.Target, mounted, "ext4", unix.MS_RDONLY, ""))
 	_, err = Flash(t.Context(), o)
 	require.ErrorIs(t, err, ErrInUse)
 	require.NoError(t, unix.Unmount(mounted, 0))
@@ -291,7 +291,7 @@ func TestAFlashOfWhatIsNoFreeDiskChangesNothing(t *testing.T) {
 	o.Confirm = func(Device) error { return ErrDeclined }
 	_, err = Flash(t.Context(), o)
 	require.ErrorIs(t, err, ErrDeclined)
-	tool(t, "e2fsck", "-fn", o.To)
+	runTool(t, "e2fsck", "-fn", o.Target)
 }
 
 func FuzzADamagedFileSystem(f *testing.F) {
@@ -308,7 +308,7 @@ func FuzzADamagedFileSystem(f *testing.F) {
 			require.NoError(t, err)
 		}
 		oem := filepath.Join(t.TempDir(), "oem")
-		require.NoError(t, sparseFile(oem, 64*mib))
+		require.NoError(t, createSparseFile(oem, 64*mib))
 		disk, err := os.OpenFile(oem, os.O_RDWR, 0)
 		require.NoError(t, err)
 		defer disk.Close()
@@ -316,7 +316,7 @@ func FuzzADamagedFileSystem(f *testing.F) {
 		require.NoError(t, err)
 		_, err = disk.WriteAt(damage, int64(at%(10*mib)))
 		require.NoError(t, err)
-		if err := putConfig(disk, 0, 64*mib, []byte("#cloud-config\n"), "quiet"); err != nil {
+		if err := injectConfig(disk, 0, 64*mib, []byte("#cloud-config\n"), "quiet"); err != nil {
 			require.NotEmpty(t, err.Error())
 		}
 	})

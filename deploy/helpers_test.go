@@ -29,8 +29,8 @@ type fakeImage struct {
 
 var fakeID = image.Identity{ID: strings.Repeat("5e", 32), Version: `v1 "$x`, Platform: "linux/amd64"}
 
-// built are the files of the fake image that take a build: its boot loaders and an initrd with muster-init.
-var built map[string]string
+// builtFiles are the files of the fake image that take a build: its boot loaders and an initrd with muster-init.
+var builtFiles map[string]string
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "deploy-test-")
@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 		err = os.Setenv("TMPDIR", dir)
 	}
 	if err == nil {
-		built, err = build(dir)
+		builtFiles, err = buildFiles(dir)
 	}
 	code := 1
 	if err == nil {
@@ -52,7 +52,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func build(dir string) (map[string]string, error) {
+func buildFiles(dir string) (map[string]string, error) {
 	out, err := exec.Command("sh", "-ec", `CGO_ENABLED=0 go build -o "$1/init" ../cmd/muster-init
 		../upgrade/grub/mkimage "$1"
 		cd "$1" && echo init | cpio -o -H newc --quiet >initrd`, "sh", dir).CombinedOutput()
@@ -81,7 +81,7 @@ func newFakeImage(t *testing.T) *fakeImage {
 		"boot/vmlinuz": "a kernel", "etc/os-release": "IMAGE_ID=fake\nIMAGE_VERSION=1\n", "sbin/init": "#!",
 		"sbin/mkfs.ext4": "#!",
 	}}
-	maps.Copy(f.files, built)
+	maps.Copy(f.files, builtFiles)
 	for _, dir := range []string{
 		"oem", "usr/local", "proc", "sys", "dev", "run", "tmp", "var", "root", "home", "usr/lib/modules/1",
 	} {
@@ -122,15 +122,15 @@ func (f *fakeImage) Unpack(ctx context.Context, dir string, _ func(image.Progres
 	return nil
 }
 
-func tool(t *testing.T, name string, args ...string) string {
+func runTool(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	require.NoError(t, err, "%s %v: %s", name, args, out)
 	return string(out)
 }
 
-// nothingLeft fails when loop devices or mounts of the test are left.
-func nothingLeft(t *testing.T, dir string) {
+// requireNoLeaks fails when loop devices or mounts of the test are left.
+func requireNoLeaks(t *testing.T, dir string) {
 	t.Helper()
 	// Who looks at a device, as udev does, holds it for a moment longer.
 	require.Eventually(t, func() bool {
@@ -146,11 +146,11 @@ func nothingLeft(t *testing.T, dir string) {
 	}))
 }
 
-// carve copies a partition to a file of its own.
-func carve(t *testing.T, disk string, p Partition) string {
+// extractPartition copies a partition to a file of its own.
+func extractPartition(t *testing.T, disk string, p Partition) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), p.Name+".img")
-	tool(t, "dd", "if="+disk, "of="+out, "bs=1M", "conv=sparse", "status=none",
+	runTool(t, "dd", "if="+disk, "of="+out, "bs=1M", "conv=sparse", "status=none",
 		"skip="+strconv.FormatInt(p.Start/mib, 10), "count="+strconv.FormatInt(p.Size/mib, 10))
 	return out
 }

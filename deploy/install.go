@@ -24,18 +24,18 @@ type Plan struct {
 
 // InstallOptions say what Install puts where.
 type InstallOptions struct {
-	Device   string // a whole disk
-	Image    string // reference (image.Parse)
-	Options  image.Options
-	Slot     string // a slot file (upgrade.WriteSlot) in place of Image: the one that a live system runs from
-	OEM      string // the folder /oem of a live system, whose files the disk gets, too; empty: none
-	Kept     string // a folder that COS_PERSISTENT begins as a copy of; empty, or not there: none
-	Config   []byte // as in DiskOptions
-	Firmware Firmware
-	Extra    string // appended to every kernel command line
-	Sizes    Sizes
-	// Leave returns more files for /oem, by path. It is asked when all that takes long is done; nil: none.
-	Leave    func() map[string][]byte
+	Device       string // a whole disk
+	Image        string // reference (image.Parse)
+	Options      image.Options
+	Slot         string // a slot file (upgrade.WriteSlot) in place of Image: the one that a live system runs from
+	OEM          string // the folder /oem of a live system, whose files the disk gets, too; empty: none
+	PreservedDir string // a folder that COS_PERSISTENT begins as a copy of; empty, or not there: none
+	Config       []byte // as in DiskOptions
+	Firmware     Firmware
+	ExtraCmdline string // appended to every kernel command line
+	Sizes        Sizes
+	// OEMFiles returns more files for /oem, by path. It is asked when all that takes long is done; nil: none.
+	OEMFiles func() map[string][]byte
 	Progress func(image.Progress)
 	// Confirm is shown the plan before anything is changed; false ends with ErrDeclined.
 	Confirm func(Plan) (bool, error)
@@ -50,7 +50,7 @@ func Install(ctx context.Context, o InstallOptions) (r Result, err error) {
 		return r, err
 	}
 	if o.Slot != "" {
-		s, err := copied(o.Slot)
+		s, err := sourceFromSlot(o.Slot)
 		if err != nil {
 			return r, fmt.Errorf("install: %w", err)
 		}
@@ -58,7 +58,7 @@ func Install(ctx context.Context, o InstallOptions) (r Result, err error) {
 	}
 	device, err := inspect(o.Device)
 	if err == nil {
-		_, err = device.startedBy(o.Firmware)
+		_, err = device.bootFirmware(o.Firmware)
 	}
 	if err != nil {
 		return r, fmt.Errorf("install: %w", err)
@@ -70,11 +70,11 @@ func install(ctx context.Context, o InstallOptions, img upgrade.Image) (Result, 
 	if err := img.Pull(ctx); err != nil {
 		return Result{}, fmt.Errorf("install on %s: %w", o.Device, err)
 	}
-	return o.write(ctx, unpacked(img))
+	return o.write(ctx, sourceFromImage(img))
 }
 
 // write asks for confirmation and makes the disk.
-func (o InstallOptions) write(ctx context.Context, s system) (r Result, err error) {
+func (o InstallOptions) write(ctx context.Context, s slotSource) (r Result, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("install on %s: %w", o.Device, err)
@@ -84,17 +84,17 @@ func (o InstallOptions) write(ctx context.Context, s system) (r Result, err erro
 	if err != nil {
 		return r, err
 	}
-	if o.Firmware, err = o.Firmware.On(s.identity.Platform); err != nil {
+	if o.Firmware, err = o.Firmware.ForPlatform(s.identity.Platform); err != nil {
 		return r, err
 	}
-	if o.Firmware, err = device.startedBy(o.Firmware); err != nil {
+	if o.Firmware, err = device.bootFirmware(o.Firmware); err != nil {
 		return r, err
 	}
 	r = Result{Identity: s.identity, Size: device.Size}
-	if r.Partitions, err = layOut(device.Size, s.size, o.Sizes.forSectors(device.Sector)); err != nil {
+	if r.Partitions, err = planLayout(device.Size, s.size, o.Sizes.forSectors(device.SectorSize)); err != nil {
 		return r, err
 	}
-	if _, err := (grub.Env{ExtraCmdline: o.Extra}).Encode(); err != nil {
+	if _, err := (grub.Env{ExtraCmdline: o.ExtraCmdline}).Encode(); err != nil {
 		return r, err
 	}
 	ok, err := o.Confirm(Plan{device, r.Identity, r.Partitions})
@@ -104,17 +104,17 @@ func (o InstallOptions) write(ctx context.Context, s system) (r Result, err erro
 	if err != nil {
 		return r, err
 	}
-	return r, withClaim(device.Path, func(*os.File) error {
+	return r, withExclusiveOpen(device.Path, func(*os.File) error {
 		w := writer{
-			disk: device.Path, system: s, oem: o.OEM, config: o.Config, extra: o.Extra, firmware: o.Firmware,
-			leave: o.Leave, kept: o.Kept,
+			disk: device.Path, source: s, oem: o.OEM, config: o.Config, extraCmdline: o.ExtraCmdline, firmware: o.Firmware,
+			oemFiles: o.OEMFiles, preservedDir: o.PreservedDir,
 		}
 		return w.write(ctx, r, o.Step, o.Progress)
 	})
 }
 
-// Cmdline joins what several have to append to a kernel's command line. What two of them say is in it once.
-func Cmdline(parts ...string) string {
+// JoinCmdline joins what several have to append to a kernel's command line. What two of them say is in it once.
+func JoinCmdline(parts ...string) string {
 	all := ""
 	for _, part := range parts {
 		if part = strings.TrimSpace(part); !strings.Contains(" "+all+" ", " "+part+" ") {

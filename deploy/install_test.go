@@ -14,30 +14,30 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-func yes(Plan) (bool, error) { return true, nil }
+func alwaysConfirm(Plan) (bool, error) { return true, nil }
 
 // blockDevice returns a device on a sparse file.
 func blockDevice(t *testing.T, backing string, size int64) string {
 	t.Helper()
 	if size > 0 {
-		require.NoError(t, sparseFile(backing, size))
+		require.NoError(t, createSparseFile(backing, size))
 	}
-	device := strings.TrimSpace(tool(t, "losetup", "-f", "--show", backing))
-	t.Cleanup(func() { tool(t, "losetup", "-d", device) })
+	device := strings.TrimSpace(runTool(t, "losetup", "-f", "--show", backing))
+	t.Cleanup(func() { runTool(t, "losetup", "-d", device) })
 	return device
 }
 
 func TestACutInstallationBootsNothingAndCanBeRepeated(t *testing.T) {
 	img, dir := newFakeImage(t), t.TempDir()
 	backing := filepath.Join(dir, "disk")
-	device := blockDevice(t, backing, smallestDisk(upgrade.SlotSize(img.Bytes()), Sizes{})+100*mib)
-	o := InstallOptions{Device: device, Firmware: FirmwareBoth, Confirm: yes}
+	device := blockDevice(t, backing, minDiskSize(upgrade.SlotSize(img.Bytes()), Sizes{})+100*mib)
+	o := InstallOptions{Device: device, Firmware: FirmwareBoth, Confirm: alwaysConfirm}
 	_, err := install(t.Context(), o, img)
 	require.NoError(t, err)
 
 	// The second one goes over the first: nothing of the old system may start while the new one is not whole. The file
 	// behind the loop device has what was synced, not what is in the device's cache.
-	size, cuts, complete := smallestDisk(upgrade.SlotSize(img.Bytes()), Sizes{})+100*mib, 0, false
+	size, cuts, complete := minDiskSize(upgrade.SlotSize(img.Bytes()), Sizes{})+100*mib, 0, false
 	copies := map[string]string{}
 	o.Step = func(name string) {
 		cuts++
@@ -52,88 +52,88 @@ func TestACutInstallationBootsNothingAndCanBeRepeated(t *testing.T) {
 		require.NoError(t, f.Close())
 		require.Equal(t, complete, string(first[512:520]) == "EFI PART", name)
 		require.Equal(t, complete, string(last[:8]) == "EFI PART", name)
-		require.Equal(t, name != "boot sector", unfinished(first), name)
+		require.Equal(t, name != "boot sector", isUnfinished(first), name)
 		// Without this entry neither UEFI nor GRUB nor the kernel reads the tables.
 		require.Equal(t, name == "boot sector", first[446+4] == 0xee, name)
 		copies[name] = filepath.Join(dir, strings.ReplaceAll(name, " ", "-"))
-		tool(t, "cp", "--sparse=always", backing, copies[name])
+		runTool(t, "cp", "--sparse=always", backing, copies[name])
 	}
 	_, err = install(t.Context(), o, img)
 	require.NoError(t, err)
 	require.Equal(t, 12, cuts)
-	parts, err := layOut(size, upgrade.SlotSize(img.Bytes()), Sizes{})
+	parts, err := planLayout(size, upgrade.SlotSize(img.Bytes()), Sizes{})
 	require.NoError(t, err)
 	for name, path := range copies {
-		holds, installed := contents(path, size)
+		holds, installed := probeContents(path, size)
 		require.Equal(t, name == "boot sector", installed, name)
 		require.Equal(t, name == "boot sector", len(holds) > 0, "the disk rule takes a disk that was cut off: %s", name)
 		require.Equal(t, name == "boot sector",
-			strings.Contains(tool(t, "grub-fstest", "-r", "loop0,gpt5", path, "ls", "/"), "grub2"),
+			strings.Contains(runTool(t, "grub-fstest", "-r", "loop0,gpt5", path, "ls", "/"), "grub2"),
 			"the menu of a medium starts the disk or installs: %s", name)
 		if name == "table" { // some firmware starts it all the same: then it has somebody's data
 			started := filepath.Join(dir, "started")
-			tool(t, "cp", "--sparse=always", path, started)
+			runTool(t, "cp", "--sparse=always", path, started)
 			device, at := blockDevice(t, started, 0), t.TempDir()
 			offset := fmt.Sprintf("loop,offset=%d,sizelimit=%d", parts[partPersistent].Start, parts[partPersistent].Size)
-			tool(t, "mount", "-o", offset, device, at)
-			tool(t, "umount", at)
-			_, installed = contents(device, size)
+			runTool(t, "mount", "-o", offset, device, at)
+			runTool(t, "umount", at)
+			_, installed = probeContents(device, size)
 			require.True(t, installed)
 
 			encrypted := filepath.Join(dir, "encrypted")
-			tool(t, "cp", "--sparse=always", path, encrypted)
-			require.NoError(t, change(encrypted, func(f *os.File) error {
-				return put(f, []byte("LUKS\xba\xbe"), parts[partPersistent].Start)
+			runTool(t, "cp", "--sparse=always", path, encrypted)
+			require.NoError(t, updateFile(encrypted, func(f *os.File) error {
+				return writeSync(f, []byte("LUKS\xba\xbe"), parts[partPersistent].Start)
 			}))
-			_, installed = contents(encrypted, size)
+			_, installed = probeContents(encrypted, size)
 			require.True(t, installed)
 		}
 		if name == "table" || name == "boot sector" {
-			tool(t, "e2fsck", "-fn", carve(t, path, parts[partState]))
-			tool(t, "e2fsck", "-fn", carve(t, path, parts[partPersistent]))
-			require.Contains(t, tool(t, "mdir", "-i", carve(t, path, parts[partEFI]), "::/EFI/BOOT"), "BOOTX64  EFI")
-			requireWholeSlots(t, carve(t, path, parts[partState]), upgrade.Active, upgrade.Passive)
-			requireWholeSlots(t, carve(t, path, parts[partRecovery]), upgrade.Recovery)
+			runTool(t, "e2fsck", "-fn", extractPartition(t, path, parts[partState]))
+			runTool(t, "e2fsck", "-fn", extractPartition(t, path, parts[partPersistent]))
+			require.Contains(t, runTool(t, "mdir", "-i", extractPartition(t, path, parts[partEFI]), "::/EFI/BOOT"), "BOOTX64  EFI")
+			requireWholeSlots(t, extractPartition(t, path, parts[partState]), upgrade.Active, upgrade.Passive)
+			requireWholeSlots(t, extractPartition(t, path, parts[partRecovery]), upgrade.Recovery)
 		}
 		_, err = install(t.Context(),
-			InstallOptions{Device: blockDevice(t, path, 0), Firmware: FirmwareBoth, Confirm: yes}, img)
+			InstallOptions{Device: blockDevice(t, path, 0), Firmware: FirmwareBoth, Confirm: alwaysConfirm}, img)
 		require.NoError(t, err, "again after a cut at %s", name)
-		require.Contains(t, tool(t, "sgdisk", "-v", path), "No problems found")
-		requireWholeSlots(t, carve(t, path, parts[partState]), upgrade.Active, upgrade.Passive)
+		require.Contains(t, runTool(t, "sgdisk", "-v", path), "No problems found")
+		requireWholeSlots(t, extractPartition(t, path, parts[partState]), upgrade.Active, upgrade.Passive)
 	}
 }
 
-// cutting tells when something was written that a power cut does not take away.
-type cutting struct {
+// syncHookFile tells when something was written that a power cut does not take away.
+type syncHookFile struct {
 	*os.File
-	synced func()
+	onSync func()
 }
 
-func (c cutting) Sync() error {
+func (c syncHookFile) Sync() error {
 	err := c.File.Sync()
-	c.synced()
+	c.onSync()
 	return err
 }
 
 // The old system, a finished Muster that has run, is either whole or given up: then the installer goes on by itself.
 func TestADiskThatIsBeingClearedIsGivenUpAtOnce(t *testing.T) {
-	path, size := filepath.Join(t.TempDir(), "disk"), smallestDisk(0, Sizes{})
-	require.NoError(t, sparseFile(path, size))
-	w := writer{disk: path, size: size, parts: fixed(0, Sizes{})}
+	path, size := filepath.Join(t.TempDir(), "disk"), minDiskSize(0, Sizes{})
+	require.NoError(t, createSparseFile(path, size))
+	w := writer{disk: path, size: size, parts: minLayout(0, Sizes{})}
 	first := make([]byte, sectorSize)
-	require.NoError(t, w.table(upgrade.Loaders{}, first))
+	require.NoError(t, w.writeTable(upgrade.Loaders{}, first))
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	require.NoError(t, err)
 	defer f.Close()
-	require.NoError(t, put(f, first, 0))
-	require.NoError(t, put(f, []byte{1}, w.parts[partPersistent].Start+1024+52)) // it was mounted
-	_, installed := contents(path, size)
+	require.NoError(t, writeSync(f, first, 0))
+	require.NoError(t, writeSync(f, []byte{1}, w.parts[partPersistent].Start+1024+52)) // it was mounted
+	_, installed := probeContents(path, size)
 	require.True(t, installed)
 
 	cuts := 0
-	require.NoError(t, forget(cutting{f, func() {
+	require.NoError(t, wipeSignatures(syncHookFile{f, func() {
 		cuts++
-		holds, installed := contents(path, size)
+		holds, installed := probeContents(path, size)
 		require.False(t, installed, "cut %d", cuts)
 		require.Empty(t, holds, "cut %d", cuts)
 	}}, size))
@@ -144,8 +144,8 @@ func TestADiskThatIsBeingClearedIsGivenUpAtOnce(t *testing.T) {
 func requireWholeSlots(t *testing.T, filesystem string, slots ...string) {
 	t.Helper()
 	at := t.TempDir()
-	tool(t, "mount", "-o", "loop,ro", filesystem, at)
-	defer tool(t, "umount", at)
+	runTool(t, "mount", "-o", "loop,ro", filesystem, at)
+	defer runTool(t, "umount", at)
 	for _, slot := range slots {
 		require.NoError(t, upgrade.VerifySlot(t.Context(), filepath.Join(at, upgrade.SlotFile(slot))), slot)
 	}
@@ -154,24 +154,24 @@ func requireWholeSlots(t *testing.T, filesystem string, slots ...string) {
 func TestADiskInUseIsRefusedAndNotTouched(t *testing.T) {
 	img, dir := newFakeImage(t), t.TempDir()
 	backing := filepath.Join(dir, "disk")
-	device := blockDevice(t, backing, smallestDisk(upgrade.SlotSize(img.Bytes()), Sizes{}))
-	tool(t, "mkfs.ext4", "-q", "-F", device)
-	o := InstallOptions{Device: device, Firmware: FirmwareBoth, Confirm: yes}
+	device := blockDevice(t, backing, minDiskSize(upgrade.SlotSize(img.Bytes()), Sizes{}))
+	runTool(t, "mkfs.ext4", "-q", "-F", device)
+	o := InstallOptions{Device: device, Firmware: FirmwareBoth, Confirm: alwaysConfirm}
 	refused := func(text string) {
 		t.Helper()
 		_, err := install(t.Context(), o, img)
 		require.ErrorIs(t, err, ErrInUse)
 		require.ErrorContains(t, err, text)
-		tool(t, "e2fsck", "-n", device)
+		runTool(t, "e2fsck", "-n", device)
 	}
 	mounted := t.TempDir()
 	require.NoError(t, unix.Mount(device, mounted, "ext4", unix.MS_RDONLY, ""))
 	refused("is mounted on " + mounted)
 	require.NoError(t, unix.Unmount(mounted, 0))
 
-	upper := strings.TrimSpace(tool(t, "losetup", "-f", "--show", "-o", "1048576", device))
+	upper := strings.TrimSpace(runTool(t, "losetup", "-f", "--show", "-o", "1048576", device))
 	refused("is behind " + filepath.Base(upper))
-	tool(t, "losetup", "-d", upper)
+	runTool(t, "losetup", "-d", upper)
 
 	// What the tables of the system do not show, the kernel still knows.
 	var claim *os.File
@@ -189,17 +189,17 @@ func TestWhatIsNoDiskOrNotConfirmedIsNotTouched(t *testing.T) {
 	regular := filepath.Join(dir, "file")
 	require.NoError(t, os.WriteFile(regular, []byte("mine"), 0o644))
 	for _, path := range []string{regular, "/dev/null", filepath.Join(dir, "none"), dir} {
-		_, err := install(t.Context(), InstallOptions{Device: path, Firmware: FirmwareBoth, Confirm: yes}, img)
+		_, err := install(t.Context(), InstallOptions{Device: path, Firmware: FirmwareBoth, Confirm: alwaysConfirm}, img)
 		require.ErrorIs(t, err, ErrNotADisk, path)
 	}
 	small := blockDevice(t, filepath.Join(dir, "small"), 100*mib)
-	_, err := install(t.Context(), InstallOptions{Device: small, Firmware: FirmwareBoth, Confirm: yes}, img)
+	_, err := install(t.Context(), InstallOptions{Device: small, Firmware: FirmwareBoth, Confirm: alwaysConfirm}, img)
 	require.ErrorIs(t, err, ErrTooSmall)
 	require.ErrorContains(t, err, "100 MiB")
 
 	backing := filepath.Join(dir, "disk")
-	device := blockDevice(t, backing, smallestDisk(upgrade.SlotSize(img.Bytes()), Sizes{}))
-	tool(t, "sgdisk", "-n1:2048:+1M", "-c1:precious", device)
+	device := blockDevice(t, backing, minDiskSize(upgrade.SlotSize(img.Bytes()), Sizes{}))
+	runTool(t, "sgdisk", "-n1:2048:+1M", "-c1:precious", device)
 	var shown Plan
 	_, err = install(t.Context(), InstallOptions{
 		Device:   device,
@@ -210,8 +210,8 @@ func TestWhatIsNoDiskOrNotConfirmedIsNotTouched(t *testing.T) {
 		},
 	}, img)
 	require.ErrorIs(t, err, ErrDeclined)
-	require.Equal(t, []string{`partition "precious", 1 MiB`}, shown.Device.Holds)
+	require.Equal(t, []string{`partition "precious", 1 MiB`}, shown.Device.Contents)
 	require.Equal(t, fakeID, shown.Identity)
 	require.Len(t, shown.Partitions, 6)
-	require.Contains(t, tool(t, "sgdisk", "-p", device), "precious")
+	require.Contains(t, runTool(t, "sgdisk", "-p", device), "precious")
 }

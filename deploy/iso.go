@@ -23,8 +23,8 @@ import (
 var (
 	// ErrNoXorriso says that the program is missing that writes the medium.
 	ErrNoXorriso = errors.New("xorriso is not installed")
-	// ErrNoMediumLoader says that an image was built before Muster made media: it starts from disks alone.
-	ErrNoMediumLoader = errors.New("the GRUB in the image starts from no CD and no stick")
+	// ErrNoISOLoader says that an image was built before Muster made media: it starts from disks alone.
+	ErrNoISOLoader = errors.New("the GRUB in the image starts from no CD and no stick")
 )
 
 // ISO makes a medium to install from: the image of a CD, which also starts from a stick that it was written to, by BIOS
@@ -43,10 +43,10 @@ func ISO(ctx context.Context, o DiskOptions) (Result, error) {
 func makeISO(ctx context.Context, o DiskOptions, img upgrade.Image, step func(string)) (r Result, err error) {
 	err = img.Pull(ctx)
 	if err == nil {
-		err = aside(o.Out, 2*upgrade.SlotSize(img.Bytes())+2*mediumESP, func(file string) error {
-			m := medium{&writer{disk: file, system: unpacked(img), config: o.Config, extra: o.Extra}}
-			m.tell(step, o.Progress)
-			if err := m.write(ctx); err != nil {
+		err = writeAtomically(o.Out, 2*upgrade.SlotSize(img.Bytes())+2*isoESPSize, func(file string) error {
+			w := isoWriter{&writer{disk: file, source: sourceFromImage(img), config: o.Config, extraCmdline: o.ExtraCmdline}}
+			w.setCallbacks(step, o.Progress)
+			if err := w.write(ctx); err != nil {
 				return err
 			}
 			info, err := os.Stat(file)
@@ -62,34 +62,34 @@ func makeISO(ctx context.Context, o DiskOptions, img upgrade.Image, step func(st
 	return r, err
 }
 
-// medium makes a medium beside what it is made of: its files in tree, and what starts it.
-type medium struct{ *writer }
+// isoWriter makes a medium beside what it is made of: its files in tree, and what starts it.
+type isoWriter struct{ *writer }
 
-func (m medium) in(name string) string { return filepath.Join(filepath.Dir(m.disk), name) }
+func (w isoWriter) path(name string) string { return filepath.Join(filepath.Dir(w.disk), name) }
 
-func (m medium) write(ctx context.Context) error {
-	slot := m.in("tree/" + upgrade.SlotFile(upgrade.Live))
-	for _, dir := range []string{filepath.Dir(slot), m.in("tree/oem")} {
+func (w isoWriter) write(ctx context.Context) error {
+	slot := w.path("tree/" + upgrade.SlotFile(upgrade.Live))
+	for _, dir := range []string{filepath.Dir(slot), w.path("tree/oem")} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
 	}
-	if err := m.fillOEM(m.in("tree/oem")); err != nil {
+	if err := w.fillOEM(w.path("tree/oem")); err != nil {
 		return err
 	}
-	if err := m.system.write(ctx, m.writer, slot); err != nil {
+	if err := w.source.write(ctx, w.writer, slot); err != nil {
 		return err
 	}
-	if err := upgrade.WithSlot(slot, false, m.loaders); err != nil {
+	if err := upgrade.WithSlot(slot, false, w.installLoaders); err != nil {
 		return err
 	}
-	m.progress(image.Progress{Step: "medium"})
+	w.progress(image.Progress{Step: "medium"})
 	// The recipe of grub-mkrescue. -R keeps owners and modes. A BIOS starts cd.img from a CD, and from a stick
 	// hybrid.img, which loads cd.img. UEFI starts the file system esp: as El Torito has it from a CD, and from a stick
 	// as a partition, for some firmware looks for nothing else there.
-	var stick, cd []string
-	if contract.HasBIOS(m.system.identity.Platform) {
-		stick = []string{"--grub2-mbr", m.in("hybrid.img"), "--mbr-force-bootable"}
+	var usb, cd []string
+	if contract.HasBIOS(w.source.identity.Platform) {
+		usb = []string{"--grub2-mbr", w.path("hybrid.img"), "--mbr-force-bootable"}
 		cd = []string{
 			"-b", "grub2/cd.img", "-no-emul-boot", "-boot-load-size", "4", "-boot-info-table", "--grub2-boot-info",
 			"-eltorito-alt-boot",
@@ -97,57 +97,57 @@ func (m medium) write(ctx context.Context) error {
 	}
 	err := process.Run(ctx, "xorriso", slices.Concat(
 		[]string{"-as", "mkisofs", "-quiet", "-R", "-iso-level", "3", "-V", upgrade.LabelLive, "-partition_offset", "16"},
-		stick, []string{"-append_partition", "2", "0xef", m.in("esp"), "-appended_part_as_gpt", "-c", "grub2/boot.cat"},
-		cd, []string{"-e", "--interval:appended_partition_2:all::", "-no-emul-boot", "-o", m.disk, m.in("tree")},
+		usb, []string{"-append_partition", "2", "0xef", w.path("esp"), "-appended_part_as_gpt", "-c", "grub2/boot.cat"},
+		cd, []string{"-e", "--interval:appended_partition_2:all::", "-no-emul-boot", "-o", w.disk, w.path("tree")},
 	)...)
 	if err == nil {
-		err = os.Chmod(m.disk, 0o600)
+		err = os.Chmod(w.disk, 0o600)
 	}
 	if err == nil {
-		err = durable.Sync(m.disk)
+		err = durable.Sync(w.disk)
 	}
 	if err != nil {
 		return fmt.Errorf("write the medium: %w", err)
 	}
-	m.step("medium")
+	w.step("medium")
 	return nil
 }
 
-// loaders takes GRUB out of the image and puts it, with its menu, to where the medium is started from.
-func (m medium) loaders(tree string) error {
-	l, err := upgrade.ReadLoaders(tree, m.system.identity.Platform)
+// installLoaders takes GRUB out of the image and puts it, with its menu, to where the medium is started from.
+func (w isoWriter) installLoaders(tree string) error {
+	l, err := upgrade.ReadLoaders(tree, w.source.identity.Platform)
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrNoMediumLoader, err)
+		return fmt.Errorf("%w: %w", ErrNoISOLoader, err)
 	}
 	l.EFI["/"+grub.ConfigFile] = grub.MediumConfig()
-	menu := m.in("tree/" + grub.ConfigFile)
+	menu := w.path("tree/" + grub.ConfigFile)
 	if err := os.Mkdir(filepath.Dir(menu), 0o755); err != nil {
 		return err
 	}
-	err = errors.Join(os.WriteFile(menu, grub.MediumConfig(), 0o644), makeMediumESP(m.in("esp"), l.EFI))
+	err = errors.Join(os.WriteFile(menu, grub.MediumConfig(), 0o644), makeISOESP(w.path("esp"), l.EFI))
 	if err != nil || l.Core == nil { // for machines without a BIOS
 		return err
 	}
 	cd, cdErr := upgrade.ReadLoader(tree, "cdboot.img")
-	stick, stickErr := upgrade.ReadLoader(tree, "boot_hybrid.img")
+	usb, stickErr := upgrade.ReadLoader(tree, "boot_hybrid.img")
 	if err := errors.Join(cdErr, stickErr); err != nil {
-		return fmt.Errorf("%w: %w", ErrNoMediumLoader, err)
+		return fmt.Errorf("%w: %w", ErrNoISOLoader, err)
 	}
 	return errors.Join(
-		os.WriteFile(m.in("tree/grub2/cd.img"), slices.Concat(cd, l.Core), 0o644),
-		os.WriteFile(m.in("hybrid.img"), stick, 0o644),
+		os.WriteFile(w.path("tree/grub2/cd.img"), slices.Concat(cd, l.Core), 0o644),
+		os.WriteFile(w.path("hybrid.img"), usb, 0o644),
 	)
 }
 
-// mediumESP in bytes: El Torito counts half KiB in 16 bits, so it must be less than 32 MiB, and no FAT32 is.
-const mediumESP = 16 * mib
+// isoESPSize in bytes: El Torito counts half KiB in 16 bits, so it must be less than 32 MiB, and no FAT32 is.
+const isoESPSize = 16 * mib
 
-func makeMediumESP(path string, files grub.Files) error {
-	if err := sparseFile(path, mediumESP); err != nil {
+func makeISOESP(path string, files grub.Files) error {
+	if err := createSparseFile(path, isoESPSize); err != nil {
 		return err
 	}
-	return change(path, func(f *os.File) error {
-		fs, err := fat16.Create(file.New(f, false), mediumESP, 0, sectorSize, "MUSTER_EFI", true)
+	return updateFile(path, func(f *os.File) error {
+		fs, err := fat16.Create(file.New(f, false), isoESPSize, 0, sectorSize, "MUSTER_EFI", true)
 		if err != nil {
 			return err
 		}

@@ -17,22 +17,22 @@ func TestAMediumStartsEveryMachineAndHoldsWhatItGets(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "installer.iso")
 	require.NoError(t, os.WriteFile(out, []byte("the one before"), 0o644))
-	r, err := makeISO(t.Context(), DiskOptions{Out: out, Config: []byte("#cloud-config\n"), Extra: "quiet"},
+	r, err := makeISO(t.Context(), DiskOptions{Out: out, Config: []byte("#cloud-config\n"), ExtraCmdline: "quiet"},
 		newFakeImage(t), nil)
 	require.NoError(t, err)
-	nothingLeft(t, dir)
+	requireNoLeaks(t, dir)
 	info, err := os.Stat(out)
 	require.NoError(t, err)
 	require.Equal(t, r.Size, info.Size())
 	require.Equal(t, os.FileMode(0o600), info.Mode(), "it is secret")
 	require.Equal(t, fakeID, r.Identity)
 
-	files := tool(t, "xorriso", "-indev", out, "-find", "/", "-exec", "lsdl")
+	files := runTool(t, "xorriso", "-indev", out, "-find", "/", "-exec", "lsdl")
 	require.Regexp(t, `(?m)^-rw------- .* '/oem/90_custom.yaml'$`, files)
 	on := func(name string) string {
 		t.Helper()
 		copied := filepath.Join(t.TempDir(), "copied")
-		tool(t, "xorriso", "-osirrox", "on", "-indev", out, "-extract", name, copied)
+		runTool(t, "xorriso", "-osirrox", "on", "-indev", out, "-extract", name, copied)
 		return copied
 	}
 	read := func(name string) string {
@@ -47,20 +47,20 @@ func TestAMediumStartsEveryMachineAndHoldsWhatItGets(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "quiet", env.ExtraCmdline)
 	slot := on("/cOS/live.img")
-	tool(t, "e2fsck", "-fn", slot)
-	require.Equal(t, "a kernel", tool(t, "grub-fstest", slot, "cat", "/boot/vmlinuz"))
+	runTool(t, "e2fsck", "-fn", slot)
+	require.Equal(t, "a kernel", runTool(t, "grub-fstest", slot, "cat", "/boot/vmlinuz"))
 
-	starts := tool(t, "xorriso", "-indev", out, "-report_el_torito", "plain", "-report_system_area", "plain")
+	starts := runTool(t, "xorriso", "-indev", out, "-report_el_torito", "plain", "-report_system_area", "plain")
 	require.Regexp(t, `El Torito boot img : +1 +BIOS +y`, starts)
 	require.Regexp(t, `El Torito boot img : +2 +UEFI +y`, starts)
 	require.Regexp(t, `System area summary: .*grub2-mbr.* GPT`, starts)
-	esp := regexp.MustCompile(`First sector: (\d+)`).FindStringSubmatch(tool(t, "sgdisk", "-i", "2", out))
+	esp := regexp.MustCompile(`First sector: (\d+)`).FindStringSubmatch(runTool(t, "sgdisk", "-i", "2", out))
 	require.NotNil(t, esp)
 	sector, err := strconv.Atoi(esp[1])
 	require.NoError(t, err)
 	at := out + "@@" + strconv.Itoa(sector*sectorSize)
-	require.Equal(t, "MZ", tool(t, "mtype", "-i", at, "::/EFI/BOOT/BOOTX64.EFI")[:2])
-	require.Equal(t, string(grub.MediumConfig()), tool(t, "mtype", "-i", at, "::/grub2/grub.cfg"))
+	require.Equal(t, "MZ", runTool(t, "mtype", "-i", at, "::/EFI/BOOT/BOOTX64.EFI")[:2])
+	require.Equal(t, string(grub.MediumConfig()), runTool(t, "mtype", "-i", at, "::/grub2/grub.cfg"))
 }
 
 func TestAMediumThatIsNotCompleteIsNotThere(t *testing.T) {
@@ -76,7 +76,7 @@ func TestAMediumThatIsNotCompleteIsNotThere(t *testing.T) {
 			}
 		})
 		interrupt()
-		nothingLeft(t, dir)
+		requireNoLeaks(t, dir)
 		if at == "medium" {
 			require.NoError(t, err, "it is complete")
 			continue
@@ -90,10 +90,10 @@ func TestAMediumThatIsNotCompleteIsNotThere(t *testing.T) {
 	old := newFakeImage(t)
 	delete(old.files, "usr/lib/muster/grub/cdboot.img")
 	_, err := makeISO(t.Context(), DiskOptions{Out: filepath.Join(dir, "old.iso")}, old, nil)
-	require.ErrorIs(t, err, ErrNoMediumLoader)
+	require.ErrorIs(t, err, ErrNoISOLoader)
 	require.ErrorContains(t, err, "cdboot.img")
 	_, err = makeISO(t.Context(), DiskOptions{Out: dir}, old, nil)
 	require.ErrorIs(t, err, ErrNotAFile)
-	nothingLeft(t, dir)
+	requireNoLeaks(t, dir)
 	require.NoFileExists(t, filepath.Join(dir, "old.iso"))
 }

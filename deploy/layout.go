@@ -15,8 +15,8 @@ const (
 	sectorSize = 512
 	// gptReserve is what the second copy of the partition table takes at the end, in whole MiB.
 	gptReserve = mib
-	// leastPersistent is what a machine needs until the file system is grown on its first boot.
-	leastPersistent = 256 * mib
+	// minPersistentSize is what a machine needs until the file system is grown on its first boot.
+	minPersistentSize = 256 * mib
 )
 
 // ErrTooSmall says that a disk does not hold what is wanted of it; the text has the numbers.
@@ -28,8 +28,8 @@ type Partition struct {
 	Start, Size int64 // bytes
 
 	kind gpt.Type
-	// slots: it holds a few files that fill it, and nothing is kept from them.
-	slots bool
+	// holdsSlots: it holds a few files that fill it, and nothing is kept from them.
+	holdsSlots bool
 }
 
 // The partitions, by their place in a layout.
@@ -48,52 +48,52 @@ type Sizes struct {
 	efi                              int64 // see forSectors
 }
 
-// leastEFI holds the smallest FAT32 on sectors of 512 bytes: that has 65525 clusters of a sector each.
-const leastEFI = 64 * mib
+// minEFISize holds the smallest FAT32 on sectors of 512 bytes: that has 65525 clusters of a sector each.
+const minEFISize = 64 * mib
 
 // forSectors returns what a disk with sectors of so many bytes needs: its FAT32 has as many clusters, of larger sectors.
 func (s Sizes) forSectors(bytes int64) Sizes {
-	s.efi = leastEFI / sectorSize * bytes
+	s.efi = minEFISize / sectorSize * bytes
 	return s
 }
 
-// smallestDisk returns the size of the smallest disk for slot files of that size.
-func smallestDisk(slot int64, wanted Sizes) int64 {
-	parts := fixed(slot, wanted)
+// minDiskSize returns the size of the smallest disk for slot files of that size.
+func minDiskSize(slot int64, want Sizes) int64 {
+	parts := minLayout(slot, want)
 	last := parts[len(parts)-1]
 	return last.Start + last.Size + gptReserve
 }
 
-// layOut returns the partitions of a disk of size bytes for slot files of that size, or ErrTooSmall.
-func layOut(size, slot int64, wanted Sizes) ([]Partition, error) {
-	if least := smallestDisk(slot, wanted); size < least {
+// planLayout returns the partitions of a disk of size bytes for slot files of that size, or ErrTooSmall.
+func planLayout(size, slot int64, want Sizes) ([]Partition, error) {
+	if minSize := minDiskSize(slot, want); size < minSize {
 		return nil, fmt.Errorf("%w: %d MiB, and three copies of this image (%d MiB each) with their partitions need %d MiB",
-			ErrTooSmall, size/mib, slot/mib, least/mib)
+			ErrTooSmall, size/mib, slot/mib, minSize/mib)
 	}
-	parts := fixed(slot, wanted)
+	parts := minLayout(slot, want)
 	last := &parts[partPersistent]
 	last.Size = (size-gptReserve)/mib*mib - last.Start
 	return parts, nil
 }
 
-// fixed returns the layout with the smallest persistent partition.
-func fixed(slot int64, wanted Sizes) []Partition {
+// minLayout returns the layout with the smallest persistent partition.
+func minLayout(slot int64, want Sizes) []Partition {
 	parts := []Partition{
 		{Name: "bios", Size: mib, kind: gpt.BIOSBoot},
-		{Name: "efi", Label: upgrade.LabelGRUB, Size: leastEFI, kind: gpt.EFISystemPartition},
+		{Name: "efi", Label: upgrade.LabelGRUB, Size: minEFISize, kind: gpt.EFISystemPartition},
 		{Name: "oem", Label: upgrade.LabelOEM, Size: 64 * mib, kind: gpt.LinuxFilesystem},
 		{
 			Name: "recovery", Label: upgrade.LabelRecovery, Size: 2*slot + 200*mib, kind: gpt.LinuxFilesystem,
-			slots: true,
+			holdsSlots: true,
 		},
-		{Name: "state", Label: upgrade.LabelState, Size: 3*slot + 200*mib, kind: gpt.LinuxFilesystem, slots: true},
-		{Name: "persistent", Label: upgrade.LabelPersistent, Size: leastPersistent, kind: gpt.LinuxFilesystem},
+		{Name: "state", Label: upgrade.LabelState, Size: 3*slot + 200*mib, kind: gpt.LinuxFilesystem, holdsSlots: true},
+		{Name: "persistent", Label: upgrade.LabelPersistent, Size: minPersistentSize, kind: gpt.LinuxFilesystem},
 	}
-	for i, least := range map[int]int64{
-		partEFI: wanted.efi, partOEM: wanted.OEM, partRecovery: wanted.Recovery, partState: wanted.State,
-		partPersistent: wanted.Persistent,
+	for i, minSize := range map[int]int64{
+		partEFI: want.efi, partOEM: want.OEM, partRecovery: want.Recovery, partState: want.State,
+		partPersistent: want.Persistent,
 	} {
-		parts[i].Size = max(parts[i].Size, least)
+		parts[i].Size = max(parts[i].Size, minSize)
 	}
 	next := int64(mib)
 	for i := range parts {
@@ -103,8 +103,8 @@ func fixed(slot int64, wanted Sizes) []Partition {
 	return parts
 }
 
-// table returns the partition table for a disk with sectors of so many bytes.
-func table(parts []Partition, sector int64) *gpt.Table {
+// partitionTable returns the partition table for a disk with sectors of so many bytes.
+func partitionTable(parts []Partition, sector int64) *gpt.Table {
 	t := &gpt.Table{LogicalSectorSize: int(sector), PhysicalSectorSize: int(sector), ProtectiveMBR: true}
 	for i, p := range parts {
 		t.Partitions = append(t.Partitions, &gpt.Partition{

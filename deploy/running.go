@@ -9,111 +9,111 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Running is the disk that a running system gives up for Muster.
-type Running struct {
+// RunningDisk is the disk that a running system gives up for Muster.
+type RunningDisk struct {
 	Device
-	// Loses is what goes with the disk, in words.
-	Loses []string
-	// Permission names the disk to an installer that starts later, perhaps with other names for it (Wish).
-	Permission Wish
+	// DataLoss is what goes with the disk, in words.
+	DataLoss []string
+	// Selector names the disk to an installer that starts later, perhaps with other names for it (Wish).
+	Selector DiskSelector
 }
 
 // ChooseRunning picks the disk of this machine that a live system is to install over: the one that this system runs
 // from, or the one that the configuration names. Slot is the size of the slot file in bytes. The error says in sentences
 // what is wrong and what to do.
-func ChooseRunning(slot int64, w Wish) (Running, error) {
-	found, err := disks()
+func ChooseRunning(slot int64, s DiskSelector) (RunningDisk, error) {
+	found, err := listDisks()
 	if err != nil {
-		return Running{}, err
+		return RunningDisk{}, err
 	}
 	var roots []string
 	for _, d := range found {
 		users, err := usersOf(strings.TrimPrefix(d.Path, "/dev/"))
 		if err != nil {
-			return Running{}, err
+			return RunningDisk{}, err
 		}
-		if slices.ContainsFunc(users, func(u user) bool { return u.end == "umount /" }) {
+		if slices.ContainsFunc(users, func(u diskUser) bool { return u.releaseCmd == "umount /" }) {
 			roots = append(roots, d.Path)
 		}
 	}
-	d, err := w.chooseRunning(found, roots, smallestDisk(slot, w.Sizes))
+	d, err := s.chooseRunning(found, roots, minDiskSize(slot, s.Sizes))
 	if err != nil {
-		return Running{Device: d.Device}, err
+		return RunningDisk{Device: d.Device}, err
 	}
-	r := Running{Device: d.Device, Loses: d.Holds, Permission: d.permission(len(found) > 1)}
+	r := RunningDisk{Device: d.Device, DataLoss: d.Contents, Selector: d.selector(len(found) > 1)}
 	users, err := usersOf(strings.TrimPrefix(d.Path, "/dev/"))
 	for _, u := range users {
-		if folder, mounted := strings.CutPrefix(u.end, "umount "); mounted {
-			r.Loses = append(r.Loses, folder+fileBytes(folder))
+		if dir, mounted := strings.CutPrefix(u.releaseCmd, "umount "); mounted {
+			r.DataLoss = append(r.DataLoss, dir+describeUsage(dir))
 		}
 	}
 	return r, err
 }
 
 // chooseRunning is the rule. The system runs from the disks whose paths are roots.
-func (w Wish) chooseRunning(found []disk, roots []string, least int64) (disk, error) {
+func (s DiskSelector) chooseRunning(found []disk, roots []string, minSize int64) (disk, error) {
 	if i := slices.IndexFunc(found, func(d disk) bool { return d.Installed && slices.Contains(roots, d.Path) }); i >= 0 {
 		return found[i], fmt.Errorf("%s has Muster already: `muster upgrade` gives it another image", found[i])
 	}
-	named := w.Device != "" && w.Device != "auto"
-	fit := slices.DeleteFunc(slices.Clone(found), func(d disk) bool {
+	named := s.Device != "" && s.Device != "auto"
+	candidates := slices.DeleteFunc(slices.Clone(found), func(d disk) bool {
 		if named {
-			return !d.called(w.Device)
+			return !d.matches(s.Device)
 		}
 		return !slices.Contains(roots, d.Path)
 	})
 	switch {
-	case len(fit) == 0 && named:
-		return disk{}, fmt.Errorf("no disk of this machine is called %s, which install.device names; there are %s", w.Device,
-			list(found))
-	case len(fit) == 0:
+	case len(candidates) == 0 && named:
+		return disk{}, fmt.Errorf("no disk of this machine is called %s, which install.device names; there are %s", s.Device,
+			formatDisks(found))
+	case len(candidates) == 0:
 		return disk{}, fmt.Errorf("nobody knows which disk this system runs from; there are %s: name the one for Muster in the "+
-			"configuration, as install.device", list(found))
-	case len(fit) > 1:
+			"configuration, as install.device", formatDisks(found))
+	case len(candidates) > 1:
 		return disk{}, fmt.Errorf("this system runs from %s together: name the one for Muster in the configuration, as "+
-			"install.device: %s; the others keep what is on them", list(fit), fit[0].name())
+			"install.device: %s; the others keep what is on them", formatDisks(candidates), candidates[0].stableName())
 	}
-	d := fit[0]
-	if errors.Is(d.refused, ErrInUse) {
-		d.refused = nil // by the system that goes
+	d := candidates[0]
+	if errors.Is(d.unusable, ErrInUse) {
+		d.unusable = nil // by the system that goes
 	}
-	if d.refused == nil {
-		_, d.refused = d.startedBy(FirmwareBoth)
+	if d.unusable == nil {
+		_, d.unusable = d.bootFirmware(FirmwareBoth)
 	}
-	if trouble := (Wish{Wipe: []string{d.Path}}).trouble(d, least); trouble != "" {
-		return d, fmt.Errorf("%s %s", d, trouble)
+	if reason := (DiskSelector{Wipe: []string{d.Path}}).rejectReason(d, minSize); reason != "" {
+		return d, fmt.Errorf("%s %s", d, reason)
 	}
-	if len(found) > 1 && !strings.HasPrefix(d.name(), "/dev/disk/") {
+	if len(found) > 1 && !strings.HasPrefix(d.stableName(), "/dev/disk/") {
 		return d, fmt.Errorf("%s has no name in /dev/disk by which it could be told from the others after a restart: take "+
 			"the others out", d)
 	}
 	return d, nil
 }
 
-// permission has the names that stay, which differ between systems. A disk that is alone needs no choice.
-func (d disk) permission(others bool) Wish {
-	w := Wish{Device: "auto"}
-	if others {
-		w.Device = d.name()
+// selector has the names that stay, which differ between systems. A disk that is alone needs no choice.
+func (d disk) selector(hasOtherDisks bool) DiskSelector {
+	s := DiskSelector{Device: "auto"}
+	if hasOtherDisks {
+		s.Device = d.stableName()
 	}
-	for _, name := range append([]string{d.name(), d.Path}, d.Names...) {
-		stays := strings.HasPrefix(name, "/dev/disk/by-id/") || strings.HasPrefix(name, "/dev/disk/by-path/")
-		odd := strings.ContainsAny(name, " \"$\\") // nothing for a command line
-		if (stays || name == d.Path) && !odd && !slices.Contains(w.Wipe, name) && len(w.Wipe) < mostNames {
-			w.Wipe = append(w.Wipe, name)
+	for _, name := range append([]string{d.stableName(), d.Path}, d.Aliases...) {
+		stable := strings.HasPrefix(name, "/dev/disk/by-id/") || strings.HasPrefix(name, "/dev/disk/by-path/")
+		needsQuoting := strings.ContainsAny(name, " \"$\\") // nothing for a command line
+		if (stable || name == d.Path) && !needsQuoting && !slices.Contains(s.Wipe, name) && len(s.Wipe) < maxWipeNames {
+			s.Wipe = append(s.Wipe, name)
 		}
 	}
-	return w
+	return s
 }
 
-// mostNames of a disk fit on a kernel's command line beside all else.
-const mostNames = 5
+// maxWipeNames of a disk fit on a kernel's command line beside all else.
+const maxWipeNames = 5
 
-// fileBytes says how much a file system holds; nothing where that cannot be known.
-func fileBytes(folder string) string {
+// describeUsage says how much a file system holds; nothing where that cannot be known.
+func describeUsage(dir string) string {
 	var fs unix.Statfs_t
-	if err := unix.Statfs(folder, &fs); err != nil {
+	if err := unix.Statfs(dir, &fs); err != nil {
 		return ""
 	}
-	return fmt.Sprintf(", with %s of files", gib(int64(fs.Blocks-fs.Bfree)*fs.Bsize))
+	return fmt.Sprintf(", with %s of files", formatGiB(int64(fs.Blocks-fs.Bfree)*fs.Bsize))
 }

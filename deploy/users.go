@@ -12,26 +12,26 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// user is what keeps a disk from being written to.
-type user struct {
-	what string // in words
-	end  string // the command that ends it; empty: nobody knows one
+// diskUser is what keeps a disk from being written to.
+type diskUser struct {
+	description string // in words
+	releaseCmd  string // the command that ends it; empty: nobody knows one
 }
 
-// inUse returns ErrInUse when something uses the disk, with what it is and the commands that free the disk.
-func inUse(name string) error {
+// checkNotInUse returns ErrInUse when something uses the disk, with what it is and the commands that free the disk.
+func checkNotInUse(name string) error {
 	users, err := usersOf(name)
 	if err != nil {
 		return fmt.Errorf("look who uses %s: %w", name, err)
 	}
 	var all, commands []string
 	for _, u := range users {
-		if u.end == "umount /" || strings.HasPrefix(u.end, "umount /run/initramfs/") {
+		if u.releaseCmd == "umount /" || strings.HasPrefix(u.releaseCmd, "umount /run/initramfs/") {
 			return fmt.Errorf("%w: this system runs from it", ErrInUse)
 		}
-		all = append(all, u.what)
-		if u.end != "" && !slices.Contains(commands, u.end) { // a RAID may have two partitions of the disk
-			commands = append(commands, u.end)
+		all = append(all, u.description)
+		if u.releaseCmd != "" && !slices.Contains(commands, u.releaseCmd) { // a RAID may have two partitions of the disk
+			commands = append(commands, u.releaseCmd)
 		}
 	}
 	if len(all) == 0 {
@@ -43,7 +43,7 @@ func inUse(name string) error {
 
 // usersOf returns what uses a disk or a partition, and whatever is made of it: mounts, swap, device mapper, RAID, loop
 // devices. What has to end first comes first.
-func usersOf(name string) (all []user, err error) {
+func usersOf(name string) (all []diskUser, err error) {
 	dir, device := filepath.Join("/sys/class/block", name), "/dev/"+name
 	partitions, err := filepath.Glob(filepath.Join(dir, "*", "partition"))
 	if err != nil {
@@ -65,7 +65,7 @@ func usersOf(name string) (all []user, err error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(append(all, users...), partOf(name, holder.Name()))
+		all = append(append(all, users...), holderUser(name, holder.Name()))
 	}
 	mounts, err := host.Mounts()
 	if err != nil {
@@ -75,7 +75,7 @@ func usersOf(name string) (all []user, err error) {
 	for _, m := range mounts {
 		// btrfs reports a virtual device number, so only the source identifies its disk.
 		if m.Device == number || m.Source == device || m.Source == mapped {
-			all = append(all, user{name + " is mounted on " + m.Point, "umount " + m.Point})
+			all = append(all, diskUser{name + " is mounted on " + m.Point, "umount " + m.Point})
 		}
 	}
 	swaps, err := os.ReadFile("/proc/swaps")
@@ -84,7 +84,7 @@ func usersOf(name string) (all []user, err error) {
 	}
 	for line := range strings.Lines(string(swaps)) {
 		if f := strings.Fields(line); len(f) > 0 && f[0] == device {
-			all = append(all, user{name + " is swap", "swapoff " + device})
+			all = append(all, diskUser{name + " is swap", "swapoff " + device})
 		}
 	}
 	loops, err := filepath.Glob("/sys/block/loop*/loop/backing_file")
@@ -101,22 +101,22 @@ func usersOf(name string) (all []user, err error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(append(all, users...), user{name + " is behind " + loop, "losetup -d /dev/" + loop})
+		all = append(append(all, users...), diskUser{name + " is behind " + loop, "losetup -d /dev/" + loop})
 	}
 	return all, nil
 }
 
-// partOf says how a disk, or a partition, is taken out of the device that was made of it.
-func partOf(name, holder string) user {
-	u := user{what: name + " is part of " + holder}
+// holderUser says how a disk, or a partition, is taken out of the device that was made of it.
+func holderUser(name, holder string) diskUser {
+	u := diskUser{description: name + " is part of " + holder}
 	switch mapped := upgrade.SysfsAttribute("/sys/class/block/"+holder, "dm/name"); {
 	case mapped != "": // LVM, encryption, several ways to one disk
-		u.what += " (" + mapped + ")"
-		u.end = "dmsetup remove " + mapped
+		u.description += " (" + mapped + ")"
+		u.releaseCmd = "dmsetup remove " + mapped
 	case strings.HasPrefix(holder, "md"):
-		u.end = "mdadm --stop /dev/" + holder
+		u.releaseCmd = "mdadm --stop /dev/" + holder
 	case strings.HasPrefix(holder, "bcache"):
-		u.end = "echo 1 >/sys/block/" + holder + "/bcache/stop"
+		u.releaseCmd = "echo 1 >/sys/block/" + holder + "/bcache/stop"
 	}
 	return u
 }

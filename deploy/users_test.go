@@ -27,7 +27,7 @@ func TestAnErrorSaysHowToFreeADisk(t *testing.T) {
 			require.ErrorIs(t, err, ErrInUse)
 			_, commands, _ := strings.Cut(err.Error(), "this frees it: ")
 			t.Log(err)
-			tool(t, "sh", "-ec", commands)
+			runTool(t, "sh", "-ec", commands)
 			_, err = inspect(device)
 			require.NoError(t, err)
 		})

@@ -36,8 +36,8 @@ func ParseFirmware(s string) (Firmware, error) {
 	return "", fmt.Errorf("%w %q: use bios, uefi or both", ErrFirmware, s)
 }
 
-// On returns what can start machines of an image's platform, of the firmware that is wanted.
-func (f Firmware) On(platform string) (Firmware, error) {
+// ForPlatform returns what can start machines of an image's platform, of the firmware that is wanted.
+func (f Firmware) ForPlatform(platform string) (Firmware, error) {
 	switch {
 	case contract.HasBIOS(platform):
 		return f, nil
@@ -47,47 +47,47 @@ func (f Firmware) On(platform string) (Firmware, error) {
 	return FirmwareUEFI, nil
 }
 
-// startedBy returns what can start a disk, of the firmware that is wanted. A BIOS reads no sectors of 4096 bytes, and a
+// bootFirmware returns what can start a disk, of the firmware that is wanted. A BIOS reads no sectors of 4096 bytes, and a
 // disk that could start by both starts in the way that this machine did.
-func (d Device) startedBy(wanted Firmware) (Firmware, error) {
-	if d.Sector <= sectorSize {
-		return wanted, nil
+func (d Device) bootFirmware(want Firmware) (Firmware, error) {
+	if d.SectorSize <= sectorSize {
+		return want, nil
 	}
 	_, err := os.Stat("/sys/firmware/efi")
-	if wanted == FirmwareUEFI || wanted == FirmwareBoth && err == nil {
+	if want == FirmwareUEFI || want == FirmwareBoth && err == nil {
 		return FirmwareUEFI, nil
 	}
 	return "", fmt.Errorf("%w: %s has sectors of %d bytes, and no BIOS starts from such a disk: switch the machine from BIOS "+
-		"(\"legacy\", \"CSM\") to UEFI in the settings of its firmware, and start this anew", ErrNotADisk, d.Path, d.Sector)
+		"(\"legacy\", \"CSM\") to UEFI in the settings of its firmware, and start this anew", ErrNotADisk, d.Path, d.SectorSize)
 }
 
 // writer makes the disk of docs/OS.md on a file or device.
 type writer struct {
-	disk     string
-	size     int64
-	parts    []Partition
-	system   system
-	oem      string // a live system's /oem, which COS_OEM begins as a copy of; empty: none
-	kept     string // a folder that COS_PERSISTENT begins as a copy of; empty, or not there: none
-	config   []byte
-	extra    string
-	firmware Firmware
-	leave    func() map[string][]byte // more files for COS_OEM, by path; nil: none
-	step     func(string)
-	progress func(image.Progress)
+	disk         string
+	size         int64
+	parts        []Partition
+	source       slotSource
+	oem          string // a live system's /oem, which COS_OEM begins as a copy of; empty: none
+	preservedDir string // a folder that COS_PERSISTENT begins as a copy of; empty, or not there: none
+	config       []byte
+	extraCmdline string
+	firmware     Firmware
+	oemFiles     func() map[string][]byte // more files for COS_OEM, by path; nil: none
+	step         func(string)
+	progress     func(image.Progress)
 }
 
 // Files in COS_OEM.
 const (
-	configFile      = "90_custom.yaml" // the machine's cloud-config
-	environmentFile = "grubenv"
+	configFile  = "90_custom.yaml" // the machine's cloud-config
+	grubEnvFile = "grubenv"
 )
 
 // write makes the disk that r describes. step is told each step that is done and on the disk; it and progress may be nil.
 func (w *writer) write(ctx context.Context, r Result, step func(string), progress func(image.Progress)) error {
 	w.size, w.parts = r.Size, r.Partitions
-	w.tell(step, progress)
-	if err := w.forget(); err != nil {
+	w.setCallbacks(step, progress)
+	if err := w.wipeSignatures(); err != nil {
 		return err
 	}
 	w.step("forgotten")
@@ -97,14 +97,14 @@ func (w *writer) write(ctx context.Context, r Result, step func(string), progres
 		name string
 		do   func() error
 	}{
-		{"slots", func() (err error) { l, err = w.slots(ctx); return err }},
-		{"persistent", func() error { return makeFilesystem(ctx, w.disk, w.parts[partPersistent], nil, w.keeps()...) }},
+		{"slots", func() (err error) { l, err = w.writeSlots(ctx); return err }},
+		{"persistent", func() error { return makeFilesystem(ctx, w.disk, w.parts[partPersistent], nil, w.preserveOptions()...) }},
 		{"esp", func() error { return makeESP(w.disk, w.parts[partEFI], l.EFI) }},
 		// After all that takes long, for the log.
 		{"oem", func() error { return makeFilesystem(ctx, w.disk, w.parts[partOEM], w.fillOEM) }},
-		{"table", func() error { return w.table(l, first) }},
+		{"table", func() error { return w.writeTable(l, first) }},
 		{"boot sector", func() error {
-			return w.update("write the first sector", func(f *os.File) error { return put(f, first, 0) })
+			return w.update("write the first sector", func(f *os.File) error { return writeSync(f, first, 0) })
 		}},
 	}
 	for _, s := range steps {
@@ -120,8 +120,8 @@ func (w *writer) write(ctx context.Context, r Result, step func(string), progres
 	return nil
 }
 
-// tell sets who is told of steps and progress; nil: nobody.
-func (w *writer) tell(step func(string), progress func(image.Progress)) {
+// setCallbacks sets who is told of steps and progress; nil: nobody.
+func (w *writer) setCallbacks(step func(string), progress func(image.Progress)) {
 	w.step = step
 	if step == nil {
 		w.step = func(string) {}
@@ -132,17 +132,17 @@ func (w *writer) tell(step func(string), progress func(image.Progress)) {
 	}
 }
 
-// forget takes the partition tables and the boot sector away, so that nothing of what was there boots any more.
-func (w *writer) forget() error {
-	return w.update("clear the partition table", func(f *os.File) error { return forget(f, w.size) })
+// wipeSignatures takes the partition tables and the boot sector away, so that nothing of what was there boots any more.
+func (w *writer) wipeSignatures() error {
+	return w.update("clear the partition table", func(f *os.File) error { return wipeSignatures(f, w.size) })
 }
 
-// keeps are mkfs's options for what a machine keeps. A file system that was mounted would count as somebody's data.
-func (w *writer) keeps() []string {
-	if _, err := os.Stat(w.kept); err != nil {
+// preserveOptions are mkfs's options for what a machine keeps. A file system that was mounted would count as somebody's data.
+func (w *writer) preserveOptions() []string {
+	if _, err := os.Stat(w.preservedDir); err != nil {
 		return nil
 	}
-	return []string{"-d", w.kept}
+	return []string{"-d", w.preservedDir}
 }
 
 func (w *writer) fillOEM(dir string) error {
@@ -159,14 +159,14 @@ func (w *writer) fillOEM(dir string) error {
 	if err := os.Mkdir(filepath.Join(dir, "muster"), 0o700); err != nil {
 		return err
 	}
-	if w.leave != nil {
-		for name, text := range w.leave() {
+	if w.oemFiles != nil {
+		for name, text := range w.oemFiles() {
 			if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
 				return fmt.Errorf("write %s: %w", name, err)
 			}
 		}
 	}
-	return grub.CreateEnv(filepath.Join(dir, environmentFile), grub.Env{ExtraCmdline: w.extra})
+	return grub.CreateEnv(filepath.Join(dir, grubEnvFile), grub.Env{ExtraCmdline: w.extraCmdline})
 }
 
 // copyOEM copies what somebody put into /oem of a live system, each file to its own place: a medium or a stage that
@@ -189,7 +189,7 @@ func copyOEM(from, to string) error {
 			return fs.SkipDir
 		case e.IsDir():
 			return os.Mkdir(target, info.Mode().Perm())
-		case name == environmentFile || !info.Mode().IsRegular():
+		case name == grubEnvFile || !info.Mode().IsRegular():
 			return nil
 		default:
 			data, err := os.ReadFile(path)
@@ -201,18 +201,18 @@ func copyOEM(from, to string) error {
 	})
 }
 
-// slots makes active, and passive and recovery as copies of it.
-func (w *writer) slots(ctx context.Context) (l upgrade.Loaders, err error) {
+// writeSlots makes active, and passive and recovery as copies of it.
+func (w *writer) writeSlots(ctx context.Context) (l upgrade.Loaders, err error) {
 	state, recovery := w.parts[partState], w.parts[partRecovery]
 	err = makeFilesystem(ctx, w.disk, state, func(dir string) error {
 		active := filepath.Join(dir, upgrade.SlotFile(upgrade.Active))
 		if err := upgrade.WriteScript(dir); err != nil {
 			return err
 		}
-		if err := w.system.write(ctx, w, active); err != nil {
+		if err := w.source.write(ctx, w, active); err != nil {
 			return err
 		}
-		if l, err = w.loaders(active); err != nil {
+		if l, err = w.readLoaders(active); err != nil {
 			return err
 		}
 		if err := w.copySlot(ctx, upgrade.Passive, active, dir); err != nil {
@@ -229,10 +229,10 @@ func (w *writer) slots(ctx context.Context) (l upgrade.Loaders, err error) {
 	return l, err
 }
 
-// loaders reads the boot loader out of the slot, as far as the disk needs it.
-func (w *writer) loaders(slot string) (l upgrade.Loaders, err error) {
+// readLoaders reads the boot loader out of the slot, as far as the disk needs it.
+func (w *writer) readLoaders(slot string) (l upgrade.Loaders, err error) {
 	err = upgrade.WithSlot(slot, false, func(tree string) (err error) {
-		l, err = upgrade.ReadLoaders(tree, w.system.identity.Platform)
+		l, err = upgrade.ReadLoaders(tree, w.source.identity.Platform)
 		return err
 	})
 	if err != nil {
@@ -247,13 +247,13 @@ func (w *writer) loaders(slot string) (l upgrade.Loaders, err error) {
 	return l, nil
 }
 
-// table writes partition tables and boot loader, but for the first sector of the disk, which it returns in first. A BIOS
+// writeTable writes partition tables and boot loader, but for the first sector of the disk, which it returns in first. A BIOS
 // looks for a boot loader there, UEFI, GRUB and the kernel for the entry that protects the tables: without that sector
 // nothing starts from the disk, and with it all of it does. A disk writes one sector whole or not at all.
-func (w *writer) table(l upgrade.Loaders, first []byte) error {
+func (w *writer) writeTable(l upgrade.Loaders, first []byte) error {
 	return w.update("write the partition table", func(f *os.File) error {
-		disk := withoutFirst{f, first}
-		if err := table(w.parts, sectorOf(f)).Write(disk, w.size); err != nil || l.Boot == nil {
+		disk := firstSectorOverlay{f, first}
+		if err := partitionTable(w.parts, sectorSizeOf(f)).Write(disk, w.size); err != nil || l.Boot == nil {
 			return err
 		}
 		p := w.parts[partBIOS]
@@ -261,20 +261,20 @@ func (w *writer) table(l upgrade.Loaders, first []byte) error {
 	})
 }
 
-// withoutFirst is a disk whose first sector is in memory.
-type withoutFirst struct {
+// firstSectorOverlay is a disk whose first sector is in memory.
+type firstSectorOverlay struct {
 	*os.File
 	first []byte
 }
 
-func (d withoutFirst) ReadAt(p []byte, at int64) (int, error) {
+func (d firstSectorOverlay) ReadAt(p []byte, at int64) (int, error) {
 	if at < sectorSize {
 		return copy(p, d.first[at:]), nil
 	}
 	return d.File.ReadAt(p, at)
 }
 
-func (d withoutFirst) WriteAt(p []byte, at int64) (int, error) {
+func (d firstSectorOverlay) WriteAt(p []byte, at int64) (int, error) {
 	if at < sectorSize {
 		return copy(d.first[at:], p), nil
 	}
@@ -283,7 +283,7 @@ func (d withoutFirst) WriteAt(p []byte, at int64) (int, error) {
 
 // update changes the disk; what is done is in the error.
 func (w *writer) update(what string, do func(*os.File) error) error {
-	if err := change(w.disk, do); err != nil {
+	if err := updateFile(w.disk, do); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil

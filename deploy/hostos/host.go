@@ -31,87 +31,87 @@ type Host struct {
 	Listener func(protocol string, port int) string
 }
 
-// This is the machine that the program runs on.
-func This() Host {
+// Local is the machine that the program runs on.
+func Local() Host {
 	var name unix.Utsname
 	_ = unix.Uname(&name) // it fails for a bad pointer alone
 	return Host{Kernel: unix.ByteSliceToString(name.Release[:]), Listener: connlimit.PortHolder}
 }
 
-func (h Host) has(path string) bool {
+func (h Host) exists(path string) bool {
 	_, err := os.Stat(h.Root + path)
 	return err == nil
 }
 
-// Obstacles says what keeps this machine from being a node, and what helps, in a sentence each.
-func (h Host) Obstacles() []string {
+// Preflight says what keeps this machine from being a node, and what helps, in a sentence each.
+func (h Host) Preflight() []string {
 	var all []string
-	say := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
-	if !h.has("/run/systemd/system") {
-		say("systemd does not run here, and it has to start the agent and K3s: use a machine, or a virtual one, whose system starts by systemd")
+	addf := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
+	if !h.exists("/run/systemd/system") {
+		addf("systemd does not run here, and it has to start the agent and K3s: use a machine, or a virtual one, whose system starts by systemd")
 	}
-	if h.isOld() {
-		say("Linux %s is too old: K3s and Muster need 5.4 or newer", h.Kernel)
+	if h.isKernelTooOld() {
+		addf("Linux %s is too old: K3s and Muster need 5.4 or newer", h.Kernel)
 	}
-	if !h.limitsMemory() {
-		say("the kernel does not limit memory, which Kubernetes needs: add `cgroup_enable=memory cgroup_memory=1` to its command line (on a Raspberry Pi to the line in /boot/firmware/cmdline.txt) and restart the machine")
+	if !h.hasMemoryCgroup() {
+		addf("the kernel does not limit memory, which Kubernetes needs: add `cgroup_enable=memory cgroup_memory=1` to its command line (on a Raspberry Pi to the line in /boot/firmware/cmdline.txt) and restart the machine")
 	}
 	all = append(all, h.missingModules()...)
-	const programs = "/var/lib/rancher"
-	if at := h.keepsFromStarting(programs); at != "" {
-		say("%s is mounted with noexec, and K3s has its programs in %s: take noexec out of /etc/fstab and `mount -o remount,exec %[1]s`, or mount a disk of its own on %[2]s", at, programs)
+	const binDir = "/var/lib/rancher"
+	if at := h.noexecMount(binDir); at != "" {
+		addf("%s is mounted with noexec, and K3s has its programs in %s: take noexec out of /etc/fstab and `mount -o remount,exec %[1]s`, or mount a disk of its own on %[2]s", at, binDir)
 	}
-	joined := h.Joined()
-	if path := h.ownK3s(joined); path != "" {
-		say("this machine has a K3s of its own (%s), whose cluster would lose it: take that away first (`k3s-uninstall.sh`, on a worker `k3s-agent-uninstall.sh`; both delete its data), or use another machine", path)
+	joined := h.IsJoined()
+	if path := h.foreignK3s(joined); path != "" {
+		addf("this machine has a K3s of its own (%s), whose cluster would lose it: take that away first (`k3s-uninstall.sh`, on a worker `k3s-agent-uninstall.sh`; both delete its data), or use another machine", path)
 		return all
 	}
 	if joined { // what runs is ours
 		return all
 	}
-	for _, taken := range []struct {
+	for _, required := range []struct {
 		port int
 		by   string
 	}{{4847, "the mesh"}, {10250, "Kubernetes"}} {
-		if holder := cmp.Or(h.Listener("tcp", taken.port), h.Listener("udp", taken.port)); holder != "" {
-			say("port %d belongs to %s, and %s needs it: take that program away first, or use another machine",
-				taken.port, holder, taken.by)
+		if holder := cmp.Or(h.Listener("tcp", required.port), h.Listener("udp", required.port)); holder != "" {
+			addf("port %d belongs to %s, and %s needs it: take that program away first, or use another machine",
+				required.port, holder, required.by)
 		}
 	}
 	return all
 }
 
-// ownK3s returns a file by which one sees that somebody else has installed a K3s here, "" if nobody did. On a machine that
+// foreignK3s returns a file by which one sees that somebody else has installed a K3s here, "" if nobody did. On a machine that
 // was a node, that may have happened since it left its site.
-func (h Host) ownK3s(joined bool) string {
+func (h Host) foreignK3s(joined bool) string {
 	// K3s's installer puts its units there. Those of a node lie below /run.
-	marks := []string{"/etc/systemd/system/k3s.service", "/etc/systemd/system/k3s-agent.service"}
+	markers := []string{"/etc/systemd/system/k3s.service", "/etc/systemd/system/k3s-agent.service"}
 	if !joined {
-		marks = append(marks, upstream.DatabaseDir, upstream.KubeletCertificate)
+		markers = append(markers, upstream.DatabaseDir, upstream.KubeletCertificate)
 	}
-	for _, path := range marks {
-		if h.has(path) {
+	for _, path := range markers {
+		if h.exists(path) {
 			return path
 		}
 	}
 	return ""
 }
 
-// keepsFromStarting returns the mount that keeps programs in a folder from being started, "" if nothing does. Hardened
+// noexecMount returns the mount that keeps programs in a folder from being started, "" if nothing does. Hardened
 // systems have such mounts.
-func (h Host) keepsFromStarting(dir string) string {
-	var is unix.Statfs_t
-	for unix.Statfs(h.Root+dir, &is) != nil { // the folder is still to be made
+func (h Host) noexecMount(dir string) string {
+	var st unix.Statfs_t
+	for unix.Statfs(h.Root+dir, &st) != nil { // the folder is still to be made
 		if dir = filepath.Dir(dir); dir == "/" {
 			return ""
 		}
 	}
-	if is.Flags&unix.MS_NOEXEC == 0 { // which has the same value there
+	if st.Flags&unix.MS_NOEXEC == 0 { // which has the same value there
 		return ""
 	}
 	for dir != "/" {
 		var parent unix.Statfs_t
-		if unix.Statfs(filepath.Dir(h.Root+dir), &parent) != nil || parent.Fsid != is.Fsid {
+		if unix.Statfs(filepath.Dir(h.Root+dir), &parent) != nil || parent.Fsid != st.Fsid {
 			break
 		}
 		dir = filepath.Dir(dir)
@@ -119,48 +119,48 @@ func (h Host) keepsFromStarting(dir string) string {
 	return dir
 }
 
-// isOld tells whether the kernel is older than 5.4: Muster ends processes of pods by a pidfd, which came with 5.3.
-func (h Host) isOld() bool {
+// isKernelTooOld tells whether the kernel is older than 5.4: Muster ends processes of pods by a pidfd, which came with 5.3.
+func (h Host) isKernelTooOld() bool {
 	var major, minor int
 	_, err := fmt.Sscanf(h.Kernel, "%d.%d", &major, &minor)
 	return err == nil && (major < 5 || major == 5 && minor < 4)
 }
 
-// limitsMemory tells whether control groups have the memory controller. Raspberry Pi OS switches it off.
-func (h Host) limitsMemory() bool {
-	second, err := os.ReadFile(h.Root + "/sys/fs/cgroup/cgroup.controllers")
-	if err == nil && strings.Contains(string(second), "memory") {
+// hasMemoryCgroup tells whether control groups have the memory controller. Raspberry Pi OS switches it off.
+func (h Host) hasMemoryCgroup() bool {
+	v2, err := os.ReadFile(h.Root + "/sys/fs/cgroup/cgroup.controllers")
+	if err == nil && strings.Contains(string(v2), "memory") {
 		return true
 	}
-	first, unknown := os.ReadFile(h.Root + "/proc/cgroups")
-	for line := range strings.Lines(string(first)) {
-		if words := strings.Fields(line); len(words) == 4 && words[0] == "memory" {
-			return words[3] == "1"
+	v1, v1Err := os.ReadFile(h.Root + "/proc/cgroups")
+	for line := range strings.Lines(string(v1)) {
+		if fields := strings.Fields(line); len(fields) == 4 && fields[0] == "memory" {
+			return fields[3] == "1"
 		}
 	}
-	return err != nil && unknown != nil
+	return err != nil && v1Err != nil
 }
 
 // missingModules says which modules the kernel has neither built in nor as a file.
 func (h Host) missingModules() []string {
-	lacking, err := contract.MissingModules(h.Root+"/", h.Kernel)
+	missing, err := contract.MissingModules(h.Root+"/", h.Kernel)
 	if err != nil {
 		if others, _ := filepath.Glob(h.Root + "/lib/modules/*/modules.dep"); len(others) > 0 {
 			return []string{"the kernel was replaced by an update, and the modules of the one that runs are gone: restart the machine"}
 		}
 		return nil // as in a container: nobody can say
 	}
-	if lacking == nil {
+	if missing == nil {
 		return nil
 	}
 	return []string{fmt.Sprintf("Linux %s lacks %s, without which no pod starts: install the package with its other modules (Ubuntu on a Raspberry Pi: linux-modules-extra-raspi), or another kernel",
-		h.Kernel, strings.Join(lacking, ", "))}
+		h.Kernel, strings.Join(missing, ", "))}
 }
 
-// Neighbours says how Muster gets along with programs that run here already, where a person has to know.
-func (h Host) Neighbours(port int) []string {
+// Advisories says how Muster gets along with programs that run here already, where a person has to know.
+func (h Host) Advisories(port int) []string {
 	var all []string
-	if h.has("/run/docker.sock") {
+	if h.exists("/run/docker.sock") {
 		all = append(all, "Docker runs on. Kubernetes has containers and images of its own beside it.")
 	}
 	firewalls, _ := contract.Firewalls(h.Root + "/") // none where there is no such folder
@@ -174,8 +174,8 @@ func (h Host) Neighbours(port int) []string {
 				"goes there: a site that has `k3s.args: [--disable=traefik]` leaves it alone.", holder, web))
 		}
 	}
-	enforces, err := os.ReadFile(h.Root + "/sys/fs/selinux/enforce")
-	if err == nil && string(enforces) == "1" && !h.has("/usr/share/selinux/packages/k3s.pp") {
+	enforce, err := os.ReadFile(h.Root + "/sys/fs/selinux/enforce")
+	if err == nil && string(enforce) == "1" && !h.exists("/usr/share/selinux/packages/k3s.pp") {
 		all = append(all, "SELinux enforces its rules, and knows none for K3s: install the package k3s-selinux "+
 			"(https://docs.k3s.io/advanced), and restart the machine.")
 	}
@@ -185,9 +185,9 @@ func (h Host) Neighbours(port int) []string {
 			"the kernel command line and reboot.")
 	}
 	// Without a module list, as in a container, nothing is known to be missing.
-	if lacking, _ := contract.MissingPolicyModules(h.Root+"/", h.Kernel); len(lacking) > 0 {
+	if missing, _ := contract.MissingPolicyModules(h.Root+"/", h.Kernel); len(missing) > 0 {
 		all = append(all, fmt.Sprintf("K3s will not enforce network policies on this machine: Linux %s lacks %s. "+
-			"Install the package with the kernel's other modules.", h.Kernel, strings.Join(lacking, ", ")))
+			"Install the package with the kernel's other modules.", h.Kernel, strings.Join(missing, ", ")))
 	}
 	return all
 }
@@ -206,7 +206,7 @@ func FreePort(port int) int {
 	return port
 }
 
-// ConfigDir is where the agent reads what [Host.Settle] wrote.
+// ConfigDir is where the agent reads what [Host.Configure] wrote.
 const ConfigDir = "/etc/muster"
 
 const (
@@ -214,20 +214,20 @@ const (
 	SiteFile = ConfigDir + "/site.yaml"
 	// machineFile is what was found out for this machine alone. It is read first, so that a person's word counts.
 	machineFile = ConfigDir + "/machine.yaml"
-	// ownFile is what stays here of SiteFile when the site gives its machines another one, the token for example.
-	ownFile = ConfigDir + "/" + trial.MachineFile
+	// localOverridesFile is what stays here of SiteFile when the site gives its machines another one, the token for example.
+	localOverridesFile = ConfigDir + "/" + trial.MachineFile
 )
 
 // SiteFiles are those that hold what SiteFile had when this machine was made a node, as far as the site has not changed it.
 func SiteFiles() []string {
-	if _, err := os.Stat(ownFile); err != nil {
+	if _, err := os.Stat(localOverridesFile); err != nil {
 		return []string{SiteFile}
 	}
-	return []string{ownFile, SiteFile}
+	return []string{localOverridesFile, SiteFile}
 }
 
-// Joined tells whether this machine was made a node by [Host.Settle].
-func (h Host) Joined() bool {
+// IsJoined tells whether this machine was made a node by [Host.Configure].
+func (h Host) IsJoined() bool {
 	_, err := os.Stat(h.Root + machineFile)
 	return !errors.Is(err, fs.ErrNotExist)
 }

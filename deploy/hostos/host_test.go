@@ -10,31 +10,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const vitalBuiltIn = "kernel/net/bridge/br_netfilter.ko\nkernel/fs/overlayfs/overlay.ko\n"
+const requiredBuiltins = "kernel/net/bridge/br_netfilter.ko\nkernel/fs/overlayfs/overlay.ko\n"
 
-// fit is a machine that can be a node.
-func fit(t *testing.T) Host {
+// newEligibleHost is a machine that can be a node.
+func newEligibleHost(t *testing.T) Host {
 	t.Helper()
 	h := Host{Root: t.TempDir(), Kernel: "6.1.0-13-amd64", Listener: func(string, int) string { return "" }}
-	h.put(t, "/run/systemd/system/x", "")
-	h.put(t, "/sys/fs/cgroup/cgroup.controllers", "cpu io memory pids\n")
-	h.put(t, "/lib/modules/6.1.0-13-amd64/modules.builtin", vitalBuiltIn+
+	h.writeFile(t, "/run/systemd/system/x", "")
+	h.writeFile(t, "/sys/fs/cgroup/cgroup.controllers", "cpu io memory pids\n")
+	h.writeFile(t, "/lib/modules/6.1.0-13-amd64/modules.builtin", requiredBuiltins+
 		"ip_set.ko ip_set_hash_ip.ko ip_set_hash_net.ko xt_set.ko xt_physdev.ko xt_addrtype.ko nft_log.ko nft_limit.ko ipt_REJECT.ko\n")
-	h.put(t, "/lib/modules/6.1.0-13-amd64/modules.dep", "kernel/drivers/net/veth.ko.xz:\nkernel/drivers/net/vxlan/vxlan.ko.xz: kernel/net/ipv4/udp_tunnel.ko.xz\n"+
+	h.writeFile(t, "/lib/modules/6.1.0-13-amd64/modules.dep", "kernel/drivers/net/veth.ko.xz:\nkernel/drivers/net/vxlan/vxlan.ko.xz: kernel/net/ipv4/udp_tunnel.ko.xz\n"+
 		"kernel/drivers/net/tun.ko.xz:\nkernel/net/netfilter/nf_tables.ko.xz:\nkernel/net/netfilter/xt_comment.ko.xz:\n"+
 		"kernel/net/netfilter/xt_conntrack.ko.xz:\nkernel/net/netfilter/xt_mark.ko.xz:\n"+
 		"kernel/net/netfilter/xt_multiport.ko.xz:\nkernel/net/netfilter/xt_statistic.ko.xz:\n")
 	return h
 }
 
-func (h Host) put(t *testing.T, path, text string) {
+func (h Host) writeFile(t *testing.T, path, text string) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(filepath.Dir(h.Root+path), 0o755))
 	require.NoError(t, os.WriteFile(h.Root+path, []byte(text), 0o600))
 }
 
 func TestWhatKeepsAMachineFromBeingANodeIsSaidWithTheWayOut(t *testing.T) {
-	require.Empty(t, fit(t).Obstacles())
+	require.Empty(t, newEligibleHost(t).Preflight())
 	for name, c := range map[string]struct {
 		change func(h *Host)
 		says   string
@@ -47,12 +47,12 @@ func TestWhatKeepsAMachineFromBeingANodeIsSaidWithTheWayOut(t *testing.T) {
 			}, "Linux 4.19.0 is too old",
 		},
 		"a Raspberry Pi without memory groups": {func(h *Host) {
-			h.put(t, "/sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids\n")
-			h.put(t, "/proc/cgroups", "#subsys_name\thierarchy\tnum_cgroups\tenabled\nmemory\t0\t65\t0\n")
+			h.writeFile(t, "/sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids\n")
+			h.writeFile(t, "/proc/cgroups", "#subsys_name\thierarchy\tnum_cgroups\tenabled\nmemory\t0\t65\t0\n")
 		}, "cgroup_enable=memory"},
 		"a Raspberry Pi with Ubuntu": {
 			func(h *Host) {
-				h.put(t, "/lib/modules/"+h.Kernel+"/modules.dep", "kernel/net/veth.ko:\nx/tun.ko:\n")
+				h.writeFile(t, "/lib/modules/"+h.Kernel+"/modules.dep", "kernel/net/veth.ko:\nx/tun.ko:\n")
 			},
 			"lacks vxlan, ",
 		},
@@ -60,7 +60,7 @@ func TestWhatKeepsAMachineFromBeingANodeIsSaidWithTheWayOut(t *testing.T) {
 			func(h *Host) { h.Kernel = "6.1.0-12-amd64" }, "restart the machine",
 		},
 		"a K3s of its own": {
-			func(h *Host) { h.put(t, "/etc/systemd/system/k3s-agent.service", "") }, "k3s-agent-uninstall.sh",
+			func(h *Host) { h.writeFile(t, "/etc/systemd/system/k3s-agent.service", "") }, "k3s-agent-uninstall.sh",
 		},
 		"another Kubernetes": {func(h *Host) {
 			h.Listener = func(protocol string, port int) string {
@@ -72,9 +72,9 @@ func TestWhatKeepsAMachineFromBeingANodeIsSaidWithTheWayOut(t *testing.T) {
 		}, "port 10250 belongs to kubelet (PID 7), and Kubernetes needs it"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := fit(t)
+			h := newEligibleHost(t)
 			c.change(&h)
-			require.Contains(t, strings.Join(h.Obstacles(), "\n"), c.says)
+			require.Contains(t, strings.Join(h.Preflight(), "\n"), c.says)
 		})
 	}
 }
@@ -84,88 +84,88 @@ func TestAHardenedMountIsNamedThatKeepsK3sFromStarting(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}
-	h := fit(t)
-	h.put(t, "/var/lib/x", "")
+	h := newEligibleHost(t)
+	h.writeFile(t, "/var/lib/x", "")
 	require.NoError(t, unix.Mount("muster-test", h.Root+"/var", "tmpfs", unix.MS_NOEXEC, ""))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(h.Root+"/var", 0)) })
-	h.put(t, "/var/lib/x", "")
-	said := h.Obstacles()
-	require.Len(t, said, 1)
-	require.Contains(t, said[0], "/var is mounted with noexec")
-	require.Contains(t, said[0], "mount -o remount,exec /var`")
+	h.writeFile(t, "/var/lib/x", "")
+	output := h.Preflight()
+	require.Len(t, output, 1)
+	require.Contains(t, output[0], "/var is mounted with noexec")
+	require.Contains(t, output[0], "mount -o remount,exec /var`")
 	require.NoError(t, unix.Mount("", h.Root+"/var", "", unix.MS_REMOUNT, ""), "as it says")
-	require.Empty(t, h.Obstacles())
+	require.Empty(t, h.Preflight())
 }
 
 func TestAContainerWithoutAListOfModulesIsNotRefused(t *testing.T) {
-	h := fit(t)
+	h := newEligibleHost(t)
 	require.NoError(t, os.RemoveAll(h.Root+"/lib/modules"))
-	require.Empty(t, h.Obstacles())
+	require.Empty(t, h.Preflight())
 }
 
 func TestANodesOwnK3sIsNoObstacle(t *testing.T) {
-	h := fit(t)
-	h.put(t, machineFile, "")
-	h.put(t, "/var/lib/rancher/k3s/server/db/x", "")
-	require.Empty(t, h.Obstacles())
+	h := newEligibleHost(t)
+	h.writeFile(t, machineFile, "")
+	h.writeFile(t, "/var/lib/rancher/k3s/server/db/x", "")
+	require.Empty(t, h.Preflight())
 }
 
 func TestAWebServerIsNamedThatKubernetesWouldCutOff(t *testing.T) {
-	h := fit(t)
+	h := newEligibleHost(t)
 	h.Listener = func(protocol string, port int) string {
 		if protocol == "tcp" && port == 443 {
 			return "nginx (PID 7)"
 		}
 		return ""
 	}
-	said := h.Neighbours(51820)
-	require.Len(t, said, 1)
-	require.Contains(t, said[0], "nginx (PID 7) has port 443")
-	require.Contains(t, said[0], "--disable=traefik")
+	output := h.Advisories(51820)
+	require.Len(t, output, 1)
+	require.Contains(t, output[0], "nginx (PID 7) has port 443")
+	require.Contains(t, output[0], "--disable=traefik")
 }
 
 func TestSELinuxIsNamedWhereItHasNoRulesForK3s(t *testing.T) {
-	h := fit(t)
-	h.put(t, "/sys/fs/selinux/enforce", "0")
-	require.Empty(t, h.Neighbours(51820))
-	h.put(t, "/sys/fs/selinux/enforce", "1")
-	require.Contains(t, strings.Join(h.Neighbours(51820), "\n"), "k3s-selinux")
-	h.put(t, "/usr/share/selinux/packages/k3s.pp", "")
-	require.Empty(t, h.Neighbours(51820))
+	h := newEligibleHost(t)
+	h.writeFile(t, "/sys/fs/selinux/enforce", "0")
+	require.Empty(t, h.Advisories(51820))
+	h.writeFile(t, "/sys/fs/selinux/enforce", "1")
+	require.Contains(t, strings.Join(h.Advisories(51820), "\n"), "k3s-selinux")
+	h.writeFile(t, "/usr/share/selinux/packages/k3s.pp", "")
+	require.Empty(t, h.Advisories(51820))
 }
 
 func TestAFirewallIsNamedWithTheCommandsThatOpenIt(t *testing.T) {
-	h := fit(t)
+	h := newEligibleHost(t)
 	for _, unit := range []string{"sysinit.target.wants/nftables", "multi-user.target.wants/ufw", "multi-user.target.wants/firewalld"} {
-		h.put(t, "/etc/systemd/system/"+unit+".service", "[Service]\n")
+		h.writeFile(t, "/etc/systemd/system/"+unit+".service", "[Service]\n")
 	}
-	h.put(t, "/etc/ufw/ufw.conf", "# comment\nENABLED=no\n")
-	h.put(t, "/etc/nftables.conf", "chain input { type filter hook input priority filter; }\n")
-	h.put(t, "/etc/firewalld/zones/public.xml", `<port port="4847" protocol="tcp"/>`)
-	require.Empty(t, h.Neighbours(51820), "they are open")
-	h.put(t, "/etc/ufw/ufw.conf", "# comment\nENABLED=yes\n")
-	h.put(t, "/etc/nftables.conf", "chain input { type filter hook input priority filter; policy drop; }\n")
-	h.put(t, "/etc/firewalld/zones/public.xml", "")
-	h.put(t, "/run/docker.sock", "")
-	said := strings.Join(h.Neighbours(51821), "\n")
+	h.writeFile(t, "/etc/ufw/ufw.conf", "# comment\nENABLED=no\n")
+	h.writeFile(t, "/etc/nftables.conf", "chain input { type filter hook input priority filter; }\n")
+	h.writeFile(t, "/etc/firewalld/zones/public.xml", `<port port="4847" protocol="tcp"/>`)
+	require.Empty(t, h.Advisories(51820), "they are open")
+	h.writeFile(t, "/etc/ufw/ufw.conf", "# comment\nENABLED=yes\n")
+	h.writeFile(t, "/etc/nftables.conf", "chain input { type filter hook input priority filter; policy drop; }\n")
+	h.writeFile(t, "/etc/firewalld/zones/public.xml", "")
+	h.writeFile(t, "/run/docker.sock", "")
+	output := strings.Join(h.Advisories(51821), "\n")
 	for _, want := range []string{
 		"Docker runs on", "ufw allow 51821/udp", "--add-port=51821/udp", "udp dport { 4847, 51821 } accept",
 	} {
-		require.Contains(t, said, want)
+		require.Contains(t, output, want)
 	}
 }
 
 func TestHost_WarnsOfCgroupV1(t *testing.T) {
-	h := fit(t)
+	h := newEligibleHost(t)
 	require.NoError(t, os.Remove(h.Root+"/sys/fs/cgroup/cgroup.controllers"))
-	h.put(t, "/proc/cgroups", "memory\t4\t65\t1\n")
-	require.Empty(t, h.Obstacles())
-	require.Contains(t, strings.Join(h.Neighbours(51820), "\n"), "cgroup v1")
+	h.writeFile(t, "/proc/cgroups", "memory\t4\t65\t1\n")
+	require.Empty(t, h.Preflight())
+	require.Contains(t, strings.Join(h.Advisories(51820), "\n"), "cgroup v1")
 }
 
 func TestHost_WarnsOfMissingNetworkPolicyModules(t *testing.T) {
-	h := fit(t)
-	h.put(t, "/lib/modules/6.1.0-13-amd64/modules.builtin", vitalBuiltIn)
-	require.Empty(t, h.Obstacles())
-	require.Contains(t, strings.Join(h.Neighbours(51820), "\n"), "ip_set")
+	h := newEligibleHost(t)
+	h.writeFile(t, "/lib/modules/6.1.0-13-amd64/modules.builtin", requiredBuiltins)
+	require.Empty(t, h.Preflight())
+	require.Contains(t, strings.Join(h.Advisories(51820), "\n"), "ip_set")
 }

@@ -34,8 +34,8 @@ func (c Consoles) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// longestLog in bytes: an installer may wait for weeks.
-const longestLog = 256 << 10
+// maxLogSize in bytes: an installer may wait for weeks.
+const maxLogSize = 256 << 10
 
 // Log keeps the newest of what was written, with the time.
 type Log struct {
@@ -48,8 +48,8 @@ func (l *Log) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.text = append(l.text, time.Now().UTC().Format("2006-01-02 15:04:05 ")+strings.TrimSpace(string(p))+"\n"...)
-	if len(l.text) > longestLog {
-		l.text = append([]byte("…\n"), l.text[len(l.text)-longestLog/2:]...)
+	if len(l.text) > maxLogSize {
+		l.text = append([]byte("…\n"), l.text[len(l.text)-maxLogSize/2:]...)
 	}
 	return len(p), nil
 }

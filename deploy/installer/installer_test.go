@@ -19,57 +19,57 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-const site = "#cloud-config\np2p: {network_token: very-secret-token}\n"
+const siteConfig = "#cloud-config\np2p: {network_token: very-secret-token}\n"
 
-// machine is one without devices.
-type machine struct {
+// fixture is one without devices.
+type fixture struct {
 	Installer
 	out       bytes.Buffer
-	wish      deploy.Wish
+	selector  deploy.DiskSelector
 	installed []deploy.InstallOptions
 	restarts  []bool // whether it was switched off
 }
 
-func newMachine(t *testing.T, file string) *machine {
-	m := &machine{}
-	m.Installer = Installer{
+func newFixture(t *testing.T, file string) *fixture {
+	fx := &fixture{}
+	fx.Installer = Installer{
 		OEM:     t.TempDir(),
-		Sources: []Source{Own, func(context.Context) ([]byte, error) { return []byte(file), nil }},
-		Choose: func(_ string, w deploy.Wish) (deploy.Device, error) {
-			m.wish = w
+		Sources: []Source{LocalSource, func(context.Context) ([]byte, error) { return []byte(file), nil }},
+		Choose: func(_ string, w deploy.DiskSelector) (deploy.Device, error) {
+			fx.selector = w
 			return deploy.Device{Path: "/dev/sda", Model: "ACME"}, nil
 		},
 		Install: func(_ context.Context, o deploy.InstallOptions) (deploy.Result, error) {
-			m.installed = append(m.installed, o)
+			fx.installed = append(fx.installed, o)
 			return deploy.Result{}, nil
 		},
 		Restart: func(_ context.Context, off bool) error {
-			m.restarts = append(m.restarts, off)
+			fx.restarts = append(fx.restarts, off)
 			return nil
 		},
-		Out: &m.out,
+		Out: &fx.out,
 	}
-	return m
+	return fx
 }
 
-// configuration is what the disk got.
-func (m *machine) configuration(t *testing.T) string {
+// installedConfig is what the disk got.
+func (fx *fixture) installedConfig(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(m.installed[0].OEM, "90_custom.yaml"))
+	text, err := os.ReadFile(filepath.Join(fx.installed[0].OEM, "90_custom.yaml"))
 	require.NoError(t, err)
 	return string(text)
 }
 
 func TestAMachineInstallsItselfAndRestarts(t *testing.T) {
-	m := newMachine(t, site)
-	require.NoError(t, m.Run(t.Context()))
-	require.Len(t, m.installed, 1)
-	o := m.installed[0]
+	fx := newFixture(t, siteConfig)
+	require.NoError(t, fx.Run(t.Context()))
+	require.Len(t, fx.installed, 1)
+	o := fx.installed[0]
 	require.Equal(t, "/dev/sda", o.Device)
-	require.Equal(t, Slot, o.Slot)
-	require.Equal(t, m.OEM, o.OEM)
-	require.Equal(t, site, m.configuration(t))
-	require.Equal(t, []bool{false}, m.restarts)
+	require.Equal(t, LiveSlotFile, o.Slot)
+	require.Equal(t, fx.OEM, o.OEM)
+	require.Equal(t, siteConfig, fx.installedConfig(t))
+	require.Equal(t, []bool{false}, fx.restarts)
 	require.Equal(t, `
 Muster installs itself on this machine.
 
@@ -86,11 +86,11 @@ disk: not encrypted: install.encrypted_partitions is not set
 Muster is being installed on /dev/sda ACME. Leave the power on.
 
 Muster is installed on /dev/sda. The machine restarts.
-`, m.out.String())
+`, fx.out.String())
 }
 
 func TestWhatTheConfigurationWantsIsDone(t *testing.T) {
-	m := newMachine(t, site+`install:
+	fx := newFixture(t, siteConfig+`install:
   device: /dev/disk/by-id/nvme-ACME_*
   wipe: /dev/sda
   poweroff: true
@@ -98,49 +98,49 @@ func TestWhatTheConfigurationWantsIsDone(t *testing.T) {
   partitions: {state: {size: 4000}}
   grub_options: {extra_cmdline: quiet}
 `)
-	require.NoError(t, m.Run(t.Context()))
+	require.NoError(t, fx.Run(t.Context()))
 	sizes := deploy.Sizes{State: 4000 << 20}
-	require.Equal(t, deploy.Wish{Device: "/dev/disk/by-id/nvme-ACME_*", Wipe: []string{"/dev/sda"}, Sizes: sizes}, m.wish)
-	require.Equal(t, "quiet", m.installed[0].Extra)
-	require.Equal(t, sizes, m.installed[0].Sizes)
-	require.Equal(t, []bool{true}, m.restarts)
-	require.Contains(t, m.out.String(), "install.no-format: has no effect")
+	require.Equal(t, deploy.DiskSelector{Device: "/dev/disk/by-id/nvme-ACME_*", Wipe: []string{"/dev/sda"}, Sizes: sizes}, fx.selector)
+	require.Equal(t, "quiet", fx.installed[0].ExtraCmdline)
+	require.Equal(t, sizes, fx.installed[0].Sizes)
+	require.Equal(t, []bool{true}, fx.restarts)
+	require.Contains(t, fx.out.String(), "install.no-format: has no effect")
 
-	m = newMachine(t, site+"install: {reboot: false}\n")
-	require.NoError(t, m.Run(t.Context()))
-	require.Len(t, m.installed, 1)
-	require.Empty(t, m.restarts)
+	fx = newFixture(t, siteConfig+"install: {reboot: false}\n")
+	require.NoError(t, fx.Run(t.Context()))
+	require.Len(t, fx.installed, 1)
+	require.Empty(t, fx.restarts)
 
-	m = newMachine(t, site+"install: {auto: false}\n")
-	require.NoError(t, m.Run(t.Context()))
-	require.Empty(t, m.installed)
-	require.Contains(t, m.out.String(), "muster install --device DISK")
+	fx = newFixture(t, siteConfig+"install: {auto: false}\n")
+	require.NoError(t, fx.Run(t.Context()))
+	require.Empty(t, fx.installed)
+	require.Contains(t, fx.out.String(), "muster install --device DISK")
 }
 
 // Each row is wrong at first, and is put right after ten minutes.
 func TestWhatIsWrongIsSaidUntilItIsRight(t *testing.T) {
 	for name, c := range map[string]struct {
 		first string
-		spoil func(m *machine, right func() bool)
+		spoil func(fx *fixture, fix func() bool)
 		want  string
 		times int // that it is said; 0: once a minute
 	}{
 		"no configuration":      {first: "#cloud-config\nhostname: x\n", want: "this machine has no configuration"},
-		"a wrong configuration": {first: site + "install: {device: sda}\n", want: "90_custom.yaml:3:19: install.device: must be auto"},
+		"a wrong configuration": {first: siteConfig + "install: {device: sda}\n", want: "90_custom.yaml:3:19: install.device: must be auto"},
 		"a server out of reach": {first: "#cloud-config\nconfig_url: http://h/x\n", want: "config_url: nothing was added"},
-		"no disk": {first: site, want: "put one in", spoil: func(m *machine, right func() bool) {
-			choose := m.Choose
-			m.Choose = func(slot string, w deploy.Wish) (deploy.Device, error) {
-				if !right() {
+		"no disk": {first: siteConfig, want: "put one in", spoil: func(fx *fixture, fix func() bool) {
+			choose := fx.Choose
+			fx.Choose = func(slot string, w deploy.DiskSelector) (deploy.Device, error) {
+				if !fix() {
 					return deploy.Device{}, errors.New("this machine has no disk: put one in")
 				}
 				return choose(slot, w)
 			}
 		}},
-		"a disk that breaks": {first: site, want: "input/output error", times: 4, spoil: func(m *machine, right func() bool) {
-			install := m.Install
-			m.Install = func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error) {
-				if !right() {
+		"a disk that breaks": {first: siteConfig, want: "input/output error", times: 4, spoil: func(fx *fixture, fix func() bool) {
+			install := fx.Install
+			fx.Install = func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error) {
+				if !fix() {
 					return deploy.Result{}, errors.New("input/output error")
 				}
 				return install(ctx, o)
@@ -149,25 +149,25 @@ func TestWhatIsWrongIsSaidUntilItIsRight(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m, start := newMachine(t, site), time.Now()
-				right := func() bool { return time.Since(start) >= 10*time.Minute }
-				m.Sources = []Source{func(context.Context) ([]byte, error) {
-					if !right() {
+				fx, start := newFixture(t, siteConfig), time.Now()
+				fix := func() bool { return time.Since(start) >= 10*time.Minute }
+				fx.Sources = []Source{func(context.Context) ([]byte, error) {
+					if !fix() {
 						return []byte(c.first), nil
 					}
-					return []byte(site), nil
+					return []byte(siteConfig), nil
 				}}
 				if c.spoil != nil {
-					c.spoil(m, right)
+					c.spoil(fx, fix)
 				}
-				require.NoError(t, m.Run(t.Context()))
+				require.NoError(t, fx.Run(t.Context()))
 				require.Less(t, time.Since(start), 11*time.Minute)
-				require.Len(t, m.installed, 1)
-				said := strings.Join(strings.Fields(m.out.String()), " ")
-				require.Contains(t, said, "NOT INSTALLED YET")
-				require.Contains(t, said, c.want)
-				require.Equal(t, cmp.Or(c.times, 10), strings.Count(said, "NOT INSTALLED YET"), "now and then")
-				require.NotContains(t, said, "secret")
+				require.Len(t, fx.installed, 1)
+				output := strings.Join(strings.Fields(fx.out.String()), " ")
+				require.Contains(t, output, "NOT INSTALLED YET")
+				require.Contains(t, output, c.want)
+				require.Equal(t, cmp.Or(c.times, 10), strings.Count(output, "NOT INSTALLED YET"), "now and then")
+				require.NotContains(t, output, "secret")
 			})
 		})
 	}
@@ -176,66 +176,66 @@ func TestWhatIsWrongIsSaidUntilItIsRight(t *testing.T) {
 // Each try writes gigabytes, and nobody may come by for months.
 func TestADiskThatBreaksIsNotWornOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, tries := newMachine(t, site), 0
-		m.Install = func(context.Context, deploy.InstallOptions) (deploy.Result, error) {
-			tries++
+		fx, attempts := newFixture(t, siteConfig), 0
+		fx.Install = func(context.Context, deploy.InstallOptions) (deploy.Result, error) {
+			attempts++
 			return deploy.Result{}, errors.New("input/output error")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 		defer cancel()
-		require.ErrorIs(t, m.Run(ctx), context.DeadlineExceeded)
-		require.Less(t, tries, 40)
+		require.ErrorIs(t, fx.Run(ctx), context.DeadlineExceeded)
+		require.Less(t, attempts, 40)
 	})
 }
 
 // A medium that stays in its machine says the same again at the next start, and takes the place of what it said before.
 func TestTheDiskGetsEachFileOfTheLiveSystem(t *testing.T) {
-	m := newMachine(t, "")
-	folder := filepath.Join(m.OEM, "95_userdata")
-	require.NoError(t, os.Mkdir(folder, 0o700))
+	fx := newFixture(t, "")
+	dir := filepath.Join(fx.OEM, "95_userdata")
+	require.NoError(t, os.Mkdir(dir, 0o700))
 	medium := "#cloud-config\nstages: {boot: [{commands: [x]}]}\ninstall: {wipe: /dev/sdb}\n"
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "userdata.yaml"), []byte(medium), 0o600))
-	require.NoError(t, os.WriteFile(filepath.Join(m.OEM, "90_custom.yaml"), []byte(site), 0o600))
-	m.Config.Cmdline = filepath.Join(t.TempDir(), "cmdline")
-	require.NoError(t, os.WriteFile(m.Config.Cmdline, []byte("quiet config_url=http://h/x install.reboot=false\n"), 0o600))
-	m.Config.Fetcher = fetcher("#cloud-config\np2p: {dns: true}\n")
-	require.NoError(t, m.Run(t.Context()))
-	require.Equal(t, []string{"/dev/sdb"}, m.wish.Wipe)
-	o := m.installed[0]
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "userdata.yaml"), []byte(medium), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(fx.OEM, "90_custom.yaml"), []byte(siteConfig), 0o600))
+	fx.Config.Cmdline = filepath.Join(t.TempDir(), "cmdline")
+	require.NoError(t, os.WriteFile(fx.Config.Cmdline, []byte("quiet config_url=http://h/x install.reboot=false\n"), 0o600))
+	fx.Config.Fetcher = fakeFetcher("#cloud-config\np2p: {dns: true}\n")
+	require.NoError(t, fx.Run(t.Context()))
+	require.Equal(t, []string{"/dev/sdb"}, fx.selector.Wipe)
+	o := fx.installed[0]
 	require.Nil(t, o.Config)
-	require.Equal(t, m.OEM, o.OEM)
-	require.Equal(t, map[string][]byte{"99_cmdline.yaml": []byte("#cloud-config\nconfig_url: \"http://h/x\"\n")}, o.Leave())
-	require.Empty(t, m.restarts)
+	require.Equal(t, fx.OEM, o.OEM)
+	require.Equal(t, map[string][]byte{"99_cmdline.yaml": []byte("#cloud-config\nconfig_url: \"http://h/x\"\n")}, o.OEMFiles())
+	require.Empty(t, fx.restarts)
 }
 
 func TestWhoInstallsByHandGetsWhatTheConfigurationWants(t *testing.T) {
 	const wanted = "install: {device: /dev/sda, reboot: true, partitions: {state: {size: 4000}}, grub_options: {extra_cmdline: quiet}}\n"
-	m := newMachine(t, site+wanted)
-	m.Leave = func() map[string][]byte { return map[string][]byte{"muster/note": nil} }
+	fx := newFixture(t, siteConfig+wanted)
+	fx.OEMFiles = func() map[string][]byte { return map[string][]byte{"muster/note": nil} }
 	written := 0
-	m.Written = func(context.Context) error { written++; return nil }
-	_, err := m.ByHand(t.Context(), deploy.InstallOptions{Device: "/dev/sdb", Slot: Slot, Extra: "debug"}, nil)
+	fx.OnWritten = func(context.Context) error { written++; return nil }
+	_, err := fx.InstallManually(t.Context(), deploy.InstallOptions{Device: "/dev/sdb", Slot: LiveSlotFile, ExtraCmdline: "debug"}, nil)
 	require.NoError(t, err)
-	o := m.installed[0]
+	o := fx.installed[0]
 	require.Equal(t, "/dev/sdb", o.Device)
 	require.Equal(t, deploy.Sizes{State: 4000 << 20}, o.Sizes)
-	require.Equal(t, "quiet debug", o.Extra)
-	require.Equal(t, site+wanted, m.configuration(t))
-	require.Contains(t, o.Leave(), "muster/note")
+	require.Equal(t, "quiet debug", o.ExtraCmdline)
+	require.Equal(t, siteConfig+wanted, fx.installedConfig(t))
+	require.Contains(t, o.OEMFiles(), "muster/note")
 	require.Equal(t, 1, written)
-	require.Empty(t, m.restarts, "who typed it restarts the machine")
+	require.Empty(t, fx.restarts, "who typed it restarts the machine")
 
 	// Another configuration, on a machine that runs something else.
-	m = newMachine(t, site)
-	c, _, err := config.Parse("c", []byte(site+wanted), nil)
+	fx = newFixture(t, siteConfig)
+	c, _, err := config.Parse("c", []byte(siteConfig+wanted), nil)
 	require.NoError(t, err)
-	_, err = m.ByHand(t.Context(), deploy.InstallOptions{Device: "/dev/sdb", Config: []byte(site + wanted)}, c)
+	_, err = fx.InstallManually(t.Context(), deploy.InstallOptions{Device: "/dev/sdb", Config: []byte(siteConfig + wanted)}, c)
 	require.NoError(t, err)
-	require.Empty(t, m.installed[0].OEM)
-	require.Equal(t, "quiet", m.installed[0].Extra)
+	require.Empty(t, fx.installed[0].OEM)
+	require.Equal(t, "quiet", fx.installed[0].ExtraCmdline)
 
-	m = newMachine(t, "#cloud-config\nhostname: x\n")
-	_, err = m.ByHand(t.Context(), deploy.InstallOptions{Device: "/dev/sdb", Slot: Slot}, nil)
+	fx = newFixture(t, "#cloud-config\nhostname: x\n")
+	_, err = fx.InstallManually(t.Context(), deploy.InstallOptions{Device: "/dev/sdb", Slot: LiveSlotFile}, nil)
 	require.NoError(t, err, "a person may want a machine without a site")
 }
 
@@ -256,15 +256,17 @@ func TestAMachineFromTheNetworkThatHasAnotherSystemIsNotKept(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				begun := time.Now()
-				m, asked, declined, written := newMachine(t, site), 0, "", 0
-				m.Sources = []Source{func(context.Context) ([]byte, error) { asked++; return []byte(site), nil }}
-				m.Config.Cmdline = filepath.Join(t.TempDir(), "cmdline")
-				require.NoError(t, os.WriteFile(m.Config.Cmdline, []byte("quiet "+c.words+"\n"), 0o600))
-				m.Choose = func(string, deploy.Wish) (deploy.Device, error) { return deploy.Device{Path: "/dev/sda"}, c.err }
-				m.Declined = func(_ context.Context, why string) error { declined = why; return nil }
-				m.Written = func(context.Context) error {
-					if time.Since(begun) < c.takes {
+				start := time.Now()
+				fx, calls, declined, written := newFixture(t, siteConfig), 0, "", 0
+				fx.Sources = []Source{func(context.Context) ([]byte, error) { calls++; return []byte(siteConfig), nil }}
+				fx.Config.Cmdline = filepath.Join(t.TempDir(), "cmdline")
+				require.NoError(t, os.WriteFile(fx.Config.Cmdline, []byte("quiet "+c.words+"\n"), 0o600))
+				fx.Choose = func(string, deploy.DiskSelector) (deploy.Device, error) {
+					return deploy.Device{Path: "/dev/sda"}, c.err
+				}
+				fx.OnDeclined = func(_ context.Context, reason string) error { declined = reason; return nil }
+				fx.OnWritten = func(context.Context) error {
+					if time.Since(start) < c.takes {
 						return errors.New("network is unreachable")
 					}
 					written++
@@ -272,18 +274,18 @@ func TestAMachineFromTheNetworkThatHasAnotherSystemIsNotKept(t *testing.T) {
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
-				if err := m.Run(ctx); c.takes == time.Hour {
+				if err := fx.Run(ctx); c.takes == time.Hour {
 					require.ErrorIs(t, err, context.DeadlineExceeded)
 				} else {
 					require.NoError(t, err)
-					require.Equal(t, []bool{false}, m.restarts)
+					require.Equal(t, []bool{false}, fx.restarts)
 				}
-				require.Equal(t, c.takes, time.Since(begun))
-				require.Contains(t, strings.Join(strings.Fields(m.out.String()), " "), c.want)
-				require.Equal(t, c.asked, asked, "the configuration is secret, and takes one of the places")
+				require.Equal(t, c.takes, time.Since(start))
+				require.Contains(t, strings.Join(strings.Fields(fx.out.String()), " "), c.want)
+				require.Equal(t, c.asked, calls, "the configuration is secret, and takes one of the places")
 				require.Equal(t, errors.As(c.err, new(deploy.OccupiedError)), strings.Contains(declined, "Windows"))
 				require.Equal(t, errors.Is(c.err, deploy.ErrInstalled), written == 1)
-				require.Empty(t, m.installed)
+				require.Empty(t, fx.installed)
 			})
 		})
 	}
@@ -291,25 +293,25 @@ func TestAMachineFromTheNetworkThatHasAnotherSystemIsNotKept(t *testing.T) {
 
 func TestAnInterruptEndsTheWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t, "#cloud-config\nhostname: x\n")
+		fx := newFixture(t, "#cloud-config\nhostname: x\n")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		require.ErrorIs(t, m.Run(ctx), context.DeadlineExceeded)
+		require.ErrorIs(t, fx.Run(ctx), context.DeadlineExceeded)
 	})
 }
 
 func TestWhatConfigURLSaysOfTheDiskCounts(t *testing.T) {
 	file := "#cloud-config\nconfig_url: http://h/x\n"
-	m := newMachine(t, file)
-	m.Config = config.Sources{Fetcher: fetcher(site + "install: {wipe: /dev/sdb}\n")}
-	require.NoError(t, m.Run(t.Context()))
-	require.Equal(t, []string{"/dev/sdb"}, m.wish.Wipe)
-	require.Equal(t, file, m.configuration(t), "what the server adds stays there")
+	fx := newFixture(t, file)
+	fx.Config = config.Sources{Fetcher: fakeFetcher(siteConfig + "install: {wipe: /dev/sdb}\n")}
+	require.NoError(t, fx.Run(t.Context()))
+	require.Equal(t, []string{"/dev/sdb"}, fx.selector.Wipe)
+	require.Equal(t, file, fx.installedConfig(t), "what the server adds stays there")
 }
 
-type fetcher string
+type fakeFetcher string
 
-func (f fetcher) Fetch(context.Context, string) ([]byte, error) { return []byte(f), nil }
+func (f fakeFetcher) Fetch(context.Context, string) ([]byte, error) { return []byte(f), nil }
 
 func TestEveryConsoleShowsIt(t *testing.T) {
 	dir := t.TempDir()
@@ -333,12 +335,12 @@ func TestTheLogKeepsTheNewest(t *testing.T) {
 		fmt.Fprintf(&log, "\nline %d\n", i)
 	}
 	kept := string(log.Bytes())
-	require.LessOrEqual(t, len(kept), longestLog+10)
+	require.LessOrEqual(t, len(kept), maxLogSize+10)
 	require.Regexp(t, `\d\d:\d\d line 19999\n$`, kept)
 }
 
 func TestLinesFitASerialConsole(t *testing.T) {
-	for line := range strings.SplitSeq(fold(strings.Repeat("some words ", 40)), "\n") {
-		require.LessOrEqual(t, len(line), columns)
+	for line := range strings.SplitSeq(wrap(strings.Repeat("some words ", 40)), "\n") {
+		require.LessOrEqual(t, len(line), consoleWidth)
 	}
 }

@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const claimsElsewhere = "claims-elsewhere"
+const claimsChildArg = "claims-elsewhere"
 
 // init is where a process still runs on its first thread alone.
 func init() {
-	if len(os.Args) < 2 || os.Args[1] != claimsElsewhere {
+	if len(os.Args) < 2 || os.Args[1] != claimsChildArg {
 		return
 	}
 	gone, seen := make(chan struct{}), make(chan error)
@@ -52,6 +52,6 @@ func init() {
 
 // A lab's thread that went into a node's namespace never comes back, and may be the process's first one.
 func TestClaimsAreSeenWhenTheFirstThreadIsElsewhere(t *testing.T) {
-	out, err := exec.Command("/proc/self/exe", claimsElsewhere).CombinedOutput()
+	out, err := exec.Command("/proc/self/exe", claimsChildArg).CombinedOutput()
 	require.NoError(t, err, string(out))
 }

@@ -34,22 +34,22 @@ type request struct {
 	Signal int       `json:"signal,omitempty"`
 }
 
-type reply struct {
-	Error   string    `json:"error,omitempty"`
-	Agent   int       `json:"agent,omitempty"` // PID in the node; 0: it does not run
-	Started time.Time `json:"started"`
-	Ended   string    `json:"ended,omitempty"` // how the last agent ended
+type response struct {
+	Error      string    `json:"error,omitempty"`
+	Agent      int       `json:"agent,omitempty"` // PID in the node; 0: it does not run
+	Started    time.Time `json:"started"`
+	ExitStatus string    `json:"ended,omitempty"` // how the last agent ended
 }
 
 const (
-	controlTimeout = 10 * time.Second
-	controlLimit   = 4096 // bytes of one document
+	controlTimeout    = 10 * time.Second
+	maxControlMessage = 4096 // bytes of one document
 )
 
-// answerAll serves the control socket until it is closed, and waits for the answers under way.
-func (s *supervisor) answerAll(control net.Listener) {
-	var answers sync.WaitGroup
-	defer answers.Wait()
+// serveControl serves the control socket until it is closed, and waits for the answers under way.
+func (s *supervisor) serveControl(control net.Listener) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for {
 		conn, err := control.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -59,67 +59,67 @@ func (s *supervisor) answerAll(control net.Listener) {
 			fmt.Fprintf(os.Stderr, "control socket: %v\n", err)
 			continue
 		}
-		answers.Go(func() {
+		wg.Go(func() {
 			defer conn.Close()
-			if err := s.answer(conn); err != nil {
+			if err := s.serveConn(conn); err != nil {
 				fmt.Fprintf(os.Stderr, "control socket: %v\n", err)
 			}
 		})
 	}
 }
 
-func (s *supervisor) answer(conn net.Conn) error {
+func (s *supervisor) serveConn(conn net.Conn) error {
 	if err := conn.SetDeadline(time.Now().Add(controlTimeout)); err != nil {
 		return err
 	}
 	var r request
-	if err := json.NewDecoder(io.LimitReader(conn, controlLimit)).Decode(&r); err != nil {
+	if err := json.NewDecoder(io.LimitReader(conn, maxControlMessage)).Decode(&r); err != nil {
 		return err
 	}
-	answer, err := s.handle(r)
+	resp, err := s.handle(r)
 	if err != nil {
-		answer.Error = err.Error()
+		resp.Error = err.Error()
 	}
-	return json.NewEncoder(conn).Encode(answer)
+	return json.NewEncoder(conn).Encode(resp)
 }
 
-// ask sends one request to the PID 1 of n.
-func (l *Lab) ask(ctx context.Context, n *node, r request) (reply, error) {
-	if !n.Init.alive() {
-		return reply{}, fmt.Errorf("%s: %w", n.Name, ErrNodeDown)
+// callInit sends one request to the PID 1 of n.
+func (l *Lab) callInit(ctx context.Context, n *node, r request) (response, error) {
+	if !n.Init.isAlive() {
+		return response{}, fmt.Errorf("%s: %w", n.Name, ErrNodeDown)
 	}
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
 	dir, err := os.Open(l.nodeDir(n.Name))
 	if err != nil {
-		return reply{}, fmt.Errorf("%s: %w", n.Name, err)
+		return response{}, fmt.Errorf("%s: %w", n.Name, err)
 	}
 	defer dir.Close()
 	// Through the descriptor, because a socket's path may be no longer than 107 bytes.
 	path := filepath.Join("/proc/self/fd", fmt.Sprint(dir.Fd()), controlSocket)
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
-	for (errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ENOENT)) && n.Init.alive() {
+	for (errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ENOENT)) && n.Init.isAlive() {
 		// It restarts by itself.
 		if err = process.Sleep(ctx, pollInterval/10); err == nil {
 			conn, err = (&net.Dialer{}).DialContext(ctx, "unix", path)
 		}
 	}
 	if err != nil {
-		return reply{}, fmt.Errorf("%s: talk to its init: %w", n.Name, err)
+		return response{}, fmt.Errorf("%s: talk to its init: %w", n.Name, err)
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	var answer reply
+	var resp response
 	err = json.NewEncoder(conn).Encode(r)
 	if err == nil {
-		err = json.NewDecoder(io.LimitReader(conn, controlLimit)).Decode(&answer)
+		err = json.NewDecoder(io.LimitReader(conn, maxControlMessage)).Decode(&resp)
 	}
 	if err != nil {
-		return reply{}, fmt.Errorf("%s: talk to its init: %w", n.Name, err)
+		return response{}, fmt.Errorf("%s: talk to its init: %w", n.Name, err)
 	}
-	if answer.Error != "" {
-		return reply{}, fmt.Errorf("%s: %s", n.Name, answer.Error)
+	if resp.Error != "" {
+		return response{}, fmt.Errorf("%s: %s", n.Name, resp.Error)
 	}
-	return answer, nil
+	return resp, nil
 }

@@ -31,7 +31,7 @@ func (l *Lab) makeDisk(ctx context.Context, s *state) error {
 	if err := os.MkdirAll(full, 0o755); err != nil {
 		return err
 	}
-	var made deploy.Result
+	var result deploy.Result
 	// Its mounts are of a namespace that nobody else takes a copy of: a node that starts meanwhile would keep them from
 	// being written back.
 	err := onThread(func() (err error) {
@@ -41,7 +41,7 @@ func (l *Lab) makeDisk(ctx context.Context, s *state) error {
 		if err := mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 			return err
 		}
-		made, err = deploy.Disk(ctx, deploy.DiskOptions{
+		result, err = deploy.Disk(ctx, deploy.DiskOptions{
 			Image: l.opts.Image, Out: filepath.Join(full, diskFile), Firmware: deploy.FirmwareUEFI,
 		})
 		return err
@@ -55,12 +55,12 @@ func (l *Lab) makeDisk(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
-	s.Image = made.Identity.ID
+	s.Image = result.Identity.ID
 	return s.save(l.dir)
 }
 
-// forgetDisk takes away the loop devices that a command left when it was killed while it made the disk.
-func (l *Lab) forgetDisk(ctx context.Context) error {
+// detachStaleLoops takes away the loop devices that a command left when it was killed while it made the disk.
+func (l *Lab) detachStaleLoops(ctx context.Context) error {
 	partial := filepath.Join(l.dir, "nodes", diskFile+".partial")
 	if !exists(filepath.Dir(partial), filepath.Base(partial)) {
 		return nil
@@ -73,8 +73,8 @@ func (l *Lab) forgetDisk(ctx context.Context) error {
 	return err
 }
 
-// insertDisk gives a new node its disk. The image is good already, as after a machine's first minutes.
-func (l *Lab) insertDisk(ctx context.Context, s *state, n *node) error {
+// provisionDisk gives a new node its disk. The image is good already, as after a machine's first minutes.
+func (l *Lab) provisionDisk(ctx context.Context, s *state, n *node) error {
 	if s.Image == "" {
 		return nil
 	}
@@ -95,15 +95,15 @@ func copyDisk(ctx context.Context, from, to string) error {
 		filepath.Join(to, diskFile))
 }
 
-// boot is how a node with a disk was started.
-type boot struct {
+// bootInfo is how a node with a disk was started.
+type bootInfo struct {
 	disk  *os.File // its loop device, kept open as long as the node has power
 	image string   // id
 	slot  string
 }
 
-// onTrial tells whether the image has yet to prove good.
-func (b *boot) onTrial() bool {
+// isOnTrial tells whether the image has yet to prove good.
+func (b *bootInfo) isOnTrial() bool {
 	if b == nil || b.slot == upgrade.Recovery {
 		return false
 	}
@@ -118,34 +118,34 @@ const (
 	slotMount = "/mnt"
 )
 
-// startPrograms gives the node its programs. If it has a disk, it starts from there.
-func startPrograms(task *nodeTask, root string) (err error) {
+// setUpBinaries gives the node its programs. If it has a disk, it starts from there.
+func setUpBinaries(task *nodeTask, root string) (err error) {
 	if !exists(task.Dir, diskFile) {
-		return installPrograms(task, root)
+		return installBinaries(task, root)
 	}
 	// This process has its number in the node, by which package upgrade finds itself in /proc.
 	if err := bind(root+"/proc", "/proc", false); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), diskTime)
+	ctx, cancel := context.WithTimeout(context.Background(), diskBusyTimeout)
 	defer cancel()
 	if task.boot, err = bootDisk(ctx, task, root); err != nil {
 		return fmt.Errorf("start from the disk: %w", err)
 	}
-	if err := installPrograms(task, root); err != nil {
+	if err := installBinaries(task, root); err != nil {
 		return err
 	}
 	// Mounted it would keep the slot's file in use, and an upgrade from leaving its file system read-only.
 	return unix.Unmount(root+slotMount, unix.MNT_DETACH)
 }
 
-// diskTime bounds the wait for a disk that is in use.
-const diskTime = 20 * time.Second
+// diskBusyTimeout bounds the wait for a disk that is in use.
+const diskBusyTimeout = 20 * time.Second
 
 // bootDisk chooses a slot of the node's disk as the boot loader does, and tells the node of it as muster-init does. The
 // image's own programs become those of the task. Afterwards the slot is on slotMount.
-func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *boot, err error) {
-	disk, err := plugIn(ctx, filepath.Join(task.Dir, diskFile))
+func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *bootInfo, err error) {
+	disk, err := attachDisk(ctx, filepath.Join(task.Dir, diskFile))
 	if err != nil {
 		return nil, err
 	}
@@ -154,11 +154,11 @@ func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *boot, err er
 			err = errors.Join(err, disk.Close())
 		}
 	}()
-	partitions, err := showPartitions(ctx, disk.Name(), root)
+	partitions, err := exposePartitions(ctx, disk.Name(), root)
 	if err != nil {
 		return nil, err
 	}
-	devices, views, err := lookAtSlots(partitions, root+slotMount)
+	devices, views, err := inspectSlots(partitions, root+slotMount)
 	if err != nil {
 		return nil, err
 	}
@@ -186,13 +186,13 @@ func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *boot, err er
 	if err := mountSlot(filepath.Join(root+stateMount, upgrade.SlotFile(chosen.Slot)), root+slotMount); err != nil {
 		return nil, err
 	}
-	if err := showIdentity(root); err != nil {
+	if err := exposeImageIdentity(root); err != nil {
 		return nil, err
 	}
-	for name, program := range map[string]*string{"muster": &task.Binary, "k3s": &task.K3s} {
+	for name, binary := range map[string]*string{"muster": &task.Binary, "k3s": &task.K3s} {
 		path := filepath.Join(root+slotMount, "usr/bin", name)
-		if exists(filepath.Dir(path), name) && !isStandIn(path) {
-			*program = path
+		if exists(filepath.Dir(path), name) && !isStub(path) {
+			*binary = path
 		}
 	}
 	report, err := json.Marshal(upgrade.Boot{
@@ -204,12 +204,12 @@ func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *boot, err er
 	if err == nil {
 		err = os.WriteFile(filepath.Join(root+agentDir, "boot.json"), report, 0o644)
 	}
-	return &boot{disk: disk, image: chosen.ID, slot: chosen.Slot}, err
+	return &bootInfo{disk: disk, image: chosen.ID, slot: chosen.Slot}, err
 }
 
-// plugIn gives the disk a loop device with a device for each partition. The kernel takes them away when the node's last
+// attachDisk gives the disk a loop device with a device for each partition. The kernel takes them away when the node's last
 // process and mount have ended.
-func plugIn(ctx context.Context, path string) (*os.File, error) {
+func attachDisk(ctx context.Context, path string) (*os.File, error) {
 	// That of the node's last boot may take a moment to end. Two would not know what the other has yet to write.
 	for {
 		old, err := process.Output(ctx, "losetup", "--associated", path)
@@ -239,8 +239,8 @@ func plugIn(ctx context.Context, path string) (*os.File, error) {
 	return disk, nil
 }
 
-// lookAtSlots returns what the boot loader sees of each slot, and the partition that it is on. at is a place to mount.
-func lookAtSlots(partitions map[string]string, at string) (
+// inspectSlots returns what the boot loader sees of each slot, and the partition that it is on. at is a place to mount.
+func inspectSlots(partitions map[string]string, at string) (
 	devices map[string]string, views map[string]grub.SlotView, err error,
 ) {
 	devices, views = map[string]string{}, map[string]grub.SlotView{}
@@ -265,9 +265,9 @@ func lookAtSlots(partitions map[string]string, at string) (
 	return devices, views, nil
 }
 
-// showPartitions returns the device of each partition of the disk by its name. The node finds them by their labels in
+// exposePartitions returns the device of each partition of the disk by its name. The node finds them by their labels in
 // /dev/disk, as where udev runs.
-func showPartitions(ctx context.Context, disk, root string) (map[string]string, error) {
+func exposePartitions(ctx context.Context, disk, root string) (map[string]string, error) {
 	// Many a kernel reads no partition table.
 	if err := process.Run(ctx, "partx", "--update", disk); err != nil {
 		return nil, err
@@ -315,8 +315,8 @@ func mountSlot(path, at string) error {
 	return mount(loop.Name(), at, "ext4", unix.MS_RDONLY, "")
 }
 
-// showIdentity shows the node what its slot says of itself, in /usr, which is the host's and cannot be written.
-func showIdentity(root string) error {
+// exposeImageIdentity shows the node what its slot says of itself, in /usr, which is the host's and cannot be written.
+func exposeImageIdentity(root string) error {
 	const lib, shown = "/usr/lib", "/run/initramfs/lib"
 	inLib, err := filepath.Rel(lib, "/"+upgrade.ImageDir)
 	if err != nil {

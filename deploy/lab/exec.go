@@ -39,7 +39,7 @@ func (l *Lab) Exec(ctx context.Context, name string, args ...string) (string, er
 // Run runs a command in a node, in all its namespaces, and waits for it. Streams that are files are handed over as they
 // are, so a terminal stays a terminal. The command ends with ctx.
 func (l *Lab) Run(ctx context.Context, name string, c Command) error {
-	s, n, err := l.find(name)
+	s, n, err := l.findNode(name)
 	if err != nil {
 		return err
 	}
@@ -50,14 +50,14 @@ func (s *state) run(ctx context.Context, n *node, c Command) error {
 	if len(c.Args) == 0 {
 		return fmt.Errorf("%w: no command to run in %s", ErrUsage, n.Name)
 	}
-	if !n.Init.alive() {
+	if !n.Init.isAlive() {
 		return fmt.Errorf("%s: %w", n.Name, ErrNodeDown)
 	}
 	err := onThread(func() error {
-		if err := enter(n.Init); err != nil {
+		if err := enterNode(n.Init); err != nil {
 			return err
 		}
-		return s.runHere(ctx, n, c)
+		return s.runInNamespace(ctx, n, c)
 	})
 	if err != nil {
 		return fmt.Errorf("%s: %s: %w", n.Name, filepath.Base(c.Args[0]), err)
@@ -65,8 +65,8 @@ func (s *state) run(ctx context.Context, n *node, c Command) error {
 	return nil
 }
 
-// runHere runs the command on a thread that has entered the node.
-func (s *state) runHere(ctx context.Context, n *node, c Command) error {
+// runInNamespace runs the command on a thread that has entered the node.
+func (s *state) runInNamespace(ctx context.Context, n *node, c Command) error {
 	path, err := lookPath(c.Args[0])
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (s *state) runHere(ctx context.Context, n *node, c Command) error {
 	cmd := exec.CommandContext(ctx, path)
 	cmd.Args = c.Args
 	cmd.Dir = "/root"
-	cmd.Env = append(nodeEnviron(n.Hardware, s.Env), c.Env...)
+	cmd.Env = append(nodeEnviron(n.HardwareID, s.Env), c.Env...)
 	if term := os.Getenv("TERM"); term != "" {
 		cmd.Env = append(cmd.Env, "TERM="+term)
 	}
@@ -111,9 +111,9 @@ func lookPath(name string) (string, error) {
 	return "", fmt.Errorf("not found in the node: %w", &ExitError{Code: 127})
 }
 
-// enter moves the calling thread, which must be one of [onThread], into the namespaces of a node. Children that it
+// enterNode moves the calling thread, which must be one of [onThread], into the namespaces of a node. Children that it
 // starts are in the node's PID namespace too.
-func enter(init processID) error {
+func enterNode(init processID) error {
 	fd, err := init.open()
 	if errors.Is(err, os.ErrProcessDone) {
 		return ErrNodeDown

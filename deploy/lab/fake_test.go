@@ -28,7 +28,7 @@ import (
 // multicast and keeps a list of whom it heard, which is enough for everything that the lab asks an agent.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
-		if part, ok := parts[os.Args[1]]; ok {
+		if part, ok := fakeCommands[os.Args[1]]; ok {
 			if err := part(os.Args[2:]); err != nil {
 				fmt.Fprintln(os.Stderr, err)
 				os.Exit(1)
@@ -52,19 +52,19 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-var parts map[string]func(args []string) error
+var fakeCommands map[string]func(args []string) error
 
 func init() {
-	parts = map[string]func(args []string) error{
+	fakeCommands = map[string]func(args []string) error{
 		InitCommand: Init,
 		"agent":     fakeAgent,
 		"why":       fakeWhy,
 		"lab-up":    fakeUp,
-		"tell":      fakeTell,
-		"hear":      fakeHear,
+		"tell":      fakeSend,
+		"hear":      fakeReceive,
 		"orphan":    fakeOrphan,
 		"echo":      fakeEcho,
-		"ask":       fakeAsk,
+		"ask":       fakePing,
 	}
 }
 
@@ -92,11 +92,11 @@ func fakeAgent([]string) error {
 	if err != nil {
 		return err
 	}
-	tell, err := fakeAPI()
+	publish, err := fakeAPI()
 	if err != nil {
 		return err
 	}
-	heard := map[string]bool{self: true}
+	received := map[string]bool{self: true}
 	for buffer := make([]byte, 64); ; {
 		if _, err := sender.Write([]byte(self)); err != nil {
 			fmt.Println(err) // the cable may be out
@@ -109,23 +109,23 @@ func fakeAgent([]string) error {
 			if err != nil {
 				break
 			}
-			heard[string(buffer[:n])] = true
+			received[string(buffer[:n])] = true
 		}
 		rows := []api.Node{{ID: self, Path: "self", Phase: "fake", Address: "10.1.0.1"}}
-		if enough > 0 && len(heard) >= enough {
+		if enough > 0 && len(received) >= enough {
 			rows[0].Role, rows[0].Ready = "master", true
 		}
-		for id := range heard {
+		for id := range received {
 			if id != self {
 				rows = append(rows, api.Node{ID: id, Path: "lan"})
 			}
 		}
-		tell(rows)
+		publish(rows)
 	}
 }
 
 // fakeAPI answers as an agent does, with the rows that it was last told.
-func fakeAPI() (tell func([]api.Node), err error) {
+func fakeAPI() (publish func([]api.Node), err error) {
 	if err := os.MkdirAll(agentDir, 0o700); err != nil {
 		return nil, err
 	}
@@ -158,7 +158,7 @@ func fakeUp(args []string) error {
 	if err != nil {
 		return err
 	}
-	opts := Options{Dir: args[0], Nodes: count, Until: UntilReady}
+	opts := Options{Dir: args[0], Nodes: count, Until: MilestoneReady}
 	if len(args) > 2 {
 		opts.Image = args[2]
 	}
@@ -171,8 +171,8 @@ func fakeUp(args []string) error {
 	return l.Up(ctx)
 }
 
-// fakeTell sends args[1] numbered datagrams to args[0].
-func fakeTell(args []string) error {
+// fakeSend sends args[1] numbered datagrams to args[0].
+func fakeSend(args []string) error {
 	count, err := strconv.Atoi(args[1])
 	if err != nil {
 		return err
@@ -189,9 +189,9 @@ func fakeTell(args []string) error {
 	return nil
 }
 
-// fakeHear prints how many datagrams arrive at args[0], from the line "ready" until its standard input has ended and
+// fakeReceive prints how many datagrams arrive at args[0], from the line "ready" until its standard input has ended and
 // none came for args[1].
-func fakeHear(args []string) error {
+func fakeReceive(args []string) error {
 	quiet, err := time.ParseDuration(args[1])
 	if err != nil {
 		return err
@@ -211,10 +211,10 @@ func fakeHear(args []string) error {
 		return errors.Join(err, forced)
 	}
 	fmt.Println("ready")
-	var told atomic.Bool
+	var reported atomic.Bool
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin) // its end is what counts
-		told.Store(true)
+		reported.Store(true)
 		_ = conn.SetReadDeadline(time.Now().Add(quiet))
 	}()
 	count := 0
@@ -223,7 +223,7 @@ func fakeHear(args []string) error {
 			fmt.Println(count)
 			return nil
 		}
-		if told.Load() {
+		if reported.Load() {
 			if err := conn.SetReadDeadline(time.Now().Add(quiet)); err != nil {
 				return err
 			}
@@ -245,8 +245,8 @@ func fakeEcho(args []string) error {
 	return errors.Join(err, conn.Close())
 }
 
-// fakeAsk prints how long one byte takes to the echo at args[0] and back, after a megabyte came back as it was.
-func fakeAsk(args []string) error {
+// fakePing prints how long one byte takes to the echo at args[0] and back, after a megabyte came back as it was.
+func fakePing(args []string) error {
 	var conn net.Conn
 	var err error
 	for range 100 { // until the echo listens

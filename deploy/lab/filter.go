@@ -67,10 +67,10 @@ func (s *state) addRules(conn *nftables.Conn, table *nftables.Table) error {
 		}
 		port := ifname(s.bridgePort(n))
 		if out > 0 {
-			conn.AddRule(&nftables.Rule{Table: table, Chain: sent, Exprs: dropSome(expr.MetaKeyIIFNAME, port, out)})
+			conn.AddRule(&nftables.Rule{Table: table, Chain: sent, Exprs: dropPercent(expr.MetaKeyIIFNAME, port, out)})
 		}
 		if in > 0 {
-			conn.AddRule(&nftables.Rule{Table: table, Chain: received, Exprs: dropSome(expr.MetaKeyOIFNAME, port, in)})
+			conn.AddRule(&nftables.Rule{Table: table, Chain: received, Exprs: dropPercent(expr.MetaKeyOIFNAME, port, in)})
 		}
 	}
 	sets := make([]*nftables.Set, len(s.Partition))
@@ -105,8 +105,8 @@ func (s *state) addRules(conn *nftables.Conn, table *nftables.Table) error {
 	return nil
 }
 
-// dropSome drops percent of the frames whose interface is port, each drawn on its own.
-func dropSome(key expr.MetaKey, port []byte, percent float64) []expr.Any {
+// dropPercent drops percent of the frames whose interface is port, each drawn on its own.
+func dropPercent(key expr.MetaKey, port []byte, percent float64) []expr.Any {
 	limit := uint32(math.Round(percent * lossScale / 100))
 	return []expr.Any{
 		&expr.Meta{Key: key, Register: 1},

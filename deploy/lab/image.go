@@ -23,12 +23,12 @@ func WriteImage(dir, version string, files map[string]string) error {
 		"etc/hosts":                       "127.0.0.1 localhost\n",
 		"etc/resolv.conf":                 "nameserver 127.0.0.1\n",
 		"boot/vmlinuz":                    "a kernel\n",
-		"boot/initrd":                     initrd(goProgram("example.com/lab/cmd/muster-init")),
-		"bin/bash":                        standIn(),
-		"bin/sh":                          standIn(),
-		"sbin/init":                       standIn(),
-		"sbin/mkfs.ext4":                  standIn(),
-		"usr/bin/muster":                  standIn(),
+		"boot/initrd":                     fakeInitrd(fakeGoBinary("example.com/lab/cmd/muster-init")),
+		"bin/bash":                        stubBinary(),
+		"bin/sh":                          stubBinary(),
+		"sbin/init":                       stubBinary(),
+		"sbin/mkfs.ext4":                  stubBinary(),
+		"usr/bin/muster":                  stubBinary(),
 		"usr/lib/modules/lab/modules.dep": "",
 		// as if the kernel had all of them built in
 		"usr/lib/modules/lab/modules.builtin": "loop.ko ext4.ko overlay.ko tun.ko br_netfilter.ko vxlan.ko veth.ko nf_tables.ko " +
@@ -58,14 +58,14 @@ func WriteImage(dir, version string, files map[string]string) error {
 	return nil
 }
 
-// isStandIn tells whether a program of an image only holds the place of the lab's: no other program is as short.
-func isStandIn(path string) bool {
+// isStub tells whether a program of an image only holds the place of the lab's: no other program is as short.
+func isStub(path string) bool {
 	info, err := os.Stat(path)
-	return err == nil && info.Size() <= int64(len(standIn()))
+	return err == nil && info.Size() <= int64(len(stubBinary()))
 }
 
-// standIn is a program that ends at once, and well: a machine starts those of an image before it trusts the image.
-func standIn() string {
+// stubBinary is a program that ends at once, and well: a machine starts those of an image before it trusts the image.
+func stubBinary() string {
 	const at, address = elfHeaderSize + 56, 0x10000
 	code := map[string]string{
 		"amd64": "\x31\xff\xb8\x3c\x00\x00\x00\x0f\x05",             // exit(0)
@@ -101,8 +101,8 @@ func elfHeader(segments uint16) []byte {
 	return b.Bytes()
 }
 
-// goProgram is all that package debug/buildinfo reads of a program: that Go built it, and from which package.
-func goProgram(path string) string {
+// fakeGoBinary is all that package debug/buildinfo reads of a program: that Go built it, and from which package.
+func fakeGoBinary(path string) string {
 	const at, address, sentinel = 128, 0x1000, "0123456789abcdef"
 	info := []byte("\xff Go buildinf:\x00\x02")
 	info = append(info, make([]byte, 32-len(info))...)
@@ -121,10 +121,10 @@ func goProgram(path string) string {
 	return b.String()
 }
 
-// initrd is a cpio archive (newc) whose /init is the program.
-func initrd(program string) string {
+// fakeInitrd is a cpio archive (newc) whose /init is the program.
+func fakeInitrd(binary string) string {
 	var b strings.Builder
-	for _, f := range []struct{ name, body string }{{"init", program}, {"TRAILER!!!", ""}} {
+	for _, f := range []struct{ name, body string }{{"init", binary}, {"TRAILER!!!", ""}} {
 		fmt.Fprintf(&b, "070701%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%s\x00",
 			0, 0o100755, 0, 0, 1, 0, len(f.body), 0, 0, 0, 0, len(f.name)+1, 0, f.name)
 		b.WriteString(strings.Repeat("\x00", -b.Len()&3))

@@ -26,9 +26,9 @@ func TestAnImageForTheLabLacksNothing(t *testing.T) {
 	require.Less(t, opened.Bytes(), int64(1<<20))
 	require.NoError(t, opened.Close())
 
-	require.True(t, isStandIn(filepath.Join(dir, "usr/bin/muster")))
+	require.True(t, isStub(filepath.Join(dir, "usr/bin/muster")))
 	self, err := os.Executable()
 	require.NoError(t, err)
-	require.False(t, isStandIn(self))
-	require.False(t, isStandIn(filepath.Join(dir, "usr/bin/k3s")), "what is not there")
+	require.False(t, isStub(self))
+	require.False(t, isStub(filepath.Join(dir, "usr/bin/k3s")), "what is not there")
 }

@@ -27,7 +27,7 @@ type Lab struct {
 
 // New returns a lab that [Lab.Up] will bring up. It checks the options and touches nothing.
 func New(opts Options) (*Lab, error) {
-	if err := opts.complete(); err != nil {
+	if err := opts.applyDefaults(); err != nil {
 		return nil, err
 	}
 	return &Lab{dir: opts.Dir, opts: opts}, nil
@@ -72,12 +72,12 @@ const bootParallelism = 4
 // Up takes down whatever lab is in the directory, starts a new one, and waits as Options.Until says. On ErrTimeout and
 // any other error what is up stays up, for a look at it; Down removes it.
 func (l *Lab) Up(ctx context.Context) error {
-	held, err := lockDir(ctx, l.dir, true)
+	lk, err := lockDir(ctx, l.dir, true)
 	if err != nil {
 		return err
 	}
 	err = l.build(ctx)
-	held.release()
+	lk.release()
 	if err != nil {
 		return fmt.Errorf("lab up: %w", err)
 	}
@@ -88,7 +88,7 @@ func (l *Lab) Up(ctx context.Context) error {
 }
 
 func (l *Lab) build(ctx context.Context) error {
-	if err := l.refuseForeignDir(); err != nil {
+	if err := l.checkDirOwnership(); err != nil {
 		return err
 	}
 	if err := l.clear(ctx); err != nil {
@@ -118,13 +118,13 @@ func (l *Lab) build(ctx context.Context) error {
 	if err := l.startSwitch(ctx, s); err != nil {
 		return err
 	}
-	return l.addNodes(ctx, s, l.opts.Nodes, l.opts.NodeConfig, l.opts.Config, l.opts.OneByOne)
+	return l.addNodes(ctx, s, l.opts.Nodes, l.opts.NodeConfig, l.opts.Config, l.opts.Sequential)
 }
 
 // Add starts count more nodes with the configuration that the lab was brought up with and returns their names.
 func (l *Lab) Add(ctx context.Context, count int) ([]string, error) {
 	var names []string
-	err := l.change(ctx, func(s *state) error {
+	err := l.update(ctx, func(s *state) error {
 		if count < 1 || len(s.Nodes)+count > MaxNodes {
 			return fmt.Errorf("%w: add %d nodes to %d: a lab has 1 to %d", ErrUsage, count, len(s.Nodes), MaxNodes)
 		}
@@ -143,17 +143,17 @@ func (l *Lab) Add(ctx context.Context, count int) ([]string, error) {
 }
 
 func (l *Lab) addNodes(
-	ctx context.Context, s *state, count int, own map[string][]byte, common []byte, oneByOne bool,
+	ctx context.Context, s *state, count int, perNode map[string][]byte, common []byte, sequential bool,
 ) error {
 	var added []*node
 	for range count {
-		n := &node{Number: len(s.Nodes) + 1, Hardware: newHardwareID()}
+		n := &node{Number: len(s.Nodes) + 1, HardwareID: newHardwareID()}
 		n.Name = nodeName(n.Number)
 		n.NAT = l.opts.NAT[n.Name]
 		if err := makeNodeDir(l.nodeDir(n.Name)); err != nil {
 			return err
 		}
-		config, ok := own[n.Name]
+		config, ok := perNode[n.Name]
 		if !ok {
 			config = common
 		}
@@ -162,20 +162,20 @@ func (l *Lab) addNodes(
 				return fmt.Errorf("configure %s: %w", n.Name, err)
 			}
 		}
-		if err := l.insertDisk(ctx, s, n); err != nil {
+		if err := l.provisionDisk(ctx, s, n); err != nil {
 			return err
 		}
 		s.Nodes = append(s.Nodes, n)
 		added = append(added, n)
 	}
-	if !oneByOne {
+	if !sequential {
 		return l.powerOn(ctx, s, added)
 	}
 	for _, n := range added {
 		if err := l.powerOn(ctx, s, []*node{n}); err != nil {
 			return err
 		}
-		if err := l.waitForAnswer(ctx, n); err != nil {
+		if err := l.waitForAgent(ctx, n); err != nil {
 			return err
 		}
 	}
@@ -185,13 +185,13 @@ func (l *Lab) addNodes(
 // powerOn boots the nodes that are off, and when all are up starts the agents that do not run, as close
 // together as possible.
 func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
-	seeds := map[*node]*seed{}
+	pending := map[*node]*pendingProcess{}
 	defer func() {
-		for _, born := range seeds {
-			born.drop()
+		for _, proc := range pending {
+			proc.closePipes()
 		}
 	}()
-	if err := makeRoom(); err != nil {
+	if err := evacuateRootCgroup(); err != nil {
 		return err
 	}
 	mounts, err := os.Open("/proc/thread-self/ns/mnt")
@@ -200,42 +200,42 @@ func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
 	}
 	defer mounts.Close()
 	for _, n := range nodes {
-		if n.Init.alive() {
+		if n.Init.isAlive() {
 			continue
 		}
 		// Those of its last life take nobody in any more.
-		if err := removeGroups(ctx, l.dir, n.Name); err != nil {
+		if err := removeCgroups(ctx, l.dir, n.Name); err != nil {
 			return err
 		}
-		if err := l.switchOnRouter(ctx, s, n); err != nil {
+		if err := l.startRouter(ctx, s, n); err != nil {
 			return err
 		}
-		const spaces = syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS
-		born, err := spawn(s.Binary, roleNode, l.dir, n.Name, spaces, mounts)
+		const namespaces = syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS
+		proc, err := spawn(s.Binary, roleNode, l.dir, n.Name, namespaces, mounts)
 		if err != nil {
 			return err
 		}
-		seeds[n], n.Init = born, born.process
+		pending[n], n.Init = proc, proc.process
 	}
 	if err := s.save(l.dir); err != nil {
 		return err
 	}
 	boots, bootCtx := errgroup.WithContext(ctx)
 	boots.SetLimit(bootParallelism)
-	for n, born := range seeds {
+	for n, proc := range pending {
 		boots.Go(func() error {
-			if err := born.rooted(bootCtx, n.Name); err != nil {
+			if err := proc.waitForCgroups(bootCtx, n.Name); err != nil {
 				return err
 			}
-			if err := s.plug(n); err != nil {
+			if err := s.connect(n); err != nil {
 				return err
 			}
 			if n.Delay > 0 {
-				if err := l.slowDown(bootCtx, s, n); err != nil {
+				if err := l.applyDelay(bootCtx, s, n); err != nil {
 					return err
 				}
 			}
-			return born.grow(bootCtx, n.Name, l.task(s, n))
+			return proc.start(bootCtx, n.Name, l.task(s, n))
 		})
 	}
 	if err := boots.Wait(); err != nil {
@@ -244,8 +244,8 @@ func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
 	agents, agentCtx := errgroup.WithContext(ctx)
 	for _, n := range nodes {
 		agents.Go(func() error {
-			answer, err := l.ask(agentCtx, n, request{Op: opStart})
-			n.AgentStarted = answer.Started
+			resp, err := l.callInit(agentCtx, n, request{Op: opStart})
+			n.AgentStarted = resp.Started
 			return err
 		})
 	}
@@ -257,7 +257,7 @@ func (l *Lab) task(s *state, n *node) *nodeTask {
 	return &nodeTask{
 		Dir: l.nodeDir(n.Name), Log: l.logPath(n.Name), Addr: n.addr(s.Subnet), Subnet: s.Subnet, NoDHCP: s.NoDHCP,
 		NAT: n.NAT != NATNone, Hostname: l.hostname(n.Name),
-		Hardware: n.Hardware, Binary: s.Binary, K3s: s.K3s, Binds: s.Binds, Env: s.Env,
+		HardwareID: n.HardwareID, Binary: s.Binary, K3s: s.K3s, Binds: s.Binds, Env: s.Env,
 	}
 }
 
@@ -274,7 +274,7 @@ func (l *Lab) hostname(name string) string {
 	}
 	// A configuration that does not parse is for the agent to complain about; a template too is for
 	// the agent to fill in.
-	if err := yaml.Unmarshal(raw, &config); err != nil || !hostnameShape.MatchString(config.Hostname) {
+	if err := yaml.Unmarshal(raw, &config); err != nil || !hostnameRE.MatchString(config.Hostname) {
 		return none
 	}
 	return config.Hostname
@@ -285,15 +285,15 @@ func (l *Lab) hostname(name string) string {
 func (l *Lab) Down(ctx context.Context) error {
 	if !exists(l.dir, "lab.json") && !exists(l.dir, "lock") {
 		// Not a lab's directory (any more). Processes can outlive it if somebody removed it by hand.
-		err := l.endProcesses(ctx, nil)
+		err := l.killProcesses(ctx, nil)
 		_ = os.Remove(l.dir) // empty, if a command was killed as it began; else it stays
 		return err
 	}
-	held, err := lockDir(ctx, l.dir, true)
+	lk, err := lockDir(ctx, l.dir, true)
 	if err != nil {
 		return fmt.Errorf("lab down: %w", err)
 	}
-	defer held.release()
+	defer lk.release()
 	if err := l.clear(ctx); err != nil {
 		return fmt.Errorf("lab down: %w", err)
 	}
@@ -305,9 +305,9 @@ func (l *Lab) Down(ctx context.Context) error {
 	return nil
 }
 
-// refuseForeignDir keeps a lab out of a directory that somebody uses for something else, because Down
+// checkDirOwnership keeps a lab out of a directory that somebody uses for something else, because Down
 // removes files by name.
-func (l *Lab) refuseForeignDir() error {
+func (l *Lab) checkDirOwnership() error {
 	if exists(l.dir, "lab.json") {
 		return nil
 	}
@@ -316,11 +316,11 @@ func (l *Lab) refuseForeignDir() error {
 		return err
 	}
 	for _, entry := range entries {
-		torn, err := filepath.Match(durable.Unfinished("lab.json"), entry.Name())
+		partial, err := filepath.Match(durable.Unfinished("lab.json"), entry.Name())
 		if err != nil {
 			return err // the pattern is constant
 		}
-		if entry.Name() != "lock" && !torn {
+		if entry.Name() != "lock" && !partial {
 			return fmt.Errorf("%w: %s holds other things than a lab (%s): choose an empty directory",
 				ErrUsage, l.dir, entry.Name())
 		}
@@ -340,16 +340,16 @@ func (l *Lab) clear(ctx context.Context) error {
 	if err != nil {
 		s = nil
 	}
-	if err := l.endProcesses(ctx, s); err != nil {
+	if err := l.killProcesses(ctx, s); err != nil {
 		return err
 	}
-	if err := l.forgetDisk(ctx); err != nil {
+	if err := l.detachStaleLoops(ctx); err != nil {
 		return err
 	}
 	// What a command left that was killed while it wrote. The state is the first that a lab writes.
-	whole := exists(l.dir, "lab.json")
+	hasState := exists(l.dir, "lab.json")
 	remove := []string{durable.Unfinished("lab.json")}
-	if whole {
+	if hasState {
 		remove = append(remove, "nodes", "log", durable.Unfinished("config.yaml"), "config.yaml", diskFile,
 			durable.Unfinished("timeline.json"), "timeline.json", "lab.json")
 	}
@@ -367,11 +367,11 @@ func (l *Lab) clear(ctx context.Context) error {
 	return nil
 }
 
-func (l *Lab) endProcesses(ctx context.Context, s *state) error {
+func (l *Lab) killProcesses(ctx context.Context, s *state) error {
 	var all []processID
 	if s != nil {
 		for _, n := range s.Nodes {
-			all = append(all, n.Init, n.Router, n.Slow)
+			all = append(all, n.Init, n.Router, n.DelayProcess)
 		}
 	}
 	strays, err := labProcesses(l.dir)
@@ -379,7 +379,7 @@ func (l *Lab) endProcesses(ctx context.Context, s *state) error {
 		return err
 	}
 	all = append(all, strays...)
-	if s != nil && s.Shared && s.Switch.alive() {
+	if s != nil && s.Shared && s.Switch.isAlive() {
 		if err := s.leaveBridge(); err != nil {
 			return err
 		}
@@ -387,26 +387,26 @@ func (l *Lab) endProcesses(ctx context.Context, s *state) error {
 	if s != nil {
 		all = append(all, s.Switch)
 	}
-	ends, endsCtx := errgroup.WithContext(ctx)
+	g, gctx := errgroup.WithContext(ctx)
 	for _, p := range all {
-		ends.Go(func() error { return p.kill(endsCtx) })
+		g.Go(func() error { return p.kill(gctx) })
 	}
-	if err := ends.Wait(); err != nil {
+	if err := g.Wait(); err != nil {
 		return err
 	}
-	return removeGroups(ctx, l.dir, "*")
+	return removeCgroups(ctx, l.dir, "*")
 }
 
-// change runs fn on the state of a lab that is up, under its lock, and writes the state back even if fn fails half way.
-func (l *Lab) change(ctx context.Context, fn func(*state) error) error {
+// update runs fn on the state of a lab that is up, under its lock, and writes the state back even if fn fails half way.
+func (l *Lab) update(ctx context.Context, fn func(*state) error) error {
 	if _, err := loadState(l.dir); err != nil {
 		return err
 	}
-	held, err := lockDir(ctx, l.dir, false)
+	lk, err := lockDir(ctx, l.dir, false)
 	if err != nil {
 		return err
 	}
-	defer held.release()
+	defer lk.release()
 	s, err := loadState(l.dir)
 	if err != nil {
 		return err
@@ -429,7 +429,7 @@ func (l *Lab) Nodes() ([]string, error) {
 
 // NodeAddr returns the underlay address of a node, not the mesh's: what eth0 has, or what its router has on the switch.
 func (l *Lab) NodeAddr(name string) (netip.Addr, error) {
-	s, n, err := l.find(name)
+	s, n, err := l.findNode(name)
 	if err != nil {
 		return netip.Addr{}, err
 	}
@@ -480,7 +480,7 @@ func (l *Lab) ListenSwitch(ctx context.Context, address string) (net.Listener, e
 	return listener, nil
 }
 
-func (l *Lab) find(name string) (*state, *node, error) {
+func (l *Lab) findNode(name string) (*state, *node, error) {
 	s, err := loadState(l.dir)
 	if err != nil {
 		return nil, nil, err
@@ -510,7 +510,7 @@ func newHardwareID() string {
 
 // Configure replaces the configuration of a node; it counts from the node's next boot.
 func (l *Lab) Configure(ctx context.Context, name string, config []byte) error {
-	return l.change(ctx, func(s *state) error {
+	return l.update(ctx, func(s *state) error {
 		if _, err := s.node(name); err != nil {
 			return err
 		}

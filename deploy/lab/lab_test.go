@@ -29,13 +29,13 @@ func ctxForChild() context.Context { return context.Background() }
 // labUp brings up a lab of fake agents and checks, after it was taken down, that nothing of it is left.
 func labUp(t *testing.T, opts Options) *Lab {
 	t.Helper()
-	checkNothingLeft(t)
-	return ForTest(t.Context(), t, patient(opts))
+	checkNoLeaks(t)
+	return NewForTest(t.Context(), t, withTestDefaults(opts))
 }
 
-// patient bounds the wait of a lab in these tests: fake agents answer in a moment, or never. And it keeps the race
+// withTestDefaults bounds the wait of a lab in these tests: fake agents answer in a moment, or never. And it keeps the race
 // detector from sleeping for a second at the end of every command in a node.
-func patient(opts Options) Options {
+func withTestDefaults(opts Options) Options {
 	opts.Env = append(opts.Env, "GORACE=atexit_sleep_ms=0")
 	if opts.Timeout == 0 {
 		opts.Timeout = 30 * time.Second
@@ -43,9 +43,9 @@ func patient(opts Options) Options {
 	return opts
 }
 
-// checkNothingLeft makes sure, when everything registered after it has been cleaned up, that no process, namespace,
+// checkNoLeaks makes sure, when everything registered after it has been cleaned up, that no process, namespace,
 // mount or link of a lab is left. Namespaces are found by the processes in them, and labs have no other.
-func checkNothingLeft(t *testing.T) {
+func checkNoLeaks(t *testing.T) {
 	t.Helper()
 	require.Empty(t, leftovers(t))
 	t.Cleanup(func() {
@@ -55,8 +55,8 @@ func checkNothingLeft(t *testing.T) {
 	})
 }
 
-// labLink is what a lab names its links.
-var labLink = regexp.MustCompile(`^(lan0|p[0-9]+-n[0-9]+)$`)
+// labLinkRE is what a lab names its links.
+var labLinkRE = regexp.MustCompile(`^(lan0|p[0-9]+-n[0-9]+)$`)
 
 func leftovers(t *testing.T) []string {
 	t.Helper()
@@ -79,11 +79,11 @@ func leftovers(t *testing.T) []string {
 	links, err := os.ReadDir("/sys/class/net")
 	require.NoError(t, err)
 	for _, link := range links {
-		if labLink.MatchString(link.Name()) {
+		if labLinkRE.MatchString(link.Name()) {
 			left = append(left, link.Name())
 		}
 	}
-	own, err := os.Stat("/proc/self/exe")
+	self, err := os.Stat("/proc/self/exe")
 	require.NoError(t, err)
 	processes, err := filepath.Glob("/proc/[0-9]*")
 	require.NoError(t, err)
@@ -91,7 +91,7 @@ func leftovers(t *testing.T) []string {
 		// Others run labs on this machine too: ours are the processes of this very binary, under
 		// whatever path it is bound.
 		exe, err := os.Stat(p + "/exe")
-		if err == nil && os.SameFile(exe, own) && p != fmt.Sprintf("/proc/%d", os.Getpid()) {
+		if err == nil && os.SameFile(exe, self) && p != fmt.Sprintf("/proc/%d", os.Getpid()) {
 			args, _ := os.ReadFile(p + "/cmdline") // it may have ended
 			left = append(left, p+" "+string(args))
 		}
@@ -120,7 +120,7 @@ func TestEveryNodeIsAMachineOfItsOwn(t *testing.T) {
 	out, err = l.Exec(ctx, "n1", "sh", "-c",
 		"readlink /proc/1/exe; cat /proc/1/cmdline | tr '\\0' ' '; ls /etc/rancher /etc/muster /var/lib/rancher /run /tmp")
 	require.NoError(t, err)
-	require.Contains(t, out, InitCommand+" "+roleGroupedNode)
+	require.Contains(t, out, InitCommand+" "+roleCgroupNode)
 
 	for _, path := range []string{
 		"/etc/x", "/usr/local/x", "/etc/rancher/x", "/tmp/x", "/run/x", "/var/lib/rancher/x", "/x",
@@ -166,14 +166,14 @@ func TestExecPassesStreamsAndExitCode(t *testing.T) {
 }
 
 func TestPowerCutKeepsTheDiskAndNothingElse(t *testing.T) {
-	l := labUp(t, Options{Until: UntilSeen})
+	l := labUp(t, Options{Until: MilestoneSeen})
 	ctx := t.Context()
 	_, err := l.Exec(ctx, "n1", "sh", "-c",
 		"echo kept | tee /usr/local/f /var/lib/rancher/f /etc/rancher/f; echo lost | tee /etc/f /run/f /tmp/f /f; hostname other")
 	require.NoError(t, err)
 	_, err = l.Exec(ctx, "n1", "/usr/local/bin/muster", "orphan")
 	require.NoError(t, err)
-	hardware, err := l.Exec(ctx, "n1", "sh", "-c", "echo $MUSTER_HARDWARE_ID")
+	hardwareID, err := l.Exec(ctx, "n1", "sh", "-c", "echo $MUSTER_HARDWARE_ID")
 	require.NoError(t, err)
 
 	require.NoError(t, l.Kill(ctx, "n1"))
@@ -188,17 +188,17 @@ func TestPowerCutKeepsTheDiskAndNothingElse(t *testing.T) {
 	out, err := l.Exec(ctx, "n1", "sh", "-c",
 		"cat /usr/local/f /var/lib/rancher/f /etc/rancher/f; ls /etc/f /run/f /tmp/f /f 2>/dev/null; hostname; echo $MUSTER_HARDWARE_ID")
 	require.NoError(t, err)
-	require.Equal(t, "kept\nkept\nkept\nlocalhost\n"+hardware, out)
-	require.NoError(t, l.WaitUntil(ctx, UntilSeen, time.Minute, nil))
+	require.Equal(t, "kept\nkept\nkept\nlocalhost\n"+hardwareID, out)
+	require.NoError(t, l.WaitUntil(ctx, MilestoneSeen, time.Minute, nil))
 	require.Equal(t, "xx", readNodeFile(t, l, fakeStamp))
 
 	require.NoError(t, l.Wipe(ctx, "n1"))
 	require.NoError(t, l.Start(ctx, "n1"))
-	require.NoError(t, l.WaitUntil(ctx, UntilSeen, time.Minute, nil))
+	require.NoError(t, l.WaitUntil(ctx, MilestoneSeen, time.Minute, nil))
 	require.Equal(t, "x", readNodeFile(t, l, fakeStamp))
 	again, err := l.Exec(ctx, "n1", "sh", "-c", "echo $MUSTER_HARDWARE_ID")
 	require.NoError(t, err)
-	require.Equal(t, hardware, again)
+	require.Equal(t, hardwareID, again)
 }
 
 func readNodeFile(t *testing.T, l *Lab, path string) string {
@@ -209,7 +209,7 @@ func readNodeFile(t *testing.T, l *Lab, path string) string {
 }
 
 func TestNodeOutlivesItsAgent(t *testing.T) {
-	l := labUp(t, Options{Nodes: 2, Until: UntilSeen})
+	l := labUp(t, Options{Nodes: 2, Until: MilestoneSeen})
 	ctx := t.Context()
 	before, err := l.Status(ctx)
 	require.NoError(t, err)
@@ -229,11 +229,11 @@ func TestNodeOutlivesItsAgent(t *testing.T) {
 		seen, err := api.Ask(ctx, agent, api.GetNodes, nil)
 		agent.Close()
 		require.NoError(t, err)
-		require.Equal(t, before[1].ID, ownRow(seen).ID, "the next one answers")
+		require.Equal(t, before[1].ID, selfRow(seen).ID, "the next one answers")
 	}
 
 	require.NoError(t, l.Start(ctx, "n1"))
-	require.NoError(t, l.WaitUntil(ctx, UntilSeen, time.Minute, nil))
+	require.NoError(t, l.WaitUntil(ctx, MilestoneSeen, time.Minute, nil))
 	require.NoError(t, l.Start(ctx, "n1"), "starting what runs changes nothing")
 	require.Equal(t, "xx", readNodeFile(t, l, fakeStamp))
 
@@ -250,7 +250,7 @@ func TestNodeOutlivesItsAgent(t *testing.T) {
 }
 
 func TestNodesAreGivenK3sWhileTheyRun(t *testing.T) {
-	l := labUp(t, Options{Nodes: 2, Until: UntilSeen})
+	l := labUp(t, Options{Nodes: 2, Until: MilestoneSeen})
 	ctx := t.Context()
 	_, err := l.Exec(ctx, "n1", "k3s")
 	require.Equal(t, 127, ExitCode(err))
@@ -259,12 +259,12 @@ func TestNodesAreGivenK3sWhileTheyRun(t *testing.T) {
 	require.NoError(t, err)
 
 	dir := t.TempDir()
-	program := filepath.Join(dir, "built")
-	require.NoError(t, os.WriteFile(program, []byte("#!/bin/sh\necho $0 $1\n"), 0o755))
+	binary := filepath.Join(dir, "built")
+	require.NoError(t, os.WriteFile(binary, []byte("#!/bin/sh\necho $0 $1\n"), 0o755))
 	for _, beside := range []string{"k3s-airgap-images-amd64.tar.zst", "holiday.tar"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, beside), []byte("this is "+beside), 0o644))
 	}
-	require.NoError(t, l.SetK3s(ctx, program))
+	require.NoError(t, l.SetK3s(ctx, binary))
 	check := func(name string) {
 		out, err := l.Exec(ctx, name, "k3s", "--version")
 		require.NoError(t, err)
@@ -291,7 +291,7 @@ func TestNodesAreGivenK3sWhileTheyRun(t *testing.T) {
 
 func TestUpWaitsForRolesAndWritesATimeline(t *testing.T) {
 	var progress strings.Builder
-	l := labUp(t, Options{Nodes: 3, Until: UntilReady, Env: []string{"FAKE_ROLES=3"}, Progress: &progress})
+	l := labUp(t, Options{Nodes: 3, Until: MilestoneReady, Env: []string{"FAKE_ROLES=3"}, Progress: &progress})
 	require.Contains(t, progress.String(), "all nodes: ready")
 	rows, err := l.Status(t.Context())
 	require.NoError(t, err)
@@ -310,17 +310,17 @@ func TestUpWaitsForRolesAndWritesATimeline(t *testing.T) {
 	names, err := l.Add(t.Context(), 2)
 	require.NoError(t, err)
 	require.Equal(t, []string{"n4", "n5"}, names)
-	require.NoError(t, l.WaitUntil(t.Context(), UntilSeen, time.Minute, nil))
-	seen, err := l.Seen(t.Context(), "n4")
+	require.NoError(t, l.WaitUntil(t.Context(), MilestoneSeen, time.Minute, nil))
+	seen, err := l.ListNodes(t.Context(), "n4")
 	require.NoError(t, err)
 	require.Len(t, seen, 5)
 }
 
 func TestTimeoutKeepsTheLabAndSaysWhy(t *testing.T) {
-	checkNothingLeft(t)
+	checkNoLeaks(t)
 	var progress strings.Builder
-	l, err := New(patient(Options{
-		Dir: filepath.Join(t.TempDir(), "lab"), Until: UntilRoles, Timeout: time.Second, Progress: &progress,
+	l, err := New(withTestDefaults(Options{
+		Dir: filepath.Join(t.TempDir(), "lab"), Until: MilestoneRoles, Timeout: time.Second, Progress: &progress,
 	}))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
@@ -334,7 +334,7 @@ func TestTimeoutKeepsTheLabAndSaysWhy(t *testing.T) {
 func TestDownAfterUpWasKilledLeavesNothing(t *testing.T) {
 	for _, delay := range []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 400 * time.Millisecond} {
 		t.Run(delay.String(), func(t *testing.T) {
-			checkNothingLeft(t)
+			checkNoLeaks(t)
 			dir := filepath.Join(t.TempDir(), "lab")
 			up := exec.Command("/proc/self/exe", "lab-up", dir, "3")
 			up.Args[0] = "lab-up"
@@ -374,28 +374,28 @@ func TestDownAfterUpWasKilledWhileItWroteLeavesNothing(t *testing.T) {
 }
 
 func TestInterruptedUpIsReplacedByTheNext(t *testing.T) {
-	checkNothingLeft(t)
+	checkNoLeaks(t)
 	dir := filepath.Join(t.TempDir(), "lab")
 	up := exec.Command("/proc/self/exe", "lab-up", dir, "2")
 	require.NoError(t, up.Start())
-	require.Eventually(t, func() bool { l, err := Open(dir); return err == nil && running(l) == 2 },
+	require.Eventually(t, func() bool { l, err := Open(dir); return err == nil && countRunning(l) == 2 },
 		10*time.Second, 10*time.Millisecond)
 	require.NoError(t, up.Process.Signal(syscall.SIGINT))
 	require.Error(t, up.Wait())
-	l := ForTest(t.Context(), t, patient(Options{Dir: dir, Nodes: 1, Until: UntilSeen}))
+	l := NewForTest(t.Context(), t, withTestDefaults(Options{Dir: dir, Nodes: 1, Until: MilestoneSeen}))
 	nodes, err := l.Nodes()
 	require.NoError(t, err)
 	require.Equal(t, []string{"n1"}, nodes)
 }
 
-func running(l *Lab) int {
+func countRunning(l *Lab) int {
 	s, err := loadState(l.dir)
 	if err != nil {
 		return 0
 	}
 	count := 0
 	for _, n := range s.Nodes {
-		if n.Init.alive() {
+		if n.Init.isAlive() {
 			count++
 		}
 	}
@@ -403,9 +403,9 @@ func running(l *Lab) int {
 }
 
 func TestDownFindsALabWhoseStateIsLost(t *testing.T) {
-	checkNothingLeft(t)
+	checkNoLeaks(t)
 	dir := filepath.Join(t.TempDir(), "lab")
-	l := ForTest(t.Context(), t, patient(Options{Dir: dir, Nodes: 2}))
+	l := NewForTest(t.Context(), t, withTestDefaults(Options{Dir: dir, Nodes: 2}))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "lab.json"), []byte("{"), 0o600))
 	require.NoError(t, l.Down(t.Context()))
 
@@ -426,29 +426,29 @@ func TestALabKeepsOutOfADirectoryInUse(t *testing.T) {
 }
 
 func TestTwoLabsDoNotMeetUnlessTheyShareABridge(t *testing.T) {
-	checkNothingLeft(t)
-	labUp := func(opts Options) *Lab { return ForTest(t.Context(), t, patient(opts)) }
-	one := labUp(Options{Nodes: 1, Until: UntilSeen})
-	other := labUp(Options{Nodes: 1, Until: UntilSeen})
+	checkNoLeaks(t)
+	labUp := func(opts Options) *Lab { return NewForTest(t.Context(), t, withTestDefaults(opts)) }
+	one := labUp(Options{Nodes: 1, Until: MilestoneSeen})
+	other := labUp(Options{Nodes: 1, Until: MilestoneSeen})
 	bridge := "t" + strconv.Itoa(os.Getpid())
-	left := labUp(Options{Nodes: 1, Bridge: bridge, Until: UntilSeen})
-	right := labUp(Options{Nodes: 1, Bridge: bridge, Until: UntilSeen})
+	left := labUp(Options{Nodes: 1, Bridge: bridge, Until: MilestoneSeen})
+	right := labUp(Options{Nodes: 1, Bridge: bridge, Until: MilestoneSeen})
 
-	require.Eventually(t, func() bool { return sees(t, left) == 2 && sees(t, right) == 2 },
+	require.Eventually(t, func() bool { return countVisible(t, left) == 2 && countVisible(t, right) == 2 },
 		10*time.Second, 50*time.Millisecond)
-	require.Equal(t, 1, sees(t, one))
-	require.Equal(t, 1, sees(t, other))
+	require.Equal(t, 1, countVisible(t, one))
+	require.Equal(t, 1, countVisible(t, other))
 
 	// The bridge lives as long as one of its labs, whichever made it.
 	require.NoError(t, left.Down(t.Context()))
-	later := labUp(Options{Nodes: 1, Bridge: bridge, Until: UntilSeen})
-	require.Eventually(t, func() bool { return sees(t, right) == 3 && sees(t, later) == 2 },
+	later := labUp(Options{Nodes: 1, Bridge: bridge, Until: MilestoneSeen})
+	require.Eventually(t, func() bool { return countVisible(t, right) == 3 && countVisible(t, later) == 2 },
 		10*time.Second, 50*time.Millisecond)
 }
 
-func sees(t *testing.T, l *Lab) int {
+func countVisible(t *testing.T, l *Lab) int {
 	t.Helper()
-	rows, err := l.Seen(t.Context(), "n1")
+	rows, err := l.ListNodes(t.Context(), "n1")
 	require.NoError(t, err)
 	return len(rows)
 }
@@ -457,8 +457,10 @@ func TestPartitionLossAndCableDecideWhatArrives(t *testing.T) {
 	l := labUp(t, Options{Nodes: 3})
 	ctx := t.Context()
 	const sent = 1000
-	all := func(from, to string) { require.Equal(t, sent, arrive(t, l, from, to, sent), "%s to %s", from, to) }
-	none := func(from, to string) { require.Zero(t, arrive(t, l, from, to, sent), "%s to %s", from, to) }
+	all := func(from, to string) {
+		require.Equal(t, sent, countDelivered(t, l, from, to, sent), "%s to %s", from, to)
+	}
+	none := func(from, to string) { require.Zero(t, countDelivered(t, l, from, to, sent), "%s to %s", from, to) }
 	all("n1", "n2")
 
 	require.NoError(t, l.Partition(ctx, []string{"n1"}, []string{"n2"}))
@@ -476,9 +478,9 @@ func TestPartitionLossAndCableDecideWhatArrives(t *testing.T) {
 
 	loss := 30.0
 	require.NoError(t, l.Link(ctx, "n2", LinkChange{Loss: &loss}))
-	for _, way := range [][2]string{{"n1", "n2"}, {"n2", "n3"}} {
-		got := arrive(t, l, way[0], way[1], sent)
-		require.InDelta(t, 700, got, 100, "%s to %s: 30 %% of %d lost", way[0], way[1], sent) // 7 standard deviations
+	for _, direction := range [][2]string{{"n1", "n2"}, {"n2", "n3"}} {
+		got := countDelivered(t, l, direction[0], direction[1], sent)
+		require.InDelta(t, 700, got, 100, "%s to %s: 30 %% of %d lost", direction[0], direction[1], sent) // 7 standard deviations
 	}
 	all("n1", "n3")
 
@@ -493,30 +495,30 @@ func TestPartitionLossAndCableDecideWhatArrives(t *testing.T) {
 	all("n1", "n3")
 }
 
-// arrive returns how many of count datagrams from one node reach another.
-func arrive(t *testing.T, l *Lab, from, to string, count int) int {
+// countDelivered returns how many of count datagrams from one node reach another.
+func countDelivered(t *testing.T, l *Lab, from, to string, count int) int {
 	t.Helper()
 	addr, err := l.NodeAddr(to)
 	require.NoError(t, err)
 	reader, writer := io.Pipe()
-	telling, told := io.Pipe()
-	heard := make(chan error, 1)
+	publishMu, reported := io.Pipe()
+	received := make(chan error, 1)
 	go func() {
 		err := l.Run(t.Context(), to,
-			Command{Args: []string{"muster", "hear", "0.0.0.0:9000", "500ms"}, Stdin: telling, Stdout: writer})
+			Command{Args: []string{"muster", "hear", "0.0.0.0:9000", "500ms"}, Stdin: publishMu, Stdout: writer})
 		_ = writer.Close() // never fails
-		heard <- err
+		received <- err
 	}()
 	lines := bufio.NewScanner(reader)
 	require.True(t, lines.Scan())
 	require.Equal(t, "ready", lines.Text())
 	_, err = l.Exec(t.Context(), from, "muster", "tell", addr.String()+":9000", strconv.Itoa(count))
 	require.NoError(t, err)
-	require.NoError(t, told.Close())
+	require.NoError(t, reported.Close())
 	require.True(t, lines.Scan())
 	got, err := strconv.Atoi(lines.Text())
 	require.NoError(t, err)
-	require.NoError(t, <-heard)
+	require.NoError(t, <-received)
 	return got
 }
 
@@ -542,7 +544,7 @@ func TestNodesReachAServerOfTheTest(t *testing.T) {
 }
 
 func TestAClonedDiskKeepsEverythingButTheHardware(t *testing.T) {
-	l := labUp(t, Options{Nodes: 2, Until: UntilSeen})
+	l := labUp(t, Options{Nodes: 2, Until: MilestoneSeen})
 	ctx := t.Context()
 	_, err := l.Exec(ctx, "n1", "sh", "-c", "echo secret > /usr/local/identity; chmod 600 /usr/local/identity")
 	require.NoError(t, err)
@@ -555,7 +557,7 @@ func TestAClonedDiskKeepsEverythingButTheHardware(t *testing.T) {
 }
 
 func TestLogsFollowTheAgent(t *testing.T) {
-	l := labUp(t, Options{Until: UntilSeen})
+	l := labUp(t, Options{Until: MilestoneSeen})
 	var once strings.Builder
 	require.NoError(t, l.Logs(t.Context(), "n1", &once, false))
 	require.Contains(t, once.String(), "fake agent of")

@@ -38,7 +38,7 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 	if change.Loss != nil && (*change.Loss < 0 || *change.Loss > 100) {
 		return fmt.Errorf("%w: loss of %g percent: want 0 to 100", ErrUsage, *change.Loss)
 	}
-	return l.change(ctx, func(s *state) error {
+	return l.update(ctx, func(s *state) error {
 		n, err := s.node(name)
 		if err != nil {
 			return err
@@ -51,8 +51,8 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 		}
 		if change.Delay != nil && *change.Delay != n.Delay {
 			n.Delay = *change.Delay
-			if n.Init.alive() { // else it counts when the node boots
-				if err := l.slowDown(ctx, s, n); err != nil {
+			if n.Init.isAlive() { // else it counts when the node boots
+				if err := l.applyDelay(ctx, s, n); err != nil {
 					return err
 				}
 			}
@@ -63,8 +63,8 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 		if change.Down == nil {
 			return nil
 		}
-		n.Cut = *change.Down
-		if !n.Init.alive() {
+		n.LinkDown = *change.Down
+		if !n.Init.isAlive() {
 			return nil // counts when it boots
 		}
 		h, err := s.netlink()
@@ -73,7 +73,7 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 		}
 		defer h.Close()
 		port := portName(s.Subnet, n.Number)
-		if !n.Cut {
+		if !n.LinkDown {
 			return linkUp(h, port)
 		}
 		link, err := h.LinkByName(port)
@@ -93,9 +93,9 @@ func (l *Lab) Partition(ctx context.Context, groups ...[]string) error {
 	return l.partition(ctx, false, groups)
 }
 
-// CutOneWay cuts the switch in one direction: a group's frames do not reach the later groups, and theirs arrive. It
+// PartitionOneWay cuts the switch in one direction: a group's frames do not reach the later groups, and theirs arrive. It
 // replaces an earlier partition.
-func (l *Lab) CutOneWay(ctx context.Context, groups ...[]string) error {
+func (l *Lab) PartitionOneWay(ctx context.Context, groups ...[]string) error {
 	return l.partition(ctx, true, groups)
 }
 
@@ -103,7 +103,7 @@ func (l *Lab) partition(ctx context.Context, oneWay bool, groups [][]string) err
 	if len(groups) < 2 {
 		return fmt.Errorf("%w: a partition has two groups or more", ErrUsage)
 	}
-	return l.change(ctx, func(s *state) error {
+	return l.update(ctx, func(s *state) error {
 		seen := map[string]bool{}
 		for _, group := range groups {
 			if len(group) == 0 {
@@ -126,7 +126,7 @@ func (l *Lab) partition(ctx context.Context, oneWay bool, groups [][]string) err
 
 // Heal ends the partition, every loss and every delay, and plugs in every cable.
 func (l *Lab) Heal(ctx context.Context) error {
-	return l.change(ctx, func(s *state) error {
+	return l.update(ctx, func(s *state) error {
 		s.Partition, s.OneWay = nil, false
 		for _, n := range s.Nodes {
 			n.Loss, n.Drop = 0, DropNone
@@ -134,8 +134,8 @@ func (l *Lab) Heal(ctx context.Context) error {
 				continue
 			}
 			n.Delay = 0
-			if n.Init.alive() {
-				if err := l.slowDown(ctx, s, n); err != nil {
+			if n.Init.isAlive() {
+				if err := l.applyDelay(ctx, s, n); err != nil {
 					return err
 				}
 			}
@@ -149,8 +149,8 @@ func (l *Lab) Heal(ctx context.Context) error {
 		}
 		defer h.Close()
 		for _, n := range s.Nodes {
-			n.Cut = false
-			if !n.Init.alive() {
+			n.LinkDown = false
+			if !n.Init.isAlive() {
 				continue
 			}
 			if err := linkUp(h, portName(s.Subnet, n.Number)); err != nil {

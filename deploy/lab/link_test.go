@@ -14,13 +14,13 @@ func TestAOneWayCutLosesOneDirectionOnly(t *testing.T) {
 	l := labUp(t, Options{Nodes: 3})
 	ctx := t.Context()
 	const sent = 200
-	arrives := func(from, to string, want int) {
+	delivered := func(from, to string, want int) {
 		t.Helper()
-		require.Equal(t, want, arrive(t, l, from, to, sent), "%s to %s", from, to)
+		require.Equal(t, want, countDelivered(t, l, from, to, sent), "%s to %s", from, to)
 	}
 	// Both know the other's link address: a cut must not be mistaken for an unanswered ARP request.
-	arrives("n1", "n2", sent)
-	arrives("n2", "n1", sent)
+	delivered("n1", "n2", sent)
+	delivered("n2", "n1", sent)
 	for from, to := range map[string]string{"n1": "n2", "n2": "n1"} { // for good
 		mac, err := l.Exec(ctx, to, "cat", "/sys/class/net/eth0/address")
 		require.NoError(t, err)
@@ -31,23 +31,23 @@ func TestAOneWayCutLosesOneDirectionOnly(t *testing.T) {
 		require.NoError(t, err)
 	}
 
-	require.NoError(t, l.CutOneWay(ctx, []string{"n1"}, []string{"n2"}))
-	arrives("n1", "n2", 0)
-	arrives("n2", "n1", sent)
-	arrives("n1", "n3", sent)
+	require.NoError(t, l.PartitionOneWay(ctx, []string{"n1"}, []string{"n2"}))
+	delivered("n1", "n2", 0)
+	delivered("n2", "n1", sent)
+	delivered("n1", "n3", sent)
 	require.NoError(t, l.Heal(ctx))
-	arrives("n1", "n2", sent)
+	delivered("n1", "n2", sent)
 
 	out := DropOut
 	require.NoError(t, l.Link(ctx, "n1", LinkChange{Drop: &out}))
-	arrives("n1", "n2", 0)
-	arrives("n2", "n1", sent)
+	delivered("n1", "n2", 0)
+	delivered("n2", "n1", sent)
 	in := DropIn
 	require.NoError(t, l.Link(ctx, "n1", LinkChange{Drop: &in}))
-	arrives("n1", "n2", sent)
-	arrives("n2", "n1", 0)
+	delivered("n1", "n2", sent)
+	delivered("n2", "n1", 0)
 	require.NoError(t, l.Heal(ctx))
-	arrives("n2", "n1", sent)
+	delivered("n2", "n1", sent)
 
 	wrong := Direction("sideways")
 	err := l.Link(ctx, "n1", LinkChange{Drop: &wrong})
@@ -68,14 +68,14 @@ func TestASlowLinkDelaysAndChangesNothing(t *testing.T) {
 	require.NoError(t, l.Restart(ctx, "n1"))
 	require.GreaterOrEqual(t, roundTrip(t, l, "n2", "n1"), 2*delay)
 	require.NoError(t, l.Partition(ctx, []string{"n1"}, []string{"n2"}))
-	require.Zero(t, arrive(t, l, "n1", "n2", 100))
-	require.Equal(t, 100, arrive(t, l, "n1", "n3", 100))
+	require.Zero(t, countDelivered(t, l, "n1", "n2", 100))
+	require.Equal(t, 100, countDelivered(t, l, "n1", "n3", 100))
 
 	longer := 100 * time.Millisecond
 	require.NoError(t, l.Link(ctx, "n1", LinkChange{Delay: &longer}))
 	require.GreaterOrEqual(t, roundTrip(t, l, "n3", "n1"), 2*longer)
 	require.NoError(t, l.Heal(ctx))
-	require.Equal(t, 100, arrive(t, l, "n1", "n2", 100))
+	require.Equal(t, 100, countDelivered(t, l, "n1", "n2", 100))
 	links, err := l.Exec(ctx, "n1", "cat", "/sys/class/net/eth0/carrier")
 	require.NoError(t, err)
 	require.Equal(t, "1\n", links)

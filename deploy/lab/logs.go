@@ -13,7 +13,7 @@ import (
 // Logs copies what the agent of a node has written, over all its lives, to w. With follow it goes on until ctx ends, or
 // the lab does; neither is an error.
 func (l *Lab) Logs(ctx context.Context, name string, w io.Writer, follow bool) error {
-	if _, _, err := l.find(name); err != nil {
+	if _, _, err := l.findNode(name); err != nil {
 		return err
 	}
 	f, err := os.Open(l.logPath(name))

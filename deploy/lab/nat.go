@@ -32,22 +32,22 @@ const (
 	NATSymmetric NAT = "symmetric"
 )
 
-func (n NAT) valid() bool {
+func (n NAT) isValid() bool {
 	return n == NATNone || n == NATFull || n == NATRestricted || n == NATSymmetric
 }
 
 // Every router has the same network behind it, as boxes out of one factory do: an address of it says
 // nothing about whose it is.
 var (
-	natNode   = netip.MustParseAddr("192.168.1.2")
-	natRouter = netip.MustParseAddr("192.168.1.1")
+	natNodeAddr   = netip.MustParseAddr("192.168.1.2")
+	natRouterAddr = netip.MustParseAddr("192.168.1.1")
 )
 
 const (
-	natMask    = 24
-	roleRouter = "router"
-	routerWAN  = "wan0" // to the switch
-	routerLAN  = "lan0" // to the node
+	natPrefixLen = 24
+	roleRouter   = "router"
+	routerWAN    = "wan0" // to the switch
+	routerLAN    = "lan0" // to the node
 )
 
 // ParseNAT reads the command line's list of nodes behind NAT: NUMBER or NUMBER:KIND each; the kind is
@@ -55,19 +55,19 @@ const (
 func ParseNAT(values []string) (map[string]NAT, error) {
 	all := map[string]NAT{}
 	for _, value := range values {
-		number, kind, said := strings.Cut(value, ":")
-		if !said {
+		number, kind, hasKind := strings.Cut(value, ":")
+		if !hasKind {
 			kind = string(NATRestricted)
 		}
 		n, err := strconv.Atoi(strings.TrimPrefix(number, "n"))
 		if err != nil || n < 1 || n > MaxNodes {
 			return nil, fmt.Errorf("%w: --nat %q: want the number of a node, or NUMBER:KIND", ErrUsage, value)
 		}
-		if NAT(kind) == NATNone || !NAT(kind).valid() {
+		if NAT(kind) == NATNone || !NAT(kind).isValid() {
 			return nil, fmt.Errorf("%w: --nat %q: kind %q is none of full, restricted, symmetric",
 				ErrUsage, value, kind)
 		}
-		if _, twice := all[nodeName(n)]; twice {
+		if _, dup := all[nodeName(n)]; dup {
 			return nil, fmt.Errorf("%w: --nat %q: node %d twice", ErrUsage, value, n)
 		}
 		all[nodeName(n)] = NAT(kind)
@@ -87,29 +87,29 @@ func initRouter(raw []byte) (func() error, error) {
 	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0); err != nil {
 		return nil, fmt.Errorf("forward packets: %w", err)
 	}
-	return untilTerminated, nil
+	return waitForSIGTERM, nil
 }
 
-// switchOnRouter starts the router of a node that is behind one, unless it runs: routers stay on when
+// startRouter starts the router of a node that is behind one, unless it runs: routers stay on when
 // their nodes are off.
-func (l *Lab) switchOnRouter(ctx context.Context, s *state, n *node) error {
-	if n.NAT == NATNone || n.Router.alive() {
+func (l *Lab) startRouter(ctx context.Context, s *state, n *node) error {
+	if n.NAT == NATNone || n.Router.isAlive() {
 		return nil
 	}
 	name := "router-" + n.Name
-	born, err := spawn(s.Binary, roleRouter, l.dir, name, syscall.CLONE_NEWNET, nil)
+	proc, err := spawn(s.Binary, roleRouter, l.dir, name, syscall.CLONE_NEWNET, nil)
 	if err != nil {
 		return err
 	}
-	n.Router = born.process
+	n.Router = proc.process
 	if err := s.save(l.dir); err != nil {
-		born.drop()
+		proc.closePipes()
 		return err
 	}
-	if err := born.grow(ctx, name, routerTask{}); err != nil {
+	if err := proc.start(ctx, name, routerTask{}); err != nil {
 		return err
 	}
-	if err := s.cableRouter(n); err != nil {
+	if err := s.connectRouter(n); err != nil {
 		return fmt.Errorf("router of %s: %w", n.Name, err)
 	}
 	if err := writeNAT(n.Router.PID, n.NAT); err != nil {
@@ -118,14 +118,14 @@ func (l *Lab) switchOnRouter(ctx context.Context, s *state, n *node) error {
 	return nil
 }
 
-// cableRouter connects a router to the switch, in the place and with the address that its node would have.
-func (s *state) cableRouter(n *node) error {
+// connectRouter connects a router to the switch, in the place and with the address that its node would have.
+func (s *state) connectRouter(n *node) error {
 	h, err := s.netlink()
 	if err != nil {
 		return err
 	}
 	defer h.Close()
-	if err := s.cable(h, n, n.Router.PID, routerWAN); err != nil {
+	if err := s.addVeth(h, n, n.Router.PID, routerWAN); err != nil {
 		return err
 	}
 	inside, err := handleAt(n.Router.PID)
@@ -154,8 +154,8 @@ func (s *state) cableRouter(n *node) error {
 	return nil
 }
 
-// plugIntoRouter lays the cable from a router to its node, which was just started.
-func (s *state) plugIntoRouter(n *node) error {
+// connectToRouter lays the cable from a router to its node, which was just started.
+func (s *state) connectToRouter(n *node) error {
 	h, err := handleAt(n.Router.PID)
 	if err != nil {
 		return err
@@ -180,14 +180,14 @@ func (s *state) plugIntoRouter(n *node) error {
 	if err != nil {
 		return fmt.Errorf("find %s: %w", routerLAN, err)
 	}
-	if err := addMaskedAddr(h, link, natRouter, natMask); err != nil {
+	if err := addMaskedAddr(h, link, natRouterAddr, natPrefixLen); err != nil {
 		return err
 	}
 	return linkUp(h, routerLAN)
 }
 
-func (s *state) unplugFromRouter(n *node) error {
-	if !n.Router.alive() {
+func (s *state) disconnectFromRouter(n *node) error {
+	if !n.Router.isAlive() {
 		return nil
 	}
 	h, err := handleAt(n.Router.PID)
@@ -212,9 +212,9 @@ func handleAt(pid int) (*netlink.Handle, error) {
 	return h, nil
 }
 
-// ForgetMappings gives a node's router a restart: what it had mapped is gone, and what comes in then is nobody's.
-func (l *Lab) ForgetMappings(ctx context.Context, name string) error {
-	return l.change(ctx, func(s *state) error {
+// FlushNATMappings gives a node's router a restart: what it had mapped is gone, and what comes in then is nobody's.
+func (l *Lab) FlushNATMappings(ctx context.Context, name string) error {
+	return l.update(ctx, func(s *state) error {
 		n, err := s.node(name)
 		if err != nil {
 			return err
@@ -228,12 +228,12 @@ func (l *Lab) ForgetMappings(ctx context.Context, name string) error {
 
 // SetNAT makes a node's router one of another kind, as a change of provider does.
 func (l *Lab) SetNAT(ctx context.Context, name string, kind NAT) error {
-	return l.change(ctx, func(s *state) error {
+	return l.update(ctx, func(s *state) error {
 		n, err := s.node(name)
 		if err != nil {
 			return err
 		}
-		if n.NAT == NATNone || kind == NATNone || !kind.valid() {
+		if n.NAT == NATNone || kind == NATNone || !kind.isValid() {
 			return fmt.Errorf("%w: the router of %s cannot become %q", ErrUsage, name, kind)
 		}
 		n.NAT = kind

@@ -61,7 +61,7 @@ func addNATRules(conn *nftables.Conn, table *nftables.Table, kind NAT) {
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: ifname(link)},
 		}
 	}
-	unasked := []expr.Any{
+	unsolicited := []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
 		&expr.Bitwise{
 			SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binary.NativeEndian.AppendUint32(nil, expr.CtStateBitNEW),
@@ -75,16 +75,16 @@ func addNATRules(conn *nftables.Conn, table *nftables.Table, kind NAT) {
 	// of ports by which the node behind would answer, and masquerade would choose another: no two such routers
 	// could ever be passed.
 	input := chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
-	rule(input, from(routerWAN), unasked, drop)
+	rule(input, from(routerWAN), unsolicited, drop)
 	if kind == NATFull {
 		rule(chain("in", nftables.ChainTypeNAT, nftables.ChainHookPrerouting,
 			nftables.ChainPriorityNATDest), from(routerWAN), []expr.Any{
-			&expr.Immediate{Register: 1, Data: natNode.AsSlice()},
+			&expr.Immediate{Register: 1, Data: natNodeAddr.AsSlice()},
 			&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1},
 		})
 	} else {
 		forward := chain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
-		rule(forward, from(routerWAN), unasked, drop)
+		rule(forward, from(routerWAN), unsolicited, drop)
 	}
 	out := chain("out", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
 	rule(out, to(routerWAN), []expr.Any{&expr.Masq{Random: kind == NATSymmetric, FullyRandom: kind == NATSymmetric}})

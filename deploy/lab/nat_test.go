@@ -12,12 +12,12 @@ import (
 // observer is a server that says to everybody from where it sees them, as STUN does; and it can speak unasked.
 type observer struct {
 	conn *net.UDPConn
-	at   netip.AddrPort
+	addr netip.AddrPort
 }
 
 func socketIn(t *testing.T, l *Lab, node string, at netip.AddrPort) *net.UDPConn {
 	t.Helper()
-	_, n, err := l.find(node)
+	_, n, err := l.findNode(node)
 	require.NoError(t, err)
 	var conn *net.UDPConn
 	require.NoError(t, InNetNS(netNSPath(n.Init), func() error {
@@ -28,19 +28,19 @@ func socketIn(t *testing.T, l *Lab, node string, at netip.AddrPort) *net.UDPConn
 	return conn
 }
 
-func observe(t *testing.T, l *Lab, node string, port uint16) observer {
+func newObserver(t *testing.T, l *Lab, node string, port uint16) observer {
 	t.Helper()
 	addr, err := l.NodeAddr(node)
 	require.NoError(t, err)
-	o := observer{at: netip.AddrPortFrom(addr, port)}
-	o.conn = socketIn(t, l, node, o.at)
+	o := observer{addr: netip.AddrPortFrom(addr, port)}
+	o.conn = socketIn(t, l, node, o.addr)
 	return o
 }
 
 // echo sends one datagram from conn and returns where the observer saw it come from, after the answer has arrived.
 func (o observer) echo(t *testing.T, conn *net.UDPConn) netip.AddrPort {
 	t.Helper()
-	_, err := conn.WriteToUDPAddrPort([]byte("where am I?"), o.at)
+	_, err := conn.WriteToUDPAddrPort([]byte("where am I?"), o.addr)
 	require.NoError(t, err)
 	var buffer [64]byte
 	require.NoError(t, o.conn.SetReadDeadline(time.Now().Add(10*time.Second)))
@@ -48,7 +48,7 @@ func (o observer) echo(t *testing.T, conn *net.UDPConn) netip.AddrPort {
 	require.NoError(t, err)
 	_, err = o.conn.WriteToUDPAddrPort([]byte("there"), seen)
 	require.NoError(t, err)
-	require.Equal(t, o.at, receive(t, conn), "the answer")
+	require.Equal(t, o.addr, receive(t, conn), "the answer")
 	return seen
 }
 
@@ -60,9 +60,9 @@ func receive(t *testing.T, conn *net.UDPConn) netip.AddrPort {
 	return from
 }
 
-// letIn tells which of the observers get through to an endpoint unasked. The last, who has been spoken to, always does:
+// acceptedSenders tells which of the observers get through to an endpoint unasked. The last, who has been spoken to, always does:
 // it is how the test knows that nothing is on its way any more.
-func letIn(t *testing.T, to netip.AddrPort, conn *net.UDPConn, from ...observer) []netip.AddrPort {
+func acceptedSenders(t *testing.T, to netip.AddrPort, conn *net.UDPConn, from ...observer) []netip.AddrPort {
 	t.Helper()
 	for _, o := range from {
 		_, err := o.conn.WriteToUDPAddrPort([]byte("unasked"), to)
@@ -72,7 +72,7 @@ func letIn(t *testing.T, to netip.AddrPort, conn *net.UDPConn, from ...observer)
 	var all []netip.AddrPort
 	for {
 		who := receive(t, conn)
-		if who == known.at {
+		if who == known.addr {
 			return all
 		}
 		all = append(all, who)
@@ -81,7 +81,7 @@ func letIn(t *testing.T, to netip.AddrPort, conn *net.UDPConn, from ...observer)
 
 func TestEachRouterIsTheKindOfNATThatItSays(t *testing.T) {
 	l := labUp(t, Options{Nodes: 5, NAT: map[string]NAT{"n3": NATFull, "n4": NATRestricted, "n5": NATSymmetric}})
-	first, second, otherPort := observe(t, l, "n1", 7001), observe(t, l, "n2", 7001), observe(t, l, "n1", 7002)
+	first, second, otherPort := newObserver(t, l, "n1", 7001), newObserver(t, l, "n2", 7001), newObserver(t, l, "n1", 7002)
 
 	for node, want := range map[string]struct {
 		sameForAll bool // one mapping, whoever is spoken to
@@ -99,9 +99,9 @@ func TestEachRouterIsTheKindOfNATThatItSays(t *testing.T) {
 			require.Equal(t, router, one.Addr())
 			var in []netip.AddrPort
 			if want.anybody {
-				in = []netip.AddrPort{second.at, otherPort.at}
+				in = []netip.AddrPort{second.addr, otherPort.addr}
 			}
-			require.ElementsMatch(t, in, letIn(t, one, conn, second, otherPort, first))
+			require.ElementsMatch(t, in, acceptedSenders(t, one, conn, second, otherPort, first))
 
 			two := second.echo(t, conn)
 			require.Equal(t, router, two.Addr())
@@ -120,10 +120,10 @@ func TestEachRouterIsTheKindOfNATThatItSays(t *testing.T) {
 
 func TestARoutersMappingsEndWithItsRestart(t *testing.T) {
 	l := labUp(t, Options{Nodes: 2, NAT: map[string]NAT{"n2": NATRestricted}})
-	server := observe(t, l, "n1", 7001)
+	server := newObserver(t, l, "n1", 7001)
 	conn := socketIn(t, l, "n2", netip.MustParseAddrPort("192.168.1.2:5000"))
 	seen := server.echo(t, conn)
-	require.NoError(t, l.ForgetMappings(t.Context(), "n2"))
+	require.NoError(t, l.FlushNATMappings(t.Context(), "n2"))
 	_, err := server.conn.WriteToUDPAddrPort([]byte("lost"), seen)
 	require.NoError(t, err)
 	require.Equal(t, seen, server.echo(t, conn), "port kept, and nothing but the answer arrived")

@@ -18,8 +18,8 @@ import (
 
 const (
 	roleNode = "node"
-	// roleGroupedNode is a node's PID 1 once it has control groups of its own.
-	roleGroupedNode = "grouped-node"
+	// roleCgroupNode is a node's PID 1 once it has control groups of its own.
+	roleCgroupNode = "grouped-node"
 	// roleRestartedNode is the same PID 1 after the node has restarted by itself.
 	roleRestartedNode = "restarted-node"
 	nodeLink          = "eth0"
@@ -30,30 +30,30 @@ const (
 
 // nodeTask is what PID 1 of a node is told by its starter.
 type nodeTask struct {
-	Dir      string            `json:"dir"`  // of the node, on the host
-	Log      string            `json:"log"`  // of the agent, on the host
-	Addr     netip.Addr        `json:"addr"` // on the switch
-	Subnet   int               `json:"subnet"`
-	NoDHCP   bool              `json:"no_dhcp"`
-	NAT      bool              `json:"nat"` // eth0 leads to a router of the node's own
-	Hostname string            `json:"hostname"`
-	Hardware string            `json:"hardware"`
-	Binary   string            `json:"binary"`
-	K3s      string            `json:"k3s"`
-	Binds    map[string]string `json:"binds"`
-	Env      []string          `json:"env"`
+	Dir        string            `json:"dir"`  // of the node, on the host
+	Log        string            `json:"log"`  // of the agent, on the host
+	Addr       netip.Addr        `json:"addr"` // on the switch
+	Subnet     int               `json:"subnet"`
+	NoDHCP     bool              `json:"no_dhcp"`
+	NAT        bool              `json:"nat"` // eth0 leads to a router of the node's own
+	Hostname   string            `json:"hostname"`
+	HardwareID string            `json:"hardware"`
+	Binary     string            `json:"binary"`
+	K3s        string            `json:"k3s"`
+	Binds      map[string]string `json:"binds"`
+	Env        []string          `json:"env"`
 
-	restarted bool  // by itself: nobody is there to start the agent
-	boot      *boot // nil: the node has no disk
+	restarted bool      // by itself: nobody is there to start the agent
+	boot      *bootInfo // nil: the node has no disk
 }
 
 // environ is the environment of the agent and of commands run in the node.
-func (t *nodeTask) environ() []string { return nodeEnviron(t.Hardware, t.Env) }
+func (t *nodeTask) environ() []string { return nodeEnviron(t.HardwareID, t.Env) }
 
-func nodeEnviron(hardware string, extra []string) []string {
+func nodeEnviron(hardwareID string, extra []string) []string {
 	return append([]string{
 		"PATH=" + nodePath, "HOME=/root", "USER=root", "LANG=C.UTF-8", "SHELL=/bin/sh",
-		"MUSTER_HARDWARE_ID=" + hardware,
+		"MUSTER_HARDWARE_ID=" + hardwareID,
 	}, extra...)
 }
 
@@ -96,9 +96,9 @@ func initNode(task *nodeTask) (func() error, error) {
 }
 
 func setUpLink(task *nodeTask) error {
-	address, mask, gateway := task.Addr, subnetMask, subnetAddr(task.Subnet, switchHost)
+	address, mask, gateway := task.Addr, subnetPrefixLen, subnetAddr(task.Subnet, switchHost)
 	if task.NAT {
-		address, mask, gateway = natNode, natMask, natRouter
+		address, mask, gateway = natNodeAddr, natPrefixLen, natRouterAddr
 	}
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -133,10 +133,10 @@ type supervisor struct {
 	task *nodeTask
 	log  *os.File
 
-	mu      sync.Mutex
-	agent   int // PID in the node; 0 while it does not run
-	started time.Time
-	ended   string // how the last one ended
+	mu         sync.Mutex
+	agentPID   int // PID in the node; 0 while it does not run
+	started    time.Time
+	exitStatus string // how the last one ended
 }
 
 func (s *supervisor) serve(control net.Listener) error {
@@ -146,10 +146,10 @@ func (s *supervisor) serve(control net.Listener) error {
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		s.answerAll(control)
+		s.serveControl(control)
 	}()
 	wanted, restart := s.task.restarted, false // wanted: an agent, as soon as none runs
-	s.startIf(&wanted)
+	s.startIfWanted(&wanted)
 	for sig := range signals {
 		if restart = sig == restartSignal; restart || sig == syscall.SIGTERM {
 			break
@@ -159,7 +159,7 @@ func (s *supervisor) serve(control net.Listener) error {
 			_, _ = s.handle(request{Op: opSignalAgent, Signal: int(syscall.SIGTERM)}) // it may not run
 		}
 		s.reap()
-		s.startIf(&wanted)
+		s.startIfWanted(&wanted)
 	}
 	err := control.Close()
 	<-served
@@ -169,12 +169,12 @@ func (s *supervisor) serve(control net.Listener) error {
 	return err
 }
 
-// startIf starts the agent if one is wanted and none runs. Then none is wanted any more.
-func (s *supervisor) startIf(wanted *bool) {
+// startIfWanted starts the agent if one is wanted and none runs. Then none is wanted any more.
+func (s *supervisor) startIfWanted(wanted *bool) {
 	s.mu.Lock()
-	runs := s.agent != 0
+	running := s.agentPID != 0
 	s.mu.Unlock()
-	if !*wanted || runs {
+	if !*wanted || running {
 		return
 	}
 	*wanted = false
@@ -196,16 +196,16 @@ func (s *supervisor) reap() {
 		if err != nil || pid <= 0 {
 			return
 		}
-		if pid != s.agent {
+		if pid != s.agentPID {
 			continue
 		}
-		s.agent = 0
-		s.ended = fmt.Sprintf("exit status %d", status.ExitStatus())
+		s.agentPID = 0
+		s.exitStatus = fmt.Sprintf("exit status %d", status.ExitStatus())
 		if status.Signaled() {
-			s.ended = "signal " + unix.SignalName(status.Signal())
+			s.exitStatus = "signal " + unix.SignalName(status.Signal())
 		}
-		fmt.Fprintf(s.log, "lab: the agent ended: %s\n", s.ended)
-		s.watch()
+		fmt.Fprintf(s.log, "lab: the agent ended: %s\n", s.exitStatus)
+		s.armWatchdog()
 	}
 }
 
@@ -214,7 +214,7 @@ func (s *supervisor) reap() {
 func (s *supervisor) start() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.agent != 0 {
+	if s.agentPID != 0 {
 		return nil
 	}
 	null, err := os.Open(os.DevNull)
@@ -229,51 +229,51 @@ func (s *supervisor) start() error {
 		Sys:   &syscall.SysProcAttr{Setsid: true},
 	})
 	if err != nil {
-		s.watch()
+		s.armWatchdog()
 		return fmt.Errorf("start the agent: %w", err)
 	}
-	s.agent, s.started, s.ended = pid, time.Now(), ""
+	s.agentPID, s.started, s.exitStatus = pid, time.Now(), ""
 	return nil
 }
 
 // handle carries out one request.
-func (s *supervisor) handle(r request) (reply, error) {
+func (s *supervisor) handle(r request) (response, error) {
 	switch r.Op {
 	case opStart:
 		if err := s.start(); err != nil {
-			return reply{}, err
+			return response{}, err
 		}
 	case opSignalAgent:
 		s.mu.Lock()
-		agent := s.agent
+		agent := s.agentPID
 		var err error
 		if agent != 0 {
 			err = unix.Kill(agent, unix.Signal(r.Signal)) // still a child, zombie at worst, because reap needs the lock
 		}
 		s.mu.Unlock()
 		if agent == 0 {
-			return reply{}, errors.New("the agent does not run")
+			return response{}, errors.New("the agent does not run")
 		}
 		if err != nil {
-			return reply{}, fmt.Errorf("signal the agent: %w", err)
+			return response{}, fmt.Errorf("signal the agent: %w", err)
 		}
 	case opSignalAll:
 		// From PID 1, -1 is everybody in the node except PID 1.
 		if err := unix.Kill(-1, unix.Signal(r.Signal)); err != nil && !errors.Is(err, unix.ESRCH) {
-			return reply{}, fmt.Errorf("signal the node: %w", err)
+			return response{}, fmt.Errorf("signal the node: %w", err)
 		}
 	case opStatus:
 	default:
-		return reply{}, fmt.Errorf("unknown request %q", r.Op)
+		return response{}, fmt.Errorf("unknown request %q", r.Op)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return reply{Agent: s.agent, Started: s.started, Ended: s.ended}, nil
+	return response{Agent: s.agentPID, Started: s.started, ExitStatus: s.exitStatus}, nil
 }
 
-// persistent are the directories of a node that outlive a power cut: name under the node's
+// persistentDirs are the directories of a node that outlive a power cut: name under the node's
 // directory, place in the node.
-var persistent = []struct{ name, place string }{
+var persistentDirs = []struct{ name, target string }{
 	{"oem", "/oem"},
 	{"usr-local", "/usr/local"},
 	{"etc-rancher", "/etc/rancher"},
@@ -284,7 +284,7 @@ var persistent = []struct{ name, place string }{
 
 // makeNodeDir creates what a node keeps; what is there stays.
 func makeNodeDir(dir string) error {
-	for _, d := range persistent {
+	for _, d := range persistentDirs {
 		if err := os.MkdirAll(filepath.Join(dir, d.name), 0o755); err != nil {
 			return fmt.Errorf("create node directory: %w", err)
 		}

@@ -46,11 +46,11 @@ type Options struct {
 	Env []string
 	// Binds shows files or directories of the host read-only in every node: path in the node to path on the host.
 	Binds map[string]string
-	// OneByOne starts the next node only when the one before it answers; otherwise all agents start
+	// Sequential starts the next node only when the one before it answers; otherwise all agents start
 	// at the same instant.
-	OneByOne bool
+	Sequential bool
 	// Until makes Up wait, for at most Timeout (default 5 minutes).
-	Until   Until
+	Until   Milestone
 	Timeout time.Duration
 	// Progress receives one line for each change while waiting. Default: nowhere.
 	Progress io.Writer
@@ -65,10 +65,10 @@ func DefaultDir() string {
 	return filepath.Join(".cache", "lab")
 }
 
-var bridgeName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,14}$`)
+var bridgeNameRE = regexp.MustCompile(`^[a-z][a-z0-9-]{0,14}$`)
 
-// complete fills in defaults and refuses combinations that cannot work, before anything is written.
-func (o *Options) complete() error {
+// applyDefaults fills in defaults and refuses combinations that cannot work, before anything is written.
+func (o *Options) applyDefaults() error {
 	if o.Dir == "" {
 		o.Dir = DefaultDir()
 	}
@@ -83,27 +83,27 @@ func (o *Options) complete() error {
 	if o.Nodes < 0 || o.Nodes > MaxNodes {
 		return fmt.Errorf("%w: %d nodes: a lab has 1 to %d", ErrUsage, o.Nodes, MaxNodes)
 	}
-	if o.Bridge != "" && !bridgeName.MatchString(o.Bridge) {
+	if o.Bridge != "" && !bridgeNameRE.MatchString(o.Bridge) {
 		return fmt.Errorf("%w: bridge %q: want a small letter, then up to 14 letters, digits or '-'",
 			ErrUsage, o.Bridge)
 	}
 	// named refuses a setting of a node that there is not.
-	named := func(what, name string) error {
+	checkNode := func(what, name string) error {
 		if n, ok := nodeNumber(name); !ok || n > o.Nodes {
 			return fmt.Errorf("%w: %s %q: nodes are n1 to n%d", ErrUsage, what, name, o.Nodes)
 		}
 		return nil
 	}
 	for name := range o.NodeConfig {
-		if err := named("configuration for", name); err != nil {
+		if err := checkNode("configuration for", name); err != nil {
 			return err
 		}
 	}
 	for name, kind := range o.NAT {
-		if err := named("NAT for", name); err != nil {
+		if err := checkNode("NAT for", name); err != nil {
 			return err
 		}
-		if !kind.valid() {
+		if !kind.isValid() {
 			return fmt.Errorf("%w: NAT of %s: %q is none of full, restricted, symmetric", ErrUsage, name, kind)
 		}
 	}
@@ -112,11 +112,11 @@ func (o *Options) complete() error {
 			return fmt.Errorf("find the running binary: %w", err)
 		}
 	}
-	if o.Binary, err = executable(o.Binary); err != nil {
+	if o.Binary, err = resolveExecutable(o.Binary); err != nil {
 		return fmt.Errorf("muster binary: %w", err)
 	}
 	if o.K3s != "" {
-		if o.K3s, err = executable(o.K3s); err != nil {
+		if o.K3s, err = resolveExecutable(o.K3s); err != nil {
 			return fmt.Errorf("k3s binary: %w", err)
 		}
 	}
@@ -130,8 +130,8 @@ func (o *Options) complete() error {
 			return fmt.Errorf("%w: bind %q to %q: want absolute paths", ErrUsage, outside, inside)
 		}
 	}
-	if o.Until != "" && !o.Until.valid() {
-		return fmt.Errorf("%w: until %q: want %s, %s or %s", ErrUsage, o.Until, UntilSeen, UntilRoles, UntilReady)
+	if o.Until != "" && !o.Until.isValid() {
+		return fmt.Errorf("%w: until %q: want %s, %s or %s", ErrUsage, o.Until, MilestoneSeen, MilestoneRoles, MilestoneReady)
 	}
 	if o.Timeout == 0 {
 		o.Timeout = 5 * time.Minute
@@ -145,8 +145,8 @@ func (o *Options) complete() error {
 	return nil
 }
 
-// executable returns path absolute and without symbolic links, so that it can be bound into a node.
-func executable(path string) (string, error) {
+// resolveExecutable returns path absolute and without symbolic links, so that it can be bound into a node.
+func resolveExecutable(path string) (string, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
 		return "", err
@@ -175,5 +175,5 @@ func nodeNumber(name string) (number int, ok bool) {
 	return number, err == nil && number >= 1 && number <= MaxNodes && nodeName(number) == name
 }
 
-// hostnameShape is a host name as RFC 1123 has it; a template is none.
-var hostnameShape = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9])?$`)
+// hostnameRE is a host name as RFC 1123 has it; a template is none.
+var hostnameRE = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9])?$`)

@@ -104,35 +104,35 @@ func TestStepsAreJudgedByANodesOwnRow(t *testing.T) {
 	ready.Ready = true
 	for name, c := range map[string]struct {
 		rows []api.Node
-		want []Until
+		want []Milestone
 	}{
 		"nobody":                   {nil, nil},
 		"others only":              {[]api.Node{peer, peer}, nil},
 		"alone":                    {[]api.Node{self}, nil},
-		"both":                     {[]api.Node{peer, self}, []Until{UntilSeen}},
+		"both":                     {[]api.Node{peer, self}, []Milestone{MilestoneSeen}},
 		"other is out of reach":    {[]api.Node{self, lost}, nil},
-		"role, other out of reach": {[]api.Node{member, lost}, []Until{UntilRoles}},
-		"ready":                    {[]api.Node{ready, peer}, []Until{UntilSeen, UntilRoles, UntilReady}},
+		"role, other out of reach": {[]api.Node{member, lost}, []Milestone{MilestoneRoles}},
+		"ready":                    {[]api.Node{ready, peer}, []Milestone{MilestoneSeen, MilestoneRoles, MilestoneReady}},
 	} {
-		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, reached(c.rows, 2)) })
+		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, reachedMilestones(c.rows, 2)) })
 	}
 }
 
 func TestARecycledPIDIsNeverSignalled(t *testing.T) {
 	sleeper := exec.Command("sleep", "1000")
 	require.NoError(t, sleeper.Start())
-	p, err := identify(sleeper.Process.Pid)
+	p, err := processIDOf(sleeper.Process.Pid)
 	require.NoError(t, err)
-	require.True(t, p.alive())
+	require.True(t, p.isAlive())
 
 	earlier := processID{PID: p.PID, Start: p.Start - 1}
-	require.False(t, earlier.alive())
+	require.False(t, earlier.isAlive())
 	require.ErrorIs(t, earlier.signal(15), os.ErrProcessDone)
 	require.NoError(t, earlier.kill(t.Context()))
-	require.True(t, p.alive())
+	require.True(t, p.isAlive())
 
 	require.NoError(t, p.kill(t.Context()))
-	require.False(t, p.alive())
+	require.False(t, p.isAlive())
 	require.NoError(t, p.kill(t.Context()), "a second time")
 	require.Error(t, sleeper.Wait()) // reaped already
 }
@@ -146,7 +146,7 @@ func TestCommandsOnOneLabTakeTurns(t *testing.T) {
 	}
 	require.NoError(t, commands.Wait())
 	require.NoError(t, l.Start(t.Context()))
-	require.Equal(t, 2, running(l))
+	require.Equal(t, 2, countRunning(l))
 }
 
 func TestHardwareIDIsAUUID(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 // Kill cuts the power of the nodes named, all if none is: every process of a node ends by SIGKILL, and what it wrote to
 // its persistent directories stays. A node that is off stays off.
 func (l *Lab) Kill(ctx context.Context, names ...string) error {
-	return l.change(ctx, func(s *state) error {
-		nodes, err := s.pick(names)
+	return l.update(ctx, func(s *state) error {
+		nodes, err := s.selectNodes(names)
 		if err != nil {
 			return err
 		}
@@ -27,20 +27,20 @@ func (l *Lab) Kill(ctx context.Context, names ...string) error {
 }
 
 func (s *state) powerOff(ctx context.Context, nodes []*node) error {
-	cuts, ctx := errgroup.WithContext(ctx)
+	g, ctx := errgroup.WithContext(ctx)
 	for _, n := range nodes {
-		cuts.Go(func() error {
+		g.Go(func() error {
 			if err := n.Init.kill(ctx); err != nil {
 				return fmt.Errorf("power off %s: %w", n.Name, err)
 			}
-			if err := n.Slow.kill(ctx); err != nil {
+			if err := n.DelayProcess.kill(ctx); err != nil {
 				return fmt.Errorf("end the slow link of %s: %w", n.Name, err)
 			}
-			n.Init, n.Slow = processID{}, processID{}
-			return s.unplug(n)
+			n.Init, n.DelayProcess = processID{}, processID{}
+			return s.disconnect(n)
 		})
 	}
-	return cuts.Wait()
+	return g.Wait()
 }
 
 // Signal sends sig to every process of a node but its PID 1. SIGKILL is a power cut, see [Lab.Kill].
@@ -48,29 +48,29 @@ func (l *Lab) Signal(ctx context.Context, name string, sig unix.Signal) error {
 	if sig == unix.SIGKILL {
 		return l.Kill(ctx, name)
 	}
-	_, n, err := l.find(name)
+	_, n, err := l.findNode(name)
 	if err != nil {
 		return err
 	}
-	_, err = l.ask(ctx, n, request{Op: opSignalAll, Signal: int(sig)})
+	_, err = l.callInit(ctx, n, request{Op: opSignalAll, Signal: int(sig)})
 	return err
 }
 
 // KillAgent sends sig to a node's agent alone; everything else in the node goes on. If the signal ends the agent,
 // [Lab.Start] starts it again.
 func (l *Lab) KillAgent(ctx context.Context, name string, sig unix.Signal) error {
-	_, n, err := l.find(name)
+	_, n, err := l.findNode(name)
 	if err != nil {
 		return err
 	}
-	_, err = l.ask(ctx, n, request{Op: opSignalAgent, Signal: int(sig)})
+	_, err = l.callInit(ctx, n, request{Op: opSignalAgent, Signal: int(sig)})
 	if err != nil || sig != unix.SIGKILL {
 		return err
 	}
 	// So that a Start that follows is not answered with the agent that is about to end.
 	for {
-		answer, err := l.ask(ctx, n, request{Op: opStatus})
-		if err != nil || answer.Agent == 0 {
+		resp, err := l.callInit(ctx, n, request{Op: opStatus})
+		if err != nil || resp.Agent == 0 {
 			return err
 		}
 		if err := process.Sleep(ctx, pollInterval/10); err != nil {
@@ -81,8 +81,8 @@ func (l *Lab) KillAgent(ctx context.Context, name string, sig unix.Signal) error
 
 // Start gives the nodes named, all if none is, power if they have none, and starts their agents if they do not run.
 func (l *Lab) Start(ctx context.Context, names ...string) error {
-	return l.change(ctx, func(s *state) error {
-		nodes, err := s.pick(names)
+	return l.update(ctx, func(s *state) error {
+		nodes, err := s.selectNodes(names)
 		if err != nil {
 			return err
 		}
@@ -92,8 +92,8 @@ func (l *Lab) Start(ctx context.Context, names ...string) error {
 
 // Restart cuts the power of the nodes named, all if none is, and gives it back when all are off.
 func (l *Lab) Restart(ctx context.Context, names ...string) error {
-	return l.change(ctx, func(s *state) error {
-		nodes, err := s.pick(names)
+	return l.update(ctx, func(s *state) error {
+		nodes, err := s.selectNodes(names)
 		if err != nil {
 			return err
 		}
@@ -107,8 +107,8 @@ func (l *Lab) Restart(ctx context.Context, names ...string) error {
 // SwapAddrs cuts the power of two nodes, and each starts next with the address that the other had, as from a DHCP
 // server that has forgotten its leases.
 func (l *Lab) SwapAddrs(ctx context.Context, a, b string) error {
-	return l.change(ctx, func(s *state) error {
-		nodes, err := s.pick([]string{a, b})
+	return l.update(ctx, func(s *state) error {
+		nodes, err := s.selectNodes([]string{a, b})
 		if err != nil {
 			return err
 		}
@@ -127,7 +127,7 @@ func (l *Lab) SwapAddrs(ctx context.Context, a, b string) error {
 // StopDHCP ends what gives nodes their addresses, as when their router is dead: those that start from now on have none,
 // and no route. false begins it again.
 func (l *Lab) StopDHCP(ctx context.Context, stopped bool) error {
-	return l.change(ctx, func(s *state) error {
+	return l.update(ctx, func(s *state) error {
 		s.NoDHCP = stopped
 		return nil
 	})
@@ -139,8 +139,8 @@ func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 	if len(names) == 0 {
 		return fmt.Errorf("%w: wipe: name at least one node", ErrUsage)
 	}
-	return l.change(ctx, func(s *state) error {
-		nodes, err := s.pick(names)
+	return l.update(ctx, func(s *state) error {
+		nodes, err := s.selectNodes(names)
 		if err != nil {
 			return err
 		}
@@ -159,7 +159,7 @@ func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 // CloneState makes to's persistent directories a copy of from's, as a copied disk would be: configuration, state and
 // identity, but other hardware. The node to is off afterwards; from is copied as it stands, running or not.
 func (l *Lab) CloneState(ctx context.Context, from, to string) error {
-	return l.change(ctx, func(s *state) error {
+	return l.update(ctx, func(s *state) error {
 		source, err := s.node(from)
 		if err != nil {
 			return err
@@ -174,7 +174,7 @@ func (l *Lab) CloneState(ctx context.Context, from, to string) error {
 		if err := s.powerOff(ctx, []*node{target}); err != nil {
 			return err
 		}
-		for _, d := range persistent {
+		for _, d := range persistentDirs {
 			path := filepath.Join(l.nodeDir(to), d.name)
 			err := errors.Join(os.RemoveAll(path), copyTree(filepath.Join(l.nodeDir(from), d.name), path))
 			if err != nil {
@@ -186,7 +186,7 @@ func (l *Lab) CloneState(ctx context.Context, from, to string) error {
 }
 
 func (l *Lab) wipe(name string) error {
-	for _, d := range persistent {
+	for _, d := range persistentDirs {
 		if d.name == "oem" {
 			continue
 		}

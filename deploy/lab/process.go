@@ -20,8 +20,8 @@ type processID struct {
 	Start uint64 `json:"start"` // clock ticks since the machine booted: field 22 of proc(5) stat
 }
 
-// identify returns the process that has pid now.
-func identify(pid int) (processID, error) {
+// processIDOf returns the process that has pid now.
+func processIDOf(pid int) (processID, error) {
 	start, _, err := readStat(pid)
 	if err != nil {
 		return processID{}, fmt.Errorf("process %d: %w", pid, err)
@@ -29,8 +29,8 @@ func identify(pid int) (processID, error) {
 	return processID{PID: pid, Start: start}, nil
 }
 
-// alive is false for a zombie too: it holds no namespace, file or port any more.
-func (p processID) alive() bool {
+// isAlive is false for a zombie too: it holds no namespace, file or port any more.
+func (p processID) isAlive() bool {
 	if p.PID == 0 {
 		return false
 	}
@@ -136,7 +136,7 @@ func labProcesses(dir string) ([]processID, error) {
 		if err != nil {
 			continue
 		}
-		p, err := identify(pid)
+		p, err := processIDOf(pid)
 		if err != nil {
 			continue // it ended while we looked
 		}

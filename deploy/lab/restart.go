@@ -29,24 +29,24 @@ const restartSignal = syscall.SIGINT
 const agentSignal = syscall.SIGUSR1
 
 const (
-	// askTime is for the commands that run in the node to end by themselves: one may have asked for the restart.
-	askTime = 2 * time.Second
-	// endTime is for the node's processes to end in order before they are killed.
-	endTime = 5 * time.Second
-	// deadAgent is how long an image on trial may be without its agent. A machine leaves it much more time.
-	deadAgent = 2 * time.Second
+	// commandGracePeriod is for the commands that run in the node to end by themselves: one may have asked for the restart.
+	commandGracePeriod = 2 * time.Second
+	// terminationGracePeriod is for the node's processes to end in order before they are killed.
+	terminationGracePeriod = 5 * time.Second
+	// deadAgentTimeout is how long an image on trial may be without its agent. A machine leaves it much more time.
+	deadAgentTimeout = 2 * time.Second
 )
 
-// watch restarts the node if its agent has ended and its image is on trial, as a machine's health timer does: else
+// armWatchdog restarts the node if its agent has ended and its image is on trial, as a machine's health timer does: else
 // nobody could tell the image from a good one. The caller has the lock.
-func (s *supervisor) watch() {
-	if !s.task.boot.onTrial() {
+func (s *supervisor) armWatchdog() {
+	if !s.task.boot.isOnTrial() {
 		return
 	}
-	time.AfterFunc(deadAgent, func() {
+	time.AfterFunc(deadAgentTimeout, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.agent == 0 {
+		if s.agentPID == 0 {
 			fmt.Fprintln(s.log, "lab: the image is on trial and its agent does not run: the node restarts")
 			_ = unix.Kill(os.Getpid(), restartSignal) // it is this process
 		}
@@ -56,15 +56,15 @@ func (s *supervisor) watch() {
 // restart ends this boot and begins the next one. It returns only when it failed, and the node then has no power.
 func (s *supervisor) restart() error {
 	fmt.Fprintln(s.log, "lab: the node restarts")
-	if err := s.endAll(); err != nil {
+	if err := s.killAll(); err != nil {
 		return fmt.Errorf("restart: %w", err)
 	}
-	if err := forgetGroups(); err != nil {
+	if err := removeChildCgroups(); err != nil {
 		return fmt.Errorf("restart: %w", err)
 	}
 	// Namespaces belong to a thread; the program that it executes has no other.
 	runtime.LockOSThread()
-	if err := renewNetwork(); err != nil {
+	if err := resetNetwork(); err != nil {
 		return fmt.Errorf("restart: %w", err)
 	}
 	err := unix.Unshare(unix.CLONE_FS)
@@ -88,10 +88,10 @@ func (s *supervisor) restart() error {
 	return syscall.Exec(self, []string{os.Args[0], InitCommand, roleRestartedNode, lab, name}, os.Environ())
 }
 
-// initAgain is PID 1 after a restart. What it is to do the lab's state says, as for a node that is switched on.
-func initAgain(dir, name string) error {
+// initAfterRestart is PID 1 after a restart. What it is to do the lab's state says, as for a node that is switched on.
+func initAfterRestart(dir, name string) error {
 	l := &Lab{dir: dir}
-	s, n, err := l.find(name)
+	s, n, err := l.findNode(name)
 	if err != nil {
 		return err
 	}
@@ -104,21 +104,21 @@ func initAgain(dir, name string) error {
 	return run()
 }
 
-// endAll ends every process of the node but this one.
-func (s *supervisor) endAll() error {
-	asked, cancel := context.WithTimeout(context.Background(), askTime)
+// killAll ends every process of the node but this one.
+func (s *supervisor) killAll() error {
+	graceCtx, cancel := context.WithTimeout(context.Background(), commandGracePeriod)
 	defer cancel()
-	for commandRuns() && process.Sleep(asked, pollInterval/10) == nil {
+	for hasExecProcess() && process.Sleep(graceCtx, pollInterval/10) == nil {
 		s.reap()
 	}
-	for _, end := range []struct {
+	for _, phase := range []struct {
 		signal unix.Signal
 		within time.Duration
-	}{{unix.SIGTERM, endTime}, {unix.SIGKILL, diskTime}} {
-		ctx, cancel := context.WithTimeout(context.Background(), end.within)
+	}{{unix.SIGTERM, terminationGracePeriod}, {unix.SIGKILL, diskBusyTimeout}} {
+		ctx, cancel := context.WithTimeout(context.Background(), phase.within)
 		defer cancel()
 		// From PID 1, -1 is everybody in the node except PID 1.
-		for err := unix.Kill(-1, end.signal); !errors.Is(err, unix.ESRCH); err = unix.Kill(-1, 0) {
+		for err := unix.Kill(-1, phase.signal); !errors.Is(err, unix.ESRCH); err = unix.Kill(-1, 0) {
 			s.reap()
 			if process.Sleep(ctx, pollInterval/10) != nil {
 				break
@@ -131,9 +131,9 @@ func (s *supervisor) endAll() error {
 	return errors.New("there are processes that do not end")
 }
 
-// commandRuns tells whether a command runs in the node that was started outside, as by [Lab.Exec]. Such a process has
+// hasExecProcess tells whether a command runs in the node that was started outside, as by [Lab.Exec]. Such a process has
 // no parent here.
-func commandRuns() bool {
+func hasExecProcess() bool {
 	stats, _ := filepath.Glob("/proc/[0-9]*/stat") // the pattern is constant
 	return slices.ContainsFunc(stats, func(path string) bool {
 		raw, _ := os.ReadFile(path) // it may have ended
@@ -143,24 +143,24 @@ func commandRuns() bool {
 	})
 }
 
-// forgetGroups removes the control groups that the node has made below its own.
-func forgetGroups() error {
-	ctx, cancel := context.WithTimeout(context.Background(), endTime)
+// removeChildCgroups removes the control groups that the node has made below its own.
+func removeChildCgroups() error {
+	ctx, cancel := context.WithTimeout(context.Background(), terminationGracePeriod)
 	defer cancel()
 	trees, err := hierarchies()
 	if err != nil {
 		return err
 	}
 	for _, h := range trees {
-		entries, err := os.ReadDir(h.place)
+		entries, err := os.ReadDir(h.mountPoint)
 		if err != nil {
 			return err
 		}
 		for _, entry := range entries {
-			if !entry.IsDir() || entry.Name() == initGroup {
+			if !entry.IsDir() || entry.Name() == initCgroup {
 				continue
 			}
-			if err := removeTree(ctx, filepath.Join(h.place, entry.Name())); err != nil {
+			if err := removeCgroupTree(ctx, filepath.Join(h.mountPoint, entry.Name())); err != nil {
 				return fmt.Errorf("remove control group: %w", err)
 			}
 		}
@@ -168,9 +168,9 @@ func forgetGroups() error {
 	return nil
 }
 
-// renewNetwork moves this thread and the node's cable to a new network namespace. With the old one go interfaces,
+// resetNetwork moves this thread and the node's cable to a new network namespace. With the old one go interfaces,
 // addresses, routes and firewall rules.
-func renewNetwork() error {
+func resetNetwork() error {
 	old, err := netns.Get()
 	if err != nil {
 		return fmt.Errorf("renew the network: %w", err)

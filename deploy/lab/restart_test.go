@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// booted is how a node was started, as its programs read it.
-func booted(t *testing.T, l *Lab, name string) (b upgrade.Boot) {
+// readBootInfo is how a node was started, as its programs read it.
+func readBootInfo(t *testing.T, l *Lab, name string) (b upgrade.Boot) {
 	t.Helper()
 	out, err := l.Exec(t.Context(), name, "cat", "/run/muster/boot.json")
 	require.NoError(t, err)
@@ -25,8 +25,8 @@ func booted(t *testing.T, l *Lab, name string) (b upgrade.Boot) {
 	return b
 }
 
-// ranAgents waits until a node has started its agent so many times.
-func ranAgents(t *testing.T, l *Lab, name string, times int) {
+// waitForAgentStarts waits until a node has started its agent so many times.
+func waitForAgentStarts(t *testing.T, l *Lab, name string, times int) {
 	t.Helper()
 	require.Eventually(t, func() bool {
 		stamps, err := os.ReadFile(filepath.Join(l.NodeDir(name), "usr-local", filepath.Base(fakeStamp)))
@@ -35,7 +35,7 @@ func ranAgents(t *testing.T, l *Lab, name string, times int) {
 }
 
 func TestDownAfterUpWasKilledWhileItMadeADiskLeavesNothing(t *testing.T) {
-	checkNothingLeft(t)
+	checkNoLeaks(t)
 	image, dir := t.TempDir(), filepath.Join(t.TempDir(), "lab")
 	require.NoError(t, WriteImage(image, "v1", nil))
 	up := exec.Command("/proc/self/exe", "lab-up", dir, "1", "dir:"+image)
@@ -59,9 +59,9 @@ func TestDownAfterUpWasKilledWhileItMadeADiskLeavesNothing(t *testing.T) {
 func TestANodeRestartsByItselfIntoTheSlotThatTheBootLoaderChooses(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, WriteImage(dir, "v1", nil))
-	l := labUp(t, Options{Nodes: 2, Image: "dir:" + dir, Until: UntilSeen})
+	l := labUp(t, Options{Nodes: 2, Image: "dir:" + dir, Until: MilestoneSeen})
 	ctx := t.Context()
-	first := booted(t, l, "n1")
+	first := readBootInfo(t, l, "n1")
 	require.Equal(t, upgrade.Active, first.Slot)
 
 	// What a boot leaves in the kernel: a mount, an interface, a process that ignores its end.
@@ -79,21 +79,21 @@ func TestANodeRestartsByItselfIntoTheSlotThatTheBootLoaderChooses(t *testing.T) 
 
 	_, err = l.Exec(ctx, "n1", "systemctl", "reboot")
 	require.NoError(t, err)
-	ranAgents(t, l, "n1", 2)
+	waitForAgentStarts(t, l, "n1", 2)
 	after, err := l.Status(ctx)
 	require.NoError(t, err)
 	require.Equal(t, before[0].PID, after[0].PID, "the lab knows the node by its PID 1")
-	second := booted(t, l, "n1")
+	second := readBootInfo(t, l, "n1")
 	require.Equal(t, upgrade.Passive, second.Slot)
 	require.Equal(t, first.Image, second.Image)
 	out, err := l.Exec(ctx, "n1", "sh", "-c",
 		"ls /run / | grep -x x; grep /srv /proc/mounts; ip -br addr; ps ax | grep '[t]rap'")
 	require.Error(t, err)
 	require.Regexp(t, `^lo +.*\neth0@\S+ +UP +172\.30\.\d+\.1/16\s.*\n$`, out, "nothing of the boot before")
-	require.NoError(t, l.WaitUntil(ctx, UntilSeen, 20*time.Second, nil), "it is on the LAN again")
+	require.NoError(t, l.WaitUntil(ctx, MilestoneSeen, 20*time.Second, nil), "it is on the LAN again")
 
 	require.NoError(t, l.Restart(ctx, "n1"))
-	require.Equal(t, upgrade.Active, booted(t, l, "n1").Slot)
+	require.Equal(t, upgrade.Active, readBootInfo(t, l, "n1").Slot)
 	require.NoError(t, l.CloneState(ctx, "n1", "n2"))
 	require.NoError(t, l.Start(ctx, "n2"))
 	require.NoError(t, l.Wipe(ctx, "n1"))
@@ -101,16 +101,16 @@ func TestANodeRestartsByItselfIntoTheSlotThatTheBootLoaderChooses(t *testing.T) 
 	_, err = l.Add(ctx, 1)
 	require.NoError(t, err)
 	for _, name := range []string{"n1", "n2", "n3"} {
-		require.Equal(t, first.Image, booted(t, l, name).Image, name)
+		require.Equal(t, first.Image, readBootInfo(t, l, name).Image, name)
 	}
 }
 
 func TestANodeWithoutAnImageRestartsItselfAndItsAgent(t *testing.T) {
-	l := labUp(t, Options{Nodes: 1, Until: UntilSeen})
+	l := labUp(t, Options{Nodes: 1, Until: MilestoneSeen})
 	for i, what := range [][]string{{"restart", "muster"}, {"reboot"}} {
 		_, err := l.Exec(t.Context(), "n1", append([]string{"systemctl"}, what...)...)
 		require.NoError(t, err)
-		ranAgents(t, l, "n1", i+2)
+		waitForAgentStarts(t, l, "n1", i+2)
 	}
-	require.NoError(t, l.WaitUntil(t.Context(), UntilSeen, 20*time.Second, nil))
+	require.NoError(t, l.WaitUntil(t.Context(), MilestoneSeen, 20*time.Second, nil))
 }

@@ -36,7 +36,7 @@ func buildRoot(task *nodeTask) error {
 		return err
 	}
 	for _, name := range imageDirs {
-		if err := showImageDir(name, root); err != nil {
+		if err := bindImageDir(name, root); err != nil {
 			return err
 		}
 	}
@@ -65,12 +65,12 @@ func buildRoot(task *nodeTask) error {
 	if err := mountKernelFiles(root); err != nil {
 		return err
 	}
-	for _, d := range persistent {
-		if err := bind(filepath.Join(task.Dir, d.name), root+d.place, false); err != nil {
+	for _, d := range persistentDirs {
+		if err := bind(filepath.Join(task.Dir, d.name), root+d.target, false); err != nil {
 			return err
 		}
 	}
-	if err := startPrograms(task, root); err != nil {
+	if err := setUpBinaries(task, root); err != nil {
 		return err
 	}
 	for _, inside := range slices.Sorted(maps.Keys(task.Binds)) {
@@ -78,11 +78,11 @@ func buildRoot(task *nodeTask) error {
 			return err
 		}
 	}
-	return changeRoot(root)
+	return pivotRoot(root)
 }
 
-// showImageDir makes /name of the host visible, read-only.
-func showImageDir(name, root string) error {
+// bindImageDir makes /name of the host visible, read-only.
+func bindImageDir(name, root string) error {
 	source, target := "/"+name, filepath.Join(root, name)
 	info, err := os.Lstat(source)
 	if errors.Is(err, os.ErrNotExist) {
@@ -111,7 +111,7 @@ func writeIdentityFiles(task *nodeTask, etc string) error {
 		"hosts":    "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n" + labHosts(task.Subnet),
 		// No resolver: a lab has no way to the Internet, and a query must fail at once.
 		"resolv.conf": "",
-		"machine-id":  strings.ReplaceAll(task.Hardware, "-", "") + "\n",
+		"machine-id":  strings.ReplaceAll(task.HardwareID, "-", "") + "\n",
 	}
 	for name, content := range files {
 		path := filepath.Join(etc, name)
@@ -135,7 +135,7 @@ func mountKernelFiles(root string) error {
 		return err
 	}
 	// A new sysfs shows this network namespace's devices but no control groups; a kubelet needs both.
-	if err := mountGroups(root); err != nil {
+	if err := mountCgroups(root); err != nil {
 		return err
 	}
 	if err := bind("/dev", root+"/dev", false); err != nil {
@@ -169,9 +169,9 @@ case "$*" in *--unit=k3s*) exec tail -n 2000 /var/log/k3s.log ;; esac
 exec /usr/bin/journalctl "$@"
 `
 
-// installPrograms puts muster and, if the lab has one, k3s where an image would. They are bound, not copied: nodes
+// installBinaries puts muster and, if the lab has one, k3s where an image would. They are bound, not copied: nodes
 // share the page cache, and cannot change them.
-func installPrograms(task *nodeTask, root string) error {
+func installBinaries(task *nodeTask, root string) error {
 	sbin := filepath.Join(root, "usr/local/sbin") // in front of the host's
 	err := os.MkdirAll(sbin, 0o755)
 	if err == nil {
@@ -183,13 +183,13 @@ func installPrograms(task *nodeTask, root string) error {
 		return err
 	}
 	// What a boot with other programs left: an empty file that a program or an archive was bound over.
-	places, err := filepath.Glob(root + k3sImages + archiveNames)
+	targets, err := filepath.Glob(root + k3sImagesDir + archivePattern)
 	if err != nil {
 		return err // the pattern is constant
 	}
-	for _, place := range append(places, root+agentPath, root+k3sPath) {
-		if info, err := os.Lstat(place); err == nil && info.Size() == 0 {
-			if err := os.Remove(place); err != nil {
+	for _, target := range append(targets, root+agentPath, root+k3sPath) {
+		if info, err := os.Lstat(target); err == nil && info.Size() == 0 {
+			if err := os.Remove(target); err != nil {
 				return err
 			}
 		}
@@ -201,7 +201,7 @@ func installPrograms(task *nodeTask, root string) error {
 		return nil
 	}
 	for _, f := range k3sFiles(task.K3s) {
-		if err := bindNew(f.source, root+f.place); err != nil {
+		if err := bindNew(f.source, root+f.target); err != nil {
 			return err
 		}
 	}
@@ -248,9 +248,9 @@ func mount(source, target, kind string, flags uintptr, data string) error {
 	return nil
 }
 
-// changeRoot makes root the root and drops the old one, so that the node keeps nothing of the host busy. Both are
+// pivotRoot makes root the root and drops the old one, so that the node keeps nothing of the host busy. Both are
 // stacked on the same place, which needs no directory for the old one (pivot_root(2), NOTES).
-func changeRoot(root string) error {
+func pivotRoot(root string) error {
 	if err := os.Chdir(root); err != nil {
 		return err
 	}

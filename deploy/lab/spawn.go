@@ -29,12 +29,12 @@ const (
 
 const replyOK = "ok"
 
-// replyRooted is the first byte of a node's PID 1, see [seed.rooted].
-const replyRooted = '.'
+// replyCgroupsReady is the first byte of a node's PID 1, see [pendingProcess.waitForCgroups].
+const replyCgroupsReady = '.'
 
-// seed is a process that was started and does nothing yet: its starter first writes it down, then lets it grow. So
+// pendingProcess is a process that was started and does nothing yet: its starter first writes it down, then lets it grow. So
 // there is no moment in which a crash leaves a process that nobody knows.
-type seed struct {
+type pendingProcess struct {
 	process processID
 	log     string
 	spec    *os.File
@@ -43,7 +43,7 @@ type seed struct {
 
 // spawn starts "BINARY lab-init ROLE DIR NAME" in new namespaces, detached from terminal and session.
 // It has extra, if there is one, as a further file.
-func spawn(binary, role, dir, name string, namespaces uintptr, extra *os.File) (_ *seed, err error) {
+func spawn(binary, role, dir, name string, namespaces uintptr, extra *os.File) (_ *pendingProcess, err error) {
 	logPath := filepath.Join(dir, "log", name+".init.log")
 	if err := os.MkdirAll(filepath.Dir(logPath), 0o700); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
@@ -64,10 +64,10 @@ func spawn(binary, role, dir, name string, namespaces uintptr, extra *os.File) (
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	defer replyWriter.Close()
-	s := &seed{log: logPath, spec: specWriter, reply: replyReader}
+	p := &pendingProcess{log: logPath, spec: specWriter, reply: replyReader}
 	defer func() {
 		if err != nil {
-			s.drop()
+			p.closePipes()
 		}
 	}()
 
@@ -82,39 +82,39 @@ func spawn(binary, role, dir, name string, namespaces uintptr, extra *os.File) (
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w (a lab needs root and kernel namespaces)", name, err)
 	}
-	s.process, err = identify(cmd.Process.Pid)
+	p.process, err = processIDOf(cmd.Process.Pid)
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	// From here on the process is known by pidfd and start time; [processID.kill] reaps it.
 	_ = cmd.Process.Release()
-	return s, nil
+	return p, nil
 }
 
-// rooted returns when the PID 1 of a node has its control groups, for which it executes its program a second
+// waitForCgroups returns when the PID 1 of a node has its control groups, for which it executes its program a second
 // time. During that, nobody finds its namespaces in /proc: the thread that executes takes the place of another
 // that has already ended.
-func (s *seed) rooted(ctx context.Context, name string) error {
-	ctx, stop := s.limit(ctx)
+func (p *pendingProcess) waitForCgroups(ctx context.Context, name string) error {
+	ctx, stop := p.withDeadline(ctx)
 	defer stop()
-	switch _, err := io.ReadFull(s.reply, make([]byte, 1)); {
+	switch _, err := io.ReadFull(p.reply, make([]byte, 1)); {
 	case ctx.Err() != nil:
 		return fmt.Errorf("start %s: %w", name, context.Cause(ctx))
 	case errors.Is(err, io.EOF):
-		return fmt.Errorf("start %s: its init ended%s", name, s.lastWords())
+		return fmt.Errorf("start %s: its init ended%s", name, p.logTail())
 	case err != nil:
 		return fmt.Errorf("start %s: %w", name, err)
 	}
 	return nil
 }
 
-// limit ends what is read from and written to the process with ctx, or after a minute: nobody needs longer to mount and
+// withDeadline ends what is read from and written to the process with ctx, or after a minute: nobody needs longer to mount and
 // listen, and a process that hangs must not hang the command.
-func (s *seed) limit(ctx context.Context) (limited context.Context, stop func()) {
+func (p *pendingProcess) withDeadline(ctx context.Context) (limited context.Context, stop func()) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	unwatch := context.AfterFunc(ctx, func() {
-		_ = s.spec.SetDeadline(time.Unix(1, 0)) // wakes whoever waits; it reports
-		_ = s.reply.SetDeadline(time.Unix(1, 0))
+		_ = p.spec.SetDeadline(time.Unix(1, 0)) // wakes whoever waits; it reports
+		_ = p.reply.SetDeadline(time.Unix(1, 0))
 	})
 	return ctx, func() {
 		unwatch()
@@ -122,41 +122,41 @@ func (s *seed) limit(ctx context.Context) (limited context.Context, stop func())
 	}
 }
 
-// grow hands the process its task and returns when it reports that it is up.
-func (s *seed) grow(ctx context.Context, name string, task any) error {
-	defer s.drop()
+// start hands the process its task and returns when it reports that it is up.
+func (p *pendingProcess) start(ctx context.Context, name string, task any) error {
+	defer p.closePipes()
 	raw, err := json.Marshal(task)
 	if err != nil {
 		return fmt.Errorf("start %s: %w", name, err)
 	}
-	ctx, stop := s.limit(ctx)
+	ctx, stop := p.withDeadline(ctx)
 	defer stop()
-	_, err = s.spec.Write(raw)
-	if err = errors.Join(err, s.spec.Close()); err != nil {
-		return fmt.Errorf("start %s: hand over its task: %w%s", name, err, s.lastWords())
+	_, err = p.spec.Write(raw)
+	if err = errors.Join(err, p.spec.Close()); err != nil {
+		return fmt.Errorf("start %s: hand over its task: %w%s", name, err, p.logTail())
 	}
-	answer, err := io.ReadAll(io.LimitReader(s.reply, 4096))
+	resp, err := io.ReadAll(io.LimitReader(p.reply, 4096))
 	switch {
 	case ctx.Err() != nil:
 		return fmt.Errorf("start %s: %w", name, context.Cause(ctx))
 	case err != nil:
 		return fmt.Errorf("start %s: %w", name, err)
-	case len(answer) == 0:
-		return fmt.Errorf("start %s: its init ended%s", name, s.lastWords())
-	case string(answer) != replyOK:
-		return fmt.Errorf("start %s: %s", name, answer)
+	case len(resp) == 0:
+		return fmt.Errorf("start %s: its init ended%s", name, p.logTail())
+	case string(resp) != replyOK:
+		return fmt.Errorf("start %s: %s", name, resp)
 	}
 	return nil
 }
 
-// drop closes the pipes; a process that has not been given its task then ends by itself.
-func (s *seed) drop() {
-	_ = s.spec.Close() // closing twice is harmless, and nothing is buffered
-	_ = s.reply.Close()
+// closePipes closes the pipes; a process that has not been given its task then ends by itself.
+func (p *pendingProcess) closePipes() {
+	_ = p.spec.Close() // closing twice is harmless, and nothing is buffered
+	_ = p.reply.Close()
 }
 
-func (s *seed) lastWords() string {
-	raw, err := os.ReadFile(s.log)
+func (p *pendingProcess) logTail() string {
+	raw, err := os.ReadFile(p.log)
 	if err != nil || len(raw) == 0 {
 		return ""
 	}
@@ -172,13 +172,13 @@ func Init(args []string) error {
 	}
 	switch args[0] {
 	case roleNode: // its task waits in the pipe
-		return enterGroups(roleGroupedNode, args[1], args[2])
+		return enterCgroups(roleCgroupNode, args[1], args[2])
 	case roleRestartedNode:
-		return initAgain(args[1], args[2])
+		return initAfterRestart(args[1], args[2])
 	}
 	reply := os.NewFile(replyFD, "reply")
-	if args[0] == roleGroupedNode {
-		if _, err := reply.Write([]byte{replyRooted}); err != nil {
+	if args[0] == roleCgroupNode {
+		if _, err := reply.Write([]byte{replyCgroupsReady}); err != nil {
 			return err
 		}
 	}
@@ -192,9 +192,9 @@ func Init(args []string) error {
 		run, err = initSwitch()
 	case roleRouter:
 		run, err = initRouter(raw)
-	case roleSlow:
-		run, err = initSlow(raw)
-	case roleGroupedNode:
+	case roleDelay:
+		run, err = initDelay(raw)
+	case roleCgroupNode:
 		var task nodeTask
 		if err = json.Unmarshal(raw, &task); err == nil {
 			run, err = initNode(&task)
@@ -202,11 +202,11 @@ func Init(args []string) error {
 	default:
 		err = fmt.Errorf("%w: role %q", ErrUsage, args[0])
 	}
-	answer := replyOK
+	resp := replyOK
 	if err != nil {
-		answer = err.Error()
+		resp = err.Error()
 	}
-	_, werr := reply.WriteString(answer)
+	_, werr := reply.WriteString(resp)
 	if err := errors.Join(err, werr, reply.Close()); err != nil {
 		return err
 	}

@@ -42,15 +42,15 @@ type state struct {
 type node struct {
 	Name         string        `json:"name"`
 	Number       int           `json:"number"`
-	Hardware     string        `json:"hardware"` // stands for the DMI UUID: survives wipes and reboots
+	HardwareID   string        `json:"hardware"` // stands for the DMI UUID: survives wipes and reboots
 	Init         processID     `json:"init"`     // its PID 1; zero when the power is off
 	NAT          NAT           `json:"nat,omitempty"`
 	Router       processID     `json:"router,omitzero"` // stays on when the node is off
-	Cut          bool          `json:"cut,omitempty"`
+	LinkDown     bool          `json:"cut,omitempty"`
 	Loss         float64       `json:"loss,omitempty"`  // percent, each way
 	Drop         Direction     `json:"drop,omitempty"`  // the direction in which everything is lost
 	Delay        time.Duration `json:"delay,omitempty"` // each way
-	Slow         processID     `json:"slow,omitzero"`   // carries the frames of a link with a delay
+	DelayProcess processID     `json:"slow,omitzero"`   // carries the frames of a link with a delay
 	Lease        int           `json:"lease,omitempty"` // the host part of its address, if it is not its number
 	AgentStarted time.Time     `json:"agent_started"`
 }
@@ -69,8 +69,8 @@ func (s *state) node(name string) (*node, error) {
 	return nil, fmt.Errorf("%w: no node %q: this lab has n1 to %s", ErrUsage, name, nodeName(len(s.Nodes)))
 }
 
-// pick returns the nodes named, all of them if none is.
-func (s *state) pick(names []string) ([]*node, error) {
+// selectNodes returns the nodes named, all of them if none is.
+func (s *state) selectNodes(names []string) ([]*node, error) {
 	if len(names) == 0 {
 		return slices.Clone(s.Nodes), nil
 	}
@@ -108,7 +108,7 @@ func loadState(dir string) (*state, error) {
 	if s.BootID != bootID() {
 		s.Switch = processID{}
 		for _, n := range s.Nodes {
-			n.Init, n.Router, n.Slow = processID{}, processID{}, processID{}
+			n.Init, n.Router, n.DelayProcess = processID{}, processID{}, processID{}
 		}
 	}
 	return &s, nil

@@ -30,8 +30,8 @@ type NodeStatus struct {
 	Underlay string `json:"underlay"`  // address on eth0
 }
 
-// answerTimeout bounds how long one agent may take for an answer.
-const answerTimeout = 10 * time.Second
+// agentTimeout bounds how long one agent may take for an answer.
+const agentTimeout = 10 * time.Second
 
 // Status asks every node's own agent and returns one row per node, in the order of their numbers. A node that cannot
 // answer has a row too, with the phase down or starting and the reason.
@@ -41,69 +41,69 @@ func (l *Lab) Status(ctx context.Context) ([]NodeStatus, error) {
 		return nil, err
 	}
 	rows := make([]NodeStatus, len(s.Nodes))
-	var asking errgroup.Group
+	var g errgroup.Group
 	for i, n := range s.Nodes {
-		asking.Go(func() error {
+		g.Go(func() error {
 			rows[i] = l.status(ctx, s, n)
 			return nil
 		})
 	}
-	_ = asking.Wait() // none fails: what goes wrong is in the row
+	_ = g.Wait() // none fails: what goes wrong is in the row
 	return rows, ctx.Err()
 }
 
 func (l *Lab) status(ctx context.Context, s *state, n *node) NodeStatus {
 	row := NodeStatus{Name: n.Name, Underlay: n.addr(s.Subnet).String(), Node: api.Node{Phase: PhaseDown}}
-	if !n.Init.alive() {
+	if !n.Init.isAlive() {
 		row.Reason = "the node has no power"
 		return row
 	}
 	row.PID, row.NetNS = n.Init.PID, netNSPath(n.Init)
-	answer, err := l.ask(ctx, n, request{Op: opStatus})
+	resp, err := l.callInit(ctx, n, request{Op: opStatus})
 	if err != nil {
 		row.Reason = err.Error()
 		return row
 	}
-	if answer.Agent == 0 {
-		row.Reason = strings.TrimSuffix("the agent does not run: "+answer.Ended, ": ")
+	if resp.Agent == 0 {
+		row.Reason = strings.TrimSuffix("the agent does not run: "+resp.ExitStatus, ": ")
 		return row
 	}
-	row.AgentPID = hostPID(n.Init, answer.Agent)
-	rows, err := agentRows(ctx, n)
+	row.AgentPID = hostPID(n.Init, resp.Agent)
+	rows, err := listNodes(ctx, n)
 	if err != nil {
 		row.Phase, row.Reason = PhaseStarting, err.Error()
 		return row
 	}
-	own := ownRow(rows)
-	if own == nil {
+	self := selfRow(rows)
+	if self == nil {
 		row.Phase, row.Reason = PhaseStarting, "the agent does not list itself"
 		return row
 	}
-	row.Node = *own
+	row.Node = *self
 	return row
 }
 
-// Seen returns what the agent of one node lists: what `muster nodes -o json` prints there.
-func (l *Lab) Seen(ctx context.Context, name string) ([]api.Node, error) {
-	_, n, err := l.find(name)
+// ListNodes returns what the agent of one node lists: what `muster nodes -o json` prints there.
+func (l *Lab) ListNodes(ctx context.Context, name string) ([]api.Node, error) {
+	_, n, err := l.findNode(name)
 	if err != nil {
 		return nil, err
 	}
-	return agentRows(ctx, n)
+	return listNodes(ctx, n)
 }
 
 // agentDir is where an agent answers in its own node. It is asked there and not by `muster nodes`: the start of a
 // process per node and question was most of what a machine did while it waited for a site.
 const agentDir = "/run/muster"
 
-// agentRows returns what the agent of a node lists.
-func agentRows(ctx context.Context, n *node) ([]api.Node, error) {
-	if !n.Init.alive() {
+// listNodes returns what the agent of a node lists.
+func listNodes(ctx context.Context, n *node) ([]api.Node, error) {
+	if !n.Init.isAlive() {
 		return nil, fmt.Errorf("%s: %w", n.Name, ErrNodeDown)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, answerTimeout, errors.New("the agent does not answer"))
+	ctx, cancel := context.WithTimeoutCause(ctx, agentTimeout, errors.New("the agent does not answer"))
 	defer cancel()
-	agent := agentOf(n)
+	agent := agentClient(n)
 	defer agent.Close()
 	rows, err := api.Ask(ctx, agent, api.GetNodes, nil)
 	if err != nil {
@@ -112,12 +112,12 @@ func agentRows(ctx context.Context, n *node) ([]api.Node, error) {
 	return rows, nil
 }
 
-func agentOf(n *node) *api.Client {
+func agentClient(n *node) *api.Client {
 	return api.NewClient(fmt.Sprintf("/proc/%d/root%s", n.Init.PID, agentDir))
 }
 
-// glanceTimeout is how long an agent may take to say who it is. One that is frozen never does.
-const glanceTimeout = time.Second
+// probeTimeout is how long an agent may take to say who it is. One that is frozen never does.
+const probeTimeout = time.Second
 
 // Client returns how the agent of a node is asked, by the node's ID; "" is the first one that answers. The caller
 // closes it.
@@ -127,14 +127,14 @@ func (l *Lab) Client(ctx context.Context, id string) (*api.Client, error) {
 		return nil, err
 	}
 	for _, n := range s.Nodes {
-		if !n.Init.alive() {
+		if !n.Init.isAlive() {
 			continue
 		}
-		agent := agentOf(n)
-		glance, cancel := context.WithTimeout(ctx, glanceTimeout)
+		agent := agentClient(n)
+		glance, cancel := context.WithTimeout(ctx, probeTimeout)
 		rows, err := api.Ask(glance, agent, api.GetNodes, nil)
 		cancel()
-		if own := ownRow(rows); err == nil && own != nil && (id == "" || id == own.ID) {
+		if self := selfRow(rows); err == nil && self != nil && (id == "" || id == self.ID) {
 			return agent, nil
 		}
 		agent.Close()
@@ -147,12 +147,12 @@ func (l *Lab) Client(ctx context.Context, id string) (*api.Client, error) {
 
 // Why returns what `muster why` prints in a node.
 func (l *Lab) Why(ctx context.Context, name string) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, answerTimeout, errors.New("the agent does not answer"))
+	ctx, cancel := context.WithTimeoutCause(ctx, agentTimeout, errors.New("the agent does not answer"))
 	defer cancel()
 	return l.Exec(ctx, name, agentPath, "why")
 }
 
-func ownRow(rows []api.Node) *api.Node {
+func selfRow(rows []api.Node) *api.Node {
 	for i := range rows {
 		if rows[i].Path == api.PathSelf {
 			return &rows[i]

@@ -30,8 +30,8 @@ const (
 	claimLock   = "@muster-lab/lock"
 )
 
-// subnetMask is /16 for everybody, so that labs on one bridge reach each other without a router.
-const subnetMask = 16
+// subnetPrefixLen is /16 for everybody, so that labs on one bridge reach each other without a router.
+const subnetPrefixLen = 16
 
 func subnetAddr(subnet, host int) netip.Addr {
 	return netip.AddrFrom4([4]byte{172, 30, byte(subnet), byte(host)})
@@ -87,24 +87,24 @@ func (l *Lab) startSwitch(ctx context.Context, s *state) (err error) {
 	}
 	defer socket.Close()
 
-	var born *seed
+	var proc *pendingProcess
 	if join.PID == 0 {
-		born, err = spawn(s.Binary, roleSwitch, l.dir, roleSwitch, syscall.CLONE_NEWNET, socket)
+		proc, err = spawn(s.Binary, roleSwitch, l.dir, roleSwitch, syscall.CLONE_NEWNET, socket)
 	} else {
 		err = InNetNS(netNSPath(join), func() error {
-			born, err = spawn(s.Binary, roleSwitch, l.dir, roleSwitch, 0, socket)
+			proc, err = spawn(s.Binary, roleSwitch, l.dir, roleSwitch, 0, socket)
 			return err
 		})
 	}
 	if err != nil {
 		return err
 	}
-	s.Switch = born.process
+	s.Switch = proc.process
 	if err := s.save(l.dir); err != nil {
-		born.drop()
+		proc.closePipes()
 		return err
 	}
-	if err := born.grow(ctx, roleSwitch, struct{}{}); err != nil {
+	if err := proc.start(ctx, roleSwitch, struct{}{}); err != nil {
 		return err
 	}
 	return s.setUpBridge()
@@ -116,11 +116,11 @@ func initSwitch() (func() error, error) {
 	if err := unix.Listen(claimFD, 1); err != nil {
 		return nil, fmt.Errorf("listen on the claim: %w", err)
 	}
-	return untilTerminated, nil
+	return waitForSIGTERM, nil
 }
 
-// untilTerminated keeps a process that only holds a namespace: it ends by SIGTERM, not with the terminal.
-func untilTerminated() error {
+// waitForSIGTERM keeps a process that only holds a namespace: it ends by SIGTERM, not with the terminal.
+func waitForSIGTERM() error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT)
 	end := make(chan os.Signal, 1)
 	signal.Notify(end, syscall.SIGTERM)
@@ -178,22 +178,22 @@ func (s *state) leaveBridge() error {
 	return errors.Join(append(errs, s.writeFilter())...)
 }
 
-// plug lays a cable from the switch into the network namespace of a node that was just started. Whatever is left of the
+// connect lays a cable from the switch into the network namespace of a node that was just started. Whatever is left of the
 // cable of its earlier life is removed first: the kernel removes it too, but not at once.
-func (s *state) plug(n *node) error {
+func (s *state) connect(n *node) error {
 	if n.NAT != NATNone {
-		return s.plugIntoRouter(n)
+		return s.connectToRouter(n)
 	}
 	h, err := s.netlink()
 	if err != nil {
 		return err
 	}
 	defer h.Close()
-	return s.cable(h, n, n.Init.PID, nodeLink)
+	return s.addVeth(h, n, n.Init.PID, nodeLink)
 }
 
-// cable connects the node's port of the switch to the network namespace of pid, where the other end is called name.
-func (s *state) cable(h *netlink.Handle, n *node, pid int, name string) error {
+// addVeth connects the node's port of the switch to the network namespace of pid, where the other end is called name.
+func (s *state) addVeth(h *netlink.Handle, n *node, pid int, name string) error {
 	port := portName(s.Subnet, n.Number)
 	if err := removeLink(h, port); err != nil {
 		return err
@@ -216,16 +216,16 @@ func (s *state) cable(h *netlink.Handle, n *node, pid int, name string) error {
 	if err := h.LinkAdd(cable); err != nil {
 		return fmt.Errorf("connect %s to bridge %s: %w", n.Name, s.Bridge, err)
 	}
-	if n.Cut {
+	if n.LinkDown {
 		return nil
 	}
 	return linkUp(h, port)
 }
 
-// unplug removes the node's cable.
-func (s *state) unplug(n *node) error {
+// disconnect removes the node's cable.
+func (s *state) disconnect(n *node) error {
 	if n.NAT != NATNone {
-		return s.unplugFromRouter(n)
+		return s.disconnectFromRouter(n)
 	}
 	h, err := s.netlink()
 	if err != nil {
@@ -238,7 +238,7 @@ func (s *state) unplug(n *node) error {
 // netlink returns a handle into the switch's namespace.
 func (s *state) netlink() (*netlink.Handle, error) {
 	ns, err := netns.GetFromPid(s.Switch.PID)
-	if err != nil || !s.Switch.alive() {
+	if err != nil || !s.Switch.isAlive() {
 		if err == nil {
 			_ = ns.Close() // only looked at
 		}
@@ -280,7 +280,7 @@ func removeLink(h *netlink.Handle, name string) error {
 }
 
 func addAddr(h *netlink.Handle, link netlink.Link, addr netip.Addr) error {
-	return addMaskedAddr(h, link, addr, subnetMask)
+	return addMaskedAddr(h, link, addr, subnetPrefixLen)
 }
 
 func addMaskedAddr(h *netlink.Handle, link netlink.Link, addr netip.Addr, mask int) error {
@@ -292,7 +292,7 @@ func addMaskedAddr(h *netlink.Handle, link netlink.Link, addr netip.Addr, mask i
 }
 
 func ipNet(addr netip.Addr) *net.IPNet {
-	return &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(subnetMask, 32)}
+	return &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(subnetPrefixLen, 32)}
 }
 
 // lockClaims keeps two labs from claiming at once.
@@ -370,7 +370,7 @@ func (c claim) holder() (processID, error) {
 	if err != nil {
 		return processID{}, err
 	}
-	return identify(int(peer.Pid))
+	return processIDOf(int(peer.Pid))
 }
 
 // freeSubnet starts from a hash of dir, so that a lab usually keeps its addresses, and takes the next that nobody runs.

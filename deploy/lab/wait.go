@@ -19,40 +19,40 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// Until names a step that a site takes on its way.
-type Until string
+// Milestone names a step that a site takes on its way.
+type Milestone string
 
 const (
-	UntilSeen  Until = "seen"  // every live agent lists all live nodes, and has a path to each
-	UntilRoles Until = "roles" // every node has a role and an address
-	UntilReady Until = "ready" // every node is ready in its role
+	MilestoneSeen  Milestone = "seen"  // every live agent lists all live nodes, and has a path to each
+	MilestoneRoles Milestone = "roles" // every node has a role and an address
+	MilestoneReady Milestone = "ready" // every node is ready in its role
 )
 
-// steps are all of them, in the order in which a site takes them.
-var steps = []Until{UntilSeen, UntilRoles, UntilReady}
+// milestones are all of them, in the order in which a site takes them.
+var milestones = []Milestone{MilestoneSeen, MilestoneRoles, MilestoneReady}
 
-func (u Until) valid() bool { return slices.Contains(steps, u) }
+func (u Milestone) isValid() bool { return slices.Contains(milestones, u) }
 
-// reached returns the steps that a node has taken by what its own agent lists, in a lab with that many live nodes.
-func reached(rows []api.Node, nodes int) []Until {
-	own := ownRow(rows)
-	if own == nil {
+// reachedMilestones returns the steps that a node has taken by what its own agent lists, in a lab with that many live nodes.
+func reachedMilestones(rows []api.Node, nodes int) []Milestone {
+	self := selfRow(rows)
+	if self == nil {
 		return nil
 	}
-	var taken []Until
-	if visible(rows) >= nodes {
-		taken = append(taken, UntilSeen)
+	var reached []Milestone
+	if countReachable(rows) >= nodes {
+		reached = append(reached, MilestoneSeen)
 	}
-	if own.Role != "" && own.Address != "" {
-		taken = append(taken, UntilRoles)
+	if self.Role != "" && self.Address != "" {
+		reached = append(reached, MilestoneRoles)
 	}
-	if own.Ready {
-		taken = append(taken, UntilReady)
+	if self.Ready {
+		reached = append(reached, MilestoneReady)
 	}
-	return taken
+	return reached
 }
 
-func visible(rows []api.Node) int {
+func countReachable(rows []api.Node) int {
 	count := 0
 	for _, row := range rows {
 		if row.Path != api.PathNone && row.Path != "" {
@@ -66,13 +66,13 @@ func visible(rows []api.Node) int {
 type Timeline struct {
 	Started time.Time                `json:"started"` // when the first agent was started
 	Nodes   map[string]*NodeTimeline `json:"nodes"`
-	Site    map[Until]float64        `json:"site"` // when the last node got there
+	Site    map[Milestone]float64    `json:"site"` // when the last node got there
 }
 
 // NodeTimeline is a node's part of the timeline.
 type NodeTimeline struct {
-	AgentStarted float64           `json:"agent_started"`
-	Reached      map[Until]float64 `json:"reached"`
+	AgentStarted float64               `json:"agent_started"`
+	Reached      map[Milestone]float64 `json:"reached"`
 }
 
 // waitInterval is how long to leave agents alone between two questions.
@@ -81,47 +81,47 @@ const waitInterval = 250 * time.Millisecond
 // WaitUntil waits until every node that has power and an agent has got as far as goal, and writes
 // DIR/timeline.json. Each change goes to progress as a line. After timeout it writes there what each node waits
 // for, and returns ErrTimeout.
-func (l *Lab) WaitUntil(ctx context.Context, goal Until, timeout time.Duration, progress io.Writer) error {
-	if !goal.valid() {
-		return fmt.Errorf("%w: until %q: want %s, %s or %s", ErrUsage, goal, UntilSeen, UntilRoles, UntilReady)
+func (l *Lab) WaitUntil(ctx context.Context, goal Milestone, timeout time.Duration, progress io.Writer) error {
+	if !goal.isValid() {
+		return fmt.Errorf("%w: until %q: want %s, %s or %s", ErrUsage, goal, MilestoneSeen, MilestoneRoles, MilestoneReady)
 	}
 	if progress == nil {
 		progress = io.Discard
 	}
-	late := fmt.Errorf("wait until %s: %w after %s", goal, ErrTimeout, timeout)
-	waitCtx, cancel := context.WithTimeoutCause(ctx, timeout, late)
+	timeoutErr := fmt.Errorf("wait until %s: %w after %s", goal, ErrTimeout, timeout)
+	waitCtx, cancel := context.WithTimeoutCause(ctx, timeout, timeoutErr)
 	defer cancel()
 	s, err := loadState(l.dir)
 	if err != nil {
 		return err
 	}
-	w := &watch{lab: l, goal: goal, progress: progress, told: map[string]string{}, timeline: newTimeline(s)}
+	w := &waiter{lab: l, goal: goal, progress: progress, lastLine: map[string]string{}, timeline: newTimeline(s)}
 	err = w.run(waitCtx)
 	if werr := w.save(); werr != nil {
 		err = errors.Join(err, werr)
 	}
 	if errors.Is(err, ErrTimeout) {
-		l.tellWhy(ctx, w.pending, progress)
+		l.printWhy(ctx, w.pending, progress)
 	}
 	return err
 }
 
-// watch follows a site on its way to a goal.
-type watch struct {
+// waiter follows a site on its way to a goal.
+type waiter struct {
 	lab      *Lab
-	goal     Until
+	goal     Milestone
 	progress io.Writer
 	timeline *Timeline
 
-	mu      sync.Mutex
-	told    map[string]string // last line about each node
-	pending []*node           // nodes that are not there yet
+	mu       sync.Mutex
+	lastLine map[string]string // last line about each node
+	pending  []*node           // nodes that are not there yet
 }
 
 func newTimeline(s *state) *Timeline {
-	t := &Timeline{Nodes: map[string]*NodeTimeline{}, Site: map[Until]float64{}}
+	t := &Timeline{Nodes: map[string]*NodeTimeline{}, Site: map[Milestone]float64{}}
 	for _, n := range s.Nodes {
-		if n.Init.alive() && !n.AgentStarted.IsZero() && (t.Started.IsZero() || n.AgentStarted.Before(t.Started)) {
+		if n.Init.isAlive() && !n.AgentStarted.IsZero() && (t.Started.IsZero() || n.AgentStarted.Before(t.Started)) {
 			t.Started = n.AgentStarted
 		}
 	}
@@ -132,7 +132,7 @@ func newTimeline(s *state) *Timeline {
 }
 
 // run asks only nodes that are not there yet, until none is left.
-func (w *watch) run(ctx context.Context) error {
+func (w *waiter) run(ctx context.Context) error {
 	for {
 		s, err := loadState(w.lab.dir)
 		if err != nil {
@@ -140,7 +140,7 @@ func (w *watch) run(ctx context.Context) error {
 		}
 		var live []*node
 		for _, n := range s.Nodes {
-			if n.Init.alive() {
+			if n.Init.isAlive() {
 				live = append(live, n)
 			}
 		}
@@ -149,7 +149,7 @@ func (w *watch) run(ctx context.Context) error {
 		}
 		w.pending = w.pending[:0]
 		for _, n := range live {
-			if !w.done(n) {
+			if !w.isDone(n) {
 				w.pending = append(w.pending, n)
 			}
 		}
@@ -157,22 +157,22 @@ func (w *watch) run(ctx context.Context) error {
 			w.finish()
 			return nil
 		}
-		var asking errgroup.Group
+		var g errgroup.Group
 		for _, n := range w.pending {
-			asking.Go(func() error {
-				w.look(ctx, n, len(live))
+			g.Go(func() error {
+				w.poll(ctx, n, len(live))
 				return nil
 			})
 		}
-		_ = asking.Wait() // none fails: a node that does not answer stays pending
+		_ = g.Wait() // none fails: a node that does not answer stays pending
 		if err := process.Sleep(ctx, waitInterval); err != nil {
 			return err
 		}
 	}
 }
 
-func (w *watch) look(ctx context.Context, n *node, live int) {
-	rows, err := agentRows(ctx, n)
+func (w *waiter) poll(ctx context.Context, n *node, live int) {
+	rows, err := listNodes(ctx, n)
 	at := time.Since(w.timeline.Started).Seconds()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -182,37 +182,37 @@ func (w *watch) look(ctx context.Context, n *node, live int) {
 		t := w.timeline.Nodes[n.Name]
 		if t == nil {
 			t = &NodeTimeline{
-				AgentStarted: n.AgentStarted.Sub(w.timeline.Started).Seconds(), Reached: map[Until]float64{},
+				AgentStarted: n.AgentStarted.Sub(w.timeline.Started).Seconds(), Reached: map[Milestone]float64{},
 			}
 			w.timeline.Nodes[n.Name] = t
 		}
-		for _, step := range reached(rows, live) {
+		for _, step := range reachedMilestones(rows, live) {
 			if _, known := t.Reached[step]; !known {
 				t.Reached[step] = at
 			}
 		}
 	}
-	if w.told[n.Name] != line && ctx.Err() == nil {
-		w.told[n.Name] = line
+	if w.lastLine[n.Name] != line && ctx.Err() == nil {
+		w.lastLine[n.Name] = line
 		fmt.Fprintf(w.progress, "%7.1fs  %-4s %s\n", at, n.Name, line)
 	}
 }
 
-func (w *watch) done(n *node) bool {
+func (w *waiter) isDone(n *node) bool {
 	t := w.timeline.Nodes[n.Name]
 	if t == nil {
 		return false
 	}
-	_, there := t.Reached[w.goal]
-	return there
+	_, ok := t.Reached[w.goal]
+	return ok
 }
 
-func (w *watch) finish() {
-	for _, step := range steps {
+func (w *waiter) finish() {
+	for _, step := range milestones {
 		last, all := 0.0, true
 		for _, t := range w.timeline.Nodes {
-			at, there := t.Reached[step]
-			all = all && there
+			at, ok := t.Reached[step]
+			all = all && ok
 			last = max(last, at)
 		}
 		if all {
@@ -222,7 +222,7 @@ func (w *watch) finish() {
 	fmt.Fprintf(w.progress, "%7.1fs  all nodes: %s\n", w.timeline.Site[w.goal], w.goal)
 }
 
-func (w *watch) save() error {
+func (w *waiter) save() error {
 	raw, err := json.MarshalIndent(w.timeline, "", "  ")
 	if err == nil {
 		err = durable.WriteFile(filepath.Join(w.lab.dir, "timeline.json"), raw, 0o600)
@@ -234,23 +234,23 @@ func (w *watch) save() error {
 }
 
 func describe(rows []api.Node, live int) string {
-	own := ownRow(rows)
-	if own == nil {
+	self := selfRow(rows)
+	if self == nil {
 		return "the agent does not list itself yet"
 	}
-	parts := []string{string(own.Phase), fmt.Sprintf("sees %d of %d", visible(rows), live)}
-	for _, part := range []string{own.Hostname, string(own.Role), own.Address} {
+	parts := []string{string(self.Phase), fmt.Sprintf("sees %d of %d", countReachable(rows), live)}
+	for _, part := range []string{self.Hostname, string(self.Role), self.Address} {
 		if part != "" {
 			parts = append(parts, part)
 		}
 	}
-	if own.Ready {
+	if self.Ready {
 		parts = append(parts, "ready")
 	}
 	return strings.Join(parts, ", ")
 }
 
-func (l *Lab) tellWhy(ctx context.Context, nodes []*node, progress io.Writer) {
+func (l *Lab) printWhy(ctx context.Context, nodes []*node, progress io.Writer) {
 	for _, n := range nodes {
 		text, err := l.Why(ctx, n.Name)
 		if err != nil {
@@ -262,13 +262,13 @@ func (l *Lab) tellWhy(ctx context.Context, nodes []*node, progress io.Writer) {
 	}
 }
 
-// waitForAnswer returns when the agent of n answers.
-func (l *Lab) waitForAnswer(ctx context.Context, n *node) error {
+// waitForAgent returns when the agent of n answers.
+func (l *Lab) waitForAgent(ctx context.Context, n *node) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, l.opts.Timeout, ErrTimeout)
 	defer cancel()
 	for {
-		rows, err := agentRows(ctx, n)
-		if err == nil && ownRow(rows) != nil {
+		rows, err := listNodes(ctx, n)
+		if err == nil && selfRow(rows) != nil {
 			return nil
 		}
 		if perr := process.Sleep(ctx, waitInterval); perr != nil {

@@ -16,8 +16,8 @@ import (
 	"strconv"
 )
 
-// Network is the name of the network that the machines are on.
-const Network = "muster"
+// NetworkName is the name of the network that the machines are on.
+const NetworkName = "muster"
 
 const (
 	// pool is the storage pool that virt-manager and the packages of most distributions make.
@@ -26,8 +26,8 @@ const (
 	diskSize = "20G"
 )
 
-// ErrAnother says that the machines that are there have another image or configuration.
-var ErrAnother = errors.New("there are machines of another image or configuration")
+// ErrSiteMismatch says that the machines that are there have another image or configuration.
+var ErrSiteMismatch = errors.New("there are machines of another image or configuration")
 
 // Site is a site of virtual machines.
 type Site struct {
@@ -42,29 +42,29 @@ type Site struct {
 	Step  func(name string) // is told what begins; may be nil
 }
 
-// Name is the name of a machine, from 1 on.
-func Name(machine int) string { return "muster-n" + strconv.Itoa(machine) }
+// MachineName is the name of a machine, from 1 on.
+func MachineName(machine int) string { return "muster-n" + strconv.Itoa(machine) }
 
 // Up makes and starts what is missing of so many machines. Those beyond stay as they are. It reports whether the
 // machines are emulated: there is no KVM for them here.
 func (s Site) Up(ctx context.Context, nodes int) (emulated bool, err error) {
 	v := s.virsh()
-	there, err := v.look(ctx)
+	inv, err := v.inventory(ctx)
 	if err != nil {
 		return false, err
 	}
-	base, err := s.base(ctx, there)
+	base, err := s.ensureBaseVolume(ctx, inv)
 	if err != nil {
 		return false, err
 	}
-	if len(there.networks) == 0 {
+	if len(inv.networks) == 0 {
 		s.step("make the network")
 		if err := v.define(ctx, "net-define", networkXML); err != nil {
 			return false, err
 		}
 	}
-	if len(there.active) == 0 {
-		if _, err := v.run(ctx, "", "net-start", Network); err != nil {
+	if len(inv.active) == 0 {
+		if _, err := v.run(ctx, "", "net-start", NetworkName); err != nil {
 			return false, err
 		}
 	}
@@ -73,25 +73,25 @@ func (s Site) Up(ctx context.Context, nodes int) (emulated bool, err error) {
 		d.Type, emulated = "qemu", true
 	}
 	for i := range nodes {
-		d.Name = Name(i + 1)
-		if err := s.machine(ctx, there, d, base); err != nil {
+		d.Name = MachineName(i + 1)
+		if err := s.ensureMachine(ctx, inv, d, base); err != nil {
 			return emulated, err
 		}
 	}
 	return emulated, nil
 }
 
-// machine makes and starts one machine, as far as that is not done.
-func (s Site) machine(ctx context.Context, there inventory, d domain, base string) (err error) {
+// ensureMachine makes and starts one machine, as far as that is not done.
+func (s Site) ensureMachine(ctx context.Context, inv inventory, d domain, base string) (err error) {
 	v, disk := s.virsh(), d.Name+".qcow2"
 	s.step("start " + d.Name)
-	if !slices.Contains(there.disks, disk) {
+	if !slices.Contains(inv.disks, disk) {
 		if _, err := v.run(ctx, "", "vol-create-as", pool, disk, diskSize, "--allocation", "0", "--format", "qcow2",
 			"--backing-vol", base, "--backing-vol-format", "raw"); err != nil {
 			return err
 		}
 	}
-	if !slices.Contains(there.machines, d.Name) {
+	if !slices.Contains(inv.machines, d.Name) {
 		// By its path: where a definition names pool and volume, AppArmor keeps the machine from its disk.
 		if d.Disk, err = v.run(ctx, "", "vol-path", "--pool", pool, disk); err != nil {
 			return err
@@ -100,25 +100,25 @@ func (s Site) machine(ctx context.Context, there inventory, d domain, base strin
 			return err
 		}
 	}
-	if slices.Contains(there.running, d.Name) {
+	if slices.Contains(inv.running, d.Name) {
 		return nil
 	}
 	_, err = v.run(ctx, "", "start", d.Name)
 	return err
 }
 
-// base returns the volume that holds the shared disk. It makes it anew unless a machine has a disk over it: an earlier
+// ensureBaseVolume returns the volume that holds the shared disk. It makes it anew unless a machine has a disk over it: an earlier
 // run may have been cut off while it was copied.
-func (s Site) base(ctx context.Context, there inventory) (string, error) {
+func (s Site) ensureBaseVolume(ctx context.Context, inv inventory) (string, error) {
 	sum := sha256.New()
 	for _, part := range s.Content {
 		fmt.Fprintf(sum, "%d %s", len(part), part)
 	}
 	name := "muster-" + hex.EncodeToString(sum.Sum(nil))[:12] + ".raw"
 	switch {
-	case len(there.disks) > 0 && !slices.Contains(there.bases, name):
-		return "", ErrAnother
-	case len(there.disks) > 0:
+	case len(inv.disks) > 0 && !slices.Contains(inv.bases, name):
+		return "", ErrSiteMismatch
+	case len(inv.disks) > 0:
 		return name, nil
 	}
 	dir, err := os.MkdirTemp("", "muster-libvirt-")
@@ -136,37 +136,37 @@ func (s Site) base(ctx context.Context, there inventory) (string, error) {
 	}
 	s.step("copy the disk to libvirt")
 	size := strconv.FormatInt(info.Size(), 10)
-	commands := append(deletions(there.bases),
+	commands := append(deleteCommands(inv.bases),
 		[]string{"vol-create-as", pool, name, size, "--allocation", "0", "--format", "raw"},
 		[]string{"vol-upload", "--pool", pool, "--sparse", name, file})
-	return name, s.virsh().all(ctx, commands)
+	return name, s.virsh().runAll(ctx, commands)
 }
 
 // Down takes away what Up made, with all that the machines have on their disks, and nothing else.
 func (s Site) Down(ctx context.Context) error {
-	there, err := s.virsh().look(ctx)
+	inv, err := s.virsh().inventory(ctx)
 	if err != nil {
 		return err
 	}
 	var commands [][]string
-	for _, name := range there.running {
+	for _, name := range inv.running {
 		commands = append(commands, []string{"destroy", name})
 	}
-	for _, name := range there.machines {
+	for _, name := range inv.machines {
 		commands = append(commands, []string{"undefine", name, "--managed-save", "--snapshots-metadata", "--nvram"})
 	}
-	commands = append(commands, deletions(there.disks)...)
-	commands = append(commands, deletions(there.bases)...)
-	for _, name := range there.active {
+	commands = append(commands, deleteCommands(inv.disks)...)
+	commands = append(commands, deleteCommands(inv.bases)...)
+	for _, name := range inv.active {
 		commands = append(commands, []string{"net-destroy", name})
 	}
-	for _, name := range there.networks {
+	for _, name := range inv.networks {
 		commands = append(commands, []string{"net-undefine", name})
 	}
-	return s.virsh().all(ctx, commands)
+	return s.virsh().runAll(ctx, commands)
 }
 
-func deletions(volumes []string) (commands [][]string) {
+func deleteCommands(volumes []string) (commands [][]string) {
 	for _, name := range volumes {
 		commands = append(commands, []string{"vol-delete", "--pool", pool, name})
 	}
@@ -177,7 +177,7 @@ func (s Site) virsh() Virsh {
 	if s.Virsh != nil {
 		return s.Virsh
 	}
-	return system
+	return systemVirsh
 }
 
 func (s Site) step(name string) {

@@ -16,41 +16,41 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// hypervisor is as much of libvirt as a site asks for. Like libvirt it refuses to do a thing twice.
-type hypervisor struct {
-	things map[string]string // by kind and name: "volume x", "machine x", "running x", "network x", "active x"
-	noKVM  bool
-	calls  int
-	fails  int  // the call that fails, from 1 on; 0: none
-	late   bool // it fails after it was carried out
+// fakeHypervisor is as much of libvirt as a site asks for. Like libvirt it refuses to do a thing twice.
+type fakeHypervisor struct {
+	objects map[string]string // by kind and name: "volume x", "machine x", "running x", "network x", "active x"
+	noKVM   bool
+	calls   int
+	fails   int  // the call that fails, from 1 on; 0: none
+	late    bool // it fails after it was carried out
 }
 
-// newHypervisor has things of somebody else, with names that are near to ours.
-func newHypervisor() *hypervisor {
-	return &hypervisor{things: map[string]string{
+// newFakeHypervisor has things of somebody else, with names that are near to ours.
+func newFakeHypervisor() *fakeHypervisor {
+	return &fakeHypervisor{objects: map[string]string{
 		"volume debian.qcow2": "", "volume muster-old.qcow2": "", "machine muster-old": "", "running muster-old": "",
 		"network default": "", "active default": "",
 	}}
 }
 
-var errCut = errors.New("cut off")
+var errInterrupted = errors.New("cut off")
 
-func (h *hypervisor) virsh(_ context.Context, stdin string, args ...string) (string, error) {
+func (h *fakeHypervisor) virsh(_ context.Context, stdin string, args ...string) (string, error) {
 	if args[0] == "domcapabilities" { // whose failure is an answer
 		return h.do(stdin, args)
 	}
 	h.calls++
 	if h.calls == h.fails && !h.late {
-		return "", errCut
+		return "", errInterrupted
 	}
 	out, err := h.do(stdin, args)
 	if err == nil && h.calls == h.fails {
-		err = errCut
+		err = errInterrupted
 	}
 	return out, err
 }
 
-func (h *hypervisor) do(stdin string, args []string) (string, error) {
+func (h *fakeHypervisor) do(stdin string, args []string) (string, error) {
 	named := regexp.MustCompile(`<name>(.*)</name>`).FindStringSubmatch(stdin)
 	switch command := args[0]; command {
 	case "list", "net-list":
@@ -71,7 +71,7 @@ func (h *hypervisor) do(stdin string, args []string) (string, error) {
 	case "vol-upload":
 		name := "volume " + args[4]
 		text, err := os.ReadFile(args[5])
-		h.things[name] += " " + string(text)
+		h.objects[name] += " " + string(text)
 		return "", err
 	case "vol-path":
 		return "/images/" + args[3] + "\n\n", nil
@@ -98,33 +98,33 @@ func (h *hypervisor) do(stdin string, args []string) (string, error) {
 	}
 }
 
-func (h *hypervisor) list(kind, rest string) (out string) {
-	for _, thing := range slices.Sorted(maps.Keys(h.things)) {
-		if name, is := strings.CutPrefix(thing, kind); is {
+func (h *fakeHypervisor) list(kind, rest string) (out string) {
+	for _, object := range slices.Sorted(maps.Keys(h.objects)) {
+		if name, is := strings.CutPrefix(object, kind); is {
 			out += " " + name + rest + "\n"
 		}
 	}
 	return out
 }
 
-func (h *hypervisor) add(thing, what string) error {
-	if _, there := h.things[thing]; there {
-		return fmt.Errorf("%s is there already", thing)
+func (h *fakeHypervisor) add(object, what string) error {
+	if _, inv := h.objects[object]; inv {
+		return fmt.Errorf("%s is there already", object)
 	}
-	h.things[thing] = what
+	h.objects[object] = what
 	return nil
 }
 
-func (h *hypervisor) remove(thing string) error {
-	if _, there := h.things[thing]; !there {
-		return fmt.Errorf("there is no %s", thing)
+func (h *fakeHypervisor) remove(object string) error {
+	if _, inv := h.objects[object]; !inv {
+		return fmt.Errorf("there is no %s", object)
 	}
-	delete(h.things, thing)
+	delete(h.objects, object)
 	return nil
 }
 
 // site is one on that hypervisor, whose shared disk holds its content.
-func (h *hypervisor) site(content string) Site {
+func (h *fakeHypervisor) site(content string) Site {
 	return Site{
 		Content: []string{content}, Virsh: h.virsh,
 		Disk: func(_ context.Context, path string) error { return os.WriteFile(path, []byte(content), 0o600) },
@@ -132,66 +132,66 @@ func (h *hypervisor) site(content string) Site {
 }
 
 func TestASiteComesUpAndGoesWithoutATrace(t *testing.T) {
-	h, before := newHypervisor(), newHypervisor()
+	h, before := newFakeHypervisor(), newFakeHypervisor()
 	emulated, err := h.site("v1").Up(t.Context(), 2)
 	require.NoError(t, err)
 	require.False(t, emulated)
 	require.Equal(t, " muster-n1\n muster-n2\n muster-old\n", h.list("running ", ""))
 	require.Equal(t, " default\n muster\n", h.list("active ", ""))
-	require.Contains(t, h.things["machine muster-n2"], "<source file='/images/muster-n2.qcow2'/>")
-	up := maps.Clone(h.things)
+	require.Contains(t, h.objects["machine muster-n2"], "<source file='/images/muster-n2.qcow2'/>")
+	up := maps.Clone(h.objects)
 
 	_, err = h.site("v1").Up(t.Context(), 2)
 	require.NoError(t, err)
-	require.Equal(t, up, h.things, "again changes nothing")
+	require.Equal(t, up, h.objects, "again changes nothing")
 	_, err = h.site("v2").Up(t.Context(), 2)
-	require.ErrorIs(t, err, ErrAnother)
-	require.Equal(t, up, h.things)
+	require.ErrorIs(t, err, ErrSiteMismatch)
+	require.Equal(t, up, h.objects)
 
 	require.NoError(t, h.remove("running muster-n2")) // somebody switched it off
 	_, err = h.site("v1").Up(t.Context(), 3)
 	require.NoError(t, err)
-	require.Contains(t, h.things, "running muster-n2")
-	require.Contains(t, h.things, "running muster-n3", "a site can grow")
+	require.Contains(t, h.objects, "running muster-n2")
+	require.Contains(t, h.objects, "running muster-n3", "a site can grow")
 
 	require.NoError(t, h.site("").Down(t.Context()))
-	require.Equal(t, before.things, h.things, "what is somebody else's stays")
+	require.Equal(t, before.objects, h.objects, "what is somebody else's stays")
 	require.NoError(t, h.site("").Down(t.Context()))
 }
 
 func TestWhatWasCutOffIsContinued(t *testing.T) {
-	whole := newHypervisor()
+	whole := newFakeHypervisor()
 	_, err := whole.site("v1").Up(t.Context(), 2)
 	require.NoError(t, err)
 	for cut := 1; cut <= whole.calls; cut++ {
 		for _, late := range []bool{false, true} {
-			h := newHypervisor()
+			h := newFakeHypervisor()
 			h.fails, h.late = cut, late
 			_, err := h.site("v1").Up(t.Context(), 2)
-			require.ErrorIs(t, err, errCut)
-			half := maps.Clone(h.things)
+			require.ErrorIs(t, err, errInterrupted)
+			half := maps.Clone(h.objects)
 			_, err = h.site("v1").Up(t.Context(), 2)
 			require.NoError(t, err, "after call %d", cut)
-			require.Equal(t, whole.things, h.things, "after call %d", cut)
+			require.Equal(t, whole.objects, h.objects, "after call %d", cut)
 
-			h.things = half
+			h.objects = half
 			require.NoError(t, h.site("v1").Down(t.Context()), "after call %d", cut)
-			require.Equal(t, newHypervisor().things, h.things)
+			require.Equal(t, newFakeHypervisor().objects, h.objects)
 		}
 	}
 }
 
 func TestWithoutKVMMachinesAreEmulated(t *testing.T) {
-	h := newHypervisor()
+	h := newFakeHypervisor()
 	h.noKVM = true
 	emulated, err := h.site("v1").Up(t.Context(), 1)
 	require.NoError(t, err)
 	require.True(t, emulated)
-	require.Contains(t, h.things["machine muster-n1"], "<domain type='qemu'>")
+	require.Contains(t, h.objects["machine muster-n1"], "<domain type='qemu'>")
 }
 
 func TestWhatLibvirtLacksIsSaidWithWhatToDo(t *testing.T) {
-	for complaint, want := range map[string]string{
+	for stderr, want := range map[string]string{
 		"Failed to connect socket to '/run/libvirt/libvirt-sock': No such file":      "systemctl start libvirtd",
 		"Failed to connect socket to '/run/libvirt/libvirt-sock': Permission denied": "join the group libvirt",
 		"authentication unavailable: no polkit agent available":                      "run it as root",
@@ -201,7 +201,7 @@ func TestWhatLibvirtLacksIsSaidWithWhatToDo(t *testing.T) {
 		"operation failed: Unable to find any firmware to satisfy 'efi'":             "qemu-efi-aarch64",
 	} {
 		site := Site{Virsh: func(context.Context, string, ...string) (string, error) {
-			return "", errors.New(complaint)
+			return "", errors.New(stderr)
 		}}
 		_, err := site.Up(t.Context(), 1)
 		require.ErrorContains(t, err, want)
@@ -215,7 +215,7 @@ func TestWhatLibvirtLacksIsSaidWithWhatToDo(t *testing.T) {
 func TestTheDocumentHasTheDefinitions(t *testing.T) {
 	page, err := os.ReadFile("../../docs/libvirt.md")
 	require.NoError(t, err)
-	machine := domain{"kvm", "x86_64", Name(1), "/var/lib/libvirt/images/muster-n1.qcow2"}
+	machine := domain{"kvm", "x86_64", MachineName(1), "/var/lib/libvirt/images/muster-n1.qcow2"}
 	requireValid(t, "network", networkXML)
 	requireValid(t, "domain", machine.xml())
 	for _, text := range []string{networkXML, machine.xml()} {
@@ -239,13 +239,13 @@ func requireValid(t *testing.T, schema, text string) {
 
 func TestMachinesHaveTheProcessorOfTheirImage(t *testing.T) {
 	for _, noKVM := range []bool{false, true} {
-		h := newHypervisor()
+		h := newFakeHypervisor()
 		h.noKVM = noKVM
 		site := h.site("v1")
 		site.Platform = "linux/arm64"
 		_, err := site.Up(t.Context(), 1)
 		require.NoError(t, err)
-		machine := h.things["machine muster-n1"]
+		machine := h.objects["machine muster-n1"]
 		require.Contains(t, machine, "<type arch='aarch64' machine='virt'>")
 		require.Contains(t, machine, "<os firmware='efi'>")
 		require.Equal(t, noKVM, strings.Contains(machine, "cortex-a72"))

@@ -15,26 +15,26 @@ import (
 // Virsh runs virsh with these arguments and returns what it printed. The error holds what virsh complained of.
 type Virsh func(ctx context.Context, stdin string, args ...string) (string, error)
 
-// system is the system's virsh. It speaks to the libvirt of the whole machine also where a user has one of their own,
+// systemVirsh is the system's virsh. It speaks to the libvirt of the whole machine also where a user has one of their own,
 // which can make no network.
-func system(ctx context.Context, stdin string, args ...string) (string, error) {
+func systemVirsh(ctx context.Context, stdin string, args ...string) (string, error) {
 	address := cmp.Or(os.Getenv("LIBVIRT_DEFAULT_URI"), "qemu:///system")
 	cmd := exec.CommandContext(ctx, "virsh", append([]string{"--quiet", "--connect", address}, args...)...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C") // advice knows the English complaints
-	var out, complaint bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &complaint
+	var out, stderr bytes.Buffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &stderr
 	err := cmd.Run()
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
-	if text := strings.TrimSpace(complaint.String()); err != nil && text != "" {
+	if text := strings.TrimSpace(stderr.String()); err != nil && text != "" {
 		err = errors.New(strings.ReplaceAll(strings.ReplaceAll(text, "error: ", ""), "\n", ": "))
 	}
 	return out.String(), err
 }
 
-// advice is what to do about what virsh complains of.
-var advice = []struct{ complaint, text string }{
+// hints is what to do about what virsh complains of.
+var hints = []struct{ match, text string }{
 	{"executable file not found", "install libvirt: `apt-get install libvirt-daemon-system libvirt-clients qemu-system-x86` on Debian and Ubuntu"},
 	{"authentication", "run it as root, or join the group libvirt"},
 	{"Permission denied", "run it as root, or join the group libvirt"},
@@ -54,16 +54,16 @@ func (v Virsh) run(ctx context.Context, stdin string, args ...string) (string, e
 		return strings.TrimSpace(out), nil
 	}
 	err = fmt.Errorf("virsh %s: %w", args[0], err)
-	for _, a := range advice {
-		if strings.Contains(err.Error(), a.complaint) {
+	for _, a := range hints {
+		if strings.Contains(err.Error(), a.match) {
 			return "", fmt.Errorf("%w; %s", err, a.text)
 		}
 	}
 	return "", err
 }
 
-// all runs commands until one fails.
-func (v Virsh) all(ctx context.Context, commands [][]string) error {
+// runAll runs commands until one fails.
+func (v Virsh) runAll(ctx context.Context, commands [][]string) error {
 	for _, command := range commands {
 		if _, err := v.run(ctx, "", command...); err != nil {
 			return err
@@ -85,34 +85,34 @@ type inventory struct {
 }
 
 var (
-	machineName = regexp.MustCompile(`^muster-n[0-9]+$`)
-	diskName    = regexp.MustCompile(`^muster-n[0-9]+\.qcow2$`)
-	baseName    = regexp.MustCompile(`^muster-[0-9a-f]{12}\.raw$`)
-	networkName = regexp.MustCompile(`^` + Network + `$`)
+	machineNameRE = regexp.MustCompile(`^muster-n[0-9]+$`)
+	diskNameRE    = regexp.MustCompile(`^muster-n[0-9]+\.qcow2$`)
+	baseNameRE    = regexp.MustCompile(`^muster-[0-9a-f]{12}\.raw$`)
+	networkNameRE = regexp.MustCompile(`^` + NetworkName + `$`)
 )
 
-func (v Virsh) look(ctx context.Context) (there inventory, err error) {
+func (v Virsh) inventory(ctx context.Context) (inv inventory, err error) {
 	for _, kind := range []struct {
 		names   *[]string
 		name    *regexp.Regexp
 		command []string
 	}{
-		{&there.machines, machineName, []string{"list", "--all", "--name"}},
-		{&there.running, machineName, []string{"list", "--name"}},
-		{&there.disks, diskName, []string{"vol-list", pool}},
-		{&there.bases, baseName, []string{"vol-list", pool}},
-		{&there.networks, networkName, []string{"net-list", "--all", "--name"}},
-		{&there.active, networkName, []string{"net-list", "--name"}},
+		{&inv.machines, machineNameRE, []string{"list", "--all", "--name"}},
+		{&inv.running, machineNameRE, []string{"list", "--name"}},
+		{&inv.disks, diskNameRE, []string{"vol-list", pool}},
+		{&inv.bases, baseNameRE, []string{"vol-list", pool}},
+		{&inv.networks, networkNameRE, []string{"net-list", "--all", "--name"}},
+		{&inv.active, networkNameRE, []string{"net-list", "--name"}},
 	} {
 		out, err := v.run(ctx, "", kind.command...)
 		if err != nil {
-			return there, err
+			return inv, err
 		}
 		for line := range strings.Lines(out) { // of a volume the path follows
-			if words := strings.Fields(line); len(words) > 0 && kind.name.MatchString(words[0]) {
-				*kind.names = append(*kind.names, words[0])
+			if fields := strings.Fields(line); len(fields) > 0 && kind.name.MatchString(fields[0]) {
+				*kind.names = append(*kind.names, fields[0])
 			}
 		}
 	}
-	return there, nil
+	return inv, nil
 }

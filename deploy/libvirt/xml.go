@@ -12,7 +12,7 @@ var (
 	//go:embed domain.xml
 	domainText string
 
-	domainDefinition = template.Must(template.New("domain").Parse(domainText))
+	domainTemplate = template.Must(template.New("domain").Parse(domainText))
 )
 
 // domain is a machine. Type is kvm or qemu, Arch libvirt's name for the processor, Disk a path.
@@ -22,7 +22,7 @@ type domain struct{ Type, Arch, Name, Disk string }
 // processor that does not sign pointers, which makes the kernel's start four times as long.
 func (d domain) xml() string {
 	var text strings.Builder
-	if err := domainDefinition.Execute(&text, d); err != nil {
+	if err := domainTemplate.Execute(&text, d); err != nil {
 		panic(err) // a field that is not there
 	}
 	return text.String()

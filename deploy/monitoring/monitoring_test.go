@@ -27,29 +27,29 @@ import (
 
 var update = flag.Bool("update", false, "write kubernetes.yaml anew")
 
-func read(t *testing.T, path string) string {
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	return string(text)
 }
 
-// served are the names of all metrics of an agent that has something to say of each.
-func served(t *testing.T) []string {
+// servedMetrics are the names of all metrics of an agent that has something to say of each.
+func servedMetrics(t *testing.T) []string {
 	t.Helper()
 	sample := metrics.Sample{
 		Status:  api.Status{ID: "a", Site: "5a17e", Slot: "active"},
 		Rollout: rollout.PhaseDone, Refused: map[string]uint64{"not_proved": 1}, Gossip: map[string]int{"alive": 1},
 		Peers: []metrics.Peer{{ID: "b", Path: api.PathDirect}},
 	}
-	answer := httptest.NewRecorder()
+	resp := httptest.NewRecorder()
 	handler := metrics.Handler(func() metrics.Sample { return sample })
-	handler.ServeHTTP(answer, httptest.NewRequest("GET", "/metrics", nil))
-	return found(`(?m)^# TYPE (\S+)`, answer.Body.String())
+	handler.ServeHTTP(resp, httptest.NewRequest("GET", "/metrics", nil))
+	return findAll(`(?m)^# TYPE (\S+)`, resp.Body.String())
 }
 
-// found returns what the pattern's one group matches.
-func found(pattern, text string) (all []string) {
+// findAll returns what the pattern's one group matches.
+func findAll(pattern, text string) (all []string) {
 	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
 		all = append(all, match[1])
 	}
@@ -57,20 +57,20 @@ func found(pattern, text string) (all []string) {
 }
 
 func TestWhatRulesAndDashboardAskForIsServedAndDocumented(t *testing.T) {
-	names := served(t)
+	names := servedMetrics(t)
 	for _, file := range []string{"rules.yaml", "dashboard.json"} {
-		asked := regexp.MustCompile(`\b(?:muster|process|go)_[a-z0-9_]+`).FindAllString(read(t, file), -1)
-		require.NotEmpty(t, asked)
-		require.Subset(t, names, asked, file)
+		queried := regexp.MustCompile(`\b(?:muster|process|go)_[a-z0-9_]+`).FindAllString(readFile(t, file), -1)
+		require.NotEmpty(t, queried)
+		require.Subset(t, names, queried, file)
 	}
 
 	ours := slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "muster_") })
-	declared := found(`NewDesc\("(\w+)"`, read(t, "../../node/server/metrics/metrics.go"))
-	documented := found("(?m)^\\| `(muster_\\w+)", read(t, "../../docs/monitoring.md"))
+	declared := findAll(`NewDesc\("(\w+)"`, readFile(t, "../../node/server/metrics/metrics.go"))
+	documented := findAll("(?m)^\\| `(muster_\\w+)", readFile(t, "../../docs/monitoring.md"))
 	require.ElementsMatch(t, declared, ours, "the sample above has no value for one")
 	require.ElementsMatch(t, declared, documented, "docs/monitoring.md")
 	for _, file := range []string{"prometheus.yaml", "kubernetes.yaml"} {
-		require.Contains(t, read(t, file), fmt.Sprintf("$1:%d\n", metrics.Port))
+		require.Contains(t, readFile(t, file), fmt.Sprintf("$1:%d\n", metrics.Port))
 	}
 }
 
@@ -83,15 +83,15 @@ func TestEveryAlertSaysWhatToDo(t *testing.T) {
 			}
 		}
 	}
-	require.NoError(t, yaml.Unmarshal([]byte(read(t, "rules.yaml")), &rules))
+	require.NoError(t, yaml.Unmarshal([]byte(readFile(t, "rules.yaml")), &rules))
 	const guide = "https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#"
-	anchors := headings(read(t, "../../docs/troubleshooting.md"))
-	documented := read(t, "../../docs/monitoring.md")
+	anchors := headings(readFile(t, "../../docs/troubleshooting.md"))
+	documented := readFile(t, "../../docs/monitoring.md")
 	for _, r := range rules.Groups[0].Rules {
 		require.Regexp(t, `^Muster([A-Z][a-z]+)+$`, r.Alert)
 		require.Contains(t, []string{"critical", "warning", "info"}, r.Labels["severity"], r.Alert)
-		said := slices.Sorted(maps.Keys(r.Annotations))
-		require.Equal(t, []string{"description", "runbook_url", "summary"}, said, r.Alert)
+		output := slices.Sorted(maps.Keys(r.Annotations))
+		require.Equal(t, []string{"description", "runbook_url", "summary"}, output, r.Alert)
 		anchor, known := strings.CutPrefix(r.Annotations["runbook_url"], guide)
 		require.True(t, known, r.Alert)
 		require.Contains(t, anchors, anchor, r.Alert)
@@ -102,7 +102,7 @@ func TestEveryAlertSaysWhatToDo(t *testing.T) {
 // headings returns the anchors that GitHub makes of a document's headings.
 func headings(text string) (anchors []string) {
 	dropped := regexp.MustCompile(`[^\p{L}\p{N} _-]`)
-	for _, title := range found(`(?m)^#+ (.+)$`, text) {
+	for _, title := range findAll(`(?m)^#+ (.+)$`, text) {
 		anchors = append(anchors, strings.ReplaceAll(dropped.ReplaceAllString(strings.ToLower(title), ""), " ", "-"))
 	}
 	return anchors
@@ -110,7 +110,7 @@ func headings(text string) (anchors []string) {
 
 func TestPrometheusUnderstandsTheRulesAndTheyFireWhenTheyShould(t *testing.T) {
 	// Debian's Prometheus is built without Kubernetes: it cannot read how the machines are found.
-	config := strings.Replace(read(t, "prometheus.yaml"), "kubernetes_sd_configs:\n      - role: node\n", "static_configs: []\n", 1)
+	config := strings.Replace(readFile(t, "prometheus.yaml"), "kubernetes_sd_configs:\n      - role: node\n", "static_configs: []\n", 1)
 	file := filepath.Join(t.TempDir(), "prometheus.yaml")
 	require.NoError(t, os.WriteFile(file, []byte(strings.Replace(config, "rule_files: [rules.yaml]\n", "", 1)), 0o644))
 	for _, args := range []string{"check config " + file, "check rules rules.yaml", "test rules rules_test.yaml"} {
@@ -121,11 +121,11 @@ func TestPrometheusUnderstandsTheRulesAndTheyFireWhenTheyShould(t *testing.T) {
 
 // kubernetes.yaml begins with how Prometheus finds the machines; the rest are the files beside it.
 func TestTheOperatorAndGrafanaGetTheSame(t *testing.T) {
-	text := read(t, "kubernetes.yaml")
+	text := readFile(t, "kubernetes.yaml")
 	scrape, _, _ := strings.Cut(text, "---\n")
-	_, rules, _ := strings.Cut(read(t, "rules.yaml"), "groups:\n")
+	_, rules, _ := strings.Cut(readFile(t, "rules.yaml"), "groups:\n")
 	var dashboard bytes.Buffer
-	require.NoError(t, json.Compact(&dashboard, []byte(read(t, "dashboard.json"))))
+	require.NoError(t, json.Compact(&dashboard, []byte(readFile(t, "dashboard.json"))))
 	want := scrape + `---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -134,7 +134,7 @@ metadata:
   labels: {release: kube-prometheus-stack}
 spec:
   groups:
-` + indented(rules, "  ") + `---
+` + indent(rules, "  ") + `---
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -154,10 +154,10 @@ data:
 	for range 3 {
 		require.NoError(t, objects.Decode(&last))
 	}
-	require.JSONEq(t, read(t, "dashboard.json"), last.Data["muster.json"])
+	require.JSONEq(t, readFile(t, "dashboard.json"), last.Data["muster.json"])
 }
 
-func indented(text, by string) string {
+func indent(text, by string) string {
 	var out strings.Builder
 	for line := range strings.Lines(text) {
 		if line != "\n" {

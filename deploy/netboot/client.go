@@ -24,20 +24,20 @@ import (
 var ErrRefused = errors.New("refused")
 
 const (
-	maxConfig  = 2 << 20 // as internal/config takes
-	answerTime = 30 * time.Second
+	maxConfigSize  = 2 << 20 // as internal/config takes
+	requestTimeout = 30 * time.Second
 )
 
-// Configuration returns the cloud-config that the server (muster.netboot=URL of the kernel command line) has for this
+// FetchConfig returns the cloud-config that the server (muster.netboot=URL of the kernel command line) has for this
 // machine. It comes encrypted to a key that is made here and forgotten. Errors are for the console of the machine; the
 // caller asks again for as long as it likes.
-func Configuration(ctx context.Context, server string, m Machine) ([]byte, error) {
+func FetchConfig(ctx context.Context, server string, m Machine) ([]byte, error) {
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, err
 	}
 	proof := sha256.Sum256(m.secret)
-	sealed, err := post(ctx, server+"/configuration", application{m, key.Recipient().String(), proof[:]})
+	sealed, err := post(ctx, server+"/configuration", configRequest{m, key.Recipient().String(), proof[:]})
 	if err != nil {
 		return nil, fmt.Errorf("ask %s for the configuration: %w", server, err)
 	}
@@ -51,17 +51,19 @@ func Configuration(ctx context.Context, server string, m Machine) ([]byte, error
 	return sealed, nil
 }
 
-// Written tells the server that this machine's disk is written and that it restarts now. Firmware that tries the
+// ReportWritten tells the server that this machine's disk is written and that it restarts now. Firmware that tries the
 // network first gets no answer then, and goes on to the disk. Also an installer says so that finds the disk finished.
-func Written(ctx context.Context, server string, m Machine) error { return leave(ctx, server, m, "") }
-
-// Declined tells the server why this machine is not installed. It restarts now, and is offered nothing any more.
-func Declined(ctx context.Context, server string, m Machine, why string) error {
-	return leave(ctx, server, m, fmt.Sprintf("%.*s", maxWhy, why))
+func ReportWritten(ctx context.Context, server string, m Machine) error {
+	return reportRestart(ctx, server, m, "")
 }
 
-func leave(ctx context.Context, server string, m Machine, why string) error {
-	if _, err := post(ctx, server+"/written", parting{m, why}); err != nil {
+// ReportDeclined tells the server why this machine is not installed. It restarts now, and is offered nothing any more.
+func ReportDeclined(ctx context.Context, server string, m Machine, reason string) error {
+	return reportRestart(ctx, server, m, fmt.Sprintf("%.*s", maxReasonLen, reason))
+}
+
+func reportRestart(ctx context.Context, server string, m Machine, reason string) error {
+	if _, err := post(ctx, server+"/written", restartReport{m, reason}); err != nil {
 		return fmt.Errorf("tell %s that this machine restarts: %w", server, err)
 	}
 	return nil
@@ -75,66 +77,66 @@ type State struct {
 }
 
 const (
-	reportEvery = 10 * time.Second
-	// reportFor is how long the server may be away: a laptop that was carried to the next site does not come back.
-	reportFor = 6 * time.Hour
+	reportInterval = 10 * time.Second
+	// reportTimeout is how long the server may be away: a laptop that was carried to the next site does not come back.
+	reportTimeout = 6 * time.Hour
 )
 
 // Report tells the server that installed this machine that its system has started, and what it waits for, until it has
 // joined. Then the note at path is removed, and so it is when the server refuses or was away for hours. Without a note
 // there is nothing to do.
-func Report(ctx context.Context, path string, look func(context.Context) State) error {
-	return report(ctx, path, look, func(ctx context.Context, url string, n news) error {
-		_, err := post(ctx, url, n)
+func Report(ctx context.Context, path string, getState func(context.Context) State) error {
+	return report(ctx, path, getState, func(ctx context.Context, url string, status statusReport) error {
+		_, err := post(ctx, url, status)
 		return err
 	})
 }
 
 func report(
-	ctx context.Context, path string, look func(context.Context) State,
-	tell func(ctx context.Context, url string, n news) error,
+	ctx context.Context, path string, getState func(context.Context) State,
+	notify func(ctx context.Context, url string, status statusReport) error,
 ) error {
-	text, err := durable.ReadBounded(path, maxWords)
+	text, err := durable.ReadBounded(path, maxMessageSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	var left note
+	var rcpt receipt
 	if err == nil {
-		err = json.Unmarshal(text, &left)
+		err = json.Unmarshal(text, &rcpt)
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("read who installed this machine: %w", err), os.Remove(path))
 	}
-	late := time.NewTimer(reportFor)
-	defer late.Stop()
-	tick := time.NewTicker(reportEvery)
+	deadline := time.NewTimer(reportTimeout)
+	defer deadline.Stop()
+	tick := time.NewTicker(reportInterval)
 	defer tick.Stop()
-	for said := (*State)(nil); ; {
-		now := look(ctx)
-		if said == nil || !reflect.DeepEqual(*said, now) {
-			err := tell(ctx, left.Server+"/installed", news{left.Machine, left.Secret, now})
-			if errors.Is(err, ErrRefused) || err == nil && now.Joined {
+	for reported := (*State)(nil); ; {
+		state := getState(ctx)
+		if reported == nil || !reflect.DeepEqual(*reported, state) {
+			err := notify(ctx, rcpt.Server+"/installed", statusReport{rcpt.Machine, rcpt.Secret, state})
+			if errors.Is(err, ErrRefused) || err == nil && state.Joined {
 				return os.Remove(path)
 			}
 			if err == nil {
-				said = &now
+				reported = &state
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return nil // the next start goes on
-		case <-late.C:
+		case <-deadline.C:
 			return os.Remove(path)
 		case <-tick.C:
 		}
 	}
 }
 
-// direct asks a server of the same network, to which no proxy leads.
-var direct = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: answerTime}
+// directClient asks a server of the same network, to which no proxy leads.
+var directClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: requestTimeout}
 
-func post(ctx context.Context, url string, what any) ([]byte, error) {
-	body, err := json.Marshal(what)
+func post(ctx context.Context, url string, payload any) ([]byte, error) {
+	body, err := json.Marshal(payload)
 	if err != nil {
 		return nil, err
 	}
@@ -142,22 +144,22 @@ func post(ctx context.Context, url string, what any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	response, err := direct.Do(request)
+	response, err := directClient.Do(request)
 	if err != nil {
 		return nil, err
 	}
 	defer response.Body.Close()
 	// Encryption adds some hundred bytes.
-	answer, err := io.ReadAll(io.LimitReader(response.Body, maxConfig+maxWords+1))
+	resp, err := io.ReadAll(io.LimitReader(response.Body, maxConfigSize+maxMessageSize+1))
 	switch {
 	case err != nil:
 		return nil, err
-	case len(answer) > maxConfig+maxWords:
+	case len(resp) > maxConfigSize+maxMessageSize:
 		return nil, errors.New("the answer is too long")
 	case response.StatusCode == http.StatusOK:
-		return answer, nil
+		return resp, nil
 	}
-	err = errors.New(strings.TrimSpace(string(answer[:min(len(answer), 512)])))
+	err = errors.New(strings.TrimSpace(string(resp[:min(len(resp), 512)])))
 	if response.StatusCode == http.StatusForbidden {
 		err = fmt.Errorf("%w: %w", ErrRefused, err)
 	}

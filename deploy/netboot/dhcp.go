@@ -11,60 +11,60 @@ import (
 	"github.com/muster-edge/muster/upgrade/contract"
 )
 
-// program is what asks on behalf of a machine.
-type program string
+// clientKind is what asks on behalf of a machine.
+type clientKind string
 
 const (
-	bios     program = "BIOS"
-	uefi     program = "UEFI"
-	uefiHTTP program = "UEFI, by HTTP"
-	ipxe     program = "iPXE"
+	clientBIOS     clientKind = "BIOS"
+	clientUEFI     clientKind = "UEFI"
+	clientUEFIHTTP clientKind = "UEFI, by HTTP"
+	clientIPXE     clientKind = "iPXE"
 )
 
 // firmware is what starts a machine.
 type firmware struct {
-	runs  program
+	kind  clientKind
 	arm64 bool // else x86-64
 }
 
 // firmwares are those that can start an image, by option 93. Mainboards use 7 and 9 for the same thing (errata of RFC
 // 4578).
 var firmwares = map[iana.Arch]firmware{
-	iana.INTEL_X86PC: {bios, false}, iana.EFI_X86_64: {uefi, false}, iana.EFI_BC: {uefi, false},
-	iana.EFI_X86_64_HTTP: {uefiHTTP, false}, iana.EFI_ARM64: {uefi, true}, iana.EFI_ARM64_HTTP: {uefiHTTP, true},
+	iana.INTEL_X86PC: {clientBIOS, false}, iana.EFI_X86_64: {clientUEFI, false}, iana.EFI_BC: {clientUEFI, false},
+	iana.EFI_X86_64_HTTP: {clientUEFIHTTP, false}, iana.EFI_ARM64: {clientUEFI, true}, iana.EFI_ARM64_HTTP: {clientUEFIHTTP, true},
 }
 
-// asker is who wants something to start.
-type asker struct {
-	card string // its MAC address
+// bootClient is who wants something to start.
+type bootClient struct {
+	mac string // its MAC address
 	firmware
-	unfit string // why the image cannot start there; empty: it can
+	unsupported string // why the image cannot start there; empty: it can
 }
 
-// readAsker says who asks for an image of a platform. It is false for a request of a system that runs already, which is
+// parseBootClient says who asks for an image of a platform. It is false for a request of a system that runs already, which is
 // none of our business.
-func readAsker(request *dhcpv4.DHCPv4, platform string) (a asker, ok bool) {
+func parseBootClient(request *dhcpv4.DHCPv4, platform string) (c bootClient, ok bool) {
 	kinds := request.ClientArch()
 	if request.OpCode != dhcpv4.OpcodeBootRequest || len(request.ClientHWAddr) != 6 || len(kinds) == 0 {
-		return a, false
+		return c, false
 	}
-	a.card = request.ClientHWAddr.String()
+	c.mac = request.ClientHWAddr.String()
 	for _, kind := range kinds {
 		if f, known := firmwares[kind]; known && f.arm64 == isARM64(platform) {
-			a.firmware = f
+			c.firmware = f
 			break
 		}
 	}
-	if a.runs == "" {
-		a.unfit = fmt.Sprintf("its firmware is %s (type %d), and the image is for %s", kinds[0], kinds[0], platform)
-		return a, true
+	if c.kind == "" {
+		c.unsupported = fmt.Sprintf("its firmware is %s (type %d), and the image is for %s", kinds[0], kinds[0], platform)
+		return c, true
 	}
 	// iPXE also has the type of its firmware.
 	if bytes.Contains(request.Options.Get(dhcpv4.OptionUserClassInformation), []byte("iPXE")) ||
 		request.Options.Has(dhcpv4.OptionEtherboot) {
-		a.runs = ipxe
+		c.kind = clientIPXE
 	}
-	return a, true
+	return c, true
 }
 
 const (
@@ -95,41 +95,41 @@ func (f firmware) loader() string {
 	switch {
 	case f.arm64:
 		return arm64Loader
-	case f.runs == bios:
+	case f.kind == clientBIOS:
 		return biosLoader
 	}
 	return uefiLoader
 }
 
-// bootDirectly is option 43 for a BIOS: load the file that is named, show no menu (PXE 2.1, PXE_DISCOVERY_CONTROL bit
+// skipBootMenu is option 43 for a BIOS: load the file that is named, show no menu (PXE 2.1, PXE_DISCOVERY_CONTROL bit
 // 3). UEFI gets none, and then asks at bootPort. Neither does iPXE: it would take it for a menu, and load itself for
 // ever (ipxe#913).
-var bootDirectly = []byte{6, 1, 8, 255}
+var skipBootMenu = []byte{6, 1, 8, 255}
 
-// place is where machines find what they start.
-type place struct {
+// responder is where machines find what they start.
+type responder struct {
 	server netip.Addr
-	url    func(card, file string) string
+	url    func(mac, file string) string
 }
 
-// answer is what the machine is told that asks at a port of ours; nil if it did not ask what to start.
-func (p place) answer(request *dhcpv4.DHCPv4, a asker, port int) *dhcpv4.DHCPv4 {
+// reply is what the machine is told that asks at a port of ours; nil if it did not ask what to start.
+func (r responder) reply(request *dhcpv4.DHCPv4, c bootClient, port int) *dhcpv4.DHCPv4 {
 	kind := dhcpv4.MessageTypeOffer
-	switch asked := request.MessageType(); {
-	case port == dhcpPort && asked == dhcpv4.MessageTypeDiscover:
-	case port == bootPort && (asked == dhcpv4.MessageTypeRequest || asked == dhcpv4.MessageTypeInform):
+	switch msgType := request.MessageType(); {
+	case port == dhcpPort && msgType == dhcpv4.MessageTypeDiscover:
+	case port == bootPort && (msgType == dhcpv4.MessageTypeRequest || msgType == dhcpv4.MessageTypeInform):
 		kind = dhcpv4.MessageTypeAck
 	default:
 		return nil
 	}
-	class, file := "PXEClient", a.loader()
-	switch a.runs {
-	case ipxe:
-		file = p.url(a.card, scriptFile)
-	case uefiHTTP:
-		class, file = "HTTPClient", p.url(a.card, file)
+	class, file := "PXEClient", c.loader()
+	switch c.kind {
+	case clientIPXE:
+		file = r.url(c.mac, scriptFile)
+	case clientUEFIHTTP:
+		class, file = "HTTPClient", r.url(c.mac, file)
 	}
-	server := p.server.AsSlice()
+	server := r.server.AsSlice()
 	reply, err := dhcpv4.New(
 		dhcpv4.WithReply(request),
 		dhcpv4.WithClientIP(request.ClientIPAddr),
@@ -139,15 +139,15 @@ func (p place) answer(request *dhcpv4.DHCPv4, a asker, port int) *dhcpv4.DHCPv4 
 		dhcpv4.WithOption(dhcpv4.OptClassIdentifier(class)),
 		dhcpv4.WithOptionCopied(request, dhcpv4.OptionClientMachineIdentifier),
 		// Some firmware reads the options, some the fields of the header.
-		dhcpv4.WithOption(dhcpv4.OptTFTPServerName(p.server.String())),
+		dhcpv4.WithOption(dhcpv4.OptTFTPServerName(r.server.String())),
 		dhcpv4.WithOption(dhcpv4.OptBootFileName(file)),
 	)
 	if err != nil {
 		return nil // no random number for an ID that is replaced anyway: the machine asks again
 	}
-	reply.ServerHostName, reply.BootFileName = p.server.String(), file
-	if a.runs == bios {
-		reply.UpdateOption(dhcpv4.OptGeneric(dhcpv4.OptionVendorSpecificInformation, bootDirectly))
+	reply.ServerHostName, reply.BootFileName = r.server.String(), file
+	if c.kind == clientBIOS {
+		reply.UpdateOption(dhcpv4.OptGeneric(dhcpv4.OptionVendorSpecificInformation, skipBootMenu))
 	}
 	return reply
 }

@@ -13,8 +13,8 @@ import (
 
 var machineUUID = append([]byte{0}, "0123456789abcdef"...) // option 97: type 0, and the UUID
 
-// request is what firmware sends: the options that PXE 2.1 demands of it, with those of the case.
-func request(
+// newRequest is what firmware sends: the options that PXE 2.1 demands of it, with those of the case.
+func newRequest(
 	t testing.TB, kind dhcpv4.MessageType, class string, arch iana.Arch, more ...dhcpv4.Option,
 ) *dhcpv4.DHCPv4 {
 	t.Helper()
@@ -33,8 +33,8 @@ func request(
 
 const testPlatform = "linux/amd64"
 
-var testPlace = place{netip.MustParseAddr("10.77.0.1"), func(card, file string) string {
-	return "http://10.77.0.1:4011/5e5e/" + card + "/" + file
+var testResponder = responder{netip.MustParseAddr("10.77.0.1"), func(mac, file string) string {
+	return "http://10.77.0.1:4011/5e5e/" + mac + "/" + file
 }}
 
 func TestEachFirmwareIsToldWhatItCanStart(t *testing.T) {
@@ -43,7 +43,7 @@ func TestEachFirmwareIsToldWhatItCanStart(t *testing.T) {
 	// As iPXE of 2019 sends it: encapsulated options, one for each feature.
 	features := dhcpv4.OptGeneric(dhcpv4.OptionEtherboot,
 		[]byte{0xb1, 5, 1, 0x1a, 0xf4, 0x10, 0, 0x13, 1, 1, 0x18, 1, 1})
-	discover, ask, inform := dhcpv4.MessageTypeDiscover, dhcpv4.MessageTypeRequest, dhcpv4.MessageTypeInform
+	discover, request, inform := dhcpv4.MessageTypeDiscover, dhcpv4.MessageTypeRequest, dhcpv4.MessageTypeInform
 	for name, c := range map[string]struct {
 		request     *dhcpv4.DHCPv4
 		port        int
@@ -52,55 +52,55 @@ func TestEachFirmwareIsToldWhatItCanStart(t *testing.T) {
 		menu        []byte
 	}{
 		"BIOS": {
-			request(t, discover, "PXEClient:Arch:00000:UNDI:002001", iana.INTEL_X86PC), 67,
-			dhcpv4.MessageTypeOffer, "PXEClient", "undionly.kpxe", bootDirectly,
+			newRequest(t, discover, "PXEClient:Arch:00000:UNDI:002001", iana.INTEL_X86PC), 67,
+			dhcpv4.MessageTypeOffer, "PXEClient", "undionly.kpxe", skipBootMenu,
 		},
 		"UEFI, type 7": {
-			request(t, discover, "PXEClient:Arch:00007:UNDI:003016", 7), 67,
+			newRequest(t, discover, "PXEClient:Arch:00007:UNDI:003016", 7), 67,
 			dhcpv4.MessageTypeOffer, "PXEClient", "snponly.efi", nil,
 		},
 		"UEFI, type 9": {
-			request(t, discover, "PXEClient:Arch:00009:UNDI:003016", 9), 67,
+			newRequest(t, discover, "PXEClient:Arch:00009:UNDI:003016", 9), 67,
 			dhcpv4.MessageTypeOffer, "PXEClient", "snponly.efi", nil,
 		},
 		"UEFI asks the boot server": {
-			request(t, ask, "PXEClient:Arch:00007:UNDI:003016", 7), 4011,
+			newRequest(t, request, "PXEClient:Arch:00007:UNDI:003016", 7), 4011,
 			dhcpv4.MessageTypeAck, "PXEClient", "snponly.efi", nil,
 		},
 		"an old BIOS asks the boot server": {
-			request(t, inform, "PXEClient:Arch:00000:UNDI:002001", 0), 4011,
-			dhcpv4.MessageTypeAck, "PXEClient", "undionly.kpxe", bootDirectly,
+			newRequest(t, inform, "PXEClient:Arch:00000:UNDI:002001", 0), 4011,
+			dhcpv4.MessageTypeAck, "PXEClient", "undionly.kpxe", skipBootMenu,
 		},
 		"UEFI by HTTP": {
-			request(t, discover, "HTTPClient:Arch:00016:UNDI:003001", 16), 67,
+			newRequest(t, discover, "HTTPClient:Arch:00016:UNDI:003001", 16), 67,
 			dhcpv4.MessageTypeOffer, "HTTPClient", "http://10.77.0.1:4011/5e5e/52:54:00:4d:55:01/snponly.efi", nil,
 		},
 		"UEFI on arm64": {
-			request(t, discover, "PXEClient:Arch:00011:UNDI:003000", 11), 67,
+			newRequest(t, discover, "PXEClient:Arch:00011:UNDI:003000", 11), 67,
 			dhcpv4.MessageTypeOffer, "PXEClient", "ipxe-arm64.efi", nil,
 		},
 		"UEFI on arm64 by HTTP": {
-			request(t, discover, "HTTPClient:Arch:00019:UNDI:003000", 19), 67,
+			newRequest(t, discover, "HTTPClient:Arch:00019:UNDI:003000", 19), 67,
 			dhcpv4.MessageTypeOffer, "HTTPClient", "http://10.77.0.1:4011/5e5e/52:54:00:4d:55:01/ipxe-arm64.efi", nil,
 		},
 		"iPXE on arm64": {
-			request(t, discover, "PXEClient:Arch:00011:UNDI:003010", 11, userClass), 67,
+			newRequest(t, discover, "PXEClient:Arch:00011:UNDI:003010", 11, userClass), 67,
 			dhcpv4.MessageTypeOffer, "PXEClient", script, nil,
 		},
 		"iPXE by its user class": {
-			request(t, discover, "PXEClient:Arch:00000:UNDI:002001", 0, userClass), 67,
+			newRequest(t, discover, "PXEClient:Arch:00000:UNDI:002001", 0, userClass), 67,
 			dhcpv4.MessageTypeOffer, "PXEClient", script, nil,
 		},
 		"iPXE by its features": {
-			request(t, discover, "PXEClient:Arch:00007:UNDI:003010", 7, features), 67,
+			newRequest(t, discover, "PXEClient:Arch:00007:UNDI:003010", 7, features), 67,
 			dhcpv4.MessageTypeOffer, "PXEClient", script, nil,
 		},
 		"iPXE asks the boot server": {
-			request(t, ask, "PXEClient:Arch:00000:UNDI:002001", 0, features), 4011,
+			newRequest(t, request, "PXEClient:Arch:00000:UNDI:002001", 0, features), 4011,
 			dhcpv4.MessageTypeAck, "PXEClient", script, nil,
 		},
 		"a request is for the site's DHCP server": {
-			request: request(t, ask, "PXEClient:Arch:00000:UNDI:002001", 0), port: 67,
+			request: newRequest(t, request, "PXEClient:Arch:00000:UNDI:002001", 0), port: 67,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -108,26 +108,26 @@ func TestEachFirmwareIsToldWhatItCanStart(t *testing.T) {
 			if strings.Contains(name, "arm64") {
 				platform = "linux/arm64"
 			}
-			a, ok := readAsker(c.request, platform)
+			a, ok := parseBootClient(c.request, platform)
 			require.True(t, ok)
-			require.Empty(t, a.unfit)
-			answer := testPlace.answer(c.request, a, c.port)
+			require.Empty(t, a.unsupported)
+			resp := testResponder.reply(c.request, a, c.port)
 			if c.kind == dhcpv4.MessageTypeNone {
-				require.Nil(t, answer)
+				require.Nil(t, resp)
 				return
 			}
 			// As it comes out of the wire.
-			answer, err := dhcpv4.FromBytes(answer.ToBytes())
+			resp, err := dhcpv4.FromBytes(resp.ToBytes())
 			require.NoError(t, err)
-			require.Equal(t, c.kind, answer.MessageType())
-			require.Equal(t, c.request.TransactionID, answer.TransactionID)
-			require.True(t, answer.YourIPAddr.IsUnspecified(), "addresses are the other server's")
-			require.Equal(t, c.class, answer.ClassIdentifier())
-			require.Equal(t, []string{c.file, c.file}, []string{answer.BootFileName, answer.BootFileNameOption()})
+			require.Equal(t, c.kind, resp.MessageType())
+			require.Equal(t, c.request.TransactionID, resp.TransactionID)
+			require.True(t, resp.YourIPAddr.IsUnspecified(), "addresses are the other server's")
+			require.Equal(t, c.class, resp.ClassIdentifier())
+			require.Equal(t, []string{c.file, c.file}, []string{resp.BootFileName, resp.BootFileNameOption()})
 			require.Equal(t, []string{"10.77.0.1", "10.77.0.1", "10.77.0.1"},
-				[]string{answer.ServerIPAddr.String(), answer.ServerHostName, answer.TFTPServerName()})
-			require.Equal(t, c.menu, answer.Options.Get(dhcpv4.OptionVendorSpecificInformation))
-			require.Equal(t, machineUUID, answer.Options.Get(dhcpv4.OptionClientMachineIdentifier))
+				[]string{resp.ServerIPAddr.String(), resp.ServerHostName, resp.TFTPServerName()})
+			require.Equal(t, c.menu, resp.Options.Get(dhcpv4.OptionVendorSpecificInformation))
+			require.Equal(t, machineUUID, resp.Options.Get(dhcpv4.OptionClientMachineIdentifier))
 		})
 	}
 }
@@ -144,22 +144,22 @@ func TestOtherProcessorsAreRefusedWithAWord(t *testing.T) {
 		{7, "linux/arm64", "its firmware is EFI x86-64 (type 7), and the image is for linux/arm64"},
 	} {
 		iPXE := dhcpv4.OptUserClass("iPXE")
-		a, ok := readAsker(request(t, dhcpv4.MessageTypeDiscover, "PXEClient", c.firmware, iPXE), c.platform)
+		a, ok := parseBootClient(newRequest(t, dhcpv4.MessageTypeDiscover, "PXEClient", c.firmware, iPXE), c.platform)
 		require.True(t, ok)
-		require.Equal(t, c.said, a.unfit)
+		require.Equal(t, c.said, a.unsupported)
 	}
 }
 
 func TestASystemThatRunsIsLeftAlone(t *testing.T) {
-	laptop, err := dhcpv4.NewDiscovery(net.HardwareAddr{0x52, 0x54, 0, 0x4d, 0x55, 2})
+	fx, err := dhcpv4.NewDiscovery(net.HardwareAddr{0x52, 0x54, 0, 0x4d, 0x55, 2})
 	require.NoError(t, err)
-	_, ok := readAsker(laptop, testPlatform)
+	_, ok := parseBootClient(fx, testPlatform)
 	require.False(t, ok)
 }
 
 func FuzzReply(f *testing.F) {
-	f.Add(request(f, dhcpv4.MessageTypeDiscover, "PXEClient", 0).ToBytes(), 67)
-	f.Add(request(f, dhcpv4.MessageTypeRequest, "PXEClient", 7, dhcpv4.OptUserClass("iPXE")).ToBytes(), 4011)
+	f.Add(newRequest(f, dhcpv4.MessageTypeDiscover, "PXEClient", 0).ToBytes(), 67)
+	f.Add(newRequest(f, dhcpv4.MessageTypeRequest, "PXEClient", 7, dhcpv4.OptUserClass("iPXE")).ToBytes(), 4011)
 	f.Add([]byte{1, 1, 6}, 67)
 	s := testServer(f, 1)
 	f.Fuzz(func(t *testing.T, packet []byte, port int) {
@@ -167,9 +167,9 @@ func FuzzReply(f *testing.F) {
 		if reply == nil {
 			return
 		}
-		answer, err := dhcpv4.FromBytes(reply)
+		resp, err := dhcpv4.FromBytes(reply)
 		require.NoError(t, err)
-		require.Equal(t, dhcpv4.OpcodeBootReply, answer.OpCode)
-		require.True(t, answer.YourIPAddr.IsUnspecified())
+		require.Equal(t, dhcpv4.OpcodeBootReply, resp.OpCode)
+		require.True(t, resp.YourIPAddr.IsUnspecified())
 	})
 }

@@ -10,5 +10,5 @@
 // to a key that it made for this one purpose, and only as long as the [Window] is open: for so many machines, until
 // some hour. What this does not prevent is in docs/THREATMODEL.md.
 //
-// [Serve] is the server. [Configuration], [Written] and [Report] are what a machine asks it and tells it.
+// [Serve] is the server. [FetchConfig], [ReportWritten] and [Report] are what a machine asks it and tells it.
 package netboot

@@ -28,14 +28,14 @@ const (
 	LiveFile = "live.img"
 )
 
-// maxBootFile bounds kernel and initrd, which are in memory for a moment.
-const maxBootFile = 512 << 20
+// maxBootFileSize bounds kernel and initrd, which are in memory for a moment.
+const maxBootFileSize = 512 << 20
 
 // Files are an image as machines load it, in a folder of its own.
 type Files struct {
-	Identity image.Identity
-	Dir      string
-	Modules  bool // there is an initrd with the drivers of network cards
+	Identity   image.Identity
+	Dir        string
+	HasModules bool // there is an initrd with the drivers of network cards
 }
 
 // FilesOptions say how Files are made.
@@ -49,9 +49,9 @@ type FilesOptions struct {
 // MakeFiles makes the files of an image below dir, unless they are there from an earlier run. Those of other images are
 // removed. It needs root, as a disk image does. When it is cut off, nothing of it counts as made.
 func MakeFiles(ctx context.Context, img upgrade.Image, dir string, o FilesOptions) (Files, error) {
-	f := Files{Identity: img.Identity(), Dir: filepath.Join(dir, img.Identity().ID), Modules: o.Modules != nil}
+	f := Files{Identity: img.Identity(), Dir: filepath.Join(dir, img.Identity().ID), HasModules: o.Modules != nil}
 	last := LiveFile
-	if f.Modules {
+	if f.HasModules {
 		last = modulesFile
 	}
 	if _, err := os.Stat(filepath.Join(f.Dir, last)); err == nil {
@@ -63,8 +63,8 @@ func MakeFiles(ctx context.Context, img upgrade.Image, dir string, o FilesOption
 	return f, nil
 }
 
-// imageFolder is named by the id of an image.
-var imageFolder = regexp.MustCompile(`^[0-9a-f]{64}(\.partial)?$`)
+// imageDirRE is named by the id of an image.
+var imageDirRE = regexp.MustCompile(`^[0-9a-f]{64}(\.partial)?$`)
 
 func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesOptions) error {
 	if err := upgrade.CheckMountSupport(ctx); err != nil { // before the images that are there make room
@@ -75,7 +75,7 @@ func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesO
 		return err
 	}
 	for _, entry := range earlier {
-		if !imageFolder.MatchString(entry.Name()) {
+		if !imageDirRE.MatchString(entry.Name()) {
 			continue // somebody else's
 		}
 		if err := os.RemoveAll(filepath.Join(dir, entry.Name())); err != nil {
@@ -86,7 +86,7 @@ func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesO
 	if err := os.MkdirAll(partial, 0o700); err != nil {
 		return err
 	}
-	var copied error
+	var copyErr error
 	err = img.Pull(ctx)
 	if err == nil { // what is copied out of the slot is small beside it
 		err = image.CheckSpace(dir, upgrade.SlotSize(img.Bytes()), "name another folder with --state")
@@ -98,26 +98,26 @@ func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesO
 			Check: func(tree, platform string) []contract.Violation {
 				missing := contract.Check(tree, platform)
 				if len(missing) == 0 {
-					copied = errors.Join(copyBootFiles(tree, partial, o.Modules), copyLoaders(tree, partial, platform))
+					copyErr = errors.Join(copyBootFiles(tree, partial, o.Modules), copyLoaders(tree, partial, platform))
 				}
 				return missing
 			},
 		})
 	}
-	if err = errors.Join(err, copied); err != nil {
+	if err = errors.Join(err, copyErr); err != nil {
 		return errors.Join(err, os.RemoveAll(partial))
 	}
 	return durable.Rename(partial, f.Dir)
 }
 
 func copyBootFiles(tree, to string, modules func(io.Writer, string) error) error {
-	if _, err := rootfs.ReadFile(tree, "usr/lib/systemd/system/muster-netboot.service", maxWords); err != nil {
+	if _, err := rootfs.ReadFile(tree, "usr/lib/systemd/system/muster-netboot.service", maxMessageSize); err != nil {
 		return fmt.Errorf("the image was built before Muster installed from the network; build it again: %w", err)
 	}
 	for from, name := range map[string]string{"boot/vmlinuz": KernelFile, "boot/initrd": InitrdFile} {
-		data, err := rootfs.ReadFile(tree, from, maxBootFile)
+		data, err := rootfs.ReadFile(tree, from, maxBootFileSize)
 		if err == nil && name == KernelFile {
-			data, err = unzipped(data)
+			data, err = decompressKernel(data)
 		}
 		if err == nil {
 			err = durable.WriteFile(filepath.Join(to, name), data, 0o600)
@@ -135,7 +135,7 @@ func copyBootFiles(tree, to string, modules func(io.Writer, string) error) error
 // copyLoaders copies the image's own iPXE, if it has one.
 func copyLoaders(tree, to, platform string) error {
 	for _, name := range loadersFor(platform) {
-		data, err := rootfs.ReadFile(tree, strings.TrimPrefix(LoaderDir, "/")+"/"+name, maxBootFile)
+		data, err := rootfs.ReadFile(tree, strings.TrimPrefix(LoaderDir, "/")+"/"+name, maxBootFileSize)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -149,14 +149,14 @@ func copyLoaders(tree, to, platform string) error {
 	return nil
 }
 
-// unzipped returns the kernel as it starts. That of arm64 does not unpack itself: GRUB does it, and kexec does not.
-func unzipped(kernel []byte) ([]byte, error) {
+// decompressKernel returns the kernel as it starts. That of arm64 does not unpack itself: GRUB does it, and kexec does not.
+func decompressKernel(kernel []byte) ([]byte, error) {
 	plain, err := image.Decompress(bytes.NewReader(kernel))
 	if err != nil {
 		return nil, err
 	}
 	defer plain.Close()
-	return io.ReadAll(io.LimitReader(plain, maxBootFile))
+	return io.ReadAll(io.LimitReader(plain, maxBootFileSize))
 }
 
 // LinkFiles are those of the system that runs on this machine: its slot file, which has to stay open, and its tree.
@@ -182,5 +182,5 @@ func LinkFiles(
 	if err != nil {
 		return Files{}, fmt.Errorf("make what machines load: %w", err)
 	}
-	return Files{Identity: id, Dir: dir, Modules: true}, nil
+	return Files{Identity: id, Dir: dir, HasModules: true}, nil
 }

@@ -87,7 +87,7 @@ func TestTheFilesOfAnImageAreMadeOnce(t *testing.T) {
 }
 
 func TestMachinesLoadTheIPXEOfTheImageOrElseOfTheLaptop(t *testing.T) {
-	laptop, img := t.TempDir(), &treeImage{tree: newTree(t), id: "5e"}
+	fx, img := t.TempDir(), &treeImage{tree: newTree(t), id: "5e"}
 	write := func(dir, text string, names ...string) {
 		require.NoError(t, os.MkdirAll(dir, 0o755))
 		for _, name := range names {
@@ -97,7 +97,7 @@ func TestMachinesLoadTheIPXEOfTheImageOrElseOfTheLaptop(t *testing.T) {
 	loaded := func() string {
 		f, err := MakeFiles(t.Context(), img, t.TempDir(), FilesOptions{})
 		require.NoError(t, err)
-		all, err := ReadLoaders(f.Identity.Platform, f.Dir, laptop)
+		all, err := ReadLoaders(f.Identity.Platform, f.Dir, fx)
 		if err != nil {
 			require.ErrorIs(t, err, fs.ErrNotExist)
 			return "nothing"
@@ -107,7 +107,7 @@ func TestMachinesLoadTheIPXEOfTheImageOrElseOfTheLaptop(t *testing.T) {
 	}
 	write(img.tree+LoaderDir, "the image's", biosLoader)
 	require.Equal(t, "nothing", loaded())
-	write(laptop, "the laptop's", biosLoader, uefiLoader)
+	write(fx, "the laptop's", biosLoader, uefiLoader)
 	require.Equal(t, "the laptop's", loaded(), "the image has one for BIOS alone")
 	write(img.tree+LoaderDir, "the image's", uefiLoader)
 	require.Equal(t, "the image's", loaded())
@@ -133,7 +133,7 @@ func TestTheSystemThatRunsIsServedAsItIs(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.NoError(t, os.Rename(active+".new", active), "an upgrade")
-	at := listening(t, s) + strings.TrimPrefix(s.fileURL(card(0), ""), s.base())
+	at := startHTTP(t, s) + strings.TrimPrefix(s.fileURL(testMAC(0), ""), s.baseURL())
 	for name, want := range map[string]string{
 		KernelFile: "a kernel", InitrdFile: "an initrd", modulesFile: "the modules", LiveFile: "what runs",
 	} {
@@ -145,12 +145,12 @@ func TestTheSystemThatRunsIsServedAsItIs(t *testing.T) {
 
 func TestAFolderHasOneServer(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "netboot")
-	unlock, err := LockFolder(dir)
+	unlock, err := LockDir(dir)
 	require.NoError(t, err)
-	_, err = LockFolder(dir)
-	require.ErrorIs(t, err, ErrFolderTaken)
+	_, err = LockDir(dir)
+	require.ErrorIs(t, err, ErrDirLocked)
 	unlock()
-	unlock, err = LockFolder(dir)
+	unlock, err = LockDir(dir)
 	require.NoError(t, err)
 	unlock()
 }

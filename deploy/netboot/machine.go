@@ -23,33 +23,33 @@ type Machine struct {
 	secret []byte
 }
 
-// ThisMachine is the machine that this runs on, with a new secret. One installation has one Machine: it asks for the
-// [Configuration] and leaves the [Machine.Note].
-func ThisMachine() (Machine, error) {
+// LocalMachine is the machine that this runs on, with a new secret. One installation has one Machine: it asks for the
+// [FetchConfig] and leaves the [Machine.Receipt].
+func LocalMachine() (Machine, error) {
 	cards, err := net.Interfaces()
 	if err != nil {
 		return Machine{}, fmt.Errorf("look at the network cards: %w", err)
 	}
 	m := Machine{secret: make([]byte, 32)}
-	started, err := parameter("BOOTIF")
+	bootIf, err := kernelParam("BOOTIF")
 	if err != nil {
 		return Machine{}, err
 	}
-	for _, card := range cards {
-		if len(card.HardwareAddr) != 6 || card.Flags&net.FlagLoopback != 0 {
+	for _, iface := range cards {
+		if len(iface.HardwareAddr) != 6 || iface.Flags&net.FlagLoopback != 0 {
 			continue
 		}
-		mac := card.HardwareAddr.String()
+		mac := iface.HardwareAddr.String()
 		// Cards on USB move, and those of many servers' management controllers all have one address.
-		at, _ := filepath.EvalSymlinks(filepath.Join("/sys/class/net", card.Name)) // empty: it is gone already
-		if strings.EqualFold(started, "01-"+strings.ReplaceAll(mac, ":", "-")) || !strings.Contains(at, "/usb") {
+		at, _ := filepath.EvalSymlinks(filepath.Join("/sys/class/net", iface.Name)) // empty: it is gone already
+		if strings.EqualFold(bootIf, "01-"+strings.ReplaceAll(mac, ":", "-")) || !strings.Contains(at, "/usb") {
 			m.MACs = append(m.MACs, mac)
 		}
 	}
 	if len(m.MACs) == 0 {
 		return Machine{}, errors.New("this machine has no network card that its kernel knows")
 	}
-	m.MACs = m.MACs[:min(len(m.MACs), maxCards)]
+	m.MACs = m.MACs[:min(len(m.MACs), maxMACs)]
 	_, _ = rand.Read(m.secret) // never fails
 	if uuid, err := os.ReadFile("/sys/class/dmi/id/product_uuid"); err == nil {
 		m.UUID = strings.ToLower(strings.TrimSpace(string(uuid)))
@@ -57,11 +57,11 @@ func ThisMachine() (Machine, error) {
 	return m, nil
 }
 
-// Server returns the URL of the server that this machine started from; empty if it started from a medium.
-func Server() (string, error) { return parameter("muster.netboot") }
+// ServerURL returns the URL of the server that this machine started from; empty if it started from a medium.
+func ServerURL() (string, error) { return kernelParam("muster.netboot") }
 
-// parameter returns the last value that the kernel's command line has for a name; empty: none.
-func parameter(name string) (value string, err error) {
+// kernelParam returns the last value that the kernel's command line has for a name; empty: none.
+func kernelParam(name string) (value string, err error) {
 	line, err := os.ReadFile("/proc/cmdline")
 	if err != nil {
 		return "", fmt.Errorf("read the kernel's command line: %w", err)
@@ -75,13 +75,13 @@ func parameter(name string) (value string, err error) {
 }
 
 const (
-	maxCards = 16
-	maxUUID  = 64
+	maxMACs = 16
+	maxUUID = 64
 )
 
-// check makes the MAC addresses alike, or says what is wrong.
-func (m *Machine) check() error {
-	if len(m.MACs) == 0 || len(m.MACs) > maxCards || len(m.UUID) > maxUUID {
+// validate makes the MAC addresses alike, or says what is wrong.
+func (m *Machine) validate() error {
+	if len(m.MACs) == 0 || len(m.MACs) > maxMACs || len(m.UUID) > maxUUID {
 		return errors.New("this is no machine")
 	}
 	for i, text := range m.MACs {
@@ -94,8 +94,8 @@ func (m *Machine) check() error {
 	return nil
 }
 
-func (m *Machine) has(cards []string) bool {
-	return slices.ContainsFunc(cards, func(card string) bool { return slices.Contains(m.MACs, card) })
+func (m *Machine) hasAnyMAC(cards []string) bool {
+	return slices.ContainsFunc(cards, func(iface string) bool { return slices.Contains(m.MACs, iface) })
 }
 
 // Step is how far a machine is on its way to a node.
@@ -103,15 +103,15 @@ type Step string
 
 // The steps. A machine that loses power begins anew.
 const (
-	Asks      Step = "asks"      // its firmware asks what to start
-	Loads     Step = "loads"     // iPXE, then kernel and initrd
-	Starts    Step = "starts"    // it loads the live system
-	Installs  Step = "installs"  // it has the configuration
-	Restarts  Step = "restarts"  // its disk is written
-	Installed Step = "installed" // it has started from its disk
-	Joined    Step = "joined"    // it is a node, healthy in its role
-	// Skipped is a machine that cannot be installed and may have another system, which it starts.
-	Skipped Step = "skipped"
+	StepRequesting Step = "asks"      // its firmware asks what to start
+	StepLoading    Step = "loads"     // iPXE, then kernel and initrd
+	StepBooting    Step = "starts"    // it loads the live system
+	StepInstalling Step = "installs"  // it has the configuration
+	StepRestarting Step = "restarts"  // its disk is written
+	StepInstalled  Step = "installed" // it has started from its disk
+	StepJoined     Step = "joined"    // it is a node, healthy in its role
+	// StepSkipped is a machine that cannot be installed and may have another system, which it starts.
+	StepSkipped Step = "skipped"
 )
 
 // Installation is how far a machine is.
@@ -120,13 +120,13 @@ type Installation struct {
 	Hostname string    `json:"hostname"` // once the installed system says so
 	Step     Step      `json:"step"`
 	Since    time.Time `json:"since"`
-	// Given is how often the configuration was given away in the machine's name.
-	Given      int      `json:"given"`
-	WaitingFor []string `json:"waiting_for"`
+	// ConfigFetches is how often the configuration was given away in the machine's name.
+	ConfigFetches int      `json:"given"`
+	WaitingFor    []string `json:"waiting_for"`
 }
 
-// Done says whether the machine starts from its disk from now on.
-func (i Installation) Done() bool { return i.Step == Installed || i.Step == Joined }
+// IsDone says whether the machine starts from its disk from now on.
+func (i Installation) IsDone() bool { return i.Step == StepInstalled || i.Step == StepJoined }
 
 // Name is how people find the machine.
 func (i Installation) Name() string {
@@ -136,19 +136,19 @@ func (i Installation) Name() string {
 	return i.MACs[0]
 }
 
-// NoteFile is where the installer leaves the [Machine.Note] in /oem/muster of the installed system.
-const NoteFile = "netboot.json"
+// ReceiptFile is where the installer leaves the [Machine.Receipt] in /oem/muster of the installed system.
+const ReceiptFile = "netboot.json"
 
-// note is what the installed system needs to say that it is there.
-type note struct {
+// receipt is what the installed system needs to say that it is there.
+type receipt struct {
 	Server string `json:"server"`
 	Machine
 	Secret []byte `json:"secret"`
 }
 
-// Note is what the installed system needs for its [Report] to the server. Only root may read it.
-func (m Machine) Note(server string) []byte {
-	text, err := json.Marshal(note{server, m, m.secret})
+// Receipt is what the installed system needs for its [Report] to the server. Only root may read it.
+func (m Machine) Receipt(server string) []byte {
+	text, err := json.Marshal(receipt{server, m, m.secret})
 	if err != nil {
 		panic(err) // strings and bytes
 	}

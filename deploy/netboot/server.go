@@ -46,35 +46,35 @@ func ReadLoaders(platform string, dirs ...string) (found Loaders, err error) {
 
 // Options say what [Serve] serves, and where.
 type Options struct {
-	Card    Card
-	Loaders Loaders
-	Files   Files
-	Config  []byte // the machines' cloud-config
-	Cmdline string // appended to the live system's kernel command line
-	Window  *Window
-	Ready   func() // machines may be switched on
+	Interface Interface
+	Loaders   Loaders
+	Files     Files
+	Config    []byte // the machines' cloud-config
+	Cmdline   string // appended to the live system's kernel command line
+	Window    *Window
+	Ready     func() // machines may be switched on
 }
 
-// ErrTimeOver says that fewer machines are installed than may be.
-var ErrTimeOver = errors.New("the time is over")
+// ErrWindowExpired says that fewer machines are installed than may be.
+var ErrWindowExpired = errors.New("the time is over")
 
 // Serve installs machines until as many have joined their site as the window lets in. When its time is over before, or
-// ctx ends, it returns nil if that many are installed at least, else ErrTimeOver or ctx's error. It needs root, for its
+// ctx ends, it returns nil if that many are installed at least, else ErrWindowExpired or ctx's error. It needs root, for its
 // ports.
 func Serve(ctx context.Context, o Options) error {
 	s := newServer(o)
-	defer s.wait.Wait()
+	defer s.wg.Wait()
 	defer s.close()
 	if err := s.listen(ctx); err != nil {
 		return err
 	}
 	o.Ready()
-	why := s.watch(ctx)
+	reason := s.watch(ctx)
 	complete, err := o.Window.close()
 	if complete || err != nil {
 		return err
 	}
-	return why
+	return reason
 }
 
 // watch returns why there is nothing more to do.
@@ -86,10 +86,10 @@ func (s *server) watch(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
-			if !s.Window.now().Before(s.Window.Ends()) {
-				return ErrTimeOver
+			if !s.Window.now().Before(s.Window.Deadline()) {
+				return ErrWindowExpired
 			}
-			if s.Window.look(s.hint()) {
+			if s.Window.poll(s.hint()) {
 				return nil
 			}
 		}
@@ -98,36 +98,36 @@ func (s *server) watch(ctx context.Context) error {
 
 type server struct {
 	Options
-	place place
+	responder responder
 
-	wait    sync.WaitGroup
+	wg      sync.WaitGroup
 	closers []func()
 
-	// behindCard lets in who is in the card's network. Linux takes connections to an address from all cards, and the
+	// lanLimiter lets in who is in the card's network. Linux takes connections to an address from all cards, and the
 	// configuration is secret. Loading is for who loads by TFTP: anybody can send a packet in the name of others, and they
 	// must not take the places of those who are known to be there.
-	behindCard, loading *connlimit.Door
+	lanLimiter, tftpLimiter *connlimit.Door
 
 	mu sync.Mutex
 	// leases are who took which address of the site's DHCP server, because TFTP says no more than an address.
-	leases map[netip.Addr]asker
+	leases map[netip.Addr]bootClient
 }
 
 const (
 	tftpPort = 69
-	// maxCallers is for connections. A machine has two or three at a time.
-	maxCallers = 256
-	// maxLoading bounds transfers by TFTP. Each is tried for 10 s, for a packet that may name anybody as its sender.
-	maxLoading = 256
+	// maxConns is for connections. A machine has two or three at a time.
+	maxConns = 256
+	// maxTransfers bounds transfers by TFTP. Each is tried for 10 s, for a packet that may name anybody as its sender.
+	maxTransfers = 256
 )
 
 func newServer(o Options) *server {
-	network := o.Card.Address.Masked()
+	network := o.Interface.Address.Masked()
 	s := &server{
-		Options: o, leases: map[netip.Addr]asker{},
-		behindCard: connlimit.New(maxCallers, network.Contains), loading: connlimit.New(maxLoading, network.Contains),
+		Options: o, leases: map[netip.Addr]bootClient{},
+		lanLimiter: connlimit.New(maxConns, network.Contains), tftpLimiter: connlimit.New(maxTransfers, network.Contains),
 	}
-	s.place = place{o.Card.Address.Addr(), s.fileURL}
+	s.responder = responder{o.Interface.Address.Addr(), s.fileURL}
 	return s
 }
 
@@ -135,44 +135,44 @@ func newServer(o Options) *server {
 // does for all machines, since loader looks who asks.
 func (s *server) hint() string {
 	return fmt.Sprintf("does not take what this server offers: its firmware or a switch (DHCP snooping) ignores it. Set in the site's DHCP server: option 66 (TFTP server, next-server) %s, option 67 (boot file) %s",
-		s.place.server, loadersFor(s.Files.Identity.Platform)[0])
+		s.responder.server, loadersFor(s.Files.Identity.Platform)[0])
 }
 
 // listen opens all ports, and serves them.
 func (s *server) listen(ctx context.Context) error {
-	asked, err := listenBroadcasts(s.Card)
+	dhcpConn, err := listenBroadcasts(s.Interface)
 	if err != nil {
 		return err
 	}
-	s.serve(func() { s.answer(asked, dhcpPort) }, func() { _ = asked.Close() })
+	s.serve(func() { s.serveDHCP(dhcpConn, dhcpPort) }, func() { _ = dhcpConn.Close() })
 
-	own := s.place.server
-	boots, err := s.behindCard.ListenPacket(ctx, "udp4", netip.AddrPortFrom(own, bootPort).String())
+	addr := s.responder.server
+	bootConn, err := s.lanLimiter.ListenPacket(ctx, "udp4", netip.AddrPortFrom(addr, bootPort).String())
 	if err != nil {
-		return taken(err, "udp", bootPort)
+		return wrapAddrInUse(err, "udp", bootPort)
 	}
-	s.serve(func() { s.answer(boots, bootPort) }, func() { _ = boots.Close() })
+	s.serve(func() { s.serveDHCP(bootConn, bootPort) }, func() { _ = bootConn.Close() })
 
 	// Not behind the door: the library learns from the kernel by which card a packet came. See loader.
-	loads, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(own, tftpPort)))
+	tftpConn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, tftpPort)))
 	if err != nil {
-		return taken(err, "udp", tftpPort)
+		return wrapAddrInUse(err, "udp", tftpPort)
 	}
-	files := tftp.NewServer(s.loader, nil)
+	files := tftp.NewServer(s.serveTFTP, nil)
 	files.SetTimeout(2 * time.Second)
-	s.serve(func() { _ = files.Serve(loads) }, files.Shutdown) // it ends when it is shut down
+	s.serve(func() { _ = files.Serve(tftpConn) }, files.Shutdown) // it ends when it is shut down
 
-	web, err := s.behindCard.Listen(ctx, "tcp4", netip.AddrPortFrom(own, webPort).String())
+	web, err := s.lanLimiter.Listen(ctx, "tcp4", netip.AddrPortFrom(addr, webPort).String())
 	if err != nil {
-		return taken(err, "tcp", webPort)
+		return wrapAddrInUse(err, "tcp", webPort)
 	}
-	h := s.web()
+	h := s.httpServer()
 	s.serve(func() { _ = h.Serve(web) }, func() { _ = h.Close() }) // the same
 	return nil
 }
 
-// taken names who has a port that machines ask at, and there is no other port for that.
-func taken(err error, protocol string, port int) error {
+// wrapAddrInUse names who has a port that machines ask at, and there is no other port for that.
+func wrapAddrInUse(err error, protocol string, port int) error {
 	if !errors.Is(err, syscall.EADDRINUSE) {
 		return err
 	}
@@ -184,19 +184,19 @@ func taken(err error, protocol string, port int) error {
 	return fmt.Errorf("%w: it belongs to %s. Stop that until the machines are installed", err, holder)
 }
 
-func (s *server) serve(do, end func()) {
-	s.closers = append(s.closers, end)
-	s.wait.Go(do)
+func (s *server) serve(run, stop func()) {
+	s.closers = append(s.closers, stop)
+	s.wg.Go(run)
 }
 
 func (s *server) close() {
-	for _, end := range s.closers {
-		end()
+	for _, stop := range s.closers {
+		stop()
 	}
 }
 
-// answer answers what comes to one of the DHCP ports, until it is closed.
-func (s *server) answer(port net.PacketConn, number int) {
+// serveDHCP answers what comes to one of the DHCP ports, until it is closed.
+func (s *server) serveDHCP(port net.PacketConn, number int) {
 	packet := make([]byte, 2048)
 	for {
 		n, from, err := port.ReadFrom(packet)
@@ -220,35 +220,35 @@ func (s *server) reply(packet []byte, port int) []byte {
 	if err != nil {
 		return nil
 	}
-	a, ok := readAsker(request, s.Files.Identity.Platform)
+	c, ok := parseBootClient(request, s.Files.Identity.Platform)
 	if !ok {
 		return nil
 	}
 	if address, ok := netip.AddrFromSlice(request.RequestedIPAddress().To4()); ok && port == dhcpPort &&
 		request.MessageType() == dhcpv4.MessageTypeRequest {
-		s.lease(address, a)
+		s.recordLease(address, c)
 	}
-	reply := s.place.answer(request, a, port)
-	if reply == nil || !s.Window.asks(a) {
+	reply := s.responder.reply(request, c, port)
+	if reply == nil || !s.Window.offer(c) {
 		return nil
 	}
 	return reply.ToBytes()
 }
 
-func (s *server) lease(address netip.Addr, a asker) {
+func (s *server) recordLease(address netip.Addr, c bootClient) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.leases) >= maxGuests {
+	if len(s.leases) >= maxEntries {
 		clear(s.leases) // a machine that loads now is known by the name that it asks for
 	}
-	s.leases[address] = a
+	s.leases[address] = c
 }
 
-// loader serves iPXE by TFTP, and nothing else.
+// serveTFTP serves iPXE by TFTP, and nothing else.
 //
 // A DHCP server with options 66 and 67 gives everybody the same name. The firmware has to get iPXE for it, and iPXE its
 // script, or it would load itself for ever.
-func (s *server) loader(name string, to io.ReaderFrom) error {
+func (s *server) serveTFTP(name string, to io.ReaderFrom) error {
 	// Old firmware takes the end of the option, 255, for a part of the name; it reads as U+FFFD.
 	name = strings.Trim(name, "/\x00\uFFFD")
 	data, ok := s.Loaders[name]
@@ -258,29 +258,29 @@ func (s *server) loader(name string, to io.ReaderFrom) error {
 	peer := to.(tftp.OutgoingTransfer).RemoteAddr()
 	address := connlimit.AddressOf(&peer)
 	caller := &connlimit.Caller{From: address}
-	if !s.loading.Enter(caller) {
+	if !s.tftpLimiter.Enter(caller) {
 		return errors.New("too many machines load at once")
 	}
 	defer caller.Leave()
 	s.mu.Lock()
-	a, known := s.leases[address]
+	c, known := s.leases[address]
 	s.mu.Unlock()
 	if known {
-		if s.Window.refuses(a) {
+		if s.Window.isRefused(c) {
 			return errors.New("start from the disk")
 		}
-		s.Window.reached(a.card, Loads, loads)
-		if data = s.Loaders[a.loader()]; a.runs == ipxe {
-			data = []byte(s.script(a.card))
+		s.Window.recordStep(c.mac, StepLoading, loadingMessage)
+		if data = s.Loaders[c.loader()]; c.kind == clientIPXE {
+			data = []byte(s.script(c.mac))
 		}
 	}
 	_, err := to.ReadFrom(bytes.NewReader(data)) // not a copy for each
 	return err
 }
 
-const loads = "loads iPXE, kernel and initrd"
+const loadingMessage = "loads iPXE, kernel and initrd"
 
-// base is the server's address for machines.
-func (s *server) base() string {
-	return "http://" + netip.AddrPortFrom(s.Card.Address.Addr(), webPort).String()
+// baseURL is the server's address for machines.
+func (s *server) baseURL() string {
+	return "http://" + netip.AddrPortFrom(s.Interface.Address.Addr(), webPort).String()
 }

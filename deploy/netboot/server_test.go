@@ -45,9 +45,9 @@ func inNamespace(t *testing.T) (inside bool) {
 	return false
 }
 
-// plugIn returns what a machine at the other end of the card's cable asks with. That end is in a network of its own: the
+// attachClient returns what a machine at the other end of the card's cable asks with. That end is in a network of its own: the
 // kernel gives a packet from this one's own address to no program.
-func plugIn(t *testing.T) *net.UDPConn {
+func attachClient(t *testing.T) *net.UDPConn {
 	t.Helper()
 	runtime.LockOSThread() // it has the network that is set
 	defer runtime.UnlockOSThread()
@@ -74,12 +74,12 @@ func plugIn(t *testing.T) *net.UDPConn {
 }
 
 // exchange sends a request and returns the answers that come within a moment, by the server's address.
-func exchange(t *testing.T, from *net.UDPConn, to *net.UDPAddr, request *dhcpv4.DHCPv4, answers int) []*dhcpv4.DHCPv4 {
+func exchange(t *testing.T, from *net.UDPConn, to *net.UDPAddr, request *dhcpv4.DHCPv4, replies int) []*dhcpv4.DHCPv4 {
 	t.Helper()
 	var all []*dhcpv4.DHCPv4
 	packet := make([]byte, 2048)
-	for begun := time.Now(); len(all) < answers; {
-		require.Less(t, time.Since(begun), time.Minute, "%v", all)
+	for start := time.Now(); len(all) < replies; {
+		require.Less(t, time.Since(start), time.Minute, "%v", all)
 		_, err := from.WriteToUDP(request.ToBytes(), to) // again and again: the servers may just be starting
 		require.NoError(t, err)
 		require.NoError(t, from.SetReadDeadline(time.Now().Add(time.Second)))
@@ -89,9 +89,9 @@ func exchange(t *testing.T, from *net.UDPConn, to *net.UDPAddr, request *dhcpv4.
 			if err != nil {
 				break
 			}
-			answer, err := dhcpv4.FromBytes(packet[:n])
-			if err == nil && answer.OpCode == dhcpv4.OpcodeBootReply && answer.TransactionID == request.TransactionID {
-				all = append(all, answer)
+			resp, err := dhcpv4.FromBytes(packet[:n])
+			if err == nil && resp.OpCode == dhcpv4.OpcodeBootReply && resp.TransactionID == request.TransactionID {
+				all = append(all, resp)
 			}
 		}
 	}
@@ -113,7 +113,7 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 
 	s := testServer(t, 1)
 	s.Window.now = time.Now // Serve looks at the clock
-	s.Window.state.Ends = time.Now().Add(time.Hour)
+	s.Window.state.Deadline = time.Now().Add(time.Hour)
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan error)
 	ready := make(chan struct{})
@@ -121,9 +121,9 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 	go func() { served <- Serve(ctx, s.Options) }()
 	<-ready
 
-	firmware := plugIn(t)
-	everybody := &net.UDPAddr{IP: net.IPv4bcast, Port: 67}
-	offers := exchange(t, firmware, everybody, request(t, dhcpv4.MessageTypeDiscover, "PXEClient", 0), 2)
+	firmware := attachClient(t)
+	broadcast := &net.UDPAddr{IP: net.IPv4bcast, Port: 67}
+	offers := exchange(t, firmware, broadcast, newRequest(t, dhcpv4.MessageTypeDiscover, "PXEClient", 0), 2)
 	var lease, boot *dhcpv4.DHCPv4
 	for _, o := range offers {
 		if o.YourIPAddr.IsUnspecified() {
@@ -137,7 +137,7 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 	require.Equal(t, biosLoader, boot.BootFileName)
 
 	acks := exchange(t, firmware, &net.UDPAddr{IP: boot.ServerIPAddr, Port: bootPort},
-		request(t, dhcpv4.MessageTypeRequest, "PXEClient", 7), 1)
+		newRequest(t, dhcpv4.MessageTypeRequest, "PXEClient", 7), 1)
 	require.Equal(t, uefiLoader, acks[0].BootFileName)
 
 	load := func(name string) string {
@@ -155,8 +155,8 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 	// A DHCP server with options 66 and 67 names the BIOS's file to everybody. Who asks is known by its lease.
 	loadsAs := func(want string, who ...dhcpv4.Option) {
 		here := dhcpv4.OptRequestedIPAddress(net.IPv4(10, 77, 0, 1)) // from where this test loads
-		lease := request(t, dhcpv4.MessageTypeRequest, "PXEClient", 7, append(who, here)...)
-		_, err := firmware.WriteToUDP(lease.ToBytes(), everybody)
+		lease := newRequest(t, dhcpv4.MessageTypeRequest, "PXEClient", 7, append(who, here)...)
+		_, err := firmware.WriteToUDP(lease.ToBytes(), broadcast)
 		require.NoError(t, err)
 		require.Eventually(t, func() bool { return strings.HasPrefix(load(biosLoader), want) }, time.Minute,
 			10*time.Millisecond)
@@ -165,7 +165,7 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 	loadsAs("#!ipxe\n", dhcpv4.OptUserClass("iPXE"))
 
 	m := Machine{MACs: []string{"52:54:00:4d:55:01"}, secret: []byte("s")}
-	got, err := Configuration(t.Context(), s.base(), m)
+	got, err := FetchConfig(t.Context(), s.baseURL(), m)
 	require.NoError(t, err)
 	require.Equal(t, testConfig, string(got))
 
@@ -174,18 +174,18 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 	require.ErrorIs(t, <-served, context.Canceled)
 }
 
-// silentMachine asked for a program and takes nothing of it, as whoever was named as the sender of somebody else's packet.
-type silentMachine struct {
+// stalledTransfer asked for a program and takes nothing of it, as whoever was named as the sender of somebody else's packet.
+type stalledTransfer struct {
 	tftp.OutgoingTransfer
-	at    byte
-	given chan io.Reader
-	done  <-chan struct{}
+	at       byte
+	received chan io.Reader
+	done     <-chan struct{}
 }
 
-func (m silentMachine) RemoteAddr() net.UDPAddr { return net.UDPAddr{IP: net.IPv4(10, 77, 0, m.at)} }
+func (m stalledTransfer) RemoteAddr() net.UDPAddr { return net.UDPAddr{IP: net.IPv4(10, 77, 0, m.at)} }
 
-func (m silentMachine) ReadFrom(r io.Reader) (int64, error) {
-	m.given <- r
+func (m stalledTransfer) ReadFrom(r io.Reader) (int64, error) {
+	m.received <- r
 	<-m.done
 	return 0, errors.New("nobody answers")
 }
@@ -195,26 +195,26 @@ func TestAFloodOfRequestsForIPXECostsLittleAndKeepsNobodyElseFromIt(t *testing.T
 	s := testServer(t, 1)
 	s.Loaders[uefiLoader] = make([]byte, 1<<20)
 	done := make(chan struct{})
-	asked := silentMachine{at: 9, given: make(chan io.Reader, maxLoading), done: done}
+	requested := stalledTransfer{at: 9, received: make(chan io.Reader, maxTransfers), done: done}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	answers := make(chan error, 2*maxLoading)
-	const served = maxLoading / 2
+	replies := make(chan error, 2*maxTransfers)
+	const served = maxTransfers / 2
 	for range served {
-		go func() { answers <- s.loader(uefiLoader, asked) }()
-		<-asked.given
+		go func() { replies <- s.serveTFTP(uefiLoader, requested) }()
+		<-requested.received
 	}
-	for range maxLoading {
-		require.ErrorContains(t, s.loader(uefiLoader, asked), "too many")
+	for range maxTransfers {
+		require.ErrorContains(t, s.serveTFTP(uefiLoader, requested), "too many")
 	}
 	runtime.ReadMemStats(&after)
 	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(16<<20))
-	other := asked
+	other := requested
 	other.at = 10
-	go func() { answers <- s.loader(uefiLoader, other) }()
-	<-other.given
+	go func() { replies <- s.serveTFTP(uefiLoader, other) }()
+	<-other.received
 	close(done)
 	for range served + 1 {
-		require.ErrorContains(t, <-answers, "nobody")
+		require.ErrorContains(t, <-replies, "nobody")
 	}
 }

@@ -21,24 +21,24 @@ import (
 // The window is on disk before a machine gets anything, so that a restart of the server neither lets in more than were
 // allowed nor installs a machine twice.
 type Window struct {
-	max  int
-	path string
-	tell func(who, what string)
-	now  func() time.Time
+	max    int
+	path   string
+	notify func(machine, msg string)
+	now    func() time.Time
 
 	mu    sync.Mutex
-	state window
+	state windowState
 }
 
-// window is the file.
-type window struct {
+// windowState is the file.
+type windowState struct {
 	Opened   time.Time `json:"opened"`
-	Ends     time.Time `json:"ends"` // zero: it is closed
-	Machines []*guest  `json:"machines"`
+	Deadline time.Time `json:"ends"` // zero: it is closed
+	Machines []*entry  `json:"machines"`
 }
 
-// guest is a machine that asked for something.
-type guest struct {
+// entry is a machine that asked for something.
+type entry struct {
 	Installation
 	// Counted: it takes one of the places. Machines that earlier windows let in do not.
 	Counted bool `json:"counted"`
@@ -47,36 +47,36 @@ type guest struct {
 	Proofs [][]byte `json:"proofs"`
 
 	offered, hinted bool
-	wrote           bool   // its disk is written, and it has not got the configuration since
+	written         bool   // its disk is written, and it has not got the configuration since
 	declined        bool   // it was started by this server, and has another system
-	said            string // of it, last
+	lastMessage     string // of it, last
 }
 
 const (
-	// maxGuests bounds what strangers can make the server remember.
-	maxGuests = 1024
-	maxWindow = 16 << 20 // bytes on disk
-	maxProofs = 8
-	// ignoredAfter is how long a machine gets to take up an offer. The slowest firmware waits 15 s for more offers.
-	ignoredAfter = 30 * time.Second
-	// restartTime is for a machine to start from the disk that it has written. Firmware that tries the network first
+	// maxEntries bounds what strangers can make the server remember.
+	maxEntries   = 1024
+	maxStateSize = 16 << 20 // bytes on disk
+	maxProofs    = 8
+	// offerTimeout is how long a machine gets to take up an offer. The slowest firmware waits 15 s for more offers.
+	offerTimeout = 30 * time.Second
+	// restartGracePeriod is for a machine to start from the disk that it has written. Firmware that tries the network first
 	// asks in that time, and must be left alone. One that asks later has a disk that does not start.
-	restartTime = 5 * time.Minute
+	restartGracePeriod = 5 * time.Minute
 )
 
 // OpenWindow lets in machines up to a number, for some time. A window that was interrupted goes on: its time began when
 // it was opened, and who was let in is counted. Its file is made if it is not there. Tell gets what happens to a
 // machine, in words, one call at a time.
-func OpenWindow(path string, machines int, lasts time.Duration, tell func(who, what string)) (*Window, error) {
+func OpenWindow(path string, machines int, duration time.Duration, notify func(machine, msg string)) (*Window, error) {
 	// By the wall clock, which also goes on while a laptop sleeps.
-	return openWindow(path, machines, lasts, tell, func() time.Time { return time.Now().Round(0) })
+	return openWindow(path, machines, duration, notify, func() time.Time { return time.Now().Round(0) })
 }
 
 func openWindow(
-	path string, machines int, lasts time.Duration, tell func(who, what string), now func() time.Time,
+	path string, machines int, duration time.Duration, notify func(machine, msg string), now func() time.Time,
 ) (*Window, error) {
-	w := &Window{max: machines, path: path, tell: tell, now: now}
-	text, err := durable.ReadBounded(path, maxWindow)
+	w := &Window{max: machines, path: path, notify: notify, now: now}
+	text, err := durable.ReadBounded(path, maxStateSize)
 	if err == nil {
 		err = json.Unmarshal(text, &w.state)
 	}
@@ -84,25 +84,25 @@ func openWindow(
 		return nil, fmt.Errorf("read which machines are installed: %w; without the file %s all count as new", err,
 			path)
 	}
-	begun := now()
-	if begun.Before(w.state.Ends) && !begun.Before(w.state.Opened) { // it may last longer than was said first
-		if ends := w.state.Opened.Add(lasts); ends.After(w.state.Ends) {
-			w.state.Ends = ends
+	start := now()
+	if start.Before(w.state.Deadline) && !start.Before(w.state.Opened) { // it may last longer than was said first
+		if deadline := w.state.Opened.Add(duration); deadline.After(w.state.Deadline) {
+			w.state.Deadline = deadline
 		}
 	} else {
-		w.state.Opened, w.state.Ends = begun, begun.Add(lasts)
-		for _, g := range w.state.Machines {
-			g.Counted = false
+		w.state.Opened, w.state.Deadline = start, start.Add(duration)
+		for _, e := range w.state.Machines {
+			e.Counted = false
 		}
 	}
 	return w, w.save()
 }
 
-// Ends is when the time is over.
-func (w *Window) Ends() time.Time {
+// Deadline is when the time is over.
+func (w *Window) Deadline() time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.state.Ends
+	return w.state.Deadline
 }
 
 // Installations are the machines of this window, and those that asked and were not let in.
@@ -110,9 +110,9 @@ func (w *Window) Installations() []Installation {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	all := []Installation{}
-	for _, g := range w.state.Machines {
-		if g.Counted || g.Proofs == nil && g.Step != "" {
-			i := g.Installation
+	for _, e := range w.state.Machines {
+		if e.Counted || e.Proofs == nil && e.Step != "" {
+			i := e.Installation
 			i.WaitingFor = append([]string{}, i.WaitingFor...) // for JSON
 			all = append(all, i)
 		}
@@ -121,28 +121,28 @@ func (w *Window) Installations() []Installation {
 }
 
 // count is how many machines of this window are what is asked.
-func (w *Window) count(is func(*guest) bool) (n int) {
-	for _, g := range w.state.Machines {
-		if g.Counted && is(g) {
+func (w *Window) count(match func(*entry) bool) (n int) {
+	for _, e := range w.state.Machines {
+		if e.Counted && match(e) {
 			n++
 		}
 	}
 	return n
 }
 
-func (w *Window) places() int { return w.count(func(*guest) bool { return true }) }
+func (w *Window) admitted() int { return w.count(func(*entry) bool { return true }) }
 
-// look says which machines ignore this server, and whether as many have joined as may.
-func (w *Window) look(hint string) (joined bool) {
+// poll says which machines ignore this server, and whether as many have joined as may.
+func (w *Window) poll(hint string) (joined bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, g := range w.state.Machines {
-		if g.Step == Asks && g.offered && !g.hinted && w.now().Sub(g.Since) >= ignoredAfter {
-			g.hinted, g.WaitingFor = true, []string{hint}
-			w.say(g, hint)
+	for _, e := range w.state.Machines {
+		if e.Step == StepRequesting && e.offered && !e.hinted && w.now().Sub(e.Since) >= offerTimeout {
+			e.hinted, e.WaitingFor = true, []string{hint}
+			w.notifyOnce(e, hint)
 		}
 	}
-	return w.count(func(g *guest) bool { return g.Step == Joined }) >= w.max
+	return w.count(func(e *entry) bool { return e.Step == StepJoined }) >= w.max
 }
 
 // close ends a window whose places are all taken by machines that are installed, so that the next one counts anew. It
@@ -150,221 +150,221 @@ func (w *Window) look(hint string) (joined bool) {
 func (w *Window) close() (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.count(func(g *guest) bool { return g.Done() }) < w.max {
+	if w.count(func(e *entry) bool { return e.IsDone() }) < w.max {
 		return false, nil
 	}
-	w.state.Ends = time.Time{}
+	w.state.Deadline = time.Time{}
 	return true, w.save()
 }
 
-// asks notes that a machine wants something to start, and says whether it gets it.
-func (w *Window) asks(a asker) bool {
+// offer notes that a machine wants something to start, and says whether it gets it.
+func (w *Window) offer(c bootClient) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	g := w.guest([]string{a.card})
-	refusal := a.unfit
+	e := w.entryFor([]string{c.mac})
+	refusal := c.unsupported
 	if refusal == "" {
-		refusal = w.refusal(g)
+		refusal = w.bootRefusal(e)
 	}
-	if g.offered = refusal == ""; !g.offered {
-		w.say(g, "asks what to start, and gets no answer: "+refusal)
-		if g.Step == "" {
-			g.Step, g.WaitingFor = Asks, []string{refusal}
+	if e.offered = refusal == ""; !e.offered {
+		w.notifyOnce(e, "asks what to start, and gets no answer: "+refusal)
+		if e.Step == "" {
+			e.Step, e.WaitingFor = StepRequesting, []string{refusal}
 		}
-	} else if a.runs != ipxe || g.Step == "" { // iPXE asks on the way
-		w.reach(g, Asks, fmt.Sprintf("asks what to start (%s)", a.runs))
+	} else if c.kind != clientIPXE || e.Step == "" { // iPXE asks on the way
+		w.advance(e, StepRequesting, fmt.Sprintf("asks what to start (%s)", c.kind))
 	}
-	return g.offered
+	return e.offered
 }
 
-// refusal is why a machine gets nothing to start; empty: it gets it.
-func (w *Window) refusal(g *guest) string {
+// bootRefusal is why a machine gets nothing to start; empty: it gets it.
+func (w *Window) bootRefusal(e *entry) string {
 	switch {
-	case g.Done():
+	case e.IsDone():
 		return "it is installed, and starts from its disk"
-	case g.Step == Restarts && w.now().Sub(g.Since) < restartTime:
+	case e.Step == StepRestarting && w.now().Sub(e.Since) < restartGracePeriod:
 		return "its disk is written, and it starts from there"
-	case g.declined:
+	case e.declined:
 		return "it starts what it has; to install it, correct what it says, and run the server's command again"
 	}
-	return w.full(g)
+	return w.configRefusal(e)
 }
 
-// full is why a machine gets no configuration; empty: there is a place for it.
-func (w *Window) full(g *guest) string {
+// configRefusal is why a machine gets no configuration; empty: there is a place for it.
+func (w *Window) configRefusal(e *entry) string {
 	switch {
-	case !w.now().Before(w.state.Ends):
-		return fmt.Sprintf("the time was over at %s; run the server's command again", w.state.Ends.Format(time.TimeOnly))
-	case !g.Counted && w.places() >= w.max:
-		return fmt.Sprintf("%d of %d machines are let in; a larger --max lets in more", w.places(), w.max)
+	case !w.now().Before(w.state.Deadline):
+		return fmt.Sprintf("the time was over at %s; run the server's command again", w.state.Deadline.Format(time.TimeOnly))
+	case !e.Counted && w.admitted() >= w.max:
+		return fmt.Sprintf("%d of %d machines are let in; a larger --max lets in more", w.admitted(), w.max)
 	}
 	return ""
 }
 
-// refused is for a machine that will get the same answer when it asks again.
-type refused string
+// refusedError is for a machine that will get the same answer when it asks again.
+type refusedError string
 
-func (r refused) Error() string { return string(r) }
+func (r refusedError) Error() string { return string(r) }
 
-// reached notes what a machine fetches.
-func (w *Window) reached(card string, step Step, what string) {
+// recordStep notes what a machine fetches.
+func (w *Window) recordStep(mac string, step Step, msg string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if g := w.guest([]string{card}); !g.Done() {
-		w.reach(g, step, what)
+	if e := w.entryFor([]string{mac}); !e.IsDone() {
+		w.advance(e, step, msg)
 	}
 }
 
-// refuses says whether a machine gets nothing to start, whatever the site's DHCP server told it.
-func (w *Window) refuses(a asker) bool {
+// isRefused says whether a machine gets nothing to start, whatever the site's DHCP server told it.
+func (w *Window) isRefused(c bootClient) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return a.unfit != "" || w.refusal(w.guest([]string{a.card})) != ""
+	return c.unsupported != "" || w.bootRefusal(w.entryFor([]string{c.mac})) != ""
 }
 
 // admit gives a machine one of the places, or an error for its console. It is on disk before the machine gets anything.
 func (w *Window) admit(m Machine, proof []byte) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	g := w.guest(m.MACs)
-	refusal := w.full(g)
-	if g.Done() {
+	e := w.entryFor(m.MACs)
+	refusal := w.configRefusal(e)
+	if e.IsDone() {
 		refusal = "this machine is installed; start it from its disk (docs/install.md#install-machines-from-the-network says how to install it again)"
 	}
 	if refusal != "" {
-		w.say(g, "gets no configuration: "+refusal)
-		return refused(refusal)
+		w.notifyOnce(e, "gets no configuration: "+refusal)
+		return refusedError(refusal)
 	}
-	before := *g
-	g.UUID, g.Counted, g.Given = m.UUID, true, g.Given+1
-	g.Proofs = append(slices.Clone(g.Proofs[max(0, len(g.Proofs)+1-maxProofs):]), proof)
-	w.join(g, m.MACs)
-	g.declined, g.wrote = false, false // somebody installs it by hand
-	g.move(Installs, w.now())
+	before := *e
+	e.UUID, e.Counted, e.ConfigFetches = m.UUID, true, e.ConfigFetches+1
+	e.Proofs = append(slices.Clone(e.Proofs[max(0, len(e.Proofs)+1-maxProofs):]), proof)
+	w.mergeEntries(e, m.MACs)
+	e.declined, e.written = false, false // somebody installs it by hand
+	e.setStep(StepInstalling, w.now())
 	if err := w.save(); err != nil {
-		*g = before
-		w.say(g, "gets no configuration: "+err.Error())
+		*e = before
+		w.notifyOnce(e, "gets no configuration: "+err.Error())
 		return errors.New("the server cannot write down that this machine is let in; its output says why")
 	}
-	what := fmt.Sprintf("installs; %d of %d machines have the configuration", w.places(), w.max)
-	if g.Given > 1 {
-		what += fmt.Sprintf(", this one got it %d times: it was restarted, or somebody poses as it", g.Given)
+	msg := fmt.Sprintf("installs; %d of %d machines have the configuration", w.admitted(), w.max)
+	if e.ConfigFetches > 1 {
+		msg += fmt.Sprintf(", this one got it %d times: it was restarted, or somebody poses as it", e.ConfigFetches)
 	}
 	// A thief in the machine's name is seen by this line alone. So it never goes through say, which leaves lines out.
-	w.tell(g.Name(), what)
-	g.said = what
+	w.notify(e.Name(), msg)
+	e.lastMessage = msg
 	return nil
 }
 
-// written notes that a machine restarts from its disk.
-func (w *Window) written(m Machine) error {
+// recordWritten notes that a machine restarts from its disk.
+func (w *Window) recordWritten(m Machine) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	g := w.guest(m.MACs)
-	if !g.Done() {
-		w.reach(g, Restarts, "has a system on its disk, and restarts from it")
+	e := w.entryFor(m.MACs)
+	if !e.IsDone() {
+		w.advance(e, StepRestarting, "has a system on its disk, and restarts from it")
 	}
 	// An earlier server has installed it, or this one did, and it came back before it tried its disk: some take minutes.
-	g.declined, g.wrote = g.Proofs == nil || g.wrote, true
-	if g.Proofs == nil {
+	e.declined, e.written = e.Proofs == nil || e.written, true
+	if e.Proofs == nil {
 		return nil // nothing of it is kept, and a stranger must not keep this disk busy
 	}
 	return w.save()
 }
 
-// declined notes that a machine starts what it has. It counts until this server ends: then somebody may have corrected
+// recordDeclined notes that a machine starts what it has. It counts until this server ends: then somebody may have corrected
 // what was wrong.
-func (w *Window) declined(m Machine, why string) {
+func (w *Window) recordDeclined(m Machine, reason string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if g := w.guest(m.MACs); !g.Done() {
-		g.declined = true
-		w.reach(g, Skipped, "is not installed, and starts what it has: "+why)
-		g.WaitingFor = []string{why}
+	if e := w.entryFor(m.MACs); !e.IsDone() {
+		e.declined = true
+		w.advance(e, StepSkipped, "is not installed, and starts what it has: "+reason)
+		e.WaitingFor = []string{reason}
 	}
 }
 
-// installed notes what an installed system says of itself.
-func (w *Window) installed(m Machine, secret []byte, s State) error {
+// recordInstalled notes what an installed system says of itself.
+func (w *Window) recordInstalled(m Machine, secret []byte, s State) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	g, proof := w.guest(m.MACs), sha256.Sum256(secret)
-	if !slices.ContainsFunc(g.Proofs, func(p []byte) bool { return subtle.ConstantTimeCompare(proof[:], p) == 1 }) {
-		return refused("this server did not install this machine")
+	e, proof := w.entryFor(m.MACs), sha256.Sum256(secret)
+	if !slices.ContainsFunc(e.Proofs, func(p []byte) bool { return subtle.ConstantTimeCompare(proof[:], p) == 1 }) {
+		return refusedError("this server did not install this machine")
 	}
-	g.Hostname = s.Hostname
-	g.Counted = g.Counted || !g.Done() && w.places() < w.max // this window is to finish what an earlier one began
+	e.Hostname = s.Hostname
+	e.Counted = e.Counted || !e.IsDone() && w.admitted() < w.max // this window is to finish what an earlier one began
 	if s.Joined {
-		w.reach(g, Joined, "has joined its site")
+		w.advance(e, StepJoined, "has joined its site")
 	} else {
-		w.reach(g, Installed, "is installed, and has started from its disk")
+		w.advance(e, StepInstalled, "is installed, and has started from its disk")
 	}
-	if !slices.Equal(g.WaitingFor, s.WaitingFor) && len(s.WaitingFor) > 0 {
-		w.say(g, "waits: "+strings.Join(s.WaitingFor, "; "))
+	if !slices.Equal(e.WaitingFor, s.WaitingFor) && len(s.WaitingFor) > 0 {
+		w.notifyOnce(e, "waits: "+strings.Join(s.WaitingFor, "; "))
 	}
-	g.WaitingFor = s.WaitingFor
+	e.WaitingFor = s.WaitingFor
 	return w.save()
 }
 
-// guest is what is known of a machine with one of these cards. Its configuration counts more than what it asked for.
-func (w *Window) guest(cards []string) *guest {
-	for _, let := range []bool{true, false} {
-		for _, g := range w.state.Machines {
-			if (g.Proofs != nil) == let && g.has(cards) {
-				return g
+// entryFor is what is known of a machine with one of these cards. Its configuration counts more than what it asked for.
+func (w *Window) entryFor(macs []string) *entry {
+	for _, admitted := range []bool{true, false} {
+		for _, e := range w.state.Machines {
+			if (e.Proofs != nil) == admitted && e.hasAnyMAC(macs) {
+				return e
 			}
 		}
 	}
-	if len(w.state.Machines) >= maxGuests { // the first that got nothing makes room
-		if i := slices.IndexFunc(w.state.Machines, func(g *guest) bool { return g.Proofs == nil }); i >= 0 {
+	if len(w.state.Machines) >= maxEntries { // the first that got nothing makes room
+		if i := slices.IndexFunc(w.state.Machines, func(e *entry) bool { return e.Proofs == nil }); i >= 0 {
 			w.state.Machines = slices.Delete(w.state.Machines, i, i+1)
 		}
 	}
-	g := &guest{Installation: Installation{Machine: Machine{MACs: slices.Clone(cards)}, Since: w.now()}}
-	w.state.Machines = append(w.state.Machines, g)
-	return g
+	e := &entry{Installation: Installation{Machine: Machine{MACs: slices.Clone(macs)}, Since: w.now()}}
+	w.state.Machines = append(w.state.Machines, e)
+	return e
 }
 
-// join makes one machine of the cards that asked one by one, once it says that it has them all.
-func (w *Window) join(g *guest, cards []string) {
-	w.state.Machines = slices.DeleteFunc(w.state.Machines, func(other *guest) bool {
-		return other != g && other.Proofs == nil && other.has(cards)
+// mergeEntries makes one machine of the cards that asked one by one, once it says that it has them all.
+func (w *Window) mergeEntries(e *entry, macs []string) {
+	w.state.Machines = slices.DeleteFunc(w.state.Machines, func(other *entry) bool {
+		return other != e && other.Proofs == nil && other.hasAnyMAC(macs)
 	})
-	for _, card := range cards { // behind the first, by which people know it
-		if !slices.Contains(g.MACs, card) && len(g.MACs) < maxCards {
-			g.MACs = append(g.MACs, card)
+	for _, mac := range macs { // behind the first, by which people know it
+		if !slices.Contains(e.MACs, mac) && len(e.MACs) < maxMACs {
+			e.MACs = append(e.MACs, mac)
 		}
 	}
 }
 
-// reach notes the step and tells it, when it is news.
-func (w *Window) reach(g *guest, step Step, what string) {
-	if g.Step != step {
-		g.move(step, w.now())
-		w.say(g, what)
+// advance notes the step and tells it, when it is news.
+func (w *Window) advance(e *entry, step Step, msg string) {
+	if e.Step != step {
+		e.setStep(step, w.now())
+		w.notifyOnce(e, msg)
 	}
 }
 
-// say tells what happens to a machine, and not the same again and again: a machine that is refused asks every few
+// notifyOnce tells what happens to a machine, and not the same again and again: a machine that is refused asks every few
 // seconds. It is not for what a machine is given.
-func (w *Window) say(g *guest, what string) {
-	if g.said != what {
-		g.said = what
-		w.tell(g.Name(), what)
+func (w *Window) notifyOnce(e *entry, msg string) {
+	if e.lastMessage != msg {
+		e.lastMessage = msg
+		w.notify(e.Name(), msg)
 	}
 }
 
-func (g *guest) move(step Step, now time.Time) {
-	g.Step, g.Since, g.WaitingFor, g.hinted = step, now, nil, false
+func (e *entry) setStep(step Step, now time.Time) {
+	e.Step, e.Since, e.WaitingFor, e.hinted = step, now, nil, false
 }
 
 // save writes what must not be forgotten: who has the configuration.
 func (w *Window) save() error {
-	kept := window{Opened: w.state.Opened, Ends: w.state.Ends}
-	for _, g := range w.state.Machines {
-		if g.Proofs != nil {
-			kept.Machines = append(kept.Machines, g)
+	persisted := windowState{Opened: w.state.Opened, Deadline: w.state.Deadline}
+	for _, e := range w.state.Machines {
+		if e.Proofs != nil {
+			persisted.Machines = append(persisted.Machines, e)
 		}
 	}
-	return durable.WriteJSON(w.path, kept)
+	return durable.WriteJSON(w.path, persisted)
 }

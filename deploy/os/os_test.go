@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tree is as much of an image as the variants touch.
-func tree(t *testing.T) string {
+// newTree is as much of an image as the variants touch.
+func newTree(t *testing.T) string {
 	t.Helper()
 	root := t.TempDir()
 	put := func(path, text string, mode os.FileMode) {
@@ -27,7 +27,7 @@ func tree(t *testing.T) string {
 	put("usr/lib/muster/packages", "", 0o644)
 	put("usr/lib/muster/grub/BOOTX64.EFI", "", 0o644)
 	put("usr/lib/systemd/system/multi-user.target.wants/README", "", 0o644)
-	put("usr/lib/systemd/system/muster.service", read(t, "../systemd/muster.service"), 0o644)
+	put("usr/lib/systemd/system/muster.service", readFile(t, "../systemd/muster.service"), 0o644)
 	put("usr/bin/k3s", "#!/bin/sh\n[ \"$1\" = --version ] && echo 'k3s version v1.36.3+k3s1 (abc)'\n", 0o755)
 	self, err := os.ReadFile(os.Args[0])
 	require.NoError(t, err)
@@ -35,17 +35,17 @@ func tree(t *testing.T) string {
 	return root
 }
 
-func read(t *testing.T, path string) string {
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	return string(text)
 }
 
-// with applies the variant to a new tree.
-func with(t *testing.T, variant string) string {
+// applyVariant applies the variant to a new tree.
+func applyVariant(t *testing.T, variant string) string {
 	t.Helper()
-	root := tree(t)
+	root := newTree(t)
 	out, err := exec.Command("variants/"+variant, root).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return root
@@ -55,38 +55,38 @@ func TestEveryVariantAppliesAndIsDocumented(t *testing.T) {
 	found, err := filepath.Glob("variants/*")
 	require.NoError(t, err)
 	require.NotEmpty(t, found)
-	page := read(t, "../../docs/os-image.md")
+	page := readFile(t, "../../docs/os-image.md")
 	for _, path := range found {
 		name := filepath.Base(path)
-		with(t, name)
+		applyVariant(t, name)
 		require.Contains(t, page, "`"+name+"`")
 	}
 }
 
 func TestVariantsAreIllInTheWayTheyAreCalled(t *testing.T) {
-	file, err := elf.Open(filepath.Join(with(t, "wrong-arch"), "usr/bin/muster"))
+	file, err := elf.Open(filepath.Join(applyVariant(t, "wrong-arch"), "usr/bin/muster"))
 	require.NoError(t, err)
 	defer file.Close()
 	require.Equal(t, elf.EM_AARCH64, file.Machine)
 
-	k3s := filepath.Join(with(t, "k3s-dead"), "usr/bin/k3s")
-	said, err := exec.Command(k3s, "--version").Output()
+	k3s := filepath.Join(applyVariant(t, "k3s-dead"), "usr/bin/k3s")
+	output, err := exec.Command(k3s, "--version").Output()
 	require.NoError(t, err, "the driver must take it for K3s")
-	require.Equal(t, "k3s version v1.36.3+k3s1 (abc)\n", string(said))
+	require.Equal(t, "k3s version v1.36.3+k3s1 (abc)\n", string(output))
 	require.Error(t, exec.Command(k3s, "server").Run())
 
-	require.Contains(t, read(t, filepath.Join(with(t, "agent-dead"), "usr/lib/systemd/system/muster.service")),
+	require.Contains(t, readFile(t, filepath.Join(applyVariant(t, "agent-dead"), "usr/lib/systemd/system/muster.service")),
 		"\nExecStart=/bin/false\n")
 
 	for _, name := range []string{"hang", "panic"} {
-		said, err := exec.Command(filepath.Join(with(t, name), "usr/lib/systemd/systemd"), "--version").Output()
+		output, err := exec.Command(filepath.Join(applyVariant(t, name), "usr/lib/systemd/systemd"), "--version").Output()
 		require.NoError(t, err)
-		require.NotEmpty(t, strings.TrimSpace(string(said)), "a machine would refuse the image before it boots it")
+		require.NotEmpty(t, strings.TrimSpace(string(output)), "a machine would refuse the image before it boots it")
 	}
 
-	head := read(t, filepath.Join(with(t, "broken-kernel"), "boot/vmlinuz"))
+	head := readFile(t, filepath.Join(applyVariant(t, "broken-kernel"), "boot/vmlinuz"))
 	require.True(t, strings.HasPrefix(head, "kernel"), "GRUB must like it")
-	require.True(t, strings.HasPrefix(read(t, filepath.Join(with(t, "bad-kernel"), "boot/vmlinuz")), "xxxx"))
+	require.True(t, strings.HasPrefix(readFile(t, filepath.Join(applyVariant(t, "bad-kernel"), "boot/vmlinuz")), "xxxx"))
 }
 
 func TestTheProductRunsNothingThatAMachineHandsIt(t *testing.T) {
@@ -94,19 +94,19 @@ func TestTheProductRunsNothingThatAMachineHandsIt(t *testing.T) {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
 		}
-		require.NotContains(t, read(t, path), "fw_cfg", path)
+		require.NotContains(t, readFile(t, path), "fw_cfg", path)
 		return nil
 	})
 	require.NoError(t, err)
-	require.NotContains(t, read(t, "build")+read(t, "adopt"), "muster-test")
+	require.NotContains(t, readFile(t, "build")+readFile(t, "adopt"), "muster-test")
 }
 
 func TestEveryUnitThatCanBeEnabledIs(t *testing.T) {
-	build := read(t, "build") + read(t, "adopt")
+	build := readFile(t, "build") + readFile(t, "adopt")
 	units, err := filepath.Glob("../systemd/*")
 	require.NoError(t, err)
 	for _, path := range units {
-		switch unit := read(t, path); {
+		switch unit := readFile(t, path); {
 		case filepath.Base(path) == "muster-relay.service", filepath.Base(path) == "muster-witness.service":
 			require.NotContains(t, build, filepath.Base(path), "it is what somebody makes of a machine")
 			require.Contains(t, unit, "[Install]")
@@ -119,7 +119,7 @@ func TestEveryUnitThatCanBeEnabledIs(t *testing.T) {
 }
 
 func TestAnAgentThatPanicsIsStartedAgain(t *testing.T) {
-	unit := read(t, "../systemd/muster.service")
+	unit := readFile(t, "../systemd/muster.service")
 	require.Contains(t, unit, "RestartPreventExitStatus=2\n")
 	require.Contains(t, unit, "\nWatchdogSec=", "one that hangs, too")
 	require.Contains(t, unit, "\nNotifyAccess=main\n", "else systemd hears nobody")
@@ -128,7 +128,7 @@ func TestAnAgentThatPanicsIsStartedAgain(t *testing.T) {
 }
 
 func TestAnAgentThatTakesTooMuchMemoryEndsAlone(t *testing.T) {
-	unit := read(t, "../systemd/muster.service")
+	unit := readFile(t, "../systemd/muster.service")
 	require.Contains(t, unit, "\nMemoryMax=", "the kernel spares it as long as it can")
 	require.Contains(t, unit, "\nOOMPolicy=continue\n", "WireGuard in user space goes on")
 	require.Contains(t, unit, "\nKillMode=process\n", "here, too")
@@ -138,7 +138,7 @@ func TestListsNameNothingTwice(t *testing.T) {
 	comment := regexp.MustCompile(`#.*`)
 	for _, list := range []string{"packages", "modules"} {
 		seen := map[string]bool{}
-		for _, word := range strings.Fields(comment.ReplaceAllString(read(t, list), "")) {
+		for _, word := range strings.Fields(comment.ReplaceAllString(readFile(t, list), "")) {
 			require.False(t, seen[word], "%s has %s twice", list, word)
 			seen[word] = true
 		}
@@ -161,7 +161,7 @@ echo "whole $$" > "$last"; echo public > "$last.pub"
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		require.FileExists(t, key+".pub")
-		return read(t, key)
+		return readFile(t, key)
 	}
 	first := run()
 	require.Equal(t, first, run())
@@ -177,7 +177,7 @@ func TestLongTheSamePackagesGiveTheSameImage(t *testing.T) {
 	kept, err := filepath.Glob(filepath.Join(filepath.Dir(string(out)), "os-packages-*"))
 	require.NoError(t, err)
 	require.NotEmpty(t, kept)
-	k3s := filepath.Join(tree(t), "usr/bin/k3s")
+	k3s := filepath.Join(newTree(t), "usr/bin/k3s")
 	build := func() string {
 		dir := t.TempDir()
 		cache := filepath.Join(dir, "muster")
@@ -185,10 +185,10 @@ func TestLongTheSamePackagesGiveTheSameImage(t *testing.T) {
 		require.NoError(t, exec.Command("cp", append(append([]string{"-a"}, kept...), cache)...).Run())
 		cmd := exec.Command("./build")
 		cmd.Env = append(os.Environ(), "XDG_CACHE_HOME="+dir, "OS_OUT="+dir+"/out", "K3S_BIN="+k3s)
-		said, err := cmd.CombinedOutput()
-		require.NoError(t, err, "%s", said)
-		require.Contains(t, string(said), "building "+cache)
-		return read(t, dir+"/out/digest")
+		output, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", output)
+		require.Contains(t, string(output), "building "+cache)
+		return readFile(t, dir+"/out/digest")
 	}
 	first := build()
 	require.Regexp(t, "^sha256:[0-9a-f]{64}\n$", first)
@@ -196,17 +196,17 @@ func TestLongTheSamePackagesGiveTheSameImage(t *testing.T) {
 }
 
 // buildTree runs the script up to the tree. A few files stand for Debian's packages, and nothing is adopted.
-func buildTree(t *testing.T, env ...string) (root, said string, err error) {
+func buildTree(t *testing.T, env ...string) (root, output string, err error) {
 	t.Helper()
-	base, here := tree(t), t.TempDir()
+	base, here := newTree(t), t.TempDir()
 	require.NoError(t, os.CopyFS(here+"/files", os.DirFS("files")))
 	files := map[string]string{
-		here + "/build": read(t, "build"), here + "/base": "#!/bin/sh\necho " + base, here + "/adopt": "#!/bin/sh",
+		here + "/build": readFile(t, "build"), here + "/base": "#!/bin/sh\necho " + base, here + "/adopt": "#!/bin/sh",
 		here + "/muster": "", here + "/muster-init": "", base + ".epoch": "1700000000",
-		base + "/usr/lib/systemd/systemd": program(elf.EM_X86_64), base + "/usr/lib/os-release": "ID=debian\n",
+		base + "/usr/lib/systemd/systemd": elfHeader(elf.EM_X86_64), base + "/usr/lib/os-release": "ID=debian\n",
 		base + "/etc/pam.d/common-auth": "", base + "/usr/share/systemd/tmp.mount": "",
 	}
-	for _, unit := range regexp.MustCompile(`[a-z-]+\.(service|socket)`).FindAllString(read(t, "build"), -1) {
+	for _, unit := range regexp.MustCompile(`[a-z-]+\.(service|socket)`).FindAllString(readFile(t, "build"), -1) {
 		files[base+"/usr/lib/systemd/system/"+unit] = ""
 	}
 	for path, text := range files {
@@ -222,23 +222,23 @@ func buildTree(t *testing.T, env ...string) (root, said string, err error) {
 	return here + "/out/root", string(out), err
 }
 
-// program is the head of one for a processor.
-func program(processor elf.Machine) string {
-	return "\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 11) + string([]byte{byte(processor), 0})
+// elfHeader is the head of one for a processor.
+func elfHeader(arch elf.Machine) string {
+	return "\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 11) + string([]byte{byte(arch), 0})
 }
 
 func TestAK3sForAnotherProcessorIsRefused(t *testing.T) {
 	k3s := filepath.Join(t.TempDir(), "k3s")
-	require.NoError(t, os.WriteFile(k3s, []byte(program(elf.EM_AARCH64)), 0o755))
-	root, said, err := buildTree(t, "K3S_BIN="+k3s)
+	require.NoError(t, os.WriteFile(k3s, []byte(elfHeader(elf.EM_AARCH64)), 0o755))
+	root, output, err := buildTree(t, "K3S_BIN="+k3s)
 	require.Error(t, err)
-	require.Contains(t, said, "K3S_BIN "+k3s+" is not for ")
+	require.Contains(t, output, "K3S_BIN "+k3s+" is not for ")
 	require.NoDirExists(t, root)
 
-	require.NoError(t, os.WriteFile(k3s, []byte(program(elf.EM_X86_64)), 0o755))
-	root, said, err = buildTree(t, "K3S_BIN="+k3s)
-	require.NoError(t, err, said)
-	require.Equal(t, read(t, k3s), read(t, root+"/usr/bin/k3s"))
+	require.NoError(t, os.WriteFile(k3s, []byte(elfHeader(elf.EM_X86_64)), 0o755))
+	root, output, err = buildTree(t, "K3S_BIN="+k3s)
+	require.NoError(t, err, output)
+	require.Equal(t, readFile(t, k3s), readFile(t, root+"/usr/bin/k3s"))
 }
 
 func TestTheImagesOfK3sTravelInsideTheSystemsImage(t *testing.T) {
@@ -246,19 +246,19 @@ func TestTheImagesOfK3sTravelInsideTheSystemsImage(t *testing.T) {
 	for _, name := range []string{"airgap.tar.zst", "own.tar", "own.zip"} {
 		require.NoError(t, os.WriteFile(from+"/"+name, []byte(name), 0o600))
 	}
-	root, said, err := buildTree(t, "K3S_IMAGES="+from+"/airgap.tar.zst "+from+"/own.tar")
-	require.NoError(t, err, said)
+	root, output, err := buildTree(t, "K3S_IMAGES="+from+"/airgap.tar.zst "+from+"/own.tar")
+	require.NoError(t, err, output)
 	for _, name := range []string{"airgap.tar.zst", "own.tar"} {
-		require.Equal(t, name, read(t, root+"/usr/lib/muster/k3s-images/"+name))
+		require.Equal(t, name, readFile(t, root+"/usr/lib/muster/k3s-images/"+name))
 	}
 
-	_, said, err = buildTree(t, "K3S_IMAGES="+from+"/own.zip")
+	_, output, err = buildTree(t, "K3S_IMAGES="+from+"/own.zip")
 	require.Error(t, err)
-	require.Contains(t, said, "own.zip is no .tar, ")
+	require.Contains(t, output, "own.zip is no .tar, ")
 }
 
-// adopt runs the script with a muster that makes no initrd but says what it was asked for.
-func adopt(t *testing.T, root string) (string, error) {
+// runAdopt runs the script with a muster that makes no initrd but says what it was asked for.
+func runAdopt(t *testing.T, root string) (string, error) {
 	t.Helper()
 	bin := t.TempDir()
 	script := "#!/bin/sh\n[ \"$1\" = features ] && echo 2 || echo \"$*\"\n"
@@ -271,7 +271,7 @@ func adopt(t *testing.T, root string) (string, error) {
 }
 
 func TestATreeOfADistributionIsAdoptedAsOftenAsOneLikes(t *testing.T) {
-	root := tree(t)
+	root := newTree(t)
 	require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/boot/vmlinuz-6.12.1"))
 	require.NoError(t, os.WriteFile(root+"/boot/initrd.img-6.12.1", nil, 0o644))
 	require.NoError(t, os.Symlink("boot/vmlinuz-6.12.1", root+"/vmlinuz"))
@@ -279,13 +279,13 @@ func TestATreeOfADistributionIsAdoptedAsOftenAsOneLikes(t *testing.T) {
 	require.NoError(t, os.MkdirAll(root+"/usr/lib/muster/grub", 0o755))
 	require.NoError(t, os.WriteFile(root+"/usr/lib/muster/grub/cdboot.img", nil, 0o644))
 	for range 2 {
-		said, err := adopt(t, root)
-		require.NoError(t, err, said)
-		require.Contains(t, said, "image initrd --root "+root)
+		output, err := runAdopt(t, root)
+		require.NoError(t, err, output)
+		require.Contains(t, output, "image initrd --root "+root)
 		require.FileExists(t, root+"/boot/vmlinuz")
 		require.NoFileExists(t, root+"/boot/initrd.img-6.12.1")
 		require.Equal(t, "ID=debian\nVERSION_ID=13\nIMAGE_ID=debian\nIMAGE_VERSION=1.0\n",
-			read(t, root+"/usr/lib/os-release"))
+			readFile(t, root+"/usr/lib/os-release"))
 		for _, started := range []string{
 			"multi-user.target.wants/muster.service", "timers.target.wants/muster-health.timer",
 			"sysinit.target.wants/cos-setup-fs.service",
@@ -298,12 +298,12 @@ func TestATreeOfADistributionIsAdoptedAsOftenAsOneLikes(t *testing.T) {
 }
 
 func TestATreeForArm64GetsItsOwnMuster(t *testing.T) {
-	root := tree(t)
+	root := newTree(t)
 	put := func(path, text string) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o755))
 	}
-	put(root+"/usr/lib/systemd/systemd", program(elf.EM_AARCH64))
+	put(root+"/usr/lib/systemd/systemd", elfHeader(elf.EM_AARCH64))
 	put(root+"/usr/lib/os-release", "ID=debian\n")
 	put(root+"/usr/lib/muster/grub/BOOTAA64.EFI", "")
 	bin := t.TempDir()
@@ -318,7 +318,7 @@ func TestATreeForArm64GetsItsOwnMuster(t *testing.T) {
 	put(bin+"/arm64/muster", "for arm64")
 	put(bin+"/arm64/muster-init", "")
 	require.Contains(t, run(), "--init "+bin+"/arm64/muster-init", "by the muster that runs here")
-	require.Equal(t, "for arm64", read(t, root+"/usr/bin/muster"))
+	require.Equal(t, "for arm64", readFile(t, root+"/usr/bin/muster"))
 }
 
 func TestAKernelIsFoundWhereverADistributionHasIt(t *testing.T) {
@@ -330,7 +330,7 @@ func TestAKernelIsFoundWhereverADistributionHasIt(t *testing.T) {
 		"openSUSE":            {beside: "kernel", "/boot/vmlinuz-" + version: "-> .." + beside, "/boot/vmlinuz": "-> vmlinuz-" + version},
 		"an update of either": {beside: "kernel", "/boot/vmlinuz": "old"},
 	} {
-		root := tree(t)
+		root := newTree(t)
 		require.NoError(t, os.Remove(root+"/boot/vmlinuz"))
 		require.NoError(t, os.WriteFile(root+"/usr/lib/os-release", []byte("ID=rocky\n"), 0o644))
 		require.NoError(t, os.MkdirAll(root+"/usr/lib/muster/grub", 0o755))
@@ -344,9 +344,9 @@ func TestAKernelIsFoundWhereverADistributionHasIt(t *testing.T) {
 			}
 		}
 		for range 2 {
-			said, err := adopt(t, root)
-			require.NoError(t, err, "%s: %s", name, said)
-			require.Equal(t, "kernel", read(t, root+"/boot/vmlinuz"), name)
+			output, err := runAdopt(t, root)
+			require.NoError(t, err, "%s: %s", name, output)
+			require.Equal(t, "kernel", readFile(t, root+"/boot/vmlinuz"), name)
 			found, err := filepath.Glob(root + "/boot/vmlinuz?*")
 			require.NoError(t, err)
 			require.Empty(t, found, name)
@@ -355,16 +355,16 @@ func TestAKernelIsFoundWhereverADistributionHasIt(t *testing.T) {
 }
 
 func TestATreeWithoutOneKernelIsNotAdopted(t *testing.T) {
-	root := tree(t)
+	root := newTree(t)
 	require.NoError(t, os.Remove(root+"/boot/vmlinuz"))
-	said, err := adopt(t, root)
+	output, err := runAdopt(t, root)
 	require.Error(t, err)
-	require.Contains(t, said, "no kernel in "+root+"/boot and "+root+"/usr/lib/modules: install one")
+	require.Contains(t, output, "no kernel in "+root+"/boot and "+root+"/usr/lib/modules: install one")
 	for _, version := range []string{"6.1", "6.12"} {
 		require.NoError(t, os.WriteFile(root+"/boot/vmlinuz-"+version, nil, 0o644))
 	}
-	said, err = adopt(t, root)
+	output, err = runAdopt(t, root)
 	require.Error(t, err)
-	require.Contains(t, said, "2 kernels: leave one of "+root+"/boot/vmlinuz-6.1 ")
+	require.Contains(t, output, "2 kernels: leave one of "+root+"/boot/vmlinuz-6.1 ")
 	require.NoDirExists(t, root+"/oem")
 }

@@ -19,46 +19,46 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// lastWords is how long a machine that has failed may go on: what it says next often says why.
-const lastWords = 3 * time.Second
+// failureGracePeriod is how long a machine that has failed may go on: what it says next often says why.
+const failureGracePeriod = 3 * time.Second
 
 // errKVM says that KVM made a machine, and does not run it.
 var errKVM = errors.New("KVM does not run the machine")
 
-// roomEvery is between two looks whether there is still room for what the machine writes.
-const roomEvery = 2 * time.Second
+// spaceCheckInterval is between two looks whether there is still room for what the machine writes.
+const spaceCheckInterval = 2 * time.Second
 
-// awaitFull returns why the machine stands still once the file system of its disk is full: QEMU stops it then, and says
+// waitForDiskFull returns why the machine stands still once the file system of its disk is full: QEMU stops it then, and says
 // nothing. It returns nil when ctx ends.
-func awaitFull(ctx context.Context, disk *os.File) error {
-	for tick := time.NewTicker(roomEvery); ; {
+func waitForDiskFull(ctx context.Context, disk *os.File) error {
+	for tick := time.NewTicker(spaceCheckInterval); ; {
 		select {
 		case <-ctx.Done():
 			tick.Stop()
 			return nil
 		case <-tick.C:
 		}
-		var is unix.Statfs_t
-		if err := unix.Fstatfs(int(disk.Fd()), &is); err == nil && int64(is.Bavail)*is.Bsize < 1<<20 {
+		var st unix.Statfs_t
+		if err := unix.Fstatfs(int(disk.Fd()), &st); err == nil && int64(st.Bavail)*st.Bsize < 1<<20 {
 			return fmt.Errorf("%w in the folder for temporary files, so the machine stands still (the variable TMPDIR names "+
 				"another one)", unix.ENOSPC)
 		}
 	}
 }
 
-// stuck is what QEMU says when KVM cannot go on. It then lets the machine stand still.
-var stuck = regexp.MustCompile(`(?m)^(KVM: |KVM internal error|error: kvm run failed).*`)
+// kvmErrorRE is what QEMU says when KVM cannot go on. It then lets the machine stand still.
+var kvmErrorRE = regexp.MustCompile(`(?m)^(KVM: |KVM internal error|error: kvm run failed).*`)
 
-// complaints are what QEMU says of itself.
-type complaints struct {
-	text  bytes.Buffer
-	stuck func(why string)
+// stderrWatcher are what QEMU says of itself.
+type stderrWatcher struct {
+	text       bytes.Buffer
+	onKVMError func(reason string)
 }
 
-func (c *complaints) Write(p []byte) (int, error) {
+func (c *stderrWatcher) Write(p []byte) (int, error) {
 	n, err := c.text.Write(p)
-	if why := stuck.Find(c.text.Bytes()); why != nil {
-		c.stuck(sanitize.Line(string(why)))
+	if reason := kvmErrorRE.Find(c.text.Bytes()); reason != nil {
+		c.onKVMError(sanitize.Line(string(reason)))
 	}
 	return n, err
 }
@@ -69,82 +69,82 @@ func (m machine) boot(ctx context.Context, disk *os.File, o Options) (Report, ti
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
-	on, off := context.WithCancelCause(ctx)
-	defer off(nil)
-	on, cancel := context.WithTimeoutCause(on, o.Timeout, ErrTimeout)
+	runCtx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	runCtx, cancel := context.WithTimeoutCause(runCtx, o.Timeout, ErrTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(on, m.processor.Program(), m.arguments()...)
-	cmd.Env = append(os.Environ(), HugePages)
+	cmd := exec.CommandContext(runCtx, m.arch.QEMUBinary(), m.args()...)
+	cmd.Env = append(os.Environ(), HugePagesEnv)
 	cmd.ExtraFiles = []*os.File{disk}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Pdeathsig: syscall.SIGKILL,
 		Setpgid:   true, // ctrl-C is for this process, which then ends QEMU
 	}
-	fails := func(why string) { off(fmt.Errorf("%w: %s", errKVM, why)) }
-	said := complaints{stuck: fails}
-	cmd.Stderr = &said
+	failKVM := func(reason string) { stop(fmt.Errorf("%w: %s", errKVM, reason)) }
+	stderr := stderrWatcher{onKVMError: failKVM}
+	cmd.Stderr = &stderr
 	line, err := cmd.StdoutPipe()
 	if err != nil {
 		return Report{}, 0, fmt.Errorf("start QEMU: %w", err)
 	}
-	begun := time.Now()
+	start := time.Now()
 	if err := cmd.Start(); err != nil {
 		return Report{}, 0, fmt.Errorf("start QEMU: %w", err)
 	}
 
-	c := console{alone: o.Alone, told: o.Console, at: atFirmware}
-	o.At(atFirmware)
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	defer off(nil)
-	watching.Go(func() {
-		if err := awaitFull(on, disk); err != nil {
-			off(err)
+	c := console{standalone: o.Standalone, onLine: o.OnConsoleLine, stage: stageFirmware}
+	o.OnStage(stageFirmware)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop(nil)
+	wg.Go(func() {
+		if err := waitForDiskFull(runCtx, disk); err != nil {
+			stop(err)
 		}
 	})
-	silence := time.AfterFunc(m.kernelTime, func() {
+	silence := time.AfterFunc(m.kernelTimeout, func() {
 		if m.kvm {
-			fails("the kernel says nothing")
+			failKVM("the kernel says nothing")
 		}
 	})
 	defer silence.Stop()
-	text, at := bufio.NewReader(line), atFirmware
+	text, stage := bufio.NewReader(line), stageFirmware
 	for {
 		line, _, err := text.ReadLine() // what is longer than the buffer comes in pieces
 		if err != nil {
 			break // QEMU has ended, and says below how
 		}
-		over := c.over()
+		wasDone := c.isDone()
 		c.read(string(line))
-		if c.at != at {
-			at = c.at
-			o.At(at)
+		if c.stage != stage {
+			stage = c.stage
+			o.OnStage(stage)
 		}
-		if c.kernel {
+		if c.kernelStarted {
 			silence.Stop()
 		}
 		switch {
-		case c.good():
-			off(nil)
-		case c.over() && !over:
-			time.AfterFunc(lastWords, func() { off(nil) })
+		case c.isGood():
+			stop(nil)
+		case c.isDone() && !wasDone:
+			time.AfterFunc(failureGracePeriod, func() { stop(nil) })
 		}
 	}
-	ended := cmd.Wait()
-	after := time.Since(begun)
-	switch cause := context.Cause(on); {
+	waitErr := cmd.Wait()
+	elapsed := time.Since(start)
+	switch cause := context.Cause(runCtx); {
 	case ctx.Err() != nil:
-		return c.Report, after, ctx.Err()
-	case c.good():
-		return c.Report, after, nil
-	case c.over():
-		return c.Report, after, &FailedError{c.failed, after}
+		return c.Report, elapsed, ctx.Err()
+	case c.isGood():
+		return c.Report, elapsed, nil
+	case c.isDone():
+		return c.Report, elapsed, &FailedError{c.failure, elapsed}
 	case errors.Is(cause, errKVM), errors.Is(cause, unix.ENOSPC):
-		return c.Report, after, cause
+		return c.Report, elapsed, cause
 	case errors.Is(cause, ErrTimeout):
-		return c.Report, after, fmt.Errorf("%w: after %s %s", cause, after.Round(time.Second), c.standing())
-	case ended != nil: // a machine that restarts ends it without an error
-		return c.Report, after, fmt.Errorf("QEMU: %w: %s", ended, sanitize.Line(said.text.String()))
+		return c.Report, elapsed, fmt.Errorf("%w: after %s %s", cause, elapsed.Round(time.Second), c.describeProgress())
+	case waitErr != nil: // a machine that restarts ends it without an error
+		return c.Report, elapsed, fmt.Errorf("QEMU: %w: %s", waitErr, sanitize.Line(stderr.text.String()))
 	}
-	return c.Report, after, &FailedError{"the machine restarted or went off by itself; " + c.standing(), after}
+	return c.Report, elapsed, &FailedError{"the machine restarted or went off by itself; " + c.describeProgress(), elapsed}
 }

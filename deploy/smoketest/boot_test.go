@@ -24,7 +24,7 @@ func fakeQEMU(t *testing.T, script string) (pid string) {
 	dir := t.TempDir()
 	pid = filepath.Join(dir, "pid")
 	text := fmt.Sprintf("#!/bin/sh\necho $$ >%s\n%s\n", pid, script)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, AMD64.Program()), []byte(text), 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, AMD64.QEMUBinary()), []byte(text), 0o755))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	return pid
 }
@@ -42,8 +42,8 @@ func bootFake(ctx context.Context, t *testing.T, m machine, o Options) (Report, 
 	disk, err := os.Create(filepath.Join(t.TempDir(), "disk"))
 	require.NoError(t, err)
 	defer disk.Close()
-	if o.At == nil {
-		o.At = func(string) {}
+	if o.OnStage == nil {
+		o.OnStage = func(string) {}
 	}
 	if o.Timeout == 0 {
 		o.Timeout = time.Hour
@@ -68,10 +68,10 @@ func requireGone(t *testing.T, pidFile string) {
 func TestAMachineIsSwitchedOffOnceItsImageIsGood(t *testing.T) {
 	pid := fakeQEMU(t, transcript(t, "good"))
 	var steps []string
-	report, err := bootFake(t.Context(), t, machine{}, Options{Alone: true, At: func(at string) { steps = append(steps, at) }})
+	report, err := bootFake(t.Context(), t, machine{}, Options{Standalone: true, OnStage: func(at string) { steps = append(steps, at) }})
 	require.NoError(t, err)
-	require.Equal(t, healthy, report.Good)
-	require.Equal(t, []string{atFirmware, atLoader, atKernel, atInitramfs, atSystemd}, steps[:5])
+	require.Equal(t, stageHealthy, report.GoodReason)
+	require.Equal(t, []string{stageFirmware, stageLoader, stageKernel, stageInitramfs, stageSystemd}, steps[:5])
 	requireGone(t, pid)
 }
 
@@ -81,7 +81,7 @@ func TestAMachineThatPanicsIsSwitchedOffAndTheReasonIsThePanic(t *testing.T) {
 	var failed *FailedError
 	require.ErrorAs(t, err, &failed)
 	require.Contains(t, failed.Reason, "the kernel panicked: ")
-	require.Contains(t, strings.Join(report.Last, "\n"), "Kernel panic")
+	require.Contains(t, strings.Join(report.Tail, "\n"), "Kernel panic")
 	requireGone(t, pid)
 }
 
@@ -90,7 +90,7 @@ func TestAMachineThatRestartsHasFailed(t *testing.T) {
 	_, err := bootFake(t.Context(), t, machine{}, Options{})
 	var failed *FailedError
 	require.ErrorAs(t, err, &failed)
-	require.Equal(t, "the machine restarted or went off by itself; it was here: "+atKernel, failed.Reason)
+	require.Equal(t, "the machine restarted or went off by itself; it was here: "+stageKernel, failed.Reason)
 }
 
 func TestAQEMUThatDoesNotStartSaysWhy(t *testing.T) {
@@ -115,7 +115,7 @@ func TestAMachineWhoseDiskCannotGrowEndsWithTheReason(t *testing.T) {
 	require.NoError(t, err)
 	defer disk.Close()
 	fakeQEMU(t, "head -c 2M /dev/zero >/proc/self/fd/3; "+transcript(t, "initramfs"))
-	_, _, err = machine{}.boot(t.Context(), disk, Options{Timeout: time.Hour, At: func(string) {}})
+	_, _, err = machine{}.boot(t.Context(), disk, Options{Timeout: time.Hour, OnStage: func(string) {}})
 	require.ErrorIs(t, err, unix.ENOSPC)
 	require.ErrorContains(t, err, "TMPDIR")
 }
@@ -123,8 +123,8 @@ func TestAMachineWhoseDiskCannotGrowEndsWithTheReason(t *testing.T) {
 func TestAnInterruptEndsTheMachine(t *testing.T) {
 	pid := fakeQEMU(t, transcript(t, "initramfs"))
 	ctx, interrupt := context.WithCancel(t.Context())
-	_, err := bootFake(ctx, t, machine{}, Options{At: func(at string) {
-		if at == atInitramfs {
+	_, err := bootFake(ctx, t, machine{}, Options{OnStage: func(at string) {
+		if at == stageInitramfs {
 			interrupt()
 		}
 	}})
@@ -134,32 +134,32 @@ func TestAnInterruptEndsTheMachine(t *testing.T) {
 
 func TestAMachineThatKVMDoesNotRunIsNotedAndOneThatSpeaksHasItsTime(t *testing.T) {
 	fakeQEMU(t, "echo 'MUSTER-GRUB boot active try 1'; exec sleep 1000")
-	_, err := bootFake(t.Context(), t, machine{kvm: true, kernelTime: 50 * time.Millisecond}, Options{})
+	_, err := bootFake(t.Context(), t, machine{kvm: true, kernelTimeout: 50 * time.Millisecond}, Options{})
 	require.ErrorIs(t, err, errKVM)
 
 	fakeQEMU(t, transcript(t, "initramfs"))
-	_, err = bootFake(t.Context(), t, machine{kvm: true, kernelTime: 10 * time.Second}, Options{Timeout: time.Second})
+	_, err = bootFake(t.Context(), t, machine{kvm: true, kernelTimeout: 10 * time.Second}, Options{Timeout: time.Second})
 	require.ErrorIs(t, err, ErrTimeout)
 
 	// QEMU goes on running, and the machine does not.
 	fakeQEMU(t, "echo '[    0.000000] Linux version 6.1.0'; echo 'KVM: entry failed, hardware error 0xffffffff' >&2; exec sleep 1000")
-	_, err = bootFake(t.Context(), t, machine{kvm: true, kernelTime: time.Hour}, Options{})
+	_, err = bootFake(t.Context(), t, machine{kvm: true, kernelTimeout: time.Hour}, Options{})
 	require.ErrorIs(t, err, errKVM)
 	require.ErrorContains(t, err, "entry failed")
 }
 
 func TestADeviceThatMakesNoMachineIsNoKVM(t *testing.T) {
-	require.ErrorContains(t, tryKVM("/dev/null"), "/dev/null makes no machine")
-	require.EqualError(t, tryKVM(filepath.Join(t.TempDir(), "kvm")), "there is no KVM here")
+	require.ErrorContains(t, probeKVM("/dev/null"), "/dev/null makes no machine")
+	require.EqualError(t, probeKVM(filepath.Join(t.TempDir(), "kvm")), "there is no KVM here")
 }
 
-// killed is set for the process that TestAKilledTrialTakesItsMachineAlong kills.
-const killed = "MUSTER_TEST_KILLED_TRIAL"
+// killedChildEnv is set for the process that TestAKilledTrialTakesItsMachineAlong kills.
+const killedChildEnv = "MUSTER_TEST_KILLED_TRIAL"
 
 func TestAKilledTrialTakesItsMachineAlong(t *testing.T) {
-	if os.Getenv(killed) != "" {
-		_, err := bootFake(t.Context(), t, machine{}, Options{At: func(at string) {
-			if at == atInitramfs {
+	if os.Getenv(killedChildEnv) != "" {
+		_, err := bootFake(t.Context(), t, machine{}, Options{OnStage: func(at string) {
+			if at == stageInitramfs {
 				self, err := os.FindProcess(os.Getpid())
 				require.NoError(t, err)
 				require.NoError(t, self.Kill())
@@ -169,7 +169,7 @@ func TestAKilledTrialTakesItsMachineAlong(t *testing.T) {
 	}
 	pid := fakeQEMU(t, transcript(t, "initramfs"))
 	again := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$")
-	again.Env = append(os.Environ(), killed+"=1", "TMPDIR="+t.TempDir()) // nobody else removes what it leaves
+	again.Env = append(os.Environ(), killedChildEnv+"=1", "TMPDIR="+t.TempDir()) // nobody else removes what it leaves
 	require.ErrorContains(t, again.Run(), "killed")
 	requireGone(t, pid)
 }
@@ -186,15 +186,15 @@ func TestTheFirmwareIsTheOneOfTheDisk(t *testing.T) {
 
 func TestAMachineReachesNobody(t *testing.T) {
 	for _, m := range []machine{{}, {kvm: true, uefi: &flash{}}} {
-		args := m.arguments()
-		cards := 0
+		args := m.args()
+		nics := 0
 		for i, arg := range args {
 			if arg == "-nic" {
-				cards++
+				nics++
 				require.Contains(t, args[i+1], "restrict=on")
 			}
 			require.NotContains(t, []string{"-net", "-netdev"}, arg)
 		}
-		require.Equal(t, 1, cards)
+		require.Equal(t, 1, nics)
 	}
 }

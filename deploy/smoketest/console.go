@@ -14,54 +14,56 @@ import (
 
 // Report is what a machine said on its console.
 type Report struct {
-	Good   string    // why the image is good, in the agent's words; empty: it did not say so
-	Phase  api.Phase // the agent's last one
-	Broken []string  // services and devices that systemd went without, in its words
-	Last   []string  // lines of the console
+	GoodReason  string    // why the image is good, in the agent's words; empty: it did not say so
+	Phase       api.Phase // the agent's last one
+	FailedUnits []string  // services and devices that systemd went without, in its words
+	Tail        []string  // lines of the console
 }
 
 // How far a machine is, in words for people. Once the agent speaks it is in the agent's.
 const (
-	atFirmware  = "the firmware starts"
-	atLoader    = "the boot loader starts the kernel"
-	atKernel    = "the kernel starts"
-	atInitramfs = "muster-init makes the root file system"
-	atSystemd   = "systemd starts the services"
-	healthy     = "the node is healthy in its role"
+	stageFirmware  = "the firmware starts"
+	stageLoader    = "the boot loader starts the kernel"
+	stageKernel    = "the kernel starts"
+	stageInitramfs = "muster-init makes the root file system"
+	stageSystemd   = "systemd starts the services"
+	stageHealthy   = "the node is healthy in its role"
 )
 
 const (
-	maxLast   = 40
-	maxBroken = 5
-	// manyEnds is how often the agent may end. The machine's own judge takes as many for a dead one.
-	manyEnds = 10
+	maxTailLines   = 40
+	maxFailedUnits = 5
+	// maxAgentRestarts is how often the agent may end. The machine's own judge takes as many for a dead one.
+	maxAgentRestarts = 10
 )
 
 // console reads what a machine prints, a line at a time.
 type console struct {
 	Report
-	alone   bool              // it has to be healthy in its role, too
-	told    func(line string) // may be nil
-	at      string            // how far the machine is
-	kernel  bool              // the kernel has spoken
-	failed  string            // why the image will not be good; empty: it may be
-	trouble string            // what the agent could not do last
-	agent   string            // what the agent, or another command of muster's, said last beside its log
-	loader  string            // what GRUB complained of last
-	// initramfs is why the kernel unpacked only a part of it. Linux goes on, and panics for want of what is missing.
-	initramfs string
+	standalone    bool              // it has to be healthy in its role, too
+	onLine        func(line string) // may be nil
+	stage         string            // how far the machine is
+	kernelStarted bool              // the kernel has spoken
+	failure       string            // why the image will not be good; empty: it may be
+	lastError     string            // what the agent could not do last
+	agentOutput   string            // what the agent, or another command of muster's, said last beside its log
+	loaderError   string            // what GRUB complained of last
+	// initramfsError is why the kernel unpacked only a part of it. Linux goes on, and panics for want of what is missing.
+	initramfsError string
 }
 
-// good tells whether all was proved.
-func (c *console) good() bool { return c.Good != "" && (!c.alone || c.Phase == api.PhaseRunning) }
+// isGood tells whether all was proved.
+func (c *console) isGood() bool {
+	return c.GoodReason != "" && (!c.standalone || c.Phase == api.PhaseRunning)
+}
 
-// over tells whether there is nothing more to wait for.
-func (c *console) over() bool { return c.failed != "" || c.good() }
+// isDone tells whether there is nothing more to wait for.
+func (c *console) isDone() bool { return c.failure != "" || c.isGood() }
 
-// standing is how far the machine is, and what it went without on the way.
-func (c *console) standing() string {
-	text := "it was here: " + c.at
-	for _, more := range append([]string{c.trouble}, c.Broken...) {
+// describeProgress is how far the machine is, and what it went without on the way.
+func (c *console) describeProgress() string {
+	text := "it was here: " + c.stage
+	for _, more := range append([]string{c.lastError}, c.FailedUnits...) {
 		if more != "" {
 			text += "; " + more
 		}
@@ -69,152 +71,152 @@ func (c *console) standing() string {
 	return text
 }
 
-// control are sequences that move the cursor or change colours.
-var control = regexp.MustCompile("\x1b(\\[[0-?]*[ -/]*[@-~]|[^\\[])")
+// ansiEscapeRE are sequences that move the cursor or change colours.
+var ansiEscapeRE = regexp.MustCompile("\x1b(\\[[0-?]*[ -/]*[@-~]|[^\\[])")
 
-// meanings say what comes of a line; the first that fits counts. Kernel, GRUB and systemd have had these words for more
+// matchers say what comes of a line; the first that fits counts. Kernel, GRUB and systemd have had these words for more
 // than ten years.
-var meanings = []struct {
-	says  *regexp.Regexp
-	means func(c *console, found []string)
+var matchers = []struct {
+	pattern *regexp.Regexp
+	apply   func(c *console, match []string)
 }{
-	{regexp.MustCompile(`^error: (.+)`), func(c *console, found []string) { c.loader = found[1] }},
-	{regexp.MustCompile(`MUSTER-GRUB pass over \w+ (\w+)`), func(c *console, found []string) {
-		c.failed = fmt.Sprintf("the boot loader cannot start the image (%s): %s", found[1], c.loader)
+	{regexp.MustCompile(`^error: (.+)`), func(c *console, match []string) { c.loaderError = match[1] }},
+	{regexp.MustCompile(`MUSTER-GRUB pass over \w+ (\w+)`), func(c *console, match []string) {
+		c.failure = fmt.Sprintf("the boot loader cannot start the image (%s): %s", match[1], c.loaderError)
 	}},
-	{regexp.MustCompile(`MUSTER-GRUB boot `), func(c *console, _ []string) { c.at = atLoader }},
-	{regexp.MustCompile(`\] Linux version `), func(c *console, _ []string) { c.at, c.kernel = atKernel, true }},
-	{regexp.MustCompile(`\] (Initramfs unpacking failed: (.+))`), func(c *console, found []string) {
-		c.Broken, c.initramfs = append(c.Broken, found[1]), found[2]
+	{regexp.MustCompile(`MUSTER-GRUB boot `), func(c *console, _ []string) { c.stage = stageLoader }},
+	{regexp.MustCompile(`\] Linux version `), func(c *console, _ []string) { c.stage, c.kernelStarted = stageKernel, true }},
+	{regexp.MustCompile(`\] (Initramfs unpacking failed: (.+))`), func(c *console, match []string) {
+		c.FailedUnits, c.initramfsError = append(c.FailedUnits, match[1]), match[2]
 	}},
-	{regexp.MustCompile(`Kernel panic - not syncing: (.+)`), func(c *console, found []string) {
-		c.failed = "the kernel panicked: " + found[1]
-		switch c.initramfs {
+	{regexp.MustCompile(`Kernel panic - not syncing: (.+)`), func(c *console, match []string) {
+		c.failure = "the kernel panicked: " + match[1]
+		switch c.initramfsError {
 		case "":
 		case "write error":
-			c.failed = fmt.Sprintf("the initramfs takes more than half of the machine's %d MiB of memory once it is unpacked", memoryMiB)
+			c.failure = fmt.Sprintf("the initramfs takes more than half of the machine's %d MiB of memory once it is unpacked", memoryMiB)
 		default:
-			c.failed = "the kernel cannot unpack the initramfs: " + c.initramfs
+			c.failure = "the kernel cannot unpack the initramfs: " + c.initramfsError
 		}
 	}},
-	{regexp.MustCompile(`\[muster-init [0-9.?]+\] FATAL (.+)`), func(c *console, found []string) {
-		c.failed = "muster-init: " + found[1]
+	{regexp.MustCompile(`\[muster-init [0-9.?]+\] FATAL (.+)`), func(c *console, match []string) {
+		c.failure = "muster-init: " + match[1]
 	}},
-	{regexp.MustCompile(`\[muster-init `), func(c *console, _ []string) { c.at = atInitramfs }},
+	{regexp.MustCompile(`\[muster-init `), func(c *console, _ []string) { c.stage = stageInitramfs }},
 	// A shell for the person at the console, which other initramfs have, too.
 	{
 		regexp.MustCompile(`(You are in|Entering) emergency mode|Reached target emergency|Dropping to a shell`),
-		func(c *console, _ []string) { c.failed = "it waits in an emergency shell; " + c.standing() },
+		func(c *console, _ []string) { c.failure = "it waits in an emergency shell; " + c.describeProgress() },
 	},
-	{regexp.MustCompile(`systemd\[1\]: (.+)`), func(c *console, found []string) { c.readSystemd(found[1]) }},
-	{regexp.MustCompile(`muster\[\d+\]: (.+)`), func(c *console, found []string) { c.readMuster(found[1]) }},
+	{regexp.MustCompile(`systemd\[1\]: (.+)`), func(c *console, match []string) { c.readSystemd(match[1]) }},
+	{regexp.MustCompile(`muster\[\d+\]: (.+)`), func(c *console, match []string) { c.readMuster(match[1]) }},
 }
 
 var (
-	missed = regexp.MustCompile(
+	unitFailedRE = regexp.MustCompile(
 		`^(Failed to start|Failed to mount|Dependency failed for|Timed out waiting for device) .+`)
-	began = regexp.MustCompile(`^(Started|Finished|Mounted|Found device) (.+)`)
+	unitStartedRE = regexp.MustCompile(`^(Started|Finished|Mounted|Found device) (.+)`)
 	// Exit code 2 is a configuration that is wrong: systemd does not start the agent again.
-	agentEnded = regexp.MustCompile(`^muster\.service: (?:Scheduled restart job, restart counter is at (\d+)|` +
+	agentExitedRE = regexp.MustCompile(`^muster\.service: (?:Scheduled restart job, restart counter is at (\d+)|` +
 		`Main process exited, code=exited, status=2/|Start request repeated too quickly)`)
-	logged = regexp.MustCompile(`^time=\S+ level=\S+ msg=` + quoted)
+	logLineRE = regexp.MustCompile(`^time=\S+ level=\S+ msg=` + logValuePattern)
 )
 
-// quoted is a value in the text of log/slog.
-const quoted = `("(?:[^"\\]|\\.)*"|\S*)`
+// logValuePattern is a value in the text of log/slog.
+const logValuePattern = `("(?:[^"\\]|\\.)*"|\S*)`
 
 // read takes the next line.
 func (c *console) read(line string) {
-	line = strings.TrimSpace(sanitize.Line(control.ReplaceAllString(line, "")))
+	line = strings.TrimSpace(sanitize.Line(ansiEscapeRE.ReplaceAllString(line, "")))
 	if line == "" {
 		return
 	}
-	if c.told != nil {
-		c.told(line)
+	if c.onLine != nil {
+		c.onLine(line)
 	}
-	if c.Last = append(c.Last, line); len(c.Last) > maxLast {
-		c.Last = slices.Delete(c.Last, 0, 1)
+	if c.Tail = append(c.Tail, line); len(c.Tail) > maxTailLines {
+		c.Tail = slices.Delete(c.Tail, 0, 1)
 	}
-	if c.over() {
+	if c.isDone() {
 		return
 	}
-	for _, m := range meanings {
-		if found := m.says.FindStringSubmatch(line); found != nil {
-			m.means(c, found)
+	for _, m := range matchers {
+		if match := m.pattern.FindStringSubmatch(line); match != nil {
+			m.apply(c, match)
 			return
 		}
 	}
 }
 
-func (c *console) readSystemd(said string) {
-	if c.at == atInitramfs || c.at == atKernel {
-		c.at = atSystemd
+func (c *console) readSystemd(msg string) {
+	if c.stage == stageInitramfs || c.stage == stageKernel {
+		c.stage = stageSystemd
 	}
-	if missed.MatchString(said) && len(c.Broken) < maxBroken && !slices.Contains(c.Broken, said) {
-		c.Broken = append(c.Broken, said)
+	if unitFailedRE.MatchString(msg) && len(c.FailedUnits) < maxFailedUnits && !slices.Contains(c.FailedUnits, msg) {
+		c.FailedUnits = append(c.FailedUnits, msg)
 	}
-	if found := began.FindStringSubmatch(said); found != nil { // it was tried again
-		c.Broken = slices.DeleteFunc(c.Broken, func(broken string) bool { return strings.HasSuffix(broken, " "+found[2]) })
+	if match := unitStartedRE.FindStringSubmatch(msg); match != nil { // it was tried again
+		c.FailedUnits = slices.DeleteFunc(c.FailedUnits, func(broken string) bool { return strings.HasSuffix(broken, " "+match[2]) })
 	}
-	if strings.HasPrefix(said, "Freezing execution") {
-		c.failed = "systemd gave up; " + c.standing()
+	if strings.HasPrefix(msg, "Freezing execution") {
+		c.failure = "systemd gave up; " + c.describeProgress()
 	}
-	if found := agentEnded.FindStringSubmatch(said); found != nil {
-		if n, _ := strconv.Atoi(found[1]); found[1] == "" || n >= manyEnds {
-			c.failed = "the agent does not run: " + cmp.Or(c.agent, "it ends at once and says nothing")
+	if match := agentExitedRE.FindStringSubmatch(msg); match != nil {
+		if n, _ := strconv.Atoi(match[1]); match[1] == "" || n >= maxAgentRestarts {
+			c.failure = "the agent does not run: " + cmp.Or(c.agentOutput, "it ends at once and says nothing")
 		}
 	}
 }
 
 // readMuster takes a line of the agent's log, or what a command of muster's complained.
-func (c *console) readMuster(said string) {
-	found := logged.FindStringSubmatch(said)
-	if found == nil {
-		said = strings.TrimPrefix(said, "muster: ")
+func (c *console) readMuster(msg string) {
+	match := logLineRE.FindStringSubmatch(msg)
+	if match == nil {
+		msg = strings.TrimPrefix(msg, "muster: ")
 		// `muster health` says so in the place of a dead agent. One on a slow machine may be late, and still come.
-		if reason, is := strings.CutPrefix(said, api.LogBad+": "); is {
-			c.trouble = reason
+		if reason, ok := strings.CutPrefix(msg, api.LogBad+": "); ok {
+			c.lastError = reason
 		} else {
-			c.agent = said
+			c.agentOutput = msg
 		}
 		return
 	}
-	reason := value(said, "reason")
-	switch message := unquote(found[1]); {
+	reason := logValue(msg, "reason")
+	switch message := unquote(match[1]); {
 	case message == api.LogGood:
-		c.Good = reason
+		c.GoodReason = reason
 	case message == api.LogOnTrial:
-		c.at = reason
+		c.stage = reason
 	case strings.HasPrefix(message, api.LogBad):
-		c.failed = reason
+		c.failure = reason
 	case message == "reconcile failed":
-		c.trouble = value(said, "error")
+		c.lastError = logValue(msg, "error")
 	case message == "phase":
-		c.Phase = api.Phase(value(said, "phase"))
-		c.at = reason
+		c.Phase = api.Phase(logValue(msg, "phase"))
+		c.stage = reason
 		if reason == "" {
-			c.at = api.PhaseWords[c.Phase]
+			c.stage = api.PhaseWords[c.Phase]
 		}
-		c.trouble = ""
+		c.lastError = ""
 		switch c.Phase {
 		case api.PhaseBlocked:
-			c.failed = c.at
+			c.failure = c.stage
 		case api.PhaseRunning:
-			c.at = healthy
+			c.stage = stageHealthy
 		}
 	}
-	if c.good() && c.Phase == api.PhaseRunning { // more than the agent says before its site gave it a role
-		c.Good = healthy
+	if c.isGood() && c.Phase == api.PhaseRunning { // more than the agent says before its site gave it a role
+		c.GoodReason = stageHealthy
 	}
 }
 
-// value returns what a line of log/slog has under a key; empty: nothing.
-func value(line, key string) string {
-	found := regexp.MustCompile(` ` + key + `=` + quoted).FindStringSubmatch(line)
-	if found == nil {
+// logValue returns what a line of log/slog has under a key; empty: nothing.
+func logValue(line, key string) string {
+	match := regexp.MustCompile(` ` + key + `=` + logValuePattern).FindStringSubmatch(line)
+	if match == nil {
 		return ""
 	}
-	return unquote(found[1])
+	return unquote(match[1])
 }
 
 func unquote(text string) string {

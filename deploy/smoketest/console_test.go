@@ -9,11 +9,11 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// reading is what is known after these lines.
-func reading(text string) *console { return readingSite(text, false) }
+// parseConsole is what is known after these lines.
+func parseConsole(text string) *console { return parseConsoleFor(text, false) }
 
-func readingSite(text string, alone bool) *console {
-	c := &console{at: atFirmware, alone: alone}
+func parseConsoleFor(text string, standalone bool) *console {
+	c := &console{stage: stageFirmware, standalone: standalone}
 	for line := range strings.Lines(text) {
 		c.read(line)
 	}
@@ -21,7 +21,7 @@ func readingSite(text string, alone bool) *console {
 }
 
 func TestTheConsoleSaysWhyAnImageWillNotBeGood(t *testing.T) {
-	for name, told := range map[string]struct{ text, reason string }{
+	for name, lines := range map[string]struct{ text, reason string }{
 		"a kernel that GRUB refuses": {
 			`
 error: invalid magic number.
@@ -78,22 +78,22 @@ MUSTER-GRUB pass over active refused`,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := reading(told.text)
-			require.Equal(t, told.reason, c.failed)
-			require.True(t, c.over())
+			c := parseConsole(lines.text)
+			require.Equal(t, lines.reason, c.failure)
+			require.True(t, c.isDone())
 		})
 	}
 }
 
 func TestWhatGoesOnIsNotOver(t *testing.T) {
-	c := reading(`
+	c := parseConsole(`
 [   30.1] muster[400]: muster: stage boot: a command failed
 [   30.2] muster[900]: muster: the image is bad: the agent does not answer, and the machine is not restarted: …
 [   31.0] systemd[1]: muster.service: Scheduled restart job, restart counter is at 1.
 [   32.0] muster[444]: time=2026-12-22T14:11:56.694Z level=INFO msg=phase node=12D3 phase=installing reason=""
 [   33.0] muster[444]: time=2026-12-22T14:11:59.183Z level=WARN msg="reconcile failed" node=12D3 reconciler=kubernetes error="no k3s binary: looked at /usr/bin/k3s" retry=1s`)
-	require.False(t, c.over())
-	require.Equal(t, "it was here: Kubernetes starts on this node; no k3s binary: looked at /usr/bin/k3s", c.standing())
+	require.False(t, c.isDone())
+	require.Equal(t, "it was here: Kubernetes starts on this node; no k3s binary: looked at /usr/bin/k3s", c.describeProgress())
 }
 
 // On a slow machine the agent runs for long enough before its site is founded.
@@ -103,34 +103,34 @@ func TestASiteOfOneIsGoodOnceItIsHealthyInItsRole(t *testing.T) {
 		running = "[ 2] muster[4]: time=2026 level=INFO msg=phase phase=running reason=\"\"\n"
 	)
 	for text, want := range map[string]bool{good: false, running: false, good + running: true, running + good: true} {
-		c := readingSite(text, true)
-		require.Equal(t, want, c.good())
-		require.Equal(t, want, c.Good == healthy)
+		c := parseConsoleFor(text, true)
+		require.Equal(t, want, c.isGood())
+		require.Equal(t, want, c.GoodReason == stageHealthy)
 	}
-	require.True(t, reading(good).good())
-	require.Equal(t, api.PhaseRunning, reading(running).Phase)
+	require.True(t, parseConsole(good).isGood())
+	require.Equal(t, api.PhaseRunning, parseConsole(running).Phase)
 }
 
 func TestAServiceThatStartsLaterIsNotNoted(t *testing.T) {
-	c := reading(`
+	c := parseConsole(`
 [  120.0] systemd[1]: Failed to start systemd-networkd.service - Network Configuration.
 [  120.1] systemd[1]: Failed to start box.service - A service of the image.
 [  130.0] systemd[1]: Started systemd-networkd.service - Network Configuration.`)
-	require.Equal(t, []string{"Failed to start box.service - A service of the image."}, c.Broken)
+	require.Equal(t, []string{"Failed to start box.service - A service of the image."}, c.FailedUnits)
 }
 
 func TestTheConsoleCannotPaintTheTerminal(t *testing.T) {
-	c := reading("\x1b[=3h\x1b[0;1;31mfailed\x1b[0m \x1b]0;mine\a\r\n" + strings.Repeat("again\n", 100))
-	require.Len(t, c.Last, maxLast)
-	c = reading("\x1b[=3h\x1b[0;1;31mfailed\x1b[0m \u202ethe end\r\n")
-	require.Equal(t, []string{"failed the end"}, c.Last)
+	c := parseConsole("\x1b[=3h\x1b[0;1;31mfailed\x1b[0m \x1b]0;mine\a\r\n" + strings.Repeat("again\n", 100))
+	require.Len(t, c.Tail, maxTailLines)
+	c = parseConsole("\x1b[=3h\x1b[0;1;31mfailed\x1b[0m \u202ethe end\r\n")
+	require.Equal(t, []string{"failed the end"}, c.Tail)
 }
 
 func FuzzConsole(f *testing.F) {
 	f.Add("\x1b[31mmuster[1]: time=1 level=INFO msg=\"a\\\"b reason=\"")
 	f.Fuzz(func(t *testing.T, line string) {
-		c := reading(line)
-		for _, last := range c.Last {
+		c := parseConsole(line)
+		for _, last := range c.Tail {
 			require.NotContains(t, last, "\x1b")
 		}
 	})

@@ -21,11 +21,11 @@ var (
 	// ErrNoQEMU says that there is no emulator of such machines here.
 	ErrNoQEMU = errors.New("QEMU is missing")
 	// ErrNoUEFI says that there is no UEFI for virtual machines here.
-	ErrNoUEFI = errors.New("there is no UEFI firmware for such virtual machines in " + descriptions)
+	ErrNoUEFI = errors.New("there is no UEFI firmware for such virtual machines in " + firmwareDescriptorDir)
 )
 
-// descriptions is where distributions say which firmware they have for QEMU, each in a file of its own.
-const descriptions = "/usr/share/qemu/firmware"
+// firmwareDescriptorDir is where distributions say which firmware they have for QEMU, each in a file of its own.
+const firmwareDescriptorDir = "/usr/share/qemu/firmware"
 
 // What K3s needs to start; `muster deploy libvirt` gives its machines as much.
 const (
@@ -33,48 +33,48 @@ const (
 	cpus      = 2
 )
 
-// spoken has the kernel print all that is in systemd's journal, for the serial line. The kernel prints whole lines,
+// verboseCmdline has the kernel print all that is in systemd's journal, for the serial line. The kernel prints whole lines,
 // while journald's own way to the console lets others write into them. What systemd shows beside it would be there twice.
-const spoken = "ignore_loglevel printk.devkmsg=on systemd.show_status=no systemd.journald.forward_to_kmsg=1 " +
+const verboseCmdline = "ignore_loglevel printk.devkmsg=on systemd.show_status=no systemd.journald.forward_to_kmsg=1 " +
 	"systemd.journald.max_level_kmsg=info"
 
-// kernelTime is what a machine with KVM gets until its kernel speaks. It needs some seconds. Inside of some virtual
+// kernelTimeout is what a machine with KVM gets until its kernel speaks. It needs some seconds. Inside of some virtual
 // machines KVM runs the firmware, and then nothing more comes.
-const kernelTime = 30 * time.Second
+const kernelTimeout = 30 * time.Second
 
 // machine is what an image is tried on.
 type machine struct {
-	processor  Processor
-	kvm        bool
-	noKVM      error         // why not
-	kernelTime time.Duration // for KVM to show that it works
-	uefi       *flash        // nil: started by the BIOS that QEMU has
+	arch          Arch
+	kvm           bool
+	kvmErr        error         // why not
+	kernelTimeout time.Duration // for KVM to show that it works
+	uefi          *flash        // nil: started by the BIOS that QEMU has
 }
 
 // newMachine returns the fastest machine that there is here. For a disk that starts both ways it is one with UEFI, if
 // that is installed.
-func newMachine(p Processor, wanted deploy.Firmware) (m machine, err error) {
-	if _, err := exec.LookPath(p.Program()); err != nil {
-		return m, fmt.Errorf("%w: there is no %s", ErrNoQEMU, p.Program())
+func newMachine(arch Arch, wanted deploy.Firmware) (m machine, err error) {
+	if _, err := exec.LookPath(arch.QEMUBinary()); err != nil {
+		return m, fmt.Errorf("%w: there is no %s", ErrNoQEMU, arch.QEMUBinary())
 	}
-	m.processor = p
-	m.kernelTime = kernelTime
+	m.arch = arch
+	m.kernelTimeout = kernelTimeout
 	if wanted != deploy.FirmwareBIOS {
-		m.uefi, err = findUEFI(descriptions, p)
+		m.uefi, err = findUEFI(firmwareDescriptorDir, arch)
 		if err != nil && wanted == deploy.FirmwareUEFI {
 			return m, err
 		}
 	}
-	m.noKVM = fmt.Errorf("this machine has no processor for %s", p)
-	if p.isHere() {
-		m.noKVM = tryKVM("/dev/kvm")
+	m.kvmErr = fmt.Errorf("this machine has no processor for %s", arch)
+	if arch.isNative() {
+		m.kvmErr = probeKVM("/dev/kvm")
 	}
-	m.kvm = m.noKVM == nil
+	m.kvm = m.kvmErr == nil
 	return m, nil
 }
 
-// tryKVM has KVM make a machine without memory and processors. Its device can be there and make none.
-func tryKVM(device string) error {
+// probeKVM has KVM make a machine without memory and processors. Its device can be there and make none.
+func probeKVM(device string) error {
 	f, err := os.OpenFile(device, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New("there is no KVM here")
@@ -104,15 +104,15 @@ func (m machine) firmware() deploy.Firmware {
 // cmdline is what the machine's kernel is told beside what the user says.
 func (m machine) cmdline() string {
 	if m.kvm {
-		return spoken
+		return verboseCmdline
 	}
-	return spoken + " " + EmulatedCmdline
+	return verboseCmdline + " " + EmulatedCmdline
 }
 
-// arguments returns QEMU's command line for a disk that it has open as its file 3.
-func (m machine) arguments() []string {
-	args := append(m.processor.Arguments(m.kvm),
-		"-nodefaults", "-no-user-config", "-display", "none", "-machine", m.processor.Machine(),
+// args returns QEMU's command line for a disk that it has open as its file 3.
+func (m machine) args() []string {
+	args := append(m.arch.CPUArgs(m.kvm),
+		"-nodefaults", "-no-user-config", "-display", "none", "-machine", m.arch.MachineType(),
 		"-m", strconv.Itoa(memoryMiB), "-smp", strconv.Itoa(cpus),
 		"-serial", "stdio",
 		"-no-reboot", // a machine that restarts has failed
@@ -142,7 +142,7 @@ func (f flashFile) drive() string { return "format=" + f.Format + ",file=" + f.F
 // findUEFI returns the first firmware that starts every boot loader, signed or not. The files are as QEMU's
 // docs/interop/firmware.json says, and the first by name is the one that the distribution prefers. Debian 12 describes
 // one for arm64 that it does not have.
-func findUEFI(dir string, p Processor) (*flash, error) {
+func findUEFI(dir string, arch Arch) (*flash, error) {
 	files, _ := filepath.Glob(filepath.Join(dir, "*.json")) // the pattern is right
 	for _, name := range files {
 		text, err := os.ReadFile(name)
@@ -158,13 +158,13 @@ func findUEFI(dir string, p Processor) (*flash, error) {
 		if err := json.Unmarshal(text, &found); err != nil {
 			return nil, fmt.Errorf("look for UEFI firmware: %s: %w", name, err)
 		}
-		fits := slices.ContainsFunc(found.Targets, func(t struct{ Architecture string }) bool {
-			return t.Architecture == p.target()
+		matchesArch := slices.ContainsFunc(found.Targets, func(t struct{ Architecture string }) bool {
+			return t.Architecture == arch.target()
 		})
 		_, err = os.Stat(found.Mapping.Executable.Filename)
 		split := found.Mapping.Device == "flash" && found.Mapping.Template.Filename != ""
-		guarded := slices.Contains(found.Features, "enrolled-keys") || slices.Contains(found.Features, "requires-smm")
-		if err == nil && fits && split && !guarded && slices.Contains(found.Interfaces, "uefi") {
+		secureBoot := slices.Contains(found.Features, "enrolled-keys") || slices.Contains(found.Features, "requires-smm")
+		if err == nil && matchesArch && split && !secureBoot && slices.Contains(found.Interfaces, "uefi") {
 			return &found.Mapping, nil
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-edge/muster/deploy"
 )
 
-// describe is a description of firmware as distributions install it.
-func describe(t *testing.T, dir, name, architecture, code, template, features string) {
+// writeDescriptor is a description of firmware as distributions install it.
+func writeDescriptor(t *testing.T, dir, name, architecture, code, template, features string) {
 	t.Helper()
 	text := `{"description": "UEFI firmware", "interface-types": ["uefi"], "mapping": {"device": "flash",
 		"executable": {"filename": "` + code + `", "format": "raw"}` + template + `},
@@ -23,19 +23,19 @@ func TestTheUEFIIsOneThatStartsABootLoaderWithoutASignature(t *testing.T) {
 	dir, variables := t.TempDir(), `, "nvram-template": {"filename": "/variables", "format": "raw"}`
 	code := filepath.Join(dir, "code.fd")
 	require.NoError(t, os.WriteFile(code, nil, 0o644))
-	describe(t, dir, "40-secure.json", "x86_64", code, variables, `"enrolled-keys", "requires-smm", "secure-boot"`)
-	describe(t, dir, "50-arm.json", "aarch64", code, variables, "")
-	describe(t, dir, "55-memory.json", "x86_64", code, "", "")
-	describe(t, dir, "57-missing.json", "x86_64", "/missing", variables, "")
+	writeDescriptor(t, dir, "40-secure.json", "x86_64", code, variables, `"enrolled-keys", "requires-smm", "secure-boot"`)
+	writeDescriptor(t, dir, "50-arm.json", "aarch64", code, variables, "")
+	writeDescriptor(t, dir, "55-memory.json", "x86_64", code, "", "")
+	writeDescriptor(t, dir, "57-missing.json", "x86_64", "/missing", variables, "")
 	_, err := findUEFI(dir, AMD64)
 	require.ErrorIs(t, err, ErrNoUEFI)
 
-	describe(t, dir, "60-edk2.json", "x86_64", code, variables, `"acpi-s3", "verbose-dynamic"`)
+	writeDescriptor(t, dir, "60-edk2.json", "x86_64", code, variables, `"acpi-s3", "verbose-dynamic"`)
 	found, err := findUEFI(dir, AMD64)
 	require.NoError(t, err)
 	m := machine{uefi: found}
 	require.Equal(t, deploy.FirmwareUEFI, m.firmware())
-	require.Subset(t, m.arguments(), []string{
+	require.Subset(t, m.args(), []string{
 		"if=pflash,readonly=on,format=raw,file=" + code, "if=pflash,snapshot=on,format=raw,file=/variables",
 	})
 }

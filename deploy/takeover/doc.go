@@ -3,7 +3,7 @@
 // installs itself over the disk that the machine ran from.
 //
 //	this machine                                   the machine that is taken over
-//	ssh ── the image's own muster, its kernel ──►  looks, changes nothing: [Answer]
+//	ssh ── the image's own muster, its kernel ──►  looks, changes nothing: [Response]
 //	a person sees what will be lost, and agrees
 //	    ── the system, for its memory ──────────►  adds its addresses, SSH host keys and permission, and starts it
 //
@@ -12,7 +12,7 @@
 // answered.
 //
 // A machine that is a node leaves its system in its turn. What came waits there until the machine restarts for its site.
-// What the node is ([Place]) is added then, when nothing of it runs any more.
+// What the node is ([NodeIdentity]) is added then, when nothing of it runs any more.
 //
 // [Session] is this side, [Serve] the other. The image's muster runs there, so that it speaks for the live system which it
 // starts, and for the processor that it was built for.

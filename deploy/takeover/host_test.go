@@ -19,106 +19,106 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// machine remembers what was done to it.
-type machine struct {
-	refuses error
-	loaded  string // the command line of the kernel that a restart would start
-	started string // that of the system that the machine has left its own for
-	folder  string
-	t       *testing.T
+// fakeKernel remembers what was done to it.
+type fakeKernel struct {
+	probeErr error
+	loaded   string // the command line of the kernel that a restart would start
+	started  string // that of the system that the machine has left its own for
+	dir      string
+	t        *testing.T
 }
 
-func (m *machine) Try(string) error { return m.refuses }
+func (k *fakeKernel) Probe(string) error { return k.probeErr }
 
-func (m *machine) Load(kernel, initrd, cmdline string) error {
+func (k *fakeKernel) Load(kernel, initrd, cmdline string) error {
 	for _, path := range []string{kernel, initrd} {
 		_, err := os.Stat(path)
-		require.NoError(m.t, err)
+		require.NoError(k.t, err)
 	}
-	m.loaded = cmdline
+	k.loaded = cmdline
 	return nil
 }
 
-func (m *machine) Unload() error {
-	m.loaded = ""
+func (k *fakeKernel) Unload() error {
+	k.loaded = ""
 	return nil
 }
 
-func (m *machine) Start(context.Context) error {
-	require.NoDirExists(m.t, m.folder, "the old system would find it when the power fails now")
-	m.started = m.loaded
+func (k *fakeKernel) Start(context.Context) error {
+	require.NoDirExists(k.t, k.dir, "the old system would find it when the power fails now")
+	k.started = k.loaded
 	return nil
 }
 
-const fitMemory = "MemTotal: 4000000 kB\nMemFree: 1 kB\nMemAvailable: 3000000 kB\n"
+const sufficientMeminfo = "MemTotal: 4000000 kB\nMemFree: 1 kB\nMemAvailable: 3000000 kB\n"
 
-func rented(t *testing.T) (Host, *machine) {
+func newRentedHost(t *testing.T) (Host, *fakeKernel) {
 	t.Helper()
-	m := &machine{t: t, folder: filepath.Join(t.TempDir(), "muster-takeover.came")}
-	require.NoError(t, os.Mkdir(m.folder, 0o700))
-	k := kept{
-		cards: []card{{name: "eth0", mac: "52:54:00:00:00:01", addresses: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/24")}}},
-		keys:  map[string]string{"/etc/ssh/ssh_host_ed25519_key": "secret\n", "/etc/ssh/ssh_host_ed25519_key.pub": "public\n"},
+	m := &fakeKernel{t: t, dir: filepath.Join(t.TempDir(), "muster-takeover.came")}
+	require.NoError(t, os.Mkdir(m.dir, 0o700))
+	k := preserved{
+		nics:     []nic{{name: "eth0", mac: "52:54:00:00:00:01", static: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/24")}}},
+		hostKeys: map[string]string{"/etc/ssh/ssh_host_ed25519_key": "secret\n", "/etc/ssh/ssh_host_ed25519_key.pub": "public\n"},
 	}
 	root := t.TempDir()
-	put(t, root, "/proc/meminfo", fitMemory)
+	writeFile(t, root, "/proc/meminfo", sufficientMeminfo)
 	return Host{
-		root: root, folder: m.folder, kernel: m, look: func(string) (kept, error) { return k, nil },
-		disk: func(int64, deploy.Wish) (deploy.Running, error) {
-			return deploy.Running{Permission: deploy.Wish{Device: "auto", Wipe: []string{"/dev/vda"}}}, nil
+		root: root, dir: m.dir, kernel: m, collect: func(string) (preserved, error) { return k, nil },
+		chooseDisk: func(int64, deploy.DiskSelector) (deploy.RunningDisk, error) {
+			return deploy.RunningDisk{Selector: deploy.DiskSelector{Device: "auto", Wipe: []string{"/dev/vda"}}}, nil
 		},
 	}, m
 }
 
-// said is all that a laptop sends until the machine starts the system.
-func said(t *testing.T) []byte {
+// sessionInput is all that a laptop sends until the machine starts the system.
+func sessionInput(t *testing.T) []byte {
 	t.Helper()
 	var all bytes.Buffer
-	require.NoError(t, send(&all, Request{Image: "ab12", Kernel: 6, System: 6, Config: []byte("#cloud-config\n")}))
+	require.NoError(t, send(&all, Request{Image: "ab12", KernelSize: 6, InitrdSize: 6, Config: []byte("#cloud-config\n")}))
 	all.WriteString("kernelsystem")
 	require.NoError(t, send(&all, struct{}{}))
 	return all.Bytes()
 }
 
 func TestAConnectionThatIsCutAnywhereChangesNothing(t *testing.T) {
-	whole := said(t)
+	whole := sessionInput(t)
 	for length := range whole {
-		h, m := rented(t)
+		h, k := newRentedHost(t)
 		_ = h.Serve(t.Context(), bytes.NewReader(whole[:length]), io.Discard)
-		require.Empty(t, m.started, "cut after %d bytes", length)
-		require.Empty(t, m.loaded, "a restart would start the installer")
+		require.Empty(t, k.started, "cut after %d bytes", length)
+		require.Empty(t, k.loaded, "a restart would start the installer")
 	}
-	h, m := rented(t)
+	h, k := newRentedHost(t)
 	require.NoError(t, h.Serve(t.Context(), bytes.NewReader(whole), io.Discard))
-	require.Contains(t, m.started, "root=memory muster.slot=live muster.image=ab12 ")
-	require.Contains(t, m.started, " install.device=auto install.wipe[0]=/dev/vda")
+	require.Contains(t, k.started, "root=memory muster.slot=live muster.image=ab12 ")
+	require.Contains(t, k.started, " install.device=auto install.wipe[0]=/dev/vda")
 }
 
 func TestANodeLeavesItsSystemInItsTurn(t *testing.T) {
-	h, m := rented(t)
-	put(t, h.root, "/usr/local/.muster/identity.json", "me")
-	put(t, h.root, "/usr/local/.muster/k3s/k3s", "can be had again")
-	h.place = &Place{
-		Name: "shelf1", Paths: []string{"/usr/local/.muster", "/etc/rancher/node"}, Without: []string{"/usr/local/.muster/k3s"},
+	h, k := newRentedHost(t)
+	writeFile(t, h.root, "/usr/local/.muster/identity.json", "me")
+	writeFile(t, h.root, "/usr/local/.muster/k3s/k3s", "can be had again")
+	h.identity = &NodeIdentity{
+		Name: "shelf1", Paths: []string{"/usr/local/.muster", "/etc/rancher/node"}, Exclude: []string{"/usr/local/.muster/k3s"},
 	}
-	h.turn = func(_ context.Context, folder string, _ *Place) (string, error) {
-		h.folder, m.folder = folder, folder
+	h.scheduleReboot = func(_ context.Context, dir string, _ *NodeIdentity) (string, error) {
+		h.dir, k.dir = dir, dir
 		return "another one restarts", nil
 	}
-	whole := said(t)
+	whole := sessionInput(t)
 	for _, length := range []int{len(whole) - 1, len(whole)} {
 		var out bytes.Buffer
 		_ = h.Serve(t.Context(), bytes.NewReader(whole[:length]), &out)
 		require.Equal(t, length == len(whole), strings.Contains(out.String(), "another one restarts"))
 		require.Contains(t, out.String(), "its place in the site, as shelf1")
-		require.Empty(t, m.loaded, "a restart that is not its turn would start the installer")
+		require.Empty(t, k.loaded, "a restart that is not its turn would start the installer")
 	}
-	put(t, h.root, "/usr/local/.muster/identity.json", "me, later")
-	packed, err := h.place.pack(h.root)
+	writeFile(t, h.root, "/usr/local/.muster/identity.json", "me, later")
+	packed, err := h.identity.pack(h.root)
 	require.NoError(t, err)
 	next := t.TempDir()
-	put(t, next, "/place.tar", string(packed))
-	unpack := strings.NewReplacer(placeThere, next+"/place.tar", "-C /", "-C "+next).Replace(unpackPlace)
+	writeFile(t, next, "/place.tar", string(packed))
+	unpack := strings.NewReplacer(identityArchivePath, next+"/place.tar", "-C /", "-C "+next).Replace(restoreIdentityCmd)
 	out, err := exec.Command("sh", "-ec", unpack).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	text, err := os.ReadFile(next + "/usr/local/.muster/identity.json")
@@ -128,25 +128,25 @@ func TestANodeLeavesItsSystemInItsTurn(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, left, 1, "%q", left)
 
-	require.NoError(t, h.leave(t.Context()))
-	require.Contains(t, m.started, "root=memory muster.slot=live muster.image=ab12 ")
+	require.NoError(t, h.finish(t.Context()))
+	require.Contains(t, k.started, "root=memory muster.slot=live muster.image=ab12 ")
 }
 
 func TestAMachineWhoseKernelRefusesIsLeftAlone(t *testing.T) {
-	h, m := rented(t)
-	m.refuses = unix.EPERM
+	h, k := newRentedHost(t)
+	k.probeErr = unix.EPERM
 	var out bytes.Buffer
-	require.NoError(t, h.Serve(t.Context(), bytes.NewReader(said(t)), &out))
-	var a Answer
+	require.NoError(t, h.Serve(t.Context(), bytes.NewReader(sessionInput(t)), &out))
+	var a Response
 	require.NoError(t, json.Unmarshal(out.Bytes(), &a), "and no second line")
-	require.Len(t, a.Obstacles, 1)
-	require.Contains(t, a.Obstacles[0], "its kernel lets nobody start another one")
-	require.Empty(t, m.started)
+	require.Len(t, a.Blockers, 1)
+	require.Contains(t, a.Blockers[0], "its kernel lets nobody start another one")
+	require.Empty(t, k.started)
 }
 
 func TestWhatKeepsAMachineFromBeingTakenOverIsSaidWithTheWayOut(t *testing.T) {
 	const mib = 1 << 20
-	r := Request{System: 200 * mib, Memory: 500 * mib}
+	r := Request{InitrdSize: 200 * mib, MemorySize: 500 * mib}
 	for name, c := range map[string]struct {
 		files map[string]string
 		want  []string // what the obstacles say, in their order
@@ -177,11 +177,11 @@ func TestWhatKeepsAMachineFromBeingTakenOverIsSaidWithTheWayOut(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := t.TempDir()
-			put(t, root, "/proc/meminfo", fitMemory)
+			writeFile(t, root, "/proc/meminfo", sufficientMeminfo)
 			for path, text := range c.files {
-				put(t, root, path, text)
+				writeFile(t, root, path, text)
 			}
-			got := facts(root).obstacles(r)
+			got := readHostState(root).blockers(r)
 			require.Len(t, got, len(c.want), "%q", got)
 			for i, want := range c.want {
 				require.Contains(t, got[i], want)
@@ -191,33 +191,33 @@ func TestWhatKeepsAMachineFromBeingTakenOverIsSaidWithTheWayOut(t *testing.T) {
 }
 
 func TestWhoComesByAVPNIsToldThatItGoes(t *testing.T) {
-	h, _ := rented(t)
-	k, err := h.look("")
+	h, _ := newRentedHost(t)
+	k, err := h.collect("")
 	require.NoError(t, err)
-	require.Empty(t, reach(k, netip.Addr{}))
-	require.Empty(t, reach(k, ip("203.0.113.7")))
-	require.Contains(t, reach(k, ip("100.64.0.3"))[0], "come by 203.0.113.7/24 on eth0")
-	require.Contains(t, reach(kept{}, ip("100.64.0.3"))[0], "no address on a network card")
+	require.Empty(t, checkReachability(k, netip.Addr{}))
+	require.Empty(t, checkReachability(k, ip("203.0.113.7")))
+	require.Contains(t, checkReachability(k, ip("100.64.0.3"))[0], "come by 203.0.113.7/24 on eth0")
+	require.Contains(t, checkReachability(preserved{}, ip("100.64.0.3"))[0], "no address on a network card")
 }
 
 func TestWhatAMachineKeepsIsAValidConfiguration(t *testing.T) {
 	root := t.TempDir()
-	put(t, root, "/etc/ssh/ssh_host_ed25519_key", "-----BEGIN\n  {{ x }}\n")
-	put(t, root, "/etc/ssh/ssh_host_ed25519_key.pub", "ssh-ed25519 AAAA\n")
-	put(t, root, "/root/.ssh/authorized_keys", "# ssh-rsa AAAAno\n"+
+	writeFile(t, root, "/etc/ssh/ssh_host_ed25519_key", "-----BEGIN\n  {{ x }}\n")
+	writeFile(t, root, "/etc/ssh/ssh_host_ed25519_key.pub", "ssh-ed25519 AAAA\n")
+	writeFile(t, root, "/root/.ssh/authorized_keys", "# ssh-rsa AAAAno\n"+
 		`no-pty,command="echo 'Please login as the user \"ubuntu\"'" ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIO3jvbTrW5R5hXGvF0w8kD5b5b9mP7oV3D6mO0xq2k1T anna@laptop`+"\n")
-	h, _ := rented(t)
-	k, err := h.look("")
+	h, _ := newRentedHost(t)
+	k, err := h.collect("")
 	require.NoError(t, err)
 	require.NoError(t, k.read(root, "/root"))
-	require.Equal(t, []string{"no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIO3jvbTrW5R5hXGvF0w8kD5b5b9mP7oV3D6mO0xq2k1T anna@laptop"}, k.logins)
-	k.node = "shelf1"
+	require.Equal(t, []string{"no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIO3jvbTrW5R5hXGvF0w8kD5b5b9mP7oV3D6mO0xq2k1T anna@laptop"}, k.authorizedKeys)
+	k.nodeName = "shelf1"
 	for name, c := range map[string]struct {
 		make func() ([]byte, error)
 		has  []string
 	}{
-		KeptFile:  {k.config, []string{"/etc/systemd/network/70-kept-1.network", "Address=203.0.113.7/24", "{{ x }}", "hostname: shelf1"}},
-		loginFile: {k.login, []string{" anna@laptop"}},
+		PreservedFile: {k.config, []string{"/etc/systemd/network/70-kept-1.network", "Address=203.0.113.7/24", "{{ x }}", "hostname: shelf1"}},
+		loginFile:     {k.loginConfig, []string{" anna@laptop"}},
 	} {
 		text, err := c.make()
 		require.NoError(t, err)
@@ -232,8 +232,8 @@ func TestWhatAMachineKeepsIsAValidConfiguration(t *testing.T) {
 
 func TestTheInstallerSpeaksWhereTheMachineDid(t *testing.T) {
 	r := Request{Image: "ab12"}
-	require.Contains(t, cmdline(r, deploy.Wish{}, "root=/dev/vda1 console=tty0 console=ttyS1,9600"), " console=tty0 console=ttyS1,9600")
-	require.Contains(t, cmdline(r, deploy.Wish{}, ""), " console=tty1 console=ttyS0,115200n8")
+	require.Contains(t, liveCmdline(r, deploy.DiskSelector{}, "root=/dev/vda1 console=tty0 console=ttyS1,9600"), " console=tty0 console=ttyS1,9600")
+	require.Contains(t, liveCmdline(r, deploy.DiskSelector{}, ""), " console=tty1 console=ttyS0,115200n8")
 	r.Cmdline = "console=hvc0"
-	require.Equal(t, 1, strings.Count(cmdline(r, deploy.Wish{}, "console=tty0"), "console="))
+	require.Equal(t, 1, strings.Count(liveCmdline(r, deploy.DiskSelector{}, "console=tty0"), "console="))
 }

@@ -18,15 +18,15 @@ import (
 type Image struct {
 	Identity image.Identity
 
-	program, kernel []byte
-	system          string // the file with the initramfs: muster-init, and the slot file
-	size            int64  // of that, in bytes
-	slot            int64  // of the slot file
-	memory          int64  // what the slot file takes there
+	binary, kernel []byte
+	initrdPath     string // the file with the initramfs: muster-init, and the slot file
+	initrdSize     int64  // of that, in bytes
+	slotSize       int64  // of the slot file
+	memorySize     int64  // what the slot file takes there
 }
 
-// maxProgram bounds muster and the kernel, which are in memory here.
-const maxProgram = 512 << 20
+// maxBinarySize bounds muster and the kernel, which are in memory here.
+const maxBinarySize = 512 << 20
 
 // Prepare makes the files of an image in a folder. Needs root, as a disk image does.
 func Prepare(ctx context.Context, img upgrade.Image, dir string, progress func(image.Progress)) (i Image, err error) {
@@ -35,12 +35,12 @@ func Prepare(ctx context.Context, img upgrade.Image, dir string, progress func(i
 		return i, err
 	}
 	in := func(name string) string { return filepath.Join(files.Dir, name) }
-	i = Image{Identity: files.Identity, system: in("system")}
+	i = Image{Identity: files.Identity, initrdPath: in("system")}
 	if i.kernel, err = os.ReadFile(in(netboot.KernelFile)); err != nil {
 		return i, err
 	}
 	err = upgrade.WithSlot(in(netboot.LiveFile), false, func(tree string) (err error) {
-		i.program, err = rootfs.ReadFile(tree, "usr/bin/muster", maxProgram)
+		i.binary, err = rootfs.ReadFile(tree, "usr/bin/muster", maxBinarySize)
 		return err
 	})
 	if err == nil {
@@ -68,17 +68,17 @@ func (i *Image) pack(initrd, slot string) error {
 	if err != nil {
 		return err
 	}
-	to, err := os.Create(i.system)
+	to, err := os.Create(i.initrdPath)
 	if err != nil {
 		return err
 	}
 	_, err = to.Write(own)
 	if err == nil {
-		i.slot = info.Size()
-		i.memory, err = boot.WriteLive(to, from, info.Size())
+		i.slotSize = info.Size()
+		i.memorySize, err = boot.WriteLive(to, from, info.Size())
 	}
 	if made, e := to.Stat(); e == nil {
-		i.size = made.Size()
+		i.initrdSize = made.Size()
 	}
 	return errors.Join(err, to.Close())
 }

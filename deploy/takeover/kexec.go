@@ -16,11 +16,11 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// running is the kernel of this machine.
-type running struct{}
+// hostKernel is the kernel of this machine.
+type hostKernel struct{}
 
-// Try has it take another one, and forget it again: whether it may depends on locks, signatures and how it was built.
-func (r running) Try(kernel string) error {
+// Probe has it take another one, and forget it again: whether it may depends on locks, signatures and how it was built.
+func (r hostKernel) Probe(kernel string) error {
 	f, err := os.Open(kernel)
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func (r running) Try(kernel string) error {
 	return r.Unload()
 }
 
-func (running) Load(kernel, initrd, cmdline string) error {
+func (hostKernel) Load(kernel, initrd, cmdline string) error {
 	k, err := os.Open(kernel)
 	if err != nil {
 		return err
@@ -47,10 +47,10 @@ func (running) Load(kernel, initrd, cmdline string) error {
 }
 
 // Unload matters: `systemctl reboot` starts a kernel that is loaded.
-func (running) Unload() error { return unix.KexecFileLoad(-1, -1, "", unix.KEXEC_FILE_UNLOAD) }
+func (hostKernel) Unload() error { return unix.KexecFileLoad(-1, -1, "", unix.KEXEC_FILE_UNLOAD) }
 
-// why says in words why the kernel refuses.
-func why(err error) string {
+// describeKexecError says in words why the kernel refuses.
+func describeKexecError(err error) string {
 	switch {
 	case errors.Is(err, unix.EPERM):
 		return "its kernel lets nobody start another one (kernel lockdown, or a virtual machine that forbids it): switch Secure " +
@@ -70,18 +70,18 @@ func why(err error) string {
 		"(`muster deploy iso`)", err)
 }
 
-// quiet is how long file systems get to be written out.
-const quiet = 15 * time.Second
+// remountTimeout is how long file systems get to be written out.
+const remountTimeout = 15 * time.Second
 
 // Start makes the file systems whole and read-only before, so that the old system starts as ever if the machine loses its
 // power. When it fails the machine restarts.
-func (running) Start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, quiet)
+func (hostKernel) Start(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, remountTimeout)
 	defer cancel()
 	unix.Sync()
 	// Everything read-only, at once and whoever writes. No service is asked to end: one that hangs would hold this up.
 	if err := os.WriteFile("/proc/sysrq-trigger", []byte("u"), 0); err == nil {
-		for writable() && ctx.Err() == nil {
+		for hasWritableMount() && ctx.Err() == nil {
 			_ = process.Sleep(ctx, time.Second/10)
 		}
 	}
@@ -94,8 +94,8 @@ func (running) Start(ctx context.Context) error {
 	return errors.Join(err, unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART))
 }
 
-// writable reports whether any disk is still mounted read-write.
-func writable() bool {
+// hasWritableMount reports whether any disk is still mounted read-write.
+func hasWritableMount() bool {
 	mounts, _ := host.Mounts() // without a mount table there is nothing to wait for
 	return slices.ContainsFunc(mounts, func(m host.Mount) bool {
 		return strings.HasPrefix(m.Source, "/dev/") && !m.ReadOnly

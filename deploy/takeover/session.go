@@ -22,14 +22,14 @@ import (
 // ErrSSH says that no session came to be; ssh has said why.
 var ErrSSH = errors.New("ssh gave no connection to a shell")
 
-// ErrCut says that the connection ended. Nothing was changed on the machine.
-var ErrCut = errors.New("the connection ended before the machine left its system; nothing was changed there")
+// ErrDisconnected says that the connection ended. Nothing was changed on the machine.
+var ErrDisconnected = errors.New("the connection ended before the machine left its system; nothing was changed there")
 
 //go:embed session.sh
 var script string
 
-// greeting begins the first line of the script: shells may say something before.
-const greeting = "muster-takeover "
+// bannerPrefix begins the first line of the script: shells may say something before.
+const bannerPrefix = "muster-takeover "
 
 // Session is a connection to a machine that may be taken over. Closing it before [Session.Start] has returned leaves the
 // machine as it is.
@@ -37,16 +37,16 @@ type Session struct {
 	// Platform of the machine, as images have it: linux/amd64.
 	Platform string
 
-	ssh  *exec.Cmd
-	to   io.WriteCloser
-	from *bufio.Reader
+	ssh    *exec.Cmd
+	stdin  io.WriteCloser
+	stdout *bufio.Reader
 }
 
 // Connect logs in to a machine, in the way that somebody's ssh does: s names the machine.
 func Connect(ctx context.Context, s SSH) (*Session, error) {
 	// The login shell may be any; sudo is for who cannot come as root.
 	const asRoot = `as=; [ "$(id -u)" = 0 ] || as="sudo -n"; exec $as sh -c "$1" sh "$HOME" "${SSH_CONNECTION:-}"`
-	cmd := s.command(ctx, "", "exec sh -c "+quote(asRoot)+" sh "+quote(script))
+	cmd := s.command(ctx, "", "exec sh -c "+shellQuote(asRoot)+" sh "+shellQuote(script))
 	to, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err
@@ -60,14 +60,14 @@ func Connect(ctx context.Context, s SSH) (*Session, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSSH, err)
 	}
-	c := &Session{ssh: cmd, to: to, from: bufio.NewReader(from)}
+	c := &Session{ssh: cmd, stdin: to, stdout: bufio.NewReader(from)}
 	for {
-		line, err := c.from.ReadString('\n')
+		line, err := c.stdout.ReadString('\n')
 		if err != nil {
 			return nil, errors.Join(ErrSSH, c.Close())
 		}
-		if machine, ok := strings.CutPrefix(line, greeting); ok {
-			c.Platform, err = platform(machine)
+		if machine, ok := strings.CutPrefix(line, bannerPrefix); ok {
+			c.Platform, err = parsePlatform(machine)
 			if err != nil {
 				_ = c.Close() // nothing runs there
 				return nil, err
@@ -77,8 +77,8 @@ func Connect(ctx context.Context, s SSH) (*Session, error) {
 	}
 }
 
-// platform reads `uname -sm`.
-func platform(machine string) (string, error) {
+// parsePlatform reads `uname -sm`.
+func parsePlatform(machine string) (string, error) {
 	switch machine = sanitize.Line(strings.TrimSpace(machine)); machine {
 	case "Linux x86_64":
 		return "linux/amd64", nil
@@ -88,77 +88,77 @@ func platform(machine string) (string, error) {
 	return "", fmt.Errorf("the machine says %q: a takeover begins from a Linux on amd64 or arm64", machine)
 }
 
-// Ask sends the image's muster and its kernel, and returns what the machine answers. Nothing is changed there.
-func (c *Session) Ask(r Request, i Image, progress func(image.Progress)) (a Answer, err error) {
-	var program bytes.Buffer
-	packed, _ := gzip.NewWriterLevel(&program, gzip.BestSpeed) // the level is right
-	if _, err := packed.Write(i.program); err != nil {
-		return a, err
+// Preflight sends the image's muster and its kernel, and returns what the machine answers. Nothing is changed there.
+func (c *Session) Preflight(r Request, i Image, progress func(image.Progress)) (resp Response, err error) {
+	var binary bytes.Buffer
+	packed, _ := gzip.NewWriterLevel(&binary, gzip.BestSpeed) // the level is right
+	if _, err := packed.Write(i.binary); err != nil {
+		return resp, err
 	}
 	if err := packed.Close(); err != nil {
-		return a, err
+		return resp, err
 	}
-	r.Image, r.Kernel, r.System, r.Slot, r.Memory = i.Identity.ID, int64(len(i.kernel)), i.size, i.slot, i.memory
-	sent := counted{c.to, "copy the programs", 0, int64(program.Len()) + r.Kernel, progress}
-	if _, err = fmt.Fprintf(c.to, "%d\n", program.Len()); err == nil {
-		_, err = io.Copy(&sent, &program)
+	r.Image, r.KernelSize, r.InitrdSize, r.SlotSize, r.MemorySize = i.Identity.ID, int64(len(i.kernel)), i.initrdSize, i.slotSize, i.memorySize
+	sent := progressWriter{c.stdin, "copy the programs", 0, int64(binary.Len()) + r.KernelSize, progress}
+	if _, err = fmt.Fprintf(c.stdin, "%d\n", binary.Len()); err == nil {
+		_, err = io.Copy(&sent, &binary)
 	}
 	if err == nil {
-		err = send(c.to, r)
+		err = send(c.stdin, r)
 	}
 	if err == nil {
 		_, err = io.Copy(&sent, bytes.NewReader(i.kernel))
 	}
 	if err == nil {
-		err = c.receive(&a)
+		err = c.receive(&resp)
 	}
 	if err != nil {
-		return a, fmt.Errorf("%w (%w); if the image was built before Muster took machines over, build it again", ErrCut, err)
+		return resp, fmt.Errorf("%w (%w); if the image was built before Muster took machines over, build it again", ErrDisconnected, err)
 	}
-	return a, nil
+	return resp, nil
 }
 
 // Start sends the system and has the machine leave its own for it. A node does so in its turn, and waits says what for.
-func (c *Session) Start(i Image, turn bool, progress func(image.Progress)) (waits string, err error) {
-	system, err := os.Open(i.system)
+func (c *Session) Start(i Image, deferred bool, progress func(image.Progress)) (waitingFor string, err error) {
+	system, err := os.Open(i.initrdPath)
 	if err != nil {
 		return "", err
 	}
 	defer system.Close() // only read
-	if _, err := io.Copy(&counted{c.to, "copy the system", 0, i.size, progress}, system); err != nil {
-		return "", fmt.Errorf("%w (%w)", ErrCut, err)
+	if _, err := io.Copy(&progressWriter{c.stdin, "copy the system", 0, i.initrdSize, progress}, system); err != nil {
+		return "", fmt.Errorf("%w (%w)", ErrDisconnected, err)
 	}
 	progress(image.Progress{Step: "start the system"})
-	if _, err = c.result(); err == nil {
-		err = send(c.to, struct{}{})
+	if _, err = c.readResult(); err == nil {
+		err = send(c.stdin, struct{}{})
 	}
-	if err != nil || !turn {
+	if err != nil || !deferred {
 		return "", err
 	}
-	if waits, err = c.result(); errors.Is(err, io.EOF) {
+	if waitingFor, err = c.readResult(); errors.Is(err, io.EOF) {
 		return "", nil // its turn came at once
 	}
-	return waits, err
+	return waitingFor, err
 }
 
-func (c *Session) result() (waits string, err error) {
+func (c *Session) readResult() (waitingFor string, err error) {
 	var r result
 	if err := c.receive(&r); err != nil {
-		return "", fmt.Errorf("%w (%w)", ErrCut, err)
+		return "", fmt.Errorf("%w (%w)", ErrDisconnected, err)
 	}
-	if r.Failed != "" {
-		return "", fmt.Errorf("nothing was changed: %s", r.Failed)
+	if r.Error != "" {
+		return "", fmt.Errorf("nothing was changed: %s", r.Error)
 	}
-	return r.Waits, nil
+	return r.WaitingFor, nil
 }
 
 // receive reads what the machine says.
 func (c *Session) receive(message any) error {
-	line, err := c.from.ReadSlice('\n')
+	line, err := c.stdout.ReadSlice('\n')
 	if errors.Is(err, bufio.ErrBufferFull) {
 		var rest []byte
 		line = bytes.Clone(line)
-		rest, err = c.from.ReadBytes('\n')
+		rest, err = c.stdout.ReadBytes('\n')
 		line = append(line, rest...)
 	}
 	if err != nil {
@@ -167,31 +167,31 @@ func (c *Session) receive(message any) error {
 	return json.Unmarshal(sanitize.JSON(line, sanitize.Text), message)
 }
 
-// gone is how long a machine may take to close a connection.
-const gone = 20 * time.Second
+// closeTimeout is how long a machine may take to close a connection.
+const closeTimeout = 20 * time.Second
 
 // Close ends the session.
 func (c *Session) Close() error {
-	_ = c.to.Close() // it may be gone
-	stop := time.AfterFunc(gone, func() { _ = c.ssh.Process.Kill() })
+	_ = c.stdin.Close() // it may be gone
+	stop := time.AfterFunc(closeTimeout, func() { _ = c.ssh.Process.Kill() })
 	defer stop.Stop()
 	return c.ssh.Wait()
 }
 
-// counted tells how much was written.
-type counted struct {
-	to          io.Writer
+// progressWriter tells how much was written.
+type progressWriter struct {
+	w           io.Writer
 	step        string
 	done, total int64
 	progress    func(image.Progress)
 }
 
-func (c *counted) Write(p []byte) (int, error) {
-	n, err := c.to.Write(p)
+func (c *progressWriter) Write(p []byte) (int, error) {
+	n, err := c.w.Write(p)
 	c.done += int64(n)
 	c.progress(image.Progress{Step: c.step, Done: c.done, Total: c.total})
 	return n, err
 }
 
-// quote makes one word of a text for a shell.
-func quote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+// shellQuote makes one word of a text for a shell.
+func shellQuote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }

@@ -28,10 +28,10 @@ func TestInstallerKeys_GrantNoMoreThanBefore(t *testing.T) {
 		`cert-authority ` + key:                     nil,
 	} {
 		root := t.TempDir()
-		put(t, root, "/root/.ssh/authorized_keys", line+"\n")
-		var k kept
+		writeFile(t, root, "/root/.ssh/authorized_keys", line+"\n")
+		var k preserved
 		require.NoError(t, k.read(root, "/root"))
-		require.Equal(t, want, k.logins, line)
+		require.Equal(t, want, k.authorizedKeys, line)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestFollow_StripsControlCharactersFromTheJournal(t *testing.T) {
 	fakeSSH(t, fmt.Sprintf(`case "$*" in
 *journalctl*) printf 'installing\033[2J\n'; : >"$0.done" ;;
 *) [ -e "$0.done" ] && exit %d; exit %d ;;
-esac`, isInstalled, isLive))
+esac`, stateInstalled, stateLive))
 	var out strings.Builder
 	require.NoError(t, SSH{Target: "host"}.Follow(t.Context(), &out))
 	require.Equal(t, "installing[2J\n", out.String())

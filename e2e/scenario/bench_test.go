@@ -64,7 +64,7 @@ func (s *testSite) waitAllAlive() {
 	s.t.Helper()
 	s.eventually(2*shortTimeout, "everybody sees everybody", func() error {
 		for _, name := range s.names() {
-			rows, err := s.Seen(s.t.Context(), name)
+			rows, err := s.ListNodes(s.t.Context(), name)
 			if err != nil {
 				return err
 			}

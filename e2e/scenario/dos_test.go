@@ -205,7 +205,7 @@ func (s *attackedSite) measureRejoin(master string) time.Duration {
 // checkMastersConnected says whether all masters are alive to each other.
 func (s *attackedSite) checkMastersConnected() error {
 	for _, name := range s.targets {
-		rows, err := s.Seen(s.t.Context(), name)
+		rows, err := s.ListNodes(s.t.Context(), name)
 		if err != nil {
 			return err
 		}

@@ -144,7 +144,7 @@ func startSite(t testing.TB, nodes int, config cloudConfig, change ...func(*lab.
 			t.Logf("last wait: %v\n%s", s.lastErr, why)
 		}
 	})
-	s.Lab = lab.ForTest(t.Context(), t, opts)
+	s.Lab = lab.NewForTest(t.Context(), t, opts)
 	s.teardownOnExit()
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -222,7 +222,7 @@ func withoutK3sBinary(o *lab.Options) { o.K3s = "" }
 // withHollowPods has the stand-in for K3s only pretend to run pods, which would be most of the load.
 func withHollowPods(o *lab.Options) { o.Env = append(o.Env, "K3SLAB_HOLLOW=1") }
 
-func withSequentialStart(o *lab.Options) { o.OneByOne = true }
+func withSequentialStart(o *lab.Options) { o.Sequential = true }
 
 func withBridge(name string) func(*lab.Options) {
 	return func(o *lab.Options) { o.Bridge = name }

@@ -36,7 +36,7 @@ func (s *testSite) waitSeenDead(observer, target string) {
 
 // isDead says whether gossip on one node holds another dead.
 func (s *testSite) isDead(observer, target string) (bool, error) {
-	rows, err := s.Seen(s.t.Context(), observer)
+	rows, err := s.ListNodes(s.t.Context(), observer)
 	if err != nil {
 		return false, err
 	}

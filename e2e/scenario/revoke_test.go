@@ -184,7 +184,7 @@ func TestLongS20TheAgentTokenOfARevokedNodeOpensNothing(t *testing.T) {
 // requireUnlisted makes sure that a node does not count another among its site's.
 func (s *testSite) requireUnlisted(name, id string) {
 	s.t.Helper()
-	list, err := s.Seen(s.t.Context(), name)
+	list, err := s.ListNodes(s.t.Context(), name)
 	require.NoError(s.t, err)
 	require.NotEmpty(s.t, list)
 	for _, row := range list {

@@ -107,7 +107,7 @@ func (g *scaleGroup) powerOn(b *testing.B) {
 	g.site = nil
 	g.rounds++
 	var progress bytes.Buffer
-	err := s.WaitUntil(b.Context(), lab.UntilRoles, scaleTimeout, &progress)
+	err := s.WaitUntil(b.Context(), lab.MilestoneRoles, scaleTimeout, &progress)
 	if !errors.Is(err, lab.ErrTimeout) {
 		require.NoError(b, err)
 	}
@@ -138,7 +138,7 @@ func (s *testSite) timeToRoles() time.Duration {
 	require.NoError(s.t, err)
 	var timeline lab.Timeline
 	require.NoError(s.t, json.Unmarshal(raw, &timeline))
-	return time.Duration(timeline.Site[lab.UntilRoles] * float64(time.Second))
+	return time.Duration(timeline.Site[lab.MilestoneRoles] * float64(time.Second))
 }
 
 // siteSizes is how many machines each site has; who is in none, or does not answer, counts nowhere.

@@ -26,7 +26,7 @@ func TestTwoTokensOnOneLANAreTwoSites(t *testing.T) {
 	for s, size := range map[*testSite]int{a: 3, b: 2} {
 		s.requireOneSite(size)
 		for name := range s.rows() {
-			list, err := s.Seen(t.Context(), name)
+			list, err := s.ListNodes(t.Context(), name)
 			require.NoError(t, err)
 			require.Len(t, list, size, "whom %s sees", name)
 		}

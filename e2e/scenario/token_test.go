@@ -40,7 +40,7 @@ func TestNodeWithAnotherTokenIsNeverSeen(t *testing.T) {
 // requireSees makes sure that the agent of a node lists exactly these nodes.
 func (s *testSite) requireSees(name string, others ...string) {
 	s.t.Helper()
-	list, err := s.Seen(s.t.Context(), name)
+	list, err := s.ListNodes(s.t.Context(), name)
 	require.NoError(s.t, err)
 	var got, want []string
 	for _, row := range list {

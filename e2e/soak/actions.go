@@ -115,7 +115,7 @@ func partitionOneWay(s *soak, ctx context.Context, _ string, duration time.Durat
 		return "one-way cut", err
 	}
 	return fmt.Sprintf("one-way cut %s for %s", formatGroups(groups), 2*duration), withFault(ctx, 2*duration,
-		func() error { return s.CutOneWay(ctx, groups...) }, func() error { return s.Heal(ctx) })
+		func() error { return s.PartitionOneWay(ctx, groups...) }, func() error { return s.Heal(ctx) })
 }
 
 func unplugCable(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {

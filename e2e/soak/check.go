@@ -87,7 +87,7 @@ func (s *soak) check(ctx context.Context) error {
 	}
 	s.history.site = first.Site
 	for _, node := range names {
-		rows, err := s.Seen(ctx, node)
+		rows, err := s.ListNodes(ctx, node)
 		if err != nil {
 			return err
 		}

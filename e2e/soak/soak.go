@@ -102,7 +102,7 @@ func (s *soak) run(ctx context.Context, d time.Duration, binary, dir string) (er
 	}
 	s.token = strings.TrimSpace(string(token))
 	s.Lab, err = lab.New(lab.Options{
-		Dir: dir, Nodes: initialNodes, Config: s.config(), Binary: binary, K3s: s.k3s, Until: lab.UntilRoles,
+		Dir: dir, Nodes: initialNodes, Config: s.config(), Binary: binary, K3s: s.k3s, Until: lab.MilestoneRoles,
 		Timeout: settleTimeout,
 		Env:     []string{"K3SLAB_HOLLOW=1"}, // pods would be most of the load
 	})

@@ -67,9 +67,9 @@ func Probe(ctx context.Context, kernel string) (Accelerator, error) {
 func kernelBoots(ctx context.Context, a Accelerator, kernel string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	args := append(smoketest.AMD64.Arguments(a == KVM), "-nodefaults", "-display", "none", "-no-reboot", "-serial", "stdio", "-m", "256",
+	args := append(smoketest.AMD64.CPUArgs(a == KVM), "-nodefaults", "-display", "none", "-no-reboot", "-serial", "stdio", "-m", "256",
 		"-kernel", kernel, "-append", "console=ttyS0 panic=-1")
-	cmd := exec.CommandContext(ctx, smoketest.AMD64.Program(), args...)
+	cmd := exec.CommandContext(ctx, smoketest.AMD64.QEMUBinary(), args...)
 	dieWithParent(cmd)
 	out, _ := cmd.Output() // what it printed is the answer, however it ended
 	return bytes.Contains(out, []byte(probeMarker))

@@ -187,12 +187,12 @@ func (m *Machine) launch(ctx context.Context, reason string) (*qemuProcess, erro
 	}
 	m.boots++
 	m.console.markPowerOn(fmt.Sprintf("%s: start %d", reason, m.boots))
-	argv := append([]string{"nice", "-n", "5", m.opts.Arch.Program()}, qemuArgs(m.opts, m.accelerator, p, m.tap)...)
+	argv := append([]string{"nice", "-n", "5", m.opts.Arch.QEMUBinary()}, qemuArgs(m.opts, m.accelerator, p, m.tap)...)
 	if m.opts.Network != nil {
 		argv = m.opts.Network.wrapCommand(argv)
 	}
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Env = append(os.Environ(), smoketest.HugePages)
+	cmd.Env = append(os.Environ(), smoketest.HugePagesEnv)
 	stderr, err := os.OpenFile(filepath.Join(m.dir, "stderr"), os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o644)
 	if err != nil {
 		return nil, err

@@ -42,7 +42,7 @@ type Options struct {
 	// CD is the image of a CD in the machine's drive. It is started where no disk starts.
 	CD string
 	// Arch is AMD64 when empty. ARM64 is emulated.
-	Arch smoketest.Processor
+	Arch smoketest.Arch
 	// Firmware is BIOS when empty; for ARM64 it is UEFI.
 	Firmware Firmware
 	// BootOrder is what the firmware tries, as QEMU's -boot order: "c" the disk, "n" the network. Without it no firmware
@@ -133,9 +133,9 @@ type paths struct {
 // qemuArgs returns QEMU's command line for a machine; tap is empty without a network.
 func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 	args := append([]string{"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"},
-		o.Arch.Arguments(a == KVM)...)
+		o.Arch.CPUArgs(a == KVM)...)
 	if o.Firmware != BIOS {
-		machineType := o.Arch.Machine()
+		machineType := o.Arch.MachineType()
 		if o.Firmware == SecureUEFI { // variables that the system cannot write by itself
 			machineType += ",smm=on"
 			args = append(args, "-global", "driver=cfi.pflash01,property=secure,value=on")

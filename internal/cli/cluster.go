@@ -24,7 +24,7 @@ func newClusterCommand() *cobra.Command {
 }
 
 func newSnapshotCommand() *cobra.Command {
-	take := show(&cobra.Command{
+	create := queryCommand(&cobra.Command{
 		Use: "snapshot", Args: cobra.NoArgs,
 		Short: "Take a snapshot of the cluster's datastore (on a master)",
 		Long: `Take a snapshot of the cluster's datastore, on this master's disk. It outlives a wipe
@@ -36,20 +36,20 @@ Kubernetes goes on meanwhile.
 Before a newer K3s starts on a master, Muster takes a snapshot by itself, and keeps the
 last three of those.`,
 		Example: "  muster cluster snapshot\n  muster cluster snapshot list\n  muster cluster restore 20261221-031500",
-	}, asks(api.TakeSnapshot),
-		func(w io.Writer, one api.Snapshot) error {
-			_, err := fmt.Fprintf(w, "%s: %.1f MB in %s\n", one.Name, float64(one.Size)/1e6, one.Path)
+	}, queryEndpoint(api.TakeSnapshot),
+		func(w io.Writer, snapshot api.Snapshot) error {
+			_, err := fmt.Fprintf(w, "%s: %.1f MB in %s\n", snapshot.Name, float64(snapshot.Size)/1e6, snapshot.Path)
 			return err
 		})
-	list := show(&cobra.Command{
+	list := queryCommand(&cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Args: cobra.NoArgs, Short: "List the snapshots on this machine",
-	}, asks(api.GetSnapshots), api.WriteSnapshots)
-	take.AddCommand(list, newSnapshotKeyCommand(), removes(api.RemoveSnapshot, "Remove a snapshot from this machine", completeSnapshots))
-	return take
+	}, queryEndpoint(api.GetSnapshots), api.WriteSnapshots)
+	create.AddCommand(list, newSnapshotKeyCommand(), removeCommand(api.RemoveSnapshot, "Remove a snapshot from this machine", completeSnapshots))
+	return create
 }
 
 func newSnapshotKeyCommand() *cobra.Command {
-	return cmdutil.Elsewhere(&cobra.Command{
+	return cmdutil.AllowRemote(&cobra.Command{
 		Use: "key", Args: cobra.NoArgs,
 		Short: "Print the key that opens the copies of the only master's datastore",
 		Long: `Where a site has one master, another machine keeps sealed copies of its datastore. This
@@ -68,25 +68,25 @@ place: once the master is lost, only the laptops of admins can still say it.`,
 }
 
 func snapshotKey(c *cobra.Command) (string, error) {
-	if site, node := cmdutil.WhoIsMeant(c); site != "" {
-		laptop, err := remote.Here()
+	if site, node := cmdutil.Target(c); site != "" {
+		clientConfig, err := remote.Here()
 		if err != nil {
 			return "", err
 		}
-		return laptop.SnapshotKey(c.Context(), site, node)
+		return clientConfig.SnapshotKey(c.Context(), site, node)
 	}
-	said, err := cmdutil.Ask(c, api.GetSnapshotKey, nil)
-	if err == nil && said.Key == "" {
+	resp, err := cmdutil.Call(c, api.GetSnapshotKey, nil)
+	if err == nil && resp.Key == "" {
 		err = &api.ExitError{Code: api.ExitRefused, Err: errors.New(
 			"this machine may not read the key: ask on the master, or with --site on the laptop of an admin")}
 	}
-	return said.Key, err
+	return resp.Key, err
 }
 
-var completeSnapshots = completeOne(api.GetSnapshots, func(one api.Snapshot) string { return one.Name })
+var completeSnapshots = completeOne(api.GetSnapshots, func(snapshot api.Snapshot) string { return snapshot.Name })
 
 func newRestoreCommand() *cobra.Command {
-	var asked api.RestoreRequest
+	var req api.RestoreRequest
 	c := &cobra.Command{
 		Use: "restore SNAPSHOT", Args: cobra.MaximumNArgs(1),
 		Short: "Have the whole cluster go back to a snapshot that this master has",
@@ -113,40 +113,40 @@ master's datastore. That worker becomes the master. It reads the copies' key
 			return completeSnapshots(c, args, text)
 		},
 	}
-	asJSON := cmdutil.Output(c)
-	c.Flags().BoolVar(&asked.Yes, "yes", false, "do it; without, only say what would happen")
-	c.Flags().BoolVar(&asked.Cancel, "cancel", false, "call off the restore that is under way")
-	c.Flags().BoolVar(&asked.LoseNewer, "lose-newer", false, "if the only master is lost: "+loseNewerUsage)
+	asJSON := cmdutil.AddOutputFlag(c)
+	c.Flags().BoolVar(&req.Yes, "yes", false, "do it; without, only say what would happen")
+	c.Flags().BoolVar(&req.Cancel, "cancel", false, "call off the restore that is under way")
+	c.Flags().BoolVar(&req.LoseNewer, "lose-newer", false, "if the only master is lost: "+loseNewerUsage)
 	timeout := c.Flags().Duration("timeout", 15*time.Minute, "how long to wait until it is done; 0 asks and returns")
 	c.MarkFlagsMutuallyExclusive("yes", "cancel")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if (len(args) == 1) == asked.Cancel {
-			return cmdutil.Usage(errors.New("which snapshot? `muster cluster snapshot list` shows those of this machine; --cancel takes none"))
+		if (len(args) == 1) == req.Cancel {
+			return cmdutil.UsageError(errors.New("which snapshot? `muster cluster snapshot list` shows those of this machine; --cancel takes none"))
 		}
 		if len(args) == 1 {
-			asked.Snapshot = args[0]
+			req.Snapshot = args[0]
 		}
-		if strings.Contains(asked.Snapshot, "/") { // the agent works in another folder
-			path, err := filepath.Abs(asked.Snapshot)
+		if strings.Contains(req.Snapshot, "/") { // the agent works in another folder
+			path, err := filepath.Abs(req.Snapshot)
 			if err != nil {
 				return err
 			}
-			asked.Snapshot = path
+			req.Snapshot = path
 		}
 		cmdutil.RequireMaster(c)
-		r, err := cmdutil.Ask(c, api.RestoreSnapshot, asked)
+		r, err := cmdutil.Call(c, api.RestoreSnapshot, req)
 		if err == nil && r.Locked {
 			fmt.Fprintln(c.ErrOrStderr(), "This snapshot is sealed. Its key, as `muster cluster snapshot key` printed it:")
 			in := bufio.NewReader(io.LimitReader(cmdutil.Interruptible(c.Context(), c.InOrStdin()), 4<<10))
-			if asked.Key, err = in.ReadString('\n'); err != nil && !errors.Is(err, io.EOF) {
+			if req.Key, err = in.ReadString('\n'); err != nil && !errors.Is(err, io.EOF) {
 				return err
 			}
-			if asked.Key = strings.TrimSpace(asked.Key); asked.Key == "" {
-				return cmdutil.Usage(errors.New("it takes the key, on standard input"))
+			if req.Key = strings.TrimSpace(req.Key); req.Key == "" {
+				return cmdutil.UsageError(errors.New("it takes the key, on standard input"))
 			}
-			r, err = cmdutil.Ask(c, api.RestoreSnapshot, asked)
+			r, err = cmdutil.Call(c, api.RestoreSnapshot, req)
 		}
-		if err == nil && asked.Yes && *timeout > 0 {
+		if err == nil && req.Yes && *timeout > 0 {
 			ctx, cancel := context.WithTimeout(c.Context(), *timeout)
 			defer cancel()
 			r, err = cmdutil.Client(c).AwaitRestore(ctx, r.Snapshot, func(waiting string) {
@@ -156,7 +156,7 @@ master's datastore. That worker becomes the master. It reads the copies' key
 		if err != nil {
 			return err
 		}
-		return cmdutil.Answer(c, *asJSON, r, api.WriteRestore)
+		return cmdutil.Print(c, *asJSON, r, api.WriteRestore)
 	}
 	return c
 }

@@ -24,7 +24,7 @@ func TestReferencesDisksAndChoicesAreCompleted(t *testing.T) {
 		{"image", "inspect"},
 	} {
 		complete := func(text string) []string {
-			lines := strings.Split(clitest.Muster(t, "", append(append([]string{"__complete"}, flags...), text)...).Stdout,
+			lines := strings.Split(clitest.Run(t, "", append(append([]string{"__complete"}, flags...), text)...).Stdout,
 				"\n")
 			return lines[:len(lines)-2] // the last says how to go on
 		}
@@ -35,7 +35,7 @@ func TestReferencesDisksAndChoicesAreCompleted(t *testing.T) {
 		require.Equal(t, []string{"file:" + dir + "/tree/", "file:" + dir + "/tree.tar"},
 			complete("file:"+dir+"/t"), flags)
 	}
-	require.Contains(t, clitest.Muster(t, "", "__complete", "install", "--firmware", "").Stdout, "uefi\n")
-	require.Contains(t, clitest.Muster(t, "", "__complete", "install", "--platform", "").Stdout, "linux/arm64\n")
-	require.Contains(t, clitest.Muster(t, "", "__complete", "install", "--device", "").Stdout, ":4\n", "disks, not files")
+	require.Contains(t, clitest.Run(t, "", "__complete", "install", "--firmware", "").Stdout, "uefi\n")
+	require.Contains(t, clitest.Run(t, "", "__complete", "install", "--platform", "").Stdout, "linux/arm64\n")
+	require.Contains(t, clitest.Run(t, "", "__complete", "install", "--device", "").Stdout, ":4\n", "disks, not files")
 }

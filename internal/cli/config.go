@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// configHere is what a machine does with cloud-configs by itself. Its functions are nil where no node can run.
-var configHere struct {
+// localConfig is what a machine does with cloud-configs by itself. Its functions are nil where no node can run.
+var localConfig struct {
 	show  func(c *cobra.Command, files []string) error
 	check func(name string, text []byte) error
 }
@@ -36,11 +36,11 @@ With --site NAME --node MACHINE they mean that machine alone.`,
   muster --site berlin config undo`,
 	}
 	parent.AddCommand(newConfigApplyCommand(), newConfigShowCommand(),
-		show(&cobra.Command{
+		queryCommand(&cobra.Command{
 			Use: "status", Args: cobra.NoArgs,
 			Short: "Show which configuration the site has, who gave it, and where each machine is on its way to it",
-		}, asks(api.GetConfig), api.WriteConfiguration),
-		changesConfig(&cobra.Command{
+		}, queryEndpoint(api.GetConfig), api.WriteConfiguration),
+		configChangeCommand(&cobra.Command{
 			Use: "undo", Args: cobra.NoArgs, Short: "Go back to the configuration before",
 			Long: `Go back to the configuration that the site had before, in the same way as it came: one machine
 tries it, and the others follow. With --site NAME --node MACHINE that machine alone goes back.`,
@@ -52,25 +52,25 @@ tries it, and the others follow. With --site NAME --node MACHINE that machine al
 }
 
 func newConfigResumeCommand() *cobra.Command {
-	return cmdutil.Elsewhere(&cobra.Command{
+	return cmdutil.AllowRemote(&cobra.Command{
 		Use: "resume", Args: cobra.NoArgs, Short: "Have a machine follow its site again whose configuration is its own",
 		Long: `Have a machine follow its site again. One whose configuration somebody changed on the machine
 itself, or gave to it alone, keeps that until then. This means the machine that it is typed on,
 or with --site the one that --node names.`,
 		Example: "  muster --site berlin --node kiosk-4 config resume",
 		RunE: func(c *cobra.Command, _ []string) error {
-			if site, node := cmdutil.WhoIsMeant(c); site != "" && node == "" {
-				return cmdutil.Usage(errors.New("which machine? --node NAME"))
+			if site, node := cmdutil.Target(c); site != "" && node == "" {
+				return cmdutil.UsageError(errors.New("which machine? --node NAME"))
 			}
-			here, err := cmdutil.Ask(c, api.GetStatus, nil)
+			local, err := cmdutil.Call(c, api.GetStatus, nil)
 			if err != nil {
 				return err
 			}
-			if _, err := cmdutil.Ask(c, api.ChangeConfig, api.ConfigurationRequest{Do: api.ConfigurationResume, Here: true}); err != nil {
+			if _, err := cmdutil.Call(c, api.ChangeConfig, api.ConfigurationRequest{Do: api.ConfigurationResume, Here: true}); err != nil {
 				return err
 			}
 			_, err = fmt.Fprintf(c.OutOrStdout(), "%s takes the configuration of its site in its turn; `muster config status` shows how far it is\n",
-				here.Hostname)
+				local.Hostname)
 			return err
 		},
 	})
@@ -79,7 +79,7 @@ or with --site the one that --node names.`,
 func newConfigShowCommand() *cobra.Command {
 	var files []string
 	var given bool
-	c := cmdutil.Elsewhere(&cobra.Command{
+	c := cmdutil.AllowRemote(&cobra.Command{
 		Use: "show", Args: cobra.NoArgs,
 		Short: "Print this machine's configuration as merged, or with --site the file of the site",
 		Long: `Print this machine's configuration as the agent reads it: merged from all its files, with the
@@ -95,33 +95,33 @@ the file of that machine. A worker prints the file without the settings that onl
 	c.Flags().BoolVar(&given, "given", false, "the site's file, on a machine of the site")
 	c.MarkFlagsMutuallyExclusive("config", "given")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		site, node := cmdutil.WhoIsMeant(c)
+		site, node := cmdutil.Target(c)
 		switch {
 		case files != nil && c.Flags().Changed("site"):
-			return cmdutil.Usage(errors.New("--config reads files of this machine, and --site asks a site: give one of the two"))
+			return cmdutil.UsageError(errors.New("--config reads files of this machine, and --site asks a site: give one of the two"))
 		case files == nil && (site != "" || given):
-			said, err := cmdutil.Ask(c, api.GetConfigText, nil)
+			printed, err := cmdutil.Call(c, api.GetConfigText, nil)
 			if err != nil {
 				return err
 			}
-			text := said.Text
+			text := printed.Text
 			if node != "" {
-				text = said.Here
+				text = printed.Here
 			}
 			_, err = io.WriteString(c.OutOrStdout(), text)
 			return err
-		case configHere.show == nil:
-			return cmdutil.Usage(errors.New("of which site? --site NAME"))
+		case localConfig.show == nil:
+			return cmdutil.UsageError(errors.New("of which site? --site NAME"))
 		}
-		return configHere.show(c, files)
+		return localConfig.show(c, files)
 	}
 	return c
 }
 
 func newConfigApplyCommand() *cobra.Command {
 	var first, signature, workerSignature string
-	c := changesConfig(&cobra.Command{
-		Use: "apply FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cmdutil.CloudConfigs,
+	c := configChangeCommand(&cobra.Command{
+		Use: "apply FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cmdutil.CompleteCloudConfigs,
 		Short: "Give the site another configuration",
 		Long: `Give the site another configuration, in the place of the one that it has ("-" is standard
 input). What changes is shown first, and what has to restart for it on each machine.
@@ -145,8 +145,8 @@ goes on. 4: it was refused, or not confirmed.`,
   muster --site berlin --node kiosk-7 config apply kiosk-7.yaml
   muster --site berlin config apply --yes site.yaml          # in a pipeline`,
 	}, func(c *cobra.Command, args []string) (api.ConfigurationRequest, error) {
-		if _, node := cmdutil.WhoIsMeant(c); node != "" && first != "" {
-			return api.ConfigurationRequest{}, cmdutil.Usage(errors.New("--first is for a whole site: --node means one machine alone"))
+		if _, node := cmdutil.Target(c); node != "" && first != "" {
+			return api.ConfigurationRequest{}, cmdutil.UsageError(errors.New("--first is for a whole site: --node means one machine alone"))
 		}
 		text, err := readSiteConfig(c, args[0])
 		if err != nil {
@@ -179,67 +179,67 @@ func readSiteConfig(c *cobra.Command, name string) (string, error) {
 	}
 	switch {
 	case err != nil:
-		return "", cmdutil.Usage(fmt.Errorf("read configuration: %w", err))
+		return "", cmdutil.UsageError(fmt.Errorf("read configuration: %w", err))
 	case len(text) > api.MaxRequest:
-		return "", cmdutil.Usage(fmt.Errorf("%s has more than %d KB: put large files into the image, or have a step load them",
+		return "", cmdutil.UsageError(fmt.Errorf("%s has more than %d KB: put large files into the image, or have a step load them",
 			name, api.MaxRequest>>10))
-	case configHere.check != nil:
-		err = configHere.check(name, text)
+	case localConfig.check != nil:
+		err = localConfig.check(name, text)
 	}
 	return string(text), err
 }
 
 // readSignature returns the signature of a configuration, "" if there is none.
 func readSignature(c *cobra.Command, of, suffix, name string) (string, error) {
-	asked := name != ""
-	if !asked {
+	req := name != ""
+	if !req {
 		if of == "-" {
 			return "", nil
 		}
 		name = of + suffix
 	}
 	text, err := cmdutil.ReadInput(c, name, api.MaxRequest)
-	if errors.Is(err, fs.ErrNotExist) && !asked {
+	if errors.Is(err, fs.ErrNotExist) && !req {
 		return "", nil
 	}
 	if err != nil {
-		return "", cmdutil.Usage(fmt.Errorf("read signature: %w", err))
+		return "", cmdutil.UsageError(fmt.Errorf("read signature: %w", err))
 	}
 	return string(bytes.TrimSpace(text)), nil
 }
 
-// changesConfig makes a command that changes a configuration: it shows what would come of it, asks, does it and waits.
-func changesConfig(
-	c *cobra.Command, wish func(*cobra.Command, []string) (api.ConfigurationRequest, error),
+// configChangeCommand makes a command that changes a configuration: it shows what would come of it, asks, does it and waits.
+func configChangeCommand(
+	c *cobra.Command, buildRequest func(*cobra.Command, []string) (api.ConfigurationRequest, error),
 ) *cobra.Command {
-	asJSON := cmdutil.Output(cmdutil.Elsewhere(c))
+	asJSON := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
 	var yes, dryRun bool
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only show what would change, and what would restart")
 	c.MarkFlagsMutuallyExclusive("yes", "dry-run")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		asked, err := wish(c, args)
+		req, err := buildRequest(c, args)
 		if err != nil {
 			return err
 		}
-		if _, node := cmdutil.WhoIsMeant(c); node != "" {
-			asked.Here = true
+		if _, node := cmdutil.Target(c); node != "" {
+			req.Here = true
 		}
 		cmdutil.RequireMaster(c)
-		now, err := cmdutil.Ask(c, api.GetConfig, nil)
+		current, err := cmdutil.Call(c, api.GetConfig, nil)
 		if err != nil {
 			return err
 		}
-		asked.DryRun = true
-		plan, err := cmdutil.Ask(c, api.ChangeConfig, asked)
+		req.DryRun = true
+		plan, err := cmdutil.Call(c, api.ChangeConfig, req)
 		if err != nil {
 			return err
 		}
 		if dryRun {
-			return cmdutil.Answer(c, *asJSON, plan, api.WriteConfigurationPlan)
+			return cmdutil.Print(c, *asJSON, plan, api.WriteConfigurationPlan)
 		}
-		if asked.Do == api.ConfigurationApply && plan.Difference == "" && now.State != api.ConfigurationHalted {
-			return hasIt(c, now, asked.Here, *asJSON)
+		if req.Do == api.ConfigurationApply && plan.Difference == "" && current.State != api.ConfigurationHalted {
+			return reportUnchanged(c, current, req.Here, *asJSON)
 		}
 		if err := api.WriteConfigurationPlan(c.ErrOrStderr(), plan); err != nil {
 			return err
@@ -249,27 +249,27 @@ func changesConfig(
 				return err
 			}
 		}
-		asked.DryRun = false
-		if !asked.Here {
-			shown := now.ID()
-			asked.Instead = &shown
+		req.DryRun = false
+		if !req.Here {
+			shown := current.ID()
+			req.Instead = &shown
 		}
-		if plan, err = cmdutil.Ask(c, api.ChangeConfig, asked); err != nil {
+		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {
 			return err
 		}
-		return watchConfig(c, plan.ID, asked.Here, *asJSON)
+		return watchConfig(c, plan.ID, req.Here, *asJSON)
 	}
 	return c
 }
 
-// hasIt ends a command that has nothing to change. A site that is still on its way there is waited for, so that a pipeline
+// reportUnchanged ends a command that has nothing to change. A site that is still on its way there is waited for, so that a pipeline
 // that runs again ends as the first run would have.
-func hasIt(c *cobra.Command, now api.Configuration, here, asJSON bool) error {
+func reportUnchanged(c *cobra.Command, current api.Configuration, local, asJSON bool) error {
 	switch {
-	case now.State == api.ConfigurationMoves && !here:
-		return watchConfig(c, now.ID(), false, asJSON)
+	case current.State == api.ConfigurationMoves && !local:
+		return watchConfig(c, current.ID(), false, asJSON)
 	case asJSON:
-		return api.WriteJSON(c.OutOrStdout(), now)
+		return api.WriteJSON(c.OutOrStdout(), current)
 	}
 	_, err := fmt.Fprintln(c.OutOrStdout(), "nothing changes: that is the configuration already")
 	return err
@@ -277,61 +277,63 @@ func hasIt(c *cobra.Command, now api.Configuration, here, asJSON bool) error {
 
 // watchConfig shows how a site takes a revision, until all machines have it or say why not; or how one machine takes the text
 // that it was given alone.
-func watchConfig(c *cobra.Command, id string, here, asJSON bool) error {
-	w := watched[api.Configuration]{
-		what: "the site", look: "and `muster config status` shows how", ask: api.GetConfig, tell: tellConfig,
-		over: func(now api.Configuration) bool { return now.ID() == id && now.Arrived() || replaced(now, id) },
+func watchConfig(c *cobra.Command, id string, local, asJSON bool) error {
+	w := watcher[api.Configuration]{
+		subject: "the site", hint: "and `muster config status` shows how", endpoint: api.GetConfig, print: printConfigProgress,
+		isDone: func(current api.Configuration) bool {
+			return current.ID() == id && current.Arrived() || isSuperseded(current, id)
+		},
 	}
-	if here {
-		status, err := cmdutil.Ask(c, api.GetStatus, nil)
+	if local {
+		status, err := cmdutil.Call(c, api.GetStatus, nil)
 		if err != nil {
 			return err
 		}
 		return watchMachine(c, w, status.ID, id, asJSON)
 	}
-	now, err := w.watch(c)
-	if err == nil && (asJSON || now.State != api.ConfigurationHalted) { // else the error says it all
-		err = cmdutil.Answer(c, asJSON, now, api.WriteConfiguration)
+	current, err := w.watch(c)
+	if err == nil && (asJSON || current.State != api.ConfigurationHalted) { // else the error says it all
+		err = cmdutil.Print(c, asJSON, current, api.WriteConfiguration)
 	}
 	switch {
 	case err != nil:
 		return err
-	case replaced(now, id):
-		return fmt.Errorf("%s has taken the place of this one", api.Describe(*now.Revision))
-	case now.State == api.ConfigurationHalted:
-		return errors.New(now.Reason)
+	case isSuperseded(current, id):
+		return fmt.Errorf("%s has taken the place of this one", api.Describe(*current.Revision))
+	case current.State == api.ConfigurationHalted:
+		return errors.New(current.Reason)
 	}
 	return nil
 }
 
-// replaced tells whether a site has a later revision. Who answers may also not have heard of this one yet.
-func replaced(now api.Configuration, id string) bool {
+// isSuperseded tells whether a site has a later revision. Who answers may also not have heard of this one yet.
+func isSuperseded(current api.Configuration, id string) bool {
 	before, _, _ := strings.Cut(id, "-")
 	number, err := strconv.ParseUint(before, 10, 64)
-	return err == nil && now.Revision != nil && now.Revision.Number > number
+	return err == nil && current.Revision != nil && current.Revision.Number > number
 }
 
 // watchMachine is watchConfig for one machine alone.
-func watchMachine(c *cobra.Command, w watched[api.Configuration], machine, id string, asJSON bool) error {
-	itself := func(now api.Configuration) (m api.ConfigurationMachine) {
-		if i := slices.IndexFunc(now.Machines, func(m api.ConfigurationMachine) bool { return m.ID == machine }); i >= 0 {
-			m = now.Machines[i]
+func watchMachine(c *cobra.Command, w watcher[api.Configuration], machine, id string, asJSON bool) error {
+	machineStatus := func(current api.Configuration) (m api.ConfigurationMachine) {
+		if i := slices.IndexFunc(current.Machines, func(m api.ConfigurationMachine) bool { return m.ID == machine }); i >= 0 {
+			m = current.Machines[i]
 		}
 		if m.Step != api.ConfigurationTries && m.Has != id && m.Refused != id { // what it says is about the text before
 			m.Step, m.Reason = api.ConfigurationWaits, ""
 		}
 		return m
 	}
-	w.what = "the machine"
-	w.tell = func(out io.Writer, now api.Configuration, said map[string]string) error {
-		return tellChange(out, said, machine, itself(now).Say())
+	w.subject = "the machine"
+	w.print = func(out io.Writer, current api.Configuration, printed map[string]string) error {
+		return printChange(out, printed, machine, machineStatus(current).Say())
 	}
-	w.over = func(now api.Configuration) bool {
-		m := itself(now)
+	w.isDone = func(current api.Configuration) bool {
+		m := machineStatus(current)
 		return m.Step != api.ConfigurationTries && m.Step != api.ConfigurationWaits
 	}
-	now, err := w.watch(c)
-	m := itself(now)
+	current, err := w.watch(c)
+	m := machineStatus(current)
 	switch {
 	case err != nil:
 		return err
@@ -344,9 +346,9 @@ func watchMachine(c *cobra.Command, w watched[api.Configuration], machine, id st
 	return err
 }
 
-func tellConfig(w io.Writer, now api.Configuration, said map[string]string) (err error) {
-	for _, m := range now.Machines {
-		err = errors.Join(err, tellChange(w, said, m.ID, m.Say()))
+func printConfigProgress(w io.Writer, current api.Configuration, printed map[string]string) (err error) {
+	for _, m := range current.Machines {
+		err = errors.Join(err, printChange(w, printed, m.ID, m.Say()))
 	}
 	return err
 }

@@ -22,19 +22,19 @@ set here. With p2p.dns: true a node also uses it as its own resolver.`,
 		Short:   "Set a record for the whole site (masters only)",
 		Example: "  muster dns set registry.example 10.1.0.7",
 		RunE: func(c *cobra.Command, args []string) error {
-			sentences, err := cmdutil.Ask(c, api.SetDNS, api.DNSRequest{Name: args[0], Addresses: args[1:]})
+			notes, err := cmdutil.Call(c, api.SetDNS, api.DNSRequest{Name: args[0], Addresses: args[1:]})
 			if err != nil {
 				return err
 			}
-			said := fmt.Sprintf("%s is %s in the mesh's DNS.", args[0], strings.Join(args[1:], " "))
-			_, err = fmt.Fprintln(c.OutOrStdout(), strings.Join(append([]string{said}, sentences...), "\n"))
+			msg := fmt.Sprintf("%s is %s in the mesh's DNS.", args[0], strings.Join(args[1:], " "))
+			_, err = fmt.Fprintln(c.OutOrStdout(), strings.Join(append([]string{msg}, notes...), "\n"))
 			return err
 		},
 	}
-	remove := removes(api.RemoveDNS, "Remove a record (masters only)",
+	remove := removeCommand(api.RemoveDNS, "Remove a record (masters only)",
 		completeOne(api.GetDNS, func(r api.DNSRecord) string { return r.Name }))
-	list := show(&cobra.Command{Use: "list", Args: cobra.NoArgs, Short: "List the records that were set"},
-		asks(api.GetDNS), api.WriteDNS)
-	parent.AddCommand(cmdutil.Elsewhere(set), remove, list)
+	list := queryCommand(&cobra.Command{Use: "list", Args: cobra.NoArgs, Short: "List the records that were set"},
+		queryEndpoint(api.GetDNS), api.WriteDNS)
+	parent.AddCommand(cmdutil.AllowRemote(set), remove, list)
 	return parent
 }

@@ -19,7 +19,7 @@ import (
 )
 
 func newKubeconfigCommand() *cobra.Command {
-	return cmdutil.Elsewhere(&cobra.Command{
+	return cmdutil.AllowRemote(&cobra.Command{
 		Use: "kubeconfig", Args: cobra.NoArgs,
 		Short: "Print what has kubectl ask this site's Kubernetes",
 		Long: `Print what has kubectl ask this site's Kubernetes.
@@ -34,12 +34,12 @@ may do what your role allows: viewer looks, operator also deletes and scales, ad
   muster --site berlin kubeconfig > ~/.kube/berlin && kubectl --kubeconfig ~/.kube/berlin get pods -A`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			text, err := "", error(nil)
-			if site, node := cmdutil.WhoIsMeant(c); site != "" && node != "" {
-				return cmdutil.Usage(errors.New("--node has no effect here: kubectl asks any master that answers"))
+			if site, node := cmdutil.Target(c); site != "" && node != "" {
+				return cmdutil.UsageError(errors.New("--node has no effect here: kubectl asks any master that answers"))
 			} else if site != "" {
 				text, err = remoteKubeconfig(c.Context(), site)
 			} else {
-				text, err = cmdutil.Ask(c, api.GetKubeconfig, nil)
+				text, err = cmdutil.Call(c, api.GetKubeconfig, nil)
 			}
 			if err != nil {
 				return err
@@ -51,15 +51,15 @@ may do what your role allows: viewer looks, operator also deletes and scales, ad
 }
 
 func remoteKubeconfig(ctx context.Context, site string) (string, error) {
-	laptop, err := remote.Here()
+	clientConfig, err := remote.Here()
 	if err != nil {
 		return "", err
 	}
-	program, err := os.Executable()
+	executable, err := os.Executable()
 	if err != nil {
 		return "", err
 	}
-	return laptop.Kubeconfig(ctx, site, program, "--site", site, credentialCommand)
+	return clientConfig.Kubeconfig(ctx, site, executable, "--site", site, credentialCommand)
 }
 
 // What kubectl starts by itself.
@@ -71,23 +71,23 @@ const (
 // newCredentialCommand is what kubectl asks who it is. It sees to it that kubectl's connections are carried, for kubectl
 // makes them afterwards.
 func newCredentialCommand() *cobra.Command {
-	return cmdutil.Elsewhere(&cobra.Command{
+	return cmdutil.AllowRemote(&cobra.Command{
 		Use: credentialCommand, Args: cobra.NoArgs, Hidden: true, Short: "Print what kubectl proves itself by",
 		RunE: func(c *cobra.Command, _ []string) error {
-			site, _ := cmdutil.WhoIsMeant(c)
-			laptop, err := remote.Here()
+			site, _ := cmdutil.Target(c)
+			clientConfig, err := remote.Here()
 			if err != nil {
 				return err
 			}
-			credential, err := laptop.Credential(c.Context(), site)
+			credential, err := clientConfig.Credential(c.Context(), site)
 			if err != nil {
 				return err
 			}
 			if conn, err := net.Dial("tcp", credential.Address()); err == nil {
 				_ = conn.Close() // it is there
 			} else if err := startForward(c.Context(), site); err != nil {
-				conn, busy := net.Dial("tcp", credential.Address())
-				if busy != nil {
+				conn, dialErr := net.Dial("tcp", credential.Address())
+				if dialErr != nil {
 					return err
 				}
 				_ = conn.Close() // another kubectl was faster
@@ -105,13 +105,13 @@ func newCredentialCommand() *cobra.Command {
 
 // startForward starts this program once more. It stays after kubectl has ended, for the next one.
 func startForward(ctx context.Context, site string) error {
-	program, err := os.Executable()
+	executable, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	forward := exec.Command(program, "--site", site, forwardCommand)
+	forward := exec.Command(executable, "--site", site, forwardCommand)
 	forward.SysProcAttr = detached()
-	said, err := forward.StdoutPipe()
+	stdout, err := forward.StdoutPipe()
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func startForward(ctx context.Context, site string) error {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = forward.Process.Kill() })()
-	problem, err := io.ReadAll(said) // it closes its output once it listens
+	problem, err := io.ReadAll(stdout) // it closes its output once it listens
 	if len(problem) > 0 {
 		err = errors.New(string(problem))
 	}
@@ -127,15 +127,15 @@ func startForward(ctx context.Context, site string) error {
 }
 
 func newForwardCommand() *cobra.Command {
-	return cmdutil.Elsewhere(&cobra.Command{
+	return cmdutil.AllowRemote(&cobra.Command{
 		Use: forwardCommand, Args: cobra.NoArgs, Hidden: true, Short: "Carry kubectl's connections to a site",
 		RunE: func(c *cobra.Command, _ []string) error {
-			site, _ := cmdutil.WhoIsMeant(c)
-			laptop, err := remote.Here()
+			site, _ := cmdutil.Target(c)
+			clientConfig, err := remote.Here()
 			if err != nil {
 				return err
 			}
-			if err = laptop.Forward(c.Context(), site, func() { _ = os.Stdout.Close() }); err != nil {
+			if err = clientConfig.Forward(c.Context(), site, func() { _ = os.Stdout.Close() }); err != nil {
 				fmt.Fprint(os.Stdout, err) // for startForward, which reads until then
 			}
 			return err

@@ -41,14 +41,14 @@ A host name is not accepted, because nodes choose their own.
   muster ledger confirm 12D3KooW…                    # on another node, for that node only`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	asJSON := cmdutil.Output(c)
+	asJSON := cmdutil.AddOutputFlag(c)
 	signatureFile := c.Flags().String("signature", "", "`FILE` with the output of ssh-keygen -Y sign, or - for standard input")
 	keyFile := c.Flags().String("snapshot-key", "", "`FILE` with the site's snapshot key, or - for standard input")
 	c.MarkFlagsMutuallyExclusive("signature", "snapshot-key")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		site, other := cmdutil.WhoIsMeant(c)
+		site, other := cmdutil.Target(c)
 		if other != "" {
-			return cmdutil.Usage(errors.New("--node has no effect here: name the node by its peer ID"))
+			return cmdutil.UsageError(errors.New("--node has no effect here: name the node by its peer ID"))
 		}
 		var node string
 		if len(args) > 0 {
@@ -57,49 +57,49 @@ A host name is not accepted, because nodes choose their own.
 		onTheWorker := site == "" && (*signatureFile != "" || *keyFile != "")
 		optional := onTheWorker && node == ""
 		if _, valid := identity.Parse(node); !valid && !optional {
-			return cmdutil.Usage(errors.New("name the worker by its peer ID, which `muster status` prints there"))
+			return cmdutil.UsageError(errors.New("name the worker by its peer ID, which `muster status` prints there"))
 		}
 		var sign signer
 		var err error
 		switch {
 		case *signatureFile != "":
-			sign, err = signatureFrom(c, *signatureFile)
+			sign, err = fileSigner(c, *signatureFile)
 		case *keyFile != "":
 			sign, err = snapshotSigner(c, *keyFile)
 		case site != "":
-			sign, err = laptopSigner(site)
+			sign, err = userKeySigner(site)
 		}
 		if err != nil {
-			return cmdutil.Usage(err)
+			return cmdutil.UsageError(err)
 		}
 		var recovery api.Recovery
 		outcome := "is confirmed. Nodes that trust the key follow it within seconds; `muster nodes` shows them."
 		if sign == nil {
-			recovery, err = cmdutil.Ask(c, api.FollowRecovery, api.FollowRequest{Node: node})
+			recovery, err = cmdutil.Call(c, api.FollowRecovery, api.FollowRequest{Node: node})
 			outcome = "is confirmed for this node, which follows it now."
 		} else {
-			recovery, err = confirmForAll(c, site, node, sign)
+			recovery, err = confirmSiteWide(c, site, node, sign)
 		}
 		if err != nil {
 			return err
 		}
-		return cmdutil.Answer(c, *asJSON, recovery, func(w io.Writer, r api.Recovery) error {
+		return cmdutil.Print(c, *asJSON, recovery, func(w io.Writer, r api.Recovery) error {
 			_, err := fmt.Fprintf(w, "Generation %s, started by %s, %s\n", generations.Format(r.Generation), r.Hostname, outcome)
 			return err
 		})
 	}
-	return cmdutil.Elsewhere(c)
+	return cmdutil.AllowRemote(c)
 }
 
 // signer returns a signature of the statement in the binary SSHSIG format.
 type signer func(generations.Statement) ([]byte, error)
 
-// confirmForAll signs the recovery that node has run, and stores the signature in the new generation. node is a
+// confirmSiteWide signs the recovery that node has run, and stores the signature in the new generation. node is a
 // peer ID, or empty for the local node.
-func confirmForAll(c *cobra.Command, site, node string, sign signer) (api.Recovery, error) {
+func confirmSiteWide(c *cobra.Command, site, node string, sign signer) (api.Recovery, error) {
 	agent := cmdutil.Client(c)
 	if site != "" {
-		agent = cmdutil.ClientOf(c, site, node)
+		agent = cmdutil.SiteClient(c, site, node)
 	}
 	recovery, err := api.Ask(c.Context(), agent, api.GetRecovery, nil)
 	if err != nil {
@@ -117,9 +117,9 @@ func confirmForAll(c *cobra.Command, site, node string, sign signer) (api.Recove
 	if err != nil || site == "" {
 		return recovery, err
 	}
-	laptop, err := remote.Here()
+	clientConfig, err := remote.Here()
 	if err == nil {
-		err = laptop.Renew(c.Context(), site, node) // its site file still lists the lost masters
+		err = clientConfig.Renew(c.Context(), site, node) // its site file still lists the lost masters
 	}
 	if err != nil {
 		return recovery, fmt.Errorf("the recovery is confirmed, but the site file was not updated: %w", err)
@@ -127,18 +127,18 @@ func confirmForAll(c *cobra.Command, site, node string, sign signer) (api.Recove
 	return recovery, nil
 }
 
-// laptopSigner signs with this laptop's key, and only for the site that its site file names. The node is not trusted
+// userKeySigner signs with this laptop's key, and only for the site that its site file names. The node is not trusted
 // yet: it could ask for a signature for another site of the same admin.
-func laptopSigner(site string) (signer, error) {
-	laptop, err := remote.Here()
+func userKeySigner(site string) (signer, error) {
+	clientConfig, err := remote.Here()
 	if err != nil {
 		return nil, err
 	}
-	known, err := laptop.Site(site)
+	known, err := clientConfig.Site(site)
 	if err != nil {
 		return nil, err
 	}
-	key, err := laptop.Key()
+	key, err := clientConfig.Key()
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func laptopSigner(site string) (signer, error) {
 	}, nil
 }
 
-func signatureFrom(c *cobra.Command, file string) (signer, error) {
+func fileSigner(c *cobra.Command, file string) (signer, error) {
 	text, err := readSmallFile(c, file)
 	if err != nil {
 		return nil, err

@@ -14,7 +14,7 @@ import (
 const loseNewerUsage = "go on although a node out of reach, or a worker alone, has newer decisions"
 
 func newLedgerRecoverCommand() *cobra.Command {
-	var asked api.RecoveryRequest
+	var req api.RecoveryRequest
 	c := &cobra.Command{
 		Use: "recover", Args: cobra.NoArgs,
 		Short: "Go on from this node when a majority of the masters is lost for good",
@@ -35,17 +35,17 @@ It refuses (exit code 4) while there is a majority, and when newer decisions wer
 seen somewhere. A power cut leaves either the old generation or the new one.`,
 		Example: "  muster ledger recover          # what would happen\n  muster ledger recover --yes    # do it",
 	}
-	asJSON := cmdutil.Output(c)
-	c.Flags().BoolVar(&asked.Yes, "yes", false, "do it")
-	c.Flags().BoolVar(&asked.LoseNewer, "lose-newer", false, loseNewerUsage)
+	asJSON := cmdutil.AddOutputFlag(c)
+	c.Flags().BoolVar(&req.Yes, "yes", false, "do it")
+	c.Flags().BoolVar(&req.LoseNewer, "lose-newer", false, loseNewerUsage)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		fmt.Fprintln(c.ErrOrStderr(),
 			"Asking every node in reach for its copy of the decisions; this may take a minute.")
-		plan, err := cmdutil.Ask(c, api.RecoverLedger, asked)
+		plan, err := cmdutil.Call(c, api.RecoverLedger, req)
 		if err != nil {
 			return err
 		}
-		err = cmdutil.Answer(c, *asJSON, plan, api.WriteRecovery)
+		err = cmdutil.Print(c, *asJSON, plan, api.WriteRecovery)
 		if err == nil && len(plan.Refused) > 0 {
 			err = &api.ExitError{
 				Code: api.ExitRefused,

@@ -16,7 +16,7 @@ import (
 
 func newLoginCommand() *cobra.Command {
 	var name string
-	c := cmdutil.Elsewhere(&cobra.Command{
+	c := cmdutil.AllowRemote(&cobra.Command{
 		Use: "login [FILE]", Args: cobra.MaximumNArgs(1),
 		Short: "Let this machine ask a site that it does not belong to",
 		Long: `Let this machine, say a laptop, ask a site that it does not belong to. Without a FILE it
@@ -37,20 +37,20 @@ made a worker the master: this machine then trusts that node with the site's sec
 	})
 	c.Flags().StringVar(&name, "name", "", "what to call the site here (default: its own name)")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		laptop, err := remote.Here()
+		clientConfig, err := remote.Here()
 		if err != nil {
 			return err
 		}
-		if site, node := cmdutil.WhoIsMeant(c); node != "" || c.Flags().Changed("site") {
+		if site, node := cmdutil.Target(c); node != "" || c.Flags().Changed("site") {
 			if node == "" || len(args) > 0 || name != "" {
-				return cmdutil.Usage(errors.New("with --site, login takes --node, and neither a FILE nor --name"))
+				return cmdutil.UsageError(errors.New("with --site, login takes --node, and neither a FILE nor --name"))
 			}
-			if err := laptop.Renew(c.Context(), site, node); err != nil {
+			if err := clientConfig.Renew(c.Context(), site, node); err != nil {
 				return err
 			}
 			return confirmLogin(c, site)
 		}
-		key, err := laptop.Key()
+		key, err := clientConfig.Key()
 		if err != nil {
 			return err
 		}
@@ -69,16 +69,16 @@ Then here, with that file, and your own name for the site:
 		}
 		site, err := readSite(c, args[0])
 		if err != nil {
-			return cmdutil.Usage(err)
+			return cmdutil.UsageError(err)
 		}
 		if site.Name = cmp.Or(name, site.Name); !roles.IsLabel(site.Name) {
-			return cmdutil.Usage(fmt.Errorf("--name %.64q: use lower-case letters, digits and inner hyphens", site.Name))
+			return cmdutil.UsageError(fmt.Errorf("--name %.64q: use lower-case letters, digits and inner hyphens", site.Name))
 		}
-		if other, err := laptop.Site(site.Name); err == nil && other.ID != site.ID && name == "" {
-			return cmdutil.Usage(fmt.Errorf("this machine calls another site %s already: give this one a name with --name "+
+		if other, err := clientConfig.Site(site.Name); err == nil && other.ID != site.ID && name == "" {
+			return cmdutil.UsageError(fmt.Errorf("this machine calls another site %s already: give this one a name with --name "+
 				"(--name %[1]s puts it in the place of the other)", site.Name))
 		}
-		if err := laptop.Keep(site); err != nil {
+		if err := clientConfig.Keep(site); err != nil {
 			return err
 		}
 		return confirmLogin(c, site.Name)
@@ -88,7 +88,7 @@ Then here, with that file, and your own name for the site:
 
 // confirmLogin prints the name and role under which a site knows this machine.
 func confirmLogin(c *cobra.Command, site string) error {
-	me, err := api.Ask(c.Context(), cmdutil.ClientOf(c, site, ""), api.GetMe, nil)
+	me, err := api.Ask(c.Context(), cmdutil.SiteClient(c, site, ""), api.GetMe, nil)
 	if err != nil {
 		return fmt.Errorf("the file is kept, and the site does not answer yet: %w", err)
 	}

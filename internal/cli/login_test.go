@@ -14,25 +14,25 @@ import (
 
 func TestALaptopSaysWhatToTypeOnAMaster(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	r := clitest.Muster(t, "", "login")
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r := clitest.Run(t, "", "login")
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	id := regexp.MustCompile(`key of this machine is (12D3Koo\w+)`).FindStringSubmatch(r.Stdout)
 	require.NotNil(t, id)
 	require.Contains(t, r.Stdout, "muster operator add "+id[1]+" --name ")
-	require.Equal(t, r.Stdout, clitest.Muster(t, "", "login").Stdout, "the key stays")
+	require.Equal(t, r.Stdout, clitest.Run(t, "", "login").Stdout, "the key stays")
 
 	site := `{"version":1,"id":"5a17e","name":"site-5a17e","members":[{"id":"12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1"}]}`
-	r = clitest.Muster(t, site, "login", "-", "--name", "berlin")
+	r = clitest.Run(t, site, "login", "-", "--name", "berlin")
 	require.Equal(t, api.ExitFailed, r.Code)
-	require.Contains(t, r.Complain, "the file is kept")
-	require.Equal(t, "berlin\n", clitest.Muster(t, "", "__complete", "nodes", "--site", "").Stdout[:7])
-	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "nodes").Complain, "ask site berlin: no agent answers: from here kiosk-1")
+	require.Contains(t, r.Stderr, "the file is kept")
+	require.Equal(t, "berlin\n", clitest.Run(t, "", "__complete", "nodes", "--site", "").Stdout[:7])
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodes").Stderr, "ask site berlin: no agent answers: from here kiosk-1")
 	t.Setenv(cmdutil.SiteEnv, "berlin")
-	require.Contains(t, clitest.Muster(t, "", "--node", "kiosk-9", "why").Complain, "kiosk-1")
+	require.Contains(t, clitest.Run(t, "", "--node", "kiosk-9", "why").Stderr, "kiosk-1")
 
-	require.Equal(t, api.ExitUsage, clitest.Muster(t, "{}", "login", "-").Code)
-	require.Equal(t, api.ExitUsage, clitest.Muster(t, site, "login", "-", "--name", "../berlin").Code)
-	require.Equal(t, api.ExitUsage, clitest.Muster(t, "", "login", "nowhere.json").Code)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "{}", "login", "-").Code)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, site, "login", "-", "--name", "../berlin").Code)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "login", "nowhere.json").Code)
 }
 
 // What works on a machine must never be done here in place of there.
@@ -45,24 +45,24 @@ func TestWhatIsDoneOnAMachineTakesNoSite(t *testing.T) {
 		{"--site", "berlin", "node", "leave", "--yes"},
 		{"--node", "kiosk-7", "state"},
 	} {
-		r := clitest.Muster(t, "", args...)
+		r := clitest.Run(t, "", args...)
 		require.Equal(t, api.ExitUsage, r.Code, args)
-		require.Contains(t, r.Complain, "is for the machine that it is typed on", args)
+		require.Contains(t, r.Stderr, "is for the machine that it is typed on", args)
 	}
-	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "reboot").Complain, "which machine of the site?")
-	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "rollout", "start", "oci:box").Complain, "`muster login FILE`")
-	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "nodez").Complain, "did you mean")
-	require.Contains(t, clitest.Muster(t, "", "--node", "kiosk-7", "nodes").Complain, "--node goes with --site")
-	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "nodes").Complain, "`muster login FILE`")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "reboot").Stderr, "which machine of the site?")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "rollout", "start", "oci:box").Stderr, "`muster login FILE`")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodez").Stderr, "did you mean")
+	require.Contains(t, clitest.Run(t, "", "--node", "kiosk-7", "nodes").Stderr, "--node goes with --site")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodes").Stderr, "`muster login FILE`")
 }
 
 func TestHowLongAnOperatorStaysIsSaidInDays(t *testing.T) {
 	for text, want := range map[string]time.Duration{"90d": 90 * 24 * time.Hour, "36h": 36 * time.Hour, "1h30m": 90 * time.Minute} {
-		var d days
+		var d dayDuration
 		require.NoError(t, d.Set(text))
 		require.Equal(t, want, time.Duration(d))
 	}
-	d := days(48 * time.Hour)
+	d := dayDuration(48 * time.Hour)
 	require.Equal(t, "2d", d.String())
 	for _, text := range []string{"", "d", "-1d", "1.5d", "99999d", "soon"} {
 		require.Error(t, d.Set(text), text)
@@ -75,8 +75,8 @@ func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
 	site := `{"version":1,"id":"5a17e","name":"berlin","members":[
 		{"id":"12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1","master":true},
 		{"id":"12D3KooWHFrmLWTTDD4NodngtRMEVYgxrsDMp4F9iSwYntZ9WjHa","hostname":"kiosk-2"}]}`
-	clitest.Muster(t, site, "login", "-")
-	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "nodes").Complain, "kiosk-2")
+	clitest.Run(t, site, "login", "-")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodes").Stderr, "kiosk-2")
 	for _, args := range [][]string{
 		{"config", "apply", "--yes", "-"},
 		{"config", "show"},
@@ -84,13 +84,13 @@ func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
 		{"token", "show"},
 		{"node", "revoke", "kiosk-3", "--yes"},
 	} {
-		r := clitest.Muster(t, "#cloud-config\np2p: {loglevel: warn}\n", append([]string{"--site", "berlin"}, args...)...)
+		r := clitest.Run(t, "#cloud-config\np2p: {loglevel: warn}\n", append([]string{"--site", "berlin"}, args...)...)
 		require.Equal(t, api.ExitFailed, r.Code, args)
-		require.Contains(t, r.Complain, "needs a master", args)
-		require.NotContains(t, r.Complain, "kiosk-2", args)
+		require.Contains(t, r.Stderr, "needs a master", args)
+		require.NotContains(t, r.Stderr, "kiosk-2", args)
 	}
 
-	require.Contains(t, clitest.Muster(t, "", "--site", "berlin", "--node", "kiosk-2", "login").Complain, "kiosk-2 cannot be")
-	require.Equal(t, api.ExitUsage, clitest.Muster(t, "", "--site", "berlin", "login").Code)
-	require.Equal(t, api.ExitUsage, clitest.Muster(t, site, "--site", "berlin", "--node", "kiosk-2", "login", "-").Code)
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "--node", "kiosk-2", "login").Stderr, "kiosk-2 cannot be")
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "--site", "berlin", "login").Code)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, site, "--site", "berlin", "--node", "kiosk-2", "login", "-").Code)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func newNodeApproveCommand() *cobra.Command {
-	return show(&cobra.Command{
+	return queryCommand(&cobra.Command{
 		Use: "approve NODE", Args: cobra.ExactArgs(1),
 		Short: "Allow a node to be promoted to master (on a master)",
 		Long: `Allow a node to be promoted to master. An approved node can also keep the backups of a

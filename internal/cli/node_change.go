@@ -25,7 +25,7 @@ its Node out of the cluster, and it is a member no more. A master's place goes t
 worker if there is one. Refused (exit 4) when it would cost the majority.`,
 			Example: "  muster node leave --yes",
 		}, roles.RequestLeave),
-		cmdutil.Elsewhere(changeCommand(&cobra.Command{
+		cmdutil.AllowRemote(changeCommand(&cobra.Command{
 			Use: "remove NODE", Aliases: []string{"rm"}, Args: cobra.ExactArgs(1),
 			Short: "Remove a node that is gone for good (on a master)",
 			Long: `Remove a node that is gone for good. NODE is a host name or peer ID as in ` + "`muster nodes`" + `.
@@ -33,7 +33,7 @@ Its address is never given again. A node that may be in wrong hands is revoked, 
 removed. Refused (exit 4) when it would cost the majority.`,
 			Example: "  muster node remove kiosk-7\n  muster node remove kiosk-7 --yes",
 		}, roles.RequestRemove)),
-		cmdutil.Elsewhere(changeCommand(&cobra.Command{
+		cmdutil.AllowRemote(changeCommand(&cobra.Command{
 			Use: "replace NODE", Args: cobra.ExactArgs(1),
 			Short: "Give a master's place to a worker now (on a master)",
 			Long: `Give a master's place to a worker now, without waiting for p2p.replace_after. The
@@ -42,7 +42,7 @@ or when no live worker may take the place.`,
 			Example: "  muster node replace kiosk-2 --yes",
 		}, roles.RequestReplace)),
 		newNodeApproveCommand(),
-		cmdutil.Elsewhere(newNodeRevokeCommand()),
+		cmdutil.AllowRemote(newNodeRevokeCommand()),
 		newRecoveryKeyCommand(),
 	)
 	return parent
@@ -50,17 +50,17 @@ or when no live worker may take the place.`,
 
 // changeCommand says what will happen, and with --yes asks for it and waits.
 func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
-	asJSON := cmdutil.Output(c)
+	asJSON := cmdutil.AddOutputFlag(c)
 	yes := c.Flags().Bool("yes", false, "do it; without, only say what would happen")
 	timeout := c.Flags().Duration("timeout", 10*time.Minute, "how long to wait until it is done; 0 asks and returns")
 	cancel := c.Flags().Bool("cancel", false, "take back what was asked with --yes, if it has not begun")
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		asked := api.ChangeRequest{Do: do, Yes: *yes || *cancel, Cancel: *cancel}
+		req := api.ChangeRequest{Do: do, Yes: *yes || *cancel, Cancel: *cancel}
 		if len(args) > 0 {
-			asked.Node = args[0]
+			req.Node = args[0]
 		}
-		done, err := cmdutil.RunChange(c, asked, *timeout)
+		done, err := cmdutil.RunChange(c, req, *timeout)
 		if *asJSON && (err == nil || done.ID != "") { // how far it has come when the time is over
 			return errors.Join(err, api.WriteJSON(c.OutOrStdout(), done))
 		}
@@ -79,8 +79,8 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	return c
 }
 
-// completeTime is how long a person waits for a shell to complete a word.
-const completeTime = 2 * time.Second
+// completionTimeout is how long a person waits for a shell to complete a word.
+const completionTimeout = 2 * time.Second
 
 // completeOne offers what the agent knows for a command's only argument.
 func completeOne[T any](known api.Endpoint[api.None, []T], name func(T) string) cobra.CompletionFunc {
@@ -88,7 +88,7 @@ func completeOne[T any](known api.Endpoint[api.None, []T], name func(T) string) 
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		ctx, cancel := context.WithTimeout(c.Context(), completeTime)
+		ctx, cancel := context.WithTimeout(c.Context(), completionTimeout)
 		defer cancel()
 		all, err := api.Ask(ctx, cmdutil.Client(c), known, nil)
 		if err != nil {

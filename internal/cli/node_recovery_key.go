@@ -11,7 +11,7 @@ import (
 )
 
 func newRecoveryKeyCommand() *cobra.Command {
-	return cmdutil.Elsewhere(&cobra.Command{
+	return cmdutil.AllowRemote(&cobra.Command{
 		Use: "recovery-key NODE", Args: cobra.ExactArgs(1),
 		Short: "Print the recovery key of a node's encrypted disk",
 		Long: `Print the recovery key of a node's encrypted disk, for the day on which the machine does
@@ -24,16 +24,16 @@ read it before you pass it on.`,
 		Example:           "  muster node recovery-key kiosk-7 | age -d -i ~/.ssh/id_ed25519",
 		ValidArgsFunction: completeNodes,
 		RunE: func(c *cobra.Command, args []string) error {
-			said, err := cmdutil.Ask(c, api.GetRecoveryKey, args[0])
+			resp, err := cmdutil.Call(c, api.GetRecoveryKey, args[0])
 			if err != nil {
 				return err
 			}
-			if len(said.SharedWith) > 0 {
+			if len(resp.SharedWith) > 0 {
 				fmt.Fprintf(c.ErrOrStderr(), "Warning: %s registered the same recovery key. Either the disk moved between these "+
 					"nodes, or one copied the file to obtain the other's key. Enter the key only on a machine that you trust.\n",
-					strings.Join(said.SharedWith, ", "))
+					strings.Join(resp.SharedWith, ", "))
 			}
-			_, err = fmt.Fprint(c.OutOrStdout(), said.Key)
+			_, err = fmt.Fprint(c.OutOrStdout(), resp.Key)
 			return err
 		},
 	})

@@ -10,7 +10,7 @@ import (
 )
 
 func newNodeRevokeCommand() *cobra.Command {
-	var asked api.Revocation
+	var req api.Revocation
 	var asJSON *bool
 	c := &cobra.Command{
 		Use: "revoke NODE", Args: cobra.ExactArgs(1),
@@ -30,8 +30,8 @@ takes the master out of that.`,
 		Example:           "  muster node revoke kiosk-7\n  (umask 077 && muster node revoke kiosk-7 --reason stolen --yes > new-token.txt)",
 		ValidArgsFunction: completeNodes,
 		RunE: func(c *cobra.Command, args []string) error {
-			asked.Node = args[0]
-			done, err := cmdutil.Ask(c, api.Revoke, asked)
+			req.Node = args[0]
+			done, err := cmdutil.Call(c, api.Revoke, req)
 			if err != nil {
 				return err
 			}
@@ -54,8 +54,8 @@ takes the master out of that.`,
 			return err
 		},
 	}
-	asJSON = cmdutil.Output(c)
-	c.Flags().StringVar(&asked.Reason, "reason", "", "why, one line, for whoever asks later")
-	c.Flags().BoolVar(&asked.Yes, "yes", false, "do it; without, only say what would happen")
+	asJSON = cmdutil.AddOutputFlag(c)
+	c.Flags().StringVar(&req.Reason, "reason", "", "why, one line, for whoever asks later")
+	c.Flags().BoolVar(&req.Yes, "yes", false, "do it; without, only say what would happen")
 	return c
 }

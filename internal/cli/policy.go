@@ -20,17 +20,17 @@ func newPolicyCommand() *cobra.Command {
 		Long: `The policy of a site is a decision: it is taken from the configuration that the
 site was founded with, and from then on changed here and nowhere else.`,
 	}
-	showPolicy := show(&cobra.Command{Use: "show", Args: cobra.NoArgs, Short: "Show the site's policy"},
-		asks(api.GetPolicy), api.WritePolicy)
+	showPolicy := queryCommand(&cobra.Command{Use: "show", Args: cobra.NoArgs, Short: "Show the site's policy"},
+		queryEndpoint(api.GetPolicy), api.WritePolicy)
 	// Beside the policy, which scripts read, and not within.
 	showPolicy.PostRunE = func(c *cobra.Command, _ []string) error {
-		status, err := cmdutil.Ask(c, api.GetStatus, nil)
+		status, err := cmdutil.Call(c, api.GetStatus, nil)
 		for _, sentence := range status.Drift {
 			fmt.Fprintln(c.ErrOrStderr(), sentence)
 		}
 		return err
 	}
-	set := show(&cobra.Command{
+	set := queryCommand(&cobra.Command{
 		Use: "set KEY=VALUE…", Args: cobra.MinimumNArgs(1),
 		Short: "Change fields of the policy (masters only)",
 		Long: `Change fields of the policy, as ` + "`muster policy show -o json`" + ` names them. What the site was
@@ -56,7 +56,7 @@ func policyFields(args []string) (map[string]any, error) {
 	for _, a := range args {
 		key, value, ok := strings.Cut(a, "=")
 		if !ok || key == "" {
-			return nil, cmdutil.Usage(fmt.Errorf("%q is not KEY=VALUE", a))
+			return nil, cmdutil.UsageError(fmt.Errorf("%q is not KEY=VALUE", a))
 		}
 		var v any
 		if json.Unmarshal([]byte(value), &v) != nil {

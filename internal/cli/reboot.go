@@ -12,12 +12,12 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// restartHere restarts this machine at once. It is nil where no node can run.
-var restartHere func(context.Context) error
+// restartLocal restarts this machine at once. It is nil where no node can run.
+var restartLocal func(context.Context) error
 
 func newRebootCommand() *cobra.Command {
-	var asked api.RebootRequest
-	c := cmdutil.Elsewhere(&cobra.Command{
+	var req api.RebootRequest
+	c := cmdutil.AllowRemote(&cobra.Command{
 		Use: "reboot", Args: cobra.NoArgs,
 		Short: "Restart this machine when its site can spare it",
 		Long: `Restart this machine when its site can spare it: one node after another, the next one
@@ -31,30 +31,30 @@ A machine that belongs to no site restarts now. ` + "`systemctl reboot`" + ` ask
   muster reboot --cancel
   muster --site berlin --node kiosk-7 reboot`,
 	})
-	c.Flags().BoolVar(&asked.Cancel, "cancel", false, "do not restart, if it has not begun")
-	c.Flags().BoolVar(&asked.Force, "force", false, "also into an image that another node did not stay with")
+	c.Flags().BoolVar(&req.Cancel, "cancel", false, "do not restart, if it has not begun")
+	c.Flags().BoolVar(&req.Force, "force", false, "also into an image that another node did not stay with")
 	c.MarkFlagsMutuallyExclusive("cancel", "force")
-	asJSON := cmdutil.Output(c)
+	asJSON := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		site, node := cmdutil.WhoIsMeant(c)
+		site, node := cmdutil.Target(c)
 		if site != "" && node == "" {
-			return cmdutil.Usage(errors.New("which machine of the site? Name it by --node"))
+			return cmdutil.UsageError(errors.New("which machine of the site? Name it by --node"))
 		}
-		state, err := cmdutil.Ask(c, api.Reboot, asked)
+		state, err := cmdutil.Call(c, api.Reboot, req)
 		if err != nil {
 			return err
 		}
-		if site != "" && !state.Asked && !asked.Cancel {
+		if site != "" && !state.Asked && !req.Cancel {
 			return fmt.Errorf("%s: `systemctl reboot` on the machine restarts it", state.Reason)
 		}
-		err = cmdutil.Answer(c, *asJSON, state, func(w io.Writer, s api.RebootState) error {
-			_, err := fmt.Fprintln(w, cmdutil.SayReboot(s, asked.Cancel))
+		err = cmdutil.Print(c, *asJSON, state, func(w io.Writer, s api.RebootState) error {
+			_, err := fmt.Fprintln(w, cmdutil.DescribeReboot(s, req.Cancel))
 			return err
 		})
-		if err != nil || state.Asked || asked.Cancel {
+		if err != nil || state.Asked || req.Cancel {
 			return err
 		}
-		return restartHere(c.Context())
+		return restartLocal(c.Context())
 	}
 	return c
 }

@@ -27,44 +27,44 @@ with the image goes back to the one before by itself, and the others stay as the
   muster rollout watch
   muster rollout undo`,
 	}
-	status := show(&cobra.Command{
+	status := queryCommand(&cobra.Command{
 		Use: "status", Args: cobra.NoArgs, Short: "Show what the site is to run, and where each machine is on its way",
-	}, asks(api.GetRollout), api.WriteRollout)
-	history := show(&cobra.Command{
+	}, queryEndpoint(api.GetRollout), api.WriteRollout)
+	history := queryCommand(&cobra.Command{
 		Use: "history", Args: cobra.NoArgs, Short: "List the images that the site was told to run, the latest last",
 	}, func(ctx context.Context, c *api.Client, _ []string) ([]rollout.Past, error) {
 		r, err := api.Ask(ctx, c, api.GetRollout, nil)
 		return r.Past, err
 	}, api.WritePast)
-	parent.AddCommand(newRolloutStartCommand(), status, cmdutil.Elsewhere(newRolloutWatchCommand()), newRolloutPauseCommand(),
-		changeRollout(&cobra.Command{
+	parent.AddCommand(newRolloutStartCommand(), status, cmdutil.AllowRemote(newRolloutWatchCommand()), newRolloutPauseCommand(),
+		rolloutChangeCommand(&cobra.Command{
 			Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
 			Short: "Go on: after a pause or a halt, or with one machine that was held (on a master)",
 		}, api.RolloutResume),
-		changeRollout(&cobra.Command{
+		rolloutChangeCommand(&cobra.Command{
 			Use: "undo", Args: cobra.NoArgs, Short: "Take the machines that moved back to what they ran before (on a master)",
 		}, api.RolloutUndo),
-		changeRollout(&cobra.Command{
+		rolloutChangeCommand(&cobra.Command{
 			Use: "stop", Args: cobra.NoArgs, Short: "Forget the target: every machine stays with what it runs (on a master)",
 		}, api.RolloutStop),
 		newRolloutUnquarantineCommand(), history)
 	return parent
 }
 
-// changeRollout makes a command that asks for a change, and prints what comes of it.
-func changeRollout(c *cobra.Command, do string) *cobra.Command {
-	return show(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
-		asked := api.RolloutRequest{Do: do}
+// rolloutChangeCommand makes a command that asks for a change, and prints what comes of it.
+func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
+	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
+		req := api.RolloutRequest{Do: do}
 		if len(args) > 0 {
-			asked.Node = args[0]
+			req.Node = args[0]
 		}
-		return api.Ask(ctx, c, api.ChangeRollout, asked)
+		return api.Ask(ctx, c, api.ChangeRollout, req)
 	}, api.WriteRollout)
 }
 
 func newRolloutPauseCommand() *cobra.Command {
-	asked := api.RolloutRequest{Do: api.RolloutPause}
-	var length time.Duration
+	req := api.RolloutRequest{Do: api.RolloutPause}
+	var duration time.Duration
 	c := &cobra.Command{
 		Use: "pause [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
 		Short: "Let no machine begin, or keep one as it is (on a master)",
@@ -73,27 +73,27 @@ not wait for a machine that is kept.`,
 		Example: `  muster rollout pause --for 8h --reason "open day"
   muster rollout pause kiosk-7`,
 	}
-	c.Flags().StringVar(&asked.Reason, "reason", "", "what others are told")
-	c.Flags().DurationVar(&length, "for", 0, "when it ends by itself (default: when somebody resumes it)")
+	c.Flags().StringVar(&req.Reason, "reason", "", "what others are told")
+	c.Flags().DurationVar(&duration, "for", 0, "when it ends by itself (default: when somebody resumes it)")
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
-		if c.Flags().Changed("for") && length <= 0 {
-			return cmdutil.Usage(errors.New("--for: say for how long, as 8h"))
+		if c.Flags().Changed("for") && duration <= 0 {
+			return cmdutil.UsageError(errors.New("--for: say for how long, as 8h"))
 		}
 		return nil
 	}
-	return show(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
+	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
 		if len(args) > 0 {
-			asked.Node = args[0]
+			req.Node = args[0]
 		}
-		if length > 0 {
-			asked.Until = time.Now().Add(length).UTC().Truncate(time.Second)
+		if duration > 0 {
+			req.Until = time.Now().Add(duration).UTC().Truncate(time.Second)
 		}
-		return api.Ask(ctx, c, api.ChangeRollout, asked)
+		return api.Ask(ctx, c, api.ChangeRollout, req)
 	}, api.WriteRollout)
 }
 
 func newRolloutUnquarantineCommand() *cobra.Command {
-	return show(&cobra.Command{
+	return queryCommand(&cobra.Command{
 		Use: "unquarantine DIGEST", Args: cobra.ExactArgs(1),
 		Short: "Let machines try an image again that others of their model did not stay with (on a master)",
 		Long: `Let machines try an image again that others of their model did not stay with. A machine
@@ -112,41 +112,41 @@ Exit code 0: every machine that lives runs the image, or says why not. Exit code
 rollout has halted, and a person has to look. Exit code 3: the command was interrupted, for
 example because this machine restarted in its turn; the rollout goes on.`,
 	}
-	asJSON := cmdutil.Output(c)
+	asJSON := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error { return watchRollout(c, *asJSON) }
 	return c
 }
 
 // watchRollout shows a rollout until it is done.
 func watchRollout(c *cobra.Command, asJSON bool) error {
-	now, err := watched[api.Rollout]{
-		what: "the rollout", look: "also when this machine restarts for it: `muster rollout watch` shows it on any machine",
-		ask: api.GetRollout, tell: tellChanges, over: api.Rollout.Arrived,
+	current, err := watcher[api.Rollout]{
+		subject: "the rollout", hint: "also when this machine restarts for it: `muster rollout watch` shows it on any machine",
+		endpoint: api.GetRollout, print: printRolloutProgress, isDone: api.Rollout.Arrived,
 	}.watch(c)
 	if err != nil {
 		return err
 	}
-	return conclude(c, now, asJSON)
+	return printRolloutResult(c, current, asJSON)
 }
 
-func tellChanges(w io.Writer, now api.Rollout, said map[string]string) error {
-	state := string(now.State)
-	if now.Reason != "" {
-		state += ": " + now.Reason
+func printRolloutProgress(w io.Writer, current api.Rollout, printed map[string]string) error {
+	state := string(current.State)
+	if current.Reason != "" {
+		state += ": " + current.Reason
 	}
-	err := tellChange(w, said, "", fmt.Sprintf("%s: %s", now.Target.Version, state))
-	for _, m := range now.Machines {
-		what := fmt.Sprintf("%s (%s): %s", m.Hostname, m.ImageVersion, m.Step)
+	err := printChange(w, printed, "", fmt.Sprintf("%s: %s", current.Target.Version, state))
+	for _, m := range current.Machines {
+		msg := fmt.Sprintf("%s (%s): %s", m.Hostname, m.ImageVersion, m.Step)
 		if m.Reason != "" {
-			what += ": " + m.Reason
+			msg += ": " + m.Reason
 		}
-		err = errors.Join(err, tellChange(w, said, m.ID, what))
+		err = errors.Join(err, printChange(w, printed, m.ID, msg))
 	}
 	return err
 }
 
-func conclude(c *cobra.Command, r api.Rollout, asJSON bool) error {
-	if err := cmdutil.Answer(c, asJSON, r, api.WriteRollout); err != nil || r.State == rollout.PhaseDone {
+func printRolloutResult(c *cobra.Command, r api.Rollout, asJSON bool) error {
+	if err := cmdutil.Print(c, asJSON, r, api.WriteRollout); err != nil || r.State == rollout.PhaseDone {
 		return err
 	}
 	return &api.ExitError{Code: api.ExitFailed, Err: fmt.Errorf("the rollout has halted: %s", r.Reason)}

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// imagesHere adds to a command what opening an image may need. It is nil where no node can run.
-var imagesHere func(*cobra.Command) cmdutil.TakeImage
+// localStageFlags adds to a command what opening an image may need. It is nil where no node can run.
+var localStageFlags func(*cobra.Command) cmdutil.StageFunc
 
 func newRolloutStartCommand() *cobra.Command {
 	target := rollout.NewTarget(rollout.Image{})
@@ -20,7 +20,7 @@ func newRolloutStartCommand() *cobra.Command {
 	var drain time.Duration
 	var only, first map[string]string
 	onFailure := "halt"
-	c := cmdutil.Elsewhere(&cobra.Command{
+	c := cmdutil.AllowRemote(&cobra.Command{
 		Use: "start REF", Args: cobra.ExactArgs(1),
 		Short: "Tell the site which image to run (on a master)",
 		Long: `Tell the site which image to run. REF is one of
@@ -56,15 +56,15 @@ out a minor version of K3s.`,
 	f.StringToStringVar(&only, "only", nil, "machines that follow; the others stay as they are")
 	f.StringVar(&onFailure, "on-failure", onFailure, "halt, or undo: take back the machines that moved")
 	f.BoolVar(&wait, "wait", false, "watch until it is done; the exit code tells how it ended")
-	cmdutil.Choices(c, "on-failure", "halt", "undo")
-	asJSON := cmdutil.Output(c)
-	var take cmdutil.TakeImage
-	if imagesHere != nil {
-		take = imagesHere(c)
+	cmdutil.CompleteChoices(c, "on-failure", "halt", "undo")
+	asJSON := cmdutil.AddOutputFlag(c)
+	var take cmdutil.StageFunc
+	if localStageFlags != nil {
+		take = localStageFlags(c)
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if onFailure != "halt" && onFailure != "undo" {
-			return cmdutil.Usage(fmt.Errorf("--on-failure %s: use halt or undo", onFailure))
+			return cmdutil.UsageError(fmt.Errorf("--on-failure %s: use halt or undo", onFailure))
 		}
 		target.UndoOnFailure, target.Only, target.First = onFailure == "undo", only, first
 		if target.DrainTimeout = drain; drain <= 0 {
@@ -72,39 +72,39 @@ out a minor version of K3s.`,
 		}
 		cmdutil.RequireMaster(c)
 		// Whether this machine may is asked before it fetches anything.
-		if _, err := cmdutil.Ask(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart}); err != nil {
+		if _, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart}); err != nil {
 			return err
 		}
 		err := error(nil)
-		if site, _ := cmdutil.WhoIsMeant(c); site != "" {
-			target.Image, err = takenThere(c, args[0])
+		if site, _ := cmdutil.Target(c); site != "" {
+			target.Image, err = remoteImage(c, args[0])
 		} else {
 			target.Image, target.LimitRate, err = take(args[0])
 		}
 		if err != nil {
 			return err
 		}
-		said, err := cmdutil.Ask(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart, Target: &target})
+		resp, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart, Target: &target})
 		switch {
 		case err != nil:
 			return err
 		case wait:
 			return watchRollout(c, *asJSON)
 		case *asJSON:
-			return api.WriteJSON(c.OutOrStdout(), said)
+			return api.WriteJSON(c.OutOrStdout(), resp)
 		}
 		_, err = fmt.Fprintf(c.OutOrStdout(), "the site brings itself to %s; `muster rollout watch` shows how\n",
-			cmdutil.ImageName(said.Target.Version, said.Target.Digest))
+			cmdutil.ImageName(resp.Target.Version, resp.Target.Digest))
 		return err
 	}
 	return c
 }
 
-// takenThere leaves the image to the master that is asked.
-func takenThere(c *cobra.Command, ref string) (rollout.Image, error) {
+// remoteImage leaves the image to the master that is asked.
+func remoteImage(c *cobra.Command, ref string) (rollout.Image, error) {
 	for _, flag := range []string{"insecure", "mirror", "key", "cache", "limit-rate"} {
 		if c.Flags().Changed(flag) {
-			return rollout.Image{}, cmdutil.Usage(fmt.Errorf(
+			return rollout.Image{}, cmdutil.UsageError(fmt.Errorf(
 				"--%s is for a master on which this is typed: with --site, its own configuration counts", flag))
 		}
 	}

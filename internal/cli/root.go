@@ -48,20 +48,20 @@ out, 4 refused by policy.`,
 		SilenceUsage:  true,
 	}
 	root.PersistentFlags().String("run-dir", api.DefaultRunDir, "where the agent's socket is")
-	cmdutil.SiteFlags(root)
+	cmdutil.AddSiteFlags(root)
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		return cmdutil.Usage(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
+		return cmdutil.UsageError(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
 	})
 	root.AddCommand(
-		newTokenCommand(), newLoginCommand(), newOperatorCommand(), newUICommand(), newKubeconfigCommand(),
+		newTokenCommand(), newLoginCommand(), newUserCommand(), newUICommand(), newKubeconfigCommand(),
 		newCredentialCommand(), newForwardCommand(), newPolicyCommand(), newDNSCommand(), newLedgerCommand(),
 		newNodeCommand(), newConfigCommand(), newRebootCommand(), newSiteCommand(), newClusterCommand(), newRolloutCommand(),
 		newSupportCommand(), newWitnessCommand(), newVersionCommand(),
 	)
-	root.AddCommand(newShowCommands()...)
+	root.AddCommand(newQueryCommands()...)
 	addLinuxCommands(root)
 	root.InitDefaultHelpCmd() // cobra does so by itself, too late to be wrapped
-	cmdutil.WrapArguments(root)
+	cmdutil.WrapArgs(root)
 	return root
 }
 

@@ -12,8 +12,8 @@ import (
 
 // On Linux, some portable commands can also act on this machine.
 func init() {
-	imagesHere, restartHere = machine.StageFlags, machine.Restart
-	configHere.show, configHere.check = machine.ShowMerged, machine.CheckSiteConfig
+	localStageFlags, restartLocal = machine.AddStageFlags, machine.Restart
+	localConfig.show, localConfig.check = machine.PrintMergedConfig, machine.CheckSiteConfig
 	diskHelper = func(dir string) (witness.Disks, error) { return unlock.OpenHelper(dir) }
 }
 

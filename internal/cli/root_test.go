@@ -47,11 +47,11 @@ func TestWrongUsageEndsWithTwoAndSaysWhereToLook(t *testing.T) {
 		"join muster1-secret --config x": "give one of the two",
 	} {
 		t.Run(args, func(t *testing.T) {
-			r := clitest.Muster(t, "", strings.Fields(args)...)
+			r := clitest.Run(t, "", strings.Fields(args)...)
 			require.Equal(t, api.ExitUsage, r.Code)
-			require.Contains(t, r.Complain, want)
-			require.Equal(t, 1, strings.Count(r.Complain, "\n"), "one line: %s", r.Complain)
-			require.NotContains(t, r.Complain, "secret")
+			require.Contains(t, r.Stderr, want)
+			require.Equal(t, 1, strings.Count(r.Stderr, "\n"), "one line: %s", r.Stderr)
+			require.NotContains(t, r.Stderr, "secret")
 			require.Empty(t, r.Stdout)
 		})
 	}
@@ -64,9 +64,9 @@ func TestWithoutAnAgentEveryQuestionFailsWithOne(t *testing.T) {
 		"dns list", "dns set a.b 10.1.0.1", "dns rm a.b", "ledger get", "support",
 	} {
 		t.Run(args, func(t *testing.T) {
-			r := clitest.Muster(t, "", append(strings.Fields(args), "--run-dir", dir)...)
+			r := clitest.Run(t, "", append(strings.Fields(args), "--run-dir", dir)...)
 			require.Equal(t, api.ExitFailed, r.Code)
-			require.Contains(t, r.Complain, "`systemctl status muster` says why")
+			require.Contains(t, r.Stderr, "`systemctl status muster` says why")
 			require.Empty(t, r.Stdout)
 		})
 	}
@@ -78,9 +78,9 @@ func TestNobodyWaitsForEverForAnAgentThatHangs(t *testing.T) {
 	l, err := net.Listen("unix", filepath.Join(dir, api.SocketName))
 	require.NoError(t, err)
 	defer l.Close() // the kernel takes the question, and nobody reads it
-	r := clitest.Muster(t, "", "node", "leave", "--yes", "--timeout", "10ms", "--run-dir", dir)
+	r := clitest.Run(t, "", "node", "leave", "--yes", "--timeout", "10ms", "--run-dir", dir)
 	require.Equal(t, api.ExitFailed, r.Code)
-	require.Contains(t, r.Complain, "deadline exceeded")
+	require.Contains(t, r.Stderr, "deadline exceeded")
 }
 
 func TestEveryCommandExplainsItself(t *testing.T) {
@@ -97,7 +97,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 	root := NewRootCommand()
 	walk(root)
 	for _, args := range [][]string{nil, {"--help"}, {"token"}, {"dns", "--help"}, {"help", "config", "validate"}} {
-		r := clitest.Muster(t, "", args...)
+		r := clitest.Run(t, "", args...)
 		require.Equal(t, api.ExitDone, r.Code, args)
 		require.Contains(t, r.Stdout, "Usage:")
 	}
@@ -105,22 +105,22 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 
 func TestATokenIsPrintedOnceAndChecked(t *testing.T) {
 	text := clitest.NewToken(t)
-	require.Equal(t, api.ExitDone, clitest.Muster(t, text+"\n", "token", "check").Code)
-	r := clitest.Muster(t, text[:len(text)-3], "token", "check")
+	require.Equal(t, api.ExitDone, clitest.Run(t, text+"\n", "token", "check").Code)
+	r := clitest.Run(t, text[:len(text)-3], "token", "check")
 	require.Equal(t, api.ExitUsage, r.Code)
-	require.NotContains(t, r.Complain, text[10:30], "an error never shows the token")
-	require.Equal(t, api.ExitUsage, clitest.Muster(t, "", "token", "check").Code)
+	require.NotContains(t, r.Stderr, text[10:30], "an error never shows the token")
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "token", "check").Code)
 }
 
 func TestShellsComplete(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		r := clitest.Muster(t, "", "completion", shell)
+		r := clitest.Run(t, "", "completion", shell)
 		require.Equal(t, api.ExitDone, r.Code)
 		require.Contains(t, r.Stdout, "muster")
 	}
-	require.Contains(t, clitest.Muster(t, "", "__complete", "dns", "").Stdout, "list\t")
-	require.Contains(t, clitest.Muster(t, "", "__complete", "nodes", "-o", "").Stdout, "json\n")
-	require.Contains(t, clitest.Muster(t, "", "__complete", "").Stdout, "why\t")
+	require.Contains(t, clitest.Run(t, "", "__complete", "dns", "").Stdout, "list\t")
+	require.Contains(t, clitest.Run(t, "", "__complete", "nodes", "-o", "").Stdout, "json\n")
+	require.Contains(t, clitest.Run(t, "", "__complete", "").Stdout, "why\t")
 }
 
 func TestPolicyFieldsAreJSONOrText(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 
 func newSiteCommand() *cobra.Command {
 	parent := &cobra.Command{Use: "site", Short: "What concerns the site as a whole"}
-	var asked api.AbandonRequest
-	abandon := show(&cobra.Command{
+	var req api.AbandonRequest
+	abandon := queryCommand(&cobra.Command{
 		Use: "abandon", Args: cobra.NoArgs,
 		Short: "Take this node out of a founding that its lost masters can neither finish nor give up",
 		Long: `A node that promised itself to a founding keeps its word until the founding has
@@ -21,17 +21,17 @@ the risk, and with --yes this node durably refuses that founding and searches
 anew. It is refused (exit code 4) for a member of a site, and while a majority of
 the founding masters is seen, who end the founding by themselves.`,
 	}, func(ctx context.Context, c *api.Client, _ []string) (api.AbandonPlan, error) {
-		return api.Ask(ctx, c, api.AbandonSite, asked)
+		return api.Ask(ctx, c, api.AbandonSite, req)
 	}, api.WriteAbandon)
-	abandon.Flags().BoolVar(&asked.Yes, "yes", false, "do it")
-	abandon.Flags().StringVar(&asked.Site, "site", "", "the site ID that is meant; another one is refused")
+	abandon.Flags().BoolVar(&req.Yes, "yes", false, "do it")
+	abandon.Flags().StringVar(&req.Site, "site", "", "the site ID that is meant; another one is refused")
 	parent.AddCommand(abandon, newMergeCommand())
 	return parent
 }
 
 func newMergeCommand() *cobra.Command {
-	var asked api.MergeRequest
-	merge := show(&cobra.Command{
+	var req api.MergeRequest
+	merge := queryCommand(&cobra.Command{
 		Use: "merge --into SITE", Args: cobra.NoArgs,
 		Short: "End this site in another one with the same token",
 		Long: `Machines that could not see one another when they were switched on may have
@@ -45,9 +45,9 @@ Each sets its Kubernetes data and its local volumes aside on its own disk.`,
 		Example: `  muster site merge --into 1f0c2a9be4d7735a        # what it comes to
   muster site merge --into 1f0c2a9be4d7735a --yes`,
 	}, func(ctx context.Context, c *api.Client, _ []string) (api.MergePlan, error) {
-		return api.Ask(ctx, c, api.MergeSite, asked)
+		return api.Ask(ctx, c, api.MergeSite, req)
 	}, api.WriteMerge)
-	merge.Flags().BoolVar(&asked.Yes, "yes", false, "do it")
-	merge.Flags().StringVar(&asked.Into, "into", "", "the ID of the site that stays")
+	merge.Flags().BoolVar(&req.Yes, "yes", false, "do it")
+	merge.Flags().StringVar(&req.Into, "into", "", "the ID of the site that stays")
 	return merge
 }

@@ -26,21 +26,21 @@ It has names, addresses and IDs of your machines: look at it before you make it 
 	}
 	c.Flags().StringVarP(&out, "out", "O", "muster-support.zip", "the file to write; - is standard output")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		site, name := cmdutil.WhoIsMeant(c)
+		site, name := cmdutil.Target(c)
 		if site != "" && name == "" {
-			laptop, err := remote.Here()
+			clientConfig, err := remote.Here()
 			if err != nil {
 				return err
 			}
-			known, err := laptop.Site(site)
+			known, err := clientConfig.Site(site)
 			if err != nil {
-				return cmdutil.Usage(err)
+				return cmdutil.UsageError(err)
 			}
-			ways := laptop.Ways(site)
-			defer ways.Close()
+			pool := clientConfig.Ways(site)
+			defer pool.Close()
 			var machines []support.Machine
 			for _, m := range known.Members {
-				machines = append(machines, support.Machine{Name: m.Hostname, Client: ways.Client(m.ID)})
+				machines = append(machines, support.Machine{Name: m.Hostname, Client: pool.Client(m.ID)})
 			}
 			return writeSupport(c, out, machines)
 		}
@@ -52,7 +52,7 @@ It has names, addresses and IDs of your machines: look at it before you make it 
 		}
 		return writeSupport(c, out, []support.Machine{{Name: name, Client: cmdutil.Client(c)}})
 	}
-	return cmdutil.Elsewhere(c)
+	return cmdutil.AllowRemote(c)
 }
 
 // writeSupport asks these machines and writes the bundle, if any of them answers.

@@ -26,7 +26,7 @@ it into the cloud-config as p2p.network_token. Whoever has it can enrol a machin
 		RunE: func(c *cobra.Command, _ []string) error {
 			t, err := token.Generate(opts)
 			if err != nil {
-				return cmdutil.Usage(err)
+				return cmdutil.UsageError(err)
 			}
 			_, err = fmt.Fprintln(c.OutOrStdout(), t.Encode())
 			return err
@@ -53,7 +53,7 @@ it into the cloud-config as p2p.network_token. Whoever has it can enrol a machin
 				return err
 			}
 			if _, err := token.Parse(strings.TrimSpace(line)); err != nil {
-				return cmdutil.Usage(err)
+				return cmdutil.UsageError(err)
 			}
 			_, err = fmt.Fprintln(c.OutOrStdout(), "the token is whole")
 			return err
@@ -61,7 +61,7 @@ it into the cloud-config as p2p.network_token. Whoever has it can enrol a machin
 	}
 	parent.AddCommand(
 		generate, check,
-		printsToken(api.RotateToken, &cobra.Command{
+		tokenQueryCommand(api.RotateToken, &cobra.Command{
 			Use: "rotate", Args: cobra.NoArgs,
 			Short: "Replace the site's token, without a restart anywhere (on a master)",
 			Long: `Replace the site's token and print the new one (` + "`muster token show`" + ` prints it again).
@@ -72,7 +72,7 @@ one that is off when it returns, and keeps it on its OEM partition, so that it c
 still rejoin after a reset.`,
 			Example: "  (umask 077 && muster token rotate > new-token.txt)",
 		}),
-		printsToken(api.GetToken, &cobra.Command{
+		tokenQueryCommand(api.GetToken, &cobra.Command{
 			Use: "show", Args: cobra.NoArgs,
 			Short: "Print the token that newcomers need now (on a master)",
 		}),
@@ -80,13 +80,13 @@ still rejoin after a reset.`,
 	return parent
 }
 
-func printsToken(e api.Endpoint[api.None, string], c *cobra.Command) *cobra.Command {
+func tokenQueryCommand(e api.Endpoint[api.None, string], c *cobra.Command) *cobra.Command {
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		line, err := cmdutil.Ask(c, e, nil)
+		line, err := cmdutil.Call(c, e, nil)
 		if err == nil {
 			_, err = fmt.Fprintln(c.OutOrStdout(), line)
 		}
 		return err
 	}
-	return cmdutil.Elsewhere(c)
+	return cmdutil.AllowRemote(c)
 }

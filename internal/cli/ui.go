@@ -14,7 +14,7 @@ import (
 )
 
 func newUICommand() *cobra.Command {
-	c := cmdutil.Elsewhere(&cobra.Command{
+	c := cmdutil.AllowRemote(&cobra.Command{
 		Use: "ui", Args: cobra.NoArgs,
 		Short: "See and steer the site in the browser",
 		Long: `See and steer the site in the browser: what is wrong and what helps, the machines, and the
@@ -23,26 +23,26 @@ as the command runs, and its link lets one browser in.`,
 		Example: `  muster ui
   muster --site berlin ui`,
 	})
-	quiet := cmdutil.NoBrowser(c)
+	noBrowser := cmdutil.AddNoBrowserFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		name, node := cmdutil.WhoIsMeant(c)
+		name, node := cmdutil.Target(c)
 		if name == "" {
 			return ui.Run(c.Context(), func(_ context.Context, id string) (*api.Client, error) {
 				if id != "" {
 					return nil, errors.New("from this machine there is no way to it: `muster --site NAME ui` reaches all")
 				}
 				return cmdutil.Client(c), nil
-			}, !*quiet, c.OutOrStdout())
+			}, !*noBrowser, c.OutOrStdout())
 		}
-		laptop, err := remote.Here()
+		clientConfig, err := remote.Here()
 		if err != nil {
 			return err
 		}
-		ways := laptop.Ways(name)
-		defer ways.Close()
+		pool := clientConfig.Ways(name)
+		defer pool.Close()
 		return ui.Run(c.Context(), func(_ context.Context, id string) (*api.Client, error) {
-			return ways.Client(cmp.Or(id, node)), nil
-		}, !*quiet, c.OutOrStdout())
+			return pool.Client(cmp.Or(id, node)), nil
+		}, !*noBrowser, c.OutOrStdout())
 	}
 	return c
 }

@@ -13,61 +13,61 @@ import (
 )
 
 const (
-	// lookEvery is between two looks at what a site does.
-	lookEvery = 2 * time.Second
-	// awayTime is for how long a machine that answered before may say nothing, or that it does not know who asks: it
+	// watchInterval is between two looks at what a site does.
+	watchInterval = 2 * time.Second
+	// unreachableTimeout is for how long a machine that answered before may say nothing, or that it does not know who asks: it
 	// restarts in its turn, and reads its decisions last.
-	awayTime = 10 * time.Minute
+	unreachableTimeout = 10 * time.Minute
 )
 
-// watched is what a site does by itself, while a command only looks on.
-type watched[T any] struct {
-	what string // "the rollout"
-	look string // what shows it, for somebody who stopped watching
-	ask  api.Endpoint[api.None, T]
-	tell func(w io.Writer, now T, said map[string]string) error
-	over func(now T) bool
+// watcher is what a site does by itself, while a command only looks on.
+type watcher[T any] struct {
+	subject  string // "the rollout"
+	hint     string // what shows it, for somebody who stopped watching
+	endpoint api.Endpoint[api.None, T]
+	print    func(w io.Writer, current T, printed map[string]string) error
+	isDone   func(current T) bool
 }
 
 // watch prints what changes, a line each, until it is over. Who is asked may be away for a while.
-func (s watched[T]) watch(c *cobra.Command) (now T, err error) {
-	said := map[string]string{}
-	var answered time.Time
-	tick := time.NewTicker(lookEvery)
+func (s watcher[T]) watch(c *cobra.Command) (current T, err error) {
+	printed := map[string]string{}
+	var lastResponse time.Time
+	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	for {
-		now, err = cmdutil.Ask(c, s.ask, nil)
+		current, err = cmdutil.Call(c, s.endpoint, nil)
 		switch {
-		case err != nil && answered.IsZero():
-			return now, err
-		case err != nil && time.Since(answered) > awayTime:
-			return now, &api.ExitError{
-				Code: api.ExitTimeout, Err: fmt.Errorf("%s goes on, and nobody says how: %w", s.what, err),
+		case err != nil && lastResponse.IsZero():
+			return current, err
+		case err != nil && time.Since(lastResponse) > unreachableTimeout:
+			return current, &api.ExitError{
+				Code: api.ExitTimeout, Err: fmt.Errorf("%s goes on, and nobody says how: %w", s.subject, err),
 			}
 		case err != nil:
-			if err := tellChange(c.ErrOrStderr(), said, "", err.Error()); err != nil {
-				return now, err
+			if err := printChange(c.ErrOrStderr(), printed, "", err.Error()); err != nil {
+				return current, err
 			}
 		default:
-			answered = time.Now()
-			if err := s.tell(c.ErrOrStderr(), now, said); err != nil || s.over(now) {
-				return now, err
+			lastResponse = time.Now()
+			if err := s.print(c.ErrOrStderr(), current, printed); err != nil || s.isDone(current) {
+				return current, err
 			}
 		}
 		select {
 		case <-c.Context().Done():
-			return now, &api.ExitError{Code: api.ExitTimeout, Err: errors.New("interrupted; " + s.what + " goes on, " + s.look)}
+			return current, &api.ExitError{Code: api.ExitTimeout, Err: errors.New("interrupted; " + s.subject + " goes on, " + s.hint)}
 		case <-tick.C:
 		}
 	}
 }
 
-// tellChange prints what is new about somebody, "" for the site.
-func tellChange(w io.Writer, said map[string]string, who, what string) error {
-	if said[who] == what {
+// printChange prints what is new about somebody, "" for the site.
+func printChange(w io.Writer, printed map[string]string, key, msg string) error {
+	if printed[key] == msg {
 		return nil
 	}
-	said[who] = what
-	_, err := fmt.Fprintf(w, "%s  %s\n", time.Now().Format(time.TimeOnly), what)
+	printed[key] = msg
+	_, err := fmt.Fprintf(w, "%s  %s\n", time.Now().Format(time.TimeOnly), msg)
 	return err
 }

@@ -44,36 +44,36 @@ copy of it, nor a snapshot of the virtual machine.`,
 	f.StringVar(&opts.Listen, "listen", fmt.Sprintf(":%d", witness.Port), "`[HOST]:PORT` for masters (TCP)")
 	f.StringVar(&opts.Address, "address", "",
 		"`HOST[:PORT]` where masters reach it, behind a router or in a container; this machine's own by default")
-	asJSON := cmdutil.Output(c)
+	asJSON := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if err := opts.Check(); err != nil {
-			return cmdutil.Usage(err)
+			return cmdutil.UsageError(err)
 		}
-		log, err := cmdutil.Logger("text", "info")
+		log, err := cmdutil.NewLogger("text", "info")
 		if err != nil {
 			return err
 		}
 		opts.Log = log
-		opts.Ready = func(places []witness.Place) error {
-			said := witnessPlaces{Witness: places[0].String()}
-			for _, other := range places[1:] {
-				said.Others = append(said.Others, other.Address)
+		opts.Ready = func(specs []witness.Place) error {
+			out := witnessOutput{Witness: specs[0].String()}
+			for _, other := range specs[1:] {
+				out.Others = append(out.Others, other.Address)
 			}
-			defer cmdutil.TellSystemd(log, "READY=1")
-			return cmdutil.Answer(c, *asJSON, said, showWitness)
+			defer cmdutil.NotifySystemd(log, "READY=1")
+			return cmdutil.Print(c, *asJSON, out, printWitness)
 		}
 		return witness.Run(c.Context(), opts)
 	}
 	return c
 }
 
-// witnessPlaces is what the command prints with -o json.
-type witnessPlaces struct {
+// witnessOutput is what the command prints with -o json.
+type witnessOutput struct {
 	Witness string   `json:"witness"`          // the line for p2p.witness
 	Others  []string `json:"others,omitempty"` // addresses that may stand behind its @ as well
 }
 
-func showWitness(w io.Writer, said witnessPlaces) error {
+func printWitness(w io.Writer, out witnessOutput) error {
 	text := fmt.Sprintf(`This is a witness, for as long as the command runs. In the configuration of both masters:
 
 p2p:
@@ -82,9 +82,9 @@ p2p:
 A site that runs already takes it by
 
 muster policy set witness=%[1]s
-`, said.Witness)
-	if len(said.Others) > 0 {
-		text += "\nIf the masters reach it elsewhere, put that behind the @: " + strings.Join(said.Others, ", ") + "\n"
+`, out.Witness)
+	if len(out.Others) > 0 {
+		text += "\nIf the masters reach it elsewhere, put that behind the @: " + strings.Join(out.Others, ", ") + "\n"
 	}
 	_, err := io.WriteString(w, text)
 	return err

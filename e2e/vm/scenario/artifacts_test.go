@@ -43,7 +43,7 @@ type system struct {
 	variants []string
 	kernel   string // Debian's package; that of `make os-image`, for real machines, if empty
 
-	arch smoketest.Processor // AMD64 if empty
+	arch smoketest.Arch // AMD64 if empty
 }
 
 // cloudKernel is smaller, and quicker to boot.

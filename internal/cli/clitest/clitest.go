@@ -23,49 +23,49 @@ var NewRoot func() *cobra.Command
 
 // Result is the exit code and the output of a command.
 type Result struct {
-	Code             int
-	Stdout, Complain string
+	Code           int
+	Stdout, Stderr string
 }
 
-// Muster runs the command line.
-func Muster(t *testing.T, stdin string, args ...string) Result {
+// Run runs the command line.
+func Run(t *testing.T, stdin string, args ...string) Result {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
-	code := MusterOn(t.Context(), strings.NewReader(stdin), &stdout, &stderr, args...)
+	code := RunWithStreams(t.Context(), strings.NewReader(stdin), &stdout, &stderr, args...)
 	return Result{code, stdout.String(), stderr.String()}
 }
 
-// MusterOn is muster until ctx ends, on these streams.
-func MusterOn(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer, args ...string) int {
-	were := os.Args
+// RunWithStreams is muster until ctx ends, on these streams.
+func RunWithStreams(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer, args ...string) int {
+	oldArgs := os.Args
 	os.Args = append([]string{"muster"}, args...)
-	defer func() { os.Args = were }()
+	defer func() { os.Args = oldArgs }()
 	root := NewRoot()
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 	root.SetArgs(args)
-	return cmdutil.Finish(cmdutil.Execute(ctx, root), stderr)
+	return cmdutil.HandleError(cmdutil.Execute(ctx, root), stderr)
 }
 
 // NewToken returns a new network token.
 func NewToken(t *testing.T) string {
 	t.Helper()
-	r := Muster(t, "", "token", "generate")
+	r := Run(t, "", "token", "generate")
 	require.Equal(t, api.ExitDone, r.Code)
 	return strings.TrimSpace(r.Stdout)
 }
 
-func Write(t *testing.T, text string) string {
+func WriteConfig(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "config.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
-// OnTerminal makes the commands believe that somebody is there to answer.
-func OnTerminal(t *testing.T) {
-	was := cmdutil.IsTerminal
+// FakeTerminal makes the commands believe that somebody is there to answer.
+func FakeTerminal(t *testing.T) {
+	old := cmdutil.IsTerminal
 	cmdutil.IsTerminal = func(any) bool { return true }
-	t.Cleanup(func() { cmdutil.IsTerminal = was })
+	t.Cleanup(func() { cmdutil.IsTerminal = old })
 }

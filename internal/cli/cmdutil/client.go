@@ -18,87 +18,87 @@ import (
 // SiteEnv names the site that is asked where no --site is given.
 const SiteEnv = "MUSTER_SITE"
 
-// asksSite marks the commands that ask a site on the mesh as they ask the agent of the machine that they are typed on.
-const asksSite = "asks-site"
+// remoteAnnotation marks the commands that ask a site on the mesh as they ask the agent of the machine that they are typed on.
+const remoteAnnotation = "asks-site"
 
-// Elsewhere marks a command so. What is done on a machine must not be marked: it would be done here in place of there.
-func Elsewhere(c *cobra.Command) *cobra.Command {
+// AllowRemote marks a command so. What is done on a machine must not be marked: it would be done here in place of there.
+func AllowRemote(c *cobra.Command) *cobra.Command {
 	if c.Annotations == nil {
 		c.Annotations = map[string]string{}
 	}
-	c.Annotations[asksSite] = ""
+	c.Annotations[remoteAnnotation] = ""
 	return c
 }
 
-// SiteFlags adds --site and --node to all commands, and refuses them where they mean nothing.
-func SiteFlags(root *cobra.Command) {
+// AddSiteFlags adds --site and --node to all commands, and refuses them where they mean nothing.
+func AddSiteFlags(root *cobra.Command) {
 	f := root.PersistentFlags()
 	f.String("site", "", "ask the site of this `NAME`, as muster login knows it, and not this machine (or set "+SiteEnv+")")
 	f.String("node", "", "of the site, ask this machine itself: its host name or ID")
 	Complete(root, "site", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-		laptop, err := remote.Here()
+		clientConfig, err := remote.Here()
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}
-		return laptop.Sites(), cobra.ShellCompDirectiveNoFileComp
+		return clientConfig.Sites(), cobra.ShellCompDirectiveNoFileComp
 	})
 	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error {
-		site, node := WhoIsMeant(c)
-		_, asks := c.Annotations[asksSite]
+		site, node := Target(c)
+		_, asks := c.Annotations[remoteAnnotation]
 		switch {
 		case f.Changed("site") && f.Lookup("site").Value.String() == "":
-			return Usage(errors.New("--site is empty: which site?"))
+			return UsageError(errors.New("--site is empty: which site?"))
 		case !asks && (f.Changed("site") || f.Changed("node")):
-			return Usage(fmt.Errorf("`%s` is for the machine that it is typed on, and asks no other", c.CommandPath()))
+			return UsageError(fmt.Errorf("`%s` is for the machine that it is typed on, and asks no other", c.CommandPath()))
 		case node != "" && site == "":
-			return Usage(errors.New("a machine of which site? --node goes with --site"))
+			return UsageError(errors.New("a machine of which site? --node goes with --site"))
 		}
 		return nil
 	}
 }
 
-// WhoIsMeant returns the site and the node that --site, MUSTER_SITE and --node select.
-func WhoIsMeant(c *cobra.Command) (site, node string) {
+// Target returns the site and the node that --site, MUSTER_SITE and --node select.
+func Target(c *cobra.Command) (site, node string) {
 	f := c.Root().PersistentFlags()
 	return cmp.Or(f.Lookup("site").Value.String(), os.Getenv(SiteEnv)), f.Lookup("node").Value.String()
 }
 
 // Client returns the client of this machine's agent; of the site that is meant, where the command asks one.
 func Client(c *cobra.Command) *api.Client {
-	site, node := WhoIsMeant(c)
-	if _, asks := c.Annotations[asksSite]; !asks || site == "" {
+	site, node := Target(c)
+	if _, asks := c.Annotations[remoteAnnotation]; !asks || site == "" {
 		return api.NewClient(RunDir(c))
 	}
-	return ClientOf(c, site, node)
+	return SiteClient(c, site, node)
 }
 
-// Ask asks the agent that a command is meant for.
-func Ask[Asked, Answered any](
-	c *cobra.Command, e api.Endpoint[Asked, Answered], asked Asked,
+// Call asks the agent that a command is meant for.
+func Call[Asked, Answered any](
+	c *cobra.Command, e api.Endpoint[Asked, Answered], req Asked,
 ) (Answered, error) {
-	return api.Ask(c.Context(), Client(c), e, asked)
+	return api.Ask(c.Context(), Client(c), e, req)
 }
 
-// siteWays are the ways to the site that a command asks. It asks more than once, and connects once.
-type siteWays struct {
-	ways        *remote.Ways
+// sitePool are the ways to the site that a command asks. It asks more than once, and connects once.
+type sitePool struct {
+	pool        *remote.Ways
 	mastersOnly bool // see RequireMaster
 }
 
-type siteWaysKey struct{}
+type sitePoolKey struct{}
 
-// ClientOf returns the client of a site, or of one machine of it.
-func ClientOf(c *cobra.Command, site, node string) *api.Client {
-	w := c.Context().Value(siteWaysKey{}).(*siteWays)
-	if w.ways == nil {
-		laptop, err := remote.Here()
+// SiteClient returns the client of a site, or of one machine of it.
+func SiteClient(c *cobra.Command, site, node string) *api.Client {
+	p := c.Context().Value(sitePoolKey{}).(*sitePool)
+	if p.pool == nil {
+		clientConfig, err := remote.Here()
 		if err != nil {
 			return api.NewRemoteClient(func(context.Context) (net.Conn, error) { return nil, err }, "site "+site)
 		}
-		w.ways = laptop.Ways(site)
+		p.pool = clientConfig.Ways(site)
 	}
-	client := w.ways.Client(node)
-	if w.mastersOnly && client.Masters != nil {
+	client := p.pool.Client(node)
+	if p.mastersOnly && client.Masters != nil {
 		return client.Masters
 	}
 	return client
@@ -107,20 +107,20 @@ func ClientOf(c *cobra.Command, site, node string) *api.Client {
 // RequireMaster keeps the command's status requests from falling back to a worker. A command that changes the site
 // calls it if the status decides what it changes, or whether it reports success. It has no effect with --node.
 func RequireMaster(c *cobra.Command) {
-	c.Context().Value(siteWaysKey{}).(*siteWays).mastersOnly = true
+	c.Context().Value(sitePoolKey{}).(*sitePool).mastersOnly = true
 }
 
 // RunChange requests a membership change. If it is confirmed, it waits up to timeout for it to complete.
-func RunChange(c *cobra.Command, asked api.ChangeRequest, timeout time.Duration) (api.Change, error) {
+func RunChange(c *cobra.Command, req api.ChangeRequest, timeout time.Duration) (api.Change, error) {
 	ctx := c.Context()
 	if timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
-	begun, err := api.Ask(ctx, Client(c), api.ChangeMember, asked)
-	if err != nil || !asked.Yes || asked.Cancel || timeout <= 0 {
-		return begun, err
+	change, err := api.Ask(ctx, Client(c), api.ChangeMember, req)
+	if err != nil || !req.Yes || req.Cancel || timeout <= 0 {
+		return change, err
 	}
-	return Client(c).AwaitChange(ctx, asked, begun, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
+	return Client(c).AwaitChange(ctx, req, change, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
 }

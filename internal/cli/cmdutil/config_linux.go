@@ -21,8 +21,8 @@ func CheckToken(line string) error {
 	return err
 }
 
-// Sources are where this machine's configuration comes from.
-func Sources(files []string) config.Sources {
+// ConfigSources are where this machine's configuration comes from.
+func ConfigSources(files []string) config.Sources {
 	s := config.Sources{
 		Dirs: config.DefaultDirs, Cmdline: config.CmdlineFile,
 		Fetcher: config.HTTPFetcher{}, Cache: config.DirCache(node.DefaultStateDir + "/config"),
@@ -34,19 +34,19 @@ func Sources(files []string) config.Sources {
 	return s
 }
 
-// Invalid gives mistakes in a configuration, and a file that is not there, the
+// WrapInvalid gives mistakes in a configuration, and a file that is not there, the
 // exit code for them.
-func Invalid(err error) error {
+func WrapInvalid(err error) error {
 	if IsInvalid(err) {
-		return Usage(err)
+		return UsageError(err)
 	}
 	return err
 }
 
 // IsInvalid reports whether err is a mistake in a configuration, or a missing file.
 func IsInvalid(err error) bool {
-	var mistake *config.InvalidError
-	return errors.As(err, &mistake) || errors.Is(err, os.ErrNotExist)
+	var invalid *config.InvalidError
+	return errors.As(err, &invalid) || errors.Is(err, os.ErrNotExist)
 }
 
 // ReadConfig reads a cloud-config, "-" for standard input, and returns how to call it. What is too long for one is cut
@@ -57,22 +57,22 @@ func ReadConfig(c *cobra.Command, name string) (string, []byte, error) {
 		name = "standard input"
 	}
 	if err != nil {
-		return name, nil, Usage(fmt.Errorf("read configuration: %w", err))
+		return name, nil, UsageError(fmt.Errorf("read configuration: %w", err))
 	}
 	return name, data, nil
 }
 
-// TakeConfig is ParseConfig for a command that gives the configuration to a machine. It says first what comes of it.
-func TakeConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
+// PreviewConfig is ParseConfig for a command that gives the configuration to a machine. It says first what comes of it.
+func PreviewConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
 	cfg, err := ParseConfig(c, name, data)
 	if err != nil {
 		return nil, err
 	}
-	return cfg, ShowOutcomes(c.ErrOrStderr(), name, cfg)
+	return cfg, PrintOutcomes(c.ErrOrStderr(), name, cfg)
 }
 
-// ShowOutcomes says what machine comes of a configuration.
-func ShowOutcomes(w io.Writer, title string, cfg *config.Config) error {
+// PrintOutcomes says what machine comes of a configuration.
+func PrintOutcomes(w io.Writer, title string, cfg *config.Config) error {
 	fmt.Fprintln(w, title)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, o := range cfg.Summary() {
@@ -85,7 +85,7 @@ func ShowOutcomes(w io.Writer, title string, cfg *config.Config) error {
 func ParseConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
 	cfg, warnings, err := config.Parse(name, data, CheckToken)
 	if err != nil {
-		return nil, Invalid(err)
+		return nil, WrapInvalid(err)
 	}
 	if _, err := staging.PolicyFromConfig(cfg, false); err != nil { // a machine could take no image with it
 		return nil, err

@@ -17,17 +17,17 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// mistakes, denials and advice are what errors about images and disks mean for whoever typed the command.
+// usageErrors, refusalErrors and hints are what errors about images and disks mean for whoever typed the command.
 var (
-	mistakes = []error{
+	usageErrors = []error{
 		image.ErrReference, image.ErrAmbiguous, deploy.ErrFirmware, deploy.ErrNotADisk, deploy.ErrNotAFile,
 		deploy.ErrNotADiskImage, deploy.ErrTooSmall,
 	}
-	denials = []error{
+	refusalErrors = []error{
 		upgrade.ErrRefused, upgrade.ErrBusy, image.ErrUnsigned, image.ErrSignature, deploy.ErrInUse, deploy.ErrDeclined,
 	}
-	advice = []struct {
-		is   error
+	hints = []struct {
+		err  error
 		text string
 	}{
 		{
@@ -69,7 +69,7 @@ var (
 			"`dnf install qemu-system-x86 edk2-ovmf` (Fedora; qemu-system-aarch64 edk2-aarch64)"},
 		{smoketest.ErrNoUEFI, "install it: `apt-get install ovmf` (Debian, Ubuntu; for arm64 qemu-efi-aarch64), `dnf install edk2-ovmf` (Fedora; edk2-aarch64)"},
 		{
-			deploy.ErrNoMediumLoader,
+			deploy.ErrNoISOLoader,
 			"`deploy/os/adopt` makes GRUB anew where /usr/lib/muster/grub is gone",
 		},
 		{deploy.ErrNotADiskImage, "`muster deploy disk` makes one from an image"},
@@ -81,18 +81,18 @@ var (
 
 // OSError gives an error about images, slots or disks its exit code, and says what can be done about it.
 func OSError(err error) error {
-	var decided *api.ExitError
-	if err == nil || errors.As(err, &decided) {
+	var exitErr *api.ExitError
+	if err == nil || errors.As(err, &exitErr) {
 		return err
 	}
 	code := api.ExitFailed
-	for _, denied := range denials {
+	for _, denied := range refusalErrors {
 		if errors.Is(err, denied) {
 			code = api.ExitRefused
 		}
 	}
-	for _, mistake := range mistakes {
-		if errors.Is(err, mistake) {
+	for _, invalid := range usageErrors {
+		if errors.Is(err, invalid) {
 			code = api.ExitUsage
 		}
 	}
@@ -103,8 +103,8 @@ func OSError(err error) error {
 	case errors.Is(err, unix.ENOSPC):
 		err = fmt.Errorf("%w; free some space there and try again", err)
 	default:
-		for _, a := range advice {
-			if errors.Is(err, a.is) && (a.is != fs.ErrPermission || os.Geteuid() != 0) {
+		for _, a := range hints {
+			if errors.Is(err, a.err) && (a.err != fs.ErrPermission || os.Geteuid() != 0) {
 				err = fmt.Errorf("%w; %s", err, a.text)
 				break
 			}

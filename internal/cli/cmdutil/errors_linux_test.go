@@ -17,14 +17,14 @@ import (
 // k3s#5502: in a network without the Internet nobody was told that the mirror's certificate was the reason.
 func TestAMirrorThatRefusesIsTheReasonWhereHomeIsOutOfReach(t *testing.T) {
 	home := fmt.Errorf("registry.example: %w", image.ErrUnreachable)
-	for advice, mirror := range map[string]error{
+	for hint, mirror := range map[string]error{
 		"ca_certs.trusted": fmt.Errorf("%w: %w", image.ErrDenied, image.ErrUnknownAuthority),
 		"by the name":      fmt.Errorf("%w: %w", image.ErrDenied, image.ErrCertificate),
 		"--insecure":       fmt.Errorf("%w: %w", image.ErrDenied, image.ErrNoTLS),
 		"need a login":     image.ErrDenied,
 		"run the same":     image.ErrUnreachable,
 	} {
-		require.ErrorContains(t, OSError(fmt.Errorf("mirror.example: %w; %w", mirror, home)), advice)
+		require.ErrorContains(t, OSError(fmt.Errorf("mirror.example: %w; %w", mirror, home)), hint)
 	}
 }
 
@@ -37,8 +37,8 @@ func TestAClockThatKeepsAMachineFromItsRegistryIsNamed(t *testing.T) {
 }
 
 func TestAnErrorDoesNothingToTheTerminal(t *testing.T) {
-	var said strings.Builder
-	require.Equal(t, api.ExitFailed, Finish(errors.New("unpack usr/\x1b[2Jx\nrun it again"), &said))
-	require.Equal(t, "muster: unpack usr/[2Jx\nrun it again\n", said.String())
+	var resp strings.Builder
+	require.Equal(t, api.ExitFailed, HandleError(errors.New("unpack usr/\x1b[2Jx\nrun it again"), &resp))
+	require.Equal(t, "muster: unpack usr/[2Jx\nrun it again\n", resp.String())
 	require.Equal(t, "home/[2Jx: it is hidden", contract.Note{Path: "home/\x1b[2Jx", Text: "it is hidden"}.String())
 }

@@ -3,14 +3,14 @@ package cmdutil
 import "github.com/spf13/cobra"
 
 // Complete says how a flag is completed.
-func Complete(c *cobra.Command, flag string, how cobra.CompletionFunc) {
-	if err := c.RegisterFlagCompletionFunc(flag, how); err != nil {
+func Complete(c *cobra.Command, flag string, fn cobra.CompletionFunc) {
+	if err := c.RegisterFlagCompletionFunc(flag, fn); err != nil {
 		panic(err) // there is no such flag
 	}
 }
 
-// Choices says which words a flag takes.
-func Choices(c *cobra.Command, flag string, words ...string) {
+// CompleteChoices says which words a flag takes.
+func CompleteChoices(c *cobra.Command, flag string, words ...string) {
 	Complete(c, flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
 }
 
@@ -23,7 +23,7 @@ func RunDir(c *cobra.Command) string {
 	return dir
 }
 
-// CloudConfigs has a shell offer files that may be cloud-configs.
-func CloudConfigs(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+// CompleteCloudConfigs has a shell offer files that may be cloud-configs.
+func CompleteCloudConfigs(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return []string{"yaml", "yml"}, cobra.ShellCompDirectiveFilterFileExt
 }

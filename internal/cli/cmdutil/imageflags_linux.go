@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// SourceFlags adds what opening an image may need and returns how to read it.
-func SourceFlags(c *cobra.Command) func() (image.Options, error) {
+// AddSourceFlags adds what opening an image may need and returns how to read it.
+func AddSourceFlags(c *cobra.Command) func() (image.Options, error) {
 	o := image.Options{Registries: image.RegistriesFile}
 	var key string
 	f := c.Flags()
@@ -31,16 +31,16 @@ func SourceFlags(c *cobra.Command) func() (image.Options, error) {
 		}
 		var err error
 		if o.Key, err = staging.ReadKey(key); err != nil {
-			return o, Usage(fmt.Errorf("--key: %w", err))
+			return o, UsageError(fmt.Errorf("--key: %w", err))
 		}
 		return o, nil
 	}
 }
 
-// PlatformFlag adds --platform, for commands that work on images of other machines.
-func PlatformFlag(c *cobra.Command) {
+// AddPlatformFlag adds --platform, for commands that work on images of other machines.
+func AddPlatformFlag(c *cobra.Command) {
 	c.Flags().String("platform", image.DefaultPlatform(), "platform that the image is for")
-	Choices(c, "platform", "linux/amd64", "linux/arm64")
+	CompleteChoices(c, "platform", "linux/amd64", "linux/arm64")
 }
 
 // Schemes are the completions for the scheme of an image reference.
@@ -51,7 +51,7 @@ var Schemes = []string{
 
 // CompleteReference completes REF: the form first, then the path.
 func CompleteReference(_ *cobra.Command, args []string, text string) ([]string, cobra.ShellCompDirective) {
-	quiet := cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
+	directive := cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
 	scheme, path, ok := strings.Cut(text, ":")
 	if !ok {
 		var found []string
@@ -60,14 +60,14 @@ func CompleteReference(_ *cobra.Command, args []string, text string) ([]string, 
 				found = append(found, s)
 			}
 		}
-		return found, quiet
+		return found, directive
 	}
 	if scheme == "oci" {
-		return nil, quiet
+		return nil, directive
 	}
 	matches, err := filepath.Glob(path + "*")
 	if err != nil {
-		return nil, quiet // a path with unbalanced brackets
+		return nil, directive // a path with unbalanced brackets
 	}
 	var found []string
 	for _, m := range matches {
@@ -80,7 +80,7 @@ func CompleteReference(_ *cobra.Command, args []string, text string) ([]string, 
 			found = append(found, scheme+":"+m)
 		}
 	}
-	return found, quiet
+	return found, directive
 }
 
 // CompleteOneReference is CompleteReference for a command with one argument.
@@ -91,7 +91,7 @@ func CompleteOneReference(c *cobra.Command, args []string, text string) ([]strin
 	return CompleteReference(c, args, text)
 }
 
-// OnlyFolders completes directory names.
-func OnlyFolders(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+// CompleteDirs completes directory names.
+func CompleteDirs(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return nil, cobra.ShellCompDirectiveFilterDirs
 }

@@ -14,8 +14,8 @@ const ReferenceForms = `  oci:NAME[:TAG][@DIGEST]   in a registry
   dir:PATH                  a root tree
   file:PATH                 a tar of a root tree, plain or compressed`
 
-// TakeImage writes an image beside this machine's own, which checks it, and returns how fast others are to fetch it.
-type TakeImage func(ref string) (image rollout.Image, rate int64, err error)
+// StageFunc writes an image beside this machine's own, which checks it, and returns how fast others are to fetch it.
+type StageFunc func(ref string) (image rollout.Image, rate int64, err error)
 
 // ImageName is an image as people know it.
 func ImageName(version, id string) string {

@@ -11,8 +11,8 @@ import (
 // interruptible reads until ctx ends. A read that waits by then ends with the program: from a terminal
 // nothing else ends one.
 type interruptible struct {
-	ctx  context.Context
-	from io.Reader
+	ctx context.Context
+	r   io.Reader
 }
 
 // Interruptible returns a reader whose reads fail once ctx is done.
@@ -23,16 +23,16 @@ func (r interruptible) Read(b []byte) (int, error) {
 		n   int
 		err error
 	}
-	own, read := make([]byte, len(b)), make(chan result, 1)
+	buf, read := make([]byte, len(b)), make(chan result, 1)
 	go func() {
-		n, err := r.from.Read(own)
+		n, err := r.r.Read(buf)
 		read <- result{n, err}
 	}()
 	select {
 	case <-r.ctx.Done():
 		return 0, r.ctx.Err()
 	case got := <-read:
-		return copy(b, own[:got.n]), got.err
+		return copy(b, buf[:got.n]), got.err
 	}
 }
 

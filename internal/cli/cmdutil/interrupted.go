@@ -7,33 +7,33 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// Interrupted says in a person's words what ctrl-C left behind; an error that tells more than the interrupt is kept.
-func Interrupted(err error, left string) error {
-	if !errors.Is(err, context.Canceled) || tellsMore(err) {
+// WrapInterrupted says in a person's words what ctrl-C left behind; an error that tells more than the interrupt is kept.
+func WrapInterrupted(err error, state string) error {
+	if !errors.Is(err, context.Canceled) || hasOtherCause(err) {
 		return err
 	}
-	return &api.ExitError{Code: api.ExitFailed, Err: interruptedError{err, left}}
+	return &api.ExitError{Code: api.ExitFailed, Err: interruptedError{err, state}}
 }
 
-func tellsMore(err error) bool {
+func hasOtherCause(err error) bool {
 	switch e := err.(type) {
 	case interface{ Unwrap() []error }:
 		for _, one := range e.Unwrap() {
-			if !errors.Is(one, context.Canceled) || tellsMore(one) {
+			if !errors.Is(one, context.Canceled) || hasOtherCause(one) {
 				return true
 			}
 		}
 	case interface{ Unwrap() error }:
-		return tellsMore(e.Unwrap())
+		return hasOtherCause(e.Unwrap())
 	}
 	return false
 }
 
 type interruptedError struct {
-	err  error
-	left string
+	err   error
+	state string
 }
 
-func (e interruptedError) Error() string { return "interrupted; " + e.left }
+func (e interruptedError) Error() string { return "interrupted; " + e.state }
 
 func (e interruptedError) Unwrap() error { return e.err }

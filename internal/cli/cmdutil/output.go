@@ -9,11 +9,11 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// Output adds -o, and returns whether JSON is asked for.
-func Output(c *cobra.Command) *bool {
+// AddOutputFlag adds -o, and returns whether JSON is asked for.
+func AddOutputFlag(c *cobra.Command) *bool {
 	var asJSON jsonOutput
 	c.Flags().VarP(&asJSON, "output", "o", "text or json")
-	Choices(c, "output", "text", "json")
+	CompleteChoices(c, "output", "text", "json")
 	return (*bool)(&asJSON)
 }
 
@@ -37,16 +37,16 @@ func (j *jsonOutput) String() string {
 
 func (*jsonOutput) Type() string { return "format" }
 
-// Answer prints what was asked for, as JSON where that is asked for.
-func Answer[T any](c *cobra.Command, asJSON bool, said T, text func(io.Writer, T) error) error {
+// Print prints what was asked for, as JSON where that is asked for.
+func Print[T any](c *cobra.Command, asJSON bool, v T, text func(io.Writer, T) error) error {
 	if asJSON {
-		return api.WriteJSON(c.OutOrStdout(), said)
+		return api.WriteJSON(c.OutOrStdout(), v)
 	}
-	return text(c.OutOrStdout(), said)
+	return text(c.OutOrStdout(), v)
 }
 
-// SayReboot describes the state of a reboot request.
-func SayReboot(s api.RebootState, cancel bool) string {
+// DescribeReboot describes the state of a reboot request.
+func DescribeReboot(s api.RebootState, cancel bool) string {
 	switch {
 	case cancel:
 		return "this machine is not to restart"
@@ -58,7 +58,7 @@ func SayReboot(s api.RebootState, cancel bool) string {
 	return "this machine restarts in its turn, which is next"
 }
 
-// NoBrowser adds the flag --no-browser.
-func NoBrowser(c *cobra.Command) *bool {
+// AddNoBrowserFlag adds the flag --no-browser.
+func AddNoBrowserFlag(c *cobra.Command) *bool {
 	return c.Flags().Bool("no-browser", false, "only print the link")
 }

@@ -17,14 +17,14 @@ import (
 
 const (
 	// A person watches a terminal; a log keeps every line.
-	RedrawEvery = 200 * time.Millisecond
-	lineEvery   = 5 * time.Second
-	// relayEvery is for whom another process shows.
-	relayEvery = time.Second
-	// rateAfter is how long a step must go on before its rate says anything.
-	rateAfter = time.Second
-	// stalledAfter is how long nothing may come before that is said in place of a rate.
-	stalledAfter = 15 * time.Second
+	RedrawInterval = 200 * time.Millisecond
+	logInterval    = 5 * time.Second
+	// forwardInterval is for whom another process shows.
+	forwardInterval = time.Second
+	// rateDelay is how long a step must go on before its rate says anything.
+	rateDelay = time.Second
+	// stallTimeout is how long nothing may come before that is said in place of a rate.
+	stallTimeout = 15 * time.Second
 )
 
 // Meter shows how far long work is: one line that is rewritten on a terminal, else a line when a step begins and every
@@ -34,21 +34,21 @@ type Meter struct {
 	width func() int // columns of the terminal; 0: it is none
 	now   func() time.Time
 
-	mu       sync.Mutex
-	Started  time.Time // elapsed time counts from here
-	step     string
-	entered  time.Time // when the step began
-	from     int64     // bytes that the step had when it began: an earlier run's
-	done     int64
-	moved    time.Time // when done last grew
-	total    int64
-	shown    time.Time
-	drawn    int64 // done, when it was last shown
-	onScreen bool  // a line without its end
+	mu           sync.Mutex
+	Started      time.Time // elapsed time counts from here
+	step         string
+	stepStart    time.Time // when the step began
+	initial      int64     // bytes that the step had when it began: an earlier run's
+	done         int64
+	lastProgress time.Time // when done last grew
+	total        int64
+	lastDraw     time.Time
+	drawn        int64 // done, when it was last shown
+	onScreen     bool  // a line without its end
 
-	closing sync.Once
-	stop    chan struct{}
-	gone    chan struct{}
+	closeOnce sync.Once
+	stop      chan struct{}
+	stopped   chan struct{}
 }
 
 // A ProgressForwarder is a writer whose progress another process displays. A meter passes it values instead of text.
@@ -60,8 +60,8 @@ type ProgressForwarder interface {
 // that may be gone by then: from here on it ends no program.
 func StartMeter(ctx context.Context, w io.Writer) *Meter {
 	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE)
-	m := NewMeter(w, func() int { return Columns(w) }, time.Now)
-	m.stop, m.gone = make(chan struct{}), make(chan struct{})
+	m := NewMeter(w, func() int { return TerminalWidth(w) }, time.Now)
+	m.stop, m.stopped = make(chan struct{}), make(chan struct{})
 	go m.run(ctx)
 	return m
 }
@@ -72,7 +72,7 @@ func NewMeter(w io.Writer, width func() int, now func() time.Time) *Meter {
 }
 
 func (m *Meter) run(ctx context.Context) {
-	defer close(m.gone)
+	defer close(m.stopped)
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	interrupted := ctx.Done()
@@ -82,7 +82,7 @@ func (m *Meter) run(ctx context.Context) {
 			return
 		case <-interrupted:
 			interrupted = nil
-			if m.at() != "" {
+			if m.currentStep() != "" {
 				m.Println("interrupted; taking back what was begun…")
 			}
 		case <-tick.C:
@@ -110,28 +110,28 @@ func (m *Meter) Report(step string, done, total int64) {
 	now := m.now()
 	if step != m.step {
 		if m.step != "" {
-			m.end()
+			m.finishLine()
 		}
-		m.step, m.entered, m.from, m.shown = step, now, done, time.Time{}
-		m.done, m.drawn, m.moved = 0, 0, now
+		m.step, m.stepStart, m.initial, m.lastDraw = step, now, done, time.Time{}
+		m.done, m.drawn, m.lastProgress = 0, 0, now
 	}
 	if done != m.done {
-		m.moved = now
+		m.lastProgress = now
 	}
 	m.done, m.total = done, total
-	if now.Sub(m.shown) >= m.every() {
+	if now.Sub(m.lastDraw) >= m.interval() {
 		m.draw(now)
 	}
 }
 
-func (m *Meter) every() time.Duration {
-	if _, relayed := m.w.(ProgressForwarder); relayed {
-		return relayEvery
+func (m *Meter) interval() time.Duration {
+	if _, forwarded := m.w.(ProgressForwarder); forwarded {
+		return forwardInterval
 	}
 	if m.width() > 0 {
-		return RedrawEvery
+		return RedrawInterval
 	}
-	return lineEvery
+	return logInterval
 }
 
 // Tick shows that time goes by.
@@ -139,17 +139,17 @@ func (m *Meter) Tick() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := m.now()
-	every := lineEvery
+	interval := logInterval
 	if m.done <= 0 { // ever more seldom, for a log: there is nothing new but the time
-		every = max(every, m.shown.Sub(m.entered))
+		interval = max(interval, m.lastDraw.Sub(m.stepStart))
 	}
-	if m.step != "" && (m.width() > 0 || now.Sub(m.shown) >= every) {
+	if m.step != "" && (m.width() > 0 || now.Sub(m.lastDraw) >= interval) {
 		m.draw(now)
 	}
 }
 
-// at is the step that goes on; empty: none.
-func (m *Meter) at() string {
+// currentStep is the step that goes on; empty: none.
+func (m *Meter) currentStep() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.step
@@ -159,7 +159,7 @@ func (m *Meter) at() string {
 func (m *Meter) Println(text string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.end()
+	m.finishLine()
 	fmt.Fprintln(m.w, text)
 }
 
@@ -167,23 +167,23 @@ func (m *Meter) Println(text string) {
 func (m *Meter) Pause() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.end()
+	m.finishLine()
 	m.step, m.done, m.drawn = "", 0, 0
 }
 
 // Close leaves the last step on the screen as it ended. Closing twice does nothing.
 func (m *Meter) Close() {
-	m.closing.Do(func() {
+	m.closeOnce.Do(func() {
 		if m.stop != nil {
 			close(m.stop)
-			<-m.gone
+			<-m.stopped
 		}
 	})
 	m.Pause()
 }
 
-// end shows how the step ended.
-func (m *Meter) end() {
+// finishLine shows how the step ended.
+func (m *Meter) finishLine() {
 	if m.onScreen || m.done > m.drawn {
 		m.draw(m.now())
 	}
@@ -194,8 +194,8 @@ func (m *Meter) end() {
 }
 
 func (m *Meter) draw(now time.Time) {
-	m.shown, m.drawn = now, m.done
-	if r, relayed := m.w.(ProgressForwarder); relayed {
+	m.lastDraw, m.drawn = now, m.done
+	if r, forwarded := m.w.(ProgressForwarder); forwarded {
 		r.ForwardProgress(image.Progress{Step: m.step, Done: m.done, Total: m.total})
 		return
 	}
@@ -215,31 +215,31 @@ func (m *Meter) draw(now time.Time) {
 
 // line is "  12s  unpack  120 of 480 MiB, 25%, 40.0 MiB/s, 9s left".
 func (m *Meter) line(now time.Time) string {
-	text := fmt.Sprintf("%6s  %s", Span(now.Sub(m.Started)), m.step)
+	text := fmt.Sprintf("%6s  %s", FormatDuration(now.Sub(m.Started)), m.step)
 	if m.done <= 0 { // some steps have no end that is known before it is there
 		return text
 	}
 	if m.total <= 0 {
-		return text + "  " + BytesText(m.done)
+		return text + "  " + FormatBytes(m.done)
 	}
-	text += fmt.Sprintf("  %s of %s, %d%%", BytesText(m.done), BytesText(m.total), min(100, m.done*100/m.total))
-	if still := now.Sub(m.moved); still >= stalledAfter && m.done < m.total {
-		return text + ", nothing for " + Span(still)
+	text += fmt.Sprintf("  %s of %s, %d%%", FormatBytes(m.done), FormatBytes(m.total), min(100, m.done*100/m.total))
+	if stalled := now.Sub(m.lastProgress); stalled >= stallTimeout && m.done < m.total {
+		return text + ", nothing for " + FormatDuration(stalled)
 	}
-	took, brought := now.Sub(m.entered), m.done-m.from
-	if took < rateAfter || brought <= 0 {
+	elapsed, transferred := now.Sub(m.stepStart), m.done-m.initial
+	if elapsed < rateDelay || transferred <= 0 {
 		return text
 	}
-	rate := float64(brought) / took.Seconds()
-	text += fmt.Sprintf(", %s/s", BytesText(int64(rate)))
-	if left := m.total - m.done; left > 0 {
-		text += fmt.Sprintf(", %s left", Span(time.Duration(float64(left)/rate*float64(time.Second))))
+	rate := float64(transferred) / elapsed.Seconds()
+	text += fmt.Sprintf(", %s/s", FormatBytes(int64(rate)))
+	if remaining := m.total - m.done; remaining > 0 {
+		text += fmt.Sprintf(", %s left", FormatDuration(time.Duration(float64(remaining)/rate*float64(time.Second))))
 	}
 	return text
 }
 
-// Span is a duration as people read it while they wait.
-func Span(d time.Duration) string {
+// FormatDuration is a duration as people read it while they wait.
+func FormatDuration(d time.Duration) string {
 	switch d = d.Round(time.Second); {
 	case d < time.Minute:
 		return fmt.Sprintf("%ds", d/time.Second)
@@ -249,8 +249,8 @@ func Span(d time.Duration) string {
 	return fmt.Sprintf("%dh%02dm", d/time.Hour, d%time.Hour/time.Minute)
 }
 
-// Columns is how wide the terminal behind w is; 0: there is none.
-func Columns(w any) int {
+// TerminalWidth is how wide the terminal behind w is; 0: there is none.
+func TerminalWidth(w any) int {
 	f, ok := w.(*os.File)
 	if !ok {
 		return 0
@@ -265,8 +265,8 @@ func Columns(w any) int {
 	return int(size.Col)
 }
 
-// BytesText is a number of bytes as people read it.
-func BytesText(n int64) string {
+// FormatBytes is a number of bytes as people read it.
+func FormatBytes(n int64) string {
 	switch {
 	case n >= 1<<30:
 		return fmt.Sprintf("%.2f GiB", float64(n)/(1<<30))

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// steered is a meter whose clock the test moves.
-func steered(width int) (*Meter, *bytes.Buffer, func(time.Duration)) {
+// newTestMeter is a meter whose clock the test moves.
+func newTestMeter(width int) (*Meter, *bytes.Buffer, func(time.Duration)) {
 	var out bytes.Buffer
 	now := time.Unix(1000, 0)
 	return NewMeter(&out, func() int { return width }, func() time.Time {
@@ -22,7 +22,7 @@ func steered(width int) (*Meter, *bytes.Buffer, func(time.Duration)) {
 }
 
 func TestInAPipeProgressIsALineAStepAndEveryFewSeconds(t *testing.T) {
-	m, out, pass := steered(0)
+	m, out, pass := newTestMeter(0)
 	m.Report("look at dir:x", 0, 0)
 	pass(time.Second)
 	for i := range 13 {
@@ -44,7 +44,7 @@ func TestInAPipeProgressIsALineAStepAndEveryFewSeconds(t *testing.T) {
 }
 
 func TestOnATerminalAStepIsOneLineThatIsRewritten(t *testing.T) {
-	m, out, pass := steered(50)
+	m, out, pass := newTestMeter(50)
 	m.Report("unpack", 0, 4<<30)
 	pass(10 * time.Millisecond)
 	m.Report("unpack", 1<<20, 4<<30) // too soon to be seen
@@ -60,7 +60,7 @@ func TestOnATerminalAStepIsOneLineThatIsRewritten(t *testing.T) {
 }
 
 func TestWhatAnEarlierRunBroughtIsNoSpeed(t *testing.T) {
-	m, out, pass := steered(0)
+	m, out, pass := newTestMeter(0)
 	m.Report("pull", 100<<20, 200<<20)
 	pass(10 * time.Second)
 	m.Report("pull", 110<<20, 200<<20)
@@ -69,7 +69,7 @@ func TestWhatAnEarlierRunBroughtIsNoSpeed(t *testing.T) {
 }
 
 func TestWhatStandsStillHasNoTimeLeft(t *testing.T) {
-	m, out, pass := steered(0)
+	m, out, pass := newTestMeter(0)
 	m.Report("pull", 0, 200<<20)
 	pass(time.Second)
 	m.Report("pull", 10<<20, 200<<20)
@@ -98,9 +98,9 @@ func TestSpansAndBytesAreForPeople(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "0s", 59 * time.Second: "59s", 61 * time.Second: "1m01s", 2*time.Hour + 5*time.Minute: "2h05m",
 	} {
-		require.Equal(t, want, Span(d))
+		require.Equal(t, want, FormatDuration(d))
 	}
 	for n, want := range map[int64]string{0: "0.0 MiB", 1536: "1.5 KiB", 3 << 20: "3.0 MiB", 12 << 30: "12.00 GiB"} {
-		require.Equal(t, want, BytesText(n))
+		require.Equal(t, want, FormatBytes(n))
 	}
 }

@@ -16,16 +16,16 @@ import (
 
 // IsTerminal says whether somebody is there to answer. What a service or a job of cron reads is none.
 var IsTerminal = func(in any) bool {
-	f, is := in.(*os.File)
-	if !is {
+	f, ok := in.(*os.File)
+	if !ok {
 		return false
 	}
 	info, err := f.Stat()
 	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
 		return false
 	}
-	nobody, err := os.Stat(os.DevNull)
-	return err != nil || !os.SameFile(info, nobody)
+	devNull, err := os.Stat(os.DevNull)
+	return err != nil || !os.SameFile(info, devNull)
 }
 
 // ErrDeclined is returned when the user does not confirm.
@@ -34,25 +34,25 @@ var ErrDeclined error = &api.ExitError{
 }
 
 // Confirm asks for a word on a terminal. Elsewhere nobody is asked: what loses data (always) needs --yes there.
-func Confirm(c *cobra.Command, question, word string, always bool) error {
+func Confirm(c *cobra.Command, question, word string, required bool) error {
 	if !IsTerminal(c.InOrStdin()) {
-		if always {
-			return Usage(errors.New("nobody is there to confirm it (no terminal); say --yes"))
+		if required {
+			return UsageError(errors.New("nobody is there to confirm it (no terminal); say --yes"))
 		}
 		return nil
 	}
 	if question != "" {
 		fmt.Fprintln(c.ErrOrStderr(), question)
 	}
-	ok, err := Typed(c.Context(), c.InOrStdin(), c.ErrOrStderr(), word)
+	ok, err := PromptWord(c.Context(), c.InOrStdin(), c.ErrOrStderr(), word)
 	if err == nil && !ok {
 		err = ErrDeclined
 	}
-	return Interrupted(err, "nothing was changed")
+	return WrapInterrupted(err, "nothing was changed")
 }
 
-// Typed asks for a word.
-func Typed(ctx context.Context, in io.Reader, out io.Writer, word string) (bool, error) {
+// PromptWord asks for a word.
+func PromptWord(ctx context.Context, in io.Reader, out io.Writer, word string) (bool, error) {
 	fmt.Fprintf(out, "Type %s to go on: ", word)
 	line, err := bufio.NewReader(interruptible{ctx, in}).ReadString('\n')
 	if ctx.Err() != nil {

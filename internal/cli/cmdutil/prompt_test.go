@@ -11,12 +11,12 @@ import (
 )
 
 func TestTheNameOfTheDiskMustBeTyped(t *testing.T) {
-	for answer, want := range map[string]bool{
+	for resp, want := range map[string]bool{
 		"/dev/sda\n": true, "/dev/sda": true, "": false, "y\n": false, "yes\n": false, "/dev/sdb\n": false,
 	} {
-		got, err := Typed(t.Context(), strings.NewReader(answer), &bytes.Buffer{}, "/dev/sda")
+		got, err := PromptWord(t.Context(), strings.NewReader(resp), &bytes.Buffer{}, "/dev/sda")
 		require.NoError(t, err)
-		require.Equal(t, want, got, "%q", answer)
+		require.Equal(t, want, got, "%q", resp)
 	}
 }
 
@@ -25,6 +25,6 @@ func TestAnInterruptEndsAQuestion(t *testing.T) {
 	cancel()
 	silent, speak := io.Pipe()
 	t.Cleanup(func() { require.NoError(t, speak.Close()) })
-	_, err := Typed(ctx, silent, &bytes.Buffer{}, "reset")
+	_, err := PromptWord(ctx, silent, &bytes.Buffer{}, "reset")
 	require.ErrorIs(t, err, context.Canceled)
 }

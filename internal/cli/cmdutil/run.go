@@ -19,40 +19,40 @@ import (
 
 // Run runs the command of root that args name and returns its exit code. SIGINT, SIGTERM and SIGHUP cancel the command.
 func Run(root *cobra.Command, args []string) int {
-	ends := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) { // as nohup does
-		ends = append(ends, syscall.SIGHUP)
+		signals = append(signals, syscall.SIGHUP)
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), ends...)
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	context.AfterFunc(ctx, func() {
 		// The second one ends what does not listen. A terminal that goes away hangs up twice.
-		if hangups := ends[2:]; len(hangups) > 0 { // none would be all signals
+		if hangups := signals[2:]; len(hangups) > 0 { // none would be all signals
 			signal.Notify(make(chan os.Signal, 1), hangups...)
 		}
 		stop()
 	})
 	root.SetArgs(args)
-	return Finish(Execute(ctx, root), os.Stderr)
+	return HandleError(Execute(ctx, root), os.Stderr)
 }
 
 // Execute runs a command, and ends what it has opened.
 func Execute(ctx context.Context, root *cobra.Command) error {
-	var w siteWays
+	var w sitePool
 	root.InitDefaultCompletionCmd()
 	for _, c := range root.Commands() {
 		if c.Name() == "completion" {
-			WrapArguments(c)
+			WrapArgs(c)
 		}
 	}
-	err := root.ExecuteContext(context.WithValue(ctx, siteWaysKey{}, &w))
-	if w.ways != nil {
-		w.ways.Close()
+	err := root.ExecuteContext(context.WithValue(ctx, sitePoolKey{}, &w))
+	if w.pool != nil {
+		w.pool.Close()
 	}
 	return err
 }
 
-// Finish says what went wrong and returns the exit code for it.
-func Finish(err error, w io.Writer) int {
+// HandleError says what went wrong and returns the exit code for it.
+func HandleError(err error, w io.Writer) int {
 	if err == nil {
 		return api.ExitDone
 	}
@@ -68,5 +68,5 @@ func Finish(err error, w io.Writer) int {
 	return code
 }
 
-// Usage makes err end with the exit code for wrong usage.
-func Usage(err error) error { return &api.ExitError{Code: api.ExitUsage, Err: err} }
+// UsageError makes err end with the exit code for wrong usage.
+func UsageError(err error) error { return &api.ExitError{Code: api.ExitUsage, Err: err} }

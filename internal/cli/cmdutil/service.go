@@ -9,15 +9,15 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 )
 
-// TellSystemd does nothing where systemd did not start this process.
-func TellSystemd(log *slog.Logger, state string) {
+// NotifySystemd does nothing where systemd did not start this process.
+func NotifySystemd(log *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		log.Debug("systemd was not told", "error", err)
 	}
 }
 
-// Logger returns a logger that writes to standard error. An unknown level means info.
-func Logger(format, level string) (*slog.Logger, error) {
+// NewLogger returns a logger that writes to standard error. An unknown level means info.
+func NewLogger(format, level string) (*slog.Logger, error) {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(strings.ToUpper(level))); err != nil {
 		l = slog.LevelInfo
@@ -29,5 +29,5 @@ func Logger(format, level string) (*slog.Logger, error) {
 	case "text":
 		return slog.New(slog.NewTextHandler(os.Stderr, opts)), nil
 	}
-	return nil, Usage(fmt.Errorf("--log-format %s: use text or json", format))
+	return nil, UsageError(fmt.Errorf("--log-format %s: use text or json", format))
 }

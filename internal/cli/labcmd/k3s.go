@@ -16,25 +16,25 @@ import (
 	"github.com/muster-edge/muster/node/k3s/release"
 )
 
-func labK3s(open openLab) *cobra.Command {
+func newK3sCommand(open labOpener) *cobra.Command {
 	var until string
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "k3s FILE",
 		Short: "Give a k3s binary to nodes that were started without one; they go on running",
 		Args:  cobra.ExactArgs(1),
-		RunE: onLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
+		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			if err := l.SetK3s(cmd.Context(), args[0]); err != nil || until == "" {
 				return err
 			}
-			return l.WaitUntil(cmd.Context(), lab.Until(until), timeout, cmd.ErrOrStderr())
+			return l.WaitUntil(cmd.Context(), lab.Milestone(until), timeout, cmd.ErrOrStderr())
 		}),
 	}
-	waitFlags(cmd, &until, &timeout)
+	addWaitFlags(cmd, &until, &timeout)
 	return cmd
 }
 
-func labDownloadK3s() *cobra.Command {
+func newDownloadK3sCommand() *cobra.Command {
 	var from string
 	cmd := &cobra.Command{
 		Use:   "download-k3s [VERSION]",
@@ -54,8 +54,8 @@ func labDownloadK3s() *cobra.Command {
 			}
 			meter := cmdutil.StartMeter(cmd.Context(), cmd.ErrOrStderr())
 			defer meter.Close()
-			processor := strings.TrimPrefix(cmd.Flag("platform").Value.String(), "linux/")
-			path, err := release.Fetch(cmd.Context(), from, version, processor, filepath.Join(cache,
+			arch := strings.TrimPrefix(cmd.Flag("platform").Value.String(), "linux/")
+			path, err := release.Fetch(cmd.Context(), from, version, arch, filepath.Join(cache,
 				"muster"), func(file string, done, total int64) {
 				meter.Report("download "+file+" "+version, done, total)
 			})
@@ -70,7 +70,7 @@ func labDownloadK3s() *cobra.Command {
 			return nil
 		},
 	}
-	cmdutil.PlatformFlag(cmd)
+	cmdutil.AddPlatformFlag(cmd)
 	cmd.Flags().StringVar(&from, "from", release.Downloads, "URL of a mirror that is laid out as K3s's releases are")
 	return cmd
 }

@@ -19,10 +19,10 @@ import (
 
 func TestK3sOwnReleaseIsDownloadedAndItsPathPrinted(t *testing.T) {
 	const binary = "#!/bin/sh\n"
-	there := true
+	existing := true
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case !there:
+		case !existing:
 			http.NotFound(w, r)
 		case strings.Contains(r.URL.Path, "/sha256sum-"):
 			for _, name := range []string{"k3s", "k3s-arm64", "k3s-airgap-images-amd64.tar.zst", "k3s-airgap-images-arm64.tar.zst"} {
@@ -35,20 +35,20 @@ func TestK3sOwnReleaseIsDownloadedAndItsPathPrinted(t *testing.T) {
 	t.Cleanup(server.Close)
 	cache := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", cache)
-	r := clitest.Muster(t, "", "lab", "download-k3s", "--from", server.URL)
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r := clitest.Run(t, "", "lab", "download-k3s", "--from", server.URL)
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Equal(t, filepath.Join(cache, "muster", "k3s-"+release.Default, "k3s")+"\n", r.Stdout)
 	require.FileExists(t, strings.TrimSpace(r.Stdout))
 
 	other := strings.TrimPrefix(imagetest.OtherPlatform(), "linux/")
-	r = clitest.Muster(t, "", "lab", "download-k3s", "--from", server.URL, "--platform", imagetest.OtherPlatform())
-	require.Equal(t, filepath.Join(cache, "muster", "k3s-"+release.Default+"-"+other, "k3s")+"\n", r.Stdout, r.Complain)
+	r = clitest.Run(t, "", "lab", "download-k3s", "--from", server.URL, "--platform", imagetest.OtherPlatform())
+	require.Equal(t, filepath.Join(cache, "muster", "k3s-"+release.Default+"-"+other, "k3s")+"\n", r.Stdout, r.Stderr)
 	require.FileExists(t, filepath.Join(filepath.Dir(r.Stdout), "k3s-airgap-images-"+other+".tar.zst"))
 
-	there = false
-	r = clitest.Muster(t, "", "lab", "download-k3s", "--from", server.URL, "v1.35.1+k3s1")
+	existing = false
+	r = clitest.Run(t, "", "lab", "download-k3s", "--from", server.URL, "v1.35.1+k3s1")
 	require.Equal(t, api.ExitFailed, r.Code)
 	require.Empty(t, r.Stdout)
-	require.Contains(t, r.Complain, "404")
-	require.Contains(t, r.Complain, "K3S_BIN=/path/to/k3s", "it says what to do instead")
+	require.Contains(t, r.Stderr, "404")
+	require.Contains(t, r.Stderr, "K3S_BIN=/path/to/k3s", "it says what to do instead")
 }

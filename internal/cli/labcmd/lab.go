@@ -36,26 +36,26 @@ func newLabCommand() *cobra.Command {
 	dir := root.PersistentFlags().String("dir", "", "directory of the lab (default $MUSTER_LAB_DIR, else .cache/lab)")
 	open := func() (*lab.Lab, error) { return lab.Open(*dir) }
 	root.AddCommand(
-		labUp(dir), labStatus(open), labExec(open), labKubectl(dir), labKill(open), labRestart(open),
-		labAdd(open), labK3s(open), labDownloadK3s(), labPartition(open), labNet(open),
-		labLogs(open), labUI(open), labImage(),
+		newUpCommand(dir), newStatusCommand(open), newExecCommand(open), newKubectlCommand(dir), newKillCommand(open), newRestartCommand(open),
+		newAddCommand(open), newK3sCommand(open), newDownloadK3sCommand(), newPartitionCommand(open), newNetCommand(open),
+		newLogsCommand(open), newUICommand(open), newImageCommand(),
 		&cobra.Command{
 			Use:   "start NODE…",
 			Short: "Boot nodes that are off, and start agents that do not run",
 			Args:  cobra.MinimumNArgs(1),
-			RunE:  onNodes(open, (*lab.Lab).Start),
+			RunE:  withNodes(open, (*lab.Lab).Start),
 		},
 		&cobra.Command{
 			Use:   "wipe NODE…",
 			Short: "Cut the power of nodes and empty their disks but for /oem; `start` boots them",
 			Args:  cobra.MinimumNArgs(1),
-			RunE:  onNodes(open, (*lab.Lab).Wipe),
+			RunE:  withNodes(open, (*lab.Lab).Wipe),
 		},
 		&cobra.Command{
 			Use:   "heal",
 			Short: "End the partition, all losses and delays, plug in all cables",
 			Args:  cobra.NoArgs,
-			RunE: onLab(open, func(cmd *cobra.Command, l *lab.Lab, _ []string) error {
+			RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, _ []string) error {
 				return l.Heal(cmd.Context())
 			}),
 		},
@@ -90,11 +90,11 @@ func newLabInitCommand() *cobra.Command {
 	}
 }
 
-type openLab func() (*lab.Lab, error)
+type labOpener func() (*lab.Lab, error)
 
-// onLab has a verb work on the lab that is up.
-func onLab(
-	open openLab, do func(*cobra.Command, *lab.Lab, []string) error,
+// withLab has a verb work on the lab that is up.
+func withLab(
+	open labOpener, do func(*cobra.Command, *lab.Lab, []string) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		l, err := open()
@@ -105,12 +105,12 @@ func onLab(
 	}
 }
 
-// onNodes is onLab for a verb whose arguments are nodes.
-func onNodes(open openLab, do func(*lab.Lab, context.Context, ...string) error) func(*cobra.Command, []string) error {
-	return onLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error { return do(l, cmd.Context(), args...) })
+// withNodes is withLab for a verb whose arguments are nodes.
+func withNodes(open labOpener, do func(*lab.Lab, context.Context, ...string) error) func(*cobra.Command, []string) error {
+	return withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error { return do(l, cmd.Context(), args...) })
 }
 
-func completeLabNodes(open openLab) cobra.CompletionFunc {
+func completeLabNodes(open labOpener) cobra.CompletionFunc {
 	return func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		l, err := open()
 		if err != nil {
@@ -121,7 +121,7 @@ func completeLabNodes(open openLab) cobra.CompletionFunc {
 	}
 }
 
-func labUp(dir *string) *cobra.Command {
+func newUpCommand(dir *string) *cobra.Command {
 	opts := lab.Options{}
 	var configs, nat []string
 	var until string
@@ -137,7 +137,7 @@ func labUp(dir *string) *cobra.Command {
 			if opts.Nodes < 1 { // where 0 would be the default
 				return fmt.Errorf("%w: --nodes %d: a lab has 1 to %d", lab.ErrUsage, opts.Nodes, lab.MaxNodes)
 			}
-			opts.Dir, opts.Until, opts.Progress = *dir, lab.Until(until), cmd.ErrOrStderr()
+			opts.Dir, opts.Until, opts.Progress = *dir, lab.Milestone(until), cmd.ErrOrStderr()
 			if opts.K3s == "" {
 				opts.K3s = os.Getenv("K3S_BIN")
 			}
@@ -155,20 +155,20 @@ func labUp(dir *string) *cobra.Command {
 	flags.IntVar(&opts.Nodes, "nodes", 1, "how many nodes")
 	flags.StringArrayVar(&configs, "config", nil, "cloud-config of all nodes, or nI=FILE for one node")
 	flags.StringVar(&opts.Bridge, "bridge", "", "name of a bridge to share with the other labs that name it")
-	waitFlags(cmd, &until, &opts.Timeout)
+	addWaitFlags(cmd, &until, &opts.Timeout)
 	flags.StringVar(&opts.K3s, "k3s", "", "k3s binary of the nodes (default $K3S_BIN, else none)")
 	flags.StringVar(&opts.Image, "image", "",
 		"image that the nodes run from and can be upgraded from, as for muster upgrade --source; see muster lab image")
-	flags.BoolVar(&opts.OneByOne, "one-by-one", false, "start each node when the one before it answers")
+	flags.BoolVar(&opts.Sequential, "one-by-one", false, "start each node when the one before it answers")
 	flags.StringSliceVar(&nat, "nat", nil,
 		"nodes behind a router of their own, by number: I or I:KIND; KIND is full, restricted (default) or symmetric")
 	return cmd
 }
 
-// waitFlags are those of a verb that can wait for the site.
-func waitFlags(cmd *cobra.Command, until *string, timeout *time.Duration) {
+// addWaitFlags are those of a verb that can wait for the site.
+func addWaitFlags(cmd *cobra.Command, until *string, timeout *time.Duration) {
 	cmd.Flags().StringVar(until, "until", "", "wait until all nodes are seen, have roles, or are ready")
-	cmdutil.Choices(cmd, "until", "seen", "roles", "ready")
+	cmdutil.CompleteChoices(cmd, "until", "seen", "roles", "ready")
 	cmd.Flags().DurationVar(timeout, "timeout", 5*time.Minute,
 		"how long to wait; afterwards the lab stays up and the exit code is 3")
 }
@@ -177,15 +177,15 @@ func waitFlags(cmd *cobra.Command, until *string, timeout *time.Duration) {
 func readLabConfigs(values []string, opts *lab.Options) error {
 	opts.NodeConfig = map[string][]byte{}
 	for _, value := range values {
-		name, file, own := strings.Cut(value, "=")
-		if !own {
+		name, file, perNode := strings.Cut(value, "=")
+		if !perNode {
 			file = value
 		}
 		raw, err := os.ReadFile(file)
 		if err != nil {
 			return fmt.Errorf("%w: --config: %w", lab.ErrUsage, err)
 		}
-		if own {
+		if perNode {
 			opts.NodeConfig[name] = raw
 			continue
 		}
@@ -197,19 +197,19 @@ func readLabConfigs(values []string, opts *lab.Options) error {
 	return nil
 }
 
-func labStatus(open openLab) *cobra.Command {
+func newStatusCommand(open labOpener) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show what every node says about itself",
 		Args:  cobra.NoArgs,
 	}
-	asJSON := cmdutil.Output(cmd)
-	cmd.RunE = onLab(open, func(cmd *cobra.Command, l *lab.Lab, _ []string) error {
+	asJSON := cmdutil.AddOutputFlag(cmd)
+	cmd.RunE = withLab(open, func(cmd *cobra.Command, l *lab.Lab, _ []string) error {
 		rows, err := l.Status(cmd.Context())
 		if err != nil {
 			return err
 		}
-		return cmdutil.Answer(cmd, *asJSON, rows, printLabTable)
+		return cmdutil.Print(cmd, *asJSON, rows, printLabTable)
 	})
 	return cmd
 }
@@ -228,13 +228,13 @@ func printLabTable(w io.Writer, rows []lab.NodeStatus) error {
 	})
 }
 
-func labExec(open openLab) *cobra.Command {
+func newExecCommand(open labOpener) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:                   "exec NODE -- CMD [ARG…]",
 		Short:                 "Run a command in a node; its exit code becomes this one's",
 		Args:                  cobra.MinimumNArgs(2),
 		DisableFlagsInUseLine: true,
-		RunE: onLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
+		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			command := args[1:]
 			if command[0] == "--" { // stays when flags may not follow NODE
 				command = command[1:]
@@ -248,7 +248,7 @@ func labExec(open openLab) *cobra.Command {
 	return cmd
 }
 
-func labKubectl(dir *string) *cobra.Command {
+func newKubectlCommand(dir *string) *cobra.Command {
 	return &cobra.Command{
 		Use:                "kubectl [ARG…]",
 		Short:              "Run kubectl as the cluster's administrator, in a master that is ready",
@@ -282,7 +282,7 @@ func runInLab(cmd *cobra.Command, args []string, run func(context.Context, lab.C
 	return run(ctx, lab.Command{Args: args, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr})
 }
 
-func labKill(open openLab) *cobra.Command {
+func newKillCommand(open labOpener) *cobra.Command {
 	var agent bool
 	var name string
 	cmd := &cobra.Command{
@@ -291,7 +291,7 @@ func labKill(open openLab) *cobra.Command {
 		Long: "Cut the power of a node: every process ends by SIGKILL, what is on disk stays. Another signal goes to every\n" +
 			"process of the node and leaves the power on; with --agent it goes to the agent alone.",
 		Args: cobra.ExactArgs(1),
-		RunE: onLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
+		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			sig := unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG"))
 			if sig == 0 {
 				return fmt.Errorf("%w: --signal %q is not a signal", lab.ErrUsage, name)
@@ -307,7 +307,7 @@ func labKill(open openLab) *cobra.Command {
 	return cmd
 }
 
-func labRestart(open openLab) *cobra.Command {
+func newRestartCommand(open labOpener) *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "restart NODE…|--all",
@@ -316,19 +316,19 @@ func labRestart(open openLab) *cobra.Command {
 			if all != (len(args) == 0) {
 				return fmt.Errorf("%w: restart: name nodes, or say --all", lab.ErrUsage)
 			}
-			return onNodes(open, (*lab.Lab).Restart)(cmd, args)
+			return withNodes(open, (*lab.Lab).Restart)(cmd, args)
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "all nodes at once")
 	return cmd
 }
 
-func labAdd(open openLab) *cobra.Command {
+func newAddCommand(open labOpener) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add COUNT",
 		Short: "Start more nodes with the configuration of the first ones",
 		Args:  cobra.ExactArgs(1),
-		RunE: onLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
+		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			var count int
 			if _, err := fmt.Sscanf(args[0]+"\n", "%d\n", &count); err != nil {
 				return fmt.Errorf("%w: add %q: want a number", lab.ErrUsage, args[0])
@@ -343,19 +343,19 @@ func labAdd(open openLab) *cobra.Command {
 	}
 }
 
-func labPartition(open openLab) *cobra.Command {
+func newPartitionCommand(open labOpener) *cobra.Command {
 	var oneWay bool
 	cmd := &cobra.Command{
 		Use:   "partition n1,n2|n3,n4",
 		Short: "Cut the LAN into groups; nodes in no group reach everybody",
 		Args:  cobra.ExactArgs(1),
-		RunE: onLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
+		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			groups, err := lab.ParsePartition(args[0])
 			if err != nil {
 				return err
 			}
 			if oneWay {
-				return l.CutOneWay(cmd.Context(), groups...)
+				return l.PartitionOneWay(cmd.Context(), groups...)
 			}
 			return l.Partition(cmd.Context(), groups...)
 		}),
@@ -364,7 +364,7 @@ func labPartition(open openLab) *cobra.Command {
 	return cmd
 }
 
-func labNet(open openLab) *cobra.Command {
+func newNetCommand(open labOpener) *cobra.Command {
 	var down, up bool
 	var loss float64
 	var delay time.Duration
@@ -373,7 +373,7 @@ func labNet(open openLab) *cobra.Command {
 		Use:   "net NODE",
 		Short: "Pull or plug in the cable of a node, or make its link lose or delay frames",
 		Args:  cobra.ExactArgs(1),
-		RunE: onLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
+		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			change := lab.LinkChange{}
 			if up || down {
 				change.Down = &down
@@ -402,18 +402,18 @@ func labNet(open openLab) *cobra.Command {
 	cmd.Flags().Float64Var(&loss, "loss", 0, "percent of frames to lose, each way")
 	cmd.Flags().DurationVar(&delay, "delay", 0, "delay of each frame, each way")
 	cmd.Flags().StringVar(&drop, "drop", "", "lose everything that the node sends (out) or gets (in); none ends it")
-	cmdutil.Choices(cmd, "drop", "in", "out", "none")
+	cmdutil.CompleteChoices(cmd, "drop", "in", "out", "none")
 	cmd.MarkFlagsMutuallyExclusive("down", "up")
 	return cmd
 }
 
-func labLogs(open openLab) *cobra.Command {
+func newLogsCommand(open labOpener) *cobra.Command {
 	var follow bool
 	cmd := &cobra.Command{
 		Use:   "logs NODE",
 		Short: "Show what a node's agent wrote",
 		Args:  cobra.ExactArgs(1),
-		RunE: onLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
+		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			return l.Logs(cmd.Context(), args[0], cmd.OutOrStdout(), follow)
 		}),
 	}
@@ -421,20 +421,20 @@ func labLogs(open openLab) *cobra.Command {
 	return cmd
 }
 
-func labUI(open openLab) *cobra.Command {
+func newUICommand(open labOpener) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "ui",
 		Short: "See and steer the lab's site in the browser, as `muster ui` does",
 		Args:  cobra.NoArgs,
 	}
-	quiet := cmdutil.NoBrowser(c)
-	c.RunE = onLab(open, func(c *cobra.Command, l *lab.Lab, _ []string) error {
-		return ui.Run(c.Context(), l.Client, !*quiet, c.OutOrStdout())
+	noBrowser := cmdutil.AddNoBrowserFlag(c)
+	c.RunE = withLab(open, func(c *cobra.Command, l *lab.Lab, _ []string) error {
+		return ui.Run(c.Context(), l.Client, !*noBrowser, c.OutOrStdout())
 	})
 	return c
 }
 
-func labImage() *cobra.Command {
+func newImageCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "image VERSION DIR",
 		Short: "Write a tiny image for nodes of a lab",
@@ -463,11 +463,11 @@ func labError(err error) error {
 		return err
 	}
 	var exit *lab.ExitError
-	if errors.As(err, &exit) && exit.Code != notFound {
+	if errors.As(err, &exit) && exit.Code != exitNotFound {
 		return &api.ExitError{Code: exit.Code, Err: errors.New("")} // the command has said itself why it failed
 	}
 	return &api.ExitError{Code: lab.ExitCode(err), Err: err}
 }
 
-// notFound is a shell's exit code for a command that does not exist.
-const notFound = 127
+// exitNotFound is a shell's exit code for a command that does not exist.
+const exitNotFound = 127

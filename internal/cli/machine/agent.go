@@ -26,7 +26,7 @@ import (
 
 func newAgentCommand() *cobra.Command {
 	var opts node.Options
-	var service service
+	var flags serviceFlags
 	c := &cobra.Command{
 		Use: "agent", Args: cobra.NoArgs,
 		Short: "Run this machine's agent",
@@ -36,27 +36,27 @@ the site, and keeps this machine what the site decided. It runs in the
 foreground; systemd starts it at boot. SIGTERM ends the agent and leaves
 Kubernetes running.`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			keeper := configurationKeeper(c)
-			begun := keeper.RecordStart(trial.StartedByAgent)
-			cfg, warnings, log, err := service.load(c.Context())
-			if err != nil && keeper.OnTrial() { // an older image may not know a key
-				if _, err := keeper.Rollback(sanitize.Line(err.Error())); err != nil {
+			store := newConfigStore(c)
+			start := store.RecordStart(trial.StartedByAgent)
+			cfg, warnings, log, err := flags.load(c.Context())
+			if err != nil && store.OnTrial() { // an older image may not know a key
+				if _, err := store.Rollback(sanitize.Line(err.Error())); err != nil {
 					return err
 				}
-				cfg, warnings, log, err = service.load(c.Context())
+				cfg, warnings, log, err = flags.load(c.Context())
 			}
-			if err == nil && begun != nil {
-				log.Error("the way back from a configuration may be lost", "error", begun)
+			if err == nil && start != nil {
+				log.Error("the way back from a configuration may be lost", "error", start)
 			}
 			if err == nil && cfg.Incomplete() {
 				if err := node.GiveResolverBack(); err != nil { // else it may lead to an agent that was killed
 					log.Warn("names may not resolve", "error", err)
 				}
-				patience := remotePatience
+				timeout := remoteConfigTimeout
 				if _, err := os.Stat(filepath.Join(opts.StateDir, "ledger", "ledger.json")); err == nil {
-					patience = memberPatience
+					timeout = memberConfigTimeout
 				}
-				cfg, warnings, log, err = service.patiently(c.Context(), log, patience)
+				cfg, warnings, log, err = flags.loadWithRetry(c.Context(), log, timeout)
 			}
 			if err != nil {
 				return errors.Join(err, node.GiveResolverBack())
@@ -71,9 +71,9 @@ Kubernetes running.`,
 				if err := assessment.MarkAlone(opts.Slots, cmdutil.RunDir(c)); err != nil {
 					log.Error("the image that runs could not be marked good", "error", err)
 				}
-				return cmdutil.Usage(errors.New("the configuration has no p2p.network_token, so this machine belongs to no site (k3s.enabled: true makes it a cluster by itself); `muster config show` prints what was read"))
+				return cmdutil.UsageError(errors.New("the configuration has no p2p.network_token, so this machine belongs to no site (k3s.enabled: true makes it a cluster by itself); `muster config show` prints what was read"))
 			}
-			if dataMissing(cmdutil.RunDir(c)) {
+			if isDataMissing(cmdutil.RunDir(c)) {
 				// The disk is to blame, and the image has started; one on trial may be what cannot mount it.
 				onTrial, err := opts.Slots.IsOnTrial()
 				if err == nil && !onTrial {
@@ -82,22 +82,22 @@ Kubernetes running.`,
 				if err != nil {
 					log.Error("the boot loader counts this start as one that failed", "error", err)
 				}
-				return cmdutil.Usage(errors.New("this machine's data (COS_PERSISTENT on /usr/local) could not be mounted: an agent without it would make itself a new identity " +
+				return cmdutil.UsageError(errors.New("this machine's data (COS_PERSISTENT on /usr/local) could not be mounted: an agent without it would make itself a new identity " +
 					"and join as another node; `muster state` says what was wrong, and `muster reset` makes the file system anew"))
 			}
-			opts.Config, opts.Log, opts.Configuration = cfg, log, keeper
-			opts.Load = func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
-				src := cmdutil.Sources(service.files)
-				src.Fetcher, src.Overlay = nil, instead
+			opts.Config, opts.Log, opts.Configuration = cfg, log, store
+			opts.Load = func(ctx context.Context, overrides map[string][]byte) (*config.Config, error) {
+				src := cmdutil.ConfigSources(flags.files)
+				src.Fetcher, src.Overlay = nil, overrides
 				cfg, _, err := config.Load(ctx, src)
 				return cfg, err
 			}
 			opts.Accepts = func(given trial.Document) error { return staging.VerifyConfig(cfg, given) }
-			opts.Supervisor, err = supervisor(log)
+			opts.Supervisor, err = newSupervisor(log)
 			if err != nil {
 				return err
 			}
-			opts.RunDir, opts.OEMDir, opts.KeepsName = cmdutil.RunDir(c), "/oem", hostos.This().Joined()
+			opts.RunDir, opts.OEMDir, opts.KeepsName = cmdutil.RunDir(c), "/oem", hostos.Local().IsJoined()
 			memory.Limit()
 			agent, err := node.New(opts)
 			if err != nil {
@@ -106,7 +106,7 @@ Kubernetes running.`,
 			return agent.Run(c.Context())
 		},
 	}
-	service.flags(c, &opts.StateDir, node.DefaultStateDir, "where identity, facts and decisions are kept")
+	flags.add(c, &opts.StateDir, node.DefaultStateDir, "where identity, facts and decisions are kept")
 	c.Flags().IntVar(&opts.Port, "port", node.DefaultPort, "UDP and TCP port of the mesh's control plane")
 	return c
 }
@@ -119,67 +119,67 @@ func newVPNDeviceCommand() *cobra.Command {
 	}
 }
 
-// newThirdMemberCommand is the hidden command by which muster becomes the process that speaks for the third member of etcd.
-func newThirdMemberCommand() *cobra.Command {
+// newTiebreakerCommand is the hidden command by which muster becomes the process that speaks for the third member of etcd.
+func newTiebreakerCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: node.ThirdMemberCommand + " FILE", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error { return node.ServeThirdMember(c.Context(), args[0]) },
 	}
 }
 
-// service is what the commands have in common that run until they are told to end.
-type service struct {
-	files  []string
-	format string
+// serviceFlags is what the commands have in common that run until they are told to end.
+type serviceFlags struct {
+	files     []string
+	logFormat string
 }
 
-func (s *service) flags(c *cobra.Command, stateDir *string, folder, purpose string) {
+func (s *serviceFlags) add(c *cobra.Command, stateDir *string, dir, purpose string) {
 	c.Flags().StringArrayVar(&s.files, "config", nil, "read this file in place of the machine's own; may be repeated")
-	c.Flags().StringVar(stateDir, "state-dir", folder, purpose)
-	c.Flags().StringVar(&s.format, "log-format", "text", "text or json")
+	c.Flags().StringVar(stateDir, "state-dir", dir, purpose)
+	c.Flags().StringVar(&s.logFormat, "log-format", "text", "text or json")
 }
 
-// patiently loads again and again until nothing is missing.
-func (s *service) patiently(
-	ctx context.Context, log *slog.Logger, patience time.Duration,
+// loadWithRetry loads again and again until nothing is missing.
+func (s *serviceFlags) loadWithRetry(
+	ctx context.Context, log *slog.Logger, timeout time.Duration,
 ) (*config.Config, []string, *slog.Logger, error) {
-	for begun := time.Now(); ; {
+	for start := time.Now(); ; {
 		log.Warn("waiting for the server that config_url names", "reason", "this machine has no earlier copy")
 		select {
 		case <-ctx.Done():
 			return nil, nil, nil, ctx.Err()
-		case <-time.After(remotePause):
+		case <-time.After(remoteConfigRetryInterval):
 		}
 		cfg, warnings, log, err := s.load(ctx)
-		if err != nil || !cfg.Incomplete() || time.Since(begun) >= patience {
+		if err != nil || !cfg.Incomplete() || time.Since(start) >= timeout {
 			return cfg, warnings, log, err
 		}
 	}
 }
 
 const (
-	// remotePatience is for a machine without a site to reach the server of its configuration: its network comes up
+	// remoteConfigTimeout is for a machine without a site to reach the server of its configuration: its network comes up
 	// later than the agent, and a site that is founded without that may have another policy for good.
-	remotePatience = 5 * time.Minute
-	// memberPatience is for a member whose config_url is another since its last start: its site does
+	remoteConfigTimeout = 5 * time.Minute
+	// memberConfigTimeout is for a member whose config_url is another since its last start: its site does
 	// without it meanwhile.
-	memberPatience = time.Minute
-	remotePause    = 5 * time.Second
+	memberConfigTimeout       = time.Minute
+	remoteConfigRetryInterval = 5 * time.Second
 )
 
 // load reads the configuration and starts the log, with the configuration's warnings.
-func (s *service) load(ctx context.Context) (*config.Config, []string, *slog.Logger, error) {
-	src := cmdutil.Sources(s.files)
+func (s *serviceFlags) load(ctx context.Context) (*config.Config, []string, *slog.Logger, error) {
+	src := cmdutil.ConfigSources(s.files)
 	src.Trust = config.InstallCACerts
 	cfg, found, err := config.Load(ctx, src)
-	var mistake *config.InvalidError
-	if errors.As(err, &mistake) && mistake.Remote {
+	var invalid *config.InvalidError
+	if errors.As(err, &invalid) && invalid.Remote {
 		return nil, nil, nil, err // no wrong usage: the next start may find another one
 	}
 	if err != nil {
-		return nil, nil, nil, cmdutil.Invalid(err)
+		return nil, nil, nil, cmdutil.WrapInvalid(err)
 	}
-	log, err := cmdutil.Logger(s.format, cfg.P2P.LogLevel)
+	log, err := cmdutil.NewLogger(s.logFormat, cfg.P2P.LogLevel)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -191,17 +191,17 @@ func (s *service) load(ctx context.Context) (*config.Config, []string, *slog.Log
 	return cfg, warnings, log, nil
 }
 
-// dataMissing says whether muster-init put memory in the place of this machine's data.
-func dataMissing(runDir string) bool {
+// isDataMissing says whether muster-init put memory in the place of this machine's data.
+func isDataMissing(runDir string) bool {
 	_, err := os.Stat(filepath.Join(runDir, "no-persistent"))
 	return err == nil
 }
 
-// supervisor is systemd, when it started this process; elsewhere nobody is told.
-func supervisor(log *slog.Logger) (node.Supervisor, error) {
-	every, err := daemon.SdWatchdogEnabled(false)
+// newSupervisor is systemd, when it started this process; elsewhere nobody is told.
+func newSupervisor(log *slog.Logger) (node.Supervisor, error) {
+	interval, err := daemon.SdWatchdogEnabled(false)
 	if err != nil {
 		return node.Supervisor{}, fmt.Errorf("read systemd's watchdog: %w", err)
 	}
-	return node.Supervisor{Tell: func(state string) { cmdutil.TellSystemd(log, state) }, Watchdog: every}, nil
+	return node.Supervisor{Tell: func(state string) { cmdutil.NotifySystemd(log, state) }, Watchdog: interval}, nil
 }

@@ -12,12 +12,12 @@ import (
 )
 
 func TestAnAgentWithoutItsDataDoesNotBecomeAnotherNode(t *testing.T) {
-	token := clitest.Muster(t, "", "token", "generate").Stdout
-	file, run, state := clitest.Write(t, "#cloud-config\np2p: {network_token: "+token+"}\n"), t.TempDir(), t.TempDir()
+	token := clitest.Run(t, "", "token", "generate").Stdout
+	file, run, state := clitest.WriteConfig(t, "#cloud-config\np2p: {network_token: "+token+"}\n"), t.TempDir(), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(run, "no-persistent"), nil, 0o600))
-	r := clitest.Muster(t, "", "agent", "--config", file, "--run-dir", run, "--state-dir", state)
+	r := clitest.Run(t, "", "agent", "--config", file, "--run-dir", run, "--state-dir", state)
 	require.Equal(t, api.ExitUsage, r.Code, "systemd does not start it again")
-	require.Contains(t, r.Complain, "COS_PERSISTENT")
+	require.Contains(t, r.Stderr, "COS_PERSISTENT")
 	entries, err := os.ReadDir(state)
 	require.NoError(t, err)
 	require.Empty(t, entries)
@@ -32,9 +32,9 @@ func TestAnAgentWithoutATokenSaysSoAndTouchesNothing(t *testing.T) {
 		"a wrong value": "#cloud-config\np2p:\n  minimum_nodes: -1\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := clitest.Muster(t, "", "agent", "--config", clitest.Write(t, text), "--state-dir", state, "--run-dir", run)
+			r := clitest.Run(t, "", "agent", "--config", clitest.WriteConfig(t, text), "--state-dir", state, "--run-dir", run)
 			require.Equal(t, api.ExitUsage, r.Code)
-			require.Contains(t, r.Complain, "muster: ")
+			require.Contains(t, r.Stderr, "muster: ")
 			require.NoDirExists(t, state)
 			require.NoDirExists(t, run)
 		})

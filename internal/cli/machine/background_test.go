@@ -23,12 +23,12 @@ import (
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
 
-// boxVariable tells the process of an upgrade which box it works on.
-const boxVariable = "MUSTER_TEST_BOX"
+// fixtureEnv tells the process of an upgrade which box it works on.
+const fixtureEnv = "MUSTER_TEST_BOX"
 
 func TestMain(m *testing.M) {
 	if len(os.Args) < 2 || os.Args[1] != backgroundCommand {
-		outlives = false
+		runInBackground = false
 		os.Exit(m.Run())
 	}
 	root := clitest.NewRoot()
@@ -39,21 +39,21 @@ func TestMain(m *testing.M) {
 	site := open.Parent()
 	site.RemoveCommand(open)
 	site.AddCommand(newOpenForTest())
-	if text, given := os.LookupEnv(boxVariable); given {
-		box := upgrade.Local()
-		if err := json.Unmarshal([]byte(text), box); err != nil {
+	if text, given := os.LookupEnv(fixtureEnv); given {
+		fx := upgrade.Local()
+		if err := json.Unmarshal([]byte(text), fx); err != nil {
 			panic(err)
 		}
-		thisMachine, upgradeCache = func() *upgrade.Machine { return box }, filepath.Join(box.Run, "images")
+		localMachine, upgradeCache = func() *upgrade.Machine { return fx }, filepath.Join(fx.Run, "images")
 		restartMachine = func(context.Context) error { return errors.New("a test restarts nothing") }
 	}
 	os.Exit(cmdutil.Run(root, os.Args[1:]))
 }
 
-// inBackground has commands work in the background, as on a machine, and returns their run directory.
-func inBackground(t *testing.T) (dir string) {
-	outlives = true
-	t.Cleanup(func() { outlives = false })
+// enableBackground has commands work in the background, as on a machine, and returns their run directory.
+func enableBackground(t *testing.T) (dir string) {
+	runInBackground = true
+	t.Cleanup(func() { runInBackground = false })
 	dir = t.TempDir()
 	// Where these tests run under systemd, they may run without root.
 	scope := "#!/bin/sh\nwhile [ \"${1#--}\" != \"$1\" ]; do shift; done\nexec \"$@\"\n"
@@ -62,23 +62,23 @@ func inBackground(t *testing.T) (dir string) {
 	return dir
 }
 
-// inBackground has the upgrades of a box go on without their command.
-func (b *box) inBackground(t *testing.T) (dir string) {
+// enableBackground has the upgrades of a box go on without their command.
+func (fx *fixture) enableBackground(t *testing.T) (dir string) {
 	t.Helper()
-	text, err := json.Marshal(b.Machine)
+	text, err := json.Marshal(fx.Machine)
 	require.NoError(t, err)
-	t.Setenv(boxVariable, string(text))
-	return inBackground(t)
+	t.Setenv(fixtureEnv, string(text))
+	return enableBackground(t)
 }
 
-// listener does something once a text was written to it.
-type listener struct {
+// triggerWriter does something once a text was written to it.
+type triggerWriter struct {
 	bytes.Buffer
 	text string
 	do   func()
 }
 
-func (l *listener) Write(p []byte) (int, error) {
+func (l *triggerWriter) Write(p []byte) (int, error) {
 	n, err := l.Buffer.Write(p)
 	if l.do != nil && strings.Contains(l.String(), l.text) {
 		l.do()
@@ -87,17 +87,17 @@ func (l *listener) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// heldImage is in a registry that calls asked when the image is pulled, and gives it when release is called.
-func heldImage(t *testing.T, asked func()) (source string, release func()) {
+// blockingImage is in a registry that calls asked when the image is pulled, and gives it when release is called.
+func blockingImage(t *testing.T, onPull func()) (source string, release func()) {
 	t.Helper()
 	l, _ := imagetest.Packed(t, "v2")
 	var pulled sync.Once
 	open := make(chan struct{})
 	release = sync.OnceFunc(func() { close(open) })
-	source = push(t, l, registry(t, func(h http.Handler) http.Handler {
+	source = push(t, l, newRegistry(t, func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/") {
-				pulled.Do(asked)
+				pulled.Do(onPull)
 				select {
 				case <-open:
 				case <-r.Context().Done():
@@ -111,50 +111,50 @@ func heldImage(t *testing.T, asked func()) (source string, release func()) {
 }
 
 func TestAnUpgradeInTheBackgroundEndsAsOneInItsCommand(t *testing.T) {
-	b := newBox(t, enough)
-	dir := b.inBackground(t)
+	fx := newFixture(t, ampleSpace)
+	dir := fx.enableBackground(t)
 	l, digest := imagetest.Packed(t, "v2")
-	b.refuses(t, []string{"--run-dir", dir, "--source", "ocifile:" + l, "--key", cosigned + "ec.pub"}, api.ExitRefused,
+	fx.requireRefused(t, []string{"--run-dir", dir, "--source", "ocifile:" + l, "--key", cosignTestdata + "ec.pub"}, api.ExitRefused,
 		"look at ocifile:", "muster: ", "not signed", "cosign sign")
-	b.refuses(t, []string{"--run-dir", dir, "--source", "box:v7"}, api.ExitUsage, "use oci:NAME")
-	r := clitest.Muster(t, "", "upgrade", "--run-dir", dir, "--source", "ocifile:"+l, "-o", "json")
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	fx.requireRefused(t, []string{"--run-dir", dir, "--source", "box:v7"}, api.ExitUsage, "use oci:NAME")
+	r := clitest.Run(t, "", "upgrade", "--run-dir", dir, "--source", "ocifile:"+l, "-o", "json")
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.JSONEq(t, `{"slot":"active","id":"`+digest[7:]+`","version":"v2","unchanged":false}`, r.Stdout)
-	require.Contains(t, r.Complain, "read back")
-	require.Equal(t, "v2", b.holds(t)["active"])
+	require.Contains(t, r.Stderr, "read back")
+	require.Equal(t, "v2", fx.slotVersions(t)["active"])
 	require.NoDirExists(t, upgradeCache, "this process did nothing of it")
 }
 
 func TestAnUpgradeOutlivesItsCommandWhichShowsItAgain(t *testing.T) {
-	b := newBox(t, enough)
-	dir := b.inBackground(t)
+	fx := newFixture(t, ampleSpace)
+	dir := fx.enableBackground(t)
 	ctx, lose := context.WithCancel(t.Context())
-	source, release := heldImage(t, lose)
+	source, release := blockingImage(t, lose)
 	command := []string{"upgrade", "--run-dir", dir, "--insecure", "--source", source}
-	var first listener
-	require.Equal(t, api.ExitTimeout, clitest.MusterOn(ctx, nil, &first, &first, command...), first.String())
+	var first triggerWriter
+	require.Equal(t, api.ExitTimeout, clitest.RunWithStreams(ctx, nil, &first, &first, command...), first.String())
 	require.Contains(t, first.String(), "the upgrade goes on")
 
-	r := clitest.Muster(t, "", "upgrade", "--run-dir", dir, "--source", "dir:/another")
+	r := clitest.Run(t, "", "upgrade", "--run-dir", dir, "--source", "dir:/another")
 	require.Equal(t, api.ExitRefused, r.Code)
-	require.Contains(t, r.Complain, "another upgrade is at work, and `muster "+strings.Join(command, " ")+"` shows it")
+	require.Contains(t, r.Stderr, "another upgrade is at work, and `muster "+strings.Join(command, " ")+"` shows it")
 
-	second := listener{text: "at work already", do: release}
-	require.Equal(t, api.ExitDone, clitest.MusterOn(t.Context(), nil, &second, &second, command...), second.String())
+	second := triggerWriter{text: "at work already", do: release}
+	require.Equal(t, api.ExitDone, clitest.RunWithStreams(t.Context(), nil, &second, &second, command...), second.String())
 	require.Contains(t, second.String(), "look at "+source, "what was said before is shown, too")
 	require.Contains(t, second.String(), "active holds v2")
-	require.Equal(t, "v2", b.holds(t)["active"])
+	require.Equal(t, "v2", fx.slotVersions(t)["active"])
 }
 
 func TestAnInterruptStopsTheUpgrade(t *testing.T) {
-	b := newBox(t, enough)
-	dir := b.inBackground(t)
+	fx := newFixture(t, ampleSpace)
+	dir := fx.enableBackground(t)
 	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt)
 	defer stop()
-	source, _ := heldImage(t, func() { _ = unix.Kill(os.Getpid(), unix.SIGINT) })
-	var said bytes.Buffer
-	code := clitest.MusterOn(ctx, nil, &said, &said, "upgrade", "--run-dir", dir, "--insecure", "--source", source)
-	require.Equal(t, api.ExitFailed, code, said.String())
-	require.Contains(t, said.String(), "muster: interrupted; the machine starts what it did before\n")
-	require.Equal(t, untouched, b.holds(t))
+	source, _ := blockingImage(t, func() { _ = unix.Kill(os.Getpid(), unix.SIGINT) })
+	var output bytes.Buffer
+	code := clitest.RunWithStreams(ctx, nil, &output, &output, "upgrade", "--run-dir", dir, "--insecure", "--source", source)
+	require.Equal(t, api.ExitFailed, code, output.String())
+	require.Contains(t, output.String(), "muster: interrupted; the machine starts what it did before\n")
+	require.Equal(t, initialSlots, fx.slotVersions(t))
 }

@@ -7,7 +7,7 @@ import "github.com/spf13/cobra"
 // AddCommands adds this package's commands to root, and to its portable command groups.
 func AddCommands(root *cobra.Command) {
 	root.AddCommand(
-		newAgentCommand(), newRelayCommand(), newVPNDeviceCommand(), newThirdMemberCommand(), newJoinCommand(),
+		newAgentCommand(), newRelayCommand(), newVPNDeviceCommand(), newTiebreakerCommand(), newJoinCommand(),
 		newWithdrawCommand(), newPairCommand(), newUpgradeCommand(), newRollbackCommand(), newResetCommand(),
 		newStateCommand(), newDriftCommand(), newStagesCommand(), newHealthCommand(), newRetryCommand(),
 		newBackgroundCommand(), newFeaturesCommand(), newDiskCommand(),
@@ -17,7 +17,7 @@ func AddCommands(root *cobra.Command) {
 		case "config":
 			group.AddCommand(newConfigValidateCommand(), newConfigSchemaCommand(), newConfigWorkerPartCommand())
 		case "rollout":
-			group.AddCommand(newRolloutStageCommand(), newRolloutPublishedCommand(), newRolloutStickCommand())
+			group.AddCommand(newRolloutStageCommand(), newRolloutPublishedCommand(), newRolloutUSBCommand())
 		case "site":
 			group.AddCommand(newSiteOpenCommand(), newSiteCloseCommand())
 		}

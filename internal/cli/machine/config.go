@@ -16,7 +16,7 @@ func newConfigValidateCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "validate FILE…", Args: cobra.MinimumNArgs(1),
 		Short:             "Check cloud-configs and name the place of every mistake (\"-\" is standard input)",
-		ValidArgsFunction: cmdutil.CloudConfigs,
+		ValidArgsFunction: cmdutil.CompleteCloudConfigs,
 		Long: `Check cloud-configs before they are flashed. Mistakes are named with file, line and
 column, at most four lines of them, and the exit code is 2. The file may be untrusted:
 no program is started, nothing is fetched, and this machine is not changed.
@@ -44,15 +44,15 @@ func newConfigSchemaCommand() *cobra.Command {
 	}
 }
 
-// ShowMerged prints this machine's configuration, or that of files, as the agent reads it.
-func ShowMerged(c *cobra.Command, files []string) error {
-	src := cmdutil.Sources(files)
+// PrintMergedConfig prints this machine's configuration, or that of files, as the agent reads it.
+func PrintMergedConfig(c *cobra.Command, files []string) error {
+	src := cmdutil.ConfigSources(files)
 	if len(files) > 0 {
 		src.Fetcher = nil // the files may be untrusted, and config_url can carry this machine's serial numbers
 	}
 	cfg, warnings, err := config.Load(c.Context(), src)
 	if err != nil {
-		return cmdutil.Invalid(err)
+		return cmdutil.WrapInvalid(err)
 	}
 	for _, w := range warnings {
 		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
@@ -65,7 +65,7 @@ func ShowMerged(c *cobra.Command, files []string) error {
 // what the file is called.
 func CheckSiteConfig(name string, text []byte) error {
 	if _, err := config.CheckNode(name, text); err != nil {
-		return cmdutil.Invalid(err)
+		return cmdutil.WrapInvalid(err)
 	}
 	cfg, _, err := config.Parse(name, text, nil)
 	if err == nil {
@@ -86,7 +86,7 @@ func validateFile(c *cobra.Command, name string) error {
 	for _, warning := range cfg.PasswordWarnings() {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, warning)
 	}
-	if here, err := cmdutil.Ask(c, api.GetStatus, nil); err == nil && here.Site != "" { // else this machine is in no site
+	if here, err := cmdutil.Call(c, api.GetStatus, nil); err == nil && here.Site != "" { // else this machine is in no site
 		if warning := node.Renamed(cfg.Hostname, here.ID, here.Hostname); warning != "" {
 			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine", warning)
 		}
@@ -94,7 +94,7 @@ func validateFile(c *cobra.Command, name string) error {
 	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.UsesMesh() {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, offMeshWarning)
 	}
-	return cmdutil.ShowOutcomes(c.OutOrStdout(), name+": valid", cfg)
+	return cmdutil.PrintOutcomes(c.OutOrStdout(), name+": valid", cfg)
 }
 
 // offMeshWarning is not one of the loader's warnings, because a running site cannot change the setting and would report

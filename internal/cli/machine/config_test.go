@@ -18,18 +18,18 @@ func TestConfigValidate_WarnsWhenKubernetesIsOffTheMesh(t *testing.T) {
 		"p2p.vpn.create: false":                  true,
 		"p2p.vpn.use: false\nk3s.enabled: false": false,
 	} {
-		r := clitest.Muster(t, "#cloud-config\np2p.network_token: "+clitest.NewToken(t)+"\n"+settings+"\n", "config", "validate", "-")
-		require.Equal(t, api.ExitDone, r.Code, r.Complain)
-		require.Equal(t, warns, strings.Contains(r.Complain, offMeshWarning), settings)
+		r := clitest.Run(t, "#cloud-config\np2p.network_token: "+clitest.NewToken(t)+"\n"+settings+"\n", "config", "validate", "-")
+		require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+		require.Equal(t, warns, strings.Contains(r.Stderr, offMeshWarning), settings)
 	}
 }
 
 func TestConfigValidate(t *testing.T) {
 	good := "#cloud-config\np2p:\n  network_token: " + clitest.NewToken(t) + "\n"
-	r := clitest.Muster(t, good, "config", "validate", "-")
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r := clitest.Run(t, good, "config", "validate", "-")
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.True(t, strings.HasPrefix(r.Stdout, "standard input: valid\n  log in      nobody can: "), r.Stdout)
-	require.Equal(t, api.ExitDone, clitest.Muster(t, "", "config", "validate", clitest.Write(t, good), clitest.Write(t, good)).Code)
+	require.Equal(t, api.ExitDone, clitest.Run(t, "", "config", "validate", clitest.WriteConfig(t, good), clitest.WriteConfig(t, good)).Code)
 
 	for name, text := range map[string]string{
 		"no header":         "p2p: {}\n",
@@ -40,26 +40,26 @@ func TestConfigValidate(t *testing.T) {
 		"a malformed token": "#cloud-config\np2p:\n  network_token: muster1-x\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			path := clitest.Write(t, text)
-			r := clitest.Muster(t, "", "config", "validate", path)
+			path := clitest.WriteConfig(t, text)
+			r := clitest.Run(t, "", "config", "validate", path)
 			require.Equal(t, api.ExitUsage, r.Code)
 			require.Empty(t, r.Stdout)
-			require.Contains(t, r.Complain, path)
-			require.LessOrEqual(t, strings.Count(r.Complain, "\n"), 4)
+			require.Contains(t, r.Stderr, path)
+			require.LessOrEqual(t, strings.Count(r.Stderr, "\n"), 4)
 		})
 	}
 }
 
 func TestConfigShowHidesSecrets(t *testing.T) {
 	text := clitest.NewToken(t)
-	r := clitest.Muster(t, "", "config", "show", "--config", clitest.Write(t, "#cloud-config\np2p:\n  network_token: "+text+"\n"))
+	r := clitest.Run(t, "", "config", "show", "--config", clitest.WriteConfig(t, "#cloud-config\np2p:\n  network_token: "+text+"\n"))
 	require.Equal(t, api.ExitDone, r.Code)
 	require.NotContains(t, r.Stdout, text)
 	require.Contains(t, r.Stdout, "network_token: redacted")
 }
 
 func TestConfigSchema(t *testing.T) {
-	r := clitest.Muster(t, "", "config", "schema")
+	r := clitest.Run(t, "", "config", "schema")
 	require.Equal(t, api.ExitDone, r.Code)
 	require.True(t, json.Valid([]byte(r.Stdout)))
 }

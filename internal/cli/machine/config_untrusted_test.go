@@ -38,7 +38,7 @@ func TestInspectingAFile_StartsAndSendsNothing(t *testing.T) {
 	defer server.Close()
 	started := filepath.Join(t.TempDir(), "started")
 	program := installK3s(t, "#!/bin/sh\n: >"+started+"\n")
-	file := clitest.Write(t, strings.NewReplacer("URL", server.URL, "PROGRAM", program).Replace(`#cloud-config
+	file := clitest.WriteConfig(t, strings.NewReplacer("URL", server.URL, "PROGRAM", program).Replace(`#cloud-config
 config_url: URL/config
 k3s: {enabled: true, args: ["--help=false", "--resolv-conf=/\e[2J"]}
 k3s-agent: {args: ["--debug"]}
@@ -47,10 +47,10 @@ runcmd: [PROGRAM]
 stages: {network: [{name: "\e[2J", if: PROGRAM, downloads: [{url: URL/file, path: /run/file}]}]}
 `))
 	for _, command := range []string{"config validate", "config show --config", "stages list --config"} {
-		r := clitest.Muster(t, "", append(strings.Fields(command), file)...)
-		require.Equal(t, api.ExitDone, r.Code, r.Complain)
+		r := clitest.Run(t, "", append(strings.Fields(command), file)...)
+		require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 		require.Zero(t, requests.Load(), command)
 		require.NoFileExists(t, started, command)
-		require.NotContains(t, r.Stdout+r.Complain, "\x1b", command)
+		require.NotContains(t, r.Stdout+r.Stderr, "\x1b", command)
 	}
 }

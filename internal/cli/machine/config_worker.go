@@ -9,7 +9,7 @@ import (
 
 func newConfigWorkerPartCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "worker-part FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cmdutil.CloudConfigs,
+		Use: "worker-part FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cmdutil.CompleteCloudConfigs,
 		Short: "Print what workers get of a site's cloud-config (\"-\" is standard input)",
 		Long: `Print what workers get of a site's cloud-config: the file without k3s.env, most of k3s.args
 and the credentials of p2p.auto.ha.external_db. Anyone with the network token can read this part.
@@ -23,11 +23,11 @@ file. ` + "`muster config apply FILE`" + ` reads that signature from FILE.worker
 				return err
 			}
 			if _, err := config.CheckSite(name, text); err != nil {
-				return cmdutil.Invalid(err)
+				return cmdutil.WrapInvalid(err)
 			}
 			part, _, err := config.WorkerPart(name, text)
 			if err != nil {
-				return cmdutil.Invalid(err)
+				return cmdutil.WrapInvalid(err)
 			}
 			_, err = c.OutOrStdout().Write(part)
 			return err

@@ -38,28 +38,28 @@ A machine does this at every start until it belongs to a site.`,
 			if device == "" {
 				return nil
 			}
-			return takeMedium(c.Context(), c.OutOrStdout(), device, datasource.Dir, src)
+			return importDatasource(c.Context(), c.OutOrStdout(), device, datasource.Dir, src)
 		},
 	}
 }
 
-// takeMedium keeps what a medium says in a folder of src, and runs the steps that the stages of this boot lacked.
-func takeMedium(ctx context.Context, out io.Writer, device, folder string, src config.Sources) error {
-	said, err := datasource.Read(device)
+// importDatasource keeps what a medium says in a folder of src, and runs the steps that the stages of this boot lacked.
+func importDatasource(ctx context.Context, out io.Writer, device, dir string, src config.Sources) error {
+	data, err := datasource.Read(device)
 	if err != nil {
-		return cmdutil.Usage(err)
+		return cmdutil.UsageError(err)
 	}
 	before, err := config.LoadStages(src)
 	if err == nil {
-		err = said.Save(folder)
+		err = data.Save(dir)
 	}
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "the cloud-config of %s is this machine's now, in %s\n", device, folder)
-	if said.NetworkError != "" {
+	fmt.Fprintf(out, "the cloud-config of %s is this machine's now, in %s\n", device, dir)
+	if data.NetworkError != "" {
 		fmt.Fprintf(out, "its network-config does not count: %s; write a file to /etc/systemd/network in stage initramfs\n",
-			said.NetworkError)
+			data.NetworkError)
 	}
 	after, err := config.LoadStages(src)
 	if err != nil {
@@ -68,19 +68,19 @@ func takeMedium(ctx context.Context, out io.Writer, device, folder string, src c
 	for _, stage := range []string{"initramfs", "fs"} {
 		err = errors.Join(err, steps.Runner{Completed: before}.RunStage(ctx, stage, *after))
 	}
-	if len(said.Network) > 0 { // networkd may have begun with the image's files
-		if said, e := exec.CommandContext(ctx, "networkctl", "reload").CombinedOutput(); e != nil {
+	if len(data.Network) > 0 { // networkd may have begun with the image's files
+		if data, e := exec.CommandContext(ctx, "networkctl", "reload").CombinedOutput(); e != nil {
 			fmt.Fprintf(out, "its network-config has no effect where systemd-networkd does not run: networkctl reload: %s\n",
-				cmp.Or(sanitize.Line(string(said)), e.Error()))
+				cmp.Or(sanitize.Line(string(data)), e.Error()))
 		}
 	}
 	// The agent would say this where nobody looks; here it stands on the console.
-	cfg, warnings, mistake := config.Load(ctx, src)
-	if mistake != nil {
-		return errors.Join(err, cmdutil.Invalid(mistake))
+	cfg, warnings, invalid := config.Load(ctx, src)
+	if invalid != nil {
+		return errors.Join(err, cmdutil.WrapInvalid(invalid))
 	}
 	for _, w := range warnings {
 		fmt.Fprintln(out, "warning:", w)
 	}
-	return errors.Join(err, cmdutil.ShowOutcomes(out, "what it makes of this machine:", cfg))
+	return errors.Join(err, cmdutil.PrintOutcomes(out, "what it makes of this machine:", cfg))
 }

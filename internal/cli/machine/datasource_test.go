@@ -16,14 +16,14 @@ import (
 func TestAMachineThatNobodyToldWhatToBeTakesTheConfigurationOfAMedium(t *testing.T) {
 	dir, oem := t.TempDir(), t.TempDir()
 	medium := filepath.Join(dir, "medium")
-	tool(t, "mformat", "-C", "-i", medium, "-f", "1440", "-v", "CIDATA", "::")
+	runTool(t, "mformat", "-C", "-i", medium, "-f", "1440", "-v", "CIDATA", "::")
 	put := func(text string) {
-		from := clitest.Write(t, text)
-		tool(t, "mcopy", "-o", "-i", medium, from, "::user-data")
+		from := clitest.WriteConfig(t, text)
+		runTool(t, "mcopy", "-o", "-i", medium, from, "::user-data")
 	}
 	src, folder := config.Sources{Dirs: []string{oem}}, filepath.Join(oem, "95_userdata")
-	var said bytes.Buffer
-	take := func() error { return takeMedium(t.Context(), &said, medium, folder, src) }
+	var resp bytes.Buffer
+	take := func() error { return importDatasource(t.Context(), &resp, medium, folder, src) }
 	lines := func(name string) int {
 		text, _ := os.ReadFile(filepath.Join(dir, name)) // one that is not there has none
 		return bytes.Count(text, []byte("\n"))
@@ -33,8 +33,8 @@ func TestAMachineThatNobodyToldWhatToBeTakesTheConfigurationOfAMedium(t *testing
 		"  boot: [{commands: [echo >>" + dir + "/boot]}]\n"
 	put("#cloud-config\nhostname: till" + stages)
 	require.NoError(t, take())
-	require.Contains(t, said.String(), folder)
-	require.Contains(t, said.String(), "name        till, so it is for one machine alone\n")
+	require.Contains(t, resp.String(), folder)
+	require.Contains(t, resp.String(), "name        till, so it is for one machine alone\n")
 	require.Equal(t, 1, lines("early"), "what this boot has passed is done now")
 	require.Zero(t, lines("boot"), "and what comes has its own time")
 	require.NoError(t, take())

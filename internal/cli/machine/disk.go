@@ -54,7 +54,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 		},
 	}
 	open.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt a partition that was never used")
-	var patience time.Duration
+	var timeout time.Duration
 	secrets := &cobra.Command{
 		Use: "secrets", Args: cobra.NoArgs, Hidden: true,
 		Short: "Open what is encrypted in /oem (muster-init does this)",
@@ -63,15 +63,15 @@ With --encrypt, a partition that was never used is encrypted first.`,
 			s := diskcrypt.NewSecrets(oemDir)
 			s.Notify = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
 			ctx := c.Context()
-			if patience > 0 {
+			if timeout > 0 {
 				var cancel context.CancelFunc
-				ctx, cancel = context.WithTimeout(ctx, patience)
+				ctx, cancel = context.WithTimeout(ctx, timeout)
 				defer cancel()
 			}
 			var err error
 			if encrypt {
 				var guest []byte
-				if guest, err = loginsOnly(); err == nil {
+				if guest, err = loginOnlyConfig(); err == nil {
 					err = s.Encrypt(ctx, guest)
 				}
 			} else {
@@ -85,7 +85,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 		},
 	}
 	secrets.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt it first")
-	secrets.Flags().DurationVar(&patience, "for", 0, "give up after `TIME` (default: never)")
+	secrets.Flags().DurationVar(&timeout, "for", 0, "give up after `TIME` (default: never)")
 	answer := &cobra.Command{
 		Use: "answer", Args: cobra.NoArgs, Hidden: true,
 		Short: "Help neighbours to open their disks (muster-unlock.service)",
@@ -103,7 +103,7 @@ Get the key from a master, with "muster node recovery-key". Never decrypt a file
 machine supplies: it could be any file that is encrypted to your SSH key.`,
 		Example: "  ssh ada@kiosk-7 sudo muster disk recover    # type the key, then Enter and Ctrl-D",
 		RunE: func(c *cobra.Command, _ []string) error {
-			m, boot, err := slots()
+			m, boot, err := bootedMachine()
 			if err != nil {
 				return err
 			}
@@ -115,11 +115,11 @@ machine supplies: it could be any file that is encrypted to your SSH key.`,
 			if err != nil {
 				return err
 			}
-			recovers := diskcrypt.New(m.PersistentDevice, "", oemDir).Recover
+			recoverFn := diskcrypt.New(m.PersistentDevice, "", oemDir).Recover
 			if s := diskcrypt.NewSecrets(oemDir); s.IsLocked() {
-				recovers = s.Recover
+				recoverFn = s.Recover
 			}
-			if err := recovers(c.Context(), string(key)); err != nil {
+			if err := recoverFn(c.Context(), string(key)); err != nil {
 				return cmdutil.OSError(err)
 			}
 			_, err = fmt.Fprintln(c.OutOrStdout(), "this machine opens its disk by itself again, from the next start on")
@@ -130,8 +130,8 @@ machine supplies: it could be any file that is encrypted to your SSH key.`,
 	return parent
 }
 
-// loginsOnly is the configuration of a recovery system that cannot read this machine's own.
-func loginsOnly() ([]byte, error) {
+// loginOnlyConfig is the configuration of a recovery system that cannot read this machine's own.
+func loginOnlyConfig() ([]byte, error) {
 	stages, err := config.LoadStages(stageSources(nil))
 	if err != nil {
 		return nil, err

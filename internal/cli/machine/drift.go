@@ -21,17 +21,17 @@ func newDriftCommand() *cobra.Command {
 is listed, too. Exit code 0, whatever is found.`,
 		Example: "  muster drift\n  muster drift -o json | jq -r '.[].path'",
 	}
-	asJSON := cmdutil.Output(c)
+	asJSON := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		m, _, err := slots()
+		m, _, err := bootedMachine()
 		if err != nil {
 			return err
 		}
 		found, err := m.Drift(c.Context())
 		if err != nil {
-			return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was changed"))
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was changed"))
 		}
-		return cmdutil.Answer(c, *asJSON, append([]upgrade.Drift{}, found...), func(w io.Writer, found []upgrade.Drift) error {
+		return cmdutil.Print(c, *asJSON, append([]upgrade.Drift{}, found...), func(w io.Writer, found []upgrade.Drift) error {
 			text := ""
 			for _, d := range found {
 				text += fmt.Sprintf("%-8s %s\n", d.Change, d.Path)

@@ -35,7 +35,7 @@ whose machine says nothing for longer than a start takes goes back to the one be
 				Uptime: host.Uptime, Restarts: assessment.AgentRestarts, Restart: restartMachine,
 				Log: slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)),
 			}
-			if err := assessment.Overdue(c.Context(), configurationKeeper(c), check); err != nil {
+			if err := assessment.Overdue(c.Context(), newConfigStore(c), check); err != nil {
 				return err
 			}
 			if assessment.Starts(c.Context(), assessment.StageBoot) {

@@ -47,7 +47,7 @@ If something is in the way, it is said first, and nothing is changed. ` + "`must
 and removing the package take the node away again.`,
 		Example: "  muster join - < token.txt\n  muster join --config site.yaml --k3s /media/k3s\n  muster join --k3s v1.36.4+k3s1   # a node gets another K3s",
 		RunE: func(c *cobra.Command, args []string) error {
-			given, err := givenSite(c, args, configName)
+			given, err := siteConfigFromArgs(c, args, configName)
 			if err != nil {
 				return err
 			}
@@ -59,11 +59,11 @@ and removing the package take the node away again.`,
 	return c
 }
 
-// givenSite returns the cloud-config of the site that somebody named, nil if nobody did.
-func givenSite(c *cobra.Command, args []string, configName string) ([]byte, error) {
+// siteConfigFromArgs returns the cloud-config of the site that somebody named, nil if nobody did.
+func siteConfigFromArgs(c *cobra.Command, args []string, configName string) ([]byte, error) {
 	switch {
 	case len(args) > 0 && configName != "":
-		return nil, cmdutil.Usage(errors.New("the token is in the configuration: give one of the two"))
+		return nil, cmdutil.UsageError(errors.New("the token is in the configuration: give one of the two"))
 	case configName != "":
 		_, text, err := cmdutil.ReadConfig(c, configName)
 		return text, err
@@ -71,7 +71,7 @@ func givenSite(c *cobra.Command, args []string, configName string) ([]byte, erro
 		return nil, nil
 	}
 	token := strings.Clone(args[0])
-	conceal(args[0])
+	redactArg(args[0])
 	if token == "-" {
 		text, err := cmdutil.ReadInput(c, "-", config.MaxSize)
 		if err != nil {
@@ -81,19 +81,19 @@ func givenSite(c *cobra.Command, args []string, configName string) ([]byte, erro
 	}
 	token = strings.TrimSpace(token)
 	if err := cmdutil.CheckToken(token); err != nil {
-		return nil, cmdutil.Usage(err)
+		return nil, cmdutil.UsageError(err)
 	}
 	return []byte("#cloud-config\np2p:\n  network_token: " + token + "\n"), nil
 }
 
-// typedWords are those of this process's command line, where the kernel looks for them.
-var typedWords = slices.Clone(os.Args)
+// originalArgs are those of this process's command line, where the kernel looks for them.
+var originalArgs = slices.Clone(os.Args)
 
-// conceal takes a word out of the list of processes, which everybody on this machine can read.
-func conceal(word string) {
-	for _, typed := range typedWords {
-		if len(word) > 0 && unsafe.StringData(typed) == unsafe.StringData(word) {
-			clear(unsafe.Slice(unsafe.StringData(word), len(word)))
+// redactArg takes a word out of the list of processes, which everybody on this machine can read.
+func redactArg(secret string) {
+	for _, arg := range originalArgs {
+		if len(secret) > 0 && unsafe.StringData(arg) == unsafe.StringData(secret) {
+			clear(unsafe.Slice(unsafe.StringData(secret), len(secret)))
 		}
 	}
 }
@@ -101,99 +101,99 @@ func conceal(word string) {
 func join(c *cobra.Command, given []byte, k3s string) (err error) {
 	var cfg *config.Config // nil: somebody sends it
 	if given != nil {
-		if cfg, err = siteConfig(c, given); err != nil {
+		if cfg, err = parseSiteConfig(c, given); err != nil {
 			return err
 		}
 	}
 	if os.Geteuid() != 0 {
 		return cmdutil.OSError(fmt.Errorf("make this machine a node: %w", fs.ErrPermission))
 	}
-	if _, err := thisMachine().Booted(); !errors.Is(err, upgrade.ErrNotBooted) {
-		return refused("this machine runs an image of Muster's, which reads its configuration from /oem: put the token there, and restart the machine")
+	if _, err := localMachine().Booted(); !errors.Is(err, upgrade.ErrNotBooted) {
+		return refusedError("this machine runs an image of Muster's, which reads its configuration from /oem: put the token there, and restart the machine")
 	}
-	host := hostos.This()
-	if done, err := joined(c, host, cfg); done && err == nil && c.Flags().Changed("k3s") {
-		return renewK3s(c, host, k3s)
+	host := hostos.Local()
+	if done, err := checkAlreadyJoined(c, host, cfg); done && err == nil && c.Flags().Changed("k3s") {
+		return upgradeK3s(c, host, k3s)
 	} else if done || err != nil {
 		return err
 	}
-	if obstacles := host.Obstacles(); len(obstacles) > 0 {
-		return refused("nothing was changed:\n" + strings.Join(obstacles, "\n"))
+	if blockers := host.Preflight(); len(blockers) > 0 {
+		return refusedError("nothing was changed:\n" + strings.Join(blockers, "\n"))
 	}
-	waits, gone := context.WithCancel(c.Context())
-	defer gone()
+	pairCtx, stopPairing := context.WithCancel(c.Context())
+	defer stopPairing()
 	if cfg == nil {
-		given, err = provision.Paired(c.OutOrStdout(), func(_ context.Context, text []byte) error {
-			_, err := siteConfig(c, text)
+		given, err = provision.PairingSource(c.OutOrStdout(), func(_ context.Context, text []byte) error {
+			_, err := parseSiteConfig(c, text)
 			return err
-		})(waits)
+		})(pairCtx)
 		if err == nil {
-			cfg, err = siteConfig(c, given)
+			cfg, err = parseSiteConfig(c, given)
 		}
 		if err != nil {
-			return cmdutil.Interrupted(err, "nothing was changed")
+			return cmdutil.WrapInterrupted(err, "nothing was changed")
 		}
 	}
-	own, port := hostos.Configuration{Site: given}, cfg.P2P.VPN.Port
+	hostCfg, port := hostos.Config{Site: given}, cfg.P2P.VPN.Port
 	if cfg.K3s.Enabled {
-		if own.K3s, _, err = findK3s(c, host, cfg, k3s); err != nil {
-			return cmdutil.Interrupted(err, "nothing was changed")
+		if hostCfg.K3s, _, err = findK3s(c, host, cfg, k3s); err != nil {
+			return cmdutil.WrapInterrupted(err, "nothing was changed")
 		}
 	}
 	if free := hostos.FreePort(port); free != port && cfg.Origin("p2p.vpn.port").IsDefault() {
-		own.Port, port = free, free
+		hostCfg.Port, port = free, free
 	}
-	gone() // the agent listens where the machine waited for words
-	if err := settle(c, host, own); err != nil {
+	stopPairing() // the agent listens where the machine waited for words
+	if err := configureHost(c, host, hostCfg); err != nil {
 		return err
 	}
-	return tellJoined(c, cfg, host, port)
+	return printJoined(c, cfg, host, port)
 }
 
-func settle(c *cobra.Command, host hostos.Host, own hostos.Configuration) error {
-	return cmdutil.Interrupted(host.Settle(c.Context(), own, func(ctx context.Context) error {
+func configureHost(c *cobra.Command, host hostos.Host, hostCfg hostos.Config) error {
+	return cmdutil.WrapInterrupted(host.Configure(c.Context(), hostCfg, func(ctx context.Context) error {
 		_, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil)
 		return err
 	}), "this machine is as it was before")
 }
 
-// renewK3s gives a node another K3s. Its agent has K3s restart with it, masters one after another.
-func renewK3s(c *cobra.Command, host hostos.Host, wanted string) error {
+// upgradeK3s gives a node another K3s. Its agent has K3s restart with it, masters one after another.
+func upgradeK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 	site, err := os.ReadFile(hostos.SiteFile)
 	if err != nil {
 		return err
 	}
 	cfg, _, err := config.Load(c.Context(), config.Sources{Files: hostos.SiteFiles(), CheckToken: cmdutil.CheckToken})
 	if err != nil {
-		return cmdutil.Invalid(err)
+		return cmdutil.WrapInvalid(err)
 	}
 	nodes, err := api.Ask(c.Context(), cmdutil.Client(c), api.GetNodes, nil)
 	if err != nil {
 		return err
 	}
-	own, err := host.Found()
+	hostCfg, err := host.MachineConfig()
 	if err != nil {
 		return err
 	}
-	own.Site = site
+	hostCfg.Site = site
 	version := ""
-	if own.K3s, version, err = findK3s(c, host, cfg, wanted); err != nil {
-		return cmdutil.Interrupted(err, "nothing was changed")
+	if hostCfg.K3s, version, err = findK3s(c, host, cfg, wanted); err != nil {
+		return cmdutil.WrapInterrupted(err, "nothing was changed")
 	}
-	var self hostos.Runs
-	var masters []hostos.Runs
+	var self hostos.NodeVersion
+	var masters []hostos.NodeVersion
 	for _, n := range nodes {
-		one := hostos.Runs{Name: n.Hostname, K3s: n.K3sVersion, Master: n.Role.IsMaster()}
+		one := hostos.NodeVersion{Name: n.Hostname, K3s: n.K3sVersion, Master: n.Role.IsMaster()}
 		if n.Path == api.PathSelf {
 			self = one
 		} else if one.Master {
 			masters = append(masters, one)
 		}
 	}
-	if why := self.Unfit(version, masters); why != "" {
-		return refused("nothing was changed: " + why)
+	if reason := self.CheckK3sUpgrade(version, masters); reason != "" {
+		return refusedError("nothing was changed: " + reason)
 	}
-	if err := settle(c, host, own); err != nil {
+	if err := configureHost(c, host, hostCfg); err != nil {
 		return err
 	}
 	if version == self.K3s {
@@ -204,43 +204,45 @@ func renewK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 	return err
 }
 
-// siteConfig reads a cloud-config that is to make this machine a node.
-func siteConfig(c *cobra.Command, text []byte) (*config.Config, error) {
+// parseSiteConfig reads a cloud-config that is to make this machine a node.
+func parseSiteConfig(c *cobra.Command, text []byte) (*config.Config, error) {
 	cfg, err := cmdutil.ParseConfig(c, "configuration", text)
 	if err == nil && cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
-		err = cmdutil.Usage(errors.New("the configuration has no p2p.network_token"))
+		err = cmdutil.UsageError(errors.New("the configuration has no p2p.network_token"))
 	}
 	return cfg, err
 }
 
-func refused(why string) error { return &api.ExitError{Code: api.ExitRefused, Err: errors.New(why)} }
+func refusedError(reason string) error {
+	return &api.ExitError{Code: api.ExitRefused, Err: errors.New(reason)}
+}
 
-// joined says that there is nothing to do, on a machine that is a member of that site already. It refuses a member of
+// checkAlreadyJoined says that there is nothing to do, on a machine that is a member of that site already. It refuses a member of
 // another one. Where a machine has left its site, it removes what was left of that.
-func joined(c *cobra.Command, host hostos.Host, wanted *config.Config) (done bool, err error) {
-	if _, err := os.Stat(filepath.Join(node.DefaultStateDir, "ledger", "ledger.json")); !host.Joined() || err != nil {
+func checkAlreadyJoined(c *cobra.Command, host hostos.Host, wanted *config.Config) (done bool, err error) {
+	if _, err := os.Stat(filepath.Join(node.DefaultStateDir, "ledger", "ledger.json")); !host.IsJoined() || err != nil {
 		return false, nil // a newcomer may try another token
 	}
 	if hasLeft(c) {
 		fmt.Fprintln(c.ErrOrStderr(), "this machine has left its site, and begins anew")
-		if err := forgetSite(c); err != nil {
+		if err := resetSiteState(c); err != nil {
 			return false, err
 		}
-		return false, host.Unsettle(c.Context()) // whatever comes of the new site, it does not go back to that one
+		return false, host.Unconfigure(c.Context()) // whatever comes of the new site, it does not go back to that one
 	}
 	same := wanted == nil
 	if !same {
-		own, _, err := config.Load(c.Context(), config.Sources{Files: hostos.SiteFiles(), CheckToken: cmdutil.CheckToken})
+		hostCfg, _, err := config.Load(c.Context(), config.Sources{Files: hostos.SiteFiles(), CheckToken: cmdutil.CheckToken})
 		if err != nil {
-			return false, cmdutil.Invalid(err)
+			return false, cmdutil.WrapInvalid(err)
 		}
-		before := own.P2P.NetworkToken.Reveal()
+		before := hostCfg.P2P.NetworkToken.Reveal()
 		// The site may have replaced it. What cannot be read is not that token, either.
 		present, _ := node.PresentToken(node.Options{StateDir: node.DefaultStateDir}, before)
 		same = slices.Contains([]string{before, present}, wanted.P2P.NetworkToken.Reveal())
 	}
 	if !same {
-		return false, refused("this machine is a node of another site: `muster node leave --yes` takes it out, and then it can join. " +
+		return false, refusedError("this machine is a node of another site: `muster node leave --yes` takes it out, and then it can join. " +
 			"If it was a cluster by itself, that can go on: write the token into " + hostos.SiteFile + " as p2p.network_token, and `systemctl restart muster`")
 	}
 	_, err = fmt.Fprintln(c.OutOrStdout(), "this machine is a node of that site already; `muster status` shows how it is")
@@ -249,7 +251,7 @@ func joined(c *cobra.Command, host hostos.Host, wanted *config.Config) (done boo
 
 // hasLeft tells whether this machine was a member of a site, and has left it. While no agent answers nobody knows.
 func hasLeft(c *cobra.Command) bool {
-	change, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave}, planTime)
+	change, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave}, planTimeout)
 	return err == nil && change.State == api.ChangeDone
 }
 
@@ -257,50 +259,50 @@ func hasLeft(c *cobra.Command) bool {
 // machine is downloaded now, while somebody watches.
 func findK3s(
 	c *cobra.Command, host hostos.Host, cfg *config.Config, wanted string,
-) (own release.Source, version string, err error) {
+) (hostCfg release.Source, version string, err error) {
 	given := c.Flags().Changed("k3s")
-	there := release.Source{Path: cfg.K3s.Binary, URL: cfg.K3s.URL, SHA256: cfg.K3s.SHA256}
-	if given && there.URL != "" {
-		return own, "", cmdutil.Usage(errors.New("the configuration says where K3s comes from (k3s.url): give one of the two"))
+	configured := release.Source{Path: cfg.K3s.Binary, URL: cfg.K3s.URL, SHA256: cfg.K3s.SHA256}
+	if given && configured.URL != "" {
+		return hostCfg, "", cmdutil.UsageError(errors.New("the configuration says where K3s comes from (k3s.url): give one of the two"))
 	}
 	downloads := fetch.Client(cfg.CACerts)
-	path, version, err := tryK3s(c, downloads, there)
+	path, version, err := probeK3s(c, downloads, configured)
 	if err == nil && given && path != wanted {
-		return own, "", refused(fmt.Sprintf("nothing was changed: this machine has K3s %s as %s, which counts before --k3s: "+
+		return hostCfg, "", refusedError(fmt.Sprintf("nothing was changed: this machine has K3s %s as %s, which counts before --k3s: "+
 			"put the other program in its place, or remove it", version, path))
 	}
 	if !errors.Is(err, release.ErrNoBinary) {
-		return own, version, err
+		return hostCfg, version, err
 	}
-	before, err := host.Found()
+	before, err := host.MachineConfig()
 	switch {
 	case err != nil:
-		return own, "", err
-	case !given && before.K3s != own: // which needs no Internet a second time
-		own = before.K3s
+		return hostCfg, "", err
+	case !given && before.K3s != hostCfg: // which needs no Internet a second time
+		hostCfg = before.K3s
 	case strings.ContainsRune(wanted, '/'):
-		own.Path, err = filepath.Abs(wanted)
+		hostCfg.Path, err = filepath.Abs(wanted)
 	default:
-		own, err = release.Locate(c.Context(), downloads, release.Downloads, wanted)
+		hostCfg, err = release.Locate(c.Context(), downloads, release.Downloads, wanted)
 	}
 	if errors.Is(err, release.ErrNoRelease) {
-		return own, "", cmdutil.Usage(err)
+		return hostCfg, "", cmdutil.UsageError(err)
 	}
 	if err == nil {
-		_, version, err = tryK3s(c, downloads, own)
+		_, version, err = probeK3s(c, downloads, hostCfg)
 	}
 	if err != nil {
 		err = fmt.Errorf("nothing was changed: %w", err)
 	}
-	if err != nil && own.URL != "" {
+	if err != nil && hostCfg.URL != "" {
 		err = fmt.Errorf("%w\nIf there is a proxy, type HTTPS_PROXY=http://HOST:PORT before `muster join` (behind sudo)."+
-			"\nIf this machine has no Internet, bring it this file, and add --k3s FILE:\n  %s", err, own.URL)
+			"\nIf this machine has no Internet, bring it this file, and add --k3s FILE:\n  %s", err, hostCfg.URL)
 	}
-	return own, version, err
+	return hostCfg, version, err
 }
 
-// tryK3s has K3s say its version: one for another processor does not start.
-func tryK3s(c *cobra.Command, client *http.Client, source release.Source) (path, version string, err error) {
+// probeK3s has K3s say its version: one for another processor does not start.
+func probeK3s(c *cobra.Command, client *http.Client, source release.Source) (path, version string, err error) {
 	if source.URL != "" { // the folder of a download is not for everybody
 		if err := os.MkdirAll(node.DefaultStateDir, 0o700); err != nil {
 			return "", "", err
@@ -320,8 +322,8 @@ func tryK3s(c *cobra.Command, client *http.Client, source release.Source) (path,
 	return path, version, err
 }
 
-// tellJoined says what comes of the machine, and once what Muster does not do there.
-func tellJoined(c *cobra.Command, cfg *config.Config, host hostos.Host, port int) error {
+// printJoined says what comes of the machine, and once what Muster does not do there.
+func printJoined(c *cobra.Command, cfg *config.Config, host hostos.Host, port int) error {
 	out := c.OutOrStdout()
 	fmt.Fprintln(out, "This machine is a node now.")
 	for _, o := range cfg.Summary() {
@@ -333,21 +335,21 @@ func tellJoined(c *cobra.Command, cfg *config.Config, host hostos.Host, port int
 	if port != cfg.P2P.VPN.Port {
 		fmt.Fprintf(out, "Another program has WireGuard's usual port; the mesh takes UDP port %d here.\n", port)
 	}
-	for _, sentence := range host.Neighbours(port) {
-		fmt.Fprintln(out, sentence)
+	for _, msg := range host.Advisories(port) {
+		fmt.Fprintln(out, msg)
 	}
 	_, err := fmt.Fprintln(out, "`muster why` says what it waits for, `muster nodes` who is there.")
 	return err
 }
 
-// forgetSite makes this machine one that was never a node, but for its configuration.
-func forgetSite(c *cobra.Command) error {
-	log, err := cmdutil.Logger("text", "warn")
+// resetSiteState makes this machine one that was never a node, but for its configuration.
+func resetSiteState(c *cobra.Command) error {
+	log, err := cmdutil.NewLogger("text", "warn")
 	if err != nil {
 		return err
 	}
 	downloads := filepath.Base(node.K3sDir(node.DefaultStateDir))
-	kept, err := hostos.Forget(c.Context(), cmdutil.RunDir(c), node.DefaultStateDir, downloads, log)
+	kept, err := hostos.Reset(c.Context(), cmdutil.RunDir(c), node.DefaultStateDir, downloads, log)
 	if kept != "" {
 		fmt.Fprintf(c.ErrOrStderr(), "what pods kept on this machine is in %s\n", kept)
 	}
@@ -360,17 +362,17 @@ func newWithdrawCommand() *cobra.Command {
 		Use: "withdraw", Hidden: true, Args: cobra.NoArgs,
 		Short: "End all that a node has running on this machine, and keep its files",
 		RunE: func(c *cobra.Command, _ []string) error {
-			log, err := cmdutil.Logger("text", "warn")
-			if err != nil || !hostos.This().Joined() { // a K3s here is somebody else's
+			log, err := cmdutil.NewLogger("text", "warn")
+			if err != nil || !hostos.Local().IsJoined() { // a K3s here is somebody else's
 				return err
 			}
-			ctx, cancel := context.WithTimeout(c.Context(), planTime) // an agent that hangs is removed, too
+			ctx, cancel := context.WithTimeout(c.Context(), planTimeout) // an agent that hangs is removed, too
 			defer cancel()
 			if s, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil && s.Members > 1 && !hasLeft(c) {
 				fmt.Fprintln(c.ErrOrStderr(),
 					"The site of this machine misses it from now on. `muster node remove` on a master lets it go.")
 			}
-			return hostos.Withdraw(c.Context(), cmdutil.RunDir(c), log)
+			return hostos.Teardown(c.Context(), cmdutil.RunDir(c), log)
 		},
 	}
 }

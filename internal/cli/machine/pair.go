@@ -44,15 +44,15 @@ that, a stranger has read them: switch the machine off, and start it again.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			words, err := pairing.ParseWords(strings.Join(args, " "))
 			if err != nil {
-				return cmdutil.Usage(err)
+				return cmdutil.UsageError(err)
 			}
-			configuration, err := configurationFor(c, configName, yes)
+			configData, err := joinerConfig(c, configName, yes)
 			if err != nil {
 				return err
 			}
 			fmt.Fprintln(c.ErrOrStderr(), "looking for the machine that shows these words …")
 			machine, err := pairing.Deliver(c.Context(),
-				pairing.Delivery{Words: words, Configuration: configuration, At: at})
+				pairing.Delivery{Words: words, Configuration: configData, At: at})
 			if err != nil {
 				return pairingError(err)
 			}
@@ -60,63 +60,63 @@ that, a stranger has read them: switch the machine off, and start it again.`,
 			return err
 		},
 	}
-	newcomerFlags(c, &configName, &yes)
+	addJoinerFlags(c, &configName, &yes)
 	c.Flags().StringVar(&at, "at", "", "where the machine is, as HOST or HOST:PORT, if it is in another network")
 	return c
 }
 
-// newcomerFlags are what says which configuration another machine gets.
-func newcomerFlags(c *cobra.Command, configName *string, yes *bool) {
+// addJoinerFlags are what says which configuration another machine gets.
+func addJoinerFlags(c *cobra.Command, configName *string, yes *bool) {
 	c.Flags().StringVar(configName, "config", "",
 		"cloud-config that the machine gets (\"-\" is standard input); default: this member's, as far as the site shares it")
 	c.Flags().BoolVar(yes, "yes", false, "do not ask")
 }
 
-// configurationFor returns what another machine gets: the file of that name, else what this member's own has for it.
-func configurationFor(c *cobra.Command, name string, yes bool) ([]byte, error) {
+// joinerConfig returns what another machine gets: the file of that name, else what this member's own has for it.
+func joinerConfig(c *cobra.Command, name string, yes bool) ([]byte, error) {
 	if name == "" {
-		own := config.Sources{Dirs: []string{"/oem"}}
-		if hostos.This().Joined() { // what else it has is for this machine alone
-			own = config.Sources{Files: hostos.SiteFiles()}
+		local := config.Sources{Dirs: []string{"/oem"}}
+		if hostos.Local().IsJoined() { // what else it has is for this machine alone
+			local = config.Sources{Files: hostos.SiteFiles()}
 		}
 		var err error
-		if own.Overlay, err = proved(c, configurationKeeper(c)); err != nil {
+		if local.Overlay, err = confirmedConfig(c, newConfigStore(c)); err != nil {
 			return nil, err
 		}
-		return newcomersConfig(c, own, yes)
+		return deriveJoinerConfig(c, local, yes)
 	}
 	name, text, err := cmdutil.ReadConfig(c, name)
 	if err == nil {
-		_, err = cmdutil.TakeConfig(c, name, text)
+		_, err = cmdutil.PreviewConfig(c, name, text)
 	}
 	return text, err
 }
 
-// proved returns the configuration that has proved good on the machines of this site in the place of what this one has: that
+// confirmedConfig returns the configuration that has proved good on the machines of this site in the place of what this one has: that
 // may be on trial, or changed by hand. It is empty where nobody has given the site one.
-func proved(c *cobra.Command, keeper *trial.Store) (map[string][]byte, error) {
-	said, err := cmdutil.Ask(c, api.GetConfigText, nil)
-	if err != nil || said.Proved == "" {
+func confirmedConfig(c *cobra.Command, store *trial.Store) (map[string][]byte, error) {
+	resp, err := cmdutil.Call(c, api.GetConfigText, nil)
+	if err != nil || resp.Proved == "" {
 		return nil, nil //nolint:nilerr // without an agent or a site the file of this machine counts
 	}
-	state, err := keeper.Read()
+	state, err := store.Read()
 	if err != nil || state.File == "" { // it has not taken any yet, and a newcomer takes it from the site by itself
 		return nil, err
 	}
-	instead, _, err := trial.Overlay(state.File, []byte(said.Proved), false)
-	return instead, err
+	overrides, _, err := trial.Overlay(state.File, []byte(resp.Proved), false)
+	return overrides, err
 }
 
-// newcomersConfig is what another machine of this member's site needs, once a person has seen it.
-func newcomersConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte, error) {
+// deriveJoinerConfig is what another machine of this member's site needs, once a person has seen it.
+func deriveJoinerConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte, error) {
 	from.CheckToken = cmdutil.CheckToken
-	own, _, err := config.Load(c.Context(), from)
+	local, _, err := config.Load(c.Context(), from)
 	if err != nil {
-		return nil, cmdutil.OSError(cmdutil.Invalid(err))
+		return nil, cmdutil.OSError(cmdutil.WrapInvalid(err))
 	}
-	token := own.P2P.NetworkToken.Reveal()
-	if token == "" && own.ConfigURL == "" {
-		return nil, cmdutil.Usage(errors.New(
+	token := local.P2P.NetworkToken.Reveal()
+	if token == "" && local.ConfigURL == "" {
+		return nil, cmdutil.UsageError(errors.New(
 			"which configuration shall the machine get? --config FILE; that of this machine names no site"))
 	}
 	if token != "" {
@@ -125,16 +125,16 @@ func newcomersConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte, e
 			return nil, err
 		}
 	}
-	made, err := own.ForJoiner(token)
+	derived, err := local.ForJoiner(token)
 	if err != nil {
 		return nil, err
 	}
-	shown, err := cmdutil.TakeConfig(c, "new machine", made)
+	parsed, err := cmdutil.PreviewConfig(c, "new machine", derived)
 	if err != nil || yes {
-		return made, err
+		return derived, err
 	}
-	fmt.Fprintf(c.ErrOrStderr(), "The new machine gets this, secrets included:\n\n%s\n", shown.Redacted())
-	return made, cmdutil.Confirm(c, "If a block that is not shown is for this machine alone, as a fixed address is, use --config FILE.",
+	fmt.Fprintf(c.ErrOrStderr(), "The new machine gets this, secrets included:\n\n%s\n", parsed.Redacted())
+	return derived, cmdutil.Confirm(c, "If a block that is not shown is for this machine alone, as a fixed address is, use --config FILE.",
 		"yes", true)
 }
 
@@ -143,12 +143,12 @@ func pairingError(err error) error {
 	var refused pairing.Refusal
 	switch {
 	case errors.Is(err, context.Canceled):
-		return cmdutil.Interrupted(err, "if the machine has taken the configuration, its console says so")
+		return cmdutil.WrapInterrupted(err, "if the machine has taken the configuration, its console says so")
 	case errors.Is(err, pairing.ErrNobody):
 		return &api.ExitError{Code: api.ExitTimeout, Err: fmt.Errorf(
 			"%w; is it switched on? If it is in another network, --at names the address on its console", err)}
 	case errors.Is(err, pairing.BadConfiguration):
-		return cmdutil.Usage(err)
+		return cmdutil.UsageError(err)
 	case errors.As(err, &refused), errors.Is(err, pairing.ErrFalse):
 		return &api.ExitError{Code: api.ExitRefused, Err: err}
 	}

@@ -25,22 +25,22 @@ func TestPairGivesAMachineItsConfigurationOnce(t *testing.T) {
 	defer cancel()
 	screens, got := make(chan pairing.Screen, 100), make(chan []byte, 1)
 	go func() {
-		configuration, _ := pairing.Wait(ctx, pairing.Options{Show: func(s pairing.Screen) { screens <- s }})
-		got <- configuration
+		configData, _ := pairing.Wait(ctx, pairing.Options{Show: func(s pairing.Screen) { screens <- s }})
+		got <- configData
 	}()
 	screen := <-screens
 	at := fmt.Sprintf("--at=127.0.0.1:%d", screen.Port)
 	text := "#cloud-config\np2p: {network_token: " + clitest.NewToken(t) + "}\n"
-	args := append([]string{"pair", at, "--config", clitest.Write(t, text)}, screen.Words...)
+	args := append([]string{"pair", at, "--config", clitest.WriteConfig(t, text)}, screen.Words...)
 
-	r := clitest.Muster(t, "", args...)
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r := clitest.Run(t, "", args...)
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Equal(t, "127.0.0.1 has taken the configuration and installs itself\n", r.Stdout)
 	require.Equal(t, text, string(<-got))
 
-	r = clitest.Muster(t, "", args...)
+	r = clitest.Run(t, "", args...)
 	require.Equal(t, api.ExitRefused, r.Code)
-	require.Contains(t, r.Complain, "these words were used already")
+	require.Contains(t, r.Stderr, "these words were used already")
 }
 
 func TestPairSaysWhatIsWrongBeforeAnythingIsSent(t *testing.T) {
@@ -53,12 +53,12 @@ func TestPairSaysWhatIsWrongBeforeAnythingIsSent(t *testing.T) {
 		"too few words":  {[]string{"lemon", "table"}, "these are 2 words; the machine shows 6"},
 		"no such word":   {[]string{"lemon tabel act action zoo abstract"}, `is it "table"?`},
 		"no such file":   {[]string{words, "--config=/nowhere"}, "no such file"},
-		"a wrong config": {[]string{words, "--config", clitest.Write(t, "#cloud-config\np2p: 3\n")}, "p2p"},
+		"a wrong config": {[]string{words, "--config", clitest.WriteConfig(t, "#cloud-config\np2p: 3\n")}, "p2p"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := clitest.Muster(t, "", append([]string{"pair"}, test.args...)...)
+			r := clitest.Run(t, "", append([]string{"pair"}, test.args...)...)
 			require.Equal(t, api.ExitUsage, r.Code)
-			require.Contains(t, r.Complain, test.want)
+			require.Contains(t, r.Stderr, test.want)
 		})
 	}
 }
@@ -71,24 +71,24 @@ func TestANewcomersConfigurationIsShownWithoutSecretsAndConfirmed(t *testing.T) 
 	var shown, typed bytes.Buffer
 	c.SetErr(&shown)
 	c.SetIn(&typed)
-	_, err := newcomersConfig(c, own, false)
+	_, err := deriveJoinerConfig(c, own, false)
 	require.ErrorContains(t, err, "which configuration shall the machine get? --config FILE")
 
 	secret := clitest.NewToken(t)
 	require.NoError(t, os.WriteFile(filepath.Join(oem, "90_custom.yaml"),
 		[]byte("#cloud-config\nhostname: first\np2p: {network_token: "+secret+"}\nusers: [{name: ops}]\n"), 0o600))
-	_, err = newcomersConfig(c, own, false)
+	_, err = deriveJoinerConfig(c, own, false)
 	require.ErrorContains(t, err, "say --yes")
 	require.Contains(t, shown.String(), "network_token: redacted")
 	require.Contains(t, shown.String(), "users: kept, not shown")
 	require.NotContains(t, shown.String(), secret)
 
-	clitest.OnTerminal(t)
+	clitest.FakeTerminal(t)
 	typed.WriteString("no\n")
-	_, err = newcomersConfig(c, own, false)
+	_, err = deriveJoinerConfig(c, own, false)
 	require.ErrorIs(t, err, cmdutil.ErrDeclined)
 	typed.WriteString("yes\n")
-	made, err := newcomersConfig(c, own, false)
+	made, err := deriveJoinerConfig(c, own, false)
 	require.NoError(t, err)
 	require.Contains(t, string(made), secret)
 	require.NotContains(t, string(made), "first")
@@ -100,24 +100,24 @@ func TestANewcomerGetsWhatHasProvedGoodOnTheOthers(t *testing.T) {
 	file := filepath.Join(oem, "90_custom.yaml")
 	own := "#cloud-config\nhostname: first\np2p:\n  network_token: " + secret + "\n"
 	require.NoError(t, os.WriteFile(file, []byte(own+"  loglevel: info\n"), 0o600))
-	keeper := trial.New(t.TempDir(), t.TempDir(), host.Uptime)
-	require.NoError(t, keeper.Prepare(false))
+	store := trial.New(t.TempDir(), t.TempDir(), host.Uptime)
+	require.NoError(t, store.Prepare(false))
 	tried := []byte("#cloud-config\np2p: {loglevel: debug}\n")
-	require.NoError(t, keeper.Begin(file, tried, []byte(own), trial.Version{Revision: "2-b"}, trial.Options{}))
+	require.NoError(t, store.Begin(file, tried, []byte(own), trial.Version{Revision: "2-b"}, trial.Options{}))
 
 	c := clitest.NewRoot()
 	c.SetContext(t.Context())
 	c.SetErr(new(bytes.Buffer))
-	require.NoError(t, c.ParseFlags(clitest.ServeConfigured(t, &clitest.Configured{Proved: "#cloud-config\np2p: {loglevel: warn}\n"})))
+	require.NoError(t, c.ParseFlags(clitest.ServeFakeSite(t, &clitest.FakeSite{Confirmed: "#cloud-config\np2p: {loglevel: warn}\n"})))
 	from := config.Sources{Dirs: []string{oem}}
 	var err error
-	from.Overlay, err = proved(c, keeper)
+	from.Overlay, err = confirmedConfig(c, store)
 	require.NoError(t, err)
-	made, err := newcomersConfig(c, from, true)
+	made, err := deriveJoinerConfig(c, from, true)
 	require.NoError(t, err)
-	newcomer, _, err := config.Parse("90_custom.yaml", made, cmdutil.CheckToken)
+	joiner, _, err := config.Parse("90_custom.yaml", made, cmdutil.CheckToken)
 	require.NoError(t, err)
-	require.Equal(t, "warn", newcomer.P2P.LogLevel)
-	require.Equal(t, secret, newcomer.P2P.NetworkToken.Reveal())
-	require.Empty(t, newcomer.Hostname)
+	require.Equal(t, "warn", joiner.P2P.LogLevel)
+	require.Equal(t, secret, joiner.P2P.NetworkToken.Reveal())
+	require.Empty(t, joiner.Hostname)
 }

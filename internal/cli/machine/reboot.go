@@ -12,13 +12,13 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// askTime is for the agent to take down what it is asked for.
-const askTime = 10 * time.Second
+// rebootRequestTimeout is for the agent to take down what it is asked for.
+const rebootRequestTimeout = 10 * time.Second
 
-// restartInTurn is for what ends with a restart. It goes on without the site where no agent runs: that may be
+// requestReboot is for what ends with a restart. It goes on without the site where no agent runs: that may be
 // what is being repaired.
-func restartInTurn(c *cobra.Command, force bool) error {
-	ctx, cancel := context.WithTimeout(c.Context(), askTime)
+func requestReboot(c *cobra.Command, force bool) error {
+	ctx, cancel := context.WithTimeout(c.Context(), rebootRequestTimeout)
 	defer cancel()
 	state, err := api.Ask(ctx, cmdutil.Client(c), api.Reboot, api.RebootRequest{Force: force})
 	switch {
@@ -30,7 +30,7 @@ func restartInTurn(c *cobra.Command, force bool) error {
 	case !state.Asked:
 		return restartMachine(c.Context())
 	}
-	fmt.Fprintln(c.ErrOrStderr(), cmdutil.SayReboot(state, false))
+	fmt.Fprintln(c.ErrOrStderr(), cmdutil.DescribeReboot(state, false))
 	return nil
 }
 

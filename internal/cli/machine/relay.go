@@ -12,7 +12,7 @@ import (
 
 func newRelayCommand() *cobra.Command {
 	var opts node.RelayOptions
-	var service service
+	var flags serviceFlags
 	c := &cobra.Command{
 		Use: "relay", Args: cobra.NoArgs,
 		Short: "Be a meeting place for nodes behind NAT, and nothing else",
@@ -24,20 +24,20 @@ p2p.bootstrap. What it relays is encrypted from end to end.
 
 A relay keeps no third vote: for sites with two masters run "muster witness" beside it.`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			cfg, _, log, err := service.load(c.Context())
+			cfg, _, log, err := flags.load(c.Context())
 			if err != nil {
 				return err
 			}
 			if cfg.P2P.NetworkToken == "" {
-				return cmdutil.Usage(errors.New("the configuration has no p2p.network_token, so there is nobody to relay for"))
+				return cmdutil.UsageError(errors.New("the configuration has no p2p.network_token, so there is nobody to relay for"))
 			}
 			opts.Config, opts.Log = cfg, log
-			opts.Ready = func(string) { cmdutil.TellSystemd(log, "READY=1") }
+			opts.Ready = func(string) { cmdutil.NotifySystemd(log, "READY=1") }
 			memory.Limit()
 			return node.RunRelay(c.Context(), opts)
 		},
 	}
-	service.flags(c, &opts.StateDir, node.DefaultRelayDir, "where the relay's identity is kept")
+	flags.add(c, &opts.StateDir, node.DefaultRelayDir, "where the relay's identity is kept")
 	c.Flags().IntVar(&opts.Port, "port", node.DefaultPort, "UDP and TCP port")
 	return c
 }

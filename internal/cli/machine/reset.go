@@ -15,11 +15,11 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// leaveTime is for a site to let a node go that is reset.
-const leaveTime = 2 * time.Minute
+// leaveTimeout is for a site to let a node go that is reset.
+const leaveTimeout = 2 * time.Minute
 
-// planTime is for the agent to say what that would mean.
-const planTime = 5 * time.Second
+// planTimeout is for the agent to say what that would mean.
+const planTimeout = 5 * time.Second
 
 func newResetCommand() *cobra.Command {
 	var yes, cancel bool
@@ -41,9 +41,9 @@ reset, the same command does the work.`,
   muster reset --yes       # in scripts
   muster reset --cancel    # one that was interrupted before the restart`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			m, boot, err := slots()
-			if errors.Is(err, upgrade.ErrNotBooted) && hostos.This().Joined() {
-				return resetGuest(c, yes)
+			m, boot, err := bootedMachine()
+			if errors.Is(err, upgrade.ErrNotBooted) && hostos.Local().IsJoined() {
+				return resetHostOS(c, yes)
 			}
 			if errors.Is(err, upgrade.ErrNotBooted) {
 				return errors.New("this machine does not run from a slot of Muster's, so its data is yours to remove: `muster node leave --yes`, which wipes what it has of Kubernetes, `systemctl stop muster`, remove /usr/local/.muster, and start it again; it joins as a new node")
@@ -56,7 +56,7 @@ reset, the same command does the work.`,
 					return cmdutil.OSError(err)
 				}
 				_, err := fmt.Fprintln(c.OutOrStdout(), "the next restart resets nothing")
-				return errors.Join(err, stayInSite(c))
+				return errors.Join(err, cancelLeave(c))
 			}
 			if boot.Slot == upgrade.Recovery && boot.Reset {
 				progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
@@ -64,7 +64,7 @@ reset, the same command does the work.`,
 				err := m.Reset(c.Context(), upgrade.Options{Progress: progress.ShowProgress})
 				progress.Close()
 				if err != nil {
-					return cmdutil.OSError(cmdutil.Interrupted(err, "the data may be gone in part; `muster reset` does it again"))
+					return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the data may be gone in part; `muster reset` does it again"))
 				}
 				return restartMachine(c.Context())
 			}
@@ -73,7 +73,7 @@ reset, the same command does the work.`,
 				if m.IsEncrypted() {
 					lost += " The disk is encrypted, so not even its recovery key brings the data back."
 				}
-				if err := cmdutil.Confirm(c, lost+missed(c), "reset", true); err != nil {
+				if err := cmdutil.Confirm(c, lost+leaveWarning(c), "reset", true); err != nil {
 					return err
 				}
 			}
@@ -82,7 +82,7 @@ reset, the same command does the work.`,
 			}
 			leaveSite(c)
 			if err := c.Context().Err(); err != nil {
-				return cmdutil.Interrupted(err, "the next restart resets this machine all the same (`muster reset --cancel`)")
+				return cmdutil.WrapInterrupted(err, "the next restart resets this machine all the same (`muster reset --cancel`)")
 			}
 			return restartMachine(c.Context())
 		},
@@ -93,23 +93,23 @@ reset, the same command does the work.`,
 	return c
 }
 
-// resetGuest is a reset of a machine that `muster join` made a node. It needs no restart.
-func resetGuest(c *cobra.Command, yes bool) error {
+// resetHostOS is a reset of a machine that `muster join` made a node. It needs no restart.
+func resetHostOS(c *cobra.Command, yes bool) error {
 	if !yes {
-		lost := "What this machine has of its site and of Kubernetes will be lost, but for local volumes." + missed(c)
+		lost := "What this machine has of its site and of Kubernetes will be lost, but for local volumes." + leaveWarning(c)
 		if err := cmdutil.Confirm(c, lost, "reset", true); err != nil {
 			return err
 		}
 	}
 	leaveSite(c)
-	err := cmdutil.Interrupted(forgetSite(c), "`muster reset` goes on")
+	err := cmdutil.WrapInterrupted(resetSiteState(c), "`muster reset` goes on")
 	// Also after an error: without its agent the machine would be lost until its next restart.
-	return errors.Join(err, hostos.Start(context.WithoutCancel(c.Context())))
+	return errors.Join(err, hostos.StartAgent(context.WithoutCancel(c.Context())))
 }
 
-// missed says what the site would lose with this node, if that is more than a node.
-func missed(c *cobra.Command) string {
-	_, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave}, planTime)
+// leaveWarning says what the site would lose with this node, if that is more than a node.
+func leaveWarning(c *cobra.Command) string {
+	_, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave}, planTimeout)
 	var refused *api.ExitError
 	if !errors.As(err, &refused) || refused.Code != api.ExitRefused {
 		return ""
@@ -119,15 +119,15 @@ func missed(c *cobra.Command) string {
 
 // leaveSite asks the site to let this node go. A machine is reset also when nobody answers.
 func leaveSite(c *cobra.Command) {
-	asked := api.ChangeRequest{Do: roles.RequestLeave, Yes: true}
-	if _, err := cmdutil.RunChange(c, asked, leaveTime); err != nil {
+	req := api.ChangeRequest{Do: roles.RequestLeave, Yes: true}
+	if _, err := cmdutil.RunChange(c, req, leaveTimeout); err != nil {
 		fmt.Fprintf(c.ErrOrStderr(), "muster: the site was not left: %v\n", err)
 	}
 }
 
-// stayInSite takes back what leaveSite asked for.
-func stayInSite(c *cobra.Command) error {
-	_, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave, Yes: true, Cancel: true}, planTime)
+// cancelLeave takes back what leaveSite asked for.
+func cancelLeave(c *cobra.Command) error {
+	_, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave, Yes: true, Cancel: true}, planTimeout)
 	var refused *api.ExitError
 	if errors.As(err, &refused) && refused.Code == api.ExitRefused {
 		return fmt.Errorf("%w: the site lets this node go; `muster reset` makes it a new one", err)

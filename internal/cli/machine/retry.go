@@ -26,18 +26,18 @@ the slots are tried again that the boot loader gave up, or without its data, who
 disk is checked again. Nothing is done while someone is logged in, or an upgrade or
 a reset is at work.`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if who := loggedIn("/run/systemd/sessions"); who != "" {
-				fmt.Fprintf(c.OutOrStdout(), "this machine does not restart while %s is logged in\n", who)
+			if user := loggedInUser("/run/systemd/sessions"); user != "" {
+				fmt.Fprintf(c.OutOrStdout(), "this machine does not restart while %s is logged in\n", user)
 				return nil
 			}
-			if dataMissing(cmdutil.RunDir(c)) {
-				if up, err := host.Uptime(); err != nil || up < dataPatience {
+			if isDataMissing(cmdutil.RunDir(c)) {
+				if up, err := host.Uptime(); err != nil || up < dataRetryInterval {
 					return err
 				}
 				fmt.Fprintln(c.OutOrStdout(), "this machine runs without its data, whose disk could not be mounted: it restarts, which checks it again")
 				return restartMachine(c.Context())
 			}
-			m, _, err := slots()
+			m, _, err := bootedMachine()
 			if err != nil {
 				return err
 			}
@@ -55,12 +55,12 @@ a reset is at work.`,
 	}
 }
 
-// dataPatience is between two starts of a machine whose data cannot be mounted.
-const dataPatience = time.Hour
+// dataRetryInterval is between two starts of a machine whose data cannot be mounted.
+const dataRetryInterval = time.Hour
 
-// loggedIn returns the name of someone who is logged in, from logind's files (systemd, man:sd-login); "" when nobody
+// loggedInUser returns the name of someone who is logged in, from logind's files (systemd, man:sd-login); "" when nobody
 // is, or there is no logind.
-func loggedIn(dir string) string {
+func loggedInUser(dir string) string {
 	sessions, err := filepath.Glob(filepath.Join(dir, "*"))
 	if err != nil {
 		return "" // the pattern is a constant

@@ -13,7 +13,7 @@ import (
 )
 
 func TestSlotsAreOnlyTriedAgainInRecovery(t *testing.T) {
-	require.Equal(t, api.ExitFailed, clitest.Muster(t, "", "retry").Code)
+	require.Equal(t, api.ExitFailed, clitest.Run(t, "", "retry").Code)
 }
 
 func TestWhoIsLoggedInIsNotThrownOut(t *testing.T) {
@@ -21,11 +21,11 @@ func TestWhoIsLoggedInIsNotThrownOut(t *testing.T) {
 	session := func(name, text string) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	require.Empty(t, loggedIn(filepath.Join(dir, "none")))
+	require.Empty(t, loggedInUser(filepath.Join(dir, "none")))
 	require.NoError(t, unix.Mkfifo(filepath.Join(dir, "1.ref"), 0o600))
 	session("1", "# This is private data. Do not parse.\nUID=0\nUSER=root\nSTATE=active\nCLASS=manager\n")
 	session("2", "UID=0\nUSER=eve\nSTATE=closing\nCLASS=user\n")
-	require.Empty(t, loggedIn(dir))
+	require.Empty(t, loggedInUser(dir))
 	session("3", "UID=0\nUSER=root\nSTATE=active\nREMOTE=1\nCLASS=user-early\n")
-	require.Equal(t, "root", loggedIn(dir))
+	require.Equal(t, "root", loggedInUser(dir))
 }

@@ -24,14 +24,14 @@ same).`,
 		Example: `  muster state               # what is in passive?
   muster rollback --reboot`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			m, _, err := slots()
+			m, _, err := bootedMachine()
 			if err != nil {
 				return err
 			}
 			if !yes {
 				s, err := m.State(c.Context(), false)
 				if err != nil {
-					return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was changed"))
+					return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was changed"))
 				}
 				from, to := s.Slots[upgrade.Active], s.Slots[upgrade.Passive]
 				question := fmt.Sprintf("From the next boot on this machine starts %s, and %s no more.",
@@ -46,7 +46,7 @@ same).`,
 			if _, err := fmt.Fprintln(c.OutOrStdout(), "passive starts from the next boot on"); err != nil || !reboot {
 				return err
 			}
-			return restartInTurn(c, false)
+			return requestReboot(c, false)
 		},
 	}
 	c.Flags().BoolVar(&o.Force, "force", false, "also to an image that never proved good")

@@ -10,14 +10,14 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// StageFlags adds the image source flags to c, and returns the function that stages an image with them.
-func StageFlags(c *cobra.Command) cmdutil.TakeImage {
+// AddStageFlags adds the image source flags to c, and returns the function that stages an image with them.
+func AddStageFlags(c *cobra.Command) cmdutil.StageFunc {
 	c.ValidArgsFunction = cmdutil.CompleteOneReference
-	options := cmdutil.SourceFlags(c)
+	options := cmdutil.AddSourceFlags(c)
 	return func(ref string) (found rollout.Image, rate int64, err error) {
 		o, err := options()
 		if err == nil {
-			found, err = stageHere(c, ref, o)
+			found, err = stageLocally(c, ref, o)
 		}
 		return found, int64(o.Rate), err
 	}
@@ -30,10 +30,10 @@ func newRolloutStageCommand() *cobra.Command {
 		Use: "stage REF", Args: cobra.ExactArgs(1), Hidden: true,
 		Short: "Write an image beside this machine's own, which checks it, and print what it is",
 	}
-	cmdutil.Output(c)
-	take := StageFlags(c)
+	cmdutil.AddOutputFlag(c)
+	stage := AddStageFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
-		found, _, err := take(args[0])
+		found, _, err := stage(args[0])
 		if err != nil {
 			return err
 		}
@@ -48,8 +48,8 @@ func newRolloutPublishedCommand() *cobra.Command {
 		Use: "published TAG", Args: cobra.ExactArgs(1), Hidden: true,
 		Short: "Print what a tag names, and what the holder of this machine's cosign-key says of it",
 	}
-	cmdutil.Output(c)
-	options := cmdutil.SourceFlags(c)
+	cmdutil.AddOutputFlag(c)
+	options := cmdutil.AddSourceFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o, err := options()
 		if err != nil {
@@ -57,9 +57,9 @@ func newRolloutPublishedCommand() *cobra.Command {
 		}
 		source, err := image.Parse(args[0])
 		if err != nil {
-			return cmdutil.Usage(err)
+			return cmdutil.UsageError(err)
 		}
-		if source, err = pinned(c, source, &o); err != nil {
+		if source, err = pinSource(c, source, &o); err != nil {
 			return err
 		}
 		published, err := staging.Inspect(c.Context(), source, o)
@@ -71,8 +71,8 @@ func newRolloutPublishedCommand() *cobra.Command {
 	return c
 }
 
-// pinned resolves a source to its current digest, and applies this machine's image policy to o.
-func pinned(c *cobra.Command, source image.Source, o *image.Options) (image.Source, error) {
+// pinSource resolves a source to its current digest, and applies this machine's image policy to o.
+func pinSource(c *cobra.Command, source image.Source, o *image.Options) (image.Source, error) {
 	policy, err := machinePolicy(c, nil, o.Key == nil)
 	if err != nil {
 		return source, err
@@ -82,36 +82,36 @@ func pinned(c *cobra.Command, source image.Source, o *image.Options) (image.Sour
 	return source, cmdutil.OSError(err)
 }
 
-// stageHere stages an image on this machine as the target of a rollout.
-func stageHere(c *cobra.Command, ref string, o image.Options) (found rollout.Image, err error) {
+// stageLocally stages an image on this machine as the target of a rollout.
+func stageLocally(c *cobra.Command, ref string, o image.Options) (found rollout.Image, err error) {
 	source, err := image.Parse(ref)
 	if err != nil {
-		return found, cmdutil.Usage(err)
+		return found, cmdutil.UsageError(err)
 	}
-	m, boot, err := slots()
+	m, boot, err := bootedMachine()
 	if err != nil {
 		return found, err
 	}
-	if source, err = pinned(c, source, &o); err != nil {
+	if source, err = pinSource(c, source, &o); err != nil {
 		return found, err
 	}
-	if source, o, err = stager(m).Share(c.Context(), source, o, c.ErrOrStderr()); err != nil {
+	if source, o, err = newStager(m).Share(c.Context(), source, o, c.ErrOrStderr()); err != nil {
 		return found, cmdutil.OSError(err)
 	}
 	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 	defer progress.Close()
-	found, err = stager(m).Stage(c.Context(), source, boot.Image, o, progress)
-	return found, cmdutil.OSError(cmdutil.Interrupted(err, "the site runs what it did before"))
+	found, err = newStager(m).Stage(c.Context(), source, boot.Image, o, progress)
+	return found, cmdutil.OSError(cmdutil.WrapInterrupted(err, "the site runs what it did before"))
 }
 
-// newRolloutStickCommand is what the agent asks, as a process of its own, when somebody has plugged in a stick.
-func newRolloutStickCommand() *cobra.Command {
+// newRolloutUSBCommand is what the agent asks, as a process of its own, when somebody has plugged in a stick.
+func newRolloutUSBCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "stick", Args: cobra.NoArgs, Hidden: true,
 		Short: "Copy the image on a stick to where other machines of the site can have it, and print what it is",
 	}
-	cmdutil.Output(c)
-	options := cmdutil.SourceFlags(c)
+	cmdutil.AddOutputFlag(c)
+	options := cmdutil.AddSourceFlags(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		o, err := options()
 		if err != nil {
@@ -122,11 +122,11 @@ func newRolloutStickCommand() *cobra.Command {
 			return err
 		}
 		policy.Apply(&o)
-		m, boot, err := slots()
+		m, boot, err := bootedMachine()
 		if err != nil {
 			return err
 		}
-		found, err := stager(m).ImportUSB(c.Context(), boot.Image, o)
+		found, err := newStager(m).ImportUSB(c.Context(), boot.Image, o)
 		if err != nil {
 			return cmdutil.OSError(err)
 		}

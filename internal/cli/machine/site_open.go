@@ -21,8 +21,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// openTag marks in the journal what happens to machines.
-const openTag = "muster-open"
+// syslogTag marks in the journal what happens to machines.
+const syslogTag = "muster-open"
 
 func newSiteOpenCommand() *cobra.Command {
 	var window provision.WindowFlags
@@ -48,40 +48,40 @@ not: the same command shows it again. With a larger --max it lets in more.
 Exit code 0: --max machines are installed. Exit code 3: the site was closed before.`,
 		Example: "  muster site open --max 3 --for 30m",
 	}
-	window.Add(c, time.Hour/2)
-	newcomerFlags(c, &configName, &yes)
+	window.AddTo(c, time.Hour/2)
+	addJoinerFlags(c, &configName, &yes)
 	c.Flags().BoolVar(&here, "here", false, "do it in this process, with the configuration from standard input")
 	if err := c.Flags().MarkHidden("here"); err != nil {
 		panic(err) // it is there
 	}
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if window.Empty() {
-			return cmdutil.Usage(errors.New("for how many machines? --max N; see `muster site open --help`"))
+		if window.IsEmpty() {
+			return cmdutil.UsageError(errors.New("for how many machines? --max N; see `muster site open --help`"))
 		}
-		served, err := thisSystem(window.Card) // what is wrong with it is said before a person is asked
+		sys, err := openRunningSystem(window.Interface) // what is wrong with it is said before a person is asked
 		if err != nil {
 			return err
 		}
-		defer served.slot.Close() // only read
+		defer sys.slot.Close() // only read
 		if here {
-			_, configuration, err := cmdutil.ReadConfig(c, "-")
+			_, configData, err := cmdutil.ReadConfig(c, "-")
 			if err != nil {
 				return err
 			}
-			return served.letIn(c, &window, configuration)
+			return sys.serve(c, &window, configData)
 		}
-		configuration, err := configurationFor(c, configName, yes)
+		configData, err := joinerConfig(c, configName, yes)
 		if err != nil {
 			return err
 		}
-		work := openWindow(c, window.Args()...)
-		if _, err := work.job().Stop(c.Context()); err != nil { // its window goes on
+		task := windowTask(c, window.Args()...)
+		if _, err := task.job().Stop(c.Context()); err != nil { // its window goes on
 			return err
 		}
-		if taken, err := work.run(configuration); taken {
+		if handled, err := task.run(configData); handled {
 			return err
 		}
-		return served.letIn(c, &window, configuration)
+		return sys.serve(c, &window, configData)
 	}
 	return c
 }
@@ -92,12 +92,12 @@ type runningSystem struct {
 	slot *os.File
 }
 
-// thisSystem returns what others can start from behind a network card. The caller closes the slot.
-func thisSystem(card string) (s runningSystem, err error) {
-	if s.slot, s.Files.Identity, err = thisMachine().OpenRunning(); err != nil {
+// openRunningSystem returns what others can start from behind a network card. The caller closes the slot.
+func openRunningSystem(iface string) (s runningSystem, err error) {
+	if s.slot, s.Files.Identity, err = localMachine().OpenRunning(); err != nil {
 		return s, cmdutil.OSError(err)
 	}
-	if s.Card, err = provision.ChooseCard(card); err == nil {
+	if s.Interface, err = provision.ChooseInterface(iface); err == nil {
 		s.Loaders, err = netboot.ReadLoaders(s.Files.Identity.Platform, netboot.LoaderDir)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -109,44 +109,44 @@ func thisSystem(card string) (s runningSystem, err error) {
 	return s, err
 }
 
-// letIn installs machines with a configuration until the window is closed.
-func (s runningSystem) letIn(c *cobra.Command, window *provision.WindowFlags, configuration []byte) (err error) {
-	s.Config = configuration
+// serve installs machines with a configuration until the window is closed.
+func (s runningSystem) serve(c *cobra.Command, window *provision.WindowFlags, configData []byte) (err error) {
+	s.Config = configData
 	cfg, _, err := config.Parse("configuration", s.Config, cmdutil.CheckToken)
 	if err != nil {
-		return cmdutil.Invalid(err)
+		return cmdutil.WrapInvalid(err)
 	}
 	// What the hardware needs once installed, it needs before.
-	s.Cmdline = deploy.Cmdline(cfg.Install.ExtraCmdline, provision.DiskWords(c, cfg, s.Config))
-	machine := thisMachine()
+	s.Cmdline = deploy.JoinCmdline(cfg.Install.ExtraCmdline, provision.DiskCmdline(c, cfg, s.Config))
+	machine := localMachine()
 	dir := filepath.Join(machine.Run, "open")
 	defer os.RemoveAll(dir) // it is in memory
 	s.Files, err = netboot.LinkFiles(s.Files.Identity, s.slot, machine.Root, dir, boot.WriteNetworkInitrd)
 	if err != nil {
 		return cmdutil.OSError(err)
 	}
-	tell := tellAll(c.ErrOrStderr())
-	err = window.Serve(c, s.Options, filepath.Join(node.DefaultStateDir, "open.json"), tell)
-	tell(s.Card.Name, "the site is closed: nobody is let in any more")
+	notify := newNotifier(c.ErrOrStderr())
+	err = window.Serve(c, s.Options, filepath.Join(node.DefaultStateDir, "open.json"), notify)
+	notify(s.Interface.Name, "the site is closed: nobody is let in any more")
 	return err
 }
 
-// tellAll says what happens to machines to whoever opened the site, on the consoles, and in the journal.
-func tellAll(session io.Writer) func(who, what string) {
+// newNotifier says what happens to machines to whoever opened the site, on the consoles, and in the journal.
+func newNotifier(session io.Writer) func(machine, msg string) {
 	all := []io.Writer{session, provision.Consoles}
-	if journal, err := syslog.New(syslog.LOG_NOTICE, openTag); err == nil {
+	if journal, err := syslog.New(syslog.LOG_NOTICE, syslogTag); err == nil {
 		all = append(all, journal)
 	}
-	return func(who, what string) {
+	return func(machine, msg string) {
 		for _, w := range all {
-			provision.TellOf(w, who, what)
+			provision.PrintEvent(w, machine, msg)
 		}
 	}
 }
 
-// openWindow is the window of this machine, which the session of whoever opens it may not outlive.
-func openWindow(c *cobra.Command, args ...string) *background {
-	return &background{Command: c, name: "window", args: args, rest: "the same command opens it again"}
+// windowTask is the window of this machine, which the session of whoever opens it may not outlive.
+func windowTask(c *cobra.Command, args ...string) *backgroundTask {
+	return &backgroundTask{Command: c, name: "window", args: args, killedHint: "the same command opens it again"}
 }
 
 func newSiteCloseCommand() *cobra.Command {
@@ -156,13 +156,13 @@ func newSiteCloseCommand() *cobra.Command {
 		Long: `End ` + "`muster site open`" + ` on this machine before its time. Machines that have their configuration go
 on by themselves.`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			said := "this machine lets nobody in any more"
-			if was, err := openWindow(c).job().Stop(c.Context()); err != nil {
+			msg := "this machine lets nobody in any more"
+			if was, err := windowTask(c).job().Stop(c.Context()); err != nil {
 				return err
 			} else if !was {
-				said = "this machine did not let anybody in"
+				msg = "this machine did not let anybody in"
 			}
-			_, err := fmt.Fprintln(c.OutOrStdout(), said)
+			_, err := fmt.Fprintln(c.OutOrStdout(), msg)
 			return err
 		},
 	}

@@ -18,15 +18,15 @@ import (
 )
 
 func TestOnlyAnImageThatProvedGoodIsHandedOn(t *testing.T) {
-	r := clitest.Muster(t, "", "site", "open", "--max=1")
+	r := clitest.Run(t, "", "site", "open", "--max=1")
 	require.Equal(t, api.ExitFailed, r.Code)
-	require.Contains(t, r.Complain, "this machine does not run from a slot")
+	require.Contains(t, r.Stderr, "this machine does not run from a slot")
 
-	b := newBox(t, 0)
-	b.starts(t, "active", "v2")
-	r = clitest.Muster(t, "", "site", "open", "--max=1")
+	b := newFixture(t, 0)
+	b.bootSlot(t, "active", "v2")
+	r = clitest.Run(t, "", "site", "open", "--max=1")
 	require.Equal(t, api.ExitRefused, r.Code)
-	require.Contains(t, r.Complain, "the image that runs is on trial")
+	require.Contains(t, r.Stderr, "the image that runs is on trial")
 }
 
 // newOpenForTest stands in for `muster site open --here`. It says what it was given, and goes on until somebody stops it.
@@ -43,35 +43,35 @@ func newOpenForTest() *cobra.Command {
 }
 
 func TestTheSiteStaysOpenUntilSomebodyClosesIt(t *testing.T) {
-	dir := inBackground(t)
+	dir := enableBackground(t)
 	secret := []byte("#cloud-config\np2p: {network_token: very-secret}\n" + strings.Repeat("#", 1<<17))
-	window := provision.WindowFlags{Machines: 3, Lasts: time.Hour, AsJSON: new(bool)}
-	open := func(do func(end func())) (said string, err error) {
+	window := provision.WindowFlags{Machines: 3, Duration: time.Hour, AsJSON: new(bool)}
+	open := func(do func(end func())) (resp string, err error) {
 		ctx, end := context.WithCancel(t.Context())
 		defer end()
-		session := listener{do: func() { do(end) }}
+		session := triggerWriter{do: func() { do(end) }}
 		session.text = fmt.Sprintf("--max=3 --for=1h0m0s --interface= --here; %d bytes", len(secret))
 		c := &cobra.Command{}
 		c.Flags().String("run-dir", dir, "")
 		c.SetContext(ctx)
 		c.SetErr(&session)
-		taken, err := openWindow(c, window.Args()...).run(secret)
-		require.True(t, taken, session.String())
+		handled, err := windowTask(c, window.Args()...).run(secret)
+		require.True(t, handled, session.String())
 		return session.String(), err
 	}
-	said, err := open(func(end func()) { end() })
+	resp, err := open(func(end func()) { end() })
 	requireCode(t, api.ExitTimeout, err)
 	require.ErrorContains(t, err, "the window goes on")
-	require.NotContains(t, said, "secret")
+	require.NotContains(t, resp, "secret")
 
-	shut := func() string { return clitest.Muster(t, "", "site", "close", "--run-dir", dir).Stdout }
+	shut := func() string { return clitest.Run(t, "", "site", "close", "--run-dir", dir).Stdout }
 	require.Equal(t, "this machine lets nobody in any more\n", shut())
 	require.Equal(t, "this machine did not let anybody in\n", shut())
 
-	said, err = open(func(func()) { go shut() })
+	resp, err = open(func(func()) { go shut() })
 	requireCode(t, api.ExitTimeout, err)
 	require.Empty(t, err.Error(), "the process has said why")
-	require.Contains(t, said, "muster: closed")
+	require.Contains(t, resp, "muster: closed")
 }
 
 func requireCode(t *testing.T, code int, err error) {

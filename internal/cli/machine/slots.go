@@ -10,18 +10,18 @@ import (
 // Tests replace these.
 var (
 	upgradeCache   = staging.DefaultCache
-	thisMachine    = upgrade.Local
+	localMachine   = upgrade.Local
 	restartMachine = restart.Restart
 )
 
-// slots returns this machine and how it was started. Commands that change slots ask for it before
+// bootedMachine returns this machine and how it was started. Commands that change slots ask for it before
 // anything that takes long.
-func slots() (*upgrade.Machine, upgrade.Boot, error) {
-	m := thisMachine()
+func bootedMachine() (*upgrade.Machine, upgrade.Boot, error) {
+	m := localMachine()
 	boot, err := m.Booted()
 	return m, boot, cmdutil.OSError(err)
 }
 
-func stager(m *upgrade.Machine) staging.Stager {
+func newStager(m *upgrade.Machine) staging.Stager {
 	return staging.Stager{Machine: m, Cache: upgradeCache}
 }

@@ -56,12 +56,12 @@ use "muster stages list --config FILE" or "muster config validate FILE".`,
 				src.Fetcher = nil // what config_url names is then what was fetched last
 			}
 			if len(files) == 0 {
-				m := bootstage.Machine{Sources: src, Store: configurationKeeper(c), RunDir: node.DefaultRunDir}
+				m := bootstage.Machine{Sources: src, Store: newConfigStore(c), RunDir: node.DefaultRunDir}
 				return runStage(c.Context(), m, name)
 			}
 			cfg, _, err := config.Load(c.Context(), src)
 			if err != nil {
-				return cmdutil.Invalid(err)
+				return cmdutil.WrapInvalid(err)
 			}
 			return steps.Runner{}.RunStage(c.Context(), name, cfg.Stages())
 		},
@@ -70,13 +70,13 @@ use "muster stages list --config FILE" or "muster config validate FILE".`,
 		Use: "list", Args: cobra.NoArgs,
 		Short: "Name the stages of this machine's cloud-config and their steps",
 	}
-	asJSON := cmdutil.Output(list)
+	asJSON := cmdutil.AddOutputFlag(list)
 	list.RunE = func(c *cobra.Command, _ []string) error {
 		src := stageSources(files)
 		src.Fetcher = nil
 		cfg, _, err := config.Load(c.Context(), src)
 		if err != nil {
-			return cmdutil.Invalid(err)
+			return cmdutil.WrapInvalid(err)
 		}
 		stages, err := cfg.Stages().List()
 		if err != nil {
@@ -105,7 +105,7 @@ func runStage(ctx context.Context, m bootstage.Machine, name string) error {
 	needed, err := m.Run(ctx, name)
 	var load *bootstage.LoadError
 	if errors.As(err, &load) && cmdutil.IsInvalid(load) {
-		err = cmdutil.Usage(err)
+		err = cmdutil.UsageError(err)
 	}
 	switch needed {
 	case bootstage.RestartAgent:
@@ -119,10 +119,10 @@ func runStage(ctx context.Context, m bootstage.Machine, name string) error {
 	return err
 }
 
-// configurationKeeper keeps the configuration of this machine.
-func configurationKeeper(c *cobra.Command) *trial.Store {
+// newConfigStore keeps the configuration of this machine.
+func newConfigStore(c *cobra.Command) *trial.Store {
 	dir := trial.Dir
-	if hostos.This().Joined() { // it has no /oem, and all that is ours goes with the package
+	if hostos.Local().IsJoined() { // it has no /oem, and all that is ours goes with the package
 		dir = filepath.Join(node.DefaultStateDir, "configuration")
 	}
 	return trial.New(dir, cmdutil.RunDir(c), host.Uptime)
@@ -130,7 +130,7 @@ func configurationKeeper(c *cobra.Command) *trial.Store {
 
 // stageSources are the machine's, and those of its image.
 func stageSources(files []string) config.Sources {
-	s := cmdutil.Sources(files)
+	s := cmdutil.ConfigSources(files)
 	if len(files) > 0 {
 		return s
 	}

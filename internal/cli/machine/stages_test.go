@@ -22,20 +22,20 @@ import (
 
 func TestAStageRunsWithoutATokenAndWithItsBeforeAndAfter(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
-	file := clitest.Write(t, `#cloud-config
+	file := clitest.WriteConfig(t, `#cloud-config
 stages:
   fs.after: [{commands: ["echo three >>`+out+`"]}]
   fs: [{name: mine, commands: ["echo two >>`+out+`"]}]
   fs.before: [{commands: ["echo one >>`+out+`"]}]
   boot: [{commands: ["echo never >>`+out+`"]}]
 `)
-	r := clitest.Muster(t, "", "stages", "run", "fs", "--config", file)
+	r := clitest.Run(t, "", "stages", "run", "fs", "--config", file)
 	require.Equal(t, clitest.Result{}, r)
-	said, err := os.ReadFile(out)
+	resp, err := os.ReadFile(out)
 	require.NoError(t, err)
-	require.Equal(t, "one\ntwo\nthree\n", string(said))
+	require.Equal(t, "one\ntwo\nthree\n", string(resp))
 
-	require.Equal(t, clitest.Result{}, clitest.Muster(t, "", "stages", "run", "rootfs", "--config", file), "nobody wrote it")
+	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "stages", "run", "rootfs", "--config", file), "nobody wrote it")
 }
 
 // Validation has a list of its own, for it runs where package upgrade/boot does not build.
@@ -46,31 +46,31 @@ func TestAConfigurationMayWriteWhereAMachineCan(t *testing.T) {
 		writable = append(writable, v.Path)
 	}
 	files := "#cloud-config\nwrite_files:\n"
-	for _, folder := range writable {
-		files += fmt.Sprintf("- {path: %s/mine, content: mine}\n", folder)
+	for _, dir := range writable {
+		files += fmt.Sprintf("- {path: %s/mine, content: mine}\n", dir)
 	}
 	const refused = "cannot be written"
-	require.NotContains(t, fmt.Sprint(clitest.Muster(t, "", "config", "validate", clitest.Write(t, files))), refused)
+	require.NotContains(t, fmt.Sprint(clitest.Run(t, "", "config", "validate", clitest.WriteConfig(t, files))), refused)
 	files += "- {path: /usr/bin/mine, content: mine}\n"
-	require.Contains(t, fmt.Sprint(clitest.Muster(t, "", "config", "validate", clitest.Write(t, files))), refused)
+	require.Contains(t, fmt.Sprint(clitest.Run(t, "", "config", "validate", clitest.WriteConfig(t, files))), refused)
 }
 
 func TestAFailedStepOfAStageIsNamedAndTheOthersRun(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
-	file := clitest.Write(t,
+	file := clitest.WriteConfig(t,
 		"#cloud-config\nstages: {boot: [{name: bad, commands: [exit 3]}, {name: good, commands: ['touch "+out+"']}]}\n")
-	r := clitest.Muster(t, "", "stages", "run", "boot", "--config", file)
+	r := clitest.Run(t, "", "stages", "run", "boot", "--config", file)
 	require.Equal(t, api.ExitFailed, r.Code)
-	require.Contains(t, r.Complain, `step "bad"`)
+	require.Contains(t, r.Stderr, `step "bad"`)
 	require.FileExists(t, out)
 }
 
 func TestAStageOfAWrongConfigurationIsNotRun(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
-	file := clitest.Write(t, "#cloud-config\np2p: {rolle: x, role: 7}\nstages: {boot: [{commands: ['touch "+out+"']}]}\n")
-	require.Equal(t, api.ExitUsage, clitest.Muster(t, "", "stages", "run", "boot", "--config", file).Code)
+	file := clitest.WriteConfig(t, "#cloud-config\np2p: {rolle: x, role: 7}\nstages: {boot: [{commands: ['touch "+out+"']}]}\n")
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "stages", "run", "boot", "--config", file).Code)
 	require.NoFileExists(t, out)
-	require.Equal(t, api.ExitUsage, clitest.Muster(t, "", "stages", "run").Code)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "stages", "run").Code)
 }
 
 func TestStagesOfAMachineRunWhateverElseIsWrongInItsConfiguration(t *testing.T) {
@@ -102,25 +102,25 @@ func TestStagesOfAMachineRunWhateverElseIsWrongInItsConfiguration(t *testing.T) 
 }
 
 func TestTheStagesOfAConfigurationAreListed(t *testing.T) {
-	file := clitest.Write(t,
+	file := clitest.WriteConfig(t,
 		"#cloud-config\nstages: {network: [{name: a, commands: [x]}, {commands: [y]}], boot.before: [{name: b}]}\n")
-	require.Equal(t, "boot.before: b\nnetwork: a, step 2\n", clitest.Muster(t, "", "stages", "list", "--config", file).Stdout)
+	require.Equal(t, "boot.before: b\nnetwork: a, step 2\n", clitest.Run(t, "", "stages", "list", "--config", file).Stdout)
 	require.JSONEq(t, `[{"stage": "boot.before", "steps": ["b"]}, {"stage": "network", "steps": ["a", "step 2"]}]`,
-		clitest.Muster(t, "", "stages", "list", "-o", "json", "--config", file).Stdout)
+		clitest.Run(t, "", "stages", "list", "-o", "json", "--config", file).Stdout)
 	require.Equal(t, "[]\n",
-		clitest.Muster(t, "", "stages", "list", "-o", "json", "--config", clitest.Write(t, "#cloud-config\nhostname: a\n")).Stdout)
+		clitest.Run(t, "", "stages", "list", "-o", "json", "--config", clitest.WriteConfig(t, "#cloud-config\nhostname: a\n")).Stdout)
 }
 
 func TestAMachineWithoutConfigurationHasItsStagesDone(t *testing.T) {
 	s := stageSources(nil)
 	require.Equal(t, imageConfigDir, s.Dirs[0], "what the image brings is weakest")
 	require.Empty(t, stageSources([]string{"x"}).Dirs)
-	require.Equal(t, clitest.Result{}, clitest.Muster(t, "", "stages", "run", "rootfs"))
+	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "stages", "run", "rootfs"))
 }
 
 func TestHealthRestartsNothingOnAMachineThatIsNotFromASlot(t *testing.T) {
-	require.Equal(t, clitest.Result{}, clitest.Muster(t, "", "health"))
-	require.Equal(t, fmt.Sprintln(node.FeatureLevel), clitest.Muster(t, "", "features").Stdout)
+	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "health"))
+	require.Equal(t, fmt.Sprintln(node.FeatureLevel), clitest.Run(t, "", "features").Stdout)
 }
 
 func TestWhatCloudInitWritesAndRunsIsDoneByTheStages(t *testing.T) {
@@ -128,7 +128,7 @@ func TestWhatCloudInitWritesAndRunsIsDoneByTheStages(t *testing.T) {
 		t.Skip("stages give files to their owners, which needs root")
 	}
 	dir := t.TempDir()
-	file := clitest.Write(t, `#cloud-config
+	file := clitest.WriteConfig(t, `#cloud-config
 hostname: box-{{ trunc 4 .MachineID }}
 users: [{name: ops, ssh_authorized_keys: ["github:ops"]}]
 write_files: [{path: `+dir+`/written, permissions: "0600", content: hello}]
@@ -136,21 +136,21 @@ runcmd: [touch `+dir+`/run]
 stages: {boot: [{name: mine, commands: [touch `+dir+`/mine]}]}
 `)
 	require.Equal(t, "boot: users, cloud-init, mine\ninitramfs: cloud-init\nnetwork: users\n",
-		clitest.Muster(t, "", "stages", "list", "--config", file).Stdout)
+		clitest.Run(t, "", "stages", "list", "--config", file).Stdout)
 
-	file = clitest.Write(t, `#cloud-config
+	file = clitest.WriteConfig(t, `#cloud-config
 write_files: [{path: `+dir+`/written, permissions: "0600", content: hello}]
 runcmd: [touch `+dir+`/run]
 `)
-	require.Equal(t, clitest.Result{}, clitest.Muster(t, "", "stages", "run", "boot", "--config", file))
+	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "stages", "run", "boot", "--config", file))
 	require.FileExists(t, dir+"/run")
 	text, err := os.ReadFile(dir + "/written")
 	require.NoError(t, err)
 	require.Equal(t, "hello", string(text))
 
-	r := clitest.Muster(t, "", "config", "validate",
-		clitest.Write(t, "#cloud-config\nusers: [default, {name: ops, groups: 'adm, sudo'}]\nruncmd: [[ls, -l]]\n"))
+	r := clitest.Run(t, "", "config", "validate",
+		clitest.WriteConfig(t, "#cloud-config\nusers: [default, {name: ops, groups: 'adm, sudo'}]\nruncmd: [[ls, -l]]\n"))
 	require.Equal(t, api.ExitDone, r.Code, "it was written for another program")
-	require.Equal(t, 1, strings.Count(r.Complain, "\n"), r.Complain)
-	require.Contains(t, r.Complain, "users[0]: means the user of another system")
+	require.Equal(t, 1, strings.Count(r.Stderr, "\n"), r.Stderr)
+	require.Contains(t, r.Stderr, "users[0]: means the user of another system")
 }

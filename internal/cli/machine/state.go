@@ -29,9 +29,9 @@ no boot tries it before it is armed.`,
 		Example: "  muster state\n  muster state --verify\n  muster state -o json | jq .slots.active",
 	}
 	c.Flags().BoolVar(&verify, "verify", false, "read every file of the images")
-	asJSON := cmdutil.Output(c)
+	asJSON := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		m, boot, err := slots()
+		m, boot, err := bootedMachine()
 		if err != nil {
 			return err
 		}
@@ -45,12 +45,12 @@ no boot tries it before it is armed.`,
 			progress.Close()
 		}
 		if err != nil {
-			return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was changed"))
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was changed"))
 		}
-		err = cmdutil.Answer(c, *asJSON, s, func(w io.Writer, s upgrade.State) error { return writeState(w, boot, s) })
+		err = cmdutil.Print(c, *asJSON, s, func(w io.Writer, s upgrade.State) error { return writeState(w, boot, s) })
 		for _, name := range slotNames {
 			if slot := s.Slots[name]; verify && slot.Problem != "" {
-				err = errors.Join(err, fmt.Errorf("%s: %s; %s", name, slot.Problem, repair(name, boot)))
+				err = errors.Join(err, fmt.Errorf("%s: %s; %s", name, slot.Problem, repairHint(name, boot)))
 			}
 		}
 		return err
@@ -60,8 +60,8 @@ no boot tries it before it is armed.`,
 
 var slotNames = []string{upgrade.Active, upgrade.Passive, upgrade.Staged, upgrade.Recovery}
 
-// repair says how a slot is made whole.
-func repair(slot string, boot upgrade.Boot) string {
+// repairHint says how a slot is made whole.
+func repairHint(slot string, boot upgrade.Boot) string {
 	switch {
 	case slot == upgrade.Recovery:
 		return "`muster upgrade --recovery --source REF` writes it anew"
@@ -75,7 +75,7 @@ func repair(slot string, boot upgrade.Boot) string {
 
 func writeState(w io.Writer, boot upgrade.Boot, s upgrade.State) error {
 	var b strings.Builder
-	fmt.Fprintln(&b, running(boot, s))
+	fmt.Fprintln(&b, describeRunning(boot, s))
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "\nSLOT\tVERSION\tDIGEST\tGOOD\tTRIES\tNOTE")
 	for _, name := range slotNames {
@@ -97,10 +97,10 @@ func writeState(w io.Writer, boot upgrade.Boot, s upgrade.State) error {
 			version = "-"
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%s\n", name, version, digest, good, slot.Tries,
-			strings.Join(notes(name, boot, s), "; "))
+			strings.Join(slotNotes(name, boot, s), "; "))
 	}
 	_ = t.Flush() // into memory
-	history(&b, s)
+	writeHistory(&b, s)
 	// Padding behind the last column is nothing to look at.
 	lines := strings.Split(b.String(), "\n")
 	for i := range lines {
@@ -110,8 +110,8 @@ func writeState(w io.Writer, boot upgrade.Boot, s upgrade.State) error {
 	return err
 }
 
-// running says what runs, and from where.
-func running(boot upgrade.Boot, s upgrade.State) string {
+// describeRunning says what runs, and from where.
+func describeRunning(boot upgrade.Boot, s upgrade.State) string {
 	var version string
 	slot := runningSlot(boot, s)
 	if slot != "" {
@@ -143,7 +143,7 @@ func runningSlot(boot upgrade.Boot, s upgrade.State) string {
 	return ""
 }
 
-func notes(name string, boot upgrade.Boot, s upgrade.State) (notes []string) {
+func slotNotes(name string, boot upgrade.Boot, s upgrade.State) (notes []string) {
 	slot := s.Slots[name]
 	id := strings.TrimPrefix(slot.Digest, "sha256:")
 	if name == runningSlot(boot, s) {
@@ -171,8 +171,8 @@ func notes(name string, boot upgrade.Boot, s upgrade.State) (notes []string) {
 	return notes
 }
 
-// history is what happened last, and why.
-func history(w io.Writer, s upgrade.State) {
+// writeHistory is what happened last, and why.
+func writeHistory(w io.Writer, s upgrade.State) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t)
 	if u := s.LastUpgrade; u == nil {
@@ -180,7 +180,7 @@ func history(w io.Writer, s upgrade.State) {
 	} else {
 		fmt.Fprintf(t, "Last upgrade:\t%s to %s in %s, from %s\n", u.Started.UTC().Format("2006-01-02 15:04 UTC"),
 			cmdutil.ImageName(u.Version, u.To), u.Slot, u.Source)
-		fmt.Fprintf(t, "\t%s\n", outcome(*u))
+		fmt.Fprintf(t, "\t%s\n", describeOutcome(*u))
 	}
 	if s.FallbackReason != "" {
 		fmt.Fprintf(t, "Fell back:\t%s\n", s.FallbackReason)
@@ -203,7 +203,7 @@ func history(w io.Writer, s upgrade.State) {
 	_ = t.Flush() // the caller's is memory
 }
 
-func outcome(u upgrade.LastUpgrade) string {
+func describeOutcome(u upgrade.LastUpgrade) string {
 	text := map[string]string{
 		upgrade.OutcomeStarted:     "written; it has not proved good yet",
 		upgrade.OutcomeInterrupted: "not written",

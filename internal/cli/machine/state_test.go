@@ -11,10 +11,10 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-func id(digit string) string { return strings.Repeat(digit, 64) }
+func testID(digit string) string { return strings.Repeat(digit, 64) }
 
 func slotOf(version, digit string, good bool) upgrade.SlotState {
-	return upgrade.SlotState{Version: version, Digest: "sha256:" + id(digit), Good: good}
+	return upgrade.SlotState{Version: version, Digest: "sha256:" + testID(digit), Good: good}
 }
 
 func TestTheTableSaysWhatRunsWhatIsGoodAndWhatHappened(t *testing.T) {
@@ -25,7 +25,7 @@ func TestTheTableSaysWhatRunsWhatIsGoodAndWhatHappened(t *testing.T) {
 		want string
 	}{
 		"fresh": {
-			upgrade.Boot{Slot: "active", Image: id("1")},
+			upgrade.Boot{Slot: "active", Image: testID("1")},
 			upgrade.State{Slots: map[string]upgrade.SlotState{
 				"active": slotOf("v1", "1", true), "passive": slotOf("v1", "1", true),
 				"recovery": slotOf("v1", "1", true),
@@ -41,14 +41,14 @@ Last upgrade:  none since this machine was installed
 `,
 		},
 		"upgraded, not restarted yet": {
-			upgrade.Boot{Slot: "active", Image: id("1")},
+			upgrade.Boot{Slot: "active", Image: testID("1")},
 			upgrade.State{
 				Slots: map[string]upgrade.SlotState{
 					"active": slotOf("v2", "2", false), "passive": slotOf("v1", "1", true),
 					"recovery": slotOf("v0", "0", false),
 				},
 				LastUpgrade: &upgrade.LastUpgrade{
-					Source: "oci:r/box:v2", Slot: "active", From: id("1"), To: id("2"), Version: "v2", Started: at,
+					Source: "oci:r/box:v2", Slot: "active", From: testID("1"), To: testID("2"), Version: "v2", Started: at,
 					Outcome: upgrade.OutcomeStarted,
 				},
 			},
@@ -64,19 +64,19 @@ Last upgrade:  2026-11-25 03:40 UTC to v2 (sha256:222222222222) in active, from 
 `,
 		},
 		"fell back": {
-			upgrade.Boot{Slot: "passive", Image: id("1")},
+			upgrade.Boot{Slot: "passive", Image: testID("1")},
 			upgrade.State{
 				Slots: map[string]upgrade.SlotState{
-					"active":   {Version: "v2", Digest: "sha256:" + id("2"), Tries: 2},
+					"active":   {Version: "v2", Digest: "sha256:" + testID("2"), Tries: 2},
 					"passive":  slotOf("v1", "1", true),
 					"recovery": {Problem: "no such file"},
 				},
 				LastUpgrade: &upgrade.LastUpgrade{
-					Source: "oci:r/box:v2", Slot: "active", To: id("2"), Version: "v2", Started: at,
+					Source: "oci:r/box:v2", Slot: "active", To: testID("2"), Version: "v2", Started: at,
 					Outcome: upgrade.OutcomeFellBack, Reason: "k3s is dead",
 				},
 				Quarantined: []upgrade.QuarantineEntry{
-					{ID: id("2"), Model: "ACME box", Reason: "k3s is dead", Since: at},
+					{ID: testID("2"), Model: "ACME box", Reason: "k3s is dead", Since: at},
 				},
 				FallbackReason: "active did not prove good: k3s is dead",
 				Problems:       []string{"COS_PERSISTENT cannot be mounted"},
@@ -96,9 +96,9 @@ Quarantined:   sha256:222222222222 on ACME box since 2026-11-25: k3s is dead
 `,
 		},
 		"on trial": {
-			upgrade.Boot{Slot: "active", Image: id("2")},
+			upgrade.Boot{Slot: "active", Image: testID("2")},
 			upgrade.State{Slots: map[string]upgrade.SlotState{
-				"active": {Version: "v2", Digest: "sha256:" + id("2"), Tries: 1}, "passive": slotOf("v1", "1", true),
+				"active": {Version: "v2", Digest: "sha256:" + testID("2"), Tries: 1}, "passive": slotOf("v1", "1", true),
 			}},
 			"Runs v2 (sha256:222222222222) from active, on trial: `muster why` says what it waits for." + `
 

@@ -25,18 +25,18 @@ reason is kept with the decision in /oem/muster/upgrade.json.`,
 			if len(args) > 0 {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			ids, _ := quarantined(c.Context(), thisMachine()) // nothing to offer
+			ids, _ := quarantinedIDs(c.Context(), localMachine()) // nothing to offer
 			return ids, cobra.ShellCompDirectiveNoFileComp
 		},
 		RunE: func(c *cobra.Command, args []string) error {
 			if strings.TrimSpace(reason) == "" {
-				return cmdutil.Usage(errors.New("why? --reason TEXT is kept with the decision"))
+				return cmdutil.UsageError(errors.New("why? --reason TEXT is kept with the decision"))
 			}
-			m, _, err := slots()
+			m, _, err := bootedMachine()
 			if err != nil {
 				return err
 			}
-			id, err := whichQuarantined(c.Context(), m, args[0])
+			id, err := resolveQuarantined(c.Context(), m, args[0])
 			if err != nil {
 				return cmdutil.OSError(err)
 			}
@@ -52,8 +52,8 @@ reason is kept with the decision in /oem/muster/upgrade.json.`,
 	return c
 }
 
-// quarantined lists the ids of what is quarantined on this machine's hardware.
-func quarantined(ctx context.Context, m *upgrade.Machine) (ids []string, err error) {
+// quarantinedIDs lists the ids of what is quarantined on this machine's hardware.
+func quarantinedIDs(ctx context.Context, m *upgrade.Machine) (ids []string, err error) {
 	s, err := m.State(ctx, false)
 	for _, q := range s.Quarantined {
 		if q.Model == m.Model {
@@ -63,16 +63,16 @@ func quarantined(ctx context.Context, m *upgrade.Machine) (ids []string, err err
 	return ids, err
 }
 
-// whichQuarantined finds the one that begins like this.
-func whichQuarantined(ctx context.Context, m *upgrade.Machine, begins string) (string, error) {
-	ids, err := quarantined(ctx, m)
+// resolveQuarantined finds the one that begins like this.
+func resolveQuarantined(ctx context.Context, m *upgrade.Machine, prefix string) (string, error) {
+	ids, err := quarantinedIDs(ctx, m)
 	if err != nil {
 		return "", err
 	}
-	begins = strings.TrimSuffix(strings.TrimPrefix(begins, "sha256:"), "…")
+	prefix = strings.TrimSuffix(strings.TrimPrefix(prefix, "sha256:"), "…")
 	var found []string
 	for _, id := range ids {
-		if begins != "" && strings.HasPrefix(id, begins) {
+		if prefix != "" && strings.HasPrefix(id, prefix) {
 			found = append(found, id)
 		}
 	}
@@ -80,7 +80,7 @@ func whichQuarantined(ctx context.Context, m *upgrade.Machine, begins string) (s
 	case 1:
 		return found[0], nil
 	case 0:
-		return begins, nil // package upgrade says that it is not
+		return prefix, nil // package upgrade says that it is not
 	}
-	return "", cmdutil.Usage(fmt.Errorf("%d quarantined images begin with %q; give more of the digest", len(found), begins))
+	return "", cmdutil.UsageError(fmt.Errorf("%d quarantined images begin with %q; give more of the digest", len(found), prefix))
 }

@@ -73,18 +73,18 @@ at work.`,
 		c.MarkFlagsMutuallyExclusive("stage", other)
 	}
 	cmdutil.Complete(c, "source", cmdutil.CompleteReference)
-	asJSON := cmdutil.Output(c)
-	options := cmdutil.SourceFlags(c)
+	asJSON := cmdutil.AddOutputFlag(c)
+	options := cmdutil.AddSourceFlags(c)
 	for _, other := range []string{"source", "recovery", "key"} {
 		c.MarkFlagsMutuallyExclusive("arm", other)
 	}
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if !here {
-			work := background{
+			task := backgroundTask{
 				Command: c, name: "upgrade", args: os.Args[1:],
-				rest: "`muster state` shows what the machine starts, and the same command goes on with what was pulled",
+				killedHint: "`muster state` shows what the machine starts, and the same command goes on with what was pulled",
 			}
-			if taken, err := work.run(nil); taken {
+			if handled, err := task.run(nil); handled {
 				return err
 			}
 		}
@@ -93,9 +93,9 @@ at work.`,
 			return err
 		}
 		if _, err := image.Parse(o.Source); err != nil && o.Source != "" {
-			return cmdutil.Usage(err)
+			return cmdutil.UsageError(err)
 		}
-		m, boot, err := slots()
+		m, boot, err := bootedMachine()
 		if err != nil {
 			return err
 		}
@@ -115,22 +115,22 @@ at work.`,
 		var result upgrade.Result
 		progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 		if arm {
-			result, err = stager(m).Arm(c.Context(), o, progress)
+			result, err = newStager(m).Arm(c.Context(), o, progress)
 		} else {
-			result, err = stager(m).Install(c.Context(), o, imageOptions, progress)
+			result, err = newStager(m).Install(c.Context(), o, imageOptions, progress)
 		}
 		progress.Close()
 		if err != nil {
-			return cmdutil.OSError(cmdutil.Interrupted(err, "the machine starts what it did before"))
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the machine starts what it did before"))
 		}
 		pending := result.Slot == upgrade.Active && result.ID != boot.Image && !o.Stage
-		err = cmdutil.Answer(c, *asJSON, result, func(w io.Writer, r upgrade.Result) error {
+		err = cmdutil.Print(c, *asJSON, result, func(w io.Writer, r upgrade.Result) error {
 			return writeUpgrade(w, r, pending, reboot)
 		})
 		if err != nil || !reboot || result.Unchanged && !pending {
 			return err
 		}
-		return restartInTurn(c, o.Force)
+		return requestReboot(c, o.Force)
 	}
 	c.AddCommand(newUnquarantineCommand())
 	return c
@@ -138,8 +138,8 @@ at work.`,
 
 // machinePolicy returns the image policy of this machine's cloud-config, or of files.
 func machinePolicy(c *cobra.Command, files []string, withKey bool) (staging.Policy, error) {
-	policy, err := staging.LoadPolicy(c.Context(), cmdutil.Sources(files), withKey)
-	return policy, cmdutil.Invalid(err)
+	policy, err := staging.LoadPolicy(c.Context(), cmdutil.ConfigSources(files), withKey)
+	return policy, cmdutil.WrapInvalid(err)
 }
 
 // writeUpgrade says what was done; pending: another image runs than the slot holds.

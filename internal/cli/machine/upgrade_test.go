@@ -23,22 +23,22 @@ import (
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
 
-const cosigned = "../../../upgrade/image/testdata/cosign/"
+const cosignTestdata = "../../../upgrade/image/testdata/cosign/"
 
-// enough is room for a slot of the images here; the second is not.
+// ampleSpace is room for a slot of the images here; the second is not.
 const (
-	enough = 90
-	scarce = 8
+	ampleSpace  = 90
+	scarceSpace = 8
 )
 
 func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 	layout := func(t *testing.T) string { l, _ := imagetest.Packed(t, "v2"); return l }
 	t.Run("the image is larger than any slot that fits", func(t *testing.T) {
-		b := newBox(t, scarce)
-		b.refuses(t, []string{"--source", "ocifile:" + layout(t)}, api.ExitFailed, "v2 (", "not enough space",
+		fx := newFixture(t, scarceSpace)
+		fx.requireRefused(t, []string{"--source", "ocifile:" + layout(t)}, api.ExitFailed, "v2 (", "not enough space",
 			"MiB are free", "muster install")
 	})
-	b := newBox(t, enough)
+	fx := newFixture(t, ampleSpace)
 	for name, c := range map[string]struct {
 		args func(t *testing.T) []string
 		code int
@@ -47,9 +47,9 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		"the disk is full while pulling": {
 			func(t *testing.T) []string {
 				require.NoError(t, os.MkdirAll(upgradeCache, 0o700))
-				tool(t, "mount", "-t", "tmpfs", "-o", "size=256k", "tmpfs", upgradeCache)
-				t.Cleanup(func() { tool(t, "umount", upgradeCache) })
-				return []string{"--insecure", "--source", push(t, layout(t), registry(t, nil))}
+				runTool(t, "mount", "-t", "tmpfs", "-o", "size=256k", "tmpfs", upgradeCache)
+				t.Cleanup(func() { runTool(t, "umount", upgradeCache) })
+				return []string{"--insecure", "--source", push(t, layout(t), newRegistry(t, nil))}
 			},
 			api.ExitFailed,
 			[]string{"no space left on device", "MiB have to be left", "free some space there"},
@@ -68,7 +68,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		"a truncated blob": {
 			func(t *testing.T) []string {
 				l := layout(t)
-				file, size := layer(t, l)
+				file, size := largestLayer(t, l)
 				require.NoError(t, os.Truncate(file, size/2))
 				return []string{"--source", "ocifile:" + l}
 			},
@@ -78,7 +78,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		"a wrong digest": {
 			func(t *testing.T) []string {
 				l := layout(t)
-				file, size := layer(t, l)
+				file, size := largestLayer(t, l)
 				f, err := os.OpenFile(file, os.O_RDWR, 0)
 				require.NoError(t, err)
 				_, err = f.WriteAt([]byte("changed"), size/2)
@@ -93,7 +93,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 			func(t *testing.T) []string {
 				return []string{
 					"--insecure",
-					"--source", push(t, layout(t), registry(t, nil)) + "@sha256:" + strings.Repeat("0", 64),
+					"--source", push(t, layout(t), newRegistry(t, nil)) + "@sha256:" + strings.Repeat("0", 64),
 				}
 			},
 			api.ExitFailed,
@@ -101,18 +101,18 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		},
 		"no signature": {
 			func(t *testing.T) []string {
-				return []string{"--source", "ocifile:" + layout(t), "--key", cosigned + "ec.pub"}
+				return []string{"--source", "ocifile:" + layout(t), "--key", cosignTestdata + "ec.pub"}
 			},
 			api.ExitRefused,
 			[]string{"not signed", "cosign sign"},
 		},
 		"no signature, and the cloud-config names the key": {
 			func(t *testing.T) []string {
-				key, err := filepath.Abs(cosigned + "ec.pub")
+				key, err := filepath.Abs(cosignTestdata + "ec.pub")
 				require.NoError(t, err)
 				return []string{
 					"--source", "ocifile:" + layout(t),
-					"--config", clitest.Write(t, "#cloud-config\ncosign: true\ncosign-key: "+key+"\n"),
+					"--config", clitest.WriteConfig(t, "#cloud-config\ncosign: true\ncosign-key: "+key+"\n"),
 				}
 			},
 			api.ExitRefused,
@@ -120,20 +120,20 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		},
 		"no signature is possible": {
 			func(t *testing.T) []string {
-				return []string{"--source", "dir:" + imagetest.Tree(t, "v2"), "--key", cosigned + "ec.pub"}
+				return []string{"--source", "dir:" + imagetest.Tree(t, "v2"), "--key", cosignTestdata + "ec.pub"}
 			},
 			api.ExitRefused,
 			[]string{"not signed", "only oci: and ocifile:"},
 		},
 		"somebody else's signature": {
 			func(*testing.T) []string {
-				return []string{"--source", "ocifile:" + cosigned + "image", "--key", cosigned + "other.pub"}
+				return []string{"--source", "ocifile:" + cosignTestdata + "image", "--key", cosignTestdata + "other.pub"}
 			},
 			api.ExitRefused,
 			[]string{"no valid signature", "not made by this key"},
 		},
 		"a path that leaves the tree": {
-			func(t *testing.T) []string { return []string{"--source", "file:" + escaping(t)} },
+			func(t *testing.T) []string { return []string{"--source", "file:" + pathTraversalTar(t)} },
 			api.ExitFailed,
 			[]string{"unsafe path", "evil"},
 		},
@@ -158,7 +158,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		},
 		"a private key": {
 			func(t *testing.T) []string {
-				key := clitest.Write(t, "-----BEGIN ENCRYPTED SIGSTORE PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED SIGSTORE PRIVATE KEY-----\n")
+				key := clitest.WriteConfig(t, "-----BEGIN ENCRYPTED SIGSTORE PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED SIGSTORE PRIVATE KEY-----\n")
 				return []string{"--source", "dir:/", "--key", key}
 			},
 			api.ExitUsage,
@@ -166,7 +166,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		},
 		"no source anywhere": {
 			func(t *testing.T) []string {
-				return []string{"--config", clitest.Write(t, "#cloud-config\nhostname: box\n")}
+				return []string{"--config", clitest.WriteConfig(t, "#cloud-config\nhostname: box\n")}
 			},
 			api.ExitUsage,
 			[]string{"which image?", "upgrade.system.source"},
@@ -174,7 +174,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		"no source for recovery": {
 			func(t *testing.T) []string {
 				return []string{
-					"--recovery", "--config", clitest.Write(t, "#cloud-config\nupgrade: {system: {source: 'dir:/'}}\n"),
+					"--recovery", "--config", clitest.WriteConfig(t, "#cloud-config\nupgrade: {system: {source: 'dir:/'}}\n"),
 				}
 			},
 			api.ExitUsage,
@@ -182,29 +182,29 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		},
 		"a source that is none in the cloud-config": {
 			func(t *testing.T) []string {
-				return []string{"--config", clitest.Write(t, "#cloud-config\nupgrade: {system: {source: 'box:v7'}}\n")}
+				return []string{"--config", clitest.WriteConfig(t, "#cloud-config\nupgrade: {system: {source: 'box:v7'}}\n")}
 			},
 			api.ExitUsage,
 			[]string{"upgrade.system.source of the cloud-config", "use oci:NAME"},
 		},
 		"a configuration that cannot be read may demand signatures": {
 			func(t *testing.T) []string {
-				return []string{"--source", "dir:" + imagetest.Tree(t, "v2"), "--config", clitest.Write(t, "#cloud-config\np2p: [1\n")}
+				return []string{"--source", "dir:" + imagetest.Tree(t, "v2"), "--config", clitest.WriteConfig(t, "#cloud-config\np2p: [1\n")}
 			},
 			api.ExitUsage,
 			[]string{"whether a signature is demanded", "--key FILE"},
 		},
 		"keyless signatures": {
 			func(t *testing.T) []string {
-				return []string{"--source", "dir:/", "--config", clitest.Write(t, "#cloud-config\ncosign: true\n")}
+				return []string{"--source", "dir:/", "--config", clitest.WriteConfig(t, "#cloud-config\ncosign: true\n")}
 			},
 			api.ExitUsage,
 			[]string{"names no cosign-key"},
 		},
 		"on trial": {
 			func(t *testing.T) []string {
-				b.starts(t, "active", "another")
-				t.Cleanup(func() { b.starts(t, "active", "v1") })
+				fx.bootSlot(t, "active", "another")
+				t.Cleanup(func() { fx.bootSlot(t, "active", "v1") })
 				return []string{"--source", "ocifile:" + layout(t), "--force"}
 			},
 			api.ExitRefused,
@@ -213,7 +213,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		"quarantined": {
 			func(t *testing.T) []string {
 				l, digest := imagetest.Packed(t, "v3")
-				b.quarantine(t, strings.TrimPrefix(digest, "sha256:"))
+				fx.quarantine(t, strings.TrimPrefix(digest, "sha256:"))
 				return []string{"--source", "ocifile:" + l}
 			},
 			api.ExitRefused,
@@ -221,67 +221,67 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b.refuses(t, c.args(t), c.code, c.want...)
+			fx.requireRefused(t, c.args(t), c.code, c.want...)
 		})
 	}
 	t.Run("one at a time", func(t *testing.T) {
-		f, err := os.Create(filepath.Join(b.Run, "upgrade.lock"))
+		f, err := os.Create(filepath.Join(fx.Run, "upgrade.lock"))
 		require.NoError(t, err)
 		require.NoError(t, unix.Flock(int(f.Fd()), unix.LOCK_EX))
 		for _, command := range [][]string{{"upgrade", "--source", "ocifile:" + layout(t)}, {"state", "--verify"}} {
-			r := clitest.Muster(t, "", command...)
-			require.Equal(t, api.ExitRefused, r.Code, r.Complain)
-			require.Contains(t, r.Complain, "another upgrade is at work")
-			require.Contains(t, r.Complain, "wait until it is done")
+			r := clitest.Run(t, "", command...)
+			require.Equal(t, api.ExitRefused, r.Code, r.Stderr)
+			require.Contains(t, r.Stderr, "another upgrade is at work")
+			require.Contains(t, r.Stderr, "wait until it is done")
 			require.Empty(t, r.Stdout)
 		}
 		require.NoError(t, f.Close())
-		require.Equal(t, untouched, b.holds(t))
-		b.noTransition(t)
+		require.Equal(t, initialSlots, fx.slotVersions(t))
+		fx.requireNoTransition(t)
 	})
 }
 
-// refuses runs an upgrade that cannot be.
-func (b *box) refuses(t *testing.T, args []string, code int, wants ...string) {
+// requireRefused runs an upgrade that cannot be.
+func (fx *fixture) requireRefused(t *testing.T, args []string, code int, wants ...string) {
 	t.Helper()
-	r := clitest.Muster(t, "", append([]string{"upgrade"}, args...)...)
-	require.Equal(t, code, r.Code, r.Complain)
+	r := clitest.Run(t, "", append([]string{"upgrade"}, args...)...)
+	require.Equal(t, code, r.Code, r.Stderr)
 	for _, want := range wants {
-		require.Contains(t, r.Complain, want)
+		require.Contains(t, r.Stderr, want)
 	}
 	require.Empty(t, r.Stdout)
-	require.Equal(t, untouched, b.holds(t))
-	b.noTransition(t)
+	require.Equal(t, initialSlots, fx.slotVersions(t))
+	fx.requireNoTransition(t)
 }
 
-func (b *box) noTransition(t *testing.T) {
+func (fx *fixture) requireNoTransition(t *testing.T) {
 	t.Helper()
 	at := t.TempDir()
-	tool(t, "mount", "-o", "ro", b.StateDevice, at)
+	runTool(t, "mount", "-o", "ro", fx.StateDevice, at)
 	defer unmount(t, at)
 	require.NoFileExists(t, filepath.Join(at, upgrade.SlotFile("transition")))
 }
 
-func (b *box) quarantine(t *testing.T, ids ...string) {
+func (fx *fixture) quarantine(t *testing.T, ids ...string) {
 	t.Helper()
 	var all []map[string]string
 	for _, id := range ids {
 		all = append(all,
-			map[string]string{"id": id, "model": b.Model, "reason": "k3s is dead", "since": "2026-11-25T03:40:00Z"})
+			map[string]string{"id": id, "model": fx.Model, "reason": "k3s is dead", "since": "2026-11-25T03:40:00Z"})
 	}
 	data, err := json.Marshal(map[string]any{"quarantined": all})
 	require.NoError(t, err)
-	require.NoError(t, os.MkdirAll(filepath.Join(b.OEM, "muster"), 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(b.OEM, "muster/upgrade.json"), data, 0o600))
+	require.NoError(t, os.MkdirAll(filepath.Join(fx.OEM, "muster"), 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(fx.OEM, "muster/upgrade.json"), data, 0o600))
 }
 
-// cable is a registry's: once it is to be pulled, the bytes stop in the middle of a blob, and nothing follows.
-type cable struct {
+// flakyLink is a registry's: once it is to be pulled, the bytes stop in the middle of a blob, and nothing follows.
+type flakyLink struct {
 	pull, out atomic.Bool
 	ranged    atomic.Bool // somebody asked for the rest of something
 }
 
-func (k *cable) around(h http.Handler) http.Handler {
+func (k *flakyLink) wrap(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Range") != "" {
 			k.ranged.Store(true)
@@ -290,49 +290,49 @@ func (k *cable) around(h http.Handler) http.Handler {
 			panic(http.ErrAbortHandler)
 		}
 		if k.pull.Load() && strings.Contains(r.URL.Path, "/blobs/") {
-			w = &cutWriter{w, k, 600 << 10}
+			w = &truncatingWriter{w, k, 600 << 10}
 		}
 		h.ServeHTTP(w, r)
 	})
 }
 
-type cutWriter struct {
+type truncatingWriter struct {
 	http.ResponseWriter
-	cable *cable
-	left  int
+	link      *flakyLink
+	remaining int
 }
 
-func (c *cutWriter) Write(p []byte) (int, error) {
-	if c.left -= len(p); c.left >= 0 {
+func (c *truncatingWriter) Write(p []byte) (int, error) {
+	if c.remaining -= len(p); c.remaining >= 0 {
 		return c.ResponseWriter.Write(p)
 	}
-	_, _ = c.ResponseWriter.Write(p[:len(p)+c.left]) // nobody is told any more
+	_, _ = c.ResponseWriter.Write(p[:len(p)+c.remaining]) // nobody is told any more
 	_ = http.NewResponseController(c.ResponseWriter).Flush()
-	c.cable.out.Store(true)
+	c.link.out.Store(true)
 	panic(http.ErrAbortHandler)
 }
 
 func TestARegistryThatIsUnpluggedInMidPullIsContinuedLater(t *testing.T) {
-	b := newBox(t, enough)
-	var k cable
+	fx := newFixture(t, ampleSpace)
+	var k flakyLink
 	l, _ := imagetest.Packed(t, "v2")
-	_, size := layer(t, l)
+	_, size := largestLayer(t, l)
 	require.Greater(t, size, int64(700<<10), "or nothing is cut")
-	source := push(t, l, registry(t, k.around))
+	source := push(t, l, newRegistry(t, k.wrap))
 	k.pull.Store(true)
-	r := clitest.Muster(t, "", "upgrade", "--insecure", "--source", source)
-	require.Equal(t, api.ExitFailed, r.Code, r.Complain)
-	require.Contains(t, r.Complain, "registry out of reach")
-	require.Contains(t, r.Complain, "what was pulled so far is kept")
-	require.Equal(t, untouched, b.holds(t))
+	r := clitest.Run(t, "", "upgrade", "--insecure", "--source", source)
+	require.Equal(t, api.ExitFailed, r.Code, r.Stderr)
+	require.Contains(t, r.Stderr, "registry out of reach")
+	require.Contains(t, r.Stderr, "what was pulled so far is kept")
+	require.Equal(t, initialSlots, fx.slotVersions(t))
 
 	k.pull.Store(false)
 	k.out.Store(false)
 	k.ranged.Store(false)
-	r = clitest.Muster(t, "", "upgrade", "--insecure", "--source", source)
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r = clitest.Run(t, "", "upgrade", "--insecure", "--source", source)
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.True(t, k.ranged.Load(), "it was not pulled again from the start")
-	require.Equal(t, "v2", b.holds(t)["active"])
+	require.Equal(t, "v2", fx.slotVersions(t)["active"])
 	left, err := filepath.Glob(filepath.Join(upgradeCache, "*", "*"))
 	require.NoError(t, err)
 	require.Equal(t, []string{filepath.Join(upgradeCache, "blobs/sha256")}, left, "nobody needs the blobs any more")
@@ -342,10 +342,10 @@ func TestARegistryThatIsUnpluggedInMidPullIsContinuedLater(t *testing.T) {
 }
 
 func TestAnInterruptedUpgradeSaysThatNothingChanged(t *testing.T) {
-	b := newBox(t, enough)
+	fx := newFixture(t, ampleSpace)
 	ctx, cancel := context.WithCancel(t.Context())
 	l, _ := imagetest.Packed(t, "v2")
-	host := registry(t, func(h http.Handler) http.Handler {
+	host := newRegistry(t, func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/") {
 				cancel()
@@ -355,119 +355,119 @@ func TestAnInterruptedUpgradeSaysThatNothingChanged(t *testing.T) {
 	})
 	source := push(t, l, host)
 	root := clitest.NewRoot()
-	var said strings.Builder
-	root.SetOut(&said)
-	root.SetErr(&said)
+	var output strings.Builder
+	root.SetOut(&output)
+	root.SetErr(&output)
 	root.SetArgs([]string{"upgrade", "--insecure", "--source", source})
-	require.Equal(t, api.ExitFailed, cmdutil.Finish(root.ExecuteContext(ctx), &said))
-	require.Contains(t, said.String(), "muster: interrupted; the machine starts what it did before\n")
-	require.Equal(t, untouched, b.holds(t))
+	require.Equal(t, api.ExitFailed, cmdutil.HandleError(root.ExecuteContext(ctx), &output))
+	require.Contains(t, output.String(), "muster: interrupted; the machine starts what it did before\n")
+	require.Equal(t, initialSlots, fx.slotVersions(t))
 }
 
 func TestTheCloudConfigNamesTheImageAndTheRestart(t *testing.T) {
-	b := newBox(t, enough)
+	fx := newFixture(t, ampleSpace)
 	l, digest := imagetest.Packed(t, "v2")
-	config := clitest.Write(t, fmt.Sprintf("#cloud-config\nupgrade:\n  reboot: true\n  system: {source: 'ocifile:%s'}\n", l))
-	r := clitest.Muster(t, "", "upgrade", "--config", config)
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	config := clitest.WriteConfig(t, fmt.Sprintf("#cloud-config\nupgrade:\n  reboot: true\n  system: {source: 'ocifile:%s'}\n", l))
+	r := clitest.Run(t, "", "upgrade", "--config", config)
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Equal(t, "active holds v2 ("+digest[:19]+"); the restart tries it\n", r.Stdout)
-	require.Contains(t, r.Complain, "read back")
-	require.Equal(t, 1, b.restarts)
-	require.Equal(t, map[string]string{"active": "v2", "passive": "v1", "recovery": "recovery"}, b.holds(t))
+	require.Contains(t, r.Stderr, "read back")
+	require.Equal(t, 1, fx.restarts)
+	require.Equal(t, map[string]string{"active": "v2", "passive": "v1", "recovery": "recovery"}, fx.slotVersions(t))
 
-	r = clitest.Muster(t, "", "upgrade", "--config", config)
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r = clitest.Run(t, "", "upgrade", "--config", config)
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Equal(t, "active holds v2 ("+digest[:19]+"); the restart tries it\n", r.Stdout)
-	require.Equal(t, 2, b.restarts, "it was not tried yet")
-	r = clitest.Muster(t, "", "upgrade", "--source", "ocifile:"+l)
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	require.Equal(t, 2, fx.restarts, "it was not tried yet")
+	r = clitest.Run(t, "", "upgrade", "--source", "ocifile:"+l)
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "the next boot tries it")
-	require.Equal(t, 2, b.restarts)
+	require.Equal(t, 2, fx.restarts)
 
-	r = clitest.Muster(t, "", "state")
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r = clitest.Run(t, "", "state")
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout,
 		"Runs v1 (sha256:"+idOf("v1")[:12]+") from active; an upgrade moved it to passive; it proved good.\n")
 	require.Regexp(t, `active +v2 +`+digest[:19]+` +no +0 +the next boot tries it\n`, r.Stdout)
 	require.Contains(t, r.Stdout, "v2 ("+digest[:19]+") in active, from ocifile:"+l+"\n")
 
-	b.startsImage(t, "active", digest[7:])
-	require.NoError(t, b.MarkGood(upgrade.Options{}))
-	r = clitest.Muster(t, "", "upgrade", "--config", config)
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	fx.bootImage(t, "active", digest[7:])
+	require.NoError(t, fx.MarkGood(upgrade.Options{}))
+	r = clitest.Run(t, "", "upgrade", "--config", config)
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "already; nothing to do")
-	require.Equal(t, 2, b.restarts, "there is nothing to try")
+	require.Equal(t, 2, fx.restarts, "there is nothing to try")
 }
 
 func TestAnImageIsStagedTodayAndArmedTonightWithoutItsSource(t *testing.T) {
-	b := newBox(t, enough)
+	fx := newFixture(t, ampleSpace)
 	l, digest := imagetest.Packed(t, "v2")
 	image := "v2 (" + digest[:19] + ")"
-	config := clitest.Write(t, fmt.Sprintf("#cloud-config\nupgrade:\n  reboot: true\n  system: {source: 'ocifile:%s'}\n", l))
-	r := clitest.Muster(t, "", "upgrade", "--arm")
+	config := clitest.WriteConfig(t, fmt.Sprintf("#cloud-config\nupgrade:\n  reboot: true\n  system: {source: 'ocifile:%s'}\n", l))
+	r := clitest.Run(t, "", "upgrade", "--arm")
 	require.Equal(t, api.ExitRefused, r.Code)
-	require.Contains(t, r.Complain, "no image is staged")
+	require.Contains(t, r.Stderr, "no image is staged")
 
 	for range 2 {
-		r = clitest.Muster(t, "", "upgrade", "--stage", "--config", config)
-		require.Equal(t, api.ExitDone, r.Code, r.Complain)
+		r = clitest.Run(t, "", "upgrade", "--stage", "--config", config)
+		require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 		require.Equal(t, image+" is staged; `muster upgrade --arm` has the next boot try it\n", r.Stdout)
 	}
-	require.Zero(t, b.restarts)
-	require.Equal(t, "v2", b.holds(t)["staged"])
-	r = clitest.Muster(t, "", "state")
+	require.Zero(t, fx.restarts)
+	require.Equal(t, "v2", fx.slotVersions(t)["staged"])
+	r = clitest.Run(t, "", "state")
 	require.Regexp(t, `staged +v2 +`+digest[:19]+` +- +0 +waits for .muster upgrade --arm.\n`, r.Stdout)
 
 	require.NoError(t, os.RemoveAll(l))
-	r = clitest.Muster(t, "", "upgrade", "--arm", "--config", config)
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r = clitest.Run(t, "", "upgrade", "--arm", "--config", config)
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Equal(t, "active holds "+image+"; the restart tries it\n", r.Stdout)
-	require.Equal(t, 1, b.restarts)
-	require.Equal(t, map[string]string{"active": "v2", "passive": "v1", "recovery": "recovery"}, b.holds(t))
+	require.Equal(t, 1, fx.restarts)
+	require.Equal(t, map[string]string{"active": "v2", "passive": "v1", "recovery": "recovery"}, fx.slotVersions(t))
 }
 
 func TestTheResultOfAnUpgradeIsJSON(t *testing.T) {
-	newBox(t, enough)
+	newFixture(t, ampleSpace)
 	l, digest := imagetest.Packed(t, "v2")
-	r := clitest.Muster(t, "", "upgrade", "--source", "ocifile:"+l, "-o", "json")
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r := clitest.Run(t, "", "upgrade", "--source", "ocifile:"+l, "-o", "json")
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.JSONEq(t, `{"slot":"active","id":"`+digest[7:]+`","version":"v2","unchanged":false}`, r.Stdout)
 }
 
 func TestTheStateInJSONHasExactlyWhatIsPromised(t *testing.T) {
-	b := newBox(t, scarce)
-	b.quarantine(t, id("2"))
-	r := clitest.Muster(t, "", "state", "-o", "json")
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	fx := newFixture(t, scarceSpace)
+	fx.quarantine(t, testID("2"))
+	r := clitest.Run(t, "", "state", "-o", "json")
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	slot := func(version string, good bool) string {
 		return fmt.Sprintf(`{"version":%q,"digest":"sha256:%s","good":%s,"tries":0}`,
 			version, idOf(version), strconv.FormatBool(good))
 	}
 	require.JSONEq(t, `{"booted":"active",
 		"slots":{"active":`+slot("v1", true)+`,"passive":`+slot("v0", false)+`,"recovery":`+slot("recovery", false)+`},
-		"quarantined":[{"id":"`+id("2")+`","model":"ACME box","reason":"k3s is dead","since":"2026-11-25T03:40:00Z"}],
+		"quarantined":[{"id":"`+testID("2")+`","model":"ACME box","reason":"k3s is dead","since":"2026-11-25T03:40:00Z"}],
 		"last_upgrade":null,"fallback_reason":"","problems":[]}`, r.Stdout)
 
-	r = clitest.Muster(t, "", "state", "--verify")
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r = clitest.Run(t, "", "state", "--verify")
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Equal(t, 3, strings.Count(r.Stdout, "every file is what it should be"))
 }
 
 func TestADamagedSlotIsAFailureThatSaysHowToRepairIt(t *testing.T) {
-	b := newBox(t, scarce)
+	fx := newFixture(t, scarceSpace)
 	at := t.TempDir()
-	tool(t, "mount", b.RecoveryDevice, at)
+	runTool(t, "mount", fx.RecoveryDevice, at)
 	require.NoError(t, os.Truncate(filepath.Join(at, upgrade.SlotFile(upgrade.Recovery)), 100<<10))
 	unmount(t, at)
-	require.Equal(t, api.ExitDone, clitest.Muster(t, "", "state").Code)
-	r := clitest.Muster(t, "", "state", "--verify")
+	require.Equal(t, api.ExitDone, clitest.Run(t, "", "state").Code)
+	r := clitest.Run(t, "", "state", "--verify")
 	require.Equal(t, api.ExitFailed, r.Code)
-	require.Contains(t, r.Complain, "`muster upgrade --recovery --source REF` writes it anew")
+	require.Contains(t, r.Stderr, "`muster upgrade --recovery --source REF` writes it anew")
 }
 
 func TestAMachineWithoutSlotsSaysSoFirst(t *testing.T) {
-	b := newBox(t, scarce)
-	require.NoError(t, os.Remove(filepath.Join(b.Run, "boot.json")))
+	fx := newFixture(t, scarceSpace)
+	require.NoError(t, os.Remove(filepath.Join(fx.Run, "boot.json")))
 	for _, args := range [][]string{
 		{"upgrade", "--source", "dir:/nowhere"},
 		{"upgrade", "unquarantine", "x", "--reason", "y"},
@@ -476,22 +476,22 @@ func TestAMachineWithoutSlotsSaysSoFirst(t *testing.T) {
 		{"state"},
 		{"drift"},
 	} {
-		r := clitest.Muster(t, "", args...)
+		r := clitest.Run(t, "", args...)
 		require.Equal(t, api.ExitFailed, r.Code, args)
-		require.Contains(t, r.Complain, "does not run from a slot", args)
+		require.Contains(t, r.Stderr, "does not run from a slot", args)
 		if args[0] != "reset" { // which can do without them
-			require.Contains(t, r.Complain, "muster install --help", args)
+			require.Contains(t, r.Stderr, "muster install --help", args)
 		}
 		require.Empty(t, r.Stdout)
 	}
-	require.Zero(t, b.restarts)
+	require.Zero(t, fx.restarts)
 }
 
 func TestUnquarantineTakesTheBeginningOfADigest(t *testing.T) {
-	b := newBox(t, scarce)
+	fx := newFixture(t, scarceSpace)
 	first, second := "ab1"+strings.Repeat("0", 61), "ab2"+strings.Repeat("0", 61)
-	b.quarantine(t, first, second)
-	require.Contains(t, clitest.Muster(t, "", "__complete", "upgrade", "unquarantine", "").Stdout, first+"\n"+second+"\n")
+	fx.quarantine(t, first, second)
+	require.Contains(t, clitest.Run(t, "", "__complete", "upgrade", "unquarantine", "").Stdout, first+"\n"+second+"\n")
 	for _, c := range []struct {
 		args []string
 		code int
@@ -503,83 +503,83 @@ func TestUnquarantineTakesTheBeginningOfADigest(t *testing.T) {
 		{[]string{"sha256:ab2", "--reason", "switch"}, api.ExitDone, ""},
 		{[]string{"sha256:ab2", "--reason", "switch"}, api.ExitRefused, "is not quarantined"},
 	} {
-		r := clitest.Muster(t, "", append([]string{"upgrade", "unquarantine"}, c.args...)...)
-		require.Equal(t, c.code, r.Code, r.Complain)
-		require.Contains(t, r.Complain, c.want)
+		r := clitest.Run(t, "", append([]string{"upgrade", "unquarantine"}, c.args...)...)
+		require.Equal(t, c.code, r.Code, r.Stderr)
+		require.Contains(t, r.Stderr, c.want)
 	}
-	s, err := b.State(t.Context(), false)
+	s, err := fx.State(t.Context(), false)
 	require.NoError(t, err)
 	require.Len(t, s.Quarantined, 1)
 }
 
 func TestARollbackAsksOnATerminalOnly(t *testing.T) {
-	b := newBox(t, scarce)
-	b.starts(t, "passive", "v0")
-	require.NoError(t, b.MarkGood(upgrade.Options{}))
-	b.starts(t, "active", "v1")
+	fx := newFixture(t, scarceSpace)
+	fx.bootSlot(t, "passive", "v0")
+	require.NoError(t, fx.MarkGood(upgrade.Options{}))
+	fx.bootSlot(t, "active", "v1")
 	goodIn := func(slot string) bool {
-		s, err := b.State(t.Context(), false)
+		s, err := fx.State(t.Context(), false)
 		require.NoError(t, err)
 		return s.Slots[slot].Good
 	}
 	t.Run("terminal", func(t *testing.T) {
-		clitest.OnTerminal(t)
-		r := clitest.Muster(t, "no\n", "rollback", "--reboot")
+		clitest.FakeTerminal(t)
+		r := clitest.Run(t, "no\n", "rollback", "--reboot")
 		require.Equal(t, api.ExitRefused, r.Code)
-		require.Contains(t, r.Complain, "From the next boot on this machine starts v0")
-		require.Contains(t, r.Complain, "nothing was changed")
+		require.Contains(t, r.Stderr, "From the next boot on this machine starts v0")
+		require.Contains(t, r.Stderr, "nothing was changed")
 		require.True(t, goodIn("active"))
 	})
-	r := clitest.Muster(t, "", "rollback", "--reboot")
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	r := clitest.Run(t, "", "rollback", "--reboot")
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Equal(t, "passive starts from the next boot on\n", r.Stdout)
-	require.Equal(t, 1, b.restarts)
+	require.Equal(t, 1, fx.restarts)
 	require.False(t, goodIn("active"))
 	require.True(t, goodIn("passive"))
 }
 
 func TestARollbackToWhatNeverProvedGoodIsRefused(t *testing.T) {
-	newBox(t, scarce)
-	r := clitest.Muster(t, "", "rollback")
+	newFixture(t, scarceSpace)
+	r := clitest.Run(t, "", "rollback")
 	require.Equal(t, api.ExitRefused, r.Code)
-	require.Contains(t, r.Complain, "did not prove good; --force")
+	require.Contains(t, r.Stderr, "did not prove good; --force")
 }
 
 func TestAResetNeedsAYes(t *testing.T) {
-	b := newBox(t, scarce)
-	r := clitest.Muster(t, "reset\n", "reset")
+	fx := newFixture(t, scarceSpace)
+	r := clitest.Run(t, "reset\n", "reset")
 	require.Equal(t, api.ExitUsage, r.Code, "nobody is there")
-	require.Contains(t, r.Complain, "--yes")
+	require.Contains(t, r.Stderr, "--yes")
 	t.Run("terminal", func(t *testing.T) {
-		clitest.OnTerminal(t)
-		r := clitest.Muster(t, "yes\n", "reset")
+		clitest.FakeTerminal(t)
+		r := clitest.Run(t, "yes\n", "reset")
 		require.Equal(t, api.ExitRefused, r.Code)
-		require.Contains(t, r.Complain, "will be lost")
-		require.Zero(t, b.restarts)
-		require.Equal(t, api.ExitDone, clitest.Muster(t, "reset\n", "reset").Code)
+		require.Contains(t, r.Stderr, "will be lost")
+		require.Zero(t, fx.restarts)
+		require.Equal(t, api.ExitDone, clitest.Run(t, "reset\n", "reset").Code)
 	})
-	require.Equal(t, api.ExitDone, clitest.Muster(t, "", "reset", "--yes").Code)
-	require.Equal(t, 2, b.restarts)
+	require.Equal(t, api.ExitDone, clitest.Run(t, "", "reset", "--yes").Code)
+	require.Equal(t, 2, fx.restarts)
 
 	next := func() string {
-		env, err := os.ReadFile(filepath.Join(b.OEM, "grubenv"))
+		env, err := os.ReadFile(filepath.Join(fx.OEM, "grubenv"))
 		require.NoError(t, err)
 		return string(env)
 	}
 	require.Contains(t, next(), "next_entry=statereset\n")
-	require.Equal(t, api.ExitDone, clitest.Muster(t, "", "reset", "--cancel").Code)
+	require.Equal(t, api.ExitDone, clitest.Run(t, "", "reset", "--cancel").Code)
 	require.NotContains(t, next(), "statereset")
-	require.Equal(t, 2, b.restarts)
+	require.Equal(t, 2, fx.restarts)
 }
 
 func TestDriftIsListedOrSaidToBeNone(t *testing.T) {
-	b := newBox(t, scarce)
-	require.NoError(t, os.MkdirAll(filepath.Join(b.Root, "etc"), 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(b.Root, "etc/os-release"), []byte("v1etc/os-release"), 0o644))
-	r := clitest.Muster(t, "", "drift")
-	require.Equal(t, api.ExitDone, r.Code, r.Complain)
+	fx := newFixture(t, scarceSpace)
+	require.NoError(t, os.MkdirAll(filepath.Join(fx.Root, "etc"), 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(fx.Root, "etc/os-release"), []byte("v1etc/os-release"), 0o644))
+	r := clitest.Run(t, "", "drift")
+	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "no drift")
-	require.JSONEq(t, `[]`, clitest.Muster(t, "", "drift", "-o", "json").Stdout)
-	require.NoError(t, os.WriteFile(filepath.Join(b.Root, "etc/mine"), nil, 0o600))
-	require.Equal(t, "added    /etc/mine\n", clitest.Muster(t, "", "drift").Stdout)
+	require.JSONEq(t, `[]`, clitest.Run(t, "", "drift", "-o", "json").Stdout)
+	require.NoError(t, os.WriteFile(filepath.Join(fx.Root, "etc/mine"), nil, 0o600))
+	require.Equal(t, "added    /etc/mine\n", clitest.Run(t, "", "drift").Stdout)
 }

@@ -42,12 +42,12 @@ func (f *deployFlags) add(c *cobra.Command) {
 	f.addWithoutFirmware(c)
 	c.Flags().StringVar(&f.firmware, "firmware", string(deploy.FirmwareBoth),
 		"what starts the machine: bios, uefi or both")
-	cmdutil.Choices(c, "firmware", "bios", "uefi", "both")
+	cmdutil.CompleteChoices(c, "firmware", "bios", "uefi", "both")
 }
 
 func (f *deployFlags) addWithoutFirmware(c *cobra.Command) {
-	f.options = cmdutil.SourceFlags(c)
-	cmdutil.PlatformFlag(c)
+	f.options = cmdutil.AddSourceFlags(c)
+	cmdutil.AddPlatformFlag(c)
 	c.Flags().StringVar(&f.config, "config", "",
 		"cloud-config that the machine gets as /oem/90_custom.yaml (\"-\" is standard input)")
 	c.Flags().StringVar(&f.cmdline, "cmdline", "", "appended to every kernel command line")
@@ -58,21 +58,21 @@ func (f *deployFlags) addWithoutFirmware(c *cobra.Command) {
 func (f *deployFlags) read(
 	c *cobra.Command, reference string,
 ) (o deploy.DiskOptions, cfg *config.Config, err error) {
-	o.Image, o.Extra = reference, f.cmdline
+	o.Image, o.ExtraCmdline = reference, f.cmdline
 	if reference != "" {
 		if _, err = image.Parse(reference); err != nil {
-			return o, nil, cmdutil.Usage(err)
+			return o, nil, cmdutil.UsageError(err)
 		}
 	}
 	if o.Firmware, err = deploy.ParseFirmware(f.firmware); err != nil {
-		return o, nil, cmdutil.Usage(fmt.Errorf("--firmware: %w", err))
+		return o, nil, cmdutil.UsageError(fmt.Errorf("--firmware: %w", err))
 	}
 	if o.Options, err = f.options(); err != nil || f.config == "" {
 		return o, nil, err
 	}
 	name, text, err := cmdutil.ReadConfig(c, f.config)
 	if err == nil {
-		cfg, err = cmdutil.TakeConfig(c, name, text)
+		cfg, err = cmdutil.PreviewConfig(c, name, text)
 	}
 	if err != nil {
 		return o, nil, err
@@ -82,8 +82,8 @@ func (f *deployFlags) read(
 		return o, nil, err
 	}
 	policy.Apply(&o.Options)
-	o.Config, o.Sizes = text, installer.Sizes(cfg.Install.Partitions)
-	o.Extra = deploy.Cmdline(f.cmdline, cfg.Install.ExtraCmdline)
+	o.Config, o.Sizes = text, installer.PartitionSizes(cfg.Install.Partitions)
+	o.ExtraCmdline = deploy.JoinCmdline(f.cmdline, cfg.Install.ExtraCmdline)
 	return o, cfg, nil
 }
 
@@ -112,7 +112,7 @@ on the first boot.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			bytes, err := parseSize(size)
 			if err != nil {
-				return cmdutil.Usage(err)
+				return cmdutil.UsageError(err)
 			}
 			return flags.makeFile(c, func(o deploy.DiskOptions) (deploy.Result, error) {
 				o.Size = bytes
@@ -121,7 +121,7 @@ on the first boot.`,
 		},
 	}
 	flags.add(c)
-	fileFlags(c)
+	addFileFlags(c)
 	c.Flags().StringVar(&size, "size", "", "size of the disk, as 8G or 6000M; empty is as small as it can be")
 	return c
 }
@@ -152,12 +152,12 @@ REF is one of
 		},
 	}
 	flags.addWithoutFirmware(c)
-	fileFlags(c)
+	addFileFlags(c)
 	return c
 }
 
-// fileFlags are those of makeFile.
-func fileFlags(c *cobra.Command) {
+// addFileFlags are those of makeFile.
+func addFileFlags(c *cobra.Command) {
 	c.Flags().String("image", "", "the image (REF)")
 	cmdutil.Complete(c, "image", cmdutil.CompleteReference)
 	c.Flags().String("out", "", "file to make; replaced when the new one is complete")
@@ -167,7 +167,7 @@ func fileFlags(c *cobra.Command) {
 func (f *deployFlags) makeFile(c *cobra.Command, do func(deploy.DiskOptions) (deploy.Result, error)) error {
 	reference, out := c.Flag("image").Value.String(), c.Flag("out").Value.String()
 	if reference == "" || out == "" {
-		return cmdutil.Usage(fmt.Errorf("which image, and where to? --image REF --out FILE; see `%s --help`", c.CommandPath()))
+		return cmdutil.UsageError(fmt.Errorf("which image, and where to? --image REF --out FILE; see `%s --help`", c.CommandPath()))
 	}
 	o, _, err := f.read(c, reference)
 	if err != nil {
@@ -179,9 +179,9 @@ func (f *deployFlags) makeFile(c *cobra.Command, do func(deploy.DiskOptions) (de
 	result, err := do(o)
 	progress.Close()
 	if err != nil {
-		return cmdutil.OSError(cmdutil.Interrupted(err, out+" is what it was before"))
+		return cmdutil.OSError(cmdutil.WrapInterrupted(err, out+" is what it was before"))
 	}
-	_, err = fmt.Fprintf(c.OutOrStdout(), "%s: %s, image %s\n", out, cmdutil.BytesText(result.Size),
+	_, err = fmt.Fprintf(c.OutOrStdout(), "%s: %s, image %s\n", out, cmdutil.FormatBytes(result.Size),
 		cmdutil.ImageName(result.Identity.Version, result.Identity.ID))
 	return err
 }

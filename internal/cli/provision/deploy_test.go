@@ -54,7 +54,7 @@ func TestAMistakeInDeployOrInstallChangesNothing(t *testing.T) {
 		{"install", "--device", "/dev/null", "--source", "dir:" + dir},
 		{"install", "--device", good, "--source", "dir:" + dir, "--yes"},
 	} {
-		require.Equal(t, api.ExitUsage, clitest.Muster(t, "", args...).Code, args)
+		require.Equal(t, api.ExitUsage, clitest.Run(t, "", args...).Code, args)
 	}
 	entries, err := os.ReadDir(dir)
 	require.NoError(t, err)
@@ -63,20 +63,20 @@ func TestAMistakeInDeployOrInstallChangesNothing(t *testing.T) {
 
 func TestADiskImageIsAsItsConfigurationWants(t *testing.T) {
 	f := deployFlags{
-		config:   clitest.Write(t, "#cloud-config\ninstall: {partitions: {state: {size: 4000}}, grub_options: {extra_cmdline: quiet}}\n"),
+		config:   clitest.WriteConfig(t, "#cloud-config\ninstall: {partitions: {state: {size: 4000}}, grub_options: {extra_cmdline: quiet}}\n"),
 		firmware: "both", cmdline: "debug", options: func() (image.Options, error) { return image.Options{}, nil },
 	}
 	o, _, err := f.read(&cobra.Command{}, "dir:/")
 	require.NoError(t, err)
 	require.Equal(t, deploy.Sizes{State: 4000 << 20}, o.Sizes)
-	require.Equal(t, "debug quiet", o.Extra)
+	require.Equal(t, "debug quiet", o.ExtraCmdline)
 }
 
 func TestThePlanSaysWhatIsLost(t *testing.T) {
 	var out bytes.Buffer
 	printPlan(&out, deploy.Plan{
 		Device: deploy.Device{
-			Path: "/dev/sda", Model: "ACME", Size: 8 << 30, Holds: []string{`partition "home", 100 MiB`}, Removable: true,
+			Path: "/dev/sda", Model: "ACME", Size: 8 << 30, Contents: []string{`partition "home", 100 MiB`}, Removable: true,
 		},
 		Identity:   image.Identity{ID: strings.Repeat("5e", 32), Version: "v1"},
 		Partitions: []deploy.Partition{{Name: "oem", Label: "COS_OEM", Size: 64 << 20}},

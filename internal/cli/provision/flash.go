@@ -35,24 +35,24 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 		RunE: func(c *cobra.Command, args []string) error {
 			if to == "" {
-				return cmdutil.Usage(errors.New("where to? --to DEVICE|FILE; see `muster deploy flash --help`"))
+				return cmdutil.UsageError(errors.New("where to? --to DEVICE|FILE; see `muster deploy flash --help`"))
 			}
 			if len(args) == 0 {
-				return cmdutil.Usage(errors.New(
+				return cmdutil.UsageError(errors.New(
 					"which disk image? `muster deploy disk --image REF --out disk.raw` makes one, and needs root"))
 			}
 			if _, err := image.Parse(args[0]); err == nil {
-				return cmdutil.Usage(fmt.Errorf("first make a disk image of it: `muster deploy disk --image %s --out disk.raw`",
+				return cmdutil.UsageError(fmt.Errorf("first make a disk image of it: `muster deploy disk --image %s --out disk.raw`",
 					args[0]))
 			}
-			var configuration []byte
+			var configData []byte
 			extra := ""
 			if configName != "" {
 				name, text, err := cmdutil.ReadConfig(c, configName)
 				if err != nil {
 					return err
 				}
-				cfg, err := cmdutil.TakeConfig(c, name, text)
+				cfg, err := cmdutil.PreviewConfig(c, name, text)
 				if err != nil {
 					return err
 				}
@@ -60,14 +60,14 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 					fmt.Fprintln(c.ErrOrStderr(), "warning: install.partitions has no effect here: the disk image has its partitions; "+
 						"`muster deploy disk --config FILE` makes one with others")
 				}
-				configuration, extra = text, cfg.Install.ExtraCmdline
+				configData, extra = text, cfg.Install.ExtraCmdline
 			}
 			progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 			defer progress.Close()
 			progress.Report("look at "+args[0], 0, 0)
-			left := to + " is what it was before"
+			state := to + " is what it was before"
 			size, err := deploy.Flash(c.Context(), deploy.FlashOptions{
-				Image: args[0], To: to, Config: configuration, Extra: extra, Progress: progress.ShowProgress,
+				Image: args[0], Target: to, Config: configData, ExtraCmdline: extra, Progress: progress.ShowProgress,
 				Confirm: func(d deploy.Device) error {
 					progress.Pause()
 					printDevice(c.OutOrStdout(), d)
@@ -79,19 +79,19 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 							return err
 						}
 					}
-					left = to + " boots nothing now; the same command starts again from the beginning"
+					state = to + " boots nothing now; the same command starts again from the beginning"
 					return nil
 				},
 			})
 			progress.Close()
 			if errors.Is(err, fs.ErrNotExist) {
-				err = cmdutil.Usage(err)
+				err = cmdutil.UsageError(err)
 			}
 			if err != nil {
-				return cmdutil.OSError(cmdutil.Interrupted(err, left))
+				return cmdutil.OSError(cmdutil.WrapInterrupted(err, state))
 			}
 			_, err = fmt.Fprintf(c.OutOrStdout(), "%s: %s, written and read back; start a machine from it\n", to,
-				cmdutil.BytesText(size))
+				cmdutil.FormatBytes(size))
 			return err
 		},
 	}

@@ -51,8 +51,8 @@ temporary folder (TMPDIR), which takes root.`,
 		Example: `  muster image check dir:build/root
   muster image check oci:registry.example/box:v7 --key cosign.pub`,
 	}
-	aboutImage(c, func(at opened) error {
-		root, isDir := strings.CutPrefix(at.ref, "dir:")
+	withImage(c, func(img openedImage) error {
+		root, isDir := strings.CutPrefix(img.ref, "dir:")
 		if !isDir {
 			tmp, err := os.MkdirTemp(image.TempDir(), "muster-check-")
 			if err != nil {
@@ -60,82 +60,82 @@ temporary folder (TMPDIR), which takes root.`,
 			}
 			defer os.RemoveAll(tmp)
 			root = filepath.Join(tmp, "root")
-			if err = at.Pull(c.Context()); err == nil {
-				err = image.CheckSpace(tmp, at.Bytes(), "name another folder in the variable TMPDIR")
+			if err = img.Pull(c.Context()); err == nil {
+				err = image.CheckSpace(tmp, img.Bytes(), "name another folder in the variable TMPDIR")
 			}
 			if err == nil {
-				err = at.Unpack(c.Context(), root, at.progress.ShowProgress)
+				err = img.Unpack(c.Context(), root, img.progress.ShowProgress)
 			}
 			if err != nil {
-				return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was written"))
+				return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was written"))
 			}
 		}
 		notes, err := contract.Notes(root)
 		if err != nil {
 			return cmdutil.OSError(err)
 		}
-		missing := contract.Check(root, at.options.Platform)
-		at.progress.Report("start its programs", 0, 0)
-		broken, more, err := contract.Start(c.Context(), sandbox.Tree{Dir: root}, at.options.Platform)
+		missing := contract.Check(root, img.options.Platform)
+		img.progress.Report("start its programs", 0, 0)
+		broken, more, err := contract.Start(c.Context(), sandbox.Tree{Dir: root}, img.options.Platform)
 		if err != nil {
-			return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was written"))
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was written"))
 		}
-		at.progress.Close()
+		img.progress.Close()
 		// Both name a program for another processor.
 		broken = slices.DeleteFunc(broken, func(m contract.Violation) bool { return slices.Contains(missing, m) })
-		return reportCheck(c, at, append(missing, broken...), append(notes, more...))
+		return reportCheck(c, img, append(missing, broken...), append(notes, more...))
 	})
 	return c
 }
 
-// opened is the image that a command is about.
-type opened struct {
+// openedImage is the image that a command is about.
+type openedImage struct {
 	*image.Image
 	ref      string
 	options  image.Options
 	progress *cmdutil.Meter
-	inJSON   bool
+	asJSON   bool
 }
 
-// aboutImage makes c a command about the image that its argument names.
-func aboutImage(c *cobra.Command, do func(opened) error) {
-	asJSON := cmdutil.Output(c)
-	options := cmdutil.SourceFlags(c)
-	cmdutil.PlatformFlag(c)
+// withImage makes c a command about the image that its argument names.
+func withImage(c *cobra.Command, do func(openedImage) error) {
+	asJSON := cmdutil.AddOutputFlag(c)
+	options := cmdutil.AddSourceFlags(c)
+	cmdutil.AddPlatformFlag(c)
 	c.ValidArgsFunction = cmdutil.CompleteOneReference
 	c.RunE = func(c *cobra.Command, args []string) (err error) {
-		at := opened{ref: args[0], inJSON: *asJSON}
-		if at.options, err = options(); err != nil {
+		img := openedImage{ref: args[0], asJSON: *asJSON}
+		if img.options, err = options(); err != nil {
 			return err
 		}
-		if _, err := image.Parse(at.ref); err != nil {
-			return cmdutil.Usage(err)
+		if _, err := image.Parse(img.ref); err != nil {
+			return cmdutil.UsageError(err)
 		}
-		at.progress = cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
-		defer at.progress.Close()
-		at.options.Progress = at.progress.ShowProgress
-		at.progress.Report("look at "+at.ref, 0, 0)
-		if at.Image, err = staging.Open(c.Context(), at.ref, at.options); err != nil {
+		img.progress = cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+		defer img.progress.Close()
+		img.options.Progress = img.progress.ShowProgress
+		img.progress.Report("look at "+img.ref, 0, 0)
+		if img.Image, err = staging.Open(c.Context(), img.ref, img.options); err != nil {
 			if errors.Is(err, fs.ErrNotExist) {
-				return cmdutil.Usage(err)
+				return cmdutil.UsageError(err)
 			}
-			return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was written"))
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was written"))
 		}
-		defer func() { err = errors.Join(err, at.Close()) }()
-		return do(at)
+		defer func() { err = errors.Join(err, img.Close()) }()
+		return do(img)
 	}
 }
 
 // finding is what image check prints as JSON.
 type finding struct {
 	contract.Violation
-	Note    bool `json:"note,omitempty"`    // it keeps nobody from booting the image
-	Untried bool `json:"untried,omitempty"` // or so it is hoped
+	Note     bool `json:"note,omitempty"`    // it keeps nobody from booting the image
+	Untested bool `json:"untried,omitempty"` // or so it is hoped
 }
 
 // reportCheck prints what is missing and what is to be noted; that something is missing makes the exit code 1.
-func reportCheck(c *cobra.Command, at opened, missing []contract.Violation, notes []contract.Note) error {
-	if at.inJSON {
+func reportCheck(c *cobra.Command, img openedImage, missing []contract.Violation, notes []contract.Note) error {
+	if img.asJSON {
 		all := []finding{}
 		for _, m := range missing {
 			all = append(all, finding{Violation: m})
@@ -155,14 +155,14 @@ func reportCheck(c *cobra.Command, at opened, missing []contract.Violation, note
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("%s cannot be booted by Muster: %d missing or wrong", at.ref, len(missing))
+		return fmt.Errorf("%s cannot be booted by Muster: %d missing or wrong", img.ref, len(missing))
 	}
-	if !at.inJSON {
+	if !img.asJSON {
 		verdict := "complete"
 		if slices.ContainsFunc(notes, func(n contract.Note) bool { return n.Skipped }) {
 			verdict = "complete, as far as it was tried"
 		}
-		fmt.Fprintf(c.OutOrStdout(), "%s: %s\n", at.ref, verdict)
+		fmt.Fprintf(c.OutOrStdout(), "%s: %s\n", img.ref, verdict)
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ that the layout lists is replaced, others stay. The digest is printed.`,
 		Example: `  muster image pack --root build/root --version v7 --out build/image --tar box-v7.tar`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if o.Root == "" || o.Out == "" {
-				return cmdutil.Usage(errors.New("--root and --out are needed; see `muster image pack --help`"))
+				return cmdutil.UsageError(errors.New("--root and --out are needed; see `muster image pack --help`"))
 			}
 			o.Platform = c.Flag("platform").Value.String()
 			progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
@@ -188,7 +188,7 @@ that the layout lists is replaced, others stay. The digest is printed.`,
 			digest, err := image.Pack(c.Context(), o)
 			progress.Close()
 			if err != nil {
-				return cmdutil.OSError(cmdutil.Interrupted(err, "the image was not made"))
+				return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the image was not made"))
 			}
 			_, err = fmt.Fprintln(c.OutOrStdout(), digest)
 			return err
@@ -197,12 +197,12 @@ that the layout lists is replaced, others stay. The digest is printed.`,
 	f := c.Flags()
 	f.StringVar(&o.Root, "root", "", "the tree")
 	f.StringVar(&o.Out, "out", "", "OCI layout folder to write")
-	for _, folder := range []string{"root", "out"} {
-		cmdutil.Complete(c, folder, cmdutil.OnlyFolders)
+	for _, dir := range []string{"root", "out"} {
+		cmdutil.Complete(c, dir, cmdutil.CompleteDirs)
 	}
 	f.StringVar(&o.Tar, "tar", "", "write the image into this tar as well")
 	f.StringVar(&o.Version, "version", "", "what people see (default: IMAGE_VERSION of the tree's os-release)")
-	cmdutil.PlatformFlag(c)
+	cmdutil.AddPlatformFlag(c)
 	f.StringToStringVar(&o.Labels, "label", nil, "KEY=VALUE of the image's configuration; may be repeated")
 	return c
 }
@@ -226,18 +226,18 @@ to a registry. Docker before version 23 cannot load such images.`,
 	}
 	f := c.Flags()
 	f.StringVar(&out, "out", "", "OCI layout folder to write")
-	cmdutil.Complete(c, "out", cmdutil.OnlyFolders)
+	cmdutil.Complete(c, "out", cmdutil.CompleteDirs)
 	f.StringVar(&archive, "tar", "", "write the image into this tar as well")
-	aboutImage(c, func(at opened) error {
+	withImage(c, func(img openedImage) error {
 		if out == "" {
-			return cmdutil.Usage(errors.New("--out is needed; see `muster image convert --help`"))
+			return cmdutil.UsageError(errors.New("--out is needed; see `muster image convert --help`"))
 		}
-		digest, err := at.Convert(c.Context(), out, archive)
-		at.progress.Close()
+		digest, err := img.Convert(c.Context(), out, archive)
+		img.progress.Close()
 		if err != nil {
-			return cmdutil.OSError(cmdutil.Interrupted(err, "the image was not made"))
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the image was not made"))
 		}
-		if at.inJSON {
+		if img.asJSON {
 			return api.WriteJSON(c.OutOrStdout(), map[string]string{"digest": digest})
 		}
 		_, err = fmt.Fprintln(c.OutOrStdout(), digest)
@@ -255,15 +255,15 @@ size is exact for what muster image pack made and for trees, else three times th
 download. With --key the signature is checked.`,
 		Example: `  muster image inspect oci:registry.example/box:v7 -o json`,
 	}
-	aboutImage(c, func(at opened) error {
+	withImage(c, func(img openedImage) error {
 		found := struct {
 			Ref string `json:"ref"`
 			image.Identity
 			Bytes    int64 `json:"bytes"`
 			Verified bool  `json:"verified"`
-		}{at.ref, at.Identity(), at.Bytes(), at.options.Key != nil}
-		at.progress.Close()
-		if at.inJSON {
+		}{img.ref, img.Identity(), img.Bytes(), img.options.Key != nil}
+		img.progress.Close()
+		if img.asJSON {
 			return api.WriteJSON(c.OutOrStdout(), found)
 		}
 		verified := "no: without --key nobody looked"
@@ -271,7 +271,7 @@ download. With --key the signature is checked.`,
 			verified = "yes, the signature is valid under the key"
 		}
 		_, err := fmt.Fprintf(c.OutOrStdout(), "id        %s\nversion   %s\nplatform  %s\nsize      %s\nverified  %s\n",
-			found.ID, found.Version, found.Platform, cmdutil.BytesText(found.Bytes), verified)
+			found.ID, found.Version, found.Platform, cmdutil.FormatBytes(found.Bytes), verified)
 		return err
 	})
 	return c

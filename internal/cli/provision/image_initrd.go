@@ -30,7 +30,7 @@ the same bytes. An image needs it at /boot/initrd.`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if o.Root == "" || out == "" {
-				return cmdutil.Usage(errors.New("--root and --out are needed; see `muster image initrd --help`"))
+				return cmdutil.UsageError(errors.New("--root and --out are needed; see `muster image initrd --help`"))
 			}
 			if o.Init == "" {
 				self, err := os.Executable()
@@ -40,14 +40,14 @@ the same bytes. An image needs it at /boot/initrd.`,
 				o.Init = filepath.Join(filepath.Dir(self), "muster-init")
 			}
 			if _, err := os.Stat(o.Init); err != nil {
-				return cmdutil.Usage(fmt.Errorf("find muster-init: %w; --init FILE says where it is", err))
+				return cmdutil.UsageError(fmt.Errorf("find muster-init: %w; --init FILE says where it is", err))
 			}
 			return writeInitrd(out, o)
 		},
 	}
 	c.Flags().StringVar(&o.Root, "root", "", "the tree, with its modules in usr/lib/modules")
 	c.Flags().StringVar(&out, "out", "", "the file to write")
-	cmdutil.Complete(c, "root", cmdutil.OnlyFolders)
+	cmdutil.Complete(c, "root", cmdutil.CompleteDirs)
 	c.Flags().StringVar(&o.Init, "init", "", "the muster-init program (default: beside this program)")
 	c.Flags().StringVar(&o.Kernel, "kernel", "", "version of the kernel (default: the only one in the tree)")
 	c.Flags().StringSliceVar(&o.Modules, "modules", nil,

@@ -18,12 +18,12 @@ func TestAnImageIsPackedInspectedAndChecked(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(root, "etc/os-release"),
 		[]byte("IMAGE_ID=box\nIMAGE_VERSION=v7\n"), 0o644))
 	layout, archive := filepath.Join(t.TempDir(), "layout"), filepath.Join(t.TempDir(), "box.tar")
-	packed := clitest.Muster(t, "", "image", "pack", "--root", root, "--out", layout, "--tar", archive)
-	require.Equal(t, api.ExitDone, packed.Code, packed.Complain)
+	packed := clitest.Run(t, "", "image", "pack", "--root", root, "--out", layout, "--tar", archive)
+	require.Equal(t, api.ExitDone, packed.Code, packed.Stderr)
 
 	for _, ref := range []string{"ocifile:" + layout, "ocifile:" + archive} {
-		r := clitest.Muster(t, "", "image", "inspect", ref, "-o", "json")
-		require.Equal(t, api.ExitDone, r.Code, r.Complain)
+		r := clitest.Run(t, "", "image", "inspect", ref, "-o", "json")
+		require.Equal(t, api.ExitDone, r.Code, r.Stderr)
 		var found map[string]any
 		require.NoError(t, json.Unmarshal([]byte(r.Stdout), &found))
 		require.Equal(t, packed.Stdout, "sha256:"+found["id"].(string)+"\n")
@@ -31,12 +31,12 @@ func TestAnImageIsPackedInspectedAndChecked(t *testing.T) {
 		require.Equal(t, false, found["verified"])
 		require.NotZero(t, found["bytes"])
 
-		r = clitest.Muster(t, "", "image", "check", ref)
+		r = clitest.Run(t, "", "image", "check", ref)
 		require.Equal(t, api.ExitFailed, r.Code)
 		require.Contains(t, r.Stdout, "/usr/bin/muster: is missing")
 		require.NotContains(t, r.Stdout, "os-release")
 	}
-	r := clitest.Muster(t, "", "image", "check", "dir:"+root, "-o", "json")
+	r := clitest.Run(t, "", "image", "check", "dir:"+root, "-o", "json")
 	require.Equal(t, api.ExitFailed, r.Code)
 	var missing []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(r.Stdout), &missing))
@@ -52,10 +52,10 @@ func TestField05CheckNotesWhatASlotHasOtherwise(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Join(root, "etc"), 0o755))
 		require.NoError(t, os.WriteFile(filepath.Join(root, name), []byte(text), 0o644))
 	}
-	r := clitest.Muster(t, "", "image", "check", "dir:"+root)
+	r := clitest.Run(t, "", "image", "check", "dir:"+root)
 	require.Equal(t, api.ExitFailed, r.Code)
 	require.Contains(t, r.Stdout, "\nnote: /etc/hostname: is left out of a slot: all machines would have one name")
-	r = clitest.Muster(t, "", "image", "check", "dir:"+root, "-o", "json")
+	r = clitest.Run(t, "", "image", "check", "dir:"+root, "-o", "json")
 	var found []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(r.Stdout), &found))
 	require.Equal(t, "/etc/hostname", found[len(found)-1]["path"])
@@ -79,9 +79,9 @@ func TestImageCommandsNameWhatIsWrong(t *testing.T) {
 		"an odd version": {[]string{"check", "dir:/", "-o", "yaml"}, api.ExitUsage, "text or json"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := clitest.Muster(t, "", append([]string{"image"}, c.args...)...)
-			require.Equal(t, c.code, r.Code, r.Complain)
-			require.Contains(t, r.Complain, c.want)
+			r := clitest.Run(t, "", append([]string{"image"}, c.args...)...)
+			require.Equal(t, c.code, r.Code, r.Stderr)
+			require.Contains(t, r.Stderr, c.want)
 			require.Empty(t, r.Stdout)
 		})
 	}

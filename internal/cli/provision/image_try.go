@@ -48,7 +48,7 @@ signature is refused (exit code 4).`,
   muster image try ocifile:build/os-arm64/muster-os.tar --platform linux/arm64 --timeout 1h`,
 		ValidArgsFunction: cmdutil.CompleteOneReference,
 		RunE: func(c *cobra.Command, args []string) error {
-			return flags.try(c, args[0], timeout, console)
+			return flags.runSmokeTest(c, args[0], timeout, console)
 		},
 	}
 	flags.add(c)
@@ -57,9 +57,9 @@ signature is refused (exit code 4).`,
 	return c
 }
 
-// ownSite makes a machine a site by itself. Whether the image has K3s is seen there: what lies in /etc/muster counts
+// standaloneConfig makes a machine a site by itself. Whether the image has K3s is seen there: what lies in /etc/muster counts
 // more than this.
-const ownSite = `#cloud-config
+const standaloneConfig = `#cloud-config
 p2p:
   network_token: %s
   minimum_nodes: 1
@@ -77,16 +77,16 @@ stages:
           content: "#cloud-config\nk3s: {enabled: true}\n"
 `
 
-func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Duration, console bool) error {
+func (f *deployFlags) runSmokeTest(c *cobra.Command, reference string, timeout time.Duration, console bool) error {
 	disk, cfg, err := f.read(c, reference)
 	if err != nil {
 		return err
 	}
 	if disk.Options.Platform != "linux/amd64" && disk.Options.Platform != "linux/arm64" {
-		return cmdutil.Usage(fmt.Errorf("--platform %s: only images for linux/amd64 and linux/arm64 can be booted", disk.Options.Platform))
+		return cmdutil.UsageError(fmt.Errorf("--platform %s: only images for linux/amd64 and linux/arm64 can be booted", disk.Options.Platform))
 	}
 	if timeout <= 0 {
-		return cmdutil.Usage(errors.New("--timeout: the machine needs some minutes"))
+		return cmdutil.UsageError(errors.New("--timeout: the machine needs some minutes"))
 	}
 	if cfg == nil {
 		t, err := token.Generate(token.Options{})
@@ -94,10 +94,10 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 			return err
 		}
 		// A slow machine is no bad image: who gives it more time gives its judge more, too.
-		disk.Config = fmt.Appendf(nil, ownSite, t.Encode(), (timeout * 2 / 3).Round(time.Second))
+		disk.Config = fmt.Appendf(nil, standaloneConfig, t.Encode(), (timeout * 2 / 3).Round(time.Second))
 		fmt.Fprintln(c.ErrOrStderr(), "no --config: the machine is a site by itself, with Kubernetes if the image has K3s")
 	} else if cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
-		return cmdutil.Usage(errors.New(
+		return cmdutil.UsageError(errors.New(
 			"the configuration has no p2p.network_token, so no agent would run that could say whether the image is good: " +
 				"add one, or leave --config out"))
 	}
@@ -106,36 +106,36 @@ func (f *deployFlags) try(c *cobra.Command, reference string, timeout time.Durat
 	disk.Progress, disk.Options.Progress = progress.ShowProgress, progress.ShowProgress
 	progress.Report("look at "+reference, 0, 0)
 	o := smoketest.Options{
-		DiskOptions: disk, Alone: cfg == nil || foundsAlone(cfg), Timeout: timeout,
-		Warn: func(text string) { progress.Println("warning: " + text) },
-		At:   func(text string) { progress.Report(text, 0, 0) },
+		DiskOptions: disk, Standalone: cfg == nil || isStandalone(cfg), Timeout: timeout,
+		Warn:    func(text string) { progress.Println("warning: " + text) },
+		OnStage: func(text string) { progress.Report(text, 0, 0) },
 	}
 	if console {
-		o.Console = func(line string) { progress.Println("  | " + line) }
+		o.OnConsoleLine = func(line string) { progress.Println("  | " + line) }
 	}
 	result, err := smoketest.Run(c.Context(), o)
 	progress.Close()
 	if err != nil {
 		if !console {
-			for _, line := range result.Last {
+			for _, line := range result.Tail {
 				fmt.Fprintln(c.ErrOrStderr(), "  |", line)
 			}
 		}
 		if errors.Is(err, smoketest.ErrTimeout) {
 			return &api.ExitError{Code: api.ExitTimeout, Err: err}
 		}
-		return cmdutil.OSError(cmdutil.Interrupted(err, "nothing is left of the machine"))
+		return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing is left of the machine"))
 	}
-	return showTrial(c, result)
+	return printSmokeTestResult(c, result)
 }
 
-// foundsAlone tells whether a configuration makes a site of one machine.
-func foundsAlone(cfg *config.Config) bool {
+// isStandalone tells whether a configuration makes a site of one machine.
+func isStandalone(cfg *config.Config) bool {
 	return cfg.IsStandalone() || cfg.P2P.MinimumNodes == 1 && cfg.P2P.Masters() == 1 && !cfg.P2P.JoinOnly
 }
 
-func showTrial(c *cobra.Command, r smoketest.Result) error {
-	for _, broken := range r.Broken {
+func printSmokeTestResult(c *cobra.Command, r smoketest.Result) error {
+	for _, broken := range r.FailedUnits {
 		fmt.Fprintln(c.OutOrStdout(), "note:", broken)
 	}
 	if r.Phase != api.PhaseRunning {
@@ -143,6 +143,6 @@ func showTrial(c *cobra.Command, r smoketest.Result) error {
 	}
 	started := map[deploy.Firmware]string{deploy.FirmwareBIOS: "BIOS", deploy.FirmwareUEFI: "UEFI"}[r.Firmware]
 	_, err := fmt.Fprintf(c.OutOrStdout(), "good after %s: %s, started by %s: %s\n",
-		cmdutil.Span(r.After), cmdutil.ImageName(r.Identity.Version, r.Identity.ID), started, r.Good)
+		cmdutil.FormatDuration(r.Elapsed), cmdutil.ImageName(r.Identity.Version, r.Identity.ID), started, r.GoodReason)
 	return err
 }

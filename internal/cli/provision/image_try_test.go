@@ -13,14 +13,14 @@ import (
 )
 
 func TestATrialWithoutAConfigurationIsASiteOfOne(t *testing.T) {
-	cfg, warnings, err := config.Parse("trial", fmt.Appendf(nil, ownSite, clitest.NewToken(t), "10m0s"), cmdutil.CheckToken)
+	cfg, warnings, err := config.Parse("trial", fmt.Appendf(nil, standaloneConfig, clitest.NewToken(t), "10m0s"), cmdutil.CheckToken)
 	require.NoError(t, err)
 	require.Empty(t, warnings)
-	require.True(t, foundsAlone(cfg))
+	require.True(t, isStandalone(cfg))
 }
 
 func TestAMistakeEndsATrialBeforeItBegins(t *testing.T) {
-	several := clitest.Write(t, "#cloud-config\nhostname: n1\n")
+	several := clitest.WriteConfig(t, "#cloud-config\nhostname: n1\n")
 	for want, args := range map[string][]string{
 		"only images for linux/amd64": {"--platform", "linux/riscv64"},
 		"have no BIOS":                {"--platform", "linux/arm64", "--firmware", "bios"},
@@ -28,15 +28,15 @@ func TestAMistakeEndsATrialBeforeItBegins(t *testing.T) {
 		"no p2p.network_token":        {"--config", several},
 		"use bios, uefi or both":      {"--firmware", "coreboot"},
 	} {
-		r := clitest.Muster(t, "", append([]string{"image", "try", "dir:" + t.TempDir()}, args...)...)
-		require.Equal(t, api.ExitUsage, r.Code, r.Complain)
-		require.Contains(t, r.Complain, want)
+		r := clitest.Run(t, "", append([]string{"image", "try", "dir:" + t.TempDir()}, args...)...)
+		require.Equal(t, api.ExitUsage, r.Code, r.Stderr)
+		require.Contains(t, r.Stderr, want)
 	}
 }
 
 func TestATrialWithoutQEMUNamesThePackage(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	r := clitest.Muster(t, "", "image", "try", "dir:"+t.TempDir())
+	r := clitest.Run(t, "", "image", "try", "dir:"+t.TempDir())
 	require.Equal(t, api.ExitFailed, r.Code)
-	require.Contains(t, r.Complain, "apt-get install qemu-system-x86")
+	require.Contains(t, r.Stderr, "apt-get install qemu-system-x86")
 }

@@ -48,10 +48,10 @@ boots nothing, and the same command starts again from the beginning.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			live := isLive()
 			if live && device == "" && source == "" {
-				return installThisMachine(c)
+				return autoInstall(c)
 			}
 			if device == "" || source == "" && !live {
-				return cmdutil.Usage(errors.New(
+				return cmdutil.UsageError(errors.New(
 					"which image, and on which disk? --device DISK --source REF; see `muster install --help`"))
 			}
 			o, cfg, err := flags.read(c, source)
@@ -69,22 +69,22 @@ boots nothing, and the same command starts again from the beginning.`,
 			progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 			defer progress.Close()
 			var log installer.Log
-			i, ask, err := installerHere(progress, io.MultiWriter(&log, c.ErrOrStderr()), &log)
+			i, netbootSource, err := newLocalInstaller(progress, io.MultiWriter(&log, c.ErrOrStderr()), &log)
 			if err != nil {
 				return err
 			}
-			if i.Sources = []installer.Source{installer.Own}; ask != nil && !dryRun {
-				i.Sources = append(i.Sources, ask)
+			if i.Sources = []installer.Source{installer.LocalSource}; netbootSource != nil && !dryRun {
+				i.Sources = append(i.Sources, netbootSource)
 			}
 			slot := ""
 			if source == "" {
-				slot = installer.Slot
+				slot = installer.LiveSlotFile
 			}
 			o.Options.Progress = progress.ShowProgress
 			changed := false
-			result, err := i.ByHand(c.Context(), deploy.InstallOptions{
+			result, err := i.InstallManually(c.Context(), deploy.InstallOptions{
 				Device: device, Image: source, Slot: slot, Options: o.Options, Config: o.Config, Firmware: o.Firmware,
-				Extra: flags.cmdline, Progress: progress.ShowProgress,
+				ExtraCmdline: flags.cmdline, Progress: progress.ShowProgress,
 				Confirm: func(p deploy.Plan) (bool, error) {
 					progress.Pause()
 					printPlan(c.OutOrStdout(), p)
@@ -92,7 +92,7 @@ boots nothing, and the same command starts again from the beginning.`,
 						changed = !dryRun
 						return !dryRun, nil
 					}
-					ok, err := cmdutil.Typed(c.Context(), c.InOrStdin(), c.ErrOrStderr(), p.Device.Path)
+					ok, err := cmdutil.PromptWord(c.Context(), c.InOrStdin(), c.ErrOrStderr(), p.Device.Path)
 					changed = ok
 					return ok, err
 				},
@@ -102,14 +102,14 @@ boots nothing, and the same command starts again from the beginning.`,
 				return nil
 			}
 			if errors.As(err, new(*config.InvalidError)) {
-				return cmdutil.Usage(err)
+				return cmdutil.UsageError(err)
 			}
 			if err != nil {
-				left := "nothing was changed"
+				state := "nothing was changed"
 				if changed {
-					left = device + " boots nothing now; the same command starts again from the beginning"
+					state = device + " boots nothing now; the same command starts again from the beginning"
 				}
-				return cmdutil.OSError(cmdutil.Interrupted(err, left))
+				return cmdutil.OSError(cmdutil.WrapInterrupted(err, state))
 			}
 			_, err = fmt.Fprintf(c.OutOrStdout(), "%s: image %s is installed; restart the machine from it\n", device,
 				cmdutil.ImageName(result.Identity.Version, result.Identity.ID))
@@ -128,20 +128,20 @@ boots nothing, and the same command starts again from the beginning.`,
 
 // isLive tells whether this machine runs from an installer.
 func isLive() bool {
-	_, err := os.Stat(installer.LiveMode)
+	_, err := os.Stat(installer.LiveModeFile)
 	return err == nil
 }
 
 // Consoles are those of this machine.
 var Consoles io.Writer = installer.Consoles{Active: "/sys/class/tty/console/active", Dir: "/dev"}
 
-// installerHere writes the disks of this machine. In a live system that came from the network, ask gives it the
+// newLocalInstaller writes the disks of this machine. In a live system that came from the network, ask gives it the
 // configuration of the server. Log is left on the disk.
-func installerHere(
+func newLocalInstaller(
 	progress *cmdutil.Meter, out io.Writer, log *installer.Log,
-) (i installer.Installer, ask installer.Source, err error) {
+) (i installer.Installer, netbootSource installer.Source, err error) {
 	i = installer.Installer{
-		Config: cmdutil.Sources(nil), Choose: deploy.Choose, Progress: progress.ShowProgress, Out: out,
+		Config: cmdutil.ConfigSources(nil), Choose: deploy.Choose, Progress: progress.ShowProgress, Out: out,
 		Install: func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error) {
 			defer progress.Pause()
 			return deploy.Install(ctx, o)
@@ -156,40 +156,40 @@ func installerHere(
 	if !isLive() {
 		return i, nil, nil
 	}
-	i.OEM, i.Environment = "/oem", "/oem/grubenv"
-	note := "muster/" + netboot.NoteFile
-	i.Leave = func() map[string][]byte {
+	i.OEM, i.GrubEnvFile = "/oem", "/oem/grubenv"
+	receipt := "muster/" + netboot.ReceiptFile
+	i.OEMFiles = func() map[string][]byte {
 		files := map[string][]byte{"muster/install.log": log.Bytes()}
-		if text, err := os.ReadFile(filepath.Join(i.OEM, note)); err == nil { // from the network alone
-			files[note] = text
+		if text, err := os.ReadFile(filepath.Join(i.OEM, receipt)); err == nil { // from the network alone
+			files[receipt] = text
 		}
 		return files
 	}
-	server, err := netboot.Server()
+	server, err := netboot.ServerURL()
 	if err != nil || server == "" {
 		return i, nil, err
 	}
-	self, err := netboot.ThisMachine()
+	self, err := netboot.LocalMachine()
 	if err != nil {
 		return i, nil, err
 	}
-	ask = func(ctx context.Context) ([]byte, error) {
-		file, err := netboot.Configuration(ctx, server, self)
+	netbootSource = func(ctx context.Context) ([]byte, error) {
+		file, err := netboot.FetchConfig(ctx, server, self)
 		if err == nil {
 			err = os.MkdirAll(filepath.Join(i.OEM, "muster"), 0o700)
 		}
 		if err == nil { // who installs by hand leaves it, too
-			err = os.WriteFile(filepath.Join(i.OEM, note), self.Note(server), 0o600)
+			err = os.WriteFile(filepath.Join(i.OEM, receipt), self.Receipt(server), 0o600)
 		}
 		return file, err
 	}
-	i.Written = func(ctx context.Context) error { return netboot.Written(ctx, server, self) }
-	i.Declined = func(ctx context.Context, why string) error { return netboot.Declined(ctx, server, self, why) }
-	return i, ask, nil
+	i.OnWritten = func(ctx context.Context) error { return netboot.ReportWritten(ctx, server, self) }
+	i.OnDeclined = func(ctx context.Context, cause string) error { return netboot.ReportDeclined(ctx, server, self, cause) }
+	return i, netbootSource, nil
 }
 
-// installThisMachine installs with nobody there.
-func installThisMachine(c *cobra.Command) error {
+// autoInstall installs with nobody there.
+func autoInstall(c *cobra.Command) error {
 	var log installer.Log
 	screen := c.OutOrStdout()
 	out := io.MultiWriter(&log, screen)
@@ -199,12 +199,12 @@ func installThisMachine(c *cobra.Command) error {
 	}
 	progress := cmdutil.StartMeter(c.Context(), out)
 	defer progress.Close()
-	i, ask, err := installerHere(progress, out, &log)
+	i, netbootSource, err := newLocalInstaller(progress, out, &log)
 	if err != nil {
 		return err
 	}
-	if i.Sources = []installer.Source{ask}; ask == nil { // the server counts whom it installs
-		i.Sources = []installer.Source{installer.Own, Paired(screen, i.Check)}
+	if i.Sources = []installer.Source{netbootSource}; netbootSource == nil { // the server counts whom it installs
+		i.Sources = []installer.Source{installer.LocalSource, PairingSource(screen, i.Check)}
 	}
 	if err := i.Run(c.Context()); c.Context().Err() == nil {
 		return err
@@ -212,8 +212,8 @@ func installThisMachine(c *cobra.Command) error {
 	return nil // somebody stopped it, to install by hand
 }
 
-// Paired shows six words and waits until somebody has typed them.
-func Paired(screen io.Writer, check func(context.Context, []byte) error) installer.Source {
+// PairingSource shows six words and waits until somebody has typed them.
+func PairingSource(screen io.Writer, check func(context.Context, []byte) error) installer.Source {
 	return func(ctx context.Context) ([]byte, error) {
 		return pairing.Wait(ctx, pairing.Options{
 			Show:  func(s pairing.Screen) { fmt.Fprintf(screen, "\n%s", s) },
@@ -226,12 +226,12 @@ func printPlan(w io.Writer, p deploy.Plan) {
 	printDevice(w, p.Device)
 	fmt.Fprintf(w, "gets image %s:\n", cmdutil.ImageName(p.Identity.Version, p.Identity.ID))
 	for i, part := range p.Partitions {
-		fmt.Fprintf(w, "  %d %-11s %-15s %s\n", i+1, part.Name, part.Label, cmdutil.BytesText(part.Size))
+		fmt.Fprintf(w, "  %d %-11s %-15s %s\n", i+1, part.Name, part.Label, cmdutil.FormatBytes(part.Size))
 	}
 }
 
 func printDevice(w io.Writer, d deploy.Device) {
-	fmt.Fprintf(w, "%s: %s", d.Path, cmdutil.BytesText(d.Size))
+	fmt.Fprintf(w, "%s: %s", d.Path, cmdutil.FormatBytes(d.Size))
 	if d.Model != "" {
 		fmt.Fprintf(w, ", %s", d.Model)
 	}
@@ -239,10 +239,10 @@ func printDevice(w io.Writer, d deploy.Device) {
 		fmt.Fprint(w, ", removable")
 	}
 	fmt.Fprintln(w)
-	if len(d.Holds) == 0 {
+	if len(d.Contents) == 0 {
 		fmt.Fprintln(w, "  holds nothing that is known")
 	}
-	for _, what := range d.Holds {
+	for _, what := range d.Contents {
 		fmt.Fprintln(w, "  WILL BE LOST:", what)
 	}
 }

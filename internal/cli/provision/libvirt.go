@@ -40,39 +40,39 @@ REF is one of
 				return cmdutil.OSError(libvirt.Site{}.Down(c.Context()))
 			}
 			if reference == "" || flags.config == "" {
-				return cmdutil.Usage(errors.New(
+				return cmdutil.UsageError(errors.New(
 					"which image, and which site? --image REF --config FILE; see `muster deploy libvirt --help`"))
 			}
 			if nodes < 1 || nodes > maxMachines {
-				return cmdutil.Usage(fmt.Errorf("--nodes: 1 to %d", maxMachines))
+				return cmdutil.UsageError(fmt.Errorf("--nodes: 1 to %d", maxMachines))
 			}
 			emulated, err := flags.upLibvirt(c, reference, nodes)
-			if errors.Is(err, libvirt.ErrAnother) {
+			if errors.Is(err, libvirt.ErrSiteMismatch) {
 				return &api.ExitError{
 					Code: api.ExitRefused,
 					Err:  fmt.Errorf("%w; `muster deploy libvirt --down` takes them away", err),
 				}
 			}
 			if err != nil {
-				return cmdutil.OSError(cmdutil.Interrupted(err,
+				return cmdutil.OSError(cmdutil.WrapInterrupted(err,
 					"the same command continues, and `muster deploy libvirt --down` takes back what was made"))
 			}
 			if emulated {
 				fmt.Fprintln(c.ErrOrStderr(), "warning: there is no KVM here for the image's processor, so the machines are emulated: a boot takes minutes, and Kubernetes may never be ready")
 			}
-			on := libvirt.Name(1) + " is on"
+			on := libvirt.MachineName(1) + " is on"
 			if nodes > 1 {
-				on = fmt.Sprintf("%s to %s are on", libvirt.Name(1), libvirt.Name(nodes))
+				on = fmt.Sprintf("%s to %s are on", libvirt.MachineName(1), libvirt.MachineName(nodes))
 			}
 			_, err = fmt.Fprintf(c.OutOrStdout(), `%s
   virsh console %s           watch one boot; Ctrl-] leaves
   virsh net-dhcp-leases %s      their addresses
-`, on, libvirt.Name(1), libvirt.Network)
+`, on, libvirt.MachineName(1), libvirt.NetworkName)
 			return err
 		},
 	}
-	flags.options = cmdutil.SourceFlags(c)
-	cmdutil.PlatformFlag(c)
+	flags.options = cmdutil.AddSourceFlags(c)
+	cmdutil.AddPlatformFlag(c)
 	c.Flags().StringVar(&flags.config, "config", "", "cloud-config of the site (\"-\" is standard input)")
 	c.Flags().StringVar(&reference, "image", "", "the image (REF)")
 	cmdutil.Complete(c, "image", cmdutil.CompleteReference)

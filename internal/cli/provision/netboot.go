@@ -25,7 +25,7 @@ import (
 
 func newDeployNetbootCommand() *cobra.Command {
 	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // the machines' is found out
-	var reference, folder string
+	var reference, dir string
 	var window WindowFlags
 	c := &cobra.Command{
 		Use: "netboot --image REF --config FILE --max N", Args: cobra.NoArgs,
@@ -51,38 +51,38 @@ command was interrupted.`,
 	cmdutil.Complete(c, "image", cmdutil.CompleteReference)
 	f.StringVar(&flags.config, "config", "", "cloud-config that the machines get (\"-\" is standard input)")
 	f.StringVar(&flags.cmdline, "cmdline", "", "appended to the kernel command line of the installer; anybody in the network can read it")
-	window.Add(c, 2*time.Hour)
-	f.StringVar(&folder, "state", "/var/lib/muster/netboot", "folder that keeps who was installed, and the image")
-	flags.options = cmdutil.SourceFlags(c)
-	cmdutil.PlatformFlag(c)
+	window.AddTo(c, 2*time.Hour)
+	f.StringVar(&dir, "state", "/var/lib/muster/netboot", "folder that keeps who was installed, and the image")
+	flags.options = cmdutil.AddSourceFlags(c)
+	cmdutil.AddPlatformFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if reference == "" || flags.config == "" || window.Empty() {
-			return cmdutil.Usage(errors.New(
+		if reference == "" || flags.config == "" || window.IsEmpty() {
+			return cmdutil.UsageError(errors.New(
 				"which image, with which configuration, for how many machines? --image REF --config FILE --max N; see `muster deploy netboot --help`"))
 		}
 		o, cfg, err := flags.read(c, reference)
 		if err != nil {
 			return err
 		}
-		served := netboot.Options{Config: o.Config, Cmdline: deploy.Cmdline(o.Extra, DiskWords(c, cfg, o.Config))}
-		if served.Card, err = ChooseCard(window.Card); err != nil {
+		opts := netboot.Options{Config: o.Config, Cmdline: deploy.JoinCmdline(o.ExtraCmdline, DiskCmdline(c, cfg, o.Config))}
+		if opts.Interface, err = ChooseInterface(window.Interface); err != nil {
 			return err
 		}
-		unlock, err := netboot.LockFolder(folder)
+		unlock, err := netboot.LockDir(dir)
 		if err != nil {
 			return cmdutil.OSError(err)
 		}
 		defer unlock()
-		if served.Files, err = netbootFiles(c, reference, o.Options, folder); err != nil {
-			return cmdutil.OSError(cmdutil.Interrupted(err, "no machine was let in"))
+		if opts.Files, err = netbootFiles(c, reference, o.Options, dir); err != nil {
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "no machine was let in"))
 		}
-		served.Loaders, err = netboot.ReadLoaders(served.Files.Identity.Platform, served.Files.Dir, netboot.LoaderDir)
+		opts.Loaders, err = netboot.ReadLoaders(opts.Files.Identity.Platform, opts.Files.Dir, netboot.LoaderDir)
 		if err != nil {
 			return fmt.Errorf("%w: the image has none, and neither has this machine. Debian and Ubuntu have it in a package: "+
 				"apt-get install ipxe; for arm64 it is in that of Debian 13", err)
 		}
-		return window.Serve(c, served, filepath.Join(folder, netboot.WindowFile), func(who, what string) {
-			TellOf(c.ErrOrStderr(), who, what)
+		return window.Serve(c, opts, filepath.Join(dir, netboot.WindowFile), func(machine, msg string) {
+			PrintEvent(c.ErrOrStderr(), machine, msg)
 		})
 	}
 	c.AddCommand(newNetbootReportCommand())
@@ -90,79 +90,79 @@ command was interrupted.`,
 }
 
 // DiskCmdline tell installers which disk the configuration wants, also where a server has that which config_url names.
-func DiskWords(c *cobra.Command, cfg *config.Config, text []byte) string {
+func DiskCmdline(c *cobra.Command, cfg *config.Config, text []byte) string {
 	if cfg.ConfigURL != "" {
 		if whole, err := config.Resolve(c.Context(), text, config.HTTPFetcher{}, cmdutil.CheckToken); err == nil {
 			cfg = whole
 		}
 	}
-	words := cfg.DiskCmdline()
-	if words == "" {
+	params := cfg.DiskCmdline()
+	if params == "" {
 		fmt.Fprintln(c.ErrOrStderr(), "warning: what config_url names is not known here, and may choose the disk: a machine that "+
 			"has a system already gets the configuration, too, and takes a place of --max")
 	}
-	return words
+	return params
 }
 
 // WindowFlags are who may come in without a person, and where.
 type WindowFlags struct {
-	Machines int
-	Lasts    time.Duration
-	Card     string
-	AsJSON   *bool
+	Machines  int
+	Duration  time.Duration
+	Interface string
+	AsJSON    *bool
 }
 
-// Add adds the flags to c. lasts is the default of --for.
-func (w *WindowFlags) Add(c *cobra.Command, lasts time.Duration) {
+// AddTo adds the flags to c. lasts is the default of --for.
+func (w *WindowFlags) AddTo(c *cobra.Command, duration time.Duration) {
 	f := c.Flags()
 	f.IntVar(&w.Machines, "max", 0, "how many machines may come in")
-	f.DurationVar(&w.Lasts, "for", lasts, "for how long they may")
-	f.StringVar(&w.Card, "interface", "", "network card that the machines are behind (default: the only one)")
-	w.AsJSON = cmdutil.Output(c)
+	f.DurationVar(&w.Duration, "for", duration, "for how long they may")
+	f.StringVar(&w.Interface, "interface", "", "network card that the machines are behind (default: the only one)")
+	w.AsJSON = cmdutil.AddOutputFlag(c)
 }
 
-// Empty reports whether the window admits no machine.
-func (w *WindowFlags) Empty() bool { return w.Machines <= 0 || w.Lasts <= 0 }
+// IsEmpty reports whether the window admits no machine.
+func (w *WindowFlags) IsEmpty() bool { return w.Machines <= 0 || w.Duration <= 0 }
 
 // Serve installs machines until the window, which is kept at path, is closed. Tell gets what happens to each.
 func (w *WindowFlags) Serve(
-	c *cobra.Command, served netboot.Options, path string, tell func(who, what string),
+	c *cobra.Command, opts netboot.Options, path string, notify func(machine, msg string),
 ) (err error) {
-	if served.Window, err = netboot.OpenWindow(path, w.Machines, w.Lasts, tell); err != nil {
+	if opts.Window, err = netboot.OpenWindow(path, w.Machines, w.Duration, notify); err != nil {
 		return err
 	}
-	id := served.Files.Identity
-	served.Ready = func() {
-		tell(served.Card.Name, fmt.Sprintf("serves %s at %s to %d machines until %s; switch them on",
-			cmdutil.ImageName(id.Version, id.ID), served.Card.Address.Addr(), w.Machines,
-			served.Window.Ends().Format(time.TimeOnly)))
-		if let := len(served.Window.Installations()); let > 0 {
-			tell(served.Card.Name, fmt.Sprintf("goes on where it was interrupted; %d machines are let in", let))
+	id := opts.Files.Identity
+	opts.Ready = func() {
+		notify(opts.Interface.Name, fmt.Sprintf("serves %s at %s to %d machines until %s; switch them on",
+			cmdutil.ImageName(id.Version, id.ID), opts.Interface.Address.Addr(), w.Machines,
+			opts.Window.Deadline().Format(time.TimeOnly)))
+		if admitted := len(opts.Window.Installations()); admitted > 0 {
+			notify(opts.Interface.Name, fmt.Sprintf("goes on where it was interrupted; %d machines are let in", admitted))
 		}
 	}
-	why := netboot.Serve(c.Context(), served)
-	if why != nil && !errors.Is(why, netboot.ErrTimeOver) && !errors.Is(why, context.Canceled) {
-		return cmdutil.OSError(why)
+	cause := netboot.Serve(c.Context(), opts)
+	if cause != nil && !errors.Is(cause, netboot.ErrWindowExpired) && !errors.Is(cause, context.Canceled) {
+		return cmdutil.OSError(cause)
 	}
-	return concludeNetboot(c.OutOrStdout(), served.Window.Installations(), w.Machines, why, *w.AsJSON)
+	return printNetbootSummary(c.OutOrStdout(), opts.Window.Installations(), w.Machines, cause, *w.AsJSON)
 }
 
-// ChooseCard returns the NIC to serve on. name may be empty.
-func ChooseCard(name string) (netboot.Card, error) {
-	cards, err := netboot.Cards()
+// ChooseInterface returns the NIC to serve on. name may be empty.
+func ChooseInterface(name string) (netboot.Interface, error) {
+	ifaces, err := netboot.Interfaces()
 	if err != nil {
-		return netboot.Card{}, err
+		return netboot.Interface{}, err
 	}
-	card, err := netboot.ChooseCard(cards, name)
+	iface, err := netboot.ChooseInterface(ifaces, name)
 	if err != nil {
-		return card, cmdutil.Usage(err)
+		return iface, cmdutil.UsageError(err)
 	}
-	return card, nil
+	return iface, nil
 }
 
 // netbootFiles makes what the machines load, the first time.
 func netbootFiles(
-	c *cobra.Command, reference string, options image.Options, folder string,
+	c *cobra.Command, reference string, options image.Options, dir string,
 ) (files netboot.Files, err error) {
 	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 	defer progress.Close()
@@ -173,19 +173,19 @@ func netbootFiles(
 		return files, err
 	}
 	defer func() { err = errors.Join(err, opened.Close()) }()
-	return netboot.MakeFiles(c.Context(), opened, folder, netboot.FilesOptions{
+	return netboot.MakeFiles(c.Context(), opened, dir, netboot.FilesOptions{
 		Modules:  boot.WriteNetworkInitrd,
 		Progress: progress.ShowProgress,
 	})
 }
 
-// TellOf prints what happens to a machine.
-func TellOf(w io.Writer, who, what string) {
-	fmt.Fprintf(w, "%s  %s  %s\n", time.Now().Format(time.TimeOnly), who, what)
+// PrintEvent prints what happens to a machine.
+func PrintEvent(w io.Writer, machine, msg string) {
+	fmt.Fprintf(w, "%s  %s  %s\n", time.Now().Format(time.TimeOnly), machine, msg)
 }
 
-// concludeNetboot prints how far all machines are. Why is nil when as many are installed as may be.
-func concludeNetboot(w io.Writer, all []netboot.Installation, machines int, why error, asJSON bool) error {
+// printNetbootSummary prints how far all machines are. Why is nil when as many are installed as may be.
+func printNetbootSummary(w io.Writer, all []netboot.Installation, machines int, cause error, asJSON bool) error {
 	if asJSON {
 		if err := api.WriteJSON(w, all); err != nil {
 			return err
@@ -194,25 +194,25 @@ func concludeNetboot(w io.Writer, all []netboot.Installation, machines int, why 
 		header := []string{"MACHINE", "MAC", "STEP", "SINCE", "CONFIGURED", "WAITING FOR"}
 		if err := api.WriteTable(w, header, all, func(m netboot.Installation) []string {
 			return []string{
-				m.Name(), m.MACs[0], string(m.Step), m.Since.Format(time.TimeOnly), fmt.Sprintf("%d times", m.Given),
+				m.Name(), m.MACs[0], string(m.Step), m.Since.Format(time.TimeOnly), fmt.Sprintf("%d times", m.ConfigFetches),
 				strings.Join(m.WaitingFor, "; "),
 			}
 		}); err != nil {
 			return err
 		}
 	}
-	if why == nil {
+	if cause == nil {
 		return nil
 	}
 	installed := 0
 	for _, m := range all {
-		if m.Done() {
+		if m.IsDone() {
 			installed++
 		}
 	}
 	next := fmt.Sprintf("the time is over: %d of %d machines are installed; run the command again with --max %d",
 		installed, machines, machines-installed)
-	if errors.Is(why, context.Canceled) {
+	if errors.Is(cause, context.Canceled) {
 		next = fmt.Sprintf("interrupted: %d of %d machines are installed; run the same command again for the others",
 			installed, machines)
 	}
@@ -225,18 +225,18 @@ func newNetbootReportCommand() *cobra.Command {
 		Use: "report", Args: cobra.NoArgs, Hidden: true,
 		Short: "Tell the server that installed this machine that it has started from its disk, and has joined its site",
 		RunE: func(c *cobra.Command, _ []string) error {
-			look := func(ctx context.Context) (s netboot.State) {
+			getState := func(ctx context.Context) (s netboot.State) {
 				// The agent names a machine that has no name of its own.
 				if name, _ := os.Hostname(); name != "localhost" {
 					s.Hostname = name
 				}
-				if now, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil {
-					s.Hostname, s.WaitingFor = now.Hostname, now.WaitingFor
-					s.Joined = now.Phase == api.PhaseRunning
+				if status, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil {
+					s.Hostname, s.WaitingFor = status.Hostname, status.WaitingFor
+					s.Joined = status.Phase == api.PhaseRunning
 				}
 				return s
 			}
-			return netboot.Report(c.Context(), filepath.Join("/oem/muster", netboot.NoteFile), look)
+			return netboot.Report(c.Context(), filepath.Join("/oem/muster", netboot.ReceiptFile), getState)
 		},
 	}
 }
@@ -244,7 +244,7 @@ func newNetbootReportCommand() *cobra.Command {
 // Args are those of the same command, for the process that lets machines in.
 func (w *WindowFlags) Args() []string {
 	args := []string{
-		"site", "open", "--max=" + strconv.Itoa(w.Machines), "--for=" + w.Lasts.String(), "--interface=" + w.Card,
+		"site", "open", "--max=" + strconv.Itoa(w.Machines), "--for=" + w.Duration.String(), "--interface=" + w.Interface,
 	}
 	if *w.AsJSON {
 		args = append(args, "--output=json")

@@ -22,10 +22,10 @@ func TestADiskIsMadeOfASignedImageOnlyWhenItsConfigurationNamesAKey(t *testing.T
 	require.NoError(t, err)
 	out := filepath.Join(t.TempDir(), "disk.raw")
 	layout, _ := imagetest.Packed(t, "v1")
-	r := clitest.Muster(t, "", "deploy", "disk", "--image", "ocifile:"+layout, "--out", out,
-		"--config", clitest.Write(t, "#cloud-config\ncosign-key: "+key+"\n"))
-	require.Equal(t, api.ExitRefused, r.Code, r.Complain)
-	require.Contains(t, r.Complain, "not signed")
+	r := clitest.Run(t, "", "deploy", "disk", "--image", "ocifile:"+layout, "--out", out,
+		"--config", clitest.WriteConfig(t, "#cloud-config\ncosign-key: "+key+"\n"))
+	require.Equal(t, api.ExitRefused, r.Code, r.Stderr)
+	require.Contains(t, r.Stderr, "not signed")
 	require.NoFileExists(t, out)
 }
 
@@ -46,10 +46,10 @@ func TestAnImageThatIsNotSignedIsNotInstalledWhereAKeyIsSet(t *testing.T) {
 	before, err := os.Stat(disk)
 	require.NoError(t, err)
 	layout, _ := imagetest.Packed(t, "v1")
-	r := clitest.Muster(t, "", "install", "--yes", "--device", device, "--source", "ocifile:"+layout,
+	r := clitest.Run(t, "", "install", "--yes", "--device", device, "--source", "ocifile:"+layout,
 		"--key", publicKey)
-	require.Equal(t, api.ExitRefused, r.Code, r.Complain)
-	require.Contains(t, r.Complain, "not signed")
+	require.Equal(t, api.ExitRefused, r.Code, r.Stderr)
+	require.Contains(t, r.Stderr, "not signed")
 	after, err := os.Stat(disk)
 	require.NoError(t, err)
 	require.Equal(t, before.Sys().(*syscall.Stat_t).Blocks, after.Sys().(*syscall.Stat_t).Blocks,

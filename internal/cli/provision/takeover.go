@@ -53,10 +53,10 @@ signature is refused (exit code 4).`,
 	cmdutil.Complete(c, "image", cmdutil.CompleteReference)
 	f.StringVar(&flags.config, "config", "", "cloud-config that the machine gets (\"-\" is standard input)")
 	f.BoolVar(&yes, "yes", false, "do not ask")
-	flags.options = cmdutil.SourceFlags(c)
+	flags.options = cmdutil.AddSourceFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 || reference == "" || flags.config == "" {
-			return cmdutil.Usage(errors.New("which machine, which image, and with which configuration? HOST --image REF --config FILE; " +
+			return cmdutil.UsageError(errors.New("which machine, which image, and with which configuration? HOST --image REF --config FILE; " +
 				"see `muster deploy takeover --help`"))
 		}
 		o, cfg, err := flags.read(c, reference)
@@ -64,16 +64,16 @@ signature is refused (exit code 4).`,
 			return err
 		}
 		if cfg.P2P.NetworkToken == "" && !cfg.K3s.Enabled {
-			return cmdutil.Usage(errors.New("the configuration makes no node: it needs p2p.network_token, or k3s.enabled for one machine " +
+			return cmdutil.UsageError(errors.New("the configuration makes no node: it needs p2p.network_token, or k3s.enabled for one machine " +
 				"alone"))
 		}
 		if !yes && !cmdutil.IsTerminal(c.InOrStdin()) {
 			return cmdutil.Confirm(c, "", "", true) // before anything is fetched
 		}
 		ssh := takeover.SSH{Target: args[0]}
-		follow, err := takeOver(c, ssh, reference, o, deploy.Wish{Device: cfg.Install.Device, Sizes: o.Sizes}, yes)
+		follow, err := takeOver(c, ssh, reference, o, deploy.DiskSelector{Device: cfg.Install.Device, Sizes: o.Sizes}, yes)
 		if err != nil || !follow {
-			return cmdutil.OSError(cmdutil.Interrupted(err, "nothing was changed on "+args[0]))
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was changed on "+args[0]))
 		}
 		return followInstaller(c, ssh)
 	}
@@ -82,7 +82,7 @@ signature is refused (exit code 4).`,
 
 // takeOver has a machine leave its system for the image. Follow says whether its installer can be watched.
 func takeOver(
-	c *cobra.Command, ssh takeover.SSH, reference string, o deploy.DiskOptions, wish deploy.Wish, yes bool,
+	c *cobra.Command, ssh takeover.SSH, reference string, o deploy.DiskOptions, selector deploy.DiskSelector, yes bool,
 ) (follow bool, err error) {
 	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 	defer progress.Close()
@@ -93,11 +93,11 @@ func takeOver(
 		return false, err
 	}
 	defer session.Close() // its errors are told by what failed
-	folder, err := os.MkdirTemp("", "muster-takeover-")
+	dir, err := os.MkdirTemp("", "muster-takeover-")
 	if err != nil {
 		return false, err
 	}
-	defer os.RemoveAll(folder)
+	defer os.RemoveAll(dir)
 	o.Options.Platform, o.Options.Progress = session.Platform, progress.ShowProgress
 	progress.Report("look at "+reference, 0, 0)
 	opened, err := staging.Open(c.Context(), reference, o.Options)
@@ -105,51 +105,51 @@ func takeOver(
 		return false, err
 	}
 	defer opened.Close() // only read
-	image, err := takeover.Prepare(c.Context(), opened, folder, progress.ShowProgress)
+	image, err := takeover.Prepare(c.Context(), opened, dir, progress.ShowProgress)
 	if err != nil {
 		return false, err
 	}
-	answer, err := session.Ask(takeover.Request{Wish: wish, Config: o.Config, Cmdline: o.Extra}, image, progress.ShowProgress)
+	resp, err := session.Preflight(takeover.Request{Disk: selector, Config: o.Config, Cmdline: o.ExtraCmdline}, image, progress.ShowProgress)
 	if err != nil {
 		return false, err
 	}
 	progress.Pause()
-	if len(answer.Obstacles) > 0 {
+	if len(resp.Blockers) > 0 {
 		return false, &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf("%s cannot be taken over, and nothing was changed:\n%s",
-			answer.Name, strings.Join(answer.Obstacles, "\n"))}
+			resp.Name, strings.Join(resp.Blockers, "\n"))}
 	}
-	printAnswer(c.OutOrStdout(), answer, cmdutil.ImageName(image.Identity.Version, image.Identity.ID))
+	printPreflight(c.OutOrStdout(), resp, cmdutil.ImageName(image.Identity.Version, image.Identity.ID))
 	if !yes {
 		if err := cmdutil.Confirm(c, "", ssh.Target, true); err != nil {
 			return false, err
 		}
 	}
-	waits, err := session.Start(image, answer.Turn, progress.ShowProgress)
+	waitingFor, err := session.Start(image, resp.Deferred, progress.ShowProgress)
 	if err != nil {
 		return false, err
 	}
 	progress.Close()
-	says := ssh.Target + " has left its system, and starts the installer from memory."
-	if answer.Turn {
-		says = ssh.Target + " is a node, and leaves its system when its site can spare it. To take that back, type there:\n" +
+	msg := ssh.Target + " has left its system, and starts the installer from memory."
+	if resp.Deferred {
+		msg = ssh.Target + " is a node, and leaves its system when its site can spare it. To take that back, type there:\n" +
 			"  systemctl stop muster-takeover; muster reboot --cancel"
-		if waits != "" { // else its turn came at once
-			says += "\nIt says: " + waits
+		if waitingFor != "" { // else its turn came at once
+			msg += "\nIt says: " + waitingFor
 		}
 	}
-	fmt.Fprintln(c.OutOrStdout(), says)
-	if !answer.Login {
+	fmt.Fprintln(c.OutOrStdout(), msg)
+	if !resp.CanLogIn {
 		_, err = fmt.Fprintf(c.OutOrStdout(), "%s installs itself, and says on its console how far it is. You came without an SSH "+
 			"key, so you can log in when it is done, as its configuration says.\n", ssh.Target)
 	}
-	return answer.Login, err
+	return resp.CanLogIn, err
 }
 
-func printAnswer(w io.Writer, a takeover.Answer, image string) {
+func printPreflight(w io.Writer, a takeover.Response, image string) {
 	fmt.Fprintf(w, "%s gets image %s\n", a.Name, image)
-	a.Disk.Holds = a.Disk.Loses
+	a.Disk.Contents = a.Disk.DataLoss
 	printDevice(w, a.Disk.Device)
-	for _, what := range a.Keeps {
+	for _, what := range a.Preserved {
 		fmt.Fprintln(w, "  stays:", what)
 	}
 }
@@ -160,12 +160,12 @@ func followInstaller(c *cobra.Command, ssh takeover.SSH) error {
 	fmt.Fprintln(out, "What follows is what the installer says; you may interrupt this.")
 	err := ssh.Follow(c.Context(), out)
 	switch {
-	case errors.Is(err, takeover.ErrSilent):
+	case errors.Is(err, takeover.ErrUnreachable):
 		return &api.ExitError{Code: api.ExitTimeout, Err: fmt.Errorf("%s: %w. If it never showed an installer, switch it off and on: "+
 			"its old system starts, for nothing was written", ssh.Target, err)}
 	case errors.Is(err, context.Canceled):
-		return cmdutil.Interrupted(err, ssh.Target+" goes on by itself; `ssh root@…` and `journalctl -fu muster-install` show it")
-	case errors.Is(err, takeover.ErrBack):
+		return cmdutil.WrapInterrupted(err, ssh.Target+" goes on by itself; `ssh root@…` and `journalctl -fu muster-install` show it")
+	case errors.Is(err, takeover.ErrOldSystem):
 		return fmt.Errorf("%s: %w: it restarted before the installer wrote to its disk; run this again", ssh.Target, err)
 	case err != nil:
 		return err
@@ -183,10 +183,10 @@ func newTakeoverHostCommand() *cobra.Command {
 		Use: "takeover-host FOLDER", Args: cobra.ExactArgs(1), Hidden: true,
 		Short: "Answer `muster deploy takeover` on the machine that is taken over",
 		RunE: func(c *cobra.Command, args []string) error {
-			host := takeover.This(args[0], home, connection, placeHere())
+			host := takeover.NewHost(args[0], home, connection, localIdentity())
 			ctx := context.WithoutCancel(c.Context()) // who came may hang up once the machine starts the installer
 			if leave {
-				return host.Leave(ctx)
+				return host.Finish(ctx)
 			}
 			return host.Serve(ctx, c.InOrStdin(), c.OutOrStdout())
 		},
@@ -197,13 +197,13 @@ func newTakeoverHostCommand() *cobra.Command {
 	return c
 }
 
-// placeHere is what this machine is in its site; nil where it is no node.
-func placeHere() *takeover.Place {
-	if !hostos.This().Joined() {
+// localIdentity is what this machine is in its site; nil where it is no node.
+func localIdentity() *takeover.NodeIdentity {
+	if !hostos.Local().IsJoined() {
 		return nil
 	}
 	name, _ := os.Hostname() // for people
-	return &takeover.Place{
-		Name: name, Paths: append(k3s.Belongings(), node.DefaultStateDir), Without: []string{node.K3sDir(node.DefaultStateDir)},
+	return &takeover.NodeIdentity{
+		Name: name, Paths: append(k3s.Belongings(), node.DefaultStateDir), Exclude: []string{node.K3sDir(node.DefaultStateDir)},
 	}
 }

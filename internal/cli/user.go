@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func newOperatorCommand() *cobra.Command {
+func newUserCommand() *cobra.Command {
 	parent := &cobra.Command{
 		Use: "operator", Short: "Say who may ask this site from a laptop, and see who did",
 		Long: `An operator is a person whom the site answers, from a machine that is none of its own: by a
@@ -24,23 +24,23 @@ key, with a role and for a time.
   operator  also restarts and replaces machines, sets names, pauses a rollout
   admin     also says who belongs to the site, chooses its image, and reads its secrets`,
 	}
-	list := show(&cobra.Command{
+	list := queryCommand(&cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Args: cobra.NoArgs, Short: "List the site's operators",
-	}, asks(api.GetOperators), api.WriteOperators)
-	log := show(&cobra.Command{
+	}, queryEndpoint(api.GetOperators), api.WriteOperators)
+	log := queryCommand(&cobra.Command{
 		Use: "log", Args: cobra.NoArgs, Short: "List who has asked this machine for what, refusals included",
 		Long: `List who has asked this machine for what, refusals included. Each machine notes what it was
 asked itself, for 30 days; the same look once an hour. Root is in the list with what it
 changed.`,
-	}, asks(api.GetAudit), api.WriteAudit)
+	}, queryEndpoint(api.GetAudit), api.WriteAudit)
 	parent.AddCommand(
-		cmdutil.Elsewhere(newOperatorAddCommand()), cmdutil.Elsewhere(newOperatorRemoveCommand()), list, log,
+		cmdutil.AllowRemote(newUserAddCommand()), cmdutil.AllowRemote(newUserRemoveCommand()), list, log,
 	)
 	return parent
 }
 
-func newOperatorAddCommand() *cobra.Command {
-	asked, ttl := api.OperatorRequest{Role: roles.RightViewer}, days(90*24*time.Hour)
+func newUserAddCommand() *cobra.Command {
+	req, ttl := api.OperatorRequest{Role: roles.RightViewer}, dayDuration(90*24*time.Hour)
 	c := &cobra.Command{
 		Use: "add ID --name NAME", Args: cobra.ExactArgs(1),
 		Short: "Let an operator in, or change what one may (on a master)",
@@ -49,21 +49,21 @@ prints on the laptop. The file that this prints says where the site is, and hold
 secret: ` + "`muster login FILE`" + ` takes it on the laptop.`,
 		Example: "  muster operator add 12D3KooW… --name anna --role viewer --ttl 90d > berlin.json",
 	}
-	c.Flags().StringVar(&asked.Name, "name", "", "what the site calls the person")
-	c.Flags().StringVar((*string)(&asked.Role), "role", string(asked.Role), "viewer, operator or admin")
+	c.Flags().StringVar(&req.Name, "name", "", "what the site calls the person")
+	c.Flags().StringVar((*string)(&req.Role), "role", string(req.Role), "viewer, operator or admin")
 	c.Flags().Var(&ttl, "ttl", "for how long; a year at most")
-	cmdutil.Choices(c, "role", "viewer", "operator", "admin")
+	cmdutil.CompleteChoices(c, "role", "viewer", "operator", "admin")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if asked.Name == "" {
-			return cmdutil.Usage(errors.New("whose key is it? --name says what the site calls the person"))
+		if req.Name == "" {
+			return cmdutil.UsageError(errors.New("whose key is it? --name says what the site calls the person"))
 		}
-		asked.ID, asked.Hours = args[0], int((time.Duration(ttl)+time.Hour-1)/time.Hour)
+		req.ID, req.Hours = args[0], int((time.Duration(ttl)+time.Hour-1)/time.Hour)
 		cmdutil.RequireMaster(c)
-		added, err := cmdutil.Ask(c, api.AddOperator, asked)
+		added, err := cmdutil.Call(c, api.AddOperator, req)
 		if err != nil {
 			return err
 		}
-		site, err := cmdutil.Ask(c, api.GetSite, nil)
+		site, err := cmdutil.Call(c, api.GetSite, nil)
 		if err != nil {
 			return err
 		}
@@ -75,14 +75,14 @@ secret: ` + "`muster login FILE`" + ` takes it on the laptop.`,
 	return c
 }
 
-func newOperatorRemoveCommand() *cobra.Command {
+func newUserRemoveCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "rm OPERATOR", Aliases: []string{"remove"}, Args: cobra.ExactArgs(1),
 		Short:             "Take an operator out, with every key of that name; or one key, by its ID (on a master)",
 		ValidArgsFunction: completeOne(api.GetOperators, func(o api.Operator) string { return o.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
 			cmdutil.RequireMaster(c)
-			all, err := cmdutil.Ask(c, api.GetOperators, nil)
+			all, err := cmdutil.Call(c, api.GetOperators, nil)
 			if err != nil {
 				return err
 			}
@@ -92,38 +92,38 @@ func newOperatorRemoveCommand() *cobra.Command {
 					continue
 				}
 				found = true
-				if _, err := cmdutil.Ask(c, api.RemoveOperator, o.ID); err != nil {
+				if _, err := cmdutil.Call(c, api.RemoveOperator, o.ID); err != nil {
 					return err
 				}
 				fmt.Fprintf(c.OutOrStdout(), "%s (%s) is out\n", o.Name, o.ID)
 			}
 			if !found {
-				return cmdutil.Usage(fmt.Errorf("there is no operator %.64q; `muster operator list` shows all", args[0]))
+				return cmdutil.UsageError(fmt.Errorf("there is no operator %.64q; `muster operator list` shows all", args[0]))
 			}
 			return nil
 		},
 	}
 }
 
-// days is a duration that may be given in days.
-type days time.Duration
+// dayDuration is a duration that may be given in days.
+type dayDuration time.Duration
 
-func (d *days) Set(text string) error {
+func (d *dayDuration) Set(text string) error {
 	if count, whole := strings.CutSuffix(text, "d"); whole {
 		n, err := strconv.ParseUint(count, 10, 16)
-		*d = days(time.Duration(n) * 24 * time.Hour)
+		*d = dayDuration(time.Duration(n) * 24 * time.Hour)
 		return err
 	}
-	stay, err := time.ParseDuration(text)
-	*d = days(stay)
+	parsed, err := time.ParseDuration(text)
+	*d = dayDuration(parsed)
 	return err
 }
 
-func (d *days) String() string {
-	if day := days(24 * time.Hour); *d > 0 && *d%day == 0 {
+func (d *dayDuration) String() string {
+	if day := dayDuration(24 * time.Hour); *d > 0 && *d%day == 0 {
 		return fmt.Sprintf("%dd", *d/day)
 	}
 	return time.Duration(*d).String()
 }
 
-func (*days) Type() string { return "duration" }
+func (*dayDuration) Type() string { return "duration" }

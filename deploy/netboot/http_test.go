@@ -25,24 +25,24 @@ const testConfig = "#cloud-config\np2p: {network_token: muster1-secret}\n"
 // testServer is one without ports.
 func testServer(t testing.TB, machines int) *server {
 	t.Helper()
-	d := newDesk(t)
+	d := newFixture(t)
 	dir := filepath.Dir(d.path)
 	for name, text := range map[string]string{KernelFile: "a kernel", InitrdFile: "an initrd", LiveFile: "0123456789"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	return newServer(Options{
-		Card:    Card{Name: "lan0", Address: netip.MustParsePrefix("10.77.0.1/24")},
-		Loaders: Loaders{biosLoader: []byte("iPXE for a BIOS"), uefiLoader: []byte("iPXE for UEFI")},
-		Files:   Files{Identity: image.Identity{ID: testID, Platform: testPlatform}, Dir: dir},
-		Config:  []byte(testConfig), Window: d.open(machines),
+		Interface: Interface{Name: "lan0", Address: netip.MustParsePrefix("10.77.0.1/24")},
+		Loaders:   Loaders{biosLoader: []byte("iPXE for a BIOS"), uefiLoader: []byte("iPXE for UEFI")},
+		Files:     Files{Identity: image.Identity{ID: testID, Platform: testPlatform}, Dir: dir},
+		Config:    []byte(testConfig), Window: d.open(machines),
 	})
 }
 
-func listening(t *testing.T, s *server) string {
+func startHTTP(t *testing.T, s *server) string {
 	t.Helper()
-	l, err := connlimit.New(maxCallers, nil).Listen(t.Context(), "tcp4", "127.0.0.1:0")
+	l, err := connlimit.New(maxConns, nil).Listen(t.Context(), "tcp4", "127.0.0.1:0")
 	require.NoError(t, err)
-	web := s.web()
+	web := s.httpServer()
 	served := make(chan error)
 	go func() { served <- web.Serve(l) }()
 	t.Cleanup(func() {
@@ -59,53 +59,53 @@ func get(t *testing.T, url, part string) (int, string) {
 	if part != "" {
 		r.Header.Set("Range", part)
 	}
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	require.NoError(t, err)
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
-	return answer.StatusCode, string(body)
+	return resp.StatusCode, string(body)
 }
 
 func TestTheConfigurationIsForTheMachineAlone(t *testing.T) {
 	s := testServer(t, 1)
 	var wire bytes.Buffer
-	inner := s.web().Handler
+	inner := s.httpServer().Handler
 	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // the handler complains
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		answer := httptest.NewRecorder()
-		inner.ServeHTTP(answer, r)
+		resp := httptest.NewRecorder()
+		inner.ServeHTTP(resp, r)
 		wire.Write(body)
-		wire.Write(answer.Body.Bytes())
-		w.WriteHeader(answer.Code)
-		_, _ = w.Write(answer.Body.Bytes())
+		wire.Write(resp.Body.Bytes())
+		w.WriteHeader(resp.Code)
+		_, _ = w.Write(resp.Body.Bytes())
 	}))
 	defer h.Close()
 	m := testMachine(0)
 	m.secret = []byte("what the installed system shows")
-	got, err := Configuration(t.Context(), h.URL, m)
+	got, err := FetchConfig(t.Context(), h.URL, m)
 	require.NoError(t, err)
 	require.Equal(t, testConfig, string(got))
 	require.NotContains(t, wire.String(), "muster1-secret")
 	require.NotContains(t, wire.String(), "d2hhdCB0aGUgaW5zdGFsbGVk", "the machine's secret stays with it") // base64
 
-	_, err = Configuration(t.Context(), h.URL, testMachine(1))
+	_, err = FetchConfig(t.Context(), h.URL, testMachine(1))
 	require.ErrorIs(t, err, ErrRefused)
 	require.ErrorContains(t, err, "a larger --max lets in more")
-	require.NoError(t, Written(t.Context(), h.URL, m))
-	require.Equal(t, Restarts, s.Window.Installations()[0].Step)
+	require.NoError(t, ReportWritten(t.Context(), h.URL, m))
+	require.Equal(t, StepRestarting, s.Window.Installations()[0].Step)
 
-	require.NoError(t, Declined(t.Context(), h.URL, testMachine(1), "/dev/sda holds Windows"+strings.Repeat("\n", maxWords)))
+	require.NoError(t, ReportDeclined(t.Context(), h.URL, testMachine(1), "/dev/sda holds Windows"+strings.Repeat("\n", maxMessageSize)))
 	last := s.Window.Installations()[1]
-	require.Equal(t, Skipped, last.Step)
+	require.Equal(t, StepSkipped, last.Step)
 	require.Contains(t, last.WaitingFor[0], "Windows")
 }
 
 func TestOnlyTheImageIsServed(t *testing.T) {
 	s := testServer(t, 1)
-	url := listening(t, s)
-	at := url + strings.TrimPrefix(s.fileURL(card(0), ""), s.base())
+	url := startHTTP(t, s)
+	at := url + strings.TrimPrefix(s.fileURL(testMAC(0), ""), s.baseURL())
 	for name, want := range map[string]string{
 		KernelFile: "a kernel", InitrdFile: "an initrd", LiveFile: "0123456789", biosLoader: "iPXE for a BIOS",
 	} {
@@ -128,7 +128,7 @@ func TestOnlyTheImageIsServed(t *testing.T) {
 
 func TestTheLiveSystemIsToldWhereEverythingIs(t *testing.T) {
 	s := testServer(t, 1)
-	s.Files.Modules, s.Cmdline = true, "console=ttyS1 quiet"
+	s.Files.HasModules, s.Cmdline = true, "console=ttyS1 quiet"
 	at := "http://10.77.0.1:4011/5e5e5e5e5e5e/52-54-00-4d-55-00/"
 	require.Equal(t, `#!ipxe
 imgfree
@@ -148,7 +148,7 @@ chain --replace http://10.77.0.1:4011/now/52-54-00-4d-55-00/boot.ipxe || goto ag
 :elsewhere
 iseq ${platform} efi && exit ||
 sanboot --no-describe --drive 0x80 || goto again
-`, s.script(card(0)))
+`, s.script(testMAC(0)))
 }
 
 func FuzzWhatAMachineSays(f *testing.F) {
@@ -157,39 +157,39 @@ func FuzzWhatAMachineSays(f *testing.F) {
 	f.Add("/written", `null`)
 	f.Add("/written", `{"macs":["52:54:00:4d:55:01"],"declined":"it holds data"}`)
 	s := testServer(f, 1)
-	h := s.web().Handler
+	h := s.httpServer().Handler
 	f.Fuzz(func(t *testing.T, path, body string) {
 		if path != "/configuration" && path != "/installed" && path != "/written" {
 			return
 		}
-		answer := httptest.NewRecorder()
-		h.ServeHTTP(answer, httptest.NewRequest(http.MethodPost, path, strings.NewReader(body)))
-		require.NotContains(t, answer.Body.String(), "muster1-secret")
-		if path == "/configuration" && answer.Code == http.StatusOK {
-			require.True(t, strings.HasPrefix(answer.Body.String(), "age-encryption.org/"))
+		resp := httptest.NewRecorder()
+		h.ServeHTTP(resp, httptest.NewRequest(http.MethodPost, path, strings.NewReader(body)))
+		require.NotContains(t, resp.Body.String(), "muster1-secret")
+		if path == "/configuration" && resp.Code == http.StatusOK {
+			require.True(t, strings.HasPrefix(resp.Body.String(), "age-encryption.org/"))
 		}
 		if path == "/installed" {
-			require.NotEqual(t, http.StatusOK, answer.Code, "nobody here knows a secret")
+			require.NotEqual(t, http.StatusOK, resp.Code, "nobody here knows a secret")
 		}
 	})
 }
 
 func TestAPageInABrowserGetsNothing(t *testing.T) {
 	s := testServer(t, 1)
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, listening(t, s)+"/configuration", strings.NewReader("{}"))
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, startHTTP(t, s)+"/configuration", strings.NewReader("{}"))
 	require.NoError(t, err)
 	r.Header.Set("Origin", "http://elsewhere.example:4011") // whose name leads here by now
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	require.NoError(t, err)
-	require.NoError(t, answer.Body.Close())
-	require.Equal(t, http.StatusForbidden, answer.StatusCode)
+	require.NoError(t, resp.Body.Close())
+	require.Equal(t, http.StatusForbidden, resp.StatusCode)
 }
 
 func TestTooManyWordsAreNotRead(t *testing.T) {
-	url := listening(t, testServer(t, 1))
+	url := startHTTP(t, testServer(t, 1))
 	m := testMachine(0)
 	m.UUID = strings.Repeat("u", connlimit.MaxRequest)
-	_, err := Configuration(t.Context(), url, m)
+	_, err := FetchConfig(t.Context(), url, m)
 	require.Error(t, err)
 	require.False(t, errors.Is(err, ErrRefused))
 }

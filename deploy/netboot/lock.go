@@ -12,12 +12,12 @@ import (
 // WindowFile is the window's file in the server's folder.
 const WindowFile = "window.json"
 
-// ErrFolderTaken says that another server works in the folder.
-var ErrFolderTaken = errors.New("another `muster deploy netboot` works there")
+// ErrDirLocked says that another server works in the folder.
+var ErrDirLocked = errors.New("another `muster deploy netboot` works there")
 
-// LockFolder makes the folder in which a server keeps its window and its files, and keeps others out until it is
+// LockDir makes the folder in which a server keeps its window and its files, and keeps others out until it is
 // unlocked or the process ends.
-func LockFolder(path string) (unlock func(), err error) {
+func LockDir(path string) (unlock func(), err error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, err
 	}
@@ -27,7 +27,7 @@ func LockFolder(path string) (unlock func(), err error) {
 		return nil, err
 	}
 	if !locked {
-		return nil, fmt.Errorf("%s: %w; --state names another folder", path, ErrFolderTaken)
+		return nil, fmt.Errorf("%s: %w; --state names another folder", path, ErrDirLocked)
 	}
 	return func() { _ = lock.Unlock() }, nil // cannot fail on an open file
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// system is what the slots of a disk hold.
-type system struct {
+// slotSource is what the slots of a disk hold.
+type slotSource struct {
 	identity image.Identity
 	size     int64                                                     // bytes of a slot file
 	write    func(ctx context.Context, w *writer, active string) error // makes the first slot file, and reads it back
 }
 
-// unpacked is an image that was pulled.
-func unpacked(img upgrade.Image) system {
+// sourceFromImage is an image that was pulled.
+func sourceFromImage(img upgrade.Image) slotSource {
 	write := func(ctx context.Context, w *writer, active string) error {
 		return upgrade.WriteSlot(ctx, img, active, upgrade.SlotOptions{
 			Check:    contract.Check,
@@ -27,24 +27,24 @@ func unpacked(img upgrade.Image) system {
 			Step:     w.step,
 		})
 	}
-	return system{img.Identity(), upgrade.SlotSize(img.Bytes()), write}
+	return slotSource{img.Identity(), upgrade.SlotSize(img.Bytes()), write}
 }
 
-// copied is a slot file that is there already. It is no source of package image: whoever reads one lets the kernel
+// sourceFromSlot is a slot file that is there already. It is no source of package image: whoever reads one lets the kernel
 // mount it, and this one runs.
-func copied(slot string) (system, error) {
+func sourceFromSlot(slot string) (slotSource, error) {
 	identity, err := upgrade.ReadSlot(slot)
 	if err != nil {
-		return system{}, err
+		return slotSource{}, err
 	}
 	info, err := os.Stat(slot)
 	if err != nil {
-		return system{}, err
+		return slotSource{}, err
 	}
 	write := func(ctx context.Context, w *writer, active string) error {
 		return w.copySlot(ctx, upgrade.Active, slot, filepath.Dir(filepath.Dir(active)))
 	}
-	return system{identity, info.Size(), write}, nil
+	return slotSource{identity, info.Size(), write}, nil
 }
 
 // copySlot copies a slot file into a file system.

@@ -7,25 +7,25 @@ import (
 )
 
 func TestANodeTakesNoK3sThatItsSiteCannotHaveYet(t *testing.T) {
-	master, worker := Runs{"m1", "v1.35.2+k3s1", true}, Runs{"w1", "v1.35.2+k3s1", false}
-	others := []Runs{{"m2", "v1.35.2+k3s1", true}, {"m3", "", true}} // m3 is off since the agent started
+	master, worker := NodeVersion{"m1", "v1.35.2+k3s1", true}, NodeVersion{"w1", "v1.35.2+k3s1", false}
+	others := []NodeVersion{{"m2", "v1.35.2+k3s1", true}, {"m3", "", true}} // m3 is off since the agent started
 	for _, c := range []struct {
-		node          Runs
+		node          NodeVersion
 		version, says string
 	}{
 		{master, "v1.35.4+k3s1", ""},
 		{master, "v1.36.3+k3s1", ""},
 		{master, "v1.37.1+k3s1", "leaves out no minor version"},
 		{master, "v1.35.1+k3s1", "may not read its data"},
-		{Runs{"m1", "v1.36.3+k3s1", true}, "v1.37.1+k3s1", "m2, a master, runs K3s v1.35.2+k3s1: renew it there first"},
+		{NodeVersion{"m1", "v1.36.3+k3s1", true}, "v1.37.1+k3s1", "m2, a master, runs K3s v1.35.2+k3s1: renew it there first"},
 		{worker, "v1.35.4+k3s1", ""},
 		{worker, "v1.34.1+k3s1", ""},
 		{worker, "v1.36.3+k3s1", "renew it there first"},
 	} {
 		if c.says == "" {
-			require.Empty(t, c.node.Unfit(c.version, others), "%s to %s", c.node.Name, c.version)
+			require.Empty(t, c.node.CheckK3sUpgrade(c.version, others), "%s to %s", c.node.Name, c.version)
 		} else {
-			require.Contains(t, c.node.Unfit(c.version, others), c.says)
+			require.Contains(t, c.node.CheckK3sUpgrade(c.version, others), c.says)
 		}
 	}
 }

@@ -11,33 +11,33 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// show makes a command that asks the agent and prints the answer as text or
+// queryCommand makes a command that asks the agent and prints the answer as text or
 // JSON.
-func show[T any](
-	c *cobra.Command, ask func(context.Context, *api.Client, []string) (T, error), text func(io.Writer, T) error,
+func queryCommand[T any](
+	c *cobra.Command, query func(context.Context, *api.Client, []string) (T, error), text func(io.Writer, T) error,
 ) *cobra.Command {
-	asJSON := cmdutil.Output(cmdutil.Elsewhere(c))
+	asJSON := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
 	c.RunE = func(c *cobra.Command, args []string) error {
-		said, err := ask(c.Context(), cmdutil.Client(c), args)
+		resp, err := query(c.Context(), cmdutil.Client(c), args)
 		if err != nil {
 			return err
 		}
-		return cmdutil.Answer(c, *asJSON, said, text)
+		return cmdutil.Print(c, *asJSON, resp, text)
 	}
 	return c
 }
 
-// asks is for show, where a command has no arguments.
-func asks[T any](e api.Endpoint[api.None, T]) func(context.Context, *api.Client, []string) (T, error) {
+// queryEndpoint is for show, where a command has no arguments.
+func queryEndpoint[T any](e api.Endpoint[api.None, T]) func(context.Context, *api.Client, []string) (T, error) {
 	return func(ctx context.Context, c *api.Client, _ []string) (T, error) { return api.Ask(ctx, c, e, nil) }
 }
 
-// removes makes the command that removes what has a name.
-func removes(e api.Endpoint[string, api.None], short string, names cobra.CompletionFunc) *cobra.Command {
-	return cmdutil.Elsewhere(&cobra.Command{
+// removeCommand makes the command that removes what has a name.
+func removeCommand(e api.Endpoint[string, api.None], short string, names cobra.CompletionFunc) *cobra.Command {
+	return cmdutil.AllowRemote(&cobra.Command{
 		Use: "rm NAME", Aliases: []string{"remove"}, Args: cobra.ExactArgs(1), Short: short, ValidArgsFunction: names,
 		RunE: func(c *cobra.Command, args []string) error {
-			if _, err := cmdutil.Ask(c, e, args[0]); err != nil {
+			if _, err := cmdutil.Call(c, e, args[0]); err != nil {
 				return err
 			}
 			_, err := fmt.Fprintf(c.OutOrStdout(), "%s is removed\n", args[0])
@@ -51,7 +51,7 @@ func newWhyCommand() *cobra.Command {
 		Use: "why", Args: cobra.NoArgs,
 		Short: "Say what this node waits for, who it sees, and what would unblock it",
 	}
-	asJSON := cmdutil.Output(cmdutil.Elsewhere(c))
+	asJSON := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		s, err := api.Ask(c.Context(), cmdutil.Client(c), api.GetStatus, nil)
 		if err != nil {
@@ -65,35 +65,35 @@ func newWhyCommand() *cobra.Command {
 	return c
 }
 
-// newShowCommands only ask, and print what they hear.
-func newShowCommands() []*cobra.Command {
+// newQueryCommands only ask, and print what they hear.
+func newQueryCommands() []*cobra.Command {
 	return []*cobra.Command{
-		show(&cobra.Command{
+		queryCommand(&cobra.Command{
 			Use: "status", Args: cobra.NoArgs,
 			Short: "Show this node: site, phase, role, address, quorum, and what it waits for",
-		}, asks(api.GetStatus), api.WriteStatus),
+		}, queryEndpoint(api.GetStatus), api.WriteStatus),
 		newWhyCommand(),
-		show(&cobra.Command{
+		queryCommand(&cobra.Command{
 			Use: "nodes", Args: cobra.NoArgs,
 			Short: "List every node of the site with role, address, path and health",
 			Long: `List every node of the site, this one's view. PATH is how packets reach it: self,
 direct (the mesh), relay (the mesh, through another node), lan (Kubernetes does
 not use the mesh) or none. READY is the node's own verdict in its role, REASON
 what it says of itself.`,
-		}, asks(api.GetNodes), api.WriteNodes),
-		show(&cobra.Command{
+		}, queryEndpoint(api.GetNodes), api.WriteNodes),
+		queryCommand(&cobra.Command{
 			Use: "roles", Args: cobra.NoArgs,
 			Short: "List who is what",
-		}, asks(api.GetNodes), api.WriteRoles),
-		show(&cobra.Command{
+		}, queryEndpoint(api.GetNodes), api.WriteRoles),
+		queryCommand(&cobra.Command{
 			Use: "events", Args: cobra.NoArgs,
 			Short: "List what happened on this node, oldest first",
-		}, asks(api.GetEvents), api.WriteEvents),
-		show(&cobra.Command{
+		}, queryEndpoint(api.GetEvents), api.WriteEvents),
+		queryCommand(&cobra.Command{
 			Use: "logs", Args: cobra.NoArgs, Aliases: []string{"log"},
 			Short:   "Print what the agent wrote in the last six hours",
 			Example: "  muster --site berlin --node kiosk-7 logs | grep -i level=error",
-		}, asks(api.GetLog), api.WriteLog),
+		}, queryEndpoint(api.GetLog), api.WriteLog),
 	}
 }
 
@@ -101,7 +101,7 @@ func newLedgerCommand() *cobra.Command {
 	parent := &cobra.Command{
 		Use: "ledger", Short: "Read the site's decisions; recover them when their majority is lost",
 	}
-	get := show(&cobra.Command{
+	get := queryCommand(&cobra.Command{
 		Use: "get [PREFIX]", Args: cobra.MaximumNArgs(1),
 		Short:   "List decisions by the beginning of their keys; secrets show as \"sealed\"",
 		Example: "  muster ledger get role/\n  muster ledger get -o json | jq '.[].key'",

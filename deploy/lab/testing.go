@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Tester is the part of testing.TB that [ForTest] uses; this package is linked into muster, which must not
+// TB is the part of testing.TB that [NewForTest] uses; this package is linked into muster, which must not
 // carry package testing.
-type Tester interface {
+type TB interface {
 	Helper()
 	Cleanup(func())
 	Failed() bool
@@ -19,9 +19,9 @@ type Tester interface {
 	TempDir() string
 }
 
-// ForTest brings up a lab that is taken down when the test ends. Without Options.Dir it lives in the test's temporary
+// NewForTest brings up a lab that is taken down when the test ends. Without Options.Dir it lives in the test's temporary
 // directory. If the test failed, the end of every agent's log goes to the test's.
-func ForTest(ctx context.Context, t Tester, opts Options) *Lab {
+func NewForTest(ctx context.Context, t TB, opts Options) *Lab {
 	t.Helper()
 	if opts.Dir == "" {
 		opts.Dir = filepath.Join(t.TempDir(), "lab")
@@ -53,7 +53,7 @@ const downTimeout = time.Minute
 // tailLines is how much of each log a failed test shows.
 const tailLines = 40
 
-func (l *Lab) logTails(t Tester) {
+func (l *Lab) logTails(t TB) {
 	// The patterns are constant: they have no error.
 	logs, _ := filepath.Glob(filepath.Join(l.dir, "log", "*.log"))
 	k3s, _ := filepath.Glob(filepath.Join(l.dir, "nodes", "*", "var-log", "k3s.log"))

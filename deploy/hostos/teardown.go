@@ -14,65 +14,65 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// Withdraw ends the agent and all that a node has running on this machine: K3s, pods, the mesh and its name servers.
+// Teardown ends the agent and all that a node has running on this machine: K3s, pods, the mesh and its name servers.
 // What is on the disk stays, so that an agent which starts again goes on as after a restart of the machine.
-func Withdraw(ctx context.Context, runDir string, log *slog.Logger) error {
-	_, err := withdraw(ctx, runDir, false, log)
+func Teardown(ctx context.Context, runDir string, log *slog.Logger) error {
+	_, err := teardown(ctx, runDir, false, log)
 	return err
 }
 
-// Forget is Withdraw, and removes what this machine was in its site: its identity, its copy of the decisions, and its
+// Reset is Teardown, and removes what this machine was in its site: its identity, its copy of the decisions, and its
 // Kubernetes. Local volumes of pods are moved aside, and kept is where they are now, "" if there were none. The folder
 // downloads of stateDir stays: K3s is in it, and there may be no Internet any more.
-func Forget(ctx context.Context, runDir, stateDir, downloads string, log *slog.Logger) (kept string, err error) {
-	if kept, err = withdraw(ctx, runDir, true, log); err != nil {
-		return kept, err
+func Reset(ctx context.Context, runDir, stateDir, downloads string, log *slog.Logger) (backupDir string, err error) {
+	if backupDir, err = teardown(ctx, runDir, true, log); err != nil {
+		return backupDir, err
 	}
 	// In one step: an identity without its ledger would be a member that founds another site.
-	gone := stateDir + ".gone"
-	if err = os.RemoveAll(gone); err == nil {
-		err = os.Rename(stateDir, gone)
+	trash := stateDir + ".gone"
+	if err = os.RemoveAll(trash); err == nil {
+		err = os.Rename(stateDir, trash)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return kept, nil
+		return backupDir, nil
 	}
 	if err == nil {
 		err = os.Mkdir(stateDir, 0o700)
 	}
 	if err == nil {
-		err = os.Rename(filepath.Join(gone, downloads), filepath.Join(stateDir, downloads))
+		err = os.Rename(filepath.Join(trash, downloads), filepath.Join(stateDir, downloads))
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		err = os.RemoveAll(gone)
+		err = os.RemoveAll(trash)
 	}
 	if err != nil {
-		return kept, fmt.Errorf("forget the site: %w", err)
+		return backupDir, fmt.Errorf("forget the site: %w", err)
 	}
-	return kept, nil
+	return backupDir, nil
 }
 
-func withdraw(ctx context.Context, runDir string, wipe bool, log *slog.Logger) (kept string, err error) {
+func teardown(ctx context.Context, runDir string, wipe bool, log *slog.Logger) (backupDir string, err error) {
 	if err := systemctl(ctx, "stop", agentUnit); err != nil {
 		return "", err
 	}
-	theirs := This().ownK3s(true) != "" // the node's own has ended before, with its pods
+	foreign := Local().foreignK3s(true) != "" // the node's own has ended before, with its pods
 	distro := k3s.New(k3s.Options{RunDir: runDir, Log: log})
 	defer distro.Close() // it only looked
 	// K3s ends before the mesh that it is on. Then nothing is left that others might need the kernel's settings for.
-	if !theirs {
+	if !foreign {
 		err = distro.Stop(ctx)
 	}
 	if err != nil {
 		return "", err
 	}
-	ran := !theirs && k3s.EverRan(runDir)
+	ran := !foreign && k3s.EverRan(runDir)
 	if wipe && ran {
-		if kept, err = distro.Wipe(ctx, false); err != nil {
-			return kept, err
+		if backupDir, err = distro.Wipe(ctx, false); err != nil {
+			return backupDir, err
 		}
 	}
 	if err := vpn.Remove(vpn.InterfaceName); err != nil {
-		return kept, err
+		return backupDir, err
 	}
 	if ran {
 		err = distro.Vacate(ctx)
@@ -81,5 +81,5 @@ func withdraw(ctx context.Context, runDir string, wipe bool, log *slog.Logger) (
 	if err == nil {
 		err = os.RemoveAll(runDir)
 	}
-	return kept, err
+	return backupDir, err
 }

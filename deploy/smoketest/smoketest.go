@@ -27,21 +27,21 @@ import (
 type Options struct {
 	// DiskOptions say which image, with which configuration. Out and Size are chosen here.
 	deploy.DiskOptions
-	// Alone: the configuration makes the machine a site by itself. Then it also has to be healthy in its role.
-	Alone bool
+	// Standalone: the configuration makes the machine a site by itself. Then it also has to be healthy in its role.
+	Standalone bool
 	// Timeout is how long the machine may run.
 	Timeout time.Duration
-	// Warn is told what makes the trial slower than it could be, and At how far the machine is.
-	Warn, At func(string)
-	// Console is told each line that the machine prints. Nil: nobody is.
-	Console func(string)
+	// Warn is told what makes the trial slower than it could be, and OnStage how far the machine is.
+	Warn, OnStage func(string)
+	// OnConsoleLine is told each line that the machine prints. Nil: nobody is.
+	OnConsoleLine func(string)
 }
 
 // Result is what was proved.
 type Result struct {
 	Identity image.Identity
 	Firmware deploy.Firmware // BIOS or UEFI
-	After    time.Duration   // since the machine was switched on
+	Elapsed  time.Duration   // since the machine was switched on
 	Report
 }
 
@@ -50,26 +50,26 @@ var ErrTimeout = errors.New("not good in time")
 
 // FailedError is an image that does not get good.
 type FailedError struct {
-	Reason string
-	After  time.Duration
+	Reason  string
+	Elapsed time.Duration
 }
 
 func (e *FailedError) Error() string {
-	return fmt.Sprintf("not good, after %s: %s", e.After.Round(time.Second), e.Reason)
+	return fmt.Sprintf("not good, after %s: %s", e.Elapsed.Round(time.Second), e.Reason)
 }
 
-const slowly = "the machine is emulated, which takes minutes, and may be too slow for K3s"
+const emulationWarning = "the machine is emulated, which takes minutes, and may be too slow for K3s"
 
-// leastPersistent has room for the images of K3s's own pods. The file takes only what is written to it.
-const leastPersistent = 6 << 30
+// minPersistentSize has room for the images of K3s's own pods. The file takes only what is written to it.
+const minPersistentSize = 6 << 30
 
 // Run makes a disk of the image in the folder for temporary files, and boots it. The report is as far as it got, also
 // beside an error: FailedError, ErrTimeout, ErrNoQEMU or ErrNoUEFI, or one of package deploy.
 func Run(ctx context.Context, o Options) (r Result, err error) {
-	if o.Firmware, err = o.Firmware.On(o.Options.Platform); err != nil {
+	if o.Firmware, err = o.Firmware.ForPlatform(o.Options.Platform); err != nil {
 		return r, err
 	}
-	m, err := newMachine(processorOf(o.Options.Platform), o.Firmware)
+	m, err := newMachine(archOf(o.Options.Platform), o.Firmware)
 	if err != nil {
 		return r, err
 	}
@@ -79,9 +79,9 @@ func Run(ctx context.Context, o Options) (r Result, err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	o.Out = filepath.Join(dir, "disk.raw")
-	o.Sizes.Persistent = max(o.Sizes.Persistent, leastPersistent)
-	o.Extra = deploy.Cmdline(o.Extra, m.cmdline())
-	made, err := deploy.Disk(ctx, o.DiskOptions)
+	o.Sizes.Persistent = max(o.Sizes.Persistent, minPersistentSize)
+	o.ExtraCmdline = deploy.JoinCmdline(o.ExtraCmdline, m.cmdline())
+	built, err := deploy.Disk(ctx, o.DiskOptions)
 	if errors.Is(err, unix.ENOSPC) {
 		err = fmt.Errorf("%w (with the variable TMPDIR)", err)
 	}
@@ -97,15 +97,15 @@ func Run(ctx context.Context, o Options) (r Result, err error) {
 	if err := os.RemoveAll(dir); err != nil {
 		return r, err
 	}
-	r.Identity, r.Firmware = made.Identity, m.firmware()
+	r.Identity, r.Firmware = built.Identity, m.firmware()
 	if !m.kvm {
-		o.Warn(fmt.Sprintf("%v: %s", m.noKVM, slowly))
+		o.Warn(fmt.Sprintf("%v: %s", m.kvmErr, emulationWarning))
 	}
-	r.Report, r.After, err = m.boot(ctx, disk, o)
+	r.Report, r.Elapsed, err = m.boot(ctx, disk, o)
 	if errors.Is(err, errKVM) {
-		o.Warn(fmt.Sprintf("%v. It begins anew: %s", err, slowly))
+		o.Warn(fmt.Sprintf("%v. It begins anew: %s", err, emulationWarning))
 		m.kvm = false
-		r.Report, r.After, err = m.boot(ctx, disk, o)
+		r.Report, r.Elapsed, err = m.boot(ctx, disk, o)
 	}
 	return r, err
 }

@@ -27,30 +27,30 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// box is a machine with slots on files: what `muster upgrade` and its kin work on in these tests. v1 runs from active
+// fixture is a machine with slots on files: what `muster upgrade` and its kin work on in these tests. v1 runs from active
 // and is good, v0 is in passive.
-type box struct {
+type fixture struct {
 	*upgrade.Machine
 	restarts int
 }
 
-// small is an image that only has to be in a slot.
-type small struct{ version string }
+// fakeImage is an image that only has to be in a slot.
+type fakeImage struct{ version string }
 
 func idOf(version string) string {
 	sum := sha256.Sum256([]byte(version))
 	return hex.EncodeToString(sum[:])
 }
 
-func (s small) Identity() image.Identity {
+func (s fakeImage) Identity() image.Identity {
 	return image.Identity{ID: idOf(s.version), Version: s.version, Platform: image.DefaultPlatform()}
 }
-func (small) Pull(context.Context) error { return nil }
-func (small) Reuse(...image.Tree)        {}
-func (small) IsMeasured() bool           { return true }
-func (small) Sums() image.Sums           { return nil }
-func (small) Bytes() int64               { return 1 << 10 }
-func (s small) Unpack(_ context.Context, dir string, _ func(image.Progress)) error {
+func (fakeImage) Pull(context.Context) error { return nil }
+func (fakeImage) Reuse(...image.Tree)        {}
+func (fakeImage) IsMeasured() bool           { return true }
+func (fakeImage) Sums() image.Sums           { return nil }
+func (fakeImage) Bytes() int64               { return 1 << 10 }
+func (s fakeImage) Unpack(_ context.Context, dir string, _ func(image.Progress)) error {
 	for _, name := range []string{"boot/vmlinuz", "boot/initrd", "etc/os-release"} {
 		if err := os.MkdirAll(filepath.Join(dir, filepath.Dir(name)), 0o755); err != nil {
 			return err
@@ -62,46 +62,46 @@ func (s small) Unpack(_ context.Context, dir string, _ func(image.Progress)) err
 	return nil
 }
 
-// newBox makes the machine and lets the commands of this test work on it. COS_STATE has room (MiB) for a new slot.
-func newBox(t *testing.T, room int) *box {
+// newFixture makes the machine and lets the commands of this test work on it. COS_STATE has room (MiB) for a new slot.
+func newFixture(t *testing.T, freeMiB int) *fixture {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}
 	dir := t.TempDir()
-	b := &box{Machine: thisMachine()}
-	b.Root, b.OEM, b.Run, b.Model = filepath.Join(dir, "root"), filepath.Join(dir, "oem"),
+	fx := &fixture{Machine: localMachine()}
+	fx.Root, fx.OEM, fx.Run, fx.Model = filepath.Join(dir, "root"), filepath.Join(dir, "oem"),
 		filepath.Join(dir, "run"), "ACME box"
-	for _, made := range []string{b.Root, b.OEM, b.Run} {
+	for _, made := range []string{fx.Root, fx.OEM, fx.Run} {
 		require.NoError(t, os.Mkdir(made, 0o755))
 	}
-	b.StateDevice = b.disk(t, filepath.Join(dir, "state"), 24+room, "v1", "v0")
-	b.RecoveryDevice = b.disk(t, filepath.Join(dir, "recovery"), 24, "recovery")
-	b.starts(t, "active", "v1")
-	require.NoError(t, b.MarkGood(upgrade.Options{}))
+	fx.StateDevice = fx.makeDisk(t, filepath.Join(dir, "state"), 24+freeMiB, "v1", "v0")
+	fx.RecoveryDevice = fx.makeDisk(t, filepath.Join(dir, "recovery"), 24, "recovery")
+	fx.bootSlot(t, "active", "v1")
+	require.NoError(t, fx.MarkGood(upgrade.Options{}))
 
-	were, wasCache, wasRestart := thisMachine, upgradeCache, restartMachine
-	thisMachine, upgradeCache = func() *upgrade.Machine { return b.Machine }, filepath.Join(dir, "images")
-	restartMachine = func(context.Context) error { b.restarts++; return nil }
-	t.Cleanup(func() { thisMachine, upgradeCache, restartMachine = were, wasCache, wasRestart })
-	return b
+	were, wasCache, wasRestart := localMachine, upgradeCache, restartMachine
+	localMachine, upgradeCache = func() *upgrade.Machine { return fx.Machine }, filepath.Join(dir, "images")
+	restartMachine = func(context.Context) error { fx.restarts++; return nil }
+	t.Cleanup(func() { localMachine, upgradeCache, restartMachine = were, wasCache, wasRestart })
+	return fx
 }
 
-// disk makes a file system with slots, and returns its loop device.
-func (b *box) disk(t *testing.T, file string, size int, versions ...string) string {
+// makeDisk makes a file system with slots, and returns its loop device.
+func (fx *fixture) makeDisk(t *testing.T, file string, size int, versions ...string) string {
 	t.Helper()
-	tool(t, "mkfs.ext4", "-q", file, fmt.Sprintf("%dm", size))
-	device := tool(t, "losetup", "--find", "--show", file)
-	t.Cleanup(func() { tool(t, "losetup", "--detach", device) })
+	runTool(t, "mkfs.ext4", "-q", file, fmt.Sprintf("%dm", size))
+	device := runTool(t, "losetup", "--find", "--show", file)
+	t.Cleanup(func() { runTool(t, "losetup", "--detach", device) })
 	at := t.TempDir()
-	tool(t, "mount", device, at)
+	runTool(t, "mount", device, at)
 	names := []string{upgrade.Active, upgrade.Passive}
 	if len(versions) == 1 {
 		names = []string{upgrade.Recovery}
 	}
 	require.NoError(t, os.Mkdir(filepath.Join(at, upgrade.SlotDir), 0o755))
 	for i, version := range versions {
-		require.NoError(t, upgrade.WriteSlot(t.Context(), small{version}, filepath.Join(at, upgrade.SlotFile(names[i])),
+		require.NoError(t, upgrade.WriteSlot(t.Context(), fakeImage{version}, filepath.Join(at, upgrade.SlotFile(names[i])),
 			upgrade.SlotOptions{Size: 2 << 20}))
 	}
 	unmount(t, at)
@@ -114,25 +114,25 @@ func unmount(t *testing.T, at string) {
 	require.Eventually(t, func() bool { return unix.Unmount(at, 0) == nil }, 10*time.Second, 10*time.Millisecond)
 }
 
-// starts is a start of the machine from a slot.
-func (b *box) starts(t *testing.T, slot, version string) {
+// bootSlot is a start of the machine from a slot.
+func (fx *fixture) bootSlot(t *testing.T, slot, version string) {
 	t.Helper()
-	b.startsImage(t, slot, idOf(version))
+	fx.bootImage(t, slot, idOf(version))
 }
 
-func (b *box) startsImage(t *testing.T, slot, id string) {
+func (fx *fixture) bootImage(t *testing.T, slot, id string) {
 	t.Helper()
-	describe := filepath.Join(b.Root, upgrade.ImageDir, "image.json")
+	describe := filepath.Join(fx.Root, upgrade.ImageDir, "image.json")
 	require.NoError(t, os.MkdirAll(filepath.Dir(describe), 0o755))
 	require.NoError(t, os.WriteFile(describe, fmt.Appendf(nil, `{"id":%q}`, id), 0o644))
-	require.NoError(t, os.WriteFile(filepath.Join(b.Run, "boot.json"),
+	require.NoError(t, os.WriteFile(filepath.Join(fx.Run, "boot.json"),
 		fmt.Appendf(nil, `{"slot":%q,"image":%q}`, slot, id), 0o644))
 }
 
-// holds is what the slots hold, every file of them read.
-func (b *box) holds(t *testing.T) map[string]string {
+// slotVersions is what the slots hold, every file of them read.
+func (fx *fixture) slotVersions(t *testing.T) map[string]string {
 	t.Helper()
-	s, err := b.State(context.WithoutCancel(t.Context()), true)
+	s, err := fx.State(context.WithoutCancel(t.Context()), true)
 	require.NoError(t, err)
 	all := map[string]string{}
 	for name, slot := range s.Slots {
@@ -142,17 +142,17 @@ func (b *box) holds(t *testing.T) map[string]string {
 	return all
 }
 
-var untouched = map[string]string{"active": "v1", "passive": "v0", "recovery": "recovery"}
+var initialSlots = map[string]string{"active": "v1", "passive": "v0", "recovery": "recovery"}
 
-func tool(t testing.TB, name string, args ...string) string {
+func runTool(t testing.TB, name string, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	require.NoError(t, err, "%s %v: %s", name, args, out)
 	return strings.TrimSpace(string(out))
 }
 
-// registry serves what is pushed into it; wrap may break it.
-func registry(t *testing.T, wrap func(http.Handler) http.Handler) string {
+// newRegistry serves what is pushed into it; wrap may break it.
+func newRegistry(t *testing.T, wrap func(http.Handler) http.Handler) string {
 	t.Helper()
 	var h http.Handler = fake.New(fake.Logger(log.New(io.Discard, "", 0)))
 	if wrap != nil {
@@ -196,8 +196,8 @@ func push(t *testing.T, layout, host string) string {
 	return "oci:" + host + "/os:v"
 }
 
-// layer is the file of the largest blob of a layout: its layer.
-func layer(t *testing.T, layout string) (file string, size int64) {
+// largestLayer is the file of the largest blob of a layout: its layer.
+func largestLayer(t *testing.T, layout string) (file string, size int64) {
 	t.Helper()
 	blobs, err := filepath.Glob(filepath.Join(layout, "blobs/sha256/*"))
 	require.NoError(t, err)
@@ -211,8 +211,8 @@ func layer(t *testing.T, layout string) (file string, size int64) {
 	return file, size
 }
 
-// escaping is a tar whose entry reaches out of the tree.
-func escaping(t *testing.T) string {
+// pathTraversalTar is a tar whose entry reaches out of the tree.
+func pathTraversalTar(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "root.tar")
 	f, err := os.Create(path)

@@ -19,18 +19,18 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-const groupsRoot = "/sys/fs/cgroup"
+const cgroupRoot = "/sys/fs/cgroup"
 
-// initGroup is where PID 1 of a node lives below the node's own group: under cgroup v2 a group that shares out
+// initCgroup is where PID 1 of a node lives below the node's own group: under cgroup v2 a group that shares out
 // controllers may not hold processes itself.
-const initGroup = "init"
+const initCgroup = "init"
 
 // hierarchy is one mounted tree of control groups: a single one with cgroup v2, one for each set of
 // controllers with v1.
 type hierarchy struct {
-	place   string // where the host has it: /sys/fs/cgroup, or a folder of that
-	kind    string // cgroup or cgroup2
-	options string // by which it is mounted again
+	mountPoint string // where the host has it: /sys/fs/cgroup, or a folder of that
+	fsType     string // cgroup or cgroup2
+	options    string // by which it is mounted again
 }
 
 // hierarchies reads what the host has mounted.
@@ -50,11 +50,11 @@ func hierarchies() ([]hierarchy, error) {
 
 // hierarchyOf returns the cgroup hierarchy of a mount; ok is false for other kinds of mounts.
 func hierarchyOf(m host.Mount) (h hierarchy, ok bool) {
-	h = hierarchy{place: m.Point, kind: m.Type}
-	if h.place != groupsRoot && filepath.Dir(h.place) != groupsRoot {
+	h = hierarchy{mountPoint: m.Point, fsType: m.Type}
+	if h.mountPoint != cgroupRoot && filepath.Dir(h.mountPoint) != cgroupRoot {
 		return hierarchy{}, false
 	}
-	switch h.kind {
+	switch h.fsType {
 	case "cgroup2":
 		return h, true
 	case "cgroup":
@@ -75,29 +75,29 @@ func hierarchyOf(m host.Mount) (h hierarchy, ok bool) {
 	return h, true
 }
 
-// groupName is a node's control group in every hierarchy. It tells the lab by its directory, so that [Lab.Down] finds
+// cgroupName is a node's control group in every hierarchy. It tells the lab by its directory, so that [Lab.Down] finds
 // the groups of a lab whose state is lost.
-func groupName(dir, node string) string {
+func cgroupName(dir, node string) string {
 	sum := sha256.Sum256([]byte(dir))
 	return fmt.Sprintf("muster-lab-%x-%s", sum[:4], node)
 }
 
-// enterGroups moves this process, PID 1 of a node, into control groups and a cgroup namespace of the node's own, and
+// enterCgroups moves this process, PID 1 of a node, into control groups and a cgroup namespace of the node's own, and
 // starts its program anew there in another role. Without them the kubelets of two nodes would remove each other's pods:
 // a kubelet ends every group below /kubepods that it does not know. It returns only when it failed.
-func enterGroups(role, dir, node string) error {
+func enterCgroups(role, dir, node string) error {
 	trees, err := hierarchies()
 	if err != nil {
 		return err
 	}
 	groups := make([]string, len(trees))
 	for i, h := range trees {
-		groups[i] = filepath.Join(h.place, groupName(dir, node))
-		if h.kind == "cgroup2" {
-			shareControllers(h.place)
+		groups[i] = filepath.Join(h.mountPoint, cgroupName(dir, node))
+		if h.fsType == "cgroup2" {
+			delegateControllers(h.mountPoint)
 		}
 		if err := h.enter(groups[i]); err != nil {
-			return fmt.Errorf("control groups of a node: %w (a lab writes to %s)", err, groupsRoot)
+			return fmt.Errorf("control groups of a node: %w (a lab writes to %s)", err, cgroupRoot)
 		}
 	}
 	// A namespace belongs to a thread; the program that it executes has no other.
@@ -106,13 +106,13 @@ func enterGroups(role, dir, node string) error {
 		return fmt.Errorf("control groups of a node: %w", err)
 	}
 	for i, h := range trees {
-		if h.kind != "cgroup2" {
+		if h.fsType != "cgroup2" {
 			continue
 		}
-		if err := h.enter(filepath.Join(groups[i], initGroup)); err != nil {
+		if err := h.enter(filepath.Join(groups[i], initCgroup)); err != nil {
 			return fmt.Errorf("control groups of a node: %w", err)
 		}
-		shareControllers(groups[i]) // only now that nobody is in it
+		delegateControllers(groups[i]) // only now that nobody is in it
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -129,7 +129,7 @@ func (h hierarchy) enter(group string) error {
 	// A group of cpuset (v1) begins without processors and memory, and takes nobody in.
 	for _, name := range []string{"cpuset.cpus", "cpuset.mems"} {
 		parents, err := os.ReadFile(filepath.Join(filepath.Dir(group), name))
-		if h.kind == "cgroup2" || errors.Is(err, fs.ErrNotExist) {
+		if h.fsType == "cgroup2" || errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err == nil {
@@ -142,9 +142,9 @@ func (h hierarchy) enter(group string) error {
 	return os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte("0"), 0)
 }
 
-// shareControllers lets the groups below one limit all that it can limit itself. What the host refuses is missing in
+// delegateControllers lets the groups below one limit all that it can limit itself. What the host refuses is missing in
 // its nodes, too, and a kubelet that needs it says so.
-func shareControllers(group string) {
+func delegateControllers(group string) {
 	all, err := os.ReadFile(filepath.Join(group, "cgroup.controllers"))
 	if err != nil {
 		return
@@ -154,17 +154,17 @@ func shareControllers(group string) {
 	}
 }
 
-// makeRoom lets the nodes have groups where the lab runs in a container on cgroup v2. What is the root there is none to
+// evacuateRootCgroup lets the nodes have groups where the lab runs in a container on cgroup v2. What is the root there is none to
 // the kernel: it may not hold processes and share out controllers. So its processes move into a group of their own.
-func makeRoom() error {
-	if _, err := os.Stat(filepath.Join(groupsRoot, "cgroup.type")); err != nil {
+func evacuateRootCgroup() error {
+	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.type")); err != nil {
 		return nil // v1, or the machine's own root
 	}
-	raw, err := os.ReadFile(filepath.Join(groupsRoot, "cgroup.procs"))
+	raw, err := os.ReadFile(filepath.Join(cgroupRoot, "cgroup.procs"))
 	if err != nil || len(raw) == 0 {
 		return err
 	}
-	group := filepath.Join(groupsRoot, initGroup)
+	group := filepath.Join(cgroupRoot, initCgroup)
 	if err := os.Mkdir(group, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("make room for control groups: %w", err)
 	}
@@ -180,9 +180,9 @@ func makeRoom() error {
 	return nil
 }
 
-// mountGroups shows a node its own control groups where a machine has them. A mount begins at the root of the cgroup
+// mountCgroups shows a node its own control groups where a machine has them. A mount begins at the root of the cgroup
 // namespace of whoever makes it.
-func mountGroups(root string) error {
+func mountCgroups(root string) error {
 	trees, err := hierarchies()
 	if err != nil {
 		return err
@@ -190,28 +190,28 @@ func mountGroups(root string) error {
 	if len(trees) == 0 {
 		return nil
 	}
-	if h := trees[0]; h.place == groupsRoot {
-		return mount(h.kind, root+groupsRoot, h.kind, 0, h.options)
+	if h := trees[0]; h.mountPoint == cgroupRoot {
+		return mount(h.fsType, root+cgroupRoot, h.fsType, 0, h.options)
 	}
-	if err := mount("tmpfs", root+groupsRoot, "tmpfs", 0, "mode=755"); err != nil {
+	if err := mount("tmpfs", root+cgroupRoot, "tmpfs", 0, "mode=755"); err != nil {
 		return err
 	}
 	for _, h := range trees {
-		if err := os.Mkdir(root+h.place, 0o755); err != nil {
+		if err := os.Mkdir(root+h.mountPoint, 0o755); err != nil {
 			return err
 		}
-		if err := mount(h.kind, root+h.place, h.kind, 0, h.options); err != nil {
+		if err := mount(h.fsType, root+h.mountPoint, h.fsType, 0, h.options); err != nil {
 			return err
 		}
 	}
 	// Controllers that share a hierarchy are also known by their own names: cpu -> cpu,cpuacct.
-	entries, err := os.ReadDir(groupsRoot)
+	entries, err := os.ReadDir(cgroupRoot)
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
-		if target, err := os.Readlink(filepath.Join(groupsRoot, entry.Name())); err == nil {
-			if err := os.Symlink(target, filepath.Join(root+groupsRoot, entry.Name())); err != nil {
+		if target, err := os.Readlink(filepath.Join(cgroupRoot, entry.Name())); err == nil {
+			if err := os.Symlink(target, filepath.Join(root+cgroupRoot, entry.Name())); err != nil {
 				return err
 			}
 		}
@@ -219,20 +219,20 @@ func mountGroups(root string) error {
 	return nil
 }
 
-// removeGroups removes the control groups of a node whose processes have ended; of all nodes of the lab
+// removeCgroups removes the control groups of a node whose processes have ended; of all nodes of the lab
 // in dir if node is "*".
-func removeGroups(ctx context.Context, dir, node string) error {
+func removeCgroups(ctx context.Context, dir, node string) error {
 	trees, err := hierarchies()
 	if err != nil {
 		return err
 	}
 	for _, h := range trees {
-		groups, err := filepath.Glob(filepath.Join(h.place, groupName(dir, node)))
+		groups, err := filepath.Glob(filepath.Join(h.mountPoint, cgroupName(dir, node)))
 		if err != nil {
 			return err // the pattern is constant
 		}
 		for _, group := range groups {
-			if err := removeTree(ctx, group); err != nil {
+			if err := removeCgroupTree(ctx, group); err != nil {
 				return fmt.Errorf("remove control group: %w", err)
 			}
 		}
@@ -240,9 +240,9 @@ func removeGroups(ctx context.Context, dir, node string) error {
 	return nil
 }
 
-// removeTree removes a control group and those below it, the deepest first. The kernel empties a group a moment after
+// removeCgroupTree removes a control group and those below it, the deepest first. The kernel empties a group a moment after
 // its last process has ended.
-func removeTree(ctx context.Context, group string) error {
+func removeCgroupTree(ctx context.Context, group string) error {
 	var below []string
 	err := filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.IsDir() {

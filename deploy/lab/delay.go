@@ -20,7 +20,7 @@ import (
 //
 //	eth0 ── port ── process ── far ── spliced ── bridge
 
-const roleSlow = "slow"
+const roleDelay = "slow"
 
 // splicedName is the end of the second pair that is in the bridge in the port's place, farName its other end.
 func splicedName(subnet, number int) string { return fmt.Sprintf("q%d-n%d", subnet, number) }
@@ -34,24 +34,24 @@ func (s *state) bridgePort(n *node) string {
 	return portName(s.Subnet, n.Number)
 }
 
-// slowTask is what the process of a slow link is told.
-type slowTask struct {
+// delayTask is what the process of a slow link is told.
+type delayTask struct {
 	Near  string        `json:"near"`
 	Far   string        `json:"far"`
 	Delay time.Duration `json:"delay"`
 }
 
-// slowDown gives a link its delay, or takes it away. The cable must be laid.
-func (l *Lab) slowDown(ctx context.Context, s *state, n *node) error {
+// applyDelay gives a link its delay, or takes it away. The cable must be laid.
+func (l *Lab) applyDelay(ctx context.Context, s *state, n *node) error {
 	h, err := s.netlink()
 	if err != nil {
 		return err
 	}
 	defer h.Close()
-	if err := n.Slow.kill(ctx); err != nil {
+	if err := n.DelayProcess.kill(ctx); err != nil {
 		return err
 	}
-	n.Slow = processID{}
+	n.DelayProcess = processID{}
 	if err := removeLink(h, splicedName(s.Subnet, n.Number)); err != nil {
 		return err
 	}
@@ -86,33 +86,33 @@ func (l *Lab) slowDown(ctx context.Context, s *state, n *node) error {
 			return err
 		}
 	}
-	var born *seed
+	var proc *pendingProcess
 	err = InNetNS(netNSPath(s.Switch), func() error {
-		born, err = spawn(s.Binary, roleSlow, l.dir, n.Name+"-link", 0, nil)
+		proc, err = spawn(s.Binary, roleDelay, l.dir, n.Name+"-link", 0, nil)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	n.Slow = born.process
+	n.DelayProcess = proc.process
 	if err := s.save(l.dir); err != nil {
-		born.drop()
+		proc.closePipes()
 		return err
 	}
-	return born.grow(ctx, n.Name, slowTask{Near: portName(s.Subnet, n.Number), Far: pair.PeerName, Delay: n.Delay})
+	return proc.start(ctx, n.Name, delayTask{Near: portName(s.Subnet, n.Number), Far: pair.PeerName, Delay: n.Delay})
 }
 
-// initSlow is the process of a slow link.
-func initSlow(raw []byte) (func() error, error) {
-	var task slowTask
+// initDelay is the process of a slow link.
+func initDelay(raw []byte) (func() error, error) {
+	var task delayTask
 	if err := json.Unmarshal(raw, &task); err != nil {
 		return nil, fmt.Errorf("read task: %w", err)
 	}
-	near, err := openFrames(task.Near)
+	near, err := openPacketSocket(task.Near)
 	if err != nil {
 		return nil, err
 	}
-	far, err := openFrames(task.Far)
+	far, err := openPacketSocket(task.Far)
 	if err != nil {
 		return nil, err
 	}
@@ -123,8 +123,8 @@ func initSlow(raw []byte) (func() error, error) {
 		// Both ends are gone when the cable is: then the kernel says so to the readers, and the
 		// process has nothing to do.
 		done := make(chan error, 2)
-		go func() { done <- carry(near, far, task.Delay) }()
-		go func() { done <- carry(far, near, task.Delay) }()
+		go func() { done <- forwardFrames(near, far, task.Delay) }()
+		go func() { done <- forwardFrames(far, near, task.Delay) }()
 		select {
 		case <-end:
 			return nil
@@ -134,9 +134,9 @@ func initSlow(raw []byte) (func() error, error) {
 	}, nil
 }
 
-// openFrames opens a device for whole frames, those that offloading left unfinished too: the header in front of each
+// openPacketSocket opens a device for whole frames, those that offloading left unfinished too: the header in front of each
 // frame says what is still to be done, and the kernel that takes it at the other end goes on from there.
-func openFrames(name string) (int, error) {
+func openPacketSocket(name string) (int, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return -1, fmt.Errorf("frames of %s: %w", name, err)
@@ -163,10 +163,10 @@ func openFrames(name string) (int, error) {
 func hton16(v uint16) uint16 { return v<<8 | v>>8 }
 
 const (
-	// largestFrame is a GSO frame of 64 KiB with its headers.
-	largestFrame = 10 + 1<<16 + 64
-	// slowQueue is how many frames are under way each way; what does not fit is lost, as in a router.
-	slowQueue = 8192
+	// maxFrameSize is a GSO frame of 64 KiB with its headers.
+	maxFrameSize = 10 + 1<<16 + 64
+	// delayQueueLen is how many frames are under way each way; what does not fit is lost, as in a router.
+	delayQueueLen = 8192
 )
 
 type frame struct {
@@ -174,9 +174,9 @@ type frame struct {
 	raw []byte
 }
 
-// carry passes frames on until the device is gone.
-func carry(from, to int, delay time.Duration) error {
-	queue := make(chan frame, slowQueue)
+// forwardFrames passes frames on until the device is gone.
+func forwardFrames(from, to int, delay time.Duration) error {
+	queue := make(chan frame, delayQueueLen)
 	go func() {
 		timer := time.NewTimer(0)
 		defer timer.Stop()
@@ -190,7 +190,7 @@ func carry(from, to int, delay time.Duration) error {
 		}
 	}()
 	defer close(queue)
-	buffer := make([]byte, largestFrame)
+	buffer := make([]byte, maxFrameSize)
 	for {
 		n, err := unix.Read(from, buffer)
 		switch {

@@ -23,32 +23,32 @@ const (
 	// webPort is the number of bootPort for TCP: one number for a firewall. It never changes, because machines come
 	// back to it after the server was away.
 	webPort = bootPort
-	// maxWords is what a machine says at once at most, in bytes. The door hears twice as much.
-	maxWords   = 16 << 10
-	scriptFile = "boot.ipxe"
+	// maxMessageSize is what a machine says at once at most, in bytes. The door hears twice as much.
+	maxMessageSize = 16 << 10
+	scriptFile     = "boot.ipxe"
 	// anyImage stands for the image's id where a machine asks for the script anew: the server may have another one by now.
 	anyImage = "now"
 )
 
-func (s *server) web() *http.Server {
+func (s *server) httpServer() *http.Server {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{image}/{card}/{file}", s.file)
-	mux.HandleFunc("POST /configuration", listen(s.configuration))
-	mux.HandleFunc("POST /written", listen(s.written))
-	mux.HandleFunc("POST /installed", listen(s.installed))
+	mux.HandleFunc("GET /{image}/{card}/{file}", s.serveFile)
+	mux.HandleFunc("POST /configuration", jsonHandler(s.handleConfig))
+	mux.HandleFunc("POST /written", jsonHandler(s.handleWritten))
+	mux.HandleFunc("POST /installed", jsonHandler(s.handleInstalled))
 	return connlimit.HTTP(mux, nil)
 }
 
 // fileURL is where a machine finds a file. The image is in it, so that a machine that goes on with a file never gets
 // the rest of another one.
-func (s *server) fileURL(card, file string) string { return s.urlOf(s.Files.Identity.ID, card, file) }
+func (s *server) fileURL(mac, file string) string { return s.urlOf(s.Files.Identity.ID, mac, file) }
 
-func (s *server) urlOf(image, card, file string) string {
-	return fmt.Sprintf("%s/%.12s/%s/%s", s.base(), image, strings.ReplaceAll(card, ":", "-"), file)
+func (s *server) urlOf(image, mac, file string) string {
+	return fmt.Sprintf("%s/%.12s/%s/%s", s.baseURL(), image, strings.ReplaceAll(mac, ":", "-"), file)
 }
 
-// file serves the image, which is public. The names are a list: nothing that is asked for becomes a path.
-func (s *server) file(w http.ResponseWriter, r *http.Request) {
+// serveFile serves the image, which is public. The names are a list: nothing that is asked for becomes a path.
+func (s *server) serveFile(w http.ResponseWriter, r *http.Request) {
 	mac, err := net.ParseMAC(r.PathValue("card"))
 	image, name := r.PathValue("image"), r.PathValue("file")
 	if err != nil || len(mac) != 6 ||
@@ -58,18 +58,18 @@ func (s *server) file(w http.ResponseWriter, r *http.Request) {
 	}
 	card := mac.String()
 	if loader, ok := s.Loaders[name]; ok {
-		s.Window.reached(card, Loads, loads)
+		s.Window.recordStep(card, StepLoading, loadingMessage)
 		http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(loader))
 		return
 	}
 	switch name {
 	case scriptFile:
-		s.Window.reached(card, Loads, loads)
+		s.Window.recordStep(card, StepLoading, loadingMessage)
 		http.ServeContent(w, r, name, time.Time{}, strings.NewReader(s.script(card)))
 		return
 	case KernelFile, InitrdFile, modulesFile:
 	case LiveFile:
-		s.Window.reached(card, Starts, "loads its live system")
+		s.Window.recordStep(card, StepBooting, "loads its live system")
 	default:
 		http.NotFound(w, r)
 		return
@@ -88,17 +88,17 @@ func (s *server) file(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, name, info.ModTime(), f) // also a part of it
 }
 
-// elsewhereAfter is how often iPXE tries before it looks for another system, 10 s and more each time.
-const elsewhereAfter = 20
+// maxBootAttempts is how often iPXE tries before it looks for another system, 10 s and more each time.
+const maxBootAttempts = 20
 
 // script is what iPXE does. It does not give up: a machine that falls through to an empty disk waits for a person. But
 // the machine may be somebody's who waits for their own system, after this server has ended: then it starts that, if
 // there is one. A command that fails would end the script, but for what follows it.
-func (s *server) script(card string) string {
+func (s *server) script(mac string) string {
 	line := []string{
-		"root=" + s.fileURL(card, LiveFile), "muster.slot=live", "muster.image=" + s.Files.Identity.ID,
+		"root=" + s.fileURL(mac, LiveFile), "muster.slot=live", "muster.image=" + s.Files.Identity.ID,
 		"ip=${netX/ip}::${netX/gateway}:${netX/netmask}:::", "BOOTIF=01-${netX/mac:hexhyp}",
-		"muster.netboot=" + s.base(), "net.ifnames=1", "panic=5",
+		"muster.netboot=" + s.baseURL(), "net.ifnames=1", "panic=5",
 	}
 	if !strings.Contains(" "+s.Cmdline, " console=") {
 		line = append(line, "console=tty1", "console=ttyS0,115200n8")
@@ -107,13 +107,13 @@ func (s *server) script(card string) string {
 		}
 	}
 	initrds := []string{InitrdFile}
-	if s.Files.Modules {
+	if s.Files.HasModules {
 		initrds = append(initrds, modulesFile)
 	}
 	var load strings.Builder
 	for _, name := range initrds {
 		line = append(line, "initrd="+name) // by which the kernel finds it under UEFI
-		fmt.Fprintf(&load, "initrd %s || goto again\n", s.fileURL(card, name))
+		fmt.Fprintf(&load, "initrd %s || goto again\n", s.fileURL(mac, name))
 	}
 	return fmt.Sprintf(`#!ipxe
 imgfree
@@ -129,14 +129,14 @@ chain --replace %s || goto again
 :elsewhere
 iseq ${platform} efi && exit ||
 sanboot --no-describe --drive 0x80 || goto again
-`, s.fileURL(card, KernelFile), strings.Join(append(line, strings.Fields(s.Cmdline)...), " "), load.String(), s.base(),
-		elsewhereAfter, s.urlOf(anyImage, card, scriptFile))
+`, s.fileURL(mac, KernelFile), strings.Join(append(line, strings.Fields(s.Cmdline)...), " "), load.String(), s.baseURL(),
+		maxBootAttempts, s.urlOf(anyImage, mac, scriptFile))
 }
 
-// listen decodes what a machine says. What do returns as an error is for people at the machine's console.
-func listen[T any, P interface {
+// jsonHandler decodes what a machine says. What do returns as an error is for people at the machine's console.
+func jsonHandler[T any, P interface {
 	*T
-	check() error
+	validate() error
 }](do func(P) ([]byte, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		// Somebody in the network may look at a page whose author is anywhere, and wants the configuration.
@@ -144,42 +144,42 @@ func listen[T any, P interface {
 			http.Error(w, "machines have no browser", http.StatusForbidden)
 			return
 		}
-		var said T
+		var req T
 		text, err := io.ReadAll(r.Body)
 		if err == nil {
-			err = json.Unmarshal(sanitize.JSON(text, sanitize.Line), &said) // it goes to consoles
+			err = json.Unmarshal(sanitize.JSON(text, sanitize.Line), &req) // it goes to consoles
 		}
 		if err == nil {
-			err = P(&said).check()
+			err = P(&req).validate()
 		}
 		if err != nil {
 			http.Error(w, "this is not what a machine says", http.StatusBadRequest)
 			return
 		}
-		answer, err := do(&said)
-		var final refused
+		resp, err := do(&req)
+		var refused refusedError
 		switch {
-		case errors.As(err, &final):
+		case errors.As(err, &refused):
 			http.Error(w, err.Error(), http.StatusForbidden)
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		default:
-			_, _ = w.Write(answer) // a machine that does not get it asks again
+			_, _ = w.Write(resp) // a machine that does not get it asks again
 		}
 	}
 }
 
-// application is what a machine says that wants its configuration.
-type application struct {
+// configRequest is what a machine says that wants its configuration.
+type configRequest struct {
 	Machine
-	To    string `json:"to"`    // age recipient (X25519), whose key only the machine has
-	Proof []byte `json:"proof"` // SHA-256 of Machine.secret
+	Recipient string `json:"to"`    // age recipient (X25519), whose key only the machine has
+	Proof     []byte `json:"proof"` // SHA-256 of Machine.secret
 }
 
-func (s *server) configuration(a *application) ([]byte, error) {
-	to, err := age.ParseX25519Recipient(a.To)
-	if err != nil || len(a.Proof) != 32 {
-		return nil, refused("the machine's key is wrong: its image and this server do not fit together")
+func (s *server) handleConfig(req *configRequest) ([]byte, error) {
+	to, err := age.ParseX25519Recipient(req.Recipient)
+	if err != nil || len(req.Proof) != 32 {
+		return nil, refusedError("the machine's key is wrong: its image and this server do not fit together")
 	}
 	var sealed bytes.Buffer
 	w, err := age.Encrypt(&sealed, to)
@@ -190,36 +190,36 @@ func (s *server) configuration(a *application) ([]byte, error) {
 		err = w.Close()
 	}
 	if err == nil {
-		err = s.Window.admit(a.Machine, a.Proof)
+		err = s.Window.admit(req.Machine, req.Proof)
 	}
 	return sealed.Bytes(), err
 }
 
-// parting is what an installer says before it restarts the machine.
-type parting struct {
+// restartReport is what an installer says before it restarts the machine.
+type restartReport struct {
 	Machine
 	// Declined is why the machine is not installed; empty: its disk is written.
 	Declined string `json:"declined,omitempty"`
 }
 
-// maxWhy in letters: all that a machine says must fit into maxWords.
-const maxWhy = 1000
+// maxReasonLen in letters: all that a machine says must fit into maxMessageSize.
+const maxReasonLen = 1000
 
-func (s *server) written(p *parting) ([]byte, error) {
-	if p.Declined != "" {
-		s.Window.declined(p.Machine, p.Declined)
+func (s *server) handleWritten(req *restartReport) ([]byte, error) {
+	if req.Declined != "" {
+		s.Window.recordDeclined(req.Machine, req.Declined)
 		return nil, nil
 	}
-	return nil, s.Window.written(p.Machine)
+	return nil, s.Window.recordWritten(req.Machine)
 }
 
-// news is what an installed system says.
-type news struct {
+// statusReport is what an installed system says.
+type statusReport struct {
 	Machine
 	Secret []byte `json:"secret"`
 	State
 }
 
-func (s *server) installed(n *news) ([]byte, error) {
-	return nil, s.Window.installed(n.Machine, n.Secret, n.State)
+func (s *server) handleInstalled(req *statusReport) ([]byte, error) {
+	return nil, s.Window.recordInstalled(req.Machine, req.Secret, req.State)
 }

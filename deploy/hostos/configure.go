@@ -20,16 +20,16 @@ import (
 // agentUnit is the agent's.
 const agentUnit = "muster.service"
 
-// Configuration is what a machine needs to be a node.
-type Configuration struct {
+// Config is what a machine needs to be a node.
+type Config struct {
 	Site []byte // a cloud-config
 	// K3s is where the agent gets it, and Port is WireGuard's. The zero values leave both to Site.
 	K3s  release.Source
 	Port int
 }
 
-// machine is the cloud-config of what was found out for this machine.
-func (c Configuration) machine() ([]byte, error) {
+// machineYAML is the cloud-config of what was found out for this machine.
+func (c Config) machineYAML() ([]byte, error) {
 	k3s := map[string]string{}
 	for key, value := range map[string]string{"binary": c.K3s.Path, "url": c.K3s.URL, "sha256": c.K3s.SHA256} {
 		if value != "" {
@@ -44,25 +44,25 @@ func (c Configuration) machine() ([]byte, error) {
 	return append([]byte("#cloud-config\n# Written by `muster join`; site.yaml counts before it.\n"), text...), err
 }
 
-// Settle gives this machine its configuration and has systemd start the agent, now and with each start of the machine.
+// Configure gives this machine its configuration and has systemd start the agent, now and with each start of the machine.
 // answers asks the agent whether it lives. If it does not, or ctx ends, all is as it was before.
-func (h Host) Settle(ctx context.Context, c Configuration, answers func(context.Context) error) error {
-	own, err := c.machine()
+func (h Host) Configure(ctx context.Context, c Config, probe func(context.Context) error) error {
+	machineYAML, err := c.machineYAML()
 	if err != nil {
 		return fmt.Errorf("write this machine's configuration: %w", err)
 	}
-	was := map[string][]byte{}
+	previous := map[string][]byte{}
 	for _, path := range []string{SiteFile, machineFile} {
 		text, err := os.ReadFile(h.Root + path)
 		if err == nil {
-			was[path] = text
+			previous[path] = text
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
 	err = os.MkdirAll(h.Root+ConfigDir, 0o755)
 	if err == nil {
-		err = durable.WriteFile(h.Root+machineFile, own, 0o600)
+		err = durable.WriteFile(h.Root+machineFile, machineYAML, 0o600)
 	}
 	if err == nil {
 		err = durable.WriteFile(h.Root+SiteFile, c.Site, 0o600)
@@ -74,67 +74,67 @@ func (h Host) Settle(ctx context.Context, c Configuration, answers func(context.
 		err = systemctl(ctx, "restart", agentUnit)
 	}
 	if err == nil {
-		err = await(ctx, answers)
+		err = waitForAgent(ctx, probe)
 	}
 	if err == nil {
 		return nil
 	}
-	return errors.Join(err, h.undo(context.WithoutCancel(ctx), was))
+	return errors.Join(err, h.restore(context.WithoutCancel(ctx), previous))
 }
 
-// Unsettle takes from this machine the configuration of a site that it was made to forget, and starts no agent any more.
+// Unconfigure takes from this machine the configuration of a site that it was made to forget, and starts no agent any more.
 // It stays a machine of ours, whose K3s goes with the package.
-func (h Host) Unsettle(ctx context.Context) error {
-	var all error
-	for _, path := range []string{SiteFile, ownFile} {
+func (h Host) Unconfigure(ctx context.Context) error {
+	var errs error
+	for _, path := range []string{SiteFile, localOverridesFile} {
 		if err := os.Remove(h.Root + path); !errors.Is(err, fs.ErrNotExist) {
-			all = errors.Join(all, err)
+			errs = errors.Join(errs, err)
 		}
 	}
-	return errors.Join(all, disable(ctx))
+	return errors.Join(errs, disableAgent(ctx))
 }
 
-// undo gives the machine back the files that it had before Settle.
-func (h Host) undo(ctx context.Context, was map[string][]byte) error {
-	var all error
+// restore gives the machine back the files that it had before Configure.
+func (h Host) restore(ctx context.Context, previous map[string][]byte) error {
+	var errs error
 	for _, path := range []string{SiteFile, machineFile} {
-		if text, had := was[path]; had {
-			all = errors.Join(all, durable.WriteFile(h.Root+path, text, 0o600))
+		if text, existed := previous[path]; existed {
+			errs = errors.Join(errs, durable.WriteFile(h.Root+path, text, 0o600))
 		} else if err := os.Remove(h.Root + path); !errors.Is(err, fs.ErrNotExist) {
-			all = errors.Join(all, err)
+			errs = errors.Join(errs, err)
 		}
 	}
-	if _, had := was[SiteFile]; had {
-		return errors.Join(all, systemctl(ctx, "restart", agentUnit))
+	if _, existed := previous[SiteFile]; existed {
+		return errors.Join(errs, systemctl(ctx, "restart", agentUnit))
 	}
-	return errors.Join(all, disable(ctx))
+	return errors.Join(errs, disableAgent(ctx))
 }
 
-func disable(ctx context.Context) error {
+func disableAgent(ctx context.Context) error {
 	err := systemctl(ctx, "disable", "--now", agentUnit)
 	_ = systemctl(ctx, "reset-failed", agentUnit) // systemd refuses where nothing failed
 	return err
 }
 
-// Start has systemd start the agent.
-func Start(ctx context.Context) error { return systemctl(ctx, "start", agentUnit) }
+// StartAgent has systemd start the agent.
+func StartAgent(ctx context.Context) error { return systemctl(ctx, "start", agentUnit) }
 
-// startTime is what the agent has to answer; on a slow card it reads its program for seconds.
-const startTime = time.Minute
+// agentStartTimeout is what the agent has to answer; on a slow card it reads its program for seconds.
+const agentStartTimeout = time.Minute
 
-// await returns when the agent answers, or with its last words when it does not.
-func await(ctx context.Context, answers func(context.Context) error) error {
-	waits, cancel := context.WithTimeout(ctx, startTime) // one that hangs takes a question, and does not answer
+// waitForAgent returns when the agent answers, or with its last words when it does not.
+func waitForAgent(ctx context.Context, probe func(context.Context) error) error {
+	waitCtx, cancel := context.WithTimeout(ctx, agentStartTimeout) // one that hangs takes a question, and does not answer
 	defer cancel()
-	again := time.NewTicker(200 * time.Millisecond)
-	defer again.Stop()
-	for answers(waits) != nil {
+	ticker := time.NewTicker(200 * time.Millisecond)
+	defer ticker.Stop()
+	for probe(waitCtx) != nil {
 		select {
-		case <-again.C:
+		case <-ticker.C:
 			if _, err := host.Systemctl(ctx, "is-failed", "--quiet", agentUnit); err != nil {
 				continue
 			}
-		case <-waits.Done():
+		case <-waitCtx.Done():
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}

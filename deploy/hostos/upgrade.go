@@ -1,0 +1,51 @@
+package hostos
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/k3s/release"
+)
+
+// NodeVersion is a node, and the version of K3s that it runs; "" while it runs none.
+type NodeVersion struct {
+	Name, K3s string
+	Master    bool
+}
+
+// CheckK3sUpgrade says why a node must not go to another version of K3s yet, "" if it may. others are the site's other masters.
+func (n NodeVersion) CheckK3sUpgrade(version string, others []NodeVersion) string {
+	maxSkew := 0
+	if n.Master {
+		maxSkew = 1
+		if release.Older(version, n.K3s) {
+			return fmt.Sprintf("this master runs K3s %s, and %s may not read its data", n.K3s, version)
+		}
+		if reason := release.Hurdle(n.K3s, version); reason != "" {
+			return reason
+		}
+	}
+	for _, o := range others {
+		if minor := release.Minor(o.K3s); minor > 0 && release.Minor(version) > minor+maxSkew {
+			return fmt.Sprintf("%s, a master, runs K3s %s: renew it there first", o.Name, o.K3s)
+		}
+	}
+	return ""
+}
+
+// MachineConfig returns what Settle was given beside the site's configuration, the zero value where it never was.
+func (h Host) MachineConfig() (c Config, err error) {
+	if !h.IsJoined() {
+		return c, nil
+	}
+	cfg, _, err := config.Load(context.Background(), config.Sources{Files: []string{h.Root + machineFile}})
+	if err != nil {
+		return c, err
+	}
+	c.K3s = release.Source{Path: cfg.K3s.Binary, URL: cfg.K3s.URL, SHA256: cfg.K3s.SHA256}
+	if !cfg.Origin("p2p.vpn.port").IsDefault() {
+		c.Port = cfg.P2P.VPN.Port
+	}
+	return c, nil
+}
