@@ -28,7 +28,7 @@ var faultRows = struct {
 	rows map[string][]string
 }{rows: map[string][]string{}}
 
-func reportFault(b *testing.B, description string, runs int, result, target string, met bool) {
+func reportFault(b *testing.B, desc string, runs int, result, target string, met bool) {
 	b.Helper()
 	switch {
 	case target == "":
@@ -36,12 +36,12 @@ func reportFault(b *testing.B, description string, runs int, result, target stri
 		target += ": PASS"
 	default:
 		target += ": FAIL"
-		b.Errorf("%s: %s, bar missed: %s", description, result, target)
+		b.Errorf("%s: %s, bar missed: %s", desc, result, target)
 	}
 	faultRows.Lock()
 	defer faultRows.Unlock()
 	name := strings.TrimPrefix(b.Name(), "Benchmark")
-	faultRows.rows[name] = append(faultRows.rows[name], fmt.Sprintf("| %s | %d | %s | %s |", description, runs, result, target))
+	faultRows.rows[name] = append(faultRows.rows[name], fmt.Sprintf("| %s | %d | %s | %s |", desc, runs, result, target))
 	table := "| what | runs | result | bar |\n| --- | --- | --- | --- |\n" + strings.Join(faultRows.rows[name], "\n") +
 		"\n"
 	b.Logf("\n%s", table)
@@ -50,13 +50,13 @@ func reportFault(b *testing.B, description string, runs int, result, target stri
 	}
 }
 
-func reportDurations(b *testing.B, description string, all []time.Duration, target time.Duration) {
+func reportDurations(b *testing.B, desc string, all []time.Duration, target time.Duration) {
 	b.Helper()
 	text := ""
 	if target > 0 {
 		text = fmt.Sprintf("p95 ≤ %s", target)
 	}
-	reportFault(b, description, len(all), section.FormatMedianP95(all), text, section.Quantile(all, 0.95) <= target)
+	reportFault(b, desc, len(all), section.FormatMedianP95(all), text, section.Quantile(all, 0.95) <= target)
 }
 
 // waitAllAlive waits until every node sees all others ready, through one coordinator.
@@ -207,14 +207,14 @@ func (s *testSite) waitDead(id string, observers []string, since time.Time) (las
 }
 
 // eventuallyFast is eventually, looked at more often.
-func (s *testSite) eventuallyFast(limit time.Duration, description string, check func() error) {
+func (s *testSite) eventuallyFast(limit time.Duration, desc string, check func() error) {
 	s.t.Helper()
 	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		err := check()
 		if err == nil {
 			return
 		}
-		require.Less(s.t, time.Since(start), limit, "%s: %v", description, err)
+		require.Less(s.t, time.Since(start), limit, "%s: %v", desc, err)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // applyConfig gives the site another configuration, as a person on a master does, and returns what the command said.
-func (s *testSite) applyConfig(node string, text []byte, flags ...string) (said string, err error) {
+func (s *testSite) applyConfig(node string, text []byte, flags ...string) (output string, err error) {
 	s.t.Helper()
 	var out strings.Builder
 	err = s.Run(s.t.Context(), node, lab.Command{

@@ -74,11 +74,11 @@ func TestLongNobodyExhaustsIt(t *testing.T) {
 	s.eventually(5*time.Minute, "agents hold what they held before", func() error {
 		var leaks error
 		for name, now := range s.metrics() {
-			for description, slack := range map[string]float64{ // as in e2e/soak
+			for desc, slack := range map[string]float64{ // as in e2e/soak
 				"go_goroutines": 120, "process_open_fds": 40, "process_resident_memory_bytes": 40e6,
 			} {
-				if now[description] > before[name][description]+slack {
-					leaks = errors.Join(leaks, fmt.Errorf("%s: %s is %.0f, it was %.0f", name, description, now[description], before[name][description]))
+				if now[desc] > before[name][desc]+slack {
+					leaks = errors.Join(leaks, fmt.Errorf("%s: %s is %.0f, it was %.0f", name, desc, now[desc], before[name][desc]))
 				}
 			}
 		}
@@ -238,9 +238,9 @@ func (s *attackedSite) metrics() map[string]map[string]float64 {
 		all[name] = map[string]float64{}
 		metrics := s.run(name, "curl", "-sS", "--unix-socket", "/run/muster/muster.sock", "http://muster/metrics")
 		for line := range strings.Lines(metrics) {
-			description, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+			desc, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 			if n, err := strconv.ParseFloat(value, 64); err == nil {
-				all[name][description] = n
+				all[name][desc] = n
 			}
 		}
 	}

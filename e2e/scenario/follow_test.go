@@ -78,7 +78,7 @@ func (p *publisher) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // publish puts an image under the tag "stable", signs what its publisher says of it, and returns its digest.
-func (p *publisher) publish(ref, version string, said map[string]string) string {
+func (p *publisher) publish(ref, version string, annotations map[string]string) string {
 	p.t.Helper()
 	out := filepath.Join(p.t.TempDir(), version)
 	packed, err := exec.CommandContext(p.t.Context(), binaries.muster, "image", "pack",
@@ -92,14 +92,14 @@ func (p *publisher) publish(ref, version string, said map[string]string) string 
 	require.NoError(p.t, err)
 	p.push("stable", image)
 
-	said["channel"] = "stable"
+	annotations["channel"] = "stable"
 	digest := manifest.Manifests[0].Digest
 	claim, err := json.Marshal(map[string]any{
 		"critical": map[string]any{
 			"image": map[string]string{"docker-manifest-digest": digest.String()},
 			"type":  "cosign container image signature",
 		},
-		"optional": said,
+		"optional": annotations,
 	})
 	require.NoError(p.t, err)
 	signature, err := mutate.Append(empty.Image, mutate.Addendum{

@@ -83,10 +83,10 @@ var genesisSteps = map[string]func(s *testSite, name string) bool{
 }
 
 // waitFirst returns the first node for which step holds, within a millisecond or so.
-func (s *testSite) waitFirst(description string, step func(*testSite, string) bool) string {
+func (s *testSite) waitFirst(desc string, step func(*testSite, string) bool) string {
 	s.t.Helper()
 	names := s.names()
-	return pollFast(s.t, readyTimeout, description, func() (string, bool) {
+	return pollFast(s.t, readyTimeout, desc, func() (string, bool) {
 		i := slices.IndexFunc(names, func(name string) bool { return step(s, name) })
 		if i < 0 {
 			return "", false
@@ -96,9 +96,9 @@ func (s *testSite) waitFirst(description string, step func(*testSite, string) bo
 }
 
 // killFirst cuts the power of the first node for which step holds, at once.
-func (s *testSite) killFirst(description string, step func(*testSite, string) bool) outage {
+func (s *testSite) killFirst(desc string, step func(*testSite, string) bool) outage {
 	s.t.Helper()
-	cut := s.cutPower(s.waitFirst(description, step))
+	cut := s.cutPower(s.waitFirst(desc, step))
 	_, promised := s.founding(cut.node).promised()
 	s.t.Logf("%s died: promised %v, certificate %v, ledger %v",
 		cut.node, promised, s.founding(cut.node).Founded != nil, s.hasLedger(cut.node))

@@ -55,25 +55,25 @@ const (
 // cloudConfig is a node's configuration; the zero value of a field leaves the key
 // out.
 type cloudConfig struct {
-	Token        string
-	NetworkID    string
-	Role         string
-	MinimumNodes int
-	Masters      int // beside the first; more than 0 means HA
-	DNS          bool
-	JoinOnly     bool
-	VPN          map[string]any
-	K3s          map[string]any // beside enabled
-	NoK3s        bool
-	Hostname     string
-	KubeVIP      map[string]any
-	Bootstrap    []string
-	LAN          string
-	ReplaceAfter time.Duration
-	StaticRoles  bool // dynamic_roles: false
-	ExternalDB   string
-	Witness      string
-	Extra        map[string]any // blocks beside p2p and k3s
+	Token          string
+	NetworkID      string
+	Role           string
+	MinimumNodes   int
+	Masters        int // beside the first; more than 0 means HA
+	DNS            bool
+	JoinOnly       bool
+	VPN            map[string]any
+	K3s            map[string]any // beside enabled
+	NoK3s          bool
+	Hostname       string
+	KubeVIP        map[string]any
+	Bootstrap      []string
+	LAN            string
+	ReplaceAfter   time.Duration
+	NoDynamicRoles bool // dynamic_roles: false
+	ExternalDB     string
+	Witness        string
+	Extra          map[string]any // blocks beside p2p and k3s
 }
 
 // newConfig is a site of its own: a fresh token, and nothing else.
@@ -100,7 +100,7 @@ func (c cloudConfig) yaml(t testing.TB) []byte {
 	set(p2p, "auto", map[string]any{"ha": ha}, c.Masters > 0)
 	set(p2p, "dns", true, c.DNS)
 	set(p2p, "replace_after", c.ReplaceAfter.String(), c.ReplaceAfter != 0)
-	set(p2p, "dynamic_roles", false, c.StaticRoles)
+	set(p2p, "dynamic_roles", false, c.NoDynamicRoles)
 	set(p2p, "witness", c.Witness, c.Witness != "")
 	set(p2p, "join_only", true, c.JoinOnly)
 	set(p2p, "bootstrap", c.Bootstrap, c.Bootstrap != nil)
@@ -248,7 +248,7 @@ func (s *testSite) collectWhy() string {
 
 // eventually waits until look returns nil, and fails the test with look's last
 // answer when it has not within the deadline.
-func eventually(t testing.TB, timeout time.Duration, description string, check func() error) {
+func eventually(t testing.TB, timeout time.Duration, desc string, check func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
@@ -261,14 +261,14 @@ func eventually(t testing.TB, timeout time.Duration, description string, check f
 		select {
 		case <-time.After(max(pollInterval, pollBackoffFactor*time.Since(start))):
 		case <-ctx.Done():
-			require.FailNow(t, "not within "+timeout.String()+": "+description, "%v", err)
+			require.FailNow(t, "not within "+timeout.String()+": "+desc, "%v", err)
 		}
 	}
 }
 
-func (s *testSite) eventually(timeout time.Duration, description string, check func() error) {
+func (s *testSite) eventually(timeout time.Duration, desc string, check func() error) {
 	s.t.Helper()
-	eventually(s.t, timeout, description, func() error {
+	eventually(s.t, timeout, desc, func() error {
 		s.lastErr = check()
 		return s.lastErr
 	})
@@ -409,9 +409,9 @@ func (s *testSite) waitReady(timeout time.Duration, names ...string) {
 	s.waitRows(timeout, "ready", func(row lab.NodeStatus) bool { return row.Ready }, names...)
 }
 
-func (s *testSite) waitRows(timeout time.Duration, description string, ok func(lab.NodeStatus) bool, names ...string) {
+func (s *testSite) waitRows(timeout time.Duration, desc string, ok func(lab.NodeStatus) bool, names ...string) {
 	s.t.Helper()
-	s.eventually(timeout, description, func() error {
+	s.eventually(timeout, desc, func() error {
 		list, err := s.Status(s.t.Context())
 		if err != nil {
 			return err

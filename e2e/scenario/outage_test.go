@@ -72,7 +72,7 @@ func hold(t testing.TB, d time.Duration) {
 
 // pollFast waits for something that lasts a few milliseconds at most, so it
 // looks at files only and asks nobody.
-func pollFast[T any](t testing.TB, timeout time.Duration, description string, check func() (T, bool)) T {
+func pollFast[T any](t testing.TB, timeout time.Duration, desc string, check func() (T, bool)) T {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -84,7 +84,7 @@ func pollFast[T any](t testing.TB, timeout time.Duration, description string, ch
 		select {
 		case <-tick.C:
 		case <-late:
-			require.FailNow(t, "not within "+timeout.String()+": "+description)
+			require.FailNow(t, "not within "+timeout.String()+": "+desc)
 		case <-t.Context().Done():
 			require.NoError(t, t.Context().Err())
 		}

@@ -175,7 +175,7 @@ func TestLongS16AMasterLostWhenEtcdHasTwoMembersDoesNotStopTheFormation(t *testi
 func TestLongWithDynamicRolesOffALostMasterIsOnlyReportedUntilAnOperatorAsks(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
-	config.NoK3s, config.StaticRoles, config.ReplaceAfter = true, true, 2*time.Second
+	config.NoK3s, config.NoDynamicRoles, config.ReplaceAfter = true, true, 2*time.Second
 	s := startSite(t, 4, config)
 	s.waitReady(formTimeout)
 	before := s.assignments()

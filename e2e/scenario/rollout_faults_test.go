@@ -272,12 +272,12 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 		chosen[name], tried[name] = readState(name).Chosen, readState(name).Tried
 	}
 	remaining := s.names()
-	strike := func(description string, now func(name string) bool) {
-		victim := pollFast(t, readyTimeout, description, func() (string, bool) {
+	strike := func(desc string, now func(name string) bool) {
+		victim := pollFast(t, readyTimeout, desc, func() (string, bool) {
 			i := slices.IndexFunc(remaining, now)
 			return remaining[max(i, 0)], i >= 0
 		})
-		t.Logf("%s: %s", victim, description)
+		t.Logf("%s: %s", victim, desc)
 		s.endOutage(s.cutPower(victim))
 		remaining = slices.DeleteFunc(remaining, func(name string) bool { return name == victim })
 	}

@@ -26,11 +26,11 @@ type slotState struct {
 // describe returns which version a node runs, and from which slot; "on trial" until it has proved good.
 func (s slotState) describe() string {
 	booted := s.Slots[s.Booted]
-	description := booted.Version + " from " + s.Booted
+	desc := booted.Version + " from " + s.Booted
 	if !booted.Good {
-		description += " on trial"
+		desc += " on trial"
 	}
-	return description
+	return desc
 }
 
 // waitBooted waits until a node runs an image, as [slotState.describe] says it.

@@ -47,12 +47,12 @@ func (w *writer) cutLink(lost string) time.Duration {
 }
 
 // measurePause returns for how long nothing is written after a loss. It then ends the loss, and waits until all have everything.
-func (w *writer) measurePause(description string, inject, repair func() error) time.Duration {
+func (w *writer) measurePause(desc string, inject, repair func() error) time.Duration {
 	s := w.s
 	w.takeLongestGap() // what was slow before is not the loss
 	before := w.count()
 	require.NoError(s.t, inject())
-	s.eventually(shortTimeout, description, func() error { return w.checkCountAbove(before + 20) })
+	s.eventually(shortTimeout, desc, func() error { return w.checkCountAbove(before + 20) })
 	elapsed := w.takeLongestGap()
 	require.NoError(s.t, repair())
 	s.waitReady(readyTimeout)
@@ -292,7 +292,7 @@ func (w *writer) Write(lines []byte) (int, error) {
 	defer w.mu.Unlock()
 	now := time.Now()
 	for line := range strings.FieldsSeq(string(lines)) {
-		switch description, name, _ := strings.Cut(line, "/"); description {
+		switch desc, name, _ := strings.Cut(line, "/"); desc {
 		case "read":
 			w.reads++
 		case "old":

@@ -26,11 +26,11 @@ func (s *soak) runRandomAction(ctx context.Context) (string, error) {
 		candidates = noRestartActions
 	}
 	act := candidates[s.rand.IntN(len(candidates))]
-	description, err := act(s, ctx, node, duration)
+	desc, err := act(s, ctx, node, duration)
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", description, err)
+		return "", fmt.Errorf("%s: %w", desc, err)
 	}
-	return description, nil
+	return desc, nil
 }
 
 type action func(s *soak, ctx context.Context, node string, duration time.Duration) (string, error)
@@ -126,16 +126,16 @@ func unplugCable(s *soak, ctx context.Context, node string, duration time.Durati
 }
 
 func flapLink(s *soak, ctx context.Context, node string, _ time.Duration) (string, error) {
-	description := "cable of " + node + " out and in ten times"
+	desc := "cable of " + node + " out and in ten times"
 	for range 10 {
 		if _, err := unplugCable(s, ctx, node, time.Second); err != nil {
-			return description, err
+			return desc, err
 		}
 		if err := process.Sleep(ctx, time.Second); err != nil {
-			return description, err
+			return desc, err
 		}
 	}
-	return description, nil
+	return desc, nil
 }
 
 func degradeLink(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
@@ -148,8 +148,8 @@ func degradeLink(s *soak, ctx context.Context, node string, duration time.Durati
 func addNode(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
 	names, err := s.Nodes()
 	if err != nil || len(names) >= maxNodes {
-		description, failed := restart(s, ctx, node, duration)
-		return description, failed
+		desc, failed := restart(s, ctx, node, duration)
+		return desc, failed
 	}
 	added, err := s.Add(ctx, 1)
 	if err != nil {
@@ -199,14 +199,14 @@ func replaceMaster(s *soak, ctx context.Context, node string, duration time.Dura
 	if err != nil || !row.Role.IsMaster() {
 		return cutPower(s, ctx, node, duration)
 	}
-	description := node + " replaced by an operator"
+	desc := node + " replaced by an operator"
 	if err := s.Kill(ctx, node); err != nil {
-		return description, err
+		return desc, err
 	}
 	if _, err := s.runWithRetry(ctx, master, "node", "replace", row.Hostname, "--yes"); err != nil {
-		return description, err
+		return desc, err
 	}
-	return description, s.Start(ctx, node)
+	return desc, s.Start(ctx, node)
 }
 
 // rotateToken replaces the token.
@@ -228,7 +228,7 @@ func revokeWorker(s *soak, ctx context.Context, node string, duration time.Durat
 	if err != nil || row.Role != "worker" {
 		return freeze(s, ctx, node, duration)
 	}
-	description := node + " revoked and let in anew"
+	desc := node + " revoked and let in anew"
 	// An answer may be lost; then the second try finds no such node, and the new token tells that it was done.
 	_, _ = s.Exec(ctx, master, "muster", "node", "revoke", row.Hostname, "--reason", "soak", "--yes")
 	out, err := s.runWithRetry(ctx, master, "token", "show")
@@ -236,10 +236,10 @@ func revokeWorker(s *soak, ctx context.Context, node string, duration time.Durat
 		out, err = s.runWithRetry(ctx, master, "node", "revoke", row.Hostname, "--reason", "soak", "--yes")
 	}
 	if err != nil {
-		return description, err
+		return desc, err
 	}
 	s.token = strings.TrimSpace(out)
-	return description, s.reprovision(ctx, node)
+	return desc, s.reprovision(ctx, node)
 }
 
 // reprovision gives a node an empty disk, and the token that a newcomer needs.
@@ -267,7 +267,7 @@ func wipeWorker(s *soak, ctx context.Context, node string, duration time.Duratio
 
 // fillDisk gives a node's state a small file system, fills it, and makes room again.
 func fillDisk(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
-	description := fmt.Sprintf("full disk on %s for %s", node, duration)
+	desc := fmt.Sprintf("full disk on %s for %s", node, duration)
 	move := func(script string) error {
 		if err := s.KillAgent(ctx, node, unix.SIGKILL); err != nil {
 			return err
@@ -281,20 +281,20 @@ func fillDisk(s *soak, ctx context.Context, node string, duration time.Duration)
 mount -t tmpfs -o size=32m tmpfs /tmp/small
 cp -a /usr/local/.muster/. /tmp/small/
 mount --bind /tmp/small /usr/local/.muster`); err != nil {
-		return description, err
+		return desc, err
 	}
 	if err := process.Sleep(ctx, 5*time.Second); err != nil {
-		return description, err
+		return desc, err
 	}
 	if _, err := s.Exec(
 		ctx, node, "/bin/sh", "-c", "dd if=/dev/zero of=/usr/local/.muster/rubbish bs=4k 2>/dev/null; true",
 	); err != nil {
-		return description, err
+		return desc, err
 	}
 	if err := process.Sleep(ctx, duration); err != nil {
-		return description, err
+		return desc, err
 	}
-	return description, move(`rm /tmp/small/rubbish
+	return desc, move(`rm /tmp/small/rubbish
 umount /usr/local/.muster
 rm -rf /usr/local/.muster/* /usr/local/.muster/.[!.]*
 cp -a /tmp/small/. /usr/local/.muster/

@@ -132,11 +132,11 @@ func (s *soak) run(ctx context.Context, d time.Duration, binary, dir string) (er
 				return err
 			}
 		}
-		description, err := s.runRandomAction(ctx)
+		desc, err := s.runRandomAction(ctx)
 		if err != nil {
 			return err
 		}
-		if err := s.waitSettled(ctx, description); err != nil {
+		if err := s.waitSettled(ctx, desc); err != nil {
 			return err
 		}
 	}
@@ -162,7 +162,7 @@ k3s:
 }
 
 // waitSettled waits until the site is whole again and checks it.
-func (s *soak) waitSettled(ctx context.Context, description string) error {
+func (s *soak) waitSettled(ctx context.Context, desc string) error {
 	start, timeout := time.Now(), settleTimeout
 	if s.k3s != "" {
 		timeout = kubernetesSettleTimeout
@@ -176,16 +176,16 @@ func (s *soak) waitSettled(ctx context.Context, description string) error {
 		}
 		last = problem
 		if problem == nil {
-			s.logf("%s: settled after %s", description, time.Since(start).Round(time.Second))
+			s.logf("%s: settled after %s", desc, time.Since(start).Round(time.Second))
 			return nil
 		}
 		var violation *invariantError
 		if errors.As(problem, &violation) {
-			return fmt.Errorf("after %s: %w", description, violation)
+			return fmt.Errorf("after %s: %w", desc, violation)
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%s: %w: %w", description, context.Cause(ctx), problem)
+			return fmt.Errorf("%s: %w: %w", desc, context.Cause(ctx), problem)
 		case <-time.After(2 * time.Second):
 		}
 	}

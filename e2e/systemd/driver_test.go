@@ -45,10 +45,10 @@ func (c *container) runDriver(verb string, spec *k3s.Spec) k3s.State {
 		require.NoError(c.t, err)
 		args = append(args, string(text))
 	}
-	var said struct{ State k3s.State }
+	var result struct{ State k3s.State }
 	out := c.run(args...)
-	require.NoError(c.t, json.Unmarshal([]byte(out), &said), out)
-	return said.State
+	require.NoError(c.t, json.Unmarshal([]byte(out), &result), out)
+	return result.State
 }
 
 func (c *container) starts() []startRecord {

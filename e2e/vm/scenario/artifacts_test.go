@@ -87,8 +87,8 @@ func (s system) image(t testing.TB) osImage {
 	}
 	muster, err := musterBinary()
 	require.NoError(t, err)
-	said, err := exec.Command(repoRoot+"/e2e/vm/prepare", string(s.arch)).CombinedOutput()
-	require.NoError(t, err, "prepare: %s", said)
+	output, err := exec.Command(repoRoot+"/e2e/vm/prepare", string(s.arch)).CombinedOutput()
+	require.NoError(t, err, "prepare: %s", output)
 	out := filepath.Join(workDir, s.name)
 	args := []string{repoRoot + "/deploy/os/build"}
 	for _, v := range s.variants {

@@ -15,7 +15,7 @@ func TestLongAnImageThatIsTriedProvesGoodOrSaysWhyNot(t *testing.T) {
 	require.NoError(t, err)
 	registry := httptest.NewServer(testRegistry.handler)
 	defer registry.Close()
-	try := func(image pushedImage) (said string, code int) {
+	try := func(image pushedImage) (output string, code int) {
 		cmd := exec.CommandContext(t.Context(), muster, "image", "try", image.refAt(registry.Listener.Addr().String()),
 			"--insecure", "--config", "-", "--timeout", "1h")
 		cmd.Stdin = strings.NewReader(siteConfig(t, 1, false))
