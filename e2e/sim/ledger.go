@@ -247,8 +247,8 @@ func (s *site) commit() {
 		if n != c {
 			c.bytes[trafficLedger] += int64(size)
 			delay += s.w.latency(c.index, n.index) + s.w.latency(n.index, c.index)
-			for pause := retransmitTimeout; s.w.rand.Float64() < s.w.net.loss && pause < 8*retransmitTimeout; pause *= 2 {
-				delay += pause
+			for rto := retransmitTimeout; s.w.rand.Float64() < s.w.net.loss && rto < 8*retransmitTimeout; rto *= 2 {
+				delay += rto
 			}
 		}
 		acks = append(acks, delay)

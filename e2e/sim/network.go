@@ -64,12 +64,12 @@ func (w *world) send(from, to int, kind traffic, size int, deliver func()) {
 		return
 	}
 	delay := w.latency(from, to)
-	for pause := retransmitTimeout; w.rand.Float64() < w.net.loss; pause *= 2 {
-		if pause > 8*retransmitTimeout {
+	for rto := retransmitTimeout; w.rand.Float64() < w.net.loss; rto *= 2 {
+		if rto > 8*retransmitTimeout {
 			return
 		}
 		sender.bytes[kind] += int64(size)
-		delay += pause
+		delay += rto
 	}
 	sent, received := sender.bootID, receiver.bootID
 	w.after(delay, func() {

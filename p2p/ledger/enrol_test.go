@@ -70,16 +70,16 @@ func TestAnEnrolmentDoesNotWaitForACoordinatorThatWasLost(t *testing.T) {
 		s.waitForIndex(lost.Index())
 		// It takes the request and never answers, as a machine without power does
 		// until its connections time out.
-		asked := make(chan struct{}, 16)
+		requests := make(chan struct{}, 16)
 		lost.host.Handle(protocolEnrol, p2p.AccessAdmitted, func(network.Stream) {
-			asked <- struct{}{}
+			requests <- struct{}{}
 			<-end
 		})
 		request, enrolled := joinerRequest, make(chan error, 1)
 		request.Hostname = name
 		go func() { enrolled <- s.nodes[3].Enrol(testContext(t), request) }()
 		select {
-		case <-asked:
+		case <-requests:
 			transferLeadership(t, lost)
 			require.NoError(t, <-enrolled)
 			return

@@ -37,7 +37,7 @@ func testForgedDecision(t *testing.T, node int) {
 	})
 	require.NoError(t, err)
 
-	var asked atomic.Int64
+	var requests atomic.Int64
 	attacker.host.Handle(protocolFollow, p2p.AccessMember, func(stream network.Stream) {
 		defer stream.Close()
 		var req followRequest
@@ -50,7 +50,7 @@ func testForgedDecision(t *testing.T, node int) {
 		if err != nil || wire.WriteBlock(stream, status) != nil {
 			return
 		}
-		asked.Add(1)
+		requests.Add(1)
 		// it may have hung up
 		_ = wire.WriteBlock(stream, encodeCommands([]replica.Command{{Prev: index, Index: index + 1, Data: forged}}))
 		time.Sleep(10 * time.Millisecond)
@@ -59,7 +59,7 @@ func testForgedDecision(t *testing.T, node int) {
 	for _, other := range s.nodes[:3] {
 		s.net.Cut(victim.id(), other.id())
 	}
-	eventually(t, "the victim asks the worker, for want of others", func() bool { return asked.Load() > 2 })
+	eventually(t, "the victim asks the worker, for want of others", func() bool { return requests.Load() > 2 })
 	require.NotContains(t, Masters(victim.View()), attacker.id())
 	require.Equal(t, index, victim.Index())
 	eventually(t, "it says that it may lack something", func() bool { return victim.Status().UnverifiedIndex == index+1 })

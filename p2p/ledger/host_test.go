@@ -19,7 +19,7 @@ func TestLedgerOverRealHosts(t *testing.T) {
 	shared, err := token.Generate(token.Options{})
 	require.NoError(t, err)
 	var ledgers []*Ledger
-	standing := func(id peer.ID) identity.Standing {
+	statusOf := func(id peer.ID) identity.Standing {
 		if s.cert.Genesis.IsFounder(id.String()) {
 			return identity.StandingMember
 		}
@@ -27,7 +27,7 @@ func TestLedgerOverRealHosts(t *testing.T) {
 	}
 	host := func(id *identity.Identity) *p2p.Host {
 		h, err := p2p.NewHost(p2p.HostConfig{
-			Identity: id, Network: shared.Network(""), Standing: standing,
+			Identity: id, Network: shared.Network(""), Standing: statusOf,
 			Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 		})
 		require.NoError(t, err)

@@ -44,8 +44,8 @@ func (w *testWitness) client(t testing.TB, number int) func(context.Context, wit
 			return witness.Answer{}, err
 		}
 		w.requests.Add(1)
-		answer, err := w.store.Answer(name, q)
-		return answer, errors.Join(err, w.simulateNetwork(ctx))
+		resp, err := w.store.Answer(name, q)
+		return resp, errors.Join(err, w.simulateNetwork(ctx))
 	}
 }
 
@@ -231,11 +231,11 @@ func TestTheThirdVoteCostsAQuestionAMinute(t *testing.T) {
 		p.waitForRedundancy()
 		const idle = 30 * time.Minute
 		traffic := p.net.Bytes(ProtocolRaft(c.Site()))
-		asked, sent := p.requests.Load(), traffic.Load()
+		requests, sent := p.requests.Load(), traffic.Load()
 		time.Sleep(idle)
 		require.Same(t, c, p.coordinator())
-		require.LessOrEqual(t, p.requests.Load()-asked, int64(idle/time.Minute)+1)
+		require.LessOrEqual(t, p.requests.Load()-requests, int64(idle/time.Minute)+1)
 		t.Logf("%d questions in %v; the masters send each other %d bytes a second",
-			p.requests.Load()-asked, idle, (traffic.Load()-sent)/int64(idle/time.Second))
+			p.requests.Load()-requests, idle, (traffic.Load()-sent)/int64(idle/time.Second))
 	})
 }
