@@ -65,7 +65,7 @@ func TestEveryListenerHasTheDoor(t *testing.T) {
 	}))
 	for l := range found {
 		if unlimitedListeners[l] == "" {
-			t.Errorf("%s: listen by package internal/connlimit, or say in withoutDoor why not", l)
+			t.Errorf("%s: listen by package internal/connlimit, or say in unlimitedListeners why not", l)
 		}
 	}
 	for l := range unlimitedListeners {

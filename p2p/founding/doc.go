@@ -28,6 +28,6 @@
 // # Where to read
 //
 // A [Founding] gives the machine its clock, disk and network; a [Stepper] lets a simulation do that. The machine
-// (machine.go) hands each message to one of the steps, in the order in which they are taken: roll.go, promise.go,
-// decide.go, outcome.go. An undecided record is an attempt (attempt.go). docs/PROTOCOL.md has the messages.
+// (machine.go) hands each message to one of the steps, in the order in which they are taken: roll_call.go, promise.go,
+// paxos.go, outcome.go. An undecided record is an attempt (attempt.go). docs/PROTOCOL.md has the messages.
 package founding
