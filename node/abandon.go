@@ -39,7 +39,7 @@ func (a abandonment) ask(_ context.Context, ask api.AbandonRequest) (api.Abandon
 		return api.AbandonPlan{}, fmt.Errorf("%w: %w", api.ErrRefused, err)
 	}
 	for _, p := range a.sites.Peers() {
-		if p.Greeting.Site == b.Site {
+		if p.Info.Site == b.Site {
 			return api.AbandonPlan{}, fmt.Errorf(
 				"%w: site %s exists, %s is in it: this node joins as soon as it hears how it was founded",
 				api.ErrRefused, b.Site, a.sites.Name(p.ID))

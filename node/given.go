@@ -26,7 +26,7 @@ func (m *siteMember) openImages(ctx context.Context, id roles.NodeID) (imageshar
 	}
 	s, err := m.agent.host.Open(ctx, to, imageshare.Protocol)
 	if err != nil {
-		m.agent.discovery.Reach(to)
+		m.agent.discovery.RequestConn(to)
 		return nil, err
 	}
 	return s, nil

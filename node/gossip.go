@@ -40,7 +40,7 @@ func (m *siteMember) joinGossip(ctx context.Context) ([]string, error) {
 	}
 	gossip, err := membership.Join(membership.Config{
 		Host: a.host, Label: label, Access: p2p.AccessMember, Facts: a.facts, Candidates: m.company.Others,
-		Neighbours: m.company.Neighbours, Reach: a.discovery.Reach, Log: a.log,
+		Topology: m.company.Neighbours, RequestConn: a.discovery.RequestConn, Log: a.log,
 	})
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func (m *siteMember) joinGossip(ctx context.Context) ([]string, error) {
 	before := a.gossip.Swap(gossip)
 	a.gossips = label
 	a.forward(ctx, gossip.Changed)
-	a.facts.Expect(m.company.Standing)
+	a.facts.SetMembership(m.company.Standing)
 	m.gossip.Store(gossip)
 	m.part(ctx, before)
 	return nil, nil

@@ -17,7 +17,7 @@ import (
 // The key is the oldest token's that this node knows, so that a rotation does not
 // make another machine of it.
 func hardwareHash(networks token.Networks, hardware identity.Hardware) string {
-	oldest := append([]token.Network{networks.Present}, networks.Former...)[len(networks.Former)]
+	oldest := append([]token.Network{networks.Current}, networks.Previous...)[len(networks.Previous)]
 	key := oldest.Key("hardware")
 	mac := hmac.New(sha256.New, key[:])
 	mac.Write([]byte(hardware.ID + "\n" + strings.Join(hardware.MACs, "\n")))

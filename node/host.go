@@ -20,11 +20,11 @@ import (
 // openHost starts the mesh's control plane.
 func (a *Agent) openHost() error {
 	host, err := p2p.NewHost(p2p.HostConfig{
-		Identity: a.identity, Network: a.tokens.Networks().Present, Port: a.opts.Port, Listen: a.opts.Listen,
-		Standing: a.standing, Hidden: a.position.Hidden, Log: a.log,
+		Identity: a.identity, Network: a.tokens.Networks().Current, Port: a.opts.Port, Listen: a.opts.Listen,
+		MembershipStatus: a.standing, IsHidden: a.position.Hidden, Log: a.log,
 	})
 	if errors.Is(err, syscall.EADDRINUSE) {
-		if holder := cmp.Or(connlimit.PortHolder("udp", a.opts.Port), connlimit.PortHolder("tcp", a.opts.Port)); holder != "" {
+		if holder := cmp.Or(connlimit.PortOwner("udp", a.opts.Port), connlimit.PortOwner("tcp", a.opts.Port)); holder != "" {
 			err = fmt.Errorf("%w: port %d belongs to %s; end that, for the mesh needs it", err, a.opts.Port, holder)
 		}
 	}
@@ -45,26 +45,26 @@ func (a *Agent) openHost() error {
 
 // standing tells admission who a peer is, from the copy of the decisions that
 // this node has.
-func (a *Agent) standing(id peer.ID) identity.Standing {
+func (a *Agent) standing(id peer.ID) identity.MembershipStatus {
 	if m := a.member.Load(); m != nil {
-		if s := m.company.Standing(id); s != identity.StandingUnknown {
+		if s := m.company.Standing(id); s != identity.StatusUnknown {
 			return s
 		}
 		// One that was removed may hear so, from the decisions that it follows.
 		if roles.IsRemoved(m.ledger.View(), site.NodeID(id)) {
-			return identity.StandingMember
+			return identity.StatusMember
 		}
 		if m.ledger.IsProvenMaster(id) {
-			return identity.StandingMember
+			return identity.StatusMember
 		}
 	}
 	// Founders trust each other before the first decision is committed.
 	if founding := a.founding.Load(); founding != nil {
 		if cert, founded := founding.Certificate(); founded && cert.Genesis.IsFounder(id.String()) {
-			return identity.StandingMember
+			return identity.StatusMember
 		}
 	}
-	return identity.StandingUnknown
+	return identity.StatusUnknown
 }
 
 // peers are who is connected; nobody before the control plane is there.

@@ -37,7 +37,7 @@ func TestOnlyMembersGetImageData(t *testing.T) {
 	require.NoError(t, os.MkdirAll(blobs, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(blobs, hex), []byte(layer), 0o600))
 	gets := func(h *p2p.Host) string {
-		require.True(t, h.Reaches(giver.host.ID()))
+		require.True(t, h.IsConnected(giver.host.ID()))
 		s, err := h.Open(t.Context(), giver.host.ID(), imageshare.Protocol)
 		if err != nil {
 			return ""
@@ -55,18 +55,18 @@ func TestOnlyMembersGetImageData(t *testing.T) {
 		require.NoError(t, err)
 		h, err := p2p.NewHost(p2p.HostConfig{
 			Identity: key, Network: network, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
-			Standing: func(peer.ID) identity.Standing { return identity.StandingMember },
+			MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusMember },
 		})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, h.Close()) })
 		return h
 	}
-	newcomer, operator := visitor(giver.tokens.Networks().Present), visitor(token.Network{})
+	newcomer, operator := visitor(giver.tokens.Networks().Current), visitor(token.Network{})
 	root := giver.client()
 	defer root.Close()
 	admin := api.OperatorRequest{ID: operator.ID().String(), Name: "anna", Role: roles.RightAdmin, Hours: 1}
 	giver.until("the operator is let in", func() bool {
-		return giver.host.Standing(operator.ID()) == identity.StandingOperator || do(root, api.AddOperator, admin) == nil
+		return giver.host.MembershipStatus(operator.ID()) == identity.StatusUser || do(root, api.AddOperator, admin) == nil
 	})
 	for name, h := range map[string]*p2p.Host{"a newcomer with the token": newcomer, "an admin": operator} {
 		giver.until(name+" is admitted", func() bool {

@@ -126,12 +126,12 @@ func (m *siteMember) founded() bool {
 
 // greet tells the others to which site this node belongs. One that has ended is in nobody's way any more.
 func (m *siteMember) greet() {
-	var greeting p2p.Greeting
+	var greeting p2p.PeerInfo
 	if _, over := m.meeting.Ended(); !over {
 		own := m.ledger.Site()
-		greeting = p2p.Greeting{Site: own.ID, Generation: own.Generation}
+		greeting = p2p.PeerInfo{Site: own.ID, Generation: own.Generation}
 	}
-	m.agent.host.SetGreeting(greeting)
+	m.agent.host.SetInfo(greeting)
 }
 
 func (m *siteMember) self() roles.NodeID { return site.NodeID(m.agent.identity.ID()) }

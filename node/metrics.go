@@ -15,7 +15,7 @@ func (v *view) sample() metrics.Sample {
 	if host == nil {
 		return s
 	}
-	s.Connected, s.Refused = len(host.Peers()), host.Refusals().Count()
+	s.Connected, s.Refused = len(host.Peers()), host.Refusals().Counts()
 	if gossip := v.gossip(); gossip != nil {
 		s.Gossip = map[string]int{}
 		for _, status := range []membership.Status{membership.Alive, membership.Dead, membership.Left} {

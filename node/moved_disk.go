@@ -32,7 +32,7 @@ func startClean(self *identity.Identity, distro k3s.Distro, log *slog.Logger) er
 
 // broughtK3s tells whether Muster may have started K3s from this disk on the other machine.
 func broughtK3s(self *identity.Identity) bool {
-	aside := self.Aside()
+	aside := self.ReplacedDir()
 	note, err := kubernetes.ReadNote(filepath.Join(aside, kubernetes.NoteFile))
 	return aside == "" || err != nil || note.Epoch > 0
 }

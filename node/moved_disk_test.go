@@ -25,7 +25,7 @@ func TestAK3sThatMusterNeverStartedSurvivesAChangeOfMachines(t *testing.T) {
 	require.Equal(t, identity.Replaced, outcome)
 	require.NoError(t, startClean(id, struct{ k3s.Distro }{}, slog.New(slog.DiscardHandler)), "to stop K3s panics")
 	_, outcome = on("b")
-	require.Equal(t, identity.Kept, outcome)
+	require.Equal(t, identity.Loaded, outcome)
 
 	require.NoError(t, kubernetes.KeepNote(filepath.Join(dir, kubernetes.NoteFile), kubernetes.Note{Epoch: 1}))
 	id, _ = on("c")

@@ -97,7 +97,7 @@ func (a *Agent) enterSite(ctx context.Context) (*ledger.Ledger, error) {
 func (a *Agent) withoutSite() []peer.ID {
 	var all []peer.ID
 	for _, p := range a.host.Peers() {
-		if p.Greeting.Site == "" && !p.Former {
+		if p.Info.Site == "" && !p.UsesPreviousToken {
 			all = append(all, p.ID)
 		}
 	}
@@ -114,7 +114,7 @@ func (a *Agent) alone() string {
 	if !c.DisableDHT {
 		where += ", in the DHT"
 	}
-	if n := len(c.Bootstrap) + len(a.tokens.Networks().Present.Bootstrap()); n > 0 {
+	if n := len(c.Bootstrap) + len(a.tokens.Networks().Current.Bootstrap()); n > 0 {
 		where += fmt.Sprintf(" and at the bootstrap addresses (%d)", n)
 	}
 	return fmt.Sprintf("no other node with this token and network_id %q answers, %s: the same token, a LAN in common or a p2p.bootstrap address that can be reached brings nodes together", c.NetworkID, where)
@@ -307,7 +307,7 @@ func (n *newcomer) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger
 	n.enter(api.PhaseEnrolling, "asking site "+site.ID)
 	var all error
 	for _, p := range n.host.Peers() {
-		if p.Greeting.Site != site.ID || p.Greeting.Generation != site.Generation {
+		if p.Info.Site != site.ID || p.Info.Generation != site.Generation {
 			continue
 		}
 		joined, err := ledger.Enrol(ctx, n.host, p.ID, n.ledger.Identity, n.request)
@@ -363,7 +363,7 @@ func (n *newcomer) explain(context.Context) ([]string, error) {
 func (n *newcomer) alive() []peer.ID {
 	all := n.gossip.Alive()
 	for _, p := range n.host.Peers() {
-		if p.Greeting.Site != "" && !p.Former && !slices.Contains(all, p.ID) {
+		if p.Info.Site != "" && !p.UsesPreviousToken && !slices.Contains(all, p.ID) {
 			all = append(all, p.ID)
 		}
 	}

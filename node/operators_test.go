@@ -67,7 +67,7 @@ func TestAnOperatorIsLetInAsksAndIsTakenOut(t *testing.T) {
 	require.NoError(t, do(root, api.RemoveOperator, key.ID().String()))
 	a.until("it is out", func() bool {
 		_, err = api.Ask(ctx, c, api.GetStatus, nil)
-		return err != nil && len(a.host.FormerOperators()) == 0
+		return err != nil && len(a.host.RevokedUsers()) == 0
 	})
 	_, err = api.Ask(ctx, c, api.GetStatus, nil)
 	requireExit(t, api.ExitRefused, err)

@@ -28,21 +28,21 @@ type carrier struct {
 	gossip  func() *membership.Membership
 }
 
-func (c carrier) Reaches(id string) bool {
+func (c carrier) IsConnected(id string) bool {
 	p, err := peer.Decode(id)
-	return err == nil && c.host.Reaches(p)
+	return err == nil && c.host.IsConnected(p)
 }
 
-func (c carrier) Near(id string) bool {
+func (c carrier) IsNeighbour(id string) bool {
 	p, err := peer.Decode(id)
-	return err == nil && !c.company().Neighbours().Far(p)
+	return err == nil && !c.company().Neighbours().IsIndirect(p)
 }
 
-// Need keeps a peer connected that is far. For one that is dead its neighbours look.
-func (c carrier) Need(id string) {
+// RequestConn keeps a peer connected that is far. For one that is dead its neighbours look.
+func (c carrier) RequestConn(id string) {
 	p, err := peer.Decode(id)
 	if gossip := c.gossip(); err == nil && gossip != nil && gossip.IsAlive(p) {
-		c.search.Reach(p)
+		c.search.RequestConn(p)
 	}
 }
 
@@ -55,14 +55,14 @@ func (c carrier) Open(ctx context.Context, id string) (io.WriteCloser, error) {
 }
 
 // openPaths begins to look for ways to the peers of the device.
-func (a *Agent) openPaths(v *vpn.VPN, changed func()) (*vpn.Paths, error) {
+func (a *Agent) openPaths(v *vpn.VPN, changed func()) (*vpn.PathManager, error) {
 	moved := func() {
 		a.position.Moved()
-		a.host.Moved()
-		a.discovery.Moved()
+		a.host.NetworkChanged()
+		a.discovery.NetworkChanged()
 	}
-	paths, err := vpn.StartPaths(vpn.PathsConfig{
-		VPN: v, Carrier: carrier{a.host, a.discovery, a.company, a.gossip.Load}, Changed: changed, Moved: moved,
+	paths, err := vpn.StartPathManager(vpn.PathManagerConfig{
+		VPN: v, Relay: carrier{a.host, a.discovery, a.company, a.gossip.Load}, Changed: changed, NetworkChanged: moved,
 		Log: a.log,
 	})
 	if err != nil {

@@ -72,8 +72,8 @@ func (m *siteMember) connectAll(ctx context.Context) {
 		changed := m.agent.host.Changed()
 		missing := false
 		for _, id := range m.company.Others() {
-			if m.company.Neighbours().Far(id) && !m.agent.host.Reaches(id) {
-				m.agent.discovery.Reach(id)
+			if m.company.Neighbours().IsIndirect(id) && !m.agent.host.IsConnected(id) {
+				m.agent.discovery.RequestConn(id)
 				missing = true // gossip may know nobody, where all masters are gone
 			}
 		}

@@ -145,9 +145,9 @@ func (v *view) rows() []api.Node {
 		} else {
 			s, known := seen[id]
 			alive := known && s.Status == membership.Alive
-			r.Path = pathTo(alive, host.Reaches(id) || neighbours.Far(id), reached[id], v.config.UsesMesh())
+			r.Path = pathTo(alive, host.IsConnected(id) || neighbours.IsIndirect(id), reached[id], v.config.UsesMesh())
 			if r.Path == api.PathDirect {
-				var flaw vpn.Flaw
+				var flaw vpn.PathProblem
 				r.Path, flaw = v.mesh.Path(state.Addresses[node])
 				r.Reason = cmp.Or(r.Reason, network.Flawed(flaw, "it"))
 			}

@@ -10,33 +10,33 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// Greeting is what a node says about itself to whom it has admitted.
-type Greeting struct {
+// PeerInfo is what a node says about itself to whom it has admitted.
+type PeerInfo struct {
 	Site       string // "" : no site yet; at most 64 bytes
 	Generation uint64
 }
 
 var (
-	// ErrNotProved means that a peer without a record did not prove that it
+	// ErrAuthFailed means that a peer without a record did not prove that it
 	// knows the token.
-	ErrNotProved = errors.New(
+	ErrAuthFailed = errors.New(
 		"neither a member nor a knower of the token (another token, network_id or enrolment epoch)")
-	// ErrHungUp means that the other end closed before it greeted: it does not
+	// ErrClosedByPeer means that the other end closed before it greeted: it does not
 	// know us as a member and our proof did not convince it, or it revoked us.
-	ErrHungUp = errors.New(
+	ErrClosedByPeer = errors.New(
 		"the other end refuses us (another token, network_id or enrolment epoch, or we are revoked there)")
-	// ErrNotMuster means that the peer speaks something else, or damaged.
-	ErrNotMuster = errors.New("not a Muster node of this protocol version")
+	// ErrBadProtocol means that the peer speaks something else, or damaged.
+	ErrBadProtocol = errors.New("not a Muster node of this protocol version")
 
 	// ErrTokenReplaced means that the peer proved a token which another has
 	// replaced, or that it says so of ours.
 	ErrTokenReplaced = errors.New("the token was replaced by another (`muster token rotate`)")
-	// ErrRevokedThere means that the other end says that this node is revoked.
-	ErrRevokedThere = errors.New("the other end says that this node was revoked")
+	// ErrRevokedByPeer means that the other end says that this node is revoked.
+	ErrRevokedByPeer = errors.New("the other end says that this node was revoked")
 
-	// errLeft means that a dialer went before it said anything, as one does that
+	// errNoHello means that a dialer went before it said anything, as one does that
 	// only asks who is there (see Paths.Probe).
-	errLeft = errors.New("left without a word")
+	errNoHello = errors.New("left without a word")
 )
 
 // handshake is one end of admission, without the connection that carries it.
@@ -45,93 +45,93 @@ type handshake struct {
 	local, remote peer.ID // as TLS authenticated them
 	binding       []byte  // see transcript
 	keys          enrolmentKeys
-	standing      identity.Standing // of remote
-	salutation    salutation
+	remoteStatus  identity.MembershipStatus // of remote
+	localInfo     infoMessage
 }
 
 // run speaks admission over rw and returns the other end's greeting. An error
 // means that nothing but hellos and perhaps a proof was given away. The proof
 // is always sent when a key is held, because the other end may know less of us
 // than we of it.
-func (h handshake) run(rw io.ReadWriter) (salutation, error) {
+func (h handshake) run(rw io.ReadWriter) (infoMessage, error) {
 	if _, err := identity.PublicKey(h.remote); err != nil {
-		return salutation{}, err
+		return infoMessage{}, err
 	}
-	if h.standing == identity.StandingRevoked && h.role == roleDialer {
-		return salutation{}, identity.ErrRevoked
+	if h.remoteStatus == identity.StatusRevoked && h.role == roleDialer {
+		return infoMessage{}, identity.ErrRevoked
 	}
-	ours := newHello(h.role, h.keys.epoch).encode()
+	local := newHello(h.role, h.keys.epoch).encode()
 	if h.role == roleDialer {
-		return h.dial(rw, ours)
+		return h.dial(rw, local)
 	}
-	return h.listen(rw, ours)
+	return h.listen(rw, local)
 }
 
-func (h handshake) dial(rw io.ReadWriter, ours []byte) (salutation, error) {
-	if err := writeFrame(rw, ours); err != nil {
-		return salutation{}, hungUp(err)
+func (h handshake) dial(rw io.ReadWriter, local []byte) (infoMessage, error) {
+	if err := writeFrame(rw, local); err != nil {
+		return infoMessage{}, wrapClosed(err)
 	}
-	theirs, err := readHello(rw, roleListener)
+	remote, err := readHello(rw, roleListener)
 	if err != nil {
-		return salutation{}, err
+		return infoMessage{}, err
 	}
-	t := transcript{Dialer: h.local, Listener: h.remote, DialerHello: ours, ListenerHello: theirs, Binding: h.binding}
-	if err := writeFrame(rw, t.encodeProof(h.keys.present, roleDialer)); err != nil {
-		return salutation{}, hungUp(err)
+	t := transcript{Dialer: h.local, Listener: h.remote, DialerHello: local, ListenerHello: remote, Binding: h.binding}
+	if err := writeFrame(rw, t.encodeProof(h.keys.current, roleDialer)); err != nil {
+		return infoMessage{}, wrapClosed(err)
 	}
-	if err := h.judge(rw, t, roleListener); err != nil {
-		return salutation{}, err
+	if err := h.authenticate(rw, t, roleListener); err != nil {
+		return infoMessage{}, err
 	}
-	greeting, err := readSalutation(rw)
+	info, err := readInfoMessage(rw)
 	if err != nil {
-		return salutation{}, err
+		return infoMessage{}, err
 	}
-	if err := writeFrame(rw, h.salutation.encode()); err != nil {
-		return salutation{}, hungUp(err)
+	if err := writeFrame(rw, h.localInfo.encode()); err != nil {
+		return infoMessage{}, wrapClosed(err)
 	}
-	return greeting, nil
+	return info, nil
 }
 
-func (h handshake) listen(rw io.ReadWriter, ours []byte) (salutation, error) {
-	theirs, err := readHello(rw, roleDialer)
+func (h handshake) listen(rw io.ReadWriter, local []byte) (infoMessage, error) {
+	remote, err := readHello(rw, roleDialer)
 	if err != nil {
-		return salutation{}, err
+		return infoMessage{}, err
 	}
-	if err := writeFrame(rw, ours); err != nil {
-		return salutation{}, hungUp(err)
+	if err := writeFrame(rw, local); err != nil {
+		return infoMessage{}, wrapClosed(err)
 	}
-	t := transcript{Dialer: h.remote, Listener: h.local, DialerHello: theirs, ListenerHello: ours, Binding: h.binding}
-	if err := h.judge(rw, t, roleDialer); err != nil {
-		return salutation{}, h.refuse(rw, t, err)
+	t := transcript{Dialer: h.remote, Listener: h.local, DialerHello: remote, ListenerHello: local, Binding: h.binding}
+	if err := h.authenticate(rw, t, roleDialer); err != nil {
+		return infoMessage{}, h.refuse(rw, t, err)
 	}
-	if err := writeFrame(rw, t.encodeProof(h.keys.present, roleListener), h.salutation.encode()); err != nil {
-		return salutation{}, hungUp(err)
+	if err := writeFrame(rw, t.encodeProof(h.keys.current, roleListener), h.localInfo.encode()); err != nil {
+		return infoMessage{}, wrapClosed(err)
 	}
-	return readSalutation(rw)
+	return readInfoMessage(rw)
 }
 
-// judge reads the other end's proof. A member needs none, nor does an operator: TLS
+// authenticate reads the other end's proof. A member needs none, nor does an operator: TLS
 // has shown that it holds the key of its identity.
-func (h handshake) judge(r io.Reader, t transcript, prover admissionRole) error {
+func (h handshake) authenticate(r io.Reader, t transcript, prover admissionRole) error {
 	proof, err := readFrame(r)
 	if err != nil {
-		return hungUp(err)
+		return wrapClosed(err)
 	}
-	proved, err := t.proves(proof, h.keys.present, prover)
+	verified, err := t.verifyProof(proof, h.keys.current, prover)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: %w", ErrNotMuster, err)
-	case h.standing == identity.StandingRevoked:
+		return fmt.Errorf("%w: %w", ErrBadProtocol, err)
+	case h.remoteStatus == identity.StatusRevoked:
 		return identity.ErrRevoked
-	case h.standing == identity.StandingMember || h.standing == identity.StandingOperator || proved:
+	case h.remoteStatus == identity.StatusMember || h.remoteStatus == identity.StatusUser || verified:
 		return nil
 	}
-	for _, former := range h.keys.former {
-		if proved, err := t.proves(proof, &former, prover); err == nil && proved {
-			return &replacedError{key: former}
+	for _, previous := range h.keys.previous {
+		if verified, err := t.verifyProof(proof, &previous, prover); err == nil && verified {
+			return &replacedError{key: previous}
 		}
 	}
-	return ErrNotProved
+	return ErrAuthFailed
 }
 
 // replacedError is ErrTokenReplaced with the key that was proved.
@@ -158,45 +158,45 @@ func (h handshake) refuse(w io.Writer, t transcript, err error) error {
 func readHello(r io.Reader, from admissionRole) ([]byte, error) {
 	raw, err := readFrame(r)
 	if err != nil {
-		return nil, left(from.other(), err)
+		return nil, wrapNoHello(from.other(), err)
 	}
 	h, err := decodeHello(raw)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNotMuster, err)
+		return nil, fmt.Errorf("%w: %w", ErrBadProtocol, err)
 	}
 	if h.Role != from {
-		return nil, fmt.Errorf("%w: hello of the wrong role", ErrNotMuster)
+		return nil, fmt.Errorf("%w: hello of the wrong role", ErrBadProtocol)
 	}
 	return raw, nil
 }
 
-func readSalutation(r io.Reader) (salutation, error) {
+func readInfoMessage(r io.Reader) (infoMessage, error) {
 	raw, err := readFrame(r)
 	if err != nil {
-		return salutation{}, hungUp(err)
+		return infoMessage{}, wrapClosed(err)
 	}
 	if err := decodeRefusal(raw); err != nil {
-		return salutation{}, err
+		return infoMessage{}, err
 	}
-	s, err := decodeSalutation(raw)
+	s, err := decodeInfoMessage(raw)
 	if err != nil {
-		return salutation{}, fmt.Errorf("%w: %w", ErrNotMuster, err)
+		return infoMessage{}, fmt.Errorf("%w: %w", ErrBadProtocol, err)
 	}
 	return s, nil
 }
 
-// left reads the end of the stream before the other end's hello, as seen by ours.
-func left(ours admissionRole, err error) error {
-	if ours == roleListener && !errors.Is(err, errFrameTooLong) {
-		return fmt.Errorf("%w: %w", errLeft, err)
+// wrapNoHello reads the end of the stream before the other end's hello, as seen by ours.
+func wrapNoHello(local admissionRole, err error) error {
+	if local == roleListener && !errors.Is(err, errFrameTooLong) {
+		return fmt.Errorf("%w: %w", errNoHello, err)
 	}
-	return hungUp(err)
+	return wrapClosed(err)
 }
 
-// hungUp reads the end of the stream before the greetings as what it means there.
-func hungUp(err error) error {
+// wrapClosed reads the end of the stream before the greetings as what it means there.
+func wrapClosed(err error) error {
 	if errors.Is(err, errFrameTooLong) {
-		return fmt.Errorf("%w: %w", ErrNotMuster, err)
+		return fmt.Errorf("%w: %w", ErrBadProtocol, err)
 	}
-	return fmt.Errorf("%w: %w", ErrHungUp, err)
+	return fmt.Errorf("%w: %w", ErrClosedByPeer, err)
 }

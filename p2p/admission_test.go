@@ -28,24 +28,24 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// ends are two handshakes that admit each other: newcomers of one network.
-func ends(t testing.TB) (dialer, listener handshake) {
+// newHandshakePair are two handshakes that admit each other: newcomers of one network.
+func newHandshakePair(t testing.TB) (dialer, listener handshake) {
 	key := testToken(t).Network("a").EnrolmentKey()
 	a, b := identitytest.PeerID(t, 1), identitytest.PeerID(t, 2)
 	binding := []byte("one TLS session")
 	dialer = handshake{
-		role: roleDialer, local: a, remote: b, binding: binding, keys: enrolmentKeys{present: &key},
-		salutation: salutation{Greeting: Greeting{"berlin", 1}, Instance: 1, Sequence: 1},
+		role: roleDialer, local: a, remote: b, binding: binding, keys: enrolmentKeys{current: &key},
+		localInfo: infoMessage{PeerInfo: PeerInfo{"berlin", 1}, Instance: 1, Sequence: 1},
 	}
 	listener = handshake{
-		role: roleListener, local: b, remote: a, binding: binding, keys: enrolmentKeys{present: &key},
-		salutation: salutation{Greeting: Greeting{"bonn", 2}, Instance: 2, Sequence: 1},
+		role: roleListener, local: b, remote: a, binding: binding, keys: enrolmentKeys{current: &key},
+		localInfo: infoMessage{PeerInfo: PeerInfo{"bonn", 2}, Instance: 2, Sequence: 1},
 	}
 	return dialer, listener
 }
 
-// meet runs both ends over a pipe; an end that fails hangs up.
-func meet(dialer, listener handshake) (dialled, listened error) {
+// runHandshake runs both ends over a pipe; an end that fails hangs up.
+func runHandshake(dialer, listener handshake) (dialled, listened error) {
 	a, b := net.Pipe()
 	done := make(chan error, 1)
 	go func() {
@@ -65,65 +65,65 @@ func TestAdmissionAsksMembersForNothingAndNewcomersForTheToken(t *testing.T) {
 		dialled, listened error // nil: admitted
 	}{
 		"newcomers with the token":      {func(d, l *handshake) {}, nil, nil},
-		"another token at the dialer":   {func(d, l *handshake) { d.keys.present = &other }, ErrHungUp, ErrNotProved},
-		"another token at the listener": {func(d, l *handshake) { l.keys.present = &other }, ErrHungUp, ErrNotProved},
+		"another token at the dialer":   {func(d, l *handshake) { d.keys.current = &other }, ErrClosedByPeer, ErrAuthFailed},
+		"another token at the listener": {func(d, l *handshake) { l.keys.current = &other }, ErrClosedByPeer, ErrAuthFailed},
 		"another epoch": {
-			func(d, l *handshake) { l.keys.epoch = 1; l.keys.present = &other }, ErrHungUp, ErrNotProved,
+			func(d, l *handshake) { l.keys.epoch = 1; l.keys.current = &other }, ErrClosedByPeer, ErrAuthFailed,
 		},
-		"no key at the dialer": {func(d, l *handshake) { d.keys.present = nil }, ErrHungUp, ErrNotProved},
+		"no key at the dialer": {func(d, l *handshake) { d.keys.current = nil }, ErrClosedByPeer, ErrAuthFailed},
 		"members who know each other": {
-			func(d, l *handshake) { d.standing, l.standing = identity.StandingMember, identity.StandingMember }, nil, nil,
+			func(d, l *handshake) { d.remoteStatus, l.remoteStatus = identity.StatusMember, identity.StatusMember }, nil, nil,
 		},
 		"members without a key": {func(d, l *handshake) {
-			d.standing, l.standing, d.keys.present, l.keys.present = identity.StandingMember, identity.StandingMember, nil, nil
+			d.remoteStatus, l.remoteStatus, d.keys.current, l.keys.current = identity.StatusMember, identity.StatusMember, nil, nil
 		}, nil, nil},
-		"member known to one end": {func(d, l *handshake) { l.standing = identity.StandingMember }, nil, nil},
+		"member known to one end": {func(d, l *handshake) { l.remoteStatus = identity.StatusMember }, nil, nil},
 		"member without a key, known": {
-			func(d, l *handshake) { l.standing, d.keys.present = identity.StandingMember, nil }, ErrNotProved, ErrHungUp,
+			func(d, l *handshake) { l.remoteStatus, d.keys.current = identity.StatusMember, nil }, ErrAuthFailed, ErrClosedByPeer,
 		},
 		"known dialer, stranger as listener": {
-			func(d, l *handshake) { l.standing, l.keys.present = identity.StandingMember, &other }, ErrNotProved, ErrHungUp,
+			func(d, l *handshake) { l.remoteStatus, l.keys.current = identity.StatusMember, &other }, ErrAuthFailed, ErrClosedByPeer,
 		},
 		"revoked at the listener": {
-			func(d, l *handshake) { l.standing = identity.StandingRevoked }, ErrNotProved, identity.ErrRevoked,
+			func(d, l *handshake) { l.remoteStatus = identity.StatusRevoked }, ErrAuthFailed, identity.ErrRevoked,
 		},
 		"revoked at a member that it knows": {
-			func(d, l *handshake) { d.standing, l.standing = identity.StandingMember, identity.StandingRevoked },
-			ErrRevokedThere, identity.ErrRevoked,
+			func(d, l *handshake) { d.remoteStatus, l.remoteStatus = identity.StatusMember, identity.StatusRevoked },
+			ErrRevokedByPeer, identity.ErrRevoked,
 		},
 		"the dialer's token was replaced": {
 			func(d, l *handshake) { l.rotated(other) }, ErrTokenReplaced, ErrTokenReplaced,
 		},
-		"the listener's token was replaced": {func(d, l *handshake) { d.rotated(other) }, ErrHungUp, ErrNotProved},
+		"the listener's token was replaced": {func(d, l *handshake) { d.rotated(other) }, ErrClosedByPeer, ErrAuthFailed},
 		"member with a token of before": {
 			func(d, l *handshake) {
 				l.rotated(other)
-				d.standing, l.standing = identity.StandingMember, identity.StandingMember
+				d.remoteStatus, l.remoteStatus = identity.StatusMember, identity.StatusMember
 			},
 			nil, nil,
 		},
 		"revoked at the dialer": {
-			func(d, l *handshake) { d.standing = identity.StandingRevoked }, identity.ErrRevoked, errLeft,
+			func(d, l *handshake) { d.remoteStatus = identity.StatusRevoked }, identity.ErrRevoked, errNoHello,
 		},
 		"another TLS session (a relayed one)": {
-			func(d, l *handshake) { l.binding = []byte("another") }, ErrHungUp, ErrNotProved,
+			func(d, l *handshake) { l.binding = []byte("another") }, ErrClosedByPeer, ErrAuthFailed,
 		},
-		"another dialer than TLS says":   {func(d, l *handshake) { d.local = d.remote }, ErrHungUp, ErrNotProved},
-		"another listener than TLS says": {func(d, l *handshake) { l.local = l.remote }, ErrHungUp, ErrNotProved},
-		"two dialers":                    {func(d, l *handshake) { l.role = roleDialer }, ErrNotMuster, nil},
+		"another dialer than TLS says":   {func(d, l *handshake) { d.local = d.remote }, ErrClosedByPeer, ErrAuthFailed},
+		"another listener than TLS says": {func(d, l *handshake) { l.local = l.remote }, ErrClosedByPeer, ErrAuthFailed},
+		"two dialers":                    {func(d, l *handshake) { l.role = roleDialer }, ErrBadProtocol, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d, l := ends(t)
+			d, l := newHandshakePair(t)
 			c.change(&d, &l)
 			if name == "two dialers" {
 				// Both would write first: give each a stream that holds a hello.
 				hello := new(bytes.Buffer)
 				require.NoError(t, writeFrame(hello, newHello(roleDialer, 0).encode()))
 				_, err := d.run(readWriter{hello, io.Discard})
-				require.ErrorIs(t, err, ErrNotMuster)
+				require.ErrorIs(t, err, ErrBadProtocol)
 				return
 			}
-			dialled, listened := meet(d, l)
+			dialled, listened := runHandshake(d, l)
 			if c.dialled == nil {
 				require.NoError(t, dialled)
 				require.NoError(t, listened)
@@ -137,21 +137,21 @@ func TestAdmissionAsksMembersForNothingAndNewcomersForTheToken(t *testing.T) {
 
 func TestAdmission_RefusesASmallOrderKey(t *testing.T) {
 	invalid, _ := identitytest.SmallOrder()
-	d, l := ends(t)
+	d, l := newHandshakePair(t)
 	d.local, l.remote = invalid, invalid
-	_, listened := meet(d, l)
+	_, listened := runHandshake(d, l)
 	require.ErrorIs(t, listened, identity.ErrInvalidID)
 
-	d, l = ends(t)
+	d, l = newHandshakePair(t)
 	d.remote, l.local = invalid, invalid
-	dialled, _ := meet(d, l)
+	dialled, _ := runHandshake(d, l)
 	require.ErrorIs(t, dialled, identity.ErrInvalidID)
 }
 
 // rotated replaces the token of one end.
 func (h *handshake) rotated(key [32]byte) {
 	h.keys = enrolmentKeys{
-		epoch: h.keys.epoch + 1, present: &key, former: append([][32]byte{*h.keys.present}, h.keys.former...),
+		epoch: h.keys.epoch + 1, current: &key, previous: append([][32]byte{*h.keys.current}, h.keys.previous...),
 	}
 }
 
@@ -160,21 +160,21 @@ type readWriter struct {
 	io.Writer
 }
 
-// tape records what one end writes.
-type tape struct {
+// frameRecorder records what one end writes.
+type frameRecorder struct {
 	io.ReadWriter
 	frames [][]byte
 }
 
-func (t *tape) Write(b []byte) (int, error) {
+func (t *frameRecorder) Write(b []byte) (int, error) {
 	t.frames = append(t.frames, append([]byte(nil), b...))
 	return t.ReadWriter.Write(b)
 }
 
 func TestRecordedProofIsWorthNothingAgain(t *testing.T) {
-	d, l := ends(t)
+	d, l := newHandshakePair(t)
 	a, b := net.Pipe()
-	recorder := &tape{ReadWriter: a}
+	recorder := &frameRecorder{ReadWriter: a}
 	done := make(chan error, 1)
 	go func() { _, err := l.run(b); done <- err }()
 	_, err := d.run(recorder)
@@ -189,13 +189,13 @@ func TestRecordedProofIsWorthNothingAgain(t *testing.T) {
 		_, err := a.Write(frame)
 		require.NoError(t, err)
 	}
-	require.ErrorIs(t, <-done, ErrNotProved)
+	require.ErrorIs(t, <-done, ErrAuthFailed)
 }
 
 func TestMirroredProofIsWorthNothing(t *testing.T) {
 	// The mirror knows no key. It sends the listener's own words back to it, in
 	// the best role that it can choose, and the dialer's to the dialer.
-	d, _ := ends(t)
+	d, _ := newHandshakePair(t)
 	a, b := net.Pipe()
 	done := make(chan error, 1)
 	go func() { _, err := d.run(a); _ = a.Close(); done <- err }()
@@ -207,55 +207,55 @@ func TestMirroredProofIsWorthNothing(t *testing.T) {
 	proof, err := readFrame(b)
 	require.NoError(t, err)
 	require.NoError(t, writeFrame(b, proof))
-	require.ErrorIs(t, <-done, ErrNotProved)
+	require.ErrorIs(t, <-done, ErrAuthFailed)
 }
 
 func TestProofOfOneRoleIsNoneOfTheOther(t *testing.T) {
-	d, _ := ends(t)
+	d, _ := newHandshakePair(t)
 	tr := transcript{
 		Dialer: d.local, Listener: d.remote, DialerHello: []byte("d"), ListenerHello: []byte("l"), Binding: d.binding,
 	}
 	for _, prover := range []admissionRole{roleDialer, roleListener} {
-		proof := tr.encodeProof(d.keys.present, prover)
-		ok, err := tr.proves(proof, d.keys.present, prover)
+		proof := tr.encodeProof(d.keys.current, prover)
+		ok, err := tr.verifyProof(proof, d.keys.current, prover)
 		require.NoError(t, err)
 		require.True(t, ok)
-		ok, err = tr.proves(proof, d.keys.present, prover.other())
+		ok, err = tr.verifyProof(proof, d.keys.current, prover.other())
 		require.NoError(t, err)
 		require.False(t, ok)
 	}
 }
 
 func TestStrangerIsToldNoGreeting(t *testing.T) {
-	d, l := ends(t)
+	d, l := newHandshakePair(t)
 	other := testToken(t).Network("a").EnrolmentKey()
-	for _, stranger := range []admissionRole{roleDialer, roleListener} {
+	for _, unknownPeer := range []admissionRole{roleDialer, roleListener} {
 		a, b := net.Pipe()
-		dialled, listened := &tape{ReadWriter: a}, &tape{ReadWriter: b}
+		dialled, listened := &frameRecorder{ReadWriter: a}, &frameRecorder{ReadWriter: b}
 		dd, ll := d, l
-		if stranger == roleDialer {
-			dd.keys.present, dd.standing = &other, identity.StandingMember // would accept anybody
+		if unknownPeer == roleDialer {
+			dd.keys.current, dd.remoteStatus = &other, identity.StatusMember // would accept anybody
 		} else {
-			ll.keys.present, ll.standing = &other, identity.StandingMember
+			ll.keys.current, ll.remoteStatus = &other, identity.StatusMember
 		}
 		done := make(chan error, 1)
 		go func() { _, err := ll.run(listened); _ = b.Close(); done <- err }()
 		_, err := dd.run(dialled)
 		_ = a.Close()
 		require.Error(t, errors.Join(err, <-done))
-		said := bytes.Join(listened.frames, nil)
-		if stranger == roleListener {
-			said = bytes.Join(dialled.frames, nil)
+		msg := bytes.Join(listened.frames, nil)
+		if unknownPeer == roleListener {
+			msg = bytes.Join(dialled.frames, nil)
 		}
-		require.NotContains(t, string(said), "berlin")
-		if stranger == roleDialer {
-			require.NotContains(t, string(said), "bonn")
+		require.NotContains(t, string(msg), "berlin")
+		if unknownPeer == roleDialer {
+			require.NotContains(t, string(msg), "bonn")
 		}
 	}
 }
 
 func TestOversizedAndForeignHellosAreRefusedUnread(t *testing.T) {
-	_, l := ends(t)
+	_, l := newHandshakePair(t)
 	for name, bytes := range map[string][]byte{
 		"oversized":         {0xff, 0xff},
 		"one byte too long": {0x01, 0x01},
@@ -273,13 +273,13 @@ func TestOversizedAndForeignHellosAreRefusedUnread(t *testing.T) {
 			_, _ = a.Write(bytes)
 			answer, _ := io.ReadAll(a)
 			require.Empty(t, answer)
-			require.ErrorIs(t, <-done, ErrNotMuster)
+			require.ErrorIs(t, <-done, ErrBadProtocol)
 		})
 	}
 }
 
 func TestHelloOfALaterVersionIsUnderstood(t *testing.T) {
-	d, l := ends(t)
+	d, l := newHandshakePair(t)
 	a, b := net.Pipe()
 	done := make(chan error, 1)
 	go func() { _, err := l.run(b); done <- err }()
@@ -302,45 +302,45 @@ func plainHost(t *testing.T) host.Host {
 func TestPlainLibp2pHostLearnsNothing(t *testing.T) {
 	for _, transport := range []string{"quic-v1", "tcp"} {
 		t.Run("dials over "+transport, func(t *testing.T) {
-			ours, stranger := newTestHost(t, testToken(t).Network("a")), plainHost(t)
-			sub, err := stranger.EventBus().Subscribe([]any{
+			ours, unknownPeer := newTestHost(t, testToken(t).Network("a")), plainHost(t)
+			sub, err := unknownPeer.EventBus().Subscribe([]any{
 				new(event.EvtPeerIdentificationCompleted), new(event.EvtPeerIdentificationFailed),
 			})
 			require.NoError(t, err)
 			defer sub.Close()
 			// Without admission it believes that it is connected, and asks.
-			_ = stranger.Connect(testContext(t), ours.over(transport))
-			require.Eventually(t, func() bool { return len(stranger.Network().Conns()) == 0 },
-				waitFor, 10*time.Millisecond)
+			_ = unknownPeer.Connect(testContext(t), ours.infoFor(transport))
+			require.Eventually(t, func() bool { return len(unknownPeer.Network().Conns()) == 0 },
+				testTimeout, 10*time.Millisecond)
 			select {
 			case e := <-sub.Out():
 				require.IsType(t, event.EvtPeerIdentificationFailed{}, e)
 			default:
 			}
-			requireNothingLearned(t, stranger, ours.ID())
+			requireNothingLearned(t, unknownPeer, ours.ID())
 			require.Empty(t, ours.Peers())
-			require.Eventually(t, func() bool { return ours.Refusals().Count()["not_muster"] > 0 },
-				waitFor, 10*time.Millisecond)
+			require.Eventually(t, func() bool { return ours.Refusals().Counts()["not_muster"] > 0 },
+				testTimeout, 10*time.Millisecond)
 		})
 		t.Run("is dialled over "+transport, func(t *testing.T) {
-			ours, stranger := newTestHost(t, testToken(t).Network("a"), func(c *HostConfig) {
-				c.Greeting = Greeting{Site: "berlin"}
+			ours, unknownPeer := newTestHost(t, testToken(t).Network("a"), func(c *HostConfig) {
+				c.Info = PeerInfo{Site: "berlin"}
 			}), plainHost(t)
 			// It answers in a protocol of its own or resets the stream.
 			require.Error(t, ours.Connect(testContext(t),
-				(&testHost{Host: &Host{inner: stranger, self: stranger.ID()}}).over(transport)))
+				(&testHost{Host: &Host{inner: unknownPeer, self: unknownPeer.ID()}}).infoFor(transport)))
 			require.Empty(t, ours.Peers())
-			requireNothingLearned(t, stranger, ours.ID())
+			requireNothingLearned(t, unknownPeer, ours.ID())
 		})
 	}
 }
 
-func requireNothingLearned(t *testing.T, stranger host.Host, of peer.ID) {
-	protocols, err := stranger.Peerstore().GetProtocols(of)
+func requireNothingLearned(t *testing.T, unknownPeer host.Host, of peer.ID) {
+	protocols, err := unknownPeer.Peerstore().GetProtocols(of)
 	require.NoError(t, err)
 	require.Empty(t, protocols)
 	for _, key := range []string{"AgentVersion", "ProtocolVersion"} {
-		_, err := stranger.Peerstore().Get(of, key)
+		_, err := unknownPeer.Peerstore().Get(of, key)
 		require.Error(t, err)
 	}
 }
@@ -352,27 +352,27 @@ func TestOtherTokenAndOtherNetworkIDAreStrangers(t *testing.T) {
 		for _, transport := range []string{"quic-v1", "tcp"} {
 			t.Run("other "+name+" over "+transport, func(t *testing.T) {
 				other := newTestHost(t, n)
-				require.ErrorContains(t, other.Connect(testContext(t), ours.over(transport)), ErrHungUp.Error())
-				require.ErrorContains(t, ours.Connect(testContext(t), other.over(transport)), ErrHungUp.Error())
+				require.ErrorContains(t, other.Connect(testContext(t), ours.infoFor(transport)), ErrClosedByPeer.Error())
+				require.ErrorContains(t, ours.Connect(testContext(t), other.infoFor(transport)), ErrClosedByPeer.Error())
 				require.Empty(t, ours.Peers())
 				require.Empty(t, other.Peers())
 			})
 		}
 	}
-	require.Eventually(t, func() bool { return ours.Refusals().Count()["not_proved"] == 4 }, waitFor, time.Millisecond)
+	require.Eventually(t, func() bool { return ours.Refusals().Counts()["not_proved"] == 4 }, testTimeout, time.Millisecond)
 }
 
 func TestProofIsBoundToTheTLSSessionOnBothTransports(t *testing.T) {
 	n := testToken(t).Network("a")
 	for _, transport := range []string{"quic-v1", "tcp"} {
 		a, b := newTestHost(t, n), newTestHost(t, n)
-		require.NoError(t, a.Connect(testContext(t), b.over(transport)))
-		a.eventually(t, "b", func() bool { return a.sees(b.ID()) })
-		b.eventually(t, "a", func() bool { return b.sees(a.ID()) })
+		require.NoError(t, a.Connect(testContext(t), b.infoFor(transport)))
+		a.eventually(t, "b", func() bool { return a.hasPeer(b.ID()) })
+		b.eventually(t, "a", func() bool { return b.hasPeer(a.ID()) })
 		binding := func(h *testHost, p peer.ID) []byte {
 			var admitted *admittedConn
 			require.True(t, h.inner.Network().ConnsToPeer(p)[0].As(&admitted))
-			var secured securedConn = &firstStream{CapableConn: admitted}
+			var secured securedConn = &quicAdmissionConn{CapableConn: admitted}
 			if tcp := (*tlsConn)(nil); admitted.As(&tcp) {
 				secured = tcp
 			}
@@ -389,37 +389,37 @@ func TestProofIsBoundToTheTLSSessionOnBothTransports(t *testing.T) {
 // TestSilentStrangersAreClosedAndKeepNobodyOut is the slow loris, over QUIC.
 func TestSilentStrangersAreClosedAndKeepNobodyOut(t *testing.T) {
 	n := testToken(t).Network("a")
-	ours, member, newcomer := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
-	ours.ledger.set(member.ID(), identity.StandingMember)
-	door := ours.gate.door
-	door.Bound(8, time.Hour)
+	ours, member, joiner := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
+	ours.ledger.set(member.ID(), identity.StatusMember)
+	door := ours.gate.limiter
+	door.SetLimit(8, time.Hour)
 	var silent []*quic.Conn
 	for range 4 { // all that one address may have
 		c, err := dialSilently(t, ours, testIdentity(t))
 		require.NoError(t, err)
 		silent = append(silent, c)
-		require.Eventually(t, func() bool { return door.Taken() == len(silent) }, waitFor, time.Millisecond)
+		require.Eventually(t, func() bool { return door.InUse() == len(silent) }, testTimeout, time.Millisecond)
 	}
-	require.NoError(t, member.Connect(testContext(t), ours.over("quic-v1")), "a member needs no place")
-	require.Error(t, newcomer.Connect(testContext(t), ours.over("quic-v1")))
-	require.Equal(t, uint64(1), ours.Refusals().Count()["crowded"])
+	require.NoError(t, member.Connect(testContext(t), ours.infoFor("quic-v1")), "a member needs no place")
+	require.Error(t, joiner.Connect(testContext(t), ours.infoFor("quic-v1")))
+	require.Equal(t, uint64(1), ours.Refusals().Counts()["crowded"])
 
-	door.Bound(8, 0)
-	require.NoError(t, newcomer.Connect(testContext(t), ours.over("quic-v1")))
+	door.SetLimit(8, 0)
+	require.NoError(t, joiner.Connect(testContext(t), ours.infoFor("quic-v1")))
 	for _, c := range silent { // the first for the newcomer, the others at their deadline
 		select {
 		case <-c.Context().Done():
-		case <-time.After(waitFor):
+		case <-time.After(testTimeout):
 			require.Fail(t, "still connected")
 		}
 	}
-	require.Eventually(t, func() bool { return door.Taken() == 0 }, waitFor, time.Millisecond)
-	require.Equal(t, uint64(len(silent)-1), ours.Refusals().Count()["deadline"])
+	require.Eventually(t, func() bool { return door.InUse() == 0 }, testTimeout, time.Millisecond)
+	require.Equal(t, uint64(len(silent)-1), ours.Refusals().Counts()["deadline"])
 }
 
 // dialSilently ends TLS, opens a stream, and says the half of a hello.
 func dialSilently(t *testing.T, to *testHost, as *identity.Identity) (*quic.Conn, error) {
-	_, hostPort, err := manet.DialArgs(to.over("quic-v1").Addrs[0])
+	_, hostPort, err := manet.DialArgs(to.infoFor("quic-v1").Addrs[0])
 	if err != nil {
 		return nil, err
 	}
@@ -445,9 +445,9 @@ func TestRefusalsAreLoggedSparingly(t *testing.T) {
 	ours := newTestHost(t, n.Network("a"), func(c *HostConfig) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	other := newTestHost(t, n.Network("b"))
 	for range 5 {
-		require.Error(t, other.Connect(testContext(t), ours.over("quic-v1")))
+		require.Error(t, other.Connect(testContext(t), ours.infoFor("quic-v1")))
 	}
-	require.Eventually(t, func() bool { return ours.Refusals().Count()["not_proved"] == 5 }, waitFor, time.Millisecond)
+	require.Eventually(t, func() bool { return ours.Refusals().Counts()["not_proved"] == 5 }, testTimeout, time.Millisecond)
 	require.NoError(t, ours.Close())
 	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("not_proved")))
 	require.Contains(t, log.String(), other.ID().String())
@@ -473,8 +473,8 @@ func TestAdmissionVectors(t *testing.T) {
 		ListenerHello: hex.EncodeToString(tr.ListenerHello), Binding: hex.EncodeToString(tr.Binding),
 		DialerProof:   hex.EncodeToString(tr.encodeProof(&key, roleDialer)),
 		ListenerProof: hex.EncodeToString(tr.encodeProof(&key, roleListener)),
-		Greeting: hex.EncodeToString(salutation{
-			Greeting: Greeting{"berlin", 3}, Instance: 4, Sequence: 5,
+		Greeting: hex.EncodeToString(infoMessage{
+			PeerInfo: PeerInfo{"berlin", 3}, Instance: 4, Sequence: 5,
 		}.encode()),
 	}}
 	path := filepath.Join("testdata", "admission-vectors.json")
@@ -494,33 +494,33 @@ func FuzzAdmission(f *testing.F) {
 	key := [32]byte{1}
 	var script bytes.Buffer
 	require.NoError(f, writeFrame(&script, newHello(roleDialer, 0).encode(), make([]byte, proofSize),
-		salutation{}.encode()))
+		infoMessage{}.encode()))
 	f.Add(script.Bytes(), true)
 	f.Add([]byte("\x13/multistream/1.0.0\n"), false)
 	random := make([]byte, 300)
 	rand.Read(random)
 	f.Add(random, true)
 	f.Fuzz(func(t *testing.T, script []byte, listens bool) {
-		h := handshake{role: roleDialer, local: "a", remote: "b", keys: enrolmentKeys{present: &key}}
+		h := handshake{role: roleDialer, local: "a", remote: "b", keys: enrolmentKeys{current: &key}}
 		if listens {
 			h.role = roleListener
 		}
 		// Without the key, and with nonces that it cannot foresee, nobody gets in.
-		var said bytes.Buffer
-		_, err := h.run(readWriter{bytes.NewReader(script), &said})
+		var msg bytes.Buffer
+		_, err := h.run(readWriter{bytes.NewReader(script), &msg})
 		require.Error(t, err)
-		require.LessOrEqual(t, said.Len(), 2+helloSize+2+proofSize)
+		require.LessOrEqual(t, msg.Len(), 2+helloSize+2+proofSize)
 	})
 }
 
 func FuzzDecodeSalutation(f *testing.F) {
-	f.Add(salutation{Greeting: Greeting{"berlin", 3}}.encode())
+	f.Add(infoMessage{PeerInfo: PeerInfo{"berlin", 3}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		s, err := decodeSalutation(b)
+		s, err := decodeInfoMessage(b)
 		if err != nil {
 			return
 		}
-		again, err := decodeSalutation(s.encode())
+		again, err := decodeInfoMessage(s.encode())
 		require.NoError(t, err)
 		require.Equal(t, s, again)
 	})

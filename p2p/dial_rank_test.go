@@ -12,14 +12,14 @@ func TestTCPWaitsOnlyWhereThereIsQUIC(t *testing.T) {
 	quic := multiaddr.StringCast("/ip4/192.168.1.2/udp/4847/quic-v1")
 	tcp := multiaddr.StringCast("/ip4/192.168.1.2/tcp/4847")
 
-	var q quicFirst
+	var q dialRanker
 	both := q.rank([]multiaddr.Multiaddr{tcp, quic})
 	require.Len(t, both, 2)
 	for _, a := range both {
 		if a.Addr.Equal(quic) {
 			require.Zero(t, a.Delay)
 		} else {
-			require.GreaterOrEqual(t, a.Delay, tcpPatience)
+			require.GreaterOrEqual(t, a.Delay, minTCPDelay)
 		}
 	}
 	alone := q.rank([]multiaddr.Multiaddr{tcp})
@@ -28,18 +28,18 @@ func TestTCPWaitsOnlyWhereThereIsQUIC(t *testing.T) {
 }
 
 func TestOnABusyMachineQUICGetsMoreTime(t *testing.T) {
-	var q quicFirst
-	require.Equal(t, tcpPatience, q.patience())
+	var q dialRanker
+	require.Equal(t, minTCPDelay, q.tcpDelay())
 	for range 10 {
-		q.note(time.Second)
+		q.observe(time.Second)
 	}
-	require.Greater(t, q.patience(), tcpPatience)
+	require.Greater(t, q.tcpDelay(), minTCPDelay)
 	for range 10 {
-		q.note(time.Minute)
+		q.observe(time.Minute)
 	}
-	require.Equal(t, maxTCPPatience, q.patience(), "TCP may be the only way")
+	require.Equal(t, maxTCPDelay, q.tcpDelay(), "TCP may be the only way")
 	for range 20 {
-		q.note(time.Millisecond)
+		q.observe(time.Millisecond)
 	}
-	require.Equal(t, tcpPatience, q.patience())
+	require.Equal(t, minTCPDelay, q.tcpDelay())
 }

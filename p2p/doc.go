@@ -8,7 +8,7 @@
 //     package address reads where a node can be reached.
 //   - A [Host] only has connections to peers that have proved that they belong (admission.go). Each protocol says
 //     whether it is for members or for newcomers too ([Access]).
-//   - [Paths] are the ways between the host and others, relays included, and [Neighbours] say who stays connected to
+//   - [Paths] are the ways between the host and others, relays included, and [Topology] say who stays connected to
 //     whom in a large site.
 //   - Above it, package discovery finds peers and dials them, package facts keeps what each node says about itself, and
 //     package membership says who is alive and carries the facts.

@@ -17,21 +17,21 @@ import (
 )
 
 // The resource manager's limits, for a full mesh of at most MaxMembers. They are
-// backstops: the door keeps strangers to maxStrangers, and what costs the site more than
+// backstops: the door keeps strangers to maxPreAuthConns, and what costs the site more than
 // memory has limits of its own, for each member too.
 const (
 	MaxMembers = 1000
 
-	connsPerPeer   = 8       // QUIC and TCP from both ends, and a reconnect at the same time
-	streamsPerPeer = 512     // gossip, Raft, facts and enrolment use a dozen
-	streamsOfKind  = 64      // of these, by one protocol: as many questions of others a member passes on
-	connsPerIP     = 256     // a branch office behind one address
-	memory         = 1 << 30 // bytes; what streams may buffer on a bad day
-	newConnsPerIP  = 10      // per second, sustained
-	newConnsBurst  = 256     // a branch office after a power cut
+	connsPerPeer       = 8       // QUIC and TCP from both ends, and a reconnect at the same time
+	streamsPerPeer     = 512     // gossip, Raft, facts and enrolment use a dozen
+	streamsPerProtocol = 64      // of these, by one protocol: as many questions of others a member passes on
+	connsPerIP         = 256     // a branch office behind one address
+	maxMemory          = 1 << 30 // bytes; what streams may buffer on a bad day
+	newConnsPerIP      = 10      // per second, sustained
+	newConnsBurst      = 256     // a branch office after a power cut
 )
 
-func newResources() (*resources, error) {
+func newResourceManager() (*resourceManager, error) {
 	limits := rcmgr.PartialLimitConfig{
 		System: rcmgr.ResourceLimits{
 			Conns:           4 * MaxMembers,
@@ -41,10 +41,10 @@ func newResources() (*resources, error) {
 			StreamsInbound:  32 * MaxMembers,
 			StreamsOutbound: 32 * MaxMembers,
 			FD:              2 * MaxMembers,
-			Memory:          memory,
+			Memory:          maxMemory,
 		},
 		// Connections whose TLS handshake has not ended. Those from where members are
-		// have places of their own, see Favour.
+		// have places of their own, see ReserveSlots.
 		Transient: rcmgr.ResourceLimits{
 			Conns:        512,
 			ConnsInbound: 256,
@@ -57,7 +57,7 @@ func newResources() (*resources, error) {
 		},
 		// Libp2p resets a stream beyond the limit before it reads any of it. A relay has a stream for each connection
 		// through it.
-		ProtocolPeerDefault: rcmgr.ResourceLimits{StreamsInbound: streamsOfKind},
+		ProtocolPeerDefault: rcmgr.ResourceLimits{StreamsInbound: streamsPerProtocol},
 		ProtocolPeer: map[protocol.ID]rcmgr.ResourceLimits{
 			circuit.ProtoIDv2Hop:  {StreamsInbound: rcmgr.Unlimited},
 			circuit.ProtoIDv2Stop: {StreamsInbound: rcmgr.Unlimited},
@@ -88,21 +88,21 @@ func newResources() (*resources, error) {
 	if err != nil {
 		return nil, fmt.Errorf("resource limits: %w", err)
 	}
-	return &resources{
+	return &resourceManager{
 		ResourceManager: manager,
-		favoured:        rcmgr.GetAllowlist(manager),
-		handshakes:      NewLimiter(maxHandshakes, maxHandshakesOfAddress),
+		allowlist:       rcmgr.GetAllowlist(manager),
+		handshakes:      NewLimiter(maxHandshakes, maxHandshakesPerIP),
 	}, nil
 }
 
-// favour tells whether an address is one of those that [Paths.Favour] was given.
-func (r *resources) favour(from multiaddr.Multiaddr) bool {
-	return !address.IsCircuit(from) && r.favoured.Allowed(from)
+// isAllowlisted tells whether an address is one of those that [Paths.ReserveSlots] was given.
+func (r *resourceManager) isAllowlisted(from multiaddr.Multiaddr) bool {
+	return !address.IsCircuit(from) && r.allowlist.Allowed(from)
 }
 
-// Favour keeps places for members' connections from where they are, whoever holds those
+// ReserveSlots keeps places for members' connections from where they are, whoever holds those
 // for connections of which nothing is known yet. It replaces what was said before.
-func (ps *Paths) Favour(known []peer.AddrInfo, members []peer.ID) {
+func (ps *Paths) ReserveSlots(known []peer.AddrInfo, members []peer.ID) {
 	wanted := map[string]multiaddr.Multiaddr{}
 	for _, info := range known {
 		if !slices.Contains(members, info.ID) {
@@ -122,17 +122,17 @@ func (ps *Paths) Favour(known []peer.AddrInfo, members []peer.ID) {
 			}
 		}
 	}
-	allowed := ps.host.resources.favoured
+	allowed := ps.host.resources.allowlist
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	for name, from := range ps.favoured {
+	for name, from := range ps.allowlisted {
 		if _, still := wanted[name]; !still && allowed.Remove(from) == nil {
-			delete(ps.favoured, name)
+			delete(ps.allowlisted, name)
 		}
 	}
 	for name, from := range wanted {
-		if _, already := ps.favoured[name]; !already && allowed.Add(from) == nil {
-			ps.favoured[name] = from
+		if _, already := ps.allowlisted[name]; !already && allowed.Add(from) == nil {
+			ps.allowlisted[name] = from
 		}
 	}
 }

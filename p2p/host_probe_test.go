@@ -15,8 +15,8 @@ func TestANameIsTriedAtAddressesOfBothFamilies(t *testing.T) {
 	for _, ip := range []string{"192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4", "2001:db8::1"} {
 		all = append(all, netip.MustParseAddr(ip))
 	}
-	require.Equal(t, []netip.Addr{all[0], all[4], all[1], all[2]}, someOfEachFamily(all, 4))
-	require.Equal(t, all[4:], someOfEachFamily(all[4:], 4))
+	require.Equal(t, []netip.Addr{all[0], all[4], all[1], all[2]}, interleaveFamilies(all, 4))
+	require.Equal(t, all[4:], interleaveFamilies(all[4:], 4))
 }
 
 // The same list of bootstrap addresses for every node holds each one's own, as it is
@@ -25,7 +25,7 @@ func TestS6ANodeThatAsksItselfIsNoConflict(t *testing.T) {
 	n := testToken(t).Network("a")
 	ours := newTestHost(t, n)
 	for _, transport := range []string{"quic-v1", "tcp"} {
-		info, err := ours.Paths().Probe(testContext(t), ours.over(transport).Addrs[0])
+		info, err := ours.Paths().Probe(testContext(t), ours.infoFor(transport).Addrs[0])
 		require.NoError(t, err)
 		require.Equal(t, ours.ID(), info.ID)
 		require.NoError(t, ours.Refusals().IdentityConflict())
@@ -37,7 +37,7 @@ func TestS6ABootstrapNodeWithOurKeyIsAConflict(t *testing.T) {
 	n, id := testToken(t).Network("a"), testIdentity(t)
 	same := func(c *HostConfig) { c.Identity = id }
 	ours, twin := newTestHost(t, n, same), newTestHost(t, n, same)
-	info, err := ours.Paths().Probe(testContext(t), twin.over("quic-v1").Addrs[0])
+	info, err := ours.Paths().Probe(testContext(t), twin.infoFor("quic-v1").Addrs[0])
 	require.NoError(t, err)
 	require.Equal(t, ours.ID(), info.ID)
 	require.ErrorIs(t, ours.Refusals().IdentityConflict(), identity.ErrConflict)

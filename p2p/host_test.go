@@ -22,33 +22,33 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-const waitFor = 20 * time.Second
+const testTimeout = 20 * time.Second
 
-// standings is a ledger for tests.
-type standings struct {
-	mu sync.Mutex
-	of map[peer.ID]identity.Standing
+// fakeLedger is a ledger for tests.
+type fakeLedger struct {
+	mu       sync.Mutex
+	statuses map[peer.ID]identity.MembershipStatus
 }
 
-func (s *standings) get(p peer.ID) identity.Standing {
+func (s *fakeLedger) get(p peer.ID) identity.MembershipStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.of[p]
+	return s.statuses[p]
 }
 
-func (s *standings) set(p peer.ID, standing identity.Standing) {
+func (s *fakeLedger) set(p peer.ID, status identity.MembershipStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.of == nil {
-		s.of = map[peer.ID]identity.Standing{}
+	if s.statuses == nil {
+		s.statuses = map[peer.ID]identity.MembershipStatus{}
 	}
-	s.of[p] = standing
+	s.statuses[p] = status
 }
 
 // testHost is a host on loopback.
 type testHost struct {
 	*Host
-	ledger *standings
+	ledger *fakeLedger
 }
 
 func testToken(t testing.TB) token.Token {
@@ -64,9 +64,9 @@ func testIdentity(t testing.TB) *identity.Identity {
 }
 
 func newTestHost(t testing.TB, n token.Network, change ...func(*HostConfig)) *testHost {
-	ledger := &standings{}
+	ledger := &fakeLedger{}
 	cfg := HostConfig{
-		Identity: testIdentity(t), Network: n, Standing: ledger.get,
+		Identity: testIdentity(t), Network: n, MembershipStatus: ledger.get,
 		Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 		Log:    slog.New(slog.NewTextHandler(testLog{t}, nil)),
 	}
@@ -88,8 +88,8 @@ func (l testLog) Write(b []byte) (int, error) {
 
 func (h *testHost) info() peer.AddrInfo { return peer.AddrInfo{ID: h.ID(), Addrs: h.Addrs()} }
 
-// over keeps the addresses of one transport.
-func (h *testHost) over(transport string) peer.AddrInfo {
+// infoFor keeps the addresses of one transport.
+func (h *testHost) infoFor(transport string) peer.AddrInfo {
 	info := peer.AddrInfo{ID: h.ID()}
 	for _, addr := range h.Addrs() {
 		if strings.Contains(addr.String(), "/"+transport) {
@@ -100,14 +100,14 @@ func (h *testHost) over(transport string) peer.AddrInfo {
 }
 
 func testContext(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), waitFor)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
 // eventually waits on the host's own events, so that a lost one fails a test.
 func (h *testHost) eventually(t testing.TB, what string, ok func() bool) {
-	deadline := time.After(waitFor)
+	deadline := time.After(testTimeout)
 	for {
 		changed := h.Changed()
 		if ok() {
@@ -130,23 +130,23 @@ func (h *testHost) peer(p peer.ID) (Peer, bool) {
 	return Peer{}, false
 }
 
-func (h *testHost) sees(p peer.ID) bool {
+func (h *testHost) hasPeer(p peer.ID) bool {
 	_, ok := h.peer(p)
 	return ok
 }
 
-// unhurried gives what tests closed last time to end: goleak waits for half a second, which a busy
+// drainingMain gives what tests closed last time to end: goleak waits for half a second, which a busy
 // machine may not have.
-type unhurried struct{ *testing.M }
+type drainingMain struct{ *testing.M }
 
-func (m unhurried) Run() int {
+func (m drainingMain) Run() int {
 	code := m.M.Run()
 	time.Sleep(2 * time.Second)
 	return code
 }
 
 func TestMain(m *testing.M) {
-	goleak.VerifyTestMain(unhurried{m},
+	goleak.VerifyTestMain(drainingMain{m},
 		// Global ones of libraries, started once and for the life of the process.
 		goleak.IgnoreTopFunction("github.com/ipfs/go-log/v2/writer.(*MirrorWriter).logRoutine"),
 		goleak.IgnoreAnyFunction("github.com/libp2p/go-flow-metrics.(*sweeper).run"),
@@ -158,25 +158,25 @@ func TestTwoNodesOfOneNetworkMeetAndGreet(t *testing.T) {
 		t.Run(transport, func(t *testing.T) {
 			n := testToken(t).Network("a")
 			a := newTestHost(t, n)
-			b := newTestHost(t, n, func(c *HostConfig) { c.Greeting = Greeting{Site: "berlin", Generation: 3} })
-			require.NoError(t, a.Connect(testContext(t), b.over(transport)))
+			b := newTestHost(t, n, func(c *HostConfig) { c.Info = PeerInfo{Site: "berlin", Generation: 3} })
+			require.NoError(t, a.Connect(testContext(t), b.infoFor(transport)))
 
-			a.eventually(t, "b", func() bool { return a.sees(b.ID()) })
+			a.eventually(t, "b", func() bool { return a.hasPeer(b.ID()) })
 			seen, _ := a.peer(b.ID())
-			require.Equal(t, Greeting{"berlin", 3}, seen.Greeting)
-			require.Equal(t, identity.StandingUnknown, seen.Standing)
+			require.Equal(t, PeerInfo{"berlin", 3}, seen.Info)
+			require.Equal(t, identity.StatusUnknown, seen.Status)
 			require.Contains(t, a.inner.Network().ConnsToPeer(b.ID())[0].RemoteMultiaddr().String(), transport)
 
-			b.eventually(t, "a", func() bool { return b.sees(a.ID()) })
-			a.SetGreeting(Greeting{Site: "berlin", Generation: 4})
+			b.eventually(t, "a", func() bool { return b.hasPeer(a.ID()) })
+			a.SetInfo(PeerInfo{Site: "berlin", Generation: 4})
 			b.eventually(t, "a's new greeting", func() bool {
 				seen, _ := b.peer(a.ID())
-				return seen.Greeting == Greeting{"berlin", 4}
+				return seen.Info == PeerInfo{"berlin", 4}
 			})
 
 			b.Disconnect(a.ID())
-			a.eventually(t, "b gone", func() bool { return !a.sees(b.ID()) })
-			b.eventually(t, "a gone", func() bool { return !b.sees(a.ID()) })
+			a.eventually(t, "b gone", func() bool { return !a.hasPeer(b.ID()) })
+			b.eventually(t, "a gone", func() bool { return !b.hasPeer(a.ID()) })
 		})
 	}
 }
@@ -213,11 +213,11 @@ func TestNewcomerBecomesMemberWithoutReconnecting(t *testing.T) {
 	}
 	require.NoError(t, say("all"))
 	require.Error(t, say("members"))
-	a.ledger.set(b.ID(), identity.StandingMember)
+	a.ledger.set(b.ID(), identity.StatusMember)
 	require.NoError(t, say("members"))
-	a.ledger.set(b.ID(), identity.StandingRevoked)
+	a.ledger.set(b.ID(), identity.StatusRevoked)
 	require.Error(t, say("members"))
-	b.eventually(t, "the end of the revoked peer's connection", func() bool { return !b.sees(a.ID()) })
+	b.eventually(t, "the end of the revoked peer's connection", func() bool { return !b.hasPeer(a.ID()) })
 	require.Error(t, b.Connect(testContext(t), a.info()))
 	require.ErrorIs(t, a.Connect(testContext(t), b.info()), identity.ErrRevoked)
 }
@@ -241,7 +241,7 @@ func TestAPortThatSomebodyHasIsNamedThoughOtherAddressesAreFree(t *testing.T) {
 	require.NoError(t, err)
 	defer taken.Close()
 	_, err = NewHost(HostConfig{
-		Identity: testIdentity(t), Network: testToken(t).Network("a"), Standing: new(standings).get,
+		Identity: testIdentity(t), Network: testToken(t).Network("a"), MembershipStatus: new(fakeLedger).get,
 		Port: taken.LocalAddr().(*net.UDPAddr).Port,
 	})
 	require.ErrorIs(t, err, syscall.EADDRINUSE)
@@ -250,7 +250,7 @@ func TestAPortThatSomebodyHasIsNamedThoughOtherAddressesAreFree(t *testing.T) {
 func TestHiddenAddressesAreNeitherAnnouncedNorDialled(t *testing.T) {
 	n := testToken(t).Network("a")
 	hide := func(c *HostConfig) {
-		c.Hidden = func(a netip.Addr, _ bool) bool { return a == netip.MustParseAddr("127.0.0.1") }
+		c.IsHidden = func(a netip.Addr, _ bool) bool { return a == netip.MustParseAddr("127.0.0.1") }
 	}
 	a, b := newTestHost(t, n), newTestHost(t, n, hide)
 	require.Empty(t, b.Addrs())
@@ -268,9 +268,9 @@ func TestNodesThatDialEachOtherAtOnceKeepOneConnection(t *testing.T) {
 	wg.Wait()
 	require.Eventually(t, func() bool {
 		return len(a.inner.Network().ConnsToPeer(b.ID())) == 1 && len(b.inner.Network().ConnsToPeer(a.ID())) == 1
-	}, mergePatience+waitFor, 50*time.Millisecond)
-	require.True(t, a.sees(b.ID()))
-	require.True(t, b.sees(a.ID()))
+	}, mergeTimeout+testTimeout, 50*time.Millisecond)
+	require.True(t, a.hasPeer(b.ID()))
+	require.True(t, b.hasPeer(a.ID()))
 }
 
 func TestS6ConnectionFromTheHolderOfOurKeyIsAConflict(t *testing.T) {

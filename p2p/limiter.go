@@ -15,42 +15,42 @@ import (
 // each, so that one that floods keeps nobody else from being served. Who that is, a
 // peer or an address, is any value that can be compared.
 type Limiter struct {
-	all, each int
+	maxTotal, maxPerKey int
 
-	mu   sync.Mutex
-	busy int
-	held map[any]int
+	mu     sync.Mutex
+	total  int
+	perKey map[any]int
 }
 
 // NewLimiter returns one for that many things at a time, and for so many of each.
-func NewLimiter(all, each int) *Limiter {
-	return &Limiter{all: all, each: each, held: map[any]int{}}
+func NewLimiter(maxTotal, maxPerKey int) *Limiter {
+	return &Limiter{maxTotal: maxTotal, maxPerKey: maxPerKey, perKey: map[any]int{}}
 }
 
 // Acquire returns false when too much is in hand already, for all or for that one.
-func (l *Limiter) Acquire(of any) (release func(), ok bool) {
+func (l *Limiter) Acquire(key any) (release func(), ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.busy >= l.all || l.held[of] >= l.each {
+	if l.total >= l.maxTotal || l.perKey[key] >= l.maxPerKey {
 		return nil, false
 	}
-	l.busy++
-	l.held[of]++
+	l.total++
+	l.perKey[key]++
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.busy--
-		if l.held[of]--; l.held[of] == 0 {
-			delete(l.held, of)
+		l.total--
+		if l.perKey[key]--; l.perKey[key] == 0 {
+			delete(l.perKey, key)
 		}
 	}, true
 }
 
-// Held returns how much is in hand for one.
-func (l *Limiter) Held(of any) int {
+// InUse returns how much is in hand for one.
+func (l *Limiter) InUse(key any) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.held[of]
+	return l.perKey[key]
 }
 
 // MessageLimiter bounds what a node holds of messages that peers begin and never end, or that wait to be taken. Small
@@ -59,47 +59,47 @@ func (l *Limiter) Held(of any) int {
 type MessageLimiter struct{ large *Limiter }
 
 const (
-	smallMessage = 16 << 10
+	maxSmallMessageSize = 16 << 10
 	// Large messages are rare: the founding of a site of fifty, a secret for hundreds of nodes.
-	largeMessages       = 8
-	largeMessagesOfPeer = 2
+	maxLargeMessages        = 8
+	maxLargeMessagesPerPeer = 2
 )
 
 // NewMessageLimiter returns one for the messages of one package.
 func NewMessageLimiter() MessageLimiter {
-	return MessageLimiter{NewLimiter(largeMessages, largeMessagesOfPeer)}
+	return MessageLimiter{NewLimiter(maxLargeMessages, maxLargeMessagesPerPeer)}
 }
 
-var errUnfinished = errors.New("too many large messages are not at their end yet")
+var errTooManyLargeMessages = errors.New("too many large messages are not at their end yet")
 
 // Read reads the one message that a peer sends on a stream, of so many bytes at most. A large one has its place until
 // take returns.
-func (l MessageLimiter) Read(s network.Stream, most int, take func([]byte) error) error {
+func (l MessageLimiter) Read(s network.Stream, limit int, handle func([]byte) error) error {
 	in := bufio.NewReader(s)
-	size, err := wire.ReadSize(in, most)
+	size, err := wire.ReadSize(in, limit)
 	if err != nil {
 		return err
 	}
-	end, err := l.begin(s.Conn().RemotePeer(), size)
+	release, err := l.acquire(s.Conn().RemotePeer(), size)
 	if err != nil {
 		return err
 	}
-	defer end()
-	raw, err := wire.ReadRest(in, size)
+	defer release()
+	raw, err := wire.ReadBody(in, size)
 	if err != nil {
 		return err
 	}
-	return take(raw)
+	return handle(raw)
 }
 
-// begin takes a place for a message of that size in bytes. It is called before anything behind the size is read.
-func (l MessageLimiter) begin(from peer.ID, size int) (end func(), err error) {
-	if size <= smallMessage {
+// acquire takes a place for a message of that size in bytes. It is called before anything behind the size is read.
+func (l MessageLimiter) acquire(from peer.ID, size int) (release func(), err error) {
+	if size <= maxSmallMessageSize {
 		return func() {}, nil
 	}
-	end, ok := l.large.Acquire(from)
+	release, ok := l.large.Acquire(from)
 	if !ok {
-		return nil, errUnfinished
+		return nil, errTooManyLargeMessages
 	}
-	return end, nil
+	return release, nil
 }

@@ -24,22 +24,22 @@ func TestAPeerHasFewStreamsOfOneProtocol(t *testing.T) {
 		if err != nil {
 			return false
 		}
-		require.NoError(t, s.SetDeadline(time.Now().Add(waitFor)))
+		require.NoError(t, s.SetDeadline(time.Now().Add(testTimeout)))
 		_, _ = s.Write([]byte{1})
 		_, err = s.Read(make([]byte, 1))
 		return err == nil
 	}
 	for _, transport := range []string{"tcp", "quic-v1"} {
 		t.Run(transport, func(t *testing.T) {
-			require.NoError(t, flooding.Connect(testContext(t), node.over(transport)))
+			require.NoError(t, flooding.Connect(testContext(t), node.infoFor(transport)))
 			served := 0
-			for range 2 * streamsOfKind {
+			for range 2 * streamsPerProtocol {
 				if isServed(flooding) {
 					served++
 				}
 			}
-			require.Equal(t, streamsOfKind, served)
-			require.NoError(t, other.Connect(testContext(t), node.over(transport)))
+			require.Equal(t, streamsPerProtocol, served)
+			require.NoError(t, other.Connect(testContext(t), node.infoFor(transport)))
 			require.True(t, isServed(other))
 			flooding.Disconnect(node.ID())
 			other.Disconnect(node.ID())
@@ -51,19 +51,19 @@ func TestAPeerHasFewStreamsOfOneProtocol(t *testing.T) {
 func TestSmallMessagesAreReadWhoeverLeavesLargeOnesUnfinished(t *testing.T) {
 	l := NewMessageLimiter()
 	var end func()
-	for i := range largeMessages {
-		from := "liar" + string(rune('0'+i/largeMessagesOfPeer))
+	for i := range maxLargeMessages {
+		from := "liar" + string(rune('0'+i/maxLargeMessagesPerPeer))
 		var err error
-		end, err = l.begin(peer.ID(from), smallMessage+1)
+		end, err = l.acquire(peer.ID(from), maxSmallMessageSize+1)
 		require.NoError(t, err)
 	}
-	_, err := l.begin("other", smallMessage+1)
-	require.ErrorIs(t, err, errUnfinished)
-	_, err = l.begin("liar0", smallMessage)
+	_, err := l.acquire("other", maxSmallMessageSize+1)
+	require.ErrorIs(t, err, errTooManyLargeMessages)
+	_, err = l.acquire("liar0", maxSmallMessageSize)
 	require.NoError(t, err)
 	end()
-	_, err = l.begin("liar0", smallMessage+1)
-	require.ErrorIs(t, err, errUnfinished, "it has its share")
-	_, err = l.begin("other", smallMessage+1)
+	_, err = l.acquire("liar0", maxSmallMessageSize+1)
+	require.ErrorIs(t, err, errTooManyLargeMessages, "it has its share")
+	_, err = l.acquire("other", maxSmallMessageSize+1)
 	require.NoError(t, err)
 }

@@ -30,8 +30,8 @@ const identifyVersion = "muster/1"
 // portAttempts bounds the search for a number that is free for UDP and TCP.
 const portAttempts = 16
 
-// onPort listens on a port, or for 0 on one that is free for both transports.
-func onPort(port int, listen func(port int) error) error {
+// listenOnPort listens on a port, or for 0 on one that is free for both transports.
+func listenOnPort(port int, listen func(port int) error) error {
 	if port != 0 {
 		return listen(port)
 	}
@@ -58,7 +58,7 @@ func freeTCPPort() (int, error) {
 // listen makes the libp2p host, with the gate before it, and the relay.
 func listen(h *Host, cfg HostConfig, port int) error {
 	var err error
-	if h.resources, err = newResources(); err != nil {
+	if h.resources, err = newResourceManager(); err != nil {
 		return err
 	}
 	var upgrader transport.Upgrader
@@ -66,15 +66,15 @@ func listen(h *Host, cfg HostConfig, port int) error {
 		libp2p.Identity(cfg.Identity.PrivateKey()),
 		libp2p.NoListenAddrs,
 		admittingTransports(h.gate, &upgrader),
-		libp2p.Security(string(tlsAdmission), h.gate.newTLSTransport), // TCP connections, by nothing else
+		libp2p.Security(string(tlsProtocol), h.gate.newTLSTransport), // TCP connections, by nothing else
 		libp2p.Muxer(yamux.ID, muxer{yamux.DefaultTransport}),
 		libp2p.ResourceManager(h.resources),
 		// Nothing to trim: Discovery knows which connections nobody uses.
 		libp2p.ConnectionManager(connmgr.NullConnMgr{}),
 		libp2p.ConnectionGater(hostGater{h}),
-		libp2p.AddrsFactory(h.paths.announced),
+		libp2p.AddrsFactory(h.paths.filterAdvertised),
 		libp2p.WithDialTimeout(DialTimeout),
-		libp2p.SwarmOpts(swarm.WithDialRanker(h.gate.quic.rank)),
+		libp2p.SwarmOpts(swarm.WithDialRanker(h.gate.dialRanker.rank)),
 		libp2p.UserAgent(identifyVersion),
 		libp2p.ProtocolVersion(identifyVersion),
 		// Switch off protocols that talk on idle connections, or that no member needs.
@@ -92,7 +92,7 @@ func listen(h *Host, cfg HostConfig, port int) error {
 		return err
 	}
 	h.inner = inner
-	circuits, err := addCircuits(fromNodes{inner, h}, upgrader, h.gate)
+	circuits, err := addCircuitTransport(nodeOnlyHost{inner, h}, upgrader, h.gate)
 	if err != nil {
 		return errors.Join(err, inner.Close())
 	}
@@ -146,7 +146,7 @@ type hostGater struct{ h *Host }
 var _ connmgr.ConnectionGater = hostGater{}
 
 func (g hostGater) InterceptPeerDial(p peer.ID) bool {
-	return g.h.standing(p) != identity.StandingRevoked
+	return g.h.statusOf(p) != identity.StatusRevoked
 }
 
 func (g hostGater) InterceptAddrDial(_ peer.ID, addr multiaddr.Multiaddr) bool {

@@ -18,27 +18,27 @@ import (
 // Paths are the ways between this node and others: where somebody is, who answers there, and who relays. They are for
 // whoever looks for peers (package discovery); everybody else speaks to those that are connected.
 type Paths struct {
-	host   *Host
-	hidden func(a netip.Addr, named bool) bool
-	named  namedAddrs
+	host      *Host
+	hidden    func(a netip.Addr, named bool) bool
+	bootstrap bootstrapAddrs
 
 	reserving sync.Map // by connection, see Reserve
 
-	mu        sync.Mutex
-	probeKeys map[peer.ID]bool               // of probes under way; true: it came here
-	favoured  map[string]multiaddr.Multiaddr // see Favour
+	mu          sync.Mutex
+	probeKeys   map[peer.ID]bool               // of probes under way; true: it came here
+	allowlisted map[string]multiaddr.Multiaddr // see Favour
 }
 
 func newPaths(h *Host, hidden func(a netip.Addr, named bool) bool) *Paths {
-	return &Paths{host: h, hidden: hidden, probeKeys: map[peer.ID]bool{}, favoured: map[string]multiaddr.Multiaddr{}}
+	return &Paths{host: h, hidden: hidden, probeKeys: map[peer.ID]bool{}, allowlisted: map[string]multiaddr.Multiaddr{}}
 }
 
 // Paths returns the ways between this host and others.
 func (h *Host) Paths() *Paths { return h.paths }
 
-// Identified tells each time that a connected peer has said where it is, or says it anew
+// SubscribeIdentified tells each time that a connected peer has said where it is, or says it anew
 // ([event.EvtPeerIdentificationCompleted]).
-func (ps *Paths) Identified() (event.Subscription, error) {
+func (ps *Paths) SubscribeIdentified() (event.Subscription, error) {
 	return ps.host.inner.EventBus().Subscribe(new(event.EvtPeerIdentificationCompleted),
 		eventbus.BufSize(MaxMembers), eventbus.Name("muster discovery"))
 }
@@ -46,12 +46,12 @@ func (ps *Paths) Identified() (event.Subscription, error) {
 // AddrsOf returns where a connected peer says that it can be reached. Loopback is
 // left out unless it is all there is.
 func (ps *Paths) AddrsOf(p peer.ID) []multiaddr.Multiaddr {
-	return ps.announced(ps.host.inner.Peerstore().Addrs(p))
+	return ps.filterAdvertised(ps.host.inner.Peerstore().Addrs(p))
 }
 
-// Forget drops where a peer is said to be that is not connected.
-func (ps *Paths) Forget(p peer.ID) {
-	if !ps.host.Reaches(p) {
+// ClearAddrs drops where a peer is said to be that is not connected.
+func (ps *Paths) ClearAddrs(p peer.ID) {
+	if !ps.host.IsConnected(p) {
 		ps.host.inner.Peerstore().ClearAddrs(p)
 	}
 }
@@ -67,11 +67,11 @@ func (ps *Paths) LocalAddrs() []multiaddr.Multiaddr {
 	if err != nil {
 		return ps.host.Addrs()
 	}
-	return ps.announced(addrs)
+	return ps.filterAdvertised(addrs)
 }
 
-// announced filters the addresses that identify and discovery give away.
-func (ps *Paths) announced(addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
+// filterAdvertised filters the addresses that identify and discovery give away.
+func (ps *Paths) filterAdvertised(addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
 	var loopback, rest []multiaddr.Multiaddr
 	for _, addr := range addrs {
 		switch {
@@ -94,17 +94,17 @@ func (ps *Paths) isHidden(addr multiaddr.Multiaddr, dialled bool) bool {
 	if !ip.IsValid() {
 		return false
 	}
-	return ps.hidden(ip, dialled && ps.named.has(ip))
+	return ps.hidden(ip, dialled && ps.bootstrap.has(ip))
 }
 
-// Meet notes who was found at an address that this node was configured with. A relay
+// AddBootstrapPeer notes who was found at an address that this node was configured with. A relay
 // there has the token that it was given, however often the site has replaced it since:
 // it is asked with the former ones, too, lest a rotation cuts a site that has nothing
-// else in common. What it may ask is AccessMet.
-func (ps *Paths) Meet(p peer.ID) { ps.host.credentials.meet(p) }
+// else in common. What it may ask is AccessBootstrap.
+func (ps *Paths) AddBootstrapPeer(p peer.ID) { ps.host.credentials.addBootstrapPeer(p) }
 
-// Relayed tells whether a peer is connected, and only through others.
-func (ps *Paths) Relayed(p peer.ID) bool {
+// IsRelayed tells whether a peer is connected, and only through others.
+func (ps *Paths) IsRelayed(p peer.ID) bool {
 	conns := ps.host.inner.Network().ConnsToPeer(p)
 	for _, c := range conns {
 		if !address.IsCircuit(c.RemoteMultiaddr()) {
@@ -116,33 +116,33 @@ func (ps *Paths) Relayed(p peer.ID) bool {
 
 // RelaysFor returns ways to a peer through connected nodes, at most that many. Each turn
 // tries the next ones.
-func (ps *Paths) RelaysFor(p peer.ID, turn, most int) []multiaddr.Multiaddr {
+func (ps *Paths) RelaysFor(p peer.ID, round, limit int) []multiaddr.Multiaddr {
 	var out []multiaddr.Multiaddr
 	for _, r := range ps.host.Peers() { // by their IDs
-		if r.ID != p && !ps.Relayed(r.ID) {
+		if r.ID != p && !ps.IsRelayed(r.ID) {
 			out = append(out, address.CircuitVia(r.ID))
 		}
 	}
-	if len(out) <= most {
+	if len(out) <= limit {
 		return out
 	}
-	first := turn * most % len(out)
-	return slices.Concat(out[first:], out[:first])[:most]
+	first := round * limit % len(out)
+	return slices.Concat(out[first:], out[:first])[:limit]
 }
 
-// GossipProtocols begin the names of the protocols that carry gossip's packets. Those take any connection that is
+// GossipProtocolPrefix begin the names of the protocols that carry gossip's packets. Those take any connection that is
 // there, so a connection with no other stream is in nobody's use.
-const GossipProtocols = "/muster/gossip/1/"
+const GossipProtocolPrefix = "/muster/gossip/1/"
 
-// OfOurSite tells whether a peer is connected that greets with this node's site and generation.
-func (ps *Paths) OfOurSite(p peer.ID) bool { return ps.host.roster.isOfOurSite(p) }
+// IsSameSite tells whether a peer is connected that greets with this node's site and generation.
+func (ps *Paths) IsSameSite(p peer.ID) bool { return ps.host.peers.isSameSite(p) }
 
-// InUse tells whether a peer has a stream with this node, other than of gossip: that takes any
+// IsInUse tells whether a peer has a stream with this node, other than of gossip: that takes any
 // connection that is there.
-func (ps *Paths) InUse(p peer.ID) bool {
+func (ps *Paths) IsInUse(p peer.ID) bool {
 	for _, c := range ps.host.inner.Network().ConnsToPeer(p) {
 		for _, s := range c.GetStreams() {
-			if !strings.HasPrefix(string(s.Protocol()), GossipProtocols) {
+			if !strings.HasPrefix(string(s.Protocol()), GossipProtocolPrefix) {
 				return true
 			}
 		}

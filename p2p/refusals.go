@@ -22,9 +22,9 @@ const (
 	// between is counted.
 	refusalLogInterval = 10 * time.Second
 
-	// refusalMemory is how long a refusal is reported after it was last heard:
+	// refusalTTL is how long a refusal is reported after it was last heard:
 	// twice the longest pause between two dials.
-	refusalMemory = time.Minute
+	refusalTTL = time.Minute
 
 	// maxRefusals bounds how many peers' refusals are kept.
 	maxRefusals = 64
@@ -38,41 +38,41 @@ type Refusals struct {
 	log       *slog.Logger
 
 	mu           sync.Mutex
-	count        map[string]uint64
-	logged       map[string]time.Time
-	by           map[peer.ID]Refusal
+	counts       map[string]uint64
+	lastLogged   map[string]time.Time
+	byPeer       map[peer.ID]Refusal
 	conflictAt   time.Time // last seen; see IdentityConflict
 	conflictFrom netip.Addr
 }
 
 // Refusal is what a peer said when it did not let this node in: Reason wraps
-// ErrTokenReplaced, from a peer that knows this node's token, or ErrRevokedThere,
+// ErrTokenReplaced, from a peer that knows this node's token, or ErrRevokedByPeer,
 // from a member.
 type Refusal struct {
-	By     peer.ID
+	Peer   peer.ID
 	Reason error
 	At     time.Time
 }
 
-// Count returns how many connections were not admitted, by reason: "identity_conflict",
+// Counts returns how many connections were not admitted, by reason: "identity_conflict",
 // "revoked", "token_replaced", "revoked_there", "not_proved", "not_muster", "hung_up", "left", "crowded", "deadline",
 // "cancelled", "other".
-func (r *Refusals) Count() map[string]uint64 {
+func (r *Refusals) Counts() map[string]uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return maps.Clone(r.count)
+	return maps.Clone(r.counts)
 }
 
-// ByOthers returns the refusals of this node by others, of late, the latest first.
-func (r *Refusals) ByOthers() []Refusal {
+// ByPeers returns the refusals of this node by others, of late, the latest first.
+func (r *Refusals) ByPeers() []Refusal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []Refusal
-	for id, refusal := range r.by {
+	for id, refusal := range r.byPeer {
 		// A token stays replaced.
-		stale := time.Since(refusal.At) > refusalMemory && !errors.Is(refusal.Reason, ErrTokenReplaced)
+		stale := time.Since(refusal.At) > refusalTTL && !errors.Is(refusal.Reason, ErrTokenReplaced)
 		if stale || r.connected(id) {
-			delete(r.by, id)
+			delete(r.byPeer, id)
 			continue
 		}
 		out = append(out, refusal)
@@ -87,24 +87,24 @@ func (r *Refusals) ByOthers() []Refusal {
 func (r *Refusals) IdentityConflict() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.conflictAt.IsZero() || time.Since(r.conflictAt) > identity.ConflictMemory {
+	if r.conflictAt.IsZero() || time.Since(r.conflictAt) > identity.ConflictTTL {
 		return nil
 	}
 	return fmt.Errorf("%w: %s, seen at %s", identity.ErrConflict, r.self, r.conflictFrom)
 }
 
-// note counts a connection that was not admitted, and logs some of them. Of one that did not come to TLS nobody knows
+// record counts a connection that was not admitted, and logs some of them. Of one that did not come to TLS nobody knows
 // who it was.
-func (r *Refusals) note(who peer.ID, at multiaddr.Multiaddr, role admissionRole, err error) {
+func (r *Refusals) record(remote peer.ID, addr multiaddr.Multiaddr, role admissionRole, err error) {
 	reason := refusalReason(err)
 	now := time.Now()
 	r.mu.Lock()
-	r.count[reason]++
-	count := r.count[reason]
-	last, before := r.logged[reason]
+	r.counts[reason]++
+	count := r.counts[reason]
+	last, before := r.lastLogged[reason]
 	due := !before || now.Sub(last) >= refusalLogInterval
 	if due {
-		r.logged[reason] = now
+		r.lastLogged[reason] = now
 	}
 	r.mu.Unlock()
 	if due {
@@ -112,32 +112,32 @@ func (r *Refusals) note(who peer.ID, at multiaddr.Multiaddr, role admissionRole,
 		if reason == "cancelled" || reason == "left" {
 			level = slog.LevelDebug // a dial that became needless, a probe
 		}
-		r.log.Log(context.Background(), level, "peer not admitted", "peer", who.String(), "addr", at.String(),
+		r.log.Log(context.Background(), level, "peer not admitted", "peer", remote.String(), "addr", addr.String(),
 			"dialled", role == roleDialer, "reason", reason, "total", count, "error", err)
 	}
 }
 
-// noteBy keeps what somebody who can know said of this node.
-func (r *Refusals) noteBy(by peer.ID, reason error) {
+// recordByPeer keeps what somebody who can know said of this node.
+func (r *Refusals) recordByPeer(by peer.ID, reason error) {
 	r.mu.Lock()
-	before, known := r.by[by]
-	if known || len(r.by) < maxRefusals {
-		r.by[by] = Refusal{By: by, Reason: fmt.Errorf("%s: %w", by, reason), At: time.Now()}
+	before, known := r.byPeer[by]
+	if known || len(r.byPeer) < maxRefusals {
+		r.byPeer[by] = Refusal{Peer: by, Reason: fmt.Errorf("%s: %w", by, reason), At: time.Now()}
 	}
 	r.mu.Unlock()
-	if !known || time.Since(before.At) > refusalMemory {
+	if !known || time.Since(before.At) > refusalTTL {
 		r.changed()
 	}
 }
 
-// forget is for a node that has another token now.
-func (r *Refusals) forget() {
+// reset is for a node that has another token now.
+func (r *Refusals) reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	clear(r.by)
+	clear(r.byPeer)
 }
 
-func (r *Refusals) noteConflict(from netip.Addr) {
+func (r *Refusals) recordConflict(from netip.Addr) {
 	first := r.IdentityConflict() == nil
 	r.mu.Lock()
 	r.conflictAt, r.conflictFrom = time.Now(), from
@@ -156,17 +156,17 @@ func refusalReason(err error) string {
 		return "revoked"
 	case errors.Is(err, ErrTokenReplaced):
 		return "token_replaced"
-	case errors.Is(err, ErrRevokedThere):
+	case errors.Is(err, ErrRevokedByPeer):
 		return "revoked_there"
-	case errors.Is(err, ErrNotProved):
+	case errors.Is(err, ErrAuthFailed):
 		return "not_proved"
-	case errors.Is(err, ErrNotMuster), errors.Is(err, identity.ErrInvalidID):
+	case errors.Is(err, ErrBadProtocol), errors.Is(err, identity.ErrInvalidID):
 		return "not_muster"
-	case errors.Is(err, errLeft):
+	case errors.Is(err, errNoHello):
 		return "left"
-	case errors.Is(err, ErrHungUp):
+	case errors.Is(err, ErrClosedByPeer):
 		return "hung_up"
-	case errors.Is(err, errCrowded):
+	case errors.Is(err, errTooManyConns):
 		return "crowded"
 	case errors.Is(err, context.DeadlineExceeded):
 		return "deadline"

@@ -15,20 +15,20 @@ func TestWhatOthersSaidOfThisNodeIsForgottenButForAReplacedToken(t *testing.T) {
 		connected, news := map[peer.ID]bool{}, 0
 		r := &Refusals{
 			connected: func(p peer.ID) bool { return connected[p] }, changed: func() { news++ },
-			log: slog.New(slog.DiscardHandler), by: map[peer.ID]Refusal{},
+			log: slog.New(slog.DiscardHandler), byPeer: map[peer.ID]Refusal{},
 		}
-		r.noteBy("a", ErrRevokedThere)
+		r.recordByPeer("a", ErrRevokedByPeer)
 		time.Sleep(time.Second)
-		r.noteBy("b", ErrTokenReplaced)
-		r.noteBy("b", ErrTokenReplaced)
+		r.recordByPeer("b", ErrTokenReplaced)
+		r.recordByPeer("b", ErrTokenReplaced)
 		require.Equal(t, 2, news, "who says it again is no news")
-		require.Len(t, r.ByOthers(), 2)
-		require.Equal(t, peer.ID("b"), r.ByOthers()[0].By, "the latest first")
+		require.Len(t, r.ByPeers(), 2)
+		require.Equal(t, peer.ID("b"), r.ByPeers()[0].Peer, "the latest first")
 
-		time.Sleep(refusalMemory)
-		require.Len(t, r.ByOthers(), 1)
-		require.ErrorIs(t, r.ByOthers()[0].Reason, ErrTokenReplaced)
+		time.Sleep(refusalTTL)
+		require.Len(t, r.ByPeers(), 1)
+		require.ErrorIs(t, r.ByPeers()[0].Reason, ErrTokenReplaced)
 		connected["b"] = true
-		require.Empty(t, r.ByOthers(), "it has let this node in since")
+		require.Empty(t, r.ByPeers(), "it has let this node in since")
 	})
 }

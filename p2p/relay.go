@@ -24,29 +24,29 @@ import (
 // strangers on a public network (128 KiB and two minutes for each connection);
 // among members a connection that ends every two minutes is worth nothing.
 const (
-	// reservationTime outlasts every connection, with which a reservation ends, and
+	// reservationTTL outlasts every connection, with which a reservation ends, and
 	// the difference between any two clocks.
-	reservationTime = 100 * 365 * 24 * time.Hour
-	// relayBuffer is twice allocated for each relayed connection.
-	relayBuffer = 16 << 10
+	reservationTTL = 100 * 365 * 24 * time.Hour
+	// relayBufferSize is twice allocated for each relayed connection.
+	relayBufferSize = 16 << 10
 )
 
-func memberResources() relay.Resources {
+func relayResources() relay.Resources {
 	return relay.Resources{
-		ReservationTTL:         reservationTime,
+		ReservationTTL:         reservationTTL,
 		MaxReservations:        2 * MaxMembers,
 		MaxCircuits:            2 * MaxMembers,
-		BufferSize:             relayBuffer,
+		BufferSize:             relayBufferSize,
 		MaxReservationsPerPeer: 1,
 		MaxReservationsPerIP:   connsPerIP,
 		MaxReservationsPerASN:  2 * MaxMembers,
 	}
 }
 
-// addCircuits lets a host dial through others. The upgrader is the swarm's own, so a
+// addCircuitTransport lets a host dial through others. The upgrader is the swarm's own, so a
 // relayed connection is secured from end to end, and the gate stands before it as
 // before any other.
-func addCircuits(inner libp2phost.Host, upgrader transport.Upgrader, g *gate) (*client.Client, error) {
+func addCircuitTransport(inner libp2phost.Host, upgrader transport.Upgrader, g *gate) (*client.Client, error) {
 	swarm, ok := inner.Network().(transport.TransportNetwork)
 	if !ok {
 		return nil, errors.New("relay: the network takes no transports")
@@ -63,15 +63,15 @@ func addCircuits(inner libp2phost.Host, upgrader transport.Upgrader, g *gate) (*
 	return circuits, nil
 }
 
-// fromNodes is a host that takes no streams of operators. They relay for nobody: one could bring any number of
+// nodeOnlyHost is a host that takes no streams of operators. They relay for nobody: one could bring any number of
 // strangers to a machine, and with them take the places of those who come through relays.
-type fromNodes struct {
+type nodeOnlyHost struct {
 	libp2phost.Host
-	own *Host
+	host *Host
 }
 
-func (h fromNodes) SetStreamHandler(proto protocol.ID, fn network.StreamHandler) {
-	h.own.Handle(proto, AccessMet, fn)
+func (h nodeOnlyHost) SetStreamHandler(proto protocol.ID, fn network.StreamHandler) {
+	h.host.Handle(proto, AccessBootstrap, fn)
 }
 
 // startRelay lets a host be dialled through others, and be a relay itself.
@@ -80,7 +80,7 @@ func startRelay(inner libp2phost.Host, circuits *client.Client, acl relay.ACLFil
 		return nil, fmt.Errorf("relay: %w", err)
 	}
 	circuits.Start()
-	r, err := relay.New(inner, relay.WithResources(memberResources()), relay.WithACL(acl),
+	r, err := relay.New(inner, relay.WithResources(relayResources()), relay.WithACL(acl),
 		relay.WithReservationAddressFilter(func(multiaddr.Multiaddr) bool { return true }))
 	if err != nil {
 		return nil, fmt.Errorf("relay: %w", err)
@@ -112,21 +112,21 @@ func (t *admittingCircuit) Close() error { return t.circuits.Close() }
 type relayACL struct{ h *Host }
 
 func (a relayACL) AllowReserve(p peer.ID, _ multiaddr.Multiaddr) bool {
-	return allow(a.h, p, AccessAdmitted) == nil
+	return authorize(a.h, p, AccessAdmitted) == nil
 }
 
 func (a relayACL) AllowConnect(src peer.ID, _ multiaddr.Multiaddr, dst peer.ID) bool {
-	from, to := a.h.standing(src), a.h.standing(dst)
-	if from == identity.StandingOperator {
-		return to == identity.StandingMember
+	from, to := a.h.statusOf(src), a.h.statusOf(dst)
+	if from == identity.StatusUser {
+		return to == identity.StatusMember
 	}
-	if allow(a.h, src, AccessAdmitted) != nil || allow(a.h, dst, AccessAdmitted) != nil {
+	if authorize(a.h, src, AccessAdmitted) != nil || authorize(a.h, dst, AccessAdmitted) != nil {
 		return false
 	}
-	if from == identity.StandingMember || to == identity.StandingMember {
+	if from == identity.StatusMember || to == identity.StatusMember {
 		return true
 	}
 	// Two that are nobody's members: founders, and all that a relay without a
 	// site of its own sees.
-	return a.h.roster.salutation().Site == ""
+	return a.h.peers.localInfo().Site == ""
 }

@@ -15,15 +15,15 @@ const (
 	reserveTimeout = 10 * time.Second
 
 	// The pause doubles between two tries to get a place that was refused.
-	reserveFirst = 30 * time.Second
-	reserveMax   = 15 * time.Minute
+	minReserveBackoff = 30 * time.Second
+	maxReserveBackoff = 15 * time.Minute
 )
 
-// Reserve asks the other end of a direct connection for a place, without which a relay
+// ReserveRelay asks the other end of a direct connection for a place, without which a relay
 // lets nobody through. Every node does so on every connection: whoever cannot reach it,
 // for a router, a firewall or a route that is missing, reaches it through anybody that
 // both are connected to.
-func (ps *Paths) Reserve(ctx context.Context, conn network.Conn) {
+func (ps *Paths) ReserveRelay(ctx context.Context, conn network.Conn) {
 	if address.IsCircuit(conn.RemoteMultiaddr()) {
 		return
 	}
@@ -31,10 +31,10 @@ func (ps *Paths) Reserve(ctx context.Context, conn network.Conn) {
 		return // a peer is identified again whenever it has news of itself
 	}
 	defer ps.reserving.Delete(conn.ID())
-	for pause := reserveFirst; !conn.IsClosed(); pause = min(2*pause, reserveMax) {
-		asking, cancel := context.WithTimeout(network.WithNoDial(ctx, "a relay that left is asked when it returns"),
+	for backoff := minReserveBackoff; !conn.IsClosed(); backoff = min(2*backoff, maxReserveBackoff) {
+		reqCtx, cancel := context.WithTimeout(network.WithNoDial(ctx, "a relay that left is asked when it returns"),
 			reserveTimeout)
-		_, err := client.Reserve(asking, ps.host.inner, peer.AddrInfo{ID: conn.RemotePeer()})
+		_, err := client.Reserve(reqCtx, ps.host.inner, peer.AddrInfo{ID: conn.RemotePeer()})
 		cancel()
 		if err == nil {
 			return // the place lasts as long as the connection
@@ -43,7 +43,7 @@ func (ps *Paths) Reserve(ctx context.Context, conn network.Conn) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(pause):
+		case <-time.After(backoff):
 		}
 	}
 }

@@ -37,9 +37,9 @@ func (h *testHost) connectThrough(ctx context.Context, r, to *testHost) error {
 func TestNodesThatCannotReachEachOtherMeetThroughAThird(t *testing.T) {
 	a, r, b := relayTrio(t)
 	require.NoError(t, a.connectThrough(t.Context(), r, b))
-	require.True(t, a.Paths().Relayed(b.ID()))
-	require.False(t, a.Paths().Relayed(r.ID()))
-	require.Eventually(t, func() bool { return b.Paths().Relayed(a.ID()) }, waitFor, 5*time.Millisecond)
+	require.True(t, a.Paths().IsRelayed(b.ID()))
+	require.False(t, a.Paths().IsRelayed(r.ID()))
+	require.Eventually(t, func() bool { return b.Paths().IsRelayed(a.ID()) }, testTimeout, 5*time.Millisecond)
 
 	// More than libp2p lets strangers send.
 	const size = 4 << 20
@@ -67,17 +67,17 @@ func TestARelayedConnectionPassesTheGateLikeAnyOther(t *testing.T) {
 
 	// Admitted by the relay, and revoked where it wants to go.
 	a := newTestHost(t, n)
-	b.ledger.set(a.ID(), identity.StandingRevoked)
+	b.ledger.set(a.ID(), identity.StatusRevoked)
 	require.NoError(t, a.Connect(t.Context(), peer.AddrInfo{ID: r.ID(), Addrs: r.Addrs()}))
 	require.Error(t, a.connectThrough(t.Context(), r, b))
 	require.Empty(t, b.inner.Network().ConnsToPeer(a.ID()))
-	require.Eventually(t, func() bool { return b.Refusals().Count()["revoked"] == 1 }, waitFor, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return b.Refusals().Counts()["revoked"] == 1 }, testTimeout, 5*time.Millisecond)
 
 	// Somebody without the token gets nothing of the relay itself.
-	stranger := plainHost(t)
-	require.Error(t, stranger.Connect(t.Context(),
+	unknownPeer := plainHost(t)
+	require.Error(t, unknownPeer.Connect(t.Context(),
 		peer.AddrInfo{ID: b.ID(), Addrs: []multiaddr.Multiaddr{r.Addrs()[0].Encapsulate(address.CircuitVia(r.ID()))}}))
-	require.Empty(t, r.inner.Network().ConnsToPeer(stranger.ID()))
+	require.Empty(t, r.inner.Network().ConnsToPeer(unknownPeer.ID()))
 }
 
 func TestARelayServesItsOwnSite(t *testing.T) {
@@ -86,15 +86,15 @@ func TestARelayServesItsOwnSite(t *testing.T) {
 	allowed := func() bool { return acl.AllowConnect(a.ID(), nil, b.ID()) }
 	require.True(t, allowed(), "founders, and whoever a relay without a site serves")
 
-	r.SetGreeting(Greeting{Site: "site", Generation: 1})
+	r.SetInfo(PeerInfo{Site: "site", Generation: 1})
 	require.False(t, allowed(), "neither is of its site")
-	r.ledger.set(a.ID(), identity.StandingMember)
+	r.ledger.set(a.ID(), identity.StatusMember)
 	require.True(t, allowed(), "a newcomer has to reach a member")
-	r.ledger.set(b.ID(), identity.StandingMember)
+	r.ledger.set(b.ID(), identity.StatusMember)
 	require.True(t, allowed())
 	require.NoError(t, a.connectThrough(t.Context(), r, b))
 
-	r.ledger.set(b.ID(), identity.StandingRevoked)
+	r.ledger.set(b.ID(), identity.StatusRevoked)
 	require.False(t, allowed())
 	require.False(t, acl.AllowReserve(b.ID(), nil))
 }
@@ -110,8 +110,8 @@ func TestADirectConnectionTakesThePlaceOfARelayedOne(t *testing.T) {
 			other = b.ID()
 		}
 		require.Eventually(t,
-			func() bool { return len(h.inner.Network().ConnsToPeer(other)) == 1 && !h.Paths().Relayed(other) },
-			mergePatience+waitFor, 20*time.Millisecond)
+			func() bool { return len(h.inner.Network().ConnsToPeer(other)) == 1 && !h.Paths().IsRelayed(other) },
+			mergeTimeout+testTimeout, 20*time.Millisecond)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestRelaysComeLast(t *testing.T) {
 	id := identitytest.PeerID(t, 1)
 	var order []string
 	last := time.Duration(-1)
-	for _, a := range new(quicFirst).rank([]multiaddr.Multiaddr{address.CircuitVia(id), tcp, quic}) {
+	for _, a := range new(dialRanker).rank([]multiaddr.Multiaddr{address.CircuitVia(id), tcp, quic}) {
 		require.GreaterOrEqual(t, a.Delay, last)
 		last = a.Delay
 		order = append(order, a.Addr.String())

@@ -29,7 +29,7 @@ func admittingTransports(g *gate, upgrader *transport.Upgrader) libp2p.Option {
 			key crypto.PrivKey, cm *quicreuse.ConnManager, psk pnet.PSK, gater connmgr.ConnectionGater,
 			rcmgr network.ResourceManager,
 		) (*admittingTransport, error) {
-			template, err := certificate()
+			template, err := newCertTemplate()
 			if err != nil {
 				return nil, err
 			}
@@ -38,7 +38,7 @@ func admittingTransports(g *gate, upgrader *transport.Upgrader) libp2p.Option {
 			return &admittingTransport{Transport: inner, gate: g}, err
 		}),
 		libp2p.Transport(func(shared transport.Upgrader, rcmgr network.ResourceManager) (*admittingTCP, error) {
-			*upgrader = doorkeeper{shared, g}
+			*upgrader = preAuthUpgrader{shared, g}
 			inner, err := tcp.NewTCPTransport(*upgrader, rcmgr, nil)
 			return &admittingTCP{admittingTransport{Transport: inner, gate: g}, inner}, err
 		}),
@@ -54,13 +54,13 @@ type admittingTransport struct {
 func (t *admittingTransport) Dial(
 	ctx context.Context, addr multiaddr.Multiaddr, p peer.ID,
 ) (transport.CapableConn, error) {
-	began := time.Now()
+	start := time.Now()
 	conn, err := t.Transport.Dial(ctx, addr, p)
 	if err != nil {
 		return nil, err
 	}
 	if address.IsQUIC(addr) {
-		t.gate.quic.note(time.Since(began))
+		t.gate.dialRanker.observe(time.Since(start))
 	}
 	return t.admitDialled(ctx, conn)
 }
@@ -68,7 +68,7 @@ func (t *admittingTransport) Dial(
 func (t *admittingTransport) admitDialled(
 	ctx context.Context, conn transport.CapableConn,
 ) (transport.CapableConn, error) {
-	return t.gate.pass(ctx, conn, roleDialer)
+	return t.gate.admitConn(ctx, conn, roleDialer)
 }
 
 func (t *admittingTransport) Listen(addr multiaddr.Multiaddr) (transport.Listener, error) {
@@ -81,7 +81,7 @@ func (t *admittingTransport) Listen(addr multiaddr.Multiaddr) (transport.Listene
 		Listener: inner, gate: t.gate, ctx: ctx, cancel: cancel,
 		admitted: make(chan transport.CapableConn), failed: make(chan struct{}),
 	}
-	l.wg.Go(l.acceptAll)
+	l.wg.Go(l.acceptLoop)
 	return l, nil
 }
 
@@ -130,7 +130,7 @@ func (l *admittingListener) Close() error {
 	return err
 }
 
-func (l *admittingListener) acceptAll() {
+func (l *admittingListener) acceptLoop() {
 	defer close(l.failed)
 	for {
 		conn, err := l.Listener.Accept()
@@ -139,7 +139,7 @@ func (l *admittingListener) acceptAll() {
 			return
 		}
 		l.wg.Go(func() {
-			admitted, err := l.gate.pass(l.ctx, conn, roleListener)
+			admitted, err := l.gate.admitConn(l.ctx, conn, roleListener)
 			if err != nil {
 				return // noted by the gate; the dialer is told nothing
 			}

@@ -9,18 +9,18 @@ import (
 	"github.com/muster-edge/muster/internal/flock"
 )
 
-// lockFunc is flock.Long or flock.Brief.
+// lockFunc is flock.LockLong or flock.LockBrief.
 type lockFunc func(path string) (unlock func(), err error)
 
 // locked calls do while no other operation is at work on this machine (ErrBusy), with how the machine was started and
 // what it remembers. What is done is in the error.
 func (m *Machine) locked(op string, o Options, fn func(Boot, metadataStore) error) error {
-	return m.withLock(flock.Long, op, o, fn)
+	return m.withLock(flock.LockLong, op, o, fn)
 }
 
 // lockedBriefly is locked for the notes that the agent makes by itself. Other operations wait for a note.
 func (m *Machine) lockedBriefly(op string, o Options, fn func(Boot, metadataStore) error) error {
-	return m.withLock(flock.Brief, op, o, fn)
+	return m.withLock(flock.LockBrief, op, o, fn)
 }
 
 func (m *Machine) withLock(acquire lockFunc, op string, o Options, fn func(Boot, metadataStore) error) (err error) {

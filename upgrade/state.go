@@ -43,7 +43,7 @@ type SlotState struct {
 func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 	if verify {
 		// Take the lock. An upgrade that ends meanwhile could not make the file system read-only while it is read here.
-		unlock, err := m.lock(flock.Long)
+		unlock, err := m.lock(flock.LockLong)
 		if err != nil {
 			return State{}, err
 		}

@@ -22,8 +22,8 @@ const (
 // carries a Kubernetes overlay is of no use.
 const minMTU = 1280
 
-// NarrowMTU is what the network between two machines should carry at least, in bytes.
-const NarrowMTU = minMTU + overhead
+// MinUnderlayMTU is what the network between two machines should carry at least, in bytes.
+const MinUnderlayMTU = minMTU + overhead
 
 // Peer is another node of the mesh, as facts and decisions describe it.
 type Peer struct {
@@ -36,9 +36,9 @@ type Peer struct {
 	Address netip.Addr
 	// Candidates are the endpoints where the node may be reachable, best first.
 	Candidates []netip.AddrPort
-	// Own are those of them that are addresses of the node itself: what is reached
+	// LocalEndpoints are those of them that are addresses of the node itself: what is reached
 	// elsewhere has a router before it. None means not known.
-	Own []netip.AddrPort
+	LocalEndpoints []netip.AddrPort
 }
 
 // Config is everything that Apply makes true. The zero value of a field that

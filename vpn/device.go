@@ -30,8 +30,8 @@ const (
 // machine: an agent that ends leaves it in place, with its peers, and packets flow on.
 type link interface {
 	mode() Mode
-	// renew makes the interface that is gone, or what drives it and does not answer.
-	renew() error
+	// recreate makes the interface that is gone, or what drives it and does not answer.
+	recreate() error
 }
 
 func openLink(name string, mode Mode, logFile string, log *slog.Logger) (link, error) {
@@ -60,8 +60,8 @@ func openLink(name string, mode Mode, logFile string, log *slog.Logger) (link, e
 // kernelLink is the kernel's device of that name.
 type kernelLink string
 
-func (kernelLink) mode() Mode     { return ModeKernel }
-func (k kernelLink) renew() error { return ensureKernelLink(string(k)) }
+func (kernelLink) mode() Mode        { return ModeKernel }
+func (k kernelLink) recreate() error { return ensureKernelLink(string(k)) }
 
 func ensureKernelLink(name string) error {
 	existing, err := netlink.LinkByName(name)
@@ -80,7 +80,7 @@ func ensureKernelLink(name string) error {
 // Remove takes the interface away, and the process that drives it. Where there is none
 // it does nothing. A [VPN] of it must have been closed.
 func Remove(name string) error {
-	err := killHolder(name)
+	err := killDeviceProcess(name)
 	if err == nil {
 		err = os.Remove(controlSocket(name)) // wg(8) would complain of it
 	}

@@ -27,11 +27,11 @@ const (
 	// replyUp is what the process says to its parent, or why there is no device.
 	replyUp = "up"
 
-	// deviceGarbage is how much garbage may lie beside what the process uses, in percent. Of the 27 MB that it uses,
+	// deviceGCPercent is how much garbage may lie beside what the process uses, in percent. Of the 27 MB that it uses,
 	// 25 are buffers for batches of packets: a quiet device never touches most of them, and with Go's 100 % it would
 	// touch as much again in garbage. At 1 Gbit/s this makes ten small collections a second, which cost nothing that
 	// can be measured.
-	deviceGarbage = 10
+	deviceGCPercent = 10
 )
 
 // ServeDevice runs WireGuard for one interface until ctx ends, or until the interface or
@@ -43,7 +43,7 @@ func ServeDevice(ctx context.Context, name string) error {
 		return fmt.Errorf("%s is started by the agent, not by hand", DeviceCommand)
 	}
 	log := process.InitDetached()
-	debug.SetGCPercent(deviceGarbage)
+	debug.SetGCPercent(deviceGCPercent)
 	d, err := openDevice(name, log)
 	answer := replyUp
 	if err != nil {
@@ -99,9 +99,9 @@ func openTUN(name string) (tun.Device, error) {
 	}
 	raw, err := tunnel.File().SyscallConn()
 	if err == nil {
-		var kept error
-		err = raw.Control(func(fd uintptr) { kept = unix.IoctlSetInt(int(fd), unix.TUNSETPERSIST, 1) })
-		err = errors.Join(err, kept)
+		var persistErr error
+		err = raw.Control(func(fd uintptr) { persistErr = unix.IoctlSetInt(int(fd), unix.TUNSETPERSIST, 1) })
+		err = errors.Join(err, persistErr)
 	}
 	if err != nil {
 		return nil, errors.Join(err, tunnel.Close())
@@ -110,12 +110,12 @@ func openTUN(name string) (tun.Device, error) {
 }
 
 func (d *deviceProcess) serve(ctx context.Context) error {
-	asked := make(chan error, 1)
+	acceptErr := make(chan error, 1)
 	go func() {
 		for {
 			c, err := d.control.Accept()
 			if err != nil {
-				asked <- err // closed, or its file was removed
+				acceptErr <- err // closed, or its file was removed
 				return
 			}
 			go d.device.IpcHandle(c)
@@ -125,7 +125,7 @@ func (d *deviceProcess) serve(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 	case <-d.device.Wait(): // the interface was removed
-	case err = <-asked:
+	case err = <-acceptErr:
 		err = fmt.Errorf("control socket: %w", err)
 	}
 	d.device.Close()

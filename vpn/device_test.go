@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	case len(os.Args) == 3 && os.Args[1] == DeviceCommand:
 		err = ServeDevice(context.Background(), os.Args[2])
 	case len(os.Args) == 3 && os.Args[1] == agentCommand:
-		err = beAgent(os.Args[2])
+		err = runAgent(os.Args[2])
 	default:
 		os.Exit(m.Run())
 	}
@@ -40,8 +40,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// beAgent reads its configuration from standard input, says when it has applied it, and lives until that is closed.
-func beAgent(name string) error {
+// runAgent reads its configuration from standard input, says when it has applied it, and lives until that is closed.
+func runAgent(name string) error {
 	input := json.NewDecoder(os.Stdin)
 	var config Config
 	if err := input.Decode(&config); err != nil {
@@ -51,7 +51,7 @@ func beAgent(name string) error {
 	if err != nil {
 		return err
 	}
-	if _, err := StartPaths(PathsConfig{VPN: v}); err != nil {
+	if _, err := StartPathManager(PathManagerConfig{VPN: v}); err != nil {
 		return err
 	}
 	if err := v.Apply(config); err != nil {
@@ -88,7 +88,7 @@ func startAgent(t *testing.T, n namespace, name string, config Config) (kill fun
 
 func TestNoPacketIsLostWhileAgentsAreKilledAndComeBack(t *testing.T) {
 	s := site{a: newNamespace(t), b: newNamespace(t), keyA: newKey(t), keyB: newKey(t)}
-	wire(t, s.a, s.b)
+	connectVeth(t, s.a, s.b)
 	t.Cleanup(func() {
 		s.a.do(t, func() error { return Remove(deviceA) })
 		s.b.do(t, func() error { return Remove(deviceB) })
@@ -107,28 +107,28 @@ func TestNoPacketIsLostWhileAgentsAreKilledAndComeBack(t *testing.T) {
 		require.NoError(t, err)
 		return d.Peers[0].LastHandshakeTime
 	}
-	talk := s.ask(t)
-	talk.goesOn()
+	talk := s.startTraffic(t)
+	talk.requireProgress()
 	before := shook() // two handshakes may have crossed
 
 	kill()
-	talk.goesOn()
+	talk.requireProgress()
 	kill = start()
-	talk.goesOn()
+	talk.requireProgress()
 	kill()
-	talk.goesOn()
+	talk.requireProgress()
 	require.Equal(t, before, shook(), "it is the same session")
 }
 
-// questions are datagrams from A to B, one after another, each of which has to be answered.
-type questions struct {
+// trafficCheck are datagrams from A to B, one after another, each of which has to be answered.
+type trafficCheck struct {
 	t        *testing.T
 	answered atomic.Int64
 	lost     chan error
 }
 
-// ask asks until the test ends.
-func (s site) ask(t *testing.T) *questions {
+// startTraffic asks until the test ends.
+func (s site) startTraffic(t *testing.T) *trafficCheck {
 	t.Helper()
 	var server net.PacketConn
 	s.b.do(t, func() (err error) {
@@ -152,7 +152,7 @@ func (s site) ask(t *testing.T) *questions {
 		return err
 	})
 	t.Cleanup(func() { _ = client.Close() })
-	q := &questions{t: t, lost: make(chan error, 1)}
+	q := &trafficCheck{t: t, lost: make(chan error, 1)}
 	go func() {
 		answer := make([]byte, 8)
 		for n := uint64(1); ; n++ {
@@ -173,8 +173,8 @@ func (s site) ask(t *testing.T) *questions {
 	return q
 }
 
-// goesOn waits for news.
-func (q *questions) goesOn() {
+// requireProgress waits for news.
+func (q *trafficCheck) requireProgress() {
 	q.t.Helper()
 	before := q.answered.Load()
 	require.Eventually(q.t, func() bool { return len(q.lost) > 0 || q.answered.Load() > before+50 },
@@ -190,10 +190,10 @@ func TestADeviceThatDiedOrHangsIsReplacedUnderTheSameInterface(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })
-	s.meet(t)
+	s.connect(t)
 	s.echo(t)
-	patient := s.va.control.(patientControl)
-	patient.patience = 5 * time.Second
+	patient := s.va.control.(timeoutControl)
+	patient.timeout = 5 * time.Second
 	s.va.control = patient
 	look := func() (l netlink.Link) {
 		s.a.do(t, func() (err error) { l, err = netlink.LinkByName(deviceA); return err })
@@ -202,21 +202,21 @@ func TestADeviceThatDiedOrHangsIsReplacedUnderTheSameInterface(t *testing.T) {
 	before := look()
 	for name, signal := range map[string]unix.Signal{"died": unix.SIGKILL, "hangs": unix.SIGSTOP} {
 		t.Run(name, func(t *testing.T) {
-			was, err := holder(deviceA)
+			prev, err := devicePID(deviceA)
 			require.NoError(t, err)
-			require.NoError(t, unix.Kill(was, signal))
+			require.NoError(t, unix.Kill(prev, signal))
 			// A signal takes a moment, in which the process may still answer.
 			require.Eventually(t, func() bool {
-				stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", was))
-				pid, herr := holder(deviceA)
+				stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", prev))
+				pid, herr := devicePID(deviceA)
 				return herr == nil && pid == 0 || err == nil && strings.Contains(string(stat), ") T ")
 			}, time.Minute, time.Millisecond)
 			s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
-			now, err := holder(deviceA)
+			now, err := devicePID(deviceA)
 			require.NoError(t, err)
-			require.NotEqual(t, was, now)
-			require.ErrorIs(t, unix.Kill(was, 0), unix.ESRCH)
-			s.meet(t)
+			require.NotEqual(t, prev, now)
+			require.ErrorIs(t, unix.Kill(prev, 0), unix.ESRCH)
+			s.connect(t)
 			s.echo(t)
 			require.Equal(t, before.Attrs().Index, look().Attrs().Index, "flannel ends without it")
 			require.Equal(t, before.Attrs().MTU, look().Attrs().MTU)
@@ -227,7 +227,7 @@ func TestADeviceThatDiedOrHangsIsReplacedUnderTheSameInterface(t *testing.T) {
 func TestADeviceEndsWithItsInterface(t *testing.T) {
 	n := newNamespace(t)
 	openIn(t, n, deviceA)
-	process, err := holder(deviceA)
+	process, err := devicePID(deviceA)
 	require.NoError(t, err)
 	require.NotZero(t, process)
 	n.do(t, func() error {
@@ -237,14 +237,14 @@ func TestADeviceEndsWithItsInterface(t *testing.T) {
 		}
 		return netlink.LinkDel(l) // as `ip link delete` does
 	})
-	require.Eventually(t, func() bool { left, err := holder(deviceA); return err == nil && left == 0 },
+	require.Eventually(t, func() bool { left, err := devicePID(deviceA); return err == nil && left == 0 },
 		20*time.Second, 10*time.Millisecond)
 
 	openIn(t, n, deviceA)
 	for range 2 {
 		n.do(t, func() error { return Remove(deviceA) })
 	}
-	left, err := holder(deviceA)
+	left, err := devicePID(deviceA)
 	require.NoError(t, err)
 	require.Zero(t, left)
 	n.do(t, func() error {
@@ -257,10 +257,10 @@ func TestADeviceEndsWithItsInterface(t *testing.T) {
 func TestTwoAgentsShareOneDevice(t *testing.T) {
 	n := newNamespace(t)
 	openIn(t, n, deviceA)
-	first, err := holder(deviceA)
+	first, err := devicePID(deviceA)
 	require.NoError(t, err)
 	openIn(t, n, deviceA)
-	second, err := holder(deviceA)
+	second, err := devicePID(deviceA)
 	require.NoError(t, err)
 	require.Equal(t, first, second)
 }

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// startPatience is for a process to have its device; it starts in a tenth of a second.
-	startPatience = 30 * time.Second
-	// answerPatience is for a device to answer: what takes longer hangs, and is replaced.
-	answerPatience = 10 * time.Second
+	// deviceStartTimeout is for a process to have its device; it starts in a tenth of a second.
+	deviceStartTimeout = 30 * time.Second
+	// controlTimeout is for a device to answer: what takes longer hangs, and is replaced.
+	controlTimeout = 10 * time.Second
 )
 
 // userLink is an interface whose WireGuard is a process of its own ([ServeDevice]), for an
@@ -35,8 +35,8 @@ type userLink struct {
 
 func (*userLink) mode() Mode { return ModeUser }
 
-func (l *userLink) renew() error {
-	if err := l.end(); err != nil {
+func (l *userLink) recreate() error {
+	if err := l.stop(); err != nil {
 		return err
 	}
 	reply, err := l.start()
@@ -44,7 +44,7 @@ func (l *userLink) renew() error {
 		return fmt.Errorf("start the process of VPN device %s: %w", l.name, err)
 	}
 	defer reply.Close()
-	_ = reply.SetReadDeadline(time.Now().Add(startPatience)) // a pipe has deadlines
+	_ = reply.SetReadDeadline(time.Now().Add(deviceStartTimeout)) // a pipe has deadlines
 	answer, err := io.ReadAll(reply)
 	if string(answer) == replyUp {
 		l.log.Info("WireGuard runs in a process of its own", "interface", l.name, "pid", l.child.Pid)
@@ -55,33 +55,33 @@ func (l *userLink) renew() error {
 	} else if err == nil {
 		err = fmt.Errorf("it ended, %s may say why", l.logFile)
 	}
-	return errors.Join(fmt.Errorf("start the process of VPN device %s: %w", l.name, err), l.end())
+	return errors.Join(fmt.Errorf("start the process of VPN device %s: %w", l.name, err), l.stop())
 }
 
 func (l *userLink) start() (reply *os.File, err error) {
-	reply, theirs, err := os.Pipe()
+	reply, childEnd, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	defer theirs.Close()
-	if l.child, err = process.StartDetached(l.logFile, theirs, DeviceCommand, l.name); err != nil {
+	defer childEnd.Close()
+	if l.child, err = process.StartDetached(l.logFile, childEnd, DeviceCommand, l.name); err != nil {
 		return nil, errors.Join(err, reply.Close())
 	}
 	return reply, nil
 }
 
-// end kills the process, whoever started it, and waits until its port and its interface are free.
-func (l *userLink) end() error {
+// stop kills the process, whoever started it, and waits until its port and its interface are free.
+func (l *userLink) stop() error {
 	if l.child != nil {
 		_ = l.child.Kill() // it may have ended
 		_, _ = l.child.Wait()
 		l.child = nil
 	}
-	return killHolder(l.name)
+	return killDeviceProcess(l.name)
 }
 
-func killHolder(name string) error {
-	pid, err := holder(name)
+func killDeviceProcess(name string) error {
+	pid, err := devicePID(name)
 	if err != nil || pid == 0 {
 		return err
 	}
@@ -108,8 +108,8 @@ func killHolder(name string) error {
 // controlSocket is where wgctrl and wg(8) look for a device in user space.
 func controlSocket(name string) string { return "/var/run/wireguard/" + name + ".sock" }
 
-// holder returns the process that listens on a device's control socket; 0 if none does.
-func holder(name string) (pid int, err error) {
+// devicePID returns the process that listens on a device's control socket; 0 if none does.
+func devicePID(name string) (pid int, err error) {
 	c, err := net.Dial("unix", controlSocket(name))
 	if err != nil {
 		return 0, nil // nobody, and what is left of the last is removed by the next
@@ -130,27 +130,27 @@ func holder(name string) (pid int, err error) {
 	return pid, nil
 }
 
-// patientControl is wgctrl for a device that may hang. One that owes an answer for too
+// timeoutControl is wgctrl for a device that may hang. One that owes an answer for too
 // long is killed, which ends the wait, too; the next Apply makes another.
-type patientControl struct {
+type timeoutControl struct {
 	*wgctrl.Client
-	patience time.Duration
+	timeout time.Duration
 }
 
-func (c patientControl) Device(name string) (d *wgtypes.Device, err error) {
-	err = c.within(name, func() error { d, err = c.Client.Device(name); return err })
+func (c timeoutControl) Device(name string) (d *wgtypes.Device, err error) {
+	err = c.withTimeout(name, func() error { d, err = c.Client.Device(name); return err })
 	return d, err
 }
 
-func (c patientControl) ConfigureDevice(name string, cfg wgtypes.Config) error {
-	return c.within(name, func() error { return c.Client.ConfigureDevice(name, cfg) })
+func (c timeoutControl) ConfigureDevice(name string, cfg wgtypes.Config) error {
+	return c.withTimeout(name, func() error { return c.Client.ConfigureDevice(name, cfg) })
 }
 
-func (c patientControl) within(name string, ask func() error) error {
-	late := time.AfterFunc(c.patience, func() { _ = killHolder(name) }) // what is left is the next Apply's
-	err := ask()
-	if !late.Stop() {
-		return errors.Join(fmt.Errorf("it did not answer within %s and is made anew", c.patience), err)
+func (c timeoutControl) withTimeout(name string, call func() error) error {
+	overdue := time.AfterFunc(c.timeout, func() { _ = killDeviceProcess(name) }) // what is left is the next Apply's
+	err := call()
+	if !overdue.Stop() {
+		return errors.Join(fmt.Errorf("it did not answer within %s and is made anew", c.timeout), err)
 	}
 	return err
 }

@@ -52,18 +52,18 @@ const answerTTL = 10
 // five seconds in all (resolv.conf(5)).
 const forwardTimeout = 2 * time.Second
 
-// maxAskers bounds the questions that wait for an upstream server, and the connections of who asks by TCP. Each takes
+// maxDNSClients bounds the questions that wait for an upstream server, and the connections of who asks by TCP. Each takes
 // one of the agent's files, and anybody on the machine's LANs can ask.
-const maxAskers = 256
+const maxDNSClients = 256
 
 // DNS answers for the mesh on this node.
 type DNS struct {
 	log     *slog.Logger
-	door    *connlimit.Door
+	limiter *connlimit.Limiter
 	servers []*dns.Server
-	done    sync.WaitGroup
-	life    context.Context // no question to an upstream server outlives it
-	end     context.CancelFunc
+	wg      sync.WaitGroup
+	ctx     context.Context // no question to an upstream server outlives it
+	cancel  context.CancelFunc
 
 	mu        sync.RWMutex
 	zone      Zone
@@ -74,8 +74,8 @@ type DNS struct {
 // empty zone until SetZone.
 func ServeDNS(listen []netip.AddrPort, log *slog.Logger) (*DNS, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
-	d := &DNS{log: log, door: connlimit.New(maxAskers, nil)}
-	d.life, d.end = context.WithCancel(context.Background())
+	d := &DNS{log: log, limiter: connlimit.New(maxDNSClients, nil)}
+	d.ctx, d.cancel = context.WithCancel(context.Background())
 	for _, address := range listen {
 		if err := d.listen(address); err != nil {
 			return nil, errors.Join(fmt.Errorf("serve DNS on %s: %w", address, err), d.Close())
@@ -85,12 +85,12 @@ func ServeDNS(listen []netip.AddrPort, log *slog.Logger) (*DNS, error) {
 }
 
 func (d *DNS) listen(address netip.AddrPort) error {
-	packets, err := d.door.ListenPacket(d.life, "udp", address.String())
+	packets, err := d.limiter.ListenPacket(d.ctx, "udp", address.String())
 	if err != nil {
 		return err
 	}
 	// With port 0 the kernel chooses, and TCP has to be on the same number.
-	streams, err := d.door.Listen(d.life, "tcp", packets.LocalAddr().String())
+	streams, err := d.limiter.Listen(d.ctx, "tcp", packets.LocalAddr().String())
 	if err != nil {
 		return errors.Join(err, packets.Close())
 	}
@@ -101,7 +101,7 @@ func (d *DNS) listen(address netip.AddrPort) error {
 		started := make(chan struct{})
 		server.NotifyStartedFunc = func() { close(started) }
 		d.servers = append(d.servers, server)
-		d.done.Go(func() {
+		d.wg.Go(func() {
 			if err := server.ActivateAndServe(); err != nil {
 				d.log.Warn("DNS server ended", "error", err)
 			}
@@ -192,15 +192,15 @@ func (d *DNS) forward(q *dns.Msg, from net.Addr) *dns.Msg {
 	if len(upstreams) == 0 {
 		return m.SetRcode(q, dns.RcodeRefused)
 	}
-	ctx, cancel := context.WithCancel(d.life)
+	ctx, cancel := context.WithCancel(d.ctx)
 	defer cancel()
 	client := &dns.Client{Net: from.Network(), Timeout: forwardTimeout}
 	if client.Net == "udp" { // a connection has its place already
-		caller := &connlimit.Caller{From: connlimit.AddressOf(from), End: cancel}
-		if !d.door.Enter(caller) {
+		slot := &connlimit.Slot{Source: connlimit.IPOf(from), OnEvict: cancel}
+		if !d.limiter.Acquire(slot) {
 			return m.SetRcode(q, dns.RcodeServerFailure)
 		}
-		defer caller.Leave()
+		defer slot.Release()
 	}
 	for _, server := range upstreams {
 		reply, err := exchange(ctx, client, q, server.String())
@@ -226,11 +226,11 @@ func exchange(ctx context.Context, client *dns.Client, q *dns.Msg, server string
 
 // Close stops listening and waits for the servers to end.
 func (d *DNS) Close() error {
-	d.end()
+	d.cancel()
 	var all error
 	for _, s := range d.servers {
 		all = errors.Join(all, s.Shutdown())
 	}
-	d.done.Wait()
+	d.wg.Wait()
 	return all
 }

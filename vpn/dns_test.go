@@ -32,7 +32,7 @@ func serve(t *testing.T) *DNS {
 	return d
 }
 
-func ask(t *testing.T, d *DNS, transport, name string, kind uint16) *dns.Msg {
+func query(t *testing.T, d *DNS, transport, name string, kind uint16) *dns.Msg {
 	t.Helper()
 	q := new(dns.Msg).SetQuestion(dns.Fqdn(name), kind)
 	r, _, err := (&dns.Client{Net: transport}).Exchange(q, d.Addresses()[0].String())
@@ -60,13 +60,13 @@ func TestNodesResolveByTheirNames(t *testing.T) {
 	d.SetZone(zone)
 	for _, name := range []string{"box-1", "BOX-1", "box-1.kairos.muster"} {
 		for _, transport := range []string{"udp", "tcp"} {
-			require.Equal(t, []string{"10.1.0.1"}, addressesIn(ask(t, d, transport, name, dns.TypeA)), name)
+			require.Equal(t, []string{"10.1.0.1"}, addressesIn(query(t, d, transport, name, dns.TypeA)), name)
 		}
 	}
 }
 
-// from returns a client that asks from an address of loopback.
-func from(last byte, transport string) *dns.Client {
+// clientFrom returns a client that asks from an address of loopback.
+func clientFrom(last byte, transport string) *dns.Client {
 	c := &dns.Client{Net: transport, Dialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, last)}}}
 	if transport == "udp" {
 		c.Dialer.LocalAddr = &net.UDPAddr{IP: net.IPv4(127, 0, 0, last)}
@@ -103,24 +103,24 @@ func TestWhoeverFloodsTheDNSKeepsNobodyFromHisAnswer(t *testing.T) {
 	d.SetZone(Zone{"box": {netip.MustParseAddr("10.1.0.1")}})
 	d.SetUpstreams([]netip.AddrPort{silent.LocalAddr().(*net.UDPAddr).AddrPort()})
 	at := d.Addresses()[0].String()
-	for range maxAskers {
-		c, err := from(66, "tcp").Dial(at)
+	for range maxDNSClients {
+		c, err := clientFrom(66, "tcp").Dial(at)
 		require.NoError(t, err)
 		defer c.Close()
 	}
-	flood, err := from(66, "udp").Dial(at)
+	flood, err := clientFrom(66, "udp").Dial(at)
 	require.NoError(t, err)
 	defer flood.Close()
-	for range 2 * maxAskers {
+	for range 2 * maxDNSClients {
 		require.NoError(t, flood.WriteMsg(new(dns.Msg).SetQuestion("nobody.example.", dns.TypeA)))
 	}
 	for _, question := range [][2]string{{"box.", "tcp"}, {"box.", "udp"}, {"example.org.", "udp"}} {
 		require.Eventually(t, func() bool { // as resolvers do: the kernel drops packets that come too fast
-			r, _, err := from(2, question[1]).Exchange(new(dns.Msg).SetQuestion(question[0], dns.TypeA), at)
+			r, _, err := clientFrom(2, question[1]).Exchange(new(dns.Msg).SetQuestion(question[0], dns.TypeA), at)
 			return err == nil && r.Rcode == dns.RcodeSuccess
 		}, time.Minute, time.Millisecond, question)
 	}
-	require.LessOrEqual(t, d.door.Taken(), maxAskers)
+	require.LessOrEqual(t, d.limiter.InUse(), maxDNSClients)
 }
 
 func TestANameOfTheMeshNeverLeavesIt(t *testing.T) {
@@ -132,23 +132,23 @@ func TestANameOfTheMeshNeverLeavesIt(t *testing.T) {
 	d.SetUpstreams(leaked.Addresses())
 	d.SetZone(Zone{"foo.bar": {netip.MustParseAddr("2.2.2.2")}})
 
-	require.Equal(t, dns.RcodeNameError, ask(t, d, "udp", "box.kairos.muster", dns.TypeA).Rcode)
-	r := ask(t, d, "udp", "foo.bar", dns.TypeAAAA)
+	require.Equal(t, dns.RcodeNameError, query(t, d, "udp", "box.kairos.muster", dns.TypeA).Rcode)
+	r := query(t, d, "udp", "foo.bar", dns.TypeAAAA)
 	require.Equal(t, dns.RcodeSuccess, r.Rcode)
 	require.Empty(t, r.Answer, "the name is ours and has no IPv6 address")
-	require.Equal(t, []string{"192.0.2.2"}, addressesIn(ask(t, d, "udp", "example.org", dns.TypeA)),
+	require.Equal(t, []string{"192.0.2.2"}, addressesIn(query(t, d, "udp", "example.org", dns.TypeA)),
 		"the rest is forwarded")
 }
 
 func TestAWildcardCoversOneLabel(t *testing.T) {
 	d := serve(t)
 	d.SetZone(Zone{"*.apps.example": {netip.MustParseAddr("10.1.0.7")}})
-	require.Equal(t, []string{"10.1.0.7"}, addressesIn(ask(t, d, "udp", "shop.apps.example", dns.TypeA)))
-	require.Empty(t, addressesIn(ask(t, d, "udp", "a.b.apps.example", dns.TypeA)))
+	require.Equal(t, []string{"10.1.0.7"}, addressesIn(query(t, d, "udp", "shop.apps.example", dns.TypeA)))
+	require.Empty(t, addressesIn(query(t, d, "udp", "a.b.apps.example", dns.TypeA)))
 }
 
 func TestWithoutUpstreamsOtherNamesAreRefused(t *testing.T) {
-	require.Equal(t, dns.RcodeRefused, ask(t, serve(t), "udp", "example.org", dns.TypeA).Rcode)
+	require.Equal(t, dns.RcodeRefused, query(t, serve(t), "udp", "example.org", dns.TypeA).Rcode)
 }
 
 func TestADeadUpstreamIsPassedOver(t *testing.T) {
@@ -156,7 +156,7 @@ func TestADeadUpstreamIsPassedOver(t *testing.T) {
 	alive.SetZone(Zone{"example.org": {netip.MustParseAddr("192.0.2.2")}})
 	d := serve(t)
 	d.SetUpstreams(append([]netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1")}, alive.Addresses()...))
-	require.Equal(t, []string{"192.0.2.2"}, addressesIn(ask(t, d, "udp", "example.org", dns.TypeA)))
+	require.Equal(t, []string{"192.0.2.2"}, addressesIn(query(t, d, "udp", "example.org", dns.TypeA)))
 }
 
 func FuzzDNSAnswer(f *testing.F) {
@@ -208,18 +208,18 @@ func TestTheResolverIsOursUntilItIsGivenBack(t *testing.T) {
 // /run is empty after a reboot, and /etc may not be.
 func TestTheServersFromBeforeOutliveAReboot(t *testing.T) {
 	before := []byte("nameserver 192.0.2.53")
-	ours := ourConf(netip.MustParseAddr("10.1.0.1"), "kairos.muster", before)
-	got, is := original(ours)
+	ours := renderConf(netip.MustParseAddr("10.1.0.1"), "kairos.muster", before)
+	got, is := originalConf(ours)
 	require.True(t, is)
 	require.Equal(t, string(before)+"\n", string(got))
 	require.Equal(t, endpoints("10.1.0.1:53"), nameservers(ours, netip.Addr{}), "what was before is a comment")
-	_, is = original(before)
+	_, is = originalConf(before)
 	require.False(t, is)
 }
 
 func TestTheCompanysDomainsAreStillSearched(t *testing.T) {
 	before := "domain old.example\nsearch corp.example lab.example\noptions ndots:2 timeout:1\nnameserver 192.0.2.53\n"
-	ours := string(ourConf(netip.MustParseAddr("10.1.0.1"), "kairos.muster", []byte(before)))
+	ours := string(renderConf(netip.MustParseAddr("10.1.0.1"), "kairos.muster", []byte(before)))
 	require.True(t, strings.HasSuffix(ours,
 		"\nnameserver 10.1.0.1\nsearch kairos.muster corp.example lab.example\noptions ndots:2 timeout:1\n"), ours)
 }
@@ -242,7 +242,7 @@ func TestAReloadThatFailedIsTriedAgain(t *testing.T) {
 func TestSystemdResolvedIsToldByADropIn(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(root, resolvedRun), 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(root, resolvedReal), []byte("nameserver 192.0.2.53\n"), 0o644))
+	require.NoError(t, os.WriteFile(filepath.Join(root, resolvedUpstreamConf), []byte("nameserver 192.0.2.53\n"), 0o644))
 	reloads := 0
 	r := Resolver{Root: root, Reload: func(context.Context) error { reloads++; return nil }}
 	for range 2 {

@@ -7,7 +7,7 @@
 // and both carry packets while no agent runs, so nothing above this package knows
 // which one it is.
 //
-// [Paths] keeps the best way to every peer. It proves endpoints by probes of its
+// [PathManager] keeps the best way to every peer. It proves endpoints by probes of its
 // own from WireGuard's port before the device uses one, and where no endpoint
 // answers it gives the device one on loopback, behind which packets go through
 // the mesh. Connections inside notice neither.

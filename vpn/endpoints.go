@@ -34,7 +34,7 @@ func LocalPrefixes() ([]netip.Prefix, error) {
 	}
 	var all []netip.Prefix
 	for _, i := range interfaces {
-		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || overlay(i.Name) {
+		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || isOverlay(i.Name) {
 			continue
 		}
 		addresses, err := i.Addrs()
@@ -52,37 +52,37 @@ func LocalPrefixes() ([]netip.Prefix, error) {
 	return all, nil
 }
 
-// overlay tells interfaces that run over others: the site's, Docker's, and other VPNs'.
-func overlay(name string) bool {
-	return ofSite(name) || strings.HasPrefix(name, "docker") || strings.HasPrefix(name, "wg")
+// isOverlay tells interfaces that run over others: the site's, Docker's, and other VPNs'.
+func isOverlay(name string) bool {
+	return isSiteInterface(name) || strings.HasPrefix(name, "docker") || strings.HasPrefix(name, "wg")
 }
 
-// ofSite tells the interfaces that lead to the site's nodes and pods: this mesh, flannel's, those of the usual other
+// isSiteInterface tells the interfaces that lead to the site's nodes and pods: this mesh, flannel's, those of the usual other
 // CNIs (Cilium, Calico, Weave, Antrea, OVN), and their per-pod ends.
-func ofSite(name string) bool {
+func isSiteInterface(name string) bool {
 	return slices.ContainsFunc([]string{
 		"muster", "flannel", "cni", "veth", "cali", "kube-", "lxc", "cilium", "vxlan.calico", "vxlan-v6.calico", "tunl0",
 		"weave", "antrea", "ovn", "nodelocaldns",
 	}, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// OnSite tells whether an address is this machine's, a node's on the mesh, or a pod's here: whether an answer to it
+// IsSiteAddr tells whether an address is this machine's, a node's on the mesh, or a pod's here: whether an answer to it
 // leaves by a link of the site. What the address is says less: where no pod has it, an answer to a pod's address goes to
 // the LAN's router, which can ask in the name of any.
-func OnSite(address netip.Addr) bool {
+func IsSiteAddr(address netip.Addr) bool {
 	routes, err := netlink.RouteGet(address.AsSlice())
 	if err != nil || len(routes) == 0 {
 		return false
 	}
 	link, err := net.InterfaceByIndex(routes[0].LinkIndex)
-	return err == nil && (link.Flags&net.FlagLoopback != 0 || ofSite(link.Name))
+	return err == nil && (link.Flags&net.FlagLoopback != 0 || isSiteInterface(link.Name))
 }
 
-// usable leaves out what no packet can be sent to. Candidates are claims of other
+// filterUsable leaves out what no packet can be sent to. Candidates are claims of other
 // nodes: one that WireGuard refuses would keep the whole configuration from being
 // applied, and a zone is free text that would end up in the device's line-based
 // configuration protocol (and names an interface of the claiming node anyway).
-func usable(candidates []netip.AddrPort) []netip.AddrPort {
+func filterUsable(candidates []netip.AddrPort) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(candidates), func(c netip.AddrPort) bool {
 		a := c.Addr()
 		return !c.IsValid() || c.Port() == 0 || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() ||
@@ -90,9 +90,9 @@ func usable(candidates []netip.AddrPort) []netip.AddrPort {
 	})
 }
 
-// Prefer orders a peer's candidates for this node: first those on a network
+// OrderCandidates orders a peer's candidates for this node: first those on a network
 // that this node is on too, otherwise in the peer's own order.
-func Prefer(candidates []netip.AddrPort, local []netip.Prefix) []netip.AddrPort {
+func OrderCandidates(candidates []netip.AddrPort, local []netip.Prefix) []netip.AddrPort {
 	shared := func(c netip.AddrPort) bool {
 		return slices.ContainsFunc(local, func(p netip.Prefix) bool { return p.Masked().Contains(c.Addr()) })
 	}

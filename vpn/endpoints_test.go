@@ -24,17 +24,17 @@ func TestCandidatesOnASharedNetworkComeFirst(t *testing.T) {
 	local := []netip.Prefix{netip.MustParsePrefix("192.168.1.7/24")}
 	require.Equal(t,
 		endpoints("192.168.1.9:1", "172.16.0.9:1", "[2001:db8::9]:1"),
-		Prefer(endpoints("172.16.0.9:1", "192.168.1.9:1", "[2001:db8::9]:1"), local))
-	require.Empty(t, Prefer(nil, local))
+		OrderCandidates(endpoints("172.16.0.9:1", "192.168.1.9:1", "[2001:db8::9]:1"), local))
+	require.Empty(t, OrderCandidates(nil, local))
 }
 
 func TestWhatMostPeersSeeOfTheRouterCounts(t *testing.T) {
 	agreed := func(all ...string) []netip.AddrPort {
-		s := sightings{by: map[wgtypes.Key]observation{}}
+		s := observedEndpoints{byPeer: map[wgtypes.Key]observation{}}
 		for i, at := range endpoints(all...) {
-			require.True(t, s.note(wgtypes.Key{byte(i)}, at, time.Now()))
+			require.True(t, s.record(wgtypes.Key{byte(i)}, at, time.Now()))
 		}
-		return s.agreed()
+		return s.majority()
 	}
 	require.Equal(t, endpoints("198.51.100.1:7"), agreed("198.51.100.1:7"))
 	require.Equal(t, endpoints("198.51.100.1:7", "203.0.113.1:9"),
@@ -43,24 +43,24 @@ func TestWhatMostPeersSeeOfTheRouterCounts(t *testing.T) {
 }
 
 func TestWhatIsBetweenIsKeptAwakeBeyondTheOwnNetworks(t *testing.T) {
-	s := sightings{local: []netip.Prefix{netip.MustParsePrefix("192.168.1.7/24")}}
-	peer := Peer{Own: endpoints("192.168.1.9:1", "172.16.0.9:1")}
+	s := observedEndpoints{local: []netip.Prefix{netip.MustParsePrefix("192.168.1.7/24")}}
+	peer := Peer{LocalEndpoints: endpoints("192.168.1.9:1", "172.16.0.9:1")}
 	for at, want := range map[string]bool{"192.168.1.9:1": false, "172.16.0.9:1": true, "192.168.1.1:4000": true} {
-		require.False(t, s.isBeyond(peer, PathNone, netip.AddrPort{}), "there is no path")
-		require.Equal(t, want, s.isBeyond(peer, PathDirect, netip.MustParseAddrPort(at)), at)
+		require.False(t, s.needsKeepalive(peer, PathNone, netip.AddrPort{}), "there is no path")
+		require.Equal(t, want, s.needsKeepalive(peer, PathDirect, netip.MustParseAddrPort(at)), at)
 	}
 }
 
 func TestOnlyWhatARouterShowsOfThisNodeCounts(t *testing.T) {
-	s, now := sightings{by: map[wgtypes.Key]observation{}}, time.Now()
+	s, now := observedEndpoints{byPeer: map[wgtypes.Key]observation{}}, time.Now()
 	peer, mapped := wgtypes.Key{1}, netip.MustParseAddrPort("198.51.100.1:7")
-	require.False(t, s.move([]netip.Prefix{netip.MustParsePrefix("192.168.1.7/24")}), "it was looked at first")
-	require.False(t, s.note(peer, netip.MustParseAddrPort("192.168.1.7:1"), now), "its own address")
-	require.True(t, s.note(peer, mapped, now))
-	require.False(t, s.note(peer, mapped, now.Add(time.Second)), "the same again")
-	require.False(t, s.expire(now.Add(observedFor+time.Second)), "it was said again")
-	require.True(t, s.expire(now.Add(observedFor+2*time.Second)))
-	require.True(t, s.move(nil))
+	require.False(t, s.setLocal([]netip.Prefix{netip.MustParsePrefix("192.168.1.7/24")}), "it was looked at first")
+	require.False(t, s.record(peer, netip.MustParseAddrPort("192.168.1.7:1"), now), "its own address")
+	require.True(t, s.record(peer, mapped, now))
+	require.False(t, s.record(peer, mapped, now.Add(time.Second)), "the same again")
+	require.False(t, s.expire(now.Add(observationTTL+time.Second)), "it was said again")
+	require.True(t, s.expire(now.Add(observationTTL+2*time.Second)))
+	require.True(t, s.setLocal(nil))
 }
 
 // Where the pod's address is nobody's, an answer goes to the LAN's router: that asked in the name of a pod.
@@ -74,15 +74,15 @@ func TestWhoIsOnTheSiteIsSaidByTheLinkThatLeadsThere(t *testing.T) {
 				return err
 			}
 		}
-		for _, who := range []string{"127.0.0.1", "10.1.0.1", "10.1.0.7", "10.42.0.5", "192.0.2.1"} {
-			require.True(t, OnSite(netip.MustParseAddr(who)), who)
+		for _, target := range []string{"127.0.0.1", "10.1.0.1", "10.1.0.7", "10.42.0.5", "192.0.2.1"} {
+			require.True(t, IsSiteAddr(netip.MustParseAddr(target)), target)
 		}
-		require.False(t, OnSite(netip.MustParseAddr("10.42.200.9")), "no route leads there")
+		require.False(t, IsSiteAddr(netip.MustParseAddr("10.42.200.9")), "no route leads there")
 		if err := netlink.RouteAdd(&netlink.Route{Gw: net.IPv4(192, 0, 2, 254)}); err != nil {
 			return err
 		}
-		for _, who := range []string{"10.42.200.9", "192.0.2.7", "198.51.100.1", "2001:db8::1"} {
-			require.False(t, OnSite(netip.MustParseAddr(who)), who)
+		for _, target := range []string{"10.42.200.9", "192.0.2.7", "198.51.100.1", "2001:db8::1"} {
+			require.False(t, IsSiteAddr(netip.MustParseAddr(target)), target)
 		}
 		return nil
 	})

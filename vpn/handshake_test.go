@@ -19,18 +19,18 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// meshLink is a mesh of one link: what one end opens, the other serves once it is there.
-type meshLink struct {
+// fakeRelay is a mesh of one link: what one end opens, the other serves once it is there.
+type fakeRelay struct {
 	up    chan struct{}
-	other **Paths
+	other **PathManager
 	id    string // this end, as the other knows it
 }
 
-func (m meshLink) Reaches(string) bool { return true }
-func (m meshLink) Near(string) bool    { return true }
-func (meshLink) Need(string)           {}
+func (m fakeRelay) IsConnected(string) bool { return true }
+func (m fakeRelay) IsNeighbour(string) bool { return true }
+func (fakeRelay) RequestConn(string)        {}
 
-func (m meshLink) Open(context.Context, string) (io.WriteCloser, error) {
+func (m fakeRelay) Open(context.Context, string) (io.WriteCloser, error) {
 	r, w := io.Pipe()
 	go func() {
 		<-m.up
@@ -45,7 +45,7 @@ func TestAPeerWhoseClockWentBackIsHeardAgain(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })
-	s.meet(t)
+	s.connect(t)
 	s.echo(t)
 	gone := s.configA()
 	gone.Port, gone.Peers = DefaultPort+1, nil
@@ -71,20 +71,20 @@ func TestAPeerWhoseClockWentBackIsHeardAgain(t *testing.T) {
 	require.NoError(t, socket.Close())
 
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
-	var pa, pb *Paths
+	var pa, pb *PathManager
 	up := make(chan struct{})
 	s.a.do(t, func() (err error) {
-		pa, err = StartPaths(PathsConfig{VPN: s.va, Carrier: meshLink{up, &pb, "a"}})
+		pa, err = StartPathManager(PathManagerConfig{VPN: s.va, Relay: fakeRelay{up, &pb, "a"}})
 		return err
 	})
 	t.Cleanup(func() { require.NoError(t, pa.Close()) })
 	s.b.do(t, func() (err error) {
-		pb, err = StartPaths(PathsConfig{VPN: s.vb, Carrier: meshLink{up, &pa, "b"}})
+		pb, err = StartPathManager(PathManagerConfig{VPN: s.vb, Relay: fakeRelay{up, &pa, "b"}})
 		return err
 	})
 	t.Cleanup(func() { require.NoError(t, pb.Close()) })
 	close(up)
-	s.shake(t)
+	s.waitHandshake(t)
 	s.echo(t)
 
 	proxies := func() (n int) {
@@ -100,7 +100,7 @@ func TestAPeerWhoseClockWentBackIsHeardAgain(t *testing.T) {
 	require.NotNil(t, pa.proxyFor("b")) // there is one already if A had to ask B through the mesh
 	require.Positive(t, proxies())
 	require.Eventually(t, func() bool {
-		s.a.do(t, func() error { pa.tick(t.Context(), time.Now().Add(2*relayIdle)); return nil })
+		s.a.do(t, func() error { pa.tick(t.Context(), time.Now().Add(2*relayIdleTimeout)); return nil })
 		return proxies() == 0
 	}, 10*time.Second, 100*time.Millisecond, "what nobody needs any more costs nothing")
 	s.echo(t)

@@ -8,61 +8,61 @@ const (
 	// lossRounds and lossPings make 100 pings within ten seconds: most that lose a tenth show it then.
 	lossRounds = 10
 	lossPings  = 10
-	// lossPercent is far beyond what a sound link loses. TCP has an eighth of its speed left, or less.
-	lossPercent = 5
-	// lossAgain is between two counts, each of which costs 140 kB. While somebody may mend the way it is lossMended, and
-	// grows to lossKnown: nobody may come for months, and somebody pays for the bytes.
-	lossAgain  = 10 * time.Minute
-	lossMended = 2 * time.Minute
-	lossKnown  = 30 * time.Minute
+	// lossThresholdPercent is far beyond what a sound link loses. TCP has an eighth of its speed left, or less.
+	lossThresholdPercent = 5
+	// lossCheckInterval is between two counts, each of which costs 140 kB. While somebody may mend the way it is minLossRecheckInterval, and
+	// grows to maxLossRecheckInterval: nobody may come for months, and somebody pays for the bytes.
+	lossCheckInterval      = 10 * time.Minute
+	minLossRecheckInterval = 2 * time.Minute
+	maxLossRecheckInterval = 30 * time.Minute
 )
 
-// packetLoss is how many large packets a way loses. It is pure, as pathState is.
-type packetLoss struct {
-	begun         time.Time // the last count
-	left          int       // ticks of the count that is under way
-	sent, arrived int       // pings of that count
-	lossy         bool      // as the last one found
-	since         time.Time // the first count of those that found it so
+// lossMeter is how many large packets a way loses. It is pure, as pathState is.
+type lossMeter struct {
+	startedAt   time.Time // the last count
+	ticksLeft   int       // ticks of the count that is under way
+	sent, acked int       // pings of that count
+	lossy       bool      // as the last one found
+	lossySince  time.Time // the first count of those that found it so
 }
 
-// count begins to count, unless the last time was less than a pause ago.
-func (l *packetLoss) count(now time.Time) {
-	pause := lossAgain
+// start begins to count, unless the last time was less than a pause ago.
+func (l *lossMeter) start(now time.Time) {
+	interval := lossCheckInterval
 	if l.lossy {
-		pause = min(max(l.begun.Sub(l.since), lossMended), lossKnown)
+		interval = min(max(l.startedAt.Sub(l.lossySince), minLossRecheckInterval), maxLossRecheckInterval)
 	}
-	if l.left == 0 && now.Sub(l.begun) >= pause {
-		l.begun, l.left, l.sent, l.arrived = now, lossRounds+2, 0, 0 // the last answers need time
+	if l.ticksLeft == 0 && now.Sub(l.startedAt) >= interval {
+		l.startedAt, l.ticksLeft, l.sent, l.acked = now, lossRounds+2, 0, 0 // the last answers need time
 	}
 }
 
 // tick returns how many large pings to send.
-func (l *packetLoss) tick(now time.Time) int {
+func (l *lossMeter) tick(now time.Time) int {
 	if l.lossy {
-		l.count(now)
+		l.start(now)
 	}
-	if l.left == 0 {
+	if l.ticksLeft == 0 {
 		return 0
 	}
-	l.left--
-	if l.left == 0 && l.arrived > 0 { // else the path is lost
+	l.ticksLeft--
+	if l.ticksLeft == 0 && l.acked > 0 { // else the path is lost
 		before := l.lossy
-		l.lossy = 100*(l.sent-l.arrived) >= lossPercent*l.sent
+		l.lossy = 100*(l.sent-l.acked) >= lossThresholdPercent*l.sent
 		if l.lossy && !before {
-			l.since = l.begun
+			l.lossySince = l.startedAt
 		}
 	}
-	if l.left < 2 {
+	if l.ticksLeft < 2 {
 		return 0
 	}
 	l.sent += lossPings
 	return lossPings
 }
 
-// answered notes that a large ping arrived.
-func (l *packetLoss) answered() {
-	if l.left > 0 {
-		l.arrived++
+// onAck notes that a large ping arrived.
+func (l *lossMeter) onAck() {
+	if l.ticksLeft > 0 {
+		l.acked++
 	}
 }

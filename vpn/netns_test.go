@@ -72,8 +72,8 @@ func newNamespace(t *testing.T) namespace {
 	panic("unreachable")
 }
 
-// wire joins two namespaces by a cable: a is 192.0.2.1, b is 192.0.2.2.
-func wire(t *testing.T, a, b namespace) {
+// connectVeth joins two namespaces by a cable: a is 192.0.2.1, b is 192.0.2.2.
+func connectVeth(t *testing.T, a, b namespace) {
 	t.Helper()
 	a.do(t, func() error {
 		return netlink.LinkAdd(&netlink.Veth{

@@ -15,27 +15,27 @@ var (
 	proxyPort   = netip.MustParseAddrPort("127.0.0.1:40000")
 )
 
-// pathRun is one peer's path in virtual time, with a device that does as it is told.
-type pathRun struct {
+// pathFixture is one peer's path in virtual time, with a device that does as it is told.
+type pathFixture struct {
 	*pathState
-	now    time.Time
-	device deviceView
-	relay  bool
-	pings  []netip.AddrPort
-	paths  []Path
-	told   int
-	asked  int // to be made anew
-	woke   int
+	now               time.Time
+	device            peerStats
+	relay             bool
+	pings             []netip.AddrPort
+	paths             []Path
+	roundsAnnounced   int
+	resetRequests     int // to be made anew
+	handshakeTriggers int
 }
 
-func newPathRun(relay bool, candidates ...netip.AddrPort) *pathRun {
+func newPathFixture(relay bool, candidates ...netip.AddrPort) *pathFixture {
 	now := time.Unix(1e9, 0)
-	r := &pathRun{pathState: newPathState(now), now: now, device: deviceView{mtu: 1420}, relay: relay}
-	r.offer(candidates, now)
+	r := &pathFixture{pathState: newPathState(now), now: now, device: peerStats{mtu: 1420}, relay: relay}
+	r.setCandidates(candidates, now)
 	return r
 }
 
-func (r *pathRun) apply(s pathStep) {
+func (r *pathFixture) apply(s pathActions) {
 	r.pings = append(r.pings, s.ping...)
 	if s.relay {
 		r.device.endpoint = proxyPort
@@ -46,26 +46,26 @@ func (r *pathRun) apply(s pathStep) {
 	if s.changed {
 		r.paths = append(r.paths, r.path)
 	}
-	if s.tell {
-		r.told++
+	if s.announceRound {
+		r.roundsAnnounced++
 	}
-	if s.anew {
-		r.asked++
+	if s.requestReset {
+		r.resetRequests++
 	}
-	if s.wake {
-		r.woke++
+	if s.triggerHandshake {
+		r.handshakeTriggers++
 	}
 }
 
-// pass lets time go by, a second at a time, and answers pings of the endpoints that work.
-func (r *pathRun) pass(d time.Duration, works ...netip.AddrPort) {
+// advance lets time go by, a second at a time, and answers pings of the endpoints that work.
+func (r *pathFixture) advance(d time.Duration, works ...netip.AddrPort) {
 	for end := r.now.Add(d); r.now.Before(end); r.now = r.now.Add(time.Second) {
 		r.pings = nil
 		r.apply(r.tick(r.now, r.device, r.relay, false))
 		for _, p := range r.pings {
 			for _, w := range works {
 				if p == w {
-					r.apply(r.answered(p, r.now))
+					r.apply(r.onPong(p, r.now))
 				}
 			}
 		}
@@ -73,165 +73,165 @@ func (r *pathRun) pass(d time.Duration, works ...netip.AddrPort) {
 }
 
 func TestAPeerThatAnswersIsReachedDirectlyAtOnce(t *testing.T) {
-	r := newPathRun(true, lanEndpoint, wanEndpoint)
-	r.pass(time.Second, wanEndpoint)
+	r := newPathFixture(true, lanEndpoint, wanEndpoint)
+	r.advance(time.Second, wanEndpoint)
 	require.Equal(t, []Path{PathDirect}, r.paths)
 	require.Equal(t, wanEndpoint, r.device.endpoint)
 }
 
 func TestAPeerThatDoesNotAnswerIsReachedThroughTheMeshAfterAMoment(t *testing.T) {
-	r := newPathRun(true, lanEndpoint)
-	r.pass(directFirst)
+	r := newPathFixture(true, lanEndpoint)
+	r.advance(directTimeout)
 	require.Equal(t, PathNone, r.path)
-	r.pass(2 * time.Second)
+	r.advance(2 * time.Second)
 	require.Equal(t, []Path{PathRelay}, r.paths)
 	require.Equal(t, proxyPort, r.device.endpoint)
-	require.Positive(t, r.told, "the peer pings at the same time")
+	require.Positive(t, r.roundsAnnounced, "the peer pings at the same time")
 
 	// Later the routers let packets through.
-	r.pass(10 * time.Minute)
+	r.advance(10 * time.Minute)
 	require.Equal(t, PathRelay, r.path)
-	r.pass(roundMax+time.Second, lanEndpoint)
+	r.advance(maxRoundInterval+time.Second, lanEndpoint)
 	require.Equal(t, []Path{PathRelay, PathDirect}, r.paths)
 	require.Equal(t, lanEndpoint, r.device.endpoint)
 }
 
 func TestWithoutARelayThereIsNoPath(t *testing.T) {
-	r := newPathRun(false, lanEndpoint)
-	r.pass(time.Hour)
+	r := newPathFixture(false, lanEndpoint)
+	r.advance(time.Hour)
 	require.Empty(t, r.paths)
 	r.relay = true
-	r.pass(time.Minute)
+	r.advance(time.Minute)
 	require.Equal(t, []Path{PathRelay}, r.paths)
 	r.relay = false
-	r.pass(time.Minute)
+	r.advance(time.Minute)
 	require.Equal(t, PathNone, r.path)
 }
 
 func TestADirectPathThatFallsSilentIsReplacedInSeconds(t *testing.T) {
-	r := newPathRun(true, wanEndpoint)
-	r.pass(time.Second, wanEndpoint)
-	r.pass(time.Hour) // idle, and nobody asks
+	r := newPathFixture(true, wanEndpoint)
+	r.advance(time.Second, wanEndpoint)
+	r.advance(time.Hour) // idle, and nobody asks
 	require.Equal(t, PathDirect, r.path)
 	lost := r.now
 	for r.path == PathDirect && r.now.Sub(lost) < time.Minute {
 		r.device.sent++ // a connection that retransmits
-		r.pass(time.Second)
+		r.advance(time.Second)
 	}
-	r.pass(time.Second)
+	r.advance(time.Second)
 	require.Equal(t, []Path{PathDirect, PathRelay}, r.paths)
-	require.Less(t, r.now.Sub(lost), doubtAfter+(pingsLost+3)*pingPause)
+	require.Less(t, r.now.Sub(lost), suspectTimeout+(maxMissedPings+3)*pingInterval)
 	require.Equal(t, proxyPort, r.device.endpoint)
 }
 
 func TestTrafficThatIsAnsweredIsNotDoubted(t *testing.T) {
-	r := newPathRun(true, wanEndpoint)
-	r.pass(time.Second, wanEndpoint)
+	r := newPathFixture(true, wanEndpoint)
+	r.advance(time.Second, wanEndpoint)
 	for range 600 {
 		r.device.sent++
 		r.device.received++
-		r.pass(time.Second)
+		r.advance(time.Second)
 		require.Empty(t, r.pings)
 	}
 	require.Equal(t, []Path{PathDirect}, r.paths)
 }
 
 func TestAPeerThatSendsThroughTheMeshIsToldThatTheDirectPathWorks(t *testing.T) {
-	r := newPathRun(true, wanEndpoint)
-	r.pass(time.Second, wanEndpoint)
+	r := newPathFixture(true, wanEndpoint)
+	r.advance(time.Second, wanEndpoint)
 	r.device.endpoint = proxyPort // WireGuard answers the way it was asked
-	r.pass(3*time.Second, wanEndpoint)
+	r.advance(3*time.Second, wanEndpoint)
 	require.Equal(t, wanEndpoint, r.device.endpoint)
 	require.Equal(t, []Path{PathDirect}, r.paths, "no change to report")
 
 	r.device.endpoint = proxyPort
-	r.pass(10 * time.Second) // and now it does not
+	r.advance(10 * time.Second) // and now it does not
 	require.Equal(t, PathRelay, r.path)
 }
 
 func TestAPeerThatMovedIsFollowedAsWireGuardDoes(t *testing.T) {
-	r := newPathRun(true, wanEndpoint)
-	r.pass(time.Second, wanEndpoint)
+	r := newPathFixture(true, wanEndpoint)
+	r.advance(time.Second, wanEndpoint)
 	r.device.endpoint = lanEndpoint
-	r.pass(2 * time.Second)
+	r.advance(2 * time.Second)
 	require.Equal(t, lanEndpoint, r.endpoint)
 	require.Equal(t, PathDirect, r.path)
 }
 
 func TestAChangeOfNetworkMakesThePeerLearnWhereWeAre(t *testing.T) {
-	r := newPathRun(true, wanEndpoint)
-	r.pass(time.Second, wanEndpoint)
-	r.shake(r.now)
+	r := newPathFixture(true, wanEndpoint)
+	r.advance(time.Second, wanEndpoint)
+	r.onNetworkChange(r.now)
 	r.pings = nil
 	r.apply(r.tick(r.now, r.device, true, false))
 	require.Contains(t, r.pings, wanEndpoint)
-	step := r.answered(wanEndpoint, r.now)
-	require.Equal(t, wanEndpoint, step.endpoint, "set again, which sends a packet")
+	actions := r.onPong(wanEndpoint, r.now)
+	require.Equal(t, wanEndpoint, actions.endpoint, "set again, which sends a packet")
 }
 
 func TestALANThatComesBackIsPreferredAgain(t *testing.T) {
-	r := newPathRun(true, lanEndpoint, wanEndpoint)
-	r.pass(time.Minute, wanEndpoint)
+	r := newPathFixture(true, lanEndpoint, wanEndpoint)
+	r.advance(time.Minute, wanEndpoint)
 	require.Equal(t, wanEndpoint, r.endpoint)
-	r.pass(time.Hour, lanEndpoint, wanEndpoint)
+	r.advance(time.Hour, lanEndpoint, wanEndpoint)
 	require.Equal(t, wanEndpoint, r.endpoint, "nobody is asked while nothing changes")
-	r.shake(r.now)
-	r.pass(time.Minute, lanEndpoint, wanEndpoint)
+	r.onNetworkChange(r.now)
+	r.advance(time.Minute, lanEndpoint, wanEndpoint)
 	require.Equal(t, lanEndpoint, r.endpoint)
 	require.Equal(t, lanEndpoint, r.device.endpoint)
-	r.shake(r.now)
-	r.pass(time.Minute, lanEndpoint, wanEndpoint)
+	r.onNetworkChange(r.now)
+	r.advance(time.Minute, lanEndpoint, wanEndpoint)
 	require.Equal(t, lanEndpoint, r.endpoint, "and stays")
 }
 
 func TestWhereAPingCameFromIsAskedBackAndNotBelieved(t *testing.T) {
-	r := newPathRun(true)
-	step := r.heard(wanEndpoint, r.now)
-	require.Equal(t, []netip.AddrPort{wanEndpoint}, step.ping)
+	r := newPathFixture(true)
+	actions := r.onPing(wanEndpoint, r.now)
+	require.Equal(t, []netip.AddrPort{wanEndpoint}, actions.ping)
 	require.Equal(t, PathNone, r.path)
-	require.Empty(t, r.heard(lanEndpoint, r.now).ping, "not more often than that")
+	require.Empty(t, r.onPing(lanEndpoint, r.now).ping, "not more often than that")
 	for i := range 100 {
-		r.heard(netip.AddrPortFrom(wanEndpoint.Addr(), uint16(i+1)), r.now)
+		r.onPing(netip.AddrPortFrom(wanEndpoint.Addr(), uint16(i+1)), r.now)
 	}
 	require.Len(t, r.learned, maxLearned)
 }
 
 func TestAPathThatAnAgentBeforeFoundIsTakenOver(t *testing.T) {
-	r := newPathRun(true, lanEndpoint)
-	r.device = deviceView{endpoint: lanEndpoint, handshake: r.now}
-	r.pass(time.Second)
+	r := newPathFixture(true, lanEndpoint)
+	r.device = peerStats{endpoint: lanEndpoint, handshake: r.now}
+	r.advance(time.Second)
 	require.Equal(t, []Path{PathDirect}, r.paths)
-	r.pass(time.Hour, lanEndpoint)
+	r.advance(time.Hour, lanEndpoint)
 	require.Equal(t, []Path{PathDirect}, r.paths)
 }
 
 func TestWireGuardIsWokenUntilItHasShakenHands(t *testing.T) {
-	r := newPathRun(true, lanEndpoint)
-	r.pass(time.Hour, lanEndpoint)
-	require.InDelta(t, 60, r.woke, 1)
-	r.woke, r.device.handshake = 0, r.now
-	r.pass(time.Hour, lanEndpoint)
-	require.Zero(t, r.woke, "a mesh that is whole stays silent")
+	r := newPathFixture(true, lanEndpoint)
+	r.advance(time.Hour, lanEndpoint)
+	require.InDelta(t, 60, r.handshakeTriggers, 1)
+	r.handshakeTriggers, r.device.handshake = 0, r.now
+	r.advance(time.Hour, lanEndpoint)
+	require.Zero(t, r.handshakeTriggers, "a mesh that is whole stays silent")
 }
 
 // Only a pong says how a router in between shows this node; without it no third node
 // learns where to find this one.
 func TestAPathThatWireGuardFoundIsAskedForAPong(t *testing.T) {
-	r := newPathRun(true, wanEndpoint)
+	r := newPathFixture(true, wanEndpoint)
 	r.device.endpoint, r.device.handshake = wanEndpoint, r.now
-	r.pass(10 * time.Second)
+	r.advance(10 * time.Second)
 	require.Equal(t, PathDirect, r.path)
-	asked := 0
+	acceptErr := 0
 	for range 120 {
-		r.pass(time.Second)
-		asked += len(r.pings)
+		r.advance(time.Second)
+		acceptErr += len(r.pings)
 	}
-	require.Positive(t, asked)
-	require.Less(t, asked, 8, "not over and over")
-	r.pass(3*time.Minute, wanEndpoint)
-	require.False(t, r.confirmed.IsZero())
-	require.True(t, r.settled(r.now))
-	r.pass(time.Minute, wanEndpoint)
+	require.Positive(t, acceptErr)
+	require.Less(t, acceptErr, 8, "not over and over")
+	r.advance(3*time.Minute, wanEndpoint)
+	require.False(t, r.lastPong.IsZero())
+	require.True(t, r.isSettled(r.now))
+	r.advance(time.Minute, wanEndpoint)
 	require.Empty(t, r.pings)
 }
 
@@ -239,7 +239,7 @@ func TestAPathThatWireGuardFoundIsAskedForAPong(t *testing.T) {
 // no packets but handshakes.
 func TestOnlyProvedEndpointsAreUsed(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		r := newPathRun(rapid.Bool().Draw(t, "relay"), lanEndpoint, wanEndpoint)
+		r := newPathFixture(rapid.Bool().Draw(t, "relay"), lanEndpoint, wanEndpoint)
 		proved := map[netip.AddrPort]bool{proxyPort: true}
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
 			r.pings = nil
@@ -247,12 +247,12 @@ func TestOnlyProvedEndpointsAreUsed(t *testing.T) {
 			case 0:
 				at := rapid.SampledFrom([]netip.AddrPort{lanEndpoint, wanEndpoint}).Draw(t, "at")
 				proved[at] = true
-				r.apply(r.answered(at, r.now))
+				r.apply(r.onPong(at, r.now))
 			case 1:
-				r.apply(r.heard(netip.AddrPortFrom(wanEndpoint.Addr(), uint16(rapid.IntRange(1, 9).Draw(t, "port"))),
+				r.apply(r.onPing(netip.AddrPortFrom(wanEndpoint.Addr(), uint16(rapid.IntRange(1, 9).Draw(t, "port"))),
 					r.now))
 			case 2:
-				r.shake(r.now)
+				r.onNetworkChange(r.now)
 			case 3:
 				r.relay = !r.relay
 			case 4:
@@ -276,65 +276,65 @@ func TestOnlyProvedEndpointsAreUsed(t *testing.T) {
 func TestAPeerThatTakesNoHandshakeIsAskedToForgetNowAndThen(t *testing.T) {
 	for name, works := range map[string][]netip.AddrPort{"direct": {lanEndpoint}, "relay": nil} {
 		t.Run(name, func(t *testing.T) {
-			r := newPathRun(true, lanEndpoint)
+			r := newPathFixture(true, lanEndpoint)
 			for range 40 { // every attempt of WireGuard's to shake hands counts
 				r.device.sent += 148
-				r.pass(5*time.Second, works...)
+				r.advance(5*time.Second, works...)
 			}
-			require.InDelta(t, 20, r.asked, 2)
-			r.asked = 0
+			require.InDelta(t, 20, r.resetRequests, 2)
+			r.resetRequests = 0
 			r.device.handshake = r.now
 			for range 30 { // silence after a handshake is not a matter of handshakes
 				r.device.sent++
-				r.pass(5*time.Second, works...)
+				r.advance(5*time.Second, works...)
 			}
-			require.Zero(t, r.asked)
+			require.Zero(t, r.resetRequests)
 			for range 30 { // the session is over
 				r.device.sent += 148
-				r.pass(5*time.Second, works...)
+				r.advance(5*time.Second, works...)
 			}
-			require.Positive(t, r.asked)
+			require.Positive(t, r.resetRequests)
 		})
 	}
 }
 
 func TestNobodyIsAskedToForgetWhoIsSilentOrIsNotSpokenTo(t *testing.T) {
-	r := newPathRun(true, lanEndpoint)
-	r.pass(time.Hour, lanEndpoint)
-	require.Zero(t, r.asked)
-	r.shake(r.now) // the network changed, and nothing was said for an hour
-	r.pass(time.Minute, lanEndpoint)
+	r := newPathFixture(true, lanEndpoint)
+	r.advance(time.Hour, lanEndpoint)
+	require.Zero(t, r.resetRequests)
+	r.onNetworkChange(r.now) // the network changed, and nothing was said for an hour
+	r.advance(time.Minute, lanEndpoint)
 	require.Equal(t, PathDirect, r.path)
-	require.Zero(t, r.asked)
+	require.Zero(t, r.resetRequests)
 
-	r = newPathRun(false, lanEndpoint)
+	r = newPathFixture(false, lanEndpoint)
 	for range 100 {
 		r.device.sent += 148
-		r.pass(5 * time.Second)
+		r.advance(5 * time.Second)
 	}
-	require.Zero(t, r.asked, "the mesh does not reach it")
+	require.Zero(t, r.resetRequests, "the mesh does not reach it")
 }
 
 // A handshake from before the loss is no way: a peer that was switched off would be found and lost for ever.
 func TestAPeerThatIsSwitchedOffIsLostOnce(t *testing.T) {
-	r := newPathRun(true, wanEndpoint)
+	r := newPathFixture(true, wanEndpoint)
 	r.device.endpoint, r.device.handshake = wanEndpoint, r.now
-	r.pass(time.Second, wanEndpoint)
+	r.advance(time.Second, wanEndpoint)
 	r.relay = false // its connection to the mesh ended
 	for range 600 {
 		r.device.sent++
-		r.pass(time.Second)
+		r.advance(time.Second)
 	}
 	require.Equal(t, []Path{PathDirect, PathNone}, r.paths)
 	r.device.handshake = r.now // it is back, and WireGuard finds it
-	r.pass(2 * time.Second)
+	r.advance(2 * time.Second)
 	require.Equal(t, PathDirect, r.path)
 }
 
 func TestAPeerThatWasCarriedBeforeIsCarriedAtOnce(t *testing.T) {
-	r := newPathRun(true, lanEndpoint)
+	r := newPathFixture(true, lanEndpoint)
 	r.device.endpoint = netip.MustParseAddrPort("127.0.0.1:39999") // of an agent before this one
-	r.pass(time.Second)
+	r.advance(time.Second)
 	require.Equal(t, []Path{PathRelay}, r.paths)
 	require.Equal(t, proxyPort, r.device.endpoint)
 }
@@ -342,19 +342,21 @@ func TestAPeerThatWasCarriedBeforeIsCarriedAtOnce(t *testing.T) {
 func TestTheMeshIsNeededOnlyWithoutADirectPath(t *testing.T) {
 	start := time.Now()
 	s := newPathState(start)
-	needs := func(now time.Time, near bool) bool { return s.needsMesh(now, s.late(now, deviceView{}, near)) }
+	needs := func(now time.Time, neighbour bool) bool {
+		return s.needsMesh(now, s.isOverdue(now, peerStats{}, neighbour))
+	}
 	require.False(t, needs(start.Add(time.Second), true), "a LAN answers sooner than anybody is asked for help")
-	require.True(t, needs(start.Add(directFirst), true))
-	require.False(t, needs(start.Add(directFirst), false), "nobody connects to a machine that only starts slowly")
-	require.True(t, needs(start.Add(farFirst), false))
-	carried := deviceView{endpoint: proxyPort}
-	require.True(t, s.needsMesh(start, s.late(start, carried, false)), "an agent before this one had no direct path")
-	now := start.Add(directFirst)
-	s.answered(netip.MustParseAddrPort("192.0.2.1:1"), now)
+	require.True(t, needs(start.Add(directTimeout), true))
+	require.False(t, needs(start.Add(directTimeout), false), "nobody connects to a machine that only starts slowly")
+	require.True(t, needs(start.Add(unconnectedDirectTimeout), false))
+	relayed := peerStats{endpoint: proxyPort}
+	require.True(t, s.needsMesh(start, s.isOverdue(start, relayed, false)), "an agent before this one had no direct path")
+	now := start.Add(directTimeout)
+	s.onPong(netip.MustParseAddrPort("192.0.2.1:1"), now)
 	require.False(t, needs(now, true))
-	for range 2 * pingsLost { // the peer is gone
-		now = now.Add(doubtAfter)
-		s.tick(now, deviceView{endpoint: s.endpoint, handshake: start, sent: int64(now.Unix())}, false, false)
+	for range 2 * maxMissedPings { // the peer is gone
+		now = now.Add(suspectTimeout)
+		s.tick(now, peerStats{endpoint: s.endpoint, handshake: start, sent: int64(now.Unix())}, false, false)
 	}
 	require.True(t, needs(now, false), "it had a path, and connections hang on it")
 }

@@ -10,21 +10,21 @@ import (
 	"github.com/muster-edge/muster/internal/connlimit"
 )
 
-// portTaken names who holds WireGuard's port, if that is why err came.
-func (v *VPN) portTaken(err error, port int) error {
+// explainPortInUse names who holds WireGuard's port, if that is why err came.
+func (v *VPN) explainPortInUse(err error, port int) error {
 	if !errors.Is(err, unix.EADDRINUSE) {
 		return err
 	}
-	holder := connlimit.PortHolder("udp", port)
-	if holder == "" {
-		holder = v.otherDevice(port)
+	owner := connlimit.PortOwner("udp", port)
+	if owner == "" {
+		owner = v.deviceOnPort(port)
 	}
 	return fmt.Errorf("%w: UDP port %d belongs to %s; end that, or set another p2p.vpn.port on this machine",
-		err, port, holder)
+		err, port, owner)
 }
 
-// otherDevice names a WireGuard interface of the kernel's, which has no process.
-func (v *VPN) otherDevice(port int) string {
+// deviceOnPort names a WireGuard interface of the kernel's, which has no process.
+func (v *VPN) deviceOnPort(port int) string {
 	links, err := netlink.LinkList()
 	if err != nil {
 		return "another program"

@@ -15,9 +15,9 @@ func TestWhoHoldsThePortIsNamed(t *testing.T) {
 	require.NoError(t, err)
 	defer taken.Close()
 	port := taken.LocalAddr().(*net.UDPAddr).Port
-	err = new(VPN).portTaken(fmt.Errorf("set muster0 up: %w", unix.EADDRINUSE), port)
+	err = new(VPN).explainPortInUse(fmt.Errorf("set muster0 up: %w", unix.EADDRINUSE), port)
 	require.ErrorIs(t, err, unix.EADDRINUSE)
 	require.ErrorContains(t, err, fmt.Sprintf("UDP port %d belongs to vpn.test (PID %d)", port, os.Getpid()))
 	require.ErrorContains(t, err, "p2p.vpn.port")
-	require.Equal(t, unix.EPERM, new(VPN).portTaken(unix.EPERM, port), "another error is left alone")
+	require.Equal(t, unix.EPERM, new(VPN).explainPortInUse(unix.EPERM, port), "another error is left alone")
 }

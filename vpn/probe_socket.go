@@ -26,17 +26,17 @@ type probeSocket struct {
 
 // openProbeSocket calls heard for every datagram that looks like a probe, from
 // goroutines of its own, until close.
-func openProbeSocket(port int, heard func(from netip.AddrPort, b []byte)) (*probeSocket, error) {
+func openProbeSocket(port int, onProbe func(from netip.AddrPort, b []byte)) (*probeSocket, error) {
 	s := &probeSocket{port: uint16(port)}
 	v4, err := rawSocket(unix.AF_INET, s.port)
 	if err != nil {
 		return nil, fmt.Errorf("open probe socket: %w", err)
 	}
 	s.v4 = v4
-	s.wg.Go(func() { s.hear(v4, heard) })
+	s.wg.Go(func() { s.receiveLoop(v4, onProbe) })
 	if v6, err := rawSocket(unix.AF_INET6, s.port); err == nil {
 		s.v6 = v6
-		s.wg.Go(func() { s.hear(v6, heard) })
+		s.wg.Go(func() { s.receiveLoop(v6, onProbe) })
 	}
 	return s, nil
 }
@@ -55,7 +55,7 @@ func rawSocket(family int, port uint16) (*os.File, error) {
 		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_CHECKSUM, 6)
 	}
 	if err == nil {
-		err = whole(fd, family)
+		err = disableFragmentation(fd, family)
 	}
 	if err != nil {
 		_ = unix.Close(fd) // never used
@@ -64,9 +64,9 @@ func rawSocket(family int, port uint16) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "probes"), nil
 }
 
-// whole has nobody cut a socket's packets on their way: a ping that is too large for it is to be lost, whatever the
+// disableFragmentation has nobody cut a socket's packets on their way: a ping that is too large for it is to be lost, whatever the
 // kernel has heard of that way.
-func whole(fd, family int) error {
+func disableFragmentation(fd, family int) error {
 	if family == unix.AF_INET6 {
 		return unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE)
 	}
@@ -100,9 +100,9 @@ func probeFilter(family int, port uint16) (*unix.SockFprog, error) {
 	return &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}, nil
 }
 
-const udpHeader = 8
+const udpHeaderLen = 8
 
-func (s *probeSocket) hear(f *os.File, heard func(netip.AddrPort, []byte)) {
+func (s *probeSocket) receiveLoop(f *os.File, onProbe func(netip.AddrPort, []byte)) {
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return // closed already
@@ -133,20 +133,20 @@ func (s *probeSocket) hear(f *os.File, heard func(netip.AddrPort, []byte)) {
 		case *unix.SockaddrInet6:
 			addr = netip.AddrFrom16(from.Addr)
 		}
-		if len(packet) < udpHeader {
+		if len(packet) < udpHeaderLen {
 			continue
 		}
-		heard(netip.AddrPortFrom(addr, binary.BigEndian.Uint16(packet)), packet[udpHeader:])
+		onProbe(netip.AddrPortFrom(addr, binary.BigEndian.Uint16(packet)), packet[udpHeaderLen:])
 	}
 }
 
 // send lets one probe out of WireGuard's port. That it cannot be sent is no more
 // than that it does not arrive.
 func (s *probeSocket) send(to netip.AddrPort, payload []byte) {
-	packet := make([]byte, 0, udpHeader+len(payload))
+	packet := make([]byte, 0, udpHeaderLen+len(payload))
 	packet = binary.BigEndian.AppendUint16(packet, s.port)
 	packet = binary.BigEndian.AppendUint16(packet, to.Port())
-	packet = binary.BigEndian.AppendUint16(packet, uint16(udpHeader+len(payload)))
+	packet = binary.BigEndian.AppendUint16(packet, uint16(udpHeaderLen+len(payload)))
 	packet = append(append(packet, 0, 0), payload...)
 	if to.Addr().Is4() {
 		source, err := sourceFor(to)

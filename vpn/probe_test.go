@@ -34,7 +34,7 @@ func TestOnlyTheOtherEndOfAPairCanMakeAProbe(t *testing.T) {
 		raw := a.encode(p)
 		got, err := decodeProbe(raw)
 		require.NoError(t, err)
-		require.Equal(t, b.theirs, got.id)
+		require.Equal(t, b.remoteID, got.id)
 		got.id = probeID{}
 		require.Equal(t, p, got)
 		require.True(t, b.verify(raw))
@@ -48,7 +48,7 @@ func TestOnlyTheOtherEndOfAPairCanMakeAProbe(t *testing.T) {
 			}
 		}
 	}
-	require.NotEqual(t, a.ours, a.theirs)
+	require.NotEqual(t, a.localID, a.remoteID)
 }
 
 func TestAProbeIsNoMessageOfWireGuards(t *testing.T) {
@@ -77,18 +77,18 @@ func FuzzDecodeProbe(f *testing.F) {
 // Two sockets of one machine, with WireGuard's port taken by somebody else, as it is by the kernel's device.
 func TestProbesPassBesideThePortsHolder(t *testing.T) {
 	n := newNamespace(t)
-	type heard struct {
+	type onProbe struct {
 		from netip.AddrPort
 		raw  []byte
 	}
 	a, _ := probePair(t)
 	for _, host := range []string{"127.0.0.1", "::1"} {
 		t.Run(host, func(t *testing.T) {
-			got := make(chan heard, 16)
+			got := make(chan onProbe, 16)
 			var s, other *probeSocket
 			n.do(t, func() (err error) {
 				s, err = openProbeSocket(5001, func(from netip.AddrPort, raw []byte) {
-					got <- heard{from, append([]byte(nil), raw...)}
+					got <- onProbe{from, append([]byte(nil), raw...)}
 				})
 				if err != nil {
 					return err
@@ -121,8 +121,8 @@ func TestProbesPassBesideThePortsHolder(t *testing.T) {
 				if err := netlink.LinkSetMTU(lo, 1420); err != nil {
 					return err
 				}
-				other.send(to, padded(raw, 1392)) // nobody cuts it: it is lost
-				other.send(to, padded(raw, 1328))
+				other.send(to, padProbe(raw, 1392)) // nobody cuts it: it is lost
+				other.send(to, padProbe(raw, 1328))
 				return nil
 			})
 			select {

@@ -30,9 +30,9 @@ import (
 //
 // Zeros may follow, with which a ping is as large as a packet of WireGuard's.
 const (
-	probeSize    = 58
-	probeVersion = 1
-	probeMACAt   = probeSize - 16
+	probeSize      = 58
+	probeVersion   = 1
+	probeMACOffset = probeSize - 16
 )
 
 var probeMagic = [4]byte{'m', 's', 't', 'r'}
@@ -56,9 +56,9 @@ type probe struct {
 
 // probeKeys are what two nodes have in common by their WireGuard keys.
 type probeKeys struct {
-	secret []byte
-	ours   probeID // what we say
-	theirs probeID // what they say
+	secret   []byte
+	localID  probeID // what we say
+	remoteID probeID // what they say
 }
 
 func newProbeKeys(private, peer wgtypes.Key) (probeKeys, error) {
@@ -75,19 +75,19 @@ func newProbeKeys(private, peer wgtypes.Key) (probeKeys, error) {
 	if err != nil {
 		return probeKeys{}, fmt.Errorf("probe key: %w", err)
 	}
-	id := func(speaker wgtypes.Key) probeID {
+	id := func(sender wgtypes.Key) probeID {
 		mac := hmac.New(sha256.New, secret)
 		mac.Write([]byte("speaker"))
-		mac.Write(speaker[:])
+		mac.Write(sender[:])
 		return probeID(mac.Sum(nil)[:8])
 	}
-	return probeKeys{secret: secret, ours: id(self), theirs: id(peer)}, nil
+	return probeKeys{secret: secret, localID: id(self), remoteID: id(peer)}, nil
 }
 
 func (k probeKeys) mac(head []byte) []byte {
 	mac := hmac.New(sha256.New, k.secret)
 	mac.Write(head)
-	return mac.Sum(nil)[:probeSize-probeMACAt]
+	return mac.Sum(nil)[:probeSize-probeMACOffset]
 }
 
 // encode returns the probe as this end says it.
@@ -95,7 +95,7 @@ func (k probeKeys) encode(p probe) []byte {
 	b := make([]byte, 0, probeSize)
 	b = append(b, probeMagic[:]...)
 	b = append(b, probeVersion, byte(p.kind), 0, 0)
-	b = append(b, k.ours[:]...)
+	b = append(b, k.localID[:]...)
 	b = binary.BigEndian.AppendUint64(b, p.tx)
 	var observed [16]byte
 	if p.observed.IsValid() {
@@ -106,23 +106,23 @@ func (k probeKeys) encode(p probe) []byte {
 	return append(b, k.mac(b)...)
 }
 
-// padded makes a probe as large as WireGuard's datagram that carries a packet of that size.
-func padded(probe []byte, size int) []byte {
+// padProbe makes a probe as large as WireGuard's datagram that carries a packet of that size.
+func padProbe(probe []byte, size int) []byte {
 	return append(probe, make([]byte, max(0, size+messageOverhead-len(probe)))...)
 }
 
-var errNoProbe = errors.New("no probe")
+var errInvalidProbe = errors.New("no probe")
 
 // decodeProbe reads a probe without believing it: the id says whose key verify
 // needs.
 func decodeProbe(b []byte) (probe, error) {
 	if len(b) != probeSize || [4]byte(b[:4]) != probeMagic || b[4] != probeVersion {
-		return probe{}, errNoProbe
+		return probe{}, errInvalidProbe
 	}
 	p := probe{kind: probeKind(b[5]), id: probeID(b[8:16]), tx: binary.BigEndian.Uint64(b[16:24])}
 	switch {
 	case p.kind != ping && p.kind != pong, b[6] != 0, b[7] != 0:
-		return probe{}, errNoProbe
+		return probe{}, errInvalidProbe
 	case p.kind == pong:
 		p.observed = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[24:40])).Unmap(), binary.BigEndian.Uint16(b[40:42]))
 	}
@@ -131,5 +131,5 @@ func decodeProbe(b []byte) (probe, error) {
 
 // verify tells whether the other end of this pair said it.
 func (k probeKeys) verify(b []byte) bool {
-	return len(b) == probeSize && [8]byte(b[8:16]) == k.theirs && hmac.Equal(b[probeMACAt:], k.mac(b[:probeMACAt]))
+	return len(b) == probeSize && [8]byte(b[8:16]) == k.remoteID && hmac.Equal(b[probeMACOffset:], k.mac(b[:probeMACOffset]))
 }

@@ -14,18 +14,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// pipeCarrier is a mesh of one stream, which the test reads.
-type pipeCarrier struct {
+// pipeRelay is a mesh of one stream, which the test reads.
+type pipeRelay struct {
 	mu    sync.Mutex
 	err   error
 	reads chan *io.PipeReader
 }
 
-func (c *pipeCarrier) Reaches(string) bool { return true }
-func (*pipeCarrier) Near(string) bool      { return true }
-func (*pipeCarrier) Need(string)           {}
+func (c *pipeRelay) IsConnected(string) bool { return true }
+func (*pipeRelay) IsNeighbour(string) bool   { return true }
+func (*pipeRelay) RequestConn(string)        {}
 
-func (c *pipeCarrier) Open(context.Context, string) (io.WriteCloser, error) {
+func (c *pipeRelay) Open(context.Context, string) (io.WriteCloser, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil {
@@ -36,7 +36,7 @@ func (c *pipeCarrier) Open(context.Context, string) (io.WriteCloser, error) {
 	return w, nil
 }
 
-func testProxy(t *testing.T, c *pipeCarrier) (*proxy, *net.UDPConn) {
+func testProxy(t *testing.T, c *pipeRelay) (*proxy, *net.UDPConn) {
 	t.Helper()
 	wireguard, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
@@ -50,7 +50,7 @@ func testProxy(t *testing.T, c *pipeCarrier) (*proxy, *net.UDPConn) {
 }
 
 func TestPacketsGoThroughTheMeshAsTheyAre(t *testing.T) {
-	c := &pipeCarrier{reads: make(chan *io.PipeReader, 1)}
+	c := &pipeRelay{reads: make(chan *io.PipeReader, 1)}
 	p, wireguard := testProxy(t, c)
 	small, large := []byte("packet"), bytes.Repeat([]byte{7}, 9000)
 	for _, b := range [][]byte{small, large} {
@@ -78,34 +78,34 @@ func TestPacketsGoThroughTheMeshAsTheyAre(t *testing.T) {
 }
 
 func TestAFullQueueLosesTheOldest(t *testing.T) {
-	p := &proxy{queue: make(chan []byte, relayQueue)}
-	for i := range 3 * relayQueue {
+	p := &proxy{queue: make(chan []byte, relayQueueSize)}
+	for i := range 3 * relayQueueSize {
 		p.enqueue([]byte{byte(i), byte(i >> 8)})
 	}
-	require.Len(t, p.queue, relayQueue)
+	require.Len(t, p.queue, relayQueueSize)
 	first := <-p.queue
-	require.Equal(t, 2*relayQueue, int(first[0])+int(first[1])<<8)
+	require.Equal(t, 2*relayQueueSize, int(first[0])+int(first[1])<<8)
 }
 
 func TestAMeshThatRefusesIsKnownNotToWork(t *testing.T) {
-	c := &pipeCarrier{err: errors.New("refused"), reads: make(chan *io.PipeReader, 1)}
+	c := &pipeRelay{err: errors.New("refused"), reads: make(chan *io.PipeReader, 1)}
 	p, wireguard := testProxy(t, c)
-	require.True(t, p.works(time.Now()))
+	require.True(t, p.isHealthy(time.Now()))
 	_, err := wireguard.WriteToUDPAddrPort([]byte("x"), p.endpoint())
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return !p.works(time.Now()) }, 10*time.Second, 5*time.Millisecond)
-	require.True(t, p.works(time.Now().Add(relayTimeout+time.Second)), "and asked again")
+	require.Eventually(t, func() bool { return !p.isHealthy(time.Now()) }, 10*time.Second, 5*time.Millisecond)
+	require.True(t, p.isHealthy(time.Now().Add(relayTimeout+time.Second)), "and asked again")
 }
 
 func FuzzReadFrames(f *testing.F) {
-	f.Add(append(frame(framePacket, []byte("abc")), frame(frameRound, nil)...))
-	f.Add(frame(frameAnew, nil))
+	f.Add(append(encodeFrame(framePacket, []byte("abc")), encodeFrame(frameRound, nil)...))
+	f.Add(encodeFrame(frameReset, nil))
 	f.Add([]byte{0, 255, 255})
 	f.Add([]byte{9, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		total := 0
-		err := readFrames(bytes.NewReader(raw), func(b []byte) { total += len(b) + frameHeader },
-			func() { total += frameHeader }, func() { total += frameHeader })
+		err := readFrames(bytes.NewReader(raw), func(b []byte) { total += len(b) + frameHeaderLen },
+			func() { total += frameHeaderLen }, func() { total += frameHeaderLen })
 		require.Error(t, err)
 		require.LessOrEqual(t, total, len(raw))
 	})

@@ -29,12 +29,12 @@ const (
 	resolvConf     = "/etc/resolv.conf"
 	resolvedRun    = "/run/systemd/resolve"
 	resolvedDropIn = "/run/systemd/resolved.conf.d/muster.conf"
-	// resolvedReal lists the servers that systemd-resolved itself asks.
-	resolvedReal = "/run/systemd/resolve/resolv.conf"
-	// ourMark begins a resolv.conf of ours. What was there before is in it as
+	// resolvedUpstreamConf lists the servers that systemd-resolved itself asks.
+	resolvedUpstreamConf = "/run/systemd/resolve/resolv.conf"
+	// managedHeader begins a resolv.conf of ours. What was there before is in it as
 	// comments: whatever keeps the one keeps the other.
-	ourMark   = "# written by muster; what was here before:\n"
-	beforeTag = "#| "
+	managedHeader      = "# written by muster; what was here before:\n"
+	originalLinePrefix = "#| "
 )
 
 // Use makes server the machine's resolver and returns the servers that were in
@@ -47,11 +47,11 @@ func (r Resolver) Use(ctx context.Context, server netip.Addr, search string) ([]
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("use mesh DNS: %w", err)
 	}
-	before, ours := original(current)
+	before, ours := originalConf(current)
 	if !ours {
 		before = current
 	}
-	text := ourConf(server, search, before)
+	text := renderConf(server, search, before)
 	if !bytes.Equal(current, text) {
 		if err := r.writeConf(text); err != nil {
 			return nil, fmt.Errorf("use mesh DNS: %w", err)
@@ -61,7 +61,7 @@ func (r Resolver) Use(ctx context.Context, server netip.Addr, search string) ([]
 }
 
 func (r Resolver) useResolved(ctx context.Context, server netip.Addr, search string) ([]netip.AddrPort, error) {
-	upstream, err := os.ReadFile(r.path(resolvedReal))
+	upstream, err := os.ReadFile(r.path(resolvedUpstreamConf))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("use mesh DNS: %w", err)
 	}
@@ -91,7 +91,7 @@ func (r Resolver) Restore(ctx context.Context) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("restore resolver: %w", err)
 	}
-	before, ours := original(current)
+	before, ours := originalConf(current)
 	if !ours {
 		return nil
 	}
@@ -101,11 +101,11 @@ func (r Resolver) Restore(ctx context.Context) error {
 	return nil
 }
 
-// ourConf is a resolv.conf(5) that leads to the mesh's DNS, with the one before in it. Its domains and options count on.
-func ourConf(server netip.Addr, search string, before []byte) []byte {
-	text := []byte(ourMark)
+// renderConf is a resolv.conf(5) that leads to the mesh's DNS, with the one before in it. Its domains and options count on.
+func renderConf(server netip.Addr, search string, before []byte) []byte {
+	text := []byte(managedHeader)
 	for line := range bytes.Lines(before) {
-		text = append(append(text, beforeTag...), line...)
+		text = append(append(text, originalLinePrefix...), line...)
 	}
 	if len(before) > 0 && before[len(before)-1] != '\n' {
 		text = append(text, '\n')
@@ -123,11 +123,11 @@ func ourConf(server netip.Addr, search string, before []byte) []byte {
 	return append(fmt.Appendf(text, "nameserver %s\nsearch %s\n", server, search), options...)
 }
 
-// original takes out of a resolv.conf of ours the one before; false: it is not ours.
-func original(conf []byte) (before []byte, ours bool) {
-	rest, ours := bytes.CutPrefix(conf, []byte(ourMark))
+// originalConf takes out of a resolv.conf of ours the one before; false: it is not ours.
+func originalConf(conf []byte) (before []byte, ours bool) {
+	rest, ours := bytes.CutPrefix(conf, []byte(managedHeader))
 	for line := range bytes.Lines(rest) {
-		if line, tagged := bytes.CutPrefix(line, []byte(beforeTag)); tagged {
+		if line, tagged := bytes.CutPrefix(line, []byte(originalLinePrefix)); tagged {
 			before = append(before, line...)
 		}
 	}

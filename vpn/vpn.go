@@ -68,7 +68,7 @@ func Open(opts Options) (*VPN, error) {
 	}
 	v := &VPN{name: opts.Interface, link: link, control: client, log: opts.Log}
 	if link.mode() == ModeUser {
-		v.control = patientControl{client, answerPatience}
+		v.control = timeoutControl{client, controlTimeout}
 	}
 	if _, err := v.device(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open VPN device: %w", err), v.Close())
@@ -85,7 +85,7 @@ func (v *VPN) device() (*wgtypes.Device, error) {
 	if errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) {
 		return nil, err // the device is well: this process cannot open its socket, nor start another
 	}
-	if err := v.link.renew(); err != nil {
+	if err := v.link.recreate(); err != nil {
 		return nil, err
 	}
 	return v.control.Device(v.name)
@@ -108,8 +108,8 @@ func (v *VPN) Apply(cfg Config) error {
 	}
 	cfg.Peers = slices.Clone(cfg.Peers)
 	for i := range cfg.Peers {
-		cfg.Peers[i].Candidates = usable(cfg.Peers[i].Candidates)
-		cfg.Peers[i].Own = usable(cfg.Peers[i].Own)
+		cfg.Peers[i].Candidates = filterUsable(cfg.Peers[i].Candidates)
+		cfg.Peers[i].LocalEndpoints = filterUsable(cfg.Peers[i].LocalEndpoints)
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -117,18 +117,18 @@ func (v *VPN) Apply(cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("configure VPN: read %s: %w", v.name, err)
 	}
-	if err := v.control.ConfigureDevice(v.name, changes(current, cfg)); err != nil {
-		return fmt.Errorf("configure VPN: %w", v.portTaken(err, cfg.Port))
+	if err := v.control.ConfigureDevice(v.name, diffConfig(current, cfg)); err != nil {
+		return fmt.Errorf("configure VPN: %w", v.explainPortInUse(err, cfg.Port))
 	}
 	if err := applyLink(v.name, cfg); err != nil { // only an interface that is up takes its port
-		return fmt.Errorf("configure VPN: %w", v.portTaken(err, cfg.Port))
+		return fmt.Errorf("configure VPN: %w", v.explainPortInUse(err, cfg.Port))
 	}
 	v.applied = cfg
 	return nil
 }
 
-// changes returns the smallest configuration that leads from current to wanted.
-func changes(current *wgtypes.Device, wanted Config) wgtypes.Config {
+// diffConfig returns the smallest configuration that leads from current to wanted.
+func diffConfig(current *wgtypes.Device, wanted Config) wgtypes.Config {
 	var c wgtypes.Config
 	if current.PrivateKey != wanted.PrivateKey {
 		c.PrivateKey = &wanted.PrivateKey
@@ -141,14 +141,14 @@ func changes(current *wgtypes.Device, wanted Config) wgtypes.Config {
 		existing[p.PublicKey] = p
 	}
 	for _, p := range wanted.Peers {
-		was, known := existing[p.PublicKey]
+		prev, known := existing[p.PublicKey]
 		delete(existing, p.PublicKey)
 		change := wgtypes.PeerConfig{PublicKey: p.PublicKey, UpdateOnly: known}
 		if !known && len(p.Candidates) > 0 { // from then on Paths chooses
 			change.Endpoint = net.UDPAddrFromAddrPort(p.Candidates[0])
 		}
 		allowed := hostRoute(p.Address)
-		if !known || len(was.AllowedIPs) != 1 || was.AllowedIPs[0].String() != allowed.String() {
+		if !known || len(prev.AllowedIPs) != 1 || prev.AllowedIPs[0].String() != allowed.String() {
 			change.ReplaceAllowedIPs = true
 			change.AllowedIPs = []net.IPNet{allowed}
 		}
@@ -162,8 +162,8 @@ func changes(current *wgtypes.Device, wanted Config) wgtypes.Config {
 	return c
 }
 
-// Held returns which of the peers the device has already, whoever configured it.
-func (v *VPN) Held(peers []Peer) ([]Peer, error) {
+// ConfiguredPeers returns which of the peers the device has already, whoever configured it.
+func (v *VPN) ConfiguredPeers(peers []Peer) ([]Peer, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	current, err := v.device()
@@ -250,17 +250,17 @@ func applyLink(name string, cfg Config) error {
 	if err := netlink.LinkSetUp(l); err != nil {
 		return fmt.Errorf("set %s up: %w", name, err)
 	}
-	if err := netlink.RouteReplace(lastRoute(l, cfg.Address.Addr())); err != nil {
+	if err := netlink.RouteReplace(fallbackRoute(l, cfg.Address.Addr())); err != nil {
 		return fmt.Errorf("add a last default route over %s: %w", name, err)
 	}
 	return nil
 }
 
-// lastRoute is a default route that counts while the machine has no other. It leads
+// fallbackRoute is a default route that counts while the machine has no other. It leads
 // nowhere, for no peer is allowed to have such packets; but the kernel only looks
 // what a Kubernetes service's address stands for once it has a route for it, and a
 // site whose router is dead, or that never had one, must run on.
-func lastRoute(l netlink.Link, address netip.Addr) *netlink.Route {
+func fallbackRoute(l netlink.Link, address netip.Addr) *netlink.Route {
 	everywhere := netip.PrefixFrom(address, 0).Masked()
 	return &netlink.Route{
 		// Not among the routes that others look at, to find the machine's uplink.
@@ -279,10 +279,10 @@ func underlayMTU() int {
 		return mtu
 	}
 	for _, i := range interfaces {
-		if i.Flags&net.FlagUp == 0 || i.Flags&(net.FlagLoopback|net.FlagPointToPoint) != 0 || overlay(i.Name) {
+		if i.Flags&net.FlagUp == 0 || i.Flags&(net.FlagLoopback|net.FlagPointToPoint) != 0 || isOverlay(i.Name) {
 			continue
 		}
-		if addresses, err := i.Addrs(); err != nil || !slices.ContainsFunc(addresses, routed) {
+		if addresses, err := i.Addrs(); err != nil || !slices.ContainsFunc(addresses, isRoutable) {
 			continue // a port of a bridge, or a pod's end: nothing leaves by it
 		}
 		mtu = min(mtu, i.MTU)
@@ -290,8 +290,8 @@ func underlayMTU() int {
 	return mtu
 }
 
-// routed tells the addresses that packets leave this machine by.
-func routed(a net.Addr) bool {
+// isRoutable tells the addresses that packets leave this machine by.
+func isRoutable(a net.Addr) bool {
 	ip, _, err := net.ParseCIDR(a.String())
 	return err == nil && ip.IsGlobalUnicast()
 }
@@ -300,18 +300,18 @@ func hostRoute(a netip.Addr) net.IPNet {
 	return net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}
 }
 
-// look returns the configuration that was applied last, and what the device says
+// snapshot returns the configuration that was applied last, and what the device says
 // of each of its peers.
-func (v *VPN) look() (Config, map[wgtypes.Key]deviceView, error) {
+func (v *VPN) snapshot() (Config, map[wgtypes.Key]peerStats, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	current, err := v.control.Device(v.name)
 	if err != nil {
 		return Config{}, nil, fmt.Errorf("read VPN device %s: %w", v.name, err)
 	}
-	views := make(map[wgtypes.Key]deviceView, len(current.Peers))
+	views := make(map[wgtypes.Key]peerStats, len(current.Peers))
 	for _, p := range current.Peers {
-		views[p.PublicKey] = deviceView{
+		views[p.PublicKey] = peerStats{
 			endpoint: endpointOf(p), handshake: p.LastHandshakeTime, received: p.ReceiveBytes, sent: p.TransmitBytes,
 			mtu: v.applied.MTU,
 		}

@@ -61,7 +61,7 @@ type site struct {
 
 func newSite(t *testing.T) site {
 	s := site{a: newNamespace(t), b: newNamespace(t), keyA: newKey(t), keyB: newKey(t)}
-	wire(t, s.a, s.b)
+	connectVeth(t, s.a, s.b)
 	s.va, s.vb = openIn(t, s.a, deviceA), openIn(t, s.b, deviceB)
 	return s
 }
@@ -81,19 +81,19 @@ func (s site) configB() Config {
 	}}
 }
 
-// meet has A send to B directly, as after a pong, until both have shaken hands.
-func (s site) meet(t *testing.T) {
+// connect has A send to B directly, as after a pong, until both have shaken hands.
+func (s site) connect(t *testing.T) {
 	t.Helper()
-	_, err := s.va.direct(t.Context(), s.configA().Peers[0], endpointB)
+	_, err := s.va.setEndpoint(t.Context(), s.configA().Peers[0], endpointB)
 	require.NoError(t, err)
-	s.shake(t)
+	s.waitHandshake(t)
 }
 
-// shake waits for a handshake. What wakes WireGuard has to come from its namespace.
-func (s site) shake(t *testing.T) {
+// waitHandshake waits for a handshake. What wakes WireGuard has to come from its namespace.
+func (s site) waitHandshake(t *testing.T) {
 	t.Helper()
 	require.Eventually(t, func() bool {
-		s.a.do(t, func() error { knock(context.Background(), netip.MustParseAddr("10.1.0.2")); return nil })
+		s.a.do(t, func() error { triggerHandshake(context.Background(), netip.MustParseAddr("10.1.0.2")); return nil })
 		peers, err := s.va.Peers()
 		return err == nil && !peers[0].LastHandshake.IsZero()
 	}, time.Minute, 500*time.Millisecond)
@@ -137,7 +137,7 @@ func TestPacketsReachAPeerWhereItAnswered(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })
-	s.meet(t)
+	s.connect(t)
 	s.echo(t)
 	peers, err := s.va.Peers()
 	require.NoError(t, err)
@@ -154,7 +154,7 @@ func TestApplyingTheSameAgainChangesNothing(t *testing.T) {
 		s.b.do(t, func() error { return s.vb.Apply(s.configB()) })
 	}
 	apply()
-	s.meet(t)
+	s.connect(t)
 	before, err := s.va.Peers()
 	require.NoError(t, err)
 	apply()
@@ -188,11 +188,11 @@ func TestAPeerCannotSpeakForAnother(t *testing.T) {
 		return err
 	})
 	defer server.Close()
-	heard := make(chan string, 1)
+	onProbe := make(chan string, 1)
 	go func() {
 		b := make([]byte, 64)
 		if _, from, err := server.ReadFrom(b); err == nil {
-			heard <- from.String()
+			onProbe <- from.String()
 		}
 	}()
 	s.b.do(t, func() error {
@@ -224,9 +224,9 @@ func TestAPeerCannotSpeakForAnother(t *testing.T) {
 			_, err = c.Write([]byte("truth"))
 			return err
 		})
-		return len(heard) > 0
+		return len(onProbe) > 0
 	}, 20*time.Second, 200*time.Millisecond)
-	require.Contains(t, <-heard, "10.1.0.2:")
+	require.Contains(t, <-onProbe, "10.1.0.2:")
 }
 
 func TestServicesAreReachedWithoutARouter(t *testing.T) {
@@ -278,7 +278,7 @@ func TestFalseCandidatesCostNobodyTheMesh(t *testing.T) {
 
 	s.a.do(t, func() error { return s.va.Apply(s.configA(append(lies, endpointB)...)) })
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })
-	s.meet(t)
+	s.connect(t)
 	s.echo(t)
 }
 
@@ -350,20 +350,20 @@ func TestOneEndLeadsTheHandshake(t *testing.T) {
 	atA, atB := s.configB().Peers[0], s.configA(endpointB).Peers[0] // each, as the other has it
 	grace := map[bool]time.Duration{}
 	s.a.do(t, func() error {
-		d, err := s.va.direct(context.Background(), atB, endpointB)
-		grace[s.va.leads(atB.PublicKey)] = d
+		d, err := s.va.setEndpoint(context.Background(), atB, endpointB)
+		grace[s.va.isInitiator(atB.PublicKey)] = d
 		return err
 	})
 	s.b.do(t, func() error {
-		d, err := s.vb.direct(context.Background(), atA, endpointA)
+		d, err := s.vb.setEndpoint(context.Background(), atA, endpointA)
 		if d != 0 { // the leader's handshake may be through
-			grace[s.vb.leads(atA.PublicKey)] = d
+			grace[s.vb.isInitiator(atA.PublicKey)] = d
 		}
 		return err
 	})
-	require.NotEqual(t, s.va.leads(atB.PublicKey), s.vb.leads(atA.PublicKey))
-	for leads, d := range grace {
-		require.Equal(t, leads, d == leaderGrace)
+	require.NotEqual(t, s.va.isInitiator(atB.PublicKey), s.vb.isInitiator(atA.PublicKey))
+	for initiator, d := range grace {
+		require.Equal(t, initiator, d == initiatorGrace)
 	}
 	require.Eventually(t, func() bool {
 		peers, err := s.va.Peers()
@@ -372,7 +372,7 @@ func TestOneEndLeadsTheHandshake(t *testing.T) {
 	s.echo(t)
 	before, err := s.va.Peers()
 	require.NoError(t, err)
-	s.a.do(t, func() error { return s.va.insist(context.Background(), atB, endpointB) })
+	s.a.do(t, func() error { return s.va.retryHandshake(context.Background(), atB, endpointB) })
 	after, err := s.va.Peers()
 	require.NoError(t, err)
 	require.Equal(t, before[0].LastHandshake, after[0].LastHandshake, "what works is left alone")

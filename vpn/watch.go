@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// settleNetwork gathers what an interface that comes up makes the kernel say.
-const settleNetwork = 300 * time.Millisecond
+// linkDebounceDelay gathers what an interface that comes up makes the kernel say.
+const linkDebounceDelay = 300 * time.Millisecond
 
 // watchLinks calls changed whenever the machine's addresses or the MTU of its links are others, until the kernel's news
 // end.
@@ -31,7 +31,7 @@ func watchLinks(
 			if !ok {
 				return
 			}
-			if overlay(u.Attrs().Name) {
+			if isOverlay(u.Attrs().Name) {
 				continue
 			}
 		case _, ok := <-addrs:
@@ -39,7 +39,7 @@ func watchLinks(
 				return
 			}
 		}
-		if process.Sleep(ctx, settleNetwork) != nil {
+		if process.Sleep(ctx, linkDebounceDelay) != nil {
 			return
 		}
 		for len(links) > 0 {

@@ -35,7 +35,7 @@ type Host struct {
 func Local() Host {
 	var name unix.Utsname
 	_ = unix.Uname(&name) // it fails for a bad pointer alone
-	return Host{Kernel: unix.ByteSliceToString(name.Release[:]), Listener: connlimit.PortHolder}
+	return Host{Kernel: unix.ByteSliceToString(name.Release[:]), Listener: connlimit.PortOwner}
 }
 
 func (h Host) exists(path string) bool {

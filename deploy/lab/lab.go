@@ -316,7 +316,7 @@ func (l *Lab) checkDirOwnership() error {
 		return err
 	}
 	for _, entry := range entries {
-		partial, err := filepath.Match(durable.Unfinished("lab.json"), entry.Name())
+		partial, err := filepath.Match(durable.TempPattern("lab.json"), entry.Name())
 		if err != nil {
 			return err // the pattern is constant
 		}
@@ -348,10 +348,10 @@ func (l *Lab) clear(ctx context.Context) error {
 	}
 	// What a command left that was killed while it wrote. The state is the first that a lab writes.
 	hasState := exists(l.dir, "lab.json")
-	remove := []string{durable.Unfinished("lab.json")}
+	remove := []string{durable.TempPattern("lab.json")}
 	if hasState {
-		remove = append(remove, "nodes", "log", durable.Unfinished("config.yaml"), "config.yaml", diskFile,
-			durable.Unfinished("timeline.json"), "timeline.json", "lab.json")
+		remove = append(remove, "nodes", "log", durable.TempPattern("config.yaml"), "config.yaml", diskFile,
+			durable.TempPattern("timeline.json"), "timeline.json", "lab.json")
 	}
 	for _, pattern := range remove {
 		found, err := fs.Glob(os.DirFS(l.dir), pattern)

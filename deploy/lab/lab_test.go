@@ -354,7 +354,7 @@ func TestDownAfterUpWasKilledLeavesNothing(t *testing.T) {
 
 func TestDownAfterUpWasKilledWhileItWroteLeavesNothing(t *testing.T) {
 	torn := func(name string) string {
-		return strings.ReplaceAll(filepath.Base(durable.Unfinished(name)), "*", "1234")
+		return strings.ReplaceAll(filepath.Base(durable.TempPattern(name)), "*", "1234")
 	}
 	for _, left := range [][]string{
 		{}, {"lock"}, {"lock", torn("lab.json")}, {"lock", "lab.json", torn("config.yaml")}, {

@@ -96,7 +96,7 @@ func report(
 	ctx context.Context, path string, getState func(context.Context) State,
 	notify func(ctx context.Context, url string, status statusReport) error,
 ) error {
-	text, err := durable.ReadBounded(path, maxMessageSize)
+	text, err := durable.ReadFileLimit(path, maxMessageSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -36,7 +36,7 @@ func (s *server) httpServer() *http.Server {
 	mux.HandleFunc("POST /configuration", jsonHandler(s.handleConfig))
 	mux.HandleFunc("POST /written", jsonHandler(s.handleWritten))
 	mux.HandleFunc("POST /installed", jsonHandler(s.handleInstalled))
-	return connlimit.HTTP(mux, nil)
+	return connlimit.NewHTTPServer(mux, nil)
 }
 
 // fileURL is where a machine finds a file. The image is in it, so that a machine that goes on with a file never gets

@@ -188,7 +188,7 @@ func TestAPageInABrowserGetsNothing(t *testing.T) {
 func TestTooManyWordsAreNotRead(t *testing.T) {
 	url := startHTTP(t, testServer(t, 1))
 	m := testMachine(0)
-	m.UUID = strings.Repeat("u", connlimit.MaxRequest)
+	m.UUID = strings.Repeat("u", connlimit.MaxRequestSize)
 	_, err := FetchConfig(t.Context(), url, m)
 	require.Error(t, err)
 	require.False(t, errors.Is(err, ErrRefused))

@@ -106,7 +106,7 @@ type server struct {
 	// lanLimiter lets in who is in the card's network. Linux takes connections to an address from all cards, and the
 	// configuration is secret. Loading is for who loads by TFTP: anybody can send a packet in the name of others, and they
 	// must not take the places of those who are known to be there.
-	lanLimiter, tftpLimiter *connlimit.Door
+	lanLimiter, tftpLimiter *connlimit.Limiter
 
 	mu sync.Mutex
 	// leases are who took which address of the site's DHCP server, because TFTP says no more than an address.
@@ -176,7 +176,7 @@ func wrapAddrInUse(err error, protocol string, port int) error {
 	if !errors.Is(err, syscall.EADDRINUSE) {
 		return err
 	}
-	holder := cmp.Or(connlimit.PortHolder(protocol, port), "another program")
+	holder := cmp.Or(connlimit.PortOwner(protocol, port), "another program")
 	if strings.HasPrefix(holder, "dnsmasq") {
 		return fmt.Errorf("%w: it belongs to %s. It may go on giving addresses: take enable-tftp and pxe-service out of its "+
 			"configuration (/etc/dnsmasq.conf, /etc/dnsmasq.d) until the machines are installed, and restart it", err, holder)
@@ -256,12 +256,12 @@ func (s *server) serveTFTP(name string, to io.ReaderFrom) error {
 		return errors.New("only iPXE is here")
 	}
 	peer := to.(tftp.OutgoingTransfer).RemoteAddr()
-	address := connlimit.AddressOf(&peer)
-	caller := &connlimit.Caller{From: address}
-	if !s.tftpLimiter.Enter(caller) {
+	address := connlimit.IPOf(&peer)
+	caller := &connlimit.Slot{Source: address}
+	if !s.tftpLimiter.Acquire(caller) {
 		return errors.New("too many machines load at once")
 	}
-	defer caller.Leave()
+	defer caller.Release()
 	s.mu.Lock()
 	c, known := s.leases[address]
 	s.mu.Unlock()

@@ -76,7 +76,7 @@ func openWindow(
 	path string, machines int, duration time.Duration, notify func(machine, msg string), now func() time.Time,
 ) (*Window, error) {
 	w := &Window{max: machines, path: path, notify: notify, now: now}
-	text, err := durable.ReadBounded(path, maxStateSize)
+	text, err := durable.ReadFileLimit(path, maxStateSize)
 	if err == nil {
 		err = json.Unmarshal(text, &w.state)
 	}

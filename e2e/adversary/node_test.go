@@ -104,7 +104,7 @@ func (n *node) run(ctx context.Context) error {
 		return err
 	}
 	own := a.ledger.Site()
-	a.host.SetGreeting(p2p.Greeting{Site: own.ID, Generation: own.Generation})
+	a.host.SetInfo(p2p.PeerInfo{Site: own.ID, Generation: own.Generation})
 	a.host.SetMembers(func(id peer.ID) bool {
 		view := a.ledger.View()
 		return view.Index() == 0 || ledger.IsMember(view, id)
@@ -134,7 +134,7 @@ func (n *node) run(ctx context.Context) error {
 	n.agent.Store(nil)
 	cancel()
 	controllers.Wait()
-	a.host.Down()
+	a.host.Kill()
 	return errors.Join(gossip.Close(), a.ledger.Close(), change(n.config(a.host)))
 }
 

@@ -2,7 +2,7 @@
 // matters, or a bound is missing: docs/THREATMODEL.md has the table. What an image can do to who unpacks it is tested
 // in upgrade/image.
 //
-// The scenario TestLongNobodyExhaustsIt runs it in a node: its own program, with a [Plan] in [Environment]. It goes to
+// The scenario TestLongNobodyExhaustsIt runs it in a node: its own program, with a [Plan] in [PlanEnv]. It goes to
 // addresses of the lab and to no others.
 package attack
 
@@ -30,29 +30,29 @@ import (
 
 // Attack is one way to exhaust a node.
 type Attack struct {
-	Name string
-	Who  string // whoever can do it
-	run  func(context.Context, *attacker) error
+	Name  string
+	Actor string // whoever can do it
+	run   func(context.Context, *attacker) error
 }
 
 // All are the attacks that were met, and those that were found by looking for them.
 var All = []Attack{
 	{"empty streams", "stranger", emptyStreams},
 	{"frames of one byte", "stranger", tinyFrames},
-	{"silent questions for names", "stranger", silentQuestions},
-	{"false nodes", "token holder", falseNodes},
-	{"members at false places", "token holder", falsePlaces},
+	{"silent questions for names", "stranger", idleDNSConns},
+	{"false nodes", "token holder", fakeNodes},
+	{"members at false places", "token holder", spoofedAddresses},
 	{"lists of nothing", "token holder", emptyLists},
-	{"a crowd", "token holder", crowd},
+	{"a crowd", "token holder", sybilFlood},
 	{"a million nodes announced", "member", millionNodes},
 	{"compressed gossip", "member", compressedGossip},
-	{"questions in others' names", "member", othersQuestions},
+	{"questions in others' names", "member", spoofedPings},
 	{"proposals without an end", "member", unfinishedProposals},
 	{"the ledger, unread", "member", unreadLedger},
 }
 
-// Environment has the [Plan] as JSON, for a program that calls [Main].
-const Environment = "MUSTER_ATTACK"
+// PlanEnv has the [Plan] as JSON, for a program that calls [Main].
+const PlanEnv = "MUSTER_ATTACK"
 
 // Plan is who attacks whom.
 type Plan struct {
@@ -62,14 +62,14 @@ type Plan struct {
 	Token   string
 	// StateDir is that of the member whose identity is used.
 	StateDir string
-	Lasts    time.Duration
+	Duration time.Duration
 }
 
 // Target is a node of the lab.
 type Target struct {
-	ID   peer.ID
-	At   netip.Addr // on the lab's LAN
-	Mesh netip.Addr
+	ID       peer.ID
+	LANAddr  netip.Addr // on the lab's LAN
+	MeshAddr netip.Addr
 }
 
 // Join is no attack: a newcomer is let in by all targets, over TCP.
@@ -94,19 +94,19 @@ var labNetwork = netip.MustParsePrefix("172.30.0.0/16")
 
 func (p Plan) run(ctx context.Context) error {
 	for _, t := range p.Targets {
-		if !labNetwork.Contains(t.At) {
-			return fmt.Errorf("%s is in no lab", t.At)
+		if !labNetwork.Contains(t.LANAddr) {
+			return fmt.Errorf("%s is in no lab", t.LANAddr)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, p.Lasts)
+	ctx, cancel := context.WithTimeout(ctx, p.Duration)
 	defer cancel()
 	a := &attacker{Plan: p}
 	if p.Token != "" {
-		given, err := token.Parse(p.Token)
+		tok, err := token.Parse(p.Token)
 		if err != nil {
 			return err
 		}
-		a.network = given.Network("kairos")
+		a.network = tok.Network("kairos")
 	}
 	if p.Attack == Join {
 		return join(ctx, a)
@@ -127,12 +127,12 @@ type attacker struct {
 	network token.Network
 }
 
-// at does the same to every target again and again until the context ends, n times side by side.
-func (a *attacker) at(ctx context.Context, n int, do func(context.Context, Target) error) {
-	var all sync.WaitGroup
+// repeat does the same to every target again and again until the context ends, n times side by side.
+func (a *attacker) repeat(ctx context.Context, n int, do func(context.Context, Target) error) {
+	var wg sync.WaitGroup
 	for _, target := range a.Targets {
 		for range n {
-			all.Go(func() {
+			wg.Go(func() {
 				for ctx.Err() == nil {
 					_ = do(ctx, target) // to be refused is the better end
 					_ = process.Sleep(ctx, 100*time.Millisecond)
@@ -140,11 +140,11 @@ func (a *attacker) at(ctx context.Context, n int, do func(context.Context, Targe
 			})
 		}
 	}
-	all.Wait()
+	wg.Wait()
 }
 
-// host is one that speaks as a member or a newcomer, and is connected to the targets that let it in.
-func (a *attacker) host(ctx context.Context, stateDir string) (*p2p.Host, error) {
+// newHost is one that speaks as a member or a newcomer, and is connected to the targets that let it in.
+func (a *attacker) newHost(ctx context.Context, stateDir string) (*p2p.Host, error) {
 	hardware, err := identity.ReadHardware()
 	if err != nil {
 		return nil, err
@@ -155,27 +155,27 @@ func (a *attacker) host(ctx context.Context, stateDir string) (*p2p.Host, error)
 	}
 	h, err := p2p.NewHost(p2p.HostConfig{
 		Identity: id, Network: a.network,
-		Standing: func(peer.ID) identity.Standing { return identity.StandingMember }, // whoever answers is taken
+		MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusMember }, // whoever answers is taken
 	})
 	if err != nil {
 		return nil, err
 	}
-	var refused error
+	var dialErr error
 	for _, t := range a.Targets {
-		refused = errors.Join(refused, connect(ctx, h, t))
+		dialErr = errors.Join(dialErr, connect(ctx, h, t))
 	}
 	if len(a.Targets) > 0 && len(h.Peers()) == 0 {
-		return nil, errors.Join(refused, h.Close())
+		return nil, errors.Join(dialErr, h.Close())
 	}
 	return h, nil
 }
 
-// speak opens streams to all targets again and again, n side by side.
-func (a *attacker) speak(
-	ctx context.Context, h *p2p.Host, n int, proto string, say func(network.Stream) error,
+// openStreams opens streams to all targets again and again, n side by side.
+func (a *attacker) openStreams(
+	ctx context.Context, h *p2p.Host, n int, proto string, send func(network.Stream) error,
 ) {
-	a.at(ctx, n, func(ctx context.Context, t Target) error {
-		if !h.Reaches(t.ID) {
+	a.repeat(ctx, n, func(ctx context.Context, t Target) error {
+		if !h.IsConnected(t.ID) {
 			if err := connect(ctx, h, t); err != nil {
 				return err
 			}
@@ -186,15 +186,15 @@ func (a *attacker) speak(
 		}
 		defer func() { _ = s.Reset() }()
 		defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
-		return say(s)
+		return send(s)
 	})
 }
 
 func connect(ctx context.Context, h *p2p.Host, t Target) error {
 	ctx, cancel := context.WithTimeout(ctx, p2p.DialTimeout)
 	defer cancel()
-	at := address.Transports(t.At, meshPort)
-	return h.Connect(ctx, peer.AddrInfo{ID: t.ID, Addrs: at[:]})
+	addr := address.Transports(t.LANAddr, meshPort)
+	return h.Connect(ctx, peer.AddrInfo{ID: t.ID, Addrs: addr[:]})
 }
 
 const meshPort = 4847

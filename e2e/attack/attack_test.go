@@ -21,7 +21,7 @@ import (
 )
 
 func TestNobodyOutsideOfALabIsAttacked(t *testing.T) {
-	require.ErrorContains(t, Plan{Targets: []Target{{At: netip.MustParseAddr("192.0.2.1")}}}.run(t.Context()), "in no lab")
+	require.ErrorContains(t, Plan{Targets: []Target{{LANAddr: netip.MustParseAddr("192.0.2.1")}}}.run(t.Context()), "in no lab")
 }
 
 // An attack that does not arrive would show that a site stands it.
@@ -30,14 +30,14 @@ func TestAttacksArrive(t *testing.T) {
 	labNetwork = netip.MustParsePrefix("127.0.0.0/8")
 	t.Cleanup(func() { labNetwork = lab })
 	t.Setenv(identity.HardwareIDEnv, "test")
-	given, err := token.Generate(token.Options{})
+	tok, err := token.Generate(token.Options{})
 	require.NoError(t, err)
 	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:target"})
 	require.NoError(t, err)
-	at := netip.AddrFrom4([4]byte{127, 30, byte(rand.N(256)), byte(2 + rand.N(250))})
+	addr := netip.AddrFrom4([4]byte{127, 30, byte(rand.N(256)), byte(2 + rand.N(250))})
 	target, err := p2p.NewHost(p2p.HostConfig{
-		Identity: id, Network: given.Network("kairos"), Port: meshPort, Listen: []netip.Addr{at},
-		Standing: func(peer.ID) identity.Standing { return identity.StandingMember },
+		Identity: id, Network: tok.Network("kairos"), Port: meshPort, Listen: []netip.Addr{addr},
+		MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusMember },
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, target.Close()) })
@@ -46,7 +46,7 @@ func TestAttacksArrive(t *testing.T) {
 	require.NoError(t, os.Mkdir(filepath.Join(state, "ledger"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(state, "ledger", "ledger.json"), []byte(`{"site":{"id":"s"}}`), 0o600))
 	plan := Plan{
-		Targets: []Target{{ID: id.ID(), At: at, Mesh: at}}, Token: given.Encode(), StateDir: state, Lasts: 20 * time.Second,
+		Targets: []Target{{ID: id.ID(), LANAddr: addr, MeshAddr: addr}}, Token: tok.Encode(), StateDir: state, Duration: 20 * time.Second,
 	}
 	for name, proto := range map[string]protocol.ID{
 		"lists of nothing":           "/muster/genesis/1",
@@ -69,12 +69,12 @@ func TestAttacksArrive(t *testing.T) {
 					}
 					_ = s.Reset()
 				})
-				defer target.Unhandle(proto)
+				defer target.RemoveHandler(proto)
 			}
 			one := plan
 			one.Attack = name
 			if proto == "" {
-				one.Lasts = 2 * time.Second
+				one.Duration = 2 * time.Second
 				arrived() // to the host itself, which has tests of its own
 			}
 			ended := make(chan error, 1)
@@ -89,7 +89,7 @@ func TestAttacksArrive(t *testing.T) {
 			}
 		})
 	}
-	require.NotEmpty(t, target.Refusals().Count(), "strangers came as far as TLS")
+	require.NotEmpty(t, target.Refusals().Counts(), "strangers came as far as TLS")
 	plan.Attack = Join
 	require.NoError(t, plan.run(t.Context()))
 }

@@ -22,44 +22,44 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
 
-// member is a host with the identity of one.
-type member struct {
+// memberHost is a host with the identity of one.
+type memberHost struct {
 	*p2p.Host
 	site generations.Site
 }
 
-func (a *attacker) member(ctx context.Context) (*member, error) {
+func (a *attacker) newMemberHost(ctx context.Context) (*memberHost, error) {
 	raw, err := os.ReadFile(filepath.Join(a.StateDir, "ledger", "ledger.json"))
 	if err != nil {
 		return nil, err
 	}
-	var m member
+	var m memberHost
 	if err := json.Unmarshal(raw, &struct {
 		Site *generations.Site `json:"site"`
 	}{&m.site}); err != nil {
 		return nil, err
 	}
-	m.Host, err = a.host(ctx, a.StateDir)
+	m.Host, err = a.newHost(ctx, a.StateDir)
 	return &m, err
 }
 
 // label is that of the site's gossip.
-func (m *member) label() string {
+func (m *memberHost) label() string {
 	return fmt.Sprintf("site-%s-%s", m.site.ID, generations.Format(m.site.Generation))
 }
 
 // millionNodes begins to compare what is known of a million nodes, for which memberlist makes room.
 func millionNodes(ctx context.Context, a *attacker) error {
-	m, err := a.member(ctx)
+	m, err := a.newMemberHost(ctx)
 	if err != nil {
 		return err
 	}
 	defer m.Close()
-	header := append(encode(6, struct {
+	header := append(encodeMessage(6, struct {
 		Nodes, UserStateLen int
 		Join                bool
 	}{1 << 20, 20 << 20, true}), make([]byte, 64)...)
-	a.speak(ctx, m.Host, 4, "/muster/gossip-compare/1/"+m.label(), func(s network.Stream) error {
+	a.openStreams(ctx, m.Host, 4, "/muster/gossip-compare/1/"+m.label(), func(s network.Stream) error {
 		if _, err := s.Write(header); err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ func millionNodes(ctx context.Context, a *attacker) error {
 
 // compressedGossip sends packets of 16 KB that unpack to 16 MB.
 func compressedGossip(ctx context.Context, a *attacker) error {
-	m, err := a.member(ctx)
+	m, err := a.newMemberHost(ctx)
 	if err != nil {
 		return err
 	}
@@ -84,36 +84,36 @@ func compressedGossip(ctx context.Context, a *attacker) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
-	message := packet(encode(9, struct {
+	message := encodePacket(encodeMessage(9, struct {
 		Algo uint8
 		Buf  []byte
 	}{0, packed.Bytes()}))
-	a.speak(ctx, m.Host, 1, p2p.GossipProtocols+m.label(), func(s network.Stream) error {
+	a.openStreams(ctx, m.Host, 1, p2p.GossipProtocolPrefix+m.label(), func(s network.Stream) error {
 		return flood(ctx, s, func() []byte { return message })
 	})
 	return nil
 }
 
-// othersQuestions asks whether the node is there, and names others for the answer: another one each time, of 20 bytes.
-func othersQuestions(ctx context.Context, a *attacker) error {
-	m, err := a.member(ctx)
+// spoofedPings asks whether the node is there, and names others for the answer: another one each time, of 20 bytes.
+func spoofedPings(ctx context.Context, a *attacker) error {
+	m, err := a.newMemberHost(ctx)
 	if err != nil {
 		return err
 	}
 	defer m.Close()
-	a.speak(ctx, m.Host, 1, p2p.GossipProtocols+m.label(), func(s network.Stream) error {
-		const together = 200
+	a.openStreams(ctx, m.Host, 1, p2p.GossipProtocolPrefix+m.label(), func(s network.Stream) error {
+		const batchSize = 200
 		name := uint32(0)
 		return flood(ctx, s, func() []byte {
-			sizes, questions := []byte{7, together}, []byte(nil)
-			for range together {
+			sizes, pings := []byte{7, batchSize}, []byte(nil)
+			for range batchSize {
 				name++
 				id := append([]byte{0, 4}, binary.BigEndian.AppendUint32(nil, name)...) // a key of 4 bytes, as it is
-				question := encode(0, struct{ SourceNode string }{peer.ID(id).String()})
-				sizes = binary.BigEndian.AppendUint16(sizes, uint16(len(question)))
-				questions = append(questions, question...)
+				ping := encodeMessage(0, struct{ SourceNode string }{peer.ID(id).String()})
+				sizes = binary.BigEndian.AppendUint16(sizes, uint16(len(ping)))
+				pings = append(pings, ping...)
 			}
-			return packet(append(sizes, questions...))
+			return encodePacket(append(sizes, pings...))
 		})
 	})
 	return nil
@@ -132,14 +132,14 @@ func flood(ctx context.Context, s network.Stream, next func() []byte) error {
 
 // unfinishedProposals holds on to messages that lack their last byte.
 func unfinishedProposals(ctx context.Context, a *attacker) error {
-	m, err := a.member(ctx)
+	m, err := a.newMemberHost(ctx)
 	if err != nil {
 		return err
 	}
 	defer m.Close()
 	const size = 512 << 10
 	message := append(binary.AppendUvarint(nil, size), make([]byte, size-1)...)
-	a.speak(ctx, m.Host, 60, "/muster/propose/1", func(s network.Stream) error {
+	a.openStreams(ctx, m.Host, 60, "/muster/propose/1", func(s network.Stream) error {
 		if _, err := s.Write(message); err != nil {
 			return err
 		}
@@ -151,12 +151,12 @@ func unfinishedProposals(ctx context.Context, a *attacker) error {
 
 // unreadLedger asks for all decisions, and reads none.
 func unreadLedger(ctx context.Context, a *attacker) error {
-	m, err := a.member(ctx)
+	m, err := a.newMemberHost(ctx)
 	if err != nil {
 		return err
 	}
 	defer m.Close()
-	a.speak(ctx, m.Host, 60, "/muster/follow/1", func(s network.Stream) error {
+	a.openStreams(ctx, m.Host, 60, "/muster/follow/1", func(s network.Stream) error {
 		err := wire.WriteMessage(s, struct {
 			Version int              `json:"version"`
 			Site    generations.Site `json:"site"`
@@ -167,8 +167,8 @@ func unreadLedger(ctx context.Context, a *attacker) error {
 	return nil
 }
 
-// encode is a message of memberlist.
-func encode(kind byte, message any) []byte {
+// encodeMessage is a message of memberlist.
+func encodeMessage(kind byte, message any) []byte {
 	b := bytes.NewBuffer([]byte{kind})
 	if err := codec.NewEncoder(b, &codec.MsgpackHandle{}).Encode(message); err != nil {
 		panic(err) // all of them are ours
@@ -176,8 +176,8 @@ func encode(kind byte, message any) []byte {
 	return b.Bytes()
 }
 
-// packet is one as it is on a stream of gossip (docs/PROTOCOL.md), not coded where it is long.
-func packet(b []byte) []byte {
+// encodePacket is one as it is on a stream of gossip (docs/PROTOCOL.md), not coded where it is long.
+func encodePacket(b []byte) []byte {
 	out := binary.AppendUvarint(nil, uint64(len(b)))
 	if len(b) <= 1<<10 {
 		out = binary.AppendUvarint(append(out, 0, 0), uint64(len(b)))

@@ -22,7 +22,7 @@ var unlimitedListeners = map[string]string{
 	"node/k3s/thirdmember/session.go: http.Server":       "etcd's streams have no end; behind a door, for members of etcd alone",
 	"vpn/device_process.go: ipc.UAPIListen":              "a unix socket for root, as WireGuard's own programs make it",
 	"vpn/device_process.go: conn.NewDefaultBind":         "WireGuard answers known keys alone",
-	"p2p/listen.go: libp2p.New":                          "the mesh's own host, whose door is in p2p/held.go",
+	"p2p/listen.go: libp2p.New":                          "the mesh's own host, whose door is in p2p/preauth.go",
 	"p2p/listen.go: net.Listen":                          "looks for a port that is free, and closes it",
 	"internal/client/remote/kubernetes.go: net.Listen":   "looks for a port that is free, and closes it",
 	"deploy/hostos/host.go: net.ListenUDP":               "looks for a port that is free, and closes it",

@@ -84,7 +84,7 @@ func TestTheDiskOfAMachineThatHasLeftItsSiteNeedsNoNeighbour(t *testing.T) {
 func (s *testSite) lockDisk(name string) {
 	s.t.Helper()
 	oem, key := filepath.Join(s.NodeDir(name), "oem"), unlock.NewDiskKey()
-	_, err := durable.WriteChanged(upgrade.DiskKeyPath(oem), key, 0o600)
+	_, err := durable.WriteIfChanged(upgrade.DiskKeyPath(oem), key, 0o600)
 	require.NoError(s.t, err)
 	lock := upgrade.DiskLockPath(oem)
 	require.NoError(s.t, os.MkdirAll(filepath.Dir(lock), 0o700))

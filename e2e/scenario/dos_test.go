@@ -65,7 +65,7 @@ func TestLongNobodyExhaustsIt(t *testing.T) {
 	var names []string
 	for _, a := range attack.All {
 		names = append(names, a.Name)
-		s.measureUnderAttack(a.Name+" ("+a.Who+")", min(singleAttackDuration, combined), a.Name)
+		s.measureUnderAttack(a.Name+" ("+a.Actor+")", min(singleAttackDuration, combined), a.Name)
 	}
 	s.measureUnderAttack("all of them, for "+combined.String(), combined, names...)
 	t.Logf("\n%s", s.report())
@@ -140,7 +140,7 @@ func (s *attackedSite) measureUnderAttack(name string, duration time.Duration, a
 
 // attack runs a plan in the node that attacks, and returns what it printed.
 func (s *attackedSite) attack(name string, duration time.Duration) (string, error) {
-	plan := attack.Plan{Attack: name, Token: s.token, StateDir: "/usr/local/.muster", Lasts: duration}
+	plan := attack.Plan{Attack: name, Token: s.token, StateDir: "/usr/local/.muster", Duration: duration}
 	for _, master := range s.targets {
 		at, err := s.NodeAddr(master)
 		if err != nil {
@@ -150,7 +150,7 @@ func (s *attackedSite) attack(name string, duration time.Duration) (string, erro
 		if err != nil {
 			return "", err
 		}
-		plan.Targets = append(plan.Targets, attack.Target{ID: id, At: at, Mesh: s.mesh[master]})
+		plan.Targets = append(plan.Targets, attack.Target{ID: id, LANAddr: at, MeshAddr: s.mesh[master]})
 	}
 	text, err := json.Marshal(plan)
 	if err != nil {
@@ -160,7 +160,7 @@ func (s *attackedSite) attack(name string, duration time.Duration) (string, erro
 	defer cancel()
 	var out, errOut bytes.Buffer
 	err = s.Run(ctx, s.attacker, lab.Command{
-		Args: []string{attackBinary}, Env: []string{attack.Environment + "=" + string(text)}, Stdout: &out, Stderr: &errOut,
+		Args: []string{attackBinary}, Env: []string{attack.PlanEnv + "=" + string(text)}, Stdout: &out, Stderr: &errOut,
 	})
 	if err != nil {
 		err = fmt.Errorf("%s: %w: %s", name, err, errOut.String())

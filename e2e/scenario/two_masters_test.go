@@ -213,7 +213,7 @@ func (s *testSite) startWitness() string {
 		}
 	})
 	t.Cleanup(func() { cancel(); done.Wait() })
-	addr, err := server.Place(listener.Addr().String())
+	addr, err := server.Spec(listener.Addr().String())
 	require.NoError(t, err)
 	return addr.String()
 }

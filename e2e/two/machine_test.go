@@ -122,12 +122,12 @@ func (s *site) startWitness() {
 	done := make(chan struct{})
 	go func() { defer close(done); _ = server.Serve(ctx, listener) }()
 	s.Cleanup(func() { cancel(); <-done })
-	addr, err := server.Place(listener.Addr().String())
+	addr, err := server.Spec(listener.Addr().String())
 	require.NoError(s, err)
 	s.witness = addr.String()
 	client := witness.NewClient(addr, []byte(witnessSecret))
 	defer client.Close()
-	require.NoError(s, client.Open(ctx))
+	require.NoError(s, client.Create(ctx))
 }
 
 func newMachine(s *site, name, ip string) *machine {

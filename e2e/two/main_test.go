@@ -74,7 +74,7 @@ func runProxy(root, member, at, secret string) error {
 	if err != nil {
 		return err
 	}
-	addr, err := witness.ParsePlace(at)
+	addr, err := witness.ParseSpec(at)
 	if err != nil {
 		return err
 	}

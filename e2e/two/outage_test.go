@@ -185,7 +185,7 @@ func (s *site) findMachine(leader bool) (*machine, error) {
 // waitForRedundancy waits until both machines answer and have everything.
 func (s *site) waitForRedundancy() {
 	s.Helper()
-	addr, err := witness.ParsePlace(s.witness)
+	addr, err := witness.ParseSpec(s.witness)
 	require.NoError(s, err)
 	c := witness.NewClient(addr, []byte(witnessSecret))
 	defer c.Close()
@@ -195,9 +195,9 @@ func (s *site) waitForRedundancy() {
 				return err
 			}
 		}
-		a, err := c.Ask(context.Background(), witness.Question{Ask: witness.PreVote})
-		if err == nil && a.Alone != 0 {
-			err = fmt.Errorf("%x is alone", a.Alone)
+		a, err := c.Do(context.Background(), witness.Request{Op: witness.OpPreVote})
+		if err == nil && a.SoloVoter != 0 {
+			err = fmt.Errorf("%x is alone", a.SoloVoter)
 		}
 		return err
 	})

@@ -14,7 +14,7 @@ import (
 func init() {
 	localStageFlags, restartLocal = machine.AddStageFlags, machine.Restart
 	localConfig.show, localConfig.check = machine.PrintMergedConfig, machine.CheckSiteConfig
-	diskHelper = func(dir string) (witness.Disks, error) { return unlock.OpenHelper(dir) }
+	diskHelper = func(dir string) (witness.DiskUnlocker, error) { return unlock.OpenHelper(dir) }
 }
 
 // addLinuxCommands adds the commands that need Linux.

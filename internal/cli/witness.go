@@ -12,10 +12,10 @@ import (
 )
 
 // diskHelper lets the witness help the machines on its link to open their disks. It needs Linux.
-var diskHelper func(dir string) (witness.Disks, error)
+var diskHelper func(dir string) (witness.DiskUnlocker, error)
 
 func newWitnessCommand() *cobra.Command {
-	opts := witness.Options{Disks: diskHelper}
+	opts := witness.Options{OpenUnlocker: diskHelper}
 	c := &cobra.Command{
 		Use: "witness", Args: cobra.NoArgs,
 		Short: "Have the third vote of sites with two masters, on any other machine",
@@ -46,7 +46,7 @@ copy of it, nor a snapshot of the virtual machine.`,
 		"`HOST[:PORT]` where masters reach it, behind a router or in a container; this machine's own by default")
 	asJSON := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if err := opts.Check(); err != nil {
+		if err := opts.Validate(); err != nil {
 			return cmdutil.UsageError(err)
 		}
 		log, err := cmdutil.NewLogger("text", "info")
@@ -54,7 +54,7 @@ copy of it, nor a snapshot of the virtual machine.`,
 			return err
 		}
 		opts.Log = log
-		opts.Ready = func(specs []witness.Place) error {
+		opts.Ready = func(specs []witness.Spec) error {
 			out := witnessOutput{Witness: specs[0].String()}
 			for _, other := range specs[1:] {
 				out.Others = append(out.Others, other.Address)

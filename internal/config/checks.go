@@ -89,7 +89,7 @@ func checkDatastore(text string) string {
 }
 
 func checkWitness(text string) string {
-	if _, err := witness.ParsePlace(text); err != nil {
+	if _, err := witness.ParseSpec(text); err != nil {
 		return "is no witness: " + err.Error()
 	}
 	return ""

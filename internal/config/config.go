@@ -99,7 +99,7 @@ type P2P struct {
 	Auto         Auto
 
 	PromoteUnapproved bool
-	Witness           Secret // the line of one, see witness.ParsePlace; empty: none
+	Witness           Secret // the line of one, see witness.ParseSpec; empty: none
 
 	dhtEnabled bool // the opposite of DisableDHT, as Kairos 4 writes it
 }

@@ -163,7 +163,7 @@ func (f HTTPFetcher) fetchOnce(ctx context.Context, address string) ([]byte, err
 	}
 	response, err := fetch.WithoutDowngrade(f.Client).Do(request)
 	if err != nil {
-		return nil, fetch.Plain(err)
+		return nil, fetch.CleanError(err)
 	}
 	defer response.Body.Close() // only read
 	if response.StatusCode != http.StatusOK {

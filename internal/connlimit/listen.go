@@ -11,25 +11,25 @@ import (
 	"time"
 )
 
-// piece is how much of a file the kernel sends at once, in bytes.
-const piece = 256 << 10
+// sendfileChunkSize is how much of a file the kernel sends at once, in bytes.
+const sendfileChunkSize = 256 << 10
 
 // Listen listens on TCP behind the door.
-func (d *Door) Listen(ctx context.Context, network, address string) (*Listener, error) {
+func (l *Limiter) Listen(ctx context.Context, network, address string) (*Listener, error) {
 	inner, err := new(net.ListenConfig).Listen(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
-	return d.Before(inner), nil
+	return l.WrapListener(inner), nil
 }
 
-// Before puts the door before a listener.
-func (d *Door) Before(inner net.Listener) *Listener { return &Listener{inner, d} }
+// WrapListener puts the door before a listener.
+func (l *Limiter) WrapListener(inner net.Listener) *Listener { return &Listener{inner, l} }
 
 // Listener hands out the connections of those who came in. Each is a [*Conn].
 type Listener struct {
 	net.Listener
-	door *Door
+	limiter *Limiter
 }
 
 // Accept implements net.Listener.
@@ -41,16 +41,16 @@ func (l *Listener) Accept() (net.Conn, error) {
 		}
 		c := &Conn{Conn: inner}
 		c.ctx, c.cancel = context.WithCancel(context.Background())
-		c.caller = Caller{From: AddressOf(inner.RemoteAddr()), End: c.end}
-		if l.door.Enter(&c.caller) {
+		c.slot = Slot{Source: IPOf(inner.RemoteAddr()), OnEvict: c.abort}
+		if l.limiter.Acquire(&c.slot) {
 			return c, nil
 		}
-		c.end()
+		c.abort()
 	}
 }
 
-// AddressOf returns whose a connection or a packet is; the zero address for what has none.
-func AddressOf(a net.Addr) netip.Addr {
+// IPOf returns whose a connection or a packet is; the zero address for what has none.
+func IPOf(a net.Addr) netip.Addr {
 	switch a := a.(type) {
 	case *net.TCPAddr:
 		return a.AddrPort().Addr().Unmap()
@@ -63,23 +63,23 @@ func AddressOf(a net.Addr) netip.Addr {
 // Conn is a connection that has a place.
 type Conn struct {
 	net.Conn
-	caller Caller
-	leave  sync.Once
-	ctx    context.Context
-	cancel context.CancelFunc
+	slot        Slot
+	releaseOnce sync.Once
+	ctx         context.Context
+	cancel      context.CancelFunc
 
-	// The server of [HTTP] has bounds. Whoever carries a connection on has none: a program may wait for hours with half an
+	// The server of [NewHTTPServer] has bounds. Whoever carries a connection on has none: a program may wait for hours with half an
 	// answer, as kubectl does while somebody reads a log page by page.
-	most  int64         // bytes that are read between two answers; 0: any number
-	take  time.Duration // for the caller to take what he is sent next; 0: any time
-	heard atomic.Int64  // since the last answer
+	readLimit    int64         // bytes that are read between two answers; 0: any number
+	writeTimeout time.Duration // for the caller to take what he is sent next; 0: any time
+	bytesRead    atomic.Int64  // since the last answer
 }
 
 // Context ends with the connection, also when somebody else got its place.
 func (c *Conn) Context() context.Context { return c.ctx }
 
-// end breaks the connection. Its owner still has to close it.
-func (c *Conn) end() {
+// abort breaks the connection. Its owner still has to close it.
+func (c *Conn) abort() {
 	c.cancel()
 	_ = c.Conn.Close()
 }
@@ -88,7 +88,7 @@ func (c *Conn) end() {
 func (c *Conn) Close() error {
 	c.cancel()
 	err := c.Conn.Close()
-	c.leave.Do(c.caller.Leave)
+	c.releaseOnce.Do(c.slot.Release)
 	return err
 }
 
@@ -102,63 +102,63 @@ func (c *Conn) CloseWrite() error {
 
 // Read implements net.Conn. Whoever says more than he may is heard no further.
 func (c *Conn) Read(b []byte) (int, error) {
-	if c.most > 0 {
-		left := c.most - c.heard.Load()
+	if c.readLimit > 0 {
+		left := c.readLimit - c.bytesRead.Load()
 		if left <= 0 {
 			return 0, io.EOF
 		}
 		b = b[:min(int64(len(b)), left)]
 	}
 	n, err := c.Conn.Read(b)
-	c.heard.Add(int64(n))
+	c.bytesRead.Add(int64(n))
 	return n, err
 }
 
 // Write implements net.Conn.
 func (c *Conn) Write(b []byte) (n int, err error) {
-	if err := c.await(); err != nil {
+	if err := c.extendWriteDeadline(); err != nil {
 		return 0, err
 	}
 	if n, err = c.Conn.Write(b); n > 0 {
-		c.heard.Store(0)
-		c.caller.Answered()
+		c.bytesRead.Store(0)
+		c.slot.MarkActive()
 	}
 	return n, err
 }
 
-// await begins the time for the caller to take the next piece.
-func (c *Conn) await() error {
-	if c.take == 0 {
+// extendWriteDeadline begins the time for the caller to take the next piece.
+func (c *Conn) extendWriteDeadline() error {
+	if c.writeTimeout == 0 {
 		return nil
 	}
-	return c.SetWriteDeadline(time.Now().Add(c.take))
+	return c.SetWriteDeadline(time.Now().Add(c.writeTimeout))
 }
 
 // ReadFrom has the kernel send a file without a copy in this process, as [net.TCPConn] does.
 func (c *Conn) ReadFrom(r io.Reader) (n int64, err error) {
 	part, limited := r.(*io.LimitedReader)
 	if !limited {
-		return io.Copy(writer{c}, r)
+		return io.Copy(writerOnly{c}, r)
 	}
 	file, isFile := part.R.(*os.File)
 	to, isTCP := c.Conn.(*net.TCPConn)
 	if !isFile || !isTCP {
-		return io.Copy(writer{c}, r)
+		return io.Copy(writerOnly{c}, r)
 	}
 	for part.N > 0 && err == nil {
-		next := &io.LimitedReader{R: file, N: min(part.N, piece)}
-		if err := c.await(); err != nil {
+		next := &io.LimitedReader{R: file, N: min(part.N, sendfileChunkSize)}
+		if err := c.extendWriteDeadline(); err != nil {
 			return n, err
 		}
 		var sent int64
 		if sent, err = to.ReadFrom(next); sent == 0 {
 			return n, err // the file is shorter
 		}
-		c.caller.Answered()
+		c.slot.MarkActive()
 		n, part.N = n+sent, part.N-sent
 	}
 	return n, err
 }
 
-// writer hides ReadFrom, which would call itself.
-type writer struct{ io.Writer }
+// writerOnly hides ReadFrom, which would call itself.
+type writerOnly struct{ io.Writer }

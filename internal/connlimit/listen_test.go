@@ -23,57 +23,57 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// pipes is a listener whose callers are in the test's own bubble.
-type pipes struct {
-	callers chan net.Conn
-	closed  chan struct{}
+// pipeListener is a listener whose callers are in the test's own bubble.
+type pipeListener struct {
+	conns  chan net.Conn
+	closed chan struct{}
 }
 
-func (p pipes) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	select {
-	case c := <-p.callers:
+	case c := <-p.conns:
 		return c, nil
 	case <-p.closed:
 		return nil, net.ErrClosed
 	}
 }
-func (p pipes) Close() error   { close(p.closed); return nil }
-func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (p pipeListener) Close() error   { close(p.closed); return nil }
+func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// from is the server's end of a connection with that address.
-type from struct {
+// addrConn is the server's end of a connection with that address.
+type addrConn struct {
 	net.Conn
 	address string
 }
 
-func (f from) RemoteAddr() net.Addr {
+func (f addrConn) RemoteAddr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(f.address), 1))
 }
 
-func (p pipes) dial(address string) net.Conn {
+func (p pipeListener) dial(address string) net.Conn {
 	near, far := net.Pipe()
-	p.callers <- from{far, address}
+	p.conns <- addrConn{far, address}
 	return near
 }
 
 // serve answers "served" behind a door with that many places, in a bubble.
-func serve(t *testing.T, places int, test func(*testing.T, pipes, *Door)) {
+func serve(t *testing.T, limit int, test func(*testing.T, pipeListener, *Limiter)) {
 	synctest.Test(t, func(t *testing.T) {
-		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(places, nil)
-		server := HTTP(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(limit, nil)
+		server := NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(w, io.MultiReader(strings.NewReader("served"), r.Body))
 		}), nil)
 		ended := make(chan error)
-		go func() { ended <- server.Serve(d.Before(l)) }()
+		go func() { ended <- server.Serve(d.WrapListener(l)) }()
 		test(t, l, d)
 		require.NoError(t, server.Close())
 		require.ErrorIs(t, <-ended, http.ErrServerClosed)
 		synctest.Wait()
-		require.Zero(t, d.Taken())
+		require.Zero(t, d.InUse())
 	})
 }
 
-func ask(t *testing.T, c net.Conn) string {
+func get(t *testing.T, c net.Conn) string {
 	t.Helper()
 	_, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 	require.NoError(t, err)
@@ -85,16 +85,16 @@ func ask(t *testing.T, c net.Conn) string {
 }
 
 func TestSilentConnectionsKeepNobodyFromHisAnswer(t *testing.T) {
-	serve(t, 8, func(t *testing.T, l pipes, d *Door) {
+	serve(t, 8, func(t *testing.T, l pipeListener, d *Limiter) {
 		first := l.dial("192.0.2.1")
 		for range 1000 {
 			l.dial("192.0.2.66")
 		}
-		require.Equal(t, "served", ask(t, first))
-		require.Equal(t, "served", ask(t, l.dial("192.0.2.2")))
-		require.Equal(t, "served", ask(t, first), "again, by the same connection")
-		require.Equal(t, "served", ask(t, l.dial("192.0.2.66")), "who shares the address is served, too")
-		require.LessOrEqual(t, d.Taken(), 8)
+		require.Equal(t, "served", get(t, first))
+		require.Equal(t, "served", get(t, l.dial("192.0.2.2")))
+		require.Equal(t, "served", get(t, first), "again, by the same connection")
+		require.Equal(t, "served", get(t, l.dial("192.0.2.66")), "who shares the address is served, too")
+		require.LessOrEqual(t, d.InUse(), 8)
 	})
 }
 
@@ -103,15 +103,15 @@ func TestHalfARequestEndsSoon(t *testing.T) {
 		"nothing": "", "a header": "GET / HTT", "a body": "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx",
 	} {
 		t.Run(name, func(t *testing.T) {
-			serve(t, 8, func(t *testing.T, l pipes, d *Door) {
+			serve(t, 8, func(t *testing.T, l pipeListener, d *Limiter) {
 				c := l.dial("192.0.2.1")
 				_, err := io.WriteString(c, half)
 				require.NoError(t, err)
-				time.Sleep(askTime - time.Second)
-				require.Equal(t, 1, d.Taken())
+				time.Sleep(readTimeout - time.Second)
+				require.Equal(t, 1, d.InUse())
 				go func() { _, _ = io.Copy(io.Discard, c) }()
 				time.Sleep(2 * time.Second)
-				require.Zero(t, d.Taken())
+				require.Zero(t, d.InUse())
 			})
 		})
 	}
@@ -119,18 +119,18 @@ func TestHalfARequestEndsSoon(t *testing.T) {
 
 func TestAnAnswerThatNobodyReadsEndsAndOneThatIsReadSlowlyDoesNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(8, nil)
+		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(8, nil)
 		near := make(chan *Conn, 1)
 		go func() {
-			c, _ := d.Before(l).Accept()
+			c, _ := d.WrapListener(l).Accept()
 			near <- c.(*Conn)
 		}()
 		far := l.dial("192.0.2.1")
 		c := <-near
-		c.bound()
+		c.applyHTTPLimits()
 		go func() {
 			for range 10 {
-				time.Sleep(takeTime - time.Second)
+				time.Sleep(writeTimeout - time.Second)
 				_, _ = far.Read(make([]byte, 1))
 			}
 		}()
@@ -141,21 +141,21 @@ func TestAnAnswerThatNobodyReadsEndsAndOneThatIsReadSlowlyDoesNot(t *testing.T) 
 		begun := time.Now()
 		_, err := c.Write([]byte("x"))
 		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
-		require.Equal(t, takeTime, time.Since(begun))
+		require.Equal(t, writeTimeout, time.Since(begun))
 		require.NoError(t, c.Context().Err())
 		require.NoError(t, c.Close())
 		require.Error(t, c.Context().Err())
-		require.Zero(t, d.Taken())
+		require.Zero(t, d.InUse())
 	})
 }
 
 // Somebody reads a log page by page.
 func TestAConnectionThatIsCarriedOnWaitsForItsReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(8, nil)
+		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(8, nil)
 		far := make(chan net.Conn, 1)
 		go func() { far <- l.dial("192.0.2.1") }()
-		c, err := d.Before(l).Accept()
+		c, err := d.WrapListener(l).Accept()
 		require.NoError(t, err)
 		defer c.Close()
 		go func() {
@@ -169,8 +169,8 @@ func TestAConnectionThatIsCarriedOnWaitsForItsReader(t *testing.T) {
 
 func TestAConnectionLearnsThatItsPlaceIsSomebodyElses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(2, nil)
-		behind := d.Before(l)
+		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(2, nil)
+		behind := d.WrapListener(l)
 		var contexts []context.Context
 		for range 2 {
 			go l.dial("192.0.2.1")
@@ -191,12 +191,12 @@ func TestALongRequestIsNotRead(t *testing.T) {
 		"body":   "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1048576\r\n\r\n" + long,
 	} {
 		t.Run(name, func(t *testing.T) {
-			serve(t, 8, func(t *testing.T, l pipes, d *Door) {
+			serve(t, 8, func(t *testing.T, l pipeListener, d *Limiter) {
 				sent, err := io.WriteString(l.dial("192.0.2.1"), request)
 				require.Error(t, err)
-				require.Equal(t, MaxRequest, sent)
+				require.Equal(t, MaxRequestSize, sent)
 				synctest.Wait()
-				require.Zero(t, d.Taken(), "at once")
+				require.Zero(t, d.InUse(), "at once")
 			})
 		})
 	}
@@ -209,22 +209,22 @@ func TestTheBoundsHoldBelowTLS(t *testing.T) {
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
-		l, d := pipes{make(chan net.Conn), make(chan struct{})}, New(8, nil)
-		server := HTTP(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "served") }), nil)
+		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(8, nil)
+		server := NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "served") }), nil)
 		server.TLSConfig = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
 		ended := make(chan error)
-		go func() { ended <- server.ServeTLS(d.Before(l), "", "") }()
-		over := func() *tls.Conn {
+		go func() { ended <- server.ServeTLS(d.WrapListener(l), "", "") }()
+		tlsConn := func() *tls.Conn {
 			return tls.Client(l.dial("192.0.2.1"), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2", "http/1.1"}})
 		}
-		honest := over()
-		require.Equal(t, "served", ask(t, honest))
+		honest := tlsConn()
+		require.Equal(t, "served", get(t, honest))
 		require.Equal(t, "http/1.1", honest.ConnectionState().NegotiatedProtocol, "one request at a time")
 		require.NoError(t, honest.Close())
-		_, err := io.WriteString(over(), "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1048576\r\n\r\n"+strings.Repeat("x", 1<<20))
+		_, err := io.WriteString(tlsConn(), "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1048576\r\n\r\n"+strings.Repeat("x", 1<<20))
 		require.Error(t, err)
 		synctest.Wait()
-		require.Zero(t, d.Taken(), "at once")
+		require.Zero(t, d.InUse(), "at once")
 		require.NoError(t, server.Close())
 		require.ErrorIs(t, <-ended, http.ErrServerClosed)
 	})
@@ -232,13 +232,13 @@ func TestTheBoundsHoldBelowTLS(t *testing.T) {
 
 // The kernel sends a file in pieces, a part of it, too.
 func TestAFileArrivesWhole(t *testing.T) {
-	text := strings.Repeat("0123456789", piece/4)
+	text := strings.Repeat("0123456789", sendfileChunkSize/4)
 	name := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
 	d := New(8, netip.MustParsePrefix("127.0.0.0/8").Contains)
 	l, err := d.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	server := HTTP(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, name) }), nil)
+	server := NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, name) }), nil)
 	go func() { _ = server.Serve(l) }()
 	defer server.Close()
 	for part, want := range map[string]string{"": text, "bytes=4-": text[4:], "bytes=3-600000": text[3:600001]} {
@@ -274,18 +274,18 @@ func TestPacketsOfThoseWhoMayNotComeAreGone(t *testing.T) {
 
 // BenchmarkCaller says what one place costs that nobody wants, whatever its caller does there.
 func BenchmarkCaller(b *testing.B) {
-	const callers = 128
+	const slots = 128
 	for name, said := range map[string]string{
-		"silent": "", "half a header": "GET /" + strings.Repeat("x", MaxRequest-10),
-		"half a body":                 "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 99999\r\n\r\n" + strings.Repeat("x", MaxRequest-100),
+		"silent": "", "half a header": "GET /" + strings.Repeat("x", MaxRequestSize-10),
+		"half a body":                 "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 99999\r\n\r\n" + strings.Repeat("x", MaxRequestSize-100),
 		"an answer that nobody reads": "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				d := New(2*callers, nil)
+				d := New(2*slots, nil)
 				l, err := d.Listen(b.Context(), "tcp", "127.0.0.1:0")
 				require.NoError(b, err)
-				server := HTTP(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				server := NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 					for piece := make([]byte, 1<<10); ; {
 						if _, err := w.Write(piece); err != nil {
 							return
@@ -294,8 +294,8 @@ func BenchmarkCaller(b *testing.B) {
 				}), nil)
 				ended := make(chan error)
 				go func() { ended <- server.Serve(l) }()
-				before := inUse()
-				for range callers {
+				before := heapInUse()
+				for range slots {
 					c, err := net.Dial("tcp", l.Addr().String())
 					require.NoError(b, err)
 					defer c.Close()
@@ -303,8 +303,8 @@ func BenchmarkCaller(b *testing.B) {
 					require.NoError(b, err)
 				}
 				time.Sleep(time.Second) // for what is on its way
-				require.Equal(b, callers, d.Taken())
-				b.ReportMetric(float64(inUse()-before)/callers/1024, "KB/caller")
+				require.Equal(b, slots, d.InUse())
+				b.ReportMetric(float64(heapInUse()-before)/slots/1024, "KB/caller")
 				require.NoError(b, server.Close())
 				<-ended
 			}
@@ -312,7 +312,7 @@ func BenchmarkCaller(b *testing.B) {
 	}
 }
 
-func inUse() int64 {
+func heapInUse() int64 {
 	runtime.GC()
 	runtime.GC() // what was in pools
 	var m runtime.MemStats

@@ -6,8 +6,8 @@ import (
 	"os"
 )
 
-// ReadBounded reads a whole file. One of more than limit bytes is a *CorruptError: whoever wrote it wrote less.
-func ReadBounded(path string, limit int64) ([]byte, error) {
+// ReadFileLimit reads a whole file. One of more than limit bytes is a *CorruptError: whoever wrote it wrote less.
+func ReadFileLimit(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err

@@ -21,8 +21,8 @@ func WriteFile(path string, data []byte, perm os.FileMode) error {
 	})
 }
 
-// WriteChanged is WriteFile where the content differs, and makes the folder. It returns whether it wrote.
-func WriteChanged(path string, data []byte, perm os.FileMode) (wrote bool, err error) {
+// WriteIfChanged is WriteFile where the content differs, and makes the folder. It returns whether it wrote.
+func WriteIfChanged(path string, data []byte, perm os.FileMode) (wrote bool, err error) {
 	if current, err := os.ReadFile(path); err == nil && bytes.Equal(current, data) {
 		return false, nil
 	}
@@ -44,7 +44,7 @@ func WriteJSON(path string, value any) error {
 // Write is WriteFile for what is too large for memory. If content returns an error, so does Write, and
 // path stays what it was.
 func Write(path string, perm os.FileMode, content func(io.Writer) error) (err error) {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(Unfinished(path)))
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(TempPattern(path)))
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
@@ -67,9 +67,9 @@ func Write(path string, perm os.FileMode, content func(io.Writer) error) (err er
 	return nil
 }
 
-// Unfinished is the pattern, as of filepath.Glob, of what Write leaves beside path when the process is
+// TempPattern is the pattern, as of filepath.Glob, of what Write leaves beside path when the process is
 // killed in the middle.
-func Unfinished(path string) string {
+func TempPattern(path string) string {
 	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".*")
 }
 

@@ -17,7 +17,7 @@ func TestAFileIsReplacedWithItsPermissions(t *testing.T) {
 	require.NoError(t, WriteFile(path, []byte("old"), 0o600))
 	require.NoError(t, WriteFile(path, []byte("new"), 0o644))
 	requireFile(t, path, "new", 0o644)
-	requireAlone(t, path)
+	requireOnlyFile(t, path)
 }
 
 func TestAWriterThatFailsChangesNothing(t *testing.T) {
@@ -29,7 +29,7 @@ func TestAWriterThatFailsChangesNothing(t *testing.T) {
 		return errors.Join(err, broken)
 	}), broken)
 	requireFile(t, path, "old", 0o600)
-	requireAlone(t, path)
+	requireOnlyFile(t, path)
 }
 
 func TestWhatCannotBeReplacedStaysAndLeavesNoLitter(t *testing.T) {
@@ -37,7 +37,7 @@ func TestWhatCannotBeReplacedStaysAndLeavesNoLitter(t *testing.T) {
 	require.NoError(t, os.MkdirAll(filepath.Join(path, "full"), 0o700))
 	require.ErrorContains(t, WriteFile(path, nil, 0o600), path)
 	require.DirExists(t, filepath.Join(path, "full"))
-	requireAlone(t, path)
+	requireOnlyFile(t, path)
 }
 
 func TestAFileThatIsRightIsNotWrittenAgain(t *testing.T) {
@@ -46,7 +46,7 @@ func TestAFileThatIsRightIsNotWrittenAgain(t *testing.T) {
 		text  string
 		wrote bool
 	}{{"one", true}, {"one", false}, {"two", true}} {
-		wrote, err := WriteChanged(path, []byte(step.text), 0o600)
+		wrote, err := WriteIfChanged(path, []byte(step.text), 0o600)
 		require.NoError(t, err)
 		require.Equal(t, step.wrote, wrote)
 		requireFile(t, path, step.text, 0o600)
@@ -56,7 +56,7 @@ func TestAFileThatIsRightIsNotWrittenAgain(t *testing.T) {
 func TestWhatAKilledProcessLeftIsFoundByItsName(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, Write(path, 0o600, func(io.Writer) error {
-		left, err := filepath.Glob(Unfinished(path))
+		left, err := filepath.Glob(TempPattern(path))
 		require.Len(t, left, 1)
 		return err
 	}))
@@ -83,8 +83,8 @@ func requireFile(t *testing.T, path, text string, perm os.FileMode) {
 	require.Equal(t, perm, info.Mode().Perm())
 }
 
-// requireAlone says that nothing else is left in the folder.
-func requireAlone(t *testing.T, path string) {
+// requireOnlyFile says that nothing else is left in the folder.
+func requireOnlyFile(t *testing.T, path string) {
 	t.Helper()
 	entries, err := os.ReadDir(filepath.Dir(path))
 	require.NoError(t, err)

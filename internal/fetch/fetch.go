@@ -14,17 +14,17 @@ import (
 	"time"
 )
 
-// Client returns one that trusts these authorities (PEM) beside the system's, for a machine that does not do so yet.
-func Client(authorities []string) *http.Client {
-	if len(authorities) == 0 {
+// NewClient returns one that trusts these authorities (PEM) beside the system's, for a machine that does not do so yet.
+func NewClient(caCerts []string) *http.Client {
+	if len(caCerts) == 0 {
 		return http.DefaultClient
 	}
 	roots, err := x509.SystemCertPool()
 	if err != nil { // there are none
 		roots = x509.NewCertPool()
 	}
-	for _, one := range authorities {
-		roots.AppendCertsFromPEM([]byte(one))
+	for _, cert := range caCerts {
+		roots.AppendCertsFromPEM([]byte(cert))
 	}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = &tls.Config{RootCAs: roots}
@@ -53,29 +53,29 @@ func WithoutDowngrade(client *http.Client) *http.Client {
 	return &strict
 }
 
-// Plain returns an error of [http.Client] without the URL, which may carry a password. If nobody here knows the
-// authority of the server, or the clock lies outside of its certificate's dates, Plain says what helps.
-func Plain(err error) error {
-	var quoting *url.Error
-	if errors.As(err, &quoting) {
-		err = quoting.Err
+// CleanError returns an error of [http.NewClient] without the URL, which may carry a password. If nobody here knows the
+// authority of the server, or the clock lies outside of its certificate's dates, CleanError says what helps.
+func CleanError(err error) error {
+	var urlErr *url.Error
+	if errors.As(err, &urlErr) {
+		err = urlErr.Err
 	}
 	var unknown x509.UnknownAuthorityError
 	if errors.As(err, &unknown) {
 		return fmt.Errorf("%w: put the certificate of your company's authority into ca_certs.trusted", err)
 	}
-	if clock := Clock(err); clock != "" {
+	if clock := DescribeClockSkew(err); clock != "" {
 		return errors.New(clock)
 	}
 	return err
 }
 
-// SetClock is what helps a machine whose clock is wrong.
-const SetClock = "if `date` is wrong here, give this machine a time server, or set its clock with `date -s`"
+// ClockHint is what helps a machine whose clock is wrong.
+const ClockHint = "if `date` is wrong here, give this machine a time server, or set its clock with `date -s`"
 
-// Clock says that a server was refused because this machine's clock lies outside of the dates of a certificate, and
+// DescribeClockSkew says that a server was refused because this machine's clock lies outside of the dates of a certificate, and
 // what helps. It returns "" for any other error. The error of x509 has the present time; this sentence stays the same.
-func Clock(err error) string {
+func DescribeClockSkew(err error) string {
 	var invalid x509.CertificateInvalidError
 	if !errors.As(err, &invalid) || invalid.Reason != x509.Expired {
 		return ""
@@ -83,8 +83,8 @@ func Clock(err error) string {
 	const layout = "2006-01-02 15:04 MST"
 	if until := invalid.Cert.NotAfter; time.Now().After(until) {
 		return fmt.Sprintf("this machine's clock is past %s, when the server's certificate ends: %s; "+
-			"else the server needs a new certificate", until.UTC().Format(layout), SetClock)
+			"else the server needs a new certificate", until.UTC().Format(layout), ClockHint)
 	}
 	return fmt.Sprintf("this machine's clock is before %s, when the server's certificate begins: %s",
-		invalid.Cert.NotBefore.UTC().Format(layout), SetClock)
+		invalid.Cert.NotBefore.UTC().Format(layout), ClockHint)
 }

@@ -22,25 +22,25 @@ func TestAnErrorHelpsAndKeepsThePassword(t *testing.T) {
 	defer server.Close()
 	_, err := http.Get(strings.Replace(server.URL, "https://", "https://anna:secret@", 1))
 	require.ErrorContains(t, err, "anna:")
-	err = fetch.Plain(err)
+	err = fetch.CleanError(err)
 	require.ErrorContains(t, err, "ca_certs.trusted")
 	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-	answer, trusted := fetch.Client([]string{string(authority)}).Get(server.URL)
+	answer, trusted := fetch.NewClient([]string{string(authority)}).Get(server.URL)
 	require.NoError(t, trusted, "as it says")
 	require.NoError(t, answer.Body.Close())
 	require.NotContains(t, err.Error(), "anna")
-	require.NoError(t, fetch.Plain(nil))
-	require.Equal(t, io.EOF, fetch.Plain(io.EOF))
+	require.NoError(t, fetch.CleanError(nil))
+	require.Equal(t, io.EOF, fetch.CleanError(io.EOF))
 }
 
 func TestAClockOutsideOfACertificatesDatesIsNamed(t *testing.T) {
 	for year, want := range map[int]string{
 		2200: "this machine's clock is before 2200-01-01 00:00 UTC, when the server's certificate begins: " +
-			fetch.SetClock,
+			fetch.ClockHint,
 		2001: "this machine's clock is past 2002-01-01 00:00 UTC, when the server's certificate ends: " +
-			fetch.SetClock + "; else the server needs a new certificate",
+			fetch.ClockHint + "; else the server needs a new certificate",
 	} {
-		_, err := http.Get(fetchtest.Server(t, year).URL)
-		require.EqualError(t, fetch.Plain(err), want)
+		_, err := http.Get(fetchtest.NewServer(t, year).URL)
+		require.EqualError(t, fetch.CleanError(err), want)
 	}
 }

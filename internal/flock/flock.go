@@ -15,32 +15,32 @@ import (
 // ErrHeld says that a long holder has the lock.
 var ErrHeld = errors.New("the lock is held")
 
-// entry ends the name of a second file. A long holder locks it while it takes the lock, a brief one until its end.
-const entry = ".entry"
+// entrySuffix ends the name of a second file. A long holder locks it while it takes the lock, a brief one until its end.
+const entrySuffix = ".entry"
 
-// Long takes the lock of the file at path until unlock, or until the process ends. It waits for a brief holder, and
+// LockLong takes the lock of the file at path until unlock, or until the process ends. It waits for a brief holder, and
 // returns ErrHeld for a long one. The folder must exist.
-func Long(path string) (unlock func(), err error) {
-	leave, err := lock(path + entry)
+func LockLong(path string) (unlock func(), err error) {
+	unlockEntry, err := lock(path + entrySuffix)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer unlockEntry()
 	return tryLock(path)
 }
 
-// Brief is Long for a holder that others wait for.
-func Brief(path string) (unlock func(), err error) {
-	leave, err := lock(path + entry)
+// LockBrief is LockLong for a holder that others wait for.
+func LockBrief(path string) (unlock func(), err error) {
+	unlockEntry, err := lock(path + entrySuffix)
 	if err != nil {
 		return nil, err
 	}
 	release, err := tryLock(path)
 	if err != nil {
-		leave()
+		unlockEntry()
 		return nil, err
 	}
-	return func() { release(); leave() }, nil
+	return func() { release(); unlockEntry() }, nil
 }
 
 func lock(path string) (unlock func(), err error) {

@@ -12,8 +12,8 @@ import (
 
 func TestNobodyWaitsForALongHolder(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "lock")
-	for _, take := range []func(string) (func(), error){Long, Brief} {
-		unlock, err := Long(path)
+	for _, take := range []func(string) (func(), error){LockLong, LockBrief} {
+		unlock, err := LockLong(path)
 		require.NoError(t, err)
 		_, err = take(path)
 		require.ErrorIs(t, err, ErrHeld)
@@ -45,7 +45,7 @@ func TestABriefHolderMakesNobodyFailAndHasTheLockAlone(t *testing.T) {
 		}
 	}
 	var all errgroup.Group
-	all.Go(often(Long, nil))
-	all.Go(often(Brief, ErrHeld)) // the long holder may have it
+	all.Go(often(LockLong, nil))
+	all.Go(often(LockBrief, ErrHeld)) // the long holder may have it
 	require.NoError(t, all.Wait())
 }

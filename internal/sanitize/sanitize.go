@@ -23,16 +23,16 @@ func Text(text string) string {
 		if r == '\n' || r == '\t' {
 			return r
 		}
-		return shown(r)
+		return printableRune(r)
 	}, text)
 }
 
 // Writer returns a writer that applies [Text] to a stream. It holds back an incomplete UTF-8 sequence until the next
 // write.
-func Writer(w io.Writer) io.Writer { return &writer{to: w} }
+func Writer(w io.Writer) io.Writer { return &writer{dst: w} }
 
 type writer struct {
-	to      io.Writer
+	dst     io.Writer
 	pending []byte // the start of a UTF-8 sequence
 }
 
@@ -44,7 +44,7 @@ func (w *writer) Write(p []byte) (int, error) {
 		end += size
 	}
 	w.pending = bytes.Clone(text[end:])
-	if _, err := io.WriteString(w.to, Text(string(text[:end]))); err != nil {
+	if _, err := io.WriteString(w.dst, Text(string(text[:end]))); err != nil {
 		return 0, err
 	}
 	return len(p), nil
@@ -56,7 +56,7 @@ func Line(text string) string {
 		if unicode.IsSpace(r) {
 			return ' '
 		}
-		return shown(r)
+		return printableRune(r)
 	}, text)
 }
 
@@ -68,7 +68,7 @@ func Truncate(text string) string {
 	return text
 }
 
-func shown(r rune) rune {
+func printableRune(r rune) rune {
 	switch {
 	case unicode.Is(unicode.Zs, r): // a no-break space is none that a person could type
 		return ' '
@@ -97,13 +97,13 @@ func JSON(text []byte, clean func(string) string) []byte {
 		if end >= len(text) { // it was cut off
 			return append(out, text...)
 		}
-		out = append(append(out, text[:begin]...), literal(text[begin:end+1], clean)...)
+		out = append(append(out, text[:begin]...), cleanLiteral(text[begin:end+1], clean)...)
 		text = text[end+1:]
 	}
 }
 
-// literal cleans one string with its quotes.
-func literal(quoted []byte, clean func(string) string) []byte {
+// cleanLiteral cleans one string with its quotes.
+func cleanLiteral(quoted []byte, clean func(string) string) []byte {
 	if !bytes.ContainsFunc(quoted, func(r rune) bool { return r < ' ' || r > '~' || r == '\\' }) {
 		return quoted
 	}

@@ -94,8 +94,8 @@ func (r *Reader) Fixed(n int) []byte {
 	return b
 }
 
-// End returns the first error, and one if anything is left.
-func (r *Reader) End() error {
+// Finish returns the first error, and one if anything is left.
+func (r *Reader) Finish() error {
 	if r.Err == nil && len(r.Rest) > 0 {
 		r.Err = fmt.Errorf("%d bytes too many", len(r.Rest))
 	}

@@ -42,10 +42,10 @@ func ReadBlock(r *bufio.Reader, limit int) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ReadRest(r, size)
+	return ReadBody(r, size)
 }
 
-// ReadSize reads how long a block is, for who wants to know before ReadRest.
+// ReadSize reads how long a block is, for who wants to know before ReadBody.
 func ReadSize(r *bufio.Reader, limit int) (int, error) {
 	n, err := binary.ReadUvarint(r)
 	if err != nil {
@@ -57,8 +57,8 @@ func ReadSize(r *bufio.Reader, limit int) (int, error) {
 	return int(n), nil
 }
 
-// ReadRest reads a block of that size.
-func ReadRest(r *bufio.Reader, size int) ([]byte, error) {
+// ReadBody reads a block of that size.
+func ReadBody(r *bufio.Reader, size int) ([]byte, error) {
 	// Grow as bytes arrive: the length is a claim of the other side.
 	b, err := io.ReadAll(io.LimitReader(r, int64(size)))
 	if err == nil && len(b) < size {
@@ -67,5 +67,5 @@ func ReadRest(r *bufio.Reader, size int) ([]byte, error) {
 	return b, err
 }
 
-// ClosedByPeer says whether a read ended because the other side is done.
-func ClosedByPeer(err error) bool { return errors.Is(err, io.EOF) }
+// IsClosedByPeer says whether a read ended because the other side is done.
+func IsClosedByPeer(err error) bool { return errors.Is(err, io.EOF) }

@@ -30,7 +30,7 @@ func UsesCgroupV1(root string) bool {
 func syncCgroupDropIn(root string) error {
 	path := root + cgroupV1DropIn
 	if UsesCgroupV1(root) {
-		if _, err := durable.WriteChanged(path, []byte(cgroupV1Config), 0o600); err != nil {
+		if _, err := durable.WriteIfChanged(path, []byte(cgroupV1Config), 0o600); err != nil {
 			return fmt.Errorf("allow the kubelet to run on cgroup v1: %w", err)
 		}
 		return nil

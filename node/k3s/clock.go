@@ -49,6 +49,6 @@ func (d *dates) look(ctx context.Context, server string, now time.Time) string {
 	if err == nil {
 		_ = conn.Close() // nothing was sent
 	}
-	d.asked, d.said = now, fetch.Clock(err)
+	d.asked, d.said = now, fetch.DescribeClockSkew(err)
 	return d.said
 }

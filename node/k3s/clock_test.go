@@ -14,10 +14,10 @@ import (
 )
 
 const tooEarly = "this machine's clock is before 2200-01-01 00:00 UTC, when the server's certificate begins: " +
-	fetch.SetClock
+	fetch.ClockHint
 
 func TestANodeWhoseClockIsBeforeItsCertificatesSaysSo(t *testing.T) {
-	server := fetchtest.Server(t, 2200)
+	server := fetchtest.NewServer(t, 2200)
 	for _, role := range []Role{Server, Agent} {
 		m := newMachine(t)
 		m.write(Kubeconfig(role), string(kubeapitest.Kubeconfig(t, server, testServerToken)))
@@ -37,7 +37,7 @@ func TestANodeThatCannotJoinForItsClockSaysSo(t *testing.T) {
 		now, _ := w.look(t.Context(), o, Spec{Role: Agent, NodeName: "muster-2", Join: server.URL}, ends{})
 		return now.Waiting
 	}
-	ahead := fetchtest.Server(t, 2200)
+	ahead := fetchtest.NewServer(t, 2200)
 	require.Equal(t, noCertificates, waits(ahead, 0), "a node that joins in time asks nobody")
 	require.Equal(t, tooEarly, waits(ahead, datesPause))
 
@@ -48,8 +48,8 @@ func TestANodeThatCannotJoinForItsClockSaysSo(t *testing.T) {
 }
 
 func TestAK3sThatEndsForTheDatesOfACertificateIsNotBlamedOnASetting(t *testing.T) {
-	_, refused := http.Get(fetchtest.Server(t, 2200).URL)
+	_, refused := http.Get(fetchtest.NewServer(t, 2200).URL)
 	said := ends{count: 1, words: "failed to get CA certs: " + refused.Error()}.sentence(Server)
-	require.Contains(t, said, fetch.SetClock)
+	require.Contains(t, said, fetch.ClockHint)
 	require.NotContains(t, said, "k3s.args")
 }

@@ -72,7 +72,7 @@ func (e ends) sentence(role Role) string {
 		return fmt.Sprintf("%s: %s may say why", often, log)
 	}
 	if strings.Contains(e.words, "x509: certificate has expired or is not yet valid") {
-		return fmt.Sprintf("%s: %s; %s (%s has the rest)", often, e.words, fetch.SetClock, log)
+		return fmt.Sprintf("%s: %s; %s (%s has the rest)", often, e.words, fetch.ClockHint, log)
 	}
 	return fmt.Sprintf("%s: %s; if that is a setting, correct %s or the file that has it (%s has the rest)",
 		often, e.words, argsOf(role), log)

@@ -63,7 +63,7 @@ func (o *observer) look(ctx context.Context, role Role, name string) State {
 	if role == Server {
 		_, err := client.Get(ctx, "/readyz")
 		if hung := o.hung(ctx, role, err); err != nil {
-			s.Waiting = cmp.Or(hung, fetch.Clock(err), "this node's API server is not ready: "+firstLine(err.Error()))
+			s.Waiting = cmp.Or(hung, fetch.DescribeClockSkew(err), "this node's API server is not ready: "+firstLine(err.Error()))
 			return s
 		}
 		s.Serving = true
@@ -78,8 +78,8 @@ func (o *observer) look(ctx context.Context, role Role, name string) State {
 	switch {
 	case kubeapi.Answered(err, http.StatusNotFound):
 		s.NodeMissing, s.Waiting = true, fmt.Sprintf("Node %s has not registered yet", name)
-	case fetch.Clock(err) != "":
-		s.Waiting = fetch.Clock(err)
+	case fetch.DescribeClockSkew(err) != "":
+		s.Waiting = fetch.DescribeClockSkew(err)
 	case err != nil && role == Agent:
 		s.Waiting = cmp.Or(hung, "no API server answers this node: "+firstLine(err.Error()))
 	case err != nil:

@@ -140,7 +140,7 @@ func fillBootstrapDirs(root string) error {
 	for _, dir := range upstream.BootstrapDirs {
 		err := os.MkdirAll(root+dir, 0o700)
 		if err == nil {
-			_, err = durable.WriteChanged(filepath.Join(root+dir, ".muster"), []byte(text), 0o600)
+			_, err = durable.WriteIfChanged(filepath.Join(root+dir, ".muster"), []byte(text), 0o600)
 		}
 		all = errors.Join(all, err)
 	}

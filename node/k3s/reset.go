@@ -73,7 +73,7 @@ func (d *Driver) reset(ctx context.Context, spec Spec, snapshotFile string) erro
 	if err != nil {
 		return err
 	}
-	if _, err := durable.WriteChanged(d.opts.Root+configFile, text, 0o600); err != nil {
+	if _, err := durable.WriteIfChanged(d.opts.Root+configFile, text, 0o600); err != nil {
 		return fmt.Errorf("write K3s configuration: %w", err)
 	}
 	// upstream.Passwd stays. K3s would write it in another line order, and after a failed reset refuse to start with it.

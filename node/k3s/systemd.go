@@ -127,7 +127,7 @@ func (s systemd) writeUnit(name string, p unitSpec, was map[string]string) (chan
 	write := func(path, text string, mode os.FileMode) {
 		var wrote bool
 		if err == nil {
-			wrote, err = durable.WriteChanged(path, []byte(text), mode)
+			wrote, err = durable.WriteIfChanged(path, []byte(text), mode)
 			changed = changed || wrote
 		}
 	}

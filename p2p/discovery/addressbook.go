@@ -20,9 +20,9 @@ import (
 const (
 	addressBookVersion = 1
 	maxBookPeers       = 1024
-	maxBookStrangers   = 16 // that are no members, while there are members
+	maxBookNonMembers  = 16 // that are no members, while there are members
 	maxBookAddrs       = 8
-	maxBookFile        = 1 << 20 // bytes
+	maxBookFileSize    = 1 << 20 // bytes
 )
 
 // addressBook remembers where admitted peers were, so that a node finds its site
@@ -42,9 +42,9 @@ func openAddressBook(path string, log *slog.Logger) *addressBook {
 	if path == "" {
 		return b
 	}
-	raw, err := durable.ReadBounded(path, maxBookFile)
+	raw, err := durable.ReadFileLimit(path, maxBookFileSize)
 	if err == nil {
-		err = b.read(raw)
+		err = b.decode(raw)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		log.Warn("address book starts anew", "path", path, "error", err)
@@ -58,7 +58,7 @@ func openAddressBook(path string, log *slog.Logger) *addressBook {
 func (b *addressBook) put(info peer.AddrInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	info.Addrs = boundAddrs(info.Addrs)
+	info.Addrs = normalizeAddrs(info.Addrs)
 	i := slices.IndexFunc(b.peers, func(have peer.AddrInfo) bool { return have.ID == info.ID })
 	if i >= 0 {
 		if len(info.Addrs) == 0 || sameAddrs(b.peers[i].Addrs, info.Addrs) {
@@ -71,8 +71,8 @@ func (b *addressBook) put(info peer.AddrInfo) {
 	b.dirty = true
 }
 
-// drop forgets a peer.
-func (b *addressBook) drop(p peer.ID) {
+// remove forgets a peer.
+func (b *addressBook) remove(p peer.ID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := len(b.peers)
@@ -107,8 +107,8 @@ type bookFile struct {
 	Peers   []peer.AddrInfo `json:"peers"`
 }
 
-// read puts the peers of a file into the book.
-func (b *addressBook) read(raw []byte) error {
+// decode puts the peers of a file into the book.
+func (b *addressBook) decode(raw []byte) error {
 	var file bookFile
 	if err := json.Unmarshal(raw, &file); err != nil {
 		return err
@@ -137,8 +137,8 @@ func inContainerNetwork(addr multiaddr.Multiaddr) bool {
 	return slices.ContainsFunc(containerNetworks, func(n netip.Prefix) bool { return n.Contains(ip) })
 }
 
-// boundAddrs sorts, so that the same addresses are the same list, and bounds. What goes first is what containers have.
-func boundAddrs(addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
+// normalizeAddrs sorts, so that the same addresses are the same list, and bounds. What goes first is what containers have.
+func normalizeAddrs(addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
 	out := slices.Clone(addrs)
 	slices.SortFunc(out, func(a, b multiaddr.Multiaddr) int {
 		if last := inContainerNetwork(a); last != inContainerNetwork(b) {

@@ -20,39 +20,39 @@ import (
 )
 
 const (
-	// Redialling backs off from redialFirst to redialMax, with jitter over the
+	// Redialling backs off from minRedialBackoff to maxRedialBackoff, with jitter over the
 	// upper half, so that a site that comes back does not dial in step.
-	redialFirst = 500 * time.Millisecond
-	redialMax   = 30 * time.Second
+	minRedialBackoff = 500 * time.Millisecond
+	maxRedialBackoff = 30 * time.Second
 
-	// A peer that has been away for knockAfter is looked for by TCP first. That costs some hundred bytes for each address
-	// where nobody is; QUIC costs 13 kB. Each knockAfter the peer is dialled by QUIC all the same, for a firewall may
+	// A peer that has been away for tcpProbeThreshold is looked for by TCP first. That costs some hundred bytes for each address
+	// where nobody is; QUIC costs 13 kB. Each tcpProbeThreshold the peer is dialled by QUIC all the same, for a firewall may
 	// drop TCP.
-	knockAfter = 5 * time.Minute
+	tcpProbeThreshold = 5 * time.Minute
 
-	// yield is how much later the end with the greater ID dials: where both find
+	// tiebreakDelay is how much later the end with the greater ID dials: where both find
 	// each other at one instant, one connection is made and not two.
-	yield = 400 * time.Millisecond
+	tiebreakDelay = 400 * time.Millisecond
 
-	// forgetAfter is how long somebody is dialled who was only ever sighted.
-	forgetAfter = 10 * time.Minute
+	// targetTTL is how long somebody is dialled who was only ever sighted.
+	targetTTL = 10 * time.Minute
 
-	// sightedPause is how soon a peer is dialled again because it was sighted.
-	sightedPause = 5 * time.Second
+	// rediscoveryDelay is how soon a peer is dialled again because it was sighted.
+	rediscoveryDelay = 5 * time.Second
 
-	// directFirst and directMax are how often a peer that is connected through
+	// minDirectBackoff and maxDirectBackoff are how often a peer that is connected through
 	// others is dialled directly.
-	directFirst = 30 * time.Second
-	directMax   = 15 * time.Minute
+	minDirectBackoff = 30 * time.Second
+	maxDirectBackoff = 15 * time.Minute
 
 	// Every second attempt asks some of those that are connected to relay.
-	relayEvery  = 2
-	relaysAsked = 8
+	relayAttemptPeriod = 2
+	maxRelaysPerDial   = 8
 
-	maxDials      = 16                 // at a time, and fewer where they are slow (see pace); of each class (see step)
-	maxTargets    = 4 * p2p.MaxMembers // against a flood of sightings
-	dialPatience  = p2p.DialTimeout    // for one attempt
-	dialerIdleMax = 5 * time.Second    // between looks at who is wanted
+	maxDials             = 16                 // at a time, and fewer where they are slow (see pace); of each class (see step)
+	maxTargets           = 4 * p2p.MaxMembers // against a flood of sightings
+	dialTimeout          = p2p.DialTimeout    // for one attempt
+	dialerResyncInterval = 5 * time.Second    // between looks at who is wanted
 )
 
 // dialHost is the part of [p2p.Host] and its [p2p.Paths] that a dialer uses.
@@ -60,80 +60,80 @@ type dialHost interface {
 	ID() peer.ID
 	Connect(ctx context.Context, info peer.AddrInfo) error
 	Changed() <-chan struct{}
-	Reaches(p peer.ID) bool
-	Relayed(p peer.ID) bool
+	IsConnected(p peer.ID) bool
+	IsRelayed(p peer.ID) bool
 	RelaysFor(p peer.ID, turn, most int) []multiaddr.Multiaddr
 	Probe(ctx context.Context, addr multiaddr.Multiaddr) (peer.AddrInfo, error)
-	Knock(ctx context.Context, addrs []multiaddr.Multiaddr) bool
-	Meet(p peer.ID)
+	ProbeTCP(ctx context.Context, addrs []multiaddr.Multiaddr) bool
+	AddBootstrapPeer(p peer.ID)
 }
 
 // dialer keeps the host connected to its targets: peers that are wanted, for
 // ever; bootstrap addresses, for ever; peers that were sighted, for a while.
 type dialer struct {
-	host       dialHost
-	log        *slog.Logger
-	wanted     func() (members, others []peer.AddrInfo) // nil: nobody
-	neighbours func() *p2p.Neighbours                   // whoever is far is dialled only when asked for
+	host     dialHost
+	log      *slog.Logger
+	wanted   func() (members, others []peer.AddrInfo) // nil: nobody
+	topology func() *p2p.Topology                     // whoever is far is dialled only when asked for
 
-	mu      sync.Mutex
-	targets map[string]*dialTarget
-	pace    dialPace
-	hubSeen time.Time // connected, last
-	wake    chan struct{}
-	wg      sync.WaitGroup
+	mu          sync.Mutex
+	targets     map[string]*dialTarget
+	window      dialWindow
+	lastHubSeen time.Time // connected, last
+	wake        chan struct{}
+	wg          sync.WaitGroup
 }
 
 // dialTarget is a peer, or a bootstrap address at which somebody may be.
 type dialTarget struct {
 	id        peer.ID               // of a bootstrap address: who was there last, or ""
 	addrs     []multiaddr.Multiaddr // where it is said to be, the newest last
-	was       []multiaddr.Multiaddr // where it was connected last: whatever is said, it is looked for there, too
+	lastAddrs []multiaddr.Multiaddr // where it was connected last: whatever is said, it is looked for there, too
 	bootstrap multiaddr.Multiaddr
 
-	forever bool
-	first   bool      // a member, or where the configuration says: dialled whoever else was heard of
-	asked   time.Time // until when a connection is, though it is far
-	sighted time.Time // last
-	away    time.Time // since when it is not connected
-	dialled time.Time // last, and not only knocked for
-	// taken: somebody else was where it should be, and would answer a knock. The machine was installed anew, or another
+	persistent     bool
+	priority       bool      // a member, or where the configuration says: dialled whoever else was heard of
+	requestedUntil time.Time // until when a connection is, though it is far
+	lastSeen       time.Time // last
+	offlineSince   time.Time // since when it is not connected
+	lastDial       time.Time // last, and not only knocked for
+	// idMismatch: somebody else was where it should be, and would answer a knock. The machine was installed anew, or another
 	// one has the address by now.
-	taken    bool
-	attempts int
-	tried    time.Time // last
-	next     time.Time
-	dialling bool
-	wasUp    bool
-	detour   time.Duration // between dials of a peer that others relay; 0: they do not
+	idMismatch    bool
+	attempts      int
+	lastAttempt   time.Time // last
+	nextAttempt   time.Time
+	dialling      bool
+	wasConnected  bool
+	directBackoff time.Duration // between dials of a peer that others relay; 0: they do not
 }
 
 func newDialer(host dialHost, log *slog.Logger) *dialer {
 	return &dialer{
-		host: host, log: log, neighbours: func() *p2p.Neighbours { return nil }, targets: map[string]*dialTarget{},
+		host: host, log: log, topology: func() *p2p.Topology { return nil }, targets: map[string]*dialTarget{},
 		wake: make(chan struct{}, 1),
 	}
 }
 
-// bootstrap adds an address to try for ever.
-func (d *dialer) bootstrap(addr multiaddr.Multiaddr) {
+// addBootstrap adds an address to try for ever.
+func (d *dialer) addBootstrap(addr multiaddr.Multiaddr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.targets["addr "+addr.String()] = &dialTarget{bootstrap: addr, forever: true, first: true, away: time.Now()}
-	d.poke()
+	d.targets["addr "+addr.String()] = &dialTarget{bootstrap: addr, persistent: true, priority: true, offlineSince: time.Now()}
+	d.trigger()
 }
 
-// learn adds where a peer may be, and keeps the pace at which it is dialled.
-func (d *dialer) learn(info peer.AddrInfo) {
+// addHint adds where a peer may be, and keeps the pace at which it is dialled.
+func (d *dialer) addHint(info peer.AddrInfo) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.hintLocked(info, time.Now()) != nil {
-		d.poke()
+		d.trigger()
 	}
 }
 
-// sighted adds where a peer is known to be up, so it is dialled at once.
-func (d *dialer) sighted(info peer.AddrInfo) {
+// onDiscovered adds where a peer is known to be up, so it is dialled at once.
+func (d *dialer) onDiscovered(info peer.AddrInfo) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t := d.hintLocked(info, time.Now())
@@ -141,21 +141,21 @@ func (d *dialer) sighted(info peer.AddrInfo) {
 		return
 	}
 	// Not each time: it may announce itself and yet refuse us.
-	if t.attempts > 0 && time.Since(t.tried) >= sightedPause {
-		t.attempts, t.next = 0, time.Time{}
+	if t.attempts > 0 && time.Since(t.lastAttempt) >= rediscoveryDelay {
+		t.attempts, t.nextAttempt = 0, time.Time{}
 	}
-	d.poke()
+	d.trigger()
 }
 
-// reachLease is for how long a peer that is far is dialled, and its connection kept, after somebody asked for it.
-const reachLease = time.Minute
+// connRequestTTL is for how long a peer that is far is dialled, and its connection kept, after somebody asked for it.
+const connRequestTTL = time.Minute
 
-// hublessFor is how long no hub has to be connected until a node dials everybody, as in a small site: the hubs may be
+// hubLossTimeout is how long no hub has to be connected until a node dials everybody, as in a small site: the hubs may be
 // off for good, or behind one of those who are far.
-const hublessFor = 15 * time.Second
+const hubLossTimeout = 15 * time.Second
 
-// reach dials a peer that is far.
-func (d *dialer) reach(p peer.ID) {
+// requestConn dials a peer that is far.
+func (d *dialer) requestConn(p peer.ID) {
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -163,19 +163,19 @@ func (d *dialer) reach(p peer.ID) {
 	if t == nil {
 		return
 	}
-	if now.After(t.asked) { // the other end does not know, so nobody yields
-		t.attempts, t.next, t.away = 0, time.Time{}, now
-		d.poke()
+	if now.After(t.requestedUntil) { // the other end does not know, so nobody yields
+		t.attempts, t.nextAttempt, t.offlineSince = 0, time.Time{}, now
+		d.trigger()
 	}
-	t.asked = now.Add(reachLease)
+	t.requestedUntil = now.Add(connRequestTTL)
 }
 
-// isAsked tells whether somebody asked for a connection to a peer lately.
-func (d *dialer) isAsked(p peer.ID) bool {
+// isRequested tells whether somebody asked for a connection to a peer lately.
+func (d *dialer) isRequested(p peer.ID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t := d.targets["peer "+string(p)]
-	return t != nil && time.Now().Before(t.asked)
+	return t != nil && time.Now().Before(t.requestedUntil)
 }
 
 // hintLocked is targetLocked for what anybody may say. Members have their place however much that is.
@@ -193,15 +193,15 @@ func (d *dialer) targetLocked(info peer.AddrInfo, now time.Time) *dialTarget {
 	key := "peer " + string(info.ID)
 	t, ok := d.targets[key]
 	if !ok {
-		t = &dialTarget{id: info.ID, away: now}
+		t = &dialTarget{id: info.ID, offlineSince: now}
 		if cmp.Compare(d.host.ID(), info.ID) > 0 {
-			t.next = now.Add(dialJitter(yield))
+			t.nextAttempt = now.Add(dialJitter(tiebreakDelay))
 		}
 		d.targets[key] = t
 	}
-	t.sighted = now
+	t.lastSeen = now
 	for _, addr := range info.Addrs {
-		t.taken = t.taken && slices.ContainsFunc(t.addrs, addr.Equal)
+		t.idMismatch = t.idMismatch && slices.ContainsFunc(t.addrs, addr.Equal)
 		t.addrs = slices.DeleteFunc(t.addrs, addr.Equal)
 		t.addrs = append(t.addrs, addr)
 	}
@@ -210,20 +210,20 @@ func (d *dialer) targetLocked(info peer.AddrInfo, now time.Time) *dialTarget {
 	return t
 }
 
-// moved dials at once whoever was dialled in vain.
-func (d *dialer) moved() {
+// resetBackoff dials at once whoever was dialled in vain.
+func (d *dialer) resetBackoff() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, t := range d.targets {
 		if t.attempts > 0 { // who was lost just now is left to yield
-			t.attempts, t.next, t.dialled = 0, time.Time{}, time.Time{}
+			t.attempts, t.nextAttempt, t.lastDial = 0, time.Time{}, time.Time{}
 		}
 	}
-	d.poke()
+	d.trigger()
 }
 
-// poke makes run look again.
-func (d *dialer) poke() {
+// trigger makes run look again.
+func (d *dialer) trigger() {
 	select {
 	case d.wake <- struct{}{}:
 	default:
@@ -251,69 +251,69 @@ func (d *dialer) run(ctx context.Context) {
 // step starts the dials that are due and returns how long nothing more will be.
 func (d *dialer) step(ctx context.Context, now time.Time) time.Duration {
 	d.refreshWanted(now)
-	neighbours := d.neighbours()
+	topology := d.topology()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.hubSeen.IsZero() || slices.ContainsFunc(neighbours.Hubs(), d.host.Reaches) {
-		d.hubSeen = now
+	if d.lastHubSeen.IsZero() || slices.ContainsFunc(topology.Hubs(), d.host.IsConnected) {
+		d.lastHubSeen = now
 	}
-	aside := now.Sub(d.hubSeen) < hublessFor // whoever is far
-	sleep, back := dialerIdleMax, false
+	skipIndirect := now.Sub(d.lastHubSeen) < hubLossTimeout // whoever is far
+	sleep, reconnected := dialerResyncInterval, false
 	// Members that are preferred have dials of their own, and so have hubs among them. Otherwise somebody with the token
 	// could enrol hundreds of members that are nowhere, and keep all dials busy.
 	type class struct{ first, hub bool }
-	of := func(t *dialTarget) class { return class{t.first, slices.Contains(neighbours.Hubs(), t.id)} }
+	classOf := func(t *dialTarget) class { return class{t.priority, slices.Contains(topology.Hubs(), t.id)} }
 	dials := map[class]int{}
 	for _, t := range d.targets {
 		if t.dialling {
-			dials[of(t)]++
+			dials[classOf(t)]++
 		}
 	}
 	for key, t := range d.targets {
-		relayed := t.id != "" && d.host.Relayed(t.id)
+		relayed := t.id != "" && d.host.IsRelayed(t.id)
 		switch {
 		case t.dialling:
 			continue
 		case relayed:
-			if t.detour == 0 {
-				t.detour, t.next = directFirst, now.Add(dialJitter(directFirst))
+			if t.directBackoff == 0 {
+				t.directBackoff, t.nextAttempt = minDirectBackoff, now.Add(dialJitter(minDirectBackoff))
 			}
-			back = back || !t.wasUp
-			t.attempts, t.wasUp, t.sighted, t.away = 0, true, now, now
-		case t.id != "" && d.host.Reaches(t.id):
-			back = back || !t.wasUp
-			t.detour = 0
-			t.attempts, t.next, t.wasUp, t.sighted, t.away = 0, time.Time{}, true, now, now
+			reconnected = reconnected || !t.wasConnected
+			t.attempts, t.wasConnected, t.lastSeen, t.offlineSince = 0, true, now, now
+		case t.id != "" && d.host.IsConnected(t.id):
+			reconnected = reconnected || !t.wasConnected
+			t.directBackoff = 0
+			t.attempts, t.nextAttempt, t.wasConnected, t.lastSeen, t.offlineSince = 0, time.Time{}, true, now, now
 			continue
-		case !t.forever && now.Sub(t.sighted) > forgetAfter:
+		case !t.persistent && now.Sub(t.lastSeen) > targetTTL:
 			delete(d.targets, key)
 			continue
-		case aside && neighbours.Far(t.id) && now.After(t.asked):
-			t.attempts, t.wasUp, t.away = 0, false, now // when it is wanted, it is not one that was away for long
+		case skipIndirect && topology.IsIndirect(t.id) && now.After(t.requestedUntil):
+			t.attempts, t.wasConnected, t.offlineSince = 0, false, now // when it is wanted, it is not one that was away for long
 			continue
 		}
-		if t.wasUp && !relayed { // just lost
-			t.wasUp, t.detour = false, 0
+		if t.wasConnected && !relayed { // just lost
+			t.wasConnected, t.directBackoff = false, 0
 			if cmp.Compare(d.host.ID(), t.id) > 0 {
-				t.next = now.Add(dialJitter(yield))
+				t.nextAttempt = now.Add(dialJitter(tiebreakDelay))
 			}
 		}
-		if wait := t.next.Sub(now); wait > 0 {
+		if wait := t.nextAttempt.Sub(now); wait > 0 {
 			sleep = min(sleep, wait)
 			continue
 		}
-		if dials[of(t)] >= d.pace.most() {
+		if dials[classOf(t)] >= d.window.limit() {
 			continue // the end of one of them pokes
 		}
-		dials[of(t)]++
-		t.dialling, t.tried = true, now
+		dials[classOf(t)]++
+		t.dialling, t.lastAttempt = true, now
 		attempt := *t
 		attempt.addrs = slices.Clone(t.addrs) // sightings change it in place
 		d.wg.Go(func() { d.dial(ctx, t, attempt) })
 	}
-	if back { // others may have been behind the same line
+	if reconnected { // others may have been behind the same line
 		for _, t := range d.targets {
-			t.dialled = time.Time{}
+			t.lastDial = time.Time{}
 		}
 	}
 	return sleep
@@ -329,7 +329,7 @@ func (d *dialer) refreshWanted(now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, t := range d.targets {
-		t.forever, t.first = t.bootstrap != nil, t.bootstrap != nil
+		t.persistent, t.priority = t.bootstrap != nil, t.bootstrap != nil
 	}
 	for i, info := range slices.Concat(members, others) {
 		t := d.targets["peer "+string(info.ID)]
@@ -337,45 +337,45 @@ func (d *dialer) refreshWanted(now time.Time) {
 			t = d.targetLocked(peer.AddrInfo{ID: info.ID}, now)
 		}
 		if t != nil {
-			t.was, t.forever, t.first = info.Addrs, true, i < len(members)
+			t.lastAddrs, t.persistent, t.priority = info.Addrs, true, i < len(members)
 		}
 	}
 }
 
 // dial makes one attempt. attempt is what t was when it started.
 func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
-	dialling, cancel := context.WithTimeout(ctx, dialPatience)
+	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	info := peer.AddrInfo{ID: attempt.id, Addrs: attempt.places()}
-	long := attempt.detour == 0 && time.Since(attempt.away) > knockAfter
-	if long && time.Since(attempt.dialled) < knockAfter &&
-		(attempt.taken || !d.host.Knock(dialling, attempt.places())) {
+	info := peer.AddrInfo{ID: attempt.id, Addrs: attempt.dialAddrs()}
+	longOffline := attempt.directBackoff == 0 && time.Since(attempt.offlineSince) > tcpProbeThreshold
+	if longOffline && time.Since(attempt.lastDial) < tcpProbeThreshold &&
+		(attempt.idMismatch || !d.host.ProbeTCP(dialCtx, attempt.dialAddrs())) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		t.dialling, t.next = false, time.Now().Add(dialJitter(redialMax))
-		d.poke()
+		t.dialling, t.nextAttempt = false, time.Now().Add(dialJitter(maxRedialBackoff))
+		d.trigger()
 		return
 	}
 	var err error
 	if attempt.bootstrap != nil {
-		info, err = d.host.Probe(dialling, attempt.bootstrap)
+		info, err = d.host.Probe(dialCtx, attempt.bootstrap)
 	}
 	self := err == nil && info.ID == d.host.ID()
 	if attempt.bootstrap != nil && err == nil && !self {
-		d.host.Meet(info.ID)
+		d.host.AddBootstrapPeer(info.ID)
 	}
 	// Nobody may know where a member is, and yet be connected to it.
-	if (attempt.attempts%relayEvery == 1 || len(info.Addrs) == 0 || long) && attempt.bootstrap == nil &&
-		attempt.detour == 0 {
-		info.Addrs = append(info.Addrs, d.host.RelaysFor(info.ID, attempt.attempts/relayEvery, relaysAsked)...)
+	if (attempt.attempts%relayAttemptPeriod == 1 || len(info.Addrs) == 0 || longOffline) && attempt.bootstrap == nil &&
+		attempt.directBackoff == 0 {
+		info.Addrs = append(info.Addrs, d.host.RelaysFor(info.ID, attempt.attempts/relayAttemptPeriod, maxRelaysPerDial)...)
 	}
-	if attempt.detour > 0 {
-		dialling = network.WithForceDirectDial(dialling, "a relayed connection is to be replaced")
+	if attempt.directBackoff > 0 {
+		dialCtx = network.WithForceDirectDial(dialCtx, "a relayed connection is to be replaced")
 	}
-	began, met := time.Now(), false
+	start, connected := time.Now(), false
 	if err == nil && !self {
-		err = d.host.Connect(dialling, info)
-		met = err == nil
+		err = d.host.Connect(dialCtx, info)
+		connected = err == nil
 	}
 	if err != nil && ctx.Err() == nil {
 		d.log.Debug("dial", "peer", info.ID.String(), "attempt", attempt.attempts+1, "error", err)
@@ -383,34 +383,34 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	t.dialling, t.dialled, t.taken = false, time.Now(), errors.As(err, new(sec.ErrPeerIDMismatch))
-	if met {
-		d.pace.took(time.Since(began), t.dialled)
+	t.dialling, t.lastDial, t.idMismatch = false, time.Now(), errors.As(err, new(sec.ErrPeerIDMismatch))
+	if connected {
+		d.window.observe(time.Since(start), t.lastDial)
 	}
 	if attempt.bootstrap != nil && info.ID != "" {
 		t.id = info.ID
 		if _, configured := peer.SplitAddr(attempt.bootstrap); configured == "" {
-			t.away = time.Now() // it answers, whatever it thinks of this node
+			t.offlineSince = time.Now() // it answers, whatever it thinks of this node
 		}
 	}
-	t.next = time.Now().Add(dialJitter(min(redialMax, redialFirst<<min(t.attempts, 16))))
+	t.nextAttempt = time.Now().Add(dialJitter(min(maxRedialBackoff, minRedialBackoff<<min(t.attempts, 16))))
 	if self {
-		t.next = time.Now().Add(redialMax)
+		t.nextAttempt = time.Now().Add(maxRedialBackoff)
 	}
 	t.attempts++
-	if t.detour > 0 {
-		t.next = time.Now().Add(dialJitter(t.detour))
-		t.detour = min(2*t.detour, directMax)
+	if t.directBackoff > 0 {
+		t.nextAttempt = time.Now().Add(dialJitter(t.directBackoff))
+		t.directBackoff = min(2*t.directBackoff, maxDirectBackoff)
 	}
-	d.poke()
+	d.trigger()
 }
 
-// places are where it may be, whoever is there.
-func (t *dialTarget) places() []multiaddr.Multiaddr {
+// dialAddrs are where it may be, whoever is there.
+func (t *dialTarget) dialAddrs() []multiaddr.Multiaddr {
 	if t.bootstrap != nil {
 		return address.DialForms(t.bootstrap)
 	}
-	all := slices.Clone(t.was)
+	all := slices.Clone(t.lastAddrs)
 	for _, addr := range t.addrs {
 		if !slices.ContainsFunc(all, addr.Equal) {
 			all = append(all, addr)

@@ -37,10 +37,10 @@ type Config struct {
 	DHT *DHTConfig
 
 	// Members are dialled for as long as they are members, wherever they were
-	// last, but for those that are far by Neighbours. Both are asked often, from
+	// last, but for those that are far by Topology. Both are asked often, from
 	// any goroutine, and must not block. Nil: none.
-	Members    func() []peer.ID
-	Neighbours func() *p2p.Neighbours
+	Members  func() []peer.ID
+	Topology func() *p2p.Topology
 
 	Log *slog.Logger // nil discards
 }
@@ -48,28 +48,28 @@ type Config struct {
 // Discovery finds the other nodes of the network and keeps the host connected to
 // them.
 type Discovery struct {
-	host    *p2p.Host
-	paths   *p2p.Paths
-	members func() []peer.ID
-	near    func() *p2p.Neighbours
-	log     *slog.Logger
-	book    *addressBook
-	dialer  *dialer
-	mdns    *mdns
-	ident   event.Subscription
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
-	looking atomic.Bool // at whoever has this node's ID
+	host             *p2p.Host
+	paths            *p2p.Paths
+	members          func() []peer.ID
+	topology         func() *p2p.Topology
+	log              *slog.Logger
+	book             *addressBook
+	dialer           *dialer
+	mdns             *mdns
+	identified       event.Subscription
+	cancel           context.CancelFunc
+	wg               sync.WaitGroup
+	probingDuplicate atomic.Bool // at whoever has this node's ID
 
-	exchanges      int // since exchangesSince; of keepBook alone
+	exchanges      int // since exchangesSince; of maintainBook alone
 	exchangesSince time.Time
 }
 
 const (
 	// bookSaveDelay gathers changes, so that a site that starts costs one write.
 	bookSaveDelay = 2 * time.Second
-	// bookLook is how often it is looked who of the book is a member.
-	bookLook = time.Minute
+	// bookPruneInterval is how often it is looked who of the book is a member.
+	bookPruneInterval = time.Minute
 )
 
 // Start fails on an address of a bootstrap peer or DHT server that cannot be read. mDNS that
@@ -79,8 +79,8 @@ func Start(cfg Config) (*Discovery, error) {
 	if cfg.Members == nil {
 		cfg.Members = func() []peer.ID { return nil }
 	}
-	if cfg.Neighbours == nil {
-		cfg.Neighbours = func() *p2p.Neighbours { return nil }
+	if cfg.Topology == nil {
+		cfg.Topology = func() *p2p.Topology { return nil }
 	}
 	var bootstrap []multiaddr.Multiaddr
 	for _, s := range slices.Concat(cfg.Network.Bootstrap(), cfg.Bootstrap) {
@@ -97,57 +97,57 @@ func Start(cfg Config) (*Discovery, error) {
 			return nil, err
 		}
 	}
-	ident, err := cfg.Host.Paths().Identified()
+	ident, err := cfg.Host.Paths().SubscribeIdentified()
 	if err != nil {
 		return nil, fmt.Errorf("start discovery: %w", err)
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
 	d := &Discovery{
-		host: cfg.Host, paths: cfg.Host.Paths(), members: cfg.Members, near: cfg.Neighbours, log: cfg.Log,
-		ident: ident, cancel: cancel,
+		host: cfg.Host, paths: cfg.Host.Paths(), members: cfg.Members, topology: cfg.Topology, log: cfg.Log,
+		identified: ident, cancel: cancel,
 		book:   openAddressBook(cfg.BookPath, cfg.Log),
-		dialer: newDialer(walker{cfg.Host, cfg.Host.Paths()}, cfg.Log),
+		dialer: newDialer(hostAdapter{cfg.Host, cfg.Host.Paths()}, cfg.Log),
 	}
 	for _, addr := range bootstrap {
-		d.dialer.bootstrap(addr)
+		d.dialer.addBootstrap(addr)
 	}
 	for _, info := range d.book.all() {
-		d.dialer.learn(info)
+		d.dialer.addHint(info)
 	}
-	d.dialer.wanted, d.dialer.neighbours = d.wanted, d.near
-	cfg.Host.Handle(exchangeProtocol, p2p.AccessMet, d.serveExchange)
+	d.dialer.wanted, d.dialer.topology = d.wantedPeers, d.topology
+	cfg.Host.Handle(exchangeProtocol, p2p.AccessBootstrap, d.serveExchange)
 	if cfg.MDNS {
 		socket, err := openMulticast(cfg.Host.Paths())
 		if err != nil {
 			cfg.Log.Warn("mDNS is off", "error", err)
 		} else {
-			d.mdns = newMDNS(socket, cfg.Host.Networks(), cfg.Host.ID(), d.sighted,
-				func(from netip.Addr, port uint16) { d.lookAtTwin(ctx, from, port) }, cfg.Log)
+			d.mdns = newMDNS(socket, cfg.Host.Networks(), cfg.Host.ID(), d.onDiscovered,
+				func(from netip.Addr, port uint16) { d.probeDuplicate(ctx, from, port) }, cfg.Log)
 			d.wg.Go(func() { d.mdns.run(ctx) })
 		}
 	}
 	if cfg.DHT != nil {
-		meeting := newRendezvous(*cfg.DHT, servers, d)
-		d.wg.Go(func() { meeting.run(ctx) })
+		dhtSource := newRendezvous(*cfg.DHT, servers, d)
+		d.wg.Go(func() { dhtSource.run(ctx) })
 	}
 	d.wg.Go(func() { d.dialer.run(ctx) })
-	d.wg.Go(func() { d.keepBook(ctx) })
-	d.wg.Go(func() { d.closeUnused(ctx) })
+	d.wg.Go(func() { d.maintainBook(ctx) })
+	d.wg.Go(func() { d.closeIdleLoop(ctx) })
 	return d, nil
 }
 
-// walker is all of a host that the dialer needs.
-type walker struct {
+// hostAdapter is all of a host that the dialer needs.
+type hostAdapter struct {
 	*p2p.Host
 	*p2p.Paths
 }
 
 // Connect dials a peer at these addresses and no others. The host would also try all that was said of it in the last
 // minutes, eight at a time, and come to the right one too late.
-func (w walker) Connect(ctx context.Context, info peer.AddrInfo) error {
-	w.Paths.Forget(info.ID)
-	return w.Host.Connect(ctx, info)
+func (a hostAdapter) Connect(ctx context.Context, info peer.AddrInfo) error {
+	a.Paths.ClearAddrs(info.ID)
+	return a.Host.Connect(ctx, info)
 }
 
 // SetNetworks changes the names under which nodes find each other, after a
@@ -158,15 +158,15 @@ func (d *Discovery) SetNetworks(n token.Networks) {
 	}
 }
 
-// lookAtTwin asks an address at which this node's ID was announced who is there: anybody on the LAN can repeat what he
+// probeDuplicate asks an address at which this node's ID was announced who is there: anybody on the LAN can repeat what he
 // heard. The probe reports another holder of the key.
-func (d *Discovery) lookAtTwin(ctx context.Context, from netip.Addr, port uint16) {
-	if !d.looking.CompareAndSwap(false, true) {
+func (d *Discovery) probeDuplicate(ctx context.Context, from netip.Addr, port uint16) {
+	if !d.probingDuplicate.CompareAndSwap(false, true) {
 		return
 	}
 	d.wg.Go(func() {
-		defer d.looking.Store(false)
-		ctx, cancel := context.WithTimeout(ctx, dialPatience)
+		defer d.probingDuplicate.Store(false)
+		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		if _, err := d.paths.Probe(ctx, address.Transports(from, int(port))[0]); err != nil {
 			d.log.Debug("nobody answers where this node's ID was announced", "from", from.String(), "error", err)
@@ -174,55 +174,55 @@ func (d *Discovery) lookAtTwin(ctx context.Context, from netip.Addr, port uint16
 	})
 }
 
-// sighted dials who is on the LAN. One that knows only a token which was replaced
+// onDiscovered dials who is on the LAN. One that knows only a token which was replaced
 // is dialled if it is a member that was away; if not, it will dial, and then it
 // is told.
-func (d *Discovery) sighted(info peer.AddrInfo, former bool) {
-	if former && d.host.Standing(info.ID) != identity.StandingMember {
+func (d *Discovery) onDiscovered(info peer.AddrInfo, previous bool) {
+	if previous && d.host.MembershipStatus(info.ID) != identity.StatusMember {
 		return
 	}
-	d.dialer.sighted(info)
+	d.dialer.onDiscovered(info)
 }
 
-// Moved is to be called when the machine's addresses changed, after [p2p.Host.Moved]: who could not be reached from
+// NetworkChanged is to be called when the machine's addresses changed, after [p2p.Host.NetworkChanged]: who could not be reached from
 // where it was is dialled at once.
-func (d *Discovery) Moved() { d.dialer.moved() }
+func (d *Discovery) NetworkChanged() { d.dialer.resetBackoff() }
 
-// Where returns where this node, and those that it was connected to, can be reached: as HOST:PORT, for both transports.
-func (d *Discovery) Where() map[peer.ID][]string {
+// KnownAddrs returns where this node, and those that it was connected to, can be reached: as HOST:PORT, for both transports.
+func (d *Discovery) KnownAddrs() map[peer.ID][]string {
 	all := map[peer.ID][]string{}
 	for _, info := range append(d.book.all(), peer.AddrInfo{ID: d.host.ID(), Addrs: d.host.Addrs()}) {
 		for _, addr := range info.Addrs {
-			if at := address.HostPort(addr); at != "" && !slices.Contains(all[info.ID], at) {
-				all[info.ID] = append(all[info.ID], at)
+			if addr := address.HostPort(addr); addr != "" && !slices.Contains(all[info.ID], addr) {
+				all[info.ID] = append(all[info.ID], addr)
 			}
 		}
 	}
 	return all
 }
 
-// Reach has a member connected that is far, for as long as it is used and reachLease at least. It does not wait for it.
-func (d *Discovery) Reach(p peer.ID) { d.dialer.reach(p) }
+// RequestConn has a member connected that is far, for as long as it is used and connRequestTTL at least. It does not wait for it.
+func (d *Discovery) RequestConn(p peer.ID) { d.dialer.requestConn(p) }
 
 // Close ends discovery and saves the book. Connections stay.
 func (d *Discovery) Close() error {
 	d.cancel()
-	d.host.Unhandle(exchangeProtocol)
-	err := d.ident.Close()
+	d.host.RemoveHandler(exchangeProtocol)
+	err := d.identified.Close()
 	d.wg.Wait()
 	return errors.Join(err, d.book.save())
 }
 
-// missing tells whether a member is not connected that should be.
-func (d *Discovery) missing() bool {
-	near := d.near()
+// hasMissingMembers tells whether a member is not connected that should be.
+func (d *Discovery) hasMissingMembers() bool {
+	topology := d.topology()
 	return slices.ContainsFunc(d.members(), func(p peer.ID) bool {
-		return p != d.host.ID() && !near.Far(p) && !d.host.Reaches(p)
+		return p != d.host.ID() && !topology.IsIndirect(p) && !d.host.IsConnected(p)
 	})
 }
 
-// wanted lists whom the dialer must never give up, with where they were last.
-func (d *Discovery) wanted() (members, others []peer.AddrInfo) {
+// wantedPeers lists whom the dialer must never give up, with where they were last.
+func (d *Discovery) wantedPeers() (members, others []peer.AddrInfo) {
 	book := map[peer.ID][]multiaddr.Multiaddr{}
 	for _, info := range d.book.all() {
 		book[info.ID] = info.Addrs
@@ -237,46 +237,46 @@ func (d *Discovery) wanted() (members, others []peer.AddrInfo) {
 	return members, others
 }
 
-// keepBook notes where peers are each time that one was identified, asks it for
+// maintainBook notes where peers are each time that one was identified, asks it for
 // others, and forgets the revoked.
-func (d *Discovery) keepBook(ctx context.Context) {
+func (d *Discovery) maintainBook(ctx context.Context) {
 	save := time.NewTimer(bookSaveDelay)
 	defer save.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case e, ok := <-d.ident.Out():
+		case e, ok := <-d.identified.Out():
 			if !ok {
 				return
 			}
 			identified := e.(event.EvtPeerIdentificationCompleted)
-			if d.host.Standing(identified.Peer) == identity.StandingOperator {
+			if d.host.MembershipStatus(identified.Peer) == identity.StatusUser {
 				continue // it is no node: nobody dials it, or asks it for others
 			}
 			d.book.put(peer.AddrInfo{ID: identified.Peer, Addrs: d.paths.AddrsOf(identified.Peer)})
 			d.exchange(ctx, identified.Peer)
 			if identified.Conn != nil {
-				d.wg.Go(func() { d.paths.Reserve(ctx, identified.Conn) })
+				d.wg.Go(func() { d.paths.ReserveRelay(ctx, identified.Conn) })
 			}
 			save.Reset(bookSaveDelay)
 		case <-save.C:
 			// Somebody with the token can put any number of entries here, and each is dialled for ever. Members must
 			// not wait for them.
 			members := d.members()
-			strangers := 0 // the latest stay, as one may be a relay that only others are configured with
+			nonMembers := 0 // the latest stay, as one may be a relay that only others are configured with
 			for _, info := range d.book.all() {
-				stranger := len(members) > 0 && !slices.Contains(members, info.ID) && !d.host.Reaches(info.ID)
-				if stranger {
-					strangers++
+				nonMember := len(members) > 0 && !slices.Contains(members, info.ID) && !d.host.IsConnected(info.ID)
+				if nonMember {
+					nonMembers++
 				}
-				if strangers > maxBookStrangers && stranger || d.host.Standing(info.ID) == identity.StandingRevoked {
-					d.book.drop(info.ID)
+				if nonMembers > maxBookNonMembers && nonMember || d.host.MembershipStatus(info.ID) == identity.StatusRevoked {
+					d.book.remove(info.ID)
 				}
 			}
-			known, _ := d.wanted()
-			d.paths.Favour(known, members)
-			save.Reset(bookLook)
+			known, _ := d.wantedPeers()
+			d.paths.ReserveSlots(known, members)
+			save.Reset(bookPruneInterval)
 			if err := d.book.save(); err != nil {
 				d.log.Warn("address book", "error", err)
 			}

@@ -40,7 +40,7 @@ func (h *testHost) discover(t testing.TB, cfg Config) *Discovery {
 
 // hostPort is the host's port in the form that an operator writes.
 func (h *testHost) hostPort(t testing.TB) string {
-	port, err := h.over("tcp").Addrs[0].ValueForProtocol(multiaddr.P_TCP)
+	port, err := h.infoFor("tcp").Addrs[0].ValueForProtocol(multiaddr.P_TCP)
 	require.NoError(t, err)
 	return "127.0.0.1:" + port
 }
@@ -48,11 +48,11 @@ func (h *testHost) hostPort(t testing.TB) string {
 func TestBootstrapAddressOfEveryFormFindsANode(t *testing.T) {
 	n := testToken(t).Network("a")
 	a := newTestHost(t, n)
-	withID := func(transport string) string { return fmt.Sprint(a.over(transport).Addrs[0], "/p2p/", a.ID()) }
+	withID := func(transport string) string { return fmt.Sprint(a.infoFor(transport).Addrs[0], "/p2p/", a.ID()) }
 	for name, addr := range map[string]string{
 		"host and port":    a.hostPort(t),
-		"QUIC without ID":  a.over("quic-v1").Addrs[0].String(),
-		"TCP without ID":   a.over("tcp").Addrs[0].String(),
+		"QUIC without ID":  a.infoFor("quic-v1").Addrs[0].String(),
+		"TCP without ID":   a.infoFor("tcp").Addrs[0].String(),
 		"QUIC with ID":     withID("quic-v1"),
 		"TCP with ID":      withID("tcp"),
 		"a name":           "localhost:" + a.hostPort(t)[len("127.0.0.1:"):],
@@ -69,21 +69,21 @@ func TestBootstrapAddressOfEveryFormFindsANode(t *testing.T) {
 				bootstrap = []string{"127.0.0.1:1", addr}
 			}
 			b.discover(t, Config{Network: n, Bootstrap: bootstrap})
-			b.eventually(t, "the bootstrap node", func() bool { return b.sees(a.ID()) })
-			require.False(t, b.sees(b.ID()))
+			b.eventually(t, "the bootstrap node", func() bool { return b.hasPeer(a.ID()) })
+			require.False(t, b.hasPeer(b.ID()))
 		})
 	}
 }
 
 func TestBootstrapAddressesOfTheTokenAreUsed(t *testing.T) {
 	// The token comes first here: a chance address that nobody else has, of the 16 million of loopback.
-	at := netip.AddrFrom4([4]byte{127, byte(rand.N(256)), byte(rand.N(256)), byte(2 + rand.N(250))})
-	token, err := token.Generate(token.Options{Bootstrap: []string{netip.AddrPortFrom(at, 4847).String()}})
+	addr := netip.AddrFrom4([4]byte{127, byte(rand.N(256)), byte(rand.N(256)), byte(2 + rand.N(250))})
+	token, err := token.Generate(token.Options{Bootstrap: []string{netip.AddrPortFrom(addr, 4847).String()}})
 	require.NoError(t, err)
-	a := newTestHost(t, token.Network("a"), func(c *p2p.HostConfig) { c.Listen, c.Port = []netip.Addr{at}, 4847 })
+	a := newTestHost(t, token.Network("a"), func(c *p2p.HostConfig) { c.Listen, c.Port = []netip.Addr{addr}, 4847 })
 	b := newTestHost(t, token.Network("a"))
 	b.discover(t, Config{Network: token.Network("a")})
-	b.eventually(t, "the bootstrap node", func() bool { return b.sees(a.ID()) })
+	b.eventually(t, "the bootstrap node", func() bool { return b.hasPeer(a.ID()) })
 }
 
 func TestOneBootstrapNodeLeadsToAllOthers(t *testing.T) {
@@ -114,7 +114,7 @@ func TestAddressBookAloneFindsASiteAgain(t *testing.T) {
 		Host: first, Network: n, BookPath: book, Bootstrap: []string{other.hostPort(t)},
 	})
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return len(d.book.all()) == 1 }, waitFor, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(d.book.all()) == 1 }, testTimeout, 10*time.Millisecond)
 	require.NoError(t, d.Close())
 	require.NoError(t, first.Close())
 	info, err := os.Stat(book)
@@ -123,29 +123,29 @@ func TestAddressBookAloneFindsASiteAgain(t *testing.T) {
 
 	again := newTestHost(t, n, func(c *p2p.HostConfig) { c.Identity = id })
 	again.discover(t, Config{Network: n, BookPath: book})
-	again.eventually(t, "the site", func() bool { return again.sees(other.ID()) })
+	again.eventually(t, "the site", func() bool { return again.hasPeer(other.ID()) })
 }
 
 func TestRevokedPeersLeaveTheAddressBook(t *testing.T) {
 	n := testToken(t).Network("a")
 	a, b := newTestHost(t, n), newTestHost(t, n)
 	d := a.discover(t, Config{Network: n, Bootstrap: []string{b.hostPort(t)}})
-	a.eventually(t, "b", func() bool { return a.sees(b.ID()) })
-	require.Eventually(t, func() bool { return len(d.book.all()) == 1 }, waitFor, 10*time.Millisecond)
-	a.ledger.set(b.ID(), identity.StandingRevoked)
-	require.Eventually(t, func() bool { return len(d.book.all()) == 0 }, bookLook+waitFor, 10*time.Millisecond)
+	a.eventually(t, "b", func() bool { return a.hasPeer(b.ID()) })
+	require.Eventually(t, func() bool { return len(d.book.all()) == 1 }, testTimeout, 10*time.Millisecond)
+	a.ledger.set(b.ID(), identity.StatusRevoked)
+	require.Eventually(t, func() bool { return len(d.book.all()) == 0 }, bookPruneInterval+testTimeout, 10*time.Millisecond)
 }
 
 func TestOperatorsAreInNobodysAddressBook(t *testing.T) {
 	n := testToken(t).Network("a")
 	a, b, laptop := newTestHost(t, n), newTestHost(t, n), newTestHost(t, token.Network{})
-	a.ledger.set(laptop.ID(), identity.StandingOperator)
-	laptop.ledger.set(a.ID(), identity.StandingMember)
+	a.ledger.set(laptop.ID(), identity.StatusUser)
+	laptop.ledger.set(a.ID(), identity.StatusMember)
 	d := a.discover(t, Config{Network: n})
 	require.NoError(t, laptop.Connect(testContext(t), a.info()))
 	require.NoError(t, b.Connect(testContext(t), a.info()))
-	require.Eventually(t, func() bool { return len(d.book.all()) == 1 }, waitFor, 10*time.Millisecond)
-	require.Equal(t, map[peer.ID][]string{a.ID(): {a.hostPort(t)}, b.ID(): {b.hostPort(t)}}, d.Where())
+	require.Eventually(t, func() bool { return len(d.book.all()) == 1 }, testTimeout, 10*time.Millisecond)
+	require.Equal(t, map[peer.ID][]string{a.ID(): {a.hostPort(t)}, b.ID(): {b.hostPort(t)}}, d.KnownAddrs())
 }
 
 func TestBadBootstrapAddressIsNamed(t *testing.T) {
@@ -162,29 +162,29 @@ func TestBadBootstrapAddressIsNamed(t *testing.T) {
 // fakeDialHost connects to whoever is up, in virtual time.
 type fakeDialHost struct {
 	changed notify.Notifier
-	opens   atomic.Bool // to a knock
+	tcpOpen atomic.Bool // to a knock
 	mu      sync.Mutex
 	up      map[peer.ID]bool
 	conns   map[peer.ID]bool
 	dials   map[peer.ID][]time.Time
 	at      map[peer.ID][]multiaddr.Multiaddr // of the last dial
 
-	swallows map[peer.ID]bool // nobody answers there, not even with a refusal
+	blackholed map[peer.ID]bool // nobody answers there, not even with a refusal
 
-	neighbours atomic.Pointer[p2p.Neighbours]
+	topology atomic.Pointer[p2p.Topology]
 }
 
 func (f *fakeDialHost) ID() peer.ID              { return "m" }
 func (f *fakeDialHost) Changed() <-chan struct{} { return f.changed.Changed() }
 
-func (f *fakeDialHost) Reaches(p peer.ID) bool {
+func (f *fakeDialHost) IsConnected(p peer.ID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.conns[p]
 }
 
-func (f *fakeDialHost) Relayed(peer.ID) bool                              { return false }
-func (f *fakeDialHost) Meet(peer.ID)                                      {}
+func (f *fakeDialHost) IsRelayed(peer.ID) bool                            { return false }
+func (f *fakeDialHost) AddBootstrapPeer(peer.ID)                          {}
 func (f *fakeDialHost) RelaysFor(peer.ID, int, int) []multiaddr.Multiaddr { return nil }
 
 func (f *fakeDialHost) Connect(ctx context.Context, info peer.AddrInfo) error {
@@ -195,7 +195,7 @@ func (f *fakeDialHost) Connect(ctx context.Context, info peer.AddrInfo) error {
 	}
 	f.at[info.ID] = info.Addrs
 	f.dials[info.ID] = append(f.dials[info.ID], time.Now())
-	if f.swallows[info.ID] {
+	if f.blackholed[info.ID] {
 		f.mu.Unlock()
 		<-ctx.Done()
 		f.mu.Lock()
@@ -215,7 +215,7 @@ func (f *fakeDialHost) dialled(p peer.ID) []time.Time {
 	return append([]time.Time(nil), f.dials[p]...)
 }
 
-func (f *fakeDialHost) Knock(context.Context, []multiaddr.Multiaddr) bool { return f.opens.Load() }
+func (f *fakeDialHost) ProbeTCP(context.Context, []multiaddr.Multiaddr) bool { return f.tcpOpen.Load() }
 
 func (f *fakeDialHost) Probe(context.Context, multiaddr.Multiaddr) (peer.AddrInfo, error) {
 	return peer.AddrInfo{ID: "b"}, nil
@@ -242,7 +242,7 @@ func runDialerConnectedTo(
 			f.set(p, true, true)
 		}
 		d := newDialer(f, slog.New(slog.DiscardHandler))
-		d.wanted, d.neighbours = func() (m, o []peer.AddrInfo) { return wanted, nil }, f.neighbours.Load
+		d.wanted, d.topology = func() (m, o []peer.AddrInfo) { return wanted, nil }, f.topology.Load
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { defer close(done); d.run(ctx) }()
@@ -252,62 +252,62 @@ func runDialerConnectedTo(
 	})
 }
 
-var somewhere = []multiaddr.Multiaddr{multiaddr.StringCast("/ip4/192.0.2.1/tcp/1")}
+var testAddrs = []multiaddr.Multiaddr{multiaddr.StringCast("/ip4/192.0.2.1/tcp/1")}
 
 func TestWantedPeersAreDialledForEver(t *testing.T) {
-	runDialer(t, []peer.AddrInfo{{ID: "a", Addrs: somewhere}}, func(f *fakeDialHost, _ *dialer) {
-		time.Sleep(knockAfter)
+	runDialer(t, []peer.AddrInfo{{ID: "a", Addrs: testAddrs}}, func(f *fakeDialHost, _ *dialer) {
+		time.Sleep(tcpProbeThreshold)
 		dials := f.dialled("a")
-		for i, at := range dials[1:] {
-			wait := at.Sub(dials[i])
-			require.LessOrEqual(t, wait, redialMax)
-			require.GreaterOrEqual(t, wait, min(redialMax, redialFirst<<min(i, 16))/2)
+		for i, addr := range dials[1:] {
+			wait := addr.Sub(dials[i])
+			require.LessOrEqual(t, wait, maxRedialBackoff)
+			require.GreaterOrEqual(t, wait, min(maxRedialBackoff, minRedialBackoff<<min(i, 16))/2)
 		}
 
 		time.Sleep(24 * time.Hour)
 		later := len(f.dialled("a")) - len(dials)
-		require.Less(t, later, 1+int(24*time.Hour/knockAfter), "a machine that is off for months costs little")
-		require.Greater(t, later, int(24*time.Hour/knockAfter/2), "its router may let no knock through")
+		require.Less(t, later, 1+int(24*time.Hour/tcpProbeThreshold), "a machine that is off for months costs little")
+		require.Greater(t, later, int(24*time.Hour/tcpProbeThreshold/2), "its router may let no knock through")
 	})
 }
 
 func TestWhoeverWasAwayForLongIsBackAsSoonAsAnybody(t *testing.T) {
-	runDialer(t, []peer.AddrInfo{{ID: "a", Addrs: somewhere}}, func(f *fakeDialHost, _ *dialer) {
+	runDialer(t, []peer.AddrInfo{{ID: "a", Addrs: testAddrs}}, func(f *fakeDialHost, _ *dialer) {
 		time.Sleep(24 * time.Hour)
-		f.opens.Store(true)
+		f.tcpOpen.Store(true)
 		f.set("a", true, false)
-		time.Sleep(redialMax)
-		require.True(t, f.Reaches("a"))
+		time.Sleep(maxRedialBackoff)
+		require.True(t, f.IsConnected("a"))
 	})
 }
 
 func TestAfterAMoveWhoeverWasDialledInVainIsDialledAtOnce(t *testing.T) {
-	runDialer(t, []peer.AddrInfo{{ID: "a", Addrs: somewhere}}, func(f *fakeDialHost, d *dialer) {
-		time.Sleep(2 * knockAfter)
+	runDialer(t, []peer.AddrInfo{{ID: "a", Addrs: testAddrs}}, func(f *fakeDialHost, d *dialer) {
+		time.Sleep(2 * tcpProbeThreshold)
 		f.mu.Lock()
 		f.up["a"] = true
 		f.mu.Unlock()
-		d.moved()
+		d.resetBackoff()
 		synctest.Wait()
-		require.True(t, f.Reaches("a"))
+		require.True(t, f.IsConnected("a"))
 	})
 }
 
 func TestWhoeverIsAwayIsDialledWhenAnotherIsBack(t *testing.T) {
 	runDialer(t, []peer.AddrInfo{
-		{ID: "a", Addrs: somewhere}, {ID: "z", Addrs: somewhere},
+		{ID: "a", Addrs: testAddrs}, {ID: "z", Addrs: testAddrs},
 	}, func(f *fakeDialHost, _ *dialer) {
 		time.Sleep(24 * time.Hour)
 		before := len(f.dialled("z"))
 		f.set("a", true, true)
-		time.Sleep(redialMax)
+		time.Sleep(maxRedialBackoff)
 		require.Greater(t, len(f.dialled("z")), before, "the line that was cut may be the same")
 	})
 }
 
 func TestLostPeerIsDialledAtOnceAndThenWithPatience(t *testing.T) {
 	runDialerConnectedTo(t, []peer.ID{"a", "z"}, []peer.AddrInfo{
-		{ID: "a", Addrs: somewhere}, {ID: "z", Addrs: somewhere},
+		{ID: "a", Addrs: testAddrs}, {ID: "z", Addrs: testAddrs},
 	}, func(f *fakeDialHost, _ *dialer) {
 		time.Sleep(time.Hour)
 		require.Empty(t, f.dialled("a"))
@@ -318,26 +318,26 @@ func TestLostPeerIsDialledAtOnceAndThenWithPatience(t *testing.T) {
 		synctest.Wait()
 		require.Len(t, f.dialled("z"), 1, "the end with the smaller ID dials at once")
 		require.Empty(t, f.dialled("a"), "the other gives way")
-		time.Sleep(yield)
+		time.Sleep(tiebreakDelay)
 		require.Len(t, f.dialled("a"), 1)
-		require.LessOrEqual(t, f.dialled("a")[0].Sub(lost), yield)
+		require.LessOrEqual(t, f.dialled("a")[0].Sub(lost), tiebreakDelay)
 	})
 }
 
 // Whoever has the token can announce any number of nodes, at an address that answers nothing.
 func TestMembersAreDialledWhateverIsAnnounced(t *testing.T) {
-	members := []peer.AddrInfo{{ID: "a", Addrs: somewhere}, {ID: "z", Addrs: somewhere}}
+	members := []peer.AddrInfo{{ID: "a", Addrs: testAddrs}, {ID: "z", Addrs: testAddrs}}
 	runDialerConnectedTo(t, []peer.ID{"a", "z"}, members, func(f *fakeDialHost, d *dialer) {
 		synctest.Wait()
 		f.mu.Lock()
-		f.swallows = map[peer.ID]bool{}
+		f.blackholed = map[peer.ID]bool{}
 		for i := range maxTargets {
-			f.swallows[peer.ID(fmt.Sprint("false ", i))] = true
+			f.blackholed[peer.ID(fmt.Sprint("false ", i))] = true
 		}
 		f.mu.Unlock()
 		announce := func(from, to int) {
 			for i := range to - from {
-				d.sighted(peer.AddrInfo{ID: peer.ID(fmt.Sprint("false ", from+i)), Addrs: somewhere})
+				d.onDiscovered(peer.AddrInfo{ID: peer.ID(fmt.Sprint("false ", from+i)), Addrs: testAddrs})
 			}
 			synctest.Wait()
 		}
@@ -348,45 +348,45 @@ func TestMembersAreDialledWhateverIsAnnounced(t *testing.T) {
 		f.mu.Lock()
 		f.up["a"], f.up["z"] = true, true
 		f.mu.Unlock()
-		d.moved()
+		d.resetBackoff()
 		time.Sleep(time.Second)
-		require.True(t, f.Reaches("a"))
-		require.True(t, f.Reaches("z"))
+		require.True(t, f.IsConnected("a"))
+		require.True(t, f.IsConnected("z"))
 
 		announce(20*maxDials, maxTargets)
 		require.Len(t, d.targets, maxTargets)
 		f.mu.Lock()
 		f.up["new"] = true
 		f.mu.Unlock()
-		members = append(members, peer.AddrInfo{ID: "new", Addrs: somewhere})
+		members = append(members, peer.AddrInfo{ID: "new", Addrs: testAddrs})
 		d.wanted = func() (m, o []peer.AddrInfo) { return members, nil }
-		d.poke()
+		d.trigger()
 		synctest.Wait()
-		require.True(t, f.Reaches("new"), "a member that comes later has its place")
+		require.True(t, f.IsConnected("new"), "a member that comes later has its place")
 	})
 }
 
 // Whoever has the token can announce a member itself, at ports that answer nothing.
 func TestAMemberIsDialledWhereItWasWhateverIsAnnounced(t *testing.T) {
-	runDialerConnectedTo(t, []peer.ID{"a"}, []peer.AddrInfo{{ID: "a", Addrs: somewhere}},
+	runDialerConnectedTo(t, []peer.ID{"a"}, []peer.AddrInfo{{ID: "a", Addrs: testAddrs}},
 		func(f *fakeDialHost, d *dialer) {
 			f.set("a", false, false)
 			for port := range uint16(100) {
-				d.sighted(peer.AddrInfo{
+				d.onDiscovered(peer.AddrInfo{
 					ID: "a", Addrs: []multiaddr.Multiaddr{address.Transports(netip.MustParseAddr("192.0.2.9"), 1000+int(port))[0]},
 				})
 			}
 			time.Sleep(time.Minute)
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			require.True(t, slices.ContainsFunc(f.at["a"], somewhere[0].Equal))
+			require.True(t, slices.ContainsFunc(f.at["a"], testAddrs[0].Equal))
 			require.LessOrEqual(t, len(f.at["a"]), 1+maxBookAddrs)
 		})
 }
 
 func TestOnlyWhatADialSaysIsDialled(t *testing.T) {
 	h := newTestHost(t, testToken(t).Network("a"))
-	w, away := walker{h.Host, h.Paths()}, identitytest.PeerID(t, 1)
+	w, away := hostAdapter{h.Host, h.Paths()}, identitytest.PeerID(t, 1)
 	for port := range 20 { // nobody listens there
 		require.Error(t, w.Connect(t.Context(), peer.AddrInfo{
 			ID: away, Addrs: []multiaddr.Multiaddr{address.Transports(netip.MustParseAddr("127.0.0.1"), 1+port)[1]},
@@ -398,34 +398,34 @@ func TestOnlyWhatADialSaysIsDialled(t *testing.T) {
 // Each newcomer that the site lets in is a member, though it may never have been a machine.
 func TestMastersAreDialledHoweverManyMembersThereAre(t *testing.T) {
 	masters, members := []peer.ID{"a", "m"}, []peer.ID{"a", "m"}
-	wanted := []peer.AddrInfo{{ID: "a", Addrs: somewhere}}
+	wanted := []peer.AddrInfo{{ID: "a", Addrs: testAddrs}}
 	for i := range 20 * maxDials {
 		id := peer.ID(fmt.Sprint("false ", i))
-		members, wanted = append(members, id), append(wanted, peer.AddrInfo{ID: id, Addrs: somewhere})
+		members, wanted = append(members, id), append(wanted, peer.AddrInfo{ID: id, Addrs: testAddrs})
 	}
 	runDialerConnectedTo(t, []peer.ID{"a"}, wanted, func(f *fakeDialHost, d *dialer) {
 		f.mu.Lock()
-		f.swallows = map[peer.ID]bool{}
+		f.blackholed = map[peer.ID]bool{}
 		for _, id := range members[len(masters):] {
-			f.swallows[id] = true
+			f.blackholed[id] = true
 		}
 		f.mu.Unlock()
-		f.neighbours.Store(p2p.NewNeighbours("m", members, masters))
+		f.topology.Store(p2p.NewTopology("m", members, masters))
 		f.set("a", false, false) // its cable is out
 		time.Sleep(time.Minute)
 		f.mu.Lock()
 		f.up["a"] = true
 		f.mu.Unlock()
-		d.moved()
+		d.resetBackoff()
 		time.Sleep(time.Second)
-		require.True(t, f.Reaches("a"))
+		require.True(t, f.IsConnected("a"))
 	})
 }
 
 func TestSightedPeerIsForgottenWhenItStaysAway(t *testing.T) {
 	runDialer(t, nil, func(f *fakeDialHost, d *dialer) {
-		d.sighted(peer.AddrInfo{ID: "b", Addrs: somewhere})
-		time.Sleep(forgetAfter + time.Minute)
+		d.onDiscovered(peer.AddrInfo{ID: "b", Addrs: testAddrs})
+		time.Sleep(targetTTL + time.Minute)
 		synctest.Wait()
 		require.NotEmpty(t, f.dialled("b"))
 		require.Empty(t, d.targets)
@@ -434,15 +434,15 @@ func TestSightedPeerIsForgottenWhenItStaysAway(t *testing.T) {
 
 func TestBootstrapAddressIsAskedAgainWhoIsThere(t *testing.T) {
 	runDialer(t, nil, func(f *fakeDialHost, d *dialer) {
-		d.bootstrap(somewhere[0])
+		d.addBootstrap(testAddrs[0])
 		time.Sleep(time.Minute)
 		require.Greater(t, len(f.dialled("b")), 4)
 		f.set("b", true, false)
-		time.Sleep(redialMax)
-		require.True(t, f.Reaches("b"))
+		time.Sleep(maxRedialBackoff)
+		require.True(t, f.IsConnected("b"))
 		f.set("b", true, false)
-		time.Sleep(yield)
-		require.True(t, f.Reaches("b"))
+		time.Sleep(tiebreakDelay)
+		require.True(t, f.IsConnected("b"))
 	})
 }
 
@@ -470,31 +470,31 @@ func TestDamagedAddressBookIsStartedAnew(t *testing.T) {
 	b := openAddressBook(path, slog.New(slog.NewTextHandler(&log, nil)))
 	require.Empty(t, b.all())
 	require.Contains(t, log.String(), "starts anew")
-	b.put(peer.AddrInfo{ID: identitytest.PeerID(t, 1), Addrs: somewhere})
+	b.put(peer.AddrInfo{ID: identitytest.PeerID(t, 1), Addrs: testAddrs})
 	require.NoError(t, b.save())
 	require.Len(t, openAddressBook(path, nil).all(), 1)
 }
 
 func FuzzAddressBook(f *testing.F) {
-	raw, err := json.Marshal(bookFile{addressBookVersion, []peer.AddrInfo{{ID: identitytest.PeerID(f, 1), Addrs: somewhere}}})
+	raw, err := json.Marshal(bookFile{addressBookVersion, []peer.AddrInfo{{ID: identitytest.PeerID(f, 1), Addrs: testAddrs}}})
 	require.NoError(f, err)
 	f.Add(raw)
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		b := openAddressBook("", nil)
-		if b.read(raw) != nil {
+		if b.decode(raw) != nil {
 			return
 		}
 		again, err := json.Marshal(bookFile{addressBookVersion, b.all()})
 		require.NoError(t, err)
-		back := openAddressBook("", nil)
-		require.NoError(t, back.read(again))
-		require.Equal(t, b.all(), back.all())
+		reconnected := openAddressBook("", nil)
+		require.NoError(t, reconnected.decode(again))
+		require.Equal(t, b.all(), reconnected.all())
 	})
 }
 
 func FuzzDecodeExchange(f *testing.F) {
 	f.Add(encodeExchange([]peer.AddrInfo{
-		{ID: identitytest.PeerID(f, 1), Addrs: somewhere}, {ID: identitytest.PeerID(f, 2)},
+		{ID: identitytest.PeerID(f, 1), Addrs: testAddrs}, {ID: identitytest.PeerID(f, 2)},
 	}))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		infos, err := decodeExchange(raw)
@@ -514,20 +514,20 @@ func TestAddressesOfContainersDoNotCrowdOutTheLANs(t *testing.T) {
 			all = append(all, addr)
 		}
 	}
-	kept := boundAddrs(all)
+	kept := normalizeAddrs(all)
 	require.Len(t, kept, maxBookAddrs)
 	require.Equal(t, "/ip4/192.168.7.20/tcp/4847", kept[0].String())
 	require.Equal(t, "/ip4/192.168.7.20/udp/4847/quic-v1", kept[1].String())
-	require.True(t, sameAddrs(kept, boundAddrs(kept)))
+	require.True(t, sameAddrs(kept, normalizeAddrs(kept)))
 }
 
 func TestField08ANamedAddressIsDialledWhateverHidesIt(t *testing.T) {
 	n := testToken(t).Network("a")
 	a := newTestHost(t, n)
-	b := newTestHost(t, n, func(c *p2p.HostConfig) { c.Hidden = func(_ netip.Addr, named bool) bool { return !named } })
+	b := newTestHost(t, n, func(c *p2p.HostConfig) { c.IsHidden = func(_ netip.Addr, named bool) bool { return !named } })
 	require.Error(t, b.Connect(testContext(t), a.info()))
 	b.discover(t, Config{Network: n, Bootstrap: []string{a.hostPort(t)}})
-	b.eventually(t, "a", func() bool { return b.sees(a.ID()) })
+	b.eventually(t, "a", func() bool { return b.hasPeer(a.ID()) })
 }
 
 // Two branches that reach headquarters and not each other, by routes or a firewall: each sees
@@ -539,12 +539,12 @@ func TestNodesWithoutARouteToEachOtherMeetThroughWhomBothReach(t *testing.T) {
 	branch := func(own, other string) *testHost {
 		h := newTestHost(t, n, func(c *p2p.HostConfig) {
 			c.Listen = []netip.Addr{netip.MustParseAddr(own)}
-			c.Hidden = func(a netip.Addr, _ bool) bool { return a == netip.MustParseAddr(other) }
+			c.IsHidden = func(a netip.Addr, _ bool) bool { return a == netip.MustParseAddr(other) }
 		})
 		h.discover(t, Config{Network: n, Bootstrap: []string{hub.hostPort(t)}})
 		return h
 	}
 	a, b := branch("127.0.0.2", "127.0.0.3"), branch("127.0.0.3", "127.0.0.2")
-	a.eventually(t, "b", func() bool { return a.sees(b.ID()) })
-	require.True(t, a.Paths().Relayed(b.ID()))
+	a.eventually(t, "b", func() bool { return a.hasPeer(b.ID()) })
+	require.True(t, a.Paths().IsRelayed(b.ID()))
 }

@@ -31,17 +31,17 @@ import (
 const exchangeProtocol protocol.ID = "/muster/peers/1"
 
 const (
-	exchangeDeadline = 10 * time.Second
-	maxExchangePeers = 256 // a random choice of more; the rest comes from the others
-	maxExchange      = 128 << 10
-	exchangeAgain    = 10 * time.Second
+	exchangeTimeout     = 10 * time.Second
+	maxExchangePeers    = 256 // a random choice of more; the rest comes from the others
+	maxExchangeSize     = 128 << 10
+	exchangeRepeatDelay = 10 * time.Second
 
 	// A node that finds a hundred others at once need not ask them all.
 	maxExchanges   = 8
 	exchangeWindow = time.Minute
 )
 
-// exchange asks a peer that has just come for others. Only keepBook calls it.
+// exchange asks a peer that has just come for others. Only maintainBook calls it.
 func (d *Discovery) exchange(ctx context.Context, p peer.ID) {
 	if now := time.Now(); now.Sub(d.exchangesSince) > exchangeWindow {
 		d.exchangesSince, d.exchanges = now, 0
@@ -51,28 +51,28 @@ func (d *Discovery) exchange(ctx context.Context, p peer.ID) {
 	}
 	d.exchanges++
 	d.wg.Go(func() {
-		for _, wait := range []time.Duration{0, exchangeAgain} {
+		for _, wait := range []time.Duration{0, exchangeRepeatDelay} {
 			if process.Sleep(ctx, wait) != nil {
 				return
 			}
-			infos, err := d.ask(ctx, p)
+			infos, err := d.requestPeers(ctx, p)
 			if err != nil {
 				d.log.Debug("ask for peers", "peer", p.String(), "error", err)
 			}
-			through := address.CircuitVia(p)
+			circuit := address.CircuitVia(p)
 			for _, info := range infos {
-				if !d.host.Reaches(info.ID) {
-					if !d.paths.Relayed(p) {
-						info.Addrs = append(info.Addrs, through)
+				if !d.host.IsConnected(info.ID) {
+					if !d.paths.IsRelayed(p) {
+						info.Addrs = append(info.Addrs, circuit)
 					}
-					d.dialer.learn(info)
+					d.dialer.addHint(info)
 				}
 			}
 		}
 	})
 }
 
-func (d *Discovery) ask(ctx context.Context, p peer.ID) ([]peer.AddrInfo, error) {
+func (d *Discovery) requestPeers(ctx context.Context, p peer.ID) ([]peer.AddrInfo, error) {
 	s, err := d.host.Open(ctx, p, exchangeProtocol)
 	if err != nil {
 		return nil, err
@@ -80,13 +80,13 @@ func (d *Discovery) ask(ctx context.Context, p peer.ID) ([]peer.AddrInfo, error)
 	defer func() { _ = s.Reset() }() // all is read, or nothing will be
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
 	defer stop()
-	if err := s.SetDeadline(time.Now().Add(exchangeDeadline)); err != nil {
+	if err := s.SetDeadline(time.Now().Add(exchangeTimeout)); err != nil {
 		return nil, err
 	}
 	if err := s.CloseWrite(); err != nil {
 		return nil, err
 	}
-	raw, err := io.ReadAll(io.LimitReader(s, maxExchange))
+	raw, err := io.ReadAll(io.LimitReader(s, maxExchangeSize))
 	if err != nil {
 		return nil, err
 	}
@@ -94,9 +94,9 @@ func (d *Discovery) ask(ctx context.Context, p peer.ID) ([]peer.AddrInfo, error)
 }
 
 func (d *Discovery) serveExchange(s network.Stream) {
-	err := s.SetDeadline(time.Now().Add(exchangeDeadline))
+	err := s.SetDeadline(time.Now().Add(exchangeTimeout))
 	if err == nil {
-		_, err = s.Write(encodeExchange(d.exchangeable(s.Conn().RemotePeer())))
+		_, err = s.Write(encodeExchange(d.peersToShare(s.Conn().RemotePeer())))
 	}
 	if err == nil {
 		err = s.Close()
@@ -107,14 +107,14 @@ func (d *Discovery) serveExchange(s network.Stream) {
 	}
 }
 
-// exchangeable lists connected peers other than the one who asks.
-func (d *Discovery) exchangeable(asker peer.ID) []peer.AddrInfo {
+// peersToShare lists connected peers other than the one who asks.
+func (d *Discovery) peersToShare(requester peer.ID) []peer.AddrInfo {
 	var out []peer.AddrInfo
 	for _, p := range d.host.Peers() {
-		if p.ID == asker || p.Standing == identity.StandingRevoked {
+		if p.ID == requester || p.Status == identity.StatusRevoked {
 			continue
 		}
-		if addrs := boundAddrs(d.paths.AddrsOf(p.ID)); len(addrs) > 0 {
+		if addrs := normalizeAddrs(d.paths.AddrsOf(p.ID)); len(addrs) > 0 {
 			out = append(out, peer.AddrInfo{ID: p.ID, Addrs: addrs})
 		}
 	}
@@ -144,13 +144,13 @@ func decodeExchange(b []byte) ([]peer.AddrInfo, error) {
 		info := peer.AddrInfo{ID: id}
 		for range r.Count("addresses", maxBookAddrs) {
 			// A later version may know transports that we do not.
-			if addr, err := multiaddr.NewMultiaddrBytes(r.Bytes("an address", maxExchange)); err == nil {
+			if addr, err := multiaddr.NewMultiaddrBytes(r.Bytes("an address", maxExchangeSize)); err == nil {
 				info.Addrs = append(info.Addrs, addr)
 			}
 		}
 		infos = append(infos, info)
 	}
-	if err := r.End(); err != nil {
+	if err := r.Finish(); err != nil {
 		return nil, fmt.Errorf("peers: %w", err)
 	}
 	return infos, nil

@@ -20,33 +20,33 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-const waitFor = 20 * time.Second
+const testTimeout = 20 * time.Second
 
-// standings is a ledger for tests.
-type standings struct {
-	mu sync.Mutex
-	of map[peer.ID]identity.Standing
+// fakeLedger is a ledger for tests.
+type fakeLedger struct {
+	mu       sync.Mutex
+	statuses map[peer.ID]identity.MembershipStatus
 }
 
-func (s *standings) get(p peer.ID) identity.Standing {
+func (s *fakeLedger) get(p peer.ID) identity.MembershipStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.of[p]
+	return s.statuses[p]
 }
 
-func (s *standings) set(p peer.ID, standing identity.Standing) {
+func (s *fakeLedger) set(p peer.ID, status identity.MembershipStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.of == nil {
-		s.of = map[peer.ID]identity.Standing{}
+	if s.statuses == nil {
+		s.statuses = map[peer.ID]identity.MembershipStatus{}
 	}
-	s.of[p] = standing
+	s.statuses[p] = status
 }
 
 // testHost is a host on loopback.
 type testHost struct {
 	*p2p.Host
-	ledger *standings
+	ledger *fakeLedger
 }
 
 func testToken(t testing.TB) token.Token {
@@ -62,9 +62,9 @@ func testIdentity(t testing.TB) *identity.Identity {
 }
 
 func newTestHost(t testing.TB, n token.Network, change ...func(*p2p.HostConfig)) *testHost {
-	ledger := &standings{}
+	ledger := &fakeLedger{}
 	cfg := p2p.HostConfig{
-		Identity: testIdentity(t), Network: n, Standing: ledger.get,
+		Identity: testIdentity(t), Network: n, MembershipStatus: ledger.get,
 		Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 		Log:    slog.New(slog.NewTextHandler(testLog{t}, nil)),
 	}
@@ -86,8 +86,8 @@ func (l testLog) Write(b []byte) (int, error) {
 
 func (h *testHost) info() peer.AddrInfo { return peer.AddrInfo{ID: h.ID(), Addrs: h.Addrs()} }
 
-// over keeps the addresses of one transport.
-func (h *testHost) over(transport string) peer.AddrInfo {
+// infoFor keeps the addresses of one transport.
+func (h *testHost) infoFor(transport string) peer.AddrInfo {
 	info := peer.AddrInfo{ID: h.ID()}
 	for _, addr := range h.Addrs() {
 		if strings.Contains(addr.String(), "/"+transport) {
@@ -98,14 +98,14 @@ func (h *testHost) over(transport string) peer.AddrInfo {
 }
 
 func testContext(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), waitFor)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
 // eventually waits on the host's own events, so that a lost one fails a test.
 func (h *testHost) eventually(t testing.TB, what string, ok func() bool) {
-	deadline := time.After(waitFor)
+	deadline := time.After(testTimeout)
 	for {
 		changed := h.Changed()
 		if ok() {
@@ -119,15 +119,15 @@ func (h *testHost) eventually(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-func (h *testHost) sees(p peer.ID) bool {
+func (h *testHost) hasPeer(p peer.ID) bool {
 	return slices.ContainsFunc(h.Peers(), func(have p2p.Peer) bool { return have.ID == p })
 }
 
-// unhurried gives what tests closed last time to end: goleak waits for half a second, which a busy
+// drainingMain gives what tests closed last time to end: goleak waits for half a second, which a busy
 // machine may not have.
-type unhurried struct{ *testing.M }
+type drainingMain struct{ *testing.M }
 
-func (m unhurried) Run() int {
+func (m drainingMain) Run() int {
 	code := m.M.Run()
 	time.Sleep(2 * time.Second)
 	return code
@@ -138,7 +138,7 @@ func TestMain(m *testing.M) {
 		runLANNode()
 		return
 	}
-	goleak.VerifyTestMain(unhurried{m},
+	goleak.VerifyTestMain(drainingMain{m},
 		// Global ones of libraries, started once and for the life of the process.
 		goleak.IgnoreTopFunction("github.com/ipfs/go-log/v2/writer.(*MirrorWriter).logRoutine"),
 		goleak.IgnoreAnyFunction("github.com/libp2p/go-flow-metrics.(*sweeper).run"),

@@ -18,30 +18,30 @@ import (
 const (
 	// mdnsJitter spreads what many nodes send on one occasion (RFC 6762 §5.2, §6).
 	mdnsJitter = 100 * time.Millisecond
-	// mdnsBusy is the least time between two announcements (RFC 6762 §6).
-	mdnsBusy = time.Second
+	// mdnsMinGap is the least time between two announcements (RFC 6762 §6).
+	mdnsMinGap = time.Second
 
 	// After a start or a change of addresses a node announces itself and asks at
 	// once and after 1, 2, 4 … seconds, so that nodes which start at the same
 	// instant, or a switch that forwards late, cost a second and not a minute.
-	mdnsFirst = time.Second
-	// mdnsAsks is how often a node asks though somebody was heard. Those that
+	mdnsInitialInterval = time.Second
+	// mdnsInitialQueries is how often a node asks though somebody was heard. Those that
 	// it missed will be heard with their next announcement.
-	mdnsAsks = 3
+	mdnsInitialQueries = 3
 	// After that, rarely, and more rarely the more nodes there are: a LAN carries
-	// one announcement in mdnsShare seconds, some 30 bytes/s.
-	mdnsShare = 6 * time.Second
-	mdnsSlow  = time.Minute
-	mdnsRare  = 10 * time.Minute
+	// one announcement in mdnsIntervalPerPeer seconds, some 30 bytes/s.
+	mdnsIntervalPerPeer = 6 * time.Second
+	mdnsMinInterval     = time.Minute
+	mdnsMaxInterval     = 10 * time.Minute
 
-	// mdnsLook is how often the machine's addresses are looked at.
-	mdnsLook = 10 * time.Second
+	// mdnsRefreshInterval is how often the machine's addresses are looked at.
+	mdnsRefreshInterval = 10 * time.Second
 
-	// mdnsForget is how long a node counts as being on the LAN.
-	mdnsForget = 2 * mdnsRare
-	// mdnsFrom is how many nodes one address may announce in that time, as a machine that is installed anew is another
+	// mdnsPeerTTL is how long a node counts as being on the LAN.
+	mdnsPeerTTL = 2 * mdnsMaxInterval
+	// maxMDNSPeersPerIP is how many nodes one address may announce in that time, as a machine that is installed anew is another
 	// node. If nobody answers there, half of the dials are left for others.
-	mdnsFrom = maxDials / 2
+	maxMDNSPeersPerIP = maxDials / 2
 )
 
 // Multicast is multicast DNS on the LANs that a machine is on.
@@ -61,41 +61,41 @@ type Multicast interface {
 type mdns struct {
 	socket Multicast
 	self   peer.ID
-	// sighted is told who is there, and whether it knows only a token that was
+	// onDiscovered is told who is there, and whether it knows only a token that was
 	// replaced.
-	sighted func(info peer.AddrInfo, former bool)
-	// twin is told where our ID is announced and this node is not. What is heard may be an echo.
-	twin func(from netip.Addr, port uint16)
-	log  *slog.Logger
+	onDiscovered func(info peer.AddrInfo, previous bool)
+	// onDuplicate is told where our ID is announced and this node is not. What is heard may be an echo.
+	onDuplicate func(from netip.Addr, port uint16)
+	log         *slog.Logger
 
-	mu     sync.Mutex
-	codecs []*mdnsCodec // of the present token, then of those that it replaced
-	heard  map[peer.ID]heard
-	former bool          // somebody asked by the name of a former token
-	asked  chan struct{} // somebody asks
-	renew  chan struct{} // the token was replaced
+	mu              sync.Mutex
+	codecs          []*mdnsCodec // of the present token, then of those that it replaced
+	peers           map[peer.ID]mdnsPeer
+	previousQueried bool          // somebody asked by the name of a former token
+	queried         chan struct{} // somebody asks
+	rotated         chan struct{} // the token was replaced
 }
 
-// heard is where a node was announced first, and when last.
-type heard struct {
-	from netip.Addr
-	last time.Time
+// mdnsPeer is where a node was announced first, and when last.
+type mdnsPeer struct {
+	from     netip.Addr
+	lastSeen time.Time
 }
 
 func newMDNS(
-	socket Multicast, n token.Networks, self peer.ID, sighted func(peer.AddrInfo, bool), twin func(netip.Addr, uint16),
+	socket Multicast, n token.Networks, self peer.ID, onDiscovered func(peer.AddrInfo, bool), onDuplicate func(netip.Addr, uint16),
 	log *slog.Logger,
 ) *mdns {
 	return &mdns{
-		socket: socket, codecs: mdnsCodecs(n), self: self, sighted: sighted, twin: twin, log: log,
-		heard: map[peer.ID]heard{}, asked: make(chan struct{}, 1), renew: make(chan struct{}, 1),
+		socket: socket, codecs: mdnsCodecs(n), self: self, onDiscovered: onDiscovered, onDuplicate: onDuplicate, log: log,
+		peers: map[peer.ID]mdnsPeer{}, queried: make(chan struct{}, 1), rotated: make(chan struct{}, 1),
 	}
 }
 
 func mdnsCodecs(n token.Networks) []*mdnsCodec {
-	codecs := []*mdnsCodec{newMDNSCodec(n.Present)}
-	for _, former := range n.Former[:min(len(n.Former), token.MaxFormerNetworks)] {
-		codecs = append(codecs, newMDNSCodec(former))
+	codecs := []*mdnsCodec{newMDNSCodec(n.Current)}
+	for _, previous := range n.Previous[:min(len(n.Previous), token.MaxPreviousNetworks)] {
+		codecs = append(codecs, newMDNSCodec(previous))
 	}
 	return codecs
 }
@@ -109,7 +109,7 @@ func (m *mdns) setNetworks(n token.Networks) {
 	m.codecs = codecs
 	m.mu.Unlock()
 	select {
-	case m.renew <- struct{}{}:
+	case m.rotated <- struct{}{}:
 	default: // the announcement is due already
 	}
 }
@@ -117,48 +117,48 @@ func (m *mdns) setNetworks(n token.Networks) {
 // run announces and listens until ctx ends, and closes the socket.
 func (m *mdns) run(ctx context.Context) {
 	var wg sync.WaitGroup
-	wg.Go(func() { m.listen(ctx) })
-	m.speak(ctx)
+	wg.Go(func() { m.receiveLoop(ctx) })
+	m.announceLoop(ctx)
 	if err := m.socket.Close(); err != nil {
 		m.log.Debug("mDNS", "error", err)
 	}
 	wg.Wait()
 }
 
-func (m *mdns) speak(ctx context.Context) {
+func (m *mdns) announceLoop(ctx context.Context) {
 	m.socket.Refresh()
 	round := 0
 	next := time.NewTimer(rand.N(mdnsJitter))
-	look := time.NewTicker(mdnsLook)
+	ticker := time.NewTicker(mdnsRefreshInterval)
 	answer := time.NewTimer(time.Hour)
 	answer.Stop()
 	defer next.Stop()
-	defer look.Stop()
+	defer ticker.Stop()
 	defer answer.Stop()
 	var last time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-look.C:
+		case <-ticker.C:
 			if m.socket.Refresh() {
 				round = 0
 				next.Reset(rand.N(mdnsJitter))
 			}
-		case <-m.renew:
+		case <-m.rotated:
 			round = 0
 			next.Reset(rand.N(mdnsJitter))
 		case <-next.C:
-			neighbours := m.neighbours(time.Now())
-			interval := mdnsInterval(round, neighbours)
-			m.say(round < mdnsAsks || neighbours == 0)
+			peers := m.countPeers(time.Now())
+			interval := mdnsInterval(round, peers)
+			m.announce(round < mdnsInitialQueries || peers == 0)
 			last = time.Now()
 			round++
 			next.Reset(interval - interval/8 + rand.N(interval/4))
-		case <-m.asked:
-			answer.Reset(max(0, mdnsBusy-time.Since(last)) + rand.N(mdnsJitter))
+		case <-m.queried:
+			answer.Reset(max(0, mdnsMinGap-time.Since(last)) + rand.N(mdnsJitter))
 		case <-answer.C:
-			m.say(false)
+			m.announce(false)
 			last = time.Now()
 		}
 	}
@@ -166,31 +166,31 @@ func (m *mdns) speak(ctx context.Context) {
 
 // mdnsInterval is how long to wait after announcing for the round-th time, from
 // 0, with that many others on the LAN.
-func mdnsInterval(round, neighbours int) time.Duration {
-	steady := min(mdnsRare, max(mdnsSlow, time.Duration(neighbours+1)*mdnsShare))
+func mdnsInterval(round, peers int) time.Duration {
+	steady := min(mdnsMaxInterval, max(mdnsMinInterval, time.Duration(peers+1)*mdnsIntervalPerPeer))
 	switch {
 	case round >= 10:
 		return steady
-	case round < mdnsAsks:
-		return mdnsFirst << round
+	case round < mdnsInitialQueries:
+		return mdnsInitialInterval << round
 	}
 	// Each node counts its neighbours, so that all together speak at most twice as often as on a LAN at rest.
-	return min(steady, max(mdnsFirst<<round, time.Duration(neighbours)*mdnsShare/2))
+	return min(steady, max(mdnsInitialInterval<<round, time.Duration(peers)*mdnsIntervalPerPeer/2))
 }
 
-// say sends an announcement from each address, and the question if asked to.
-func (m *mdns) say(ask bool) {
+// announce sends an announcement from each address, and the question if asked to.
+func (m *mdns) announce(query bool) {
 	m.mu.Lock()
 	codecs := m.codecs
-	if !m.former {
+	if !m.previousQueried {
 		codecs = codecs[:1]
 	}
-	m.former = false
+	m.previousQueried = false
 	m.mu.Unlock()
 	for from, port := range m.socket.Ports() {
 		var err error
 		for _, codec := range codecs {
-			packet, encoding := codec.announce(announcement{id: m.self, port: port})
+			packet, encoding := codec.encode(announcement{id: m.self, port: port})
 			if err = encoding; err == nil {
 				err = m.socket.Send(packet, from)
 			}
@@ -198,7 +198,7 @@ func (m *mdns) say(ask bool) {
 				break
 			}
 		}
-		if err == nil && ask {
+		if err == nil && query {
 			err = m.socket.Send(codecs[0].query, from)
 		}
 		if err != nil {
@@ -208,7 +208,7 @@ func (m *mdns) say(ask bool) {
 	}
 }
 
-func (m *mdns) listen(ctx context.Context) {
+func (m *mdns) receiveLoop(ctx context.Context) {
 	packet := make([]byte, maxMDNSPacket+1)
 	for {
 		n, from, err := m.socket.Receive(packet)
@@ -218,77 +218,77 @@ func (m *mdns) listen(ctx context.Context) {
 			}
 			return
 		}
-		asks, a, former, err := m.read(packet[:n])
+		isQuery, a, previous, err := m.decode(packet[:n])
 		switch {
 		case err != nil:
 		case a.id == m.self:
 			if _, own := m.socket.Ports()[from]; !own {
-				m.twin(from, a.port)
+				m.onDuplicate(from, a.port)
 			}
-		case asks:
+		case isQuery:
 			m.mu.Lock()
-			m.former = m.former || former
+			m.previousQueried = m.previousQueried || previous
 			m.mu.Unlock()
 			select {
-			case m.asked <- struct{}{}:
+			case m.queried <- struct{}{}:
 			default: // an answer is due already
 			}
 		default:
-			m.hear(a, from, former)
+			m.handleAnnouncement(a, from, previous)
 		}
 	}
 }
 
-// read reads a packet under whichever of this node's names it has.
-func (m *mdns) read(packet []byte) (asks bool, a announcement, former bool, err error) {
+// decode reads a packet under whichever of this node's names it has.
+func (m *mdns) decode(packet []byte) (isQuery bool, a announcement, previous bool, err error) {
 	m.mu.Lock()
 	codecs := m.codecs
 	m.mu.Unlock()
 	for i, codec := range codecs {
-		if asks, a, err = codec.read(packet); err == nil {
-			return asks, a, i > 0, nil
+		if isQuery, a, err = codec.decode(packet); err == nil {
+			return isQuery, a, i > 0, nil
 		}
 	}
 	return false, announcement{}, false, err
 }
 
-func (m *mdns) hear(a announcement, from netip.Addr, former bool) {
-	if !m.note(a.id, from) {
+func (m *mdns) handleAnnouncement(a announcement, from netip.Addr, previous bool) {
+	if !m.recordPeer(a.id, from) {
 		return
 	}
 	addrs := address.Transports(from, int(a.port))
-	m.sighted(peer.AddrInfo{ID: a.id, Addrs: []multiaddr.Multiaddr{addrs[0], addrs[1]}}, former)
+	m.onDiscovered(peer.AddrInfo{ID: a.id, Addrs: []multiaddr.Multiaddr{addrs[0], addrs[1]}}, previous)
 }
 
-// note returns false for a node that is one too many at its address.
-func (m *mdns) note(id peer.ID, from netip.Addr) bool {
+// recordPeer returns false for a node that is one too many at its address.
+func (m *mdns) recordPeer(id peer.ID, from netip.Addr) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	before, known := m.heard[id]
+	before, known := m.peers[id]
 	if !known {
 		same := 0
-		for _, other := range m.heard {
+		for _, other := range m.peers {
 			if other.from == from {
 				same++
 			}
 		}
-		if same >= mdnsFrom || len(m.heard) >= maxTargets {
+		if same >= maxMDNSPeersPerIP || len(m.peers) >= maxTargets {
 			return false
 		}
 		before.from = from
 	}
-	m.heard[id] = heard{before.from, time.Now()}
+	m.peers[id] = mdnsPeer{before.from, time.Now()}
 	return true
 }
 
-// neighbours counts who was heard of late.
-func (m *mdns) neighbours(now time.Time) int {
+// countPeers counts who was heard of late.
+func (m *mdns) countPeers(now time.Time) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for id, h := range m.heard {
-		if now.Sub(h.last) > mdnsForget {
-			delete(m.heard, id)
+	for id, h := range m.peers {
+		if now.Sub(h.lastSeen) > mdnsPeerTTL {
+			delete(m.peers, id)
 		}
 	}
-	return len(m.heard)
+	return len(m.peers)
 }

@@ -101,8 +101,8 @@ func (l *testLAN) namespace(name string) {
 	l.t.Cleanup(func() { l.ip("netns", "del", l.prefix+name) })
 }
 
-// plug makes a namespace on the LAN, with that address.
-func (l *testLAN) plug(address string) (namespace string) {
+// addHost makes a namespace on the LAN, with that address.
+func (l *testLAN) addHost(address string) (namespace string) {
 	l.count++
 	ns, sw := fmt.Sprintf("%sn%d", l.prefix, l.count), l.prefix+"sw"
 	l.namespace(fmt.Sprintf("n%d", l.count))
@@ -150,9 +150,9 @@ func (l *testLAN) start(namespace string, token token.Token, networkID string) *
 	return n
 }
 
-// until reads views until one satisfies ok.
-func (n *lanNode) until(t *testing.T, what string, ok func(lanNodeView) bool) {
-	deadline := time.After(waitFor)
+// waitUntil reads views until one satisfies ok.
+func (n *lanNode) waitUntil(t *testing.T, what string, ok func(lanNodeView) bool) {
+	deadline := time.After(testTimeout)
 	for n.last.ID == "" || !ok(n.last) {
 		select {
 		case n.last = <-n.views:
@@ -162,7 +162,7 @@ func (n *lanNode) until(t *testing.T, what string, ok func(lanNodeView) bool) {
 	}
 }
 
-func (n *lanNode) staysAlone(t *testing.T, during time.Duration) {
+func (n *lanNode) requireNoPeers(t *testing.T, during time.Duration) {
 	require.Empty(t, n.last.Peers)
 	for end := time.After(during); ; {
 		select {
@@ -181,26 +181,26 @@ func TestNodesOnALANFindEachOtherByMDNSAlone(t *testing.T) {
 			token, other := testToken(t), testToken(t)
 			var ours []*lanNode
 			for i := range 3 {
-				ours = append(ours, lan.start(lan.plug(fmt.Sprintf(format, i+1)), token, "a"))
+				ours = append(ours, lan.start(lan.addHost(fmt.Sprintf(format, i+1)), token, "a"))
 			}
-			strangers := []*lanNode{
-				lan.start(lan.plug(fmt.Sprintf(format, 4)), other, "a"),
-				lan.start(lan.plug(fmt.Sprintf(format, 5)), token, "b"),
+			nonMembers := []*lanNode{
+				lan.start(lan.addHost(fmt.Sprintf(format, 4)), other, "a"),
+				lan.start(lan.addHost(fmt.Sprintf(format, 5)), token, "b"),
 			}
 			var ids []string
 			for _, n := range ours {
-				n.until(t, "an ID", func(lanNodeView) bool { return true })
+				n.waitUntil(t, "an ID", func(lanNodeView) bool { return true })
 				ids = append(ids, n.last.ID)
 			}
 			for i, n := range ours {
 				want := slices.Sorted(slices.Values(slices.Delete(slices.Clone(ids), i, i+1)))
-				n.until(t, "the two others", func(v lanNodeView) bool {
+				n.waitUntil(t, "the two others", func(v lanNodeView) bool {
 					return slices.Equal(want, slices.Sorted(slices.Values(v.Peers)))
 				})
 			}
-			for _, n := range strangers {
-				n.until(t, "itself", func(lanNodeView) bool { return true })
-				n.staysAlone(t, time.Second)
+			for _, n := range nonMembers {
+				n.waitUntil(t, "itself", func(lanNodeView) bool { return true })
+				n.requireNoPeers(t, time.Second)
 			}
 		})
 	}

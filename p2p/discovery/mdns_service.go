@@ -11,12 +11,12 @@ import (
 
 // OpenMulticast is for what is no node and has something to say on the machine's LANs all the same: a service on that
 // port of every address. Who only asks gives any port but 0.
-func OpenMulticast(port uint16) (Multicast, error) { return openMulticast(everywhere(port)) }
+func OpenMulticast(port uint16) (Multicast, error) { return openMulticast(wildcardPort(port)) }
 
-// everywhere is a port on all addresses of this machine.
-type everywhere uint16
+// wildcardPort is a port on all addresses of this machine.
+type wildcardPort uint16
 
-func (port everywhere) LocalAddrs() []multiaddr.Multiaddr {
+func (port wildcardPort) LocalAddrs() []multiaddr.Multiaddr {
 	own, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil // looked at again soon

@@ -196,8 +196,8 @@ func (s *lanSocket) Close() error {
 	return err
 }
 
-// receivePause keeps a socket that fails from spinning.
-const receivePause = time.Second
+// receiveRetryDelay keeps a socket that fails from spinning.
+const receiveRetryDelay = time.Second
 
 // receive hands on the packets of one family until the socket is closed.
 func (s *lanSocket) receive(conn net.PacketConn) {
@@ -219,7 +219,7 @@ func (s *lanSocket) receive(conn net.PacketConn) {
 			continue
 		}
 		select {
-		case <-time.After(receivePause):
+		case <-time.After(receiveRetryDelay):
 		case <-s.done:
 			return
 		}

@@ -20,26 +20,26 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// cable is a LAN in virtual time.
-type cable struct {
-	mu    sync.Mutex
-	nodes []*wireNode
-	bytes int
-	last  time.Time // of any packet
-	deaf  bool      // forwards nothing
+// fakeLAN is a LAN in virtual time.
+type fakeLAN struct {
+	mu       sync.Mutex
+	nodes    []*fakeMulticast
+	bytes    int
+	last     time.Time // of any packet
+	dropping bool      // forwards nothing
 }
 
-type wireNode struct {
-	wire *cable
+type fakeMulticast struct {
+	lan  *fakeLAN
 	addr netip.Addr
 	in   chan []byte
 	from chan netip.Addr
 	done chan struct{}
 }
 
-func (w *cable) plug(n int) *wireNode {
-	node := &wireNode{
-		wire: w, addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}),
+func (w *fakeLAN) attach(n int) *fakeMulticast {
+	node := &fakeMulticast{
+		lan: w, addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}),
 		in: make(chan []byte, 1000), from: make(chan netip.Addr, 1000), done: make(chan struct{}),
 	}
 	w.mu.Lock()
@@ -48,23 +48,23 @@ func (w *cable) plug(n int) *wireNode {
 	return node
 }
 
-func (w *cable) traffic() (bytes int, last time.Time) {
+func (w *fakeLAN) traffic() (bytes int, last time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.bytes, w.last
 }
 
-func (n *wireNode) Refresh() bool                { return false }
-func (n *wireNode) Ports() map[netip.Addr]uint16 { return map[netip.Addr]uint16{n.addr: 7946} }
-func (n *wireNode) Close() error                 { close(n.done); return nil }
+func (n *fakeMulticast) Refresh() bool                { return false }
+func (n *fakeMulticast) Ports() map[netip.Addr]uint16 { return map[netip.Addr]uint16{n.addr: 7946} }
+func (n *fakeMulticast) Close() error                 { close(n.done); return nil }
 
-func (n *wireNode) Send(packet []byte, from netip.Addr) error {
-	n.wire.mu.Lock()
-	defer n.wire.mu.Unlock()
-	n.wire.bytes += len(packet) + 42 // Ethernet, IP and UDP headers
-	n.wire.last = time.Now()
-	for _, other := range n.wire.nodes {
-		if !n.wire.deaf {
+func (n *fakeMulticast) Send(packet []byte, from netip.Addr) error {
+	n.lan.mu.Lock()
+	defer n.lan.mu.Unlock()
+	n.lan.bytes += len(packet) + 42 // Ethernet, IP and UDP headers
+	n.lan.last = time.Now()
+	for _, other := range n.lan.nodes {
+		if !n.lan.dropping {
 			other.in <- append([]byte(nil), packet...)
 			other.from <- from
 		}
@@ -72,7 +72,7 @@ func (n *wireNode) Send(packet []byte, from netip.Addr) error {
 	return nil
 }
 
-func (n *wireNode) Receive(packet []byte) (int, netip.Addr, error) {
+func (n *fakeMulticast) Receive(packet []byte) (int, netip.Addr, error) {
 	select {
 	case p := <-n.in:
 		return copy(packet, p), <-n.from, nil
@@ -90,19 +90,19 @@ type mdnsNode struct {
 	conflicts int
 }
 
-func (n *mdnsNode) sees() int {
+func (n *mdnsNode) peerCount() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return len(n.seen)
 }
 
-func startMDNS(t *testing.T, w *cable, n token.Network, number int, start time.Time) *mdnsNode {
+func startMDNS(t *testing.T, w *fakeLAN, n token.Network, number int, start time.Time) *mdnsNode {
 	return startMDNSAs(t, w, n, number, number, start)
 }
 
-func startMDNSAs(t *testing.T, w *cable, n token.Network, number, id int, start time.Time) *mdnsNode {
+func startMDNSAs(t *testing.T, w *fakeLAN, n token.Network, number, id int, start time.Time) *mdnsNode {
 	node := &mdnsNode{id: identitytest.PeerID(t, id), seen: map[peer.ID]time.Duration{}}
-	m := newMDNS(w.plug(number), token.Networks{Present: n}, node.id, func(info peer.AddrInfo, _ bool) {
+	m := newMDNS(w.attach(number), token.Networks{Current: n}, node.id, func(info peer.AddrInfo, _ bool) {
 		node.mu.Lock()
 		defer node.mu.Unlock()
 		if _, ok := node.seen[info.ID]; !ok {
@@ -129,29 +129,29 @@ func runMDNS(t *testing.T, m *mdns) {
 
 func TestNodesThatStartAtOneInstantSeeEachOtherWithinASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n, start := &cable{}, testToken(t).Network("a"), time.Now()
+		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		var nodes []*mdnsNode
 		for i := range 10 {
 			nodes = append(nodes, startMDNS(t, w, n, i+1, start))
 		}
 		time.Sleep(time.Second)
 		for _, node := range nodes {
-			require.Equal(t, 9, node.sees())
+			require.Equal(t, 9, node.peerCount())
 		}
 	})
 }
 
 func TestLANThatForwardsLateIsNoticedSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n, start := &cable{deaf: true}, testToken(t).Network("a"), time.Now()
+		w, n, start := &fakeLAN{dropping: true}, testToken(t).Network("a"), time.Now()
 		a, b := startMDNS(t, w, n, 1, start), startMDNS(t, w, n, 2, start)
 		time.Sleep(5 * time.Second) // spanning tree, say
 		w.mu.Lock()
-		w.deaf = false
+		w.dropping = false
 		w.mu.Unlock()
 		time.Sleep(5 * time.Second)
-		require.Equal(t, 1, a.sees())
-		require.Equal(t, 1, b.sees())
+		require.Equal(t, 1, a.peerCount())
+		require.Equal(t, 1, b.peerCount())
 	})
 }
 
@@ -159,7 +159,7 @@ func TestIdleLANCarriesTensOfBytesASecond(t *testing.T) {
 	for _, count := range []int{2, 10, 40} {
 		t.Run(fmt.Sprint(count, " nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, n, start := &cable{}, testToken(t).Network("a"), time.Now()
+				w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 				for i := range count {
 					startMDNS(t, w, n, i+1, start)
 				}
@@ -177,7 +177,7 @@ func TestIdleLANCarriesTensOfBytesASecond(t *testing.T) {
 
 func TestQuestionIsAnsweredSoonAndNotTooOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n, start := &cable{}, testToken(t).Network("a"), time.Now()
+		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		startMDNS(t, w, n, 1, start)
 		time.Sleep(time.Hour)
 		// Ten seconds after an announcement of its own, and long before the next.
@@ -186,22 +186,22 @@ func TestQuestionIsAnsweredSoonAndNotTooOften(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		time.Sleep(10 * time.Second)
-		stranger := w.plug(9)
+		nonMember := w.attach(9)
 		before, _ := w.traffic()
-		asked := time.Now()
+		queried := time.Now()
 		codec := newMDNSCodec(n)
-		require.NoError(t, stranger.Send(codec.query, stranger.addr))
+		require.NoError(t, nonMember.Send(codec.query, nonMember.addr))
 		after, _ := w.traffic()
 		question := after - before
 		time.Sleep(time.Second)
 		after, last = w.traffic()
 		require.Greater(t, after-before, question)
-		require.LessOrEqual(t, last.Sub(asked), 2*mdnsJitter)
+		require.LessOrEqual(t, last.Sub(queried), 2*mdnsJitter)
 		for range 1000 {
-			require.NoError(t, stranger.Send(codec.query, stranger.addr))
+			require.NoError(t, nonMember.Send(codec.query, nonMember.addr))
 			time.Sleep(10 * time.Millisecond)
-			<-stranger.in
-			<-stranger.from
+			<-nonMember.in
+			<-nonMember.from
 		}
 		after, _ = w.traffic()
 		answer := after - before - 1001*question
@@ -211,20 +211,20 @@ func TestQuestionIsAnsweredSoonAndNotTooOften(t *testing.T) {
 
 func TestNetworksOnOneLANDoNotMeetAndTellNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, start := &cable{}, time.Now()
+		w, start := &fakeLAN{}, time.Now()
 		token := testToken(t)
 		nodes := []*mdnsNode{
 			startMDNS(t, w, token.Network("a"), 1, start),
 			startMDNS(t, w, token.Network("b"), 2, start),
 			startMDNS(t, w, testToken(t).Network("a"), 3, start),
 		}
-		stranger := w.plug(9)
+		nonMember := w.attach(9)
 		time.Sleep(time.Minute)
 		for _, node := range nodes {
-			require.Zero(t, node.sees())
-			for len(stranger.in) > 0 {
-				require.NotContains(t, string(<-stranger.in), string(node.id))
-				<-stranger.from
+			require.Zero(t, node.peerCount())
+			for len(nonMember.in) > 0 {
+				require.NotContains(t, string(<-nonMember.in), string(node.id))
+				<-nonMember.from
 			}
 		}
 	})
@@ -232,14 +232,14 @@ func TestNetworksOnOneLANDoNotMeetAndTellNothing(t *testing.T) {
 
 func TestS6TwoHoldersOfOneKeyAreNoticedOnTheLAN(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n, start := &cable{}, testToken(t).Network("a"), time.Now()
+		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		twins := []*mdnsNode{startMDNSAs(t, w, n, 1, 7, start), startMDNSAs(t, w, n, 2, 7, start)}
 		alone := startMDNS(t, w, n, 3, start)
 		time.Sleep(time.Second)
-		for _, twin := range twins {
-			twin.mu.Lock()
-			require.NotZero(t, twin.conflicts)
-			twin.mu.Unlock()
+		for _, onDuplicate := range twins {
+			onDuplicate.mu.Lock()
+			require.NotZero(t, onDuplicate.conflicts)
+			onDuplicate.mu.Unlock()
 		}
 		alone.mu.Lock()
 		defer alone.mu.Unlock()
@@ -249,19 +249,19 @@ func TestS6TwoHoldersOfOneKeyAreNoticedOnTheLAN(t *testing.T) {
 
 func TestOneAddressAnnouncesFewNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n, start := &cable{}, testToken(t).Network("a"), time.Now()
+		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		node := startMDNS(t, w, n, 1, start)
-		liar, codec := w.plug(9), newMDNSCodec(n)
-		for i := range 10 * mdnsFrom {
-			packet, err := codec.announce(announcement{identitytest.PeerID(t, 100+i), 9999})
+		liar, codec := w.attach(9), newMDNSCodec(n)
+		for i := range 10 * maxMDNSPeersPerIP {
+			packet, err := codec.encode(announcement{identitytest.PeerID(t, 100+i), 9999})
 			require.NoError(t, err)
 			require.NoError(t, liar.Send(packet, liar.addr))
 		}
 		time.Sleep(time.Second)
-		require.Equal(t, mdnsFrom, node.sees())
+		require.Equal(t, maxMDNSPeersPerIP, node.peerCount())
 		startMDNS(t, w, n, 2, start)
 		time.Sleep(time.Second)
-		require.Equal(t, mdnsFrom+1, node.sees())
+		require.Equal(t, maxMDNSPeersPerIP+1, node.peerCount())
 	})
 }
 
@@ -269,21 +269,21 @@ func TestMDNSMessageOfAStrangerIsNobodys(t *testing.T) {
 	token := testToken(t)
 	ours, others := newMDNSCodec(token.Network("a")), newMDNSCodec(token.Network("b"))
 	others.name = ours.name // a stranger has heard the name
-	forged, err := others.announce(announcement{identitytest.PeerID(t, 1), 7946})
+	forged, err := others.encode(announcement{identitytest.PeerID(t, 1), 7946})
 	require.NoError(t, err)
-	_, _, err = ours.read(forged)
-	require.ErrorIs(t, err, errNotOurs)
+	_, _, err = ours.decode(forged)
+	require.ErrorIs(t, err, errUnrelated)
 
-	packet, err := ours.announce(announcement{identitytest.PeerID(t, 1), 7946})
+	packet, err := ours.encode(announcement{identitytest.PeerID(t, 1), 7946})
 	require.NoError(t, err)
 	require.Less(t, len(packet), 200)
-	asks, a, err := ours.read(packet)
+	isQuery, a, err := ours.decode(packet)
 	require.NoError(t, err)
-	require.False(t, asks)
+	require.False(t, isQuery)
 	require.Equal(t, announcement{identitytest.PeerID(t, 1), 7946}, a)
-	asks, _, err = ours.read(ours.query)
+	isQuery, _, err = ours.decode(ours.query)
 	require.NoError(t, err)
-	require.True(t, asks)
+	require.True(t, isQuery)
 }
 
 // A stranger's packet of 1.5 KB takes a millisecond and 190 KB to read, once for each token that the site has had.
@@ -299,21 +299,21 @@ func TestPacketsOfManyRecordsAreNotRead(t *testing.T) {
 	packet, err := m.Pack()
 	require.NoError(t, err)
 	packet = packet[:min(len(packet), maxMDNSPacket)]
-	require.LessOrEqual(t, testing.AllocsPerRun(10, func() { _, _, err = codec.read(packet) }), 1.0)
-	require.ErrorIs(t, err, errNotOurs)
+	require.LessOrEqual(t, testing.AllocsPerRun(10, func() { _, _, err = codec.decode(packet) }), 1.0)
+	require.ErrorIs(t, err, errUnrelated)
 }
 
 func FuzzMDNSRead(f *testing.F) {
 	token, err := token.Parse("muster1-aeaacaqdaqcqmbyibefawdanbyhraeiscmkbkfqxdamrugy4dupb6aaajxmfunq")
 	require.NoError(f, err)
 	codec := newMDNSCodec(token.Network("a"))
-	packet, err := codec.announce(announcement{identitytest.PeerID(f, 1), 7946})
+	packet, err := codec.encode(announcement{identitytest.PeerID(f, 1), 7946})
 	require.NoError(f, err)
 	f.Add(packet)
 	f.Add(codec.query)
 	f.Fuzz(func(t *testing.T, packet []byte) {
-		asks, a, err := codec.read(packet)
-		if err == nil && !asks {
+		isQuery, a, err := codec.decode(packet)
+		if err == nil && !isQuery {
 			require.NoError(t, a.id.Validate())
 			require.NotZero(t, a.port)
 		}
@@ -324,21 +324,21 @@ func FuzzMDNSRead(f *testing.F) {
 func TestNodeWithAReplacedTokenIsAnsweredOnTheLAN(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, present := testToken(t).Network("a"), testToken(t).Network("a")
-		w, start := &cable{}, time.Now()
+		w, start := &fakeLAN{}, time.Now()
 		var formers []bool
-		ours := newMDNS(w.plug(1), token.Networks{Present: old}, identitytest.PeerID(t, 1),
-			func(_ peer.AddrInfo, former bool) { formers = append(formers, former) },
+		ours := newMDNS(w.attach(1), token.Networks{Current: old}, identitytest.PeerID(t, 1),
+			func(_ peer.AddrInfo, previous bool) { formers = append(formers, previous) },
 			func(netip.Addr, uint16) {}, discardLog)
 		runMDNS(t, ours)
 		synctest.Wait()
-		ours.setNetworks(token.Networks{Epoch: 1, Present: present, Former: []token.Network{old}})
+		ours.setNetworks(token.Networks{Epoch: 1, Current: present, Previous: []token.Network{old}})
 		time.Sleep(time.Minute)
 		away := startMDNS(t, w, old, 2, start)
 		fresh := startMDNS(t, w, present, 3, start)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		require.Equal(t, 1, away.sees(), "it hears who has the new token, and not those that never had its own")
-		require.Equal(t, 1, fresh.sees())
+		require.Equal(t, 1, away.peerCount(), "it hears who has the new token, and not those that never had its own")
+		require.Equal(t, 1, fresh.peerCount())
 		require.Contains(t, formers, true)
 		require.Contains(t, formers, false)
 	})

@@ -18,7 +18,7 @@ const (
 	maxRecords = 4
 )
 
-var errNotOurs = errors.New("of another network")
+var errUnrelated = errors.New("of another network")
 
 // TXTQuestion returns a packet that asks for the record of a name, which is fully qualified and short.
 func TXTQuestion(name string) []byte {
@@ -41,14 +41,14 @@ func TXTAnswer(name, text string) ([]byte, error) {
 	return m.Pack()
 }
 
-// ReadTXT returns whether a packet asks for the record of a name, or else what the record says. Packets about anything
+// ParseTXT returns whether a packet asks for the record of a name, or else what the record says. Packets about anything
 // else, whole or not, are errors; on a LAN they are the most.
-func ReadTXT(packet []byte, name string) (asks bool, text string, err error) {
+func ParseTXT(packet []byte, name string) (isQuery bool, text string, err error) {
 	if len(packet) > maxMDNSPacket {
 		return false, "", errors.New("too long")
 	}
-	if records(packet) > maxRecords {
-		return false, "", errNotOurs
+	if countRecords(packet) > maxRecords {
+		return false, "", errUnrelated
 	}
 	var m dns.Msg
 	if err := m.Unpack(packet); err != nil {
@@ -60,20 +60,20 @@ func ReadTXT(packet []byte, name string) (asks bool, text string, err error) {
 				return true, "", nil
 			}
 		}
-		return false, "", errNotOurs
+		return false, "", errUnrelated
 	}
 	for _, rr := range m.Answer {
 		if txt, ok := rr.(*dns.TXT); ok && strings.EqualFold(txt.Hdr.Name, name) && len(txt.Txt) == 1 {
 			return false, txt.Txt[0], nil
 		}
 	}
-	return false, "", errNotOurs
+	return false, "", errUnrelated
 }
 
-// records counts what the header of a packet announces: questions, answers and whatever else (RFC 1035 §4.1.1).
-func records(packet []byte) (n int) {
-	for at := 4; at < 12 && at+2 <= len(packet); at += 2 {
-		n += int(binary.BigEndian.Uint16(packet[at:]))
+// countRecords counts what the header of a packet announces: questions, answers and whatever else (RFC 1035 §4.1.1).
+func countRecords(packet []byte) (n int) {
+	for addr := 4; addr < 12 && addr+2 <= len(packet); addr += 2 {
+		n += int(binary.BigEndian.Uint16(packet[addr:]))
 	}
 	return n
 }

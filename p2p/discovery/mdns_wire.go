@@ -25,9 +25,9 @@ const (
 
 // mdnsCodec speaks the messages of one network.
 type mdnsCodec struct {
-	name  string // fully qualified, lower case
-	seal  token.Seal
-	query []byte
+	name   string // fully qualified, lower case
+	cipher token.Cipher
+	query  []byte
 }
 
 // announcement is what an answer says.
@@ -38,36 +38,36 @@ type announcement struct {
 
 func newMDNSCodec(n token.Network) *mdnsCodec {
 	name := "_" + n.Label("mdns") + "._udp.local."
-	return &mdnsCodec{name: name, seal: n.Seal("mdns"), query: TXTQuestion(name)}
+	return &mdnsCodec{name: name, cipher: n.Cipher("mdns"), query: TXTQuestion(name)}
 }
 
-func (c *mdnsCodec) announce(a announcement) ([]byte, error) {
+func (c *mdnsCodec) encode(a announcement) ([]byte, error) {
 	plain := append(binary.BigEndian.AppendUint16([]byte{mdnsVersion}, a.port), a.id...)
 	if len(a.id) > maxMDNSPeerID {
 		return nil, fmt.Errorf("announce: a peer ID of %d bytes", len(a.id))
 	}
-	return TXTAnswer(c.name, base64.StdEncoding.EncodeToString(c.seal.Close(plain, []byte(c.name))))
+	return TXTAnswer(c.name, base64.StdEncoding.EncodeToString(c.cipher.Seal(plain, []byte(c.name))))
 }
 
-// read returns whether a packet asks for us, or else whom it announces. Packets
+// decode returns whether a packet asks for us, or else whom it announces. Packets
 // of others, whole or not, are errors; on a LAN they are the most.
-func (c *mdnsCodec) read(packet []byte) (asks bool, a announcement, err error) {
-	asks, text, err := ReadTXT(packet, c.name)
-	if asks || err != nil {
-		return asks, announcement{}, err
+func (c *mdnsCodec) decode(packet []byte) (isQuery bool, a announcement, err error) {
+	isQuery, text, err := ParseTXT(packet, c.name)
+	if isQuery || err != nil {
+		return isQuery, announcement{}, err
 	}
 	sealed, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
-		return false, announcement{}, errNotOurs
+		return false, announcement{}, errUnrelated
 	}
 	a, err = c.open(sealed)
 	return false, a, err
 }
 
 func (c *mdnsCodec) open(sealed []byte) (announcement, error) {
-	plain, err := c.seal.Open(sealed, []byte(c.name))
+	plain, err := c.cipher.Open(sealed, []byte(c.name))
 	if err != nil {
-		return announcement{}, errNotOurs
+		return announcement{}, errUnrelated
 	}
 	if len(plain) < 3 || plain[0] < mdnsVersion {
 		return announcement{}, errors.New("no announcement")

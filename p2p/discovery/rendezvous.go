@@ -34,25 +34,25 @@ const rendezvousProtocol protocol.ID = "/muster/rendezvous/1"
 const (
 	// A LAN, a bootstrap address or the address book find a site in seconds, and
 	// the public DHT need not know of it.
-	rendezvousPatience = 20 * time.Second
+	rendezvousStartDelay = 20 * time.Second
 
-	// rendezvousPublish is how often a node says where it is, beside each time that
+	// republishInterval is how often a node says where it is, beside each time that
 	// the name changes: DHT servers forget after a day or two.
-	rendezvousPublish = 12 * time.Hour
+	republishInterval = 12 * time.Hour
 
 	// The pause between two looks doubles. Each look costs some tens of kilobytes.
-	rendezvousFirst   = 30 * time.Second
-	rendezvousAlone   = 15 * time.Minute // at most, while nobody is connected
-	rendezvousMissing = 2 * time.Hour    // at most, while only some are missing: they are dialled where they were too
+	minLookupBackoff         = 30 * time.Second
+	maxLookupBackoffIsolated = 15 * time.Minute // at most, while nobody is connected
+	maxLookupBackoff         = 2 * time.Hour    // at most, while only some are missing: they are dialled where they were too
 
-	rendezvousTimeout = 90 * time.Second // of one look
-	rendezvousAsk     = 10 * time.Second // of one host
-	maxRendezvous     = 32               // hosts that one look asks
+	lookupTimeout = 90 * time.Second // of one look
+	recordTimeout = 10 * time.Second // of one host
+	maxProviders  = 32               // hosts that one look asks
 
 	// Strangers from all over the Internet may come to a throw-away host, to be told one record. With libp2p's own limits
 	// they could have it hold an eighth of the machine's memory. Each stream may send 256 KB unread.
-	maxVisitors       = 32
-	maxVisitorStreams = 2 * maxVisitors
+	maxInboundConns   = 32
+	maxInboundStreams = 2 * maxInboundConns
 )
 
 // DHTConfig says how to use a Kademlia DHT.
@@ -63,8 +63,8 @@ type DHTConfig struct {
 	// Listen are the addresses of the throw-away host, all if empty.
 	Listen []netip.Addr
 
-	patience time.Duration    // rendezvousPatience if 0
-	clock    func() time.Time // time.Now if nil
+	startDelay time.Duration    // rendezvousStartDelay if 0
+	clock      func() time.Time // time.Now if nil
 }
 
 func (c DHTConfig) servers() ([]peer.AddrInfo, error) {
@@ -86,73 +86,73 @@ func (c DHTConfig) servers() ([]peer.AddrInfo, error) {
 // the node's own host only ever meets members. Between looks it has no
 // connection to anybody; all that is left is a port that answers with a record.
 type rendezvous struct {
-	config  DHTConfig
-	servers []peer.AddrInfo
-	host    *p2p.Host
-	sighted func(info peer.AddrInfo, former bool)
-	missing func() bool
-	log     *slog.Logger
+	config            DHTConfig
+	servers           []peer.AddrInfo
+	host              *p2p.Host
+	onDiscovered      func(info peer.AddrInfo, previous bool)
+	hasMissingMembers func() bool
+	log               *slog.Logger
 
-	throwaway   libp2phost.Host // nil until a DHT was reached
-	published   cid.Cid
-	publishedAt time.Time
-	from        []multiaddr.Multiaddr // where this node was then
+	dhtHost        libp2phost.Host // nil until a DHT was reached
+	published      cid.Cid
+	publishedAt    time.Time
+	publishedAddrs []multiaddr.Multiaddr // where this node was then
 }
 
 func newRendezvous(cfg DHTConfig, servers []peer.AddrInfo, d *Discovery) *rendezvous {
-	cfg.patience = cmp.Or(cfg.patience, rendezvousPatience)
+	cfg.startDelay = cmp.Or(cfg.startDelay, rendezvousStartDelay)
 	if cfg.clock == nil {
 		cfg.clock = time.Now
 	}
-	return &rendezvous{config: cfg, servers: servers, host: d.host, sighted: d.sighted, missing: d.missing, log: d.log}
+	return &rendezvous{config: cfg, servers: servers, host: d.host, onDiscovered: d.onDiscovered, hasMissingMembers: d.hasMissingMembers, log: d.log}
 }
 
 // run looks until ctx ends.
 func (r *rendezvous) run(ctx context.Context) {
-	defer r.drop()
-	first := min(rendezvousFirst, 2*r.config.patience)
-	gap := first
-	var looked time.Time
+	defer r.closeHost()
+	first := min(minLookupBackoff, 2*r.config.startDelay)
+	backoff := first
+	var lastLookup time.Time
 	for {
-		if process.Sleep(ctx, dialJitter(2*r.config.patience)) != nil {
+		if process.Sleep(ctx, dialJitter(2*r.config.startDelay)) != nil {
 			return
 		}
 		alone := len(r.host.Peers()) == 0
-		search := alone || r.missing()
-		limit := rendezvousMissing
+		search := alone || r.hasMissingMembers()
+		limit := maxLookupBackoff
 		if alone {
-			limit = rendezvousAlone
+			limit = maxLookupBackoffIsolated
 		}
-		gap = min(gap, limit)
-		if !search && !r.due() || time.Since(looked) < dialJitter(gap) {
+		backoff = min(backoff, limit)
+		if !search && !r.isPublishDue() || time.Since(lastLookup) < dialJitter(backoff) {
 			continue
 		}
-		err := r.look(ctx, search)
+		err := r.runRound(ctx, search)
 		if err != nil && ctx.Err() == nil {
 			r.log.Debug("DHT", "error", err)
 		}
-		looked = time.Now()
-		if gap = min(2*gap, limit); err == nil && !search {
-			gap = first
+		lastLookup = time.Now()
+		if backoff = min(2*backoff, limit); err == nil && !search {
+			backoff = first
 		}
 	}
 }
 
-// due tells whether the DHT is to be told where this node is.
-func (r *rendezvous) due() bool {
-	return time.Since(r.publishedAt) >= rendezvousPublish || !sameAddrs(r.from, boundAddrs(r.host.Addrs())) ||
-		r.published != rendezvousName(r.host.Networks().Present, r.config.clock(), 0)
+// isPublishDue tells whether the DHT is to be told where this node is.
+func (r *rendezvous) isPublishDue() bool {
+	return time.Since(r.publishedAt) >= republishInterval || !sameAddrs(r.publishedAddrs, normalizeAddrs(r.host.Addrs())) ||
+		r.published != rendezvousCID(r.host.Networks().Current, r.config.clock(), 0)
 }
 
-// look publishes where this node is if that is due, and then, if it lacks peers,
+// runRound publishes where this node is if that is due, and then, if it lacks peers,
 // asks where others are.
-func (r *rendezvous) look(ctx context.Context, search bool) error {
-	ctx, cancel := context.WithTimeout(ctx, rendezvousTimeout)
+func (r *rendezvous) runRound(ctx context.Context, search bool) error {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	if err := r.open(); err != nil {
+	if err := r.startHost(); err != nil {
 		return err
 	}
-	h := r.throwaway
+	h := r.dhtHost
 	kad, err := dht.New(ctx, h, dht.Mode(dht.ModeClient), dht.DisableAutoRefresh(), dht.BootstrapPeers(r.servers...))
 	if err != nil {
 		return fmt.Errorf("start DHT client: %w", err)
@@ -163,59 +163,59 @@ func (r *rendezvous) look(ctx context.Context, search bool) error {
 			_ = h.Network().ClosePeer(p)
 		}
 	}()
-	if err := r.reach(ctx, kad); err != nil {
+	if err := r.connectServers(ctx, kad); err != nil {
 		if r.publishedAt.IsZero() {
-			r.drop() // no Internet, no need for a host
+			r.closeHost() // no Internet, no need for a host
 		}
 		return err
 	}
 	// Of two that look at once, one finds the other.
 	networks := r.host.Networks()
-	if r.due() {
-		err = r.publish(ctx, kad, networks.Present)
+	if r.isPublishDue() {
+		err = r.publish(ctx, kad, networks.Current)
 	}
 	if search {
-		asked := map[peer.ID]bool{h.ID(): true}
+		queried := map[peer.ID]bool{h.ID(): true}
 		for _, window := range []int{0, -1, 1} {
-			r.search(ctx, kad, networks.Present, window, asked)
+			r.search(ctx, kad, networks.Current, window, queried)
 		}
 		// A member that was away when the token was replaced is under its old name.
-		for _, former := range networks.Former {
-			r.search(ctx, kad, former, 0, asked)
+		for _, previous := range networks.Previous {
+			r.search(ctx, kad, previous, 0, queried)
 		}
 	}
 	return err
 }
 
 func (r *rendezvous) publish(ctx context.Context, kad *dht.IpfsDHT, n token.Network) error {
-	name, from := rendezvousName(n, r.config.clock(), 0), boundAddrs(r.host.Addrs())
+	name, from := rendezvousCID(n, r.config.clock(), 0), normalizeAddrs(r.host.Addrs())
 	if err := kad.Provide(ctx, name, true); err != nil {
 		return fmt.Errorf("publish: %w", err)
 	}
-	r.published, r.publishedAt, r.from = name, time.Now(), from
+	r.published, r.publishedAt, r.publishedAddrs = name, time.Now(), from
 	return nil
 }
 
-// reach returns when the DHT has somebody to ask.
-func (r *rendezvous) reach(ctx context.Context, kad *dht.IpfsDHT) error {
+// connectServers returns when the DHT has somebody to ask.
+func (r *rendezvous) connectServers(ctx context.Context, kad *dht.IpfsDHT) error {
 	var errs []error
 	for _, s := range r.servers {
-		dialling, cancel := context.WithTimeout(ctx, p2p.DialTimeout)
-		errs = append(errs, r.throwaway.Connect(dialling, s))
+		dialCtx, cancel := context.WithTimeout(ctx, p2p.DialTimeout)
+		errs = append(errs, r.dhtHost.Connect(dialCtx, s))
 		cancel()
 	}
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	patience := time.NewTimer(p2p.DialTimeout)
-	defer patience.Stop()
+	timeout := time.NewTimer(p2p.DialTimeout)
+	defer timeout.Stop()
 	for kad.RoutingTable().Size() == 0 {
-		if len(r.throwaway.Network().Peers()) == 0 {
+		if len(r.dhtHost.Network().Peers()) == 0 {
 			return fmt.Errorf("no DHT server answers: %w", errors.Join(errs...))
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-patience.C:
+		case <-timeout.C:
 			return errors.New("no DHT server lets us ask")
 		case <-tick.C:
 		}
@@ -227,42 +227,42 @@ func (r *rendezvous) reach(ctx context.Context, kad *dht.IpfsDHT) error {
 // DHT remembers the hosts of a machine's earlier starts for a day, and each of them
 // would cost the whole time of an answer.
 func (r *rendezvous) search(
-	ctx context.Context, kad *dht.IpfsDHT, n token.Network, window int, asked map[peer.ID]bool,
+	ctx context.Context, kad *dht.IpfsDHT, n token.Network, window int, queried map[peer.ID]bool,
 ) {
-	name := rendezvousName(n, r.config.clock(), window)
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	for found := range kad.FindProvidersAsync(ctx, name, maxRendezvous) {
-		if asked[found.ID] || len(asked) > maxRendezvous {
+	name := rendezvousCID(n, r.config.clock(), window)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for found := range kad.FindProvidersAsync(ctx, name, maxProviders) {
+		if queried[found.ID] || len(queried) > maxProviders {
 			continue
 		}
-		asked[found.ID] = true
-		asking.Go(func() {
-			info, err := r.ask(ctx, n, found)
+		queried[found.ID] = true
+		wg.Go(func() {
+			info, err := r.fetchRecord(ctx, n, found)
 			if err != nil {
 				r.log.Debug("ask where a node is", "peer", found.ID.String(), "error", err)
 				return
 			}
 			if info.ID != r.host.ID() {
-				r.sighted(info, !n.Same(r.host.Networks().Present))
+				r.onDiscovered(info, !n.Equal(r.host.Networks().Current))
 			}
 		})
 	}
 }
 
-// ask has another's throw-away host tell where its node is.
-func (r *rendezvous) ask(ctx context.Context, n token.Network, from peer.AddrInfo) (peer.AddrInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, rendezvousAsk)
+// fetchRecord has another's throw-away host tell where its node is.
+func (r *rendezvous) fetchRecord(ctx context.Context, n token.Network, from peer.AddrInfo) (peer.AddrInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	if err := r.throwaway.Connect(ctx, from); err != nil {
+	if err := r.dhtHost.Connect(ctx, from); err != nil {
 		return peer.AddrInfo{}, err
 	}
-	s, err := r.throwaway.NewStream(ctx, from.ID, rendezvousProtocol)
+	s, err := r.dhtHost.NewStream(ctx, from.ID, rendezvousProtocol)
 	if err != nil {
 		return peer.AddrInfo{}, err
 	}
 	defer func() { _ = s.Reset() }() // all is read, or nothing will be
-	if err := s.SetDeadline(time.Now().Add(rendezvousAsk)); err != nil {
+	if err := s.SetDeadline(time.Now().Add(recordTimeout)); err != nil {
 		return peer.AddrInfo{}, err
 	}
 	raw, err := io.ReadAll(io.LimitReader(s, maxRendezvousRecord+1))
@@ -273,13 +273,13 @@ func (r *rendezvous) ask(ctx context.Context, n token.Network, from peer.AddrInf
 	if err != nil {
 		return peer.AddrInfo{}, err
 	}
-	info.Addrs = append(info.Addrs, sameMachine(s.Conn().RemoteMultiaddr(), info.Addrs)...)
+	info.Addrs = append(info.Addrs, addrsAtIP(s.Conn().RemoteMultiaddr(), info.Addrs)...)
 	return info, nil
 }
 
-// sameMachine are the node's ports at the address where its throw-away host was
+// addrsAtIP are the node's ports at the address where its throw-away host was
 // found: a machine whose provider gives it an address does not know that itself.
-func sameMachine(at multiaddr.Multiaddr, addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
+func addrsAtIP(at multiaddr.Multiaddr, addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
 	addr := address.IP(at)
 	if !addr.IsValid() {
 		return nil
@@ -299,11 +299,11 @@ func sameMachine(at multiaddr.Multiaddr, addrs []multiaddr.Multiaddr) []multiadd
 	return out
 }
 
-func (r *rendezvous) open() error {
-	if r.throwaway != nil {
+func (r *rendezvous) startHost() error {
+	if r.dhtHost != nil {
 		return nil
 	}
-	limits, err := visitorLimits()
+	limits, err := newDHTResourceManager()
 	if err != nil {
 		return fmt.Errorf("start throw-away host: %w", err)
 	}
@@ -322,32 +322,32 @@ func (r *rendezvous) open() error {
 		return errors.Join(fmt.Errorf("start throw-away host: %w", err), h.Close())
 	}
 	h.SetStreamHandler(rendezvousProtocol, func(s network.Stream) {
-		err := s.SetDeadline(time.Now().Add(rendezvousAsk))
+		err := s.SetDeadline(time.Now().Add(recordTimeout))
 		if err == nil {
-			_, err = s.Write(sealRendezvous(r.host.Networks().Present,
+			_, err = s.Write(sealRendezvous(r.host.Networks().Current,
 				peer.AddrInfo{ID: r.host.ID(), Addrs: r.host.Addrs()}))
 		}
 		if err != nil || s.Close() != nil {
 			_ = s.Reset()
 		}
 	})
-	r.throwaway = h
+	r.dhtHost = h
 	return nil
 }
 
-// visitorLimits are libp2p's for the smallest machine, with fewer places for whoever comes.
-func visitorLimits() (network.ResourceManager, error) {
+// newDHTResourceManager are libp2p's for the smallest machine, with fewer places for whoever comes.
+func newDHTResourceManager() (network.ResourceManager, error) {
 	limits := rcmgr.PartialLimitConfig{
-		System: rcmgr.ResourceLimits{ConnsInbound: maxVisitors, StreamsInbound: maxVisitorStreams},
+		System: rcmgr.ResourceLimits{ConnsInbound: maxInboundConns, StreamsInbound: maxInboundStreams},
 	}.Build(rcmgr.DefaultLimits.Scale(0, 0))
 	return rcmgr.NewResourceManager(rcmgr.NewFixedLimiter(limits), rcmgr.WithMetricsDisabled())
 }
 
-func (r *rendezvous) drop() {
-	if r.throwaway != nil {
-		if err := r.throwaway.Close(); err != nil {
+func (r *rendezvous) closeHost() {
+	if r.dhtHost != nil {
+		if err := r.dhtHost.Close(); err != nil {
 			r.log.Debug("close the throw-away host", "error", err)
 		}
-		r.throwaway = nil
+		r.dhtHost = nil
 	}
 }

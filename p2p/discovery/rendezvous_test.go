@@ -46,7 +46,7 @@ func dhtServers(t *testing.T, count int) (hosts []libp2phost.Host, addrs []strin
 // testDHT is a node's way into a DHT on loopback, in a hurry.
 func testDHT(servers []string) *DHTConfig {
 	return &DHTConfig{
-		Bootstrap: servers, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, patience: 100 * time.Millisecond,
+		Bootstrap: servers, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, startDelay: 100 * time.Millisecond,
 	}
 }
 
@@ -54,19 +54,19 @@ func TestTheDHTAloneFindsANode(t *testing.T) {
 	servers, addrs := dhtServers(t, 3)
 	n := testToken(t).Network("a")
 	a, b := newTestHost(t, n), newTestHost(t, n)
-	stranger := newTestHost(t, testToken(t).Network("a"))
+	nonMember := newTestHost(t, testToken(t).Network("a"))
 	a.discover(t, Config{DHT: testDHT(addrs)})
 	b.discover(t, Config{DHT: testDHT(addrs)})
-	stranger.discover(t, Config{DHT: testDHT(addrs)})
-	require.Eventually(t, func() bool { return a.Reaches(b.ID()) }, 3*waitFor, 20*time.Millisecond)
-	require.Empty(t, stranger.Peers())
+	nonMember.discover(t, Config{DHT: testDHT(addrs)})
+	require.Eventually(t, func() bool { return a.IsConnected(b.ID()) }, 3*testTimeout, 20*time.Millisecond)
+	require.Empty(t, nonMember.Peers())
 
 	// The DHT has met throw-away hosts only.
 	for _, s := range servers {
 		for _, h := range []*testHost{a, b} {
 			require.Empty(t, s.Peerstore().Addrs(h.ID()))
 			require.Empty(t, s.Network().ConnsToPeer(h.ID()))
-			require.False(t, h.Reaches(s.ID()))
+			require.False(t, h.IsConnected(s.ID()))
 		}
 	}
 }
@@ -76,27 +76,27 @@ func TestStrangersTakeLittleOfAThrowawayHost(t *testing.T) {
 	r := &rendezvous{
 		config: *testDHT(nil), host: newTestHost(t, testToken(t).Network("a")).Host, log: slog.New(slog.DiscardHandler),
 	}
-	require.NoError(t, r.open())
-	t.Cleanup(r.drop)
-	stranger, err := libp2p.New(libp2p.NoListenAddrs, libp2p.ResourceManager(&network.NullResourceManager{}))
+	require.NoError(t, r.startHost())
+	t.Cleanup(r.closeHost)
+	nonMember, err := libp2p.New(libp2p.NoListenAddrs, libp2p.ResourceManager(&network.NullResourceManager{}))
 	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, stranger.Close()) })
-	require.NoError(t, stranger.Connect(t.Context(), peer.AddrInfo{ID: r.throwaway.ID(), Addrs: r.throwaway.Addrs()}))
-	conn := stranger.Network().ConnsToPeer(r.throwaway.ID())[0]
+	t.Cleanup(func() { require.NoError(t, nonMember.Close()) })
+	require.NoError(t, nonMember.Connect(t.Context(), peer.AddrInfo{ID: r.dhtHost.ID(), Addrs: r.dhtHost.Addrs()}))
+	conn := nonMember.Network().ConnsToPeer(r.dhtHost.ID())[0]
 	most := 0
-	for range 10 * maxVisitorStreams {
+	for range 10 * maxInboundStreams {
 		s, err := conn.NewStream(t.Context())
 		if err != nil {
 			break // the other end has had enough
 		}
 		_, _ = s.Write([]byte{19}) // of a message of 19 bytes, for which the other end waits
-		require.NoError(t, r.throwaway.Network().ResourceManager().ViewSystem(func(s network.ResourceScope) error {
+		require.NoError(t, r.dhtHost.Network().ResourceManager().ViewSystem(func(s network.ResourceScope) error {
 			most = max(most, s.Stat().NumStreamsInbound)
 			return nil
 		}))
 	}
 	require.NotZero(t, most)
-	require.LessOrEqual(t, most, maxVisitorStreams)
+	require.LessOrEqual(t, most, maxInboundStreams)
 }
 
 func TestADHTThatIsAwayIsTriedAgain(t *testing.T) {
@@ -121,7 +121,7 @@ func TestADHTThatIsAwayIsTriedAgain(t *testing.T) {
 	kad, err := dht.New(t.Context(), h, dht.Mode(dht.ModeServer), dht.DisableAutoRefresh(), dht.BootstrapPeers())
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, kad.Close()) })
-	require.Eventually(t, func() bool { return a.Reaches(b.ID()) }, 3*waitFor, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return a.IsConnected(b.ID()) }, 3*testTimeout, 20*time.Millisecond)
 }
 
 // Hosts that take a question and never answer it hide nobody: asked one after another they would
@@ -129,8 +129,8 @@ func TestADHTThatIsAwayIsTriedAgain(t *testing.T) {
 func TestHostsInTheDHTThatDoNotAnswerHideNobody(t *testing.T) {
 	servers, addrs := dhtServers(t, 1)
 	n := testToken(t).Network("a")
-	name := rendezvousName(n, time.Now(), 0)
-	for range rendezvousTimeout/rendezvousAsk + 2 {
+	name := rendezvousCID(n, time.Now(), 0)
+	for range lookupTimeout/recordTimeout + 2 {
 		mute, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"), libp2p.DisableRelay(),
 			libp2p.DisableMetrics())
 		require.NoError(t, err)
@@ -139,14 +139,14 @@ func TestHostsInTheDHTThatDoNotAnswerHideNobody(t *testing.T) {
 		kad, err := dht.New(t.Context(), mute, dht.Mode(dht.ModeClient), dht.DisableAutoRefresh(), dht.BootstrapPeers())
 		require.NoError(t, err)
 		require.NoError(t, mute.Connect(t.Context(), peer.AddrInfo{ID: servers[0].ID(), Addrs: servers[0].Addrs()}))
-		require.Eventually(t, func() bool { return kad.RoutingTable().Size() > 0 }, waitFor, time.Millisecond)
+		require.Eventually(t, func() bool { return kad.RoutingTable().Size() > 0 }, testTimeout, time.Millisecond)
 		require.NoError(t, kad.Provide(t.Context(), name, true))
 		require.NoError(t, kad.Close())
 	}
 	a, b := newTestHost(t, n), newTestHost(t, n)
 	a.discover(t, Config{DHT: testDHT(addrs)})
 	b.discover(t, Config{DHT: testDHT(addrs)})
-	require.Eventually(t, func() bool { return a.Reaches(b.ID()) }, 3*waitFor, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return a.IsConnected(b.ID()) }, 3*testTimeout, 20*time.Millisecond)
 }
 
 // A member that was off while the token was replaced is found under its old name by those that have the new one.
@@ -154,23 +154,23 @@ func TestAMemberWithAReplacedTokenIsFoundInTheDHT(t *testing.T) {
 	_, addrs := dhtServers(t, 1)
 	old, present := testToken(t).Network("a"), testToken(t).Network("a")
 	away, here := newTestHost(t, old), newTestHost(t, old)
-	away.ledger.set(here.ID(), identity.StandingMember)
-	here.ledger.set(away.ID(), identity.StandingMember)
-	require.NoError(t, here.SetNetworks(token.Networks{Epoch: 1, Present: present, Former: []token.Network{old}}))
+	away.ledger.set(here.ID(), identity.StatusMember)
+	here.ledger.set(away.ID(), identity.StatusMember)
+	require.NoError(t, here.SetNetworks(token.Networks{Epoch: 1, Current: present, Previous: []token.Network{old}}))
 	away.discover(t, Config{DHT: testDHT(addrs)})
 	here.discover(t, Config{DHT: testDHT(addrs)})
-	require.Eventually(t, func() bool { return here.Reaches(away.ID()) }, 3*waitFor, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return here.IsConnected(away.ID()) }, 3*testTimeout, 20*time.Millisecond)
 }
 
 func TestRendezvousNamesRotateAndClocksMayBeOffByADay(t *testing.T) {
 	n, other := testToken(t).Network("a"), testToken(t).Network("a")
 	now := time.Unix(1e9, 0)
-	looked := []cid.Cid{rendezvousName(n, now, -1), rendezvousName(n, now, 0), rendezvousName(n, now, 1)}
+	lastLookup := []cid.Cid{rendezvousCID(n, now, -1), rendezvousCID(n, now, 0), rendezvousCID(n, now, 1)}
 	for _, off := range []time.Duration{-rendezvousWindow, 0, rendezvousWindow} {
-		require.Contains(t, looked, rendezvousName(n, now.Add(off), 0))
+		require.Contains(t, lastLookup, rendezvousCID(n, now.Add(off), 0))
 	}
-	require.NotContains(t, looked, rendezvousName(n, now.Add(2*rendezvousWindow), 0))
-	require.NotEqual(t, looked[1], rendezvousName(other, now, 0))
+	require.NotContains(t, lastLookup, rendezvousCID(n, now.Add(2*rendezvousWindow), 0))
+	require.NotEqual(t, lastLookup[1], rendezvousCID(other, now, 0))
 }
 
 func TestARendezvousRecordIsReadByItsNetworkAlone(t *testing.T) {
@@ -183,10 +183,10 @@ func TestARendezvousRecordIsReadByItsNetworkAlone(t *testing.T) {
 	require.Equal(t, self.ID, got.ID)
 	require.ElementsMatch(t, self.Addrs, got.Addrs)
 	_, err = openRendezvous(other, raw)
-	require.ErrorIs(t, err, errNotOurs)
+	require.ErrorIs(t, err, errUnrelated)
 	raw[len(raw)-1] ^= 1
 	_, err = openRendezvous(n, raw)
-	require.ErrorIs(t, err, errNotOurs)
+	require.ErrorIs(t, err, errUnrelated)
 }
 
 func TestABadDHTServerIsNamed(t *testing.T) {

@@ -20,9 +20,9 @@ import (
 // names of yesterday and tomorrow are looked for too.
 const rendezvousWindow = 24 * time.Hour
 
-// rendezvousName is the content ID under which nodes are found, as many windows
+// rendezvousCID is the content ID under which nodes are found, as many windows
 // from now as that.
-func rendezvousName(n token.Network, now time.Time, window int) cid.Cid {
+func rendezvousCID(n token.Network, now time.Time, window int) cid.Cid {
 	number := now.Unix()/int64(rendezvousWindow/time.Second) + int64(window)
 	label := n.LongLabel("dht " + strconv.FormatInt(number, 10))
 	sum := sha256.Sum256(label[:])
@@ -43,18 +43,18 @@ const (
 var rendezvousContext = []byte("muster rendezvous v1")
 
 func sealRendezvous(n token.Network, self peer.AddrInfo) []byte {
-	self.Addrs = boundAddrs(self.Addrs)
+	self.Addrs = normalizeAddrs(self.Addrs)
 	plain := append([]byte{rendezvousVersion}, encodeExchange([]peer.AddrInfo{self})...)
-	return n.Seal("dht").Close(plain, rendezvousContext)
+	return n.Cipher("dht").Seal(plain, rendezvousContext)
 }
 
 func openRendezvous(n token.Network, raw []byte) (peer.AddrInfo, error) {
 	if len(raw) > maxRendezvousRecord {
-		return peer.AddrInfo{}, errNotOurs
+		return peer.AddrInfo{}, errUnrelated
 	}
-	plain, err := n.Seal("dht").Open(raw, rendezvousContext)
+	plain, err := n.Cipher("dht").Open(raw, rendezvousContext)
 	if err != nil {
-		return peer.AddrInfo{}, errNotOurs
+		return peer.AddrInfo{}, errUnrelated
 	}
 	return decodeRendezvous(plain)
 }

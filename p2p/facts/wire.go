@@ -26,11 +26,11 @@ const (
 	maxPeerIDSize    = 64
 	maxSignatureSize = 128
 	maxFactVersion   = 1 << 62 // room to go beyond, for ever
-	MaxEncoded       = MaxSize + maxPeerIDSize + maxSignatureSize + 32
+	MaxEncodedSize   = MaxSize + maxPeerIDSize + maxSignatureSize + 32
 )
 
-// ErrBad is wrapped by every complaint about a malformed or forged fact.
-var ErrBad = errors.New("bad fact")
+// ErrInvalid is wrapped by every complaint about a malformed or forged fact.
+var ErrInvalid = errors.New("bad fact")
 
 // Fact is what one node says about itself. Body is JSON that this package
 // passes on byte for byte.
@@ -42,16 +42,16 @@ type Fact struct {
 }
 
 // Verify checks sizes, that the body is JSON, and that the node itself signed
-// this body with this version. Errors wrap [ErrBad].
+// this body with this version. Errors wrap [ErrInvalid].
 func (f Fact) Verify() error {
 	if err := f.checkSizes(); err != nil {
 		return err
 	}
 	if !json.Valid(f.Body) {
-		return fmt.Errorf("%w: body is not JSON", ErrBad)
+		return fmt.Errorf("%w: body is not JSON", ErrInvalid)
 	}
-	if err := identity.Verify(f.ID, factContext, f.message(), f.Signature); err != nil {
-		return fmt.Errorf("%w: signature of %s: %v", ErrBad, f.ID, err)
+	if err := identity.Verify(f.ID, factContext, f.signedBytes(), f.Signature); err != nil {
+		return fmt.Errorf("%w: signature of %s: %v", ErrInvalid, f.ID, err)
 	}
 	return nil
 }
@@ -59,19 +59,19 @@ func (f Fact) Verify() error {
 func (f Fact) checkSizes() error {
 	switch {
 	case len(f.ID) == 0 || len(f.ID) > maxPeerIDSize:
-		return fmt.Errorf("%w: peer ID of %d bytes", ErrBad, len(f.ID))
+		return fmt.Errorf("%w: peer ID of %d bytes", ErrInvalid, len(f.ID))
 	case f.Version == 0 || f.Version > maxFactVersion:
-		return fmt.Errorf("%w: version %d", ErrBad, f.Version)
+		return fmt.Errorf("%w: version %d", ErrInvalid, f.Version)
 	case len(f.Body) > MaxSize:
-		return fmt.Errorf("%w: body of %d bytes, limit %d", ErrBad, len(f.Body), MaxSize)
+		return fmt.Errorf("%w: body of %d bytes, limit %d", ErrInvalid, len(f.Body), MaxSize)
 	case len(f.Signature) == 0 || len(f.Signature) > maxSignatureSize:
-		return fmt.Errorf("%w: signature of %d bytes", ErrBad, len(f.Signature))
+		return fmt.Errorf("%w: signature of %d bytes", ErrInvalid, len(f.Signature))
 	}
 	return nil
 }
 
-// message is what the node signs; its ID is bound by the key.
-func (f Fact) message() []byte {
+// signedBytes is what the node signs; its ID is bound by the key.
+func (f Fact) signedBytes() []byte {
 	return append(binary.BigEndian.AppendUint64(nil, f.Version), f.Body...)
 }
 
@@ -95,19 +95,19 @@ func (f Fact) MarshalBinary() ([]byte, error) {
 }
 
 // UnmarshalBinary decodes what MarshalBinary wrote, and checks sizes but no
-// signature. Errors wrap [ErrBad].
+// signature. Errors wrap [ErrInvalid].
 func (f *Fact) UnmarshalBinary(raw []byte) error {
 	r := wire.Reader{Rest: raw}
 	if format := r.Byte(); r.Err == nil && format != factFormat {
-		return fmt.Errorf("%w: format %d, this node knows %d", ErrBad, format, factFormat)
+		return fmt.Errorf("%w: format %d, this node knows %d", ErrInvalid, format, factFormat)
 	}
 	fact := Fact{Version: binary.BigEndian.Uint64(r.Fixed(8))}
 	id, err := peer.IDFromBytes(r.Bytes("peer ID", maxPeerIDSize))
 	fact.ID = id
 	fact.Body = bytes.Clone(r.Bytes("body", MaxSize))
 	fact.Signature = bytes.Clone(r.Bytes("signature", maxSignatureSize))
-	if err := cmp.Or(r.End(), err); err != nil {
-		return fmt.Errorf("%w: %w", ErrBad, err)
+	if err := cmp.Or(r.Finish(), err); err != nil {
+		return fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	if err := fact.checkSizes(); err != nil {
 		return err
@@ -134,7 +134,7 @@ func encodeFacts(facts []Fact) ([]byte, error) {
 func decodeFacts(raw []byte) (out []Fact, err error) {
 	for r := (wire.Reader{Rest: raw}); len(r.Rest) > 0; {
 		var fact Fact
-		if err := fact.UnmarshalBinary(r.Bytes("a fact", MaxEncoded)); err != nil {
+		if err := fact.UnmarshalBinary(r.Bytes("a fact", MaxEncodedSize)); err != nil {
 			return out, err
 		}
 		out = append(out, fact)

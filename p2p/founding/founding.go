@@ -42,7 +42,7 @@ type Founding struct {
 // Host is the part of *p2p.Host that a founding uses.
 type Host interface {
 	Handle(proto protocol.ID, need p2p.Access, fn func(s network.Stream))
-	Unhandle(proto protocol.ID)
+	RemoveHandler(proto protocol.ID)
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 }
 
@@ -100,7 +100,7 @@ func New(cfg Config) (*Founding, error) {
 		close(f.ready)
 	}
 	f.transport = newTransport(f.ctx, cfg.Host, f.log, f.inbox)
-	cfg.Host.Handle(genesisProtocol, p2p.AccessAdmitted, f.transport.Serve(f.transport.receive))
+	cfg.Host.Handle(genesisProtocol, p2p.AccessAdmitted, f.transport.WrapHandler(f.transport.receive))
 	go f.loop()
 	return f, nil
 }
@@ -171,10 +171,10 @@ var errClosed = errors.New("founding is closed")
 
 // Close ends this node's part. What it promised stays promised.
 func (f *Founding) Close() {
-	f.cfg.Host.Unhandle(genesisProtocol)
+	f.cfg.Host.RemoveHandler(genesisProtocol)
 	f.stop(errClosed)
 	<-f.done
-	f.transport.End()
+	f.transport.Stop()
 	f.transport.Wait()
 }
 

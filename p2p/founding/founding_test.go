@@ -69,7 +69,7 @@ func (h pipeHost) Handle(_ protocol.ID, _ p2p.Access, fn func(network.Stream)) {
 	h.net.handlers[h.self] = fn
 }
 
-func (h pipeHost) Unhandle(protocol.ID) {
+func (h pipeHost) RemoveHandler(protocol.ID) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	delete(h.net.handlers, h.self)

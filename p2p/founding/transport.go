@@ -29,7 +29,7 @@ const (
 // transport carries messages to and from other founders: a stream for each, in any
 // order, no promise of delivery.
 type transport struct {
-	*p2p.Tasks
+	*p2p.TaskGroup
 
 	host     Host
 	log      *slog.Logger
@@ -40,7 +40,7 @@ type transport struct {
 
 func newTransport(ctx context.Context, host Host, log *slog.Logger, inbox chan<- envelope) *transport {
 	return &transport{
-		Tasks: p2p.NewTasks(ctx), host: host, log: log, inbox: inbox,
+		TaskGroup: p2p.NewTaskGroup(ctx), host: host, log: log, inbox: inbox,
 		inbound: p2p.NewMessageLimiter(), outbound: p2p.NewLimiter(maxQueuedPerPeer*maxFounders, maxQueuedPerPeer),
 	}
 }

@@ -37,13 +37,13 @@ func ReadHardware() (Hardware, error) {
 	return readHardware("/")
 }
 
-// Same reports whether both describe one machine. Firmware identifiers of one
+// IsSameMachine reports whether both describe one machine. Firmware identifiers of one
 // kind decide when both have one. Otherwise one card in common is enough: cards
 // are added, changed and removed, but a card is in one machine at a time. With
 // nothing to compare the answer is yes, because no wipes a node.
-func (h Hardware) Same(other Hardware) bool {
+func (h Hardware) IsSameMachine(other Hardware) bool {
 	if kind, _, ok := strings.Cut(h.ID, ":"); ok && strings.HasPrefix(other.ID, kind+":") {
-		return h.ID == other.ID || swapped(h.ID) == other.ID
+		return h.ID == other.ID || swapUUIDByteOrder(h.ID) == other.ID
 	}
 	// The override is a deliberate name for another machine than any real one.
 	if strings.HasPrefix(h.ID, "env:") || strings.HasPrefix(other.ID, "env:") {
@@ -55,9 +55,9 @@ func (h Hardware) Same(other Hardware) bool {
 	return slices.ContainsFunc(h.MACs, func(mac string) bool { return slices.Contains(other.MACs, mac) })
 }
 
-// swapped is a DMI UUID with its first three fields in the other byte order. Linux tells
+// swapUUIDByteOrder is a DMI UUID with its first three fields in the other byte order. Linux tells
 // the order by the version of SMBIOS, which a hypervisor raises with its own.
-func swapped(id string) string {
+func swapUUIDByteOrder(id string) string {
 	uuid, dmi := strings.CutPrefix(id, "dmi:")
 	b, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", ""))
 	if !dmi || err != nil || len(b) != 16 {
@@ -72,9 +72,9 @@ func swapped(id string) string {
 // maxMACs bounds the cards that an identity is bound to.
 const maxMACs = 16
 
-// with is what the machine has now and what it had: a card whose driver is missing
+// merge is what the machine has now and what it had: a card whose driver is missing
 // for one boot is still its own.
-func (h Hardware) with(now Hardware) Hardware {
+func (h Hardware) merge(now Hardware) Hardware {
 	if now.ID == "" {
 		now.ID = h.ID
 	}
@@ -89,7 +89,7 @@ func (h Hardware) with(now Hardware) Hardware {
 	return now
 }
 
-func (h Hardware) empty() bool { return h.ID == "" && len(h.MACs) == 0 }
+func (h Hardware) isEmpty() bool { return h.ID == "" && len(h.MACs) == 0 }
 
 func (h Hardware) equal(other Hardware) bool {
 	return h.ID == other.ID && slices.Equal(h.MACs, other.MACs)
@@ -98,7 +98,7 @@ func (h Hardware) equal(other Hardware) bool {
 // readHardware reads below root, which is "/" but in tests.
 func readHardware(root string) (Hardware, error) {
 	var hw Hardware
-	if uuid := firmwareString(filepath.Join(root, "sys/class/dmi/id/product_uuid")); !placeholderUUID(uuid) {
+	if uuid := firmwareString(filepath.Join(root, "sys/class/dmi/id/product_uuid")); !isPlaceholderUUID(uuid) {
 		hw.ID = "dmi:" + uuid
 	} else if serial := firmwareString(filepath.Join(
 		root, "sys/firmware/devicetree/base/serial-number",
@@ -106,7 +106,7 @@ func readHardware(root string) (Hardware, error) {
 		hw.ID = "dt:" + serial
 	}
 	hw.MACs = permanentMACs(filepath.Join(root, "sys/class/net"))
-	if hw.empty() {
+	if hw.isEmpty() {
 		return Hardware{}, ErrNoHardware
 	}
 	return hw, nil
@@ -120,8 +120,8 @@ func firmwareString(path string) string {
 	return strings.ToLower(strings.TrimSpace(strings.Trim(string(b), "\x00")))
 }
 
-// placeholderUUID knows the UUIDs that vendors leave in whole product lines.
-func placeholderUUID(uuid string) bool {
+// isPlaceholderUUID knows the UUIDs that vendors leave in whole product lines.
+func isPlaceholderUUID(uuid string) bool {
 	digits := strings.ReplaceAll(uuid, "-", "")
 	if len(digits) != 32 {
 		return true

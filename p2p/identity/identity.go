@@ -23,16 +23,16 @@ import (
 type Outcome int
 
 const (
-	Kept     Outcome = iota // the one on disk
-	Made                    // the first one of this state directory
+	Loaded   Outcome = iota // the one on disk
+	Created                 // the first one of this state directory
 	Replaced                // the disk was cloned from another machine: a new one, and the state is moved aside
 )
 
 func (o Outcome) String() string {
 	switch o {
-	case Kept:
+	case Loaded:
 		return "kept"
-	case Made:
+	case Created:
 		return "new"
 	case Replaced:
 		return "replaced"
@@ -40,10 +40,10 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("IdentityOutcome(%d)", int(o))
 }
 
-// ErrDamaged means that the identity file is there and is no identity.
+// ErrCorrupt means that the identity file is there and is no identity.
 // Nothing is made in its place: a node that forgot who it was would take a
 // second address, a second role and a second vote.
-var ErrDamaged = errors.New(
+var ErrCorrupt = errors.New(
 	"identity file is damaged; restore it, or wipe the whole state directory to start as a new node")
 
 const (
@@ -89,7 +89,7 @@ func Open(dir string, hw Hardware) (*Identity, Outcome, error) {
 }
 
 func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, error) {
-	if hw.empty() {
+	if hw.isEmpty() {
 		return nil, 0, fmt.Errorf("open identity: %w", ErrNoHardware)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -102,24 +102,24 @@ func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, 
 	switch {
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return nil, 0, fmt.Errorf("open identity %s: %w", path, err)
-	case interrupted && record.Replaced && record.Hardware.Same(hw):
+	case interrupted && record.Replaced && record.Hardware.IsSameMachine(hw):
 		// Only the last step was cut off.
-		if err := keepAside(dir, disk); err != nil {
+		if err := commitBackup(dir, disk); err != nil {
 			return nil, 0, err
 		}
-	case interrupted || err == nil && !record.Hardware.Same(hw):
+	case interrupted || err == nil && !record.Hardware.IsSameMachine(hw):
 		id, err := replaceIdentity(dir, hw, disk)
 		return id, Replaced, err
 	case err != nil:
 		id, err := createIdentity(dir, hw, disk, false)
-		return id, Made, err
+		return id, Created, err
 	}
 
 	id, err := newIdentity(dir, disk, record)
 	if err != nil {
 		return nil, 0, fmt.Errorf("open identity %s: %w", path, err)
 	}
-	if now := record.Hardware.with(hw); !record.Hardware.equal(now) {
+	if now := record.Hardware.merge(hw); !record.Hardware.equal(now) {
 		// Bind to what the machine is now, too, so that one changed part a year
 		// never adds up to another machine.
 		id.file.Hardware = now
@@ -130,12 +130,12 @@ func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, 
 	if record.Replaced {
 		return id, Replaced, nil
 	}
-	return id, Kept, nil
+	return id, Loaded, nil
 }
 
-// Aside returns the folder with what the other machine had in the state directory, while the outcome is
+// ReplacedDir returns the folder with what the other machine had in the state directory, while the outcome is
 // IdentityReplaced. It is "" when that machine had not cleaned up after one before it: what that one had is not kept.
-func (i *Identity) Aside() string {
+func (i *Identity) ReplacedDir() string {
 	dir := filepath.Join(i.dir, replacedDir)
 	if before, err := readIdentity(filepath.Join(dir, identityFile)); err != nil || before.Replaced {
 		return ""
@@ -303,7 +303,7 @@ func readIdentity(path string) (identityRecord, error) {
 		return identityRecord{}, err
 	}
 	if info.Size() > maxIdentityFile {
-		return identityRecord{}, ErrDamaged
+		return identityRecord{}, ErrCorrupt
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -315,17 +315,17 @@ func readIdentity(path string) (identityRecord, error) {
 func parseIdentity(b []byte) (identityRecord, error) {
 	var r identityRecord
 	if json.Unmarshal(b, &r) != nil { // its error may quote the file
-		return identityRecord{}, ErrDamaged
+		return identityRecord{}, ErrCorrupt
 	}
 	if r.Version > identityVersion {
 		return identityRecord{}, fmt.Errorf("identity has version %d, this Muster reads %d", r.Version, identityVersion)
 	}
-	if r.Version != identityVersion || len(r.Seed) != ed25519.SeedSize || r.Hardware.empty() {
-		return identityRecord{}, ErrDamaged
+	if r.Version != identityVersion || len(r.Seed) != ed25519.SeedSize || r.Hardware.isEmpty() {
+		return identityRecord{}, ErrCorrupt
 	}
 	id, err := newIdentity("", nil, r)
 	if err != nil || subtle.ConstantTimeCompare([]byte(id.id.String()), []byte(r.ID)) != 1 {
-		return identityRecord{}, ErrDamaged
+		return identityRecord{}, ErrCorrupt
 	}
 	return r, nil
 }

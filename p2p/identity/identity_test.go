@@ -20,7 +20,7 @@ var (
 	machineB = Hardware{ID: "dmi:b", MACs: []string{"02:00:00:00:00:0b"}}
 )
 
-func madeIdentity(t testing.TB) *Identity {
+func newTestIdentity(t testing.TB) *Identity {
 	id, _, err := Open(t.TempDir(), machineA)
 	require.NoError(t, err)
 	return id
@@ -30,14 +30,14 @@ func TestIdentityIsMadeOnceAndKept(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	first, outcome, err := Open(dir, machineA)
 	require.NoError(t, err)
-	require.Equal(t, Made, outcome)
+	require.Equal(t, Created, outcome)
 	info, err := os.Stat(filepath.Join(dir, identityFile))
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 
 	again, outcome, err := Open(dir, machineA)
 	require.NoError(t, err)
-	require.Equal(t, Kept, outcome)
+	require.Equal(t, Loaded, outcome)
 	require.Equal(t, first.ID(), again.ID())
 	require.True(t, first.Ed25519().Equal(again.Ed25519()))
 }
@@ -64,7 +64,7 @@ func TestDamagedIdentityIsAnErrorAndNeverANewOne(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			require.NoError(t, os.WriteFile(path, damaged, 0o600))
 			_, _, err := Open(dir, machineA)
-			require.ErrorIs(t, err, ErrDamaged)
+			require.ErrorIs(t, err, ErrCorrupt)
 			require.ErrorContains(t, err, path)
 			left, err := os.ReadFile(path)
 			require.NoError(t, err)
@@ -101,7 +101,7 @@ func TestS6ClonedDiskStartsCleanAsANewNode(t *testing.T) {
 	require.NoError(t, clone.ConfirmReplaced())
 	again, outcome, err := Open(dir, machineB)
 	require.NoError(t, err)
-	require.Equal(t, Kept, outcome)
+	require.Equal(t, Loaded, outcome)
 	require.Equal(t, clone.ID(), again.ID())
 
 	// A clone of the clone leaves one copy, not a chain of them.
@@ -132,42 +132,42 @@ func requireFile(t testing.TB, path, content string) {
 
 var errPowerCut = errors.New("power cut")
 
-// cutDisk loses power after so many changes.
-type cutDisk struct {
+// faultyDisk loses power after so many changes.
+type faultyDisk struct {
 	osDisk
-	left *int
+	remaining *int
 }
 
-func (d cutDisk) step() error {
-	if *d.left == 0 {
+func (d faultyDisk) step() error {
+	if *d.remaining == 0 {
 		return errPowerCut
 	}
-	*d.left--
+	*d.remaining--
 	return nil
 }
 
-func (d cutDisk) Write(path string, data []byte) error {
+func (d faultyDisk) Write(path string, data []byte) error {
 	if err := d.step(); err != nil {
 		return err
 	}
 	return d.osDisk.Write(path, data)
 }
 
-func (d cutDisk) Rename(from, to string) error {
+func (d faultyDisk) Rename(from, to string) error {
 	if err := d.step(); err != nil {
 		return err
 	}
 	return d.osDisk.Rename(from, to)
 }
 
-func (d cutDisk) Mkdir(path string) error {
+func (d faultyDisk) Mkdir(path string) error {
 	if err := d.step(); err != nil {
 		return err
 	}
 	return d.osDisk.Mkdir(path)
 }
 
-func (d cutDisk) RemoveAll(path string) error {
+func (d faultyDisk) RemoveAll(path string) error {
 	if err := d.step(); err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func TestS6PowerCutWhileAClonedStateIsMovedAsideIsResumed(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, replacedDir, "older"), nil, 0o600))
 
 		left := cut
-		_, _, err = openIdentity(dir, machineB, cutDisk{left: &left})
+		_, _, err = openIdentity(dir, machineB, faultyDisk{remaining: &left})
 		if err == nil {
 			require.Greater(t, cut, 6, "every step was cut once")
 			return
@@ -225,8 +225,8 @@ func TestOneChangedCardIsNotAnotherMachine(t *testing.T) {
 		"another lab node":               {Hardware{ID: "env:1"}, Hardware{ID: "env:2"}, false},
 		"lab node on a real machine":     {Hardware{ID: "env:1"}, machineA, false},
 	} {
-		require.Equal(t, c.same, c.a.Same(c.b), name)
-		require.Equal(t, c.same, c.b.Same(c.a), name)
+		require.Equal(t, c.same, c.a.IsSameMachine(c.b), name)
+		require.Equal(t, c.same, c.b.IsSameMachine(c.a), name)
 	}
 }
 
@@ -237,7 +237,7 @@ func TestCardsMayChangeOneAfterAnother(t *testing.T) {
 	for _, macs := range [][]string{{"2", "3"}, {"3", "4"}, {"4", "5"}} {
 		id, outcome, err := Open(dir, Hardware{MACs: macs})
 		require.NoError(t, err)
-		require.Equal(t, Kept, outcome)
+		require.Equal(t, Loaded, outcome)
 		require.Equal(t, first.ID(), id.ID())
 	}
 }
@@ -291,7 +291,7 @@ func TestHardwareIsReadFromFirmwareAndPermanentCards(t *testing.T) {
 }
 
 func TestSignatureIsForOnePeerOneUseAndOneMessage(t *testing.T) {
-	a, b := madeIdentity(t), madeIdentity(t)
+	a, b := newTestIdentity(t), newTestIdentity(t)
 	rapid.Check(t, func(t *rapid.T) {
 		use := rapid.StringN(1, 50, 255).Draw(t, "use")
 		msg := rapid.SliceOf(rapid.Byte()).Draw(t, "message")
@@ -312,11 +312,11 @@ func TestSignatureIsForOnePeerOneUseAndOneMessage(t *testing.T) {
 }
 
 func TestDefaultHostnameIsAHostname(t *testing.T) {
-	require.Regexp(t, `^muster-[a-z0-9]{8}$`, DefaultHostname(madeIdentity(t).ID()))
+	require.Regexp(t, `^muster-[a-z0-9]{8}$`, DefaultHostname(newTestIdentity(t).ID()))
 }
 
 func TestIdentityDoesNotPrintItsKey(t *testing.T) {
-	id := madeIdentity(t)
+	id := newTestIdentity(t)
 	var log strings.Builder
 	slog.New(slog.NewTextHandler(&log, nil)).Info("x", "id", id)
 	inJSON, err := json.Marshal(map[string]any{"identity": id})
@@ -340,7 +340,7 @@ func FuzzParseIdentity(f *testing.F) {
 		r, err := parseIdentity(b)
 		if err == nil {
 			require.NotEmpty(t, r.ID)
-			require.False(t, r.Hardware.empty())
+			require.False(t, r.Hardware.isEmpty())
 		}
 	})
 }

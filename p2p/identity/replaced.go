@@ -24,17 +24,17 @@ type stateDisk interface {
 // copy. It can be cut at any line: the old identity is moved last, and from then
 // until the new one is on disk the partial directory says what is under way.
 func replaceIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, error) {
-	if err := moveAside(dir, disk); err != nil {
+	if err := stageBackup(dir, disk); err != nil {
 		return nil, fmt.Errorf("move the state of another machine aside in %s: %w", dir, err)
 	}
 	id, err := createIdentity(dir, hw, disk, true)
 	if err != nil {
 		return nil, err
 	}
-	return id, keepAside(dir, disk)
+	return id, commitBackup(dir, disk)
 }
 
-func moveAside(dir string, disk stateDisk) error {
+func stageBackup(dir string, disk stateDisk) error {
 	partial := filepath.Join(dir, replacedPartialDir)
 	if err := disk.Mkdir(partial); err != nil {
 		return err
@@ -59,8 +59,8 @@ func moveAside(dir string, disk stateDisk) error {
 	return err
 }
 
-// keepAside makes what was moved the one copy that is kept.
-func keepAside(dir string, disk stateDisk) error {
+// commitBackup makes what was moved the one copy that is kept.
+func commitBackup(dir string, disk stateDisk) error {
 	final := filepath.Join(dir, replacedDir)
 	err := disk.RemoveAll(final)
 	if err == nil {

@@ -100,7 +100,7 @@ func (e *enroller) handleEnrol(ctx context.Context, from peer.ID, b []byte) enro
 func (e *enroller) tokenEpoch(id peer.ID) (epoch uint64, ok bool) {
 	for _, p := range e.cfg.Host.Peers() {
 		if p.ID == id {
-			return p.Epoch, !p.Former
+			return p.Epoch, !p.UsesPreviousToken
 		}
 	}
 	return 0, true // it left; the answer will not reach it

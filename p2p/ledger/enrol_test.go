@@ -32,7 +32,7 @@ func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
 	s.waitForIndex(c.Index())
 	for i, via := range s.nodes[:4] {
 		n := s.addNode("new" + string(rune('a'+i)))
-		n.host.Stranger = true
+		n.host.NonMember = true
 		site, err := Enrol(testContext(t), n.host, via.id(), n.identity, joinerRequest)
 		require.NoError(t, err)
 		require.Equal(t, c.Site(), site)
@@ -40,7 +40,7 @@ func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, ok)
 		require.Equal(t, "box", r.Value.Hostname)
-		n.host.Stranger = false
+		n.host.NonMember = false
 		n.join(site)
 	}
 	s.waitForIndex(c.Index())
@@ -262,14 +262,14 @@ func TestS20ATokenThatWasReplacedEnrolsNobodyThroughAMemberThatIsBehind(t *testi
 	s.waitForIndex(index)
 	for i, via := range s.nodes {
 		n := s.addNode("new" + string(rune('a'+i)))
-		n.host.Stranger = true
+		n.host.NonMember = true
 		_, err = Enrol(testContext(t), n.host, via.id(), n.identity, joinerRequest)
 		require.ErrorIs(t, err, ErrRefused)
 		require.ErrorContains(t, err, "this token was replaced")
 		require.False(t, IsMember(c.View(), n.id()))
 
 		again := s.addNode("again" + string(rune('a'+i)))
-		again.host.Stranger, again.host.Epoch = true, 1
+		again.host.NonMember, again.host.Epoch = true, 1
 		_, err = Enrol(testContext(t), again.host, via.id(), again.identity, joinerRequest)
 		require.NoError(t, err)
 		r, _, err := roles.Read[roles.MemberRecord](c.View(), roles.MemberKey(nodeID(again.id())))

@@ -76,7 +76,7 @@ func newSite(t testing.TB, founders, masters int) *testSite {
 	})
 	s.cert = certify(t, s.nodes, masters)
 	for _, n := range s.nodes {
-		n.host.SetGreeting(p2p.Greeting{Site: s.cert.Genesis.Site})
+		n.host.SetInfo(p2p.PeerInfo{Site: s.cert.Genesis.Site})
 	}
 	t.Cleanup(func() {
 		for _, n := range s.nodes {
@@ -150,7 +150,7 @@ func (n *testNode) found() {
 
 func (n *testNode) join(site Site) {
 	n.site.t.Helper()
-	n.host.SetGreeting(p2p.Greeting{Site: site.ID})
+	n.host.SetInfo(p2p.PeerInfo{Site: site.ID})
 	l, err := Join(n.config(), site)
 	require.NoError(n.site.t, err)
 	n.Ledger = l
@@ -162,7 +162,7 @@ func (n *testNode) stop() {
 	if n.Ledger == nil {
 		return
 	}
-	n.host.Down()
+	n.host.Kill()
 	require.NoError(n.site.t, n.Ledger.Close())
 	n.Ledger = nil
 }

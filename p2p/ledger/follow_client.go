@@ -270,7 +270,7 @@ func (f *followClient) readStream(ctx context.Context, id peer.ID) (outcome stre
 			return outcome, err
 		}
 		raw, err := wire.ReadBlock(in, maxBlockSize)
-		if wire.ClosedByPeer(err) {
+		if wire.IsClosedByPeer(err) {
 			return outcome, nil
 		}
 		if err != nil {

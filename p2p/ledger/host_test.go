@@ -19,15 +19,15 @@ func TestLedgerOverRealHosts(t *testing.T) {
 	shared, err := token.Generate(token.Options{})
 	require.NoError(t, err)
 	var ledgers []*Ledger
-	statusOf := func(id peer.ID) identity.Standing {
+	statusOf := func(id peer.ID) identity.MembershipStatus {
 		if s.cert.Genesis.IsFounder(id.String()) {
-			return identity.StandingMember
+			return identity.StatusMember
 		}
-		return identity.StandingUnknown
+		return identity.StatusUnknown
 	}
 	host := func(id *identity.Identity) *p2p.Host {
 		h, err := p2p.NewHost(p2p.HostConfig{
-			Identity: id, Network: shared.Network(""), Standing: statusOf,
+			Identity: id, Network: shared.Network(""), MembershipStatus: statusOf,
 			Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 		})
 		require.NoError(t, err)

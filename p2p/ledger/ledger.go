@@ -27,7 +27,7 @@ import (
 type Host interface {
 	ID() peer.ID
 	Handle(proto protocol.ID, need p2p.Access, fn func(s network.Stream))
-	Unhandle(proto protocol.ID)
+	RemoveHandler(proto protocol.ID)
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 	Peers() []p2p.Peer
 }
@@ -194,7 +194,7 @@ func start(cfg Config, m meta) (*Ledger, error) {
 	cfg.Host.Handle(protocolPropose, p2p.AccessMember,
 		serve(withTimeout(attempt, rpcHandler(own.tasks, l.handlePropose, retryLater(busyReason)))))
 	cfg.Host.Handle(protocolFollow, p2p.AccessMember, serve(followers.serve))
-	cfg.Host.Handle(protocolEnrol, p2p.AccessMet, // who has a former token is told so
+	cfg.Host.Handle(protocolEnrol, p2p.AccessBootstrap, // who has a former token is told so
 		serve(withTimeout(enrolTimeout, l.serveEnrol)))
 	cfg.Host.Handle(protocolSync, p2p.AccessMember,
 		serve(withTimeout(attempt, rpcHandler(own.tasks, l.handleSync, syncResponse{Version: 1, RetryReason: busyReason}))))
@@ -205,11 +205,11 @@ func start(cfg Config, m meta) (*Ledger, error) {
 
 // Close stops following and voting, and waits for everything that it started.
 func (l *Ledger) Close() error {
-	if !l.tasks.End() {
+	if !l.tasks.Stop() {
 		return nil
 	}
 	for _, p := range []protocol.ID{protocolPropose, protocolFollow, protocolEnrol, protocolSync, protocolMerge} {
-		l.cfg.Host.Unhandle(p)
+		l.cfg.Host.RemoveHandler(p)
 	}
 	err := l.raftNode.close()
 	l.tasks.Wait()

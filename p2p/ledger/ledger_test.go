@@ -47,7 +47,7 @@ func TestFoundersCommitTheGenesisRecordFirst(t *testing.T) {
 func TestFounderFindsTheMastersBeforeAnybodyGreetsWithTheSite(t *testing.T) {
 	s := newSite(t, 3, 1)
 	for _, n := range s.nodes {
-		n.host.SetGreeting(p2p.Greeting{})
+		n.host.SetInfo(p2p.PeerInfo{})
 	}
 	s.found()
 	s.waitForIndex(s.coordinator().Index())

@@ -183,7 +183,7 @@ func TestKeepEnd_IgnoresARefusedEnrolment(t *testing.T) {
 	require.NoError(t, err)
 
 	n := s.addNode("new")
-	n.host.Stranger = true
+	n.host.NonMember = true
 	merge := fakeMerge(t, n, 1)
 	_, err = enrolVia(testContext(t), n.host, c.id(), n.identity, joinerRequest, &merge)
 	require.ErrorIs(t, err, ErrRefused)

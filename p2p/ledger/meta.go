@@ -79,7 +79,7 @@ func foundingMeta(cfg Config, cert founding.Certificate) (meta, error) {
 
 func readMeta(dir string) (meta, error) {
 	path := filepath.Join(dir, metaFile)
-	b, err := durable.ReadBounded(path, 1<<20)
+	b, err := durable.ReadFileLimit(path, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return meta{}, fmt.Errorf("open ledger in %s: %w", dir, ErrNoLedger)
 	}

@@ -30,7 +30,7 @@ type peerSet struct {
 
 func newPeerSet(own *local, s *raftNode) *peerSet {
 	ps := &peerSet{local: own, raftNode: s}
-	data, err := durable.ReadBounded(ps.anchorPath(), 64<<10)
+	data, err := durable.ReadFileLimit(ps.anchorPath(), 64<<10)
 	if err != nil || json.Unmarshal(data, &ps.saved) != nil || ps.saved.Site != own.site {
 		ps.saved = anchor{} // persistAnchor writes it from the copy
 	}
@@ -114,7 +114,7 @@ func (ps *peerSet) Voters() []peer.ID {
 func (ps *peerSet) sitePeers() []peer.ID {
 	out := ps.Voters()
 	for _, p := range ps.cfg.Host.Peers() {
-		if p.Greeting.Site == ps.site.ID && !slices.Contains(out, p.ID) {
+		if p.Info.Site == ps.site.ID && !slices.Contains(out, p.ID) {
 			out = append(out, p.ID)
 		}
 	}

@@ -25,7 +25,7 @@ func TestAMemberThatFloodsKeepsNobodyElseFromDeciding(t *testing.T) {
 		}
 	}
 	flooding, other := others[0], others[1]
-	inFlight := func(n *testNode) int { return c.tasks.inFlight.Held(n.id()) }
+	inFlight := func(n *testNode) int { return c.tasks.inFlight.InUse(n.id()) }
 	release, ok := c.currentVoter().LockProposals(t.Context()) // proposals wait for theirs
 	require.True(t, ok)
 	txn := dnsTxn("flood", "192.0.2.1", 0)

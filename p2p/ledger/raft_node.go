@@ -80,7 +80,7 @@ func (n *raftNode) ReconcileVoters(ctx context.Context, masters []peer.ID) (wait
 // SetTiebreaker has a third voter beside two masters, which is no machine: ask puts a question to its ballot, which a witness
 // keeps. The masters are told the same number, 0 for none. A ballot in another place, or an empty one, has a new number.
 // ReconcileVoters gives the third its vote, and takes it when there are more masters or fewer.
-func (n *raftNode) SetTiebreaker(number int, query func(context.Context, witness.Question) (witness.Answer, error)) {
+func (n *raftNode) SetTiebreaker(number int, query func(context.Context, witness.Request) (witness.Response, error)) {
 	n.tiebreakers.Set(number, query)
 }
 

@@ -290,7 +290,7 @@ func TestANodeThatDoesNotAnswerIsLeftOutOfASurvey(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	s.waitForIndex(s.coordinator().Index())
 	unresponsive := s.nodes[1]
-	unresponsive.host.Unhandle(protocolFollow)
+	unresponsive.host.RemoveHandler(protocolFollow)
 	unresponsive.host.Handle(protocolFollow, p2p.AccessMember, func(s network.Stream) { _ = s.Reset() })
 	seen := s.nodes[0].Survey(testContext(t))
 	require.Len(t, seen, 1)

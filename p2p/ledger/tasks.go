@@ -19,7 +19,7 @@ const (
 
 // taskGroup is what a ledger has in hand. All of it ends before the ledger is closed.
 type taskGroup struct {
-	*p2p.Tasks
+	*p2p.TaskGroup
 
 	log      *slog.Logger
 	inbound  p2p.MessageLimiter // questions and proposals of others, until they are read
@@ -28,14 +28,14 @@ type taskGroup struct {
 
 func newTaskGroup(log *slog.Logger) *taskGroup {
 	return &taskGroup{
-		Tasks: p2p.NewTasks(context.Background()), log: log,
+		TaskGroup: p2p.NewTaskGroup(context.Background()), log: log,
 		inbound: p2p.NewMessageLimiter(), inFlight: p2p.NewLimiter(maxInFlight, maxInFlightPerPeer),
 	}
 }
 
 // serve makes a stream handler that ends, with its stream, when the ledger does.
 func (g *taskGroup) serve(fn streamHandler) func(network.Stream) {
-	return g.Serve(func(s network.Stream) {
+	return g.WrapHandler(func(s network.Stream) {
 		if err := fn(g.Ctx, s); err != nil {
 			g.log.Debug("ledger stream ended", "protocol", s.Protocol(), "peer", s.Conn().RemotePeer(), "error", err)
 			_ = s.Reset() // the error is the news

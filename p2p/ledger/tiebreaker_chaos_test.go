@@ -130,8 +130,8 @@ func (s *chaosRun) cutPower(i int) {
 	require.NoError(s.t, os.RemoveAll(disk))
 }
 
-func unreachableWitness(context.Context, witness.Question) (witness.Answer, error) {
-	return witness.Answer{}, os.ErrClosed
+func unreachableWitness(context.Context, witness.Request) (witness.Response, error) {
+	return witness.Response{}, os.ErrClosed
 }
 
 func (s *chaosRun) powerOn(i int) {

@@ -21,7 +21,7 @@ import (
 
 // testWitness is a witness that two masters reach or not.
 type testWitness struct {
-	store    *witness.Keeper
+	store    *witness.VoteStore
 	offline  atomic.Bool
 	lossy    atomic.Bool // questions and answers take a while, and some are lost
 	requests atomic.Int64
@@ -29,22 +29,22 @@ type testWitness struct {
 
 func newTestWitness(t testing.TB) *testWitness {
 	t.Helper()
-	k, err := witness.OpenKeeper(t.TempDir(), time.Now)
+	k, err := witness.OpenVoteStore(t.TempDir(), time.Now)
 	require.NoError(t, err)
 	return &testWitness{store: k}
 }
 
 // client returns how to ask a ballot, which is opened.
-func (w *testWitness) client(t testing.TB, number int) func(context.Context, witness.Question) (witness.Answer, error) {
+func (w *testWitness) client(t testing.TB, number int) func(context.Context, witness.Request) (witness.Response, error) {
 	t.Helper()
 	name := fmt.Sprint("ballot", number)
-	require.NoError(t, w.store.Open(name))
-	return func(ctx context.Context, q witness.Question) (witness.Answer, error) {
+	require.NoError(t, w.store.Create(name))
+	return func(ctx context.Context, q witness.Request) (witness.Response, error) {
 		if err := w.simulateNetwork(ctx); err != nil {
-			return witness.Answer{}, err
+			return witness.Response{}, err
 		}
 		w.requests.Add(1)
-		resp, err := w.store.Answer(name, q)
+		resp, err := w.store.Apply(name, q)
 		return resp, errors.Join(err, w.simulateNetwork(ctx))
 	}
 }
@@ -71,7 +71,7 @@ type twoMasterSite struct {
 	*testSite
 	*testWitness
 	number int
-	query  func(context.Context, witness.Question) (witness.Answer, error)
+	query  func(context.Context, witness.Request) (witness.Response, error)
 }
 
 // newTwoMasterSite has the first two of some machines become masters, after one was it alone.
@@ -114,8 +114,8 @@ func (p *twoMasterSite) scaleMasters(masters int, tiebreaker string) {
 func (p *twoMasterSite) waitForRedundancy() {
 	p.t.Helper()
 	for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
-		a, err := p.store.Answer(fmt.Sprint("ballot", p.number), witness.Question{Ask: witness.PreVote}) // changes nothing
-		if err == nil && a.Term > 0 && a.Alone == 0 && len(p.coordinator().currentVoter().Servers()) == 3 {
+		a, err := p.store.Apply(fmt.Sprint("ballot", p.number), witness.Request{Op: witness.OpPreVote}) // changes nothing
+		if err == nil && a.Term > 0 && a.SoloVoter == 0 && len(p.coordinator().currentVoter().Servers()) == 3 {
 			return
 		}
 		require.Less(p.t, time.Since(start), 5*time.Minute, "the masters do not join again")

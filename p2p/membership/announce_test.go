@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// holders are the nodes that have a fact now.
-func (lab *gossipLab) holders(of int, body string) (all []int) {
+// nodesWithFact are the nodes that have a fact now.
+func (lab *testCluster) nodesWithFact(of int, body string) (all []int) {
 	synctest.Wait()
 	for at, store := range lab.facts {
 		if f, _ := store.Get(lab.ids[of].ID()); string(f.Body) == body {
@@ -22,21 +22,21 @@ func (lab *gossipLab) holders(of int, body string) (all []int) {
 
 func TestTheMastersHaveANewFactBeforeTheNextRoundOfGossip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 20)
+		lab := newTestCluster(t, 20)
 		defer lab.close()
-		lab.sparse(3)
+		lab.useSparseTopology(3)
 		lab.startAll()
 		for author := range lab.nodes {
 			time.Sleep(time.Second)
 			require.NoError(t, lab.facts[author].Publish([]byte(`"news"`)))
-			require.Subset(t, lab.holders(author, `"news"`), []int{0, 1, 2}, "of node %d", author)
+			require.Subset(t, lab.nodesWithFact(author, `"news"`), []int{0, 1, 2}, "of node %d", author)
 		}
 	})
 }
 
 func TestAFactThatChangesAllTheTimeCostsNoMoreThanOneThatChangesWithEachRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 5)
+		lab := newTestCluster(t, 5)
 		defer lab.close()
 		lab.startAll()
 		version := 0

@@ -62,10 +62,10 @@ type Member struct {
 type Host interface {
 	ID() peer.ID
 	Handle(proto protocol.ID, need p2p.Access, fn func(s network.Stream))
-	Unhandle(proto protocol.ID)
+	RemoveHandler(proto protocol.ID)
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 	Peers() []p2p.Peer
-	Reaches(p peer.ID) bool // it is connected
+	IsConnected(p peer.ID) bool // it is connected
 	Changed() <-chan struct{}
 }
 
@@ -86,10 +86,10 @@ type Config struct {
 	// memberlist on its own never heals a partition. It must not block.
 	Candidates func() []peer.ID
 
-	// Neighbours says whom this node reaches through a hub; nil: nobody. Where no hub
-	// helps, Reach asks for a connection. Neither must block.
-	Neighbours func() *p2p.Neighbours
-	Reach      func(peer.ID)
+	// Topology says whom this node reaches through a hub; nil: nobody. Where no hub
+	// helps, RequestConn asks for a connection. Neither must block.
+	Topology    func() *p2p.Topology
+	RequestConn func(peer.ID)
 
 	Timing Timing       // zero: LANTiming
 	Log    *slog.Logger // nil: slog.Default
@@ -102,7 +102,7 @@ func (cfg *Config) complete() error {
 	if cfg.Host == nil || cfg.Facts == nil {
 		return errors.New("Host and Facts are required")
 	}
-	if cfg.Neighbours != nil && cfg.Reach == nil {
+	if cfg.Topology != nil && cfg.RequestConn == nil {
 		return errors.New("with Neighbours, Reach is required")
 	}
 	if cfg.Label == "" || len(cfg.Label) > maxLabel || strings.ContainsAny(cfg.Label, "/ ") {
@@ -135,10 +135,10 @@ type Membership struct {
 	listMu sync.Mutex // Leave and Close of memberlist exclude each other
 	closed bool
 
-	mu      sync.Mutex
-	leaving bool
-	members map[peer.ID]Member    // as gossip has it
-	answers map[peer.ID]time.Time // since when nodes that gossip calls dead or left answer this one
+	mu             sync.Mutex
+	leaving        bool
+	members        map[peer.ID]Member    // as gossip has it
+	reachableSince map[peer.ID]time.Time // since when nodes that gossip calls dead or left answer this one
 }
 
 // Join takes part in the gossip among those with the same label, from
@@ -148,7 +148,7 @@ func Join(cfg Config) (*Membership, error) {
 		return nil, fmt.Errorf("join membership: %w", err)
 	}
 	m := &Membership{
-		cfg: cfg, log: cfg.Log, members: make(map[peer.ID]Member), answers: make(map[peer.ID]time.Time),
+		cfg: cfg, log: cfg.Log, members: make(map[peer.ID]Member), reachableSince: make(map[peer.ID]time.Time),
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.transport = newGossipTransport(cfg)
@@ -162,9 +162,9 @@ func Join(cfg Config) (*Membership, error) {
 		return nil, fmt.Errorf("join membership: %w", err)
 	}
 	m.list = list
-	m.wg.Go(m.rejoin)
-	m.wg.Go(m.compare)
-	m.wg.Go(m.announce)
+	m.wg.Go(m.rejoinLoop)
+	m.wg.Go(m.pushPullLoop)
+	m.wg.Go(m.announceLoop)
 	return m, nil
 }
 
@@ -179,7 +179,7 @@ func (m *Membership) listConfig() *memberlist.Config {
 	c.ProbeInterval, c.ProbeTimeout = t.ProbeInterval, t.ProbeTimeout
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = t.SuspicionMult, t.SuspicionMaxMult
 	c.GossipInterval, c.PushPullInterval = t.GossipInterval, 0 // see compare
-	c.RetransmitMult = newsRetransmit
+	c.RetransmitMult = stateRetransmitMult
 	c.TCPTimeout = t.StreamTimeout
 	c.UDPBufferSize = maxGossipPacket
 	c.EnableCompression = false // pings are incompressible names, and an expander is one thing less to attack
@@ -190,11 +190,11 @@ func (m *Membership) listConfig() *memberlist.Config {
 	return c
 }
 
-// newsRetransmit is factRetransmit for who is alive, which is short and has to arrive in time. Memberlist sends
+// stateRetransmitMult is factRetransmitMult for who is alive, which is short and has to arrive in time. Memberlist sends
 // news to three random nodes at a time: with 3 of them one node of five misses once in 65 times that a suspect
 // has refuted, with memberlist's own 4 once in 200, and calls a healthy node dead, for no ping tells it. With 6
 // that is once in 20 000.
-const newsRetransmit = 6
+const stateRetransmitMult = 6
 
 // Members returns every node that was ever seen since the start, this one
 // included, sorted by ID.
@@ -203,7 +203,7 @@ func (m *Membership) Members() []Member {
 	defer m.mu.Unlock()
 	out := make([]Member, 0, len(m.members))
 	for id, s := range m.members {
-		if since, answers := m.answers[id]; answers {
+		if since, reachable := m.reachableSince[id]; reachable {
 			s.Status, s.Since = Alive, since
 		}
 		out = append(out, s)
@@ -242,8 +242,8 @@ func (m *Membership) Leave(ctx context.Context) error {
 	m.wg.Go(func() {
 		defer m.listMu.Unlock()
 		// Twice the time that a message needs to reach its retransmit limit.
-		const patience = 2 * time.Second
-		done <- errors.Join(m.list.UpdateNode(patience), m.list.Leave(patience))
+		const timeout = 2 * time.Second
+		done <- errors.Join(m.list.UpdateNode(timeout), m.list.Leave(timeout))
 	})
 	select {
 	case err := <-done:
@@ -294,7 +294,7 @@ func (m *Membership) NotifyAlive(n *memberlist.Node) error {
 		return fmt.Errorf("%s claims versions %v of the gossip's protocol",
 			n.Name, []uint8{n.PMin, n.PMax, n.PCur, n.DMin, n.DMax, n.DCur})
 	}
-	if m.refuses(id) {
+	if m.exceedsUnknownLimit(id) {
 		return fmt.Errorf("%s is no member, and %d others that are none were heard of", n.Name, identity.MaxUnexpected)
 	}
 	return nil
@@ -303,12 +303,12 @@ func (m *Membership) NotifyAlive(n *memberlist.Node) error {
 // gossipVersion is memberlist's.
 const gossipVersion = memberlist.ProtocolVersion2Compatible
 
-// refuses tells whether a node is one too many to be heard of.
-func (m *Membership) refuses(id peer.ID) bool {
+// exceedsUnknownLimit tells whether a node is one too many to be heard of.
+func (m *Membership) exceedsUnknownLimit(id peer.ID) bool {
 	m.mu.Lock()
-	_, heard := m.members[id]
+	_, seen := m.members[id]
 	var held []peer.ID
-	if !heard && len(m.members) >= identity.MaxUnexpected {
+	if !seen && len(m.members) >= identity.MaxUnexpected {
 		held = slices.Collect(maps.Keys(m.members))
 	}
 	m.mu.Unlock()
@@ -323,21 +323,21 @@ func (m *Membership) refuses(id peer.ID) bool {
 }
 
 // NotifyJoin implements [memberlist.EventDelegate].
-func (m *Membership) NotifyJoin(n *memberlist.Node) { m.note(n, Alive) }
+func (m *Membership) NotifyJoin(n *memberlist.Node) { m.setStatus(n, Alive) }
 
 // NotifyLeave implements [memberlist.EventDelegate].
 func (m *Membership) NotifyLeave(n *memberlist.Node) {
 	if bytes.Equal(n.Meta, leftMeta) {
-		m.note(n, Left)
+		m.setStatus(n, Left)
 		return
 	}
-	m.note(n, Dead)
+	m.setStatus(n, Dead)
 }
 
 // NotifyUpdate implements [memberlist.EventDelegate].
 func (m *Membership) NotifyUpdate(*memberlist.Node) {}
 
-func (m *Membership) note(n *memberlist.Node, status Status) {
+func (m *Membership) setStatus(n *memberlist.Node, status Status) {
 	id, err := peer.Decode(n.Name)
 	if err != nil {
 		return // NotifyAlive refused it
@@ -348,7 +348,7 @@ func (m *Membership) note(n *memberlist.Node, status Status) {
 		return // memberlist's suspicions outlive its shutdown
 	}
 	m.members[id] = Member{ID: id, Status: status, Since: time.Now()}
-	delete(m.answers, id)
+	delete(m.reachableSince, id)
 	alive := 0
 	for _, s := range m.members {
 		if s.Status == Alive {
@@ -357,26 +357,26 @@ func (m *Membership) note(n *memberlist.Node, status Status) {
 	}
 	m.exchange.size.Store(int64(alive))
 	if status == Alive {
-		m.exchange.greet(id)
+		m.exchange.pullOwnFact(id)
 	}
 	m.log.Info("member "+status.String(), "peer", n.Name)
 	m.changed.Notify()
 }
 
-// tried notes whether a node that gossip does not hold alive answered this one.
-func (m *Membership) tried(id peer.ID, answered bool) {
+// recordRejoin notes whether a node that gossip does not hold alive answered this one.
+func (m *Membership) recordRejoin(id peer.ID, reachable bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s, heard := m.members[id]
-	_, before := m.answers[id]
+	s, seen := m.members[id]
+	_, before := m.reachableSince[id]
 	switch {
-	case !heard || s.Status == Alive || m.ctx.Err() != nil || answered == before:
+	case !seen || s.Status == Alive || m.ctx.Err() != nil || reachable == before:
 		return
-	case answered:
-		m.answers[id] = time.Now()
+	case reachable:
+		m.reachableSince[id] = time.Now()
 		m.log.Info("member answers, though gossip calls it "+s.Status.String(), "peer", id.String())
 	default:
-		delete(m.answers, id)
+		delete(m.reachableSince, id)
 		s.Since = time.Now()
 		m.members[id] = s
 		m.log.Info("member answers no more", "peer", id.String())
@@ -384,11 +384,11 @@ func (m *Membership) tried(id peer.ID, answered bool) {
 	m.changed.Notify()
 }
 
-// answering are the nodes that answer although gossip does not hold them alive.
-func (m *Membership) answering() []peer.ID {
+// reachableDead are the nodes that answer although gossip does not hold them alive.
+func (m *Membership) reachableDead() []peer.ID {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.Collect(maps.Keys(m.answers))
+	return slices.Collect(maps.Keys(m.reachableSince))
 }
 
 func (m *Membership) meta() []byte {

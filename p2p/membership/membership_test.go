@@ -38,14 +38,14 @@ import (
 // memoryLAN connects hosts in one process by pipes, so that minutes of gossip
 // take no time. Links can be cut, and bytes are counted.
 type memoryLAN struct {
-	mu     sync.Mutex
-	hosts  map[peer.ID]*memoryHost
-	cut    func(a, b peer.ID) bool
-	apart  map[[2]peer.ID]bool // pairs without a connection, both ways around
-	silent map[peer.ID]bool    // lost power, which nobody has noticed yet
-	slow   map[peer.ID]bool    // busy hubs: that a packet is passed on is said too late
-	dials  atomic.Int64        // connections made after the start
-	bytes  atomic.Int64
+	mu           sync.Mutex
+	hosts        map[peer.ID]*memoryHost
+	cut          func(a, b peer.ID) bool
+	disconnected map[[2]peer.ID]bool // pairs without a connection, both ways around
+	blackholed   map[peer.ID]bool    // lost power, which nobody has noticed yet
+	slow         map[peer.ID]bool    // busy hubs: that a packet is passed on is said too late
+	dials        atomic.Int64        // connections made after the start
+	bytes        atomic.Int64
 }
 
 type memoryHost struct {
@@ -79,11 +79,11 @@ func (s *memoryStream) SetWriteDeadline(t time.Time) error { return s.pipe.SetWr
 
 func (s *memoryStream) Write(p []byte) (int, error) {
 	s.host.lan.mu.Lock()
-	cut := s.host.lan.cut(s.host.self, s.to) || s.host.lan.silent[s.host.self] || s.host.lan.silent[s.to]
+	cut := s.host.lan.cut(s.host.self, s.to) || s.host.lan.blackholed[s.host.self] || s.host.lan.blackholed[s.to]
 	slow := s.host.lan.slow[s.host.self]
 	s.host.lan.mu.Unlock()
 	if slow && len(p) == 1 {
-		time.Sleep(hubPatience + 100*time.Millisecond)
+		time.Sleep(hubAckTimeout + 100*time.Millisecond)
 	}
 	if cut {
 		return len(p), nil // lost on the way
@@ -95,11 +95,11 @@ func (s *memoryStream) Write(p []byte) (int, error) {
 func newMemoryLAN() *memoryLAN {
 	return &memoryLAN{
 		hosts: make(map[peer.ID]*memoryHost), cut: func(a, b peer.ID) bool { return false },
-		apart: make(map[[2]peer.ID]bool), silent: make(map[peer.ID]bool),
+		disconnected: make(map[[2]peer.ID]bool), blackholed: make(map[peer.ID]bool),
 	}
 }
 
-func (l *memoryLAN) plug(id peer.ID) *memoryHost {
+func (l *memoryLAN) attach(id peer.ID) *memoryHost {
 	h := &memoryHost{lan: l, self: id, handlers: make(map[protocol.ID]func(network.Stream))}
 	l.mu.Lock()
 	l.hosts[id] = h
@@ -108,7 +108,7 @@ func (l *memoryLAN) plug(id peer.ID) *memoryHost {
 	return h
 }
 
-func (l *memoryLAN) unplug(id peer.ID) {
+func (l *memoryLAN) detach(id peer.ID) {
 	l.mu.Lock()
 	delete(l.hosts, id)
 	l.mu.Unlock()
@@ -139,7 +139,7 @@ func (h *memoryHost) Handle(proto protocol.ID, _ p2p.Access, fn func(network.Str
 	h.handlers[proto] = fn
 }
 
-func (h *memoryHost) Unhandle(proto protocol.ID) {
+func (h *memoryHost) RemoveHandler(proto protocol.ID) {
 	h.lan.mu.Lock()
 	defer h.lan.mu.Unlock()
 	delete(h.handlers, proto)
@@ -156,19 +156,19 @@ func (h *memoryHost) Peers() (out []p2p.Peer) {
 	return out
 }
 
-func (h *memoryHost) Reaches(p peer.ID) bool {
+func (h *memoryHost) IsConnected(p peer.ID) bool {
 	h.lan.mu.Lock()
 	defer h.lan.mu.Unlock()
 	return h.reachesLocked(p)
 }
 
 func (h *memoryHost) reachesLocked(p peer.ID) bool {
-	return h.lan.hosts[p] != nil && !h.lan.cut(h.self, p) && !h.lan.apart[[2]peer.ID{h.self, p}]
+	return h.lan.hosts[p] != nil && !h.lan.cut(h.self, p) && !h.lan.disconnected[[2]peer.ID{h.self, p}]
 }
 
 func (h *memoryHost) Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error) {
 	h.lan.mu.Lock()
-	silent := h.lan.silent[to]
+	silent := h.lan.blackholed[to]
 	h.lan.mu.Unlock()
 	if silent {
 		<-ctx.Done()
@@ -189,19 +189,19 @@ func (h *memoryHost) Open(ctx context.Context, to peer.ID, proto protocol.ID) (n
 	return &memoryStream{pipe: a, host: h, to: to}, nil
 }
 
-// gossipLab is a site of memberships in virtual time.
-type gossipLab struct {
-	t     *testing.T
-	lan   *memoryLAN
-	ids   []*identity.Identity
-	dirs  []string
-	facts []*facts.Store
-	nodes []*Membership
-	near  func(self peer.ID) *p2p.Neighbours // nil: everybody is connected to everybody
+// testCluster is a site of memberships in virtual time.
+type testCluster struct {
+	t          *testing.T
+	lan        *memoryLAN
+	ids        []*identity.Identity
+	dirs       []string
+	facts      []*facts.Store
+	nodes      []*Membership
+	topologies func(self peer.ID) *p2p.Topology // nil: everybody is connected to everybody
 }
 
-func newGossipLab(t *testing.T, n int) *gossipLab {
-	lab := &gossipLab{t: t, lan: newMemoryLAN(), facts: make([]*facts.Store, n), nodes: make([]*Membership, n)}
+func newTestCluster(t *testing.T, n int) *testCluster {
+	lab := &testCluster{t: t, lan: newMemoryLAN(), facts: make([]*facts.Store, n), nodes: make([]*Membership, n)}
 	for i := range n {
 		lab.ids = append(lab.ids, identitytest.FromSeed(t, byte(i+1)))
 		lab.dirs = append(lab.dirs, t.TempDir())
@@ -223,29 +223,29 @@ func factOf(t testing.TB, id *identity.Identity, body string) facts.Fact {
 	return f
 }
 
-func (lab *gossipLab) start(i int, label string) {
+func (lab *testCluster) start(i int, label string) {
 	id := lab.ids[i]
 	lab.facts[i] = openStore(lab.t, lab.dirs[i], id)
 	require.NoError(lab.t, lab.facts[i].Publish(fmt.Appendf(nil, `{"node":%d}`, i)))
 	cfg := Config{
-		Host: lab.lan.plug(id.ID()), Label: label, Facts: lab.facts[i], Log: slog.New(slog.DiscardHandler),
+		Host: lab.lan.attach(id.ID()), Label: label, Facts: lab.facts[i], Log: slog.New(slog.DiscardHandler),
 	}
-	if lab.near != nil && lab.near(id.ID()) != nil {
-		cfg.Neighbours = func() *p2p.Neighbours { return lab.near(id.ID()) }
+	if lab.topologies != nil && lab.topologies(id.ID()) != nil {
+		cfg.Topology = func() *p2p.Topology { return lab.topologies(id.ID()) }
 		cfg.Candidates = func() (all []peer.ID) {
 			for _, id := range lab.ids {
 				all = append(all, id.ID())
 			}
 			return all
 		}
-		cfg.Reach = func(p peer.ID) { lab.lan.connect(id.ID(), p) }
+		cfg.RequestConn = func(p peer.ID) { lab.lan.connect(id.ID(), p) }
 	}
 	m, err := Join(cfg)
 	require.NoError(lab.t, err)
 	lab.nodes[i] = m
 }
 
-func (lab *gossipLab) startAll() {
+func (lab *testCluster) startAll() {
 	for i := range lab.nodes {
 		lab.start(i, "site")
 	}
@@ -253,13 +253,13 @@ func (lab *gossipLab) startAll() {
 }
 
 // kill is a power cut.
-func (lab *gossipLab) kill(i int) {
-	lab.lan.unplug(lab.ids[i].ID())
+func (lab *testCluster) kill(i int) {
+	lab.lan.detach(lab.ids[i].ID())
 	require.NoError(lab.t, lab.nodes[i].Close())
 	lab.nodes[i] = nil
 }
 
-func (lab *gossipLab) close() {
+func (lab *testCluster) close() {
 	for i, m := range lab.nodes {
 		if m != nil {
 			lab.kill(i)
@@ -269,7 +269,7 @@ func (lab *gossipLab) close() {
 }
 
 // await polls in virtual time and returns how long it took.
-func (lab *gossipLab) await(within time.Duration, what string, ok func() bool) time.Duration {
+func (lab *testCluster) await(within time.Duration, what string, ok func() bool) time.Duration {
 	lab.t.Helper()
 	start := time.Now()
 	for !ok() {
@@ -279,7 +279,7 @@ func (lab *gossipLab) await(within time.Duration, what string, ok func() bool) t
 	return time.Since(start)
 }
 
-func (lab *gossipLab) view() (out []string) {
+func (lab *testCluster) view() (out []string) {
 	for i, m := range lab.nodes {
 		if m != nil {
 			out = append(out, fmt.Sprintf("%d sees %d alive", i, len(m.Alive())))
@@ -288,7 +288,7 @@ func (lab *gossipLab) view() (out []string) {
 	return out
 }
 
-func (lab *gossipLab) requireSeen(within time.Duration, n int) {
+func (lab *testCluster) requireSeen(within time.Duration, n int) {
 	lab.t.Helper()
 	lab.await(within, fmt.Sprintf("%d alive everywhere", n), func() bool {
 		for _, m := range lab.nodes {
@@ -300,7 +300,7 @@ func (lab *gossipLab) requireSeen(within time.Duration, n int) {
 	})
 }
 
-func (lab *gossipLab) status(at, of int) Status {
+func (lab *testCluster) status(at, of int) Status {
 	for _, s := range lab.nodes[at].Members() {
 		if s.ID == lab.ids[of].ID() {
 			return s.Status
@@ -311,7 +311,7 @@ func (lab *gossipLab) status(at, of int) Status {
 
 func TestMembersSeeEachOtherDieAndComeBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 3)
+		lab := newTestCluster(t, 3)
 		defer lab.close()
 		lab.startAll()
 		changed := lab.nodes[0].Changed()
@@ -327,7 +327,7 @@ func TestMembersSeeEachOtherDieAndComeBack(t *testing.T) {
 
 func TestDeadNodeOfFiveIsNoticedInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 5)
+		lab := newTestCluster(t, 5)
 		defer lab.close()
 		lab.startAll()
 		var took []time.Duration
@@ -357,7 +357,7 @@ func TestDeadNodeOfFiveIsNoticedInTime(t *testing.T) {
 
 func TestIdleGossipIsTiny(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 10)
+		lab := newTestCluster(t, 10)
 		defer lab.close()
 		lab.startAll()
 		time.Sleep(20 * time.Second)
@@ -371,7 +371,7 @@ func TestIdleGossipIsTiny(t *testing.T) {
 
 func TestPartitionHealsByItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 4)
+		lab := newTestCluster(t, 4)
 		defer lab.close()
 		lab.startAll()
 		left := []peer.ID{lab.ids[0].ID(), lab.ids[1].ID()}
@@ -387,36 +387,36 @@ func TestPartitionHealsByItself(t *testing.T) {
 
 func TestLostPeersAreTriedForEverEvenWhenNoConnectionTells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 2)
+		lab := newTestCluster(t, 2)
 		defer lab.close()
 		id := lab.ids[1].ID()
 		lab.start(0, "site")
 		require.NoError(t, lab.nodes[0].Close())
 		lab.facts[0] = openStore(t, lab.dirs[0], lab.ids[0])
 		m, err := Join(Config{
-			Host: deafHost{lab.lan.plug(lab.ids[0].ID())}, Label: "site", Facts: lab.facts[0],
+			Host: peerlessHost{lab.lan.attach(lab.ids[0].ID())}, Label: "site", Facts: lab.facts[0],
 			Candidates: func() []peer.ID { return []peer.ID{id} }, Log: slog.New(slog.DiscardHandler),
 		})
 		require.NoError(t, err)
 		lab.nodes[0] = m
 		time.Sleep(time.Hour)
-		other := lab.lan.plug(id)
+		other := lab.lan.attach(id)
 		lab.facts[1] = openStore(t, lab.dirs[1], lab.ids[1])
 		lab.nodes[1], err = Join(Config{
-			Host: deafHost{other}, Label: "site", Facts: lab.facts[1], Log: slog.New(slog.DiscardHandler),
+			Host: peerlessHost{other}, Label: "site", Facts: lab.facts[1], Log: slog.New(slog.DiscardHandler),
 		})
 		require.NoError(t, err)
 		lab.requireSeen(LANTiming().RejoinMax+time.Second, 2)
 	})
 }
 
-// deafHost never says who is connected.
-type deafHost struct{ *memoryHost }
+// peerlessHost never says who is connected.
+type peerlessHost struct{ *memoryHost }
 
-func (deafHost) Peers() []p2p.Peer        { return nil }
-func (deafHost) Changed() <-chan struct{} { return nil }
+func (peerlessHost) Peers() []p2p.Peer        { return nil }
+func (peerlessHost) Changed() <-chan struct{} { return nil }
 
-func (lab *gossipLab) requireFact(at, of int, body string) {
+func (lab *testCluster) requireFact(at, of int, body string) {
 	lab.t.Helper()
 	lab.await(10*time.Second, "fact "+body, func() bool {
 		f, ok := lab.facts[at].Get(lab.ids[of].ID())
@@ -426,7 +426,7 @@ func (lab *gossipLab) requireFact(at, of int, body string) {
 
 func TestFactsSpreadAndSurviveARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 5)
+		lab := newTestCluster(t, 5)
 		defer lab.close()
 		lab.startAll()
 		for at := range 5 {
@@ -448,7 +448,7 @@ func TestFactsSpreadAndSurviveARestart(t *testing.T) {
 
 func TestFactsMissedWhileAwayArePulledOnReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 3)
+		lab := newTestCluster(t, 3)
 		defer lab.close()
 		lab.startAll()
 		lab.kill(2)
@@ -466,20 +466,20 @@ func TestFactsMissedWhileAwayArePulledOnReturn(t *testing.T) {
 func TestWhoeverLacksManyFactsAsksForAll(t *testing.T) {
 	liar, self := identitytest.FromSeed(t, 98).ID(), identitytest.FromSeed(t, 99)
 	x := &factExchange{
-		host: newMemoryLAN().plug(self.ID()), facts: openStore(t, t.TempDir(), self), log: slog.New(slog.DiscardHandler),
-		pulls: make(chan pull, 1),
+		host: newMemoryLAN().attach(self.ID()), facts: openStore(t, t.TempDir(), self), log: slog.New(slog.DiscardHandler),
+		pulls: make(chan pullRequest, 1),
 	}
 	versions := map[peer.ID]uint64{}
 	for i := range facts.MaxFacts {
 		versions[identitytest.PeerID(t, i)] = 1
 	}
-	x.compare(encodeDigest(liar, versions))
-	require.Equal(t, pull{from: liar, all: true}, <-x.pulls)
+	x.compareDigest(encodeDigest(liar, versions))
+	require.Equal(t, pullRequest{from: liar, all: true}, <-x.pulls)
 }
 
 func TestFactThatGossipMissedIsFoundByPings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 4)
+		lab := newTestCluster(t, 4)
 		defer lab.close()
 		lab.startAll()
 		stranger := identitytest.FromSeed(t, 99)
@@ -493,7 +493,7 @@ func TestFactThatGossipMissedIsFoundByPings(t *testing.T) {
 
 func TestLabelsDoNotMix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 4)
+		lab := newTestCluster(t, 4)
 		defer lab.close()
 		for i, label := range []string{"site.1", "site.1", "site.2", "founding"} {
 			lab.start(i, label)
@@ -506,7 +506,7 @@ func TestLabelsDoNotMix(t *testing.T) {
 
 func TestGoodbyeIsNotADeath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 3)
+		lab := newTestCluster(t, 3)
 		defer lab.close()
 		lab.startAll()
 		require.NoError(t, lab.nodes[2].Leave(t.Context()))
@@ -520,9 +520,9 @@ func TestGoodbyeIsNotADeath(t *testing.T) {
 	})
 }
 
-// obituary is memberlist's message that a node is dead, as a liar would write it:
+// deadMessage is memberlist's message that a node is dead, as a liar would write it:
 // message type 5 and a msgpack map.
-func obituary(of, from peer.ID, incarnation uint32) []byte {
+func deadMessage(of, from peer.ID, incarnation uint32) []byte {
 	text := func(out []byte, s string) []byte {
 		return append(binary.BigEndian.AppendUint16(append(out, 0xda), uint16(len(s))), s...)
 	}
@@ -537,12 +537,12 @@ func obituary(of, from peer.ID, incarnation uint32) []byte {
 // when it does.
 func TestNobodyDiesOfAnObituary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 4)
+		lab := newTestCluster(t, 4)
 		defer lab.close()
 		lab.startAll()
 		victim, liar := 1, 3
 		for _, to := range []int{0, 1, 2} {
-			packet := obituary(lab.ids[victim].ID(), lab.ids[0].ID(), math.MaxUint32)
+			packet := deadMessage(lab.ids[victim].ID(), lab.ids[0].ID(), math.MaxUint32)
 			_, err := lab.nodes[liar].transport.WriteToAddress(packet,
 				memberlist.Address{Name: lab.ids[to].ID().String()})
 			require.NoError(t, err)
@@ -568,7 +568,7 @@ func TestNobodyDiesOfAnObituary(t *testing.T) {
 func TestALiarCannotInventMembersWithoutEnd(t *testing.T) {
 	member := identitytest.FromSeed(t, 1).ID()
 	m := &Membership{log: slog.New(slog.DiscardHandler), members: map[peer.ID]Member{}}
-	m.cfg.Host = newMemoryLAN().plug(identitytest.FromSeed(t, 2).ID())
+	m.cfg.Host = newMemoryLAN().attach(identitytest.FromSeed(t, 2).ID())
 	m.cfg.Candidates = func() []peer.ID { return []peer.ID{member} }
 	for i := range identity.MaxUnexpected {
 		id := peer.ID(fmt.Sprintf("\x00\x04%04d", i))
@@ -583,7 +583,7 @@ func TestALiarCannotInventMembersWithoutEnd(t *testing.T) {
 
 func TestClosedMembershipSaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newGossipLab(t, 1)
+		lab := newTestCluster(t, 1)
 		lab.start(0, "site")
 		m := lab.nodes[0]
 		lab.close()
@@ -635,13 +635,13 @@ func TestSlowPeerHoldsUpNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lan := newMemoryLAN()
 		a, b := identitytest.FromSeed(t, 1).ID(), identitytest.FromSeed(t, 2).ID()
-		stuck := lan.plug(b)
+		stuck := lan.attach(b)
 		read := make(chan byte, 1000)
 		release := make(chan struct{})
 		stuck.Handle("/muster/gossip/1/site", p2p.AccessAdmitted, func(s network.Stream) {
 			<-release
 			r := bufio.NewReader(s)
-			var received wire.History
+			var received wire.DeltaCodec
 			for {
 				packet, err := received.Decode(r, 1)
 				if err != nil {
@@ -652,7 +652,7 @@ func TestSlowPeerHoldsUpNobody(t *testing.T) {
 			}
 		})
 		transport := newGossipTransport(Config{
-			Host: lan.plug(a), Label: "site", Log: slog.New(slog.DiscardHandler),
+			Host: lan.attach(a), Label: "site", Log: slog.New(slog.DiscardHandler),
 		})
 		for n := range byte(200) {
 			_, err := transport.WriteToAddress([]byte{n}, memberlist.Address{Name: b.String()})
@@ -667,7 +667,7 @@ func TestSlowPeerHoldsUpNobody(t *testing.T) {
 			got = append(got, n)
 		}
 		require.Equal(t, byte(199), got[len(got)-1], "the newest is kept")
-		require.LessOrEqual(t, len(got), packetQueue+2, "the oldest are dropped")
+		require.LessOrEqual(t, len(got), packetQueueSize+2, "the oldest are dropped")
 		_, err := transport.WriteToAddress([]byte{1}, memberlist.Address{Name: b.String()})
 		require.ErrorIs(t, err, ErrClosed)
 	})
@@ -677,11 +677,11 @@ func TestAClosedConnectionIsNotKeptForPacketsToCome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lan := newMemoryLAN()
 		a, b := identitytest.FromSeed(t, 1).ID(), identitytest.FromSeed(t, 2).ID()
-		lan.plug(b).Handle("/muster/gossip/1/site", p2p.AccessAdmitted, func(s network.Stream) {
+		lan.attach(b).Handle("/muster/gossip/1/site", p2p.AccessAdmitted, func(s network.Stream) {
 			_, _ = io.Copy(io.Discard, s)
 		})
 		transport := newGossipTransport(Config{
-			Host: lan.plug(a), Label: "site", Log: slog.New(slog.DiscardHandler),
+			Host: lan.attach(a), Label: "site", Log: slog.New(slog.DiscardHandler),
 		})
 		senders := func() int {
 			transport.mu.Lock()
@@ -690,10 +690,10 @@ func TestAClosedConnectionIsNotKeptForPacketsToCome(t *testing.T) {
 		}
 		_, err := transport.WriteToAddress([]byte{1}, memberlist.Address{Name: b.String()})
 		require.NoError(t, err)
-		time.Sleep(packetIdle / 2)
+		time.Sleep(packetIdleTimeout / 2)
 		require.Equal(t, 1, senders(), "the next probe round uses the stream")
-		lan.unplug(b)
-		time.Sleep(packetLook + time.Second)
+		lan.detach(b)
+		time.Sleep(senderCheckInterval + time.Second)
 		require.Zero(t, senders())
 		require.NoError(t, transport.Shutdown())
 	})
@@ -701,7 +701,7 @@ func TestAClosedConnectionIsNotKeptForPacketsToCome(t *testing.T) {
 
 func TestMembershipConfigIsChecked(t *testing.T) {
 	good := Config{
-		Host:  newMemoryLAN().plug(identitytest.FromSeed(t, 1).ID()),
+		Host:  newMemoryLAN().attach(identitytest.FromSeed(t, 1).ID()),
 		Facts: openStore(t, t.TempDir(), identitytest.FromSeed(t, 1)),
 		Label: "site",
 	}
@@ -716,8 +716,8 @@ func TestMembershipConfigIsChecked(t *testing.T) {
 	}
 }
 
-// patience is for what comes soon, on a busy machine.
-const patience = 20 * time.Second
+// testTimeout is for what comes soon, on a busy machine.
+const testTimeout = 20 * time.Second
 
 func TestMembershipOverRealHosts(t *testing.T) {
 	t.Cleanup(func() { awaitProbes(t) })
@@ -749,7 +749,7 @@ func TestMembershipOverRealHosts(t *testing.T) {
 	}
 	await := func(what string, changed func() <-chan struct{}, ok func() bool) {
 		t.Helper()
-		deadline := time.After(patience)
+		deadline := time.After(testTimeout)
 		for {
 			ch := changed()
 			if ok() {
@@ -784,7 +784,7 @@ func awaitProbes(t *testing.T) {
 	buf := make([]byte, 1<<20)
 	require.Eventually(t, func() bool {
 		return !strings.Contains(string(buf[:runtime.Stack(buf, true)]), "memberlist.(*Memberlist).probeNode")
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 }
 
 func FuzzDigest(f *testing.F) {

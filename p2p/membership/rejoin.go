@@ -10,39 +10,39 @@ import (
 
 // rejoinState is when and how patiently a candidate is tried again.
 type rejoinState struct {
-	pause     time.Duration
+	backoff   time.Duration
 	next      time.Time
 	connected bool
-	trying    bool
+	inFlight  bool
 }
 
 type rejoinResult struct {
-	id       peer.ID
-	answered bool
+	id peer.ID
+	ok bool
 }
 
 // maxRejoins is how many are tried at a time. Each answer tells of all others, so a node that comes to a large site
 // need not ask everybody.
 const maxRejoins = 4
 
-// rejoin looks for candidates that gossip does not hold alive, for ever:
+// rejoinLoop looks for candidates that gossip does not hold alive, for ever:
 // memberlist neither probes nor compares with a node it calls dead.
-func (m *Membership) rejoin() {
+func (m *Membership) rejoinLoop() {
 	states := make(map[peer.ID]*rejoinState)
 	results := make(chan rejoinResult)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		hostChanged, membersChanged := m.cfg.Host.Changed(), m.changed.Changed()
-		timer.Reset(m.rejoinDue(states, results))
+		timer.Reset(m.startDueRejoins(states, results))
 		select {
 		case <-m.ctx.Done():
 			return
 		case r := <-results:
 			if s := states[r.id]; s != nil {
-				s.trying = false
+				s.inFlight = false
 			}
-			m.tried(r.id, r.answered)
+			m.recordRejoin(r.id, r.ok)
 		case <-hostChanged:
 		case <-membersChanged:
 		case <-timer.C:
@@ -50,8 +50,8 @@ func (m *Membership) rejoin() {
 	}
 }
 
-// rejoinDue starts what is due and returns when to look again at the latest.
-func (m *Membership) rejoinDue(states map[peer.ID]*rejoinState, results chan<- rejoinResult) time.Duration {
+// startDueRejoins starts what is due and returns when to look again at the latest.
+func (m *Membership) startDueRejoins(states map[peer.ID]*rejoinState, results chan<- rejoinResult) time.Duration {
 	connected := make(map[peer.ID]bool)
 	var candidates []peer.ID
 	for _, p := range m.cfg.Host.Peers() {
@@ -61,19 +61,19 @@ func (m *Membership) rejoinDue(states map[peer.ID]*rejoinState, results chan<- r
 	if m.cfg.Candidates != nil {
 		candidates = m.cfg.Candidates()
 	}
-	candidates = append(slices.Clone(candidates), m.answering()...) // until they do so no more
+	candidates = append(slices.Clone(candidates), m.reachableDead()...) // until they do so no more
 	candidates = slices.DeleteFunc(candidates, func(id peer.ID) bool {
-		far := m.transport.company.isFar(id) // its neighbours look for it, and gossip has the last word
+		far := m.transport.router.isIndirect(id) // its neighbours look for it, and gossip has the last word
 		if far {
-			m.tried(id, false)
+			m.recordRejoin(id, false)
 		}
 		return far
 	})
 	rand.Shuffle(len(candidates), func(i, j int) { candidates[i], candidates[j] = candidates[j], candidates[i] })
-	now, wait, trying := time.Now(), m.cfg.Timing.RejoinMax, 0
+	now, wait, inFlight := time.Now(), m.cfg.Timing.RejoinMax, 0
 	for _, s := range states {
-		if s.trying {
-			trying++
+		if s.inFlight {
+			inFlight++
 		}
 	}
 	wanted := make(map[peer.ID]bool, len(candidates))
@@ -88,23 +88,23 @@ func (m *Membership) rejoinDue(states map[peer.ID]*rejoinState, results chan<- r
 			states[id] = s
 		}
 		if connected[id] && !s.connected {
-			s.pause, s.next = 0, now
+			s.backoff, s.next = 0, now
 		}
 		s.connected = connected[id]
-		if s.trying {
+		if s.inFlight {
 			continue
 		}
 		if s.next.After(now) {
 			wait = min(wait, s.next.Sub(now))
 			continue
 		}
-		if trying >= maxRejoins {
+		if inFlight >= maxRejoins {
 			continue // the end of one of them wakes
 		}
-		trying++
-		s.trying = true
-		s.pause = min(max(2*s.pause, m.cfg.Timing.RejoinMin), m.cfg.Timing.RejoinMax)
-		s.next = now.Add(s.pause/2 + rand.N(s.pause/2+1)) // a site that lost the same peer at the same time spreads
+		inFlight++
+		s.inFlight = true
+		s.backoff = min(max(2*s.backoff, m.cfg.Timing.RejoinMin), m.cfg.Timing.RejoinMax)
+		s.next = now.Add(s.backoff/2 + rand.N(s.backoff/2+1)) // a site that lost the same peer at the same time spreads
 		m.wg.Go(func() {
 			// The next try is due anyway; why this one failed is in the log.
 			_, err := m.list.Join([]string{gossipAddress(id)})
@@ -115,7 +115,7 @@ func (m *Membership) rejoinDue(states map[peer.ID]*rejoinState, results chan<- r
 		})
 	}
 	for id, s := range states {
-		if !wanted[id] && !s.trying {
+		if !wanted[id] && !s.inFlight {
 			delete(states, id) // a later loss starts with short pauses again
 		}
 	}

@@ -17,51 +17,51 @@ const (
 	// is longer than a probe waits, so a late stream still serves the next one.
 	packetTimeout = 3 * time.Second
 
-	// packetRetry is how long packets to an unreachable peer are dropped before
+	// packetRetryDelay is how long packets to an unreachable peer are dropped before
 	// the next is tried.
-	packetRetry = time.Second
+	packetRetryDelay = time.Second
 
-	// packetIdle is after what silence the packet stream to a peer is given up: it
+	// packetIdleTimeout is after what silence the packet stream to a peer is given up: it
 	// is dead or was removed, or every probe round would have used the stream.
-	packetIdle = 5 * time.Minute
+	packetIdleTimeout = 5 * time.Minute
 
-	// packetLook is how often a silent sender looks whether its peer is still connected. A member closes most
+	// senderCheckInterval is how often a silent sender looks whether its peer is still connected. A member closes most
 	// connections soon after it joined, and a stream holds on to all that its connection had, some 50 KB.
-	packetLook = 20 * time.Second
+	senderCheckInterval = 20 * time.Second
 )
 
 // sender has the streams to one peer: for packets that are its own, and for those that it passes on.
 type sender struct {
-	t        *gossipTransport
-	to       peer.ID
-	queue    chan parcel
-	own      *packetStream // nil until it is needed, and after an error
-	toOthers *packetStream
-	retryAt  time.Time // of opening own
+	t       *gossipTransport
+	to      peer.ID
+	queue   chan outboundPacket
+	direct  *packetStream // nil until it is needed, and after an error
+	forward *packetStream
+	retryAt time.Time // of opening own
 }
 
-// parcel is a packet on its way.
-type parcel struct {
+// outboundPacket is a packet on its way.
+type outboundPacket struct {
 	to     peer.ID
 	packet []byte
 	hubs   []peer.ID // to be asked still, for one that is far
-	blind  bool      // the hub is slow: nobody waits for its answer
+	noAck  bool      // the hub is slow: nobody waits for its answer
 }
 
 // packetStream is a stream and the packets that its other end has had.
 type packetStream struct {
 	stream network.Stream
-	sent   wire.History
+	codec  wire.DeltaCodec
 }
 
 func (s *packetStream) write(packet []byte) error {
-	_, err := s.stream.Write(s.sent.Encode(nil, packet))
+	_, err := s.stream.Write(s.codec.Encode(nil, packet))
 	return err
 }
 
 func (s *sender) run() {
 	defer func() {
-		for _, open := range []*packetStream{s.own, s.toOthers} {
+		for _, open := range []*packetStream{s.direct, s.forward} {
 			if open != nil {
 				_ = open.stream.Reset() // nobody reads what is left
 			}
@@ -72,21 +72,21 @@ func (s *sender) run() {
 		select {
 		case <-s.t.Ctx.Done():
 			return
-		case <-time.After(packetLook):
-			if (time.Since(used) >= packetIdle || !s.t.host.Reaches(s.to)) && s.t.retire(s.to, s.queue) {
+		case <-time.After(senderCheckInterval):
+			if (time.Since(used) >= packetIdleTimeout || !s.t.host.IsConnected(s.to)) && s.t.removeIdleQueue(s.to, s.queue) {
 				return
 			}
 		case p := <-s.queue:
 			used = time.Now()
 			if p.to != s.to {
-				s.askHub(p)
+				s.forwardOrFailOver(p)
 				continue
 			}
-			if s.own == nil && time.Now().Before(s.retryAt) {
+			if s.direct == nil && time.Now().Before(s.retryAt) {
 				continue
 			}
 			if err := s.send(p.packet); err != nil {
-				s.own, s.retryAt = nil, time.Now().Add(packetRetry)
+				s.direct, s.retryAt = nil, time.Now().Add(packetRetryDelay)
 				s.t.log.Debug("gossip packet lost", "peer", s.to.String(), "error", err)
 			}
 		}
@@ -94,21 +94,21 @@ func (s *sender) run() {
 }
 
 func (s *sender) send(packet []byte) error {
-	if s.own == nil {
+	if s.direct == nil {
 		ctx, cancel := context.WithTimeout(s.t.Ctx, packetTimeout)
 		defer cancel()
-		s.t.company.await(ctx, s.to)
-		stream, err := s.t.host.Open(ctx, s.to, s.t.packet)
+		s.t.router.waitDirect(ctx, s.to)
+		stream, err := s.t.host.Open(ctx, s.to, s.t.packetProto)
 		if err != nil {
 			return err
 		}
-		s.own = &packetStream{stream: stream}
+		s.direct = &packetStream{stream: stream}
 	}
-	stream := s.own.stream
+	stream := s.direct.stream
 	defer context.AfterFunc(s.t.Ctx, func() { _ = stream.Reset() })()
 	err := stream.SetWriteDeadline(time.Now().Add(packetTimeout))
 	if err == nil {
-		err = s.own.write(packet)
+		err = s.direct.write(packet)
 	}
 	if err != nil {
 		_ = stream.Reset()
@@ -116,45 +116,45 @@ func (s *sender) send(packet []byte) error {
 	return err
 }
 
-// askHub has this peer pass a packet on, or asks the next hub.
-func (s *sender) askHub(p parcel) {
-	answer := notPassed
-	if p.blind || !s.t.pulse.rests(s.to) {
+// forwardOrFailOver has this peer pass a packet on, or asks the next hub.
+func (s *sender) forwardOrFailOver(p outboundPacket) {
+	result := forwardNack
+	if p.noAck || !s.t.hubs.isBackingOff(s.to) {
 		var err error
-		if answer, err = s.passThrough(p); err != nil {
-			s.toOthers = nil
-			s.t.pulse.rest(s.to, errors.Is(err, context.DeadlineExceeded))
+		if result, err = s.sendForward(p); err != nil {
+			s.forward = nil
+			s.t.hubs.backOff(s.to, errors.Is(err, context.DeadlineExceeded))
 			s.t.log.Debug("a hub does not pass packets on", "peer", s.to.String(), "error", err)
 		}
 	}
-	if answer != passed && !p.blind {
-		_ = s.t.throughHub(p) // it fails at the end only
+	if result != forwardAck && !p.noAck {
+		_ = s.t.sendViaHub(p) // it fails at the end only
 	}
 }
 
-func (s *sender) passThrough(p parcel) (answer byte, err error) {
-	ctx, cancel := context.WithTimeout(s.t.Ctx, hubPatience)
+func (s *sender) sendForward(p outboundPacket) (result byte, err error) {
+	ctx, cancel := context.WithTimeout(s.t.Ctx, hubAckTimeout)
 	defer cancel()
-	if s.toOthers == nil {
-		stream, err := s.t.host.Open(ctx, s.to, s.t.pass)
+	if s.forward == nil {
+		stream, err := s.t.host.Open(ctx, s.to, s.t.forwardProto)
 		if err != nil {
-			return notPassed, err
+			return forwardNack, err
 		}
-		s.toOthers = &packetStream{stream: stream}
+		s.forward = &packetStream{stream: stream}
 	}
-	stream := s.toOthers.stream
+	stream := s.forward.stream
 	defer context.AfterFunc(ctx, func() { _ = stream.Reset() })()
-	l := letter{ask: !p.blind && !s.t.pulse.heardLately(s.to), to: p.to, packet: p.packet}
-	said := [1]byte{passed}
-	if err = s.toOthers.write(l.encode()); err == nil && l.ask {
-		_, err = stream.Read(said[:])
+	req := forwardRequest{wantAck: !p.noAck && !s.t.hubs.seenRecently(s.to), to: p.to, packet: p.packet}
+	ack := [1]byte{forwardAck}
+	if err = s.forward.write(req.encode()); err == nil && req.wantAck {
+		_, err = stream.Read(ack[:])
 	}
 	if err != nil {
 		_ = stream.Reset()
-		return notPassed, cmp.Or(ctx.Err(), err) // the deadline resets the stream
+		return forwardNack, cmp.Or(ctx.Err(), err) // the deadline resets the stream
 	}
-	if l.ask {
-		s.t.pulse.hear(s.to)
+	if req.wantAck {
+		s.t.hubs.markSeen(s.to)
 	}
-	return said[0], nil
+	return ack[0], nil
 }

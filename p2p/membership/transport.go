@@ -32,21 +32,21 @@ const (
 	// on streams, so no MTU bounds them; memberlist's own bound is 64 KiB.
 	maxGossipPacket = 16 << 10
 
-	// packetQueue is how many packets wait for one slow peer. Old news is what
+	// packetQueueSize is how many packets wait for one slow peer. Old news is what
 	// to drop: whatever is still true will be said again.
-	packetQueue = 32
+	packetQueueSize = 32
 
 	// maxGossipStreams bounds how many comparisons peers may have open here, and
-	// maxGossipStreamsOfPeer one of them: whom nobody can ask counts as dead.
-	maxGossipStreams       = 64
-	maxGossipStreamsOfPeer = 4
+	// maxGossipStreamsPerPeer one of them: whom nobody can ask counts as dead.
+	maxGossipStreams        = 64
+	maxGossipStreamsPerPeer = 4
 
 	// A peer sends some 20 packets a second when there is much news. Each may have memberlist ask or answer somebody, so
 	// one that floods waits.
-	heardPerSecond = 200
-	heardBurst     = 400
-	// maxHeardStreams are streams of packets of one peer: its own, and those that it lost.
-	maxHeardStreams = 4
+	receiveRate  = 200
+	receiveBurst = 400
+	// maxPacketStreamsPerPeer are streams of packets of one peer: its own, and those that it lost.
+	maxPacketStreamsPerPeer = 4
 )
 
 // gossipTransport lets memberlist talk over the host's streams: one long-lived
@@ -56,48 +56,48 @@ const (
 //
 // It is a [memberlist.NodeAwareTransport].
 type gossipTransport struct {
-	*p2p.Tasks // until Shutdown
+	*p2p.TaskGroup // until Shutdown
 
-	host    Host
-	company company
-	pulse   *pulse
-	log     *slog.Logger
-	packet  protocol.ID
-	pass    protocol.ID
-	compare protocol.ID
-	packets chan *memberlist.Packet
-	streams chan net.Conn
-	limiter *p2p.Limiter // for comparisons
-	hearing *p2p.Limiter // for streams of packets
-	passing *p2p.Limiter // for streams of packets to pass on
-	// reaching bounds how often a connection is asked for to one that is far.
-	reaching *rate.Limiter
+	host            Host
+	router          router
+	hubs            *hubHealth
+	log             *slog.Logger
+	packetProto     protocol.ID
+	forwardProto    protocol.ID
+	pushPullProto   protocol.ID
+	packets         chan *memberlist.Packet
+	streams         chan net.Conn
+	pushPullLimiter *p2p.Limiter // for comparisons
+	packetLimiter   *p2p.Limiter // for streams of packets
+	forwardLimiter  *p2p.Limiter // for streams of packets to pass on
+	// connRequestLimiter bounds how often a connection is asked for to one that is far.
+	connRequestLimiter *rate.Limiter
 
-	mu     sync.Mutex
-	quiet  bool                    // no comparison is answered any more
-	queues map[peer.ID]chan parcel // by whom they are sent to first
+	mu      sync.Mutex
+	leaving bool                            // no comparison is answered any more
+	queues  map[peer.ID]chan outboundPacket // by whom they are sent to first
 }
 
 func newGossipTransport(cfg Config) *gossipTransport {
 	t := &gossipTransport{
-		Tasks: p2p.NewTasks(context.Background()),
-		host:  cfg.Host, company: company{cfg}, pulse: newPulse(), log: cfg.Log,
-		packet:  protocol.ID(p2p.GossipProtocols + cfg.Label),
-		pass:    protocol.ID(passProtocols + cfg.Label),
-		compare: protocol.ID("/muster/gossip-compare/1/" + cfg.Label),
-		packets: make(chan *memberlist.Packet),
-		streams: make(chan net.Conn),
-		limiter: p2p.NewLimiter(maxGossipStreams, maxGossipStreamsOfPeer),
-		hearing: p2p.NewLimiter(maxHeardStreams*p2p.MaxMembers, maxHeardStreams),
-		passing: p2p.NewLimiter(p2p.MaxMembers, maxPassingOfPeer),
-		queues:  make(map[peer.ID]chan parcel),
+		TaskGroup: p2p.NewTaskGroup(context.Background()),
+		host:      cfg.Host, router: router{cfg}, hubs: newHubHealth(), log: cfg.Log,
+		packetProto:     protocol.ID(p2p.GossipProtocolPrefix + cfg.Label),
+		forwardProto:    protocol.ID(forwardProtocolPrefix + cfg.Label),
+		pushPullProto:   protocol.ID("/muster/gossip-compare/1/" + cfg.Label),
+		packets:         make(chan *memberlist.Packet),
+		streams:         make(chan net.Conn),
+		pushPullLimiter: p2p.NewLimiter(maxGossipStreams, maxGossipStreamsPerPeer),
+		packetLimiter:   p2p.NewLimiter(maxPacketStreamsPerPeer*p2p.MaxMembers, maxPacketStreamsPerPeer),
+		forwardLimiter:  p2p.NewLimiter(p2p.MaxMembers, maxForwardStreamsPerPeer),
+		queues:          make(map[peer.ID]chan outboundPacket),
 
-		reaching: rate.NewLimiter(rate.Every(reachEvery), reachBurst),
+		connRequestLimiter: rate.NewLimiter(rate.Every(connRequestInterval), connRequestBurst),
 	}
-	cfg.Host.Handle(t.packet, cfg.Access, t.Serve(t.receivePackets))
-	cfg.Host.Handle(t.compare, cfg.Access, t.Serve(t.receiveStream))
-	if cfg.Neighbours != nil {
-		cfg.Host.Handle(t.pass, cfg.Access, t.Serve(t.passPackets))
+	cfg.Host.Handle(t.packetProto, cfg.Access, t.WrapHandler(t.receivePackets))
+	cfg.Host.Handle(t.pushPullProto, cfg.Access, t.WrapHandler(t.receiveStream))
+	if cfg.Topology != nil {
+		cfg.Host.Handle(t.forwardProto, cfg.Access, t.WrapHandler(t.serveForward))
 	}
 	return t
 }
@@ -149,12 +149,12 @@ func (t *gossipTransport) WriteToAddress(b []byte, to memberlist.Address) (time.
 	if len(b) > maxGossipPacket+512 {
 		return time.Time{}, fmt.Errorf("send packet: %d bytes, limit %d", len(b), maxGossipPacket)
 	}
-	p := parcel{to: id, packet: bytes.Clone(b)}
+	p := outboundPacket{to: id, packet: bytes.Clone(b)}
 	switch {
-	case t.company.isFar(id):
-		p.hubs = t.company.hubsFor(id)
-		err = t.throughHub(p)
-	case t.host.Reaches(id):
+	case t.router.isIndirect(id):
+		p.hubs = t.router.hubsFor(id)
+		err = t.sendViaHub(p)
+	case t.host.IsConnected(id):
 		err = t.enqueue(id, p)
 	default:
 		// Lost, as on a LAN. Whoever asks names the node that the answer is for, and could name another one each time:
@@ -164,7 +164,7 @@ func (t *gossipTransport) WriteToAddress(b []byte, to memberlist.Address) (time.
 }
 
 // enqueue has a packet sent to a peer, to which it goes or which passes it on.
-func (t *gossipTransport) enqueue(first peer.ID, p parcel) error {
+func (t *gossipTransport) enqueue(first peer.ID, p outboundPacket) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.Ctx.Err() != nil {
@@ -172,7 +172,7 @@ func (t *gossipTransport) enqueue(first peer.ID, p parcel) error {
 	}
 	queue := t.queues[first]
 	if queue == nil {
-		queue = make(chan parcel, packetQueue)
+		queue = make(chan outboundPacket, packetQueueSize)
 		t.queues[first] = queue
 		t.Go((&sender{t: t, to: first, queue: queue}).run)
 	}
@@ -189,7 +189,7 @@ func (t *gossipTransport) enqueue(first peer.ID, p parcel) error {
 	}
 }
 
-func (t *gossipTransport) retire(to peer.ID, queue chan parcel) bool {
+func (t *gossipTransport) removeIdleQueue(to peer.ID, queue chan outboundPacket) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(queue) > 0 {
@@ -204,25 +204,25 @@ func (t *gossipTransport) receivePackets(s network.Stream) {
 	defer func() { _ = s.Reset() }() // nothing is ever written to it
 
 	from := gossipAddr{s.Conn().RemotePeer()}
-	release, ok := t.hearing.Acquire(from.id)
+	release, ok := t.packetLimiter.Acquire(from.id)
 	if !ok {
 		return
 	}
 	defer release()
-	pace := rate.NewLimiter(heardPerSecond, heardBurst)
+	limiter := rate.NewLimiter(receiveRate, receiveBurst)
 	r := bufio.NewReader(s)
-	var received wire.History
+	var received wire.DeltaCodec
 	for {
 		packet, err := received.Decode(r, maxGossipPacket+512)
-		if errors.Is(err, wire.ErrCoding) {
+		if errors.Is(err, wire.ErrEncoding) {
 			t.log.Debug("gossip packet refused", "peer", from.id.String(), "error", err)
 		}
-		if err != nil || pace.Wait(t.Ctx) != nil {
+		if err != nil || limiter.Wait(t.Ctx) != nil {
 			return
 		}
-		t.pulse.hear(from.id)
-		if !isSpoken(packet) {
-			t.log.Debug("gossip packet refused", "peer", from.id.String(), "error", errNotSpoken)
+		t.hubs.markSeen(from.id)
+		if !isAllowedPacket(packet) {
+			t.log.Debug("gossip packet refused", "peer", from.id.String(), "error", errUnsupportedMessage)
 			continue // a later version may have more to say
 		}
 		select {
@@ -237,18 +237,18 @@ func (t *gossipTransport) receivePackets(s network.Stream) {
 func (t *gossipTransport) leave() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.quiet = true
+	t.leaving = true
 }
 
 func (t *gossipTransport) receiveStream(s network.Stream) {
 	t.mu.Lock()
-	quiet := t.quiet
+	leaving := t.leaving
 	t.mu.Unlock()
-	if quiet {
+	if leaving {
 		_ = s.Reset()
 		return
 	}
-	release, ok := t.limiter.Acquire(s.Conn().RemotePeer())
+	release, ok := t.pushPullLimiter.Acquire(s.Conn().RemotePeer())
 	if !ok {
 		_ = s.Reset()
 		return
@@ -270,7 +270,7 @@ func (t *gossipTransport) DialAddressTimeout(to memberlist.Address, timeout time
 	}
 	ctx, cancel := context.WithTimeout(t.Ctx, timeout)
 	defer cancel()
-	s, err := t.host.Open(ctx, t.company.instead(id), t.compare)
+	s, err := t.host.Open(ctx, t.router.syncPeerFor(id), t.pushPullProto)
 	if err != nil {
 		return nil, err
 	}
@@ -280,10 +280,10 @@ func (t *gossipTransport) DialAddressTimeout(to memberlist.Address, timeout time
 // Shutdown ends all streams and returns when nothing uses them any more. It may
 // be called twice.
 func (t *gossipTransport) Shutdown() error {
-	t.host.Unhandle(t.packet)
-	t.host.Unhandle(t.compare)
-	t.host.Unhandle(t.pass)
-	t.End()
+	t.host.RemoveHandler(t.packetProto)
+	t.host.RemoveHandler(t.pushPullProto)
+	t.host.RemoveHandler(t.forwardProto)
+	t.Stop()
 	t.Wait()
 	return nil
 }
@@ -291,7 +291,7 @@ func (t *gossipTransport) Shutdown() error {
 // gossipConn is a stream as memberlist wants it.
 type gossipConn struct {
 	network.Stream
-	comparison    io.Reader // of Stream; nil before the first read
+	pushPull      io.Reader // of Stream; nil before the first read
 	local, remote gossipAddr
 	close         func() error
 }
@@ -310,12 +310,12 @@ func (t *gossipTransport) conn(s network.Stream, release func()) net.Conn {
 
 // Read implements [net.Conn]. Both ends of a stream have a comparison to read.
 func (c *gossipConn) Read(p []byte) (n int, err error) {
-	if c.comparison == nil {
-		if c.comparison, err = openComparison(c.Stream); err != nil {
+	if c.pushPull == nil {
+		if c.pushPull, err = newPushPullReader(c.Stream); err != nil {
 			return 0, err
 		}
 	}
-	return c.comparison.Read(p)
+	return c.pushPull.Read(p)
 }
 
 func (c *gossipConn) Close() error         { return c.close() }

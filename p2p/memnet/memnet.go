@@ -37,18 +37,18 @@ func New() *Network {
 
 // Host is one node's end of a Network.
 type Host struct {
-	// Stranger keeps the host from opening protocols for members.
-	Stranger bool
+	// NonMember keeps the host from opening protocols for members.
+	NonMember bool
 	// Epoch is the enrolment epoch of the token that admitted the host.
 	Epoch uint64
 
-	net      *Network
-	id       peer.ID
-	handling sync.WaitGroup
+	net *Network
+	id  peer.ID
+	wg  sync.WaitGroup
 
 	up       bool
-	greeting p2p.Greeting
-	member   func(peer.ID) bool
+	info     p2p.PeerInfo
+	isMember func(peer.ID) bool
 	handlers map[protocol.ID]handler
 	streams  map[*stream]struct{}
 }
@@ -61,14 +61,14 @@ type handler struct {
 // Host starts a host that claims to be of a site. It replaces an earlier one with the same ID.
 func (n *Network) Host(id peer.ID, site string) *Host {
 	h := &Host{
-		net: n, id: id, up: true, greeting: p2p.Greeting{Site: site}, handlers: map[protocol.ID]handler{},
+		net: n, id: id, up: true, info: p2p.PeerInfo{Site: site}, handlers: map[protocol.ID]handler{},
 		streams: map[*stream]struct{}{},
 	}
-	n.change(func() { n.hosts[id] = h })
+	n.update(func() { n.hosts[id] = h })
 	return h
 }
 
-func (n *Network) change(do func()) {
+func (n *Network) update(do func()) {
 	n.mu.Lock()
 	do()
 	n.mu.Unlock()
@@ -80,7 +80,7 @@ func link(a, b peer.ID) [2]peer.ID { return [2]peer.ID{min(a, b), max(a, b)} }
 // Cut resets all streams between two nodes and refuses new ones.
 func (n *Network) Cut(a, b peer.ID) {
 	var h *Host
-	n.change(func() { n.cuts[link(a, b)], h = true, n.hosts[a] })
+	n.update(func() { n.cuts[link(a, b)], h = true, n.hosts[a] })
 	h.reset(func(s *stream) bool { return s.remote == b })
 }
 
@@ -97,7 +97,7 @@ func (n *Network) Isolate(a peer.ID) {
 }
 
 // Heal restores all links.
-func (n *Network) Heal() { n.change(func() { clear(n.cuts) }) }
+func (n *Network) Heal() { n.update(func() { clear(n.cuts) }) }
 
 // Bytes returns the counter of the bytes that were written to streams of a protocol.
 func (n *Network) Bytes(p protocol.ID) *atomic.Int64 {
@@ -115,11 +115,11 @@ func (h *Host) ID() peer.ID { return h.id }
 // Changed is closed when a host or a link changes.
 func (h *Host) Changed() <-chan struct{} { return h.net.changed.Changed() }
 
-// SetGreeting changes what peers see of this host's site.
-func (h *Host) SetGreeting(g p2p.Greeting) { h.net.change(func() { h.greeting = g }) }
+// SetInfo changes what peers see of this host's site.
+func (h *Host) SetInfo(g p2p.PeerInfo) { h.net.update(func() { h.info = g }) }
 
-// SetMembers limits who may open this host's protocols for members. Without it every host may that is not a Stranger.
-func (h *Host) SetMembers(member func(peer.ID) bool) { h.net.change(func() { h.member = member }) }
+// SetMembers limits who may open this host's protocols for members. Without it every host may that is not a NonMember.
+func (h *Host) SetMembers(member func(peer.ID) bool) { h.net.update(func() { h.isMember = member }) }
 
 // Handle serves a protocol.
 func (h *Host) Handle(proto protocol.ID, need p2p.Access, fn func(network.Stream)) {
@@ -128,8 +128,8 @@ func (h *Host) Handle(proto protocol.ID, need p2p.Access, fn func(network.Stream
 	h.handlers[proto] = handler{need, fn}
 }
 
-// Unhandle stops serving a protocol.
-func (h *Host) Unhandle(proto protocol.ID) {
+// RemoveHandler stops serving a protocol.
+func (h *Host) RemoveHandler(proto protocol.ID) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	delete(h.handlers, proto)
@@ -141,21 +141,21 @@ func (h *Host) Peers() []p2p.Peer {
 	defer h.net.mu.Unlock()
 	var out []p2p.Peer
 	for id, other := range h.net.hosts {
-		if h.reaches(id) {
-			out = append(out, p2p.Peer{ID: id, Greeting: other.greeting, Epoch: other.Epoch})
+		if h.isConnectedLocked(id) {
+			out = append(out, p2p.Peer{ID: id, Info: other.info, Epoch: other.Epoch})
 		}
 	}
 	return out
 }
 
-// Reaches reports whether a host runs and its link to this one is not cut.
-func (h *Host) Reaches(id peer.ID) bool {
+// IsConnected reports whether a host runs and its link to this one is not cut.
+func (h *Host) IsConnected(id peer.ID) bool {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	return h.reaches(id)
+	return h.isConnectedLocked(id)
 }
 
-func (h *Host) reaches(id peer.ID) bool {
+func (h *Host) isConnectedLocked(id peer.ID) bool {
 	other, known := h.net.hosts[id]
 	return known && id != h.id && other.up && !h.net.cuts[link(h.id, id)]
 }
@@ -165,12 +165,12 @@ func (h *Host) Open(ctx context.Context, to peer.ID, proto protocol.ID) (network
 	count := h.net.Bytes(proto)
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	if !h.up || !h.reaches(to) {
+	if !h.up || !h.isConnectedLocked(to) {
 		return nil, fmt.Errorf("no route to %s", identity.ShortID(to))
 	}
 	other := h.net.hosts[to]
 	handler, handled := other.handlers[proto]
-	member := !h.Stranger && (other.member == nil || other.member(h.id))
+	member := !h.NonMember && (other.isMember == nil || other.isMember(h.id))
 	if !handled || (handler.need == p2p.AccessMember && !member) {
 		return nil, errors.New("protocol not supported")
 	}
@@ -179,24 +179,24 @@ func (h *Host) Open(ctx context.Context, to peer.ID, proto protocol.ID) (network
 	far := &stream{host: other, local: to, remote: h.id, proto: proto, in: b, out: a, count: count}
 	near.other, far.other = far, near
 	h.streams[near], other.streams[far] = struct{}{}, struct{}{}
-	other.handling.Go(func() { handler.fn(far) })
+	other.wg.Go(func() { handler.fn(far) })
 	return near, ctx.Err()
 }
 
-func (h *Host) reset(which func(*stream) bool) {
+func (h *Host) reset(match func(*stream) bool) {
 	h.net.mu.Lock()
 	all := slices.Collect(maps.Keys(h.streams))
 	h.net.mu.Unlock()
 	for _, s := range all {
-		if which(s) {
+		if match(s) {
 			_ = s.Reset() // never fails
 		}
 	}
 }
 
-// Down makes the host vanish as in a power cut, and waits for its handlers.
-func (h *Host) Down() {
-	h.net.change(func() { h.up = false })
+// Kill makes the host vanish as in a power cut, and waits for its handlers.
+func (h *Host) Kill() {
+	h.net.update(func() { h.up = false })
 	h.reset(func(*stream) bool { return true })
-	h.handling.Wait()
+	h.wg.Wait()
 }

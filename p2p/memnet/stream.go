@@ -43,7 +43,7 @@ func (s *stream) CloseRead() error  { s.in.fail(io.ErrClosedPipe); return nil }
 
 // Close fails when the other side closed first, as QUIC's does.
 func (s *stream) Close() error {
-	s.forget()
+	s.unregister()
 	err := s.out.failure()
 	s.out.finish(io.EOF)
 	s.in.fail(io.ErrClosedPipe)
@@ -51,61 +51,61 @@ func (s *stream) Close() error {
 }
 
 func (s *stream) Reset() error {
-	s.forget()
-	s.other.forget()
+	s.unregister()
+	s.other.unregister()
 	s.in.fail(network.ErrReset)
 	s.out.fail(network.ErrReset)
 	return nil
 }
 
-func (s *stream) forget() {
+func (s *stream) unregister() {
 	s.host.net.mu.Lock()
 	defer s.host.net.mu.Unlock()
 	delete(s.host.streams, s)
 }
 
 func (s *stream) SetDeadline(t time.Time) error {
-	s.in.deadline(t)
+	s.in.setDeadline(t)
 	return nil // writes never block here
 }
-func (s *stream) SetReadDeadline(t time.Time) error { s.in.deadline(t); return nil }
+func (s *stream) SetReadDeadline(t time.Time) error { s.in.setDeadline(t); return nil }
 func (s *stream) SetWriteDeadline(time.Time) error  { return nil }
 
 // pipe is one direction of a stream, with a buffer without bounds.
 type pipe struct {
-	mu     sync.Mutex
-	wake   *sync.Cond
-	buf    []byte
-	end    error // after the buffer
-	broken error // at once
-	until  time.Time
-	timer  *time.Timer
+	mu           sync.Mutex
+	cond         *sync.Cond
+	buf          []byte
+	eofErr       error // after the buffer
+	resetErr     error // at once
+	readDeadline time.Time
+	timer        *time.Timer
 }
 
 // failure is why writes fail, nil while they do not.
 func (p *pipe) failure() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.broken
+	return p.resetErr
 }
 
 func newPipe() *pipe {
 	p := &pipe{}
-	p.wake = sync.NewCond(&p.mu)
+	p.cond = sync.NewCond(&p.mu)
 	return p
 }
 
 func (p *pipe) write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.broken != nil {
-		return 0, p.broken
+	if p.resetErr != nil {
+		return 0, p.resetErr
 	}
-	if p.end != nil {
+	if p.eofErr != nil {
 		return 0, io.ErrClosedPipe
 	}
 	p.buf = append(p.buf, b...)
-	p.wake.Broadcast()
+	p.cond.Broadcast()
 	return len(b), nil
 }
 
@@ -114,50 +114,50 @@ func (p *pipe) read(b []byte) (int, error) {
 	defer p.mu.Unlock()
 	for {
 		switch {
-		case p.broken != nil:
-			return 0, p.broken
+		case p.resetErr != nil:
+			return 0, p.resetErr
 		case len(p.buf) > 0:
 			n := copy(b, p.buf)
 			p.buf = p.buf[n:]
 			return n, nil
-		case p.end != nil:
-			return 0, p.end
-		case !p.until.IsZero() && !time.Now().Before(p.until):
+		case p.eofErr != nil:
+			return 0, p.eofErr
+		case !p.readDeadline.IsZero() && !time.Now().Before(p.readDeadline):
 			return 0, os.ErrDeadlineExceeded
 		}
-		p.wake.Wait()
+		p.cond.Wait()
 	}
 }
 
 func (p *pipe) finish(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.end == nil {
-		p.end = err
+	if p.eofErr == nil {
+		p.eofErr = err
 	}
 	p.stopTimer()
-	p.wake.Broadcast()
+	p.cond.Broadcast()
 }
 
 func (p *pipe) fail(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.broken == nil {
-		p.broken = err
+	if p.resetErr == nil {
+		p.resetErr = err
 	}
 	p.stopTimer()
-	p.wake.Broadcast()
+	p.cond.Broadcast()
 }
 
-func (p *pipe) deadline(t time.Time) {
+func (p *pipe) setDeadline(t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stopTimer()
-	p.until = t
-	if !t.IsZero() && p.broken == nil {
-		p.timer = time.AfterFunc(time.Until(t)+time.Millisecond, p.wake.Broadcast)
+	p.readDeadline = t
+	if !t.IsZero() && p.resetErr == nil {
+		p.timer = time.AfterFunc(time.Until(t)+time.Millisecond, p.cond.Broadcast)
 	}
-	p.wake.Broadcast()
+	p.cond.Broadcast()
 }
 
 func (p *pipe) stopTimer() {

@@ -16,43 +16,43 @@ import (
 )
 
 const (
-	// searchTime is how long to look for a machine, settleTime for another one after that.
-	searchTime  = 15 * time.Second
-	settleTime  = 2 * time.Second
-	askInterval = time.Second
-	// dialTime is for a machine to take a connection, reachTime to say then which words it goes by.
-	dialTime  = 3 * time.Second
-	reachTime = 15 * time.Second
+	// searchTimeout is how long to look for a machine, settleDelay for another one after that.
+	searchTimeout = 15 * time.Second
+	settleDelay   = 2 * time.Second
+	queryInterval = time.Second
+	// dialTimeout is for a machine to take a connection, helloTimeout to say then which words it goes by.
+	dialTimeout  = 3 * time.Second
+	helloTimeout = 15 * time.Second
 )
 
-// ErrNobody means that no machine on this LAN waits for words.
-var ErrNobody = errors.New("no machine in this network shows six words")
+// ErrNoMachine means that no machine on this LAN waits for words.
+var ErrNoMachine = errors.New("no machine in this network shows six words")
 
-// ErrFalse means that a machine claims to wait for these words and does not know them.
-var ErrFalse = errors.New("it does not know the words, so it is not the machine that shows them; nothing was sent")
+// ErrBadProof means that a machine claims to wait for these words and does not know them.
+var ErrBadProof = errors.New("it does not know the words, so it is not the machine that shows them; nothing was sent")
 
 // Delivery is a configuration for the machine that shows the words.
 type Delivery struct {
-	Words         Words
-	Configuration []byte
-	// At is where that machine is, as HOST or HOST:PORT; "" looks for it on this machine's LANs.
-	At string
+	Code   Code
+	Config []byte
+	// Address is where that machine is, as HOST or HOST:PORT; "" looks for it on this machine's LANs.
+	Address string
 }
 
-// Deliver returns where the machine is once that says that it has taken the configuration. Errors are [ErrNobody],
-// [ErrFalse], a [Refusal], or the network's.
-func Deliver(ctx context.Context, d Delivery) (at string, err error) {
-	if len(d.Configuration) > maxConfiguration {
-		return "", fmt.Errorf("a configuration of %d bytes, at most %d are allowed", len(d.Configuration), maxConfiguration)
+// Deliver returns where the machine is once that says that it has taken the configuration. Errors are [ErrNoMachine],
+// [ErrBadProof], a [Refusal], or the network's.
+func Deliver(ctx context.Context, d Delivery) (addr string, err error) {
+	if len(d.Config) > maxConfigSize {
+		return "", fmt.Errorf("a configuration of %d bytes, at most %d are allowed", len(d.Config), maxConfigSize)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // and with it all connections
-	if d.At != "" {
-		w, err := reach(ctx, withPort(d.At))
+	if d.Address != "" {
+		s, err := dial(ctx, withPort(d.Address))
 		if err != nil {
 			return "", err
 		}
-		return w.at, d.to(w)
+		return s.addr, d.sendTo(s)
 	}
 	lans, err := discovery.OpenMulticast(Port) // which nobody hears of
 	if err != nil {
@@ -61,11 +61,11 @@ func Deliver(ctx context.Context, d Delivery) (at string, err error) {
 	return d.search(ctx, lans)
 }
 
-func withPort(at string) string {
-	if _, _, err := net.SplitHostPort(at); err == nil {
-		return at
+func withPort(addr string) string {
+	if _, _, err := net.SplitHostPort(addr); err == nil {
+		return addr
 	}
-	return net.JoinHostPort(at, strconv.Itoa(Port))
+	return net.JoinHostPort(addr, strconv.Itoa(Port))
 }
 
 // search delivers to the machine on a LAN that shows the words. Where none does, the first word is wrong: then every
@@ -77,72 +77,72 @@ func (d Delivery) search(ctx context.Context, lans discovery.Multicast) (string,
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	found := make(chan string)
-	wg.Go(func() { listen(ctx, lans, found) })
+	wg.Go(func() { receiveAnnouncements(ctx, lans, found) })
 
 	lans.Refresh()
-	ask := time.NewTimer(0)
-	defer ask.Stop()
-	end := time.NewTimer(searchTime)
-	defer end.Stop()
-	met := map[string]bool{} // by salt: a machine may have several addresses
-	var others []*waiting
+	query := time.NewTimer(0)
+	defer query.Stop()
+	deadline := time.NewTimer(searchTimeout)
+	defer deadline.Stop()
+	seen := map[string]bool{} // by salt: a machine may have several addresses
+	var others []*session
 	var failed []error
-	var unreached error
+	var dialErr error
 	for searching := true; searching; {
 		select {
 		case <-ctx.Done():
 			return "", ctx.Err()
-		case <-end.C:
+		case <-deadline.C:
 			searching = false
-		case <-ask.C:
+		case <-query.C:
 			// One LAN that fails is no reason to give up on the others; if all do, nobody is found.
-			_ = say(lans, func(uint16) []byte { return question })
-			ask.Reset(askInterval)
-		case at := <-found:
-			w, err := reach(ctx, at)
+			_ = broadcast(lans, func(uint16) []byte { return mdnsQuery })
+			query.Reset(queryInterval)
+		case addr := <-found:
+			s, err := dial(ctx, addr)
 			if err != nil {
-				unreached = err
+				dialErr = err
 				continue
 			}
-			if met[string(w.salt)] {
+			if seen[string(s.salt)] {
 				continue
 			}
-			met[string(w.salt)] = true
-			end.Reset(settleTime)
-			if !slices.Contains(w.names, d.Words[0]) {
-				others = append(others, w)
+			seen[string(s.salt)] = true
+			deadline.Reset(settleDelay)
+			if !slices.Contains(s.names, d.Code[0]) {
+				others = append(others, s)
 				continue
 			}
-			if err := d.to(w); err != nil {
+			if err := d.sendTo(s); err != nil {
 				failed = append(failed, err)
 				continue
 			}
-			return w.at, nil
+			return s.addr, nil
 		}
 	}
 	if len(failed) == 0 {
-		for _, w := range others {
-			failed = append(failed, fmt.Errorf("no machine shows words that begin with %q: %w", d.Words[0], d.to(w)))
+		for _, s := range others {
+			failed = append(failed, fmt.Errorf("no machine shows words that begin with %q: %w", d.Code[0], d.sendTo(s)))
 		}
 	}
 	switch {
 	case len(failed) > 0:
 		return "", errors.Join(failed...)
-	case unreached != nil:
-		return "", unreached
+	case dialErr != nil:
+		return "", dialErr
 	}
-	return "", ErrNobody
+	return "", ErrNoMachine
 }
 
-// listen hands on where machines wait.
-func listen(ctx context.Context, lans discovery.Multicast, found chan<- string) {
+// receiveAnnouncements hands on where machines wait.
+func receiveAnnouncements(ctx context.Context, lans discovery.Multicast, found chan<- string) {
 	packet := make([]byte, maxPacket+1)
 	for {
 		n, from, err := lans.Receive(packet)
 		if err != nil {
 			return // closed
 		}
-		port, err := readPacket(packet[:n])
+		port, err := parsePacket(packet[:n])
 		if err != nil || port == 0 {
 			continue
 		}
@@ -154,82 +154,82 @@ func listen(ctx context.Context, lans discovery.Multicast, found chan<- string) 
 	}
 }
 
-// waiting is a machine that waits, as seen from the other side.
-type waiting struct {
+// session is a machine that waits, as seen from the other side.
+type session struct {
 	conn  *tls.Conn
-	at    string
+	addr  string
 	salt  []byte
 	names []string
 }
 
-// reach asks a machine which words it goes by. The connection ends with ctx.
-func reach(ctx context.Context, at string) (*waiting, error) {
-	dialer := net.Dialer{Timeout: dialTime}
-	raw, err := dialer.DialContext(ctx, "tcp", at)
+// dial asks a machine which words it goes by. The connection ends with ctx.
+func dial(ctx context.Context, addr string) (*session, error) {
+	dialer := net.Dialer{Timeout: dialTimeout}
+	raw, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("reach the machine: %w", err)
 	}
-	w, err := meet(ctx, raw)
+	s, err := handshake(ctx, raw)
 	if err != nil {
-		return nil, fmt.Errorf("%s does not wait for words: %w", at, err)
+		return nil, fmt.Errorf("%s does not wait for words: %w", addr, err)
 	}
-	return w, nil
+	return s, nil
 }
 
-func meet(ctx context.Context, raw net.Conn) (*waiting, error) {
+func handshake(ctx context.Context, raw net.Conn) (*session, error) {
 	context.AfterFunc(ctx, func() { _ = raw.Close() })
 	// Nobody has vouched for the certificate: the words prove who is who, on this connection alone.
 	conn := tls.Client(raw, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true})
-	if err := conn.SetDeadline(time.Now().Add(reachTime)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return nil, err
 	}
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
-	hello, err := receive(conn, maxTalk)
+	hello, err := receive(conn, maxPreAuthMessage)
 	if err != nil {
 		return nil, err
 	}
-	return &waiting{conn: conn, at: addressOf(raw), salt: hello.Salt, names: hello.Names}, conn.SetDeadline(time.Time{})
+	return &session{conn: conn, addr: remoteIP(raw), salt: hello.Salt, names: hello.Names}, conn.SetDeadline(time.Time{})
 }
 
-// to proves the words to a machine, has it prove them, and sends the configuration.
-func (d Delivery) to(w *waiting) error {
-	if err := w.conn.SetDeadline(time.Now().Add(patience)); err != nil {
+// sendTo proves the words to a machine, has it prove them, and sends the configuration.
+func (d Delivery) sendTo(s *session) error {
+	if err := s.conn.SetDeadline(time.Now().Add(sessionTimeout)); err != nil {
 		return err
 	}
-	binding, err := bindingOf(w.conn)
+	binding, err := channelBinding(s.conn)
 	if err != nil {
 		return err
 	}
-	key := d.Words.key(w.salt)
-	answer, err := w.ask(message{Proof: proof(key, senderSide, binding)})
+	key := d.Code.key(s.salt)
+	resp, err := s.roundTrip(message{Proof: proof(key, senderSide, binding)})
 	if err != nil {
 		return err
 	}
-	if !hmac.Equal(answer.Proof, proof(key, machineSide, binding)) {
-		return fmt.Errorf("%s: %w", w.at, ErrFalse)
+	if !hmac.Equal(resp.Proof, proof(key, machineSide, binding)) {
+		return fmt.Errorf("%s: %w", s.addr, ErrBadProof)
 	}
-	answer, err = w.ask(message{Configuration: d.Configuration})
-	if err == nil && !answer.Taken {
-		err = fmt.Errorf("%s does not say whether it took the configuration: look at its console", w.at)
+	resp, err = s.roundTrip(message{Config: d.Config})
+	if err == nil && !resp.Accepted {
+		err = fmt.Errorf("%s does not say whether it took the configuration: look at its console", s.addr)
 	}
 	return err
 }
 
-// ask sends a message and returns the answer, if it is no refusal.
-func (w *waiting) ask(m message) (message, error) {
-	if err := send(w.conn, m); err != nil {
-		return message{}, fmt.Errorf("%s has hung up: look at its console: %w", w.at, err)
+// roundTrip sends a message and returns the answer, if it is no refusal.
+func (s *session) roundTrip(m message) (message, error) {
+	if err := send(s.conn, m); err != nil {
+		return message{}, fmt.Errorf("%s has hung up: look at its console: %w", s.addr, err)
 	}
-	answer, err := receive(w.conn, maxTalk)
+	resp, err := receive(s.conn, maxPreAuthMessage)
 	switch {
 	case err != nil:
-		return message{}, fmt.Errorf("%s has hung up: look at its console: %w", w.at, err)
-	case answer.Refused == BadConfiguration && m.Configuration != nil: // else anybody could have a sentence shown here
-		return message{}, fmt.Errorf("%s refuses: %w: %s", w.at, answer.Refused, answer.Reason)
-	case answer.Refused != "":
-		return message{}, fmt.Errorf("%s refuses: %w", w.at, answer.Refused)
+		return message{}, fmt.Errorf("%s has hung up: look at its console: %w", s.addr, err)
+	case resp.Refused == InvalidConfig && m.Config != nil: // else anybody could have a sentence shown here
+		return message{}, fmt.Errorf("%s refuses: %w: %s", s.addr, resp.Refused, resp.Reason)
+	case resp.Refused != "":
+		return message{}, fmt.Errorf("%s refuses: %w", s.addr, resp.Refused)
 	}
-	return answer, nil
+	return resp, nil
 }

@@ -19,21 +19,21 @@ import (
 const lanRoleEnv = "MUSTER_TEST_PAIRING"
 
 func runOnLAN(role string) int {
-	ctx, cancel := context.WithTimeout(context.Background(), waitFor)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	var err error
 	if role == "wait" {
 		var got []byte
 		got, err = Wait(ctx, Options{Show: func(s Screen) {
-			if s.Words != nil && len(s.Addresses) > 0 {
-				fmt.Println(s.Words)
+			if s.Code != nil && len(s.Addresses) > 0 {
+				fmt.Println(s.Code)
 			}
 		}})
 		fmt.Printf("%q\n", got)
 	} else {
-		var words Words
-		if words, err = ParseWords(role); err == nil {
-			_, err = Deliver(ctx, Delivery{Words: words, Configuration: []byte(configuration)})
+		var words Code
+		if words, err = ParseCode(role); err == nil {
+			_, err = Deliver(ctx, Delivery{Code: words, Config: []byte(testConfig)})
 		}
 	}
 	if err != nil {
@@ -71,7 +71,7 @@ func TestTheMachineIsFoundByMulticastDNS(t *testing.T) {
 	console, err := machine.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, machine.Start())
-	killed := time.AfterFunc(waitFor, func() { _ = machine.Process.Kill() })
+	killed := time.AfterFunc(testTimeout, func() { _ = machine.Process.Kill() })
 	defer killed.Stop()
 	lines := bufio.NewReader(console)
 	words, err := lines.ReadString('\n')
@@ -79,6 +79,6 @@ func TestTheMachineIsFoundByMulticastDNS(t *testing.T) {
 	require.NoError(t, in("2", strings.TrimSpace(words)).Run())
 	rest, err := io.ReadAll(lines)
 	require.NoError(t, err)
-	require.Contains(t, string(rest), fmt.Sprintf("%q", configuration))
+	require.Contains(t, string(rest), fmt.Sprintf("%q", testConfig))
 	require.NoError(t, machine.Wait())
 }

@@ -17,16 +17,16 @@ import (
 )
 
 const (
-	waitFor       = time.Minute
-	cheap         = 64 // KiB
-	configuration = "#cloud-config\np2p: {network_token: secret}\n"
+	testTimeout     = time.Minute
+	testArgonMemory = 64 // KiB
+	testConfig      = "#cloud-config\np2p: {network_token: secret}\n"
 )
 
 func TestMain(m *testing.M) {
 	if role := os.Getenv(lanRoleEnv); role != "" {
 		os.Exit(runOnLAN(role))
 	}
-	memory = cheap
+	argonMemory = testArgonMemory
 	goleak.VerifyTestMain(m,
 		// Global ones of libraries, started once and for the life of the process.
 		goleak.IgnoreTopFunction("github.com/ipfs/go-log/v2/writer.(*MirrorWriter).logRoutine"),
@@ -34,14 +34,14 @@ func TestMain(m *testing.M) {
 	)
 }
 
-// cable is a LAN in memory on which everybody is at 127.0.0.1.
-type cable struct {
-	mu   sync.Mutex
-	ends []*wireEnd
+// fakeLAN is a LAN in memory on which everybody is at 127.0.0.1.
+type fakeLAN struct {
+	mu      sync.Mutex
+	sockets []*fakeMulticast
 }
 
-type wireEnd struct {
-	wire *cable
+type fakeMulticast struct {
+	lan  *fakeLAN
 	port int
 	in   chan []byte
 	done chan struct{}
@@ -49,24 +49,24 @@ type wireEnd struct {
 
 var loopback = netip.MustParseAddr("127.0.0.1")
 
-func (w *cable) plug(port int) *wireEnd {
-	e := &wireEnd{wire: w, port: port, in: make(chan []byte, 100), done: make(chan struct{})}
+func (w *fakeLAN) attach(port int) *fakeMulticast {
+	e := &fakeMulticast{lan: w, port: port, in: make(chan []byte, 100), done: make(chan struct{})}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.ends = append(w.ends, e)
+	w.sockets = append(w.sockets, e)
 	return e
 }
 
-func (e *wireEnd) Refresh() bool { return false }
-func (e *wireEnd) Ports() map[netip.Addr]uint16 {
+func (e *fakeMulticast) Refresh() bool { return false }
+func (e *fakeMulticast) Ports() map[netip.Addr]uint16 {
 	return map[netip.Addr]uint16{loopback: uint16(e.port)}
 }
-func (e *wireEnd) Close() error { close(e.done); return nil }
+func (e *fakeMulticast) Close() error { close(e.done); return nil }
 
-func (e *wireEnd) Send(packet []byte, _ netip.Addr) error {
-	e.wire.mu.Lock()
-	defer e.wire.mu.Unlock()
-	for _, other := range e.wire.ends {
+func (e *fakeMulticast) Send(packet []byte, _ netip.Addr) error {
+	e.lan.mu.Lock()
+	defer e.lan.mu.Unlock()
+	for _, other := range e.lan.sockets {
 		select {
 		case other.in <- packet:
 		case <-other.done:
@@ -75,7 +75,7 @@ func (e *wireEnd) Send(packet []byte, _ netip.Addr) error {
 	return nil
 }
 
-func (e *wireEnd) Receive(packet []byte) (int, netip.Addr, error) {
+func (e *fakeMulticast) Receive(packet []byte) (int, netip.Addr, error) {
 	select {
 	case p := <-e.in:
 		return copy(packet, p), loopback, nil
@@ -86,25 +86,25 @@ func (e *wireEnd) Receive(packet []byte) (int, netip.Addr, error) {
 
 // testMachine is one that waits, with its console.
 type testMachine struct {
-	t     *testing.T
-	at    string
-	words Words // that it showed first
-	got   chan string
+	t    *testing.T
+	addr string
+	code Code // that it showed first
+	got  chan string
 
 	mu      sync.Mutex
 	screens []Screen
 }
 
 // start has a machine wait on loopback until the test ends.
-func (w *cable) start(t *testing.T, check func([]byte) error) *testMachine {
+func (w *fakeLAN) start(t *testing.T, check func([]byte) error) *testMachine {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	return startOn(t, listener, w.plug(listener.Addr().(*net.TCPAddr).Port), check)
+	return startOn(t, listener, w.attach(listener.Addr().(*net.TCPAddr).Port), check)
 }
 
-func startOn(t *testing.T, listener net.Listener, lan *wireEnd, check func([]byte) error) *testMachine {
-	tm := &testMachine{t: t, at: listener.Addr().String(), got: make(chan string, 1)}
-	m, err := newMachine(Options{Show: tm.show, Check: check}, connlimit.New(maxCallers, nil).Before(listener), lan)
+func startOn(t *testing.T, listener net.Listener, lan *fakeMulticast, check func([]byte) error) *testMachine {
+	tm := &testMachine{t: t, addr: listener.Addr().String(), got: make(chan string, 1)}
+	m, err := newServer(Options{Show: tm.show, Validate: check}, connlimit.New(maxConns, nil).WrapListener(listener), lan)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -115,7 +115,7 @@ func startOn(t *testing.T, listener net.Listener, lan *wireEnd, check func([]byt
 		}
 	}()
 	t.Cleanup(func() { cancel(); <-done })
-	tm.words = tm.until("").Words
+	tm.code = tm.waitForNotice("").Code
 	return tm
 }
 
@@ -135,8 +135,8 @@ func (m *testMachine) notices() []string {
 	return all
 }
 
-// until waits for a notice on the console, and returns the screen with the last such.
-func (m *testMachine) until(notice string) (found Screen) {
+// waitForNotice waits for a notice on the console, and returns the screen with the last such.
+func (m *testMachine) waitForNotice(notice string) (found Screen) {
 	require.Eventually(m.t, func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -146,27 +146,27 @@ func (m *testMachine) until(notice string) (found Screen) {
 			}
 		}
 		return found.Notice != "" || notice == "" && len(m.screens) > 0
-	}, waitFor, 10*time.Millisecond, "never on the console: %q", notice)
+	}, testTimeout, 10*time.Millisecond, "never on the console: %q", notice)
 	return found
 }
 
-// typed sends the configuration by these words over a LAN.
-func (w *cable) typed(t *testing.T, words Words) (string, error) {
-	return Delivery{Words: words, Configuration: []byte(configuration)}.search(t.Context(), w.plug(1))
+// pair sends the configuration by these words over a LAN.
+func (w *fakeLAN) pair(t *testing.T, words Code) (string, error) {
+	return Delivery{Code: words, Config: []byte(testConfig)}.search(t.Context(), w.attach(1))
 }
 
-// typed sends the configuration by these words to that machine.
-func (m *testMachine) typed(words Words) error {
-	_, err := Deliver(m.t.Context(), Delivery{Words: words, Configuration: []byte(configuration), At: m.at})
+// pair sends the configuration by these words to that machine.
+func (m *testMachine) pair(words Code) error {
+	_, err := Deliver(m.t.Context(), Delivery{Code: words, Config: []byte(testConfig), Address: m.addr})
 	return err
 }
 
-// other returns the words with another one in that place.
-func (w Words) other(place int) Words {
-	changed := append(Words{}, w...)
-	changed[place] = list[0]
-	if w[place] == list[0] {
-		changed[place] = list[1]
+// withWrongWord returns the words with another one in that place.
+func (w Code) withWrongWord(index int) Code {
+	changed := append(Code{}, w...)
+	changed[index] = wordList[0]
+	if w[index] == wordList[0] {
+		changed[index] = wordList[1]
 	}
 	return changed
 }

@@ -17,7 +17,7 @@ const (
 	maxPacket  = 1500 // bytes
 )
 
-var question = discovery.TXTQuestion(service)
+var mdnsQuery = discovery.TXTQuestion(service)
 
 func announcement(port uint16) []byte {
 	packet, err := discovery.TXTAnswer(service, portPrefix+strconv.Itoa(int(port)))
@@ -27,11 +27,11 @@ func announcement(port uint16) []byte {
 	return packet
 }
 
-// readPacket returns the port of a machine that waits, or 0 if somebody asks for one. Packets about anything else are
+// parsePacket returns the port of a machine that waits, or 0 if somebody asks for one. Packets about anything else are
 // errors.
-func readPacket(packet []byte) (port uint16, err error) {
-	asks, text, err := discovery.ReadTXT(packet, service)
-	if asks || err != nil {
+func parsePacket(packet []byte) (port uint16, err error) {
+	isQuery, text, err := discovery.ParseTXT(packet, service)
+	if isQuery || err != nil {
 		return 0, err
 	}
 	number, _ := strings.CutPrefix(text, portPrefix)
@@ -41,8 +41,8 @@ func readPacket(packet []byte) (port uint16, err error) {
 	return 0, errors.New("about something else")
 }
 
-// say sends to every LAN what belongs there.
-func say(lans discovery.Multicast, packet func(port uint16) []byte) error {
+// broadcast sends to every LAN what belongs there.
+func broadcast(lans discovery.Multicast, packet func(port uint16) []byte) error {
 	var all error
 	for from, port := range lans.Ports() {
 		if err := lans.Send(packet(port), from); err != nil {

@@ -17,13 +17,13 @@ import (
 )
 
 func TestTheMachineWhoseWordsAreTypedGetsTheConfiguration(t *testing.T) {
-	lan := &cable{}
+	lan := &fakeLAN{}
 	machines := []*testMachine{lan.start(t, nil), lan.start(t, nil), lan.start(t, nil)}
-	at, err := lan.typed(t, machines[1].words)
+	addr, err := lan.pair(t, machines[1].code)
 	require.NoError(t, err)
-	require.Equal(t, "127.0.0.1", at)
-	require.Equal(t, configuration, <-machines[1].got)
-	require.Nil(t, machines[1].until("127.0.0.1 has sent this machine its configuration").Words)
+	require.Equal(t, "127.0.0.1", addr)
+	require.Equal(t, testConfig, <-machines[1].got)
+	require.Nil(t, machines[1].waitForNotice("127.0.0.1 has sent this machine its configuration").Code)
 	for _, other := range []*testMachine{machines[0], machines[2]} {
 		require.Equal(t, []string{""}, other.notices(), "nobody typed anything for it")
 		require.Empty(t, other.got)
@@ -34,105 +34,105 @@ func TestWhatIsRefusedIsSaidOnBothConsoles(t *testing.T) {
 	for name, test := range map[string]struct {
 		check   func([]byte) error
 		before  func(t *testing.T, m *testMachine)
-		typed   func(m *testMachine) Words
+		pair    func(m *testMachine) Code
 		refusal Refusal
 		here    string // on the machine's console
 		there   string // where the words were typed
 		goesOn  bool   // the machine's words still count
 	}{
 		"a wrong word": {
-			typed:   func(m *testMachine) Words { return m.words.other(5) },
-			refusal: WrongWords, here: "127.0.0.1 typed a wrong word", there: "one of the words is wrong", goesOn: true,
+			pair:    func(m *testMachine) Code { return m.code.withWrongWord(5) },
+			refusal: WrongCode, here: "127.0.0.1 typed a wrong word", there: "one of the words is wrong", goesOn: true,
 		},
 		"a wrong first word": {
-			typed:   func(m *testMachine) Words { return m.words.other(0) },
-			refusal: WrongWords, here: "127.0.0.1 typed a wrong word", there: `no machine shows words that begin with "a`,
+			pair:    func(m *testMachine) Code { return m.code.withWrongWord(0) },
+			refusal: WrongCode, here: "127.0.0.1 typed a wrong word", there: `no machine shows words that begin with "a`,
 			goesOn: true,
 		},
 		"words that were used": {
 			before: func(t *testing.T, m *testMachine) {
-				require.NoError(t, m.typed(m.words))
-				require.Equal(t, configuration, <-m.got)
+				require.NoError(t, m.pair(m.code))
+				require.Equal(t, testConfig, <-m.got)
 			},
-			typed:   func(m *testMachine) Words { return m.words },
-			refusal: UsedWords, here: "If only one of the two was yours, switch this machine off",
+			pair:    func(m *testMachine) Code { return m.code },
+			refusal: UsedCode, here: "If only one of the two was yours, switch this machine off",
 			there: "if nobody of yours sent it, switch the machine off",
 		},
 		"words that changed after too many tries": {
 			before: func(t *testing.T, m *testMachine) {
-				for range maxTries {
-					require.ErrorIs(t, m.typed(m.words.other(3)), WrongWords)
+				for range maxAttempts {
+					require.ErrorIs(t, m.pair(m.code.withWrongWord(3)), WrongCode)
 				}
-				require.NotEqual(t, m.words, m.until("These words are new: 127.0.0.1 typed wrong ones").Words)
+				require.NotEqual(t, m.code, m.waitForNotice("These words are new: 127.0.0.1 typed wrong ones").Code)
 			},
-			typed:   func(m *testMachine) Words { return m.words },
-			refusal: EndedWords, here: "127.0.0.1 typed words that count no more", there: "type those that the machine shows now",
+			pair:    func(m *testMachine) Code { return m.code },
+			refusal: ExpiredCode, here: "127.0.0.1 typed words that count no more", there: "type those that the machine shows now",
 			goesOn: true,
 		},
 		"a configuration that is of no use": {
 			check:   func([]byte) error { return errors.New("line 2: unknown key\x1b[2J") },
-			typed:   func(m *testMachine) Words { return m.words },
-			refusal: BadConfiguration, here: "cannot use the configuration that 127.0.0.1 sent: line 2: unknown key[2J",
+			pair:    func(m *testMachine) Code { return m.code },
+			refusal: InvalidConfig, here: "cannot use the configuration that 127.0.0.1 sent: line 2: unknown key[2J",
 			there: "cannot use this configuration: line 2: unknown key[2J", goesOn: true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			lan := &cable{}
+			lan := &fakeLAN{}
 			m := lan.start(t, test.check)
 			if test.before != nil {
 				test.before(t, m)
 			}
-			_, err := lan.typed(t, test.typed(m))
+			_, err := lan.pair(t, test.pair(m))
 			require.ErrorIs(t, err, test.refusal)
 			require.ErrorContains(t, err, test.there)
-			screen := m.until(test.here)
-			require.Equal(t, test.goesOn, screen.Words != nil)
+			screen := m.waitForNotice(test.here)
+			require.Equal(t, test.goesOn, screen.Code != nil)
 			require.Empty(t, m.got)
 		})
 	}
 }
 
 func TestNobodyTypesTheWarningOffTheConsole(t *testing.T) {
-	m := (&cable{}).start(t, nil)
-	require.NoError(t, m.typed(m.words)) // a thief, who has read the words
-	require.Equal(t, configuration, <-m.got)
-	require.ErrorIs(t, m.typed(m.words), UsedWords) // who was to type them
-	require.ErrorIs(t, m.typed(m.words.other(3)), WrongWords)
-	notice := m.until("typed wrong words").Notice
+	m := (&fakeLAN{}).start(t, nil)
+	require.NoError(t, m.pair(m.code)) // a thief, who has read the words
+	require.Equal(t, testConfig, <-m.got)
+	require.ErrorIs(t, m.pair(m.code), UsedCode) // who was to type them
+	require.ErrorIs(t, m.pair(m.code.withWrongWord(3)), WrongCode)
+	notice := m.waitForNotice("typed wrong words").Notice
 	require.Contains(t, notice, "127.0.0.1 has sent this machine its configuration.\n")
 	require.Contains(t, notice, "If only one of the two was yours, switch this machine off.\n")
 }
 
 func TestWordsCountForAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		listener := newPipes()
-		m := startOn(t, listener, (&cable{}).plug(1), nil)
-		time.Sleep(life - time.Second)
+		listener := newPipeListener()
+		m := startOn(t, listener, (&fakeLAN{}).attach(1), nil)
+		time.Sleep(codeTTL - time.Second)
 		require.Len(t, m.notices(), 1)
-		time.Sleep(time.Second + lookInterval)
-		present := m.until("These words are new: the ones before counted for an hour").Words
-		require.NotEqual(t, m.words, present)
+		time.Sleep(time.Second + refreshInterval)
+		current := m.waitForNotice("These words are new: the ones before counted for an hour").Code
+		require.NotEqual(t, m.code, current)
 
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		typed := func(words Words) error {
-			w, err := meet(ctx, listener.dial())
+		typed := func(words Code) error {
+			w, err := handshake(ctx, listener.dial())
 			require.NoError(t, err)
-			return Delivery{Words: words, Configuration: []byte(configuration)}.to(w)
+			return Delivery{Code: words, Config: []byte(testConfig)}.sendTo(w)
 		}
-		require.ErrorIs(t, typed(m.words), EndedWords)
-		m.until("typed words that count no more")
-		require.NoError(t, typed(present))
-		require.Equal(t, configuration, <-m.got)
+		require.ErrorIs(t, typed(m.code), ExpiredCode)
+		m.waitForNotice("typed words that count no more")
+		require.NoError(t, typed(current))
+		require.Equal(t, testConfig, <-m.got)
 	})
 }
 
 // A third machine passes on what the two say, each over a connection of its own.
 func TestSomebodyInBetweenIsRefused(t *testing.T) {
-	m := (&cable{}).start(t, nil)
+	m := (&fakeLAN{}).start(t, nil)
 	between := listenTLS(t, func(victim *tls.Conn) {
-		raw, err := net.Dial("tcp", m.at)
+		raw, err := net.Dial("tcp", m.addr)
 		require.NoError(t, err)
 		defer raw.Close()
 		machine := tls.Client(raw, &tls.Config{InsecureSkipVerify: true})
@@ -145,25 +145,25 @@ func TestSomebodyInBetweenIsRefused(t *testing.T) {
 		_, _ = io.Copy(victim, machine)
 		_ = victim.Close()
 	})
-	_, err := Deliver(t.Context(), Delivery{Words: m.words, Configuration: []byte(configuration), At: between})
-	require.ErrorIs(t, err, WrongWords)
-	m.until("127.0.0.1 typed a wrong word")
+	_, err := Deliver(t.Context(), Delivery{Code: m.code, Config: []byte(testConfig), Address: between})
+	require.ErrorIs(t, err, WrongCode)
+	m.waitForNotice("127.0.0.1 typed a wrong word")
 	require.Empty(t, m.got)
 }
 
 func TestSilentCallersKeepNobodyFromTypingTheWords(t *testing.T) {
-	m := (&cable{}).start(t, nil)
-	for range 2 * maxCallers {
-		silent, err := net.Dial("tcp", m.at)
+	m := (&fakeLAN{}).start(t, nil)
+	for range 2 * maxConns {
+		silent, err := net.Dial("tcp", m.addr)
 		require.NoError(t, err)
 		defer silent.Close()
 	}
-	require.NoError(t, m.typed(m.words))
-	require.Equal(t, configuration, <-m.got)
+	require.NoError(t, m.pair(m.code))
+	require.Equal(t, testConfig, <-m.got)
 }
 
 func TestARecordingThatIsPlayedAgainIsRefused(t *testing.T) {
-	m := (&cable{}).start(t, nil)
+	m := (&fakeLAN{}).start(t, nil)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer listener.Close()
@@ -175,7 +175,7 @@ func TestARecordingThatIsPlayedAgainIsRefused(t *testing.T) {
 		if err != nil {
 			return
 		}
-		machine, err := net.Dial("tcp", m.at)
+		machine, err := net.Dial("tcp", m.addr)
 		if err != nil {
 			return
 		}
@@ -185,27 +185,27 @@ func TestARecordingThatIsPlayedAgainIsRefused(t *testing.T) {
 		_ = victim.Close()
 	}()
 	_, err = Deliver(t.Context(),
-		Delivery{Words: m.words, Configuration: []byte(configuration), At: listener.Addr().String()})
+		Delivery{Code: m.code, Config: []byte(testConfig), Address: listener.Addr().String()})
 	require.NoError(t, err)
-	require.Equal(t, configuration, <-m.got)
+	require.Equal(t, testConfig, <-m.got)
 	<-recorded
 	require.NotContains(t, recording.String(), "network_token")
 
-	again, err := net.Dial("tcp", m.at)
+	again, err := net.Dial("tcp", m.addr)
 	require.NoError(t, err)
 	defer again.Close()
 	_, err = again.Write(recording.Bytes())
 	require.NoError(t, err)
 	_, _ = io.Copy(io.Discard, again) // until it hangs up
-	m.until("127.0.0.1 sent something else than words, or a recording of them")
+	m.waitForNotice("127.0.0.1 sent something else than words, or a recording of them")
 	require.Empty(t, m.got)
 }
 
 func TestAFalseMachineGetsNothingAndDoesNotHideTheRealOne(t *testing.T) {
-	lan := &cable{}
+	lan := &fakeLAN{}
 	var mu sync.Mutex
 	var heard []message
-	var words Words
+	var words Code
 	liarAt := listenTLS(t, func(victim *tls.Conn) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -216,25 +216,25 @@ func TestAFalseMachineGetsNothingAndDoesNotHideTheRealOne(t *testing.T) {
 				return
 			}
 			heard = append(heard, m)
-			_ = send(victim, message{Proof: make([]byte, 32), Taken: true})
+			_ = send(victim, message{Proof: make([]byte, 32), Accepted: true})
 		}
 	})
 	mu.Lock()
-	words = newWords()
+	words = newCode()
 	mu.Unlock()
-	_, err := Deliver(t.Context(), Delivery{Words: words, Configuration: []byte(configuration), At: liarAt})
-	require.ErrorIs(t, err, ErrFalse)
+	_, err := Deliver(t.Context(), Delivery{Code: words, Config: []byte(testConfig), Address: liarAt})
+	require.ErrorIs(t, err, ErrBadProof)
 
 	m := lan.start(t, nil)
 	mu.Lock()
-	words = m.words
+	words = m.code
 	mu.Unlock()
 	_, port, err := net.SplitHostPort(liarAt)
 	require.NoError(t, err)
 	number, err := net.LookupPort("tcp", port)
 	require.NoError(t, err)
-	liar := lan.plug(number)
-	require.NoError(t, say(liar, announcement)) // before anybody asks; the search hears it when it begins
+	liar := lan.attach(number)
+	require.NoError(t, broadcast(liar, announcement)) // before anybody asks; the search hears it when it begins
 	go func() {
 		packet := make([]byte, maxPacket)
 		for {
@@ -242,38 +242,38 @@ func TestAFalseMachineGetsNothingAndDoesNotHideTheRealOne(t *testing.T) {
 			if err != nil {
 				return
 			}
-			if port, err := readPacket(packet[:n]); err == nil && port == 0 {
-				_ = say(liar, announcement)
+			if port, err := parsePacket(packet[:n]); err == nil && port == 0 {
+				_ = broadcast(liar, announcement)
 			}
 		}
 	}()
 	defer liar.Close()
-	_, err = lan.typed(t, words)
+	_, err = lan.pair(t, words)
 	require.NoError(t, err)
-	require.Equal(t, configuration, <-m.got)
+	require.Equal(t, testConfig, <-m.got)
 	mu.Lock()
 	defer mu.Unlock()
 	for _, said := range heard {
-		require.Nil(t, said.Configuration)
+		require.Nil(t, said.Config)
 	}
 }
 
 func TestNobodyWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begun := time.Now()
-		_, err := (&cable{}).typed(t, newWords())
-		require.ErrorIs(t, err, ErrNobody)
-		require.Equal(t, searchTime, time.Since(begun))
+		_, err := (&fakeLAN{}).pair(t, newCode())
+		require.ErrorIs(t, err, ErrNoMachine)
+		require.Equal(t, searchTimeout, time.Since(begun))
 	})
 }
 
 func TestAConfigurationThatIsTooLongIsNotSent(t *testing.T) {
-	_, err := Deliver(t.Context(), Delivery{Words: newWords(), Configuration: make([]byte, maxConfiguration+1)})
+	_, err := Deliver(t.Context(), Delivery{Code: newCode(), Config: make([]byte, maxConfigSize+1)})
 	require.ErrorContains(t, err, "at most 2097152 are allowed")
 }
 
 // listenTLS serves one connection after another, as whoever has no words can.
-func listenTLS(t *testing.T, serve func(*tls.Conn)) (at string) {
+func listenTLS(t *testing.T, serve func(*tls.Conn)) (addr string) {
 	certificate, err := newCertificate()
 	require.NoError(t, err)
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{certificate}})
@@ -294,21 +294,21 @@ func listenTLS(t *testing.T, serve func(*tls.Conn)) (at string) {
 	return listener.Addr().String()
 }
 
-// pipes is a listener without a network, for virtual time.
-type pipes struct {
+// pipeListener is a listener without a network, for virtual time.
+type pipeListener struct {
 	in   chan net.Conn
 	done chan struct{}
 }
 
-func newPipes() *pipes { return &pipes{make(chan net.Conn), make(chan struct{})} }
+func newPipeListener() *pipeListener { return &pipeListener{make(chan net.Conn), make(chan struct{})} }
 
-func (p *pipes) dial() net.Conn {
+func (p *pipeListener) dial() net.Conn {
 	here, there := net.Pipe()
 	p.in <- there
 	return here
 }
 
-func (p *pipes) Accept() (net.Conn, error) {
+func (p *pipeListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-p.in:
 		return c, nil
@@ -316,15 +316,15 @@ func (p *pipes) Accept() (net.Conn, error) {
 		return nil, net.ErrClosed
 	}
 }
-func (p *pipes) Close() error   { close(p.done); return nil }
-func (p *pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (p *pipeListener) Close() error   { close(p.done); return nil }
+func (p *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 func TestTheScreenFitsOnAConsole(t *testing.T) {
 	s := Screen{
-		Words: Words{"abstract", "absolute", "accident", "acoustic", "abandon", "act"}, Port: 40000,
+		Code: Code{"abstract", "absolute", "accident", "acoustic", "abandon", "act"}, Port: 40000,
 		Notice: "These words are new: 2001:db8:1111:2222:3333:4444:5555:6666 typed wrong ones, the 5th time that somebody did.",
 	}
-	require.Len(t, s.Words.String(), maxText)
+	require.Len(t, s.Code.String(), maxCodeLen)
 	s.Addresses = append(s.Addresses, loopback)
 	t.Log("\n" + s.String())
 	rows := 0

@@ -9,8 +9,8 @@ import (
 
 // Screen is what the console of a machine that waits has to say.
 type Screen struct {
-	// Words are those that count; nil once the machine has its configuration.
-	Words Words
+	// Code are those that count; nil once the machine has its configuration.
+	Code Code
 	// Addresses and Port are where the machine can be reached from other networks.
 	Addresses []netip.Addr
 	Port      int
@@ -22,10 +22,10 @@ type Screen struct {
 // prints pushes the code away first.
 func (s Screen) String() string {
 	var out strings.Builder
-	if s.Words != nil {
-		out.WriteString(s.Words.QR())
+	if s.Code != nil {
+		out.WriteString(s.Code.QR())
 		fmt.Fprintf(&out, "This machine has no configuration. On any machine of its site, as root:\n")
-		fmt.Fprintf(&out, "  muster pair %s\n", s.Words)
+		fmt.Fprintf(&out, "  muster pair %s\n", s.Code)
 		fmt.Fprintf(&out, "On a laptop that has the configuration in a file, add: --config site.yaml\n")
 		if len(s.Addresses) > 0 {
 			fmt.Fprintf(&out, "From another network, add: --at %s\n", s.address())

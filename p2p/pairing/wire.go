@@ -15,11 +15,11 @@ import (
 
 const (
 	version = 1
-	// maxTalk bounds a message of somebody who has proved nothing, maxMessage one with a configuration, in bytes.
-	maxTalk          = 4 << 10
-	maxMessage       = maxConfiguration/3*4 + maxTalk // base64
-	maxConfiguration = 2 << 20
-	maxReason        = 500
+	// maxPreAuthMessage bounds a message of somebody who has proved nothing, maxMessage one with a configuration, in bytes.
+	maxPreAuthMessage = 4 << 10
+	maxMessage        = maxConfigSize/3*4 + maxPreAuthMessage // base64
+	maxConfigSize     = 2 << 20
+	maxReasonLen      = 500
 )
 
 // message is all that the two say to each other inside TLS, in this order:
@@ -30,14 +30,14 @@ const (
 //	sender    configuration
 //	machine   taken, or refused     with a reason
 type message struct {
-	Version       int      `json:"version"`
-	Salt          []byte   `json:"salt,omitempty"`
-	Names         []string `json:"names,omitempty"`
-	Proof         []byte   `json:"proof,omitempty"`
-	Configuration []byte   `json:"configuration,omitempty"`
-	Taken         bool     `json:"taken,omitempty"`
-	Refused       Refusal  `json:"refused,omitempty"`
-	Reason        string   `json:"reason,omitempty"`
+	Version  int      `json:"version"`
+	Salt     []byte   `json:"salt,omitempty"`
+	Names    []string `json:"names,omitempty"`
+	Proof    []byte   `json:"proof,omitempty"`
+	Config   []byte   `json:"configuration,omitempty"`
+	Accepted bool     `json:"taken,omitempty"`
+	Refused  Refusal  `json:"refused,omitempty"`
+	Reason   string   `json:"reason,omitempty"`
 }
 
 // Refusal is why a machine takes no configuration. Both consoles say it.
@@ -45,22 +45,22 @@ type Refusal string
 
 // Reasons for which a machine refuses a configuration.
 const (
-	WrongWords       Refusal = "wrong"
-	EndedWords       Refusal = "ended"
-	UsedWords        Refusal = "used"
-	BadConfiguration Refusal = "configuration"
+	WrongCode     Refusal = "wrong"
+	ExpiredCode   Refusal = "ended"
+	UsedCode      Refusal = "used"
+	InvalidConfig Refusal = "configuration"
 )
 
 func (r Refusal) Error() string {
 	switch r {
-	case WrongWords:
+	case WrongCode:
 		return "at least one of the words is wrong"
-	case EndedWords:
+	case ExpiredCode:
 		return "these words count no more; type those that the machine shows now"
-	case UsedWords:
+	case UsedCode:
 		return "these words were used already, and the machine has a configuration; " +
 			"if nobody of yours sent it, switch the machine off"
-	case BadConfiguration:
+	case InvalidConfig:
 		return "the machine cannot use this configuration"
 	}
 	return "the machine has a reason that this version of muster does not know"
@@ -72,19 +72,19 @@ func send(w io.Writer, m message) error {
 }
 
 // receive reads one message. The two speak in turns, so nothing is behind it.
-func receive(r io.Reader, most int) (m message, err error) {
-	if err := wire.ReadMessage(bufio.NewReader(r), most, &m); err != nil {
+func receive(r io.Reader, limit int) (m message, err error) {
+	if err := wire.ReadMessage(bufio.NewReader(r), limit, &m); err != nil {
 		return message{}, err
 	}
 	if m.Version < version {
 		return message{}, errors.New("that is no message of a pairing")
 	}
-	m.Reason = bounded(m.Reason)
+	m.Reason = truncateReason(m.Reason)
 	return m, nil
 }
 
-func bounded(reason string) string {
-	return strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
+func truncateReason(reason string) string {
+	return strings.ToValidUTF8(reason[:min(len(reason), maxReasonLen)], "")
 }
 
 // side is who proves, so that no proof can be sent back as one's own.
@@ -102,7 +102,7 @@ func proof(key []byte, by side, binding []byte) []byte {
 	return mac.Sum(nil)
 }
 
-func bindingOf(conn *tls.Conn) ([]byte, error) {
+func channelBinding(conn *tls.Conn) ([]byte, error) {
 	state := conn.ConnectionState()
 	return state.ExportKeyingMaterial("EXPORTER-muster-pairing", nil, 32)
 }

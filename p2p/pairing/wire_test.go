@@ -20,17 +20,17 @@ func TestPairingVectors(t *testing.T) {
 		Words, Salt, Key, Binding, SenderProof, MachineProof, First, Last string
 		Question, Announcement                                            string
 	}
-	words := Words{"lemon", "table", "act", "action", "zoo", "abstract"}
+	words := Code{"lemon", "table", "act", "action", "zoo", "abstract"}
 	salt, binding := make([]byte, 16), bytes.Repeat([]byte{0xcc}, 32)
 	for i := range salt {
 		salt[i] = byte(i)
 	}
-	memory = 64 << 10
-	defer func() { memory = cheap }()
+	argonMemory = 64 << 10
+	defer func() { argonMemory = testArgonMemory }()
 	key := words.key(salt)
 	var first, last bytes.Buffer
 	require.NoError(t, send(&first, message{Salt: salt, Names: []string{"lemon", "zebra"}}))
-	require.NoError(t, send(&last, message{Refused: BadConfiguration, Reason: "it is empty"}))
+	require.NoError(t, send(&last, message{Refused: InvalidConfig, Reason: "it is empty"}))
 	got := vector{
 		Comment: "words as text, all else in hexadecimal; First and Last are messages of the machine",
 		Words:   words.String(), Salt: hex.EncodeToString(salt), Key: hex.EncodeToString(key),
@@ -38,7 +38,7 @@ func TestPairingVectors(t *testing.T) {
 		SenderProof:  hex.EncodeToString(proof(key, senderSide, binding)),
 		MachineProof: hex.EncodeToString(proof(key, machineSide, binding)),
 		First:        hex.EncodeToString(first.Bytes()), Last: hex.EncodeToString(last.Bytes()),
-		Question: hex.EncodeToString(question), Announcement: hex.EncodeToString(announcement(4847)),
+		Question: hex.EncodeToString(mdnsQuery), Announcement: hex.EncodeToString(announcement(4847)),
 	}
 	path := filepath.Join("testdata", "pairing-vectors.json")
 	if os.Getenv("UPDATE_GOLDEN") != "" {
@@ -55,7 +55,7 @@ func TestPairingVectors(t *testing.T) {
 
 func TestAMessageOfALaterVersionIsRead(t *testing.T) {
 	body := `{"version":2,"refused":"asleep","since":3}`
-	m, err := receive(bytes.NewReader(wire.AppendBytes(nil, body)), maxTalk)
+	m, err := receive(bytes.NewReader(wire.AppendBytes(nil, body)), maxPreAuthMessage)
 	require.NoError(t, err)
 	require.ErrorContains(t, m.Refused, "a reason that this version of muster does not know")
 }
@@ -67,11 +67,11 @@ func FuzzReceive(f *testing.F) {
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Add([]byte("\x02{}"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		m, err := receive(bytes.NewReader(b), maxTalk)
+		m, err := receive(bytes.NewReader(b), maxPreAuthMessage)
 		if err != nil {
 			return
 		}
-		require.LessOrEqual(t, len([]rune(m.Reason)), maxReason)
+		require.LessOrEqual(t, len([]rune(m.Reason)), maxReasonLen)
 		require.NotEmpty(t, m.Refused.Error())
 		var again bytes.Buffer
 		require.NoError(t, send(&again, m))
@@ -79,11 +79,11 @@ func FuzzReceive(f *testing.F) {
 }
 
 func FuzzReadPacket(f *testing.F) {
-	f.Add(question)
+	f.Add(mdnsQuery)
 	f.Add(announcement(4847))
 	f.Fuzz(func(t *testing.T, packet []byte) {
-		if port, err := readPacket(packet); err == nil && port != 0 {
-			again, err := readPacket(announcement(port))
+		if port, err := parsePacket(packet); err == nil && port != 0 {
+			again, err := parsePacket(announcement(port))
 			require.NoError(t, err)
 			require.Equal(t, port, again)
 		}

@@ -77,5 +77,5 @@ func parseEdgeVPNToken(s string) (Token, error) {
 	if err != nil {
 		panic("p2p: HKDF-Extract with SHA-256: " + err.Error())
 	}
-	return Token{secret: secret, foreign: s}, nil
+	return Token{secret: secret, edgeVPN: s}, nil
 }

@@ -50,7 +50,7 @@ type Token struct {
 	secret    []byte // input key material of every derivation; 32 bytes
 	name      string
 	bootstrap []multiaddr.Multiaddr
-	foreign   string // the EdgeVPN line that it was read from
+	edgeVPN   string // the EdgeVPN line that it was read from
 }
 
 // Options are what a new token carries beside its secret. Neither takes
@@ -114,15 +114,15 @@ func Parse(s string) (Token, error) {
 		if !ok {
 			return Token{}, &Error{"prefix", "this Muster reads tokens that begin with " + tokenPrefix}
 		}
-		return parseOwnToken(body)
+		return parseNativeToken(body)
 	}
 	return parseEdgeVPNToken(s)
 }
 
 // Encode returns the secret line. Whoever prints it publishes the network.
 func (t Token) Encode() string {
-	if t.foreign != "" {
-		return t.foreign
+	if t.edgeVPN != "" {
+		return t.edgeVPN
 	}
 	if len(t.secret) == 0 {
 		return ""
@@ -148,7 +148,7 @@ func (t Token) GoString() string             { return redactedToken }
 func (t Token) LogValue() slog.Value         { return slog.StringValue(redactedToken) }
 func (t Token) MarshalJSON() ([]byte, error) { return []byte(`"` + redactedToken + `"`), nil }
 
-func parseOwnToken(body string) (Token, error) {
+func parseNativeToken(body string) (Token, error) {
 	raw, err := tokenEncoding.DecodeString(body)
 	var bad base32.CorruptInputError
 	switch {
@@ -190,14 +190,14 @@ func decodeTokenBody(b []byte) (Token, error) {
 	var name cryptobyte.String
 	var count uint8
 	if !rest.ReadUint8LengthPrefixed(&name) || !rest.ReadUint8(&count) {
-		return Token{}, errTokenCut
+		return Token{}, errTruncated
 	}
 	t.name = string(name)
 	addresses := make([][]byte, 0, min(count, maxTokenBootstrap))
 	for range count {
 		var field cryptobyte.String
 		if !rest.ReadUint8LengthPrefixed(&field) {
-			return Token{}, errTokenCut
+			return Token{}, errTruncated
 		}
 		addresses = append(addresses, field)
 	}
@@ -226,7 +226,7 @@ func decodeTokenBody(b []byte) (Token, error) {
 	return t, nil
 }
 
-var errTokenCut = &Error{"length", "it is cut short"}
+var errTruncated = &Error{"length", "it is cut short"}
 
 func tokenChecksum(head []byte) []byte {
 	sum := sha256.Sum256(append([]byte(checksumContext), head...))

@@ -10,59 +10,59 @@ import (
 // These histories of the model are written down, not drawn: e2e/HISTORIES.md lists them.
 
 func TestAMachineLostWhileTheWitnessIsAwayStopsWritesUntilEitherIsBack(t *testing.T) {
-	eachMachine(t, func(t *testing.T, w *world, lost *machine) {
+	forEachMachine(t, func(t *testing.T, w *simulation, lost *machine) {
 		w.blind = map[uint64]bool{1: true, 2: true}
-		require.True(t, w.writes(t), "the witness is away")
+		require.True(t, w.canCommit(t), "the witness is away")
 		lost.up = false
-		require.False(t, w.writes(t), "a machine is lost, too")
+		require.False(t, w.canCommit(t), "a machine is lost, too")
 		w.start(lost)
-		require.True(t, w.writes(t), "the machine is back")
+		require.True(t, w.canCommit(t), "the machine is back")
 
 		lost.up = false
-		require.False(t, w.writes(t), "the machine is lost again")
+		require.False(t, w.canCommit(t), "the machine is lost again")
 		clear(w.blind)
-		require.True(t, w.writes(t), "the witness is back")
+		require.True(t, w.canCommit(t), "the witness is back")
 	})
 }
 
 func TestOfTwoMachinesThatAreApartTheOneThatSeesTheWitnessWrites(t *testing.T) {
-	eachMachine(t, func(t *testing.T, w *world, blind *machine) {
+	forEachMachine(t, func(t *testing.T, w *simulation, blind *machine) {
 		w.blind[blind.id] = true
-		require.True(t, w.writes(t), "the witness sees only one")
+		require.True(t, w.canCommit(t), "the witness sees only one")
 		w.cut = true
-		require.True(t, w.writes(t), "the machines do not see each other")
-		require.Equal(t, 3-blind.id, w.ballot.Alone)
+		require.True(t, w.canCommit(t), "the machines do not see each other")
+		require.Equal(t, 3-blind.id, w.voteState.SoloVoter)
 		require.Less(t, blind.applied, w.last())
 	})
 }
 
-// eachMachine runs a history twice: about the machine that leads, and about the other one.
-func eachMachine(t *testing.T, history func(*testing.T, *world, *machine)) {
-	for name, leads := range map[string]bool{"the leader": true, "the follower": false} {
+// forEachMachine runs a history twice: about the machine that leads, and about the other one.
+func forEachMachine(t *testing.T, history func(*testing.T, *simulation, *machine)) {
+	for name, isLeader := range map[string]bool{"the leader": true, "the follower": false} {
 		t.Run(name, func(t *testing.T) {
-			_, err := seeded(0, none, func(w *world) error {
+			_, err := seeded(0, ruleNone, func(w *simulation) error {
 				w.pace = 8
-				require.True(t, w.writes(t))
-				require.Zero(t, w.ballot.Alone)
+				require.True(t, w.canCommit(t))
+				require.Zero(t, w.voteState.SoloVoter)
 				m := w.machines[1]
-				if (m.node.Status().RaftState == raft.StateLeader) != leads {
+				if (m.node.Status().RaftState == raft.StateLeader) != isLeader {
 					m = w.machines[2]
 				}
 				history(t, w, m)
-				return w.recovers()
+				return w.checkRecovery()
 			})
 			require.NoError(t, err)
 		})
 	}
 }
 
-// writes lets two minutes pass in which nothing breaks, and tells whether the second one has commits.
-func (w *world) writes(t *testing.T) bool {
+// canCommit lets two minutes pass in which nothing breaks, and tells whether the second one has commits.
+func (w *simulation) canCommit(t *testing.T) bool {
 	t.Helper()
 	const minute = steps / 8
 	w.calm = 2 * minute
-	require.NoError(t, w.pass(0, minute))
+	require.NoError(t, w.runSteps(0, minute))
 	before := w.commits
-	require.NoError(t, w.pass(minute, 2*minute))
+	require.NoError(t, w.runSteps(minute, 2*minute))
 	return w.commits > before
 }

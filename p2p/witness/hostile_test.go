@@ -20,13 +20,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// hostile is a witness that has the right key, and does with each connection what it likes.
-type hostile struct {
-	Place
+// hostileServer is a witness that has the right key, and does with each connection what it likes.
+type hostileServer struct {
+	Spec
 	held atomic.Int32 // connections that it has now
 }
 
-func newHostile(t *testing.T, answer func(net.Conn, *tls.Config)) *hostile {
+func newHostileServer(t *testing.T, resp func(net.Conn, *tls.Config)) *hostileServer {
 	t.Helper()
 	s, err := NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
@@ -34,8 +34,8 @@ func newHostile(t *testing.T, answer func(net.Conn, *tls.Config)) *hostile {
 	require.NoError(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	h := &hostile{}
-	h.Place, err = s.Place(listener.Addr().String())
+	h := &hostileServer{}
+	h.Spec, err = s.Spec(listener.Addr().String())
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -49,7 +49,7 @@ func newHostile(t *testing.T, answer func(net.Conn, *tls.Config)) *hostile {
 			all.Go(func() {
 				defer h.held.Add(-1)
 				defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-				answer(c, &tls.Config{Certificates: []tls.Certificate{certificate}})
+				resp(c, &tls.Config{Certificates: []tls.Certificate{certificate}})
 				_ = c.Close() // the master may have closed it
 			})
 		}
@@ -58,8 +58,8 @@ func newHostile(t *testing.T, answer func(net.Conn, *tls.Config)) *hostile {
 	return h
 }
 
-// says has a witness answer each question with a text.
-func says(text string) func(net.Conn, *tls.Config) {
+// respondWith has a witness answer each question with a text.
+func respondWith(text string) func(net.Conn, *tls.Config) {
 	return func(plain net.Conn, config *tls.Config) {
 		c := tls.Server(plain, config)
 		for in := bufio.NewReader(c); ; {
@@ -95,14 +95,14 @@ func TestAHostileWitnessIsAsGoodAsNone(t *testing.T) {
 		answer func(net.Conn, *tls.Config)
 		want   string
 	}{
-		"it sends the master elsewhere":                 {says("HTTP/1.1 302 Found\r\n" + elsewhere), "302 Found"},
-		"it sends the master elsewhere with its secret": {says("HTTP/1.1 307 Temporary Redirect\r\n" + elsewhere), "307"},
-		"nonsense":                                         {says("nonsense\r\n\r\n"), "malformed"},
-		"half an answer":                                   {says(withBody("200 OK", `{"granted":true,"term":`)), "unexpected end"},
-		"an answer without end":                            {says(withBody("200 OK", strings.Repeat(" ", 1<<20))), "unexpected end"},
-		"a header without end":                             {says("HTTP/1.1 200 OK\r\nX: " + strings.Repeat("x", 1<<20)), "exceeded"},
-		"words for the terminal of whoever reads":          {says(withBody("500 No", "\x1b[2Jall is well\nreally")), "[2Jall is well really"},
-		"the last term, after which nobody can be elected": {says(withBody("200 OK", fmt.Sprintf(`{"term":%d}`, uint64(math.MaxUint64)))), "names term"},
+		"it sends the master elsewhere":                 {respondWith("HTTP/1.1 302 Found\r\n" + elsewhere), "302 Found"},
+		"it sends the master elsewhere with its secret": {respondWith("HTTP/1.1 307 Temporary Redirect\r\n" + elsewhere), "307"},
+		"nonsense":                                         {respondWith("nonsense\r\n\r\n"), "malformed"},
+		"half an answer":                                   {respondWith(withBody("200 OK", `{"granted":true,"term":`)), "unexpected end"},
+		"an answer without end":                            {respondWith(withBody("200 OK", strings.Repeat(" ", 1<<20))), "unexpected end"},
+		"a header without end":                             {respondWith("HTTP/1.1 200 OK\r\nX: " + strings.Repeat("x", 1<<20)), "exceeded"},
+		"words for the terminal of whoever reads":          {respondWith(withBody("500 No", "\x1b[2Jall is well\nreally")), "[2Jall is well really"},
+		"the last term, after which nobody can be elected": {respondWith(withBody("200 OK", fmt.Sprintf(`{"term":%d}`, uint64(math.MaxUint64)))), "names term"},
 		"one byte a second": {func(plain net.Conn, config *tls.Config) {
 			c := tls.Server(plain, config)
 			if _, err := http.ReadRequest(bufio.NewReader(c)); err != nil { // before that, an answer ends the connection
@@ -118,11 +118,11 @@ func TestAHostileWitnessIsAsGoodAsNone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			client := NewClient(newHostile(t, c.answer).Place, make([]byte, ballotLen))
+			client := NewClient(newHostileServer(t, c.answer).Spec, make([]byte, secretLen))
 			defer client.Close()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			a, err := client.Ask(ctx, Question{Vote, 1, 1, 0})
+			a, err := client.Do(ctx, Request{OpVote, 1, 1, 0})
 			require.ErrorContains(t, err, c.want)
 			require.NotContains(t, err.Error(), "\x1b")
 			require.Zero(t, a)
@@ -130,12 +130,12 @@ func TestAHostileWitnessIsAsGoodAsNone(t *testing.T) {
 	}
 	t.Run("a witness that says nothing holds no connection for long", func(t *testing.T) {
 		t.Parallel()
-		h := newHostile(t, func(plain net.Conn, _ *tls.Config) { _, _ = io.Copy(io.Discard, plain) })
-		client := NewClient(h.Place, make([]byte, ballotLen))
+		h := newHostileServer(t, func(plain net.Conn, _ *tls.Config) { _, _ = io.Copy(io.Discard, plain) })
+		client := NewClient(h.Spec, make([]byte, secretLen))
 		defer client.Close()
 		for range 20 {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-			_, err := client.Ask(ctx, Question{Lead, 1, 1, 0})
+			_, err := client.Do(ctx, Request{OpLead, 1, 1, 0})
 			cancel()
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 		}

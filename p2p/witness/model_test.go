@@ -19,8 +19,8 @@ import (
 // The model has two real Raft nodes of etcd, a speaker beside each, and one ballot. Messages are lost, late, doubled and
 // out of order; machines, speakers and the ballot's keeper restart; links are cut.
 
-// third is the voter without a log.
-const third = 3
+// tiebreakerID is the voter without a log.
+const tiebreakerID = 3
 
 // tick is the step of the model's clocks. An election takes ten, as in etcd.
 const tick = 100 * time.Millisecond
@@ -32,13 +32,13 @@ const steps = 20_000
 type rule string
 
 const (
-	none             rule = ""
-	onlyWhatBothHave rule = "the third acknowledges only what both machines have"
-	proofFirst       rule = "a machine is alone until the other one made a new entry count"
-	aloneStays       rule = "a leader that was alone stays alone when it is elected again"
-	onlyWhoIsAlone   rule = "while a machine is alone, nobody else gets the vote"
-	nothingLate      rule = "a question that comes late changes nothing"
-	leaseForReads    rule = "the third answers heartbeats only with a lease"
+	ruleNone              rule = ""
+	ruleAckReplicatedOnly rule = "the third acknowledges only what both machines have"
+	ruleProofBeforeRejoin rule = "a machine is alone until the other one made a new entry count"
+	ruleSoloPersists      rule = "a leader that was alone stays alone when it is elected again"
+	ruleVoteForSoloOnly   rule = "while a machine is alone, nobody else gets the vote"
+	ruleRejectStale       rule = "a question that comes late changes nothing"
+	ruleLeaseForReads     rule = "the third answers heartbeats only with a lease"
 )
 
 func TestWhatWasAcknowledgedIsThereWhoeverLeads(t *testing.T) { histories(t, 0, 30) }
@@ -48,9 +48,9 @@ func TestLongWhatWasAcknowledgedIsThereWhoeverLeads(t *testing.T) { histories(t,
 func histories(t *testing.T, first int64, count int) {
 	commits, alone, together := 0, 0, 0
 	for seed := first; seed < first+int64(count); seed++ {
-		w, err := history(seed, none)
+		w, err := history(seed, ruleNone)
 		require.NoError(t, err, "history %d", seed)
-		require.NoError(t, w.recovers(), "history %d", seed)
+		require.NoError(t, w.checkRecovery(), "history %d", seed)
 		commits, alone, together = commits+w.commits, alone+w.alone, together+w.together
 	}
 	t.Logf("%d histories, %d commits; a machine went on alone %d times, and was joined again %d times", count, commits, alone, together)
@@ -62,7 +62,7 @@ func histories(t *testing.T, first int64, count int) {
 func TestEachRuleThatProtectsWritesIsNeeded(t *testing.T) {
 	// The histories begin with one that is known to go wrong. If it no longer does, others are tried.
 	for broken, first := range map[rule]int64{
-		onlyWhatBothHave: 0, proofFirst: 0, aloneStays: 10, onlyWhoIsAlone: 1, nothingLate: 135, leaseForReads: 1,
+		ruleAckReplicatedOnly: 0, ruleProofBeforeRejoin: 0, ruleSoloPersists: 10, ruleVoteForSoloOnly: 1, ruleRejectStale: 135, ruleLeaseForReads: 1,
 	} {
 		t.Run(string(broken), func(t *testing.T) {
 			for seed := first; seed < first+1000; seed++ {
@@ -81,14 +81,14 @@ func TestEachRuleThatProtectsWritesIsNeeded(t *testing.T) {
 func TestAHostileWitnessLosesNoWriteWhileTheMachinesSeeEachOther(t *testing.T) {
 	lies := func(calm int) (commits int, err error) {
 		for seed := int64(0); seed < 20 && err == nil; seed++ {
-			var w *world
-			w, err = seeded(seed, none, func(w *world) error {
+			var w *simulation
+			w, err = seeded(seed, ruleNone, func(w *simulation) error {
 				w.pace, w.calm = 8, calm
-				if err := w.pass(0, steps/10); err != nil { // until one of them leads
+				if err := w.runSteps(0, steps/10); err != nil { // until one of them leads
 					return err
 				}
 				w.hostile = true
-				return w.pass(steps/10, steps)
+				return w.runSteps(steps/10, steps)
 			})
 			commits += w.commits
 		}
@@ -102,23 +102,23 @@ func TestAHostileWitnessLosesNoWriteWhileTheMachinesSeeEachOther(t *testing.T) {
 	require.Error(t, err, "docs/THREATMODEL.md says what such a witness can do; or else the model is blind")
 }
 
-type world struct {
+type simulation struct {
 	*rand.Rand
 	broken  rule
 	hostile bool // the witness
 
-	now      int
-	ballot   witness.Ballot
-	holder   uint64
-	until    int
-	machines map[uint64]*machine
-	net      []func()
-	late     map[int][]func() // what arrives when everybody has given it up, by its time
-	cut      bool             // between the machines
-	blind    map[uint64]bool  // machines that do not reach the keeper
-	calm     int              // steps in which nothing else breaks, and nothing is mended
-	pace     int              // messages that arrive in a step
-	lag      int              // one of so many messages to the keeper is late
+	now         int
+	voteState   witness.VoteState
+	leaseHolder uint64
+	leaseExpiry int
+	machines    map[uint64]*machine
+	net         []func()
+	delayed     map[int][]func() // what arrives when everybody has given it up, by its time
+	cut         bool             // between the machines
+	blind       map[uint64]bool  // machines that do not reach the keeper
+	calm        int              // steps in which nothing else breaks, and nothing is mended
+	pace        int              // messages that arrive in a step
+	lag         int              // one of so many messages to the keeper is late
 
 	committed []raftpb.Entry    // by index
 	reads     map[string]uint64 // what was committed when a read was asked for
@@ -128,36 +128,38 @@ type world struct {
 }
 
 type machine struct {
-	id      uint64
-	disk    *raft.MemoryStorage
-	node    *raft.RawNode
-	up      bool
-	speaker *witness.Speaker
-	began   int // its clock has nothing in common with the others
-	applied uint64
+	id        uint64
+	disk      *raft.MemoryStorage
+	node      *raft.RawNode
+	up        bool
+	proxy     *witness.Proxy
+	startedAt int // its clock has nothing in common with the others
+	applied   uint64
 }
 
 // history is the same for the same seed.
-func history(seed int64, broken rule) (*world, error) { return seeded(seed, broken, (*world).run) }
+func history(seed int64, broken rule) (*simulation, error) {
+	return seeded(seed, broken, (*simulation).run)
+}
 
-func seeded(seed int64, broken rule, run func(*world) error) (*world, error) {
-	chance, reader := rand.New(rand.NewSource(seed)), cryptorand.Reader
-	cryptorand.Reader = chance // Raft takes the times of its elections from there
+func seeded(seed int64, broken rule, run func(*simulation) error) (*simulation, error) {
+	rng, reader := rand.New(rand.NewSource(seed)), cryptorand.Reader
+	cryptorand.Reader = rng // Raft takes the times of its elections from there
 	defer func() { cryptorand.Reader = reader }()
-	w := newWorld(chance, broken)
+	w := newSimulation(rng, broken)
 	return w, run(w)
 }
 
-func newWorld(chance *rand.Rand, broken rule) *world {
-	w := &world{
-		Rand: chance, broken: broken, machines: map[uint64]*machine{}, blind: map[uint64]bool{},
-		late: map[int][]func(){}, committed: make([]raftpb.Entry, 2), reads: map[string]uint64{},
+func newSimulation(rng *rand.Rand, broken rule) *simulation {
+	w := &simulation{
+		Rand: rng, broken: broken, machines: map[uint64]*machine{}, blind: map[uint64]bool{},
+		delayed: map[int][]func(){}, committed: make([]raftpb.Entry, 2), reads: map[string]uint64{},
 	}
 	w.pace, w.lag = 1+w.Intn(3), 3+w.Intn(30)
 	for id := uint64(1); id <= 2; id++ {
 		m := &machine{id: id, disk: raft.NewMemoryStorage(), applied: 1}
 		_ = m.disk.ApplySnapshot(raftpb.Snapshot{Metadata: raftpb.SnapshotMetadata{
-			Index: 1, Term: 1, ConfState: raftpb.ConfState{Voters: []uint64{1, 2, third}},
+			Index: 1, Term: 1, ConfState: raftpb.ConfState{Voters: []uint64{1, 2, tiebreakerID}},
 		}}) // memory does not fail
 		_ = m.disk.SetHardState(raftpb.HardState{Term: 1, Commit: 1})
 		w.machines[id] = m
@@ -166,23 +168,23 @@ func newWorld(chance *rand.Rand, broken rule) *world {
 	return w
 }
 
-func (w *world) run() error { return w.pass(0, steps) }
+func (w *simulation) run() error { return w.runSteps(0, steps) }
 
-// recovers tells whether both machines have everything again once all is well for some minutes.
-func (w *world) recovers() error {
+// checkRecovery tells whether both machines have everything again once all is well for some minutes.
+func (w *simulation) checkRecovery() error {
 	w.heal(steps / 4)
 	w.pace = 8 // else there are worlds in which messages arrive more slowly than they are sent
 	before := w.commits
-	if err := w.pass(steps, steps+steps/4); err != nil {
+	if err := w.runSteps(steps, steps+steps/4); err != nil {
 		return err
 	}
-	if w.commits < before+100 || w.ballot.Alone != 0 {
-		return fmt.Errorf("stuck: %d commits, %+v", w.commits-before, w.ballot)
+	if w.commits < before+100 || w.voteState.SoloVoter != 0 {
+		return fmt.Errorf("stuck: %d commits, %+v", w.commits-before, w.voteState)
 	}
 	return nil
 }
 
-func (w *world) pass(from, to int) error {
+func (w *simulation) runSteps(from, to int) error {
 	for i := from; i < to; i++ {
 		w.step(i)
 		for id := uint64(1); id <= 2; id++ {
@@ -190,14 +192,14 @@ func (w *world) pass(from, to int) error {
 				return fmt.Errorf("step %d: %w", i, err)
 			}
 		}
-		if err := w.holds(); err != nil {
+		if err := w.checkInvariants(); err != nil {
 			return fmt.Errorf("step %d: %w", i, err)
 		}
 	}
 	return nil
 }
 
-func (w *world) step(i int) {
+func (w *simulation) step(i int) {
 	m := w.machines[uint64(1+w.Intn(2))]
 	r := w.Intn(1000)
 	if w.calm > 0 {
@@ -234,17 +236,17 @@ func (w *world) step(i int) {
 		}
 	case r < 990: // the speaker's process restarts
 		if m.up {
-			w.speak(m)
+			w.pollProxy(m)
 		}
 	case r < 992: // the keeper restarts, and gives nobody the vote for a whole lease
-		w.holder, w.until = 99, w.now+int(witness.Lease/tick)
+		w.leaseHolder, w.leaseExpiry = 99, w.now+int(witness.LeaseDuration/tick)
 	default:
 		w.heal(w.Intn(1000))
 	}
 }
 
 // heal makes all well for some steps.
-func (w *world) heal(calm int) {
+func (w *simulation) heal(calm int) {
 	w.cut, w.blind, w.calm = false, map[uint64]bool{}, calm
 	for id := uint64(1); id <= 2; id++ {
 		if o := w.machines[id]; !o.up {
@@ -254,24 +256,24 @@ func (w *world) heal(calm int) {
 	}
 }
 
-func (w *world) tick() {
+func (w *simulation) tick() {
 	w.now++
 	for id := uint64(1); id <= 2; id++ {
 		if o := w.machines[id]; o.up {
 			o.node.Tick()
-			if q, ok := o.speaker.Next(w.clock(o)); ok {
-				w.ask(o, q)
+			if req, ok := o.proxy.Next(w.clock(o)); ok {
+				w.sendRequest(o, req)
 			}
 		}
 	}
-	for _, f := range w.late[w.now] {
+	for _, f := range w.delayed[w.now] {
 		f()
 	}
-	delete(w.late, w.now)
+	delete(w.delayed, w.now)
 }
 
 // later has a message arrive at some time, twice, or never.
-func (w *world) later(f func()) {
+func (w *simulation) later(f func()) {
 	switch w.Intn(30) {
 	case 0:
 		return
@@ -282,17 +284,17 @@ func (w *world) later(f func()) {
 }
 
 // muchLater has one arrive when everybody has given it up, now and then.
-func (w *world) muchLater(f func()) {
+func (w *simulation) muchLater(f func()) {
 	if w.Intn(w.lag) > 0 {
 		w.later(f)
 		return
 	}
 	at := w.now + 1 + w.Intn(80)
-	w.late[at] = append(w.late[at], f)
+	w.delayed[at] = append(w.delayed[at], f)
 }
 
 // deliver has one message arrive, mostly the oldest.
-func (w *world) deliver() {
+func (w *simulation) deliver() {
 	if len(w.net) == 0 {
 		return
 	}
@@ -305,24 +307,24 @@ func (w *world) deliver() {
 	f()
 }
 
-func (w *world) clock(m *machine) time.Time {
-	return time.Unix(0, 0).Add(time.Duration(m.began+w.now) * tick)
+func (w *simulation) clock(m *machine) time.Time {
+	return time.Unix(0, 0).Add(time.Duration(m.startedAt+w.now) * tick)
 }
 
-func (w *world) start(m *machine) {
+func (w *simulation) start(m *machine) {
 	node, err := raft.NewRawNode(&raft.Config{
 		ID: m.id, ElectionTick: 10, HeartbeatTick: 1, Storage: m.disk, MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 64,
-		CheckQuorum: true, PreVote: true, Applied: m.applied, Logger: silent,
+		CheckQuorum: true, PreVote: true, Applied: m.applied, Logger: discardLogger,
 	})
 	if err != nil {
 		panic(err)
 	}
-	m.node, m.up, m.began = node, true, 1000*(1+w.Intn(5))
-	w.speak(m)
+	m.node, m.up, m.startedAt = node, true, 1000*(1+w.Intn(5))
+	w.pollProxy(m)
 }
 
-func (w *world) speak(m *machine) {
-	m.speaker = witness.NewSpeaker(m.id, func() bool {
+func (w *simulation) pollProxy(m *machine) {
+	m.proxy = witness.NewProxy(m.id, func() bool {
 		o := w.machines[3-m.id]
 		mine, _ := m.disk.LastIndex()
 		other, _ := o.disk.LastIndex()
@@ -330,10 +332,10 @@ func (w *world) speak(m *machine) {
 	})
 }
 
-// say brings a message of the third voter to the one on the same machine.
-func (w *world) say(m *machine, r raftpb.Message) {
+// sendAsTiebreaker brings a message of the third voter to the one on the same machine.
+func (w *simulation) sendAsTiebreaker(m *machine, r raftpb.Message) {
 	node := m.node
-	r.From, r.To = third, m.id
+	r.From, r.To = tiebreakerID, m.id
 	w.net = append(w.net, func() {
 		if m.up && m.node == node {
 			_ = node.Step(r) // what it does not want, it drops
@@ -341,22 +343,22 @@ func (w *world) say(m *machine, r raftpb.Message) {
 	})
 }
 
-func (w *world) acknowledge(m *machine) {
-	if !m.speaker.Leads() {
+func (w *simulation) acknowledge(m *machine) {
+	if !m.proxy.IsLeader() {
 		return
 	}
-	index := m.speaker.Acknowledged()
-	if w.broken == onlyWhatBothHave {
+	index := m.proxy.AckIndex()
+	if w.broken == ruleAckReplicatedOnly {
 		index, _ = m.disk.LastIndex()
 	}
-	w.say(m, raftpb.Message{Type: raftpb.MsgAppResp, Term: m.speaker.Term(), Index: index})
+	w.sendAsTiebreaker(m, raftpb.Message{Type: raftpb.MsgAppResp, Term: m.proxy.Term(), Index: index})
 }
 
-// hear is what a message to the third voter does.
-func (w *world) hear(m *machine, msg raftpb.Message) {
+// receiveAsTiebreaker is what a message to the third voter does.
+func (w *simulation) receiveAsTiebreaker(m *machine, msg raftpb.Message) {
 	switch msg.Type {
 	case raftpb.MsgPreVote, raftpb.MsgVote:
-		w.ask(m, m.speaker.Stand(msg.Term, msg.Type == raftpb.MsgPreVote))
+		w.sendRequest(m, m.proxy.Campaign(msg.Term, msg.Type == raftpb.MsgPreVote))
 		return
 	case raftpb.MsgHeartbeat, raftpb.MsgApp, raftpb.MsgSnap:
 	default:
@@ -369,87 +371,87 @@ func (w *world) hear(m *machine, msg raftpb.Message) {
 		committed = last
 	}
 	switch {
-	case !m.speaker.Leader(now, msg.Term, committed): // it leads no more soon
+	case !m.proxy.ObserveLeader(now, msg.Term, committed): // it leads no more soon
 	case msg.Type != raftpb.MsgHeartbeat:
-		m.speaker.Entries(now, last)
+		m.proxy.ObserveEntries(now, last)
 		w.acknowledge(m)
-	case m.speaker.Leased(now) || w.broken == leaseForReads:
-		w.say(m, raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term, Context: msg.Context})
+	case m.proxy.HasLease(now) || w.broken == ruleLeaseForReads:
+		w.sendAsTiebreaker(m, raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term, Context: msg.Context})
 	}
 }
 
-// ask brings a question to the keeper, and its answer back.
-func (w *world) ask(m *machine, q witness.Asked) {
-	speaker := m.speaker
+// sendRequest brings a question to the keeper, and its answer back.
+func (w *simulation) sendRequest(m *machine, req witness.PendingRequest) {
+	speaker := m.proxy
 	if w.blind[m.id] {
 		return
 	}
 	w.muchLater(func() {
-		a := w.answer(q.Question)
+		a := w.handleRequest(req.Request)
 		if w.blind[m.id] {
 			return
 		}
 		w.muchLater(func() {
-			if m.speaker != speaker || !m.up {
+			if m.proxy != speaker || !m.up {
 				return
 			}
-			if q, ok := speaker.Answered(w.clock(m), q, a); ok {
-				w.ask(m, q)
+			if req, ok := speaker.HandleResponse(w.clock(m), req, a); ok {
+				w.sendRequest(m, req)
 			}
 			switch {
-			case q.Ask == witness.Vote && a.Granted:
-				w.say(m, raftpb.Message{Type: raftpb.MsgVoteResp, Term: q.Term})
-			case q.Ask == witness.PreVote && a.Granted:
-				w.say(m, raftpb.Message{Type: raftpb.MsgPreVoteResp, Term: q.Term})
-			case q.Ask == witness.Alone || q.Ask == witness.Together:
+			case req.Op == witness.OpVote && a.Granted:
+				w.sendAsTiebreaker(m, raftpb.Message{Type: raftpb.MsgVoteResp, Term: req.Term})
+			case req.Op == witness.OpPreVote && a.Granted:
+				w.sendAsTiebreaker(m, raftpb.Message{Type: raftpb.MsgPreVoteResp, Term: req.Term})
+			case req.Op == witness.OpEnterSolo || req.Op == witness.OpExitSolo:
 				w.acknowledge(m)
 			}
 		})
 	})
 }
 
-func (w *world) answer(q witness.Question) witness.Answer {
+func (w *simulation) handleRequest(req witness.Request) witness.Response {
 	if w.hostile {
-		return witness.Answer{Granted: w.Intn(2) == 0, Ballot: witness.Ballot{
-			Changes: q.Changes + uint64(w.Intn(2)), Term: q.Term + uint64(w.Intn(40)/39), Vote: uint64(w.Intn(3)), Alone: uint64(w.Intn(3)),
+		return witness.Response{Granted: w.Intn(2) == 0, VoteState: witness.VoteState{
+			Revision: req.Revision + uint64(w.Intn(2)), Term: req.Term + uint64(w.Intn(40)/39), Vote: uint64(w.Intn(3)), SoloVoter: uint64(w.Intn(3)),
 		}}
 	}
-	before := w.ballot
-	if w.broken == nothingLate && q.Changes < before.Changes {
-		q.Changes = before.Changes
+	before := w.voteState
+	if w.broken == ruleRejectStale && req.Revision < before.Revision {
+		req.Revision = before.Revision
 	}
-	if w.broken == onlyWhoIsAlone && (q.Ask == witness.Vote || q.Ask == witness.PreVote) {
-		w.ballot.Alone = 0
+	if w.broken == ruleVoteForSoloOnly && (req.Op == witness.OpVote || req.Op == witness.OpPreVote) {
+		w.voteState.SoloVoter = 0
 	}
-	next, granted := w.ballot.Answer(q, w.now < w.until && w.holder != q.From)
-	if q.Ask == witness.Vote || q.Ask == witness.PreVote {
-		next.Alone = before.Alone
+	next, granted := w.voteState.Apply(req, w.now < w.leaseExpiry && w.leaseHolder != req.From)
+	if req.Op == witness.OpVote || req.Op == witness.OpPreVote {
+		next.SoloVoter = before.SoloVoter
 	}
-	if w.broken == aloneStays && q.Ask == witness.Lead && next.Term != before.Term {
-		next.Alone = 0
+	if w.broken == ruleSoloPersists && req.Op == witness.OpLead && next.Term != before.Term {
+		next.SoloVoter = 0
 	}
-	if w.broken == proofFirst && q.Ask == witness.Lead && granted && next.Alone == q.From {
-		next.Alone = 0
-		next.Changes++
+	if w.broken == ruleProofBeforeRejoin && req.Op == witness.OpLead && granted && next.SoloVoter == req.From {
+		next.SoloVoter = 0
+		next.Revision++
 	}
-	w.ballot, w.changed = next, w.changed || next != before
+	w.voteState, w.changed = next, w.changed || next != before
 	if granted {
-		switch q.Ask {
-		case witness.Lead:
-			w.holder, w.until = q.From, w.now+int(witness.Lease/tick)
-		case witness.Alone:
-			if before.Alone == 0 {
+		switch req.Op {
+		case witness.OpLead:
+			w.leaseHolder, w.leaseExpiry = req.From, w.now+int(witness.LeaseDuration/tick)
+		case witness.OpEnterSolo:
+			if before.SoloVoter == 0 {
 				w.alone++
 			}
-		case witness.Together:
+		case witness.OpExitSolo:
 			w.together++
 		}
 	}
-	return witness.Answer{Granted: granted, Ballot: next}
+	return witness.Response{Granted: granted, VoteState: next}
 }
 
 // ready does what a Raft node wants done, and checks what it says.
-func (w *world) ready(m *machine) error {
+func (w *simulation) ready(m *machine) error {
 	for m.up && m.node.HasReady() {
 		rd := m.node.Ready()
 		if !raft.IsEmptySnap(rd.Snapshot) {
@@ -484,16 +486,16 @@ func (w *world) ready(m *machine) error {
 }
 
 // last returns the newest entry that counts.
-func (w *world) last() uint64 { return uint64(len(w.committed) - 1) }
+func (w *simulation) last() uint64 { return uint64(len(w.committed) - 1) }
 
-// holds tells whether every machine that may have the third vote has all that counts.
-func (w *world) holds() error {
+// checkInvariants tells whether every machine that may have the third vote has all that counts.
+func (w *simulation) checkInvariants() error {
 	if !w.changed || w.hostile {
 		return nil
 	}
 	w.changed = false
 	for id := uint64(1); id <= 2; id++ {
-		if w.ballot.Alone != 0 && w.ballot.Alone != id {
+		if w.voteState.SoloVoter != 0 && w.voteState.SoloVoter != id {
 			continue
 		}
 		// Two logs that agree in an entry agree in all before it.
@@ -504,12 +506,12 @@ func (w *world) holds() error {
 	return nil
 }
 
-func (w *world) send(m *machine, msg raftpb.Message) {
-	if msg.To == third {
-		speaker := m.speaker
+func (w *simulation) send(m *machine, msg raftpb.Message) {
+	if msg.To == tiebreakerID {
+		speaker := m.proxy
 		w.net = append(w.net, func() {
-			if m.speaker == speaker && m.up {
-				w.hear(m, msg)
+			if m.proxy == speaker && m.up {
+				w.receiveAsTiebreaker(m, msg)
 			}
 		})
 		return
@@ -523,4 +525,4 @@ func (w *world) send(m *machine, msg raftpb.Message) {
 	}
 }
 
-var silent = &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)}
+var discardLogger = &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)}

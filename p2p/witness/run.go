@@ -26,10 +26,10 @@ type Options struct {
 	// Address is HOST or HOST:PORT where masters reach the witness, and is "" for this machine's own addresses.
 	Address string
 	// Ready is called once, when masters can ask. The places have one key, and the most likely address is the first.
-	Ready func([]Place) error
-	// Disks opens what helps masters on this machine's link to open their disks, from a folder; nil for none.
-	Disks func(dir string) (Disks, error)
-	Log   *slog.Logger
+	Ready func([]Spec) error
+	// OpenUnlocker opens what helps masters on this machine's link to open their disks, from a folder; nil for none.
+	OpenUnlocker func(dir string) (DiskUnlocker, error)
+	Log          *slog.Logger
 }
 
 // DefaultDir is where root keeps a witness on a machine that it has for itself. Others keep it beside their own files, and
@@ -45,8 +45,8 @@ func DefaultDir() string {
 	return filepath.Join(home, "muster", "witness")
 }
 
-// Check looks for mistakes, before anything is made.
-func (o Options) Check() error {
+// Validate looks for mistakes, before anything is made.
+func (o Options) Validate() error {
 	if o.Dir == "" {
 		return errors.New("--dir is missing: where is the witness to keep its promises?")
 	}
@@ -56,7 +56,7 @@ func (o Options) Check() error {
 	if o.Address == "" {
 		return nil
 	}
-	if err := (Place{Address: hostPort(o.Address, Port)}).check(); err != nil {
+	if err := (Spec{Address: hostPort(o.Address, Port)}).validate(); err != nil {
 		return fmt.Errorf("--address: %w", err)
 	}
 	return nil
@@ -65,7 +65,7 @@ func (o Options) Check() error {
 // Run is a witness until ctx ends.
 func Run(ctx context.Context, o Options) (err error) {
 	server, err := NewServer(o.Dir, o.Log)
-	if errors.Is(err, ErrTaken) {
+	if errors.Is(err, ErrLocked) {
 		return fmt.Errorf("%w; is it this machine's witness? `journalctl -u muster-witness` has its line", err)
 	}
 	if err != nil {
@@ -77,53 +77,53 @@ func Run(ctx context.Context, o Options) (err error) {
 		return fmt.Errorf("listen for masters: %w; --listen takes another port", err)
 	}
 	defer listener.Close() // Serve has closed it, if it was reached
-	places, err := server.places(o.Address, listener.Addr().(*net.TCPAddr).AddrPort())
+	specs, err := server.specs(o.Address, listener.Addr().(*net.TCPAddr).AddrPort())
 	if err != nil {
 		return err
 	}
-	if o.Disks != nil {
-		end, err := server.helpWithDisks(ctx, o)
+	if o.OpenUnlocker != nil {
+		stop, err := server.startUnlocker(ctx, o)
 		if err != nil {
 			return err
 		}
-		defer end()
+		defer stop()
 	}
-	if err := o.Ready(places); err != nil {
+	if err := o.Ready(specs); err != nil {
 		return err
 	}
 	return server.Serve(ctx, listener)
 }
 
-// helpWithDisks begins to answer machines on the same link, until end is called. Where that is not possible, as in many
+// startUnlocker begins to answer machines on the same link, until end is called. Where that is not possible, as in many
 // containers, the witness has its vote all the same.
-func (s *Server) helpWithDisks(ctx context.Context, o Options) (end func(), err error) {
-	if s.Disks, err = o.Disks(filepath.Join(o.Dir, "disks")); err != nil {
+func (s *Server) startUnlocker(ctx context.Context, o Options) (stop func(), err error) {
+	if s.Unlocker, err = o.OpenUnlocker(filepath.Join(o.Dir, "disks")); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var serving sync.WaitGroup
-	serving.Go(func() {
-		if err := s.Disks.Serve(ctx, o.Log); err != nil {
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := s.Unlocker.Serve(ctx, o.Log); err != nil {
 			o.Log.Warn("no disk opens beside this witness", "error", err)
 		}
 	})
-	return func() { cancel(); serving.Wait() }, nil
+	return func() { cancel(); wg.Wait() }, nil
 }
 
-// places returns where masters reach a witness that listens there.
-func (s *Server) places(address string, listens netip.AddrPort) (all []Place, err error) {
+// specs returns where masters reach a witness that listens there.
+func (s *Server) specs(address string, listenAddr netip.AddrPort) (all []Spec, err error) {
 	hosts := []string{address}
 	switch {
 	case address != "":
-	case !listens.Addr().IsUnspecified():
-		hosts = []string{listens.Addr().Unmap().String()}
+	case !listenAddr.Addr().IsUnspecified():
+		hosts = []string{listenAddr.Addr().Unmap().String()}
 	default:
-		if hosts, err = ownHosts(); err != nil {
+		if hosts, err = localHosts(); err != nil {
 			return nil, err
 		}
 	}
 	for _, host := range hosts {
-		p, err := s.Place(hostPort(host, listens.Port()))
+		p, err := s.Spec(hostPort(host, listenAddr.Port()))
 		if err != nil {
 			return nil, err
 		}
@@ -143,9 +143,9 @@ func hostPort(address string, port uint16) string {
 // ErrNoAddress: this machine has no address under which another one could reach it.
 var ErrNoAddress = errors.New("this machine has no address that others reach; --address names the one that they take")
 
-// ownHosts returns this machine's addresses. The one that it would take to a stranger is the first, then come those of
+// localHosts returns this machine's addresses. The one that it would take to a stranger is the first, then come those of
 // IPv4.
-func ownHosts() ([]string, error) {
+func localHosts() ([]string, error) {
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil, fmt.Errorf("look for this machine's addresses: %w", err)
@@ -159,7 +159,7 @@ func ownHosts() ([]string, error) {
 	var first netip.Addr
 	// Connecting by UDP sends nothing: it looks for the way.
 	if c, err := net.Dial("udp", "192.0.2.1:9"); err == nil {
-		first = connlimit.AddressOf(c.LocalAddr())
+		first = connlimit.IPOf(c.LocalAddr())
 		_ = c.Close() // only opened
 	}
 	rank := func(a netip.Addr) int {

@@ -21,26 +21,26 @@ import (
 	"github.com/muster-edge/muster/internal/connlimit"
 )
 
-// request is all that a witness is ever told: no data, no names, no token. Ballot is a secret of the site's masters;
+// wireRequest is all that a witness is ever told: no data, no names, no token. Ballot is a secret of the site's masters;
 // the witness keeps its hash. Pass is for opening one.
-type request struct {
-	Ballot   []byte    `json:"ballot"`
-	Open     []byte    `json:"open,omitempty"` // the pass
-	Drop     bool      `json:"drop,omitempty"`
-	Question *Question `json:"question,omitempty"`
+type wireRequest struct {
+	Secret  []byte   `json:"ballot"`
+	Pass    []byte   `json:"open,omitempty"` // the pass
+	Delete  bool     `json:"drop,omitempty"`
+	Request *Request `json:"question,omitempty"`
 	// Disk is a machine whose disk the witness is to help open; the pass goes with it.
 	Disk json.RawMessage `json:"disk,omitempty"`
 }
 
-// ballotLen is the length of a ballot's secret, in bytes.
-const ballotLen = 32
+// secretLen is the length of a ballot's secret, in bytes.
+const secretLen = 32
 
 // maxConnections bounds who asks at once, or holds a connection for the next question.
 const maxConnections = 512
 
-// Disks helps machines on the witness's own link to open their disks (upgrade/unlock.Helper). Only the two of them
+// DiskUnlocker helps machines on the witness's own link to open their disks (upgrade/unlock.Helper). Only the two of them
 // understand what a machine says of itself, and what the answer to that is.
-type Disks interface {
+type DiskUnlocker interface {
 	Register(name string, machine []byte) (self []byte, err error)
 	Revoke(name string) error
 	Serve(ctx context.Context, log *slog.Logger) error
@@ -48,8 +48,8 @@ type Disks interface {
 
 // Server keeps ballots for any number of sites, over TLS with a key of its own.
 type Server struct {
-	Keeper *Keeper
-	Disks  Disks // nil if this witness helps with none
+	Store    *VoteStore
+	Unlocker DiskUnlocker // nil if this witness helps with none
 	// Allow reports whether a source address may connect; nil allows all.
 	Allow func(netip.Addr) bool
 	Log   *slog.Logger
@@ -58,27 +58,27 @@ type Server struct {
 
 // NewServer opens a witness in a folder, or makes one.
 func NewServer(dir string, log *slog.Logger) (*Server, error) {
-	keeper, err := OpenKeeper(dir, time.Now)
+	store, err := OpenVoteStore(dir, time.Now)
 	if err != nil {
 		return nil, err
 	}
 	id, err := openIdentity(dir)
 	if err != nil {
-		return nil, errors.Join(err, keeper.Close())
+		return nil, errors.Join(err, store.Close())
 	}
-	return &Server{Keeper: keeper, Log: log, id: id}, nil
+	return &Server{Store: store, Log: log, id: id}, nil
 }
 
 // Close lets another process keep the ballots.
-func (s *Server) Close() error { return s.Keeper.Close() }
+func (s *Server) Close() error { return s.Store.Close() }
 
-// Place returns the line with which masters find this witness at HOST:PORT.
-func (s *Server) Place(address string) (Place, error) {
-	p, err := s.id.place(address)
+// Spec returns the line with which masters find this witness at HOST:PORT.
+func (s *Server) Spec(address string) (Spec, error) {
+	p, err := s.id.spec(address)
 	if err != nil {
-		return Place{}, err
+		return Spec{}, err
 	}
-	return p, p.check()
+	return p, p.validate()
 }
 
 // Listen listens at HOST:PORT, for [Server.Serve].
@@ -92,7 +92,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	if err != nil {
 		return fmt.Errorf("make the witness's certificate: %w", err)
 	}
-	server := connlimit.HTTP(s, s.Log)
+	server := connlimit.NewHTTPServer(s, s.Log)
 	server.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate}}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
@@ -113,28 +113,28 @@ func (s *Server) certificate() (tls.Certificate, error) {
 
 // ServeHTTP implements [http.Handler].
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var q request
+	var req wireRequest
 	// All of it is in memory already, see package door.
-	if err := json.NewDecoder(r.Body).Decode(&q); err != nil || len(q.Ballot) != ballotLen {
+	if err := json.NewDecoder(r.Body).Decode(&req); err != nil || len(req.Secret) != secretLen {
 		http.Error(w, "this is a witness of Muster, and it takes questions of masters alone", http.StatusBadRequest)
 		return
 	}
-	hash := sha256.Sum256(q.Ballot)
+	hash := sha256.Sum256(req.Secret)
 	name := hex.EncodeToString(hash[:])
-	answer, err := s.answer(q, name)
+	resp, err := s.handle(req, name)
 	switch {
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(answer) // who asked may be gone
-	case errors.Is(err, errPass):
+		_ = json.NewEncoder(w).Encode(resp) // who asked may be gone
+	case errors.Is(err, errWrongPass):
 		http.Error(w, err.Error(), http.StatusForbidden)
-	case errors.Is(err, ErrUnknown):
+	case errors.Is(err, ErrNotFound):
 		http.Error(w, err.Error(), http.StatusNotFound)
 	case errors.Is(err, ErrFull):
 		http.Error(w, err.Error(), http.StatusInsufficientStorage)
-	case errors.Is(err, ErrNoDisks):
+	case errors.Is(err, ErrUnlockUnsupported):
 		http.Error(w, err.Error(), http.StatusNotImplemented)
-	case errors.Is(err, errHelp):
+	case errors.Is(err, errEnrolDisk):
 		http.Error(w, err.Error(), http.StatusUnprocessableEntity)
 	default:
 		s.Log.Error("the witness cannot write", "error", err)
@@ -143,33 +143,33 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 var (
-	errPass = errors.New("the pass is wrong")
-	errHelp = errors.New("the witness cannot help with this disk")
+	errWrongPass = errors.New("the pass is wrong")
+	errEnrolDisk = errors.New("the witness cannot help with this disk")
 )
 
-func (s *Server) answer(q request, name string) (answer any, err error) {
-	if (q.Open != nil || q.Disk != nil) && subtle.ConstantTimeCompare(q.Open, s.id.Pass) != 1 {
-		return nil, errPass
+func (s *Server) handle(req wireRequest, name string) (resp any, err error) {
+	if (req.Pass != nil || req.Disk != nil) && subtle.ConstantTimeCompare(req.Pass, s.id.Pass) != 1 {
+		return nil, errWrongPass
 	}
 	switch {
-	case q.Disk != nil && s.Disks == nil:
-		return nil, ErrNoDisks
-	case q.Disk != nil:
-		self, err := s.Disks.Register(name, q.Disk)
+	case req.Disk != nil && s.Unlocker == nil:
+		return nil, ErrUnlockUnsupported
+	case req.Disk != nil:
+		self, err := s.Unlocker.Register(name, req.Disk)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %w", errHelp, err)
+			return nil, fmt.Errorf("%w: %w", errEnrolDisk, err)
 		}
 		return json.RawMessage(self), nil
-	case q.Open != nil:
-		return Answer{}, s.Keeper.Open(name)
-	case q.Drop:
-		err := s.Keeper.Drop(name)
-		if s.Disks != nil {
-			err = errors.Join(err, s.Disks.Revoke(name))
+	case req.Pass != nil:
+		return Response{}, s.Store.Create(name)
+	case req.Delete:
+		err := s.Store.Delete(name)
+		if s.Unlocker != nil {
+			err = errors.Join(err, s.Unlocker.Revoke(name))
 		}
-		return Answer{}, err
-	case q.Question != nil:
-		return s.Keeper.Answer(name, *q.Question)
+		return Response{}, err
+	case req.Request != nil:
+		return s.Store.Apply(name, *req.Request)
 	}
-	return Answer{}, nil
+	return Response{}, nil
 }

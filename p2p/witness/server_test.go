@@ -24,16 +24,16 @@ import (
 )
 
 // serve runs a witness on loopback until the test ends, or until stop.
-func serve(t *testing.T, dir, listen string) (at Place, stop func()) {
+func serve(t *testing.T, dir, listen string) (at Spec, stop func()) {
 	t.Helper()
 	return serveWith(t, Options{Dir: dir, Listen: listen})
 }
 
-func serveWith(t *testing.T, o Options) (at Place, stop func()) {
+func serveWith(t *testing.T, o Options) (at Spec, stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	ready, ended := make(chan []Place, 1), make(chan error, 1)
-	o.Log, o.Ready = slog.New(slog.DiscardHandler), func(places []Place) error { ready <- places; return nil }
+	ready, ended := make(chan []Spec, 1), make(chan error, 1)
+	o.Log, o.Ready = slog.New(slog.DiscardHandler), func(specs []Spec) error { ready <- specs; return nil }
 	go func() { ended <- Run(ctx, o) }()
 	stop = func() {
 		cancel()
@@ -42,19 +42,19 @@ func serveWith(t *testing.T, o Options) (at Place, stop func()) {
 	}
 	t.Cleanup(stop)
 	select {
-	case places := <-ready:
-		require.Len(t, places, 1)
-		return places[0], stop
+	case specs := <-ready:
+		require.Len(t, specs, 1)
+		return specs[0], stop
 	case err := <-ended:
 		ended <- nil
 		require.NoError(t, err)
-		return Place{}, stop
+		return Spec{}, stop
 	}
 }
 
-func secret(letter string) []byte { return []byte(strings.Repeat(letter, ballotLen)) }
+func secret(letter string) []byte { return []byte(strings.Repeat(letter, secretLen)) }
 
-func client(t *testing.T, at Place, ballot string) *Client {
+func client(t *testing.T, at Spec, ballot string) *Client {
 	c := NewClient(at, secret(ballot))
 	t.Cleanup(c.Close)
 	return c
@@ -63,36 +63,36 @@ func client(t *testing.T, at Place, ballot string) *Client {
 func TestMastersAskAWitnessThatTheyKnowByItsLine(t *testing.T) {
 	dir := t.TempDir()
 	at, stop := serve(t, dir, "127.0.0.1:0")
-	at, err := ParsePlace(at.String())
+	at, err := ParseSpec(at.String())
 	require.NoError(t, err)
 	first, other := client(t, at, "a"), client(t, at, "b")
-	leads := Question{Lead, 1, 3, 0}
+	isLeader := Request{OpLead, 1, 3, 0}
 
-	_, err = first.Ask(t.Context(), leads)
-	require.ErrorIs(t, err, ErrUnknown)
-	require.NoError(t, first.Open(t.Context()))
-	require.NoError(t, first.Open(t.Context()))
-	require.NoError(t, other.Open(t.Context()))
-	want := Answer{true, Ballot{Changes: 1, Term: 3, Vote: 1}}
-	got, err := first.Ask(t.Context(), leads)
+	_, err = first.Do(t.Context(), isLeader)
+	require.ErrorIs(t, err, ErrNotFound)
+	require.NoError(t, first.Create(t.Context()))
+	require.NoError(t, first.Create(t.Context()))
+	require.NoError(t, other.Create(t.Context()))
+	want := Response{true, VoteState{Revision: 1, Term: 3, Vote: 1}}
+	got, err := first.Do(t.Context(), isLeader)
 	require.NoError(t, err)
 	require.Equal(t, want, got)
-	got, err = other.Ask(t.Context(), Question{PreVote, 2, 1, 0})
+	got, err = other.Do(t.Context(), Request{OpPreVote, 2, 1, 0})
 	require.NoError(t, err)
 	require.Zero(t, got.Term, "each site has its own ballot")
 
 	stop()
-	_, err = first.Ask(t.Context(), leads)
+	_, err = first.Do(t.Context(), isLeader)
 	require.ErrorContains(t, err, at.Address)
 	again, _ := serve(t, dir, at.Address)
 	require.Equal(t, at, again, "it is known after a restart")
-	leads.Changes = 1
-	got, err = first.Ask(t.Context(), leads)
+	isLeader.Revision = 1
+	got, err = first.Do(t.Context(), isLeader)
 	require.NoError(t, err)
 	require.Equal(t, want, got)
-	require.NoError(t, first.Drop(t.Context()))
-	_, err = first.Ask(t.Context(), leads)
-	require.ErrorIs(t, err, ErrUnknown)
+	require.NoError(t, first.Delete(t.Context()))
+	_, err = first.Do(t.Context(), isLeader)
+	require.ErrorIs(t, err, ErrNotFound)
 }
 
 func TestAStrangerGetsNothingOfAWitness(t *testing.T) {
@@ -100,12 +100,12 @@ func TestAStrangerGetsNothingOfAWitness(t *testing.T) {
 
 	impostor := at
 	impostor.key[0]++
-	require.ErrorContains(t, client(t, impostor, "a").Open(t.Context()), "another key")
+	require.ErrorContains(t, client(t, impostor, "a").Create(t.Context()), "another key")
 	guest := at
 	guest.pass[0]++
-	require.ErrorContains(t, client(t, guest, "a").Open(t.Context()), "pass is wrong")
-	_, err := client(t, at, "a").Ask(t.Context(), Question{Lead, 1, 1, 0})
-	require.ErrorIs(t, err, ErrUnknown, "a wrong pass has opened nothing")
+	require.ErrorContains(t, client(t, guest, "a").Create(t.Context()), "pass is wrong")
+	_, err := client(t, at, "a").Do(t.Context(), Request{OpLead, 1, 1, 0})
+	require.ErrorIs(t, err, ErrNotFound, "a wrong pass has opened nothing")
 
 	web := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	defer web.CloseIdleConnections()
@@ -115,88 +115,88 @@ func TestAStrangerGetsNothingOfAWitness(t *testing.T) {
 		return web.Do(r)
 	}
 	for _, body := range []string{"", "{}", "[]", `{"ballot":"YQ=="}`, "\x00"} {
-		answer, err := post(body)
+		resp, err := post(body)
 		require.NoError(t, err)
-		text, err := io.ReadAll(answer.Body)
+		text, err := io.ReadAll(resp.Body)
 		require.NoError(t, err)
-		require.NoError(t, answer.Body.Close())
-		require.Equal(t, http.StatusBadRequest, answer.StatusCode, "%q", body)
+		require.NoError(t, resp.Body.Close())
+		require.Equal(t, http.StatusBadRequest, resp.StatusCode, "%q", body)
 		require.Contains(t, string(text), "witness of Muster")
 	}
-	_, err = post(strings.Repeat(" ", 2*connlimit.MaxRequest))
+	_, err = post(strings.Repeat(" ", 2*connlimit.MaxRequestSize))
 	require.Error(t, err, "it is not read, and not answered")
 }
 
-// disks helps whoever is no stranger to it.
-type disks struct {
-	mu     sync.Mutex
-	helped map[string]string
+// fakeUnlocker helps whoever is no stranger to it.
+type fakeUnlocker struct {
+	mu       sync.Mutex
+	enrolled map[string]string
 }
 
-func (d *disks) Register(name string, machine []byte) ([]byte, error) {
+func (d *fakeUnlocker) Register(name string, machine []byte) ([]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if string(machine) == `"stranger"` {
 		return nil, errors.New("who is that?")
 	}
-	d.helped[name] = string(machine)
+	d.enrolled[name] = string(machine)
 	return []byte(`"the witness"`), nil
 }
 
-func (d *disks) Revoke(name string) error {
+func (d *fakeUnlocker) Revoke(name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	delete(d.helped, name)
+	delete(d.enrolled, name)
 	return nil
 }
 
-func (d *disks) Serve(ctx context.Context, _ *slog.Logger) error {
+func (d *fakeUnlocker) Serve(ctx context.Context, _ *slog.Logger) error {
 	<-ctx.Done()
 	return errors.New("there is no IPv6")
 }
 
-func (d *disks) machines() []string {
+func (d *fakeUnlocker) machines() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Sorted(maps.Values(d.helped))
+	return slices.Sorted(maps.Values(d.enrolled))
 }
 
 func TestMastersTellAWitnessWhoseDisksToOpen(t *testing.T) {
-	d := &disks{helped: map[string]string{}}
+	d := &fakeUnlocker{enrolled: map[string]string{}}
 	dir := t.TempDir()
-	at, _ := serveWith(t, Options{Dir: dir, Listen: "127.0.0.1:0", Disks: func(in string) (Disks, error) {
+	at, _ := serveWith(t, Options{Dir: dir, Listen: "127.0.0.1:0", OpenUnlocker: func(in string) (DiskUnlocker, error) {
 		require.Equal(t, filepath.Join(dir, "disks"), in)
 		return d, nil
 	}})
 	one := client(t, at, "a")
-	other := one.With(secret("b"))
+	other := one.WithSecret(secret("b"))
 	for name, c := range map[string]*Client{`"one"`: one, `"other"`: other} {
-		self, err := c.Help(t.Context(), []byte(name))
+		self, err := c.EnrolDisk(t.Context(), []byte(name))
 		require.NoError(t, err)
 		require.JSONEq(t, `"the witness"`, string(self))
 	}
 	require.Equal(t, []string{`"one"`, `"other"`}, d.machines())
-	_, err := one.Help(t.Context(), []byte(`"stranger"`))
+	_, err := one.EnrolDisk(t.Context(), []byte(`"stranger"`))
 	require.ErrorContains(t, err, "who is that?")
 
 	guest := at
 	guest.pass[0]++
-	_, err = client(t, guest, "a").Help(t.Context(), []byte(`"guest"`))
+	_, err = client(t, guest, "a").EnrolDisk(t.Context(), []byte(`"guest"`))
 	require.ErrorContains(t, err, "pass is wrong")
-	require.NoError(t, client(t, at, "c").Drop(t.Context()))
+	require.NoError(t, client(t, at, "c").Delete(t.Context()))
 	require.Equal(t, []string{`"one"`, `"other"`}, d.machines(), "whoever has another secret")
-	require.NoError(t, other.Drop(t.Context()))
+	require.NoError(t, other.Delete(t.Context()))
 	require.Equal(t, []string{`"one"`}, d.machines())
 
 	without, _ := serve(t, t.TempDir(), "127.0.0.1:0")
-	_, err = client(t, without, "a").Help(t.Context(), []byte(`"one"`))
-	require.ErrorIs(t, err, ErrNoDisks)
-	require.NoError(t, client(t, without, "a").Drop(t.Context()))
+	_, err = client(t, without, "a").EnrolDisk(t.Context(), []byte(`"one"`))
+	require.ErrorIs(t, err, ErrUnlockUnsupported)
+	require.NoError(t, client(t, without, "a").Delete(t.Context()))
 }
 
 func TestAWitnessWithADamagedKeyDoesNotStart(t *testing.T) {
 	dir := t.TempDir()
-	for _, text := range []string{"", "{}", `{"seed":"YQ==","pass":"YQ=="}`, strings.Repeat("x", 2*maxFile)} {
+	for _, text := range []string{"", "{}", `{"seed":"YQ==","pass":"YQ=="}`, strings.Repeat("x", 2*maxFileSize)} {
 		require.NoError(t, durable.WriteFile(filepath.Join(dir, identityFile), []byte(text), 0o600))
 		_, err := NewServer(dir, slog.New(slog.DiscardHandler))
 		require.ErrorContains(t, err, identityFile)
@@ -217,13 +217,13 @@ func TestAWitnessNamesTheAddressesThatMastersReach(t *testing.T) {
 		{"witness.example:443", "[::]:4849", "witness.example:443"},
 		{"2001:db8::1", "[::]:4849", "[2001:db8::1]:4849"},
 	} {
-		places, err := s.places(test.address, netip.MustParseAddrPort(test.listens))
+		specs, err := s.specs(test.address, netip.MustParseAddrPort(test.listens))
 		require.NoError(t, err)
-		require.Len(t, places, 1)
-		require.Equal(t, test.want, places[0].Address)
+		require.Len(t, specs, 1)
+		require.Equal(t, test.want, specs[0].Address)
 	}
-	if places, err := s.places("", netip.MustParseAddrPort("[::]:4849")); err == nil { // a machine in a test may have none
-		for _, p := range places {
+	if specs, err := s.specs("", netip.MustParseAddrPort("[::]:4849")); err == nil { // a machine in a test may have none
+		for _, p := range specs {
 			require.NotContains(t, p.Address, "127.0.0.1")
 		}
 	}
@@ -231,7 +231,7 @@ func TestAWitnessNamesTheAddressesThatMastersReach(t *testing.T) {
 
 func TestMistakesAreFoundBeforeAnythingIsMade(t *testing.T) {
 	good := Options{Dir: "/tmp", Listen: ":4849", Address: "witness.example"}
-	require.NoError(t, good.Check())
+	require.NoError(t, good.Validate())
 	for want, spoil := range map[string]func(*Options){
 		"--dir is missing":                          func(o *Options) { o.Dir = "" },
 		"--listen 4849: it takes [HOST]:PORT":       func(o *Options) { o.Listen = "4849" },
@@ -242,6 +242,6 @@ func TestMistakesAreFoundBeforeAnythingIsMade(t *testing.T) {
 	} {
 		bad := good
 		spoil(&bad)
-		require.ErrorContains(t, bad.Check(), want)
+		require.ErrorContains(t, bad.Validate(), want)
 	}
 }

@@ -27,6 +27,6 @@ func (r Report) write(name string) error {
 }
 
 func writeFile(name string, data []byte) error {
-	_, err := durable.WriteChanged(name, data, 0o644)
+	_, err := durable.WriteIfChanged(name, data, 0o644)
 	return err
 }

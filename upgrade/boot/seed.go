@@ -233,6 +233,6 @@ func readMachineID(name string) (string, error) {
 }
 
 func writeMachineID(name, id string) error {
-	_, err := durable.WriteChanged(name, []byte(id+"\n"), 0o444)
+	_, err := durable.WriteIfChanged(name, []byte(id+"\n"), 0o444)
 	return err
 }

@@ -106,7 +106,7 @@ type blobProgress struct {
 const rangesSuffix = ".ranges"
 
 func (h *BlobStore) readProgress(blob v1.Hash) (n blobProgress, err error) {
-	data, err := durable.ReadBounded(h.partialPath(blob)+rangesSuffix, maxMetadataSize)
+	data, err := durable.ReadFileLimit(h.partialPath(blob)+rangesSuffix, maxMetadataSize)
 	if err != nil {
 		return n, err
 	}

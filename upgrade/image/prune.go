@@ -15,7 +15,7 @@ import (
 // that is not there is empty.
 func Prune(dir string) error {
 	c := &cache{BlobStore: BlobStore{dir}}
-	unlock, err := c.lockWith(flock.Brief)
+	unlock, err := c.lockWith(flock.LockBrief)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

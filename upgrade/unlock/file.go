@@ -46,7 +46,7 @@ type peerShare struct {
 
 // readFile returns fs.ErrNotExist, or a *durable.CorruptError.
 func readFile(path string) (lockFile, error) {
-	text, err := durable.ReadBounded(path, maxFileSize)
+	text, err := durable.ReadFileLimit(path, maxFileSize)
 	if err != nil {
 		return lockFile{}, err
 	}

@@ -79,7 +79,7 @@ func OpenHelper(dir string) (*Helper, error) {
 }
 
 func readHelperKey(path string) (*helperKey, error) {
-	text, err := durable.ReadBounded(path, maxKeyFileSize)
+	text, err := durable.ReadFileLimit(path, maxKeyFileSize)
 	if err != nil {
 		return nil, err
 	}

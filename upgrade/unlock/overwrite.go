@@ -15,9 +15,9 @@ import (
 // system only frees the blocks of a file that is replaced, and a thief would find the lock there. So an old lock keeps
 // a name until it is overwritten.
 
-// previousPath is that name. It is one of durable.Unfinished, so overwriteOld finds it together with half-written locks.
+// previousPath is that name. It is one of durable.TempPattern, so overwriteOld finds it together with half-written locks.
 func previousPath(path string) string {
-	return strings.TrimSuffix(durable.Unfinished(path), "*") + "former"
+	return strings.TrimSuffix(durable.TempPattern(path), "*") + "former"
 }
 
 // write replaces the lock's file, or makes it.
@@ -53,7 +53,7 @@ func Remove(path string) error {
 
 // overwriteOld destroys the locks that lie beside the one at path.
 func overwriteOld(path string) error {
-	old, err := filepath.Glob(durable.Unfinished(path))
+	old, err := filepath.Glob(durable.TempPattern(path))
 	if err != nil || len(old) == 0 {
 		return err
 	}

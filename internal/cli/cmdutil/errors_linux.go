@@ -98,8 +98,8 @@ func OSError(err error) error {
 	}
 	switch {
 	case errors.As(err, new(*image.NoSpaceError)): // it says what to do
-	case fetch.Clock(err) != "":
-		err = fmt.Errorf("%w; %s", err, fetch.Clock(err))
+	case fetch.DescribeClockSkew(err) != "":
+		err = fmt.Errorf("%w; %s", err, fetch.DescribeClockSkew(err))
 	case errors.Is(err, unix.ENOSPC):
 		err = fmt.Errorf("%w; free some space there and try again", err)
 	default:

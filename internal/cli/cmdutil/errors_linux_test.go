@@ -29,7 +29,7 @@ func TestAMirrorThatRefusesIsTheReasonWhereHomeIsOutOfReach(t *testing.T) {
 }
 
 func TestAClockThatKeepsAMachineFromItsRegistryIsNamed(t *testing.T) {
-	registry := fetchtest.Server(t, 2200).Listener.Addr().String()
+	registry := fetchtest.NewServer(t, 2200).Listener.Addr().String()
 	source, err := image.Parse("oci:" + registry + "/box:v1")
 	require.NoError(t, err)
 	_, err = source.Open(t.Context(), image.Options{Cache: t.TempDir()})

@@ -265,7 +265,7 @@ func findK3s(
 	if given && configured.URL != "" {
 		return hostCfg, "", cmdutil.UsageError(errors.New("the configuration says where K3s comes from (k3s.url): give one of the two"))
 	}
-	downloads := fetch.Client(cfg.CACerts)
+	downloads := fetch.NewClient(cfg.CACerts)
 	path, version, err := probeK3s(c, downloads, configured)
 	if err == nil && given && path != wanted {
 		return hostCfg, "", refusedError(fmt.Sprintf("nothing was changed: this machine has K3s %s as %s, which counts before --k3s: "+

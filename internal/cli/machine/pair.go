@@ -42,7 +42,7 @@ that, a stranger has read them: switch the machine off, and start it again.`,
 		Example: `  muster pair lemon table orbit cactus find zebra
   muster pair lemo tabl orbi cact find zebr --config site.yaml`,
 		RunE: func(c *cobra.Command, args []string) error {
-			words, err := pairing.ParseWords(strings.Join(args, " "))
+			words, err := pairing.ParseCode(strings.Join(args, " "))
 			if err != nil {
 				return cmdutil.UsageError(err)
 			}
@@ -52,7 +52,7 @@ that, a stranger has read them: switch the machine off, and start it again.`,
 			}
 			fmt.Fprintln(c.ErrOrStderr(), "looking for the machine that shows these words …")
 			machine, err := pairing.Deliver(c.Context(),
-				pairing.Delivery{Words: words, Configuration: configData, At: at})
+				pairing.Delivery{Code: words, Config: configData, Address: at})
 			if err != nil {
 				return pairingError(err)
 			}
@@ -144,12 +144,12 @@ func pairingError(err error) error {
 	switch {
 	case errors.Is(err, context.Canceled):
 		return cmdutil.WrapInterrupted(err, "if the machine has taken the configuration, its console says so")
-	case errors.Is(err, pairing.ErrNobody):
+	case errors.Is(err, pairing.ErrNoMachine):
 		return &api.ExitError{Code: api.ExitTimeout, Err: fmt.Errorf(
 			"%w; is it switched on? If it is in another network, --at names the address on its console", err)}
-	case errors.Is(err, pairing.BadConfiguration):
+	case errors.Is(err, pairing.InvalidConfig):
 		return cmdutil.UsageError(err)
-	case errors.As(err, &refused), errors.Is(err, pairing.ErrFalse):
+	case errors.As(err, &refused), errors.Is(err, pairing.ErrBadProof):
 		return &api.ExitError{Code: api.ExitRefused, Err: err}
 	}
 	return err

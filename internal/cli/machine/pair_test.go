@@ -31,7 +31,7 @@ func TestPairGivesAMachineItsConfigurationOnce(t *testing.T) {
 	screen := <-screens
 	at := fmt.Sprintf("--at=127.0.0.1:%d", screen.Port)
 	text := "#cloud-config\np2p: {network_token: " + clitest.NewToken(t) + "}\n"
-	args := append([]string{"pair", at, "--config", clitest.WriteConfig(t, text)}, screen.Words...)
+	args := append([]string{"pair", at, "--config", clitest.WriteConfig(t, text)}, screen.Code...)
 
 	r := clitest.Run(t, "", args...)
 	require.Equal(t, api.ExitDone, r.Code, r.Stderr)

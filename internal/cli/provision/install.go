@@ -216,8 +216,8 @@ func autoInstall(c *cobra.Command) error {
 func PairingSource(screen io.Writer, check func(context.Context, []byte) error) installer.Source {
 	return func(ctx context.Context) ([]byte, error) {
 		return pairing.Wait(ctx, pairing.Options{
-			Show:  func(s pairing.Screen) { fmt.Fprintf(screen, "\n%s", s) },
-			Check: func(text []byte) error { return check(ctx, text) },
+			Show:     func(s pairing.Screen) { fmt.Fprintf(screen, "\n%s", s) },
+			Validate: func(text []byte) error { return check(ctx, text) },
 		})
 	}
 }

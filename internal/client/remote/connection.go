@@ -101,7 +101,7 @@ func (c *Connection) Close() (err error) {
 
 func (c *Connection) dial(ctx context.Context) (net.Conn, error) { return c.open(ctx, api.Protocol) }
 
-func (c *Connection) open(ctx context.Context, proto protocol.ID) (p2p.HalfConn, error) {
+func (c *Connection) open(ctx context.Context, proto protocol.ID) (p2p.HalfCloseConn, error) {
 	// A question that was given up leaves its dial behind, and a page asks for as long as it is open.
 	defer c.dials.Add(-1)
 	if c.dials.Add(1) > maxDials {
@@ -109,7 +109,7 @@ func (c *Connection) open(ctx context.Context, proto protocol.ID) (p2p.HalfConn,
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.host == nil || !c.host.Reaches(c.asked) {
+	if c.host == nil || !c.host.IsConnected(c.asked) {
 		if err := c.connect(ctx); err != nil {
 			return nil, err
 		}
@@ -117,12 +117,12 @@ func (c *Connection) open(ctx context.Context, proto protocol.ID) (p2p.HalfConn,
 	return openAt(ctx, c.host, c.asked, proto)
 }
 
-func openAt(ctx context.Context, host *p2p.Host, id peer.ID, proto protocol.ID) (p2p.HalfConn, error) {
+func openAt(ctx context.Context, host *p2p.Host, id peer.ID, proto protocol.ID) (p2p.HalfCloseConn, error) {
 	s, err := host.Open(ctx, id, proto)
 	if err != nil {
 		return nil, err
 	}
-	return p2p.ConnOf(s), nil
+	return p2p.NewStreamConn(s), nil
 }
 
 // leave has the next question go to another machine than this one, if another can be reached.
@@ -151,7 +151,7 @@ func (c *Connection) connect(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if c.host, err = p2p.NewHost(p2p.HostConfig{Identity: key, Standing: c.standing}); err != nil {
+		if c.host, err = p2p.NewHost(p2p.HostConfig{Identity: key, MembershipStatus: c.standing}); err != nil {
 			return err
 		}
 	}
@@ -171,11 +171,11 @@ func (c *Connection) connect(ctx context.Context) error {
 	return nil
 }
 
-func (c *Connection) standing(id peer.ID) identity.Standing {
+func (c *Connection) standing(id peer.ID) identity.MembershipStatus {
 	if (*c.pinned.Load())[id] {
-		return identity.StandingMember
+		return identity.StatusMember
 	}
-	return identity.StandingUnknown
+	return identity.StatusUnknown
 }
 
 // find returns the node that is meant, or the first one that answers: of the masters, else of the others.
@@ -245,7 +245,7 @@ func (c *Connection) first(ctx context.Context, within time.Duration, nodes []no
 	for range nodes { // all of them, so that none outlives this
 		switch a := <-answers; {
 		case a.err != nil:
-			refused = refused || errors.Is(a.err, p2p.ErrHungUp)
+			refused = refused || errors.Is(a.err, p2p.ErrClosedByPeer)
 		case found.id == "":
 			found = a.node
 			cancel()

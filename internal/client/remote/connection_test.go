@@ -31,11 +31,11 @@ func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 	require.NoError(t, err)
 	host, err := p2p.NewHost(p2p.HostConfig{
 		Identity: id, Network: secret.Network(""), Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
-		Standing: func(peer.ID) identity.Standing { return identity.StandingOperator },
+		MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusUser },
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, host.Close()) })
-	host.Handle(api.Protocol, p2p.AccessOperator, func(s network.Stream) {
+	host.Handle(api.Protocol, p2p.AccessUser, func(s network.Stream) {
 		if r, err := http.ReadRequest(bufio.NewReader(s)); err == nil {
 			w := httptest.NewRecorder()
 			api.Answer(w, answer(r), nil)

@@ -112,7 +112,7 @@ func (l Laptop) credential(site string) string {
 
 // readCredential returns an empty one where there is none.
 func readCredential(file string) (c Credential) {
-	text, err := durable.ReadBounded(file, maxCredential)
+	text, err := durable.ReadFileLimit(file, maxCredential)
 	if err != nil || json.Unmarshal(text, &c) != nil {
 		return Credential{}
 	}
@@ -224,8 +224,8 @@ func (l Laptop) Forward(ctx context.Context, site string, ready func()) (err err
 				_ = conn.Close() // kubectl says that it broke
 				return
 			}
-			said := &answers{HalfConn: stream}
-			_ = p2p.Join(conn.(*connlimit.Conn), said) // both ends have seen how it ended
+			said := &answers{HalfCloseConn: stream}
+			_ = p2p.Splice(conn.(*connlimit.Conn), said) // both ends have seen how it ended
 			if said.asked.Load() && !said.came.Load() {
 				way.leave(stream.RemoteAddr().String())
 			}
@@ -235,17 +235,17 @@ func (l Laptop) Forward(ctx context.Context, site string, ready func()) (err err
 
 // answers is a connection to an API server that tells whether there is one.
 type answers struct {
-	p2p.HalfConn
+	p2p.HalfCloseConn
 	asked, came atomic.Bool
 }
 
 func (a *answers) Write(p []byte) (int, error) {
 	a.asked.Store(true)
-	return a.HalfConn.Write(p)
+	return a.HalfCloseConn.Write(p)
 }
 
 func (a *answers) Read(p []byte) (int, error) {
-	n, err := a.HalfConn.Read(p)
+	n, err := a.HalfCloseConn.Read(p)
 	if n > 0 {
 		a.came.Store(true)
 	}

@@ -48,7 +48,7 @@ func (l Laptop) Site(name string) (api.Site, error) {
 	if !roles.IsLabel(name) { // and so no path either
 		return api.Site{}, fmt.Errorf("%w: %.64q", ErrNoSite, name)
 	}
-	text, err := durable.ReadBounded(l.file(name), api.MaxSite)
+	text, err := durable.ReadFileLimit(l.file(name), api.MaxSite)
 	if errors.Is(err, fs.ErrNotExist) {
 		return api.Site{}, fmt.Errorf("%w: %s; `muster login FILE` takes the file that `muster operator add` printed",
 			ErrNoSite, name)

@@ -74,7 +74,7 @@ func (s *Server) URL() string { return s.gate.url() }
 
 // Serve answers until ctx ends.
 func (s *Server) Serve(ctx context.Context) error {
-	server := connlimit.HTTP(s.gate.guard(s.routes()), nil)
+	server := connlimit.NewHTTPServer(s.gate.guard(s.routes()), nil)
 	stop := context.AfterFunc(ctx, func() {
 		s.end()
 		_ = server.Close() // the browser asks again in two seconds, and then nobody is there: nothing is worth a wait

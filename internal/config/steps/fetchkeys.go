@@ -124,8 +124,8 @@ func fetchKeys(ctx context.Context, client *http.Client, source string) ([]strin
 			return parseKeys(body)
 		}
 		if !retry || attempt == keyAttempts {
-			// Not wrapped: the caller applies fetch.Plain again, which would drop the user and the host.
-			return nil, fmt.Errorf("%s: %s", u.Host, fetch.Plain(err).Error())
+			// Not wrapped: the caller applies fetch.CleanError again, which would drop the user and the host.
+			return nil, fmt.Errorf("%s: %s", u.Host, fetch.CleanError(err).Error())
 		}
 		if process.Sleep(ctx, keyRetryInterval) != nil {
 			return nil, ctx.Err()
@@ -144,7 +144,7 @@ func getKeys(ctx context.Context, client *http.Client, u *url.URL) (body string,
 	response, err := fetch.WithoutDowngrade(client).Do(request)
 	if err != nil {
 		var unverified *tls.CertificateVerificationError
-		badCertificate := errors.As(err, &unverified) && fetch.Clock(err) == ""
+		badCertificate := errors.As(err, &unverified) && fetch.DescribeClockSkew(err) == ""
 		return "", !badCertificate && !errors.Is(err, fetch.ErrDowngrade), err
 	}
 	defer response.Body.Close() // only read

@@ -221,7 +221,7 @@ func wrapActions(
 			if err == nil {
 				err = action(l, step, files, c)
 			}
-			if err = fetch.Plain(flattenErrors(err)); err == nil {
+			if err = fetch.CleanError(flattenErrors(err)); err == nil {
 				return nil
 			}
 			if step.Name != "" {

@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Server returns a server with TLS whose certificate holds in one year alone.
-func Server(t testing.TB, year int) *httptest.Server {
+// NewServer returns a server with TLS whose certificate holds in one year alone.
+func NewServer(t testing.TB, year int) *httptest.Server {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)

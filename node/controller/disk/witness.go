@@ -123,7 +123,7 @@ func gone(s *site.Snapshot) (all []roles.NodeID) {
 
 // tell returns who the witness is to this master; the zero value where there is no disk, or the witness helps with none.
 func tell(ctx context.Context, what telling, own roles.NodeID) (self unlock.Identity, err error) {
-	place, err := witness.ParsePlace(what.line)
+	place, err := witness.ParseSpec(what.line)
 	if err != nil {
 		return self, err
 	}
@@ -136,10 +136,10 @@ func tell(ctx context.Context, what telling, own roles.NodeID) (self unlock.Iden
 		if err != nil {
 			return err
 		}
-		return do(ctx, all.With(key))
+		return do(ctx, all.WithSecret(key))
 	}
 	for _, id := range what.gone {
-		if err := ask(id, func(ctx context.Context, c *witness.Client) error { return c.Drop(ctx) }); err != nil {
+		if err := ask(id, func(ctx context.Context, c *witness.Client) error { return c.Delete(ctx) }); err != nil {
 			return self, err
 		}
 	}
@@ -151,8 +151,8 @@ func tell(ctx context.Context, what telling, own roles.NodeID) (self unlock.Iden
 		if err != nil {
 			return err
 		}
-		answer, err := c.Help(ctx, disk)
-		if errors.Is(err, witness.ErrNoDisks) {
+		answer, err := c.EnrolDisk(ctx, disk)
+		if errors.Is(err, witness.ErrUnlockUnsupported) {
 			return nil
 		}
 		if err == nil {

@@ -31,8 +31,8 @@ func startWitness(t *testing.T, dir, listen string) (line string, stop func()) {
 	go func() {
 		ended <- witness.Run(ctx, witness.Options{
 			Dir: dir, Listen: listen, Log: slog.New(slog.DiscardHandler),
-			Ready: func(places []witness.Place) error { ready <- places[0].String(); return nil },
-			Disks: func(dir string) (witness.Disks, error) {
+			Ready: func(places []witness.Spec) error { ready <- places[0].String(); return nil },
+			OpenUnlocker: func(dir string) (witness.DiskUnlocker, error) {
 				h, err := unlock.OpenHelper(dir)
 				return unplugged{h}, err
 			},
@@ -112,7 +112,7 @@ func TestAWitnessHelpsEachMasterUntilItLeavesTheSite(t *testing.T) {
 func TestAWitnessThatIsOffHearsLaterWhoLeft(t *testing.T) {
 	dir := t.TempDir()
 	line, stop := startWitness(t, dir, "127.0.0.1:0")
-	place, err := witness.ParsePlace(line)
+	place, err := witness.ParseSpec(line)
 	require.NoError(t, err)
 	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
 	self, _ := one.run(t, twoMasters("n1", line))

@@ -36,7 +36,7 @@ func AddWitnessLine(view decisions.View, txn decisions.Txn, line string) (decisi
 		}
 		return txn, nil
 	}
-	if _, err := witness.ParsePlace(line); err != nil {
+	if _, err := witness.ParseSpec(line); err != nil {
 		return txn, err
 	}
 	return AddSecret(view, txn, roles.SecretWitness, []byte(line), ledger.Masters(view))

@@ -60,7 +60,7 @@ func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
 		require.NoError(t, err)
 		l := outranked{agrees: errors.New("no coordinator"), Ledger: sitetest.NewLedger(self, decisions.NewView(2,
 			sitetest.Genesis(t), sitetest.Record(t, roles.KeyYouth, 2, roles.Youth{Left: roles.YouthSteps})))}
-		strangers := []p2p.Peer{{ID: "stranger", Greeting: p2p.Greeting{Site: "other"}}}
+		strangers := []p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}}
 		m := l.meets(self, &strangers)
 		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), Office: time.Now()}
 		time.Sleep(time.Minute)
@@ -85,7 +85,7 @@ func TestASiteEndsOnlyWhileAMajorityOfItsMastersCanSignThat(t *testing.T) {
 		l := outranked{Ledger: sitetest.NewLedger(self, decisions.NewView(2,
 			sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{Site: "5a17e", Masters: []string{sitetest.A, sitetest.B}}),
 			sitetest.Record(t, roles.KeyYouth, 2, roles.Youth{Left: roles.YouthSteps})))}
-		m := l.meets(self, &[]p2p.Peer{{ID: "stranger", Greeting: p2p.Greeting{Site: "other"}}})
+		m := l.meets(self, &[]p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}})
 		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), Office: time.Now()}
 		time.Sleep(time.Minute)
 		waits, err := m.Run(t.Context(), s)

@@ -47,8 +47,8 @@ type Foreigner struct {
 func (s *Sites) inSight() map[ledger.Site][]peer.ID {
 	seen := map[ledger.Site][]peer.ID{}
 	for _, p := range s.Peers() {
-		if p.Greeting.Site != "" && !p.Former {
-			own := ledger.Site{ID: p.Greeting.Site, Generation: p.Greeting.Generation}
+		if p.Info.Site != "" && !p.UsesPreviousToken {
+			own := ledger.Site{ID: p.Info.Site, Generation: p.Info.Generation}
 			seen[own] = append(seen[own], p.ID)
 		}
 	}

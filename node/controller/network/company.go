@@ -27,8 +27,8 @@ type Company struct {
 type company struct {
 	index      uint64    // of the decisions
 	others     []peer.ID // the members without this node
-	neighbours *p2p.Neighbours
-	standings  sync.Map // identity.Standing by peer.ID
+	neighbours *p2p.Topology
+	standings  sync.Map // identity.MembershipStatus by peer.ID
 }
 
 func (c *Company) now() (*company, decisions.View) {
@@ -36,7 +36,7 @@ func (c *Company) now() (*company, decisions.View) {
 	known := c.known.Load()
 	if known == nil || known.index != view.Index() {
 		members := site.MembersOf(view)
-		known = &company{index: view.Index(), neighbours: p2p.NewNeighbours(c.Self, members, ledger.Masters(view))}
+		known = &company{index: view.Index(), neighbours: p2p.NewTopology(c.Self, members, ledger.Masters(view))}
 		known.others = slices.DeleteFunc(slices.Clone(members), func(id peer.ID) bool { return id == c.Self })
 		c.known.Store(known)
 	}
@@ -54,7 +54,7 @@ func (c *Company) Others() []peer.ID {
 }
 
 // Neighbours are whom this node stays connected to; nil for a nil c: whoever looks for a site talks to everybody.
-func (c *Company) Neighbours() *p2p.Neighbours {
+func (c *Company) Neighbours() *p2p.Topology {
 	if c == nil {
 		return nil
 	}
@@ -63,21 +63,21 @@ func (c *Company) Neighbours() *p2p.Neighbours {
 }
 
 // Standing is what the decisions say of a node.
-func (c *Company) Standing(id peer.ID) identity.Standing {
+func (c *Company) Standing(id peer.ID) identity.MembershipStatus {
 	now, view := c.now()
 	if known, ok := now.standings.Load(id); ok {
-		return known.(identity.Standing)
+		return known.(identity.MembershipStatus)
 	}
-	var s identity.Standing
+	var s identity.MembershipStatus
 	switch _, operates := roles.OperatorOf(view, site.NodeID(id)); {
 	case roles.IsRevoked(view, site.NodeID(id)):
-		s = identity.StandingRevoked
+		s = identity.StatusRevoked
 	case ledger.IsMember(view, id):
-		s = identity.StandingMember
+		s = identity.StatusMember
 	case operates:
-		s = identity.StandingOperator
+		s = identity.StatusUser
 	default:
-		return identity.StandingUnknown // not kept: strangers are without number
+		return identity.StatusUnknown // not kept: strangers are without number
 	}
 	now.standings.Store(id, s)
 	return s

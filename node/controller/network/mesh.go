@@ -31,8 +31,8 @@ type MeshConfig struct {
 	// Addresses returns this machine's own, Hidden tells those at which no peer is.
 	Addresses func() ([]netip.Prefix, error)
 	Hidden    func(netip.Addr) bool
-	// Paths begins to look for ways to the peers of a device. It calls changed as [vpn.PathsConfig] describes.
-	Paths func(device *vpn.VPN, changed func()) (*vpn.Paths, error)
+	// Paths begins to look for ways to the peers of a device. It calls changed as [vpn.PathManagerConfig] describes.
+	Paths func(device *vpn.VPN, changed func()) (*vpn.PathManager, error)
 	// Used tells whether Kubernetes runs here: it may be on the mesh.
 	Used    func() bool
 	Event   func(kind, what, reason string)
@@ -47,7 +47,7 @@ type Mesh struct {
 
 	mu      sync.Mutex
 	device  *vpn.VPN // nil until this node has an address
-	paths   *vpn.Paths
+	paths   *vpn.PathManager
 	address netip.Addr
 	peers   []vpn.Peer
 
@@ -96,9 +96,9 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 	before, address := m.peers, config.Address.Addr()
 	m.mu.Unlock()
 	if len(before) == 0 {
-		// The device has outlived an agent. If it is gone, Held makes a blank one.
+		// The device has outlived an agent. If it is gone, ConfiguredPeers makes a blank one.
 		m.applied.forget()
-		if before, err = m.device.Held(config.Peers); err != nil {
+		if before, err = m.device.ConfiguredPeers(config.Peers); err != nil {
 			return nil, err
 		}
 	}
@@ -112,7 +112,7 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 	others := !reflect.DeepEqual(m.peers, config.Peers)
 	if others {
 		m.peers = config.Peers
-		m.paths.Applied()
+		m.paths.ConfigApplied()
 	}
 	m.mu.Unlock()
 	if isNew {
@@ -122,12 +122,12 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 	if isNew || others {
 		m.Changed()
 	}
-	flawed := map[vpn.Flaw][]string{}
+	flawed := map[vpn.PathProblem][]string{}
 	for _, p := range config.Peers {
 		_, flaw := m.Path(p.Address)
 		flawed[flaw] = append(flawed[flaw], p.ID)
 	}
-	for _, flaw := range []vpn.Flaw{vpn.FlawNarrow, vpn.FlawLossy} {
+	for _, flaw := range []vpn.PathProblem{vpn.ProblemLowMTU, vpn.ProblemPacketLoss} {
 		if to := flawed[flaw]; len(to) > 0 {
 			problems = append(problems, Flawed(flaw, roles.Enumerate(to)))
 		}
@@ -143,14 +143,14 @@ func (m *Mesh) peer(s *site.Snapshot, id roles.NodeID, local []netip.Prefix) (vp
 		return vpn.Peer{}, false
 	}
 	// An endpoint in the mesh, or in the network of pods, would lead the tunnel through itself.
-	candidates := slices.DeleteFunc(append(vpn.Prefer(facts.VPN.Candidates, local),
+	candidates := slices.DeleteFunc(append(vpn.OrderCandidates(facts.VPN.Candidates, local),
 		facts.VPN.Observed...), func(at netip.AddrPort) bool {
 		// Behind VirtualBox's NAT every machine has one address, and would shake hands with itself.
 		own := slices.ContainsFunc(local, func(lan netip.Prefix) bool { return lan.Addr() == at.Addr() })
 		return own && int(at.Port()) == m.Port || m.Hidden(at.Addr())
 	})
 	return vpn.Peer{
-		ID: string(id), PublicKey: key, Address: address, Candidates: candidates, Own: facts.VPN.Candidates,
+		ID: string(id), PublicKey: key, Address: address, Candidates: candidates, LocalEndpoints: facts.VPN.Candidates,
 	}, true
 }
 
@@ -182,7 +182,7 @@ func (m *Mesh) Tell(f *site.Facts) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.paths != nil {
-		f.VPN.Observed = m.paths.Observed()
+		f.VPN.Observed = m.paths.ObservedEndpoints()
 	}
 }
 
@@ -208,24 +208,24 @@ func (m *Mesh) Reached() map[peer.ID]bool {
 
 // Path says how packets reach a mesh address, direct and relay only once WireGuard has shaken hands. For a flaw there is
 // a sentence, [Flawed].
-func (m *Mesh) Path(address netip.Addr) (api.Path, vpn.Flaw) {
+func (m *Mesh) Path(address netip.Addr) (api.Path, vpn.PathProblem) {
 	m.mu.Lock()
 	paths := m.paths
 	m.mu.Unlock()
 	if paths == nil {
-		return api.PathNone, vpn.FlawNone
+		return api.PathNone, vpn.ProblemNone
 	}
-	by, flaw := paths.Of(address)
+	by, flaw := paths.PathTo(address)
 	return api.Path(by), flaw
 }
 
 // Flawed says what to do about paths with a flaw, "" about those without.
-func Flawed(flaw vpn.Flaw, to string) string {
+func Flawed(flaw vpn.PathProblem, to string) string {
 	switch flaw {
-	case vpn.FlawNarrow:
+	case vpn.ProblemLowMTU:
 		return fmt.Sprintf("packets of %d bytes get lost on the way to %s, and smaller ones cost speed: "+
-			"give what is in between (card, VLAN, VPN, line) an MTU of at least that", vpn.NarrowMTU, to)
-	case vpn.FlawLossy:
+			"give what is in between (card, VLAN, VPN, line) an MTU of at least that", vpn.MinUnderlayMTU, to)
+	case vpn.ProblemPacketLoss:
 		return fmt.Sprintf("some of the large packets to %s get lost, which makes every transfer slow: change the cable, the "+
 			"port of the switch, or the card; the machine to blame is the one that all others say this of", to)
 	}

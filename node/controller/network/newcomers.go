@@ -40,7 +40,7 @@ func (n *Newcomers) Run(context.Context, *site.Snapshot) ([]string, error) {
 		}
 		ended := 0
 		for _, p := range n.Mesh.Peers() {
-			if p.Standing != identity.StandingMember && !p.Configured {
+			if p.Status != identity.StatusMember && !p.IsBootstrap {
 				n.Mesh.Disconnect(p.ID)
 				ended++
 			}

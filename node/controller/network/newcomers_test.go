@@ -29,8 +29,8 @@ func (c *crowd) Disconnect(id peer.ID) {
 
 func TestMembersStayWhenThereIsLittleRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		member := p2p.Peer{ID: "m", Standing: identity.StandingMember}
-		relay := p2p.Peer{ID: "r", Configured: true}
+		member := p2p.Peer{ID: "m", Status: identity.StatusMember}
+		relay := p2p.Peer{ID: "r", IsBootstrap: true}
 		newcomers := crowd{{ID: "a"}, member, relay, {ID: "b"}}
 		mesh, crowded := newcomers, false
 		n := &Newcomers{Mesh: &mesh, Crowded: func() bool { return crowded }, Log: slog.New(slog.DiscardHandler)}

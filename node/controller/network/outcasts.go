@@ -13,14 +13,14 @@ import (
 type Outcasts struct {
 	Mesh interface {
 		Disconnect(peer.ID)
-		FormerOperators() []peer.ID
+		RevokedUsers() []peer.ID
 	}
-	Facts interface{ Forget(peer.ID) }
+	Facts interface{ ClearAddrs(peer.ID) }
 }
 
 // Run looks who was thrown out.
 func (o *Outcasts) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
-	for _, id := range o.Mesh.FormerOperators() {
+	for _, id := range o.Mesh.RevokedUsers() {
 		o.Mesh.Disconnect(id)
 	}
 	var waiting []string
@@ -30,7 +30,7 @@ func (o *Outcasts) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 			continue
 		}
 		o.Mesh.Disconnect(out.ID)
-		o.Facts.Forget(out.ID)
+		o.Facts.ClearAddrs(out.ID)
 	}
 	return waiting, nil
 }

@@ -38,7 +38,7 @@ type Tokens struct {
 	// Former are those replaced, newest first.
 	Former []string `json:"former,omitempty"`
 	// Overrides is, on disk, the public label of the configuration's token: after
-	// more rotations than Former holds it is what tells that this file replaces it.
+	// more rotations than Previous holds it is what tells that this file replaces it.
 	Overrides string `json:"overrides,omitempty"`
 }
 
@@ -51,9 +51,9 @@ func ParseTokens(b []byte) (Tokens, error) {
 	if err := json.Unmarshal(b, &t); err != nil {
 		return Tokens{}, errors.New("tokens: not the JSON that it should be")
 	}
-	if t.Version < 1 || len(t.Former) > token.MaxFormerNetworks {
+	if t.Version < 1 || len(t.Former) > token.MaxPreviousNetworks {
 		return Tokens{}, fmt.Errorf("tokens: version %d with %d former tokens, want version 1 and at most %d",
-			t.Version, len(t.Former), token.MaxFormerNetworks)
+			t.Version, len(t.Former), token.MaxPreviousNetworks)
 	}
 	_, err := t.Networks("")
 	return t, err
@@ -65,13 +65,13 @@ func (t Tokens) Networks(networkID string) (token.Networks, error) {
 	if err != nil {
 		return token.Networks{}, fmt.Errorf("present token: %w", err)
 	}
-	n := token.Networks{Epoch: t.Epoch, Present: present.Network(networkID)}
+	n := token.Networks{Epoch: t.Epoch, Current: present.Network(networkID)}
 	for i, line := range t.Former {
 		former, err := token.Parse(line)
 		if err != nil {
 			return token.Networks{}, fmt.Errorf("former token %d: %w", i+1, err)
 		}
-		n.Former = append(n.Former, former.Network(networkID))
+		n.Previous = append(n.Previous, former.Network(networkID))
 	}
 	return n, nil
 }
@@ -90,7 +90,7 @@ func (t Tokens) Next() (Tokens, error) {
 	former := append([]string{t.Present}, t.Former...)
 	return Tokens{
 		Version: 1, Epoch: t.Epoch + 1, Present: line.Encode(),
-		Former: former[:min(len(former), token.MaxFormerNetworks)],
+		Former: former[:min(len(former), token.MaxPreviousNetworks)],
 	}, nil
 }
 
@@ -101,8 +101,8 @@ func (t Tokens) knows(given token.Token) bool {
 		return false
 	}
 	own := given.Network("")
-	for _, known := range append(n.Former, n.Present) {
-		if known.Same(own) {
+	for _, known := range append(n.Previous, n.Current) {
+		if known.Equal(own) {
 			return true
 		}
 	}

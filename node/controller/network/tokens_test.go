@@ -40,7 +40,7 @@ func TestATokenIsReplacedByOneThatRemembersTheLastFew(t *testing.T) {
 		require.Equal(t, next, read)
 		set = next
 	}
-	require.Len(t, set.Former, token.MaxFormerNetworks)
+	require.Len(t, set.Former, token.MaxPreviousNetworks)
 	require.False(t, set.knows(first), "of seven rotations ago")
 	for _, format := range []string{"%v", "%+v", "%#v", "%s"} {
 		require.NotContains(t, fmt.Sprintf(format, set), "muster1-")
@@ -65,10 +65,10 @@ func TestS20TheTokenThatReplacedTheConfiguredOneSurvivesAReset(t *testing.T) {
 	k, warnings = OpenTokens(configured, "id", files...)
 	require.Empty(t, warnings)
 	require.Equal(t, next, k.Now())
-	require.True(t, k.Networks().Former[0].Same(configured.Network("id")))
+	require.True(t, k.Networks().Previous[0].Equal(configured.Network("id")))
 
 	// However often it was replaced since.
-	for range 2 * token.MaxFormerNetworks {
+	for range 2 * token.MaxPreviousNetworks {
 		next, err = k.Now().Next()
 		require.NoError(t, err)
 		require.NoError(t, k.Keep(next))

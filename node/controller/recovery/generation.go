@@ -88,10 +88,10 @@ func (g *Generation) peers() (ahead, behind []peer.ID) {
 	own := g.Ledger.Site()
 	for _, p := range g.Host.Peers() {
 		switch {
-		case p.Greeting.Site != own.ID:
-		case generations.Supersedes(p.Greeting.Generation, own.Generation):
+		case p.Info.Site != own.ID:
+		case generations.Supersedes(p.Info.Generation, own.Generation):
 			ahead = append(ahead, p.ID)
-		case generations.Supersedes(own.Generation, p.Greeting.Generation):
+		case generations.Supersedes(own.Generation, p.Info.Generation):
 			behind = append(behind, p.ID)
 		}
 	}

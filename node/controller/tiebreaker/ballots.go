@@ -34,7 +34,7 @@ func (b *Ballots) Keep(ctx context.Context, secret []byte, at netip.AddrPort) er
 	}
 	b.Close()
 	fail := func(err error) error { return fmt.Errorf("keep the third vote: %w", err) }
-	server, err := witness.OpenOwn(b.Dir, secret, b.Log)
+	server, err := witness.OpenEmbedded(b.Dir, secret, b.Log)
 	if err != nil {
 		return fail(err)
 	}

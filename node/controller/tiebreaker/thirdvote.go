@@ -55,13 +55,13 @@ type ballot struct {
 	lost atomic.Bool
 }
 
-func newBallot(place witness.Place, secret []byte) *ballot {
+func newBallot(place witness.Spec, secret []byte) *ballot {
 	return &ballot{Client: witness.NewClient(place, secret)}
 }
 
-func (b *ballot) Ask(ctx context.Context, q witness.Question) (witness.Answer, error) {
-	a, err := b.Client.Ask(ctx, q)
-	if a.Void || errors.Is(err, witness.ErrUnknown) {
+func (b *ballot) Do(ctx context.Context, q witness.Request) (witness.Response, error) {
+	a, err := b.Client.Do(ctx, q)
+	if a.Invalid || errors.Is(err, witness.ErrNotFound) {
 		b.lost.Store(true)
 	}
 	return a, err
@@ -71,7 +71,7 @@ func (b *ballot) Ask(ctx context.Context, q witness.Question) (witness.Answer, e
 type ThirdVoteLedger interface {
 	site.Proposer
 	// SetTiebreaker has a third server vote beside two masters. 0 is for none.
-	SetTiebreaker(n int, ask func(context.Context, witness.Question) (witness.Answer, error))
+	SetTiebreaker(n int, ask func(context.Context, witness.Request) (witness.Response, error))
 	Status() ledger.Status
 }
 
@@ -130,7 +130,7 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 	if err != nil || keys.Site == "" {
 		return nil, err // the coordinator seals it to this node
 	}
-	place, err := witness.ParsePublicPlace(third.Witness)
+	place, err := witness.ParsePublicSpec(third.Witness)
 	if third.Keeper != "" {
 		place, err = t.ownWitness(ctx, s, third.Keeper, []byte(keys.Site))
 	}
@@ -145,7 +145,7 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 	if !third.Kept {
 		return nil, failed
 	}
-	t.Ledger.SetTiebreaker(third.N, t.decisions.Ask)
+	t.Ledger.SetTiebreaker(third.N, t.decisions.Do)
 	settled := third.Member != "" || !s.State.KeepsEtcd()
 	if settled && t.forget(ctx, third) && third.Keeper != s.Self {
 		// Nobody counts any more with a vote that this master has kept before.
@@ -167,7 +167,7 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 }
 
 // countWith begins this node's part in a third vote.
-func (t *ThirdVote) countWith(place witness.Place, keys member.BallotKeys, third roles.ThirdVote) {
+func (t *ThirdVote) countWith(place witness.Spec, keys member.BallotKeys, third roles.ThirdVote) {
 	if t.former == nil && third.Witness != "" {
 		// The agent before this one may have ended before the witness forgot the last vote.
 		t.former = [][2]*ballot{ballotsOf(place, keys, third.N-1)}
@@ -183,18 +183,18 @@ func (t *ThirdVote) countWith(place witness.Place, keys member.BallotKeys, third
 // ownWitness returns where the masters ask one of them for the ballots. That one answers from now on.
 func (t *ThirdVote) ownWitness(
 	ctx context.Context, s *site.Snapshot, keeper roles.NodeID, secret []byte,
-) (witness.Place, error) {
-	at := netip.AddrPortFrom(s.State.Addresses[keeper], witness.OwnPort)
+) (witness.Spec, error) {
+	at := netip.AddrPortFrom(s.State.Addresses[keeper], witness.EmbeddedPort)
 	if keeper == s.Self {
 		if err := t.Ballots.Keep(ctx, secret, at); err != nil {
-			return witness.Place{}, err
+			return witness.Spec{}, err
 		}
 	}
-	return witness.OwnPlace(secret, at.String())
+	return witness.EmbeddedSpec(secret, at.String())
 }
 
 // ballotsOf returns a vote's in the ledger and in etcd.
-func ballotsOf(place witness.Place, keys member.BallotKeys, n int) [2]*ballot {
+func ballotsOf(place witness.Spec, keys member.BallotKeys, n int) [2]*ballot {
 	return [2]*ballot{newBallot(place, keys.SecretOf("ledger", n)), newBallot(place, keys.SecretOf("etcd", n))}
 }
 
@@ -224,7 +224,7 @@ func (t *ThirdVote) forget(ctx context.Context, now *roles.ThirdVote) bool {
 	for _, f := range t.former {
 		for _, b := range f {
 			asking, cancel := context.WithTimeout(ctx, witnessTime)
-			if err := b.Drop(asking); err != nil {
+			if err := b.Delete(asking); err != nil {
 				t.Log.Debug("the witness keeps a ballot that nobody needs", "error", err)
 			}
 			cancel()
@@ -259,7 +259,7 @@ func (t *ThirdVote) carryOn(ctx context.Context, s *site.Snapshot, third roles.T
 		if err := t.open(ctx, s, third); err != nil {
 			return err
 		}
-		t.Ledger.SetTiebreaker(third.N, t.decisions.Ask) // before anybody takes a seat beside the only master
+		t.Ledger.SetTiebreaker(third.N, t.decisions.Do) // before anybody takes a seat beside the only master
 		next.Kept = true
 	case etcd && t.learns(s, third.Member):
 		id, err := strconv.ParseUint(third.Member, 16, 64)
@@ -307,7 +307,7 @@ func (t *ThirdVote) open(ctx context.Context, s *site.Snapshot, third roles.Thir
 	ctx, cancel := context.WithTimeout(ctx, witnessTime)
 	defer cancel()
 	if third.Keeper != "" {
-		return errors.Join(t.decisions.Open(ctx), t.datastore.Open(ctx))
+		return errors.Join(t.decisions.Create(ctx), t.datastore.Create(ctx))
 	}
 	line, err := t.Secrets.WitnessLine(s)
 	if err != nil {
@@ -316,11 +316,11 @@ func (t *ThirdVote) open(ctx context.Context, s *site.Snapshot, third roles.Thir
 	if roles.PublicWitness(line) != third.Witness { // one witness must never see the pass of another
 		return errNoWitnessPass
 	}
-	place, err := witness.ParsePlace(line)
+	place, err := witness.ParseSpec(line)
 	if err != nil {
 		return err
 	}
-	return errors.Join(t.decisions.WithPass(place).Open(ctx), t.datastore.WithPass(place).Open(ctx))
+	return errors.Join(t.decisions.WithPass(place).Create(ctx), t.datastore.WithPass(place).Create(ctx))
 }
 
 // unnamed returns the third member that this node's etcd listed last, "" for none.
@@ -418,14 +418,14 @@ func (t *ThirdVote) look(ctx context.Context, s *site.Snapshot, third roles.Thir
 func (t *ThirdVote) ask(ctx context.Context, s *site.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, witnessTime)
 	defer cancel()
-	own, _ := strconv.ParseUint(s.Health(time.Now())[s.Self].EtcdMember, 16, 64)      // 0 for none
-	a, err := t.datastore.Ask(ctx, witness.Question{Ask: witness.PreVote, From: own}) // no term: it changes nothing
+	own, _ := strconv.ParseUint(s.Health(time.Now())[s.Self].EtcdMember, 16, 64)     // 0 for none
+	a, err := t.datastore.Do(ctx, witness.Request{Op: witness.OpPreVote, From: own}) // no term: it changes nothing
 	if t.mute = err; err != nil {
 		return
 	}
 	t.heard = time.Now()
-	t.behind.Store(a.Alone != 0 && a.Alone != own) // one that has yet to join etcd is nobody there
-	if alone := own != 0 && a.Alone == own; t.alone.Swap(alone) != alone {
+	t.behind.Store(a.SoloVoter != 0 && a.SoloVoter != own) // one that has yet to join etcd is nobody there
+	if alone := own != 0 && a.SoloVoter == own; t.alone.Swap(alone) != alone {
 		t.Changed()
 	}
 }

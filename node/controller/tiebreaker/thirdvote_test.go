@@ -32,7 +32,7 @@ import (
 // votingLedger is a ledger that takes any third voter.
 type votingLedger struct{ *sitetest.Ledger }
 
-func (votingLedger) SetTiebreaker(int, func(context.Context, witness.Question) (witness.Answer, error)) {
+func (votingLedger) SetTiebreaker(int, func(context.Context, witness.Request) (witness.Response, error)) {
 }
 
 // members takes down what becomes of the members of etcd.
@@ -179,7 +179,7 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 	done.Go(func() { assert.NoError(t, server.Serve(ctx, listener)) })
 	defer done.Wait()
 	defer stop()
-	place, err := server.Place(listener.Addr().String())
+	place, err := server.Spec(listener.Addr().String())
 	require.NoError(t, err)
 
 	secret := member.BallotKeys{Votes: []member.VoteKey{{Key: "the masters' own"}, {First: 2, Key: "rotated"}}}
@@ -188,7 +188,7 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 	for name, restarts := range map[string]bool{"the agent goes on": false, "the agent restarts in between": true} {
 		t.Run(name, func(t *testing.T) {
 			for _, b := range ballots {
-				require.NoError(t, b.Open(t.Context()))
+				require.NoError(t, b.Create(t.Context()))
 			}
 			third := &ThirdVote{Ledger: letting{}, Changed: func() {}, Log: slog.New(slog.DiscardHandler)}
 			if !restarts {
@@ -201,14 +201,14 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 			next.Former, third.Ledger = "", letting{thirds: []int{1, 2}}
 			require.False(t, third.forget(t.Context(), &next), "Raft does")
 			for _, b := range ballots {
-				_, err := b.Ask(t.Context(), witness.Question{Ask: witness.PreVote})
+				_, err := b.Do(t.Context(), witness.Request{Op: witness.OpPreVote})
 				require.NoError(t, err)
 			}
 			third.Ledger = letting{thirds: []int{2}}
 			require.True(t, third.forget(t.Context(), &next))
 			for _, b := range ballots {
-				_, err := b.Ask(t.Context(), witness.Question{Ask: witness.PreVote})
-				require.ErrorIs(t, err, witness.ErrUnknown)
+				_, err := b.Do(t.Context(), witness.Request{Op: witness.OpPreVote})
+				require.ErrorIs(t, err, witness.ErrNotFound)
 			}
 		})
 	}
@@ -220,9 +220,9 @@ func TestAMasterKeepsNoVoteWithWhichNobodyCounts(t *testing.T) {
 	secret := []byte("the masters' own")
 	for n := range 3 {
 		// The agent before had a vote here, and ended with its machine.
-		kept, err := witness.OpenOwn(b.Dir, secret, b.Log)
+		kept, err := witness.OpenEmbedded(b.Dir, secret, b.Log)
 		require.NoError(t, err)
-		require.NoError(t, kept.Keeper.Open(fmt.Sprint("vote", n)))
+		require.NoError(t, kept.Store.Create(fmt.Sprint("vote", n)))
 		require.NoError(t, kept.Close())
 		require.NoError(t, b.Keep(t.Context(), secret, netip.MustParseAddrPort("127.0.0.1:0")))
 		require.NoError(t, b.Forget())
@@ -243,25 +243,25 @@ func TestAMasterKeepsItsSitesVoteBesideTheWitnessOfOtherSites(t *testing.T) {
 	require.NoError(t, err)
 	b := newBallot(place, member.BallotKeys{}.SecretOf("etcd", 1))
 	defer b.Close()
-	require.NoError(t, b.Open(t.Context()))
+	require.NoError(t, b.Create(t.Context()))
 }
 
 func TestBallots_RefuseSourcesOutsideTheSite(t *testing.T) {
-	at, secret := netip.AddrPortFrom(netip.MustParseAddr("127.48.51.2"), witness.OwnPort), []byte("secret")
+	at, secret := netip.AddrPortFrom(netip.MustParseAddr("127.48.51.2"), witness.EmbeddedPort), []byte("secret")
 	var onSite atomic.Bool
 	ballots := &Ballots{
 		Dir: t.TempDir(), Allow: func(netip.Addr) bool { return onSite.Load() }, Log: slog.New(slog.DiscardHandler),
 	}
 	require.NoError(t, ballots.Keep(t.Context(), secret, at))
 	defer ballots.Close()
-	place, err := witness.OwnPlace(secret, at.String())
+	place, err := witness.EmbeddedSpec(secret, at.String())
 	require.NoError(t, err)
 	b := newBallot(place, member.BallotKeys{}.SecretOf("etcd", 1))
 	defer b.Close()
 
-	require.Error(t, b.Open(t.Context()))
+	require.Error(t, b.Create(t.Context()))
 	onSite.Store(true)
-	require.NoError(t, b.Open(t.Context()))
+	require.NoError(t, b.Create(t.Context()))
 }
 
 func TestThirdVote_ReportsMissingWitnessPass(t *testing.T) {

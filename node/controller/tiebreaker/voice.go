@@ -57,14 +57,14 @@ type voice struct {
 }
 
 // Speak has the process speak for a member. If it does, nothing happens.
-func (s *Speaker) Speak(member uint64, place witness.Place, ballot []byte) error {
+func (s *Speaker) Speak(member uint64, place witness.Spec, ballot []byte) error {
 	s.reap()
 	want, err := json.Marshal(voice{member, place.String(), ballot})
 	if err != nil {
 		return fmt.Errorf("speak for the third member of etcd: %w", err)
 	}
 	path := filepath.Join(s.Dir, speakerFile)
-	if is, err := durable.ReadBounded(path, maxSpeakerFile); err == nil && bytes.Equal(is, want) && isLocked(path) {
+	if is, err := durable.ReadFileLimit(path, maxSpeakerFile); err == nil && bytes.Equal(is, want) && isLocked(path) {
 		return nil
 	}
 	if err = durable.WriteFile(path, want, 0o600); err == nil {
@@ -131,7 +131,7 @@ func ServeSpeaker(ctx context.Context, root, path string) error {
 	if err != nil || json.Unmarshal(text, &told) != nil {
 		return fmt.Errorf("%s is started by the agent, not by hand", SpeakerCommand)
 	}
-	place, err := witness.ParsePlace(told.Witness)
+	place, err := witness.ParseSpec(told.Witness)
 	if err != nil {
 		return err
 	}

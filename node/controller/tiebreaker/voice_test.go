@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestTheThirdMemberIsSpokenForWhileAgentsComeAndGo(t *testing.T) {
-	place, err := witness.OwnPlace([]byte("secret"), "192.0.2.1:4849")
+	place, err := witness.EmbeddedSpec([]byte("secret"), "192.0.2.1:4849")
 	require.NoError(t, err)
 	dir := t.TempDir()
 	agent := func() *Speaker { return &Speaker{Dir: dir, Log: slog.New(slog.DiscardHandler)} }

@@ -52,7 +52,7 @@ func (d downloader) fetch(ctx context.Context, from string, want []byte, path st
 	}
 	response, err := d.client.Do(request)
 	if err != nil {
-		return fetch.Plain(because(ctx, err))
+		return fetch.CleanError(because(ctx, err))
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {

@@ -109,7 +109,7 @@ func releaseSum(ctx context.Context, client *http.Client, base, processor, name 
 	}
 	response, err := client.Do(request)
 	if err != nil {
-		return nil, fetch.Plain(because(ctx, err))
+		return nil, fetch.CleanError(because(ctx, err))
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {

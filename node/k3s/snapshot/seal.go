@@ -231,7 +231,7 @@ func unpack(archive *tar.Reader, dir string) error {
 // ServerToken returns the token of the K3s that a snapshot is of, "" if it has none. No K3s with another one can read the
 // cluster's keys in the datastore.
 func (s Store) ServerToken(one Snapshot) (string, error) {
-	text, err := durable.ReadBounded(filepath.Join(s.folder(one.Name), tokenName), maxAbout)
+	text, err := durable.ReadFileLimit(filepath.Join(s.folder(one.Name), tokenName), maxAbout)
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}

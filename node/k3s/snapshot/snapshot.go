@@ -118,7 +118,7 @@ func (s Store) Find(name string) (Snapshot, error) {
 }
 
 func (s Store) read(name string) (one Snapshot, err error) {
-	text, err := durable.ReadBounded(filepath.Join(s.folder(name), about), maxAbout)
+	text, err := durable.ReadFileLimit(filepath.Join(s.folder(name), about), maxAbout)
 	if err == nil {
 		err = json.Unmarshal(text, &one)
 	}

@@ -2,7 +2,7 @@
 //
 // Of two members neither survives the loss of the other, because one of two is no majority. A third member helps, and so
 // far needed a third machine with a disk for everything that the site writes. The third member of this package is a
-// [witness.Speaker] on each of the two machines, and three numbers on a witness. Its peer URL is an address of the
+// [witness.Proxy] on each of the two machines, and three numbers on a witness. Its peer URL is an address of the
 // loopback interface, so that each etcd reaches the speaker on its own machine:
 //
 //	machine A                      machine B
@@ -62,7 +62,7 @@ type Member struct {
 	Root string
 	// Ballot has what the member has promised.
 	Ballot interface {
-		Ask(ctx context.Context, q witness.Question) (witness.Answer, error)
+		Do(ctx context.Context, q witness.Request) (witness.Response, error)
 	}
 	// Etcd is the one on this machine.
 	Etcd interface {
@@ -76,11 +76,11 @@ type Member struct {
 	local string // the peer URL of this machine's etcd; a test has another one
 
 	mu      sync.Mutex
-	etcd    *session         // with this machine's etcd; nil without one
-	speaker *witness.Speaker // of that session
-	voter   uint64           // for whom it speaks
-	named   uint64           // the term in which the member's name was proposed
-	near    bool             // the other machine has nearly everything
+	etcd    *session       // with this machine's etcd; nil without one
+	speaker *witness.Proxy // of that session
+	voter   uint64         // for whom it speaks
+	named   uint64         // the term in which the member's name was proposed
+	near    bool           // the other machine has nearly everything
 	looked  time.Time
 	alone   time.Time // since when this machine writes without the other one; zero: it does not
 }
@@ -135,7 +135,7 @@ func (m *Member) look(ctx context.Context) {
 				m.ask(q)
 			}
 		}
-		due := speaker != nil && speaker.Alone() && now.Sub(m.looked) >= nearPause && now.Sub(m.alone) >= joinPause
+		due := speaker != nil && speaker.IsSolo() && now.Sub(m.looked) >= nearPause && now.Sub(m.alone) >= joinPause
 		m.mu.Unlock()
 		if due {
 			m.lookForTheOther(ctx)
@@ -164,7 +164,7 @@ func (m *Member) hear(msg raftpb.Message) {
 	}
 	switch msg.Type {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		m.ask(m.speaker.Stand(msg.Term, msg.Type == raftpb.MsgPreVote))
+		m.ask(m.speaker.Campaign(msg.Term, msg.Type == raftpb.MsgPreVote))
 		return
 	case raftpb.MsgTimeoutNow:
 		etcd := m.etcd
@@ -179,7 +179,7 @@ func (m *Member) hear(msg raftpb.Message) {
 		return
 	}
 	now := time.Now()
-	if !m.speaker.Leader(now, msg.Term, msg.Commit) {
+	if !m.speaker.ObserveLeader(now, msg.Term, msg.Commit) {
 		return
 	}
 	// Until this commits the member has no name and no client URL, like every K3s server that is joining. K3s reads the
@@ -192,9 +192,9 @@ func (m *Member) hear(msg raftpb.Message) {
 	}
 	switch {
 	case msg.Type != raftpb.MsgHeartbeat:
-		m.speaker.Entries(now, lastIndex(msg))
+		m.speaker.ObserveEntries(now, lastIndex(msg))
 		m.acknowledge()
-	case m.speaker.Leased(now):
+	case m.speaker.HasLease(now):
 		m.answer(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term, Context: msg.Context})
 	case m.etcd != nil && m.etcd.fresh:
 		// The last answer of the session before may be lost, and etcd sends no more entries until it has one. Without the
@@ -204,10 +204,10 @@ func (m *Member) hear(msg raftpb.Message) {
 }
 
 func (m *Member) acknowledge() {
-	if !m.speaker.Leads() {
+	if !m.speaker.IsLeader() {
 		return
 	}
-	m.answer(raftpb.Message{Type: raftpb.MsgAppResp, Term: m.speaker.Term(), Index: m.speaker.Acknowledged()})
+	m.answer(raftpb.Message{Type: raftpb.MsgAppResp, Term: m.speaker.Term(), Index: m.speaker.AckIndex()})
 }
 
 func (m *Member) answer(msg raftpb.Message) {
@@ -229,30 +229,30 @@ func (m *Member) say(msg raftpb.Message) {
 }
 
 // ask puts a question to the witness, and passes the answer on.
-func (m *Member) ask(q witness.Asked) {
+func (m *Member) ask(q witness.PendingRequest) {
 	speaker := m.speaker
 	m.tasks.Go(func() {
 		ctx, cancel := context.WithTimeout(m.ctx, answerTime)
 		defer cancel()
-		answer, err := m.Ballot.Ask(ctx, q.Question)
+		answer, err := m.Ballot.Do(ctx, q.Request)
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if m.speaker != speaker {
 			return
 		}
 		if err != nil {
-			m.Log.Debug("ask the witness", "question", string(q.Ask), "error", err)
+			m.Log.Debug("ask the witness", "question", string(q.Op), "error", err)
 			return
 		}
-		next, more := speaker.Answered(time.Now(), q, answer)
-		m.note(speaker.Alone())
-		switch q.Ask {
-		case witness.PreVote, witness.Vote:
+		next, more := speaker.HandleResponse(time.Now(), q, answer)
+		m.note(speaker.IsSolo())
+		switch q.Op {
+		case witness.OpPreVote, witness.OpVote:
 			m.answerVote(q, answer)
-		case witness.Alone, witness.Together:
+		case witness.OpEnterSolo, witness.OpExitSolo:
 			m.near = false
 			m.acknowledge()
-		case witness.Lead: // one that has just begun may hear that this machine is alone
+		case witness.OpLead: // one that has just begun may hear that this machine is alone
 			m.acknowledge()
 		}
 		if more {
@@ -263,9 +263,9 @@ func (m *Member) ask(q witness.Asked) {
 
 // answerVote gives the vote, or says no. A candidate that is told of a newer term stands for the one after it. Without
 // that it would ask for the same one for ever.
-func (m *Member) answerVote(q witness.Asked, a witness.Answer) {
+func (m *Member) answerVote(q witness.PendingRequest, a witness.Response) {
 	msg := raftpb.Message{Type: raftpb.MsgVoteResp, Term: q.Term}
-	if q.Ask == witness.PreVote {
+	if q.Op == witness.OpPreVote {
 		msg.Type = raftpb.MsgPreVoteResp
 	}
 	if !a.Granted {

@@ -28,21 +28,21 @@ const (
 // ballot is a witness without a disk, a network and leases.
 type ballot struct {
 	mu     sync.Mutex
-	kept   witness.Ballot
+	kept   witness.VoteState
 	asked  int
 	silent bool
 }
 
-func (b *ballot) Ask(_ context.Context, q witness.Question) (witness.Answer, error) {
+func (b *ballot) Do(_ context.Context, q witness.Request) (witness.Response, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.silent {
-		return witness.Answer{}, errors.New("no answer")
+		return witness.Response{}, errors.New("no answer")
 	}
 	b.asked++
-	next, granted := b.kept.Answer(q, false)
+	next, granted := b.kept.Apply(q, false)
 	b.kept = next
-	return witness.Answer{Granted: granted, Ballot: next}, nil
+	return witness.Response{Granted: granted, VoteState: next}, nil
 }
 
 // away is an etcd on the other machine.
@@ -91,7 +91,7 @@ func (s *session) last(t *testing.T) raftpb.Message {
 
 func TestAMachineGoesOnAloneAndTakesTheOtherBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, o := &ballot{kept: witness.Ballot{Term: 5, Vote: local}}, &away{}
+		b, o := &ballot{kept: witness.VoteState{Term: 5, Vote: local}}, &away{}
 		m, s := begin(t, b, o)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -106,7 +106,7 @@ func TestAMachineGoesOnAloneAndTakesTheOtherBack(t *testing.T) {
 
 		lead(11, 10)
 		require.Equal(t, uint64(10), s.last(t).Index, "the other machine does not have it yet")
-		for b.kept.Alone == 0 {
+		for b.kept.SoloVoter == 0 {
 			m.hear(raftpb.Message{Type: raftpb.MsgHeartbeat, From: local, To: third, Term: 5, Commit: 10})
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -115,7 +115,7 @@ func TestAMachineGoesOnAloneAndTakesTheOtherBack(t *testing.T) {
 		require.False(t, since(m).IsZero())
 
 		o.back = true
-		for i := uint64(12); b.kept.Alone != 0; i++ { // the other one has it a moment later
+		for i := uint64(12); b.kept.SoloVoter != 0; i++ { // the other one has it a moment later
 			lead(i, i-1)
 			time.Sleep(10 * time.Millisecond)
 			lead(i, i)
@@ -136,7 +136,7 @@ func since(m *Member) time.Time {
 func TestACandidateHearsOfANewerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// The other machine got the vote of term 9, and was lost before it could say so.
-		b := &ballot{kept: witness.Ballot{Term: 9, Vote: other}}
+		b := &ballot{kept: witness.VoteState{Term: 9, Vote: other}}
 		m, s := begin(t, b, &away{})
 		m.hear(raftpb.Message{Type: raftpb.MsgPreVote, From: local, To: third, Term: 6})
 		synctest.Wait()
@@ -158,7 +158,7 @@ func TestACandidateHearsOfANewerTerm(t *testing.T) {
 
 func TestWithoutALeaseNoReadPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &ballot{kept: witness.Ballot{Term: 5, Vote: local}}
+		b := &ballot{kept: witness.VoteState{Term: 5, Vote: local}}
 		m, s := begin(t, b, &away{})
 		read := raftpb.Message{Type: raftpb.MsgHeartbeat, From: local, To: third, Term: 5, Commit: 1, Context: []byte("read")}
 		m.hear(read)
@@ -174,7 +174,7 @@ func TestWithoutALeaseNoReadPasses(t *testing.T) {
 		s.said(t)
 		m.hear(read)
 		require.Equal(t, []byte("read"), s.last(t).Context)
-		time.Sleep(witness.Lease)
+		time.Sleep(witness.LeaseDuration)
 		m.hear(read)
 		require.Empty(t, s.said(t))
 	})
@@ -186,7 +186,7 @@ func TestEtcdIsHeardAgainAfterARestartWithOtherCertificates(t *testing.T) {
 	etcd, listener := newFakeEtcd(t, root), listen(t)
 	at := "https://" + listener.Addr().String()
 	m := &Member{
-		ID: third, Root: root, Ballot: &ballot{kept: witness.Ballot{Term: 5, Vote: local}}, Etcd: &away{},
+		ID: third, Root: root, Ballot: &ballot{kept: witness.VoteState{Term: 5, Vote: local}}, Etcd: &away{},
 		Log: slog.New(slog.DiscardHandler), local: etcd.URL,
 	}
 	ctx, stop := context.WithCancel(t.Context())

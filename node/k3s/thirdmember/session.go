@@ -112,7 +112,7 @@ func (m *Member) begin(r *http.Request) (*session, context.Context, error) {
 		m.etcd.end()
 	}
 	m.etcd, m.voter, m.near = s, voter, false
-	m.speaker = witness.NewSpeaker(voter, func() bool { return m.near })
+	m.speaker = witness.NewProxy(voter, func() bool { return m.near })
 	return s, ctx, nil
 }
 

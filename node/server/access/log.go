@@ -160,7 +160,7 @@ func (l *Log) today(now time.Time) error {
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return err
 	}
-	text, err := durable.ReadBounded(filepath.Join(l.dir, day+suffix), 2*maxDay)
+	text, err := durable.ReadFileLimit(filepath.Join(l.dir, day+suffix), 2*maxDay)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -195,7 +195,7 @@ func (l *Log) Entries() ([]api.AuditEntry, error) {
 	var days [][]byte
 	shown := 0
 	for _, file := range slices.Backward(files) {
-		text, err := durable.ReadBounded(file, 2*maxDay)
+		text, err := durable.ReadFileLimit(file, 2*maxDay)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("read the audit log: %w", err)
 		}

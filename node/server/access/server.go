@@ -30,7 +30,7 @@ const (
 // Host is where operators come in; *p2p.Host is one.
 type Host interface {
 	Handle(protocol.ID, p2p.Access, func(network.Stream))
-	Unhandle(protocol.ID)
+	RemoveHandler(protocol.ID)
 }
 
 // Server answers operators.
@@ -51,8 +51,8 @@ func Serve(host Host, guard *Guard, log *slog.Logger) *Server {
 		busy: p2p.NewLimiter(maxRequests, maxRequestsEach), streams: make(chan net.Conn), closed: make(chan struct{}),
 	}
 	t := newTunnel(apiServer, log)
-	host.Handle(api.Protocol, p2p.AccessOperator, d.enter)
-	host.Handle(api.KubernetesProtocol, p2p.AccessOperator, t.enter)
+	host.Handle(api.Protocol, p2p.AccessUser, d.enter)
+	host.Handle(api.KubernetesProtocol, p2p.AccessUser, t.enter)
 	return &Server{host: host, door: d, tunnel: t, server: api.ServeOn(d, &http.Server{
 		Handler: guard, ReadTimeout: readTime, WriteTimeout: answerTime, IdleTimeout: idleTime,
 	}, log)}
@@ -83,8 +83,8 @@ func (s *Server) Run(_ context.Context, now *site.Snapshot) ([]string, error) {
 
 // Close ends what is being answered, and waits for it.
 func (s *Server) Close() error {
-	s.host.Unhandle(api.Protocol)
-	s.host.Unhandle(api.KubernetesProtocol)
+	s.host.RemoveHandler(api.Protocol)
+	s.host.RemoveHandler(api.KubernetesProtocol)
 	s.tunnel.close()
 	return s.server.Close()
 }
@@ -104,7 +104,7 @@ func (d *door) enter(s network.Stream) {
 		return
 	}
 	select {
-	case d.streams <- &visit{Conn: p2p.ConnOf(s), leave: sync.OnceFunc(leave)}:
+	case d.streams <- &visit{Conn: p2p.NewStreamConn(s), leave: sync.OnceFunc(leave)}:
 	case <-d.closed:
 		leave()
 		_ = s.Reset()

@@ -20,12 +20,12 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func newHost(t *testing.T, n token.Network, others identity.Standing) *p2p.Host {
+func newHost(t *testing.T, n token.Network, others identity.MembershipStatus) *p2p.Host {
 	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:" + t.Name()})
 	require.NoError(t, err)
 	h, err := p2p.NewHost(p2p.HostConfig{
 		Identity: id, Network: n, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
-		Standing: func(peer.ID) identity.Standing { return others },
+		MembershipStatus: func(peer.ID) identity.MembershipStatus { return others },
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, h.Close()) })
@@ -35,8 +35,8 @@ func newHost(t *testing.T, n token.Network, others identity.Standing) *p2p.Host 
 func TestAnOperatorAsksOverTheMesh(t *testing.T) {
 	secret, err := token.Generate(token.Options{})
 	require.NoError(t, err)
-	node := newHost(t, secret.Network(""), identity.StandingOperator)
-	laptop := newHost(t, token.Network{}, identity.StandingMember)
+	node := newHost(t, secret.Network(""), identity.StatusUser)
+	laptop := newHost(t, token.Network{}, identity.StatusMember)
 	g := newGuard(t)
 	g.Operator = func(id roles.NodeID) (roles.Operator, bool) {
 		return people["viola"], string(id) == laptop.ID().String()
@@ -50,7 +50,7 @@ func TestAnOperatorAsksOverTheMesh(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		return p2p.ConnOf(s), nil
+		return p2p.NewStreamConn(s), nil
 	}, "site berlin")
 
 	for range 3 {
@@ -69,7 +69,7 @@ func TestAnOperatorAsksOverTheMesh(t *testing.T) {
 	}
 	group.Wait()
 	client.Close()
-	require.Eventually(t, func() bool { return server.door.busy.Held(laptop.ID()) == 0 }, time.Minute, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return server.door.busy.InUse(laptop.ID()) == 0 }, time.Minute, 5*time.Millisecond)
 	require.NoError(t, server.Close())
 	_, err = api.Ask(t.Context(), client, api.GetMe, nil)
 	require.Error(t, err)

@@ -76,7 +76,7 @@ func (t *tunnel) carry(s network.Stream) error {
 	// A client that is silent would keep the node from ending. Break the stream first: kubectl would take the end of the
 	// other connection for the end of the answer.
 	defer context.AfterFunc(ctx, func() { _, _ = s.Reset(), server.Close() })()
-	return p2p.Join(p2p.ConnOf(s), server.(*net.TCPConn))
+	return p2p.Splice(p2p.NewStreamConn(s), server.(*net.TCPConn))
 }
 
 // interrupt breaks what is open. kubectl connects anew when it is asked the next time.

@@ -38,16 +38,16 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	}()
 	secret, err := token.Generate(token.Options{})
 	require.NoError(t, err)
-	node := newHost(t, secret.Network(""), identity.StandingOperator)
-	laptop := newHost(t, token.Network{}, identity.StandingMember)
+	node := newHost(t, secret.Network(""), identity.StatusUser)
+	laptop := newHost(t, token.Network{}, identity.StatusMember)
 	way := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
-	node.Handle(api.KubernetesProtocol, p2p.AccessOperator, way.enter)
+	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.enter)
 	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
-	open := func() p2p.HalfConn {
+	open := func() p2p.HalfCloseConn {
 		s, err := laptop.Open(t.Context(), node.ID(), api.KubernetesProtocol)
 		require.NoError(t, err)
 		require.NoError(t, s.SetDeadline(time.Now().Add(time.Minute)))
-		return p2p.ConnOf(s)
+		return p2p.NewStreamConn(s)
 	}
 
 	carries := func(connections int) {
@@ -90,7 +90,7 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	// Without an API server there is nothing to reach.
 	require.NoError(t, server.Close())
 	way = newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
-	node.Handle(api.KubernetesProtocol, p2p.AccessOperator, way.enter)
+	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.enter)
 	conn = open()
 	_, _ = conn.Write([]byte("get pods"))
 	_, err = io.ReadAll(conn)
@@ -110,10 +110,10 @@ func TestWhoNeverHangsUpKeepsNoNodeFromEnding(t *testing.T) {
 	}()
 	secret, err := token.Generate(token.Options{})
 	require.NoError(t, err)
-	node := newHost(t, secret.Network(""), identity.StandingOperator)
-	laptop := newHost(t, token.Network{}, identity.StandingMember)
+	node := newHost(t, secret.Network(""), identity.StatusUser)
+	laptop := newHost(t, token.Network{}, identity.StatusMember)
 	way := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
-	node.Handle(api.KubernetesProtocol, p2p.AccessOperator, way.enter)
+	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.enter)
 	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 	s, err := laptop.Open(t.Context(), node.ID(), api.KubernetesProtocol)
 	require.NoError(t, err)

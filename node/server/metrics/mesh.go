@@ -51,7 +51,7 @@ func (m *Mesh) Run(ctx context.Context) ([]string, error) {
 	}
 	routes := http.NewServeMux()
 	routes.Handle("GET /metrics", m.Metrics)
-	m.at, m.server = now, connlimit.HTTP(routes, m.Log)
+	m.at, m.server = now, connlimit.NewHTTPServer(routes, m.Log)
 	server := m.server
 	m.done.Go(func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {

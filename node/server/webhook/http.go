@@ -126,8 +126,8 @@ func unreached(err error) error {
 		return errors.New("its certificate is of an unknown authority: put your company's into ca_certs.trusted")
 	case errors.As(err, &otherName):
 		return errors.New("its certificate is for another name")
-	case fetch.Clock(err) != "":
-		return errors.New(fetch.Clock(err))
+	case fetch.DescribeClockSkew(err) != "":
+		return errors.New(fetch.DescribeClockSkew(err))
 	case errors.As(err, &noName):
 		return errors.New("its name cannot be resolved")
 	case errors.As(err, &code):

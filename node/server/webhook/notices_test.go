@@ -347,7 +347,7 @@ func TestACompanysProxyAndAuthorityCount(t *testing.T) {
 }
 
 func TestAClockThatKeepsNoticesFromGoingOutIsNamed(t *testing.T) {
-	err := New(Config{}).ask(t.Context(), http.MethodGet, fetchtest.Server(t, 2200).URL, nil, nil)
+	err := New(Config{}).ask(t.Context(), http.MethodGet, fetchtest.NewServer(t, 2200).URL, nil, nil)
 	require.ErrorContains(t, err, "this machine's clock is before 2200-01-01")
 }
 

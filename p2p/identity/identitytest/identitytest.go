@@ -31,9 +31,9 @@ func FromSeed(t require.TestingT, n byte) *identity.Identity {
 	require.NoError(t, err)
 	defer func() { _ = os.RemoveAll(dir) }()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "identity.json"), file, 0o600))
-	made, _, err := identity.Open(dir, hw)
+	opened, _, err := identity.Open(dir, hw)
 	require.NoError(t, err)
-	return made
+	return opened
 }
 
 // PeerID returns the ID of the n-th of another row of identities, which is longer.

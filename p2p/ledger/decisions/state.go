@@ -256,7 +256,7 @@ func Decode(b []byte) (*State, error) {
 		s.window = append(s.window, k)
 		s.results[k] = res
 	}
-	if err := r.End(); err != nil {
+	if err := r.Finish(); err != nil {
 		return nil, fmt.Errorf("decode snapshot: %w", err)
 	}
 	if s.size > MaxStateSize {

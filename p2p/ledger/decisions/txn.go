@@ -225,7 +225,7 @@ func DecodeCommand(b []byte) (Command, error) {
 		}
 		c.Txn.Ops = append(c.Txn.Ops, op)
 	}
-	if err := r.End(); err != nil {
+	if err := r.Finish(); err != nil {
 		return Command{}, fmt.Errorf("decode transaction: %w", err)
 	}
 	if len(c.Author) == 0 {

@@ -357,7 +357,7 @@ func (r *Replica) WriteSnapshot(s *decisions.State) error {
 func (r *Replica) readSnapshot() error {
 	r.state = decisions.NewState()
 	path := filepath.Join(r.dir, snapshotFile)
-	b, err := durable.ReadBounded(path, decisions.MaxSnapshotSize+1024)
+	b, err := durable.ReadFileLimit(path, decisions.MaxSnapshotSize+1024)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil

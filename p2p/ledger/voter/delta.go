@@ -10,7 +10,7 @@ import (
 )
 
 // Raft's heartbeats are 350 bytes, and each is the same as the one before. They are sent as what differs from
-// earlier ones (see [wire.History]), which makes a heartbeat six bytes: at two per second and voter that is the
+// earlier ones (see [wire.DeltaCodec]), which makes a heartbeat six bytes: at two per second and voter that is the
 // difference between a mesh that is idle and one that is not.
 
 // maxDeltaChunk is the largest piece of a write, in bytes.
@@ -19,7 +19,7 @@ const maxDeltaChunk = 64 << 10
 type deltaWriter struct {
 	mu   sync.Mutex
 	w    io.Writer
-	sent wire.History
+	sent wire.DeltaCodec
 	buf  []byte
 }
 
@@ -38,7 +38,7 @@ func (d *deltaWriter) Write(p []byte) (int, error) {
 
 type deltaReader struct {
 	r        *bufio.Reader
-	received wire.History
+	received wire.DeltaCodec
 	rest     []byte // of the last piece, not yet handed out
 	err      error  // after the first nothing is read
 }

@@ -40,7 +40,7 @@ const maxHelloSize = 4 << 10
 type Host interface {
 	ID() peer.ID
 	Handle(proto protocol.ID, need p2p.Access, fn func(s network.Stream))
-	Unhandle(proto protocol.ID)
+	RemoveHandler(proto protocol.ID)
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 }
 
@@ -114,7 +114,7 @@ func (l *streamLayer) Close() error {
 	l.mu.Lock()
 	if !l.closed {
 		l.closed = true
-		l.host.Unhandle(l.proto)
+		l.host.RemoveHandler(l.proto)
 		close(l.done)
 	}
 	conns := slices.Collect(maps.Keys(l.conns))
@@ -128,10 +128,10 @@ func (l *streamLayer) Close() error {
 // track makes a connection that Close will end. A closed layer resets it.
 func (l *streamLayer) track(s network.Stream) (*streamConn, bool) {
 	conn := &streamConn{
-		HalfConn: p2p.ConnOf(s),
-		layer:    l,
-		in:       &deltaReader{r: bufio.NewReader(s)},
-		out:      &deltaWriter{w: s},
+		HalfCloseConn: p2p.NewStreamConn(s),
+		layer:         l,
+		in:            &deltaReader{r: bufio.NewReader(s)},
+		out:           &deltaWriter{w: s},
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -201,7 +201,7 @@ func (l *streamLayer) connect(ctx context.Context, id peer.ID, probe bool) (net.
 
 // streamConn is a libp2p stream as a net.Conn.
 type streamConn struct {
-	p2p.HalfConn
+	p2p.HalfCloseConn
 	layer *streamLayer
 	in    *deltaReader
 	out   *deltaWriter
@@ -211,7 +211,7 @@ func (c *streamConn) exchange(local hello) (hello, error) {
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return hello{}, err
 	}
-	if err := wire.WriteMessage(c.HalfConn, local); err != nil {
+	if err := wire.WriteMessage(c.HalfCloseConn, local); err != nil {
 		return hello{}, err
 	}
 	remote, err := readHello(c.in.r)
@@ -239,7 +239,7 @@ func (c *streamConn) Write(p []byte) (int, error) { return c.out.Write(p) }
 // done with it or has given up on it.
 func (c *streamConn) Close() error {
 	c.layer.untrack(c)
-	return errors.Join(c.CloseWrite(), c.HalfConn.Close())
+	return errors.Join(c.CloseWrite(), c.HalfCloseConn.Close())
 }
 
 type peerAddr peer.ID

@@ -18,7 +18,7 @@ import (
 )
 
 // WitnessFunc puts a question to the ballot of a third voter.
-type WitnessFunc func(context.Context, witness.Question) (witness.Answer, error)
+type WitnessFunc func(context.Context, witness.Request) (witness.Response, error)
 
 // Tiebreakers are the third voters of a site with two masters: what they promise lies with a witness (package witness). The
 // zero value has none.
@@ -56,12 +56,12 @@ func (ts *Tiebreakers) desiredID() raft.ServerID {
 // for two questions.
 const witnessTimeout = 1500 * time.Millisecond
 
-func (ts *Tiebreakers) query(ctx context.Context, number int, req witness.Question) (witness.Answer, error) {
+func (ts *Tiebreakers) query(ctx context.Context, number int, req witness.Request) (witness.Response, error) {
 	ts.mu.Lock()
 	query := ts.witnesses[number]
 	ts.mu.Unlock()
 	if query == nil {
-		return witness.Answer{}, fmt.Errorf("this node does not know the ballot of the third voter %d", number)
+		return witness.Response{}, fmt.Errorf("this node does not know the ballot of the third voter %d", number)
 	}
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
@@ -92,7 +92,7 @@ func candidateID(id raft.ServerID) uint64 {
 	return max(1, binary.BigEndian.Uint64(sum[:8]))
 }
 
-// tiebreaker answers Raft on this machine in the name of the third voter. What it says, a [witness.Speaker] decides. Raft has two
+// tiebreaker answers Raft on this machine in the name of the third voter. What it says, a [witness.Proxy] decides. Raft has two
 // requests under way at most, a heartbeat and some entries, and each waits here until there is an answer: after an error
 // Raft would ask again at growing distances.
 type tiebreaker struct {
@@ -102,12 +102,12 @@ type tiebreaker struct {
 	changed   notify.Notifier
 
 	mu    sync.Mutex
-	proxy *witness.Speaker
+	proxy *witness.Proxy
 	term  uint64 // the newest in which this node led
 }
 
 func newTiebreaker(t *transport, id raft.ServerID, number int) *tiebreaker {
-	return &tiebreaker{id: id, number: number, transport: t, proxy: witness.NewSpeaker(candidateID(t.self), t.peersCaughtUp)}
+	return &tiebreaker{id: id, number: number, transport: t, proxy: witness.NewProxy(candidateID(t.self), t.peersCaughtUp)}
 }
 
 // run looks after the speaker, some times between two heartbeats.
@@ -149,10 +149,10 @@ func (tb *tiebreaker) syncProxy(term uint64) bool {
 	}
 	last, committed := r.LastIndex(), r.CommitIndex()
 	// Asked afterwards: else these could be what another leader has sent meanwhile.
-	if !tb.transport.isLeaderWith(tb.id, term) || !tb.proxy.Leader(now, term, committed) {
+	if !tb.transport.isLeaderWith(tb.id, term) || !tb.proxy.ObserveLeader(now, term, committed) {
 		return false
 	}
-	tb.proxy.Entries(now, last)
+	tb.proxy.ObserveEntries(now, last)
 	return true
 }
 
@@ -163,17 +163,17 @@ func (tb *tiebreaker) needsEntry() bool {
 	switch {
 	case r.CommitIndex() < r.LastIndex():
 		return false
-	case tb.proxy.Alone():
-		return tb.proxy.Joins()
+	case tb.proxy.IsSolo():
+		return tb.proxy.IsRejoining()
 	}
 	return tb.transport.hasSilentPeer()
 }
 
-func (tb *tiebreaker) query(req witness.Asked) {
+func (tb *tiebreaker) query(req witness.PendingRequest) {
 	for more := true; more; {
-		resp, err := tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Question)
+		resp, err := tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
 		if err != nil {
-			tb.transport.log.Debug("the ballot does not answer", "question", string(req.Ask), "error", err)
+			tb.transport.log.Debug("the ballot does not answer", "question", string(req.Op), "error", err)
 			return // the speaker asks again
 		}
 		req, more = tb.handleResponse(req, resp)
@@ -181,11 +181,11 @@ func (tb *tiebreaker) query(req witness.Asked) {
 }
 
 // handleResponse hands an answer of the ballot to the speaker, and returns what the speaker asks then.
-func (tb *tiebreaker) handleResponse(req witness.Asked, resp witness.Answer) (next witness.Asked, more bool) {
+func (tb *tiebreaker) handleResponse(req witness.PendingRequest, resp witness.Response) (next witness.PendingRequest, more bool) {
 	tb.mu.Lock()
-	before, first := tb.proxy.Alone(), tb.proxy.Heard().IsZero()
-	next, more = tb.proxy.Answered(time.Now(), req, resp)
-	solo := tb.proxy.Alone()
+	before, first := tb.proxy.IsSolo(), tb.proxy.LastResponse().IsZero()
+	next, more = tb.proxy.HandleResponse(time.Now(), req, resp)
+	solo := tb.proxy.IsSolo()
 	tb.mu.Unlock()
 	tb.changed.Notify()
 	switch {
@@ -224,17 +224,17 @@ func (tb *tiebreaker) canAck(term, last uint64) bool {
 	tb.mu.Lock()
 	defer tb.mu.Unlock()
 	tb.term = max(tb.term, term)
-	return tb.syncProxy(term) && tb.proxy.Leased(time.Now()) && tb.proxy.Acknowledged() >= last
+	return tb.syncProxy(term) && tb.proxy.HasLease(time.Now()) && tb.proxy.AckIndex() >= last
 }
 
 // requestVote asks for the vote of a term, or whether there would be one. Newest is the term of which Raft is to hear.
 func (tb *tiebreaker) requestVote(term uint64, pre bool) (granted bool, newest uint64, err error) {
 	tb.mu.Lock()
-	req := tb.proxy.Stand(term, pre)
+	req := tb.proxy.Campaign(term, pre)
 	tb.mu.Unlock()
-	resp, err := tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Question)
+	resp, err := tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
 	if err != nil { // it got lost, and Raft itself would ask again only after seconds
-		resp, err = tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Question)
+		resp, err = tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
 	}
 	if err != nil {
 		return false, 0, err
@@ -252,7 +252,7 @@ func (tb *tiebreaker) requestVote(term uint64, pre bool) (granted bool, newest u
 func (tb *tiebreaker) isReady() bool {
 	tb.mu.Lock()
 	defer tb.mu.Unlock()
-	return tb.proxy.Term() == tb.term && time.Since(tb.proxy.Heard()) < witnessSilenceTimeout
+	return tb.proxy.Term() == tb.term && time.Since(tb.proxy.LastResponse()) < witnessSilenceTimeout
 }
 
 // witnessSilenceTimeout is after what time without an answer a ballot does not count. The speaker asks once a minute.
@@ -262,5 +262,5 @@ const witnessSilenceTimeout = 150 * time.Second
 func (tb *tiebreaker) isSolo() bool {
 	tb.mu.Lock()
 	defer tb.mu.Unlock()
-	return tb.transport.isLeaderWith(tb.id, tb.term) && tb.proxy.Alone()
+	return tb.transport.isLeaderWith(tb.id, tb.term) && tb.proxy.IsSolo()
 }

@@ -34,7 +34,7 @@ type isolatedHost peer.ID
 func (h isolatedHost) ID() peer.ID { return peer.ID(h) }
 
 func (isolatedHost) Handle(protocol.ID, p2p.Access, func(network.Stream)) {}
-func (isolatedHost) Unhandle(protocol.ID)                                 {}
+func (isolatedHost) RemoveHandler(protocol.ID)                            {}
 
 func (isolatedHost) Open(context.Context, peer.ID, protocol.ID) (network.Stream, error) {
 	return nil, errors.New("nobody is there")

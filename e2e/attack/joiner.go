@@ -1,0 +1,158 @@
+package attack
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/address"
+	"github.com/muster-edge/muster/p2p/discovery"
+)
+
+// fakeNodes announces machines that there are not, for which nodes look.
+func fakeNodes(ctx context.Context, a *attacker) error {
+	return a.announce(ctx, func(int) (peer.ID, uint16, error) {
+		_, public, err := crypto.GenerateEd25519Key(rand.Reader)
+		if err != nil {
+			return "", 0, err
+		}
+		id, err := peer.IDFromPublicKey(public)
+		return id, 9999, err
+	})
+}
+
+// spoofedAddresses announces the nodes themselves where they are not.
+func spoofedAddresses(ctx context.Context, a *attacker) error {
+	return a.announce(ctx, func(i int) (peer.ID, uint16, error) {
+		return a.Targets[i%len(a.Targets)].ID, uint16(1 + i/len(a.Targets)%meshPort), nil
+	})
+}
+
+// announce says by multicast DNS, 200 times a second, that a node is here.
+func (a *attacker) announce(ctx context.Context, nodeAt func(i int) (peer.ID, uint16, error)) error {
+	lans, err := discovery.OpenMulticast(meshPort)
+	if err != nil {
+		return err
+	}
+	defer lans.Close()
+	lans.Refresh()
+	name := "_" + a.network.Label("mdns") + "._udp.local."
+	for i := 0; ctx.Err() == nil; i++ {
+		id, port, err := nodeAt(i)
+		if err != nil {
+			return err
+		}
+		payload := append(binary.BigEndian.AppendUint16([]byte{1}, port), id...)
+		var text strings.Builder
+		for _, c := range a.network.Cipher("mdns").Seal(payload, []byte(name)) {
+			fmt.Fprintf(&text, `\%03d`, c)
+		}
+		packet, err := discovery.TXTAnswer(name, text.String())
+		if err != nil {
+			return err
+		}
+		for from := range lans.Ports() {
+			_ = lans.Send(packet, from) // the next one may arrive
+		}
+		_ = process.Sleep(ctx, 5*time.Millisecond)
+	}
+	return nil
+}
+
+// emptyLists founds a site with promises that are none: three bytes each, and 100 in memory.
+func emptyLists(ctx context.Context, a *attacker) error {
+	h, err := a.newJoiner(ctx)
+	if err != nil {
+		return err
+	}
+	defer h.close()
+	const head, tail = `{"kind":"founded","site":"0011223344556677","certificate":{"promises":[`, `{}]}}`
+	text := head + strings.Repeat("{},", 80_000) + tail
+	message := wire.AppendBytes(nil, text)
+	a.openStreams(ctx, h.Host, 2, "/muster/genesis/1", func(s network.Stream) error {
+		_, err := s.Write(message)
+		return err
+	})
+	return nil
+}
+
+// sybilFlood is one machine that comes as many, and stays.
+func sybilFlood(ctx context.Context, a *attacker) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for range 60 {
+		h, err := a.newJoiner(ctx)
+		if err != nil {
+			_ = process.Sleep(ctx, time.Second)
+			continue
+		}
+		wg.Go(func() {
+			<-ctx.Done()
+			h.close()
+		})
+	}
+	return nil
+}
+
+// join prints how long it takes a newcomer to be let in by everybody, over TCP.
+func join(ctx context.Context, a *attacker) error {
+	start := time.Now()
+	none := *a
+	none.Targets = nil
+	h, err := none.newJoiner(ctx)
+	if err != nil {
+		return err
+	}
+	defer h.close()
+	for _, t := range a.Targets {
+		for !h.IsConnected(t.ID) {
+			if ctx.Err() != nil {
+				return fmt.Errorf("%s does not let a newcomer in: %w", t.LANAddr, ctx.Err())
+			}
+			tcp := address.Transports(t.LANAddr, meshPort)[1]
+			if err := h.Connect(ctx, peer.AddrInfo{ID: t.ID, Addrs: []multiaddr.Multiaddr{tcp}}); err != nil {
+				_ = process.Sleep(ctx, 100*time.Millisecond)
+			}
+		}
+	}
+	fmt.Println(time.Since(start))
+	return nil
+}
+
+// ephemeralHost is a host whose identity is thrown away.
+type ephemeralHost struct {
+	*p2p.Host
+	dir string
+}
+
+func (p *ephemeralHost) close() {
+	_ = p.Close() // in a lab, which goes as a whole
+	_ = os.RemoveAll(p.dir)
+}
+
+// newJoiner is a host with an identity that nobody knows.
+func (a *attacker) newJoiner(ctx context.Context) (*ephemeralHost, error) {
+	dir, err := os.MkdirTemp("", "newcomer")
+	if err != nil {
+		return nil, err
+	}
+	h, err := a.newHost(ctx, dir)
+	if err != nil {
+		_ = os.RemoveAll(dir) // in a lab, which goes as a whole
+		return nil, err
+	}
+	return &ephemeralHost{h, dir}, nil
+}

@@ -1,0 +1,53 @@
+package connlimit
+
+import (
+	"bufio"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// PortOwner names the process that listens on a port, "" when none of this machine's is seen to. The
+// protocol is udp or tcp.
+func PortOwner(protocol string, port int) string {
+	sockets := map[string]bool{}
+	for _, table := range []string{protocol, protocol + "6"} {
+		collectSocketInodes("/proc/thread-self/net/"+table, port, sockets)
+	}
+	if len(sockets) == 0 {
+		return ""
+	}
+	files, _ := filepath.Glob("/proc/[0-9]*/fd/*") // the pattern is well formed
+	for _, file := range files {
+		if to, err := os.Readlink(file); err != nil || !sockets[to] {
+			continue // most are no sockets, and processes end meanwhile
+		}
+		process := filepath.Dir(filepath.Dir(file))
+		name, _ := os.ReadFile(process + "/comm") // a PID says enough
+		return strings.TrimSpace(string(name)) + " (PID " + filepath.Base(process) + ")"
+	}
+	return ""
+}
+
+// tcpListen is the state of a socket that others connect to (include/net/tcp_states.h).
+const tcpListen = "0A"
+
+// collectSocketInodes adds the sockets of a port, as links in /proc/PID/fd show them (proc_net_udp(5)).
+func collectSocketInodes(table string, port int, sockets map[string]bool) {
+	f, err := os.Open(table)
+	if err != nil {
+		return // a kernel without IPv6
+	}
+	defer f.Close() // only read
+	for lines := bufio.NewScanner(f); lines.Scan(); {
+		fields := strings.Fields(lines.Text())
+		if len(fields) < 10 || strings.Contains(table, "tcp") && fields[3] != tcpListen {
+			continue
+		}
+		_, hex, _ := strings.Cut(fields[1], ":")
+		if at, err := strconv.ParseUint(hex, 16, 16); err == nil && int(at) == port {
+			sockets["socket:["+fields[9]+"]"] = true
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package p2p
+
+import (
+	"context"
+	"errors"
+	"net"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/transport"
+	"github.com/quic-go/quic-go"
+)
+
+// admitConn returns the connection once its two ends accept each other. Over TCP they have done so behind TLS; over QUIC they
+// do so here, on the first stream.
+func (g *gate) admitConn(
+	ctx context.Context, conn transport.CapableConn, role admissionRole,
+) (transport.CapableConn, error) {
+	var tcp *tlsConn
+	if conn.As(&tcp) {
+		return &admittedConn{conn, tcp.admission}, nil
+	}
+	first := &quicAdmissionConn{CapableConn: conn}
+	release, err := g.limitQUIC(conn, role)
+	if err != nil {
+		return nil, g.refuse(first, role, err)
+	}
+	defer release()
+	admitted, err := g.admit(ctx, first, role)
+	if err != nil {
+		return nil, err
+	}
+	// All is said; a stream that ends badly cannot unsay it.
+	_ = first.stream.Close()
+	return &admittedConn{conn, admitted}, nil
+}
+
+// quicAdmissionConn has admission spoken on the first stream of a connection.
+type quicAdmissionConn struct {
+	transport.CapableConn
+	stream network.MuxedStream
+}
+
+func (c *quicAdmissionConn) channel(ctx context.Context, role admissionRole) (channel, error) {
+	var err error
+	if role == roleDialer {
+		c.stream, err = c.OpenStream(ctx)
+	} else {
+		c.stream, err = c.AcceptStream()
+	}
+	return c.stream, err
+}
+
+func (c *quicAdmissionConn) binding() ([]byte, error) {
+	var q *quic.Conn
+	if c.As(&q) {
+		return exportBinding(q.ConnectionState().TLS)
+	}
+	return nil, errors.New("channel binding: not over QUIC")
+}
+
+// muxer is yamux that remembers the connection below it: the muxer is the last that sees it,
+// and what it returns is the first that we see.
+type muxer struct{ network.Multiplexer }
+
+func (m muxer) NewConn(c net.Conn, server bool, scope network.PeerScope) (network.MuxedConn, error) {
+	secured, ok := c.(*tlsConn)
+	if !ok {
+		return nil, errors.New("a TCP connection without TLS")
+	}
+	muxed, err := m.Multiplexer.NewConn(c, server, scope)
+	if err != nil {
+		return nil, err
+	}
+	return &muxedConn{muxed, secured}, nil
+}
+
+type muxedConn struct {
+	network.MuxedConn
+	secured *tlsConn
+}
+
+func (c *muxedConn) As(target any) bool {
+	if t, ok := target.(**tlsConn); ok {
+		*t = c.secured
+		return true
+	}
+	return c.MuxedConn.As(target)
+}

@@ -1,0 +1,31 @@
+package p2p
+
+import (
+	"net/netip"
+	"slices"
+	"sync"
+)
+
+// bootstrapAddrs are where the bootstrap addresses led of late, names resolved.
+type bootstrapAddrs struct {
+	mu    sync.Mutex
+	addrs []netip.Addr
+}
+
+// maxBootstrapAddrs is more than anybody configures. A name may have other addresses each time.
+const maxBootstrapAddrs = 64
+
+func (b *bootstrapAddrs) add(ip netip.Addr) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if ip.IsValid() && !slices.Contains(b.addrs, ip) {
+		b.addrs = append(b.addrs, ip)
+		b.addrs = b.addrs[max(0, len(b.addrs)-maxBootstrapAddrs):]
+	}
+}
+
+func (b *bootstrapAddrs) has(ip netip.Addr) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Contains(b.addrs, ip)
+}

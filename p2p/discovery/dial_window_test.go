@@ -1,0 +1,32 @@
+package discovery
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestSlowDialsBecomeFewerAndQuickOnesMore(t *testing.T) {
+	var p dialWindow
+	now := time.Now()
+	require.Equal(t, maxDials, p.limit())
+
+	// All that went on together were slow together: that is one reason, not eight.
+	for range 8 {
+		p.observe(2*slowDialThreshold, now)
+	}
+	require.Equal(t, maxDials/2, p.limit())
+	for range 8 {
+		now = now.Add(2 * slowDialThreshold)
+		p.observe(2*slowDialThreshold, now)
+	}
+	require.Equal(t, minDials, p.limit(), "some may be for machines that are off")
+
+	p.observe(slowDialThreshold/2, now)
+	require.Equal(t, minDials, p.limit(), "neither slow nor quick")
+	for range 2 * maxDials {
+		p.observe(fastDialThreshold, now)
+	}
+	require.Equal(t, maxDials, p.limit())
+}

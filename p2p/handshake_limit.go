@@ -1,0 +1,62 @@
+package p2p
+
+import (
+	"errors"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/muster-edge/muster/p2p/address"
+)
+
+// Until a TLS handshake over QUIC ends, quic-go holds up to 16 KiB of it, in pieces as small as the sender likes: 2 MB of
+// memory. A node dials 16 others at a time, so about as many dial it.
+const (
+	maxHandshakes      = 32
+	maxHandshakesPerIP = 16
+)
+
+var errTooManyHandshakes = errors.New("too many handshakes over QUIC at once")
+
+// resourceManager are libp2p's resource manager, with places of their own for QUIC connections of which nobody knows yet whose
+// they are.
+type resourceManager struct {
+	network.ResourceManager
+	allowlist  *rcmgr.Allowlist // see Favour
+	handshakes *Limiter
+}
+
+// OpenConnection is called by each transport before anything is kept of a connection.
+func (r *resourceManager) OpenConnection(
+	dir network.Direction, usesFile bool, addr multiaddr.Multiaddr,
+) (network.ConnManagementScope, error) {
+	scope, err := r.ResourceManager.OpenConnection(dir, usesFile, addr)
+	if err != nil || dir != network.DirInbound || !address.IsQUIC(addr) || r.allowlist.Allowed(addr) {
+		return scope, err
+	}
+	release, ok := r.handshakes.Acquire(address.IP(addr))
+	if !ok {
+		scope.Done()
+		return nil, errTooManyHandshakes
+	}
+	return &handshakeScope{scope, sync.OnceFunc(release)}, nil
+}
+
+// handshakeScope has its place until it is known who came, or that nobody did.
+type handshakeScope struct {
+	network.ConnManagementScope
+	release func()
+}
+
+func (s *handshakeScope) SetPeer(p peer.ID) error {
+	s.release()
+	return s.ConnManagementScope.SetPeer(p)
+}
+
+func (s *handshakeScope) Done() {
+	s.release()
+	s.ConnManagementScope.Done()
+}

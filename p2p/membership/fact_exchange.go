@@ -1,0 +1,475 @@
+package membership
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/facts"
+)
+
+const (
+	// factRetransmitMult times log10(N+1), rounded up, is how often each node
+	// passes a new fact on. Memberlist's default is 4; comparing at each join
+	// catches the rare miss.
+	factRetransmitMult = 3
+
+	// factInboxSize is how many received facts wait to be checked. What does not
+	// fit is pulled at the next comparison.
+	factInboxSize = 128
+
+	// pullQueueSize is how many pulls may wait; more are left to the next comparison. maxListed is how many nodes one of them
+	// names: whoever lacks more asks for everything.
+	pullQueueSize = 1024
+	maxListed     = 64
+	// pullWorkers is how many of ours are in hand, so that one peer that does not
+	// answer holds up few; maxServedPulls how many of others, maxServedPullsPerPeer of one.
+	pullWorkers           = 4
+	maxServedPulls        = 64
+	maxServedPullsPerPeer = 2 * pullWorkers
+
+	digestFormat = 1
+)
+
+var errBadDigest = errors.New("bad digest of facts")
+
+// factExchange spreads facts: a new one rides on gossip; when two nodes compare
+// everything they exchange digests only, and each pulls what it lacks. As gossip
+// may miss a node, each answer to a ping carries a hash of the digest, and who
+// sees another one than its own pulls.
+type factExchange struct {
+	*p2p.TaskGroup
+
+	host    Host
+	router  router
+	facts   *facts.Store
+	log     *slog.Logger
+	proto   protocol.ID
+	timing  Timing
+	queue   *memberlist.TransmitLimitedQueue
+	size    atomic.Int64 // of the site, for the queue
+	inbox   chan facts.Fact
+	pulls   chan pullRequest
+	limiter *p2p.Limiter // for pulls of others
+
+	mu         sync.Mutex
+	lastChange time.Time // since then no fact has changed
+}
+
+// pullRequest asks a peer for what it has newer than the versions that we hold.
+type pullRequest struct {
+	from     peer.ID
+	versions map[peer.ID]uint64
+	all      bool // everything newer; otherwise only of the nodes in held
+}
+
+// The first byte of a pull says which; the rest is a digest.
+const (
+	pullListed = 1
+	pullAll    = 2
+)
+
+func newFactExchange(cfg Config) *factExchange {
+	x := &factExchange{
+		TaskGroup: p2p.NewTaskGroup(context.Background()),
+		host:      cfg.Host, router: router{cfg}, facts: cfg.Facts, log: cfg.Log, timing: cfg.Timing,
+		proto:   protocol.ID("/muster/facts/1/" + cfg.Label),
+		inbox:   make(chan facts.Fact, factInboxSize),
+		pulls:   make(chan pullRequest, pullQueueSize),
+		limiter: p2p.NewLimiter(maxServedPulls, maxServedPullsPerPeer),
+	}
+	x.queue = &memberlist.TransmitLimitedQueue{
+		RetransmitMult: factRetransmitMult, NumNodes: func() int { return int(x.size.Load()) },
+	}
+	cfg.Host.Handle(x.proto, cfg.Access, x.WrapHandler(x.servePull))
+	x.Go(x.watch)
+	x.Go(x.receiveLoop)
+	for range pullWorkers {
+		x.Go(x.pullLoop)
+	}
+	return x
+}
+
+func (x *factExchange) close() {
+	x.host.RemoveHandler(x.proto)
+	x.Stop()
+	x.Wait()
+}
+
+// watch puts the own fact on gossip whenever it changes, says conflicts aloud
+// and keeps the disk up to date.
+func (x *factExchange) watch() {
+	flush := time.NewTicker(x.timing.FlushInterval)
+	defer flush.Stop()
+	var broadcastVersion uint64
+	reported := make(map[peer.ID]bool)
+	for {
+		changed := x.facts.Changed()
+		x.mu.Lock()
+		x.lastChange = time.Now()
+		x.mu.Unlock()
+		if own, ok := x.facts.Get(x.host.ID()); ok && own.Version > broadcastVersion {
+			broadcastVersion = own.Version
+			x.broadcast(own)
+		}
+		conflicts := x.facts.Conflicts()
+		maps.DeleteFunc(reported, func(id peer.ID, _ bool) bool { return !slices.Contains(conflicts, id) })
+		for _, id := range conflicts {
+			if !reported[id] {
+				reported[id] = true
+				x.log.Error(
+					"identity conflict: two machines use one identity; nobody plans with it until one of them is wiped",
+					"peer", id.String())
+			}
+		}
+		if !x.waitForChange(changed, flush.C) {
+			return
+		}
+	}
+}
+
+// waitForChange flushes until something changes, and returns false at the end.
+func (x *factExchange) waitForChange(changed <-chan struct{}, flush <-chan time.Time) bool {
+	for {
+		select {
+		case <-x.Ctx.Done():
+			return false
+		case <-changed:
+			return true
+		case <-flush:
+			if err := x.facts.Flush(); err != nil {
+				x.log.Warn("facts of others are not on disk", "error", err)
+			}
+		}
+	}
+}
+
+func (x *factExchange) broadcast(f facts.Fact) {
+	raw, err := f.MarshalBinary()
+	if err != nil {
+		x.log.Warn("fact is not passed on", "peer", f.ID.String(), "error", err)
+		return
+	}
+	x.queue.QueueBroadcast(factBroadcast{f.ID, raw})
+}
+
+// receiveLoop takes facts off gossip. It is one goroutine: a signature costs less
+// than the lock it would fight for.
+func (x *factExchange) receiveLoop() {
+	for {
+		select {
+		case <-x.Ctx.Done():
+			return
+		case f := <-x.inbox:
+			if x.merge(f) {
+				x.broadcast(f)
+			}
+		}
+	}
+}
+
+func (x *factExchange) merge(f facts.Fact) (newer bool) {
+	newer, err := x.facts.Merge(f)
+	if err != nil {
+		x.log.Debug("fact refused", "peer", f.ID.String(), "error", err)
+	}
+	return newer && err == nil && f.ID != x.host.ID()
+}
+
+func (x *factExchange) pullLoop() {
+	for {
+		select {
+		case <-x.Ctx.Done():
+			return
+		case p := <-x.pulls:
+			if err := x.pull(p); err != nil && x.Ctx.Err() == nil {
+				x.log.Debug("facts not pulled", "peer", p.from.String(), "error", err)
+			}
+		}
+	}
+}
+
+func (x *factExchange) pull(p pullRequest) error {
+	kind, expect := byte(pullListed), 0
+	if p.all {
+		kind, expect, p.versions = pullAll, facts.MaxFacts, x.facts.Versions()
+	} else {
+		for id, held := range p.versions {
+			if own, ok := x.facts.Get(id); ok && own.Version > held {
+				delete(p.versions, id) // came meanwhile
+			}
+		}
+		if expect = len(p.versions); expect == 0 {
+			return nil
+		}
+	}
+	ctx, cancel := context.WithTimeout(x.Ctx, x.timing.StreamTimeout)
+	defer cancel()
+	s, err := x.host.Open(ctx, x.router.syncPeerFor(p.from), x.proto)
+	if err != nil {
+		return err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
+	defer stop()
+	defer func() { _ = s.Reset() }() // all that counts was read
+	if err := wire.WriteBlock(s, append([]byte{kind}, encodeDigest(x.host.ID(), p.versions)...)); err != nil {
+		return fmt.Errorf("ask: %w", err)
+	}
+	r := bufio.NewReader(s)
+	for range expect {
+		raw, err := wire.ReadBlock(r, facts.MaxEncodedSize)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("read: %w", err)
+		}
+		var f facts.Fact
+		if err := f.UnmarshalBinary(raw); err != nil {
+			return fmt.Errorf("read: %w", err)
+		}
+		// News of a node that is new to us is no news to the others: it said
+		// so itself. An update that we missed in a partition, others missed,
+		// too; one that only gossip missed, they have.
+		if x.merge(f) && !p.all && p.versions[f.ID] > 0 {
+			x.broadcast(f)
+		}
+	}
+	return nil
+}
+
+// servePull answers a pull: the facts that are newer than what the peer holds.
+func (x *factExchange) servePull(s network.Stream) {
+	release, ok := x.limiter.Acquire(s.Conn().RemotePeer())
+	if !ok {
+		_ = s.Reset()
+		return
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(x.Ctx, x.timing.StreamTimeout)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
+	defer stop()
+	if err := x.writeNewerFacts(s); err != nil {
+		x.log.Debug("pull of facts not answered", "peer", s.Conn().RemotePeer().String(), "error", err)
+		_ = s.Reset()
+		return
+	}
+	_ = s.Close() // the peer has everything, or asks again
+}
+
+func (x *factExchange) writeNewerFacts(s io.ReadWriter) error {
+	raw, err := wire.ReadBlock(bufio.NewReader(s), 1+maxDigestSize)
+	if err != nil {
+		return err
+	}
+	if len(raw) == 0 || raw[0] != pullListed && raw[0] != pullAll {
+		return fmt.Errorf("%w: unknown kind of pull", errBadDigest)
+	}
+	_, held, err := decodeDigest(raw[1:])
+	if err != nil {
+		return err
+	}
+	w := bufio.NewWriter(s)
+	digest := x.facts.Digest()
+	for _, f := range x.facts.All() {
+		version, listed := held[f.ID]
+		if raw[0] == pullAll {
+			_, listed = digest[f.ID]
+		}
+		if f.Version <= version || !listed {
+			continue
+		}
+		raw, err := f.MarshalBinary()
+		if err != nil {
+			return err
+		}
+		if err := wire.WriteBlock(w, raw); err != nil {
+			return err
+		}
+	}
+	return w.Flush()
+}
+
+// compareDigest looks at what a peer has and pulls what is newer.
+func (x *factExchange) compareDigest(digest []byte) {
+	from, remote, err := decodeDigest(digest)
+	if err != nil {
+		x.log.Debug("digest refused", "error", err)
+		return
+	}
+	p := pullRequest{from: from, versions: make(map[peer.ID]uint64)}
+	local := x.facts.Versions()
+	for id, version := range remote {
+		if version > local[id] {
+			p.versions[id] = local[id]
+		}
+	}
+	if len(p.versions) > maxListed {
+		p = pullRequest{from: from, all: true}
+	}
+	x.enqueuePull(p)
+}
+
+// pullOwnFact asks a node that came or came back for its own fact: gossip about it may
+// have passed before we were there to hear it, and not every pair of nodes
+// compares soon. What one that is far has said, pings will show if gossip does not.
+func (x *factExchange) pullOwnFact(id peer.ID) {
+	if x.router.isIndirect(id) {
+		return
+	}
+	held, _ := x.facts.Get(id)
+	x.enqueuePull(pullRequest{from: id, versions: map[peer.ID]uint64{id: held.Version}})
+}
+
+func (x *factExchange) enqueuePull(p pullRequest) {
+	if !p.all && len(p.versions) == 0 || p.from == x.host.ID() {
+		return
+	}
+	select {
+	case x.pulls <- p:
+	default: // the next comparison asks again
+	}
+}
+
+// factBroadcast is a fact on gossip; a newer one of the same node replaces it.
+type factBroadcast struct {
+	id  peer.ID
+	raw []byte
+}
+
+func (b factBroadcast) Name() string    { return string(b.id) }
+func (b factBroadcast) Message() []byte { return b.raw }
+func (b factBroadcast) Finished()       {}
+func (b factBroadcast) Invalidates(other memberlist.Broadcast) bool {
+	o, ok := other.(factBroadcast)
+	return ok && o.id == b.id
+}
+
+// gossipDelegate is the side of the exchange that memberlist calls; it must not
+// block.
+type gossipDelegate struct {
+	x    *factExchange
+	meta func() []byte
+}
+
+func (x *factExchange) delegate(m *Membership) gossipDelegate {
+	return gossipDelegate{x, m.meta}
+}
+
+func (d gossipDelegate) NodeMeta(int) []byte { return d.meta() }
+
+func (d gossipDelegate) NotifyMsg(raw []byte) {
+	var f facts.Fact
+	if err := f.UnmarshalBinary(raw); err != nil {
+		d.x.log.Debug("fact refused", "error", err)
+		return
+	}
+	select {
+	case d.x.inbox <- f:
+	default: // pulled at the next comparison
+	}
+}
+
+func (d gossipDelegate) GetBroadcasts(overhead, limit int) [][]byte {
+	return d.x.queue.GetBroadcasts(overhead, limit)
+}
+
+func (d gossipDelegate) LocalState(bool) []byte {
+	return encodeDigest(d.x.host.ID(), d.x.facts.Digest())
+}
+
+func (d gossipDelegate) MergeRemoteState(raw []byte, _ bool) { d.x.compareDigest(raw) }
+
+// factSettleDelay is how long gossip is given before a difference counts.
+const factSettleDelay = 2 * time.Second
+
+// AckPayload implements [memberlist.PingDelegate].
+func (d gossipDelegate) AckPayload() []byte { return digestHash(d.x.facts.Digest()) }
+
+// NotifyPingComplete implements [memberlist.PingDelegate].
+func (d gossipDelegate) NotifyPingComplete(other *memberlist.Node, _ time.Duration, payload []byte) {
+	x := d.x
+	id, err := peer.Decode(other.Name)
+	if err != nil || len(payload) == 0 || bytes.Equal(payload, digestHash(x.facts.Digest())) {
+		return
+	}
+	x.mu.Lock()
+	settled := time.Since(x.lastChange) > factSettleDelay
+	x.mu.Unlock()
+	if settled {
+		x.enqueuePull(pullRequest{from: id, all: true})
+	}
+}
+
+// digestHash is short, as it travels all the time; a collision only delays what
+// the next comparison finds.
+func digestHash(versions map[peer.ID]uint64) []byte {
+	h := sha256.New()
+	for _, id := range slices.Sorted(maps.Keys(versions)) {
+		h.Write(binary.BigEndian.AppendUint64([]byte(id), versions[id]))
+	}
+	return h.Sum(nil)[:8]
+}
+
+// maxIDSize bounds a peer ID on the wire, in bytes.
+const maxIDSize = 64
+
+// maxDigestSize bounds an encoded digest, in bytes.
+const maxDigestSize = 1 + (facts.MaxFacts+1)*(maxIDSize+2+binary.MaxVarintLen64)
+
+// encodeDigest: format 1, the sender's peer ID, then for each fact the peer ID
+// and the version. IDs come after their length, lengths and versions as unsigned
+// varints.
+func encodeDigest(from peer.ID, versions map[peer.ID]uint64) []byte {
+	out := wire.AppendBytes([]byte{digestFormat}, string(from))
+	for id, version := range versions {
+		out = binary.AppendUvarint(wire.AppendBytes(out, string(id)), version)
+	}
+	return out
+}
+
+func decodeDigest(raw []byte) (from peer.ID, versions map[peer.ID]uint64, err error) {
+	r := wire.Reader{Rest: raw}
+	if len(raw) > maxDigestSize || r.Byte() != digestFormat {
+		return "", nil, fmt.Errorf("%w: unknown format or %d bytes", errBadDigest, len(raw))
+	}
+	readID := func() peer.ID {
+		id, err := peer.IDFromBytes(r.Bytes("peer ID", maxIDSize))
+		if err != nil {
+			r.Fail(err)
+		}
+		return id
+	}
+	from, versions = readID(), make(map[peer.ID]uint64)
+	for len(r.Rest) > 0 {
+		if len(versions) >= facts.MaxFacts {
+			r.Fail(fmt.Errorf("more than %d facts", facts.MaxFacts))
+			break
+		}
+		id := readID()
+		versions[id] = r.Uint()
+	}
+	if r.Err != nil {
+		return "", nil, fmt.Errorf("%w: %w", errBadDigest, r.Err)
+	}
+	return from, versions, nil
+}

@@ -1,0 +1,113 @@
+package membership
+
+import (
+	"bytes"
+	"io"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+)
+
+// pushPullHeader is memberlist's.
+type pushPullHeader struct {
+	Nodes, UserStateLen int
+	Join                bool
+}
+
+// memberlistMessage is a message as memberlist encodes it.
+func memberlistMessage(t testing.TB, kind byte, v any) []byte {
+	b := bytes.NewBuffer([]byte{kind})
+	require.NoError(t, codec.NewEncoder(b, &codec.MsgpackHandle{}).Encode(v))
+	return b.Bytes()
+}
+
+// pushPullMessage begins a comparison that never goes on.
+func pushPullMessage(t testing.TB, nodes, state int) []byte {
+	return append(memberlistMessage(t, typePushPull, pushPullHeader{nodes, state, true}),
+		make([]byte, pushPullHeadSize)...)[:pushPullHeadSize]
+}
+
+// allocated returns what tells how many bytes were allocated since.
+func allocated() func() int {
+	var before, now runtime.MemStats
+	runtime.ReadMemStats(&before)
+	return func() int {
+		runtime.ReadMemStats(&now)
+		return int(now.TotalAlloc - before.TotalAlloc)
+	}
+}
+
+// Memberlist alone allocates 117 MB for each of these, before it notices that nothing follows.
+func TestNobodyMakesRoomForAMillionNodes(t *testing.T) {
+	const comparisons = 12
+	million := pushPullMessage(t, 1<<20, 20<<20)
+	t.Run("asked", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			lab := newTestCluster(t, 1)
+			defer lab.close()
+			lab.start(0, "site")
+			liar := lab.lan.attach(identitytest.FromSeed(t, 99).ID())
+			since := allocated()
+			for range comparisons {
+				s, err := liar.Open(t.Context(), lab.ids[0].ID(), "/muster/gossip-compare/1/site")
+				require.NoError(t, err)
+				_, err = s.Write(million)
+				require.NoError(t, err)
+				_, err = s.Read(make([]byte, 1))
+				require.ErrorIs(t, err, io.EOF)
+			}
+			t.Logf("%d comparisons cost %d bytes", comparisons, since())
+			require.Less(t, since(), 4<<20)
+		})
+	})
+	t.Run("answered", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			lab := newTestCluster(t, 1)
+			defer lab.close()
+			var reachable atomic.Int64
+			liar := lab.lan.attach(identitytest.FromSeed(t, 99).ID())
+			liar.Handle("/muster/gossip-compare/1/site", p2p.AccessMember, func(s network.Stream) {
+				_, _ = s.Read(make([]byte, 64<<10)) // what the node says of itself is one write
+				_, _ = s.Write(million)
+				_ = s.Close()
+				reachable.Add(1)
+			})
+			since := allocated()
+			lab.start(0, "site")
+			time.Sleep(time.Minute) // it goes on trying
+			synctest.Wait()
+			t.Logf("%d answers cost %d bytes", reachable.Load(), since())
+			require.NotZero(t, reachable.Load())
+			require.Less(t, since(), 16<<20)
+		})
+	})
+}
+
+func FuzzOpenComparison(f *testing.F) {
+	f.Add(pushPullMessage(f, 3, 100))
+	f.Add(pushPullMessage(f, 1<<20, 0))
+	f.Add(append([]byte{9}, make([]byte, pushPullHeadSize)...)) // compressed
+	f.Fuzz(func(t *testing.T, raw []byte) {
+		r, err := newPushPullReader(bytes.NewReader(raw))
+		if err != nil {
+			return
+		}
+		kind := make([]byte, 1)
+		_, err = io.ReadFull(r, kind)
+		require.NoError(t, err)
+		require.EqualValues(t, typePushPull, kind[0])
+		var header pushPullHeader // as memberlist reads it
+		require.NoError(t, codec.NewDecoder(r, &codec.MsgpackHandle{}).Decode(&header))
+		require.LessOrEqual(t, header.Nodes, maxPushPullNodes)
+		require.LessOrEqual(t, header.UserStateLen, maxDigestSize)
+	})
+}

@@ -1,0 +1,140 @@
+package pairing
+
+import (
+	"crypto/rand"
+	_ "embed"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"golang.org/x/crypto/argon2"
+	"rsc.io/qr"
+)
+
+//go:embed english.txt
+var english string
+
+var wordList = strings.Fields(english)
+
+const (
+	wordCount = 6
+	// maxCodeLen is how many characters six words may have, so that their QR code fits on a console: the most that version 2
+	// takes. One code in 300 is longer.
+	maxCodeLen = 47
+	// uniquePrefixLen is how many letters stand for a word.
+	uniquePrefixLen = 4
+)
+
+// Code are the secret that a machine shows and a person types.
+type Code []string
+
+func newCode() Code {
+	for {
+		var random [2 * wordCount]byte
+		rand.Read(random[:])
+		words := make(Code, wordCount)
+		for i := range words {
+			words[i] = wordList[int(binary.BigEndian.Uint16(random[2*i:]))%len(wordList)]
+		}
+		if len(words.String()) <= maxCodeLen {
+			return words
+		}
+	}
+}
+
+// ParseCode reads six words as people type them: in any case, with blanks, commas or dashes between them, and four
+// letters of a word are enough. The error names the word that is none, and the nearest one that is.
+func ParseCode(input string) (Code, error) {
+	words := Code(strings.FieldsFunc(strings.ToLower(input), func(r rune) bool { return !unicode.IsLetter(r) }))
+	if len(words) != wordCount {
+		return nil, fmt.Errorf("these are %d words; the machine shows %d", len(words), wordCount)
+	}
+	for i, word := range words {
+		index := slices.IndexFunc(wordList, func(w string) bool {
+			return w == word || len(word) >= uniquePrefixLen && strings.HasPrefix(w, word)
+		})
+		if index < 0 {
+			return nil, unknownWordError(i, word)
+		}
+		words[i] = wordList[index]
+	}
+	return words, nil
+}
+
+func unknownWordError(i int, word string) error {
+	if len(word) > 2*len("abstract") { // a token, say: not to be repeated
+		return fmt.Errorf("word %d is none of those that a machine shows", i+1)
+	}
+	nearest := slices.MinFunc(wordList, func(a, b string) int { return typoScore(word, a) - typoScore(word, b) })
+	return fmt.Errorf("word %d, %q, is none of those that a machine shows; is it %q?", i+1, word, nearest)
+}
+
+// typoScore is how far a slip of the fingers leads from one word to another. The first letter is seldom wrong.
+func typoScore(input, word string) int {
+	d := 2 * editDistance(input, word)
+	if input[0] != word[0] {
+		d++
+	}
+	return d
+}
+
+// editDistance counts letters that are missing, too many, wrong, or swapped with their neighbour (optimal string alignment).
+func editDistance(a, b string) int {
+	d := make([][]int, len(a)+1)
+	for i := range d {
+		d[i] = make([]int, len(b)+1)
+		for j := range d[i] {
+			switch {
+			case i == 0 || j == 0:
+				d[i][j] = i + j
+			case a[i-1] == b[j-1]:
+				d[i][j] = d[i-1][j-1]
+			default:
+				d[i][j] = 1 + min(d[i-1][j-1], d[i-1][j], d[i][j-1])
+				if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+					d[i][j] = min(d[i][j], 1+d[i-2][j-2])
+				}
+			}
+		}
+	}
+	return d[len(a)][len(b)]
+}
+
+func (w Code) String() string { return strings.Join(w, " ") }
+
+// argonMemory is what Argon2id fills for one guess, in KiB; tests take less. The parameters are the second choice of RFC 9106,
+// §4, for machines that have little memory.
+var argonMemory uint32 = 64 << 10
+
+// key is what the words prove.
+func (w Code) key(salt []byte) []byte {
+	return argon2.IDKey([]byte(w.String()), salt, 3, argonMemory, 4, 32)
+}
+
+// QR returns the words as a QR code of 33 columns and 17 lines, for a console with light letters on dark ground.
+func (w Code) QR() string {
+	code, err := qr.Encode(strings.ToUpper(w.String()), qr.L) // upper case takes less room
+	if err != nil {
+		panic("pairing: QR code of six words: " + err.Error()) // 2953 characters fit
+	}
+	const margin = 4 // without it many cameras see nothing
+	var out strings.Builder
+	for y := -margin; y < code.Size+margin; y += 2 {
+		for x := -margin; x < code.Size+margin; x++ {
+			switch upper, lower := code.Black(x, y), code.Black(x, y+1); {
+			case upper && lower:
+				out.WriteRune(' ')
+			case upper:
+				out.WriteRune('▄')
+			case lower:
+				out.WriteRune('▀')
+			default:
+				out.WriteRune('█')
+			}
+		}
+		out.WriteByte('\n')
+	}
+	return out.String()
+}

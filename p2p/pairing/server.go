@@ -1,0 +1,376 @@
+package pairing
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/big"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/p2p/discovery"
+)
+
+const (
+	// Port is where a machine waits, if it is free: the mesh's own number, which firewalls let through already.
+	Port = 4847
+
+	// codeTTL is how long words count.
+	codeTTL = time.Hour
+	// maxAttempts is how many wrong words they survive.
+	maxAttempts = 5
+	// maxCodes are remembered, so that whoever types words that count no more is told so.
+	maxCodes = 5
+
+	// sessionTimeout is for one caller, from the first byte to the last.
+	sessionTimeout = time.Minute
+	// refreshInterval is how often the machine looks at its addresses, and at the age of the words.
+	refreshInterval = 2 * time.Second
+	// badHandshakeNoticeInterval is how often the console says that something else than a pairing was spoken.
+	badHandshakeNoticeInterval = 10 * time.Second
+
+	maxConns = 32
+)
+
+// Options are how a machine waits. Show is required.
+type Options struct {
+	// Show is given what is to stand on the console: first, and whenever that changes. One call ends before the next
+	// begins.
+	Show func(Screen)
+	// Validate says why this machine can do nothing with a configuration, which both consoles then show; the same words go
+	// on counting. Nil takes any.
+	Validate func(config []byte) error
+}
+
+// Wait shows six words and returns the configuration that whoever typed them has sent.
+//
+// Until ctx ends the machine goes on listening, also after Wait has returned: whoever types the words once more learns
+// that they were used, and Show says so here. That is how a person notices that a stranger was faster. So let ctx live
+// while the machine installs itself.
+func Wait(ctx context.Context, opts Options) ([]byte, error) {
+	limiter := connlimit.New(maxConns, nil)
+	listener, err := limiter.Listen(ctx, "tcp", fmt.Sprintf(":%d", Port))
+	if errors.Is(err, syscall.EADDRINUSE) { // by an agent, or by an earlier Wait
+		listener, err = limiter.Listen(ctx, "tcp", ":0")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("wait for a configuration: %w", err)
+	}
+	port := listener.Addr().(*net.TCPAddr).Port
+	lans, err := discovery.OpenMulticast(uint16(port))
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("wait for a configuration: %w", err), listener.Close())
+	}
+	s, err := newServer(opts, listener, lans)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("wait for a configuration: %w", err), listener.Close(), lans.Close())
+	}
+	s.screen.Port = port
+	return s.wait(ctx)
+}
+
+// server is one that waits.
+type server struct {
+	opts           Options
+	listener       *connlimit.Listener
+	lans           discovery.Multicast
+	tls            *tls.Config
+	salt           []byte
+	proofLimiter   *rate.Limiter // of judging proofs
+	mdnsThrottle   rate.Sometimes
+	noticeThrottle rate.Sometimes
+	accepted       chan []byte
+
+	mu             sync.Mutex
+	codes          []*issuedCode // newest first
+	failedAttempts int           // wrong ones since the newest
+	screen         Screen
+	// pairedNotice says who sent the configuration, and who had the same words. It stays on the console whatever comes after:
+	// else a thief would type wrong words until it is gone.
+	pairedNotice string
+}
+
+// issuedCode is one set of words.
+type issuedCode struct {
+	code          Code
+	key           []byte
+	issuedAt      time.Time
+	invalidReason Refusal // why it counts no more; "" while it does
+}
+
+func newServer(opts Options, listener *connlimit.Listener, lans discovery.Multicast) (*server, error) {
+	certificate, err := newCertificate()
+	if err != nil {
+		return nil, err
+	}
+	s := &server{
+		opts: opts, listener: listener, lans: lans,
+		tls: &tls.Config{
+			MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate}, SessionTicketsDisabled: true,
+		},
+		salt:           make([]byte, 16),
+		proofLimiter:   rate.NewLimiter(rate.Every(time.Second), 1),
+		mdnsThrottle:   rate.Sometimes{Interval: time.Second / 2},
+		noticeThrottle: rate.Sometimes{Interval: badHandshakeNoticeInterval},
+		accepted:       make(chan []byte, 1),
+	}
+	rand.Read(s.salt)
+	return s, nil
+}
+
+// newCertificate makes one because TLS wants one. Nobody checks it: the words prove who is who.
+func newCertificate() (tls.Certificate, error) {
+	public, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, err
+}
+
+func (s *server) wait(ctx context.Context) ([]byte, error) {
+	s.lans.Refresh()
+	s.mu.Lock()
+	s.screen.Addresses = slices.Collect(maps.Keys(s.lans.Ports()))
+	s.issueCode("")
+	s.mu.Unlock()
+
+	var wg sync.WaitGroup
+	wg.Go(func() { s.accept(ctx, &wg) })
+	wg.Go(s.serveMDNS)
+	wg.Go(func() { s.refreshLoop(ctx) })
+	select {
+	case config := <-s.accepted:
+		return config, nil
+	case <-ctx.Done():
+		wg.Wait()
+		return nil, fmt.Errorf("wait for a configuration: %w", ctx.Err())
+	}
+}
+
+// refreshLoop keeps addresses and words fresh until ctx ends, and then closes what the others wait on.
+func (s *server) refreshLoop(ctx context.Context) {
+	ticker := time.NewTicker(refreshInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			_, _ = s.listener.Close(), s.lans.Close() // nobody is left to hear of an error
+			return
+		case <-ticker.C:
+			changed := s.lans.Refresh()
+			s.mu.Lock()
+			current := s.codes[0]
+			switch {
+			case current.invalidReason == "" && time.Since(current.issuedAt) >= codeTTL:
+				s.expireCode("These words are new: the ones before counted for an hour.")
+			case changed && current.invalidReason == "":
+				s.screen.Addresses = slices.Collect(maps.Keys(s.lans.Ports()))
+				s.updateScreen(s.screen.Notice)
+			}
+			s.mu.Unlock()
+		}
+	}
+}
+
+// serveMDNS tells whoever asks on a LAN that a machine waits here.
+func (s *server) serveMDNS() {
+	packet := make([]byte, maxPacket+1)
+	for {
+		n, _, err := s.lans.Receive(packet)
+		if err != nil {
+			return // closed
+		}
+		if port, err := parsePacket(packet[:n]); err != nil || port != 0 {
+			continue
+		}
+		s.mdnsThrottle.Do(func() { _ = broadcast(s.lans, announcement) }) // who does not hear it asks again
+	}
+}
+
+func (s *server) accept(ctx context.Context, wg *sync.WaitGroup) {
+	for {
+		conn, err := s.listener.Accept()
+		switch {
+		case err == nil:
+		case ctx.Err() != nil:
+			return
+		default: // too many open files, say
+			select {
+			case <-ctx.Done():
+			case <-time.After(refreshInterval):
+			}
+			continue
+		}
+		wg.Go(func() { s.serve(ctx, conn.(*connlimit.Conn)) })
+	}
+}
+
+// serve speaks with one caller.
+func (s *server) serve(ctx context.Context, raw *connlimit.Conn) {
+	from := remoteIP(raw)
+	conn := tls.Server(raw, s.tls)
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
+	ctx, cancel := context.WithTimeout(raw.Context(), sessionTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
+
+	if err := conn.HandshakeContext(ctx); err != nil {
+		s.reportBadHandshake(ctx, from, err)
+		return
+	}
+	binding, err := channelBinding(conn)
+	if err != nil || send(conn, message{Salt: s.salt, Names: s.names()}) != nil {
+		return
+	}
+	req, err := receive(conn, maxPreAuthMessage)
+	if err != nil {
+		return // it has words for another machine
+	}
+	if s.proofLimiter.Wait(ctx) != nil {
+		return
+	}
+	code, resp := s.verifyProof(req.Proof, binding, from)
+	if send(conn, resp) != nil || code == nil {
+		return
+	}
+	sent, err := receive(conn, maxMessage)
+	if err != nil {
+		return // the words count on, and the other console says that it broke off
+	}
+	resp = s.acceptConfig(code, sent.Config, from)
+	_ = send(conn, resp) // else the other console says that it broke off
+	if resp.Accepted {
+		s.accepted <- sent.Config
+	}
+}
+
+// reportBadHandshake says that somebody spoke something else: a port scan that hangs up is not worth a word, a recording that is
+// played again is.
+func (s *server) reportBadHandshake(ctx context.Context, from string, err error) {
+	if ctx.Err() != nil || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+		return
+	}
+	s.noticeThrottle.Do(func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.updateScreen(fmt.Sprintf("Refused: %s sent something else than words, or a recording of them.", from))
+	})
+}
+
+// names are the first words of all codes, by which the other side chooses among machines.
+func (s *server) names() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var names []string
+	for _, c := range s.codes {
+		names = append(names, c.code[0])
+	}
+	return names
+}
+
+// verifyProof returns the code that a proof was made with, if it counts, and what to answer.
+func (s *server) verifyProof(mac, binding []byte, from string) (*issuedCode, message) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.codes {
+		switch {
+		case !hmac.Equal(mac, proof(c.key, senderSide, binding)):
+		case c.invalidReason == "":
+			return c, message{Proof: proof(c.key, machineSide, binding)}
+		default:
+			return nil, s.refuse(c, from)
+		}
+	}
+	if s.codes[0].invalidReason != "" {
+		s.updateScreen(fmt.Sprintf("Refused: %s typed wrong words. This machine has its configuration already.", from))
+		return nil, message{Refused: WrongCode}
+	}
+	s.failedAttempts++
+	if left := maxAttempts - s.failedAttempts; left == 0 {
+		s.expireCode(fmt.Sprintf("These words are new: %s typed wrong ones, the %dth time that somebody did.", from, maxAttempts))
+	} else {
+		s.updateScreen(fmt.Sprintf("Refused: %s typed a wrong word. After %d more the words change.", from, left))
+	}
+	return nil, message{Refused: WrongCode}
+}
+
+// acceptConfig makes a configuration this machine's, unless another one was faster.
+func (s *server) acceptConfig(c *issuedCode, config []byte, from string) message {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c.invalidReason != "" {
+		return s.refuse(c, from)
+	}
+	err := errors.New("it is empty")
+	if len(config) > 0 {
+		err = nil
+		if s.opts.Validate != nil {
+			err = s.opts.Validate(config)
+		}
+	}
+	if err != nil {
+		reason := truncateReason(sanitize.Line(err.Error()))
+		s.updateScreen(fmt.Sprintf("Refused: this machine cannot use the configuration that %s sent: %s", from, reason))
+		return message{Refused: InvalidConfig, Reason: reason}
+	}
+	c.invalidReason = UsedCode
+	s.pairedNotice = fmt.Sprintf("%s has sent this machine its configuration.", from)
+	s.updateScreen("")
+	return message{Accepted: true}
+}
+
+// refuse says on this console that somebody knows words that count no more.
+func (s *server) refuse(c *issuedCode, from string) message {
+	if c.invalidReason == UsedCode {
+		sent, _, _ := strings.Cut(s.pairedNotice, "\n")
+		s.pairedNotice = fmt.Sprintf("%s\nRefused: %s typed the words that brought this machine its configuration. "+
+			"If only one of the two was yours, switch this machine off.", sent, from)
+		s.updateScreen("")
+	} else {
+		s.updateScreen(fmt.Sprintf("Refused: %s typed words that count no more.", from))
+	}
+	return message{Refused: c.invalidReason}
+}
+
+// expireCode ends the present words.
+func (s *server) expireCode(notice string) {
+	s.codes[0].invalidReason = ExpiredCode
+	s.issueCode(notice)
+}
+
+func (s *server) issueCode(notice string) {
+	words := newCode()
+	c := &issuedCode{code: words, key: words.key(s.salt), issuedAt: time.Now()}
+	s.codes = append([]*issuedCode{c}, s.codes[:min(len(s.codes), maxCodes-1)]...)
+	s.failedAttempts = 0
+	s.updateScreen(notice)
+}
+
+// updateScreen changes what stands on the console. Whoever calls it holds mu.
+func (s *server) updateScreen(notice string) {
+	s.screen.Notice, s.screen.Code = strings.Trim(s.pairedNotice+"\n"+notice, "\n"), nil
+	if current := s.codes[0]; current.invalidReason == "" {
+		s.screen.Code = current.code
+	}
+	s.opts.Show(s.screen)
+}
+
+func remoteIP(conn net.Conn) string { return connlimit.IPOf(conn.RemoteAddr()).String() }

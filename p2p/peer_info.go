@@ -1,0 +1,135 @@
+package p2p
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+)
+
+// infoProtocol carries one greeting, as in admission, and one byte back once it
+// is known.
+const infoProtocol protocol.ID = "/muster/greet/1"
+
+const (
+	infoTimeout       = 10 * time.Second
+	infoRetryInterval = time.Second
+)
+
+// setInfo changes what peers are told.
+func (t *peerTable) setInfo(info PeerInfo) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.local.PeerInfo == info {
+		return
+	}
+	t.local.PeerInfo = info
+	t.local.Sequence++
+	for p, state := range t.peers {
+		t.startPushLocked(p, state)
+	}
+}
+
+func (t *peerTable) localInfo() infoMessage {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.local
+}
+
+// startPushLocked sees to it that a peer learns our greeting. At most one goroutine
+// per peer is at it.
+func (t *peerTable) startPushLocked(p peer.ID, state *peerState) {
+	if state.ackedSeq >= t.local.Sequence || state.pushing || state.epoch == userEpoch {
+		return
+	}
+	state.pushing = true
+	t.host.tasks.Go(func() { t.pushLoop(p, state) })
+}
+
+func (t *peerTable) pushLoop(p peer.ID, state *peerState) {
+	for {
+		t.mu.Lock()
+		local := t.local
+		if state.ackedSeq >= local.Sequence || t.peers[p] != state {
+			state.pushing = false
+			t.mu.Unlock()
+			return
+		}
+		t.mu.Unlock()
+
+		err := t.push(p, local)
+		if err == nil {
+			t.mu.Lock()
+			state.ackedSeq = max(state.ackedSeq, local.Sequence)
+			t.mu.Unlock()
+			continue
+		}
+		t.host.log.Debug("greet", "peer", p.String(), "error", err)
+		select {
+		case <-t.host.tasks.Ctx.Done():
+			return
+		case <-time.After(infoRetryInterval):
+		}
+	}
+}
+
+func (t *peerTable) push(p peer.ID, local infoMessage) error {
+	s, err := t.host.Open(t.host.tasks.Ctx, p, infoProtocol)
+	if err != nil {
+		return err
+	}
+	err = s.SetDeadline(time.Now().Add(infoTimeout))
+	if err == nil {
+		err = writeFrame(s, local.encode())
+	}
+	if err == nil {
+		_, err = io.ReadFull(s, make([]byte, 1)) // QUIC gives the last byte and EOF at once
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("greet %s: %w", p, err), s.Reset())
+	}
+	_ = s.Close() // they know, and may have hung up first
+	return nil
+}
+
+func (t *peerTable) handleInfo(s network.Stream) {
+	if err := t.receiveInfo(s); err != nil {
+		t.host.log.Debug("hear a greeting", "peer", s.Conn().RemotePeer().String(), "error", err)
+		_ = s.Reset()
+	}
+}
+
+func (t *peerTable) receiveInfo(s network.Stream) error {
+	if err := s.SetDeadline(time.Now().Add(infoTimeout)); err != nil {
+		return err
+	}
+	raw, err := readFrame(s)
+	if err != nil {
+		return err
+	}
+	info, err := decodeInfoMessage(raw)
+	if err != nil {
+		return err
+	}
+	t.mu.Lock()
+	state, ok := t.peers[s.Conn().RemotePeer()]
+	newer := ok && info.isNewerThan(state.info)
+	if newer {
+		state.info = info
+	}
+	t.mu.Unlock()
+	if !ok {
+		return errors.New("not connected any more")
+	}
+	if newer {
+		t.host.changed.Notify()
+	}
+	if _, err := s.Write([]byte{1}); err != nil {
+		return err
+	}
+	return s.Close()
+}

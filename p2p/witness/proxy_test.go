@@ -1,0 +1,133 @@
+package witness
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// leader is a machine that leads in term 5 and writes an entry with each step, and the ballot that its speaker asks.
+type leader struct {
+	*Proxy
+	now       time.Time
+	last      uint64
+	other     bool // whether the other machine acknowledges
+	caughtUp  bool // whether it seems to have nearly everything
+	state     VoteState
+	reachable bool
+	requests  []Op
+}
+
+const step = 100 * time.Millisecond
+
+func newLeader() *leader {
+	l := &leader{now: time.Unix(1e9, 0), last: 10, other: true, caughtUp: true, reachable: true}
+	l.state = VoteState{Revision: 3, Term: 5, Vote: 1}
+	l.restart()
+	return l
+}
+
+func (l *leader) restart() { l.Proxy = NewProxy(1, func() bool { return l.caughtUp }) }
+
+// advance has the leader write for some time, and returns for how long at a stretch nothing counted.
+func (l *leader) advance(t *testing.T, d time.Duration) (stuck time.Duration) {
+	t.Helper()
+	still := time.Duration(0)
+	for ; d > 0; d -= step {
+		l.now, l.last = l.now.Add(step), l.last+1
+		committed := l.committed
+		if l.other {
+			committed = l.last - 1
+		}
+		require.True(t, l.ObserveLeader(l.now, 5, committed))
+		l.ObserveEntries(l.now, l.last)
+		req, more := l.Next(l.now)
+		for more {
+			l.requests = append(l.requests, req.Op)
+			if !l.reachable {
+				break
+			}
+			var granted bool
+			l.state, granted = l.state.Apply(req.Request, false)
+			req, more = l.HandleResponse(l.now, req, Response{granted, l.state})
+		}
+		if still += step; l.AckIndex() > committed {
+			require.True(t, l.ObserveLeader(l.now, 5, l.AckIndex()))
+			still = 0
+		} else if l.other {
+			still = 0
+		}
+		stuck = max(stuck, still)
+	}
+	return stuck
+}
+
+func TestASiteThatWritesAllTheTimeAsksOnceAMinute(t *testing.T) {
+	l := newLeader()
+	require.Zero(t, l.advance(t, 5*time.Minute-step))
+	require.Equal(t, []Op{OpLead, OpLead, OpLead, OpLead, OpLead}, l.requests)
+}
+
+func TestALeaderGoesOnAloneAndTakesTheOtherMachineBack(t *testing.T) {
+	l := newLeader()
+	l.advance(t, 10*time.Second)
+	l.other, l.caughtUp = false, false
+	require.LessOrEqual(t, l.advance(t, 10*time.Second), SoloTimeout+3*step)
+	require.True(t, l.IsSolo())
+
+	l.requests, l.reachable = nil, false
+	require.Zero(t, l.advance(t, 50*time.Second), "it needs no witness now")
+	require.True(t, l.HasLease(l.now))
+	require.Empty(t, l.requests)
+	l.reachable, l.other, l.caughtUp = true, true, true
+	l.advance(t, time.Second)
+	require.False(t, l.IsSolo())
+	require.Zero(t, l.state.SoloVoter)
+}
+
+func TestASpeakerThatBeginsWhileItsMachineIsAloneVoidsWhatTheOneBeforeAsked(t *testing.T) {
+	l := newLeader()
+	l.other, l.caughtUp = false, false
+	l.advance(t, 10*time.Second)
+	late := Request{OpExitSolo, 1, 5, l.state.Revision}
+	l.restart()
+	l.committed, l.requests = l.last, nil
+	l.advance(t, step)
+	require.Equal(t, []Op{OpLead, OpEnterSolo}, l.requests)
+	require.Greater(t, l.AckIndex(), l.committed-1)
+	_, granted := l.state.Apply(late, false)
+	require.False(t, granted)
+}
+
+// Each time that a machine is taken back which is too slow, writes wait for it.
+func TestAMachineThatIsTooSlowHoldsWritesUpLessAndLess(t *testing.T) {
+	l := newLeader()
+	l.other = false // near, and acknowledges nothing in time
+	l.advance(t, 5*time.Minute)
+	alone := 0
+	for _, ask := range l.requests {
+		if ask == OpEnterSolo {
+			alone++
+		}
+	}
+	require.InDelta(t, 9, alone, 2)
+	require.NotContains(t, l.requests, OpExitSolo)
+}
+
+func TestWithoutAWitnessBothMachinesWrite(t *testing.T) {
+	l := newLeader()
+	l.advance(t, 10*time.Second)
+	l.reachable, l.requests = false, nil
+	require.Zero(t, l.advance(t, 50*time.Second))
+	require.Empty(t, l.requests)
+	l.advance(t, 10*time.Minute)
+	require.Less(t, len(l.requests), 310, "one question in two seconds")
+	l.other = false
+	l.advance(t, 10*time.Second)
+	require.False(t, l.IsSolo())
+	require.False(t, l.HasLease(l.now))
+	l.reachable = true
+	l.advance(t, 3*time.Second)
+	require.True(t, l.IsSolo())
+}

@@ -1,0 +1,143 @@
+package witness
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/base32"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/muster-edge/muster/internal/durable"
+)
+
+// Port is the one on which a witness listens.
+const Port = 4849
+
+const (
+	specPrefix = "witness1-"
+	fieldLen   = 16 // bytes of the fingerprint, and of the pass
+)
+
+var specEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+
+// Spec is where a witness is, and how it is known: what `muster witness` prints, and p2p.witness takes. It looks like
+// witness1-KEY.PASS@HOST:PORT. Only PASS is secret.
+type Spec struct {
+	// Address is HOST:PORT.
+	Address string
+	key     [fieldLen]byte // the head of the SHA-256 of the witness's public key
+	pass    [fieldLen]byte // who has it may open ballots
+}
+
+// ParseSpec reads the line of a witness. The error says what is wrong with it, without its secret part.
+func ParseSpec(text string) (Spec, error) { return parseSpec(text, true) }
+
+// ParsePublicSpec parses witness1-KEY@HOST:PORT, a line without its pass. A client for the result can use existing
+// ballots, but cannot open one.
+func ParsePublicSpec(text string) (Spec, error) { return parseSpec(text, false) }
+
+func parseSpec(text string, needsPass bool) (Spec, error) {
+	rest, ok := strings.CutPrefix(strings.TrimSpace(text), specPrefix)
+	if !ok {
+		return Spec{}, errors.New("a witness is the line that `muster witness` prints: witness1-…@HOST:PORT")
+	}
+	key, address, ok := strings.Cut(rest, "@")
+	if !ok {
+		return Spec{}, errors.New("the line of the witness lacks its address: witness1-…@HOST:PORT")
+	}
+	s := Spec{Address: address}
+	key, pass, _ := strings.Cut(key, ".")
+	if !decodeField(&s.key, key) {
+		return Spec{}, errors.New("the key in the witness's line is not whole: copy the line again")
+	}
+	if needsPass && !decodeField(&s.pass, pass) {
+		return Spec{}, errors.New("the pass in the witness's line is missing or incomplete: copy the line again")
+	}
+	return s, s.validate()
+}
+
+// decodeField reports whether text is a valid key or pass, and stores it in to.
+func decodeField(to *[fieldLen]byte, text string) bool {
+	raw, err := specEncoding.DecodeString(text)
+	copy(to[:], raw)
+	return err == nil && len(raw) == fieldLen
+}
+
+func (s Spec) validate() error {
+	host, port, err := net.SplitHostPort(s.Address)
+	if err != nil {
+		return fmt.Errorf("the witness's address %q must be HOST:PORT", s.Address)
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return fmt.Errorf("the port of the witness's address %q must be from 1 to 65535", s.Address)
+	}
+	if host == "" || strings.ContainsFunc(host, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' }) {
+		return fmt.Errorf("the witness's address %q has no name or IP address", s.Address)
+	}
+	if ip, err := netip.ParseAddr(host); err == nil && (ip.IsUnspecified() || ip.IsMulticast()) {
+		return fmt.Errorf("nobody reaches a witness at %s: name the address of its machine", ip)
+	}
+	return nil
+}
+
+// String returns the line.
+func (s Spec) String() string {
+	return specPrefix + specEncoding.EncodeToString(s.key[:]) + "." + specEncoding.EncodeToString(s.pass[:]) + "@" + s.Address
+}
+
+// identity is a witness's own, from its folder.
+type identity struct {
+	Seed []byte `json:"seed"` // of its Ed25519 key
+	Pass []byte `json:"pass"`
+}
+
+const identityFile = "witness.json"
+
+// openIdentity reads a witness's identity, or makes it. A damaged one is an error: a new one would make a stranger of the
+// witness that all its sites know.
+func openIdentity(dir string) (identity, error) {
+	path := filepath.Join(dir, identityFile)
+	text, err := durable.ReadFileLimit(path, maxFileSize)
+	if errors.Is(err, fs.ErrNotExist) {
+		id := identity{Seed: make([]byte, ed25519.SeedSize), Pass: make([]byte, fieldLen)}
+		_, _ = rand.Read(id.Seed) // it does not fail
+		_, _ = rand.Read(id.Pass)
+		return id, durable.WriteJSON(path, id)
+	}
+	var id identity
+	if err == nil {
+		if json.Unmarshal(text, &id) != nil || len(id.Seed) != ed25519.SeedSize || len(id.Pass) != fieldLen {
+			err = &durable.CorruptError{File: path, Reason: "a key is not whole"}
+		}
+	}
+	if err != nil {
+		return identity{}, fmt.Errorf("open the witness's identity: %w", err)
+	}
+	return id, nil
+}
+
+func (id identity) key() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(id.Seed) }
+
+func (id identity) spec(address string) (Spec, error) {
+	s := Spec{Address: address}
+	copy(s.pass[:], id.Pass)
+	var err error
+	s.key, err = fingerprint(id.key().Public())
+	return s, err
+}
+
+func fingerprint(public any) (head [fieldLen]byte, err error) {
+	der, err := x509.MarshalPKIXPublicKey(public)
+	sum := sha256.Sum256(der)
+	copy(head[:], sum[:])
+	return head, err
+}

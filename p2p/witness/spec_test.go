@@ -1,0 +1,76 @@
+package witness
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+var sample = Spec{Address: "192.0.2.7:4849", key: [fieldLen]byte{1, 2, 3}, pass: [fieldLen]byte{9, 8, 7}}
+
+func TestALineIsReadAsItWasPrinted(t *testing.T) {
+	for _, address := range []string{"192.0.2.7:4849", "[2001:db8::1]:4849", "witness.example:443"} {
+		p := sample
+		p.Address = address
+		got, err := ParseSpec("  " + p.String() + "\n")
+		require.NoError(t, err)
+		require.Equal(t, p, got)
+	}
+}
+
+func TestAMistakeInTheLineIsNamedWithoutItsSecret(t *testing.T) {
+	line := sample.String()
+	key, _, _ := strings.Cut(line, "@")
+	for text, want := range map[string]string{
+		"":                                 "`muster witness` prints",
+		"192.0.2.7:4849":                   "`muster witness` prints",
+		"muster1-abcdef":                   "`muster witness` prints",
+		key:                                "lacks its address",
+		strings.Replace(line, "a", "", 1):  "copy the line again",
+		strings.Replace(line, "a", "1", 1): "copy the line again",
+		key + "x@192.0.2.7:4849":           "copy the line again",
+		key + "@192.0.2.7":                 "must be HOST:PORT",
+		key + "@192.0.2.7:0":               "from 1 to 65535",
+		key + "@192.0.2.7:https":           "from 1 to 65535",
+		key + "@:4849":                     "no name or IP address",
+		key + "@a/b:4849":                  "no name or IP address",
+		key + "@0.0.0.0:4849":              "name the address of its machine",
+		key + "@[::]:4849":                 "name the address of its machine",
+		key + "@224.0.0.1:4849":            "name the address of its machine",
+	} {
+		_, err := ParseSpec(text)
+		require.ErrorContains(t, err, want, text)
+		require.NotContains(t, err.Error(), strings.TrimPrefix(key, specPrefix), text)
+	}
+}
+
+func TestPublicPlace_UsesBallotsButOpensNone(t *testing.T) {
+	full, _ := serve(t, t.TempDir(), "127.0.0.1:0")
+	key, _, _ := strings.Cut(full.String(), ".")
+	line := key + "@" + full.Address
+	_, err := ParseSpec(line)
+	require.ErrorContains(t, err, "pass")
+	public, err := ParsePublicSpec(line)
+	require.NoError(t, err)
+
+	c := client(t, public, "a")
+	require.ErrorContains(t, c.Create(t.Context()), errWrongPass.Error())
+	require.NoError(t, c.WithPass(full).Create(t.Context()))
+	_, err = c.Do(t.Context(), Request{Op: OpPreVote, From: 1})
+	require.NoError(t, err)
+}
+
+func FuzzParsePlace(f *testing.F) {
+	f.Add(sample.String())
+	f.Add("witness1-@:")
+	f.Fuzz(func(t *testing.T, text string) {
+		p, err := ParseSpec(text)
+		if err != nil {
+			return
+		}
+		again, err := ParseSpec(p.String())
+		require.NoError(t, err)
+		require.Equal(t, p, again)
+	})
+}

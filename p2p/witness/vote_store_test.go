@@ -1,0 +1,181 @@
+package witness
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+)
+
+const site = "1234"
+
+// clock is one that a test moves.
+type clock struct{ time.Time }
+
+func (c *clock) now() time.Time { return c.Time }
+
+func (c *clock) advance(d time.Duration) { c.Time = c.Add(d) }
+
+// openStore returns a keeper that has been at work for longer than a lease.
+func openStore(t *testing.T, dir string, c *clock) *VoteStore {
+	t.Helper()
+	k, err := OpenVoteStore(dir, c.now)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = k.Close() })
+	c.advance(LeaseDuration)
+	return k
+}
+
+func requireResponse(t *testing.T, k *VoteStore, req Request, granted bool) VoteState {
+	t.Helper()
+	a, err := k.Apply(site, req)
+	require.NoError(t, err)
+	require.Equal(t, granted, a.Granted, "%+v: %+v", req, a)
+	return a.VoteState
+}
+
+func TestAPromiseOutlivesTheKeeper(t *testing.T) {
+	dir, c := t.TempDir(), &clock{time.Unix(1e9, 0)}
+	k := openStore(t, dir, c)
+	_, err := k.Apply(site, Request{OpVote, 1, 1, 0})
+	require.ErrorIs(t, err, ErrNotFound)
+	require.NoError(t, k.Create(site))
+	requireResponse(t, k, Request{OpVote, 1, 1, 0}, true)
+	want := requireResponse(t, k, Request{OpEnterSolo, 1, 1, 1}, true)
+	require.NoError(t, k.Create(site), "it may be opened twice, and keeps its promises")
+
+	_, err = OpenVoteStore(dir, c.now)
+	require.ErrorIs(t, err, ErrLocked, "two keepers would give one vote to two")
+	require.ErrorContains(t, err, dir)
+	require.NoError(t, k.Close())
+
+	k, err = OpenVoteStore(dir, c.now)
+	require.NoError(t, err)
+	requireResponse(t, k, Request{OpPreVote, 1, 2, 0}, false) // somebody may have a lease of before
+	c.advance(LeaseDuration)
+	requireResponse(t, k, Request{OpPreVote, 1, 2, 0}, true)
+	require.Equal(t, want, requireResponse(t, k, Request{OpVote, 2, 2, 0}, false))
+	require.NoError(t, k.Delete(site))
+	require.NoError(t, k.Delete(site))
+	_, err = k.Apply(site, Request{OpVote, 1, 2, 0})
+	require.ErrorIs(t, err, ErrNotFound)
+	require.NoError(t, k.Close())
+}
+
+func TestALeaseKeepsTheVoteForWhoLeads(t *testing.T) {
+	c := &clock{time.Unix(1e9, 0)}
+	k := openStore(t, t.TempDir(), c)
+	require.NoError(t, k.Create(site))
+	requireResponse(t, k, Request{OpLead, 1, 4, 0}, true)
+	c.advance(LeaseDuration - 1)
+	requireResponse(t, k, Request{OpVote, 2, 5, 0}, false)
+	requireResponse(t, k, Request{OpPreVote, 1, 5, 0}, true)
+	c.advance(1)
+	requireResponse(t, k, Request{OpVote, 2, 5, 0}, true)
+}
+
+func TestABallotThatForgotItsPromisesGrantsNothing(t *testing.T) {
+	c := &clock{time.Unix(1e9, 0)}
+	for name, forget := range map[string]func(t *testing.T, file string, old []byte){
+		"an old file came back": func(t *testing.T, file string, old []byte) { require.NoError(t, os.WriteFile(file, old, 0o600)) },
+		"the file is empty":     func(t *testing.T, file string, _ []byte) { require.NoError(t, os.Truncate(file, 0)) },
+		"the file is too long": func(t *testing.T, file string, old []byte) {
+			require.NoError(t, os.WriteFile(file, append(old, strings.Repeat(" ", maxFileSize)...), 0o600))
+		},
+		"a folder is in its place": func(t *testing.T, file string, _ []byte) {
+			require.NoError(t, os.Remove(file))
+			require.NoError(t, os.Mkdir(file, 0o700))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			k := openStore(t, dir, c)
+			require.NoError(t, k.Create(site))
+			require.NoError(t, k.Create("another"))
+			requireResponse(t, k, Request{OpVote, 1, 1, 0}, true)
+			old, err := os.ReadFile(k.path(site))
+			require.NoError(t, err)
+			seen := requireResponse(t, k, Request{OpEnterSolo, 1, 1, 1}, true)
+			require.NoError(t, k.Close())
+
+			forget(t, k.path(site), old)
+			k = openStore(t, dir, c)
+			a, err := k.Apply(site, Request{OpLead, 1, 1, seen.Revision})
+			if err == nil { // else it cannot write there
+				require.True(t, a.Invalid)
+				require.False(t, a.Granted)
+				requireResponse(t, k, Request{OpVote, 2, 2, 0}, false)
+			}
+			a, err = k.Apply("another", Request{OpVote, 2, 2, 0})
+			require.NoError(t, err)
+			require.True(t, a.Granted, "each site has its own file")
+		})
+	}
+}
+
+func TestNothingIsPromisedThatTheDiskDoesNotTake(t *testing.T) {
+	if testing.Short() {
+		t.Skip("mounts need root")
+	}
+	dir, c := t.TempDir(), &clock{time.Unix(1e9, 0)}
+	require.NoError(t, unix.Mount("muster-test", dir, "tmpfs", 0, "size=64k"))
+	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, 0)) })
+	k := openStore(t, dir, c)
+	require.NoError(t, k.Create(site))
+	before := requireResponse(t, k, Request{OpVote, 1, 1, 0}, true)
+
+	full := filepath.Join(dir, "full")
+	require.ErrorIs(t, os.WriteFile(full, make([]byte, 64<<10), 0o600), syscall.ENOSPC)
+	_, err := k.Apply(site, Request{OpVote, 2, 2, 0})
+	require.ErrorIs(t, err, syscall.ENOSPC)
+	require.ErrorIs(t, k.Create("another"), syscall.ENOSPC)
+	require.Equal(t, before, requireResponse(t, k, Request{OpLead, 1, 1, 1}, true))
+	c.advance(2 * writeCheckInterval)
+	_, err = k.Apply(site, Request{OpLead, 1, 1, 1})
+	require.ErrorIs(t, err, syscall.ENOSPC, "the masters hear of it before they need the ballot")
+
+	require.NoError(t, os.Remove(full))
+	requireResponse(t, k, Request{OpVote, 2, 2, 0}, true)
+	require.NoError(t, k.Close())
+}
+
+func TestManyAskAtOnceAndOneGetsTheVote(t *testing.T) {
+	c := &clock{time.Unix(1e9, 0)}
+	k := openStore(t, t.TempDir(), c)
+	require.NoError(t, k.Create(site))
+	var wait sync.WaitGroup
+	granted := make(chan uint64, 64)
+	for from := range uint64(32) {
+		wait.Go(func() {
+			if a, err := k.Apply(site, Request{OpVote, from + 1, 1, 0}); err == nil && a.Granted {
+				granted <- from
+			}
+		})
+		wait.Go(func() {
+			name := string(rune('a' + from))
+			if k.Create(name) != nil || k.Delete(name) != nil {
+				granted <- 0
+			}
+		})
+	}
+	wait.Wait()
+	require.Len(t, granted, 1)
+}
+
+func TestAKeeperTakesSoManyBallots(t *testing.T) {
+	k := openStore(t, t.TempDir(), &clock{time.Unix(1e9, 0)})
+	require.NoError(t, k.Create(site))
+	for i := range MaxEntries - 1 {
+		k.entries[string(rune(0x4000+i))] = &storeEntry{} // as if they had been opened
+	}
+	require.ErrorIs(t, k.Create("another"), ErrFull)
+	require.NoError(t, k.Create(site))
+	require.NoError(t, k.Delete(site))
+	require.NoError(t, k.Create("another"))
+}

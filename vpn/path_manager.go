@@ -1,0 +1,422 @@
+package vpn
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+)
+
+// PathManagerConfig says what the search for paths works with.
+type PathManagerConfig struct {
+	VPN *VPN
+	// Relay takes packets through the mesh; nil: there is no relay.
+	Relay Relay
+	// Changed is called when a path or what ObservedEndpoints returns is another, when the device cannot be read, and after
+	// Moved. Any goroutine may call it, and it must not block.
+	Changed func()
+	// NetworkChanged is called when the machine's addresses or the MTU of its links changed, as Changed is.
+	NetworkChanged func()
+	Log            *slog.Logger
+}
+
+// PathManager keeps the best way to every peer of the last Apply: directly to an
+// endpoint that was proved to work both ways, else through the mesh. It changes
+// the device's endpoints and nothing else, so connections inside survive.
+type PathManager struct {
+	vpn            *VPN
+	relay          Relay
+	changed        func()
+	networkChanged func()
+	log            *slog.Logger
+	socket         *probeSocket // nil: this machine forbids it; packets go through the mesh
+	cancel         context.CancelFunc
+	wg             sync.WaitGroup
+	wake           chan struct{}
+
+	mu           sync.Mutex
+	closed       bool
+	socketFailed bool // there was no socket at the last try, which was said
+	private      wgtypes.Key
+	peers        map[wgtypes.Key]*peerPath
+	byID         map[probeID]*peerPath
+	sent         map[uint64]sentPing
+	observed     observedEndpoints
+}
+
+// peerPath is a peer with its path.
+type peerPath struct {
+	peer  Peer
+	keys  probeKeys
+	state *pathState
+	proxy *proxy // nil until it is needed
+	// lastReset is when the peer last asked to be made anew.
+	lastReset time.Time
+}
+
+type sentPing struct {
+	to   netip.AddrPort
+	size int // of the packet that WireGuard would carry; 0: as small as a ping is
+	peer wgtypes.Key
+	at   time.Time
+}
+
+const (
+	activeTickInterval = time.Second     // while a path is looked for
+	idleTickInterval   = 5 * time.Second // otherwise
+	pingTimeout        = 5 * time.Second
+)
+
+// StartPathManager works until Close, which must come before the VPN's.
+func StartPathManager(cfg PathManagerConfig) (*PathManager, error) {
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.Changed == nil {
+		cfg.Changed = func() {}
+	}
+	if cfg.NetworkChanged == nil {
+		cfg.NetworkChanged = func() {}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	p := &PathManager{
+		vpn: cfg.VPN, relay: cfg.Relay, changed: cfg.Changed,
+		networkChanged: cfg.NetworkChanged, log: cfg.Log, cancel: cancel, wake: make(chan struct{}, 1),
+		peers: map[wgtypes.Key]*peerPath{}, byID: map[probeID]*peerPath{}, sent: map[uint64]sentPing{},
+		observed: observedEndpoints{byPeer: map[wgtypes.Key]observation{}},
+	}
+	links, addrs := make(chan netlink.LinkUpdate, 16), make(chan netlink.AddrUpdate, 16)
+	if err := errors.Join(
+		netlink.LinkSubscribe(links, ctx.Done()), netlink.AddrSubscribe(addrs, ctx.Done()),
+	); err != nil {
+		cancel()
+		return nil, fmt.Errorf("watch the machine's links: %w", err)
+	}
+	p.wg.Go(func() { watchLinks(ctx, links, addrs, p.log, p.NetworkChanged) })
+	p.wg.Go(func() { p.run(ctx) })
+	return p, nil
+}
+
+// PathTo returns the path to a peer, by its mesh address, and what is wrong with it.
+func (p *PathManager) PathTo(address netip.Addr) (Path, PathProblem) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, peer := range p.peers {
+		if peer.peer.Address == address {
+			return peer.state.path, peer.state.problem()
+		}
+	}
+	return PathNone, ProblemNone
+}
+
+// ObservedEndpoints returns the endpoints under which peers see this node, where these are
+// not its own addresses: what a router in between has mapped.
+func (p *PathManager) ObservedEndpoints() []netip.AddrPort {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.observed.majority()
+}
+
+// Close ends the search. The device keeps the endpoints that it has.
+func (p *PathManager) Close() error {
+	p.cancel()
+	p.mu.Lock()
+	p.closed = true
+	socket := p.socket
+	p.socket = nil
+	var proxies []*proxy
+	for _, peer := range p.peers {
+		if peer.proxy != nil {
+			proxies = append(proxies, peer.proxy)
+		}
+	}
+	p.mu.Unlock()
+	var all error
+	if socket != nil {
+		all = socket.close()
+	}
+	for _, x := range proxies {
+		all = errors.Join(all, x.close())
+	}
+	p.wg.Wait()
+	return all
+}
+
+// NetworkChanged looks at every path anew.
+func (p *PathManager) NetworkChanged() {
+	now := time.Now()
+	p.mu.Lock()
+	clear(p.observed.byPeer)
+	for _, peer := range p.peers {
+		peer.state.onNetworkChange(now)
+	}
+	p.mu.Unlock()
+	p.trigger()
+	p.networkChanged()
+	p.changed()
+}
+
+// ConfigApplied takes up what the VPN was told last. Without it a new peer would be looked
+// for seconds later.
+func (p *PathManager) ConfigApplied() { p.trigger() }
+
+func (p *PathManager) trigger() {
+	select {
+	case p.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (p *PathManager) run(ctx context.Context) {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-timer.C:
+		case <-p.wake:
+		}
+		timer.Reset(p.tick(ctx, time.Now()))
+	}
+}
+
+// tick looks at all peers once and returns when to do so again.
+func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
+	config, views, err := p.vpn.snapshot()
+	if err != nil {
+		p.log.Debug("look at the VPN device", "error", err)
+		p.changed() // the next Apply makes it anew
+		return idleTickInterval
+	}
+	local, err := LocalPrefixes()
+	if err != nil {
+		p.log.Debug("read own addresses", "error", err)
+	}
+	p.mu.Lock()
+	moved := err == nil && p.observed.setLocal(local) // the kernel's news may have been too much to hear
+	p.syncPeers(config, now)
+	expired := p.observed.expire(now)
+	for tx, ping := range p.sent {
+		if now.Sub(ping.at) > pingTimeout {
+			delete(p.sent, tx)
+		}
+	}
+	next := idleTickInterval
+	pending := map[*peerPath]pathActions{}
+	var needed []string
+	for key, peer := range p.peers {
+		relay := false
+		if p.relay != nil && !(peer.state.path == PathDirect && peer.state.isSettled(now)) {
+			overdue := peer.state.isOverdue(now, views[key], p.relay.IsNeighbour(peer.peer.ID))
+			relay = overdue && p.relay.IsConnected(peer.peer.ID) && (peer.proxy == nil || peer.proxy.isHealthy(now))
+			if peer.state.needsMesh(now, overdue) {
+				needed = append(needed, peer.peer.ID)
+			}
+		}
+		keepalive := p.observed.needsKeepalive(peer.peer, peer.state.path, peer.state.endpoint)
+		pending[peer] = peer.state.tick(now, views[key], relay, keepalive)
+		if !peer.state.isSettled(now) {
+			next = activeTickInterval
+		}
+		if x := peer.proxy; x != nil && peer.state.path == PathDirect && !views[key].isRelayed() && x.isIdle(now) {
+			peer.proxy = nil
+			p.wg.Go(func() { _ = x.close() }) // its goroutines may wait for p.mu
+		}
+	}
+	p.mu.Unlock()
+	for _, id := range needed {
+		p.relay.RequestConn(id)
+	}
+	if expired {
+		p.changed()
+	}
+	if moved {
+		p.NetworkChanged()
+	}
+	for peer, actions := range pending {
+		p.execute(ctx, peer, actions)
+	}
+	return next
+}
+
+// syncPeers makes the peers those of the device's configuration. The caller holds p.mu.
+func (p *PathManager) syncPeers(config Config, now time.Time) {
+	if p.socket == nil && config.Port != 0 && !p.closed {
+		socket, err := openProbeSocket(config.Port, p.handleProbe)
+		if err != nil && !p.socketFailed {
+			p.log.Warn("no direct paths can be found: packets for other nodes go through the mesh", "error", err)
+		}
+		p.socketFailed = err != nil
+		p.socket = socket
+	}
+	wanted := map[wgtypes.Key]bool{}
+	for _, c := range config.Peers {
+		wanted[c.PublicKey] = true
+		peer := p.peers[c.PublicKey]
+		if peer == nil || p.private != config.PrivateKey || peer.peer.ID != c.ID {
+			keys, err := newProbeKeys(config.PrivateKey, c.PublicKey)
+			if err != nil {
+				continue // WireGuard will not shake hands with such a key either
+			}
+			if peer != nil {
+				p.removePeer(peer)
+			}
+			peer = &peerPath{keys: keys, state: newPathState(now)}
+			p.peers[c.PublicKey], p.byID[keys.remoteID] = peer, peer
+		}
+		peer.peer = c
+		peer.state.setCandidates(c.Candidates, now)
+	}
+	p.private = config.PrivateKey
+	for key, peer := range p.peers {
+		if !wanted[key] {
+			p.removePeer(peer)
+		}
+	}
+}
+
+// removePeer drops a peer. The caller holds p.mu.
+func (p *PathManager) removePeer(peer *peerPath) {
+	delete(p.peers, peer.peer.PublicKey)
+	delete(p.byID, peer.keys.remoteID)
+	delete(p.observed.byPeer, peer.peer.PublicKey)
+	if x := peer.proxy; x != nil {
+		p.wg.Go(func() { _ = x.close() }) // its goroutines may wait for p.mu
+	}
+}
+
+// execute carries out what a state asks for.
+func (p *PathManager) execute(ctx context.Context, peer *peerPath, actions pathActions) {
+	for _, to := range actions.ping {
+		p.ping(peer, to, 0)
+	}
+	p.mu.Lock()
+	target, path, at, limit := peer.peer, peer.state.path, peer.state.endpoint, peer.state.mtu.limit
+	p.mu.Unlock()
+	for _, size := range actions.mtuProbes {
+		p.ping(peer, at, size)
+	}
+	if actions.applyMTU {
+		if err := p.vpn.setPeerMTU(target, limit); err != nil {
+			p.log.Warn("packets to a peer may be lost for their size", "peer", target.ID, "error", err)
+		}
+	}
+	if actions.announceRound {
+		if x := p.proxyFor(target.ID); x != nil {
+			x.enqueue(encodeFrame(frameRound, nil))
+		}
+	}
+	if actions.requestReset {
+		if x := p.proxyFor(target.ID); x != nil {
+			p.log.Debug("a peer does not answer handshakes: asking it to forget those before", "peer", target.ID)
+			x.enqueue(encodeFrame(frameReset, nil))
+		}
+	}
+	endpoint := actions.endpoint
+	if actions.relay {
+		if x := p.proxyFor(target.ID); x != nil {
+			endpoint = x.endpoint()
+		}
+	}
+	if endpoint.IsValid() {
+		grace, err := p.vpn.setEndpoint(ctx, target, endpoint)
+		if err != nil {
+			p.log.Debug("change a peer's endpoint", "peer", target.ID, "error", err)
+		}
+		if grace > 0 {
+			time.AfterFunc(grace, func() { p.retryHandshake(target, endpoint) })
+		}
+	}
+	if actions.triggerHandshake {
+		triggerHandshake(ctx, target.Address)
+	}
+	if actions.changed {
+		p.log.Info("path to a peer", "peer", target.ID, "route", string(path), "endpoint", at.String(), "mtu", limit)
+		p.changed()
+	}
+}
+
+func (p *PathManager) retryHandshake(target Peer, to netip.AddrPort) {
+	p.mu.Lock()
+	closed := p.closed
+	p.mu.Unlock()
+	if closed {
+		return
+	}
+	if err := p.vpn.retryHandshake(context.Background(), target, to); err != nil {
+		p.log.Debug("insist on a handshake", "peer", target.ID, "error", err)
+	}
+}
+
+// find returns a peer by its ID, or nil. The caller holds p.mu.
+func (p *PathManager) find(id string) *peerPath {
+	for _, peer := range p.peers {
+		if peer.peer.ID == id {
+			return peer
+		}
+	}
+	return nil
+}
+
+func (p *PathManager) ping(peer *peerPath, to netip.AddrPort, size int) {
+	var tx [8]byte
+	rand.Read(tx[:])
+	b := probe{kind: ping, tx: binary.BigEndian.Uint64(tx[:])}
+	p.mu.Lock()
+	socket := p.socket
+	p.sent[b.tx] = sentPing{to: to, size: size, peer: peer.peer.PublicKey, at: time.Now()}
+	p.mu.Unlock()
+	if socket != nil {
+		socket.send(to, padProbe(peer.keys.encode(b), size))
+	}
+}
+
+// handleProbe takes a datagram that may be a probe, from anybody.
+func (p *PathManager) handleProbe(from netip.AddrPort, raw []byte) {
+	raw = raw[:min(len(raw), probeSize)]
+	msg, err := decodeProbe(raw)
+	if err != nil {
+		return
+	}
+	p.mu.Lock()
+	peer := p.byID[msg.id]
+	if peer == nil || p.closed || !peer.keys.verify(raw) {
+		p.mu.Unlock()
+		return
+	}
+	socket, now := p.socket, time.Now()
+	var actions pathActions
+	changed := false
+	switch msg.kind {
+	case ping:
+		actions = peer.state.onPing(from, now)
+	case pong:
+		sent, ours := p.sent[msg.tx]
+		if !ours || sent.peer != peer.peer.PublicKey || sent.to != from {
+			p.mu.Unlock()
+			return
+		}
+		delete(p.sent, msg.tx)
+		actions = peer.state.onPong(from, now)
+		if from == peer.state.endpoint {
+			peer.state.mtu.onAck(sent.size)
+		}
+		changed = p.observed.record(peer.peer.PublicKey, msg.observed, now)
+	}
+	p.mu.Unlock()
+	if msg.kind == ping && socket != nil {
+		socket.send(from, peer.keys.encode(probe{kind: pong, tx: msg.tx, observed: from}))
+	}
+	p.execute(context.Background(), peer, actions)
+	if changed {
+		p.changed()
+	}
+}
