@@ -104,11 +104,11 @@ func compareTrees(ctx context.Context, base, tree, name string) (found []Drift, 
 	if err != nil {
 		return nil, err
 	}
-	is, err := hashLeaves(ctx, tree)
+	after, err := hashLeaves(ctx, tree)
 	if err != nil {
 		return nil, err
 	}
-	for path, content := range is {
+	for path, content := range after {
 		before, ok := before[path]
 		switch {
 		case !ok:
@@ -118,7 +118,7 @@ func compareTrees(ctx context.Context, base, tree, name string) (found []Drift, 
 		}
 	}
 	for path := range before {
-		if _, ok := is[path]; !ok {
+		if _, ok := after[path]; !ok {
 			found = append(found, Drift{filepath.Join(name, path), "removed"})
 		}
 	}

@@ -57,59 +57,59 @@ type history struct {
 	unknown map[string]json.RawMessage
 }
 
-func (r *history) fields() map[string]any {
+func (h *history) fields() map[string]any {
 	return map[string]any{
-		"quarantined": &r.Quarantined, "last_upgrade": &r.LastUpgrade, "fallback_reason": &r.FallbackReason,
-		"bad": &r.Bad, "rolled_back": &r.RolledBack, "excused": &r.Inconclusive, "released": &r.Released,
+		"quarantined": &h.Quarantined, "last_upgrade": &h.LastUpgrade, "fallback_reason": &h.FallbackReason,
+		"bad": &h.Bad, "rolled_back": &h.RolledBack, "excused": &h.Inconclusive, "released": &h.Released,
 	}
 }
 
-func decodeHistory(data []byte) (r history, err error) {
-	if err := json.Unmarshal(data, &r.unknown); err != nil {
+func decodeHistory(data []byte) (h history, err error) {
+	if err := json.Unmarshal(data, &h.unknown); err != nil {
 		return history{}, err
 	}
-	for name, into := range r.fields() {
-		if raw, ok := r.unknown[name]; ok {
+	for name, into := range h.fields() {
+		if raw, ok := h.unknown[name]; ok {
 			if err := json.Unmarshal(raw, into); err != nil {
 				return history{}, fmt.Errorf("%s: %w", name, err)
 			}
-			delete(r.unknown, name)
+			delete(h.unknown, name)
 		}
 	}
-	return r, nil
+	return h, nil
 }
 
-func (r *history) encode() ([]byte, error) {
+func (h *history) encode() ([]byte, error) {
 	all := map[string]any{}
-	for name, raw := range r.unknown {
+	for name, raw := range h.unknown {
 		all[name] = raw
 	}
-	for name, value := range r.fields() {
+	for name, value := range h.fields() {
 		all[name] = value
 	}
 	data, err := json.MarshalIndent(all, "", "  ")
 	return append(data, '\n'), err
 }
 
-func (r *history) findQuarantined(id, model string) *QuarantineEntry {
-	i := slices.IndexFunc(r.Quarantined, func(q QuarantineEntry) bool { return q.ID == id && q.Model == model })
+func (h *history) findQuarantined(id, model string) *QuarantineEntry {
+	i := slices.IndexFunc(h.Quarantined, func(q QuarantineEntry) bool { return q.ID == id && q.Model == model })
 	if i < 0 {
 		return nil
 	}
-	return &r.Quarantined[i]
+	return &h.Quarantined[i]
 }
 
 // unquarantine says whether the image was quarantined.
-func (r *history) unquarantine(id, model string) bool {
-	before := len(r.Quarantined)
-	r.Quarantined = slices.DeleteFunc(r.Quarantined, func(q QuarantineEntry) bool { return q.ID == id && q.Model == model })
-	return len(r.Quarantined) < before
+func (h *history) unquarantine(id, model string) bool {
+	before := len(h.Quarantined)
+	h.Quarantined = slices.DeleteFunc(h.Quarantined, func(q QuarantineEntry) bool { return q.ID == id && q.Model == model })
+	return len(h.Quarantined) < before
 }
 
 // isReleased tells that somebody has let the image go since it was installed: the boot loader passes it over
 // again at each start.
-func (r *history) isReleased(id, model string) bool {
-	return slices.ContainsFunc(r.Released, func(q QuarantineEntry) bool {
-		return q.ID == id && q.Model == model && (r.LastUpgrade == nil || q.Since.After(r.LastUpgrade.Started))
+func (h *history) isReleased(id, model string) bool {
+	return slices.ContainsFunc(h.Released, func(q QuarantineEntry) bool {
+		return q.ID == id && q.Model == model && (h.LastUpgrade == nil || q.Since.After(h.LastUpgrade.Started))
 	})
 }

@@ -18,22 +18,22 @@ type bootState struct {
 }
 
 // checkUpgrade says why the policy refuses an upgrade to the image with that id, with ErrRefused.
-func (e *bootState) checkUpgrade(id string, o Options) error {
-	switch pending := e.pendingQuarantine(); {
-	case e.boot.rolledBack:
+func (b *bootState) checkUpgrade(id string, o Options) error {
+	switch pending := b.pendingQuarantine(); {
+	case b.boot.rolledBack:
 		return fmt.Errorf("%w: the running image was rolled back; restart the machine first", ErrRefused)
 	case pending != "" && !o.Recovery && !o.Force:
 		return fmt.Errorf("%w: image %.12s fell back, and is quarantined once the running one proves good (`muster why` says what that waits for); --force upgrades now, and nothing is held against it",
 			ErrRefused, pending)
-	case e.boot.Slot != Recovery && !slices.Contains(e.env.Good, e.boot.Image):
+	case b.boot.Slot != Recovery && !slices.Contains(b.env.Good, b.boot.Image):
 		// Not even with force: the slot that would be overwritten is the only one that is known to be good.
 		return fmt.Errorf(
 			"%w: the running image is on trial; it must prove good first (`muster why` says what it waits for)",
 			ErrRefused)
-	case o.Recovery && e.boot.Slot == Recovery:
+	case o.Recovery && b.boot.Slot == Recovery:
 		return fmt.Errorf("%w: recovery runs; start active or passive to replace it", ErrRefused)
 	}
-	if q := e.history.findQuarantined(id, e.model); q != nil && !o.Force {
+	if q := b.history.findQuarantined(id, b.model); q != nil && !o.Force {
 		return fmt.Errorf("%w: the image is quarantined on this hardware since %s: %s; `muster upgrade unquarantine %s` or --force",
 			ErrRefused, q.Since.Format(time.DateOnly), q.Reason, id)
 	}
@@ -41,57 +41,57 @@ func (e *bootState) checkUpgrade(id string, o Options) error {
 }
 
 // quarantineUnbootable returns the story with the image in quarantine because it cannot be booted, as err says.
-func (e *bootState) quarantineUnbootable(id string, err error, now time.Time) history {
+func (b *bootState) quarantineUnbootable(id string, err error, now time.Time) history {
 	reason := err.Error()
 	if at := strings.Index(reason, ErrContract.Error()); at > 0 { // what was being done then is of no interest
 		reason = reason[at:]
 	}
-	hist := e.history
-	hist.unquarantine(id, e.model)
-	hist.Quarantined = append(hist.Quarantined, QuarantineEntry{id, e.model, reason, now}) // the last one is told the site
+	hist := b.history
+	hist.unquarantine(id, b.model)
+	hist.Quarantined = append(hist.Quarantined, QuarantineEntry{id, b.model, reason, now}) // the last one is told the site
 	return hist
 }
 
 // needsRewrite says whether an image is to be written although its slot holds it. wasStaged: by whoever arms it.
-func (e *bootState) needsRewrite(id string, o Options, wasStaged bool) bool {
+func (b *bootState) needsRewrite(id string, o Options, wasStaged bool) bool {
 	switch {
 	case o.Force || o.Recovery:
 		return o.Force
-	case e.history.RolledBack == id:
+	case b.history.RolledBack == id:
 		// To stage it changes no boot. Who arms what was staged since the rollback wants it again.
 		return o.Stage || wasStaged
 	}
-	return e.history.Inconclusive == id && e.env.Active.Tries > 0
+	return b.history.Inconclusive == id && b.env.Active.Tries > 0
 }
 
 // failedTries is how often active was started with that image, which did not prove good.
-func (e *bootState) failedTries(id string) int {
-	if e.env.Active.ID != id || slices.Contains(e.env.Good, id) {
+func (b *bootState) failedTries(id string) int {
+	if b.env.Active.ID != id || slices.Contains(b.env.Good, id) {
 		return 0
 	}
-	return e.env.Active.Tries
+	return b.env.Active.Tries
 }
 
 // beginUpgrade is what the machine has to know before the upgrade that the story tells of is in active.
-func (e *bootState) beginUpgrade(s LastUpgrade) (history, grub.Env) {
-	hist, env := e.history, e.env
-	hist.LastUpgrade, hist.FallbackReason = &s, ""
-	if hist.RolledBack == s.To {
+func (b *bootState) beginUpgrade(last LastUpgrade) (history, grub.Env) {
+	hist, env := b.history, b.env
+	hist.LastUpgrade, hist.FallbackReason = &last, ""
+	if hist.RolledBack == last.To {
 		hist.RolledBack = ""
 	}
-	if hist.Inconclusive == s.To {
+	if hist.Inconclusive == last.To {
 		hist.Inconclusive = ""
 	}
-	if hist.Bad != nil && hist.Bad.ID == s.To {
+	if hist.Bad != nil && hist.Bad.ID == last.To {
 		hist.Bad = nil
 	}
 	env.NextEntry, env.FellBack = "", ""
-	if i := slices.Index(env.Good, e.boot.Image); i > 0 {
+	if i := slices.Index(env.Good, b.boot.Image); i > 0 {
 		// It becomes the image to fall back to, and as the oldest of three it would be forgotten when the
 		// new one proves good.
-		env.Good = append([]string{e.boot.Image}, slices.Delete(slices.Clone(env.Good), i, i+1)...)
+		env.Good = append([]string{b.boot.Image}, slices.Delete(slices.Clone(env.Good), i, i+1)...)
 	}
-	if env.Active.ID == s.To {
+	if env.Active.ID == last.To {
 		env.Active = grub.Trial{} // tried before: it begins anew
 	}
 	return hist, env
@@ -99,10 +99,10 @@ func (e *bootState) beginUpgrade(s LastUpgrade) (history, grub.Env) {
 
 // recordOutcome brings the story up to date once the running image has proved good, and says whether there was anything to
 // tell.
-func (e *bootState) recordOutcome(now time.Time) (changed bool) {
-	hist, running := &e.history, e.boot.Image
-	if s := hist.LastUpgrade; s != nil && s.Slot == Active && s.To == running && s.Outcome != OutcomeGood {
-		s.Outcome, s.Reason, changed = OutcomeGood, "", true
+func (b *bootState) recordOutcome(now time.Time) (changed bool) {
+	hist, running := &b.history, b.boot.Image
+	if last := hist.LastUpgrade; last != nil && last.Slot == Active && last.To == running && last.Outcome != OutcomeGood {
+		last.Outcome, last.Reason, changed = OutcomeGood, "", true
 	}
 	if hist.RolledBack == running { // it was started again, and has proved good
 		hist.RolledBack, changed = "", true
@@ -110,21 +110,21 @@ func (e *bootState) recordOutcome(now time.Time) (changed bool) {
 	if hist.Inconclusive == running {
 		hist.Inconclusive, changed = "", true
 	}
-	if hist.unquarantine(running, e.model) { // it was installed all the same
+	if hist.unquarantine(running, b.model) { // it was installed all the same
 		changed = true
 	}
-	slot, cause, _ := strings.Cut(e.env.FellBack, ":")
-	if slot != Active || e.boot.Slot != Passive {
+	slot, cause, _ := strings.Cut(b.env.FellBack, ":")
+	if slot != Active || b.boot.Slot != Passive {
 		return changed
 	}
-	reason := describeFallback(e.env.FellBack)
-	if cause == grub.ReasonTries && slices.Contains(e.env.Good, e.env.Active.ID) {
+	reason := describeFallback(b.env.FellBack)
+	if cause == grub.ReasonTries && slices.Contains(b.env.Good, b.env.Active.ID) {
 		reason = fmt.Sprintf("active proved good once, and has not come up %d times in a row: its slot may be damaged, and an upgrade writes it anew", grub.GoodTries)
 	}
-	if hist.Bad != nil && hist.Bad.ID == e.env.Active.ID {
+	if hist.Bad != nil && hist.Bad.ID == b.env.Active.ID {
 		reason += ": " + hist.Bad.Reason
 	}
-	failed := e.failedImage()
+	failed := b.failedImage()
 	inconclusive := failed != "" && failed == hist.Inconclusive
 	if inconclusive {
 		reason += "; it had its time, and what was missing then was not its own: it may be installed again"
@@ -133,30 +133,30 @@ func (e *bootState) recordOutcome(now time.Time) (changed bool) {
 	if failed == "" {
 		return true // a disk, or a person
 	}
-	if !inconclusive && !hist.isReleased(failed, e.model) && hist.findQuarantined(failed, e.model) == nil {
-		hist.Quarantined = append(hist.Quarantined, QuarantineEntry{failed, e.model, reason, now})
+	if !inconclusive && !hist.isReleased(failed, b.model) && hist.findQuarantined(failed, b.model) == nil {
+		hist.Quarantined = append(hist.Quarantined, QuarantineEntry{failed, b.model, reason, now})
 	}
-	if s := hist.LastUpgrade; s != nil && s.To == failed {
-		s.Outcome, s.Reason = OutcomeFellBack, reason
+	if last := hist.LastUpgrade; last != nil && last.To == failed {
+		last.Outcome, last.Reason = OutcomeFellBack, reason
 	}
 	return true
 }
 
 // pendingQuarantine is the image that is quarantined once the one that runs in its place proves good; "" for none.
-func (e *bootState) pendingQuarantine() string {
-	if failed := e.failedImage(); failed != e.history.Inconclusive {
+func (b *bootState) pendingQuarantine() string {
+	if failed := b.failedImage(); failed != b.history.Inconclusive {
 		return failed
 	}
 	return ""
 }
 
 // failedImage is the image that fell back because it did not prove good, or could not be started; "" for none.
-func (e *bootState) failedImage() string {
-	slot, cause, _ := strings.Cut(e.env.FellBack, ":")
-	failed := e.env.Active.ID
+func (b *bootState) failedImage() string {
+	slot, cause, _ := strings.Cut(b.env.FellBack, ":")
+	failed := b.env.Active.ID
 	imageAtFault := cause == grub.ReasonTries || cause == grub.ReasonRefused
-	if slot != Active || e.boot.Slot != Passive || !imageAtFault || failed == e.boot.Image ||
-		failed == e.history.RolledBack || slices.Contains(e.env.Good, failed) {
+	if slot != Active || b.boot.Slot != Passive || !imageAtFault || failed == b.boot.Image ||
+		failed == b.history.RolledBack || slices.Contains(b.env.Good, failed) {
 		return ""
 	}
 	return failed

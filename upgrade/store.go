@@ -21,78 +21,78 @@ type metadataStore struct {
 func envPath(oem string) string     { return filepath.Join(oem, "grubenv") }
 func historyPath(oem string) string { return filepath.Join(oem, "muster", "upgrade.json") }
 
-func (m metadataStore) readEnv() (grub.Env, error) { return grub.ReadEnv(envPath(m.oem)) }
+func (s metadataStore) readEnv() (grub.Env, error) { return grub.ReadEnv(envPath(s.oem)) }
 
 // readOrCreateEnv is env. In recovery one that cannot be read is made anew, for no other image may ever run to do so.
-func (m metadataStore) readOrCreateEnv(slot string) (grub.Env, error) {
-	env, err := m.readEnv()
+func (s metadataStore) readOrCreateEnv(slot string) (grub.Env, error) {
+	env, err := s.readEnv()
 	if slot != Recovery || !errors.Is(err, grub.ErrEnvUnreadable) {
 		return env, err
 	}
-	if err := m.createEnv(grub.Env{}); err != nil {
+	if err := s.createEnv(grub.Env{}); err != nil {
 		return grub.Env{}, err
 	}
-	return m.readEnv()
+	return s.readEnv()
 }
 
-func (m metadataStore) createEnv(env grub.Env) error {
-	if err := grub.CreateEnv(envPath(m.oem), env); err != nil {
+func (s metadataStore) createEnv(env grub.Env) error {
+	if err := grub.CreateEnv(envPath(s.oem), env); err != nil {
 		return err
 	}
-	m.step("create environment")
-	return boot.SyncFS(m.oem) // GRUB reads no journal
+	s.step("create environment")
+	return boot.SyncFS(s.oem) // GRUB reads no journal
 }
 
 // writeEnv writes the environment if it says anything new.
-func (m metadataStore) writeEnv(before, after grub.Env) error {
-	was, err := before.Encode()
+func (s metadataStore) writeEnv(before, after grub.Env) error {
+	oldBlock, err := before.Encode()
 	if err != nil {
 		return err
 	}
-	is, err := after.Encode()
+	newBlock, err := after.Encode()
 	if err != nil {
 		return err
 	}
-	if string(was) == string(is) {
+	if string(oldBlock) == string(newBlock) {
 		return nil
 	}
-	if err := after.Write(envPath(m.oem)); err != nil {
+	if err := after.Write(envPath(s.oem)); err != nil {
 		return err
 	}
-	m.step("write environment")
+	s.step("write environment")
 	return nil
 }
 
 // setNextEntry has the next boot alone start that entry of the boot menu.
-func (m metadataStore) setNextEntry(entry string) error {
-	env, err := m.readEnv()
+func (s metadataStore) setNextEntry(entry string) error {
+	env, err := s.readEnv()
 	if err != nil {
 		return err
 	}
 	after := env
 	after.NextEntry = entry
-	return m.writeEnv(env, after)
+	return s.writeEnv(env, after)
 }
 
 // readHistory returns the story. A file that is not JSON counts as none: it must not stop a machine from being repaired.
-func (m metadataStore) readHistory() (history, error) {
-	data, err := os.ReadFile(historyPath(m.oem))
+func (s metadataStore) readHistory() (history, error) {
+	data, err := os.ReadFile(historyPath(s.oem))
 	if errors.Is(err, os.ErrNotExist) {
 		return history{}, nil
 	}
 	if err != nil {
 		return history{}, fmt.Errorf("read the story of upgrades: %w", err)
 	}
-	r, err := decodeHistory(data)
+	h, err := decodeHistory(data)
 	if err != nil {
 		return history{}, nil //nolint:nilerr // see above
 	}
-	return r, nil
+	return h, nil
 }
 
-func (m metadataStore) writeHistory(r history) error {
-	path := historyPath(m.oem)
-	data, err := r.encode()
+func (s metadataStore) writeHistory(h history) error {
+	path := historyPath(s.oem)
+	data, err := h.encode()
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(path), 0o755)
 	}
@@ -102,6 +102,6 @@ func (m metadataStore) writeHistory(r history) error {
 	if err != nil {
 		return fmt.Errorf("write the story of upgrades: %w", err)
 	}
-	m.step("write story")
+	s.step("write story")
 	return nil
 }

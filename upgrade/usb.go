@@ -43,8 +43,8 @@ func listUSBDrives(kernel string) (all []USBDrive) {
 // USBFingerprint names the sticks in this machine, "" without any. Another stick has another name.
 func USBFingerprint() string {
 	var all []string
-	for _, s := range USBDrives() {
-		all = append(all, s.Device+" "+s.Sequence)
+	for _, d := range USBDrives() {
+		all = append(all, d.Device+" "+d.Sequence)
 	}
 	return strings.Join(all, ", ")
 }
@@ -68,16 +68,16 @@ func SysfsAttribute(sys, name string) string {
 // Mount mounts the stick for as long as do runs. Nothing is written to it, and nothing on it can run here. A stranger may
 // have made its file system to attack the kernel, so ext4, whose driver is large and trusts its disks, is only for kernels
 // without FAT: tests run on such.
-func (s USBDrive) Mount(fn func(dir string) error) (err error) {
+func (d USBDrive) Mount(fn func(dir string) error) (err error) {
 	const attributes = unix.MOUNT_ATTR_RDONLY | unix.MOUNT_ATTR_NOSUID | unix.MOUNT_ATTR_NODEV | unix.MOUNT_ATTR_NOEXEC
-	v, err := mountAs("vfat", attributes, s.Device, "ro")
+	v, err := mountAs("vfat", attributes, d.Device, "ro")
 	if errors.Is(err, unix.ENODEV) { // without noload a journal would be written back
-		v, err = mountAs("ext4", attributes, s.Device, "ro", "noload")
+		v, err = mountAs("ext4", attributes, d.Device, "ro", "noload")
 	} else if err != nil {
-		v, err = mountAs("exfat", attributes, s.Device, "ro")
+		v, err = mountAs("exfat", attributes, d.Device, "ro")
 	}
 	if err != nil {
-		return fmt.Errorf("%s has no FAT or exFAT that can be mounted: %w", s.Device, err)
+		return fmt.Errorf("%s has no FAT or exFAT that can be mounted: %w", d.Device, err)
 	}
 	defer func() { err = errors.Join(err, v.unmount()) }()
 	return fn(v.dir())

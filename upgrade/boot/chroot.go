@@ -58,10 +58,10 @@ type chrootRunner struct {
 
 // run runs the first of the programs that the image has. The watchdog is pinged meanwhile: the deadline is the limit
 // here.
-func (p *chrootRunner) run(d time.Duration, names []string, args ...string) (string, error) {
+func (r *chrootRunner) run(d time.Duration, names []string, args ...string) (string, error) {
 	var name string
 	for _, n := range names {
-		if info, err := os.Stat(p.root + n); err == nil && info.Mode().IsRegular() {
+		if info, err := os.Stat(r.root + n); err == nil && info.Mode().IsRegular() {
 			name = n
 			break
 		}
@@ -72,9 +72,9 @@ func (p *chrootRunner) run(d time.Duration, names []string, args ...string) (str
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	var out strings.Builder
-	cmd := p.command(ctx, name, args...)
+	cmd := r.command(ctx, name, args...)
 	cmd.Stdout, cmd.Stderr = &out, &out
-	err := p.watchdog.keepAlive(d, cmd.Run) // one that cannot be killed ends with the machine
+	err := r.watchdog.keepAlive(d, cmd.Run) // one that cannot be killed ends with the machine
 	if ctx.Err() != nil {
 		err = fmt.Errorf("not done after %s", d)
 	}
@@ -85,11 +85,11 @@ func (p *chrootRunner) run(d time.Duration, names []string, args ...string) (str
 }
 
 // command is a program that runs in the image, with all that it starts, until ctx ends.
-func (p *chrootRunner) command(ctx context.Context, name string, args ...string) *exec.Cmd {
+func (r *chrootRunner) command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = "/"
 	cmd.Env = initEnvironment
-	cmd.SysProcAttr = &syscall.SysProcAttr{Chroot: p.root, Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Chroot: r.root, Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // a grandchild may hold the output open
 	cmd.Err = nil               // the name is looked up in the image, not here
@@ -97,10 +97,10 @@ func (p *chrootRunner) command(ctx context.Context, name string, args ...string)
 }
 
 // runStage runs a stage of the cloud-config. What it prints is shown only when it fails.
-func (p *chrootRunner) runStage(name string) error {
-	out, err := p.run(stageTimeout, []string{p.muster}, "stages", "run", name)
+func (r *chrootRunner) runStage(name string) error {
+	out, err := r.run(stageTimeout, []string{r.muster}, "stages", "run", name)
 	if err != nil {
-		p.logf("stage %s: %s", name, tail(out))
+		r.logf("stage %s: %s", name, tail(out))
 		return fmt.Errorf("stage %s: %w", name, err)
 	}
 	return nil
@@ -111,27 +111,27 @@ func (p *chrootRunner) runStage(name string) error {
 // error, which is errDamaged if the file system is not to be written to. The exit codes are e2fsck(8)'s: below 4
 // the file system is clean afterwards, 4 is what a person would have to decide, and 8 a superblock of which -p does
 // not try the backups.
-func (p *chrootRunner) fsck(device string) error {
+func (r *chrootRunner) fsck(device string) error {
 	e2fsck := []string{"/usr/sbin/e2fsck", "/sbin/e2fsck"}
-	out, err := p.run(fsckTimeout, e2fsck, "-p", device)
+	out, err := r.run(fsckTimeout, e2fsck, "-p", device)
 	var exit *exec.ExitError
 	switch {
 	case errors.Is(err, errNoExecutable):
 		return nil // mounting replays the journal
 	case errors.As(err, &exit) && (exit.ExitCode() == 4 || exit.ExitCode() == 8):
-		p.logf("%s: %s", device, tail(out))
-		p.logf("%s is damaged and is repaired now, which takes from seconds to hours; leave the power on", device)
-		out, err = p.run(fsckTimeout, e2fsck, "-f", "-y", device)
-		p.logf("%s: %s", device, tail(out))
+		r.logf("%s: %s", device, tail(out))
+		r.logf("%s is damaged and is repaired now, which takes from seconds to hours; leave the power on", device)
+		out, err = r.run(fsckTimeout, e2fsck, "-f", "-y", device)
+		r.logf("%s: %s", device, tail(out))
 		if err != nil && !(errors.As(err, &exit) && exit.ExitCode() >= 0 && exit.ExitCode() < 4) {
 			return fmt.Errorf("check %s: %w, and cannot be repaired: %w", device, errDamaged, err)
 		}
 		return fmt.Errorf("check %s: it was damaged, and files may be missing since: %s", device, tail(out))
 	case errors.As(err, &exit) && exit.ExitCode() > 0 && exit.ExitCode() < 4:
-		p.logf("%s: repaired: %s", device, tail(out))
+		r.logf("%s: repaired: %s", device, tail(out))
 		return nil
 	case err != nil:
-		p.logf("%s: %s", device, tail(out))
+		r.logf("%s: %s", device, tail(out))
 		return fmt.Errorf("check %s: %w", device, err)
 	}
 	return nil

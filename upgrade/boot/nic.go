@@ -19,10 +19,10 @@ type NIC struct {
 	Gateway netip.Addr // not valid: there is none
 }
 
-func (c NIC) String() string {
-	text := c.MAC + " as " + c.Address.String()
-	if c.Gateway.IsValid() {
-		text += " by way of " + c.Gateway.String()
+func (n NIC) String() string {
+	text := n.MAC + " as " + n.Address.String()
+	if n.Gateway.IsValid() {
+		text += " by way of " + n.Gateway.String()
 	}
 	return text
 }
@@ -49,59 +49,59 @@ func parseNIC(bootif, ip string) (NIC, error) {
 	if ones == 0 || bits == 0 {
 		return NIC{}, bad
 	}
-	c := NIC{MAC: hardware.String(), Address: netip.PrefixFrom(client, ones)}
+	n := NIC{MAC: hardware.String(), Address: netip.PrefixFrom(client, ones)}
 	if gateway := cmp.Or(fields[2], "0.0.0.0"); gateway != "0.0.0.0" {
-		if c.Gateway, err = netip.ParseAddr(gateway); err != nil || !c.Gateway.Is4() {
+		if n.Gateway, err = netip.ParseAddr(gateway); err != nil || !n.Gateway.Is4() {
 			return NIC{}, bad
 		}
 	}
-	return c, nil
+	return n, nil
 }
 
 // up gives the card its address.
-func (c NIC) up() error {
-	link, err := c.link()
+func (n NIC) up() error {
+	link, err := n.link()
 	if err != nil {
 		return err
 	}
 	if err := netlink.LinkSetUp(link); err != nil {
 		return fmt.Errorf("switch %s on: %w", link.Attrs().Name, err)
 	}
-	if err := netlink.AddrReplace(link, c.address()); err != nil {
-		return fmt.Errorf("give %s the address %s: %w", link.Attrs().Name, c.Address, err)
+	if err := netlink.AddrReplace(link, n.address()); err != nil {
+		return fmt.Errorf("give %s the address %s: %w", link.Attrs().Name, n.Address, err)
 	}
-	if !c.Gateway.IsValid() {
+	if !n.Gateway.IsValid() {
 		return nil
 	}
-	if err := netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Gw: c.Gateway.AsSlice()}); err != nil {
-		return fmt.Errorf("route by way of %s: %w", c.Gateway, err)
+	if err := netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Gw: n.Gateway.AsSlice()}); err != nil {
+		return fmt.Errorf("route by way of %s: %w", n.Gateway, err)
 	}
 	return nil
 }
 
 // down leaves the card as it was: the system that starts asks DHCP, and udev cannot rename a card that is up.
-func (c NIC) down() error {
-	link, err := c.link()
+func (n NIC) down() error {
+	link, err := n.link()
 	if err != nil {
 		return err
 	}
-	return errors.Join(netlink.AddrDel(link, c.address()), netlink.LinkSetDown(link))
+	return errors.Join(netlink.AddrDel(link, n.address()), netlink.LinkSetDown(link))
 }
 
-func (c NIC) address() *netlink.Addr {
+func (n NIC) address() *netlink.Addr {
 	return &netlink.Addr{IPNet: &net.IPNet{
-		IP: c.Address.Addr().AsSlice(), Mask: net.CIDRMask(c.Address.Bits(), c.Address.Addr().BitLen()),
+		IP: n.Address.Addr().AsSlice(), Mask: net.CIDRMask(n.Address.Bits(), n.Address.Addr().BitLen()),
 	}}
 }
 
-func (c NIC) link() (netlink.Link, error) {
+func (n NIC) link() (netlink.Link, error) {
 	all, err := netlink.LinkList()
 	if err != nil {
 		return nil, fmt.Errorf("look for network cards: %w", err)
 	}
-	i := slices.IndexFunc(all, func(l netlink.Link) bool { return l.Attrs().HardwareAddr.String() == c.MAC })
+	i := slices.IndexFunc(all, func(l netlink.Link) bool { return l.Attrs().HardwareAddr.String() == n.MAC })
 	if i < 0 {
-		return nil, fmt.Errorf("no network card has the address %s; is its driver in one of the initrds?", c.MAC)
+		return nil, fmt.Errorf("no network card has the address %s; is its driver in one of the initrds?", n.MAC)
 	}
 	return all[i], nil
 }

@@ -24,10 +24,10 @@ func TestPlansAreWhatTheFilesSay(t *testing.T) {
 		t.Run(strings.TrimSuffix(filepath.Base(name), ".txt"), func(t *testing.T) {
 			data, err := os.ReadFile(name)
 			require.NoError(t, err)
-			given, expected, _ := strings.Cut(string(data), "----\n")
-			got := planText(readInput(t, given))
+			input, expected, _ := strings.Cut(string(data), "----\n")
+			got := planText(readInput(t, input))
 			if *update {
-				require.NoError(t, os.WriteFile(name, []byte(given+"----\n"+got), 0o644))
+				require.NoError(t, os.WriteFile(name, []byte(input+"----\n"+got), 0o644))
 				return
 			}
 			require.Equal(t, expected, got)
@@ -152,13 +152,13 @@ func TestABadLineOfALayoutFileCostsOnlyItself(t *testing.T) {
 }
 
 func TestOverlaySizes(t *testing.T) {
-	for given, expected := range map[string]string{
+	for input, expected := range map[string]string{
 		"tmpfs:40%": "40%", "2G": "2G", "tmpfs:512m": "512m", "1048576": "1048576", "tmpfs:0": "25%", "tmpfs:-1": "25%",
 		"x": "25%", "10%,mode=0777": "25%", "5%%": "25%", "LABEL=X": "25%",
 	} {
-		l := NewLayout([][]byte{[]byte("OVERLAY=" + given)})
-		require.Equal(t, expected, l.Overlay, given)
-		require.Equal(t, expected == "25%", len(l.Problems) == 1, given)
+		l := NewLayout([][]byte{[]byte("OVERLAY=" + input)})
+		require.Equal(t, expected, l.Overlay, input)
+		require.Equal(t, expected == "25%", len(l.Problems) == 1, input)
 	}
 }
 

@@ -87,14 +87,14 @@ func (m *machine) runUnlocker(args ...string) (path string, err error) {
 	if err := cmd.Start(); err != nil {
 		return "", err
 	}
-	o := &unlocker{cmd.Process, make(chan error, 1), unlockerStopTimeout}
-	go func() { o.exited <- cmd.Wait() }()
+	u := &unlocker{cmd.Process, make(chan error, 1), unlockerStopTimeout}
+	go func() { u.exited <- cmd.Wait() }()
 	err = m.watchdog.keepAlive(unlockTimeout, func() (err error) {
 		select {
 		case path = <-opened:
-			m.unlockers = append(m.unlockers, o)
+			m.unlockers = append(m.unlockers, u)
 			return nil
-		case err = <-o.exited:
+		case err = <-u.exited:
 		}
 		var exit *exec.ExitError
 		switch {
@@ -110,12 +110,12 @@ func (m *machine) runUnlocker(args ...string) (path string, err error) {
 }
 
 // stop has it leave the network cards to the system that starts.
-func (o *unlocker) stop() {
-	_ = o.process.Signal(syscall.SIGTERM) // it may have ended
+func (u *unlocker) stop() {
+	_ = u.process.Signal(syscall.SIGTERM) // it may have ended
 	select {
-	case <-o.exited:
-	case <-time.After(o.stopTimeout):
-		_ = o.process.Kill() // as above
+	case <-u.exited:
+	case <-time.After(u.stopTimeout):
+		_ = u.process.Kill() // as above
 	}
 }
 

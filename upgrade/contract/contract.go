@@ -31,7 +31,7 @@ type Violation struct {
 }
 
 // String is for a terminal: names in an image may be anything.
-func (m Violation) String() string { return sanitize.Line(m.Path + ": " + m.Reason) }
+func (v Violation) String() string { return sanitize.Line(v.Path + ": " + v.Reason) }
 
 var (
 	requiredDirs = []string{"oem", "usr/local", "proc", "sys", "dev", "run", "tmp", "var", "etc", "root", "home"}

@@ -159,7 +159,7 @@ func TestAResetKeepsTheSecretsAndTheirKeyWheneverThePowerIsCut(t *testing.T) {
 	require.NoError(t, PrepareReset(p.OEM))
 	require.NoError(t, os.Remove(p.path(lockFile)), "the neighbours help it no more")
 	off()
-	begunAnew := func(t *testing.T, after string, d testDisk) {
+	restarted := func(t *testing.T, after string, d testDisk) {
 		p, off := d.startWithSecrets(t)
 		require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(string) {}), after)
 		require.Error(t, tryRecoveryKey(t, p, key), after)
@@ -178,11 +178,11 @@ func TestAResetKeepsTheSecretsAndTheirKeyWheneverThePowerIsCut(t *testing.T) {
 	steps := 0
 	require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(name string) {
 		steps++
-		begunAnew(t, name, d.copy(t))
+		restarted(t, name, d.copy(t))
 	}))
 	require.Equal(t, 3, steps)
 	off()
-	begunAnew(t, "end", d)
+	restarted(t, "end", d)
 }
 
 func TestAResetThatDidNotComeLeavesNoWayAroundTheNeighbours(t *testing.T) {

@@ -379,11 +379,11 @@ func TestGRUBStaysOnTheDiskThatItWasStartedFrom(t *testing.T) {
 			}
 			writeFile(t, dir+"/device.map", devices)
 			for root, want := range map[string]string{"hd0,gpt2": "old", "hd1,gpt2": "new"} {
-				folder := "/grub2"
+				hostDir := "/grub2"
 				if embed {
-					folder = "/embedded"
+					hostDir = "/embedded"
 				}
-				out := grubEmu(t, dir+"/device.map", root, folder)
+				out := grubEmu(t, dir+"/device.map", root, hostDir)
 				if embed {
 					require.Contains(t, out, "CHOSEN-"+want)
 					continue

@@ -30,8 +30,8 @@ type Range struct {
 
 // Ranges returns which bytes of a blob are held, in order, and how large the whole blob is: a whole one is one range. What
 // a pull receives is told half a second later. The error for a blob of which nothing is held is fs.ErrNotExist.
-func (h *BlobStore) Ranges(blob v1.Hash) ([]Range, int64, error) {
-	f, has, err := h.open(blob)
+func (s *BlobStore) Ranges(blob v1.Hash) ([]Range, int64, error) {
+	f, has, err := s.open(blob)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -39,8 +39,8 @@ func (h *BlobStore) Ranges(blob v1.Hash) ([]Range, int64, error) {
 }
 
 // ReadAt reads from one held range of a blob. The error for bytes that are not there yet is fs.ErrNotExist.
-func (h *BlobStore) ReadAt(blob v1.Hash, p []byte, off int64) (int, error) {
-	f, has, err := h.open(blob)
+func (s *BlobStore) ReadAt(blob v1.Hash, p []byte, off int64) (int, error) {
+	f, has, err := s.open(blob)
 	if err != nil {
 		return 0, err
 	}
@@ -54,22 +54,22 @@ func (h *BlobStore) ReadAt(blob v1.Hash, p []byte, off int64) (int, error) {
 	return f.ReadAt(p, off)
 }
 
-func (h *BlobStore) open(blob v1.Hash) (*os.File, blobProgress, error) {
+func (s *BlobStore) open(blob v1.Hash) (*os.File, blobProgress, error) {
 	if blob.Algorithm != "sha256" || !isHex(blob.Hex) { // it becomes a file's name, and may come from another machine
 		return nil, blobProgress{}, fmt.Errorf("%w: digest %q", ErrMalformed, sanitize.Truncate(blob.String()))
 	}
-	f, n, err := h.openComplete(blob)
+	f, n, err := s.openComplete(blob)
 	if errors.Is(err, fs.ErrNotExist) {
-		f, n, err = h.openPartial(blob)
+		f, n, err = s.openPartial(blob)
 	}
 	if errors.Is(err, fs.ErrNotExist) { // it may have become whole in between
-		f, n, err = h.openComplete(blob)
+		f, n, err = s.openComplete(blob)
 	}
 	return f, n, err
 }
 
-func (h *BlobStore) openComplete(blob v1.Hash) (*os.File, blobProgress, error) {
-	f, err := os.Open(h.path(blob))
+func (s *BlobStore) openComplete(blob v1.Hash) (*os.File, blobProgress, error) {
+	f, err := os.Open(s.path(blob))
 	if err != nil {
 		return nil, blobProgress{}, err
 	}
@@ -80,21 +80,21 @@ func (h *BlobStore) openComplete(blob v1.Hash) (*os.File, blobProgress, error) {
 	return f, blobProgress{info.Size(), ranges{{0, info.Size()}}}, nil
 }
 
-func (h *BlobStore) openPartial(blob v1.Hash) (*os.File, blobProgress, error) {
-	n, err := h.readProgress(blob)
+func (s *BlobStore) openPartial(blob v1.Hash) (*os.File, blobProgress, error) {
+	n, err := s.readProgress(blob)
 	if err != nil {
 		return nil, blobProgress{}, err
 	}
-	f, err := os.Open(h.partialPath(blob))
+	f, err := os.Open(s.partialPath(blob))
 	return f, n, err
 }
 
-func (h *BlobStore) path(blob v1.Hash) string {
-	return filepath.Join(h.dir, "blobs", "sha256", blob.Hex)
+func (s *BlobStore) path(blob v1.Hash) string {
+	return filepath.Join(s.dir, "blobs", "sha256", blob.Hex)
 }
 
-func (h *BlobStore) partialPath(blob v1.Hash) string {
-	return filepath.Join(h.dir, "partial", blob.Hex)
+func (s *BlobStore) partialPath(blob v1.Hash) string {
+	return filepath.Join(s.dir, "partial", blob.Hex)
 }
 
 // blobProgress is the file partial/HEX.ranges: which bytes of partial/HEX were received.
@@ -105,8 +105,8 @@ type blobProgress struct {
 
 const rangesSuffix = ".ranges"
 
-func (h *BlobStore) readProgress(blob v1.Hash) (n blobProgress, err error) {
-	data, err := durable.ReadFileLimit(h.partialPath(blob)+rangesSuffix, maxMetadataSize)
+func (s *BlobStore) readProgress(blob v1.Hash) (n blobProgress, err error) {
+	data, err := durable.ReadFileLimit(s.partialPath(blob)+rangesSuffix, maxMetadataSize)
 	if err != nil {
 		return n, err
 	}

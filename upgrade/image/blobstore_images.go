@@ -11,22 +11,22 @@ import (
 )
 
 // Signatures are those that the cache has of an image, as a registry keeps them: nobody has checked them.
-func (h *BlobStore) Signatures(signed v1.Hash) ([]byte, error) {
-	return os.ReadFile(h.path(signed) + signatureSuffix)
+func (s *BlobStore) Signatures(signed v1.Hash) ([]byte, error) {
+	return os.ReadFile(s.path(signed) + signatureSuffix)
 }
 
 // HasImage tells whether the cache has something of the image with that digest ("sha256:…"), and whether it has all of it.
-func (h *BlobStore) HasImage(digest string) (some, whole bool) {
+func (s *BlobStore) HasImage(digest string) (some, whole bool) {
 	id, err := v1.NewHash(digest)
 	if err != nil {
 		return false, false
 	}
-	_, size, err := h.Ranges(id)
+	_, size, err := s.Ranges(id)
 	if err != nil || size == 0 || size > maxMetadataSize {
 		return false, false
 	}
 	raw := make([]byte, size)
-	if n, err := h.ReadAt(id, raw, 0); err != nil && err != io.EOF || int64(n) < size {
+	if n, err := s.ReadAt(id, raw, 0); err != nil && err != io.EOF || int64(n) < size {
 		return false, false
 	}
 	m, err := v1.ParseManifest(bytes.NewReader(raw))
@@ -34,7 +34,7 @@ func (h *BlobStore) HasImage(digest string) (some, whole bool) {
 		return false, false
 	}
 	for _, l := range m.Layers {
-		ranges, size, err := h.Ranges(l.Digest)
+		ranges, size, err := s.Ranges(l.Digest)
 		if err != nil || len(ranges) != 1 || ranges[0] != (Range{0, size}) {
 			return true, false
 		}
@@ -43,9 +43,9 @@ func (h *BlobStore) HasImage(digest string) (some, whole bool) {
 }
 
 // LastModified is when the cache got its last blob, the zero time for an empty one.
-func (h *BlobStore) LastModified() (newest time.Time) {
-	blobs, err := filepath.Glob(filepath.Join(h.dir, "*", "*"))
-	nested, _ := filepath.Glob(filepath.Join(h.dir, "blobs", "sha256", "*")) // the pattern is right
+func (s *BlobStore) LastModified() (newest time.Time) {
+	blobs, err := filepath.Glob(filepath.Join(s.dir, "*", "*"))
+	nested, _ := filepath.Glob(filepath.Join(s.dir, "blobs", "sha256", "*")) // the pattern is right
 	for _, path := range append(blobs, nested...) {
 		if info, found := os.Stat(path); err == nil && found == nil && !info.IsDir() && info.ModTime().After(newest) {
 			newest = info.ModTime()

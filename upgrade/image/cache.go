@@ -258,11 +258,11 @@ func (p *partialBlob) publish() error {
 	if err != nil {
 		return err
 	}
-	beside := p.f.Name() + rangesSuffix + ".new"
-	if err := os.WriteFile(beside, text, 0o600); err != nil {
+	sibling := p.f.Name() + rangesSuffix + ".new"
+	if err := os.WriteFile(sibling, text, 0o600); err != nil {
 		return err
 	}
-	return os.Rename(beside, p.f.Name()+rangesSuffix)
+	return os.Rename(sibling, p.f.Name()+rangesSuffix)
 }
 
 // finish verifies the blob and gives it its name.

@@ -82,17 +82,17 @@ type recordingReader struct {
 	paused   bool
 }
 
-func (k *recordingReader) Read(p []byte) (int, error) {
-	n, err := k.r.Read(p)
-	if !k.paused {
-		k.recorded = append(k.recorded, p[:n]...)
+func (r *recordingReader) Read(p []byte) (int, error) {
+	n, err := r.r.Read(p)
+	if !r.paused {
+		r.recorded = append(r.recorded, p[:n]...)
 	}
 	return n, err
 }
 
 func (c *chunkedWriter) writeTar(r io.Reader) error {
-	kept := &recordingReader{r: r}
-	t := tar.NewReader(kept)
+	recorder := &recordingReader{r: r}
+	t := tar.NewReader(recorder)
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
@@ -109,22 +109,22 @@ func (c *chunkedWriter) writeTar(r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		if err := c.writeRaw(kept.recorded); err != nil {
+		if err := c.writeRaw(recorder.recorded); err != nil {
 			return err
 		}
-		kept.recorded, kept.paused = kept.recorded[:0], true
+		recorder.recorded, recorder.paused = recorder.recorded[:0], true
 		if err := c.writeFile(f, t); err != nil {
 			return err
 		}
-		kept.paused = false
+		recorder.paused = false
 	}
-	if err := c.writeRaw(kept.recorded); err != nil {
+	if err := c.writeRaw(recorder.recorded); err != nil {
 		return err
 	}
-	kept.paused = true
+	recorder.paused = true
 	more := make([]byte, 1<<20) // padding, which belongs to the digest
 	for {
-		n, err := io.ReadFull(kept, more)
+		n, err := io.ReadFull(recorder, more)
 		if n > 0 {
 			if err := c.writeRaw(more[:n]); err != nil {
 				return err

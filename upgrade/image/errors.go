@@ -51,12 +51,12 @@ var (
 // multiError are errors that were met side by side, told in one line.
 type multiError []error
 
-func (s multiError) Error() string {
-	texts := make([]string, len(s))
-	for i, err := range s {
+func (m multiError) Error() string {
+	texts := make([]string, len(m))
+	for i, err := range m {
 		texts[i] = err.Error()
 	}
 	return strings.Join(texts, "; ")
 }
 
-func (s multiError) Unwrap() []error { return s }
+func (m multiError) Unwrap() []error { return m }

@@ -42,14 +42,14 @@ func TestField01TheRootAndAbsoluteTargetsMeanTheImage(t *testing.T) {
 
 func TestField02AnImageWithSeveralNamesIsOne(t *testing.T) {
 	out := t.TempDir()
-	box := imageSpec{}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "1"}))
+	img := imageSpec{}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "1"}))
 	var entries []v1.Descriptor
 	for _, tag := range []string{"latest", "v8"} {
-		box.Annotations = map[string]string{annotationRefName: tag, annotationImageName: "docker.io/library/box:" + tag}
-		entries = append(entries, box)
+		img.Annotations = map[string]string{annotationRefName: tag, annotationImageName: "docker.io/library/box:" + tag}
+		entries = append(entries, img)
 	}
 	writeIndex(t, out, entries...)
-	require.Equal(t, box.Digest.Hex, open(t, "ocifile:"+out, Options{}).Identity().ID)
+	require.Equal(t, img.Digest.Hex, open(t, "ocifile:"+out, Options{}).Identity().ID)
 }
 
 func TestField02OfSeveralImagesOneIsNamed(t *testing.T) {

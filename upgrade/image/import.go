@@ -30,13 +30,13 @@ func (s Source) Import(ctx context.Context, o Options) (Source, error) {
 		}
 		return Parse(siteScheme + ":" + digest)
 	}
-	kept, platforms, err := s.importPlatform(ctx, o)
+	imported, platforms, err := s.importPlatform(ctx, o)
 	for _, platform := range platforms {
 		if o.Platform = platform; err == nil {
 			_, _, err = s.importPlatform(ctx, o)
 		}
 	}
-	return kept, err
+	return imported, err
 }
 
 // packToCache makes an image of a root tree in the cache, which has its blobs where a layout has them.
@@ -63,29 +63,29 @@ func (s Source) packToCache(ctx context.Context, o Options) (digest string, err 
 }
 
 // importPlatform does so for one platform. It returns the others that the image has.
-func (s Source) importPlatform(ctx context.Context, o Options) (kept Source, platforms []string, err error) {
+func (s Source) importPlatform(ctx context.Context, o Options) (imported Source, platforms []string, err error) {
 	c, err := openCache(o.Cache)
 	if err != nil {
-		return kept, nil, err
+		return imported, nil, err
 	}
 	c.minFree, o.importCache = o.MinFree, c
 	i, err := s.Open(ctx, o)
 	if err != nil {
-		return kept, nil, err
+		return imported, nil, err
 	}
 	defer func() { err = errors.Join(err, i.Close()) }()
 	if err := i.blobs.pull(ctx, i.layers, nil, i.progress); err != nil {
-		return kept, nil, fmt.Errorf("keep image %s: %w", s, err)
+		return imported, nil, fmt.Errorf("keep image %s: %w", s, err)
 	}
 	for _, signed := range i.signedDigests {
 		if _, err := i.blobs.signatures(ctx, signed); err != nil {
-			return kept, nil, fmt.Errorf("keep the signatures of %s: %w", s, err)
+			return imported, nil, fmt.Errorf("keep the signatures of %s: %w", s, err)
 		}
 	}
 	_, all := i.Platforms()
 	delete(all, i.identity.Platform)
-	kept, err = Parse(siteScheme + ":" + i.signedDigests[0].String())
-	return kept, slices.Sorted(maps.Keys(all)), err
+	imported, err = Parse(siteScheme + ":" + i.signedDigests[0].String())
+	return imported, slices.Sorted(maps.Keys(all)), err
 }
 
 // cachingLayout is a layout whose blobs go into a cache as they are read.
@@ -94,16 +94,16 @@ type cachingLayout struct {
 	cache *cache
 }
 
-func (k cachingLayout) readMetadata(ctx context.Context, d v1.Descriptor) ([]byte, error) {
-	data, err := k.layout.readMetadata(ctx, d)
+func (cl cachingLayout) readMetadata(ctx context.Context, d v1.Descriptor) ([]byte, error) {
+	data, err := cl.layout.readMetadata(ctx, d)
 	if err != nil {
 		return nil, err
 	}
-	return data, k.cache.put(d.Digest, data)
+	return data, cl.cache.put(d.Digest, data)
 }
 
-func (k cachingLayout) pull(ctx context.Context, all []layer, _ []Tree, progress func(Progress)) error {
-	unlock, err := k.cache.lock()
+func (cl cachingLayout) pull(ctx context.Context, all []layer, _ []Tree, progress func(Progress)) error {
+	unlock, err := cl.cache.lock()
 	if err != nil {
 		return err
 	}
@@ -114,11 +114,11 @@ func (k cachingLayout) pull(ctx context.Context, all []layer, _ []Tree, progress
 		total += l.blob.Size
 		blobs = append(blobs, l.blob)
 	}
-	if err := k.cache.ensureSpace(blobs); err != nil {
+	if err := cl.cache.ensureSpace(blobs); err != nil {
 		return err
 	}
 	for _, d := range blobs {
-		if err := k.copy(ctx, d, func(n int64) { progress(Progress{"copy", done + n, total}) }); err != nil {
+		if err := cl.copy(ctx, d, func(n int64) { progress(Progress{"copy", done + n, total}) }); err != nil {
 			return err
 		}
 		done += d.Size
@@ -127,16 +127,16 @@ func (k cachingLayout) pull(ctx context.Context, all []layer, _ []Tree, progress
 }
 
 // copy copies one blob into the cache, which checks it.
-func (k cachingLayout) copy(ctx context.Context, d v1.Descriptor, progress func(int64)) (err error) {
-	if ok, err := k.cache.has(d); ok || err != nil {
+func (cl cachingLayout) copy(ctx context.Context, d v1.Descriptor, progress func(int64)) (err error) {
+	if ok, err := cl.cache.has(d); ok || err != nil {
 		return err
 	}
-	f, err := k.open(d)
+	f, err := cl.open(d)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	p, err := k.cache.openPartial(d)
+	p, err := cl.cache.openPartial(d)
 	if err != nil {
 		return err
 	}
@@ -152,8 +152,8 @@ func (k cachingLayout) copy(ctx context.Context, d v1.Descriptor, progress func(
 }
 
 // signatures keeps them as a registry has them: in one manifest.
-func (k cachingLayout) signatures(ctx context.Context, signed v1.Hash) ([][]byte, error) {
-	all, err := k.layout.signatures(ctx, signed)
+func (cl cachingLayout) signatures(ctx context.Context, signed v1.Hash) ([][]byte, error) {
+	all, err := cl.layout.signatures(ctx, signed)
 	if err != nil || len(all) == 0 {
 		return all, err
 	}
@@ -167,7 +167,7 @@ func (k cachingLayout) signatures(ctx context.Context, signed v1.Hash) ([][]byte
 			if err := checkDescriptor(claim, maxMetadataSize); err != nil {
 				return nil, err
 			}
-			if _, err := k.readMetadata(ctx, claim); err != nil {
+			if _, err := cl.readMetadata(ctx, claim); err != nil {
 				return nil, err
 			}
 		}
@@ -181,7 +181,7 @@ func (k cachingLayout) signatures(ctx context.Context, signed v1.Hash) ([][]byte
 	if err != nil {
 		return nil, err
 	}
-	return all, k.cache.putSignatures(signed, raw)
+	return all, cl.cache.putSignatures(signed, raw)
 }
 
-func (k cachingLayout) close() error { return errors.Join(k.layout.close(), k.cache.close()) }
+func (cl cachingLayout) close() error { return errors.Join(cl.layout.close(), cl.cache.close()) }

@@ -19,17 +19,17 @@ type replacedLink struct {
 // checkSystemLinks refuses a tree in which a folder took the place of a link of the system. Builders that know no files below
 // theirs write `bin/` before `bin/tool`, and /bin/sh is gone. Containers lose it the same way, so the folder is not
 // merged into what the link leads to: an image would be one thing here, and another one wherever it was tried.
-func (s *treeModel) checkSystemLinks() error {
-	for _, o := range s.replacedLinks {
-		if s.lookup(o.name) != o.dir { // a later layer has put the link back
+func (m *treeModel) checkSystemLinks() error {
+	for _, link := range m.replacedLinks {
+		if m.lookup(link.name) != link.dir { // a later layer has put the link back
 			continue
 		}
-		to := path.Join("/", path.Dir(o.name), o.target)
-		if path.IsAbs(o.target) {
-			to = o.target
+		to := path.Join("/", path.Dir(link.name), link.target)
+		if path.IsAbs(link.target) {
+			to = link.target
 		}
 		return fmt.Errorf("%w: layer %d puts a folder /%s in the place of the link to %s: nothing in %[4]s would be found "+
-			"as /%[3]s/…; build that layer with its files in %[4]s", ErrMalformed, o.layer, o.name, to)
+			"as /%[3]s/…; build that layer with its files in %[4]s", ErrMalformed, link.layer, link.name, to)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ type localIndex struct {
 
 // newLocalIndex reads what trees say that they hold. A tree that says nothing is of no use, and no error.
 func newLocalIndex(trees []Tree) *localIndex {
-	n, seen := &localIndex{files: map[string]location{}, names: map[string][]location{}, chunks: map[string]location{}}, map[string]bool{}
+	idx, seen := &localIndex{files: map[string]location{}, names: map[string][]location{}, chunks: map[string]location{}}, map[string]bool{}
 	for _, t := range trees {
 		root, err := os.OpenRoot(t.Dir)
 		if err != nil {
@@ -49,16 +49,16 @@ func newLocalIndex(trees []Tree) *localIndex {
 				if ok && isHex(sum) { // a name with a newline is marked and escaped, and not worth the trouble
 					at := location{dir: t.Dir, name: name}
 					if !seen[lines.Text()] { // to cut a large file takes a while, and most trees have the same ones
-						n.names[name] = append(n.names[name], at)
+						idx.names[name] = append(idx.names[name], at)
 					}
-					n.files["sha256:"+sum], seen[lines.Text()] = at, true
+					idx.files["sha256:"+sum], seen[lines.Text()] = at, true
 				}
 			}
 			_ = sums.Close() // only read
 		}
 		_ = root.Close() // only read
 	}
-	return n
+	return idx
 }
 
 // rootCache opens the files of trees, and each tree only once: the way to a slot leads through /proc, and takes as long as
@@ -92,13 +92,13 @@ func (r *rootCache) close() {
 }
 
 // findFiles returns where each of the files lies that a tree has whole, by digest. It reads them only if it has to be sure.
-func (n *localIndex) findFiles(ctx context.Context, files []tocFile, verify bool) (map[string]location, error) {
+func (idx *localIndex) findFiles(ctx context.Context, files []tocFile, verify bool) (map[string]location, error) {
 	found, trees := make([]bool, len(files)), newRootCache()
 	defer trees.close()
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(runtime.GOMAXPROCS(0))
 	for i, f := range files {
-		at, listed := n.files[f.digest]
+		at, listed := idx.files[f.digest]
 		if !listed {
 			continue
 		}
@@ -111,7 +111,7 @@ func (n *localIndex) findFiles(ctx context.Context, files []tocFile, verify bool
 	all := map[string]location{}
 	for i, f := range files {
 		if found[i] {
-			all[f.digest] = n.files[f.digest]
+			all[f.digest] = idx.files[f.digest]
 		}
 	}
 	return all, err
@@ -135,11 +135,11 @@ func (r *rootCache) matches(p location, size int64, digest string, verify bool) 
 }
 
 // indexChunks cuts the files that had a name, so that their chunks can be found.
-func (n *localIndex) indexChunks(ctx context.Context, name string) error {
+func (idx *localIndex) indexChunks(ctx context.Context, name string) error {
 	name = path.Clean("/" + name)[1:]
 	trees := newRootCache()
 	defer trees.close()
-	for _, at := range n.names[name] {
+	for _, at := range idx.names[name] {
 		f, err := trees.open(at)
 		if err != nil {
 			continue
@@ -150,13 +150,13 @@ func (n *localIndex) indexChunks(ctx context.Context, name string) error {
 			if err != nil { // the end of the file, or of what can be read of it
 				break
 			}
-			n.chunks[formatDigest(sum.Sum(nil))] = at
+			idx.chunks[formatDigest(sum.Sum(nil))] = at
 			at.from += size
 			sum.Reset()
 		}
 		_ = f.Close() // only read
 	}
-	delete(n.names, name)
+	delete(idx.names, name)
 	return context.Cause(ctx)
 }
 
@@ -181,10 +181,10 @@ func (r *rootCache) copyTo(w io.Writer, p location, size int64) error {
 
 // copyChunk reads from the page cache, where learn has just brought the file.
 func copyChunk(w io.Writer, f *os.File, from, size int64) error {
-	n, err := copyAll(w, io.NewSectionReader(f, from, size))
+	idx, err := copyAll(w, io.NewSectionReader(f, from, size))
 	// Nobody reads these bytes again, so their pages need not push out those of the pods. It is only advice.
 	_ = unix.Fadvise(int(f.Fd()), from, size, unix.FADV_DONTNEED)
-	if err == nil && n < size {
+	if err == nil && idx < size {
 		return io.ErrUnexpectedEOF
 	}
 	return err

@@ -49,14 +49,14 @@ func TestACacheIsNotPrunedWhileSomebodyPulls(t *testing.T) {
 func TestAPullLeavesRoomForOthers(t *testing.T) {
 	c, err := openCache(t.TempDir())
 	require.NoError(t, err)
-	const keepFree = 256 << 20
-	c.minFree = keepFree
+	const minFree = 256 << 20
+	c.minFree = minFree
 	old, ours := make([]byte, maxMetadataSize+1), []byte("half of it")
 	require.NoError(t, c.put(hashBytes(old), old))
 	wanted := v1.Descriptor{Digest: hashBytes(ours), Size: 1 << 20}
 	storePartial(t, c.dir, wanted, Range{0, 4}, "half")
 
-	free := int64(keepFree + 1<<20 - 4)
+	free := int64(minFree + 1<<20 - 4)
 	c.free = func(string) (int64, error) { return free, nil }
 	require.NoError(t, c.ensureSpace([]v1.Descriptor{wanted, wanted}))
 	require.FileExists(t, c.path(hashBytes(old)), "there is room for both")

@@ -50,12 +50,12 @@ type rateLimitedReader struct {
 	limiter *rate.Limiter
 }
 
-func (s rateLimitedReader) Read(p []byte) (int, error) {
-	if s.limiter == nil {
-		return s.Reader.Read(p)
+func (r rateLimitedReader) Read(p []byte) (int, error) {
+	if r.limiter == nil {
+		return r.Reader.Read(p)
 	}
-	n, err := s.Reader.Read(p[:min(len(p), s.limiter.Burst())])
-	if wait := s.limiter.WaitN(s.ctx, n); err == nil {
+	n, err := r.Reader.Read(p[:min(len(p), r.limiter.Burst())])
+	if wait := r.limiter.WaitN(r.ctx, n); err == nil {
 		err = wait
 	}
 	return n, err

@@ -182,10 +182,10 @@ func (r *registry) rebuild(ctx context.Context, p *partialBlob, l layer, at tocP
 				return err
 			}
 		}
-		for _, piece := range f.chunks {
-			one := part{piece, r.local.chunks[piece.digest]}
+		for _, chunk := range f.chunks {
+			one := part{chunk, r.local.chunks[chunk.digest]}
 			if file.parts = append(file.parts, one); one.fromBlob() {
-				chunks, wanted = append(chunks, piece), append(wanted, piece.at)
+				chunks, wanted = append(chunks, chunk), append(wanted, chunk.at)
 			}
 		}
 		made.files[f.name] = file
@@ -203,11 +203,11 @@ func (r *registry) rebuild(ctx context.Context, p *partialBlob, l layer, at tocP
 		first, _ := slices.BinarySearchFunc(chunks, at.From, func(p blobChunk, from int64) int {
 			return cmp.Compare(p.at.From, from)
 		})
-		for _, piece := range chunks[first:] {
-			if piece.at.From >= at.To {
+		for _, chunk := range chunks[first:] {
+			if chunk.at.From >= at.To {
 				break
 			}
-			if err := z.check(piece); err != nil {
+			if err := z.check(chunk); err != nil {
 				return err
 			}
 		}
@@ -268,9 +268,9 @@ func canFallBack(ctx context.Context, err error) bool {
 }
 
 // coalesce are ranges in order, those that lie near each other made one.
-func (r ranges) coalesce(near int64) (joined ranges) {
+func (r ranges) coalesce(gap int64) (joined ranges) {
 	for _, one := range r {
-		if last := len(joined) - 1; last >= 0 && one.From-joined[last].To <= near {
+		if last := len(joined) - 1; last >= 0 && one.From-joined[last].To <= gap {
 			joined[last].To = one.To
 		} else {
 			joined = append(joined, one)

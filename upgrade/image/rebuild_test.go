@@ -35,14 +35,14 @@ func localTree(t testing.TB, files map[string]string) Tree {
 }
 
 // chunkedLayout is a layout of an image whose layer has a table; spoil may change what is stored.
-func chunkedLayout(t testing.TB, layer []byte, spoil func(blob []byte, annotations map[string]string) []byte) string {
+func chunkedLayout(t testing.TB, layer []byte, corrupt func(blob []byte, annotations map[string]string) []byte) string {
 	t.Helper()
 	var blob bytes.Buffer
 	annotations, _, err := writeChunked(t.Context(), &blob, bytes.NewReader(layer))
 	require.NoError(t, err)
 	stored := blob.Bytes()
-	if spoil != nil {
-		stored = spoil(stored, annotations)
+	if corrupt != nil {
+		stored = corrupt(stored, annotations)
 	}
 	out := t.TempDir()
 	writeIndex(t, out, imageSpec{
@@ -234,7 +234,7 @@ func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
 			}
 		}
 	}
-	for name, spoil := range map[string]func(*toc, *[]splitEntry){
+	for name, corrupt := range map[string]func(*toc, *[]splitEntry){
 		"#2014: the split makes a file setuid": func(_ *toc, lines *[]splitEntry) {
 			setuid(lines)
 		},
@@ -296,7 +296,7 @@ func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			host := startRegistry(t, nil)
-			push(t, chunkedLayout(t, layer(files), rewriteTOC(t, spoil)), host, "v2")
+			push(t, chunkedLayout(t, layer(files), rewriteTOC(t, corrupt)), host, "v2")
 			i := open(t, "oci:"+host+"/os:v2", Options{Insecure: true})
 			i.Reuse(tree)
 			to := t.TempDir()

@@ -115,7 +115,7 @@ func TestOneLoginForAllRegistriesBehindOneMirror(t *testing.T) {
 }
 
 func TestWhatIsWrongWithTheRegistriesIsNamed(t *testing.T) {
-	for text, says := range map[string]string{
+	for text, message := range map[string]string{
 		"mirrors: secret": "not in K3s's form",
 		"mirrors: {registry.invalid: {endpoint: ['ftp://u:secret@x']}}":                       "mirrors.registry.invalid.endpoint: an endpoint is a URL",
 		"mirrors: {registry.invalid: {endpoint: ['https://x/artifactory/v2']}}":               "does not begin with /v2",
@@ -127,7 +127,7 @@ func TestWhatIsWrongWithTheRegistriesIsNamed(t *testing.T) {
 	} {
 		path := writeRegistries(t, text)
 		_, err := tryOpen(t, "oci:registry.invalid/os:v1", Options{Registries: path})
-		require.ErrorContains(t, err, says, text)
+		require.ErrorContains(t, err, message, text)
 		require.ErrorContains(t, err, path)
 		require.NotContains(t, err.Error(), "secret")
 	}

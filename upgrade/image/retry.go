@@ -136,10 +136,10 @@ type progressReader struct {
 	onRead func()
 }
 
-func (a progressReader) Read(p []byte) (int, error) {
-	n, err := a.r.Read(p)
+func (r progressReader) Read(p []byte) (int, error) {
+	n, err := r.r.Read(p)
 	if n > 0 {
-		a.onRead()
+		r.onRead()
 	}
 	return n, err
 }

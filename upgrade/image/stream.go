@@ -94,9 +94,9 @@ type boundedReader struct {
 	left int64
 }
 
-func (b *boundedReader) Read(p []byte) (int, error) {
-	n, err := b.r.Read(p)
-	if b.left -= int64(n); b.left < 0 {
+func (r *boundedReader) Read(p []byte) (int, error) {
+	n, err := r.r.Read(p)
+	if r.left -= int64(n); r.left < 0 {
 		return 0, fmt.Errorf("%w: it decompresses to more than it announced", ErrTooLarge)
 	}
 	return n, err
@@ -120,9 +120,9 @@ func newHashingReader(r io.Reader, sum hash.Hash) *hashingReader {
 	return b
 }
 
-func (b *hashingReader) Close() {
-	_ = b.pipe.Close() // never fails
-	<-b.done
+func (r *hashingReader) Close() {
+	_ = r.pipe.Close() // never fails
+	<-r.done
 }
 
 // bufferSize is large: a small machine pays for each read, and for each piece that one goroutine hands to another.

@@ -249,15 +249,15 @@ func parseTOC(packed []byte, end int64) ([]tocFile, string, error) {
 	return files, all.SplitSum, err
 }
 
-func (c toc) files(end int64) (files []tocFile, err error) {
+func (t toc) files(end int64) (files []tocFile, err error) {
 	at, remaining, names := int64(0), end*maxGrowth+tarOverhead, map[string]bool{}
-	for i := 0; i < len(c.Entries); {
-		first := c.Entries[i]
+	for i := 0; i < len(t.Entries); {
+		first := t.Entries[i]
 		chunks := 1
-		for i+chunks < len(c.Entries) && c.Entries[i+chunks].Type == typeChunk {
+		for i+chunks < len(t.Entries) && t.Entries[i+chunks].Type == typeChunk {
 			chunks++
 		}
-		entries := c.Entries[i : i+chunks]
+		entries := t.Entries[i : i+chunks]
 		i += chunks
 		if first.Type != typeFile || first.Size == 0 {
 			if chunks > 1 {

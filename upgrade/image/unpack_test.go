@@ -430,8 +430,8 @@ func FuzzLayer(f *testing.F) {
 		s := newTreeModel(true)
 		for _, l := range [][]byte{one, two} {
 			applied := a.add(t.Context(), bytes.NewReader(l), true, newBudget(1<<20))
-			surveyed := s.add(t.Context(), bytes.NewReader(l), true, newBudget(1<<20))
-			if applied != nil || surveyed != nil {
+			modelled := s.add(t.Context(), bytes.NewReader(l), true, newBudget(1<<20))
+			if applied != nil || modelled != nil {
 				break
 			}
 		}

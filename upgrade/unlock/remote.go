@@ -37,8 +37,8 @@ func (s secrets) newRemote(other Identity) (remote, error) {
 func (s secrets) newRemotes(self id, others []Identity) []remote {
 	var known []remote
 	for _, other := range others {
-		if m, err := s.newRemote(other); err == nil && m.id != self {
-			known = append(known, m)
+		if r, err := s.newRemote(other); err == nil && r.id != self {
+			known = append(known, r)
 		}
 	}
 	return slices.CompactFunc(sortByID(known), func(a, b remote) bool { return a.id == b.id })
@@ -53,8 +53,8 @@ const tagSize = 16
 
 // tag proves to machine `to` that the bytes come from the other one of the pair. Whoever had one of the two boxes in his
 // hands can make it, too: it keeps strangers out, and says nothing about who may have a share.
-func (m remote) tag(to id, text []byte) []byte {
-	h := hmac.New(sha256.New, m.pairKey)
+func (r remote) tag(to id, text []byte) []byte {
+	h := hmac.New(sha256.New, r.pairKey)
 	h.Write(to[:])
 	h.Write(text)
 	return h.Sum(nil)[:tagSize]

@@ -57,16 +57,16 @@ func newRequester(self id, peers []*candidate, links func(string) bool) (*reques
 	return &requester{self: self, key: key, peers: peers, useLink: links}, err
 }
 
-func (a *requester) done() bool {
-	if a.sign != nil {
-		return a.share != nil
+func (r *requester) done() bool {
+	if r.sign != nil {
+		return r.share != nil
 	}
-	return len(a.respondedIDs()) == len(a.peers)
+	return len(r.respondedIDs()) == len(r.peers)
 }
 
 // respondedIDs returns the IDs of who is there.
-func (a *requester) respondedIDs() (ids []string) {
-	for _, c := range a.peers {
+func (r *requester) respondedIDs() (ids []string) {
+	for _, c := range r.peers {
 		if c.nonce != nil {
 			ids = append(ids, c.ID())
 		}
@@ -76,50 +76,50 @@ func (a *requester) respondedIDs() (ids []string) {
 
 // next returns what is to be sent now, and when it has to be called again, if nothing comes before. The error is the
 // chip's.
-func (a *requester) next() (out []packet, wake time.Time, err error) {
+func (r *requester) next() (out []packet, wake time.Time, err error) {
 	now := time.Now()
-	if now.Before(a.deadline) {
-		return nil, a.deadline, nil
+	if now.Before(r.deadline) {
+		return nil, r.deadline, nil
 	}
-	if !now.Before(a.nextHello) {
-		out, a.nextHello = a.hellos(), now.Add(helloInterval)
+	if !now.Before(r.nextHello) {
+		out, r.nextHello = r.hellos(), now.Add(helloInterval)
 	}
-	if c := a.pickPeer(now); c != nil {
-		text, err := a.request(c)
+	if c := r.pickPeer(now); c != nil {
+		text, err := r.request(c)
 		if err != nil {
 			return nil, now, err
 		}
 		out = append(out, packet{c.addr, text})
-		a.deadline = time.Now().Add(requestTimeout) // the chip took its time
-		return out, a.deadline, nil
+		r.deadline = time.Now().Add(requestTimeout) // the chip took its time
+		return out, r.deadline, nil
 	}
-	return out, a.nextHello, nil
+	return out, r.nextHello, nil
 }
 
-func (a *requester) message(kind kind, body []byte) message {
-	return message{kind: kind, from: a.self, sessionKey: [32]byte(a.key.PublicKey().Bytes()), body: body}
+func (r *requester) message(kind kind, body []byte) message {
+	return message{kind: kind, from: r.self, sessionKey: [32]byte(r.key.PublicKey().Bytes()), body: body}
 }
 
-func (a *requester) hellos() (out []packet) {
+func (r *requester) hellos() (out []packet) {
 	var targets []remote
-	for _, c := range a.peers {
-		if a.sign != nil || c.nonce == nil { // an ask needs a fresh number
+	for _, c := range r.peers {
+		if r.sign != nil || c.nonce == nil { // an ask needs a fresh number
 			targets = append(targets, c.remote)
 		}
 	}
 	for to := range slices.Chunk(targets, maxPeers) {
-		out = append(out, packet{data: a.message(kindHello, nil).encode(to...)})
+		out = append(out, packet{data: r.message(kindHello, nil).encode(to...)})
 	}
 	return out
 }
 
 // pickPeer returns who was asked least of those that answered: a neighbour that cannot help must not keep the others from it.
-func (a *requester) pickPeer(now time.Time) *candidate {
-	if a.sign == nil {
+func (r *requester) pickPeer(now time.Time) *candidate {
+	if r.sign == nil {
 		return nil
 	}
 	var responsive []*candidate
-	for _, c := range a.peers {
+	for _, c := range r.peers {
 		if c.nonce != nil && now.Sub(c.respondedAt) < nonceTTL {
 			responsive = append(responsive, c)
 		}
@@ -127,41 +127,41 @@ func (a *requester) pickPeer(now time.Time) *candidate {
 	if responsive == nil {
 		return nil
 	}
-	return slices.MinFunc(responsive, func(a, b *candidate) int { return cmp.Compare(a.requests, b.requests) })
+	return slices.MinFunc(responsive, func(r, b *candidate) int { return cmp.Compare(r.requests, b.requests) })
 }
 
-func (a *requester) request(c *candidate) ([]byte, error) {
+func (r *requester) request(c *candidate) ([]byte, error) {
 	unsigned := slices.Concat(c.nonce, c.sealedShare)
-	signature, err := a.sign(a.message(kindRequest, unsigned).digest(c.id))
+	signature, err := r.sign(r.message(kindRequest, unsigned).digest(c.id))
 	if err != nil {
 		return nil, err
 	}
 	c.requests++
 	c.pending = true
-	return a.message(kindRequest, append(unsigned, signature...)).encode(c.remote), nil
+	return r.message(kindRequest, append(unsigned, signature...)).encode(c.remote), nil
 }
 
 // receive reads what came.
-func (a *requester) receive(text []byte, from netip.AddrPort) {
+func (r *requester) receive(text []byte, from netip.AddrPort) {
 	m, ok := decode(text)
-	if !ok || m.sessionKey != [32]byte(a.key.PublicKey().Bytes()) {
+	if !ok || m.sessionKey != [32]byte(r.key.PublicKey().Bytes()) {
 		return
 	}
-	i := slices.IndexFunc(a.peers, func(c *candidate) bool { return c.id == m.from })
-	if i < 0 || !m.isFor(a.self, a.peers[i].remote) {
+	i := slices.IndexFunc(r.peers, func(c *candidate) bool { return c.id == m.from })
+	if i < 0 || !m.isFor(r.self, r.peers[i].remote) {
 		return
 	}
-	switch c := a.peers[i]; {
+	switch c := r.peers[i]; {
 	case m.kind == kindNonce:
 		c.nonce, c.addr, c.respondedAt = bytes.Clone(m.nonce()), from, time.Now()
 		c.revoked = m.revoked()
 	case m.kind == kindShare && c.pending:
 		c.pending = false
-		share, err := openShare(a.key, sealInfo(purposeReturned, a.self, c.id), m.body)
-		if err == nil && bytes.Equal(fingerprint(share), a.shareSum) {
-			a.share = share
+		share, err := openShare(r.key, sealInfo(purposeReturned, r.self, c.id), m.body)
+		if err == nil && bytes.Equal(fingerprint(share), r.shareSum) {
+			r.share = share
 		} else {
-			a.deadline = time.Time{} // somebody else's turn
+			r.deadline = time.Time{} // somebody else's turn
 		}
 	}
 }

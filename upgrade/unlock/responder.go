@@ -40,28 +40,28 @@ type client struct {
 }
 
 func newResponder(self id, s secrets, known []remote) *responder {
-	a := &responder{self: self, secrets: s, clients: map[id]*client{}}
+	r := &responder{self: self, secrets: s, clients: map[id]*client{}}
 	for _, m := range known {
-		a.clients[m.id] = &client{remote: m}
+		r.clients[m.id] = &client{remote: m}
 	}
-	return a
+	return r
 }
 
 // respond returns nil for what deserves no reply. Helped is the ID of a machine that gets its share with it, if that is worth
 // telling.
-func (a *responder) respond(packet []byte) (reply []byte, servedID string) {
+func (r *responder) respond(packet []byte) (reply []byte, servedID string) {
 	m, ok := decode(packet)
 	if !ok {
 		return nil, ""
 	}
-	from := a.clients[m.from]
-	if from == nil || !m.isFor(a.self, from.remote) {
+	from := r.clients[m.from]
+	if from == nil || !m.isFor(r.self, from.remote) {
 		return nil, ""
 	}
 	switch m.kind {
 	case kindHello:
-		a.rotateNonce()
-		return a.message(kindNonce, m, slices.Concat(a.nonces[0], a.revoked)).encode(from.remote), ""
+		r.rotateNonce()
+		return r.message(kindNonce, m, slices.Concat(r.nonces[0], r.revoked)).encode(from.remote), ""
 	case kindRequest:
 		// A packet that comes twice was copied by the network, or by somebody.
 		if bytes.Equal(from.lastRequest, packet) {
@@ -70,11 +70,11 @@ func (a *responder) respond(packet []byte) (reply []byte, servedID string) {
 		if time.Since(from.lastServed) < minRequestInterval {
 			return nil, ""
 		}
-		a.rotateNonce()
+		r.rotateNonce()
 		from.lastServed = time.Now()
-		if sealed := a.releaseShare(m, from.remote); sealed != nil {
+		if sealed := r.releaseShare(m, from.remote); sealed != nil {
 			from.lastRequest = bytes.Clone(packet)
-			from.lastReply = a.message(kindShare, m, sealed).encode(from.remote)
+			from.lastReply = r.message(kindShare, m, sealed).encode(from.remote)
 			if time.Since(from.lastLogged) >= logInterval {
 				from.lastLogged = time.Now()
 				servedID = from.ID()
@@ -85,31 +85,31 @@ func (a *responder) respond(packet []byte) (reply []byte, servedID string) {
 	return nil, ""
 }
 
-func (a *responder) message(kind kind, to message, body []byte) message {
-	return message{kind: kind, from: a.self, sessionKey: to.sessionKey, body: body}
+func (r *responder) message(kind kind, to message, body []byte) message {
+	return message{kind: kind, from: r.self, sessionKey: to.sessionKey, body: body}
 }
 
 // rotateNonce draws numbers that nobody could know before. Somebody who had a box for an hour, and its TPM sign whatever he
 // liked, has no signature of the number that counts when he comes back without the box.
-func (a *responder) rotateNonce() {
-	switch age := time.Since(a.nonceTime); {
-	case a.nonces[0] != nil && age < nonceTTL:
+func (r *responder) rotateNonce() {
+	switch age := time.Since(r.nonceTime); {
+	case r.nonces[0] != nil && age < nonceTTL:
 		return
 	case age < 2*nonceTTL:
-		a.nonces[1] = a.nonces[0]
+		r.nonces[1] = r.nonces[0]
 	default:
-		a.nonces[1] = nil
+		r.nonces[1] = nil
 	}
-	a.nonces[0], a.nonceTime = randomSecret(), time.Now()
+	r.nonces[0], r.nonceTime = randomSecret(), time.Now()
 }
 
 // releaseShare returns the asker's share as only this asking of its can read it, or nil.
-func (a *responder) releaseShare(m message, to remote) []byte {
-	fresh := bytes.Equal(m.nonce(), a.nonces[0]) || bytes.Equal(m.nonce(), a.nonces[1])
-	if !fresh || !to.verify(m.digest(a.self), m.signature()) {
+func (r *responder) releaseShare(m message, to remote) []byte {
+	fresh := bytes.Equal(m.nonce(), r.nonces[0]) || bytes.Equal(m.nonce(), r.nonces[1])
+	if !fresh || !to.verify(m.digest(r.self), m.signature()) {
 		return nil
 	}
-	opened, err := openShare(a.secrets.seal, sealInfo(purposeStored, to.id, a.self), m.share())
+	opened, err := openShare(r.secrets.seal, sealInfo(purposeStored, to.id, r.self), m.share())
 	if err != nil {
 		return nil
 	}
@@ -117,7 +117,7 @@ func (a *responder) releaseShare(m message, to remote) []byte {
 	if err != nil {
 		return nil
 	}
-	sealed, err := sealShare(sessionKey, sealInfo(purposeReturned, to.id, a.self), opened)
+	sealed, err := sealShare(sessionKey, sealInfo(purposeReturned, to.id, r.self), opened)
 	if err != nil {
 		return nil // a key that nobody can have
 	}

@@ -55,16 +55,16 @@ func TestAMachineThatLiesKeepsOthersLockedOnlyWhileItIsThere(t *testing.T) {
 func TestAShareWaitsOnlyForAMemberThatIsOffAndOnlyOnce(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	synctest.Test(t, func(t *testing.T) {
-		takes := func(n *link) time.Duration {
+		duration := func(n *link) time.Duration {
 			time.Sleep(minRequestInterval)
 			began := time.Now()
 			require.Equal(t, keys[0], n.key(t, machines[0]))
 			return time.Since(began)
 		}
-		require.Zero(t, takes(servedLink(machines...)))
+		require.Zero(t, duration(servedLink(machines...)))
 		n := servedLink(machines[:2]...)
-		require.InDelta(t, revocationQueryTimeout, takes(n), float64(helloInterval))
-		require.Zero(t, takes(n))
+		require.InDelta(t, revocationQueryTimeout, duration(n), float64(helloInterval))
+		require.Zero(t, duration(n))
 	})
 }
 

@@ -134,11 +134,11 @@ func TestAMachineOpensWithAnyNeighbourWhateverTheLinkLoses(t *testing.T) {
 		i := rapid.IntRange(0, 3).Draw(r, "machine")
 		other := rapid.IntRange(0, 3).Filter(func(o int) bool { return o != i }).Draw(r, "neighbour")
 		loss := rapid.Float64Range(0, 0.7).Draw(r, "loss")
-		dice := rand.New(rand.NewPCG(rapid.Uint64().Draw(r, "seed"), 0))
+		rng := rand.New(rand.NewPCG(rapid.Uint64().Draw(r, "seed"), 0))
 		var key []byte
 		synctest.Test(t, func(t *testing.T) {
 			n := newLink(machines[i], machines[other])
-			n.lose = func() bool { return dice.Float64() < loss }
+			n.lose = func() bool { return rng.Float64() < loss }
 			key = n.key(t, machines[i])
 		})
 		require.Equal(r, keys[i], key)

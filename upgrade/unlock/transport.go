@@ -36,7 +36,7 @@ func (e *NoResponseError) Error() string {
 func (e *NoResponseError) Unwrap() error { return ErrNoResponse }
 
 // run asks on every link until nothing is left to ask. When ctx ends before, the error is a [NoResponseError].
-func (a *requester) run(ctx context.Context) error {
+func (r *requester) run(ctx context.Context) error {
 	conn, err := net.ListenUDP("udp6", nil)
 	if err != nil {
 		return fmt.Errorf("use IPv6: %w", err)
@@ -45,24 +45,24 @@ func (a *requester) run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	var sent []string
 	buffer := make([]byte, maxMessageSize+1)
-	for !a.done() {
+	for !r.done() {
 		if ctx.Err() != nil {
 			return &NoResponseError{Links: sent}
 		}
-		packets, wake, err := a.next()
+		packets, wake, err := r.next()
 		if err != nil {
 			return err
 		}
 		for _, p := range packets {
 			if p.to.IsValid() {
 				_, _ = conn.WriteToUDPAddrPort(p.data, p.to) // a packet may be lost anywhere
-			} else if links := a.multicast(conn, p.data); ctx.Err() == nil {
+			} else if links := r.multicast(conn, p.data); ctx.Err() == nil {
 				sent = links
 			}
 		}
 		n, from, err := readPacket(conn, buffer, wake)
 		if err == nil {
-			a.receive(buffer[:n], from)
+			r.receive(buffer[:n], from)
 		} else if ctx.Err() == nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 			return fmt.Errorf("listen to neighbours: %w", err)
 		}
@@ -72,14 +72,14 @@ func (a *requester) run(ctx context.Context) error {
 
 // multicast returns the links that took the packet. A link that has just come up takes none for a second or two,
 // while the kernel looks whether its address is free.
-func (a *requester) multicast(conn *net.UDPConn, text []byte) (sent []string) {
+func (r *requester) multicast(conn *net.UDPConn, text []byte) (sent []string) {
 	links, err := net.Interfaces()
 	if err != nil {
 		return nil // tried again soon
 	}
 	for _, link := range links {
 		const need = net.FlagUp | net.FlagMulticast
-		if link.Flags&need != need || link.Flags&net.FlagLoopback != 0 || isEnslaved(link.Name) || !a.useLink(link.Name) {
+		if link.Flags&need != need || link.Flags&net.FlagLoopback != 0 || isEnslaved(link.Name) || !r.useLink(link.Name) {
 			continue
 		}
 		if _, err := conn.WriteToUDPAddrPort(text, netip.AddrPortFrom(allNodesAddr.WithZone(link.Name), Port)); err == nil {

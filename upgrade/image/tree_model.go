@@ -83,25 +83,25 @@ func newTreeModel(hash bool) *treeModel {
 }
 
 // add lays one more layer over the tree.
-func (s *treeModel) add(ctx context.Context, r io.Reader, layered bool, b *budget) error {
-	s.layer++
-	s.budget = b
-	return eachEntry(ctx, r, layered, b, s.apply)
+func (m *treeModel) add(ctx context.Context, r io.Reader, layered bool, b *budget) error {
+	m.layer++
+	m.budget = b
+	return eachEntry(ctx, r, layered, b, m.apply)
 }
 
-func (s *treeModel) apply(e *entry) error {
+func (m *treeModel) apply(e *entry) error {
 	if e.opaque || e.whiteout {
-		return s.applyWhiteout(e)
+		return m.applyWhiteout(e)
 	}
 	if e.name == "" {
-		s.recordMetadata(s.root, e.Header)
-		return s.target.write("", e)
+		m.recordMetadata(m.root, e.Header)
+		return m.target.write("", e)
 	}
-	parent, base, err := s.parent(e.name, true)
+	parent, base, err := m.parent(e.name, true)
 	if err != nil {
 		return err
 	}
-	name, err := s.path(parent, base)
+	name, err := m.path(parent, base)
 	if err != nil {
 		return err
 	}
@@ -109,31 +109,31 @@ func (s *treeModel) apply(e *entry) error {
 	n := &node{size: e.Size}
 	switch e.Typeflag {
 	case tar.TypeLink:
-		if n, err = s.hardLink(name, e.target, old); err == nil {
-			s.put(parent, base, n)
+		if n, err = m.hardLink(name, e.target, old); err == nil {
+			m.put(parent, base, n)
 		}
 		return err
 	case tar.TypeDir:
 		if n = old; n == nil || n.children == nil {
 			n = newDirectory(parent, base)
 			if old != nil && old.link != "" && systemLinkPattern.MatchString(name) {
-				s.replacedLinks = append(s.replacedLinks, replacedLink{name, old.link, s.layer, n})
+				m.replacedLinks = append(m.replacedLinks, replacedLink{name, old.link, m.layer, n})
 			}
 		}
 	case tar.TypeSymlink:
 		n.link = e.Linkname
 	}
-	s.recordMetadata(n, e.Header)
-	if err := s.write(n, name, e); err != nil {
+	m.recordMetadata(n, e.Header)
+	if err := m.write(n, name, e); err != nil {
 		return err
 	}
-	s.put(parent, base, n)
+	m.put(parent, base, n)
 	return nil
 }
 
 // hardLink gives a file one more name, in the place of old.
-func (s *treeModel) hardLink(name, existing string, old *node) (*node, error) {
-	dir, base, err := s.parent(existing, false)
+func (m *treeModel) hardLink(name, existing string, old *node) (*node, error) {
+	dir, base, err := m.parent(existing, false)
 	if err != nil {
 		return nil, err
 	}
@@ -147,57 +147,57 @@ func (s *treeModel) hardLink(name, existing string, old *node) (*node, error) {
 		return nil, fmt.Errorf("%w: hard link to %q, which goes with the directory in its place",
 			ErrMalformed, sanitize.Truncate(existing))
 	}
-	if existing, err = s.path(dir, base); err != nil {
+	if existing, err = m.path(dir, base); err != nil {
 		return nil, err
 	}
-	return n, s.target.link(name, existing)
+	return n, m.target.link(name, existing)
 }
 
 // write hands an entry to the target, and keeps as much of a file's content as is asked for.
-func (s *treeModel) write(n *node, name string, e *entry) error {
+func (m *treeModel) write(n *node, name string, e *entry) error {
 	if e.Typeflag != tar.TypeReg && e.Typeflag != tar.TypeGNUSparse {
-		return s.target.write(name, e)
+		return m.target.write(name, e)
 	}
 	sum, start := sha256.New(), &limitedBuffer{max: 64 << 10}
-	if s.hash {
+	if m.hash {
 		e.content = io.TeeReader(e.content, sum)
 	}
 	if base := path.Base(name); base == "os-release" || base == "muster" {
 		e.content = io.TeeReader(e.content, start)
 	}
-	if err := s.target.write(name, e); err != nil {
+	if err := m.target.write(name, e); err != nil {
 		return err
 	}
-	if s.hash {
+	if m.hash {
 		n.content = hex.EncodeToString(sum.Sum(nil))
 	}
 	n.head = start.data
-	return s.budget.chargeMemory(len(n.head))
+	return m.budget.chargeMemory(len(n.head))
 }
 
 // put gives n a name, in the place of what has it.
-func (s *treeModel) put(parent *node, base string, n *node) {
+func (m *treeModel) put(parent *node, base string, n *node) {
 	old := parent.children[base].node
-	parent.children[base] = child{n, s.layer}
+	parent.children[base] = child{n, m.layer}
 	if old == n {
 		return
 	}
 	if old != nil {
-		s.unlink(old)
+		m.unlink(old)
 	}
 	if n.linkCount++; n.linkCount == 1 {
-		s.used += n.diskUsage()
-		s.peak = max(s.peak, s.used)
+		m.used += n.diskUsage()
+		m.peak = max(m.peak, m.used)
 	}
 }
 
 // unlink takes a name away.
-func (s *treeModel) unlink(n *node) {
+func (m *treeModel) unlink(n *node) {
 	for _, child := range n.children {
-		s.unlink(child.node)
+		m.unlink(child.node)
 	}
 	if n.linkCount--; n.linkCount == 0 {
-		s.used -= n.diskUsage()
+		m.used -= n.diskUsage()
 	}
 }
 
@@ -217,23 +217,23 @@ func (n *node) contains(dir *node) bool {
 	return dir != nil
 }
 
-func (s *treeModel) applyWhiteout(e *entry) error {
+func (m *treeModel) applyWhiteout(e *entry) error {
 	if e.opaque {
-		if dir := s.lookup(e.name); dir != nil {
-			return s.removeLowerIn(dir)
+		if dir := m.lookup(e.name); dir != nil {
+			return m.removeLowerIn(dir)
 		}
 		return nil
 	}
-	dir, base, err := s.parent(e.name, false)
+	dir, base, err := m.parent(e.name, false)
 	if err != nil {
 		return nil // there is no such directory, and so nothing to hide
 	}
-	return s.removeLower(dir, base)
+	return m.removeLower(dir, base)
 }
 
-func (s *treeModel) removeLowerIn(dir *node) error {
+func (m *treeModel) removeLowerIn(dir *node) error {
 	for base := range dir.children {
-		if err := s.removeLower(dir, base); err != nil {
+		if err := m.removeLower(dir, base); err != nil {
 			return err
 		}
 	}
@@ -241,31 +241,31 @@ func (s *treeModel) removeLowerIn(dir *node) error {
 }
 
 // removeLower removes what lower layers put at base; what this layer put there or below stays.
-func (s *treeModel) removeLower(dir *node, base string) error {
-	if err := s.budget.chargeSteps(1); err != nil {
+func (m *treeModel) removeLower(dir *node, base string) error {
+	if err := m.budget.chargeSteps(1); err != nil {
 		return err
 	}
 	n := dir.children[base]
 	if n.node == nil {
 		return nil
 	}
-	if err := s.removeLowerIn(n.node); err != nil {
+	if err := m.removeLowerIn(n.node); err != nil {
 		return err
 	}
-	if n.layer == s.layer || len(n.children) > 0 {
+	if n.layer == m.layer || len(n.children) > 0 {
 		return nil
 	}
-	s.unlink(n.node)
+	m.unlink(n.node)
 	delete(dir.children, base)
-	name, err := s.path(dir, base)
+	name, err := m.path(dir, base)
 	if err != nil {
 		return err
 	}
-	return s.target.remove(name)
+	return m.target.remove(name)
 }
 
 // path returns the name of what dir has under base. No link is in it.
-func (s *treeModel) path(dir *node, base string) (string, error) {
+func (m *treeModel) path(dir *node, base string) (string, error) {
 	parts := []string{base}
 	for ; dir.parent != nil; dir = dir.parent {
 		parts = append(parts, dir.base)
@@ -275,15 +275,15 @@ func (s *treeModel) path(dir *node, base string) (string, error) {
 	if len(name) > maxPathLength {
 		return "", fmt.Errorf("%w: links lead to a name of %d bytes", ErrMalformed, len(name))
 	}
-	return name, s.budget.chargeSteps(len(parts))
+	return name, m.budget.chargeSteps(len(parts))
 }
 
-func (s *treeModel) parent(name string, create bool) (*node, string, error) {
+func (m *treeModel) parent(name string, create bool) (*node, string, error) {
 	dir, base := path.Split(name)
 	dir = strings.TrimSuffix(dir, "/")
-	n, err := s.walk(dir)
+	n, err := m.walk(dir)
 	if n == nil && err == nil && create {
-		n, err = s.create(dir)
+		n, err = m.create(dir)
 	}
 	if err != nil {
 		return nil, "", err
@@ -295,8 +295,8 @@ func (s *treeModel) parent(name string, create bool) (*node, string, error) {
 }
 
 // create makes a directory that no entry names, and those that it is in.
-func (s *treeModel) create(name string) (*node, error) {
-	up, base, err := s.parent(name, true)
+func (m *treeModel) create(name string) (*node, error) {
+	up, base, err := m.parent(name, true)
 	if err != nil {
 		return nil, err
 	}
@@ -304,22 +304,22 @@ func (s *treeModel) create(name string) (*node, error) {
 		return nil, fmt.Errorf("%w: %q is a link to nothing", ErrMalformed, sanitize.Truncate(name))
 	}
 	// It costs as much as one that an entry names, and one name may make thousands.
-	if err := s.budget.chargeEntry(&tar.Header{Name: name}); err != nil {
+	if err := m.budget.chargeEntry(&tar.Header{Name: name}); err != nil {
 		return nil, err
 	}
 	n := newDirectory(up, base)
-	s.put(up, base, n)
+	m.put(up, base, n)
 	return n, nil
 }
 
 // walk resolves name as the kernel does inside of a root: links are followed, ".." ends at the root. It
 // returns nil for what is not there.
-func (s *treeModel) walk(name string) (*node, error) {
-	here := s.root
+func (m *treeModel) walk(name string) (*node, error) {
+	here := m.root
 	todo := strings.Split(name, "/")
 	links := 0
 	for len(todo) > 0 {
-		if err := s.budget.chargeSteps(1); err != nil {
+		if err := m.budget.chargeSteps(1); err != nil {
 			return nil, err
 		}
 		if here.children == nil {
@@ -346,7 +346,7 @@ func (s *treeModel) walk(name string) (*node, error) {
 			return nil, fmt.Errorf("%w: %q has too many links", ErrMalformed, sanitize.Truncate(name))
 		}
 		if strings.HasPrefix(next.link, "/") {
-			here = s.root
+			here = m.root
 		}
 		todo = append(strings.Split(next.link, "/"), todo...)
 	}
@@ -354,8 +354,8 @@ func (s *treeModel) walk(name string) (*node, error) {
 }
 
 // lookup returns nil for what is not there or cannot be reached.
-func (s *treeModel) lookup(name string) *node {
-	n, err := s.walk(name)
+func (m *treeModel) lookup(name string) *node {
+	n, err := m.walk(name)
 	if err != nil {
 		return nil
 	}
@@ -363,8 +363,8 @@ func (s *treeModel) lookup(name string) *node {
 }
 
 // recordMetadata takes what the file list says of an entry: a header would take ten times the memory.
-func (s *treeModel) recordMetadata(n *node, h *tar.Header) {
-	if !s.hash {
+func (m *treeModel) recordMetadata(n *node, h *tar.Header) {
+	if !m.hash {
 		return
 	}
 	mode, link := fileType(h.Typeflag)|h.Mode&0o7777, ""
@@ -385,9 +385,9 @@ func (s *treeModel) recordMetadata(n *node, h *tar.Header) {
 }
 
 // id is the SHA-256 of the sorted file list (docs/OS.md).
-func (s *treeModel) id() string {
+func (m *treeModel) id() string {
 	sum := sha256.New()
-	s.each(func(name string, n *node) {
+	m.each(func(name string, n *node) {
 		kind := n.kind
 		if kind == "" {
 			kind = "40755\x000:0\x00" // no entry names this directory
@@ -412,7 +412,7 @@ func fileType(flag byte) int64 {
 }
 
 // each calls do for everything below the root, sorted by path.
-func (s *treeModel) each(do func(name string, n *node)) {
+func (m *treeModel) each(do func(name string, n *node)) {
 	var walk func(prefix string, n *node)
 	walk = func(prefix string, n *node) {
 		for _, base := range slices.Sorted(maps.Keys(n.children)) {
@@ -420,13 +420,13 @@ func (s *treeModel) each(do func(name string, n *node)) {
 			walk(prefix+base+"/", n.children[base].node)
 		}
 	}
-	walk("", s.root)
+	walk("", m.root)
 }
 
 // osRelease returns what the tree's os-release says.
-func (s *treeModel) osRelease() map[string]string {
+func (m *treeModel) osRelease() map[string]string {
 	for _, name := range rootfs.OSReleasePaths {
-		if n := s.lookup(name); n != nil && n.head != nil {
+		if n := m.lookup(name); n != nil && n.head != nil {
 			return rootfs.ParseOSRelease(n.head)
 		}
 	}

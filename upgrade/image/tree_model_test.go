@@ -75,8 +75,8 @@ func requireAgreement(t *testing.T, r testingT, layers [][]file) {
 	for _, l := range layers {
 		data := tarOf(t, l...)
 		applied := a.add(t.Context(), bytes.NewReader(data), true, newBudget(1<<20))
-		surveyed := s.add(t.Context(), bytes.NewReader(data), true, newBudget(1<<20))
-		require.Equal(r, surveyed == nil, applied == nil, "survey: %v\ndisk: %v", surveyed, applied)
+		modelled := s.add(t.Context(), bytes.NewReader(data), true, newBudget(1<<20))
+		require.Equal(r, modelled == nil, applied == nil, "survey: %v\ndisk: %v", modelled, applied)
 		if applied != nil {
 			require.ErrorIs(r, applied, ErrMalformed)
 			return
