@@ -20,12 +20,12 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/throughput"
 )
 
-// parse turns the command line into what is measured. Relative paths are relative to the repository, because `go run
+// parseFlags turns the command line into what is measured. Relative paths are relative to the repository, because `go run
 // -C` moves the working directory.
-func parse(ctx context.Context, arguments []string) (suite.Config, error) {
+func parseFlags(ctx context.Context, args []string) (suite.Config, error) {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(suite.Measurements, ","), "measure only these")
-	peers := flags.String("peers", strings.Join(suite.Contestants, ","), "measure only these peers")
+	peers := flags.String("peers", strings.Join(suite.PeerNames, ","), "measure only these peers")
 	quick := flags.Bool("quick", false,
 		"small sites and short runs, to see that everything works; its figures prove nothing")
 	out := flags.String("out", "docs/BENCHMARKS.md", "document to write the tables into")
@@ -33,13 +33,13 @@ func parse(ctx context.Context, arguments []string) (suite.Config, error) {
 	nodes := flags.String("nodes", "3,5,10,20", "sizes of Muster's sites")
 	edgevpnNodes := flags.String("edgevpn-nodes", "3,5,10",
 		"sizes of EdgeVPN's sites, which take 10 s per node to form; 20 is worth a coffee")
-	if err := flags.Parse(arguments); err != nil {
+	if err := flags.Parse(args); err != nil {
 		return suite.Config{}, err
 	}
 	if flags.NArg() > 0 {
 		return suite.Config{}, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
-	root, err := repository()
+	root, err := findRepoRoot()
 	if err != nil {
 		return suite.Config{}, err
 	}
@@ -48,40 +48,40 @@ func parse(ctx context.Context, arguments []string) (suite.Config, error) {
 		return suite.Config{}, fmt.Errorf("find the cache folder: %w", err)
 	}
 	config := suite.Config{
-		Muster:     within(root, *binary),
-		Peers:      filepath.Join(root, "e2e/bench/peers"),
+		Muster:     resolvePath(root, *binary),
+		PeersDir:   filepath.Join(root, "e2e/bench/peers"),
 		Cache:      filepath.Join(cache, "muster"),
-		Out:        within(root, *out),
-		Commit:     commit(ctx, root),
-		Repeat:     repeat(arguments),
-		IdleNodes:  report.BarNodes,
+		Out:        resolvePath(root, *out),
+		Commit:     describeCommit(ctx, root),
+		Repeat:     repeatCommand(args),
+		IdleNodes:  report.TargetNodes,
 		Idle:       idle.Options{Settle: 20 * time.Second, Window: 60 * time.Second},
-		Throughput: throughput.Options{Rounds: 3, Length: 5 * time.Second, Pings: 100, Settle: 3 * time.Second},
+		Throughput: throughput.Options{Rounds: 3, Duration: 5 * time.Second, Pings: 100, Settle: 3 * time.Second},
 		Output:     os.Stdout,
 		Log:        os.Stderr,
 	}
-	if config.Measurements, err = names("only", *only, suite.Measurements); err != nil {
+	if config.Measurements, err = parseNames("only", *only, suite.Measurements); err != nil {
 		return suite.Config{}, err
 	}
-	if config.Contestants, err = names("peers", *peers, suite.Contestants); err != nil {
+	if config.PeerNames, err = parseNames("peers", *peers, suite.PeerNames); err != nil {
 		return suite.Config{}, err
 	}
-	if config.Nodes, err = sizes("nodes", *nodes); err != nil {
+	if config.Nodes, err = parseSizes("nodes", *nodes); err != nil {
 		return suite.Config{}, err
 	}
-	if config.EdgeVPNNodes, err = sizes("edgevpn-nodes", *edgevpnNodes); err != nil {
+	if config.EdgeVPNNodes, err = parseSizes("edgevpn-nodes", *edgevpnNodes); err != nil {
 		return suite.Config{}, err
 	}
 	if *quick {
 		config.Nodes, config.EdgeVPNNodes, config.IdleNodes = []int{3}, []int{3}, 3
 		config.Idle = idle.Options{Settle: 2 * time.Second, Window: 10 * time.Second}
-		config.Throughput = throughput.Options{Rounds: 1, Length: 2 * time.Second, Pings: 20, Settle: time.Second}
+		config.Throughput = throughput.Options{Rounds: 1, Duration: 2 * time.Second, Pings: 20, Settle: time.Second}
 	}
 	return config, nil
 }
 
-// repository finds the root of the repository above the working directory.
-func repository() (string, error) {
+// findRepoRoot finds the root of the repository above the working directory.
+func findRepoRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return "", fmt.Errorf("find the repository: %w", err)
@@ -100,49 +100,49 @@ func repository() (string, error) {
 	}
 }
 
-func within(root, path string) string {
+func resolvePath(root, path string) string {
 	if filepath.IsAbs(path) {
 		return path
 	}
 	return filepath.Join(root, path)
 }
 
-// commit names what is measured; empty where git cannot tell. "+" marks a tree with changes.
-func commit(ctx context.Context, root string) string {
-	printed, err := exec.CommandContext(ctx, "git", "-C", root, "describe", "--always", "--exclude=*",
+// describeCommit names what is measured; empty where git cannot tell. "+" marks a tree with changes.
+func describeCommit(ctx context.Context, root string) string {
+	out, err := exec.CommandContext(ctx, "git", "-C", root, "describe", "--always", "--exclude=*",
 		"--dirty=+").Output()
 	if err != nil {
 		return ""
 	}
-	return strings.TrimSpace(string(printed))
+	return strings.TrimSpace(string(out))
 }
 
-func repeat(arguments []string) string {
-	if len(arguments) == 0 {
+func repeatCommand(args []string) string {
+	if len(args) == 0 {
 		return "make bench"
 	}
-	return fmt.Sprintf("make bench BENCH_ARGS=%q", strings.Join(arguments, " "))
+	return fmt.Sprintf("make bench BENCH_ARGS=%q", strings.Join(args, " "))
 }
 
-func names(name, list string, known []string) ([]string, error) {
+func parseNames(name, list string, known []string) ([]string, error) {
 	chosen := strings.Split(list, ",")
-	for _, one := range chosen {
-		if !slices.Contains(known, one) {
-			return nil, fmt.Errorf("--%s: unknown %q, want some of %s", name, one, strings.Join(known, ","))
+	for _, item := range chosen {
+		if !slices.Contains(known, item) {
+			return nil, fmt.Errorf("--%s: unknown %q, want some of %s", name, item, strings.Join(known, ","))
 		}
 	}
 	return chosen, nil
 }
 
-// largest is how many nodes a LAN of the benchmark can hold with ease.
-const largest = 200
+// maxNodes is how many nodes a LAN of the benchmark can hold with ease.
+const maxNodes = 200
 
-func sizes(name, list string) ([]int, error) {
+func parseSizes(name, list string) ([]int, error) {
 	var chosen []int
-	for one := range strings.SplitSeq(list, ",") {
-		size, err := strconv.Atoi(one)
-		if err != nil || size < 2 || size > largest {
-			return nil, fmt.Errorf("--%s: %q is not a number of nodes from 2 to %d", name, one, largest)
+	for item := range strings.SplitSeq(list, ",") {
+		size, err := strconv.Atoi(item)
+		if err != nil || size < 2 || size > maxNodes {
+			return nil, fmt.Errorf("--%s: %q is not a number of nodes from 2 to %d", name, item, maxNodes)
 		}
 		chosen = append(chosen, size)
 	}

@@ -13,10 +13,10 @@ import (
 )
 
 func TestDefaultsMeasureEverything(t *testing.T) {
-	config, err := parse(t.Context(), nil)
+	config, err := parseFlags(t.Context(), nil)
 	require.NoError(t, err)
 	require.Equal(t, suite.Measurements, config.Measurements)
-	require.Equal(t, suite.Contestants, config.Contestants)
+	require.Equal(t, suite.PeerNames, config.PeerNames)
 	require.Equal(t, []int{3, 5, 10, 20}, config.Nodes)
 	require.Equal(t, []int{3, 5, 10}, config.EdgeVPNNodes)
 	require.Equal(t, 10, config.IdleNodes)
@@ -28,15 +28,15 @@ func TestDefaultsMeasureEverything(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, filepath.Join(root, "bin/muster"), config.Muster, "paths are relative to the repository")
 	require.Equal(t, filepath.Join(root, "docs/BENCHMARKS.md"), config.Out)
-	require.Equal(t, filepath.Join(root, "e2e/bench/peers"), config.Peers)
+	require.Equal(t, filepath.Join(root, "e2e/bench/peers"), config.PeersDir)
 }
 
 func TestFlagsNarrowTheRunAndAreRepeatable(t *testing.T) {
-	config, err := parse(t.Context(),
+	config, err := parseFlags(t.Context(),
 		strings.Fields("--only idle,throughput --peers muster --edgevpn-nodes 20 --out /tmp/x.md"))
 	require.NoError(t, err)
 	require.Equal(t, []string{"idle", "throughput"}, config.Measurements)
-	require.Equal(t, []string{"muster"}, config.Contestants)
+	require.Equal(t, []string{"muster"}, config.PeerNames)
 	require.Equal(t, []int{20}, config.EdgeVPNNodes)
 	require.Equal(t, "/tmp/x.md", config.Out)
 	require.Equal(t, `make bench BENCH_ARGS="--only idle,throughput --peers muster --edgevpn-nodes 20 --out /tmp/x.md"`,
@@ -44,7 +44,7 @@ func TestFlagsNarrowTheRunAndAreRepeatable(t *testing.T) {
 }
 
 func TestQuickIsSmall(t *testing.T) {
-	config, err := parse(t.Context(), []string{"--quick"})
+	config, err := parseFlags(t.Context(), []string{"--quick"})
 	require.NoError(t, err)
 	require.Equal(t, []int{3}, config.Nodes)
 	require.Equal(t, 3, config.IdleNodes)
@@ -52,7 +52,7 @@ func TestQuickIsSmall(t *testing.T) {
 }
 
 func TestWrongFlagsAreRefused(t *testing.T) {
-	for arguments, want := range map[string]string{
+	for args, want := range map[string]string{
 		"--only speed":         `--only: unknown "speed", want some of throughput,convergence,idle`,
 		"--peers tinc":         `--peers: unknown "tinc"`,
 		"--nodes 3,x":          `--nodes: "x" is not a number of nodes`,
@@ -60,15 +60,15 @@ func TestWrongFlagsAreRefused(t *testing.T) {
 		"--edgevpn-nodes 1000": `--edgevpn-nodes: "1000"`,
 		"throughput":           `unexpected argument "throughput"`,
 	} {
-		_, err := parse(t.Context(), strings.Fields(arguments))
+		_, err := parseFlags(t.Context(), strings.Fields(args))
 		require.ErrorContains(t, err, want)
 	}
-	_, err := parse(t.Context(), []string{"-h"})
+	_, err := parseFlags(t.Context(), []string{"-h"})
 	require.ErrorIs(t, err, flag.ErrHelp)
 }
 
 func TestBenchRunsInsideTheRepositoryOnly(t *testing.T) {
 	t.Chdir(t.TempDir())
-	_, err := parse(t.Context(), nil)
+	_, err := parseFlags(t.Context(), nil)
 	require.ErrorContains(t, err, "run bench inside of it")
 }

@@ -18,7 +18,7 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	config, err := parse(ctx, os.Args[1:])
+	config, err := parseFlags(ctx, os.Args[1:])
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		return

@@ -19,7 +19,7 @@ var binaries struct {
 }
 
 func TestMain(m *testing.M) {
-	if plan := os.Getenv(attack.PlanEnv); plan != "" { // in a node: see siege_test.go
+	if plan := os.Getenv(attack.PlanEnv); plan != "" { // in a node: see dos_test.go
 		os.Exit(attack.Main(plan))
 	}
 	if err := findBinaries(); err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/peer"
 )
 
-// queue is a peer whose nodes get their places one after another, as EdgeVPN's do.
-type queue struct {
+// sequentialPeer is a peer whose nodes get their places one after another, as EdgeVPN's do.
+type sequentialPeer struct {
 	every  time.Duration
 	broken error
 	lost   int // nodes that never show up
@@ -23,32 +23,32 @@ type queue struct {
 	nodes int
 }
 
-func (*queue) Name() string                                      { return "queue" }
-func (*queue) Command(context.Context, int, ...string) *exec.Cmd { return nil }
-func (*queue) Process(context.Context, int) (int, error)         { return 0, peer.ErrNoProcess }
-func (*queue) Stop() error                                       { return nil }
+func (*sequentialPeer) Name() string                                      { return "queue" }
+func (*sequentialPeer) Command(context.Context, int, ...string) *exec.Cmd { return nil }
+func (*sequentialPeer) Process(context.Context, int) (int, error)         { return 0, peer.ErrNoProcess }
+func (*sequentialPeer) Stop() error                                       { return nil }
 
-func (q *queue) Start(_ context.Context, nodes int) error {
-	q.nodes = nodes
-	return q.broken
+func (p *sequentialPeer) Start(_ context.Context, nodes int) error {
+	p.nodes = nodes
+	return p.broken
 }
 
-func (q *queue) Join(ctx context.Context) (peer.Joined, error) {
-	took := time.Duration(q.nodes) * q.every
+func (p *sequentialPeer) Join(ctx context.Context) (peer.JoinResult, error) {
+	elapsed := time.Duration(p.nodes) * p.every
 	select {
 	case <-ctx.Done():
-		return peer.Joined{}, context.Cause(ctx)
-	case <-time.After(took):
-		return peer.Joined{Addresses: make([]netip.Addr, q.nodes-q.lost), Took: took}, nil
+		return peer.JoinResult{}, context.Cause(ctx)
+	case <-time.After(elapsed):
+		return peer.JoinResult{Addresses: make([]netip.Addr, p.nodes-p.lost), Elapsed: elapsed}, nil
 	}
 }
 
 func TestSiteMayTakeAsLongAsEdgeVPNDoes(t *testing.T) {
 	for nodes, want := range map[int]time.Duration{3: 30 * time.Second, 20: 200 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			took, err := Measure(t.Context(), &queue{every: 10 * time.Second}, nodes)
+			elapsed, err := Measure(t.Context(), &sequentialPeer{every: 10 * time.Second}, nodes)
 			require.NoError(t, err)
-			require.Equal(t, want, took)
+			require.Equal(t, want, elapsed)
 		})
 	}
 }
@@ -56,7 +56,7 @@ func TestSiteMayTakeAsLongAsEdgeVPNDoes(t *testing.T) {
 func TestSiteThatNeverFormsIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		_, err := Measure(t.Context(), &queue{every: time.Hour}, 4)
+		_, err := Measure(t.Context(), &sequentialPeer{every: time.Hour}, 4)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, 3*time.Minute, time.Since(began))
 	})
@@ -64,13 +64,13 @@ func TestSiteThatNeverFormsIsGivenUp(t *testing.T) {
 
 func TestPeerThatDoesNotStartIsAnError(t *testing.T) {
 	broken := errors.New("no bridge")
-	_, err := Measure(t.Context(), &queue{broken: broken}, 3)
+	_, err := Measure(t.Context(), &sequentialPeer{broken: broken}, 3)
 	require.ErrorIs(t, err, broken)
 }
 
 func TestSiteThatLostANodeIsNotMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := Measure(t.Context(), &queue{every: time.Second, lost: 1}, 3)
+		_, err := Measure(t.Context(), &sequentialPeer{every: time.Second, lost: 1}, 3)
 		require.EqualError(t, err, "queue: 2 nodes were joined, want 3")
 	})
 }

@@ -17,12 +17,12 @@ import (
 	"strings"
 )
 
-// Link is the name of the underlay interface inside each node.
-const Link = "eth0"
+// LinkName is the name of the underlay interface inside each node.
+const LinkName = "eth0"
 
 const (
-	prefix    = "mb-"
-	directory = "/run/netns/"
+	prefix   = "mb-"
+	netnsDir = "/run/netns/"
 )
 
 // LAN is one bridge and the nodes on it. Nodes are counted from 1.
@@ -58,11 +58,11 @@ func (l *LAN) Nodes() int { return len(l.nodes) }
 
 // Close ends what still runs in the LAN's namespaces and removes them. It may be called twice.
 func (l *LAN) Close() error {
-	var failures []error
+	var errs []error
 	for _, node := range l.nodes {
-		failures = append(failures, remove(node.namespace))
+		errs = append(errs, removeNamespace(node.namespace))
 	}
-	return errors.Join(append(failures, remove(l.bridge()))...)
+	return errors.Join(append(errs, removeNamespace(l.bridge()))...)
 }
 
 func (l *LAN) bridge() string { return l.name + "-sw" }
@@ -80,12 +80,12 @@ func (l *LAN) build(ctx context.Context) error {
 		commands = append(commands,
 			"netns add "+node.namespace,
 			in+"link set lo up",
-			fmt.Sprintf("link add %s netns %s type veth peer name %s netns %s", Link, node.namespace, port, bridge),
+			fmt.Sprintf("link add %s netns %s type veth peer name %s netns %s", LinkName, node.namespace, port, bridge),
 			fmt.Sprintf("-n %s link set %s master br0 up", bridge, port),
-			fmt.Sprintf("%saddr add %s/24 dev %s", in, node.address, Link),
-			in+"link set "+Link+" up",
+			fmt.Sprintf("%saddr add %s/24 dev %s", in, node.address, LinkName),
+			in+"link set "+LinkName+" up",
 			// Without a default route multicast, and with it mDNS, has nowhere to go.
-			in+"route add 224.0.0.0/4 dev "+Link,
+			in+"route add 224.0.0.0/4 dev "+LinkName,
 		)
 	}
 	for _, command := range commands {

@@ -18,7 +18,7 @@ import (
 )
 
 func namespaces(t *testing.T, prefix string) []string {
-	entries, err := os.ReadDir(directory)
+	entries, err := os.ReadDir(netnsDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -49,7 +49,7 @@ func TestNodesOfALANReachEachOther(t *testing.T) {
 	}
 	dev, err := l.Node(1).Read("dev")
 	require.NoError(t, err)
-	require.Contains(t, string(dev), Link+":")
+	require.Contains(t, string(dev), LinkName+":")
 }
 
 func TestClosedLANLeavesNeitherNamespaceNorProcess(t *testing.T) {
@@ -107,10 +107,10 @@ func TestInsideKeepsTheProcessOutside(t *testing.T) {
 	var wait sync.WaitGroup
 	for range 50 {
 		wait.Go(func() {
-			err := Inside(l.Node(1).Namespace(), func() error {
+			err := InNetNS(l.Node(1).Namespace(), func() error {
 				links, err := net.Interfaces()
 				if err == nil && len(links) != 2 {
-					err = fmt.Errorf("%d links, want lo and %s", len(links), Link)
+					err = fmt.Errorf("%d links, want lo and %s", len(links), LinkName)
 				}
 				return err
 			})
@@ -127,8 +127,8 @@ func TestInsideKeepsTheProcessOutside(t *testing.T) {
 
 func TestInsideOfNoNamespaceIsAnError(t *testing.T) {
 	called := func() error { return errors.New("must not be called") }
-	require.ErrorIs(t, Inside(directory+"mb-none", called), os.ErrNotExist)
-	require.ErrorContains(t, Inside("/proc/self/status", called), "enter network namespace /proc/self/status")
+	require.ErrorIs(t, InNetNS(netnsDir+"mb-none", called), os.ErrNotExist)
+	require.ErrorContains(t, InNetNS("/proc/self/status", called), "enter network namespace /proc/self/status")
 }
 
 func TestStopKillsAProcessThatIgnoresTheRequest(t *testing.T) {
@@ -137,13 +137,13 @@ func TestStopKillsAProcessThatIgnoresTheRequest(t *testing.T) {
 		exec.Command("sh", "-c", "trap '' TERM; echo deaf; while :; do sleep 0.1; done"), log)
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return process.Tail() == "deaf" }, time.Minute, 10*time.Millisecond)
-	gone, err := process.Exited()
+	exited, err := process.Exited()
 	require.NoError(t, err)
-	require.False(t, gone)
+	require.False(t, exited)
 
 	require.NoError(t, process.Stop())
-	gone, err = process.Exited()
-	require.True(t, gone)
+	exited, err = process.Exited()
+	require.True(t, exited)
 	require.ErrorContains(t, err, "stubborn: signal: killed: deaf")
 	require.NoError(t, process.Stop(), "stopping twice is harmless")
 }
@@ -154,8 +154,8 @@ func TestExitIsToldWithTheLastWords(t *testing.T) {
 		filepath.Join(dir, "log"))
 	require.NoError(t, err)
 	<-process.Done()
-	gone, err := process.Exited()
-	require.True(t, gone)
+	exited, err := process.Exited()
+	require.True(t, exited)
 	require.EqualError(t, err, "failing: exit status 3: no tun device")
 
 	_, err = Start("absent", exec.Command("/no/such/program"), filepath.Join(dir, "log"))

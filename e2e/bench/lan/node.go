@@ -13,8 +13,8 @@ type Node struct {
 	address   netip.Addr
 }
 
-// Namespace returns the path of the node's network namespace, for Inside.
-func (n *Node) Namespace() string { return directory + n.namespace }
+// Namespace returns the path of the node's network namespace, for InNetNS.
+func (n *Node) Namespace() string { return netnsDir + n.namespace }
 
 // Address returns the node's address on the underlay, out of 192.168.80.0/24.
 func (n *Node) Address() netip.Addr { return n.address }
@@ -28,7 +28,7 @@ func (n *Node) Command(ctx context.Context, argv ...string) *exec.Cmd {
 // Read returns a file of /proc/net as the node sees it, e.g. Read("dev").
 func (n *Node) Read(name string) ([]byte, error) {
 	var content []byte
-	err := Inside(n.Namespace(), func() (err error) {
+	err := InNetNS(n.Namespace(), func() (err error) {
 		content, err = os.ReadFile("/proc/thread-self/net/" + name)
 		return err
 	})

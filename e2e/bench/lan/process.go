@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Grace is how long a process may take to end after SIGTERM before it is killed.
-const Grace = 5 * time.Second
+// StopTimeout is how long a process may take to end after SIGTERM before it is killed.
+const StopTimeout = 5 * time.Second
 
 // Process is a program that runs until Stop, with its output in a file.
 type Process struct {
@@ -81,15 +81,15 @@ func Tail(output []byte) string {
 	return tail[max(0, len(tail)-size):]
 }
 
-// Stop asks the process to end, kills it after Grace, and returns when it is gone.
+// Stop asks the process to end, kills it after StopTimeout, and returns when it is gone.
 func (p *Process) Stop() error {
-	if gone, _ := p.Exited(); gone {
+	if exited, _ := p.Exited(); exited {
 		return nil
 	}
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop %s: %w", p.name, err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), Grace)
+	ctx, cancel := context.WithTimeout(context.Background(), StopTimeout)
 	defer cancel()
 	select {
 	case <-p.done:

@@ -16,20 +16,20 @@ import (
 // Sweep removes the namespaces, and what runs in them, of drivers that were killed before they could clean up.
 // Namespaces of drivers that live are left alone.
 func Sweep() error {
-	entries, err := os.ReadDir(directory)
+	entries, err := os.ReadDir(netnsDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("sweep leftovers of killed runs: %w", err)
 	}
-	var failures []error
+	var errs []error
 	for _, entry := range entries {
-		if owner, ok := Owner(entry.Name()); ok && !Alive(owner) {
-			failures = append(failures, remove(entry.Name()))
+		if owner, ok := Owner(entry.Name()); ok && !IsAlive(owner) {
+			errs = append(errs, removeNamespace(entry.Name()))
 		}
 	}
-	return errors.Join(failures...)
+	return errors.Join(errs...)
 }
 
 // Name returns a name for something that belongs to this driver: mb-PID-label.
@@ -49,21 +49,21 @@ func Owner(name string) (pid int, ok bool) {
 	return pid, err == nil && pid > 0
 }
 
-// Alive tells whether a process exists.
-func Alive(pid int) bool {
+// IsAlive tells whether a process exists.
+func IsAlive(pid int) bool {
 	err := syscall.Kill(pid, 0)
 	return err == nil || errors.Is(err, syscall.EPERM)
 }
 
-// removal bounds the whole of one removal: cleaning up must neither depend on the run's context, which is cancelled
+// removeTimeout bounds the whole of one removal: cleaning up must neither depend on the run's context, which is cancelled
 // by then, nor hang.
-const removal = 20 * time.Second
+const removeTimeout = 20 * time.Second
 
-func remove(namespace string) error {
-	if _, err := os.Stat(directory + namespace); errors.Is(err, fs.ErrNotExist) {
+func removeNamespace(namespace string) error {
+	if _, err := os.Stat(netnsDir + namespace); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), removal)
+	ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
 	defer cancel()
 	output, err := exec.CommandContext(ctx, "ip", "netns", "pids", namespace).Output()
 	if err != nil {

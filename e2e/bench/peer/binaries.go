@@ -27,7 +27,7 @@ var buildFlags = []string{"-trimpath", "-ldflags", "-s -w"}
 type Binaries string
 
 // Path returns the path of a program: edgevpn, nebula, nebula-cert or wireguard.
-func (b Binaries) Path(program string) string { return filepath.Join(string(b), program) }
+func (b Binaries) Path(name string) string { return filepath.Join(string(b), name) }
 
 // Build builds the peers from the modules under source into a folder of cache that is named for their versions, their
 // checksums and the compiler, and returns it at once if it is there. progress is told before work that takes long.
@@ -44,25 +44,25 @@ func Build(ctx context.Context, source, cache string, progress func(format strin
 		return "", fmt.Errorf("build peers: %w", err)
 	}
 	// Built beside and renamed, so that a folder of this name is always whole, also when two drivers build at once.
-	beside, err := os.MkdirTemp(cache, "bench-build-")
+	tmpDir, err := os.MkdirTemp(cache, "bench-build-")
 	if err != nil {
 		return "", fmt.Errorf("build peers: %w", err)
 	}
-	defer os.RemoveAll(beside) // what is left of it is of no use; nothing to do about a failure
+	defer os.RemoveAll(tmpDir) // what is left of it is of no use; nothing to do about a failure
 	for _, module := range modules {
 		progress("building %s (kept in %s)", module, target)
-		arguments := append([]string{"build", "-C", filepath.Join(source, module), "-o", beside + "/"},
+		args := append([]string{"build", "-C", filepath.Join(source, module), "-o", tmpDir + "/"},
 			append(buildFlags, "tool")...)
-		cmd := exec.CommandContext(ctx, "go", arguments...)
+		cmd := exec.CommandContext(ctx, "go", args...)
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=")
-		if printed, err := cmd.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("build peer %s: %w: %s", module, err, lan.Tail(printed))
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return "", fmt.Errorf("build peer %s: %w: %s", module, err, lan.Tail(out))
 		}
 	}
-	if err := os.Chmod(beside, 0o755); err != nil {
+	if err := os.Chmod(tmpDir, 0o755); err != nil {
 		return "", fmt.Errorf("build peers: %w", err)
 	}
-	if err := os.Rename(beside, target); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Rename(tmpDir, target); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", fmt.Errorf("build peers: %w", err)
 	}
 	return Binaries(target), nil
@@ -81,7 +81,7 @@ func Versions(source string) (map[string]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read version of peer %s: %w", module, err)
 		}
-		version, ok := required(string(content), path)
+		version, ok := requiredVersion(string(content), path)
 		if !ok {
 			return nil, fmt.Errorf("read version of peer %s: its go.mod does not require %s", module, path)
 		}
@@ -90,7 +90,7 @@ func Versions(source string) (map[string]string, error) {
 	return versions, nil
 }
 
-func required(gomod, path string) (version string, ok bool) {
+func requiredVersion(gomod, path string) (version string, ok bool) {
 	for line := range strings.Lines(gomod) {
 		fields := strings.Fields(line)
 		if i := slices.Index(fields, path); i >= 0 && i+1 < len(fields) {

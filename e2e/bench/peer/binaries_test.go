@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tree writes the modules of three peers, each a program that needs nothing, and returns their folder.
-func tree(t *testing.T) string {
+// writeModules writes the modules of three peers, each a program that needs nothing, and returns their folder.
+func writeModules(t *testing.T) string {
 	source := t.TempDir()
 	for _, module := range modules {
 		dir := filepath.Join(source, module)
@@ -27,7 +27,7 @@ func tree(t *testing.T) string {
 }
 
 func TestPeersAreBuiltOncePerVersion(t *testing.T) {
-	source, cache := tree(t), t.TempDir()
+	source, cache := writeModules(t), t.TempDir()
 	builds := 0
 	progress := func(string, ...any) { builds++ }
 
@@ -50,7 +50,7 @@ func TestPeersAreBuiltOncePerVersion(t *testing.T) {
 }
 
 func TestFailedBuildLeavesNothingInTheCache(t *testing.T) {
-	source, cache := tree(t), t.TempDir()
+	source, cache := writeModules(t), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(source, "wireguard", "main.go"), []byte("package main\n"), 0o600))
 	_, err := Build(t.Context(), source, cache, func(string, ...any) {})
 	require.ErrorContains(t, err, "build peer wireguard")
@@ -78,7 +78,7 @@ func TestVersionsArePinned(t *testing.T) {
 }
 
 func TestVersionOfAPeerThatIsNotRequiredIsAnError(t *testing.T) {
-	_, err := Versions(tree(t))
+	_, err := Versions(writeModules(t))
 	require.ErrorContains(t, err, "does not require")
 	_, err = Versions(t.TempDir())
 	require.ErrorIs(t, err, os.ErrNotExist)

@@ -42,9 +42,9 @@ func (e *EdgeVPN) Start(ctx context.Context, nodes int) error {
 			"EDGEVPNLOGLEVEL=error",
 		}
 		if e.dhcp {
-			env = append(env, "DHCP=true", "DHCPLEASEDIR="+e.folder(i))
+			env = append(env, "DHCP=true", "DHCPLEASEDIR="+e.nodeDir(i))
 		} else {
-			env = append(env, "ADDRESS="+numbered(edgevpnRange, i).String()+"/"+strconv.Itoa(edgevpnRange.Bits()))
+			env = append(env, "ADDRESS="+nodeAddress(edgevpnRange, i).String()+"/"+strconv.Itoa(edgevpnRange.Bits()))
 		}
 		if err := e.run(i, env, e.bin); err != nil {
 			return err
@@ -54,4 +54,4 @@ func (e *EdgeVPN) Start(ctx context.Context, nodes int) error {
 }
 
 // Join implements Peer.
-func (e *EdgeVPN) Join(ctx context.Context) (Joined, error) { return e.join(ctx, edgevpnRange) }
+func (e *EdgeVPN) Join(ctx context.Context) (JoinResult, error) { return e.join(ctx, edgevpnRange) }

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/lan"
 )
 
-// musterFormation bounds `muster lab up`. It is a limit for a site that hangs, not a bar.
-const musterFormation = 5 * time.Minute
+// labUpTimeout bounds `muster lab up`. It is a limit for a site that hangs, not a bar.
+const labUpTimeout = 5 * time.Minute
 
 // Muster is a site in Muster's own lab, driven through its command line, without K3s.
 type Muster struct {
@@ -51,7 +51,7 @@ func (m *Muster) Start(ctx context.Context, nodes int) error {
 		return fmt.Errorf("muster: write configuration: %w", err)
 	}
 	cmd := exec.Command(m.bin, "lab", "up", "--nodes", strconv.Itoa(nodes), "--config", config,
-		"--until", "roles", "--timeout", musterFormation.String(), "--dir", m.lab())
+		"--until", "roles", "--timeout", labUpTimeout.String(), "--dir", m.lab())
 	m.up, err = lan.Start("muster lab up", cmd, filepath.Join(m.dir, "lab.log"))
 	return err
 }
@@ -59,35 +59,35 @@ func (m *Muster) Start(ctx context.Context, nodes int) error {
 // Join implements Peer. The lab asks the agents itself while it waits, and writes down when the last of them had role
 // and address (its resolution is 250 ms and the time of a question, which counts against Muster). Asking a second time
 // from here would slow down what is measured.
-func (m *Muster) Join(ctx context.Context) (Joined, error) {
+func (m *Muster) Join(ctx context.Context) (JoinResult, error) {
 	select {
 	case <-ctx.Done():
-		return Joined{}, fmt.Errorf("muster: wait until every node is joined: %w: %s", context.Cause(ctx), m.up.Tail())
+		return JoinResult{}, fmt.Errorf("muster: wait until every node is joined: %w: %s", context.Cause(ctx), m.up.Tail())
 	case <-m.up.Done():
 	}
 	if _, err := m.up.Exited(); err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
 	nodes, err := m.status(ctx)
 	if err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
-	joined := Joined{Addresses: make([]netip.Addr, m.nodes)}
+	joined := JoinResult{Addresses: make([]netip.Addr, m.nodes)}
 	for i := range min(len(nodes), m.nodes) {
 		if nodes[i].Role != "" {
 			joined.Addresses[i] = nodes[i].Address
 		}
 	}
-	if !complete(joined.Addresses) {
-		return Joined{}, fmt.Errorf("muster: the lab says that every node has its role, and the nodes do not: %s",
-			missing(joined.Addresses))
+	if !allAssigned(joined.Addresses) {
+		return JoinResult{}, fmt.Errorf("muster: the lab says that every node has its role, and the nodes do not: %s",
+			describeMissing(joined.Addresses))
 	}
 	timeline, err := os.ReadFile(filepath.Join(m.lab(), "timeline.json"))
 	if err != nil {
-		return Joined{}, fmt.Errorf("muster: read when every node was joined: %w", err)
+		return JoinResult{}, fmt.Errorf("muster: read when every node was joined: %w", err)
 	}
-	if joined.Took, err = parseTimeline(timeline); err != nil {
-		return Joined{}, fmt.Errorf("muster: read when every node was joined: %w", err)
+	if joined.Elapsed, err = parseTimeline(timeline); err != nil {
+		return JoinResult{}, fmt.Errorf("muster: read when every node was joined: %w", err)
 	}
 	return joined, nil
 }
@@ -107,13 +107,13 @@ func (m *Muster) Process(ctx context.Context, node int) (int, error) {
 	if len(nodes) < node {
 		return 0, fmt.Errorf("muster: lab status knows %d nodes, not node %d", len(nodes), node)
 	}
-	if nodes[node-1].Agent <= 0 {
+	if nodes[node-1].AgentPID <= 0 {
 		return 0, fmt.Errorf("muster: agent of node %d: %w", node, ErrNoProcess)
 	}
-	return nodes[node-1].Agent, nil
+	return nodes[node-1].AgentPID, nil
 }
 
-// Helpers implements Helpers: the process of WireGuard in user space, which is the same program in the same network.
+// Helpers implements HelperLister: the process of WireGuard in user space, which is the same program in the same network.
 func (m *Muster) Helpers(ctx context.Context, node int) ([]int, error) {
 	agent, err := m.Process(ctx, node)
 	if err != nil {
@@ -144,7 +144,7 @@ func (m *Muster) Helpers(ctx context.Context, node int) ([]int, error) {
 	return found, nil
 }
 
-// Goroutines implements Goroutines, from the metrics on the agent's status socket.
+// Goroutines implements GoroutineCounter, from the metrics on the agent's status socket.
 func (m *Muster) Goroutines(ctx context.Context, node int) (int, error) {
 	metrics, err := output(m.Command(ctx, node, "curl", "--silent", "--show-error", "--fail", "--max-time", "10",
 		"--unix-socket", "/run/muster/muster.sock", "http://muster/metrics"))
@@ -190,20 +190,20 @@ func (m *Muster) lab() string { return filepath.Join(m.dir, "lab") }
 
 // labNode is what the benchmarks need of one entry of `muster lab status -o json`.
 type labNode struct {
-	Number  int // 1 for n1
-	Role    string
-	Address netip.Addr // zero: none yet
-	Agent   int        // process ID of the agent, as the host counts; 0: it does not run
+	Number   int // 1 for n1
+	Role     string
+	Address  netip.Addr // zero: none yet
+	AgentPID int        // process ID of the agent, as the host counts; 0: it does not run
 }
 
 func (m *Muster) status(ctx context.Context) ([]labNode, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	printed, err := output(exec.CommandContext(ctx, m.bin, "lab", "status", "--dir", m.lab(), "-o", "json"))
+	out, err := output(exec.CommandContext(ctx, m.bin, "lab", "status", "--dir", m.lab(), "-o", "json"))
 	if err != nil {
 		return nil, fmt.Errorf("muster: %w", err)
 	}
-	nodes, err := parseLabStatus(printed)
+	nodes, err := parseLabStatus(out)
 	if err != nil {
 		return nil, fmt.Errorf("muster: %w", err)
 	}
@@ -211,14 +211,14 @@ func (m *Muster) status(ctx context.Context) ([]labNode, error) {
 }
 
 // parseLabStatus reads `muster lab status -o json` and puts the nodes in the order n1, n2, … n10.
-func parseLabStatus(printed []byte) ([]labNode, error) {
+func parseLabStatus(out []byte) ([]labNode, error) {
 	var entries []struct {
 		Node    string `json:"node"`
 		Role    string `json:"role"`
 		Address string `json:"address"`
 		Agent   int    `json:"agent_pid"`
 	}
-	if err := json.Unmarshal(printed, &entries); err != nil {
+	if err := json.Unmarshal(out, &entries); err != nil {
 		return nil, fmt.Errorf("parse lab status: %w", err)
 	}
 	nodes := make([]labNode, len(entries))
@@ -228,7 +228,7 @@ func parseLabStatus(printed []byte) ([]labNode, error) {
 		if err != nil {
 			return nil, fmt.Errorf("parse lab status: node is called %q, want n1, n2, …", entry.Node)
 		}
-		nodes[i] = labNode{Number: number, Role: entry.Role, Agent: entry.Agent}
+		nodes[i] = labNode{Number: number, Role: entry.Role, AgentPID: entry.Agent}
 		if entry.Address == "" {
 			continue
 		}

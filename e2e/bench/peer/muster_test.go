@@ -17,8 +17,8 @@ func golden(t testing.TB, name string) []byte {
 	return content
 }
 
-// lab is a Muster whose binary is testdata/fake-muster, in a folder where the test can steer it.
-type lab struct {
+// fakeLab is a Muster whose binary is testdata/fake-muster, in a folder where the test can steer it.
+type fakeLab struct {
 	*Muster
 	here string
 }
@@ -26,9 +26,9 @@ type lab struct {
 const twoNodes = `[{"node": "n1", "role": "master", "address": "10.1.0.1", "agent_pid": 41},
 	{"node": "n2", "role": "worker", "address": "10.1.0.2", "agent_pid": 42}]`
 
-func newLab(t *testing.T) lab {
+func newLab(t *testing.T) fakeLab {
 	here := t.TempDir()
-	l := lab{NewMuster(filepath.Join(here, "muster"), filepath.Join(t.TempDir(), "run")), here}
+	l := fakeLab{NewMuster(filepath.Join(here, "muster"), filepath.Join(t.TempDir(), "run")), here}
 	require.NoError(t, os.WriteFile(l.bin, golden(t, "fake-muster"), 0o700))
 	l.put(t, "timeline.json", string(golden(t, "timeline.json")))
 	l.put(t, "metrics.txt", string(golden(t, "metrics.txt")))
@@ -36,7 +36,7 @@ func newLab(t *testing.T) lab {
 	return l
 }
 
-func (l lab) put(t *testing.T, name, content string) {
+func (l fakeLab) put(t *testing.T, name, content string) {
 	require.NoError(t, os.WriteFile(filepath.Join(l.here, name), []byte(content), 0o600))
 }
 
@@ -45,9 +45,9 @@ func TestMusterIsDrivenThroughItsLab(t *testing.T) {
 	require.NoError(t, m.Start(t.Context(), 2))
 	joined, err := m.Join(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, Joined{
+	require.Equal(t, JoinResult{
 		Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("10.1.0.2")},
-		Took:      3250 * time.Millisecond,
+		Elapsed:   3250 * time.Millisecond,
 	}, joined)
 
 	agent, err := m.Process(t.Context(), 2)
@@ -56,9 +56,9 @@ func TestMusterIsDrivenThroughItsLab(t *testing.T) {
 	goroutines, err := m.Goroutines(t.Context(), 1)
 	require.NoError(t, err)
 	require.Equal(t, 147, goroutines)
-	printed, err := m.Command(t.Context(), 2, "ping", "-c", "1").Output()
+	out, err := m.Command(t.Context(), 2, "ping", "-c", "1").Output()
 	require.NoError(t, err)
-	require.Equal(t, "n2: ping -c 1\n", string(printed))
+	require.Equal(t, "n2: ping -c 1\n", string(out))
 
 	require.NoError(t, m.Stop())
 	require.NoDirExists(t, m.dir)
@@ -143,9 +143,9 @@ func TestLabStatusIsPutInOrder(t *testing.T) {
 	nodes, err := parseLabStatus(golden(t, "lab-status.json"))
 	require.NoError(t, err)
 	require.Equal(t, []labNode{
-		{Number: 1, Role: "master/clusterinit", Address: netip.MustParseAddr("10.1.0.1"), Agent: 311},
+		{Number: 1, Role: "master/clusterinit", Address: netip.MustParseAddr("10.1.0.1"), AgentPID: 311},
 		{Number: 2},
-		{Number: 10, Role: "worker", Address: netip.MustParseAddr("10.1.0.3"), Agent: 320},
+		{Number: 10, Role: "worker", Address: netip.MustParseAddr("10.1.0.3"), AgentPID: 320},
 	}, nodes)
 }
 

@@ -30,23 +30,23 @@ func (n *Nebula) Start(ctx context.Context, nodes int) error {
 	if err := n.open(ctx, nodes); err != nil {
 		return err
 	}
-	authority := filepath.Join(n.dir, "ca.crt")
-	authorityKey := filepath.Join(n.dir, "ca.key")
+	caCert := filepath.Join(n.dir, "ca.crt")
+	caKey := filepath.Join(n.dir, "ca.key")
 	if _, err := output(exec.CommandContext(
-		ctx, n.cert, "ca", "-name", "bench", "-out-crt", authority, "-out-key", authorityKey,
+		ctx, n.cert, "ca", "-name", "bench", "-out-crt", caCert, "-out-key", caKey,
 	)); err != nil {
 		return fmt.Errorf("nebula: make authority: %w", err)
 	}
 	for i := 1; i <= nodes; i++ {
-		folder := n.folder(i)
+		dir := n.nodeDir(i)
 		_, err := output(exec.CommandContext(ctx, n.cert, "sign", "-name", fmt.Sprintf("n%d", i),
-			"-networks", fmt.Sprintf("%s/%d", numbered(nebulaRange, i), nebulaRange.Bits()),
-			"-ca-crt", authority, "-ca-key", authorityKey,
-			"-out-crt", filepath.Join(folder, "node.crt"), "-out-key", filepath.Join(folder, "node.key")))
+			"-networks", fmt.Sprintf("%s/%d", nodeAddress(nebulaRange, i), nebulaRange.Bits()),
+			"-ca-crt", caCert, "-ca-key", caKey,
+			"-out-crt", filepath.Join(dir, "node.crt"), "-out-key", filepath.Join(dir, "node.key")))
 		if err != nil {
 			return fmt.Errorf("nebula: sign node %d: %w", i, err)
 		}
-		if err := os.WriteFile(filepath.Join(folder, "config.yml"), []byte(n.config(i)), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, "config.yml"), []byte(n.config(i)), 0o600); err != nil {
 			return fmt.Errorf("nebula: configure node %d: %w", i, err)
 		}
 	}
@@ -59,14 +59,14 @@ func (n *Nebula) Start(ctx context.Context, nodes int) error {
 }
 
 // Join implements Peer.
-func (n *Nebula) Join(ctx context.Context) (Joined, error) { return n.join(ctx, nebulaRange) }
+func (n *Nebula) Join(ctx context.Context) (JoinResult, error) { return n.join(ctx, nebulaRange) }
 
 func (n *Nebula) config(node int) string {
 	var hosts []string
 	for i := 1; i <= n.lan.Nodes(); i++ {
 		if i != node {
 			hosts = append(hosts, fmt.Sprintf("%q: [\"%s:%d\"]",
-				numbered(nebulaRange, i), n.lan.Node(i).Address(), nebulaPort))
+				nodeAddress(nebulaRange, i), n.lan.Node(i).Address(), nebulaPort))
 		}
 	}
 	return fmt.Sprintf(`pki: {ca: ../ca.crt, cert: node.crt, key: node.key}

@@ -22,7 +22,7 @@ type Peer interface {
 
 	// Join waits until every node has its place on the mesh: an address, no two the same, and for Muster a role too. An
 	// error says why there is no point in waiting longer, or that ctx has ended.
-	Join(ctx context.Context) (Joined, error)
+	Join(ctx context.Context) (JoinResult, error)
 
 	// Command prepares a command that runs on a node.
 	Command(ctx context.Context, node int, argv ...string) *exec.Cmd
@@ -35,47 +35,47 @@ type Peer interface {
 	Stop() error
 }
 
-// Goroutines is implemented by a Peer that can say how many goroutines a node's agent has.
-type Goroutines interface {
+// GoroutineCounter is implemented by a Peer that can say how many goroutines a node's agent has.
+type GoroutineCounter interface {
 	Goroutines(ctx context.Context, node int) (int, error)
 }
 
-// Helpers is implemented by a Peer whose agent leaves some of its work to other processes; what they take counts, too.
-type Helpers interface {
+// HelperLister is implemented by a Peer whose agent leaves some of its work to other processes; what they take counts, too.
+type HelperLister interface {
 	Helpers(ctx context.Context, node int) ([]int, error)
 }
 
 // ErrNoProcess says that a peer is done by the kernel alone.
 var ErrNoProcess = errors.New("no process")
 
-// Joined is a site whose nodes all have their place.
-type Joined struct {
+// JoinResult is a site whose nodes all have their place.
+type JoinResult struct {
 	Addresses []netip.Addr  // of n1, n2, … on the mesh
-	Took      time.Duration // since the first of them was started
+	Elapsed   time.Duration // since the first of them was started
 }
 
-// Interval is how often a peer is asked whether its nodes are joined: the resolution of the figures of convergence.
-const Interval = 100 * time.Millisecond
+// PollInterval is how often a peer is asked whether its nodes are joined: the resolution of the figures of convergence.
+const PollInterval = 100 * time.Millisecond
 
-// await asks every Interval until every node has an address and no two have the same. When ctx ends first, the error
+// waitJoined asks every PollInterval until every node has an address and no two have the same. When ctx ends first, the error
 // names the nodes without one.
-func await(ctx context.Context, began time.Time, ask func() ([]netip.Addr, error)) (Joined, error) {
-	var joined Joined
-	err := until(ctx, Interval, func() (bool, error) {
-		addresses, err := ask()
+func waitJoined(ctx context.Context, start time.Time, list func() ([]netip.Addr, error)) (JoinResult, error) {
+	var joined JoinResult
+	err := poll(ctx, PollInterval, func() (bool, error) {
+		addresses, err := list()
 		if err != nil {
 			return false, err
 		}
-		joined = Joined{Addresses: addresses, Took: time.Since(began)}
-		return complete(addresses), nil
+		joined = JoinResult{Addresses: addresses, Elapsed: time.Since(start)}
+		return allAssigned(addresses), nil
 	})
 	if err != nil {
-		return Joined{}, fmt.Errorf("wait until every node is joined: %w (%s)", err, missing(joined.Addresses))
+		return JoinResult{}, fmt.Errorf("wait until every node is joined: %w (%s)", err, describeMissing(joined.Addresses))
 	}
 	return joined, nil
 }
 
-func complete(addresses []netip.Addr) bool {
+func allAssigned(addresses []netip.Addr) bool {
 	holders := map[netip.Addr]bool{}
 	for _, address := range addresses {
 		if !address.IsValid() || holders[address] {
@@ -86,7 +86,7 @@ func complete(addresses []netip.Addr) bool {
 	return len(addresses) > 0
 }
 
-func missing(addresses []netip.Addr) string {
+func describeMissing(addresses []netip.Addr) string {
 	var without []int
 	for i, address := range addresses {
 		if !address.IsValid() {
@@ -99,8 +99,8 @@ func missing(addresses []netip.Addr) string {
 	return fmt.Sprintf("%d nodes known, without address: %v", len(addresses), without)
 }
 
-// until calls done, at once and then every interval, until it says true or fails, or ctx ends.
-func until(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
+// poll calls done, at once and then every interval, until it says true or fails, or ctx ends.
+func poll(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for {

@@ -23,15 +23,15 @@ func addresses(texts ...string) []netip.Addr {
 
 func TestAwaitCountsUntilTheLastNodeHasAnAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		joined, err := await(t.Context(), began, func() ([]netip.Addr, error) {
-			if time.Since(began) < 950*time.Millisecond {
+		start := time.Now()
+		joined, err := waitJoined(t.Context(), start, func() ([]netip.Addr, error) {
+			if time.Since(start) < 950*time.Millisecond {
 				return addresses("10.1.0.1", ""), nil
 			}
 			return addresses("10.1.0.1", "10.1.0.2"), nil
 		})
 		require.NoError(t, err)
-		require.Equal(t, Joined{Addresses: addresses("10.1.0.1", "10.1.0.2"), Took: time.Second}, joined)
+		require.Equal(t, JoinResult{Addresses: addresses("10.1.0.1", "10.1.0.2"), Elapsed: time.Second}, joined)
 	})
 }
 
@@ -44,7 +44,7 @@ func TestAwaitNamesTheNodesWithoutAddress(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			_, err := await(ctx, time.Now(), func() ([]netip.Addr, error) { return have, nil })
+			_, err := waitJoined(ctx, time.Now(), func() ([]netip.Addr, error) { return have, nil })
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			require.ErrorContains(t, err, want)
 		})
@@ -53,6 +53,6 @@ func TestAwaitNamesTheNodesWithoutAddress(t *testing.T) {
 
 func TestAwaitEndsWithThePeer(t *testing.T) {
 	ended := errors.New("process of node 2 has ended")
-	_, err := await(t.Context(), time.Now(), func() ([]netip.Addr, error) { return nil, ended })
+	_, err := waitJoined(t.Context(), time.Now(), func() ([]netip.Addr, error) { return nil, ended })
 	require.ErrorIs(t, err, ended)
 }

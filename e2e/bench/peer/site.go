@@ -17,17 +17,17 @@ import (
 // site is what the peers that are started here (all but Muster, which brings its own lab) have in common: a LAN, at
 // most one process per node, and a folder per node.
 type site struct {
-	name  string
-	dir   string // for keys, configuration and logs; emptied by stop
-	lan   *lan.LAN
-	began time.Time
+	name      string
+	dir       string // for keys, configuration and logs; emptied by stop
+	lan       *lan.LAN
+	startedAt time.Time
 
 	processes []*lan.Process
 }
 
 func (s *site) open(ctx context.Context, nodes int) error {
 	for i := 1; i <= nodes; i++ {
-		if err := os.MkdirAll(s.folder(i), 0o700); err != nil {
+		if err := os.MkdirAll(s.nodeDir(i), 0o700); err != nil {
 			return fmt.Errorf("%s: make folder of node: %w", s.name, err)
 		}
 	}
@@ -39,17 +39,17 @@ func (s *site) open(ctx context.Context, nodes int) error {
 	return nil
 }
 
-func (s *site) folder(node int) string { return filepath.Join(s.dir, fmt.Sprintf("n%d", node)) }
+func (s *site) nodeDir(node int) string { return filepath.Join(s.dir, fmt.Sprintf("n%d", node)) }
 
 // run starts the node's process. Nothing of the driver's own environment reaches it but PATH.
 func (s *site) run(node int, env []string, argv ...string) error {
 	cmd := s.lan.Node(node).Command(context.Background(), argv...)
-	cmd.Dir = s.folder(node)
-	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.folder(node)}, env...)
-	if s.began.IsZero() {
-		s.began = time.Now()
+	cmd.Dir = s.nodeDir(node)
+	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.nodeDir(node)}, env...)
+	if s.startedAt.IsZero() {
+		s.startedAt = time.Now()
 	}
-	process, err := lan.Start(fmt.Sprintf("%s node %d", s.name, node), cmd, filepath.Join(s.folder(node), "log"))
+	process, err := lan.Start(fmt.Sprintf("%s node %d", s.name, node), cmd, filepath.Join(s.nodeDir(node), "log"))
 	if err != nil {
 		return err
 	}
@@ -57,10 +57,10 @@ func (s *site) run(node int, env []string, argv ...string) error {
 	return nil
 }
 
-// alive returns how the first process that has ended did so.
-func (s *site) alive() error {
+// checkAlive returns how the first process that has ended did so.
+func (s *site) checkAlive() error {
 	for i, process := range s.processes {
-		if gone, err := process.Exited(); gone {
+		if exited, err := process.Exited(); exited {
 			return errors.Join(fmt.Errorf("process of node %d has ended", i+1), err)
 		}
 	}
@@ -68,20 +68,20 @@ func (s *site) alive() error {
 }
 
 // join waits until every node's kernel has an address out of prefix.
-func (s *site) join(ctx context.Context, prefix netip.Prefix) (Joined, error) {
-	joined, err := await(ctx, s.began, func() ([]netip.Addr, error) {
-		if err := s.alive(); err != nil {
+func (s *site) join(ctx context.Context, prefix netip.Prefix) (JoinResult, error) {
+	joined, err := waitJoined(ctx, s.startedAt, func() ([]netip.Addr, error) {
+		if err := s.checkAlive(); err != nil {
 			return nil, err
 		}
-		return s.owned(prefix)
+		return s.meshAddresses(prefix)
 	})
 	if err != nil {
-		return Joined{}, fmt.Errorf("%s: %w", s.name, err)
+		return JoinResult{}, fmt.Errorf("%s: %w", s.name, err)
 	}
 	return joined, nil
 }
 
-func (s *site) owned(prefix netip.Prefix) ([]netip.Addr, error) {
+func (s *site) meshAddresses(prefix netip.Prefix) ([]netip.Addr, error) {
 	addresses := make([]netip.Addr, s.lan.Nodes())
 	for i := range addresses {
 		content, err := s.lan.Node(i + 1).Read("fib_trie")
@@ -119,19 +119,19 @@ func (s *site) Process(_ context.Context, node int) (int, error) {
 
 // Stop implements Peer.
 func (s *site) Stop() error {
-	var failures []error
+	var errs []error
 	for _, process := range s.processes {
-		failures = append(failures, process.Stop())
+		errs = append(errs, process.Stop())
 	}
-	s.processes, s.began = nil, time.Time{}
+	s.processes, s.startedAt = nil, time.Time{}
 	if s.lan != nil {
-		failures = append(failures, s.lan.Close())
+		errs = append(errs, s.lan.Close())
 	}
-	return errors.Join(append(failures, os.RemoveAll(s.dir))...)
+	return errors.Join(append(errs, os.RemoveAll(s.dir))...)
 }
 
-// numbered returns node's address in a prefix: the node's number in the last byte.
-func numbered(prefix netip.Prefix, node int) netip.Addr {
+// nodeAddress returns node's address in a prefix: the node's number in the last byte.
+func nodeAddress(prefix netip.Prefix, node int) netip.Addr {
 	bytes := prefix.Addr().As4()
 	bytes[3] = byte(node)
 	return netip.AddrFrom4(bytes)
@@ -139,13 +139,13 @@ func numbered(prefix netip.Prefix, node int) netip.Addr {
 
 // output runs a helper program to its end and returns what it printed.
 func output(cmd *exec.Cmd) ([]byte, error) {
-	printed, err := cmd.Output()
+	out, err := cmd.Output()
 	if err == nil {
-		return printed, nil
+		return out, nil
 	}
 	err = fmt.Errorf("run %s: %w", filepath.Base(cmd.Path), err)
 	if exit := new(exec.ExitError); errors.As(err, &exit) {
-		err = fmt.Errorf("%w: %s", err, lan.Tail(append(printed, exit.Stderr...)))
+		err = fmt.Errorf("%w: %s", err, lan.Tail(append(out, exit.Stderr...)))
 	}
 	return nil, err
 }

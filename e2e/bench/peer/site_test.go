@@ -20,13 +20,13 @@ func TestSiteIsJoinedOnceEveryKernelHasAnAddressOfTheMesh(t *testing.T) {
 	s := open(t, "joins", 2)
 	mesh := netip.MustParsePrefix("10.99.0.0/24")
 	for i := 1; i <= 2; i++ {
-		require.NoError(t, s.run(i, []string{"WHO=" + numbered(mesh, i).String()},
+		require.NoError(t, s.run(i, []string{"WHO=" + nodeAddress(mesh, i).String()},
 			"sh", "-c", `sleep 0.2; ip addr add "$WHO/24" dev eth0; exec sleep 3600`))
 	}
 	joined, err := s.join(t.Context(), mesh)
 	require.NoError(t, err)
 	require.Equal(t, addresses("10.99.0.1", "10.99.0.2"), joined.Addresses)
-	require.Positive(t, joined.Took)
+	require.Positive(t, joined.Elapsed)
 
 	pid, err := s.Process(t.Context(), 2)
 	require.NoError(t, err)
@@ -48,10 +48,10 @@ func TestPeersProcessesDoNotInheritTheDriversEnvironment(t *testing.T) {
 	s := open(t, "env", 1)
 	require.NoError(t, s.run(1, []string{"GIVEN=1"}, "env"))
 	<-s.processes[0].Done()
-	printed, err := os.ReadFile(filepath.Join(s.folder(1), "log"))
+	out, err := os.ReadFile(filepath.Join(s.nodeDir(1), "log"))
 	require.NoError(t, err)
-	require.Contains(t, string(printed), "GIVEN=1\n")
-	require.NotContains(t, string(printed), "EDGEVPNTOKEN")
+	require.Contains(t, string(out), "GIVEN=1\n")
+	require.NotContains(t, string(out), "EDGEVPNTOKEN")
 }
 
 func TestVethIsJoinedAtOnceAndHasNoProcess(t *testing.T) {

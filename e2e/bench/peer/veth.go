@@ -12,8 +12,8 @@ func NewVeth(dir string) *Veth { return &Veth{site{name: "veth", dir: dir}} }
 func (v *Veth) Start(ctx context.Context, nodes int) error { return v.open(ctx, nodes) }
 
 // Join implements Peer: the bare link is there as soon as it is built.
-func (v *Veth) Join(context.Context) (Joined, error) {
-	var joined Joined
+func (v *Veth) Join(context.Context) (JoinResult, error) {
+	var joined JoinResult
 	for i := 1; i <= v.lan.Nodes(); i++ {
 		joined.Addresses = append(joined.Addresses, v.lan.Node(i).Address())
 	}

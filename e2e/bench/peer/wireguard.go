@@ -59,7 +59,7 @@ func (w *WireGuard) Start(ctx context.Context, nodes int) error {
 }
 
 // Join implements Peer.
-func (w *WireGuard) Join(ctx context.Context) (Joined, error) { return w.join(ctx, wireguardRange) }
+func (w *WireGuard) Join(ctx context.Context) (JoinResult, error) { return w.join(ctx, wireguardRange) }
 
 // device returns the name of a node's device. It carries the driver's process ID because the control sockets in
 // /var/run/wireguard are named for the device and shared by all namespaces of the host. The kernel allows 15 bytes.
@@ -68,14 +68,14 @@ func (w *WireGuard) device(node int) string { return fmt.Sprintf("mb%dw%d", os.G
 func (w *WireGuard) configure(ctx context.Context, node int, keys []*ecdh.PrivateKey) error {
 	device := w.device(node)
 	socket := filepath.Join("/var/run/wireguard", device+".sock")
-	err := until(ctx, 10*time.Millisecond, func() (bool, error) {
+	err := poll(ctx, 10*time.Millisecond, func() (bool, error) {
 		_, err := os.Stat(socket)
-		return err == nil, w.alive()
+		return err == nil, w.checkAlive()
 	})
 	if err != nil {
 		return fmt.Errorf("wireguard-go: wait for %s: %w", socket, err)
 	}
-	secret := filepath.Join(w.folder(node), "key")
+	secret := filepath.Join(w.nodeDir(node), "key")
 	if err := os.WriteFile(secret, []byte(encode(keys[node-1].Bytes())), 0o600); err != nil {
 		return fmt.Errorf("wireguard-go: write key: %w", err)
 	}
@@ -85,13 +85,13 @@ func (w *WireGuard) configure(ctx context.Context, node int, keys []*ecdh.Privat
 			continue
 		}
 		set = append(set, "peer", encode(key.PublicKey().Bytes()),
-			"allowed-ips", numbered(wireguardRange, other+1).String()+"/32",
+			"allowed-ips", nodeAddress(wireguardRange, other+1).String()+"/32",
 			"endpoint", w.lan.Node(other+1).Address().String()+":"+wireguardPort)
 	}
 	for _, argv := range [][]string{
 		set,
 		{
-			"ip", "addr", "add", numbered(wireguardRange, node).String() + "/" + strconv.Itoa(wireguardRange.Bits()),
+			"ip", "addr", "add", nodeAddress(wireguardRange, node).String() + "/" + strconv.Itoa(wireguardRange.Bits()),
 			"dev", device,
 		},
 		{"ip", "link", "set", device, "mtu", wireguardMTU, "up"},

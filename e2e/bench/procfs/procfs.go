@@ -75,36 +75,36 @@ func ParseLocalAddresses(content []byte) ([]netip.Addr, error) {
 	return addresses, nil
 }
 
-// Use is what a process takes of the machine.
-type Use struct {
-	Processor time.Duration // since it exists
-	// Private is the memory that it wrote to and that nobody shares, in bytes, in swap or not. The rest are pages of
+// Usage is what a process takes of the machine.
+type Usage struct {
+	CPUTime time.Duration // since it exists
+	// PrivateMemory is the memory that it wrote to and that nobody shares, in bytes, in swap or not. The rest are pages of
 	// files, which the machine can drop and read again.
-	Private uint64
+	PrivateMemory uint64
 }
 
-// ReadUse returns what a process takes.
-func ReadUse(pid int) (use Use, err error) {
+// ReadUsage returns what a process takes.
+func ReadUsage(pid int) (usage Usage, err error) {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return Use{}, fmt.Errorf("read processor time: %w", err)
+		return Usage{}, fmt.Errorf("read processor time: %w", err)
 	}
-	if use.Processor, err = ParseProcessor(stat); err != nil {
-		return Use{}, err
+	if usage.CPUTime, err = ParseCPUTime(stat); err != nil {
+		return Usage{}, err
 	}
 	smaps, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
 	if err != nil {
-		return Use{}, fmt.Errorf("read memory: %w", err)
+		return Usage{}, fmt.Errorf("read memory: %w", err)
 	}
-	use.Private, err = ParsePrivate(smaps)
-	return use, err
+	usage.PrivateMemory, err = ParsePrivateMemory(smaps)
+	return usage, err
 }
 
 // tick is the unit of /proc/PID/stat on every architecture that Go knows (USER_HZ).
 const tick = 10 * time.Millisecond
 
-// ParseProcessor reads /proc/PID/stat: the processor time of the process, its own and the kernel's for it.
-func ParseProcessor(content []byte) (time.Duration, error) {
+// ParseCPUTime reads /proc/PID/stat: the processor time of the process, its own and the kernel's for it.
+func ParseCPUTime(content []byte) (time.Duration, error) {
 	// The name, in brackets, may hold spaces and brackets.
 	fields := strings.Fields(string(content[bytes.LastIndexByte(content, ')')+1:]))
 	const user, system = 11, 12 // utime and stime of proc_pid_stat(5)
@@ -122,8 +122,8 @@ func ParseProcessor(content []byte) (time.Duration, error) {
 	return time.Duration(ticks) * tick, nil
 }
 
-// ParsePrivate reads /proc/PID/smaps_rollup: the private memory of [Use].
-func ParsePrivate(content []byte) (private uint64, err error) {
+// ParsePrivateMemory reads /proc/PID/smaps_rollup: the private memory of [Usage].
+func ParsePrivateMemory(content []byte) (private uint64, err error) {
 	for _, key := range []string{"Private_Dirty:", "Swap:"} {
 		_, rest, ok := bytes.Cut(content, []byte("\n"+key))
 		if !ok {

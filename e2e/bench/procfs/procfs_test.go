@@ -45,42 +45,42 @@ func TestLocalAddressThatIsNoneIsRefused(t *testing.T) {
 }
 
 func TestProcessorTimeIsTheProcesssAndTheKernels(t *testing.T) {
-	spent, err := ParseProcessor(golden(t, "stat"))
+	spent, err := ParseCPUTime(golden(t, "stat"))
 	require.NoError(t, err)
 	require.Equal(t, 1110*time.Millisecond, spent)
 }
 
 func TestProcessorTimeThatIsNoneIsRefused(t *testing.T) {
-	_, err := ParseProcessor(nil)
+	_, err := ParseCPUTime(nil)
 	require.ErrorContains(t, err, "parse /proc/PID/stat: 0 fields after the name")
-	_, err = ParseProcessor([]byte("1 (x) S 1 1 1 1 1 1 1 1 1 1 1 many"))
+	_, err = ParseCPUTime([]byte("1 (x) S 1 1 1 1 1 1 1 1 1 1 1 many"))
 	require.ErrorContains(t, err, "parse /proc/PID/stat")
 }
 
 func TestPrivateMemoryIsWhatWasWrittenInSwapToo(t *testing.T) {
-	private, err := ParsePrivate(golden(t, "smaps_rollup"))
+	private, err := ParsePrivateMemory(golden(t, "smaps_rollup"))
 	require.NoError(t, err)
 	require.EqualValues(t, 16584*1024, private)
 
-	private, err = ParsePrivate([]byte("\nPrivate_Dirty: 1 kB\nSwap: 2 kB\n"))
+	private, err = ParsePrivateMemory([]byte("\nPrivate_Dirty: 1 kB\nSwap: 2 kB\n"))
 	require.NoError(t, err)
 	require.EqualValues(t, 3*1024, private)
 }
 
 func TestMemoryOfKernelThreadIsRefused(t *testing.T) {
-	_, err := ParsePrivate(nil)
+	_, err := ParsePrivateMemory(nil)
 	require.ErrorContains(t, err, "parse /proc/PID/smaps_rollup: no Private_Dirty")
-	_, err = ParsePrivate([]byte("\nPrivate_Dirty: 1 MB\nSwap: 1 kB\n"))
+	_, err = ParsePrivateMemory([]byte("\nPrivate_Dirty: 1 MB\nSwap: 1 kB\n"))
 	require.ErrorContains(t, err, "want a number of kB")
 }
 
 func TestUseOfALiveProcess(t *testing.T) {
-	use, err := ReadUse(os.Getpid())
+	usage, err := ReadUsage(os.Getpid())
 	require.NoError(t, err)
-	require.Positive(t, use.Private)
+	require.Positive(t, usage.PrivateMemory)
 
-	const never = 1 << 30 // above the kernel's largest process ID
-	_, err = ReadUse(never)
+	const unusedPID = 1 << 30 // above the kernel's largest process ID
+	_, err = ReadUsage(unusedPID)
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
@@ -92,7 +92,7 @@ func FuzzParsers(f *testing.F) {
 		// Whatever the content, each returns a result or an error.
 		_, _ = ParseNetDev(content)
 		_, _ = ParseLocalAddresses(content)
-		_, _ = ParseProcessor(content)
-		_, _ = ParsePrivate(content)
+		_, _ = ParseCPUTime(content)
+		_, _ = ParsePrivateMemory(content)
 	})
 }

@@ -11,27 +11,27 @@ type Convergence struct {
 	Muster, EdgeVPN Measured[time.Duration]
 }
 
-// ConvergenceTable renders the rows, and judges the one of BarNodes.
-func ConvergenceTable(rows []Convergence) (string, []Bar) {
+// ConvergenceTable renders the rows, and judges the one of TargetNodes.
+func ConvergenceTable(rows []Convergence) (string, []Target) {
 	t := table{
-		head: []string{"nodes", "Muster: role and address", "EdgeVPN `--dhcp`: address", "EdgeVPN / Muster", "bar"},
+		header: []string{"nodes", "Muster: role and address", "EdgeVPN `--dhcp`: address", "EdgeVPN / Muster", "bar"},
 	}
-	var bars []Bar
+	var targets []Target
 	for _, row := range rows {
 		both := row.Muster.OK() && row.EdgeVPN.OK()
 		ratio, verdict := "–", ""
 		if both {
 			ratio = fmt.Sprintf("%.1f", row.EdgeVPN.Value.Seconds()/row.Muster.Value.Seconds())
 		}
-		if row.Nodes == BarNodes && row.Muster.Asked {
-			met := row.Muster.Value.Seconds() <= barConvergence*row.EdgeVPN.Value.Seconds()
-			bar := judge(fmt.Sprintf("%d nodes in 1/10 of EdgeVPN's time", BarNodes), both, met)
-			bars = append(bars, bar)
-			verdict = bar.String()
+		if row.Nodes == TargetNodes && row.Muster.Requested {
+			met := row.Muster.Value.Seconds() <= maxConvergenceRatio*row.EdgeVPN.Value.Seconds()
+			target := evaluate(fmt.Sprintf("%d nodes in 1/10 of EdgeVPN's time", TargetNodes), both, met)
+			targets = append(targets, target)
+			verdict = target.String()
 		}
-		t.add(fmt.Sprint(row.Nodes), show(row.Muster, seconds), show(row.EdgeVPN, seconds), ratio, verdict)
+		t.add(fmt.Sprint(row.Nodes), formatMeasured(row.Muster, seconds), formatMeasured(row.EdgeVPN, seconds), ratio, verdict)
 	}
-	return t.String(), bars
+	return t.String(), targets
 }
 
 func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-const opening = `# Benchmarks
+const preamble = `# Benchmarks
 
 Every table stems from one run in which the peers were measured one after another on the same machine. Absolute figures drift
 with the machine and its load; ratios hold. ` + "`make bench`" + ` writes what stands between the markers, and nothing else.
@@ -17,7 +17,7 @@ func Replace(document, section, body string) (string, error) {
 	begin, end := "<!-- bench:"+section+":begin -->", "<!-- bench:"+section+":end -->"
 	block := begin + "\n" + strings.Trim(body, "\n") + "\n" + end
 	if document == "" {
-		document = opening
+		document = preamble
 	}
 	from, to := strings.Index(document, begin), strings.Index(document, end)
 	switch {

@@ -6,38 +6,38 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/idle"
 )
 
-// IdleTable renders what a node of an idle site costs. Only a site of BarNodes is judged.
-func IdleTable(nodes int, muster, edgevpn Measured[idle.Result]) (string, []Bar) {
-	var bars []Bar
-	verdict := func(name string, limit float64, figure func(idle.Result) float64) string {
-		if nodes != BarNodes || !muster.Asked {
+// IdleTable renders what a node of an idle site costs. Only a site of TargetNodes is judged.
+func IdleTable(nodes int, muster, edgevpn Measured[idle.Result]) (string, []Target) {
+	var targets []Target
+	verdict := func(name string, limit float64, metric func(idle.Result) float64) string {
+		if nodes != TargetNodes || !muster.Requested {
 			return ""
 		}
-		bar := judge(name, muster.OK(), muster.OK() && figure(muster.Value) < limit)
-		bars = append(bars, bar)
-		return bar.String()
+		target := evaluate(name, muster.OK(), muster.OK() && metric(muster.Value) < limit)
+		targets = append(targets, target)
+		return target.String()
 	}
-	t := table{head: []string{"per node", "Muster", "EdgeVPN", "bar"}}
-	row := func(name string, figure func(idle.Result) float64, format func(float64) string, bar string) {
-		text := func(r idle.Result) string { return format(figure(r)) }
-		t.add(name, show(muster, text), show(edgevpn, text), bar)
+	t := table{header: []string{"per node", "Muster", "EdgeVPN", "bar"}}
+	row := func(name string, metric func(idle.Result) float64, format func(float64) string, target string) {
+		text := func(r idle.Result) string { return format(metric(r)) }
+		t.add(name, formatMeasured(muster, text), formatMeasured(edgevpn, text), target)
 	}
 	traffic := func(r idle.Result) []float64 { return r.BytesPerSecond }
-	processor := func(r idle.Result) []float64 { return r.Processor }
-	memory := func(r idle.Result) []float64 { return r.Private }
+	cpu := func(r idle.Result) []float64 { return r.CPU }
+	memory := func(r idle.Result) []float64 { return r.PrivateMemory }
 	goroutines := func(r idle.Result) []float64 { return r.Goroutines }
 
-	row("traffic, mean", mean(traffic), kilobytes, verdict("idle traffic < 2 kB/s, mean", barIdle, mean(traffic)))
+	row("traffic, mean", mean(traffic), kilobytes, verdict("idle traffic < 2 kB/s, mean", maxIdleTraffic, mean(traffic)))
 	row("traffic, worst node", worst(traffic), kilobytes, verdict("idle traffic < 2 kB/s, worst node",
-		barIdle, worst(traffic)))
-	row("processor time, mean", mean(processor), share, "")
-	row("processor time, worst node", worst(processor), share, "")
+		maxIdleTraffic, worst(traffic)))
+	row("processor time, mean", mean(cpu), percent, "")
+	row("processor time, worst node", worst(cpu), percent, "")
 	row("private memory, mean", mean(memory), megabytes, "")
 	row("private memory, worst node", worst(memory), megabytes, verdict("private memory < 40 MB, worst node",
-		barMemory, worst(memory)))
+		maxIdleMemory, worst(memory)))
 	row("goroutines, mean", mean(goroutines), count, "")
 	row("goroutines, worst node", worst(goroutines), count, "")
-	return t.String(), bars
+	return t.String(), targets
 }
 
 func mean(of func(idle.Result) []float64) func(idle.Result) float64 {
@@ -45,12 +45,12 @@ func mean(of func(idle.Result) []float64) func(idle.Result) float64 {
 }
 
 func worst(of func(idle.Result) []float64) func(idle.Result) float64 {
-	return func(r idle.Result) float64 { return idle.Worst(of(r)) }
+	return func(r idle.Result) float64 { return idle.Max(of(r)) }
 }
 
 func kilobytes(bytesPerSecond float64) string { return fmt.Sprintf("%.2f kB/s", bytesPerSecond/1e3) }
 
-func share(ofCore float64) string { return fmt.Sprintf("%.2f %%", 100*ofCore) }
+func percent(ofCore float64) string { return fmt.Sprintf("%.2f %%", 100*ofCore) }
 
 func megabytes(bytes float64) string { return fmt.Sprintf("%.1f MB", bytes/1e6) }
 

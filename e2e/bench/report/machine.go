@@ -10,15 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Machine returns, in one line, what a reader must know of the machine to judge its figures. What cannot be read is
+// DescribeMachine returns, in one line, what a reader must know of the machine to judge its figures. What cannot be read is
 // left out.
-func Machine() string {
+func DescribeMachine() string {
 	facts := []string{fmt.Sprintf("%d × %s",
-		runtime.NumCPU(), or(value("/proc/cpuinfo", "model name", ":"), runtime.GOARCH))}
-	if size, ok := gibibytes(value("/proc/meminfo", "MemTotal", ":")); ok {
+		runtime.NumCPU(), orDefault(readValue("/proc/cpuinfo", "model name", ":"), runtime.GOARCH))}
+	if size, ok := gibibytes(readValue("/proc/meminfo", "MemTotal", ":")); ok {
 		facts = append(facts, size)
 	}
-	if name := strings.Trim(value("/etc/os-release", "PRETTY_NAME", "="), `"`); name != "" {
+	if name := strings.Trim(readValue("/etc/os-release", "PRETTY_NAME", "="), `"`); name != "" {
 		facts = append(facts, name)
 	}
 	var kernel unix.Utsname
@@ -32,16 +32,16 @@ func Machine() string {
 	return strings.Join(facts, ", ")
 }
 
-// value returns the first value of a key in a file of lines of key, separator and value; empty if there is none.
-func value(path, key, separator string) string {
+// readValue returns the first value of a key in a file of lines of key, separator and value; empty if there is none.
+func readValue(path, key, separator string) string {
 	content, err := os.ReadFile(path)
 	if err != nil {
 		return ""
 	}
-	return find(string(content), key, separator)
+	return findValue(string(content), key, separator)
 }
 
-func find(content, key, separator string) string {
+func findValue(content, key, separator string) string {
 	for line := range strings.Lines(content) {
 		name, rest, ok := strings.Cut(line, separator)
 		if ok && strings.TrimSpace(name) == key {
@@ -64,9 +64,9 @@ func gibibytes(size string) (string, bool) {
 	return fmt.Sprintf("%.0f GiB", kibibytes/(1<<20)), true
 }
 
-func or(text, otherwise string) string {
+func orDefault(text, fallback string) string {
 	if text == "" {
-		return otherwise
+		return fallback
 	}
 	return text
 }

@@ -26,34 +26,34 @@ func requireGolden(t *testing.T, name, got string) {
 	require.Equal(t, string(want), got)
 }
 
-func measured[T any](value T) Measured[T] { return Measured[T]{Value: value, Asked: true} }
+func measured[T any](value T) Measured[T] { return Measured[T]{Value: value, Requested: true} }
 
-func unmeasured[T any]() Measured[T] { return Measured[T]{Err: errors.New("no tun"), Asked: true} }
+func unmeasured[T any]() Measured[T] { return Measured[T]{Err: errors.New("no tun"), Requested: true} }
 
-func verdicts(bars []Bar) []Verdict {
+func verdicts(targets []Target) []Verdict {
 	var list []Verdict
-	for _, bar := range bars {
-		list = append(list, bar.Verdict)
+	for _, target := range targets {
+		list = append(list, target.Verdict)
 	}
 	return list
 }
 
 func speed(gigabits ...float64) Measured[throughput.Result] {
 	r := throughput.Result{Pings: []throughput.Latency{{Avg: 320 * time.Microsecond, Max: 1500 * time.Microsecond}}}
-	for _, figure := range gigabits {
-		r.Streams = append(r.Streams, figure*1e9)
+	for _, metric := range gigabits {
+		r.Streams = append(r.Streams, metric*1e9)
 	}
 	return measured(r)
 }
 
 func TestConvergenceTable(t *testing.T) {
-	table, bars := ConvergenceTable([]Convergence{
+	table, targets := ConvergenceTable([]Convergence{
 		{Nodes: 3, Muster: measured(2100 * time.Millisecond), EdgeVPN: unmeasured[time.Duration]()},
 		{Nodes: 10, Muster: measured(9600 * time.Millisecond), EdgeVPN: measured(96 * time.Second)},
 		{Nodes: 20, Muster: measured(14 * time.Second)},
 	})
 	requireGolden(t, "convergence.md", table)
-	require.Equal(t, []Verdict{Pass}, verdicts(bars))
+	require.Equal(t, []Verdict{Pass}, verdicts(targets))
 }
 
 func TestConvergenceIsJudgedAtTenNodesInTheSameRunOnly(t *testing.T) {
@@ -62,20 +62,20 @@ func TestConvergenceIsJudgedAtTenNodesInTheSameRunOnly(t *testing.T) {
 		Fail:        {Nodes: 10, Muster: measured(9601 * time.Millisecond), EdgeVPN: measured(96 * time.Second)},
 		NotMeasured: {Nodes: 10, Muster: measured(time.Second)},
 	} {
-		_, bars := ConvergenceTable([]Convergence{row})
-		require.Equal(t, []Verdict{want}, verdicts(bars))
+		_, targets := ConvergenceTable([]Convergence{row})
+		require.Equal(t, []Verdict{want}, verdicts(targets))
 	}
 	for _, row := range []Convergence{
 		{Nodes: 5, Muster: measured(time.Second), EdgeVPN: measured(time.Second)},
 		{Nodes: 10, EdgeVPN: measured(time.Second)},
 	} {
-		_, bars := ConvergenceTable([]Convergence{row})
-		require.Empty(t, bars)
+		_, targets := ConvergenceTable([]Convergence{row})
+		require.Empty(t, targets)
 	}
 }
 
 func TestThroughputTable(t *testing.T) {
-	table, bars := ThroughputTable([]Throughput{
+	table, targets := ThroughputTable([]Throughput{
 		{Peer: "veth", Result: speed(13.6)},
 		{Peer: "edgevpn", Version: "v0.35.3", Result: speed(0.026, 0.025, 0.027)},
 		{Peer: "nebula", Version: "v1.10.3", Result: unmeasured[throughput.Result]()},
@@ -83,7 +83,7 @@ func TestThroughputTable(t *testing.T) {
 		{Peer: "muster", Version: "abc1234", Result: speed(2.5, 2.6, 1.9)},
 	})
 	requireGolden(t, "throughput.md", table)
-	require.Equal(t, []Verdict{Pass, Pass}, verdicts(bars))
+	require.Equal(t, []Verdict{Pass, Pass}, verdicts(targets))
 }
 
 func TestThroughputIsJudgedByBothPeers(t *testing.T) {
@@ -108,8 +108,8 @@ func TestThroughputIsJudgedByBothPeers(t *testing.T) {
 		},
 		"muster not asked": {[]Throughput{edgevpn, wireguard, {Peer: "muster"}}, nil},
 	} {
-		_, bars := ThroughputTable(c.rows)
-		require.Equal(t, c.want, verdicts(bars), name)
+		_, targets := ThroughputTable(c.rows)
+		require.Equal(t, c.want, verdicts(targets), name)
 	}
 }
 
@@ -121,31 +121,31 @@ func TestLatencyTellsLoss(t *testing.T) {
 func TestIdleTable(t *testing.T) {
 	muster := idle.Result{
 		BytesPerSecond: []float64{900, 1500, 2400},
-		Processor:      []float64{0.008, 0.01, 0.015},
-		Private:        []float64{20e6, 24e6, 28e6},
+		CPU:            []float64{0.008, 0.01, 0.015},
+		PrivateMemory:  []float64{20e6, 24e6, 28e6},
 		Goroutines:     []float64{120, 130, 170},
 	}
-	edgevpn := idle.Result{BytesPerSecond: []float64{79e3}, Processor: []float64{0.03}, Private: []float64{33e6}}
-	table, bars := IdleTable(BarNodes, measured(muster), measured(edgevpn))
+	edgevpn := idle.Result{BytesPerSecond: []float64{79e3}, CPU: []float64{0.03}, PrivateMemory: []float64{33e6}}
+	table, targets := IdleTable(TargetNodes, measured(muster), measured(edgevpn))
 	requireGolden(t, "idle.md", table)
-	require.Equal(t, []Verdict{Pass, Fail, Pass}, verdicts(bars))
+	require.Equal(t, []Verdict{Pass, Fail, Pass}, verdicts(targets))
 
-	_, bars = IdleTable(3, measured(muster), measured(edgevpn))
-	require.Empty(t, bars, "a site of another size is not judged")
-	_, bars = IdleTable(BarNodes, unmeasured[idle.Result](), measured(edgevpn))
-	require.Equal(t, []Verdict{NotMeasured, NotMeasured, NotMeasured}, verdicts(bars))
+	_, targets = IdleTable(3, measured(muster), measured(edgevpn))
+	require.Empty(t, targets, "a site of another size is not judged")
+	_, targets = IdleTable(TargetNodes, unmeasured[idle.Result](), measured(edgevpn))
+	require.Equal(t, []Verdict{NotMeasured, NotMeasured, NotMeasured}, verdicts(targets))
 }
 
 func TestSectionIsWrittenBetweenItsMarkersAndNowhereElse(t *testing.T) {
 	first, err := Replace("", "idle", "\nold\n")
 	require.NoError(t, err)
-	require.Equal(t, opening+"\n<!-- bench:idle:begin -->\nold\n<!-- bench:idle:end -->\n", first)
+	require.Equal(t, preamble+"\n<!-- bench:idle:begin -->\nold\n<!-- bench:idle:end -->\n", first)
 
 	both, err := Replace(first+"\nWritten by hand.\n", "throughput", "fast")
 	require.NoError(t, err)
 	again, err := Replace(both, "idle", "new")
 	require.NoError(t, err)
-	require.Equal(t, opening+"\n<!-- bench:idle:begin -->\nnew\n<!-- bench:idle:end -->\n\nWritten by hand.\n\n"+
+	require.Equal(t, preamble+"\n<!-- bench:idle:begin -->\nnew\n<!-- bench:idle:end -->\n\nWritten by hand.\n\n"+
 		"<!-- bench:throughput:begin -->\nfast\n<!-- bench:throughput:end -->\n", again)
 	same, err := Replace(again, "idle", "new")
 	require.NoError(t, err)
@@ -164,8 +164,8 @@ func TestDocumentWithBrokenMarkersIsRefused(t *testing.T) {
 }
 
 func TestMachineFacts(t *testing.T) {
-	require.Equal(t, "Xeon", find("processor\t: 0\nmodel name\t: Xeon\nmodel name\t: other\n", "model name", ":"))
-	require.Empty(t, find("processor\t: 0\n", "model name", ":"))
+	require.Equal(t, "Xeon", findValue("processor\t: 0\nmodel name\t: Xeon\nmodel name\t: other\n", "model name", ":"))
+	require.Empty(t, findValue("processor\t: 0\n", "model name", ":"))
 	size, ok := gibibytes("24620368 kB")
 	require.True(t, ok)
 	require.Equal(t, "23 GiB", size)
@@ -173,8 +173,8 @@ func TestMachineFacts(t *testing.T) {
 		_, ok := gibibytes(broken)
 		require.False(t, ok, broken)
 	}
-	require.Contains(t, Machine(), "go1.")
-	require.Empty(t, value("/no/such/file", "key", ":"))
+	require.Contains(t, DescribeMachine(), "go1.")
+	require.Empty(t, readValue("/no/such/file", "key", ":"))
 }
 
 func FuzzReplace(f *testing.F) {

@@ -7,16 +7,16 @@ import (
 
 // table is a Markdown table whose columns line up, so that it reads as well in a terminal.
 type table struct {
-	head []string
-	rows [][]string
+	header []string
+	rows   [][]string
 }
 
 func (t *table) add(cells ...string) { t.rows = append(t.rows, cells) }
 
 // String renders the table, ending in a newline.
 func (t *table) String() string {
-	widths := make([]int, len(t.head))
-	for _, row := range append([][]string{t.head}, t.rows...) {
+	widths := make([]int, len(t.header))
+	for _, row := range append([][]string{t.header}, t.rows...) {
 		for i, cell := range row {
 			widths[i] = max(widths[i], utf8.RuneCountInString(cell), 3)
 		}
@@ -32,7 +32,7 @@ func (t *table) String() string {
 	for i, width := range widths {
 		rule[i] = strings.Repeat("-", width)
 	}
-	line(t.head)
+	line(t.header)
 	line(rule)
 	for _, row := range t.rows {
 		line(row)
@@ -40,10 +40,10 @@ func (t *table) String() string {
 	return b.String()
 }
 
-func join(bars []Bar) string {
+func joinTargets(targets []Target) string {
 	var texts []string
-	for _, bar := range bars {
-		texts = append(texts, bar.String())
+	for _, target := range targets {
+		texts = append(texts, target.String())
 	}
 	return strings.Join(texts, "; ")
 }

@@ -15,38 +15,38 @@ type Throughput struct {
 }
 
 // ThroughputTable renders the rows with their ratios to wireguard-go and to EdgeVPN, and judges Muster's.
-func ThroughputTable(rows []Throughput) (string, []Bar) {
+func ThroughputTable(rows []Throughput) (string, []Target) {
 	medians := map[string]float64{}
 	for _, row := range rows {
 		if row.Result.OK() {
 			medians[row.Peer] = row.Result.Value.Speed()
 		}
 	}
-	t := table{head: []string{"peer", "Gbit/s", "rounds", "/ wireguard-go", "/ EdgeVPN", "ping avg (max)", "bar"}}
-	var bars []Bar
+	t := table{header: []string{"peer", "Gbit/s", "rounds", "/ wireguard-go", "/ EdgeVPN", "ping avg (max)", "bar"}}
+	var targets []Target
 	for _, row := range rows {
 		overWireGuard, okWireGuard := ratio(medians, row.Peer, "wireguard-go")
 		overEdgeVPN, okEdgeVPN := ratio(medians, row.Peer, "edgevpn")
 		verdict := ""
-		if row.Peer == "muster" && row.Result.Asked {
-			judged := []Bar{
-				judge(fmt.Sprintf("TCP ≥ %.1f of wireguard-go", barWireGuard), okWireGuard,
-					overWireGuard >= barWireGuard),
-				judge(fmt.Sprintf("TCP ≥ %d × EdgeVPN", barEdgeVPN), okEdgeVPN, overEdgeVPN >= barEdgeVPN),
+		if row.Peer == "muster" && row.Result.Requested {
+			evaluated := []Target{
+				evaluate(fmt.Sprintf("TCP ≥ %.1f of wireguard-go", minWireGuardRatio), okWireGuard,
+					overWireGuard >= minWireGuardRatio),
+				evaluate(fmt.Sprintf("TCP ≥ %d × EdgeVPN", minEdgeVPNRatio), okEdgeVPN, overEdgeVPN >= minEdgeVPNRatio),
 			}
-			verdict = join(judged)
-			bars = append(bars, judged...)
+			verdict = joinTargets(evaluated)
+			targets = append(targets, evaluated...)
 		}
 		t.add(
 			strings.TrimSpace(row.Peer+" "+row.Version),
-			show(row.Result, func(r throughput.Result) string { return gigabits(r.Speed()) }),
-			show(row.Result, func(r throughput.Result) string { return each(r.Streams, gigabits) }),
+			formatMeasured(row.Result, func(r throughput.Result) string { return gigabits(r.Speed()) }),
+			formatMeasured(row.Result, func(r throughput.Result) string { return formatEach(r.Streams, gigabits) }),
 			factor(overWireGuard, okWireGuard), factor(overEdgeVPN, okEdgeVPN),
-			show(row.Result, func(r throughput.Result) string { return latency(r.Latency()) }),
+			formatMeasured(row.Result, func(r throughput.Result) string { return latency(r.Latency()) }),
 			verdict,
 		)
 	}
-	return t.String(), bars
+	return t.String(), targets
 }
 
 func ratio(medians map[string]float64, of, to string) (float64, bool) {
@@ -85,10 +85,10 @@ func latency(l throughput.Latency) string {
 	return text
 }
 
-func each(figures []float64, format func(float64) string) string {
+func formatEach(values []float64, format func(float64) string) string {
 	var texts []string
-	for _, figure := range figures {
-		texts = append(texts, format(figure))
+	for _, metric := range values {
+		texts = append(texts, format(metric))
 	}
 	return strings.Join(texts, " / ")
 }

@@ -15,17 +15,17 @@ import (
 // section is one part of the document, under its own markers, so that a run of one measurement leaves the others as
 // they are.
 type section struct {
-	name, title, about, table string
-	bars                      []report.Bar
+	name, title, description, table string
+	targets                         []report.Target
 }
 
-func (s *session) body(part section, at time.Time) string {
+func (s *session) renderSection(sec section, at time.Time) string {
 	commit := ""
 	if s.Commit != "" {
 		commit = " at " + s.Commit
 	}
 	return fmt.Sprintf("## %s\n\n%s\n\n%s\n%s%s, on %s.\nRepeat: `%s`\n",
-		part.title, part.about, part.table, at.UTC().Format(time.DateOnly), commit, s.machine, s.Repeat)
+		sec.title, sec.description, sec.table, at.UTC().Format(time.DateOnly), commit, s.machine, s.Repeat)
 }
 
 func (s *session) publish(sections []section) error {
@@ -35,14 +35,14 @@ func (s *session) publish(sections []section) error {
 		return fmt.Errorf("write tables: %w", err)
 	}
 	document := string(content)
-	for _, part := range sections {
-		body := s.body(part, at)
+	for _, sec := range sections {
+		body := s.renderSection(sec, at)
 		fmt.Fprintf(s.Output, "\n%s", body)
-		if document, err = report.Replace(document, part.name, body); err != nil {
+		if document, err = report.Replace(document, sec.name, body); err != nil {
 			return fmt.Errorf("write tables into %s: %w", s.Out, err)
 		}
 	}
-	if err := write(s.Out, document); err != nil {
+	if err := writeAtomic(s.Out, document); err != nil {
 		return fmt.Errorf("write tables: %w", err)
 	}
 	s.progress("tables written into %s", s.Out)
@@ -53,28 +53,28 @@ func (s *session) publish(sections []section) error {
 	return nil
 }
 
-// write replaces a file as a whole, so that a run that is killed leaves the old one.
-func write(path, content string) error {
-	beside := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".new")
-	if err := os.WriteFile(beside, []byte(content), 0o644); err != nil {
+// writeAtomic replaces a file as a whole, so that a run that is killed leaves the old one.
+func writeAtomic(path, content string) error {
+	tmp := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".new")
+	if err := os.WriteFile(tmp, []byte(content), 0o644); err != nil {
 		return err
 	}
-	return os.Rename(beside, path)
+	return os.Rename(tmp, path)
 }
 
 // summary is the last line of a run: the bars that were missed.
 func summary(sections []section) string {
-	by := map[report.Verdict][]string{}
-	for _, part := range sections {
-		for _, bar := range part.bars {
-			by[bar.Verdict] = append(by[bar.Verdict], bar.Name)
+	byVerdict := map[report.Verdict][]string{}
+	for _, sec := range sections {
+		for _, target := range sec.targets {
+			byVerdict[target.Verdict] = append(byVerdict[target.Verdict], target.Name)
 		}
 	}
-	line := fmt.Sprintf("bench: bars met=%d missed=%d", len(by[report.Pass]), len(by[report.Fail]))
-	if missed := by[report.Fail]; len(missed) > 0 {
+	line := fmt.Sprintf("bench: bars met=%d missed=%d", len(byVerdict[report.Pass]), len(byVerdict[report.Fail]))
+	if missed := byVerdict[report.Fail]; len(missed) > 0 {
 		line += " (" + strings.Join(missed, "; ") + ")"
 	}
-	if unknown := by[report.NotMeasured]; len(unknown) > 0 {
+	if unknown := byVerdict[report.NotMeasured]; len(unknown) > 0 {
 		line += fmt.Sprintf(" not measured=%d (%s)", len(unknown), strings.Join(unknown, "; "))
 	}
 	return line

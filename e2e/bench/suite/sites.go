@@ -12,34 +12,34 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/report"
 )
 
-// sites measures convergence and idle cost. One site of EdgeVPN takes minutes to form, so the idle site is the one
+// measureSites measures convergence and idle cost. One site of EdgeVPN takes minutes to form, so the idle site is the one
 // whose convergence was measured.
-func (s *session) sites(ctx context.Context) []section {
-	took := map[string]map[int]report.Measured[time.Duration]{}
-	quiet := map[string]report.Measured[idle.Result]{}
+func (s *session) measureSites(ctx context.Context) []section {
+	elapsed := map[string]map[int]report.Measured[time.Duration]{}
+	idleResults := map[string]report.Measured[idle.Result]{}
 	wanted := map[string][]int{"edgevpn": s.EdgeVPNNodes, "muster": s.Nodes}
-	for _, name := range Contestants {
-		took[name] = map[int]report.Measured[time.Duration]{}
-		if wanted[name] == nil || !s.contests(name) {
+	for _, name := range PeerNames {
+		elapsed[name] = map[int]report.Measured[time.Duration]{}
+		if wanted[name] == nil || !s.hasPeer(name) {
 			continue
 		}
 		for _, nodes := range s.sizes(wanted[name]) {
 			if ctx.Err() != nil {
 				break
 			}
-			formed, rested := s.site(ctx, name, nodes)
-			took[name][nodes] = formed
-			if rested.Asked {
-				quiet[name] = rested
+			formed, idleResult := s.measureSite(ctx, name, nodes)
+			elapsed[name][nodes] = formed
+			if idleResult.Requested {
+				idleResults[name] = idleResult
 			}
 		}
 	}
 	var sections []section
-	if s.measures("convergence") {
-		sections = append(sections, s.convergenceSection(took))
+	if s.hasMeasurement("convergence") {
+		sections = append(sections, s.convergenceSection(elapsed))
 	}
-	if s.measures("idle") {
-		sections = append(sections, s.idleSection(quiet))
+	if s.hasMeasurement("idle") {
+		sections = append(sections, s.idleSection(idleResults))
 	}
 	return sections
 }
@@ -47,84 +47,84 @@ func (s *session) sites(ctx context.Context) []section {
 // sizes returns the sizes of the sites to form: those whose convergence is measured, and the idle one.
 func (s *session) sizes(wanted []int) []int {
 	var sizes []int
-	if s.measures("convergence") {
+	if s.hasMeasurement("convergence") {
 		sizes = append(sizes, wanted...)
 	}
-	if s.measures("idle") {
+	if s.hasMeasurement("idle") {
 		sizes = append(sizes, s.IdleNodes)
 	}
 	slices.Sort(sizes)
 	return slices.Compact(sizes)
 }
 
-func (s *session) site(
+func (s *session) measureSite(
 	ctx context.Context, name string, nodes int,
-) (formed report.Measured[time.Duration], rested report.Measured[idle.Result]) {
-	p := s.contestant(name, true)
+) (formed report.Measured[time.Duration], idleResult report.Measured[idle.Result]) {
+	p := s.newPeer(name, true)
 	defer func() {
 		if err := p.Stop(); err != nil {
-			s.failed(err)
+			s.recordFailure(err)
 		}
 	}()
 	s.progress("%s: %d nodes start at once", name, nodes)
-	took, err := convergence.Measure(ctx, p, nodes)
-	formed = report.Measured[time.Duration]{Value: took, Err: err, Asked: true}
+	elapsed, err := convergence.Measure(ctx, p, nodes)
+	formed = report.Measured[time.Duration]{Value: elapsed, Err: err, Requested: true}
 	if err != nil {
-		s.failed(err)
+		s.recordFailure(err)
 	} else {
-		s.progress("%s: %d nodes joined after %.1f s", name, nodes, took.Seconds())
+		s.progress("%s: %d nodes joined after %.1f s", name, nodes, elapsed.Seconds())
 	}
-	if !s.measures("idle") || nodes != s.IdleNodes {
-		return formed, rested
+	if !s.hasMeasurement("idle") || nodes != s.IdleNodes {
+		return formed, idleResult
 	}
-	rested.Asked = true
+	idleResult.Requested = true
 	if err != nil {
-		rested.Err = errors.New("the site did not form")
-		return formed, rested
+		idleResult.Err = errors.New("the site did not form")
+		return formed, idleResult
 	}
 	s.progress("%s: %d nodes idle for %v, after %v", name, nodes, s.Idle.Window, s.Idle.Settle)
-	rested.Value, rested.Err = idle.Measure(ctx, p, nodes, s.Idle)
-	if rested.Err != nil {
-		s.failed(rested.Err)
-		return formed, rested
+	idleResult.Value, idleResult.Err = idle.Measure(ctx, p, nodes, s.Idle)
+	if idleResult.Err != nil {
+		s.recordFailure(idleResult.Err)
+		return formed, idleResult
 	}
 	s.progress("%s: %.2f kB/s and %.1f MB per node",
-		name, idle.Mean(rested.Value.BytesPerSecond)/1e3, idle.Mean(rested.Value.Private)/1e6)
-	return formed, rested
+		name, idle.Mean(idleResult.Value.BytesPerSecond)/1e3, idle.Mean(idleResult.Value.PrivateMemory)/1e6)
+	return formed, idleResult
 }
 
-func (s *session) convergenceSection(took map[string]map[int]report.Measured[time.Duration]) section {
+func (s *session) convergenceSection(elapsed map[string]map[int]report.Measured[time.Duration]) section {
 	sizes := slices.Concat(s.Nodes, s.EdgeVPNNodes)
 	slices.Sort(sizes)
 	var rows []report.Convergence
 	for _, nodes := range slices.Compact(sizes) {
-		row := report.Convergence{Nodes: nodes, Muster: took["muster"][nodes], EdgeVPN: took["edgevpn"][nodes]}
-		if row.Muster.Asked || row.EdgeVPN.Asked {
+		row := report.Convergence{Nodes: nodes, Muster: elapsed["muster"][nodes], EdgeVPN: elapsed["edgevpn"][nodes]}
+		if row.Muster.Requested || row.EdgeVPN.Requested {
 			rows = append(rows, row)
 		}
 	}
-	table, bars := report.ConvergenceTable(rows)
+	table, targets := report.ConvergenceTable(rows)
 	return section{
 		name:  "convergence",
 		title: "Time until every node has its place",
-		about: fmt.Sprintf("All nodes started at once, each in its own network namespace on one bridge, found by mDNS alone; from the start "+
+		description: fmt.Sprintf("All nodes started at once, each in its own network namespace on one bridge, found by mDNS alone; from the start "+
 			"of the first process until every node has an address, and for Muster a role (three masters) too, as each says itself. "+
 			"EdgeVPN %s gives addresses only. K3s is off.", s.version("edgevpn")),
-		table: table,
-		bars:  bars,
+		table:   table,
+		targets: targets,
 	}
 }
 
-func (s *session) idleSection(quiet map[string]report.Measured[idle.Result]) section {
-	table, bars := report.IdleTable(s.IdleNodes, quiet["muster"], quiet["edgevpn"])
+func (s *session) idleSection(idleResults map[string]report.Measured[idle.Result]) section {
+	table, targets := report.IdleTable(s.IdleNodes, idleResults["muster"], idleResults["edgevpn"])
 	return section{
 		name:  "idle",
 		title: fmt.Sprintf("What an idle node costs, %d nodes", s.IdleNodes),
-		about: fmt.Sprintf("Received and sent on the node's underlay link, and processor time as a share of one core, over %.0f s, from %.0f s "+
+		description: fmt.Sprintf("Received and sent on the node's underlay link, and processor time as a share of one core, over %.0f s, from %.0f s "+
 			"after the last address. Private memory is what the machine cannot have back: what the agent and its helpers wrote, in memory or in "+
 			"swap; their programs' files are not in it. 1 kB is 1000 bytes, 1 MB is 10⁶. EdgeVPN does not tell its goroutines. K3s is off.",
 			s.Idle.Window.Seconds(), s.Idle.Settle.Seconds()),
-		table: table,
-		bars:  bars,
+		table:   table,
+		targets: targets,
 	}
 }

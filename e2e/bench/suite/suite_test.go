@@ -37,12 +37,12 @@ func bench(t *testing.T) (Config, *bytes.Buffer) {
 	}
 	printed := new(bytes.Buffer)
 	return Config{
-		Muster: filepath.Join(dir, "muster"), Peers: peers, Cache: filepath.Join(dir, "cache"),
+		Muster: filepath.Join(dir, "muster"), PeersDir: peers, Cache: filepath.Join(dir, "cache"),
 		Out: filepath.Join(dir, "BENCHMARKS.md"), Commit: "abc1234", Repeat: "make bench",
-		Measurements: Measurements, Contestants: []string{"veth"},
+		Measurements: Measurements, PeerNames: []string{"veth"},
 		Nodes: []int{3}, EdgeVPNNodes: []int{3}, IdleNodes: 3,
 		Idle:       idle.Options{Window: time.Second},
-		Throughput: throughput.Options{Rounds: 1, Length: time.Second, Pings: 10},
+		Throughput: throughput.Options{Rounds: 1, Duration: time.Second, Pings: 10},
 		Output:     printed, Log: new(bytes.Buffer),
 	}, printed
 }
@@ -70,7 +70,7 @@ func TestRunWritesItsTablesAndEndsWithTheBars(t *testing.T) {
 
 func TestRunThatCannotMeasureSomethingStillWritesTheRest(t *testing.T) {
 	config, printed := bench(t)
-	config.Contestants = []string{"veth", "muster"}
+	config.PeerNames = []string{"veth", "muster"}
 	config.Measurements = []string{"throughput", "idle"}
 	err := Run(t.Context(), config)
 	require.ErrorIs(t, err, ErrIncomplete)
@@ -84,9 +84,9 @@ func TestRunThatCannotMeasureSomethingStillWritesTheRest(t *testing.T) {
 
 func TestRunThatIsCalledOffWritesNothingAndLeavesNothing(t *testing.T) {
 	config, printed := bench(t)
-	config.Throughput.Length = time.Minute
+	config.Throughput.Duration = time.Minute
 	ctx, cancel := context.WithCancel(t.Context())
-	config.Log = writer(func(line string) {
+	config.Log = writerFunc(func(line string) {
 		if strings.Contains(line, "veth: two nodes start") {
 			time.AfterFunc(2*time.Second, cancel) // in the middle of the stream
 		}
@@ -100,8 +100,8 @@ func TestRunThatIsCalledOffWritesNothingAndLeavesNothing(t *testing.T) {
 func TestFoldersOfKilledRunsAreSwept(t *testing.T) {
 	config, _ := bench(t)
 	config.Measurements = nil
-	const never = "mb-1073741824-" // above the kernel's largest process ID
-	require.NoError(t, os.MkdirAll(filepath.Join(os.TempDir(), never+"1", "muster"), 0o700))
+	const stalePrefix = "mb-1073741824-" // above the kernel's largest process ID
+	require.NoError(t, os.MkdirAll(filepath.Join(os.TempDir(), stalePrefix+"1", "muster"), 0o700))
 	require.NoError(t, os.MkdirAll(filepath.Join(os.TempDir(), "other"), 0o700))
 	require.NoError(t, Run(t.Context(), config))
 	require.Empty(t, leftovers(t))
@@ -117,22 +117,22 @@ func TestSizesAreThoseOfTheMeasurementsThatAreAskedFor(t *testing.T) {
 }
 
 func TestPseudoVersionIsShortened(t *testing.T) {
-	require.Equal(t, "ecfc5a8d5446", short("v0.0.0-20260522210424-ecfc5a8d5446"))
-	require.Equal(t, "v1.10.3", short("v1.10.3"))
-	require.Equal(t, "v1.0.0-rc1", short("v1.0.0-rc1"))
+	require.Equal(t, "ecfc5a8d5446", shortVersion("v0.0.0-20260522210424-ecfc5a8d5446"))
+	require.Equal(t, "v1.10.3", shortVersion("v1.10.3"))
+	require.Equal(t, "v1.0.0-rc1", shortVersion("v1.0.0-rc1"))
 }
 
 func TestSummaryNamesWhatWasMissed(t *testing.T) {
-	bars := []report.Bar{
+	targets := []report.Target{
 		{Name: "a", Verdict: report.Pass}, {Name: "b", Verdict: report.Fail}, {Name: "c", Verdict: report.NotMeasured},
 	}
 	require.Equal(t, "bench: bars met=1 missed=1 (b) not measured=1 (c)",
-		summary([]section{{bars: bars[:2]}, {bars: bars[2:]}}))
+		summary([]section{{targets: targets[:2]}, {targets: targets[2:]}}))
 }
 
-type writer func(string)
+type writerFunc func(string)
 
-func (w writer) Write(p []byte) (int, error) {
+func (w writerFunc) Write(p []byte) (int, error) {
 	w(string(p))
 	return len(p), nil
 }

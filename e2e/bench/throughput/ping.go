@@ -24,19 +24,19 @@ func parsePing(summary []byte) (Latency, error) {
 	if loss == nil || times == nil {
 		return Latency{}, fmt.Errorf("parse ping summary: no figures in %q", summary)
 	}
-	var figures [4]float64
+	var values [4]float64
 	for i, text := range [][]byte{loss[1], times[1], times[2], times[3]} {
-		figure, err := strconv.ParseFloat(string(text), 64)
+		value, err := strconv.ParseFloat(string(text), 64)
 		if err != nil {
 			return Latency{}, fmt.Errorf("parse ping summary: %w", err)
 		}
-		figures[i] = figure
+		values[i] = value
 	}
 	milliseconds := func(ms float64) time.Duration { return time.Duration(ms * float64(time.Millisecond)) }
 	return Latency{
-		Lost: figures[0],
-		Min:  milliseconds(figures[1]),
-		Avg:  milliseconds(figures[2]),
-		Max:  milliseconds(figures[3]),
+		Lost: values[0],
+		Min:  milliseconds(values[1]),
+		Avg:  milliseconds(values[2]),
+		Max:  milliseconds(values[3]),
 	}, nil
 }

@@ -21,9 +21,9 @@ import (
 
 // Options say how long is measured.
 type Options struct {
-	Rounds int           // the figures are the medians of so many
-	Length time.Duration // of one stream, in whole seconds
-	Pings  int           // in each round
+	Rounds   int           // the figures are the medians of so many
+	Duration time.Duration // of one stream, in whole seconds
+	Pings    int           // in each round
 	// Settle lets what peers do on first contact (path discovery, handshakes) end before they are measured.
 	Settle time.Duration
 }
@@ -53,10 +53,10 @@ type Outcome struct {
 }
 
 const (
-	// joining bounds how long two nodes may take to reach each other: EdgeVPN needs up to a minute.
-	joining = 3 * time.Minute
-	// attempts is how often a stream may be tried: iperf3 over EdgeVPN sometimes loses its control connection.
-	attempts = 3
+	// joinTimeout bounds how long two nodes may take to reach each other: EdgeVPN needs up to a minute.
+	joinTimeout = 3 * time.Minute
+	// maxAttempts is how often a stream may be tried: iperf3 over EdgeVPN sometimes loses its control connection.
+	maxAttempts = 3
 )
 
 // Measure starts two nodes of every peer, measures between them, and stops them. It goes round by round, every peer
@@ -81,16 +81,16 @@ func Measure(
 		if err := peers[i].Start(ctx, 2); err != nil {
 			return err
 		}
-		targets[i], err = reach(ctx, peers[i])
+		targets[i], err = waitReachable(ctx, peers[i])
 		return err
 	})
-	settled := pause(ctx, options.Settle)
+	settleErr := sleep(ctx, options.Settle)
 	for range options.Rounds {
 		each(func(i int) error {
-			if settled != nil {
-				return settled
+			if settleErr != nil {
+				return settleErr
 			}
-			return round(ctx, peers[i], targets[i], options, &outcomes[i].Result, progress)
+			return measureRound(ctx, peers[i], targets[i], options, &outcomes[i].Result, progress)
 		})
 	}
 	for i, p := range peers {
@@ -99,7 +99,7 @@ func Measure(
 	return outcomes
 }
 
-func round(
+func measureRound(
 	ctx context.Context, p peer.Peer, target netip.Addr, options Options, result *Result, progress func(string, ...any),
 ) error {
 	summary, err := run(p.Command(ctx, 1, "ping", "-q", "-c", strconv.Itoa(options.Pings), "-i", "0.01",
@@ -111,7 +111,7 @@ func round(
 	if err != nil {
 		return fmt.Errorf("%s: measure latency: %w", p.Name(), err)
 	}
-	speed, err := repeat(ctx, attempts, func() (float64, error) { return stream(ctx, p, target, options.Length) })
+	speed, err := retry(ctx, maxAttempts, func() (float64, error) { return measureStream(ctx, p, target, options.Duration) })
 	if err != nil {
 		return fmt.Errorf("%s: measure throughput: %w", p.Name(), err)
 	}
@@ -121,9 +121,9 @@ func round(
 	return nil
 }
 
-// reach waits until node 1 gets an answer from node 2 over the peer, and returns node 2's address.
-func reach(ctx context.Context, p peer.Peer) (netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(ctx, joining)
+// waitReachable waits until node 1 gets an answer from node 2 over the peer, and returns node 2's address.
+func waitReachable(ctx context.Context, p peer.Peer) (netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	joined, err := p.Join(ctx)
 	if err != nil {
@@ -135,33 +135,33 @@ func reach(ctx context.Context, p peer.Peer) (netip.Addr, error) {
 		if err == nil {
 			return target, nil
 		}
-		if waited := pause(ctx, peer.Interval); waited != nil {
+		if sleepErr := sleep(ctx, peer.PollInterval); sleepErr != nil {
 			return netip.Addr{}, fmt.Errorf("%s: node 1 does not reach node 2 at %s: %w", p.Name(), target, err)
 		}
 	}
 }
 
-// stream sends one TCP stream from node 1 to node 2 and returns its speed in bits per second.
-func stream(ctx context.Context, p peer.Peer, target netip.Addr, length time.Duration) (float64, error) {
-	ctx, cancel := context.WithTimeout(ctx, length+30*time.Second)
+// measureStream sends one TCP stream from node 1 to node 2 and returns its speed in bits per second.
+func measureStream(ctx context.Context, p peer.Peer, target netip.Addr, duration time.Duration) (float64, error) {
+	ctx, cancel := context.WithTimeout(ctx, duration+30*time.Second)
 	defer cancel()
 	server := p.Command(ctx, 2, "iperf3", "--server", "--one-off", "--forceflush", "--bind", target.String())
-	printed, err := server.StdoutPipe()
+	out, err := server.StdoutPipe()
 	if err != nil {
 		return 0, fmt.Errorf("start iperf3 server: %w", err)
 	}
 	if err := server.Start(); err != nil {
 		return 0, fmt.Errorf("start iperf3 server: %w", err)
 	}
-	speed, err := client(ctx, p, target, length, bufio.NewScanner(printed))
+	speed, err := runClient(ctx, p, target, duration, bufio.NewScanner(out))
 	cancel() // a server whose client never came would wait for ever
 	// How the server ended does not matter once the client has its figures, and is but an echo of the client's error.
 	_ = server.Wait()
 	return speed, err
 }
 
-func client(
-	ctx context.Context, p peer.Peer, target netip.Addr, length time.Duration, server *bufio.Scanner,
+func runClient(
+	ctx context.Context, p peer.Peer, target netip.Addr, duration time.Duration, server *bufio.Scanner,
 ) (float64, error) {
 	listening := false
 	for !listening && server.Scan() {
@@ -171,7 +171,7 @@ func client(
 		return 0, errors.New("start iperf3 server: it ended before it listened")
 	}
 	report, err := run(p.Command(ctx, 1, "iperf3", "--client", target.String(),
-		"--time", strconv.Itoa(int(length.Seconds())), "--json"))
+		"--time", strconv.Itoa(int(duration.Seconds())), "--json"))
 	if err != nil {
 		return 0, err
 	}
@@ -179,19 +179,19 @@ func client(
 }
 
 func run(cmd *exec.Cmd) ([]byte, error) {
-	printed, err := cmd.CombinedOutput()
+	out, err := cmd.CombinedOutput()
 	if err != nil {
-		return nil, fmt.Errorf("run %s: %w: %s", strings.Join(cmd.Args, " "), err, lan.Tail(printed))
+		return nil, fmt.Errorf("run %s: %w: %s", strings.Join(cmd.Args, " "), err, lan.Tail(out))
 	}
-	return printed, nil
+	return out, nil
 }
 
-func repeat(ctx context.Context, times int, measure func() (float64, error)) (float64, error) {
+func retry(ctx context.Context, times int, measure func() (float64, error)) (float64, error) {
 	var failures []error
 	for range times {
-		figure, err := measure()
+		value, err := measure()
 		if err == nil {
-			return figure, nil
+			return value, nil
 		}
 		failures = append(failures, err)
 		if ctx.Err() != nil {
@@ -201,7 +201,7 @@ func repeat(ctx context.Context, times int, measure func() (float64, error)) (fl
 	return 0, errors.Join(failures...)
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -212,11 +212,11 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-func median(figures []float64) float64 {
-	if len(figures) == 0 {
+func median(values []float64) float64 {
+	if len(values) == 0 {
 		return 0
 	}
-	sorted := slices.Sorted(slices.Values(figures))
+	sorted := slices.Sorted(slices.Values(values))
 	middle := len(sorted) / 2
 	if len(sorted)%2 == 1 {
 		return sorted[middle]

@@ -60,21 +60,21 @@ func TestPingWithoutAnAnswerIsAnError(t *testing.T) {
 }
 
 func TestMedian(t *testing.T) {
-	for want, figures := range map[float64][]float64{
+	for want, values := range map[float64][]float64{
 		0:   nil,
 		1:   {1},
 		1.5: {2, 1},
 		2:   {3, 1, 2},
 	} {
-		before := slices.Clone(figures)
-		require.InDelta(t, want, Result{Streams: figures}.Speed(), 0)
-		require.Equal(t, before, figures, "the order of the rounds is kept")
+		before := slices.Clone(values)
+		require.InDelta(t, want, Result{Streams: values}.Speed(), 0)
+		require.Equal(t, before, values, "the order of the rounds is kept")
 	}
 }
 
 func TestRepeatStopsAtTheFirstSuccess(t *testing.T) {
 	tries := 0
-	figure, err := repeat(t.Context(), 3, func() (float64, error) {
+	value, err := retry(t.Context(), 3, func() (float64, error) {
 		tries++
 		if tries < 2 {
 			return 0, errors.New("control connection lost")
@@ -82,13 +82,13 @@ func TestRepeatStopsAtTheFirstSuccess(t *testing.T) {
 		return 7, nil
 	})
 	require.NoError(t, err)
-	require.InDelta(t, 7, figure, 0)
+	require.InDelta(t, 7, value, 0)
 	require.Equal(t, 2, tries)
 }
 
 func TestRepeatGivesUpWithEveryReason(t *testing.T) {
 	tries := 0
-	_, err := repeat(t.Context(), 3, func() (float64, error) {
+	_, err := retry(t.Context(), 3, func() (float64, error) {
 		tries++
 		return 0, fmt.Errorf("failure %d", tries)
 	})
@@ -98,7 +98,7 @@ func TestRepeatGivesUpWithEveryReason(t *testing.T) {
 func TestRepeatEndsWhenCalledOff(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	tries := 0
-	_, err := repeat(ctx, 3, func() (float64, error) {
+	_, err := retry(ctx, 3, func() (float64, error) {
 		tries++
 		cancel()
 		return 0, ctx.Err()
@@ -107,44 +107,44 @@ func TestRepeatEndsWhenCalledOff(t *testing.T) {
 	require.Equal(t, 1, tries)
 }
 
-// stage is a peer whose nodes are shell scripts in place of iperf3 and ping.
-type stage struct {
+// fakePeer is a peer whose nodes are shell scripts in place of iperf3 and ping.
+type fakePeer struct {
 	server, client, ping string
 	stopped              bool
 }
 
-func working() *stage {
-	return &stage{
+func newFakePeer() *fakePeer {
+	return &fakePeer{
 		server: "echo Server listening on 5201", client: "cat testdata/iperf3.json", ping: "cat testdata/ping.txt",
 	}
 }
 
-func (*stage) Name() string                              { return "stage" }
-func (*stage) Start(context.Context, int) error          { return nil }
-func (*stage) Process(context.Context, int) (int, error) { return 0, peer.ErrNoProcess }
-func (s *stage) Stop() error                             { s.stopped = true; return nil }
-func (s *stage) Join(context.Context) (peer.Joined, error) {
-	return peer.Joined{Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("10.1.0.2")}}, nil
+func (*fakePeer) Name() string                              { return "stage" }
+func (*fakePeer) Start(context.Context, int) error          { return nil }
+func (*fakePeer) Process(context.Context, int) (int, error) { return 0, peer.ErrNoProcess }
+func (p *fakePeer) Stop() error                             { p.stopped = true; return nil }
+func (p *fakePeer) Join(context.Context) (peer.JoinResult, error) {
+	return peer.JoinResult{Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("10.1.0.2")}}, nil
 }
 
-func (s *stage) Command(ctx context.Context, node int, argv ...string) *exec.Cmd {
-	script := s.client
+func (p *fakePeer) Command(ctx context.Context, node int, argv ...string) *exec.Cmd {
+	script := p.client
 	switch {
 	case argv[0] == "ping":
-		script = s.ping
+		script = p.ping
 	case node == 2:
-		script = s.server
+		script = p.server
 	}
 	return exec.CommandContext(ctx, "sh", "-c", "exec 2>/dev/null; "+script)
 }
 
 func TestMeasureTakesEveryRoundAndStopsThePeers(t *testing.T) {
-	one, other := working(), working()
-	var told []string
+	one, other := newFakePeer(), newFakePeer()
+	var messages []string
 	outcomes := Measure(t.Context(), []peer.Peer{one, other}, Options{
-		Rounds: 3, Length: time.Second, Pings: 20,
+		Rounds: 3, Duration: time.Second, Pings: 20,
 	}, func(format string, args ...any) {
-		told = append(told, fmt.Sprintf(format, args...))
+		messages = append(messages, fmt.Sprintf(format, args...))
 	})
 	require.Len(t, outcomes, 2)
 	for _, outcome := range outcomes {
@@ -152,14 +152,14 @@ func TestMeasureTakesEveryRoundAndStopsThePeers(t *testing.T) {
 		require.Len(t, outcome.Result.Streams, 3)
 		require.Equal(t, 41*time.Microsecond, outcome.Result.Latency().Avg)
 	}
-	require.Len(t, told, 2+2*3)
+	require.Len(t, messages, 2+2*3)
 	require.True(t, one.stopped)
 	require.True(t, other.stopped)
 }
 
 func TestPeerThatFailsDropsOutAndIsStopped(t *testing.T) {
-	broken, fine := &stage{server: "exit 1", client: "exit 1", ping: "cat testdata/ping.txt"}, working()
-	outcomes := Measure(t.Context(), []peer.Peer{broken, fine}, Options{Rounds: 2, Length: time.Second, Pings: 20},
+	broken, fine := &fakePeer{server: "exit 1", client: "exit 1", ping: "cat testdata/ping.txt"}, newFakePeer()
+	outcomes := Measure(t.Context(), []peer.Peer{broken, fine}, Options{Rounds: 2, Duration: time.Second, Pings: 20},
 		func(string, ...any) {})
 	require.ErrorContains(t, outcomes[0].Err,
 		"stage: measure throughput: start iperf3 server: it ended before it listened")
@@ -171,11 +171,11 @@ func TestPeerThatFailsDropsOutAndIsStopped(t *testing.T) {
 
 func TestMeasurementThatIsCalledOffStopsThePeers(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	s := working()
-	outcomes := Measure(ctx, []peer.Peer{s}, Options{Rounds: 1, Length: time.Second, Pings: 20, Settle: time.Hour},
+	p := newFakePeer()
+	outcomes := Measure(ctx, []peer.Peer{p}, Options{Rounds: 1, Duration: time.Second, Pings: 20, Settle: time.Hour},
 		func(string, ...any) { cancel() })
 	require.ErrorIs(t, outcomes[0].Err, context.Canceled)
-	require.True(t, s.stopped)
+	require.True(t, p.stopped)
 }
 
 func TestLatencyIsThatOfTheMiddleRound(t *testing.T) {
@@ -185,8 +185,8 @@ func TestLatencyIsThatOfTheMiddleRound(t *testing.T) {
 }
 
 func TestServerThatWaitsForEverIsEndedWithTheRun(t *testing.T) {
-	s := &stage{server: "echo Server listening on 5201; exec sleep 3600", client: "echo no route; exit 1"}
-	_, err := stream(t.Context(), s, netip.MustParseAddr("10.1.0.2"), time.Second)
+	p := &fakePeer{server: "echo Server listening on 5201; exec sleep 3600", client: "echo no route; exit 1"}
+	_, err := measureStream(t.Context(), p, netip.MustParseAddr("10.1.0.2"), time.Second)
 	require.ErrorContains(t, err, "no route")
 }
 

@@ -180,14 +180,14 @@ func TestZeroTouchOnlyTheWordsThatCountBringAConfiguration(t *testing.T) {
 		require.NoError(t, err)
 		return strings.TrimSpace(strings.TrimPrefix(line, "muster pair"))
 	}
-	requireRefused := func(words, wantOutput, there string) {
+	requireRefused := func(words, wantOutput, wantConsole string) {
 		t.Helper()
 		_, err := member.try("muster pair --yes " + words)
 		var exit *vm.ExitError
 		require.ErrorAs(t, err, &exit)
 		require.Equal(t, 4, exit.Code, exit.Output)
 		require.Contains(t, exit.Output, wantOutput)
-		m.waitConsole(shellTimeout, there)
+		m.waitConsole(shellTimeout, wantConsole)
 	}
 	first := waitPairingCode()
 	known := strings.Fields(first)

@@ -18,7 +18,7 @@ import (
 )
 
 // From an image to a site, where nobody presses a key: each way, with as many machines as two processors can emulate.
-// What is refused on the way is in zerotouch_refused_test.go. Memory is that of all machines of a test together.
+// What is refused on the way is in zerotouch_errors_test.go. Memory is that of all machines of a test together.
 
 // 10 GiB of memory.
 func TestZeroTouchFiveMachinesFromTheNetworkAreASite(t *testing.T) {
