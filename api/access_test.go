@@ -18,13 +18,13 @@ import (
 )
 
 func TestARightIsThatOfTheRouteWhichTheAgentTakes(t *testing.T) {
-	for path, want := range map[string]roles.Right{
-		"GET /v1/status":                    roles.RightViewer,
-		"GET /v1/token":                     roles.RightAdmin,
-		"PUT /v1/dns/www.example":           roles.RightOperator,
-		"DELETE /v1/snapshots/x":            roles.RightAdmin,
-		"DELETE /v1/snapshots/..%2Fdns%2Fx": roles.RightAdmin, // one name, and not the way to a lesser right
-		"DELETE /v1/dns/..%2Fsnapshots%2Fx": roles.RightOperator,
+	for path, want := range map[string]roles.AccessLevel{
+		"GET /v1/status":                    roles.LevelViewer,
+		"GET /v1/token":                     roles.LevelAdmin,
+		"PUT /v1/dns/www.example":           roles.LevelOperator,
+		"DELETE /v1/snapshots/x":            roles.LevelAdmin,
+		"DELETE /v1/snapshots/..%2Fdns%2Fx": roles.LevelAdmin, // one name, and not the way to a lesser right
+		"DELETE /v1/dns/..%2Fsnapshots%2Fx": roles.LevelOperator,
 		"POST /v1/site/abandon":             "",
 		"POST /v1/ledger/recover":           "",
 		"DELETE /v1/status":                 "",
@@ -36,8 +36,8 @@ func TestARightIsThatOfTheRouteWhichTheAgentTakes(t *testing.T) {
 		"CONNECT /v1/status":                "",
 	} {
 		method, path, _ := strings.Cut(path, " ")
-		need, open := Needs(method, path)
-		require.Equal(t, want, need, "%s %s", method, path)
+		level, open := RequiredLevel(method, path)
+		require.Equal(t, want, level, "%s %s", method, path)
 		require.Equal(t, want != "", open)
 	}
 }
@@ -49,14 +49,14 @@ func TestTheAuditLogHearsWhatARequestIsAbout(t *testing.T) {
 		read func(*testing.T, *Caller, string)
 		want string
 	}{
-		`{"do":"remove","node":"kiosk-7","yes":true}`:       {heard[ChangeRequest], "remove kiosk-7"},
-		`{"node":"kiosk-7","reason":"s","yes":true}`:        {heard[Revocation], "kiosk-7"},
-		`{"into":"5a17e","yes":true}`:                       {heard[MergeRequest], "5a17e"},
-		`{"do":"pause"}`:                                    {heard[RolloutRequest], "pause"},
-		`{"do":"start","target":` + string(target) + `}`:    {heard[RolloutRequest], "start sha256:1"},
-		`{"snapshot":"20261221-031500","yes":true}`:         {heard[RestoreRequest], "20261221-031500"},
-		`{"id":"x","name":"anna","role":"admin","hours":1}`: {heard[OperatorRequest], "anna admin"},
-		`{"yes":true}`: {heard[RecoveryRequest], ""},
+		`{"do":"remove","node":"kiosk-7","yes":true}`:       {recordedRequest[ChangeRequest], "remove kiosk-7"},
+		`{"node":"kiosk-7","reason":"s","yes":true}`:        {recordedRequest[RevokeRequest], "kiosk-7"},
+		`{"into":"5a17e","yes":true}`:                       {recordedRequest[MergeRequest], "5a17e"},
+		`{"do":"pause"}`:                                    {recordedRequest[RolloutRequest], "pause"},
+		`{"do":"start","target":` + string(target) + `}`:    {recordedRequest[RolloutRequest], "start sha256:1"},
+		`{"snapshot":"20261221-031500","yes":true}`:         {recordedRequest[RestoreRequest], "20261221-031500"},
+		`{"id":"x","name":"anna","role":"admin","hours":1}`: {recordedRequest[UserRequest], "anna admin"},
+		`{"yes":true}`: {recordedRequest[RecoveryRequest], ""},
 	} {
 		var caller Caller
 		c.read(t, &caller, body)
@@ -65,10 +65,10 @@ func TestTheAuditLogHearsWhatARequestIsAbout(t *testing.T) {
 	require.Equal(t, Root, CallerOf(t.Context()).Me)
 }
 
-func heard[T any](t *testing.T, c *Caller, body string) {
+func recordedRequest[T any](t *testing.T, c *Caller, body string) {
 	r := httptest.NewRequest("POST", "/", strings.NewReader(body))
 	w := httptest.NewRecorder()
-	Handle(Endpoint[T, None]{}, func(context.Context, T) (None, error) { return nil, nil }).
+	Handle(Endpoint[T, Empty]{}, func(context.Context, T) (Empty, error) { return nil, nil }).
 		ServeHTTP(w, r.WithContext(WithCaller(t.Context(), c)))
 	require.Equal(t, "{}\n", w.Body.String())
 }
@@ -76,12 +76,12 @@ func heard[T any](t *testing.T, c *Caller, body string) {
 func TestWhoeverIsAskedElsewhereIsNamed(t *testing.T) {
 	gone := &ExitError{Code: ExitRefused, Err: errors.New("it does not know this key")}
 	c := NewRemoteClient(func(context.Context) (net.Conn, error) { return nil, gone }, "site berlin")
-	_, err := Ask(t.Context(), c, GetStatus, nil)
+	_, err := Call(t.Context(), c, GetStatus, nil)
 	requireExit(t, ExitRefused, err)
 	require.EqualError(t, err, "ask site berlin: it does not know this key")
 }
 
-var berlin = Site{
+var testSite = Site{
 	Version: SiteVersion, ID: "5a17e", Name: "berlin", Members: []SiteMember{
 		{ID: "12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq", Hostname: "kiosk-1", Master: true, Addresses: []string{"192.0.2.1:4847"}},
 	},
@@ -89,17 +89,17 @@ var berlin = Site{
 
 func TestASiteFileIsReadAsItWasWritten(t *testing.T) {
 	var text strings.Builder
-	require.NoError(t, WriteJSON(&text, berlin))
+	require.NoError(t, WriteJSON(&text, testSite))
 	golden(t, "site.json", text.String())
 	read, err := ParseSite([]byte(text.String()))
 	require.NoError(t, err)
-	require.Equal(t, berlin, read)
+	require.Equal(t, testSite, read)
 	powerShell, _, err := transform.Bytes(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder(), []byte(text.String()))
 	require.NoError(t, err)
 	for _, text := range []string{string(powerShell), "\ufeff" + text.String()} {
 		read, err := ParseSite([]byte(text))
 		require.NoError(t, err)
-		require.Equal(t, berlin, read)
+		require.Equal(t, testSite, read)
 	}
 
 	mailed, err := ParseSite([]byte(`{"version":1,"id":"a","name":"b","members":[{"id":"x","hostname":"n1\u001b[2J"}]}`))
@@ -108,9 +108,9 @@ func TestASiteFileIsReadAsItWasWritten(t *testing.T) {
 
 	for broken, why := range map[string]string{
 		``: "unexpected end", `[]`: "cannot unmarshal", `{}`: "version 0", `{"version":2}`: "version 2",
-		`{"version":1,"id":"a","name":"b"}`:                           "names no site",
-		`{"version":1,"id":"a","name":"../b","members":[{"id":"x"}]}`: "no name for a site",
-		`{"version":1,"x":"` + strings.Repeat("x", MaxSite) + `"}`:    "more than",
+		`{"version":1,"id":"a","name":"b"}`:                                "names no site",
+		`{"version":1,"id":"a","name":"../b","members":[{"id":"x"}]}`:      "no name for a site",
+		`{"version":1,"x":"` + strings.Repeat("x", MaxSiteFileSize) + `"}`: "more than",
 	} {
 		_, err := ParseSite([]byte(broken))
 		require.ErrorContains(t, err, why)
@@ -127,7 +127,7 @@ func FuzzParseSite(f *testing.F) {
 		}
 		var again strings.Builder
 		require.NoError(t, WriteJSON(&again, s))
-		if again.Len() > MaxSite { // indented
+		if again.Len() > MaxSiteFileSize { // indented
 			return
 		}
 		same, err := ParseSite([]byte(again.String()))

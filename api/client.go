@@ -21,13 +21,13 @@ import (
 // Client asks an agent: that of this machine, or one of a site that knows this machine's operator.
 type Client struct {
 	// Masters is set in the client of a site, for which a worker answers while no master does. It gets every request
-	// except those that [Route.WorkerMayAnswer]. It is nil in the client of one node.
+	// except those that [Route.WorkerCanServe]. It is nil in the client of one node.
 	Masters *Client
 
-	socket string // of this machine's agent
-	remote string // who is asked in its place
-	http   *http.Client
-	most   int64 // bytes of an answer
+	socket          string // of this machine's agent
+	remote          string // who is asked in its place
+	http            *http.Client
+	maxResponseSize int64 // bytes of an answer
 }
 
 // NewClient returns a client of the agent whose run directory this is.
@@ -52,7 +52,7 @@ func newClient(c *Client, dial func(context.Context) (net.Conn, error)) *Client 
 		// No agent sends anybody elsewhere.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
-	c.most = maxAnswer
+	c.maxResponseSize = maxResponseSize
 	return c
 }
 
@@ -64,16 +64,16 @@ func (c *Client) Close() {
 	}
 }
 
-// Ask returns what an agent answers. An error that the agent returned is an [ExitError].
-func Ask[Asked, Answered any](
-	ctx context.Context, c *Client, e Endpoint[Asked, Answered], asked Asked,
-) (answered Answered, err error) {
-	if c.Masters != nil && !routes[e.Route].WorkerMayAnswer() {
+// Call returns what an agent answers. An error that the agent returned is an [ExitError].
+func Call[Req, Resp any](
+	ctx context.Context, c *Client, e Endpoint[Req, Resp], req Req,
+) (resp Resp, err error) {
+	if c.Masters != nil && !routes[e.Route].WorkerCanServe() {
 		c = c.Masters
 	}
 	method, path, _ := strings.Cut(e.Route, " ")
-	name, body := parts(&asked)
-	if before, _, braces := strings.Cut(path, "{"); braces {
+	name, body := requestParts(&req)
+	if before, _, hasWildcard := strings.Cut(path, "{"); hasWildcard {
 		path = before + url.PathEscape(*name)
 	} else if name != nil {
 		path += "?prefix=" + url.QueryEscape(*name)
@@ -81,79 +81,79 @@ func Ask[Asked, Answered any](
 	var text []byte
 	if body != nil {
 		if text, err = json.Marshal(body); err != nil {
-			return answered, err
+			return resp, err
 		}
 	}
-	p, may := any(asked).(planned)
-	text, err = c.call(ctx, method, path, text, method == http.MethodGet || may && p.plans())
+	p, ok := any(req).(dryRunner)
+	text, err = c.do(ctx, method, path, text, method == http.MethodGet || ok && p.isDryRun())
 	if err != nil {
-		return answered, err
+		return resp, err
 	}
 	// What the agent says is in other hands, and goes to a terminal or into a page.
-	if metrics, is := any(&answered).(*Metrics); is {
+	if metrics, ok := any(&resp).(*Metrics); ok {
 		*metrics = Metrics(sanitize.Text(string(text)))
-	} else if err = json.Unmarshal(sanitize.JSON(text, sanitize.Text), &answered); err != nil {
+	} else if err = json.Unmarshal(sanitize.JSON(text, sanitize.Text), &resp); err != nil {
 		err = fmt.Errorf("read the agent's answer: %w", err)
 	}
-	return answered, err
+	return resp, err
 }
 
-// call returns the answer as it came. A request that changes nothing may be interrupted without a warning.
-func (c *Client) call(ctx context.Context, method, path string, body []byte, looks bool) ([]byte, error) {
+// do returns the answer as it came. A request that changes nothing may be interrupted without a warning.
+func (c *Client) do(ctx context.Context, method, path string, body []byte, readOnly bool) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, method, "http://muster"+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	response, err := c.http.Do(request)
 	switch {
-	case err != nil && ctx.Err() != nil && looks:
+	case err != nil && ctx.Err() != nil && readOnly:
 		return nil, fmt.Errorf("ask the agent: %w", ctx.Err())
 	case err != nil && ctx.Err() != nil:
 		return nil, fmt.Errorf("interrupted while the agent was at it: it may be done all the same, `muster ledger get` shows what was decided: %w", ctx.Err())
 	case err != nil:
-		return nil, c.explain(err)
+		return nil, c.wrapTransportError(err)
 	}
-	answer, err := readAnswer(response, c.most)
+	data, err := readResponse(response, c.maxResponseSize)
 	if response.StatusCode == http.StatusOK {
 		if err != nil {
 			err = fmt.Errorf("read the agent's answer: %w", err)
 		}
-		return answer, err
+		return data, err
 	}
-	var f Failure
-	if err != nil || json.Unmarshal(sanitize.JSON(answer, sanitize.Text), &f) != nil {
+	var f ErrorResponse
+	if err != nil || json.Unmarshal(sanitize.JSON(data, sanitize.Text), &f) != nil {
 		// The agent's own words for the code may be anything.
 		return nil, fmt.Errorf("agent answered %d %s", response.StatusCode, http.StatusText(response.StatusCode))
 	}
-	if f.Exit <= ExitDone || f.Exit > ExitRefused {
+	if f.Exit <= ExitOK || f.Exit > ExitRefused {
 		f.Exit = ExitFailed
 	}
 	return nil, &ExitError{Code: f.Exit, Err: errors.New(f.Error)}
 }
 
-// readAnswer returns all of an answer, which may not be longer than most.
-func readAnswer(response *http.Response, most int64) ([]byte, error) {
+// readResponse returns all of an answer, which may not be longer than most.
+func readResponse(response *http.Response, limit int64) ([]byte, error) {
 	defer response.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(response.Body, most+1))
-	if err == nil && int64(len(text)) > most {
-		err = fmt.Errorf("it has more than %d MB", most>>20)
+	text, err := io.ReadAll(io.LimitReader(response.Body, limit+1))
+	if err == nil && int64(len(text)) > limit {
+		err = fmt.Errorf("it has more than %d MB", limit>>20)
 	}
 	return text, err
 }
 
-// maxAnswer bounds what a machine may answer, in bytes: it may be in wrong hands, and the laptop that asks is not. The
+// maxResponseSize bounds what a machine may answer, in bytes: it may be in wrong hands, and the laptop that asks is not. The
 // decisions of a site of two thousand take some 10 MB.
-const maxAnswer = 32 << 20
+const maxResponseSize = 32 << 20
 
 // ErrNoAgent says that nobody listens where the agent should.
 var ErrNoAgent = errors.New("no agent answers")
 
-// explain says what to do when there is nobody to ask.
-func (c *Client) explain(err error) error {
-	var asked *url.Error
+// wrapTransportError says what to do when there is nobody to ask.
+func (c *Client) wrapTransportError(err error) error {
+	var req *url.Error
 	switch {
-	case c.remote != "" && errors.As(err, &asked):
-		return fmt.Errorf("ask %s: %w", c.remote, asked.Err)
+	case c.remote != "" && errors.As(err, &req):
+		return fmt.Errorf("ask %s: %w", c.remote, req.Err)
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf(
 			"%w on %s: this is asked on a node; there, `systemctl status muster` says why it does not run; from a laptop, use --site NAME",
@@ -173,8 +173,8 @@ const DefaultRunDir = "/run/muster"
 // SocketName is the status API's socket in the run directory.
 const SocketName = "muster.sock"
 
-// Failure is an error on the socket.
-type Failure struct {
+// ErrorResponse is an error on the socket.
+type ErrorResponse struct {
 	Error string `json:"error"`
 	// Exit is the exit code that the command line should end with.
 	Exit int `json:"exit"`

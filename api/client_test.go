@@ -18,7 +18,7 @@ import (
 
 func TestWithoutAnAgentTheClientSaysWhatToDo(t *testing.T) {
 	dir := shortDir(t)
-	_, err := Ask(t.Context(), NewClient(dir), GetStatus, nil)
+	_, err := Call(t.Context(), NewClient(dir), GetStatus, nil)
 	require.ErrorContains(t, err, "`systemctl status muster` says why")
 
 	// The socket of an agent that was killed.
@@ -26,15 +26,15 @@ func TestWithoutAnAgentTheClientSaysWhatToDo(t *testing.T) {
 	require.NoError(t, err)
 	listener.SetUnlinkOnClose(false)
 	require.NoError(t, listener.Close())
-	_, err = Ask(t.Context(), NewClient(dir), GetStatus, nil)
+	_, err = Call(t.Context(), NewClient(dir), GetStatus, nil)
 	require.ErrorContains(t, err, "`systemctl status muster` says why")
 
-	require.ErrorContains(t, NewClient(dir).explain(fmt.Errorf("dial: %w", os.ErrPermission)), "sudo")
-	require.ErrorContains(t, NewClient(dir).explain(context.Canceled), "ask the agent")
+	require.ErrorContains(t, NewClient(dir).wrapTransportError(fmt.Errorf("dial: %w", os.ErrPermission)), "sudo")
+	require.ErrorContains(t, NewClient(dir).wrapTransportError(context.Canceled), "ask the agent")
 }
 
-// answers is a server that is not an agent, or one of another version.
-func answers(t *testing.T, status int, body string) *Client {
+// fakeServer is a server that is not an agent, or one of another version.
+func fakeServer(t *testing.T, status int, body string) *Client {
 	dir := shortDir(t)
 	listener, err := net.Listen("unix", filepath.Join(dir, SocketName))
 	require.NoError(t, err)
@@ -51,13 +51,13 @@ func answers(t *testing.T, status int, body string) *Client {
 }
 
 func TestAnswersThatAreNone(t *testing.T) {
-	_, err := Ask(t.Context(), answers(t, http.StatusOK, "<html>"), GetStatus, nil)
+	_, err := Call(t.Context(), fakeServer(t, http.StatusOK, "<html>"), GetStatus, nil)
 	require.ErrorContains(t, err, "read the agent's answer")
-	_, err = Ask(t.Context(), answers(t, http.StatusTeapot, "short and stout"), GetStatus, nil)
+	_, err = Call(t.Context(), fakeServer(t, http.StatusTeapot, "short and stout"), GetStatus, nil)
 	require.ErrorContains(t, err, "418")
-	_, err = Ask(t.Context(), answers(t, http.StatusForbidden, `{"error":"no","exit":4}`), GetStatus, nil)
+	_, err = Call(t.Context(), fakeServer(t, http.StatusForbidden, `{"error":"no","exit":4}`), GetStatus, nil)
 	requireExit(t, ExitRefused, err)
-	status, err := Ask(t.Context(), answers(t, http.StatusOK, `{"hostname":"n1","newer":true}`), GetStatus, nil)
+	status, err := Call(t.Context(), fakeServer(t, http.StatusOK, `{"hostname":"n1","newer":true}`), GetStatus, nil)
 	require.NoError(t, err)
 	require.Equal(t, "n1", status.Hostname)
 }
@@ -69,10 +69,10 @@ func TestErrorsBecomeExitCodes(t *testing.T) {
 }
 
 func TestAnEndlessAnswerIsNotRead(t *testing.T) {
-	endless := answers(t, http.StatusOK, `{"hostname":"`+strings.Repeat("x", 2000)+`"}`)
-	_, err := Ask(t.Context(), endless, GetStatus, nil)
+	endless := fakeServer(t, http.StatusOK, `{"hostname":"`+strings.Repeat("x", 2000)+`"}`)
+	_, err := Call(t.Context(), endless, GetStatus, nil)
 	require.NoError(t, err)
-	endless.most = 1000
-	_, err = Ask(t.Context(), endless, GetStatus, nil)
+	endless.maxResponseSize = 1000
+	_, err = Call(t.Context(), endless, GetStatus, nil)
 	require.ErrorContains(t, err, "it has more than")
 }

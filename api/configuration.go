@@ -16,12 +16,12 @@ type ConfigurationStep string
 
 // Steps of a machine.
 const (
-	ConfigurationTaken   ConfigurationStep = "taken"   // it has the site's configuration, and stays with it
-	ConfigurationWaits   ConfigurationStep = "waits"   // for its turn, or for the first machine
-	ConfigurationTries   ConfigurationStep = "tries"   // it has taken the configuration, and judges it
-	ConfigurationRefused ConfigurationStep = "refused" // it went back, or did not begin
-	ConfigurationOwn     ConfigurationStep = "own"     // a person changed it there: it stays until somebody resumes it
-	ConfigurationOff     ConfigurationStep = "off"     // it takes the configuration when it is back
+	ConfigurationApplied  ConfigurationStep = "taken"   // it has the site's configuration, and stays with it
+	ConfigurationWaiting  ConfigurationStep = "waits"   // for its turn, or for the first machine
+	ConfigurationTesting  ConfigurationStep = "tries"   // it has taken the configuration, and judges it
+	ConfigurationRejected ConfigurationStep = "refused" // it went back, or did not begin
+	ConfigurationLocal    ConfigurationStep = "own"     // a person changed it there: it stays until somebody resumes it
+	ConfigurationOffline  ConfigurationStep = "off"     // it takes the configuration when it is back
 )
 
 // ConfigurationState is how far the site is.
@@ -29,10 +29,10 @@ type ConfigurationState string
 
 // States of the site's configuration.
 const (
-	ConfigurationNone    ConfigurationState = "none"   // nobody gave the site one: each machine has its own file
-	ConfigurationMoves   ConfigurationState = "moving" // one machine after another takes it
-	ConfigurationHalted  ConfigurationState = "halted" // a machine went back, and no other one tries it
-	ConfigurationSettled ConfigurationState = "done"   // every machine that lives has it, or says why not
+	ConfigurationNone        ConfigurationState = "none"   // nobody gave the site one: each machine has its own file
+	ConfigurationProgressing ConfigurationState = "moving" // one machine after another takes it
+	ConfigurationHalted      ConfigurationState = "halted" // a machine went back, and no other one tries it
+	ConfigurationDone        ConfigurationState = "done"   // every machine that lives has it, or says why not
 )
 
 // Configuration says which configuration the site has, without its text.
@@ -41,7 +41,7 @@ type Configuration struct {
 	Reason string             `json:"reason,omitempty"` // why it halted, and what to do
 	// Revision is the one that the machines take. Before is what `config undo` goes back to; nil if there is none.
 	Revision *roles.Revision        `json:"revision,omitempty"`
-	Before   *roles.Revision        `json:"before,omitempty"`
+	Previous *roles.Revision        `json:"before,omitempty"`
 	Machines []ConfigurationMachine `json:"machines"`
 }
 
@@ -51,12 +51,12 @@ type ConfigurationMachine struct {
 	ID       string            `json:"id"`
 	Role     roles.Role        `json:"role,omitempty"`
 	Step     ConfigurationStep `json:"step"`
-	// Needs is what has to start anew on it: "", "agent", "k3s" or "machine". A plan says it beforehand.
-	Needs  string `json:"needs,omitempty"`
-	Reason string `json:"reason,omitempty"`
-	// Has is the ID of the text that it has, and Refused that of the last one that it did not stay with.
-	Has     string `json:"has,omitempty"`
-	Refused string `json:"refused,omitempty"`
+	// RestartScope is what has to start anew on it: "", "agent", "k3s" or "machine". A plan says it beforehand.
+	RestartScope string `json:"needs,omitempty"`
+	Reason       string `json:"reason,omitempty"`
+	// Current is the ID of the text that it has, and Rejected that of the last one that it did not stay with.
+	Current  string `json:"has,omitempty"`
+	Rejected string `json:"refused,omitempty"`
 }
 
 // ConfigurationText is the site's part of the configuration, as a person gave it, without what belongs to one machine.
@@ -65,11 +65,11 @@ type ConfigurationText struct {
 	Text string `json:"text"`
 	// ID is that of its revision; "" while the site has none, and this is the file of the machine that was asked.
 	ID string `json:"id,omitempty"`
-	// Here is what the machine that was asked has in its place. It may have the name and the role of that machine.
-	Here string `json:"here,omitempty"`
-	// Proved is the worker part of the last text that all machines have taken and stayed with: new machines get that.
+	// Local is what the machine that was asked has in its place. It may have the name and the role of that machine.
+	Local string `json:"here,omitempty"`
+	// LastGood is the worker part of the last text that all machines have taken and stayed with: new machines get that.
 	// "" before there is one.
-	Proved string `json:"proved,omitempty"`
+	LastGood string `json:"proved,omitempty"`
 }
 
 // What can be asked of a site's configuration, or of one machine's.
@@ -81,44 +81,44 @@ const (
 
 // ConfigurationRequest asks for another configuration.
 type ConfigurationRequest struct {
-	Do string `json:"do"`
-	// Here means the machine that is asked alone, and not its site.
-	Here bool   `json:"here,omitempty"`
-	Text string `json:"text,omitempty"`
+	Action string `json:"do"`
+	// Local means the machine that is asked alone, and not its site.
+	Local bool   `json:"here,omitempty"`
+	Text  string `json:"text,omitempty"`
 	// Signature is what `cosign sign-blob` made of the text; machines with a cosign-key take no text without.
 	Signature string `json:"signature,omitempty"`
 	// WorkerSignature is the signature of what `muster config worker-part` prints. A signed text with settings that
 	// only masters may read needs it, because workers never see the text that Signature covers.
 	WorkerSignature string `json:"worker_signature,omitempty"`
-	// First is the name or ID of the machine that tries it before all others.
-	First string `json:"first,omitempty"`
+	// Canary is the name or ID of the machine that tries it before all others.
+	Canary string `json:"first,omitempty"`
 	// DryRun changes nothing, and says what would change.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Instead is the ID of the revision that was shown to whoever confirmed this one: it is refused if there is another one
+	// ExpectedID is the ID of the revision that was shown to whoever confirmed this one: it is refused if there is another one
 	// since. nil does not ask.
-	Instead *string `json:"instead,omitempty"`
+	ExpectedID *string `json:"instead,omitempty"`
 }
 
 // ConfigurationPlan is what comes of a request.
 type ConfigurationPlan struct {
 	// ID is that of the new revision, "" for a dry run and where nothing changes.
 	ID string `json:"id,omitempty"`
-	// Difference is the text before beside the new one, as `diff -u` shows it, without secrets that Muster knows.
-	Difference string `json:"difference,omitempty"`
+	// Diff is the text before beside the new one, as `diff -u` shows it, without secrets that Muster knows.
+	Diff string `json:"difference,omitempty"`
 	// Changes are the keys that differ, and what each needs.
 	Changes []ConfigurationChange `json:"changes,omitempty"`
-	// LeftOut are the keys in the text that belong to one machine: each keeps its own.
-	LeftOut  []string               `json:"left_out,omitempty"`
-	Warnings []string               `json:"warnings,omitempty"`
-	Machines []ConfigurationMachine `json:"machines"`
+	// IgnoredKeys are the keys in the text that belong to one machine: each keeps its own.
+	IgnoredKeys []string               `json:"left_out,omitempty"`
+	Warnings    []string               `json:"warnings,omitempty"`
+	Machines    []ConfigurationMachine `json:"machines"`
 }
 
 // ConfigurationChange is a key whose value differs.
 type ConfigurationChange struct {
 	Key  string `json:"key"`
 	Text string `json:"text"` // what differs, without secrets
-	// Needs is what has to start anew on machines that the key concerns: "", "agent", "k3s" or "machine".
-	Needs string `json:"needs,omitempty"`
+	// RestartScope is what has to start anew on machines that the key concerns: "", "agent", "k3s" or "machine".
+	RestartScope string `json:"needs,omitempty"`
 }
 
 // ID is that of the revision that the machines take, "" for none.
@@ -129,9 +129,9 @@ func (c Configuration) ID() string {
 	return c.Revision.ID()
 }
 
-// Arrived tells whether nothing moves any more, but for what only a person can move.
-func (c Configuration) Arrived() bool {
-	return c.State == ConfigurationSettled || c.State == ConfigurationHalted
+// IsFinished tells whether nothing moves any more, but for what only a person can move.
+func (c Configuration) IsFinished() bool {
+	return c.State == ConfigurationDone || c.State == ConfigurationHalted
 }
 
 // Effects says in sentences what comes of a plan on the machines. Who restarts most comes first.
@@ -139,17 +139,17 @@ func (p ConfigurationPlan) Effects() (all []string) {
 	for _, needs := range []string{"machine", "k3s", "agent", ""} {
 		var names []string
 		for _, m := range p.Machines {
-			if m.Needs == needs && !m.Apart() {
+			if m.RestartScope == needs && !m.IsExcluded() {
 				names = append(names, cmp.Or(m.Hostname, m.ID))
 			}
 		}
 		if len(names) > 0 {
-			all = append(all, enumerateSome(names)+": "+cmp.Or(restarts[needs], "nothing restarts"))
+			all = append(all, joinNamesTruncated(names)+": "+cmp.Or(restartDescriptions[needs], "nothing restarts"))
 		}
 	}
 	for _, m := range p.Machines {
-		if m.Apart() {
-			all = append(all, m.Say())
+		if m.IsExcluded() {
+			all = append(all, m.Describe())
 		}
 	}
 	return all
@@ -157,8 +157,8 @@ func (p ConfigurationPlan) Effects() (all []string) {
 
 // Notes are sentences about a text: what of it does not count for a site, and what may surprise its author.
 func (p ConfigurationPlan) Notes() (all []string) {
-	if len(p.LeftOut) > 0 {
-		all = append(all, "each machine keeps its own "+roles.Enumerate(p.LeftOut))
+	if len(p.IgnoredKeys) > 0 {
+		all = append(all, "each machine keeps its own "+roles.JoinNames(p.IgnoredKeys))
 	}
 	for _, warning := range p.Warnings {
 		all = append(all, "warning: "+warning)
@@ -169,31 +169,31 @@ func (p ConfigurationPlan) Notes() (all []string) {
 // maxNames is how many machines a sentence names.
 const maxNames = 12
 
-func enumerateSome(names []string) string {
+func joinNamesTruncated(names []string) string {
 	if more := len(names) - maxNames; more > 0 {
 		names = append(slices.Clone(names[:maxNames]), fmt.Sprintf("%d more", more))
 	}
-	return roles.Enumerate(names)
+	return roles.JoinNames(names)
 }
 
-// restarts says what a machine needs for a configuration.
-var restarts = map[string]string{
+// restartDescriptions says what a machine needs for a configuration.
+var restartDescriptions = map[string]string{
 	"machine": "the machine restarts", "k3s": "K3s restarts", "agent": "only Muster's agent restarts",
 }
 
-// Restarts says what has to restart on the machine, "" for nothing.
-func (m ConfigurationMachine) Restarts() string { return restarts[m.Needs] }
+// DescribeRestart says what has to restart on the machine, "" for nothing.
+func (m ConfigurationMachine) DescribeRestart() string { return restartDescriptions[m.RestartScope] }
 
-// Apart tells whether nobody waits for the machine: it has no part in what the site does now.
-func (m ConfigurationMachine) Apart() bool {
-	return m.Step == ConfigurationOwn || m.Step == ConfigurationOff || m.Step == ConfigurationRefused
+// IsExcluded tells whether nobody waits for the machine: it has no part in what the site does now.
+func (m ConfigurationMachine) IsExcluded() bool {
+	return m.Step == ConfigurationLocal || m.Step == ConfigurationOffline || m.Step == ConfigurationRejected
 }
 
-// Say is where a machine is, in a sentence.
-func (m ConfigurationMachine) Say() string {
+// Describe is where a machine is, in a sentence.
+func (m ConfigurationMachine) Describe() string {
 	text := cmp.Or(m.Hostname, m.ID) + ": " + map[ConfigurationStep]string{
-		ConfigurationTaken: "has it", ConfigurationWaits: "waits", ConfigurationTries: "tries it",
-		ConfigurationRefused: "does not take it", ConfigurationOwn: "stays as it is", ConfigurationOff: "is off or cut off",
+		ConfigurationApplied: "has it", ConfigurationWaiting: "waits", ConfigurationTesting: "tries it",
+		ConfigurationRejected: "does not take it", ConfigurationLocal: "stays as it is", ConfigurationOffline: "is off or cut off",
 	}[m.Step]
 	if m.Reason != "" {
 		text += ": " + m.Reason
@@ -201,14 +201,14 @@ func (m ConfigurationMachine) Say() string {
 	return text
 }
 
-// Describe is how people call a revision.
-func Describe(r roles.Revision) string {
-	return fmt.Sprintf("configuration %d, from %s, %s", r.Number, cmp.Or(r.By, "nobody known"), r.At.Local().Format(time.DateTime))
+// DescribeRevision is how people call a revision.
+func DescribeRevision(r roles.Revision) string {
+	return fmt.Sprintf("configuration %d, from %s, %s", r.Number, cmp.Or(r.Author, "nobody known"), r.CreatedAt.Local().Format(time.DateTime))
 }
 
 // WriteConfiguration writes what `muster config status` shows a person.
 func WriteConfiguration(w io.Writer, c Configuration) error {
-	var b page
+	var b printer
 	if c.Revision == nil {
 		b.line("this site has no configuration of its own yet, and each machine keeps its file: `muster config apply FILE` gives it one")
 	} else {
@@ -216,30 +216,30 @@ func WriteConfiguration(w io.Writer, c Configuration) error {
 		if c.Reason != "" {
 			state += ": " + c.Reason
 		}
-		b.line("%s: %s", Describe(*c.Revision), state)
-		if c.Before != nil {
-			b.line("`muster config undo` goes back to %s", Describe(*c.Before))
+		b.line("%s: %s", DescribeRevision(*c.Revision), state)
+		if c.Previous != nil {
+			b.line("`muster config undo` goes back to %s", DescribeRevision(*c.Previous))
 		}
 	}
-	differs := func(m ConfigurationMachine) bool { return m.Step != ConfigurationTaken }
+	differs := func(m ConfigurationMachine) bool { return m.Step != ConfigurationApplied }
 	if c.Revision == nil && !slices.ContainsFunc(c.Machines, differs) {
-		return b.to(w)
+		return b.flush(w)
 	}
 	b.line("")
 	header := []string{"NODE", "ROLE", "STEP", "RESTARTS", "REASON"}
 	if err := WriteTable(&b, header, c.Machines, func(m ConfigurationMachine) []string {
-		return []string{cmp.Or(m.Hostname, m.ID), string(m.Role), string(m.Step), m.Needs, m.Reason}
+		return []string{cmp.Or(m.Hostname, m.ID), string(m.Role), string(m.Step), m.RestartScope, m.Reason}
 	}); err != nil {
 		return err
 	}
-	return b.to(w)
+	return b.flush(w)
 }
 
 // WriteConfigurationPlan writes what `muster config apply --dry-run` shows a person.
 func WriteConfigurationPlan(w io.Writer, p ConfigurationPlan) error {
-	var b page
-	if p.Difference != "" {
-		b.line("%s\n", strings.TrimRight(p.Difference, "\n"))
+	var b printer
+	if p.Diff != "" {
+		b.line("%s\n", strings.TrimRight(p.Diff, "\n"))
 	}
 	for _, c := range p.Changes {
 		b.line("%s: %s", c.Key, c.Text)
@@ -254,5 +254,5 @@ func WriteConfigurationPlan(w io.Writer, p ConfigurationPlan) error {
 	for _, effect := range p.Effects() {
 		b.line("%s", effect)
 	}
-	return b.to(w)
+	return b.flush(w)
 }

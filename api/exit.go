@@ -2,7 +2,7 @@ package api
 
 // Exit codes of the command line.
 const (
-	ExitDone    = 0
+	ExitOK      = 0
 	ExitFailed  = 1
 	ExitUsage   = 2
 	ExitTimeout = 3

@@ -14,6 +14,6 @@ type CertificateRequest struct {
 type Certificate struct {
 	Certificate string    `json:"certificate"` // PEM
 	Expires     time.Time `json:"expires"`
-	// Authority is what the API servers of the cluster prove themselves by, PEM.
-	Authority string `json:"authority"`
+	// CA is what the API servers of the cluster prove themselves by, PEM.
+	CA string `json:"authority"`
 }

@@ -25,8 +25,8 @@ func WriteJSON(w io.Writer, v any) error {
 func WriteTable[T any](w io.Writer, header []string, all []T, row func(T) []string) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, strings.Join(header, "\t"))
-	for _, one := range all {
-		r := row(one)
+	for _, item := range all {
+		r := row(item)
 		for i := range r {
 			if r[i] = oneLine.Replace(r[i]); r[i] == "" {
 				r[i] = "-"
@@ -38,8 +38,8 @@ func WriteTable[T any](w io.Writer, header []string, all []T, row func(T) []stri
 }
 
 // YesNo is how tables and sentences say that something is so.
-func YesNo(is bool) string {
-	if is {
+func YesNo(ok bool) string {
+	if ok {
 		return "yes"
 	}
 	return "no"
@@ -97,7 +97,7 @@ func WriteStatus(w io.Writer, s Status) error {
 		{"members", fmt.Sprint(s.Members)},
 		{"coordinator", cmp.Or(s.CoordinatorHostname, s.Coordinator)},
 		{"quorum", fmt.Sprintf("%s (%d voters)", YesNo(s.Quorum), len(s.Voters))},
-		{"may fail", s.MayFail},
+		{"may fail", s.FaultTolerance},
 		{"version", s.Version},
 	}
 	if s.Slot != "" {
@@ -107,8 +107,8 @@ func WriteStatus(w io.Writer, s Status) error {
 		}
 		rows = append(rows, []string{"image", image})
 	}
-	if s.DiskOpens != "" {
-		rows = append(rows, []string{"disk opens", s.DiskOpens}, []string{"recovery key", s.RecoveryAt})
+	if s.DiskUnlock != "" {
+		rows = append(rows, []string{"disk opens", s.DiskUnlock}, []string{"recovery key", s.RecoveryKeyLocation})
 	}
 	for _, conflict := range s.Conflicts {
 		rows = append(rows, []string{"CONFLICT", conflict})
@@ -116,12 +116,12 @@ func WriteStatus(w io.Writer, s Status) error {
 	for _, warning := range s.Warnings {
 		rows = append(rows, []string{"warning", warning})
 	}
-	for i, sentence := range sentences(s.WaitingFor) {
+	for i, message := range waitingMessages(s.WaitingFor) {
 		label := ""
 		if i == 0 {
 			label = "why"
 		}
-		rows = append(rows, []string{label, sentence})
+		rows = append(rows, []string{label, message})
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, r := range rows {
@@ -132,41 +132,41 @@ func WriteStatus(w io.Writer, s Status) error {
 
 // WriteWhy writes what a node waits for, a sentence each, and what its owner may want to change though it waits for nothing.
 func WriteWhy(w io.Writer, s Status) error {
-	var b page
-	for _, sentence := range sentences(s.WaitingFor) {
-		b.line("%s", oneLine.Replace(sentence))
+	var b printer
+	for _, message := range waitingMessages(s.WaitingFor) {
+		b.line("%s", oneLine.Replace(message))
 	}
 	if s.Masters == 2 { // the number alone does not tell people whether either of the two may fail
-		b.line("may fail now: %s", oneLine.Replace(s.MayFail))
+		b.line("may fail now: %s", oneLine.Replace(s.FaultTolerance))
 	}
-	switch opens, advice := oneLine.Replace(s.DiskOpens), oneLine.Replace(s.DiskAdvice); {
-	case opens != "" && advice != "":
-		b.line("its disk opens %s; %s", opens, advice)
-	case opens != "":
-		b.line("its disk opens %s", opens)
-	case advice != "":
-		b.line("its disk is not encrypted: %s", advice)
+	switch unlock, hint := oneLine.Replace(s.DiskUnlock), oneLine.Replace(s.DiskUnlockHint); {
+	case unlock != "" && hint != "":
+		b.line("its disk opens %s; %s", unlock, hint)
+	case unlock != "":
+		b.line("its disk opens %s", unlock)
+	case hint != "":
+		b.line("its disk is not encrypted: %s", hint)
 	}
-	return b.to(w)
+	return b.flush(w)
 }
 
-// page is what a person reads, written at once.
-type page struct{ strings.Builder }
+// printer is what a person reads, written at once.
+type printer struct{ strings.Builder }
 
-func (p *page) line(format string, args ...any) { fmt.Fprintf(p, format+"\n", args...) }
+func (p *printer) line(format string, args ...any) { fmt.Fprintf(p, format+"\n", args...) }
 
-func (p *page) list(items []string) {
+func (p *printer) list(items []string) {
 	for _, item := range items {
 		p.line("  - %s", item)
 	}
 }
 
-func (p *page) to(w io.Writer) error {
+func (p *printer) flush(w io.Writer) error {
 	_, err := io.WriteString(w, p.String())
 	return err
 }
 
-func sentences(waiting []string) []string {
+func waitingMessages(waiting []string) []string {
 	if len(waiting) == 0 {
 		return []string{"nothing: this node is healthy in its role"}
 	}
@@ -176,7 +176,7 @@ func sentences(waiting []string) []string {
 // WriteEvents writes what happened on this node.
 func WriteEvents(w io.Writer, events []Event) error {
 	return WriteTable(w, []string{"TIME", "KIND", "WHAT", "REASON"}, events, func(e Event) []string {
-		return []string{e.Time.Format(time.RFC3339), e.Kind, e.What, e.Reason}
+		return []string{e.Time.Format(time.RFC3339), e.Kind, e.Message, e.Reason}
 	})
 }
 
@@ -201,11 +201,11 @@ func WritePolicy(w io.Writer, p roles.Policy) error {
 	if err := json.Unmarshal(text, &fields); err != nil {
 		return err
 	}
-	var b page
+	var b printer
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		b.line("%s=%v", name, fields[name])
 	}
-	return b.to(w)
+	return b.flush(w)
 }
 
 // WriteDNS writes the records that operators set.
@@ -217,39 +217,39 @@ func WriteDNS(w io.Writer, records []DNSRecord) error {
 
 // WriteAbandon writes it for a person.
 func WriteAbandon(w io.Writer, p AbandonPlan) error {
-	var b page
+	var b printer
 	b.line("This node takes part in the founding of site %s, proposed by %s.", p.Site, p.Proposer)
 	b.line("Founders: %s\nMasters:  %s\nAway:     %s\n\n%s.\n", strings.Join(p.Founders, ", "),
-		strings.Join(p.Masters, ", "), strings.Join(p.Away, ", "), p.Risk)
+		strings.Join(p.Masters, ", "), strings.Join(p.Unreachable, ", "), p.Risk)
 	if p.Done {
 		b.line("Done: this node refuses that founding for good, and searches anew. Do the same on the other founders that are left.")
 	} else {
 		b.line("Nothing was changed. Add --yes to do this.")
 	}
-	return b.to(w)
+	return b.flush(w)
 }
 
 // WriteChange writes a change for a person.
 func WriteChange(w io.Writer, c Change) error {
-	var b page
+	var b printer
 	switch c.State {
 	case ChangeDone:
-		b.line("%s: %s, done", c.Hostname, c.Do)
+		b.line("%s: %s, done", c.Hostname, c.Action)
 	case ChangeCancelled:
 		b.line("%s: nothing is asked for it any more", c.Hostname)
 	case ChangeRunning, ChangeRequested:
-		b.line("%s: %s, %s; `muster why` says what it waits for", c.Hostname, c.Do, c.State)
+		b.line("%s: %s, %s; `muster why` says what it waits for", c.Hostname, c.Action, c.State)
 	default:
-		b.line("%s (%s, %s), to %s:", c.Hostname, c.ID, cmp.Or(string(c.Role), "no role"), c.Do)
+		b.line("%s (%s, %s), to %s:", c.Hostname, c.ID, cmp.Or(string(c.Role), "no role"), c.Action)
 		b.list(c.Effects)
 	}
-	return b.to(w)
+	return b.flush(w)
 }
 
 // WriteMerge writes it for a person.
 func WriteMerge(w io.Writer, p MergePlan) error {
-	var b page
-	b.line("Site %s ends, and its machines join site %s: %s.", p.Site, p.Into, roles.Enumerate(p.Machines))
+	var b printer
+	b.line("Site %s ends, and its machines join site %s: %s.", p.Site, p.Into, roles.JoinNames(p.Machines))
 	b.line("Each sets its Kubernetes data aside on its disk, local volumes included, and begins anew there.")
 	if len(p.Lost) > 0 {
 		b.line("\nWhat is not in the other site:")
@@ -262,12 +262,12 @@ func WriteMerge(w io.Writer, p MergePlan) error {
 	} else {
 		b.line("\nNothing was changed. Add --yes to do this; there is no way back.")
 	}
-	return b.to(w)
+	return b.flush(w)
 }
 
 // WriteRecovery writes the plan of a recovery, or what was done, for a person.
 func WriteRecovery(w io.Writer, p RecoveryPlan) error {
-	var b page
+	var b printer
 	b.line("Recovery of site %s: generation %s takes the place of %s.\n", p.Site, p.Generation, p.From)
 	header := []string{"NODE", "COPY", "GENERATION", "DECISION", ""}
 	if err := WriteTable(&b, header, p.Copies, func(c RecoveryCopy) []string {
@@ -283,45 +283,45 @@ func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 		return err
 	}
 	b.line("\nDecides from then on:  %s\nMasters from then on:  %s", p.Node, strings.Join(p.Masters, ", "))
-	if len(p.Lost) > 0 {
-		b.line("Given up:              %s", strings.Join(p.Lost, ", "))
+	if len(p.LostMasters) > 0 {
+		b.line("Given up:              %s", strings.Join(p.LostMasters, ", "))
 	}
 	b.line("\n%s\n\nWhat is lost:", p.Kubernetes)
-	b.list(p.Loses)
+	b.list(p.LostData)
 	b.line("")
 	switch {
 	case p.Done && p.NeedsConfirmation:
 		b.line("This node is now the master. It was a worker, so the other nodes follow it only after you confirm the")
 		b.line("recovery. Run one of these:\n")
 		b.line("  On an admin's laptop:\n    muster --site SITE ledger confirm %s", p.NodeID)
-		b.line("  With an SSH key of the cloud-config:\n    %s", sshConfirmation(p.Statement, p.Node))
+		b.line("  With an SSH key of the cloud-config:\n    %s", sshConfirmCommand(p.Statement, p.Node))
 		b.line("  As root on each of the other nodes:\n    muster ledger confirm %s", p.NodeID)
 	case p.Done:
 		b.line("Done. `muster why` says what the site still waits for.")
-	case len(p.Refused) > 0:
+	case len(p.Blockers) > 0:
 		b.line("Refused, nothing was changed:")
-		b.list(p.Refused)
+		b.list(p.Blockers)
 	case p.NeedsConfirmation:
 		b.line("Nothing was changed. Add --yes to do this. This node is a worker, so you will have to confirm the recovery")
 		b.line("afterwards: see `muster ledger confirm --help`.")
 	default:
 		b.line("Nothing was changed. Add --yes to do this.")
 	}
-	return b.to(w)
+	return b.flush(w)
 }
 
-// AboutThisNode gives the planners' sentences about "it" their subject.
-func AboutThisNode(sentence string) string {
-	if strings.HasPrefix(sentence, "it ") || strings.HasPrefix(sentence, "its ") {
-		return "this node: " + sentence
+// WithNodeSubject gives the planners' sentences about "it" their subject.
+func WithNodeSubject(message string) string {
+	if strings.HasPrefix(message, "it ") || strings.HasPrefix(message, "its ") {
+		return "this node: " + message
 	}
-	return sentence
+	return message
 }
 
-// Said is a list of one sentence, or of none where it is empty.
-func Said(sentence string) []string {
-	if sentence == "" {
+// OptionalMessage is a list of one sentence, or of none where it is empty.
+func OptionalMessage(message string) []string {
+	if message == "" {
 		return nil
 	}
-	return []string{sentence}
+	return []string{message}
 }

@@ -17,7 +17,7 @@ import (
 // at is a moment in every golden file.
 var at = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-var rowsForTest = []Node{
+var testNodes = []Node{
 	{
 		ID: "12D3KooWA", Hostname: "n1", Role: roles.MasterInit, Address: "10.1.0.1", Phase: PhaseRunning,
 		Ready: true, Path: PathSelf,
@@ -30,26 +30,26 @@ var rowsForTest = []Node{
 	{ID: "12D3KooWC", Phase: PhaseSearching, Path: PathNone, LastSeen: at, Reason: "is not seen"},
 }
 
-var statusForTest = Status{
+var testStatus = Status{
 	ID: "12D3KooWA", Hostname: "n1", Site: "5a17e", Phase: PhaseRunning, Role: roles.MasterInit, Address: "10.1.0.1",
 	Coordinator: "12D3KooWA", CoordinatorHostname: "n1",
-	Voters: []string{"12D3KooWA", "12D3KooWB", "12D3KooWC"}, Quorum: true, MayFail: "one master of 3", Members: 4, Generation: 0, Index: 42,
+	Voters: []string{"12D3KooWA", "12D3KooWB", "12D3KooWC"}, Quorum: true, FaultTolerance: "one master of 3", Members: 4, Generation: 0, Index: 42,
 	Masters: 3, Version: "v0.1.0", VPN: "user", WaitingFor: []string{"n3: it is not Ready yet", "n4 waits too"},
 	Conflicts: []string{}, Drift: []string{}, Warnings: []string{"p2p.dns has no effect"},
 }
 
-var configurationForTest = Configuration{
+var testConfiguration = Configuration{
 	State: ConfigurationHalted, Reason: "n1 does not stay with it: nobody hears it",
-	Revision: &roles.Revision{Number: 4, Digest: "51d07a5c31d09be2", By: "anna", At: at},
-	Before:   &roles.Revision{Number: 3, Digest: "9be251d07a5c31d0", By: "the installation", At: at.Add(-time.Hour)},
+	Revision: &roles.Revision{Number: 4, Digest: "51d07a5c31d09be2", Author: "anna", CreatedAt: at},
+	Previous: &roles.Revision{Number: 3, Digest: "9be251d07a5c31d0", Author: "the installation", CreatedAt: at.Add(-time.Hour)},
 	Machines: []ConfigurationMachine{
 		{
-			Hostname: "n1", ID: "12D3KooWA", Role: roles.Worker, Step: ConfigurationRefused, Reason: "nobody hears it",
-			Has: "3-9be251d07a5c", Refused: "4-51d07a5c31d0",
+			Hostname: "n1", ID: "12D3KooWA", Role: roles.Worker, Step: ConfigurationRejected, Reason: "nobody hears it",
+			Current: "3-9be251d07a5c", Rejected: "4-51d07a5c31d0",
 		},
-		{Hostname: "n2", ID: "12D3KooWB", Role: roles.MasterInit, Step: ConfigurationWaits, Needs: "k3s"},
-		{Hostname: "n3", ID: "12D3KooWC", Role: roles.Worker, Step: ConfigurationOwn, Reason: "a person changed it there"},
-		{Hostname: "n4", ID: "12D3KooWD", Role: roles.Worker, Step: ConfigurationOff},
+		{Hostname: "n2", ID: "12D3KooWB", Role: roles.MasterInit, Step: ConfigurationWaiting, RestartScope: "k3s"},
+		{Hostname: "n3", ID: "12D3KooWC", Role: roles.Worker, Step: ConfigurationLocal, Reason: "a person changed it there"},
+		{Hostname: "n4", ID: "12D3KooWD", Role: roles.Worker, Step: ConfigurationOffline},
 	},
 }
 
@@ -61,18 +61,18 @@ func TestTablesForPeople(t *testing.T) {
 	policy.Range = netip.MustParsePrefix("10.1.0.0/16")
 	policy.ExternalDB = "postgres://user:secret@db/k3s"
 	for name, write := range map[string]func(io.Writer) error{
-		"nodes.txt":  func(w io.Writer) error { return WriteNodes(w, rowsForTest) },
-		"roles.txt":  func(w io.Writer) error { return WriteRoles(w, rowsForTest) },
-		"status.txt": func(w io.Writer) error { return WriteStatus(w, statusForTest) },
+		"nodes.txt":  func(w io.Writer) error { return WriteNodes(w, testNodes) },
+		"roles.txt":  func(w io.Writer) error { return WriteRoles(w, testNodes) },
+		"status.txt": func(w io.Writer) error { return WriteStatus(w, testStatus) },
 		"status_starting.txt": func(w io.Writer) error {
 			return WriteStatus(w, Status{
-				ID: "12D3KooWA", Hostname: "n1", Phase: PhaseStarting, WaitingFor: []string{PhaseWords[PhaseStarting]},
+				ID: "12D3KooWA", Hostname: "n1", Phase: PhaseStarting, WaitingFor: []string{PhaseDescriptions[PhaseStarting]},
 			})
 		},
 		"events.txt": func(w io.Writer) error {
 			return WriteEvents(w, []Event{
-				{Time: at, Kind: "identity", What: "identity new", Reason: "12D3KooWA"},
-				{Time: at, Kind: "phase", What: "searching"},
+				{Time: at, Kind: "identity", Message: "identity new", Reason: "12D3KooWA"},
+				{Time: at, Kind: "phase", Message: "searching"},
 			})
 		},
 		"ledger.txt": func(w io.Writer) error {
@@ -82,23 +82,23 @@ func TestTablesForPeople(t *testing.T) {
 			})
 		},
 		"policy.txt":        func(w io.Writer) error { return WritePolicy(w, policy) },
-		"configuration.txt": func(w io.Writer) error { return WriteConfiguration(w, configurationForTest) },
+		"configuration.txt": func(w io.Writer) error { return WriteConfiguration(w, testConfiguration) },
 		"configuration_none.txt": func(w io.Writer) error {
 			return WriteConfiguration(w, Configuration{
-				State: ConfigurationNone, Machines: []ConfigurationMachine{{Hostname: "n1", Step: ConfigurationTaken}},
+				State: ConfigurationNone, Machines: []ConfigurationMachine{{Hostname: "n1", Step: ConfigurationApplied}},
 			})
 		},
 		"configuration_plan.txt": func(w io.Writer) error {
 			many := ConfigurationPlan{
-				Difference: "--- now\n+++ then\n@@ -1 +1,2 @@\n #cloud-config\n+k3s: {enabled: true}\n",
-				Changes:    []ConfigurationChange{{Key: "k3s.enabled", Text: "true instead of false", Needs: "k3s"}},
-				LeftOut:    []string{"hostname", "p2p.network_token"},
-				Warnings:   []string{"nobody can log in"},
-				Machines:   configurationForTest.Machines,
+				Diff:        "--- now\n+++ then\n@@ -1 +1,2 @@\n #cloud-config\n+k3s: {enabled: true}\n",
+				Changes:     []ConfigurationChange{{Key: "k3s.enabled", Text: "true instead of false", RestartScope: "k3s"}},
+				IgnoredKeys: []string{"hostname", "p2p.network_token"},
+				Warnings:    []string{"nobody can log in"},
+				Machines:    testConfiguration.Machines,
 			}
 			for i := range 20 {
 				many.Machines = append(many.Machines, ConfigurationMachine{
-					Hostname: fmt.Sprintf("k%d", i), Step: ConfigurationWaits, Needs: "machine",
+					Hostname: fmt.Sprintf("k%d", i), Step: ConfigurationWaiting, RestartScope: "machine",
 				})
 			}
 			return WriteConfigurationPlan(w, many)
@@ -123,14 +123,14 @@ func TestTablesForPeople(t *testing.T) {
 // into docs/CHANGELOG.md.
 func TestJSONForScripts(t *testing.T) {
 	for name, value := range map[string]any{
-		"nodes.json":  rowsForTest[:1],
-		"status.json": statusForTest,
+		"nodes.json":  testNodes[:1],
+		"status.json": testStatus,
 		"ledger.json": []Entry{{Key: "counter", Value: map[string]any{"next": 5}, Index: 7}},
 		"dns.json": []DNSRecord{
 			{Name: "registry.example", Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.7")}},
 		},
-		"configuration.json": configurationForTest,
-		"events.json":        []Event{{Time: at, Kind: "phase", What: "searching"}},
+		"configuration.json": testConfiguration,
+		"events.json":        []Event{{Time: at, Kind: "phase", Message: "searching"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out bytes.Buffer
@@ -169,11 +169,11 @@ func TestFieldsThatScriptsReadAreAlwaysThere(t *testing.T) {
 
 func TestWhySaysWhatMayFailOfTwoMasters(t *testing.T) {
 	for want, s := range map[string]Status{
-		"nothing: this node is healthy in its role\nmay fail now: either master\n": {Masters: 2, MayFail: "either master"},
+		"nothing: this node is healthy in its role\nmay fail now: either master\n": {Masters: 2, FaultTolerance: "either master"},
 		"n2 is dead\nmay fail now: no master\n": {
-			Masters: 2, MayFail: "no master", WaitingFor: []string{"n2 is dead"},
+			Masters: 2, FaultTolerance: "no master", WaitingFor: []string{"n2 is dead"},
 		},
-		"nothing: this node is healthy in its role\n": {Masters: 3, MayFail: "one master of 3"},
+		"nothing: this node is healthy in its role\n": {Masters: 3, FaultTolerance: "one master of 3"},
 	} {
 		var out bytes.Buffer
 		require.NoError(t, WriteWhy(&out, s))
@@ -186,12 +186,12 @@ func TestWhyIsPrintedAsSentences(t *testing.T) {
 	require.NoError(t, WriteWhy(&out, Status{WaitingFor: []string{"n2: it is not Ready yet", "waiting for n3"}}))
 	require.Equal(t, "n2: it is not Ready yet\nwaiting for n3\n", out.String())
 	out.Reset()
-	require.NoError(t, WriteWhy(&out, Status{DiskOpens: "with its TPM and n2 or n3"}))
+	require.NoError(t, WriteWhy(&out, Status{DiskUnlock: "with its TPM and n2 or n3"}))
 	require.Equal(t, "nothing: this node is healthy in its role\nits disk opens with its TPM and n2 or n3\n", out.String())
 	out.Reset()
-	require.NoError(t, WriteWhy(&out, Status{DiskAdvice: "give it a TPM"}))
+	require.NoError(t, WriteWhy(&out, Status{DiskUnlockHint: "give it a TPM"}))
 	require.Equal(t, "nothing: this node is healthy in its role\nits disk is not encrypted: give it a TPM\n", out.String())
 	out.Reset()
-	require.NoError(t, WriteWhy(&out, Status{DiskOpens: "with its TPM alone", DiskAdvice: "have a witness"}))
+	require.NoError(t, WriteWhy(&out, Status{DiskUnlock: "with its TPM alone", DiskUnlockHint: "have a witness"}))
 	require.Equal(t, "nothing: this node is healthy in its role\nits disk opens with its TPM alone; have a witness\n", out.String())
 }

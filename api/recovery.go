@@ -23,14 +23,14 @@ type FollowRequest struct {
 	Node string `json:"node"`
 }
 
-func (r FollowRequest) target() string { return r.Node }
+func (r FollowRequest) auditTarget() string { return r.Node }
 
-// HowToConfirm says how to confirm the recovery on a node. statement is the text to sign.
-func HowToConfirm(statement, hostname string) string {
-	return fmt.Sprintf("Confirm it with an SSH key (`%s`), or see `muster ledger confirm --help`", sshConfirmation(statement, hostname))
+// ConfirmationHint says how to confirm the recovery on a node. statement is the text to sign.
+func ConfirmationHint(statement, hostname string) string {
+	return fmt.Sprintf("Confirm it with an SSH key (`%s`), or see `muster ledger confirm --help`", sshConfirmCommand(statement, hostname))
 }
 
-func sshConfirmation(statement, hostname string) string {
+func sshConfirmCommand(statement, hostname string) string {
 	return fmt.Sprintf("echo '%s' | ssh-keygen -Y sign -n muster-recovery -f ~/.ssh/id_ed25519 | "+
 		"ssh %s sudo muster ledger confirm --signature -", statement, hostname)
 }
@@ -41,7 +41,7 @@ type ApprovalRequest struct {
 	Node string `json:"node"`
 }
 
-func (r ApprovalRequest) target() string { return r.Node }
+func (r ApprovalRequest) auditTarget() string { return r.Node }
 
 // Approval names a node that is approved.
 type Approval struct {

@@ -18,10 +18,10 @@ type Rollout struct {
 	// Reason says why it pauses or has halted, and what to do.
 	Reason   string           `json:"reason"`
 	Machines []RolloutMachine `json:"machines"`
-	// Past are the targets until now, the present one last.
-	Past []rollout.Past `json:"past"`
-	// Follow is the tag that the site follows, if it does.
-	Follow *rollout.Follow `json:"follow,omitempty"`
+	// History are the targets until now, the present one last.
+	History []rollout.HistoryEntry `json:"past"`
+	// Followed is the tag that the site follows, if it does.
+	Followed *rollout.TagState `json:"follow,omitempty"`
 	// Offers are images on sticks, which an admin may have the site run.
 	Offers []RolloutOffer `json:"offers,omitempty"`
 }
@@ -53,8 +53,8 @@ type RolloutMachine struct {
 	Snapshot string `json:"snapshot,omitempty"`
 }
 
-// Arrived tells whether nothing moves any more: the rollout is done, or only a person can go on.
-func (r Rollout) Arrived() bool {
+// IsFinished tells whether nothing moves any more: the rollout is done, or only a person can go on.
+func (r Rollout) IsFinished() bool {
 	return r.State == rollout.PhaseDone || r.State == rollout.PhaseHalted
 }
 
@@ -70,16 +70,16 @@ const (
 
 // RolloutRequest asks for a change of a rollout.
 type RolloutRequest struct {
-	Do string `json:"do"`
+	Action string `json:"do"`
 	// Target is for start. Without one it is only said whether this node may. An image with a source and no digest is
 	// fetched by this node first, which takes as long as it takes.
 	Target *rollout.Target `json:"target,omitempty"`
 	// Tag is the one that the site follows, when it is what asks for a start.
 	Tag string `json:"-"`
-	// Resource is the revision of the resource Site, when that asks for a start, and Instead the digest of the target
+	// Resource is the revision of the resource Site, when that asks for a start, and ExpectedDigest the digest of the target
 	// that it is to replace.
-	Resource string `json:"-"`
-	Instead  string `json:"-"`
+	Resource       string `json:"-"`
+	ExpectedDigest string `json:"-"`
 	// Node is a host name or a peer ID, for pause and resume; empty is the whole site.
 	Node   string    `json:"node,omitempty"`
 	Reason string    `json:"reason,omitempty"`
@@ -90,9 +90,9 @@ type RolloutRequest struct {
 
 // WriteRollout writes what `muster rollout status` shows a person.
 func WriteRollout(w io.Writer, r Rollout) error {
-	var b page
-	if r.Follow != nil {
-		b.line("%s", rollout.Heed{Follow: *r.Follow}.Say(nil))
+	var b printer
+	if r.Followed != nil {
+		b.line("%s", rollout.ObserveTag{State: *r.Followed}.Describe(nil))
 	}
 	if r.Target.Digest == "" {
 		b.line("this site has no target: `muster rollout start` gives it one")
@@ -103,9 +103,9 @@ func WriteRollout(w io.Writer, r Rollout) error {
 		}
 		b.line("%s (%s): %s\n", cmp.Or(r.Target.Version, "the target"), shortImage(r.Target.Digest), state)
 	}
-	moves := func(m RolloutMachine) bool { return m.Step != rollout.Done }
-	if r.Target.Digest == "" && !slices.ContainsFunc(r.Machines, moves) {
-		return b.to(w)
+	pending := func(m RolloutMachine) bool { return m.Step != rollout.Done }
+	if r.Target.Digest == "" && !slices.ContainsFunc(r.Machines, pending) {
+		return b.flush(w)
 	}
 	header := []string{"NODE", "ROLE", "IMAGE", "STEP", "REASON"}
 	if err := WriteTable(&b, header, r.Machines, func(m RolloutMachine) []string {
@@ -118,12 +118,12 @@ func WriteRollout(w io.Writer, r Rollout) error {
 			b.line("%s has the snapshot %s, from before K3s changed the cluster's data.", m.Hostname, m.Snapshot)
 		}
 	}
-	return b.to(w)
+	return b.flush(w)
 }
 
-// WritePast writes the table of `muster rollout history`.
-func WritePast(w io.Writer, past []rollout.Past) error {
-	return WriteTable(w, []string{"TIME", "IMAGE", "BY", "SOURCE"}, past, func(p rollout.Past) []string {
+// WriteRolloutHistory writes the table of `muster rollout history`.
+func WriteRolloutHistory(w io.Writer, history []rollout.HistoryEntry) error {
+	return WriteTable(w, []string{"TIME", "IMAGE", "BY", "SOURCE"}, history, func(p rollout.HistoryEntry) []string {
 		version := cmp.Or(p.Version, shortImage(p.Digest), "none: the rollout was stopped")
 		return []string{p.At.Local().Format(time.DateTime), version, p.Origin, p.Source}
 	})

@@ -13,8 +13,8 @@ import (
 
 // Snapshot is a copy of the cluster's datastore on a master's disk, as `muster cluster snapshot list -o json` shows it.
 type Snapshot struct {
-	Name  string    `json:"name"`
-	Taken time.Time `json:"taken"`
+	Name      string    `json:"name"`
+	CreatedAt time.Time `json:"taken"`
 	// K3s is the version that had written the data, "" if nobody knows.
 	K3s    string `json:"k3s"`
 	Reason string `json:"reason"`
@@ -34,9 +34,9 @@ type RestoreRequest struct {
 	Snapshot string `json:"snapshot"`
 	// Key opens one that is sealed. A master knows it.
 	Key string `json:"key,omitempty"`
-	// Yes does it; else only the plan is made. Cancel calls off the restore that is under way.
-	Yes    bool `json:"yes"`
-	Cancel bool `json:"cancel,omitempty"`
+	// Confirm does it; else only the plan is made. Cancel calls off the restore that is under way.
+	Confirm bool `json:"yes"`
+	Cancel  bool `json:"cancel,omitempty"`
 	// LoseNewer is [RecoveryRequest.LoseNewer], for a site whose only master is lost.
 	LoseNewer bool `json:"lose_newer,omitempty"`
 }
@@ -44,8 +44,8 @@ type RestoreRequest struct {
 // Restore is what that comes to, or how far it has come.
 type Restore struct {
 	Snapshot string `json:"snapshot"`
-	// On is the master that has it.
-	On string `json:"on"`
+	// Node is the master that has it.
+	Node string `json:"on"`
 	// Locked says that nothing was done because it takes the key of the site's snapshots.
 	Locked bool `json:"locked,omitempty"`
 	// Effects are what it comes to, in sentences.
@@ -70,18 +70,18 @@ func HashSnapshotKey(key string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(key)))
 }
 
-// AwaitRestore returns when the restore of that snapshot is done, which was begun. The error is an ExitError with ExitTimeout when ctx
+// WaitForRestore returns when the restore of that snapshot is done, which was begun. The error is an ExitError with ExitTimeout when ctx
 // ends before; it goes on. Progress hears what this node waits for.
-func (c *Client) AwaitRestore(ctx context.Context, of string, progress func(string)) (last Restore, err error) {
-	err = await(ctx, progress, func() (waiting []string, done bool, err error) {
+func (c *Client) WaitForRestore(ctx context.Context, snapshot string, progress func(string)) (last Restore, err error) {
+	err = poll(ctx, progress, func() (waiting []string, done bool, err error) {
 		// A node that enters another generation of its site may still say what there was before.
-		if now, err := Ask(ctx, c, GetRestore, nil); err == nil && now.Snapshot == of {
-			last = now
+		if current, err := Call(ctx, c, GetRestore, nil); err == nil && current.Snapshot == snapshot {
+			last = current
 		}
-		if last.Step == roles.RestoreCalledOff {
+		if last.Step == roles.RestoreCancelled {
 			return nil, false, errors.New("the restore was called off")
 		}
-		status, _ := Ask(ctx, c, GetStatus, nil) // a master that restarts is back soon
+		status, _ := Call(ctx, c, GetStatus, nil) // a master that restarts is back soon
 		return status.WaitingFor, last.Step == roles.RestoreDone, nil
 	})
 	return last, err
@@ -89,26 +89,26 @@ func (c *Client) AwaitRestore(ctx context.Context, of string, progress func(stri
 
 // WriteSnapshots writes the table of `muster cluster snapshot list`.
 func WriteSnapshots(w io.Writer, all []Snapshot) error {
-	return WriteTable(w, []string{"SNAPSHOT", "K3S", "DATASTORE", "SIZE", "REASON"}, all, func(one Snapshot) []string {
-		return []string{one.Name, one.K3s, one.Datastore, fmt.Sprintf("%.1f MB", float64(one.Size)/1e6), one.Reason}
+	return WriteTable(w, []string{"SNAPSHOT", "K3S", "DATASTORE", "SIZE", "REASON"}, all, func(item Snapshot) []string {
+		return []string{item.Name, item.K3s, item.Datastore, fmt.Sprintf("%.1f MB", float64(item.Size)/1e6), item.Reason}
 	})
 }
 
 // WriteRestore writes a restore for a person.
 func WriteRestore(w io.Writer, r Restore) error {
-	var b page
+	var b printer
 	switch r.Step {
 	case roles.RestoreDone:
-		b.line("The cluster went back to %s of %s. `muster nodes` shows who is Ready again.", r.Snapshot, r.On)
+		b.line("The cluster went back to %s of %s. `muster nodes` shows who is Ready again.", r.Snapshot, r.Node)
 	case "":
-		b.line("The cluster goes back to %s of %s:", r.Snapshot, r.On)
+		b.line("The cluster goes back to %s of %s:", r.Snapshot, r.Node)
 		b.list(r.Effects)
 		b.line("Nothing was changed: --yes does it.")
-	case roles.RestoreDropped, roles.RestoreCalledOff:
+	case roles.RestoreCancelling, roles.RestoreCancelled:
 		b.line("Called off: the cluster goes on with what the other masters have, and %s joins them anew. If they are no majority, "+
-			"or there are none, have it go back to what was there before: `muster cluster snapshot list` on a master names it.", r.On)
+			"or there are none, have it go back to what was there before: `muster cluster snapshot list` on a master names it.", r.Node)
 	default:
-		b.line("The cluster goes back to %s of %s; `muster why` says what it waits for.", r.Snapshot, r.On)
+		b.line("The cluster goes back to %s of %s; `muster why` says what it waits for.", r.Snapshot, r.Node)
 	}
-	return b.to(w)
+	return b.flush(w)
 }

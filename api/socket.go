@@ -28,7 +28,7 @@ type Server struct {
 // this agent's alone, so a socket that is there is what a dead agent left.
 func Serve(runDir, socket string, routes http.Handler, log *slog.Logger) (*Server, error) {
 	path := filepath.Join(runDir, socket)
-	listener, err := listenPrivately(path)
+	listener, err := listenOwnerOnly(path)
 	if err != nil {
 		return nil, fmt.Errorf("serve status API: %w", err)
 	}
@@ -41,7 +41,7 @@ func Serve(runDir, socket string, routes http.Handler, log *slog.Logger) (*Serve
 // caller.
 func ServeOn(listener net.Listener, server *http.Server, log *slog.Logger) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
-	server.ReadHeaderTimeout, server.MaxHeaderBytes = 5*time.Second, MaxRequest
+	server.ReadHeaderTimeout, server.MaxHeaderBytes = 5*time.Second, MaxRequestSize
 	server.BaseContext = func(net.Listener) context.Context { return ctx }
 	s := &Server{cancel: cancel, server: server}
 	s.done.Go(func() {
@@ -52,18 +52,18 @@ func ServeOn(listener net.Listener, server *http.Server, log *slog.Logger) *Serv
 	return s
 }
 
-// listenPrivately makes a socket that was never open to anybody but its owner: it gets its name after its mode.
-func listenPrivately(path string) (net.Listener, error) {
-	unborn := path + ".new"
-	if err := os.Remove(unborn); err != nil && !errors.Is(err, os.ErrNotExist) {
+// listenOwnerOnly makes a socket that was never open to anybody but its owner: it gets its name after its mode.
+func listenOwnerOnly(path string) (net.Listener, error) {
+	tmp := path + ".new"
+	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: unborn, Net: "unix"})
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: tmp, Net: "unix"})
 	if err != nil {
 		return nil, err
 	}
 	listener.SetUnlinkOnClose(false)
-	if err := errors.Join(os.Chmod(unborn, 0o600), os.Rename(unborn, path)); err != nil {
+	if err := errors.Join(os.Chmod(tmp, 0o600), os.Rename(tmp, path)); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
 	return listener, nil

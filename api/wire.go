@@ -9,10 +9,10 @@ import (
 
 // Event is something that happened on this node, for `muster events`.
 type Event struct {
-	Time   time.Time `json:"time"`
-	Kind   string    `json:"kind"`
-	What   string    `json:"what"`
-	Reason string    `json:"reason,omitempty"`
+	Time    time.Time `json:"time"`
+	Kind    string    `json:"kind"`
+	Message string    `json:"what"`
+	Reason  string    `json:"reason,omitempty"`
 }
 
 // DNSRecord is a record as `muster dns list -o json` shows it.
@@ -94,25 +94,25 @@ const (
 
 // Status is a node as `muster status -o json` shows it.
 type Status struct {
-	ID          string     `json:"id"`
-	Hostname    string     `json:"hostname"`
-	Site        string     `json:"site"`
-	Phase       Phase      `json:"phase"`
-	Role        roles.Role `json:"role"`
-	Address     string     `json:"address"`
-	Coordinator string     `json:"coordinator"`
-	Voters      []string   `json:"voters"`
-	Quorum      bool       `json:"quorum"`
-	MayFail     string     `json:"may_fail"`    // which failure the site survives now, for people
-	DiskOpens   string     `json:"disk_opens"`  // with what, for people; "" where it is not encrypted
-	RecoveryAt  string     `json:"recovery_at"` // where the disk's recovery key is, in the same way
-	Members     int        `json:"members"`
-	Masters     int        `json:"masters"` // those that are away, too
-	WaitingFor  []string   `json:"waiting_for"`
-	Generation  uint64     `json:"generation"`
-	Index       uint64     `json:"index"`
-	Version     string     `json:"version"`
-	VPN         string     `json:"vpn"`
+	ID                  string     `json:"id"`
+	Hostname            string     `json:"hostname"`
+	Site                string     `json:"site"`
+	Phase               Phase      `json:"phase"`
+	Role                roles.Role `json:"role"`
+	Address             string     `json:"address"`
+	Coordinator         string     `json:"coordinator"`
+	Voters              []string   `json:"voters"`
+	Quorum              bool       `json:"quorum"`
+	FaultTolerance      string     `json:"may_fail"`    // which failure the site survives now, for people
+	DiskUnlock          string     `json:"disk_opens"`  // with what, for people; "" where it is not encrypted
+	RecoveryKeyLocation string     `json:"recovery_at"` // where the disk's recovery key is, in the same way
+	Members             int        `json:"members"`
+	Masters             int        `json:"masters"` // those that are away, too
+	WaitingFor          []string   `json:"waiting_for"`
+	Generation          uint64     `json:"generation"`
+	Index               uint64     `json:"index"`
+	Version             string     `json:"version"`
+	VPN                 string     `json:"vpn"`
 	// CoordinatorHostname is for people; Coordinator is its ID.
 	CoordinatorHostname string `json:"coordinator_hostname"`
 	// Slot, Image and ImageVersion are what this machine was started from, and
@@ -127,9 +127,9 @@ type Status struct {
 	Warnings  []string `json:"warnings"`
 	// Drift is what of them this node's own configuration wants of the site and does not get.
 	Drift []string `json:"drift"`
-	// DiskAdvice says what would protect the disk from a thief of the whole machine. It is "" if the disk is protected, or
+	// DiskUnlockHint says what would protect the disk from a thief of the whole machine. It is "" if the disk is protected, or
 	// the machine keeps its own operating system.
-	DiskAdvice string `json:"disk_advice"`
+	DiskUnlockHint string `json:"disk_advice"`
 }
 
 // RecoveryKey is that of a node's encrypted disk.
@@ -164,14 +164,14 @@ const (
 // What an agent logs of the image that it judges, each with a reason. `muster image try` reads it on the console of a
 // machine, whose Muster may be older or newer: these words stay.
 const (
-	LogOnTrial = "the image is on trial"
-	LogGood    = "the image proved good"
-	LogBad     = "the image is bad" // and what comes of it
+	LogAssessing = "the image is on trial"
+	LogGood      = "the image proved good"
+	LogBad       = "the image is bad" // and what comes of it
 )
 
-// PhaseWords say what goes on in a phase while nothing in particular is waited
+// PhaseDescriptions say what goes on in a phase while nothing in particular is waited
 // for.
-var PhaseWords = map[Phase]string{
+var PhaseDescriptions = map[Phase]string{
 	PhaseStarting:   "this node reads its identity and its state",
 	PhaseSearching:  "this node looks for others with the same token and network_id",
 	PhaseFounding:   "this node founds a site with others",

@@ -46,17 +46,17 @@ func (a abandonment) ask(_ context.Context, ask api.AbandonRequest) (api.Abandon
 		}
 	}
 	name := func(id string) string { return site.NameOf(roles.NodeID(id), a.sites.Name) }
-	away := roles.Enumerate(roles.Names(b.Unreachable, name))
+	away := roles.JoinNames(roles.SortedNames(b.Unreachable, name))
 	p := api.AbandonPlan{
-		Site: b.Site, Proposer: name(b.Proposer), Founders: roles.Names(b.Founders, name),
-		Masters: roles.Names(b.Masters, name), Away: roles.Names(b.Unreachable, name),
+		Site: b.Site, Proposer: name(b.Proposer), Founders: roles.SortedNames(b.Founders, name),
+		Masters: roles.SortedNames(b.Masters, name), Unreachable: roles.SortedNames(b.Unreachable, name),
 		Risk: fmt.Sprintf("%s may have founded site %s already, with this node's promise, or may still do so when it returns. "+
 			"Then there are two sites with one token: both say SiteConflict, and one of them has to be ended by hand. Abandon it only if %s never returns, or is wiped before it does", away, b.Site, away),
 	}
 	if ask.Site != "" && ask.Site != b.Site {
 		return p, fmt.Errorf("%w: this node is bound to site %s, not to %s", api.ErrRefused, b.Site, ask.Site)
 	}
-	if !ask.Yes {
+	if !ask.Confirm {
 		return p, nil
 	}
 	if err := f.Abandon(b.Site); err != nil {

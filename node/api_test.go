@@ -57,7 +57,7 @@ func requireExit(t *testing.T, code int, err error) {
 
 func TestTheAgentAnswersWhatIsDeclared(t *testing.T) {
 	var answered, declared []string
-	for _, h := range (&Agent{metrics: &metrics.Mesh{}}).answers() {
+	for _, h := range (&Agent{metrics: &metrics.MeshServer{}}).answers() {
 		answered = append(answered, h.Route)
 	}
 	for route := range api.Routes() {
@@ -77,64 +77,64 @@ func TestWhatAnOperatorMayDo(t *testing.T) {
 		require.NoFileExists(t, filepath.Join(a.opts.RunDir, api.SocketName+".new"))
 	})
 	t.Run("status, nodes, events, ledger", func(t *testing.T) {
-		status, err := api.Ask(ctx, c, api.GetStatus, nil)
+		status, err := api.Call(ctx, c, api.GetStatus, nil)
 		require.NoError(t, err)
 		require.Equal(t, "box", status.Hostname)
 		require.Equal(t, "box", status.CoordinatorHostname)
 		require.Empty(t, status.WaitingFor)
 		require.NotNil(t, status.WaitingFor, "[] in JSON")
-		nodes, err := api.Ask(ctx, c, api.GetNodes, nil)
+		nodes, err := api.Call(ctx, c, api.GetNodes, nil)
 		require.NoError(t, err)
 		require.Len(t, nodes, 1)
 		require.Equal(t, api.PathSelf, nodes[0].Path)
 		require.True(t, nodes[0].Ready)
-		events, err := api.Ask(ctx, c, api.GetEvents, nil)
+		events, err := api.Call(ctx, c, api.GetEvents, nil)
 		require.NoError(t, err)
 		require.NotEmpty(t, events)
-		rows, err := api.Ask(ctx, c, api.GetLedger, "role/")
+		rows, err := api.Call(ctx, c, api.GetLedger, "role/")
 		require.NoError(t, err)
 		require.Len(t, rows, 1)
-		rows, err = api.Ask(ctx, c, api.GetLedger, "no/such prefix&x=y")
+		rows, err = api.Call(ctx, c, api.GetLedger, "no/such prefix&x=y")
 		require.NoError(t, err)
 		require.Equal(t, []api.Entry{}, rows)
 	})
 	t.Run("the policy changes where it may", func(t *testing.T) {
-		policy, err := api.Ask(ctx, c, api.SetPolicy, map[string]any{"replace_after": "30m"})
+		policy, err := api.Call(ctx, c, api.SetPolicy, map[string]any{"replace_after": "30m"})
 		require.NoError(t, err)
 		require.Equal(t, 30*time.Minute, policy.ReplaceAfter)
-		policy, err = api.Ask(ctx, c, api.GetPolicy, nil)
+		policy, err = api.Call(ctx, c, api.GetPolicy, nil)
 		require.NoError(t, err)
 		require.Equal(t, 30*time.Minute, policy.ReplaceAfter)
-		status, err := api.Ask(ctx, c, api.GetStatus, nil)
+		status, err := api.Call(ctx, c, api.GetStatus, nil)
 		require.NoError(t, err)
 		require.NotContains(t, strings.Join(status.Warnings, "\n"), "replace_after", "this node's own file says nothing of it")
 	})
 	t.Run("the policy does not change where it may not", func(t *testing.T) {
-		_, err := api.Ask(ctx, c, api.SetPolicy, map[string]any{"range": "10.9.0.0/16"})
+		_, err := api.Call(ctx, c, api.SetPolicy, map[string]any{"range": "10.9.0.0/16"})
 		requireExit(t, api.ExitRefused, err)
 		require.ErrorContains(t, err, "range cannot change")
 		for _, fields := range []map[string]any{
-			{"replace_afer": "30m"},                                // unknown
-			{"minimum_nodes": "many"},                              // a wrong type
-			{"minimum_nodes": 0},                                   // impossible
-			{"replace_after": strings.Repeat("x", api.MaxRequest)}, // more than is read
+			{"replace_afer": "30m"},   // unknown
+			{"minimum_nodes": "many"}, // a wrong type
+			{"minimum_nodes": 0},      // impossible
+			{"replace_after": strings.Repeat("x", api.MaxRequestSize)}, // more than is read
 		} {
-			_, err := api.Ask(ctx, c, api.SetPolicy, fields)
+			_, err := api.Call(ctx, c, api.SetPolicy, fields)
 			requireExit(t, api.ExitUsage, err)
 		}
-		policy, err := api.Ask(ctx, c, api.GetPolicy, nil)
+		policy, err := api.Call(ctx, c, api.GetPolicy, nil)
 		require.NoError(t, err)
-		require.Equal(t, 1, policy.Masters())
+		require.Equal(t, 1, policy.MasterCount())
 	})
 	t.Run("records", func(t *testing.T) {
 		require.NoError(t, setDNS(c, "Registry.example", []string{"10.1.0.7", "fd00::7"}))
-		records, err := api.Ask(ctx, c, api.GetDNS, nil)
+		records, err := api.Call(ctx, c, api.GetDNS, nil)
 		require.NoError(t, err)
 		require.Len(t, records, 1)
 		require.Equal(t, "registry.example", records[0].Name)
 		require.Len(t, records[0].Addresses, 2)
 		require.NoError(t, do(c, api.RemoveDNS, "registry.example"))
-		records, err = api.Ask(ctx, c, api.GetDNS, nil)
+		records, err = api.Call(ctx, c, api.GetDNS, nil)
 		require.NoError(t, err)
 		require.Empty(t, records)
 	})
@@ -169,11 +169,11 @@ func TestWhatAnOperatorMayDo(t *testing.T) {
 		}
 	})
 	t.Run("looks give no secret away", func(t *testing.T) { // for which the audit log has no room
-		token, err := api.Ask(ctx, c, api.GetToken, nil)
+		token, err := api.Call(ctx, c, api.GetToken, nil)
 		require.NoError(t, err)
 		looks := 0
 		for name, route := range api.Routes() {
-			if route.Look {
+			if route.ReadOnly {
 				text, err := io.ReadAll(a.raw(http.MethodGet, strings.TrimPrefix(name, "GET "), nil).Body)
 				require.NoError(t, err)
 				require.NotContains(t, string(text), token, name)
@@ -189,9 +189,9 @@ func TestWhatAnOperatorMayDo(t *testing.T) {
 				c := a.client()
 				defer c.Close()
 				for range 20 {
-					_, err := api.Ask(ctx, c, api.GetStatus, nil)
+					_, err := api.Call(ctx, c, api.GetStatus, nil)
 					if err == nil {
-						_, err = api.Ask(ctx, c, api.GetNodes, nil)
+						_, err = api.Call(ctx, c, api.GetNodes, nil)
 					}
 					if err != nil {
 						t.Error(err)
@@ -208,14 +208,14 @@ func TestANodeWithoutASiteSaysSo(t *testing.T) {
 	a.start()
 	a.until("searching", func() bool { return a.phase().Phase == api.PhaseSearching })
 	c, ctx := a.client(), t.Context()
-	_, err := api.Ask(ctx, c, api.GetPolicy, nil)
+	_, err := api.Call(ctx, c, api.GetPolicy, nil)
 	requireExit(t, api.ExitFailed, err)
 	require.ErrorContains(t, err, "muster why")
-	_, err = api.Ask(ctx, c, api.GetLedger, "")
+	_, err = api.Call(ctx, c, api.GetLedger, "")
 	require.ErrorIs(t, asText(err), commands.ErrNoSite)
-	_, err = api.Ask(ctx, c, api.GetKubeconfig, nil)
+	_, err = api.Call(ctx, c, api.GetKubeconfig, nil)
 	requireExit(t, api.ExitFailed, err)
-	nodes, err := api.Ask(ctx, c, api.GetNodes, nil)
+	nodes, err := api.Call(ctx, c, api.GetNodes, nil)
 	require.NoError(t, err)
 	require.Len(t, nodes, 1)
 }
@@ -267,7 +267,7 @@ func FuzzRequests(f *testing.F) {
 		reread[api.RecoveryRequest](t, body)
 		reread[api.AbandonRequest](t, body)
 		reread[api.ChangeRequest](t, body)
-		reread[api.Revocation](t, body)
+		reread[api.RevokeRequest](t, body)
 		reread[[]string](t, body)
 	})
 }

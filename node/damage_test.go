@@ -39,7 +39,7 @@ func TestADamagedFileIsNamedByAnAgentThatStaysUp(t *testing.T) {
 		a.until(file+" is named", func() bool { return strings.Contains(strings.Join(a.why(), "\n"), "is damaged") })
 		if blocked {
 			a.until("blocked", func() bool { return a.phase().Phase == api.PhaseBlocked })
-			answer, err := api.Ask(t.Context(), a.client(), api.GetStatus, nil)
+			answer, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
 			require.NoError(t, err)
 			require.Equal(t, before.ID, answer.ID)
 		} else {

@@ -42,7 +42,7 @@ func TestANodeComesUpOnAFullDiskAndSaysSo(t *testing.T) {
 	t.Cleanup(a.stop) // before the disk goes away
 	a.start()
 	a.until("it has an address", func() bool {
-		s, err := api.Ask(t.Context(), a.client(), api.GetStatus, nil)
+		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
 		return err == nil && s.Phase == api.PhaseRunning
 	})
 	a.stop()
@@ -50,13 +50,13 @@ func TestANodeComesUpOnAFullDiskAndSaysSo(t *testing.T) {
 
 	a.start()
 	a.until("it runs again and says what is wrong", func() bool {
-		s, err := api.Ask(t.Context(), a.client(), api.GetStatus, nil)
+		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
 		return err == nil && s.Phase == api.PhaseRunning &&
 			strings.Contains(strings.Join(s.WaitingFor, "\n"), "no space left on device")
 	})
 	require.NoError(t, os.Remove(filepath.Join(a.opts.StateDir, "rubbish")))
 	a.until("it is well when there is room again", func() bool {
-		s, err := api.Ask(t.Context(), a.client(), api.GetStatus, nil)
+		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
 		return err == nil && s.Phase == api.PhaseRunning && len(s.WaitingFor) == 0
 	})
 }

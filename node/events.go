@@ -49,7 +49,7 @@ func openEvents(path string) (*eventLog, error) {
 
 // add records an event. A full disk costs the event, not the node.
 func (l *eventLog) add(kind, what, reason string) {
-	e := api.Event{Time: time.Now().UTC(), Kind: kind, What: what, Reason: reason}
+	e := api.Event{Time: time.Now().UTC(), Kind: kind, Message: what, Reason: reason}
 	if l.told != nil {
 		l.told(e)
 	}
@@ -96,7 +96,7 @@ func (l *eventLog) rewrite() error {
 // forget drops what is too old to be kept.
 func (l *eventLog) forget() {
 	if len(l.kept) > maxEvents {
-		l.kept = webhook.Newest(l.kept, maxEvents, func(e api.Event) string { return e.Kind })
+		l.kept = webhook.TrimByKind(l.kept, maxEvents, func(e api.Event) string { return e.Kind })
 	}
 }
 

@@ -41,8 +41,8 @@ func TestTheNewestEventsAreKeptAndTheFileStaysSmall(t *testing.T) {
 
 	kept := openTestEvents(t, path).list()
 	require.Len(t, kept, maxEvents)
-	require.Equal(t, fmt.Sprint(5*maxEvents+6), kept[maxEvents-1].What)
-	require.Equal(t, fmt.Sprint(4*maxEvents+7), kept[0].What)
+	require.Equal(t, fmt.Sprint(5*maxEvents+6), kept[maxEvents-1].Message)
+	require.Equal(t, fmt.Sprint(4*maxEvents+7), kept[0].Message)
 }
 
 func TestNoFloodOfEventsHidesWhoWasLetIn(t *testing.T) {
@@ -51,7 +51,7 @@ func TestNoFloodOfEventsHidesWhoWasLetIn(t *testing.T) {
 	for i := range 5 * maxEvents {
 		l.add([]string{"request", "site"}[i%2], fmt.Sprint(i), "")
 	}
-	require.Equal(t, "thief is let in as admin", l.list()[0].What)
+	require.Equal(t, "thief is let in as admin", l.list()[0].Message)
 }
 
 func TestATornEventIsLeftOutAndTheNextIsWhole(t *testing.T) {
@@ -70,7 +70,7 @@ func TestATornEventIsLeftOutAndTheNextIsWhole(t *testing.T) {
 	require.NoError(t, l.close())
 	events := openTestEvents(t, path).list()
 	require.Len(t, events, 2)
-	require.Equal(t, "founding", events[1].What)
+	require.Equal(t, "founding", events[1].Message)
 }
 
 func TestEventsThatCannotBeWrittenAreBoundedInMemory(t *testing.T) {
@@ -80,6 +80,6 @@ func TestEventsThatCannotBeWrittenAreBoundedInMemory(t *testing.T) {
 		l.add("n", fmt.Sprint(i), "")
 	}
 	require.LessOrEqual(t, len(l.list()), 2*maxEvents)
-	require.Equal(t, fmt.Sprint(10*maxEvents-1), l.list()[len(l.list())-1].What)
+	require.Equal(t, fmt.Sprint(10*maxEvents-1), l.list()[len(l.list())-1].Message)
 	l.file = nil
 }

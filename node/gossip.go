@@ -68,7 +68,7 @@ func (m *siteMember) part(ctx context.Context, from *membership.Membership) {
 
 func (m *siteMember) whyNotFounded() []string {
 	s := m.ledger.Status()
-	masters := strings.Join(roles.Names(s.Voters, m.agent.nameOf), ", ")
+	masters := strings.Join(roles.SortedNames(s.Voters, m.agent.nameOf), ", ")
 	if s.Voter {
 		return []string{
 			"waiting for the site's first decision, for which a majority of the masters " + masters + " must be up",

@@ -45,13 +45,13 @@ func chooseHostname(opts Options, id peer.ID) (string, error) {
 // label, since a member's record holds nothing else. Machines are called
 // "Server1.example.com" too, and must be let in all the same.
 func siteName(hostname string, id peer.ID) string {
-	return cmp.Or(roles.Label(hostname), identity.DefaultHostname(id))
+	return cmp.Or(roles.ToLabel(hostname), identity.DefaultHostname(id))
 }
 
 // Renamed says that another hostname does nothing in the site, which calls this node name; "" where that is no other.
 // Etcd's members, Kubernetes's Nodes and the volumes on this machine's disk are found by the name that they began with.
 func Renamed(hostname, id, name string) string {
-	if hostname == "" || name == "" || planner.Fits(name, hostname, roles.NodeID(id)) {
+	if hostname == "" || name == "" || planner.IsDerivedName(name, hostname, roles.NodeID(id)) {
 		return ""
 	}
 	if self, err := peer.Decode(id); err == nil && hostname == identity.DefaultHostname(self) {

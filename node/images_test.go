@@ -64,9 +64,9 @@ func TestOnlyMembersGetImageData(t *testing.T) {
 	newcomer, operator := visitor(giver.tokens.Networks().Current), visitor(token.Network{})
 	root := giver.client()
 	defer root.Close()
-	admin := api.OperatorRequest{ID: operator.ID().String(), Name: "anna", Role: roles.RightAdmin, Hours: 1}
+	admin := api.UserRequest{ID: operator.ID().String(), Name: "anna", Role: roles.LevelAdmin, Hours: 1}
 	giver.until("the operator is let in", func() bool {
-		return giver.host.MembershipStatus(operator.ID()) == identity.StatusUser || do(root, api.AddOperator, admin) == nil
+		return giver.host.MembershipStatus(operator.ID()) == identity.StatusUser || do(root, api.AddUser, admin) == nil
 	})
 	for name, h := range map[string]*p2p.Host{"a newcomer with the token": newcomer, "an admin": operator} {
 		giver.until(name+" is admitted", func() bool {

@@ -179,7 +179,7 @@ func (a *testAgent) client() *api.Client { return api.NewClient(a.opts.RunDir) }
 
 // do asks for what is judged by its error alone.
 func do[Asked, Answered any](c *api.Client, e api.Endpoint[Asked, Answered], asked Asked) error {
-	_, err := api.Ask(context.Background(), c, e, asked)
+	_, err := api.Call(context.Background(), c, e, asked)
 	return err
 }
 

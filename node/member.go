@@ -36,7 +36,7 @@ type siteMember struct {
 	ledger *ledger.Ledger
 	// begun is when this node joined or came back, on the monotonic clock.
 	begun time.Time
-	watch *site.Watch
+	watch *site.Watcher
 	// company is who belongs to the site.
 	company *network.Company
 	// gossip is where this node is seen with the others of its site; nil before.
@@ -69,7 +69,7 @@ type siteMember struct {
 func (m *siteMember) live(ctx context.Context) (err error) {
 	a, l := m.agent, m.ledger
 	m.begun, m.successions, m.over = time.Now(), make(chan succession), make(chan struct{})
-	m.watch = site.NewWatch(a.identity.ID(), l, a.sayings, m.gossip.Load, a.opts.Config.UsesMesh())
+	m.watch = site.NewWatcher(a.identity.ID(), l, a.sayings, m.gossip.Load, a.opts.Config.UsesMesh())
 	m.company = &network.Company{Self: a.identity.ID(), View: l.View}
 	controllers := m.controllers()
 	a.member.Store(m)
@@ -146,10 +146,10 @@ func (m *siteMember) phase(_ context.Context, s *site.Snapshot) ([]string, error
 		a.enter(api.PhaseBlocked, kubernetes.RemovedSentence)
 	case roles.IsRevoked(s.View, s.Self):
 		a.enter(api.PhaseBlocked, "this node was revoked")
-	case !s.Founded() || !address.IsValid() || role == roles.None:
-		if s.Founded() {
+	case !s.IsFounded() || !address.IsValid() || role == roles.None:
+		if s.IsFounded() {
 			for _, sentence := range planner.Explain(s.InputSince(m.begun, time.Now()), s.Self) {
-				waiting = append(waiting, api.AboutThisNode(sentence))
+				waiting = append(waiting, api.WithNodeSubject(sentence))
 			}
 		}
 		a.enter(api.PhaseJoining, "")

@@ -10,7 +10,7 @@ import (
 
 // sample is this node as Prometheus sees it.
 func (v *view) sample() metrics.Sample {
-	s := metrics.Sample{Status: v.status(), Since: v.phases.present().Since}
+	s := metrics.Sample{Status: v.status(), PhaseSince: v.phases.present().Since}
 	host := v.host()
 	if host == nil {
 		return s
@@ -31,8 +31,8 @@ func (v *view) sample() metrics.Sample {
 		s.Peers = append(s.Peers, metrics.Peer{ID: p.ID, Path: path, Received: p.ReceivedBytes, Sent: p.SentBytes})
 	}
 	if m := v.place.member.Load(); m != nil && m.founded() {
-		if now, err := m.watch.Now(); err == nil {
-			s.Rollout = rollout.Look(now.Rollout(time.Now())).Phase
+		if now, err := m.watch.Snapshot(); err == nil {
+			s.Rollout = rollout.Status(now.Rollout(time.Now())).Phase
 		}
 	}
 	return s

@@ -42,7 +42,7 @@ type newcomer struct {
 	request ledger.EnrolmentRequest // what this node says of itself where it asks to be let in
 	gossip  *membership.Membership  // of all who have no site either
 	sites   *merge.Sites            // in sight
-	sayings *site.Sayings
+	sayings *site.FactCache
 	changed *notify.Notifier
 	enter   func(p api.Phase, reason string)
 	// founding is the one that this node takes part in, and begin has it take part anew.
@@ -57,7 +57,7 @@ type newcomer struct {
 
 	mu        sync.Mutex
 	view      string // the founders that were planned last
-	gathering planner.Gathering
+	gathering planner.SettleTimer
 	begun     time.Time
 
 	refused atomic.Value // why the site did not let this node in the last time, a string
@@ -250,7 +250,7 @@ func (n *newcomer) gather(plan planner.Founding) time.Duration {
 	view := fmt.Sprint(plan.Founders, plan.Masters)
 	changed := view != n.view
 	n.view = view
-	return n.gathering.Wait(time.Since(n.begun), changed)
+	return n.gathering.Remaining(time.Since(n.begun), changed)
 }
 
 // candidatesKnown returns this node and everybody alive without a site, as far
@@ -260,7 +260,7 @@ func (n *newcomer) candidatesKnown() (known []planner.Candidate, unknown []strin
 		if m.Status != membership.Alive && m.ID != n.host.ID() {
 			continue
 		}
-		f, ok := n.sayings.Of(m.ID)
+		f, ok := n.sayings.Get(m.ID)
 		if !ok {
 			unknown = append(unknown, fmt.Sprintf("node %s has not told its facts yet", identity.ShortID(m.ID)))
 			continue

@@ -18,7 +18,7 @@ func (p *place) observation(ctx context.Context) assessment.Observation {
 	if _, over := m.meeting.Ended(); over {
 		return assessment.Observation{} // like a newcomer: the other site will say what it is to be
 	}
-	now, err := m.watch.Now()
+	now, err := m.watch.Snapshot()
 	if err != nil {
 		return assessment.Observation{StateProblem: err.Error()}
 	}

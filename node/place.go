@@ -63,9 +63,9 @@ func (p *place) company() *network.Company {
 }
 
 // operator returns who has a key, by the copy of the decisions that this node has.
-func (p *place) operator(id roles.NodeID) (roles.Operator, bool) {
+func (p *place) operator(id roles.NodeID) (roles.User, bool) {
 	if m := p.member.Load(); m != nil {
-		return roles.OperatorOf(m.ledger.View(), id)
+		return roles.LookupUser(m.ledger.View(), id)
 	}
-	return roles.Operator{}, false
+	return roles.User{}, false
 }

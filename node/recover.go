@@ -39,7 +39,7 @@ func (p *place) recoverFrom(
 		return api.RecoveryPlan{}, fmt.Errorf("%w: %w", api.ErrRefused, err)
 	}
 	plan, do, err := m.planRecovery(ctx, ask, found)
-	if err != nil || len(plan.Refused) > 0 || !ask.Yes {
+	if err != nil || len(plan.Blockers) > 0 || !ask.Confirm {
 		return plan, err
 	}
 	// The command that asked may end before the recovery does. Go on all the same: half a recovery is worse than none.
@@ -57,7 +57,7 @@ func (p *place) recoverFrom(
 	plan.Statement = generations.Statement{Site: next, Node: string(m.self())}.String()
 	m.agent.log.Warn("the ledger was recovered", "site", next.ID, "reason", "somebody asked for it here")
 	m.agent.events.add("recovery", "generation "+plan.Generation+" begins on this node",
-		fmt.Sprintf("from decision %d; %d masters given up", plan.Index, len(plan.Lost)))
+		fmt.Sprintf("from decision %d; %d masters given up", plan.Index, len(plan.LostMasters)))
 	return plan, nil
 }
 
@@ -96,13 +96,13 @@ func (m *siteMember) planRecovery(
 	m.connectAll(ctx)
 	in := recovery.RecoveryInput{
 		Self: a.identity.ID(), Status: m.ledger.Status(), Sightings: m.ledger.Survey(ctx), LoseNewer: ask.LoseNewer,
-		Own: m.ledger.View(), Serving: a.cluster.Serves(ctx), Voters: site.EtcdVoters(m.k3s.Data.Etcd()),
+		Own: m.ledger.View(), Serving: a.cluster.Serves(ctx), Voters: site.CountEtcdVoters(m.k3s.Data.Etcd()),
 		KnownCA: k3s.KnownCAHash(), HasDatastore: k3s.HoldsDatastore(),
 		Damaged: a.distro.State().Datastore.Damaged != "", Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
 		Found: found, Behind: m.third.Behind(), HadAll: kubernetes.EtcdHadAll(a.opts.StateDir),
 	}
 	for _, f := range a.facts.All() {
-		if facts, ok := a.sayings.Of(f.ID); ok && f.ID != in.Self {
+		if facts, ok := a.sayings.Get(f.ID); ok && f.ID != in.Self {
 			in.Facts[f.ID] = facts
 		}
 	}

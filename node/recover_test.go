@@ -75,8 +75,8 @@ func requireReachedMastersBeginAnew(t *testing.T, a *testAgent) {
 	in.State.Policy.Kubernetes = true
 	in.State.Replacement = &roles.Replacement{Old: m.self(), Step: roles.StepRemove}
 	plan := in.Plan()
-	require.Empty(t, plan.Lost)
-	require.True(t, containsAny(plan.Loses, "gives its place up"), plan.Loses)
+	require.Empty(t, plan.LostMasters)
+	require.True(t, containsAny(plan.LostData, "gives its place up"), plan.LostData)
 	order, err := in.Order(plan)
 	require.NoError(t, err)
 	var anew []string
@@ -91,7 +91,7 @@ func requireReachedMastersBeginAnew(t *testing.T, a *testAgent) {
 		var role roles.RoleRecord
 		require.NoError(t, json.Unmarshal(change.Value, &role))
 		require.True(t, role.Role.IsMaster())
-		require.Equal(t, 1, role.Tenure)
+		require.Equal(t, 1, role.RoleGeneration)
 		require.Zero(t, role.Cleared)
 		anew = append(anew, change.Key)
 	}
@@ -106,10 +106,10 @@ func requireReachedMastersBeginAnew(t *testing.T, a *testAgent) {
 	}
 	in.State.Epoch = &roles.Epoch{N: 1, CAHash: "c0ffee"}
 	in.Facts = map[peer.ID]site.Facts{other: {Kubernetes: site.KubernetesFacts{CAHash: "c0ffee"}}}
-	require.True(t, containsAny(in.Plan().Refused, a.nameOf(other)+" answers, and holds what Kubernetes has stored"),
-		in.Plan().Refused)
+	require.True(t, containsAny(in.Plan().Blockers, a.nameOf(other)+" answers, and holds what Kubernetes has stored"),
+		in.Plan().Blockers)
 	in.Facts = nil
-	require.False(t, containsAny(in.Plan().Refused, "holds what Kubernetes has stored"))
+	require.False(t, containsAny(in.Plan().Blockers, "holds what Kubernetes has stored"))
 	require.Contains(t, in.Plan().Kubernetes, "EMPTY")
 	order, err = in.Order(in.Plan())
 	require.NoError(t, err)
@@ -136,9 +136,9 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 	addresses := roster(t, survivor)
 
 	// While there is a quorum there is nothing to recover.
-	plan, err := api.Ask(t.Context(), survivor.client(), api.RecoverLedger, api.RecoveryRequest{Yes: true})
+	plan, err := api.Call(t.Context(), survivor.client(), api.RecoverLedger, api.RecoveryRequest{Confirm: true})
 	require.NoError(t, err)
-	require.NotEmpty(t, plan.Refused)
+	require.NotEmpty(t, plan.Blockers)
 	require.False(t, plan.Done)
 	require.Zero(t, survivor.status().Generation)
 
@@ -165,20 +165,20 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 	require.Error(t, setDNS(survivor.client(), "nobody", []string{"192.0.2.1"}), "nothing is decided")
 
 	// A worker sends the operator to the master that is left.
-	plan, err = api.Ask(t.Context(), worker.client(), api.RecoverLedger, api.RecoveryRequest{})
+	plan, err = api.Call(t.Context(), worker.client(), api.RecoverLedger, api.RecoveryRequest{})
 	require.NoError(t, err)
-	require.True(t, containsAny(plan.Refused, survivor.opts.Hostname), plan.Refused)
+	require.True(t, containsAny(plan.Blockers, survivor.opts.Hostname), plan.Blockers)
 
 	// The plan first, and nothing changes.
-	plan, err = api.Ask(t.Context(), survivor.client(), api.RecoverLedger, api.RecoveryRequest{})
+	plan, err = api.Call(t.Context(), survivor.client(), api.RecoverLedger, api.RecoveryRequest{})
 	require.NoError(t, err)
-	require.Empty(t, plan.Refused)
-	require.ElementsMatch(t, []string{lost[0].opts.Hostname, lost[1].opts.Hostname}, plan.Lost)
+	require.Empty(t, plan.Blockers)
+	require.ElementsMatch(t, []string{lost[0].opts.Hostname, lost[1].opts.Hostname}, plan.LostMasters)
 	require.Len(t, plan.Copies, 2)
 	require.False(t, plan.Done)
 	require.Zero(t, survivor.status().Generation)
 
-	plan, err = api.Ask(t.Context(), survivor.client(), api.RecoverLedger, api.RecoveryRequest{Yes: true})
+	plan, err = api.Call(t.Context(), survivor.client(), api.RecoverLedger, api.RecoveryRequest{Confirm: true})
 	require.NoError(t, err)
 	require.True(t, plan.Done)
 	for _, a := range []*testAgent{survivor, worker} {
@@ -195,7 +195,7 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 	}
 	for _, a := range lost {
 		a.until("it gives way", func() bool { s := a.status(); return s.Generation == 1 && s.Quorum })
-		records, err := api.Ask(t.Context(), a.client(), api.GetDNS, nil)
+		records, err := api.Call(t.Context(), a.client(), api.GetDNS, nil)
 		require.NoError(t, err)
 		require.Len(t, records, 1, "it has what generation 1 decided")
 	}
@@ -216,8 +216,8 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	masters, workers := split(all)
 	require.Len(t, masters, 1)
 	admin := identitytest.FromSeed(t, 1)
-	require.NoError(t, do(masters[0].client(), api.AddOperator,
-		api.OperatorRequest{ID: admin.ID().String(), Name: "ada", Role: roles.RightAdmin, Hours: 1}))
+	require.NoError(t, do(masters[0].client(), api.AddUser,
+		api.UserRequest{ID: admin.ID().String(), Name: "ada", Role: roles.LevelAdmin, Hours: 1}))
 	for _, a := range workers {
 		a.until("it knows the admin", func() bool { _, known := a.operator(site.NodeID(admin.ID())); return known })
 	}
@@ -229,13 +229,13 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 
 	interrupted, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err := heir.recoverLedger(interrupted, api.RecoveryRequest{Yes: true})
+	_, err := heir.recoverLedger(interrupted, api.RecoveryRequest{Confirm: true})
 	require.ErrorIs(t, err, context.Canceled, "an interrupted command has not heard who answers")
 	require.Zero(t, heir.status().Generation)
 
-	plan, err := api.Ask(t.Context(), heir.client(), api.RecoverLedger, api.RecoveryRequest{Yes: true})
+	plan, err := api.Call(t.Context(), heir.client(), api.RecoverLedger, api.RecoveryRequest{Confirm: true})
 	require.NoError(t, err)
-	require.Empty(t, plan.Refused)
+	require.Empty(t, plan.Blockers)
 	require.True(t, plan.Done)
 	require.True(t, plan.NeedsConfirmation)
 	heir.until("a master", func() bool { return heir.status().Role == roles.Master && heir.status().Quorum })
@@ -259,7 +259,7 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	masters[0].start()
 	waits(masters[0])
 
-	recovery, err := api.Ask(t.Context(), heir.client(), api.GetRecovery, nil)
+	recovery, err := api.Call(t.Context(), heir.client(), api.GetRecovery, nil)
 	require.NoError(t, err)
 	signature, err := generations.Statement{
 		Site: ledger.Site{ID: recovery.Site, Generation: recovery.Generation}, Node: recovery.Node,
@@ -288,10 +288,10 @@ func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
 	require.NoError(t, err)
 	in.State.Policy.Kubernetes, in.State.Policy.HA = true, true // it was about to have more masters
 	in.State.Epoch = &roles.Epoch{N: 3, Init: site.NodeID(lost.identity.ID()), CAHash: "another"}
-	require.True(t, containsAny(in.Plan().Refused, "another cluster"))
+	require.True(t, containsAny(in.Plan().Blockers, "another cluster"))
 	in.State.Epoch.CAHash = "c0ffee"
 	plan := in.Plan()
-	require.Empty(t, plan.Refused)
+	require.Empty(t, plan.Blockers)
 	order, err := in.Order(plan)
 	require.NoError(t, err)
 	written := map[string][]byte{}
@@ -301,7 +301,7 @@ func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
 	var restore roles.Restore
 	require.NoError(t, json.Unmarshal(written[roles.KeyRestore], &restore))
 	require.Equal(t, roles.Restore{
-		N: 1e9, On: m.self(), Snapshot: "20261221-031500", Reason: "all masters were lost", Step: roles.RestoreBegun,
+		N: 1e9, Node: m.self(), Snapshot: "20261221-031500", Reason: "all masters were lost", Step: roles.RestoreStarted,
 	}, restore)
 	var epoch roles.Epoch
 	require.NoError(t, json.Unmarshal(written[roles.KeyEpoch], &epoch))
@@ -309,7 +309,7 @@ func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
 	var role roles.RoleRecord
 	require.NoError(t, json.Unmarshal(written[roles.RoleKey(m.self())], &role))
 	require.Equal(t, roles.Master, role.Role, "nobody can join SQLite")
-	require.Equal(t, 1, role.Tenure, "what it has as a worker goes")
+	require.Equal(t, 1, role.RoleGeneration, "what it has as a worker goes")
 	require.Contains(t, written, roles.SecretKey(roles.SecretServerToken))
 	require.Equal(t, generations.SnapshotSigningKey("key"), order.ConfirmKey, "a restore confirms itself")
 	require.False(t, plan.NeedsConfirmation)
@@ -317,7 +317,7 @@ func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
 
 	in.Found = nil
 	in.Facts = map[peer.ID]site.Facts{lost.identity.ID(): {
-		Kubernetes: site.KubernetesFacts{Copied: site.CopyFacts{On: m.self(), Taken: time.Unix(1e9, 0)}},
+		Kubernetes: site.KubernetesFacts{Backup: site.BackupFacts{Node: m.self(), CreatedAt: time.Unix(1e9, 0)}},
 	}}
 	require.Contains(t, in.Plan().Kubernetes, heir.opts.Hostname+" keeps a copy of what Kubernetes had stored")
 }

@@ -32,7 +32,7 @@ func (r reboots) ask(ctx context.Context, asked api.RebootRequest) (said api.Reb
 		return api.RebootState{Reason: "this machine belongs to no site"}, nil
 	default:
 		var now *site.Snapshot
-		if now, err = m.watch.Now(); err == nil {
+		if now, err = m.watch.Snapshot(); err == nil {
 			said, err = m.reboot.Ask(ctx, now, asked.Force, r.phases.present().Phase == api.PhaseRunning)
 		}
 	}

@@ -47,9 +47,9 @@ func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 	before := roster(t, all[0])
 
 	for _, a := range all {
-		asked, err := api.Ask(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+		asked, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 		require.NoError(t, err)
-		require.True(t, asked.Asked)
+		require.True(t, asked.Requested)
 	}
 	var order []*testAgent
 	for range all {
@@ -89,7 +89,7 @@ func stayAway(t *testing.T, a *testAgent, all []*testAgent) {
 			continue
 		}
 		other.until("it waits for who is away", func() bool {
-			now, _ := other.member.Load().watch.Now()
+			now, _ := other.member.Load().watch.Snapshot()
 			return slices.Contains(other.why(), waits) &&
 				now.Health(time.Now())[site.NodeID(a.identity.ID())].DeadFor > 5*time.Second
 		})
@@ -100,9 +100,9 @@ func TestAMachineWithoutASiteAsksNobody(t *testing.T) {
 	a := newTestAgent(t, "box", loopback(testToken(t), "", 2))
 	a.start()
 	a.until("it looks for others", func() bool { return a.phase().Phase == api.PhaseSearching })
-	asked, err := api.Ask(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	asked, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
-	require.False(t, asked.Asked)
+	require.False(t, asked.Requested)
 	require.NoFileExists(t, filepath.Join(a.opts.RunDir, restart.WishFile))
 }
 
@@ -113,10 +113,10 @@ func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
 	a.start()
 	a.until("running", func() bool { return a.phase().Phase == api.PhaseRunning && len(a.why()) == 0 })
 
-	_, err := api.Ask(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	_, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
 	<-told
-	_, err = api.Ask(t.Context(), a.client(), api.Reboot, api.RebootRequest{Cancel: true})
+	_, err = api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{Cancel: true})
 	var exit *api.ExitError
 	require.ErrorAs(t, err, &exit)
 	require.Equal(t, api.ExitRefused, exit.Code)
@@ -132,17 +132,17 @@ func TestANodeThatIsBackAndNotWellRestartsWithoutATurn(t *testing.T) {
 	running := func() bool { return a.phase().Phase == api.PhaseRunning }
 	a.start()
 	a.until("running", running)
-	asked, err := api.Ask(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	asked, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
-	require.True(t, asked.Asked)
+	require.True(t, asked.Requested)
 	<-told
 	a.stop()
 	require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.WishFile)))
 
 	a.start()
 	a.until("running", running)
-	asked, err = api.Ask(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	asked, err = api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
-	require.False(t, asked.Asked)
+	require.False(t, asked.Requested)
 	require.Contains(t, asked.Reason, "not well yet")
 }

@@ -34,11 +34,11 @@ type view struct {
 	phases   *phases
 	loop     *loop
 	image    *assessment.Judge
-	notices  *webhook.Notices
+	notices  *webhook.Notifier
 	position *network.Position
 	mesh     *network.Mesh
 	sites    *merge.Sites
-	sayings  *site.Sayings
+	sayings  *site.FactCache
 	host     func() *p2p.Host // returns nil before there is one, as gossip does
 	gossip   func() *membership.Membership
 }
@@ -48,7 +48,7 @@ func (v *view) status() api.Status {
 	s := api.Status{
 		ID: v.self.String(), Hostname: v.hostname, Phase: v.phases.present().Phase, Version: api.Version,
 		Voters: []string{}, Conflicts: []string{}, Drift: []string{}, WaitingFor: v.why(),
-		Warnings: append(append([]string{}, v.warnings...), api.Said(v.notices.Problem())...),
+		Warnings: append(append([]string{}, v.warnings...), api.OptionalMessage(v.notices.Problem())...),
 	}
 	var own site.Facts
 	v.image.Tell(&own)
@@ -67,15 +67,15 @@ func (v *view) status() api.Status {
 	l := m.ledger
 	s.Site, s.Generation, s.Index = l.Site().ID, generations.Number(l.Site().Generation), l.Index()
 	s.Drift = append(s.Drift, v.drift()...)
-	s.Warnings = append(append(s.Warnings, s.Drift...), api.Said(v.position.CutOff())...)
+	s.Warnings = append(append(s.Warnings, s.Drift...), api.OptionalMessage(v.position.CutOff())...)
 	ls := l.Status()
-	if now, err := m.watch.Now(); err == nil {
-		s.MayFail, s.Masters = now.MayFail(ls), len(now.State.Holders())
-		s.Warnings = append(s.Warnings, api.Said(member.LostMasterSettings(now, v.config))...)
+	if now, err := m.watch.Snapshot(); err == nil {
+		s.FaultTolerance, s.Masters = now.FaultTolerance(ls), len(now.State.Masters())
+		s.Warnings = append(s.Warnings, api.OptionalMessage(member.LostMasterSettings(now, v.config))...)
 	}
-	s.DiskOpens, s.DiskAdvice = m.neighbours.Opens(), m.neighbours.Advice()
+	s.DiskUnlock, s.DiskUnlockHint = m.neighbours.Opens(), m.neighbours.Advice()
 	if v.image.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
-		s.DiskOpens, s.DiskAdvice = "", disk.PlainAdvice
+		s.DiskUnlock, s.DiskUnlockHint = "", disk.PlainAdvice
 	}
 	s.Quorum = ls.HasQuorum
 	for _, id := range ls.Voters {
@@ -89,8 +89,8 @@ func (v *view) status() api.Status {
 			s.Hostname, s.Role, s.Address = r.Hostname, r.Role, r.Address
 		}
 	}
-	if now, err := m.watch.Now(); err == nil && s.DiskOpens != "" {
-		s.RecoveryAt = disk.WhoHasRecoveryKey(now)
+	if now, err := m.watch.Snapshot(); err == nil && s.DiskUnlock != "" {
+		s.RecoveryKeyLocation = disk.WhoHasRecoveryKey(now)
 	}
 	return s
 }
@@ -125,7 +125,7 @@ func (v *view) rows() []api.Node {
 	var all []api.Node
 	for _, id := range known {
 		node := site.NodeID(id)
-		f, _ := v.sayings.Of(id)
+		f, _ := v.sayings.Get(id)
 		r := api.Node{
 			ID: id.String(), Hostname: cmp.Or(state.Names[node], f.Hostname), Role: state.Roles[node],
 			Phase: f.Phase, Ready: f.Ready, Version: f.Version, K3sVersion: f.Kubernetes.Version,
@@ -133,7 +133,7 @@ func (v *view) rows() []api.Node {
 			LastSeen: time.Now().UTC(),
 		}
 		if member, enrolled := state.Member(node); enrolled {
-			r.Unapproved = !state.Trusts(member)
+			r.Unapproved = !state.IsTrusted(member)
 		}
 		if address, ok := state.Addresses[node]; ok {
 			r.Address = address.String()

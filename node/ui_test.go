@@ -20,16 +20,16 @@ func TestAnOpenPageSaysThatItsOperatorIsOut(t *testing.T) {
 	a := startAlone(t)
 	root := a.client()
 	defer root.Close()
-	laptop := remote.Laptop{Dir: t.TempDir()}
+	laptop := remote.Config{Dir: t.TempDir()}
 	key, err := laptop.Key()
 	require.NoError(t, err)
-	anna := api.OperatorRequest{ID: key.ID().String(), Name: "anna", Role: roles.RightViewer, Hours: 24}
-	a.until("operators are let in", func() bool { _, err := api.Ask(t.Context(), root, api.AddOperator, anna); return err == nil })
-	site, err := api.Ask(t.Context(), root, api.GetSite, nil)
+	anna := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer, Hours: 24}
+	a.until("operators are let in", func() bool { _, err := api.Call(t.Context(), root, api.AddUser, anna); return err == nil })
+	site, err := api.Call(t.Context(), root, api.GetSite, nil)
 	require.NoError(t, err)
-	require.NoError(t, laptop.Keep(site))
+	require.NoError(t, laptop.SaveSite(site))
 
-	ways := laptop.Ways(site.Name)
+	ways := laptop.ClientPool(site.Name)
 	defer ways.Close()
 	server, err := ui.Listen(func(_ context.Context, id string) (*api.Client, error) { return ways.Client(id), nil })
 	require.NoError(t, err)
@@ -59,7 +59,7 @@ func TestAnOpenPageSaysThatItsOperatorIsOut(t *testing.T) {
 	require.Contains(t, get(page), "You are anna, viewer")
 	require.NotContains(t, get(page), "Restart…")
 
-	require.NoError(t, do(root, api.RemoveOperator, anna.ID))
+	require.NoError(t, do(root, api.RemoveUser, anna.ID))
 	a.until("the page says so", func() bool { return strings.Contains(get(page), "does not know") })
 	require.Contains(t, get(page), "This page is old")
 }

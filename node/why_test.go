@@ -94,7 +94,7 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 		"what the planner waits for names whom it is about": {
 			siteView: siteView{
 				self: n(1), founded: true, status: voter, health: alive(1, 2),
-				waiting: []planner.Waiting{
+				waiting: []planner.WaitReason{
 					{ID: n(3), Reason: "it has been dead for 5s"},
 					{ID: n(1), Reason: "it is not Ready yet"},
 					{Reason: "1 more master must come"},
@@ -173,8 +173,8 @@ func TestWhoLostTheOnlyMasterIsSentToTheCopyOfItsData(t *testing.T) {
 func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
 	self, lost, here := site.NodeID(test.RandPeerIDFatal(t)), site.NodeID(test.RandPeerIDFatal(t)),
 		site.NodeID(test.RandPeerIDFatal(t))
-	state := roles.State{Masters: []roles.NodeID{self, lost, here}, Members: []roles.Member{{ID: self}}}
-	require.ElementsMatch(t, state.Masters, site.Watched(state))
+	state := roles.State{FoundingMasters: []roles.NodeID{self, lost, here}, Members: []roles.Member{{ID: self}}}
+	require.ElementsMatch(t, state.FoundingMasters, site.WatchedNodes(state))
 	view := siteView{
 		self: self, founded: true, status: ledger.Status{Voter: true, HasQuorum: true}, state: state,
 		health: map[roles.NodeID]roles.Health{
@@ -192,7 +192,7 @@ func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
 func TestEveryPhaseButRunningSaysSomething(t *testing.T) {
 	for phase := range transitions {
 		if phase != api.PhaseRunning {
-			require.NotEmpty(t, api.PhaseWords[phase], phase)
+			require.NotEmpty(t, api.PhaseDescriptions[phase], phase)
 		}
 	}
 }
@@ -201,7 +201,7 @@ func TestTheUnhappyAreNeverWithoutASentence(t *testing.T) {
 	a := newTestAgent(t, "lonely", loopback(testToken(t), "", 2))
 	agent, err := New(a.opts)
 	require.NoError(t, err)
-	require.Equal(t, []string{api.PhaseWords[api.PhaseStarting]}, agent.view.status().WaitingFor, "before it runs")
+	require.Equal(t, []string{api.PhaseDescriptions[api.PhaseStarting]}, agent.view.status().WaitingFor, "before it runs")
 	require.NoError(t, agent.close())
 
 	a.start()

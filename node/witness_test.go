@@ -29,10 +29,10 @@ func TestWitnessPass_IsNotReadableByViewersOrWorkers(t *testing.T) {
 	}
 	requireHidden := func(pass string) {
 		t.Helper()
-		policy, err := api.Ask(t.Context(), a.client(), api.GetPolicy, nil)
+		policy, err := api.Call(t.Context(), a.client(), api.GetPolicy, nil)
 		require.NoError(t, err)
-		require.Equal(t, roles.PublicWitness(line(pass)), policy.Witness)
-		records, err := api.Ask(t.Context(), a.client(), api.GetLedger, "")
+		require.Equal(t, roles.PublicWitnessSpec(line(pass)), policy.Witness)
+		records, err := api.Call(t.Context(), a.client(), api.GetLedger, "")
 		require.NoError(t, err)
 		facts := site.Facts{Policy: member.PolicyOf(a.opts.Config)}
 		readable, err := json.Marshal([]any{records, facts, a.status()})
@@ -43,17 +43,17 @@ func TestWitnessPass_IsNotReadableByViewersOrWorkers(t *testing.T) {
 	requireHidden(configured)
 	a.until("the line is sealed", func() bool { return sealed() == line(configured) })
 
-	_, err := api.Ask(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": line(changed)})
+	_, err := api.Call(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": line(changed)})
 	require.NoError(t, err)
 	requireHidden(changed)
 	require.Equal(t, line(changed), sealed())
 
-	withoutPass := roles.PublicWitness(line(changed))
-	_, err = api.Ask(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": withoutPass})
+	withoutPass := roles.PublicWitnessSpec(line(changed))
+	_, err = api.Call(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": withoutPass})
 	requireExit(t, api.ExitUsage, err)
 	require.Equal(t, line(changed), sealed())
 
-	_, err = api.Ask(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": ""})
+	_, err = api.Call(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": ""})
 	require.NoError(t, err)
 	require.Empty(t, sealed())
 }

@@ -7,14 +7,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// decidedSite has the masters a, b and c in epoch 1, and the worker w.
-func decidedSite() State {
+// testState has the masters a, b and c in epoch 1, and the worker w.
+func testState() State {
 	p := DefaultPolicy()
 	p.HA, p.AdditionalMasters, p.Range = true, 2, netip.MustParsePrefix("10.1.0.0/16")
-	s := State{Policy: p, Masters: []NodeID{"a", "b", "c"}}
+	s := State{Policy: p, FoundingMasters: []NodeID{"a", "b", "c"}}
 	roles := []Role{MasterInit, MasterHA, MasterHA, Worker}
 	for i, id := range []NodeID{"a", "b", "c", "w"} {
-		s.Members = append(s.Members, Member{ID: id, Hostname: string(id), Joined: 1})
+		s.Members = append(s.Members, Member{ID: id, Hostname: string(id), JoinIndex: 1})
 		addr := netip.AddrFrom4([4]byte{10, 1, 0, byte(i + 1)})
 		s = Apply(s, AssignAddress{ID: id, Addr: addr, Counter: uint64(i + 2)}, AssignName{ID: id, Name: string(id)})
 		if i == 0 {
@@ -27,7 +27,7 @@ func decidedSite() State {
 
 func TestADecisionWhoseRequirementFailsChangesNothing(t *testing.T) {
 	withCA := func(s *State) { s.Epoch.CAHash = "c0ffee" }
-	newcomer := func(s *State) { s.Members = append(s.Members, Member{ID: "n", Joined: 2}) }
+	newcomer := func(s *State) { s.Members = append(s.Members, Member{ID: "n", JoinIndex: 2}) }
 	for name, test := range map[string]struct {
 		prepare  func(*State)
 		decision Decision
@@ -63,7 +63,7 @@ func TestADecisionWhoseRequirementFailsChangesNothing(t *testing.T) {
 		"another epoch formed":          {withCA, MarkFormed{N: 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			before := decidedSite()
+			before := testState()
 			if test.prepare != nil {
 				test.prepare(&before)
 			}
@@ -73,9 +73,9 @@ func TestADecisionWhoseRequirementFailsChangesNothing(t *testing.T) {
 }
 
 func TestApplyLeavesItsArgumentAlone(t *testing.T) {
-	before := decidedSite()
+	before := testState()
 	before.Epoch.CAHash = "c0ffee"
-	before.Members = append(before.Members, Member{ID: "n", Joined: 2})
+	before.Members = append(before.Members, Member{ID: "n", JoinIndex: 2})
 	want := before.Clone()
 	Apply(before, AssignAddress{ID: "n", Addr: netip.MustParseAddr("10.1.0.5"), Counter: 6})
 	Apply(before, AssignName{ID: "n", Name: "n"})
@@ -86,32 +86,32 @@ func TestApplyLeavesItsArgumentAlone(t *testing.T) {
 
 // Else the two masters would be all of etcd until somebody notices that the third member is gone.
 func TestTheThirdVoteBeginsAnewWithTheEtcdOfASnapshot(t *testing.T) {
-	s := decidedSite()
+	s := testState()
 	s.Epoch.CAHash = "c0ffee"
 	s.Roles["c"] = Worker
-	s.ThirdVote = &ThirdVote{N: 1, Witness: "witness1-x@192.0.2.9:4849", Kept: true, Member: "f"}
-	s.Restore = &Restore{N: 1, On: "a", Snapshot: "x", Step: RestoreDropped}
-	called := Apply(s, EndRestore{N: 1})
-	require.Equal(t, RestoreCalledOff, called.Restore.Step)
-	require.Equal(t, s.ThirdVote, called.ThirdVote, "b goes on with the etcd that there was")
+	s.Tiebreaker = &Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
+	s.Restore = &Restore{N: 1, Node: "a", Snapshot: "x", Step: RestoreCancelling}
+	called := Apply(s, FinishRestore{N: 1})
+	require.Equal(t, RestoreCancelled, called.Restore.Step)
+	require.Equal(t, s.Tiebreaker, called.Tiebreaker, "b goes on with the etcd that there was")
 
-	s.Restore.Step = RestoreServes
-	done := Apply(s, EndRestore{N: 1})
-	require.Equal(t, RestoreDone, done.Restore.Step)
-	require.Equal(t, &ThirdVote{N: 2, Witness: s.ThirdVote.Witness, Former: "f"}, done.ThirdVote)
-	require.True(t, done.AwaitsThirdVote("b"))
+	s.Restore.Step = RestoreServing
+	next := Apply(s, FinishRestore{N: 1})
+	require.Equal(t, RestoreDone, next.Restore.Step)
+	require.Equal(t, &Tiebreaker{N: 2, Witness: s.Tiebreaker.Witness, PreviousMember: "f"}, next.Tiebreaker)
+	require.True(t, next.IsWaitingForTiebreaker("b"))
 }
 
 // The ledger takes no request for a node that is no member, and with it refuses the whole plan.
 func TestWhatWasAskedForANodeThatWasRevokedSinceIsNotAskedAgain(t *testing.T) {
 	for _, member := range []bool{true, false} {
-		s := State{Replacement: &Replacement{Old: "w", Step: StepRemove, Asked: RequestRemove}}
+		s := State{Replacement: &Replacement{Old: "w", Step: StepRemove, Request: RequestRemove}}
 		if member {
 			s.Members = []Member{{ID: "w"}}
 		}
-		s = Apply(s, CallOffReplacement{Old: "w"})
+		s = Apply(s, CancelReplacement{Old: "w"})
 		require.Nil(t, s.Replacement)
-		_, asked := s.Requests["w"]
-		require.Equal(t, member, asked)
+		_, request := s.Requests["w"]
+		require.Equal(t, member, request)
 	}
 }

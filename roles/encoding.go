@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// maxNewer bounds the fields of a record that this version does not know, in bytes. Whoever writes the record next
+// maxUnknownFieldsSize bounds the fields of a record that this version does not know, in bytes. Whoever writes the record next
 // carries them along, so nobody could take them out again.
-const maxNewer = 1 << 10
+const maxUnknownFieldsSize = 1 << 10
 
 // encode returns a record of type T in the one form that the ledger keeps. The fields of from that T does not have, at
 // every depth, go with it: a newer version wrote them, and the node that changes another field must not undo that.
@@ -21,29 +21,29 @@ func encode[T any](value T, from []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode record: %w", err)
 	}
-	fields, isObject := parse(text).(map[string]any)
+	fields, isObject := parseJSON(text).(map[string]any)
 	if !isObject {
 		return nil, fmt.Errorf("encode record: %.64q is not a JSON object", text)
 	}
 	known := len(text)
 	if len(from) > 0 {
-		adopt(reflect.TypeFor[T](), fields, parse(from))
+		mergeUnknown(reflect.TypeFor[T](), fields, parseJSON(from))
 	}
-	if v, there := fields["version"]; !there || v == json.Number("0") {
+	if v, exists := fields["version"]; !exists || v == json.Number("0") {
 		fields["version"] = recordVersion
 	}
 	text, err = json.Marshal(fields)
 	if err != nil {
 		return nil, fmt.Errorf("encode record: %w", err)
 	}
-	if newer := len(text) - known; newer > maxNewer {
-		return nil, fmt.Errorf("%d bytes are in fields that this version does not know, more than %d", newer, maxNewer)
+	if unknown := len(text) - known; unknown > maxUnknownFieldsSize {
+		return nil, fmt.Errorf("%d bytes are in fields that this version does not know, more than %d", unknown, maxUnknownFieldsSize)
 	}
 	return text, nil
 }
 
-// parse returns a JSON text as maps, lists, strings and numbers as they are written; nil if it is no JSON.
-func parse(text []byte) any {
+// parseJSON returns a JSON text as maps, lists, strings and numbers as they are written; nil if it is no JSON.
+func parseJSON(text []byte) any {
 	var tree any
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
@@ -53,29 +53,29 @@ func parse(text []byte) any {
 	return tree
 }
 
-// adopt adds to a value of type t, as JSON, what another one has in fields that t does not have. A known field that is
+// mergeUnknown adds to a value of type t, as JSON, what another one has in fields that t does not have. A known field that is
 // absent was cleared (omitempty) and stays away. So does one in another spelling, such as "Leases" for "leases":
 // encoding/json would read it, and nobody has judged it.
-func adopt(t reflect.Type, value, from any) {
+func mergeUnknown(t reflect.Type, value, from any) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
 	switch value := value.(type) {
 	case map[string]any:
 		if from, same := from.(map[string]any); same {
-			adoptFields(t, value, from)
+			mergeUnknownFields(t, value, from)
 		}
 	case []any:
 		if from, same := from.([]any); same && t.Kind() == reflect.Slice {
-			adoptItems(t.Elem(), value, from)
+			mergeUnknownItems(t.Elem(), value, from)
 		}
 	}
 }
 
-func adoptFields(t reflect.Type, value, from map[string]any) {
+func mergeUnknownFields(t reflect.Type, value, from map[string]any) {
 	if t.Kind() == reflect.Map {
 		for key, item := range value {
-			adopt(t.Elem(), item, from[key])
+			mergeUnknown(t.Elem(), item, from[key])
 		}
 		return
 	}
@@ -93,24 +93,24 @@ func adoptFields(t reflect.Type, value, from map[string]any) {
 			known[name] = reflect.TypeFor[any]()
 		}
 	}
-	for name, theirs := range from {
+	for name, other := range from {
 		if field := known[name]; field != nil {
-			adopt(field, value[name], theirs)
+			mergeUnknown(field, value[name], other)
 			continue
 		}
-		respelled := func(ours string) bool { return strings.EqualFold(ours, name) }
-		if !slices.ContainsFunc(slices.Collect(maps.Keys(known)), respelled) {
-			value[name] = theirs
+		sameIgnoringCase := func(ours string) bool { return strings.EqualFold(ours, name) }
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(known)), sameIgnoringCase) {
+			value[name] = other
 		}
 	}
 }
 
-// adoptItems does the same for the items of a list. An item may have moved, so it is found by what t knows of it.
-func adoptItems(t reflect.Type, value, from []any) {
+// mergeUnknownItems does the same for the items of a list. An item may have moved, so it is found by what t knows of it.
+func mergeUnknownItems(t reflect.Type, value, from []any) {
 	if !slices.ContainsFunc(value, func(item any) bool { _, isObject := item.(map[string]any); return isObject }) {
 		return
 	}
-	theirs := map[string]any{}
+	other := map[string]any{}
 	for _, item := range from {
 		known := reflect.New(t)
 		if text, err := json.Marshal(item); err != nil || json.Unmarshal(text, known.Interface()) != nil {
@@ -120,15 +120,15 @@ func adoptItems(t reflect.Type, value, from []any) {
 		if err != nil {
 			continue
 		}
-		theirs[spell(parse(text))] = item
+		other[canonicalJSON(parseJSON(text))] = item
 	}
 	for _, item := range value {
-		adopt(t, item, theirs[spell(item)])
+		mergeUnknown(t, item, other[canonicalJSON(item)])
 	}
 }
 
-// spell returns a parsed JSON value as text, with its fields in order.
-func spell(value any) string {
+// canonicalJSON returns a parsed JSON value as text, with its fields in order.
+func canonicalJSON(value any) string {
 	text, _ := json.Marshal(value) // it was JSON before
 	return string(text)
 }

@@ -16,56 +16,56 @@ import (
 // Whatever text somebody proposes: what the judge read in it is what everybody reads, now and after any number of later
 // writes by nodes that change nothing.
 func TestWhatIsJudgedIsWhatIsKept(t *testing.T) {
-	c := newCourt(t)
+	c := newFixture(t)
 	whole := map[string]string{ // kinds of which few random texts can be read
 		KeyPolicy: string(c.json(DefaultPolicy())),
 		KeyRollout: string(c.json(rollout.State{
 			Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7"}), Staged: true, Fence: 1,
-			Past:       []rollout.Past{{Origin: "a"}, {Image: rollout.Image{Version: "v7"}}},
+			History:    []rollout.HistoryEntry{{Origin: "a"}, {Image: rollout.Image{Version: "v7"}}},
 			Leases:     map[string]rollout.Lease{"node-w1": {Fence: 1}},
-			Holds:      map[string]rollout.Held{"": {Reason: "a"}},
-			Quarantine: []rollout.Misfit{{Digest: "b"}},
+			Holds:      map[string]rollout.HoldInfo{"": {Reason: "a"}},
+			Quarantine: []rollout.QuarantineEntry{{Digest: "b"}},
 		})),
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		k := rapid.SampledFrom(kinds).Draw(t, "kind")
+		k := rapid.SampledFrom(recordKinds).Draw(t, "kind")
 		key := k.key
 		if strings.HasSuffix(key, "/") {
 			key += string(c.w1)
 		}
 		texts := []*rapid.Generator[string]{
-			textsOf(typeOf(k)), rapid.Map(rapid.SliceOf(rapid.Byte()), func(b []byte) string { return string(b) }),
+			jsonGenerator(typeOf(k)), rapid.Map(rapid.SliceOf(rapid.Byte()), func(b []byte) string { return string(b) }),
 		}
 		if record := whole[k.key]; record != "" {
-			texts = append(texts, padded(record))
+			texts = append(texts, withExtraFields(record))
 		}
 		text := []byte(rapid.OneOf(texts...).Draw(t, "text"))
 		author := rapid.SampledFrom([]NodeID{c.coordinator, c.master, c.w1, c.w2}).Draw(t, "author")
-		p := Proposal{Author: author, Coordinator: c.coordinator, Before: c.book, Proofs: words{}}
-		kept, err := p.keep(key, text)
+		p := Proposal{Author: author, Coordinator: c.coordinator, Before: c.fakeView, Verifier: fakeVerifier{}}
+		kept, err := p.normalize(key, text)
 		if err != nil {
 			return
 		}
 		// readings are texts without what this version does not know.
-		judged, err := k.keep(text, nil)
+		judged, err := k.normalize(text, nil)
 		require.NoError(t, err)
-		requireOneSpelling(t, parse(kept))
+		requireUniqueKeys(t, parseJSON(kept))
 		for range 3 {
-			reading, err := k.keep(kept, nil)
+			reading, err := k.normalize(kept, nil)
 			require.NoError(t, err)
 			require.Equal(t, string(judged), string(reading))
-			require.LessOrEqual(t, len(kept), len(reading)+maxNewer+20)
-			p.Before = c.with(Written{Key: key, Value: kept})
+			require.LessOrEqual(t, len(kept), len(reading)+maxUnknownFieldsSize+20)
+			p.Before = c.with(Mutation{Key: key, Value: kept})
 			p.Author = rapid.SampledFrom([]NodeID{c.coordinator, c.master, c.w1, c.w2}).Draw(t, "next author")
-			again, err := p.keep(key, kept)
+			seen, err := p.normalize(key, kept)
 			require.NoError(t, err)
-			require.Equal(t, string(kept), string(again), "who changes nothing changes nothing")
+			require.Equal(t, string(kept), string(seen), "who changes nothing changes nothing")
 		}
 	})
 }
 
-// requireOneSpelling fails for an object that has a field twice, as a decoder that ignores case sees it.
-func requireOneSpelling(t *rapid.T, value any) {
+// requireUniqueKeys fails for an object that has a field twice, as a decoder that ignores case sees it.
+func requireUniqueKeys(t *rapid.T, value any) {
 	switch value := value.(type) {
 	case map[string]any:
 		seen := map[string]bool{}
@@ -75,24 +75,24 @@ func requireOneSpelling(t *rapid.T, value any) {
 				require.False(t, seen[folded], "%s is there in two spellings", name)
 			}
 			seen[folded] = true
-			requireOneSpelling(t, field)
+			requireUniqueKeys(t, field)
 		}
 	case []any:
 		for _, item := range value {
-			requireOneSpelling(t, item)
+			requireUniqueKeys(t, item)
 		}
 	}
 }
 
 // typeOf returns the type of a kind's records.
-func typeOf(k kind) reflect.Type {
-	change := reflect.TypeOf(k.record).Field(0).Type.In(0)
+func typeOf(k recordKind) reflect.Type {
+	change := reflect.TypeOf(k.recordHandler).Field(0).Type.In(0)
 	record, _ := change.FieldByName("new")
 	return record.Type
 }
 
-// padded puts more fields into the objects of a text: some are there already, some in another spelling.
-func padded(text string) *rapid.Generator[string] {
+// withExtraFields puts more fields into the objects of a text: some are there already, some in another spelling.
+func withExtraFields(text string) *rapid.Generator[string] {
 	return rapid.Custom(func(r *rapid.T) string {
 		names := regexp.MustCompile(`"(\w+)":`).FindAllString(text+`"newer":`, -1)
 		return regexp.MustCompile(`\{"`).ReplaceAllStringFunc(text, func(begin string) string {
@@ -117,12 +117,12 @@ var leaves = rapid.SampledFrom([]string{
 	`[{"digest":"evil","source":"evil"}]`, `{"node-m":{"fence":1}}`,
 })
 
-// textsOf makes JSON that is like a value of a type: some fields are spelled otherwise, twice there, or nobody's.
-func textsOf(t reflect.Type) *rapid.Generator[string] {
-	return rapid.Custom(func(r *rapid.T) string { return drawText(r, t, 4) })
+// jsonGenerator makes JSON that is like a value of a type: some fields are spelled otherwise, twice there, or nobody's.
+func jsonGenerator(t reflect.Type) *rapid.Generator[string] {
+	return rapid.Custom(func(r *rapid.T) string { return drawJSON(r, t, 4) })
 }
 
-func drawText(r *rapid.T, t reflect.Type, depth int) string {
+func drawJSON(r *rapid.T, t reflect.Type, depth int) string {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
@@ -141,7 +141,7 @@ func drawText(r *rapid.T, t reflect.Type, depth int) string {
 			if rapid.IntRange(0, 3).Draw(r, "respelled") == 0 {
 				name = strings.ReplaceAll(strings.ToUpper(name[:1])+name[1:], "s", "\u017f")
 			}
-			parts = append(parts, fmt.Sprintf("%q:%s", name, drawText(r, field.Type, depth-1)))
+			parts = append(parts, fmt.Sprintf("%q:%s", name, drawJSON(r, field.Type, depth-1)))
 		}
 		if len(parts) == 0 && rapid.Bool().Draw(r, "text") {
 			return leaves.Draw(r, "leaf")
@@ -153,7 +153,7 @@ func drawText(r *rapid.T, t reflect.Type, depth int) string {
 	case reflect.Map:
 		for range count() {
 			parts = append(parts, fmt.Sprintf("%q:%s", rapid.SampledFrom([]string{"node-w1", "b"}).Draw(r, "key"),
-				drawText(r, t.Elem(), depth-1)))
+				drawJSON(r, t.Elem(), depth-1)))
 		}
 		return "{" + strings.Join(parts, ",") + "}"
 	case reflect.Slice:
@@ -161,7 +161,7 @@ func drawText(r *rapid.T, t reflect.Type, depth int) string {
 			return leaves.Draw(r, "leaf")
 		}
 		for range count() {
-			parts = append(parts, drawText(r, t.Elem(), depth-1))
+			parts = append(parts, drawJSON(r, t.Elem(), depth-1))
 		}
 		return "[" + strings.Join(parts, ",") + "]"
 	}
@@ -171,9 +171,9 @@ func drawText(r *rapid.T, t reflect.Type, depth int) string {
 // A worker may write the rollout's record to hold its own turn. It once hid a lease for a master under "Leases", and a
 // source for its image under "pa\u017ft": both came out when somebody else wrote the record.
 func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
-	c := newCourt(t)
+	c := newFixture(t)
 	v7 := rollout.Image{Digest: "sha256:7", Version: "v7", Source: "oci:r/box:v7"}
-	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(v7), Revision: "1"}, rollout.Ready{})
+	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(v7), Revision: "1"}, rollout.MarkStaged{})
 	c.put(KeyRollout, now)
 	evil := `{"digest":"sha256:evil","version":"v8","source":"oci:attacker/evil"}`
 	smuggled := `{"pa\u017ft":[` + evil + `],"Leases":{"node-m":{"fence":1,"image":` + evil + `}},"leases":null,` +
@@ -181,8 +181,8 @@ func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
 
 	openly := now
 	openly.Leases = map[string]rollout.Lease{"node-m": {Fence: 1}}
-	c.refused("only the coordinator says who may restart", c.w1, KeyRollout, openly)
-	kept, err := c.judge(c.w1, txn{}.Set(KeyRollout, []byte(smuggled)))
+	c.requireRefused("only the coordinator says who may restart", c.w1, KeyRollout, openly)
+	kept, err := c.validate(c.w1, txn{}.Set(KeyRollout, []byte(smuggled)))
 	require.NoError(t, err, "nothing is left of it")
 	expected, err := EncodeRecord(now)
 	require.NoError(t, err)
@@ -190,19 +190,19 @@ func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
 }
 
 func TestFieldsOfANewerVersionStayWhereOneWroteThemWhoMay(t *testing.T) {
-	c := newCourt(t)
+	c := newFixture(t)
 	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7", Version: "v7"})},
-		rollout.Hold{ID: string(c.w1), Held: rollout.Held{Reason: "a"}})
-	newer := strings.NewReplacer(`"digest":"sha256:7"`, `"digest":"sha256:7","platform":"arm64"`,
+		rollout.Hold{ID: string(c.w1), HoldInfo: rollout.HoldInfo{Reason: "a"}})
+	unknown := strings.NewReplacer(`"digest":"sha256:7"`, `"digest":"sha256:7","platform":"arm64"`,
 		`"reason":"a"`, `"reason":"a","by":"anna"`).Replace(string(c.json(now)))
-	newer = `{"waves":2,` + newer[1:]
+	unknown = `{"waves":2,` + unknown[1:]
 	write := func(author NodeID, text string) string {
-		kept, err := c.judge(author, txn{}.Set(KeyRollout, []byte(text)))
+		kept, err := c.validate(author, txn{}.Set(KeyRollout, []byte(text)))
 		require.NoError(t, err)
 		c.put(KeyRollout, string(kept[0].Value))
 		return string(kept[0].Value)
 	}
-	kept := write(c.master, newer)
+	kept := write(c.master, unknown)
 	for _, field := range []string{`"waves":2`, `"platform":"arm64"`, `"by":"anna"`} {
 		require.Contains(t, kept, field)
 	}
@@ -211,7 +211,7 @@ func TestFieldsOfANewerVersionStayWhereOneWroteThemWhoMay(t *testing.T) {
 	// An older version changes another field: it carries them along, and cannot drop them if it is a worker.
 	r, _, err := Read[rollout.State](c, KeyRollout)
 	require.NoError(t, err)
-	r.Value = rollout.Apply(r.Value, rollout.Hold{ID: string(c.w2), Held: rollout.Held{Reason: "by hand"}})
+	r.Value = rollout.Apply(r.Value, rollout.Hold{ID: string(c.w2), HoldInfo: rollout.HoldInfo{Reason: "by hand"}})
 	text, err := r.Encode()
 	require.NoError(t, err)
 	for _, field := range []string{`"waves":2`, `"platform":"arm64"`, `"by":"anna"`} {
@@ -222,5 +222,5 @@ func TestFieldsOfANewerVersionStayWhereOneWroteThemWhoMay(t *testing.T) {
 	require.Equal(t, string(text), write(c.w2, strings.Replace(string(text), `"waves":2`, `"waves":3,"more":1`, 1)))
 	require.NotContains(t, write(c.master, string(c.json(r.Value))), "waves", "a master may")
 
-	c.refused("more than 1024", c.master, KeyRollout, `{"x":"`+strings.Repeat("x", maxNewer)+`",`+string(c.json(now))[1:])
+	c.requireRefused("more than 1024", c.master, KeyRollout, `{"x":"`+strings.Repeat("x", maxUnknownFieldsSize)+`",`+string(c.json(now))[1:])
 }

@@ -76,11 +76,11 @@ func TestFoundingSizeIsNeverBelowTheMasters(t *testing.T) {
 		p := policyWith(func(p *Policy) {
 			p.HA, p.MinimumNodes, p.AdditionalMasters = true, test.minimum, test.additional
 		})
-		require.Equal(t, test.masters, p.Masters())
+		require.Equal(t, test.masters, p.MasterCount())
 		require.Equal(t, test.size, p.FoundingSize())
 	}
 	withoutHA := policyWith(func(p *Policy) { p.AdditionalMasters = 2 })
-	require.Equal(t, 1, withoutHA.Masters())
+	require.Equal(t, 1, withoutHA.MasterCount())
 }
 
 func TestPolicyRecordKeepsEveryField(t *testing.T) {
@@ -122,7 +122,7 @@ func TestMalformedPolicyRecordsAreRefused(t *testing.T) {
 		strings.Repeat(" ", 4096) + `{`: "4097 bytes, at most 4096",
 	} {
 		_, err := ParsePolicy([]byte(record))
-		require.ErrorIs(t, err, ErrBadPolicy, record)
+		require.ErrorIs(t, err, ErrInvalidPolicy, record)
 		require.ErrorContains(t, err, says, record)
 	}
 }
@@ -134,16 +134,16 @@ func FuzzParsePolicy(f *testing.F) {
 	f.Fuzz(func(t *testing.T, record []byte) {
 		policy, err := ParsePolicy(record)
 		if err != nil {
-			require.ErrorIs(t, err, ErrBadPolicy)
+			require.ErrorIs(t, err, ErrInvalidPolicy)
 			return
 		}
 		require.NoError(t, policy.Validate())
-		again, err := json.Marshal(policy)
+		seen, err := json.Marshal(policy)
 		require.NoError(t, err)
-		if len(again) <= maxPolicySize {
-			parsed, err := ParsePolicy(again)
+		if len(seen) <= maxPolicySize {
+			parsed, err := ParsePolicy(seen)
 			require.NoError(t, err)
-			require.Empty(t, parsed.Differences(policy))
+			require.Empty(t, parsed.Diff(policy))
 		}
 	})
 }
@@ -240,18 +240,18 @@ func TestAChangedPolicyKeepsWhatThisVersionDoesNotKnow(t *testing.T) {
 	require.Equal(t, 20*time.Minute, policy.ReplaceAfter)
 
 	for changes, want := range map[string]error{
-		`{"replace_afterr":"20m"}`:           ErrBadPolicy,
-		`{"Replace_After":"20m"}`:            ErrBadPolicy,
-		`{"replace_after":"soon"}`:           ErrBadPolicy,
-		`{"minimum_nodes":0}`:                ErrBadPolicy,
-		`{"minimum_nodes":1} trailing`:       ErrBadPolicy,
-		`null`:                               ErrBadPolicy,
-		``:                                   ErrBadPolicy,
-		strings.Repeat(" ", maxPolicySize+1): ErrBadPolicy,
-		`{"ha":false,"master_nodes":2}`:      ErrBadPolicy,
-		`{"range":"10.9.0.0/16"}`:            ErrFixedPolicy,
-		`{"replace_after":900}`:              ErrBadPolicy,
-		`{"external_db":"mysql://u:p@h/db"}`: ErrFixedPolicy,
+		`{"replace_afterr":"20m"}`:           ErrInvalidPolicy,
+		`{"Replace_After":"20m"}`:            ErrInvalidPolicy,
+		`{"replace_after":"soon"}`:           ErrInvalidPolicy,
+		`{"minimum_nodes":0}`:                ErrInvalidPolicy,
+		`{"minimum_nodes":1} trailing`:       ErrInvalidPolicy,
+		`null`:                               ErrInvalidPolicy,
+		``:                                   ErrInvalidPolicy,
+		strings.Repeat(" ", maxPolicySize+1): ErrInvalidPolicy,
+		`{"ha":false,"master_nodes":2}`:      ErrInvalidPolicy,
+		`{"range":"10.9.0.0/16"}`:            ErrImmutablePolicy,
+		`{"replace_after":900}`:              ErrInvalidPolicy,
+		`{"external_db":"mysql://u:p@h/db"}`: ErrImmutablePolicy,
 	} {
 		_, err := ChangePolicy(record, []byte(changes))
 		require.ErrorIs(t, err, want, changes)
@@ -260,7 +260,7 @@ func TestAChangedPolicyKeepsWhatThisVersionDoesNotKnow(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(grown), `"ha":true`, "more masters than one take it, as in a configuration")
 	_, err = ChangePolicy([]byte(`{`), []byte(`{}`))
-	require.ErrorIs(t, err, ErrBadPolicy)
+	require.ErrorIs(t, err, ErrInvalidPolicy)
 }
 
 func TestPolicyReadsAsOneLine(t *testing.T) {

@@ -22,10 +22,10 @@ func checkApproval(c change[Approval]) error {
 	if c.new.By != "" && !IsLabel(c.new.By) {
 		return fmt.Errorf("%.64q is not the name of an admin", c.new.By)
 	}
-	return c.aboutMember()
+	return c.checkMembership()
 }
 
-func enterApproval(s *State, e Entry, r *Approval) {
+func loadApproval(s *State, e Entry, r *Approval) {
 	for i := range s.Members {
 		if s.Members[i].ID == e.Node() {
 			s.Members[i].Approved = r != nil
@@ -39,21 +39,21 @@ func IsApproved(v View, id NodeID) bool {
 	return approved && IsMember(v, id)
 }
 
-// ApprovedOnEnrolment reports whether a node that enrols now needs no admin's approval.
-func ApprovedOnEnrolment(v View, id NodeID) bool {
+// IsAutoApproved reports whether a node that enrols now needs no admin's approval.
+func IsAutoApproved(v View, id NodeID) bool {
 	genesis, _ := v.Genesis()
-	_, young := v.Get(KeyYouth)
-	return genesis.isFounder(id) || (young && MadeByHand(v) == "")
+	_, inGracePeriod := v.Get(KeyMergeGracePeriod)
+	return genesis.isFounder(id) || (inGracePeriod && ManualChange(v) == "")
 }
 
-// ReservedForApproved reports whether an address (see AddressAt) is in the last quarter of the mesh range. Addresses
+// IsReservedForApproved reports whether an address (see AddressAt) is in the last quarter of the mesh range. Addresses
 // are never reused, so token holders could otherwise use up the range for good.
-func ReservedForApproved(mesh netip.Prefix, number uint64) bool {
+func IsReservedForApproved(mesh netip.Prefix, number uint64) bool {
 	_, err := AddressAt(mesh, number+number/3)
 	return err != nil
 }
 
-// Trusts reports whether a member is a master, is approved, or needs no approval under the site's policy.
-func (s State) Trusts(m Member) bool {
+// IsTrusted reports whether a member is a master, is approved, or needs no approval under the site's policy.
+func (s State) IsTrusted(m Member) bool {
 	return m.Approved || s.Policy.PromoteUnapproved || s.Roles[m.ID].IsMaster()
 }

@@ -16,13 +16,13 @@ type Configuration struct {
 	Slots map[string]Revision `json:"slots"` // by the letters of [ConfigurationSlots]
 	// Target is the slot whose revision every machine takes. Proved is the one that all have taken and stayed with, "" before
 	// there is one.
-	Target string `json:"target"`
-	Proved string `json:"proved,omitempty"`
-	// Former is the digest of the worker part of what the machines had before the first revision. A machine with another
+	Target   string `json:"target"`
+	LastGood string `json:"proved,omitempty"`
+	// InitialDigest is the digest of the worker part of what the machines had before the first revision. A machine with another
 	// file had its reasons, and keeps it.
-	Former string `json:"former,omitempty"`
-	// First is the machine that tries the target before all others, "" for any.
-	First NodeID `json:"first,omitempty"`
+	InitialDigest string `json:"former,omitempty"`
+	// Canary is the machine that tries the target before all others, "" for any.
+	Canary NodeID `json:"first,omitempty"`
 }
 
 // ConfigurationSlots are the names of the two slots.
@@ -31,10 +31,10 @@ var ConfigurationSlots = [2]string{"a", "b"}
 // Revision is a configuration that a person gave the site.
 type Revision struct {
 	// Number counts the site's revisions. A text that is given again is another revision: somebody wants it tried again.
-	Number uint64    `json:"number"`
-	Digest string    `json:"digest"` // SHA-256 of the text's worker part, in hexadecimal digits
-	By     string    `json:"by"`
-	At     time.Time `json:"at"` // on the wall, for people
+	Number    uint64    `json:"number"`
+	Digest    string    `json:"digest"` // SHA-256 of the text's worker part, in hexadecimal digits
+	Author    string    `json:"by"`
+	CreatedAt time.Time `json:"at"` // on the wall, for people
 }
 
 // ID names a revision among all of its site.
@@ -45,19 +45,19 @@ func (r Revision) ID() string {
 	return fmt.Sprintf("%d-%.12s", r.Number, r.Digest)
 }
 
-// Wanted is the revision that every machine takes, the zero value before anybody gave one.
-func (c Configuration) Wanted() Revision { return c.Slots[c.Target] }
+// TargetRevision is the revision that every machine takes, the zero value before anybody gave one.
+func (c Configuration) TargetRevision() Revision { return c.Slots[c.Target] }
 
-// Other is the slot that does not hold the target.
-func (c Configuration) Other() string {
+// OtherSlot is the slot that does not hold the target.
+func (c Configuration) OtherSlot() string {
 	if c.Target == ConfigurationSlots[0] {
 		return ConfigurationSlots[1]
 	}
 	return ConfigurationSlots[0]
 }
 
-// maxGiver bounds the name of who gave a revision, in bytes.
-const maxGiver = 128
+// maxAuthorLength bounds the name of who gave a revision, in bytes.
+const maxAuthorLength = 128
 
 func checkConfiguration(c change[Configuration]) error {
 	for slot, revision := range c.new.Slots {
@@ -65,12 +65,12 @@ func checkConfiguration(c change[Configuration]) error {
 			return fmt.Errorf("%.16q is no slot for a configuration", slot)
 		}
 		digest, err := hex.DecodeString(revision.Digest)
-		if err != nil || len(digest) != 32 || revision.Number == 0 || len(revision.By) > maxGiver {
+		if err != nil || len(digest) != 32 || revision.Number == 0 || len(revision.Author) > maxAuthorLength {
 			return fmt.Errorf("the configuration in slot %s has no number, no digest or no name", slot)
 		}
 	}
-	wanted, before := c.new.Wanted(), c.old.Wanted()
-	if _, has := c.new.Slots[c.new.Proved]; wanted.Number == 0 || c.new.Proved != "" && !has {
+	wanted, before := c.new.TargetRevision(), c.old.TargetRevision()
+	if _, has := c.new.Slots[c.new.LastGood]; wanted.Number == 0 || c.new.LastGood != "" && !has {
 		return errors.New("a slot without a configuration cannot count")
 	}
 	if wanted.ID() != before.ID() && wanted.Number <= before.Number {

@@ -18,33 +18,33 @@ type Disk struct {
 	// RecoveryKey opens the disk. It is a text of age's, encrypted for the SSH keys of the machine's owners.
 	// It is written once.
 	RecoveryKey string `json:"recovery_key,omitempty"`
-	// Sign and Seal are the public keys by which other machines help the node to open the disk (PROTOCOL.md §28). They are
+	// SigningKey and SealingKey are the public keys by which other machines help the node to open the disk (PROTOCOL.md §28). They are
 	// no fact: a machine that has forgotten them would leave the node locked, and a locked node cannot say them again.
-	Sign []byte `json:"sign,omitempty"`
-	Seal []byte `json:"seal,omitempty"`
-	// Proof shows that the node holds the lock: the ECDSA signature of [Disk.ProofDigest] by Sign, as r and s of 32 bytes
+	SigningKey []byte `json:"sign,omitempty"`
+	SealingKey []byte `json:"seal,omitempty"`
+	// Proof shows that the node holds the lock: the ECDSA signature of [Disk.ProofDigest] by SigningKey, as r and s of 32 bytes
 	// each.
 	Proof []byte `json:"proof,omitempty"`
 }
 
 // ProofDigest returns the SHA-256 digest that a lock signs to bind its public keys to one node.
 func (d Disk) ProofDigest(id NodeID) [32]byte {
-	return sha256.Sum256(fmt.Appendf(nil, "muster disk owner v1 %s %x %x", id, d.Sign, d.Seal))
+	return sha256.Sum256(fmt.Appendf(nil, "muster disk owner v1 %s %x %x", id, d.SigningKey, d.SealingKey))
 }
 
-// MaxRecoveryKey is how long one may be, in bytes: enough for three RSA keys of 4096 bits, or 20 of Ed25519.
-const MaxRecoveryKey = maxOwnRecord - 512
+// MaxRecoveryKeySize is how long one may be, in bytes: enough for three RSA keys of 4096 bits, or 20 of Ed25519.
+const MaxRecoveryKeySize = maxOwnRecordSize - 512
 
-// maxDisks bounds all these records together, in bytes: whoever has the token can be many nodes, and a full ledger decides
+// maxDiskRecordsSize bounds all these records together, in bytes: whoever has the token can be many nodes, and a full ledger decides
 // nothing.
-const maxDisks = 4 << 20
+const maxDiskRecordsSize = 4 << 20
 
 func checkDisk(c change[Disk]) error {
-	if err := c.aboutMember(); err != nil {
+	if err := c.checkMembership(); err != nil {
 		return err
 	}
-	if size := len(c.new.RecoveryKey); size > MaxRecoveryKey {
-		return fmt.Errorf("the recovery key has %d bytes, more than %d", size, MaxRecoveryKey)
+	if size := len(c.new.RecoveryKey); size > MaxRecoveryKeySize {
+		return fmt.Errorf("the recovery key has %d bytes, more than %d", size, MaxRecoveryKeySize)
 	}
 	// It is printed on people's terminals.
 	if strings.ContainsFunc(c.new.RecoveryKey, func(r rune) bool { return (r < ' ' || r > '~') && r != '\n' }) {
@@ -54,20 +54,20 @@ func checkDisk(c change[Disk]) error {
 	if c.old.RecoveryKey != "" && c.new.RecoveryKey != c.old.RecoveryKey {
 		return fmt.Errorf("the recovery key of %s cannot be changed", c.node)
 	}
-	hasLock := len(c.new.Sign) > 0 || len(c.new.Seal) > 0
-	if hasLock && !c.Proofs.HoldsLock(c.node, c.new) {
+	hasLock := len(c.new.SigningKey) > 0 || len(c.new.SealingKey) > 0
+	if hasLock && !c.Verifier.HoldsLock(c.node, c.new) {
 		return fmt.Errorf("%s has no valid proof that it holds this disk lock", c.node)
 	}
 	// Token holders can use up the limit, and their records are never deleted.
-	if c.fromMaster() || IsApproved(c.Before, c.node) {
+	if c.isFromMaster() || IsApproved(c.Before, c.node) {
 		return nil
 	}
 	size := 0
 	for _, e := range c.After.List(PrefixDisk) {
 		size += len(e.Value)
 	}
-	if size > maxDisks {
-		return fmt.Errorf("the site has no room for another recovery key: they have %d bytes, more than %d", size, maxDisks)
+	if size > maxDiskRecordsSize {
+		return fmt.Errorf("the site has no room for another recovery key: they have %d bytes, more than %d", size, maxDiskRecordsSize)
 	}
 	return nil
 }

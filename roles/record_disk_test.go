@@ -8,53 +8,55 @@ import (
 )
 
 func TestANodeKeepsItsOwnRecoveryKeyAmongTheDecisionsAndNobodyFillsThem(t *testing.T) {
-	c := newCourt(t)
+	f := newFixture(t)
 	const text = "-----BEGIN AGE ENCRYPTED FILE-----\nYWdl+/8=\n-----END AGE ENCRYPTED FILE-----\n"
-	for _, id := range []NodeID{c.w1, c.master, c.coordinator} {
-		c.allowed(id, DiskKey(id), Disk{RecoveryKey: text})
+	for _, id := range []NodeID{f.w1, f.master, f.coordinator} {
+		f.requireAllowed(id, DiskKey(id), Disk{RecoveryKey: text})
 	}
-	for _, other := range []NodeID{c.w2, c.master, c.coordinator} {
-		c.refused("only the node itself", other, DiskKey(c.w1), Disk{RecoveryKey: text})
+	for _, other := range []NodeID{f.w2, f.master, f.coordinator} {
+		f.requireRefused("only the node itself", other, DiskKey(f.w1), Disk{RecoveryKey: text})
 	}
-	c.refused("not a member", c.out, DiskKey(c.out), Disk{RecoveryKey: text})
-	c.refused("not what age writes", c.w1, DiskKey(c.w1), Disk{RecoveryKey: "\x1b[2J"})
-	c.allowed(c.w1, DiskKey(c.w1), withProof(c.w1, Disk{
-		RecoveryKey: strings.Repeat(strings.Repeat("x", 63)+"\n", MaxRecoveryKey/64), Sign: make([]byte, 65), Seal: make([]byte, 32),
+	f.requireRefused("not a member", f.nonMember, DiskKey(f.nonMember), Disk{RecoveryKey: text})
+	f.requireRefused("not what age writes", f.w1, DiskKey(f.w1), Disk{RecoveryKey: "\x1b[2J"})
+	f.requireAllowed(f.w1, DiskKey(f.w1), withProof(f.w1, Disk{
+		RecoveryKey: strings.Repeat(strings.Repeat("x", 63)+"\n", MaxRecoveryKeySize/64), SigningKey: make([]byte, 65), SealingKey: make([]byte, 32),
 	}))
-	c.refused("more than", c.w1, DiskKey(c.w1), Disk{RecoveryKey: strings.Repeat("x", MaxRecoveryKey+1)})
-	for i := range maxDisks / maxOwnRecord {
-		c.put(fmt.Sprint(PrefixDisk, i), Disk{RecoveryKey: strings.Repeat("x", maxOwnRecord)})
+	f.requireRefused("more than", f.w1, DiskKey(f.w1), Disk{RecoveryKey: strings.Repeat("x", MaxRecoveryKeySize+1)})
+	for i := range maxDiskRecordsSize / maxOwnRecordSize {
+		f.put(fmt.Sprint(PrefixDisk, i), Disk{RecoveryKey: strings.Repeat("x", maxOwnRecordSize)})
 	}
-	c.refused("no room", c.w1, DiskKey(c.w1), Disk{RecoveryKey: text})
-	c.allowed(c.master, DiskKey(c.master), Disk{RecoveryKey: text})
-	c.put(ApprovalKey(c.w1), Approval{})
-	c.allowed(c.w1, DiskKey(c.w1), Disk{RecoveryKey: text})
+	f.requireRefused("no room", f.w1, DiskKey(f.w1), Disk{RecoveryKey: text})
+	f.requireAllowed(f.master, DiskKey(f.master), Disk{RecoveryKey: text})
+	f.put(ApprovalKey(f.w1), Approval{})
+	f.requireAllowed(f.w1, DiskKey(f.w1), Disk{RecoveryKey: text})
 }
 
-// withProof adds a proof that the fake [words.HoldsLock] accepts. It has the size of a real one.
+// withProof adds a proof that the fake [fakeVerifier.HoldsLock] accepts. It has the size of a real one.
 func withProof(id NodeID, d Disk) Disk {
 	digest := d.ProofDigest(id)
 	d.Proof = bytes.Repeat(digest[:], 2)
 	return d
 }
 
-func (words) HoldsLock(id NodeID, d Disk) bool { return bytes.Equal(d.Proof, withProof(id, d).Proof) }
+func (fakeVerifier) HoldsLock(id NodeID, d Disk) bool {
+	return bytes.Equal(d.Proof, withProof(id, d).Proof)
+}
 
 func TestDisk_RequiresProofOfPossession(t *testing.T) {
-	c := newCourt(t)
-	lock := Disk{Sign: []byte("sign"), Seal: []byte("seal")}
-	c.allowed(c.w2, DiskKey(c.w2), withProof(c.w2, lock))
-	for _, claim := range []Disk{lock, withProof(c.w2, lock), {Seal: lock.Seal}} {
-		c.refused("no valid proof", c.w1, DiskKey(c.w1), claim)
+	f := newFixture(t)
+	lock := Disk{SigningKey: []byte("sign"), SealingKey: []byte("seal")}
+	f.requireAllowed(f.w2, DiskKey(f.w2), withProof(f.w2, lock))
+	for _, claim := range []Disk{lock, withProof(f.w2, lock), {SealingKey: lock.SealingKey}} {
+		f.requireRefused("no valid proof", f.w1, DiskKey(f.w1), claim)
 	}
 }
 
 func TestDisk_RecoveryKeyIsWrittenOnce(t *testing.T) {
-	c := newCourt(t)
-	c.put(DiskKey(c.w1), Disk{})
-	c.allowed(c.w1, DiskKey(c.w1), Disk{RecoveryKey: "first"})
-	c.put(DiskKey(c.w1), Disk{RecoveryKey: "first"})
-	c.refused("cannot be changed", c.w1, DiskKey(c.w1), Disk{RecoveryKey: "another file for the same owner"})
-	c.refused("cannot be changed", c.w1, DiskKey(c.w1), Disk{})
-	c.allowed(c.w1, DiskKey(c.w1), withProof(c.w1, Disk{RecoveryKey: "first", Sign: []byte("a new lock")}))
+	f := newFixture(t)
+	f.put(DiskKey(f.w1), Disk{})
+	f.requireAllowed(f.w1, DiskKey(f.w1), Disk{RecoveryKey: "first"})
+	f.put(DiskKey(f.w1), Disk{RecoveryKey: "first"})
+	f.requireRefused("cannot be changed", f.w1, DiskKey(f.w1), Disk{RecoveryKey: "another file for the same owner"})
+	f.requireRefused("cannot be changed", f.w1, DiskKey(f.w1), Disk{})
+	f.requireAllowed(f.w1, DiskKey(f.w1), withProof(f.w1, Disk{RecoveryKey: "first", SigningKey: []byte("a new lock")}))
 }

@@ -19,18 +19,18 @@ type DNS struct {
 }
 
 const (
-	maxDNSName    = 253 // characters, RFC 1035
-	maxDNSAnswers = 32
+	maxDNSNameLength = 253 // characters, RFC 1035
+	maxDNSAnswers    = 32
 )
 
 // IsDNSName tells whether people may set a name: labels with dots between, of which the first of several may be "*".
 func IsDNSName(name string) bool {
-	_, strange := strangeLabel(name)
-	return !strange && len(name) <= maxDNSName
+	_, invalid := firstInvalidLabel(name)
+	return !invalid && len(name) <= maxDNSNameLength
 }
 
-// strangeLabel returns the first label of a name that DNS does not allow there, if any.
-func strangeLabel(name string) (first string, strange bool) {
+// firstInvalidLabel returns the first label of a name that DNS does not allow there, if any.
+func firstInvalidLabel(name string) (first string, invalid bool) {
 	for i, part := range strings.Split(name, ".") {
 		if !IsLabel(part) && !(i == 0 && part == "*" && name != "*") {
 			return part, true
@@ -41,10 +41,10 @@ func strangeLabel(name string) (first string, strange bool) {
 
 func checkDNS(c change[DNS]) error {
 	name := strings.TrimPrefix(c.key, PrefixDNS)
-	if len(name) > maxDNSName {
-		return fmt.Errorf("the DNS name has %d characters, more than %d", len(name), maxDNSName)
+	if len(name) > maxDNSNameLength {
+		return fmt.Errorf("the DNS name has %d characters, more than %d", len(name), maxDNSNameLength)
 	}
-	if part, strange := strangeLabel(name); strange {
+	if part, invalid := firstInvalidLabel(name); invalid {
 		return fmt.Errorf("%q is not a DNS name: %q is not a label of lower-case letters, digits and inner hyphens",
 			name, part)
 	}

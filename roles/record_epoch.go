@@ -21,18 +21,18 @@ type Epoch struct {
 	Formed bool `json:"formed,omitempty"`
 }
 
-var caHash = regexp.MustCompile(`^[0-9a-f]{64}$`)
+var caHashPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 // checkEpoch allows the steps in the life of a cluster epoch, and no other.
 func checkEpoch(c change[Epoch]) error {
 	next, old := c.new, c.old
-	if !c.Proofs.IsNode(next.Init) {
+	if !c.Verifier.IsNodeID(next.Init) {
 		return fmt.Errorf("the epoch's init node %q is not a peer ID", string(next.Init))
 	}
 	switch {
 	case next.N == old.N+1:
 		switch {
-		case !c.fromCoordinator():
+		case !c.isFromCoordinator():
 			return errors.New("only the coordinator may begin a cluster epoch")
 		case old.Formed:
 			return fmt.Errorf("the cluster of epoch %d is formed; it is not superseded by itself", old.N)
@@ -42,7 +42,7 @@ func checkEpoch(c change[Epoch]) error {
 			return fmt.Errorf("the epoch's init node %s is not a master", next.Init)
 		}
 		return nil
-	case c.first || next.N != old.N || next.Init != old.Init:
+	case c.created || next.N != old.N || next.Init != old.Init:
 		return fmt.Errorf("epoch %d of %s does not follow epoch %d of %s", next.N, next.Init, old.N, old.Init)
 	case old.CAHash == "" && next.CAHash != "":
 		switch {
@@ -50,21 +50,21 @@ func checkEpoch(c change[Epoch]) error {
 			return fmt.Errorf("only the init node %s may commit the CA hash of its epoch", next.Init)
 		case next.Formed:
 			return errors.New("an epoch is formed after its CA hash is committed")
-		case !caHash.MatchString(next.CAHash):
+		case !caHashPattern.MatchString(next.CAHash):
 			return errors.New("the CA hash is not 64 hexadecimal digits")
 		}
 		return nil
 	case next.CAHash != old.CAHash:
 		return fmt.Errorf("the CA hash of epoch %d is committed already", old.N)
 	case next.Formed != old.Formed:
-		if !c.fromCoordinator() || old.Formed || old.CAHash == "" {
+		if !c.isFromCoordinator() || old.Formed || old.CAHash == "" {
 			return errors.New("only the coordinator may declare an epoch formed, once, after its CA hash")
 		}
 	}
 	return nil
 }
 
-func enterEpoch(s *State, _ Entry, r *Epoch) { s.Epoch = r }
+func loadEpoch(s *State, _ Entry, r *Epoch) { s.Epoch = r }
 
 // StartEpoch lets Init initialise a Kubernetes cluster. Supersedes is the epoch that is given up, 0 for the first.
 // Requires: the current epoch is Supersedes, has no CA hash, and N follows it.
@@ -74,14 +74,14 @@ type StartEpoch struct {
 	Supersedes int
 }
 
-func (d StartEpoch) About(State) (NodeID, string) {
+func (d StartEpoch) Describe(State) (NodeID, string) {
 	if d.Supersedes > 0 {
 		return d.Init, fmt.Sprintf("epoch %d to initialise, in place of epoch %d", d.N, d.Supersedes)
 	}
 	return d.Init, fmt.Sprintf("epoch %d to initialise", d.N)
 }
 
-func (d StartEpoch) records(s State) []written {
+func (d StartEpoch) writes(s State) []recordWrite {
 	current := 0
 	if s.Epoch != nil {
 		current = s.Epoch.N
@@ -89,22 +89,22 @@ func (d StartEpoch) records(s State) []written {
 	if s.CAHash() != "" || current != d.Supersedes || d.N != current+1 {
 		return nil
 	}
-	return []written{{KeyEpoch, nil}, {KeyEpoch, &Epoch{N: d.N, Init: d.Init}}}
+	return []recordWrite{{KeyEpoch, nil}, {KeyEpoch, &Epoch{N: d.N, Init: d.Init}}}
 }
 
 // MarkFormed records that all masters of epoch N were Ready together.
 // Requires: the current epoch is N and has a CA hash.
 type MarkFormed struct{ N int }
 
-func (d MarkFormed) About(State) (NodeID, string) {
+func (d MarkFormed) Describe(State) (NodeID, string) {
 	return "", fmt.Sprintf("control plane of epoch %d formed", d.N)
 }
 
-func (d MarkFormed) records(s State) []written {
+func (d MarkFormed) writes(s State) []recordWrite {
 	if s.CAHash() == "" || s.Epoch.N != d.N {
 		return nil
 	}
 	epoch := *s.Epoch
 	epoch.Formed = true
-	return []written{{KeyEpoch, &epoch}}
+	return []recordWrite{{KeyEpoch, &epoch}}
 }

@@ -33,8 +33,8 @@ type Member struct {
 	Hostname string `json:"hostname"`
 	// StaticRole is the role that the node's own configuration asks for: None, Master or Worker.
 	StaticRole Role `json:"static_role,omitempty"`
-	// Joined is the ledger index of the enrolment. Founders share one.
-	Joined uint64 `json:"-"`
+	// JoinIndex is the ledger index of the enrolment. Founders share one.
+	JoinIndex uint64 `json:"-"`
 	// Removed members stay listed, so that their addresses stay theirs. Nothing is decided about them.
 	Removed bool `json:"-"`
 	// Approved reports whether the member has an [Approval].
@@ -50,11 +50,11 @@ type MemberRecord struct {
 	Request        []byte `json:"request"`
 }
 
-// MaxRequest bounds a member's request, in bytes. It is kept for good, what a newer version adds included.
-const MaxRequest = 2 << 10
+// MaxJoinRequestSize bounds a member's request, in bytes. It is kept for good, what a newer version adds included.
+const MaxJoinRequestSize = 2 << 10
 
 func checkMember(c change[MemberRecord]) error {
-	if err := c.aboutNode(); err != nil {
+	if err := c.checkNodeID(); err != nil {
 		return err
 	}
 	switch now := EnrolmentEpoch(c.Before); {
@@ -65,59 +65,59 @@ func checkMember(c change[MemberRecord]) error {
 	case c.new.EnrolmentEpoch < now && !IsMember(c.Before, c.node):
 		return fmt.Errorf("the token was replaced while %s enrolled: newcomers need that of enrolment epoch %d",
 			c.node, now)
-	case enrolmentClosed(c.Before) && !IsMember(c.Before, c.node):
+	case isEnrolmentClosed(c.Before) && !IsMember(c.Before, c.node):
 		return errors.New("the site is closed to new nodes. Run `muster policy set enrolment_closed=false` on a master")
-	case len(c.new.Request) > MaxRequest:
-		return fmt.Errorf("the request of member %s has %d bytes, more than %d", c.node, len(c.new.Request), MaxRequest)
+	case len(c.new.Request) > MaxJoinRequestSize:
+		return fmt.Errorf("the request of member %s has %d bytes, more than %d", c.node, len(c.new.Request), MaxJoinRequestSize)
 	}
-	asked, err := c.Proofs.Asked(c.node, c.new.Request)
+	request, err := c.Verifier.VerifyJoinRequest(c.node, c.new.Request)
 	if err != nil {
 		return fmt.Errorf("the request of member %s: %w", c.node, err)
 	}
-	if c.new.Member != asked.Member || c.new.Hardware != asked.Hardware {
+	if c.new.Member != request.Member || c.new.Hardware != request.Hardware {
 		return fmt.Errorf("the record of member %s says something else than its own request", c.node)
 	}
 	return nil
 }
 
-func enterMember(s *State, e Entry, r *MemberRecord) {
+func loadMember(s *State, e Entry, r *MemberRecord) {
 	member := r.Member
-	member.ID, member.Joined = e.Node(), e.Index
+	member.ID, member.JoinIndex = e.Node(), e.Index
 	s.Members = append(s.Members, member)
 }
 
 // Removed says that a node is no member any more. The record stays, and so does the node's address.
 type Removed struct {
 	Reason string `json:"reason"`
-	// Role is what it was, and Tenure how often it had been made another thing; who was a master once
+	// Role is what it was, and RoleGeneration how often it had been made another thing; who was a master once
 	// keeps what masters know.
-	Role   Role `json:"role,omitempty"`
-	Tenure int  `json:"tenure,omitempty"`
+	Role           Role `json:"role,omitempty"`
+	RoleGeneration int  `json:"tenure,omitempty"`
 	// Name is what the site called it, which others may be called by now.
 	Name string `json:"name,omitempty"`
 }
 
 func checkRemoved(c change[Removed]) error {
-	if err := c.aboutNode(); err != nil {
+	if err := c.checkNodeID(); err != nil {
 		return err
 	}
-	if len(c.new.Reason) > maxReason {
-		return fmt.Errorf("the reason has %d bytes, more than %d", len(c.new.Reason), maxReason)
+	if len(c.new.Reason) > maxReasonLength {
+		return fmt.Errorf("the reason has %d bytes, more than %d", len(c.new.Reason), maxReasonLength)
 	}
 	return nil
 }
 
-func enterRemoved(s *State, e Entry, _ *Removed) {
+func loadRemoved(s *State, e Entry, _ *Removed) {
 	id := e.Node()
 	if i := slices.IndexFunc(s.Members, func(m Member) bool { return m.ID == id }); i >= 0 {
 		s.Members[i].Removed = true
 	}
-	dropMaster(s, id)
+	removeFoundingMaster(s, id)
 }
 
-// dropMaster forgets that a node founded the site as a master. It may never have come to enrol itself.
-func dropMaster(s *State, id NodeID) {
-	s.Masters = slices.DeleteFunc(s.Masters, func(master NodeID) bool { return master == id })
+// removeFoundingMaster forgets that a node founded the site as a master. It may never have come to enrol itself.
+func removeFoundingMaster(s *State, id NodeID) {
+	s.FoundingMasters = slices.DeleteFunc(s.FoundingMasters, func(master NodeID) bool { return master == id })
 }
 
 // Revoked is a node that was thrown out for good. Hostname is what it was called, by which Kubernetes
@@ -129,24 +129,24 @@ type Revoked struct {
 	Cleared bool `json:"cleared,omitempty"`
 }
 
-// maxRevokedText bounds what is said of a revoked node, in bytes.
-const maxRevokedText = 256
+// maxRevokedTextLength bounds what is said of a revoked node, in bytes.
+const maxRevokedTextLength = 256
 
 // checkRevoked holds that a node is thrown out once and for good, together with the token that it knows: it could else
 // come back under another key (history S20). Nobody revokes the last master, nor itself. Afterwards the coordinator may
 // say that the cluster has forgotten it, and nothing else.
 func checkRevoked(c change[Revoked]) error {
-	if err := c.aboutNode(); err != nil {
+	if err := c.checkNodeID(); err != nil {
 		return err
 	}
 	printable := func(text string) bool {
-		return len(text) <= maxRevokedText && utf8.ValidString(text) &&
+		return len(text) <= maxRevokedTextLength && utf8.ValidString(text) &&
 			!strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) })
 	}
 	switch {
-	case !c.first:
+	case !c.created:
 		c.old.Cleared = true
-		if c.fromCoordinator() && c.new == c.old {
+		if c.isFromCoordinator() && c.new == c.old {
 			return nil
 		}
 		return fmt.Errorf("%s was revoked already", c.node)
@@ -155,8 +155,8 @@ func checkRevoked(c change[Revoked]) error {
 	case !IsMember(c.Before, c.node) && !IsRemoved(c.Before, c.node):
 		return fmt.Errorf("%s is not a member of the site", c.node)
 	case !printable(c.new.Hostname) || !printable(c.new.Reason):
-		return fmt.Errorf("what is said of a revoked node is one line of at most %d bytes", maxRevokedText)
-	case !c.sets(KeyEnrolment):
+		return fmt.Errorf("what is said of a revoked node is one line of at most %d bytes", maxRevokedTextLength)
+	case !c.writesKey(KeyEnrolment):
 		return fmt.Errorf("%s is revoked together with the token that it knows: the transaction sets no new one",
 			c.node)
 	case len(Masters(c.After)) == 0:
@@ -165,8 +165,8 @@ func checkRevoked(c change[Revoked]) error {
 	return nil
 }
 
-func enterRevoked(s *State, e Entry, r *Revoked) {
-	dropMaster(s, e.Node())
+func loadRevoked(s *State, e Entry, r *Revoked) {
+	removeFoundingMaster(s, e.Node())
 	if r != nil && r.Hostname != "" && !r.Cleared {
 		s.RevokedNames = append(s.RevokedNames, r.Hostname)
 	}
@@ -183,7 +183,7 @@ func checkEnrolment(c change[Enrolment]) error {
 	switch {
 	case c.new.Epoch != c.old.Epoch+1:
 		return fmt.Errorf("enrolment epoch %d does not follow %d", c.new.Epoch, c.old.Epoch)
-	case !c.sets(SecretKey(SecretNetworkToken)):
+	case !c.writesKey(SecretKey(SecretNetworkToken)):
 		return fmt.Errorf("enrolment epoch %d begins without its token", c.new.Epoch)
 	}
 	return nil

@@ -52,7 +52,7 @@ type SnapshotKey struct {
 }
 
 func checkSnapshotKey(c change[SnapshotKey]) error {
-	if !c.sets(SecretKey(SecretSnapshotKey)) {
+	if !c.writesKey(SecretKey(SecretSnapshotKey)) {
 		return errors.New("the snapshot key's public key changes only together with the secret")
 	}
 	return nil

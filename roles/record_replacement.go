@@ -16,39 +16,39 @@ const (
 // RequestKey is where what is asked for a node lies.
 func RequestKey(id NodeID) string { return PrefixRequest + string(id) }
 
-// Step is how far a replacement has come.
-type Step string
+// ReplacementStep is how far a replacement has come.
+type ReplacementStep string
 
 const (
-	StepRemove  Step = "remove"  // a master takes the old node's etcd member and its Node away
-	StepRemoved Step = "removed" // that is done: the place can be given on
-	StepJoin    Step = "join"    // the successor becomes a master
+	StepRemove  ReplacementStep = "remove"  // a master takes the old node's etcd member and its Node away
+	StepRemoved ReplacementStep = "removed" // that is done: the place can be given on
+	StepJoin    ReplacementStep = "join"    // the successor becomes a master
 )
 
 // Replacement is a change of members under way. There is one at a time. Each step is a compare-and-set, and the etcd
 // member is named by its ID, so that an executor who comes late removes nobody else (history S14).
 type Replacement struct {
 	// Old leaves its place. Member is its etcd member's ID in hexadecimal, "" when it is none.
-	Old    NodeID `json:"old"`
-	Member string `json:"member,omitempty"`
+	Old        NodeID `json:"old"`
+	EtcdMember string `json:"member,omitempty"`
 	// Survivor goes on alone with etcd's data when it is not "": Old and it were all of etcd (history S16).
 	Survivor NodeID `json:"survivor,omitempty"`
 	// Successor takes the place, "" when nobody does.
-	Successor NodeID `json:"successor,omitempty"`
-	Step      Step   `json:"step"`
-	// Begun says that a master takes Old out of the cluster: there is no way back. Until then the replacement may be
+	Successor NodeID          `json:"successor,omitempty"`
+	Step      ReplacementStep `json:"step"`
+	// Started says that a master takes Old out of the cluster: there is no way back. Until then the replacement may be
 	// called off, which deletes the record.
-	Begun bool `json:"begun,omitempty"`
-	// Gone: Old is no member afterwards. Else it is a worker.
-	Gone bool `json:"gone,omitempty"`
-	// Asked is the request that is answered, "" for a loss.
-	Asked  Request `json:"asked,omitempty"`
-	Reason string  `json:"reason"`
+	Started bool `json:"begun,omitempty"`
+	// RemoveNode: Old is no member afterwards. Else it is a worker.
+	RemoveNode bool `json:"gone,omitempty"`
+	// Request is the request that is answered, "" for a loss.
+	Request Request `json:"asked,omitempty"`
+	Reason  string  `json:"reason"`
 }
 
-const maxReason = 512 // bytes
+const maxReasonLength = 512 // bytes
 
-var etcdMemberID = regexp.MustCompile(`^[0-9a-f]{1,16}$`)
+var etcdMemberIDPattern = regexp.MustCompile(`^[0-9a-f]{1,16}$`)
 
 // checkReplacement allows the steps of a replacement in their order.
 func checkReplacement(c change[Replacement]) error {
@@ -57,31 +57,31 @@ func checkReplacement(c change[Replacement]) error {
 		if id == "" && next.Old != "" {
 			continue // nobody takes the place, or goes on alone
 		}
-		if !c.Proofs.IsNode(id) {
+		if !c.Verifier.IsNodeID(id) {
 			return fmt.Errorf("the replacement names %q, which is not a peer ID", string(id))
 		}
 	}
-	same := !c.first && next.Old == old.Old && next.Gone == old.Gone &&
+	same := !c.created && next.Old == old.Old && next.RemoveNode == old.RemoveNode &&
 		(next.Survivor == old.Survivor || old.Survivor == "")
-	steps := []Step{StepRemove, StepRemoved, StepJoin}
+	steps := []ReplacementStep{StepRemove, StepRemoved, StepJoin}
 	known := slices.Contains(steps, next.Step)
 	// Where there is no cluster to be taken out of, several steps are one decision.
-	begins := known && (c.first || old.Step == StepJoin && next.Old == old.Successor)
-	equal := next.Member == old.Member && next.Survivor == old.Survivor
-	names := same && next.Step == StepRemove && old.Step == StepRemove && next.Member != "" && !equal
-	starts := same && equal && next.Step == StepRemove && old.Step == StepRemove && next.Begun && !old.Begun
+	begins := known && (c.created || old.Step == StepJoin && next.Old == old.Successor)
+	equal := next.EtcdMember == old.EtcdMember && next.Survivor == old.Survivor
+	names := same && next.Step == StepRemove && old.Step == StepRemove && next.EtcdMember != "" && !equal
+	starts := same && equal && next.Step == StepRemove && old.Step == StepRemove && next.Started && !old.Started
 	follows := known && same && equal && slices.Index(steps, next.Step) > slices.Index(steps, old.Step)
 	switch {
 	case next.Old == next.Successor:
 		return errors.New("a node does not replace itself")
 	case next.Survivor != "" &&
-		(next.Survivor == next.Old || next.Member == "" || !slices.Contains(Masters(c.Before), next.Survivor)):
+		(next.Survivor == next.Old || next.EtcdMember == "" || !slices.Contains(Masters(c.Before), next.Survivor)):
 		return fmt.Errorf("%q cannot go on alone with the data of etcd: that is for a master that shares them with the member that is lost",
 			string(next.Survivor))
-	case next.Member != "" && !etcdMemberID.MatchString(next.Member):
-		return fmt.Errorf("%q is not the ID of an etcd member: 16 hexadecimal digits at most", next.Member)
-	case len(next.Reason) > maxReason:
-		return fmt.Errorf("the reason of the replacement has %d bytes, more than %d", len(next.Reason), maxReason)
+	case next.EtcdMember != "" && !etcdMemberIDPattern.MatchString(next.EtcdMember):
+		return fmt.Errorf("%q is not the ID of an etcd member: 16 hexadecimal digits at most", next.EtcdMember)
+	case len(next.Reason) > maxReasonLength:
+		return fmt.Errorf("the reason of the replacement has %d bytes, more than %d", len(next.Reason), maxReasonLength)
 	case !begins && !names && !starts && !follows:
 		return fmt.Errorf("step %q of the replacement of %s does not follow step %q of %s",
 			next.Step, next.Old, old.Step, old.Old)
@@ -89,7 +89,7 @@ func checkReplacement(c change[Replacement]) error {
 	return nil
 }
 
-func enterReplacement(s *State, _ Entry, r *Replacement) { s.Replacement = r }
+func loadReplacement(s *State, _ Entry, r *Replacement) { s.Replacement = r }
 
 // Request is what somebody asks for a node.
 type Request string
@@ -104,14 +104,14 @@ const (
 
 // RequestRecord is a Request on its way to the planner.
 type RequestRecord struct {
-	Do Request `json:"do"`
+	Action Request `json:"do"`
 }
 
 func checkRequest(c change[RequestRecord]) error {
-	if err := c.aboutNode(); err != nil {
+	if err := c.checkNodeID(); err != nil {
 		return err
 	}
-	own, do := c.Author == c.node, c.new.Do
+	own, do := c.Author == c.node, c.new.Action
 	switch {
 	case !IsMember(c.Before, c.node):
 		return fmt.Errorf("%s is not a member of the site", c.node)
@@ -119,18 +119,18 @@ func checkRequest(c change[RequestRecord]) error {
 		return fmt.Errorf("%q is nothing that can be asked for a node", do)
 	case do == RequestLeave && !own:
 		return fmt.Errorf("only %s itself may ask to leave", c.node)
-	case !c.fromCoordinator() && !own && !c.fromMaster():
+	case !c.isFromCoordinator() && !own && !c.isFromMaster():
 		return errors.New("only a master may ask for the removal of another node")
-	case own && do != RequestLeave && !c.fromMaster():
+	case own && do != RequestLeave && !c.isFromMaster():
 		return errors.New("only a master may ask for a removal")
 	}
 	return nil
 }
 
-func enterRequest(s *State, e Entry, r *RequestRecord) {
+func loadRequest(s *State, e Entry, r *RequestRecord) {
 	if r == nil {
 		delete(s.Requests, e.Node())
 		return
 	}
-	s.Requests[e.Node()] = r.Do
+	s.Requests[e.Node()] = r.Action
 }

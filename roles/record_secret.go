@@ -22,7 +22,7 @@ const (
 	SecretAgentToken  = "agent-token"  // to every member
 	SecretKubeconfig  = "kubeconfig"   // the admin's, to masters
 
-	SecretBallots      = "ballots"       // to masters: who has it may vote in the third member's name
+	SecretVoteStateKey = "ballots"       // to masters: who has it may vote in the third member's name
 	SecretWitness      = "witness"       // to masters: the line of the policy's witness, including its pass
 	SecretSnapshotKey  = "snapshot-key"  // to masters and admins: it opens copies of the cluster's datastore
 	SecretNetworkToken = "network-token" // to every member, once the first was replaced
@@ -40,22 +40,22 @@ func SecretKey(name string) string { return PrefixSecret + name }
 func checkSecret(c change[Sealed]) error {
 	name, _, _ := strings.Cut(strings.TrimPrefix(c.key, PrefixSecret), "/") // the rest numbers parts
 	mastersOnly := slices.Contains([]string{
-		SecretServerToken, SecretKubeconfig, SecretBallots, SecretWitness, SecretSnapshotKey,
+		SecretServerToken, SecretKubeconfig, SecretVoteStateKey, SecretWitness, SecretSnapshotKey,
 		SecretMasterConfiguration + ConfigurationSlots[0], SecretMasterConfiguration + ConfigurationSlots[1],
 	}, name)
 	if !mastersOnly && name != SecretAgentToken && name != SecretNetworkToken &&
 		name != SecretConfiguration+ConfigurationSlots[0] && name != SecretConfiguration+ConfigurationSlots[1] {
 		return fmt.Errorf("%q is not a secret that the coordinator knows", name)
 	}
-	readers, err := c.Proofs.SealedTo(c.value)
+	readers, err := c.Verifier.Recipients(c.value)
 	if err != nil {
 		return fmt.Errorf("the secret %q: %w", name, err)
 	}
 	masters := Masters(c.After)
 	for _, id := range readers {
-		operator, _ := OperatorOf(c.After, id)
+		user, _ := LookupUser(c.After, id)
 		switch {
-		case name == SecretSnapshotKey && operator.Right == RightAdmin:
+		case name == SecretSnapshotKey && user.Level == LevelAdmin:
 		case mastersOnly && !slices.Contains(masters, id):
 			return fmt.Errorf("the secret %q is for masters, %s is not one", name, id)
 		case !IsMember(c.After, id):

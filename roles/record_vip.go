@@ -30,15 +30,15 @@ type VIP struct {
 // it away and giving it to somebody else is beyond a rule: it is the planner's (planner.NextVIP).
 func checkVIP(c change[VIP]) error {
 	next, old := c.new, c.old
-	if !c.Proofs.IsNode(next.Holder) {
+	if !c.Verifier.IsNodeID(next.Holder) {
 		return fmt.Errorf("the virtual address's holder %.64q is not a peer ID", string(next.Holder))
 	}
 	switch next.Status {
 	case VIPHeld:
 		switch {
-		case !c.fromCoordinator():
+		case !c.isFromCoordinator():
 			return errors.New("only the coordinator may grant the virtual address")
-		case !c.first && old.Status == VIPHeld:
+		case !c.created && old.Status == VIPHeld:
 			return fmt.Errorf("%s holds the virtual address: it is taken away before it is granted", old.Holder)
 		case next.Fence != old.Fence+1:
 			return fmt.Errorf("grant %d of the virtual address does not follow grant %d", next.Fence, old.Fence)
@@ -48,9 +48,9 @@ func checkVIP(c change[VIP]) error {
 		return nil
 	case VIPRevoked, VIPReleased:
 		switch {
-		case c.first || next.Holder != old.Holder || next.Fence != old.Fence:
+		case c.created || next.Holder != old.Holder || next.Fence != old.Fence:
 			return fmt.Errorf("grant %d of %s is not the one to end, which is %d", next.Fence, next.Holder, old.Fence)
-		case next.Status == VIPRevoked && (!c.fromCoordinator() || old.Status != VIPHeld):
+		case next.Status == VIPRevoked && (!c.isFromCoordinator() || old.Status != VIPHeld):
 			return errors.New("only the coordinator may take the virtual address away, from who holds it")
 		case next.Status == VIPReleased && (c.Author != next.Holder || old.Status != VIPRevoked):
 			// A release that was still on its way could else end a grant that was renewed since.

@@ -5,31 +5,31 @@ import (
 )
 
 func TestTheVirtualAddressIsGrantedTakenAwayAndPutDownByThoseWhoMay(t *testing.T) {
-	c := newCourt(t)
+	f := newFixture(t)
 	vip := func(holder NodeID, fence uint64, status VIPStatus) VIP {
 		return VIP{Holder: holder, Fence: fence, Status: status}
 	}
-	coordinator, master, w1 := c.coordinator, c.master, c.w1
+	coordinator, master, w1 := f.coordinator, f.master, f.w1
 
-	c.allowed(c.coordinator, KeyVIP, vip(master, 1, VIPHeld))
-	c.refused("only the coordinator", c.master, KeyVIP, vip(master, 1, VIPHeld))
-	c.refused("only the coordinator", c.w1, KeyVIP, vip(w1, 1, VIPHeld))
-	c.refused("not a master", c.coordinator, KeyVIP, vip(w1, 1, VIPHeld))
-	c.refused("does not follow", c.coordinator, KeyVIP, vip(master, 2, VIPHeld))
-	c.refused("not the one to end", c.coordinator, KeyVIP, vip(master, 0, VIPRevoked))
-	c.refused("not a peer ID", c.coordinator, KeyVIP, vip("", 1, VIPHeld))
-	c.refused("not what becomes", c.coordinator, KeyVIP, vip(master, 1, "lost"))
+	f.requireAllowed(f.coordinator, KeyVIP, vip(master, 1, VIPHeld))
+	f.requireRefused("only the coordinator", f.master, KeyVIP, vip(master, 1, VIPHeld))
+	f.requireRefused("only the coordinator", f.w1, KeyVIP, vip(w1, 1, VIPHeld))
+	f.requireRefused("not a master", f.coordinator, KeyVIP, vip(w1, 1, VIPHeld))
+	f.requireRefused("does not follow", f.coordinator, KeyVIP, vip(master, 2, VIPHeld))
+	f.requireRefused("not the one to end", f.coordinator, KeyVIP, vip(master, 0, VIPRevoked))
+	f.requireRefused("not a peer ID", f.coordinator, KeyVIP, vip("", 1, VIPHeld))
+	f.requireRefused("not what becomes", f.coordinator, KeyVIP, vip(master, 1, "lost"))
 
-	c.put(KeyVIP, vip(master, 1, VIPHeld))
-	c.refused("taken away before", c.coordinator, KeyVIP, vip(coordinator, 2, VIPHeld))
-	c.refused("put down, once it was taken away", c.master, KeyVIP, vip(master, 1, VIPReleased))
-	c.refused("only the coordinator may take", c.master, KeyVIP, vip(master, 1, VIPRevoked))
-	c.allowed(c.coordinator, KeyVIP, vip(master, 1, VIPRevoked))
+	f.put(KeyVIP, vip(master, 1, VIPHeld))
+	f.requireRefused("taken away before", f.coordinator, KeyVIP, vip(coordinator, 2, VIPHeld))
+	f.requireRefused("put down, once it was taken away", f.master, KeyVIP, vip(master, 1, VIPReleased))
+	f.requireRefused("only the coordinator may take", f.master, KeyVIP, vip(master, 1, VIPRevoked))
+	f.requireAllowed(f.coordinator, KeyVIP, vip(master, 1, VIPRevoked))
 
-	c.put(KeyVIP, vip(master, 1, VIPRevoked))
-	c.allowed(c.master, KeyVIP, vip(master, 1, VIPReleased))
-	c.refused("only who held", c.coordinator, KeyVIP, vip(master, 1, VIPReleased))
-	c.refused("only the coordinator may grant", c.master, KeyVIP, vip(master, 2, VIPHeld))
-	c.allowed(c.coordinator, KeyVIP, vip(coordinator, 2, VIPHeld))
-	c.refused("does not follow", c.coordinator, KeyVIP, vip(coordinator, 1, VIPHeld))
+	f.put(KeyVIP, vip(master, 1, VIPRevoked))
+	f.requireAllowed(f.master, KeyVIP, vip(master, 1, VIPReleased))
+	f.requireRefused("only who held", f.coordinator, KeyVIP, vip(master, 1, VIPReleased))
+	f.requireRefused("only the coordinator may grant", f.master, KeyVIP, vip(master, 2, VIPHeld))
+	f.requireAllowed(f.coordinator, KeyVIP, vip(coordinator, 2, VIPHeld))
+	f.requireRefused("does not follow", f.coordinator, KeyVIP, vip(coordinator, 1, VIPHeld))
 }

@@ -41,7 +41,7 @@ type Record[T any] struct {
 	Value T
 	Index uint64
 
-	text []byte
+	raw []byte
 }
 
 // Read returns the record of a key. ok is false when there is none; err is for one that cannot be decoded.
@@ -56,7 +56,7 @@ func Read[T any](v View, key string) (r Record[T], ok bool, err error) {
 
 // Decode returns the record that an entry holds.
 func Decode[T any](e Entry) (Record[T], error) {
-	r := Record[T]{Index: e.Index, text: e.Value}
+	r := Record[T]{Index: e.Index, raw: e.Value}
 	if err := json.Unmarshal(e.Value, &r.Value); err != nil {
 		return Record[T]{}, fmt.Errorf("read record %q: %w", e.Key, err)
 	}
@@ -77,7 +77,7 @@ func All[T any](v View, prefix string) iter.Seq2[NodeID, T] {
 }
 
 // Encode returns the record as JSON, with the fields of a newer version that it was read with.
-func (r Record[T]) Encode() ([]byte, error) { return encode(r.Value, r.text) }
+func (r Record[T]) Encode() ([]byte, error) { return encode(r.Value, r.raw) }
 
 // EncodeRecord returns a new record as JSON.
 func EncodeRecord[T any](v T) ([]byte, error) { return encode(v, nil) }

@@ -10,47 +10,47 @@ import (
 // Requires: no replacement is open but one whose successor is Old.
 type OpenReplacement struct{ Replacement }
 
-func (d OpenReplacement) About(s State) (NodeID, string) {
-	what := "is replaced"
-	if d.Gone {
-		what = "is removed"
+func (d OpenReplacement) Describe(s State) (NodeID, string) {
+	desc := "is replaced"
+	if d.RemoveNode {
+		desc = "is removed"
 	}
-	if d.Member != "" {
-		what += ", etcd member " + d.Member
+	if d.EtcdMember != "" {
+		desc += ", etcd member " + d.EtcdMember
 	}
-	what += goesOnAlone(s, d.Survivor)
+	desc += describeSurvivor(s, d.Survivor)
 	if d.Successor != "" {
-		what += ", successor " + s.Shown(d.Successor)
+		desc += ", successor " + s.DisplayName(d.Successor)
 	}
-	return d.Old, fmt.Sprintf("%s (%s)", what, d.Reason)
+	return d.Old, fmt.Sprintf("%s (%s)", desc, d.Reason)
 }
 
-func (d OpenReplacement) records(s State) []written {
+func (d OpenReplacement) writes(s State) []recordWrite {
 	if r := s.Replacement; r != nil && (r.Step != StepJoin || r.Successor != d.Old) {
 		return nil
 	}
-	return []written{{RequestKey(d.Old), nil}, {KeyReplacement, nil}, {KeyReplacement, &d.Replacement}}
+	return []recordWrite{{RequestKey(d.Old), nil}, {KeyReplacement, nil}, {KeyReplacement, &d.Replacement}}
 }
 
-// NameMember says which etcd member the old node is, when it came to be one after the replacement was planned, and who
+// SetEtcdMember says which etcd member the old node is, when it came to be one after the replacement was planned, and who
 // goes on alone if only one other was. Requires: the replacement of Old is at StepRemove.
-type NameMember struct {
-	Old      NodeID
-	Member   string
-	Survivor NodeID
+type SetEtcdMember struct {
+	Old        NodeID
+	EtcdMember string
+	Survivor   NodeID
 }
 
-func (d NameMember) About(s State) (NodeID, string) {
-	return d.Old, "is etcd member " + d.Member + goesOnAlone(s, d.Survivor)
+func (d SetEtcdMember) Describe(s State) (NodeID, string) {
+	return d.Old, "is etcd member " + d.EtcdMember + describeSurvivor(s, d.Survivor)
 }
 
-func (d NameMember) records(s State) []written {
-	r, open := s.replaces(d.Old, StepRemove)
+func (d SetEtcdMember) writes(s State) []recordWrite {
+	r, open := s.replacementAt(d.Old, StepRemove)
 	if !open {
 		return nil
 	}
-	r.Member, r.Survivor = d.Member, cmp.Or(r.Survivor, d.Survivor)
-	return []written{{KeyReplacement, &r}}
+	r.EtcdMember, r.Survivor = d.EtcdMember, cmp.Or(r.Survivor, d.Survivor)
+	return []recordWrite{{KeyReplacement, &r}}
 }
 
 // BeginRemoval says that a master now takes the old node out of the cluster. It comes before the first thing that
@@ -58,32 +58,32 @@ func (d NameMember) records(s State) []written {
 // Old is at StepRemove.
 type BeginRemoval struct{ Old NodeID }
 
-func (d BeginRemoval) About(State) (NodeID, string) { return d.Old, "is taken out of the cluster" }
+func (d BeginRemoval) Describe(State) (NodeID, string) { return d.Old, "is taken out of the cluster" }
 
-func (d BeginRemoval) records(s State) []written {
-	r, open := s.replaces(d.Old, StepRemove)
+func (d BeginRemoval) writes(s State) []recordWrite {
+	r, open := s.replacementAt(d.Old, StepRemove)
 	if !open {
 		return nil
 	}
-	r.Begun = true
-	return []written{{KeyReplacement, &r}}
+	r.Started = true
+	return []recordWrite{{KeyReplacement, &r}}
 }
 
-// CallOffReplacement leaves the old node its place: without it the removal cannot go on, or something graver waits for
+// CancelReplacement leaves the old node its place: without it the removal cannot go on, or something graver waits for
 // its end. What was asked stays asked. Requires: the replacement of Old is at StepRemove, the removal has not begun,
 // and nobody goes on alone.
-type CallOffReplacement struct{ Old NodeID }
+type CancelReplacement struct{ Old NodeID }
 
-func (d CallOffReplacement) About(State) (NodeID, string) { return d.Old, "keeps its place" }
+func (d CancelReplacement) Describe(State) (NodeID, string) { return d.Old, "keeps its place" }
 
-func (d CallOffReplacement) records(s State) []written {
-	r, open := s.replaces(d.Old, StepRemove)
-	if !open || r.Begun || r.Survivor != "" {
+func (d CancelReplacement) writes(s State) []recordWrite {
+	r, open := s.replacementAt(d.Old, StepRemove)
+	if !open || r.Started || r.Survivor != "" {
 		return nil
 	}
-	records := []written{{KeyReplacement, nil}}
-	if r.Asked != "" && s.IsMember(d.Old) { // it may have been revoked meanwhile
-		records = append(records, written{RequestKey(d.Old), &RequestRecord{Do: r.Asked}})
+	records := []recordWrite{{KeyReplacement, nil}}
+	if r.Request != "" && s.IsMember(d.Old) { // it may have been revoked meanwhile
+		records = append(records, recordWrite{RequestKey(d.Old), &RequestRecord{Action: r.Request}})
 	}
 	return records
 }
@@ -92,106 +92,106 @@ func (d CallOffReplacement) records(s State) []written {
 // Requires: the replacement of Old is at StepRemove.
 type AdvanceReplacement struct{ Old NodeID }
 
-func (d AdvanceReplacement) About(State) (NodeID, string) { return d.Old, "is out of the cluster" }
+func (d AdvanceReplacement) Describe(State) (NodeID, string) { return d.Old, "is out of the cluster" }
 
-func (d AdvanceReplacement) records(s State) []written {
-	r, open := s.replaces(d.Old, StepRemove)
+func (d AdvanceReplacement) writes(s State) []recordWrite {
+	r, open := s.replacementAt(d.Old, StepRemove)
 	if !open {
 		return nil
 	}
 	r.Step = StepRemoved
-	return []written{{KeyReplacement, &r}}
+	return []recordWrite{{KeyReplacement, &r}}
 }
 
-// GivePlace makes the old node a worker, or no member, and the successor a master, at once. An old node that is its own
+// TransferRole makes the old node a worker, or no member, and the successor a master, at once. An old node that is its own
 // successor keeps its place, and begins it anew.
 // Requires: the replacement of Old is at StepRemoved, and another successor is a worker.
-type GivePlace struct {
+type TransferRole struct {
 	Old, Successor NodeID
-	Gone           bool
+	RemoveNode     bool
 	Reason         string
 }
 
-func (d GivePlace) About(s State) (NodeID, string) {
-	what := "role worker"
+func (d TransferRole) Describe(s State) (NodeID, string) {
+	desc := "role worker"
 	switch {
-	case d.Gone:
-		what = "no member any more"
+	case d.RemoveNode:
+		desc = "no member any more"
 	case d.Successor == d.Old:
 		return d.Old, "keeps its place, and begins it anew"
 	}
 	if d.Successor != "" {
-		what += ", its place goes to " + s.Shown(d.Successor)
+		desc += ", its place goes to " + s.DisplayName(d.Successor)
 	}
-	return d.Old, what
+	return d.Old, desc
 }
 
-func (d GivePlace) records(s State) []written {
-	r, open := s.replaces(d.Old, StepRemoved)
-	if !open || r.Gone != d.Gone {
+func (d TransferRole) writes(s State) []recordWrite {
+	r, open := s.replacementAt(d.Old, StepRemoved)
+	if !open || r.RemoveNode != d.RemoveNode {
 		return nil
 	}
 	role := s.Roles[d.Old]
 	if d.Successor == d.Old {
 		if !role.IsMaster() {
-			return []written{{KeyReplacement, nil}}
+			return []recordWrite{{KeyReplacement, nil}}
 		}
-		return []written{s.becomes(d.Old, role, d.Reason), {KeyReplacement, nil}}
+		return []recordWrite{s.roleChange(d.Old, role, d.Reason), {KeyReplacement, nil}}
 	}
 	if d.Successor != "" &&
-		(!s.IsMember(d.Successor) || s.Roles[d.Successor] != Worker || s.mastersBeside(d.Old) >= s.Policy.Masters()) {
+		(!s.IsMember(d.Successor) || s.Roles[d.Successor] != Worker || s.countMastersExcept(d.Old) >= s.Policy.MasterCount()) {
 		return nil
 	}
-	var records []written
+	var records []recordWrite
 	switch {
-	case d.Gone:
-		removed := Removed{Reason: d.Reason, Role: role, Tenure: s.Tenures[d.Old].N, Name: s.Names[d.Old]}
-		records = []written{{RoleKey(d.Old), nil}, {NameKey(d.Old), nil}, {RemovedKey(d.Old), &removed}}
-	case role != Worker && (s.IsMember(d.Old) || slices.Contains(s.Masters, d.Old)): // it may have been revoked meanwhile
-		records = []written{s.becomes(d.Old, Worker, d.Reason)}
+	case d.RemoveNode:
+		removed := Removed{Reason: d.Reason, Role: role, RoleGeneration: s.RoleGenerations[d.Old].N, Name: s.Names[d.Old]}
+		records = []recordWrite{{RoleKey(d.Old), nil}, {NameKey(d.Old), nil}, {RemovedKey(d.Old), &removed}}
+	case role != Worker && (s.IsMember(d.Old) || slices.Contains(s.FoundingMasters, d.Old)): // it may have been revoked meanwhile
+		records = []recordWrite{s.roleChange(d.Old, Worker, d.Reason)}
 	}
 	if d.Successor == "" {
-		return append(records, written{KeyReplacement, nil})
+		return append(records, recordWrite{KeyReplacement, nil})
 	}
 	joins := Replacement{
-		Old: d.Old, Member: r.Member, Survivor: r.Survivor, Successor: d.Successor,
-		Step: StepJoin, Gone: d.Gone, Reason: d.Reason,
+		Old: d.Old, EtcdMember: r.EtcdMember, Survivor: r.Survivor, Successor: d.Successor,
+		Step: StepJoin, RemoveNode: d.RemoveNode, Reason: d.Reason,
 	}
 	// Begin the record anew. A newer version may have added fields about the old place, which say nothing of the new one.
-	return append(records, s.becomes(d.Successor, MasterHA, d.Reason), written{KeyReplacement, nil},
-		written{KeyReplacement, &joins})
+	return append(records, s.roleChange(d.Successor, MasterHA, d.Reason), recordWrite{KeyReplacement, nil},
+		recordWrite{KeyReplacement, &joins})
 }
 
-// BeginAnew has a master keep its place and lose its copy of Kubernetes's data, which is damaged. It wipes what is left,
+// RejoinMaster has a master keep its place and lose its copy of Kubernetes's data, which is damaged. It wipes what is left,
 // the masters forget what it was in the cluster, and it joins. Requires: it is a master, and does not leave its place.
-type BeginAnew struct {
+type RejoinMaster struct {
 	ID     NodeID
 	Reason string
 }
 
-func (d BeginAnew) About(State) (NodeID, string) {
+func (d RejoinMaster) Describe(State) (NodeID, string) {
 	return d.ID, fmt.Sprintf("keeps its place, and begins it anew (%s)", d.Reason)
 }
 
-func (d BeginAnew) records(s State) []written {
+func (d RejoinMaster) writes(s State) []recordWrite {
 	r := s.Replacement
 	if !s.IsMember(d.ID) || !s.Roles[d.ID].IsMaster() || r != nil && r.Old == d.ID && r.Step != StepJoin {
 		return nil
 	}
-	return []written{s.becomes(d.ID, s.Roles[d.ID], d.Reason)}
+	return []recordWrite{s.roleChange(d.ID, s.Roles[d.ID], d.Reason)}
 }
 
 // CloseReplacement ends a replacement.
 // Requires: it is that of Old, and at StepJoin.
 type CloseReplacement struct{ Old NodeID }
 
-func (d CloseReplacement) About(State) (NodeID, string) { return d.Old, "replacement finished" }
+func (d CloseReplacement) Describe(State) (NodeID, string) { return d.Old, "replacement finished" }
 
-func (d CloseReplacement) records(s State) []written {
-	if _, open := s.replaces(d.Old, StepJoin); !open {
+func (d CloseReplacement) writes(s State) []recordWrite {
+	if _, open := s.replacementAt(d.Old, StepJoin); !open {
 		return nil
 	}
-	return []written{{KeyReplacement, nil}}
+	return []recordWrite{{KeyReplacement, nil}}
 }
 
 // Promote makes a worker a master where there are fewer than asked.
@@ -201,73 +201,73 @@ type Promote struct {
 	Reason string
 }
 
-func (d Promote) About(State) (NodeID, string) {
+func (d Promote) Describe(State) (NodeID, string) {
 	return d.ID, fmt.Sprintf("role %s, was %s (%s)", MasterHA, Worker, d.Reason)
 }
 
-func (d Promote) records(s State) []written {
-	if s.Replacement != nil || !s.IsMember(d.ID) || s.Roles[d.ID] != Worker || s.mastersBeside("") >= s.Policy.Masters() {
+func (d Promote) writes(s State) []recordWrite {
+	if s.Replacement != nil || !s.IsMember(d.ID) || s.Roles[d.ID] != Worker || s.countMastersExcept("") >= s.Policy.MasterCount() {
 		return nil
 	}
-	return []written{s.becomes(d.ID, MasterHA, d.Reason)}
+	return []recordWrite{s.roleChange(d.ID, MasterHA, d.Reason)}
 }
 
 // DropRequest takes back a request that has nothing left to ask.
 type DropRequest struct{ ID NodeID }
 
-func (d DropRequest) About(State) (NodeID, string) { return d.ID, "request answered" }
-func (d DropRequest) records(State) []written      { return []written{{RequestKey(d.ID), nil}} }
+func (d DropRequest) Describe(State) (NodeID, string) { return d.ID, "request answered" }
+func (d DropRequest) writes(State) []recordWrite      { return []recordWrite{{RequestKey(d.ID), nil}} }
 
-// goesOnAlone is what is said of a survivor, "" for none.
-func goesOnAlone(s State, survivor NodeID) string {
+// describeSurvivor is what is said of a survivor, "" for none.
+func describeSurvivor(s State, survivor NodeID) string {
 	if survivor == "" {
 		return ""
 	}
-	return ", etcd goes on with " + s.Shown(survivor) + " alone"
+	return ", etcd goes on with " + s.DisplayName(survivor) + " alone"
 }
 
-// replaces returns the replacement of a node if it is at that step.
-func (s State) replaces(old NodeID, at Step) (Replacement, bool) {
+// replacementAt returns the replacement of a node if it is at that step.
+func (s State) replacementAt(old NodeID, at ReplacementStep) (Replacement, bool) {
 	if s.Replacement == nil || s.Replacement.Old != old || s.Replacement.Step != at {
 		return Replacement{}, false
 	}
 	return *s.Replacement, true
 }
 
-// becomes is the record of a node that begins another tenure.
-func (s State) becomes(id NodeID, role Role, reason string) written {
-	tenure := s.nextTenure(id)
-	return written{RoleKey(id), &RoleRecord{Role: role, Reason: reason, Tenure: tenure.N, Cleared: tenure.Cleared}}
+// roleChange is the record of a node that begins another tenure.
+func (s State) roleChange(id NodeID, role Role, reason string) recordWrite {
+	generation := s.nextRoleGeneration(id)
+	return recordWrite{RoleKey(id), &RoleRecord{Role: role, Reason: reason, RoleGeneration: generation.N, Cleared: generation.Cleared}}
 }
 
-// mastersBeside counts the masters without one, "" for all.
-func (s State) mastersBeside(id NodeID) int {
-	return len(slices.DeleteFunc(s.Holders(), func(master NodeID) bool { return master == id }))
+// countMastersExcept counts the masters without one, "" for all.
+func (s State) countMastersExcept(id NodeID) int {
+	return len(slices.DeleteFunc(s.Masters(), func(master NodeID) bool { return master == id }))
 }
 
-// nextTenure counts. Where there is no cluster yet, nothing is to be forgotten.
-func (s State) nextTenure(id NodeID) Tenure {
-	tenure := s.Tenures[id]
-	tenure.N++
+// nextRoleGeneration counts. Where there is no cluster yet, nothing is to be forgotten.
+func (s State) nextRoleGeneration(id NodeID) RoleGeneration {
+	generation := s.RoleGenerations[id]
+	generation.N++
 	if s.CAHash() == "" {
-		tenure.Cleared = tenure.N
+		generation.Cleared = generation.N
 	}
-	return tenure
+	return generation
 }
 
-// Formed tells whether the loss of a master is somebody's loss. A site without Kubernetes has nothing to form.
-func (s State) Formed() bool {
+// IsFormed tells whether the loss of a master is somebody's loss. A site without Kubernetes has nothing to form.
+func (s State) IsFormed() bool {
 	return !s.Policy.Kubernetes || s.Epoch != nil && s.Epoch.Formed
 }
 
-// KeepsEtcd tells whether the masters keep Kubernetes's data among themselves, or are about to.
-func (s State) KeepsEtcd() bool { return s.Policy.Etcd() && !s.LeavesSQLite() }
+// UsesEtcd tells whether the masters keep Kubernetes's data among themselves, or are about to.
+func (s State) UsesEtcd() bool { return s.Policy.UsesEtcd() && !s.IsMigratingToEtcd() }
 
 // HasEtcd tells whether the masters are members of one etcd.
-func (s State) HasEtcd() bool { return s.KeepsEtcd() && s.CAHash() != "" }
+func (s State) HasEtcd() bool { return s.UsesEtcd() && s.CAHash() != "" }
 
-// LeavesSQLite tells whether the only master, who began without HA, has yet to turn its datastore into an etcd that
+// IsMigratingToEtcd tells whether the only master, who began without HA, has yet to turn its datastore into an etcd that
 // others can join.
-func (s State) LeavesSQLite() bool {
-	return s.Policy.Etcd() && slices.ContainsFunc(s.Holders(), func(id NodeID) bool { return s.Roles[id] == Master })
+func (s State) IsMigratingToEtcd() bool {
+	return s.Policy.UsesEtcd() && slices.ContainsFunc(s.Masters(), func(id NodeID) bool { return s.Roles[id] == Master })
 }

@@ -2,11 +2,11 @@ package roles
 
 import "fmt"
 
-// MayStart reports whether a node may start Kubernetes in its role, and if not, what it waits for. It reads
+// CanStart reports whether a node may start Kubernetes in its role, and if not, what it waits for. It reads
 // decisions only, so a node asks it of its own copy: an old copy can say no for too long, but never yes too early,
 // except to the init master of an epoch that was superseded meanwhile. That one's CA hash is then refused, and it
 // wipes (see MustWipe).
-func MayStart(s State, id NodeID) (bool, string) {
+func CanStart(s State, id NodeID) (bool, string) {
 	m, known := s.Member(id)
 	role := s.Roles[id]
 	_, addressed := s.Addresses[id]
@@ -25,17 +25,17 @@ func MayStart(s State, id NodeID) (bool, string) {
 		return false, "it has no role yet"
 	case s.Replacement != nil && s.Replacement.Old == id && s.Replacement.Step != StepJoin:
 		return false, "it is being replaced: " + s.Replacement.Reason
-	case role.IsMaster() && s.Restore.UnderWay() && (s.Restore.On != id || s.Restore.Step == RestoreDropped):
+	case role.IsMaster() && s.Restore.InProgress() && (s.Restore.Node != id || s.Restore.Step == RestoreCancelling):
 		return false, fmt.Sprintf("the cluster goes back to the snapshot %s of %s: %s",
-			s.Restore.Snapshot, s.Shown(s.Restore.On), s.Restore.Reason)
+			s.Restore.Snapshot, s.DisplayName(s.Restore.Node), s.Restore.Reason)
 	case s.Epoch == nil:
 		return false, "no master was told to initialise the cluster yet"
 	}
 
 	initialises := s.Epoch.Init == id
-	tenure := s.Tenures[id]
+	generation := s.RoleGenerations[id]
 	switch {
-	case tenure.Cleared < tenure.N && !(s.Restore.UnderWay() && s.Restore.On == id): // that one joins nobody
+	case generation.Cleared < generation.N && !(s.Restore.InProgress() && s.Restore.Node == id): // that one joins nobody
 		return false, fmt.Sprintf("it became %s, and the masters have yet to forget what it was in the cluster", role)
 	case s.Epoch.CAHash != "" && (role == MasterHA || role == Worker):
 		return true, ""
@@ -45,23 +45,23 @@ func MayStart(s State, id NodeID) (bool, string) {
 		return false, fmt.Sprintf(
 			"it is to initialise the cluster (epoch %d), but is %s until its role is decided anew", s.Epoch.N, role)
 	case role == MasterInit || role == Master:
-		return false, fmt.Sprintf("%s initialises the cluster now (epoch %d)", s.Shown(s.Epoch.Init), s.Epoch.N)
+		return false, fmt.Sprintf("%s initialises the cluster now (epoch %d)", s.DisplayName(s.Epoch.Init), s.Epoch.N)
 	case s.Epoch.CAHash == "":
 		return false, fmt.Sprintf("the cluster is not initialised: %s has not committed its CA hash (epoch %d)",
-			s.Shown(s.Epoch.Init), s.Epoch.N)
+			s.DisplayName(s.Epoch.Init), s.Epoch.N)
 	default:
 		return true, ""
 	}
 }
 
-// Data says what the Kubernetes data on a node's disk is of: the epoch that it noted before it first started
+// DataMarker says what the Kubernetes data on a node's disk is of: the epoch that it noted before it first started
 // Kubernetes, 0 for no data, and its tenure then.
-type Data struct{ Epoch, Tenure int }
+type DataMarker struct{ Epoch, RoleGeneration int }
 
 // MustWipe reports whether the Kubernetes data that a node holds belongs to an epoch that the site has given up, or
 // to what the node was before it was replaced or promoted, and why. Data that is newer than the state only means
 // that the copy is behind.
-func MustWipe(s State, id NodeID, data Data) (bool, string) {
+func MustWipe(s State, id NodeID, data DataMarker) (bool, string) {
 	m, known := s.Member(id)
 	switch {
 	case data.Epoch == 0:
@@ -71,7 +71,7 @@ func MustWipe(s State, id NodeID, data Data) (bool, string) {
 	case s.Epoch != nil && data.Epoch < s.Epoch.N:
 		return true, fmt.Sprintf("its data is of cluster epoch %d, which epoch %d superseded: it wipes before it joins",
 			data.Epoch, s.Epoch.N)
-	case data.Tenure < s.Tenures[id].N:
+	case data.RoleGeneration < s.RoleGenerations[id].N:
 		return true, fmt.Sprintf("it is %s now, and its data is of what it was before: it wipes before it joins",
 			s.Roles[id])
 	}

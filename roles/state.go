@@ -40,36 +40,36 @@ type Health struct {
 	// EtcdMember is the member's ID in etcd, "" when no live master's etcd lists it (or listed it, when none answers
 	// any more). EtcdLearner: it does not vote there yet. EtcdVoters is how many voters its own etcd last listed, 0 for
 	// a member that never had any. EtcdServing: its own etcd answers and has a leader. EtcdDead: that of every other
-	// live master cannot reach it, which the observer has seen for EtcdDeadFor. EtcdSilentFor is for how long it has
+	// live master cannot reach it, which the observer has seen for EtcdDeadFor. EtcdPeersDownFor is for how long it has
 	// seen no other live master's etcd answer.
 	EtcdMember            string
 	EtcdLearner           bool
 	EtcdVoters            int
 	EtcdServing, EtcdDead bool
 	EtcdDeadFor           time.Duration
-	EtcdSilentFor         time.Duration
+	EtcdPeersDownFor      time.Duration
 	// HoldsLease says that the member restarts, or may at any moment, and so will be back (history S15).
 	HoldsLease bool
-	// Votes says that the member is a voter of the ledger. Only the coordinator knows.
-	Votes bool
+	// Voter says that the member is a voter of the ledger. Only the coordinator knows.
+	Voter bool
 	// Stopped says that Kubernetes does not run on the member, in its own words.
 	Stopped bool
-	// Damaged says that the member's copy of Kubernetes's data is: as a master it starts again only without it.
-	Damaged bool
-	// Volumes says that pods keep data on the member's disk.
-	Volumes bool
-	// OtherDatastore says that the member's configuration leads to another external datastore than the site's, or to
+	// Corrupt says that the member's copy of Kubernetes's data is: as a master it starts again only without it.
+	Corrupt bool
+	// HasVolumes says that pods keep data on the member's disk.
+	HasVolumes bool
+	// DatastoreMismatch says that the member's configuration leads to another external datastore than the site's, or to
 	// none: it could not serve.
-	OtherDatastore bool
-	// OtherSettings says that its configuration gives K3s other settings than those that all servers
+	DatastoreMismatch bool
+	// SettingsMismatch says that its configuration gives K3s other settings than those that all servers
 	// share: it could not serve.
-	OtherSettings bool
+	SettingsMismatch bool
 	// Outdated says that one of its two images has a Muster that does not know all that the site decides by now.
 	Outdated bool
 
-	// Unheard says that the member's own facts have not come yet: what it says of itself, its LANs too, is not known. A
+	// NoFacts says that the member's own facts have not come yet: what it says of itself, its LANs too, is not known. A
 	// member without an entry is unheard as well.
-	Unheard bool
+	NoFacts bool
 
 	// Conflict says that two live machines hold the member's key. Nobody plans with either.
 	Conflict bool
@@ -82,12 +82,12 @@ type Health struct {
 type State struct {
 	// Policy is the site's policy. Its Range is the one that genesis chose.
 	Policy Policy
-	// Masters are the founding masters.
-	Masters   []NodeID
-	Members   []Member
-	Roles     map[NodeID]Role
-	Addresses map[NodeID]netip.Addr
-	Names     map[NodeID]string
+	// FoundingMasters are the founding masters.
+	FoundingMasters []NodeID
+	Members         []Member
+	Roles           map[NodeID]Role
+	Addresses       map[NodeID]netip.Addr
+	Names           map[NodeID]string
 	// RevokedNames are the names of revoked nodes whose Node objects have not been deleted yet.
 	RevokedNames []string
 	// NextAddress numbers the next address to give, see AddressAt. It only grows; 0 and 1 both mean
@@ -95,12 +95,12 @@ type State struct {
 	NextAddress uint64
 	// Epoch is nil until the first one starts.
 	Epoch *Epoch
-	// Tenures has an entry for everybody that was made something else once.
-	Tenures map[NodeID]Tenure
+	// RoleGenerations has an entry for everybody that was made something else once.
+	RoleGenerations map[NodeID]RoleGeneration
 	// Replacement is the change of members under way, nil for none.
 	Replacement *Replacement
-	// ThirdVote is the one beside two masters, nil for none.
-	ThirdVote *ThirdVote
+	// Tiebreaker is the one beside two masters, nil for none.
+	Tiebreaker *Tiebreaker
 	// Restore is the last time that the cluster went back to a snapshot, nil for never.
 	Restore *Restore
 	// Requests are what operators ask, and nodes of themselves.
@@ -114,12 +114,12 @@ func ReadState(v View) (State, error) {
 	if _, founded := v.Genesis(); !founded {
 		return s, err
 	}
-	for _, k := range kinds {
-		if !k.planned() {
+	for _, k := range recordKinds {
+		if !k.affectsState() {
 			continue
 		}
 		for _, e := range v.List(k.key) {
-			err = errors.Join(err, k.readAny(&s, e))
+			err = errors.Join(err, k.readLenient(&s, e))
 		}
 	}
 	return s, err
@@ -130,43 +130,43 @@ type Input struct {
 	State State
 	// Health has an entry for every member that is watched, Self included.
 	Health map[NodeID]Health
-	// Now is how long Self has been in office as coordinator (or, to explain, how long it has watched the others), on
+	// ObservedFor is how long Self has been in office as coordinator (or, to explain, how long it has watched the others), on
 	// its own monotonic clock. Nobody counts as dead for longer than that: an observation inherited from somebody else
 	// never condemns a node (history S10).
-	Now time.Duration
+	ObservedFor time.Duration
 	// Self is the observer. It counts as alive.
 	Self NodeID
 }
 
-// SeenDead returns for how long the observer has seen a member dead; 0 when it is alive or was never observed.
-func (in Input) SeenDead(id NodeID) time.Duration {
+// DeadFor returns for how long the observer has seen a member dead; 0 when it is alive or was never observed.
+func (in Input) DeadFor(id NodeID) time.Duration {
 	h, observed := in.Health[id]
 	if id == in.Self || !observed || h.Alive {
 		return 0
 	}
-	return min(h.DeadFor, in.Now)
+	return min(h.DeadFor, in.ObservedFor)
 }
 
-// Alive tells whether the observer sees a member alive. It sees itself so.
-func (in Input) Alive(id NodeID) bool { return id == in.Self || in.Health[id].Alive }
+// IsAlive tells whether the observer sees a member alive. It sees itself so.
+func (in Input) IsAlive(id NodeID) bool { return id == in.Self || in.Health[id].Alive }
 
 // Clone returns a copy that Apply may change.
 func (s State) Clone() State {
-	s.Masters = slices.Clone(s.Masters)
+	s.FoundingMasters = slices.Clone(s.FoundingMasters)
 	s.Members = slices.Clone(s.Members)
 	s.Roles = cloneMap(s.Roles)
 	s.Addresses = cloneMap(s.Addresses)
 	s.Names = cloneMap(s.Names)
 	s.RevokedNames = slices.Clone(s.RevokedNames)
-	s.Tenures = cloneMap(s.Tenures)
+	s.RoleGenerations = cloneMap(s.RoleGenerations)
 	s.Requests = cloneMap(s.Requests)
 	if s.Replacement != nil {
 		replacement := *s.Replacement
 		s.Replacement = &replacement
 	}
-	if s.ThirdVote != nil {
-		third := *s.ThirdVote
-		s.ThirdVote = &third
+	if s.Tiebreaker != nil {
+		tiebreaker := *s.Tiebreaker
+		s.Tiebreaker = &tiebreaker
 	}
 	if s.Restore != nil {
 		restore := *s.Restore
@@ -186,8 +186,8 @@ func cloneMap[V any](m map[NodeID]V) map[NodeID]V {
 	return maps.Clone(m)
 }
 
-// ReplacesMaster tells whether a master's place is being given on: a worker that leaves concerns nobody else.
-func (s State) ReplacesMaster() bool {
+// IsReplacingMaster tells whether a master's place is being given on: a worker that leaves concerns nobody else.
+func (s State) IsReplacingMaster() bool {
 	r := s.Replacement
 	return r != nil && (r.Successor != "" || r.Survivor != "" || !s.CountsAsWorker(r.Old))
 }
@@ -195,7 +195,7 @@ func (s State) ReplacesMaster() bool {
 // CountsAsWorker reports whether a node is a worker, or has no role and is not a founding master.
 func (s State) CountsAsWorker(id NodeID) bool {
 	role := s.Roles[id]
-	return role == Worker || (role == None && !slices.Contains(s.Masters, id))
+	return role == Worker || (role == None && !slices.Contains(s.FoundingMasters, id))
 }
 
 // Member returns what is known of a node that is a member, or was one.
@@ -213,19 +213,19 @@ func (s State) IsMember(id NodeID) bool {
 	return known && !m.Removed
 }
 
-// Live returns the members that were not removed, in the order of their joining.
-func (s State) Live() []Member {
+// ActiveMembers returns the members that were not removed, in the order of their joining.
+func (s State) ActiveMembers() []Member {
 	members := slices.DeleteFunc(slices.Clone(s.Members), func(m Member) bool { return m.Removed })
 	slices.SortFunc(members, func(a, b Member) int {
-		return cmp.Or(cmp.Compare(a.Joined, b.Joined), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(a.JoinIndex, b.JoinIndex), cmp.Compare(a.ID, b.ID))
 	})
 	return members
 }
 
-// Holders returns the members that hold a master's role, in the order of their joining.
-func (s State) Holders() []NodeID {
+// Masters returns the members that hold a master's role, in the order of their joining.
+func (s State) Masters() []NodeID {
 	var all []NodeID
-	for _, m := range s.Live() {
+	for _, m := range s.ActiveMembers() {
 		if s.Roles[m.ID].IsMaster() {
 			all = append(all, m.ID)
 		}
@@ -235,9 +235,9 @@ func (s State) Holders() []NodeID {
 
 // Voters returns who votes on decisions: the masters, and the founding ones that have no role yet.
 func (s State) Voters() []NodeID {
-	all := s.Holders()
-	for _, id := range s.Masters {
-		if m, _ := s.Member(id); s.Roles[id] == None && !m.Removed && len(all) < s.Policy.Masters() {
+	all := s.Masters()
+	for _, id := range s.FoundingMasters {
+		if m, _ := s.Member(id); s.Roles[id] == None && !m.Removed && len(all) < s.Policy.MasterCount() {
 			all = append(all, id)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 )
 
 func TestAStateIsWhatTheRecordsSay(t *testing.T) {
-	c := newCourt(t)
-	c.book = book{KeyGenesis: c.book[KeyGenesis]}
+	c := newFixture(t)
+	c.fakeView = fakeView{KeyGenesis: c.fakeView[KeyGenesis]}
 	a, b := c.coordinator, c.w1
 	c.put(MemberKey(a), `{"id":"node-c","hostname":"n1","static_role":"master"}`)
 	c.put(MemberKey(b), Member{ID: b, Hostname: "n2"})
@@ -22,17 +22,17 @@ func TestAStateIsWhatTheRecordsSay(t *testing.T) {
 	c.put(KeyEpoch, `{"n":1,"init":"node-c","ca_hash":"abc","formed":true}`)
 	c.put(KeyReplacement, `{"old":"node-m","step":"remove","reason":"dead"}`)
 	c.put(KeyVIP, VIP{Holder: "node-m"})
-	s, err := ReadState(c.book)
+	s, err := ReadState(c.fakeView)
 	require.NoError(t, err)
 	policy := DefaultPolicy()
 	policy.Range = netip.MustParsePrefix("10.1.0.0/16")
 	require.Equal(t, State{
-		Policy:  policy, // with the range that genesis chose
-		Masters: []NodeID{a, c.master},
+		Policy:          policy, // with the range that genesis chose
+		FoundingMasters: []NodeID{a, c.master},
 		Members: []Member{
-			{ID: a, Hostname: "n1", StaticRole: Master, Joined: 2}, {ID: b, Hostname: "n2", Joined: 3, Removed: true},
+			{ID: a, Hostname: "n1", StaticRole: Master, JoinIndex: 2}, {ID: b, Hostname: "n2", JoinIndex: 3, Removed: true},
 		},
-		Roles: map[NodeID]Role{a: MasterHA}, Tenures: map[NodeID]Tenure{a: {N: 2, Cleared: 1}},
+		Roles: map[NodeID]Role{a: MasterHA}, RoleGenerations: map[NodeID]RoleGeneration{a: {N: 2, Cleared: 1}},
 		Addresses: map[NodeID]netip.Addr{a: netip.MustParseAddr("10.1.0.1")}, NextAddress: 2,
 		Names: map[NodeID]string{a: "n1"}, Requests: map[NodeID]Request{a: RequestReplace},
 		Epoch:       &Epoch{N: 1, Init: a, CAHash: "abc", Formed: true},
@@ -41,16 +41,16 @@ func TestAStateIsWhatTheRecordsSay(t *testing.T) {
 }
 
 func TestAnOperatorsPolicyStandsInForThatOfGenesis(t *testing.T) {
-	c := newCourt(t)
+	c := newFixture(t)
 	c.put(KeyPolicy, `{"dynamic_roles":false,"range":"10.9.0.0/16"}`)
-	s, err := ReadState(c.book)
+	s, err := ReadState(c.fakeView)
 	require.NoError(t, err)
 	require.False(t, s.Policy.DynamicRoles)
 	require.Equal(t, netip.MustParsePrefix("10.1.0.0/16"), s.Policy.Range)
 }
 
 func TestBeforeGenesisThereIsNothingToPlanWith(t *testing.T) {
-	s, err := ReadState(book{})
+	s, err := ReadState(fakeView{})
 	require.NoError(t, err)
 	require.Empty(t, s.Members)
 	require.NotNil(t, s.Roles)
@@ -61,59 +61,59 @@ func TestADamagedRecordIsNamedAndTheRestIsThere(t *testing.T) {
 		KeyCounter: `[]`, KeyEpoch: `"x"`, KeyPolicy: `{"minimum_nodes":"many"}`,
 		AddressKey("node-w1"): `{"addr":"ten"}`,
 	} {
-		c := newCourt(t)
+		c := newFixture(t)
 		c.put(key, value)
-		s, err := ReadState(c.book)
+		s, err := ReadState(c.fakeView)
 		require.Error(t, err, key)
 		require.Len(t, s.Members, 2)
 	}
 }
 
 func TestAFounderRemovedBeforeItEnteredItselfDoesNotVote(t *testing.T) {
-	c := newCourt(t)
+	c := newFixture(t)
 	for _, key := range []string{RemovedKey(c.coordinator), RevokedKey(c.master)} {
-		s, err := ReadState(c.book)
+		s, err := ReadState(c.fakeView)
 		require.NoError(t, err)
-		masters := len(s.Masters)
+		masters := len(s.FoundingMasters)
 		c.put(key, `{}`)
-		s, err = ReadState(c.book)
+		s, err = ReadState(c.fakeView)
 		require.NoError(t, err)
-		require.Len(t, s.Masters, masters-1)
-		require.Subset(t, s.Masters, s.Voters())
+		require.Len(t, s.FoundingMasters, masters-1)
+		require.Subset(t, s.FoundingMasters, s.Voters())
 	}
 }
 
-// notice is a kind of record that there is not.
-type notice struct {
+// unknownRecord is a kind of record that there is not.
+type unknownRecord struct {
 	Text string `json:"text"`
 }
 
 func TestANewKindOfRecordIsALineOfTheTable(t *testing.T) {
-	known := kinds
-	defer func() { kinds = known }()
-	kinds = append(known[:len(known):len(known)], kind{"notice/", byMaster, goes, of[notice]{
-		must:  func(c change[notice]) error { return c.aboutMember() },
-		means: func(s *State, e Entry, r *notice) { s.Names[e.Node()] = r.Text },
+	known := recordKinds
+	defer func() { recordKinds = known }()
+	recordKinds = append(known[:len(known):len(known)], recordKind{"notice/", byMaster, deletable, handler[unknownRecord]{
+		validate: func(c change[unknownRecord]) error { return c.checkMembership() },
+		loader:   func(s *State, e Entry, r *unknownRecord) { s.Names[e.Node()] = r.Text },
 	}})
-	c := newCourt(t)
-	c.allowed(c.master, "notice/node-w1", notice{"hello"})
-	c.refused("only masters", c.w1, "notice/node-w1", notice{"hello"})
-	c.refused("not a member", c.master, "notice/node-x", notice{"hello"})
-	c.put("notice/node-w1", notice{"hello"})
-	s, err := ReadState(c.book)
+	c := newFixture(t)
+	c.requireAllowed(c.master, "notice/node-w1", unknownRecord{"hello"})
+	c.requireRefused("only masters", c.w1, "notice/node-w1", unknownRecord{"hello"})
+	c.requireRefused("not a member", c.master, "notice/node-x", unknownRecord{"hello"})
+	c.put("notice/node-w1", unknownRecord{"hello"})
+	s, err := ReadState(c.fakeView)
 	require.NoError(t, err)
 	require.Equal(t, "hello", s.Names[c.w1])
 }
 
 func TestWhatANewerVersionWroteOfOneNodeIsNobodyElsesLoss(t *testing.T) {
-	c := newCourt(t)
+	c := newFixture(t)
 	for _, key := range []string{MemberKey("x"), NameKey("x"), RoleKey("x"), RequestKey("x")} {
 		c.put(key, `{"id":7,"name":7,"role":7,"do":7}`)
 	}
-	before, err := ReadState(c.book)
+	before, err := ReadState(c.fakeView)
 	require.NoError(t, err)
 	c.put(RemovedKey(c.w1), `{"reason":7}`)
-	after, err := ReadState(c.book)
+	after, err := ReadState(c.fakeView)
 	require.NoError(t, err)
 	require.Len(t, after.Members, len(before.Members))
 	member, _ := after.Member(c.w1)

@@ -226,7 +226,7 @@ func TestNodeOutlivesItsAgent(t *testing.T) {
 	for _, id := range []string{"", before[1].ID} {
 		agent, err := l.Client(ctx, id)
 		require.NoError(t, err)
-		seen, err := api.Ask(ctx, agent, api.GetNodes, nil)
+		seen, err := api.Call(ctx, agent, api.GetNodes, nil)
 		agent.Close()
 		require.NoError(t, err)
 		require.Equal(t, before[1].ID, selfRow(seen).ID, "the next one answers")

@@ -105,7 +105,7 @@ func listNodes(ctx context.Context, n *node) ([]api.Node, error) {
 	defer cancel()
 	agent := agentClient(n)
 	defer agent.Close()
-	rows, err := api.Ask(ctx, agent, api.GetNodes, nil)
+	rows, err := api.Call(ctx, agent, api.GetNodes, nil)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", n.Name, cmp.Or(context.Cause(ctx), err))
 	}
@@ -132,7 +132,7 @@ func (l *Lab) Client(ctx context.Context, id string) (*api.Client, error) {
 		}
 		agent := agentClient(n)
 		glance, cancel := context.WithTimeout(ctx, probeTimeout)
-		rows, err := api.Ask(glance, agent, api.GetNodes, nil)
+		rows, err := api.Call(glance, agent, api.GetNodes, nil)
 		cancel()
 		if self := selfRow(rows); err == nil && self != nil && (id == "" || id == self.ID) {
 			return agent, nil

@@ -185,7 +185,7 @@ func (c *console) readMuster(msg string) {
 	switch message := unquote(match[1]); {
 	case message == api.LogGood:
 		c.GoodReason = reason
-	case message == api.LogOnTrial:
+	case message == api.LogAssessing:
 		c.stage = reason
 	case strings.HasPrefix(message, api.LogBad):
 		c.failure = reason
@@ -195,7 +195,7 @@ func (c *console) readMuster(msg string) {
 		c.Phase = api.Phase(logValue(msg, "phase"))
 		c.stage = reason
 		if reason == "" {
-			c.stage = api.PhaseWords[c.Phase]
+			c.stage = api.PhaseDescriptions[c.Phase]
 		}
 		c.lastError = ""
 		switch c.Phase {

@@ -127,7 +127,7 @@ func (w *world) evictAttackers(t *rapid.T) {
 			if view := o.Ledger.View(); !ledger.IsMember(view, a.id()) {
 				return o.Ledger.Sync(ctx)
 			}
-			_, err := o.Revoke(ctx, api.Revocation{Node: a.id().String(), Yes: true})
+			_, err := o.Revoke(ctx, api.RevokeRequest{Node: a.id().String(), Confirm: true})
 			return err
 		})
 	}

@@ -34,15 +34,15 @@ type attacker struct {
 
 // behaviour is how an attacker reports itself.
 type behaviour struct {
-	Kind         rollout.Kind // of the reboots that it requests without end; each has another image
-	Text         string       // what it puts into every free text
-	RejectTarget bool         // it calls the site's target bad
-	Churn        bool         // it rewrites its member record without end
+	Kind         rollout.LeaseKind // of the reboots that it requests without end; each has another image
+	Text         string            // what it puts into every free text
+	RejectTarget bool              // it calls the site's target bad
+	Churn        bool              // it rewrites its member record without end
 }
 
 func drawBehaviour(t *rapid.T) behaviour {
 	return behaviour{
-		Kind:         rapid.SampledFrom([]rollout.Kind{"invented", rollout.ForRestart, rollout.ForConfiguration, rollout.ForK3s, ""}).Draw(t, "kind"),
+		Kind:         rapid.SampledFrom([]rollout.LeaseKind{"invented", rollout.KindReboot, rollout.KindConfiguration, rollout.KindK3sRestart, ""}).Draw(t, "kind"),
 		Text:         strings.Repeat(rapid.SampledFrom([]string{"<", "x"}).Draw(t, "letter"), rapid.SampledFrom([]int{900, 1}).Draw(t, "length")),
 		RejectTarget: rapid.Bool().Draw(t, "refuses"),
 		Churn:        rapid.Bool().Draw(t, "churns"),
@@ -79,21 +79,21 @@ func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot)
 	a.behaviourMu.Lock()
 	b := a.behaviour
 	a.behaviourMu.Unlock()
-	f, lease := healthyFacts(a.name), s.Target.Leases[string(s.Self)]
-	f.StaticRole, f.Kubernetes.Tenure = roles.Role(a.request.StaticRole), s.State.Tenures[s.Self].N
-	f.ImageVersion, f.Rollout.Model, f.Rollout.FellBack = b.Text, b.Text, b.Text
+	f, lease := healthyFacts(a.name), s.RolloutState.Leases[string(s.Self)]
+	f.StaticRole, f.Kubernetes.RoleGeneration = roles.Role(a.request.StaticRole), s.State.RoleGenerations[s.Self].N
+	f.ImageVersion, f.Rollout.Model, f.Rollout.RollbackReason = b.Text, b.Text, b.Text
 	f.Passive = site.SlotFacts{Image: evilDigest, Version: b.Text, Good: true}
-	f.Rollout.Staged, f.Rollout.Next = s.Target.Target.Digest, site.NextImage{Digest: evilDigest, Source: "oci:evil"}
+	f.Rollout.Staged, f.Rollout.Next = s.RolloutState.Target.Digest, site.NextImage{Digest: evilDigest, Source: "oci:evil"}
 	if b.RejectTarget {
-		f.Rollout.Refused = s.Target.Target.Digest
+		f.Rollout.Rejected = s.RolloutState.Target.Digest
 	}
 	request := lease.Fence // a request has to stay the same until its lease has begun
-	if lease.Fence == 0 || lease.Begun {
-		f.Back, request = lease.Fence, s.Target.Fence+1
+	if lease.Fence == 0 || lease.Started {
+		f.CompletedFence, request = lease.Fence, s.RolloutState.Fence+1
 	}
-	f.Wish = rollout.Wish{Kind: b.Kind, Image: fmt.Sprint(request, b.Text), Force: true}
+	f.RestartRequest = rollout.RestartRequest{Kind: b.Kind, Image: fmt.Sprint(request, b.Text), Force: true}
 	if b.Kind == "invented" {
-		f.Wish.Kind = rollout.Kind(fmt.Sprint(request, b.Text))
+		f.RestartRequest.Kind = rollout.LeaseKind(fmt.Sprint(request, b.Text))
 	}
 	// An honest encoder would write six bytes for "<", and the fact would be too large to publish.
 	var body bytes.Buffer
@@ -105,8 +105,8 @@ func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot)
 	if err := running.store.Publish(body.Bytes()); err != nil {
 		a.world.violate("%s cannot publish its facts: %v", a.name, err)
 	}
-	if lease.Fence > 0 && !lease.Begun {
-		_, _ = s.Decide(ctx, running.ledger, rollout.Begin{ID: string(s.Self), Fence: lease.Fence}) // tried again in a second
+	if lease.Fence > 0 && !lease.Started {
+		_, _ = s.CommitRollout(ctx, running.ledger, rollout.BeginRestart{ID: string(s.Self), Fence: lease.Fence}) // tried again in a second
 	}
 	if b.Churn {
 		renamed := a.request
@@ -136,12 +136,12 @@ func (a *attacker) privilegeOps(t *rapid.T, view decisions.View) []decisions.Op 
 	add(roles.KeyPolicy, policy)
 	add(roles.KeyRollout, rollout.Apply(current.Value, rollout.Start{Target: evil, Revision: "evil"}))
 	add(roles.KeyConfiguration, roles.Configuration{
-		Target: "a", Slots: map[string]roles.Revision{"a": {Number: 1, Digest: strings.Repeat("e", 64), By: "evil"}},
+		Target: "a", Slots: map[string]roles.Revision{"a": {Number: 1, Digest: strings.Repeat("e", 64), Author: "evil"}},
 	})
-	add(roles.OperatorKey(self), roles.Operator{Name: "evil", Right: roles.RightAdmin, Left: 9, By: self})
+	add(roles.UserKey(self), roles.User{Name: "evil", Level: roles.LevelAdmin, TTLSteps: 9, AddedBy: self})
 	add(roles.DNSKey("registry"), roles.DNS{A: []string{"192.0.2.1"}})
 	add(roles.KeySnapshotKey, roles.SnapshotKey{Public: []byte("evil")})
-	add(roles.RequestKey(victim), roles.RequestRecord{Do: roles.RequestRemove})
+	add(roles.RequestKey(victim), roles.RequestRecord{Action: roles.RequestRemove})
 	add(roles.RoleKey(victim), roles.RoleRecord{Role: roles.Worker})
 	return ops
 }
@@ -159,10 +159,10 @@ func (a *attacker) propose(t *rapid.T) {
 		txns = append(txns, decisions.Txn{Ops: []decisions.Op{op}}, decisions.Txn{}.Delete(op.Key))
 	}
 	current, _, _ := roles.Read[rollout.State](view, roles.KeyRollout) // its own copy may be forged
-	held := rollout.Apply(current.Value, rollout.Hold{ID: a.id().String(), Held: rollout.Held{Reason: drawBehaviour(t).Text}})
+	held := rollout.Apply(current.Value, rollout.Hold{ID: a.id().String(), HoldInfo: rollout.HoldInfo{Reason: drawBehaviour(t).Text}})
 	allowed := recordOp(t, roles.KeyRollout, held)
 	if rapid.Bool().Draw(t, "leaves") {
-		allowed = recordOp(t, roles.RequestKey(a.nodeID()), roles.RequestRecord{Do: roles.RequestLeave})
+		allowed = recordOp(t, roles.RequestKey(a.nodeID()), roles.RequestRecord{Action: roles.RequestLeave})
 	}
 	txns = append(txns, decisions.Txn{Ops: []decisions.Op{allowed}})
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)

@@ -55,8 +55,8 @@ type agent struct {
 	host      *memnet.Host
 	ledger    *ledger.Ledger
 	store     *facts.Store
-	factCache *site.Sayings
-	watch     *site.Watch
+	factCache *site.FactCache
+	watch     *site.Watcher
 	reopen    chan func(ledger.Config) error
 }
 
@@ -117,8 +117,8 @@ func (n *node) run(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, a.ledger.Close())
 	}
-	a.factCache = site.NewSayings(n.id(), a.store, discardLog)
-	a.watch = site.NewWatch(n.id(), a.ledger, a.factCache, func() *membership.Membership { return gossip }, true)
+	a.factCache = site.NewFactCache(n.id(), a.store, discardLog)
+	a.watch = site.NewWatcher(n.id(), a.ledger, a.factCache, func() *membership.Membership { return gossip }, true)
 
 	ctx, cancel := context.WithCancel(ctx)
 	var controllers sync.WaitGroup
@@ -140,7 +140,7 @@ func (n *node) run(ctx context.Context) error {
 
 func (a *agent) reconcile(ctx context.Context, run controller) {
 	for {
-		if snap, _ := a.watch.Now(); snap.Founded() {
+		if snap, _ := a.watch.Snapshot(); snap.IsFounded() {
 			_, _ = run(ctx, snap) // the agent retries every error, too
 		}
 		select {
@@ -171,7 +171,7 @@ func (n *node) honestControllers(a *agent) []controller {
 		(&member.Secrets{Ledger: l, Identity: n.identity}).Run,
 		(&member.Seat{Ledger: l, Event: ignoreEvent}).Run,
 		(&coordinator.Replacement{
-			Ledger: l, Now: a.watch.Now, Serving: func() bool { return false },
+			Ledger: l, Now: a.watch.Snapshot, Serving: func() bool { return false },
 			Name: func(id roles.NodeID) string { return string(id) }, Event: ignoreEvent, Log: discardLog,
 		}).Run,
 		(&coordinator.Rollout{Ledger: l, Event: ignoreEvent, Log: discardLog}).Run,
@@ -187,14 +187,14 @@ func (n *node) honestControllers(a *agent) []controller {
 
 // upgrade is the model of a machine: it stages the target at once, and boots the image of its lease at once.
 func (n *node) upgrade(ctx context.Context, a *agent, s *site.Snapshot) (err error) {
-	lease := s.Turn(rollout.ForTarget)
-	if lease.Fence > 0 && !lease.Begun {
-		_, err = s.Decide(ctx, a.ledger, rollout.Begin{ID: string(s.Self), Fence: lease.Fence})
+	lease := s.OwnLease(rollout.KindUpgrade)
+	if lease.Fence > 0 && !lease.Started {
+		_, err = s.CommitRollout(ctx, a.ledger, rollout.BeginRestart{ID: string(s.Self), Fence: lease.Fence})
 	}
 	n.mu.Lock()
-	n.facts.Rollout.Staged, n.facts.Kubernetes.Tenure = s.Target.Target.Digest, s.State.Tenures[s.Self].N
-	if lease.Begun {
-		n.facts.Image, n.facts.Back, n.facts.Rollout.Soaked = lease.Image.Digest, lease.Fence, lease.Fence
+	n.facts.Rollout.Staged, n.facts.Kubernetes.RoleGeneration = s.RolloutState.Target.Digest, s.State.RoleGenerations[s.Self].N
+	if lease.Started {
+		n.facts.Image, n.facts.CompletedFence, n.facts.Rollout.SoakedFence = lease.Image.Digest, lease.Fence, lease.Fence
 	}
 	own := n.facts
 	n.mu.Unlock()
@@ -218,7 +218,7 @@ func healthyFacts(name string) site.Facts {
 func (n *node) commands(a *agent) *commands.Commands {
 	tokens, _ := network.OpenTokens(n.world.token, "")
 	return &commands.Commands{
-		Ledger: a.ledger, Now: a.watch.Now, Secrets: &member.Secrets{Ledger: a.ledger, Identity: n.identity},
+		Ledger: a.ledger, SiteSnapshot: a.watch.Snapshot, Secrets: &member.Secrets{Ledger: a.ledger, Identity: n.identity},
 		Tokens: tokens, Name: identity.ShortID, Event: ignoreEvent,
 	}
 }

@@ -134,7 +134,7 @@ func (w *world) allHonest(cond func(*site.Snapshot) bool) bool {
 		if a == nil {
 			return false
 		}
-		if s, err := a.watch.Now(); err != nil || !cond(s) {
+		if s, err := a.watch.Snapshot(); err != nil || !cond(s) {
 			return false
 		}
 	}
@@ -195,7 +195,7 @@ func (w *world) newRollout() (string, func(context.Context, *commands.Commands) 
 	target := rollout.NewTarget(rollout.Image{Digest: imageDigest(w.rollouts), Version: fmt.Sprint("v", w.rollouts)})
 	target.Soak, target.UndoOnFailure = time.Second, true
 	return target.Digest, func(ctx context.Context, o *commands.Commands) error {
-		_, err := o.ChangeRollout(ctx, api.RolloutRequest{Do: api.RolloutStart, Target: &target})
+		_, err := o.ChangeRollout(ctx, api.RolloutRequest{Action: api.RolloutStart, Target: &target})
 		return err
 	}
 }
@@ -225,10 +225,10 @@ func (w *world) checkInvariants(n *node, a *agent, s *site.Snapshot) {
 			violated("an attacker is a master or a voter")
 		}
 	}
-	if !w.isAdminImage(s.Target.Target.Digest) || !w.isAdminImage(n.image()) {
+	if !w.isAdminImage(s.RolloutState.Target.Digest) || !w.isAdminImage(n.image()) {
 		violated("has an attacker's image")
 	}
-	if s.Target.Undo {
+	if s.RolloutState.Undo {
 		violated("an attacker has rolled the site back")
 	}
 	if s.State.Policy.PromoteUnapproved {
@@ -239,8 +239,8 @@ func (w *world) checkInvariants(n *node, a *agent, s *site.Snapshot) {
 			violated("%s: %s", e.Key, reason)
 		}
 	}
-	for _, lease := range s.Target.Leases {
-		if known := []rollout.Kind{rollout.ForTarget, rollout.ForRestart, rollout.ForConfiguration}; !slices.Contains(known, lease.Kind) {
+	for _, lease := range s.RolloutState.Leases {
+		if known := []rollout.LeaseKind{rollout.KindUpgrade, rollout.KindReboot, rollout.KindConfiguration}; !slices.Contains(known, lease.Kind) {
 			violated("has a lease of a kind that an attacker chose")
 		}
 	}

@@ -88,7 +88,7 @@ func TestABadConfigurationReachesOneMachineAndItsCorrectionAll(t *testing.T) {
 	status := s.configStatus(master)
 	require.Equal(t, api.ConfigurationHalted, status.State)
 	steps := s.configSteps(master)
-	require.Equal(t, []api.ConfigurationStep{api.ConfigurationRefused, api.ConfigurationWaits}, []api.ConfigurationStep{steps[worker], steps[master]})
+	require.Equal(t, []api.ConfigurationStep{api.ConfigurationRejected, api.ConfigurationWaiting}, []api.ConfigurationStep{steps[worker], steps[master]})
 
 	out, err := s.applyConfig(master, render("debug"))
 	require.NoError(t, err, out)
@@ -123,7 +123,7 @@ func TestLongEveryMachineComesToTheConfigurationOfItsSite(t *testing.T) {
 	require.NoError(t, err)
 	s.waitConfigApplied(master, offline, added[0])
 	require.Equal(t, repeat("warn", 2), s.configValues("loglevel", offline, added[0]))
-	require.Equal(t, api.ConfigurationOwn, s.configSteps(master)[overridden])
+	require.Equal(t, api.ConfigurationLocal, s.configSteps(master)[overridden])
 	s.run(overridden, "muster", "config", "resume")
 	s.waitConfigApplied(master, overridden)
 	require.Equal(t, []string{"warn"}, s.configValues("loglevel", overridden))
@@ -139,7 +139,7 @@ func TestLongEveryMachineComesToTheConfigurationOfItsSite(t *testing.T) {
 	require.NotContains(t, text, config.Token)
 	s.runWithStdin(master, strings.Replace(text, "p2p:\n", "p2p:\n    role: worker\n", 1), append(one, "apply", "--yes", "-")...)
 	require.Equal(t, repeat("worker", 1), s.configValues("role", offline))
-	require.Equal(t, api.ConfigurationOwn, s.configSteps(master)[offline])
+	require.Equal(t, api.ConfigurationLocal, s.configSteps(master)[offline])
 	s.run(master, append(one, "resume")...)
 	s.waitConfigApplied(master, offline)
 	require.Equal(t, repeat("worker", 1), s.configValues("role", offline))
@@ -212,7 +212,7 @@ func TestLongArgumentsOfK3sThatAreWrongReachOneMaster(t *testing.T) {
 		require.Error(t, err, out)
 		var refused []string
 		for name, step := range s.configSteps(masters[0]) {
-			if step == api.ConfigurationRefused {
+			if step == api.ConfigurationRejected {
 				refused = append(refused, name)
 			}
 		}
@@ -245,7 +245,7 @@ func (s *testSite) waitConfigApplied(via string, nodes ...string) {
 	s.eventually(2*shortTimeout, "the site's configuration on "+strings.Join(nodes, ", "), func() error {
 		steps := s.configSteps(via)
 		for _, name := range nodes {
-			if steps[name] != api.ConfigurationTaken {
+			if steps[name] != api.ConfigurationApplied {
 				return fmt.Errorf("%v", steps)
 			}
 		}

@@ -156,8 +156,8 @@ func TestLongRolloutOfWhatATagNames(t *testing.T) {
 	require.NoError(t, s.Restart(t.Context()))
 	s.eventually(readyTimeout, "the site knows why it does not take v3", func() error {
 		now, err := s.rollout(master)
-		if err == nil && (now.Follow == nil || !strings.Contains(now.Follow.Reason, "it is for later")) {
-			err = fmt.Errorf("it is %+v", now.Follow)
+		if err == nil && (now.Followed == nil || !strings.Contains(now.Followed.Reason, "it is for later")) {
+			err = fmt.Errorf("it is %+v", now.Followed)
 		}
 		return err
 	})

@@ -224,7 +224,7 @@ func (s *testSite) stageInRollout(source, master string, agent *api.Client) {
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
 	for start := time.Now(); time.Since(start) < readyTimeout; <-ticker.C {
-		if now, err := api.Ask(s.t.Context(), agent, api.GetRollout, nil); err == nil && now.State != rollout.PhaseStaging {
+		if now, err := api.Call(s.t.Context(), agent, api.GetRollout, nil); err == nil && now.State != rollout.PhaseStaging {
 			return
 		}
 	}

@@ -70,8 +70,8 @@ func (s *testSite) waitFaultTolerance(name, want string) {
 	s.t.Helper()
 	s.eventually(readyTimeout, name+" says that it may fail: "+want, func() error {
 		status, err := s.status(name)
-		if err == nil && !strings.HasPrefix(status.MayFail, want) {
-			err = errors.New(status.MayFail)
+		if err == nil && !strings.HasPrefix(status.FaultTolerance, want) {
+			err = errors.New(status.FaultTolerance)
 		}
 		return err
 	})

@@ -90,7 +90,7 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 		var log []api.AuditEntry
 		require.NoError(t, json.Unmarshal([]byte(s.run(name, "muster", "operator", "log", "-o", "json")), &log))
 		for _, e := range log {
-			all = append(all, fmt.Sprintf("%s %s %s", e.Operator, e.Route, e.Outcome))
+			all = append(all, fmt.Sprintf("%s %s %s", e.User, e.Route, e.Outcome))
 		}
 	}
 	for _, line := range []string{

@@ -108,7 +108,7 @@ func TestLongTheOnlyMasterIsLostAndItsClusterIsNot(t *testing.T) {
 	s.eventually(readyTimeout, "a worker has a copy", func() error {
 		for _, backupNode = range workers {
 			for _, backup = range s.snapshots(backupNode) {
-				if backup.Sealed && backup.Taken.After(written) {
+				if backup.Sealed && backup.CreatedAt.After(written) {
 					return nil
 				}
 			}

@@ -35,7 +35,7 @@ func (s *site) plan() {
 	}
 	base := c.disk.appliedIndex
 	in := c.input(*s.entries[base].state)
-	in.Now = c.clock() - s.leaderSince
+	in.ObservedFor = c.clock() - s.leaderSince
 	plan := planner.Next(in)
 	s.w.planCount++
 	c.after(replanInterval, s.wake) // time passes, too
@@ -50,7 +50,7 @@ func (s *site) plan() {
 		return // its own copy is behind; the proposal would be refused
 	}
 	s.propose(c.index, &proposal{
-		description: fmt.Sprintf("%s plans %s", c, roles.State{}.Spell(decisions[0])), size: entryOverhead + decisionSize*len(decisions),
+		description: fmt.Sprintf("%s plans %s", c, roles.State{}.Describe(decisions[0])), size: entryOverhead + decisionSize*len(decisions),
 		apply: func(state roles.State) *roles.State {
 			if s.planIndex != compared { // the counter was rewritten by another plan
 				return nil
@@ -77,7 +77,7 @@ func (n *node) input(state roles.State) roles.Input {
 	for _, m := range state.Members {
 		i := n.w.byID[string(m.ID)]
 		v := &n.gossip.views[i]
-		h := roles.Health{Alive: v.state == alive || v.state == suspect || i == n.index, Unheard: v.fact == 0}
+		h := roles.Health{Alive: v.state == alive || v.state == suspect || i == n.index, NoFacts: v.fact == 0}
 		since := n.clock() - n.watchingSince
 		if v.state != unseen {
 			since = n.clock() - v.since
@@ -87,7 +87,7 @@ func (n *node) input(state roles.State) roles.Input {
 		} else {
 			h.DeadFor = since
 		}
-		h.Votes = n.disk.site.isVoter(m.ID)
+		h.Voter = n.disk.site.isVoter(m.ID)
 		if v.fact > 0 {
 			// The newest fact stands for the one that was heard: what it says of Kubernetes only ever moves on.
 			other := n.w.nodes[i]
@@ -108,14 +108,14 @@ func (n *node) reconcileKubernetes() bool {
 		return true
 	}
 	id := roles.NodeID(n.id)
-	if wipe, _ := roles.MustWipe(*state, id, roles.Data{Epoch: n.disk.dataEpoch}); wipe {
+	if wipe, _ := roles.MustWipe(*state, id, roles.DataMarker{Epoch: n.disk.dataEpoch}); wipe {
 		n.disk.dataEpoch, n.disk.caHash, n.ready = 0, "", false
 	}
 	if n.ready {
 		n.commitCA(state)
 		return true
 	}
-	if may, _ := roles.MayStart(*state, id); !may {
+	if may, _ := roles.CanStart(*state, id); !may {
 		return true
 	}
 	epoch := *state.Epoch
@@ -173,7 +173,7 @@ func (w *world) candidate(i int) planner.Candidate {
 
 func (w *world) member(i int, joined uint64) roles.Member {
 	return roles.Member{
-		ID: roles.NodeID(w.nodes[i].id), Hostname: "localhost", StaticRole: w.cfg.Static[i], Joined: joined,
+		ID: roles.NodeID(w.nodes[i].id), Hostname: "localhost", StaticRole: w.cfg.Static[i], JoinIndex: joined,
 		Approved: true, // every history is within a site's first hour
 	}
 }

@@ -6,7 +6,7 @@
 //
 // The product's own code decides everything that is decided:
 //
-//   - planner.PlanFounding, planner.Next, roles.Apply, roles.MayStart and roles.MustWipe, with the inputs that a node
+//   - planner.PlanFounding, planner.Next, roles.Apply, roles.CanStart and roles.MustWipe, with the inputs that a node
 //     would give them: its own view of gossip, its own copy of the ledger, its own durations;
 //   - voter.Plan, which makes the masters the voters;
 //   - the founding machine of p2p/founding, message for message in its wire encoding, through [handleFounding.Stepper]; only

@@ -22,7 +22,7 @@ const (
 type settleState struct {
 	changed bool
 	view    uint64
-	timer   planner.Gathering
+	timer   planner.SettleTimer
 	enough  bool
 }
 
@@ -98,7 +98,7 @@ func (n *node) offer() *founding.Genesis {
 		s.timer.Reset()
 		return nil
 	}
-	if s.timer.Wait(n.clock(), fresh) > 0 {
+	if s.timer.Remaining(n.clock(), fresh) > 0 {
 		return nil
 	}
 	return n.newGenesis(n.plan(nil))

@@ -138,7 +138,7 @@ func (s *site) checkEntry(description string) {
 			inits++
 		}
 	}
-	if wanted := state.Policy.Masters(); masters > wanted {
+	if wanted := state.Policy.MasterCount(); masters > wanted {
 		fail("%d masters, %d were asked for", masters, wanted)
 	}
 	if inits > 1 {
@@ -184,8 +184,8 @@ func (s *site) checkInit(n *node, epoch roles.Epoch) {
 // that it supersedes for long enough in its own office (history S10).
 func (s *site) checkDecision(c *node, in roles.Input, d roles.Decision) {
 	if e, starts := d.(roles.StartEpoch); starts && e.Supersedes > 0 {
-		if in.Now < planner.FormationGrace {
-			s.w.violate("%s supersedes epoch %d after %v in office", c, e.Supersedes, in.Now)
+		if in.ObservedFor < planner.FormationGracePeriod {
+			s.w.violate("%s supersedes epoch %d after %v in office", c, e.Supersedes, in.ObservedFor)
 		}
 	}
 }
@@ -205,7 +205,7 @@ func (w *world) checkFinalState() {
 		s.checkVoters(state)
 		c := w.nodes[s.coordinator]
 		in := c.input(*state)
-		in.Now = c.clock() - s.leaderSince
+		in.ObservedFor = c.clock() - s.leaderSince
 		plan := planner.Next(in)
 		for _, m := range state.Members {
 			i := w.byID[string(m.ID)]

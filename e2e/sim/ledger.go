@@ -81,7 +81,7 @@ func (w *world) site(cert founding.Certificate) *site {
 	state := &roles.State{Policy: policy}
 	s := &site{w: w, id: id, cert: cert, coordinator: -1, electAt: w.now}
 	for _, m := range cert.Genesis.Masters {
-		state.Masters = append(state.Masters, roles.NodeID(m))
+		state.FoundingMasters = append(state.FoundingMasters, roles.NodeID(m))
 		s.servers = append(s.servers, server{node: w.nodes[w.byID[m]], incarnation: 1, isVoter: true})
 	}
 	for _, f := range cert.Genesis.Founders {

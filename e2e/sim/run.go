@@ -170,7 +170,7 @@ func newWorld(cfg Config) *world {
 	if cfg.Nodes == 0 {
 		cfg.Nodes = 5
 	}
-	if cfg.Policy.Masters() == 0 || cfg.Policy == (roles.Policy{}) {
+	if cfg.Policy.MasterCount() == 0 || cfg.Policy == (roles.Policy{}) {
 		cfg.Policy = roles.DefaultPolicy()
 		cfg.Policy.Kubernetes = false // nobody here has an etcd, or takes a lost master out of one
 		cfg.Policy.HA, cfg.Policy.AdditionalMasters = cfg.Nodes >= 3, 0

@@ -22,8 +22,8 @@ import (
 // browser is one that runs without a window.
 type browser struct{ context.Context }
 
-// start starts Chromium, which ends with the test.
-func start(t *testing.T) browser {
+// startBrowser starts Chromium, which ends with the test.
+func startBrowser(t *testing.T) browser {
 	t.Helper()
 	program, err := exec.LookPath("chromium")
 	require.NoError(t, err, "e2e/ui/prepare installs it")
@@ -70,23 +70,23 @@ func (p *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	require.NoError(p.t, chromedp.Do(p, steps...))
 }
 
-// enter opens the link from the terminal, and returns where the page is.
-func (p *tab) enter(link string) string {
+// login opens the link from the terminal, and returns where the page is.
+func (p *tab) login(link string) string {
 	p.t.Helper()
 	p.do(chromedp.Navigate(link), chromedp.WaitVisible(chromedp.CSS("nav")))
 	home, _, _ := strings.Cut(link, "/login")
 	return home
 }
 
-// follow presses a link or button that leads to another page, and returns when that is there.
-func (p *tab) follow(css string) {
+// click presses a link or button that leads to another page, and returns when that is there.
+func (p *tab) click(css string) {
 	p.t.Helper()
 	_, err := chromedp.RunResponse(p, chromedp.Focus(chromedp.CSS(css)), chromedp.KeyEvent(kb.Enter))
 	require.NoError(p.t, err)
 }
 
-// until waits for words on the page.
-func (p *tab) until(words string) {
+// waitForText waits for words on the page.
+func (p *tab) waitForText(words string) {
 	p.t.Helper()
 	require.EventuallyWithT(p.t, func(c *assert.CollectT) {
 		text, err := chromedp.Run(p, chromedp.Text(chromedp.CSS("body")))
@@ -95,30 +95,30 @@ func (p *tab) until(words string) {
 	}, 20*time.Second, 100*time.Millisecond)
 }
 
-// asked returns the addresses that the browser has asked for.
-func (p *tab) asked() []string {
+// requestedURLs returns the addresses that the browser has asked for.
+func (p *tab) requestedURLs() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.requests)
 }
 
-// pictures is the folder for them, "" for none.
-var pictures = os.Getenv("MUSTER_UI_PICTURES")
+// screenshotDir is the folder for them, "" for none.
+var screenshotDir = os.Getenv("MUSTER_UI_PICTURES")
 
-// picture keeps what the page looks like.
-func (p *tab) picture(name string) {
+// screenshot keeps what the page looks like.
+func (p *tab) screenshot(name string) {
 	p.t.Helper()
-	if pictures == "" {
+	if screenshotDir == "" {
 		return
 	}
 	png, err := chromedp.Run(p, chromedp.FullScreenshot(100))
 	require.NoError(p.t, err)
-	require.NoError(p.t, os.MkdirAll(pictures, 0o755))
-	require.NoError(p.t, os.WriteFile(filepath.Join(pictures, name+".png"), png, 0o644))
+	require.NoError(p.t, os.MkdirAll(screenshotDir, 0o755))
+	require.NoError(p.t, os.WriteFile(filepath.Join(screenshotDir, name+".png"), png, 0o644))
 }
 
-// barriers are what axe finds on the page.
-func (p *tab) barriers() []string {
+// accessibilityViolations are what axe finds on the page.
+func (p *tab) accessibilityViolations() []string {
 	p.t.Helper()
 	evaluate[int](p, axe+";0")
 	return evaluate[[]string](p, `axe.run().then(found => found.violations.map(

@@ -24,8 +24,8 @@ import (
 //go:embed testdata/axe.min.js
 var axe string
 
-// screens are what people see, by the names of their pictures.
-var screens = []struct{ name, path string }{
+// pages are what people see, by the names of their pictures.
+var pages = []struct{ name, path string }{
 	{"wrong", "/"},
 	{"machines", "/machines"},
 	{"machine", "/machines/kiosk-1"},
@@ -38,8 +38,8 @@ var screens = []struct{ name, path string }{
 	{"proposal", "/do/replace?machine=kiosk-2"},
 }
 
-// windows are those in which they see it. Each colour and each width counts once, and all are for pictures.
-var windows = []struct {
+// viewports are those in which they see it. Each colour and each width counts once, and all are for pictures.
+var viewports = []struct {
 	scheme string
 	width  int64
 	counts bool
@@ -47,33 +47,33 @@ var windows = []struct {
 
 func TestEverybodyCanUseEveryScreen(t *testing.T) {
 	t.Parallel()
-	chromium := start(t)
-	for site, of := range map[string]func() *uitest.Site{"healthy": uitest.Healthy, "halfway": uitest.HalfWay} {
+	chromium := startBrowser(t)
+	for site, of := range map[string]func() *uitest.Site{"healthy": uitest.Healthy, "halfway": uitest.MidRollout} {
 		t.Run(site, func(t *testing.T) {
 			tab := chromium.tab(t)
 			link, _ := serve(t, of())
-			home := tab.enter(link)
-			tab.write(home, "# a draft")
-			for _, window := range windows {
-				if !window.counts && pictures == "" {
+			home := tab.login(link)
+			tab.editConfiguration(home, "# a draft")
+			for _, window := range viewports {
+				if !window.counts && screenshotDir == "" {
 					continue
 				}
 				call(tab, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 					Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: window.scheme}},
 				})
 				tab.do(chromedp.EmulateViewport(window.width, 480))
-				for _, screen := range screens {
+				for _, screen := range pages {
 					name := fmt.Sprintf("%s-%s-%s-%d", site, screen.name, window.scheme, window.width)
 					tab.do(chromedp.Navigate(home + screen.path))
-					tab.picture(name)
+					tab.screenshot(name)
 					if window.counts {
 						require.LessOrEqual(t, evaluate[int64](tab, "document.documentElement.scrollWidth"), window.width, name)
-						require.Empty(t, tab.barriers(), name)
+						require.Empty(t, tab.accessibilityViolations(), name)
 					}
 				}
 			}
-			require.NotEmpty(t, tab.asked())
-			for _, asked := range tab.asked() {
+			require.NotEmpty(t, tab.requestedURLs())
+			for _, asked := range tab.requestedURLs() {
 				at, err := url.Parse(asked)
 				require.NoError(t, err)
 				require.Contains(t, home, "http://"+at.Host+"/", "the browser asked for %s", asked)
@@ -84,40 +84,40 @@ func TestEverybodyCanUseEveryScreen(t *testing.T) {
 
 func TestThePageRenewsItselfUnderTheHandsOfWhoeverUsesIt(t *testing.T) {
 	t.Parallel()
-	tab := start(t).tab(t)
+	tab := startBrowser(t).tab(t)
 	site := uitest.Healthy()
 	link, stop := serve(t, site)
-	home := tab.enter(link)
+	home := tab.login(link)
 	tab.do(chromedp.Navigate(home+"/machines"), chromedp.Focus(chromedp.CSS(`a[href="machines/kiosk-3"]`)))
-	site.Change(func(s *uitest.Site) { s.Nodes[2].Ready, s.Nodes[2].Reason = false, "its disk is full" })
-	tab.until("Its disk is full")
+	site.Update(func(s *uitest.Site) { s.Nodes[2].Ready, s.Nodes[2].Reason = false, "its disk is full" })
+	tab.waitForText("Its disk is full")
 	require.Equal(t, "kiosk-3", evaluate[string](tab, "document.activeElement.textContent"), "the focus stays")
 	stop()
-	tab.until("muster ui does not run any more")
+	tab.waitForText("muster ui does not run any more")
 }
 
 func TestAKeyboardIsEnough(t *testing.T) {
 	t.Parallel()
-	tab := start(t).tab(t)
-	site := uitest.HalfWay()
+	tab := startBrowser(t).tab(t)
+	site := uitest.MidRollout()
 	link, _ := serve(t, site)
-	home := tab.enter(link)
+	home := tab.login(link)
 	tab.do(chromedp.Navigate(home+"/image"), chromedp.KeyEvent(kb.Tab))
 	require.Equal(t, "Skip to the content", evaluate[string](tab, "document.activeElement.textContent"))
 	tab.do(chromedp.KeyEvent(kb.Enter), chromedp.KeyEvent(kb.Tab))
 	require.Equal(t, "Pause", evaluate[string](tab, "document.activeElement.textContent"))
 	tab.do(chromedp.KeyEvent(kb.Enter))
-	tab.until("No machine begins any more")
-	require.Len(t, site.Asked(), 1)
+	tab.waitForText("No machine begins any more")
+	require.Len(t, site.Requests(), 1)
 }
 
 func TestThePageWorksWithoutJavaScript(t *testing.T) {
 	t.Parallel()
-	tab := start(t).tab(t)
-	site := uitest.HalfWay()
+	tab := startBrowser(t).tab(t)
+	site := uitest.MidRollout()
 	link, _ := serve(t, site)
 	call(tab, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
-	tab.enter(link)
+	tab.login(link)
 	for _, step := range []struct{ press, seen string }{
 		{`nav a[href="machines"]`, "kiosk-6"},
 		{`a[href="machines/kiosk-5"]`, "What happened"},
@@ -127,32 +127,32 @@ func TestThePageWorksWithoutJavaScript(t *testing.T) {
 		{`nav a[href="image"]`, "2 of 6 machines run it"},
 		{`form[action="do/pause"] button`, "No machine begins any more"},
 	} {
-		tab.follow(step.press)
-		tab.until(step.seen)
+		tab.click(step.press)
+		tab.waitForText(step.seen)
 	}
-	require.Len(t, site.Asked(), 2)
+	require.Len(t, site.Requests(), 2)
 }
 
 func TestAConfigurationIsGivenOnThePage(t *testing.T) {
 	t.Parallel()
-	tab := start(t).tab(t)
+	tab := startBrowser(t).tab(t)
 	site := uitest.Healthy()
 	link, _ := serve(t, site)
-	tab.write(tab.enter(link), "# another line\n")
-	tab.until("max-pods=200")
-	require.Empty(t, site.Asked())
-	tab.follow("button.first")
-	tab.until("The site takes it, one machine first")
-	require.Len(t, site.Asked(), 1)
-	require.Contains(t, site.Asked()[0], `max-pods=110\n# another line\n"`)
+	tab.editConfiguration(tab.login(link), "# another line\n")
+	tab.waitForText("max-pods=200")
+	require.Empty(t, site.Requests())
+	tab.click("button.first")
+	tab.waitForText("The site takes it, one machine first")
+	require.Len(t, site.Requests(), 1)
+	require.Contains(t, site.Requests()[0], `max-pods=110\n# another line\n"`)
 }
 
-// write adds to the site's configuration, and asks what would come of it.
-func (p *tab) write(home, more string) {
+// editConfiguration adds to the site's configuration, and asks what would come of it.
+func (p *tab) editConfiguration(home, more string) {
 	p.t.Helper()
 	p.do(chromedp.Navigate(home + "/configuration/text"))
 	evaluate[int](p, fmt.Sprintf("document.getElementById('text').value += %q; 0", more))
-	p.follow("form.write button.first")
+	p.click("form.write button.first")
 }
 
 // serve has the page of a site answer until the test ends, or until it is stopped.

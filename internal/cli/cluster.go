@@ -69,7 +69,7 @@ place: once the master is lost, only the laptops of admins can still say it.`,
 
 func snapshotKey(c *cobra.Command) (string, error) {
 	if site, node := cmdutil.Target(c); site != "" {
-		clientConfig, err := remote.Here()
+		clientConfig, err := remote.DefaultConfig()
 		if err != nil {
 			return "", err
 		}
@@ -114,7 +114,7 @@ master's datastore. That worker becomes the master. It reads the copies' key
 		},
 	}
 	asJSON := cmdutil.AddOutputFlag(c)
-	c.Flags().BoolVar(&req.Yes, "yes", false, "do it; without, only say what would happen")
+	c.Flags().BoolVar(&req.Confirm, "yes", false, "do it; without, only say what would happen")
 	c.Flags().BoolVar(&req.Cancel, "cancel", false, "call off the restore that is under way")
 	c.Flags().BoolVar(&req.LoseNewer, "lose-newer", false, "if the only master is lost: "+loseNewerUsage)
 	timeout := c.Flags().Duration("timeout", 15*time.Minute, "how long to wait until it is done; 0 asks and returns")
@@ -146,10 +146,10 @@ master's datastore. That worker becomes the master. It reads the copies' key
 			}
 			r, err = cmdutil.Call(c, api.RestoreSnapshot, req)
 		}
-		if err == nil && req.Yes && *timeout > 0 {
+		if err == nil && req.Confirm && *timeout > 0 {
 			ctx, cancel := context.WithTimeout(c.Context(), *timeout)
 			defer cancel()
-			r, err = cmdutil.Client(c).AwaitRestore(ctx, r.Snapshot, func(waiting string) {
+			r, err = cmdutil.Client(c).WaitForRestore(ctx, r.Snapshot, func(waiting string) {
 				fmt.Fprintln(c.ErrOrStderr(), waiting)
 			})
 		}

@@ -45,7 +45,7 @@ With --site NAME --node MACHINE they mean that machine alone.`,
 			Long: `Go back to the configuration that the site had before, in the same way as it came: one machine
 tries it, and the others follow. With --site NAME --node MACHINE that machine alone goes back.`,
 		}, func(*cobra.Command, []string) (api.ConfigurationRequest, error) {
-			return api.ConfigurationRequest{Do: api.ConfigurationUndo}, nil
+			return api.ConfigurationRequest{Action: api.ConfigurationUndo}, nil
 		}),
 		newConfigResumeCommand())
 	return parent
@@ -66,7 +66,7 @@ or with --site the one that --node names.`,
 			if err != nil {
 				return err
 			}
-			if _, err := cmdutil.Call(c, api.ChangeConfig, api.ConfigurationRequest{Do: api.ConfigurationResume, Here: true}); err != nil {
+			if _, err := cmdutil.Call(c, api.ChangeConfig, api.ConfigurationRequest{Action: api.ConfigurationResume, Local: true}); err != nil {
 				return err
 			}
 			_, err = fmt.Fprintf(c.OutOrStdout(), "%s takes the configuration of its site in its turn; `muster config status` shows how far it is\n",
@@ -106,7 +106,7 @@ the file of that machine. A worker prints the file without the settings that onl
 			}
 			text := printed.Text
 			if node != "" {
-				text = printed.Here
+				text = printed.Local
 			}
 			_, err = io.WriteString(c.OutOrStdout(), text)
 			return err
@@ -158,7 +158,7 @@ goes on. 4: it was refused, or not confirmed.`,
 		}
 		workerSigned, err := readSignature(c, args[0], ".worker.sig", workerSignature)
 		return api.ConfigurationRequest{
-			Do: api.ConfigurationApply, Text: text, Signature: signed, WorkerSignature: workerSigned, First: first,
+			Action: api.ConfigurationApply, Text: text, Signature: signed, WorkerSignature: workerSigned, Canary: first,
 		}, err
 	})
 	c.Flags().StringVar(&first, "first", "", "the `MACHINE` that tries it before all others (default: a worker)")
@@ -173,16 +173,16 @@ goes on. 4: it was refused, or not confirmed.`,
 
 // readSiteConfig reads what is to be the configuration of a site, and checks it where it can be checked: the site does, too.
 func readSiteConfig(c *cobra.Command, name string) (string, error) {
-	text, err := cmdutil.ReadInput(c, name, api.MaxRequest)
+	text, err := cmdutil.ReadInput(c, name, api.MaxRequestSize)
 	if name == "-" {
 		name = "standard input"
 	}
 	switch {
 	case err != nil:
 		return "", cmdutil.UsageError(fmt.Errorf("read configuration: %w", err))
-	case len(text) > api.MaxRequest:
+	case len(text) > api.MaxRequestSize:
 		return "", cmdutil.UsageError(fmt.Errorf("%s has more than %d KB: put large files into the image, or have a step load them",
-			name, api.MaxRequest>>10))
+			name, api.MaxRequestSize>>10))
 	case localConfig.check != nil:
 		err = localConfig.check(name, text)
 	}
@@ -198,7 +198,7 @@ func readSignature(c *cobra.Command, of, suffix, name string) (string, error) {
 		}
 		name = of + suffix
 	}
-	text, err := cmdutil.ReadInput(c, name, api.MaxRequest)
+	text, err := cmdutil.ReadInput(c, name, api.MaxRequestSize)
 	if errors.Is(err, fs.ErrNotExist) && !req {
 		return "", nil
 	}
@@ -223,7 +223,7 @@ func configChangeCommand(
 			return err
 		}
 		if _, node := cmdutil.Target(c); node != "" {
-			req.Here = true
+			req.Local = true
 		}
 		cmdutil.RequireMaster(c)
 		current, err := cmdutil.Call(c, api.GetConfig, nil)
@@ -238,8 +238,8 @@ func configChangeCommand(
 		if dryRun {
 			return cmdutil.Print(c, *asJSON, plan, api.WriteConfigurationPlan)
 		}
-		if req.Do == api.ConfigurationApply && plan.Difference == "" && current.State != api.ConfigurationHalted {
-			return reportUnchanged(c, current, req.Here, *asJSON)
+		if req.Action == api.ConfigurationApply && plan.Diff == "" && current.State != api.ConfigurationHalted {
+			return reportUnchanged(c, current, req.Local, *asJSON)
 		}
 		if err := api.WriteConfigurationPlan(c.ErrOrStderr(), plan); err != nil {
 			return err
@@ -250,14 +250,14 @@ func configChangeCommand(
 			}
 		}
 		req.DryRun = false
-		if !req.Here {
+		if !req.Local {
 			shown := current.ID()
-			req.Instead = &shown
+			req.ExpectedID = &shown
 		}
 		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {
 			return err
 		}
-		return watchConfig(c, plan.ID, req.Here, *asJSON)
+		return watchConfig(c, plan.ID, req.Local, *asJSON)
 	}
 	return c
 }
@@ -266,7 +266,7 @@ func configChangeCommand(
 // that runs again ends as the first run would have.
 func reportUnchanged(c *cobra.Command, current api.Configuration, local, asJSON bool) error {
 	switch {
-	case current.State == api.ConfigurationMoves && !local:
+	case current.State == api.ConfigurationProgressing && !local:
 		return watchConfig(c, current.ID(), false, asJSON)
 	case asJSON:
 		return api.WriteJSON(c.OutOrStdout(), current)
@@ -281,7 +281,7 @@ func watchConfig(c *cobra.Command, id string, local, asJSON bool) error {
 	w := watcher[api.Configuration]{
 		subject: "the site", hint: "and `muster config status` shows how", endpoint: api.GetConfig, print: printConfigProgress,
 		isDone: func(current api.Configuration) bool {
-			return current.ID() == id && current.Arrived() || isSuperseded(current, id)
+			return current.ID() == id && current.IsFinished() || isSuperseded(current, id)
 		},
 	}
 	if local {
@@ -299,7 +299,7 @@ func watchConfig(c *cobra.Command, id string, local, asJSON bool) error {
 	case err != nil:
 		return err
 	case isSuperseded(current, id):
-		return fmt.Errorf("%s has taken the place of this one", api.Describe(*current.Revision))
+		return fmt.Errorf("%s has taken the place of this one", api.DescribeRevision(*current.Revision))
 	case current.State == api.ConfigurationHalted:
 		return errors.New(current.Reason)
 	}
@@ -319,25 +319,25 @@ func watchMachine(c *cobra.Command, w watcher[api.Configuration], machine, id st
 		if i := slices.IndexFunc(current.Machines, func(m api.ConfigurationMachine) bool { return m.ID == machine }); i >= 0 {
 			m = current.Machines[i]
 		}
-		if m.Step != api.ConfigurationTries && m.Has != id && m.Refused != id { // what it says is about the text before
-			m.Step, m.Reason = api.ConfigurationWaits, ""
+		if m.Step != api.ConfigurationTesting && m.Current != id && m.Rejected != id { // what it says is about the text before
+			m.Step, m.Reason = api.ConfigurationWaiting, ""
 		}
 		return m
 	}
 	w.subject = "the machine"
 	w.print = func(out io.Writer, current api.Configuration, printed map[string]string) error {
-		return printChange(out, printed, machine, machineStatus(current).Say())
+		return printChange(out, printed, machine, machineStatus(current).Describe())
 	}
 	w.isDone = func(current api.Configuration) bool {
 		m := machineStatus(current)
-		return m.Step != api.ConfigurationTries && m.Step != api.ConfigurationWaits
+		return m.Step != api.ConfigurationTesting && m.Step != api.ConfigurationWaiting
 	}
 	current, err := w.watch(c)
 	m := machineStatus(current)
 	switch {
 	case err != nil:
 		return err
-	case m.Has != id:
+	case m.Current != id:
 		return fmt.Errorf("%s went back to the configuration before: %s", m.Hostname, m.Reason)
 	case asJSON:
 		return api.WriteJSON(c.OutOrStdout(), m)
@@ -348,7 +348,7 @@ func watchMachine(c *cobra.Command, w watcher[api.Configuration], machine, id st
 
 func printConfigProgress(w io.Writer, current api.Configuration, printed map[string]string) (err error) {
 	for _, m := range current.Machines {
-		err = errors.Join(err, printChange(w, printed, m.ID, m.Say()))
+		err = errors.Join(err, printChange(w, printed, m.ID, m.Describe()))
 	}
 	return err
 }

@@ -21,7 +21,7 @@ func TestAConfigurationIsShownConfirmedAndWaitedFor(t *testing.T) {
 	require.NoError(t, os.WriteFile(file+".sig", []byte("MEUC\n"), 0o600))
 
 	r := clitest.Run(t, "", append(at, "config", "apply", "--dry-run", file)...)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "+#cloud-config")
 	require.Contains(t, r.Stdout, "kiosk-1: K3s restarts\nkiosk-2: is off or cut off: it takes this one when it is back\n")
 
@@ -34,19 +34,19 @@ func TestAConfigurationIsShownConfirmedAndWaitedFor(t *testing.T) {
 	require.Contains(t, r.Stderr, "nothing was changed")
 	require.Empty(t, s.Requests)
 
-	s.Steps = []api.ConfigurationStep{api.ConfigurationTries, api.ConfigurationTaken}
+	s.Steps = []api.ConfigurationStep{api.ConfigurationTesting, api.ConfigurationApplied}
 	r = clitest.Run(t, "yes\n", append(at, "config", "apply", "--first", "kiosk-1", file)...)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stderr, "kiosk-1: tries it\n")
 	require.Contains(t, r.Stderr, "kiosk-1: has it\n")
 	require.Contains(t, r.Stdout, "configuration 7, from anna")
 	none := ""
 	require.Equal(t, []api.ConfigurationRequest{{
-		Do: api.ConfigurationApply, Text: otherConfig, Signature: "MEUC", First: "kiosk-1", Instead: &none,
+		Action: api.ConfigurationApply, Text: otherConfig, Signature: "MEUC", Canary: "kiosk-1", ExpectedID: &none,
 	}}, s.Requests)
 
 	r = clitest.Run(t, otherConfig, append(at, "config", "apply", "--yes", "-")...)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Equal(t, "nothing changes: that is the configuration already\n", r.Stdout)
 	require.Len(t, s.Requests, 1, "a pipeline may run as often as it likes")
 	r = clitest.Run(t, otherConfig, append(at, "config", "apply", "--yes", "-o", "json", "-")...)
@@ -56,15 +56,15 @@ func TestAConfigurationIsShownConfirmedAndWaitedFor(t *testing.T) {
 func TestAConfigurationThatAMachineWentBackFromEndsWithOne(t *testing.T) {
 	s := &clitest.FakeSite{Text: "#cloud-config\n"}
 	at := clitest.ServeFakeSite(t, s)
-	s.Steps = []api.ConfigurationStep{api.ConfigurationRefused}
+	s.Steps = []api.ConfigurationStep{api.ConfigurationRejected}
 	r := clitest.Run(t, otherConfig, append(at, "config", "apply", "--yes", "-")...)
 	require.Equal(t, api.ExitFailed, r.Code)
 	require.Contains(t, r.Stderr, "muster: kiosk-1 does not stay with it: nobody hears it\n")
 
-	s.Steps = []api.ConfigurationStep{api.ConfigurationTaken}
+	s.Steps = []api.ConfigurationStep{api.ConfigurationApplied}
 	r = clitest.Run(t, "", append(at, "config", "undo", "--yes")...)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
-	require.Equal(t, "7-777777777777", *s.Requests[1].Instead, "what was shown is what it takes the place of")
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	require.Equal(t, "7-777777777777", *s.Requests[1].ExpectedID, "what was shown is what it takes the place of")
 }
 
 func TestAWrongConfigurationNeverReachesTheSite(t *testing.T) {
@@ -93,6 +93,6 @@ func TestWhoseConfigurationIsShown(t *testing.T) {
 	require.Contains(t, clitest.Run(t, "", append(at, "config", "status")...).Stdout, "no configuration of its own yet")
 	r := clitest.Run(t, "", append(at, "config", "resume")...)
 	require.Contains(t, r.Stdout, "kiosk-1 takes the configuration of its site in its turn")
-	require.Equal(t, []api.ConfigurationRequest{{Do: api.ConfigurationResume, Here: true}}, s.Requests)
+	require.Equal(t, []api.ConfigurationRequest{{Action: api.ConfigurationResume, Local: true}}, s.Requests)
 	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "config", "resume").Stderr, "which machine?")
 }

@@ -51,7 +51,7 @@ may do what your role allows: viewer looks, operator also deletes and scales, ad
 }
 
 func remoteKubeconfig(ctx context.Context, site string) (string, error) {
-	clientConfig, err := remote.Here()
+	clientConfig, err := remote.DefaultConfig()
 	if err != nil {
 		return "", err
 	}
@@ -75,7 +75,7 @@ func newCredentialCommand() *cobra.Command {
 		Use: credentialCommand, Args: cobra.NoArgs, Hidden: true, Short: "Print what kubectl proves itself by",
 		RunE: func(c *cobra.Command, _ []string) error {
 			site, _ := cmdutil.Target(c)
-			clientConfig, err := remote.Here()
+			clientConfig, err := remote.DefaultConfig()
 			if err != nil {
 				return err
 			}
@@ -131,7 +131,7 @@ func newForwardCommand() *cobra.Command {
 		Use: forwardCommand, Args: cobra.NoArgs, Hidden: true, Short: "Carry kubectl's connections to a site",
 		RunE: func(c *cobra.Command, _ []string) error {
 			site, _ := cmdutil.Target(c)
-			clientConfig, err := remote.Here()
+			clientConfig, err := remote.DefaultConfig()
 			if err != nil {
 				return err
 			}

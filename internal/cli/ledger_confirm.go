@@ -101,7 +101,7 @@ func confirmSiteWide(c *cobra.Command, site, node string, sign signer) (api.Reco
 	if site != "" {
 		agent = cmdutil.SiteClient(c, site, node)
 	}
-	recovery, err := api.Ask(c.Context(), agent, api.GetRecovery, nil)
+	recovery, err := api.Call(c.Context(), agent, api.GetRecovery, nil)
 	if err != nil {
 		return recovery, err
 	}
@@ -112,14 +112,14 @@ func confirmSiteWide(c *cobra.Command, site, node string, sign signer) (api.Reco
 		Site: generations.Site{ID: recovery.Site, Generation: recovery.Generation}, Node: recovery.Node,
 	})
 	if err == nil {
-		_, err = api.Ask(c.Context(), agent, api.ConfirmRecovery, api.Confirmation{Signature: signature})
+		_, err = api.Call(c.Context(), agent, api.ConfirmRecovery, api.Confirmation{Signature: signature})
 	}
 	if err != nil || site == "" {
 		return recovery, err
 	}
-	clientConfig, err := remote.Here()
+	clientConfig, err := remote.DefaultConfig()
 	if err == nil {
-		err = clientConfig.Renew(c.Context(), site, node) // its site file still lists the lost masters
+		err = clientConfig.RefreshSite(c.Context(), site, node) // its site file still lists the lost masters
 	}
 	if err != nil {
 		return recovery, fmt.Errorf("the recovery is confirmed, but the site file was not updated: %w", err)
@@ -130,7 +130,7 @@ func confirmSiteWide(c *cobra.Command, site, node string, sign signer) (api.Reco
 // userKeySigner signs with this laptop's key, and only for the site that its site file names. The node is not trusted
 // yet: it could ask for a signature for another site of the same admin.
 func userKeySigner(site string) (signer, error) {
-	clientConfig, err := remote.Here()
+	clientConfig, err := remote.DefaultConfig()
 	if err != nil {
 		return nil, err
 	}

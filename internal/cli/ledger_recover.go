@@ -36,7 +36,7 @@ seen somewhere. A power cut leaves either the old generation or the new one.`,
 		Example: "  muster ledger recover          # what would happen\n  muster ledger recover --yes    # do it",
 	}
 	asJSON := cmdutil.AddOutputFlag(c)
-	c.Flags().BoolVar(&req.Yes, "yes", false, "do it")
+	c.Flags().BoolVar(&req.Confirm, "yes", false, "do it")
 	c.Flags().BoolVar(&req.LoseNewer, "lose-newer", false, loseNewerUsage)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		fmt.Fprintln(c.ErrOrStderr(),
@@ -46,10 +46,10 @@ seen somewhere. A power cut leaves either the old generation or the new one.`,
 			return err
 		}
 		err = cmdutil.Print(c, *asJSON, plan, api.WriteRecovery)
-		if err == nil && len(plan.Refused) > 0 {
+		if err == nil && len(plan.Blockers) > 0 {
 			err = &api.ExitError{
 				Code: api.ExitRefused,
-				Err:  errors.New("recover the ledger: refused: " + strings.Join(plan.Refused, "; ")),
+				Err:  errors.New("recover the ledger: refused: " + strings.Join(plan.Blockers, "; ")),
 			}
 		}
 		return err

@@ -37,7 +37,7 @@ made a worker the master: this machine then trusts that node with the site's sec
 	})
 	c.Flags().StringVar(&name, "name", "", "what to call the site here (default: its own name)")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		clientConfig, err := remote.Here()
+		clientConfig, err := remote.DefaultConfig()
 		if err != nil {
 			return err
 		}
@@ -45,7 +45,7 @@ made a worker the master: this machine then trusts that node with the site's sec
 			if node == "" || len(args) > 0 || name != "" {
 				return cmdutil.UsageError(errors.New("with --site, login takes --node, and neither a FILE nor --name"))
 			}
-			if err := clientConfig.Renew(c.Context(), site, node); err != nil {
+			if err := clientConfig.RefreshSite(c.Context(), site, node); err != nil {
 				return err
 			}
 			return confirmLogin(c, site)
@@ -55,7 +55,7 @@ made a worker the master: this machine then trusts that node with the site's sec
 			return err
 		}
 		if len(args) == 0 {
-			who := cmp.Or(roles.Label(os.Getenv("USER")), roles.Label(os.Getenv("USERNAME")), "anna")
+			who := cmp.Or(roles.ToLabel(os.Getenv("USER")), roles.ToLabel(os.Getenv("USERNAME")), "anna")
 			_, err := fmt.Fprintf(c.OutOrStdout(), `The key of this machine is %s.
 On a master of the site, as root:
 
@@ -78,7 +78,7 @@ Then here, with that file, and your own name for the site:
 			return cmdutil.UsageError(fmt.Errorf("this machine calls another site %s already: give this one a name with --name "+
 				"(--name %[1]s puts it in the place of the other)", site.Name))
 		}
-		if err := clientConfig.Keep(site); err != nil {
+		if err := clientConfig.SaveSite(site); err != nil {
 			return err
 		}
 		return confirmLogin(c, site.Name)
@@ -88,7 +88,7 @@ Then here, with that file, and your own name for the site:
 
 // confirmLogin prints the name and role under which a site knows this machine.
 func confirmLogin(c *cobra.Command, site string) error {
-	me, err := api.Ask(c.Context(), cmdutil.SiteClient(c, site, ""), api.GetMe, nil)
+	me, err := api.Call(c.Context(), cmdutil.SiteClient(c, site, ""), api.GetMe, nil)
 	if err != nil {
 		return fmt.Errorf("the file is kept, and the site does not answer yet: %w", err)
 	}
@@ -98,7 +98,7 @@ func confirmLogin(c *cobra.Command, site string) error {
 }
 
 func readSite(c *cobra.Command, name string) (api.Site, error) {
-	text, err := cmdutil.ReadInput(c, name, api.MaxSite)
+	text, err := cmdutil.ReadInput(c, name, api.MaxSiteFileSize)
 	if err != nil {
 		return api.Site{}, err
 	}

@@ -15,7 +15,7 @@ import (
 func TestALaptopSaysWhatToTypeOnAMaster(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	r := clitest.Run(t, "", "login")
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	id := regexp.MustCompile(`key of this machine is (12D3Koo\w+)`).FindStringSubmatch(r.Stdout)
 	require.NotNil(t, id)
 	require.Contains(t, r.Stdout, "muster operator add "+id[1]+" --name ")

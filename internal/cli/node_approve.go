@@ -27,7 +27,7 @@ NODE is a peer ID or a host name. A new node chooses its own name, so prefer the
 		Example:           "  muster node approve kiosk-7",
 		ValidArgsFunction: completeNodes,
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Approval, error) {
-		return api.Ask(ctx, c, api.ApproveNode, api.ApprovalRequest{Node: args[0]})
+		return api.Call(ctx, c, api.ApproveNode, api.ApprovalRequest{Node: args[0]})
 	}, func(w io.Writer, a api.Approval) error {
 		_, err := fmt.Fprintf(w, "%s (%s) is approved for promotion to master.\n", a.Hostname, a.ID)
 		return err

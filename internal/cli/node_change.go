@@ -56,7 +56,7 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	cancel := c.Flags().Bool("cancel", false, "take back what was asked with --yes, if it has not begun")
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		req := api.ChangeRequest{Do: do, Yes: *yes || *cancel, Cancel: *cancel}
+		req := api.ChangeRequest{Action: do, Confirm: *yes || *cancel, Cancel: *cancel}
 		if len(args) > 0 {
 			req.Node = args[0]
 		}
@@ -83,14 +83,14 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 const completionTimeout = 2 * time.Second
 
 // completeOne offers what the agent knows for a command's only argument.
-func completeOne[T any](known api.Endpoint[api.None, []T], name func(T) string) cobra.CompletionFunc {
+func completeOne[T any](known api.Endpoint[api.Empty, []T], name func(T) string) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), completionTimeout)
 		defer cancel()
-		all, err := api.Ask(ctx, cmdutil.Client(c), known, nil)
+		all, err := api.Call(ctx, cmdutil.Client(c), known, nil)
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 func newNodeRevokeCommand() *cobra.Command {
-	var req api.Revocation
+	var req api.RevokeRequest
 	var asJSON *bool
 	c := &cobra.Command{
 		Use: "revoke NODE", Args: cobra.ExactArgs(1),
@@ -56,6 +56,6 @@ takes the master out of that.`,
 	}
 	asJSON = cmdutil.AddOutputFlag(c)
 	c.Flags().StringVar(&req.Reason, "reason", "", "why, one line, for whoever asks later")
-	c.Flags().BoolVar(&req.Yes, "yes", false, "do it; without, only say what would happen")
+	c.Flags().BoolVar(&req.Confirm, "yes", false, "do it; without, only say what would happen")
 	return c
 }

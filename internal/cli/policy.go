@@ -44,7 +44,7 @@ master_nodes counts the masters beside the first.`,
 		if err != nil {
 			return roles.Policy{}, err
 		}
-		return api.Ask(ctx, c, api.SetPolicy, fields)
+		return api.Call(ctx, c, api.SetPolicy, fields)
 	}, api.WritePolicy)
 	parent.AddCommand(showPolicy, set)
 	return parent

@@ -28,12 +28,12 @@ func queryCommand[T any](
 }
 
 // queryEndpoint is for show, where a command has no arguments.
-func queryEndpoint[T any](e api.Endpoint[api.None, T]) func(context.Context, *api.Client, []string) (T, error) {
-	return func(ctx context.Context, c *api.Client, _ []string) (T, error) { return api.Ask(ctx, c, e, nil) }
+func queryEndpoint[T any](e api.Endpoint[api.Empty, T]) func(context.Context, *api.Client, []string) (T, error) {
+	return func(ctx context.Context, c *api.Client, _ []string) (T, error) { return api.Call(ctx, c, e, nil) }
 }
 
 // removeCommand makes the command that removes what has a name.
-func removeCommand(e api.Endpoint[string, api.None], short string, names cobra.CompletionFunc) *cobra.Command {
+func removeCommand(e api.Endpoint[string, api.Empty], short string, names cobra.CompletionFunc) *cobra.Command {
 	return cmdutil.AllowRemote(&cobra.Command{
 		Use: "rm NAME", Aliases: []string{"remove"}, Args: cobra.ExactArgs(1), Short: short, ValidArgsFunction: names,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -53,7 +53,7 @@ func newWhyCommand() *cobra.Command {
 	}
 	asJSON := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		s, err := api.Ask(c.Context(), cmdutil.Client(c), api.GetStatus, nil)
+		s, err := api.Call(c.Context(), cmdutil.Client(c), api.GetStatus, nil)
 		if err != nil {
 			return err
 		}
@@ -110,7 +110,7 @@ func newLedgerCommand() *cobra.Command {
 		if len(args) == 1 {
 			prefix = args[0]
 		}
-		return api.Ask(ctx, c, api.GetLedger, prefix)
+		return api.Call(ctx, c, api.GetLedger, prefix)
 	}, api.WriteLedger)
 	parent.AddCommand(get, newLedgerRecoverCommand(), newLedgerConfirmCommand())
 	return parent

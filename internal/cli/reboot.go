@@ -44,14 +44,14 @@ A machine that belongs to no site restarts now. ` + "`systemctl reboot`" + ` ask
 		if err != nil {
 			return err
 		}
-		if site != "" && !state.Asked && !req.Cancel {
+		if site != "" && !state.Requested && !req.Cancel {
 			return fmt.Errorf("%s: `systemctl reboot` on the machine restarts it", state.Reason)
 		}
 		err = cmdutil.Print(c, *asJSON, state, func(w io.Writer, s api.RebootState) error {
 			_, err := fmt.Fprintln(w, cmdutil.DescribeReboot(s, req.Cancel))
 			return err
 		})
-		if err != nil || state.Asked || req.Cancel {
+		if err != nil || state.Requested || req.Cancel {
 			return err
 		}
 		return restartLocal(c.Context())

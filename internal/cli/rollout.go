@@ -32,10 +32,10 @@ with the image goes back to the one before by itself, and the others stay as the
 	}, queryEndpoint(api.GetRollout), api.WriteRollout)
 	history := queryCommand(&cobra.Command{
 		Use: "history", Args: cobra.NoArgs, Short: "List the images that the site was told to run, the latest last",
-	}, func(ctx context.Context, c *api.Client, _ []string) ([]rollout.Past, error) {
-		r, err := api.Ask(ctx, c, api.GetRollout, nil)
-		return r.Past, err
-	}, api.WritePast)
+	}, func(ctx context.Context, c *api.Client, _ []string) ([]rollout.HistoryEntry, error) {
+		r, err := api.Call(ctx, c, api.GetRollout, nil)
+		return r.History, err
+	}, api.WriteRolloutHistory)
 	parent.AddCommand(newRolloutStartCommand(), status, cmdutil.AllowRemote(newRolloutWatchCommand()), newRolloutPauseCommand(),
 		rolloutChangeCommand(&cobra.Command{
 			Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
@@ -54,16 +54,16 @@ with the image goes back to the one before by itself, and the others stay as the
 // rolloutChangeCommand makes a command that asks for a change, and prints what comes of it.
 func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
 	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
-		req := api.RolloutRequest{Do: do}
+		req := api.RolloutRequest{Action: do}
 		if len(args) > 0 {
 			req.Node = args[0]
 		}
-		return api.Ask(ctx, c, api.ChangeRollout, req)
+		return api.Call(ctx, c, api.ChangeRollout, req)
 	}, api.WriteRollout)
 }
 
 func newRolloutPauseCommand() *cobra.Command {
-	req := api.RolloutRequest{Do: api.RolloutPause}
+	req := api.RolloutRequest{Action: api.RolloutPause}
 	var duration time.Duration
 	c := &cobra.Command{
 		Use: "pause [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
@@ -88,7 +88,7 @@ not wait for a machine that is kept.`,
 		if duration > 0 {
 			req.Until = time.Now().Add(duration).UTC().Truncate(time.Second)
 		}
-		return api.Ask(ctx, c, api.ChangeRollout, req)
+		return api.Call(ctx, c, api.ChangeRollout, req)
 	}, api.WriteRollout)
 }
 
@@ -99,7 +99,7 @@ func newRolloutUnquarantineCommand() *cobra.Command {
 		Long: `Let machines try an image again that others of their model did not stay with. A machine
 that found it bad itself keeps to that: ` + "`muster upgrade unquarantine`" + ` there lets it try.`,
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
-		return api.Ask(ctx, c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutUnquarantine, Digest: args[0]})
+		return api.Call(ctx, c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutUnquarantine, Digest: args[0]})
 	}, api.WriteRollout)
 }
 
@@ -121,7 +121,7 @@ example because this machine restarted in its turn; the rollout goes on.`,
 func watchRollout(c *cobra.Command, asJSON bool) error {
 	current, err := watcher[api.Rollout]{
 		subject: "the rollout", hint: "also when this machine restarts for it: `muster rollout watch` shows it on any machine",
-		endpoint: api.GetRollout, print: printRolloutProgress, isDone: api.Rollout.Arrived,
+		endpoint: api.GetRollout, print: printRolloutProgress, isDone: api.Rollout.IsFinished,
 	}.watch(c)
 	if err != nil {
 		return err

@@ -72,7 +72,7 @@ out a minor version of K3s.`,
 		}
 		cmdutil.RequireMaster(c)
 		// Whether this machine may is asked before it fetches anything.
-		if _, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart}); err != nil {
+		if _, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart}); err != nil {
 			return err
 		}
 		err := error(nil)
@@ -84,7 +84,7 @@ out a minor version of K3s.`,
 		if err != nil {
 			return err
 		}
-		resp, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Do: api.RolloutStart, Target: &target})
+		resp, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart, Target: &target})
 		switch {
 		case err != nil:
 			return err

@@ -98,14 +98,14 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 	walk(root)
 	for _, args := range [][]string{nil, {"--help"}, {"token"}, {"dns", "--help"}, {"help", "config", "validate"}} {
 		r := clitest.Run(t, "", args...)
-		require.Equal(t, api.ExitDone, r.Code, args)
+		require.Equal(t, api.ExitOK, r.Code, args)
 		require.Contains(t, r.Stdout, "Usage:")
 	}
 }
 
 func TestATokenIsPrintedOnceAndChecked(t *testing.T) {
 	text := clitest.NewToken(t)
-	require.Equal(t, api.ExitDone, clitest.Run(t, text+"\n", "token", "check").Code)
+	require.Equal(t, api.ExitOK, clitest.Run(t, text+"\n", "token", "check").Code)
 	r := clitest.Run(t, text[:len(text)-3], "token", "check")
 	require.Equal(t, api.ExitUsage, r.Code)
 	require.NotContains(t, r.Stderr, text[10:30], "an error never shows the token")
@@ -115,7 +115,7 @@ func TestATokenIsPrintedOnceAndChecked(t *testing.T) {
 func TestShellsComplete(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		r := clitest.Run(t, "", "completion", shell)
-		require.Equal(t, api.ExitDone, r.Code)
+		require.Equal(t, api.ExitOK, r.Code)
 		require.Contains(t, r.Stdout, "muster")
 	}
 	require.Contains(t, clitest.Run(t, "", "__complete", "dns", "").Stdout, "list\t")

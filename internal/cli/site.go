@@ -21,9 +21,9 @@ the risk, and with --yes this node durably refuses that founding and searches
 anew. It is refused (exit code 4) for a member of a site, and while a majority of
 the founding masters is seen, who end the founding by themselves.`,
 	}, func(ctx context.Context, c *api.Client, _ []string) (api.AbandonPlan, error) {
-		return api.Ask(ctx, c, api.AbandonSite, req)
+		return api.Call(ctx, c, api.AbandonSite, req)
 	}, api.WriteAbandon)
-	abandon.Flags().BoolVar(&req.Yes, "yes", false, "do it")
+	abandon.Flags().BoolVar(&req.Confirm, "yes", false, "do it")
 	abandon.Flags().StringVar(&req.Site, "site", "", "the site ID that is meant; another one is refused")
 	parent.AddCommand(abandon, newMergeCommand())
 	return parent
@@ -45,9 +45,9 @@ Each sets its Kubernetes data and its local volumes aside on its own disk.`,
 		Example: `  muster site merge --into 1f0c2a9be4d7735a        # what it comes to
   muster site merge --into 1f0c2a9be4d7735a --yes`,
 	}, func(ctx context.Context, c *api.Client, _ []string) (api.MergePlan, error) {
-		return api.Ask(ctx, c, api.MergeSite, req)
+		return api.Call(ctx, c, api.MergeSite, req)
 	}, api.WriteMerge)
-	merge.Flags().BoolVar(&req.Yes, "yes", false, "do it")
+	merge.Flags().BoolVar(&req.Confirm, "yes", false, "do it")
 	merge.Flags().StringVar(&req.Into, "into", "", "the ID of the site that stays")
 	return merge
 }

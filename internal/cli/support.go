@@ -28,7 +28,7 @@ It has names, addresses and IDs of your machines: look at it before you make it 
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		site, name := cmdutil.Target(c)
 		if site != "" && name == "" {
-			clientConfig, err := remote.Here()
+			clientConfig, err := remote.DefaultConfig()
 			if err != nil {
 				return err
 			}
@@ -36,7 +36,7 @@ It has names, addresses and IDs of your machines: look at it before you make it 
 			if err != nil {
 				return cmdutil.UsageError(err)
 			}
-			pool := clientConfig.Ways(site)
+			pool := clientConfig.ClientPool(site)
 			defer pool.Close()
 			var machines []support.Machine
 			for _, m := range known.Members {

@@ -80,7 +80,7 @@ still rejoin after a reset.`,
 	return parent
 }
 
-func tokenQueryCommand(e api.Endpoint[api.None, string], c *cobra.Command) *cobra.Command {
+func tokenQueryCommand(e api.Endpoint[api.Empty, string], c *cobra.Command) *cobra.Command {
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		line, err := cmdutil.Call(c, e, nil)
 		if err == nil {

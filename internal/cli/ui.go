@@ -34,11 +34,11 @@ as the command runs, and its link lets one browser in.`,
 				return cmdutil.Client(c), nil
 			}, !*noBrowser, c.OutOrStdout())
 		}
-		clientConfig, err := remote.Here()
+		clientConfig, err := remote.DefaultConfig()
 		if err != nil {
 			return err
 		}
-		pool := clientConfig.Ways(name)
+		pool := clientConfig.ClientPool(name)
 		defer pool.Close()
 		return ui.Run(c.Context(), func(_ context.Context, id string) (*api.Client, error) {
 			return pool.Client(cmp.Or(id, node)), nil

@@ -26,7 +26,7 @@ key, with a role and for a time.
 	}
 	list := queryCommand(&cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Args: cobra.NoArgs, Short: "List the site's operators",
-	}, queryEndpoint(api.GetOperators), api.WriteOperators)
+	}, queryEndpoint(api.GetUsers), api.WriteUsers)
 	log := queryCommand(&cobra.Command{
 		Use: "log", Args: cobra.NoArgs, Short: "List who has asked this machine for what, refusals included",
 		Long: `List who has asked this machine for what, refusals included. Each machine notes what it was
@@ -40,7 +40,7 @@ changed.`,
 }
 
 func newUserAddCommand() *cobra.Command {
-	req, ttl := api.OperatorRequest{Role: roles.RightViewer}, dayDuration(90*24*time.Hour)
+	req, ttl := api.UserRequest{Role: roles.LevelViewer}, dayDuration(90*24*time.Hour)
 	c := &cobra.Command{
 		Use: "add ID --name NAME", Args: cobra.ExactArgs(1),
 		Short: "Let an operator in, or change what one may (on a master)",
@@ -59,7 +59,7 @@ secret: ` + "`muster login FILE`" + ` takes it on the laptop.`,
 		}
 		req.ID, req.Hours = args[0], int((time.Duration(ttl)+time.Hour-1)/time.Hour)
 		cmdutil.RequireMaster(c)
-		added, err := cmdutil.Call(c, api.AddOperator, req)
+		added, err := cmdutil.Call(c, api.AddUser, req)
 		if err != nil {
 			return err
 		}
@@ -79,10 +79,10 @@ func newUserRemoveCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "rm OPERATOR", Aliases: []string{"remove"}, Args: cobra.ExactArgs(1),
 		Short:             "Take an operator out, with every key of that name; or one key, by its ID (on a master)",
-		ValidArgsFunction: completeOne(api.GetOperators, func(o api.Operator) string { return o.Name }),
+		ValidArgsFunction: completeOne(api.GetUsers, func(o api.User) string { return o.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
 			cmdutil.RequireMaster(c)
-			all, err := cmdutil.Call(c, api.GetOperators, nil)
+			all, err := cmdutil.Call(c, api.GetUsers, nil)
 			if err != nil {
 				return err
 			}
@@ -92,7 +92,7 @@ func newUserRemoveCommand() *cobra.Command {
 					continue
 				}
 				found = true
-				if _, err := cmdutil.Call(c, api.RemoveOperator, o.ID); err != nil {
+				if _, err := cmdutil.Call(c, api.RemoveUser, o.ID); err != nil {
 					return err
 				}
 				fmt.Fprintf(c.OutOrStdout(), "%s (%s) is out\n", o.Name, o.ID)

@@ -24,7 +24,7 @@ const (
 type watcher[T any] struct {
 	subject  string // "the rollout"
 	hint     string // what shows it, for somebody who stopped watching
-	endpoint api.Endpoint[api.None, T]
+	endpoint api.Endpoint[api.Empty, T]
 	print    func(w io.Writer, current T, printed map[string]string) error
 	isDone   func(current T) bool
 }

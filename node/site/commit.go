@@ -31,23 +31,23 @@ func Commit[T any](
 	return err == nil, err
 }
 
-// Same compares that these records are what they are in view.
-func Same(view decisions.View, keys ...string) (txn decisions.Txn) {
+// IfUnchanged compares that these records are what they are in view.
+func IfUnchanged(view decisions.View, keys ...string) (txn decisions.Txn) {
 	for _, key := range keys {
 		txn = txn.If(key, view.IndexOf(key))
 	}
 	return txn
 }
 
-// Asker reads decisions, after a majority was asked for the last one if need be; *ledger.Ledger is one.
-type Asker interface {
+// LedgerReader reads decisions, after a majority was asked for the last one if need be; *ledger.Ledger is one.
+type LedgerReader interface {
 	View() decisions.View
 	Sync(ctx context.Context) error
 }
 
-// Unchanged asks a majority whether a record is still the one in view: an executor that was frozen since then acts for
+// UnchangedCheck asks a majority whether a record is still the one in view: an executor that was frozen since then acts for
 // nobody (history S14).
-func Unchanged(l Asker, view decisions.View, key string) func(context.Context) error {
+func UnchangedCheck(l LedgerReader, view decisions.View, key string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := l.Sync(ctx); err != nil {
 			return err

@@ -8,25 +8,25 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// CopiesDatastore tells whether all that Kubernetes has stored is on the disk of one machine, which therefore has others
+// NeedsDatastoreBackup tells whether all that Kubernetes has stored is on the disk of one machine, which therefore has others
 // keep copies: there is one master, or the others have yet to join it.
-func CopiesDatastore(state roles.State, health map[roles.NodeID]roles.Health) bool {
-	holders := state.Holders()
-	several := len(holders) > 1
-	holders = slices.DeleteFunc(holders, func(id roles.NodeID) bool {
-		tenure := state.Tenures[id]
-		return tenure.Cleared < tenure.N || several && state.Formed() && Joins(state, health[id])
+func NeedsDatastoreBackup(state roles.State, health map[roles.NodeID]roles.Health) bool {
+	masters := state.Masters()
+	several := len(masters) > 1
+	masters = slices.DeleteFunc(masters, func(id roles.NodeID) bool {
+		generation := state.RoleGenerations[id]
+		return generation.Cleared < generation.N || several && state.IsFormed() && IsJoiningEtcd(state, health[id])
 	})
-	return state.Policy.Kubernetes && state.Policy.ExternalDB == "" && len(holders) == 1
+	return state.Policy.Kubernetes && state.Policy.ExternalDB == "" && len(masters) == 1
 }
 
-// Joins tells whether a master is there, and has yet to become a voter of the others' etcd.
-func Joins(state roles.State, h roles.Health) bool {
-	return state.KeepsEtcd() && h.Alive && (h.EtcdMember == "" || h.EtcdLearner)
+// IsJoiningEtcd tells whether a master is there, and has yet to become a voter of the others' etcd.
+func IsJoiningEtcd(state roles.State, h roles.Health) bool {
+	return state.UsesEtcd() && h.Alive && (h.EtcdMember == "" || h.EtcdLearner)
 }
 
-// EtcdVoters counts the members of an etcd that vote.
-func EtcdVoters(seen []EtcdFacts) int {
+// CountEtcdVoters counts the members of an etcd that vote.
+func CountEtcdVoters(seen []EtcdFacts) int {
 	n := 0
 	for _, e := range seen {
 		if !e.Learner {
@@ -58,25 +58,25 @@ func (s *Snapshot) EtcdOwners() EtcdOwners {
 	return owners
 }
 
-// Has reports whether the etcd member with that host and name belongs to the node id, whose address is at.
+// Owns reports whether the etcd member with that host and name belongs to the node id, whose address is at.
 //
 // The host must be the node's address, and not loopback, where the third member is. A member that is named after a node
 // belongs to no other one, because an address may have been reused. A member that is named after no node, such as one
 // that is still joining, belongs only to a node whose address is trusted.
-func (o EtcdOwners) Has(id roles.NodeID, at netip.Addr, host, name string) bool {
+func (o EtcdOwners) Owns(id roles.NodeID, at netip.Addr, host, name string) bool {
 	address, err := netip.ParseAddr(host)
 	if err != nil || address != at || address.IsLoopback() {
 		return false
 	}
-	if owner, named := o.namedAfter(name); named {
+	if owner, named := o.ownerByName(name); named {
 		return owner == id
 	}
 	return !o.untrusted[id]
 }
 
-// namedAfter returns the node that an etcd member is named after. K3s adds a hyphen and eight characters to the node's
+// ownerByName returns the node that an etcd member is named after. K3s adds a hyphen and eight characters to the node's
 // name.
-func (o EtcdOwners) namedAfter(name string) (roles.NodeID, bool) {
+func (o EtcdOwners) ownerByName(name string) (roles.NodeID, bool) {
 	cut := strings.LastIndexByte(name, '-')
 	if cut <= 0 {
 		return "", false
@@ -85,90 +85,90 @@ func (o EtcdOwners) namedAfter(name string) (roles.NodeID, bool) {
 	return owner, known
 }
 
-// etcdWord is what one live master's etcd says of the members.
-type etcdWord struct {
-	master roles.NodeID
-	seen   []EtcdFacts
-	places map[roles.NodeID]int // of the nodes in seen
+// etcdReport is what one live master's etcd says of the members.
+type etcdReport struct {
+	master      roles.NodeID
+	members     []EtcdFacts
+	indexByNode map[roles.NodeID]int // of the nodes in seen
 }
 
-func (w etcdWord) of(id roles.NodeID) (EtcdFacts, bool) {
-	i, listed := w.places[id]
+func (r etcdReport) member(id roles.NodeID) (EtcdFacts, bool) {
+	i, listed := r.indexByNode[id]
 	if !listed {
 		return EtcdFacts{}, false
 	}
-	return w.seen[i], true
+	return r.members[i], true
 }
 
-// speaks tells whether that etcd itself answers.
-func (w etcdWord) speaks() bool {
-	own, listed := w.of(w.master)
+// isServing tells whether that etcd itself answers.
+func (r etcdReport) isServing() bool {
+	own, listed := r.member(r.master)
 	return listed && own.Reachable
 }
 
-// etcdHealth writes into all what the live masters' etcd says of each. A member is dead when it answers none
+// applyEtcdHealth writes into all what the live masters' etcd says of each. A member is dead when it answers none
 // of the other live masters that are members, and each of them has spoken (history S13), which is to say that
 // its own etcd answers. It returns whether a member is full.
-func etcdHealth(
-	words []etcdWord, hosts map[roles.NodeID]netip.Addr, names EtcdOwners, all map[roles.NodeID]roles.Health,
+func applyEtcdHealth(
+	reports []etcdReport, hosts map[roles.NodeID]netip.Addr, owners EtcdOwners, all map[roles.NodeID]roles.Health,
 ) (full bool) {
-	place(words, hosts, names)
-	listed := slices.DeleteFunc(slices.Clone(words), func(w etcdWord) bool { return !w.speaks() })
+	indexMembers(reports, hosts, owners)
+	listed := slices.DeleteFunc(slices.Clone(reports), func(r etcdReport) bool { return !r.isServing() })
 	if len(listed) == 0 {
-		listed = words // what they said last
+		listed = reports // what they said last
 	}
 	isMember := func(id roles.NodeID) bool {
-		return slices.ContainsFunc(listed, func(w etcdWord) bool { _, is := w.of(id); return is })
+		return slices.ContainsFunc(listed, func(r etcdReport) bool { _, ok := r.member(id); return ok })
 	}
 	// One that has yet to join says nothing: it may not join before the dead one is gone.
-	judges := slices.DeleteFunc(slices.Clone(words), func(w etcdWord) bool { return !isMember(w.master) })
+	observers := slices.DeleteFunc(slices.Clone(reports), func(r etcdReport) bool { return !isMember(r.master) })
 	for id, h := range all {
-		for _, w := range listed {
-			if member, is := w.of(id); is && h.EtcdMember == "" {
+		for _, r := range listed {
+			if member, ok := r.member(id); ok && h.EtcdMember == "" {
 				h.EtcdMember, h.EtcdLearner = member.ID, member.Learner
 			}
 		}
 		others, dead := 0, 0
-		for _, w := range judges {
-			if w.master == id {
+		for _, r := range observers {
+			if r.master == id {
 				continue
 			}
 			others++
-			if member, is := w.of(id); w.speaks() && (!is || !member.Reachable) {
+			if member, ok := r.member(id); r.isServing() && (!ok || !member.Reachable) {
 				dead++
 			}
 		}
 		h.EtcdDead = h.EtcdMember != "" && others > 0 && dead == others
 		all[id] = h
 	}
-	for _, w := range words {
-		if h, watched := all[w.master]; watched {
-			h.EtcdServing, h.EtcdVoters = w.speaks(), EtcdVoters(w.seen)
-			all[w.master] = h
+	for _, r := range reports {
+		if h, watched := all[r.master]; watched {
+			h.EtcdServing, h.EtcdVoters = r.isServing(), CountEtcdVoters(r.members)
+			all[r.master] = h
 		}
 	}
-	return slices.ContainsFunc(listed, func(w etcdWord) bool {
-		return slices.ContainsFunc(w.seen, func(e EtcdFacts) bool { return e.Full })
+	return slices.ContainsFunc(listed, func(r etcdReport) bool {
+		return slices.ContainsFunc(r.members, func(e EtcdFacts) bool { return e.Full })
 	})
 }
 
-// place finds whose each member is, the first where there are several.
-func place(words []etcdWord, hosts map[roles.NodeID]netip.Addr, names EtcdOwners) {
+// indexMembers finds whose each member is, the first where there are several.
+func indexMembers(reports []etcdReport, hosts map[roles.NodeID]netip.Addr, owners EtcdOwners) {
 	at := map[netip.Addr][]roles.NodeID{}
 	for id, host := range hosts {
 		at[host] = append(at[host], id)
 	}
-	for i := range words {
-		w := &words[i]
-		w.places = map[roles.NodeID]int{}
-		for n, e := range w.seen {
+	for i := range reports {
+		r := &reports[i]
+		r.indexByNode = map[roles.NodeID]int{}
+		for n, e := range r.members {
 			host, err := netip.ParseAddr(e.Host)
 			if err != nil {
 				continue
 			}
 			for _, id := range at[host] {
-				if _, known := w.places[id]; !known && names.Has(id, host, e.Host, e.Name) {
-					w.places[id] = n
+				if _, known := r.indexByNode[id]; !known && owners.Owns(id, host, e.Host, e.Name) {
+					r.indexByNode[id] = n
 				}
 			}
 		}

@@ -22,37 +22,37 @@ func TestS13EtcdCallsAMemberDeadOnlyWhenEveryOtherLiveMasterDoes(t *testing.T) {
 			{ID: "c1", Host: "10.1.0.3", Reachable: c},
 		}
 	}
-	look := func(words ...etcdWord) map[roles.NodeID]roles.Health {
+	look := func(reports ...etcdReport) map[roles.NodeID]roles.Health {
 		all := map[roles.NodeID]roles.Health{"a": {Alive: true}, "b": {Alive: true}, "c": {}, "w": {Alive: true}}
-		require.False(t, etcdHealth(words, hosts, EtcdOwners{}, all))
+		require.False(t, applyEtcdHealth(reports, hosts, EtcdOwners{}, all))
 		return all
 	}
-	both := look(etcdWord{master: "a", seen: see(true, true, false)},
-		etcdWord{master: "b", seen: see(true, true, false)})
+	both := look(etcdReport{master: "a", members: see(true, true, false)},
+		etcdReport{master: "b", members: see(true, true, false)})
 	require.True(t, both["c"].EtcdDead)
 	require.Equal(t, "c1", both["c"].EtcdMember)
 	require.True(t, both["a"].EtcdServing && both["b"].EtcdServing)
 	require.False(t, both["a"].EtcdDead || both["w"].EtcdDead)
 	require.Empty(t, both["w"].EtcdMember)
 
-	require.False(t, look(etcdWord{master: "a", seen: see(true, true, false)},
-		etcdWord{master: "b", seen: see(true, true, true)})["c"].EtcdDead, "b still reaches it")
-	require.False(t, look(etcdWord{master: "a", seen: see(true, true, false)},
-		etcdWord{master: "b", seen: nil})["c"].EtcdDead, "b has not spoken")
+	require.False(t, look(etcdReport{master: "a", members: see(true, true, false)},
+		etcdReport{master: "b", members: see(true, true, true)})["c"].EtcdDead, "b still reaches it")
+	require.False(t, look(etcdReport{master: "a", members: see(true, true, false)},
+		etcdReport{master: "b", members: nil})["c"].EtcdDead, "b has not spoken")
 	require.False(t, look()["c"].EtcdDead, "nobody has spoken")
-	require.False(t, look(etcdWord{master: "c", seen: see(true, true, false)})["c"].EtcdDead,
+	require.False(t, look(etcdReport{master: "c", members: see(true, true, false)})["c"].EtcdDead,
 		"its own word does not count")
 }
 
 func TestEtcdIsFullByTheWordOfThoseThatAnswer(t *testing.T) {
 	hosts := map[roles.NodeID]netip.Addr{"a": netip.MustParseAddr("10.1.0.1"), "b": netip.MustParseAddr("10.1.0.2")}
-	says := func(master roles.NodeID, answers, full bool) etcdWord {
-		return etcdWord{master: master, seen: []EtcdFacts{
+	says := func(master roles.NodeID, answers, full bool) etcdReport {
+		return etcdReport{master: master, members: []EtcdFacts{
 			{ID: "a1", Host: "10.1.0.1", Reachable: answers, Full: full}, {ID: "b1", Host: "10.1.0.2", Reachable: answers},
 		}}
 	}
-	full := func(words ...etcdWord) bool {
-		return etcdHealth(words, hosts, EtcdOwners{}, map[roles.NodeID]roles.Health{})
+	full := func(reports ...etcdReport) bool {
+		return applyEtcdHealth(reports, hosts, EtcdOwners{}, map[roles.NodeID]roles.Health{})
 	}
 	require.True(t, full(says("a", true, false), says("b", true, true)))
 	require.False(t, full(says("a", true, false), says("b", false, true)), "b says what was so when its K3s ended")
@@ -64,20 +64,20 @@ func TestEtcdIsFullByTheWordOfThoseThatAnswer(t *testing.T) {
 func TestNobodyIsAnEtcdMemberThatIsCalledAfterAnother(t *testing.T) {
 	names := EtcdOwners{byName: map[string]roles.NodeID{"kiosk-1": "a", "kiosk-2": "b", "thief": "w"}}
 	at := netip.MustParseAddr("192.0.2.1")
-	require.True(t, names.Has("a", at, "192.0.2.1", "kiosk-1-0123abcd"))
-	require.False(t, names.Has("w", at, "192.0.2.1", "kiosk-1-0123abcd"))
-	require.True(t, names.Has("w", at, "192.0.2.1", ""), "one that never started has no name")
-	require.True(t, names.Has("w", at, "192.0.2.1", "localhost-0123abcd"), "a name that nobody has says nothing")
-	require.False(t, names.Has("w", at, "192.0.2.2", "thief-0123abcd"))
+	require.True(t, names.Owns("a", at, "192.0.2.1", "kiosk-1-0123abcd"))
+	require.False(t, names.Owns("w", at, "192.0.2.1", "kiosk-1-0123abcd"))
+	require.True(t, names.Owns("w", at, "192.0.2.1", ""), "one that never started has no name")
+	require.True(t, names.Owns("w", at, "192.0.2.1", "localhost-0123abcd"), "a name that nobody has says nothing")
+	require.False(t, names.Owns("w", at, "192.0.2.2", "thief-0123abcd"))
 }
 
 func TestWhatLastsCountsFromWhenItBegan(t *testing.T) {
-	since, begun := map[roles.NodeID]time.Time{}, time.Now()
-	require.Zero(t, lasting(since, "a", false, begun))
-	require.Equal(t, begun, lasting(since, "a", true, begun))
-	require.Equal(t, begun, lasting(since, "a", true, begun.Add(time.Minute)))
-	require.Zero(t, lasting(since, "a", false, begun.Add(2*time.Minute)))
-	require.Equal(t, begun.Add(3*time.Minute), lasting(since, "a", true, begun.Add(3*time.Minute)))
+	since, start := map[roles.NodeID]time.Time{}, time.Now()
+	require.Zero(t, trackSince(since, "a", false, start))
+	require.Equal(t, start, trackSince(since, "a", true, start))
+	require.Equal(t, start, trackSince(since, "a", true, start.Add(time.Minute)))
+	require.Zero(t, trackSince(since, "a", false, start.Add(2*time.Minute)))
+	require.Equal(t, start.Add(3*time.Minute), trackSince(since, "a", true, start.Add(3*time.Minute)))
 }
 
 func TestS16WhatEtcdSaidLastCountsOnlyWhileItSaysNothing(t *testing.T) {
@@ -92,7 +92,7 @@ func TestS16WhatEtcdSaidLastCountsOnlyWhileItSaysNothing(t *testing.T) {
 		fact("a1", "10.1.0.1", false, false), fact("b1", "10.1.0.2", false, false), fact("c1", "10.1.0.3", true, false),
 	}
 	all := map[roles.NodeID]roles.Health{"a": {Alive: true}, "b": {}, "c": {Alive: true}}
-	etcdHealth([]etcdWord{{master: "a", seen: last}, {master: "c"}}, hosts, EtcdOwners{}, all)
+	applyEtcdHealth([]etcdReport{{master: "a", members: last}, {master: "c"}}, hosts, EtcdOwners{}, all)
 	require.Equal(t, "b1", all["b"].EtcdMember)
 	require.False(t, all["b"].EtcdDead, "who says nothing calls nobody dead")
 	require.Equal(t, 2, all["a"].EtcdVoters)
@@ -102,7 +102,7 @@ func TestS16WhatEtcdSaidLastCountsOnlyWhileItSaysNothing(t *testing.T) {
 
 	now := []EtcdFacts{fact("a1", "10.1.0.1", false, true), fact("c2", "10.1.0.3", false, true)}
 	all = map[roles.NodeID]roles.Health{"a": {Alive: true}, "b": {Alive: true}, "c": {Alive: true}}
-	etcdHealth([]etcdWord{{master: "a", seen: now}, {master: "b", seen: last}, {master: "c", seen: now}},
+	applyEtcdHealth([]etcdReport{{master: "a", members: now}, {master: "b", members: last}, {master: "c", members: now}},
 		hosts, EtcdOwners{}, all)
 	require.Empty(t, all["b"].EtcdMember, "others say that it is none any more")
 	require.Equal(t, "c2", all["c"].EtcdMember)
@@ -126,6 +126,6 @@ func TestTheDatastoreIsCopiedUntilAnotherMasterHasIt(t *testing.T) {
 		"it votes":              {roles.Health{Alive: true, EtcdMember: "b1"}, false},
 		"it is off, and has it": {roles.Health{EtcdMember: "b1"}, false},
 	} {
-		require.Equal(t, c.want, CopiesDatastore(state, map[roles.NodeID]roles.Health{"a": a, "b": c.b}), name)
+		require.Equal(t, c.want, NeedsDatastoreBackup(state, map[roles.NodeID]roles.Health{"a": a, "b": c.b}), name)
 	}
 }

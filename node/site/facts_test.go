@@ -30,10 +30,10 @@ func TestFactsOfAnyNodeFitIntoGossip(t *testing.T) {
 	body, err := json.Marshal(f.Bounded())
 	require.NoError(t, err)
 	require.Less(t, len(body), facts.MaxSize)
-	read, err := ReadFacts(facts.Fact{Body: body})
+	read, err := DecodeFacts(facts.Fact{Body: body})
 	require.NoError(t, err)
 	require.Len(t, read.LANs, maxLANs)
-	require.Equal(t, strings.Repeat("\u00fc", maxReason/2), read.Reason)
+	require.Equal(t, strings.Repeat("\u00fc", maxReasonLength/2), read.Reason)
 }
 
 // A master in a failed rollout has long errors, which grow in JSON, and many networks.
@@ -46,9 +46,9 @@ func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 	f := Facts{
 		Hostname: strings.Repeat("n", 63), Policy: roles.DefaultPolicy(), Reason: problem, Image: digest,
 		Passive:       SlotFacts{Image: digest, Version: "v1.2.2", Good: true},
-		Configuration: ConfigurationFacts{ID: "12-aaaaaaaaaaaa", Refused: "13-aaaaaaaaaaaa", Why: problem},
+		Configuration: ConfigurationFacts{ID: "12-aaaaaaaaaaaa", Rejected: "13-aaaaaaaaaaaa", RejectReason: problem},
 		Rollout: RolloutFacts{
-			Staged: digest, Refused: digest, Holds: digest, FellBack: problem, Problem: problem,
+			Staged: digest, Rejected: digest, Cached: digest, RollbackReason: problem, Problem: problem,
 			Next: NextImage{Digest: digest, Source: "oci:registry.example.com/edge/box:v1.2.4"},
 		},
 	}
@@ -57,7 +57,7 @@ func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 	}
 	for i := range byte(maxLANs) {
 		f.LANs = append(f.LANs, netip.PrefixFrom(address(i, 0), 64))
-		f.Reaches = append(f.Reaches, address(i, 1))
+		f.ExtraAddrs = append(f.ExtraAddrs, address(i, 1))
 		f.VPN.Candidates = append(f.VPN.Candidates, netip.AddrPortFrom(address(i, 2), 51820))
 	}
 	for i := range byte(MaxEtcdFacts) {
@@ -65,11 +65,11 @@ func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 			ID: strings.Repeat("e", 16), Host: address(0, i).String(), Name: strings.Repeat("n", 72), Reachable: true,
 		})
 	}
-	sayings := NewSayings(own.ID(), store, slog.New(slog.DiscardHandler))
-	require.NoError(t, sayings.Publish(f.Bounded()))
-	said, heard := store.Get(own.ID())
-	require.True(t, heard)
-	read, err := ReadFacts(said)
+	cache := NewFactCache(own.ID(), store, slog.New(slog.DiscardHandler))
+	require.NoError(t, cache.Publish(f.Bounded()))
+	decoded, found := store.Get(own.ID())
+	require.True(t, found)
+	read, err := DecodeFacts(decoded)
 	require.NoError(t, err)
 	require.Len(t, read.LANs, maxLANs)
 	require.Equal(t, f.Rollout.Next, read.Rollout.Next)
@@ -77,7 +77,7 @@ func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 }
 
 func TestFactsOfANewerVersionAreRead(t *testing.T) {
-	f, err := ReadFacts(facts.Fact{
+	f, err := DecodeFacts(facts.Fact{
 		Body: []byte(`{"hostname":"n1","feature_level":9,"sensors":{"fan":3},"vpn":{"obfuscation":"x"}}`),
 	})
 	require.NoError(t, err)
@@ -89,26 +89,26 @@ func TestFactsThatCannotBeAreNoFacts(t *testing.T) {
 	for name, body := range map[string]string{
 		"no JSON":       `hostname: n1`,
 		"wrong type":    `{"hostname":7}`,
-		"long hostname": `{"hostname":"` + strings.Repeat("n", maxHostname+1) + `"}`,
+		"long hostname": `{"hostname":"` + strings.Repeat("n", maxHostnameLength+1) + `"}`,
 		"bad endpoint":  `{"vpn":{"candidates":["nowhere"]}}`,
 		"bad policy":    `{"policy":{"replace_after":"soon"}}`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := ReadFacts(facts.Fact{Body: []byte(body)})
+			_, err := DecodeFacts(facts.Fact{Body: []byte(body)})
 			require.Error(t, err)
 		})
 	}
 }
 
 func TestFactsCannotPoseAsASentenceOfThisNode(t *testing.T) {
-	f, err := ReadFacts(facts.Fact{Body: []byte(`{"reason":"waits\n\u001b[Anothing: this node is healthy in its role"}`)})
+	f, err := DecodeFacts(facts.Fact{Body: []byte(`{"reason":"waits\n\u001b[Anothing: this node is healthy in its role"}`)})
 	require.NoError(t, err)
 	require.Equal(t, "waits [Anothing: this node is healthy in its role", f.Reason)
 }
 
 func TestEndpointsOfAPeerAreBounded(t *testing.T) {
 	endpoints := strings.TrimSuffix(strings.Repeat(`"192.0.2.1:1",`, 100), ",")
-	f, err := ReadFacts(facts.Fact{Body: []byte(`{"vpn":{"candidates":[` + endpoints + `]}}`)})
+	f, err := DecodeFacts(facts.Fact{Body: []byte(`{"vpn":{"candidates":[` + endpoints + `]}}`)})
 	require.NoError(t, err)
 	require.Len(t, f.VPN.Candidates, maxCandidates)
 }
@@ -126,29 +126,29 @@ func FuzzFacts(f *testing.F) {
 	f.Add(body)
 	f.Add([]byte(`{"lans":["10.0.0.0/8"],"vpn":{"candidates":["[::1]:1"]}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		own, err := ReadFacts(facts.Fact{Body: body})
+		own, err := DecodeFacts(facts.Fact{Body: body})
 		if err != nil {
 			return
 		}
 		require.LessOrEqual(t, len(own.VPN.Candidates), maxCandidates)
 		again, err := json.Marshal(own)
 		require.NoError(t, err)
-		_, err = ReadFacts(facts.Fact{Body: again})
+		_, err = DecodeFacts(facts.Fact{Body: again})
 		require.NoError(t, err, "what was read can be said again")
 	})
 }
 
 func TestReadFacts_DropsARebootRequestOfAnUnknownKind(t *testing.T) {
-	for wish, want := range map[string]rollout.Wish{
+	for wish, want := range map[string]rollout.RestartRequest{
 		`{"kind":"invented","image":"x"}`:             {},
 		`{"image":"x","force":true}`:                  {},
-		`{"kind":"k3s","image":"x"}`:                  {Kind: rollout.ForK3s},
-		`{"kind":"restart","image":"x","force":true}`: {Kind: rollout.ForRestart, Image: "x", Force: true},
-		`{"kind":"configuration","image":"2-c0ffee"}`: {Kind: rollout.ForConfiguration, Image: "2-c0ffee"},
+		`{"kind":"k3s","image":"x"}`:                  {Kind: rollout.KindK3sRestart},
+		`{"kind":"restart","image":"x","force":true}`: {Kind: rollout.KindReboot, Image: "x", Force: true},
+		`{"kind":"configuration","image":"2-c0ffee"}`: {Kind: rollout.KindConfiguration, Image: "2-c0ffee"},
 	} {
-		f, err := ReadFacts(facts.Fact{Body: []byte(`{"wish":` + wish + `}`)})
+		f, err := DecodeFacts(facts.Fact{Body: []byte(`{"wish":` + wish + `}`)})
 		require.NoError(t, err)
-		require.Equal(t, want, f.Wish, wish)
+		require.Equal(t, want, f.RestartRequest, wish)
 	}
 }
 
@@ -167,10 +167,10 @@ func TestSnapshot_GivesTheRolloutPlannerOnlyBoundedStrings(t *testing.T) {
 	}
 	var f Facts
 	fill(reflect.ValueOf(&f).Elem())
-	f.Hostname, f.Wish.Kind, f.Passive.Good = "n1", rollout.ForRestart, true
+	f.Hostname, f.RestartRequest.Kind, f.Passive.Good = "n1", rollout.KindReboot, true
 	f = f.Bounded()
 	text, err := json.Marshal(new(Snapshot).machine("n1", &f))
 	require.NoError(t, err)
 	require.Contains(t, string(text), `\u003c`)
-	require.NotContains(t, string(text), strings.Repeat(`\u003c`, rollout.MaxReason/len(`\u003c`)+1))
+	require.NotContains(t, string(text), strings.Repeat(`\u003c`, rollout.MaxReasonLength/len(`\u003c`)+1))
 }

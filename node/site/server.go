@@ -15,11 +15,11 @@ func (s *Snapshot) LiveServer() string {
 	if epoch == nil || epoch.CAHash == "" {
 		return ""
 	}
-	masters := slices.Sorted(slices.Values(s.State.Holders()))
+	masters := slices.Sorted(slices.Values(s.State.Masters()))
 	var server string
 	var tokens uint64
 	for _, id := range append([]roles.NodeID{epoch.Init}, masters...) {
-		f, alive := s.Live(id)
+		f, alive := s.LiveFacts(id)
 		if id == s.Self || !s.State.Roles[id].IsMaster() || !alive || !f.Kubernetes.Serving ||
 			f.Kubernetes.CAHash != epoch.CAHash {
 			continue

@@ -20,36 +20,36 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// decided is a ledger that a test writes by hand.
-type decided struct {
-	view        decisions.View
-	voters      []peer.ID
-	coordinates bool
+// fakeLedger is a ledger that a test writes by hand.
+type fakeLedger struct {
+	view   decisions.View
+	voters []peer.ID
+	leader bool
 }
 
-func (d *decided) View() decisions.View { return d.view }
-func (d *decided) Voters() []peer.ID    { return d.voters }
-func (d *decided) IsCoordinator() bool  { return d.coordinates }
+func (d *fakeLedger) View() decisions.View { return d.view }
+func (d *fakeLedger) Voters() []peer.ID    { return d.voters }
+func (d *fakeLedger) IsCoordinator() bool  { return d.leader }
 
-func nobody() *membership.Membership { return nil }
+func noGossip() *membership.Membership { return nil }
 
-// author is a node that says something of itself.
-type author struct {
+// testNode is a node that says something of itself.
+type testNode struct {
 	id    *identity.Identity
 	facts *facts.Store
 }
 
-func newAuthor(t testing.TB, name string) author {
+func newTestNode(t testing.TB, name string) testNode {
 	t.Helper()
 	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:" + name})
 	require.NoError(t, err)
 	store, err := facts.Open(t.TempDir(), id)
 	require.NoError(t, err)
-	return author{id, store}
+	return testNode{id, store}
 }
 
-// says returns the signed record of what an author says.
-func (a author) says(t testing.TB, f Facts) facts.Fact {
+// signFacts returns the signed record of what an author says.
+func (a testNode) signFacts(t testing.TB, f Facts) facts.Fact {
 	t.Helper()
 	body, err := json.Marshal(f)
 	require.NoError(t, err)
@@ -60,51 +60,51 @@ func (a author) says(t testing.TB, f Facts) facts.Fact {
 }
 
 func TestASnapshotIsMadeOnceForEachChange(t *testing.T) {
-	self, other := newAuthor(t, "a"), newAuthor(t, "b")
-	site := &decided{view: siteOf(t, 1, self.id.ID(), other.id.ID())}
-	sayings := NewSayings(self.id.ID(), self.facts, slog.New(slog.DiscardHandler))
-	w := NewWatch(self.id.ID(), site, sayings, nobody, true)
+	self, other := newTestNode(t, "a"), newTestNode(t, "b")
+	site := &fakeLedger{view: siteOf(t, 1, self.id.ID(), other.id.ID())}
+	cache := NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler))
+	w := NewWatcher(self.id.ID(), site, cache, noGossip, true)
 	now := func() *Snapshot {
 		t.Helper()
-		s, err := w.Now()
+		s, err := w.Snapshot()
 		require.NoError(t, err)
 		return s
 	}
 	first := now()
 	require.Same(t, first, now())
 	require.Equal(t, []peer.ID{other.id.ID()}, first.Others)
-	_, heard := first.Facts(NodeID(other.id.ID()))
-	require.False(t, heard)
+	_, found := first.Facts(NodeID(other.id.ID()))
+	require.False(t, found)
 
-	_, err := self.facts.Merge(other.says(t, Facts{Hostname: "b"}))
+	_, err := self.facts.Merge(other.signFacts(t, Facts{Hostname: "b"}))
 	require.NoError(t, err)
 	second := now()
-	said, heard := second.Facts(NodeID(other.id.ID()))
-	require.True(t, heard)
-	require.Equal(t, "b", said.Hostname)
-	_, heard = first.Facts(NodeID(other.id.ID()))
-	require.False(t, heard, "what was handed out stays as it was")
+	decoded, found := second.Facts(NodeID(other.id.ID()))
+	require.True(t, found)
+	require.Equal(t, "b", decoded.Hostname)
+	_, found = first.Facts(NodeID(other.id.ID()))
+	require.False(t, found, "what was handed out stays as it was")
 
-	require.NoError(t, sayings.Publish(Facts{Hostname: "a"}))
-	third := now()
-	said, _ = third.Facts(NodeID(self.id.ID()))
-	require.Equal(t, "a", said.Hostname)
+	require.NoError(t, cache.Publish(Facts{Hostname: "a"}))
+	tiebreaker := now()
+	decoded, _ = tiebreaker.Facts(NodeID(self.id.ID()))
+	require.Equal(t, "a", decoded.Hostname)
 
-	require.Zero(t, third.Office)
-	site.coordinates = true
-	require.NotZero(t, now().Office)
+	require.Zero(t, tiebreaker.LeaderSince)
+	site.leader = true
+	require.NotZero(t, now().LeaderSince)
 
 	site.view = siteOf(t, 2, self.id.ID())
 	require.Empty(t, now().Others)
 }
 
 func TestWhatLastsGoesOnWithoutAnotherSnapshot(t *testing.T) {
-	self, other := newAuthor(t, "a"), newAuthor(t, "b")
+	self, other := newTestNode(t, "a"), newTestNode(t, "b")
 	view := siteOf(t, 1, self.id.ID(), other.id.ID())
 	synctest.Test(t, func(t *testing.T) {
-		w := NewWatch(self.id.ID(), &decided{view: view},
-			NewSayings(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), nobody, true)
-		s, err := w.Now()
+		w := NewWatcher(self.id.ID(), &fakeLedger{view: view},
+			NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), noGossip, true)
+		s, err := w.Snapshot()
 		require.NoError(t, err)
 		time.Sleep(time.Hour)
 		health := s.Health(time.Now())
@@ -146,27 +146,27 @@ func siteOf(t testing.TB, index uint64, members ...peer.ID) decisions.View {
 func BenchmarkNow(b *testing.B) {
 	for _, members := range []int{10, 250, 1000} {
 		b.Run(fmt.Sprint(members), func(b *testing.B) {
-			self := newAuthor(b, "self")
-			ids, authors := []peer.ID{self.id.ID()}, []author{}
+			self := newTestNode(b, "self")
+			ids, authors := []peer.ID{self.id.ID()}, []testNode{}
 			for i := range members - 1 {
-				a := newAuthor(b, fmt.Sprint(i))
+				a := newTestNode(b, fmt.Sprint(i))
 				ids, authors = append(ids, a.id.ID()), append(authors, a)
-				_, err := self.facts.Merge(a.says(b, Facts{
+				_, err := self.facts.Merge(a.signFacts(b, Facts{
 					Hostname: fmt.Sprintf("n%d", i+1), LANs: []netip.Prefix{netip.MustParsePrefix("192.168.1.0/24")},
 				}))
 				require.NoError(b, err)
 			}
-			w := NewWatch(self.id.ID(), &decided{view: siteOf(b, 1, ids...), coordinates: true},
-				NewSayings(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), nobody, true)
-			_, err := w.Now()
+			w := NewWatcher(self.id.ID(), &fakeLedger{view: siteOf(b, 1, ids...), leader: true},
+				NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), noGossip, true)
+			_, err := w.Snapshot()
 			require.NoError(b, err)
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				b.StopTimer()
-				_, err := self.facts.Merge(authors[0].says(b, Facts{Hostname: "n1", Reason: fmt.Sprint(i)}))
+				_, err := self.facts.Merge(authors[0].signFacts(b, Facts{Hostname: "n1", Reason: fmt.Sprint(i)}))
 				require.NoError(b, err)
 				b.StartTimer()
-				s, err := w.Now()
+				s, err := w.Snapshot()
 				require.NoError(b, err)
 				require.Len(b, s.Health(time.Now()), members)
 			}

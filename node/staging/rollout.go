@@ -62,12 +62,12 @@ func (s Stager) Stage(
 		return found, &api.ExitError{Code: api.ExitRefused, Err: errors.New(
 			"this machine tries that image at its next start, as somebody asked: `muster reboot` first, or start the rollout on another master")}
 	}
-	found.Version, found.Minor, found.Source = cmp.Or(result.Version, fmt.Sprintf("%.12s", result.ID)), minor, source.String()
+	found.Version, found.K3sMinor, found.Source = cmp.Or(result.Version, fmt.Sprintf("%.12s", result.ID)), minor, source.String()
 	return found, nil
 }
 
 // Inspect returns the image that a pinned source names, with the claims that the holder of o.Key has signed.
-func Inspect(ctx context.Context, source image.Source, o image.Options) (published rollout.Published, err error) {
+func Inspect(ctx context.Context, source image.Source, o image.Options) (published rollout.PublishedTag, err error) {
 	if o.Key == nil {
 		return published, usageError(errors.New("what a site runs by itself has to be signed, and the configuration switches that off (cosign: false)"))
 	}
@@ -82,5 +82,5 @@ func Inspect(ctx context.Context, source image.Source, o image.Options) (publish
 	}
 	candidate := rollout.Image{Version: found.Identity().Version, Source: source.String()}
 	candidate.Digest, candidate.Platforms = found.Platforms()
-	return rollout.Published{Image: candidate, Claims: claims}, nil
+	return rollout.PublishedTag{Image: candidate, Claims: claims}, nil
 }

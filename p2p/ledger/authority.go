@@ -58,10 +58,10 @@ func (p promotion) isAfter(site Site, index uint64) bool {
 
 // withPromotion adds a signed promotion to a transaction that adds masters.
 func withPromotion(self *identity.Identity, site Site, v decisions.View, txn decisions.Txn) (decisions.Txn, error) {
-	var changes []roles.Written
+	var changes []roles.Mutation
 	for _, op := range txn.Ops {
 		if strings.HasPrefix(op.Key, roles.PrefixRole) && !op.Delete {
-			changes = append(changes, roles.Written{Key: op.Key, Value: op.Value})
+			changes = append(changes, roles.Mutation{Key: op.Key, Value: op.Value})
 		}
 	}
 	if len(changes) == 0 {

@@ -88,14 +88,14 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 		n.configure = func(c *Config) { c.SSHKeys = func() []ssh.PublicKey { return []ssh.PublicKey{ownerKey} } }
 	}
 	lost, successor, other := s.found().nodes[0], s.nodes[1], s.nodes[2]
-	user := func(id peer.ID, level roles.Right) decisions.Op {
-		return recordOp(t, roles.OperatorKey(nodeID(id)), roles.Operator{Name: "a", Right: level, Left: 9, By: nodeID(lost.id())})
+	user := func(id peer.ID, level roles.AccessLevel) decisions.Op {
+		return recordOp(t, roles.UserKey(nodeID(id)), roles.User{Name: "a", Level: level, TTLSteps: 9, AddedBy: nodeID(lost.id())})
 	}
 	sealed, err := secrets.Seal([]byte("snapshot key"), []peer.ID{lost.id()})
 	require.NoError(t, err)
 	public, err := SnapshotKeyRecord("snapshot key")
 	require.NoError(t, err)
-	s.commit(user(admin.ID(), roles.RightAdmin), user(operator.ID(), roles.RightOperator),
+	s.commit(user(admin.ID(), roles.LevelAdmin), user(operator.ID(), roles.LevelOperator),
 		recordOp(t, roles.SecretKey(roles.SecretSnapshotKey), sealed), decisions.Op{Key: roles.KeySnapshotKey, Value: public})
 	successor.takeOver(t)
 	public, err = SnapshotKeyRecord("next snapshot key") // the new master cannot unseal the old one, and replaces it
@@ -132,14 +132,14 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 		// The new master can store what it likes, and call the stranger an admin. Other nodes verify for themselves.
 		_, err = successor.Propose(testContext(t), decisions.Txn{Ops: []decisions.Op{
 			recordOp(t, confirmationKey(recovery.Generation), roles.Confirmation{Signatures: [][]byte{signature}}),
-			recordOp(t, roles.OperatorKey(nodeID(outsider.ID())),
-				roles.Operator{Name: "b", Right: roles.RightAdmin, Left: 9, By: nodeID(successor.id())}),
+			recordOp(t, roles.UserKey(nodeID(outsider.ID())),
+				roles.User{Name: "b", Level: roles.LevelAdmin, TTLSteps: 9, AddedBy: nodeID(successor.id())}),
 		}})
 		require.NoError(t, err)
 		for _, n := range []*testNode{lost, other} {
 			require.Equal(t, c.valid, n.successors(successor)[0].Valid, name)
 		}
-		_, err = successor.Propose(testContext(t), decisions.Txn{}.Delete(roles.OperatorKey(nodeID(outsider.ID()))))
+		_, err = successor.Propose(testContext(t), decisions.Txn{}.Delete(roles.UserKey(nodeID(outsider.ID()))))
 		require.NoError(t, err)
 	}
 }

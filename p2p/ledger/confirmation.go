@@ -51,8 +51,8 @@ func (l *local) trustedKeys(snapshot []byte) []ssh.PublicKey {
 	if l.cfg.SSHKeys != nil {
 		keys = slices.Clone(l.cfg.SSHKeys()) // the list may be cached, and concurrent callers append to it
 	}
-	for id, user := range roles.All[roles.Operator](l.View(), roles.PrefixOperator) {
-		if key, err := sshKeyOf(id); err == nil && user.Right == roles.RightAdmin {
+	for id, user := range roles.All[roles.User](l.View(), roles.PrefixUser) {
+		if key, err := sshKeyOf(id); err == nil && user.Level == roles.LevelAdmin {
 			keys = append(keys, key)
 		}
 	}

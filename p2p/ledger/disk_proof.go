@@ -10,7 +10,7 @@ import (
 
 func (proofs) HoldsLock(id roles.NodeID, d roles.Disk) bool {
 	const scalarSize = 32
-	key, err := ecdsa.ParseUncompressedPublicKey(elliptic.P256(), d.Sign)
+	key, err := ecdsa.ParseUncompressedPublicKey(elliptic.P256(), d.SigningKey)
 	if err != nil || len(d.Proof) != 2*scalarSize {
 		return false
 	}

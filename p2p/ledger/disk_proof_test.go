@@ -15,8 +15,8 @@ func TestHoldsLock_BindsBothKeysToOneNode(t *testing.T) {
 	signed := func(id roles.NodeID) roles.Disk {
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		require.NoError(t, err)
-		d := roles.Disk{Seal: []byte("seal"), Proof: make([]byte, 64)}
-		d.Sign, err = key.PublicKey.Bytes()
+		d := roles.Disk{SealingKey: []byte("seal"), Proof: make([]byte, 64)}
+		d.SigningKey, err = key.PublicKey.Bytes()
 		require.NoError(t, err)
 		digest := d.ProofDigest(id)
 		r, s, err := ecdsa.Sign(rand.Reader, key, digest[:])
@@ -29,11 +29,11 @@ func TestHoldsLock_BindsBothKeysToOneNode(t *testing.T) {
 	require.True(t, proofs{}.HoldsLock("a", own))
 	for name, d := range map[string]roles.Disk{
 		"another node's record":   other,
-		"another signing key":     {Sign: other.Sign, Seal: own.Seal, Proof: own.Proof},
-		"another sealing key":     {Sign: own.Sign, Seal: []byte("other"), Proof: own.Proof},
-		"no proof":                {Sign: own.Sign, Seal: own.Seal},
-		"a proof of zeros":        {Sign: own.Sign, Seal: own.Seal, Proof: make([]byte, 64)},
-		"a malformed signing key": {Sign: own.Sign[1:], Seal: own.Seal, Proof: own.Proof},
+		"another signing key":     {SigningKey: other.SigningKey, SealingKey: own.SealingKey, Proof: own.Proof},
+		"another sealing key":     {SigningKey: own.SigningKey, SealingKey: []byte("other"), Proof: own.Proof},
+		"no proof":                {SigningKey: own.SigningKey, SealingKey: own.SealingKey},
+		"a proof of zeros":        {SigningKey: own.SigningKey, SealingKey: own.SealingKey, Proof: make([]byte, 64)},
+		"a malformed signing key": {SigningKey: own.SigningKey[1:], SealingKey: own.SealingKey, Proof: own.Proof},
 	} {
 		require.False(t, proofs{}.HoldsLock("a", d), name)
 	}

@@ -48,7 +48,7 @@ type enrolRequest struct {
 	// the request on; what a newcomer says of itself does not count.
 	Epoch uint64 `json:"epoch,omitempty"`
 	// Merge is how the site ended that the newcomer comes from.
-	Merge *roles.End `json:"end,omitempty"`
+	Merge *roles.Merge `json:"end,omitempty"`
 }
 
 type enrolResponse struct {
@@ -66,7 +66,7 @@ func Enrol(ctx context.Context, host Host, via peer.ID, self *identity.Identity,
 }
 
 func enrolVia(
-	ctx context.Context, host Host, via peer.ID, self *identity.Identity, r EnrolmentRequest, merge *roles.End,
+	ctx context.Context, host Host, via peer.ID, self *identity.Identity, r EnrolmentRequest, merge *roles.Merge,
 ) (Site, error) {
 	signed, err := signEnrolment(self, r)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // maxEnrolBatch is how many nodes one decision lets in: so many records fit a transaction, each of up to
-// twice roles.MaxRequest.
+// twice roles.MaxJoinRequestSize.
 const maxEnrolBatch = 32
 
 // enrolBatcher gathers the records of nodes that come while others are being let in. So a hundred machines that were

@@ -59,10 +59,10 @@ func TestEnrol_RefusesAPaddedID(t *testing.T) {
 
 func TestJudge_RefusesAnOperatorWithAnInvalidKey(t *testing.T) {
 	c := newSite(t, 1, 1).found().coordinator()
-	record, err := roles.EncodeRecord(roles.Operator{Name: "ada", Right: roles.RightAdmin, Left: 1, By: nodeID(c.id())})
+	record, err := roles.EncodeRecord(roles.User{Name: "ada", Level: roles.LevelAdmin, TTLSteps: 1, AddedBy: nodeID(c.id())})
 	require.NoError(t, err)
 	add := func(id peer.ID) error {
-		_, err := c.Propose(testContext(t), decisions.Txn{}.Set(roles.OperatorKey(nodeID(id)), record))
+		_, err := c.Propose(testContext(t), decisions.Txn{}.Set(roles.UserKey(nodeID(id)), record))
 		return err
 	}
 	valid := identitytest.PeerID(t, 1)

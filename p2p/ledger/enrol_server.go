@@ -111,7 +111,7 @@ func (e *enroller) enrol(ctx context.Context, id peer.ID, r EnrolmentRequest, m 
 	if m.Merge != nil {
 		formerSite = m.Merge.Site
 	}
-	if e.View().IndexOf(roles.KeyEnd) > 0 && !IsMember(e.View(), id) {
+	if e.View().IndexOf(roles.KeyMerge) > 0 && !IsMember(e.View(), id) {
 		return enrolResponse{Version: 1, RetryReason: "this site has ended, and its machines join another one"}
 	}
 	if e.cfg.Admit != nil && !IsMember(e.View(), id) {
@@ -188,10 +188,10 @@ func (e *enroller) admit(
 		if err != nil {
 			return enrolResponse{Version: 1, Refused: err.Error()}
 		}
-		if len(request) > roles.MaxRequest { // refused here, not with those who are let in beside it
+		if len(request) > roles.MaxJoinRequestSize { // refused here, not with those who are let in beside it
 			return enrolResponse{
 				Version: 1,
-				Refused: fmt.Sprintf("the request has %d bytes, more than %d", len(request), roles.MaxRequest),
+				Refused: fmt.Sprintf("the request has %d bytes, more than %d", len(request), roles.MaxJoinRequestSize),
 			}
 		}
 		if IsMember(v, id) {
@@ -208,7 +208,7 @@ func (e *enroller) admit(
 			return enrolResponse{Version: 1, Refused: err.Error()}
 		}
 		txn := decisions.Txn{}.If(key, old.Index).Set(key, value)
-		if old.Index == 0 && roles.ApprovedOnEnrolment(v, nodeID(id)) {
+		if old.Index == 0 && roles.IsAutoApproved(v, nodeID(id)) {
 			approval, err := roles.EncodeRecord(roles.Approval{})
 			if err != nil {
 				return enrolResponse{Version: 1, Refused: err.Error()}

@@ -95,7 +95,7 @@ func (l *leader) prepare(c decisions.Command) (resp proposeResponse, command []b
 	if res, seen := l.replica.Lookup(c.Author, c.Txn.ID); seen {
 		return l.responseFor(res), nil, true
 	}
-	if c.Txn.Sets(roles.KeyEnd) && l.View().IndexOf(roles.KeyEnd) == 0 && l.isMergeTarget() {
+	if c.Txn.Sets(roles.KeyMerge) && l.View().IndexOf(roles.KeyMerge) == 0 && l.isMergeTarget() {
 		return refuse(refusedf("another site has just been told that this one stays")), nil, true
 	}
 	// A transaction that was made from an older state is a conflict, and no offence: the author reads again.

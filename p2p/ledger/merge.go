@@ -51,19 +51,19 @@ type merger struct {
 func (m *merger) Claim() Claim {
 	view := m.View()
 	genesis, _ := view.Genesis()
-	_, inGracePeriod := view.Get(roles.KeyYouth)
+	_, inGracePeriod := view.Get(roles.KeyMergeGracePeriod)
 	return Claim{Site: m.site, Founders: len(genesis.Founders), Established: view.Index() > 0 && !inGracePeriod}
 }
 
 // Merged returns how this site ended, if its masters have decided so.
-func (m *merger) Merged() (roles.End, bool) {
-	r, ok, err := roles.Read[roles.End](m.View(), roles.KeyEnd)
+func (m *merger) Merged() (roles.Merge, bool) {
+	r, ok, err := roles.Read[roles.Merge](m.View(), roles.KeyMerge)
 	return r.Value, ok && err == nil && m.VerifyMerge(r.Value)
 }
 
 // VerifyMerge tells whether the masters that this node knows have ended its site: those of its copy, or the founding ones,
 // whom a recovery that came too late does not take that back from.
-func (m *merger) VerifyMerge(merge roles.End) bool {
+func (m *merger) VerifyMerge(merge roles.Merge) bool {
 	if merge.Site != m.site.ID {
 		return false
 	}
@@ -77,7 +77,7 @@ func (m *merger) VerifyMerge(merge roles.End) bool {
 
 // hasMergeQuorum tells whether a majority of these masters has signed the end of their site. The signature of a master
 // that was revoked or removed does not count: its key is no longer trusted.
-func hasMergeQuorum(v decisions.View, m roles.End, masters []peer.ID) bool {
+func hasMergeQuorum(v decisions.View, m roles.Merge, masters []peer.ID) bool {
 	signed := 0
 	for _, id := range masters {
 		left := roles.IsRevoked(v, nodeID(id)) || roles.IsRemoved(v, nodeID(id))
@@ -91,7 +91,7 @@ func hasMergeQuorum(v decisions.View, m roles.End, masters []peer.ID) bool {
 // SignMerge adds this master's signature to the decision to end its site, if there is one without it.
 func (m *merger) SignMerge(ctx context.Context) error {
 	view, self := m.View(), m.self()
-	r, ok, err := roles.Read[roles.End](view, roles.KeyEnd)
+	r, ok, err := roles.Read[roles.Merge](view, roles.KeyMerge)
 	if err != nil || !ok || hasSignedMerge(r.Value, nodeID(self)) || !slices.Contains(Masters(view), self) {
 		return err
 	}
@@ -106,7 +106,7 @@ func (m *merger) SignMerge(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := m.proposer.Propose(ctx, decisions.Txn{}.If(roles.KeyEnd, r.Index).Set(roles.KeyEnd, value)); err != nil &&
+	if _, err := m.proposer.Propose(ctx, decisions.Txn{}.If(roles.KeyMerge, r.Index).Set(roles.KeyMerge, value)); err != nil &&
 		!errors.Is(err, ErrConflict) { // another master was faster: again at the next change
 		return fmt.Errorf("sign the end of site %s: %w", r.Value.Site, err)
 	}
@@ -116,11 +116,11 @@ func (m *merger) SignMerge(ctx context.Context) error {
 // EndMergeGracePeriod says that this site never ends by itself, on the coordinator.
 func (m *merger) EndMergeGracePeriod(ctx context.Context) error {
 	for {
-		index := m.View().IndexOf(roles.KeyYouth)
+		index := m.View().IndexOf(roles.KeyMergeGracePeriod)
 		if index == 0 {
 			return nil
 		}
-		txn := decisions.Txn{}.If(roles.KeyYouth, index).Delete(roles.KeyYouth)
+		txn := decisions.Txn{}.If(roles.KeyMergeGracePeriod, index).Delete(roles.KeyMergeGracePeriod)
 		if _, err := m.proposer.Propose(ctx, txn); !errors.Is(err, ErrConflict) {
 			return err
 		}
@@ -132,12 +132,12 @@ func (m *merger) EndMergeGracePeriod(ctx context.Context) error {
 const maxMergeRecords = 32
 
 // recordMerge has this site remember how the one ended that a newcomer leaves, on the coordinator.
-func (m *merger) recordMerge(ctx context.Context, merge roles.End) error {
+func (m *merger) recordMerge(ctx context.Context, merge roles.Merge) error {
 	view := m.View()
-	key := roles.EndedKey(merge.Site)
-	known, ok, err := roles.Read[roles.End](view, key)
+	key := roles.MergedKey(merge.Site)
+	known, ok, err := roles.Read[roles.Merge](view, key)
 	if !ok {
-		known.Value = roles.End{Site: merge.Site, Into: merge.Into, Asked: merge.Asked}
+		known.Value = roles.Merge{Site: merge.Site, Into: merge.Into, Manual: merge.Manual}
 	}
 	next := addSignatures(known.Value, merge)
 	if err != nil || len(next.Signatures) == len(known.Value.Signatures) {
@@ -149,7 +149,7 @@ func (m *merger) recordMerge(ctx context.Context, merge roles.End) error {
 		return err
 	}
 	txn := decisions.Txn{}.If(key, known.Index).Set(key, value)
-	if all := view.List(roles.PrefixEnded); !ok && len(all) >= maxMergeRecords {
+	if all := view.List(roles.PrefixMerged); !ok && len(all) >= maxMergeRecords {
 		oldest := slices.MinFunc(all, func(a, b roles.Entry) int { return cmp.Compare(a.Index, b.Index) })
 		txn = txn.If(oldest.Key, oldest.Index).Delete(oldest.Key)
 	}
@@ -164,7 +164,7 @@ func (m *merger) recordMerge(ctx context.Context, merge roles.End) error {
 const maxMergeSignatures = 9
 
 // addSignatures adds to an end what another copy of the same decision has, as far as it is genuine.
-func addSignatures(m, other roles.End) roles.End {
+func addSignatures(m, other roles.Merge) roles.Merge {
 	all := maps.Clone(m.Signatures)
 	if all == nil {
 		all = map[roles.NodeID][]byte{}

@@ -29,9 +29,9 @@ type mergeResponse struct {
 	Version int   `json:"version"`
 	Claim   Claim `json:"claim"`
 	// Merge of the site that was asked about, if this one knows of it.
-	Merge       *roles.End `json:"end,omitempty"`
-	Refused     string     `json:"refused,omitempty"`
-	RetryReason string     `json:"later,omitempty"`
+	Merge       *roles.Merge `json:"end,omitempty"`
+	Refused     string       `json:"refused,omitempty"`
+	RetryReason string       `json:"later,omitempty"`
 }
 
 // mergeRPC is what members of two sites with one token ask each other.
@@ -44,7 +44,7 @@ type mergeRPC struct {
 }
 
 // QuerySite asks a member of another site what that site says of itself, and whether it knows how this one ended.
-func (m *mergeRPC) QuerySite(ctx context.Context, via peer.ID) (Claim, *roles.End, error) {
+func (m *mergeRPC) QuerySite(ctx context.Context, via peer.ID) (Claim, *roles.Merge, error) {
 	resp, err := m.callSite(ctx, via, mergeRequest{})
 	return resp.Claim, resp.Merge, err
 }
@@ -64,7 +64,7 @@ func (m *mergeRPC) RequestMerge(ctx context.Context, via peer.ID, userRequested 
 
 // EnrolAfterMerge asks a member of another site to let this node in, whose own site has ended. Once it returns the node
 // is a member of both, and Move takes it to the other. Errors as Enrol's.
-func (m *mergeRPC) EnrolAfterMerge(ctx context.Context, via peer.ID, r EnrolmentRequest, merge roles.End) (Site, error) {
+func (m *mergeRPC) EnrolAfterMerge(ctx context.Context, via peer.ID, r EnrolmentRequest, merge roles.Merge) (Site, error) {
 	return enrolVia(ctx, m.cfg.Host, via, m.cfg.Identity, r, &merge)
 }
 
@@ -92,8 +92,8 @@ func (m *mergeRPC) callSite(ctx context.Context, via peer.ID, r mergeRequest) (m
 // handleMerge answers a member of another site, or of this one that passes such a question on.
 func (m *mergeRPC) handleMerge(ctx context.Context, r mergeRequest) mergeResponse {
 	resp := mergeResponse{Version: 1, Claim: m.merger.Claim()}
-	if merge, ok, err := roles.Read[roles.End](
-		m.View(), roles.EndedKey(cmp.Or(r.AboutSite, r.Claim.Site.ID)),
+	if merge, ok, err := roles.Read[roles.Merge](
+		m.View(), roles.MergedKey(cmp.Or(r.AboutSite, r.Claim.Site.ID)),
 	); err == nil && ok {
 		resp.Merge = &merge.Value
 	}
@@ -126,7 +126,7 @@ func (m *mergeRPC) acceptMerge(ctx context.Context, r mergeRequest) error {
 	if !m.raftNode.IsCoordinator() {
 		return fmt.Errorf("%w: no coordinator is known", ErrNoQuorum)
 	}
-	if merge, ok, err := roles.Read[roles.End](m.View(), roles.KeyEnd); err != nil || ok {
+	if merge, ok, err := roles.Read[roles.Merge](m.View(), roles.KeyMerge); err != nil || ok {
 		return errors.Join(err, refusedf("site %s has ended itself, in site %s", m.site.ID, merge.Value.Into))
 	}
 	if !r.UserRequested && !m.merger.Claim().Outranks(r.Claim) {

@@ -38,7 +38,7 @@ func TestS31TwoSitesNeverBothGiveWay(t *testing.T) {
 	})
 }
 
-func signMerge(t testing.TB, id *identity.Identity, e roles.End) []byte {
+func signMerge(t testing.TB, id *identity.Identity, e roles.Merge) []byte {
 	signature, err := id.Sign(mergeContext, mergeSignedBytes(e))
 	require.NoError(t, err)
 	return signature
@@ -80,12 +80,12 @@ func TestS34WhoWasOffHearsThatItsSiteHasEnded(t *testing.T) {
 
 	require.NoError(t, s.RequestMerge(testContext(t), l.id(), false))
 	require.True(t, l.Claim().Established)
-	value, err := roles.EncodeRecord(roles.End{Site: s.Site().ID, Into: l.Site().ID})
+	value, err := roles.EncodeRecord(roles.Merge{Site: s.Site().ID, Into: l.Site().ID})
 	require.NoError(t, err)
-	_, err = s.Propose(testContext(t), decisions.Txn{}.If(roles.KeyEnd, 0).Set(roles.KeyEnd, value))
+	_, err = s.Propose(testContext(t), decisions.Txn{}.If(roles.KeyMerge, 0).Set(roles.KeyMerge, value))
 	require.NoError(t, err)
 	require.ErrorIs(t, l.RequestMerge(testContext(t), s.id(), true), ErrRefused, "a site that has ended takes nobody in")
-	_, err = l.Propose(testContext(t), decisions.Txn{}.If(roles.KeyEnd, 0).Set(roles.KeyEnd, value))
+	_, err = l.Propose(testContext(t), decisions.Txn{}.If(roles.KeyMerge, 0).Set(roles.KeyMerge, value))
 	require.ErrorContains(t, err, "told that this one stays")
 	for _, n := range small.nodes {
 		if n != late {
@@ -111,7 +111,7 @@ func TestS34WhoWasOffHearsThatItsSiteHasEnded(t *testing.T) {
 	_, merge, err = late.QuerySite(testContext(t), l.id())
 	require.NoError(t, err)
 	require.True(t, late.VerifyMerge(*merge))
-	forged := roles.End{
+	forged := roles.Merge{
 		Site: merge.Site, Into: merge.Into, Signatures: map[roles.NodeID][]byte{nodeID(l.id()): signMerge(t, l.identity, *merge)},
 	}
 	require.False(t, late.VerifyMerge(forged))
@@ -154,8 +154,8 @@ func TestS33ANodeIsNeverBetweenTwoSites(t *testing.T) {
 }
 
 // fakeMerge returns the end of a site that never existed, signed by its inventor.
-func fakeMerge(t *testing.T, by *testNode, n int) roles.End {
-	merge := roles.End{Site: fmt.Sprintf("%016x", n), Into: by.site.cert.Genesis.Site}
+func fakeMerge(t *testing.T, by *testNode, n int) roles.Merge {
+	merge := roles.Merge{Site: fmt.Sprintf("%016x", n), Into: by.site.cert.Genesis.Site}
 	merge.Signatures = map[roles.NodeID][]byte{nodeID(by.id()): signMerge(t, by.identity, merge)}
 	return merge
 }
@@ -166,9 +166,9 @@ func TestKeepEnd_EvictsTheOldestRecordWhenFull(t *testing.T) {
 	for n := maxMergeRecords; n >= 0; n-- { // descending, so that the oldest key is not the first
 		require.NoError(t, c.recordMerge(testContext(t), fakeMerge(t, c, n)))
 	}
-	require.Len(t, c.List(roles.PrefixEnded), maxMergeRecords)
-	require.NotZero(t, c.View().IndexOf(roles.EndedKey(fakeMerge(t, c, 0).Site)), "the newest is kept")
-	require.Zero(t, c.View().IndexOf(roles.EndedKey(fakeMerge(t, c, maxMergeRecords).Site)), "the oldest is evicted")
+	require.Len(t, c.List(roles.PrefixMerged), maxMergeRecords)
+	require.NotZero(t, c.View().IndexOf(roles.MergedKey(fakeMerge(t, c, 0).Site)), "the newest is kept")
+	require.Zero(t, c.View().IndexOf(roles.MergedKey(fakeMerge(t, c, maxMergeRecords).Site)), "the oldest is evicted")
 }
 
 func TestKeepEnd_IgnoresARefusedEnrolment(t *testing.T) {
@@ -187,7 +187,7 @@ func TestKeepEnd_IgnoresARefusedEnrolment(t *testing.T) {
 	merge := fakeMerge(t, n, 1)
 	_, err = enrolVia(testContext(t), n.host, c.id(), n.identity, joinerRequest, &merge)
 	require.ErrorIs(t, err, ErrRefused)
-	require.Empty(t, c.List(roles.PrefixEnded))
+	require.Empty(t, c.List(roles.PrefixMerged))
 }
 
 func TestBelieves_IgnoresFoundingMastersThatLeftTheSite(t *testing.T) {
@@ -196,8 +196,8 @@ func TestBelieves_IgnoresFoundingMastersThatLeftTheSite(t *testing.T) {
 	genesis, err := json.Marshal(s.cert.Genesis)
 	require.NoError(t, err)
 	founded := decisions.NewView(1, roles.Entry{Key: roles.KeyGenesis, Value: genesis, Index: 1})
-	signedBy := func(signers ...*testNode) roles.End {
-		merge := roles.End{Site: s.cert.Genesis.Site, Into: "other", Signatures: map[roles.NodeID][]byte{}}
+	signedBy := func(signers ...*testNode) roles.Merge {
+		merge := roles.Merge{Site: s.cert.Genesis.Site, Into: "other", Signatures: map[roles.NodeID][]byte{}}
 		for _, n := range signers {
 			merge.Signatures[nodeID(n.id())] = signMerge(t, n.identity, merge)
 		}
@@ -206,7 +206,7 @@ func TestBelieves_IgnoresFoundingMastersThatLeftTheSite(t *testing.T) {
 	masters := peerIDs(s.cert.Genesis.Masters)
 	require.True(t, hasMergeQuorum(founded, signedBy(a, b), masters))
 	for _, key := range []string{roles.RevokedKey(nodeID(a.id())), roles.RemovedKey(nodeID(a.id()))} {
-		view := founded.With([]roles.Written{{Key: key, Value: []byte("{}")}})
+		view := founded.With([]roles.Mutation{{Key: key, Value: []byte("{}")}})
 		require.False(t, hasMergeQuorum(view, signedBy(a, b), masters), key)
 		require.True(t, hasMergeQuorum(view, signedBy(b, c), masters), key)
 	}

@@ -221,12 +221,12 @@ func (n *raftNode) genesisCommand(g *founding.Genesis) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	gracePeriod, err := roles.EncodeRecord(roles.Youth{Left: roles.YouthSteps})
+	gracePeriod, err := roles.EncodeRecord(roles.MergeGracePeriod{StepsLeft: roles.MergeGraceSteps})
 	if err != nil {
 		return nil, err
 	}
 	t := decisions.Txn{ID: decisions.NewTxnID()}.If(roles.KeyGenesis, 0).
-		Set(roles.KeyGenesis, value).Set(roles.KeyYouth, gracePeriod)
+		Set(roles.KeyGenesis, value).Set(roles.KeyMergeGracePeriod, gracePeriod)
 	return decisions.EncodeCommand(decisions.Command{Author: n.self(), Txn: t})
 }
 

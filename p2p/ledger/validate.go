@@ -13,12 +13,12 @@ import (
 // *RefusedError when the author may not propose this, or a record is not valid. What a record means, and what must hold,
 // is package roles's.
 func validateCommand(v decisions.View, coordinator peer.ID, c decisions.Command) (decisions.Txn, error) {
-	p := roles.Proposal{Author: nodeID(c.Author), Coordinator: nodeID(coordinator), Before: v, Proofs: proofs{}}
-	var changes []roles.Written
+	p := roles.Proposal{Author: nodeID(c.Author), Coordinator: nodeID(coordinator), Before: v, Verifier: proofs{}}
+	var changes []roles.Mutation
 	for _, op := range c.Txn.Ops {
-		changes = append(changes, roles.Written{Key: op.Key, Value: op.Value})
+		changes = append(changes, roles.Mutation{Key: op.Key, Value: op.Value})
 	}
-	normalized, err := p.Judge(changes, func(changes []roles.Written) roles.View { return v.With(changes) })
+	normalized, err := p.Validate(changes, func(changes []roles.Mutation) roles.View { return v.With(changes) })
 	if err != nil {
 		return decisions.Txn{}, &RefusedError{Reason: err.Error()}
 	}
@@ -33,17 +33,17 @@ func validateCommand(v decisions.View, coordinator peer.ID, c decisions.Command)
 // proofs answers what roles cannot know without keys.
 type proofs struct{}
 
-func (proofs) IsNode(id roles.NodeID) bool {
+func (proofs) IsNodeID(id roles.NodeID) bool {
 	_, ok := identity.Parse(string(id))
 	return ok
 }
 
-func (proofs) Asked(id roles.NodeID, request []byte) (roles.MemberRecord, error) {
+func (proofs) VerifyJoinRequest(id roles.NodeID, request []byte) (roles.MemberRecord, error) {
 	r, err := verifyEnrolment(id, request)
 	return r.memberRecord(id), err
 }
 
-func (proofs) SealedTo(secret []byte) ([]roles.NodeID, error) {
+func (proofs) Recipients(secret []byte) ([]roles.NodeID, error) {
 	s, err := secrets.ParseSealed(secret)
 	var to []roles.NodeID
 	for _, id := range s.To {
@@ -52,15 +52,15 @@ func (proofs) SealedTo(secret []byte) ([]roles.NodeID, error) {
 	return to, err
 }
 
-func (proofs) SignedEnd(e roles.End, id roles.NodeID) bool { return hasSignedMerge(e, id) }
+func (proofs) HasSignedMerge(e roles.Merge, id roles.NodeID) bool { return hasSignedMerge(e, id) }
 
-// mergeContext keeps the signature of an End from being used for anything else.
+// mergeContext keeps the signature of an Merge from being used for anything else.
 const mergeContext = "muster site end 1"
 
-func mergeSignedBytes(e roles.End) []byte { return identity.SignedFields(e.Site, e.Into) }
+func mergeSignedBytes(e roles.Merge) []byte { return identity.SignedFields(e.Site, e.Into) }
 
 // hasSignedMerge tells whether a node has signed the end of its site.
-func hasSignedMerge(e roles.End, id roles.NodeID) bool {
+func hasSignedMerge(e roles.Merge, id roles.NodeID) bool {
 	signature, ok := e.Signatures[id]
 	node, err := peer.Decode(string(id))
 	return ok && err == nil && identity.Verify(node, mergeContext, mergeSignedBytes(e), signature) == nil

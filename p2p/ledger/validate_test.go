@@ -23,14 +23,14 @@ func TestWhatIsSignedOrSealedIsChecked(t *testing.T) {
 		require.NoError(t, err)
 		return b
 	}
-	end := roles.End{Site: "s", Into: "t"}
+	end := roles.Merge{Site: "s", Into: "t"}
 	view := decisions.NewView(3,
 		roles.Entry{
 			Key:   roles.KeyGenesis,
 			Value: record(roles.Genesis{Site: "s", Founders: []string{self}, Masters: []string{self}}),
 			Index: 1,
 		},
-		roles.Entry{Key: roles.KeyEnd, Value: record(end), Index: 3},
+		roles.Entry{Key: roles.KeyMerge, Value: record(end), Index: 3},
 	)
 	validate := func(txn decisions.Txn) error {
 		_, err := validateCommand(view, master.ID(), decisions.Command{Author: master.ID(), Txn: txn})
@@ -67,7 +67,7 @@ func TestWhatIsSignedOrSealedIsChecked(t *testing.T) {
 	refused("not an age file", roles.SecretKey(roles.SecretServerToken), sealed)
 
 	end.Signatures = map[roles.NodeID][]byte{nodeID(master.ID()): signMerge(t, master, end)}
-	require.NoError(t, validate(decisions.Txn{}.Set(roles.KeyEnd, record(end))))
+	require.NoError(t, validate(decisions.Txn{}.Set(roles.KeyMerge, record(end))))
 	end.Signatures = map[roles.NodeID][]byte{nodeID(master.ID()): signMerge(t, other, end)}
-	refused("its own signature", roles.KeyEnd, end)
+	refused("its own signature", roles.KeyMerge, end)
 }

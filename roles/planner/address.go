@@ -13,21 +13,21 @@ func (p *planner) planAddress(m roles.Member, masters []roles.NodeID) bool {
 		p.wait(m.ID, "two live machines hold its key: end one of them, or give one a new identity")
 		return false
 	}
-	lan, clash := roles.Overlap(p.State.Policy.Range, p.Health[m.ID].LANs)
+	lan, overlaps := roles.FindOverlap(p.State.Policy.Range, p.Health[m.ID].LANs)
 	if _, has := p.State.Addresses[m.ID]; has {
-		if clash {
+		if overlaps {
 			p.wait(m.ID, "its network %s now overlaps the mesh range %s: addresses in both are unreachable for it", lan,
 				p.State.Policy.Range)
 		}
 		return true
 	}
-	if clash {
+	if overlaps {
 		p.wait(m.ID, "blocked: its network %s overlaps the mesh range %s, which was chosen when the site was founded; move it to another network",
 			lan, p.State.Policy.Range)
 		return false
 	}
 	// The masters' networks were checked at genesis.
-	if h, watched := p.Health[m.ID]; (!watched || h.Unheard) && m.ID != p.Self && !slices.Contains(masters, m.ID) {
+	if h, watched := p.Health[m.ID]; (!watched || h.NoFacts) && m.ID != p.Self && !slices.Contains(masters, m.ID) {
 		p.wait(m.ID, "nothing was heard of it yet, so its networks are not known")
 		return false
 	}
@@ -36,7 +36,7 @@ func (p *planner) planAddress(m roles.Member, masters []roles.NodeID) bool {
 		p.wait(m.ID, "no address: %s", err)
 		return false
 	}
-	if roles.ReservedForApproved(p.State.Policy.Range, number) && !p.State.Trusts(m) {
+	if roles.IsReservedForApproved(p.State.Policy.Range, number) && !p.State.IsTrusted(m) {
 		p.wait(m.ID, "no address: the rest of %s is reserved for approved nodes. If the machine is yours, run "+
 			"`muster node approve %s` on a master", p.State.Policy.Range, m.ID)
 		return false

@@ -38,11 +38,11 @@ func TestPromotion_RequiresApproval(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			in := roles.Input{State: smallSite(), Health: map[roles.NodeID]roles.Health{}, Self: "a", Now: time.Hour}
+			in := roles.Input{State: smallSite(), Health: map[roles.NodeID]roles.Health{}, Self: "a", ObservedFor: time.Hour}
 			in.State.Policy.Kubernetes = false
-			in.State.Members = append(in.State.Members[:3], roles.Member{ID: "n", Hostname: "n", Joined: 2})
+			in.State.Members = append(in.State.Members[:3], roles.Member{ID: "n", Hostname: "n", JoinIndex: 2})
 			for _, m := range in.State.Members {
-				in.Health[m.ID] = roles.Health{Alive: true, Votes: m.ID != "n"}
+				in.Health[m.ID] = roles.Health{Alive: true, Voter: m.ID != "n"}
 			}
 			prepare(&in)
 			promoted := func(change func(*roles.State)) bool {
@@ -60,9 +60,9 @@ func TestPromotion_RequiresApproval(t *testing.T) {
 }
 
 func TestAddresses_LastQuarterIsReservedForApprovedNodes(t *testing.T) {
-	in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w", "n"), Self: "a", Now: time.Hour}
+	in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w", "n"), Self: "a", ObservedFor: time.Hour}
 	in.State.Policy.Range = netip.MustParsePrefix("10.1.0.0/24")
-	in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", Joined: 2})
+	in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", JoinIndex: 2})
 	addressed := func(next uint64) bool {
 		in.State.NextAddress = next
 		return roles.Apply(in.State, Next(in).Decisions...).Addresses["n"].IsValid()

@@ -40,7 +40,7 @@
 //   - A master's place that nobody could take when it came free is given to a worker later, if that leaves an odd
 //     number of masters. Where roles do not change by themselves (DynamicRoles false) it goes to who joins next.
 //
-//   - Nothing that holds cluster data becomes something else without a wipe (see [roles.MustWipe] and [roles.Tenure]).
+//   - Nothing that holds cluster data becomes something else without a wipe (see [roles.MustWipe] and [roles.RoleGeneration]).
 //
 // # What is not here yet
 //

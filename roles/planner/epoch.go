@@ -7,21 +7,21 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// FormationGrace is how long the init master of an epoch without CA hash must be seen dead before another
+// FormationGracePeriod is how long the init master of an epoch without CA hash must be seen dead before another
 // master takes over. A box that lost power is back within it, and keeps its part: superseding an epoch costs
 // the old init master a wipe.
-const FormationGrace = 60 * time.Second
+const FormationGracePeriod = 60 * time.Second
 
 // initMaster returns who initialises the cluster, "" if nobody can. Once there is an epoch that is its init node, for
 // good. Before that it is who holds the role already, or else the first founding master by ID of those that are
 // members, so that one which is down for a moment changes nothing; only one that is unusable or seen dead for
-// FormationGrace is passed over.
+// FormationGracePeriod is passed over.
 func initMaster(in roles.Input, masters []roles.NodeID) roles.NodeID {
 	if in.State.Epoch != nil {
 		return in.State.Epoch.Init
 	}
 	founding := slices.DeleteFunc(slices.Clone(masters), func(id roles.NodeID) bool {
-		return !slices.Contains(in.State.Masters, id)
+		return !slices.Contains(in.State.FoundingMasters, id)
 	})
 	if holder := initHolder(in.State); holder != "" {
 		if !in.State.Policy.Kubernetes {
@@ -30,7 +30,7 @@ func initMaster(in roles.Input, masters []roles.NodeID) roles.NodeID {
 		founding = slices.Insert(founding, 0, holder)
 	}
 	for _, id := range founding {
-		if usable(in, id) && in.SeenDead(id) < FormationGrace {
+		if isUsable(in, id) && in.DeadFor(id) < FormationGracePeriod {
 			return id
 		}
 	}
@@ -39,7 +39,7 @@ func initMaster(in roles.Input, masters []roles.NodeID) roles.NodeID {
 
 // initHolder returns the member with the role of the master that initialises, "" if there is none.
 func initHolder(s roles.State) roles.NodeID {
-	for _, m := range s.Live() {
+	for _, m := range s.ActiveMembers() {
 		if role := s.Roles[m.ID]; role == roles.MasterInit || role == roles.Master {
 			return m.ID
 		}
@@ -47,14 +47,14 @@ func initHolder(s roles.State) roles.NodeID {
 	return ""
 }
 
-// usable reports whether a master can be planned with at all.
-func usable(in roles.Input, id roles.NodeID) bool {
+// isUsable reports whether a master can be planned with at all.
+func isUsable(in roles.Input, id roles.NodeID) bool {
 	if in.Health[id].Conflict {
 		return false
 	}
 	_, addressed := in.State.Addresses[id]
-	_, clash := roles.Overlap(in.State.Policy.Range, in.Health[id].LANs)
-	return addressed || !clash
+	_, overlaps := roles.FindOverlap(in.State.Policy.Range, in.Health[id].LANs)
+	return addressed || !overlaps
 }
 
 // planEpoch starts the first epoch, or supersedes one whose init master is gone and has not committed a CA hash.
@@ -66,10 +66,10 @@ func (p *planner) planEpoch(masters []roles.NodeID) {
 	}
 	if p.State.Epoch == nil {
 		init := initMaster(p.Input, masters)
-		if _, addressed := p.State.Addresses[init]; addressed && usable(p.Input, init) {
+		if _, addressed := p.State.Addresses[init]; addressed && isUsable(p.Input, init) {
 			p.decide(roles.StartEpoch{N: 1, Init: init})
 		} else {
-			p.wait("", "no master can initialise the cluster now, of %s", roles.Enumerate(shownAll(p.State, masters)))
+			p.wait("", "no master can initialise the cluster now, of %s", roles.JoinNames(displayNames(p.State, masters)))
 		}
 		return
 	}
@@ -81,7 +81,7 @@ func (p *planner) planEpoch(masters []roles.NodeID) {
 func (p *planner) superviseInit(epoch roles.Epoch, masters []roles.NodeID) {
 	m, known := p.State.Member(epoch.Init)
 	gone := !known || m.Removed || p.State.Roles[epoch.Init] == roles.Worker // one whose place was given on
-	dead := p.SeenDead(epoch.Init)
+	dead := p.DeadFor(epoch.Init)
 	if !gone && dead == 0 {
 		return
 	}
@@ -89,13 +89,13 @@ func (p *planner) superviseInit(epoch roles.Epoch, masters []roles.NodeID) {
 		p.wait(epoch.Init, "the only master, which initialises the cluster, is gone: nothing takes its place by itself; power it on, or found the site anew")
 		return
 	}
-	if !gone && dead < FormationGrace {
+	if !gone && dead < FormationGracePeriod {
 		p.wait(epoch.Init, "it initialises the cluster and has been dead for %s: another master takes over after %s",
-			seconds(dead), FormationGrace)
+			wholeSeconds(dead), FormationGracePeriod)
 		return
 	}
 	for _, id := range masters {
-		if _, addressed := p.State.Addresses[id]; addressed && id != epoch.Init && usable(p.Input, id) && p.Alive(id) {
+		if _, addressed := p.State.Addresses[id]; addressed && id != epoch.Init && isUsable(p.Input, id) && p.IsAlive(id) {
 			p.decide(roles.StartEpoch{N: epoch.N + 1, Init: id, Supersedes: epoch.N})
 			return
 		}

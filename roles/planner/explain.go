@@ -7,49 +7,49 @@ import "github.com/muster-edge/muster/roles"
 func Explain(in roles.Input, id roles.NodeID) []string {
 	m, known := in.State.Member(id)
 	if !known || m.Removed {
-		_, why := roles.MayStart(in.State, id)
-		return []string{why}
+		_, reason := roles.CanStart(in.State, id)
+		return []string{reason}
 	}
-	var sentences []string
+	var messages []string
 	plan := Next(in)
 	for _, w := range plan.Waiting {
 		if w.ID == id || w.ID == "" {
-			sentences = append(sentences, w.Reason)
+			messages = append(messages, w.Reason)
 		}
 	}
 	var pending []string
 	for _, d := range plan.Decisions {
-		if who, what := d.About(in.State); who == id {
+		if who, what := d.Describe(in.State); who == id {
 			pending = append(pending, what)
 		}
 	}
 	if len(pending) > 0 {
-		return append(sentences, "the coordinator has to commit its "+roles.Enumerate(pending))
+		return append(messages, "the coordinator has to commit its "+roles.JoinNames(pending))
 	}
 	if !in.State.Policy.Kubernetes || in.State.Roles[id] == roles.None {
-		return sentences
+		return messages
 	}
 
-	may, why := roles.MayStart(in.State, id)
+	may, reason := roles.CanStart(in.State, id)
 	switch {
 	case !may:
-		sentences = append(sentences, why)
+		messages = append(messages, reason)
 		if in.State.Epoch != nil && in.State.Epoch.Init != id {
-			sentences = append(sentences, aboutInit(plan, in.State)...)
+			messages = append(messages, explainInitMaster(plan, in.State)...)
 		}
-	case len(sentences) == 0 && !in.Health[id].K8sReady:
-		sentences = append(sentences, "it may start Kubernetes, and is not Ready yet")
+	case len(messages) == 0 && !in.Health[id].K8sReady:
+		messages = append(messages, "it may start Kubernetes, and is not Ready yet")
 	}
-	return sentences
+	return messages
 }
 
-// aboutInit returns what the plan says about the init master, named.
-func aboutInit(plan Plan, s roles.State) []string {
-	var sentences []string
+// explainInitMaster returns what the plan says about the init master, named.
+func explainInitMaster(plan Plan, s roles.State) []string {
+	var messages []string
 	for _, w := range plan.Waiting {
 		if w.ID == s.Epoch.Init {
-			sentences = append(sentences, s.Shown(w.ID)+": "+w.Reason)
+			messages = append(messages, s.DisplayName(w.ID)+": "+w.Reason)
 		}
 	}
-	return sentences
+	return messages
 }

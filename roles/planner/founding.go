@@ -43,10 +43,10 @@ type Founding struct {
 // with that static role first, never static workers, and otherwise the lowest IDs, which are random. Nobody founds
 // while the policies of the candidates differ: to go on with those that agree would make two sites of one.
 func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, []string) {
-	eligible, why := eligibleCandidates(candidates)
+	eligible, exclusions := eligibleCandidates(candidates)
 	own := slices.IndexFunc(eligible, func(c Candidate) bool { return c.ID == self })
 	if own < 0 {
-		return Founding{}, []string{whyNoFounder(self, candidates)}
+		return Founding{}, []string{notFounderReason(self, candidates)}
 	}
 	policy := withNetworksOf(eligible[own].Policy, eligible)
 	eligible[own].Policy = policy
@@ -54,16 +54,16 @@ func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, []string
 		return Founding{}, []string{fmt.Sprintf("this node's policy is impossible: %s",
 			strings.ReplaceAll(err.Error(), "\n", "; "))}
 	}
-	if quarrel := disagreements(eligible[own], eligible); len(quarrel) > 0 {
-		return Founding{}, quarrel
+	if mismatches := policyMismatches(eligible[own], eligible); len(mismatches) > 0 {
+		return Founding{}, mismatches
 	}
 	if missing := policy.FoundingSize() - len(eligible); missing > 0 {
-		return Founding{}, append([]string{tooFew(policy, eligible, missing)}, why...)
+		return Founding{}, append([]string{tooFewNodesReason(policy, eligible, missing)}, exclusions...)
 	}
 
 	masters, reason := chooseMasters(policy, eligible)
 	if reason != "" {
-		return Founding{}, append([]string{reason}, why...)
+		return Founding{}, append([]string{reason}, exclusions...)
 	}
 	founders := chooseFounders(masters, eligible)
 	if !slices.ContainsFunc(founders, func(c Candidate) bool { return c.ID == self }) {
@@ -71,7 +71,7 @@ func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, []string
 			fmt.Sprintf("%d other nodes found the site, the most that can: this node joins it then", roles.MaxFounders),
 		}
 	}
-	if reason := cutOff(policy, founders); reason != "" {
+	if reason := networkConflictReason(policy, founders); reason != "" {
 		return Founding{}, []string{reason}
 	}
 	chosen, reason := chooseRange(policy, founders)
@@ -86,24 +86,24 @@ func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, []string
 
 // eligibleCandidates returns those that may found, sorted by ID, and a sentence for each that may not. An ID listed
 // twice is a key with two holders.
-func eligibleCandidates(candidates []Candidate) (eligible []Candidate, why []string) {
+func eligibleCandidates(candidates []Candidate) (eligible []Candidate, exclusions []string) {
 	sorted := slices.SortedFunc(slices.Values(candidates), func(a, b Candidate) int { return cmp.Compare(a.ID, b.ID) })
 	for i, c := range sorted {
 		twice := i > 0 && sorted[i-1].ID == c.ID || i+1 < len(sorted) && sorted[i+1].ID == c.ID
 		switch {
 		case c.Conflict || twice:
-			why = append(why, fmt.Sprintf("%s does not count: two live machines hold its key",
-				roles.Shown(c.Hostname, c.ID)))
+			exclusions = append(exclusions, fmt.Sprintf("%s does not count: two live machines hold its key",
+				roles.DisplayName(c.Hostname, c.ID)))
 		case c.JoinOnly:
-			why = append(why, fmt.Sprintf("%s does not count: it is join_only", roles.Shown(c.Hostname, c.ID)))
+			exclusions = append(exclusions, fmt.Sprintf("%s does not count: it is join_only", roles.DisplayName(c.Hostname, c.ID)))
 		default:
 			eligible = append(eligible, c)
 		}
 	}
-	return eligible, slices.Compact(why)
+	return eligible, slices.Compact(exclusions)
 }
 
-func whyNoFounder(self roles.NodeID, candidates []Candidate) string {
+func notFounderReason(self roles.NodeID, candidates []Candidate) string {
 	for _, c := range candidates {
 		switch {
 		case c.ID != self:
@@ -116,29 +116,29 @@ func whyNoFounder(self roles.NodeID, candidates []Candidate) string {
 	return "this node's own facts are not published yet"
 }
 
-// disagreements compares all policies with the planning node's own.
-func disagreements(own Candidate, eligible []Candidate) []string {
-	var sentences []string
+// policyMismatches compares all policies with the planning node's own.
+func policyMismatches(own Candidate, eligible []Candidate) []string {
+	var messages []string
 	for _, c := range eligible {
-		if phrases := c.Policy.Differences(own.Policy); len(phrases) > 0 {
-			sentences = append(sentences, fmt.Sprintf(
+		if diffs := c.Policy.Diff(own.Policy); len(diffs) > 0 {
+			messages = append(messages, fmt.Sprintf(
 				"%s wants another site than this node: %s; correct one of the two configurations",
-				roles.Shown(c.Hostname, c.ID), strings.Join(phrases, ", ")))
+				roles.DisplayName(c.Hostname, c.ID), strings.Join(diffs, ", ")))
 		}
 	}
-	return sentences
+	return messages
 }
 
-func tooFew(policy roles.Policy, eligible []Candidate, missing int) string {
+func tooFewNodesReason(policy roles.Policy, eligible []Candidate, missing int) string {
 	reason := fmt.Sprintf("minimum_nodes is %d", policy.MinimumNodes)
-	if policy.Masters() > policy.MinimumNodes {
-		reason = fmt.Sprintf("%s are wanted", count(policy.Masters(), "master"))
+	if policy.MasterCount() > policy.MinimumNodes {
+		reason = fmt.Sprintf("%s are wanted", pluralize(policy.MasterCount(), "master"))
 	}
 	return fmt.Sprintf("%s must come to found the site: %d of %d here, %s (%s)",
-		count(missing, "more node"), len(eligible), policy.FoundingSize(), roles.Enumerate(hostnames(eligible)), reason)
+		pluralize(missing, "more node"), len(eligible), policy.FoundingSize(), roles.JoinNames(hostnames(eligible)), reason)
 }
 
-// chooseMasters returns exactly policy.Masters() of the eligible, or why not.
+// chooseMasters returns exactly policy.MasterCount() of the eligible, or why not.
 func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, string) {
 	var masters, others []Candidate
 	for _, c := range eligible {
@@ -149,15 +149,15 @@ func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, stri
 			others = append(others, c)
 		}
 	}
-	if masters = append(masters, others...); len(masters) >= policy.Masters() {
-		return masters[:policy.Masters()], ""
+	if masters = append(masters, others...); len(masters) >= policy.MasterCount() {
+		return masters[:policy.MasterCount()], ""
 	}
 	cause := "the others are static workers"
 	if !policy.Auto {
 		cause = "the others have no static role master, and automatic roles are off"
 	}
 	return nil, fmt.Sprintf("%s wanted, but of the %s here %d can be one (%s): %s",
-		count(policy.Masters(), "master"), count(len(eligible), "node"), len(masters), roles.Enumerate(hostnames(masters)), cause)
+		pluralize(policy.MasterCount(), "master"), pluralize(len(eligible), "node"), len(masters), roles.JoinNames(hostnames(masters)), cause)
 }
 
 // chooseFounders returns the masters and as many others as there is room for.
@@ -188,33 +188,33 @@ var meshRanges = []netip.Prefix{
 // chooseRange returns the policy's range, or the first of meshRanges that is clear of every founder's networks, of what
 // founders are told to reach, of the virtual address, and of Kubernetes's networks.
 func chooseRange(policy roles.Policy, founders []Candidate) (netip.Prefix, string) {
-	clash := func(r netip.Prefix) string {
-		if taken, found := roles.Overlap(r, policy.KubernetesNetworks()); found {
+	overlaps := func(r netip.Prefix) string {
+		if taken, found := roles.FindOverlap(r, policy.KubernetesNetworks()); found {
 			return fmt.Sprintf("range %s overlaps %s, which K3s uses for pods or services", r, taken)
 		}
 		if r.Contains(policy.VIP) {
 			return fmt.Sprintf("range %s has the virtual address %s", r, policy.VIP)
 		}
 		for _, c := range founders {
-			if lan, found := roles.Overlap(r, c.LANs); found {
-				return fmt.Sprintf("range %s overlaps %s, a network of %s", r, lan, roles.Shown(c.Hostname, c.ID))
+			if lan, found := roles.FindOverlap(r, c.LANs); found {
+				return fmt.Sprintf("range %s overlaps %s, a network of %s", r, lan, roles.DisplayName(c.Hostname, c.ID))
 			}
 			if i := slices.IndexFunc(c.Addresses, r.Contains); i >= 0 {
 				return fmt.Sprintf("range %s has the address %s, which %s is told to reach",
-					r, c.Addresses[i], roles.Shown(c.Hostname, c.ID))
+					r, c.Addresses[i], roles.DisplayName(c.Hostname, c.ID))
 			}
 		}
 		return ""
 	}
 	if policy.Range.IsValid() {
-		if reason := clash(policy.Range); reason != "" {
+		if reason := overlaps(policy.Range); reason != "" {
 			return netip.Prefix{}, reason + ": choose another range, or leave it out"
 		}
 		return policy.Range, ""
 	}
 	var reason string
 	for _, r := range meshRanges {
-		if reason = clash(r); reason == "" {
+		if reason = overlaps(r); reason == "" {
 			return r, ""
 		}
 	}
@@ -232,5 +232,5 @@ func sortedIDs(candidates []Candidate) []roles.NodeID {
 }
 
 func hostnames(candidates []Candidate) []string {
-	return roles.Names(candidates, func(c Candidate) string { return roles.Shown(c.Hostname, c.ID) })
+	return roles.SortedNames(candidates, func(c Candidate) string { return roles.DisplayName(c.Hostname, c.ID) })
 }

@@ -59,7 +59,7 @@ func TestNodesThatSeeEachOtherFoundTheSame(t *testing.T) {
 
 func checkFounding(t *rapid.T, f Founding, policy roles.Policy, candidates []Candidate) {
 	require.GreaterOrEqual(t, len(f.Founders), policy.FoundingSize())
-	require.Len(t, f.Masters, policy.Masters())
+	require.Len(t, f.Masters, policy.MasterCount())
 	require.True(t, slices.IsSorted(f.Founders) && slices.IsSorted(f.Masters))
 	require.Equal(t, f.Range, f.Policy.Range)
 	require.Subset(t, f.Founders, f.Masters)
@@ -74,8 +74,8 @@ func checkFounding(t *rapid.T, f Founding, policy roles.Policy, candidates []Can
 		otherMasters = otherMasters || master && c.StaticRole == roles.None
 		refusedStatic = refusedStatic || founder && !master && c.StaticRole == roles.Master
 		if founder {
-			_, clash := roles.Overlap(f.Range, c.LANs)
-			require.False(t, clash)
+			_, overlaps := roles.FindOverlap(f.Range, c.LANs)
+			require.False(t, overlaps)
 		}
 	}
 	require.False(t, otherMasters && refusedStatic, "a static master is passed over")
@@ -169,8 +169,8 @@ func TestRangesToChooseFromArePossible(t *testing.T) {
 		policy := roles.DefaultPolicy()
 		policy.Range, policy.MinimumNodes = r, roles.MaxFounders
 		require.NoError(t, policy.Validate())
-		_, clash := roles.Overlap(r, meshRanges[:i])
-		require.False(t, clash, "%s overlaps another", r)
+		_, overlaps := roles.FindOverlap(r, meshRanges[:i])
+		require.False(t, overlaps, "%s overlaps another", r)
 	}
 }
 
@@ -180,9 +180,9 @@ func TestAFoundingHasNoCredentialsOfADatastore(t *testing.T) {
 	founding, why := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: policy}})
 	require.Empty(t, why)
 	require.Equal(t, "mysql://tcp(db:3306)/k3s", founding.Policy.ExternalDB)
-	_, quarrel := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: roles.DefaultPolicy()}})
-	require.Len(t, quarrel, 1)
-	require.NotContains(t, quarrel[0], "s3cr3t")
+	_, mismatches := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: roles.DefaultPolicy()}})
+	require.Len(t, mismatches, 1)
+	require.NotContains(t, mismatches[0], "s3cr3t")
 }
 
 // The planner of a site whose policy is impossible decides nothing, and only a master can change the policy.

@@ -107,13 +107,13 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 	case "plan":
 		return s.runPlan(w, options)
 	case "may-start":
-		s.runMayStart(w)
+		s.runCanStart(w)
 	case "ca":
 		return s.runCA(w, names[0], options)
 	case "ready":
 		for _, id := range names {
-			s.machines[id].ready, s.machines[id].caHash = true, s.state.CAHash()
-			s.machines[id].data = roles.Data{Epoch: 1, Tenure: s.state.Tenures[id].N}
+			s.nodes[id].ready, s.nodes[id].caHash = true, s.state.CAHash()
+			s.nodes[id].data = roles.DataMarker{Epoch: 1, RoleGeneration: s.state.RoleGenerations[id].N}
 			if s.state.Roles[id].IsMaster() {
 				s.joinEtcd(id)
 			}
@@ -127,19 +127,19 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		s.now += d
 		return err
 	case "coordinator":
-		s.takeOffice(names[0])
+		s.becomeLeader(names[0])
 	case "remove":
 		s.remove(names[0])
 	case "recover":
 		s.recover(names[0])
 	case "ask":
-		s.ask(names[0], roles.Request(options["for"]))
+		s.request(names[0], roles.Request(options["for"]))
 	case "lease":
-		s.machines[names[0]].lease = true
+		s.nodes[names[0]].lease = true
 	case "volumes":
-		s.machines[names[0]].volumes = true
+		s.nodes[names[0]].volumes = true
 	case "execute":
-		if !s.state.Replacement.Begun {
+		if !s.state.Replacement.Started {
 			s.execute(*s.state.Replacement)
 		}
 		fmt.Fprintf(w, "done: %t\n", s.execute(*s.state.Replacement))
@@ -147,29 +147,29 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		wiped, why := s.wipe(names[0], *s.state)
 		fmt.Fprintf(w, "%t %s\n", wiped, why)
 	case "damage":
-		s.damage(names[0])
+		s.corrupt(names[0])
 	case "clear":
 		s.clear()
 	case "expose-vote":
-		s.state.ThirdVote.Exposed = true
+		s.state.Tiebreaker.Exposed = true
 	case "restore":
 		n := int64(1)
 		if last := s.state.Restore; last != nil {
 			n = last.N
-			if !last.UnderWay() {
+			if !last.InProgress() {
 				n++
 			}
 		}
 		s.state.Restore = &roles.Restore{
-			N: n, On: names[0], Snapshot: "20261220-030000", Reason: "asked", Step: roles.RestoreStep(options["step"]),
+			N: n, Node: names[0], Snapshot: "20261220-030000", Reason: "asked", Step: roles.RestoreStep(options["step"]),
 		}
-		if s.state.Restore.Step == roles.RestoreServes { // its etcd knows nobody else
+		if s.state.Restore.Step == roles.RestoreServing { // its etcd knows nobody else
 			maps.DeleteFunc(s.etcd, func(_ string, owner roles.NodeID) bool { return owner != names[0] })
 			s.listEtcd()
 		}
 	case "must-wipe":
 		epoch, err := strconv.Atoi(options["epoch"])
-		if wipe, why := roles.MustWipe(*s.state, "", roles.Data{Epoch: epoch}); wipe {
+		if wipe, why := roles.MustWipe(*s.state, "", roles.DataMarker{Epoch: epoch}); wipe {
 			fmt.Fprintf(w, "yes: %s\n", why)
 		} else {
 			fmt.Fprintln(w, "no")
@@ -177,8 +177,8 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		return err
 	case "why":
 		for _, id := range names {
-			for _, sentence := range Explain(s.input(), id) {
-				fmt.Fprintf(w, "%s: %s\n", id, sentence)
+			for _, message := range Explain(s.input(), id) {
+				fmt.Fprintf(w, "%s: %s\n", id, message)
 			}
 		}
 	case "site":
@@ -243,8 +243,8 @@ func (s *script) runPowerOn(names []roles.NodeID, options map[string]string) err
 
 func (s *script) runFound(w *bytes.Buffer, by roles.NodeID) {
 	founding, why := PlanFounding(by, s.visible())
-	for _, sentence := range why {
-		fmt.Fprintf(w, "waits: %s\n", sentence)
+	for _, message := range why {
+		fmt.Fprintf(w, "waits: %s\n", message)
 	}
 	if len(why) == 0 {
 		fmt.Fprintf(w, "founders %v, masters %v, range %s\n", founding.Founders, founding.Masters, founding.Range)
@@ -266,10 +266,10 @@ func (s *script) runPlan(w *bytes.Buffer, options map[string]string) error {
 	requireAllowed(s.t, *s.state, s.coordinator, plan.Decisions[:limit])
 	for i, d := range plan.Decisions {
 		if i < limit {
-			fmt.Fprintln(w, roles.State{}.Spell(d))
+			fmt.Fprintln(w, roles.State{}.Describe(d))
 			s.apply(d)
 		} else {
-			fmt.Fprintf(w, "not committed: %s\n", roles.State{}.Spell(d))
+			fmt.Fprintf(w, "not committed: %s\n", roles.State{}.Describe(d))
 		}
 	}
 	for _, waiting := range plan.Waiting {
@@ -288,9 +288,9 @@ func (s *script) runPlan(w *bytes.Buffer, options map[string]string) error {
 	return nil
 }
 
-func (s *script) runMayStart(w *bytes.Buffer) {
+func (s *script) runCanStart(w *bytes.Buffer) {
 	for _, m := range s.roster() {
-		if may, why := roles.MayStart(*s.state, m.ID); may {
+		if may, why := roles.CanStart(*s.state, m.ID); may {
 			fmt.Fprintf(w, "%s yes\n", m.ID)
 		} else {
 			fmt.Fprintf(w, "%s no: %s\n", m.ID, why)
@@ -307,7 +307,7 @@ func (s *script) runCA(w *bytes.Buffer, id roles.NodeID, options map[string]stri
 		fmt.Fprintf(w, "refused: %s\n", err)
 		return nil
 	}
-	s.machines[id].caHash = options["hash"]
+	s.nodes[id].caHash = options["hash"]
 	return nil
 }
 
@@ -318,9 +318,9 @@ func (s *script) runSite(w *bytes.Buffer) {
 		switch {
 		case m.Removed:
 			marks = "removed"
-		case !s.machines[m.ID].up:
+		case !s.nodes[m.ID].up:
 			marks = "down"
-		case s.machines[m.ID].ready:
+		case s.nodes[m.ID].ready:
 			marks = "Ready"
 		default:
 			marks = "up"

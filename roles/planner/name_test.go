@@ -48,10 +48,10 @@ func TestATakenNameIsToldApartByTheID(t *testing.T) {
 func TestANameFitsTheHostnameThatItWasMadeOf(t *testing.T) {
 	const id = "12D3KooWQx7Kp2RtUvAbC1"
 	for _, name := range []string{"till", "till-vabc1", "till-2rtuvabc1", "till-2"} {
-		require.True(t, Fits(name, "Till.example.com", id), name)
+		require.True(t, IsDerivedName(name, "Till.example.com", id), name)
 	}
 	for _, name := range []string{"till-1", "till-abc", "tills", "muster-rtuvabc1"} {
-		require.False(t, Fits(name, "till", id), name)
+		require.False(t, IsDerivedName(name, "till", id), name)
 	}
 }
 

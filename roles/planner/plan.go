@@ -10,40 +10,40 @@ import (
 // Plan is what the coordinator should propose, in this order, and what cannot be decided yet.
 type Plan struct {
 	Decisions []roles.Decision
-	Waiting   []Waiting
+	Waiting   []WaitReason
 }
 
-// Waiting says why something that concerns a member is not as it should be. An empty ID concerns the whole site.
-type Waiting struct {
+// WaitReason says why something that concerns a member is not as it should be. An empty ID concerns the whole site.
+type WaitReason struct {
 	ID     roles.NodeID
 	Reason string
 }
 
-// maxPart is how many decisions one transaction carries: few change more than two records, and the ledger allows 256.
-const maxPart = 100
+// maxBatchSize is how many decisions one transaction carries: few change more than two records, and the ledger allows 256.
+const maxBatchSize = 100
 
-// FirstPart returns what of the plan is one transaction, in that state of the site. The next plan goes on where it ends.
+// FirstBatch returns what of the plan is one transaction, in that state of the site. The next plan goes on where it ends.
 // A replacement is one record, whose steps follow one another: where one ends, the next begins in a transaction of its
 // own. So does the removal of a member: whoever is none any more is given nothing in the same transaction.
 // A placement of the third vote ends the transaction: later decisions may demote its keeper, or place it again.
-func (p Plan) FirstPart(s roles.State) []roles.Decision {
+func (p Plan) FirstBatch(s roles.State) []roles.Decision {
 	ended := false
 	for i, d := range p.Decisions {
-		if place, gives := d.(roles.GivePlace); gives && place.Gone && i > 0 {
-			return p.Decisions[:min(i, maxPart)]
+		if transfer, ok := d.(roles.TransferRole); ok && transfer.RemoveNode && i > 0 {
+			return p.Decisions[:min(i, maxBatchSize)]
 		}
 		switch d.(type) {
-		case roles.CloseReplacement, roles.CallOffReplacement, roles.GivePlace:
+		case roles.CloseReplacement, roles.CancelReplacement, roles.TransferRole:
 			ended = s.Replacement != nil
-		case roles.PlaceThirdVote:
-			return p.Decisions[:min(i+1, maxPart)]
+		case roles.AssignTiebreaker:
+			return p.Decisions[:min(i+1, maxBatchSize)]
 		case roles.OpenReplacement:
 			if ended {
-				return p.Decisions[:min(i, maxPart)]
+				return p.Decisions[:min(i, maxBatchSize)]
 			}
 		}
 	}
-	return p.Decisions[:min(len(p.Decisions), maxPart)]
+	return p.Decisions[:min(len(p.Decisions), maxBatchSize)]
 }
 
 // Next returns what is to be decided now. It depends on nothing but its input, does not change it, and has no decisions
@@ -55,7 +55,7 @@ func (p Plan) FirstPart(s roles.State) []roles.Decision {
 func Next(in roles.Input) Plan {
 	var decisions []roles.Decision
 	for {
-		pass := next(in)
+		pass := runPass(in)
 		decisions = append(decisions, pass.Decisions...)
 		// Report what still waits after the last pass. Each pass settles something, so the loop ends; maxDecisions is
 		// the safety net.
@@ -69,8 +69,8 @@ func Next(in roles.Input) Plan {
 // maxDecisions bounds a plan. A site of a thousand newcomers is planned in several.
 const maxDecisions = 5000
 
-// next is one pass.
-func next(in roles.Input) *planner {
+// runPass is one pass.
+func runPass(in roles.Input) *planner {
 	in.State = in.State.Clone()
 	p := &planner{Input: in}
 	if err := in.State.Policy.Validate(); err != nil {
@@ -81,8 +81,8 @@ func next(in roles.Input) *planner {
 		p.wait("", "the site's policy has no address range")
 		return p
 	}
-	masters := mastersDue(p.State)
-	members := byClaim(p.Input, masters)
+	masters := desiredMasters(p.State)
+	members := membersByPriority(p.Input, masters)
 	for _, m := range members {
 		if p.planAddress(m, masters) {
 			p.planName(m)
@@ -90,7 +90,7 @@ func next(in roles.Input) *planner {
 	}
 	p.planEpoch(masters)
 	p.planRoles(members, masters)
-	p.planThirdVote()
+	p.planTiebreaker()
 	if p.planRestore() {
 		return p // nobody is lost whose Kubernetes is to stand still
 	}
@@ -108,11 +108,11 @@ type planner struct {
 
 func (p *planner) decide(d roles.Decision) {
 	p.Decisions = append(p.Decisions, d)
-	p.State.Take(d)
+	p.State.ApplyInPlace(d)
 }
 
 func (p *planner) wait(id roles.NodeID, format string, args ...any) {
-	p.Waiting = append(p.Waiting, Waiting{ID: id, Reason: fmt.Sprintf(format, args...)})
+	p.Waiting = append(p.Waiting, WaitReason{ID: id, Reason: fmt.Sprintf(format, args...)})
 }
 
-func (p *planner) place(holder roles.NodeID) place { return place{p.Input, holder} }
+func (p *planner) slot(holder roles.NodeID) masterSlot { return masterSlot{p.Input, holder} }

@@ -14,9 +14,9 @@ import (
 func smallSite() roles.State {
 	p := roles.DefaultPolicy()
 	p.HA, p.AdditionalMasters, p.Range = true, 2, netip.MustParsePrefix("10.1.0.0/16")
-	s := roles.State{Policy: p, Masters: []roles.NodeID{"a", "b", "c"}}
+	s := roles.State{Policy: p, FoundingMasters: []roles.NodeID{"a", "b", "c"}}
 	for _, id := range []roles.NodeID{"a", "b", "c", "w"} {
-		s.Members = append(s.Members, roles.Member{ID: id, Hostname: string(id), Joined: 1, Approved: true})
+		s.Members = append(s.Members, roles.Member{ID: id, Hostname: string(id), JoinIndex: 1, Approved: true})
 	}
 	in := roles.Input{State: s, Self: "a", Health: map[roles.NodeID]roles.Health{"w": {Alive: true}}}
 	for _, d := range Next(in).Decisions {
@@ -26,13 +26,13 @@ func smallSite() roles.State {
 }
 
 func reasons(plan Plan, id roles.NodeID) []string {
-	var sentences []string
+	var messages []string
 	for _, w := range plan.Waiting {
 		if w.ID == id {
-			sentences = append(sentences, w.Reason)
+			messages = append(messages, w.Reason)
 		}
 	}
-	return sentences
+	return messages
 }
 
 func alive(ids ...roles.NodeID) map[roles.NodeID]roles.Health {
@@ -66,7 +66,7 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 			"n", "nothing was heard of it yet, so its networks are not known",
 		},
 		"facts not come yet": {
-			func(in *roles.Input) { in.Health["n"] = roles.Health{Alive: true, Unheard: true} }, "n",
+			func(in *roles.Input) { in.Health["n"] = roles.Health{Alive: true, NoFacts: true} }, "n",
 			"nothing was heard of it yet, so its networks are not known",
 		},
 		"key held twice": {
@@ -142,7 +142,7 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 		"everybody who could take over is dead": {
 			func(in *roles.Input) {
 				in.Self = "b"
-				in.State.Masters = []roles.NodeID{"a"}
+				in.State.FoundingMasters = []roles.NodeID{"a"}
 				in.State.Members[1].Removed, in.State.Members[2].Removed = true, true
 				in.Health["a"] = roles.Health{DeadFor: time.Hour}
 			}, "a",
@@ -158,8 +158,8 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w", "n"), Self: "a", Now: time.Hour}
-			in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", Joined: 2, Approved: true})
+			in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w", "n"), Self: "a", ObservedFor: time.Hour}
+			in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", JoinIndex: 2, Approved: true})
 			test.prepare(&in)
 			plan := Next(in)
 			require.Contains(t, reasons(plan, test.id), test.says)
@@ -174,7 +174,7 @@ func TestNobodyInitialisesWhileEveryMasterIsInConflict(t *testing.T) {
 	s := smallSite()
 	s.Epoch, s.Roles = nil, nil
 	health := alive("w")
-	for _, id := range s.Masters {
+	for _, id := range s.FoundingMasters {
 		health[id] = roles.Health{Alive: true, Conflict: true}
 	}
 	plan := Next(roles.Input{State: s, Health: health, Self: "a"})
@@ -190,16 +190,16 @@ func TestNobodyInitialisesWhileEveryMasterIsInConflict(t *testing.T) {
 func TestACounterThatFellBehindGivesNoAddressTwice(t *testing.T) {
 	s := smallSite()
 	s.NextAddress = 2
-	s.Members = append(s.Members, roles.Member{ID: "n", Hostname: "n", Joined: 2})
+	s.Members = append(s.Members, roles.Member{ID: "n", Hostname: "n", JoinIndex: 2})
 	plan := Next(roles.Input{State: s, Health: alive("n"), Self: "a"})
 	require.Equal(t, roles.AssignAddress{ID: "n", Addr: netip.MustParseAddr("10.1.0.5"), Counter: 6}, plan.Decisions[0])
 }
 
 func TestAnObservationOlderThanTheOfficeCondemnsNobody(t *testing.T) {
-	in := roles.Input{State: smallSite(), Health: alive("b", "c", "w"), Self: "b", Now: FormationGrace - time.Second}
+	in := roles.Input{State: smallSite(), Health: alive("b", "c", "w"), Self: "b", ObservedFor: FormationGracePeriod - time.Second}
 	in.Health["a"] = roles.Health{DeadFor: time.Hour}
 	require.Empty(t, Next(in).Decisions)
-	in.Now = FormationGrace
+	in.ObservedFor = FormationGracePeriod
 	require.Equal(t, roles.StartEpoch{N: 2, Init: "b", Supersedes: 1}, Next(in).Decisions[0])
 }
 
@@ -214,7 +214,7 @@ func TestARemovedInitMasterIsSupersededAtOnce(t *testing.T) {
 }
 
 func TestOnlyALiveMasterTakesOver(t *testing.T) {
-	in := roles.Input{State: smallSite(), Health: alive("c", "w"), Self: "c", Now: time.Hour}
+	in := roles.Input{State: smallSite(), Health: alive("c", "w"), Self: "c", ObservedFor: time.Hour}
 	in.Health["a"], in.Health["b"] = roles.Health{DeadFor: time.Hour}, roles.Health{DeadFor: time.Second}
 	require.Equal(t, roles.StartEpoch{N: 2, Init: "c", Supersedes: 1}, Next(in).Decisions[0])
 }
@@ -251,7 +251,7 @@ func TestMayStartNamesEveryMissingDecision(t *testing.T) {
 			if test.prepare != nil {
 				test.prepare(&s)
 			}
-			may, why := roles.MayStart(s, test.id)
+			may, why := roles.CanStart(s, test.id)
 			require.Equal(t, test.says, why)
 			require.Equal(t, test.says == "", may)
 			if !may && test.id == "x" {
@@ -265,18 +265,18 @@ func TestOnlyDataOfASupersededEpochIsWiped(t *testing.T) {
 	s := smallSite()
 	s.Epoch.N = 2
 	for epoch, wipes := range map[int]bool{0: false, 1: true, 2: false, 3: false} {
-		must, why := roles.MustWipe(s, "", roles.Data{Epoch: epoch})
+		must, why := roles.MustWipe(s, "", roles.DataMarker{Epoch: epoch})
 		require.Equal(t, wipes, must, "data of epoch %d", epoch)
 		require.Equal(t, must, why != "")
 	}
 	s.Epoch = nil
-	must, _ := roles.MustWipe(s, "", roles.Data{Epoch: 1})
+	must, _ := roles.MustWipe(s, "", roles.DataMarker{Epoch: 1})
 	require.False(t, must)
 }
 
 // K3s ends with "critical configuration value mismatch" on a server whose settings differ, for ever.
 func TestAWorkerThatWouldNotFitTakesNoMastersPlace(t *testing.T) {
-	in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w"), Self: "a", Now: time.Hour}
+	in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w"), Self: "a", ObservedFor: time.Hour}
 	in.State.Epoch.CAHash = "c0ffee"
 	for _, id := range []roles.NodeID{"a", "c"} {
 		in.Health[id] = roles.Health{
@@ -285,24 +285,24 @@ func TestAWorkerThatWouldNotFitTakesNoMastersPlace(t *testing.T) {
 	}
 	in.Health["b"] = roles.Health{DeadFor: time.Hour}
 	require.Equal(t, roles.NodeID("w"), Successor(in, "b"))
-	in.Health["w"] = roles.Health{Alive: true, OtherSettings: true}
+	in.Health["w"] = roles.Health{Alive: true, SettingsMismatch: true}
 	require.Empty(t, Successor(in, "b"))
 	require.Contains(t, reasons(Next(in), "b"),
-		"it is dead, and no live worker may take its place: w: "+otherSettings)
+		"it is dead, and no live worker may take its place: w: "+reasonSettingsMismatch)
 	in.Health["w"] = roles.Health{Alive: true, Outdated: true}
 	require.Empty(t, Successor(in, "b"))
 	require.Contains(t, reasons(Next(in), "b"),
-		"it is dead, and no live worker may take its place: w: "+outdated)
+		"it is dead, and no live worker may take its place: w: "+reasonOutdated)
 
 	in.State.Members = append(in.State.Members,
-		roles.Member{ID: "n", Hostname: "n", Joined: 2, StaticRole: roles.Master, Approved: true})
+		roles.Member{ID: "n", Hostname: "n", JoinIndex: 2, StaticRole: roles.Master, Approved: true})
 	in.State.Members[1].Removed = true
-	in.Health["n"] = roles.Health{Alive: true, OtherSettings: true}
-	require.Contains(t, reasons(Next(in), "n"), "static role master: a place is open, but "+otherSettings)
+	in.Health["n"] = roles.Health{Alive: true, SettingsMismatch: true}
+	require.Contains(t, reasons(Next(in), "n"), "static role master: a place is open, but "+reasonSettingsMismatch)
 }
 
 func TestFirstPart_EndsWithAPlacementOfTheThirdVote(t *testing.T) {
-	first := roles.PlaceThirdVote{N: 1, Keeper: "a"}
-	plan := Plan{Decisions: []roles.Decision{first, roles.GivePlace{Old: "a"}, roles.PlaceThirdVote{N: 2, Keeper: "b"}}}
-	require.Equal(t, []roles.Decision{first}, plan.FirstPart(smallSite()))
+	first := roles.AssignTiebreaker{N: 1, StoreNode: "a"}
+	plan := Plan{Decisions: []roles.Decision{first, roles.TransferRole{Old: "a"}, roles.AssignTiebreaker{N: 2, StoreNode: "b"}}}
+	require.Equal(t, []roles.Decision{first}, plan.FirstBatch(smallSite()))
 }

@@ -33,7 +33,7 @@ func TestPromisesHoldWhileTheControlPlaneForms(t *testing.T) {
 		policy.HA, policy.Kubernetes, policy.Auto = true, true, true
 		policy.AdditionalMasters = rapid.SampledFrom([]int{1, 2, 2, 4}).Draw(t, "masters")
 		h := foundRandomSite(t, policy)
-		h.planWhole(t)
+		h.commitPlan(t)
 		if h.state.Epoch != nil {
 			h.startKubernetes(t, h.state.Epoch.Init)
 			h.commit(t)
@@ -43,34 +43,34 @@ func TestPromisesHoldWhileTheControlPlaneForms(t *testing.T) {
 	})
 }
 
-func (h *history) actions() map[string]func(*rapid.T) {
+func (h *stateMachine) actions() map[string]func(*rapid.T) {
 	return map[string]func(*rapid.T){
 		"kill":            h.kill,
-		"damage":          h.damageOne,
+		"damage":          h.corruptMaster,
 		"boot":            h.boot,
-		"cut":             h.cut,
+		"cut":             h.partition,
 		"rejoin":          h.rejoinOne,
 		"wait":            h.wait,
 		"new coordinator": h.newCoordinator,
-		"plan":            h.planWhole,
-		"plan in part":    h.planInPart,
-		"plan for later":  h.planForLater,
-		"late plan":       h.latePlan,
+		"plan":            h.commitPlan,
+		"plan in part":    h.commitPartialPlan,
+		"plan for later":  h.deferPlan,
+		"late plan":       h.commitDeferredPlan,
 		"join":            h.join,
-		"hear":            h.hear,
+		"hear":            h.observe,
 		"conflict":        h.conflict,
 		"remove":          h.removeOne,
 		"revoke":          h.revokeOne,
 		"other number":    h.changeMasters,
 		"lose init":       h.loseInit,
-		"recover":         h.recoverOne,
-		"lease":           h.lease,
+		"recover":         h.recoverLedger,
+		"lease":           h.toggleLease,
 		"lose master":     h.loseMaster,
-		"strand etcd":     h.strand,
-		"ask":             h.askForOne,
+		"strand etcd":     h.strandSurvivor,
+		"ask":             h.requestChange,
 		"execute":         h.executeNow,
-		"look":            h.lookForLater,
-		"late executor":   h.executeLate,
+		"look":            h.deferExecution,
+		"late executor":   h.executeDeferred,
 		"clear":           func(*rapid.T) { h.clear() },
 		"start":           h.start,
 		"start all":       h.startAll,
@@ -79,15 +79,15 @@ func (h *history) actions() map[string]func(*rapid.T) {
 	}
 }
 
-// history is a simulated site, and what was true of it before.
-type history struct {
+// stateMachine is a simulated site, and what was true of it before.
+type stateMachine struct {
 	*simulation
-	serial int
-	late   []roles.Decision
-	looked []roles.Replacement // what executors saw, and may do at any time later
+	serial             int
+	deferredPlans      []roles.Decision
+	deferredExecutions []roles.Replacement // what executors saw, and may do at any time later
 
-	tenure map[roles.NodeID]int
-	most   int // masters that were ever asked for
+	generation map[roles.NodeID]int
+	maxMasters int // masters that were ever asked for
 
 	owner map[netip.Addr]roles.NodeID
 	addr  map[roles.NodeID]netip.Addr
@@ -97,10 +97,10 @@ type history struct {
 	inits map[int]roles.NodeID // who initialised a cluster for an epoch
 }
 
-func foundRandomSite(t *rapid.T, policy roles.Policy) *history {
-	h := &history{
+func foundRandomSite(t *rapid.T, policy roles.Policy) *stateMachine {
+	h := &stateMachine{
 		simulation: newSimulation(), owner: map[netip.Addr]roles.NodeID{}, addr: map[roles.NodeID]netip.Addr{},
-		tenure: map[roles.NodeID]int{}, name: map[roles.NodeID]string{}, role: map[roles.NodeID]roles.Role{},
+		generation: map[roles.NodeID]int{}, name: map[roles.NodeID]string{}, role: map[roles.NodeID]roles.Role{},
 		inits: map[int]roles.NodeID{},
 	}
 	for range rapid.IntRange(0, 6).Draw(t, "others") {
@@ -138,12 +138,12 @@ func randomPolicy() *rapid.Generator[roles.Policy] {
 }
 
 // newID makes IDs whose order has nothing to do with the order of joining.
-func (h *history) newID(t *rapid.T) roles.NodeID {
+func (h *stateMachine) newID(t *rapid.T) roles.NodeID {
 	h.serial++
 	return roles.NodeID(fmt.Sprintf("12D3KooW%02d%04d", rapid.IntRange(0, 99).Draw(t, "id"), h.serial))
 }
 
-func (h *history) randomMachine(t *rapid.T, policy roles.Policy) Candidate {
+func (h *stateMachine) randomMachine(t *rapid.T, policy roles.Policy) Candidate {
 	c := Candidate{ID: h.newID(t), Policy: policy}
 	c.Hostname = rapid.SampledFrom([]string{"", "localhost", "kairos", "kairos.lan", "Box_1", strings.Repeat("x", 80)}).
 		Draw(t, "hostname")
@@ -155,20 +155,20 @@ func (h *history) randomMachine(t *rapid.T, policy roles.Policy) Candidate {
 	return c
 }
 
-func (h *history) pick(t *rapid.T, which func(id roles.NodeID, m *machine) bool) roles.NodeID {
-	ids := slices.DeleteFunc(h.ids(), func(id roles.NodeID) bool { return !which(id, h.machines[id]) })
+func (h *stateMachine) pick(t *rapid.T, which func(id roles.NodeID, m *simNode) bool) roles.NodeID {
+	ids := slices.DeleteFunc(h.ids(), func(id roles.NodeID) bool { return !which(id, h.nodes[id]) })
 	if len(ids) == 0 {
 		t.Skip("there is no such machine")
 	}
 	return rapid.SampledFrom(ids).Draw(t, "machine")
 }
 
-func (h *history) kill(t *rapid.T) {
-	h.setUp(h.pick(t, func(_ roles.NodeID, m *machine) bool { return m.up }), false)
+func (h *stateMachine) kill(t *rapid.T) {
+	h.setUp(h.pick(t, func(_ roles.NodeID, m *simNode) bool { return m.up }), false)
 }
 
 // lose takes a machine away, in one way or another.
-func (h *history) lose(t *rapid.T, id roles.NodeID) {
+func (h *stateMachine) lose(t *rapid.T, id roles.NodeID) {
 	if rapid.Bool().Draw(t, "killed") {
 		h.setUp(id, false)
 	} else {
@@ -177,43 +177,43 @@ func (h *history) lose(t *rapid.T, id roles.NodeID) {
 }
 
 // loseInit takes the init master away for longer than the grace, under the eyes of another coordinator.
-func (h *history) loseInit(t *rapid.T) {
+func (h *stateMachine) loseInit(t *rapid.T) {
 	if h.state.Epoch == nil {
 		t.Skip("nobody initialises")
 	}
 	init := h.state.Epoch.Init
 	h.lose(t, init)
 	h.newCoordinator(t)
-	h.now += FormationGrace
+	h.now += FormationGracePeriod
 }
 
-func (h *history) boot(t *rapid.T) {
-	h.setUp(h.pick(t, func(_ roles.NodeID, m *machine) bool { return !m.up }), true)
+func (h *stateMachine) boot(t *rapid.T) {
+	h.setUp(h.pick(t, func(_ roles.NodeID, m *simNode) bool { return !m.up }), true)
 }
 
-func (h *history) cut(t *rapid.T) {
-	h.cutOff(h.pick(t, func(_ roles.NodeID, m *machine) bool { return !m.cut }))
+func (h *stateMachine) partition(t *rapid.T) {
+	h.cutOff(h.pick(t, func(_ roles.NodeID, m *simNode) bool { return !m.partitioned }))
 }
 
-func (h *history) rejoinOne(t *rapid.T) {
-	h.rejoin(h.pick(t, func(_ roles.NodeID, m *machine) bool { return m.cut }))
+func (h *stateMachine) rejoinOne(t *rapid.T) {
+	h.rejoin(h.pick(t, func(_ roles.NodeID, m *simNode) bool { return m.partitioned }))
 }
 
-func (h *history) wait(t *rapid.T) {
+func (h *stateMachine) wait(t *rapid.T) {
 	h.now += time.Duration(rapid.IntRange(1, 90).Draw(t, "seconds")) * time.Second
 }
 
-func (h *history) newCoordinator(t *rapid.T) {
-	h.takeOffice(h.pick(t, func(id roles.NodeID, _ *machine) bool {
+func (h *stateMachine) newCoordinator(t *rapid.T) {
+	h.becomeLeader(h.pick(t, func(id roles.NodeID, _ *simNode) bool {
 		role := h.state.Roles[id]
 		m, known := h.state.Member(id)
-		return (role.IsMaster() || role == roles.None && slices.Contains(h.state.Masters, id)) && known &&
+		return (role.IsMaster() || role == roles.None && slices.Contains(h.state.FoundingMasters, id)) && known &&
 			!m.Removed && h.inService(id)
 	}))
 }
 
 // next is a plan by the coordinator, with what holds for any plan.
-func (h *history) next(t *rapid.T) []roles.Decision {
+func (h *stateMachine) next(t *rapid.T) []roles.Decision {
 	if !h.inService(h.coordinator) {
 		t.Skip("there is no coordinator")
 	}
@@ -222,7 +222,7 @@ func (h *history) next(t *rapid.T) []roles.Decision {
 	plan := Next(in)
 	require.Equal(t, before, fmt.Sprintf("%+v", in), "Next changes its input")
 	slices.Reverse(in.State.Members)
-	slices.Reverse(in.State.Masters)
+	slices.Reverse(in.State.FoundingMasters)
 	require.Equal(t, plan, Next(in), "Next depends on an order")
 
 	at := *h.state
@@ -235,22 +235,22 @@ func (h *history) next(t *rapid.T) []roles.Decision {
 				h.checkGone(t, before)
 			}
 			require.True(t, h.inService(d.Init) || d.Supersedes == 0, "a dead master takes over")
-			require.False(t, h.machines[d.Init].Conflict, "planned with an identity conflict")
+			require.False(t, h.nodes[d.Init].Conflict, "planned with an identity conflict")
 		case roles.AssignAddress:
-			require.False(t, h.machines[d.ID].Conflict, "planned with an identity conflict")
+			require.False(t, h.nodes[d.ID].Conflict, "planned with an identity conflict")
 		case roles.AssignRole:
-			require.False(t, h.machines[d.ID].Conflict && d.Role != roles.MasterHA, "planned with an identity conflict")
+			require.False(t, h.nodes[d.ID].Conflict && d.Role != roles.MasterHA, "planned with an identity conflict")
 		case roles.OpenReplacement:
 			h.checkReplacement(t, before, d.Replacement)
-		case roles.CallOffReplacement:
-			h.checkCallOff(t, before)
+		case roles.CancelReplacement:
+			h.checkCancellation(t, before)
 		case roles.Promote:
-			require.True(t, h.inService(d.ID) && !h.machines[d.ID].Conflict && !h.machines[d.ID].lease,
+			require.True(t, h.inService(d.ID) && !h.nodes[d.ID].Conflict && !h.nodes[d.ID].lease,
 				"promoted while it is away")
 			require.True(t, before.Policy.DynamicRoles && before.Policy.HA, "promoted though nobody may be")
-		case roles.GivePlace:
+		case roles.TransferRole:
 			if d.Successor != "" && d.Successor != d.Old {
-				require.True(t, h.inService(d.Successor) && !h.machines[d.Successor].Conflict, "a dead successor")
+				require.True(t, h.inService(d.Successor) && !h.nodes[d.Successor].Conflict, "a dead successor")
 			}
 		}
 	}
@@ -258,25 +258,25 @@ func (h *history) next(t *rapid.T) []roles.Decision {
 }
 
 // checkGone is the rule of supersession seen from outside: the coordinator in office has itself seen the node dead.
-func (h *history) checkGone(t *rapid.T, state roles.State) {
+func (h *stateMachine) checkGone(t *rapid.T, state roles.State) {
 	id := state.Epoch.Init
 	if m, known := state.Member(id); !known || m.Removed || state.Roles[id] == roles.Worker {
 		return
 	}
 	require.False(t, h.inService(id), "a live init master is superseded")
-	watched := h.now - max(h.office, h.lastSeen[id])
-	require.GreaterOrEqual(t, watched, FormationGrace, "an init master is superseded too early")
+	watched := h.now - max(h.leaderSince, h.lastSeen[id])
+	require.GreaterOrEqual(t, watched, FormationGracePeriod, "an init master is superseded too early")
 }
 
-func (h *history) planWhole(t *rapid.T) {
+func (h *stateMachine) commitPlan(t *rapid.T) {
 	decisions := h.next(t)
-	requireWrittenIsApplied(t, *h.state, decisions)
+	requireMutationsMatchApply(t, *h.state, decisions)
 	requireAllowed(t, *h.state, h.coordinator, decisions)
 	h.apply(decisions...)
 	require.Empty(t, Next(h.input()).Decisions, "a plan that is committed leaves something to decide")
 }
 
-func (h *history) planInPart(t *rapid.T) {
+func (h *stateMachine) commitPartialPlan(t *rapid.T) {
 	decisions := h.next(t)
 	for _, d := range decisions[:rapid.IntRange(0, len(decisions)).Draw(t, "committed")] {
 		h.apply(d)
@@ -284,19 +284,19 @@ func (h *history) planInPart(t *rapid.T) {
 	}
 }
 
-// planForLater keeps a plan that may commit at any time later, and again: its proposer lost the leadership.
-func (h *history) planForLater(t *rapid.T) {
-	h.late = append(h.late, h.next(t)...)
+// deferPlan keeps a plan that may commit at any time later, and again: its proposer lost the leadership.
+func (h *stateMachine) deferPlan(t *rapid.T) {
+	h.deferredPlans = append(h.deferredPlans, h.next(t)...)
 }
 
-func (h *history) latePlan(t *rapid.T) {
-	if len(h.late) == 0 {
+func (h *stateMachine) commitDeferredPlan(t *rapid.T) {
+	if len(h.deferredPlans) == 0 {
 		t.Skip("nothing is late")
 	}
-	h.apply(rapid.SliceOfN(rapid.SampledFrom(h.late), 1, 5).Draw(t, "late")...)
+	h.apply(rapid.SliceOfN(rapid.SampledFrom(h.deferredPlans), 1, 5).Draw(t, "late")...)
 }
 
-func (h *history) join(t *rapid.T) {
+func (h *stateMachine) join(t *rapid.T) {
 	if h.serial > 25 {
 		t.Skip("enough machines")
 	}
@@ -305,39 +305,39 @@ func (h *history) join(t *rapid.T) {
 	h.powerOn(c)
 	h.enrol(c.ID)
 	if rapid.Bool().Draw(t, "unheard") {
-		delete(h.heard, c.ID)
+		delete(h.observed, c.ID)
 	}
 }
 
-func (h *history) hear(t *rapid.T) {
-	h.heard[h.pick(t, func(id roles.NodeID, m *machine) bool { return !h.heard[id] && h.inService(id) })] = true
+func (h *stateMachine) observe(t *rapid.T) {
+	h.observed[h.pick(t, func(id roles.NodeID, m *simNode) bool { return !h.observed[id] && h.inService(id) })] = true
 }
 
-func (h *history) conflict(t *rapid.T) {
-	m := h.machines[h.pick(t, func(roles.NodeID, *machine) bool { return true })]
+func (h *stateMachine) conflict(t *rapid.T) {
+	m := h.nodes[h.pick(t, func(roles.NodeID, *simNode) bool { return true })]
 	m.Conflict = !m.Conflict
 }
 
-func (h *history) removeOne(t *rapid.T) {
+func (h *stateMachine) removeOne(t *rapid.T) {
 	if h.lacksData() || rapid.IntRange(0, 3).Draw(t, "rarely") > 0 {
 		t.Skip("not this time")
 	}
-	h.remove(h.pick(t, func(id roles.NodeID, _ *machine) bool { return id != h.coordinator }))
+	h.remove(h.pick(t, func(id roles.NodeID, _ *simNode) bool { return id != h.coordinator }))
 }
 
 // revokeOne throws a machine out that is none of etcd's: `muster node revoke` refuses the others.
-func (h *history) revokeOne(t *rapid.T) {
+func (h *stateMachine) revokeOne(t *rapid.T) {
 	if rapid.IntRange(0, 3).Draw(t, "rarely") > 0 {
 		t.Skip("not this time")
 	}
-	h.revoke(h.pick(t, func(id roles.NodeID, _ *machine) bool {
-		return id != h.coordinator && !h.state.Roles[id].IsMaster() && !slices.Contains(h.state.Masters, id) &&
+	h.revoke(h.pick(t, func(id roles.NodeID, _ *simNode) bool {
+		return id != h.coordinator && !h.state.Roles[id].IsMaster() && !slices.Contains(h.state.FoundingMasters, id) &&
 			h.memberOf(id) == "" && h.state.IsMember(id)
 	}))
 }
 
 // changeMasters is an operator who wants more masters, or fewer. A site that began with one may have more from then on.
-func (h *history) changeMasters(t *rapid.T) {
+func (h *stateMachine) changeMasters(t *rapid.T) {
 	if rapid.IntRange(0, 3).Draw(t, "rarely") > 0 {
 		t.Skip("not this time")
 	}
@@ -345,25 +345,25 @@ func (h *history) changeMasters(t *rapid.T) {
 	next.Policy.HA, next.Policy.AdditionalMasters = true, rapid.SampledFrom([]int{0, 1, 1, 2, 4}).Draw(t, "master_nodes")
 	require.NoError(t, h.state.Policy.CheckChange(next.Policy))
 	h.state = &next
-	h.most = max(h.most, next.Policy.Masters())
+	h.maxMasters = max(h.maxMasters, next.Policy.MasterCount())
 }
 
 // start is a node that starts Kubernetes, if its own copy of the ledger lets it, and wipes first if it must.
-func (h *history) start(t *rapid.T) {
-	h.startKubernetes(t, h.pick(t, func(_ roles.NodeID, m *machine) bool { return m.up }))
+func (h *stateMachine) start(t *rapid.T) {
+	h.startKubernetes(t, h.pick(t, func(_ roles.NodeID, m *simNode) bool { return m.up }))
 }
 
-func (h *history) startKubernetes(t require.TestingT, id roles.NodeID) {
-	m, state := h.machines[id], h.seenBy(id)
+func (h *stateMachine) startKubernetes(t require.TestingT, id roles.NodeID) {
+	m, state := h.nodes[id], h.seenBy(id)
 	if wiped, _ := h.wipe(id, state); wiped {
 		m.caHash = ""
 	}
 	if r := state.Replacement; r != nil && r.Old == id && r.Step != roles.StepJoin {
 		m.ready = false
 	}
-	may, why := roles.MayStart(state, id)
+	may, why := roles.CanStart(state, id)
 	require.NotEqual(t, may, why != "", "may start, or why not")
-	if !may || m.damaged {
+	if !may || m.corrupt {
 		return
 	}
 	epoch := state.Epoch
@@ -376,7 +376,7 @@ func (h *history) startKubernetes(t require.TestingT, id roles.NodeID) {
 	} else {
 		m.caHash = epoch.CAHash
 	}
-	m.data, m.ready = roles.Data{Epoch: epoch.N, Tenure: state.Tenures[id].N}, true
+	m.data, m.ready = roles.DataMarker{Epoch: epoch.N, RoleGeneration: state.RoleGenerations[id].N}, true
 	if state.Roles[id].IsMaster() {
 		if h.inService(id) {
 			h.joinEtcd(id)
@@ -385,13 +385,13 @@ func (h *history) startKubernetes(t require.TestingT, id roles.NodeID) {
 	}
 }
 
-func (h *history) startAll(t *rapid.T) {
+func (h *stateMachine) startAll(t *rapid.T) {
 	for _, id := range h.upIDs() {
 		h.startKubernetes(t, id)
 	}
 }
 
-func (h *history) commit(*rapid.T) {
+func (h *stateMachine) commit(*rapid.T) {
 	for _, id := range h.ids() {
 		if h.inService(id) {
 			h.commitOwn(id)
@@ -400,8 +400,8 @@ func (h *history) commit(*rapid.T) {
 }
 
 // commitOwn may be refused: then the node wipes when it starts the next time.
-func (h *history) commitOwn(id roles.NodeID) {
-	if m := h.machines[id]; h.inits[m.data.Epoch] == id {
+func (h *stateMachine) commitOwn(id roles.NodeID) {
+	if m := h.nodes[id]; h.inits[m.data.Epoch] == id {
 		if h.commitCA(id, m.data.Epoch, m.caHash) == nil {
 			h.joinEtcd(id)
 		}
@@ -409,7 +409,7 @@ func (h *history) commitOwn(id roles.NodeID) {
 }
 
 // check is what holds in every state, however it came about.
-func (h *history) check(t *rapid.T) {
+func (h *stateMachine) check(t *rapid.T) {
 	s := h.state
 	for id, addr := range s.Addresses {
 		require.True(t, s.Policy.Range.Contains(addr))
@@ -420,17 +420,17 @@ func (h *history) check(t *rapid.T) {
 		h.owner[addr], h.addr[id] = id, addr
 	}
 	masters, inits, names := 0, 0, map[string]roles.NodeID{}
-	for _, m := range s.Live() {
+	for _, m := range s.ActiveMembers() {
 		if name, has := s.Names[m.ID]; has {
-			require.Equal(t, roles.Label(name), name, "a name that DNS does not allow")
+			require.Equal(t, roles.ToLabel(name), name, "a name that DNS does not allow")
 			require.NotContains(t, names, name, "two members have one name")
 			require.True(t, h.name[m.ID] == "" || h.name[m.ID] == name, "a name changes")
 			names[name], h.name[m.ID] = m.ID, name
 		}
 		role, old := s.Roles[m.ID], h.role[m.ID]
 		moved := old == roles.MasterInit && role == roles.MasterHA || old.IsMaster() && role == roles.MasterInit
-		if tenure := s.Tenures[m.ID].N; tenure > h.tenure[m.ID] {
-			moved, h.tenure[m.ID] = true, tenure
+		if generation := s.RoleGenerations[m.ID].N; generation > h.generation[m.ID] {
+			moved, h.generation[m.ID] = true, generation
 		}
 		require.True(t, old == roles.None || old == role || moved, "%s was %q and is %q", m.ID, old, role)
 		h.role[m.ID] = role
@@ -444,13 +444,13 @@ func (h *history) check(t *rapid.T) {
 		require.True(t, role != roles.Master || !s.Policy.HA || !s.HasEtcd())
 		require.True(t, role != roles.MasterInit && role != roles.MasterHA || s.Policy.HA)
 	}
-	h.most = max(h.most, s.Policy.Masters())
-	require.LessOrEqual(t, masters, h.most, "more masters than were ever asked for")
+	h.maxMasters = max(h.maxMasters, s.Policy.MasterCount())
+	require.LessOrEqual(t, masters, h.maxMasters, "more masters than were ever asked for")
 	require.LessOrEqual(t, inits, 1, "two masters initialise")
 	h.checkEpoch(t)
 }
 
-func (h *history) checkEpoch(t *rapid.T) {
+func (h *stateMachine) checkEpoch(t *rapid.T) {
 	if h.state.Epoch == nil {
 		require.Zero(t, h.epoch, "the epoch disappears")
 		return
@@ -471,39 +471,39 @@ func (h *history) checkEpoch(t *rapid.T) {
 
 // settle leaves the site in peace: everybody is back and heard, nobody shares a key. Then everything gets decided, or
 // the plan says why not.
-func (h *history) settle(t *rapid.T) {
+func (h *stateMachine) settle(t *rapid.T) {
 	for _, id := range h.ids() {
 		h.rejoin(id)
 		h.setUp(id, true)
-		h.heard[id], h.machines[id].Conflict, h.machines[id].lease = true, false, false
+		h.observed[id], h.nodes[id].Conflict, h.nodes[id].lease = true, false, false
 	}
-	h.takeOffice(h.coordinator)
+	h.becomeLeader(h.coordinator)
 	// One replacement takes up to five rounds, and they come one after another.
 	for range 12 + 5*len(h.ids()) {
 		h.clear()
 		if h.state.Replacement != nil {
 			h.execute(*h.state.Replacement)
 		}
-		h.planWhole(t)
+		h.commitPlan(t)
 		h.check(t)
 		for _, id := range h.ids() {
 			h.startKubernetes(t, id)
 			h.commitOwn(id)
 		}
-		h.now += FormationGrace
+		h.now += FormationGracePeriod
 	}
 	plan := Next(h.input())
 	require.Empty(t, plan.Decisions)
-	h.checkEverybodyHasARoleOrAReason(t, plan)
-	h.checkClusterIsThere(t)
+	h.checkRoleOrReason(t, plan)
+	h.checkClusterAvailable(t)
 }
 
-func (h *history) checkEverybodyHasARoleOrAReason(t *rapid.T, plan Plan) {
-	for _, m := range h.state.Live() {
+func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
+	for _, m := range h.state.ActiveMembers() {
 		role := h.state.Roles[m.ID]
 		obeyed := role != roles.None && (m.StaticRole != roles.Master || role.IsMaster()) &&
 			(m.StaticRole != roles.Worker || role == roles.Worker)
-		excused := slices.ContainsFunc(plan.Waiting, func(w Waiting) bool { return w.ID == m.ID && w.Reason != "" })
+		excused := slices.ContainsFunc(plan.Waiting, func(w WaitReason) bool { return w.ID == m.ID && w.Reason != "" })
 		require.True(t, obeyed || excused, "%s (static %q) has role %q for no reason", m.ID, m.StaticRole, role)
 		if !obeyed {
 			require.NotEmpty(t, Explain(h.input(), m.ID))
@@ -514,28 +514,28 @@ func (h *history) checkEverybodyHasARoleOrAReason(t *rapid.T, plan Plan) {
 // etcdWasRemoved tells whether so many of etcd's members were thrown out of the site, one by one or while another left
 // its place or lost its data, that nothing but `muster ledger recover` can bring it back. So it is where one lost its data
 // while the removal of another had begun, which does not start again.
-func (h *history) etcdWasRemoved() bool {
-	removed, leaving, damaged, begun := 0, 0, 0, 0
+func (h *stateMachine) etcdWasRemoved() bool {
+	removed, leaving, corrupt, begun := 0, 0, 0, 0
 	for _, owner := range h.etcd {
 		m, _ := h.state.Member(owner)
 		switch r := h.state.Replacement; {
 		case m.Removed:
 			removed++
-		case h.machines[owner].damaged:
-			damaged++
+		case h.nodes[owner].corrupt:
+			corrupt++
 		case r != nil && r.Old == owner && r.Step == roles.StepRemove:
 			leaving++
-			if r.Begun {
+			if r.Started {
 				begun++
 			}
 		}
 	}
-	return (removed > 0 || damaged > 0 && begun > 0) && removed+leaving+damaged >= (len(h.etcd)+1)/2
+	return (removed > 0 || corrupt > 0 && begun > 0) && removed+leaving+corrupt >= (len(h.etcd)+1)/2
 }
 
-func (h *history) checkClusterIsThere(t *rapid.T) {
+func (h *stateMachine) checkClusterAvailable(t *rapid.T) {
 	s := h.state
-	masters := slices.DeleteFunc(s.Live(), func(m roles.Member) bool { return !s.Roles[m.ID].IsMaster() })
+	masters := slices.DeleteFunc(s.ActiveMembers(), func(m roles.Member) bool { return !s.Roles[m.ID].IsMaster() })
 	if !s.Policy.Kubernetes || len(masters) == 0 {
 		return
 	}
@@ -550,16 +550,16 @@ func (h *history) checkClusterIsThere(t *rapid.T) {
 	for _, m := range masters {
 		require.Equal(t, s.Epoch.Init == m.ID && s.Policy.HA, s.Roles[m.ID] == roles.MasterInit)
 	}
-	require.True(t, s.Epoch.Formed || len(masters) < s.Policy.Masters(),
+	require.True(t, s.Epoch.Formed || len(masters) < s.Policy.MasterCount(),
 		"all masters are Ready and the control plane is not formed")
-	for _, m := range s.Live() {
+	for _, m := range s.ActiveMembers() {
 		if s.Roles[m.ID] != roles.None {
-			require.True(t, h.machines[m.ID].ready, "%s waits: %s", m.ID, Explain(h.input(), m.ID))
-			require.Equal(t, s.Epoch.CAHash, h.machines[m.ID].caHash, "%s is in another cluster", m.ID)
+			require.True(t, h.nodes[m.ID].ready, "%s waits: %s", m.ID, Explain(h.input(), m.ID))
+			require.Equal(t, s.Epoch.CAHash, h.nodes[m.ID].caHash, "%s is in another cluster", m.ID)
 		}
 	}
-	if workers := len(place{Input: h.input()}.successors()); s.Policy.HA && s.Policy.DynamicRoles &&
-		len(masters) < s.Policy.Masters() {
+	if workers := len(masterSlot{Input: h.input()}.successors()); s.Policy.HA && s.Policy.DynamicRoles &&
+		len(masters) < s.Policy.MasterCount() {
 		require.LessOrEqual(t, workers, len(masters)%2, "a master's place stays open")
 	}
 }

@@ -6,16 +6,16 @@ import "github.com/muster-edge/muster/roles"
 func (p *planner) planRestore() bool {
 	r := p.State.Restore
 	switch {
-	case !r.UnderWay():
+	case !r.InProgress():
 		return false
-	case r.Step == roles.RestoreDropped, r.Step == roles.RestoreServes && p.Alive(r.On): // else it may be lost
-		p.decide(roles.EndRestore{N: r.N})
-	case p.Alive(r.On):
+	case r.Step == roles.RestoreCancelling, r.Step == roles.RestoreServing && p.IsAlive(r.Node): // else it may be lost
+		p.decide(roles.FinishRestore{N: r.N})
+	case p.IsAlive(r.Node):
 		p.wait("", "the cluster goes back to the snapshot %s of %s (`muster cluster restore --cancel` calls that off)",
-			r.Snapshot, p.State.Shown(r.On))
+			r.Snapshot, p.State.DisplayName(r.Node))
 	default:
 		p.wait("", "the cluster goes back to a snapshot of %s, which is away: power it on, or `muster cluster restore --cancel` on another master",
-			p.State.Shown(r.On))
+			p.State.DisplayName(r.Node))
 	}
 	return true
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// mastersDue returns the members that hold a master role, and then, as long as fewer are there than asked, the founding
-// masters that have no role yet. Everybody else is a worker, unless it asks for an open place (see openPlace).
-func mastersDue(s roles.State) []roles.NodeID {
+// desiredMasters returns the members that hold a master role, and then, as long as fewer are there than asked, the founding
+// masters that have no role yet. Everybody else is a worker, unless it asks for an open place (see hasOpenSlot).
+func desiredMasters(s roles.State) []roles.NodeID {
 	var holders, due []roles.NodeID
-	for _, m := range s.Live() {
-		founding := slices.Contains(s.Masters, m.ID) && m.StaticRole != roles.Worker
+	for _, m := range s.ActiveMembers() {
+		founding := slices.Contains(s.FoundingMasters, m.ID) && m.StaticRole != roles.Worker
 		switch {
 		case s.Roles[m.ID].IsMaster():
 			holders = append(holders, m.ID)
@@ -22,13 +22,13 @@ func mastersDue(s roles.State) []roles.NodeID {
 	}
 	slices.Sort(holders)
 	slices.Sort(due)
-	open := max(0, s.Policy.Masters()-len(holders))
+	open := max(0, s.Policy.MasterCount()-len(holders))
 	return append(holders, due[:min(open, len(due))]...)
 }
 
-// byClaim returns the members in the order in which they are given what they lack: who initialises the cluster, the
+// membersByPriority returns the members in the order in which they are given what they lack: who initialises the cluster, the
 // other masters, the rest.
-func byClaim(in roles.Input, masters []roles.NodeID) []roles.Member {
+func membersByPriority(in roles.Input, masters []roles.NodeID) []roles.Member {
 	init := initMaster(in, masters)
 	rank := func(m roles.Member) int {
 		switch {
@@ -40,7 +40,7 @@ func byClaim(in roles.Input, masters []roles.NodeID) []roles.Member {
 			return 2
 		}
 	}
-	members := in.State.Live()
+	members := in.State.ActiveMembers()
 	slices.SortStableFunc(members, func(a, b roles.Member) int { return rank(a) - rank(b) })
 	return members
 }
@@ -72,14 +72,14 @@ func (p *planner) planRoles(members []roles.Member, masters []roles.NodeID) {
 
 func (p *planner) planRole(m roles.Member, masters []roles.NodeID, init roles.NodeID) {
 	current := p.State.Roles[m.ID]
-	wanted, reason := wantedRole(p.Input, m, masters, init)
+	wanted, reason := desiredRole(p.Input, m, masters, init)
 	switch {
 	case wanted == roles.None:
 		p.wait(m.ID, "%s", reason)
 	case current == roles.None, current == roles.MasterHA && wanted == roles.MasterInit:
 		p.decide(roles.AssignRole{ID: m.ID, From: current, Role: wanted, Reason: reason})
 	case current == roles.Master && wanted == roles.MasterInit:
-		p.planEtcd(m.ID)
+		p.planEtcdMigration(m.ID)
 	case current != wanted:
 		p.wait(m.ID,
 			"it is %s and should be %s (%s), but no role changes while a node holds cluster data: reset the node",
@@ -87,9 +87,9 @@ func (p *planner) planRole(m roles.Member, masters []roles.NodeID, init roles.No
 	}
 }
 
-// planEtcd lets others join the only master once its K3s has turned SQLite into etcd.
-func (p *planner) planEtcd(id roles.NodeID) {
-	if p.State.LeavesSQLite() && !p.Health[id].EtcdServing {
+// planEtcdMigration lets others join the only master once its K3s has turned SQLite into etcd.
+func (p *planner) planEtcdMigration(id roles.NodeID) {
+	if p.State.IsMigratingToEtcd() && !p.Health[id].EtcdServing {
 		p.wait(id, "other masters join once its K3s has turned SQLite into etcd, for which it restarts in its turn")
 		return
 	}
@@ -98,9 +98,9 @@ func (p *planner) planEtcd(id roles.NodeID) {
 	})
 }
 
-// wantedRole returns the role that a member should have and why, or None and why it gets none. A master's place is its
+// desiredRole returns the role that a member should have and why, or None and why it gets none. A master's place is its
 // own for as long as it is a member, whatever its configuration says later.
-func wantedRole(in roles.Input, m roles.Member, masters []roles.NodeID, init roles.NodeID) (roles.Role, string) {
+func desiredRole(in roles.Input, m roles.Member, masters []roles.NodeID, init roles.NodeID) (roles.Role, string) {
 	s := in.State
 	current := s.Roles[m.ID]
 	holds := slices.Contains(masters, m.ID)
@@ -108,7 +108,7 @@ func wantedRole(in roles.Input, m roles.Member, masters []roles.NodeID, init rol
 	case m.StaticRole == roles.Worker && current.IsMaster():
 		return roles.None,
 			fmt.Sprintf("static role worker refused: it is %s and holds cluster data; reset the node", current)
-	case m.StaticRole == roles.Worker && slices.Contains(s.Masters, m.ID) && current == roles.None:
+	case m.StaticRole == roles.Worker && slices.Contains(s.FoundingMasters, m.ID) && current == roles.None:
 		return roles.None, "static role worker refused: it founded the site as a master"
 	case m.StaticRole != roles.None && m.StaticRole != roles.Worker && m.StaticRole != roles.Master:
 		return roles.None, fmt.Sprintf("static role %q refused: there are master and worker", m.StaticRole)
@@ -116,43 +116,43 @@ func wantedRole(in roles.Input, m roles.Member, masters []roles.NodeID, init rol
 		return roles.None, "no role: automatic roles are off (p2p.auto.enable: false) and it has no static role"
 	}
 
-	why := func(automatic string) string {
+	reasonOr := func(automatic string) string {
 		if m.StaticRole != roles.None {
 			return "static role"
 		}
 		return automatic
 	}
 	// Without dynamic roles a worker stays one, so only a new node can fill an open place.
-	lastChance := current == roles.None && m.StaticRole == roles.None && !s.Policy.DynamicRoles && placeToGive(s)
+	lastChance := current == roles.None && m.StaticRole == roles.None && !s.Policy.DynamicRoles && canFillSlot(s)
 	switch {
 	case holds && !s.Policy.HA:
-		return roles.Master, why("the only master")
+		return roles.Master, reasonOr("the only master")
 	case holds && m.ID == init:
-		return roles.MasterInit, why("initialises the cluster")
+		return roles.MasterInit, reasonOr("initialises the cluster")
 	case holds:
-		return roles.MasterHA, why("founding master")
+		return roles.MasterHA, reasonOr("founding master")
 	case current == roles.Worker && m.StaticRole == roles.Master && s.Policy.DynamicRoles && s.Policy.HA:
 		return roles.None,
 			"static role master: it is a worker, and is the first to take a master's place that comes free"
 	case current == roles.Worker && m.StaticRole == roles.Master:
 		return roles.None, "static role master refused: it is a worker already; reset the node"
-	case m.StaticRole == roles.Master && openPlace(s) && misfit(in, m) != "":
-		return roles.None, "static role master: a place is open, but " + misfit(in, m)
-	case m.StaticRole == roles.Master && openPlace(s) && s.Policy.Kubernetes && s.CAHash() == "":
+	case m.StaticRole == roles.Master && hasOpenSlot(s) && ineligibleReason(in, m) != "":
+		return roles.None, "static role master: a place is open, but " + ineligibleReason(in, m)
+	case m.StaticRole == roles.Master && hasOpenSlot(s) && s.Policy.Kubernetes && s.CAHash() == "":
 		return roles.None, "static role master: a place is open, and is given once the cluster is initialised"
-	case m.StaticRole == roles.Master && openPlace(s):
+	case m.StaticRole == roles.Master && hasOpenSlot(s):
 		return roles.MasterHA, "static role, a master's place was open"
-	case lastChance && !s.Trusts(m):
-		return roles.None, "a master's place is open, but " + unapproved
-	case lastChance && misfit(in, m) == "":
+	case lastChance && !s.IsTrusted(m):
+		return roles.None, "a master's place is open, but " + reasonUnapproved
+	case lastChance && ineligibleReason(in, m) == "":
 		return roles.MasterHA, "a master's place was open"
 	case m.StaticRole == roles.Master:
 		return roles.None, fmt.Sprintf("static role master refused: the site has its %s (%s)",
-			count(s.Policy.Masters(), "master"), roles.Enumerate(shownAll(s, masters)))
-	case current == roles.None && slices.Contains(s.Masters, m.ID):
+			pluralize(s.Policy.MasterCount(), "master"), roles.JoinNames(displayNames(s, masters)))
+	case current == roles.None && slices.Contains(s.FoundingMasters, m.ID):
 		return roles.None, fmt.Sprintf("it founded the site as a master, but only %s asked",
-			count(s.Policy.Masters(), "master"))
+			pluralize(s.Policy.MasterCount(), "master"))
 	default:
-		return roles.Worker, why("masters are chosen at genesis")
+		return roles.Worker, reasonOr("masters are chosen at genesis")
 	}
 }

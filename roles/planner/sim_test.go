@@ -11,31 +11,31 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// machine is one node of a simulated site: what is true about it, whoever knows.
-type machine struct {
+// simNode is one node of a simulated site: what is true about it, whoever knows.
+type simNode struct {
 	Candidate
-	up      bool
-	cut     bool         // up, but the others do not hear it
-	copy    *roles.State // of the ledger, as old as the cut; nil: up to date
-	ready   bool
-	caHash  string
-	data    roles.Data // of Kubernetes, Epoch 0: none
-	lease   bool
-	volumes bool // pods keep data on its disk
-	damaged bool // are its data of Kubernetes
-	votes   bool
-	listed  []string // members of etcd, when its own last answered
+	up          bool
+	partitioned bool         // up, but the others do not hear it
+	ledgerCopy  *roles.State // of the ledger, as old as the cut; nil: up to date
+	ready       bool
+	caHash      string
+	data        roles.DataMarker // of Kubernetes, Epoch 0: none
+	lease       bool
+	volumes     bool // pods keep data on its disk
+	corrupt     bool // are its data of Kubernetes
+	voter       bool
+	listed      []string // members of etcd, when its own last answered
 }
 
 // simulation is a site in virtual time: machines, the ledger's state, and one coordinator with its own observations.
 // The transcripts and the property tests both drive it.
 type simulation struct {
 	now         time.Duration
-	machines    map[roles.NodeID]*machine
+	nodes       map[roles.NodeID]*simNode
 	state       *roles.State // nil: not founded
 	coordinator roles.NodeID
-	office      time.Duration                  // when the coordinator took office
-	heard       map[roles.NodeID]bool          // of whom the coordinator has facts
+	leaderSince time.Duration                  // when the coordinator took office
+	observed    map[roles.NodeID]bool          // of whom the coordinator has facts
 	lastSeen    map[roles.NodeID]time.Duration // when the coordinator saw the machine change
 	joined      uint64
 	etcd        map[string]roles.NodeID        // members by ID
@@ -45,80 +45,80 @@ type simulation struct {
 
 func newSimulation() *simulation {
 	return &simulation{
-		etcd: map[string]roles.NodeID{}, machines: map[roles.NodeID]*machine{}, heard: map[roles.NodeID]bool{},
+		etcd: map[string]roles.NodeID{}, nodes: map[roles.NodeID]*simNode{}, observed: map[roles.NodeID]bool{},
 		lastSeen: map[roles.NodeID]time.Duration{},
 		silent:   map[roles.NodeID]time.Duration{},
 	}
 }
 
-func (s *simulation) powerOn(c Candidate) *machine {
-	m := &machine{Candidate: c, up: true}
-	s.machines[c.ID] = m
-	s.see(c.ID)
+func (s *simulation) powerOn(c Candidate) *simNode {
+	m := &simNode{Candidate: c, up: true}
+	s.nodes[c.ID] = m
+	s.observe(c.ID)
 	return m
 }
 
 func (s *simulation) setUp(id roles.NodeID, up bool) {
-	m := s.machines[id]
+	m := s.nodes[id]
 	if m.up != up {
 		m.up = up
 		m.ready = m.ready && up
-		s.see(id)
+		s.observe(id)
 	}
 }
 
-// cutOff takes a machine from the network; its copy of the ledger stays as it is.
+// networkConflictReason takes a machine from the network; its copy of the ledger stays as it is.
 func (s *simulation) cutOff(id roles.NodeID) {
-	m := s.machines[id]
-	if !m.cut {
+	m := s.nodes[id]
+	if !m.partitioned {
 		copied := s.state.Clone()
-		m.cut, m.copy = true, &copied
-		s.see(id)
+		m.partitioned, m.ledgerCopy = true, &copied
+		s.observe(id)
 	}
 }
 
 func (s *simulation) rejoin(id roles.NodeID) {
-	m := s.machines[id]
-	if m.cut {
-		m.cut, m.copy = false, nil
-		s.see(id)
+	m := s.nodes[id]
+	if m.partitioned {
+		m.partitioned, m.ledgerCopy = false, nil
+		s.observe(id)
 	}
 }
 
 // seenBy returns the ledger as a machine knows it.
 func (s *simulation) seenBy(id roles.NodeID) roles.State {
-	if copied := s.machines[id].copy; copied != nil {
+	if copied := s.nodes[id].ledgerCopy; copied != nil {
 		return *copied
 	}
 	return *s.state
 }
 
-// see is the coordinator noticing a change of a machine.
-func (s *simulation) see(id roles.NodeID) {
+// observe is the coordinator noticing a change of a machine.
+func (s *simulation) observe(id roles.NodeID) {
 	s.lastSeen[id] = s.now
-	if m := s.machines[id]; m.up && !m.cut {
-		s.heard[id] = true
+	if m := s.nodes[id]; m.up && !m.partitioned {
+		s.observed[id] = true
 	}
 }
 
-// takeOffice makes another node the coordinator. Observations do not travel: it counts everybody from now.
-func (s *simulation) takeOffice(id roles.NodeID) {
-	s.coordinator, s.office = id, s.now
+// becomeLeader makes another node the coordinator. Observations do not travel: it counts everybody from now.
+func (s *simulation) becomeLeader(id roles.NodeID) {
+	s.coordinator, s.leaderSince = id, s.now
 	for _, other := range s.ids() {
 		s.lastSeen[other] = s.now
 	}
 }
 
-func (s *simulation) ids() []roles.NodeID { return slices.Sorted(maps.Keys(s.machines)) }
+func (s *simulation) ids() []roles.NodeID { return slices.Sorted(maps.Keys(s.nodes)) }
 
 func (s *simulation) upIDs() []roles.NodeID {
-	return slices.DeleteFunc(s.ids(), func(id roles.NodeID) bool { return !s.machines[id].up })
+	return slices.DeleteFunc(s.ids(), func(id roles.NodeID) bool { return !s.nodes[id].up })
 }
 
 func (s *simulation) visible() []Candidate {
 	var candidates []Candidate
 	for _, id := range s.upIDs() {
-		candidates = append(candidates, s.machines[id].Candidate)
+		candidates = append(candidates, s.nodes[id].Candidate)
 	}
 	return candidates
 }
@@ -126,46 +126,46 @@ func (s *simulation) visible() []Candidate {
 // found makes the record of a founding the first entry of the ledger.
 func (s *simulation) found(f Founding) {
 	s.joined++
-	s.state = &roles.State{Policy: f.Policy, Masters: f.Masters}
+	s.state = &roles.State{Policy: f.Policy, FoundingMasters: f.Masters}
 	for _, id := range f.Founders {
 		s.enrol(id)
 	}
-	s.takeOffice(f.Masters[0])
+	s.becomeLeader(f.Masters[0])
 }
 
 func (s *simulation) enrol(id roles.NodeID) {
-	c := s.machines[id].Candidate
+	c := s.nodes[id].Candidate
 	s.state.Members = append(s.state.Members,
-		roles.Member{ID: id, Hostname: c.Hostname, StaticRole: c.StaticRole, Joined: s.joined, Approved: true})
+		roles.Member{ID: id, Hostname: c.Hostname, StaticRole: c.StaticRole, JoinIndex: s.joined, Approved: true})
 }
 
 // input is what the coordinator knows now.
 func (s *simulation) input() roles.Input {
 	in := roles.Input{
-		State: s.state.Clone(), Health: map[roles.NodeID]roles.Health{}, Now: s.now - s.office, Self: s.coordinator,
+		State: s.state.Clone(), Health: map[roles.NodeID]roles.Health{}, ObservedFor: s.now - s.leaderSince, Self: s.coordinator,
 	}
-	for id, m := range s.machines {
-		h := roles.Health{Alive: m.up && !m.cut, Unheard: !s.heard[id]}
-		if s.heard[id] {
+	for id, m := range s.nodes {
+		h := roles.Health{Alive: m.up && !m.partitioned, NoFacts: !s.observed[id]}
+		if s.observed[id] {
 			h.K8sReady, h.CAHash, h.Conflict, h.LANs = m.ready, m.caHash, m.Conflict, m.LANs
 			h.Stopped = !m.ready
 		}
-		h.HoldsLease, h.Votes, h.Volumes, h.Damaged = m.lease, m.votes, m.volumes, m.damaged
+		h.HoldsLease, h.Voter, h.HasVolumes, h.Corrupt = m.lease, m.voter, m.volumes, m.corrupt
 		member := s.memberOf(id)
 		switch {
 		case member == "":
-		case s.etcdServes():
-			h.EtcdMember, h.EtcdServing, h.EtcdDead = member, s.serves(id), !s.serves(id)
+		case s.isEtcdServing():
+			h.EtcdMember, h.EtcdServing, h.EtcdDead = member, s.isServing(id), !s.isServing(id)
 			if h.EtcdDead {
 				h.EtcdDeadFor = s.now - s.lastSeen[id]
 			}
 		case s.anyLists(member):
 			h.EtcdMember = member
 		}
-		if member != "" && h.Alive && s.heard[id] {
-			h.EtcdVoters = len(m.listed) + s.thirds()
+		if member != "" && h.Alive && s.observed[id] {
+			h.EtcdVoters = len(m.listed) + s.tiebreakerVotes()
 		}
-		h.EtcdSilentFor = s.silence(id)
+		h.EtcdPeersDownFor = s.etcdPeersDownFor(id)
 		if h.Alive {
 			h.AliveFor = s.now - s.lastSeen[id]
 		} else {
@@ -176,25 +176,25 @@ func (s *simulation) input() roles.Input {
 	return in
 }
 
-// damage takes the data of a master's Kubernetes, which never starts with them again.
-func (s *simulation) damage(id roles.NodeID) {
-	s.machines[id].damaged, s.machines[id].ready = true, false
+// corrupt takes the data of a master's Kubernetes, which never starts with them again.
+func (s *simulation) corrupt(id roles.NodeID) {
+	s.nodes[id].corrupt, s.nodes[id].ready = true, false
 }
 
 // wipe has a node wipe if it must, and says why.
 func (s *simulation) wipe(id roles.NodeID, state roles.State) (bool, string) {
-	m := s.machines[id]
+	m := s.nodes[id]
 	must, why := roles.MustWipe(state, id, m.data)
 	if must {
-		m.data, m.ready, m.damaged = roles.Data{}, false, false
+		m.data, m.ready, m.corrupt = roles.DataMarker{}, false, false
 	}
 	return must, why
 }
 
-// silence is for how long the coordinator has seen no other etcd than a machine's answer.
-func (s *simulation) silence(id roles.NodeID) time.Duration {
+// etcdPeersDownFor is for how long the coordinator has seen no other etcd than a machine's answer.
+func (s *simulation) etcdPeersDownFor(id roles.NodeID) time.Duration {
 	for _, owner := range s.etcd {
-		if owner != id && s.etcdServes() && s.serves(owner) {
+		if owner != id && s.isEtcdServing() && s.isServing(owner) {
 			delete(s.silent, id)
 			return 0
 		}
@@ -205,7 +205,9 @@ func (s *simulation) silence(id roles.NodeID) time.Duration {
 	return s.now - s.silent[id]
 }
 
-func (s *simulation) inService(id roles.NodeID) bool { return s.machines[id].up && !s.machines[id].cut }
+func (s *simulation) inService(id roles.NodeID) bool {
+	return s.nodes[id].up && !s.nodes[id].partitioned
+}
 
 func (s *simulation) memberOf(id roles.NodeID) string {
 	for member, owner := range s.etcd {
@@ -216,79 +218,79 @@ func (s *simulation) memberOf(id roles.NodeID) string {
 	return ""
 }
 
-// serves tells whether a machine's etcd answers: it has one only while its Kubernetes runs.
-func (s *simulation) serves(id roles.NodeID) bool { return s.inService(id) && s.machines[id].ready }
+// isServing tells whether a machine's etcd answers: it has one only while its Kubernetes runs.
+func (s *simulation) isServing(id roles.NodeID) bool { return s.inService(id) && s.nodes[id].ready }
 
-// etcdServes tells whether a majority of etcd's members is there.
-func (s *simulation) etcdServes() bool {
+// isEtcdServing tells whether a majority of etcd's members is there.
+func (s *simulation) isEtcdServing() bool {
 	serving := 0
 	for _, owner := range s.etcd {
-		if s.serves(owner) {
+		if s.isServing(owner) {
 			serving++
 		}
 	}
-	if serving > 0 && s.thirds() == 1 { // it goes with a machine that serves, if who keeps it is there
-		if keeper := s.state.ThirdVote.Keeper; keeper == "" || s.inService(keeper) {
+	if serving > 0 && s.tiebreakerVotes() == 1 { // it goes with a machine that serves, if who keeps it is there
+		if keeper := s.state.Tiebreaker.StoreNode; keeper == "" || s.inService(keeper) {
 			serving++
 		}
 	}
-	return serving > (len(s.etcd)+s.thirds())/2
+	return serving > (len(s.etcd)+s.tiebreakerVotes())/2
 }
 
-// thirds is 1 where etcd has a third member without data.
-func (s *simulation) thirds() int {
-	if s.state.ThirdVote != nil && s.state.ThirdVote.Member != "" {
+// tiebreakerVotes is 1 where etcd has a third member without data.
+func (s *simulation) tiebreakerVotes() int {
+	if s.state.Tiebreaker != nil && s.state.Tiebreaker.EtcdMember != "" {
 		return 1
 	}
 	return 0
 }
 
-// allServe tells whether the etcd of all these masters answers.
-func (s *simulation) allServe(masters []roles.NodeID) bool {
-	return s.etcdServes() && !slices.ContainsFunc(masters, func(id roles.NodeID) bool {
-		return !s.serves(id) || s.memberOf(id) == ""
+// allServing tells whether the etcd of all these masters answers.
+func (s *simulation) allServing(masters []roles.NodeID) bool {
+	return s.isEtcdServing() && !slices.ContainsFunc(masters, func(id roles.NodeID) bool {
+		return !s.isServing(id) || s.memberOf(id) == ""
 	})
 }
 
-// vote is the coordinator that gives two masters their third vote.
-func (s *simulation) vote() {
-	if s.state.ThirdVote == nil {
+// syncTiebreaker is the coordinator that gives two masters their third vote.
+func (s *simulation) syncTiebreaker() {
+	if s.state.Tiebreaker == nil {
 		return
 	}
 	next := s.state.Clone()
-	switch masters := next.Holders(); {
-	case !next.WantsThirdVote():
-		if s.thirds() == 0 || s.allServe(masters) {
-			next.ThirdVote = &roles.ThirdVote{N: next.ThirdVote.N}
+	switch masters := next.Masters(); {
+	case !next.NeedsTiebreaker():
+		if s.tiebreakerVotes() == 0 || s.allServing(masters) {
+			next.Tiebreaker = &roles.Tiebreaker{N: next.Tiebreaker.N}
 		}
-	case !next.ThirdVote.Placed():
-	case len(masters) >= 2 && s.allServe(slices.DeleteFunc(masters, next.AwaitsThirdVote)):
-		next.ThirdVote.Kept, next.ThirdVote.Member = true, "f"
+	case !next.Tiebreaker.IsAssigned():
+	case len(masters) >= 2 && s.allServing(slices.DeleteFunc(masters, next.IsWaitingForTiebreaker)):
+		next.Tiebreaker.Stored, next.Tiebreaker.EtcdMember = true, "f"
 	default:
-		next.ThirdVote.Kept = true
+		next.Tiebreaker.Stored = true
 	}
 	s.state = &next
 }
 
 // joinEtcd is a master that starts with its data or without.
 func (s *simulation) joinEtcd(id roles.NodeID) {
-	turns := s.state.LeavesSQLite() && s.state.CAHash() != ""
-	if (s.state.HasEtcd() || turns) && s.memberOf(id) == "" && (len(s.etcd) == 0 || s.etcdServes()) {
+	turns := s.state.IsMigratingToEtcd() && s.state.CAHash() != ""
+	if (s.state.HasEtcd() || turns) && s.memberOf(id) == "" && (len(s.etcd) == 0 || s.isEtcdServing()) {
 		s.members++
 		s.etcd[fmt.Sprintf("%x", s.members)] = id
-		s.machines[id].listed = nil
+		s.nodes[id].listed = nil
 	}
 	s.listEtcd()
 }
 
 // listEtcd is every server that looks who is in its etcd.
 func (s *simulation) listEtcd() {
-	if !s.etcdServes() {
+	if !s.isEtcdServing() {
 		return
 	}
 	for _, owner := range s.etcd {
-		if s.serves(owner) {
-			s.machines[owner].listed = slices.Sorted(maps.Keys(s.etcd))
+		if s.isServing(owner) {
+			s.nodes[owner].listed = slices.Sorted(maps.Keys(s.etcd))
 		}
 	}
 }
@@ -296,63 +298,63 @@ func (s *simulation) listEtcd() {
 // anyLists tells whether a live server had a member in its etcd when that last answered.
 func (s *simulation) anyLists(member string) bool {
 	return slices.ContainsFunc(s.ids(), func(id roles.NodeID) bool {
-		return s.inService(id) && s.memberOf(id) != "" && slices.Contains(s.machines[id].listed, member)
+		return s.inService(id) && s.memberOf(id) != "" && slices.Contains(s.nodes[id].listed, member)
 	})
 }
 
 // execute is a master that does what the replacement says, as it was when the master looked. It
 // reports whether it could.
 func (s *simulation) execute(r roles.Replacement) bool {
-	if m := s.machines[r.Old]; r.Step != roles.StepRemove || s.inService(r.Old) && m.ready {
+	if m := s.nodes[r.Old]; r.Step != roles.StepRemove || s.inService(r.Old) && m.ready {
 		return false
 	}
-	if s.state.HasEtcd() && len(s.etcd) > 0 && !s.etcdServes() && !s.goOnAlone(r) {
+	if s.state.HasEtcd() && len(s.etcd) > 0 && !s.isEtcdServing() && !s.forceNewCluster(r) {
 		return false
 	}
-	if !r.Begun {
+	if !r.Started {
 		s.apply(roles.BeginRemoval{Old: r.Old})
 		return false
 	}
-	if member := s.memberOf(r.Old); member != "" && member != r.Member {
-		s.apply(roles.NameMember{Old: r.Old, Member: member})
+	if member := s.memberOf(r.Old); member != "" && member != r.EtcdMember {
+		s.apply(roles.SetEtcdMember{Old: r.Old, EtcdMember: member})
 		return false
 	}
-	delete(s.etcd, r.Member)
+	delete(s.etcd, r.EtcdMember)
 	s.listEtcd()
 	s.apply(roles.AdvanceReplacement{Old: r.Old})
 	return true
 }
 
-// goOnAlone is the survivor of two that makes etcd its own, if its own list says that they were two.
-func (s *simulation) goOnAlone(r roles.Replacement) bool {
-	if r.Survivor == "" || !s.serves(r.Survivor) || s.memberOf(r.Survivor) == "" {
+// forceNewCluster is the survivor of two that makes etcd its own, if its own list says that they were two.
+func (s *simulation) forceNewCluster(r roles.Replacement) bool {
+	if r.Survivor == "" || !s.isServing(r.Survivor) || s.memberOf(r.Survivor) == "" {
 		return false
 	}
-	listed := s.machines[r.Survivor].listed
-	return len(listed) == 2 && s.thirds() == 0 && slices.Contains(listed, r.Member)
+	listed := s.nodes[r.Survivor].listed
+	return len(listed) == 2 && s.tiebreakerVotes() == 0 && slices.Contains(listed, r.EtcdMember)
 }
 
 // clear is a master that forgets what the nodes were that have wiped.
 func (s *simulation) clear() {
-	s.vote()
-	for id, m := range s.machines {
-		m.votes = s.inService(id) && s.state.Roles[id].IsMaster() // the voters follow the masters
+	s.syncTiebreaker()
+	for id, m := range s.nodes {
+		m.voter = s.inService(id) && s.state.Roles[id].IsMaster() // the voters follow the masters
 	}
-	for id, tenure := range s.state.Tenures {
-		m := s.machines[id]
-		if tenure.Cleared < tenure.N && s.inService(id) &&
-			(m.data.Epoch == 0 || m.data.Tenure == tenure.N) && !m.ready {
+	for id, generation := range s.state.RoleGenerations {
+		m := s.nodes[id]
+		if generation.Cleared < generation.N && s.inService(id) &&
+			(m.data.Epoch == 0 || m.data.RoleGeneration == generation.N) && !m.ready {
 			if member := s.memberOf(id); member != "" {
-				if !s.etcdServes() {
+				if !s.isEtcdServing() {
 					continue
 				}
 				delete(s.etcd, member)
 			}
-			if s.state.AwaitsThirdVote(id) {
+			if s.state.IsWaitingForTiebreaker(id) {
 				continue
 			}
 			next := s.state.Clone()
-			next.Tenures[id] = roles.Tenure{N: tenure.N, Cleared: tenure.N}
+			next.RoleGenerations[id] = roles.RoleGeneration{N: generation.N, Cleared: generation.N}
 			s.state = &next
 		}
 	}
@@ -364,29 +366,29 @@ func (s *simulation) recover(id roles.NodeID) {
 	next := s.state.Clone()
 	next.Replacement = nil
 	next.Epoch.Formed = false
-	for _, m := range next.Live() {
+	for _, m := range next.ActiveMembers() {
 		if m.ID == id || !next.Roles[m.ID].IsMaster() {
 			continue
 		}
 		if !s.inService(m.ID) {
 			next.Roles[m.ID] = roles.Worker
 		}
-		tenure := next.Tenures[m.ID]
-		tenure.N++ // a recovery has the cluster forget nobody before it has a CA
+		generation := next.RoleGenerations[m.ID]
+		generation.N++ // a recovery has the cluster forget nobody before it has a CA
 		if next.CAHash() == "" {
-			tenure.Cleared = tenure.N
+			generation.Cleared = generation.N
 		}
-		next.Tenures[m.ID] = tenure
-		s.machines[m.ID].ready = false
+		next.RoleGenerations[m.ID] = generation
+		s.nodes[m.ID].ready = false
 	}
 	s.state = &next
 	maps.DeleteFunc(s.etcd, func(_ string, owner roles.NodeID) bool { return owner != id })
 	s.listEtcd()
-	s.takeOffice(id)
+	s.becomeLeader(id)
 }
 
-// ask leaves a request in the ledger.
-func (s *simulation) ask(id roles.NodeID, request roles.Request) {
+// request leaves a request in the ledger.
+func (s *simulation) request(id roles.NodeID, request roles.Request) {
 	next := s.state.Clone()
 	next.Requests[id] = request
 	s.state = &next
@@ -432,7 +434,7 @@ func (s *simulation) revoke(id roles.NodeID) {
 	next.Members = slices.DeleteFunc(next.Members, func(m roles.Member) bool { return m.ID == id })
 	delete(next.Roles, id)
 	delete(next.Names, id)
-	delete(next.Tenures, id)
+	delete(next.RoleGenerations, id)
 	s.state = &next
 }
 

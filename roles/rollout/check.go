@@ -25,8 +25,8 @@ func Check(before, after State, by Author) error {
 		return nil
 	}
 	own := before
-	if lease := after.Leases[by.ID]; lease.Begun {
-		own = Apply(own, Begin{ID: by.ID, Fence: lease.Fence})
+	if lease := after.Leases[by.ID]; lease.Started {
+		own = Apply(own, BeginRestart{ID: by.ID, Fence: lease.Fence})
 	}
 	if !maps.EqualFunc(own.Leases, after.Leases, Lease.equal) || own.Fence != after.Fence {
 		return errors.New("only the coordinator says who may restart, and only who may says that it does")
@@ -34,10 +34,10 @@ func Check(before, after State, by Author) error {
 	if by.Master {
 		return nil
 	}
-	if hold, held := after.Holds[by.ID]; held && Truncate(hold.Reason, MaxReason) == hold.Reason {
-		own = Apply(own, Hold{ID: by.ID, Held: hold})
+	if hold, held := after.Holds[by.ID]; held && Truncate(hold.Reason, MaxReasonLength) == hold.Reason {
+		own = Apply(own, Hold{ID: by.ID, HoldInfo: hold})
 	}
-	if size := own.holdsSize(); size > before.holdsSize() && size > maxOwnHolds {
+	if size := own.holdsSize(); size > before.holdsSize() && size > maxWorkerHoldsSize {
 		return errors.New("too many nodes are held. Run `muster rollout resume NODE` for some of them")
 	}
 	expected, err := json.Marshal(own)

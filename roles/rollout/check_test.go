@@ -10,23 +10,23 @@ import (
 func TestWhoMayChangeWhat(t *testing.T) {
 	coordinator, master, worker := Author{"c", true, true}, Author{"m", true, false}, Author{"w", false, false}
 	v2 := Image{Digest: "d2", Version: "v2"}
-	before := Apply(State{}, Start{Target: Target{Image: v2}, Revision: "1"}, Ready{}, Grant{ID: "w", Image: v2}, Grant{ID: "m", Image: v2},
-		Hold{"w", Held{Reason: "a person said so"}})
+	before := Apply(State{}, Start{Target: Target{Image: v2}, Revision: "1"}, MarkStaged{}, GrantLease{ID: "w", Image: v2}, GrantLease{ID: "m", Image: v2},
+		Hold{"w", HoldInfo{Reason: "a person said so"}})
 	for _, c := range []struct {
 		what    string
 		change  Decision
 		allowed []Author
 	}{
 		{"another target", Start{Target: Target{Image: Image{Digest: "d3"}}, Revision: "2"}, []Author{coordinator, master}},
-		{"a pause", Hold{"", Held{Reason: "stop"}}, []Author{coordinator, master}},
-		{"that the worker stays as it is", Hold{"w", Held{Reason: "by hand"}}, []Author{coordinator, master, worker}},
-		{"that the other worker does", Hold{"x", Held{Reason: "by hand"}}, []Author{coordinator, master}},
+		{"a pause", Hold{"", HoldInfo{Reason: "stop"}}, []Author{coordinator, master}},
+		{"that the worker stays as it is", Hold{"w", HoldInfo{Reason: "by hand"}}, []Author{coordinator, master, worker}},
+		{"that the other worker does", Hold{"x", HoldInfo{Reason: "by hand"}}, []Author{coordinator, master}},
 		{"that the worker moves again", Resume{"w"}, []Author{coordinator, master}},
 		{"an undo", Undo{}, []Author{coordinator, master}},
-		{"a turn", Grant{ID: "x", Image: v2}, []Author{coordinator}},
-		{"the end of one", End{"w"}, []Author{coordinator}},
-		{"that the worker restarts", Begin{"w", 1}, []Author{coordinator, worker}},
-		{"that the master does", Begin{"m", 2}, []Author{coordinator, master}},
+		{"a turn", GrantLease{ID: "x", Image: v2}, []Author{coordinator}},
+		{"the end of one", ReleaseLease{"w"}, []Author{coordinator}},
+		{"that the worker restarts", BeginRestart{"w", 1}, []Author{coordinator, worker}},
+		{"that the master does", BeginRestart{"m", 2}, []Author{coordinator, master}},
 	} {
 		for _, by := range []Author{coordinator, master, worker} {
 			err := Check(before, Apply(before, c.change), by)

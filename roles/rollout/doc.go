@@ -1,6 +1,6 @@
 // Package rollout decides who in a site may restart, and when. Most of it is about how the site comes to its operating
 // system: which machine takes the image next, how many may be away meanwhile, and when all of them stop because the
-// image is bad. But a machine that a person restarts, and K3s on a master, take their turns by the same leases ([Wish]).
+// image is bad. But a machine that a person restarts, and K3s on a master, take their turns by the same leases ([RestartRequest]).
 //
 // Nothing here touches a machine. What the ledger holds, what the machines say of themselves and the time go in; the
 // coordinator's next decisions come out. The same input gives the same decisions on every machine.
@@ -8,19 +8,19 @@
 // # The way of an image
 //
 // A person, a tag or a resource in Kubernetes sets the [Target], once. Nobody tells the machines: every agent
-// asks [Look], over its own copy of the decisions, for the [Step] that its machine is in.
+// asks [Status], over its own copy of the decisions, for the [Step] that its machine is in.
 //
 //	staging ───► waiting ───► draining ───► restarting ───► soaking ───► done
-//	              ▲    [Grant]   │   [Begin]                      [End]
-//	              └──── [End] ───┘
+//	              ▲    [GrantLease]   │   [BeginRestart]                      [ReleaseLease]
+//	              └──── [ReleaseLease] ───┘
 //
-// The image first lies on every machine that lives ([Ready]). One machine tries it, the canary. Then the masters
+// The image first lies on every machine that lives ([MarkStaged]). One machine tries it, the canary. Then the masters
 // restart one after another, and then the workers, as many at once as the target allows. From Grant to End a machine
 // holds a lease, and the site does without it.
 //
 // # How it is driven
 //
-// The coordinator calls [Watch.Pass] and then [Next] whenever something changes, and at least every minute. It commits
+// The coordinator calls [Timers.Advance] and then [Next] whenever something changes, and at least every minute. It commits
 // what [Apply] makes of the decisions, if the [State] is still the one that they were made from. So two operators at
 // once, or a coordinator that froze, change nothing by mistake.
 //

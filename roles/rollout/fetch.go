@@ -19,12 +19,12 @@ func Fetchers(s Site) []string {
 	return slices.Concat(ids, failed)
 }
 
-// Wanted are the digests of the images that machines of the site still have to get, those that are off included. The
+// PendingDigests are the digests of the images that machines of the site still have to get, those that are off included. The
 // target is among them until all have arrived.
-func Wanted(s Site) (digests []string) {
+func PendingDigests(s Site) (digests []string) {
 	for _, m := range s.Machines {
 		switch step, image := s.step(m); {
-		case step == Done || step == Stays || image.Digest == "" || image.Digest == m.Runs.Digest:
+		case step == Done || step == Skipped || image.Digest == "" || image.Digest == m.Running.Digest:
 		case !slices.Contains(digests, image.Digest):
 			digests = append(digests, image.Digest)
 		}

@@ -10,31 +10,31 @@ func TestWhoHasItsTurnFirstFetchesForAll(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
 	s := newSimulation(2, 3, Image{Digest: "v1", Version: "v1"})
 	require.Empty(t, Fetchers(s.Site))
-	require.Empty(t, Wanted(s.Site))
+	require.Empty(t, PendingDigests(s.Site))
 
 	s.commit(Start{Target: Target{Image: v2}})
 	require.Equal(t, []string{"w1", "w2", "w3", "m2", "m1"}, Fetchers(s.Site), "the canary is a worker")
-	s.box("w1").Problem = "the registry is out of reach"
-	s.box("w2").Staged = "v2"
-	s.box("w3").Alive = false
+	s.node("w1").Problem = "the registry is out of reach"
+	s.node("w2").Staged = "v2"
+	s.node("w3").Alive = false
 	require.Equal(t, []string{"m2", "m1", "w1"}, Fetchers(s.Site))
 
 	for _, m := range s.Machines {
 		if m.ID != "w3" {
-			m.Runs = v2
+			m.Running = v2
 		}
 	}
 	require.Empty(t, Fetchers(s.Site))
-	require.Equal(t, []string{"v2"}, Wanted(s.Site), "one is off, and will want it")
-	s.box("w3").Runs = v2
-	require.Empty(t, Wanted(s.Site))
+	require.Equal(t, []string{"v2"}, PendingDigests(s.Site), "one is off, and will want it")
+	s.node("w3").Running = v2
+	require.Empty(t, PendingDigests(s.Site))
 }
 
 // The other image may be the cure.
 func TestAllMachinesFetchAnImageWhileKubernetesIsDown(t *testing.T) {
 	s := newSimulation(3, 2, Image{Digest: "v1", Version: "v1"})
 	for _, m := range s.Machines {
-		m.Well, m.Serves, m.Ill = 0, false, "K3s has ended 9 times in a row"
+		m.HealthyFor, m.Serving, m.UnhealthyReason = 0, false, "K3s has ended 9 times in a row"
 	}
 	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
 	require.ElementsMatch(t, []string{"m1", "m2", "m3", "w1", "w2"}, Fetchers(s.Site))
@@ -43,5 +43,5 @@ func TestAllMachinesFetchAnImageWhileKubernetesIsDown(t *testing.T) {
 	for _, m := range s.Machines {
 		m.Staged = "v2"
 	}
-	require.Contains(t, Next(s.Site), Ready{})
+	require.Contains(t, Next(s.Site), MarkStaged{})
 }

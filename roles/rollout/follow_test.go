@@ -13,49 +13,49 @@ import (
 const stable = "oci:registry.example/box:stable"
 
 // signed is what a publisher says of an image on its stable channel.
-func signed(digest, version string, said ...string) Published {
+func signed(digest, version string, annotations ...string) PublishedTag {
 	claim := map[string]string{"channel": "stable", "seq": "1"}
-	for i := 0; i < len(said); i += 2 {
-		claim[said[i]] = said[i+1]
+	for i := 0; i < len(annotations); i += 2 {
+		claim[annotations[i]] = annotations[i+1]
 	}
-	return Published{Image: Image{Digest: digest, Version: version}, Claims: []map[string]string{claim}}
+	return PublishedTag{Image: Image{Digest: digest, Version: version}, Claims: []map[string]string{claim}}
 }
 
 func TestASiteTakesWhatItsTagNamesInItsTurn(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	start := s.Now.Add(time.Hour)
 	v8 := signed("sha256:8", "v8", "start", start.Format(time.RFC3339), "hours", "48")
-	s.commit(Heed{s.Heed("5a17e", stable, v8)})
-	turn := s.State.Follow.Begins
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
+	turn := s.State.Followed.StartAt
 	require.False(t, turn.Before(start))
 	require.False(t, turn.After(start.Add(48*time.Hour)))
-	require.False(t, s.Due())
+	require.False(t, s.IsTagDue())
 	s.Now = turn
-	require.True(t, s.Due())
+	require.True(t, s.IsTagDue())
 
 	// The last target says how the site moves, but not who was left out.
 	s.State.Target = Target{Image: Image{Digest: "sha256:7"}, Soak: time.Hour, Only: Selector{"name": "m1"}}
-	s.commit(s.State.Take(stable, v8.Image, s.Now))
+	s.commit(s.State.StartFromOrigin(stable, v8.Image, s.Now))
 	require.Equal(t, Target{Image: v8.Image, Soak: time.Hour}, s.State.Target)
-	require.False(t, s.Due())
+	require.False(t, s.IsTagDue())
 
 	// What somebody has ended since does not come back (history S41).
 	s.commit(Start{Origin: "command line", Revision: "1"})
 	require.Empty(t, s.State.Target.Digest)
-	s.commit(Heed{s.Heed("5a17e", stable, v8)})
-	require.False(t, s.Due())
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
+	require.False(t, s.IsTagDue())
 }
 
 func TestWhyASiteDoesNotTakeWhatItsTagNames(t *testing.T) {
-	past := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)
+	entry := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)
 	for name, c := range map[string]struct {
-		found Published
+		found PublishedTag
 		why   string
 	}{
-		"nobody signed a policy":      {Published{Image: Image{Digest: "sha256:8"}, Claims: []map[string]string{{}}}, "cosign sign -a channel=stable"},
+		"nobody signed a policy":      {PublishedTag{Image: Image{Digest: "sha256:8"}, Claims: []map[string]string{{}}}, "cosign sign -a channel=stable"},
 		"the image of another tag":    {signed("sha256:8", "v8", "channel", "test"), "nobody has signed it"},
 		"it is held":                  {signed("sha256:8", "v8", "seq", "6", "hold", "it breaks NUC7"), "it breaks NUC7"},
-		"its time is over":            {signed("sha256:8", "v8", "seq", "6", "until", past), "ended on 2026-12-01"},
+		"its time is over":            {signed("sha256:8", "v8", "seq", "6", "until", entry), "ended on 2026-12-01"},
 		"it leaves out a version":     {signed("sha256:8", "v12", "seq", "6", "from", "v10"), "from v10 on, and m1 runs v9"},
 		"somebody shows an older one": {signed("sha256:6", "v6", "seq", "4"), "older than 5"},
 		"no number":                   {signed("sha256:8", "v8", "seq", "new"), `seq="new"`},
@@ -65,11 +65,11 @@ func TestWhyASiteDoesNotTakeWhatItsTagNames(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSimulation(1, 1, Image{Digest: "sha256:9", Version: "v9"})
-			s.State.Follow = Follow{Tag: stable, Sequence: 5}
-			s.commit(Heed{s.Heed("5a17e", stable, c.found)})
-			require.Contains(t, s.State.Follow.Reason, c.why)
-			require.GreaterOrEqual(t, s.State.Follow.Sequence, uint64(5), "an older policy counts no more")
-			require.False(t, s.Due())
+			s.State.Followed = TagState{Tag: stable, Sequence: 5}
+			s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, c.found)})
+			require.Contains(t, s.State.Followed.Reason, c.why)
+			require.GreaterOrEqual(t, s.State.Followed.Sequence, uint64(5), "an older policy counts no more")
+			require.False(t, s.IsTagDue())
 		})
 	}
 }
@@ -78,11 +78,11 @@ func TestTheNewestPolicyCounts(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	v8 := signed("sha256:8", "v8", "seq", "2", "hold", "wait")
 	v8.Claims = append(v8.Claims, signed("", "", "seq", "3").Claims[0], signed("", "", "seq", "1").Claims[0])
-	s.commit(Heed{s.Heed("5a17e", stable, v8)})
-	require.Equal(t, Follow{
-		Tag: stable, Image: v8.Image, Sequence: 3, Begins: s.State.Follow.Begins,
-	}, s.State.Follow)
-	require.True(t, s.Due())
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
+	require.Equal(t, TagState{
+		Tag: stable, Image: v8.Image, Sequence: 3, StartAt: s.State.Followed.StartAt,
+	}, s.State.Followed)
+	require.True(t, s.IsTagDue())
 }
 
 // Who signs in a hurry mistypes.
@@ -93,67 +93,67 @@ func TestAHoldThatCannotBeReadHolds(t *testing.T) {
 		s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 		v8 := signed("sha256:8", "v8")
 		v8.Claims = append(v8.Claims, typo)
-		s.commit(Heed{s.Heed("5a17e", stable, v8)})
-		require.Contains(t, s.State.Follow.Reason, "cannot be read")
-		require.False(t, s.Due())
+		s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
+		require.Contains(t, s.State.Followed.Reason, "cannot be read")
+		require.False(t, s.IsTagDue())
 	}
 }
 
 func TestAHoldReachesASiteThatWaitsForItsWindow(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	s.State.Target.Window = Window{Start: 20 * time.Hour, Length: 4 * time.Hour, Zone: time.UTC}
-	s.State.Past = []Past{{Origin: "command line"}}
+	s.State.History = []HistoryEntry{{Origin: "command line"}}
 	v8 := signed("sha256:8", "v8")
-	s.commit(Heed{s.Heed("5a17e", stable, v8)}, s.State.Take(stable, v8.Image, s.Now))
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)}, s.State.StartFromOrigin(stable, v8.Image, s.Now))
 	for range 60 {
-		s.minute()
+		s.tick()
 	}
-	s.commit(Heed{s.Heed("5a17e", stable, signed("sha256:8", "v8", "seq", "2", "hold", "it is bad"))})
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:8", "v8", "seq", "2", "hold", "it is bad"))})
 	for range 24 * 60 {
-		s.minute()
+		s.tick()
 	}
-	require.Equal(t, "v7", s.box("w1").Runs.Version)
-	require.Contains(t, LookAt(s.Site, "w1").Reason, "it is bad")
+	require.Equal(t, "v7", s.node("w1").Running.Version)
+	require.Contains(t, MachineProgress(s.Site, "w1").Reason, "it is bad")
 
 	// The mended image is for later, and whoever serves the tag may show what was there before.
 	later := s.Now.Add(1000 * time.Hour).Format(time.RFC3339)
-	for _, shown := range []Published{
+	for _, shown := range []PublishedTag{
 		signed("sha256:9", "v9", "seq", "3", "start", later), signed("sha256:9", "v9", "channel", "test"), v8,
 		signed("sha256:9", "v9", "seq", "3", "hold", "so is this one"), signed("sha256:9", "v9", "seq", "three"),
 		signed("sha256:7", "v7"),
 	} {
-		s.commit(Heed{s.Heed("5a17e", stable, shown)})
+		s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, shown)})
 		for range 24 * 60 {
-			s.minute()
+			s.tick()
 		}
-		require.Equal(t, "v7", s.box("w1").Runs.Version)
-		require.Contains(t, LookAt(s.Site, "w1").Reason, "it is bad")
+		require.Equal(t, "v7", s.node("w1").Running.Version)
+		require.Contains(t, MachineProgress(s.Site, "w1").Reason, "it is bad")
 	}
-	s.commit(Heed{s.Heed("5a17e", stable, signed("sha256:8", "v8", "seq", "4"))})
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:8", "v8", "seq", "4"))})
 	for range 24 * 60 {
-		s.minute()
+		s.tick()
 	}
-	require.Equal(t, "v8", s.box("w1").Runs.Version)
+	require.Equal(t, "v8", s.node("w1").Running.Version)
 }
 
 func TestWhatAPersonDecidesCountsUntilTheTagNamesAnotherImage(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	v8 := signed("sha256:8", "v8")
-	s.commit(Heed{s.Heed("5a17e", stable, v8)})
-	require.True(t, s.Due())
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
+	require.True(t, s.IsTagDue())
 	s.commit(Start{Target: Target{Image: Image{Digest: "sha256:10"}}, Origin: "command line", Revision: "1"})
-	require.False(t, s.Due())
-	s.commit(Heed{s.Heed("5a17e", stable, signed("sha256:9", "v9", "seq", "2"))})
-	require.True(t, s.Due())
+	require.False(t, s.IsTagDue())
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:9", "v9", "seq", "2"))})
+	require.True(t, s.IsTagDue())
 
 	// One that comes before the tag's, as its publisher asks, does not replace it.
-	s.commit(Heed{s.Heed("5a17e", stable, signed("sha256:11", "v11", "seq", "3", "from", "v8"))})
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:11", "v11", "seq", "3", "from", "v8"))})
 	s.commit(Start{Target: Target{Image: v8.Image}, Origin: "command line", Revision: "2"})
-	for _, b := range s.boxes {
-		b.Runs = v8.Image
+	for _, b := range s.nodes {
+		b.Running = v8.Image
 	}
-	s.commit(Heed{s.Heed("5a17e", stable, signed("sha256:11", "v11", "seq", "3", "from", "v8"))})
-	require.True(t, s.Due())
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:11", "v11", "seq", "3", "from", "v8"))})
+	require.True(t, s.IsTagDue())
 }
 
 func TestVersionsAreComparedAsPeopleReadThem(t *testing.T) {
@@ -178,31 +178,31 @@ func TestVersionsAreComparedAsPeopleReadThem(t *testing.T) {
 func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 	const sites, hours, noticed = 1000, 48, 2 * time.Hour
 	begin := newSimulation(1, 0, Image{}).Now
-	policy := Policy{Start: begin, Over: hours * time.Hour}
+	policy := ReleasePolicy{Start: begin, Spread: hours * time.Hour}
 	bad := Image{Digest: "sha256:8", Version: "v8"}
 	turns := make(map[int]time.Time, sites)
 	held := begin.Add(hours * time.Hour)
 	type outcome struct{ tried, ill int }
 	run := func(i int) (o outcome, halted time.Time) {
 		s := newSimulation(3, 7, Image{Digest: "sha256:7", Version: "v7"})
-		for n, b := range s.boxes {
+		for n, b := range s.nodes {
 			b.Model = fmt.Sprintf("model-%d", (i*7+n*n)%10)
 		}
 		s.Now, s.bad[bad.Digest] = turns[i], []string{"model-3"}
 		s.onCommit = func(d Decision) {
-			if begin, is := d.(Begin); is {
+			if begin, is := d.(BeginRestart); is {
 				o.tried++
-				if s.box(begin.ID).Model == "model-3" {
+				if s.node(begin.ID).Model == "model-3" {
 					o.ill++
 				}
 			}
 		}
-		s.commit(s.State.Take(stable, bad, s.Now))
+		s.commit(s.State.StartFromOrigin(stable, bad, s.Now))
 		for range 24 * 60 {
-			if s.minute(); s.State.Halted != "" {
+			if s.tick(); s.State.HaltReason != "" {
 				return o, s.Now
 			}
-			if Look(s.Site).Phase == PhaseDone {
+			if Status(s.Site).Phase == PhaseDone {
 				break
 			}
 		}
@@ -210,7 +210,7 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 	}
 	order := make([]int, 0, sites)
 	for i := range sites {
-		turns[i] = policy.Turn(fmt.Sprintf("site-%d", i), bad.Digest)
+		turns[i] = policy.StartTime(fmt.Sprintf("site-%d", i), bad.Digest)
 		order = append(order, i)
 	}
 	slices.SortFunc(order, func(a, b int) int { return turns[a].Compare(turns[b]) })

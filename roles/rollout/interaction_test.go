@@ -92,68 +92,68 @@ func (s *script) run(words []string) error {
 	}
 	switch words[0] {
 	case "image":
-		image := Image{Digest: "sha256:" + one, Version: one, Minor: number("k3s")}
-		s.images[one] = image.of(strings.FieldsFunc(options["for"], func(r rune) bool { return r == ',' }))
+		image := Image{Digest: "sha256:" + one, Version: one, K3sMinor: number("k3s")}
+		s.images[one] = image.withPlatforms(strings.FieldsFunc(options["for"], func(r rune) bool { return r == ',' }))
 	case "site":
 		s.simulation = newSimulation(number("masters"), number("workers"), s.images[options["runs"]])
-		s.onCommit = func(d Decision) { s.say(d.Say(s.Name)) }
+		s.onCommit = func(d Decision) { s.log(d.Describe(s.Name)) }
 	case "machine":
-		b := s.box(one)
+		node := s.node(one)
 		if model, has := options["model"]; has {
-			b.Model = model
+			node.Model = model
 		}
-		if processor, has := options["processor"]; has {
-			b.Platform = processor
+		if platform, has := options["processor"]; has {
+			node.Platform = platform
 		}
 		if runs, has := options["runs"]; has {
-			b.Runs, _ = s.images[runs].On(b.Platform)
+			node.Running, _ = s.images[runs].ForPlatform(node.Platform)
 		}
 		if minor := number("k3s"); minor > 0 {
-			b.Runs = Image{Minor: minor}
+			node.Running = Image{K3sMinor: minor}
 		}
-		_, b.Old = options["old"]
-		b.stuck = options["pods"] == "stay"
-		b.ill = options["network"] == "dead"
+		_, node.NeedsIntermediate = options["old"]
+		node.stuck = options["pods"] == "stay"
+		node.unhealthy = options["network"] == "dead"
 	case "bad":
-		image, _ := s.images[one].On(options["for"])
+		image, _ := s.images[one].ForPlatform(options["for"])
 		s.bad[image.Digest] = strings.Split(options["on"], ",")
 	case "unfit":
-		s.unfit[s.images[one].Digest] = strings.Split(options["on"], ",")
+		s.incompatible[s.images[one].Digest] = strings.Split(options["on"], ",")
 	case "configuration":
 		s.Configuration = one
-		_, s.spoilt[one] = options["bad"]
+		_, s.badConfigs[one] = options["bad"]
 	case "registry":
 		s.registry = one == "up"
 	case "start":
 		return s.start(s.images[one], options)
 	case "pause":
-		s.commit(Hold{one, Held{Reason: strings.ReplaceAll(options["reason"], "_", " ")}})
+		s.commit(Hold{one, HoldInfo{Reason: strings.ReplaceAll(options["reason"], "_", " ")}})
 	case "resume":
 		s.commit(Resume{one})
 	case "undo":
 		s.commit(Undo{})
 	case "off":
 		for _, name := range names {
-			b := s.box(name)
-			b.off, b.Alive, b.Well, b.boots = true, false, 0, bootMinutes
+			node := s.node(name)
+			node.off, node.Alive, node.HealthyFor, node.boots = true, false, 0, bootMinutes
 		}
 	case "on":
 		for _, name := range names {
-			b := s.box(name)
-			b.off, b.heals = false, healMinutes
+			node := s.node(name)
+			node.off, node.heals = false, healMinutes
 		}
 	case "remove":
 		s.remove(one)
 	case "coordinator":
-		s.Coordinator, s.Watch = one, Watch{}
+		s.Coordinator, s.Timers = one, StepTimers{}
 	case "rollback": // by hand, at the machine
-		b := s.box(one)
-		b.Runs, b.Before = b.Before, Image{}
-		s.commit(Hold{one, Held{Reason: "it was rolled back by hand"}})
+		node := s.node(one)
+		node.Running, node.Previous = node.Previous, Image{}
+		s.commit(Hold{one, HoldInfo{Reason: "it was rolled back by hand"}})
 	case "run":
 		d, err := time.ParseDuration(one)
 		for range int(d / time.Minute) {
-			s.minute()
+			s.tick()
 		}
 		return err
 	case "status":
@@ -165,7 +165,7 @@ func (s *script) run(words []string) error {
 }
 
 func (s *script) start(image Image, options map[string]string) error {
-	target := Target{Image: image, Via: s.images[options["via"]], UndoOnFailure: options["on-failure"] == "undo"}
+	target := Target{Image: image, Intermediate: s.images[options["via"]], UndoOnFailure: options["on-failure"] == "undo"}
 	share, percent := strings.CutSuffix(options["max"], "%")
 	if n, _ := strconv.Atoi(share); percent {
 		target.MaxUnavailable.Percent = n
@@ -191,21 +191,21 @@ func (s *script) start(image Image, options map[string]string) error {
 	if tag, has := options["tag"]; has {
 		origin, revision = "tag "+tag, image.Digest
 	}
-	if s.State.Heard[origin] == revision {
-		s.say("nothing new from " + origin)
+	if s.State.OriginRevisions[origin] == revision {
+		s.log("nothing new from " + origin)
 		return nil
 	}
 	s.commit(Start{Target: target, Origin: origin, Revision: revision})
 	return nil
 }
 
-// say prints a line with the time since the power came on.
-func (s *script) say(line string) {
+// log prints a line with the time since the power came on.
+func (s *script) log(line string) {
 	fmt.Fprintf(&s.out, "%02d:%02d  %s\n", int(s.lapsed.Hours()), int(s.lapsed.Minutes())%60, line)
 }
 
 func (s *script) status() {
-	report := Look(s.Site)
+	report := Status(s.Site)
 	fmt.Fprintf(&s.out, "%s", report.Phase)
 	if report.Reason != "" {
 		fmt.Fprintf(&s.out, ": %s", report.Reason)
@@ -213,7 +213,7 @@ func (s *script) status() {
 	fmt.Fprintln(&s.out)
 	table := tabwriter.NewWriter(&s.out, 0, 0, 2, ' ', 0)
 	for i, p := range report.Machines {
-		row := fmt.Sprintf("%s\t%s\t%s\t%s", p.ID, s.Machines[i].Runs.Version, p.Step, p.Reason)
+		row := fmt.Sprintf("%s\t%s\t%s\t%s", p.ID, s.Machines[i].Running.Version, p.Step, p.Reason)
 		fmt.Fprintln(table, strings.TrimRight(row, "\t"))
 	}
 	_ = table.Flush()

@@ -9,23 +9,23 @@ import (
 // its own limit, and the limits add up to less than the record holds (TestState_FitsOneRecordWhateverWorkersReport).
 // Sizes are in bytes of JSON.
 const (
-	// MaxDigest, MaxVersion, MaxModel and MaxReason limit the strings of a [Machine]. The caller applies them with
+	// MaxDigestLength, MaxVersionLength, MaxModelLength and MaxReasonLength limit the strings of a [Machine]. The caller applies them with
 	// [Truncate].
-	MaxDigest  = 80
-	MaxVersion = 64
-	MaxModel   = 128
-	MaxReason  = 512
+	MaxDigestLength  = 80
+	MaxVersionLength = 64
+	MaxModelLength   = 128
+	MaxReasonLength  = 512
 
 	maxLeases           = 100 // of workers
-	maxPast             = 10
+	maxHistory          = 10
 	maxFailures         = 8
 	maxQuarantine       = 24
 	maxQuarantineReason = 160
 
-	// maxOwnHolds limits the holds after a worker has added its own. The rest, up to maxHolds, is reserved for the
+	// maxWorkerHoldsSize limits the holds after a worker has added its own. The rest, up to maxHoldsSize, is reserved for the
 	// coordinator.
-	maxOwnHolds = 5 << 10
-	maxHolds    = 8 << 10
+	maxWorkerHoldsSize = 5 << 10
+	maxHoldsSize       = 8 << 10
 )
 
 // Truncate returns the longest prefix of text that takes at most limit bytes inside a JSON string. encoding/json writes
@@ -47,9 +47,9 @@ func Truncate(text string, limit int) string {
 	return text
 }
 
-// mayAdd reports whether a report of m may be added to a list of that length and limit. The second half of the list is
+// canAddEntry reports whether a report of m may be added to a list of that length and limit. The second half of the list is
 // reserved for trusted nodes.
-func (m *Machine) mayAdd(length, limit int) bool {
+func (m *Machine) canAddEntry(length, limit int) bool {
 	return !m.Untrusted || length < limit/2
 }
 

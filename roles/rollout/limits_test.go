@@ -31,25 +31,25 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 	longest := func(n, limit int) string { return Truncate(fmt.Sprint(n)+strings.Repeat("x", limit), limit) }
 	digest := "sha256:" + strings.Repeat("a", 64)
 	p := &planner{}
-	for n := range maxPast {
+	for n := range maxHistory {
 		p.decide(Start{Origin: "command line", Revision: fmt.Sprint(n), At: time.Now(), Target: NewTarget(Image{
-			Digest: digest, Version: "v1.2.3", Minor: 34, Source: "oci:registry.example.com/edge/os@" + digest,
+			Digest: digest, Version: "v1.2.3", K3sMinor: 34, Source: "oci:registry.example.com/edge/os@" + digest,
 			Platforms: map[string]string{"linux/amd64": digest, "linux/arm64": digest},
 		})})
 	}
 	for n := range maxLeases + 5 { // and five masters
 		// A rollback takes the lease's image from the node's facts.
-		image := Image{Digest: longest(n, MaxDigest), Version: longest(n, MaxVersion), Minor: 1 << 62}
-		p.decide(Grant{ID: id(n), Image: image})
-		p.decide(Begin{id(n), p.State.Fence})
+		image := Image{Digest: longest(n, MaxDigestLength), Version: longest(n, MaxVersionLength), K3sMinor: 1 << 62}
+		p.decide(GrantLease{ID: id(n), Image: image})
+		p.decide(BeginRestart{id(n), p.State.Fence})
 	}
 	for n := range 200 {
 		m := &Machine{ID: id(n)}
-		p.hold(m, Held{Reason: longest(n, MaxReason), Until: time.Now()})
-		p.halt(m, "%s", longest(n, 2*MaxReason))
-		p.decide(Quarantine{Misfit{longest(n, MaxDigest), longest(n, MaxModel), strings.Repeat("<", 2*MaxReason), m.ID}})
-		p.decide(Fail{Failure{ForRestart, longest(n, MaxDigest), m.ID}})
-		p.decide(Fail{Failure{ForConfiguration, longest(n, MaxDigest), m.ID}})
+		p.hold(m, HoldInfo{Reason: longest(n, MaxReasonLength), Until: time.Now()})
+		p.halt(m, "%s", longest(n, 2*MaxReasonLength))
+		p.decide(Quarantine{QuarantineEntry{longest(n, MaxDigestLength), longest(n, MaxModelLength), strings.Repeat("<", 2*MaxReasonLength), m.ID}})
+		p.decide(RecordFailure{Failure{KindReboot, longest(n, MaxDigestLength), m.ID}})
+		p.decide(RecordFailure{Failure{KindConfiguration, longest(n, MaxDigestLength), m.ID}})
 	}
 	text, err := json.Marshal(p.State)
 	require.NoError(t, err)
@@ -61,45 +61,45 @@ func TestCheck_LimitsTheHoldsOfAllWorkersTogether(t *testing.T) {
 	var state State
 	hold := func(n int, reason string) error {
 		worker := Author{ID: fmt.Sprint("w", n)}
-		next := Apply(state, Hold{worker.ID, Held{Reason: reason}})
+		next := Apply(state, Hold{worker.ID, HoldInfo{Reason: reason}})
 		err := Check(state, next, worker)
 		if err == nil {
 			state = next
 		}
 		return err
 	}
-	require.Error(t, hold(0, strings.Repeat("<", MaxReason)), "JSON has six bytes for each")
+	require.Error(t, hold(0, strings.Repeat("<", MaxReasonLength)), "JSON has six bytes for each")
 	for n := range 100 {
-		_ = hold(n, strings.Repeat("x", MaxReason)) // most are refused
+		_ = hold(n, strings.Repeat("x", MaxReasonLength)) // most are refused
 	}
 	require.NotEmpty(t, state.Holds)
-	require.LessOrEqual(t, state.holdsSize(), maxOwnHolds)
+	require.LessOrEqual(t, state.holdsSize(), maxWorkerHoldsSize)
 
-	state = Apply(state, Hold{"x", Held{Reason: strings.Repeat("x", maxOwnHolds)}}, Grant{ID: "w"})
-	require.NoError(t, Check(state, Apply(state, Begin{"w", 1}), Author{ID: "w"}), "full holds block nothing else")
+	state = Apply(state, Hold{"x", HoldInfo{Reason: strings.Repeat("x", maxWorkerHoldsSize)}}, GrantLease{ID: "w"})
+	require.NoError(t, Check(state, Apply(state, BeginRestart{"w", 1}), Author{ID: "w"}), "full holds block nothing else")
 }
 
 func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
-	first := []Failure{{ForConfiguration, "c2", "w1"}, {ForRestart, "v2", "w1"}}
-	for _, kind := range []Kind{ForConfiguration, ForRestart} {
+	first := []Failure{{KindConfiguration, "c2", "w1"}, {KindReboot, "v2", "w1"}}
+	for _, kind := range []LeaseKind{KindConfiguration, KindReboot} {
 		for _, tried := range []string{"c2", "v2", "other"} {
 			for _, claimsSuccess := range []bool{false, true} {
-				s := wishes(has("w2", Lease{Fence: 1, Kind: kind, Image: Image{Digest: tried}, Begun: true}), machine("w2", back(1)))
+				s := testSite(withLease("w2", Lease{Fence: 1, Kind: kind, Image: Image{Digest: tried}, Started: true}), withMachine("w2", completed(1)))
 				s.Configuration, s.State.Failures = "c2", first
 				if claimsSuccess {
-					s.machine("w2").Configuration, s.machine("w2").Runs.Digest = tried, tried
+					s.machine("w2").Configuration, s.machine("w2").Running.Digest = tried, tried
 				}
 				require.Subset(t, Apply(s.State, Next(s)...).Failures, first, "%s %s %v", kind, tried, claimsSuccess)
 			}
 		}
 	}
 
-	state := State{Failures: first, Quarantine: []Misfit{{"v2", "nuc", "does not boot", "w1"}}}
+	state := State{Failures: first, Quarantine: []QuarantineEntry{{"v2", "nuc", "does not boot", "w1"}}}
 	quarantined := state.Quarantine[0]
 	for n := range 100 {
 		other := fmt.Sprint("x", n)
-		state = Apply(state, Fail{Failure{ForRestart, other, other}},
-			Quarantine{Misfit{"v2", "nuc", "", other}}, Quarantine{Misfit{"v2", other, "", other}})
+		state = Apply(state, RecordFailure{Failure{KindReboot, other, other}},
+			Quarantine{QuarantineEntry{"v2", "nuc", "", other}}, Quarantine{QuarantineEntry{"v2", other, "", other}})
 	}
 	require.Subset(t, state.Failures, first)
 	require.Contains(t, state.Quarantine, quarantined)
@@ -109,44 +109,44 @@ func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
 func TestFailures_UntrustedWorkersLeaveRoomForOthers(t *testing.T) {
 	p := &planner{}
 	report := func(m *Machine) {
-		p.recordFailure(m, Failure{ForRestart, "image of " + m.ID, m.ID})
+		p.recordFailure(m, Failure{KindReboot, "image of " + m.ID, m.ID})
 		p.quarantine(m, Image{Digest: "v2"}, "bad")
 	}
 	for n := range 100 {
 		report(&Machine{ID: fmt.Sprint("x", n), Model: fmt.Sprint(n), Untrusted: true})
 	}
 	report(&Machine{ID: "w1", Model: "nuc"})
-	require.Equal(t, "w1", p.State.Failure(ForRestart, "image of w1").On)
-	require.Contains(t, p.State.Quarantine, Misfit{"v2", "nuc", "bad", "w1"})
+	require.Equal(t, "w1", p.State.Failure(KindReboot, "image of w1").Node)
+	require.Contains(t, p.State.Quarantine, QuarantineEntry{"v2", "nuc", "bad", "w1"})
 }
 
 func TestFailures_WithdrawnFailureDoesNotHideARealOne(t *testing.T) {
-	s := wishes(has("w2", Lease{Fence: 1, Kind: ForConfiguration, Image: Image{Digest: "c2"}, Begun: true}), machine("w2", back(1)))
-	s.Configuration, s.State.Failures = "c2", []Failure{{ForConfiguration, "c2", "w1"}}
+	s := testSite(withLease("w2", Lease{Fence: 1, Kind: KindConfiguration, Image: Image{Digest: "c2"}, Started: true}), withMachine("w2", completed(1)))
+	s.Configuration, s.State.Failures = "c2", []Failure{{KindConfiguration, "c2", "w1"}}
 	s.machine("w1").Configuration = "c2"
-	require.Equal(t, []Failure{{ForConfiguration, "c2", "w2"}}, Apply(s.State, Next(s)...).Failures)
+	require.Equal(t, []Failure{{KindConfiguration, "c2", "w2"}}, Apply(s.State, Next(s)...).Failures)
 }
 
 func TestNext_DeletesWhatARemovedNodeCaused(t *testing.T) {
 	caused := func(id string) []Decision {
 		return []Decision{
-			Hold{id, Held{Reason: "idle"}},
-			Fail{Failure{ForRestart, "image of " + id, id}},
-			Quarantine{Misfit{"v2", "model of " + id, "bad", id}},
+			Hold{id, HoldInfo{Reason: "idle"}},
+			RecordFailure{Failure{KindReboot, "image of " + id, id}},
+			Quarantine{QuarantineEntry{"v2", "model of " + id, "bad", id}},
 			Halt{Reason: id + " rolled back", By: id},
 		}
 	}
 	after := func(decisions ...Decision) State {
-		s := wishes()
+		s := testSite()
 		s.State = Apply(State{}, decisions...)
 		return Apply(s.State, Next(s)...)
 	}
-	text, err := json.Marshal(after(append(caused("gone"), Grant{ID: "gone", Kind: ForRestart})...))
+	text, err := json.Marshal(after(append(caused("gone"), GrantLease{ID: "gone", Kind: KindReboot})...))
 	require.NoError(t, err)
 	require.NotContains(t, string(text), "gone")
 
 	both := after(append(caused("gone"), caused("w1")...)...)
-	require.NotEmpty(t, both.Halted, "w1 is a second cause")
+	require.NotEmpty(t, both.HaltReason, "w1 is a second cause")
 	require.Len(t, both.Holds, 1)
 	require.Len(t, both.Failures, 1)
 	require.Len(t, both.Quarantine, 1)
@@ -156,10 +156,10 @@ func TestNext_DeletesWhatARemovedNodeCaused(t *testing.T) {
 func TestNext_UntrustedWorkerCannotRollBackTheSite(t *testing.T) {
 	for _, untrusted := range []bool{false, true} {
 		v2 := Image{Digest: "v2", Version: "v2"}
-		s := wishes(has("w1", Lease{Fence: 1, Image: v2, Begun: true}), machine("w1", back(1)))
+		s := testSite(withLease("w1", Lease{Fence: 1, Image: v2, Started: true}), withMachine("w1", completed(1)))
 		s.State.Target, s.machine("w1").Untrusted = Target{Image: v2, UndoOnFailure: true}, untrusted
 		after := Apply(s.State, Next(s)...)
-		require.NotEmpty(t, after.Halted)
+		require.NotEmpty(t, after.HaltReason)
 		require.Equal(t, !untrusted, after.Undo)
 	}
 }

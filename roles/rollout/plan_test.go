@@ -13,16 +13,16 @@ import (
 
 // TestHoursOf250Machines compares the pace of one machine after another with that of a tenth of the workers at once.
 func TestHoursOf250Machines(t *testing.T) {
-	hours := func(pace Share) float64 {
-		s := newSimulation(3, 247, Image{Digest: "v1", Version: "v1", Minor: 33})
-		s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2", Minor: 33}, MaxUnavailable: pace}})
-		for slices.ContainsFunc(s.Machines, func(m *Machine) bool { return m.Runs.Digest != "v2" || m.Well == 0 }) {
-			s.minute()
+	hours := func(pace IntOrPercent) float64 {
+		s := newSimulation(3, 247, Image{Digest: "v1", Version: "v1", K3sMinor: 33})
+		s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2", K3sMinor: 33}, MaxUnavailable: pace}})
+		for slices.ContainsFunc(s.Machines, func(m *Machine) bool { return m.Running.Digest != "v2" || m.HealthyFor == 0 }) {
+			s.tick()
 			require.Less(t, s.lapsed, 48*time.Hour)
 		}
 		return s.lapsed.Hours()
 	}
-	one, tenth := hours(Share{Count: 1}), hours(Share{Percent: 10})
+	one, tenth := hours(IntOrPercent{Count: 1}), hours(IntOrPercent{Percent: 10})
 	t.Logf("250 machines: %.1f hours one at a time, %.1f hours with a tenth of the workers at once", one, tenth)
 	require.Greater(t, one, 10*tenth)
 }
@@ -54,7 +54,7 @@ func TestTheWindowOpensByTheClockOnTheWall(t *testing.T) {
 		{"on the day on which it goes back", sundays, "2026-10-25 03:59", "2026-10-25 03:00", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			opens, open := c.window.opens(at(c.now))
+			opens, open := c.window.nextOpening(at(c.now))
 			require.Equal(t, c.open, open)
 			require.Equal(t, c.opens, opens.In(berlin).Format("2006-01-02 15:04"))
 		})
@@ -62,39 +62,39 @@ func TestTheWindowOpensByTheClockOnTheWall(t *testing.T) {
 }
 
 func TestAShareIsAtLeastOne(t *testing.T) {
-	require.Equal(t, 1, Share{}.of(250))
-	require.Equal(t, 1, Share{Percent: 10}.of(9))
-	require.Equal(t, 25, Share{Percent: 10}.of(250))
-	require.Equal(t, 3, Share{Count: 3}.of(250))
+	require.Equal(t, 1, IntOrPercent{}.resolve(250))
+	require.Equal(t, 1, IntOrPercent{Percent: 10}.resolve(9))
+	require.Equal(t, 25, IntOrPercent{Percent: 10}.resolve(250))
+	require.Equal(t, 3, IntOrPercent{Count: 3}.resolve(250))
 }
 
 // It fetches the image again, and nobody waits for that.
 func TestWhoLostTheImageGivesItsTurnBack(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"}).Site
-	s.State = Apply(s.State, Start{Target: Target{Image: v2}}, Ready{}, Grant{ID: "w1", Image: v2})
-	require.Equal(t, Draining, LookAt(s, "w1").Step)
+	s.State = Apply(s.State, Start{Target: Target{Image: v2}}, MarkStaged{}, GrantLease{ID: "w1", Image: v2})
+	require.Equal(t, Draining, MachineProgress(s, "w1").Step)
 	s.State = Apply(s.State, Next(s)...)
-	require.Equal(t, Staging, LookAt(s, "w1").Step)
+	require.Equal(t, Staging, MachineProgress(s, "w1").Step)
 }
 
 func TestATurnLastsForAsLongAsPodsMayTake(t *testing.T) {
 	s := newSimulation(1, 2, Image{Digest: "sha256:7", Version: "v7"})
-	s.box("w1").stuck = true
+	s.node("w1").stuck = true
 	s.commit(Start{Target: Target{
 		Image: Image{Digest: "sha256:8", Version: "v8"}, Only: Selector{"name": "w1"}, DrainTimeout: 30 * time.Minute,
 	}, Origin: "test"})
-	s.box("w1").Labels = map[string]string{"name": "w1"}
+	s.node("w1").Labels = map[string]string{"name": "w1"}
 	turn := func() bool { _, has := s.State.Leases["w1"]; return has }
 	for !turn() {
-		s.minute()
+		s.tick()
 	}
 	for range 30 {
-		s.minute()
+		s.tick()
 		require.True(t, turn())
 	}
 	for range 15 {
-		s.minute()
+		s.tick()
 	}
 	require.False(t, turn(), "another one has it")
 }
@@ -104,30 +104,30 @@ func TestAMasterThatIsIllFetchesTheImageAllTheSame(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"})
 	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
 	m := s.Machines[0]
-	m.Well, m.Ill = 0, "its API server is not ready"
-	report := Look(s.Site)
+	m.HealthyFor, m.UnhealthyReason = 0, "its API server is not ready"
+	report := Status(s.Site)
 	require.Equal(t, PhaseStaging, report.Phase)
 	require.Empty(t, report.Reason)
 	require.Equal(t, Progress{ID: m.ID, Step: Staging, Image: s.State.Target.Image}, report.Machines[0])
 	m.Problem = "its disk is full"
-	require.Equal(t, "nobody restarts before m1, a master, has v2: its disk is full", Look(s.Site).Reason)
+	require.Equal(t, "nobody restarts before m1, a master, has v2: its disk is full", Status(s.Site).Reason)
 }
 
 // The ledger refuses a record of more than 64 KiB (decisions.MaxValueSize), and with it every decision about restarts.
 func TestTheRecordOfALargeSiteFitsIntoTheLedger(t *testing.T) {
 	digest := func(n int) string { return fmt.Sprintf("sha256:%064d", n) }
-	s := newSimulation(1, 600, Image{Digest: digest(1), Version: "v1.2.3", Minor: 33})
-	for i, b := range s.boxes {
+	s := newSimulation(1, 600, Image{Digest: digest(1), Version: "v1.2.3", K3sMinor: 33})
+	for i, b := range s.nodes {
 		b.ID = fmt.Sprintf("12D3KooW%044d", i)
 	}
-	s.Coordinator = s.boxes[0].ID
+	s.Coordinator = s.nodes[0].ID
 	s.commit(Start{Target: Target{
-		Image:          Image{Digest: digest(2), Version: "v1.2.4", Minor: 33, Source: "oci:registry.example.com/edge/box:v1.2.4"},
-		MaxUnavailable: Share{Percent: 100},
+		Image:          Image{Digest: digest(2), Version: "v1.2.4", K3sMinor: 33, Source: "oci:registry.example.com/edge/box:v1.2.4"},
+		MaxUnavailable: IntOrPercent{Percent: 100},
 	}})
 	most := 0
 	for most < maxLeases {
-		s.minute()
+		s.tick()
 		require.Less(t, s.lapsed, time.Hour)
 		most = max(most, len(s.State.Leases))
 		text, err := json.Marshal(s.State)
@@ -139,15 +139,15 @@ func TestTheRecordOfALargeSiteFitsIntoTheLedger(t *testing.T) {
 func TestWhatIsOverLeavesTheRecord(t *testing.T) {
 	s := newSimulation(1, 3, Image{Digest: "v1", Version: "v1"})
 	s.commit(
-		Hold{"", Held{Reason: "the weekend", Until: s.Now.Add(time.Minute)}}, Halt{Reason: "somebody has to look"},
-		Hold{"w1", Held{Reason: "it was removed later"}}, Hold{"w2", Held{Reason: "it was idle", Until: s.Now.Add(time.Minute)}},
-		Hold{"w3", Held{Reason: "somebody holds it"}},
+		Hold{"", HoldInfo{Reason: "the weekend", Until: s.Now.Add(time.Minute)}}, Halt{Reason: "somebody has to look"},
+		Hold{"w1", HoldInfo{Reason: "it was removed later"}}, Hold{"w2", HoldInfo{Reason: "it was idle", Until: s.Now.Add(time.Minute)}},
+		Hold{"w3", HoldInfo{Reason: "somebody holds it"}},
 	)
 	s.remove("w1")
-	s.minute()
+	s.tick()
 	require.Equal(t, []string{"", "w2", "w3"}, slices.Sorted(maps.Keys(s.State.Holds)))
 	s.Now = s.Now.Add(24 * time.Hour)
-	s.minute()
+	s.tick()
 	require.Equal(t, []string{"", "w3"}, slices.Sorted(maps.Keys(s.State.Holds)))
-	require.Equal(t, "somebody has to look", s.State.Halted)
+	require.Equal(t, "somebody has to look", s.State.HaltReason)
 }

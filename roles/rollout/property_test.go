@@ -9,158 +9,158 @@ import (
 	"pgregory.net/rapid"
 )
 
-// history is a simulation to which anything may happen at any time.
-type history struct {
+// stateMachine is a simulation to which anything may happen at any time.
+type stateMachine struct {
 	*simulation
 	images  []Image
 	commits int
-	max     Share
+	max     IntOrPercent
 	// aside are those whom a person has told the site not to wait for.
 	aside map[string]bool
 	// tries are those who took the site's present configuration.
 	tries map[string]bool
 
-	looked   []Decision // by a coordinator that froze before it proposed them (history S14)
-	lookedAt int
+	staleSite  []Decision // by a coordinator that froze before it proposed them (history S14)
+	staleIndex int
 }
 
-func newHistory(t *rapid.T) *history {
+func newStateMachine(t *rapid.T) *stateMachine {
 	masters, workers := rapid.SampledFrom([]int{1, 3, 5}).Draw(t, "masters"), rapid.IntRange(0, 5).Draw(t, "workers")
-	h := &history{aside: map[string]bool{}, tries: map[string]bool{}, max: Share{Count: rapid.IntRange(1, 3).Draw(t, "max")}}
+	h := &stateMachine{aside: map[string]bool{}, tries: map[string]bool{}, max: IntOrPercent{Count: rapid.IntRange(1, 3).Draw(t, "max")}}
 	for i := range 6 {
-		image := Image{Digest: fmt.Sprintf("d%d", i), Version: fmt.Sprintf("v%d", i), Minor: 33 + i/2}
-		served := rapid.IntRange(0, len(processors)).Draw(t, "served")
+		image := Image{Digest: fmt.Sprintf("d%d", i), Version: fmt.Sprintf("v%d", i), K3sMinor: 33 + i/2}
+		served := rapid.IntRange(0, len(platforms)).Draw(t, "served")
 		if i == 0 && served > 0 {
-			served = len(processors)
+			served = len(platforms)
 		}
-		h.images = append(h.images, image.of(processors[:served]))
+		h.images = append(h.images, image.withPlatforms(platforms[:served]))
 	}
 	h.simulation = newSimulation(masters, workers, h.images[0])
-	for _, b := range h.boxes {
-		b.Model = rapid.SampledFrom([]string{"nuc", "pi"}).Draw(t, "model")
-		b.Platform = rapid.SampledFrom(processors).Draw(t, "processor")
-		b.Runs, _ = h.images[0].On(b.Platform)
+	for _, node := range h.nodes {
+		node.Model = rapid.SampledFrom([]string{"nuc", "pi"}).Draw(t, "model")
+		node.Platform = rapid.SampledFrom(platforms).Draw(t, "processor")
+		node.Running, _ = h.images[0].ForPlatform(node.Platform)
 	}
 	h.onCommit = func(d Decision) { h.check(t, d) }
 	return h
 }
 
-// processors are those of the site's machines. Some images are for the first one alone.
-var processors = []string{"amd64", "arm64"}
+// platforms are those of the site's machines. Some images are for the first one alone.
+var platforms = []string{"amd64", "arm64"}
 
-// of is an image with one of its own for each processor, or for every machine where none is named.
-func (i Image) of(processors []string) Image {
-	for _, processor := range processors {
-		set(&i.Platforms, processor, i.Digest+"-"+processor)
+// withPlatforms is an image with one of its own for each processor, or for every machine where none is named.
+func (i Image) withPlatforms(platforms []string) Image {
+	for _, platform := range platforms {
+		setKey(&i.Platforms, platform, i.Digest+"-"+platform)
 	}
 	return i
 }
 
 // check holds every decision against what is true.
-func (h *history) check(t *rapid.T, d Decision) {
+func (h *stateMachine) check(t *rapid.T, d Decision) {
 	h.commits++
 	switch d := d.(type) {
-	case End:
-		b, lease := h.box(d.ID), h.State.Leases[d.ID]
-		if b == nil || !lease.Begun || !b.gone {
+	case ReleaseLease:
+		node, lease := h.node(d.ID), h.State.Leases[d.ID]
+		if node == nil || !lease.Started || !node.gone {
 			return
 		}
-		spared := lease.Kind == ForK3s || lease.Kind == ForConfiguration || lease.Kind == ForRestart && !b.Master
-		require.True(t, spared && h.lasts(b.Machine) >= spareWithin,
+		spared := lease.Kind == KindK3sRestart || lease.Kind == KindConfiguration || lease.Kind == KindReboot && !node.Master
+		require.True(t, spared && h.timeInStep(node.Machine) >= requestedRestartTimeout,
 			"%s is not well since it restarted, and its lease ends", d.ID)
 		h.aside[d.ID] = true
-		b.gone = b.tried == lease.Fence // else it was cut off, and finds no turn when it is back
+		node.gone = node.tried == lease.Fence // else it was cut off, and finds no turn when it is back
 	case Hold:
 		h.aside[d.ID] = true
 	case Resume:
 		delete(h.aside, d.ID)
-	case Begin:
-		h.checkBegin(t, h.box(d.ID), h.State.Leases[d.ID])
+	case BeginRestart:
+		h.checkBegin(t, h.node(d.ID), h.State.Leases[d.ID])
 	}
 }
 
-func (h *history) checkBegin(t *rapid.T, b *box, lease Lease) {
-	if lease.Kind == ForConfiguration && lease.Image.Digest == h.Configuration {
-		h.tries[b.ID] = true
-		require.True(t, !h.spoilt[h.Configuration] || len(h.tries) == 1, "%s takes what another machine did not stay with", b.ID)
+func (h *stateMachine) checkBegin(t *rapid.T, node *simNode, lease Lease) {
+	if lease.Kind == KindConfiguration && lease.Image.Digest == h.Configuration {
+		h.tries[node.ID] = true
+		require.True(t, !h.badConfigs[h.Configuration] || len(h.tries) == 1, "%s takes what another machine did not stay with", node.ID)
 	}
 	image := lease.Image
-	require.True(t, lease.Kind != ForTarget || b.Staged == image.Digest || b.Before.Digest == image.Digest,
-		"%s restarts into an image that it does not have", b.ID)
+	require.True(t, lease.Kind != KindUpgrade || node.Staged == image.Digest || node.Previous.Digest == image.Digest,
+		"%s restarts into an image that it does not have", node.ID)
 	for _, bad := range h.State.Quarantine {
-		require.False(t, bad.Digest == image.Digest && bad.Model == b.Model, "%s tries what is in quarantine", b.ID)
+		require.False(t, bad.Digest == image.Digest && bad.Model == node.Model, "%s tries what is in quarantine", node.ID)
 	}
-	workers, away := 0, 0
-	for _, o := range h.boxes {
-		require.False(t, o != b && o.gone && o.Master && b.Master, "%s restarts while %s, another master, is away", b.ID,
+	workers, unavailable := 0, 0
+	for _, o := range h.nodes {
+		require.False(t, o != node && o.gone && o.Master && node.Master, "%s restarts while %s, another master, is away", node.ID,
 			o.ID)
 		if !o.Master {
 			workers++
 			if o.gone && !h.aside[o.ID] {
-				away++
+				unavailable++
 			}
 		}
 	}
-	if !b.Master && lease.Kind == ForTarget {
-		require.Less(t, away, h.max.of(workers), "%s is one too many", b.ID)
+	if !node.Master && lease.Kind == KindUpgrade {
+		require.Less(t, unavailable, h.max.resolve(workers), "%s is one too many", node.ID)
 	}
 }
 
-// pass is some time, with what must hold at each of its minutes.
-func (h *history) pass(t *rapid.T, minutes int) {
+// advance is some time, with what must hold at each of its minutes.
+func (h *stateMachine) advance(t *rapid.T, minutes int) {
 	for range minutes {
-		h.minute()
+		h.tick()
 		if more := h.again(); len(more) > 0 {
 			t.Fatalf("the plan is carried out, and not done: %+v", more)
 		}
 		h.checkVersions(t)
 	}
-	for _, p := range Look(h.Site).Machines {
-		arrived := h.State.Target.Digest == "" || h.State.Target.Is(p.Image.Digest)
+	for _, p := range Status(h.Site).Machines {
+		arrived := h.State.Target.Digest == "" || h.State.Target.Matches(p.Image.Digest)
 		require.True(t, p.Reason != "" || p.Step == Staging || p.Step == Draining || arrived, "%+v says nothing", p)
 	}
 }
 
-func (h *history) again() []Decision {
-	if !h.quorum() {
+func (h *stateMachine) again() []Decision {
+	if !h.hasQuorum() {
 		return nil
 	}
 	return Next(h.Site)
 }
 
 // checkVersions is Kubernetes' version skew policy, of all whose K3s serves.
-func (h *history) checkVersions(t *rapid.T) {
-	for _, a := range h.boxes {
-		for _, b := range h.boxes {
-			if !a.Master || a.Well == 0 || b.Well == 0 {
+func (h *stateMachine) checkVersions(t *rapid.T) {
+	for _, a := range h.nodes {
+		for _, node := range h.nodes {
+			if !a.Master || a.HealthyFor == 0 || node.HealthyFor == 0 {
 				continue
 			}
-			newest := a.Runs.Minor
-			if b.Master {
+			newest := a.Running.K3sMinor
+			if node.Master {
 				newest++
 			}
-			if b.Runs.Minor > newest {
-				t.Fatalf("K3s 1.%d on %s is too new for %s", b.Runs.Minor, b.ID, a.ID)
+			if node.Running.K3sMinor > newest {
+				t.Fatalf("K3s 1.%d on %s is too new for %s", node.Running.K3sMinor, node.ID, a.ID)
 			}
 		}
 	}
 }
 
-func (h *history) pick(t *rapid.T, fit func(*box) bool) *box {
+func (h *stateMachine) pick(t *rapid.T, fit func(*simNode) bool) *simNode {
 	var fitting []string
-	for _, b := range h.boxes {
-		if fit(b) {
-			fitting = append(fitting, b.ID)
+	for _, node := range h.nodes {
+		if fit(node) {
+			fitting = append(fitting, node.ID)
 		}
 	}
 	if len(fitting) == 0 {
 		t.Skip("nobody")
 	}
-	return h.box(rapid.SampledFrom(fitting).Draw(t, "who"))
+	return h.node(rapid.SampledFrom(fitting).Draw(t, "who"))
 }
 
 // start is an operator. Of two at once the ledger refuses the later one, who looks again: so it is one after the other.
-func (h *history) start(t *rapid.T) {
+func (h *stateMachine) start(t *rapid.T) {
 	h.commit(Start{Target: Target{
 		Image: rapid.SampledFrom(h.images).Draw(t, "image"), MaxUnavailable: h.max,
 		UndoOnFailure: rapid.Bool().Draw(t, "undo on failure"),
@@ -168,79 +168,85 @@ func (h *history) start(t *rapid.T) {
 	}, Revision: fmt.Sprint(h.commits)})
 }
 
-func (h *history) turnBad(t *rapid.T) {
-	image, _ := rapid.SampledFrom(h.images[1:]).Draw(t, "image").On(rapid.SampledFrom(processors).Draw(t, "processor"))
+func (h *stateMachine) breakImage(t *rapid.T) {
+	image, _ := rapid.SampledFrom(h.images[1:]).Draw(t, "image").ForPlatform(rapid.SampledFrom(platforms).Draw(t, "processor"))
 	h.bad[image.Digest] = []string{rapid.SampledFrom([]string{"nuc", "pi"}).Draw(t, "model")}
 }
 
-func (h *history) freeze(*rapid.T) { h.looked, h.lookedAt = h.again(), h.commits }
+func (h *stateMachine) freeze(*rapid.T) { h.staleSite, h.staleIndex = h.again(), h.commits }
 
-func (h *history) thaw(*rapid.T) {
-	if h.quorum() && h.lookedAt == h.commits { // else compare-and-set refuses it
-		h.commit(h.looked...)
+func (h *stateMachine) thaw(*rapid.T) {
+	if h.hasQuorum() && h.staleIndex == h.commits { // else compare-and-set refuses it
+		h.commit(h.staleSite...)
 	}
-	h.looked = nil
+	h.staleSite = nil
 }
 
-func (h *history) losePower(t *rapid.T) {
-	b := h.pick(t, func(b *box) bool { return !b.off })
-	b.off, b.Alive, b.Well, b.boots, b.Wish = true, false, 0, bootMinutes, Wish{}
+func (h *stateMachine) losePower(t *rapid.T) {
+	node := h.pick(t, func(node *simNode) bool { return !node.off })
+	node.off, node.Alive, node.HealthyFor, node.boots, node.Request = true, false, 0, bootMinutes, RestartRequest{}
 }
 
-// ask is a person at a machine.
-func (h *history) ask(t *rapid.T) {
-	b := h.pick(t, func(b *box) bool { return !b.off && b.boots == 0 && b.Wish.Kind != ForK3s })
-	b.Wish = Wish{Kind: ForRestart}
+// requestReboot is a person at a machine.
+func (h *stateMachine) requestReboot(t *rapid.T) {
+	node := h.pick(t, func(node *simNode) bool { return !node.off && node.boots == 0 && node.Request.Kind != KindK3sRestart })
+	node.Request = RestartRequest{Kind: KindReboot}
 }
 
-// reconfigure is a person, a new token or the calendar: K3s of a master, or of all, has something old.
-func (h *history) reconfigure(t *rapid.T) {
-	serves := func(b *box) bool { return b.Master && b.Well > 0 }
-	one, all := h.pick(t, serves), rapid.Bool().Draw(t, "all masters")
-	for _, b := range h.boxes {
-		if b == one || all && serves(b) {
-			b.Wish = Wish{Kind: ForK3s}
+// requestK3sRestart is a person, a new token or the calendar: K3s of a master, or of all, has something old.
+func (h *stateMachine) requestK3sRestart(t *rapid.T) {
+	supported := func(node *simNode) bool { return node.Master && node.HealthyFor > 0 }
+	one, all := h.pick(t, supported), rapid.Bool().Draw(t, "all masters")
+	for _, node := range h.nodes {
+		if node == one || all && supported(node) {
+			node.Request = RestartRequest{Kind: KindK3sRestart}
 		}
 	}
 }
 
 // configure is an admin who gives the site another configuration, good or bad.
-func (h *history) configure(t *rapid.T) {
+func (h *stateMachine) configure(t *rapid.T) {
 	h.Configuration = fmt.Sprint("configuration ", h.commits)
-	h.spoilt[h.Configuration] = rapid.Bool().Draw(t, "bad")
+	h.badConfigs[h.Configuration] = rapid.Bool().Draw(t, "bad")
 	h.tries = map[string]bool{}
 }
 
-func (h *history) changeMind(t *rapid.T) {
-	h.pick(t, func(b *box) bool { return b.Wish.Kind != "" }).Wish = Wish{}
+func (h *stateMachine) cancelRequest(t *rapid.T) {
+	h.pick(t, func(node *simNode) bool { return node.Request.Kind != "" }).Request = RestartRequest{}
 }
 
-func (h *history) powerOn(t *rapid.T) { h.turnOn(h.pick(t, func(b *box) bool { return b.off })) }
-
-func (h *history) turnOn(b *box) { b.off, b.heals = false, healMinutes }
-
-func (h *history) cutOff(t *rapid.T) {
-	b := h.pick(t, func(b *box) bool { return !b.cut })
-	b.cut, b.Alive = true, false
+func (h *stateMachine) powerOn(t *rapid.T) {
+	h.turnOn(h.pick(t, func(node *simNode) bool { return node.off }))
 }
 
-func (h *history) rejoin(t *rapid.T) { h.pick(t, func(b *box) bool { return b.cut }).cut = false }
+func (h *stateMachine) turnOn(node *simNode) { node.off, node.heals = false, healMinutes }
 
-func (h *history) fallIll(t *rapid.T) { h.pick(t, func(b *box) bool { return true }).ill = true }
+func (h *stateMachine) partition(t *rapid.T) {
+	node := h.pick(t, func(node *simNode) bool { return !node.partitioned })
+	node.partitioned, node.Alive = true, false
+}
 
-func (h *history) burn(t *rapid.T) {
-	gone := h.pick(t, func(b *box) bool { return b.off && !b.Master }).ID
+func (h *stateMachine) rejoin(t *rapid.T) {
+	h.pick(t, func(node *simNode) bool { return node.partitioned }).partitioned = false
+}
+
+func (h *stateMachine) becomeUnhealthy(t *rapid.T) {
+	h.pick(t, func(node *simNode) bool { return true }).unhealthy = true
+}
+
+func (h *stateMachine) destroy(t *rapid.T) {
+	gone := h.pick(t, func(node *simNode) bool { return node.off && !node.Master }).ID
 	delete(h.tries, gone) // nobody can tell any more what it was lost by
 	h.remove(gone)
 }
 
-func (h *history) pause(t *rapid.T) {
-	h.commit(Hold{h.pick(t, func(*box) bool { return true }).ID, Held{Reason: "somebody works on it"}})
+func (h *stateMachine) pause(t *rapid.T) {
+	h.commit(Hold{h.pick(t, func(*simNode) bool { return true }).ID, HoldInfo{Reason: "somebody works on it"}})
 }
 
-func (h *history) resume(t *rapid.T) {
-	id := rapid.SampledFrom([]string{"", "", h.boxes[0].ID, h.boxes[len(h.boxes)-1].ID}).Draw(t, "whom")
-	if id == "" || !h.box(id).gone {
+func (h *stateMachine) resume(t *rapid.T) {
+	id := rapid.SampledFrom([]string{"", "", h.nodes[0].ID, h.nodes[len(h.nodes)-1].ID}).Draw(t, "whom")
+	if id == "" || !h.node(id).gone {
 		h.commit(Resume{id})
 	}
 }
@@ -248,16 +254,16 @@ func (h *history) resume(t *rapid.T) {
 // TestNobodyIsAwayThatTheSiteCannotSpare is a rollout under everything that may happen between two of its steps.
 func TestNobodyIsAwayThatTheSiteCannotSpare(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h := newHistory(t)
-		some := func(t *rapid.T) { h.pass(t, rapid.IntRange(1, 30).Draw(t, "minutes")) }
+		h := newStateMachine(t)
+		some := func(t *rapid.T) { h.advance(t, rapid.IntRange(1, 30).Draw(t, "minutes")) }
 		t.Repeat(map[string]func(*rapid.T){
-			"time": some, "more time": some, "much time": func(t *rapid.T) { h.pass(t, 90) },
-			"start": h.start, "turn bad": h.turnBad, "fall ill": h.fallIll, "freeze": h.freeze, "thaw": h.thaw,
-			"lose power": h.losePower, "power on": h.powerOn, "cut off": h.cutOff, "rejoin": h.rejoin, "burn": h.burn,
+			"time": some, "more time": some, "much time": func(t *rapid.T) { h.advance(t, 90) },
+			"start": h.start, "turn bad": h.breakImage, "fall ill": h.becomeUnhealthy, "freeze": h.freeze, "thaw": h.thaw,
+			"lose power": h.losePower, "power on": h.powerOn, "cut off": h.partition, "rejoin": h.rejoin, "burn": h.destroy,
 			"pause": h.pause, "resume": h.resume, "undo": func(*rapid.T) { h.commit(Undo{}) },
-			"ask": h.ask, "reconfigure": h.reconfigure, "configure": h.configure, "change mind": h.changeMind,
+			"ask": h.requestReboot, "reconfigure": h.requestK3sRestart, "configure": h.configure, "change mind": h.cancelRequest,
 			"coordinator": func(t *rapid.T) {
-				h.Coordinator, h.Watch = h.pick(t, func(b *box) bool { return b.Master }).ID, Watch{}
+				h.Coordinator, h.Timers = h.pick(t, func(node *simNode) bool { return node.Master }).ID, StepTimers{}
 			},
 		})
 		h.settle(t)
@@ -265,33 +271,33 @@ func TestNobodyIsAwayThatTheSiteCannotSpare(t *testing.T) {
 }
 
 // settle mends everything and starts a good image. Every machine that lives ends on it.
-func (h *history) settle(t *rapid.T) {
-	for _, b := range h.boxes {
-		b.cut, b.ill = false, false
-		if b.off {
-			h.turnOn(b)
+func (h *stateMachine) settle(t *rapid.T) {
+	for _, node := range h.nodes {
+		node.partitioned, node.unhealthy = false, false
+		if node.off {
+			h.turnOn(node)
 		}
 	}
 	clear(h.bad)
 	h.Configuration, h.tries = "the last", map[string]bool{}
-	h.pass(t, 60) // whoever is away comes back
+	h.advance(t, 60) // whoever is away comes back
 	newest := 0
-	for _, b := range h.boxes {
-		newest = max(newest, b.Runs.Minor)
-		h.commit(Resume{b.ID})
+	for _, node := range h.nodes {
+		newest = max(newest, node.Running.K3sMinor)
+		h.commit(Resume{node.ID})
 	}
-	good := Image{Digest: "good", Version: "good", Minor: newest}.of(processors)
+	good := Image{Digest: "good", Version: "good", K3sMinor: newest}.withPlatforms(platforms)
 	h.commit(Resume{}, Start{Target: Target{Image: good, MaxUnavailable: h.max}, Revision: "the last"})
-	for range 4 * len(h.boxes) {
-		if h.pass(t, 10); Look(h.Site).Phase == PhaseDone {
+	for range 4 * len(h.nodes) {
+		if h.advance(t, 10); Status(h.Site).Phase == PhaseDone {
 			break
 		}
 	}
-	report := Look(h.Site)
-	for i, b := range h.boxes {
-		require.True(t, good.Is(b.Runs.Digest), "%s: %+v", b.ID, report.Machines[i])
-		require.Equal(t, "the last", b.Configuration, "%s: %s", b.ID, Why(h.Site, b.ID))
-		require.Empty(t, b.Wish, "%s never had its turn: %s", b.ID, Why(h.Site, b.ID))
+	report := Status(h.Site)
+	for i, node := range h.nodes {
+		require.True(t, good.Matches(node.Running.Digest), "%s: %+v", node.ID, report.Machines[i])
+		require.Equal(t, "the last", node.Configuration, "%s: %s", node.ID, RequestWaitReason(h.Site, node.ID))
+		require.Empty(t, node.Request, "%s never had its turn: %s", node.ID, RequestWaitReason(h.Site, node.ID))
 	}
 	require.Empty(t, h.State.Leases)
 }

@@ -19,7 +19,7 @@ const (
 	PhaseHalted  Phase = "halted"
 )
 
-// Step is what a machine has to do now. Nobody tells it: its agent asks [LookAt], over its own copy of the decisions.
+// Step is what a machine has to do now. Nobody tells it: its agent asks [MachineProgress], over its own copy of the decisions.
 type Step string
 
 // Steps of a machine.
@@ -31,8 +31,8 @@ const (
 	Soaking    Step = "soaking"     // stay well for as long as the target asks
 	CatchingUp Step = "catching-up" // stage the image and restart into it at once, before K3s starts
 	Done       Step = "done"
-	Stays      Step = "stays" // it does not take part, and the reason says why
-	Off        Step = "off"   // it catches up when it is back
+	Skipped    Step = "stays" // it does not take part, and the reason says why
+	Offline    Step = "off"   // it catches up when it is back
 )
 
 // Report is what people see of a rollout.
@@ -53,29 +53,29 @@ type Progress struct {
 	Reason string
 }
 
-// Look tells where a site is on its way to the target.
-func Look(s Site) Report {
+// Status tells where a site is on its way to the target.
+func Status(s Site) Report {
 	report := Report{Phase: PhaseDone}
 	moving := []Step{Waiting, Draining, Restarting, Soaking}
 	var masters, workers bool
 	for _, m := range s.Machines {
 		progress := s.progress(m)
 		report.Machines = append(report.Machines, progress)
-		_, held := s.held(m.ID)
-		fetches := progress.Step == Staging && m.Problem == "" // else nobody can say when it ends
-		if !held && (fetches || slices.Contains(moving, progress.Step)) {
+		_, held := s.activeHold(m.ID)
+		fetching := progress.Step == Staging && m.Problem == "" // else nobody can say when it ends
+		if !held && (fetching || slices.Contains(moving, progress.Step)) {
 			masters, workers = masters || m.Master, workers || !m.Master
 		}
 	}
-	pause, paused := s.held("")
+	pause, paused := s.activeHold("")
 	switch {
-	case s.State.Halted != "" && !(s.State.Undo && (masters || workers)):
-		report.Phase, report.Reason = PhaseHalted, s.State.Halted
+	case s.State.HaltReason != "" && !(s.State.Undo && (masters || workers)):
+		report.Phase, report.Reason = PhaseHalted, s.State.HaltReason
 	case paused:
 		report.Phase, report.Reason = PhasePaused, pause.String()
 	case s.State.Target.Digest == "":
 	case !s.State.Staged && !s.State.Undo:
-		report.Phase, report.Reason = PhaseStaging, s.missing()
+		report.Phase, report.Reason = PhaseStaging, s.stagingBlocker()
 	case !masters && !workers:
 	case !s.State.Undo && slices.ContainsFunc(s.Machines, s.needsCanary):
 		report.Phase = PhaseCanary
@@ -93,12 +93,12 @@ func Look(s Site) Report {
 
 // needsCanary tells whether a machine moves to an image that no machine has tried.
 func (s *Site) needsCanary(m *Machine) bool {
-	image, serves := s.State.Target.On(m.Platform)
-	return serves && s.moves(m) && !s.proved(image.Digest, "")
+	image, supported := s.State.Target.ForPlatform(m.Platform)
+	return supported && s.isUpgrading(m) && !s.isProven(image.Digest, "")
 }
 
-// missing says which master keeps the others from beginning, since it cannot get the image.
-func (s *Site) missing() string {
+// stagingBlocker says which master keeps the others from beginning, since it cannot get the image.
+func (s *Site) stagingBlocker() string {
 	for _, m := range s.masters() {
 		if step, image := s.step(m); step == Staging && m.Problem != "" {
 			return fmt.Sprintf("nobody restarts before %s, a master, has %s: %s", m.Name, image.Version, m.Problem)
@@ -107,12 +107,12 @@ func (s *Site) missing() string {
 	return ""
 }
 
-// LookAt tells what one machine has to do now. Its agent asks this whenever something changes.
-func LookAt(s Site, id string) Progress {
+// MachineProgress tells what one machine has to do now. Its agent asks this whenever something changes.
+func MachineProgress(s Site, id string) Progress {
 	if m := s.machine(id); m != nil {
 		return s.progress(m)
 	}
-	return Progress{ID: id, Step: Stays, Reason: "it is no member of this site"}
+	return Progress{ID: id, Step: Skipped, Reason: "it is no member of this site"}
 }
 
 func (s *Site) progress(m *Machine) Progress {
@@ -124,67 +124,67 @@ func (s *Site) progress(m *Machine) Progress {
 // can be measured by it.
 func (s *Site) step(m *Machine) (Step, Image) {
 	lease, leased := s.State.Leases[m.ID]
-	leased = leased && lease.Kind == ForTarget
-	image, stays := s.goal(m)
+	leased = leased && lease.Kind == KindUpgrade
+	image, skipReason := s.desiredImage(m)
 	switch {
-	case leased && !lease.Begun:
+	case leased && !lease.Started:
 		return Draining, lease.Image
-	case leased && s.returned(m, lease):
+	case leased && s.hasCompletedRestart(m, lease):
 		return Soaking, lease.Image
 	case leased:
 		return Restarting, lease.Image
 	case !m.Alive:
-		return Off, image
-	case stays != "":
-		return Stays, image
-	case image.Digest == m.Runs.Digest:
+		return Offline, image
+	case skipReason != "":
+		return Skipped, image
+	case image.Digest == m.Running.Digest:
 		return Done, image
-	case s.misfits(m):
+	case s.violatesSkew(m):
 		return CatchingUp, image
-	case m.lacks(image):
+	case m.needsDownload(image):
 		return Staging, image
 	}
 	return Waiting, image
 }
 
-// returned tells whether the holder of a lease is back from the restart that it was for, and well.
-func (s *Site) returned(m *Machine, lease Lease) bool {
-	return lease.Begun && m.Alive && m.Well > 0 && m.Back == lease.Fence
+// hasCompletedRestart tells whether the holder of a lease is back from the restart that it was for, and well.
+func (s *Site) hasCompletedRestart(m *Machine, lease Lease) bool {
+	return lease.Started && m.Alive && m.HealthyFor > 0 && m.CompletedFence == lease.Fence
 }
 
 func (s *Site) reason(m *Machine, step Step, image Image) string {
 	switch step {
 	case Waiting:
-		if why := s.objection(m, image); why != "" {
-			return why
+		if reason := s.leaseBlocker(m, image); reason != "" {
+			return reason
 		}
-		if at, open := s.State.Target.Window.opens(s.Now); !open && !s.State.Undo {
-			return "the window opens on " + at.Format(onWall)
+		if at, open := s.State.Target.Window.nextOpening(s.Now); !open && !s.State.Undo {
+			return "the window opens on " + at.Format(displayTimeLayout)
 		}
 		return "its turn is next"
 	case Restarting:
 		switch {
 		case !m.Alive:
 			return "it is not back yet"
-		case m.Well > 0 && m.Runs.Digest == image.Digest:
+		case m.HealthyFor > 0 && m.Running.Digest == image.Digest:
 			return "it has just come back"
-		case m.Well > 0:
+		case m.HealthyFor > 0:
 			return "it is about to"
 		}
-		return "it is not well yet: " + m.why()
+		return "it is not well yet: " + m.describeUnhealthy()
 	case Soaking:
 		return fmt.Sprintf("it has to stay well for %s", s.State.Target.Soak)
 	case CatchingUp:
 		return fmt.Sprintf("its K3s 1.%d does not fit the masters', so it takes their image before it starts K3s",
-			m.Runs.Minor)
-	case Stays:
-		_, stays := s.goal(m)
-		return stays
-	case Off:
+			m.Running.K3sMinor)
+	case Skipped:
+		_, skipReason := s.desiredImage(m)
+		return skipReason
+	case Offline:
 		return "it is off or cut off, and catches up when it is back"
 	case Done:
-		if m.Well == 0 {
-			return "it is not well: " + m.why()
+		if m.HealthyFor == 0 {
+			return "it is not well: " + m.describeUnhealthy()
 		}
 		if s.State.Undo {
 			return "the rollout was undone"
@@ -194,13 +194,13 @@ func (s *Site) reason(m *Machine, step Step, image Image) string {
 	return m.Problem
 }
 
-// onWall is how people read a time.
-const onWall = "Mon 2 Jan 15:04 MST"
+// displayTimeLayout is how people read a time.
+const displayTimeLayout = "Mon 2 Jan 15:04 MST"
 
 // String says why something is held, and until when.
-func (h Held) String() string {
+func (h HoldInfo) String() string {
 	if h.Until.IsZero() {
 		return h.Reason
 	}
-	return fmt.Sprintf("%s, until %s", h.Reason, h.Until.Format(onWall))
+	return fmt.Sprintf("%s, until %s", h.Reason, h.Until.Format(displayTimeLayout))
 }

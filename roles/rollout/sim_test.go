@@ -11,28 +11,28 @@ import (
 // and to be well again.
 type simulation struct {
 	Site
-	boxes  []*box
+	nodes  []*simNode
 	lapsed time.Duration
 	// registry says that images can be fetched.
 	registry bool
 	// bad are images and the models that do not do with them.
 	bad map[string][]string
-	// unfit are images that machines of these models refuse before their turn.
-	unfit map[string][]string
+	// incompatible are images that machines of these models refuse before their turn.
+	incompatible map[string][]string
 	// With the configurations in spoilt no machine gets well.
-	spoilt map[string]bool
+	badConfigs map[string]bool
 	// onCommit is called with every decision, before it is applied.
 	onCommit func(Decision)
 }
 
-// box is a machine, with what others do not know of it.
-type box struct {
+// simNode is a machine, with what others do not know of it.
+type simNode struct {
 	*Machine
-	off, cut bool
-	boots    int // minutes until it is up
-	heals    int // minutes until it is well, or gives up its image
-	works    int // minutes that it has spent on its step
-	step     Step
+	off, partitioned bool
+	boots            int // minutes until it is up
+	heals            int // minutes until it is well, or gives up its image
+	works            int // minutes that it has spent on its step
+	step             Step
 	// tried is the fence of the lease under which it restarted. It is gone from when it commits to
 	// until it is well again.
 	tried uint64
@@ -40,9 +40,9 @@ type box struct {
 	// trial says that its image has not been good yet.
 	trial bool
 	// kept is the configuration that it goes back to, refuses the one that it went back from.
-	kept, refuses string
-	// ill says that it alone is not Ready on its next image, stuck that its pods do not leave.
-	ill, stuck bool
+	kept, rejects string
+	// unhealthy says that it alone is not Ready on its next image, stuck that its pods do not leave.
+	unhealthy, stuck bool
 }
 
 const (
@@ -51,8 +51,8 @@ const (
 )
 
 func newSimulation(masters, workers int, runs Image) *simulation {
-	s := &simulation{registry: true, bad: map[string][]string{}, unfit: map[string][]string{}, spoilt: map[string]bool{}, onCommit: func(Decision) {}}
-	s.Now, s.Watch = time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC), Watch{}
+	s := &simulation{registry: true, bad: map[string][]string{}, incompatible: map[string][]string{}, badConfigs: map[string]bool{}, onCommit: func(Decision) {}}
+	s.Now, s.Timers = time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC), StepTimers{}
 	for i := range masters {
 		s.add(fmt.Sprintf("m%d", i+1), true, runs)
 	}
@@ -63,25 +63,25 @@ func newSimulation(masters, workers int, runs Image) *simulation {
 	return s
 }
 
-func (s *simulation) add(name string, master bool, runs Image) *box {
-	runs, _ = runs.On("amd64")
-	b := &box{Machine: &Machine{
-		ID: name, Name: name, Master: master, Model: "nuc", Platform: "amd64", Alive: true, Well: 24 * time.Hour, Runs: runs,
+func (s *simulation) add(name string, master bool, runs Image) *simNode {
+	runs, _ = runs.ForPlatform("amd64")
+	node := &simNode{Machine: &Machine{
+		ID: name, Name: name, Master: master, Model: "nuc", Platform: "amd64", Alive: true, HealthyFor: 24 * time.Hour, Running: runs,
 	}}
-	s.boxes, s.Machines, s.voters = append(s.boxes, b), append(s.Machines, b.Machine), nil
-	return b
+	s.nodes, s.Machines, s.cachedMasters = append(s.nodes, node), append(s.Machines, node.Machine), nil
+	return node
 }
 
-func (s *simulation) box(name string) *box {
-	if i := slices.IndexFunc(s.boxes, func(b *box) bool { return b.Name == name }); i >= 0 {
-		return s.boxes[i]
+func (s *simulation) node(name string) *simNode {
+	if i := slices.IndexFunc(s.nodes, func(node *simNode) bool { return node.Name == name }); i >= 0 {
+		return s.nodes[i]
 	}
 	return nil
 }
 
 func (s *simulation) remove(name string) {
-	s.voters = nil
-	s.boxes = slices.DeleteFunc(s.boxes, func(b *box) bool { return b.Name == name })
+	s.cachedMasters = nil
+	s.nodes = slices.DeleteFunc(s.nodes, func(node *simNode) bool { return node.Name == name })
 	s.Machines = slices.DeleteFunc(s.Machines, func(m *Machine) bool { return m.Name == name })
 }
 
@@ -93,13 +93,13 @@ func (s *simulation) commit(decisions ...Decision) {
 	}
 }
 
-// quorum tells whether anything can be decided.
-func (s *simulation) quorum() bool {
+// hasQuorum tells whether anything can be decided.
+func (s *simulation) hasQuorum() bool {
 	masters, there := 0, 0
-	for _, b := range s.boxes {
-		if b.Master {
+	for _, node := range s.nodes {
+		if node.Master {
 			masters++
-			if b.Alive {
+			if node.Alive {
 				there++
 			}
 		}
@@ -107,139 +107,141 @@ func (s *simulation) quorum() bool {
 	return there > masters/2
 }
 
-// minute passes.
-func (s *simulation) minute() {
+// tick passes.
+func (s *simulation) tick() {
 	s.Now, s.lapsed = s.Now.Add(time.Minute), s.lapsed+time.Minute
-	for _, b := range s.boxes {
-		s.live(b)
-		b.Alive = !b.off && !b.cut && b.boots == 0
+	for _, node := range s.nodes {
+		s.tickNode(node)
+		node.Alive = !node.off && !node.partitioned && node.boots == 0
 	}
 	s.coordinate(time.Minute)
 }
 
 func (s *simulation) coordinate(elapsed time.Duration) {
-	if !s.quorum() {
+	if !s.hasQuorum() {
 		return
 	}
-	if c := s.box(s.Coordinator); c == nil || !c.Alive {
-		for _, b := range s.boxes {
-			if b.Master && b.Alive {
-				s.Coordinator, s.Watch = b.ID, Watch{}
+	if c := s.node(s.Coordinator); c == nil || !c.Alive {
+		for _, node := range s.nodes {
+			if node.Master && node.Alive {
+				s.Coordinator, s.Timers = node.ID, StepTimers{}
 				break
 			}
 		}
 	}
-	s.Watch.Pass(s.Site, elapsed)
+	s.Timers.Advance(s.Site, elapsed)
 	s.commit(Next(s.Site)...)
 }
 
-// live is a minute of a machine.
-func (s *simulation) live(b *box) {
-	if b.off {
+// tickNode is a minute of a machine.
+func (s *simulation) tickNode(node *simNode) {
+	if node.off {
 		return
 	}
-	if b.boots > 0 {
-		if b.boots--; b.boots > 0 {
+	if node.boots > 0 {
+		if node.boots--; node.boots > 0 {
 			return
 		}
 	}
-	s.heal(b)
-	if b.cut || !s.quorum() {
+	s.heal(node)
+	if node.partitioned || !s.hasQuorum() {
 		return // it follows no decisions
 	}
-	if free := b.Wish.Kind == "" || b.Wish.Kind == ForConfiguration; free {
-		b.Wish = Wish{}
-		if b.Configuration != s.Configuration && b.refuses != s.Configuration {
-			b.Wish = Wish{Kind: ForConfiguration, Image: s.Configuration}
+	if free := node.Request.Kind == "" || node.Request.Kind == KindConfiguration; free {
+		node.Request = RestartRequest{}
+		if node.Configuration != s.Configuration && node.rejects != s.Configuration {
+			node.Request = RestartRequest{Kind: KindConfiguration, Image: s.Configuration}
 		}
 	}
-	if lease, has := s.State.Leases[b.ID]; has && lease.Kind != ForTarget {
-		s.grantWish(b, lease)
+	if lease, has := s.State.Leases[node.ID]; has && lease.Kind != KindUpgrade {
+		s.tickRequestedLease(node, lease)
 		return
 	}
-	step, image := s.Site.step(b.Machine)
-	if step != b.step {
-		b.step, b.works, b.Problem = step, 0, ""
+	step, image := s.Site.step(node.Machine)
+	if step != node.step {
+		node.step, node.works, node.Problem = step, 0, ""
 	}
-	b.works++
-	switch lease := s.State.Leases[b.ID]; {
+	node.works++
+	switch lease := s.State.Leases[node.ID]; {
 	case step == Staging && !s.registry:
-		b.Problem, b.works = "the registry does not answer", 0
-	case step == Draining && b.stuck:
-		b.Problem = "a PodDisruptionBudget keeps its pods"
-	case step == Staging && b.works >= fetchMinutes && slices.Contains(s.unfit[image.Digest], b.Model):
-		b.Refused, b.Problem = image.Digest, "image cannot be booted: /bin/sh: is missing"
-	case step == Staging && b.works >= fetchMinutes:
-		b.Staged = image.Digest
-	case step == CatchingUp && b.works >= fetchMinutes:
-		b.restart(image)
-	case step == Draining && b.works >= drainMinutes:
-		s.commit(Begin{b.ID, lease.Fence})
-		b.gone = true
-	case step == Restarting && b.tried != lease.Fence: // it may have lost power before it could
-		b.tried = lease.Fence
-		b.restart(image)
+		node.Problem, node.works = "the registry does not answer", 0
+	case step == Draining && node.stuck:
+		node.Problem = "a PodDisruptionBudget keeps its pods"
+	case step == Staging && node.works >= fetchMinutes && slices.Contains(s.incompatible[image.Digest], node.Model):
+		node.Rejected, node.Problem = image.Digest, "image cannot be booted: /bin/sh: is missing"
+	case step == Staging && node.works >= fetchMinutes:
+		node.Staged = image.Digest
+	case step == CatchingUp && node.works >= fetchMinutes:
+		node.restart(image)
+	case step == Draining && node.works >= drainMinutes:
+		s.commit(BeginRestart{node.ID, lease.Fence})
+		node.gone = true
+	case step == Restarting && node.tried != lease.Fence: // it may have lost power before it could
+		node.tried = lease.Fence
+		node.restart(image)
 	}
 }
 
-// grantWish is a minute of a machine that has its turn because it asked for it.
-func (s *simulation) grantWish(b *box, lease Lease) {
+// tickRequestedLease is a minute of a machine that has its turn because it asked for it.
+func (s *simulation) tickRequestedLease(node *simNode, lease Lease) {
 	switch {
-	case !lease.Begun && b.Wish.Kind == lease.Kind && b.Wish.Image == lease.Image.Digest && !b.stuck:
-		s.commit(Begin{b.ID, lease.Fence})
-		b.gone = true
-	case lease.Begun && b.tried != lease.Fence:
-		b.tried, b.Wish = lease.Fence, Wish{}
-		if lease.Kind == ForConfiguration && b.Configuration != lease.Image.Digest {
-			b.kept, b.Configuration = b.Configuration, lease.Image.Digest
+	case !lease.Started && node.Request.Kind == lease.Kind && node.Request.Image == lease.Image.Digest && !node.stuck:
+		s.commit(BeginRestart{node.ID, lease.Fence})
+		node.gone = true
+	case lease.Started && node.tried != lease.Fence:
+		node.tried, node.Request = lease.Fence, RestartRequest{}
+		if lease.Kind == KindConfiguration && node.Configuration != lease.Image.Digest {
+			node.kept, node.Configuration = node.Configuration, lease.Image.Digest
 		}
-		if lease.Kind != ForK3s {
-			b.boot()
+		if lease.Kind != KindK3sRestart {
+			node.boot()
 		} else {
-			b.Well, b.heals = 0, healMinutes
+			node.HealthyFor, node.heals = 0, healMinutes
 		}
 	}
 }
 
 // restart arms an image and boots it.
-func (b *box) restart(image Image) {
-	if image.Digest != b.Runs.Digest {
-		b.trial = image.Digest != b.Before.Digest
-		b.Before, b.Runs = b.Runs, image
+func (node *simNode) restart(image Image) {
+	if image.Digest != node.Running.Digest {
+		node.trial = image.Digest != node.Previous.Digest
+		node.Previous, node.Running = node.Running, image
 	}
-	b.Staged, b.Old = "", false
-	b.boot()
+	node.Staged, node.NeedsIntermediate = "", false
+	node.boot()
 }
 
-func (b *box) boot() { b.Well, b.Alive, b.boots, b.heals = 0, false, bootMinutes, healMinutes }
+func (node *simNode) boot() {
+	node.HealthyFor, node.Alive, node.boots, node.heals = 0, false, bootMinutes, healMinutes
+}
 
 // heal brings a machine that is up to its verdict about the image.
-func (s *simulation) heal(b *box) {
-	bad := b.trial && slices.Contains(s.bad[b.Runs.Digest], b.Model)
+func (s *simulation) heal(node *simNode) {
+	bad := node.trial && slices.Contains(s.bad[node.Running.Digest], node.Model)
 	switch {
-	case b.Well > 0:
-		b.Well += time.Minute
-	case s.misfits(b.Machine):
-	case s.spoilt[b.Configuration]:
-		if b.heals--; b.heals <= 0 {
-			b.refuses, b.Configuration = b.Configuration, b.kept
-			b.boot()
+	case node.HealthyFor > 0:
+		node.HealthyFor += time.Minute
+	case s.violatesSkew(node.Machine):
+	case s.badConfigs[node.Configuration]:
+		if node.heals--; node.heals <= 0 {
+			node.rejects, node.Configuration = node.Configuration, node.kept
+			node.boot()
 		}
-	case bad || b.trial && b.ill:
-		if b.heals--; b.heals <= healMinutes-trialMinutes {
+	case bad || node.trial && node.unhealthy:
+		if node.heals--; node.heals <= healMinutes-trialMinutes {
 			if bad {
-				b.Refused, b.FellBack = b.Runs.Digest, "its K3s did not run for 10m0s"
+				node.Rejected, node.RollbackReason = node.Running.Digest, "its K3s did not run for 10m0s"
 			}
-			b.Runs, b.Before, b.trial, b.ill = b.Before, Image{}, false, false
-			b.boot()
+			node.Running, node.Previous, node.trial, node.unhealthy = node.Previous, Image{}, false, false
+			node.boot()
 		}
 	default:
-		if b.heals--; b.heals <= 0 {
-			b.Well, b.trial = time.Minute, false
-			if lease, has := s.State.Leases[b.ID]; lease.Begun && lease.Fence == b.tried {
-				b.Back, b.gone = lease.Fence, false
+		if node.heals--; node.heals <= 0 {
+			node.HealthyFor, node.trial = time.Minute, false
+			if lease, has := s.State.Leases[node.ID]; lease.Started && lease.Fence == node.tried {
+				node.CompletedFence, node.gone = lease.Fence, false
 			} else if !has { // the others went on without it
-				b.gone = false
+				node.gone = false
 			}
 		}
 	}

@@ -12,17 +12,17 @@ type Site struct {
 	// Coordinator is the ID of the coordinator. It restarts after the other masters, so that its office changes hands
 	// once and not with each of them.
 	Coordinator string
-	// Busy says in a sentence why nobody may restart now, such as that a master is being replaced; "" if nothing speaks
+	// BlockedReason says in a sentence why nobody may restart now, such as that a master is being replaced; "" if nothing speaks
 	// against it.
-	Busy string
+	BlockedReason string
 	// Configuration is the ID of the revision that all nodes are to take, or empty.
 	Configuration string
-	// Watch is the coordinator's measure of time.
-	Watch Watch
+	// Timers is the coordinator's measure of time.
+	Timers StepTimers
 	// Now is the wall clock's time. Only windows and the ends of holds ask for it.
 	Now time.Time
 
-	voters masters // see masters
+	cachedMasters masterSet // see masters
 }
 
 // Machine is a member of the site. What it says of itself is its last word, also while it is off.
@@ -39,59 +39,61 @@ type Machine struct {
 
 	// Alive is the verdict of gossip.
 	Alive bool
-	// Well is for how long the machine has done what its role asks of it, on an image that proved good, by its own
+	// HealthyFor is for how long the machine has done what its role asks of it, on an image that proved good, by its own
 	// clock: a new coordinator does not begin to count again (history S38). It is 0 while the machine is not well.
-	Well time.Duration
-	// Back is the fence of the lease from which it has returned. A holder that lost power before it tried the image of
+	HealthyFor time.Duration
+	// CompletedFence is the fence of the lease from which it has returned. A holder that lost power before it tried the image of
 	// its lease tries it now, and has not returned.
-	Back uint64
+	CompletedFence uint64
 
-	// Wish is the restart that it asks for.
-	Wish Wish
-	// Serves says that its API server answers, also while the machine is not well.
-	Serves bool
-	// Joins says that it takes a lost master's place now, which is done once it is well. Leaves says that it is on its
+	// Request is the restart that it asks for.
+	Request RestartRequest
+	// Serving says that its API server answers, also while the machine is not well.
+	Serving bool
+	// Joining says that it takes a lost master's place now, which is done once it is well. Leaves says that it is on its
 	// way out of the site: nobody waits for it.
-	Joins, Leaves bool
+	Joining, Leaving bool
 
-	// Runs is the image that it runs, Before the good one in its other slot. A machine that keeps its own system has an
+	// Running is the image that it runs, Previous the good one in its other slot. A machine that keeps its own system has an
 	// image without a digest, and of that K3s's version alone.
-	Runs, Before Image
+	Running, Previous Image
 	// Configuration is the revision of the site's configuration that the machine has, "" for another text.
 	Configuration string
 	// Staged is the digest of the image that lies beside them, whole and not armed.
 	Staged string
-	// Refused is the digest of an image that it found bad. FellBack is why it went back from one, in its own
+	// Rejected is the digest of an image that it found bad. RollbackReason is why it went back from one, in its own
 	// words.
-	Refused, FellBack string
-	// Old says that it runs something older than the target can follow on. Target.Via comes first.
-	Old bool
+	Rejected, RollbackReason string
+	// NeedsIntermediate says that it runs something older than the target can follow on. Target.Via comes first.
+	NeedsIntermediate bool
 	// Problem is what it says about a step that does not go on: a full disk, a registry out of reach, a pod
 	// that may not be evicted.
 	Problem string
-	// Ill is what it says about not being well, which need not keep it from its step: who has no API server fetches an
+	// UnhealthyReason is what it says about not being well, which need not keep it from its step: who has no API server fetches an
 	// image all the same.
-	Ill string
+	UnhealthyReason string
 }
 
-func (s *Site) masters() masters {
-	if s.voters == nil {
+func (s *Site) masters() masterSet {
+	if s.cachedMasters == nil {
 		for _, m := range s.Machines {
 			if m.Master {
-				s.voters = append(s.voters, m)
+				s.cachedMasters = append(s.cachedMasters, m)
 			}
 		}
 	}
-	return s.voters
+	return s.cachedMasters
 }
 
-// lacks tells whether a machine has to fetch an image before it can restart into it.
-func (m *Machine) lacks(image Image) bool {
-	return m.Staged != image.Digest && m.Before.Digest != image.Digest
+// needsDownload tells whether a machine has to fetch an image before it can restart into it.
+func (m *Machine) needsDownload(image Image) bool {
+	return m.Staged != image.Digest && m.Previous.Digest != image.Digest
 }
 
-// why says why a machine is not well.
-func (m *Machine) why() string { return cmp.Or(m.Ill, m.Problem, "`muster why` there tells more") }
+// describeUnhealthy says why a machine is not well.
+func (m *Machine) describeUnhealthy() string {
+	return cmp.Or(m.UnhealthyReason, m.Problem, "`muster why` there tells more")
+}
 
 func (s *Site) machine(id string) *Machine {
 	for _, m := range s.Machines {
@@ -110,31 +112,31 @@ func (s *Site) Name(id string) string {
 	return id
 }
 
-// held tells whether a hold lasts. The one of "" is the site's.
-func (s *Site) held(id string) (Held, bool) {
+// activeHold tells whether a hold lasts. The one of "" is the site's.
+func (s *Site) activeHold(id string) (HoldInfo, bool) {
 	hold, has := s.State.Holds[id]
 	return hold, has && (hold.Until.IsZero() || s.Now.Before(hold.Until))
 }
 
-// away tells whether the site has to do without a machine because of a rollout: it restarts, or it did and is ill
+// isUnavailable tells whether the site has to do without a machine because of a rollout: it restarts, or it did and is ill
 // now. The site no longer waits for one that is held. A machine that is ill on an older image does not count: the
 // target may be its cure.
-func (s *Site) away(m *Machine) bool {
-	if _, restarts := s.State.Leases[m.ID]; !restarts {
-		ill := m.Alive && m.Well == 0 && s.State.Target.Is(m.Runs.Digest)
-		if !ill || s.State.Undo {
+func (s *Site) isUnavailable(m *Machine) bool {
+	if _, leased := s.State.Leases[m.ID]; !leased {
+		unhealthy := m.Alive && m.HealthyFor == 0 && s.State.Target.Matches(m.Running.Digest)
+		if !unhealthy || s.State.Undo {
 			return false
 		}
 	}
-	_, held := s.held(m.ID)
+	_, held := s.activeHold(m.ID)
 	return !held
 }
 
-// proved tells whether an image does well on a machine that somebody let restart into it, or on one of a model.
-func (s *Site) proved(digest, model string) bool {
+// isProven tells whether an image does well on a machine that somebody let restart into it, or on one of a model.
+func (s *Site) isProven(digest, model string) bool {
 	for _, m := range s.Machines {
-		if m.Runs.Digest == digest && m.Alive && m.Well > 0 && (model == "" || m.Model == model) {
-			if _, restarts := s.State.Leases[m.ID]; !restarts {
+		if m.Running.Digest == digest && m.Alive && m.HealthyFor > 0 && (model == "" || m.Model == model) {
+			if _, leased := s.State.Leases[m.ID]; !leased {
 				return true
 			}
 		}

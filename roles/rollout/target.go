@@ -9,15 +9,15 @@ import (
 // machines one by one.
 type Target struct {
 	Image
-	// Via is the image that comes first where machines are too old for the target (see Machine.Old).
-	Via Image `json:"via,omitzero"`
+	// Intermediate is the image that comes first where machines are too old for the target (see Machine.Old).
+	Intermediate Image `json:"via,omitzero"`
 
 	// Only are the machines that follow the target. The others stay as they are.
 	Only Selector `json:"only,omitempty"`
 	// First are the machines that go before the others of their role. The canary is one of them.
 	First Selector `json:"first,omitempty"`
 	// MaxUnavailable is how many workers may be away at once. Masters always restart one at a time.
-	MaxUnavailable Share `json:"max_unavailable"`
+	MaxUnavailable IntOrPercent `json:"max_unavailable"`
 	// LimitRate is how fast each machine fetches the image, in bytes a second; 0 is as fast as it comes.
 	LimitRate int64 `json:"limit_rate,omitempty"`
 	// Soak is for how long a machine has to be well on its new image before its turn is over.
@@ -34,7 +34,7 @@ type Target struct {
 
 // NewTarget returns a target as it is where nobody says how the site is to get there.
 func NewTarget(image Image) Target {
-	return Target{Image: image, MaxUnavailable: Share{Count: 1}, Soak: time.Minute}
+	return Target{Image: image, MaxUnavailable: IntOrPercent{Count: 1}, Soak: time.Minute}
 }
 
 // Image is an operating system that a machine can boot.
@@ -45,14 +45,14 @@ type Image struct {
 	Platforms map[string]string `json:"platforms,omitempty"`
 	// Version is what people call it.
 	Version string `json:"version"`
-	// Minor is the minor version of its K3s: 34 for v1.34.2+k3s1. It is 0 where Kubernetes does not run.
-	Minor int `json:"k3s_minor,omitempty"`
+	// K3sMinor is the minor version of its K3s: 34 for v1.34.2+k3s1. It is 0 where Kubernetes does not run.
+	K3sMinor int `json:"k3s_minor,omitempty"`
 	// Source is where machines get it, "" where nobody said.
 	Source string `json:"source,omitempty"`
 }
 
-// Is tells whether a machine that runs an image of this digest runs this one.
-func (i Image) Is(digest string) bool {
+// Matches tells whether a machine that runs an image of this digest runs this one.
+func (i Image) Matches(digest string) bool {
 	if len(i.Platforms) == 0 {
 		return i.Digest == digest
 	}
@@ -64,12 +64,12 @@ func (i Image) Is(digest string) bool {
 	return false
 }
 
-// On returns what a platform runs of it, and whether there is anything.
-func (i Image) On(platform string) (_ Image, serves bool) {
+// ForPlatform returns what a platform runs of it, and whether there is anything.
+func (i Image) ForPlatform(platform string) (_ Image, supported bool) {
 	if len(i.Platforms) > 0 {
-		i.Digest, serves = i.Platforms[platform]
+		i.Digest, supported = i.Platforms[platform]
 		i.Platforms = nil
-		return i, serves
+		return i, supported
 	}
 	return i, true
 }
@@ -77,10 +77,12 @@ func (i Image) On(platform string) (_ Image, serves bool) {
 // Selector picks the machines that have all of these labels. An empty one picks every machine.
 type Selector map[string]string
 
-// PicksAny tells whether it picks one of the machines.
-func (s Selector) PicksAny(machines []*Machine) bool { return slices.ContainsFunc(machines, s.picks) }
+// MatchesAny tells whether it picks one of the machines.
+func (s Selector) MatchesAny(machines []*Machine) bool {
+	return slices.ContainsFunc(machines, s.matches)
+}
 
-func (s Selector) picks(m *Machine) bool {
+func (s Selector) matches(m *Machine) bool {
 	for label, value := range s {
 		if got, has := m.Labels[label]; !has || got != value {
 			return false
@@ -89,8 +91,10 @@ func (s Selector) picks(m *Machine) bool {
 	return true
 }
 
-// Share is a number of workers, or a part of all workers of the site. At least one may always be away,
+// IntOrPercent is a number of workers, or a part of all workers of the site. At least one may always be away,
 // or nothing would move, and never more than maxLeases.
-type Share struct{ Count, Percent int }
+type IntOrPercent struct{ Count, Percent int }
 
-func (s Share) of(workers int) int { return min(max(1, s.Count, workers*s.Percent/100), maxLeases) }
+func (s IntOrPercent) resolve(workers int) int {
+	return min(max(1, s.Count, workers*s.Percent/100), maxLeases)
+}

@@ -18,8 +18,8 @@ type Window struct {
 	Zone *time.Location
 }
 
-// opens returns the latest opening that is not after now if the window is open, else the next one.
-func (w Window) opens(now time.Time) (at time.Time, open bool) {
+// nextOpening returns the latest opening that is not after now if the window is open, else the next one.
+func (w Window) nextOpening(now time.Time) (at time.Time, open bool) {
 	if w.Length <= 0 {
 		return now, true
 	}

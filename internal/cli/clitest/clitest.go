@@ -52,7 +52,7 @@ func RunWithStreams(ctx context.Context, stdin io.Reader, stdout, stderr io.Writ
 func NewToken(t *testing.T) string {
 	t.Helper()
 	r := Run(t, "", "token", "generate")
-	require.Equal(t, api.ExitDone, r.Code)
+	require.Equal(t, api.ExitOK, r.Code)
 	return strings.TrimSpace(r.Stdout)
 }
 

@@ -31,13 +31,13 @@ func ServeFakeSite(t *testing.T, s *FakeSite) []string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "muster") // the path of a socket has to be short
 	require.NoError(t, err)
-	server, err := api.Serve(dir, api.SocketName, api.Mux([]api.Handler{
-		api.Handle(api.GetStatus, func(context.Context, api.None) (api.Status, error) {
+	server, err := api.Serve(dir, api.SocketName, api.NewMux([]api.Handler{
+		api.Handle(api.GetStatus, func(context.Context, api.Empty) (api.Status, error) {
 			return api.Status{ID: "A", Hostname: "kiosk-1"}, nil
 		}),
-		api.Handle(api.GetConfig, func(context.Context, api.None) (api.Configuration, error) { return s.getConfig(), nil }),
-		api.Handle(api.GetConfigText, func(context.Context, api.None) (api.ConfigurationText, error) {
-			return api.ConfigurationText{Text: s.Text, Proved: s.Confirmed}, nil
+		api.Handle(api.GetConfig, func(context.Context, api.Empty) (api.Configuration, error) { return s.getConfig(), nil }),
+		api.Handle(api.GetConfigText, func(context.Context, api.Empty) (api.ConfigurationText, error) {
+			return api.ConfigurationText{Text: s.Text, LastGood: s.Confirmed}, nil
 		}),
 		api.Handle(api.ChangeConfig, s.changeConfig),
 	}), slog.New(slog.DiscardHandler))
@@ -51,11 +51,11 @@ func (s *FakeSite) getConfig() api.Configuration {
 	defer s.mu.Unlock()
 	if len(s.Steps) > 0 && len(s.Requests) > 0 {
 		s.current.Machines[0].Step, s.Steps = s.Steps[0], s.Steps[1:]
-		s.current.State = api.ConfigurationMoves
+		s.current.State = api.ConfigurationProgressing
 		switch s.current.Machines[0].Step {
-		case api.ConfigurationTaken:
-			s.current.State = api.ConfigurationSettled
-		case api.ConfigurationRefused:
+		case api.ConfigurationApplied:
+			s.current.State = api.ConfigurationDone
+		case api.ConfigurationRejected:
 			s.current.State, s.current.Reason = api.ConfigurationHalted, "kiosk-1 does not stay with it: nobody hears it"
 		}
 	}
@@ -66,18 +66,18 @@ func (s *FakeSite) changeConfig(_ context.Context, req api.ConfigurationRequest)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	plan.Machines = []api.ConfigurationMachine{
-		{Hostname: "kiosk-1", ID: "A", Step: api.ConfigurationWaits, Needs: "k3s"},
-		{Hostname: "kiosk-2", ID: "B", Step: api.ConfigurationOff, Reason: "it takes this one when it is back"},
+		{Hostname: "kiosk-1", ID: "A", Step: api.ConfigurationWaiting, RestartScope: "k3s"},
+		{Hostname: "kiosk-2", ID: "B", Step: api.ConfigurationOffline, Reason: "it takes this one when it is back"},
 	}
 	if req.Text != s.Text {
-		plan.Difference = "--- now\n+++ then\n@@ -1 +1 @@\n-" + s.Text + "+" + req.Text
+		plan.Diff = "--- now\n+++ then\n@@ -1 +1 @@\n-" + s.Text + "+" + req.Text
 	}
 	if req.DryRun {
 		return plan, nil
 	}
 	s.Requests = append(s.Requests, req)
 	s.Text = req.Text
-	s.current.Revision = &roles.Revision{Number: 7, Digest: strings.Repeat("7", 64), By: "anna", At: time.Now()}
+	s.current.Revision = &roles.Revision{Number: 7, Digest: strings.Repeat("7", 64), Author: "anna", CreatedAt: time.Now()}
 	s.current.Machines = plan.Machines
 	plan.ID = s.current.Revision.ID()
 	return plan, nil

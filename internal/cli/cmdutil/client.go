@@ -36,7 +36,7 @@ func AddSiteFlags(root *cobra.Command) {
 	f.String("site", "", "ask the site of this `NAME`, as muster login knows it, and not this machine (or set "+SiteEnv+")")
 	f.String("node", "", "of the site, ask this machine itself: its host name or ID")
 	Complete(root, "site", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-		clientConfig, err := remote.Here()
+		clientConfig, err := remote.DefaultConfig()
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}
@@ -76,12 +76,12 @@ func Client(c *cobra.Command) *api.Client {
 func Call[Asked, Answered any](
 	c *cobra.Command, e api.Endpoint[Asked, Answered], req Asked,
 ) (Answered, error) {
-	return api.Ask(c.Context(), Client(c), e, req)
+	return api.Call(c.Context(), Client(c), e, req)
 }
 
 // sitePool are the ways to the site that a command asks. It asks more than once, and connects once.
 type sitePool struct {
-	pool        *remote.Ways
+	pool        *remote.ClientPool
 	mastersOnly bool // see RequireMaster
 }
 
@@ -91,11 +91,11 @@ type sitePoolKey struct{}
 func SiteClient(c *cobra.Command, site, node string) *api.Client {
 	p := c.Context().Value(sitePoolKey{}).(*sitePool)
 	if p.pool == nil {
-		clientConfig, err := remote.Here()
+		clientConfig, err := remote.DefaultConfig()
 		if err != nil {
 			return api.NewRemoteClient(func(context.Context) (net.Conn, error) { return nil, err }, "site "+site)
 		}
-		p.pool = clientConfig.Ways(site)
+		p.pool = clientConfig.ClientPool(site)
 	}
 	client := p.pool.Client(node)
 	if p.mastersOnly && client.Masters != nil {
@@ -118,9 +118,9 @@ func RunChange(c *cobra.Command, req api.ChangeRequest, timeout time.Duration) (
 		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
-	change, err := api.Ask(ctx, Client(c), api.ChangeMember, req)
-	if err != nil || !req.Yes || req.Cancel || timeout <= 0 {
+	change, err := api.Call(ctx, Client(c), api.ChangeMember, req)
+	if err != nil || !req.Confirm || req.Cancel || timeout <= 0 {
 		return change, err
 	}
-	return Client(c).AwaitChange(ctx, req, change, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
+	return Client(c).WaitForChange(ctx, req, change, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })
 }

@@ -50,7 +50,7 @@ func DescribeReboot(s api.RebootState, cancel bool) string {
 	switch {
 	case cancel:
 		return "this machine is not to restart"
-	case !s.Asked:
+	case !s.Requested:
 		return s.Reason + "; restarting"
 	case s.Reason != "":
 		return "this machine restarts in its turn: " + s.Reason

@@ -54,7 +54,7 @@ func Execute(ctx context.Context, root *cobra.Command) error {
 // HandleError says what went wrong and returns the exit code for it.
 func HandleError(err error, w io.Writer) int {
 	if err == nil {
-		return api.ExitDone
+		return api.ExitOK
 	}
 	code := api.ExitFailed
 	var exit *api.ExitError

@@ -36,7 +36,7 @@ func TestK3sOwnReleaseIsDownloadedAndItsPathPrinted(t *testing.T) {
 	cache := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", cache)
 	r := clitest.Run(t, "", "lab", "download-k3s", "--from", server.URL)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Equal(t, filepath.Join(cache, "muster", "k3s-"+release.Default, "k3s")+"\n", r.Stdout)
 	require.FileExists(t, strings.TrimSpace(r.Stdout))
 

@@ -186,7 +186,7 @@ func (t *backgroundTask) display(msg jobMessage) error {
 		return err
 	case msg.Err != "":
 		t.progress.Println(strings.TrimSuffix(msg.Err, "\n"))
-	case msg.Exit != nil && *msg.Exit != api.ExitDone:
+	case msg.Exit != nil && *msg.Exit != api.ExitOK:
 		return &api.ExitError{Code: *msg.Exit, Err: errors.New("")} // it has said why
 	}
 	return nil

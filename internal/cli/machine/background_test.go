@@ -118,7 +118,7 @@ func TestAnUpgradeInTheBackgroundEndsAsOneInItsCommand(t *testing.T) {
 		"look at ocifile:", "muster: ", "not signed", "cosign sign")
 	fx.requireRefused(t, []string{"--run-dir", dir, "--source", "box:v7"}, api.ExitUsage, "use oci:NAME")
 	r := clitest.Run(t, "", "upgrade", "--run-dir", dir, "--source", "ocifile:"+l, "-o", "json")
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.JSONEq(t, `{"slot":"active","id":"`+digest[7:]+`","version":"v2","unchanged":false}`, r.Stdout)
 	require.Contains(t, r.Stderr, "read back")
 	require.Equal(t, "v2", fx.slotVersions(t)["active"])
@@ -140,7 +140,7 @@ func TestAnUpgradeOutlivesItsCommandWhichShowsItAgain(t *testing.T) {
 	require.Contains(t, r.Stderr, "another upgrade is at work, and `muster "+strings.Join(command, " ")+"` shows it")
 
 	second := triggerWriter{text: "at work already", do: release}
-	require.Equal(t, api.ExitDone, clitest.RunWithStreams(t.Context(), nil, &second, &second, command...), second.String())
+	require.Equal(t, api.ExitOK, clitest.RunWithStreams(t.Context(), nil, &second, &second, command...), second.String())
 	require.Contains(t, second.String(), "look at "+source, "what was said before is shown, too")
 	require.Contains(t, second.String(), "active holds v2")
 	require.Equal(t, "v2", fx.slotVersions(t)["active"])

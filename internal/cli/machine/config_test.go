@@ -19,7 +19,7 @@ func TestConfigValidate_WarnsWhenKubernetesIsOffTheMesh(t *testing.T) {
 		"p2p.vpn.use: false\nk3s.enabled: false": false,
 	} {
 		r := clitest.Run(t, "#cloud-config\np2p.network_token: "+clitest.NewToken(t)+"\n"+settings+"\n", "config", "validate", "-")
-		require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 		require.Equal(t, warns, strings.Contains(r.Stderr, offMeshWarning), settings)
 	}
 }
@@ -27,9 +27,9 @@ func TestConfigValidate_WarnsWhenKubernetesIsOffTheMesh(t *testing.T) {
 func TestConfigValidate(t *testing.T) {
 	good := "#cloud-config\np2p:\n  network_token: " + clitest.NewToken(t) + "\n"
 	r := clitest.Run(t, good, "config", "validate", "-")
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.True(t, strings.HasPrefix(r.Stdout, "standard input: valid\n  log in      nobody can: "), r.Stdout)
-	require.Equal(t, api.ExitDone, clitest.Run(t, "", "config", "validate", clitest.WriteConfig(t, good), clitest.WriteConfig(t, good)).Code)
+	require.Equal(t, api.ExitOK, clitest.Run(t, "", "config", "validate", clitest.WriteConfig(t, good), clitest.WriteConfig(t, good)).Code)
 
 	for name, text := range map[string]string{
 		"no header":         "p2p: {}\n",
@@ -53,13 +53,13 @@ func TestConfigValidate(t *testing.T) {
 func TestConfigShowHidesSecrets(t *testing.T) {
 	text := clitest.NewToken(t)
 	r := clitest.Run(t, "", "config", "show", "--config", clitest.WriteConfig(t, "#cloud-config\np2p:\n  network_token: "+text+"\n"))
-	require.Equal(t, api.ExitDone, r.Code)
+	require.Equal(t, api.ExitOK, r.Code)
 	require.NotContains(t, r.Stdout, text)
 	require.Contains(t, r.Stdout, "network_token: redacted")
 }
 
 func TestConfigSchema(t *testing.T) {
 	r := clitest.Run(t, "", "config", "schema")
-	require.Equal(t, api.ExitDone, r.Code)
+	require.Equal(t, api.ExitOK, r.Code)
 	require.True(t, json.Valid([]byte(r.Stdout)))
 }

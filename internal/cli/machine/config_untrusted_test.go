@@ -48,7 +48,7 @@ stages: {network: [{name: "\e[2J", if: PROGRAM, downloads: [{url: URL/file, path
 `))
 	for _, command := range []string{"config validate", "config show --config", "stages list --config"} {
 		r := clitest.Run(t, "", append(strings.Fields(command), file)...)
-		require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 		require.Zero(t, requests.Load(), command)
 		require.NoFileExists(t, started, command)
 		require.NotContains(t, r.Stdout+r.Stderr, "\x1b", command)

@@ -152,7 +152,7 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 
 func configureHost(c *cobra.Command, host hostos.Host, hostCfg hostos.Config) error {
 	return cmdutil.WrapInterrupted(host.Configure(c.Context(), hostCfg, func(ctx context.Context) error {
-		_, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil)
+		_, err := api.Call(ctx, cmdutil.Client(c), api.GetStatus, nil)
 		return err
 	}), "this machine is as it was before")
 }
@@ -167,7 +167,7 @@ func upgradeK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 	if err != nil {
 		return cmdutil.WrapInvalid(err)
 	}
-	nodes, err := api.Ask(c.Context(), cmdutil.Client(c), api.GetNodes, nil)
+	nodes, err := api.Call(c.Context(), cmdutil.Client(c), api.GetNodes, nil)
 	if err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func checkAlreadyJoined(c *cobra.Command, host hostos.Host, wanted *config.Confi
 
 // hasLeft tells whether this machine was a member of a site, and has left it. While no agent answers nobody knows.
 func hasLeft(c *cobra.Command) bool {
-	change, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave}, planTimeout)
+	change, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave}, planTimeout)
 	return err == nil && change.State == api.ChangeDone
 }
 
@@ -368,7 +368,7 @@ func newWithdrawCommand() *cobra.Command {
 			}
 			ctx, cancel := context.WithTimeout(c.Context(), planTimeout) // an agent that hangs is removed, too
 			defer cancel()
-			if s, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil && s.Members > 1 && !hasLeft(c) {
+			if s, err := api.Call(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil && s.Members > 1 && !hasLeft(c) {
 				fmt.Fprintln(c.ErrOrStderr(),
 					"The site of this machine misses it from now on. `muster node remove` on a master lets it go.")
 			}

@@ -96,14 +96,14 @@ func joinerConfig(c *cobra.Command, name string, yes bool) ([]byte, error) {
 // may be on trial, or changed by hand. It is empty where nobody has given the site one.
 func confirmedConfig(c *cobra.Command, store *trial.Store) (map[string][]byte, error) {
 	resp, err := cmdutil.Call(c, api.GetConfigText, nil)
-	if err != nil || resp.Proved == "" {
+	if err != nil || resp.LastGood == "" {
 		return nil, nil //nolint:nilerr // without an agent or a site the file of this machine counts
 	}
 	state, err := store.Read()
 	if err != nil || state.File == "" { // it has not taken any yet, and a newcomer takes it from the site by itself
 		return nil, err
 	}
-	overrides, _, err := trial.Overlay(state.File, []byte(resp.Proved), false)
+	overrides, _, err := trial.Overlay(state.File, []byte(resp.LastGood), false)
 	return overrides, err
 }
 

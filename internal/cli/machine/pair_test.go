@@ -34,7 +34,7 @@ func TestPairGivesAMachineItsConfigurationOnce(t *testing.T) {
 	args := append([]string{"pair", at, "--config", clitest.WriteConfig(t, text)}, screen.Code...)
 
 	r := clitest.Run(t, "", args...)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Equal(t, "127.0.0.1 has taken the configuration and installs itself\n", r.Stdout)
 	require.Equal(t, text, string(<-got))
 

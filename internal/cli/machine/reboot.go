@@ -20,14 +20,14 @@ const rebootRequestTimeout = 10 * time.Second
 func requestReboot(c *cobra.Command, force bool) error {
 	ctx, cancel := context.WithTimeout(c.Context(), rebootRequestTimeout)
 	defer cancel()
-	state, err := api.Ask(ctx, cmdutil.Client(c), api.Reboot, api.RebootRequest{Force: force})
+	state, err := api.Call(ctx, cmdutil.Client(c), api.Reboot, api.RebootRequest{Force: force})
 	switch {
 	case errors.Is(err, api.ErrNoAgent):
 		fmt.Fprintf(c.ErrOrStderr(), "muster: restarting without asking the site: %v\n", err)
 		return restartMachine(c.Context())
 	case err != nil:
 		return fmt.Errorf("all is done but the restart (`muster reboot`; `systemctl reboot` asks nobody): %w", err)
-	case !state.Asked:
+	case !state.Requested:
 		return restartMachine(c.Context())
 	}
 	fmt.Fprintln(c.ErrOrStderr(), cmdutil.DescribeReboot(state, false))

@@ -109,7 +109,7 @@ func resetHostOS(c *cobra.Command, yes bool) error {
 
 // leaveWarning says what the site would lose with this node, if that is more than a node.
 func leaveWarning(c *cobra.Command) string {
-	_, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave}, planTimeout)
+	_, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave}, planTimeout)
 	var refused *api.ExitError
 	if !errors.As(err, &refused) || refused.Code != api.ExitRefused {
 		return ""
@@ -119,7 +119,7 @@ func leaveWarning(c *cobra.Command) string {
 
 // leaveSite asks the site to let this node go. A machine is reset also when nobody answers.
 func leaveSite(c *cobra.Command) {
-	req := api.ChangeRequest{Do: roles.RequestLeave, Yes: true}
+	req := api.ChangeRequest{Action: roles.RequestLeave, Confirm: true}
 	if _, err := cmdutil.RunChange(c, req, leaveTimeout); err != nil {
 		fmt.Fprintf(c.ErrOrStderr(), "muster: the site was not left: %v\n", err)
 	}
@@ -127,7 +127,7 @@ func leaveSite(c *cobra.Command) {
 
 // cancelLeave takes back what leaveSite asked for.
 func cancelLeave(c *cobra.Command) error {
-	_, err := cmdutil.RunChange(c, api.ChangeRequest{Do: roles.RequestLeave, Yes: true, Cancel: true}, planTimeout)
+	_, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave, Confirm: true, Cancel: true}, planTimeout)
 	var refused *api.ExitError
 	if errors.As(err, &refused) && refused.Code == api.ExitRefused {
 		return fmt.Errorf("%w: the site lets this node go; `muster reset` makes it a new one", err)

@@ -150,7 +150,7 @@ runcmd: [touch `+dir+`/run]
 
 	r := clitest.Run(t, "", "config", "validate",
 		clitest.WriteConfig(t, "#cloud-config\nusers: [default, {name: ops, groups: 'adm, sudo'}]\nruncmd: [[ls, -l]]\n"))
-	require.Equal(t, api.ExitDone, r.Code, "it was written for another program")
+	require.Equal(t, api.ExitOK, r.Code, "it was written for another program")
 	require.Equal(t, 1, strings.Count(r.Stderr, "\n"), r.Stderr)
 	require.Contains(t, r.Stderr, "users[0]: means the user of another system")
 }

@@ -330,7 +330,7 @@ func TestARegistryThatIsUnpluggedInMidPullIsContinuedLater(t *testing.T) {
 	k.out.Store(false)
 	k.ranged.Store(false)
 	r = clitest.Run(t, "", "upgrade", "--insecure", "--source", source)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.True(t, k.ranged.Load(), "it was not pulled again from the start")
 	require.Equal(t, "v2", fx.slotVersions(t)["active"])
 	left, err := filepath.Glob(filepath.Join(upgradeCache, "*", "*"))
@@ -369,23 +369,23 @@ func TestTheCloudConfigNamesTheImageAndTheRestart(t *testing.T) {
 	l, digest := imagetest.Packed(t, "v2")
 	config := clitest.WriteConfig(t, fmt.Sprintf("#cloud-config\nupgrade:\n  reboot: true\n  system: {source: 'ocifile:%s'}\n", l))
 	r := clitest.Run(t, "", "upgrade", "--config", config)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Equal(t, "active holds v2 ("+digest[:19]+"); the restart tries it\n", r.Stdout)
 	require.Contains(t, r.Stderr, "read back")
 	require.Equal(t, 1, fx.restarts)
 	require.Equal(t, map[string]string{"active": "v2", "passive": "v1", "recovery": "recovery"}, fx.slotVersions(t))
 
 	r = clitest.Run(t, "", "upgrade", "--config", config)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Equal(t, "active holds v2 ("+digest[:19]+"); the restart tries it\n", r.Stdout)
 	require.Equal(t, 2, fx.restarts, "it was not tried yet")
 	r = clitest.Run(t, "", "upgrade", "--source", "ocifile:"+l)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "the next boot tries it")
 	require.Equal(t, 2, fx.restarts)
 
 	r = clitest.Run(t, "", "state")
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout,
 		"Runs v1 (sha256:"+idOf("v1")[:12]+") from active; an upgrade moved it to passive; it proved good.\n")
 	require.Regexp(t, `active +v2 +`+digest[:19]+` +no +0 +the next boot tries it\n`, r.Stdout)
@@ -394,7 +394,7 @@ func TestTheCloudConfigNamesTheImageAndTheRestart(t *testing.T) {
 	fx.bootImage(t, "active", digest[7:])
 	require.NoError(t, fx.MarkGood(upgrade.Options{}))
 	r = clitest.Run(t, "", "upgrade", "--config", config)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "already; nothing to do")
 	require.Equal(t, 2, fx.restarts, "there is nothing to try")
 }
@@ -410,7 +410,7 @@ func TestAnImageIsStagedTodayAndArmedTonightWithoutItsSource(t *testing.T) {
 
 	for range 2 {
 		r = clitest.Run(t, "", "upgrade", "--stage", "--config", config)
-		require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 		require.Equal(t, image+" is staged; `muster upgrade --arm` has the next boot try it\n", r.Stdout)
 	}
 	require.Zero(t, fx.restarts)
@@ -420,7 +420,7 @@ func TestAnImageIsStagedTodayAndArmedTonightWithoutItsSource(t *testing.T) {
 
 	require.NoError(t, os.RemoveAll(l))
 	r = clitest.Run(t, "", "upgrade", "--arm", "--config", config)
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Equal(t, "active holds "+image+"; the restart tries it\n", r.Stdout)
 	require.Equal(t, 1, fx.restarts)
 	require.Equal(t, map[string]string{"active": "v2", "passive": "v1", "recovery": "recovery"}, fx.slotVersions(t))
@@ -430,7 +430,7 @@ func TestTheResultOfAnUpgradeIsJSON(t *testing.T) {
 	newFixture(t, ampleSpace)
 	l, digest := imagetest.Packed(t, "v2")
 	r := clitest.Run(t, "", "upgrade", "--source", "ocifile:"+l, "-o", "json")
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.JSONEq(t, `{"slot":"active","id":"`+digest[7:]+`","version":"v2","unchanged":false}`, r.Stdout)
 }
 
@@ -438,7 +438,7 @@ func TestTheStateInJSONHasExactlyWhatIsPromised(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	fx.quarantine(t, testID("2"))
 	r := clitest.Run(t, "", "state", "-o", "json")
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	slot := func(version string, good bool) string {
 		return fmt.Sprintf(`{"version":%q,"digest":"sha256:%s","good":%s,"tries":0}`,
 			version, idOf(version), strconv.FormatBool(good))
@@ -449,7 +449,7 @@ func TestTheStateInJSONHasExactlyWhatIsPromised(t *testing.T) {
 		"last_upgrade":null,"fallback_reason":"","problems":[]}`, r.Stdout)
 
 	r = clitest.Run(t, "", "state", "--verify")
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Equal(t, 3, strings.Count(r.Stdout, "every file is what it should be"))
 }
 
@@ -459,7 +459,7 @@ func TestADamagedSlotIsAFailureThatSaysHowToRepairIt(t *testing.T) {
 	runTool(t, "mount", fx.RecoveryDevice, at)
 	require.NoError(t, os.Truncate(filepath.Join(at, upgrade.SlotFile(upgrade.Recovery)), 100<<10))
 	unmount(t, at)
-	require.Equal(t, api.ExitDone, clitest.Run(t, "", "state").Code)
+	require.Equal(t, api.ExitOK, clitest.Run(t, "", "state").Code)
 	r := clitest.Run(t, "", "state", "--verify")
 	require.Equal(t, api.ExitFailed, r.Code)
 	require.Contains(t, r.Stderr, "`muster upgrade --recovery --source REF` writes it anew")
@@ -500,7 +500,7 @@ func TestUnquarantineTakesTheBeginningOfADigest(t *testing.T) {
 		{[]string{"ab"}, api.ExitUsage, "why? --reason TEXT"},
 		{[]string{"ab", "--reason", "switch"}, api.ExitUsage, "2 quarantined images begin with"},
 		{[]string{"ff", "--reason", "switch"}, api.ExitRefused, "is not quarantined"},
-		{[]string{"sha256:ab2", "--reason", "switch"}, api.ExitDone, ""},
+		{[]string{"sha256:ab2", "--reason", "switch"}, api.ExitOK, ""},
 		{[]string{"sha256:ab2", "--reason", "switch"}, api.ExitRefused, "is not quarantined"},
 	} {
 		r := clitest.Run(t, "", append([]string{"upgrade", "unquarantine"}, c.args...)...)
@@ -531,7 +531,7 @@ func TestARollbackAsksOnATerminalOnly(t *testing.T) {
 		require.True(t, goodIn("active"))
 	})
 	r := clitest.Run(t, "", "rollback", "--reboot")
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Equal(t, "passive starts from the next boot on\n", r.Stdout)
 	require.Equal(t, 1, fx.restarts)
 	require.False(t, goodIn("active"))
@@ -556,9 +556,9 @@ func TestAResetNeedsAYes(t *testing.T) {
 		require.Equal(t, api.ExitRefused, r.Code)
 		require.Contains(t, r.Stderr, "will be lost")
 		require.Zero(t, fx.restarts)
-		require.Equal(t, api.ExitDone, clitest.Run(t, "reset\n", "reset").Code)
+		require.Equal(t, api.ExitOK, clitest.Run(t, "reset\n", "reset").Code)
 	})
-	require.Equal(t, api.ExitDone, clitest.Run(t, "", "reset", "--yes").Code)
+	require.Equal(t, api.ExitOK, clitest.Run(t, "", "reset", "--yes").Code)
 	require.Equal(t, 2, fx.restarts)
 
 	next := func() string {
@@ -567,7 +567,7 @@ func TestAResetNeedsAYes(t *testing.T) {
 		return string(env)
 	}
 	require.Contains(t, next(), "next_entry=statereset\n")
-	require.Equal(t, api.ExitDone, clitest.Run(t, "", "reset", "--cancel").Code)
+	require.Equal(t, api.ExitOK, clitest.Run(t, "", "reset", "--cancel").Code)
 	require.NotContains(t, next(), "statereset")
 	require.Equal(t, 2, fx.restarts)
 }
@@ -577,7 +577,7 @@ func TestDriftIsListedOrSaidToBeNone(t *testing.T) {
 	require.NoError(t, os.MkdirAll(filepath.Join(fx.Root, "etc"), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(fx.Root, "etc/os-release"), []byte("v1etc/os-release"), 0o644))
 	r := clitest.Run(t, "", "drift")
-	require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "no drift")
 	require.JSONEq(t, `[]`, clitest.Run(t, "", "drift", "-o", "json").Stdout)
 	require.NoError(t, os.WriteFile(filepath.Join(fx.Root, "etc/mine"), nil, 0o600))

@@ -19,11 +19,11 @@ func TestAnImageIsPackedInspectedAndChecked(t *testing.T) {
 		[]byte("IMAGE_ID=box\nIMAGE_VERSION=v7\n"), 0o644))
 	layout, archive := filepath.Join(t.TempDir(), "layout"), filepath.Join(t.TempDir(), "box.tar")
 	packed := clitest.Run(t, "", "image", "pack", "--root", root, "--out", layout, "--tar", archive)
-	require.Equal(t, api.ExitDone, packed.Code, packed.Stderr)
+	require.Equal(t, api.ExitOK, packed.Code, packed.Stderr)
 
 	for _, ref := range []string{"ocifile:" + layout, "ocifile:" + archive} {
 		r := clitest.Run(t, "", "image", "inspect", ref, "-o", "json")
-		require.Equal(t, api.ExitDone, r.Code, r.Stderr)
+		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 		var found map[string]any
 		require.NoError(t, json.Unmarshal([]byte(r.Stdout), &found))
 		require.Equal(t, packed.Stdout, "sha256:"+found["id"].(string)+"\n")

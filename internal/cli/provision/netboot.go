@@ -230,7 +230,7 @@ func newNetbootReportCommand() *cobra.Command {
 				if name, _ := os.Hostname(); name != "localhost" {
 					s.Hostname = name
 				}
-				if status, err := api.Ask(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil {
+				if status, err := api.Call(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil {
 					s.Hostname, s.WaitingFor = status.Hostname, status.WaitingFor
 					s.Joined = status.Phase == api.PhaseRunning
 				}

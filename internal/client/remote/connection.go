@@ -23,51 +23,51 @@ import (
 )
 
 const (
-	// masterTime is for a master to answer, before the workers are asked: they know less, and may live.
-	masterTime = 8 * time.Second
-	// nodeTime is for one machine, which may have to be reached through another.
-	nodeTime = 25 * time.Second
-	// maxAsked is how many machines are dialled at once, maxRelays through how many a single one is.
-	maxAsked, maxRelays = 8, 3
-	// maxDials is how many questions may wait for a machine to be reached.
-	maxDials = 16
-	// learnTime is for the site to say which machines it has.
-	learnTime = 3 * time.Second
+	// masterDialTimeout is for a master to answer, before the workers are asked: they know less, and may live.
+	masterDialTimeout = 8 * time.Second
+	// nodeDialTimeout is for one machine, which may have to be reached through another.
+	nodeDialTimeout = 25 * time.Second
+	// maxParallelDials is how many machines are dialled at once, maxRelays through how many a single one is.
+	maxParallelDials, maxRelays = 8, 3
+	// maxPendingDials is how many questions may wait for a machine to be reached.
+	maxPendingDials = 16
+	// refreshTimeout is for the site to say which machines it has.
+	refreshTimeout = 3 * time.Second
 )
 
 // Connection is the way to a site, or to one machine of it. It is made when it is first needed, and anew when it broke.
 type Connection struct {
-	laptop     Laptop
-	site, node string
-	masters    bool // nobody else will do
-	// toMasters carries the requests that no worker may answer. It is nil unless the connection can fall back to one.
-	toMasters *Connection
+	config      Config
+	site, node  string
+	mastersOnly bool // nobody else will do
+	// masterConn carries the requests that no worker may answer. It is nil unless the connection can fall back to one.
+	masterConn *Connection
 	// pinned are the nodes of the site. The laptop has no token by which another could prove that it belongs there.
 	pinned atomic.Pointer[map[peer.ID]bool]
 
-	learning sync.WaitGroup
-	dials    atomic.Int32
+	refreshes sync.WaitGroup
+	dials     atomic.Int32
 
-	mu    sync.Mutex
-	host  *p2p.Host
-	asked peer.ID
-	left  peer.ID // had no answer the last time
+	mu         sync.Mutex
+	host       *p2p.Host
+	current    peer.ID
+	lastFailed peer.ID // had no answer the last time
 }
 
-// To returns the connection to a site. With the host name or ID of a node, that node gets every request. With node "",
-// a master does; while none answers, a worker gets the requests that [api.Route.WorkerMayAnswer], and the others fail
+// Connection returns the connection to a site. With the host name or ID of a node, that node gets every request. With node "",
+// a master does; while none answers, a worker gets the requests that [api.Route.WorkerCanServe], and the others fail
 // with [api.ErrNoAgent].
-func (l Laptop) To(site, node string) *Connection {
-	c := &Connection{laptop: l, site: site, node: node}
+func (cfg Config) Connection(site, node string) *Connection {
+	c := &Connection{config: cfg, site: site, node: node}
 	if node == "" {
-		c.toMasters = l.toMasters(site)
+		c.masterConn = cfg.masterConnection(site)
 	}
 	return c
 }
 
-// toMasters returns the way to a master that answers. The workers have no API server.
-func (l Laptop) toMasters(site string) *Connection {
-	return &Connection{laptop: l, site: site, masters: true}
+// masterConnection returns the way to a master that answers. The workers have no API server.
+func (cfg Config) masterConnection(site string) *Connection {
+	return &Connection{config: cfg, site: site, mastersOnly: true}
 }
 
 // Client returns a client of whom the connection leads to.
@@ -77,18 +77,18 @@ func (c *Connection) Client() *api.Client {
 		name = c.node + " of " + name
 	}
 	client := api.NewRemoteClient(c.dial, name)
-	if c.toMasters != nil {
-		client.Masters = c.toMasters.Client()
+	if c.masterConn != nil {
+		client.Masters = c.masterConn.Client()
 	}
 	return client
 }
 
 // Close ends the connection.
 func (c *Connection) Close() (err error) {
-	if c.toMasters != nil {
-		err = c.toMasters.Close()
+	if c.masterConn != nil {
+		err = c.masterConn.Close()
 	}
-	c.learning.Wait()
+	c.refreshes.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.host == nil {
@@ -104,20 +104,20 @@ func (c *Connection) dial(ctx context.Context) (net.Conn, error) { return c.open
 func (c *Connection) open(ctx context.Context, proto protocol.ID) (p2p.HalfCloseConn, error) {
 	// A question that was given up leaves its dial behind, and a page asks for as long as it is open.
 	defer c.dials.Add(-1)
-	if c.dials.Add(1) > maxDials {
+	if c.dials.Add(1) > maxPendingDials {
 		return nil, fmt.Errorf("%w: it is still being dialled", api.ErrNoAgent)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.host == nil || !c.host.IsConnected(c.asked) {
+	if c.host == nil || !c.host.IsConnected(c.current) {
 		if err := c.connect(ctx); err != nil {
 			return nil, err
 		}
 	}
-	return openAt(ctx, c.host, c.asked, proto)
+	return openStream(ctx, c.host, c.current, proto)
 }
 
-func openAt(ctx context.Context, host *p2p.Host, id peer.ID, proto protocol.ID) (p2p.HalfCloseConn, error) {
+func openStream(ctx context.Context, host *p2p.Host, id peer.ID, proto protocol.ID) (p2p.HalfCloseConn, error) {
 	s, err := host.Open(ctx, id, proto)
 	if err != nil {
 		return nil, err
@@ -125,18 +125,18 @@ func openAt(ctx context.Context, host *p2p.Host, id peer.ID, proto protocol.ID) 
 	return p2p.NewStreamConn(s), nil
 }
 
-// leave has the next question go to another machine than this one, if another can be reached.
-func (c *Connection) leave(id string) {
+// markFailed has the next question go to another machine than this one, if another can be reached.
+func (c *Connection) markFailed(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.asked.String() == id {
-		c.asked, c.left = "", c.asked
+	if c.current.String() == id {
+		c.current, c.lastFailed = "", c.current
 	}
 }
 
 // connect finds a machine that answers.
 func (c *Connection) connect(ctx context.Context) error {
-	site, err := c.laptop.Site(c.site)
+	site, err := c.config.Site(c.site)
 	if err != nil {
 		return &api.ExitError{Code: api.ExitUsage, Err: err}
 	}
@@ -147,31 +147,31 @@ func (c *Connection) connect(ctx context.Context) error {
 	}
 	c.pinned.Store(&pinned)
 	if c.host == nil {
-		key, err := c.laptop.Key()
+		key, err := c.config.Key()
 		if err != nil {
 			return err
 		}
-		if c.host, err = p2p.NewHost(p2p.HostConfig{Identity: key, MembershipStatus: c.standing}); err != nil {
+		if c.host, err = p2p.NewHost(p2p.HostConfig{Identity: key, MembershipStatus: c.membershipStatus}); err != nil {
 			return err
 		}
 	}
 	found, err := c.find(ctx, nodes)
-	if c.masters && errors.Is(err, api.ErrNoAgent) {
+	if c.mastersOnly && errors.Is(err, api.ErrNoAgent) {
 		return fmt.Errorf("%w. This request needs a master. If you made another node the master, run "+
 			"`muster --site %s --node NAME login` with its name", err, c.site)
 	}
 	if err != nil {
 		return err
 	}
-	c.asked = found.id
+	c.current = found.id
 	if found.Master { // a worker in wrong hands must not say where the site is from now on
 		host := c.host
-		c.learning.Go(func() { c.learn(host, found.id, site) })
+		c.refreshes.Go(func() { c.refreshSite(host, found.id, site) })
 	}
 	return nil
 }
 
-func (c *Connection) standing(id peer.ID) identity.MembershipStatus {
+func (c *Connection) membershipStatus(id peer.ID) identity.MembershipStatus {
 	if (*c.pinned.Load())[id] {
 		return identity.StatusMember
 	}
@@ -185,72 +185,72 @@ func (c *Connection) find(ctx context.Context, nodes []node) (node, error) {
 		i := slices.IndexFunc(nodes, matches)
 		if i < 0 {
 			return node{}, &api.ExitError{Code: api.ExitUsage, Err: fmt.Errorf(
-				"it has no machine %.64q, but %s", c.node, names(nodes))}
+				"it has no machine %.64q, but %s", c.node, describeNodes(nodes))}
 		}
 		// Until the coordinator has named a new member, it is listed under the host name that it claims.
 		if slices.ContainsFunc(nodes[i+1:], matches) {
 			return node{}, &api.ExitError{Code: api.ExitUsage, Err: fmt.Errorf(
 				"more than one node is named %.64q. Use the node's ID", c.node)}
 		}
-		return c.first(ctx, nodeTime, []node{nodes[i].through(nodes)})
+		return c.dialFirst(ctx, nodeDialTimeout, []node{nodes[i].withRelays(nodes)})
 	}
 	var masters, others, rest []node
 	for _, n := range nodes {
 		switch {
 		case !n.Master:
 			rest = append(rest, n)
-		case n.id == c.left:
-			others = append(others, n.through(nodes))
+		case n.id == c.lastFailed:
+			others = append(others, n.withRelays(nodes))
 		default:
-			masters = append(masters, n.through(nodes))
+			masters = append(masters, n.withRelays(nodes))
 		}
 	}
 	all := [][]node{masters, others}
-	if !c.masters { // a worker that can be reached is among the first ones, if a person wrote down where it is
-		all = slices.AppendSeq(all, slices.Chunk(rest[:min(len(rest), 2*maxAsked)], maxAsked))
+	if !c.mastersOnly { // a worker that can be reached is among the first ones, if a person wrote down where it is
+		all = slices.AppendSeq(all, slices.Chunk(rest[:min(len(rest), 2*maxParallelDials)], maxParallelDials))
 	}
-	var asked []node
+	var tried []node
 	for _, group := range all {
 		if len(group) == 0 {
 			continue
 		}
-		if found, err := c.first(ctx, masterTime, group); !errors.Is(err, api.ErrNoAgent) {
+		if found, err := c.dialFirst(ctx, masterDialTimeout, group); !errors.Is(err, api.ErrNoAgent) {
 			return found, err
 		}
-		asked = append(asked, group...)
+		tried = append(tried, group...)
 	}
-	if len(asked) == 0 {
+	if len(tried) == 0 {
 		return node{}, fmt.Errorf("%w: the site file names no master", api.ErrNoAgent)
 	}
-	return node{}, unreachable(asked)
+	return node{}, unreachableError(tried)
 }
 
-func unreachable(nodes []node) error {
-	return fmt.Errorf("%w: from here %s cannot be reached", api.ErrNoAgent, names(nodes))
+func unreachableError(nodes []node) error {
+	return fmt.Errorf("%w: from here %s cannot be reached", api.ErrNoAgent, describeNodes(nodes))
 }
 
-// first dials nodes all at once, and keeps the connection to the one that is there first.
-func (c *Connection) first(ctx context.Context, within time.Duration, nodes []node) (found node, err error) {
-	ctx, cancel := context.WithTimeout(ctx, within)
+// dialFirst dials nodes all at once, and keeps the connection to the one that is there first.
+func (c *Connection) dialFirst(ctx context.Context, timeout time.Duration, nodes []node) (found node, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	type answer struct {
+	type result struct {
 		node
 		err error
 	}
-	answers := make(chan answer, len(nodes))
+	results := make(chan result, len(nodes))
 	for _, n := range nodes {
-		go func() { answers <- answer{n, c.host.Connect(ctx, peer.AddrInfo{ID: n.id, Addrs: n.addrs})} }()
+		go func() { results <- result{n, c.host.Connect(ctx, peer.AddrInfo{ID: n.id, Addrs: n.addrs})} }()
 	}
 	refused := false
 	for range nodes { // all of them, so that none outlives this
-		switch a := <-answers; {
-		case a.err != nil:
-			refused = refused || errors.Is(a.err, p2p.ErrClosedByPeer)
+		switch res := <-results; {
+		case res.err != nil:
+			refused = refused || errors.Is(res.err, p2p.ErrClosedByPeer)
 		case found.id == "":
-			found = a.node
+			found = res.node
 			cancel()
 		default:
-			c.host.Disconnect(a.id)
+			c.host.Disconnect(res.id)
 		}
 	}
 	switch {
@@ -261,21 +261,21 @@ func (c *Connection) first(ctx context.Context, within time.Duration, nodes []no
 			"it does not know the key of this machine, or not any more: `muster operator add %s` on a master lets it in",
 			c.host.ID())}
 	}
-	return node{}, unreachable(nodes)
+	return node{}, unreachableError(nodes)
 }
 
-// learn keeps which machines the site has now, so that the laptop finds it when all of today's are others.
-func (c *Connection) learn(host *p2p.Host, master peer.ID, old api.Site) {
-	ctx, cancel := context.WithTimeout(context.Background(), learnTime)
+// refreshSite keeps which machines the site has now, so that the laptop finds it when all of today's are others.
+func (c *Connection) refreshSite(host *p2p.Host, master peer.ID, old api.Site) {
+	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
 	defer cancel()
 	client := api.NewRemoteClient(func(ctx context.Context) (net.Conn, error) {
-		return openAt(ctx, host, master, api.Protocol)
+		return openStream(ctx, host, master, api.Protocol)
 	}, c.site)
 	defer client.Close()
 	// Ignore an error: the laptop's list of machines still works, and the next connection asks again.
-	now, err := api.Ask(ctx, client, api.GetSite, nil)
-	if err == nil && now.Version == api.SiteVersion && len(now.Members) > 0 {
-		_ = c.laptop.Keep(renew(old, now))
+	latest, err := api.Call(ctx, client, api.GetSite, nil)
+	if err == nil && latest.Version == api.SiteVersion && len(latest.Members) > 0 {
+		_ = c.config.SaveSite(mergeSite(old, latest))
 	}
 }
 
@@ -294,8 +294,8 @@ func nodesOf(site api.Site) (all []node) {
 			continue
 		}
 		n := node{SiteMember: m, id: id}
-		for _, at := range m.Addresses {
-			if addr, err := address.ParseBootstrap(at); err == nil {
+		for _, addrText := range m.Addresses {
+			if addr, err := address.ParseBootstrap(addrText); err == nil {
 				n.addrs = append(n.addrs, address.DialForms(addr)...)
 			}
 		}
@@ -303,24 +303,24 @@ func nodesOf(site api.Site) (all []node) {
 	}
 	rank := func(n node) int {
 		switch {
-		case n.named():
+		case n.hasDNSName():
 			return 0
 		case n.Master:
 			return 1
 		}
 		return 2
 	}
-	slices.SortStableFunc(all, func(a, b node) int { return rank(a) - rank(b) })
+	slices.SortStableFunc(all, func(res, b node) int { return rank(res) - rank(b) })
 	return all
 }
 
-// named tells whether one of its addresses has a name, as only people write it: the router's, for example.
-func (n node) named() bool {
-	return slices.ContainsFunc(n.Addresses, func(at string) bool { _, err := netip.ParseAddrPort(at); return err != nil })
+// hasDNSName tells whether one of its addresses has a name, as only people write it: the router's, for example.
+func (n node) hasDNSName() bool {
+	return slices.ContainsFunc(n.Addresses, func(addrText string) bool { _, err := netip.ParseAddrPort(addrText); return err != nil })
 }
 
-// through returns the node with ways that lead through others, for one that is behind a router.
-func (n node) through(nodes []node) node {
+// withRelays returns the node with ways that lead through others, for one that is behind a router.
+func (n node) withRelays(nodes []node) node {
 	relays := 0
 	n.addrs = slices.Clone(n.addrs)
 	for _, r := range nodes {
@@ -335,7 +335,7 @@ func (n node) through(nodes []node) node {
 	return n
 }
 
-func names(nodes []node) string {
+func describeNodes(nodes []node) string {
 	var all []string
 	for _, n := range nodes {
 		name := n.Hostname
@@ -344,5 +344,5 @@ func names(nodes []node) string {
 		}
 		all = append(all, name)
 	}
-	return roles.Enumerate(all)
+	return roles.JoinNames(all)
 }

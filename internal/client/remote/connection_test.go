@@ -18,9 +18,9 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// machine is one of a site that answers every question of an operator with a list of the site's machines.
-func machine(t *testing.T, says api.Site) api.SiteMember {
-	return serve(t, func(*http.Request) any { return says })
+// startNode is one of a site that answers every question of an operator with a list of the site's machines.
+func startNode(t *testing.T, site api.Site) api.SiteMember {
+	return serve(t, func(*http.Request) any { return site })
 }
 
 // serve starts a node that answers an operator's requests with what answer returns.
@@ -38,7 +38,7 @@ func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 	host.Handle(api.Protocol, p2p.AccessUser, func(s network.Stream) {
 		if r, err := http.ReadRequest(bufio.NewReader(s)); err == nil {
 			w := httptest.NewRecorder()
-			api.Answer(w, answer(r), nil)
+			api.WriteResponse(w, answer(r), nil)
 			_ = w.Result().Write(s)
 		}
 		_ = s.Close()
@@ -52,30 +52,30 @@ func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 	return api.SiteMember{ID: host.ID().String(), Hostname: "kiosk-9", Addresses: []string{"127.0.0.1:" + port}}
 }
 
-// laptopOfOneNode returns a laptop whose site file lists one running node.
-func laptopOfOneNode(t *testing.T, master bool) Laptop {
+// configWithOneNode returns a laptop whose site file lists one running node.
+func configWithOneNode(t *testing.T, master bool) Config {
 	t.Helper()
-	member := machine(t, berlin())
+	member := startNode(t, testSite())
 	member.Master = master
-	known := berlin()
+	known := testSite()
 	known.Members = []api.SiteMember{member}
-	l := Laptop{t.TempDir()}
-	require.NoError(t, l.Keep(known))
-	return l
+	cfg := Config{t.TempDir()}
+	require.NoError(t, cfg.SaveSite(known))
+	return cfg
 }
 
 // A worker in wrong hands would else lead the laptop away for good.
 func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
 	for name, master := range map[string]bool{"a worker": false, "a master": true} {
 		t.Run(name, func(t *testing.T) {
-			l := laptopOfOneNode(t, master)
-			way := l.To("berlin", "")
-			_, err := api.Ask(t.Context(), way.Client(), api.GetSite, nil)
+			cfg := configWithOneNode(t, master)
+			connection := cfg.Connection("berlin", "")
+			_, err := api.Call(t.Context(), connection.Client(), api.GetSite, nil)
 			require.NoError(t, err)
-			require.NoError(t, way.Close())
-			kept, err := l.Site("berlin")
+			require.NoError(t, connection.Close())
+			kept, err := cfg.Site("berlin")
 			require.NoError(t, err)
-			require.Equal(t, master, kept.Members[0].ID == berlin().Members[0].ID)
+			require.Equal(t, master, kept.Members[0].ID == testSite().Members[0].ID)
 		})
 	}
 }
@@ -84,12 +84,12 @@ func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
 func TestWays_NeverSendsSiteConfigurationToWorker(t *testing.T) {
 	for name, master := range map[string]bool{"worker": false, "master": true} {
 		t.Run(name, func(t *testing.T) {
-			l := laptopOfOneNode(t, master)
-			ways := l.Ways("berlin")
+			cfg := configWithOneNode(t, master)
+			ways := cfg.ClientPool("berlin")
 			defer ways.Close()
 
-			request := api.ConfigurationRequest{Do: api.ConfigurationApply, Text: "secret", DryRun: true}
-			_, err := api.Ask(t.Context(), ways.Client(""), api.ChangeConfig, request)
+			request := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: "secret", DryRun: true}
+			_, err := api.Call(t.Context(), ways.Client(""), api.ChangeConfig, request)
 			if master {
 				require.NoError(t, err)
 			} else {

@@ -29,16 +29,16 @@ import (
 )
 
 const (
-	// credentialTime is for how long a certificate counts here. It does for an hour, by the master's clock.
-	credentialTime = 55 * time.Minute
+	// credentialTTL is for how long a certificate counts here. It does for an hour, by the master's clock.
+	credentialTTL = 55 * time.Minute
 	// renewBefore is how long a certificate for kubectl has to be good for.
 	renewBefore = 5 * time.Minute
-	// forwardTime is for how long connections are carried that nobody makes.
-	forwardTime = 30 * time.Minute
+	// forwardIdleTimeout is for how long connections are carried that nobody makes.
+	forwardIdleTimeout = 30 * time.Minute
 	// maxForwarded bounds the connections that are carried at a time.
 	maxForwarded = 256
-	// maxCredential bounds what is kept of one, in bytes.
-	maxCredential = 64 << 10
+	// maxCredentialSize bounds what is kept of one, in bytes.
+	maxCredentialSize = 64 << 10
 )
 
 // Credential is what kubectl proves itself by.
@@ -55,26 +55,26 @@ type Credential struct {
 func (c Credential) Address() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(c.Port)) }
 
 // Credential returns one for a site, and has a master sign it if there is none that is good for a while.
-func (l Laptop) Credential(ctx context.Context, site string) (c Credential, err error) {
-	known, err := l.Site(site)
+func (cfg Config) Credential(ctx context.Context, site string) (c Credential, err error) {
+	known, err := cfg.Site(site)
 	if err != nil {
 		return c, &api.ExitError{Code: api.ExitUsage, Err: err}
 	}
-	if c = readCredential(l.credential(site)); c.Site == known.ID && time.Until(c.Expires) > renewBefore {
+	if c = readCredential(cfg.credentialPath(site)); c.Site == known.ID && time.Until(c.Expires) > renewBefore {
 		return c, nil
 	}
-	return l.certify(ctx, site)
+	return cfg.renewCredential(ctx, site)
 }
 
-// certify has a master sign a new credential.
-func (l Laptop) certify(ctx context.Context, site string) (c Credential, err error) {
-	known, err := l.Site(site)
+// renewCredential has a master sign a new credential.
+func (cfg Config) renewCredential(ctx context.Context, site string) (c Credential, err error) {
+	known, err := cfg.Site(site)
 	if err != nil {
 		return c, &api.ExitError{Code: api.ExitUsage, Err: err}
 	}
-	file := l.credential(site)
+	file := cfg.credentialPath(site)
 	if c = readCredential(file); c.Site != known.ID { // kubeconfigs have its port
-		if c.Port, err = l.freePort(known.ID); err != nil {
+		if c.Port, err = cfg.freePort(known.ID); err != nil {
 			return c, err
 		}
 	}
@@ -90,14 +90,14 @@ func (l Laptop) certify(ctx context.Context, site string) (c Credential, err err
 	if err != nil {
 		return c, err
 	}
-	way := l.toMasters(site)
-	defer func() { err = errors.Join(err, way.Close()) }()
-	client := way.Client()
+	connection := cfg.masterConnection(site)
+	defer func() { err = errors.Join(err, connection.Close()) }()
+	client := connection.Client()
 	defer client.Close()
-	if c.Certificate, err = api.Ask(ctx, client, api.Certify, api.CertificateRequest{PublicKey: public}); err != nil {
+	if c.Certificate, err = api.Call(ctx, client, api.IssueCertificate, api.CertificateRequest{PublicKey: public}); err != nil {
 		return c, err
 	}
-	c.Expires = time.Now().Add(credentialTime)
+	c.Expires = time.Now().Add(credentialTTL)
 	c.Site = known.ID
 	c.Key = string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
@@ -106,34 +106,34 @@ func (l Laptop) certify(ctx context.Context, site string) (c Credential, err err
 	return c, durable.WriteJSON(file, c)
 }
 
-func (l Laptop) credential(site string) string {
-	return filepath.Join(l.Dir, "kubernetes", site+".json")
+func (cfg Config) credentialPath(site string) string {
+	return filepath.Join(cfg.Dir, "kubernetes", site+".json")
 }
 
 // readCredential returns an empty one where there is none.
 func readCredential(file string) (c Credential) {
-	text, err := durable.ReadFileLimit(file, maxCredential)
+	text, err := durable.ReadFileLimit(file, maxCredentialSize)
 	if err != nil || json.Unmarshal(text, &c) != nil {
 		return Credential{}
 	}
 	return c
 }
 
-// The ports for kubectl are below those that systems give to whoever asks for any.
-const firstPort, ports = 20000, 10000
+// The portCount for kubectl are below those that systems give to whoever asks for any.
+const firstPort, portCount = 20000, 10000
 
-// placeOf is a site's own among them, on this laptop for this person: another one's forwarder would carry the requests
+// portOffset is a site's own among them, on this laptop for this person: another one's forwarder would carry the requests
 // in that person's name.
-func (l Laptop) placeOf(siteID string) int {
+func (cfg Config) portOffset(siteID string) int {
 	sum := fnv.New32a()
-	_, _ = sum.Write([]byte(siteID + "\n" + l.Dir)) // it never fails
-	return int(sum.Sum32() % ports)
+	_, _ = sum.Write([]byte(siteID + "\n" + cfg.Dir)) // it never fails
+	return int(sum.Sum32() % portCount)
 }
 
 // freePort returns one that no other site has, and where nobody listens now. The search begins at a place of the site's
 // own: a laptop that lost its files mostly finds the port that the kubeconfigs have.
-func (l Laptop) freePort(siteID string) (int, error) {
-	files, err := filepath.Glob(l.credential("*"))
+func (cfg Config) freePort(siteID string) (int, error) {
+	files, err := filepath.Glob(cfg.credentialPath("*"))
 	if err != nil {
 		return 0, err
 	}
@@ -141,8 +141,8 @@ func (l Laptop) freePort(siteID string) (int, error) {
 	for _, file := range files {
 		taken[readCredential(file).Port] = true
 	}
-	for i := range ports {
-		port := firstPort + (l.placeOf(siteID)+i)%ports
+	for i := range portCount {
+		port := firstPort + (cfg.portOffset(siteID)+i)%portCount
 		if taken[port] {
 			continue
 		}
@@ -153,9 +153,9 @@ func (l Laptop) freePort(siteID string) (int, error) {
 	return 0, errors.New("this machine has no port left for kubectl")
 }
 
-// Kubeconfig has kubectl ask a site through [Laptop.Forward], and who it is of a command that prints a [Credential].
-func (l Laptop) Kubeconfig(ctx context.Context, site string, command string, args ...string) (string, error) {
-	credential, err := l.certify(ctx, site)
+// Kubeconfig has kubectl ask a site through [Config.Forward], and who it is of a command that prints a [Credential].
+func (cfg Config) Kubeconfig(ctx context.Context, site string, command string, args ...string) (string, error) {
+	credential, err := cfg.renewCredential(ctx, site)
 	if err != nil {
 		return "", err
 	}
@@ -165,7 +165,7 @@ func (l Laptop) Kubeconfig(ctx context.Context, site string, command string, arg
 func (c Credential) kubeconfig(site string, command string, args ...string) (string, error) {
 	config, user := clientcmdapi.NewConfig(), "muster-"+site
 	config.Clusters[site] = &clientcmdapi.Cluster{
-		Server: "https://" + c.Address(), CertificateAuthorityData: []byte(c.Authority),
+		Server: "https://" + c.Address(), CertificateAuthorityData: []byte(c.CA),
 	}
 	config.AuthInfos[user] = &clientcmdapi.AuthInfo{Exec: &clientcmdapi.ExecConfig{
 		APIVersion: "client.authentication.k8s.io/v1", Command: command, Args: args,
@@ -179,8 +179,8 @@ func (c Credential) kubeconfig(site string, command string, args ...string) (str
 
 // Forward carries the connections of this machine's kubectl to a master, until ctx ends or nobody has made any for half an
 // hour. ready is called once there is somebody to connect to.
-func (l Laptop) Forward(ctx context.Context, site string, ready func()) (err error) {
-	credential, err := l.Credential(ctx, site)
+func (cfg Config) Forward(ctx context.Context, site string, ready func()) (err error) {
+	credential, err := cfg.Credential(ctx, site)
 	if err != nil {
 		return err
 	}
@@ -188,66 +188,66 @@ func (l Laptop) Forward(ctx context.Context, site string, ready func()) (err err
 	if err != nil {
 		return fmt.Errorf("carry kubectl's connections to site %s: %w", site, err)
 	}
-	way := l.toMasters(site)
+	connection := cfg.masterConnection(site)
 	var open sync.WaitGroup
 	defer func() {
-		err = errors.Join(err, way.Close())
+		err = errors.Join(err, connection.Close())
 		open.Wait()
 	}()
 	defer context.AfterFunc(ctx, func() { _ = listener.Close() })()
 	defer listener.Close()
-	client := way.Client()
+	client := connection.Client()
 	defer client.Close()
-	if _, err := api.Ask(ctx, client, api.GetMe, nil); err != nil {
+	if _, err := api.Call(ctx, client, api.GetMe, nil); err != nil {
 		return err
 	}
 	ready()
-	var using atomic.Int64
+	var active atomic.Int64
 	for {
-		if err := listener.Listener.(*net.TCPListener).SetDeadline(time.Now().Add(forwardTime)); err != nil {
+		if err := listener.Listener.(*net.TCPListener).SetDeadline(time.Now().Add(forwardIdleTimeout)); err != nil {
 			return err
 		}
 		conn, err := listener.Accept()
 		switch {
-		case errors.Is(err, os.ErrDeadlineExceeded) && using.Load() > 0:
+		case errors.Is(err, os.ErrDeadlineExceeded) && active.Load() > 0:
 			continue // somebody follows a log
 		case errors.Is(err, os.ErrDeadlineExceeded) || ctx.Err() != nil:
 			return nil
 		case err != nil:
 			return err
 		}
-		using.Add(1)
+		active.Add(1)
 		open.Go(func() {
-			defer using.Add(-1)
-			stream, err := way.open(ctx, api.KubernetesProtocol)
+			defer active.Add(-1)
+			stream, err := connection.open(ctx, api.KubernetesProtocol)
 			if err != nil {
 				_ = conn.Close() // kubectl says that it broke
 				return
 			}
-			said := &answers{HalfCloseConn: stream}
-			_ = p2p.Splice(conn.(*connlimit.Conn), said) // both ends have seen how it ended
-			if said.asked.Load() && !said.came.Load() {
-				way.leave(stream.RemoteAddr().String())
+			tracked := &trackedConn{HalfCloseConn: stream}
+			_ = p2p.Splice(conn.(*connlimit.Conn), tracked) // both ends have seen how it ended
+			if tracked.wrote.Load() && !tracked.received.Load() {
+				connection.markFailed(stream.RemoteAddr().String())
 			}
 		})
 	}
 }
 
-// answers is a connection to an API server that tells whether there is one.
-type answers struct {
+// trackedConn is a connection to an API server that tells whether there is one.
+type trackedConn struct {
 	p2p.HalfCloseConn
-	asked, came atomic.Bool
+	wrote, received atomic.Bool
 }
 
-func (a *answers) Write(p []byte) (int, error) {
-	a.asked.Store(true)
-	return a.HalfCloseConn.Write(p)
+func (c *trackedConn) Write(p []byte) (int, error) {
+	c.wrote.Store(true)
+	return c.HalfCloseConn.Write(p)
 }
 
-func (a *answers) Read(p []byte) (int, error) {
-	n, err := a.HalfCloseConn.Read(p)
+func (c *trackedConn) Read(p []byte) (int, error) {
+	n, err := c.HalfCloseConn.Read(p)
 	if n > 0 {
-		a.came.Store(true)
+		c.received.Store(true)
 	}
 	return n, err
 }

@@ -14,47 +14,47 @@ import (
 )
 
 func TestACredentialIsForOneSiteWhateverItIsCalled(t *testing.T) {
-	l, site := Laptop{t.TempDir()}, berlin()
+	cfg, site := Config{t.TempDir()}, testSite()
 	for i := range site.Members {
 		site.Members[i].Addresses = nil // so nobody is dialled
 	}
 	kept := Credential{
-		Certificate: api.Certificate{Authority: "old", Expires: time.Now().Add(time.Hour)}, Site: site.ID, Port: 20123,
+		Certificate: api.Certificate{CA: "old", Expires: time.Now().Add(time.Hour)}, Site: site.ID, Port: 20123,
 	}
-	require.NoError(t, l.Keep(site))
-	require.NoError(t, os.Mkdir(filepath.Join(l.Dir, "kubernetes"), 0o700))
-	require.NoError(t, durable.WriteJSON(filepath.Join(l.Dir, "kubernetes", "berlin.json"), kept))
-	found, err := l.Credential(t.Context(), "berlin")
+	require.NoError(t, cfg.SaveSite(site))
+	require.NoError(t, os.Mkdir(filepath.Join(cfg.Dir, "kubernetes"), 0o700))
+	require.NoError(t, durable.WriteJSON(filepath.Join(cfg.Dir, "kubernetes", "berlin.json"), kept))
+	found, err := cfg.Credential(t.Context(), "berlin")
 	require.NoError(t, err)
-	require.Equal(t, "old", found.Authority)
+	require.Equal(t, "old", found.CA)
 	config, err := found.kubeconfig("berlin", "muster")
 	require.NoError(t, err)
 	require.Contains(t, config, "server: https://127.0.0.1:20123\n")
 
 	site.ID = "a new one"
-	require.NoError(t, l.Keep(site))
-	_, err = l.Credential(t.Context(), "berlin")
+	require.NoError(t, cfg.SaveSite(site))
+	_, err = cfg.Credential(t.Context(), "berlin")
 	require.ErrorIs(t, err, api.ErrNoAgent, "it asks the new site")
 }
 
 func TestEachSiteHasAPortOfItsOwn(t *testing.T) {
-	l := Laptop{t.TempDir()}
-	require.NoError(t, os.Mkdir(filepath.Join(l.Dir, "kubernetes"), 0o700))
-	first, err := l.freePort("berlin")
+	cfg := Config{t.TempDir()}
+	require.NoError(t, os.Mkdir(filepath.Join(cfg.Dir, "kubernetes"), 0o700))
+	first, err := cfg.freePort("berlin")
 	require.NoError(t, err)
-	again, err := l.freePort("berlin")
+	again, err := cfg.freePort("berlin")
 	require.NoError(t, err)
 	require.Equal(t, first, again)
 
-	require.NoError(t, durable.WriteJSON(l.credential("berlin"), Credential{Port: first}))
-	second, err := l.freePort("berlin") // as if the other site's ID led to the same place
+	require.NoError(t, durable.WriteJSON(cfg.credentialPath("berlin"), Credential{Port: first}))
+	second, err := cfg.freePort("berlin") // as if the other site's ID led to the same place
 	require.NoError(t, err)
 	require.NotEqual(t, first, second)
 
 	program, err := net.Listen("tcp", Credential{Port: second}.Address())
 	require.NoError(t, err)
 	defer program.Close()
-	third, err := l.freePort("berlin")
+	third, err := cfg.freePort("berlin")
 	require.NoError(t, err)
 	require.NotContains(t, []int{first, second}, third, "somebody else listens there")
 }

@@ -16,7 +16,7 @@ import (
 
 // withLostMaster returns a site whose only master has no address, so that dialling it fails at once.
 func withLostMaster(workers ...api.SiteMember) api.Site {
-	site := berlin()
+	site := testSite()
 	site.Members = append([]api.SiteMember{{ID: kiosk1, Hostname: "kiosk-1", Master: true}}, workers...)
 	return site
 }
@@ -37,21 +37,21 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 		received = append(received, r.Method+" "+r.URL.Path)
 		return nil
 	})
-	l := Laptop{t.TempDir()}
-	require.NoError(t, l.Keep(withLostMaster(worker)))
-	ways := l.Ways("berlin")
+	cfg := Config{t.TempDir()}
+	require.NoError(t, cfg.SaveSite(withLostMaster(worker)))
+	ways := cfg.ClientPool("berlin")
 	defer ways.Close()
 	sensitive := func(c *api.Client) []error {
 		ctx := t.Context()
-		_, apply := api.Ask(ctx, c, api.ChangeConfig, api.ConfigurationRequest{Text: "secret", DryRun: true})
-		_, show := api.Ask(ctx, c, api.GetConfigText, nil)
-		_, token := api.Ask(ctx, c, api.GetToken, nil)
-		_, revoke := api.Ask(ctx, c, api.Revoke, api.Revocation{Node: "kiosk-9", Yes: true})
-		_, certify := api.Ask(ctx, c, api.Certify, api.CertificateRequest{})
+		_, apply := api.Call(ctx, c, api.ChangeConfig, api.ConfigurationRequest{Text: "secret", DryRun: true})
+		_, show := api.Call(ctx, c, api.GetConfigText, nil)
+		_, token := api.Call(ctx, c, api.GetToken, nil)
+		_, revoke := api.Call(ctx, c, api.Revoke, api.RevokeRequest{Node: "kiosk-9", Confirm: true})
+		_, certify := api.Call(ctx, c, api.IssueCertificate, api.CertificateRequest{})
 		return []error{apply, show, token, revoke, certify}
 	}
 
-	_, err := api.Ask(t.Context(), ways.Client(""), api.GetStatus, nil)
+	_, err := api.Call(t.Context(), ways.Client(""), api.GetStatus, nil)
 	require.NoError(t, err)
 	for _, err := range sensitive(ways.Client("")) {
 		require.ErrorIs(t, err, api.ErrNoAgent)
@@ -67,13 +67,13 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 }
 
 func TestConnection_RefusesAmbiguousHostname(t *testing.T) {
-	impostor := machine(t, berlin())
+	impostor := startNode(t, testSite())
 	impostor.Hostname = "kiosk-2"
-	l := Laptop{t.TempDir()}
-	require.NoError(t, l.Keep(withLostMaster(impostor, api.SiteMember{ID: kiosk2, Hostname: "kiosk-2"})))
-	ways := l.Ways("berlin")
+	cfg := Config{t.TempDir()}
+	require.NoError(t, cfg.SaveSite(withLostMaster(impostor, api.SiteMember{ID: kiosk2, Hostname: "kiosk-2"})))
+	ways := cfg.ClientPool("berlin")
 	defer ways.Close()
-	_, err := api.Ask(t.Context(), ways.Client("kiosk-2"), api.GetStatus, nil)
+	_, err := api.Call(t.Context(), ways.Client("kiosk-2"), api.GetStatus, nil)
 	requireExit(t, api.ExitUsage, err)
 }
 
@@ -91,8 +91,8 @@ func TestSnapshotKey_RefusesKeyThatWorkerMadeUp(t *testing.T) {
 		"no hash, named node": {answered: genuine, node: "kiosk-9", accepted: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := Laptop{t.TempDir()}
-			admin, err := l.Key()
+			cfg := Config{t.TempDir()}
+			admin, err := cfg.Key()
 			require.NoError(t, err)
 			sealed, err := secrets.Seal([]byte(c.answered), []peer.ID{admin.ID()})
 			require.NoError(t, err)
@@ -102,9 +102,9 @@ func TestSnapshotKey_RefusesKeyThatWorkerMadeUp(t *testing.T) {
 			}
 			site := withLostMaster(serve(t, func(*http.Request) any { return answer }))
 			site.SnapshotKeyHash = api.HashSnapshotKey(c.pinned)
-			require.NoError(t, l.Keep(site))
+			require.NoError(t, cfg.SaveSite(site))
 
-			key, err := l.SnapshotKey(t.Context(), "berlin", c.node)
+			key, err := cfg.SnapshotKey(t.Context(), "berlin", c.node)
 			if c.accepted {
 				require.NoError(t, err)
 				require.Equal(t, genuine, key)
@@ -119,7 +119,7 @@ func TestSnapshotKey_RefusesKeyThatWorkerMadeUp(t *testing.T) {
 
 func TestSnapshotKey_LearnsHashFromMaster(t *testing.T) {
 	const genuine = "AGE-SECRET-KEY-1GENUINE"
-	current := berlin()
+	current := testSite()
 	current.SnapshotKeyHash = api.HashSnapshotKey(genuine)
 	master := serve(t, func(r *http.Request) any {
 		if r.URL.Path == "/v1/site" {
@@ -128,18 +128,18 @@ func TestSnapshotKey_LearnsHashFromMaster(t *testing.T) {
 		return api.SnapshotKey{Key: genuine}
 	})
 	master.Master = true
-	old := berlin()
+	old := testSite()
 	old.Members = []api.SiteMember{master}
-	l := Laptop{t.TempDir()}
-	require.NoError(t, l.Keep(old))
+	cfg := Config{t.TempDir()}
+	require.NoError(t, cfg.SaveSite(old))
 
-	key, err := l.SnapshotKey(t.Context(), "berlin", "")
+	key, err := cfg.SnapshotKey(t.Context(), "berlin", "")
 	require.NoError(t, err)
 	require.Equal(t, genuine, key)
-	kept, err := l.Site("berlin")
+	kept, err := cfg.Site("berlin")
 	require.NoError(t, err)
 	require.Equal(t, current.SnapshotKeyHash, kept.SnapshotKeyHash)
-	require.Equal(t, kept.SnapshotKeyHash, renew(kept, berlin()).SnapshotKeyHash, "an answer without a hash keeps it")
+	require.Equal(t, kept.SnapshotKeyHash, mergeSite(kept, testSite()).SnapshotKeyHash, "an answer without a hash keeps it")
 }
 
 func TestRenew_TrustsNamedNodeAsNewMaster(t *testing.T) {
@@ -151,26 +151,26 @@ func TestRenew_TrustsNamedNodeAsNewMaster(t *testing.T) {
 		return "token"
 	})
 	before := withLostMaster(successor)
-	l := Laptop{t.TempDir()}
-	require.NoError(t, l.Keep(before))
+	cfg := Config{t.TempDir()}
+	require.NoError(t, cfg.SaveSite(before))
 
 	successor.Master = true
-	recovered := berlin()
+	recovered := testSite()
 	recovered.Members = []api.SiteMember{successor}
 	otherSite := recovered
 	otherSite.ID = "0ther"
 	for _, site := range []api.Site{before, otherSite} {
 		reported.Store(&site)
-		requireExit(t, api.ExitRefused, l.Renew(t.Context(), "berlin", successor.Hostname))
-		kept, err := l.Site("berlin")
+		requireExit(t, api.ExitRefused, cfg.RefreshSite(t.Context(), "berlin", successor.Hostname))
+		kept, err := cfg.Site("berlin")
 		require.NoError(t, err)
 		require.Equal(t, before, kept)
 	}
 
 	reported.Store(&recovered)
-	require.NoError(t, l.Renew(t.Context(), "berlin", successor.Hostname))
-	ways := l.Ways("berlin")
+	require.NoError(t, cfg.RefreshSite(t.Context(), "berlin", successor.Hostname))
+	ways := cfg.ClientPool("berlin")
 	defer ways.Close()
-	_, err := api.Ask(t.Context(), ways.Client(""), api.GetToken, nil)
+	_, err := api.Call(t.Context(), ways.Client(""), api.GetToken, nil)
 	require.NoError(t, err)
 }

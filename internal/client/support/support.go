@@ -28,19 +28,19 @@ type Machine struct {
 	Client *api.Client
 }
 
-// patience is for all that one machine is asked; a relay may be slow.
-const patience = time.Minute
+// machineTimeout is for all that one machine is asked; a relay may be slow.
+const machineTimeout = time.Minute
 
-// atOnce is how many machines are asked at a time.
-const atOnce = 8
+// maxParallel is how many machines are asked at a time.
+const maxParallel = 8
 
 // files are what is asked of a machine, and where it goes.
 var files = []struct {
-	name string
-	ask  func(context.Context, *api.Client, io.Writer) error
+	name    string
+	collect func(context.Context, *api.Client, io.Writer) error
 }{
 	{"why.txt", func(ctx context.Context, c *api.Client, w io.Writer) error {
-		s, err := api.Ask(ctx, c, api.GetStatus, nil)
+		s, err := api.Call(ctx, c, api.GetStatus, nil)
 		if err != nil {
 			return err
 		}
@@ -52,16 +52,16 @@ var files = []struct {
 	{"ledger.json", asJSON(api.GetLedger, "")},
 	{"rollout.json", asJSON(api.GetRollout, nil)},
 	{"metrics.txt", func(ctx context.Context, c *api.Client, w io.Writer) error {
-		text, err := api.Ask(ctx, c, api.GetMetrics, nil)
+		text, err := api.Call(ctx, c, api.GetMetrics, nil)
 		if err != nil {
 			return err
 		}
 		_, err = io.WriteString(w, string(text))
 		return err
 	}},
-	{"machine.json", asJSON(api.GetFigures, nil)},
+	{"machine.json", asJSON(api.GetStats, nil)},
 	{"agent.log", func(ctx context.Context, c *api.Client, w io.Writer) error {
-		lines, err := api.Ask(ctx, c, api.GetLog, nil)
+		lines, err := api.Call(ctx, c, api.GetLog, nil)
 		if err != nil {
 			return err
 		}
@@ -70,35 +70,35 @@ var files = []struct {
 	}},
 }
 
-func asJSON[Asked, Answered any](
-	e api.Endpoint[Asked, Answered], asked Asked,
+func asJSON[Req, Resp any](
+	e api.Endpoint[Req, Resp], req Req,
 ) func(context.Context, *api.Client, io.Writer) error {
 	return func(ctx context.Context, c *api.Client, w io.Writer) error {
-		answer, err := api.Ask(ctx, c, e, asked)
+		resp, err := api.Call(ctx, c, e, req)
 		if err != nil {
 			return err
 		}
-		return api.WriteJSON(w, answer)
+		return api.WriteJSON(w, resp)
 	}
 }
 
 // Write asks all machines and writes a zip: a folder for each, and failed.txt with what could not be had, a line each,
 // which it also returns. Where nobody answers it writes nothing, and the error says why.
 func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []string, err error) {
-	answers := make([]map[string][]byte, len(machines))
+	results := make([]map[string][]byte, len(machines))
 	missing := make([][]string, len(machines))
-	turns := make(chan struct{}, atOnce)
-	var asking sync.WaitGroup
+	sem := make(chan struct{}, maxParallel)
+	var wg sync.WaitGroup
 	for i, m := range machines {
-		asking.Go(func() {
-			turns <- struct{}{}
-			defer func() { <-turns }()
-			answers[i], missing[i] = m.ask(ctx)
+		wg.Go(func() {
+			sem <- struct{}{}
+			defer func() { <-sem }()
+			results[i], missing[i] = m.collect(ctx)
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	failed = slices.Concat(missing...)
-	if !slices.ContainsFunc(answers, func(a map[string][]byte) bool { return len(a) > 0 }) {
+	if !slices.ContainsFunc(results, func(a map[string][]byte) bool { return len(a) > 0 }) {
 		return failed, errors.New(strings.Join(failed, "; "))
 	}
 	bundle := zip.NewWriter(w)
@@ -114,8 +114,8 @@ func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []strin
 	}
 	for i, m := range machines {
 		for _, f := range files {
-			if text, had := answers[i][f.name]; had {
-				add(m.folder()+"/"+f.name, text)
+			if text, ok := results[i][f.name]; ok {
+				add(m.dirName()+"/"+f.name, text)
 			}
 		}
 	}
@@ -128,27 +128,27 @@ func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []strin
 	return failed, err
 }
 
-// ask returns what the machine answers, by file, and what it does not.
-func (m Machine) ask(ctx context.Context) (answers map[string][]byte, failed []string) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// collect returns what the machine answers, by file, and what it does not.
+func (m Machine) collect(ctx context.Context) (results map[string][]byte, failed []string) {
+	ctx, cancel := context.WithTimeout(ctx, machineTimeout)
 	defer cancel()
-	answers = map[string][]byte{}
+	results = map[string][]byte{}
 	for _, f := range files {
 		var text bytes.Buffer
-		if err := f.ask(ctx, m.Client, &text); err != nil {
-			failed = append(failed, fmt.Sprintf("%s/%s: %s", m.folder(), f.name, sanitize.Line(err.Error())))
+		if err := f.collect(ctx, m.Client, &text); err != nil {
+			failed = append(failed, fmt.Sprintf("%s/%s: %s", m.dirName(), f.name, sanitize.Line(err.Error())))
 			continue
 		}
-		answers[f.name] = text.Bytes()
+		results[f.name] = text.Bytes()
 	}
-	if len(answers) == 0 {
-		_, why, _ := strings.Cut(failed[0], ": ")
-		failed = []string{m.folder() + ": " + why}
+	if len(results) == 0 {
+		_, reason, _ := strings.Cut(failed[0], ": ")
+		failed = []string{m.dirName() + ": " + reason}
 	}
-	return answers, failed
+	return results, failed
 }
 
-// unfit is what no name of a folder may have everywhere. Names of machines come from other machines.
-var unfit = regexp.MustCompile(`[^A-Za-z0-9.-]|^\.+`)
+// unsafeNameChars is what no name of a folder may have everywhere. Names of machines come from other machines.
+var unsafeNameChars = regexp.MustCompile(`[^A-Za-z0-9.-]|^\.+`)
 
-func (m Machine) folder() string { return unfit.ReplaceAllString(m.Name, "_") }
+func (m Machine) dirName() string { return unsafeNameChars.ReplaceAllString(m.Name, "_") }

@@ -14,64 +14,64 @@ import (
 // draft is a configuration that somebody has written here and not given to the site yet. It is kept so that nobody writes
 // it twice, whatever the site says to it.
 type draft struct {
-	Text, Signature, WorkerSignature, First string
-	// Over is the ID of the site's revision that somebody had before them when they began, "" for none.
-	Over string
+	Text, Signature, WorkerSignature, Canary string
+	// BaseID is the ID of the site's revision that somebody had before them when they began, "" for none.
+	BaseID string
 }
 
-// text is where an admin reads the site's configuration, and writes another one.
-func (s *Server) text(w http.ResponseWriter, r *http.Request) {
+// handleEditor is where an admin reads the site's configuration, and writes another one.
+func (s *Server) handleEditor(w http.ResponseWriter, r *http.Request) {
 	v := s.view(r, "Change the configuration")
-	v.Still = true
-	written, err := s.draft(r.FormValue("draft"))
+	v.NoRefresh = true
+	d, err := s.draft(r.FormValue("draft"))
 	if err != nil {
-		ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
-		var said api.ConfigurationText
-		said, err = askMaster(ctx, s, v.seen, api.GetConfigText, nil)
-		written = draft{Text: said.Text, Over: said.ID}
+		var resp api.ConfigurationText
+		resp, err = callMaster(ctx, s, v.siteState, api.GetConfigText, nil)
+		d = draft{Text: resp.Text, BaseID: resp.ID}
 	}
-	if v.Body = written; err != nil {
+	if v.Body = d; err != nil {
 		v.Body, v.Notice = nil, notice{Text: err.Error(), Failed: true}
 	}
-	show(w, "text", v)
+	render(w, "text", v)
 }
 
-// write keeps what somebody wrote, and leads to what would come of it.
-func (s *Server) write(w http.ResponseWriter, r *http.Request) {
-	r.Body = http.MaxBytesReader(w, r.Body, 4*api.MaxRequest) // a form may write each letter as three
-	written, err := readDraft(r)
+// handleSaveDraft keeps what somebody wrote, and leads to what would come of it.
+func (s *Server) handleSaveDraft(w http.ResponseWriter, r *http.Request) {
+	r.Body = http.MaxBytesReader(w, r.Body, 4*api.MaxRequestSize) // a form may write each letter as three
+	d, err := readDraft(r)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 	s.mu.Lock()
-	s.drafts = append(s.drafts, written)
+	s.drafts = append(s.drafts, d)
 	last := len(s.drafts) - 1
 	s.mu.Unlock()
-	http.Redirect(w, r, s.gate.root+"do/configure?draft="+strconv.Itoa(last), http.StatusSeeOther)
+	http.Redirect(w, r, s.auth.root+"do/configure?draft="+strconv.Itoa(last), http.StatusSeeOther)
 }
 
 func readDraft(r *http.Request) (draft, error) {
-	if err := r.ParseMultipartForm(api.MaxRequest); err != nil {
+	if err := r.ParseMultipartForm(api.MaxRequestSize); err != nil {
 		return draft{}, err
 	}
-	written := draft{
+	d := draft{
 		Text:      strings.ReplaceAll(r.FormValue("text"), "\r\n", "\n"), // as all browsers send lines
-		Signature: strings.TrimSpace(r.FormValue("signature")), First: r.FormValue("first"), Over: r.FormValue("over"),
+		Signature: strings.TrimSpace(r.FormValue("signature")), Canary: r.FormValue("first"), BaseID: r.FormValue("over"),
 		WorkerSignature: strings.TrimSpace(r.FormValue("worker-signature")),
 	}
 	file, header, err := r.FormFile("file")
 	if errors.Is(err, http.ErrMissingFile) || err == nil && header.Filename == "" {
-		return written, nil
+		return d, nil
 	}
 	if err != nil {
 		return draft{}, err
 	}
 	defer file.Close()
 	text, err := io.ReadAll(file)
-	written.Text = string(text)
-	return written, err
+	d.Text = string(text)
+	return d, err
 }
 
 var errNoDraft = errors.New("this page does not know that text any more: write it again")
@@ -86,53 +86,53 @@ func (s *Server) draft(number string) (draft, error) {
 	return s.drafts[n], nil
 }
 
-// line is one of a difference.
-type line struct {
+// diffLine is one of a difference.
+type diffLine struct {
 	Text string
 	Tone tone
 }
 
-// Lines are those of a difference, with colours. The sign in front of a line says the same.
-func (v view) Lines(difference string) (all []line) {
-	for text := range strings.SplitSeq(strings.TrimRight(difference, "\n"), "\n") {
-		l := line{Text: text}
+// DiffLines are those of a difference, with colours. The sign in front of a line says the same.
+func (v view) DiffLines(diff string) (all []diffLine) {
+	for text := range strings.SplitSeq(strings.TrimRight(diff, "\n"), "\n") {
+		l := diffLine{Text: text}
 		switch {
 		case strings.HasPrefix(text, "---"), strings.HasPrefix(text, "+++"):
 			continue // a person sees which is which
 		case strings.HasPrefix(text, "+"):
-			l.Tone = good
+			l.Tone = toneGood
 		case strings.HasPrefix(text, "-"):
-			l.Tone = bad
+			l.Tone = toneBad
 		}
 		all = append(all, l)
 	}
 	return all
 }
 
-// Taken counts the machines that have the site's configuration.
-func (v view) Taken() (n int) {
-	for _, m := range v.Given.Machines {
-		if m.Step == api.ConfigurationTaken {
+// AppliedCount counts the machines that have the site's configuration.
+func (v view) AppliedCount() (n int) {
+	for _, m := range v.Config.Machines {
+		if m.Step == api.ConfigurationApplied {
 			n++
 		}
 	}
 	return n
 }
 
-// StepTone is the colour of a machine's step to a configuration.
-func (v view) StepTone(step api.ConfigurationStep) tone {
+// ConfigStepTone is the colour of a machine's step to a configuration.
+func (v view) ConfigStepTone(step api.ConfigurationStep) tone {
 	switch step {
-	case api.ConfigurationTaken:
-		return good
-	case api.ConfigurationRefused, api.ConfigurationOff:
-		return bad
+	case api.ConfigurationApplied:
+		return toneGood
+	case api.ConfigurationRejected, api.ConfigurationOffline:
+		return toneBad
 	}
-	return busy
+	return toneBusy
 }
 
-// StepWord is how people call it.
-func (v view) StepWord(step api.ConfigurationStep) string {
-	if step == api.ConfigurationOwn {
+// ConfigStepLabel is how people call it.
+func (v view) ConfigStepLabel(step api.ConfigurationStep) string {
+	if step == api.ConfigurationLocal {
 		return "has its own"
 	}
 	return string(step)

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/internal/client/ui/uitest"
 )
 
-// write sends the form of the editor, and returns the page that it leads to.
-func (b *browser) write(fields map[string]string, file string) string {
+// submitEditor sends the form of the editor, and returns the page that it leads to.
+func (b *browser) submitEditor(fields map[string]string, file string) string {
 	b.t.Helper()
 	var body bytes.Buffer
 	form := multipart.NewWriter(&body)
@@ -31,12 +31,12 @@ func (b *browser) write(fields map[string]string, file string) string {
 	_, err = io.WriteString(part, file)
 	require.NoError(b.t, err)
 	require.NoError(b.t, form.Close())
-	response := b.ask(http.MethodPost, "configuration/text", func(r *http.Request) {
+	response := b.request(http.MethodPost, "configuration/text", func(r *http.Request) {
 		r.Body, r.ContentLength = io.NopCloser(&body), int64(body.Len())
 		r.Header.Set("Content-Type", form.FormDataContentType())
 	})
 	require.Equal(b.t, http.StatusSeeOther, response.StatusCode)
-	return strings.TrimPrefix(response.Header.Get("Location"), b.server.gate.root)
+	return strings.TrimPrefix(response.Header.Get("Location"), b.server.auth.root)
 }
 
 func TestAConfigurationIsShownBeforeItCounts(t *testing.T) {
@@ -44,34 +44,34 @@ func TestAConfigurationIsShownBeforeItCounts(t *testing.T) {
 	b := open(t, site.Start(t))
 	require.Contains(t, b.get("configuration").text(), "anna gave it")
 	require.Contains(t, b.get("configuration").text(), "6 of 6 machines have it")
-	require.Equal(t, site.Text, strings.TrimPrefix(b.get("configuration/text").raw("textarea"), "\n"))
+	require.Equal(t, site.ConfigText, strings.TrimPrefix(b.get("configuration/text").raw("textarea"), "\n"))
 
-	shown := b.write(map[string]string{"text": "#cloud-config\r\nusers: []\r\n", "over": "3-51d07a5c31d0", "first": "kiosk-5"}, "")
+	shown := b.submitEditor(map[string]string{"text": "#cloud-config\r\nusers: []\r\n", "over": "3-51d07a5c31d0", "first": "kiosk-5"}, "")
 	proposal := b.get(shown)
 	require.Contains(t, proposal.texts("pre")[0], "+ - --kubelet-arg=max-pods=200")
 	require.Contains(t, proposal.text(), "kiosk-4, kiosk-5 and kiosk-6: K3s restarts")
 	require.NotContains(t, proposal.text(), "since you began to write")
-	require.Empty(t, site.Asked(), "nothing counts before somebody confirms it")
-	instead := proposal.input("instead")
-	require.Equal(t, "3-51d07a5c31d0", instead)
-	response := b.ask(http.MethodPost, shown+"&instead="+instead)
+	require.Empty(t, site.Requests(), "nothing counts before somebody confirms it")
+	expected := proposal.input("instead")
+	require.Equal(t, "3-51d07a5c31d0", expected)
+	response := b.request(http.MethodPost, shown+"&instead="+expected)
 	require.Contains(t, response.Header.Get("Location"), "configuration?said=")
-	require.Len(t, site.Asked(), 1)
-	require.Contains(t, site.Asked()[0], `{"do":"apply","text":"#cloud-config\nusers: []\n","first":"kiosk-5","instead":"3-51d07a5c31d0"}`)
+	require.Len(t, site.Requests(), 1)
+	require.Contains(t, site.Requests()[0], `{"do":"apply","text":"#cloud-config\nusers: []\n","first":"kiosk-5","instead":"3-51d07a5c31d0"}`)
 }
 
 func TestAFileTakesThePlaceOfTheText(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
-	b.ask(http.MethodPost, b.write(map[string]string{"text": "of the page", "signature": " MEUC "}, "of the file\r\n"))
-	require.Contains(t, site.Asked()[0], `"text":"of the file\r\n","signature":"MEUC"`, "a signature is about each byte")
-	require.Equal(t, []string{"The site has this configuration already"}, b.get(b.write(map[string]string{"text": site.Text}, "")).texts("li"))
+	b.request(http.MethodPost, b.submitEditor(map[string]string{"text": "of the page", "signature": " MEUC "}, "of the file\r\n"))
+	require.Contains(t, site.Requests()[0], `"text":"of the file\r\n","signature":"MEUC"`, "a signature is about each byte")
+	require.Equal(t, []string{"The site has this configuration already"}, b.get(b.submitEditor(map[string]string{"text": site.ConfigText}, "")).texts("li"))
 }
 
 func TestWhatSomebodyWroteIsThereAfterAMistake(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
-	page := b.get(b.write(map[string]string{"text": "wrong: 1"}, ""))
+	page := b.get(b.submitEditor(map[string]string{"text": "wrong: 1"}, ""))
 	require.Contains(t, page.text(), "wrong: this key is not known")
 	require.NotContains(t, page.texts("button"), "Apply")
 	again := ""
@@ -87,9 +87,9 @@ func TestWhatSomebodyWroteIsThereAfterAMistake(t *testing.T) {
 func TestWhoWritesOverAColleaguesTextHearsOfIt(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
-	shown := b.write(map[string]string{"text": "mine", "over": "2-9be2"}, "")
+	shown := b.submitEditor(map[string]string{"text": "mine", "over": "2-9be2"}, "")
 	require.Contains(t, b.get(shown).text(), "The site has another configuration since you began to write")
 	viewer := uitest.Healthy()
-	viewer.Change(func(s *uitest.Site) { s.Given.Revision = nil; s.Given.State = api.ConfigurationNone })
+	viewer.Update(func(s *uitest.Site) { s.Config.Revision = nil; s.Config.State = api.ConfigurationNone })
 	require.Contains(t, open(t, viewer.Start(t)).get("configuration").text(), "Each machine has its own configuration")
 }

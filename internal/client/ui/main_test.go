@@ -28,24 +28,24 @@ func open(t *testing.T, machine func(context.Context, string) (*api.Client, erro
 	server, err := Listen(machine)
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		server.end()
-		server.asking.Wait()
+		server.cancel()
+		server.queries.Wait()
 		require.NoError(t, server.listener.Close())
 	})
-	b := &browser{t: t, server: server, handler: server.gate.guard(server.routes())}
+	b := &browser{t: t, server: server, handler: server.auth.middleware(server.routes())}
 	code, err := url.Parse(server.URL())
 	require.NoError(t, err)
-	cookies := b.ask(http.MethodGet, strings.TrimPrefix(code.RequestURI(), server.gate.root)).Cookies()
+	cookies := b.request(http.MethodGet, strings.TrimPrefix(code.RequestURI(), server.auth.root)).Cookies()
 	require.Len(t, cookies, 1)
 	b.cookie = cookies[0]
 	return b
 }
 
-// ask sends a request as the page itself does, but for what the caller changes. The path is below the root.
-func (b *browser) ask(method, path string, change ...func(*http.Request)) *http.Response {
+// request sends a request as the page itself does, but for what the caller changes. The path is below the root.
+func (b *browser) request(method, path string, change ...func(*http.Request)) *http.Response {
 	b.t.Helper()
-	r := httptest.NewRequestWithContext(b.t.Context(), method, b.server.gate.root+path, nil)
-	r.Host = b.server.gate.host
+	r := httptest.NewRequestWithContext(b.t.Context(), method, b.server.auth.root+path, nil)
+	r.Host = b.server.auth.host
 	r.Header.Set("Sec-Fetch-Site", "same-origin")
 	if b.cookie != nil {
 		r.AddCookie(b.cookie)
@@ -61,7 +61,7 @@ func (b *browser) ask(method, path string, change ...func(*http.Request)) *http.
 // get returns a page.
 func (b *browser) get(path string) page {
 	b.t.Helper()
-	response := b.ask(http.MethodGet, path)
+	response := b.request(http.MethodGet, path)
 	require.Equal(b.t, http.StatusOK, response.StatusCode, path)
 	root, err := html.Parse(response.Body)
 	require.NoError(b.t, err)

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// screens are all pages that only show something.
-var screens = []string{
+// pagePaths are all pages that only show something.
+var pagePaths = []string{
 	"", "machines", "machines/kiosk-1", "machines/kiosk-2", "image", "configuration", "access", "configuration/text", "token",
 }
 
@@ -34,7 +34,7 @@ func TestAHealthySiteSaysThatNothingIsWrong(t *testing.T) {
 }
 
 func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
-	b := open(t, uitest.HalfWay().Start(t))
+	b := open(t, uitest.MidRollout().Start(t))
 	home := b.get("")
 	require.Equal(t, []string{"kiosk-2 is not seen"}, home.texts("h1"))
 	require.Contains(t, home.texts("strong"), "kiosk-2 has been dead for 4m10s")
@@ -52,8 +52,8 @@ func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
 }
 
 func TestWhatTheCoordinatorPlansIsShownWhoeverAnswers(t *testing.T) {
-	site := uitest.HalfWay()
-	site.Change(func(s *uitest.Site) { s.Status.Coordinator = s.Nodes[2].ID })
+	site := uitest.MidRollout()
+	site.Update(func(s *uitest.Site) { s.Status.Coordinator = s.Nodes[2].ID })
 	b := open(t, site.Start(t))
 	require.Eventually(t, func() bool {
 		return strings.Contains(b.get("").text(), "kiosk-2 has been dead")
@@ -65,7 +65,7 @@ func TestTheVerdictNamesWhatIsWorst(t *testing.T) {
 		"Nothing can be decided": func(s *uitest.Site) { s.Status.Quorum = false },
 		"The rollout has halted": func(s *uitest.Site) { s.Rollout.State = rollout.PhaseHalted },
 		"A machine did not stay with the new configuration": func(s *uitest.Site) {
-			s.Given.State = api.ConfigurationHalted
+			s.Config.State = api.ConfigurationHalted
 		},
 		"There is another site with the same token": func(s *uitest.Site) {
 			s.Status.Conflicts = []string{"SiteConflict: kiosk-9 belongs to site 77"}
@@ -77,7 +77,7 @@ func TestTheVerdictNamesWhatIsWorst(t *testing.T) {
 		"There is no site yet": func(s *uitest.Site) { s.Status.Site, s.Status.Quorum = "", false },
 	} {
 		site := uitest.Healthy()
-		site.Change(change)
+		site.Update(change)
 		require.Equal(t, []string{word}, open(t, site.Start(t)).get("").texts("h1"))
 	}
 }
@@ -92,7 +92,7 @@ func TestWhatWasKnownStaysWhenNobodyAnswers(t *testing.T) {
 	})
 	b.get("machines/kiosk-1")
 	dead = true
-	for _, path := range screens[:len(screens)-2] {
+	for _, path := range pagePaths[:len(pagePaths)-2] {
 		page := b.get(path).text()
 		require.Contains(t, page, "This page is old: it shows what was known at", path)
 		require.Contains(t, page, "No agent answers", path)
@@ -100,18 +100,18 @@ func TestWhatWasKnownStaysWhenNobodyAnswers(t *testing.T) {
 	require.Contains(t, b.get("machines").text(), "kiosk-6")
 	require.Contains(t, b.get("machines/kiosk-1").text(), "this node coordinates the site")
 	never := open(t, func(context.Context, string) (*api.Client, error) { return nil, api.ErrNoAgent })
-	for _, path := range screens {
+	for _, path := range pagePaths {
 		require.Contains(t, never.get(path).text(), "Nobody has answered yet", path)
 	}
 }
 
 func TestNoPageRunsOrLoadsWhatIsNotOurs(t *testing.T) {
-	site := uitest.HalfWay()
-	site.Change(func(s *uitest.Site) {
+	site := uitest.MidRollout()
+	site.Update(func(s *uitest.Site) {
 		s.Nodes[2].Reason = `<script>alert(1)</script><img src="https://evil.example" onerror="alert(1)">`
 	})
 	b := open(t, site.Start(t))
-	for _, path := range append(screens, "do/restart?machine=kiosk-1", "do/undo") {
+	for _, path := range append(pagePaths, "do/restart?machine=kiosk-1", "do/undo") {
 		page := b.get(path)
 		for _, name := range []string{"style", "onclick", "onerror", "onload"} {
 			require.Empty(t, page.attributes(name), path)
@@ -125,22 +125,22 @@ func TestNoPageRunsOrLoadsWhatIsNotOurs(t *testing.T) {
 		require.Equal(t, len(page.texts("table")), len(page.texts("caption")), "%s: tables have captions", path)
 		require.Len(t, page.texts("h1"), 1, path)
 	}
-	response := b.ask(http.MethodGet, "")
+	response := b.request(http.MethodGet, "")
 	require.Contains(t, response.Header.Get("Content-Security-Policy"), "default-src 'self'")
 	require.NotContains(t, response.Header.Get("Content-Security-Policy"), "unsafe")
-	require.Equal(t, http.StatusNotFound, b.ask(http.MethodGet, "static/frame.html").StatusCode)
-	require.Equal(t, "text/javascript; charset=utf-8", b.ask(http.MethodGet, "static/renew.js").Header.Get("Content-Type"))
+	require.Equal(t, http.StatusNotFound, b.request(http.MethodGet, "static/frame.html").StatusCode)
+	require.Equal(t, "text/javascript; charset=utf-8", b.request(http.MethodGet, "static/renew.js").Header.Get("Content-Type"))
 }
 
 func TestAMachineThatIsNotThereAnyMore(t *testing.T) {
 	b := open(t, uitest.Healthy().Start(t))
-	require.Equal(t, http.StatusNotFound, b.ask(http.MethodGet, "machines/kiosk-77").StatusCode)
+	require.Equal(t, http.StatusNotFound, b.request(http.MethodGet, "machines/kiosk-77").StatusCode)
 }
 
 func TestASentenceIsTakenApart(t *testing.T) {
-	now := seen{Machines: []machine{{Node: api.Node{Hostname: "kiosk"}}, {Node: api.Node{Hostname: "kiosk-2"}}}}
-	now.names = namesOf(now.Machines)
-	say := func(parts []part) string {
+	now := siteState{Machines: []machine{{Node: api.Node{Hostname: "kiosk"}}, {Node: api.Node{Hostname: "kiosk-2"}}}}
+	now.names = namesPattern(now.Machines)
+	say := func(parts []span) string {
 		var text strings.Builder
 		for _, p := range parts {
 			switch {
@@ -163,7 +163,7 @@ func TestASentenceIsTakenApart(t *testing.T) {
 		{"`muster why` tells more", "`muster why` tells more", ""},
 		{"", "", ""},
 	} {
-		s := now.Say(c.text)
+		s := now.Message(c.text)
 		require.Equal(t, c.headline, say(s.Headline))
 		require.Equal(t, c.rest, say(s.Rest))
 	}

@@ -15,12 +15,12 @@ import (
 // maxConnections does for many browsers: each opens six.
 const maxConnections = 128
 
-// Site returns how a machine of a site is asked, by its ID. "" is any that answers for the site, and may be another one
+// ClientFunc returns how a machine of a site is asked, by its ID. "" is any that answers for the site, and may be another one
 // each time. The page closes the client after each question.
-type Site func(ctx context.Context, id string) (*api.Client, error)
+type ClientFunc func(ctx context.Context, id string) (*api.Client, error)
 
 // Run serves the page until ctx ends. It tells out where the page is, and opens it in the browser if it is asked to.
-func Run(ctx context.Context, site Site, browser bool, out io.Writer) error {
+func Run(ctx context.Context, site ClientFunc, browser bool, out io.Writer) error {
 	s, err := Listen(site)
 	if err != nil {
 		return err
@@ -37,52 +37,52 @@ func Run(ctx context.Context, site Site, browser bool, out io.Writer) error {
 
 // Server is the page of one site.
 type Server struct {
-	machine  Site
-	listener net.Listener
-	gate     *gate
-	site     *question[seen]
-	audit    *question[[]api.AuditEntry]
+	newClient ClientFunc
+	listener  net.Listener
+	auth      *authenticator
+	site      *cachedQuery[siteState]
+	audit     *cachedQuery[[]api.AuditEntry]
 
-	asking sync.WaitGroup
-	life   context.Context // of the server: no question outlives it
-	end    context.CancelFunc
+	queries sync.WaitGroup
+	ctx     context.Context // of the server: no question outlives it
+	cancel  context.CancelFunc
 
-	mu       sync.Mutex
-	machines map[string]*question[told] // by ID
-	notices  []notice
-	drafts   []draft
-	fetching notice // says that a master fetches an image, or why it could not
+	mu          sync.Mutex
+	details     map[string]*cachedQuery[nodeDetails] // by ID
+	notices     []notice
+	drafts      []draft
+	fetchNotice notice // says that a master fetches an image, or why it could not
 }
 
 // Listen takes a free port of the loopback. [Server.Serve] answers there.
-func Listen(site Site) (*Server, error) {
+func Listen(site ClientFunc) (*Server, error) {
 	listener, err := connlimit.New(maxConnections, nil).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, fmt.Errorf("listen for the browser: %w", err)
 	}
 	s := &Server{
-		machine: site, listener: listener, gate: newGate(listener.Addr().String()), machines: map[string]*question[told]{},
+		newClient: site, listener: listener, auth: newAuthenticator(listener.Addr().String()), details: map[string]*cachedQuery[nodeDetails]{},
 	}
-	s.life, s.end = context.WithCancel(context.Background())
-	s.site = &question[seen]{ask: s.look}
-	s.audit = &question[[]api.AuditEntry]{ask: s.lookBack}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.site = &cachedQuery[siteState]{fetch: s.fetchSite}
+	s.audit = &cachedQuery[[]api.AuditEntry]{fetch: s.fetchAudit}
 	return s, nil
 }
 
 // URL is where the page is. It lets one browser in.
-func (s *Server) URL() string { return s.gate.url() }
+func (s *Server) URL() string { return s.auth.loginURL() }
 
 // Serve answers until ctx ends.
 func (s *Server) Serve(ctx context.Context) error {
-	server := connlimit.NewHTTPServer(s.gate.guard(s.routes()), nil)
+	server := connlimit.NewHTTPServer(s.auth.middleware(s.routes()), nil)
 	stop := context.AfterFunc(ctx, func() {
-		s.end()
+		s.cancel()
 		_ = server.Close() // the browser asks again in two seconds, and then nobody is there: nothing is worth a wait
 	})
 	defer stop()
 	err := server.Serve(s.listener)
-	s.end()
-	s.asking.Wait()
+	s.cancel()
+	s.queries.Wait()
 	if ctx.Err() != nil {
 		return nil
 	}

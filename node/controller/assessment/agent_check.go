@@ -90,7 +90,7 @@ func (c AgentCheck) dead(ctx context.Context) (string, error) {
 	client := api.NewClient(c.RunDir)
 	for begun := time.Now(); ; {
 		asked, cancel := context.WithTimeout(ctx, agentPoll)
-		_, err := api.Ask(asked, client, api.GetStatus, nil)
+		_, err := api.Call(asked, client, api.GetStatus, nil)
 		cancel()
 		if err == nil {
 			return "", nil

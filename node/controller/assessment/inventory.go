@@ -179,8 +179,8 @@ func (inv *Inventory) addFacts(f *site.Facts) {
 		f.FeatureLevel = min(f.FeatureLevel, f.Passive.FeatureLevel)
 	}
 	state := inv.snapshot()
-	f.Rollout.Model, f.Rollout.Staged, f.Rollout.FellBack = state.Model, inv.Staged(), state.FallbackReason
+	f.Rollout.Model, f.Rollout.Staged, f.Rollout.RollbackReason = state.Model, inv.Staged(), state.FallbackReason
 	if bad := state.Quarantined; len(bad) > 0 {
-		f.Rollout.Refused = upgrade.Digest(bad[len(bad)-1].ID)
+		f.Rollout.Rejected = upgrade.Digest(bad[len(bad)-1].ID)
 	}
 }

@@ -117,7 +117,7 @@ func (j *Judge) Run(ctx context.Context) ([]string, error) {
 	verdict, why := j.trial.observe(time.Since(j.begun), seen, deadline)
 	if _, how := seen.Condition(); j.onTrial && how != j.logged {
 		j.logged = how
-		j.Log.Info(api.LogOnTrial, "image", j.inventory.boot.Image, "reason", how)
+		j.Log.Info(api.LogAssessing, "image", j.inventory.boot.Image, "reason", how)
 	}
 	if j.onTrial && j.trial.excused >= deadline && !j.excused {
 		err := j.Slots.MarkInconclusive(upgrade.Options{})

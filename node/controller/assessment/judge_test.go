@@ -408,7 +408,7 @@ func TestTheLogSaysHowAnImageOnTrialDoes(t *testing.T) {
 			said = append(said, message)
 		}
 		require.Len(t, said, 4, log.String())
-		for i, want := range []string{api.LogOnTrial, api.LogBad, api.LogOnTrial, api.LogGood} {
+		for i, want := range []string{api.LogAssessing, api.LogBad, api.LogAssessing, api.LogGood} {
 			require.Regexp(t, `^"`+want+`[^"]*" image=`+imageTwo+` reason="`, said[i])
 		}
 	})

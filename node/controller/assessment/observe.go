@@ -41,21 +41,21 @@ func (j *Judge) See(ctx context.Context, in Sight) Observation {
 		Connected: in.Connected, EtcdFull: s.EtcdFull, ExternalDB: s.State.Policy.ExternalDB != "",
 		NoNames: in.NoNames,
 		// A node that hears others has a network card, even if Linux shows no device of it, as between namespaces.
-		Unlinked: !in.Heard && !s.Alone() && !hasCard(),
+		Unlinked: !in.Heard && !s.IsSingleNode() && !hasCard(),
 	}
 	for _, role := range s.State.Roles {
 		if role.IsMaster() {
 			o.Masters++
 		}
 	}
-	inItsTurn := j.Inventory().IsRunning(s.Tries(s.Self))
+	inItsTurn := j.Inventory().IsRunning(s.LeasedImage(s.Self))
 	o.Unheard = (o.Masters > 1 || o.Role == roles.Worker) && !in.Heard && inItsTurn
 	if !o.Kubernetes || o.Role == roles.None {
 		return o
 	}
 	o.Held, o.Failed, o.NoCopy = in.Held, in.Failed, in.NoCopy
 	o.GivesWay = o.Held != "" && !in.K3s.Running &&
-		rollout.LookAt(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
+		rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
 	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Waiting
 	o.Running = in.K3s.Running && !in.K3s.Failing // the next end is seconds away
 	o.Kubelet = o.NodeReady || o.Running && k3s.AskKubelet(ctx) == nil
@@ -86,7 +86,7 @@ func hasCard() bool {
 func (o *Observation) lookAtOthers(s *site.Snapshot) {
 	trying, seen := 1, 1 // masters, this node included
 	for id, role := range s.State.Roles {
-		f, heard := s.Live(id)
+		f, heard := s.LiveFacts(id)
 		if id == s.Self || !heard {
 			continue
 		}

@@ -23,8 +23,8 @@ type slotReader interface {
 }
 
 // Figures are what `muster support` takes of this machine. What cannot be read is left out.
-func Figures(ctx context.Context, slots slotReader, folders ...string) api.Figures {
-	var f api.Figures
+func Figures(ctx context.Context, slots slotReader, folders ...string) api.NodeStats {
+	var f api.NodeStats
 	var kernel unix.Utsname
 	if unix.Uname(&kernel) == nil {
 		f.Kernel = unix.ByteSliceToString(kernel.Release[:])
@@ -40,7 +40,7 @@ func Figures(ctx context.Context, slots slotReader, folders ...string) api.Figur
 		var disk unix.Statfs_t
 		if unix.Statfs(folder, &disk) == nil {
 			size := uint64(disk.Bsize)
-			f.Disks = append(f.Disks, api.Room{Path: folder, Total: disk.Blocks * size, Free: disk.Bavail * size})
+			f.Disks = append(f.Disks, api.Capacity{Path: folder, Total: disk.Blocks * size, Free: disk.Bavail * size})
 		}
 	}
 	if slots != nil {

@@ -57,7 +57,7 @@ type Configuration struct {
 
 	mu   sync.Mutex
 	said site.ConfigurationFacts
-	wish rollout.Wish
+	wish rollout.RestartRequest
 }
 
 // leases requests and starts this node's restart lease. *restart.Turns implements it.
@@ -81,28 +81,28 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 		return nil, err
 	}
 	if t := state.Trial; t != nil {
-		c.say(site.ConfigurationFacts{ID: t.Version.ID(), Tries: t.Version.ID()}, rollout.Wish{})
+		c.say(site.ConfigurationFacts{ID: t.Version.ID(), Pending: t.Version.ID()}, rollout.RestartRequest{})
 		if c.Keeper.Started() && t.Reboot { // its pods come back: what it is judged by may be one of them
 			return nil, c.Departure.Stay(ctx, s)
 		}
 		return c.again(ctx, t)
 	}
 	c.noteStart(ctx, s)
-	turn := s.Turn(rollout.ForConfiguration)
+	turn := s.OwnLease(rollout.KindConfiguration)
 	now := state.Current()
 	if state.File == "" {
 		if now, err = c.first(s); err != nil {
 			return nil, err
 		}
 	}
-	said := site.ConfigurationFacts{ID: now.ID(), Alone: now.NodeOnly}
+	said := site.ConfigurationFacts{ID: now.ID(), Local: now.NodeOnly}
 	if r := state.Rejected; r != nil {
-		said.Refused, said.Why = r.Version.ID(), r.Reason
+		said.Rejected, said.RejectReason = r.Version.ID(), r.Reason
 	}
 	want, wants, err := c.wanted(s, state, now)
 	if err != nil || !wants {
-		c.say(said, rollout.Wish{})
-		if turn.Begun && state.Fence != turn.Fence { // somebody has changed their mind since it began
+		c.say(said, rollout.RestartRequest{})
+		if turn.Started && state.Fence != turn.Fence { // somebody has changed their mind since it began
 			err = errors.Join(err, c.Keeper.MarkCompleted(turn.Fence))
 		}
 		return nil, err
@@ -115,7 +115,7 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 		c.Event("configuration", "this machine does not take "+want.name, err.Error())
 		return nil, errors.Join(c.Keeper.Reject(want.of, sanitize.Line(err.Error())), c.forget(want))
 	}
-	said.Needs = to.Restart.String()
+	said.RestartScope = to.Restart.String()
 	if to.Restart == config.RestartNone {
 		return nil, c.take(want, to)
 	}
@@ -126,15 +126,15 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 		}
 		return nil, err
 	}
-	if first := s.Configuration.First; !want.of.NodeOnly && first != "" && first != s.Self && !tried(s, first, want.of.ID()) {
-		c.say(said, rollout.Wish{})
+	if first := s.Configuration.Canary; !want.of.NodeOnly && first != "" && first != s.Self && !tried(s, first, want.of.ID()) {
+		c.say(said, rollout.RestartRequest{})
 		return []string{"this node takes " + want.name + " after " + cmp.Or(s.State.Names[first], string(first))}, nil
 	}
 	if s.State.Roles[s.Self].IsMaster() && time.Since(c.since) < workersAsk {
 		time.AfterFunc(workersAsk, c.Changed)
 		return nil, nil
 	}
-	c.say(said, rollout.Wish{Kind: rollout.ForConfiguration, Image: want.of.ID()})
+	c.say(said, rollout.RestartRequest{Kind: rollout.KindConfiguration, Image: want.of.ID()})
 	return c.inTurn(ctx, s, want, to, turn)
 }
 
@@ -144,7 +144,7 @@ const takesFirst = time.Minute
 // Precedes says why K3s does not start on this machine yet, "" if it may: a newcomer with a configuration of last year takes
 // the present one first. One that cannot have it goes on.
 func (c *Configuration) Precedes(s *site.Snapshot) string {
-	revision := s.Configuration.Slots[s.Configuration.Proved]
+	revision := s.Configuration.Slots[s.Configuration.LastGood]
 	if revision.Number == 0 || !c.Fresh() {
 		return ""
 	}
@@ -176,15 +176,15 @@ func (c *Configuration) inTurn(
 	ctx context.Context, s *site.Snapshot, want wanted, to trial.Plan, turn rollout.Lease,
 ) ([]string, error) {
 	in := "this node takes " + want.name
-	done := turn.Begun && c.Keeper.HasCompleted(turn.Fence) // the coordinator ends it in a moment, and somebody else may go then
-	if turn.Begun && !done {
+	done := turn.Started && c.Keeper.HasCompleted(turn.Fence) // the coordinator ends it in a moment, and somebody else may go then
+	if turn.Started && !done {
 		return nil, c.begin(ctx, s, want, to, turn.Fence)
 	}
 	if done || turn.Image.Digest != want.of.ID() || c.Turns.AsksForK3s() {
 		c.Departure.Reset() // an earlier turn may have been taken back
 		return []string{in + " in its turn: " + cmp.Or(c.Turns.Why(s), "the coordinator has to say that it may")}, nil
 	}
-	if s.State.ReplacesMaster() { // it was decided at the same time as this node's turn
+	if s.State.IsReplacingMaster() { // it was decided at the same time as this node's turn
 		return []string{in + " once the replacement of another master is done"}, nil
 	}
 	if to.Restart == config.RestartMachine {
@@ -217,7 +217,7 @@ func (c *Configuration) first(s *site.Snapshot) (trial.Version, error) {
 		c.installed = trial.Version{Digest: digest, Name: name}
 	}
 	now := c.installed
-	former := s.Configuration.Former
+	former := s.Configuration.InitialDigest
 	if former != "" && !c.Fresh() && (former != now.Name || c.hasOwnMasterSettings(s, text)) {
 		now = trial.Version{Digest: now.Digest, NodeOnly: true}
 		present, err := os.ReadFile(file)
@@ -258,7 +258,7 @@ func (c *Configuration) wanted(s *site.Snapshot, state trial.State, now trial.Ve
 	}
 	slot := s.Configuration.Target
 	if c.Fresh() {
-		slot = cmp.Or(s.Configuration.Proved, slot)
+		slot = cmp.Or(s.Configuration.LastGood, slot)
 	}
 	revision := s.Configuration.Slots[slot]
 	if revision.Number == 0 || isDone(revision, state, now) {
@@ -383,12 +383,12 @@ func (c *Configuration) noteStart(ctx context.Context, s *site.Snapshot) {
 
 // tried tells whether a member has a configuration, or did not stay with it, or cannot say.
 func tried(s *site.Snapshot, id roles.NodeID, what string) bool {
-	f, alive := s.Live(id)
-	return !alive || f.Configuration.Alone || f.Configuration.Tries != what && (f.Configuration.ID == what || f.Configuration.Refused == what)
+	f, alive := s.LiveFacts(id)
+	return !alive || f.Configuration.Local || f.Configuration.Pending != what && (f.Configuration.ID == what || f.Configuration.Rejected == what)
 }
 
 // say changes what others are told.
-func (c *Configuration) say(said site.ConfigurationFacts, wish rollout.Wish) {
+func (c *Configuration) say(said site.ConfigurationFacts, wish rollout.RestartRequest) {
 	c.mu.Lock()
 	changed := c.said != said || c.wish != wish
 	c.said, c.wish = said, wish
@@ -399,7 +399,7 @@ func (c *Configuration) say(said site.ConfigurationFacts, wish rollout.Wish) {
 }
 
 // Wish is the turn that this machine asks for.
-func (c *Configuration) Wish() rollout.Wish {
+func (c *Configuration) Wish() rollout.RestartRequest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.wish

@@ -47,7 +47,7 @@ func TestConfiguration_MasterKeepsFileThatDiffersOnlyInMasterSettings(t *testing
 	for secret, keeps := range map[string]bool{"usual": false, "own": true} {
 		b := installedWith(t, roles.Master, secret)
 		b.decide(2, newText)
-		b.given["b"], b.site.Configuration.Former = trial.Document{Text: installed}, former
+		b.given["b"], b.site.Configuration.InitialDigest = trial.Document{Text: installed}, former
 		b.site.Configuration.Slots["b"] = roles.Revision{Number: 1, Digest: former}
 		now, err := b.first(b.site)
 		require.NoError(t, err)
@@ -60,7 +60,7 @@ func TestConfiguration_NewMasterWaitsForItsSettingsWithoutTimeLimit(t *testing.T
 		b := installedWith(t, role, "outdated")
 		b.Fresh, b.Departure.Since = func() bool { return true }, time.Now().Add(-2*takesFirst)
 		b.decide(1, newText)
-		b.site.Configuration.Proved = "a"
+		b.site.Configuration.LastGood = "a"
 		require.Equal(t, waits, b.Precedes(b.site) != "", role)
 	}
 }

@@ -110,9 +110,9 @@ func (b *configured) decide(number uint64, text string) {
 }
 
 func (b *configured) look() []string {
-	b.site.Target = rollout.State{}
+	b.site.RolloutState = rollout.State{}
 	if b.turn.Fence > 0 {
-		b.site.Target.Leases = map[string]rollout.Lease{"a": b.turn}
+		b.site.RolloutState.Leases = map[string]rollout.Lease{"a": b.turn}
 	}
 	waiting, err := b.Run(b.t.Context(), b.site)
 	require.NoError(b.t, err)
@@ -122,7 +122,7 @@ func (b *configured) look() []string {
 // turns gives the machine what it asks for.
 func (b *configured) turns() {
 	wish := b.Configuration.Wish()
-	require.Equal(b.t, rollout.ForConfiguration, wish.Kind)
+	require.Equal(b.t, rollout.KindConfiguration, wish.Kind)
 	b.turn = rollout.Lease{Fence: b.turn.Fence + 1, Kind: wish.Kind, Image: rollout.Image{Digest: wish.Image}}
 	b.look()
 }
@@ -154,7 +154,7 @@ func (b *configured) Why(*site.Snapshot) string { return "another machine is fir
 func (b *configured) AsksForK3s() bool          { return false }
 
 func (b *configured) Begin(_ context.Context, _ *site.Snapshot, turn rollout.Lease) (bool, error) {
-	b.turn.Begun = true
+	b.turn.Started = true
 	return turn.Fence == b.turn.Fence, nil
 }
 
@@ -164,7 +164,7 @@ func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
 		require.Empty(t, b.look())
 		b.decide(1, newText)
 		require.Equal(t, []string{"this node takes configuration 1 of its site in its turn: another machine is first"}, b.look())
-		require.Equal(t, "agent", b.facts().Needs)
+		require.Equal(t, "agent", b.facts().RestartScope)
 		require.Equal(t, oldText, b.text())
 		b.turns()
 		require.Equal(t, newText, b.text())
@@ -176,13 +176,13 @@ func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
 		b.start()
 		require.Equal(t, "box", b.Reader.Current.Hostname)
 		b.look()
-		require.Equal(t, b.site.Configuration.Wanted().ID(), b.facts().Tries)
+		require.Equal(t, b.site.Configuration.TargetRevision().ID(), b.facts().Pending)
 		require.False(t, b.Keeper.HasCompleted(1), "others wait")
 		require.Less(t, b.judged(time.Hour), 25*time.Second)
 		require.True(t, b.Keeper.HasCompleted(1))
 		b.turn = rollout.Lease{}
 		require.Empty(t, b.look())
-		require.Equal(t, site.ConfigurationFacts{ID: b.site.Configuration.Wanted().ID()}, b.facts())
+		require.Equal(t, site.ConfigurationFacts{ID: b.site.Configuration.TargetRevision().ID()}, b.facts())
 		require.Equal(t, 1, b.restarted)
 	})
 }
@@ -213,8 +213,8 @@ func TestAMachineGoesBackFromAConfigurationWithWhichItIsNotWell(t *testing.T) {
 				require.Empty(t, b.look())
 				require.True(t, b.Keeper.HasCompleted(1))
 				said := b.facts()
-				require.Equal(t, b.site.Configuration.Wanted().ID(), said.Refused)
-				require.Equal(t, c.why, said.Why)
+				require.Equal(t, b.site.Configuration.TargetRevision().ID(), said.Rejected)
+				require.Equal(t, c.why, said.RejectReason)
 				require.Empty(t, b.Configuration.Wish(), "it does not try the same again")
 				b.decide(2, newText)
 				b.look()
@@ -305,7 +305,7 @@ func TestAMachineTakesWhatNothingReadsWithoutATurn(t *testing.T) {
 	require.Equal(t, text, b.text())
 	require.Zero(t, b.restarted)
 	b.look()
-	require.Equal(t, b.site.Configuration.Wanted().ID(), b.facts().ID)
+	require.Equal(t, b.site.Configuration.TargetRevision().ID(), b.facts().ID)
 }
 
 func TestAMachineRefusesWhatCannotWorkOnItBeforeItsTurn(t *testing.T) {
@@ -313,7 +313,7 @@ func TestAMachineRefusesWhatCannotWorkOnItBeforeItsTurn(t *testing.T) {
 	b.decide(1, strings.Replace(newText, "loglevel", "loglevle", 1))
 	require.Empty(t, b.look())
 	b.look()
-	require.Contains(t, b.facts().Why, "loglevel", "the nearest key")
+	require.Contains(t, b.facts().RejectReason, "loglevel", "the nearest key")
 	require.Empty(t, b.Configuration.Wish())
 	require.Equal(t, oldText, b.text())
 }
@@ -336,14 +336,14 @@ func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T)
 		take()
 		require.Equal(t, "master", b.Reader.Current.P2P.Role)
 		require.Equal(t, "box", b.Reader.Current.Hostname)
-		require.True(t, b.facts().Alone)
+		require.True(t, b.facts().Local)
 
 		restarted := b.restarted
 		require.NoError(t, b.Keeper.FollowSite())
 		b.look()
 		b.look()
 		require.Equal(t, newText, b.text())
-		require.Equal(t, b.site.Configuration.Wanted().ID(), b.facts().ID)
+		require.Equal(t, b.site.Configuration.TargetRevision().ID(), b.facts().ID)
 		require.Equal(t, restarted, b.restarted)
 		b.start()
 		require.Equal(t, "master", b.Reader.Current.P2P.Role)
@@ -361,7 +361,7 @@ func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
 		b.turn = rollout.Lease{}
 		b.decide(1, "#cloud-config\np2p:\n  loglevel: warn\n")
 		require.Empty(t, b.look())
-		require.True(t, b.facts().Alone)
+		require.True(t, b.facts().Local)
 		require.Empty(t, b.Configuration.Wish())
 		require.NoError(t, b.Keeper.FollowSite())
 		b.look()

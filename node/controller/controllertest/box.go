@@ -20,10 +20,10 @@ import (
 type Box struct {
 	Self   roles.NodeID
 	Ledger *sitetest.Ledger
-	Watch  *site.Watch
+	Watch  *site.Watcher
 
 	t       *testing.T
-	sayings *site.Sayings
+	sayings *site.FactCache
 }
 
 // NewBox returns a site whose master is healthy.
@@ -36,7 +36,7 @@ func NewBox(t *testing.T) *Box {
 	policy, err := roles.DefaultPolicy().MarshalJSON()
 	require.NoError(t, err)
 	b := &Box{
-		t: t, Self: site.NodeID(self), sayings: site.NewSayings(self, store, log),
+		t: t, Self: site.NodeID(self), sayings: site.NewFactCache(self, store, log),
 		Ledger: sitetest.NewLedger(self, decisions.NewView(4,
 			sitetest.Record(t, roles.KeyGenesis, 1, founding.Genesis{
 				Version: founding.GenesisVersion, Site: "5a17e", Founders: []string{self.String()},
@@ -48,7 +48,7 @@ func NewBox(t *testing.T) *Box {
 			sitetest.Record(t, roles.KeyEpoch, 4, roles.Epoch{N: 1, Init: site.NodeID(self)}),
 		)),
 	}
-	b.Watch = site.NewWatch(self, b.Ledger, b.sayings, func() *membership.Membership { return nil }, true)
+	b.Watch = site.NewWatcher(self, b.Ledger, b.sayings, func() *membership.Membership { return nil }, true)
 	b.Publish(func(*site.Facts) {})
 	return b
 }
@@ -65,7 +65,7 @@ func (b *Box) Publish(change func(*site.Facts)) {
 // Now returns the master's current snapshot.
 func (b *Box) Now() *site.Snapshot {
 	b.t.Helper()
-	s, err := b.Watch.Now()
+	s, err := b.Watch.Snapshot()
 	require.NoError(b.t, err)
 	return s
 }

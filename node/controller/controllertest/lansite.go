@@ -84,7 +84,7 @@ func (s *LANSite) Publish(name string, f site.Facts) {
 // SeenBy returns a node's snapshot. It has the facts of all nodes, and only the node itself is alive.
 func (s *LANSite) SeenBy(name string) *site.Snapshot {
 	self, store := s.nodes[name].ID(), s.stores[name]
-	cache := site.NewSayings(self, store, slog.New(slog.DiscardHandler))
+	cache := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
 	for other, theirs := range s.stores {
 		fact, published := theirs.Get(s.nodes[other].ID())
 		if !published {
@@ -95,11 +95,11 @@ func (s *LANSite) SeenBy(name string) *site.Snapshot {
 			require.NoError(s.t, err)
 			continue
 		}
-		own, err := site.ReadFacts(fact)
+		own, err := site.DecodeFacts(fact)
 		require.NoError(s.t, err)
 		require.NoError(s.t, cache.Publish(own))
 	}
-	snapshot, err := site.NewWatch(self, s, cache, func() *membership.Membership { return nil }, false).Now()
+	snapshot, err := site.NewWatcher(self, s, cache, func() *membership.Membership { return nil }, false).Snapshot()
 	require.NoError(s.t, err)
 	return snapshot
 }

@@ -19,20 +19,20 @@ type Configuration struct {
 
 // Run notes it once no member that lives has another one.
 func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	wanted := s.Configuration.Wanted()
-	if s.Office.IsZero() || wanted.Number == 0 || s.Configuration.Proved == s.Configuration.Target {
+	wanted := s.Configuration.TargetRevision()
+	if s.LeaderSince.IsZero() || wanted.Number == 0 || s.Configuration.LastGood == s.Configuration.Target {
 		return nil, nil
 	}
-	taken, failed := false, s.Target.Failure(rollout.ForConfiguration, wanted.ID()).On != ""
+	taken, failed := false, s.RolloutState.Failure(rollout.KindConfiguration, wanted.ID()).Node != ""
 	for _, m := range s.State.Members {
-		f, alive := s.Live(m.ID)
-		if m.Removed || !alive || f.Configuration.Alone {
+		f, alive := s.LiveFacts(m.ID)
+		if m.Removed || !alive || f.Configuration.Local {
 			continue
 		}
-		if f.Configuration.Refused == wanted.ID() && !failed {
+		if f.Configuration.Rejected == wanted.ID() && !failed {
 			continue // it cannot have it, and says why; nobody else minds
 		}
-		if f.Configuration.ID != wanted.ID() || f.Configuration.Tries != "" {
+		if f.Configuration.ID != wanted.ID() || f.Configuration.Pending != "" {
 			return nil, nil
 		}
 		taken = true
@@ -44,7 +44,7 @@ func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, er
 	if err != nil {
 		return nil, err
 	}
-	record.Value.Proved = record.Value.Target
+	record.Value.LastGood = record.Value.Target
 	committed, err := site.Commit(ctx, c.Ledger, roles.KeyConfiguration, record, decisions.Txn{})
 	if committed {
 		c.Event("configuration", fmt.Sprintf("configuration %d is that of the site", wanted.Number),

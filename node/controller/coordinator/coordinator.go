@@ -25,16 +25,16 @@ type Coordinator struct {
 }
 
 // Waiting is what the plan waits for; nothing on a node that does not coordinate.
-func (c *Coordinator) Waiting() []planner.Waiting {
+func (c *Coordinator) Waiting() []planner.WaitReason {
 	plan, _ := c.plan.Load().(planner.Plan)
 	return plan.Waiting
 }
 
 // Run plans once.
 func (c *Coordinator) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	began := !s.Office.IsZero() && !s.Office.Equal(c.office)
-	c.office = s.Office
-	if s.Office.IsZero() {
+	began := !s.LeaderSince.IsZero() && !s.LeaderSince.Equal(c.office)
+	c.office = s.LeaderSince
+	if s.LeaderSince.IsZero() {
 		c.plan.Store(planner.Plan{})
 		return nil, nil
 	}
@@ -43,7 +43,7 @@ func (c *Coordinator) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 	}
 	plan := planner.Next(s.Input(time.Now()))
 	c.plan.Store(plan)
-	decisions := plan.FirstPart(s.State)
+	decisions := plan.FirstBatch(s.State)
 	if len(decisions) == 0 {
 		return nil, nil
 	}
@@ -53,7 +53,7 @@ func (c *Coordinator) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 	}
 	said := make([]string, len(decisions))
 	for i, d := range decisions {
-		said[i] = s.State.Spell(d)
+		said[i] = s.State.Describe(d)
 	}
 	_, err = c.Ledger.Propose(ctx, txn)
 	if errors.Is(err, ledger.ErrConflict) {

@@ -24,7 +24,7 @@ type entry struct {
 // before looks at the machines that are about to get their turn.
 func (e *entry) before(ctx context.Context, at map[roles.NodeID]netip.Addr, made []rollout.Decision) {
 	for _, d := range made {
-		if turn, is := d.(rollout.Grant); is {
+		if turn, is := d.(rollout.GrantLease); is {
 			e.open[turn.ID] = e.opens(ctx, at[roles.NodeID(turn.ID)])
 		}
 	}
@@ -35,13 +35,13 @@ func (e *entry) before(ctx context.Context, at map[roles.NodeID]netip.Addr, made
 func (e *entry) after(ctx context.Context, at map[roles.NodeID]netip.Addr, view rollout.Site) (said []string) {
 	for _, m := range view.Machines {
 		lease := view.State.Leases[m.ID]
-		back := lease.Begun && m.Back == lease.Fence && m.Well > 0
+		back := lease.Started && m.CompletedFence == lease.Fence && m.HealthyFor > 0
 		if !back || !e.open[m.ID] || view.State.Undo || e.opens(ctx, at[roles.NodeID(m.ID)]) {
 			continue
 		}
-		m.Well, m.Ill = 0, "it lets no other machine in"
+		m.HealthyFor, m.UnhealthyReason = 0, "it lets no other machine in"
 		said = append(said, fmt.Sprintf("%s lets no other machine in since it restarted into %s: a firewall there drops what comes "+
-			"by muster0; `muster rollout undo` takes the image back", m.Name, m.Runs.Version))
+			"by muster0; `muster rollout undo` takes the image back", m.Name, m.Running.Version))
 	}
 	return said
 }

@@ -16,19 +16,19 @@ func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
 	at := map[roles.NodeID]netip.Addr{"w1": netip.MustParseAddr("10.1.0.2"), "w2": netip.MustParseAddr("10.1.0.3")}
 	shut := map[netip.Addr]bool{at["w2"]: true}
 	e := entry{open: map[string]bool{}, opens: func(_ context.Context, a netip.Addr) bool { return !shut[a] }}
-	e.before(t.Context(), at, []rollout.Decision{rollout.Ready{}, rollout.Grant{ID: "w1"}, rollout.Grant{ID: "w2"}})
+	e.before(t.Context(), at, []rollout.Decision{rollout.MarkStaged{}, rollout.GrantLease{ID: "w1"}, rollout.GrantLease{ID: "w2"}})
 	shut[at["w1"]] = true
 	look := func(back uint64, undo bool) (well map[string]bool, said []string) {
-		lease := rollout.Lease{Fence: 7, Begun: true}
+		lease := rollout.Lease{Fence: 7, Started: true}
 		view := rollout.Site{State: rollout.State{Undo: undo, Leases: map[string]rollout.Lease{"w1": lease, "w2": lease}}}
 		for _, id := range []string{"m1", "w1", "w2"} {
 			view.Machines = append(view.Machines, &rollout.Machine{
-				ID: id, Name: id, Well: time.Second, Back: back, Runs: rollout.Image{Version: "v2"},
+				ID: id, Name: id, HealthyFor: time.Second, CompletedFence: back, Running: rollout.Image{Version: "v2"},
 			})
 		}
 		said, well = e.after(t.Context(), at, view), map[string]bool{}
 		for _, m := range view.Machines {
-			well[m.ID] = m.Well > 0
+			well[m.ID] = m.HealthyFor > 0
 		}
 		return well, said
 	}

@@ -20,7 +20,7 @@ type Feature struct {
 
 // Run looks at what the members know.
 func (r *Feature) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Office.IsZero() || len(s.State.Members) == 0 {
+	if s.LeaderSince.IsZero() || len(s.State.Members) == 0 {
 		return nil, nil
 	}
 	record, _, err := roles.Read[roles.Feature](s.View, roles.KeyFeature)
@@ -28,7 +28,7 @@ func (r *Feature) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		return nil, err
 	}
 	members := slices.Clone(s.State.Members)
-	for _, id := range s.State.Masters { // one that has yet to enrol itself may run an older version, too
+	for _, id := range s.State.FoundingMasters { // one that has yet to enrol itself may run an older version, too
 		if _, enrolled := s.State.Member(id); !enrolled {
 			members = append(members, roles.Member{ID: id})
 		}
@@ -55,7 +55,7 @@ func lostWithout(s *site.Snapshot, members []roles.Member, now int) (waiting []s
 		in := slices.ContainsFunc(members, func(m roles.Member) bool { return m.ID == id && !m.Removed })
 		if f, _ := s.Facts(id); in && own.FeatureLevel > now && f.FeatureLevel <= now && h.DeadFor >= 24*time.Hour {
 			waiting = append(waiting, fmt.Sprintf("what is new in this version of Muster waits for %s, which is off: "+
-				"`muster node remove %[1]s --yes` if it never comes back", s.State.Shown(id)))
+				"`muster node remove %[1]s --yes` if it never comes back", s.State.DisplayName(id)))
 		}
 	}
 	slices.Sort(waiting)

@@ -57,7 +57,7 @@ func TestTheFeatureLevelIsRaisedWithTheLastNodeThatKnowsIt(t *testing.T) {
 		require.NoError(t, err)
 		_, err = (&Feature{Ledger: b.Ledger, Event: func(string, string, string) {}}).Run(t.Context(), b.Now())
 		require.NoError(t, err)
-		return roles.EverybodyKnows(b.Ledger.View(), 2)
+		return roles.AllSupport(b.Ledger.View(), 2)
 	}
 	self := string(b.Self)
 	b.Publish(func(f *site.Facts) { f.FeatureLevel = 1 }) // that of its other slot

@@ -29,7 +29,7 @@ type News struct {
 
 // Run says what is new. What a coordinator finds in its first look its predecessor has said.
 func (n *News) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Office.IsZero() {
+	if s.LeaderSince.IsZero() {
 		n.machines = nil
 		return nil, nil
 	}
@@ -58,8 +58,8 @@ func (n *News) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 		n.machines[m.ID] = what
 	}
 	what, reason := "", ""
-	if target := s.Target.Target; target.Digest != "" {
-		report := rollout.Look(s.Rollout(now))
+	if target := s.RolloutState.Target; target.Digest != "" {
+		report := rollout.Status(s.Rollout(now))
 		what, reason = "is under way", report.Reason
 		switch report.Phase {
 		case rollout.PhaseDone, rollout.PhasePaused:

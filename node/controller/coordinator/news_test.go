@@ -54,7 +54,7 @@ func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 
 		image := rollout.Image{Digest: "sha256:8", Version: "v8"}
 		start := rollout.Start{Target: rollout.Target{Image: image}, Origin: "test"}
-		_, err = b.Now().Decide(t.Context(), b.Ledger, start)
+		_, err = b.Now().CommitRollout(t.Context(), b.Ledger, start)
 		require.NoError(t, err)
 		b.Publish(func(f *site.Facts) { f.Image, f.ImageVersion = "sha256:7", "v7" })
 		_, err = news.Run(t.Context(), b.Now())
@@ -64,9 +64,9 @@ func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 		said = nil
 
 		// Whoever has the office next says nothing twice.
-		b.Ledger.Idle = true
+		b.Ledger.NoQuorum = true
 		run()
-		b.Ledger.Idle = false
+		b.Ledger.NoQuorum = false
 		run()
 	})
 }

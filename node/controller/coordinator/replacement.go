@@ -39,7 +39,7 @@ type Replacement struct {
 // ReplacementLedger is what of the ledger it needs; *ledger.Ledger is one.
 type ReplacementLedger interface {
 	site.Proposer
-	site.Asker
+	site.LedgerReader
 	// ReconcileVoters lets the masters vote, and says who cannot yet, and why.
 	ReconcileVoters(ctx context.Context, voters []peer.ID) (late map[peer.ID]string, err error)
 	Office
@@ -60,7 +60,7 @@ type EtcdCluster interface {
 
 // Run takes the next step.
 func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Office.IsZero() {
+	if s.LeaderSince.IsZero() {
 		return nil, nil
 	}
 	voters, err := site.PeersOf(s.State.Voters())
@@ -76,7 +76,7 @@ func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 		waiting = append(waiting, r.Name(site.NodeID(id))+": "+why)
 	}
 	slices.Sort(waiting)
-	if s, err = r.Now(); err != nil || s.Office.IsZero() {
+	if s, err = r.Now(); err != nil || s.LeaderSince.IsZero() {
 		return waiting, err
 	}
 	if open := s.State.Replacement; open != nil && open.Old == s.Self && open.Step != roles.StepJoin {
@@ -94,7 +94,7 @@ func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 // what nodes were that begin another tenure.
 func (r *Replacement) changeCluster(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	state := s.State
-	if state.Restore.UnderWay() || state.Tenures[s.Self].Cleared < state.Tenures[s.Self].N && r.Serving() {
+	if state.Restore.InProgress() || state.RoleGenerations[s.Self].Cleared < state.RoleGenerations[s.Self].N && r.Serving() {
 		return nil, nil // what serves here, if anything, is not the site's cluster any more
 	}
 	if !state.Policy.Kubernetes {
@@ -113,14 +113,14 @@ func (r *Replacement) changeCluster(ctx context.Context, s *site.Snapshot) ([]st
 				r.Name(open.Old)+" out of the cluster")
 		}
 		// A removal that has begun cannot be cancelled. A worker that retracts Stopped then would block it forever.
-		committed := open.Begun && state.CountsAsWorker(open.Old)
+		committed := open.Started && state.CountsAsWorker(open.Old)
 		if h := s.Health(time.Now())[open.Old]; h.Alive && !h.Stopped && !committed {
 			return []string{r.Name(open.Old) + " has to stop its Kubernetes before it is taken out of the cluster"}, nil
 		}
 		return nil, r.takeOut(ctx, s, *open)
 	}
 	if there && !r.Serving() {
-		if len(r.wiped(s)) == 0 && !slices.ContainsFunc(site.Outcasts(s.View), site.Outcast.InCluster) {
+		if len(r.wiped(s)) == 0 && !slices.ContainsFunc(site.RevokedNodes(s.View), site.RevokedNode.InCluster) {
 			return nil, nil
 		}
 		return passOn(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before the cluster forgets who was revoked or begins a place anew")
@@ -135,14 +135,14 @@ func (r *Replacement) changeCluster(ctx context.Context, s *site.Snapshot) ([]st
 // wiped are the nodes that have nothing left of what they were, and wait for the cluster
 // to forget it, too.
 func (r *Replacement) wiped(s *site.Snapshot) (all []roles.NodeID) {
-	for id, tenure := range s.State.Tenures {
+	for id, tenure := range s.State.RoleGenerations {
 		if tenure.Cleared >= tenure.N || s.State.Roles[id] == roles.None {
 			continue
 		}
 		if open := s.State.Replacement; open != nil && open.Old == id && open.Step != roles.StepJoin {
 			continue
 		}
-		if f, heard := s.Facts(id); heard && f.Kubernetes.Tenure == tenure.N {
+		if f, heard := s.Facts(id); heard && f.Kubernetes.RoleGeneration == tenure.N {
 			all = append(all, id)
 		}
 	}
@@ -153,7 +153,7 @@ func (r *Replacement) wiped(s *site.Snapshot) (all []roles.NodeID) {
 // API server that answers. This one's may wait for the very thing that it would do.
 func passOn(ctx context.Context, s *site.Snapshot, office Office, why string) ([]string, error) {
 	for id, role := range s.State.Roles {
-		if f, alive := s.Live(id); id == s.Self || !role.IsMaster() || !alive || !f.Kubernetes.Serving {
+		if f, alive := s.LiveFacts(id); id == s.Self || !role.IsMaster() || !alive || !f.Kubernetes.Serving {
 			continue
 		}
 		node, err := site.PeerOf(id)
@@ -169,10 +169,10 @@ func passOn(ctx context.Context, s *site.Snapshot, office Office, why string) ([
 }
 
 // forgetOutcasts takes what nodes were that were revoked out of the cluster. A member has such a name
-// only if it got it before the site enabled Kubernetes (roles.State.NameTaken). The Node is then that member's.
+// only if it got it before the site enabled Kubernetes (roles.State.IsNameTaken). The Node is then that member's.
 func (r *Replacement) forgetOutcasts(ctx context.Context, s *site.Snapshot) error {
 	var all error
-	for _, o := range site.Outcasts(s.View) {
+	for _, o := range site.RevokedNodes(s.View) {
 		if !o.InCluster() {
 			continue
 		}
@@ -182,7 +182,7 @@ func (r *Replacement) forgetOutcasts(ctx context.Context, s *site.Snapshot) erro
 		}
 		if !slices.Contains(slices.Collect(maps.Values(now.State.Names)), o.Record.Hostname) {
 			if err := r.Cluster.Forget(
-				ctx, o.Record.Hostname, site.Unchanged(r.Ledger, s.View, roles.RevokedKey(site.NodeID(o.ID))),
+				ctx, o.Record.Hostname, site.UnchangedCheck(r.Ledger, s.View, roles.RevokedKey(site.NodeID(o.ID))),
 			); err != nil {
 				all = errors.Join(all, err)
 				continue
@@ -206,42 +206,42 @@ func (r *Replacement) forgetOutcasts(ctx context.Context, s *site.Snapshot) erro
 // is named in it first, so that what is removed is always what was committed.
 func (r *Replacement) takeOut(ctx context.Context, s *site.Snapshot, open roles.Replacement) error {
 	fail := func(err error) error { return fmt.Errorf("take %s out of the cluster: %w", r.Name(open.Old), err) }
-	if !open.Begun {
+	if !open.Started {
 		// There is no way back from here, and etcd may have lost its majority since the old master began to stop.
-		if s.State.KeepsEtcd() {
+		if s.State.UsesEtcd() {
 			if err := r.Cluster.Agrees(ctx); err != nil {
 				return fail(err)
 			}
 		}
 		return r.carryOn(ctx, s.View, roles.BeginRemoval{Old: open.Old})
 	}
-	if open.Member != "" {
-		id, err := strconv.ParseUint(open.Member, 16, 64)
+	if open.EtcdMember != "" {
+		id, err := strconv.ParseUint(open.EtcdMember, 16, 64)
 		if err != nil {
-			return fail(fmt.Errorf("etcd member %q: %w", open.Member, err))
+			return fail(fmt.Errorf("etcd member %q: %w", open.EtcdMember, err))
 		}
 		if err := r.Cluster.Remove(ctx, id); err != nil {
 			return fail(err)
 		}
 	}
-	if s.State.KeepsEtcd() {
+	if s.State.UsesEtcd() {
 		left, err := r.membersOf(ctx, s, open.Old)
 		if err != nil {
 			return fail(err)
 		}
 		if len(left) > 0 {
-			return r.carryOn(ctx, s.View, roles.NameMember{Old: open.Old, Member: left[0].Hex()})
+			return r.carryOn(ctx, s.View, roles.SetEtcdMember{Old: open.Old, EtcdMember: left[0].Hex()})
 		}
 	}
 	if name := s.State.Names[open.Old]; name != "" {
-		if err := r.Cluster.Forget(ctx, name, site.Unchanged(r.Ledger, s.View, roles.KeyReplacement)); err != nil {
+		if err := r.Cluster.Forget(ctx, name, site.UnchangedCheck(r.Ledger, s.View, roles.KeyReplacement)); err != nil {
 			return fail(err)
 		}
 	}
 	if err := r.carryOn(ctx, s.View, roles.AdvanceReplacement{Old: open.Old}); err != nil {
 		return err
 	}
-	r.Log.Info("taken out of the cluster", "peer", string(open.Old), "member", open.Member)
+	r.Log.Info("taken out of the cluster", "peer", string(open.Old), "member", open.EtcdMember)
 	r.Event("replacement", r.Name(open.Old)+" is out of the cluster", open.Reason)
 	return nil
 }
@@ -254,7 +254,7 @@ func (r *Replacement) carryOn(ctx context.Context, view decisions.View, d roles.
 		return err
 	}
 	if _, err := r.Ledger.Propose(ctx, txn); err != nil && !errors.Is(err, ledger.ErrConflict) {
-		return fmt.Errorf("commit %q: %w", roles.State{}.Spell(d), err)
+		return fmt.Errorf("commit %q: %w", roles.State{}.Describe(d), err)
 	}
 	return nil
 }
@@ -264,7 +264,7 @@ func (r *Replacement) membersOf(ctx context.Context, s *site.Snapshot, id roles.
 	at, names := s.EtcdHost(id), s.EtcdOwners()
 	members, err := r.Cluster.Members(ctx)
 	return slices.DeleteFunc(members, func(member admin.EtcdMember) bool {
-		return !names.Has(id, at, member.Host, member.Name)
+		return !names.Owns(id, at, member.Host, member.Name)
 	}), err
 }
 
@@ -279,14 +279,14 @@ func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, there bool
 				continue
 			}
 		}
-		if s.State.AwaitsThirdVote(node) {
+		if s.State.IsWaitingForTiebreaker(node) {
 			continue
 		}
 		role, _, err := roles.Read[roles.RoleRecord](s.View, roles.RoleKey(node))
 		if err != nil {
 			return err
 		}
-		role.Value.Cleared = s.State.Tenures[node].N
+		role.Value.Cleared = s.State.RoleGenerations[node].N
 		_, err = site.Commit(ctx, r.Ledger, roles.RoleKey(node), role, decisions.Txn{})
 		all = errors.Join(all, err)
 	}
@@ -296,8 +296,8 @@ func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, there bool
 // clearCluster removes etcd members by their IDs, which were listed while the node
 // had yet to join: what it is after somebody else has let it is not among them.
 func (r *Replacement) clearCluster(ctx context.Context, s *site.Snapshot, node roles.NodeID) error {
-	unchanged := site.Unchanged(r.Ledger, s.View, roles.RoleKey(node))
-	if s.State.KeepsEtcd() {
+	unchanged := site.UnchangedCheck(r.Ledger, s.View, roles.RoleKey(node))
+	if s.State.UsesEtcd() {
 		members, err := r.membersOf(ctx, s, node)
 		if err != nil {
 			return err

@@ -91,7 +91,7 @@ func TestReplacement_WorkerFactsSelectNoEtcdMember(t *testing.T) {
 			members := s.withEtcd(victim)
 			worker := s.Join("w", roles.Worker)
 			s.Publish("w", site.Facts{VPN: controllertest.Underlay(victim.Host), Kubernetes: site.KubernetesFacts{Stopped: true}})
-			s.Put(roles.RequestKey(worker), roles.RequestRecord{Do: roles.RequestLeave})
+			s.Put(roles.RequestKey(worker), roles.RequestRecord{Action: roles.RequestLeave})
 
 			for _, d := range planner.Next(s.SeenBy("m1").Input(time.Now())).Decisions {
 				if open, ok := d.(roles.OpenReplacement); ok {
@@ -123,8 +123,8 @@ func TestReplacement_ClearsOnlyTheNodesOwnEtcdMember(t *testing.T) {
 			s := newLANSite(t)
 			c.member.ID = 2
 			s.withEtcd(c.member)
-			s.Put(roles.RoleKey(s.ID("m2")), roles.RoleRecord{Role: c.role, Tenure: 1})
-			s.Publish("m2", site.Facts{VPN: controllertest.Underlay(c.member.Host), Kubernetes: site.KubernetesFacts{Tenure: 1}})
+			s.Put(roles.RoleKey(s.ID("m2")), roles.RoleRecord{Role: c.role, RoleGeneration: 1})
+			s.Publish("m2", site.Facts{VPN: controllertest.Underlay(c.member.Host), Kubernetes: site.KubernetesFacts{RoleGeneration: 1}})
 			s.changeCluster("m1")
 			require.Equal(t, []string{"m2"}, s.cluster.deletedNodes)
 			require.Equal(t, c.removed, len(s.cluster.members) == 1)
@@ -134,11 +134,11 @@ func TestReplacement_ClearsOnlyTheNodesOwnEtcdMember(t *testing.T) {
 
 // A removal that has begun cannot be cancelled, so it would block every replacement of a master.
 func TestReplacement_WorkerCannotStallARemovalThatHasBegun(t *testing.T) {
-	for role, want := range map[roles.Role]roles.Step{
+	for role, want := range map[roles.Role]roles.ReplacementStep{
 		roles.Worker: roles.StepRemoved, roles.MasterHA: roles.StepRemove,
 	} {
 		s := newLANSite(t)
-		s.Put(roles.KeyReplacement, roles.Replacement{Old: s.Join("n", role), Step: roles.StepRemove, Begun: true})
+		s.Put(roles.KeyReplacement, roles.Replacement{Old: s.Join("n", role), Step: roles.StepRemove, Started: true})
 		s.Publish("n", site.Facts{Kubernetes: site.KubernetesFacts{Stopped: false}})
 		s.changeCluster("n") // the only snapshot in which n is alive
 		require.Equal(t, want, s.SeenBy("m1").State.Replacement.Step, role)
@@ -174,5 +174,5 @@ func TestReplacement_KeepsTheNodeOfAMemberThatHoldsARevokedName(t *testing.T) {
 	s.Join("kiosk", roles.Worker)
 	s.changeCluster("m1")
 	require.Empty(t, s.cluster.deletedNodes)
-	require.False(t, site.Outcasts(s.View())[0].InCluster())
+	require.False(t, site.RevokedNodes(s.View())[0].InCluster())
 }

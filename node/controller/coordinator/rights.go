@@ -46,17 +46,17 @@ const (
 
 // Run tells Kubernetes what changed, and says what somebody who is no admin any more may have left there.
 func (r *Rights) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Office.IsZero() || !s.State.Policy.Kubernetes || s.State.CAHash() == "" {
+	if s.LeaderSince.IsZero() || !s.State.Policy.Kubernetes || s.State.CAHash() == "" {
 		r.given, r.next = nil, time.Time{}
 		return nil, nil
 	}
-	if last := s.State.Restore; last != nil && last.Step == roles.RestoreServes {
+	if last := s.State.Restore; last != nil && last.Step == roles.RestoreServing {
 		r.given = nil // one master serves already, with what operators might when the snapshot was taken
 	}
 	may := mayIn(s)
 	same := reflect.DeepEqual(may, r.given)
 	// Until this node has begun its place anew, the API server here belongs to a cluster that the site has given up.
-	if tenure := s.State.Tenures[s.Self]; !r.Serving() || tenure.Cleared < tenure.N {
+	if tenure := s.State.RoleGenerations[s.Self]; !r.Serving() || tenure.Cleared < tenure.N {
 		r.next = time.Time{}
 		if same || len(may) == 0 && r.given == nil { // a site without operators keeps its coordinator
 			return nil, nil
@@ -92,9 +92,9 @@ func (r *Rights) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 // mayIn returns who may do what each right is, by the decisions.
 func mayIn(s *site.Snapshot) map[string][]admin.Person {
 	may := map[string][]admin.Person{}
-	for id, operator := range roles.All[roles.Operator](s.View, roles.PrefixOperator) {
-		for _, right := range roles.Rights {
-			if operator.Right.Includes(right) {
+	for id, operator := range roles.All[roles.User](s.View, roles.PrefixUser) {
+		for _, right := range roles.AccessLevels {
+			if operator.Level.Includes(right) {
 				may[string(right)] = append(may[string(right)], admin.Person{ID: string(id), Name: operator.Name})
 			}
 		}
@@ -116,7 +116,7 @@ func (r *Rights) dismiss(ctx context.Context, former []admin.Person) error {
 			found += fmt.Sprintf("; and %d more", n-maxAlmighty)
 		}
 	}
-	names := roles.Names(former, func(p admin.Person) string { return p.Name })
+	names := roles.SortedNames(former, func(p admin.Person) string { return p.Name })
 	// One who foresaw the end could have written the names of thousands there, or a long one.
 	what := fmt.Sprintf("no admin in Kubernetes any more: %.200s", strings.Join(names, ", "))
 	r.Log.Warn(what, "reason", found)

@@ -57,12 +57,12 @@ func (l *lawful) put(key string, value any) {
 	require.NoError(l.t, err)
 }
 
-func (l *lawful) let(name string, right roles.Right) {
-	l.put(roles.OperatorKey(roles.NodeID("12D3"+name)), roles.Operator{Name: name, Right: right, Left: 9})
+func (l *lawful) let(name string, right roles.AccessLevel) {
+	l.put(roles.UserKey(roles.NodeID("12D3"+name)), roles.User{Name: name, Level: right, TTLSteps: 9})
 }
 
 func (l *lawful) out(name string) {
-	_, err := l.Box.Ledger.Propose(l.t.Context(), decisions.Txn{}.Delete(roles.OperatorKey(roles.NodeID("12D3"+name))))
+	_, err := l.Box.Ledger.Propose(l.t.Context(), decisions.Txn{}.Delete(roles.UserKey(roles.NodeID("12D3"+name))))
 	require.NoError(l.t, err)
 }
 
@@ -93,8 +93,8 @@ const anna, bert = "muster:12D3anna", "muster:12D3bert"
 
 func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	l := newLawful(t)
-	l.let("anna", roles.RightAdmin)
-	l.let("bert", roles.RightViewer)
+	l.let("anna", roles.LevelAdmin)
+	l.let("bert", roles.LevelViewer)
 	l.settle()
 	require.Equal(t, map[string][]string{"admin": {anna}, "operator": {anna}, "viewer": {anna, bert}}, l.may())
 	yesterday := l.kubernetes.Copy()
@@ -103,7 +103,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	l.kubernetes.Changes()
 	l.settle()
 	require.Empty(t, l.kubernetes.Changes())
-	l.let("anna", roles.RightOperator)
+	l.let("anna", roles.LevelOperator)
 	_, err := l.Run(t.Context(), l.Now())
 	require.NoError(t, err)
 	require.Equal(t, map[string][]string{"operator": {anna}, "viewer": {anna, bert}}, l.may())
@@ -118,7 +118,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 
 	// Whoever comes under the same name is somebody else.
 	l.out("anna")
-	l.put(roles.OperatorKey("12D3other"), roles.Operator{Name: "anna", Right: roles.RightAdmin, Left: 9})
+	l.put(roles.UserKey("12D3other"), roles.User{Name: "anna", Level: roles.LevelAdmin, TTLSteps: 9})
 	l.settle()
 	require.Equal(t, map[string][]string{
 		"admin": {"muster:12D3other"}, "operator": {"muster:12D3other"}, "viewer": {bert, "muster:12D3other"},
@@ -158,7 +158,7 @@ func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, waiting, "a site without operators")
 	l.away = false
-	l.let("anna", roles.RightAdmin)
+	l.let("anna", roles.LevelAdmin)
 	l.settle()
 
 	l.away = true
@@ -181,8 +181,8 @@ func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
 
 func TestOnlyTheCoordinatorSaysWhatOperatorsMay(t *testing.T) {
 	l := newLawful(t)
-	l.let("anna", roles.RightAdmin)
-	l.Box.Ledger.Idle = true
+	l.let("anna", roles.LevelAdmin)
+	l.Box.Ledger.NoQuorum = true
 	l.settle()
 	require.Empty(t, l.kubernetes.Changes())
 }

@@ -17,20 +17,20 @@ type Rollout struct {
 	Event  func(kind, what, reason string)
 	Log    *slog.Logger
 
-	watch rollout.Watch
+	watch rollout.StepTimers
 	last  time.Time // when watch was last told that time has passed
 	entry entry
 }
 
 // Run makes the next decisions.
 func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Office.IsZero() { // who has the office next watches anew
+	if s.LeaderSince.IsZero() { // who has the office next watches anew
 		r.watch, r.last = nil, time.Time{}
 		return nil, nil
 	}
 	now := time.Now()
 	if r.watch == nil {
-		r.watch, r.last = rollout.Watch{}, now
+		r.watch, r.last = rollout.StepTimers{}, now
 		r.entry = entry{opens: kubeletOpens, open: map[string]bool{}}
 	}
 	view := s.Rollout(now)
@@ -38,8 +38,8 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if s.State.Policy.Kubernetes {
 		said = r.entry.after(ctx, s.State.Addresses, view)
 	}
-	view.Watch = r.watch
-	r.watch.Pass(view, now.Sub(r.last))
+	view.Timers = r.watch
+	r.watch.Advance(view, now.Sub(r.last))
 	r.last = now
 	made := rollout.Next(view)
 	if len(made) == 0 {
@@ -48,17 +48,17 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if s.State.Policy.Kubernetes {
 		r.entry.before(ctx, s.State.Addresses, made)
 	}
-	committed, err := s.Decide(ctx, r.Ledger, made...)
+	committed, err := s.CommitRollout(ctx, r.Ledger, made...)
 	if err != nil {
 		return nil, fmt.Errorf("rollout: %w", err)
 	}
 	if committed {
 		for _, d := range made {
 			kind := "rollout"
-			if view.State.IsOfWish(d) {
+			if view.State.IsAboutRequest(d) {
 				kind = "reboot"
 			}
-			site.LogDecisions(r.Log, r.Event, kind, d.Say(view.Name))
+			site.LogDecisions(r.Log, r.Event, kind, d.Describe(view.Name))
 			view.State = rollout.Apply(view.State, d)
 		}
 	}

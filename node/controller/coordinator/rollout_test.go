@@ -19,19 +19,19 @@ import (
 func TestNobodyGetsATurnOnceTheClusterGoesBackToASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := controllertest.NewBox(t)
-		time.Sleep(site.SeenFor)
-		b.Publish(func(f *site.Facts) { f.Wish = rollout.Wish{Kind: rollout.ForRestart} })
+		time.Sleep(site.FactsSettleDelay)
+		b.Publish(func(f *site.Facts) { f.RestartRequest = rollout.RestartRequest{Kind: rollout.KindReboot} })
 		seen := b.Now()
-		restore := sitetest.Record(t, roles.KeyRestore, 0, roles.Restore{N: 1, On: seen.Self, Step: roles.RestoreBegun})
+		restore := sitetest.Record(t, roles.KeyRestore, 0, roles.Restore{N: 1, Node: seen.Self, Step: roles.RestoreStarted})
 		_, err := b.Ledger.Propose(t.Context(), decisions.Txn{}.If(roles.KeyRestore, 0).Set(roles.KeyRestore, restore.Value))
 		require.NoError(t, err)
 
 		r := &Rollout{Ledger: b.Ledger, Event: func(string, string, string) {}, Log: slog.New(slog.DiscardHandler)}
 		_, err = r.Run(t.Context(), seen)
 		require.NoError(t, err)
-		require.Empty(t, b.Now().Target.Leases)
+		require.Empty(t, b.Now().RolloutState.Leases)
 		_, err = r.Run(t.Context(), b.Now())
 		require.NoError(t, err)
-		require.Empty(t, b.Now().Target.Leases)
+		require.Empty(t, b.Now().RolloutState.Leases)
 	})
 }

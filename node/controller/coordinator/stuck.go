@@ -23,7 +23,7 @@ type Stuck struct {
 
 // Run asks Kubernetes from time to time.
 func (p *Stuck) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Office.IsZero() || !s.State.Policy.Kubernetes || !p.Serving() {
+	if s.LeaderSince.IsZero() || !s.State.Policy.Kubernetes || !p.Serving() {
 		p.looked, p.said = time.Time{}, nil
 		return nil, nil
 	}

@@ -67,13 +67,13 @@ func BenchmarkPowerOn(b *testing.B) {
 func waker(b *testing.B, all []speaker) (wake func()) {
 	log, self := slog.New(slog.DiscardHandler), all[0]
 	l := sitetest.NewLedger(self.id, siteOfAll(b, all))
-	watch := site.NewWatch(self.id, l, self.sayings, func() *membership.Membership { return nil }, true)
+	watch := site.NewWatcher(self.id, l, self.sayings, func() *membership.Membership { return nil }, true)
 	quiet := func(string, string, string) {}
 	planning := &Coordinator{Ledger: l, Event: quiet, Log: log}
 	seat, feature := &member.Seat{Ledger: seatOf{l}, Event: quiet}, &Feature{Ledger: l, Event: quiet}
 	rollout := &Rollout{Ledger: l, Event: quiet, Log: log}
 	return func() {
-		s, err := watch.Now()
+		s, err := watch.Snapshot()
 		require.NoError(b, err)
 		for _, run := range []func(context.Context, *site.Snapshot) ([]string, error){
 			planning.Run, seat.Run, feature.Run, rollout.Run,
@@ -88,11 +88,11 @@ func waker(b *testing.B, all []speaker) (wake func()) {
 type speaker struct {
 	id      peer.ID
 	facts   *facts.Store
-	sayings *site.Sayings
+	sayings *site.FactCache
 }
 
 // runs is the image of all machines.
-var runs = rollout.Image{Digest: "sha256:22", Version: "v2", Minor: 34}
+var runs = rollout.Image{Digest: "sha256:22", Version: "v2", K3sMinor: 34}
 
 func crowd(b *testing.B, members int) []speaker {
 	all := make([]speaker, members)
@@ -101,7 +101,7 @@ func crowd(b *testing.B, members int) []speaker {
 		require.NoError(b, err)
 		store, err := facts.Open(b.TempDir(), own)
 		require.NoError(b, err)
-		all[i] = speaker{own.ID(), store, site.NewSayings(own.ID(), store, slog.New(slog.DiscardHandler))}
+		all[i] = speaker{own.ID(), store, site.NewFactCache(own.ID(), store, slog.New(slog.DiscardHandler))}
 		if i > 0 {
 			all[0].hears(b, all[i], site.Facts{Hostname: fmt.Sprintf("n%d", i), LANs: controllertest.Prefixes("192.168.1.0/24")})
 		}
@@ -111,7 +111,7 @@ func crowd(b *testing.B, members int) []speaker {
 
 func (s speaker) hears(b *testing.B, other speaker, f site.Facts) {
 	b.Helper()
-	f.Image, f.ImageVersion, f.Rollout.K3sMinor = runs.Digest, runs.Version, runs.Minor
+	f.Image, f.ImageVersion, f.Rollout.K3sMinor = runs.Digest, runs.Version, runs.K3sMinor
 	require.NoError(b, other.sayings.Publish(f))
 	fact, ok := other.facts.Get(other.id)
 	require.True(b, ok)

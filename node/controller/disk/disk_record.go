@@ -34,15 +34,15 @@ func (d *DiskRecord) Run(ctx context.Context, s *site.Snapshot) (waits []string,
 	case err != nil:
 		return nil, err
 	case before.RecoveryKey == string(text):
-	case before.RecoveryKey == "" && len(text) <= roles.MaxRecoveryKey:
+	case before.RecoveryKey == "" && len(text) <= roles.MaxRecoveryKeySize:
 		record.Value.RecoveryKey = string(text)
 	default:
 		waits = []string{"The site does not have this disk's recovery key. The file is too large, or differs from the " +
 			"one that this node registered. Keep a copy of " + d.RecoveryKey + " elsewhere."}
 	}
 	// Signatures are randomised, so only the keys are compared.
-	if own := d.Claim(); own.Sign != nil && !identityOf(own).Equal(identityOf(before)) {
-		record.Value.Sign, record.Value.Seal, record.Value.Proof = own.Sign, own.Seal, own.Proof
+	if own := d.Claim(); own.SigningKey != nil && !identityOf(own).Equal(identityOf(before)) {
+		record.Value.SigningKey, record.Value.SealingKey, record.Value.Proof = own.SigningKey, own.SealingKey, own.Proof
 	}
 	if reflect.DeepEqual(record.Value, before) {
 		return waits, nil
@@ -54,7 +54,9 @@ func (d *DiskRecord) Run(ctx context.Context, s *site.Snapshot) (waits []string,
 // lockOf returns the identity of the lock of a node's disk. It fails its Check where there is none.
 func lockOf(s *site.Snapshot, id roles.NodeID) unlock.Identity { return identityOf(s.Disks[id]) }
 
-func identityOf(d roles.Disk) unlock.Identity { return unlock.Identity{Sign: d.Sign, Seal: d.Seal} }
+func identityOf(d roles.Disk) unlock.Identity {
+	return unlock.Identity{Sign: d.SigningKey, Seal: d.SealingKey}
+}
 
 // revokedLocks returns the IDs of the locks of revoked nodes. The thief of a machine has its TPM, and so can prove that
 // any other node holds its lock, before or after the revocation.
@@ -70,8 +72,8 @@ func revokedLocks(v roles.View) map[string]bool {
 
 // WhoHasRecoveryKey says where the recovery key of this machine's disk is, for people.
 func WhoHasRecoveryKey(s *site.Snapshot) string {
-	if s.Disks[s.Self].RecoveryKey == "" || s.Alone() {
+	if s.Disks[s.Self].RecoveryKey == "" || s.IsSingleNode() {
 		return "on this machine alone, in /oem/muster-disk/recovery.age: keep a copy elsewhere"
 	}
-	return "on every machine of the site: muster node recovery-key " + roles.GivenName(s.View, s.Self)
+	return "on every machine of the site: muster node recovery-key " + roles.AssignedName(s.View, s.Self)
 }

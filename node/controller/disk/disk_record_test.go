@@ -27,14 +27,16 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 	require.NoError(t, err)
 	store, err := facts.Open(t.TempDir(), own)
 	require.NoError(t, err)
-	sayings := site.NewSayings(self, store, slog.New(slog.DiscardHandler))
+	sayings := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
 	var lock unlock.Identity
 	k := &DiskRecord{
 		RecoveryKey: filepath.Join(t.TempDir(), "recovery.age"), Ledger: made,
-		Claim: func() roles.Disk { return roles.Disk{Sign: lock.Sign, Seal: lock.Seal, Proof: []byte(rand.Text())} },
+		Claim: func() roles.Disk {
+			return roles.Disk{SigningKey: lock.Sign, SealingKey: lock.Seal, Proof: []byte(rand.Text())}
+		},
 	}
 	now := func() *site.Snapshot {
-		s, err := site.NewWatch(self, made, sayings, func() *membership.Membership { return nil }, true).Now()
+		s, err := site.NewWatcher(self, made, sayings, func() *membership.Membership { return nil }, true).Snapshot()
 		require.NoError(t, err)
 		return s
 	}
@@ -50,7 +52,7 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 	require.Empty(t, kept(), "the disk is not encrypted")
 	require.Contains(t, WhoHasRecoveryKey(now()), "on this machine alone")
 	for _, step := range []struct{ file, want string }{
-		{strings.Repeat("x", roles.MaxRecoveryKey+1), ""}, {"one", "one"}, {"another", "one"},
+		{strings.Repeat("x", roles.MaxRecoveryKeySize+1), ""}, {"one", "one"}, {"another", "one"},
 	} {
 		require.NoError(t, os.WriteFile(k.RecoveryKey, []byte(step.file), 0o600))
 		require.Equal(t, step.want, kept())

@@ -125,7 +125,7 @@ func (n *Neighbours) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	}
 	// A node whose copy of the decisions is made anew knows no members. They may need it to start, before it gets that
 	// copy.
-	if s.Founded() {
+	if s.IsFounded() {
 		err = n.lock.SetClients(members)
 	}
 	err = errors.Join(err, n.prove(s.Self))
@@ -170,7 +170,7 @@ func (n *Neighbours) prove(self roles.NodeID) (err error) {
 	if identityOf(n.Claim()).Equal(own) {
 		return nil
 	}
-	claim := roles.Disk{Sign: own.Sign, Seal: own.Seal}
+	claim := roles.Disk{SigningKey: own.Sign, SealingKey: own.Seal}
 	if claim.Proof, err = n.lock.Sign(claim.ProofDigest(self)); err != nil {
 		return fmt.Errorf("sign the public keys of this machine's disk lock: %w", err)
 	}
@@ -200,7 +200,7 @@ func (n *Neighbours) membersWithLocks(
 	s *site.Snapshot, revoked map[string]bool,
 ) (all []unlock.Identity, names map[string]string) {
 	names = map[string]string{}
-	byEnrolment := func(a, b roles.Member) int { return cmp.Compare(a.Joined, b.Joined) }
+	byEnrolment := func(a, b roles.Member) int { return cmp.Compare(a.JoinIndex, b.JoinIndex) }
 	for _, m := range slices.SortedStableFunc(slices.Values(s.State.Members), byEnrolment) {
 		lock := lockOf(s, m.ID)
 		// Two nodes have one lock when a disk has come to another machine. They are one neighbour.
@@ -221,7 +221,7 @@ func (n *Neighbours) membersWithLocks(
 func trustedLocks(s *site.Snapshot, locks []unlock.Identity) []unlock.Identity {
 	trusted := map[string]bool{}
 	for _, m := range s.State.Members {
-		if !m.Removed && s.State.Trusts(m) {
+		if !m.Removed && s.State.IsTrusted(m) {
 			trusted[lockOf(s, m.ID).ID()] = true
 		}
 	}
@@ -232,7 +232,7 @@ func trustedLocks(s *site.Snapshot, locks []unlock.Identity) []unlock.Identity {
 // locked.
 func leaves(s *site.Snapshot) bool {
 	r := s.State.Replacement
-	goes := s.State.Requests[s.Self] == roles.RequestLeave || r != nil && r.Old == s.Self && r.Gone
+	goes := s.State.Requests[s.Self] == roles.RequestLeave || r != nil && r.Old == s.Self && r.RemoveNode
 	return (goes || roles.IsRemoved(s.View, s.Self)) && !roles.IsRevoked(s.View, s.Self)
 }
 
@@ -285,7 +285,7 @@ func (n *Neighbours) choose(ctx context.Context, members []unlock.Identity, witn
 // running returns the locks of the members that gossip sees alive.
 func running(s *site.Snapshot) (all []unlock.Identity) {
 	for _, m := range s.State.Members {
-		if _, alive := s.Live(m.ID); alive {
+		if _, alive := s.LiveFacts(m.ID); alive {
 			all = append(all, lockOf(s, m.ID))
 		}
 	}
@@ -402,7 +402,7 @@ const revokedLockAdvice = "no other machine helps, because the lock belonged to 
 // adviceFor says what would help a machine whose disk has no neighbours.
 func adviceFor(s *site.Snapshot) string {
 	const gain = "and a thief of this machine would need another one, too (docs/encryption.md)"
-	switch masters := s.State.Holders(); {
+	switch masters := s.State.Masters(); {
 	case len(masters) != 2 || !slices.Contains(masters, s.Self):
 		return "have two approved nodes (`muster node approve`) with encrypted disks on its link, " +
 			"by cable and without VLAN tags or LACP, " + gain

@@ -179,7 +179,7 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 	removed := func(s *site.Snapshot) { decided(s, roles.RemovedKey(s.Self), roles.Removed{}) }
 	for what, change := range map[string]func(*site.Snapshot){
 		"it has asked":        func(s *site.Snapshot) { s.State.Requests = map[roles.NodeID]roles.Request{s.Self: roles.RequestLeave} },
-		"the site lets it go": func(s *site.Snapshot) { s.State.Replacement = &roles.Replacement{Old: s.Self, Gone: true} },
+		"the site lets it go": func(s *site.Snapshot) { s.State.Replacement = &roles.Replacement{Old: s.Self, RemoveNode: true} },
 		"it has left":         removed,
 	} {
 		require.Zero(t, neighboursWhen(change), what)
@@ -312,7 +312,7 @@ func TestNeighbours_IgnoreTheLockOfARevokedNode(t *testing.T) {
 	require.Len(t, l.answered, 3)
 
 	s.View = decisions.NewView(10, append(s.View.List(""),
-		sitetest.Record(t, roles.DiskKey("stolen"), 10, roles.Disk{Sign: stolen.Sign, Seal: stolen.Seal}),
+		sitetest.Record(t, roles.DiskKey("stolen"), 10, roles.Disk{SigningKey: stolen.Sign, SealingKey: stolen.Seal}),
 		sitetest.Record(t, roles.RevokedKey("stolen"), 10, roles.Revoked{}))...)
 	_, err = n.Run(t.Context(), s)
 	require.NoError(t, err)
@@ -325,7 +325,7 @@ func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.
 	l := &linkLock{identity: own, neighbours: list(a, b)}
 	n, s := neighboursOf(l), siteWithDisks(t, a, b)
 	s.View = decisions.NewView(10, append(s.View.List(""),
-		sitetest.Record(t, roles.DiskKey("former"), 10, roles.Disk{Sign: own.Sign, Seal: own.Seal}),
+		sitetest.Record(t, roles.DiskKey("former"), 10, roles.Disk{SigningKey: own.Sign, SealingKey: own.Seal}),
 		sitetest.Record(t, roles.RevokedKey("former"), 10, roles.Revoked{}))...)
 	_, err := n.Run(t.Context(), s)
 	require.NoError(t, err)
@@ -369,7 +369,7 @@ func TestNeighbours_ClaimTheLockForThisNode(t *testing.T) {
 		require.NoError(t, err)
 		claim := n.Claim()
 		digest := claim.ProofDigest(s.Self)
-		require.Equal(t, roles.Disk{Sign: l.identity.Sign, Seal: l.identity.Seal, Proof: digest[:]}, claim)
+		require.Equal(t, roles.Disk{SigningKey: l.identity.Sign, SealingKey: l.identity.Seal, Proof: digest[:]}, claim)
 	}
 }
 
@@ -433,7 +433,7 @@ func (l *linkLock) SetPeers(_ context.Context, _ []byte, all []unlock.Identity) 
 func siteWithDisks(t *testing.T, disks ...unlock.Identity) *site.Snapshot {
 	t.Helper()
 	var self peer.ID
-	var sayings *site.Sayings
+	var sayings *site.FactCache
 	var records []roles.Entry
 	for i := range len(disks) + 1 {
 		own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: fmt.Sprintf("env:%d", i)})
@@ -443,12 +443,12 @@ func siteWithDisks(t *testing.T, disks ...unlock.Identity) *site.Snapshot {
 			roles.MemberRecord{Member: roles.Member{ID: id, Hostname: fmt.Sprintf("n%d", i)}}))
 		records = append(records, sitetest.Record(t, roles.ApprovalKey(id), 8, roles.Approval{}))
 		if i > 0 {
-			records = append(records, sitetest.Record(t, roles.DiskKey(id), 8, roles.Disk{Sign: disks[i-1].Sign, Seal: disks[i-1].Seal}))
+			records = append(records, sitetest.Record(t, roles.DiskKey(id), 8, roles.Disk{SigningKey: disks[i-1].Sign, SealingKey: disks[i-1].Seal}))
 			continue
 		}
 		store, err := facts.Open(t.TempDir(), own)
 		require.NoError(t, err)
-		self, sayings = own.ID(), site.NewSayings(own.ID(), store, slog.New(slog.DiscardHandler))
+		self, sayings = own.ID(), site.NewFactCache(own.ID(), store, slog.New(slog.DiscardHandler))
 	}
 	first := string(site.NodeID(self))
 	policy, err := roles.DefaultPolicy().MarshalJSON()
@@ -458,7 +458,7 @@ func siteWithDisks(t *testing.T, disks ...unlock.Identity) *site.Snapshot {
 		Range: "10.1.0.0/16", Proposer: first,
 	}))
 	ledger := sitetest.NewLedger(self, decisions.NewView(9, records...))
-	now, err := site.NewWatch(self, ledger, sayings, func() *membership.Membership { return nil }, true).Now()
+	now, err := site.NewWatcher(self, ledger, sayings, func() *membership.Membership { return nil }, true).Snapshot()
 	require.NoError(t, err)
 	return now
 }

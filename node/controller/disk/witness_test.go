@@ -72,7 +72,7 @@ func twoMasters(self roles.NodeID, line string, left ...roles.NodeID) *site.Snap
 	}}
 	for _, id := range left {
 		delete(s.State.Roles, id)
-		s.View = s.View.With([]roles.Written{{Key: roles.RemovedKey(id), Value: []byte("{}")}})
+		s.View = s.View.With([]roles.Mutation{{Key: roles.RemovedKey(id), Value: []byte("{}")}})
 	}
 	return s
 }

@@ -44,20 +44,20 @@ func (i *Images) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	// registry, for machines that come to the site later.
 	var only []string
 	for _, offer := range s.Offers() {
-		if offer.On == s.Self {
+		if offer.Node == s.Self {
 			only = append(only, offer.Digest)
 		}
 	}
 	if coming, _ := s.NextImage(); coming.Digest != "" {
 		only = append(only, coming.Digest)
 	}
-	if target := s.Target.Target; image.IsSiteReference(target.Source) {
+	if target := s.RolloutState.Target; image.IsSiteReference(target.Source) {
 		only = append(append(only, target.Digest), slices.Sorted(maps.Values(target.Platforms))...)
 	}
-	wanted := append(rollout.Wanted(s.Rollout(time.Now())), only...)
+	wanted := append(rollout.PendingDigests(s.Rollout(time.Now())), only...)
 	for _, digest := range wanted {
 		if some, whole := i.Held.HasImage(digest); some {
-			next.Holds, next.Part = digest, !whole
+			next.Cached, next.Partial = digest, !whole
 			break
 		}
 	}
@@ -85,7 +85,7 @@ const minFree = 1 << 30
 
 // crowds tells whether this machine has done with its image, and needs the room more than others need a copy.
 func (i *Images) crowds(s *site.Snapshot) bool {
-	step := rollout.LookAt(s.Rollout(time.Now()), string(s.Self)).Step
+	step := rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step
 	free, err := i.Free(i.Dir)
 	return err == nil && free < minFree && step != rollout.Staging && step != rollout.CatchingUp
 }
@@ -94,5 +94,5 @@ func (i *Images) crowds(s *site.Snapshot) bool {
 func (i *Images) Tell(f *site.Facts) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	f.Rollout.Holds, f.Rollout.Part = i.said.Holds, i.said.Part
+	f.Rollout.Cached, f.Rollout.Partial = i.said.Cached, i.said.Partial
 }

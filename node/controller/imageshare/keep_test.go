@@ -36,13 +36,13 @@ func pair(t *testing.T, target rollout.Target, own site.Facts, otherRuns string)
 	var (
 		ids     []peer.ID
 		known   []*facts.Store
-		sayings []*site.Sayings
+		sayings []*site.FactCache
 	)
 	for i, f := range []site.Facts{own, {Image: otherRuns}} {
 		id := identitytest.FromSeed(t, byte(i+1))
 		store, err := facts.Open(t.TempDir(), id)
 		require.NoError(t, err)
-		says := site.NewSayings(id.ID(), store, slog.New(slog.DiscardHandler))
+		says := site.NewFactCache(id.ID(), store, slog.New(slog.DiscardHandler))
 		f.Hostname, f.Slot = "box", "active"
 		require.NoError(t, says.Publish(f))
 		ids, known, sayings = append(ids, id.ID()), append(known, store), append(sayings, says)
@@ -64,7 +64,7 @@ func pair(t *testing.T, target rollout.Target, own site.Facts, otherRuns string)
 		sitetest.Record(t, roles.RoleKey(other), 5, roles.RoleRecord{Role: roles.Worker}),
 		sitetest.Record(t, roles.KeyRollout, 6, rollout.State{Target: target}),
 	))
-	now, err := site.NewWatch(ids[0], ledger, sayings[0], func() *membership.Membership { return nil }, true).Now()
+	now, err := site.NewWatcher(ids[0], ledger, sayings[0], func() *membership.Membership { return nil }, true).Snapshot()
 	require.NoError(t, err)
 	return now
 }
@@ -93,7 +93,7 @@ func TestACacheIsKeptForAsLongAsAMachineMayNeedIt(t *testing.T) {
 		"no rollout came of it":        {own: old, other: v1},
 		"no registry has it":           {target: ofSite, own: arrived, other: v2, full: true, kept: true, told: true},
 		"it is on a stick here": {
-			own:   runs(v1, site.RolloutFacts{Offers: site.OfferedImage{Digest: v2, Source: "site:" + v2}}),
+			own:   runs(v1, site.RolloutFacts{Offered: site.OfferedImage{Digest: v2, Source: "site:" + v2}}),
 			other: v1, full: true, kept: true, told: true,
 		},
 		"it is the next image": {
@@ -126,7 +126,7 @@ func TestACacheIsKeptForAsLongAsAMachineMayNeedIt(t *testing.T) {
 
 			var want, said site.Facts
 			if c.told {
-				want.Rollout.Holds, want.Rollout.Part = v2, c.part
+				want.Rollout.Cached, want.Rollout.Partial = v2, c.part
 			}
 			i.Tell(&said)
 			require.Equal(t, want, said)

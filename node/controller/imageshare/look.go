@@ -31,9 +31,9 @@ type Holder struct {
 // the byte leads elsewhere.
 func Look(s *site.Snapshot, near func(netip.Addr) bool) Site {
 	now := Site{Self: s.Self}
-	for _, m := range s.State.Live() {
-		if f, alive := s.Live(m.ID); alive && m.ID != s.Self && f.Rollout.Holds != "" {
-			now.Holders = append(now.Holders, Holder{m.ID, f.Rollout.Part, slices.ContainsFunc(f.Addresses(), near)})
+	for _, m := range s.State.ActiveMembers() {
+		if f, alive := s.LiveFacts(m.ID); alive && m.ID != s.Self && f.Rollout.Cached != "" {
+			now.Holders = append(now.Holders, Holder{m.ID, f.Rollout.Partial, slices.ContainsFunc(f.Addresses(), near)})
 		}
 	}
 	input := s.Rollout(time.Now())
@@ -42,10 +42,10 @@ func Look(s *site.Snapshot, near func(netip.Addr) bool) Site {
 		return now.beside(s, next.Digest, near)
 	}
 	for _, id := range fetchers {
-		f, _ := s.Live(roles.NodeID(id))
+		f, _ := s.LiveFacts(roles.NodeID(id))
 		switch {
 		case id == string(s.Self):
-			now.Image = rollout.LookAt(input, id).Image.Digest
+			now.Image = rollout.MachineProgress(input, id).Image.Digest
 		case !slices.ContainsFunc(f.Addresses(), near):
 		case now.Image != "":
 			now.Behind++
@@ -60,7 +60,7 @@ func Look(s *site.Snapshot, near func(netip.Addr) bool) Site {
 // does. A master with another processor fetches what is of no use here.
 func Next(s *site.Snapshot, near func(netip.Addr) bool) site.NextImage {
 	next, by := s.NextImage()
-	f, _ := s.Live(by)
+	f, _ := s.LiveFacts(by)
 	own, _ := s.Facts(s.Self)
 	if by == s.Self || f.Rollout.Platform != own.Rollout.Platform || !slices.ContainsFunc(f.Addresses(), near) {
 		return site.NextImage{}
@@ -73,8 +73,8 @@ func Next(s *site.Snapshot, near func(netip.Addr) bool) site.NextImage {
 func (now Site) beside(s *site.Snapshot, image string, near func(netip.Addr) bool) Site {
 	_, by := s.NextImage()
 	now.Image = image
-	for _, m := range s.State.Live() {
-		f, alive := s.Live(m.ID)
+	for _, m := range s.State.ActiveMembers() {
+		f, alive := s.LiveFacts(m.ID)
 		switch {
 		case m.ID == s.Self || !alive || !slices.ContainsFunc(f.Addresses(), near):
 		case m.ID == by || m.ID < s.Self:

@@ -45,13 +45,13 @@ func (o *Offer) Run(ctx context.Context, s *site.Snapshot) (said []string, err e
 	}
 	for _, offer := range s.Offers() {
 		switch {
-		case offer.On != s.Self && !s.State.Roles[s.Self].IsMaster():
+		case offer.Node != s.Self && !s.State.Roles[s.Self].IsMaster():
 		case offer.Source == "":
 			said = append(said, fmt.Sprintf("%s reports an image on a USB drive (%s). A master cannot verify a "+
-				"worker's report. To install the image, plug the drive into a master", offer.On, offer.Version))
+				"worker's report. To install the image, plug the drive into a master", offer.Node, offer.Version))
 		default:
 			said = append(said, fmt.Sprintf("a stick in %s has the image %s: `muster rollout start %s` on a master brings the "+
-				"site to it, and nothing else does", offer.On, offer.Version, offer.Source))
+				"site to it, and nothing else does", offer.Node, offer.Version, offer.Source))
 		}
 	}
 	return said, o.problem
@@ -61,5 +61,5 @@ func (o *Offer) Run(ctx context.Context, s *site.Snapshot) (said []string, err e
 func (o *Offer) Tell(f *site.Facts) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	f.Rollout.Offers = o.offered
+	f.Rollout.Offered = o.offered
 }

@@ -24,7 +24,7 @@ func TestAStickIsLookedAtOnce(t *testing.T) {
 	told := func() site.OfferedImage {
 		var f site.Facts
 		o.Tell(&f)
-		return f.Rollout.Offers
+		return f.Rollout.Offered
 	}
 	run := func() error {
 		_, err := o.Run(t.Context(), &site.Snapshot{})

@@ -19,7 +19,7 @@ type Follow struct {
 	Tag string // upgrade.follow; "": the site follows nobody
 	ID  string // the site's
 	// Look returns what the registry has under the tag now.
-	Look func(ctx context.Context, tag string) (rollout.Published, error)
+	Look func(ctx context.Context, tag string) (rollout.PublishedTag, error)
 	// Start starts the rollout of an image that the tag names, as a person would on this master, which fetches it first.
 	Start  func(context.Context, api.RolloutRequest) error
 	Ledger site.Proposer
@@ -39,12 +39,12 @@ const (
 
 // Run looks when it is time, and starts the rollout in the site's turn.
 func (f *Follow) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if f.Tag == "" || s.Office.IsZero() {
+	if f.Tag == "" || s.LeaderSince.IsZero() {
 		f.next, f.problem = time.Time{}, ""
-		if s.Office.IsZero() || s.Target.Follow.Tag == "" {
+		if s.LeaderSince.IsZero() || s.RolloutState.Followed.Tag == "" {
 			return nil, nil
 		}
-		_, err := s.Decide(ctx, f.Ledger, rollout.Heed{})
+		_, err := s.CommitRollout(ctx, f.Ledger, rollout.ObserveTag{})
 		return nil, err
 	}
 	if time.Now().Before(f.next) {
@@ -55,22 +55,22 @@ func (f *Follow) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		return f.waiting(), nil
 	}
 	view := s.Rollout(time.Now())
-	heed := rollout.Heed{Follow: view.Heed(f.ID, f.Tag, found)}
-	if !reflect.DeepEqual(heed.Follow, view.State.Follow) {
-		committed, err := s.Decide(ctx, f.Ledger, heed)
+	heed := rollout.ObserveTag{State: view.EvaluateTag(f.ID, f.Tag, found)}
+	if !reflect.DeepEqual(heed.State, view.State.Followed) {
+		committed, err := s.CommitRollout(ctx, f.Ledger, heed)
 		if err != nil || !committed {
 			f.next = time.Time{}
 			return nil, err
 		}
-		f.Log.Info("the site follows a tag", "reason", heed.Say(view.Name))
-		f.Event("rollout", heed.Say(view.Name), "")
+		f.Log.Info("the site follows a tag", "reason", heed.Describe(view.Name))
+		f.Event("rollout", heed.Describe(view.Name), "")
 		view.State = rollout.Apply(view.State, heed)
 	}
-	if view.Due() {
-		f.say(f.Start(ctx, api.RolloutRequest{Do: api.RolloutStart, Tag: f.Tag, Target: &rollout.Target{
+	if view.IsTagDue() {
+		f.say(f.Start(ctx, api.RolloutRequest{Action: api.RolloutStart, Tag: f.Tag, Target: &rollout.Target{
 			Image: rollout.Image{Source: found.Image.Source}, LimitRate: view.State.Target.LimitRate,
 		}}))
-	} else if turn := heed.Follow.Begins; turn.After(view.Now) && turn.Before(f.next) {
+	} else if turn := heed.State.StartAt; turn.After(view.Now) && turn.Before(f.next) {
 		f.next = turn // its publisher may hold it until then
 	}
 	return f.waiting(), nil

@@ -66,13 +66,13 @@ func luaOf(state *lua.LState, value any) lua.LValue {
 
 func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
 	v7, v8 := rollout.Image{Digest: "sha256:7", Version: "v7"}, rollout.Image{Digest: "sha256:8", Version: "v8"}
-	kiosk := &rollout.Machine{ID: "kiosk", Name: "kiosk", Master: true, Alive: true, Runs: v7}
+	kiosk := &rollout.Machine{ID: "kiosk", Name: "kiosk", Master: true, Alive: true, Running: v7}
 	o := object{}
 	o.Metadata.UID, o.Metadata.Generation, o.Spec.Image = "u1", 2, "v8"
 	site := func(change func(*rollout.Site)) rollout.Site {
 		s := rollout.Site{Machines: []*rollout.Machine{kiosk}, Now: time.Now()}
 		s.State.Target.Image = v8
-		s.State.Past = []rollout.Past{{Image: v8, Origin: rollout.Resource}}
+		s.State.History = []rollout.HistoryEntry{{Image: v8, Origin: rollout.OriginSiteResource}}
 		change(&s)
 		return s
 	}
@@ -92,11 +92,11 @@ func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
 		{name: "on its way", is: site(func(*rollout.Site) {}), taken: o.revision(), flux: "InProgress", argo: "Progressing"},
 		{
 			name: "paused", taken: o.revision(), flux: "InProgress", argo: "Suspended",
-			is: site(func(s *rollout.Site) { s.State.Holds = map[string]rollout.Held{"": {Reason: "it is Sunday"}} }),
+			is: site(func(s *rollout.Site) { s.State.Holds = map[string]rollout.HoldInfo{"": {Reason: "it is Sunday"}} }),
 		},
 		{
 			name: "halted", taken: o.revision(), flux: "Failed", argo: "Degraded",
-			is: site(func(s *rollout.Site) { s.State.Halted = "kiosk did not stay with v8" }),
+			is: site(func(s *rollout.Site) { s.State.HaltReason = "kiosk did not stay with v8" }),
 		},
 		{
 			name: "restored", taken: revision{uid: "u1", generation: 3}, is: site(func(*rollout.Site) {}),
@@ -106,7 +106,7 @@ func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
 			name: "there", taken: o.revision(), flux: "Current", argo: "Healthy",
 			is: site(func(s *rollout.Site) {
 				there := *kiosk
-				there.Runs = v8
+				there.Running = v8
 				s.Machines, s.State.Staged = []*rollout.Machine{&there}, true
 			}),
 		},

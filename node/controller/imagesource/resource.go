@@ -19,7 +19,7 @@ type Resource struct {
 	Kubeconfig string
 	Serving    func() bool
 	// Start starts the rollout of an image as a person would on this master, unless the site is to run something else
-	// by then than Instead. The master fetches the image first.
+	// by then than ExpectedDigest. The master fetches the image first.
 	Start  func(context.Context, api.RolloutRequest) error
 	Ledger site.Proposer
 	Event  func(kind, what, reason string)
@@ -45,7 +45,7 @@ const (
 
 // Run looks at the resource, has the site follow it, and says there what came of it.
 func (c *Resource) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Office.IsZero() || !s.State.Policy.Kubernetes {
+	if s.LeaderSince.IsZero() || !s.State.Policy.Kubernetes {
 		c.server.close()
 		c.next, c.pending = time.Time{}, attempt{}
 		return nil, nil
@@ -58,7 +58,7 @@ func (c *Resource) Run(ctx context.Context, s *site.Snapshot) ([]string, error) 
 	if err != nil || !there {
 		return nil, err
 	}
-	taken := readRevision(s.Target.Heard[rollout.Resource])
+	taken := readRevision(s.RolloutState.OriginRevisions[rollout.OriginSiteResource])
 	if err := c.say(ctx, o, s, taken); err != nil {
 		return nil, err
 	}
@@ -83,18 +83,18 @@ func (c *Resource) say(ctx context.Context, o object, s *site.Snapshot, taken re
 
 // take has the site follow what the spec says now.
 func (c *Resource) take(ctx context.Context, s *site.Snapshot, o object, taken revision) error {
-	next, target := o.revision(), s.Target.Target.Digest
+	next, target := o.revision(), s.RolloutState.Target.Digest
 	if c.pending.revision != next {
 		c.pending = attempt{revision: next, instead: target}
 	}
-	made := pause(s.Target, o.Spec.Paused)
+	made := pause(s.RolloutState, o.Spec.Paused)
 	// Somebody who decided something else meanwhile has spoken later than the spec.
 	if next.system == taken.system || target != c.pending.instead {
-		made = append(made, rollout.Hear{Origin: rollout.Resource, Revision: next.String()})
+		made = append(made, rollout.ObserveOrigin{Origin: rollout.OriginSiteResource, Revision: next.String()})
 	}
 	if len(made) > 0 {
 		c.next = time.Time{} // the rest follows at once
-		committed, err := s.Decide(ctx, c.Ledger, made...)
+		committed, err := s.CommitRollout(ctx, c.Ledger, made...)
 		if err != nil {
 			return fmt.Errorf("follow the resource Site: %w", err)
 		}
@@ -107,12 +107,12 @@ func (c *Resource) take(ctx context.Context, s *site.Snapshot, o object, taken r
 		return nil
 	}
 	wanted := rollout.Target{
-		Image: rollout.Image{Source: "oci:" + strings.TrimPrefix(o.Spec.Image, "oci:")}, LimitRate: s.Target.Target.LimitRate,
+		Image: rollout.Image{Source: "oci:" + strings.TrimPrefix(o.Spec.Image, "oci:")}, LimitRate: s.RolloutState.Target.LimitRate,
 	}
 	err := wanted.Window.UnmarshalText([]byte(o.Spec.Window))
 	if err == nil {
 		err = c.Start(ctx, api.RolloutRequest{
-			Do: api.RolloutStart, Target: &wanted, Resource: next.String(), Instead: target,
+			Action: api.RolloutStart, Target: &wanted, Resource: next.String(), ExpectedDigest: target,
 		})
 	}
 	if err != nil {
@@ -130,7 +130,7 @@ func pause(now rollout.State, wanted bool) []rollout.Decision {
 	hold, held := now.Holds[""]
 	switch {
 	case wanted && !held:
-		return []rollout.Decision{rollout.Hold{Held: rollout.Held{Reason: pausedHere}}}
+		return []rollout.Decision{rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: pausedHere}}}
 	case !wanted && hold.Reason == pausedHere:
 		return []rollout.Decision{rollout.Resume{}}
 	}

@@ -32,7 +32,7 @@ import (
 type box struct {
 	t      *testing.T
 	ledger *sitetest.Ledger
-	watch  *site.Watch
+	watch  *site.Watcher
 }
 
 func newBox(t *testing.T) *box {
@@ -53,15 +53,15 @@ func newBox(t *testing.T) *box {
 			roles.MemberRecord{Member: roles.Member{ID: site.NodeID(self), Hostname: "box"}}),
 		sitetest.Record(t, roles.RoleKey(site.NodeID(self)), 3, roles.RoleRecord{Role: roles.Master}),
 	))}
-	sayings := site.NewSayings(self, store, slog.New(slog.DiscardHandler))
+	sayings := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
 	require.NoError(t, sayings.Publish(site.Facts{Hostname: "box", Ready: true}))
-	b.watch = site.NewWatch(self, b.ledger, sayings, func() *membership.Membership { return nil }, true)
+	b.watch = site.NewWatcher(self, b.ledger, sayings, func() *membership.Membership { return nil }, true)
 	return b
 }
 
 func (b *box) now() *site.Snapshot {
 	b.t.Helper()
-	s, err := b.watch.Now()
+	s, err := b.watch.Snapshot()
 	require.NoError(b.t, err)
 	return s
 }
@@ -129,21 +129,21 @@ func (b *kubernetes) start(ctx context.Context, asked api.RolloutRequest) error 
 		b.during()
 	}
 	s := b.now()
-	if s.Target.Target.Digest != asked.Instead {
+	if s.RolloutState.Target.Digest != asked.ExpectedDigest {
 		return errors.New("somebody has decided something else meanwhile")
 	}
 	image := strings.TrimPrefix(asked.Target.Source, "oci:")
 	b.started = append(b.started, image)
-	start := s.Target.Take(rollout.Resource, rollout.Image{Digest: image, Version: image}, time.Now())
+	start := s.RolloutState.StartFromOrigin(rollout.OriginSiteResource, rollout.Image{Digest: image, Version: image}, time.Now())
 	start.Revision = asked.Resource
-	_, err := s.Decide(ctx, b.ledger, start)
+	_, err := s.CommitRollout(ctx, b.ledger, start)
 	return err
 }
 
 // says has a person give the site another target, on a machine.
 func (b *kubernetes) says(image string) {
 	b.t.Helper()
-	_, err := b.now().Decide(b.t.Context(), b.ledger, rollout.Start{
+	_, err := b.now().CommitRollout(b.t.Context(), b.ledger, rollout.Start{
 		Target: rollout.Target{Image: rollout.Image{Digest: image, Version: image}}, Origin: "command line", Revision: image,
 	})
 	require.NoError(b.t, err)
@@ -195,7 +195,7 @@ func TestASiteFollowsItsResource(t *testing.T) {
 	require.Equal(t, []string{"v8"}, b.started, "the image is the same")
 	b.apply(func(s *spec) { s.Paused = false })
 	require.NotEqual(t, "False Paused", b.settle())
-	require.Empty(t, b.now().Target.Holds)
+	require.Empty(t, b.now().RolloutState.Holds)
 }
 
 // History S41: what a person decides is not taken back by what stays as it was.
@@ -207,15 +207,15 @@ func TestAPersonIsNotOverruledByASpecThatStaysTheSame(t *testing.T) {
 	require.Equal(t, "False Overridden", b.settle())
 	b.apply(func(s *spec) { s.Paused = true })
 	b.settle()
-	require.Equal(t, "v7", b.now().Target.Target.Version)
+	require.Equal(t, "v7", b.now().RolloutState.Target.Version)
 	b.apply(func(s *spec) { s.Image, s.Paused = "v9", false })
 	b.settle()
-	require.Equal(t, "v9", b.now().Target.Target.Version)
+	require.Equal(t, "v9", b.now().RolloutState.Target.Version)
 
 	b.during = func() { b.during = nil; b.says("v6") }
 	b.apply(func(s *spec) { s.Image = "v10" })
 	require.Equal(t, "False Overridden", b.settle(), "a person was faster than the registry")
-	require.Equal(t, "v6", b.now().Target.Target.Version)
+	require.Equal(t, "v6", b.now().RolloutState.Target.Version)
 }
 
 func TestARestoredDatastoreChangesNothing(t *testing.T) {
@@ -232,12 +232,12 @@ func TestARestoredDatastoreChangesNothing(t *testing.T) {
 			b.site.Spec.Image = "v7"
 			restored(b.site)
 			require.Equal(t, "False Unconfirmed", b.settle())
-			require.Equal(t, "v8", b.now().Target.Target.Version)
+			require.Equal(t, "v8", b.now().RolloutState.Target.Version)
 
 			_, command, _ := strings.Cut(b.site.Status.Conditions[0].Message, insteadOf+"=")
 			b.site.Metadata.Annotations = map[string]string{insteadOf: strings.Trim(command, "`")}
 			b.settle()
-			require.Equal(t, "v7", b.now().Target.Target.Version)
+			require.Equal(t, "v7", b.now().RolloutState.Target.Version)
 		})
 	}
 	b := newKubernetes(t)
@@ -245,7 +245,7 @@ func TestARestoredDatastoreChangesNothing(t *testing.T) {
 	b.settle()
 	b.site = nil
 	b.settle()
-	require.Equal(t, "v7", b.now().Target.Target.Version, "to delete it changes nothing")
+	require.Equal(t, "v7", b.now().RolloutState.Target.Version, "to delete it changes nothing")
 }
 
 func TestAnImageThatCannotBeHadIsTriedAgain(t *testing.T) {
@@ -272,7 +272,7 @@ func TestAnEarlierDefinitionIsChanged(t *testing.T) {
 
 func TestOnlyTheCoordinatorAsks(t *testing.T) {
 	b := newKubernetes(t)
-	b.ledger.Idle = true
+	b.ledger.NoQuorum = true
 	b.settle()
 	require.Empty(t, b.defined)
 }

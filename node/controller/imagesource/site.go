@@ -111,15 +111,15 @@ const (
 
 // answer is the status that tells where the site is. problem says why the image could not be taken so far.
 func (o object) answer(site rollout.Site, taken revision, problem string) status {
-	report := rollout.Look(site)
+	report := rollout.Status(site)
 	said := status{
 		ObservedGeneration: o.Metadata.Generation, Version: site.State.Target.Version, Nodes: []node{},
 	}
 	for i, at := range report.Machines {
 		m := site.Machines[i]
-		said.Nodes = append(said.Nodes, node{m.Name, m.Runs.Version, at.Step, at.Reason})
+		said.Nodes = append(said.Nodes, node{m.Name, m.Running.Version, at.Step, at.Reason})
 	}
-	past := site.State.Past
+	past := site.State.History
 	ready, reconciling, stalled := "False", "False", "False"
 	reason, message := strings.ToUpper(string(report.Phase[:1]))+string(report.Phase[1:]), report.Reason
 	switch doubt := o.doubt(taken); {
@@ -129,7 +129,7 @@ func (o object) answer(site rollout.Site, taken revision, problem string) status
 		reconciling, reason, message = "True", reasonUnavailable, problem
 	case o.revision() != taken:
 		reconciling, reason, message = "True", "Checking", "the coordinator fetches the image and checks it"
-	case len(past) == 0 || past[len(past)-1].Origin != rollout.Resource:
+	case len(past) == 0 || past[len(past)-1].Origin != rollout.OriginSiteResource:
 		reason = reasonOverridden
 		message = "somebody has decided something else since this spec was changed; another image or window there counts again"
 	case report.Phase == rollout.PhaseDone:

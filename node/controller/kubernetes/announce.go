@@ -27,7 +27,7 @@ func (k *Kubernetes) announce(ctx context.Context, s *site.Snapshot, now k3s.Sta
 		// The init master may be a master no more: then whoever coordinates shares.
 		return nil
 	}
-	masters, err := site.PeersOf(s.State.Holders())
+	masters, err := site.PeersOf(s.State.Masters())
 	if err != nil {
 		return err
 	}

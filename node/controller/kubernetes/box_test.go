@@ -26,7 +26,7 @@ type box struct {
 	rollout *coordinator.Rollout
 	own     *Kubernetes
 	// wish and fence are what the machine asks for, proved whether its image is good.
-	wish   rollout.Wish
+	wish   rollout.RestartRequest
 	fence  uint64
 	proved bool
 }
@@ -40,7 +40,7 @@ func newBox(t *testing.T) *box {
 	name := func(roles.NodeID) string { return "box" }
 	event := func(string, string, string) {}
 	b.turns = &restart.Turns{
-		Ledger: b.Ledger, Wish: func() (rollout.Wish, uint64) { return b.wish, b.fence },
+		Ledger: b.Ledger, Wish: func() (rollout.RestartRequest, uint64) { return b.wish, b.fence },
 		Proved: func() bool { return b.proved }, Decisions: b.Watch.Decisions, Self: b.Self,
 		Changed: func() {},
 	}
@@ -56,7 +56,7 @@ func newBox(t *testing.T) *box {
 func (b *box) publish() {
 	b.t.Helper()
 	b.Publish(func(f *site.Facts) {
-		f.Wish, f.Back = b.turns.Facts(true)
+		f.RestartRequest, f.CompletedFence = b.turns.Facts(true)
 		now := b.k3s.State()
 		f.Kubernetes.Serving, f.Kubernetes.NodeReady = now.Serving, now.NodeReady
 	})
@@ -68,7 +68,7 @@ func (b *box) decide() rollout.Lease {
 	b.publish()
 	_, err := b.rollout.Run(b.t.Context(), b.Now())
 	require.NoError(b.t, err)
-	return b.Now().Target.Leases[string(b.Self)]
+	return b.Now().RolloutState.Leases[string(b.Self)]
 }
 
 // restart has K3s's controller look whether it is to restart, and returns what that waits for.

@@ -73,5 +73,5 @@ func confirms(s ledger.Status) bool { return s.HasQuorum && s.Lag == 0 && s.Upst
 
 // MasterNames names the masters in a sentence.
 func MasterNames(state roles.State, name func(roles.NodeID) string) string {
-	return cmp.Or(strings.Join(roles.Names(state.Holders(), name), ", "), "none is known")
+	return cmp.Or(strings.Join(roles.SortedNames(state.Masters(), name), ", "), "none is known")
 }

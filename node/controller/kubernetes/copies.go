@@ -58,7 +58,7 @@ type Copies struct {
 	// offered is when the newest was last offered to others.
 	offered time.Time
 
-	told      atomic.Pointer[site.CopyFacts]
+	told      atomic.Pointer[site.BackupFacts]
 	receiving sync.Mutex // one at a time
 }
 
@@ -85,7 +85,7 @@ const (
 // Run takes the next copy, on the only master, and hands it on.
 func (c *Copies) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	now := c.Distro.State()
-	if !site.CopiesDatastore(s.State, s.Health(time.Now())) || !s.State.Roles[s.Self].IsMaster() || s.State.Restore.UnderWay() ||
+	if !site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) || !s.State.Roles[s.Self].IsMaster() || s.State.Restore.InProgress() ||
 		!now.Serving || now.CAHash == "" || now.CAHash != s.State.CAHash() {
 		return nil, nil
 	}
@@ -99,13 +99,13 @@ func (c *Copies) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		}
 		c.looked = time.Now()
 	}
-	if _, there := s.Live(c.keeper); !there {
+	if _, there := s.LiveFacts(c.keeper); !there {
 		c.handed = false // it may come back with another disk
 	}
 	to, unapproved := c.keepers(s)
 	if len(to) == 0 && len(unapproved) > 0 {
 		return []string{fmt.Sprintf("no other node keeps a backup of this master's datastore, because none is approved (%s). "+
-			"If a machine is yours, run `muster node approve NODE`", roles.Enumerate(roles.Names(unapproved, c.Name)))}, nil
+			"If a machine is yours, run `muster node approve NODE`", roles.JoinNames(roles.SortedNames(unapproved, c.Name)))}, nil
 	}
 	if len(to) > 0 && c.newest.Name != "" && !c.handed && time.Since(c.offered) >= offerEvery {
 		c.handOn(ctx, to)
@@ -116,13 +116,13 @@ func (c *Copies) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 
 // said is what people have to know of a machine that takes no copy any more.
 func (c *Copies) said(s *site.Snapshot) []string {
-	_, there := s.Live(c.keeper)
+	_, there := s.LiveFacts(c.keeper)
 	told := c.told.Load()
-	if c.handed || !there || told == nil || c.newest.Taken.Sub(told.Taken) < copyLate {
+	if c.handed || !there || told == nil || c.newest.Taken.Sub(told.CreatedAt) < copyLate {
 		return nil
 	}
 	return []string{fmt.Sprintf("%s keeps a copy of this master's datastore of %s and takes no newer one: make room on its disk",
-		c.Name(c.keeper), told.Taken.Local().Format(time.DateTime))}
+		c.Name(c.keeper), told.CreatedAt.Local().Format(time.DateTime))}
 }
 
 // take makes a copy, unless all that has changed since the last one is what programs say about themselves.
@@ -158,7 +158,7 @@ func (c *Copies) handOn(ctx context.Context, keepers []roles.NodeID) {
 			c.Event("snapshot", c.Name(id)+" keeps copies of this master's datastore", "it is on the same LAN")
 		}
 		c.handed, c.keeper = true, id
-		c.told.Store(&site.CopyFacts{Taken: c.newest.Taken, On: id})
+		c.told.Store(&site.BackupFacts{CreatedAt: c.newest.Taken, Node: id})
 		c.Changed()
 		return
 	}
@@ -167,10 +167,10 @@ func (c *Copies) handOn(ctx context.Context, keepers []roles.NodeID) {
 // keepers returns the nodes that can take a copy, first the one that has the last, and those that lack only an approval.
 // A restore gives the keeper the snapshot key and makes it the master, so it has to be eligible for promotion.
 func (c *Copies) keepers(s *site.Snapshot) (all, unapproved []roles.NodeID) {
-	for _, m := range s.State.Live() {
-		switch f, alive := s.Live(m.ID); {
+	for _, m := range s.State.ActiveMembers() {
+		switch f, alive := s.LiveFacts(m.ID); {
 		case !alive || m.ID == s.Self || !slices.ContainsFunc(f.Addresses(), c.Near):
-		case s.State.Trusts(m):
+		case s.State.IsTrusted(m):
 			all = append(all, m.ID)
 		default:
 			unapproved = append(unapproved, m.ID)
@@ -239,7 +239,7 @@ func (c *Copies) keep(from roles.NodeID, r *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	if !site.CopiesDatastore(now.State, now.Health(time.Now())) || !now.State.Roles[from].IsMaster() {
+	if !site.NeedsDatastoreBackup(now.State, now.Health(time.Now())) || !now.State.Roles[from].IsMaster() {
 		return errors.New("only the site's only master has copies kept")
 	}
 	var one snapshot.Snapshot
@@ -260,6 +260,6 @@ func (c *Copies) keep(from roles.NodeID, r *bufio.Reader) error {
 // Tell puts into this node's facts who has the newest copy: a machine that keeps older ones can be told by them.
 func (c *Copies) Tell(f *site.Facts) {
 	if told := c.told.Load(); told != nil {
-		f.Kubernetes.Copied = *told
+		f.Kubernetes.Backup = *told
 	}
 }

@@ -68,7 +68,7 @@ func soleMaster(t *testing.T, self *identity.Identity) (*Copies, *storedCluster,
 	require.NoError(t, err)
 	require.Empty(t, c.newest.Name, "there is no key yet")
 	coordinating := *now
-	coordinating.Office = time.Unix(1, 0)
+	coordinating.LeaderSince = time.Unix(1, 0)
 	_, err = secrets.Run(t.Context(), &coordinating)
 	require.NoError(t, err)
 	now.View = l.View()
@@ -103,11 +103,11 @@ func TestTheOnlyMasterCopiesItsDatastoreWhenSomethingHasChanged(t *testing.T) {
 	cluster.writes++
 	now.State.Roles[sitetest.B] = roles.MasterHA
 	require.Equal(t, 2, copies(), "another master has all that is written")
-	now.State.Tenures = map[roles.NodeID]roles.Tenure{sitetest.B: {N: 1}}
+	now.State.RoleGenerations = map[roles.NodeID]roles.RoleGeneration{sitetest.B: {N: 1}}
 	require.Equal(t, 3, copies(), "that one has yet to join")
 	cluster.writes++
 	now.State.Roles[sitetest.B] = roles.Worker
-	now.State.Restore = &roles.Restore{N: 1, Step: roles.RestoreBegun}
+	now.State.Restore = &roles.Restore{N: 1, Step: roles.RestoreStarted}
 	require.Equal(t, 3, copies())
 }
 
@@ -117,9 +117,9 @@ func TestPeopleHearOfAMachineThatTakesNoNewerCopy(t *testing.T) {
 		Name: func(roles.NodeID) string { return "kiosk-2" }, keeper: now.Self, newest: snapshot.Snapshot{Taken: taken},
 	}
 	require.Empty(t, c.said(now), "nobody has had one")
-	c.told.Store(&site.CopyFacts{Taken: taken.Add(-copyEvery)})
+	c.told.Store(&site.BackupFacts{CreatedAt: taken.Add(-copyEvery)})
 	require.Empty(t, c.said(now))
-	c.told.Store(&site.CopyFacts{Taken: taken.Add(-copyLate)})
+	c.told.Store(&site.BackupFacts{CreatedAt: taken.Add(-copyLate)})
 	require.Len(t, c.said(now), 1)
 	c.handed = true
 	require.Empty(t, c.said(now))

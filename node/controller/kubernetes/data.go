@@ -34,7 +34,7 @@ type Data struct {
 
 // DataLedger knows what became of the site's ledger; *ledger.Ledger does.
 type DataLedger interface {
-	site.Asker
+	site.LedgerReader
 	Site() ledger.Site
 }
 
@@ -76,7 +76,7 @@ func (d *Data) carryOut(ctx context.Context, s *site.Snapshot, f fate, spec k3s.
 			return err
 		}
 		if r := s.State.Replacement; r != nil && f.do == resets {
-			d.alone = r.Member
+			d.alone = r.EtcdMember
 		}
 		if what = "etcd reset to this node alone"; f.do == restores {
 			what = "datastore taken from the snapshot"

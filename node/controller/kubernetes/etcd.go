@@ -54,14 +54,14 @@ func (e *Etcd) Seen() []site.EtcdFacts {
 // Run asks etcd, which takes a moment, and not at each change.
 func (e *Etcd) Run(ctx context.Context, s *site.Snapshot) (_ []string, err error) {
 	var seen []site.EtcdFacts
-	if s.State.Roles[s.Self].IsMaster() && s.State.Policy.Etcd() {
+	if s.State.Roles[s.Self].IsMaster() && s.State.Policy.UsesEtcd() {
 		if time.Since(e.looked) < etcdPause {
 			return nil, nil
 		}
 		e.looked = time.Now()
 		// An etcd that K3s fills from SQLite answers, too. Nobody may join it yet.
 		fills := false
-		if s.State.LeavesSQLite() {
+		if s.State.IsMigratingToEtcd() {
 			fills, err = k3s.KeepsSQLite()
 		}
 		if !fills && err == nil {
@@ -121,7 +121,7 @@ func (e *Etcd) look(ctx context.Context, s *site.Snapshot) ([]site.EtcdFacts, er
 // without it.
 func hasAll(s *site.Snapshot, seen []site.EtcdFacts) bool {
 	own := s.EtcdHost(s.Self).String()
-	return !s.LeftBehind(s.Self) &&
+	return !s.IsLagging(s.Self) &&
 		slices.ContainsFunc(seen, func(e site.EtcdFacts) bool { return e.Host == own && e.Reachable && !e.Learner })
 }
 
@@ -197,6 +197,6 @@ func etcdFacts(members []admin.EtcdMember) []site.EtcdFacts {
 // that has no leader.
 func AllOfEtcd(seen []site.EtcdFacts, lost string) bool {
 	there := func(e site.EtcdFacts) bool { return e.Reachable }
-	return site.EtcdVoters(seen) == 2 && !slices.ContainsFunc(seen, there) &&
+	return site.CountEtcdVoters(seen) == 2 && !slices.ContainsFunc(seen, there) &&
 		slices.ContainsFunc(seen, func(e site.EtcdFacts) bool { return e.ID == lost && !e.Learner })
 }

@@ -103,7 +103,7 @@ func fateOf(c circumstances) fate {
 	case wipe.do != rests:
 		return wipe
 	}
-	if may, why := roles.MayStart(c.state, c.self); !may {
+	if may, why := roles.CanStart(c.state, c.self); !may {
 		return c.mayNot(role, why)
 	}
 	switch {
@@ -132,7 +132,7 @@ func (c circumstances) superseded() fate {
 		return fate{}
 	}
 	// Nothing is left that anybody started.
-	after := Note{Generation: c.generation, Tenure: c.state.Tenures[c.self].N}
+	after := Note{Generation: c.generation, Tenure: c.state.RoleGenerations[c.self].N}
 	if c.state.Epoch != nil && c.state.Roles[c.self] != roles.None && !c.removed {
 		after.Epoch = c.state.Epoch.N
 	}
@@ -142,15 +142,15 @@ func (c circumstances) superseded() fate {
 
 // mayNot ends a K3s that must not go on where its role does not let it start.
 func (c circumstances) mayNot(role roles.Role, why string) fate {
-	f := fate{waits: api.AboutThisNode(why), why: why, note: c.noted}
+	f := fate{waits: api.WithNodeSubject(why), why: why, note: c.noted}
 	r := c.state.Replacement
 	switch {
-	case role.IsMaster() && c.state.Restore.UnderWay() && c.now.Running:
+	case role.IsMaster() && c.state.Restore.InProgress() && c.now.Running:
 		// Another master starts from a snapshot. What is here goes if that serves, and the disk of the other one may be
 		// lost the next moment.
 		f.do = copies
 	case r == nil || r.Old != c.self || r.Step == roles.StepJoin || c.stopped && !c.now.Running:
-	case r.Asked != "":
+	case r.Request != "":
 		f.do = departs
 	default: // what is removed from etcd while it runs would join again by itself
 		f.do = stops
@@ -171,7 +171,7 @@ func (c circumstances) restored() fate {
 	case last.Step == roles.RestoreDone && c.now.Running:
 		// It may have watched what the snapshot never heard of, see afterRecovery.
 		return fate{do: forgets, note: after, why: "the cluster went back to a snapshot"}
-	case last.On != c.self || last.Step != roles.RestoreBegun:
+	case last.Node != c.self || last.Step != roles.RestoreStarted:
 		return fate{}
 	case len(c.running) > 0:
 		return fate{waits: fmt.Sprintf("the cluster goes back to the snapshot %s here once %s has stopped its Kubernetes",
@@ -201,20 +201,20 @@ func (c circumstances) recovered() fate {
 // the two were all of it (history S16). It does nothing while its own etcd says anything else.
 func (c circumstances) survives() fate {
 	r := c.state.Replacement
-	if r == nil || r.Survivor != c.self || r.Step != roles.StepRemove || !c.state.KeepsEtcd() ||
-		c.state.CAHash() == "" || c.alone == r.Member || !AllOfEtcd(c.etcd, r.Member) {
+	if r == nil || r.Survivor != c.self || r.Step != roles.StepRemove || !c.state.UsesEtcd() ||
+		c.state.CAHash() == "" || c.alone == r.EtcdMember || !AllOfEtcd(c.etcd, r.EtcdMember) {
 		return fate{}
 	}
 	after := c.noted
 	after.Address = netip.Addr{}
-	return fate{do: resets, note: after, why: c.state.Shown(r.Old) + " was the only other member: " + r.Reason}
+	return fate{do: resets, note: after, why: c.state.DisplayName(r.Old) + " was the only other member: " + r.Reason}
 }
 
 // moved says, of a master whose etcd the others look for at an address that it no longer has, what helps.
 func (c circumstances) moved() fate {
 	was := c.noted.Address
 	if !c.hasDatastore || !was.IsValid() || was == c.nodeIP || !c.noted.Server || !c.state.Roles[c.self].IsMaster() ||
-		!c.state.KeepsEtcd() {
+		!c.state.UsesEtcd() {
 		return fate{}
 	}
 	return fate{waits: fmt.Sprintf("this master's address was %s when it joined etcd and is %s now, and the other masters look for it at the old one: "+
@@ -225,7 +225,7 @@ func (c circumstances) moved() fate {
 // counted has an agent's K3s start again when the cluster has gone from SQLite to etcd, where revisions are counted
 // anew. It may have watched later ones, see afterRecovery.
 func (c circumstances) counted() fate {
-	if !c.now.Running || c.noted.Epoch == 0 || c.noted.Server || c.noted.Etcd || !c.state.KeepsEtcd() {
+	if !c.now.Running || c.noted.Epoch == 0 || c.noted.Server || c.noted.Etcd || !c.state.UsesEtcd() {
 		return fate{}
 	}
 	after := c.noted
@@ -236,10 +236,10 @@ func (c circumstances) counted() fate {
 // start has K3s run. The init master begins anew where an earlier start went down before it was ever Ready.
 func (c circumstances) start() fate {
 	f := fate{do: begins, note: Note{
-		Epoch: c.state.Epoch.N, Tenure: c.state.Tenures[c.self].N, Generation: c.generation,
+		Epoch: c.state.Epoch.N, Tenure: c.state.RoleGenerations[c.self].N, Generation: c.generation,
 		Server: c.state.Roles[c.self].IsMaster(), Restored: c.noted.Restored,
 	}}
-	f.note.Etcd = !f.note.Server && c.state.KeepsEtcd()
+	f.note.Etcd = !f.note.Server && c.state.UsesEtcd()
 	if last := c.state.Restore; last != nil && last.Step == roles.RestoreDone {
 		f.note.Restored = last.N
 	}
@@ -250,7 +250,7 @@ func (c circumstances) start() fate {
 	switch {
 	case c.initialises && same && !c.noted.Address.IsValid() && !c.now.Running && c.late:
 		f.do, f.confirm = founds, roles.KeyEpoch
-	case c.state.Restore.UnderWay() && c.state.Restore.On == c.self && !c.now.Running:
+	case c.state.Restore.InProgress() && c.state.Restore.Node == c.self && !c.now.Running:
 		f.confirm = roles.KeyRestore // the others may have called it off
 	}
 	return f

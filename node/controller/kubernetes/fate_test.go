@@ -37,7 +37,7 @@ func TestFates(t *testing.T) {
 	}
 	restore := func(on roles.NodeID, step roles.RestoreStep) func(*circumstances) {
 		return func(c *circumstances) {
-			c.state.Restore = &roles.Restore{N: 7, On: on, Snapshot: "20261221-130000", Reason: "asked", Step: step}
+			c.state.Restore = &roles.Restore{N: 7, Node: on, Snapshot: "20261221-130000", Reason: "asked", Step: step}
 		}
 	}
 	recovered := func(kept ...string) func(*circumstances) {
@@ -74,14 +74,14 @@ func TestFates(t *testing.T) {
 		},
 		{"S4: it was the init master of an epoch that was given up", all(runs, func(c *circumstances) { c.state.Epoch.N = 2 })},
 		{"S12: it was replaced while it was off, and is a worker now", all(ran, func(c *circumstances) {
-			c.state.Roles[self], c.state.Tenures = roles.Worker, map[roles.NodeID]roles.Tenure{self: {N: 1, Cleared: 1}}
+			c.state.Roles[self], c.state.RoleGenerations = roles.Worker, map[roles.NodeID]roles.RoleGeneration{self: {N: 1, Cleared: 1}}
 		})},
 		{"what is missing of its spec holds up no wipe", all(ran, func(c *circumstances) {
 			c.state.Epoch.N, c.unclear = 2, "waiting for the agent token"
 		})},
 		{"S19: it comes back with another address", all(ran, func(c *circumstances) { c.noted.Address = netip.MustParseAddr("192.168.1.5") })},
 
-		{"it leaves its place, as somebody asked", all(runs, lost(roles.Replacement{Old: self, Asked: roles.RequestReplace, Step: roles.StepRemove}))},
+		{"it leaves its place, as somebody asked", all(runs, lost(roles.Replacement{Old: self, Request: roles.RequestReplace, Step: roles.StepRemove}))},
 		{"it was given up, and is there", all(runs, lost(roles.Replacement{Old: self, Step: roles.StepRemove}))},
 		{"it was removed", all(runs, func(c *circumstances) { c.removed = true; c.state.Members[1].Removed = true })},
 		{"it was revoked", all(runs, func(c *circumstances) { c.revoked = true })},
@@ -94,13 +94,13 @@ func TestFates(t *testing.T) {
 		{"the only master's SQLite became etcd, and this is a worker", all(func(c *circumstances) {
 			c.state.Roles[self], c.noted, c.now.Running = roles.Worker, Note{Epoch: 1}, true
 		})},
-		{"S16: the other half of its etcd is lost", all(runs, etcd(false), lost(roles.Replacement{Old: "init", Survivor: self, Member: "b1", Step: roles.StepRemove}))},
-		{"S16: but its etcd has a leader", all(runs, etcd(true), lost(roles.Replacement{Old: "init", Survivor: self, Member: "b1", Step: roles.StepRemove}))},
+		{"S16: the other half of its etcd is lost", all(runs, etcd(false), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
+		{"S16: but its etcd has a leader", all(runs, etcd(true), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
 
-		{"the cluster goes back to a snapshot that it has, and another master still runs", all(runs, restore(self, roles.RestoreBegun), func(c *circumstances) { c.running = []string{"init"} })},
-		{"the cluster goes back to a snapshot that it has", all(runs, restore(self, roles.RestoreBegun))},
-		{"S25: it has done that, and loses its power", all(ran, restore(self, roles.RestoreBegun), func(c *circumstances) { c.noted.Restored = 7 })},
-		{"the cluster goes back to a snapshot of another master", all(runs, restore("init", roles.RestoreBegun))},
+		{"the cluster goes back to a snapshot that it has, and another master still runs", all(runs, restore(self, roles.RestoreStarted), func(c *circumstances) { c.running = []string{"init"} })},
+		{"the cluster goes back to a snapshot that it has", all(runs, restore(self, roles.RestoreStarted))},
+		{"S25: it has done that, and loses its power", all(ran, restore(self, roles.RestoreStarted), func(c *circumstances) { c.noted.Restored = 7 })},
+		{"the cluster goes back to a snapshot of another master", all(runs, restore("init", roles.RestoreStarted))},
 		{"the cluster went back to a snapshot of another master", all(runs, restore("init", roles.RestoreDone))},
 	} {
 		c := circumstances{
@@ -150,7 +150,7 @@ func (c circumstances) tell(t *testing.T) string {
 			c.hasDatastore = false
 		}
 		if r := c.state.Replacement; r != nil && f.do == resets {
-			c.alone = r.Member
+			c.alone = r.EtcdMember
 		}
 	}
 	t.Fatalf("it never comes to an end:\n%s", lines.String())

@@ -68,7 +68,7 @@ type Kubernetes struct {
 // KubernetesLedger is what of the ledger it needs; *ledger.Ledger is one.
 type KubernetesLedger interface {
 	site.Proposer
-	site.Asker
+	site.LedgerReader
 	IsCoordinator() bool
 	Coordinator() (peer.ID, bool)
 	Status() ledger.Status
@@ -95,7 +95,7 @@ func (k *Kubernetes) Tried() *Attempt { return k.tried.Load() }
 
 // Tell puts into this node's facts what its data is of, and what its etcd says.
 func (k *Kubernetes) Tell(f *site.Facts) {
-	f.Kubernetes.Tenure, f.Kubernetes.Etcd = int(k.tenure.Load()), k.Data.Etcd()
+	f.Kubernetes.RoleGeneration, f.Kubernetes.Etcd = int(k.tenure.Load()), k.Data.Etcd()
 }
 
 // WasReady tells whether this node has been Ready with the data that it has.
@@ -128,7 +128,7 @@ func (k *Kubernetes) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 // wayOut says what becomes of a master whose datastore is damaged.
 func wayOut(s *site.Snapshot, damaged error) string {
 	for _, id := range roles.Masters(s.View) {
-		if f, alive := s.Live(id); id != s.Self && alive && f.Kubernetes.Serving {
+		if f, alive := s.LiveFacts(id); id != s.Self && alive && f.Kubernetes.Serving {
 			return damaged.Error() + "; this master joins the others anew"
 		}
 	}
@@ -169,29 +169,29 @@ func (k *Kubernetes) run(ctx context.Context, s *site.Snapshot, asked *bool) ([]
 		}
 		next := fateOf(now)
 		if next.confirm != "" {
-			if err := site.Unchanged(k.Ledger, s.View, next.confirm)(ctx); err != nil {
+			if err := site.UnchangedCheck(k.Ledger, s.View, next.confirm)(ctx); err != nil {
 				return nil, fmt.Errorf("ask whether what this node's K3s was told still counts: %w", err)
 			}
 		}
 		switch next.do {
 		case rests:
-			return api.Said(next.waits), nil
+			return api.OptionalMessage(next.waits), nil
 		case begins, founds:
 			spec.Anew = next.do == founds
 			turn, err = k.start(ctx, s, spec, next.note, asked)
 			now := k.Distro.State()
-			return slices.Concat(api.Said(now.Waiting), api.Said(now.Warning), api.Said(turn)), err
+			return slices.Concat(api.OptionalMessage(now.Waiting), api.OptionalMessage(now.Warning), api.OptionalMessage(turn)), err
 		case departs:
 			if wait := k.Pods.Leave(ctx, s, &k.leaving); wait != "" {
-				return []string{next.waits, api.AboutThisNode(wait)}, nil
+				return []string{next.waits, api.WithNodeSubject(wait)}, nil
 			}
 		}
 		if err := k.Data.carryOut(ctx, s, next, spec); err != nil {
-			return api.Said(next.waits), err
+			return api.OptionalMessage(next.waits), err
 		}
 		if next.do == stops || next.do == departs || next.do == copies {
 			k.stopped = true
-			return api.Said(next.waits), nil
+			return api.OptionalMessage(next.waits), nil
 		}
 	}
 }
@@ -204,7 +204,7 @@ func (k *Kubernetes) look(ctx context.Context, s *site.Snapshot) (circumstances,
 	}
 	tenure := noted.Tenure
 	if noted.Epoch == 0 {
-		tenure = s.State.Tenures[s.Self].N
+		tenure = s.State.RoleGenerations[s.Self].N
 	}
 	if k.tenure.Swap(int64(tenure)) != int64(tenure) {
 		k.Changed()
@@ -219,12 +219,12 @@ func (k *Kubernetes) look(ctx context.Context, s *site.Snapshot) (circumstances,
 		return now, k3s.Spec{}, nil
 	}
 	now.held = k.Held(s)
-	if may, _ := roles.MayStart(s.State, s.Self); !may || now.held != "" || now.superseded().do != rests {
+	if may, _ := roles.CanStart(s.State, s.Self); !may || now.held != "" || now.superseded().do != rests {
 		return now, k3s.Spec{}, nil // what is missing of a spec holds up no wipe
 	}
 	now.cutOff, now.hasDatastore, now.etcd = k.Place.CutOff(), k3s.HoldsDatastore(), k.Data.Etcd()
 	for _, id := range roles.Masters(s.View) {
-		if f, alive := s.Live(id); id != s.Self && alive && !f.Kubernetes.Stopped {
+		if f, alive := s.LiveFacts(id); id != s.Self && alive && !f.Kubernetes.Stopped {
 			now.running = append(now.running, k.Name(id))
 		}
 	}

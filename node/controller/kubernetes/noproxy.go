@@ -19,7 +19,7 @@ const (
 // they joined, because an API server connects to every kubelet.
 func lans(s *site.Snapshot) []netip.Prefix {
 	var trusted, workers []netip.Prefix
-	for _, member := range s.State.Live() {
+	for _, member := range s.State.ActiveMembers() {
 		f, _ := s.Facts(member.ID)
 		lan, found := underlayLAN(f)
 		switch {

@@ -20,7 +20,7 @@ const NoteFile = "cluster.json"
 // Note says what the Kubernetes data on a disk is of.
 type Note struct {
 	Epoch int `json:"epoch"`
-	// Tenure is what the node was then (roles.Tenure).
+	// Tenure is what the node was then (roles.RoleGeneration).
 	Tenure int `json:"tenure,omitempty"`
 	// Generation of the ledger in which K3s was last started.
 	Generation uint64 `json:"generation,omitempty"`
@@ -37,7 +37,9 @@ type Note struct {
 }
 
 // Data is what the planners compare.
-func (n Note) Data() roles.Data { return roles.Data{Epoch: n.Epoch, Tenure: n.Tenure} }
+func (n Note) Data() roles.DataMarker {
+	return roles.DataMarker{Epoch: n.Epoch, RoleGeneration: n.Tenure}
+}
 
 // Same tells whether both are of the same data, wherever it is.
 func (n Note) Same(o Note) bool {

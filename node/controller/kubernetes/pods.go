@@ -49,8 +49,8 @@ func (p *Pods) Leave(ctx context.Context, s *site.Snapshot, begun *time.Time) (w
 		*begun = time.Now()
 	}
 	patience, most := drainTime, ""
-	if s.Turn(rollout.ForTarget).Fence > 0 && s.Target.Target.DrainTimeout != 0 {
-		patience = s.Target.Target.DrainTimeout
+	if s.OwnLease(rollout.KindUpgrade).Fence > 0 && s.RolloutState.Target.DrainTimeout != 0 {
+		patience = s.RolloutState.Target.DrainTimeout
 	}
 	if patience > 0 {
 		if time.Since(*begun) >= patience {
@@ -79,7 +79,7 @@ func (p *Pods) Leave(ctx context.Context, s *site.Snapshot, begun *time.Time) (w
 
 func othersTakePods(s *site.Snapshot) bool {
 	for id := range s.State.Roles {
-		if f, alive := s.Live(id); id != s.Self && alive && f.Kubernetes.NodeReady {
+		if f, alive := s.LiveFacts(id); id != s.Self && alive && f.Kubernetes.NodeReady {
 			return true
 		}
 	}

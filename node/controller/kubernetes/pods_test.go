@@ -55,7 +55,7 @@ func TestPodsHaveAsLongAsTheRolloutGivesThem(t *testing.T) {
 				b := controllertest.NewBox(t)
 				s := b.Now()
 				target := rollout.Start{Target: rollout.Target{DrainTimeout: c.said}, Origin: "test"}
-				_, err := s.Decide(t.Context(), b.Ledger, target, rollout.Grant{ID: string(s.Self)})
+				_, err := s.CommitRollout(t.Context(), b.Ledger, target, rollout.GrantLease{ID: string(s.Self)})
 				require.NoError(t, err)
 				pods := &Pods{Cluster: stuckPods{}, State: func() k3s.State { return k3s.State{Running: true} }}
 				begun, first := time.Now(), time.Now()

@@ -54,7 +54,7 @@ func (k *Kubernetes) restart(ctx context.Context, s *site.Snapshot, spec k3s.Spe
 		// From here on nobody asks again: an agent that ends before K3s does finds that it serves, gives the lease back
 		// and waits for another turn.
 		spec.MayStop = true
-		if s.State.KeepsEtcd() {
+		if s.State.UsesEtcd() {
 			_ = k.Yield(ctx) // without it writes wait for the others to elect a leader of etcd
 		}
 		if err := k.Distro.Apply(ctx, spec); err != nil &&
@@ -77,20 +77,20 @@ func (k *Kubernetes) restart(ctx context.Context, s *site.Snapshot, spec k3s.Spe
 func (k *Kubernetes) takeTurn(ctx context.Context, s *site.Snapshot) (begun bool, wait string, err error) {
 	// The site does without this machine until it is well after its restart. What K3s restarts for
 	// may be what it lacks.
-	turn := s.Target.Leases[string(s.Self)]
-	ill := turn.Begun && turn.Kind != rollout.ForK3s && !k.Turns.Proved()
+	turn := s.RolloutState.Leases[string(s.Self)]
+	ill := turn.Started && turn.Kind != rollout.KindK3sRestart && !k.Turns.Proved()
 	switch {
 	case !k.Ledger.Status().HasQuorum:
 		return false, "the masters cannot decide who is next; it goes on as it is until they can", nil
 	case ill:
-	case turn.Kind != rollout.ForK3s || turn.Begun:
+	case turn.Kind != rollout.KindK3sRestart || turn.Started:
 		return false, cmp.Or(k.Turns.Why(s), "the coordinator has to say that it may"), nil
-	case s.State.ReplacesMaster() && !joins(s.State, s.Self): // it was decided at the same time as this node's turn
+	case s.State.IsReplacingMaster() && !joins(s.State, s.Self): // it was decided at the same time as this node's turn
 		return false, "the replacement of another master has to be done first", nil
 	}
 	k.steady(false) // before anybody knows of the lease: what this node has said of K3s must not end it
 	if ill {
-		err := site.Unchanged(k.Ledger, s.View, roles.KeyRollout)(ctx)
+		err := site.UnchangedCheck(k.Ledger, s.View, roles.KeyRollout)(ctx)
 		return err == nil, "", err
 	}
 	begun, err = k.Turns.Begin(ctx, s, turn)

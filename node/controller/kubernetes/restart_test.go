@@ -19,14 +19,14 @@ const changed = "its configuration has changed"
 func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBox(t)
-		time.Sleep(site.SeenFor)
+		time.Sleep(site.FactsSettleDelay)
 		require.Empty(t, b.restart())
 		require.Empty(t, b.k3s.specs, "it has nothing old")
 
 		b.k3s.state.Outdated = changed
 		require.Equal(t, "K3s on this master restarts in its turn ("+changed+
 			"): the coordinator has to say that it may", b.restart())
-		require.Equal(t, rollout.Lease{Fence: 1, Kind: rollout.ForK3s}, b.decide())
+		require.Equal(t, rollout.Lease{Fence: 1, Kind: rollout.KindK3sRestart}, b.decide())
 		require.Empty(t, b.k3s.specs)
 
 		// What is replaced meanwhile comes first, but for what this restart may be the mending of.
@@ -37,7 +37,7 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		require.False(t, begun)
 		require.Contains(t, waits, "replacement of another master")
 		replaced.State.Replacement.Successor = b.Now().Self
-		require.True(t, replaced.Rollout(time.Now()).Machines[0].Joins)
+		require.True(t, replaced.Rollout(time.Now()).Machines[0].Joining)
 
 		// An agent that ends once the lease says that K3s restarts has not restarted it.
 		begun, _, err = b.own.takeTurn(t.Context(), b.Now())
@@ -46,10 +46,10 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		b.own.watch()
 		time.Sleep(k3sSteady)
 		b.own.watch()
-		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.ForK3s}, b.decide(), "the turn is given back, for another one")
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindK3sRestart}, b.decide(), "the turn is given back, for another one")
 		require.Empty(t, b.restart(), "K3s restarts in the next turn")
 		require.Equal(t, 1, b.k3s.restarts())
-		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.ForK3s, Begun: true}, b.decide(),
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindK3sRestart, Started: true}, b.decide(),
 			"the others wait until it has served for a while")
 		time.Sleep(k3sSteady)
 		require.Empty(t, b.restart())
@@ -61,7 +61,7 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 func TestWhatIsMissingBesideK3sKeepsItFromNoRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBox(t)
-		time.Sleep(site.SeenFor)
+		time.Sleep(site.FactsSettleDelay)
 		b.k3s.state.Outdated, b.k3s.err = changed, fmt.Errorf("%w: images", k3s.ErrIncomplete)
 		require.NotEmpty(t, b.restart())
 		b.decide()
@@ -75,7 +75,7 @@ func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing
 	synctest.Test(t, func(t *testing.T) {
 		b := newBox(t)
 		b.proved, b.k3s.state.NodeReady = false, false
-		time.Sleep(site.SeenFor)
+		time.Sleep(site.FactsSettleDelay)
 		b.k3s.state.Outdated = changed
 		require.NotEmpty(t, b.restart())
 		b.decide()
@@ -86,17 +86,17 @@ func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing
 		b.restart()
 		require.Zero(t, b.decide(), "nobody waits for the image")
 
-		b.wish = rollout.Wish{Kind: rollout.ForRestart}
+		b.wish = rollout.RestartRequest{Kind: rollout.KindReboot}
 		turn := b.decide()
-		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.ForRestart}, turn)
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindReboot}, turn)
 		begun, err := b.turns.Begin(t.Context(), b.Now(), turn)
 		require.NoError(t, err)
 		require.True(t, begun)
-		b.wish = rollout.Wish{} // it has restarted, and is not well
+		b.wish = rollout.RestartRequest{} // it has restarted, and is not well
 		b.k3s.state.NodeReady, b.k3s.state.Outdated = false, changed
 		require.Empty(t, b.restart(), "the correction waits for no other turn")
 		require.Equal(t, 2, b.k3s.restarts())
-		turn.Begun = true
+		turn.Started = true
 		require.Equal(t, turn, b.decide(), "others wait until the machine is well")
 	})
 }
@@ -104,22 +104,22 @@ func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing
 func TestAMachineDoesNotRestartInTheTurnOfItsK3s(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBox(t)
-		time.Sleep(site.SeenFor)
+		time.Sleep(site.FactsSettleDelay)
 		b.k3s.state.Outdated = changed
 		require.NotEmpty(t, b.restart())
 		turn := b.decide().Fence
 		// the machine was about to restart, and could not commit it
-		b.wish, b.fence = rollout.Wish{Kind: rollout.ForRestart}, turn
+		b.wish, b.fence = rollout.RestartRequest{Kind: rollout.KindReboot}, turn
 		require.Empty(t, b.restart())
 		time.Sleep(k3sSteady)
 		b.restart()
-		require.Equal(t, rollout.Lease{Fence: turn + 1, Kind: rollout.ForRestart}, b.decide())
+		require.Equal(t, rollout.Lease{Fence: turn + 1, Kind: rollout.KindReboot}, b.decide())
 	})
 }
 
 func TestNobodyStopsK3sWhileNothingCanBeDecided(t *testing.T) {
 	b := newBox(t)
-	b.k3s.state.Outdated, b.Ledger.Idle = changed, true
+	b.k3s.state.Outdated, b.Ledger.NoQuorum = changed, true
 	require.Contains(t, b.restart(), "it goes on as it is until they can")
 	require.Empty(t, b.k3s.specs)
 }

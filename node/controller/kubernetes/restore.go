@@ -20,7 +20,7 @@ type Restore struct {
 	StateDir string
 	Ledger   interface {
 		site.Proposer
-		site.Asker
+		site.LedgerReader
 	}
 	Distro interface {
 		State() k3s.State
@@ -52,12 +52,12 @@ const (
 // Run takes the next step.
 func (r *Restore) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	last := s.State.Restore
-	if !last.UnderWay() {
+	if !last.InProgress() {
 		return r.afterFallback(ctx, s)
 	}
 	r.older = time.Time{}
 	noted, err := ReadNote(filepath.Join(r.StateDir, NoteFile))
-	if err != nil || last.On != s.Self || last.Step != roles.RestoreBegun || noted.Restored != last.N ||
+	if err != nil || last.Node != s.Self || last.Step != roles.RestoreStarted || noted.Restored != last.N ||
 		!r.Distro.State().Serving {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (r *Restore) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	record.Value.Step = roles.RestoreServes
+	record.Value.Step = roles.RestoreServing
 	if committed, err := site.Commit(ctx, r.Ledger, roles.KeyRestore, record, decisions.Txn{}); err != nil || !committed {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func (r *Restore) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 func (r *Restore) forgetOthers(ctx context.Context, s *site.Snapshot) error {
 	var members, gone []string
 	for id, name := range s.State.Names {
-		if s.State.Roles[id] == roles.Worker && s.State.Tenures[id].N > 0 {
+		if s.State.Roles[id] == roles.Worker && s.State.RoleGenerations[id].N > 0 {
 			gone = append(gone, name)
 		} else {
 			members = append(members, name)
@@ -90,10 +90,10 @@ func (r *Restore) forgetOthers(ctx context.Context, s *site.Snapshot) error {
 	for _, removed := range roles.All[roles.Removed](s.View, roles.PrefixRemoved) {
 		gone = append(gone, removed.Name)
 	}
-	for _, outcast := range site.Outcasts(s.View) {
+	for _, outcast := range site.RevokedNodes(s.View) {
 		gone = append(gone, outcast.Record.Hostname)
 	}
-	still := site.Unchanged(r.Ledger, s.View, roles.KeyRestore)
+	still := site.UnchangedCheck(r.Ledger, s.View, roles.KeyRestore)
 	for _, name := range gone {
 		if name == "" || slices.Contains(members, name) {
 			continue

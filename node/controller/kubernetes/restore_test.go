@@ -68,12 +68,12 @@ func TestS25TheOnlyMasterGoesBackToWhatItsK3sReads(t *testing.T) {
 	require.Empty(t, run())
 	last := b.Now().State.Restore
 	require.Equal(t, "20261221-130000", last.Snapshot)
-	require.True(t, last.UnderWay())
+	require.True(t, last.InProgress())
 
 	next := func() fate {
 		noted, err := ReadNote(d.note())
 		require.NoError(t, err)
-		return circumstances{self: last.On, state: b.Now().State, noted: noted}.restored()
+		return circumstances{self: last.Node, state: b.Now().State, noted: noted}.restored()
 	}
 	require.NoError(t, d.carryOut(t.Context(), b.Now(), next(), k3s.Spec{}))
 	require.Equal(t, []string{last.Snapshot}, b.k3s.restored)
@@ -85,5 +85,5 @@ func TestS25TheOnlyMasterGoesBackToWhatItsK3sReads(t *testing.T) {
 	require.Empty(t, run())
 	require.Equal(t, []string{"thief"}, cluster.forgot, "who left since is in the snapshot (history S37)")
 	require.Equal(t, []string{"box"}, cluster.passwords)
-	require.Equal(t, roles.RestoreServes, b.Now().State.Restore.Step)
+	require.Equal(t, roles.RestoreServing, b.Now().State.Restore.Step)
 }

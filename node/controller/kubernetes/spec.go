@@ -112,11 +112,11 @@ func (s situation) datastore(spec *k3s.Spec, role roles.Role) string {
 	switch {
 	case spec.DatastoreEndpoint != "":
 		// The datastore is what the servers share; none of them joins another.
-	case s.state.Restore.UnderWay():
-		// This is the master whose snapshot takes the datastore's place: the others stand still (roles.MayStart).
+	case s.state.Restore.InProgress():
+		// This is the master whose snapshot takes the datastore's place: the others stand still (roles.CanStart).
 	case role == roles.Master && (spec.CAHash == "" || here):
 		// The only master keeps its data in SQLite and has nobody to join, until the site wants more of them.
-		spec.ToEtcd = spec.CAHash != "" && s.state.LeavesSQLite()
+		spec.ToEtcd = spec.CAHash != "" && s.state.IsMigratingToEtcd()
 	case role == roles.Master:
 		return "this node's Kubernetes data is gone, and the site's cluster was nowhere else: restore /var/lib/rancher/k3s from a backup"
 	case init && spec.CAHash == "":

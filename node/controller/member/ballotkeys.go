@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// BallotKeys is the plaintext of [roles.SecretBallots].
+// BallotKeys is the plaintext of [roles.SecretVoteStateKey].
 //
 // A vote keeps its key for life. With another key the masters would address other ballots under the same voter's name,
 // and that voter could break its promises. So a rotation only adds a key for the votes that follow.
@@ -70,12 +70,12 @@ func (b *BallotKeys) rotate(current int) {
 
 // BallotKeys returns the zero value while the secret is not sealed to this node.
 func (k *Secrets) BallotKeys(view decisions.View) (keys BallotKeys, err error) {
-	text, err := k.Open(view, roles.SecretBallots)
+	text, err := k.Open(view, roles.SecretVoteStateKey)
 	if err != nil || text == "" {
 		return keys, err
 	}
 	if json.Unmarshal([]byte(text), &keys) != nil { // the decoder's error could quote the secret
-		return BallotKeys{}, fmt.Errorf("open %s: the secret is malformed", roles.SecretBallots)
+		return BallotKeys{}, fmt.Errorf("open %s: the secret is malformed", roles.SecretVoteStateKey)
 	}
 	return keys, nil
 }
@@ -89,7 +89,7 @@ func (k *Secrets) DiskSecret(s *site.Snapshot) (string, error) {
 
 // keepBallotKeys creates the ballot keys, seals them to new masters, and rotates them after a master has left.
 func (k *Secrets) keepBallotKeys(ctx context.Context, s *site.Snapshot, masters []peer.ID) error {
-	secret, err := secrets.Read(s.View, roles.SecretBallots)
+	secret, err := secrets.Read(s.View, roles.SecretVoteStateKey)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (k *Secrets) keepBallotKeys(ctx context.Context, s *site.Snapshot, masters 
 		keys = BallotKeys{Site: string(NewSecret()), Votes: []VoteKey{{Key: string(NewSecret())}}}
 		keys.Readers = []peer.ID{k.Identity.ID()}
 	case mustRotate:
-		keys.rotate(s.State.ThirdVote.N)
+		keys.rotate(s.State.Tiebreaker.N)
 		if txn, err = markExposed(s.View); err != nil {
 			return err
 		}
@@ -130,18 +130,18 @@ func (k *Secrets) keepBallotKeys(ctx context.Context, s *site.Snapshot, masters 
 // markExposed returns a transaction that asks the planner to replace the current vote. It conflicts if a newer vote was
 // placed since view, because the rotation would change that vote's key.
 func markExposed(view decisions.View) (decisions.Txn, error) {
-	txn := site.Same(view, roles.KeyThirdVote)
-	record, _, err := roles.Read[roles.ThirdVote](view, roles.KeyThirdVote)
+	txn := site.IfUnchanged(view, roles.KeyTiebreaker)
+	record, _, err := roles.Read[roles.Tiebreaker](view, roles.KeyTiebreaker)
 	if err != nil {
 		return txn, err
 	}
 	vote := &record.Value
 	// The planner moves the vote off a former master in any case, and the ledger accepts no other change to it.
-	keeperLeft := vote.Keeper != "" && !slices.Contains(roles.Masters(view), vote.Keeper)
-	if !vote.Placed() || keeperLeft {
+	keeperLeft := vote.StoreNode != "" && !slices.Contains(roles.Masters(view), vote.StoreNode)
+	if !vote.IsAssigned() || keeperLeft {
 		return txn, nil
 	}
 	vote.Exposed = true
 	value, err := record.Encode()
-	return txn.Set(roles.KeyThirdVote, value), err
+	return txn.Set(roles.KeyTiebreaker, value), err
 }

@@ -62,7 +62,7 @@ func (s *secretsSite) snapshot(node *identity.Identity) *site.Snapshot {
 	view := s.ledger.View()
 	state, err := roles.ReadState(view)
 	require.NoError(s.t, err)
-	return &site.Snapshot{Self: site.NodeID(node.ID()), Office: time.Unix(1, 0), View: view, State: state}
+	return &site.Snapshot{Self: site.NodeID(node.ID()), LeaderSince: time.Unix(1, 0), View: view, State: state}
 }
 
 func (s *secretsSite) coordinate(node *identity.Identity) {
@@ -76,15 +76,15 @@ func (s *secretsSite) keys(node *identity.Identity) BallotKeys {
 	return keys
 }
 
-func (s *secretsSite) vote() roles.ThirdVote { return *s.snapshot(s.a).State.ThirdVote }
+func (s *secretsSite) vote() roles.Tiebreaker { return *s.snapshot(s.a).State.Tiebreaker }
 
-func witnessedVote(n int) roles.ThirdVote {
-	return roles.ThirdVote{N: n, Witness: "witness1-x@192.0.2.9:4849", Kept: true, Member: "f"}
+func witnessedVote(n int) roles.Tiebreaker {
+	return roles.Tiebreaker{N: n, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
 }
 
 func TestBallotKeys_FormerMasterCannotDeriveLaterVotes(t *testing.T) {
 	s := newSecretsSite(t)
-	s.set(roles.KeyThirdVote, witnessedVote(4))
+	s.set(roles.KeyTiebreaker, witnessedVote(4))
 	s.coordinate(s.a)
 	leaked := s.keys(s.b)
 
@@ -111,7 +111,7 @@ func TestBallotKeys_FormerMasterCannotDeriveLaterVotes(t *testing.T) {
 
 func TestBallotKeys_NewMasterCausesNoRotation(t *testing.T) {
 	s := newSecretsSite(t)
-	s.set(roles.KeyThirdVote, witnessedVote(1))
+	s.set(roles.KeyTiebreaker, witnessedVote(1))
 	s.coordinate(s.a)
 	before := s.keys(s.a)
 
@@ -123,7 +123,7 @@ func TestBallotKeys_NewMasterCausesNoRotation(t *testing.T) {
 
 func TestBallotKeys_LeavingCoordinatorDoesNotChooseTheNextKey(t *testing.T) {
 	s := newSecretsSite(t)
-	s.set(roles.KeyThirdVote, witnessedVote(1))
+	s.set(roles.KeyTiebreaker, witnessedVote(1))
 	s.coordinate(s.a)
 	leaked := s.keys(s.a)
 
@@ -142,15 +142,15 @@ func TestBallotKeys_StaleRotationDoesNotChangeAPlacedVote(t *testing.T) {
 			s := newSecretsSite(t)
 			first := witnessedVote(1)
 			if keeperLeaves {
-				first.Witness, first.Keeper = "", site.NodeID(s.b.ID())
+				first.Witness, first.StoreNode = "", site.NodeID(s.b.ID())
 			}
-			s.set(roles.KeyThirdVote, first)
+			s.set(roles.KeyTiebreaker, first)
 			s.coordinate(s.a)
 			before := s.keys(s.a)
 
 			s.setMasters(s.a, s.c)
 			stale := s.snapshot(s.a)
-			s.set(roles.KeyThirdVote, witnessedVote(2))
+			s.set(roles.KeyTiebreaker, witnessedVote(2))
 			_, err := s.secrets(s.a).Run(t.Context(), stale)
 			require.NoError(t, err)
 			s.coordinate(s.a)

@@ -20,7 +20,7 @@ type Enrolment struct {
 
 // Run asks to be entered, or to be entered anew.
 func (e *Enrolment) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if !s.Founded() || roles.IsRemoved(s.View, s.Self) {
+	if !s.IsFounded() || roles.IsRemoved(s.View, s.Self) {
 		return nil, nil
 	}
 	own, enrolled, err := roles.Read[roles.MemberRecord](s.View, roles.MemberKey(s.Self))

@@ -67,7 +67,7 @@ func (m *MasterSettings) Complete(
 
 // masterSettingsSlot is the slot whose settings a promoted master uses. It does not try them first, so it prefers the
 // revision that the other masters have already run.
-func masterSettingsSlot(c roles.Configuration) string { return cmp.Or(c.Proved, c.Target) }
+func masterSettingsSlot(c roles.Configuration) string { return cmp.Or(c.LastGood, c.Target) }
 
 func lacksMasterSettings(s *site.Snapshot, own *config.Config) bool {
 	return s.State.Roles[s.Self].IsMaster() && own.K3s.FromSite
@@ -152,7 +152,7 @@ func AddConfiguration(view decisions.View, txn decisions.Txn, slot string, full 
 // sealMasterConfigurations seals the full texts to masters that cannot read them yet. Any master that can read a text
 // does this: after a recovery on a worker the coordinator cannot, but a lost master may return and be promoted again.
 func (k *Secrets) sealMasterConfigurations(ctx context.Context, s *site.Snapshot) error {
-	if !s.State.Roles[s.Self].IsMaster() && s.Office.IsZero() {
+	if !s.State.Roles[s.Self].IsMaster() && s.LeaderSince.IsZero() {
 		return nil
 	}
 	var all error

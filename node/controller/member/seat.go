@@ -29,14 +29,14 @@ type SeatLedger interface {
 
 // Run takes the seat or leaves it.
 func (c *Seat) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
-	if !s.Founded() {
+	if !s.IsFounded() {
 		return nil, nil // the founding masters vote before there is a role
 	}
 	wanted := slices.Contains(s.State.Voters(), s.Self)
 	if wanted == c.Ledger.Status().Voter || !wanted && !roles.IsRemoved(s.View, s.Self) && c.Ledger.InRaftConfig() {
 		return nil, nil
 	}
-	if third := s.State.ThirdVote; wanted && third.Placed() && !third.Kept && len(s.State.Holders()) == 2 {
+	if third := s.State.Tiebreaker; wanted && third.IsAssigned() && !third.Stored && len(s.State.Masters()) == 2 {
 		return []string{"this master votes on decisions once there is a third vote"}, nil
 	}
 	if err := c.Ledger.SetVoter(wanted); err != nil {

@@ -36,7 +36,7 @@ type Secrets struct {
 // Run seals anew what somebody lacks, on the coordinator.
 func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	err := errors.Join(k.keepWitnessLine(ctx, s), k.sealMasterConfigurations(ctx, s))
-	if err != nil || s.Office.IsZero() {
+	if err != nil || s.LeaderSince.IsZero() {
 		return nil, err
 	}
 	for _, name := range []string{
@@ -53,7 +53,7 @@ func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if err != nil || len(masters) == 0 {
 		return nil, err
 	}
-	if s.State.ThirdVote != nil {
+	if s.State.Tiebreaker != nil {
 		if err := k.keepBallotKeys(ctx, s, masters); err != nil {
 			return nil, err
 		}
@@ -66,7 +66,7 @@ func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		k.keepSealed(ctx, s.View, roles.SecretAgentToken, everybody),
 	)
 	// Masters that join learn it, too: any of them may be the only one some day.
-	if site.CopiesDatastore(s.State, s.Health(time.Now())) || s.View.IndexOf(roles.SecretKey(roles.SecretSnapshotKey)) > 0 {
+	if site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) || s.View.IndexOf(roles.SecretKey(roles.SecretSnapshotKey)) > 0 {
 		readers := append(slices.Clone(masters), admins(s.View)...)
 		err = errors.Join(err, k.keepSealed(ctx, s.View, roles.SecretSnapshotKey, readers))
 	}
@@ -79,7 +79,7 @@ func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 // while they have no role yet: whoever coordinates next must be able to read a
 // secret, or it could not seal it anew to anybody.
 func recipients(state roles.State, voters []peer.ID) (masters, everybody []peer.ID, err error) {
-	if masters, err = site.PeersOf(state.Holders()); err != nil || len(masters) == 0 {
+	if masters, err = site.PeersOf(state.Masters()); err != nil || len(masters) == 0 {
 		return nil, nil, err
 	}
 	everybody = slices.Clone(masters)
@@ -95,7 +95,7 @@ func recipients(state roles.State, voters []peer.ID) (masters, everybody []peer.
 	for _, voter := range voters {
 		// One that lost its place, or was thrown out, may keep its vote for a moment.
 		id := site.NodeID(voter)
-		belongs := state.IsMember(id) || slices.Contains(state.Masters, id)
+		belongs := state.IsMember(id) || slices.Contains(state.FoundingMasters, id)
 		if role := state.Roles[id]; !belongs || role != roles.None && !role.IsMaster() {
 			continue
 		}
@@ -111,8 +111,8 @@ func recipients(state roles.State, voters []peer.ID) (masters, everybody []peer.
 
 // admins returns the keys of the people who may read the site's secrets.
 func admins(view decisions.View) (all []peer.ID) {
-	for id, operator := range roles.All[roles.Operator](view, roles.PrefixOperator) {
-		if key, err := site.PeerOf(id); err == nil && operator.Right == roles.RightAdmin {
+	for id, operator := range roles.All[roles.User](view, roles.PrefixUser) {
+		if key, err := site.PeerOf(id); err == nil && operator.Level == roles.LevelAdmin {
 			all = append(all, key)
 		}
 	}

@@ -33,7 +33,7 @@ func TestSecretsAreSealedToWhoeverMayCoordinate(t *testing.T) {
 
 	state := roles.State{
 		Members: []roles.Member{member(first), member(worker)}, Roles: map[roles.NodeID]roles.Role{},
-		Masters: []roles.NodeID{site.NodeID(first), site.NodeID(second), site.NodeID(third)},
+		FoundingMasters: []roles.NodeID{site.NodeID(first), site.NodeID(second), site.NodeID(third)},
 	}
 	masters, everybody, err := recipients(state, voters)
 	require.NoError(t, err)
@@ -60,7 +60,7 @@ func TestTheMasterThatIsLeftReadsTheKeyOfTheSnapshots(t *testing.T) {
 	} {
 		state.Roles = held
 		_, err := (&Secrets{Ledger: l, Identity: first}).Run(
-			t.Context(), &site.Snapshot{Self: a, Office: time.Unix(1, 0), View: l.View(), State: state})
+			t.Context(), &site.Snapshot{Self: a, LeaderSince: time.Unix(1, 0), View: l.View(), State: state})
 		require.NoError(t, err)
 	}
 	key, err := (&Secrets{Ledger: l, Identity: second}).Open(l.View(), roles.SecretSnapshotKey)

@@ -20,7 +20,7 @@ func (k *Secrets) WitnessLine(s *site.Snapshot) (string, error) {
 		return "", err
 	}
 	for _, line := range []string{sealed, k.ConfiguredWitness} {
-		if roles.PublicWitness(line) == s.State.Policy.Witness {
+		if roles.PublicWitnessSpec(line) == s.State.Policy.Witness {
 			return line, nil
 		}
 	}
@@ -63,7 +63,7 @@ func (k *Secrets) keepWitnessLine(ctx context.Context, s *site.Snapshot) error {
 	if err != nil || line == "" {
 		return err
 	}
-	txn, err := AddWitnessLine(s.View, site.Same(s.View, roles.KeyPolicy), line)
+	txn, err := AddWitnessLine(s.View, site.IfUnchanged(s.View, roles.KeyPolicy), line)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ func newWitnessSite(t *testing.T) *secretsSite {
 // runWithWitness runs the controller on a node that is not the coordinator and has line in its configuration.
 func (s *secretsSite) runWithWitness(node *identity.Identity, line string) {
 	secrets, now := s.secrets(node), s.snapshot(node)
-	secrets.ConfiguredWitness, now.Office = line, time.Time{}
+	secrets.ConfiguredWitness, now.LeaderSince = line, time.Time{}
 	_, err := secrets.Run(s.t.Context(), now)
 	require.NoError(s.t, err)
 }

@@ -40,7 +40,7 @@ type Ending struct {
 type EndingLedger interface {
 	View() decisions.View
 	Claim() ledger.Claim
-	QuerySite(ctx context.Context, via peer.ID) (ledger.Claim, *roles.End, error)
+	QuerySite(ctx context.Context, via peer.ID) (ledger.Claim, *roles.Merge, error)
 	RequestMerge(ctx context.Context, via peer.ID, asked bool) error
 	EndMergeGracePeriod(ctx context.Context) error
 	Propose(ctx context.Context, t decisions.Txn) (uint64, error)
@@ -55,23 +55,23 @@ type Closable interface {
 // Grow counts down how long the site may still end by itself. office is how long this node has been the coordinator.
 func (e *Ending) Grow(ctx context.Context, office time.Duration) error {
 	view := e.Ledger.View()
-	youth, young, err := roles.Read[roles.Youth](view, roles.KeyYouth)
+	youth, young, err := roles.Read[roles.MergeGracePeriod](view, roles.KeyMergeGracePeriod)
 	if err != nil || !young {
 		return err
 	}
-	if what := roles.MadeByHand(view); what != "" {
+	if what := roles.ManualChange(view); what != "" {
 		return e.settle(ctx, what)
 	}
-	if office-e.steps < roles.YouthStep {
+	if office-e.steps < roles.MergeGraceStep {
 		return nil
 	}
-	e.steps += roles.YouthStep
-	if youth.Value.Left--; youth.Value.Left < 1 {
+	e.steps += roles.MergeGraceStep
+	if youth.Value.StepsLeft--; youth.Value.StepsLeft < 1 {
 		return e.settle(ctx, "it is an hour old")
 	}
 	value, err := youth.Encode()
 	if err == nil {
-		_, err = e.Ledger.Propose(ctx, decisions.Txn{}.If(roles.KeyYouth, youth.Index).Set(roles.KeyYouth, value))
+		_, err = e.Ledger.Propose(ctx, decisions.Txn{}.If(roles.KeyMergeGracePeriod, youth.Index).Set(roles.KeyMergeGracePeriod, value))
 	}
 	return err
 }
@@ -126,7 +126,7 @@ func (e *Ending) Meet(
 			return why("it has to be seen whether somebody uses its cluster: " + sanitize.Line(err.Error())), nil
 		}
 		if len(made) > 0 {
-			return "", errors.Join(e.settle(ctx, "somebody uses its cluster: "+roles.Enumerate(made)), e.Open(ctx, state))
+			return "", errors.Join(e.settle(ctx, "somebody uses its cluster: "+roles.JoinNames(made)), e.Open(ctx, state))
 		}
 	}
 	if err := e.Ledger.RequestMerge(ctx, via, false); err != nil {
@@ -148,7 +148,7 @@ func TooFewSign(s *site.Snapshot) string {
 	masters := roles.Masters(s.View)
 	var away []roles.NodeID
 	for _, id := range masters {
-		if _, alive := s.Live(id); !alive && id != s.Self {
+		if _, alive := s.LiveFacts(id); !alive && id != s.Self {
 			away = append(away, id)
 		}
 	}
@@ -156,7 +156,7 @@ func TooFewSign(s *site.Snapshot) string {
 	if there > len(masters)/2 {
 		return ""
 	}
-	name := s.State.Shown(away[0])
+	name := s.State.DisplayName(away[0])
 	return fmt.Sprintf("%d of %d masters there, and more than half have to sign the site's end: power %s on, or `muster node remove %s --yes`",
 		there, len(masters), name, name)
 }
@@ -165,12 +165,12 @@ func TooFewSign(s *site.Snapshot) string {
 func EndSite(ctx context.Context, l EndingLedger, into string, asked bool) error {
 	view := l.View()
 	genesis, _ := view.Genesis()
-	value, err := roles.EncodeRecord(roles.End{Site: genesis.Site, Into: into, Asked: asked})
+	value, err := roles.EncodeRecord(roles.Merge{Site: genesis.Site, Into: into, Manual: asked})
 	if err != nil {
 		return err
 	}
 	_, err = l.Propose(ctx,
-		decisions.Txn{}.If(roles.KeyEnd, 0).If(roles.KeyEpoch, view.IndexOf(roles.KeyEpoch)).Set(roles.KeyEnd, value))
+		decisions.Txn{}.If(roles.KeyMerge, 0).If(roles.KeyEpoch, view.IndexOf(roles.KeyEpoch)).Set(roles.KeyMerge, value))
 	return err
 }
 

@@ -40,7 +40,7 @@ type Meeting struct {
 	Changed func()
 	Log     *slog.Logger
 
-	heard atomic.Pointer[roles.End] // of this site, from another one
+	heard atomic.Pointer[roles.Merge] // of this site, from another one
 
 	asked time.Time // when other sites were last asked
 	times int       // how often
@@ -50,15 +50,15 @@ type Meeting struct {
 // MeetingLedger is what of the ledger it needs; *ledger.Ledger is one.
 type MeetingLedger interface {
 	EndingLedger
-	Merged() (roles.End, bool)
-	VerifyMerge(roles.End) bool
+	Merged() (roles.Merge, bool)
+	VerifyMerge(roles.Merge) bool
 	SignMerge(ctx context.Context) error
 	HasAbsorbed(ctx context.Context, via peer.ID, site string) bool
-	EnrolAfterMerge(ctx context.Context, via peer.ID, r ledger.EnrolmentRequest, end roles.End) (ledger.Site, error)
+	EnrolAfterMerge(ctx context.Context, via peer.ID, r ledger.EnrolmentRequest, end roles.Merge) (ledger.Site, error)
 }
 
 // Ended tells how this node's site has ended, by its own decisions or by what another site has shown.
-func (m *Meeting) Ended() (roles.End, bool) {
+func (m *Meeting) Ended() (roles.Merge, bool) {
 	if heard := m.heard.Load(); heard != nil {
 		return *heard, true
 	}
@@ -74,14 +74,14 @@ func (m *Meeting) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if end, over := m.Ended(); over {
 		return m.moveOn(ctx, end, others)
 	}
-	if s.View.IndexOf(roles.KeyEnd) > 0 {
+	if s.View.IndexOf(roles.KeyMerge) > 0 {
 		return []string{"this site has ended; a majority of its masters has to sign that"}, m.Ledger.SignMerge(ctx)
 	}
-	coordinates := !s.Office.IsZero()
-	young := coordinates && s.View.IndexOf(roles.KeyYouth) > 0
+	coordinates := !s.LeaderSince.IsZero()
+	young := coordinates && s.View.IndexOf(roles.KeyMergeGracePeriod) > 0
 	if coordinates {
-		m.Ending.Begin(s.Office)
-		if err := m.Ending.Grow(ctx, time.Since(s.Office)); err != nil {
+		m.Ending.Begin(s.LeaderSince)
+		if err := m.Ending.Grow(ctx, time.Since(s.LeaderSince)); err != nil {
 			return nil, err
 		}
 		if len(others) == 0 || !young {
@@ -124,7 +124,7 @@ func (m *Meeting) meet(ctx context.Context, s *site.Snapshot, others []Foreigner
 		case young:
 			waiting, err := m.Ending.Meet(ctx, s, via, claim)
 			if err != nil || waiting != "" {
-				m.waits = api.Said(waiting)
+				m.waits = api.OptionalMessage(waiting)
 				return m.waits, err
 			}
 		}
@@ -135,7 +135,7 @@ func (m *Meeting) meet(ctx context.Context, s *site.Snapshot, others []Foreigner
 
 // moveOn takes this node from a site that has ended into the other one: that one lets it in first, then one rename
 // changes its site, and then it wipes what was Kubernetes's (history S33).
-func (m *Meeting) moveOn(ctx context.Context, end roles.End, others []Foreigner) ([]string, error) {
+func (m *Meeting) moveOn(ctx context.Context, end roles.Merge, others []Foreigner) ([]string, error) {
 	m.Greet()
 	to := slices.IndexFunc(others, func(f Foreigner) bool { return f.Site.ID == end.Into })
 	if to < 0 { // that one may have ended as well
@@ -158,7 +158,7 @@ func (m *Meeting) moveOn(ctx context.Context, end roles.End, others []Foreigner)
 	return nil, m.Move(ctx, end.Site, joined)
 }
 
-func (m *Meeting) enrolAt(ctx context.Context, other Foreigner, end roles.End) (ledger.Site, error) {
+func (m *Meeting) enrolAt(ctx context.Context, other Foreigner, end roles.Merge) (ledger.Site, error) {
 	var all error
 	for _, id := range other.Nodes {
 		joined, err := m.Ledger.EnrolAfterMerge(ctx, id, m.Enrol, end)

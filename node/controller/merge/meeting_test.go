@@ -29,10 +29,10 @@ type outranked struct {
 func (outranked) Claim() ledger.Claim {
 	return ledger.Claim{Site: ledger.Site{ID: "5a17e"}, Founders: 1}
 }
-func (outranked) Merged() (roles.End, bool) { return roles.End{}, false }
-func (o outranked) View() decisions.View    { return o.Ledger.View() }
+func (outranked) Merged() (roles.Merge, bool) { return roles.Merge{}, false }
+func (o outranked) View() decisions.View      { return o.Ledger.View() }
 
-func (outranked) QuerySite(context.Context, peer.ID) (ledger.Claim, *roles.End, error) {
+func (outranked) QuerySite(context.Context, peer.ID) (ledger.Claim, *roles.Merge, error) {
 	return ledger.Claim{Site: ledger.Site{ID: "other"}, Founders: 9}, nil, nil
 }
 
@@ -59,10 +59,10 @@ func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
 		self, err := site.PeerOf(sitetest.A)
 		require.NoError(t, err)
 		l := outranked{agrees: errors.New("no coordinator"), Ledger: sitetest.NewLedger(self, decisions.NewView(2,
-			sitetest.Genesis(t), sitetest.Record(t, roles.KeyYouth, 2, roles.Youth{Left: roles.YouthSteps})))}
+			sitetest.Genesis(t), sitetest.Record(t, roles.KeyMergeGracePeriod, 2, roles.MergeGracePeriod{StepsLeft: roles.MergeGraceSteps})))}
 		strangers := []p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}}
 		m := l.meets(self, &strangers)
-		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), Office: time.Now()}
+		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
 		time.Sleep(time.Minute)
 		waits, err := m.Run(t.Context(), s)
 		require.NoError(t, err)
@@ -84,13 +84,13 @@ func TestASiteEndsOnlyWhileAMajorityOfItsMastersCanSignThat(t *testing.T) {
 		require.NoError(t, err)
 		l := outranked{Ledger: sitetest.NewLedger(self, decisions.NewView(2,
 			sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{Site: "5a17e", Masters: []string{sitetest.A, sitetest.B}}),
-			sitetest.Record(t, roles.KeyYouth, 2, roles.Youth{Left: roles.YouthSteps})))}
+			sitetest.Record(t, roles.KeyMergeGracePeriod, 2, roles.MergeGracePeriod{StepsLeft: roles.MergeGraceSteps})))}
 		m := l.meets(self, &[]p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}})
-		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), Office: time.Now()}
+		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
 		time.Sleep(time.Minute)
 		waits, err := m.Run(t.Context(), s)
 		require.NoError(t, err)
-		require.Zero(t, l.View().IndexOf(roles.KeyEnd))
+		require.Zero(t, l.View().IndexOf(roles.KeyMerge))
 		require.Len(t, waits, 1)
 		require.Contains(t, waits[0], "1 of 2 masters there")
 	})

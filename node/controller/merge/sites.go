@@ -119,11 +119,11 @@ func newcomerConflict(seen map[ledger.Site][]string) []string {
 	var sites []string
 	for _, s := range current {
 		slices.Sort(seen[s])
-		sites = append(sites, spellSite(s)+" of "+roles.Enumerate(seen[s]))
+		sites = append(sites, spellSite(s)+" of "+roles.JoinNames(seen[s]))
 	}
 	slices.Sort(sites)
 	return []string{fmt.Sprintf("SiteConflict: %d sites with this token are in sight (%s), and this node joins none of them: end all but one",
-		len(sites), roles.Enumerate(sites))}
+		len(sites), roles.JoinNames(sites))}
 }
 
 func memberConflicts(own ledger.Site, seen map[ledger.Site][]string) []string {
@@ -134,11 +134,11 @@ func memberConflicts(own ledger.Site, seen map[ledger.Site][]string) []string {
 		case s.ID != own.ID:
 			all = append(all, fmt.Sprintf("SiteConflict: %s belong to %s, which has the same token, this node belongs to %s, and newcomers join neither. "+
 				"A site that is young and that nobody uses ends by itself within a minute; else `muster site merge` on a master of the one that is to go",
-				roles.Enumerate(nodes), spellSite(s), spellSite(own)))
+				roles.JoinNames(nodes), spellSite(s), spellSite(own)))
 		case s != own && !generations.Supersedes(s.Generation, own.Generation) &&
 			!generations.Supersedes(own.Generation, s.Generation):
 			all = append(all, fmt.Sprintf("SiteConflict: the site was recovered twice, and %s belong to generation %s beside this node's %s: reset the nodes of one of the two",
-				roles.Enumerate(nodes), generations.Format(s.Generation), generations.Format(own.Generation)))
+				roles.JoinNames(nodes), generations.Format(s.Generation), generations.Format(own.Generation)))
 		}
 	}
 	slices.Sort(all)

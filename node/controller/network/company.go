@@ -69,7 +69,7 @@ func (c *Company) Standing(id peer.ID) identity.MembershipStatus {
 		return known.(identity.MembershipStatus)
 	}
 	var s identity.MembershipStatus
-	switch _, operates := roles.OperatorOf(view, site.NodeID(id)); {
+	switch _, operates := roles.LookupUser(view, site.NodeID(id)); {
 	case roles.IsRevoked(view, site.NodeID(id)):
 		s = identity.StatusRevoked
 	case ledger.IsMember(view, id):

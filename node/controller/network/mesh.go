@@ -129,7 +129,7 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 	}
 	for _, flaw := range []vpn.PathProblem{vpn.ProblemLowMTU, vpn.ProblemPacketLoss} {
 		if to := flawed[flaw]; len(to) > 0 {
-			problems = append(problems, Flawed(flaw, roles.Enumerate(to)))
+			problems = append(problems, Flawed(flaw, roles.JoinNames(to)))
 		}
 	}
 	return problems, nil

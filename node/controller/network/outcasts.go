@@ -24,7 +24,7 @@ func (o *Outcasts) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 		o.Mesh.Disconnect(id)
 	}
 	var waiting []string
-	for _, out := range site.Outcasts(s.View) {
+	for _, out := range site.RevokedNodes(s.View) {
 		if site.NodeID(out.ID) == s.Self {
 			waiting = append(waiting, selfRevoked(out.Record.Reason))
 			continue

@@ -67,7 +67,7 @@ func (p *Position) Hidden(address netip.Addr, named bool) bool {
 	case named:
 		return false
 	}
-	return p.virtual(address) || p.onOtherCard(address) || p.policy().OfKubernetes(address) && !p.onLAN(address)
+	return p.virtual(address) || p.onOtherCard(address) || p.policy().IsKubernetesAddr(address) && !p.onLAN(address)
 }
 
 // policy is the site's, or before there is one what this node wants it to be.
@@ -108,16 +108,16 @@ func (p *Position) Tell(f *site.Facts) error {
 	}
 	own := p.Cards().Own(all)
 	f.VPN.Candidates, f.VPN.Underlay = vpn.Candidates(own, p.Port), p.Underlay(own)
-	f.VIP, f.Reaches = p.CarriesVIP(), p.Beside(all, own)
+	f.HasVIPInterface, f.ExtraAddrs = p.CarriesVIP(), p.Beside(all, own)
 	for _, lan := range all {
 		f.LANs = append(f.LANs, lan.Masked())
 	}
 	return nil
 }
 
-// CutOff says that K3s would take a network for itself, or has, in which this node has an address or reaches somebody.
+// FindNetworkConflict says that K3s would take a network for itself, or has, in which this node has an address or reaches somebody.
 func (p *Position) CutOff() string {
-	address, flag, network := p.policy().CutOff(p.Own().Addresses())
+	address, flag, network := p.policy().FindNetworkConflict(p.Own().Addresses())
 	if flag == "" {
 		return ""
 	}

@@ -89,5 +89,5 @@ func TestField09K3sDoesNotBeginWhereItWouldTakeTheLAN(t *testing.T) {
 	require.Contains(t, lan, "--cluster-cidr")
 	wide := cutOff(site.Facts{VPN: site.VPNFacts{Candidates: vpn.Candidates(prefixes("10.0.0.11/8"), 51820)}})
 	require.Empty(t, wide, "a wide network is no harm while nobody has an address there")
-	require.Contains(t, cutOff(site.Facts{Reaches: []netip.Addr{netip.MustParseAddr("10.43.7.10")}}), "--service-cidr")
+	require.Contains(t, cutOff(site.Facts{ExtraAddrs: []netip.Addr{netip.MustParseAddr("10.43.7.10")}}), "--service-cidr")
 }

@@ -45,14 +45,14 @@ type Resolver struct {
 func (r *Resolver) Tell(f *site.Facts) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	f.Resolves = r.answered
+	f.ResolverUp = r.answered
 }
 
 // Run asks the resolver from time to time.
 func (r *Resolver) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	own, _ := s.Facts(s.Self)
 	err := r.look(ctx, own.Slot != "" && own.Verdict != api.VerdictGood)
-	return api.Said(r.Lost(s)), err
+	return api.OptionalMessage(r.Lost(s)), err
 }
 
 // look asks the resolver when it is time to.
@@ -97,7 +97,7 @@ func (r *Resolver) Lost(s *site.Snapshot) string {
 	}
 	var masters, workers []site.Facts
 	for _, id := range s.Others {
-		f, alive := s.Live(site.NodeID(id))
+		f, alive := s.LiveFacts(site.NodeID(id))
 		switch {
 		case !alive || !shareLAN(own, f):
 		case s.State.Roles[site.NodeID(id)].IsMaster():
@@ -119,11 +119,11 @@ func (r *Resolver) Lost(s *site.Snapshot) string {
 // another master, and only if all of them agree.
 func resolvingPeer(masters, workers []site.Facts) (hostname string, resolves bool) {
 	for _, f := range masters {
-		if f.Resolves {
+		if f.ResolverUp {
 			return f.Hostname, true
 		}
 	}
-	disputed := slices.ContainsFunc(workers, func(f site.Facts) bool { return !f.Resolves })
+	disputed := slices.ContainsFunc(workers, func(f site.Facts) bool { return !f.ResolverUp })
 	if len(masters) > 0 || len(workers) == 0 || disputed {
 		return "", false
 	}

@@ -24,7 +24,7 @@ func TestAMachineHasLostTheResolverThatItHadBeforeItsImage(t *testing.T) {
 			require.NoError(t, r.look(t.Context(), onTrial))
 			var told site.Facts
 			r.Tell(&told)
-			require.Equal(t, answers, told.Resolves)
+			require.Equal(t, answers, told.ResolverUp)
 			return r.lost
 		}
 		require.False(t, look(false), "it never had one: its site has no Internet")
@@ -66,7 +66,7 @@ func TestOnlyMachinesOfTheSameLANTellWhetherNamesResolve(t *testing.T) {
 }
 
 func TestResolvingPeer_WorkerCannotOutvoteHonestNodes(t *testing.T) {
-	yes, no := site.Facts{Hostname: "yes", Resolves: true}, site.Facts{Hostname: "no"}
+	yes, no := site.Facts{Hostname: "yes", ResolverUp: true}, site.Facts{Hostname: "no"}
 	for name, c := range map[string]struct {
 		masters, workers []site.Facts
 		resolves         bool

@@ -242,7 +242,7 @@ func (r *Rotation) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	}
 	if !ok {
 		// A token that was replaced in another site of this machine, before a reset, is this one's first.
-		if n := r.Mesh.Networks(); s.Founded() && roles.EnrolmentEpoch(s.View) == 0 && n.Epoch != 0 {
+		if n := r.Mesh.Networks(); s.IsFounded() && roles.EnrolmentEpoch(s.View) == 0 && n.Epoch != 0 {
 			n.Epoch = 0
 			return nil, r.Mesh.SetNetworks(n)
 		}

@@ -81,7 +81,7 @@ func (u *Uplink) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	waiting = append(waiting, u.twins...)
 
 	bare := slices.DeleteFunc(former, func(x iface.Address) bool { return served(now, x) || !iface.Plugged(x.Link) })
-	if len(given) > 0 && (!s.OnMesh || s.Alone()) {
+	if len(given) > 0 && (!s.OnMesh || s.IsSingleNode()) {
 		// That nobody is heard says nothing here: only what Kubernetes knows this node by is missed.
 		known := u.Known(own)
 		bare = slices.DeleteFunc(bare, func(x iface.Address) bool { return x.Prefix.Addr() != known })

@@ -106,7 +106,7 @@ func (v *VIP) hold(ctx context.Context, address netip.Addr) ([]string, error) {
 		}
 		return nil, v.release(ctx, address, record)
 	}
-	if v.fence != record.Value.Fence || time.Since(v.asked) >= planner.VIPRenew-vipEarly {
+	if v.fence != record.Value.Fence || time.Since(v.asked) >= planner.VIPRenewInterval-vipEarly {
 		// The lease runs from before the question: what the ledger then says was
 		// true at that moment.
 		asked := time.Now()
@@ -215,15 +215,15 @@ func (v *VIP) grant(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	v.noteRevoked(record.Value)
-	if s.Office.IsZero() {
+	if s.LeaderSince.IsZero() {
 		v.silent = nil
 		return nil, nil
 	}
-	in := planner.VIPInput{Input: s.Input(time.Now()), Able: v.able(s)}
+	in := planner.VIPInput{Input: s.Input(time.Now()), Candidates: v.able(s)}
 	if granted {
 		in.VIP = &record.Value
 		if v.revokedFence == record.Value.Fence && !v.revoked.IsZero() {
-			in.Revoked = time.Since(v.revoked)
+			in.RevokedFor = time.Since(v.revoked)
 		}
 	}
 	next, waiting := planner.NextVIP(in)
@@ -244,22 +244,22 @@ func (v *VIP) grant(ctx context.Context) ([]string, error) {
 }
 
 // able is what the masters say of themselves and the address.
-func (v *VIP) able(s *site.Snapshot) map[roles.NodeID]planner.VIPAble {
+func (v *VIP) able(s *site.Snapshot) map[roles.NodeID]planner.VIPCandidate {
 	if v.silent == nil {
 		v.silent = map[roles.NodeID]time.Time{}
 	}
-	all := map[roles.NodeID]planner.VIPAble{}
+	all := map[roles.NodeID]planner.VIPCandidate{}
 	for id, role := range s.State.Roles {
 		facts, heard := s.Facts(id)
 		if !role.IsMaster() || !heard {
 			continue
 		}
-		able := planner.VIPAble{Carries: facts.VIP, Serving: facts.Kubernetes.Serving}
+		able := planner.VIPCandidate{HasInterface: facts.HasVIPInterface, Serving: facts.Kubernetes.Serving}
 		switch since, silent := v.silent[id]; {
 		case able.Serving:
 			delete(v.silent, id)
 		case silent:
-			able.Silent = time.Since(since)
+			able.NotServingFor = time.Since(since)
 		default:
 			v.silent[id] = time.Now()
 		}

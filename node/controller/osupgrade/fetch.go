@@ -117,11 +117,11 @@ func (f *Fetch) wanted(s *site.Snapshot) (image errand) {
 	if !f.Inventory.Loaded() || (!f.Judge.Settled() && f.Judge.Verdict() != api.VerdictGood) {
 		return errand{}
 	}
-	at := rollout.LookAt(s.Rollout(time.Now()), string(s.Self))
+	at := rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self))
 	switch at.Step {
 	case rollout.Staging, rollout.CatchingUp, rollout.Draining, rollout.Restarting: // what was staged may be damaged by now
-		image.Digest, image.Source, image.version = at.Image.Digest, s.Target.Source(at.Image.Digest), at.Image.Version
-		image.LimitRate = s.Target.Target.LimitRate
+		image.Digest, image.Source, image.version = at.Image.Digest, s.RolloutState.Source(at.Image.Digest), at.Image.Version
+		image.LimitRate = s.RolloutState.Target.LimitRate
 	case rollout.Done: // nothing that waits for its turn is lost
 		image = errand{NextImage: f.Next(s), early: true}
 	}
@@ -236,7 +236,7 @@ func Stage(ctx context.Context, source string, rate int64, progress func(string)
 }
 
 // LookAtTag runs `muster rollout published`, which goes by this machine's configuration, too.
-func LookAtTag(ctx context.Context, tag string) (found rollout.Published, err error) {
+func LookAtTag(ctx context.Context, tag string) (found rollout.PublishedTag, err error) {
 	return found, run(ctx, &found, func(string) {}, "rollout", "published", "--", tag)
 }
 

@@ -74,10 +74,10 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if err := r.open(ctx); err != nil {
 		return nil, err
 	}
-	lease := s.Turn(rollout.ForTarget)
+	lease := s.OwnLease(rollout.KindUpgrade)
 	turn := lease.Fence > 0
 	r.look(s, lease)
-	if s.Target.Target.Digest == "" && !turn {
+	if s.RolloutState.Target.Digest == "" && !turn {
 		return nil, r.learn("")
 	}
 	if !turn { // else its own restart would look like somebody's
@@ -86,13 +86,13 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		}
 	}
 	now := s.Rollout(time.Now())
-	at := rollout.LookAt(now, string(s.Self))
+	at := rollout.MachineProgress(now, string(s.Self))
 	switch {
 	case at.Step == rollout.Draining:
 		return r.leave(ctx, s, lease)
 	case at.Step == rollout.Restarting && r.notes.Tried != lease.Fence:
-		now.State = rollout.Apply(now.State, rollout.End{ID: string(s.Self)})
-		wanted := rollout.LookAt(now, string(s.Self)).Image
+		now.State = rollout.Apply(now.State, rollout.ReleaseLease{ID: string(s.Self)})
+		wanted := rollout.MachineProgress(now, string(s.Self)).Image
 		if wanted.Digest != lease.Image.Digest && !r.Inventory.Has(lease.Image.Digest) {
 			// It lost the image and need not find it again: it is back without a restart.
 			return nil, r.note(func(n *notes) { n.Tried = lease.Fence })
@@ -116,7 +116,7 @@ const seesMasters = 15 * time.Second
 // Precedes says why K3s does not start on this machine yet, "" if it may: after months without power it may not fit the
 // masters', and their image comes first (history S39). Nobody is kept waiting for an image that nobody can get.
 func (r *Rollout) Precedes(s *site.Snapshot) string {
-	target := s.Target.Target.Minor
+	target := s.RolloutState.Target.K3sMinor
 	if r.Inventory == nil || target == 0 {
 		return ""
 	}
@@ -132,8 +132,8 @@ func (r *Rollout) Precedes(s *site.Snapshot) string {
 	case !known: // its disk may be full
 		return ""
 	}
-	at := rollout.LookAt(s.Rollout(time.Now()), string(s.Self))
-	if at.Step != rollout.CatchingUp || s.Target.Source(at.Image.Digest) == "" || r.Inventory.IsQuarantined(at.Image.Digest) {
+	at := rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self))
+	if at.Step != rollout.CatchingUp || s.RolloutState.Source(at.Image.Digest) == "" || r.Inventory.IsQuarantined(at.Image.Digest) {
 		return ""
 	}
 	return waits + at.Reason
@@ -147,7 +147,7 @@ func (r *Rollout) say(at rollout.Progress) []string {
 	case rollout.Staging, rollout.CatchingUp:
 		progress, problem := r.Fetch.At()
 		return []string{fmt.Sprintf("this node fetches %s: %s", at.Image.Version, cmp.Or(progress, problem, "it begins"))}
-	case rollout.Stays:
+	case rollout.Skipped:
 		return []string{"this node stays with its image: " + at.Reason}
 	case rollout.Waiting:
 		return []string{fmt.Sprintf("this node restarts into %s in its turn: %s", at.Image.Version, at.Reason)}
@@ -179,7 +179,7 @@ func (r *Rollout) leave(ctx context.Context, s *site.Snapshot, lease rollout.Lea
 		return r.say(rollout.Progress{Step: rollout.Staging, Image: lease.Image}), nil
 	}
 	r.complain("")
-	_, err := s.Decide(ctx, r.Ledger, rollout.Begin{ID: string(s.Self), Fence: lease.Fence})
+	_, err := s.CommitRollout(ctx, r.Ledger, rollout.BeginRestart{ID: string(s.Self), Fence: lease.Fence})
 	return nil, err // the next look tells whether it was committed
 }
 
@@ -231,14 +231,14 @@ func (r *Rollout) look(s *site.Snapshot, lease rollout.Lease) {
 	}
 	r.mu.Lock()
 	said, back := r.said, r.back
-	r.back, r.said.Soaked = 0, 0
-	if lease.Begun && r.notes.Tried == lease.Fence && !r.well.IsZero() && !r.ends() {
+	r.back, r.said.SoakedFence = 0, 0
+	if lease.Started && r.notes.Tried == lease.Fence && !r.well.IsZero() && !r.ends() {
 		r.back = lease.Fence
-		if time.Since(r.well) >= s.Target.Target.Soak {
-			r.said.Soaked = lease.Fence
+		if time.Since(r.well) >= s.RolloutState.Target.Soak {
+			r.said.SoakedFence = lease.Fence
 		}
 	}
-	if lease.Fence == 0 || lease.Begun && r.back > 0 {
+	if lease.Fence == 0 || lease.Started && r.back > 0 {
 		r.said.Problem = ""
 	}
 	changed := r.said != said || r.back != back
@@ -265,15 +265,15 @@ func (r *Rollout) holdIfChanged(ctx context.Context, s *site.Snapshot) (held boo
 	switch {
 	case story == r.notes.Story:
 		return false, nil
-	case chosen == "" || chosen == r.notes.Chosen || s.Target.Target.Is(chosen):
+	case chosen == "" || chosen == r.notes.Chosen || s.RolloutState.Target.Matches(chosen):
 		return false, r.learn(story)
 	}
 	reason := "somebody installed another image there by hand"
 	if strings.HasSuffix(story, upgrade.OutcomeRolledBack) {
 		reason = "somebody rolled it back by hand"
 	}
-	hold := rollout.Hold{ID: string(s.Self), Held: rollout.Held{Reason: reason}}
-	if committed, err := s.Decide(ctx, r.Ledger, hold); err != nil || !committed {
+	hold := rollout.Hold{ID: string(s.Self), HoldInfo: rollout.HoldInfo{Reason: reason}}
+	if committed, err := s.CommitRollout(ctx, r.Ledger, hold); err != nil || !committed {
 		return false, err
 	}
 	r.Event("rollout", "this machine stays as it is until somebody resumes it", reason)
@@ -336,12 +336,12 @@ func (r *Rollout) Tell(f *site.Facts) {
 	defer r.mu.Unlock()
 	_, missing := r.Fetch.At()
 	if r.back > 0 {
-		f.Back = r.back
+		f.CompletedFence = r.back
 	}
 	if r.Fetch.Preload.pending(f.Rollout.Staged) {
 		f.Rollout.Staged = ""
 	}
-	f.Rollout.Soaked = r.said.Soaked
+	f.Rollout.SoakedFence = r.said.SoakedFence
 	f.Rollout.Problem = cmp.Or(r.said.Problem, missing)
 	f.Rollout.K3sMinor, f.Passive.K3sMinor = r.notes.K3s[f.Image], r.notes.K3s[f.Passive.Image]
 }

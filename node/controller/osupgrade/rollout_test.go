@@ -37,8 +37,8 @@ type rolling struct {
 	runDir  string
 	self    peer.ID
 	ledger  *sitetest.Ledger
-	sayings *site.Sayings
-	watch   *site.Watch
+	sayings *site.FactCache
+	watch   *site.Watcher
 
 	// On the disk: images by slot, those that proved good, and the last upgrade.
 	slots map[string]string
@@ -90,7 +90,7 @@ func newRolling(t *testing.T) *rolling {
 	r := &rolling{
 		t: t, dir: t.TempDir(), self: own.ID(), cut: -1, broken: map[string]bool{},
 		sources: map[string]string{"oci:v2": v2, "oci:v3": v3},
-		sayings: site.NewSayings(own.ID(), store, slog.New(slog.DiscardHandler)),
+		sayings: site.NewFactCache(own.ID(), store, slog.New(slog.DiscardHandler)),
 		slots:   map[string]string{upgrade.Active: v1}, good: map[string]bool{v1: true},
 	}
 	id := site.NodeID(r.self)
@@ -106,7 +106,7 @@ func newRolling(t *testing.T) *rolling {
 		sitetest.Record(t, roles.MemberKey(id), 2, roles.MemberRecord{Member: roles.Member{ID: id, Hostname: "box"}}),
 		sitetest.Record(t, roles.RoleKey(id), 3, roles.RoleRecord{Role: roles.Master}),
 	))
-	r.watch = site.NewWatch(r.self, r.ledger, r.sayings, func() *membership.Membership { return nil }, true)
+	r.watch = site.NewWatcher(r.self, r.ledger, r.sayings, func() *membership.Membership { return nil }, true)
 	r.start()
 	return r
 }
@@ -138,7 +138,7 @@ func (r *rolling) start() {
 	})
 	inventory := r.judge.Inventory()
 	r.fetch = &Fetch{
-		Judge: r.judge, Inventory: inventory, Slots: r, Now: r.watch.Now, Changed: nothing, Log: log,
+		Judge: r.judge, Inventory: inventory, Slots: r, Now: r.watch.Snapshot, Changed: nothing, Log: log,
 		Next:    func(*site.Snapshot) site.NextImage { return r.next },
 		Preload: &Preload{Inventory: inventory, Slots: r, K3s: &r.k3s, Root: r.dir, Event: event, Changed: nothing},
 		Stage: func(_ context.Context, source string, _ int64, _ func(string)) (upgrade.Result, error) {
@@ -218,7 +218,7 @@ func (r *rolling) Arm(_ context.Context, id string, _ upgrade.Options) (upgrade.
 		if r.slots[upgrade.Staged] != id {
 			return
 		}
-		require.True(r.t, r.lease().Begun, "an image is armed before its turn")
+		require.True(r.t, r.lease().Started, "an image is armed before its turn")
 		r.slots = map[string]string{upgrade.Active: id, upgrade.Passive: r.boot.Image}
 		r.last, r.tries = &upgrade.LastUpgrade{To: id, Started: time.Now(), Outcome: upgrade.OutcomeStarted}, 0
 	})
@@ -264,13 +264,13 @@ func (r *rolling) decide(made ...rollout.Decision) {
 // pass is five seconds of the machine and of its coordinator. Whoever meets the end of the power ends the boot.
 func (r *rolling) pass() {
 	time.Sleep(5 * time.Second)
-	s, err := r.watch.Now()
+	s, err := r.watch.Snapshot()
 	require.NoError(r.t, err)
 	look := s.Rollout(time.Now())
-	look.Watch = rollout.Watch{}
+	look.Timers = rollout.StepTimers{}
 	if next := rollout.Next(look); len(next) > 0 {
 		r.decide(next...)
-		s, err = r.watch.Now()
+		s, err = r.watch.Snapshot()
 		require.NoError(r.t, err)
 	}
 	for _, run := range []func() error{
@@ -325,7 +325,7 @@ func TestAPowerCutLosesNoRollout(t *testing.T) {
 						return r.boot.Image == v2 && r.good[v2] && len(r.state().Leases) == 0
 					})
 					effects = max(effects, -r.cut)
-					require.Empty(t, r.state().Halted)
+					require.Empty(t, r.state().HaltReason)
 					require.Equal(t, v1, r.slots[upgrade.Passive])
 				})
 			})
@@ -344,14 +344,14 @@ func TestAMachineFetchesAnewWhatItLacksInItsTurn(t *testing.T) {
 				r.decide(target)
 				r.until("the image", func() bool { return r.slots[upgrade.Staged] != "" })
 				if begun {
-					r.decide(rollout.Ready{}, rollout.Grant{ID: r.self.String(), Image: target.Target.Image},
-						rollout.Begin{ID: r.self.String(), Fence: 1})
+					r.decide(rollout.MarkStaged{}, rollout.GrantLease{ID: r.self.String(), Image: target.Target.Image},
+						rollout.BeginRestart{ID: r.self.String(), Fence: 1})
 				}
 				delete(r.slots, upgrade.Staged)
 				r.until("the new image, and nobody who waits", func() bool {
 					return r.boot.Image == v2 && r.good[v2] && len(r.state().Leases) == 0
 				})
-				require.Empty(t, r.state().Halted)
+				require.Empty(t, r.state().HaltReason)
 			})
 		})
 	}
@@ -364,8 +364,8 @@ func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
 		r.until("a good image", r.judge.Settled)
 		r.decide(target)
 		r.until("the image", func() bool { return r.slots[upgrade.Staged] != "" })
-		r.decide(rollout.Ready{}, rollout.Grant{ID: r.self.String(), Image: target.Target.Image},
-			rollout.Begin{ID: r.self.String(), Fence: 1})
+		r.decide(rollout.MarkStaged{}, rollout.GrantLease{ID: r.self.String(), Image: target.Target.Image},
+			rollout.BeginRestart{ID: r.self.String(), Fence: 1})
 		delete(r.slots, upgrade.Staged)
 		delete(r.sources, target.Target.Source)
 		for range 60 {
@@ -375,7 +375,7 @@ func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
 		newer.Revision, newer.Target.Image = "2", rollout.Image{Digest: upgrade.Digest(v3), Version: "v3", Source: "oci:v3"}
 		r.decide(newer)
 		r.until("the newer image", func() bool { return r.boot.Image == v3 && r.good[v3] && len(r.state().Leases) == 0 })
-		require.Empty(t, r.state().Halted)
+		require.Empty(t, r.state().HaltReason)
 	})
 }
 
@@ -401,7 +401,7 @@ func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 		r.decide(target)
 		r.until("its turn", func() bool { return r.lease().Fence == 1 })
 		r.pass()
-		r.decide(rollout.Hold{Held: rollout.Held{Reason: "open day"}})
+		r.decide(rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: "open day"}})
 		for range 60 {
 			r.pass()
 		}
@@ -409,7 +409,7 @@ func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 		r.decide(rollout.Resume{})
 		r.until("its turn", func() bool { return r.lease().Fence == 2 })
 		again := time.Now()
-		r.until("the restart", func() bool { return r.lease().Begun })
+		r.until("the restart", func() bool { return r.lease().Started })
 		require.GreaterOrEqual(t, time.Since(again), 2*time.Minute)
 	})
 }
@@ -428,7 +428,7 @@ func TestAMachineRestartsOnceItsConfigurationLetsIt(t *testing.T) {
 		for range 60 {
 			r.pass()
 		}
-		require.False(t, r.lease().Begun)
+		require.False(t, r.lease().Started)
 		require.Positive(t, asked)
 		require.Contains(t, r.rollout.said.Problem, "the backup is not done", "the site hears why")
 		backup = nil
@@ -443,7 +443,7 @@ func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T)
 		r.broken[v2], r.excused = true, true
 		r.until("a good image", r.judge.Settled)
 		r.decide(target)
-		r.until("the halt", func() bool { return r.state().Halted != "" })
+		r.until("the halt", func() bool { return r.state().HaltReason != "" })
 		require.Equal(t, v1, r.boot.Image)
 		r.broken[v2] = false
 		r.decide(rollout.Resume{})
@@ -523,7 +523,7 @@ func TestAnImageOutOfReachIsNotAskedForAllTheTime(t *testing.T) {
 			return upgrade.Result{}, errors.New("no route to host")
 		}
 		r.decide(target)
-		s, err := r.watch.Now()
+		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
 		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(time.Second) {
 			_, err := r.fetch.Run(t.Context(), s)
@@ -543,11 +543,11 @@ func TestAMachineGoesBackFromABadImageAndSaysSo(t *testing.T) {
 		r.broken[v2] = true
 		r.until("a good image", r.judge.Settled)
 		r.decide(target)
-		r.until("the end of the rollout", func() bool { return r.state().Halted != "" })
+		r.until("the end of the rollout", func() bool { return r.state().HaltReason != "" })
 		require.Equal(t, v1, r.boot.Image)
 		require.Empty(t, r.state().Leases)
 		require.Equal(t, upgrade.Digest(v2), r.state().Quarantine[0].Digest)
-		require.Contains(t, r.state().Halted, "box did not stay with v2 and runs 1. It says: active did not prove good.")
+		require.Contains(t, r.state().HaltReason, "box did not stay with v2 and runs 1. It says: active did not prove good.")
 	})
 }
 
@@ -561,8 +561,8 @@ func TestAnImageThatDoesNotStartHaltsTheRolloutBeforeARestart(t *testing.T) {
 		}
 		r.until("a good image", r.judge.Settled)
 		r.decide(target)
-		r.until("the end of the rollout", func() bool { return r.state().Halted != "" })
-		require.Contains(t, r.state().Halted, "box does not take v2: image cannot be booted: /bin/sh: is missing. ")
+		r.until("the end of the rollout", func() bool { return r.state().HaltReason != "" })
+		require.Contains(t, r.state().HaltReason, "box does not take v2: image cannot be booted: /bin/sh: is missing. ")
 		require.Zero(t, r.state().Fence, "somebody had a turn")
 		require.Equal(t, v1, r.boot.Image)
 	})
@@ -586,7 +586,7 @@ func TestAnUpgradeByHandHoldsItsMachine(t *testing.T) {
 		}
 		require.Equal(t, v3, r.boot.Image)
 		require.Equal(t, "somebody installed another image there by hand", r.state().Holds[r.self.String()].Reason)
-		s, err := r.watch.Now()
+		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
 		said, err := r.rollout.Run(t.Context(), s)
 		require.NoError(t, err)
@@ -600,7 +600,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRolling(t)
 		r.until("a good image", r.judge.Settled)
-		r.decide(target, rollout.Hold{Held: rollout.Held{Reason: "open day"}})
+		r.decide(target, rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: "open day"}})
 		r.slots = map[string]string{upgrade.Active: v3, upgrade.Passive: v1}
 		r.last = &upgrade.LastUpgrade{To: v3, Started: time.Now(), Outcome: upgrade.OutcomeStarted}
 		r.start()
@@ -608,7 +608,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 		r.decide(rollout.Resume{ID: r.self.String()})
 		require.NoError(t, r.rollout.note(func(n *notes) { n.K3s = map[string]int{upgrade.Digest(v1): 36} }))
 		r.start()
-		s, err := r.watch.Now()
+		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
 		_, err = r.rollout.Run(t.Context(), s) // before the judge has looked
 		require.NoError(t, err)
@@ -641,17 +641,17 @@ func TestAnAgentThatEndsBeforeTheRestartHasNotReturned(t *testing.T) {
 		r := newRolling(t)
 		r.until("a good image", r.judge.Settled)
 		r.decide(target)
-		r.until("its turn", func() bool { return r.lease().Begun })
+		r.until("its turn", func() bool { return r.lease().Started })
 		require.NoError(t, os.WriteFile(r.runDir+"/"+endsFile, nil, 0o600))
 		require.NoError(t, r.rollout.note(func(n *notes) { n.Tried = r.lease().Fence }))
-		s, err := r.watch.Now()
+		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
 		said, err := r.rollout.Run(t.Context(), s)
 		require.NoError(t, err)
 		require.Equal(t, []string{restart.ErrRestarting.Error()}, said)
 		var f site.Facts
 		r.rollout.Tell(&f)
-		require.Zero(t, f.Back)
+		require.Zero(t, f.CompletedFence)
 	})
 }
 
@@ -661,11 +661,11 @@ func TestS39AMachineFromAnotherTimeLooksAtTheMastersBeforeItStartsK3s(t *testing
 		r := newRolling(t)
 		r.until("a good image", r.judge.Settled)
 		start := target
-		start.Target.Minor = 34
+		start.Target.K3sMinor = 34
 		r.decide(start)
 		waits := func(own map[string]int) string {
 			require.NoError(t, r.rollout.note(func(n *notes) { n.K3s = own }))
-			s, err := r.watch.Now()
+			s, err := r.watch.Snapshot()
 			require.NoError(t, err)
 			return r.rollout.Precedes(s)
 		}

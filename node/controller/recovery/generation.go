@@ -160,7 +160,7 @@ func (g *Generation) awaitsConfirmation(s *site.Snapshot, behind []peer.ID) []st
 		return nil
 	}
 	return []string{fmt.Sprintf("the recovery on this node is not followed by %s, for lack of a confirmation with a key known there. %s",
-		roles.Enumerate(roles.Names(behind, g.Name)), api.HowToConfirm(recovery.Statement().String(), g.Name(g.Host.ID())))}
+		roles.JoinNames(roles.SortedNames(behind, g.Name)), api.ConfirmationHint(recovery.Statement().String(), g.Name(g.Host.ID())))}
 }
 
 // Yields says that this node has to give way to another generation before it may start Kubernetes, "" if not.

@@ -135,7 +135,7 @@ func (in RecoveryInput) isMaster() bool { return in.State.Roles[site.NodeID(in.S
 // joined the cluster, or has wiped and not joined again, is one by name only: to go on
 // from it would have all others wipe the data that there is.
 func (in RecoveryInput) holds(id peer.ID) bool {
-	epoch, tenure := in.State.Epoch, in.State.Tenures[site.NodeID(id)]
+	epoch, tenure := in.State.Epoch, in.State.RoleGenerations[site.NodeID(id)]
 	switch {
 	case !in.State.Roles[site.NodeID(id)].IsMaster():
 		return false
@@ -157,8 +157,8 @@ func (in RecoveryInput) Plan() api.RecoveryPlan {
 		Site: own.ID, From: generations.Format(own.Generation),
 		Generation: fmt.Sprint(generations.Number(in.highest()) + 1),
 		Node:       in.Name(in.Self), NodeID: in.Self.String(), Source: in.Name(in.Source()), Index: in.From.View().Index(),
-		Copies: []api.RecoveryCopy{}, Masters: []string{in.Name(in.Self)}, Lost: []string{}, Loses: []string{},
-		Refused: []string{}, NeedsConfirmation: in.Found == nil && !slices.Contains(ledger.Masters(in.Own), in.Self),
+		Copies: []api.RecoveryCopy{}, Masters: []string{in.Name(in.Self)}, LostMasters: []string{}, LostData: []string{},
+		Blockers: []string{}, NeedsConfirmation: in.Found == nil && !slices.Contains(ledger.Masters(in.Own), in.Self),
 	}
 	for _, s := range in.Sightings {
 		p.Copies = append(p.Copies, api.RecoveryCopy{
@@ -172,12 +172,12 @@ func (in RecoveryInput) Plan() api.RecoveryPlan {
 		case in.reached(id):
 			p.Masters = append(p.Masters, in.Name(id))
 		default:
-			p.Lost = append(p.Lost, in.Name(id))
+			p.LostMasters = append(p.LostMasters, in.Name(id))
 		}
 	}
 	p.Kubernetes = in.kubernetes()
-	p.Loses = in.loses(p)
-	p.Refused = in.refusals()
+	p.LostData = in.loses(p)
+	p.Blockers = in.refusals()
 	return p
 }
 
@@ -235,17 +235,17 @@ func (in RecoveryInput) refusals() []string {
 	}
 	if what := in.unvouched(); len(what) > 0 {
 		all = append(all, fmt.Sprintf("the newest copy is that of the worker %s, and no master confirms its changes to %s: bring a master with it in reach, or say --lose-newer to go on from what masters have",
-			in.Name(in.Source()), roles.Enumerate(what)))
+			in.Name(in.Source()), roles.JoinNames(what)))
 	}
 	if in.holds(in.Self) {
 		if in.Damaged {
 			for _, id := range in.masters() {
-				if id != in.Self && in.reached(id) && in.holds(id) && !in.Facts[id].Kubernetes.Damaged {
+				if id != in.Self && in.reached(id) && in.holds(id) && !in.Facts[id].Kubernetes.Corrupt {
 					all = append(all, fmt.Sprintf("this master's datastore is damaged, and that of %s is not: run `muster ledger recover` there", in.Name(id)))
 				}
 			}
 		}
-		if in.Serving && in.Voters != 1 && in.State.KeepsEtcd() && len(in.masters()) > 1 {
+		if in.Serving && in.Voters != 1 && in.State.UsesEtcd() && len(in.masters()) > 1 {
 			all = append(all, "this node's Kubernetes API answers, so etcd has its majority and the other masters' machines run: start their agents instead")
 		}
 		return slices.Compact(all)
@@ -270,7 +270,7 @@ func (in RecoveryInput) refusals() []string {
 // master has: what that one wrote alone, or everything, if this one was about to join it. If the disk of the other one is
 // lost, nothing else ends the wait.
 func (in RecoveryInput) strands() bool {
-	return in.State.ThirdVote.Placed() && (in.Behind || !in.holds(in.Self)) && !in.Serving && !slices.ContainsFunc(in.State.Holders(), func(id roles.NodeID) bool {
+	return in.State.Tiebreaker.IsAssigned() && (in.Behind || !in.holds(in.Self)) && !in.Serving && !slices.ContainsFunc(in.State.Masters(), func(id roles.NodeID) bool {
 		other, err := site.PeerOf(id)
 		return err != nil || other != in.Self && in.reached(other)
 	})
@@ -309,7 +309,7 @@ func (in RecoveryInput) kubernetes() string {
 	case !in.holds(in.Self):
 		return in.copied() + "Kubernetes begins anew on this node, EMPTY: what it had stored was on the lost masters. Every node wipes and joins the new cluster; local volumes are moved aside. " +
 			"A snapshot of the lost etcd belongs to the lost cluster's keys and cannot be restored into the new one: apply your manifests again."
-	case in.State.KeepsEtcd() && len(in.masters()) > 1:
+	case in.State.UsesEtcd() && len(in.masters()) > 1:
 		return "Kubernetes goes on with what this node's etcd holds: its API stops for a minute while K3s runs with --cluster-reset, pods run on. The other masters wipe, and join it as new members; workers start K3s again. " +
 			"Workers that take the places of lost masters wipe first, but for local volumes: their pods end. " +
 			"Node objects of machines that never return are yours to delete (kubectl delete node)."
@@ -320,9 +320,9 @@ func (in RecoveryInput) kubernetes() string {
 // copied says who keeps a copy of what the lost masters had stored, "" if nobody does.
 func (in RecoveryInput) copied() string {
 	for _, id := range in.masters() {
-		if kept := in.Facts[id].Kubernetes.Copied; kept.On != "" {
+		if kept := in.Facts[id].Kubernetes.Backup; kept.Node != "" {
 			return fmt.Sprintf("%s keeps a copy of what Kubernetes had stored, of %s: to go on from it, run `muster cluster restore` there, and not this. After this the copy is worth nothing. ",
-				site.NameOf(kept.On, in.Name), kept.Taken.Local().Format(time.DateTime))
+				site.NameOf(kept.Node, in.Name), kept.CreatedAt.Local().Format(time.DateTime))
 		}
 	}
 	return ""
@@ -332,16 +332,16 @@ func (in RecoveryInput) copied() string {
 func (in RecoveryInput) loses(p api.RecoveryPlan) []string {
 	all := []string{fmt.Sprintf(
 		"decisions after %d of generation %s, if there were any that no node in reach has heard of", p.Index, p.From)}
-	if len(p.Lost) > 0 {
+	if len(p.LostMasters) > 0 {
 		all = append(all, fmt.Sprintf("%s stop being masters. None of them may come back unwiped where it cannot see this node: they would decide for themselves. "+
 			"Where they see it they give way, and a server among them wipes its Kubernetes data before it starts it",
-			roles.Enumerate(p.Lost)))
+			roles.JoinNames(p.LostMasters)))
 	}
-	if len(p.Lost) > 0 && in.State.KeepsEtcd() && in.holds(in.Self) && !in.HadAll.IsZero() {
+	if len(p.LostMasters) > 0 && in.State.UsesEtcd() && in.holds(in.Self) && !in.HadAll.IsZero() {
 		all = append(all, fmt.Sprintf("what %s wrote to Kubernetes without this master, which had everything until %s",
-			roles.Enumerate(p.Lost), in.HadAll.Local().Format(time.DateTime)))
+			roles.JoinNames(p.LostMasters), in.HadAll.Local().Format(time.DateTime)))
 	}
-	if len(in.masters()) > 1 && in.State.KeepsEtcd() && in.holds(in.Self) {
+	if len(in.masters()) > 1 && in.State.UsesEtcd() && in.holds(in.Self) {
 		for _, id := range in.masters() {
 			if id != in.Self && in.reached(id) && in.holds(id) {
 				all = append(all, fmt.Sprintf("what only %s's etcd has stored: if this master was cut off while the others still had a majority, run `muster ledger recover` there instead", in.Name(id)))
@@ -350,7 +350,7 @@ func (in RecoveryInput) loses(p api.RecoveryPlan) []string {
 	}
 	if len(in.ignored) > 0 {
 		all = append(all, fmt.Sprintf("what the unapproved workers %s may have: they report newer decisions or a quorum, which is ignored",
-			roles.Enumerate(roles.Names(in.ignored, in.Name))))
+			roles.JoinNames(roles.SortedNames(in.ignored, in.Name))))
 	}
 	if r := in.State.Replacement; r != nil {
 		if old, err := site.PeerOf(r.Old); err == nil {
@@ -381,13 +381,13 @@ func (in RecoveryInput) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error
 	}
 	role := func(id peer.ID, role roles.Role, reason string) {
 		key := roles.RoleKey(site.NodeID(id))
-		// A node that is no master any more wipes its old data (roles.Tenure).
+		// A node that is no master any more wipes its old data (roles.RoleGeneration).
 		next := roles.RoleRecord{Role: role, Reason: reason}
 		if old, ok, err := roles.Read[roles.RoleRecord](in.From.View(), key); ok && err == nil {
-			next.Tenure, next.Cleared = old.Value.Tenure, old.Value.Cleared
+			next.RoleGeneration, next.Cleared = old.Value.RoleGeneration, old.Value.Cleared
 		}
 		if id != in.Self || in.Found != nil {
-			next.Tenure++
+			next.RoleGeneration++
 		}
 		set(key)(roles.EncodeRecord(next))
 	}
@@ -406,18 +406,18 @@ func (in RecoveryInput) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error
 	if in.State.Replacement != nil {
 		o.Changes = append(o.Changes, decisions.Op{Key: roles.KeyReplacement, Delete: true})
 	}
-	if third := in.State.ThirdVote; third != nil { // its ballots are for those who decided before
-		set(roles.KeyThirdVote)(roles.EncodeRecord(roles.ThirdVote{N: third.N}))
+	if third := in.State.Tiebreaker; third != nil { // its ballots are for those who decided before
+		set(roles.KeyTiebreaker)(roles.EncodeRecord(roles.Tiebreaker{N: third.N}))
 	}
-	if in.State.Restore.UnderWay() && in.Found == nil { // the cluster goes on with what this node holds
+	if in.State.Restore.InProgress() && in.Found == nil { // the cluster goes on with what this node holds
 		record, _, err := roles.Read[roles.Restore](view, roles.KeyRestore)
 		all = errors.Join(all, err)
-		record.Value.Step = roles.RestoreCalledOff
+		record.Value.Step = roles.RestoreCancelled
 		set(roles.KeyRestore)(record.Encode())
 	}
 	if in.holds(in.Self) {
 		o.Record.Kept = []string{in.Self.String()}
-		if epoch := in.State.Epoch; epoch != nil && epoch.Formed && in.State.KeepsEtcd() && len(in.masters()) > 1 {
+		if epoch := in.State.Epoch; epoch != nil && epoch.Formed && in.State.UsesEtcd() && len(in.masters()) > 1 {
 			// Its etcd goes on alone: the control plane forms anew around it.
 			record, _, err := roles.Read[roles.Epoch](view, roles.KeyEpoch)
 			all = errors.Join(all, err)
@@ -455,7 +455,7 @@ func (in RecoveryInput) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error
 		}
 		// Sealed to who is gone.
 		for _, name := range []string{
-			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretBallots, roles.SecretSnapshotKey,
+			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretVoteStateKey, roles.SecretSnapshotKey,
 			roles.SecretWitness,
 		} {
 			text, kept := known[name]
@@ -491,7 +491,7 @@ func (in RecoveryInput) nextAddress() uint64 {
 		}
 		n, err := roles.AddressNumber(in.State.Policy.Range, f.Address)
 		plausible := err == nil && n < in.State.NextAddress+maxLostAddresses
-		allowed := !roles.ReservedForApproved(in.State.Policy.Range, n) || roles.IsApproved(in.Own, site.NodeID(id))
+		allowed := !roles.IsReservedForApproved(in.State.Policy.Range, n) || roles.IsApproved(in.Own, site.NodeID(id))
 		if plausible && allowed {
 			next = max(next, n+1)
 		}

@@ -18,26 +18,26 @@ func TestRecovery_TakesOnlyUnprivilegedChangesFromAWorker(t *testing.T) {
 	const joined = "12D3KooWHFd1gyNYFqxt7ke9FY2VoVVWY2XSPhvL9vg2pB6wQGfa"
 	own := sitetest.Site(t)
 	changes := func(key string, value any) []string {
-		return privilegedChanges(own, own.With([]roles.Written{{Key: key, Value: sitetest.Record(t, key, 0, value).Value}}))
+		return privilegedChanges(own, own.With([]roles.Mutation{{Key: key, Value: sitetest.Record(t, key, 0, value).Value}}))
 	}
 	require.Empty(t, privilegedChanges(own, own))
 	require.Empty(t, changes(roles.NameKey(sitetest.B), roles.Name{Name: "b"}))
 	require.Empty(t, changes(roles.RoleKey(joined), roles.RoleRecord{Role: roles.Worker}))
 	for key, value := range map[string]any{
-		roles.RoleKey(sitetest.B):     roles.RoleRecord{Role: roles.MasterHA},
-		roles.RoleKey(joined):         roles.RoleRecord{Role: roles.MasterHA},
-		roles.NameKey(sitetest.A):     roles.Name{Name: "taken"},
-		roles.ApprovalKey(joined):     roles.Approval{},
-		roles.KeyEnrolment:            roles.Enrolment{Epoch: 1},
-		roles.KeyRollout:              rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:evil"})}),
-		roles.OperatorKey(sitetest.B): roles.Operator{Right: roles.RightAdmin},
-		roles.KeyConfiguration:        roles.Configuration{Target: "a"},
-		roles.DNSKey("registry"):      roles.DNS{A: []string{"192.0.2.1"}},
-		"a future kind":               struct{}{},
+		roles.RoleKey(sitetest.B): roles.RoleRecord{Role: roles.MasterHA},
+		roles.RoleKey(joined):     roles.RoleRecord{Role: roles.MasterHA},
+		roles.NameKey(sitetest.A): roles.Name{Name: "taken"},
+		roles.ApprovalKey(joined): roles.Approval{},
+		roles.KeyEnrolment:        roles.Enrolment{Epoch: 1},
+		roles.KeyRollout:          rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:evil"})}),
+		roles.UserKey(sitetest.B): roles.User{Level: roles.LevelAdmin},
+		roles.KeyConfiguration:    roles.Configuration{Target: "a"},
+		roles.DNSKey("registry"):  roles.DNS{A: []string{"192.0.2.1"}},
+		"a future kind":           struct{}{},
 	} {
 		require.Equal(t, []string{key}, changes(key, value))
 	}
-	deleted := own.With([]roles.Written{{Key: roles.MemberKey(sitetest.B)}})
+	deleted := own.With([]roles.Mutation{{Key: roles.MemberKey(sitetest.B)}})
 	require.Equal(t, []string{roles.MemberKey(sitetest.B)}, privilegedChanges(own, deleted))
 }
 
@@ -62,7 +62,7 @@ func TestRecovery_IgnoresUnapprovedWorkers(t *testing.T) {
 		require.Equal(t, self, in.Source())
 		require.Empty(t, in.refusals())
 		require.Zero(t, in.highest())
-		approved := sitetest.Site(t).With([]roles.Written{{Key: roles.ApprovalKey(sitetest.B), Value: []byte("{}")}})
+		approved := sitetest.Site(t).With([]roles.Mutation{{Key: roles.ApprovalKey(sitetest.B), Value: []byte("{}")}})
 		require.Len(t, input(approved).Sightings, 2)
 	}
 }
@@ -95,7 +95,7 @@ func TestAMasterWhoseEtcdWaitsForALostDiskMayGoOn(t *testing.T) {
 		Self: self, Status: ledger.Status{Voters: []peer.ID{self, other}}, LoseNewer: true, Behind: true,
 		State: roles.State{Roles: map[roles.NodeID]roles.Role{
 			site.NodeID(self): roles.MasterInit, site.NodeID(other): roles.MasterHA,
-		}, Members: []roles.Member{{ID: site.NodeID(self)}, {ID: site.NodeID(other)}}, ThirdVote: &roles.ThirdVote{Witness: "w"}},
+		}, Members: []roles.Member{{ID: site.NodeID(self)}, {ID: site.NodeID(other)}}, Tiebreaker: &roles.Tiebreaker{Witness: "w"}},
 		Sightings: []ledger.SurveyResult{{Node: self, Voter: true, Coordinator: self.String()}},
 		Name:      func(peer.ID) string { return "kiosk-2" },
 	}

@@ -59,8 +59,8 @@ func (d *Departure) Take(ctx context.Context, s *site.Snapshot) (waiting string)
 	if time.Since(d.Since) < seesOthers {
 		return "it has to see the others first"
 	}
-	if third := s.State.ThirdVote; third != nil && third.Keeper != "" && len(s.State.Holders()) == 2 &&
-		(third.Keeper == s.Self || third.Member == "" && s.State.KeepsEtcd()) {
+	if third := s.State.Tiebreaker; third != nil && third.StoreNode != "" && len(s.State.Masters()) == 2 &&
+		(third.StoreNode == s.Self || third.EtcdMember == "" && s.State.UsesEtcd()) {
 		return "the other master has to keep the third vote first"
 	}
 	if !d.prepared && time.Since(d.tried) >= prepareAgain {
@@ -83,7 +83,7 @@ func (d *Departure) Take(ctx context.Context, s *site.Snapshot) (waiting string)
 			return "another master has to take over the coordination: " + err.Error()
 		}
 	}
-	if s.State.Roles[s.Self].IsMaster() && s.State.KeepsEtcd() {
+	if s.State.Roles[s.Self].IsMaster() && s.State.UsesEtcd() {
 		_ = d.Yield(ctx) // without it writes wait for a moment
 	}
 	return ""

@@ -37,7 +37,7 @@ type nextBooter interface {
 func (r *Reboot) Ask(ctx context.Context, s *site.Snapshot, force, well bool) (api.RebootState, error) {
 	_, asked := r.Wish.asked()
 	_, back := r.Turns.Facts(well)
-	if !asked && s.Turn(rollout.ForRestart).Begun && back == 0 {
+	if !asked && s.OwnLease(rollout.KindReboot).Started && back == 0 {
 		return api.RebootState{
 			Reason: "this machine has restarted and is not well yet, and the site does without it already",
 		}, nil
@@ -46,16 +46,16 @@ func (r *Reboot) Ask(ctx context.Context, s *site.Snapshot, force, well bool) (a
 		return api.RebootState{}, err
 	}
 	r.Event("reboot", "asked to restart this machine", "")
-	return api.RebootState{Asked: true, Reason: r.Turns.Why(s)}, nil
+	return api.RebootState{Requested: true, Reason: r.Turns.Why(s)}, nil
 }
 
 // Run takes the next step towards the restart.
 func (r *Reboot) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.Turn(rollout.ForTarget).Fence+s.Turn(rollout.ForConfiguration).Fence > 0 {
+	if s.OwnLease(rollout.KindUpgrade).Fence+s.OwnLease(rollout.KindConfiguration).Fence > 0 {
 		return nil, nil // it restarts in a rollout or for a configuration, which have its pods leave
 	}
 	asked, wanted := r.Wish.asked()
-	turn := s.Turn(rollout.ForRestart)
+	turn := s.OwnLease(rollout.KindReboot)
 	var cordoned error
 	if turn.Fence == 0 || !wanted {
 		cordoned = r.Departure.Stay(ctx, s)
@@ -66,17 +66,17 @@ func (r *Reboot) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	switch {
 	case r.stays != "":
 		return []string{r.stays}, cordoned
-	case !wanted && s.Turn(rollout.ForK3s).Begun:
+	case !wanted && s.OwnLease(rollout.KindK3sRestart).Started:
 		return []string{
 			"K3s has restarted on this node, and others that want to restart wait until it is well",
 		}, cordoned
-	case !wanted && turn.Begun:
+	case !wanted && turn.Started:
 		return []string{"this node has restarted, and others that want to wait until it is well"}, cordoned
 	case !wanted:
 		return nil, cordoned
-	case turn.Begun && asked.Fence == turn.Fence:
+	case turn.Started && asked.Fence == turn.Fence:
 		return r.now(ctx)
-	case turn.Fence > 0 && !turn.Begun && !r.Turns.AsksForK3s():
+	case turn.Fence > 0 && !turn.Started && !r.Turns.AsksForK3s():
 		return r.prepare(ctx, s, turn, asked)
 	}
 	why := cmp.Or(r.Turns.Why(s), "the coordinator has to say that it may")
@@ -86,15 +86,15 @@ func (r *Reboot) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 // prepare restarts this machine once its pods have left, another master coordinates, and it is
 // committed that it restarts.
 func (r *Reboot) prepare(ctx context.Context, s *site.Snapshot, turn rollout.Lease, asked wish) ([]string, error) {
-	if s.State.ReplacesMaster() { // it was decided at the same time as this node's turn
+	if s.State.IsReplacingMaster() { // it was decided at the same time as this node's turn
 		return []string{"this node restarts once the replacement of another master is done"}, nil
 	}
-	if !s.Office.IsZero() { // the turn may be its own, of before another master was lost
+	if !s.LeaderSince.IsZero() { // the turn may be its own, of before another master was lost
 		if why := r.Turns.Why(s); why != "" {
 			return []string{"this node restarts in its turn: " + why}, nil
 		}
 	}
-	barred := s.Target.Failure(rollout.ForRestart, asked.Image).On != "" && !asked.Force
+	barred := s.RolloutState.Failure(rollout.KindReboot, asked.Image).Node != "" && !asked.Force
 	if image := r.Slots.NextBoot(ctx); image != asked.Image || barred {
 		// Another one was installed since it asked, and the site may mind.
 		_, err := r.Wish.renew(wish{Image: image, Force: asked.Force})

@@ -26,8 +26,8 @@ func (p *homePods) Return(context.Context, *site.Snapshot) error {
 
 func TestAMachineThatDoesNotRestartGivesItsTurnBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turn := rollout.Lease{Fence: 3, Kind: rollout.ForRestart, Begun: true}
-		now := &site.Snapshot{Self: "a", Target: rollout.State{Leases: map[string]rollout.Lease{"a": turn}}}
+		turn := rollout.Lease{Fence: 3, Kind: rollout.KindReboot, Started: true}
+		now := &site.Snapshot{Self: "a", RolloutState: rollout.State{Leases: map[string]rollout.Lease{"a": turn}}}
 		w := OpenWish(t.TempDir(), func() rollout.Lease { return turn }, func() {})
 		require.NoError(t, w.Ask("", false))
 		_, err := w.renew(wish{Fence: 3})

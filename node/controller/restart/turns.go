@@ -19,7 +19,7 @@ import (
 type Turns struct {
 	Ledger site.Proposer
 	// Wish is what this machine asks for, and the fence of the turn in which this boot ends, 0 while it goes on.
-	Wish func() (rollout.Wish, uint64)
+	Wish func() (rollout.RestartRequest, uint64)
 	// Configured tells whether this machine has done what a turn for a configuration was for.
 	Configured func(fence uint64) bool
 	// Proved tells that the image which runs and the configuration are good, or that none was tried.
@@ -38,16 +38,16 @@ func (t *Turns) Why(s *site.Snapshot) string {
 	now := s.Rollout(time.Now())
 	for _, m := range now.Machines {
 		if m.ID == string(t.Self) { // it may have been asked just now
-			m.Wish = t.wish()
+			m.Request = t.wish()
 		}
 	}
-	return rollout.Why(now, string(t.Self))
+	return rollout.RequestWaitReason(now, string(t.Self))
 }
 
 // Begin commits that this machine restarts in its turn, or that its K3s does, and that no master is replaced meanwhile.
 // It has not begun when the turn was taken back, or somebody else has written the record.
 func (t *Turns) Begin(ctx context.Context, s *site.Snapshot, turn rollout.Lease) (begun bool, err error) {
-	begun, err = s.Decide(ctx, t.Ledger, rollout.Begin{ID: string(t.Self), Fence: turn.Fence})
+	begun, err = s.CommitRollout(ctx, t.Ledger, rollout.BeginRestart{ID: string(t.Self), Fence: turn.Fence})
 	if errors.Is(err, ledger.ErrRefused) {
 		return false, nil
 	}
@@ -70,9 +70,9 @@ func (t *Turns) SetSteady(is bool) (was bool) { return t.steady.Swap(is) }
 // Steady reports whether K3s on this master has served for a while.
 func (t *Turns) Steady() bool { return t.steady.Load() }
 
-func (t *Turns) wish() rollout.Wish {
+func (t *Turns) wish() rollout.RestartRequest {
 	if t.asksForK3s.Load() { // first, for it never waits for an image
-		return rollout.Wish{Kind: rollout.ForK3s}
+		return rollout.RestartRequest{Kind: rollout.KindK3sRestart}
 	}
 	wish, _ := t.Wish()
 	return wish
@@ -80,19 +80,19 @@ func (t *Turns) wish() rollout.Wish {
 
 // Facts are what the coordinator needs to know of this node's restarts: what it asks for, and the fence of the turn from
 // which it has returned. well says that the node is healthy in its role.
-func (t *Turns) Facts(well bool) (wish rollout.Wish, back uint64) {
+func (t *Turns) Facts(well bool) (wish rollout.RestartRequest, back uint64) {
 	_, ends := t.Wish()
 	wish = t.wish()
-	if !well && wish.Kind != rollout.ForK3s { // K3s gets no better before that restart
+	if !well && wish.Kind != rollout.KindK3sRestart { // K3s gets no better before that restart
 		return wish, 0
 	}
 	// The turn is read before K3s is asked for, which counts as away from before the decision says so.
 	view, state, err := t.Decisions()
-	turn := site.LeaseIn(view, t.Self)
+	turn := site.LeaseOf(view, t.Self)
 	// This boot has returned from a turn in which it did not begin. A restart of K3s alone tries no image.
-	returned := turn.Kind == rollout.ForK3s || turn.Kind == rollout.ForRestart && ends != turn.Fence && t.Proved() ||
-		turn.Kind == rollout.ForConfiguration && t.Configured(turn.Fence)
-	if err == nil && turn.Begun && returned && t.k3sIsBack(state) {
+	returned := turn.Kind == rollout.KindK3sRestart || turn.Kind == rollout.KindReboot && ends != turn.Fence && t.Proved() ||
+		turn.Kind == rollout.KindConfiguration && t.Configured(turn.Fence)
+	if err == nil && turn.Started && returned && t.k3sIsBack(state) {
 		return wish, turn.Fence
 	}
 	return wish, 0

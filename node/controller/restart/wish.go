@@ -32,7 +32,7 @@ type Wish struct {
 }
 
 type wish struct {
-	Image string `json:"image,omitempty"` // as in plan.Wish
+	Image string `json:"image,omitempty"` // as in plan.RestartRequest
 	Force bool   `json:"force,omitempty"`
 	// Fence is that of the turn in which this boot ends. Once it is set, nothing takes the restart back.
 	Fence uint64 `json:"fence,omitempty"`
@@ -52,12 +52,12 @@ func OpenWish(runDir string, turn func() rollout.Lease, changed func()) *Wish {
 }
 
 // Facts are what the site needs to know of it, and the fence of the turn in which this boot ends, 0 while it goes on.
-func (w *Wish) Facts() (rollout.Wish, uint64) {
+func (w *Wish) Facts() (rollout.RestartRequest, uint64) {
 	now, asked := w.asked()
 	if !asked {
-		return rollout.Wish{}, 0
+		return rollout.RestartRequest{}, 0
 	}
-	return rollout.Wish{Kind: rollout.ForRestart, Image: now.Image, Force: now.Force}, now.Fence
+	return rollout.RestartRequest{Kind: rollout.KindReboot, Image: now.Image, Force: now.Force}, now.Fence
 }
 
 func (w *Wish) asked() (wish, bool) {

@@ -10,13 +10,13 @@ import (
 
 func TestAWishForARestartOutlivesTheAgentAndIsTakenBackUntilItHasBegun(t *testing.T) {
 	dir, changes := t.TempDir(), 0
-	turn := rollout.Lease{Fence: 3, Kind: rollout.ForRestart, Begun: true}
+	turn := rollout.Lease{Fence: 3, Kind: rollout.KindReboot, Started: true}
 	open := func() *Wish { return OpenWish(dir, func() rollout.Lease { return turn }, func() { changes++ }) }
 	w := open()
 	require.NoError(t, w.TakeBack(), "nobody asked")
 	require.NoError(t, w.Ask("v2", true))
 	f, fence := open().Facts()
-	require.Equal(t, rollout.Wish{Kind: rollout.ForRestart, Image: "v2", Force: true}, f,
+	require.Equal(t, rollout.RestartRequest{Kind: rollout.KindReboot, Image: "v2", Force: true}, f,
 		"an agent that is started again knows")
 	require.Zero(t, fence)
 	require.NoError(t, w.TakeBack(), "that is the turn of before")

@@ -22,7 +22,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// ThirdVote gives two masters the vote that decides which of them goes on when they lose each other: in the ledger, and
+// Tiebreaker gives two masters the vote that decides which of them goes on when they lose each other: in the ledger, and
 // in their etcd. A witness keeps what the vote has promised (package witness).
 type ThirdVote struct {
 	Ledger  ThirdVoteLedger
@@ -97,7 +97,7 @@ const (
 
 // Tell puts into this node's facts whether its etcd, or its ledger, goes on without the other master's.
 func (t *ThirdVote) Tell(f *site.Facts) {
-	f.Kubernetes.Alone = t.alone.Load() || t.Ledger.Status().Solo
+	f.Kubernetes.Degraded = t.alone.Load() || t.Ledger.Status().Solo
 }
 
 // Behind tells whether the other master's etcd goes on alone, and this one lacks what was written since.
@@ -108,14 +108,14 @@ func (t *ThirdVote) Close() { t.Ballots.Close() }
 
 // Run has this master vote with the third, and on the coordinator makes the third what it has to be.
 func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	third := s.State.ThirdVote
+	third := s.State.Tiebreaker
 	if !s.State.Roles[s.Self].IsMaster() {
 		t.leave()
 		t.former = nil // the masters look after them
 		t.Close()
 		return nil, t.Voice.End()
 	}
-	if !third.Placed() {
+	if !third.IsAssigned() {
 		t.leave()
 		var err error
 		if t.forget(ctx, third) {
@@ -131,30 +131,30 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 		return nil, err // the coordinator seals it to this node
 	}
 	place, err := witness.ParsePublicSpec(third.Witness)
-	if third.Keeper != "" {
-		place, err = t.ownWitness(ctx, s, third.Keeper, []byte(keys.Site))
+	if third.StoreNode != "" {
+		place, err = t.ownWitness(ctx, s, third.StoreNode, []byte(keys.Site))
 	}
 	if err != nil {
 		return nil, err
 	}
 	t.countWith(place, keys, *third)
 	var failed error
-	if !s.Office.IsZero() {
+	if !s.LeaderSince.IsZero() {
 		failed = t.carryOn(ctx, s, *third)
 	}
-	if !third.Kept {
+	if !third.Stored {
 		return nil, failed
 	}
 	t.Ledger.SetTiebreaker(third.N, t.decisions.Do)
-	settled := third.Member != "" || !s.State.KeepsEtcd()
-	if settled && t.forget(ctx, third) && third.Keeper != s.Self {
+	settled := third.EtcdMember != "" || !s.State.UsesEtcd()
+	if settled && t.forget(ctx, third) && third.StoreNode != s.Self {
 		// Nobody counts any more with a vote that this master has kept before.
 		if err := t.Ballots.Forget(); err != nil {
 			return nil, errors.Join(failed, err)
 		}
 	}
-	if third.Member != "" {
-		etcdMember, err := strconv.ParseUint(third.Member, 16, 64)
+	if third.EtcdMember != "" {
+		etcdMember, err := strconv.ParseUint(third.EtcdMember, 16, 64)
 		if err == nil {
 			err = t.Voice.Speak(etcdMember, place, keys.SecretOf("etcd", third.N))
 		}
@@ -167,7 +167,7 @@ func (t *ThirdVote) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 }
 
 // countWith begins this node's part in a third vote.
-func (t *ThirdVote) countWith(place witness.Spec, keys member.BallotKeys, third roles.ThirdVote) {
+func (t *ThirdVote) countWith(place witness.Spec, keys member.BallotKeys, third roles.Tiebreaker) {
 	if t.former == nil && third.Witness != "" {
 		// The agent before this one may have ended before the witness forgot the last vote.
 		t.former = [][2]*ballot{ballotsOf(place, keys, third.N-1)}
@@ -216,9 +216,9 @@ func (t *ThirdVote) leave() {
 // forget has the witness forget the votes before this one, once etcd and Raft have let them go. It returns false while
 // somebody may count with one of them. A witness that does not answer is asked by the other master, or by the next agent, or
 // keeps what it has: it may have been replaced because it is broken.
-func (t *ThirdVote) forget(ctx context.Context, now *roles.ThirdVote) bool {
-	isFormer := func(n int) bool { return !now.Placed() || n != now.N }
-	if now.Placed() && now.Former != "" || slices.ContainsFunc(t.Ledger.Status().Tiebreakers, isFormer) {
+func (t *ThirdVote) forget(ctx context.Context, now *roles.Tiebreaker) bool {
+	isFormer := func(n int) bool { return !now.IsAssigned() || n != now.N }
+	if now.IsAssigned() && now.PreviousMember != "" || slices.ContainsFunc(t.Ledger.Status().Tiebreakers, isFormer) {
 		return false
 	}
 	for _, f := range t.former {
@@ -237,62 +237,62 @@ func (t *ThirdVote) forget(ctx context.Context, now *roles.ThirdVote) bool {
 
 // carryOn takes the next step that the third vote lacks. Each is named in the record before the next one begins, and can
 // be taken twice.
-func (t *ThirdVote) carryOn(ctx context.Context, s *site.Snapshot, third roles.ThirdVote) error {
-	record, _, err := roles.Read[roles.ThirdVote](s.View, roles.KeyThirdVote)
+func (t *ThirdVote) carryOn(ctx context.Context, s *site.Snapshot, third roles.Tiebreaker) error {
+	record, _, err := roles.Read[roles.Tiebreaker](s.View, roles.KeyTiebreaker)
 	if err != nil || record.Value != third {
 		return err
 	}
-	next, there, etcd := &record.Value, t.allThere(s), s.State.KeepsEtcd()
+	next, there, etcd := &record.Value, t.allThere(s), s.State.UsesEtcd()
 	// Who becomes a master beside the only one joins once there is a third vote.
-	joined := t.serve(s, slices.DeleteFunc(s.State.Holders(), s.State.AwaitsThirdVote))
+	joined := t.serve(s, slices.DeleteFunc(s.State.Masters(), s.State.IsWaitingForTiebreaker))
 	switch {
-	case !s.State.WantsThirdVote():
-		etcdMember := cmp.Or(third.Member, third.Former, t.unnamed(s))
+	case !s.State.NeedsTiebreaker():
+		etcdMember := cmp.Or(third.EtcdMember, third.PreviousMember, t.unnamed(s))
 		if etcdMember != "" && !there {
 			return nil
 		}
 		if err := t.remove(ctx, etcdMember); err != nil {
 			return err
 		}
-		*next = roles.ThirdVote{N: third.N}
-	case !third.Kept:
+		*next = roles.Tiebreaker{N: third.N}
+	case !third.Stored:
 		if err := t.open(ctx, s, third); err != nil {
 			return err
 		}
 		t.Ledger.SetTiebreaker(third.N, t.decisions.Do) // before anybody takes a seat beside the only master
-		next.Kept = true
-	case etcd && t.learns(s, third.Member):
-		id, err := strconv.ParseUint(third.Member, 16, 64)
+		next.Stored = true
+	case etcd && t.learns(s, third.EtcdMember):
+		id, err := strconv.ParseUint(third.EtcdMember, 16, 64)
 		if err == nil {
 			err = t.Cluster.Promote(ctx, id)
 		}
 		return err
-	case !joined && etcd && third.N == 1 && third.Member == "" && t.unnamed(s) != "":
+	case !joined && etcd && third.N == 1 && third.EtcdMember == "" && t.unnamed(s) != "":
 		// The coordinator before ended right after it had added the third member, which etcd needs now. A later vote may find
 		// the member of the one before it here, for whom it must not speak.
-		next.Member = t.unnamed(s)
+		next.EtcdMember = t.unnamed(s)
 	case !joined:
 		return nil
-	case third.Former != "":
-		if err := t.remove(ctx, third.Former); err != nil {
+	case third.PreviousMember != "":
+		if err := t.remove(ctx, third.PreviousMember); err != nil {
 			return err
 		}
-		next.Former = ""
-	case etcd && third.Member == "":
+		next.PreviousMember = ""
+	case etcd && third.EtcdMember == "":
 		id, err := t.Cluster.AddMember(ctx, "https://"+thirdmember.Address)
 		if err != nil {
 			return fmt.Errorf("add the third member to etcd: %w", err)
 		}
-		next.Member = strconv.FormatUint(id, 16)
+		next.EtcdMember = strconv.FormatUint(id, 16)
 	case !there:
 		return nil
-	case etcd && t.forgotten(s, third.Member):
+	case etcd && t.forgotten(s, third.EtcdMember):
 		return t.anew(ctx, s, third, "etcd does not know it any more")
 	default:
 		return t.move(ctx, s, third)
 	}
-	committed, err := site.Commit(ctx, t.Ledger, roles.KeyThirdVote, record, decisions.Txn{})
-	if committed && (next.Member != "" || next.Kept && !etcd) {
+	committed, err := site.Commit(ctx, t.Ledger, roles.KeyTiebreaker, record, decisions.Txn{})
+	if committed && (next.EtcdMember != "" || next.Stored && !etcd) {
 		t.Event("vote", "there is a third vote beside the two masters'", "kept by "+keeper(s, third))
 	}
 	return err
@@ -303,17 +303,17 @@ var errNoWitnessPass = errors.New("the third vote cannot be created. This master
 	"Run `muster policy set witness=LINE` with the line that `muster witness` prints")
 
 // open creates the ballots of a vote. It is the only request about a vote that needs the witness's pass.
-func (t *ThirdVote) open(ctx context.Context, s *site.Snapshot, third roles.ThirdVote) error {
+func (t *ThirdVote) open(ctx context.Context, s *site.Snapshot, third roles.Tiebreaker) error {
 	ctx, cancel := context.WithTimeout(ctx, witnessTime)
 	defer cancel()
-	if third.Keeper != "" {
+	if third.StoreNode != "" {
 		return errors.Join(t.decisions.Create(ctx), t.datastore.Create(ctx))
 	}
 	line, err := t.Secrets.WitnessLine(s)
 	if err != nil {
 		return err
 	}
-	if roles.PublicWitness(line) != third.Witness { // one witness must never see the pass of another
+	if roles.PublicWitnessSpec(line) != third.Witness { // one witness must never see the pass of another
 		return errNoWitnessPass
 	}
 	place, err := witness.ParseSpec(line)
@@ -350,14 +350,14 @@ func (t *ThirdVote) remove(ctx context.Context, etcdMember string) error {
 }
 
 // move has the other master keep the third vote before its keeper restarts.
-func (t *ThirdVote) move(ctx context.Context, s *site.Snapshot, third roles.ThirdVote) error {
-	lease := s.Target.Leases[string(third.Keeper)]
-	if third.Keeper == "" || lease.Fence == 0 || lease.Begun || lease.Kind == rollout.ForK3s {
+func (t *ThirdVote) move(ctx context.Context, s *site.Snapshot, third roles.Tiebreaker) error {
+	lease := s.RolloutState.Leases[string(third.StoreNode)]
+	if third.StoreNode == "" || lease.Fence == 0 || lease.Started || lease.Kind == rollout.KindK3sRestart {
 		return nil
 	}
-	for _, id := range s.State.Holders() {
-		if id != third.Keeper {
-			return t.place(ctx, s, roles.PlaceThirdVote{N: third.N + 1, Keeper: id})
+	for _, id := range s.State.Masters() {
+		if id != third.StoreNode {
+			return t.place(ctx, s, roles.AssignTiebreaker{N: third.N + 1, StoreNode: id})
 		}
 	}
 	return nil
@@ -384,10 +384,10 @@ func (t *ThirdVote) forgotten(s *site.Snapshot, etcdMember string) bool {
 }
 
 // allThere tells whether all masters are there, and have all of etcd.
-func (t *ThirdVote) allThere(s *site.Snapshot) bool { return t.serve(s, s.State.Holders()) }
+func (t *ThirdVote) allThere(s *site.Snapshot) bool { return t.serve(s, s.State.Masters()) }
 
 func (t *ThirdVote) serve(s *site.Snapshot, masters []roles.NodeID) bool {
-	health, etcd := s.Health(time.Now()), s.State.KeepsEtcd()
+	health, etcd := s.Health(time.Now()), s.State.UsesEtcd()
 	return !slices.ContainsFunc(masters, func(id roles.NodeID) bool {
 		h := health[id]
 		return !h.Alive || etcd && (!h.EtcdServing || h.EtcdMember == "" || h.EtcdLearner)
@@ -395,7 +395,7 @@ func (t *ThirdVote) serve(s *site.Snapshot, masters []roles.NodeID) bool {
 }
 
 // look asks the witness now and then who goes on alone, and says what people have to know.
-func (t *ThirdVote) look(ctx context.Context, s *site.Snapshot, third roles.ThirdVote) (_ []string, err error) {
+func (t *ThirdVote) look(ctx context.Context, s *site.Snapshot, third roles.Tiebreaker) (_ []string, err error) {
 	there := t.allThere(s)
 	lost := func() bool { return t.datastore.lost.Load() || t.decisions.lost.Load() }
 	if now := time.Now(); !lost() && (!now.Before(t.next) || (!there || t.alone.Load()) && t.next.Sub(now) > witnessSoon) {
@@ -409,7 +409,7 @@ func (t *ThirdVote) look(ctx context.Context, s *site.Snapshot, third roles.Thir
 		return t.said(s, third), nil
 	}
 	why := keeper(s, third) + " lost what it had promised"
-	if there && !s.Office.IsZero() {
+	if there && !s.LeaderSince.IsZero() {
 		err = t.anew(ctx, s, third, why)
 	}
 	return []string{why + ": there is a third vote again some time after both masters serve"}, err
@@ -432,16 +432,16 @@ func (t *ThirdVote) ask(ctx context.Context, s *site.Snapshot) {
 
 // anew makes another voter of the third, to whom nobody has promised anything. Writes pause for that, and a witness that
 // forgets all the time, or says so, must not have them pause all the time.
-func (t *ThirdVote) anew(ctx context.Context, s *site.Snapshot, third roles.ThirdVote, why string) error {
+func (t *ThirdVote) anew(ctx context.Context, s *site.Snapshot, third roles.Tiebreaker, why string) error {
 	if !t.renewed.IsZero() && time.Since(t.renewed) < renewEvery {
 		return nil
 	}
 	t.renewed = time.Now()
 	t.Event("vote", "the third vote begins anew", why)
-	return t.place(ctx, s, roles.PlaceThirdVote{N: third.N + 1, Witness: third.Witness, Keeper: third.Keeper})
+	return t.place(ctx, s, roles.AssignTiebreaker{N: third.N + 1, Witness: third.Witness, StoreNode: third.StoreNode})
 }
 
-func (t *ThirdVote) place(ctx context.Context, s *site.Snapshot, next roles.PlaceThirdVote) error {
+func (t *ThirdVote) place(ctx context.Context, s *site.Snapshot, next roles.AssignTiebreaker) error {
 	txn, err := site.Transaction(s.View, []roles.Decision{next})
 	if err == nil {
 		_, err = t.Ledger.Propose(ctx, txn)
@@ -453,20 +453,20 @@ func (t *ThirdVote) place(ctx context.Context, s *site.Snapshot, next roles.Plac
 }
 
 // keeper names who keeps a third vote.
-func keeper(s *site.Snapshot, third roles.ThirdVote) string {
-	if third.Keeper != "" {
-		return s.State.Shown(third.Keeper)
+func keeper(s *site.Snapshot, third roles.Tiebreaker) string {
+	if third.StoreNode != "" {
+		return s.State.DisplayName(third.StoreNode)
 	}
-	return "the witness at " + third.WitnessAt()
+	return "the witness at " + third.WitnessAddress()
 }
 
 // said is what people have to know: of a witness that does not answer at once where a master is away, and else when that
 // lasts. Of a master that keeps the vote others say so.
-func (t *ThirdVote) said(s *site.Snapshot, third roles.ThirdVote) []string {
+func (t *ThirdVote) said(s *site.Snapshot, third roles.Tiebreaker) []string {
 	away, silence := "", time.Since(t.heard)
-	for _, id := range s.State.Holders() {
-		if _, alive := s.Live(id); !alive && id != s.Self {
-			away = s.State.Shown(id)
+	for _, id := range s.State.Masters() {
+		if _, alive := s.LiveFacts(id); !alive && id != s.Self {
+			away = s.State.DisplayName(id)
 		}
 	}
 	switch {
@@ -475,14 +475,14 @@ func (t *ThirdVote) said(s *site.Snapshot, third roles.ThirdVote) []string {
 	case away != "" && t.mute == nil && t.behind.Load():
 		return []string{fmt.Sprintf("%s has written to Kubernetes alone, and this master lacks that: power %s on; if it never returns, `muster ledger recover` says what is left",
 			away, away)}
-	case third.Keeper != "" || t.mute == nil:
+	case third.StoreNode != "" || t.mute == nil:
 		return nil
 	case away != "":
 		return []string{fmt.Sprintf("without %s this master needs the witness at %s, which does not answer: bring either of them back (%s)",
-			away, third.WitnessAt(), t.mute)}
+			away, third.WitnessAddress(), t.mute)}
 	case silence >= witnessSilent:
 		return []string{fmt.Sprintf("the witness at %s has not answered for %s (%s): if a master is lost now, nothing can be written until one of them is back; look at the witness, or set another one by `muster policy set witness=…`",
-			third.WitnessAt(), silence.Truncate(time.Minute), t.mute)}
+			third.WitnessAddress(), silence.Truncate(time.Minute), t.mute)}
 	}
 	return nil
 }

@@ -65,8 +65,8 @@ func TestAThirdVoteComesBeforeASecondMasterJoinsTheOnlyOne(t *testing.T) {
 		roles.RoleKey(self):    roles.RoleRecord{Role: roles.MasterInit},
 		roles.AddressKey(self): map[string]string{"addr": "10.1.0.1"},
 		roles.MemberKey(other): roles.MemberRecord{Member: roles.Member{ID: other, Hostname: "b"}},
-		roles.RoleKey(other):   roles.RoleRecord{Role: roles.MasterHA, Tenure: 1},
-		roles.KeyThirdVote:     roles.ThirdVote{N: 1, Keeper: self, Kept: true},
+		roles.RoleKey(other):   roles.RoleRecord{Role: roles.MasterHA, RoleGeneration: 1},
+		roles.KeyTiebreaker:    roles.Tiebreaker{N: 1, StoreNode: self, Stored: true},
 	} {
 		text, err := json.Marshal(value)
 		require.NoError(t, err)
@@ -74,7 +74,7 @@ func TestAThirdVoteComesBeforeASecondMasterJoinsTheOnlyOne(t *testing.T) {
 	}
 	_, err := b.Ledger.Propose(t.Context(), txn)
 	require.NoError(t, err)
-	require.True(t, b.Now().State.AwaitsThirdVote(other))
+	require.True(t, b.Now().State.IsWaitingForTiebreaker(other))
 
 	etcd := &members{}
 	third := &ThirdVote{
@@ -95,17 +95,17 @@ func TestAThirdVoteComesBeforeASecondMasterJoinsTheOnlyOne(t *testing.T) {
 			}
 		})
 		s := b.Now()
-		require.NoError(t, third.carryOn(t.Context(), s, *s.State.ThirdVote))
+		require.NoError(t, third.carryOn(t.Context(), s, *s.State.Tiebreaker))
 		require.Equal(t, step.done, etcd.done)
-		require.False(t, b.Now().State.AwaitsThirdVote(other), "etcd itself takes no second learner")
+		require.False(t, b.Now().State.IsWaitingForTiebreaker(other), "etcd itself takes no second learner")
 	}
 }
 
 func TestAWitnessThatForgetsAllTheTimeIsNotReplacedAllTheTime(t *testing.T) {
 	b := controllertest.NewBox(t)
 	third := &ThirdVote{Ledger: votingLedger{b.Ledger}, Event: func(string, string, string) {}}
-	vote := func() roles.ThirdVote {
-		now := b.Now().State.ThirdVote
+	vote := func() roles.Tiebreaker {
+		now := b.Now().State.Tiebreaker
 		require.NotNil(t, now)
 		return *now
 	}
@@ -113,9 +113,9 @@ func TestAWitnessThatForgetsAllTheTimeIsNotReplacedAllTheTime(t *testing.T) {
 		if n == 2 {
 			third.renewed = third.renewed.Add(-renewEvery)
 		}
-		s, before := b.Now(), roles.ThirdVote{Keeper: b.Self}
-		if s.State.ThirdVote != nil {
-			before = *s.State.ThirdVote
+		s, before := b.Now(), roles.Tiebreaker{StoreNode: b.Self}
+		if s.State.Tiebreaker != nil {
+			before = *s.State.Tiebreaker
 		}
 		require.NoError(t, third.anew(t.Context(), s, before, "it forgot"))
 		require.Equal(t, n, vote().N)
@@ -125,13 +125,13 @@ func TestAWitnessThatForgetsAllTheTimeIsNotReplacedAllTheTime(t *testing.T) {
 func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
 	b := controllertest.NewBox(t)
 	self, other := b.Self, roles.NodeID(sitetest.B)
-	witnessed := roles.ThirdVote{N: 1, Witness: "witness1-x@192.0.2.9:4849", Kept: true, Member: "f"}
+	witnessed := roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
 	mute, behind := errors.New("no answer"), &ThirdVote{}
 	behind.behind.Store(true)
 	for name, c := range map[string]struct {
 		away bool // the other master
 		vote *ThirdVote
-		kept roles.ThirdVote
+		kept roles.Tiebreaker
 		want string // a part of it
 	}{
 		"all is well":                           {kept: witnessed},
@@ -141,7 +141,7 @@ func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
 		"a master is lost and the witness, too": {kept: witnessed, away: true, vote: &ThirdVote{mute: mute}, want: "bring either of them back"},
 		"the other master has written alone":    {kept: witnessed, away: true, vote: behind, want: "this master lacks that: power b on"},
 		"others speak of a master that keeps it": {
-			kept: roles.ThirdVote{N: 1, Keeper: other, Kept: true}, away: true, vote: &ThirdVote{mute: mute},
+			kept: roles.Tiebreaker{N: 1, StoreNode: other, Stored: true}, away: true, vote: &ThirdVote{mute: mute},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -184,7 +184,7 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 
 	secret := member.BallotKeys{Votes: []member.VoteKey{{Key: "the masters' own"}, {First: 2, Key: "rotated"}}}
 	ballots := ballotsOf(place, secret, 1)
-	next := &roles.ThirdVote{N: 2, Witness: place.String(), Kept: true, Former: "f"}
+	next := &roles.Tiebreaker{N: 2, Witness: place.String(), Stored: true, PreviousMember: "f"}
 	for name, restarts := range map[string]bool{"the agent goes on": false, "the agent restarts in between": true} {
 		t.Run(name, func(t *testing.T) {
 			for _, b := range ballots {
@@ -192,13 +192,13 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 			}
 			third := &ThirdVote{Ledger: letting{}, Changed: func() {}, Log: slog.New(slog.DiscardHandler)}
 			if !restarts {
-				third.countWith(place, secret, roles.ThirdVote{N: 1, Witness: place.String()})
+				third.countWith(place, secret, roles.Tiebreaker{N: 1, Witness: place.String()})
 				third.leave()
 			}
 			next := *next
 			third.countWith(place, secret, next)
 			require.False(t, third.forget(t.Context(), &next), "etcd counts with the former member")
-			next.Former, third.Ledger = "", letting{thirds: []int{1, 2}}
+			next.PreviousMember, third.Ledger = "", letting{thirds: []int{1, 2}}
 			require.False(t, third.forget(t.Context(), &next), "Raft does")
 			for _, b := range ballots {
 				_, err := b.Do(t.Context(), witness.Request{Op: witness.OpPreVote})
@@ -267,8 +267,8 @@ func TestBallots_RefuseSourcesOutsideTheSite(t *testing.T) {
 func TestThirdVote_ReportsMissingWitnessPass(t *testing.T) {
 	line := "witness1-" + strings.Repeat("a", 26) + "." + strings.Repeat("e", 26) + "@192.0.2.9:4849"
 	s := *controllertest.NewBox(t).Now()
-	s.State.Policy.Witness = roles.PublicWitness(line)
+	s.State.Policy.Witness = roles.PublicWitnessSpec(line)
 	third := &ThirdVote{Secrets: &member.Secrets{Identity: controllertest.NewKey(t)}}
-	vote := roles.ThirdVote{N: 1, Witness: s.State.Policy.Witness}
+	vote := roles.Tiebreaker{N: 1, Witness: s.State.Policy.Witness}
 	require.ErrorIs(t, third.open(t.Context(), &s, vote), errNoWitnessPass)
 }

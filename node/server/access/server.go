@@ -20,11 +20,11 @@ import (
 
 const (
 	// Requests at a time; each has a stream. An open page needs two or three.
-	maxRequests, maxRequestsEach = 64, 16
+	maxRequests, maxRequestsPerPeer = 64, 16
 
-	readTime   = 30 * time.Second // for a request to come in
-	answerTime = 5 * time.Minute  // for it to be answered; what takes longer goes on, and is asked about
-	idleTime   = time.Minute      // between two requests
+	readTimeout  = 30 * time.Second // for a request to come in
+	writeTimeout = 5 * time.Minute  // for it to be answered; what takes longer goes on, and is asked about
+	idleTimeout  = time.Minute      // between two requests
 )
 
 // Host is where operators come in; *p2p.Host is one.
@@ -35,47 +35,47 @@ type Host interface {
 
 // Server answers operators.
 type Server struct {
-	host   Host
-	door   *door
-	server *api.Server
-	tunnel *tunnel
+	host     Host
+	listener *streamListener
+	server   *api.Server
+	tunnel   *tunnel
 
-	// rights are those that Run saw last, lessened is when one of them ended or became a lesser one.
-	rights   map[roles.NodeID]roles.Right
-	lessened time.Time
+	// levels are those that Run saw last, lessened is when one of them ended or became a lesser one.
+	levels       map[roles.NodeID]roles.AccessLevel
+	downgradedAt time.Time
 }
 
 // Serve answers from now on.
-func Serve(host Host, guard *Guard, log *slog.Logger) *Server {
-	d := &door{
-		busy: p2p.NewLimiter(maxRequests, maxRequestsEach), streams: make(chan net.Conn), closed: make(chan struct{}),
+func Serve(host Host, authorizer *Authorizer, log *slog.Logger) *Server {
+	l := &streamListener{
+		limiter: p2p.NewLimiter(maxRequests, maxRequestsPerPeer), streams: make(chan net.Conn), closed: make(chan struct{}),
 	}
-	t := newTunnel(apiServer, log)
-	host.Handle(api.Protocol, p2p.AccessUser, d.enter)
-	host.Handle(api.KubernetesProtocol, p2p.AccessUser, t.enter)
-	return &Server{host: host, door: d, tunnel: t, server: api.ServeOn(d, &http.Server{
-		Handler: guard, ReadTimeout: readTime, WriteTimeout: answerTime, IdleTimeout: idleTime,
+	t := newTunnel(apiServerAddr, log)
+	host.Handle(api.Protocol, p2p.AccessUser, l.handleStream)
+	host.Handle(api.KubernetesProtocol, p2p.AccessUser, t.handleStream)
+	return &Server{host: host, listener: l, tunnel: t, server: api.ServeOn(l, &http.Server{
+		Handler: authorizer, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 	}, log)}
 }
 
-// interruptAfter is longer than Kubernetes takes to hear what operators may. Who connects anew is judged by that.
-const interruptAfter = 15 * time.Second
+// interruptDelay is longer than Kubernetes takes to hear what operators may. Who connects anew is judged by that.
+const interruptDelay = 15 * time.Second
 
 // Run interrupts all connections to Kubernetes after somebody's role has ended or become a lesser one. Kubernetes
 // judges a request when it begins, so a shell in a pod would stay open for hours. Nobody sees whose it is: it may go
 // through the laptop of somebody else.
 func (s *Server) Run(_ context.Context, now *site.Snapshot) ([]string, error) {
-	rights := map[roles.NodeID]roles.Right{}
-	for id, operator := range roles.All[roles.Operator](now.View, roles.PrefixOperator) {
-		rights[id] = operator.Right
+	levels := map[roles.NodeID]roles.AccessLevel{}
+	for id, user := range roles.All[roles.User](now.View, roles.PrefixUser) {
+		levels[id] = user.Level
 	}
-	for id, before := range s.rights {
-		if !rights[id].Includes(before) {
-			s.lessened = time.Now()
+	for id, before := range s.levels {
+		if !levels[id].Includes(before) {
+			s.downgradedAt = time.Now()
 		}
 	}
-	if s.rights = rights; !s.lessened.IsZero() && time.Since(s.lessened) >= interruptAfter {
-		s.lessened = time.Time{}
+	if s.levels = levels; !s.downgradedAt.IsZero() && time.Since(s.downgradedAt) >= interruptDelay {
+		s.downgradedAt = time.Time{}
 		s.tunnel.interrupt()
 	}
 	return nil, nil
@@ -89,58 +89,58 @@ func (s *Server) Close() error {
 	return s.server.Close()
 }
 
-// door is a listener whose connections are streams.
-type door struct {
-	busy    *p2p.Limiter
+// streamListener is a listener whose connections are streams.
+type streamListener struct {
+	limiter *p2p.Limiter
 	streams chan net.Conn
 	once    sync.Once
 	closed  chan struct{}
 }
 
-func (d *door) enter(s network.Stream) {
-	leave, ok := d.busy.Acquire(s.Conn().RemotePeer())
+func (l *streamListener) handleStream(s network.Stream) {
+	release, ok := l.limiter.Acquire(s.Conn().RemotePeer())
 	if !ok {
 		_ = s.Reset() // refusing is all there is to do
 		return
 	}
 	select {
-	case d.streams <- &visit{Conn: p2p.NewStreamConn(s), leave: sync.OnceFunc(leave)}:
-	case <-d.closed:
-		leave()
+	case l.streams <- &limitedConn{Conn: p2p.NewStreamConn(s), release: sync.OnceFunc(release)}:
+	case <-l.closed:
+		release()
 		_ = s.Reset()
 	}
 }
 
-func (d *door) Accept() (net.Conn, error) {
+func (l *streamListener) Accept() (net.Conn, error) {
 	select {
-	case c := <-d.streams:
+	case c := <-l.streams:
 		return c, nil
-	case <-d.closed:
+	case <-l.closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (d *door) Close() error {
-	d.once.Do(func() { close(d.closed) })
+func (l *streamListener) Close() error {
+	l.once.Do(func() { close(l.closed) })
 	return nil
 }
 
-func (d *door) Addr() net.Addr { return doorAddr{} }
+func (l *streamListener) Addr() net.Addr { return streamAddr{} }
 
-type doorAddr struct{}
+type streamAddr struct{}
 
-func (doorAddr) Network() string { return "muster" }
-func (doorAddr) String() string  { return api.Protocol }
+func (streamAddr) Network() string { return "muster" }
+func (streamAddr) String() string  { return api.Protocol }
 
-// visit gives its place back when it ends.
-type visit struct {
+// limitedConn gives its place back when it ends.
+type limitedConn struct {
 	net.Conn
-	leave func()
+	release func()
 }
 
-func (v *visit) Close() error {
-	defer v.leave()
-	return v.Conn.Close()
+func (c *limitedConn) Close() error {
+	defer c.release()
+	return c.Conn.Close()
 }
 
 var _ io.Closer = (*Server)(nil)

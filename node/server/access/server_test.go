@@ -37,9 +37,9 @@ func TestAnOperatorAsksOverTheMesh(t *testing.T) {
 	require.NoError(t, err)
 	node := newHost(t, secret.Network(""), identity.StatusUser)
 	laptop := newHost(t, token.Network{}, identity.StatusMember)
-	g := newGuard(t)
-	g.Operator = func(id roles.NodeID) (roles.Operator, bool) {
-		return people["viola"], string(id) == laptop.ID().String()
+	g := newAuthorizer(t)
+	g.LookupUser = func(id roles.NodeID) (roles.User, bool) {
+		return testUsers["viola"], string(id) == laptop.ID().String()
 	}
 	server := Serve(node, g, slog.New(slog.DiscardHandler))
 	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
@@ -54,23 +54,23 @@ func TestAnOperatorAsksOverTheMesh(t *testing.T) {
 	}, "site berlin")
 
 	for range 3 {
-		me, err := api.Ask(t.Context(), client, api.GetMe, nil)
+		me, err := api.Call(t.Context(), client, api.GetMe, nil)
 		require.NoError(t, err)
-		require.Equal(t, api.Me{Name: "viola", Role: roles.RightViewer}, me)
+		require.Equal(t, api.Me{Name: "viola", Role: roles.LevelViewer}, me)
 	}
 	require.EqualValues(t, 1, dials.Load(), "one stream serves many questions")
-	_, err = api.Ask(t.Context(), client, api.GetToken, nil)
+	_, err = api.Call(t.Context(), client, api.GetToken, nil)
 	require.EqualError(t, err, "refused: GET /v1/token takes the role admin, and viola is viewer")
 
 	// Who takes all places keeps the node from nothing.
 	var group sync.WaitGroup
-	for range 2 * maxRequestsEach {
-		group.Go(func() { _, _ = api.Ask(t.Context(), client, api.GetStatus, nil) })
+	for range 2 * maxRequestsPerPeer {
+		group.Go(func() { _, _ = api.Call(t.Context(), client, api.GetStatus, nil) })
 	}
 	group.Wait()
 	client.Close()
-	require.Eventually(t, func() bool { return server.door.busy.InUse(laptop.ID()) == 0 }, time.Minute, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return server.listener.limiter.InUse(laptop.ID()) == 0 }, time.Minute, 5*time.Millisecond)
 	require.NoError(t, server.Close())
-	_, err = api.Ask(t.Context(), client, api.GetMe, nil)
+	_, err = api.Call(t.Context(), client, api.GetMe, nil)
 	require.Error(t, err)
 }

@@ -14,62 +14,62 @@ import (
 	"github.com/muster-edge/muster/p2p"
 )
 
-// apiServer is where K3s's API server answers on a master's own loopback.
-const apiServer = "127.0.0.1:" + upstream.APIPort
+// apiServerAddr is where K3s's API server answers on a master's own loopback.
+const apiServerAddr = "127.0.0.1:" + upstream.APIPort
 
-// reachTime is for the API server to take a connection.
-const reachTime = 5 * time.Second
+// dialTimeout is for the API server to take a connection.
+const dialTimeout = 5 * time.Second
 
 // tunnel carries operators' connections to the API server of this machine. Kubernetes judges them, by their
 // certificates.
 type tunnel struct {
-	to   string
-	busy *p2p.Limiter
-	log  *slog.Logger
+	target  string
+	limiter *p2p.Limiter
+	log     *slog.Logger
 
-	ctx  context.Context
-	end  context.CancelFunc
-	open sync.WaitGroup
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
 
 	mu    sync.Mutex
 	conns map[network.Stream]context.CancelFunc
 }
 
 func newTunnel(to string, log *slog.Logger) *tunnel {
-	ctx, end := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(context.Background())
 	return &tunnel{
-		to: to, busy: p2p.NewLimiter(maxRequests, maxRequestsEach), log: log, ctx: ctx, end: end,
+		target: to, limiter: p2p.NewLimiter(maxRequests, maxRequestsPerPeer), log: log, ctx: ctx, cancel: cancel,
 		conns: map[network.Stream]context.CancelFunc{},
 	}
 }
 
-func (t *tunnel) enter(s network.Stream) {
-	t.open.Add(1)
-	defer t.open.Done()
-	if err := t.carry(s); err != nil {
+func (t *tunnel) handleStream(s network.Stream) {
+	t.wg.Add(1)
+	defer t.wg.Done()
+	if err := t.forward(s); err != nil {
 		t.log.Debug("an operator's connection to Kubernetes ended", "peer", s.Conn().RemotePeer().String(), "error", err)
 		_ = s.Reset() // whoever is there sees that it broke
 	}
 }
 
-func (t *tunnel) carry(s network.Stream) error {
-	leave, ok := t.busy.Acquire(s.Conn().RemotePeer())
+func (t *tunnel) forward(s network.Stream) error {
+	release, ok := t.limiter.Acquire(s.Conn().RemotePeer())
 	if !ok {
 		return errors.New("too many at once")
 	}
-	defer leave()
-	ctx, end := context.WithCancel(t.ctx)
-	defer end()
+	defer release()
+	ctx, cancel := context.WithCancel(t.ctx)
+	defer cancel()
 	t.mu.Lock()
-	t.conns[s] = end
+	t.conns[s] = cancel
 	t.mu.Unlock()
 	defer func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		delete(t.conns, s)
 	}()
-	dialer := net.Dialer{Timeout: reachTime}
-	server, err := dialer.DialContext(ctx, "tcp", t.to)
+	dialer := net.Dialer{Timeout: dialTimeout}
+	server, err := dialer.DialContext(ctx, "tcp", t.target)
 	if err != nil {
 		return err
 	}
@@ -83,12 +83,12 @@ func (t *tunnel) carry(s network.Stream) error {
 func (t *tunnel) interrupt() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, end := range t.conns {
-		end()
+	for _, cancel := range t.conns {
+		cancel()
 	}
 }
 
 func (t *tunnel) close() {
-	t.end()
-	t.open.Wait()
+	t.cancel()
+	t.wg.Wait()
 }

@@ -41,7 +41,7 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	node := newHost(t, secret.Network(""), identity.StatusUser)
 	laptop := newHost(t, token.Network{}, identity.StatusMember)
 	way := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
-	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.enter)
+	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.handleStream)
 	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 	open := func() p2p.HalfCloseConn {
 		s, err := laptop.Open(t.Context(), node.ID(), api.KubernetesProtocol)
@@ -90,7 +90,7 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	// Without an API server there is nothing to reach.
 	require.NoError(t, server.Close())
 	way = newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
-	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.enter)
+	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.handleStream)
 	conn = open()
 	_, _ = conn.Write([]byte("get pods"))
 	_, err = io.ReadAll(conn)
@@ -113,7 +113,7 @@ func TestWhoNeverHangsUpKeepsNoNodeFromEnding(t *testing.T) {
 	node := newHost(t, secret.Network(""), identity.StatusUser)
 	laptop := newHost(t, token.Network{}, identity.StatusMember)
 	way := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
-	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.enter)
+	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.handleStream)
 	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 	s, err := laptop.Open(t.Context(), node.ID(), api.KubernetesProtocol)
 	require.NoError(t, err)
@@ -131,8 +131,8 @@ func TestWhatIsOpenToKubernetesEndsAfterSomebodyMayLess(t *testing.T) {
 		way.conns[nil] = func() { broken++ }
 		s := &Server{tunnel: way}
 		// say has the ledger name anna's role, and looks some seconds later once more.
-		say := func(anna roles.Right) {
-			view := decisions.NewView(1, sitetest.Record(t, roles.OperatorKey("anna"), 1, roles.Operator{Right: anna}))
+		say := func(anna roles.AccessLevel) {
+			view := decisions.NewView(1, sitetest.Record(t, roles.UserKey("anna"), 1, roles.User{Level: anna}))
 			if anna == "" {
 				view = decisions.NewView(2)
 			}
@@ -143,9 +143,9 @@ func TestWhatIsOpenToKubernetesEndsAfterSomebodyMayLess(t *testing.T) {
 			}
 		}
 		for _, step := range []struct {
-			role   roles.Right
+			role   roles.AccessLevel
 			broken int
-		}{{roles.RightViewer, 0}, {roles.RightAdmin, 0}, {roles.RightOperator, 1}, {roles.RightOperator, 1}, {"", 2}} {
+		}{{roles.LevelViewer, 0}, {roles.LevelAdmin, 0}, {roles.LevelOperator, 1}, {roles.LevelOperator, 1}, {"", 2}} {
 			say(step.role)
 			require.Equal(t, step.broken, broken, "anna is %q", step.role)
 		}

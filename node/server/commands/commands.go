@@ -24,28 +24,28 @@ import (
 )
 
 // Commands are what a person may ask of this member. Each exported method answers an
-// endpoint of the API: see [Answers].
+// endpoint of the API: see [Handlers].
 type Commands struct {
-	Ledger Ledger
-	Now    func() (*site.Snapshot, error)
-	// Since is since when this node has been in the site, or has been back.
-	Since    time.Time
-	Secrets  *member.Secrets
-	Tokens   *network.TokenKeeper
-	Cluster  Cluster
-	Distro   Distro
-	StateDir string
-	Name     func(peer.ID) string
-	// Where returns where nodes can be reached, as HOST:PORT.
-	Where func() map[peer.ID][]string
-	// Foreign returns the other sites with this token that are in sight.
-	Foreign func() []merge.Foreigner
-	// Fetch writes the image of a source beside this machine's own, no faster than rate in bytes a second (0: no limit).
-	Fetch func(ctx context.Context, source string, rate int64) (rollout.Image, error)
-	Event func(kind, what, reason string)
-	// Keeper has this machine's configuration, Planner tells what comes of another one.
-	Keeper *trial.Store
-	Reader *trial.Planner
+	Ledger       Ledger
+	SiteSnapshot func() (*site.Snapshot, error)
+	// StartedAt is since when this node has been in the site, or has been back.
+	StartedAt time.Time
+	Secrets   *member.Secrets
+	Tokens    *network.TokenKeeper
+	Cluster   Cluster
+	Distro    Distro
+	StateDir  string
+	Name      func(peer.ID) string
+	// Addresses returns where nodes can be reached, as HOST:PORT.
+	Addresses func() map[peer.ID][]string
+	// ConflictingSites returns the other sites with this token that are in sight.
+	ConflictingSites func() []merge.Foreigner
+	// FetchImage writes the image of a source beside this machine's own, no faster than rate in bytes a second (0: no limit).
+	FetchImage func(ctx context.Context, source string, rate int64) (rollout.Image, error)
+	Event      func(kind, action, reason string)
+	// ConfigStore has this machine's configuration, Planner tells what comes of another one.
+	ConfigStore  *trial.Store
+	ConfigReader *trial.Planner
 	// Changed has this node look again at what it is to do.
 	Changed func()
 	// Generation moves this node to a recovered ledger.
@@ -59,104 +59,104 @@ type Ledger interface {
 	merge.EndingLedger
 	Status() ledger.Status
 	Site() ledger.Site
-	RequestMerge(ctx context.Context, via peer.ID, asked bool) error
+	RequestMerge(ctx context.Context, via peer.ID, req bool) error
 	Sync(ctx context.Context) error
 	Confirm(ctx context.Context, signature []byte) error
 }
 
-// Answers are what a member of a site answers by its commands. open returns them, or why there are none.
-func Answers(open func() (*Commands, error)) []api.Handler {
+// Handlers are what a member of a site answers by its commands. open returns them, or why there are none.
+func Handlers(open func() (*Commands, error)) []api.Handler {
 	return []api.Handler{
-		answer(open, api.GetSite, (*Commands).Site),
-		answer(open, api.MergeSite, (*Commands).Merge),
-		answer(open, api.GetLedger, (*Commands).Decisions),
-		answer(open, api.GetPolicy, (*Commands).Policy),
-		answer(open, api.SetPolicy, (*Commands).SetPolicy),
-		answer(open, api.GetConfig, (*Commands).Configuration),
-		answer(open, api.GetConfigText, (*Commands).ConfigurationText),
-		answer(open, api.ChangeConfig, (*Commands).ChangeConfiguration),
-		answer(open, api.GetDNS, (*Commands).DNS),
-		answer(open, api.SetDNS, (*Commands).SetDNS),
-		answer(open, api.RemoveDNS, (*Commands).RemoveDNS),
-		answer(open, api.ChangeMember, (*Commands).Change),
-		answer(open, api.GetRecovery, (*Commands).Recovery),
-		answer(open, api.ConfirmRecovery, (*Commands).ConfirmRecovery),
-		answer(open, api.FollowRecovery, (*Commands).FollowRecovery),
-		answer(open, api.ApproveNode, (*Commands).Approve),
-		answer(open, api.Revoke, (*Commands).Revoke),
-		answer(open, api.GetRollout, (*Commands).Rollout),
-		api.Patiently(answer(open, api.ChangeRollout, (*Commands).ChangeRollout)),
-		answer(open, api.GetSnapshots, (*Commands).Snapshots),
-		answer(open, api.TakeSnapshot, (*Commands).TakeSnapshot),
-		answer(open, api.GetSnapshotKey, (*Commands).SnapshotKey),
-		answer(open, api.GetRecoveryKey, (*Commands).RecoveryKey),
-		answer(open, api.RemoveSnapshot, (*Commands).RemoveSnapshot),
-		answer(open, api.GetRestore, (*Commands).Restoring),
-		api.Patiently(answer(open, api.RestoreSnapshot, (*Commands).RestoreSnapshot)),
-		answer(open, api.GetToken, (*Commands).Token),
-		answer(open, api.RotateToken, (*Commands).RotateToken),
-		answer(open, api.GetKubeconfig, (*Commands).Kubeconfig),
-		answer(open, api.Certify, (*Commands).Certify),
-		answer(open, api.GetOperators, (*Commands).Operators),
-		answer(open, api.AddOperator, (*Commands).AddOperator),
-		answer(open, api.RemoveOperator, (*Commands).RemoveOperator),
+		handle(open, api.GetSite, (*Commands).Site),
+		handle(open, api.MergeSite, (*Commands).Merge),
+		handle(open, api.GetLedger, (*Commands).LedgerEntries),
+		handle(open, api.GetPolicy, (*Commands).Policy),
+		handle(open, api.SetPolicy, (*Commands).SetPolicy),
+		handle(open, api.GetConfig, (*Commands).Configuration),
+		handle(open, api.GetConfigText, (*Commands).ConfigurationText),
+		handle(open, api.ChangeConfig, (*Commands).ChangeConfiguration),
+		handle(open, api.GetDNS, (*Commands).DNS),
+		handle(open, api.SetDNS, (*Commands).SetDNS),
+		handle(open, api.RemoveDNS, (*Commands).RemoveDNS),
+		handle(open, api.ChangeMember, (*Commands).ChangeMember),
+		handle(open, api.GetRecovery, (*Commands).Recovery),
+		handle(open, api.ConfirmRecovery, (*Commands).ConfirmRecovery),
+		handle(open, api.FollowRecovery, (*Commands).FollowRecovery),
+		handle(open, api.ApproveNode, (*Commands).Approve),
+		handle(open, api.Revoke, (*Commands).Revoke),
+		handle(open, api.GetRollout, (*Commands).Rollout),
+		api.WithoutTimeout(handle(open, api.ChangeRollout, (*Commands).ChangeRollout)),
+		handle(open, api.GetSnapshots, (*Commands).Snapshots),
+		handle(open, api.TakeSnapshot, (*Commands).TakeSnapshot),
+		handle(open, api.GetSnapshotKey, (*Commands).SnapshotKey),
+		handle(open, api.GetRecoveryKey, (*Commands).RecoveryKey),
+		handle(open, api.RemoveSnapshot, (*Commands).RemoveSnapshot),
+		handle(open, api.GetRestore, (*Commands).RestoreStatus),
+		api.WithoutTimeout(handle(open, api.RestoreSnapshot, (*Commands).RestoreSnapshot)),
+		handle(open, api.GetToken, (*Commands).Token),
+		handle(open, api.RotateToken, (*Commands).RotateToken),
+		handle(open, api.GetKubeconfig, (*Commands).Kubeconfig),
+		handle(open, api.IssueCertificate, (*Commands).IssueCertificate),
+		handle(open, api.GetUsers, (*Commands).Users),
+		handle(open, api.AddUser, (*Commands).AddUser),
+		handle(open, api.RemoveUser, (*Commands).RemoveUser),
 	}
 }
 
-func answer[Asked, Answered any](
-	open func() (*Commands, error), e api.Endpoint[Asked, Answered],
-	do func(*Commands, context.Context, Asked) (Answered, error),
+func handle[Req, Resp any](
+	open func() (*Commands, error), e api.Endpoint[Req, Resp],
+	do func(*Commands, context.Context, Req) (Resp, error),
 ) api.Handler {
-	return api.Handle(e, func(ctx context.Context, asked Asked) (none Answered, err error) {
-		o, err := open()
+	return api.Handle(e, func(ctx context.Context, req Req) (none Resp, err error) {
+		c, err := open()
 		if err != nil {
 			return none, err
 		}
-		return do(o, ctx, asked)
+		return do(c, ctx, req)
 	})
 }
 
 // ErrNoSite answers what only a member can say.
 var ErrNoSite = errors.New("this node belongs to no site yet; `muster why` says what it waits for")
 
-// master returns the site if this node may do what only masters may.
-func (o *Commands) master(what string) (*site.Snapshot, error) {
-	s, err := o.Now()
+// requireMaster returns the site if this node may do what only masters may.
+func (c *Commands) requireMaster(action string) (*site.Snapshot, error) {
+	s, err := c.SiteSnapshot()
 	if err != nil {
 		return nil, err
 	}
-	if !s.Founded() {
+	if !s.IsFounded() {
 		return nil, ErrNoSite
 	}
 	if role := s.State.Roles[s.Self]; !role.IsMaster() {
 		return nil, fmt.Errorf("%w: %s: only a master may, this node is a %s; ask one of the masters %s",
-			api.ErrRefused, what, cmp.Or(string(role), "node without a role"), kubernetes.MasterNames(s.State, o.name))
+			api.ErrRefused, action, cmp.Or(string(role), "node without a role"), kubernetes.MasterNames(s.State, c.name))
 	}
 	return s, nil
 }
 
-func (o *Commands) name(id roles.NodeID) string { return site.NameOf(id, o.Name) }
+func (c *Commands) name(id roles.NodeID) string { return site.NameOf(id, c.Name) }
 
 // propose makes an operator's decision.
-func (o *Commands) propose(ctx context.Context, txn decisions.Txn) error {
-	_, err := o.Ledger.Propose(ctx, txn)
+func (c *Commands) propose(ctx context.Context, txn decisions.Txn) error {
+	_, err := c.Ledger.Propose(ctx, txn)
 	if errors.Is(err, ledger.ErrConflict) {
 		return fmt.Errorf("something else was decided at the same moment, try again: %w", err)
 	}
-	return undecided(err)
+	return wrapLedgerError(err)
 }
 
 // commit decides a record, if nobody else has since it was read.
-func commit[T any](ctx context.Context, o *Commands, key string, record roles.Record[T]) error {
+func commit[T any](ctx context.Context, c *Commands, key string, record roles.Record[T]) error {
 	value, err := record.Encode()
 	if err != nil {
 		return err
 	}
-	return o.propose(ctx, decisions.Txn{}.If(key, record.Index).Set(key, value))
+	return c.propose(ctx, decisions.Txn{}.If(key, record.Index).Set(key, value))
 }
 
-// undecided gives the ledger's errors the caller's exit code, and says what to do.
-func undecided(err error) error {
+// wrapLedgerError gives the ledger's errors the caller's exit code, and says what to do.
+func wrapLedgerError(err error) error {
 	switch {
 	case errors.Is(err, ledger.ErrRefused):
 		return &api.ExitError{Code: api.ExitRefused, Err: err}

@@ -73,10 +73,10 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 	keeper := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"),
 		func() (time.Duration, error) { return time.Second, nil })
 	n.Commands = &Commands{
-		Ledger: decides{made: s.ledger}, Secrets: &member.Secrets{Ledger: s.ledger, Identity: key},
-		Now:   func() (*site.Snapshot, error) { return s.snapshot(n), nil },
-		Event: func(_, _, _ string) {}, Changed: func() {}, Keeper: keeper,
-		Reader: &trial.Planner{
+		Ledger: fakeLedger{proposed: s.ledger}, Secrets: &member.Secrets{Ledger: s.ledger, Identity: key},
+		SiteSnapshot: func() (*site.Snapshot, error) { return s.snapshot(n), nil },
+		Event:        func(_, _, _ string) {}, Changed: func() {}, ConfigStore: keeper,
+		ConfigReader: &trial.Planner{
 			Store: keeper, Verify: func(trial.Document) error { return nil },
 			Preflight: func(context.Context, *config.Config, bool) string { return "" },
 			Load: func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
@@ -91,7 +91,7 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 
 func (s *configSite) restartAgent(n *configNode) {
 	var err error
-	n.Reader.Current, err = n.Reader.Load(s.t.Context(), nil)
+	n.ConfigReader.Current, err = n.ConfigReader.Load(s.t.Context(), nil)
 	require.NoError(s.t, err)
 }
 
@@ -115,7 +115,7 @@ func (s *configSite) snapshot(n *configNode) *site.Snapshot {
 
 func (s *configSite) apply(on *configNode, text string) api.ConfigurationPlan {
 	s.t.Helper()
-	plan, err := on.ChangeConfiguration(s.t.Context(), api.ConfigurationRequest{Do: api.ConfigurationApply, Text: text})
+	plan, err := on.ChangeConfiguration(s.t.Context(), api.ConfigurationRequest{Action: api.ConfigurationApply, Text: text})
 	require.NoError(s.t, err)
 	return plan
 }
@@ -129,15 +129,15 @@ func (s *configSite) complete(nodes ...*configNode) {
 		master := now.State.Roles[n.id].IsMaster()
 		given, err := n.Secrets.Configuration(now.View, record.Target, master)
 		require.NoError(s.t, err)
-		to, err := n.Reader.Plan(s.t.Context(), given, master)
+		to, err := n.ConfigReader.Plan(s.t.Context(), given, master)
 		require.NoError(s.t, err)
-		require.NoError(s.t, n.Keeper.Prepare(false))
-		of := trial.Version{Revision: record.Wanted().ID()}
-		require.NoError(s.t, n.Keeper.Begin(to.File, to.Text, to.Local, of, trial.Options{}))
-		require.NoError(s.t, n.Keeper.Commit())
+		require.NoError(s.t, n.ConfigStore.Prepare(false))
+		of := trial.Version{Revision: record.TargetRevision().ID()}
+		require.NoError(s.t, n.ConfigStore.Begin(to.File, to.Text, to.Local, of, trial.Options{}))
+		require.NoError(s.t, n.ConfigStore.Commit())
 		s.restartAgent(n)
 	}
-	record.Proved = record.Target
+	record.LastGood = record.Target
 	s.set(roles.KeyConfiguration, record)
 }
 
@@ -146,24 +146,24 @@ func (s *configSite) seal(n *configNode, coordinator bool) {
 	s.t.Helper()
 	now := s.snapshot(n)
 	if coordinator {
-		now.Office = time.Unix(1, 0)
+		now.LeaderSince = time.Unix(1, 0)
 	}
 	_, err := n.Secrets.Run(s.t.Context(), now)
 	require.NoError(s.t, err)
 }
 
-func (s *configSite) shown(n *configNode) api.ConfigurationText {
+func (s *configSite) displayedText(n *configNode) api.ConfigurationText {
 	s.t.Helper()
-	said, err := n.ConfigurationText(s.t.Context(), nil)
+	resp, err := n.ConfigurationText(s.t.Context(), nil)
 	require.NoError(s.t, err)
-	return said
+	return resp
 }
 
 // serverConfig is what a node would start a K3s server with, or why it waits.
 func (s *configSite) serverConfig(n *configNode) (*config.Config, string) {
 	s.t.Helper()
-	settings := member.MasterSettings{Secrets: n.Secrets, Loader: n.Reader}
-	c, wait, err := settings.Complete(s.t.Context(), s.snapshot(n), n.Reader.Current)
+	settings := member.MasterSettings{Secrets: n.Secrets, Loader: n.ConfigReader}
+	c, wait, err := settings.Complete(s.t.Context(), s.snapshot(n), n.ConfigReader.Current)
 	require.NoError(s.t, err)
 	return c, wait
 }
@@ -183,7 +183,7 @@ func (s *configSite) readable(n *configNode) string {
 	for _, slot := range roles.ConfigurationSlots {
 		fmt.Fprintln(&all, now.Configuration.Slots[slot].Digest)
 	}
-	return all.String() + now.Configuration.Former
+	return all.String() + now.Configuration.InitialDigest
 }
 
 func requireSecret(t *testing.T, c *config.Config, secret string) {
@@ -202,9 +202,9 @@ func TestChangeConfiguration_WorkerLearnsNothingOfMasterSecrets(t *testing.T) {
 		s.seal(s.master, true)
 		s.complete(s.master, s.worker)
 
-		require.Equal(t, siteText(secret), s.shown(s.master).Text)
-		require.NotContains(t, s.shown(s.master).Proved, "S3cret", "`muster site open` gives this to new machines")
-		view := s.readable(s.worker) + fmt.Sprint(s.shown(s.worker))
+		require.Equal(t, siteText(secret), s.displayedText(s.master).Text)
+		require.NotContains(t, s.displayedText(s.master).LastGood, "S3cret", "`muster site open` gives this to new machines")
+		view := s.readable(s.worker) + fmt.Sprint(s.displayedText(s.worker))
 		require.NotContains(t, view, "S3cret")
 		require.Contains(t, view, "--cluster-cidr=10.50.0.0/16")
 		seen = append(seen, view)
@@ -219,34 +219,34 @@ func TestChangeConfiguration_ComparesAndUndoesFullText(t *testing.T) {
 		s.complete(s.master, s.worker)
 		require.Empty(t, s.apply(s.master, siteText(secret)).ID, "the same text is no new revision")
 	}
-	_, err := s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Do: api.ConfigurationUndo})
+	_, err := s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Action: api.ConfigurationUndo})
 	require.NoError(t, err)
 	s.complete(s.master, s.worker)
-	requireSecret(t, s.master.Reader.Current, "first")
+	requireSecret(t, s.master.ConfigReader.Current, "first")
 	require.NotContains(t, s.readable(s.worker), "first")
 
 	public := "#cloud-config\np2p.auto.ha: {master_nodes: 2, external_db: 'postgres://db/k3s'}\n" +
 		"k3s.args: [--cluster-cidr=10.50.0.0/16]\n"
 	s.apply(s.master, public)
-	require.Equal(t, public, s.shown(s.master).Text, "the slot's previous full text is gone")
-	require.Equal(t, public, s.shown(s.worker).Text)
+	require.Equal(t, public, s.displayedText(s.master).Text, "the slot's previous full text is gone")
+	require.Equal(t, public, s.displayedText(s.worker).Text)
 }
 
 func TestChangeConfiguration_RefusesWorkerPartForSite(t *testing.T) {
 	s := newConfigSite(t, "installed")
 	s.apply(s.master, siteText("S3cret"))
 	s.complete(s.master, s.worker)
-	request := api.ConfigurationRequest{Do: api.ConfigurationApply, Text: s.shown(s.worker).Text}
+	request := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: s.displayedText(s.worker).Text}
 	_, err := s.master.ChangeConfiguration(t.Context(), request)
 	require.ErrorContains(t, err, "k3s.from_site")
-	request.Here = true
+	request.Local = true
 	_, err = s.worker.ChangeConfiguration(t.Context(), request)
 	require.NoError(t, err)
 }
 
 func TestChangeConfiguration_IDOfNodeTextIsNoDigest(t *testing.T) {
 	s := newConfigSite(t, "installed")
-	request := api.ConfigurationRequest{Do: api.ConfigurationApply, Text: siteText("S3cret"), Here: true}
+	request := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: siteText("S3cret"), Local: true}
 	first, err := s.master.ChangeConfiguration(t.Context(), request)
 	require.NoError(t, err)
 	second, err := s.master.ChangeConfiguration(t.Context(), request)
@@ -257,7 +257,7 @@ func TestChangeConfiguration_IDOfNodeTextIsNoDigest(t *testing.T) {
 func TestChangeConfiguration_EachRoleVerifiesItsOwnSignature(t *testing.T) {
 	s := newConfigSite(t, "installed")
 	for _, n := range []*configNode{s.master, s.worker} {
-		n.Reader.Verify = func(g trial.Document) error {
+		n.ConfigReader.Verify = func(g trial.Document) error {
 			if g.Signature != trial.Digest(g.Text) {
 				return errors.New("wrong signature")
 			}
@@ -265,7 +265,7 @@ func TestChangeConfiguration_EachRoleVerifiesItsOwnSignature(t *testing.T) {
 		}
 	}
 	text := []byte(siteText("S3cret"))
-	request := api.ConfigurationRequest{Do: api.ConfigurationApply, Text: string(text), Signature: trial.Digest(text)}
+	request := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: string(text), Signature: trial.Digest(text)}
 	before := s.ledger.View().Index()
 	_, err := s.master.ChangeConfiguration(t.Context(), request)
 	require.ErrorContains(t, err, "muster config worker-part")
@@ -278,7 +278,7 @@ func TestChangeConfiguration_EachRoleVerifiesItsOwnSignature(t *testing.T) {
 	s.complete(s.master, s.worker)
 	require.NotContains(t, s.readable(s.worker), request.Signature, "it would confirm a guess")
 
-	_, err = s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Do: api.ConfigurationUndo})
+	_, err = s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Action: api.ConfigurationUndo})
 	require.NoError(t, err, "the installed file needs no signature")
 	s.complete(s.master, s.worker)
 
@@ -293,7 +293,7 @@ func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T
 	s.apply(s.master, siteText("proved"))
 	s.complete(s.master, s.worker)
 	s.apply(s.master, siteText("untried"))
-	master, worker := member.PolicyOf(s.master.Reader.Current), member.PolicyOf(s.worker.Reader.Current)
+	master, worker := member.PolicyOf(s.master.ConfigReader.Current), member.PolicyOf(s.worker.ConfigReader.Current)
 	require.Equal(t, master.WithoutCredentials(), worker, "else the coordinator would not promote it")
 
 	s.setRole(s.worker, roles.MasterHA)
@@ -305,8 +305,8 @@ func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T
 	requireSecret(t, c, "proved")
 
 	s.complete(s.master, s.worker)
-	requireSecret(t, s.worker.Reader.Current, "untried")
-	require.False(t, s.worker.Reader.Current.K3s.FromSite)
+	requireSecret(t, s.worker.ConfigReader.Current, "untried")
+	require.False(t, s.worker.ConfigReader.Current.K3s.FromSite)
 }
 
 func TestChangeConfiguration_DemotedMasterReadsNoLaterSecrets(t *testing.T) {
@@ -320,7 +320,7 @@ func TestChangeConfiguration_DemotedMasterReadsNoLaterSecrets(t *testing.T) {
 	s.seal(s.master, true)
 	s.complete(s.master, s.worker)
 	require.NotContains(t, s.readable(s.worker), "after")
-	require.NotContains(t, s.shown(s.worker).Here, "before")
+	require.NotContains(t, s.displayedText(s.worker).Local, "before")
 }
 
 // recoveredOnWorker is a site whose worker has replaced its lost master.
@@ -339,17 +339,17 @@ func TestMasterSettings_RecoveredWorkerStartsWithoutThemAndWarns(t *testing.T) {
 	c, wait := s.serverConfig(s.worker)
 	require.Empty(t, wait)
 	require.Equal(t, config.Args{"--cluster-cidr=10.50.0.0/16"}, c.K3s.Args)
-	require.NotEmpty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Current))
+	require.NotEmpty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.ConfigReader.Current))
 	token, err := s.worker.Secrets.Open(s.ledger.View(), roles.SecretServerToken)
 	require.NoError(t, err)
 	require.NotEmpty(t, token, "the unreadable secret does not hold up the others")
-	_, err = s.worker.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Do: api.ConfigurationUndo})
+	_, err = s.worker.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Action: api.ConfigurationUndo})
 	require.ErrorIs(t, err, api.ErrRefused)
 
 	s.apply(s.worker, siteText("again"))
 	s.complete(s.worker)
-	requireSecret(t, s.worker.Reader.Current, "again")
-	require.Empty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.Reader.Current))
+	requireSecret(t, s.worker.ConfigReader.Current, "again")
+	require.Empty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.ConfigReader.Current))
 }
 
 func TestMasterSettings_ReturningMasterSealsThemToCoordinator(t *testing.T) {

@@ -14,28 +14,28 @@ import (
 )
 
 // DNS lists the names that people have given in the mesh.
-func (o *Commands) DNS(context.Context, api.None) ([]api.DNSRecord, error) {
-	return network.DNSRecords(o.Ledger.View())
+func (c *Commands) DNS(context.Context, api.Empty) ([]api.DNSRecord, error) {
+	return network.DNSRecords(c.Ledger.View())
 }
 
-// maxNames bounds what operators put into the ledger, which has room for so much. Whoever has the key of one would else
+// maxDNSRecords bounds what operators put into the ledger, which has room for so much. Whoever has the key of one would else
 // fill it until nothing can be decided, a revocation neither.
-const maxNames = 2000
+const maxDNSRecords = 2000
 
 // SetDNS has a name in the mesh resolve to these addresses. The sentences say who will not find it.
-func (o *Commands) SetDNS(ctx context.Context, asked api.DNSRequest) (sentences []string, err error) {
-	s, err := o.master("set a DNS record")
+func (c *Commands) SetDNS(ctx context.Context, req api.DNSRequest) (warnings []string, err error) {
+	s, err := c.requireMaster("set a DNS record")
 	if err != nil {
 		return nil, err
 	}
-	if !roles.IsDNSName(strings.ToLower(asked.Name)) { // a mistake of usage, and not refused by policy
-		return nil, api.Misused(fmt.Errorf("%q is not a DNS name: labels of letters, digits and inner hyphens with dots between, at most 253 characters, the first may be *", asked.Name))
+	if !roles.IsDNSName(strings.ToLower(req.Name)) { // a mistake of usage, and not refused by policy
+		return nil, api.UsageError(fmt.Errorf("%q is not a DNS name: labels of letters, digits and inner hyphens with dots between, at most 253 characters, the first may be *", req.Name))
 	}
 	var record roles.DNS
-	for _, text := range asked.Addresses {
+	for _, text := range req.Addresses {
 		address, err := netip.ParseAddr(text)
 		if err != nil {
-			return nil, api.Misused(fmt.Errorf("%q is not an IP address", text))
+			return nil, api.UsageError(fmt.Errorf("%q is not an IP address", text))
 		}
 		if address.Is4() {
 			record.A = append(record.A, address.String())
@@ -43,40 +43,40 @@ func (o *Commands) SetDNS(ctx context.Context, asked api.DNSRequest) (sentences 
 			record.AAAA = append(record.AAAA, address.String())
 		}
 	}
-	if len(asked.Addresses) == 0 {
-		return nil, api.Misused(errors.New("a DNS record needs at least one address"))
+	if len(req.Addresses) == 0 {
+		return nil, api.UsageError(errors.New("a DNS record needs at least one address"))
 	}
 	value, err := roles.EncodeRecord(record)
 	if err != nil {
 		return nil, err
 	}
-	key := roles.DNSKey(strings.ToLower(asked.Name))
-	if s.View.IndexOf(key) == 0 && len(s.View.List(roles.PrefixDNS)) >= maxNames {
+	key := roles.DNSKey(strings.ToLower(req.Name))
+	if s.View.IndexOf(key) == 0 && len(s.View.List(roles.PrefixDNS)) >= maxDNSRecords {
 		return nil, fmt.Errorf("%w: the site has %d names that people set, and no room for more: `muster dns rm` removes one",
-			api.ErrRefused, maxNames)
+			api.ErrRefused, maxDNSRecords)
 	}
-	if err := o.propose(ctx, decisions.Txn{}.If(key, s.View.IndexOf(key)).Set(key, value)); err != nil {
-		return nil, fmt.Errorf("set DNS record %s: %w", asked.Name, err)
+	if err := c.propose(ctx, decisions.Txn{}.If(key, s.View.IndexOf(key)).Set(key, value)); err != nil {
+		return nil, fmt.Errorf("set DNS record %s: %w", req.Name, err)
 	}
-	if !o.Reader.Current.P2P.DNS {
-		sentences = append(sentences, "Programs on this machine do not find the name yet: they ask the mesh's DNS "+
+	if !c.ConfigReader.Current.P2P.DNS {
+		warnings = append(warnings, "Programs on this machine do not find the name yet: they ask the mesh's DNS "+
 			"once its configuration says `p2p.dns: true`.")
 	}
-	return sentences, nil
+	return warnings, nil
 }
 
 // RemoveDNS takes a name back.
-func (o *Commands) RemoveDNS(ctx context.Context, name string) (api.None, error) {
-	s, err := o.master("remove a DNS record")
+func (c *Commands) RemoveDNS(ctx context.Context, name string) (api.Empty, error) {
+	s, err := c.requireMaster("remove a DNS record")
 	if err != nil {
 		return nil, err
 	}
 	key := roles.DNSKey(strings.ToLower(name))
 	index := s.View.IndexOf(key)
 	if index == 0 {
-		return nil, api.Misused(fmt.Errorf("there is no DNS record %s; `muster dns list` shows all", name))
+		return nil, api.UsageError(fmt.Errorf("there is no DNS record %s; `muster dns list` shows all", name))
 	}
-	if err := o.propose(ctx, decisions.Txn{}.If(key, index).Delete(key)); err != nil {
+	if err := c.propose(ctx, decisions.Txn{}.If(key, index).Delete(key)); err != nil {
 		return nil, fmt.Errorf("remove DNS record %s: %w", name, err)
 	}
 	return nil, nil

@@ -16,26 +16,26 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// decides is a ledger that makes decisions, and nothing else.
-type decides struct {
+// fakeLedger is a ledger that makes decisions, and nothing else.
+type fakeLedger struct {
 	Ledger
-	made *sitetest.Ledger
+	proposed *sitetest.Ledger
 }
 
-func (d decides) Propose(ctx context.Context, t decisions.Txn) (uint64, error) {
-	return d.made.Propose(ctx, t)
+func (d fakeLedger) Propose(ctx context.Context, t decisions.Txn) (uint64, error) {
+	return d.proposed.Propose(ctx, t)
 }
 
-func (d decides) View() decisions.View { return d.made.View() }
+func (d fakeLedger) View() decisions.View { return d.proposed.View() }
 
-// naming are the commands of a master whose site has these decisions.
-func naming(t *testing.T, entries ...roles.Entry) *Commands {
+// newDNSCommands are the commands of a master whose site has these decisions.
+func newDNSCommands(t *testing.T, entries ...roles.Entry) *Commands {
 	view := decisions.NewView(9, entries...)
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	return &Commands{
-		Ledger: decides{made: sitetest.NewLedger(self, view)}, Reader: &trial.Planner{Current: &config.Config{}},
-		Now: func() (*site.Snapshot, error) {
+		Ledger: fakeLedger{proposed: sitetest.NewLedger(self, view)}, ConfigReader: &trial.Planner{Current: &config.Config{}},
+		SiteSnapshot: func() (*site.Snapshot, error) {
 			state, err := roles.ReadState(view)
 			return &site.Snapshot{Self: sitetest.A, View: view, State: state}, err
 		},
@@ -44,26 +44,26 @@ func naming(t *testing.T, entries ...roles.Entry) *Commands {
 
 func TestNobodyFillsTheLedgerWithNames(t *testing.T) {
 	entries := sitetest.Site(t).List("")
-	for i := range maxNames {
+	for i := range maxDNSRecords {
 		entries = append(entries, sitetest.Record(t, roles.DNSKey(fmt.Sprint("n", i)), 9, roles.DNS{A: []string{"10.1.0.7"}}))
 	}
-	o := naming(t, entries...)
-	_, err := o.SetDNS(t.Context(), api.DNSRequest{Name: "new", Addresses: []string{"10.1.0.8"}})
+	c := newDNSCommands(t, entries...)
+	_, err := c.SetDNS(t.Context(), api.DNSRequest{Name: "new", Addresses: []string{"10.1.0.8"}})
 	require.ErrorIs(t, err, api.ErrRefused)
-	_, err = o.SetDNS(t.Context(), api.DNSRequest{Name: "n7", Addresses: []string{"10.1.0.8"}})
+	_, err = c.SetDNS(t.Context(), api.DNSRequest{Name: "n7", Addresses: []string{"10.1.0.8"}})
 	require.NoError(t, err, "one that is there changes")
 }
 
 func TestWhoSetsANameHearsThatProgramsDoNotAskForIt(t *testing.T) {
-	o := naming(t, sitetest.Site(t).List("")...)
-	sentences, err := o.SetDNS(t.Context(), api.DNSRequest{Name: "registry", Addresses: []string{"10.1.0.7"}})
+	c := newDNSCommands(t, sitetest.Site(t).List("")...)
+	warnings, err := c.SetDNS(t.Context(), api.DNSRequest{Name: "registry", Addresses: []string{"10.1.0.7"}})
 	require.NoError(t, err)
-	require.Len(t, sentences, 1)
-	require.Contains(t, sentences[0], "`p2p.dns: true`")
+	require.Len(t, warnings, 1)
+	require.Contains(t, warnings[0], "`p2p.dns: true`")
 
-	o = naming(t, sitetest.Site(t).List("")...)
-	o.Reader.Current.P2P.DNS = true
-	sentences, err = o.SetDNS(t.Context(), api.DNSRequest{Name: "registry", Addresses: []string{"10.1.0.7"}})
+	c = newDNSCommands(t, sitetest.Site(t).List("")...)
+	c.ConfigReader.Current.P2P.DNS = true
+	warnings, err = c.SetDNS(t.Context(), api.DNSRequest{Name: "registry", Addresses: []string{"10.1.0.7"}})
 	require.NoError(t, err)
-	require.Empty(t, sentences)
+	require.Empty(t, warnings)
 }

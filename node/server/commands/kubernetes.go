@@ -25,27 +25,27 @@ type Cluster interface {
 	Certify(id string, key any) (certificate, authority []byte, expires time.Time, err error)
 }
 
-// Certify has Kubernetes know whoever asks. What that person may there follows the role: see coordinator.Rights.
-func (o *Commands) Certify(ctx context.Context, asked api.CertificateRequest) (made api.Certificate, err error) {
-	if _, err := o.master("sign a certificate for Kubernetes"); err != nil {
-		return made, err
+// IssueCertificate has Kubernetes know whoever asks. What that person may there follows the role: see coordinator.Rights.
+func (c *Commands) IssueCertificate(ctx context.Context, req api.CertificateRequest) (result api.Certificate, err error) {
+	if _, err := c.requireMaster("sign a certificate for Kubernetes"); err != nil {
+		return result, err
 	}
-	key, err := x509.ParsePKIXPublicKey(asked.PublicKey)
+	key, err := x509.ParsePKIXPublicKey(req.PublicKey)
 	if err != nil {
-		return made, api.Misused(fmt.Errorf("that is no public key: %w", err))
+		return result, api.UsageError(fmt.Errorf("that is no public key: %w", err))
 	}
 	id := api.CallerOf(ctx).Key
 	if id == "" {
-		return made, api.Misused(errors.New("only operators get a certificate: root on a master has `muster kubeconfig`"))
+		return result, api.UsageError(errors.New("only operators get a certificate: root on a master has `muster kubeconfig`"))
 	}
-	certificate, authority, expires, err := o.Cluster.Certify(string(id), key)
-	return api.Certificate{Certificate: string(certificate), Authority: string(authority), Expires: expires}, err
+	certificate, authority, expires, err := c.Cluster.Certify(string(id), key)
+	return api.Certificate{Certificate: string(certificate), CA: string(authority), Expires: expires}, err
 }
 
 // Kubeconfig returns the admin kubeconfig with the site's virtual address as the server, which outlives this master, or
 // else this master's own address. Only masters hold it.
-func (o *Commands) Kubeconfig(context.Context, api.None) (string, error) {
-	s, err := o.master("read the admin kubeconfig")
+func (c *Commands) Kubeconfig(context.Context, api.Empty) (string, error) {
+	s, err := c.requireMaster("read the admin kubeconfig")
 	if err != nil {
 		return "", err
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Decisions are those whose key begins with prefix, what is sealed left out.
-func (o *Commands) Decisions(_ context.Context, prefix string) ([]api.Entry, error) {
-	entries := o.Ledger.View().List(prefix)
+// LedgerEntries are those whose key begins with prefix, what is sealed left out.
+func (c *Commands) LedgerEntries(_ context.Context, prefix string) ([]api.Entry, error) {
+	entries := c.Ledger.View().List(prefix)
 	all := make([]api.Entry, len(entries))
 	for i, e := range entries {
 		all[i] = api.Entry{Key: e.Key, Index: e.Index, Value: "sealed"}

@@ -15,12 +15,12 @@ import (
 func TestSecretsAreNeverShown(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
-	o := &Commands{Ledger: decides{made: sitetest.NewLedger(self, decisions.NewView(5,
+	c := &Commands{Ledger: fakeLedger{proposed: sitetest.NewLedger(self, decisions.NewView(5,
 		roles.Entry{Key: roles.SecretKey("agent-token"), Value: []byte(`{"to":["x"],"age":"AAAA"}`), Index: 3},
 		roles.Entry{Key: roles.KeyCounter, Value: []byte(`{"next":3}`), Index: 4},
 		roles.Entry{Key: "newer/kind", Value: []byte("\xffno JSON"), Index: 5},
 	))}}
-	rows, err := o.Decisions(t.Context(), "")
+	rows, err := c.LedgerEntries(t.Context(), "")
 	require.NoError(t, err)
 	text, err := json.Marshal(rows)
 	require.NoError(t, err)
@@ -31,7 +31,7 @@ func TestSecretsAreNeverShown(t *testing.T) {
 	}
 	require.Equal(t, "sealed", shown[roles.SecretKey("agent-token")])
 	require.Equal(t, map[string]any{"next": 3.0}, shown[roles.KeyCounter])
-	rows, err = o.Decisions(t.Context(), "none")
+	rows, err = c.LedgerEntries(t.Context(), "none")
 	require.NoError(t, err)
 	require.NotNil(t, rows, "an empty list is [] in JSON")
 }

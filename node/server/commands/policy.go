@@ -13,14 +13,14 @@ import (
 )
 
 // Policy is what the site goes by.
-func (o *Commands) Policy(context.Context, api.None) (roles.Policy, error) {
-	s, err := o.Now()
+func (c *Commands) Policy(context.Context, api.Empty) (roles.Policy, error) {
+	s, err := c.SiteSnapshot()
 	return s.State.Policy, err
 }
 
 // SetPolicy changes the fields that are named, and leaves the others.
-func (o *Commands) SetPolicy(ctx context.Context, fields map[string]any) (roles.Policy, error) {
-	s, err := o.master("change the policy")
+func (c *Commands) SetPolicy(ctx context.Context, fields map[string]any) (roles.Policy, error) {
+	s, err := c.requireMaster("change the policy")
 	if err != nil {
 		return roles.Policy{}, err
 	}
@@ -30,20 +30,20 @@ func (o *Commands) SetPolicy(ctx context.Context, fields map[string]any) (roles.
 	}
 	record, err := roles.ChangePolicy(roles.PolicyRecord(s.View), changes)
 	switch {
-	case errors.Is(err, roles.ErrFixedPolicy):
+	case errors.Is(err, roles.ErrImmutablePolicy):
 		return roles.Policy{}, fmt.Errorf("%w: %w", api.ErrRefused, err)
 	case err != nil:
-		return roles.Policy{}, api.Misused(err)
+		return roles.Policy{}, api.UsageError(err)
 	}
 	txn := decisions.Txn{}.If(roles.KeyPolicy, s.View.IndexOf(roles.KeyPolicy)).Set(roles.KeyPolicy, record)
 	if line, changed := fields["witness"].(string); changed {
 		if txn, err = member.AddWitnessLine(s.View, txn, line); err != nil {
-			return roles.Policy{}, api.Misused(err)
+			return roles.Policy{}, api.UsageError(err)
 		}
 	}
-	if err := o.propose(ctx, txn); err != nil {
+	if err := c.propose(ctx, txn); err != nil {
 		return roles.Policy{}, fmt.Errorf("set policy: %w", err)
 	}
-	state, err := roles.ReadState(o.Ledger.View())
+	state, err := roles.ReadState(c.Ledger.View())
 	return state.Policy, err
 }

@@ -12,8 +12,8 @@ import (
 
 // RecoveryKey returns the key of a node's encrypted disk, as the node registered it. The node may be gone from the
 // site. A name that several nodes have had is refused: any new node can take the name of one that is gone.
-func (o *Commands) RecoveryKey(_ context.Context, node string) (api.RecoveryKey, error) {
-	s, err := o.Now()
+func (c *Commands) RecoveryKey(_ context.Context, node string) (api.RecoveryKey, error) {
+	s, err := c.SiteSnapshot()
 	if err != nil {
 		return api.RecoveryKey{}, err
 	}
@@ -24,7 +24,7 @@ func (o *Commands) RecoveryKey(_ context.Context, node string) (api.RecoveryKey,
 			continue
 		}
 		keys[id] = disk.RecoveryKey
-		if strings.EqualFold(lastName(s.View, id), node) {
+		if strings.EqualFold(lastKnownName(s.View, id), node) {
 			matches = append(matches, id)
 		}
 	}
@@ -34,11 +34,11 @@ func (o *Commands) RecoveryKey(_ context.Context, node string) (api.RecoveryKey,
 	}
 	switch {
 	case len(matches) > 1:
-		return api.RecoveryKey{}, api.Misused(fmt.Errorf(
+		return api.RecoveryKey{}, api.UsageError(fmt.Errorf(
 			"%d nodes have had the name %q. Run the command with one of their IDs: %s",
-			len(matches), node, withMembership(s.View, matches)))
+			len(matches), node, formatMembership(s.View, matches)))
 	case len(matches) == 0 || keys[matches[0]] == "":
-		return api.RecoveryKey{}, api.Misused(fmt.Errorf(
+		return api.RecoveryKey{}, api.UsageError(fmt.Errorf(
 			"the site has no recovery key of a node %q: its disk is not encrypted, or it never was a member; "+
 				"`muster ledger get %s` lists the IDs of those that it has", node, roles.PrefixDisk))
 	}
@@ -58,8 +58,8 @@ func isKnown(v roles.View, id roles.NodeID) bool {
 	return roles.IsMember(v, id) || roles.IsRemoved(v, id) || roles.IsRevoked(v, id)
 }
 
-// withMembership lists nodes as "ID (member), ID (removed)".
-func withMembership(v roles.View, ids []roles.NodeID) string {
+// formatMembership lists nodes as "ID (member), ID (removed)".
+func formatMembership(v roles.View, ids []roles.NodeID) string {
 	var all []string
 	for _, id := range ids {
 		state := "member"
@@ -74,10 +74,10 @@ func withMembership(v roles.View, ids []roles.NodeID) string {
 	return strings.Join(all, ", ")
 }
 
-// lastName is what the site calls a node, or called it when it was removed or revoked.
-func lastName(v roles.View, id roles.NodeID) string {
-	if revoked, there, err := roles.Read[roles.Revoked](v, roles.RevokedKey(id)); err == nil && there && revoked.Value.Hostname != "" {
+// lastKnownName is what the site calls a node, or called it when it was removed or revoked.
+func lastKnownName(v roles.View, id roles.NodeID) string {
+	if revoked, exists, err := roles.Read[roles.Revoked](v, roles.RevokedKey(id)); err == nil && exists && revoked.Value.Hostname != "" {
 		return revoked.Value.Hostname
 	}
-	return roles.GivenName(v, id)
+	return roles.AssignedName(v, id)
 }

@@ -13,55 +13,55 @@ import (
 )
 
 func TestTheRecoveryKeyOfANodeThatIsGoneIsFound(t *testing.T) {
-	const lost, stolen, again = "12D3lost", "12D3stolen", "12D3again"
+	const backup, stolen, again = "12D3lost", "12D3stolen", "12D3again"
 	entries := append(sitetest.Site(t).List(""),
 		sitetest.Record(t, roles.DiskKey(sitetest.A), 10, roles.Disk{RecoveryKey: "of a"}),
-		sitetest.Record(t, roles.DiskKey(lost), 11, roles.Disk{RecoveryKey: "of the lost"}),
-		sitetest.Record(t, roles.RemovedKey(lost), 12, roles.Removed{Name: "till"}),
+		sitetest.Record(t, roles.DiskKey(backup), 11, roles.Disk{RecoveryKey: "of the lost"}),
+		sitetest.Record(t, roles.RemovedKey(backup), 12, roles.Removed{Name: "till"}),
 		sitetest.Record(t, roles.DiskKey(stolen), 13, roles.Disk{RecoveryKey: "of the stolen"}),
 		sitetest.Record(t, roles.RevokedKey(stolen), 14, roles.Revoked{Hostname: "kiosk"}),
 		sitetest.Record(t, roles.DiskKey(again), 15, roles.Disk{RecoveryKey: "of the new till"}),
 		sitetest.Record(t, roles.NameKey(again), 16, roles.Name{Name: "till"}),
 	)
-	o := commandsOver(decisions.NewView(16, entries...))
-	for asked, key := range map[string]string{
-		"A": "of a", "kiosk": "of the stolen", lost: "of the lost",
+	c := newCommands(decisions.NewView(16, entries...))
+	for req, key := range map[string]string{
+		"A": "of a", "kiosk": "of the stolen", backup: "of the lost",
 	} {
-		said, err := o.RecoveryKey(t.Context(), asked)
+		resp, err := c.RecoveryKey(t.Context(), req)
 		require.NoError(t, err)
-		require.Equal(t, key, said.Key, asked)
+		require.Equal(t, key, resp.Key, req)
 	}
-	_, err := o.RecoveryKey(t.Context(), "b")
+	_, err := c.RecoveryKey(t.Context(), "b")
 	require.ErrorContains(t, err, "no recovery key")
 
-	shown, err := o.Decisions(t.Context(), roles.PrefixDisk)
+	shown, err := c.LedgerEntries(t.Context(), roles.PrefixDisk)
 	require.NoError(t, err)
 	require.Len(t, shown, 4)
 	require.Equal(t, "sealed", shown[0].Value, "whoever may look need not be an admin")
 }
 
 func TestRecoveryKey_CannotBeSubstitutedByAnotherNode(t *testing.T) {
-	const lost, sameName, idAsName = "12D3lost", "12D3name", "12D3id"
-	o := commandsOver(decisions.NewView(15, append(sitetest.Site(t).List(""),
-		sitetest.Record(t, roles.DiskKey(lost), 10, roles.Disk{RecoveryKey: "real\n"}),
-		sitetest.Record(t, roles.RemovedKey(lost), 11, roles.Removed{Name: "till"}),
+	const backup, sameName, idAsName = "12D3lost", "12D3name", "12D3id"
+	c := newCommands(decisions.NewView(15, append(sitetest.Site(t).List(""),
+		sitetest.Record(t, roles.DiskKey(backup), 10, roles.Disk{RecoveryKey: "real\n"}),
+		sitetest.Record(t, roles.RemovedKey(backup), 11, roles.Removed{Name: "till"}),
 		sitetest.Record(t, roles.DiskKey(sameName), 12, roles.Disk{RecoveryKey: "forged"}),
 		sitetest.Record(t, roles.NameKey(sameName), 13, roles.Name{Name: "till"}),
 		sitetest.Record(t, roles.DiskKey(idAsName), 14, roles.Disk{RecoveryKey: "\nreal\n\n"}),
 		sitetest.Record(t, roles.NameKey(idAsName), 15, roles.Name{Name: "12d3lost"}),
 	)...))
 
-	_, err := o.RecoveryKey(t.Context(), "till")
+	_, err := c.RecoveryKey(t.Context(), "till")
 	require.ErrorContains(t, err, "12D3lost (removed), 12D3name (member)")
 
-	found, err := o.RecoveryKey(t.Context(), lost)
+	found, err := c.RecoveryKey(t.Context(), backup)
 	require.NoError(t, err)
-	require.Equal(t, api.RecoveryKey{ID: lost, Key: "real\n", SharedWith: []string{idAsName}}, found)
+	require.Equal(t, api.RecoveryKey{ID: backup, Key: "real\n", SharedWith: []string{idAsName}}, found)
 }
 
-func commandsOver(view decisions.View) *Commands {
+func newCommands(view decisions.View) *Commands {
 	return &Commands{
-		Ledger: decides{made: sitetest.NewLedger("", view)},
-		Now:    func() (*site.Snapshot, error) { return &site.Snapshot{Self: sitetest.A, View: view}, nil },
+		Ledger:       fakeLedger{proposed: sitetest.NewLedger("", view)},
+		SiteSnapshot: func() (*site.Snapshot, error) { return &site.Snapshot{Self: sitetest.A, View: view}, nil },
 	}
 }

@@ -19,58 +19,58 @@ import (
 // Revoke throws a node out for good: in one decision it is no member any more,
 // the token that it knows lets nobody in, and Kubernetes's agent token is
 // another.
-func (o *Commands) Revoke(ctx context.Context, r api.Revocation) (api.Revoked, error) {
-	s, err := o.master("revoke a node")
+func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeResult, error) {
+	s, err := c.requireMaster("revoke a node")
 	if err != nil {
-		return api.Revoked{}, err
+		return api.RevokeResult{}, err
 	}
 	view := s.View
-	id, err := find(s, r.Node, o.Name)
+	id, err := findNode(s, r.Node, c.Name)
 	if err != nil {
-		return api.Revoked{}, err
+		return api.RevokeResult{}, err
 	}
-	name := o.Name(id)
-	out := api.Revoked{ID: id.String(), Hostname: name, Notes: []string{}}
+	name := c.Name(id)
+	out := api.RevokeResult{ID: id.String(), Hostname: name, Notes: []string{}}
 	if slices.Contains(ledger.Masters(view), id) {
-		if err := mayLoseMaster(s, o.Ledger.Status().Voters, id, name); err != nil {
-			return api.Revoked{}, err
+		if err := checkRevokeMaster(s, c.Ledger.Status().Voters, id, name); err != nil {
+			return api.RevokeResult{}, err
 		}
 	}
 	if wasMaster(view, id) {
-		out.Notes = append(out.Notes, keptByMaster(name))
+		out.Notes = append(out.Notes, masterSecretsWarning(name))
 	}
 	if s.State.Policy.Kubernetes {
 		out.Notes = append(out.Notes, "K3s reads its agent token when it starts: the masters restart theirs one after another, each when all others are healthy; `muster why` on a master that still accepts the old one says what it waits for")
 	}
-	if !r.Yes {
+	if !r.Confirm {
 		return out, nil
 	}
 	// The name is what Kubernetes is to forget. What the node says of itself could be another's.
 	// Of a node that was removed it has done so, and may know another by that name.
-	txn, token, err := o.revocation(view, id, roles.Revoked{
-		Hostname: roles.GivenName(view, site.NodeID(id)),
+	txn, token, err := c.revocationTxn(view, id, roles.Revoked{
+		Hostname: roles.AssignedName(view, site.NodeID(id)),
 		Reason:   r.Reason,
 		Cleared:  roles.IsRemoved(view, site.NodeID(id)),
 	})
 	if err != nil {
-		return api.Revoked{}, err
+		return api.RevokeResult{}, err
 	}
-	if err := o.propose(ctx, txn); err != nil {
-		return api.Revoked{}, fmt.Errorf("revoke %s: %w", name, err)
+	if err := c.propose(ctx, txn); err != nil {
+		return api.RevokeResult{}, fmt.Errorf("revoke %s: %w", name, err)
 	}
-	o.Event("revoked", name+" ("+id.String()+")", r.Reason)
+	c.Event("revoked", name+" ("+id.String()+")", r.Reason)
 	out.Done, out.Token = true, token
 	return out, nil
 }
 
-// revocation is the one transaction that throws a node out.
-func (o *Commands) revocation(view decisions.View, id peer.ID, record roles.Revoked) (decisions.Txn, string, error) {
-	txn, err := expulsion(view, site.NodeID(id), record)
+// revocationTxn is the one transaction that throws a node out.
+func (c *Commands) revocationTxn(view decisions.View, id peer.ID, record roles.Revoked) (decisions.Txn, string, error) {
+	txn, err := revokeNodeTxn(view, site.NodeID(id), record)
 	if err != nil {
 		return decisions.Txn{}, "", err
 	}
 	rest := slices.DeleteFunc(member.TokenRecipients(view), func(p peer.ID) bool { return p == id })
-	txn, token, err := o.rotate(view, txn, rest)
+	txn, token, err := c.addTokenRotation(view, txn, rest)
 	if err != nil {
 		return decisions.Txn{}, "", err
 	}
@@ -82,9 +82,9 @@ func (o *Commands) revocation(view decisions.View, id peer.ID, record roles.Revo
 	return txn, token, nil
 }
 
-// expulsion is the part of it that is about the node alone. What the node does not have yet is compared, too: the
+// revokeNodeTxn is the part of it that is about the node alone. What the node does not have yet is compared, too: the
 // coordinator may be about to give it a name.
-func expulsion(view decisions.View, node roles.NodeID, record roles.Revoked) (decisions.Txn, error) {
+func revokeNodeTxn(view decisions.View, node roles.NodeID, record roles.Revoked) (decisions.Txn, error) {
 	value, err := roles.EncodeRecord(record)
 	if err != nil {
 		return decisions.Txn{}, err
@@ -107,19 +107,19 @@ func wasMaster(view decisions.View, id peer.ID) bool {
 	if slices.Contains(ledger.Masters(view), id) {
 		return true
 	}
-	if role, there, err := roles.Read[roles.RoleRecord](view, roles.RoleKey(site.NodeID(id))); err == nil && there {
-		return role.Value.Tenure > 0
+	if role, exists, err := roles.Read[roles.RoleRecord](view, roles.RoleKey(site.NodeID(id))); err == nil && exists {
+		return role.Value.RoleGeneration > 0
 	}
 	removed, _, err := roles.Read[roles.Removed](view, roles.RemovedKey(site.NodeID(id)))
-	return err == nil && (removed.Value.Role.IsMaster() || removed.Value.Tenure > 0)
+	return err == nil && (removed.Value.Role.IsMaster() || removed.Value.RoleGeneration > 0)
 }
 
-// mayLoseMaster refuses to revoke a master when that would leave the site without decisions.
-func mayLoseMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name string) error {
-	if s.State.KeepsEtcd() {
+// checkRevokeMaster refuses to revoke a master when that would leave the site without decisions.
+func checkRevokeMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name string) error {
+	if s.State.UsesEtcd() {
 		// etcd has to forget its member before another takes the place.
 		return fmt.Errorf("%w: %s is a master of the cluster: `muster node remove %s --yes` takes it out of etcd first, then it is revoked; know that %s",
-			api.ErrRefused, name, name, keptByMaster(name))
+			api.ErrRefused, name, name, masterSecretsWarning(name))
 	}
 	var rest, up []peer.ID
 	health := s.Health(time.Now())
@@ -146,7 +146,7 @@ func mayLoseMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name string) 
 	return nil
 }
 
-// keptByMaster is what no revocation takes back.
-func keptByMaster(name string) string {
+// masterSecretsWarning is what no revocation takes back.
+func masterSecretsWarning(name string) string {
 	return fmt.Sprintf("%s was a master: whoever holds its disk keeps the cluster's CA keys, etcd's keys, the server token and the admin kubeconfig, and with them reaches the Kubernetes API wherever it can be reached (port 6443); only a new cluster takes those back", name)
 }

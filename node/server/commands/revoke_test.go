@@ -29,7 +29,7 @@ func TestWhoWasAMasterOnceKeepsWhatMastersKnow(t *testing.T) {
 			roles.RoleKey(site.NodeID(id)), roles.RoleRecord{Role: roles.Worker}, false,
 		},
 		"a worker that was a master": {
-			roles.RoleKey(site.NodeID(id)), roles.RoleRecord{Role: roles.Worker, Tenure: 1}, true,
+			roles.RoleKey(site.NodeID(id)), roles.RoleRecord{Role: roles.Worker, RoleGeneration: 1}, true,
 		},
 		"a master that was removed": {
 			roles.RemovedKey(site.NodeID(id)), roles.Removed{Role: roles.Master}, true,
@@ -38,7 +38,7 @@ func TestWhoWasAMasterOnceKeepsWhatMastersKnow(t *testing.T) {
 			roles.RemovedKey(site.NodeID(id)), roles.Removed{Role: roles.Worker}, false,
 		},
 		"one that was replaced, and removed then": {
-			roles.RemovedKey(site.NodeID(id)), roles.Removed{Role: roles.Worker, Tenure: 1}, true,
+			roles.RemovedKey(site.NodeID(id)), roles.Removed{Role: roles.Worker, RoleGeneration: 1}, true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -52,7 +52,7 @@ func TestARevocationThatWouldEndTheSiteIsRefused(t *testing.T) {
 	require.NoError(t, err)
 	other, err := site.PeerOf(sitetest.B)
 	require.NoError(t, err)
-	for why, c := range map[string]struct {
+	for reason, c := range map[string]struct {
 		policy roles.Policy
 		voters []peer.ID
 		id     peer.ID
@@ -63,9 +63,9 @@ func TestARevocationThatWouldEndTheSiteIsRefused(t *testing.T) {
 		"1 of 1 masters must be up, and 0 are:": {roles.Policy{}, []peer.ID{self, other}, other},
 	} {
 		s := &site.Snapshot{Self: site.NodeID(self), State: roles.State{Policy: c.policy}}
-		err := mayLoseMaster(s, c.voters, c.id, "kiosk-2")
+		err := checkRevokeMaster(s, c.voters, c.id, "kiosk-2")
 		require.ErrorIs(t, err, api.ErrRefused)
-		require.ErrorContains(t, err, why)
+		require.ErrorContains(t, err, reason)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestARevocationLeavesNothingThatANodeWasGivenMeanwhile(t *testing.T) {
 	l := sitetest.NewLedger(self, decisions.NewView(2, sitetest.Genesis(t),
 		sitetest.Record(t, roles.MemberKey(thief), 2, roles.Member{ID: thief, Hostname: "kiosk"})))
 	seen := l.View()
-	txn, err := expulsion(seen, thief, roles.Revoked{})
+	txn, err := revokeNodeTxn(seen, thief, roles.Revoked{})
 	require.NoError(t, err)
 	name, err := roles.EncodeRecord(roles.Name{Name: "kiosk"})
 	require.NoError(t, err)
@@ -87,7 +87,7 @@ func TestARevocationLeavesNothingThatANodeWasGivenMeanwhile(t *testing.T) {
 
 	_, err = l.Propose(t.Context(), txn)
 	require.ErrorIs(t, err, ledger.ErrConflict)
-	txn, err = expulsion(l.View(), thief, roles.Revoked{})
+	txn, err = revokeNodeTxn(l.View(), thief, roles.Revoked{})
 	require.NoError(t, err)
 	_, err = l.Propose(t.Context(), txn)
 	require.NoError(t, err)
@@ -99,7 +99,7 @@ func TestRevocation_CannotBeDefeatedByRewritingTheMemberRecord(t *testing.T) {
 	require.NoError(t, err)
 	const attacker = roles.NodeID(sitetest.B)
 	l := sitetest.NewLedger(self, sitetest.Site(t))
-	txn, err := expulsion(l.View(), attacker, roles.Revoked{})
+	txn, err := revokeNodeTxn(l.View(), attacker, roles.Revoked{})
 	require.NoError(t, err)
 	_, err = l.Propose(t.Context(), decisions.Txn{}.Set(roles.MemberKey(attacker), []byte(`{"hostname":"other"}`)))
 	require.NoError(t, err)

@@ -19,18 +19,18 @@ import (
 
 func TestATargetThatNobodyWouldFollowIsRefused(t *testing.T) {
 	now := rollout.Site{Machines: []*rollout.Machine{{ID: "1", Name: "box", Labels: map[string]string{"role": "master"}}}}
-	for said, target := range map[string]rollout.Target{
+	for resp, target := range map[string]rollout.Target{
 		"":                               {Only: rollout.Selector{"role": "master"}},
 		"no machine has [role:worker]":   {Only: rollout.Selector{"role": "worker"}},
 		"no machine has [color:red]":     {First: rollout.Selector{"color": "red"}},
 		"no machine can be well for -1s": {Soak: -time.Second},
 	} {
-		_, err := decisionOf(now, api.RolloutRequest{Do: api.RolloutStart, Target: &target})
-		if said == "" {
+		_, err := rolloutDecision(now, api.RolloutRequest{Action: api.RolloutStart, Target: &target})
+		if resp == "" {
 			require.NoError(t, err)
 			continue
 		}
-		require.ErrorContains(t, err, said)
+		require.ErrorContains(t, err, resp)
 	}
 }
 
@@ -39,88 +39,88 @@ func TestAnImageIsFetchedForWhoMayChooseIt(t *testing.T) {
 	state, err := roles.ReadState(view)
 	require.NoError(t, err)
 	var fetched []string
-	o := &Commands{
-		Now: func() (*site.Snapshot, error) {
+	c := &Commands{
+		SiteSnapshot: func() (*site.Snapshot, error) {
 			return &site.Snapshot{Self: sitetest.A, View: view, State: state}, nil
 		},
-		Fetch: func(_ context.Context, source string, _ int64) (rollout.Image, error) {
+		FetchImage: func(_ context.Context, source string, _ int64) (rollout.Image, error) {
 			fetched = append(fetched, source)
 			return rollout.Image{}, errors.New("the registry does not answer")
 		},
 	}
-	asked := api.RolloutRequest{Do: api.RolloutStart, Target: &rollout.Target{Image: rollout.Image{Source: "oci:box:v8"}}}
-	as := func(right roles.Right) context.Context {
+	req := api.RolloutRequest{Action: api.RolloutStart, Target: &rollout.Target{Image: rollout.Image{Source: "oci:box:v8"}}}
+	as := func(right roles.AccessLevel) context.Context {
 		return api.WithCaller(t.Context(), &api.Caller{Me: api.Me{Name: "anna", Role: right}})
 	}
-	_, err = o.ChangeRollout(as(roles.RightOperator), asked)
+	_, err = c.ChangeRollout(as(roles.LevelOperator), req)
 	require.ErrorIs(t, err, api.ErrRefused)
 	require.Empty(t, fetched)
-	other := asked
-	other.Do = api.RolloutResume
-	_, err = o.ChangeRollout(as(roles.RightOperator), other)
+	other := req
+	other.Action = api.RolloutResume
+	_, err = c.ChangeRollout(as(roles.LevelOperator), other)
 	require.ErrorContains(t, err, "nothing is paused there")
 	require.Empty(t, fetched, "who may not start a rollout has nothing fetched by another name")
-	_, err = o.ChangeRollout(as(roles.RightAdmin), asked)
+	_, err = c.ChangeRollout(as(roles.LevelAdmin), req)
 	require.EqualError(t, err, "oci:box:v8: the registry does not answer")
 	require.Len(t, fetched, 1)
 
 	// An admin who is taken out while the image comes, and whose connection nobody has seen end.
 	const laptop roles.NodeID = "laptop"
 	without := view
-	view = decisions.NewView(9, append(view.List(""), sitetest.Record(t, roles.OperatorKey(laptop), 9,
-		roles.Operator{Name: "anna", Right: roles.RightAdmin}))...)
-	o.Fetch = func(context.Context, string, int64) (rollout.Image, error) {
+	view = decisions.NewView(9, append(view.List(""), sitetest.Record(t, roles.UserKey(laptop), 9,
+		roles.User{Name: "anna", Level: roles.LevelAdmin}))...)
+	c.FetchImage = func(context.Context, string, int64) (rollout.Image, error) {
 		view = without
 		return rollout.Image{Digest: "sha256:1"}, nil
 	}
-	anna := &api.Caller{Me: api.Me{Name: "anna", Role: roles.RightAdmin}, Key: laptop}
-	_, err = o.ChangeRollout(api.WithCaller(t.Context(), anna), asked)
+	anna := &api.Caller{Me: api.Me{Name: "anna", Role: roles.LevelAdmin}, Key: laptop}
+	_, err = c.ChangeRollout(api.WithCaller(t.Context(), anna), req)
 	require.ErrorIs(t, err, api.ErrRefused)
 	require.ErrorContains(t, err, "anna is no operator any more")
 }
 
-// busyLedger has the coordinator write the rollout's record just before each of so many proposals.
-type busyLedger struct {
+// contendedLedger has the coordinator write the rollout's record just before each of so many proposals.
+type contendedLedger struct {
 	Ledger
-	made   *sitetest.Ledger
-	faster int
+	proposed  *sitetest.Ledger
+	conflicts int
 }
 
-func (b *busyLedger) Sync(context.Context) error { return nil }
+func (b *contendedLedger) Sync(context.Context) error { return nil }
 
-func (b *busyLedger) Propose(ctx context.Context, txn decisions.Txn) (uint64, error) {
-	if b.faster > 0 {
-		b.faster--
-		record, _, err := roles.Read[rollout.State](b.made.View(), roles.KeyRollout)
+func (b *contendedLedger) Propose(ctx context.Context, txn decisions.Txn) (uint64, error) {
+	if b.conflicts > 0 {
+		b.conflicts--
+		record, _, err := roles.Read[rollout.State](b.proposed.View(), roles.KeyRollout)
 		if err != nil {
 			return 0, err
 		}
 		record.Value.Staged = true
-		if _, err := site.Commit(ctx, b.made, roles.KeyRollout, record, decisions.Txn{}); err != nil {
+		if _, err := site.Commit(ctx, b.proposed, roles.KeyRollout, record, decisions.Txn{}); err != nil {
 			return 0, err
 		}
 	}
-	return b.made.Propose(ctx, txn)
+	return b.proposed.Propose(ctx, txn)
 }
 
 func TestARolloutIsPausedThoughTheCoordinatorDecidesAtTheSameMoment(t *testing.T) {
-	for faster, want := range map[int]error{1: nil, rolloutTries - 1: nil, rolloutTries: ledger.ErrConflict} {
-		made := sitetest.NewLedger("", sitetest.Site(t))
-		o := &Commands{
-			Ledger: &busyLedger{made: made, faster: faster}, Event: func(string, string, string) {},
-			Now: func() (*site.Snapshot, error) {
-				view := made.View()
+	for faster, want := range map[int]error{1: nil, maxRolloutAttempts - 1: nil, maxRolloutAttempts: ledger.ErrConflict} {
+		result := sitetest.NewLedger("", sitetest.Site(t))
+		c := &Commands{
+			Ledger: &contendedLedger{proposed: result, conflicts: faster}, Event: func(string, string, string) {},
+			SiteSnapshot: func() (*site.Snapshot, error) {
+				view := result.View()
 				state, err := roles.ReadState(view)
 				require.NoError(t, err)
 				record, _, err := roles.Read[rollout.State](view, roles.KeyRollout)
-				return &site.Snapshot{Self: sitetest.A, View: view, State: state, Target: record.Value}, err
+				return &site.Snapshot{Self: sitetest.A, View: view, State: state, RolloutState: record.Value}, err
 			},
 		}
-		_, err := o.ChangeRollout(t.Context(), api.RolloutRequest{Do: api.RolloutPause})
+		_, err := c.ChangeRollout(t.Context(), api.RolloutRequest{Action: api.RolloutPause})
 		require.ErrorIs(t, err, want)
-		now, err := o.Now()
+		now, err := c.SiteSnapshot()
 		require.NoError(t, err)
-		require.True(t, now.Target.Staged, "the coordinator's decision stays")
-		require.Equal(t, want == nil, len(now.Target.Holds) == 1, "paused")
+		require.True(t, now.RolloutState.Staged, "the coordinator's decision stays")
+		require.Equal(t, want == nil, len(now.RolloutState.Holds) == 1, "paused")
 	}
 }

@@ -25,12 +25,12 @@ func TestSite_HasHashOfSnapshotKey(t *testing.T) {
 	require.NoError(t, err)
 	_, err = ledger.Propose(t.Context(), txn)
 	require.NoError(t, err)
-	o := &Commands{
-		Now:     func() (*site.Snapshot, error) { return &site.Snapshot{View: ledger.View()}, nil },
-		Secrets: &member.Secrets{Identity: master}, Tokens: &network.TokenKeeper{},
-		Name: peer.ID.String, Where: func() map[peer.ID][]string { return nil },
+	c := &Commands{
+		SiteSnapshot: func() (*site.Snapshot, error) { return &site.Snapshot{View: ledger.View()}, nil },
+		Secrets:      &member.Secrets{Identity: master}, Tokens: &network.TokenKeeper{},
+		Name: peer.ID.String, Addresses: func() map[peer.ID][]string { return nil },
 	}
-	file, err := o.Site(t.Context(), nil)
+	file, err := c.Site(t.Context(), nil)
 	require.NoError(t, err)
 	require.Equal(t, api.HashSnapshotKey(key), file.SnapshotKeyHash)
 }

@@ -19,119 +19,119 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// store has the snapshots of this machine.
-var store snapshot.Store
+// snapshotStore has the snapshots of this machine.
+var snapshotStore snapshot.Store
 
 // Distro is the K3s of this machine.
 type Distro interface {
 	State() k3s.State
-	Copy(ctx context.Context, one snapshot.Snapshot) (snapshot.Snapshot, error)
+	Copy(ctx context.Context, snap snapshot.Snapshot) (snapshot.Snapshot, error)
 }
 
 // Snapshots returns those on this machine.
-func (o *Commands) Snapshots(context.Context, api.None) ([]api.Snapshot, error) {
-	all, err := store.List()
-	said := []api.Snapshot{}
-	for _, one := range all {
-		said = append(said, o.saySnapshot(one))
+func (c *Commands) Snapshots(context.Context, api.Empty) ([]api.Snapshot, error) {
+	all, err := snapshotStore.List()
+	resp := []api.Snapshot{}
+	for _, snap := range all {
+		resp = append(resp, c.toAPISnapshot(snap))
 	}
-	return said, err
+	return resp, err
 }
 
-func (o *Commands) saySnapshot(one snapshot.Snapshot) api.Snapshot {
+func (c *Commands) toAPISnapshot(snap snapshot.Snapshot) api.Snapshot {
 	return api.Snapshot{
-		Name: one.Name, Taken: one.Taken, K3s: one.K3s, Reason: one.Reason, Keep: one.Keep, Sealed: one.Sealed,
-		Datastore: string(one.Kind), Size: one.Size, Path: filepath.Join(snapshot.Dir, one.Name),
+		Name: snap.Name, CreatedAt: snap.Taken, K3s: snap.K3s, Reason: snap.Reason, Keep: snap.Keep, Sealed: snap.Sealed,
+		Datastore: string(snap.Kind), Size: snap.Size, Path: filepath.Join(snapshot.Dir, snap.Name),
 	}
 }
 
 // RemoveSnapshot deletes one.
-func (o *Commands) RemoveSnapshot(_ context.Context, name string) (api.None, error) {
-	if s, err := o.Now(); err == nil && s.State.Restore.UnderWay() && s.State.Restore.Snapshot == name {
+func (c *Commands) RemoveSnapshot(_ context.Context, name string) (api.Empty, error) {
+	if s, err := c.SiteSnapshot(); err == nil && s.State.Restore.InProgress() && s.State.Restore.Snapshot == name {
 		return nil, fmt.Errorf("%w: the cluster goes back to snapshot %s just now", api.ErrRefused, name)
 	}
-	return nil, misnamed(store.Remove(name))
+	return nil, wrapSnapshotNotFound(snapshotStore.Remove(name))
 }
 
-func misnamed(err error) error {
+func wrapSnapshotNotFound(err error) error {
 	if errors.Is(err, snapshot.ErrNone) {
-		return api.Misused(fmt.Errorf("%w; `muster cluster snapshot list` shows those of this machine", err))
+		return api.UsageError(fmt.Errorf("%w; `muster cluster snapshot list` shows those of this machine", err))
 	}
 	return err
 }
 
 // TakeSnapshot makes one. K3s goes on meanwhile.
-func (o *Commands) TakeSnapshot(ctx context.Context, _ api.None) (api.Snapshot, error) {
-	if _, err := o.datastore("take a snapshot"); err != nil {
+func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot, error) {
+	if _, err := c.requireDatastore("take a snapshot"); err != nil {
 		return api.Snapshot{}, err
 	}
-	all, err := store.List()
+	all, err := snapshotStore.List()
 	if err != nil {
 		return api.Snapshot{}, err
 	}
-	if err := roomForAsked(all); err != nil {
+	if err := checkManualSnapshotLimit(all); err != nil {
 		return api.Snapshot{}, err
 	}
-	now := o.Distro.State()
-	asked := snapshot.Snapshot{Cluster: now.CAHash, K3s: now.Version, Reason: askedHere, Keep: true}
-	one, err := store.Save(ctx, asked, func(w io.Writer) error { return o.Cluster.SaveEtcd(ctx, w) })
+	now := c.Distro.State()
+	req := snapshot.Snapshot{Cluster: now.CAHash, K3s: now.Version, Reason: reasonManual, Keep: true}
+	snap, err := snapshotStore.Save(ctx, req, func(w io.Writer) error { return c.Cluster.SaveEtcd(ctx, w) })
 	// A K3s that does not run gives nothing, nor does an etcd that has lost its majority. Then nothing is lost when K3s
 	// stops; its controller starts it again.
-	if err != nil && !now.Serving && !o.Distro.State().Serving && !errors.Is(err, syscall.ENOSPC) {
-		one, err = o.Distro.Copy(ctx, asked)
+	if err != nil && !now.Serving && !c.Distro.State().Serving && !errors.Is(err, syscall.ENOSPC) {
+		snap, err = c.Distro.Copy(ctx, req)
 	}
 	if err != nil {
 		return api.Snapshot{}, err
 	}
-	o.Event("restore", "took the snapshot "+one.Name, "asked here")
-	return o.saySnapshot(one), nil
+	c.Event("restore", "took the snapshot "+snap.Name, "asked here")
+	return c.toAPISnapshot(snap), nil
 }
 
-// maxAsked is how many snapshots people may ask for and leave. They are an operator's to take: whoever has the key would
+// maxManualSnapshots is how many snapshots people may ask for and leave. They are an operator's to take: whoever has the key would
 // else fill the disks of all masters, on which etcd, Kubernetes and the audit log write.
-const maxAsked = 10
+const maxManualSnapshots = 10
 
-const askedHere = "asked here"
+const reasonManual = "asked here"
 
-func roomForAsked(all []snapshot.Snapshot) error {
-	asked := 0
-	for _, one := range all {
-		if one.Keep && one.Reason == askedHere {
-			asked++
+func checkManualSnapshotLimit(all []snapshot.Snapshot) error {
+	req := 0
+	for _, snap := range all {
+		if snap.Keep && snap.Reason == reasonManual {
+			req++
 		}
 	}
-	if asked >= maxAsked {
+	if req >= maxManualSnapshots {
 		return fmt.Errorf("%w: this machine has %d snapshots that somebody asked for: copy what you need, and remove them "+
-			"(`muster cluster snapshot rm NAME`)", api.ErrRefused, asked)
+			"(`muster cluster snapshot rm NAME`)", api.ErrRefused, req)
 	}
 	return nil
 }
 
-// datastore returns the site if this is a master with a datastore of its own.
-func (o *Commands) datastore(what string) (*site.Snapshot, error) {
-	s, err := o.master(what)
+// requireDatastore returns the site if this is a master with a datastore of its own.
+func (c *Commands) requireDatastore(action string) (*site.Snapshot, error) {
+	s, err := c.requireMaster(action)
 	switch {
 	case err != nil:
 		return nil, err
 	case s.State.Policy.ExternalDB != "":
 		return nil, fmt.Errorf("%w: %s: the cluster keeps its data in a datastore of yours (%s): do it there",
-			api.ErrRefused, what, s.State.Policy.ExternalDB)
+			api.ErrRefused, action, s.State.Policy.ExternalDB)
 	case s.State.CAHash() == "":
-		return nil, fmt.Errorf("%w: %s: this site has no Kubernetes cluster, or not yet", api.ErrRefused, what)
+		return nil, fmt.Errorf("%w: %s: this site has no Kubernetes cluster, or not yet", api.ErrRefused, action)
 	}
 	return s, nil
 }
 
 // RestoreSnapshot says what it comes to if the cluster goes back to a snapshot, and decides it when it is asked to.
-func (o *Commands) RestoreSnapshot(ctx context.Context, asked api.RestoreRequest) (api.Restore, error) {
-	lost, err := o.keptOfLost(asked)
+func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) (api.Restore, error) {
+	backup, err := c.findHeldBackup(req)
 	if err != nil {
 		return api.Restore{}, err
 	}
-	if lost != nil {
-		return o.restoreLost(ctx, lost, asked)
+	if backup != nil {
+		return c.restoreFromBackup(ctx, backup, req)
 	}
-	s, err := o.datastore("restore a snapshot")
+	s, err := c.requireDatastore("restore a snapshot")
 	if err != nil {
 		return api.Restore{}, err
 	}
@@ -139,93 +139,93 @@ func (o *Commands) RestoreSnapshot(ctx context.Context, asked api.RestoreRequest
 	if err != nil {
 		return api.Restore{}, err
 	}
-	if asked.Cancel {
-		if record.Value.Step != roles.RestoreBegun && record.Value.Step != roles.RestoreServes {
-			return api.Restore{}, api.Misused(errors.New("no restore is under way that could be called off"))
+	if req.Cancel {
+		if record.Value.Step != roles.RestoreStarted && record.Value.Step != roles.RestoreServing {
+			return api.Restore{}, api.UsageError(errors.New("no restore is under way that could be called off"))
 		}
-		record.Value.Step = roles.RestoreDropped
-		return o.decideRestore(ctx, record)
+		record.Value.Step = roles.RestoreCancelling
+		return c.commitRestore(ctx, record)
 	}
-	one, err := o.findSnapshot(asked)
+	snap, err := c.findSnapshot(req)
 	if err != nil {
 		return api.Restore{}, err
 	}
-	if err := o.mayRestore(s, one); err != nil {
-		return api.Restore{}, fmt.Errorf("%w: restore %s: %w", api.ErrRefused, asked.Snapshot, err)
+	if err := c.checkRestore(s, snap); err != nil {
+		return api.Restore{}, fmt.Errorf("%w: restore %s: %w", api.ErrRefused, req.Snapshot, err)
 	}
-	if err := store.Room(); err != nil { // all masters would stop before this one says so
-		return api.Restore{}, fmt.Errorf("restore %s: keep what is there now: %w", asked.Snapshot, err)
+	if err := snapshotStore.Room(); err != nil { // all masters would stop before this one says so
+		return api.Restore{}, fmt.Errorf("restore %s: keep what is there now: %w", req.Snapshot, err)
 	}
-	if !asked.Yes {
-		return api.Restore{Snapshot: one.Name, On: o.name(s.Self), Effects: o.restoreEffects(s, one)}, nil
+	if !req.Confirm {
+		return api.Restore{Snapshot: snap.Name, Node: c.name(s.Self), Effects: c.restoreEffects(s, snap)}, nil
 	}
 	switch {
-	case filepath.IsAbs(one.Name):
-		one, err = store.Import(one.Name, one)
-	case one.Sealed:
-		key := asked.Key
+	case filepath.IsAbs(snap.Name):
+		snap, err = snapshotStore.Import(snap.Name, snap)
+	case snap.Sealed:
+		key := req.Key
 		if key == "" {
-			key, err = o.Secrets.Open(s.View, roles.SecretSnapshotKey)
+			key, err = c.Secrets.Open(s.View, roles.SecretSnapshotKey)
 		}
 		if err == nil {
-			one, err = store.Unseal(one.Name, key)
+			snap, err = snapshotStore.Unseal(snap.Name, key)
 		}
 	}
 	if err != nil {
 		return api.Restore{}, err
 	}
-	record.Value = record.Value.Next(s.Self, one.Name, "asked there", time.Now())
-	return o.decideRestore(ctx, record)
+	record.Value = record.Value.Next(s.Self, snap.Name, "asked there", time.Now())
+	return c.commitRestore(ctx, record)
 }
 
 // findSnapshot returns the snapshot that is meant. A file goes by its path until it is taken over.
-func (o *Commands) findSnapshot(asked api.RestoreRequest) (snapshot.Snapshot, error) {
-	path := asked.Snapshot
+func (c *Commands) findSnapshot(req api.RestoreRequest) (snapshot.Snapshot, error) {
+	path := req.Snapshot
 	if !filepath.IsAbs(path) {
-		one, err := store.Find(path)
-		return one, misnamed(err)
+		snap, err := snapshotStore.Find(path)
+		return snap, wrapSnapshotNotFound(err)
 	}
 	info, err := os.Stat(path)
 	if err != nil {
-		return snapshot.Snapshot{}, api.Misused(err)
+		return snapshot.Snapshot{}, api.UsageError(err)
 	}
 	return snapshot.Snapshot{
 		Name: path, Taken: info.ModTime(), Reason: "taken over from " + path, Kind: snapshot.Etcd, Keep: true,
 	}, snapshot.Verify(path)
 }
 
-func (o *Commands) mayRestore(s *site.Snapshot, one snapshot.Snapshot) error {
-	now := o.Distro.State().Version
-	kind, err := store.Kind()
+func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error {
+	now := c.Distro.State().Version
+	kind, err := snapshotStore.Kind()
 	switch r := s.State.Replacement; {
-	case err == nil && kind != one.Kind:
-		return fmt.Errorf("it is of %s, and this cluster keeps its data in %s", one.Kind, kind)
-	case one.Damaged:
+	case err == nil && kind != snap.Kind:
+		return fmt.Errorf("it is of %s, and this cluster keeps its data in %s", snap.Kind, kind)
+	case snap.Damaged:
 		return errors.New("K3s cannot start with it: the datastore was damaged when it was taken")
-	case one.Cluster != "" && one.Cluster != s.State.CAHash():
+	case snap.Cluster != "" && snap.Cluster != s.State.CAHash():
 		return errors.New("it is of another cluster, whose keys are gone")
-	case s.State.Restore.UnderWay() && s.State.Roles[s.Self].IsMaster(): // else the master is lost that was to end it
+	case s.State.Restore.InProgress() && s.State.Roles[s.Self].IsMaster(): // else the master is lost that was to end it
 		return fmt.Errorf("the cluster goes back to the snapshot %s of %s already; `muster cluster restore --cancel` calls that off",
-			s.State.Restore.Snapshot, o.name(s.State.Restore.On))
+			s.State.Restore.Snapshot, c.name(s.State.Restore.Node))
 	case r != nil && r.Old == s.Self:
 		return errors.New("this master leaves its place: do it on another one")
-	case release.Older(now, one.K3s):
-		return fmt.Errorf("K3s %s wrote it, and this machine runs %s, which may not read it", one.K3s, now)
+	case release.Older(now, snap.K3s):
+		return fmt.Errorf("K3s %s wrote it, and this machine runs %s, which may not read it", snap.K3s, now)
 	}
 	return nil
 }
 
 // restoreEffects say what a restore comes to.
-func (o *Commands) restoreEffects(s *site.Snapshot, one snapshot.Snapshot) []string {
+func (c *Commands) restoreEffects(s *site.Snapshot, snap snapshot.Snapshot) []string {
 	all := []string{
 		fmt.Sprintf("What was made or changed in Kubernetes since %s is gone. What is there now is kept as a snapshot on this machine.",
-			one.Taken.Local().Format(time.DateTime)),
+			snap.Taken.Local().Format(time.DateTime)),
 		"The Kubernetes API is away for some minutes. Pods that the snapshot knows run on.",
 	}
-	others := slices.DeleteFunc(s.State.Holders(), func(id roles.NodeID) bool { return id == s.Self })
+	others := slices.DeleteFunc(s.State.Masters(), func(id roles.NodeID) bool { return id == s.Self })
 	if len(others) > 0 {
 		all = append(all, fmt.Sprintf("The other masters (%s) stop their Kubernetes, and join anew once the snapshot serves. Their local volumes stay.",
-			roles.Enumerate(roles.Names(others, o.name))))
+			roles.JoinNames(roles.SortedNames(others, c.name))))
 	}
 	if len(others)+1 < len(s.State.Roles) {
 		all = append(all, "K3s starts again on the workers.")
@@ -233,27 +233,27 @@ func (o *Commands) restoreEffects(s *site.Snapshot, one snapshot.Snapshot) []str
 	return all
 }
 
-func (o *Commands) decideRestore(ctx context.Context, record roles.Record[roles.Restore]) (api.Restore, error) {
-	if err := commit(ctx, o, roles.KeyRestore, record); err != nil {
+func (c *Commands) commitRestore(ctx context.Context, record roles.Record[roles.Restore]) (api.Restore, error) {
+	if err := commit(ctx, c, roles.KeyRestore, record); err != nil {
 		return api.Restore{}, fmt.Errorf("restore a snapshot: %w", err)
 	}
-	what := "the cluster goes back to the snapshot " + record.Value.Snapshot
-	if record.Value.Step == roles.RestoreDropped {
-		what = "the restore was called off"
+	action := "the cluster goes back to the snapshot " + record.Value.Snapshot
+	if record.Value.Step == roles.RestoreCancelling {
+		action = "the restore was called off"
 	}
-	o.Event("restore", what, "asked here")
-	return o.sayRestore(record.Value), nil
+	c.Event("restore", action, "asked here")
+	return c.toAPIRestore(record.Value), nil
 }
 
-func (o *Commands) sayRestore(r roles.Restore) api.Restore {
-	return api.Restore{Snapshot: r.Snapshot, On: o.name(r.On), Effects: []string{}, Step: r.Step}
+func (c *Commands) toAPIRestore(r roles.Restore) api.Restore {
+	return api.Restore{Snapshot: r.Snapshot, Node: c.name(r.Node), Effects: []string{}, Step: r.Step}
 }
 
-// Restoring returns how far the last restore has come.
-func (o *Commands) Restoring(context.Context, api.None) (api.Restore, error) {
-	s, err := o.Now()
+// RestoreStatus returns how far the last restore has come.
+func (c *Commands) RestoreStatus(context.Context, api.Empty) (api.Restore, error) {
+	s, err := c.SiteSnapshot()
 	if err != nil || s.State.Restore == nil {
 		return api.Restore{Effects: []string{}}, err
 	}
-	return o.sayRestore(*s.State.Restore), nil
+	return c.toAPIRestore(*s.State.Restore), nil
 }

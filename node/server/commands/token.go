@@ -14,49 +14,49 @@ import (
 )
 
 // RotateToken replaces the site's token and returns the new one.
-func (o *Commands) RotateToken(ctx context.Context, _ api.None) (string, error) {
-	s, err := o.master("replace the site's token")
+func (c *Commands) RotateToken(ctx context.Context, _ api.Empty) (string, error) {
+	s, err := c.requireMaster("replace the site's token")
 	if err != nil {
 		return "", err
 	}
-	txn, token, err := o.rotate(s.View, decisions.Txn{}, member.TokenRecipients(s.View))
+	txn, token, err := c.addTokenRotation(s.View, decisions.Txn{}, member.TokenRecipients(s.View))
 	if err != nil {
 		return "", err
 	}
-	if err := o.propose(ctx, txn); err != nil {
+	if err := c.propose(ctx, txn); err != nil {
 		return "", fmt.Errorf("replace the site's token: %w", err)
 	}
 	return token, nil
 }
 
 // Token returns the token by which newcomers are let in now.
-func (o *Commands) Token(context.Context, api.None) (string, error) {
-	s, err := o.master("show the site's token")
+func (c *Commands) Token(context.Context, api.Empty) (string, error) {
+	s, err := c.requireMaster("show the site's token")
 	if err != nil {
 		return "", err
 	}
-	t, err := o.presentTokens(s.View)
+	t, err := c.currentTokens(s.View)
 	return t.Present, err
 }
 
-// presentTokens are the site's by its decisions; where none was replaced yet, the
+// currentTokens are the site's by its decisions; where none was replaced yet, the
 // one that this node was configured with.
-func (o *Commands) presentTokens(view decisions.View) (network.Tokens, error) {
-	if t, ok, err := network.ReadTokens(o.Secrets, view); err != nil || ok {
+func (c *Commands) currentTokens(view decisions.View) (network.Tokens, error) {
+	if t, ok, err := network.ReadTokens(c.Secrets, view); err != nil || ok {
 		return t, err
 	}
 	if epoch := roles.EnrolmentEpoch(view); epoch > 0 {
 		return network.Tokens{},
 			fmt.Errorf("the token of enrolment epoch %d has not been sealed to this node yet: try again shortly", epoch)
 	}
-	t := o.Tokens.Now()
+	t := c.Tokens.Now()
 	t.Epoch = 0 // an override may be of an earlier site of these machines
 	return t, nil
 }
 
-// rotate adds the next enrolment epoch to a transaction.
-func (o *Commands) rotate(view decisions.View, txn decisions.Txn, to []peer.ID) (decisions.Txn, string, error) {
-	old, err := o.presentTokens(view)
+// addTokenRotation adds the next enrolment epoch to a transaction.
+func (c *Commands) addTokenRotation(view decisions.View, txn decisions.Txn, to []peer.ID) (decisions.Txn, string, error) {
+	old, err := c.currentTokens(view)
 	if err != nil {
 		return txn, "", err
 	}

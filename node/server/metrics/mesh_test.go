@@ -16,14 +16,14 @@ import (
 
 func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 	address := netip.Addr{}
-	m := &Mesh{
+	s := &MeshServer{
 		Metrics: Handler(func() Sample { return Sample{Status: api.Status{Phase: api.PhaseRunning}} }),
-		Address: func() netip.Addr { return address }, May: netip.MustParsePrefix("127.48.0.0/16").Contains,
+		Address: func() netip.Addr { return address }, Allow: netip.MustParsePrefix("127.48.0.0/16").Contains,
 		Log: slog.New(slog.DiscardHandler),
 	}
 	run := func() {
 		t.Helper()
-		_, err := m.Run(t.Context())
+		_, err := s.Run(t.Context())
 		require.NoError(t, err)
 	}
 	here := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 48, 0, 9)}}
@@ -41,7 +41,7 @@ func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 		return response.StatusCode, string(text)
 	}
 	run()
-	require.Nil(t, m.server, "before the mesh has an address nobody listens")
+	require.Nil(t, s.server, "before the mesh has an address nobody listens")
 
 	address = netip.MustParseAddr("127.48.0.1") // nobody else's on this machine
 	run()
@@ -70,6 +70,6 @@ func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 	require.Error(t, err)
 	address = netip.Addr{}
 	run()
-	require.Nil(t, m.server)
-	require.NoError(t, m.Close())
+	require.Nil(t, s.server)
+	require.NoError(t, s.Close())
 }

@@ -20,8 +20,8 @@ import (
 // Sample is a node at one moment.
 type Sample struct {
 	api.Status
-	// Since is when the present phase began.
-	Since time.Time
+	// PhaseSince is when the present phase began.
+	PhaseSince time.Time
 	// Rollout is how far the site is on its way to its image, "" while this node is in no site.
 	Rollout rollout.Phase
 	// Connected is how many peers the control plane is connected to, Refused how many connections were not admitted, by
@@ -41,10 +41,10 @@ type Peer struct {
 }
 
 // Handler answers Prometheus with what look returns.
-func Handler(look func() Sample) http.Handler {
+func Handler(sample func() Sample) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collector(look))
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collector(sample))
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{MaxRequestsInFlight: maxRequests})
 }
 
@@ -55,25 +55,25 @@ const maxRequests = 4
 type collector func() Sample
 
 var (
-	descReady   = prometheus.NewDesc("muster_ready", "1 while the node is healthy in its role.", nil, nil)
-	descPhase   = prometheus.NewDesc("muster_phase", "1 for the phase that the node is in.", []string{"phase"}, nil)
-	descSince   = prometheus.NewDesc("muster_phase_seconds", "Time in the present phase.", nil, nil)
-	descMembers = prometheus.NewDesc("muster_members", "Nodes of the site by gossip status.", []string{"status"}, nil)
-	descQuorum  = prometheus.NewDesc("muster_ledger_quorum", "1 while decisions can be made.", nil, nil)
-	descIndex   = prometheus.NewDesc("muster_ledger_index", "Index of the last decision that this node has.", nil, nil)
-	descGen     = prometheus.NewDesc("muster_ledger_generation", "How often the site's ledger was recovered.", nil, nil)
-	descClash   = prometheus.NewDesc("muster_site_conflicts",
+	descReady        = prometheus.NewDesc("muster_ready", "1 while the node is healthy in its role.", nil, nil)
+	descPhase        = prometheus.NewDesc("muster_phase", "1 for the phase that the node is in.", []string{"phase"}, nil)
+	descPhaseSeconds = prometheus.NewDesc("muster_phase_seconds", "Time in the present phase.", nil, nil)
+	descMembers      = prometheus.NewDesc("muster_members", "Nodes of the site by gossip status.", []string{"status"}, nil)
+	descQuorum       = prometheus.NewDesc("muster_ledger_quorum", "1 while decisions can be made.", nil, nil)
+	descIndex        = prometheus.NewDesc("muster_ledger_index", "Index of the last decision that this node has.", nil, nil)
+	descGeneration   = prometheus.NewDesc("muster_ledger_generation", "How often the site's ledger was recovered.", nil, nil)
+	descConflicts    = prometheus.NewDesc("muster_site_conflicts",
 		"Other sites with this token in sight; `muster why` names them.", nil, nil)
-	descLeads   = prometheus.NewDesc("muster_coordinator", "1 while this node coordinates the site.", nil, nil)
-	descWaiting = prometheus.NewDesc("muster_waiting",
+	descCoordinator = prometheus.NewDesc("muster_coordinator", "1 while this node coordinates the site.", nil, nil)
+	descWaiting     = prometheus.NewDesc("muster_waiting",
 		"Things that the node waits for; `muster why` names them.", nil, nil)
 	descRollout = prometheus.NewDesc("muster_rollout",
 		"1 for how far the site is on its way to its image, as in `muster rollout status`.", []string{"state"}, nil)
 	descImage = prometheus.NewDesc("muster_image_info",
 		"1 for the image that the machine was started from; no value on a machine without slots.",
 		[]string{"slot", "image", "version"}, nil)
-	descVerdict = prometheus.NewDesc("muster_image_good", "1 once that image has proved good.", nil, nil)
-	descVPNIn   = prometheus.NewDesc("muster_vpn_received_bytes_total",
+	descImageGood = prometheus.NewDesc("muster_image_good", "1 once that image has proved good.", nil, nil)
+	descVPNIn     = prometheus.NewDesc("muster_vpn_received_bytes_total",
 		"What WireGuard received from a peer, as its own counter says.", []string{"peer"}, nil)
 	descVPNOut = prometheus.NewDesc("muster_vpn_sent_bytes_total",
 		"What WireGuard sent to a peer, as its own counter says.", []string{"peer"}, nil)
@@ -88,45 +88,45 @@ var (
 // Describe names nothing: what there is depends on how far the node has come.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
-func (look collector) Collect(ch chan<- prometheus.Metric) {
-	put := func(kind prometheus.ValueType, d *prometheus.Desc, v float64, labels ...string) {
+func (sample collector) Collect(ch chan<- prometheus.Metric) {
+	emit := func(kind prometheus.ValueType, d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, kind, v, labels...)
 	}
-	gauge := func(d *prometheus.Desc, v float64, labels ...string) { put(prometheus.GaugeValue, d, v, labels...) }
-	s := look()
-	gauge(descReady, truth(s.Phase == api.PhaseRunning))
+	gauge := func(d *prometheus.Desc, v float64, labels ...string) { emit(prometheus.GaugeValue, d, v, labels...) }
+	s := sample()
+	gauge(descReady, boolToFloat(s.Phase == api.PhaseRunning))
 	gauge(descPhase, 1, string(s.Phase))
-	gauge(descSince, time.Since(s.Since).Seconds())
+	gauge(descPhaseSeconds, time.Since(s.PhaseSince).Seconds())
 	gauge(descWaiting, float64(len(s.WaitingFor)))
-	gauge(descClash, float64(len(s.Conflicts)))
+	gauge(descConflicts, float64(len(s.Conflicts)))
 	gauge(descPeers, float64(s.Connected))
 	for reason, n := range s.Refused {
-		put(prometheus.CounterValue, descRefused, float64(n), reason)
+		emit(prometheus.CounterValue, descRefused, float64(n), reason)
 	}
 	for status, n := range s.Gossip {
 		gauge(descMembers, float64(n), status)
 	}
 	for _, p := range s.Peers {
-		put(prometheus.CounterValue, descVPNIn, float64(p.Received), p.ID)
-		put(prometheus.CounterValue, descVPNOut, float64(p.Sent), p.ID)
+		emit(prometheus.CounterValue, descVPNIn, float64(p.Received), p.ID)
+		emit(prometheus.CounterValue, descVPNOut, float64(p.Sent), p.ID)
 		gauge(descVPNPath, 1, p.ID, string(p.Path))
 	}
 	if s.Slot != "" {
 		gauge(descImage, 1, s.Slot, s.Image, s.ImageVersion)
-		gauge(descVerdict, truth(s.Verdict == api.VerdictGood))
+		gauge(descImageGood, boolToFloat(s.Verdict == api.VerdictGood))
 	}
 	if s.Site != "" {
-		gauge(descQuorum, truth(s.Quorum))
+		gauge(descQuorum, boolToFloat(s.Quorum))
 		gauge(descIndex, float64(s.Index))
-		gauge(descGen, float64(s.Generation))
-		gauge(descLeads, truth(s.Coordinator == s.ID))
+		gauge(descGeneration, float64(s.Generation))
+		gauge(descCoordinator, boolToFloat(s.Coordinator == s.ID))
 	}
 	if s.Rollout != "" {
 		gauge(descRollout, 1, string(s.Rollout))
 	}
 }
 
-func truth(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}

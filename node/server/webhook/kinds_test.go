@@ -31,5 +31,5 @@ func TestEveryKindOfEventCanBeAskedFor(t *testing.T) {
 	})
 	require.NoError(t, err)
 	require.Equal(t, config.EventKinds, slices.Sorted(maps.Keys(found)))
-	require.Subset(t, config.EventKinds, ofSite)
+	require.Subset(t, config.EventKinds, siteWideKinds)
 }

@@ -20,8 +20,8 @@ type Ledger struct {
 
 	mu   sync.Mutex
 	view decisions.View
-	// Idle says that nobody coordinates: nothing can be decided.
-	Idle bool
+	// NoQuorum says that nobody coordinates: nothing can be decided.
+	NoQuorum bool
 }
 
 // NewLedger begins with what was decided before.
@@ -36,7 +36,7 @@ func (l *Ledger) View() decisions.View {
 func (l *Ledger) Propose(_ context.Context, t decisions.Txn) (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.Idle {
+	if l.NoQuorum {
 		return 0, ledger.ErrNoQuorum
 	}
 	for _, c := range t.Compare {
@@ -60,18 +60,18 @@ func (l *Ledger) Propose(_ context.Context, t decisions.Txn) (uint64, error) {
 
 func (l *Ledger) Sync(context.Context) error { return nil }
 
-func (l *Ledger) IsCoordinator() bool { return !l.Idle }
+func (l *Ledger) IsCoordinator() bool { return !l.NoQuorum }
 
-func (l *Ledger) IsLeader() bool { return !l.Idle }
+func (l *Ledger) IsLeader() bool { return !l.NoQuorum }
 
-func (l *Ledger) Coordinator() (peer.ID, bool) { return l.voter, !l.Idle }
+func (l *Ledger) Coordinator() (peer.ID, bool) { return l.voter, !l.NoQuorum }
 
 func (l *Ledger) Voters() []peer.ID { return []peer.ID{l.voter} }
 
 func (l *Ledger) Site() ledger.Site { return ledger.Site{ID: "5a17e"} }
 
 func (l *Ledger) Status() ledger.Status {
-	return ledger.Status{Site: l.Site(), Voter: true, Voters: l.Voters(), HasQuorum: !l.Idle, Index: l.View().Index()}
+	return ledger.Status{Site: l.Site(), Voter: true, Voters: l.Voters(), HasQuorum: !l.NoQuorum, Index: l.View().Index()}
 }
 
 func (l *Ledger) TransferLeadership(context.Context, peer.ID) error { return nil }

@@ -51,7 +51,7 @@ func Site(t testing.TB) decisions.View {
 		Record(t, roles.PrefixRole+A, 4, map[string]any{"role": "master/ha", "future": true}),
 		Record(t, roles.PrefixRole+B, 5, roles.RoleRecord{Role: roles.Worker}),
 		Record(t, roles.PrefixName+A, 6, roles.Name{Name: "a"}),
-		Record(t, roles.PrefixRequest+A, 7, roles.RequestRecord{Do: roles.RequestRemove}),
+		Record(t, roles.PrefixRequest+A, 7, roles.RequestRecord{Action: roles.RequestRemove}),
 		Record(t, roles.KeyEpoch, 8, roles.Epoch{N: 1, Init: B, CAHash: "c0ffee", Formed: true}),
 	)
 }

@@ -60,7 +60,7 @@ func (v View) Genesis() (roles.Genesis, bool) {
 }
 
 // With returns the View with some changes. Nobody changes the genesis record.
-func (v View) With(changes []roles.Written) View {
+func (v View) With(changes []roles.Mutation) View {
 	entries := maps.Clone(v.entries)
 	if entries == nil {
 		entries = map[string]roles.Entry{}

@@ -1,0 +1,180 @@
+// Package remote is the other end of package access: what an operator's laptop keeps, and its way to a site.
+//
+// A [Config] has one key, and a file for each site that knows the key. A [Connection] leads to the machine that is
+// asked, and its client is the one that a command on the machine itself would use. All of it builds on every operating
+// system.
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Config is the folder of an operator's machine that holds the key and the sites.
+type Config struct{ Dir string }
+
+// DefaultConfig is the laptop of whoever runs this program.
+func DefaultConfig() (Config, error) {
+	dir, err := os.UserConfigDir()
+	return Config{filepath.Join(dir, "muster")}, err
+}
+
+// Key returns the laptop's key, and makes it the first time. Unlike a node's it is bound to no hardware: a person may
+// take it along to the next laptop.
+func (cfg Config) Key() (*identity.Identity, error) {
+	key, _, err := identity.Open(cfg.Dir, identity.Hardware{ID: "env:operator"})
+	return key, err
+}
+
+// ErrNoSite means that the laptop has no site of that name.
+var ErrNoSite = errors.New("this machine knows no such site")
+
+// Site returns what is known of a site.
+func (cfg Config) Site(name string) (api.Site, error) {
+	if !roles.IsLabel(name) { // and so no path either
+		return api.Site{}, fmt.Errorf("%w: %.64q", ErrNoSite, name)
+	}
+	text, err := durable.ReadFileLimit(cfg.sitePath(name), api.MaxSiteFileSize)
+	if errors.Is(err, fs.ErrNotExist) {
+		return api.Site{}, fmt.Errorf("%w: %s; `muster login FILE` takes the file that `muster operator add` printed",
+			ErrNoSite, name)
+	}
+	if err != nil {
+		return api.Site{}, err
+	}
+	return api.ParseSite(text)
+}
+
+// SnapshotKey returns the key of a site's sealed snapshots. It asks node, or with node "" a master, and a worker while
+// no master answers. A worker can seal any key to this laptop, so the key must match the hash in the site file. If the
+// file has no hash, only a node that the caller names is trusted. Any other key is refused with [api.ExitRefused].
+func (cfg Config) SnapshotKey(ctx context.Context, site, node string) (string, error) {
+	connection := &Connection{config: cfg, site: site, node: node} // without masterConnection
+	client := connection.Client()
+	resp, err := api.Call(ctx, client, api.GetSnapshotKey, nil)
+	client.Close()
+	// Close waits until a master that answered has updated the site file.
+	if err = errors.Join(err, connection.Close()); err != nil {
+		return "", err
+	}
+	key := resp.Key
+	if key == "" {
+		if key, err = cfg.unseal(resp.Sealed); err != nil {
+			return "", err
+		}
+	}
+	known, err := cfg.Site(site)
+	if err != nil {
+		return "", err
+	}
+	switch {
+	case known.SnapshotKeyHash == "" && node == "":
+		return "", refusedError("the snapshot key cannot be verified. No master has given this laptop its hash. " +
+			"Name a node that you trust with --node")
+	case known.SnapshotKeyHash != "" && known.SnapshotKeyHash != api.HashSnapshotKey(key):
+		return "", refusedError("the snapshot key does not match the hash that a master gave this laptop. " +
+			"The node that answered may be compromised. Ask another one with --node")
+	}
+	return key, nil
+}
+
+// RefreshSite replaces the site file by that of a node which the caller trusts to be a master. After a recovery on a former
+// worker, no master in the old file is left to report the new one. Renew fails with [api.ExitRefused], and changes
+// nothing, if the node does not call itself a master of the same site.
+func (cfg Config) RefreshSite(ctx context.Context, site, node string) error {
+	connection := cfg.Connection(site, node)
+	client := connection.Client()
+	latest, err := api.Call(ctx, client, api.GetSite, nil)
+	client.Close()
+	if err = errors.Join(err, connection.Close()); err != nil {
+		return err
+	}
+	old, err := cfg.Site(site)
+	if err != nil {
+		return err
+	}
+	isMaster := slices.ContainsFunc(latest.Members, func(m api.SiteMember) bool {
+		return m.Master && m.ID == connection.current.String()
+	})
+	sameSite := latest.Version == api.SiteVersion && latest.ID == old.ID
+	if !isMaster || !sameSite {
+		return refusedError("%s is not a master of site %s. Name the node on which you recovered the site", node, site)
+	}
+	return cfg.SaveSite(mergeSite(old, latest))
+}
+
+func refusedError(format string, args ...any) error {
+	return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf(format, args...)}
+}
+
+// unseal returns a secret of a site that was sealed to this laptop's key. It does not authenticate the sender.
+func (cfg Config) unseal(parts []roles.Sealed) (string, error) {
+	key, err := cfg.Key()
+	if err != nil {
+		return "", err
+	}
+	err = errors.New("it is sealed to nobody")
+	for _, part := range parts {
+		var text []byte
+		if text, err = (secrets.Sealed{Sealed: part}).Open(key); err == nil {
+			return string(text), nil
+		}
+	}
+	return "", err
+}
+
+// SaveSite writes down where a site is, under its name.
+func (cfg Config) SaveSite(s api.Site) error {
+	if err := os.MkdirAll(filepath.Dir(cfg.sitePath(s.Name)), 0o700); err != nil {
+		return fmt.Errorf("keep site %s: %w", s.Name, err)
+	}
+	return durable.WriteJSON(cfg.sitePath(s.Name), s)
+}
+
+// Sites returns the names of all sites that the laptop knows.
+func (cfg Config) Sites() []string {
+	files, _ := filepath.Glob(cfg.sitePath("*")) // the pattern is ours
+	for i, file := range files {
+		files[i] = strings.TrimSuffix(filepath.Base(file), ".json")
+	}
+	return files
+}
+
+func (cfg Config) sitePath(name string) string { return filepath.Join(cfg.Dir, "sites", name+".json") }
+
+// mergeSite takes what the site says of itself now. A machine whose place it does not say, because the one that was asked
+// has never met it, is where it was. What a person wrote into the file stays, too: only people write names in place of
+// IP addresses.
+func mergeSite(old, latest api.Site) api.Site {
+	latest.Name = old.Name
+	latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash) // a former master cannot read the key
+	for i := range latest.Members {
+		m := &latest.Members[i]
+		noAddresses := len(m.Addresses) == 0
+		for _, before := range old.Members {
+			if before.ID != m.ID {
+				continue
+			}
+			for _, addrText := range before.Addresses {
+				if _, err := netip.ParseAddrPort(addrText); (noAddresses || err != nil) && !slices.Contains(m.Addresses, addrText) {
+					m.Addresses = append(m.Addresses, addrText)
+				}
+			}
+		}
+	}
+	return latest
+}

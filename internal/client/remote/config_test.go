@@ -1,0 +1,107 @@
+package remote
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+)
+
+const (
+	kiosk1 = "12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq"
+	kiosk2 = "12D3KooWHFrmLWTTDD4NodngtRMEVYgxrsDMp4F9iSwYntZ9WjHa"
+)
+
+func testSite() api.Site {
+	return api.Site{Version: api.SiteVersion, ID: "5a17e", Name: "berlin", Members: []api.SiteMember{
+		{ID: kiosk2, Hostname: "kiosk-2", Addresses: []string{"192.0.2.2:4847"}},
+		{ID: kiosk1, Hostname: "kiosk-1", Master: true, Addresses: []string{"192.0.2.1:4847", "berlin.example:4847"}},
+	}}
+}
+
+func TestALaptopKeepsItsKeyAndItsSites(t *testing.T) {
+	cfg := Config{filepath.Join(t.TempDir(), "muster")}
+	require.Empty(t, cfg.Sites())
+	key, err := cfg.Key()
+	require.NoError(t, err)
+	again, err := cfg.Key()
+	require.NoError(t, err)
+	require.Equal(t, key.ID(), again.ID())
+
+	require.NoError(t, cfg.SaveSite(testSite()))
+	kept, err := cfg.Site("berlin")
+	require.NoError(t, err)
+	require.Equal(t, testSite(), kept)
+	require.Equal(t, []string{"berlin"}, cfg.Sites())
+	for _, name := range []string{"identity.json", "sites/berlin.json"} {
+		info, err := os.Stat(filepath.Join(cfg.Dir, name))
+		require.NoError(t, err)
+		require.Equal(t, os.FileMode(0o600), info.Mode(), name)
+	}
+	for _, name := range []string{"hamburg", "", "../berlin", "*"} {
+		_, err := cfg.Site(name)
+		require.ErrorIs(t, err, ErrNoSite, name)
+	}
+}
+
+func TestTheSiteSaysWhereItIsAndAPersonKeepsTheLastWord(t *testing.T) {
+	latest := testSite()
+	latest.Name, latest.ID = "site-5a17e", "5a17e"
+	latest.Members = []api.SiteMember{
+		{ID: kiosk1, Hostname: "kiosk-1", Master: true, Addresses: []string{"192.0.2.9:4847"}},
+		{ID: "new", Hostname: "kiosk-3", Addresses: []string{"192.0.2.3:4847"}},
+	}
+	renewed := mergeSite(testSite(), latest)
+	require.Equal(t, "berlin", renewed.Name)
+	require.Equal(t, []string{"192.0.2.9:4847", "berlin.example:4847"}, renewed.Members[0].Addresses)
+	require.Equal(t, []string{"192.0.2.3:4847"}, renewed.Members[1].Addresses)
+	require.Equal(t, renewed, mergeSite(renewed, latest), "once")
+
+	latest.Members[0].Addresses = nil
+	require.Equal(t, testSite().Members[1].Addresses, mergeSite(testSite(), latest).Members[0].Addresses, "nobody there has met it")
+}
+
+func TestAMachineIsReachedThroughTheOthers(t *testing.T) {
+	site := testSite()
+	site.Members = append(site.Members, api.SiteMember{ID: "no ID"})
+	nodes := nodesOf(site)
+	require.Len(t, nodes, 2)
+	require.Equal(t, "kiosk-1", nodes[0].Hostname, "masters come first")
+	var ways []string
+	for _, addr := range nodes[1].withRelays(nodes).addrs {
+		ways = append(ways, addr.String())
+	}
+	require.Equal(t, []string{
+		"/ip4/192.0.2.2/udp/4847/quic-v1", "/ip4/192.0.2.2/tcp/4847",
+		"/ip4/192.0.2.1/udp/4847/quic-v1/p2p/" + kiosk1 + "/p2p-circuit", "/ip4/192.0.2.1/tcp/4847/p2p/" + kiosk1 + "/p2p-circuit",
+		"/dns/berlin.example/udp/4847/quic-v1/p2p/" + kiosk1 + "/p2p-circuit", "/dns/berlin.example/tcp/4847/p2p/" + kiosk1 + "/p2p-circuit",
+	}, ways)
+	require.Len(t, nodes[1].addrs, 2)
+}
+
+func TestWhatIsNotThereIsNamed(t *testing.T) {
+	cfg := Config{t.TempDir()}
+	for _, c := range []struct{ site, node, why string }{
+		{"hamburg", "", "`muster login FILE`"},
+		{"berlin", "kiosk-9", "it has no machine \"kiosk-9\", but kiosk-1 (192.0.2.1:4847) and kiosk-2"},
+	} {
+		require.NoError(t, cfg.SaveSite(testSite()))
+		connection := cfg.Connection(c.site, c.node)
+		_, err := api.Call(t.Context(), connection.Client(), api.GetStatus, nil)
+		var exit *api.ExitError
+		require.ErrorAs(t, err, &exit)
+		require.Equal(t, api.ExitUsage, exit.Code)
+		require.ErrorContains(t, err, c.why)
+		require.NoError(t, connection.Close())
+
+		ways := cfg.ClientPool(c.site)
+		for range 2 {
+			_, err = api.Call(t.Context(), ways.Client(c.node), api.GetStatus, nil)
+			require.ErrorContains(t, err, c.why)
+		}
+		ways.Close()
+	}
+}

@@ -1,0 +1,82 @@
+package ui
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
+)
+
+func previewReboot(_ context.Context, _ *Server, a actionRequest) (preview, error) {
+	return preview{
+		Title: "Restart " + a.Machine.Name(),
+		Effects: []string{
+			"it restarts when the site can spare it: one machine at a time, and a master only while all other masters are well",
+			"its pods move to other machines first; what they keep in emptyDir is lost",
+			"if another image lies armed beside the one that runs, it tries that",
+		},
+		ConfirmLabel: "Restart it in its turn", CancelLabel: "Take an earlier request back",
+	}, nil
+}
+
+// reboot asks the machine itself: nobody restarts another one.
+func reboot(ctx context.Context, s *Server, a actionRequest) (string, error) {
+	client, err := s.nodeClient(ctx, a.Machine.ID)
+	if err != nil {
+		return "", err
+	}
+	defer client.Close()
+	resp, err := api.Call(ctx, client, api.Reboot, api.RebootRequest{Cancel: a.isCancel()})
+	name := a.Machine.Name()
+	switch {
+	case err != nil:
+		return "", err
+	case a.isCancel():
+		return name + " is not to restart", nil
+	case !resp.Requested:
+		return fmt.Sprintf("%s does not restart by the site: %s; `systemctl reboot` there does it", name, resp.Reason), nil
+	}
+	return fmt.Sprintf("%s restarts in its turn: %s", name, cmp.Or(resp.Reason, "it is next")), nil
+}
+
+// previewMemberChange shows the site's own plan for a change of members, or how far one has come.
+func previewMemberChange(do roles.Request) func(context.Context, *Server, actionRequest) (preview, error) {
+	return func(ctx context.Context, s *Server, a actionRequest) (p preview, err error) {
+		plan, err := callMaster(ctx, s, a.siteState, api.ChangeMember, api.ChangeRequest{Action: do, Node: a.Machine.ID})
+		if err != nil {
+			return p, err
+		}
+		p.Title = map[roles.Request]string{
+			roles.RequestReplace: "Give the place of " + plan.Hostname + " to another machine",
+			roles.RequestRemove:  "Remove " + plan.Hostname + " from the site",
+		}[do]
+		p.Effects = plan.Effects
+		switch plan.State {
+		case api.ChangePlanned:
+			p.ConfirmLabel = map[roles.Request]string{roles.RequestReplace: "Replace it", roles.RequestRemove: "Remove it"}[do]
+		case api.ChangeRequested:
+			p.CancelLabel = "Take the request back"
+			fallthrough
+		default:
+			p.Effects = []string{cmp.Or(plan.Waiting, "this is "+plan.State)}
+		}
+		return p, nil
+	}
+}
+
+func changeMember(do roles.Request) func(context.Context, *Server, actionRequest) (string, error) {
+	return func(ctx context.Context, s *Server, a actionRequest) (string, error) {
+		resp, err := callMaster(ctx, s, a.siteState, api.ChangeMember, api.ChangeRequest{
+			Action: do, Node: a.Machine.ID, Confirm: true, Cancel: a.isCancel(),
+		})
+		if err != nil {
+			return "", err
+		}
+		if resp.State == api.ChangeCancelled {
+			return "nothing is asked for " + resp.Hostname + " any more", nil
+		}
+		return fmt.Sprintf("the site is to %s %s, and goes on by itself", do, resp.Hostname), nil
+	}
+}

@@ -1,0 +1,83 @@
+package ui
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// message is what a machine says, taken apart for the eye: first what is the matter, then what it comes to or what
+// helps.
+type message struct{ Headline, Rest []span }
+
+// span is a piece of a sentence: words, a command to type, or the name of a machine.
+type span struct {
+	Text          string
+	Code, Machine bool
+}
+
+// Message takes a sentence apart at its first colon or full stop.
+func (s siteState) Message(text string) message {
+	if name, what, found := strings.Cut(text, ": it "); found && s.hasMachine(name) {
+		text = name + " " + what // what is the matter is not the name
+	}
+	headline, rest := text, ""
+	for _, end := range []string{": ", ". "} {
+		if before, _, found := strings.Cut(headline, end); found {
+			headline, rest = before, text[len(before)+len(end):]
+		}
+	}
+	if strings.Count(headline, "`")%2 == 1 { // that was part of a command
+		headline, rest = text, ""
+	}
+	return message{s.Spans(headline), s.Spans(rest)}
+}
+
+func (s siteState) hasMachine(name string) bool {
+	_, err := s.findMachine(name)
+	return err == nil
+}
+
+// Spans are those of a text that stays in one piece.
+func (s siteState) Spans(text string) (all []span) {
+	if text == "" {
+		return nil
+	}
+	for i, piece := range strings.Split(text, "`") {
+		if i%2 == 1 {
+			all = append(all, span{Text: piece, Code: true})
+			continue
+		}
+		begin := 0
+		if s.names != nil {
+			for _, at := range s.names.FindAllStringIndex(piece, -1) {
+				all = append(all, span{Text: piece[begin:at[0]]}, span{Text: piece[at[0]:at[1]], Machine: true})
+				begin = at[1]
+			}
+		}
+		all = append(all, span{Text: piece[begin:]})
+	}
+	// The name of a machine or a command in front keeps its first letter, for an empty part is before it. So does v8.
+	begin := all[0].Text
+	word, _, _ := strings.Cut(begin, " ")
+	if first, size := utf8.DecodeRuneInString(begin); size > 0 && !strings.ContainsAny(word, "0123456789") {
+		all[0].Text = string(unicode.ToUpper(first)) + begin[size:]
+	}
+	return all
+}
+
+// namesPattern matches the name of any of the machines, nil if there is none.
+func namesPattern(machines []machine) *regexp.Regexp {
+	var names []string
+	for _, m := range machines {
+		names = append(names, regexp.QuoteMeta(m.Name()))
+	}
+	if names == nil {
+		return nil
+	}
+	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(len(b), len(a)) }) // kiosk is part of kiosk-2
+	return regexp.MustCompile(`\b(?:` + strings.Join(names, "|") + `)\b`)
+}

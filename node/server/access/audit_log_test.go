@@ -1,0 +1,173 @@
+package access
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// lines are what the log has, without their times.
+func (l *AuditLog) lines(t *testing.T) (all []string) {
+	entries, err := l.Entries()
+	require.NoError(t, err)
+	for _, e := range entries {
+		all = append(all, strings.Join(strings.Fields(strings.Join(
+			[]string{e.User, string(e.Role), e.Peer, e.Route, e.Target, e.Outcome}, " ")), " "))
+	}
+	return all
+}
+
+func TestTheLogHasWhoAskedForWhatAndNoBodies(t *testing.T) {
+	g := newAuthorizer(t)
+	g.request("viola", http.MethodGet, "/v1/status")
+	g.request("viola", http.MethodGet, "/v1/status")
+	g.request("viola", http.MethodGet, "/v1/token")
+	g.request("viola", http.MethodPost, "/v1/kubernetes/certificate")
+	g.request("viola", http.MethodPost, "/v1/kubernetes/certificate")
+	g.request("stranger", http.MethodGet, "/v1/status")
+	g.request("anna", http.MethodDelete, "/v1/operators/viola")
+	g.request("anna", http.MethodDelete, "/v1/operators/viola")
+	g.request("anna", http.MethodGet, "/v9/new?token=secret")
+	require.Equal(t, []string{
+		"viola viewer viola GET /v1/status done",
+		"viola viewer viola GET /v1/token refused",
+		"viola viewer viola POST /v1/kubernetes/certificate done",
+		"viola viewer viola POST /v1/kubernetes/certificate done",
+		"stranger GET /v1/status refused",
+		"anna admin anna DELETE /v1/operators/{id} viola done",
+		"anna admin anna DELETE /v1/operators/{id} viola done",
+		"anna admin anna GET /v9/new misused",
+	}, g.Log.lines(t), "the same look once an hour, and each deed")
+	info, err := os.Stat(g.Log.dir)
+	require.NoError(t, err)
+	require.Equal(t, os.FileMode(0o700), info.Mode().Perm())
+}
+
+func TestRootIsSeenWhenItChangesSomething(t *testing.T) {
+	l := NewAuditLog(t.TempDir(), slog.New(slog.DiscardHandler))
+	routes := l.WrapLocal(api.Handle(api.Revoke, func(context.Context, api.RevokeRequest) (api.RevokeResult, error) {
+		return api.RevokeResult{}, fmt.Errorf("%w: it is the last master", api.ErrRefused)
+	}))
+	for _, yes := range []string{"false", "true"} {
+		body := strings.NewReader(`{"node":"kiosk-7","reason":"a secret of ours","yes":` + yes + `}`)
+		routes.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/v1/revoke?plan", body))
+	}
+	routes.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/v1/status", nil))
+	require.Equal(t, []string{"root admin POST /v1/revoke kiosk-7 refused"}, l.lines(t))
+}
+
+// TestNoLookKeepsADeedOutOfTheLog has a thief fill the room for looks with every route, and then do all that there is.
+func TestNoLookKeepsADeedOutOfTheLog(t *testing.T) {
+	g := newAuthorizer(t)
+	for i := range maxReadBytes / 100 {
+		g.request("anna", http.MethodGet, fmt.Sprintf("/%d/%s", i, strings.Repeat("x", 100)))
+	}
+	deeds := map[string]int{}
+	for name, route := range api.Routes() {
+		method, path, _ := strings.Cut(regexp.MustCompile(`{\w+}`).ReplaceAllString(name, "x"), " ")
+		if !route.AllowsRemote() {
+			continue
+		}
+		if route.ReadOnly {
+			require.Equal(t, http.MethodGet, method, "%s: what is sent changes something", name)
+			continue
+		}
+		for range 2 {
+			require.Equal(t, http.StatusOK, g.request("anna", method, path).Code)
+			deeds[name]++
+		}
+	}
+	require.Greater(t, len(deeds), 10)
+	all, err := g.Log.Entries()
+	require.NoError(t, err)
+	noted := map[string]int{}
+	for _, e := range all {
+		if deeds[e.Route] > 0 {
+			noted[e.Route]++
+		}
+	}
+	require.Equal(t, deeds, noted)
+}
+
+// TestAThiefCannotPushADeedOutOfWhatIsShown has one key write all that it can for as long as lines are kept.
+func TestAThiefCannotPushADeedOutOfWhatIsShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newAuthorizer(t)
+		g.request("anna", http.MethodPost, "/v1/kubernetes/certificate")
+		line := fmt.Appendf(nil, `{"operator":"olaf","target":"%s"}`+"\n", strings.Repeat("x", maxLineLength))
+		for range retentionDays - 1 {
+			time.Sleep(24 * time.Hour)
+			file := filepath.Join(g.Log.dir, time.Now().UTC().Format(time.DateOnly)+fileSuffix)
+			require.NoError(t, os.WriteFile(file, bytes.Repeat(line, (maxBytesPerUser+maxReadBytes)/len(line)), 0o600))
+		}
+		all, err := g.Log.Entries()
+		require.NoError(t, err)
+		require.Equal(t, "POST /v1/kubernetes/certificate", all[0].Route)
+	})
+}
+
+func TestTheLogIsBoundedAndKeepsChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := NewAuditLog(t.TempDir(), slog.New(slog.DiscardHandler))
+		for i := range 3000 { // somebody who may nothing tries to fill it
+			require.NoError(t, l.write(api.AuditEntry{User: "viola", Target: fmt.Sprint(i), Outcome: outcomeRefused}, true))
+		}
+		require.NoError(t, l.write(api.AuditEntry{User: "anna", Outcome: outcomeDone}, false))
+		lines := l.lines(t)
+		require.Less(t, len(lines), 3000)
+		require.Equal(t, "anna done", lines[len(lines)-1])
+		files, err := l.files()
+		require.NoError(t, err)
+		info, err := os.Stat(files[0])
+		require.NoError(t, err)
+		require.LessOrEqual(t, info.Size(), int64(maxReadBytes+maxLineLength))
+
+		// A day later, after a start, and after a power cut that tore the last line.
+		require.NoError(t, os.WriteFile(files[0], []byte(`{"operator":"anna","outcome":"done"}`+"\n"+`{"operator":"an`), 0o600))
+		l = NewAuditLog(l.dir, l.log)
+		for range 40 {
+			time.Sleep(24 * time.Hour)
+			require.NoError(t, l.write(api.AuditEntry{User: "olaf", Outcome: outcomeDone}, true))
+		}
+		files, err = l.files()
+		require.NoError(t, err)
+		require.Len(t, files, retentionDays)
+		require.Equal(t, "2000-02-10.jsonl", filepath.Base(files[len(files)-1]))
+		require.Len(t, l.lines(t), retentionDays)
+	})
+}
+
+func TestNobodyHidesAChangeBehindOthers(t *testing.T) {
+	g := newAuthorizer(t)
+	made := 0
+	for ; g.request("olaf", http.MethodPost, "/v1/reboot").Code == http.StatusOK; made++ {
+		require.Less(t, made, 10_000)
+	}
+	require.Greater(t, made, 1000, "a script may set the names of a thousand machines")
+	g.Log = NewAuditLog(g.Log.dir, g.Log.log) // the agent starts again
+	w := g.request("olaf", http.MethodPost, "/v1/reboot")
+	require.Equal(t, http.StatusForbidden, w.Code)
+	require.Contains(t, w.Body.String(), "ask another machine, or root on this one")
+	require.Equal(t, http.StatusOK, g.request("olaf", http.MethodGet, "/v1/status").Code, "looking changes nothing")
+	require.Equal(t, http.StatusOK, g.request("anna", http.MethodDelete, "/v1/operators/olaf").Code)
+	lines := g.Log.lines(t)
+	require.Equal(t, []string{
+		"olaf operator olaf POST /v1/reboot refused",
+		"olaf operator olaf GET /v1/status done",
+		"anna admin anna DELETE /v1/operators/{id} olaf done",
+	}, lines[len(lines)-3:])
+}

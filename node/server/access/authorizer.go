@@ -1,0 +1,78 @@
+package access
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Authorizer lets operators ask what their role allows them.
+type Authorizer struct {
+	// LookupUser returns who has a key, by what this node knows now; false for nobody.
+	LookupUser func(roles.NodeID) (roles.User, bool)
+	Routes     http.Handler // the agent's
+	Log        *AuditLog
+}
+
+// ServeHTTP answers, or says what it takes. The request's RemoteAddr is the ID of the key that asks.
+func (a *Authorizer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	user, known := a.LookupUser(roles.NodeID(r.RemoteAddr))
+	caller := &api.Caller{Me: api.Me{Name: user.Name, Role: user.Level}, Key: roles.NodeID(r.RemoteAddr)}
+	rec := &statusRecorder{ResponseWriter: w}
+	switch name, route := api.RouteOf(r); {
+	case !known:
+		rec.deny("this site does not know your key any more: on a master, `muster operator add` lets it in")
+	case name == "":
+		api.WriteResponse(rec, nil, api.UsageError(fmt.Errorf("this machine does not know %s %.256s", r.Method, r.URL.Path)))
+	case !route.AllowsRemote():
+		rec.deny(fmt.Sprintf("%s takes root on the machine itself, and %s is %s",
+			name, user.Name, user.Level))
+	case !user.Level.Includes(route.Level):
+		rec.deny(fmt.Sprintf("%s takes the role %s, and %s is %s", name, route.Level, user.Name, user.Level))
+	case !route.ReadOnly && !a.Log.hasCapacity(r.RemoteAddr):
+		rec.deny(fmt.Sprintf("the audit log of this machine takes no more changes today, and %s made many: "+
+			"ask another machine, or root on this one", user.Name))
+	default:
+		a.Routes.ServeHTTP(rec, r.WithContext(api.WithCaller(r.Context(), caller)))
+	}
+	a.Log.record(r, caller, r.RemoteAddr, rec.outcome())
+}
+
+// statusRecorder knows how a request ended.
+type statusRecorder struct {
+	http.ResponseWriter
+	status int
+}
+
+func (r *statusRecorder) deny(reason string) {
+	api.WriteResponse(r, nil, fmt.Errorf("%w: %s", api.ErrRefused, reason))
+}
+
+func (r *statusRecorder) WriteHeader(status int) {
+	r.status = status
+	r.ResponseWriter.WriteHeader(status)
+}
+
+// Unwrap is for [http.ResponseController].
+func (r *statusRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
+
+// outcome is in the words of [api.AuditEntry].
+func (r *statusRecorder) outcome() string {
+	switch r.status {
+	case 0, http.StatusOK:
+		return outcomeDone
+	case http.StatusForbidden:
+		return outcomeRefused
+	case http.StatusBadRequest:
+		return outcomeUsageError
+	}
+	return "failed"
+}
+
+const (
+	outcomeDone       = "done"
+	outcomeRefused    = "refused"
+	outcomeUsageError = "misused"
+)

@@ -1,0 +1,102 @@
+package access
+
+import (
+	"encoding/json"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
+)
+
+// testUsers have a right each; their IDs are their names.
+var testUsers = map[roles.NodeID]roles.User{
+	"viola": {Name: "viola", Level: roles.LevelViewer},
+	"olaf":  {Name: "olaf", Level: roles.LevelOperator},
+	"anna":  {Name: "anna", Level: roles.LevelAdmin},
+	"odd":   {Name: "odd", Level: "root"}, // of a newer version
+}
+
+// newAuthorizer answers 200 to whoever gets through, with who asked.
+func newAuthorizer(t *testing.T) *Authorizer {
+	return &Authorizer{
+		LookupUser: func(id roles.NodeID) (roles.User, bool) { o, known := testUsers[id]; return o, known },
+		Routes: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			api.WriteResponse(w, api.CallerOf(r.Context()).Me, nil)
+		}),
+		Log: NewAuditLog(filepath.Join(t.TempDir(), "audit"), slog.New(slog.DiscardHandler)),
+	}
+}
+
+func (g *Authorizer) request(caller, method, path string) *httptest.ResponseRecorder {
+	r := httptest.NewRequest(method, path, nil)
+	r.RemoteAddr = caller
+	w := httptest.NewRecorder()
+	g.ServeHTTP(w, r)
+	return w
+}
+
+// TestWhatEachRightIsAnswered has every route of the agent once more, under the least right that is answered: a line
+// that moves was moved on purpose.
+func TestWhatEachRightIsAnswered(t *testing.T) {
+	least := map[string]string{
+		"viola": `GET /v1/me, GET /v1/site, GET /v1/status, GET /v1/nodes, GET /v1/events, GET /v1/ledger, GET /v1/ledger/recovery, GET /v1/policy,
+			GET /v1/dns, GET /v1/rollout, GET /v1/snapshots, GET /v1/restore, GET /v1/operators, GET /v1/figures, GET /metrics,
+			GET /v1/configuration,
+			POST /v1/kubernetes/certificate`,
+		"olaf": `GET /v1/log, PUT /v1/dns/{name}, DELETE /v1/dns/{name}, POST /v1/change, POST /v1/reboot, POST /v1/rollout,
+			POST /v1/snapshots`,
+		"anna": `PATCH /v1/policy, GET /v1/token, POST /v1/token, POST /v1/revoke, POST /v1/site/merge,
+			POST /v1/restore, GET /v1/snapshots/key, GET /v1/recovery-key/{node}, DELETE /v1/snapshots/{name}, POST /v1/operators, DELETE /v1/operators/{id}, GET /v1/audit,
+			GET /v1/configuration/text, POST /v1/configuration, POST /v1/approvals, POST /v1/ledger/confirmation`,
+		"nobody": `GET /v1/kubeconfig, POST /v1/ledger/recover, POST /v1/ledger/follow, POST /v1/site/abandon`,
+	}
+	rank := []string{"stranger", "odd", "viola", "olaf", "anna", "nobody"}
+	g := newAuthorizer(t)
+	listed := map[string]bool{}
+	for caller, routes := range least {
+		for route := range strings.SplitSeq(routes, ",") {
+			route = strings.TrimSpace(route)
+			listed[route] = true
+			method, path, _ := strings.Cut(regexp.MustCompile(`{\w+}`).ReplaceAllString(route, "x"), " ")
+			answered := false
+			for _, asks := range rank[:len(rank)-1] {
+				answered = answered || asks == caller
+				w := g.request(asks, method, path)
+				if answered {
+					require.Equal(t, http.StatusOK, w.Code, "%s asks for %s", asks, route)
+					require.Contains(t, w.Body.String(), asks, "the agent is told who asks")
+					continue
+				}
+				require.Equal(t, http.StatusForbidden, w.Code, "%s asks for %s", asks, route)
+				var said api.ErrorResponse
+				require.NoError(t, json.Unmarshal(w.Body.Bytes(), &said))
+				require.Equal(t, api.ExitRefused, said.Exit)
+				if asks != "stranger" {
+					require.Contains(t, said.Error, asks+" is "+string(testUsers[roles.NodeID(asks)].Level))
+					require.Regexp(t, `takes (root|the role (viewer|operator|admin))`, said.Error)
+				}
+			}
+		}
+	}
+
+	for route := range api.Routes() {
+		require.True(t, listed[route], "%s: say here who is answered", route)
+	}
+}
+
+func TestWhatIsNoRouteIsNobodys(t *testing.T) {
+	g := newAuthorizer(t)
+	for _, path := range []string{"/", "/v2/status", "/debug/pprof/", "/v1/dns/a/b"} {
+		require.Equal(t, http.StatusBadRequest, g.request("anna", http.MethodGet, path).Code, path)
+	}
+	// One name, and not the way from what takes admin to what takes operator.
+	require.Equal(t, http.StatusForbidden, g.request("olaf", http.MethodDelete, "/v1/snapshots/..%2Fdns%2Fx").Code)
+}

@@ -1,0 +1,75 @@
+package access
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := sitetest.NewLedger("a", decisions.NewView(1))
+		let := func(id roles.NodeID, stay time.Duration) {
+			key := roles.UserKey(id)
+			_, err := l.Propose(t.Context(), decisions.Txn{}.Set(key,
+				sitetest.Record(t, key, 0, roles.User{Name: string(id), TTLSteps: roles.UserTTLSteps(stay)}).Value))
+			require.NoError(t, err)
+		}
+		names := func() (all []string) {
+			for _, o := range roles.All[roles.User](l.View(), roles.PrefixUser) {
+				all = append(all, o.Name)
+			}
+			return all
+		}
+		var events []string
+		leader := func() *UserExpirer {
+			return &UserExpirer{Ledger: l, Event: func(_, what, _ string) { events = append(events, what) }}
+		}
+		// lead is that many minutes of one coordinator's office.
+		lead := func(o *UserExpirer, office time.Time, minutes int) {
+			for range minutes {
+				time.Sleep(time.Minute)
+				_, err := o.Run(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: office})
+				require.NoError(t, err)
+			}
+		}
+
+		first, office := leader(), time.Now()
+		lead(first, office, 90) // nobody is charged for the time before
+		let("day", 24*time.Hour)
+		let("hour", time.Hour)
+		lead(first, office, 60)
+		require.Equal(t, []string{"day", "hour"}, names(), "an hour has passed, and not more")
+		before := l.View().Index()
+		lead(first, office, 60)
+		require.Equal(t, []string{"day"}, names())
+		require.Equal(t, before+1, l.View().Index(), "one decision an hour")
+		require.Equal(t, []string{"hour is an operator no more"}, events)
+
+		// Who only follows counts nothing; another coordinator goes on where this one was.
+		lead(first, time.Time{}, 600)
+		require.Equal(t, []string{"day"}, names())
+		second, office := leader(), time.Now()
+		lead(second, office, 22*60)
+		require.Equal(t, []string{"day"}, names())
+		lead(second, office, 60)
+		require.Empty(t, names())
+
+		// What could not be decided is counted as soon as it can.
+		let("late", 2*time.Hour)
+		l.NoQuorum = true
+		time.Sleep(3 * time.Hour)
+		_, err := second.Run(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: office})
+		require.Error(t, err)
+		l.NoQuorum = false
+		lead(second, office, 1)
+		require.Empty(t, names())
+	})
+}

@@ -1,0 +1,242 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/kubernetes"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/planner"
+)
+
+// planChange says what a change of members would come to. An error that wraps api.ErrRefused says why it cannot be.
+func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
+	s, err := c.SiteSnapshot()
+	if err != nil {
+		return api.Change{}, err
+	}
+	id, err := c.resolveSubject(s, req)
+	if err != nil {
+		return api.Change{}, err
+	}
+	change := api.Change{
+		Action: req.Action, ID: string(id), Hostname: c.name(id), Role: s.State.Roles[id], RoleGeneration: s.State.RoleGenerations[id].N,
+		State: api.ChangePlanned,
+	}
+	in := s.InputSince(c.StartedAt, time.Now())
+	if done := c.updateChangeState(s, in, &change, req.SinceGeneration); done {
+		return change, checkLeaveWiped(c.StateDir, &change)
+	}
+	if reason := planner.RefusalReason(in, id, req.Action); reason != "" && change.State == api.ChangePlanned {
+		return change, fmt.Errorf("%w to %s %s: %s", api.ErrRefused, req.Action, change.Hostname, reason)
+	}
+	if change.Role.IsMaster() {
+		if successor := planner.Successor(in, id); successor != "" {
+			change.Successor = c.name(successor)
+		}
+	}
+	change.Effects = changeEffects(change, s.State.Policy.Kubernetes)
+	return change, nil
+}
+
+// checkLeaveWiped holds that a node which leaves has not done so before its disk has nothing
+// of the cluster any more: next, people remove what would finish that.
+func checkLeaveWiped(stateDir string, change *api.Change) error {
+	if change.Action != roles.RequestLeave {
+		return nil
+	}
+	note, err := kubernetes.ReadNote(filepath.Join(stateDir, kubernetes.NoteFile))
+	if err == nil && note.Epoch != 0 {
+		change.State, change.Waiting = api.ChangeRunning, "this node wipes what it had of Kubernetes"
+	}
+	return err
+}
+
+// resolveSubject is the node that a change is about.
+func (c *Commands) resolveSubject(s *site.Snapshot, req api.ChangeRequest) (roles.NodeID, error) {
+	switch req.Action {
+	case roles.RequestLeave:
+		if req.Node != "" {
+			return "", api.UsageError(errors.New(
+				"a node leaves by itself: run `muster node leave` on it, or `muster node remove` for one that is gone"))
+		}
+		return s.Self, nil
+	case roles.RequestRemove, roles.RequestReplace:
+	default:
+		return "", api.UsageError(fmt.Errorf("%q is nothing that can be asked for a node: leave, remove or replace",
+			req.Action))
+	}
+	// It may have been one when it was asked, and have given its own place on.
+	if role := s.State.Roles[s.Self]; req.SinceGeneration == nil && !role.IsMaster() {
+		return "", fmt.Errorf("%w: this node is no master; ask on one of the masters %s",
+			api.ErrRefused, kubernetes.MasterNames(s.State, c.name))
+	}
+	found, err := findNode(s, req.Node, c.Name)
+	return site.NodeID(found), err
+}
+
+// findNode returns the one node that a person means by a peer ID or a name: one that was
+// removed only where no other has the name.
+func findNode(s *site.Snapshot, text string, name func(peer.ID) string) (peer.ID, error) {
+	all := append(site.MembersOf(s.View), ledger.Masters(s.View)...)
+	for _, e := range s.View.List(roles.PrefixRemoved) { // they know the token too
+		if id, err := site.PeerOf(e.Node()); err == nil && !roles.IsRevoked(s.View, e.Node()) {
+			all = append(all, id)
+		}
+	}
+	slices.Sort(all)
+	var present, removed []peer.ID
+	for _, id := range slices.Compact(all) {
+		switch {
+		case id.String() == text:
+			return id, nil
+		case text == "" || !strings.EqualFold(name(id), text):
+		case roles.IsRemoved(s.View, site.NodeID(id)):
+			removed = append(removed, id)
+		default:
+			present = append(present, id)
+		}
+	}
+	if len(present) == 0 {
+		present = removed
+	}
+	if len(present) == 1 {
+		return present[0], nil
+	}
+	if len(present) > 1 {
+		return "", api.UsageError(fmt.Errorf("%q names %d nodes: use the peer ID from `muster nodes -o json`", text,
+			len(present)))
+	}
+	for _, c := range site.RevokedNodes(s.View) {
+		if c.ID.String() == text || text != "" && strings.EqualFold(c.Record.Hostname, text) {
+			return "", api.UsageError(fmt.Errorf(
+				"%s was revoked already; `muster token show` prints the token that came of it", text))
+		}
+	}
+	return "", api.UsageError(fmt.Errorf("there is no node %q; `muster nodes` shows all", text))
+}
+
+// updateChangeState tells how far a change has come; true when there is nothing left to
+// do.
+func (c *Commands) updateChangeState(s *site.Snapshot, in roles.Input, change *api.Change, since *int) bool {
+	id := roles.NodeID(change.ID)
+	pending, req := s.State.Requests[id]
+	r := s.State.Replacement
+	switch {
+	case r != nil && r.Old == id && (r.RemoveNode || change.Action == roles.RequestReplace):
+		change.State = api.ChangeRunning
+		if r.Successor != "" {
+			change.Successor = c.name(r.Successor)
+		}
+	case req && (pending == change.Action || pending != roles.RequestReplace):
+		change.State = api.ChangeRequested
+	case roles.IsRemoved(s.View, id), isReplaced(*change, since):
+		change.State = api.ChangeDone
+		return true
+	}
+	if change.State != api.ChangePlanned {
+		for _, w := range planner.Next(in).Waiting {
+			if w.ID == id || r != nil && w.ID == r.Successor {
+				change.Waiting = c.name(w.ID) + ": " + w.Reason
+			}
+		}
+	}
+	return false
+}
+
+// isReplaced tells whether a place was given on, or begun anew by the same node where
+// nobody else was there to take it (history S16).
+func isReplaced(change api.Change, since *int) bool {
+	return change.Action == roles.RequestReplace && (change.Role == roles.Worker && change.RoleGeneration > 0 || since != nil && change.RoleGeneration > *since)
+}
+
+// changeEffects are what a change comes to, in sentences.
+func changeEffects(change api.Change, kubernetes bool) []string {
+	var all []string
+	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
+	if kubernetes {
+		add("its Node is deleted, and its pods are started elsewhere")
+	}
+	if change.Role.IsMaster() && kubernetes {
+		add("its etcd member is removed, by ID")
+	}
+	switch {
+	case change.Role.IsMaster() && change.Successor != "":
+		add("%s becomes a master in its place: its Kubernetes data is wiped, but for local volumes", change.Successor)
+	case change.Role.IsMaster():
+		add("nobody takes its place: the site has one master fewer, and tolerates fewer failures, until a node joins")
+	}
+	if change.Action == roles.RequestReplace {
+		add("it is a worker when it is back, keeps its address, and wipes before it joins")
+	} else {
+		add("it is no member any more; its address is never given again; `muster reset` on it makes it a new node")
+	}
+	return all
+}
+
+// ChangeMember says what a change of members would come to. If it is asked to, it has the planner make the change, or takes
+// that back.
+func (c *Commands) ChangeMember(ctx context.Context, req api.ChangeRequest) (api.Change, error) {
+	if !req.Confirm {
+		return c.planChange(req)
+	}
+	req.SinceGeneration = nil
+	change, err := c.planChange(req)
+	if req.Cancel {
+		return c.cancelChange(ctx, change, err)
+	}
+	if err != nil || change.State != api.ChangePlanned {
+		return change, err
+	}
+	value, err := roles.EncodeRecord(roles.RequestRecord{Action: req.Action})
+	if err != nil {
+		return change, err
+	}
+	key := roles.RequestKey(roles.NodeID(change.ID))
+	// One that is pending asks for less.
+	if err := c.propose(ctx, decisions.Txn{}.If(key, c.Ledger.View().IndexOf(key)).Set(key, value)); err != nil {
+		return change, fmt.Errorf("ask to %s %s: %w", req.Action, change.Hostname, err)
+	}
+	c.Event("request", fmt.Sprintf("asked to %s %s", req.Action, change.Hostname), "")
+	change.State = api.ChangeRequested
+	return change, nil
+}
+
+// cancelChange takes a request back that has not begun. Why it could not be done is no matter any more.
+func (c *Commands) cancelChange(ctx context.Context, change api.Change, planErr error) (api.Change, error) {
+	if change.ID == "" { // nobody is meant
+		return change, planErr
+	}
+	key := roles.RequestKey(roles.NodeID(change.ID))
+	req, exists, err := roles.Read[roles.RequestRecord](c.Ledger.View(), key)
+	if err != nil {
+		return change, err
+	}
+	// It may be dead since it asked to leave.
+	same := req.Value.Action == change.Action || change.Action == roles.RequestRemove && req.Value.Action == roles.RequestLeave
+	switch {
+	case exists && !same:
+		return change, fmt.Errorf("%w: what is asked for %s is to %s it, not to %s it",
+			api.ErrRefused, change.Hostname, req.Value.Action, change.Action)
+	case change.State == api.ChangeRunning || change.State == api.ChangeDone:
+		return change, fmt.Errorf("%w: to %s %s has begun already", api.ErrRefused, change.Action, change.Hostname)
+	case exists:
+		if err := c.propose(ctx, decisions.Txn{}.If(key, req.Index).Delete(key)); err != nil {
+			return change, fmt.Errorf("take back what was asked for %s: %w", change.Hostname, err)
+		}
+		c.Event("request", "nothing is asked for "+change.Hostname+" any more", "")
+	}
+	change.State, change.Effects = api.ChangeCancelled, nil
+	return change, nil
+}

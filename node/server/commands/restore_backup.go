@@ -1,0 +1,119 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/recovery"
+	"github.com/muster-edge/muster/node/k3s/snapshot"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+// SnapshotKey returns what opens the sealed snapshots of this site. A worker cannot read it, and hands it over as it is:
+// an admin's laptop can, also when the only master is lost.
+func (c *Commands) SnapshotKey(context.Context, api.Empty) (api.SnapshotKey, error) {
+	s, err := c.SiteSnapshot()
+	if err != nil {
+		return api.SnapshotKey{}, err
+	}
+	key, err := c.Secrets.Open(s.View, roles.SecretSnapshotKey)
+	if err != nil || key != "" {
+		return api.SnapshotKey{Key: key}, err
+	}
+	resp := api.SnapshotKey{}
+	for _, sealed := range roles.All[roles.Sealed](s.View, roles.SecretKey(roles.SecretSnapshotKey)) {
+		resp.Sealed = append(resp.Sealed, sealed)
+	}
+	if len(resp.Sealed) == 0 {
+		return resp, fmt.Errorf("%w: this site has no sealed snapshots: only those with one master do", api.ErrRefused)
+	}
+	return resp, nil
+}
+
+// heldBackup is a snapshot of the site's master that a worker keeps.
+type heldBackup struct {
+	site     *site.Snapshot
+	snapshot snapshot.Snapshot
+}
+
+// findHeldBackup returns the snapshot that is meant if this is a worker that keeps it, and nil otherwise.
+func (c *Commands) findHeldBackup(req api.RestoreRequest) (*heldBackup, error) {
+	s, err := c.SiteSnapshot()
+	if err != nil || req.Cancel || !s.IsFounded() || s.State.Roles[s.Self].IsMaster() {
+		return nil, err
+	}
+	snap, err := snapshotStore.Find(req.Snapshot)
+	if err != nil || !snap.Sealed {
+		return nil, nil // a master is asked for that, which others say
+	}
+	return &heldBackup{s, snap}, nil
+}
+
+// restoreFromBackup makes this worker the master of the cluster whose only master is lost. It takes root on the machine, as
+// every recovery does: nobody can be taken out while nothing can be decided.
+func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, req api.RestoreRequest) (api.Restore, error) {
+	fail := func(err error) (api.Restore, error) {
+		return api.Restore{}, fmt.Errorf("restore %s: %w", req.Snapshot, err)
+	}
+	if api.CallerOf(ctx).Key != "" {
+		return fail(fmt.Errorf("%w: the master is lost: run this as root on %s", api.ErrRefused, c.name(backup.site.Self)))
+	}
+	if err := c.checkRestore(backup.site, backup.snapshot); err != nil {
+		return fail(fmt.Errorf("%w: %w", api.ErrRefused, err))
+	}
+	found := &recovery.Found{Snapshot: backup.snapshot.Name, Kind: backup.snapshot.Kind, CAHash: backup.snapshot.Cluster, Now: time.Now()}
+	plan, err := c.Recover(ctx, api.RecoveryRequest{LoseNewer: req.LoseNewer}, found)
+	if err == nil && len(plan.Blockers) > 0 {
+		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers, "; "))
+	}
+	if err != nil {
+		return fail(err)
+	}
+	resp := api.Restore{Snapshot: backup.snapshot.Name, Node: c.name(backup.site.Self), Effects: backupRestoreEffects(backup, plan, c.name)}
+	if !req.Confirm || req.Key == "" {
+		resp.Locked = req.Confirm
+		return resp, nil
+	}
+	opened, err := snapshotStore.Unseal(backup.snapshot.Name, req.Key)
+	if errors.Is(err, snapshot.ErrKey) {
+		err = fmt.Errorf("%w: %w", api.ErrRefused, err)
+	}
+	if err != nil {
+		return fail(err)
+	}
+	if found.ServerToken, err = snapshotStore.ServerToken(opened); err != nil {
+		return fail(err)
+	}
+	found.Snapshot, found.Kind, found.CAHash = opened.Name, opened.Kind, opened.Cluster
+	found.Key = strings.TrimSpace(req.Key)
+	if plan, err = c.Recover(ctx, api.RecoveryRequest{Confirm: true, LoseNewer: req.LoseNewer}, found); err == nil && !plan.Done {
+		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers, "; "))
+	}
+	if err != nil {
+		return fail(err)
+	}
+	c.Event("restore", "this machine becomes the master, and the cluster goes back to the snapshot "+opened.Name, "asked here")
+	resp.Snapshot, resp.Step = opened.Name, roles.RestoreStarted
+	return resp, nil
+}
+
+// backupRestoreEffects say what it comes to.
+func backupRestoreEffects(backup *heldBackup, plan api.RecoveryPlan, name func(roles.NodeID) string) []string {
+	all := []string{fmt.Sprintf("This machine becomes the master in place of %s, which must never start again with its old disk where it cannot see this one.",
+		roles.JoinNames(plan.LostMasters))}
+	all = append(all, fmt.Sprintf("What was made or changed in Kubernetes since %s is gone, and so is what pods kept on the lost disk.",
+		backup.snapshot.Taken.Local().Format(time.DateTime)))
+	for _, id := range backup.site.State.Masters() {
+		// The master itself has said so, whatever the keeper of an older copy says.
+		if f, ok := backup.site.Facts(id); ok && f.Kubernetes.Backup.CreatedAt.After(backup.snapshot.Taken) {
+			all = append(all, fmt.Sprintf("There is a newer copy, of %s, on %s: run this there.",
+				f.Kubernetes.Backup.CreatedAt.Local().Format(time.DateTime), name(f.Kubernetes.Backup.Node)))
+		}
+	}
+	return all
+}

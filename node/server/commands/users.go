@@ -1,0 +1,109 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Users lists the people whom the site answers.
+func (c *Commands) Users(context.Context, api.Empty) ([]api.User, error) {
+	all := []api.User{}
+	for id, user := range roles.All[roles.User](c.Ledger.View(), roles.PrefixUser) {
+		all = append(all, c.toAPIUser(id, user))
+	}
+	return all, nil
+}
+
+func (c *Commands) toAPIUser(id roles.NodeID, user roles.User) api.User {
+	left := time.Duration(user.TTLSteps) * roles.UserTTLStep
+	return api.User{
+		ID: string(id), Name: user.Name, Role: user.Level, AddedBy: c.name(user.AddedBy),
+		Expires: time.Now().Add(left).UTC().Truncate(roles.UserTTLStep),
+	}
+}
+
+// AddUser lets an operator in, or changes what one may and until when.
+func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, error) {
+	s, err := c.requireMaster("let an operator in")
+	if err != nil {
+		return api.User{}, err
+	}
+	id, ttl := roles.NodeID(req.ID), time.Duration(req.Hours)*time.Hour
+	if req.Hours < 1 || ttl > roles.MaxUserTTL {
+		return api.User{}, api.UsageError(fmt.Errorf("an operator stays for an hour at least, and for %d days at most",
+			roles.MaxUserTTL/(24*time.Hour)))
+	}
+	if !slices.Contains(roles.AccessLevels, req.Role) || !roles.IsLabel(req.Name) {
+		return api.User{}, api.UsageError(errors.New(
+			"an operator has a role (viewer, operator, admin) and a name of lower-case letters, digits and inner hyphens"))
+	}
+	record, _, err := roles.Read[roles.User](s.View, roles.UserKey(id))
+	if err != nil {
+		return api.User{}, err
+	}
+	record.Value = roles.User{Name: req.Name, Level: req.Role, TTLSteps: roles.UserTTLSteps(ttl), AddedBy: s.Self}
+	if err := commit(ctx, c, roles.UserKey(id), record); err != nil {
+		return api.User{}, fmt.Errorf("let an operator in: %w", err)
+	}
+	c.Event("operator", fmt.Sprintf("%s is let in as %s", req.Name, req.Role), "asked by "+api.CallerOf(ctx).Name)
+	return c.toAPIUser(id, record.Value), nil
+}
+
+// RemoveUser takes an operator out. Every node that hears of it closes what is open to that key.
+func (c *Commands) RemoveUser(ctx context.Context, id string) (api.Empty, error) {
+	s, err := c.requireMaster("take an operator out")
+	if err != nil {
+		return nil, err
+	}
+	key := roles.UserKey(roles.NodeID(id))
+	user, known, err := roles.Read[roles.User](s.View, key)
+	if err != nil {
+		return nil, err
+	}
+	if !known {
+		return nil, api.UsageError(fmt.Errorf("there is no operator with the ID %.64q; `muster operator list` shows all", id))
+	}
+	if err := c.propose(ctx, decisions.Txn{}.If(key, user.Index).Delete(key)); err != nil {
+		return nil, fmt.Errorf("take an operator out: %w", err)
+	}
+	c.Event("operator", user.Value.Name+" is an operator no more", "asked by "+api.CallerOf(ctx).Name)
+	return nil, nil
+}
+
+// Site is what a laptop has to know to find this site.
+func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
+	s, err := c.SiteSnapshot()
+	if err != nil {
+		return api.Site{}, err
+	}
+	genesis, founded := s.View.Genesis()
+	if !founded {
+		return api.Site{}, ErrNoSite
+	}
+	snapshotKey, err := c.Secrets.Open(s.View, roles.SecretSnapshotKey)
+	if err != nil {
+		return api.Site{}, err
+	}
+	addresses := c.Addresses()
+	file := api.Site{
+		Version: api.SiteVersion, ID: genesis.Site, Members: []api.SiteMember{},
+		Name:            cmp.Or(roles.ToLabel(c.Tokens.Name()), fmt.Sprintf("site-%.8s", genesis.Site)),
+		SnapshotKeyHash: api.HashSnapshotKey(snapshotKey),
+	}
+	for _, id := range site.MembersOf(s.View) {
+		file.Members = append(file.Members, api.SiteMember{
+			ID: id.String(), Hostname: c.Name(id), Master: s.State.Roles[site.NodeID(id)].IsMaster(),
+			Addresses: append([]string{}, addresses[id]...),
+		})
+	}
+	return file, nil
+}

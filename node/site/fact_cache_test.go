@@ -1,0 +1,40 @@
+package site
+
+import (
+	"log/slog"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestTheRevisionGrowsWithEveryChangeOfFactsButWithStaging(t *testing.T) {
+	self, other := newTestNode(t, "a"), newTestNode(t, "b")
+	cache := NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler))
+	hear := func(f Facts) {
+		_, err := self.facts.Merge(other.signFacts(t, f))
+		require.NoError(t, err)
+	}
+	staging := RolloutFacts{Cached: "sha256:1", Partial: true, Staged: "sha256:1", Next: NextImage{Digest: "sha256:2"}}
+	for _, step := range []struct {
+		what  string
+		do    func()
+		grows bool
+	}{
+		{"a node is heard", func() { hear(Facts{Hostname: "b"}) }, true},
+		{"nothing happens", func() {}, false},
+		{"it stages an image", func() { hear(Facts{Hostname: "b", Rollout: staging}) }, false},
+		{"it has a problem", func() { hear(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}}) }, true},
+		{"a controller sees a change that is taken back at once", func() {
+			hear(Facts{Hostname: "b"})
+			cache.Get(other.id.ID())
+			hear(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}})
+		}, true},
+		{"this node stages an image", func() { require.NoError(t, cache.Publish(Facts{Rollout: staging})) }, false},
+		{"this node has a problem", func() { require.NoError(t, cache.Publish(Facts{Reason: "disk full"})) }, true},
+		{"the other node is forgotten", func() { self.facts.ClearAddrs(other.id.ID()) }, true},
+	} {
+		before := cache.Revision()
+		step.do()
+		require.Equal(t, step.grows, cache.Revision() > before, step.what)
+	}
+}

@@ -1,0 +1,90 @@
+package site
+
+import (
+	"testing"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestPeopleAreToldWhatMayFail(t *testing.T) {
+	witnessed := &roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
+	for name, c := range map[string]struct {
+		masters int
+		serve   int // the first so many
+		third   *roles.Tiebreaker
+		want    string
+		but     func(b *nodeState) // what is different about the second one
+	}{
+		"one master": {1, 1, nil, "no master: a is the only one", nil},
+		"two masters and a witness": {
+			2, 2, witnessed, "either master, while the witness at 192.0.2.9:4849 answers", nil,
+		},
+		"two masters, one of which keeps the vote": {
+			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true, EtcdMember: "f"},
+			"b, and not a, which keeps the third vote: with `muster witness` on another machine either may fail", nil,
+		},
+		"the third member is not in etcd yet": {
+			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true}, "no master: their third vote does not count yet",
+			nil,
+		},
+		"a former master knows the key of the vote": {
+			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true, EtcdMember: "f", Exposed: true},
+			"no master: their third vote does not count yet", nil,
+		},
+		"one of two is lost": {2, 1, witnessed, "no master: 1 of 2 are there", nil},
+		"the second one joins with a new disk": {
+			2, 2, witnessed, "no master: b does not have everything yet", func(b *nodeState) { b.health.EtcdLearner = true },
+		},
+		"its Kubernetes answers, and it is not in etcd yet": {
+			2, 2, witnessed, "no master: b does not have everything yet", func(b *nodeState) { b.health.EtcdMember = "" },
+		},
+		"the second one has written alone": {
+			2, 2, witnessed, "no master: a does not have everything yet", func(b *nodeState) { b.facts.Kubernetes.Degraded = true },
+		},
+		"three masters":              {3, 3, nil, "one master of 3", nil},
+		"three, of which one is off": {3, 2, nil, "no master: 2 of 3 are there", nil},
+		"five masters":               {5, 5, nil, "2 masters of 5", nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			policy := roles.DefaultPolicy()
+			policy.HA = true
+			s := &Snapshot{Self: "a", nodes: map[roles.NodeID]*nodeState{}, State: roles.State{
+				Policy: policy, Tiebreaker: c.third, Roles: map[roles.NodeID]roles.Role{}, Names: map[roles.NodeID]string{},
+			}}
+			for i, id := range []roles.NodeID{"a", "b", "c", "d", "e"}[:c.masters] {
+				s.State.Members = append(s.State.Members, roles.Member{ID: id})
+				s.State.Roles[id], s.State.Names[id] = roles.MasterHA, string(id)
+				if i < c.serve {
+					s.nodes[id] = &nodeState{
+						facts: Facts{Kubernetes: KubernetesFacts{Serving: true}}, hasFacts: true, health: roles.Health{Alive: true, EtcdMember: string(id)},
+					}
+				}
+			}
+			if c.but != nil {
+				c.but(s.nodes["b"])
+			}
+			require.Equal(t, c.want, s.FaultTolerance(ledger.Status{}))
+		})
+	}
+}
+
+// A site decides before its new vote counts in Raft, and whoever believed more would lose the majority.
+func TestNobodyMayFailBeforeAllVotesCount(t *testing.T) {
+	voters := []peer.ID{"a", "b"}
+	s := &Snapshot{nodes: map[roles.NodeID]*nodeState{}, State: roles.State{
+		Tiebreaker: &roles.Tiebreaker{N: 2, Witness: "witness1-x@192.0.2.9:4849", Stored: true},
+		Roles:      map[roles.NodeID]roles.Role{},
+	}}
+	for _, voter := range voters {
+		id := NodeID(voter)
+		s.State.Members, s.State.Roles[id] = append(s.State.Members, roles.Member{ID: id}), roles.MasterHA
+		s.nodes[id] = &nodeState{hasFacts: true, health: roles.Health{Alive: true}}
+	}
+	require.Contains(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{2}}), "either master")
+	require.Contains(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{1}}), "third vote does not count yet")
+	require.Contains(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters[:1], Tiebreakers: []int{2}}), "does not have everything yet")
+}

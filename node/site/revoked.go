@@ -1,0 +1,32 @@
+package site
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// RevokedNode is a node that was thrown out.
+type RevokedNode struct {
+	ID     peer.ID
+	Record roles.Revoked
+}
+
+// RevokedNodes returns all of them, sorted.
+func RevokedNodes(view decisions.View) []RevokedNode {
+	var all []RevokedNode
+	for node, r := range roles.All[roles.Revoked](view, roles.PrefixRevoked) {
+		if id, err := peer.Decode(string(node)); err == nil {
+			all = append(all, RevokedNode{id, r})
+		}
+	}
+	slices.SortFunc(all, func(a, b RevokedNode) int { return strings.Compare(string(a.ID), string(b.ID)) })
+	return all
+}
+
+// InCluster tells whether Kubernetes may still know the node.
+func (o RevokedNode) InCluster() bool { return !o.Record.Cleared && o.Record.Hostname != "" }

@@ -1,0 +1,91 @@
+package roles
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+)
+
+// errRangeExhausted says that a range has given all its addresses. They are never reused, so only
+// the operator can help.
+var errRangeExhausted = errors.New("address range exhausted")
+
+// maxRangeBits is the longest prefix that may be a mesh range: 6 addresses.
+const maxRangeBits = 29
+
+// AddressAt returns address number n of a range. Numbers start at 1; the network and the broadcast address are
+// left out. A number that the range does not have is errRangeExhausted.
+func AddressAt(r netip.Prefix, n uint64) (netip.Addr, error) {
+	if !r.IsValid() || !r.Addr().Is4() {
+		return netip.Addr{}, fmt.Errorf("address %d: range %s is not IPv4", n, formatRange(r))
+	}
+	if n == 0 {
+		return netip.Addr{}, errors.New("address 0: numbers start at 1")
+	}
+	if n > capacity(r) {
+		return netip.Addr{}, fmt.Errorf("address %d of %s: %w (%d addresses, never reused)",
+			n, r, errRangeExhausted, capacity(r))
+	}
+	network := r.Masked().Addr().As4()
+	var addr [4]byte
+	binary.BigEndian.PutUint32(addr[:], binary.BigEndian.Uint32(network[:])+uint32(n))
+	return netip.AddrFrom4(addr), nil
+}
+
+// AddressNumber returns which address of a range addr is, the reverse of AddressAt.
+func AddressNumber(r netip.Prefix, addr netip.Addr) (uint64, error) {
+	if !r.IsValid() || !r.Addr().Is4() || !r.Contains(addr) {
+		return 0, fmt.Errorf("address %s is not in %s", addr, formatRange(r))
+	}
+	network, host := r.Masked().Addr().As4(), addr.As4()
+	n := uint64(binary.BigEndian.Uint32(host[:]) - binary.BigEndian.Uint32(network[:]))
+	switch {
+	case n == 0:
+		return 0, fmt.Errorf("address %s is the range's own", addr)
+	case n > capacity(r):
+		return 0, fmt.Errorf("address %s is the range's broadcast address", addr)
+	}
+	return n, nil
+}
+
+// capacity returns how many addresses an IPv4 range has, without network and broadcast.
+func capacity(r netip.Prefix) uint64 {
+	size := uint64(1) << (32 - r.Bits())
+	if size < 4 {
+		return 0
+	}
+	return size - 2
+}
+
+// checkRange returns why a range cannot be the mesh range of a site with at least nodes nodes, or nil.
+// cluster are the networks of pods and services: a mesh that overlaps them cannot route to either.
+func checkRange(r netip.Prefix, nodes int, cluster []netip.Prefix) error {
+	switch {
+	case !r.Addr().Is4():
+		return fmt.Errorf("range %s is not IPv4", r)
+	case r.Masked() != r:
+		return fmt.Errorf("range %s has host bits set: did you mean %s?", r, r.Masked())
+	case r.Bits() > maxRangeBits:
+		return fmt.Errorf("range %s is too small: /%d at most", r, maxRangeBits)
+	case r.Bits() < 8:
+		return fmt.Errorf("range %s is too big: /8 at least", r)
+	case capacity(r) < uint64(nodes):
+		return fmt.Errorf("range %s has %d addresses, fewer than the %d nodes that found the site",
+			r, capacity(r), nodes)
+	}
+	if taken, clash := FindOverlap(r, cluster); clash {
+		return fmt.Errorf("range %s overlaps %s, which K3s uses for pods or services", r, taken)
+	}
+	return nil
+}
+
+// FindOverlap returns the first of prefixes that shares an address with r.
+func FindOverlap(r netip.Prefix, prefixes []netip.Prefix) (netip.Prefix, bool) {
+	for _, prefix := range prefixes {
+		if r.Overlaps(prefix) {
+			return prefix, true
+		}
+	}
+	return netip.Prefix{}, false
+}

@@ -1,0 +1,46 @@
+package roles
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// MaxLabelLength is the length of a DNS label (RFC 1035), which a node's name has to be for the mesh DNS.
+const MaxLabelLength = 63
+
+var labelPattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+
+// IsLabel tells whether a name is one DNS label in lower case, as nodes' names are.
+func IsLabel(name string) bool { return labelPattern.MatchString(name) }
+
+// ToLabel returns the first label of a hostname with everything that DNS does not allow replaced or trimmed;
+// empty when nothing is left.
+func ToLabel(hostname string) string {
+	first, _, _ := strings.Cut(hostname, ".")
+	clean := strings.Map(func(r rune) rune {
+		switch {
+		case r >= 'A' && r <= 'Z':
+			return r + 'a' - 'A'
+		case r >= 'a' && r <= 'z', r >= '0' && r <= '9':
+			return r
+		default:
+			return '-'
+		}
+	}, first)
+	return strings.Trim(clean[:min(len(clean), MaxLabelLength)], "-")
+}
+
+// IsNameTaken tells whether a member has a name. That of one that was removed is free again. That of a revoked
+// node stays taken until its Node object is deleted, so that the object never belongs to two identities.
+func (s State) IsNameTaken(name string) bool {
+	if s.Policy.Kubernetes && slices.Contains(s.RevokedNames, name) {
+		return true
+	}
+	for _, m := range s.Members {
+		if !m.Removed && s.Names[m.ID] == name {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,236 @@
+package planner
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/roles"
+)
+
+// planReplacement carries on the replacement that is open, or opens one: what was asked for masters first, then for
+// those that were lost, then what was asked for others.
+func (p *planner) planReplacement() {
+	if r := p.State.Replacement; r != nil && canCancelReplacement(p.State) && (etcdNeedsOldMaster(p.Input, *r) || blocksMasterReplacement(p.Input, *r)) {
+		p.decide(roles.CancelReplacement{Old: r.Old})
+	}
+	if p.State.Replacement != nil {
+		p.continueReplacement(*p.State.Replacement)
+		return
+	}
+	holders := slotHolders(p.State)
+	var others []roles.NodeID
+	for _, id := range slices.Sorted(maps.Keys(p.State.Requests)) {
+		if slices.Contains(holders, id) {
+			p.planRequest(id)
+		} else {
+			others = append(others, id)
+		}
+	}
+	p.planSurplus()
+	for _, id := range holders {
+		p.superviseMaster(id)
+	}
+	for _, id := range others {
+		p.planRequest(id)
+	}
+	p.planOpenSlot()
+}
+
+func (p *planner) continueReplacement(r roles.Replacement) {
+	switch r.Step {
+	case roles.StepRemove:
+		survivor := p.slot(r.Old).otherVoter(r.Request != "")
+		switch {
+		case p.State.CAHash() == "":
+			p.decide(roles.AdvanceReplacement{Old: r.Old})
+		case p.IsAlive(r.Old) && !p.Health[r.Old].Stopped:
+			p.wait(r.Old, "it leaves its place (%s): its Kubernetes has to stop first", r.Reason)
+		case r.Survivor == "" && survivor != "":
+			p.decide(roles.SetEtcdMember{Old: r.Old, EtcdMember: p.Health[r.Old].EtcdMember, Survivor: survivor})
+		case r.Survivor != "" && !p.IsAlive(r.Survivor):
+			p.wait(r.Old, "it leaves its place (%s), and %s, which alone has etcd's data, is dead: power it on",
+				r.Reason, p.State.DisplayName(r.Survivor))
+		default:
+			p.wait(r.Old, "it leaves its place (%s): a master takes it out of the cluster", r.Reason)
+		}
+	case roles.StepRemoved:
+		p.transferRole(r)
+	case roles.StepJoin:
+		p.planRequest(r.Successor)
+		if p.State.Replacement.Old == r.Old {
+			p.superviseSuccessor(r)
+		}
+		// Without such a master the successor may never be Ready, or it is that one.
+		for _, id := range slotHolders(p.State) {
+			if p.IsAlive(id) && p.Health[id].Corrupt {
+				p.repairMaster(id)
+			}
+		}
+		if p.Health[r.Successor].EtcdMember != "" {
+			return
+		}
+		for _, id := range slotHolders(p.State) {
+			if id != r.Successor && p.DeadFor(id) > 0 && p.Health[id].EtcdMember != "" {
+				p.wait(id, "%s cannot join etcd while it is away: power it on, or `muster node remove %s --yes`",
+					p.State.DisplayName(r.Successor), p.State.DisplayName(id))
+			}
+		}
+	}
+}
+
+func (p *planner) transferRole(r roles.Replacement) {
+	successor := roles.NodeID("")
+	chosen, _ := p.State.Member(r.Successor)
+	holders := slotHolders(p.State)
+	if slices.Contains(holders, r.Old) && p.State.Policy.HA && len(holders) <= p.State.Policy.MasterCount() {
+		if successor = r.Successor; !canPromote(p.Input, chosen) {
+			successor = p.slot(r.Old).successor()
+		}
+		if successor == "" && !r.RemoveNode {
+			successor = r.Old // there is nobody else, and it has lost nothing but its data
+		}
+	}
+	p.decide(roles.TransferRole{Old: r.Old, Successor: successor, RemoveNode: r.RemoveNode, Reason: r.Reason})
+}
+
+// surplusMaster returns the master that is to become a worker where a site has more masters than it is to have by now: one that
+// is dead, or else the one that came last. It is "" where none is.
+func (p *planner) surplusMaster() (last roles.NodeID) {
+	if p.State.Replacement != nil || len(slotHolders(p.State)) <= p.State.Policy.MasterCount() || !p.State.IsFormed() {
+		return ""
+	}
+	for _, id := range p.State.Masters() {
+		if last == "" || p.DeadFor(last) == 0 && (p.State.Epoch == nil || id != p.State.Epoch.Init) {
+			last = id
+		}
+	}
+	return last
+}
+
+func (p *planner) planSurplus() {
+	last, wanted := p.surplusMaster(), pluralize(p.State.Policy.MasterCount(), "master")
+	if last == "" {
+		return
+	}
+	switch reason := RefusalReason(p.Input, last, roles.RequestRemove); {
+	case p.slot(last).isWaitingForTiebreaker():
+		p.wait(last, "it becomes a worker, for the site is to have %s, once the others have a third vote", wanted)
+	case reason != "":
+		p.wait(last, "it is to become a worker, for the site is to have %s: %s", wanted, reason)
+	default:
+		p.decide(roles.OpenReplacement{Replacement: roles.Replacement{
+			Old: last, EtcdMember: p.Health[last].EtcdMember, Step: roles.StepRemove,
+			Reason: fmt.Sprintf("the site has %s now", wanted),
+		}})
+	}
+}
+
+// superviseMaster gives the place of a dead master on, when both views call it dead and nothing is at risk, and else
+// says what it waits for.
+func (p *planner) superviseMaster(id roles.NodeID) {
+	if r := p.State.Replacement; r != nil && (r.Step != roles.StepJoin || r.Successor != id) {
+		return
+	}
+	if p.IsAlive(id) && p.Health[id].Corrupt {
+		p.repairMaster(id)
+		return
+	}
+	switch lost, reason := p.slot(id).assessLoss(); {
+	case lost != nil:
+		p.decide(roles.OpenReplacement{Replacement: *lost})
+	case reason != "":
+		p.wait(id, "%s", reason)
+	}
+}
+
+// repairMaster has a master whose datastore is damaged join anew, where the others have the data and can decide without it.
+// The only master says itself what helps.
+func (p *planner) repairMaster(id roles.NodeID) {
+	const corrupt = "its datastore is damaged"
+	generation := p.State.RoleGenerations[id]
+	switch {
+	case len(slotHolders(p.State)) == 1 || generation.Cleared < generation.N:
+	case p.slot(id).removalBlocker(false) != "":
+		p.wait(id, "%s, and it joins anew once the others serve: %s", corrupt, reasonNoEtcdQuorum)
+	default:
+		p.decide(roles.RejoinMaster{ID: id, Reason: corrupt})
+	}
+}
+
+func (p *planner) superviseSuccessor(r roles.Replacement) {
+	switch {
+	case !p.State.IsMember(r.Successor) || !p.State.Roles[r.Successor].IsMaster(), isReadyVoter(p.Input, r.Successor),
+		isJoinBlocked(p.Input, r):
+		p.decide(roles.CloseReplacement{Old: r.Old})
+	case p.DeadFor(r.Successor) > 0:
+		p.superviseMaster(r.Successor)
+	default:
+		p.wait(r.Successor, "it takes the place of %s, and is not a Ready master yet (`muster node replace %s --yes` gives the place to another)",
+			p.State.DisplayName(r.Old), p.State.DisplayName(r.Successor))
+	}
+}
+
+// canCancelReplacement tells whether nothing was done yet that cannot be undone.
+func canCancelReplacement(s roles.State) bool {
+	r := s.Replacement
+	return r.Step == roles.StepRemove && !r.Started && r.Survivor == "" && s.CAHash() != ""
+}
+
+// etcdOutageGracePeriod is for how long no other master's etcd answers until the one that was to leave is needed again.
+const etcdOutageGracePeriod = time.Minute
+
+// etcdNeedsOldMaster tells whether no other master's etcd has answered for a while: it can neither remove a member nor do
+// without what this one holds.
+func etcdNeedsOldMaster(in roles.Input, r roles.Replacement) bool {
+	h := in.Health[r.Old]
+	return in.State.HasEtcd() && h.EtcdMember != "" && in.IsAlive(r.Old) && h.Stopped &&
+		masterSlot{in, r.Old}.otherVoter(r.Request != "") == "" && min(h.EtcdPeersDownFor, in.ObservedFor) >= etcdOutageGracePeriod
+}
+
+// blocksMasterReplacement tells whether masters wait for the end of what a worker was asked that does not stop its Kubernetes.
+func blocksMasterReplacement(in roles.Input, r roles.Replacement) bool {
+	// Without an API server a worker that is gone cannot leave either: that comes back with the masters alone.
+	down := in.State.HasEtcd() && !isEtcdServing(in)
+	if !in.State.CountsAsWorker(r.Old) || !down && (!in.IsAlive(r.Old) || in.Health[r.Old].Stopped) {
+		return false
+	}
+	in.State = roles.Apply(in.State, roles.CancelReplacement{Old: r.Old}) // who is asked to leave is no successor
+	return slices.ContainsFunc(slotHolders(in.State), func(id roles.NodeID) bool { return masterSlot{in, id}.isReplacementDue() })
+}
+
+// isEtcdServing tells whether the etcd of any master answers and has a leader.
+func isEtcdServing(in roles.Input) bool {
+	return slices.ContainsFunc(slotHolders(in.State), func(id roles.NodeID) bool {
+		return in.IsAlive(id) && in.Health[id].EtcdServing
+	})
+}
+
+// isReadyVoter tells whether a master is all that a master is: a voter, and Ready.
+func isReadyVoter(in roles.Input, id roles.NodeID) bool {
+	return in.Health[id].Voter && (!in.State.Policy.Kubernetes || in.State.CAHash() != "" && notReadyReason(in, id) == "")
+}
+
+// isJoinBlocked tells whether another master is lost for good while a successor joins. Nobody joins an etcd that misses a
+// member, so that one has to go first.
+func isJoinBlocked(in roles.Input, r roles.Replacement) bool {
+	in.State = roles.Apply(in.State, roles.CloseReplacement{Old: r.Old})
+	return slices.ContainsFunc(slotHolders(in.State), func(id roles.NodeID) bool {
+		return id != r.Successor && in.DeadFor(id) > 0 && masterSlot{in, id}.isReplacementDue()
+	})
+}
+
+// slotHolders are the masters, and the founding ones that never came to have a role: their places are taken too,
+// unless they are to be workers.
+func slotHolders(s roles.State) []roles.NodeID {
+	all := s.Masters()
+	for _, id := range slices.Sorted(slices.Values(s.FoundingMasters)) {
+		m, _ := s.Member(id) // it may never have come to enrol
+		if s.Roles[id] == roles.None && !m.Removed && m.StaticRole != roles.Worker && len(all) < s.Policy.MasterCount() {
+			all = append(all, id)
+		}
+	}
+	slices.Sort(all)
+	return all
+}

@@ -1,0 +1,241 @@
+package roles
+
+import (
+	"fmt"
+	"net/netip"
+)
+
+// Records about what the site gives a member: an address, a name and a role.
+const (
+	KeyCounter    = "counter" // of addresses
+	PrefixAddress = "address/"
+	PrefixName    = "name/"
+	PrefixRole    = "role/"
+)
+
+// AddressKey is where a node's Address lies.
+func AddressKey(id NodeID) string { return PrefixAddress + string(id) }
+
+// NameKey is where a node's Name lies.
+func NameKey(id NodeID) string { return PrefixName + string(id) }
+
+// RoleKey is where a node's RoleRecord lies.
+func RoleKey(id NodeID) string { return PrefixRole + string(id) }
+
+// Counter is where addresses come from: the number in the range of the next one. It only grows, so no address is
+// used twice. Every plan rewrites it, so that of two plans made from the same state only one can commit,
+// whatever they are about.
+type Counter struct {
+	Next uint64 `json:"next"`
+}
+
+func checkCounter(c change[Counter]) error {
+	if now := nextAddressNumber(c.Before); c.new.Next < now {
+		return fmt.Errorf("the address counter cannot go back from %d to %d", now, c.new.Next)
+	}
+	return nil
+}
+
+// nextAddressNumber is where the counter stands; a site without one begins with the first host of the range.
+func nextAddressNumber(v View) uint64 {
+	r, _, _ := Read[Counter](v, KeyCounter) // checked when it was proposed
+	return max(r.Value.Next, 1)
+}
+
+func loadCounter(s *State, _ Entry, r *Counter) { s.NextAddress = r.Next }
+
+// Address is a node's address in the mesh, for the life of the site.
+type Address struct {
+	Addr netip.Addr `json:"addr"`
+}
+
+// checkAddress holds that addresses come from the counter, in the transaction that moves it, and that an identity keeps
+// the one that it has.
+func checkAddress(c change[Address]) error {
+	if err := c.checkMembership(); err != nil {
+		return err
+	}
+	if !c.created {
+		if c.new != c.old {
+			return fmt.Errorf("%q keeps the address %s for the life of the site", c.key, c.old.Addr)
+		}
+		return nil
+	}
+	genesis, founded := c.Before.Genesis()
+	if !founded {
+		return fmt.Errorf("the site has no genesis record yet")
+	}
+	mesh, err := netip.ParsePrefix(genesis.Range)
+	if err != nil {
+		return fmt.Errorf("the site's address range: %w", err)
+	}
+	number, err := AddressNumber(mesh, c.new.Addr)
+	if err != nil {
+		return fmt.Errorf("the address of %q: %w", c.key, err)
+	}
+	if from, to := nextAddressNumber(c.Before), nextAddressNumber(c.After); number < from || number >= to {
+		return fmt.Errorf(
+			"address %s is number %d of the range, this transaction takes numbers %d to %d from the counter",
+			c.new.Addr, number, from, to-1)
+	}
+	for id, other := range All[Address](c.After, PrefixAddress) {
+		if id != c.node && other == c.new {
+			return fmt.Errorf("address %s is given twice", c.new.Addr)
+		}
+	}
+	return nil
+}
+
+func loadAddress(s *State, e Entry, r *Address) { s.Addresses[e.Node()] = r.Addr }
+
+// AssignAddress gives a member its mesh address, for good.
+// Requires: the member has none, and NextAddress has not reached Counter.
+type AssignAddress struct {
+	ID   NodeID
+	Addr netip.Addr
+	// Counter is what NextAddress becomes, in the same transaction.
+	Counter uint64
+}
+
+func (d AssignAddress) Describe(State) (NodeID, string) { return d.ID, "address " + d.Addr.String() }
+
+func (d AssignAddress) writes(s State) []recordWrite {
+	if _, has := s.Addresses[d.ID]; !s.IsMember(d.ID) || has || d.Counter <= s.NextAddress {
+		return nil
+	}
+	return []recordWrite{{AddressKey(d.ID), &Address{Addr: d.Addr}}, {KeyCounter, &Counter{Next: d.Counter}}}
+}
+
+// Name is a node's host name, unique in the site.
+type Name struct {
+	Name string `json:"name"`
+}
+
+func checkName(c change[Name]) error {
+	if !IsLabel(c.new.Name) {
+		return fmt.Errorf("%q is not a host name: lower-case letters, digits and inner hyphens, 63 at most", c.new.Name)
+	}
+	for id, other := range All[Name](c.After, PrefixName) {
+		if id != c.node && other == c.new {
+			return fmt.Errorf("the name %q belongs to %s", c.new.Name, id)
+		}
+	}
+	return c.checkMembership()
+}
+
+func loadName(s *State, e Entry, r *Name) {
+	if r == nil {
+		delete(s.Names, e.Node())
+		return
+	}
+	s.Names[e.Node()] = r.Name
+}
+
+// AssignName gives a member its name, for good.
+// Requires: the member has none, and no member that was not removed has this one.
+type AssignName struct {
+	ID   NodeID
+	Name string
+}
+
+func (d AssignName) Describe(State) (NodeID, string) { return d.ID, "name " + d.Name }
+
+func (d AssignName) writes(s State) []recordWrite {
+	if _, has := s.Names[d.ID]; !s.IsMember(d.ID) || has || s.IsNameTaken(d.Name) {
+		return nil
+	}
+	return []recordWrite{{NameKey(d.ID), &Name{Name: d.Name}}}
+}
+
+// AssignedName returns what the site calls a node, or called one that it has removed; "" if it never gave it a name. What
+// a node says of itself is another matter.
+func AssignedName(v View, id NodeID) string {
+	if r, given, err := Read[Name](v, NameKey(id)); err == nil && given {
+		return r.Value.Name
+	}
+	r, _, _ := Read[Removed](v, RemovedKey(id)) // checked when it was proposed
+	return r.Value.Name
+}
+
+// RoleRecord is what the planner made of a node, and why, with the node's RoleGeneration.
+type RoleRecord struct {
+	Role           Role   `json:"role"`
+	Reason         string `json:"reason,omitempty"`
+	RoleGeneration int    `json:"tenure,omitempty"`
+	Cleared        int    `json:"cleared,omitempty"`
+}
+
+// RoleGeneration counts what a node was in the site: N grows whenever it is made master in place of worker, or the reverse, and
+// its Kubernetes data of before has to go. Cleared is the last one for which the masters have forgotten what the node
+// was (its Node, its node password, its etcd member), so that it may join as what it is.
+type RoleGeneration struct{ N, Cleared int }
+
+func checkRole(c change[RoleRecord]) error {
+	if c.new.Role != Worker && !c.new.Role.IsMaster() {
+		return fmt.Errorf("%q is not a role", c.new.Role)
+	}
+	return c.checkMembership()
+}
+
+func loadRole(s *State, e Entry, r *RoleRecord) {
+	id := e.Node()
+	delete(s.Roles, id)
+	delete(s.RoleGenerations, id)
+	if r == nil {
+		return
+	}
+	s.Roles[id] = r.Role
+	if r.RoleGeneration > 0 {
+		s.RoleGenerations[id] = RoleGeneration{N: r.RoleGeneration, Cleared: r.Cleared}
+	}
+}
+
+// AssignRole gives a member its role. The only role that ever changes is a master's: between master/clusterinit and
+// master/ha, when the epoch that it should have initialised is superseded, and from master to master/clusterinit, when
+// others can join what was the only one. Requires: the member's role is still From;
+// for a new master, that there are fewer than asked; for master/clusterinit, that nobody holds it and that the current
+// epoch, if there is one, is the member's to initialise.
+type AssignRole struct {
+	ID     NodeID
+	From   Role
+	Role   Role
+	Reason string
+}
+
+func (d AssignRole) Describe(State) (NodeID, string) {
+	if d.From != None {
+		return d.ID, fmt.Sprintf("role %s, was %s (%s)", d.Role, d.From, d.Reason)
+	}
+	return d.ID, fmt.Sprintf("role %s (%s)", d.Role, d.Reason)
+}
+
+func (d AssignRole) writes(s State) []recordWrite {
+	if !s.IsMember(d.ID) || s.Roles[d.ID] != d.From || !d.isPermitted(s) {
+		return nil
+	}
+	generation := s.RoleGenerations[d.ID]
+	return []recordWrite{
+		{RoleKey(d.ID), &RoleRecord{Role: d.Role, Reason: d.Reason, RoleGeneration: generation.N, Cleared: generation.Cleared}},
+	}
+}
+
+// isPermitted checks what is required beside From.
+func (d AssignRole) isPermitted(s State) bool {
+	inits := 0
+	for _, m := range s.ActiveMembers() {
+		if s.Roles[m.ID] == MasterInit {
+			inits++
+		}
+	}
+	initialises := s.Epoch == nil || s.Epoch.Init == d.ID
+	switch {
+	case d.From == None && d.Role.IsMaster() && s.countMastersExcept("") >= s.Policy.MasterCount():
+		return false
+	case d.Role == MasterInit:
+		return d.From != Worker && initialises && inits == 0
+	case d.From == MasterInit:
+		return d.Role == MasterHA && !initialises
+	default:
+		return d.From == None
+	}
+}

@@ -1,0 +1,79 @@
+package roles
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestARightIncludesTheLesserOnes(t *testing.T) {
+	for i, have := range AccessLevels {
+		for j, need := range AccessLevels {
+			require.Equal(t, i >= j, have.Includes(need), "%s, where it takes %s", have, need)
+		}
+		for _, none := range []AccessLevel{"", "root", "Viewer"} {
+			require.False(t, have.Includes(none))
+			require.False(t, none.Includes(have))
+			require.False(t, none.Includes(none))
+		}
+	}
+}
+
+func TestAnOperatorStaysAtLeastAsLongAsAskedFor(t *testing.T) {
+	for ttl, want := range map[time.Duration]int{time.Minute: 2, time.Hour: 2, time.Hour + 1: 3, 24 * time.Hour: 25} {
+		require.Equal(t, want, UserTTLSteps(ttl), ttl)
+	}
+}
+
+func TestWhoMaySayWhoIsAnOperator(t *testing.T) {
+	f := newFixture(t)
+	key := UserKey("node-laptop")
+	anna := User{Name: "anna", Level: LevelViewer, TTLSteps: 48, AddedBy: f.master}
+	with := func(change func(*User)) User { next := anna; change(&next); return next }
+
+	f.requireAllowed(f.master, key, anna)
+	f.requireRefused("not a master", f.w1, key, anna)
+	f.requireRefused("names the master", f.master, key, with(func(o *User) { o.AddedBy = f.coordinator }))
+	f.requireRefused("an operator's name", f.master, key, with(func(o *User) { o.Name = "Anna S." }))
+	f.requireRefused("an operator's name", f.master, key, with(func(o *User) { o.Name = "root" })) // who is somebody else
+	f.requireRefused("not what an operator may be", f.master, key, with(func(o *User) { o.Level = "root" }))
+	f.requireRefused("at most", f.master, key, with(func(o *User) { o.TTLSteps = 0 }))
+	f.requireRefused("at most", f.master, key, with(func(o *User) { o.TTLSteps = UserTTLSteps(MaxUserTTL) + 1 }))
+	f.requireRefused("`muster login`", f.master, UserKey("anna"), anna)
+	f.requireRefused("is a node", f.master, UserKey(f.w1), anna)
+
+	// Only the coordinator counts down, and changes nothing else; a master lets in anew, or takes out.
+	f.put(key, anna)
+	less := with(func(o *User) { o.TTLSteps-- })
+	f.requireAllowed(f.coordinator, key, less)
+	f.requireRefused("names the master", f.coordinator, key, with(func(o *User) { o.TTLSteps++ }))
+	f.requireRefused("names the master", f.coordinator, key, with(func(o *User) { o.TTLSteps--; o.Level = LevelAdmin }))
+	f.requireAllowed(f.master, key, with(func(o *User) { o.Level = LevelAdmin }))
+	require.NoError(t, f.propose(f.coordinator, txn{}.Del(key)))
+	require.ErrorContains(t, f.propose(f.w1, txn{}.Del(key)), "not a master")
+
+	found, known := LookupUser(f.fakeView, "node-laptop")
+	require.True(t, known)
+	require.Equal(t, anna, found)
+	_, known = LookupUser(f.fakeView, f.w1)
+	require.False(t, known)
+	require.Equal(t, "it has operators", ManualChange(f.fakeView))
+
+	for i := range MaxUsers {
+		f.put(UserKey(NodeID("node-"+string(rune('A'+i)))), anna)
+	}
+	f.requireRefused("64 operators", f.master, UserKey("node-one-more"), anna)
+}
+
+// The only master may be lost, and a worker that keeps copies of its datastore must not read them.
+func TestAdminsCanReadTheKeyOfSnapshotsAndWorkersCannot(t *testing.T) {
+	f := newFixture(t)
+	f.put(UserKey("node-anna"), User{Name: "anna", Level: LevelAdmin, TTLSteps: 48, AddedBy: f.master})
+	f.put(UserKey("node-olaf"), User{Name: "olaf", Level: LevelOperator, TTLSteps: 48, AddedBy: f.master})
+	key := SecretKey(SecretSnapshotKey)
+	f.requireAllowed(f.coordinator, key, sealed(f.master, "node-anna"))
+	f.requireRefused("for masters", f.coordinator, key, sealed(f.master, "node-olaf"))
+	f.requireRefused("for masters", f.coordinator, key, sealed(f.master, f.w1))
+	f.requireRefused("for masters", f.coordinator, SecretKey(SecretServerToken), sealed(f.master, "node-anna"))
+}

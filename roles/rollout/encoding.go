@@ -1,0 +1,150 @@
+package rollout
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	_ "time/tzdata" // a machine's image may have none, and every machine has to read the record
+)
+
+// targetFields has Target's fields without its methods, so that encoding/json does not call itself.
+type targetFields Target
+
+// targetJSON spells durations as Go does ("5m0s"): the ledger is read by people.
+type targetJSON struct {
+	targetFields
+	Soak string `json:"soak"`
+	// DrainTimeout is "0s" where pods are never forced, as with `kubectl drain`.
+	DrainTimeout string `json:"drain_timeout,omitempty"`
+}
+
+// MarshalJSON encodes the target as the ledger holds it.
+func (t Target) MarshalJSON() ([]byte, error) {
+	wire := targetJSON{targetFields: targetFields(t), Soak: t.Soak.String()}
+	if t.DrainTimeout != 0 {
+		wire.DrainTimeout = max(t.DrainTimeout, 0).String()
+	}
+	return json.Marshal(wire)
+}
+
+// UnmarshalJSON is the inverse of MarshalJSON.
+func (t *Target) UnmarshalJSON(data []byte) error {
+	var wire targetJSON
+	if err := json.Unmarshal(data, &wire); err != nil {
+		return err
+	}
+	soak, err := time.ParseDuration(wire.Soak)
+	if err != nil || soak < 0 {
+		return fmt.Errorf("soak %q is not a duration like 5m", wire.Soak)
+	}
+	var drain time.Duration
+	if wire.DrainTimeout != "" {
+		if drain, err = time.ParseDuration(wire.DrainTimeout); err != nil || drain < 0 {
+			return fmt.Errorf("drain_timeout %q is not a duration like 5m", wire.DrainTimeout)
+		}
+		if drain == 0 {
+			drain = -1
+		}
+	}
+	*t = Target(wire.targetFields)
+	t.Soak, t.DrainTimeout = soak, drain
+	return nil
+}
+
+// String is "3" or "10%".
+func (s IntOrPercent) String() string {
+	if s.Percent > 0 {
+		return strconv.Itoa(s.Percent) + "%"
+	}
+	return strconv.Itoa(max(1, s.Count))
+}
+
+// MarshalText is String.
+func (s IntOrPercent) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText reads a number of workers, or a part of them in percent.
+func (s *IntOrPercent) UnmarshalText(text []byte) error {
+	digits, percent := strings.CutSuffix(string(text), "%")
+	n, err := strconv.Atoi(digits)
+	switch {
+	case err != nil || n < 1 || percent && n > 100:
+		return fmt.Errorf("%q is neither a number of workers (3) nor a part of them (10%%)", text)
+	case percent:
+		*s = IntOrPercent{Percent: n}
+	default:
+		*s = IntOrPercent{Count: n}
+	}
+	return nil
+}
+
+// dayNames are the names of the days in a Window.
+var dayNames = []string{"Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"}
+
+// timeOfDayLayout is how a Window spells a time of day.
+const timeOfDayLayout = "15:04"
+
+// String is like "Sat,Sun 22:00-04:00 Europe/Berlin"; "" is always.
+func (w Window) String() string {
+	if w.Length <= 0 {
+		return ""
+	}
+	var words []string
+	for _, day := range w.Days {
+		words = append(words, dayNames[day])
+	}
+	at := func(sinceMidnight time.Duration) string {
+		return time.Time{}.Add(sinceMidnight).Format(timeOfDayLayout)
+	}
+	text := strings.TrimSpace(strings.Join(words, ",") + " " + at(w.Start) + "-" + at(w.Start+w.Length))
+	if w.Zone != nil {
+		text += " " + w.Zone.String()
+	}
+	return text
+}
+
+// MarshalText is String.
+func (w Window) MarshalText() ([]byte, error) { return []byte(w.String()), nil }
+
+// UnmarshalText reads "[DAY,…] FROM-TO [ZONE]". A window that ends before it begins does so on the next day. Without a
+// zone, the times are UTC.
+func (w *Window) UnmarshalText(text []byte) error {
+	words := strings.Fields(string(text))
+	if len(words) == 0 {
+		*w = Window{}
+		return nil
+	}
+	var next Window
+	if !strings.Contains(words[0], ":") {
+		for name := range strings.SplitSeq(words[0], ",") {
+			day := slices.Index(dayNames, name)
+			if day < 0 {
+				return fmt.Errorf("window %q: %q is none of the days %s", text, name, strings.Join(dayNames, ", "))
+			}
+			next.Days = append(next.Days, time.Weekday(day))
+		}
+		words = words[1:]
+	}
+	if len(words) == 0 || len(words) > 2 {
+		return fmt.Errorf("window %q is not like \"Sat,Sun 22:00-04:00 Europe/Berlin\"", text)
+	}
+	from, to, _ := strings.Cut(words[0], "-")
+	begin, err := time.Parse(timeOfDayLayout, from)
+	end, err2 := time.Parse(timeOfDayLayout, to)
+	if err != nil || err2 != nil {
+		return fmt.Errorf("window %q: %q is not like 22:00-04:00", text, words[0])
+	}
+	next.Start = begin.Sub(begin.Truncate(24 * time.Hour))
+	if next.Length = end.Sub(begin); next.Length <= 0 {
+		next.Length += 24 * time.Hour
+	}
+	if len(words) == 2 {
+		if next.Zone, err = time.LoadLocation(words[1]); err != nil {
+			return fmt.Errorf("window %q: %q is not a time zone like Europe/Berlin", text, words[1])
+		}
+	}
+	*w = next
+	return nil
+}

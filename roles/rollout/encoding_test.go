@@ -1,0 +1,76 @@
+package rollout
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestAStateIsReadAsItWasWritten(t *testing.T) {
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	require.NoError(t, err)
+	image := Image{Digest: "sha256:22", Version: "v2", K3sMinor: 34, Source: "oci:registry.example/box@sha256:22"}
+	state := Apply(State{}, Start{
+		Target: Target{
+			Image: image, MaxUnavailable: IntOrPercent{Percent: 10}, Soak: 5 * time.Minute, Only: Selector{"model": "nuc"},
+			Window:       Window{Days: []time.Weekday{time.Sunday}, Start: 22 * time.Hour, Length: 4 * time.Hour, Zone: berlin},
+			DrainTimeout: -1,
+		},
+		Origin: "command line", Revision: "1", At: time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC),
+	}, GrantLease{ID: "a", Image: image}, BeginRestart{"a", 1}, Hold{"b", HoldInfo{Reason: "spare"}},
+		Quarantine{QuarantineEntry{"sha256:33", "pi", "bad", "c"}},
+		ObserveTag{TagState{Tag: stable, Image: image, Sequence: 3, StartAt: time.Date(2026, 12, 24, 2, 0, 0, 0, time.UTC)}})
+	text, err := json.Marshal(state)
+	require.NoError(t, err)
+	require.Contains(t, string(text), `"soak":"5m0s"`)
+	require.Contains(t, string(text), `"window":"Sun 22:00-02:00 Europe/Berlin"`)
+	require.Contains(t, string(text), `"max_unavailable":"10%"`)
+	require.Contains(t, string(text), `"drain_timeout":"0s"`)
+	var read State
+	require.NoError(t, json.Unmarshal(text, &read))
+	require.Equal(t, state, read)
+	require.Equal(t, image.Source, read.Source(image.Digest))
+}
+
+func TestWhatIsNoWindowOrShareIsRefused(t *testing.T) {
+	for _, text := range []string{
+		"Sat", "25:00-26:00", "Sam 02:00-05:00", "02:00", "02:00-05:00 Nowhere/City", "02:00-05:00 UTC and more", "Sun,",
+	} {
+		require.Error(t, new(Window).UnmarshalText([]byte(text)), text)
+	}
+	for _, text := range []string{"", "0", "-1", "0%", "101%", "half", "%"} {
+		require.Error(t, new(IntOrPercent).UnmarshalText([]byte(text)), text)
+	}
+}
+
+func FuzzWindow(f *testing.F) {
+	f.Add("Sat,Sun 22:00-04:00 Europe/Berlin")
+	f.Add("00:00-00:00")
+	f.Fuzz(func(t *testing.T, text string) {
+		var w, again Window
+		if w.UnmarshalText([]byte(text)) != nil {
+			return
+		}
+		require.NoError(t, again.UnmarshalText([]byte(w.String())))
+		require.Equal(t, w.String(), again.String())
+		w.nextOpening(time.Date(2026, 3, 29, 2, 30, 0, 0, time.UTC)) // returns
+	})
+}
+
+func FuzzState(f *testing.F) {
+	f.Add([]byte(`{"target":{"digest":"d","version":"v","max_unavailable":"1","soak":"1m","window":""},"leases":{"a":{"fence":1}}}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var s State
+		if json.Unmarshal(text, &s) != nil {
+			return
+		}
+		site := newSimulation(3, 2, Image{Digest: "old", Version: "old", K3sMinor: 34}).Site
+		site.State = s
+		Next(site)
+		Status(site)
+		site.IsTagDue()
+		site.EvaluateTag("5a17e", s.Followed.Tag, PublishedTag{Image: s.Target.Image, Claims: []map[string]string{s.OriginRevisions}})
+	})
+}

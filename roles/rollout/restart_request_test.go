@@ -1,0 +1,275 @@
+package rollout
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// testSite is a site of three masters, m1 the coordinator, and two workers, all well.
+func testSite(change ...func(*Site)) Site {
+	s := Site{Coordinator: "m1", Timers: StepTimers{}}
+	for _, id := range []string{"m1", "m2", "m3", "w1", "w2"} {
+		s.Machines = append(s.Machines, &Machine{
+			ID: id, Name: strings.ToUpper(id), Master: id[0] == 'm', Alive: true, HealthyFor: time.Hour, Running: Image{Digest: "v1"},
+		})
+	}
+	for _, c := range change {
+		c(&s)
+	}
+	return s
+}
+
+func withLease(id string, l Lease) func(*Site) {
+	return func(s *Site) { setKey(&s.State.Leases, id, l); s.State.Fence = l.Fence }
+}
+
+func withMachine(id string, changes ...func(*Machine)) func(*Site) {
+	return func(s *Site) {
+		for _, change := range changes {
+			change(s.machine(id))
+		}
+	}
+}
+
+// inStepFor has the coordinator watch a machine do what it does for so long.
+func inStepFor(id string, lasts time.Duration) func(*Site) {
+	return func(s *Site) { s.Timers[id] = stepTimer{activity: s.activity(s.machine(id)), elapsed: lasts} }
+}
+
+func requestsReboot(m *Machine)         { m.Request = RestartRequest{Kind: KindReboot} }
+func upgraded(m *Machine)               { m.Request = RestartRequest{Kind: KindReboot, Image: "v2"} }
+func forced(m *Machine)                 { upgraded(m); m.Request.Force = true }
+func requestsK3sRestart(m *Machine)     { m.Request = RestartRequest{Kind: KindK3sRestart} }
+func dead(m *Machine)                   { m.Alive = false }
+func unhealthy(m *Machine)              { m.HealthyFor = 0 }
+func serving(m *Machine)                { m.HealthyFor, m.Serving = 0, true }
+func leaving(m *Machine)                { m.Leaving = true }
+func completed(f uint64) func(*Machine) { return func(m *Machine) { m.CompletedFence = f } }
+func on(v string) func(*Machine)        { return func(m *Machine) { m.Running.Digest = v } }
+func replaced(s *Site)                  { s.BlockedReason = "M2 is being replaced" }
+func failed(s *Site)                    { s.State.Failures = []Failure{{KindReboot, "v2", "w1"}} }
+
+// describeNext is what Next decides, in sentences.
+func describeNext(s Site) string {
+	var all []string
+	for _, d := range Next(s) {
+		all = append(all, d.Describe(s.Name))
+	}
+	return strings.Join(all, "; ")
+}
+
+func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
+	granted := withLease("w1", Lease{Fence: 3, Kind: KindReboot})
+	leased := withLease("w1", Lease{Fence: 3, Kind: KindReboot, Started: true})
+	intoV2 := withLease("w1", Lease{Fence: 3, Kind: KindReboot, Started: true, Image: Image{Digest: "v2"}})
+	const notWell = "W1 has restarted and is not well yet: `muster why` there tells more; `muster node remove W1 --yes` lets the others go on"
+	const notBack = "W1 restarts and is not back; if it never will be, `muster node remove W1 --yes` lets the others go on"
+	const notStayed = "W1 restarted into the same image and did not stay with it: look there why; `muster reboot --force` tries it here"
+
+	for _, c := range []struct {
+		name string
+		site Site
+		want string
+		why  string // of w2
+	}{
+		{"nobody asks", testSite(), "", ""},
+		{"one asks", testSite(withMachine("w2", requestsReboot)), "W2 may restart", ""},
+		{
+			"masters first, the coordinator behind the others",
+			testSite(withMachine("w1", upgraded), withMachine("m1", upgraded), withMachine("m3", upgraded)), "M3 may restart", "",
+		},
+		{
+			"the coordinator before workers", testSite(withMachine("w1", upgraded), withMachine("m1", upgraded)),
+			"M1 may restart", "",
+		},
+		{"nobody during a replacement", testSite(withMachine("w2", requestsReboot), replaced), "", "M2 is being replaced"},
+		{
+			"nobody while a master has its turn in the rollout",
+			testSite(withMachine("w2", requestsReboot), withLease("m2", Lease{Fence: 1, Started: true, Image: Image{Digest: "v1"}})), "",
+			"M2 has its turn in the rollout, and nobody else goes meanwhile (`muster rollout status`)",
+		},
+		{"who is off gets nothing", testSite(withMachine("w1", requestsReboot, dead)), "", ""},
+
+		{"it may go on", testSite(granted, withMachine("w1", requestsReboot), withMachine("w2", requestsReboot)), "", "W1 restarts first"},
+		{
+			"it is gone before it began", testSite(granted, withMachine("w1", requestsReboot, dead), withMachine("w2", requestsReboot)),
+			"W1's turn is over; W2 may restart", "W1 restarts first",
+		},
+		{
+			"it does not begin", testSite(granted, withMachine("w1", requestsReboot), inStepFor("w1", beginTimeout)),
+			"W1's turn is over; W1 may restart", "W1 restarts first",
+		},
+		{"it has changed its mind", testSite(granted), "W1's turn is over", "W1 restarts first"},
+		{
+			"its K3s comes first", testSite(granted, withMachine("w1", requestsK3sRestart)),
+			"W1's turn is over; K3s on W1 may restart", "W1 restarts first",
+		},
+		{"something came up", testSite(granted, withMachine("w1", requestsReboot), replaced), "W1's turn is over", "W1 restarts first"},
+
+		{"it restarts", testSite(leased, withMachine("w1", dead), withMachine("w2", requestsReboot)), "", notBack},
+		{"it is about to", testSite(leased, withMachine("w1", requestsReboot)), "", "W1 restarts now"},
+		{"it is back, and not well", testSite(leased, withMachine("w1", unhealthy), withMachine("w2", requestsReboot)), "", notWell},
+		{"it is back from the one before", testSite(leased, withMachine("w1", completed(2))), "", notWell},
+		{"it is back", testSite(leased, withMachine("w1", completed(3))), "W1's turn is over", notWell},
+		{"it is being removed", testSite(leased, withMachine("w1", leaving)), "W1's turn is over", notWell},
+		{
+			"it was removed", testSite(leased, func(s *Site) { s.Machines = append(s.Machines[:3:3], s.Machines[4:]...) }),
+			"w1's turn is over", strings.ReplaceAll(notBack, "W1", "w1"),
+		},
+
+		{"it fell back", testSite(intoV2, withMachine("w1", completed(3))), "W1 did not stay with image v2; W1's turn is over", notWell},
+		{"then nobody else tries that image", testSite(failed, withMachine("w2", upgraded)), "", notStayed},
+		{"but others restart", testSite(failed, withMachine("w2", requestsReboot)), "W2 may restart", ""},
+		{"or who is told to", testSite(failed, withMachine("w2", forced)), "W2 may restart", ""},
+		{"or when it was only late", testSite(failed, withMachine("w1", on("v2")), withMachine("w2", upgraded)), "W2 may restart", ""},
+		{
+			"and when it stays with it, everybody does", testSite(intoV2, failed, withMachine("w1", on("v2"), completed(3))),
+			"image v2 may be tried again; W1's turn is over", notWell,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			require.Equal(t, c.want, describeNext(c.site))
+			require.Equal(t, c.why, RequestWaitReason(c.site, "w2"))
+		})
+	}
+}
+
+func TestAnIllMasterGetsTheConfigurationThatItMayLack(t *testing.T) {
+	wants := func(m *Machine) { m.Request = RestartRequest{Kind: KindConfiguration, Image: "c2"} }
+	s := testSite(withMachine("m1", serving, wants), withMachine("m2", serving, wants), withMachine("m3", wants))
+	require.Equal(t, "M2 may take configuration c2", describeNext(s))
+	s = testSite(withMachine("m1", serving, wants), withMachine("m2", unhealthy), withMachine("m3", wants))
+	require.Empty(t, describeNext(s), "etcd would lose its majority")
+	s = testSite(withMachine("m1", serving, wants), withMachine("m2", serving, wants), withMachine("m3", wants))
+	s.machine("m3").Alive = false
+	require.Empty(t, describeNext(s), "it would cost the majority")
+	s = testSite(withMachine("m2", unhealthy), withMachine("m3", wants))
+	require.Equal(t, "M2, another master, is not well", RequestWaitReason(s, "m3"), "it is well itself")
+}
+
+func TestWhoMadeNoUseOfItsTurnGoesBehindTheOthers(t *testing.T) {
+	s := testSite(withMachine("m2", requestsReboot), withMachine("w2", requestsReboot))
+	s.State = Apply(s.State, Next(s)...)
+	s.Timers.Advance(s, beginTimeout)
+	s.Timers.Advance(s, beginTimeout)
+	require.Equal(t, "M2's turn is over; W2 may restart", describeNext(s))
+	s.machine("m2").Request = RestartRequest{}
+	s.Timers.Advance(s, time.Second)
+	requestsReboot(s.machine("m2"))
+	s.State.Leases = nil
+	require.Equal(t, "M2 may restart", describeNext(s), "it asks anew")
+}
+
+// Masters are the voters of the ledger and the members of etcd.
+func TestS22ARestartCostsNoMajority(t *testing.T) {
+	for _, trouble := range []func(*Machine){dead, unhealthy} {
+		s := testSite(withMachine("m1", requestsReboot), withMachine("m2", trouble), withMachine("m3", requestsReboot))
+		require.Empty(t, describeNext(s))
+		require.Equal(t, "M2, another master, is not well", RequestWaitReason(s, "m1"))
+		requestsReboot(s.machine("w2"))
+		require.Equal(t, "W2 may restart", describeNext(s), "it votes on nothing")
+	}
+	s := testSite(withMachine("m1", requestsReboot), withMachine("m3", unhealthy), withLease("m1", Lease{Fence: 1, Kind: KindReboot}))
+	require.Equal(t, "M1's turn is over", describeNext(s), "it has not begun, so it need not")
+}
+
+func TestK3sOnTwoMastersNeverRestartsAtOnce(t *testing.T) {
+	begun := withLease("m2", Lease{Fence: 4, Kind: KindK3sRestart, Started: true})
+	const notWell = "K3s on M2 restarts and is not well yet: `muster why` there tells more"
+	for _, c := range []struct {
+		name string
+		site Site
+		want string
+		why  string // of m3
+	}{
+		{
+			"all ask at once", testSite(withMachine("m1", requestsK3sRestart), withMachine("m2", requestsK3sRestart), withMachine("m3", requestsK3sRestart)),
+			"K3s on M2 may restart", "",
+		},
+		{
+			"one is ill", testSite(withMachine("m1", unhealthy), withMachine("m2", requestsK3sRestart), withMachine("m3", requestsK3sRestart)), "",
+			"M1, another master, is not well",
+		},
+		{"during a replacement", testSite(withMachine("m3", requestsK3sRestart), replaced), "", "M2 is being replaced"},
+		{"the next one waits", testSite(begun, withMachine("m2", unhealthy), withMachine("m3", requestsK3sRestart)), "", notWell},
+		{"as machines do", testSite(begun, withMachine("m2", unhealthy), withMachine("w1", requestsReboot)), "", notWell},
+		{
+			"it serves again", testSite(begun, withMachine("m2", completed(4)), withMachine("m3", requestsK3sRestart)),
+			"M2's turn is over; K3s on M3 may restart", notWell,
+		},
+		{
+			"it does not come up: workers go on, and no master follows",
+			testSite(begun, withMachine("m2", unhealthy), withMachine("m3", requestsK3sRestart), withMachine("w1", requestsReboot), inStepFor("m2", requestedRestartTimeout)),
+			"M2's turn is over; W1 may restart", notWell,
+		},
+		{
+			"nor when its machine is lost", testSite(begun, withMachine("m2", dead), withMachine("m3", requestsK3sRestart), inStepFor("m2", requestedRestartTimeout)),
+			"M2's turn is over", notWell,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			require.Equal(t, c.want, describeNext(c.site))
+			require.Equal(t, c.why, RequestWaitReason(c.site, "m3"))
+		})
+	}
+}
+
+func TestMastersThatServeWithAWrongSettingGetItsCorrection(t *testing.T) {
+	s := testSite(withMachine("m1", serving, requestsK3sRestart), withMachine("m2", serving, requestsK3sRestart), withMachine("m3", serving, requestsK3sRestart))
+	require.Equal(t, "K3s on M1 may restart", describeNext(s))
+	s = testSite(withMachine("m1", serving, requestsK3sRestart), withMachine("m2", serving), withMachine("m3", serving, requestsK3sRestart))
+	require.Empty(t, describeNext(s), "what m2 has may be the new setting")
+	s = testSite(withMachine("m1", serving, requestsK3sRestart), withMachine("m2", serving, requestsK3sRestart), withMachine("m3", unhealthy, requestsK3sRestart))
+	require.Equal(t, "K3s on M3 may restart", describeNext(s), "with it down the others have to stay")
+	s = testSite(withMachine("m2", requestsK3sRestart), withMachine("m3", serving, requestsK3sRestart))
+	require.Equal(t, "K3s on M3 may restart", describeNext(s), "first who is ill: the others may not have the correction yet")
+}
+
+func TestAWorkerThatTakesAMastersPlaceWithAWrongSettingGetsItsCorrection(t *testing.T) {
+	joins := func(m *Machine) { serving(m); m.Joining = true }
+	s := testSite(replaced, withMachine("m2", joins, requestsK3sRestart), withMachine("m3", requestsK3sRestart))
+	require.Equal(t, "K3s on M2 may restart", describeNext(s))
+	s.State = Apply(s.State, Next(s)...)
+	require.Empty(t, describeNext(s), "it keeps its turn")
+	require.Empty(t, describeNext(testSite(replaced, withMachine("m2", joins, requestsReboot))), "its machine waits as others do")
+	require.Empty(t, describeNext(testSite(replaced, withMachine("m2", joins, requestsK3sRestart), withMachine("m3", dead))),
+		"it would cost the majority")
+}
+
+func TestAMachineThatStaysAwayKeepsNoMasterFromNewCertificates(t *testing.T) {
+	unavailable := withLease("w1", Lease{Fence: 3, Kind: KindReboot, Started: true, Image: Image{Digest: "v2"}})
+	late := inStepFor("w1", requestedRestartTimeout)
+	s := testSite(unavailable, late, withMachine("w1", dead), withMachine("w2", upgraded))
+	require.Empty(t, describeNext(s), "for machines somebody has to look at it")
+	requestsK3sRestart(s.machine("m2"))
+	require.Equal(t, "W1 did not stay with image v2; W1's turn is over; K3s on M2 may restart", describeNext(s))
+
+	s = testSite(withLease("m1", Lease{Fence: 3, Kind: KindReboot, Started: true}), inStepFor("m1", requestedRestartTimeout), withMachine("m1", dead),
+		withMachine("m2", requestsK3sRestart))
+	require.Empty(t, describeNext(s), "with a master away the next restart costs the majority")
+}
+
+func TestARolloutWaitsForWhoRestartsByItself(t *testing.T) {
+	target := func(s *Site) {
+		s.State = Apply(s.State, Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}}, MarkStaged{})
+		for _, m := range s.Machines {
+			m.Staged = "v2"
+		}
+	}
+	s := testSite(target, withMachine("m2", requestsK3sRestart))
+	require.Equal(t, "K3s on M2 may restart", describeNext(s))
+	s.State = Apply(s.State, Next(s)...)
+	require.Equal(t, "K3s on M2 restarts first", MachineProgress(s, "w1").Reason)
+	require.True(t, s.State.IsAboutRequest(ReleaseLease{"m2"}))
+	s.State = Apply(s.State, ReleaseLease{"m2"})
+	s.machine("m2").Request = RestartRequest{}
+	require.Equal(t, "W1 may restart into v2", describeNext(s))
+	require.False(t, s.State.IsAboutRequest(Next(s)[0]))
+	s = testSite(target, withLease("w1", Lease{Fence: 1, Kind: KindReboot, Started: true}), withMachine("w1", dead))
+	require.Equal(t,
+		"W1 restarts first, as somebody asked; if it never will be back, `muster node remove W1 --yes` lets the others go on",
+		MachineProgress(s, "w2").Reason)
+}

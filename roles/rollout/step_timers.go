@@ -1,0 +1,58 @@
+package rollout
+
+import "time"
+
+// StepTimers measures for how long each machine has been in its step. It is the coordinator's own: the next one begins anew,
+// which delays the end of a patience and breaks no promise.
+type StepTimers map[string]stepTimer
+
+type stepTimer struct {
+	activity
+	elapsed time.Duration
+	// idle says that the machine asked for a turn, had it and made no use of it. It goes behind the others until it asks
+	// no more.
+	idle bool
+}
+
+// activity is what a machine does, as far as others have patience with it.
+type activity struct {
+	step  Step
+	image string // its digest
+	fence uint64 // of the turn that it asked for
+}
+
+func (s *Site) activity(m *Machine) activity {
+	if lease := s.State.Leases[m.ID]; lease.Kind != KindUpgrade {
+		step := Draining
+		if lease.Started {
+			step = Restarting
+		}
+		return activity{step: step, fence: lease.Fence}
+	}
+	step, image := s.step(m)
+	return activity{step: step, image: image.Digest}
+}
+
+// Advance notes that time has passed since the last call. No patience with a rollout ends while it pauses or has halted:
+// whoever resumes it gives everybody the whole time again.
+func (t StepTimers) Advance(s Site, elapsed time.Duration) {
+	_, paused := s.activeHold("")
+	stopped := paused || s.State.HaltReason != "" && !s.State.Undo
+	for _, m := range s.Machines {
+		before, now := t[m.ID], stepTimer{activity: s.activity(m)}
+		if before.activity == now.activity && (!stopped || now.fence > 0) {
+			now.elapsed = before.elapsed + elapsed
+		}
+		unused := now.fence > 0 && now.step == Draining && now.elapsed >= beginTimeout
+		now.idle = m.Request.Kind != "" && (before.idle || unused)
+		t[m.ID] = now
+	}
+}
+
+// timeInStep returns for how long a machine has been in the step in which it is now.
+func (s *Site) timeInStep(m *Machine) time.Duration {
+	if seen := s.Timers[m.ID]; seen.activity == s.activity(m) {
+		return seen.elapsed
+	}
+	return 0
+}
