@@ -13,17 +13,17 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// abandonment is the way out of a founding whose masters are gone.
-type abandonment struct {
-	place    *place
-	sites    *merge.Sites // in sight
+// abandonHandler is the way out of a founding whose masters are gone.
+type abandonHandler struct {
+	state    *siteState
+	sites    *merge.Detector // in sight
 	founding func() *founding.Founding
 	changed  func()
 }
 
-// ask takes this node out of the founding, once the risk was read and accepted.
-func (a abandonment) ask(_ context.Context, ask api.AbandonRequest) (api.AbandonPlan, error) {
-	switch _, err := a.place.asMember(); {
+// handle takes this node out of the founding, once the risk was read and accepted.
+func (a abandonHandler) handle(_ context.Context, req api.AbandonRequest) (api.AbandonPlan, error) {
+	switch _, err := a.state.asMember(); {
 	case err == nil:
 		return api.AbandonPlan{}, fmt.Errorf("%w: this node is a member of a site; `muster reset` takes it out",
 			api.ErrRefused)
@@ -46,17 +46,17 @@ func (a abandonment) ask(_ context.Context, ask api.AbandonRequest) (api.Abandon
 		}
 	}
 	name := func(id string) string { return site.NameOf(roles.NodeID(id), a.sites.Name) }
-	away := roles.JoinNames(roles.SortedNames(b.Unreachable, name))
+	offline := roles.JoinNames(roles.SortedNames(b.Unreachable, name))
 	p := api.AbandonPlan{
 		Site: b.Site, Proposer: name(b.Proposer), Founders: roles.SortedNames(b.Founders, name),
 		Masters: roles.SortedNames(b.Masters, name), Unreachable: roles.SortedNames(b.Unreachable, name),
 		Risk: fmt.Sprintf("%s may have founded site %s already, with this node's promise, or may still do so when it returns. "+
-			"Then there are two sites with one token: both say SiteConflict, and one of them has to be ended by hand. Abandon it only if %s never returns, or is wiped before it does", away, b.Site, away),
+			"Then there are two sites with one token: both say SiteConflict, and one of them has to be ended by hand. Abandon it only if %s never returns, or is wiped before it does", offline, b.Site, offline),
 	}
-	if ask.Site != "" && ask.Site != b.Site {
-		return p, fmt.Errorf("%w: this node is bound to site %s, not to %s", api.ErrRefused, b.Site, ask.Site)
+	if req.Site != "" && req.Site != b.Site {
+		return p, fmt.Errorf("%w: this node is bound to site %s, not to %s", api.ErrRefused, b.Site, req.Site)
 	}
-	if !ask.Confirm {
+	if !req.Confirm {
 		return p, nil
 	}
 	if err := f.Abandon(b.Site); err != nil {
@@ -64,7 +64,7 @@ func (a abandonment) ask(_ context.Context, ask api.AbandonRequest) (api.Abandon
 	}
 	p.Done = true
 	a.sites.Log.Warn("a founding was abandoned", "site", b.Site, "reason", "an operator ran `muster site abandon` here")
-	a.sites.Event("founding", "abandoned site "+b.Site, "without "+away)
+	a.sites.Event("founding", "abandoned site "+b.Site, "without "+offline)
 	a.changed()
 	return p, nil
 }

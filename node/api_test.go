@@ -21,13 +21,13 @@ import (
 	"github.com/muster-edge/muster/node/server/metrics"
 )
 
-// startAlone returns an agent that is a whole site by itself.
-func startAlone(t *testing.T) *testAgent {
+// startSingleNode returns an agent that is a whole site by itself.
+func startSingleNode(t *testing.T) *testAgent {
 	t.Helper()
-	a := newTestAgent(t, "box", loopback(testToken(t), "", 1))
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.start()
 	// It knows of itself what it has published, a moment after the phase.
-	a.until("ready", func() bool { return a.running() && a.rows()[0].Ready && len(a.why()) == 0 })
+	a.waitUntil("ready", func() bool { return a.isRunning() && a.nodes()[0].Ready && len(a.waitingFor()) == 0 })
 	return a
 }
 
@@ -57,7 +57,7 @@ func requireExit(t *testing.T, code int, err error) {
 
 func TestTheAgentAnswersWhatIsDeclared(t *testing.T) {
 	var answered, declared []string
-	for _, h := range (&Agent{metrics: &metrics.MeshServer{}}).answers() {
+	for _, h := range (&Agent{metrics: &metrics.MeshServer{}}).apiHandlers() {
 		answered = append(answered, h.Route)
 	}
 	for route := range api.Routes() {
@@ -67,7 +67,7 @@ func TestTheAgentAnswersWhatIsDeclared(t *testing.T) {
 }
 
 func TestWhatAnOperatorMayDo(t *testing.T) {
-	a := startAlone(t)
+	a := startSingleNode(t)
 	c, ctx := a.client(), t.Context()
 
 	t.Run("the socket is its owner's alone", func(t *testing.T) {
@@ -204,15 +204,15 @@ func TestWhatAnOperatorMayDo(t *testing.T) {
 }
 
 func TestANodeWithoutASiteSaysSo(t *testing.T) {
-	a := newTestAgent(t, "box", loopback(testToken(t), "", 2))
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 2))
 	a.start()
-	a.until("searching", func() bool { return a.phase().Phase == api.PhaseSearching })
+	a.waitUntil("searching", func() bool { return a.phase().Phase == api.PhaseSearching })
 	c, ctx := a.client(), t.Context()
 	_, err := api.Call(ctx, c, api.GetPolicy, nil)
 	requireExit(t, api.ExitFailed, err)
 	require.ErrorContains(t, err, "muster why")
 	_, err = api.Call(ctx, c, api.GetLedger, "")
-	require.ErrorIs(t, asText(err), commands.ErrNoSite)
+	require.ErrorIs(t, textError(err), commands.ErrNoSite)
 	_, err = api.Call(ctx, c, api.GetKubeconfig, nil)
 	requireExit(t, api.ExitFailed, err)
 	nodes, err := api.Call(ctx, c, api.GetNodes, nil)
@@ -220,8 +220,8 @@ func TestANodeWithoutASiteSaysSo(t *testing.T) {
 	require.Len(t, nodes, 1)
 }
 
-// asText compares what came over the socket with an error here.
-func asText(err error) error {
+// textError compares what came over the socket with an error here.
+func textError(err error) error {
 	if err != nil && err.Error() == commands.ErrNoSite.Error() {
 		return commands.ErrNoSite
 	}
@@ -229,15 +229,15 @@ func asText(err error) error {
 }
 
 func TestTheSupervisorHearsWhatHappens(t *testing.T) {
-	a := newTestAgent(t, "box", loopback(testToken(t), "", 1))
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	var mu sync.Mutex
 	var heard []string
-	a.opts.Supervisor = Supervisor{Watchdog: 10 * time.Millisecond, Tell: func(s string) {
+	a.opts.Supervisor = Supervisor{WatchdogTimeout: 10 * time.Millisecond, Notify: func(s string) {
 		mu.Lock()
 		defer mu.Unlock()
 		heard = append(heard, s)
 	}}
-	said := func(line string) bool {
+	msg := func(line string) bool {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, h := range heard {
@@ -248,10 +248,10 @@ func TestTheSupervisorHearsWhatHappens(t *testing.T) {
 		return false
 	}
 	a.start()
-	a.until("running and alive", func() bool { return said("STATUS=running") && said("WATCHDOG=1") })
+	a.waitUntil("running and alive", func() bool { return msg("STATUS=running") && msg("WATCHDOG=1") })
 	a.stop()
 	require.Equal(t, "READY=1\nSTATUS=starting", heard[0], "as soon as the API answers")
-	require.True(t, said("STOPPING=1"))
+	require.True(t, msg("STOPPING=1"))
 }
 
 // FuzzRequests holds that a body is what was meant or the caller's mistake.
@@ -264,26 +264,26 @@ func FuzzRequests(f *testing.F) {
 		f.Add([]byte(body))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		reread[api.RecoveryRequest](t, body)
-		reread[api.AbandonRequest](t, body)
-		reread[api.ChangeRequest](t, body)
-		reread[api.RevokeRequest](t, body)
-		reread[[]string](t, body)
+		requireRoundTrip[api.RecoveryRequest](t, body)
+		requireRoundTrip[api.AbandonRequest](t, body)
+		requireRoundTrip[api.ChangeRequest](t, body)
+		requireRoundTrip[api.RevokeRequest](t, body)
+		requireRoundTrip[[]string](t, body)
 	})
 }
 
-// reread has a request said back, and that as well.
-func reread[T any](t *testing.T, body []byte) {
+// requireRoundTrip has a request said back, and that as well.
+func requireRoundTrip[T any](t *testing.T, body []byte) {
 	echo := api.Handle(api.Endpoint[T, T]{}, func(_ context.Context, asked T) (T, error) { return asked, nil })
 	read := func(text []byte) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
 		echo.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)))
 		return w
 	}
-	said := read(body)
-	if said.Code != http.StatusOK {
-		require.Equal(t, http.StatusBadRequest, said.Code)
+	msg := read(body)
+	if msg.Code != http.StatusOK {
+		require.Equal(t, http.StatusBadRequest, msg.Code)
 		return
 	}
-	require.Equal(t, said.Body.String(), read(said.Body.Bytes()).Body.String())
+	require.Equal(t, msg.Body.String(), read(msg.Body.Bytes()).Body.String())
 }

@@ -25,7 +25,7 @@ func TestNodesThatOnlyADHTLeadsTogetherFoundASite(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, kad.Close()) })
 
-	text := loopback(testToken(t), "", 2) + fmt.Sprintf("  dht_bootstrap: [%s/p2p/%s]\n", h.Addrs()[0], h.ID())
+	text := loopbackConfig(testToken(t), "", 2) + fmt.Sprintf("  dht_bootstrap: [%s/p2p/%s]\n", h.Addrs()[0], h.ID())
 	a, b := newTestAgent(t, "n1", text), newTestAgent(t, "n2", text)
 	a.start()
 	b.start()

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// smallDisk mounts a file system of that many bytes and returns what fills it.
-func smallDisk(t *testing.T, dir string, options string) (fill func()) {
+// mountSmallDisk mounts a file system of that many bytes and returns what fills it.
+func mountSmallDisk(t *testing.T, dir string, options string) (fill func()) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(dir, 0o700))
 	require.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", 0, options))
@@ -36,12 +36,12 @@ func TestANodeComesUpOnAFullDiskAndSaysSo(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}
-	a := newTestAgent(t, "n1", loopback(testToken(t), "", 1))
+	a := newTestAgent(t, "n1", loopbackConfig(testToken(t), "", 1))
 	a.stop()
-	fill := smallDisk(t, a.opts.StateDir, "size=16m")
+	fill := mountSmallDisk(t, a.opts.StateDir, "size=16m")
 	t.Cleanup(a.stop) // before the disk goes away
 	a.start()
-	a.until("it has an address", func() bool {
+	a.waitUntil("it has an address", func() bool {
 		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
 		return err == nil && s.Phase == api.PhaseRunning
 	})
@@ -49,13 +49,13 @@ func TestANodeComesUpOnAFullDiskAndSaysSo(t *testing.T) {
 	fill()
 
 	a.start()
-	a.until("it runs again and says what is wrong", func() bool {
+	a.waitUntil("it runs again and says what is wrong", func() bool {
 		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
 		return err == nil && s.Phase == api.PhaseRunning &&
 			strings.Contains(strings.Join(s.WaitingFor, "\n"), "no space left on device")
 	})
 	require.NoError(t, os.Remove(filepath.Join(a.opts.StateDir, "rubbish")))
-	a.until("it is well when there is room again", func() bool {
+	a.waitUntil("it is well when there is room again", func() bool {
 		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
 		return err == nil && s.Phase == api.PhaseRunning && len(s.WaitingFor) == 0
 	})

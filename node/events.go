@@ -20,26 +20,26 @@ const maxEvents = 500
 // anew when it has grown to twice what is kept. An event that a power cut tore
 // is left out at the next start.
 type eventLog struct {
-	told func(api.Event) // hears of each
+	onEvent func(api.Event) // hears of each
 
-	mu    sync.Mutex
-	path  string
-	file  *os.File
-	lines int
-	kept  []api.Event
+	mu     sync.Mutex
+	path   string
+	file   *os.File
+	lines  int
+	events []api.Event
 }
 
-// openEvents reads what was kept, as far as it can be read. A disk that takes nothing
+// openEventLog reads what was kept, as far as it can be read. A disk that takes nothing
 // more is an error beside a log that is kept in memory: neither must keep a node from
 // coming up.
-func openEvents(path string) (*eventLog, error) {
+func openEventLog(path string) (*eventLog, error) {
 	l := &eventLog{path: path}
 	if f, err := os.Open(path); err == nil {
 		lines := bufio.NewScanner(f)
 		for lines.Scan() {
 			var e api.Event
 			if json.Unmarshal(lines.Bytes(), &e) == nil {
-				l.kept = append(l.kept, e)
+				l.events = append(l.events, e)
 			}
 		}
 		_ = f.Close()
@@ -50,36 +50,36 @@ func openEvents(path string) (*eventLog, error) {
 // add records an event. A full disk costs the event, not the node.
 func (l *eventLog) add(kind, what, reason string) {
 	e := api.Event{Time: time.Now().UTC(), Kind: kind, Message: what, Reason: reason}
-	if l.told != nil {
-		l.told(e)
+	if l.onEvent != nil {
+		l.onEvent(e)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.kept = append(l.kept, e)
-	if len(l.kept) > 2*maxEvents {
-		l.forget() // also when nothing can be written
+	l.events = append(l.events, e)
+	if len(l.events) > 2*maxEvents {
+		l.trim() // also when nothing can be written
 	}
 	if l.lines >= 2*maxEvents && l.rewrite() == nil {
 		return
 	}
-	if text, err := json.Marshal(e); err == nil && l.file != nil {
-		if _, err := l.file.Write(append(text, '\n')); err == nil {
+	if data, err := json.Marshal(e); err == nil && l.file != nil {
+		if _, err := l.file.Write(append(data, '\n')); err == nil {
 			l.lines++
 		}
 	}
 }
 
 func (l *eventLog) rewrite() error {
-	l.forget()
-	var text []byte
-	for _, e := range l.kept {
+	l.trim()
+	var data []byte
+	for _, e := range l.events {
 		line, err := json.Marshal(e)
 		if err != nil {
 			return fmt.Errorf("write events: %w", err)
 		}
-		text = append(append(text, line...), '\n')
+		data = append(append(data, line...), '\n')
 	}
-	if err := durable.WriteFile(l.path, text, 0o600); err != nil {
+	if err := durable.WriteFile(l.path, data, 0o600); err != nil {
 		return fmt.Errorf("write events: %w", err)
 	}
 	f, err := os.OpenFile(l.path, os.O_APPEND|os.O_WRONLY, 0o600)
@@ -89,21 +89,21 @@ func (l *eventLog) rewrite() error {
 	if l.file != nil {
 		_ = l.file.Close() // its content is in the new file
 	}
-	l.file, l.lines = f, len(l.kept)
+	l.file, l.lines = f, len(l.events)
 	return nil
 }
 
-// forget drops what is too old to be kept.
-func (l *eventLog) forget() {
-	if len(l.kept) > maxEvents {
-		l.kept = webhook.TrimByKind(l.kept, maxEvents, func(e api.Event) string { return e.Kind })
+// trim drops what is too old to be kept.
+func (l *eventLog) trim() {
+	if len(l.events) > maxEvents {
+		l.events = webhook.TrimByKind(l.events, maxEvents, func(e api.Event) string { return e.Kind })
 	}
 }
 
 func (l *eventLog) list() []api.Event {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return append([]api.Event(nil), l.kept...)
+	return append([]api.Event(nil), l.events...)
 }
 
 func (l *eventLog) close() error {

@@ -12,7 +12,7 @@ import (
 
 func openTestEvents(t *testing.T, path string) *eventLog {
 	t.Helper()
-	l, err := openEvents(path)
+	l, err := openEventLog(path)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.close()) })
 	return l

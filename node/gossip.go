@@ -20,12 +20,12 @@ const leaveTimeout = 2 * time.Second
 // exists, and tells the ledger whom the site's has lost.
 func (m *siteMember) joinGossip(ctx context.Context) ([]string, error) {
 	a := m.agent
-	if !m.founded() {
-		return m.whyNotFounded(), nil
+	if !m.isFounded() {
+		return m.waitingForFounding(), nil
 	}
 	own := m.ledger.Site()
 	label := fmt.Sprintf("site-%s-%s", own.ID, generations.Format(own.Generation))
-	m.greet()
+	m.advertiseSite()
 	if known := m.gossip.Load(); known != nil {
 		for _, s := range known.Members() {
 			if s.Status == membership.Dead {
@@ -34,28 +34,28 @@ func (m *siteMember) joinGossip(ctx context.Context) ([]string, error) {
 		}
 		return nil, nil
 	}
-	if a.gossips == label {
+	if a.gossipLabel == label {
 		// The ledger was opened anew, after a recovery that failed. Two of one label would take each other's streams.
-		m.part(ctx, a.gossip.Swap(nil))
+		m.leaveGossip(ctx, a.gossip.Swap(nil))
 	}
 	gossip, err := membership.Join(membership.Config{
-		Host: a.host, Label: label, Access: p2p.AccessMember, Facts: a.facts, Candidates: m.company.Others,
-		Topology: m.company.Neighbours, RequestConn: a.discovery.RequestConn, Log: a.log,
+		Host: a.host, Label: label, Access: p2p.AccessMember, Facts: a.facts, Candidates: m.members.Others,
+		Topology: m.members.Topology, RequestConn: a.discovery.RequestConn, Log: a.log,
 	})
 	if err != nil {
 		return nil, err
 	}
-	before := a.gossip.Swap(gossip)
-	a.gossips = label
+	previous := a.gossip.Swap(gossip)
+	a.gossipLabel = label
 	a.forward(ctx, gossip.Changed)
-	a.facts.SetMembership(m.company.Standing)
+	a.facts.SetMembership(m.members.Status)
 	m.gossip.Store(gossip)
-	m.part(ctx, before)
+	m.leaveGossip(ctx, previous)
 	return nil, nil
 }
 
-// part leaves a gossip that this node goes on without, if there is one.
-func (m *siteMember) part(ctx context.Context, from *membership.Membership) {
+// leaveGossip leaves a gossip that this node goes on without, if there is one.
+func (m *siteMember) leaveGossip(ctx context.Context, from *membership.Membership) {
 	if from == nil {
 		return
 	}
@@ -66,7 +66,7 @@ func (m *siteMember) part(ctx context.Context, from *membership.Membership) {
 	}
 }
 
-func (m *siteMember) whyNotFounded() []string {
+func (m *siteMember) waitingForFounding() []string {
 	s := m.ledger.Status()
 	masters := strings.Join(roles.SortedNames(s.Voters, m.agent.nameOf), ", ")
 	if s.Voter {

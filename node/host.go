@@ -21,7 +21,7 @@ import (
 func (a *Agent) openHost() error {
 	host, err := p2p.NewHost(p2p.HostConfig{
 		Identity: a.identity, Network: a.tokens.Networks().Current, Port: a.opts.Port, Listen: a.opts.Listen,
-		MembershipStatus: a.standing, IsHidden: a.position.Hidden, Log: a.log,
+		MembershipStatus: a.membershipStatus, IsHidden: a.localAddrs.IsExcluded, Log: a.log,
 	})
 	if errors.Is(err, syscall.EADDRINUSE) {
 		if holder := cmp.Or(connlimit.PortOwner("udp", a.opts.Port), connlimit.PortOwner("tcp", a.opts.Port)); holder != "" {
@@ -39,15 +39,15 @@ func (a *Agent) openHost() error {
 		Admit: a.sites.Admit, SSHKeys: sync.OnceValue(a.opts.Config.Stages().AdminKeys),
 	}
 	a.host = host
-	a.hosted.Store(host)
+	a.sharedHost.Store(host)
 	return nil
 }
 
-// standing tells admission who a peer is, from the copy of the decisions that
+// membershipStatus tells admission who a peer is, from the copy of the decisions that
 // this node has.
-func (a *Agent) standing(id peer.ID) identity.MembershipStatus {
+func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
 	if m := a.member.Load(); m != nil {
-		if s := m.company.Standing(id); s != identity.StatusUnknown {
+		if s := m.members.Status(id); s != identity.StatusUnknown {
 			return s
 		}
 		// One that was removed may hear so, from the decisions that it follows.
@@ -69,7 +69,7 @@ func (a *Agent) standing(id peer.ID) identity.MembershipStatus {
 
 // peers are who is connected; nobody before the control plane is there.
 func (a *Agent) peers() []p2p.Peer {
-	if host := a.hosted.Load(); host != nil {
+	if host := a.sharedHost.Load(); host != nil {
 		return host.Peers()
 	}
 	return nil

@@ -24,13 +24,13 @@ func chooseHostname(opts Options, id peer.ID) (string, error) {
 		return "", fmt.Errorf("read hostname: %w", err)
 	}
 	name := opts.Config.Hostname
-	if name == "" && !nameless(current) {
+	if name == "" && !isPlaceholderHostname(current) {
 		return current, nil
 	}
 	if name == "" {
 		name = identity.DefaultHostname(id)
 	}
-	if name == current || opts.KeepsName {
+	if name == current || opts.KeepHostname {
 		return name, nil
 	}
 	// The immutable system forgets it at the next boot, when the agent says it
@@ -41,16 +41,16 @@ func chooseHostname(opts Options, id peer.ID) (string, error) {
 	return name, nil
 }
 
-// siteName is what a machine of that name calls itself in the site: one DNS
+// sanitizeHostname is what a machine of that name calls itself in the site: one DNS
 // label, since a member's record holds nothing else. Machines are called
 // "Server1.example.com" too, and must be let in all the same.
-func siteName(hostname string, id peer.ID) string {
+func sanitizeHostname(hostname string, id peer.ID) string {
 	return cmp.Or(roles.ToLabel(hostname), identity.DefaultHostname(id))
 }
 
-// Renamed says that another hostname does nothing in the site, which calls this node name; "" where that is no other.
+// RenameWarning says that another hostname does nothing in the site, which calls this node name; "" where that is no other.
 // Etcd's members, Kubernetes's Nodes and the volumes on this machine's disk are found by the name that they began with.
-func Renamed(hostname, id, name string) string {
+func RenameWarning(hostname, id, name string) string {
 	if hostname == "" || name == "" || planner.IsDerivedName(name, hostname, roles.NodeID(id)) {
 		return ""
 	}
@@ -61,9 +61,9 @@ func Renamed(hostname, id, name string) string {
 		"`muster reset` has it join anew under the new name, without its data", hostname, name)
 }
 
-// nameless are the names of a machine that nobody named: the kernel's, and those
+// isPlaceholderHostname are the names of a machine that nobody named: the kernel's, and those
 // that images are built with.
-func nameless(hostname string) bool {
+func isPlaceholderHostname(hostname string) bool {
 	switch hostname {
 	case "", "(none)", "localhost", "localhost.localdomain", "debian", "kairos", "muster":
 		return true

@@ -23,7 +23,7 @@ func TestAMachineIsLetInWhateverItIsCalled(t *testing.T) {
 		"evil\x1b[2J":           "evil--2j",
 		strings.Repeat("a", 64): strings.Repeat("a", 63),
 	} {
-		require.Equal(t, want, siteName(hostname, id.ID()))
+		require.Equal(t, want, sanitizeHostname(hostname, id.ID()))
 	}
 }
 
@@ -32,11 +32,11 @@ func TestAMachineThatIsCalledSomethingElseSaysThatItsSiteStaysWithItsName(t *tes
 	require.NoError(t, err)
 	self := id.ID().String()
 	for _, same := range []string{"", "n1", "N1.example.com"} {
-		require.Empty(t, Renamed(same, self, "n1"), same)
+		require.Empty(t, RenameWarning(same, self, "n1"), same)
 	}
-	require.Empty(t, Renamed("till", self, ""), "it has no name yet")
-	require.Empty(t, Renamed(identity.DefaultHostname(id.ID()), self, "n1"), "nobody gave it another name")
-	said := Renamed("till", self, "n1")
-	require.Contains(t, said, "the hostname till changes nothing")
-	require.Contains(t, said, "this node stays n1")
+	require.Empty(t, RenameWarning("till", self, ""), "it has no name yet")
+	require.Empty(t, RenameWarning(identity.DefaultHostname(id.ID()), self, "n1"), "nobody gave it another name")
+	msg := RenameWarning("till", self, "n1")
+	require.Contains(t, msg, "the hostname till changes nothing")
+	require.Contains(t, msg, "this node stays n1")
 }

@@ -24,12 +24,12 @@ import (
 
 func TestOnlyMembersGetImageData(t *testing.T) {
 	shared := testToken(t)
-	giver := newTestAgent(t, "giver", loopback(shared, "", 1))
+	giver := newTestAgent(t, "giver", loopbackConfig(shared, "", 1))
 	giver.start()
-	member := newTestAgent(t, "member", loopback(shared, giver.bootstrap(), 2)+"  join_only: true\n")
-	giver.until("running", func() bool { return giver.phase().Phase == api.PhaseRunning })
+	member := newTestAgent(t, "member", loopbackConfig(shared, giver.bootstrap(), 2)+"  join_only: true\n")
+	giver.waitUntil("running", func() bool { return giver.phase().Phase == api.PhaseRunning })
 	member.start()
-	member.until("running", func() bool { return member.phase().Phase == api.PhaseRunning })
+	member.waitUntil("running", func() bool { return member.phase().Phase == api.PhaseRunning })
 
 	const layer = "the owner's own programs"
 	hex := fmt.Sprintf("%x", sha256.Sum256([]byte(layer)))
@@ -65,11 +65,11 @@ func TestOnlyMembersGetImageData(t *testing.T) {
 	root := giver.client()
 	defer root.Close()
 	admin := api.UserRequest{ID: operator.ID().String(), Name: "anna", Role: roles.LevelAdmin, Hours: 1}
-	giver.until("the operator is let in", func() bool {
+	giver.waitUntil("the operator is let in", func() bool {
 		return giver.host.MembershipStatus(operator.ID()) == identity.StatusUser || do(root, api.AddUser, admin) == nil
 	})
 	for name, h := range map[string]*p2p.Host{"a newcomer with the token": newcomer, "an admin": operator} {
-		giver.until(name+" is admitted", func() bool {
+		giver.waitUntil(name+" is admitted", func() bool {
 			return h.Connect(t.Context(), peer.AddrInfo{ID: giver.host.ID(), Addrs: giver.host.Addrs()}) == nil
 		})
 		require.Empty(t, gets(h), name)

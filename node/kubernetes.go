@@ -11,39 +11,39 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// holdsK3s says why this node may not start Kubernetes yet, "" if it may.
-func (m *siteMember) holdsK3s(s *site.Snapshot) string {
-	if wait := m.generation.Yields(); wait != "" {
+// k3sBlockedReason says why this node may not start Kubernetes yet, "" if it may.
+func (m *siteMember) k3sBlockedReason(s *site.Snapshot) string {
+	if wait := m.generation.K3sBlockedReason(); wait != "" {
 		return wait
 	}
-	if wait := m.confirmation.Wait(s); wait != "" || m.agent.distro.State().Running {
+	if wait := m.startupGate.BlockedReason(s); wait != "" || m.agent.distro.State().Running {
 		return wait
 	}
 	if epoch := s.State.Epoch; epoch != nil && epoch.Init == s.Self && s.State.CAHash() == "" {
-		return checks.AwaitsTime(time.Since(m.begun))
+		return checks.TimeSyncWaitReason(time.Since(m.startedAt))
 	}
-	return cmp.Or(m.rollout.Precedes(s), m.configuration.Precedes(s))
+	return cmp.Or(m.rollout.K3sBlockedReason(s), m.configuration.K3sBlockedReason(s))
 }
 
-// isFresh tells whether Kubernetes has never run on this node, and is to.
-func (m *siteMember) isFresh() bool {
-	note, err := kubernetes.ReadNote(m.agent.path(kubernetes.NoteFile))
+// isFirstK3sStart tells whether Kubernetes has never run on this node, and is to.
+func (m *siteMember) isFirstK3sStart() bool {
+	marker, err := kubernetes.ReadDataMarker(m.agent.path(kubernetes.DataMarkerFile))
 	_, state, _ := m.watch.Decisions()
-	return err == nil && note.Epoch == 0 && state.Policy.Kubernetes && !m.agent.distro.State().Running
+	return err == nil && marker.Epoch == 0 && state.Policy.Kubernetes && !m.agent.distro.State().Running
 }
 
-// downFor is longer than K3s takes to serve after a start.
-const downFor = 3 * time.Minute
+// k3sDownThreshold is longer than K3s takes to serve after a start.
+const k3sDownThreshold = 3 * time.Minute
 
-// isDown tells whether Kubernetes should have served on this master for long.
-func (m *siteMember) isDown() bool {
+// isK3sDown tells whether Kubernetes should have served on this master for long.
+func (m *siteMember) isK3sDown() bool {
 	_, state, _ := m.watch.Decisions()
 	now := m.agent.distro.State()
 	return state.Policy.Kubernetes && state.Roles[m.self()].IsMaster() && !now.Serving &&
-		time.Since(m.begun) >= downFor+now.Datastore.RewriteTime
+		time.Since(m.startedAt) >= k3sDownThreshold+now.Datastore.RewriteTime
 }
 
-// kubernetesReady is this node's own verdict on Kubernetes in its role.
-func kubernetesReady(s k3s.State, role roles.Role) bool {
+// isKubernetesReady is this node's own verdict on Kubernetes in its role.
+func isKubernetesReady(s k3s.State, role roles.Role) bool {
 	return s.NodeReady && (s.Serving || !role.IsMaster())
 }

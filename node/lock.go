@@ -9,8 +9,8 @@ import (
 	"github.com/gofrs/flock"
 )
 
-// ErrRunning is returned where another agent is at work already.
-var ErrRunning = errors.New("another agent is running on this machine")
+// ErrAlreadyRunning is returned where another agent is at work already.
+var ErrAlreadyRunning = errors.New("another agent is running on this machine")
 
 // lockRunDir reserves the run directory for this agent until the lock is closed. Two agents on one machine would
 // overwrite each other's state and socket.
@@ -21,7 +21,7 @@ func lockRunDir(dir string) (*flock.Flock, error) {
 	lock := flock.New(filepath.Join(dir, "agent.lock"))
 	locked, err := lock.TryLock()
 	if err == nil && !locked {
-		err = ErrRunning
+		err = ErrAlreadyRunning
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", lock.Path(), err)

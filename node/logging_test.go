@@ -15,10 +15,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// dictionary has every field of the agent's log. A field has one name everywhere, so that the logs of a site can be
+// knownLogFields has every field of the agent's log. A field has one name everywhere, so that the logs of a site can be
 // searched together. No field holds a secret (a token, a key, a kubeconfig) or a URL with one: `muster support` hands
 // these lines to others.
-var dictionary = map[string]string{
+var knownLogFields = map[string]string{
 	"addr":         "where a peer is reached, as a multiaddr",
 	"address":      "a mesh address, with the length of its network",
 	"addresses":    "addresses of this machine",
@@ -91,9 +91,9 @@ func TestEveryLogFieldIsInTheDictionary(t *testing.T) {
 	require.Greater(t, len(used), 10, "the calls are found")
 
 	for name, path := range used {
-		assert.Contains(t, dictionary, name, "the dictionary lacks a field that %s logs", path)
+		assert.Contains(t, knownLogFields, name, "the dictionary lacks a field that %s logs", path)
 	}
-	for name := range dictionary {
+	for name := range knownLogFields {
 		require.Contains(t, used, name, "the dictionary has a field that nobody logs")
 	}
 }
@@ -111,7 +111,7 @@ func logFields(path string, used map[string]string) error {
 			return true
 		}
 		selector, ok := call.Fun.(*ast.SelectorExpr)
-		if !ok || !logger(selector.X) {
+		if !ok || !isLogger(selector.X) {
 			return true
 		}
 		first := map[string]int{"Debug": 1, "Info": 1, "Warn": 1, "Error": 1, "With": 0, "Log": 3}
@@ -131,8 +131,8 @@ func logFields(path string, used map[string]string) error {
 	return nil
 }
 
-// logger tells by its name whether an expression is a *slog.Logger.
-func logger(x ast.Expr) bool {
+// isLogger tells by its name whether an expression is a *slog.Logger.
+func isLogger(x ast.Expr) bool {
 	switch x := x.(type) {
 	case *ast.Ident:
 		return strings.Contains(strings.ToLower(x.Name), "log")

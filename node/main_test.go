@@ -24,11 +24,11 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// unhurried gives what tests closed last time to end: goleak waits for half a second, which a busy
+// settlingTestMain gives what tests closed last time to end: goleak waits for half a second, which a busy
 // machine may not have.
-type unhurried struct{ *testing.M }
+type settlingTestMain struct{ *testing.M }
 
-func (m unhurried) Run() int {
+func (m settlingTestMain) Run() int {
 	code := m.M.Run()
 	time.Sleep(2 * time.Second)
 	return code
@@ -36,7 +36,7 @@ func (m unhurried) Run() int {
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	goleak.VerifyTestMain(unhurried{m},
+	goleak.VerifyTestMain(settlingTestMain{m},
 		// Started for good by the first use of libp2p in a process.
 		goleak.IgnoreTopFunction("github.com/ipfs/go-log/v2/writer.(*MirrorWriter).logRoutine"),
 		goleak.IgnoreAnyFunction("github.com/libp2p/go-flow-metrics.(*sweeper).run"),
@@ -95,14 +95,14 @@ type testAgent struct {
 
 	mu     sync.Mutex
 	cancel context.CancelFunc
-	ended  chan error
+	done   chan error
 }
 
-func (a *testAgent) running() bool      { return a.hosted.Load() != nil }
-func (a *testAgent) phase() phaseRecord { return a.phases.present() }
-func (a *testAgent) status() api.Status { return a.view.status() }
-func (a *testAgent) rows() []api.Node   { return a.view.rows() }
-func (a *testAgent) why() []string      { return a.view.why() }
+func (a *testAgent) isRunning() bool      { return a.sharedHost.Load() != nil }
+func (a *testAgent) phase() phaseRecord   { return a.phases.get() }
+func (a *testAgent) status() api.Status   { return a.view.status() }
+func (a *testAgent) nodes() []api.Node    { return a.view.nodes() }
+func (a *testAgent) waitingFor() []string { return a.view.waitingFor() }
 
 // newTestAgent makes an agent that has not begun to run.
 func newTestAgent(t *testing.T, hostname, text string) *testAgent {
@@ -110,8 +110,8 @@ func newTestAgent(t *testing.T, hostname, text string) *testAgent {
 	dir := shortDir(t)
 	a := &testAgent{t: t, opts: Options{
 		Config: testConfig(t, text), StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run"),
-		Hostname: hostname, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Port: ownPort(t), NoMDNS: true,
-		Resolves: func(context.Context) bool { return false },
+		Hostname: hostname, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Port: allocatePort(t), NoMDNS: true,
+		ProbeDNS: func(context.Context) bool { return false },
 		Log: slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelInfo})).
 			With("host", hostname),
 	}}
@@ -120,15 +120,15 @@ func newTestAgent(t *testing.T, hostname, text string) *testAgent {
 	return a
 }
 
-var portsGiven atomic.Int64
+var portsAllocated atomic.Int64
 
-// ownPort is one that an agent finds free when it comes back: Linux gives nobody a port above 60999 who
+// allocatePort is one that an agent finds free when it comes back: Linux gives nobody a port above 60999 who
 // does not ask for it.
-func ownPort(t *testing.T) int {
+func allocatePort(t *testing.T) int {
 	t.Helper()
 	const first, count = 61000, 4000
 	for range count {
-		port := first + (os.Getpid()+int(portsGiven.Add(1)))%count
+		port := first + (os.Getpid()+int(portsAllocated.Add(1)))%count
 		addr := fmt.Sprintf("127.0.0.1:%d", port)
 		tcp, err := net.Listen("tcp4", addr)
 		if err != nil {
@@ -156,9 +156,9 @@ func (a *testAgent) start() {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	a.mu.Lock()
-	a.Agent, a.cancel, a.ended = agent, cancel, make(chan error, 1)
+	a.Agent, a.cancel, a.done = agent, cancel, make(chan error, 1)
 	a.mu.Unlock()
-	go func() { a.ended <- agent.Run(ctx) }()
+	go func() { a.done <- agent.Run(ctx) }()
 }
 
 // stop ends the agent as SIGTERM does.
@@ -172,7 +172,7 @@ func (a *testAgent) stop() {
 		return
 	}
 	cancel()
-	require.NoError(a.t, <-a.ended)
+	require.NoError(a.t, <-a.done)
 }
 
 func (a *testAgent) client() *api.Client { return api.NewClient(a.opts.RunDir) }
@@ -187,8 +187,8 @@ func setDNS(c *api.Client, name string, addresses []string) error {
 	return do(c, api.SetDNS, api.DNSRequest{Name: name, Addresses: addresses})
 }
 
-// until waits on the agent's own changes, so that a lost one fails a test.
-func (a *testAgent) until(what string, ok func() bool) {
+// waitUntil waits on the agent's own changes, so that a lost one fails a test.
+func (a *testAgent) waitUntil(what string, ok func() bool) {
 	a.t.Helper()
 	deadline := time.After(waitFor)
 	for {
@@ -201,7 +201,7 @@ func (a *testAgent) until(what string, ok func() bool) {
 		case <-time.After(time.Second): // what waits says nothing when time alone passes
 		case <-deadline:
 			require.Failf(a.t, "never came", "%s; %s is in phase %s and says %q", what, a.opts.Hostname,
-				a.phase().Phase, a.why())
+				a.phase().Phase, a.waitingFor())
 		}
 	}
 }
@@ -209,7 +209,7 @@ func (a *testAgent) until(what string, ok func() bool) {
 // bootstrap is where the others find this agent.
 func (a *testAgent) bootstrap() string {
 	a.t.Helper()
-	a.until("a control plane", a.running)
+	a.waitUntil("a control plane", a.isRunning)
 	for _, addr := range a.host.Addrs() {
 		if strings.Contains(addr.String(), "/tcp/") {
 			return addr.String()

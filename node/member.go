@@ -34,59 +34,59 @@ import (
 type siteMember struct {
 	agent  *Agent
 	ledger *ledger.Ledger
-	// begun is when this node joined or came back, on the monotonic clock.
-	begun time.Time
-	watch *site.Watcher
-	// company is who belongs to the site.
-	company *network.Company
+	// startedAt is when this node joined or came back, on the monotonic clock.
+	startedAt time.Time
+	watch     *site.Watcher
+	// members is who belongs to the site.
+	members *network.MemberSet
 	// gossip is where this node is seen with the others of its site; nil before.
 	gossip atomic.Pointer[membership.Membership]
 
 	// Those that others ask.
-	coordinator   *coordinator.Coordinator
+	coordinator   *coordinator.Controller
 	secrets       *member.Secrets
-	turns         *restart.Turns
-	k3s           *kubernetes.Kubernetes
-	reboot        *restart.Reboot
-	rollout       *osupgrade.Rollout
-	configuration *configuration.Configuration
-	confirmation  *kubernetes.Confirmation
-	generation    *recovery.Generation
-	meeting       *merge.Meeting
-	third         *tiebreaker.ThirdVote
-	copies        *kubernetes.Copies
-	images        *imageshare.Images
-	given         *imageshare.Members
-	offer         *imageshare.Offer
-	neighbours    *disk.Neighbours
+	leases        *restart.LeaseClient
+	k3s           *kubernetes.Controller
+	reboot        *restart.RebootController
+	rollout       *osupgrade.Controller
+	configuration *configuration.Controller
+	startupGate   *kubernetes.StartupGate
+	generation    *recovery.Follower
+	conflicts     *merge.ConflictResolver
+	tiebreaker    *tiebreaker.Controller
+	backups       *kubernetes.DatastoreBackup
+	imageCache    *imageshare.Cache
+	imageProxy    *imageshare.Proxy
+	usbWatcher    *imageshare.USBWatcher
+	peerUnlock    *disk.PeerUnlock
 
-	successions chan succession
-	over        chan struct{} // closed when no succession is taken any more
+	reopenRequests chan reopenRequest
+	done           chan struct{} // closed when no succession is taken any more
 }
 
-// live works in the site until ctx ends, or until the ledger was handed to a succession: then what is on the disk
+// run works in the site until ctx ends, or until the ledger was handed to a succession: then what is on the disk
 // is to be opened anew.
-func (m *siteMember) live(ctx context.Context) (err error) {
+func (m *siteMember) run(ctx context.Context) (err error) {
 	a, l := m.agent, m.ledger
-	m.begun, m.successions, m.over = time.Now(), make(chan succession), make(chan struct{})
-	m.watch = site.NewWatcher(a.identity.ID(), l, a.sayings, m.gossip.Load, a.opts.Config.UsesMesh())
-	m.company = &network.Company{Self: a.identity.ID(), View: l.View}
+	m.startedAt, m.reopenRequests, m.done = time.Now(), make(chan reopenRequest), make(chan struct{})
+	m.watch = site.NewWatcher(a.identity.ID(), l, a.factCache, m.gossip.Load, a.opts.Config.UsesMesh())
+	m.members = &network.MemberSet{Self: a.identity.ID(), View: l.View}
 	controllers := m.controllers()
 	a.member.Store(m)
-	defer m.third.Close()
+	defer m.tiebreaker.Close()
 	defer func() { err = errors.Join(err, l.Close()) }()
-	a.enter(api.PhaseJoining, "")
-	if damage, was := l.Corruption(); was {
-		a.events.add("damaged", damage.File+" is set aside and fetched again", damage.Reason)
+	a.setPhase(api.PhaseJoining, "")
+	if corrupt, was := l.Corruption(); was {
+		a.events.add("damaged", corrupt.File+" is set aside and fetched again", corrupt.Reason)
 	}
-	if err := network.KeepID(a.opts.StateDir, a.opts.Config.P2P.NetworkID); err != nil {
+	if err := network.SaveID(a.opts.StateDir, a.opts.Config.P2P.NetworkID); err != nil {
 		a.log.Error("a change of network_id would go unnoticed", "error", err)
 	}
 	// A founder that was away may still ask how the founding ended.
-	var damage *durable.CorruptError
-	switch err := a.setFounding(founding.Config{Alive: a.alive}); {
-	case errors.As(err, &damage): // a member takes part in no other founding
-		a.damage.note(damage, "a founder of this site that was away cannot ask this node how the founding ended")
+	var corrupt *durable.CorruptError
+	switch err := a.resetFounding(founding.Config{Alive: a.alivePeers}); {
+	case errors.As(err, &corrupt): // a member takes part in no other founding
+		a.corruption.report(corrupt, "a founder of this site that was away cannot ask this node how the founding ended")
 	case err != nil:
 		return err
 	}
@@ -99,16 +99,16 @@ func (m *siteMember) live(ctx context.Context) (err error) {
 	for _, r := range controllers {
 		a.loop.start(ctx, &reconcilers, r)
 	}
-	defer close(m.over)
+	defer close(m.done)
 	select {
 	case <-ctx.Done():
 		return nil
-	case next := <-m.successions:
+	case next := <-m.reopenRequests:
 		cancel()
 		reconcilers.Wait()
 		err := l.Close()
 		if err == nil {
-			err = next.do(a.ledgerConfig)
+			err = next.mutate(a.ledgerConfig)
 		}
 		if err != nil {
 			a.log.Error("the ledger stays as it was", "error", err)
@@ -118,59 +118,59 @@ func (m *siteMember) live(ctx context.Context) (err error) {
 	}
 }
 
-// founded tells whether the site exists: its record is the first decision.
-func (m *siteMember) founded() bool {
+// isFounded tells whether the site exists: its record is the first decision.
+func (m *siteMember) isFounded() bool {
 	_, ok := m.ledger.View().Get(roles.KeyGenesis)
 	return ok
 }
 
-// greet tells the others to which site this node belongs. One that has ended is in nobody's way any more.
-func (m *siteMember) greet() {
-	var greeting p2p.PeerInfo
-	if _, over := m.meeting.Ended(); !over {
+// advertiseSite tells the others to which site this node belongs. One that has ended is in nobody's way any more.
+func (m *siteMember) advertiseSite() {
+	var info p2p.PeerInfo
+	if _, merged := m.conflicts.Merged(); !merged {
 		own := m.ledger.Site()
-		greeting = p2p.PeerInfo{Site: own.ID, Generation: own.Generation}
+		info = p2p.PeerInfo{Site: own.ID, Generation: own.Generation}
 	}
-	m.agent.host.SetInfo(greeting)
+	m.agent.host.SetInfo(info)
 }
 
 func (m *siteMember) self() roles.NodeID { return site.NodeID(m.agent.identity.ID()) }
 
-// phase derives this node's phase from what it has and what it waits for.
-func (m *siteMember) phase(_ context.Context, s *site.Snapshot) ([]string, error) {
+// updatePhase derives this node's phase from what it has and what it waits for.
+func (m *siteMember) updatePhase(_ context.Context, s *site.Snapshot) ([]string, error) {
 	a := m.agent
 	address, role := s.State.Addresses[s.Self], s.State.Roles[s.Self]
 	var waiting []string
 	switch {
 	case roles.IsRemoved(s.View, s.Self):
-		a.enter(api.PhaseBlocked, kubernetes.RemovedSentence)
+		a.setPhase(api.PhaseBlocked, kubernetes.RemovedMessage)
 	case roles.IsRevoked(s.View, s.Self):
-		a.enter(api.PhaseBlocked, "this node was revoked")
+		a.setPhase(api.PhaseBlocked, "this node was revoked")
 	case !s.IsFounded() || !address.IsValid() || role == roles.None:
 		if s.IsFounded() {
-			for _, sentence := range planner.Explain(s.InputSince(m.begun, time.Now()), s.Self) {
-				waiting = append(waiting, api.WithNodeSubject(sentence))
+			for _, msg := range planner.Explain(s.InputSince(m.startedAt, time.Now()), s.Self) {
+				waiting = append(waiting, api.WithNodeSubject(msg))
 			}
 		}
-		a.enter(api.PhaseJoining, "")
-	case !a.mesh.Carries(address):
-		a.enter(api.PhaseConnecting, "")
+		a.setPhase(api.PhaseJoining, "")
+	case !a.mesh.HasAddress(address):
+		a.setPhase(api.PhaseConnecting, "")
 	case !s.State.Policy.Kubernetes:
-		a.enter(api.PhaseRunning, "")
-	case kubernetesReady(a.distro.State(), role):
-		a.enter(api.PhaseRunning, a.distro.State().Warning)
+		a.setPhase(api.PhaseRunning, "")
+	case isKubernetesReady(a.distro.State(), role):
+		a.setPhase(api.PhaseRunning, a.distro.State().Warning)
 	default:
-		why := a.distro.State().Waiting
+		reason := a.distro.State().Waiting
 		if s.EtcdFull {
-			why = etcdFull
+			reason = etcdFullMessage
 		}
 		if m.k3s.WasReady() {
-			a.enter(api.PhaseUnready, why)
+			a.setPhase(api.PhaseUnready, reason)
 		} else {
-			a.enter(api.PhaseInstalling, why)
+			a.setPhase(api.PhaseInstalling, reason)
 		}
 	}
 	return waiting, nil
 }
 
-func (m *siteMember) name(id roles.NodeID) string { return site.NameOf(id, m.agent.nameOf) }
+func (m *siteMember) nodeName(id roles.NodeID) string { return site.NameOf(id, m.agent.nameOf) }

@@ -8,9 +8,9 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// sample is this node as Prometheus sees it.
-func (v *view) sample() metrics.Sample {
-	s := metrics.Sample{Status: v.status(), PhaseSince: v.phases.present().Since}
+// metricsSample is this node as Prometheus sees it.
+func (v *statusView) metricsSample() metrics.Sample {
+	s := metrics.Sample{Status: v.status(), PhaseSince: v.phases.get().Since}
 	host := v.host()
 	if host == nil {
 		return s
@@ -30,7 +30,7 @@ func (v *view) sample() metrics.Sample {
 		path, _ := v.mesh.Path(p.Address)
 		s.Peers = append(s.Peers, metrics.Peer{ID: p.ID, Path: path, Received: p.ReceivedBytes, Sent: p.SentBytes})
 	}
-	if m := v.place.member.Load(); m != nil && m.founded() {
+	if m := v.state.member.Load(); m != nil && m.isFounded() {
 		if now, err := m.watch.Snapshot(); err == nil {
 			s.Rollout = rollout.Status(now.Rollout(time.Now())).Phase
 		}

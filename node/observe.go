@@ -10,33 +10,33 @@ import (
 )
 
 // observation is what the verdict on the image needs to know of this node and of the others.
-func (p *place) observation(ctx context.Context) assessment.Observation {
-	m, newcomer := p.member.Load(), p.newcomer.Load()
-	if m == nil || !m.founded() {
-		return assessment.Observation{Unread: m == nil && !newcomer, StateProblem: p.damage.said()}
+func (p *siteState) observation(ctx context.Context) assessment.Observation {
+	m, joining := p.member.Load(), p.joining.Load()
+	if m == nil || !m.isFounded() {
+		return assessment.Observation{Loading: m == nil && !joining, StateError: p.corruption.message()}
 	}
-	if _, over := m.meeting.Ended(); over {
+	if _, merged := m.conflicts.Merged(); merged {
 		return assessment.Observation{} // like a newcomer: the other site will say what it is to be
 	}
-	now, err := m.watch.Snapshot()
+	snapshot, err := m.watch.Snapshot()
 	if err != nil {
-		return assessment.Observation{StateProblem: err.Error()}
+		return assessment.Observation{StateError: err.Error()}
 	}
 	a, gossip := m.agent, m.gossip.Load()
-	sight := assessment.Sight{
-		Site: now, Connected: a.mesh.Carries(now.State.Addresses[now.Self]),
+	input := assessment.HealthInput{
+		Site: snapshot, Connected: a.mesh.HasAddress(snapshot.State.Addresses[snapshot.Self]),
 		// A node that has left since was heard, too.
-		Heard: gossip != nil && slices.ContainsFunc(gossip.Members(), func(s membership.Member) bool {
+		PeerSeen: gossip != nil && slices.ContainsFunc(gossip.Members(), func(s membership.Member) bool {
 			return s.ID != a.identity.ID()
 		}),
-		Age: time.Since(m.begun), K3s: a.distro.State(), Held: "K3s has not been asked for yet",
-		NoNames: a.resolver.Lost(now),
+		Age: time.Since(m.startedAt), K3s: a.distro.State(), BlockedReason: "K3s has not been asked for yet",
+		DNSFailure: a.resolverMonitor.FailureReason(snapshot),
 	}
-	if tried := m.k3s.Tried(); tried != nil {
-		sight.Held, sight.NoCopy = tried.Held, tried.NoCopy
-		if tried.Failed != nil {
-			sight.Failed = tried.Failed.Error()
+	if attempt := m.k3s.LastAttempt(); attempt != nil {
+		input.BlockedReason, input.NoBackupSpace = attempt.BlockedReason, attempt.NoBackupSpace
+		if attempt.Err != nil {
+			input.StartError = attempt.Err.Error()
 		}
 	}
-	return a.image.See(ctx, sight)
+	return a.bootAssessor.BuildObservation(ctx, input)
 }

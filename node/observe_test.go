@@ -16,38 +16,38 @@ import (
 )
 
 func TestAMemberShowsWhatItRunsFromAndWhyItIsOnTrial(t *testing.T) {
-	a := newTestAgent(t, "box", loopback(testToken(t), "", 1))
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.opts.Slots = trialSlots{}
 	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
 	a.start()
-	a.until("a verdict", func() bool {
+	a.waitUntil("a verdict", func() bool {
 		return a.status().Verdict == api.VerdictUndecided && a.phase().Phase == api.PhaseRunning
 	})
-	require.Contains(t, strings.Join(a.why(), "\n"), "the image v2 in the active slot is on trial")
+	require.Contains(t, strings.Join(a.waitingFor(), "\n"), "the image v2 in the active slot is on trial")
 	require.Equal(t, assessment.Observation{Member: true, Role: roles.Master, Masters: 1, Connected: true},
 		a.observation(t.Context()))
-	a.until("its own row", func() bool { rows := a.rows(); return len(rows) == 1 && rows[0].ImageVersion == "v2" })
-	row := a.rows()[0]
+	a.waitUntil("its own row", func() bool { rows := a.nodes(); return len(rows) == 1 && rows[0].ImageVersion == "v2" })
+	row := a.nodes()[0]
 	require.Equal(t, "active", row.Slot)
 	require.Equal(t, "sha256:"+trialImage, row.Image)
-	var said bytes.Buffer
-	require.NoError(t, api.WriteStatus(&said, a.status()))
-	require.Contains(t, said.String(), "v2 in active, undecided")
+	var msg bytes.Buffer
+	require.NoError(t, api.WriteStatus(&msg, a.status()))
+	require.Contains(t, msg.String(), "v2 in active, undecided")
 }
 
 func TestAnImageIsNotJudgedBeforeTheNodeHasReadItsState(t *testing.T) {
-	a := place{damage: &damage{}}
-	how := func() assessment.Condition {
-		c, _ := a.observation(t.Context()).Condition()
+	a := siteState{corruption: &corruptionReporter{}}
+	how := func() assessment.Health {
+		c, _ := a.observation(t.Context()).Health()
 		return c
 	}
-	require.Equal(t, assessment.Excused, how(),
+	require.Equal(t, assessment.Inconclusive, how(),
 		"a stage may take minutes, and a member with a dead K3s looks like a newcomer until then")
-	a.newcomer.Store(true)
-	require.Equal(t, assessment.Well, how())
-	a.newcomer.Store(false)
-	a.damage.sentence.Store("ledger.json is of a newer version")
-	require.Equal(t, assessment.Ill, how())
+	a.joining.Store(true)
+	require.Equal(t, assessment.Healthy, how())
+	a.joining.Store(false)
+	a.corruption.last.Store("ledger.json is of a newer version")
+	require.Equal(t, assessment.Unhealthy, how())
 }
 
 const trialImage = "2222222222222222222222222222222222222222222222222222222222222222"

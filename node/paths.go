@@ -22,10 +22,10 @@ const packetsProtocol protocol.ID = "/muster/packets/1"
 
 // carrier is the mesh's control plane as the data plane's last resort.
 type carrier struct {
-	host    *p2p.Host
-	search  *discovery.Discovery
-	company func() *network.Company
-	gossip  func() *membership.Membership
+	host      *p2p.Host
+	discovery *discovery.Discovery
+	members   func() *network.MemberSet
+	gossip    func() *membership.Membership
 }
 
 func (c carrier) IsConnected(id string) bool {
@@ -35,14 +35,14 @@ func (c carrier) IsConnected(id string) bool {
 
 func (c carrier) IsNeighbour(id string) bool {
 	p, err := peer.Decode(id)
-	return err == nil && !c.company().Neighbours().IsIndirect(p)
+	return err == nil && !c.members().Topology().IsIndirect(p)
 }
 
 // RequestConn keeps a peer connected that is far. For one that is dead its neighbours look.
 func (c carrier) RequestConn(id string) {
 	p, err := peer.Decode(id)
 	if gossip := c.gossip(); err == nil && gossip != nil && gossip.IsAlive(p) {
-		c.search.RequestConn(p)
+		c.discovery.RequestConn(p)
 	}
 }
 
@@ -57,12 +57,12 @@ func (c carrier) Open(ctx context.Context, id string) (io.WriteCloser, error) {
 // openPaths begins to look for ways to the peers of the device.
 func (a *Agent) openPaths(v *vpn.VPN, changed func()) (*vpn.PathManager, error) {
 	moved := func() {
-		a.position.Moved()
+		a.localAddrs.Invalidate()
 		a.host.NetworkChanged()
 		a.discovery.NetworkChanged()
 	}
 	paths, err := vpn.StartPathManager(vpn.PathManagerConfig{
-		VPN: v, Relay: carrier{a.host, a.discovery, a.company, a.gossip.Load}, Changed: changed, NetworkChanged: moved,
+		VPN: v, Relay: carrier{a.host, a.discovery, a.members, a.gossip.Load}, Changed: changed, NetworkChanged: moved,
 		Log: a.log,
 	})
 	if err != nil {

@@ -27,11 +27,11 @@ func TestAnUndisturbedStartGoesThroughThePhasesInOrder(t *testing.T) {
 		"stuck":  {api.PhaseSearching, api.PhaseBlocked, api.PhaseEnrolling, api.PhaseJoining},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p, _, err := openPhases(filepath.Join(t.TempDir(), "phase.json"), time.Now)
+			p, _, err := openPhaseTracker(filepath.Join(t.TempDir(), "phase.json"), time.Now)
 			require.NoError(t, err)
-			require.Equal(t, api.PhaseStarting, p.present().Phase)
+			require.Equal(t, api.PhaseStarting, p.get().Phase)
 			for _, next := range path {
-				change, err := p.enter(next, "")
+				change, err := p.set(next, "")
 				require.NoError(t, err)
 				require.Equal(t, phaseEntered, change)
 			}
@@ -45,55 +45,55 @@ func TestAMemberNeverTurnsBackIntoANewcomer(t *testing.T) {
 		api.PhaseJoining, api.PhaseConnecting, api.PhaseInstalling, api.PhaseUnready, api.PhaseRunning,
 	} {
 		for _, next := range newcomer {
-			p := &phases{
+			p := &phaseTracker{
 				path: filepath.Join(t.TempDir(), "phase.json"), now: time.Now, current: phaseRecord{Phase: member},
 			}
-			change, err := p.enter(next, "")
-			require.ErrorIs(t, err, ErrPhase, "%s after %s", next, member)
-			require.Equal(t, phaseKept, change)
-			require.Equal(t, member, p.present().Phase)
+			change, err := p.set(next, "")
+			require.ErrorIs(t, err, ErrInvalidTransition, "%s after %s", next, member)
+			require.Equal(t, phaseUnchanged, change)
+			require.Equal(t, member, p.get().Phase)
 		}
 	}
 }
 
 func TestAPhaseKeepsItsTimeAndRenewsItsReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, _, err := openPhases(filepath.Join(t.TempDir(), "phase.json"), time.Now)
+		p, _, err := openPhaseTracker(filepath.Join(t.TempDir(), "phase.json"), time.Now)
 		require.NoError(t, err)
-		_, err = p.enter(api.PhaseSearching, "alone")
+		_, err = p.set(api.PhaseSearching, "alone")
 		require.NoError(t, err)
-		since := p.present().Since
+		since := p.get().Since
 		time.Sleep(time.Minute)
 
-		change, err := p.enter(api.PhaseSearching, "alone")
+		change, err := p.set(api.PhaseSearching, "alone")
 		require.NoError(t, err)
-		require.Equal(t, phaseKept, change)
+		require.Equal(t, phaseUnchanged, change)
 
-		change, err = p.enter(api.PhaseSearching, "two are here")
+		change, err = p.set(api.PhaseSearching, "two are here")
 		require.NoError(t, err)
-		require.Equal(t, phaseRenewed, change)
-		require.Equal(t, phaseRecord{Phase: api.PhaseSearching, Since: since, Reason: "two are here"}, p.present())
+		require.Equal(t, phaseReasonChanged, change)
+		require.Equal(t, phaseRecord{Phase: api.PhaseSearching, Since: since, Reason: "two are here"}, p.get())
 
-		_, err = p.enter(api.PhaseFounding, "")
+		_, err = p.set(api.PhaseFounding, "")
 		require.NoError(t, err)
-		require.Equal(t, since.Add(time.Minute), p.present().Since)
-		require.Empty(t, p.present().Reason)
+		require.Equal(t, since.Add(time.Minute), p.get().Since)
+		require.Empty(t, p.get().Reason)
 	})
 }
 
 func TestARestartRemembersWhereTheNodeWas(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "phase.json")
-	p, before, err := openPhases(path, time.Now)
+	p, before, err := openPhaseTracker(path, time.Now)
 	require.NoError(t, err)
 	require.Empty(t, before)
 	for _, next := range []api.Phase{api.PhaseSearching, api.PhaseFounding} {
-		_, err = p.enter(next, "")
+		_, err = p.set(next, "")
 		require.NoError(t, err)
 	}
-	p, before, err = openPhases(path, time.Now)
+	p, before, err = openPhaseTracker(path, time.Now)
 	require.NoError(t, err)
 	require.Equal(t, api.PhaseFounding, before)
-	require.Equal(t, api.PhaseStarting, p.present().Phase)
+	require.Equal(t, api.PhaseStarting, p.get().Phase)
 }
 
 func TestADamagedPhaseFileCostsOnlyTheMemory(t *testing.T) {
@@ -103,10 +103,10 @@ func TestADamagedPhaseFileCostsOnlyTheMemory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "phase.json")
 			require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-			p, before, err := openPhases(path, time.Now)
+			p, before, err := openPhaseTracker(path, time.Now)
 			require.NoError(t, err)
 			require.Empty(t, before)
-			require.Equal(t, api.PhaseStarting, p.present().Phase)
+			require.Equal(t, api.PhaseStarting, p.get().Phase)
 		})
 	}
 }
@@ -114,53 +114,53 @@ func TestADamagedPhaseFileCostsOnlyTheMemory(t *testing.T) {
 func TestADiskThatTakesNothingDoesNotHoldAPhaseBack(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	require.NoError(t, os.Mkdir(dir, 0o700))
-	p, _, err := openPhases(filepath.Join(dir, "phase.json"), time.Now)
+	p, _, err := openPhaseTracker(filepath.Join(dir, "phase.json"), time.Now)
 	require.NoError(t, err)
 	require.NoError(t, os.RemoveAll(dir))
-	change, err := p.enter(api.PhaseSearching, "")
+	change, err := p.set(api.PhaseSearching, "")
 	require.Error(t, err)
 	require.Equal(t, phaseEntered, change)
-	require.Equal(t, api.PhaseSearching, p.present().Phase)
+	require.Equal(t, api.PhaseSearching, p.get().Phase)
 }
 
 func TestEveryPhaseCanBeLeftAndReached(t *testing.T) {
 	reached := map[api.Phase]bool{api.PhaseStarting: true, api.PhaseBlocked: true}
-	for phase, next := range transitions {
+	for phase, next := range phaseTransitions {
 		require.NotEmpty(t, next, phase)
 		for _, n := range next {
-			require.Contains(t, transitions, n)
+			require.Contains(t, phaseTransitions, n)
 			reached[n] = true
 		}
 	}
-	require.Len(t, reached, len(transitions))
+	require.Len(t, reached, len(phaseTransitions))
 }
 
 // TestPhasesAreOnDiskBeforeTheyAreActedOn walks at random: whatever enter says,
 // file and memory agree.
 func TestPhasesAreOnDiskBeforeTheyAreActedOn(t *testing.T) {
 	var all []api.Phase
-	for p := range transitions {
+	for p := range phaseTransitions {
 		all = append(all, p)
 	}
 	dir := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		path := filepath.Join(dir, "phase.json")
-		p, _, err := openPhases(path, time.Now)
+		p, _, err := openPhaseTracker(path, time.Now)
 		require.NoError(t, err)
 		for range rapid.IntRange(1, 10).Draw(t, "steps") {
-			was := p.present().Phase
+			was := p.get().Phase
 			next := rapid.SampledFrom(all).Draw(t, "next")
-			change, err := p.enter(next, rapid.StringN(0, 3, -1).Draw(t, "reason"))
+			change, err := p.set(next, rapid.StringN(0, 3, -1).Draw(t, "reason"))
 			if err != nil {
-				require.ErrorIs(t, err, ErrPhase)
-				require.Equal(t, was, p.present().Phase)
+				require.ErrorIs(t, err, ErrInvalidTransition)
+				require.Equal(t, was, p.get().Phase)
 			} else {
-				require.Equal(t, next, p.present().Phase)
+				require.Equal(t, next, p.get().Phase)
 				require.Equal(t, was != next, change == phaseEntered)
 			}
 		}
-		present := p.present().Phase
-		_, onDisk, err := openPhases(path, time.Now)
+		present := p.get().Phase
+		_, onDisk, err := openPhaseTracker(path, time.Now)
 		require.NoError(t, err)
 		require.Equal(t, present, onDisk)
 	})

@@ -22,7 +22,7 @@ type reconciler struct {
 	// the rest by how long the last run took (settleShare).
 	rest time.Duration
 	// staging says that run reads how far nodes are with fetching and staging an image. Such a change wakes no other
-	// reconciler ([site.FactCache.Revision]).
+	// reconciler ([soleSite.FactCache.Revision]).
 	staging bool
 	run     func(context.Context) (waiting []string, err error)
 }

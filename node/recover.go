@@ -23,23 +23,23 @@ import (
 const recoverTimeout = 2 * time.Minute
 
 // recoverLedger plans, and does what was planned when it is asked to.
-func (p *place) recoverLedger(ctx context.Context, ask api.RecoveryRequest) (api.RecoveryPlan, error) {
-	return p.recoverFrom(ctx, ask, nil)
+func (p *siteState) recoverLedger(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, error) {
+	return p.recoverFrom(ctx, req, nil)
 }
 
 // recoverFrom is recoverLedger where the cluster goes on from a snapshot that was found here.
-func (p *place) recoverFrom(
-	ctx context.Context, ask api.RecoveryRequest, found *recovery.Found,
+func (p *siteState) recoverFrom(
+	ctx context.Context, req api.RecoveryRequest, backup *recovery.Backup,
 ) (api.RecoveryPlan, error) {
 	m, err := p.asMember()
-	if err == nil && !m.founded() {
+	if err == nil && !m.isFounded() {
 		err = commands.ErrNoSite
 	}
 	if err != nil {
 		return api.RecoveryPlan{}, fmt.Errorf("%w: %w", api.ErrRefused, err)
 	}
-	plan, do, err := m.planRecovery(ctx, ask, found)
-	if err != nil || len(plan.Blockers) > 0 || !ask.Confirm {
+	plan, order, err := m.planRecovery(ctx, req, backup)
+	if err != nil || len(plan.Blockers) > 0 || !req.Confirm {
 		return plan, err
 	}
 	// The command that asked may end before the recovery does. Go on all the same: half a recovery is worse than none.
@@ -47,7 +47,7 @@ func (p *place) recoverFrom(
 	defer cancel()
 	var next ledger.Site
 	err = m.reopen(ctx, func(cfg ledger.Config) (err error) {
-		next, err = ledger.Recover(cfg, do)
+		next, err = ledger.Recover(cfg, order)
 		return err
 	})
 	if err != nil {
@@ -61,18 +61,18 @@ func (p *place) recoverFrom(
 	return plan, nil
 }
 
-// connectAllPatience is how long a survey waits for members that are far.
-const connectAllPatience = 20 * time.Second // a dial through a router, and another through a relay
+// connectAllTimeout is how long a survey waits for members that are far.
+const connectAllTimeout = 20 * time.Second // a dial through a router, and another through a relay
 
 // connectAll returns when every member is connected, or after a while.
 func (m *siteMember) connectAll(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, connectAllPatience)
+	ctx, cancel := context.WithTimeout(ctx, connectAllTimeout)
 	defer cancel()
 	for {
 		changed := m.agent.host.Changed()
 		missing := false
-		for _, id := range m.company.Others() {
-			if m.company.Neighbours().IsIndirect(id) && !m.agent.host.IsConnected(id) {
+		for _, id := range m.members.Others() {
+			if m.members.Topology().IsIndirect(id) && !m.agent.host.IsConnected(id) {
 				m.agent.discovery.RequestConn(id)
 				missing = true // gossip may know nobody, where all masters are gone
 			}
@@ -90,19 +90,19 @@ func (m *siteMember) connectAll(ctx context.Context) {
 
 // planRecovery asks everybody in reach what they have of the decisions, and makes the plan.
 func (m *siteMember) planRecovery(
-	ctx context.Context, ask api.RecoveryRequest, found *recovery.Found,
+	ctx context.Context, req api.RecoveryRequest, backup *recovery.Backup,
 ) (api.RecoveryPlan, ledger.RecoveryOptions, error) {
 	a := m.agent
 	m.connectAll(ctx)
-	in := recovery.RecoveryInput{
-		Self: a.identity.ID(), Status: m.ledger.Status(), Sightings: m.ledger.Survey(ctx), LoseNewer: ask.LoseNewer,
-		Own: m.ledger.View(), Serving: a.cluster.Serves(ctx), Voters: site.CountEtcdVoters(m.k3s.Data.Etcd()),
+	in := recovery.Input{
+		Self: a.identity.ID(), Status: m.ledger.Status(), Survey: m.ledger.Survey(ctx), LoseNewer: req.LoseNewer,
+		Own: m.ledger.View(), Serving: a.cluster.Serves(ctx), EtcdVoters: site.CountEtcdVoters(m.k3s.Data.Etcd()),
 		KnownCA: k3s.KnownCAHash(), HasDatastore: k3s.HoldsDatastore(),
-		Damaged: a.distro.State().Datastore.Damaged != "", Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
-		Found: found, Behind: m.third.Behind(), HadAll: kubernetes.EtcdHadAll(a.opts.StateDir),
+		DatastoreCorrupt: a.distro.State().Datastore.Damaged != "", Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
+		Backup: backup, Behind: m.tiebreaker.IsBehind(), LastInSync: kubernetes.EtcdLastInSync(a.opts.StateDir),
 	}
 	for _, f := range a.facts.All() {
-		if facts, ok := a.sayings.Get(f.ID); ok && f.ID != in.Self {
+		if facts, ok := a.factCache.Get(f.ID); ok && f.ID != in.Self {
 			in.Facts[f.ID] = facts
 		}
 	}

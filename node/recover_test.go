@@ -20,14 +20,14 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// haLoopback is loopback with three masters.
-func haLoopback(token, bootstrap string, minimum int) string {
-	return loopback(token, bootstrap, minimum) + "  auto: {ha: {enable: true, master_nodes: 2}}\n"
+// haLoopbackConfig is loopback with three masters.
+func haLoopbackConfig(token, bootstrap string, minimum int) string {
+	return loopbackConfig(token, bootstrap, minimum) + "  auto: {ha: {enable: true, master_nodes: 2}}\n"
 }
 
-// loopbackSite starts a site of agents on loopback, whose first is where the
+// startLoopbackSite starts a site of agents on loopback, whose first is where the
 // others look, and waits until all run.
-func loopbackSite(t *testing.T, nodes int, text func(token, bootstrap string, minimum int) string) []*testAgent {
+func startLoopbackSite(t *testing.T, nodes int, text func(token, bootstrap string, minimum int) string) []*testAgent {
 	t.Helper()
 	token := testToken(t)
 	all := []*testAgent{newTestAgent(t, "n1", text(token, "", nodes))}
@@ -39,15 +39,15 @@ func loopbackSite(t *testing.T, nodes int, text func(token, bootstrap string, mi
 		a.start()
 	}
 	for _, a := range all {
-		a.until("running", func() bool {
-			return a.phase().Phase == api.PhaseRunning && a.status().Members == nodes && len(a.why()) == 0
+		a.waitUntil("running", func() bool {
+			return a.phase().Phase == api.PhaseRunning && a.status().Members == nodes && len(a.waitingFor()) == 0
 		})
 	}
 	return all
 }
 
-// split tells masters from workers.
-func split(all []*testAgent) (masters, workers []*testAgent) {
+// splitByRole tells masters from workers.
+func splitByRole(all []*testAgent) (masters, workers []*testAgent) {
 	for _, a := range all {
 		if a.status().Role.IsMaster() {
 			masters = append(masters, a)
@@ -58,13 +58,13 @@ func split(all []*testAgent) (masters, workers []*testAgent) {
 	return masters, workers
 }
 
-// requireReachedMastersBeginAnew looks at what a recovery with all masters in reach would write where there is
+// requireReachableMastersRejoin looks at what a recovery with all masters in reach would write where there is
 // Kubernetes: the others wipe, so the cluster has to forget what they were, and nobody leaves a place any more.
-func requireReachedMastersBeginAnew(t *testing.T, a *testAgent) {
+func requireReachableMastersRejoin(t *testing.T, a *testAgent) {
 	t.Helper()
 	m := a.member.Load()
-	in := recovery.RecoveryInput{
-		Self: a.identity.ID(), Status: m.ledger.Status(), Sightings: m.ledger.Survey(t.Context()), Own: m.ledger.View(),
+	in := recovery.Input{
+		Self: a.identity.ID(), Status: m.ledger.Status(), Survey: m.ledger.Survey(t.Context()), Own: m.ledger.View(),
 		Name: a.nameOf,
 	}
 	var err error
@@ -79,10 +79,10 @@ func requireReachedMastersBeginAnew(t *testing.T, a *testAgent) {
 	require.True(t, containsAny(plan.LostData, "gives its place up"), plan.LostData)
 	order, err := in.Order(plan)
 	require.NoError(t, err)
-	var anew []string
+	var fresh []string
 	for _, change := range order.Changes {
 		if change.Delete {
-			anew = append(anew, change.Key)
+			fresh = append(fresh, change.Key)
 			continue
 		}
 		if !strings.HasPrefix(change.Key, roles.PrefixRole) {
@@ -93,11 +93,11 @@ func requireReachedMastersBeginAnew(t *testing.T, a *testAgent) {
 		require.True(t, role.Role.IsMaster())
 		require.Equal(t, 1, role.RoleGeneration)
 		require.Zero(t, role.Cleared)
-		anew = append(anew, change.Key)
+		fresh = append(fresh, change.Key)
 	}
-	require.Len(t, anew, 3, "%v: the two others, and the replacement", anew)
-	require.NotContains(t, anew, roles.RoleKey(site.NodeID(in.Self)))
-	require.Contains(t, anew, roles.KeyReplacement)
+	require.Len(t, fresh, 3, "%v: the two others, and the replacement", fresh)
+	require.NotContains(t, fresh, roles.RoleKey(site.NodeID(in.Self)))
+	require.Contains(t, fresh, roles.KeyReplacement)
 
 	// A master by name only: another one in reach has the data, or else Kubernetes begins anew, and says so.
 	other := ledger.Masters(in.Own)[0]
@@ -129,11 +129,11 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 		t.Skip("waits for half a minute")
 	}
 	t.Parallel()
-	all := loopbackSite(t, 4, haLoopback)
-	masters, workers := split(all)
+	all := startLoopbackSite(t, 4, haLoopbackConfig)
+	masters, workers := splitByRole(all)
 	require.Len(t, masters, 3)
 	survivor, worker, lost := masters[0], workers[0], masters[1:]
-	addresses := roster(t, survivor)
+	addresses := summarizeNodes(t, survivor)
 
 	// While there is a quorum there is nothing to recover.
 	plan, err := api.Call(t.Context(), survivor.client(), api.RecoverLedger, api.RecoveryRequest{Confirm: true})
@@ -142,12 +142,12 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 	require.False(t, plan.Done)
 	require.Zero(t, survivor.status().Generation)
 
-	requireReachedMastersBeginAnew(t, survivor)
+	requireReachableMastersRejoin(t, survivor)
 	for _, a := range lost {
 		a.stop()
 	}
 	for _, a := range []*testAgent{survivor, worker} {
-		a.until("it says who is missing", func() bool {
+		a.waitUntil("it says who is missing", func() bool {
 			s := a.status()
 			if s.Quorum || len(s.WaitingFor) == 0 {
 				return false
@@ -182,10 +182,10 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 	require.NoError(t, err)
 	require.True(t, plan.Done)
 	for _, a := range []*testAgent{survivor, worker} {
-		a.until("generation 1 decides", func() bool { s := a.status(); return s.Generation == 1 && s.Quorum })
+		a.waitUntil("generation 1 decides", func() bool { s := a.status(); return s.Generation == 1 && s.Quorum })
 	}
 	for id, before := range addresses {
-		require.Equal(t, before.address, roster(t, survivor)[id].address, "everybody keeps its address")
+		require.Equal(t, before.address, summarizeNodes(t, survivor)[id].address, "everybody keeps its address")
 	}
 	require.NoError(t, setDNS(survivor.client(), "after", []string{"192.0.2.1"}))
 
@@ -194,16 +194,16 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 		a.start()
 	}
 	for _, a := range lost {
-		a.until("it gives way", func() bool { s := a.status(); return s.Generation == 1 && s.Quorum })
+		a.waitUntil("it gives way", func() bool { s := a.status(); return s.Generation == 1 && s.Quorum })
 		records, err := api.Call(t.Context(), a.client(), api.GetDNS, nil)
 		require.NoError(t, err)
 		require.Len(t, records, 1, "it has what generation 1 decided")
 	}
-	survivor.until("three nodes are masters again", func() bool { return len(survivor.status().Voters) == 3 })
+	survivor.waitUntil("three nodes are masters again", func() bool { return len(survivor.status().Voters) == 3 })
 }
 
-func containsAny(sentences []string, part string) bool {
-	for _, s := range sentences {
+func containsAny(msgs []string, part string) bool {
+	for _, s := range msgs {
 		if strings.Contains(s, part) {
 			return true
 		}
@@ -212,20 +212,20 @@ func containsAny(sentences []string, part string) bool {
 }
 
 func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
-	all := loopbackSite(t, 3, loopback)
-	masters, workers := split(all)
+	all := startLoopbackSite(t, 3, loopbackConfig)
+	masters, workers := splitByRole(all)
 	require.Len(t, masters, 1)
 	admin := identitytest.FromSeed(t, 1)
 	require.NoError(t, do(masters[0].client(), api.AddUser,
 		api.UserRequest{ID: admin.ID().String(), Name: "ada", Role: roles.LevelAdmin, Hours: 1}))
 	for _, a := range workers {
-		a.until("it knows the admin", func() bool { _, known := a.operator(site.NodeID(admin.ID())); return known })
+		a.waitUntil("it knows the admin", func() bool { _, known := a.lookupUser(site.NodeID(admin.ID())); return known })
 	}
 	masters[0].stop()
 	heir, other := workers[0], workers[1]
-	heir.until("no quorum", func() bool { return !heir.status().Quorum })
-	other.until("no quorum", func() bool { return !other.status().Quorum })
-	requireTheClusterStays(t, heir, masters[0])
+	heir.waitUntil("no quorum", func() bool { return !heir.status().Quorum })
+	other.waitUntil("no quorum", func() bool { return !other.status().Quorum })
+	requireClusterPreserved(t, heir, masters[0])
 
 	interrupted, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -238,17 +238,17 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	require.Empty(t, plan.Blockers)
 	require.True(t, plan.Done)
 	require.True(t, plan.NeedsConfirmation)
-	heir.until("a master", func() bool { return heir.status().Role == roles.Master && heir.status().Quorum })
+	heir.waitUntil("a master", func() bool { return heir.status().Role == roles.Master && heir.status().Quorum })
 	require.NoError(t, setDNS(heir.client(), "after", []string{"192.0.2.1"}))
 	waits := func(a *testAgent) {
-		a.until("it waits for a confirmation", func() bool { return containsAny(a.why(), "muster ledger confirm") })
+		a.waitUntil("it waits for a confirmation", func() bool { return containsAny(a.waitingFor(), "muster ledger confirm") })
 		require.Zero(t, a.status().Generation)
 	}
 	follows := func(a *testAgent) {
-		a.until("it follows", func() bool { s := a.status(); return s.Generation == 1 && s.Role == roles.Worker })
+		a.waitUntil("it follows", func() bool { s := a.status(); return s.Generation == 1 && s.Role == roles.Worker })
 	}
 	waits(other)
-	heir.until("it prints the text to sign", func() bool { return containsAny(heir.why(), plan.Statement) })
+	heir.waitUntil("it prints the text to sign", func() bool { return containsAny(heir.waitingFor(), plan.Statement) })
 
 	var exit *api.ExitError
 	require.ErrorAs(t, do(other.client(), api.FollowRecovery, api.FollowRequest{Node: masters[0].identity.ID().String()}), &exit)
@@ -269,14 +269,14 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	follows(masters[0])
 }
 
-// requireTheClusterStays looks at what a recovery would write on a worker that has a snapshot of its lost master: the
+// requireClusterPreserved looks at what a recovery would write on a worker that has a snapshot of its lost master: the
 // cluster is the same one, so nobody else wipes, and the worker begins anew as its master.
-func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
+func requireClusterPreserved(t *testing.T, heir, lost *testAgent) {
 	t.Helper()
 	m := heir.member.Load()
-	in := recovery.RecoveryInput{
-		Self: heir.identity.ID(), Status: m.ledger.Status(), Sightings: m.ledger.Survey(t.Context()), Own: m.ledger.View(),
-		Name: heir.nameOf, Found: &recovery.Found{
+	in := recovery.Input{
+		Self: heir.identity.ID(), Status: m.ledger.Status(), Survey: m.ledger.Survey(t.Context()), Own: m.ledger.View(),
+		Name: heir.nameOf, Backup: &recovery.Backup{
 			Snapshot: "20261221-031500", Kind: "sqlite", CAHash: "c0ffee", ServerToken: "secret", Key: "key",
 			Now: time.Unix(1e9, 0),
 		},
@@ -315,7 +315,7 @@ func requireTheClusterStays(t *testing.T, heir, lost *testAgent) {
 	require.False(t, plan.NeedsConfirmation)
 	require.NotContains(t, string(written[roles.SecretKey(roles.SecretServerToken)]), "secret\"")
 
-	in.Found = nil
+	in.Backup = nil
 	in.Facts = map[peer.ID]site.Facts{lost.identity.ID(): {
 		Kubernetes: site.KubernetesFacts{Backup: site.BackupFacts{Node: m.self(), CreatedAt: time.Unix(1e9, 0)}},
 	}}

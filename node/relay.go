@@ -44,11 +44,11 @@ func RunRelay(ctx context.Context, opts RelayOptions) (err error) {
 	if opts.Log == nil {
 		opts.Log = slog.New(slog.DiscardHandler)
 	}
-	given, err := token.Parse(opts.Config.P2P.NetworkToken.Reveal())
+	configured, err := token.Parse(opts.Config.P2P.NetworkToken.Reveal())
 	if err != nil {
 		return fmt.Errorf("p2p.network_token: %w", err)
 	}
-	network := given.Network(opts.Config.P2P.NetworkID)
+	network := configured.Network(opts.Config.P2P.NetworkID)
 	lock, err := lockRunDir(opts.StateDir)
 	if err != nil {
 		return err
@@ -71,14 +71,14 @@ func RunRelay(ctx context.Context, opts RelayOptions) (err error) {
 	defer func() { err = errors.Join(err, host.Close()) }()
 	// Other relays of the token are found, so that nodes at one are told of those
 	// at the other.
-	search, err := discovery.Start(discovery.Config{
+	disc, err := discovery.Start(discovery.Config{
 		Host: host, Network: network, Bootstrap: opts.Config.P2P.Bootstrap,
 		DHT: dhtConfig(opts.Config.P2P, opts.Listen), Log: opts.Log,
 	})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, search.Close()) }()
+	defer func() { err = errors.Join(err, disc.Close()) }()
 	opts.Log.Info("relay is up", "node", self.ID().String())
 	if opts.Ready != nil {
 		opts.Ready(self.ID().String())

@@ -26,7 +26,7 @@ func TestARelayNeedsATokenAndADirectoryOfItsOwn(t *testing.T) {
 	}
 	go func() { ended <- RunRelay(ctx, opts) }()
 	first := <-ready
-	require.ErrorIs(t, RunRelay(t.Context(), opts), ErrRunning)
+	require.ErrorIs(t, RunRelay(t.Context(), opts), ErrAlreadyRunning)
 	stop()
 	require.NoError(t, <-ended)
 

@@ -35,24 +35,24 @@ const (
 // stageTimeout ends a stage that hangs: it must not keep a node out for ever.
 const stageTimeout = 10 * time.Minute
 
-// restartTimeout is that of stageRestart: a machine has ten minutes to begin its turn, and its pods take some of them.
-const restartTimeout = 5 * time.Minute
+// restartStageTimeout is that of stageRestart: a machine has ten minutes to begin its turn, and its pods take some of them.
+const restartStageTimeout = 5 * time.Minute
 
-// checkTimeout is that of stageCheck: what takes longer to answer does not work.
-const checkTimeout = time.Minute
+// checkStageTimeout is that of stageCheck: what takes longer to answer does not work.
+const checkStageTimeout = time.Minute
 
-// stages runs those of the cloud-config that belong to the agent.
-type stages struct {
+// stageRunner runs those of the cloud-config that belong to the agent.
+type stageRunner struct {
 	config *config.Config
 	dir    string // for what ends with the boot
 	log    *slog.Logger
 	event  func(kind, what, reason string)
-	note   func(sentence string)
+	warn   func(msg string)
 }
 
-// run runs a stage once in a boot. What fails in it is said, in the log, by
+// runOnce runs a stage once in a boot. What fails in it is said, in the log, by
 // events and by why, and does not stop the node: Kairos goes on too.
-func (s *stages) run(ctx context.Context, name string) {
+func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	marker := filepath.Join(s.dir, "stages", strings.ReplaceAll(name, "/", "-"))
 	if _, err := os.Stat(marker); !errors.Is(err, fs.ErrNotExist) {
 		return
@@ -63,24 +63,26 @@ func (s *stages) run(ctx context.Context, name string) {
 	if ctx.Err() != nil {
 		return // cut off, and run again at the next start
 	}
-	if err = errors.Join(err, markStage(marker)); err != nil {
+	if err = errors.Join(err, markStageDone(marker)); err != nil {
 		s.log.Warn("stage failed", "stage", name, "error", err)
 		s.event("stage", name+" failed", err.Error())
-		s.note(fmt.Sprintf("stage %s of the cloud-config failed, the node goes on without: %s",
+		s.warn(fmt.Sprintf("stage %s of the cloud-config failed, the node goes on without: %s",
 			name, sanitize.Line(err.Error())))
 	}
 }
 
 // beforeRestart returns what fails in its stage, and so keeps this machine from restarting.
-func (s *stages) beforeRestart(ctx context.Context) error {
-	return s.each(ctx, stageRestart, restartTimeout)
+func (s *stageRunner) beforeRestart(ctx context.Context) error {
+	return s.runWithTimeout(ctx, stageRestart, restartStageTimeout)
 }
 
 // check returns what fails of the owner's own check.
-func (s *stages) check(ctx context.Context) error { return s.each(ctx, stageCheck, checkTimeout) }
+func (s *stageRunner) check(ctx context.Context) error {
+	return s.runWithTimeout(ctx, stageCheck, checkStageTimeout)
+}
 
-// each runs a stage each time, and returns what fails in it.
-func (s *stages) each(ctx context.Context, name string, timeout time.Duration) error {
+// runWithTimeout runs a stage each time, and returns what fails in it.
+func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := steps.Runner{Log: s.log}.RunStage(limited, name, s.config.Stages())
@@ -93,8 +95,8 @@ func (s *stages) each(ctx context.Context, name string, timeout time.Duration) e
 	return nil
 }
 
-// markStage notes, until the machine is switched off, that a stage has run.
-func markStage(marker string) error {
+// markStageDone notes, until the machine is switched off, that a stage has run.
+func markStageDone(marker string) error {
 	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
 		return fmt.Errorf("note that a stage has run: %w", err)
 	}
@@ -104,12 +106,12 @@ func markStage(marker string) error {
 	return nil
 }
 
-// around runs start between the stages of the role.
-func (s *stages) around(ctx context.Context, role roles.Role, start func() error) error {
-	s.run(ctx, stageBefore+string(role))
+// aroundK3sStart runs start between the stages of the role.
+func (s *stageRunner) aroundK3sStart(ctx context.Context, role roles.Role, start func() error) error {
+	s.runOnce(ctx, stageBefore+string(role))
 	if err := start(); err != nil {
 		return err
 	}
-	s.run(ctx, stageAfter+string(role))
+	s.runOnce(ctx, stageAfter+string(role))
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 func TestStagesRunOncePerBootAndTheirFailuresAreSaid(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "ran")
-	a := newTestAgent(t, "box", loopback(testToken(t), "", 1)+`
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1)+`
 stages:
   kairos-agent.bootstrap:
   - commands: ["echo bootstrap >> `+file+`"]
@@ -39,31 +39,31 @@ stages:
 		return strings.Join(strings.Fields(string(text)), " ")
 	}
 	a.start()
-	a.until("running", func() bool { return a.phase().Phase == api.PhaseRunning })
+	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
 	require.Equal(t, "bootstrap", ran())
 	a.stop()
 	a.start()
-	a.until("running again", func() bool { return a.phase().Phase == api.PhaseRunning })
+	a.waitUntil("running again", func() bool { return a.phase().Phase == api.PhaseRunning })
 	require.Equal(t, "bootstrap", ran(), "the agent started again, the machine did not")
 
 	started := 0
 	start := func() error { started++; return nil }
 	failed := errors.New("no k3s binary")
-	require.ErrorIs(t, a.stages.around(t.Context(), roles.MasterHA, func() error { return failed }), failed)
+	require.ErrorIs(t, a.stages.aroundK3sStart(t.Context(), roles.MasterHA, func() error { return failed }), failed)
 	require.Equal(t, "bootstrap before", ran())
 	for range 3 {
-		require.NoError(t, a.stages.around(t.Context(), roles.MasterHA, start))
+		require.NoError(t, a.stages.aroundK3sStart(t.Context(), roles.MasterHA, start))
 	}
 	require.Equal(t, 3, started)
 	require.Equal(t, "bootstrap before after", ran())
 
 	for range 2 {
-		require.NoError(t, a.stages.around(t.Context(), roles.Worker, start), "a failed stage does not stop the node")
+		require.NoError(t, a.stages.aroundK3sStart(t.Context(), roles.Worker, start), "a failed stage does not stop the node")
 	}
 	require.Equal(t, "bootstrap before after broken", ran(), "nor is it run again")
-	require.Contains(t, strings.Join(a.why(), "\n"),
+	require.Contains(t, strings.Join(a.waitingFor(), "\n"),
 		`stage provider-kairos.bootstrap.before.worker of the cloud-config failed`)
-	require.Contains(t, strings.Join(a.why(), "\n"), "broken")
+	require.Contains(t, strings.Join(a.waitingFor(), "\n"), "broken")
 
 	require.ErrorContains(t, a.stages.beforeRestart(t.Context()), `run stage "muster.restart": a command failed`)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "backup"), nil, 0o600))

@@ -24,58 +24,58 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// view is this node and those whom it knows, as it shows them to whoever asks.
-type view struct {
-	place    *place
-	self     peer.ID
-	hostname string // this machine's own; the site may have given it another
-	config   *config.Config
-	warnings []string // of reading the configuration
-	phases   *phases
-	loop     *loop
-	image    *assessment.Judge
-	notices  *webhook.Notifier
-	position *network.Position
-	mesh     *network.Mesh
-	sites    *merge.Sites
-	sayings  *site.FactCache
-	host     func() *p2p.Host // returns nil before there is one, as gossip does
-	gossip   func() *membership.Membership
+// statusView is this node and those whom it knows, as it shows them to whoever asks.
+type statusView struct {
+	state        *siteState
+	self         peer.ID
+	hostname     string // this machine's own; the site may have given it another
+	config       *config.Config
+	warnings     []string // of reading the configuration
+	phases       *phaseTracker
+	loop         *loop
+	bootAssessor *assessment.BootAssessor
+	notifier     *webhook.Notifier
+	localAddrs   *network.LocalAddresses
+	mesh         *network.Mesh
+	sites        *merge.Detector
+	factCache    *site.FactCache
+	host         func() *p2p.Host // returns nil before there is one, as gossip does
+	gossip       func() *membership.Membership
 }
 
 // status looks at this node now.
-func (v *view) status() api.Status {
+func (v *statusView) status() api.Status {
 	s := api.Status{
-		ID: v.self.String(), Hostname: v.hostname, Phase: v.phases.present().Phase, Version: api.Version,
-		Voters: []string{}, Conflicts: []string{}, Drift: []string{}, WaitingFor: v.why(),
-		Warnings: append(append([]string{}, v.warnings...), api.OptionalMessage(v.notices.Problem())...),
+		ID: v.self.String(), Hostname: v.hostname, Phase: v.phases.get().Phase, Version: api.Version,
+		Voters: []string{}, Conflicts: []string{}, Drift: []string{}, WaitingFor: v.waitingFor(),
+		Warnings: append(append([]string{}, v.warnings...), api.OptionalMessage(v.notifier.Problem())...),
 	}
 	var own site.Facts
-	v.image.Tell(&own)
+	v.bootAssessor.ReportFacts(&own)
 	s.Slot, s.Image, s.ImageVersion, s.Verdict = own.Slot, own.Image, own.ImageVersion, own.Verdict
 	if v.host() == nil {
 		return s
 	}
 	s.Conflicts = append(s.Conflicts, v.sites.Conflicts()...)
-	rows := v.rows()
+	rows := v.nodes()
 	s.Members = len(rows)
 	s.VPN = v.mesh.Mode()
-	m := v.place.member.Load()
+	m := v.state.member.Load()
 	if m == nil {
 		return s
 	}
 	l := m.ledger
 	s.Site, s.Generation, s.Index = l.Site().ID, generations.Number(l.Site().Generation), l.Index()
 	s.Drift = append(s.Drift, v.drift()...)
-	s.Warnings = append(append(s.Warnings, s.Drift...), api.OptionalMessage(v.position.CutOff())...)
+	s.Warnings = append(append(s.Warnings, s.Drift...), api.OptionalMessage(v.localAddrs.RangeConflict())...)
 	ls := l.Status()
-	if now, err := m.watch.Snapshot(); err == nil {
-		s.FaultTolerance, s.Masters = now.FaultTolerance(ls), len(now.State.Masters())
-		s.Warnings = append(s.Warnings, api.OptionalMessage(member.LostMasterSettings(now, v.config))...)
+	if snapshot, err := m.watch.Snapshot(); err == nil {
+		s.FaultTolerance, s.Masters = snapshot.FaultTolerance(ls), len(snapshot.State.Masters())
+		s.Warnings = append(s.Warnings, api.OptionalMessage(member.LostMasterSettingsWarning(snapshot, v.config))...)
 	}
-	s.DiskUnlock, s.DiskUnlockHint = m.neighbours.Opens(), m.neighbours.Advice()
-	if v.image.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
-		s.DiskUnlock, s.DiskUnlockHint = "", disk.PlainAdvice
+	s.DiskUnlock, s.DiskUnlockHint = m.peerUnlock.Method(), m.peerUnlock.Advice()
+	if v.bootAssessor.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
+		s.DiskUnlock, s.DiskUnlockHint = "", disk.UnencryptedAdvice
 	}
 	s.Quorum = ls.HasQuorum
 	for _, id := range ls.Voters {
@@ -89,20 +89,20 @@ func (v *view) status() api.Status {
 			s.Hostname, s.Role, s.Address = r.Hostname, r.Role, r.Address
 		}
 	}
-	if now, err := m.watch.Snapshot(); err == nil && s.DiskUnlock != "" {
-		s.RecoveryKeyLocation = disk.WhoHasRecoveryKey(now)
+	if snapshot, err := m.watch.Snapshot(); err == nil && s.DiskUnlock != "" {
+		s.RecoveryKeyLocation = disk.RecoveryKeyLocation(snapshot)
 	}
 	return s
 }
 
-// rows returns this node and everybody it knows: members of the site, or before
+// nodes returns this node and everybody it knows: members of the site, or before
 // there is one the nodes it gossips with.
-func (v *view) rows() []api.Node {
+func (v *statusView) nodes() []api.Node {
 	host := v.host()
 	if host == nil {
 		return []api.Node{}
 	}
-	gossip, m := v.gossip(), v.place.member.Load()
+	gossip, m := v.gossip(), v.state.member.Load()
 	seen := map[peer.ID]membership.Member{}
 	known := []peer.ID{v.self}
 	if gossip != nil {
@@ -118,14 +118,14 @@ func (v *view) rows() []api.Node {
 		// Decisions that do not decode are reported by the reconcilers; the
 		// table then shows what is known of the nodes themselves.
 		_, state, _ = m.watch.Decisions()
-		known = append(known, m.company.Others()...)
+		known = append(known, m.members.Others()...)
 	}
-	reached := v.mesh.Reached()
-	neighbours := v.place.company().Neighbours()
+	reached := v.mesh.HandshakenPeers()
+	topology := v.state.members().Topology()
 	var all []api.Node
 	for _, id := range known {
 		node := site.NodeID(id)
-		f, _ := v.sayings.Get(id)
+		f, _ := v.factCache.Get(id)
 		r := api.Node{
 			ID: id.String(), Hostname: cmp.Or(state.Names[node], f.Hostname), Role: state.Roles[node],
 			Phase: f.Phase, Ready: f.Ready, Version: f.Version, K3sVersion: f.Kubernetes.Version,
@@ -140,16 +140,16 @@ func (v *view) rows() []api.Node {
 		}
 		if id == v.self {
 			// This node's own phase is newer here than in its facts.
-			phase := v.phases.present()
+			phase := v.phases.get()
 			r.Phase, r.Ready, r.Reason = phase.Phase, phase.Phase == api.PhaseRunning, phase.Reason
 		} else {
 			s, known := seen[id]
 			alive := known && s.Status == membership.Alive
-			r.Path = pathTo(alive, host.IsConnected(id) || neighbours.IsIndirect(id), reached[id], v.config.UsesMesh())
+			r.Path = pathTo(alive, host.IsConnected(id) || topology.IsIndirect(id), reached[id], v.config.UsesMesh())
 			if r.Path == api.PathDirect {
-				var flaw vpn.PathProblem
-				r.Path, flaw = v.mesh.Path(state.Addresses[node])
-				r.Reason = cmp.Or(r.Reason, network.Flawed(flaw, "it"))
+				var problem vpn.PathProblem
+				r.Path, problem = v.mesh.Path(state.Addresses[node])
+				r.Reason = cmp.Or(r.Reason, network.DescribePathProblem(problem, "it"))
 			}
 			if !alive {
 				r.LastSeen, r.Ready, r.Reason = s.Since.UTC(), false, "not seen since this agent started"

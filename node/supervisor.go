@@ -11,32 +11,32 @@ import (
 
 // Supervisor is told how the agent does; systemd is one (sd_notify(3)).
 type Supervisor struct {
-	// Tell sends lines like "READY=1".
-	Tell func(state string)
-	// Watchdog is how often "WATCHDOG=1" must be heard at least; 0 for never.
-	Watchdog time.Duration
+	// Notify sends lines like "READY=1".
+	Notify func(state string)
+	// WatchdogTimeout is how often "WATCHDOG=1" must be heard at least; 0 for never.
+	WatchdogTimeout time.Duration
 }
 
-func (s Supervisor) tell(state string) {
-	if s.Tell != nil {
-		s.Tell(state)
+func (s Supervisor) notify(state string) {
+	if s.Notify != nil {
+		s.Notify(state)
 	}
 }
 
-// watch shows until ctx ends that the agent can still answer: one whose locks hang is silent, and is started anew.
-func (s Supervisor) watch(ctx context.Context, answers func()) {
-	if s.Watchdog <= 0 {
+// runWatchdog shows until ctx ends that the agent can still answer: one whose locks hang is silent, and is started anew.
+func (s Supervisor) runWatchdog(ctx context.Context, probe func()) {
+	if s.WatchdogTimeout <= 0 {
 		return
 	}
-	s.tell("WATCHDOG=1")                          // what came before may have taken long
-	for process.Sleep(ctx, s.Watchdog/2) == nil { // half of the time is what sd_watchdog_enabled(3) recommends
-		answers()
-		s.tell("WATCHDOG=1")
+	s.notify("WATCHDOG=1")                               // what came before may have taken long
+	for process.Sleep(ctx, s.WatchdogTimeout/2) == nil { // half of the time is what sd_watchdog_enabled(3) recommends
+		probe()
+		s.notify("WATCHDOG=1")
 	}
 }
 
-// spellPhase is what the supervisor shows of a phase.
-func spellPhase(p api.Phase, reason string) string {
+// formatPhase is what the supervisor shows of a phase.
+func formatPhase(p api.Phase, reason string) string {
 	if reason == "" {
 		return string(p)
 	}

@@ -18,9 +18,9 @@ import (
 	"github.com/muster-edge/muster/internal/client/support"
 )
 
-// planted is a configuration with a secret wherever one may stand, and with something that fails wherever an error
+// plantedSecrets is a configuration with a secret wherever one may stand, and with something that fails wherever an error
 // could quote it.
-const planted = `
+const plantedSecrets = `
   auto: {ha: {external_db: "postgres://u:S3cret@db.example/k3s"}}
 k3s-agent: {args: [--kubelet-arg=token=S3cret], env: {PASSWORD: S3cret}}
 notify:
@@ -50,12 +50,12 @@ func TestASupportBundleHoldsWhatIsAllowedAndNoSecret(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "journalctl"), program, 0o755))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 
-	a := newTestAgent(t, "box", strings.Replace(loopback(shared, "", 1), "k3s: {enabled: false}\n", "", 1)+
-		fmt.Sprintf(planted, filepath.Join(dir, "file"))+"k3s: {enabled: false, env: {PASSWORD: S3cret}}\n")
+	a := newTestAgent(t, "box", strings.Replace(loopbackConfig(shared, "", 1), "k3s: {enabled: false}\n", "", 1)+
+		fmt.Sprintf(plantedSecrets, filepath.Join(dir, "file"))+"k3s: {enabled: false, env: {PASSWORD: S3cret}}\n")
 	a.opts.Log = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	a.start()
-	a.until("running, and its webhook failed", func() bool {
-		return a.phase().Phase == api.PhaseRunning && a.notices.Problem() != ""
+	a.waitUntil("running, and its webhook failed", func() bool {
+		return a.phase().Phase == api.PhaseRunning && a.notifier.Problem() != ""
 	})
 
 	c := a.client()

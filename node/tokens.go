@@ -16,13 +16,13 @@ func tokenFiles(opts Options) []string {
 	return files
 }
 
-// PresentToken returns the token by which newcomers are let in now, as far as a member's disk says: the configured one, or
+// CurrentToken returns the token by which newcomers are let in now, as far as a member's disk says: the configured one, or
 // the one by which that was replaced.
-func PresentToken(opts Options, configured string) (string, error) {
-	given, err := token.Parse(configured)
+func CurrentToken(opts Options, configured string) (string, error) {
+	tok, err := token.Parse(configured)
 	if err != nil {
 		return "", err
 	}
-	kept, _ := network.OpenTokens(given, "", tokenFiles(opts)...) // the agent has warned of files that are of no use
-	return kept.Now().Present, nil
+	store, _ := network.OpenTokenStore(tok, "", tokenFiles(opts)...) // the agent has warned of files that are of no use
+	return store.Tokens().Current, nil
 }

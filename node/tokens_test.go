@@ -20,18 +20,18 @@ func TestNewcomersGetTheTokenThatReplacedTheConfiguredOne(t *testing.T) {
 	opts := Options{StateDir: t.TempDir()}
 	first, err := token.Generate(token.Options{})
 	require.NoError(t, err)
-	present, err := PresentToken(opts, first.Encode())
+	present, err := CurrentToken(opts, first.Encode())
 	require.NoError(t, err)
 	require.Equal(t, first.Encode(), present)
 
-	keeper, _ := network.OpenTokens(first, "", tokenFiles(opts)...)
-	next, err := keeper.Now().Next()
+	storeNode, _ := network.OpenTokenStore(first, "", tokenFiles(opts)...)
+	next, err := storeNode.Tokens().Next()
 	require.NoError(t, err)
-	require.NoError(t, keeper.Keep(next))
-	present, err = PresentToken(opts, first.Encode())
+	require.NoError(t, storeNode.Save(next))
+	present, err = CurrentToken(opts, first.Encode())
 	require.NoError(t, err)
-	require.Equal(t, next.Present, present)
+	require.Equal(t, next.Current, present)
 
-	_, err = PresentToken(opts, "muster1-x")
+	_, err = CurrentToken(opts, "muster1-x")
 	require.Error(t, err)
 }

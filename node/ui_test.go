@@ -17,14 +17,14 @@ import (
 )
 
 func TestAnOpenPageSaysThatItsOperatorIsOut(t *testing.T) {
-	a := startAlone(t)
+	a := startSingleNode(t)
 	root := a.client()
 	defer root.Close()
 	laptop := remote.Config{Dir: t.TempDir()}
 	key, err := laptop.Key()
 	require.NoError(t, err)
 	anna := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer, Hours: 24}
-	a.until("operators are let in", func() bool { _, err := api.Call(t.Context(), root, api.AddUser, anna); return err == nil })
+	a.waitUntil("operators are let in", func() bool { _, err := api.Call(t.Context(), root, api.AddUser, anna); return err == nil })
 	site, err := api.Call(t.Context(), root, api.GetSite, nil)
 	require.NoError(t, err)
 	require.NoError(t, laptop.SaveSite(site))
@@ -53,13 +53,13 @@ func TestAnOpenPageSaysThatItsOperatorIsOut(t *testing.T) {
 	get(link)
 	page, _, _ := strings.Cut(link, "/login")
 	page += "/machines/box"
-	a.until("the page has what happened there", func() bool {
+	a.waitUntil("the page has what happened there", func() bool {
 		return strings.Contains(get(page), "this node coordinates the site")
 	})
 	require.Contains(t, get(page), "You are anna, viewer")
 	require.NotContains(t, get(page), "Restart…")
 
 	require.NoError(t, do(root, api.RemoveUser, anna.ID))
-	a.until("the page says so", func() bool { return strings.Contains(get(page), "does not know") })
+	a.waitUntil("the page says so", func() bool { return strings.Contains(get(page), "does not know") })
 	require.Contains(t, get(page), "This page is old")
 }

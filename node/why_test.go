@@ -146,7 +146,7 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			v := c.siteView
 			v.state, v.name = state, func(id roles.NodeID) string { return name[id] }
-			require.Equal(t, c.want, v.why())
+			require.Equal(t, c.want, v.problems())
 		})
 	}
 }
@@ -165,9 +165,9 @@ func TestWhoLostTheOnlyMasterIsSentToTheCopyOfItsData(t *testing.T) {
 		health: map[roles.NodeID]roles.Health{lost: {DeadFor: time.Minute}, site.NodeID(worker): {Alive: true}},
 		name:   func(roles.NodeID) string { return "n1" },
 	}
-	require.Contains(t, strings.Join(view.why(), "\n"), "if it never returns, go on from a copy of its data")
+	require.Contains(t, strings.Join(view.problems(), "\n"), "if it never returns, go on from a copy of its data")
 	view.state.Epoch = nil
-	require.Contains(t, strings.Join(view.why(), "\n"), "if it never returns, run `muster ledger recover`", "there were no data")
+	require.Contains(t, strings.Join(view.problems(), "\n"), "if it never returns, run `muster ledger recover`", "there were no data")
 }
 
 func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
@@ -184,13 +184,13 @@ func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
 	}
 	require.Equal(t, []string{
 		"founding master n2 has not taken its role yet, and has not been seen for 12s: power it on, or look at its network",
-	}, view.why())
+	}, view.problems())
 	view.state.Members = append(view.state.Members, roles.Member{ID: lost})
-	require.Empty(t, view.why())
+	require.Empty(t, view.problems())
 }
 
 func TestEveryPhaseButRunningSaysSomething(t *testing.T) {
-	for phase := range transitions {
+	for phase := range phaseTransitions {
 		if phase != api.PhaseRunning {
 			require.NotEmpty(t, api.PhaseDescriptions[phase], phase)
 		}
@@ -198,27 +198,27 @@ func TestEveryPhaseButRunningSaysSomething(t *testing.T) {
 }
 
 func TestTheUnhappyAreNeverWithoutASentence(t *testing.T) {
-	a := newTestAgent(t, "lonely", loopback(testToken(t), "", 2))
+	a := newTestAgent(t, "lonely", loopbackConfig(testToken(t), "", 2))
 	agent, err := New(a.opts)
 	require.NoError(t, err)
 	require.Equal(t, []string{api.PhaseDescriptions[api.PhaseStarting]}, agent.view.status().WaitingFor, "before it runs")
 	require.NoError(t, agent.close())
 
 	a.start()
-	a.until("two sentences", func() bool { return len(a.why()) == 2 })
-	why := a.why()
-	require.Contains(t, why[0], "1 more node must come to found the site: 1 of 2 here, lonely")
-	require.Contains(t, why[1], `no other node with this token and network_id "kairos" answers`)
+	a.waitUntil("two sentences", func() bool { return len(a.waitingFor()) == 2 })
+	reason := a.waitingFor()
+	require.Contains(t, reason[0], "1 more node must come to found the site: 1 of 2 here, lonely")
+	require.Contains(t, reason[1], `no other node with this token and network_id "kairos" answers`)
 }
 
 func TestPeerIDsAreWrittenAsHostnames(t *testing.T) {
-	a := newTestAgent(t, "box", loopback(testToken(t), "", 1))
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.start()
-	a.until("running", func() bool { return a.phase().Phase == api.PhaseRunning })
+	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
 	id := a.identity.ID().String()
-	require.Equal(t, "founder box has not promised", a.view.withNames("founder "+id+" has not promised"))
+	require.Equal(t, "founder box has not promised", a.view.replacePeerIDs("founder "+id+" has not promised"))
 	other := test.RandPeerIDFatal(t).String()
-	require.Equal(t, "founder "+other, a.view.withNames("founder "+other), "nothing is known of it")
+	require.Equal(t, "founder "+other, a.view.replacePeerIDs("founder "+other), "nothing is known of it")
 }
 
 func TestDriftIsAWarningForEachDifference(t *testing.T) {
@@ -242,6 +242,6 @@ func TestWhatNobodyHasWrittenIsNoDrift(t *testing.T) {
 		site := member.PolicyOf(c)
 		site.MinimumNodes, site.ReplaceAfter, site.DynamicRoles = 2, 30*time.Minute, false
 		site.HA, site.AdditionalMasters, site.Witness = true, 1, "witness1-x@192.0.2.9:4849"
-		require.Len(t, driftWarnings(wantedOf(c, site), site), want, text)
+		require.Len(t, driftWarnings(desiredPolicy(c, site), site), want, text)
 	}
 }

@@ -17,10 +17,10 @@ import (
 func TestWitnessPass_IsNotReadableByViewersOrWorkers(t *testing.T) {
 	line := func(pass string) string { return "witness1-" + strings.Repeat("a", 26) + "." + pass + "@127.0.0.1:9" }
 	configured, changed := strings.Repeat("e", 26), strings.Repeat("i", 26)
-	a := newTestAgent(t, "node", loopback(testToken(t), "", 1))
+	a := newTestAgent(t, "node", loopbackConfig(testToken(t), "", 1))
 	a.opts.Config.P2P.Witness = config.Secret(line(configured))
 	a.start()
-	a.until("it is a master", func() bool { return a.status().Role.IsMaster() })
+	a.waitUntil("it is a master", func() bool { return a.status().Role.IsMaster() })
 	joined := a.member.Load()
 	sealed := func() string {
 		text, err := (&member.Secrets{Identity: a.identity}).Open(joined.ledger.View(), roles.SecretWitness)
@@ -41,7 +41,7 @@ func TestWitnessPass_IsNotReadableByViewersOrWorkers(t *testing.T) {
 		require.NotContains(t, string(readable), pass)
 	}
 	requireHidden(configured)
-	a.until("the line is sealed", func() bool { return sealed() == line(configured) })
+	a.waitUntil("the line is sealed", func() bool { return sealed() == line(configured) })
 
 	_, err := api.Call(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": line(changed)})
 	require.NoError(t, err)

@@ -109,7 +109,7 @@ func (n *node) run(ctx context.Context) error {
 		view := a.ledger.View()
 		return view.Index() == 0 || ledger.IsMember(view, id)
 	})
-	members := &network.Company{Self: n.id(), View: a.ledger.View}
+	members := &network.MemberSet{Self: n.id(), View: a.ledger.View}
 	gossip, err := membership.Join(membership.Config{
 		Host: a.host, Label: fmt.Sprint("generation-", own.Generation), Access: p2p.AccessMember, Facts: a.store,
 		Candidates: members.Others, Log: discardLog,
@@ -156,7 +156,7 @@ func ignoreEvent(_, _, _ string) {}
 // honestControllers are wired as in package node.
 func (n *node) honestControllers(a *agent) []controller {
 	l := a.ledger
-	generation := &recovery.Generation{
+	generation := &recovery.Follower{
 		Ledger: l, Host: a.host, Name: identity.ShortID, Event: ignoreEvent, Log: discardLog,
 		Reopen: func(ctx context.Context, change func(ledger.Config) error) error {
 			a.reopen <- change
@@ -167,16 +167,16 @@ func (n *node) honestControllers(a *agent) []controller {
 	return []controller{
 		generation.Run,
 		(&member.Enrolment{Ledger: l, Request: n.request, Log: discardLog}).Run,
-		(&coordinator.Coordinator{Ledger: l, Event: ignoreEvent, Log: discardLog}).Run,
+		(&coordinator.Controller{Ledger: l, Event: ignoreEvent, Log: discardLog}).Run,
 		(&member.Secrets{Ledger: l, Identity: n.identity}).Run,
-		(&member.Seat{Ledger: l, Event: ignoreEvent}).Run,
+		(&member.VoterController{Ledger: l, Event: ignoreEvent}).Run,
 		(&coordinator.Replacement{
-			Ledger: l, Now: a.watch.Snapshot, Serving: func() bool { return false },
+			Ledger: l, Snapshot: a.watch.Snapshot, Serving: func() bool { return false },
 			Name: func(id roles.NodeID) string { return string(id) }, Event: ignoreEvent, Log: discardLog,
 		}).Run,
 		(&coordinator.Rollout{Ledger: l, Event: ignoreEvent, Log: discardLog}).Run,
-		(&coordinator.Configuration{Ledger: l, Event: ignoreEvent}).Run,
-		(&coordinator.Feature{Ledger: l, Event: ignoreEvent}).Run,
+		(&coordinator.ConfigPromoter{Ledger: l, Event: ignoreEvent}).Run,
+		(&coordinator.FeatureLevel{Ledger: l, Event: ignoreEvent}).Run,
 		func(ctx context.Context, s *site.Snapshot) ([]string, error) { return nil, n.upgrade(ctx, a, s) },
 		func(_ context.Context, s *site.Snapshot) ([]string, error) {
 			n.world.checkInvariants(n, a, s)
@@ -216,7 +216,7 @@ func healthyFacts(name string) site.Facts {
 
 // commands are those of root on this node.
 func (n *node) commands(a *agent) *commands.Commands {
-	tokens, _ := network.OpenTokens(n.world.token, "")
+	tokens, _ := network.OpenTokenStore(n.world.token, "")
 	return &commands.Commands{
 		Ledger: a.ledger, SiteSnapshot: a.watch.Snapshot, Secrets: &member.Secrets{Ledger: a.ledger, Identity: n.identity},
 		Tokens: tokens, Name: identity.ShortID, Event: ignoreEvent,

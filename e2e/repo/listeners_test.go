@@ -27,7 +27,7 @@ var unlimitedListeners = map[string]string{
 	"internal/client/remote/kubernetes.go: net.Listen":   "looks for a port that is free, and closes it",
 	"deploy/hostos/host.go: net.ListenUDP":               "looks for a port that is free, and closes it",
 	"p2p/discovery/rendezvous.go: libp2p.New":            "a host that is thrown away, with libp2p's own limits",
-	"node/controller/network/iface/former.go: unix.Bind": "answers to ARP on one link; one packet is read at a time",
+	"node/controller/network/iface/restore.go: unix.Bind": "answers to ARP on one link; one packet is read at a time",
 	"p2p/discovery/mdns_socket.go: unix.Bind":            "multicast DNS; one packet is read at a time",
 	"p2p/discovery/mdns_socket.go: net.FilePacketConn":   "the same socket",
 	"deploy/netboot/broadcast.go: packet.Listen":        "broadcasts of one card; one packet is answered at a time",

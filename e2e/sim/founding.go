@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// The newcomer's waiting times are node/newcomer.go's.
+// The newcomer's waiting times are node/joiner.go's.
 const (
 	enrolRetryDelay = 2 * time.Second
 	enrolTimeout    = 20 * time.Second

@@ -16,27 +16,27 @@ import (
 // An agent takes some 50 MB, and 0.3 MB more for each machine that it is connected to. So the least is enough for a
 // hundred of them, beside K3s on a machine of 1 GB, and the most for all that a site may have.
 const (
-	least = 128 << 20
-	most  = 1 << 30
-	share = 8 // an eighth of what there is
+	minLimit     = 128 << 20
+	maxLimit     = 1 << 30
+	limitDivisor = 8 // an eighth of what there is
 )
 
-// Limit keeps the garbage of this process from growing into the memory of the workload: beyond the limit it is
+// SetLimit keeps the garbage of this process from growing into the memory of the workload: beyond the limit it is
 // collected more often. An agent that needs more gets it, and pays with processor time. GOMEMLIMIT in the environment
 // wins.
-func Limit() {
+func SetLimit() {
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(limitOf(room("/")))
+		debug.SetMemoryLimit(limitOf(capacity("/")))
 	}
 }
 
 func limitOf(available uint64) int64 {
-	return int64(min(max(available/share, least), most))
+	return int64(min(max(available/limitDivisor, minLimit), maxLimit))
 }
 
-// room is the machine's memory in bytes, or twice what the control group of this process may take, if that is less: the
+// capacity is the machine's memory in bytes, or twice what the control group of this process may take, if that is less: the
 // agent's own unit may take half of the machine (deploy/systemd/muster.service).
-func room(root string) uint64 {
+func capacity(root string) uint64 {
 	var machine unix.Sysinfo_t
 	if err := unix.Sysinfo(&machine); err != nil {
 		return 0
@@ -55,9 +55,9 @@ func room(root string) uint64 {
 	return available
 }
 
-// IsShort tells whether what this process uses is more than half of its limit. Garbage may take as much again
+// IsLow tells whether what this process uses is more than half of its limit. Garbage may take as much again
 // before Go collects it, so from there on it has to work more.
-func IsShort() bool {
+func IsLow() bool {
 	half := uint64(debug.SetMemoryLimit(-1)) / 2 // only reads it
 	if inUse() <= half {
 		return false

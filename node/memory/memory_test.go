@@ -11,21 +11,21 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func keepMemoryLimit(t *testing.T) (before int64) {
+func restoreMemoryLimit(t *testing.T) (before int64) {
 	before = debug.SetMemoryLimit(-1)
 	t.Cleanup(func() { debug.SetMemoryLimit(before) })
 	return before
 }
 
 func TestTheEnvironmentsMemoryLimitWins(t *testing.T) {
-	before := keepMemoryLimit(t)
+	before := restoreMemoryLimit(t)
 	t.Setenv("GOMEMLIMIT", "1GiB")
-	Limit()
+	SetLimit()
 	require.Equal(t, before, debug.SetMemoryLimit(-1))
 
 	t.Setenv("GOMEMLIMIT", "")
-	Limit()
-	require.Equal(t, limitOf(room("/")), debug.SetMemoryLimit(-1))
+	SetLimit()
+	require.Equal(t, limitOf(capacity("/")), debug.SetMemoryLimit(-1))
 }
 
 func TestAnAgentTakesAPartOfWhatThereIs(t *testing.T) {
@@ -43,25 +43,25 @@ func TestAnAgentTakesAPartOfWhatThereIs(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 	}
-	machine := room(root)
+	machine := capacity(root)
 	require.NotZero(t, machine)
 	put("proc/self/cgroup", "1:name=systemd:/x\n0::/system.slice/muster.service\n")
 	put("sys/fs/cgroup/system.slice/muster.service/memory.max", "max\n")
-	require.Equal(t, machine, room(root))
+	require.Equal(t, machine, capacity(root))
 	put("sys/fs/cgroup/system.slice/muster.service/memory.max", "33554432\n")
-	require.EqualValues(t, 64<<20, room(root))
+	require.EqualValues(t, 64<<20, capacity(root))
 	put("sys/fs/cgroup/system.slice/muster.service/memory.max", strconv.FormatUint(machine/2, 10))
-	require.InDelta(t, machine, room(root), 1, "half of the machine, as the unit says")
+	require.InDelta(t, machine, capacity(root), 1, "half of the machine, as the unit says")
 }
 
 func TestGarbageIsNoShortageOfMemory(t *testing.T) {
-	keepMemoryLimit(t)
+	restoreMemoryLimit(t)
 	debug.SetMemoryLimit(1 << 40)
-	require.False(t, IsShort())
+	require.False(t, IsLow())
 	used := make([]byte, 64<<20)
 	runtime.GC()
 	debug.SetMemoryLimit(96 << 20)
-	require.True(t, IsShort())
+	require.True(t, IsLow())
 	runtime.KeepAlive(used)
-	require.False(t, IsShort())
+	require.False(t, IsLow())
 }

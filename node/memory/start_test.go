@@ -25,17 +25,17 @@ func TestStartLargePutsOffOneCollectionOfASmallHeap(t *testing.T) {
 		putsOff    bool
 	}{
 		{"a process that has just begun", "", 0, true},
-		{"one that has worked a little", "", startHeap / 4, true},
-		{"one whose heap is large already", "", startHeap, false},
+		{"one that has worked a little", "", initialHeapSize / 4, true},
+		{"one whose heap is large already", "", initialHeapSize, false},
 		{"the environment wins", "100", 0, false},
 	} {
 		t.Setenv("GOGC", c.gogc)
 		live := make([]byte, c.live)
 		runtime.GC()
-		StartLarge()
+		RaiseInitialHeap()
 		require.Equal(t, c.putsOff, !usual(), c.what)
 		if c.putsOff {
-			require.LessOrEqual(t, gcMetric("heap/goal:bytes"), uint64(startHeap), c.what)
+			require.LessOrEqual(t, gcMetric("heap/goal:bytes"), uint64(initialHeapSize), c.what)
 		}
 		runtime.GC()
 		require.Eventually(t, usual, time.Minute, time.Millisecond, c.what)

@@ -26,7 +26,7 @@ import (
 var DefaultCache = filepath.Join(node.DefaultStateDir, "images")
 
 // peerSocket is where the agent serves the parts of an image that its peers have.
-var peerSocket = filepath.Join(node.DefaultRunDir, imageshare.Socket)
+var peerSocket = filepath.Join(node.DefaultRunDir, imageshare.SocketName)
 
 // minFreeBytes is how many bytes a pull leaves free: etcd, K3s and the agent write to the same disk.
 const minFreeBytes = 256 << 20
@@ -63,7 +63,7 @@ func (s Stager) Install(
 func (s Stager) install(
 	ctx context.Context, o upgrade.Options, imageOptions image.Options, r Reporter, opened func(*image.Image),
 ) (upgrade.Result, error) {
-	memory.StartLarge()
+	memory.RaiseInitialHeap()
 	defaultCache := imageOptions.Cache == ""
 	if defaultCache {
 		imageOptions.Cache = s.Cache

@@ -49,7 +49,7 @@ Kubernetes running.`,
 				log.Error("the way back from a configuration may be lost", "error", start)
 			}
 			if err == nil && cfg.Incomplete() {
-				if err := node.GiveResolverBack(); err != nil { // else it may lead to an agent that was killed
+				if err := node.RestoreHostResolver(); err != nil { // else it may lead to an agent that was killed
 					log.Warn("names may not resolve", "error", err)
 				}
 				timeout := remoteConfigTimeout
@@ -59,7 +59,7 @@ Kubernetes running.`,
 				cfg, warnings, log, err = flags.loadWithRetry(c.Context(), log, timeout)
 			}
 			if err != nil {
-				return errors.Join(err, node.GiveResolverBack())
+				return errors.Join(err, node.RestoreHostResolver())
 			}
 			opts.Warnings = warnings
 			opts.Slots = upgrade.Local()
@@ -68,7 +68,7 @@ Kubernetes running.`,
 					"what config_url names could not be had, and there is no p2p.network_token without it")
 			}
 			if cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
-				if err := assessment.MarkAlone(opts.Slots, cmdutil.RunDir(c)); err != nil {
+				if err := assessment.MarkGoodWithoutSite(opts.Slots, cmdutil.RunDir(c)); err != nil {
 					log.Error("the image that runs could not be marked good", "error", err)
 				}
 				return cmdutil.UsageError(errors.New("the configuration has no p2p.network_token, so this machine belongs to no site (k3s.enabled: true makes it a cluster by itself); `muster config show` prints what was read"))
@@ -85,20 +85,20 @@ Kubernetes running.`,
 				return cmdutil.UsageError(errors.New("this machine's data (COS_PERSISTENT on /usr/local) could not be mounted: an agent without it would make itself a new identity " +
 					"and join as another node; `muster state` says what was wrong, and `muster reset` makes the file system anew"))
 			}
-			opts.Config, opts.Log, opts.Configuration = cfg, log, store
+			opts.Config, opts.Log, opts.ConfigStore = cfg, log, store
 			opts.Load = func(ctx context.Context, overrides map[string][]byte) (*config.Config, error) {
 				src := cmdutil.ConfigSources(flags.files)
 				src.Fetcher, src.Overlay = nil, overrides
 				cfg, _, err := config.Load(ctx, src)
 				return cfg, err
 			}
-			opts.Accepts = func(given trial.Document) error { return staging.VerifyConfig(cfg, given) }
+			opts.VerifyConfig = func(given trial.Document) error { return staging.VerifyConfig(cfg, given) }
 			opts.Supervisor, err = newSupervisor(log)
 			if err != nil {
 				return err
 			}
-			opts.RunDir, opts.OEMDir, opts.KeepsName = cmdutil.RunDir(c), "/oem", hostos.Local().IsJoined()
-			memory.Limit()
+			opts.RunDir, opts.OEMDir, opts.KeepHostname = cmdutil.RunDir(c), "/oem", hostos.Local().IsJoined()
+			memory.SetLimit()
 			agent, err := node.New(opts)
 			if err != nil {
 				return fmt.Errorf("start agent: %w", err)
@@ -122,8 +122,8 @@ func newVPNDeviceCommand() *cobra.Command {
 // newTiebreakerCommand is the hidden command by which muster becomes the process that speaks for the third member of etcd.
 func newTiebreakerCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: node.ThirdMemberCommand + " FILE", Hidden: true, Args: cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error { return node.ServeThirdMember(c.Context(), args[0]) },
+		Use: node.TiebreakerProxyCommand + " FILE", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error { return node.ServeTiebreakerProxy(c.Context(), args[0]) },
 	}
 }
 
@@ -203,5 +203,5 @@ func newSupervisor(log *slog.Logger) (node.Supervisor, error) {
 	if err != nil {
 		return node.Supervisor{}, fmt.Errorf("read systemd's watchdog: %w", err)
 	}
-	return node.Supervisor{Tell: func(state string) { cmdutil.NotifySystemd(log, state) }, Watchdog: interval}, nil
+	return node.Supervisor{Notify: func(state string) { cmdutil.NotifySystemd(log, state) }, WatchdogTimeout: interval}, nil
 }

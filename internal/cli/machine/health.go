@@ -32,13 +32,13 @@ whose machine says nothing for longer than a start takes goes back to the one be
 		RunE: func(c *cobra.Command, _ []string) error {
 			check := assessment.AgentCheck{
 				Slots: upgrade.Local(), RunDir: cmdutil.RunDir(c), Deadline: defaultDeadline,
-				Uptime: host.Uptime, Restarts: assessment.AgentRestarts, Restart: restartMachine,
+				Uptime: host.Uptime, Restarts: assessment.AgentRestarts, Reboot: restartMachine,
 				Log: slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)),
 			}
-			if err := assessment.Overdue(c.Context(), newConfigStore(c), check); err != nil {
+			if err := assessment.RollBackIfOverdue(c.Context(), newConfigStore(c), check); err != nil {
 				return err
 			}
-			if assessment.Starts(c.Context(), assessment.StageBoot) {
+			if assessment.IsUnitActivating(c.Context(), assessment.BootStageUnit) {
 				return nil // the agent waits for that, however long it takes
 			}
 			src := stageSources(nil)

@@ -238,7 +238,7 @@ func checkAlreadyJoined(c *cobra.Command, host hostos.Host, wanted *config.Confi
 		}
 		before := hostCfg.P2P.NetworkToken.Reveal()
 		// The site may have replaced it. What cannot be read is not that token, either.
-		present, _ := node.PresentToken(node.Options{StateDir: node.DefaultStateDir}, before)
+		present, _ := node.CurrentToken(node.Options{StateDir: node.DefaultStateDir}, before)
 		same = slices.Contains([]string{before, present}, wanted.P2P.NetworkToken.Reveal())
 	}
 	if !same {

@@ -120,7 +120,7 @@ func deriveJoinerConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte
 			"which configuration shall the machine get? --config FILE; that of this machine names no site"))
 	}
 	if token != "" {
-		token, err = node.PresentToken(node.Options{StateDir: node.DefaultStateDir, OEMDir: "/oem"}, token)
+		token, err = node.CurrentToken(node.Options{StateDir: node.DefaultStateDir, OEMDir: "/oem"}, token)
 		if err != nil {
 			return nil, err
 		}

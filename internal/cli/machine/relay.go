@@ -33,7 +33,7 @@ A relay keeps no third vote: for sites with two masters run "muster witness" bes
 			}
 			opts.Config, opts.Log = cfg, log
 			opts.Ready = func(string) { cmdutil.NotifySystemd(log, "READY=1") }
-			memory.Limit()
+			memory.SetLimit()
 			return node.RunRelay(c.Context(), opts)
 		},
 	}

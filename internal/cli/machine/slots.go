@@ -11,7 +11,7 @@ import (
 var (
 	upgradeCache   = staging.DefaultCache
 	localMachine   = upgrade.Local
-	restartMachine = restart.Restart
+	restartMachine = restart.Machine
 )
 
 // bootedMachine returns this machine and how it was started. Commands that change slots ask for it before

@@ -150,7 +150,7 @@ func newLocalInstaller(
 			if off {
 				return restart.PowerOff(ctx)
 			}
-			return restart.Restart(ctx)
+			return restart.Machine(ctx)
 		},
 	}
 	if !isLive() {

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// agentMargin is what the agent has beyond the deadline to judge by itself.
-	agentMargin = time.Minute
-	// agentPatience is for how long the agent must not answer to count as dead, so
+	// agentGracePeriod is what the agent has beyond the deadline to judge by itself.
+	agentGracePeriod = time.Minute
+	// agentUnresponsiveTimeout is for how long the agent must not answer to count as dead, so
 	// that one that is just being restarted does not.
-	agentPatience = 30 * time.Second
-	agentPoll     = 3 * time.Second
-	// manyRestarts are more than an agent that lives needs in one boot.
-	manyRestarts = 10
+	agentUnresponsiveTimeout = 30 * time.Second
+	agentPollInterval        = 3 * time.Second
+	// crashLoopThreshold are more than an agent that lives needs in one boot.
+	crashLoopThreshold = 10
 )
 
 // AgentCheck is what CheckAgent needs.
@@ -35,7 +35,7 @@ type AgentCheck struct {
 	// Uptime is that of the machine, Restarts those of the agent by its supervisor.
 	Uptime   func() (time.Duration, error)
 	Restarts func(context.Context) (int, error)
-	Restart  func(context.Context) error
+	Reboot   func(context.Context) error
 }
 
 // CheckAgent judges in the place of an agent that is dead: an image on trial
@@ -57,50 +57,50 @@ func CheckAgent(ctx context.Context, c AgentCheck) error {
 		if err := c.Slots.MarkBooted(0); err != nil {
 			c.Log.Warn("the boot loader counts this start as one that failed", "error", err)
 		}
-		return markJudged(c.RunDir) // for this boot, it need not be asked again
+		return markAssessed(c.RunDir) // for this boot, it need not be asked again
 	}
 	up, err := c.Uptime()
-	if err != nil || up < c.Deadline+agentMargin {
+	if err != nil || up < c.Deadline+agentGracePeriod {
 		return err
 	}
-	reason, err := c.dead(ctx)
+	reason, err := c.failureReason(ctx)
 	if err != nil || reason == "" {
 		return err
 	}
 	record := func() error { return c.Slots.RecordBad(reason, upgrade.Options{}) }
-	err = condemn(ctx, c.Slots, boot, record, func(ctx context.Context) error {
+	err = rejectAndReboot(ctx, c.Slots, boot, record, func(ctx context.Context) error {
 		c.Log.Error(api.LogBad+", the machine restarts", "image", boot.Image, "reason", reason)
-		return c.Restart(ctx)
+		return c.Reboot(ctx)
 	})
-	if errors.Is(err, errNothingBetter) {
+	if errors.Is(err, errNoFallback) {
 		return fmt.Errorf("%s: %s, and the machine is not restarted: %w", api.LogBad, reason, err)
 	}
 	return err
 }
 
-// dead says in which way the agent is, "" if it lives.
-func (c AgentCheck) dead(ctx context.Context) (string, error) {
+// failureReason says in which way the agent is, "" if it lives.
+func (c AgentCheck) failureReason(ctx context.Context) (string, error) {
 	restarts, err := c.Restarts(ctx)
 	if err != nil {
 		c.Log.Warn("the agent's restarts are not known", "error", err)
 	}
-	if restarts >= manyRestarts {
+	if restarts >= crashLoopThreshold {
 		return fmt.Sprintf("the agent ended %d times", restarts), nil
 	}
 	client := api.NewClient(c.RunDir)
-	for begun := time.Now(); ; {
-		asked, cancel := context.WithTimeout(ctx, agentPoll)
-		_, err := api.Call(asked, client, api.GetStatus, nil)
+	for start := time.Now(); ; {
+		callCtx, cancel := context.WithTimeout(ctx, agentPollInterval)
+		_, err := api.Call(callCtx, client, api.GetStatus, nil)
 		cancel()
 		if err == nil {
 			return "", nil
 		}
-		if time.Since(begun) >= agentPatience {
+		if time.Since(start) >= agentUnresponsiveTimeout {
 			c.Log.Warn("the agent does not answer", "error", err)
 			return "the agent does not answer", nil
 		}
 		select {
-		case <-time.After(agentPoll):
+		case <-time.After(agentPollInterval):
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}
@@ -109,12 +109,12 @@ func (c AgentCheck) dead(ctx context.Context) (string, error) {
 
 // Units of stages that run while the machine starts.
 const (
-	StageBoot    = "cos-setup-boot.service"
-	StageNetwork = "cos-setup-network.service"
+	BootStageUnit    = "cos-setup-boot.service"
+	NetworkStageUnit = "cos-setup-network.service"
 )
 
-// Starts tells whether the unit of a stage is at work.
-func Starts(ctx context.Context, unit string) bool {
+// IsUnitActivating tells whether the unit of a stage is at work.
+func IsUnitActivating(ctx context.Context, unit string) bool {
 	out, _ := host.Systemctl(ctx, "is-active", unit) // fails unless it is active
 	return strings.TrimSpace(out) == "activating"
 }

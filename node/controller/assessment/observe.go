@@ -14,87 +14,87 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Sight is what a member knows of itself when its image is judged.
-type Sight struct {
+// HealthInput is what a member knows of itself when its image is judged.
+type HealthInput struct {
 	Site *site.Snapshot
 	// Connected: the mesh carries this node's address. Heard: another node was seen since the agent started.
-	Connected, Heard bool
-	// NoNames says that the machine has lost its resolver.
-	NoNames string
+	Connected, PeerSeen bool
+	// DNSFailure says that the machine has lost its resolver.
+	DNSFailure string
 	// Age is for how long the agent has worked in the site.
 	Age time.Duration
 
 	K3s k3s.State
-	// Held and Failed are what came of the last look at K3s (Observation).
-	Held, Failed string
-	NoCopy       bool
+	// BlockedReason and StartError are what came of the last look at K3s (Observation).
+	BlockedReason, StartError string
+	NoBackupSpace             bool
 }
 
-// importPatience is for K3s to read images; one that still does may begin again and again.
-const importPatience = time.Hour
+// imageImportTimeout is for K3s to read images; one that still does may begin again and again.
+const imageImportTimeout = time.Hour
 
-// See returns what the verdict needs to know of a member and of the others.
-func (j *Judge) See(ctx context.Context, in Sight) Observation {
+// BuildObservation returns what the verdict needs to know of a member and of the others.
+func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Observation {
 	s := in.Site
 	o := Observation{
 		Member: true, Kubernetes: s.State.Policy.Kubernetes, Role: s.State.Roles[s.Self],
 		Connected: in.Connected, EtcdFull: s.EtcdFull, ExternalDB: s.State.Policy.ExternalDB != "",
-		NoNames: in.NoNames,
+		DNSFailure: in.DNSFailure,
 		// A node that hears others has a network card, even if Linux shows no device of it, as between namespaces.
-		Unlinked: !in.Heard && !s.IsSingleNode() && !hasCard(),
+		NoNIC: !in.PeerSeen && !s.IsSingleNode() && !hasNIC(),
 	}
 	for _, role := range s.State.Roles {
 		if role.IsMaster() {
 			o.Masters++
 		}
 	}
-	inItsTurn := j.Inventory().IsRunning(s.LeasedImage(s.Self))
-	o.Unheard = (o.Masters > 1 || o.Role == roles.Worker) && !in.Heard && inItsTurn
+	holdsLease := a.Inventory().IsRunning(s.LeasedImage(s.Self))
+	o.Isolated = (o.Masters > 1 || o.Role == roles.Worker) && !in.PeerSeen && holdsLease
 	if !o.Kubernetes || o.Role == roles.None {
 		return o
 	}
-	o.Held, o.Failed, o.NoCopy = in.Held, in.Failed, in.NoCopy
-	o.GivesWay = o.Held != "" && !in.K3s.Running &&
+	o.BlockedReason, o.StartError, o.NoBackupSpace = in.BlockedReason, in.StartError, in.NoBackupSpace
+	o.AwaitingUpgrade = o.BlockedReason != "" && !in.K3s.Running &&
 		rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
 	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Waiting
 	o.Running = in.K3s.Running && !in.K3s.Failing // the next end is seconds away
 	o.Kubelet = o.NodeReady || o.Running && k3s.AskKubelet(ctx) == nil
-	if o.Running && !o.Kubelet && o.Held == "" {
+	if o.Running && !o.Kubelet && o.BlockedReason == "" {
 		switch {
 		case in.Age < in.K3s.Datastore.RewriteTime:
-			o.Held = "K3s may still be compacting its datastore, which it does before it starts the kubelet"
-		case in.Age < importPatience && k3s.Imports():
-			o.Held = "K3s reads images from this machine's disk before it starts its kubelet"
+			o.BlockedReason = "K3s may still be compacting its datastore, which it does before it starts the kubelet"
+		case in.Age < imageImportTimeout && k3s.Imports():
+			o.BlockedReason = "K3s reads images from this machine's disk before it starts its kubelet"
 		}
 	}
-	o.lookAtOthers(s)
+	o.observePeers(s)
 	if !o.Running || !o.Kubelet { // else nobody is blamed
 		if server := s.LiveServer(); server != "" {
-			o.APIReachable = listens(ctx, server)
+			o.APIReachable = isListening(ctx, server)
 		}
 	}
 	return o
 }
 
-// hasCard tells whether Linux shows a network card.
-func hasCard() bool {
-	cards, _ := filepath.Glob("/sys/class/net/*/device") // the pattern is right
-	return len(cards) > 0
+// hasNIC tells whether Linux shows a network card.
+func hasNIC() bool {
+	interfaces, _ := filepath.Glob("/sys/class/net/*/device") // the pattern is right
+	return len(interfaces) > 0
 }
 
-// lookAtOthers says how the others do, as far as this node sees them.
-func (o *Observation) lookAtOthers(s *site.Snapshot) {
-	trying, seen := 1, 1 // masters, this node included
+// observePeers says how the others do, as far as this node sees them.
+func (o *Observation) observePeers(s *site.Snapshot) {
+	onTrial, seen := 1, 1 // masters, this node included
 	for id, role := range s.State.Roles {
-		f, heard := s.LiveFacts(id)
-		if id == s.Self || !heard {
+		f, alive := s.LiveFacts(id)
+		if id == s.Self || !alive {
 			continue
 		}
 		switch {
 		case role.IsMaster():
 			seen++
 			if f.Verdict == api.VerdictUndecided || f.Verdict == api.VerdictBad {
-				trying++
+				onTrial++
 			}
 			if f.Kubernetes.Serving {
 				o.OthersServing++
@@ -103,14 +103,14 @@ func (o *Observation) lookAtOthers(s *site.Snapshot) {
 			o.OthersReady++
 		}
 	}
-	o.AllTry = o.Masters > 1 && o.OthersServing == 0 && trying == seen && seen > o.Masters/2
+	o.AllMastersOnTrial = o.Masters > 1 && o.OthersServing == 0 && onTrial == seen && seen > o.Masters/2
 }
 
 // probeTimeout bounds one question to an API server.
 const probeTimeout = 2 * time.Second
 
-// listens tells whether something answers at the URL of an API server that says of itself that it serves.
-func listens(ctx context.Context, server string) bool {
+// isListening tells whether something answers at the URL of an API server that says of itself that it serves.
+func isListening(ctx context.Context, server string) bool {
 	u, err := url.Parse(server)
 	if err != nil {
 		return false

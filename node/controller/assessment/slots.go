@@ -34,13 +34,13 @@ type Slots interface {
 	MarkBooted(maxTries int) error
 }
 
-// judgedFile is there, in the run directory, once the running image needs no
+// assessedFile is there, in the run directory, once the running image needs no
 // judge in this boot; muster-health.timer then rests.
-const judgedFile = "image-judged"
+const assessedFile = "image-judged"
 
-// otherIsGood tells whether there is another image that proved good and would be
+// hasGoodFallback tells whether there is another image that proved good and would be
 // started when the running one is given up.
-func otherIsGood(s upgrade.State, boot upgrade.Boot) bool {
+func hasGoodFallback(s upgrade.State, boot upgrade.Boot) bool {
 	for _, slot := range []string{upgrade.Active, upgrade.Passive} {
 		other, ok := s.Slots[slot]
 		if ok && slot != boot.Slot && other.Good && other.Problem == "" && other.Digest != upgrade.Digest(boot.Image) {
@@ -50,47 +50,47 @@ func otherIsGood(s upgrade.State, boot upgrade.Boot) bool {
 	return false
 }
 
-// condemn records why the running image is bad and restarts the machine, for the
+// rejectAndReboot records why the running image is bad and restarts the machine, for the
 // boot loader to count. It does not restart a machine that has nothing better:
 // that would only end in recovery, which helps nobody.
-func condemn(
+func rejectAndReboot(
 	ctx context.Context, slots Slots, boot upgrade.Boot, record func() error, reboot func(context.Context) error,
 ) error {
 	state, err := slots.State(ctx, false)
 	if err != nil {
 		return fmt.Errorf("look for an image to go back to: %w", err)
 	}
-	if !otherIsGood(state, boot) {
-		return errNothingBetter
+	if !hasGoodFallback(state, boot) {
+		return errNoFallback
 	}
 	// Best effort: a reason that cannot be written must not keep a dead image running.
-	noted := record()
-	if errors.Is(noted, upgrade.ErrBusy) {
-		return noted // an upgrade of recovery or a reset is at work, which ends
+	recordErr := record()
+	if errors.Is(recordErr, upgrade.ErrBusy) {
+		return recordErr // an upgrade of recovery or a reset is at work, which ends
 	}
 	if err := reboot(ctx); err != nil {
-		return errors.Join(err, noted)
+		return errors.Join(err, recordErr)
 	}
 	return nil
 }
 
-// errNothingBetter says that no other slot holds an image that proved good.
-var errNothingBetter = errors.New("no other slot holds an image that proved good")
+// errNoFallback says that no other slot holds an image that proved good.
+var errNoFallback = errors.New("no other slot holds an image that proved good")
 
-// MarkAlone is for a machine that belongs to no site: it reads its configuration,
+// MarkGoodWithoutSite is for a machine that belongs to no site: it reads its configuration,
 // and more is not asked of its image.
-func MarkAlone(slots Slots, runDir string) error {
+func MarkGoodWithoutSite(slots Slots, runDir string) error {
 	if _, err := slots.Booted(); errors.Is(err, upgrade.ErrNotBooted) {
 		return nil
 	}
 	if err := slots.MarkGood(upgrade.Options{}); err != nil {
 		return err
 	}
-	return markJudged(runDir)
+	return markAssessed(runDir)
 }
 
-func markJudged(runDir string) error {
-	if err := durable.WriteFile(filepath.Join(runDir, judgedFile), nil, 0o600); err != nil {
+func markAssessed(runDir string) error {
+	if err := durable.WriteFile(filepath.Join(runDir, assessedFile), nil, 0o600); err != nil {
 		return fmt.Errorf("note that the image is judged: %w", err)
 	}
 	return nil

@@ -28,78 +28,78 @@ func TestTheConditionOfANodeNamesWhoIsToBlame(t *testing.T) {
 	nobodyServes := func(o *Observation) { o.OthersServing, o.APIReachable, o.OthersReady = 0, false, 0 }
 	for name, c := range map[string]struct {
 		Observation
-		want Condition
+		want Health
 		why  string
 	}{
-		"worker":        {healthyWorker, Well, "healthy in its role"},
-		"master":        {master, Well, "healthy in its role"},
-		"no site":       {Observation{}, Well, "reads its state"},
-		"no Kubernetes": {Observation{Member: true, Role: roles.Worker}, Well, "reads its state"},
-		"no role yet":   {Observation{Member: true, Kubernetes: true}, Well, "reads its state"},
+		"worker":        {healthyWorker, Healthy, "healthy in its role"},
+		"master":        {master, Healthy, "healthy in its role"},
+		"no site":       {Observation{}, Healthy, "reads its state"},
+		"no Kubernetes": {Observation{Member: true, Role: roles.Worker}, Healthy, "reads its state"},
+		"no role yet":   {Observation{Member: true, Kubernetes: true}, Healthy, "reads its state"},
 		"state": {
-			healthyWorker.with(func(o *Observation) { o.StateProblem = "a record of tomorrow" }), Ill,
+			healthyWorker.with(func(o *Observation) { o.StateError = "a record of tomorrow" }), Unhealthy,
 			"a record of tomorrow",
 		},
 		"mesh": {
-			healthyWorker.with(func(o *Observation) { o.Connected = false; dead(o) }), Excused, "mesh",
+			healthyWorker.with(func(o *Observation) { o.Connected = false; dead(o) }), Inconclusive, "mesh",
 		},
 		"may not start": {
-			healthyWorker.with(func(o *Observation) { o.Held = "waits for n1"; dead(o) }), Excused, "n1",
+			healthyWorker.with(func(o *Observation) { o.BlockedReason = "waits for n1"; dead(o) }), Inconclusive, "n1",
 		},
 		"no K3s in the image": {
-			healthyWorker.with(func(o *Observation) { o.Failed = "no k3s binary"; dead(o) }), Ill, "no k3s binary",
+			healthyWorker.with(func(o *Observation) { o.StartError = "no k3s binary"; dead(o) }), Unhealthy, "no k3s binary",
 		},
-		"worker's K3s": {healthyWorker.with(dead), Ill, "an API server answers"},
+		"worker's K3s": {healthyWorker.with(dead), Unhealthy, "an API server answers"},
 		"only this one is apart": {
-			healthyWorker.with(func(o *Observation) { dead(o); o.APIReachable = false }), Ill,
+			healthyWorker.with(func(o *Observation) { dead(o); o.APIReachable = false }), Unhealthy,
 			"other workers reach one",
 		},
-		"master's K3s": {master.with(dead), Ill, "another master serves"},
+		"master's K3s": {master.with(dead), Unhealthy, "another master serves"},
 		"the only master's K3s": {
-			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.Masters = 1 }), Ill, "only master",
+			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.Masters = 1 }), Unhealthy, "only master",
 		},
 		"all workers are apart": {
-			healthyWorker.with(func(o *Observation) { dead(o); nobodyServes(o) }), Excused, "no other worker",
+			healthyWorker.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, "no other worker",
 		},
 		"no majority": {
-			master.with(func(o *Observation) { dead(o); nobodyServes(o) }), Excused, "majority",
+			master.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, "majority",
 		},
 		"a driver is missing": {
-			healthyWorker.with(func(o *Observation) { o.Unlinked = true; dead(o); nobodyServes(o) }), Ill,
+			healthyWorker.with(func(o *Observation) { o.NoNIC = true; dead(o); nobodyServes(o) }), Unhealthy,
 			"network card",
 		},
 		"all try an image": {
-			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.AllTry = true }), Ill, "all try an image",
+			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.AllMastersOnTrial = true }), Unhealthy, "all try an image",
 		},
-		"names":     {master.with(func(o *Observation) { o.NoNames = "names do not resolve" }), Ill, "names do not resolve"},
-		"full etcd": {master.with(func(o *Observation) { dead(o); o.EtcdFull = true }), Excused, "etcd is full"},
+		"names":     {master.with(func(o *Observation) { o.DNSFailure = "names do not resolve" }), Unhealthy, "names do not resolve"},
+		"full etcd": {master.with(func(o *Observation) { dead(o); o.EtcdFull = true }), Inconclusive, "etcd is full"},
 		"datastore": {
-			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.ExternalDB, o.Masters = true, 1 }), Excused,
+			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.ExternalDB, o.Masters = true, 1 }), Inconclusive,
 			"datastore",
 		},
 		"kubelet": {
-			healthyWorker.with(func(o *Observation) { o.Kubelet, o.NodeReady = false, false }), Ill, "kubelet",
+			healthyWorker.with(func(o *Observation) { o.Kubelet, o.NodeReady = false, false }), Unhealthy, "kubelet",
 		},
 		"not Ready": {
-			healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, "cni" }), Excused, "cni",
+			healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, "cni" }), Inconclusive, "cni",
 		},
 		"own API server is apart": {
-			master.with(func(o *Observation) { o.Serving, o.Waiting = false, "etcd" }), Excused, "etcd",
+			master.with(func(o *Observation) { o.Serving, o.Waiting = false, "etcd" }), Inconclusive, "etcd",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, why := c.Condition()
-			require.Equal(t, c.want, got, why)
-			require.Contains(t, why, c.why)
+			got, reason := c.Health()
+			require.Equal(t, c.want, got, reason)
+			require.Contains(t, reason, c.why)
 		})
 	}
 }
 
 const testDeadline = 10 * time.Minute
 
-// judged is the verdict on a node that was seen like this, every ten seconds.
-func judged(o Observation, lasts time.Duration) api.Verdict {
-	var tr judgement
+// verdictFor is the verdict on a node that was seen like this, every ten seconds.
+func verdictFor(o Observation, lasts time.Duration) api.Verdict {
+	var tr healthTracker
 	v := api.VerdictUndecided
 	for now := time.Duration(0); now <= lasts; now += 10 * time.Second {
 		v, _ = tr.observe(now, o, testDeadline)
@@ -111,17 +111,17 @@ func TestS23aAMasterThatIsDownDuringAWorkersTrialIsNotTheImagesFault(t *testing.
 	down := healthyWorker.with(func(o *Observation) {
 		o.Kubelet, o.NodeReady, o.APIReachable, o.OthersServing, o.OthersReady = false, false, false, 0, 0
 	})
-	require.Equal(t, api.VerdictUndecided, judged(down, 24*time.Hour))
+	require.Equal(t, api.VerdictUndecided, verdictFor(down, 24*time.Hour))
 
 	// When the API is back, the worker has its own time from then on.
-	var tr judgement
+	var tr healthTracker
 	for now := time.Duration(0); now < time.Hour; now += 10 * time.Second {
 		v, _ := tr.observe(now, down, testDeadline)
 		require.Equal(t, api.VerdictUndecided, v)
 	}
 	back := down.with(func(o *Observation) { o.APIReachable, o.OthersServing = true, 1 })
-	v, why := tr.observe(time.Hour, back, testDeadline)
-	require.Equal(t, api.VerdictUndecided, v, why)
+	v, reason := tr.observe(time.Hour, back, testDeadline)
+	require.Equal(t, api.VerdictUndecided, v, reason)
 	v, _ = tr.observe(time.Hour+testDeadline-time.Second, back, testDeadline)
 	require.Equal(t, api.VerdictUndecided, v)
 	v, _ = tr.observe(time.Hour+testDeadline, back, testDeadline)
@@ -135,19 +135,19 @@ func TestAMachineThatHearsNobodySinceItsTurnGoesBack(t *testing.T) {
 		o.Running, o.Kubelet, o.NodeReady, o.APIReachable, o.OthersServing, o.OthersReady = false, false, false, false,
 			0, 0
 	})
-	require.Equal(t, api.VerdictUndecided, judged(o, 24*time.Hour))
-	o.Unheard = true
-	require.Equal(t, api.VerdictUndecided, judged(o, testDeadline-10*time.Second))
-	require.Equal(t, api.VerdictBad, judged(o, testDeadline))
+	require.Equal(t, api.VerdictUndecided, verdictFor(o, 24*time.Hour))
+	o.Isolated = true
+	require.Equal(t, api.VerdictUndecided, verdictFor(o, testDeadline-10*time.Second))
+	require.Equal(t, api.VerdictBad, verdictFor(o, testDeadline))
 	o.Kubernetes = false
-	require.Equal(t, api.VerdictBad, judged(o, testDeadline))
+	require.Equal(t, api.VerdictBad, verdictFor(o, testDeadline))
 }
 
 // The others may not know yet that names resolve nowhere.
 func TestAnImageWithoutAResolverIsBadOnceTheOthersHaveLookedAnew(t *testing.T) {
-	o := healthyWorker.with(func(o *Observation) { o.NoNames = "names do not resolve" })
-	require.Equal(t, api.VerdictUndecided, judged(o, namesPatience-10*time.Second))
-	require.Equal(t, api.VerdictBad, judged(o, namesPatience))
+	o := healthyWorker.with(func(o *Observation) { o.DNSFailure = "names do not resolve" })
+	require.Equal(t, api.VerdictUndecided, verdictFor(o, dnsFailureTimeout-10*time.Second))
+	require.Equal(t, api.VerdictBad, verdictFor(o, dnsFailureTimeout))
 }
 
 // The API server of a busy site answers now and then, and the node's own K3s is dead all the time.
@@ -155,7 +155,7 @@ func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
 	ill := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
 	down := ill.with(func(o *Observation) { o.APIReachable, o.OthersServing, o.OthersReady = false, 0, 0 })
 	verdict := func(looks ...Observation) (api.Verdict, time.Duration) {
-		var tr judgement
+		var tr healthTracker
 		for now := time.Duration(0); now < 24*time.Hour; now += 10 * time.Second {
 			v, _ := tr.observe(now, looks[int(now/(10*time.Second))%len(looks)], testDeadline)
 			if v != api.VerdictUndecided {
@@ -177,28 +177,28 @@ func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
 
 func TestS23bAnImageOfTheCNIThatCannotBePulledIsNotTheImagesFault(t *testing.T) {
 	o := healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, "network plugin not ready" })
-	require.Equal(t, api.VerdictUndecided, judged(o, 24*time.Hour))
+	require.Equal(t, api.VerdictUndecided, verdictFor(o, 24*time.Hour))
 }
 
 func TestS23cPowerThatFlickersIsNoVerdict(t *testing.T) {
 	ill := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
 	for range 3 {
-		require.Equal(t, api.VerdictUndecided, judged(ill, testDeadline-10*time.Second), "each boot has its own time")
+		require.Equal(t, api.VerdictUndecided, verdictFor(ill, testDeadline-10*time.Second), "each boot has its own time")
 	}
-	require.Equal(t, api.VerdictBad, judged(ill, testDeadline))
+	require.Equal(t, api.VerdictBad, verdictFor(ill, testDeadline))
 }
 
 func TestS23dANodeThatLostItsStateAndItsSiteWithItIsNotIll(t *testing.T) {
-	require.Equal(t, api.VerdictGood, judged(Observation{}, time.Minute))
+	require.Equal(t, api.VerdictGood, verdictFor(Observation{}, time.Minute))
 }
 
 func TestHealthForAMomentIsNotGood(t *testing.T) {
-	var tr judgement
+	var tr healthTracker
 	ill := healthyWorker.with(func(o *Observation) { o.Running = false })
-	for now := time.Duration(0); now < time.Hour; now += healthyFor {
+	for now := time.Duration(0); now < time.Hour; now += minHealthyDuration {
 		v, _ := tr.observe(now, healthyWorker, testDeadline)
 		require.NotEqual(t, api.VerdictGood, v)
-		v, _ = tr.observe(now+healthyFor/2, ill, testDeadline)
+		v, _ = tr.observe(now+minHealthyDuration/2, ill, testDeadline)
 		require.NotEqual(t, api.VerdictGood, v)
 	}
 }
@@ -208,22 +208,22 @@ func anyObservation(t *rapid.T) Observation {
 	text := func(name string) string { return rapid.SampledFrom([]string{"", "", "something"}).Draw(t, name) }
 	count := func(name string) int { return rapid.IntRange(0, 4).Draw(t, name) }
 	return Observation{
-		StateProblem: text("state"), Member: flag("member"), Kubernetes: flag("kubernetes"),
+		StateError: text("state"), Member: flag("member"), Kubernetes: flag("kubernetes"),
 		Connected: flag("connected"),
 		Role: rapid.SampledFrom([]roles.Role{
 			roles.None, roles.Worker, roles.MasterHA, roles.MasterInit, roles.Master,
 		}).Draw(t, "role"),
-		Held:    text("held"),
-		Failed:  text("failed"),
-		Running: flag("running"), Kubelet: flag("kubelet"), Serving: flag("serving"), NodeReady: flag("ready"),
+		BlockedReason: text("held"),
+		StartError:    text("failed"),
+		Running:       flag("running"), Kubelet: flag("kubelet"), Serving: flag("serving"), NodeReady: flag("ready"),
 		Masters: rapid.SampledFrom([]int{1, 3, 5}).Draw(t, "masters"), ExternalDB: flag("external"),
 		OthersServing: count("serving"), APIReachable: flag("api"), OthersReady: count("others"),
 	}
 }
 
-// last is the verdict after many looks at random times, and what was seen last.
-func last(t *rapid.T, change func(*Observation)) (api.Verdict, Observation) {
-	var tr judgement
+// finalVerdict is the verdict after many looks at random times, and what was seen last.
+func finalVerdict(t *rapid.T, change func(*Observation)) (api.Verdict, Observation) {
+	var tr healthTracker
 	var v api.Verdict
 	var o Observation
 	now := time.Duration(0)
@@ -238,16 +238,16 @@ func last(t *rapid.T, change func(*Observation)) (api.Verdict, Observation) {
 
 func TestAnImageIsNeverBadWhileOnlyOthersAreIll(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		v, o := last(t, func(o *Observation) {
+		v, o := finalVerdict(t, func(o *Observation) {
 			// All that is this node's own works.
-			o.StateProblem, o.Failed, o.Running, o.Kubelet = "", "", true, true
+			o.StateError, o.StartError, o.Running, o.Kubelet = "", "", true, true
 		})
 		require.NotEqual(t, api.VerdictBad, v, "%+v", o)
 	})
 	rapid.Check(t, func(t *rapid.T) {
-		v, o := last(t, func(o *Observation) {
+		v, o := finalVerdict(t, func(o *Observation) {
 			// The whole site is ill, so that no node can be well.
-			o.StateProblem, o.Failed, o.APIReachable, o.OthersServing, o.OthersReady = "", "", false, 0, 0
+			o.StateError, o.StartError, o.APIReachable, o.OthersServing, o.OthersReady = "", "", false, 0, 0
 			if o.Role.IsMaster() {
 				o.Masters = max(o.Masters, 3)
 			}
@@ -258,7 +258,7 @@ func TestAnImageIsNeverBadWhileOnlyOthersAreIll(t *testing.T) {
 
 func TestAnImageIsNeverGoodWhileOwnUnitsAreDead(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		v, o := last(t, func(o *Observation) {
+		v, o := finalVerdict(t, func(o *Observation) {
 			o.Member, o.Kubernetes, o.Role = true, true,
 				rapid.SampledFrom([]roles.Role{roles.Worker, roles.MasterHA}).Draw(t, "role")
 			if rapid.Bool().Draw(t, "which") {
@@ -273,7 +273,7 @@ func TestAnImageIsNeverGoodWhileOwnUnitsAreDead(t *testing.T) {
 
 func TestNoVerdictComesBeforeItsTime(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var tr judgement
+		var tr healthTracker
 		o := anyObservation(t)
 		at := time.Duration(rapid.Int64Range(0, int64(24*time.Hour)).Draw(t, "at"))
 		v, _ := tr.observe(at, o, testDeadline)
@@ -288,8 +288,8 @@ func TestCondition_WorkerCannotBlameImageDuringAPIOutage(t *testing.T) {
 		o.Running, o.Kubelet, o.NodeReady, o.APIReachable = false, false, false, false
 		o.OthersServing, o.OthersReady = 0, 100
 	})
-	condition, _ := outage.Condition()
-	require.Equal(t, Excused, condition)
-	condition, _ = outage.with(func(o *Observation) { o.OthersServing = 1 }).Condition()
-	require.Equal(t, Ill, condition, "a master confirms that the API is up")
+	condition, _ := outage.Health()
+	require.Equal(t, Inconclusive, condition)
+	condition, _ = outage.with(func(o *Observation) { o.OthersServing = 1 }).Health()
+	require.Equal(t, Unhealthy, condition, "a master confirms that the API is up")
 }

@@ -10,10 +10,10 @@ import (
 
 func TestANewClusterWaitsForTheClock(t *testing.T) {
 	root := t.TempDir()
-	require.Empty(t, awaitsTime(root, 0), "another service sets it")
-	require.NoError(t, os.MkdirAll(root+timesync, 0o755))
-	require.NotEmpty(t, awaitsTime(root, 0))
-	require.Empty(t, awaitsTime(root, clockPatience), "there is no time server")
-	require.NoError(t, os.WriteFile(filepath.Join(root+timesync, "synchronized"), nil, 0o600))
-	require.Empty(t, awaitsTime(root, 0))
+	require.Empty(t, timeSyncWaitReason(root, 0), "another service sets it")
+	require.NoError(t, os.MkdirAll(root+timesyncDir, 0o755))
+	require.NotEmpty(t, timeSyncWaitReason(root, 0))
+	require.Empty(t, timeSyncWaitReason(root, timeSyncTimeout), "there is no time server")
+	require.NoError(t, os.WriteFile(filepath.Join(root+timesyncDir, "synchronized"), nil, 0o600))
+	require.Empty(t, timeSyncWaitReason(root, 0))
 }

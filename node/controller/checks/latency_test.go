@@ -19,16 +19,16 @@ func TestAMasterSaysThatItsDiskIsTooSlow(t *testing.T) {
 		s.State.Policy.Kubernetes = true
 		s.State.Roles = map[roles.NodeID]roles.Role{"a": roles.Master}
 		takes, failed := 15*time.Millisecond, error(nil)
-		l := &Latency{Write: func() (time.Duration, error) { return takes, failed }}
+		l := &Latency{Probe: func() (time.Duration, error) { return takes, failed }}
 		after := func(d time.Duration) string {
 			t.Helper()
-			said := []string{""}
+			msg := []string{""}
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Second) {
 				now, err := l.Run(t.Context(), s)
 				require.NoError(t, err)
-				said = append(now, "")
+				msg = append(now, "")
 			}
-			return said[0]
+			return msg[0]
 		}
 		require.Empty(t, after(time.Hour))
 		takes = 730 * time.Millisecond
@@ -44,12 +44,12 @@ func TestAMasterSaysThatItsDiskIsTooSlow(t *testing.T) {
 
 func TestNothingIsLeftOfAWrite(t *testing.T) {
 	dir := t.TempDir()
-	took, err := KeepIn(dir)()
+	took, err := FsyncProbe(dir)()
 	require.NoError(t, err)
 	require.Positive(t, took)
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.Empty(t, left)
-	_, err = KeepIn(dir + "/k3s")()
+	_, err = FsyncProbe(dir + "/k3s")()
 	require.ErrorIs(t, err, os.ErrNotExist)
 }

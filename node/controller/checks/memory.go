@@ -10,31 +10,31 @@ import (
 )
 
 const (
-	// shortMemory is the part of a machine's memory below which Linux begins to drop the programs that run, and to read
+	// lowMemoryDivisor is the part of a machine's memory below which Linux begins to drop the programs that run, and to read
 	// them from the disk again.
-	shortMemory = 16
-	// shortFor is for how long that has to last: a pod that starts may need much for a moment.
-	shortFor = 5 * time.Minute
+	lowMemoryDivisor = 16
+	// lowMemoryGracePeriod is for how long that has to last: a pod that starts may need much for a moment.
+	lowMemoryGracePeriod = 5 * time.Minute
 )
 
 // Memory says when this machine has too little of it, as a board with 1 GB has for a master of K3s.
 type Memory struct {
-	// Look returns what there is, and what programs could still have of it, in bytes.
-	Look func() (total, free uint64)
+	// Read returns what there is, and what programs could still have of it, in bytes.
+	Read func() (total, free uint64)
 
-	short time.Time // since when, zero if it is not
+	lowSince time.Time // since when, zero if it is not
 }
 
 // Run looks at the memory.
 func (m *Memory) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
-	total, free := m.Look()
+	total, free := m.Read()
 	switch {
-	case free >= total/shortMemory:
-		m.short = time.Time{}
-	case m.short.IsZero():
-		m.short = time.Now()
+	case free >= total/lowMemoryDivisor:
+		m.lowSince = time.Time{}
+	case m.lowSince.IsZero():
+		m.lowSince = time.Now()
 	}
-	if m.short.IsZero() || time.Since(m.short) < shortFor {
+	if m.lowSince.IsZero() || time.Since(m.lowSince) < lowMemoryGracePeriod {
 		return nil, nil
 	}
 	advice := "let fewer pods run here"
@@ -45,5 +45,5 @@ func (m *Memory) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 		total>>20, free>>20, advice)}, nil
 }
 
-// ReadMemory is Memory.Look for this machine; zeros if the kernel does not say.
+// ReadMemory is Memory.Read for this machine; zeros if the kernel does not say.
 func ReadMemory() (total, free uint64) { return host.Memory("/") }

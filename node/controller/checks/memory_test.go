@@ -17,17 +17,17 @@ func TestAMachineSaysThatItIsShortOfMemory(t *testing.T) {
 		s.State.Policy.Kubernetes = true
 		s.State.Roles = map[roles.NodeID]roles.Role{"a": roles.Master}
 		free := uint64(300 << 20)
-		m := &Memory{Look: func() (uint64, uint64) { return 906 << 20, free }}
+		m := &Memory{Read: func() (uint64, uint64) { return 906 << 20, free }}
 		look := func() string {
 			t.Helper()
-			said, err := m.Run(t.Context(), s)
+			msg, err := m.Run(t.Context(), s)
 			require.NoError(t, err)
-			return append(said, "")[0]
+			return append(msg, "")[0]
 		}
 		require.Empty(t, look())
 		free = 41 << 20
 		require.Empty(t, look())
-		time.Sleep(shortFor)
+		time.Sleep(lowMemoryGracePeriod)
 		require.Equal(t, "this machine is short of memory: of 906 MiB, 41 are free. Programs hang or are ended: "+
 			"give the master's place to a machine with 2 GiB or more", look())
 		s.State.Roles["a"] = roles.Worker

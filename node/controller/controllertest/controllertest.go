@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// Config loads a cloud-config that consists of text.
-func Config(t *testing.T, text string) *config.Config {
+// LoadConfig loads a cloud-config that consists of text.
+func LoadConfig(t *testing.T, text string) *config.Config {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "config.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("#cloud-config\n"+text), 0o600))
@@ -23,8 +23,8 @@ func Config(t *testing.T, text string) *config.Config {
 	return c
 }
 
-// NewKey returns a new node identity.
-func NewKey(t *testing.T) *identity.Identity {
+// NewIdentity returns a new node identity.
+func NewIdentity(t *testing.T) *identity.Identity {
 	t.Helper()
 	key, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:test"})
 	require.NoError(t, err)

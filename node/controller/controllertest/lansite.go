@@ -81,12 +81,12 @@ func (s *LANSite) Publish(name string, f site.Facts) {
 	require.NoError(s.t, s.stores[name].Publish(body))
 }
 
-// SeenBy returns a node's snapshot. It has the facts of all nodes, and only the node itself is alive.
-func (s *LANSite) SeenBy(name string) *site.Snapshot {
+// SnapshotOf returns a node's snapshot. It has the facts of all nodes, and only the node itself is alive.
+func (s *LANSite) SnapshotOf(name string) *site.Snapshot {
 	self, store := s.nodes[name].ID(), s.stores[name]
 	cache := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
-	for other, theirs := range s.stores {
-		fact, published := theirs.Get(s.nodes[other].ID())
+	for other, otherStore := range s.stores {
+		fact, published := otherStore.Get(s.nodes[other].ID())
 		if !published {
 			continue
 		}

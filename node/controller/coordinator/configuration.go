@@ -10,15 +10,15 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Configuration notes on the coordinator that all members do well with the site's configuration: newcomers take it from
+// ConfigPromoter notes on the coordinator that all members do well with the site's configuration: newcomers take it from
 // then on before they start Kubernetes.
-type Configuration struct {
+type ConfigPromoter struct {
 	Ledger site.Proposer
 	Event  func(kind, what, reason string)
 }
 
 // Run notes it once no member that lives has another one.
-func (c *Configuration) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+func (c *ConfigPromoter) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	wanted := s.Configuration.TargetRevision()
 	if s.LeaderSince.IsZero() || wanted.Number == 0 || s.Configuration.LastGood == s.Configuration.Target {
 		return nil, nil

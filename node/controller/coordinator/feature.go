@@ -11,15 +11,15 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Feature raises the site's feature level to what every member knows, on the coordinator. Until then nobody writes what
+// FeatureLevel raises the site's feature level to what every member knows, on the coordinator. Until then nobody writes what
 // a member could not read. It is never lowered: what was written since stays.
-type Feature struct {
+type FeatureLevel struct {
 	Ledger site.Proposer
 	Event  func(kind, what, reason string)
 }
 
 // Run looks at what the members know.
-func (r *Feature) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+func (f *FeatureLevel) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if s.LeaderSince.IsZero() || len(s.State.Members) == 0 {
 		return nil, nil
 	}
@@ -35,25 +35,25 @@ func (r *Feature) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	}
 	level, known := commonLevel(members, s.Facts)
 	if !known || level <= record.Value.Level {
-		return lostWithout(s, members, record.Value.Level), nil
+		return offlineBlockers(s, members, record.Value.Level), nil
 	}
 	record.Value.Level = level
-	committed, err := site.Commit(ctx, r.Ledger, roles.KeyFeature, record, decisions.Txn{})
+	committed, err := site.Commit(ctx, f.Ledger, roles.KeyFeature, record, decisions.Txn{})
 	if err != nil {
 		return nil, fmt.Errorf("raise the feature level to %d: %w", level, err)
 	}
 	if committed {
-		r.Event("feature", fmt.Sprintf("feature level %d", level), "every member knows it")
+		f.Event("feature", fmt.Sprintf("feature level %d", level), "every member knows it")
 	}
 	return nil, nil
 }
 
-// lostWithout names members that have been away for a day, if they keep the site from what this version knows.
-func lostWithout(s *site.Snapshot, members []roles.Member, now int) (waiting []string) {
+// offlineBlockers names members that have been away for a day, if they keep the site from what this version knows.
+func offlineBlockers(s *site.Snapshot, members []roles.Member, current int) (waiting []string) {
 	own, _ := s.Facts(s.Self)
 	for id, h := range s.Health(time.Now()) {
 		in := slices.ContainsFunc(members, func(m roles.Member) bool { return m.ID == id && !m.Removed })
-		if f, _ := s.Facts(id); in && own.FeatureLevel > now && f.FeatureLevel <= now && h.DeadFor >= 24*time.Hour {
+		if f, _ := s.Facts(id); in && own.FeatureLevel > current && f.FeatureLevel <= current && h.DeadFor >= 24*time.Hour {
 			waiting = append(waiting, fmt.Sprintf("what is new in this version of Muster waits for %s, which is off: "+
 				"`muster node remove %[1]s --yes` if it never comes back", s.State.DisplayName(id)))
 		}
@@ -69,8 +69,8 @@ func commonLevel(members []roles.Member, factsOf func(roles.NodeID) (site.Facts,
 		if member.Removed {
 			continue
 		}
-		f, heard := factsOf(member.ID)
-		if !heard || f.FeatureLevel < 1 {
+		f, ok := factsOf(member.ID)
+		if !ok || f.FeatureLevel < 1 {
 			return 0, false
 		}
 		if !known || f.FeatureLevel < level {

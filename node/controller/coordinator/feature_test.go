@@ -48,14 +48,14 @@ func TestS24TheFeatureLevelIsWhatEveryMemberKnows(t *testing.T) {
 }
 
 func TestTheFeatureLevelIsRaisedWithTheLastNodeThatKnowsIt(t *testing.T) {
-	b := controllertest.NewBox(t)
+	b := controllertest.NewSingleNodeSite(t)
 	knows := func(masters ...string) bool {
-		genesis, _ := b.Now().View.Genesis()
+		genesis, _ := b.Snapshot().View.Genesis()
 		genesis.Masters = masters
 		_, err := b.Ledger.Propose(t.Context(),
 			decisions.Txn{}.Set(roles.KeyGenesis, sitetest.Record(t, roles.KeyGenesis, 0, genesis).Value))
 		require.NoError(t, err)
-		_, err = (&Feature{Ledger: b.Ledger, Event: func(string, string, string) {}}).Run(t.Context(), b.Now())
+		_, err = (&FeatureLevel{Ledger: b.Ledger, Event: func(string, string, string) {}}).Run(t.Context(), b.Snapshot())
 		require.NoError(t, err)
 		return roles.AllSupport(b.Ledger.View(), 2)
 	}

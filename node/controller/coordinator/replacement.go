@@ -28,12 +28,12 @@ type Replacement struct {
 	Ledger  ReplacementLedger
 	Cluster EtcdCluster
 	Serving func() bool // this node's API server answers
-	// Now returns the site anew: what nodes say may change while somebody is waited for, and what is
+	// Snapshot returns the site anew: what nodes say may change while somebody is waited for, and what is
 	// removed does not come back.
-	Now   func() (*site.Snapshot, error)
-	Name  func(roles.NodeID) string
-	Event func(kind, what, reason string)
-	Log   *slog.Logger
+	Snapshot func() (*site.Snapshot, error)
+	Name     func(roles.NodeID) string
+	Event    func(kind, what, reason string)
+	Log      *slog.Logger
 }
 
 // ReplacementLedger is what of the ledger it needs; *ledger.Ledger is one.
@@ -41,12 +41,12 @@ type ReplacementLedger interface {
 	site.Proposer
 	site.LedgerReader
 	// ReconcileVoters lets the masters vote, and says who cannot yet, and why.
-	ReconcileVoters(ctx context.Context, voters []peer.ID) (late map[peer.ID]string, err error)
-	Office
+	ReconcileVoters(ctx context.Context, voters []peer.ID) (lagging map[peer.ID]string, err error)
+	Leadership
 }
 
-// Office is the coordinator's, which another master can take over.
-type Office interface {
+// Leadership is the coordinator's, which another master can take over.
+type Leadership interface {
 	TransferLeadership(ctx context.Context, to peer.ID) error
 }
 
@@ -55,7 +55,7 @@ type EtcdCluster interface {
 	Members(ctx context.Context) ([]admin.EtcdMember, error)
 	Agrees(ctx context.Context) error
 	Remove(ctx context.Context, id uint64) error
-	Forget(ctx context.Context, name string, still func(context.Context) error) error
+	Forget(ctx context.Context, name string, precondition func(context.Context) error) error
 }
 
 // Run takes the next step.
@@ -67,32 +67,32 @@ func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 	if err != nil {
 		return nil, err
 	}
-	late, err := r.Ledger.ReconcileVoters(ctx, voters)
+	lagging, err := r.Ledger.ReconcileVoters(ctx, voters)
 	if err != nil {
 		return nil, err
 	}
 	var waiting []string
-	for id, why := range late {
-		waiting = append(waiting, r.Name(site.NodeID(id))+": "+why)
+	for id, reason := range lagging {
+		waiting = append(waiting, r.Name(site.NodeID(id))+": "+reason)
 	}
 	slices.Sort(waiting)
-	if s, err = r.Now(); err != nil || s.LeaderSince.IsZero() {
+	if s, err = r.Snapshot(); err != nil || s.LeaderSince.IsZero() {
 		return waiting, err
 	}
-	if open := s.State.Replacement; open != nil && open.Old == s.Self && open.Step != roles.StepJoin {
+	if pending := s.State.Replacement; pending != nil && pending.Old == s.Self && pending.Step != roles.StepJoin {
 		if err := r.Ledger.TransferLeadership(ctx, ""); err != nil {
 			return append(waiting,
 				"this node leaves its place, and no other master takes over the coordination yet: "+err.Error()), nil
 		}
 		return waiting, nil
 	}
-	more, err := r.changeCluster(ctx, s)
+	more, err := r.reconcileCluster(ctx, s)
 	return append(waiting, more...), err
 }
 
-// changeCluster takes the old node of a replacement out of the cluster, and forgets
+// reconcileCluster takes the old node of a replacement out of the cluster, and forgets
 // what nodes were that begin another tenure.
-func (r *Replacement) changeCluster(ctx context.Context, s *site.Snapshot) ([]string, error) {
+func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	state := s.State
 	if state.Restore.InProgress() || state.RoleGenerations[s.Self].Cleared < state.RoleGenerations[s.Self].N && r.Serving() {
 		return nil, nil // what serves here, if anything, is not the site's cluster any more
@@ -100,83 +100,83 @@ func (r *Replacement) changeCluster(ctx context.Context, s *site.Snapshot) ([]st
 	if !state.Policy.Kubernetes {
 		return nil, r.clearAll(ctx, s, false)
 	}
-	there := state.Epoch != nil && state.Epoch.CAHash != ""
-	if open := state.Replacement; open != nil && open.Step == roles.StepRemove && there {
+	clusterExists := state.Epoch != nil && state.Epoch.CAHash != ""
+	if pending := state.Replacement; pending != nil && pending.Step == roles.StepRemove && clusterExists {
 		if !r.Serving() {
-			if open.Survivor != "" && open.Survivor != s.Self {
+			if pending.Survivor != "" && pending.Survivor != s.Self {
 				return []string{
 					fmt.Sprintf("%s has to go on alone with etcd's data before %s is taken out of the cluster",
-						r.Name(open.Survivor), r.Name(open.Old)),
+						r.Name(pending.Survivor), r.Name(pending.Old)),
 				}, nil
 			}
-			return passOn(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before it can take "+
-				r.Name(open.Old)+" out of the cluster")
+			return transferToServingMaster(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before it can take "+
+				r.Name(pending.Old)+" out of the cluster")
 		}
 		// A removal that has begun cannot be cancelled. A worker that retracts Stopped then would block it forever.
-		committed := open.Started && state.CountsAsWorker(open.Old)
-		if h := s.Health(time.Now())[open.Old]; h.Alive && !h.Stopped && !committed {
-			return []string{r.Name(open.Old) + " has to stop its Kubernetes before it is taken out of the cluster"}, nil
+		committed := pending.Started && state.CountsAsWorker(pending.Old)
+		if h := s.Health(time.Now())[pending.Old]; h.Alive && !h.Stopped && !committed {
+			return []string{r.Name(pending.Old) + " has to stop its Kubernetes before it is taken out of the cluster"}, nil
 		}
-		return nil, r.takeOut(ctx, s, *open)
+		return nil, r.removeOldMaster(ctx, s, *pending)
 	}
-	if there && !r.Serving() {
-		if len(r.wiped(s)) == 0 && !slices.ContainsFunc(site.RevokedNodes(s.View), site.RevokedNode.InCluster) {
+	if clusterExists && !r.Serving() {
+		if len(r.wipedNodes(s)) == 0 && !slices.ContainsFunc(site.RevokedNodes(s.View), site.RevokedNode.InCluster) {
 			return nil, nil
 		}
-		return passOn(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before the cluster forgets who was revoked or begins a place anew")
+		return transferToServingMaster(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before the cluster forgets who was revoked or begins a place anew")
 	}
-	err := r.clearAll(ctx, s, there)
-	if there {
-		err = errors.Join(err, r.forgetOutcasts(ctx, s))
+	err := r.clearAll(ctx, s, clusterExists)
+	if clusterExists {
+		err = errors.Join(err, r.deleteRevokedNodes(ctx, s))
 	}
 	return nil, err
 }
 
-// wiped are the nodes that have nothing left of what they were, and wait for the cluster
+// wipedNodes are the nodes that have nothing left of what they were, and wait for the cluster
 // to forget it, too.
-func (r *Replacement) wiped(s *site.Snapshot) (all []roles.NodeID) {
-	for id, tenure := range s.State.RoleGenerations {
-		if tenure.Cleared >= tenure.N || s.State.Roles[id] == roles.None {
+func (r *Replacement) wipedNodes(s *site.Snapshot) (all []roles.NodeID) {
+	for id, roleGen := range s.State.RoleGenerations {
+		if roleGen.Cleared >= roleGen.N || s.State.Roles[id] == roles.None {
 			continue
 		}
-		if open := s.State.Replacement; open != nil && open.Old == id && open.Step != roles.StepJoin {
+		if pending := s.State.Replacement; pending != nil && pending.Old == id && pending.Step != roles.StepJoin {
 			continue
 		}
-		if f, heard := s.Facts(id); heard && f.Kubernetes.RoleGeneration == tenure.N {
+		if f, ok := s.Facts(id); ok && f.Kubernetes.RoleGeneration == roleGen.N {
 			all = append(all, id)
 		}
 	}
 	return all
 }
 
-// passOn hands the coordination to another master when one has what this one lacks, an
+// transferToServingMaster hands the coordination to another master when one has what this one lacks, an
 // API server that answers. This one's may wait for the very thing that it would do.
-func passOn(ctx context.Context, s *site.Snapshot, office Office, why string) ([]string, error) {
+func transferToServingMaster(ctx context.Context, s *site.Snapshot, leadership Leadership, reason string) ([]string, error) {
 	for id, role := range s.State.Roles {
 		if f, alive := s.LiveFacts(id); id == s.Self || !role.IsMaster() || !alive || !f.Kubernetes.Serving {
 			continue
 		}
 		node, err := site.PeerOf(id)
 		if err == nil {
-			err = office.TransferLeadership(ctx, node)
+			err = leadership.TransferLeadership(ctx, node)
 		}
 		if err != nil {
-			return []string{why + "; no other master takes over: " + err.Error()}, nil
+			return []string{reason + "; no other master takes over: " + err.Error()}, nil
 		}
 		return nil, nil
 	}
-	return []string{why}, nil
+	return []string{reason}, nil
 }
 
-// forgetOutcasts takes what nodes were that were revoked out of the cluster. A member has such a name
+// deleteRevokedNodes takes what nodes were that were revoked out of the cluster. A member has such a name
 // only if it got it before the site enabled Kubernetes (roles.State.IsNameTaken). The Node is then that member's.
-func (r *Replacement) forgetOutcasts(ctx context.Context, s *site.Snapshot) error {
+func (r *Replacement) deleteRevokedNodes(ctx context.Context, s *site.Snapshot) error {
 	var all error
 	for _, o := range site.RevokedNodes(s.View) {
 		if !o.InCluster() {
 			continue
 		}
-		now, err := r.Now()
+		now, err := r.Snapshot()
 		if err != nil {
 			return err
 		}
@@ -201,54 +201,54 @@ func (r *Replacement) forgetOutcasts(ctx context.Context, s *site.Snapshot) erro
 	return all
 }
 
-// takeOut commits that it begins, and then removes the etcd member, by its ID, and
+// removeOldMaster commits that it begins, and then removes the etcd member, by its ID, and
 // the Node. A member that the old node came to be after the replacement was planned
 // is named in it first, so that what is removed is always what was committed.
-func (r *Replacement) takeOut(ctx context.Context, s *site.Snapshot, open roles.Replacement) error {
-	fail := func(err error) error { return fmt.Errorf("take %s out of the cluster: %w", r.Name(open.Old), err) }
-	if !open.Started {
+func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pending roles.Replacement) error {
+	fail := func(err error) error { return fmt.Errorf("take %s out of the cluster: %w", r.Name(pending.Old), err) }
+	if !pending.Started {
 		// There is no way back from here, and etcd may have lost its majority since the old master began to stop.
 		if s.State.UsesEtcd() {
 			if err := r.Cluster.Agrees(ctx); err != nil {
 				return fail(err)
 			}
 		}
-		return r.carryOn(ctx, s.View, roles.BeginRemoval{Old: open.Old})
+		return r.commit(ctx, s.View, roles.BeginRemoval{Old: pending.Old})
 	}
-	if open.EtcdMember != "" {
-		id, err := strconv.ParseUint(open.EtcdMember, 16, 64)
+	if pending.EtcdMember != "" {
+		id, err := strconv.ParseUint(pending.EtcdMember, 16, 64)
 		if err != nil {
-			return fail(fmt.Errorf("etcd member %q: %w", open.EtcdMember, err))
+			return fail(fmt.Errorf("etcd member %q: %w", pending.EtcdMember, err))
 		}
 		if err := r.Cluster.Remove(ctx, id); err != nil {
 			return fail(err)
 		}
 	}
 	if s.State.UsesEtcd() {
-		left, err := r.membersOf(ctx, s, open.Old)
+		left, err := r.membersOf(ctx, s, pending.Old)
 		if err != nil {
 			return fail(err)
 		}
 		if len(left) > 0 {
-			return r.carryOn(ctx, s.View, roles.SetEtcdMember{Old: open.Old, EtcdMember: left[0].Hex()})
+			return r.commit(ctx, s.View, roles.SetEtcdMember{Old: pending.Old, EtcdMember: left[0].Hex()})
 		}
 	}
-	if name := s.State.Names[open.Old]; name != "" {
+	if name := s.State.Names[pending.Old]; name != "" {
 		if err := r.Cluster.Forget(ctx, name, site.UnchangedCheck(r.Ledger, s.View, roles.KeyReplacement)); err != nil {
 			return fail(err)
 		}
 	}
-	if err := r.carryOn(ctx, s.View, roles.AdvanceReplacement{Old: open.Old}); err != nil {
+	if err := r.commit(ctx, s.View, roles.AdvanceReplacement{Old: pending.Old}); err != nil {
 		return err
 	}
-	r.Log.Info("taken out of the cluster", "peer", string(open.Old), "member", open.EtcdMember)
-	r.Event("replacement", r.Name(open.Old)+" is out of the cluster", open.Reason)
+	r.Log.Info("taken out of the cluster", "peer", string(pending.Old), "member", pending.EtcdMember)
+	r.Event("replacement", r.Name(pending.Old)+" is out of the cluster", pending.Reason)
 	return nil
 }
 
-// carryOn commits the next decision of the replacement, unless it has changed
+// commit commits the next decision of the replacement, unless it has changed
 // meanwhile.
-func (r *Replacement) carryOn(ctx context.Context, view decisions.View, d roles.Decision) error {
+func (r *Replacement) commit(ctx context.Context, view decisions.View, d roles.Decision) error {
 	txn, err := site.Transaction(view, []roles.Decision{d})
 	if err != nil {
 		return err
@@ -270,10 +270,10 @@ func (r *Replacement) membersOf(ctx context.Context, s *site.Snapshot, id roles.
 
 // clearAll lets nodes begin the tenure that they have wiped for, once the cluster
 // holds nothing of what they were: a Node, a node password, an etcd member.
-func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, there bool) error {
+func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, clusterExists bool) error {
 	var all error
-	for _, node := range r.wiped(s) {
-		if there {
+	for _, node := range r.wipedNodes(s) {
+		if clusterExists {
 			if err := r.clearCluster(ctx, s, node); err != nil {
 				all = errors.Join(all, fmt.Errorf("forget what %s was: %w", r.Name(node), err))
 				continue

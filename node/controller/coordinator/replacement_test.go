@@ -32,15 +32,15 @@ func (s *lanSite) ReconcileVoters(context.Context, []peer.ID) (map[peer.ID]strin
 	return nil, nil
 }
 
-// changeCluster runs one step of the replacement controller on a node's snapshot.
+// reconcileCluster runs one step of the replacement controller on a node's snapshot.
 func (s *lanSite) changeCluster(on string) {
 	r := &Replacement{
 		Ledger: s, Cluster: s.cluster, Serving: func() bool { return true },
-		Now:   func() (*site.Snapshot, error) { return s.SeenBy(on), nil },
-		Name:  func(id roles.NodeID) string { return string(id) },
-		Event: func(string, string, string) {}, Log: slog.New(slog.DiscardHandler),
+		Snapshot: func() (*site.Snapshot, error) { return s.SnapshotOf(on), nil },
+		Name:     func(id roles.NodeID) string { return string(id) },
+		Event:    func(string, string, string) {}, Log: slog.New(slog.DiscardHandler),
 	}
-	_, err := r.changeCluster(s.t.Context(), s.SeenBy(on))
+	_, err := r.reconcileCluster(s.t.Context(), s.SnapshotOf(on))
 	require.NoError(s.t, err)
 }
 
@@ -93,7 +93,7 @@ func TestReplacement_WorkerFactsSelectNoEtcdMember(t *testing.T) {
 			s.Publish("w", site.Facts{VPN: controllertest.Underlay(victim.Host), Kubernetes: site.KubernetesFacts{Stopped: true}})
 			s.Put(roles.RequestKey(worker), roles.RequestRecord{Action: roles.RequestLeave})
 
-			for _, d := range planner.Next(s.SeenBy("m1").Input(time.Now())).Decisions {
+			for _, d := range planner.Next(s.SnapshotOf("m1").Input(time.Now())).Decisions {
 				if open, ok := d.(roles.OpenReplacement); ok {
 					s.Put(roles.KeyReplacement, open.Replacement)
 				}
@@ -102,7 +102,7 @@ func TestReplacement_WorkerFactsSelectNoEtcdMember(t *testing.T) {
 				s.changeCluster("m1")
 			}
 			require.Equal(t, members, s.cluster.members)
-			require.Equal(t, roles.StepRemoved, s.SeenBy("m1").State.Replacement.Step)
+			require.Equal(t, roles.StepRemoved, s.SnapshotOf("m1").State.Replacement.Step)
 		})
 	}
 }
@@ -141,7 +141,7 @@ func TestReplacement_WorkerCannotStallARemovalThatHasBegun(t *testing.T) {
 		s.Put(roles.KeyReplacement, roles.Replacement{Old: s.Join("n", role), Step: roles.StepRemove, Started: true})
 		s.Publish("n", site.Facts{Kubernetes: site.KubernetesFacts{Stopped: false}})
 		s.changeCluster("n") // the only snapshot in which n is alive
-		require.Equal(t, want, s.SeenBy("m1").State.Replacement.Step, role)
+		require.Equal(t, want, s.SnapshotOf("m1").State.Replacement.Step, role)
 	}
 }
 
@@ -152,12 +152,12 @@ func TestReplacement_DeletesARevokedNodeWhoseNameIsClaimed(t *testing.T) {
 		id := s.ID(node)
 		s.Put(roles.MemberKey(id), roles.Member{ID: id, Hostname: "kiosk"})
 		s.Publish(node, site.Facts{Kubernetes: site.KubernetesFacts{NodeReady: true}})
-		for _, d := range planner.Next(s.SeenBy("m1").Input(time.Now())).Decisions {
+		for _, d := range planner.Next(s.SnapshotOf("m1").Input(time.Now())).Decisions {
 			if assigned, ok := d.(roles.AssignName); ok {
 				s.Put(roles.NameKey(assigned.ID), roles.Name{Name: assigned.Name})
 			}
 		}
-		return s.SeenBy("m1").State.Names[id]
+		return s.SnapshotOf("m1").State.Names[id]
 	}
 
 	early := claim("accomplice")

@@ -17,43 +17,43 @@ type Rollout struct {
 	Event  func(kind, what, reason string)
 	Log    *slog.Logger
 
-	watch rollout.StepTimers
-	last  time.Time // when watch was last told that time has passed
-	entry entry
+	watch    rollout.StepTimers
+	lastTick time.Time // when watch was last told that time has passed
+	ingress  ingressCheck
 }
 
 // Run makes the next decisions.
 func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if s.LeaderSince.IsZero() { // who has the office next watches anew
-		r.watch, r.last = nil, time.Time{}
+		r.watch, r.lastTick = nil, time.Time{}
 		return nil, nil
 	}
 	now := time.Now()
 	if r.watch == nil {
-		r.watch, r.last = rollout.StepTimers{}, now
-		r.entry = entry{opens: kubeletOpens, open: map[string]bool{}}
+		r.watch, r.lastTick = rollout.StepTimers{}, now
+		r.ingress = ingressCheck{probe: isKubeletReachable, wasReachable: map[string]bool{}}
 	}
 	view := s.Rollout(now)
-	var said []string
+	var warnings []string
 	if s.State.Policy.Kubernetes {
-		said = r.entry.after(ctx, s.State.Addresses, view)
+		warnings = r.ingress.verify(ctx, s.State.Addresses, view)
 	}
 	view.Timers = r.watch
-	r.watch.Advance(view, now.Sub(r.last))
-	r.last = now
-	made := rollout.Next(view)
-	if len(made) == 0 {
-		return said, nil
+	r.watch.Advance(view, now.Sub(r.lastTick))
+	r.lastTick = now
+	decisions := rollout.Next(view)
+	if len(decisions) == 0 {
+		return warnings, nil
 	}
 	if s.State.Policy.Kubernetes {
-		r.entry.before(ctx, s.State.Addresses, made)
+		r.ingress.recordBaseline(ctx, s.State.Addresses, decisions)
 	}
-	committed, err := s.CommitRollout(ctx, r.Ledger, made...)
+	committed, err := s.CommitRollout(ctx, r.Ledger, decisions...)
 	if err != nil {
 		return nil, fmt.Errorf("rollout: %w", err)
 	}
 	if committed {
-		for _, d := range made {
+		for _, d := range decisions {
 			kind := "rollout"
 			if view.State.IsAboutRequest(d) {
 				kind = "reboot"
@@ -62,5 +62,5 @@ func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 			view.State = rollout.Apply(view.State, d)
 		}
 	}
-	return said, nil
+	return warnings, nil
 }

@@ -18,10 +18,10 @@ import (
 
 func TestNobodyGetsATurnOnceTheClusterGoesBackToASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := controllertest.NewBox(t)
+		b := controllertest.NewSingleNodeSite(t)
 		time.Sleep(site.FactsSettleDelay)
 		b.Publish(func(f *site.Facts) { f.RestartRequest = rollout.RestartRequest{Kind: rollout.KindReboot} })
-		seen := b.Now()
+		seen := b.Snapshot()
 		restore := sitetest.Record(t, roles.KeyRestore, 0, roles.Restore{N: 1, Node: seen.Self, Step: roles.RestoreStarted})
 		_, err := b.Ledger.Propose(t.Context(), decisions.Txn{}.If(roles.KeyRestore, 0).Set(roles.KeyRestore, restore.Value))
 		require.NoError(t, err)
@@ -29,9 +29,9 @@ func TestNobodyGetsATurnOnceTheClusterGoesBackToASnapshot(t *testing.T) {
 		r := &Rollout{Ledger: b.Ledger, Event: func(string, string, string) {}, Log: slog.New(slog.DiscardHandler)}
 		_, err = r.Run(t.Context(), seen)
 		require.NoError(t, err)
-		require.Empty(t, b.Now().RolloutState.Leases)
-		_, err = r.Run(t.Context(), b.Now())
+		require.Empty(t, b.Snapshot().RolloutState.Leases)
+		_, err = r.Run(t.Context(), b.Snapshot())
 		require.NoError(t, err)
-		require.Empty(t, b.Now().RolloutState.Leases)
+		require.Empty(t, b.Snapshot().RolloutState.Leases)
 	})
 }

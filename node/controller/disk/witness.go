@@ -34,8 +34,8 @@ type Witness struct {
 	Path string
 	// Secret returns the one that the masters share for their witness, "" before there is one.
 	Secret func(*site.Snapshot) (string, error)
-	// Line returns the line of the site's witness including its pass, or "" while this node does not have the pass.
-	Line func(*site.Snapshot) (string, error)
+	// Spec returns the line of the site's witness including its pass, or "" while this node does not have the pass.
+	Spec func(*site.Snapshot) (string, error)
 	// Disk is this machine's, the zero value where it is not encrypted or nobody has looked yet.
 	Disk    func() unlock.Identity
 	Name    func(roles.NodeID) string
@@ -43,75 +43,75 @@ type Witness struct {
 	Log     *slog.Logger
 
 	// Only Run touches these: what it told last, when to tell it again, and why the witness did not answer.
-	told telling
-	next time.Time
-	mute error
+	lastSent witnessUpdate
+	nextSync time.Time
+	lastErr  error
 
-	mu   sync.Mutex
-	kept *hearing // nil until it is read
+	mu    sync.Mutex
+	state *witnessState // nil until it is read
 }
 
-// telling is what a master says to a witness.
-type telling struct {
-	line, secret string
+// witnessUpdate is what a master says to a witness.
+type witnessUpdate struct {
+	spec, secret string
 	disk         unlock.Identity
-	gone         []roles.NodeID
+	departed     []roles.NodeID
 }
 
-// hearing is the file.
-type hearing struct {
-	Witness string          `json:"witness,omitempty"`
-	Gone    []roles.NodeID  `json:"gone,omitempty"`
-	Self    unlock.Identity `json:"self,omitzero"`
+// witnessState is the file.
+type witnessState struct {
+	Witness  string          `json:"witness,omitempty"`
+	Departed []roles.NodeID  `json:"gone,omitempty"`
+	Self     unlock.Identity `json:"self,omitzero"`
 }
 
 const (
-	// tellEvery is how often the witness hears again what it knows. It may have lost a key, or have an old one back.
-	tellEvery = time.Hour
-	// tellSoon is the pause after it did not answer.
-	tellSoon = time.Minute
-	// tellTime is for one answer.
-	tellTime = 5 * time.Second
+	// witnessSyncInterval is how often the witness hears again what it knows. It may have lost a key, or have an old one back.
+	witnessSyncInterval = time.Hour
+	// witnessRetryInterval is the pause after it did not answer.
+	witnessRetryInterval = time.Minute
+	// witnessTimeout is for one answer.
+	witnessTimeout = 5 * time.Second
 )
 
 // Run tells the witness what is new.
 func (w *Witness) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	role := s.State.Roles[s.Self]
 	if s.State.Policy.Witness == "" || role != roles.None && !role.IsMaster() {
-		return nil, w.keep(hearing{})
+		return nil, w.save(witnessState{})
 	}
 	secret, err := w.Secret(s)
 	if err != nil || secret == "" {
 		return nil, err
 	}
-	line, err := w.Line(s)
-	if err != nil || line == "" {
+	spec, err := w.Spec(s)
+	if err != nil || spec == "" {
 		return nil, err
 	}
-	now := telling{line: line, secret: secret, disk: w.Disk(), gone: gone(s)}
-	if time.Now().Before(w.next) && (w.mute != nil || reflect.DeepEqual(now, w.told)) {
-		return w.said(now)
+	update := witnessUpdate{spec: spec, secret: secret, disk: w.Disk(), departed: departedNodes(s)}
+	if time.Now().Before(w.nextSync) && (w.lastErr != nil || reflect.DeepEqual(update, w.lastSent)) {
+		return w.warnings(update)
 	}
-	self, err := tell(ctx, now, s.Self)
-	if err != nil && w.mute == nil {
+	self, err := syncWitness(ctx, update, s.Self)
+	if err != nil && w.lastErr == nil {
 		w.Log.Info("the witness does not hear whose disks to open", "error", err)
 	}
-	if w.mute, w.next = err, time.Now().Add(tellSoon); err != nil {
-		return w.said(now)
+	if w.lastErr, w.nextSync = err, time.Now().Add(witnessRetryInterval); err != nil {
+		return w.warnings(update)
 	}
-	w.told, w.next = now, time.Now().Add(tellEvery)
-	if now.disk.Validate() != nil { // it may be read in a moment
-		kept, err := w.read()
-		if err != nil || kept.Witness != now.line {
+	w.lastSent, w.nextSync = update, time.Now().Add(witnessSyncInterval)
+	if update.disk.Validate() != nil { // it may be read in a moment
+		state, err := w.load()
+		if err != nil || state.Witness != update.spec {
 			return nil, err
 		}
-		self = kept.Self
+		self = state.Self
 	}
-	return nil, w.keep(hearing{Witness: now.line, Gone: now.gone, Self: self})
+	return nil, w.save(witnessState{Witness: update.spec, Departed: update.departed, Self: self})
 }
 
-// gone are all who left the site or were thrown out. Some may have been masters.
-func gone(s *site.Snapshot) (all []roles.NodeID) {
+// departedNodes are all who left the site or were thrown out. Some may have been masters.
+func departedNodes(s *site.Snapshot) (all []roles.NodeID) {
 	for _, prefix := range []string{roles.PrefixRemoved, roles.PrefixRevoked} {
 		for _, e := range s.View.List(prefix) {
 			all = append(all, e.Node())
@@ -121,42 +121,42 @@ func gone(s *site.Snapshot) (all []roles.NodeID) {
 	return slices.Compact(all)
 }
 
-// tell returns who the witness is to this master; the zero value where there is no disk, or the witness helps with none.
-func tell(ctx context.Context, what telling, own roles.NodeID) (self unlock.Identity, err error) {
-	place, err := witness.ParseSpec(what.line)
+// syncWitness returns who the witness is to this master; the zero value where there is no disk, or the witness helps with none.
+func syncWitness(ctx context.Context, update witnessUpdate, own roles.NodeID) (self unlock.Identity, err error) {
+	addr, err := witness.ParseSpec(update.spec)
 	if err != nil {
 		return self, err
 	}
-	all := witness.NewClient(place, nil)
+	all := witness.NewClient(addr, nil)
 	defer all.Close()
-	ask := func(of roles.NodeID, do func(context.Context, *witness.Client) error) error {
-		ctx, cancel := context.WithTimeout(ctx, tellTime)
+	call := func(of roles.NodeID, do func(context.Context, *witness.Client) error) error {
+		ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 		defer cancel()
-		key, err := hkdf.Key(sha256.New, []byte(what.secret), nil, "muster disk of "+string(of), sha256.Size)
+		key, err := hkdf.Key(sha256.New, []byte(update.secret), nil, "muster disk of "+string(of), sha256.Size)
 		if err != nil {
 			return err
 		}
 		return do(ctx, all.WithSecret(key))
 	}
-	for _, id := range what.gone {
-		if err := ask(id, func(ctx context.Context, c *witness.Client) error { return c.Delete(ctx) }); err != nil {
+	for _, id := range update.departed {
+		if err := call(id, func(ctx context.Context, c *witness.Client) error { return c.Delete(ctx) }); err != nil {
 			return self, err
 		}
 	}
-	if what.disk.Validate() != nil {
+	if update.disk.Validate() != nil {
 		return self, nil
 	}
-	err = ask(own, func(ctx context.Context, c *witness.Client) error {
-		disk, err := json.Marshal(what.disk)
+	err = call(own, func(ctx context.Context, c *witness.Client) error {
+		disk, err := json.Marshal(update.disk)
 		if err != nil {
 			return err
 		}
-		answer, err := c.EnrolDisk(ctx, disk)
+		resp, err := c.EnrolDisk(ctx, disk)
 		if errors.Is(err, witness.ErrUnlockUnsupported) {
 			return nil
 		}
 		if err == nil {
-			err = json.Unmarshal(answer, &self)
+			err = json.Unmarshal(resp, &self)
 		}
 		if err == nil {
 			err = self.Validate()
@@ -169,70 +169,70 @@ func tell(ctx context.Context, what telling, own roles.NodeID) (self unlock.Iden
 	return self, nil
 }
 
-// said is what somebody has to do when the witness does not hear of those who left.
-func (w *Witness) said(now telling) ([]string, error) {
-	kept, err := w.read()
+// warnings is what somebody has to do when the witness does not hear of those who left.
+func (w *Witness) warnings(update witnessUpdate) ([]string, error) {
+	state, err := w.load()
 	// Disks are encrypted in all of a site, or in none. Another witness has never helped them.
-	if err != nil || w.mute == nil || now.disk.Validate() != nil || kept.Witness != now.line {
+	if err != nil || w.lastErr == nil || update.disk.Validate() != nil || state.Witness != update.spec {
 		return nil, err
 	}
-	var unheard []string
-	for _, id := range now.gone {
-		if !slices.Contains(kept.Gone, id) {
-			unheard = append(unheard, w.Name(id))
+	var pending []string
+	for _, id := range update.departed {
+		if !slices.Contains(state.Departed, id) {
+			pending = append(pending, w.Name(id))
 		}
 	}
-	if unheard == nil {
+	if pending == nil {
 		return nil, nil
 	}
 	return []string{fmt.Sprintf("the witness has not heard yet that %s left the site, and would still help to open that disk: "+
-		"switch the witness on, or delete its folder (%s)", strings.Join(unheard, ", "), w.mute)}, nil
+		"switch the witness on, or delete its folder (%s)", strings.Join(pending, ", "), w.lastErr)}, nil
 }
 
-// DiskHelper is the site's witness as a neighbour of this machine's disk.
-type DiskHelper struct {
-	Line     string          // the witness that answered last, as the policy names it; "" if this node has none
+// WitnessPeer is the site's witness as a neighbour of this machine's disk.
+type WitnessPeer struct {
+	Spec     string          // the witness that answered last, as the policy names it; "" if this node has none
 	Identity unlock.Identity // the zero value if the witness does not help
 }
 
-// Helper returns what the witness answered last.
-func (w *Witness) Helper() (DiskHelper, error) {
-	kept, err := w.read()
-	return DiskHelper{Line: kept.Witness, Identity: kept.Self}, err
+// Peer returns what the witness answered last.
+func (w *Witness) Peer() (WitnessPeer, error) {
+	state, err := w.load()
+	return WitnessPeer{Spec: state.Witness, Identity: state.Self}, err
 }
 
-func (w *Witness) read() (hearing, error) {
+func (w *Witness) load() (witnessState, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.kept != nil {
-		return *w.kept, nil
+	if w.state != nil {
+		return *w.state, nil
 	}
-	var kept hearing
+	var state witnessState
 	text, err := os.ReadFile(w.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
-	} else if err == nil && json.Unmarshal(text, &kept) != nil {
-		kept = hearing{} // the witness says it again
+	} else if err == nil && json.Unmarshal(text, &state) != nil {
+		state = witnessState{} // the witness says it again
 	}
 	if err != nil {
-		return kept, fmt.Errorf("who the witness is to this machine's disk: %w", err)
+		return state, fmt.Errorf("who the witness is to this machine's disk: %w", err)
 	}
-	w.kept = &kept
-	return kept, nil
+	w.state = &state
+	return state, nil
 }
 
-func (w *Witness) keep(now hearing) error {
-	before, err := w.read()
-	if err != nil || reflect.DeepEqual(now, before) {
+func (w *Witness) save(update witnessState) error {
+	before, err := w.load()
+	if err != nil || reflect.DeepEqual(update, before) {
 		return err
 	}
-	if err := durable.WriteJSON(w.Path, now); err != nil {
+	if err := durable.WriteJSON(w.Path, update); err != nil {
 		return err
 	}
 	w.mu.Lock()
-	w.kept = &now
+	w.state = &update
 	w.mu.Unlock()
-	if !reflect.DeepEqual(now.Self, before.Self) {
+	if !reflect.DeepEqual(update.Self, before.Self) {
 		w.Changed()
 	}
 	return nil

@@ -15,10 +15,10 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// unplugged is what helps with disks, on no link.
-type unplugged struct{ *unlock.Helper }
+// offLinkHelper is what helps with disks, on no link.
+type offLinkHelper struct{ *unlock.Helper }
 
-func (unplugged) Serve(ctx context.Context, _ *slog.Logger) error {
+func (offLinkHelper) Serve(ctx context.Context, _ *slog.Logger) error {
 	<-ctx.Done()
 	return nil
 }
@@ -34,7 +34,7 @@ func startWitness(t *testing.T, dir, listen string) (line string, stop func()) {
 			Ready: func(places []witness.Spec) error { ready <- places[0].String(); return nil },
 			OpenUnlocker: func(dir string) (witness.DiskUnlocker, error) {
 				h, err := unlock.OpenHelper(dir)
-				return unplugged{h}, err
+				return offLinkHelper{h}, err
 			},
 		})
 	}()
@@ -57,7 +57,7 @@ func newMasterWithWitness(t *testing.T) *Witness {
 	return &Witness{
 		Path:    filepath.Join(t.TempDir(), "disk-witness.json"),
 		Secret:  func(*site.Snapshot) (string, error) { return "the masters'", nil },
-		Line:    func(s *site.Snapshot) (string, error) { return s.State.Policy.Witness, nil },
+		Spec:    func(s *site.Snapshot) (string, error) { return s.State.Policy.Witness, nil },
 		Disk:    func() unlock.Identity { return disk },
 		Name:    func(id roles.NodeID) string { return string(id) },
 		Changed: func() {},
@@ -77,13 +77,13 @@ func twoMasters(self roles.NodeID, line string, left ...roles.NodeID) *site.Snap
 	return s
 }
 
-// run has a master look at its site an hour later, and returns who the witness is to it.
-func (w *Witness) run(t *testing.T, s *site.Snapshot) (self unlock.Identity, waits []string) {
+// runOnce has a master look at its site an hour later, and returns who the witness is to it.
+func (w *Witness) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Identity, waits []string) {
 	t.Helper()
-	w.next = time.Time{}
+	w.nextSync = time.Time{}
 	waits, err := w.Run(t.Context(), s)
 	require.NoError(t, err)
-	helper, err := w.Helper()
+	helper, err := w.Peer()
 	require.NoError(t, err)
 	return helper.Identity, waits
 }
@@ -91,21 +91,21 @@ func (w *Witness) run(t *testing.T, s *site.Snapshot) (self unlock.Identity, wai
 func TestAWitnessHelpsEachMasterUntilItLeavesTheSite(t *testing.T) {
 	line, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
-	first, waits := one.run(t, twoMasters("n1", line))
+	first, waits := one.runOnce(t, twoMasters("n1", line))
 	require.Empty(t, waits)
 	require.NoError(t, first.Validate())
-	stolen, _ := other.run(t, twoMasters("n2", line))
+	stolen, _ := other.runOnce(t, twoMasters("n2", line))
 	require.NotEqual(t, first, stolen)
-	again, _ := one.run(t, twoMasters("n1", line))
+	again, _ := one.runOnce(t, twoMasters("n1", line))
 	require.Equal(t, first, again)
 
-	again, waits = one.run(t, twoMasters("n1", line, "n2"))
+	again, waits = one.runOnce(t, twoMasters("n1", line, "n2"))
 	require.Empty(t, waits)
 	require.Equal(t, first, again)
-	late, _ := other.run(t, twoMasters("n2", line)) // it has not heard that it was thrown out
+	late, _ := other.runOnce(t, twoMasters("n2", line)) // it has not heard that it was thrown out
 	require.NotEqual(t, stolen, late, "what its disk needs is gone for good")
-	_, _ = one.run(t, twoMasters("n1", line, "n2"))
-	last, _ := other.run(t, twoMasters("n2", line))
+	_, _ = one.runOnce(t, twoMasters("n1", line, "n2"))
+	last, _ := other.runOnce(t, twoMasters("n2", line))
 	require.NotEqual(t, late, last, "nor does that key last")
 }
 
@@ -115,25 +115,25 @@ func TestAWitnessThatIsOffHearsLaterWhoLeft(t *testing.T) {
 	place, err := witness.ParseSpec(line)
 	require.NoError(t, err)
 	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
-	self, _ := one.run(t, twoMasters("n1", line))
-	stolen, _ := other.run(t, twoMasters("n2", line))
+	self, _ := one.runOnce(t, twoMasters("n1", line))
+	stolen, _ := other.runOnce(t, twoMasters("n2", line))
 	stop()
 
 	restarted := newMasterWithWitness(t)
 	restarted.Path, restarted.Disk = one.Path, one.Disk
 	for _, w := range []*Witness{one, restarted} {
-		still, waits := w.run(t, twoMasters("n1", line))
+		still, waits := w.runOnce(t, twoMasters("n1", line))
 		require.Equal(t, self, still, "its disk goes on to need the witness")
 		require.Empty(t, waits, "who keeps the third vote says that it is away")
-		still, waits = w.run(t, twoMasters("n1", line, "n2"))
+		still, waits = w.runOnce(t, twoMasters("n1", line, "n2"))
 		require.Equal(t, self, still)
 		require.Len(t, waits, 1)
 		require.Contains(t, waits[0], "has not heard yet that n2 left the site")
 	}
 	_, _ = startWitness(t, dir, place.Address)
-	_, waits := restarted.run(t, twoMasters("n1", line, "n2"))
+	_, waits := restarted.runOnce(t, twoMasters("n1", line, "n2"))
 	require.Empty(t, waits)
-	late, _ := other.run(t, twoMasters("n2", line))
+	late, _ := other.runOnce(t, twoMasters("n2", line))
 	require.NotEqual(t, stolen, late)
 }
 
@@ -141,14 +141,14 @@ func TestADiskFollowsItsSiteToAnotherWitness(t *testing.T) {
 	first, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	second, stop := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	w := newMasterWithWitness(t)
-	before, _ := w.run(t, twoMasters("n1", first))
-	after, _ := w.run(t, twoMasters("n1", second))
+	before, _ := w.runOnce(t, twoMasters("n1", first))
+	after, _ := w.runOnce(t, twoMasters("n1", second))
 	require.NoError(t, after.Validate())
 	require.NotEqual(t, before, after)
 	stop()
-	back, _ := w.run(t, twoMasters("n1", first))
+	back, _ := w.runOnce(t, twoMasters("n1", first))
 	require.Equal(t, before, back)
-	kept, _ := w.run(t, twoMasters("n1", second))
+	kept, _ := w.runOnce(t, twoMasters("n1", second))
 	require.Equal(t, before, kept, "the new one has yet to answer")
 
 	for what, s := range map[string]*site.Snapshot{
@@ -157,8 +157,8 @@ func TestADiskFollowsItsSiteToAnotherWitness(t *testing.T) {
 			Policy: roles.Policy{Witness: first}, Roles: map[roles.NodeID]roles.Role{"n1": roles.Worker},
 		}},
 	} {
-		_, _ = w.run(t, twoMasters("n1", first))
-		none, _ := w.run(t, s)
+		_, _ = w.runOnce(t, twoMasters("n1", first))
+		none, _ := w.runOnce(t, s)
 		require.Zero(t, none, what)
 	}
 }
@@ -166,14 +166,14 @@ func TestADiskFollowsItsSiteToAnotherWitness(t *testing.T) {
 func TestAWitnessIsToldNothingTwiceAnHour(t *testing.T) {
 	line, stop := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	w := newMasterWithWitness(t)
-	_, _ = w.run(t, twoMasters("n1", line))
+	_, _ = w.runOnce(t, twoMasters("n1", line))
 	stop()
 	for range 3 { // whenever something changes in the site
 		_, err := w.Run(t.Context(), twoMasters("n1", line))
 		require.NoError(t, err)
-		require.NoError(t, w.mute)
+		require.NoError(t, w.lastErr)
 	}
 	_, err := w.Run(t.Context(), twoMasters("n1", line, "n2"))
 	require.NoError(t, err)
-	require.Error(t, w.mute, "it hears at once who left")
+	require.Error(t, w.lastErr, "it hears at once who left")
 }

@@ -27,32 +27,32 @@ func Announce(ctx context.Context, socket, digest, source string, limitRate int6
 	if err != nil {
 		return err
 	}
-	answer, err := (&http.Client{Transport: &http.Transport{DialContext: dial}}).Do(r)
-	if err == nil && answer.StatusCode != http.StatusOK {
-		err = fmt.Errorf("the agent answers %s", answer.Status)
+	resp, err := (&http.Client{Transport: &http.Transport{DialContext: dial}}).Do(r)
+	if err == nil && resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("the agent answers %s", resp.Status)
 	}
 	return err // the answer stays open, for the agent sees by it that this process lives
 }
 
-// announce has the site know of an image for as long as its caller lives.
-func (m *Members) announce(w http.ResponseWriter, r *http.Request) {
+// handleAnnounce has the site know of an image for as long as its caller lives.
+func (p *Proxy) handleAnnounce(w http.ResponseWriter, r *http.Request) {
 	var next site.NextImage
-	err := json.NewDecoder(io.LimitReader(r.Body, maxMessage)).Decode(&next)
-	if _, _, odd := what(next.Digest); err != nil || odd != nil {
+	err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&next)
+	if _, _, parseErr := parseBlobName(next.Digest); err != nil || parseErr != nil {
 		http.Error(w, "which image?", http.StatusBadRequest)
 		return
 	}
-	m.mu.Lock()
-	m.next = &next
-	m.mu.Unlock()
-	m.Changed()
+	p.mu.Lock()
+	p.next = &next
+	p.mu.Unlock()
+	p.Changed()
 	defer func() {
-		m.mu.Lock()
-		if m.next == &next { // no newer one has followed
-			m.next = nil
+		p.mu.Lock()
+		if p.next == &next { // no newer one has followed
+			p.next = nil
 		}
-		m.mu.Unlock()
-		m.Changed()
+		p.mu.Unlock()
+		p.Changed()
 	}()
 	w.WriteHeader(http.StatusOK)
 	if err := http.NewResponseController(w).Flush(); err == nil {
@@ -60,11 +60,11 @@ func (m *Members) announce(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Tell puts into this node's facts which image the site's next rollout is about.
-func (m *Members) Tell(f *site.Facts) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.next != nil {
-		f.Rollout.Next = *m.next
+// ReportFacts puts into this node's facts which image the site's next rollout is about.
+func (p *Proxy) ReportFacts(f *site.Facts) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.next != nil {
+		f.Rollout.Next = *p.next
 	}
 }

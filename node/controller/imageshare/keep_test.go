@@ -20,23 +20,23 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// cached is a cache with some of one image.
-type cached struct {
+// fakeCache is a cache with some of one image.
+type fakeCache struct {
 	digest string
 	part   bool
 	newest time.Time
 }
 
-func (c cached) HasImage(digest string) (some, whole bool) { return digest == c.digest, !c.part }
-func (c cached) LastModified() time.Time                   { return c.newest }
+func (c fakeCache) HasImage(digest string) (some, whole bool) { return digest == c.digest, !c.part }
+func (c fakeCache) LastModified() time.Time                   { return c.newest }
 
-// pair is a site as its master sees it. The other machine is a worker that is off.
-func pair(t *testing.T, target rollout.Target, own site.Facts, otherRuns string) *site.Snapshot {
+// twoNodeSite is a site as its master sees it. The other machine is a worker that is off.
+func twoNodeSite(t *testing.T, target rollout.Target, own site.Facts, otherRuns string) *site.Snapshot {
 	t.Helper()
 	var (
-		ids     []peer.ID
-		known   []*facts.Store
-		sayings []*site.FactCache
+		ids       []peer.ID
+		known     []*facts.Store
+		factCache []*site.FactCache
 	)
 	for i, f := range []site.Facts{own, {Image: otherRuns}} {
 		id := identitytest.FromSeed(t, byte(i+1))
@@ -45,7 +45,7 @@ func pair(t *testing.T, target rollout.Target, own site.Facts, otherRuns string)
 		says := site.NewFactCache(id.ID(), store, slog.New(slog.DiscardHandler))
 		f.Hostname, f.Slot = "box", "active"
 		require.NoError(t, says.Publish(f))
-		ids, known, sayings = append(ids, id.ID()), append(known, store), append(sayings, says)
+		ids, known, factCache = append(ids, id.ID()), append(known, store), append(factCache, says)
 	}
 	heard, _ := known[1].Get(ids[1]) // it has just said it
 	_, err := known[0].Merge(heard)
@@ -64,7 +64,7 @@ func pair(t *testing.T, target rollout.Target, own site.Facts, otherRuns string)
 		sitetest.Record(t, roles.RoleKey(other), 5, roles.RoleRecord{Role: roles.Worker}),
 		sitetest.Record(t, roles.KeyRollout, 6, rollout.State{Target: target}),
 	))
-	now, err := site.NewWatcher(ids[0], ledger, sayings[0], func() *membership.Membership { return nil }, true).Snapshot()
+	now, err := site.NewWatcher(ids[0], ledger, factCache[0], func() *membership.Membership { return nil }, true).Snapshot()
 	require.NoError(t, err)
 	return now
 }
@@ -102,34 +102,34 @@ func TestACacheIsKeptForAsLongAsAMachineMayNeedIt(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			held := cached{digest: v2, part: c.part, newest: time.Now().Add(-keepFor)}
+			held := fakeCache{digest: v2, part: c.part, newest: time.Now().Add(-cacheRetention)}
 			if c.fresh {
 				held.newest = time.Now()
 			}
-			free := int64(minFree)
+			free := int64(minFreeBytes)
 			if c.full {
 				free--
 			}
 			changes := 0
-			i := &Images{
-				Dir: t.TempDir(), Held: held, Changed: func() { changes++ },
-				Free: func(string) (int64, error) { return free, nil },
+			i := &Cache{
+				Dir: t.TempDir(), Store: held, Changed: func() { changes++ },
+				FreeBytes: func(string) (int64, error) { return free, nil },
 			}
 			blob := filepath.Join(i.Dir, "blobs/sha256", hexOf(nil))
 			require.NoError(t, os.MkdirAll(filepath.Dir(blob), 0o700))
 			require.NoError(t, os.WriteFile(blob, nil, 0o600))
-			now := pair(t, c.target, c.own, c.other)
+			now := twoNodeSite(t, c.target, c.own, c.other)
 			_, err := i.Run(t.Context(), now)
 			require.NoError(t, err)
 			_, err = os.Stat(blob)
 			require.Equal(t, c.kept, err == nil, "the blob is kept")
 
-			var want, said site.Facts
+			var want, msg site.Facts
 			if c.told {
 				want.Rollout.Cached, want.Rollout.Partial = v2, c.part
 			}
-			i.Tell(&said)
-			require.Equal(t, want, said)
+			i.ReportFacts(&msg)
+			require.Equal(t, want, msg)
 			require.Equal(t, c.told, changes > 0)
 		})
 	}

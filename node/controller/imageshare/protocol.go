@@ -15,8 +15,8 @@ import (
 // one a reply, and the bytes behind it as it gets them itself.
 const Protocol protocol.ID = "/muster/image/1"
 
-// Socket is in an agent's run directory. There [Members] answers the process that fetches an image.
-const Socket = "images.sock"
+// SocketName is in an agent's run directory. There [Proxy] answers the process that fetches an image.
+const SocketName = "images.sock"
 
 type request struct {
 	// Blob is a digest ("sha256:…"), or the tag of an image's signatures ("sha256-….sig").
@@ -34,22 +34,22 @@ type reply struct {
 }
 
 const (
-	maxMessage = 1 << 10 // bytes
-	// stall is for how long a member may send nothing.
-	stall = 10 * time.Second
-	// maxSmall bounds manifests and configurations: they are checked here, before anybody gets them.
-	maxSmall = 4 << 20
+	maxMessageSize = 1 << 10 // bytes
+	// stallTimeout is for how long a member may send nothing.
+	stallTimeout = 10 * time.Second
+	// maxBufferedSize bounds manifests and configurations: they are checked here, before anybody gets them.
+	maxBufferedSize = 4 << 20
 )
 
-var errRequest = errors.New("malformed request")
+var errBadRequest = errors.New("malformed request")
 
-// what reads the name of a blob. Its hex becomes a file's name.
-func what(blob string) (h v1.Hash, signatures bool, err error) {
+// parseBlobName reads the name of a blob. Its hex becomes a file's name.
+func parseBlobName(blob string) (h v1.Hash, signatures bool, err error) {
 	if h, signatures = image.ParseSignatureTag(blob); signatures {
 		return h, true, nil
 	}
 	if h, err = v1.NewHash(blob); err != nil || h.Algorithm != "sha256" {
-		return v1.Hash{}, false, fmt.Errorf("%w: %.80q is no blob", errRequest, blob)
+		return v1.Hash{}, false, fmt.Errorf("%w: %.80q is no blob", errBadRequest, blob)
 	}
 	return h, false, nil
 }

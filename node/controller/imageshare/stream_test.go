@@ -6,12 +6,14 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-// hear reads a request.
-func hear(s Stream) (r request, err error) { return r, hearInto(s, &r) }
+// readRequest reads a request.
+func readRequest(s Stream) (r request, err error) { return r, readMessage(s, &r) }
 
-func hearInto(s Stream, v any) error { return wire.ReadMessage(bufio.NewReader(s), maxMessage, v) }
+func readMessage(s Stream, v any) error {
+	return wire.ReadMessage(bufio.NewReader(s), maxMessageSize, v)
+}
 
-func say(s Stream, v any) error { return wire.WriteMessage(s, v) }
+func writeMessage(s Stream, v any) error { return wire.WriteMessage(s, v) }
 
 func write(s Stream, b []byte) error {
 	_, err := s.Write(b)

@@ -1,5 +1,5 @@
 // Package imagesource has a site told which operating system to run by others than a person on a master: by a tag in a registry
-// ([Follow]), and by the site's own Kubernetes ([Resource]). Both only ask; the coordinator's machine fetches the image,
+// ([TagFollower]), and by the site's own Kubernetes ([SiteResource]). Both only ask; the coordinator's machine fetches the image,
 // the ledger decides, and package plan says who goes first.
 //
 // People, or Flux and Argo CD, change the spec of the resource Site; its status shows what came of it. Nothing goes from

@@ -15,15 +15,15 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// fluxSays is what the library of Flux makes of a Site, and argoSays what the script of docs/rollout.md makes of it in the
+// fluxHealth is what the library of Flux makes of a Site, and argoHealth what the script of docs/rollout.md makes of it in the
 // Lua of Argo CD.
-func fluxSays(t *testing.T, site map[string]any) string {
+func fluxHealth(t *testing.T, site map[string]any) string {
 	result, err := kstatus.Compute(&unstructured.Unstructured{Object: site})
 	require.NoError(t, err)
 	return string(result.Status)
 }
 
-func argoSays(t *testing.T, site map[string]any) string {
+func argoHealth(t *testing.T, site map[string]any) string {
 	page, err := os.ReadFile("../../../docs/rollout.md")
 	require.NoError(t, err)
 	_, script, found := strings.Cut(string(page), "muster-edge.github.io_Site: |\n")
@@ -32,26 +32,26 @@ func argoSays(t *testing.T, site map[string]any) string {
 	require.True(t, found)
 	state := lua.NewState()
 	defer state.Close()
-	state.SetGlobal("obj", luaOf(state, site))
+	state.SetGlobal("obj", toLua(state, site))
 	require.NoError(t, state.DoString(script))
 	health := state.CheckTable(-1)
 	require.NotEmpty(t, health.RawGetString("message").String())
 	return health.RawGetString("status").String()
 }
 
-// luaOf is how Argo CD hands an object to a script: tables, strings, numbers.
-func luaOf(state *lua.LState, value any) lua.LValue {
+// toLua is how Argo CD hands an object to a script: tables, strings, numbers.
+func toLua(state *lua.LState, value any) lua.LValue {
 	switch v := value.(type) {
 	case map[string]any:
 		table := state.NewTable()
 		for key, item := range v {
-			table.RawSetString(key, luaOf(state, item))
+			table.RawSetString(key, toLua(state, item))
 		}
 		return table
 	case []any:
 		table := state.NewTable()
 		for _, item := range v {
-			table.Append(luaOf(state, item))
+			table.Append(toLua(state, item))
 		}
 		return table
 	case string:
@@ -67,7 +67,7 @@ func luaOf(state *lua.LState, value any) lua.LValue {
 func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
 	v7, v8 := rollout.Image{Digest: "sha256:7", Version: "v7"}, rollout.Image{Digest: "sha256:8", Version: "v8"}
 	kiosk := &rollout.Machine{ID: "kiosk", Name: "kiosk", Master: true, Alive: true, Running: v7}
-	o := object{}
+	o := siteObject{}
 	o.Metadata.UID, o.Metadata.Generation, o.Spec.Image = "u1", 2, "v8"
 	site := func(change func(*rollout.Site)) rollout.Site {
 		s := rollout.Site{Machines: []*rollout.Machine{kiosk}, Now: time.Now()}
@@ -127,20 +127,20 @@ func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
 						}
 					}
 				}
-				require.NoError(t, json.Unmarshal(definition, &d))
+				require.NoError(t, json.Unmarshal(siteCRD, &d))
 				text = []byte(`{"metadata":{"generation":2},"status":` +
 					string(d.Spec.Versions[0].Schema.Schema.Properties.Status.Default) + `}`)
 			} else {
-				said := o
-				said.Status = o.answer(c.is, c.taken, c.problem)
+				msg := o
+				msg.Status = o.buildStatus(c.is, c.taken, c.problem)
 				var err error
-				text, err = json.Marshal(said)
+				text, err = json.Marshal(msg)
 				require.NoError(t, err)
 			}
 			var seen unstructured.Unstructured
-			require.NoError(t, seen.UnmarshalJSON([]byte(`{"apiVersion":"`+group+`/v1alpha1","kind":"Site",`+string(text[1:]))))
-			require.Equal(t, c.flux, fluxSays(t, seen.Object))
-			require.Equal(t, c.argo, argoSays(t, seen.Object))
+			require.NoError(t, seen.UnmarshalJSON([]byte(`{"apiVersion":"`+apiGroup+`/v1alpha1","kind":"Site",`+string(text[1:]))))
+			require.Equal(t, c.flux, fluxHealth(t, seen.Object))
+			require.Equal(t, c.argo, argoHealth(t, seen.Object))
 		})
 	}
 }

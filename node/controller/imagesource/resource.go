@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Resource has the site follow the resource Site, while this node is the coordinator.
-type Resource struct {
+// SiteResource has the site follow the resource Site, while this node is the coordinator.
+type SiteResource struct {
 	// Kubeconfig is the file by which this machine asks its API server, Serving whether that answers.
 	Kubeconfig string
 	Serving    func() bool
@@ -25,76 +25,76 @@ type Resource struct {
 	Event  func(kind, what, reason string)
 	Log    *slog.Logger
 
-	server  server
-	next    time.Time // when to look again
-	pending attempt
+	client   siteClient
+	nextPoll time.Time // when to look again
+	pending  attempt
 }
 
 // attempt is a revision that the site is to take, which may need many tries.
 type attempt struct {
-	revision revision
-	instead  string    // the digest of the target when it was first seen
-	again    time.Time // when to try again
-	problem  string
+	revision       revision
+	previousTarget string    // the digest of the target when it was first seen
+	retryAt        time.Time // when to try again
+	lastError      string
 }
 
 const (
-	lookEvery = 15 * time.Second
-	tryAgain  = 5 * time.Minute
+	resourcePollInterval  = 15 * time.Second
+	resourceRetryInterval = 5 * time.Minute
 )
 
 // Run looks at the resource, has the site follow it, and says there what came of it.
-func (c *Resource) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+func (c *SiteResource) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if s.LeaderSince.IsZero() || !s.State.Policy.Kubernetes {
-		c.server.close()
-		c.next, c.pending = time.Time{}, attempt{}
+		c.client.close()
+		c.nextPoll, c.pending = time.Time{}, attempt{}
 		return nil, nil
 	}
-	if !c.Serving() || time.Now().Before(c.next) {
+	if !c.Serving() || time.Now().Before(c.nextPoll) {
 		return nil, nil
 	}
-	c.next = time.Now().Add(lookEvery)
-	o, there, err := c.server.read(ctx, c.Kubeconfig)
-	if err != nil || !there {
+	c.nextPoll = time.Now().Add(resourcePollInterval)
+	o, exists, err := c.client.get(ctx, c.Kubeconfig)
+	if err != nil || !exists {
 		return nil, err
 	}
-	taken := readRevision(s.RolloutState.OriginRevisions[rollout.OriginSiteResource])
-	if err := c.say(ctx, o, s, taken); err != nil {
+	applied := parseRevision(s.RolloutState.OriginRevisions[rollout.OriginSiteResource])
+	if err := c.updateStatus(ctx, o, s, applied); err != nil {
 		return nil, err
 	}
-	if o.revision() == taken || o.doubt(taken) != "" {
+	if o.revision() == applied || o.untrustedReason(applied) != "" {
 		return nil, nil
 	}
-	return nil, c.take(ctx, s, o, taken)
+	return nil, c.applySpec(ctx, s, o, applied)
 }
 
-// say writes the status if it changed.
-func (c *Resource) say(ctx context.Context, o object, s *site.Snapshot, taken revision) error {
+// updateStatus writes the status if it changed.
+func (c *SiteResource) updateStatus(ctx context.Context, o siteObject, s *site.Snapshot, applied revision) error {
 	problem := ""
-	if next := o.revision(); next == c.pending.revision && next != taken {
-		problem = c.pending.problem
+	if next := o.revision(); next == c.pending.revision && next != applied {
+		problem = c.pending.lastError
 	}
-	said := o.answer(s.Rollout(time.Now()), taken, problem)
-	if reflect.DeepEqual(said, o.Status) {
+	status := o.buildStatus(s.Rollout(time.Now()), applied, problem)
+	if reflect.DeepEqual(status, o.Status) {
 		return nil
 	}
-	return c.server.answer(ctx, said)
+	return c.client.patchStatus(ctx, status)
 }
 
-// take has the site follow what the spec says now.
-func (c *Resource) take(ctx context.Context, s *site.Snapshot, o object, taken revision) error {
+// applySpec has the site follow what the spec says now.
+func (c *SiteResource) applySpec(ctx context.Context, s *site.Snapshot, o siteObject, applied revision) error {
 	next, target := o.revision(), s.RolloutState.Target.Digest
 	if c.pending.revision != next {
-		c.pending = attempt{revision: next, instead: target}
+		c.pending = attempt{revision: next, previousTarget: target}
 	}
-	made := pause(s.RolloutState, o.Spec.Paused)
+	decisions := pauseDecisions(s.RolloutState, o.Spec.Paused)
 	// Somebody who decided something else meanwhile has spoken later than the spec.
-	if next.system == taken.system || target != c.pending.instead {
-		made = append(made, rollout.ObserveOrigin{Origin: rollout.OriginSiteResource, Revision: next.String()})
+	if next.specHash == applied.specHash || target != c.pending.previousTarget {
+		decisions = append(decisions, rollout.ObserveOrigin{Origin: rollout.OriginSiteResource, Revision: next.String()})
 	}
-	if len(made) > 0 {
-		c.next = time.Time{} // the rest follows at once
-		committed, err := s.CommitRollout(ctx, c.Ledger, made...)
+	if len(decisions) > 0 {
+		c.nextPoll = time.Time{} // the rest follows at once
+		committed, err := s.CommitRollout(ctx, c.Ledger, decisions...)
 		if err != nil {
 			return fmt.Errorf("follow the resource Site: %w", err)
 		}
@@ -103,7 +103,7 @@ func (c *Resource) take(ctx context.Context, s *site.Snapshot, o object, taken r
 		}
 		return nil
 	}
-	if time.Now().Before(c.pending.again) {
+	if time.Now().Before(c.pending.retryAt) {
 		return nil
 	}
 	wanted := rollout.Target{
@@ -117,21 +117,21 @@ func (c *Resource) take(ctx context.Context, s *site.Snapshot, o object, taken r
 	}
 	if err != nil {
 		c.Log.Warn("the site cannot take the image that its resource in Kubernetes names", "error", err)
-		c.pending.problem, c.pending.again = err.Error(), time.Now().Add(tryAgain)
+		c.pending.lastError, c.pending.retryAt = err.Error(), time.Now().Add(resourceRetryInterval)
 	}
-	c.next = time.Time{}
+	c.nextPoll = time.Time{}
 	return nil
 }
 
-// pausedHere is why the site is held when the spec says so. Who pauses it on a machine has another reason.
-const pausedHere = "the resource Site in Kubernetes says so (paused)"
+// pausedBySpecReason is why the site is held when the spec says so. Who pauses it on a machine has another reason.
+const pausedBySpecReason = "the resource Site in Kubernetes says so (paused)"
 
-func pause(now rollout.State, wanted bool) []rollout.Decision {
-	hold, held := now.Holds[""]
+func pauseDecisions(state rollout.State, wanted bool) []rollout.Decision {
+	hold, held := state.Holds[""]
 	switch {
 	case wanted && !held:
-		return []rollout.Decision{rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: pausedHere}}}
-	case !wanted && hold.Reason == pausedHere:
+		return []rollout.Decision{rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: pausedBySpecReason}}}
+	case !wanted && hold.Reason == pausedBySpecReason:
 		return []rollout.Decision{rollout.Resume{}}
 	}
 	return nil

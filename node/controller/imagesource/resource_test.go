@@ -28,14 +28,14 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// box is a site of one master.
-type box struct {
+// fixture is a site of one master.
+type fixture struct {
 	t      *testing.T
 	ledger *sitetest.Ledger
 	watch  *site.Watcher
 }
 
-func newBox(t *testing.T) *box {
+func newFixture(t *testing.T) *fixture {
 	own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:box"})
 	require.NoError(t, err)
 	store, err := facts.Open(t.TempDir(), own)
@@ -44,7 +44,7 @@ func newBox(t *testing.T) *box {
 	policy.Kubernetes = true
 	text, err := policy.MarshalJSON()
 	require.NoError(t, err)
-	b := &box{t: t, ledger: sitetest.NewLedger(self, decisions.NewView(3,
+	b := &fixture{t: t, ledger: sitetest.NewLedger(self, decisions.NewView(3,
 		sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{
 			Version: 1, Site: "5a17e", Founders: []string{self.String()}, Masters: []string{self.String()},
 			Policy: text, Range: "10.1.0.0/16", Proposer: self.String(),
@@ -53,58 +53,58 @@ func newBox(t *testing.T) *box {
 			roles.MemberRecord{Member: roles.Member{ID: site.NodeID(self), Hostname: "box"}}),
 		sitetest.Record(t, roles.RoleKey(site.NodeID(self)), 3, roles.RoleRecord{Role: roles.Master}),
 	))}
-	sayings := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
-	require.NoError(t, sayings.Publish(site.Facts{Hostname: "box", Ready: true}))
-	b.watch = site.NewWatcher(self, b.ledger, sayings, func() *membership.Membership { return nil }, true)
+	factCache := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
+	require.NoError(t, factCache.Publish(site.Facts{Hostname: "box", Ready: true}))
+	b.watch = site.NewWatcher(self, b.ledger, factCache, func() *membership.Membership { return nil }, true)
 	return b
 }
 
-func (b *box) now() *site.Snapshot {
+func (b *fixture) snapshot() *site.Snapshot {
 	b.t.Helper()
 	s, err := b.watch.Snapshot()
 	require.NoError(b.t, err)
 	return s
 }
 
-// kubernetes is an API server that keeps one Site, and who follows it.
-type kubernetes struct {
-	*box
-	*Resource
+// fakeAPIServer is an API server that keeps one Site, and who follows it.
+type fakeAPIServer struct {
+	*fixture
+	*SiteResource
 
 	defined []string // how the definition was written
-	site    *object
+	site    *siteObject
 	writes  int // of the status
 
-	started []string // images
-	away    error    // why no image can be had
-	during  func()   // runs while an image is fetched
+	started     []string // images
+	unreachable error    // why no image can be had
+	during      func()   // runs while an image is fetched
 }
 
-func newKubernetes(t *testing.T) *kubernetes {
-	b := &kubernetes{box: newBox(t)}
+func newFakeAPIServer(t *testing.T) *fakeAPIServer {
+	b := &fakeAPIServer{fixture: newFixture(t)}
 	server := httptest.NewTLSServer(b)
 	t.Cleanup(server.Close)
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	require.NoError(t, os.WriteFile(kubeconfig, kubeapitest.Kubeconfig(t, server, "secret"), 0o600))
-	b.Resource = &Resource{
+	b.SiteResource = &SiteResource{
 		Kubeconfig: kubeconfig, Serving: func() bool { return true }, Start: b.start, Ledger: b.ledger,
 		Event: func(_, _, _ string) {}, Log: slog.New(slog.DiscardHandler),
 	}
-	t.Cleanup(func() { b.server.close() })
+	t.Cleanup(func() { b.client.close() })
 	return b
 }
 
 // ServeHTTP is the API server, as far as it is asked.
-func (b *kubernetes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (b *fakeAPIServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch at := r.Method + " " + r.URL.Path; {
-	case strings.Contains(at, definitions):
+	case strings.Contains(at, crdPath):
 		b.defined = append(b.defined, r.Method)
 		if r.Method == http.MethodPost && len(b.defined) > 1 {
 			http.Error(w, "there is one", http.StatusConflict)
 		}
 	case b.site == nil:
 		http.NotFound(w, r)
-	case at == "PATCH "+path+"/status":
+	case at == "PATCH "+sitePath+"/status":
 		body, err := io.ReadAll(r.Body)
 		if err == nil {
 			err = json.Unmarshal(body, b.site)
@@ -113,7 +113,7 @@ func (b *kubernetes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		}
 		b.writes++
-	case at == "GET "+path:
+	case at == "GET "+sitePath:
 		_ = json.NewEncoder(w).Encode(b.site)
 	default:
 		http.Error(w, at, http.StatusTeapot)
@@ -121,14 +121,14 @@ func (b *kubernetes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // start is what `muster rollout start` comes to.
-func (b *kubernetes) start(ctx context.Context, asked api.RolloutRequest) error {
-	if b.away != nil {
-		return b.away
+func (b *fakeAPIServer) start(ctx context.Context, asked api.RolloutRequest) error {
+	if b.unreachable != nil {
+		return b.unreachable
 	}
 	if b.during != nil {
 		b.during()
 	}
-	s := b.now()
+	s := b.snapshot()
 	if s.RolloutState.Target.Digest != asked.ExpectedDigest {
 		return errors.New("somebody has decided something else meanwhile")
 	}
@@ -140,19 +140,19 @@ func (b *kubernetes) start(ctx context.Context, asked api.RolloutRequest) error 
 	return err
 }
 
-// says has a person give the site another target, on a machine.
-func (b *kubernetes) says(image string) {
+// status has a person give the site another target, on a machine.
+func (b *fakeAPIServer) status(image string) {
 	b.t.Helper()
-	_, err := b.now().CommitRollout(b.t.Context(), b.ledger, rollout.Start{
+	_, err := b.snapshot().CommitRollout(b.t.Context(), b.ledger, rollout.Start{
 		Target: rollout.Target{Image: rollout.Image{Digest: image, Version: image}}, Origin: "command line", Revision: image,
 	})
 	require.NoError(b.t, err)
 }
 
 // apply changes the spec as kubectl does.
-func (b *kubernetes) apply(change func(*spec)) {
+func (b *fakeAPIServer) apply(change func(*siteSpec)) {
 	if b.site == nil {
-		b.site = &object{}
+		b.site = &siteObject{}
 		b.site.Metadata.UID = "u1"
 	}
 	change(&b.site.Spec)
@@ -160,11 +160,11 @@ func (b *kubernetes) apply(change func(*spec)) {
 }
 
 // settle runs the controller until it has nothing more to do, and returns what the condition Ready says.
-func (b *kubernetes) settle() string {
+func (b *fakeAPIServer) settle() string {
 	b.t.Helper()
 	for range 5 {
-		b.next = time.Time{}
-		_, err := b.Run(b.t.Context(), b.now())
+		b.nextPoll = time.Time{}
+		_, err := b.Run(b.t.Context(), b.snapshot())
 		require.NoError(b.t, err)
 	}
 	if b.site == nil || len(b.site.Status.Conditions) == 0 {
@@ -177,11 +177,11 @@ func (b *kubernetes) settle() string {
 }
 
 func TestASiteFollowsItsResource(t *testing.T) {
-	b := newKubernetes(t)
+	b := newFakeAPIServer(t)
 	require.Empty(t, b.settle(), "nobody has made one")
 	require.Equal(t, []string{"POST"}, b.defined)
 
-	b.apply(func(s *spec) { s.Image = "v8" })
+	b.apply(func(s *siteSpec) { s.Image = "v8" })
 	require.NotEmpty(t, b.settle())
 	require.Equal(t, []string{"v8"}, b.started)
 	require.Equal(t, "v8", b.site.Status.Version)
@@ -190,88 +190,88 @@ func TestASiteFollowsItsResource(t *testing.T) {
 	b.settle()
 	require.Equal(t, writes, b.writes, "nothing changed")
 
-	b.apply(func(s *spec) { s.Paused = true })
+	b.apply(func(s *siteSpec) { s.Paused = true })
 	require.Equal(t, "False Paused", b.settle())
 	require.Equal(t, []string{"v8"}, b.started, "the image is the same")
-	b.apply(func(s *spec) { s.Paused = false })
+	b.apply(func(s *siteSpec) { s.Paused = false })
 	require.NotEqual(t, "False Paused", b.settle())
-	require.Empty(t, b.now().RolloutState.Holds)
+	require.Empty(t, b.snapshot().RolloutState.Holds)
 }
 
 // History S41: what a person decides is not taken back by what stays as it was.
 func TestAPersonIsNotOverruledByASpecThatStaysTheSame(t *testing.T) {
-	b := newKubernetes(t)
-	b.apply(func(s *spec) { s.Image = "v8" })
+	b := newFakeAPIServer(t)
+	b.apply(func(s *siteSpec) { s.Image = "v8" })
 	b.settle()
-	b.says("v7")
+	b.status("v7")
 	require.Equal(t, "False Overridden", b.settle())
-	b.apply(func(s *spec) { s.Paused = true })
+	b.apply(func(s *siteSpec) { s.Paused = true })
 	b.settle()
-	require.Equal(t, "v7", b.now().RolloutState.Target.Version)
-	b.apply(func(s *spec) { s.Image, s.Paused = "v9", false })
+	require.Equal(t, "v7", b.snapshot().RolloutState.Target.Version)
+	b.apply(func(s *siteSpec) { s.Image, s.Paused = "v9", false })
 	b.settle()
-	require.Equal(t, "v9", b.now().RolloutState.Target.Version)
+	require.Equal(t, "v9", b.snapshot().RolloutState.Target.Version)
 
-	b.during = func() { b.during = nil; b.says("v6") }
-	b.apply(func(s *spec) { s.Image = "v10" })
+	b.during = func() { b.during = nil; b.status("v6") }
+	b.apply(func(s *siteSpec) { s.Image = "v10" })
 	require.Equal(t, "False Overridden", b.settle(), "a person was faster than the registry")
-	require.Equal(t, "v6", b.now().RolloutState.Target.Version)
+	require.Equal(t, "v6", b.snapshot().RolloutState.Target.Version)
 }
 
 func TestARestoredDatastoreChangesNothing(t *testing.T) {
-	for name, restored := range map[string]func(*object){
-		"yesterday's":    func(o *object) { o.Metadata.Generation = 1 },
-		"another object": func(o *object) { o.Metadata.UID, o.Metadata.Generation = "u2", 9 },
+	for name, restored := range map[string]func(*siteObject){
+		"yesterday's":    func(o *siteObject) { o.Metadata.Generation = 1 },
+		"another object": func(o *siteObject) { o.Metadata.UID, o.Metadata.Generation = "u2", 9 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newKubernetes(t)
-			b.apply(func(s *spec) { s.Image = "v7" })
+			b := newFakeAPIServer(t)
+			b.apply(func(s *siteSpec) { s.Image = "v7" })
 			b.settle()
-			b.apply(func(s *spec) { s.Image = "v8" })
+			b.apply(func(s *siteSpec) { s.Image = "v8" })
 			b.settle()
 			b.site.Spec.Image = "v7"
 			restored(b.site)
 			require.Equal(t, "False Unconfirmed", b.settle())
-			require.Equal(t, "v8", b.now().RolloutState.Target.Version)
+			require.Equal(t, "v8", b.snapshot().RolloutState.Target.Version)
 
-			_, command, _ := strings.Cut(b.site.Status.Conditions[0].Message, insteadOf+"=")
-			b.site.Metadata.Annotations = map[string]string{insteadOf: strings.Trim(command, "`")}
+			_, command, _ := strings.Cut(b.site.Status.Conditions[0].Message, insteadOfAnnotation+"=")
+			b.site.Metadata.Annotations = map[string]string{insteadOfAnnotation: strings.Trim(command, "`")}
 			b.settle()
-			require.Equal(t, "v7", b.now().RolloutState.Target.Version)
+			require.Equal(t, "v7", b.snapshot().RolloutState.Target.Version)
 		})
 	}
-	b := newKubernetes(t)
-	b.apply(func(s *spec) { s.Image = "v7" })
+	b := newFakeAPIServer(t)
+	b.apply(func(s *siteSpec) { s.Image = "v7" })
 	b.settle()
 	b.site = nil
 	b.settle()
-	require.Equal(t, "v7", b.now().RolloutState.Target.Version, "to delete it changes nothing")
+	require.Equal(t, "v7", b.snapshot().RolloutState.Target.Version, "to delete it changes nothing")
 }
 
 func TestAnImageThatCannotBeHadIsTriedAgain(t *testing.T) {
-	b := newKubernetes(t)
-	b.away = errors.New("the registry does not answer")
-	b.apply(func(s *spec) { s.Image = "v8" })
+	b := newFakeAPIServer(t)
+	b.unreachable = errors.New("the registry does not answer")
+	b.apply(func(s *siteSpec) { s.Image = "v8" })
 	require.Equal(t, "False ImageUnavailable", b.settle())
 	require.Contains(t, b.site.Status.Conditions[0].Message, "the registry does not answer")
-	b.away = nil
+	b.unreachable = nil
 	b.settle()
 	require.Empty(t, b.started, "not at once")
-	b.pending.again = time.Time{}
+	b.pending.retryAt = time.Time{}
 	b.settle()
 	require.Equal(t, []string{"v8"}, b.started)
 }
 
 func TestAnEarlierDefinitionIsChanged(t *testing.T) {
-	b := newKubernetes(t)
+	b := newFakeAPIServer(t)
 	b.defined = []string{"POST"} // by the coordinator before
 	b.settle()
 	require.Equal(t, []string{"POST", "POST", "PATCH"}, b.defined)
-	require.True(t, json.Valid(definition))
+	require.True(t, json.Valid(siteCRD))
 }
 
 func TestOnlyTheCoordinatorAsks(t *testing.T) {
-	b := newKubernetes(t)
+	b := newFakeAPIServer(t)
 	b.ledger.NoQuorum = true
 	b.settle()
 	require.Empty(t, b.defined)

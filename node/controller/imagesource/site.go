@@ -11,33 +11,33 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// object is a Site as the API server returns it.
-type object struct {
+// siteObject is a Site as the API server returns it.
+type siteObject struct {
 	Metadata struct {
 		UID         string            `json:"uid"`
 		Generation  int64             `json:"generation"`
 		Annotations map[string]string `json:"annotations"`
 	} `json:"metadata"`
-	Spec   spec   `json:"spec"`
-	Status status `json:"status"`
+	Spec   siteSpec   `json:"spec"`
+	Status siteStatus `json:"status"`
 }
 
-// spec is what people want.
-type spec struct {
+// siteSpec is what people want.
+type siteSpec struct {
 	Image  string `json:"image"`
 	Paused bool   `json:"paused"`
 	Window string `json:"window"`
 }
 
-// status is what came of it. Its fields are always there: what a merge patch leaves out stays as it was.
-type status struct {
-	ObservedGeneration int64       `json:"observedGeneration"`
-	Version            string      `json:"version"`
-	Nodes              []node      `json:"nodes"`
-	Conditions         []condition `json:"conditions"`
+// siteStatus is what came of it. Its fields are always there: what a merge patch leaves out stays as it was.
+type siteStatus struct {
+	ObservedGeneration int64        `json:"observedGeneration"`
+	Version            string       `json:"version"`
+	Nodes              []nodeStatus `json:"nodes"`
+	Conditions         []condition  `json:"conditions"`
 }
 
-type node struct {
+type nodeStatus struct {
 	Name    string       `json:"name"`
 	Version string       `json:"version"` // of the image that it runs
 	Step    rollout.Step `json:"step"`
@@ -58,48 +58,48 @@ type condition struct {
 type revision struct {
 	uid        string
 	generation int64
-	system     string // tells whether another operating system is wanted than before
+	specHash   string // tells whether another operating system is wanted than before
 }
 
-func (o object) revision() revision {
-	system := sha256.Sum256([]byte(o.Spec.Image + "\n" + o.Spec.Window))
-	return revision{o.Metadata.UID, o.Metadata.Generation, hex.EncodeToString(system[:4])}
+func (o siteObject) revision() revision {
+	sum := sha256.Sum256([]byte(o.Spec.Image + "\n" + o.Spec.Window))
+	return revision{o.Metadata.UID, o.Metadata.Generation, hex.EncodeToString(sum[:4])}
 }
 
-func (r revision) String() string { return fmt.Sprintf("%s/%d/%s", r.uid, r.generation, r.system) }
+func (r revision) String() string { return fmt.Sprintf("%s/%d/%s", r.uid, r.generation, r.specHash) }
 
-// readRevision returns the zero revision for "": the site has taken none.
-func readRevision(text string) (r revision) {
+// parseRevision returns the zero revision for "": the site has taken none.
+func parseRevision(text string) (r revision) {
 	parts := strings.Split(text, "/")
 	if len(parts) != 3 {
 		return r
 	}
-	r.uid, r.system = parts[0], parts[2]
+	r.uid, r.specHash = parts[0], parts[2]
 	r.generation, _ = strconv.ParseInt(parts[1], 10, 64) // we wrote it
 	return r
 }
 
-// insteadOf is the annotation by which a person has the site follow an object that it would not trust. Its value is what
+// insteadOfAnnotation is the annotation by which a person has the site follow an object that it would not trust. Its value is what
 // the site has taken last, which no backup from before can know.
-const insteadOf = group + "/instead-of"
+const insteadOfAnnotation = apiGroup + "/instead-of"
 
-// doubt says why the site does not follow an object, "" if it does.
-func (o object) doubt(taken revision) string {
+// untrustedReason says why the site does not follow an object, "" if it does.
+func (o siteObject) untrustedReason(applied revision) string {
 	now := o.revision()
 	switch {
-	case taken == revision{}, o.Metadata.Annotations[insteadOf] == taken.String():
+	case applied == revision{}, o.Metadata.Annotations[insteadOfAnnotation] == applied.String():
 		return ""
-	case now.uid != taken.uid:
-		return "this is not the object that the site has followed; " + confirm(taken)
-	case now.generation < taken.generation:
+	case now.uid != applied.uid:
+		return "this is not the object that the site has followed; " + confirmHint(applied)
+	case now.generation < applied.generation:
 		return fmt.Sprintf("the site has followed generation %d of this object already: the datastore was restored; %s",
-			taken.generation, confirm(taken))
+			applied.generation, confirmHint(applied))
 	}
 	return ""
 }
 
-func confirm(taken revision) string {
-	return fmt.Sprintf("if it is to follow it, say `kubectl annotate site %s --overwrite %s=%s`", name, insteadOf, taken)
+func confirmHint(applied revision) string {
+	return fmt.Sprintf("if it is to follow it, say `kubectl annotate site %s --overwrite %s=%s`", siteName, insteadOfAnnotation, applied)
 }
 
 // Reasons of conditions.
@@ -109,27 +109,27 @@ const (
 	reasonUnavailable = "ImageUnavailable"
 )
 
-// answer is the status that tells where the site is. problem says why the image could not be taken so far.
-func (o object) answer(site rollout.Site, taken revision, problem string) status {
+// buildStatus is the status that tells where the site is. problem says why the image could not be taken so far.
+func (o siteObject) buildStatus(site rollout.Site, applied revision, problem string) siteStatus {
 	report := rollout.Status(site)
-	said := status{
-		ObservedGeneration: o.Metadata.Generation, Version: site.State.Target.Version, Nodes: []node{},
+	status := siteStatus{
+		ObservedGeneration: o.Metadata.Generation, Version: site.State.Target.Version, Nodes: []nodeStatus{},
 	}
 	for i, at := range report.Machines {
 		m := site.Machines[i]
-		said.Nodes = append(said.Nodes, node{m.Name, m.Running.Version, at.Step, at.Reason})
+		status.Nodes = append(status.Nodes, nodeStatus{m.Name, m.Running.Version, at.Step, at.Reason})
 	}
-	past := site.State.History
+	history := site.State.History
 	ready, reconciling, stalled := "False", "False", "False"
 	reason, message := strings.ToUpper(string(report.Phase[:1]))+string(report.Phase[1:]), report.Reason
-	switch doubt := o.doubt(taken); {
-	case doubt != "":
-		stalled, reason, message = "True", reasonUnconfirmed, doubt
+	switch untrusted := o.untrustedReason(applied); {
+	case untrusted != "":
+		stalled, reason, message = "True", reasonUnconfirmed, untrusted
 	case problem != "":
 		reconciling, reason, message = "True", reasonUnavailable, problem
-	case o.revision() != taken:
+	case o.revision() != applied:
 		reconciling, reason, message = "True", "Checking", "the coordinator fetches the image and checks it"
-	case len(past) == 0 || past[len(past)-1].Origin != rollout.OriginSiteResource:
+	case len(history) == 0 || history[len(history)-1].Origin != rollout.OriginSiteResource:
 		reason = reasonOverridden
 		message = "somebody has decided something else since this spec was changed; another image or window there counts again"
 	case report.Phase == rollout.PhaseDone:
@@ -140,18 +140,18 @@ func (o object) answer(site rollout.Site, taken revision, problem string) status
 		reconciling = "True"
 	}
 	for _, c := range []struct{ kind, is string }{{"Ready", ready}, {"Reconciling", reconciling}, {"Stalled", stalled}} {
-		said.Conditions = append(said.Conditions, condition{
+		status.Conditions = append(status.Conditions, condition{
 			Type: c.kind, Status: c.is, Reason: reason, Message: message, ObservedGeneration: o.Metadata.Generation,
-			LastTransitionTime: o.Status.since(c.kind, c.is, site.Now),
+			LastTransitionTime: o.Status.transitionTime(c.kind, c.is, site.Now),
 		})
 	}
-	return said
+	return status
 }
 
-// since returns when a condition became what it is.
-func (s status) since(kind, is string, now time.Time) string {
+// transitionTime returns when a condition became what it is.
+func (s siteStatus) transitionTime(kind, value string, now time.Time) string {
 	for _, c := range s.Conditions {
-		if c.Type == kind && c.Status == is {
+		if c.Type == kind && c.Status == value {
 			return c.LastTransitionTime
 		}
 	}

@@ -16,20 +16,20 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger"
 )
 
-// Data is what this disk holds of Kubernetes. It carries out what becomes of that (see fateOf), and keeps the note which
+// DataManager is what this disk holds of Kubernetes. It carries out what becomes of that (see nextAction), and keeps the note which
 // says what the data is of.
-type Data struct {
+type DataManager struct {
 	StateDir string
 	Distro   k3s.Distro
 	Ledger   DataLedger
 	// Etcd is what this node's etcd last said of its members.
 	Etcd  func() []site.EtcdFacts
-	Event func(kind, what, reason string)
+	Event func(kind, event, reason string)
 	Log   *slog.Logger
 
-	alone       string // the etcd member that this node's etcd was made to go on without
-	flushed     bool   // what K3s wrote until it was Ready, in this life
-	keysFlushed bool   // the keys of a master's K3s, in this life
+	resetWithout string // the etcd member that this node's etcd was made to go on without
+	flushed      bool   // what K3s wrote until it was Ready, in this life
+	keysFlushed  bool   // the keys of a master's K3s, in this life
 }
 
 // DataLedger knows what became of the site's ledger; *ledger.Ledger does.
@@ -38,73 +38,73 @@ type DataLedger interface {
 	Site() ledger.Site
 }
 
-func (d *Data) note() string { return filepath.Join(d.StateDir, NoteFile) }
+func (d *DataManager) markerPath() string { return filepath.Join(d.StateDir, DataMarkerFile) }
 
-// carryOut does to K3s and its data what was decided, and notes what the data is of from then on.
-func (d *Data) carryOut(ctx context.Context, s *site.Snapshot, f fate, spec k3s.Spec) error {
-	what := ""
-	switch f.do {
-	case stops, departs:
-		d.Log.Warn("K3s is stopped", "reason", f.why)
+// apply does to K3s and its data what was decided, and notes what the data is of from then on.
+func (d *DataManager) apply(ctx context.Context, s *site.Snapshot, act action, spec k3s.Spec) error {
+	event := ""
+	switch act.kind {
+	case actionStop, actionDrainAndStop:
+		d.Log.Warn("K3s is stopped", "reason", act.reason)
 		return d.Distro.Stop(ctx)
-	case copies:
-		d.Log.Warn("K3s is stopped", "reason", f.why)
-		one := snapshot.Snapshot{K3s: d.Distro.State().Version, Reason: "before " + f.why, Keep: true}
+	case actionBackUpAndStop:
+		d.Log.Warn("K3s is stopped", "reason", act.reason)
+		one := snapshot.Snapshot{K3s: d.Distro.State().Version, Reason: "before " + act.reason, Keep: true}
 		if _, err := d.Distro.Copy(ctx, one); err != nil {
 			d.Log.Warn("no snapshot of the datastore was taken", "error", err)
 			return d.Distro.Stop(ctx)
 		}
 		return nil
-	case wipes:
-		kept, err := d.Distro.Wipe(ctx, f.returns)
+	case actionWipe:
+		backupDir, err := d.Distro.Wipe(ctx, act.rejoins)
 		if err != nil {
 			return fmt.Errorf("wipe this node's Kubernetes data: %w", err)
 		}
 		d.keysFlushed = false
-		what = "data wiped"
-		if kept != "" {
-			f.why += "; what may still be of worth is in " + kept
+		event = "data wiped"
+		if backupDir != "" {
+			act.reason += "; what may still be of worth is in " + backupDir
 		}
-		d.Log.Warn("Kubernetes data wiped", "reason", f.why)
-	case forgets:
+		d.Log.Warn("Kubernetes data wiped", "reason", act.reason)
+	case actionRestart:
 		if err := d.Distro.Stop(ctx); err != nil {
 			return err
 		}
-		what = "K3s started again"
-	case resets, restores:
-		if err := d.beginEtcdAnew(ctx, f, spec); err != nil {
+		event = "K3s started again"
+	case actionResetEtcd, actionRestore:
+		if err := d.resetEtcd(ctx, act, spec); err != nil {
 			return err
 		}
-		if r := s.State.Replacement; r != nil && f.do == resets {
-			d.alone = r.EtcdMember
+		if r := s.State.Replacement; r != nil && act.kind == actionResetEtcd {
+			d.resetWithout = r.EtcdMember
 		}
-		if what = "etcd reset to this node alone"; f.do == restores {
-			what = "datastore taken from the snapshot"
+		if event = "etcd reset to this node alone"; act.kind == actionRestore {
+			event = "datastore taken from the snapshot"
 		}
-		d.Log.Warn("this node's etcd goes on alone", "reason", f.why)
+		d.Log.Warn("this node's etcd goes on alone", "reason", act.reason)
 	}
-	if err := KeepNote(d.note(), f.note); err != nil {
+	if err := WriteDataMarker(d.markerPath(), act.marker); err != nil {
 		return err
 	}
-	if what != "" {
-		d.Event("kubernetes", what, f.why)
+	if event != "" {
+		d.Event("kubernetes", event, act.reason)
 	}
 	return nil
 }
 
-// beginEtcdAnew makes this node the only member of its etcd, at whatever address it has then. The former address and the
+// resetEtcd makes this node the only member of its etcd, at whatever address it has then. The former address and the
 // former members are forgotten.
-func (d *Data) beginEtcdAnew(ctx context.Context, f fate, spec k3s.Spec) error {
-	noted, err := ReadNote(d.note())
+func (d *DataManager) resetEtcd(ctx context.Context, act action, spec k3s.Spec) error {
+	marker, err := ReadDataMarker(d.markerPath())
 	if err != nil {
 		return err
 	}
-	noted.Address = netip.Addr{}
-	if err := KeepNote(d.note(), noted); err != nil {
+	marker.Address = netip.Addr{}
+	if err := WriteDataMarker(d.markerPath(), marker); err != nil {
 		return err
 	}
-	if f.do == restores {
-		err = d.Distro.Restore(ctx, spec, f.why)
+	if act.kind == actionRestore {
+		err = d.Distro.Restore(ctx, spec, act.reason)
 	} else {
 		spec.Join = ""
 		err = d.Distro.ResetCluster(ctx, spec)
@@ -120,7 +120,7 @@ func (d *Data) beginEtcdAnew(ctx context.Context, f fate, spec k3s.Spec) error {
 
 // flushKeys has the keys of a server on the disk before etcd counts on it: a power cut that took them would leave the
 // others without a majority, and it waiting for them.
-func (d *Data) flushKeys(now k3s.State) error {
+func (d *DataManager) flushKeys(now k3s.State) error {
 	if now.CAHash == "" || d.keysFlushed {
 		return nil
 	}
@@ -129,57 +129,57 @@ func (d *Data) flushKeys(now k3s.State) error {
 	return err
 }
 
-// ready has on the disk what others count on once K3s is Ready, and notes the address that
+// markReady has on the disk what others count on once K3s is Ready, and notes the address that
 // Kubernetes knows this node by.
-func (d *Data) ready(note Note, address netip.Addr) error {
-	if !d.flushed || note.Address != address {
+func (d *DataManager) markReady(marker DataMarker, address netip.Addr) error {
+	if !d.flushed || marker.Address != address {
 		if err := d.Distro.Flush(); err != nil {
 			return err
 		}
 		d.flushed = true
 	}
-	note.Address = address
-	return KeepNote(d.note(), note)
+	marker.Address = address
+	return WriteDataMarker(d.markerPath(), marker)
 }
 
-// Disown stops K3s, which would go on in a mesh that is gone, and notes that its data is of a site which has ended.
-func (d *Data) Disown(ctx context.Context, site string) error {
+// Detach stops K3s, which would go on in a mesh that is gone, and notes that its data is of a site which has ended.
+func (d *DataManager) Detach(ctx context.Context, site string) error {
 	if err := d.Distro.Stop(ctx); err != nil {
 		return fmt.Errorf("stop K3s: %w", err)
 	}
-	noted, err := ReadNote(d.note())
-	if err != nil || noted.Epoch == 0 {
+	marker, err := ReadDataMarker(d.markerPath())
+	if err != nil || marker.Epoch == 0 {
 		return err
 	}
-	noted.Site = site
-	if err := durable.WriteJSON(d.note(), noted); err != nil {
+	marker.Site = site
+	if err := durable.WriteJSON(d.markerPath(), marker); err != nil {
 		return fmt.Errorf("note whose Kubernetes data is here: %w", err)
 	}
 	return nil
 }
 
-// leaveEnded sets aside what is here of the cluster of a site that has ended.
-func (d *Data) leaveEnded(ctx context.Context) error {
-	noted, err := ReadNote(d.note())
-	if err != nil || noted.Site == "" || noted.Site == d.Ledger.Site().ID {
+// archiveMergedSiteData sets aside what is here of the cluster of a site that has ended.
+func (d *DataManager) archiveMergedSiteData(ctx context.Context) error {
+	marker, err := ReadDataMarker(d.markerPath())
+	if err != nil || marker.Site == "" || marker.Site == d.Ledger.Site().ID {
 		return err
 	}
-	data, volumes, err := SetAside(ctx, d.Distro)
+	data, volumes, err := ArchiveData(ctx, d.Distro)
 	if err == nil {
-		err = os.Remove(d.note())
+		err = os.Remove(d.markerPath())
 	}
 	if err != nil {
-		return fmt.Errorf("leave the cluster of site %s: %w", noted.Site, err)
+		return fmt.Errorf("leave the cluster of site %s: %w", marker.Site, err)
 	}
-	why := "it was of site " + noted.Site + ", which has ended"
-	d.Log.Warn("Kubernetes data set aside", "reason", why, "path", data, "volumes", volumes)
-	d.Event("kubernetes", "data set aside", why)
+	reason := "it was of site " + marker.Site + ", which has ended"
+	d.Log.Warn("Kubernetes data set aside", "reason", reason, "path", data, "volumes", volumes)
+	d.Event("kubernetes", "data set aside", reason)
 	return nil
 }
 
-// SetAside takes this node out of its cluster without deleting anything of a person's, and returns where
+// ArchiveData takes this node out of its cluster without deleting anything of a person's, and returns where
 // datastore and local volumes are now, "" where there were none.
-func SetAside(ctx context.Context, distro k3s.Distro) (data, volumes string, err error) {
+func ArchiveData(ctx context.Context, distro k3s.Distro) (data, volumes string, err error) {
 	if err = distro.Stop(ctx); err == nil {
 		data, err = k3s.SetAside()
 	}

@@ -19,18 +19,18 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-// etcdPause is the least time between two looks at etcd, however much changes.
-const etcdPause = 4 * time.Second
+// etcdPollInterval is the least time between two looks at etcd, however much changes.
+const etcdPollInterval = 4 * time.Second
 
 const (
-	// roomPause is between two tries to make room in a full etcd. One takes seconds, in which it answers nothing.
-	roomPause = 2 * time.Minute
-	// roomTold is how often people are told at most, for etcd may fill up again and again.
-	roomTold = 6 * time.Hour
+	// defragInterval is between two tries to make room in a full etcd. One takes seconds, in which it answers nothing.
+	defragInterval = 2 * time.Minute
+	// defragEventInterval is how often people are told at most, for etcd may fill up again and again.
+	defragEventInterval = 6 * time.Hour
 )
 
-// Etcd keeps what this master's etcd says of its members, for its facts, and makes room in it when it is full.
-type Etcd struct {
+// EtcdMonitor keeps what this master's etcd says of its members, for its facts, and makes room in it when it is full.
+type EtcdMonitor struct {
 	Dir     string // the state directory
 	Cluster interface {
 		Members(ctx context.Context) ([]admin.EtcdMember, error)
@@ -41,72 +41,72 @@ type Etcd struct {
 	Event   func(kind, what, reason string)
 	Log     *slog.Logger
 
-	looked, cleared, told time.Time
-	seen                  atomic.Value // []site.EtcdFacts
+	lastPoll, lastDefrag, lastEvent time.Time
+	members                         atomic.Value // []site.EtcdFacts
 }
 
-// Seen is what this master's etcd last said of its members.
-func (e *Etcd) Seen() []site.EtcdFacts {
-	seen, _ := e.seen.Load().([]site.EtcdFacts)
-	return seen
+// Members is what this master's etcd last said of its members.
+func (e *EtcdMonitor) Members() []site.EtcdFacts {
+	members, _ := e.members.Load().([]site.EtcdFacts)
+	return members
 }
 
 // Run asks etcd, which takes a moment, and not at each change.
-func (e *Etcd) Run(ctx context.Context, s *site.Snapshot) (_ []string, err error) {
-	var seen []site.EtcdFacts
+func (e *EtcdMonitor) Run(ctx context.Context, s *site.Snapshot) (_ []string, err error) {
+	var members []site.EtcdFacts
 	if s.State.Roles[s.Self].IsMaster() && s.State.Policy.UsesEtcd() {
-		if time.Since(e.looked) < etcdPause {
+		if time.Since(e.lastPoll) < etcdPollInterval {
 			return nil, nil
 		}
-		e.looked = time.Now()
+		e.lastPoll = time.Now()
 		// An etcd that K3s fills from SQLite answers, too. Nobody may join it yet.
-		fills := false
+		migrating := false
 		if s.State.IsMigratingToEtcd() {
-			fills, err = k3s.KeepsSQLite()
+			migrating, err = k3s.KeepsSQLite()
 		}
-		if !fills && err == nil {
-			seen, err = e.look(ctx, s)
+		if !migrating && err == nil {
+			members, err = e.poll(ctx, s)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	changed := !slices.Equal(e.Seen(), seen)
-	if e.seen.Store(seen); changed {
+	changed := !slices.Equal(e.Members(), members)
+	if e.members.Store(members); changed {
 		e.Changed()
 	}
-	full := slices.ContainsFunc(seen, func(m site.EtcdFacts) bool { return m.Full && m.Reachable })
-	if !full || !e.cleared.IsZero() && time.Since(e.cleared) < roomPause {
+	full := slices.ContainsFunc(members, func(m site.EtcdFacts) bool { return m.Full && m.Reachable })
+	if !full || !e.lastDefrag.IsZero() && time.Since(e.lastDefrag) < defragInterval {
 		return nil, nil
 	}
-	again := !e.cleared.IsZero() && time.Since(e.cleared) < 2*roomPause
-	if e.told.IsZero() || time.Since(e.told) >= roomTold {
-		e.told = time.Now()
+	again := !e.lastDefrag.IsZero() && time.Since(e.lastDefrag) < 2*defragInterval
+	if e.lastEvent.IsZero() || time.Since(e.lastEvent) >= defragEventInterval {
+		e.lastEvent = time.Now()
 		e.Event("etcd", "etcd is full, and gives back what old revisions take", "")
 	}
 	err = e.Cluster.MakeRoom(ctx, again)
-	e.cleared = time.Now() // a slow disk needs minutes
+	e.lastDefrag = time.Now() // a slow disk needs minutes
 	return nil, err
 }
 
-// look returns what this master's etcd says, or else what it said last, from
+// poll returns what this master's etcd says, or else what it said last, from
 // disk: without a majority etcd does not even list its members once it was started
 // again, and who they were is what the site has to know then (history S16).
-func (e *Etcd) look(ctx context.Context, s *site.Snapshot) ([]site.EtcdFacts, error) {
-	of, err := ReadNote(filepath.Join(e.Dir, NoteFile))
-	if err != nil || of.Epoch == 0 {
+func (e *EtcdMonitor) poll(ctx context.Context, s *site.Snapshot) ([]site.EtcdFacts, error) {
+	marker, err := ReadDataMarker(filepath.Join(e.Dir, DataMarkerFile))
+	if err != nil || marker.Epoch == 0 {
 		return nil, err
 	}
 	if e.Running() {
-		members, err := e.Cluster.Members(ctx)
+		listed, err := e.Cluster.Members(ctx)
 		switch {
-		case err == nil && len(members) > 0:
-			seen := etcdFacts(members)
-			note := etcdNote{Of: of, Members: silent(seen)}
-			if hasAll(s, seen) {
-				note.HadAll = time.Now()
+		case err == nil && len(listed) > 0:
+			members := etcdFacts(listed)
+			record := etcdRecord{Marker: marker, Members: markUnreachable(members)}
+			if isInSync(s, members) {
+				record.LastInSync = time.Now()
 			}
-			return seen, keepEtcd(filepath.Join(e.Dir, EtcdFile), note)
+			return members, writeEtcdRecord(filepath.Join(e.Dir, EtcdFile), record)
 		case errors.Is(err, admin.ErrNoEtcd):
 			return nil, nil
 		default:
@@ -114,76 +114,76 @@ func (e *Etcd) look(ctx context.Context, s *site.Snapshot) ([]site.EtcdFacts, er
 			e.Log.Debug("look at etcd", "error", err)
 		}
 	}
-	return readEtcd(filepath.Join(e.Dir, EtcdFile), of).Members, nil
+	return readEtcdRecord(filepath.Join(e.Dir, EtcdFile), marker).Members, nil
 }
 
-// hasAll tells whether this master's etcd has what the others have: it votes, it knows a leader, and no other one goes on
+// isInSync tells whether this master's etcd has what the others have: it votes, it knows a leader, and no other one goes on
 // without it.
-func hasAll(s *site.Snapshot, seen []site.EtcdFacts) bool {
+func isInSync(s *site.Snapshot, members []site.EtcdFacts) bool {
 	own := s.EtcdHost(s.Self).String()
 	return !s.IsLagging(s.Self) &&
-		slices.ContainsFunc(seen, func(e site.EtcdFacts) bool { return e.Host == own && e.Reachable && !e.Learner })
+		slices.ContainsFunc(members, func(e site.EtcdFacts) bool { return e.Host == own && e.Reachable && !e.Learner })
 }
 
 // EtcdFile, in the state directory, says who was in this node's etcd when it last
 // answered.
 const EtcdFile = "etcd.json"
 
-type etcdNote struct {
-	Of      Note             `json:"of"` // the data that the etcd had
+type etcdRecord struct {
+	Marker  DataMarker       `json:"of"` // the data that the etcd had
 	Members []site.EtcdFacts `json:"members"`
-	// HadAll is when this master's etcd last had what the others had, to hadAllEvery.
-	HadAll time.Time `json:"had_all,omitzero"`
+	// LastInSync is when this master's etcd last had what the others had, to inSyncResolution.
+	LastInSync time.Time `json:"had_all,omitzero"`
 }
 
-const hadAllEvery = time.Minute
+const inSyncResolution = time.Minute
 
-// EtcdHadAll returns when the etcd whose data is on this master's disk last had what the others had, the zero time if that
+// EtcdLastInSync returns when the etcd whose data is on this master's disk last had what the others had, the zero time if that
 // is not known. Whoever goes on with that data goes back to then.
-func EtcdHadAll(stateDir string) time.Time {
-	of, err := ReadNote(filepath.Join(stateDir, NoteFile))
+func EtcdLastInSync(stateDir string) time.Time {
+	marker, err := ReadDataMarker(filepath.Join(stateDir, DataMarkerFile))
 	if err != nil {
 		return time.Time{}
 	}
-	return readEtcd(filepath.Join(stateDir, EtcdFile), of).HadAll
+	return readEtcdRecord(filepath.Join(stateDir, EtcdFile), marker).LastInSync
 }
 
-func keepEtcd(path string, note etcdNote) error {
-	last := readEtcd(path, note.Of)
-	if note.HadAll.IsZero() || note.HadAll.Sub(last.HadAll).Abs() < hadAllEvery {
-		note.HadAll = last.HadAll
+func writeEtcdRecord(path string, record etcdRecord) error {
+	last := readEtcdRecord(path, record.Marker)
+	if record.LastInSync.IsZero() || record.LastInSync.Sub(last.LastInSync).Abs() < inSyncResolution {
+		record.LastInSync = last.LastInSync
 	}
-	if slices.Equal(last.Members, note.Members) && note.HadAll.Equal(last.HadAll) {
+	if slices.Equal(last.Members, record.Members) && record.LastInSync.Equal(last.LastInSync) {
 		return nil
 	}
-	if err := durable.WriteJSON(path, note); err != nil {
+	if err := durable.WriteJSON(path, record); err != nil {
 		return fmt.Errorf("note the members of etcd: %w", err)
 	}
 	return nil
 }
 
-// readEtcd returns what was noted for that data. What cannot be read says nothing.
-func readEtcd(path string, of Note) (note etcdNote) {
+// readEtcdRecord returns what was noted for that data. What cannot be read says nothing.
+func readEtcdRecord(path string, marker DataMarker) (record etcdRecord) {
 	text, err := os.ReadFile(path)
-	if err != nil || json.Unmarshal(text, &note) != nil || !note.Of.Same(of) {
-		return etcdNote{}
+	if err != nil || json.Unmarshal(text, &record) != nil || !record.Marker.SameData(marker) {
+		return etcdRecord{}
 	}
-	note.Members = note.Members[:min(len(note.Members), site.MaxEtcdFacts)]
-	return note
+	record.Members = record.Members[:min(len(record.Members), site.MaxEtcdFacts)]
+	return record
 }
 
-// silent is a list of members of which none answers.
-func silent(seen []site.EtcdFacts) []site.EtcdFacts {
-	all := slices.Clone(seen)
+// markUnreachable is a list of members of which none answers.
+func markUnreachable(members []site.EtcdFacts) []site.EtcdFacts {
+	all := slices.Clone(members)
 	for i := range all {
 		all[i].Reachable = false
 	}
 	return all
 }
 
-func etcdFacts(members []admin.EtcdMember) []site.EtcdFacts {
+func etcdFacts(listed []admin.EtcdMember) []site.EtcdFacts {
 	var all []site.EtcdFacts
-	for _, member := range members {
+	for _, member := range listed {
 		all = append(all, site.EtcdFacts{
 			ID: member.Hex(), Host: member.Host, Name: member.Name, Learner: member.Learner,
 			Reachable: member.Reachable, Full: member.Full,
@@ -193,10 +193,10 @@ func etcdFacts(members []admin.EtcdMember) []site.EtcdFacts {
 	return all[:min(len(all), site.MaxEtcdFacts)]
 }
 
-// AllOfEtcd tells whether a lost member and one other were all that voted in an etcd
+// IsSoleSurvivor tells whether a lost member and one other were all that voted in an etcd
 // that has no leader.
-func AllOfEtcd(seen []site.EtcdFacts, lost string) bool {
-	there := func(e site.EtcdFacts) bool { return e.Reachable }
-	return site.CountEtcdVoters(seen) == 2 && !slices.ContainsFunc(seen, there) &&
-		slices.ContainsFunc(seen, func(e site.EtcdFacts) bool { return e.ID == lost && !e.Learner })
+func IsSoleSurvivor(members []site.EtcdFacts, lost string) bool {
+	reachable := func(e site.EtcdFacts) bool { return e.Reachable }
+	return site.CountEtcdVoters(members) == 2 && !slices.ContainsFunc(members, reachable) &&
+		slices.ContainsFunc(members, func(e site.EtcdFacts) bool { return e.ID == lost && !e.Learner })
 }

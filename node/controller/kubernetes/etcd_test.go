@@ -20,58 +20,58 @@ import (
 
 func TestS16ANodeGoesOnAloneOnlyWithoutALeaderAndAsOneOfTwo(t *testing.T) {
 	a, b := site.EtcdFacts{ID: "a1", Host: "10.1.0.1"}, site.EtcdFacts{ID: "b1", Host: "10.1.0.2"}
-	learner, third := site.EtcdFacts{ID: "c1", Host: "10.1.0.3", Learner: true},
+	learner, tiebreaker := site.EtcdFacts{ID: "c1", Host: "10.1.0.3", Learner: true},
 		site.EtcdFacts{ID: "c1", Host: "10.1.0.3"}
-	require.True(t, AllOfEtcd([]site.EtcdFacts{a, b}, "b1"))
-	require.True(t, AllOfEtcd([]site.EtcdFacts{a, b, learner}, "b1"))
-	require.False(t, AllOfEtcd([]site.EtcdFacts{a, b, third}, "b1"))
-	require.False(t, AllOfEtcd([]site.EtcdFacts{a, third}, "b1"))
-	require.False(t, AllOfEtcd([]site.EtcdFacts{a}, "b1"))
-	require.False(t, AllOfEtcd(nil, "b1"))
+	require.True(t, IsSoleSurvivor([]site.EtcdFacts{a, b}, "b1"))
+	require.True(t, IsSoleSurvivor([]site.EtcdFacts{a, b, learner}, "b1"))
+	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a, b, tiebreaker}, "b1"))
+	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a, tiebreaker}, "b1"))
+	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a}, "b1"))
+	require.False(t, IsSoleSurvivor(nil, "b1"))
 	a.Reachable = true
-	require.False(t, AllOfEtcd([]site.EtcdFacts{a, b}, "b1"), "it has a leader")
+	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a, b}, "b1"), "it has a leader")
 }
 
 func TestTheMembersOfEtcdAreKeptForTheDataThatTheyHad(t *testing.T) {
 	path := t.TempDir() + "/" + EtcdFile
 
-	of := Note{Epoch: 1, Server: true}
-	require.Empty(t, readEtcd(path, of).Members)
+	of := DataMarker{Epoch: 1, Server: true}
+	require.Empty(t, readEtcdRecord(path, of).Members)
 	members := []site.EtcdFacts{{ID: "a1", Host: "10.1.0.1"}, {ID: "b1", Host: "10.1.0.2", Learner: true}}
-	require.NoError(t, keepEtcd(path, etcdNote{Of: of, Members: members}))
-	require.Equal(t, members, readEtcd(path, of).Members)
+	require.NoError(t, writeEtcdRecord(path, etcdRecord{Marker: of, Members: members}))
+	require.Equal(t, members, readEtcdRecord(path, of).Members)
 	later := of
-	later.Tenure = 1
-	require.Empty(t, readEtcd(path, later).Members, "of data that was wiped")
+	later.RoleGeneration = 1
+	require.Empty(t, readEtcdRecord(path, later).Members, "of data that was wiped")
 	require.NoError(t, os.WriteFile(path, []byte("{"), 0o600))
-	require.Empty(t, readEtcd(path, of).Members)
-	require.NoError(t, keepEtcd(path, etcdNote{Of: of, Members: members}))
-	require.Equal(t, members, readEtcd(path, of).Members)
+	require.Empty(t, readEtcdRecord(path, of).Members)
+	require.NoError(t, writeEtcdRecord(path, etcdRecord{Marker: of, Members: members}))
+	require.Equal(t, members, readEtcdRecord(path, of).Members)
 }
 
 // Whoever goes on with the data of a master that was off for months is told to when that goes back.
 func TestAMasterKnowsWhenItsEtcdLastHadEverything(t *testing.T) {
-	dir, of := t.TempDir(), Note{Epoch: 1, Server: true}
-	require.NoError(t, KeepNote(filepath.Join(dir, NoteFile), of))
-	require.Zero(t, EtcdHadAll(dir))
+	dir, of := t.TempDir(), DataMarker{Epoch: 1, Server: true}
+	require.NoError(t, WriteDataMarker(filepath.Join(dir, DataMarkerFile), of))
+	require.Zero(t, EtcdLastInSync(dir))
 	path, members := filepath.Join(dir, EtcdFile), []site.EtcdFacts{{ID: "a1", Host: "10.1.0.1"}}
 	then := time.Unix(1e9, 0)
-	for _, at := range []time.Time{then, then.Add(hadAllEvery / 2), {}} { // each minute is enough, and it may lack something now
-		require.NoError(t, keepEtcd(path, etcdNote{Of: of, Members: members, HadAll: at}))
-		require.True(t, then.Equal(EtcdHadAll(dir)))
+	for _, at := range []time.Time{then, then.Add(inSyncResolution / 2), {}} { // each minute is enough, and it may lack something now
+		require.NoError(t, writeEtcdRecord(path, etcdRecord{Marker: of, Members: members, LastInSync: at}))
+		require.True(t, then.Equal(EtcdLastInSync(dir)))
 	}
-	later := then.Add(hadAllEvery)
-	require.NoError(t, keepEtcd(path, etcdNote{Of: of, Members: members, HadAll: later}))
-	require.True(t, later.Equal(EtcdHadAll(dir)))
-	require.NoError(t, keepEtcd(path, etcdNote{Of: of}))
-	require.True(t, later.Equal(EtcdHadAll(dir)))
+	later := then.Add(inSyncResolution)
+	require.NoError(t, writeEtcdRecord(path, etcdRecord{Marker: of, Members: members, LastInSync: later}))
+	require.True(t, later.Equal(EtcdLastInSync(dir)))
+	require.NoError(t, writeEtcdRecord(path, etcdRecord{Marker: of}))
+	require.True(t, later.Equal(EtcdLastInSync(dir)))
 
 	s := &site.Snapshot{Self: "a", State: roles.State{Addresses: map[roles.NodeID]netip.Addr{"a": netip.MustParseAddr("10.1.0.1")}}, OnMesh: true}
 	own := []site.EtcdFacts{{ID: "a1", Host: "10.1.0.1", Reachable: true}}
-	require.True(t, hasAll(s, own))
+	require.True(t, isInSync(s, own))
 	own[0].Learner = true
-	require.False(t, hasAll(s, own))
-	require.False(t, hasAll(s, members), "it knows no leader")
+	require.False(t, isInSync(s, own))
+	require.False(t, isInSync(s, members), "it knows no leader")
 }
 
 func TestEtcdFactsAreInOrderAndBounded(t *testing.T) {
@@ -87,14 +87,14 @@ func TestEtcdFactsAreInOrderAndBounded(t *testing.T) {
 }
 
 // fullEtcd is the etcd of one master, which is full whatever is done about it.
-type fullEtcd struct{ cleared int }
+type fullEtcd struct{ defrags int }
 
 func (e *fullEtcd) Members(context.Context) ([]admin.EtcdMember, error) {
 	return []admin.EtcdMember{{ID: 1, Host: "10.1.0.1", Reachable: true, Full: true}}, nil
 }
 
 func (e *fullEtcd) MakeRoom(_ context.Context, again bool) error {
-	if e.cleared++; again != (e.cleared > 1) {
+	if e.defrags++; again != (e.defrags > 1) {
 		return errors.New("whether it was done a moment ago")
 	}
 	return nil
@@ -103,8 +103,8 @@ func (e *fullEtcd) MakeRoom(_ context.Context, again bool) error {
 func TestAMasterMakesRoomInAFullEtcdAndLeavesItTimeToAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, full, events := t.TempDir(), &fullEtcd{}, 0
-		require.NoError(t, KeepNote(filepath.Join(dir, NoteFile), Note{Epoch: 1, Server: true}))
-		e := &Etcd{
+		require.NoError(t, WriteDataMarker(filepath.Join(dir, DataMarkerFile), DataMarker{Epoch: 1, Server: true}))
+		e := &EtcdMonitor{
 			Dir: dir, Cluster: full, Running: func() bool { return true }, Changed: func() {},
 			Event: func(string, string, string) { events++ }, Log: slog.New(slog.DiscardHandler),
 		}
@@ -114,14 +114,14 @@ func TestAMasterMakesRoomInAFullEtcdAndLeavesItTimeToAnswer(t *testing.T) {
 		for range 12 {
 			_, err := e.Run(t.Context(), now)
 			require.NoError(t, err)
-			time.Sleep(roomPause / 10)
+			time.Sleep(defragInterval / 10)
 		}
-		require.True(t, e.Seen()[0].Full)
-		require.Equal(t, 2, full.cleared)
+		require.True(t, e.Members()[0].Full)
+		require.Equal(t, 2, full.defrags)
 		require.Equal(t, 1, events, "people know")
 		e.Running = func() bool { return false }
 		_, err := e.Run(t.Context(), now)
 		require.NoError(t, err)
-		require.True(t, e.Seen()[0].Full, "it may be why K3s has ended")
+		require.True(t, e.Members()[0].Full, "it may be why K3s has ended")
 	})
 }

@@ -14,10 +14,10 @@ const (
 	minWorkerLAN6Bits = 48 // IPv6 prefix length
 )
 
-// lans returns the networks in which Kubernetes reaches the members off the mesh, for NO_PROXY. The networks of this
+// noProxyLANs returns the networks in which Kubernetes reaches the members off the mesh, for NO_PROXY. The networks of this
 // node and of the masters are taken as reported. Other members add one narrow network each, in the order in which
 // they joined, because an API server connects to every kubelet.
-func lans(s *site.Snapshot) []netip.Prefix {
+func noProxyLANs(s *site.Snapshot) []netip.Prefix {
 	var trusted, workers []netip.Prefix
 	for _, member := range s.State.ActiveMembers() {
 		f, _ := s.Facts(member.ID)
@@ -27,7 +27,7 @@ func lans(s *site.Snapshot) []netip.Prefix {
 		case member.ID == s.Self || s.State.Roles[member.ID].IsMaster():
 			trusted = append(trusted, lan)
 		default:
-			workers = append(workers, narrowed(lan, f.VPN.Underlay))
+			workers = append(workers, narrowPrefix(lan, f.VPN.Underlay))
 		}
 	}
 	all := trusted
@@ -51,8 +51,8 @@ func underlayLAN(f site.Facts) (netip.Prefix, bool) {
 	return best, best.IsValid()
 }
 
-// narrowed returns the part of lan around address that a worker may add.
-func narrowed(lan netip.Prefix, address netip.Addr) netip.Prefix {
+// narrowPrefix returns the part of lan around address that a worker may add.
+func narrowPrefix(lan netip.Prefix, address netip.Addr) netip.Prefix {
 	minBits := minWorkerLAN6Bits
 	if address.Is4() {
 		minBits = minWorkerLAN4Bits

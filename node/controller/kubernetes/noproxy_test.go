@@ -29,7 +29,7 @@ func TestNoProxy_CoversEveryLANOfTheSite(t *testing.T) {
 		s.Publish(name, f)
 	}
 	require.ElementsMatch(t, controllertest.Prefixes("10.0.0.0/8", "192.168.2.0/24", "192.168.3.0/24", "2001:db8::/64"),
-		lans(s.SeenBy("m1")))
+		noProxyLANs(s.SnapshotOf("m1")))
 }
 
 func TestNoProxy_TakesOneNarrowNetworkFromAWorker(t *testing.T) {
@@ -44,7 +44,7 @@ func TestNoProxy_TakesOneNarrowNetworkFromAWorker(t *testing.T) {
 		s.Publish(name, f)
 	}
 	s.Put(roles.RemovedKey(s.ID("removed")), roles.Removed{})
-	require.ElementsMatch(t, controllertest.Prefixes("198.51.0.0/16", "2001:db8::/48", "192.168.3.0/25"), lans(s.SeenBy("m1")))
+	require.ElementsMatch(t, controllertest.Prefixes("198.51.0.0/16", "2001:db8::/48", "192.168.3.0/25"), noProxyLANs(s.SnapshotOf("m1")))
 }
 
 func TestNoProxy_LaterWorkersDisplaceNoNetwork(t *testing.T) {
@@ -57,7 +57,7 @@ func TestNoProxy_LaterWorkersDisplaceNoNetwork(t *testing.T) {
 	s.Join("m3", roles.MasterHA)
 	s.Publish("m3", onLANs("10.0.0.1", "10.0.0.0/24"))
 
-	all := lans(s.SeenBy(fmt.Sprintf("w%d", maxWorkerLANs+1)))
+	all := noProxyLANs(s.SnapshotOf(fmt.Sprintf("w%d", maxWorkerLANs+1)))
 	require.Len(t, all, maxWorkerLANs+2)
 	require.Contains(t, all, netip.MustParsePrefix("192.168.0.0/24"), "the first worker's")
 	require.Contains(t, all, netip.MustParsePrefix("10.0.0.0/24"), "a master's")

@@ -43,10 +43,10 @@ func sealedSettings(t *testing.T, master peer.ID) *sitetest.Ledger {
 }
 
 func TestKubernetes_PromotedWorkerStartsServerWithMasterSettings(t *testing.T) {
-	key := controllertest.NewKey(t)
+	key := controllertest.NewIdentity(t)
 	self, l := site.NodeID(key.ID()), sealedSettings(t, key.ID())
-	k := newBox(t).own
-	k.Config = controllertest.Config(t, "p2p.network_token: x\nk3s.from_site: true\n")
+	k := newFixture(t).own
+	k.Config = controllertest.LoadConfig(t, "p2p.network_token: x\nk3s.from_site: true\n")
 	k.Secrets = &member.Secrets{Ledger: l, Identity: key}
 	k.MasterSettings = &member.MasterSettings{Secrets: k.Secrets, Loader: parsingLoader{}}
 	spec, wait, err := k.spec(t.Context(), &site.Snapshot{

@@ -22,106 +22,106 @@ import (
 // A K3s that does not serve needs no turn: three masters with a wrong setting have no quorum, and get
 // its correction at once.
 
-// k3sSteady is for how long K3s must have served for this master to be back. With some wrong settings it serves for a
+// k3sStableDelay is for how long K3s must have served for this master to be back. With some wrong settings it serves for a
 // moment before it ends.
-const k3sSteady = 10 * time.Second
+const k3sStableDelay = 10 * time.Second
 
-// k3sWithin is how long this master has to stop K3s once it may: less than after what the site goes on without it.
-const k3sWithin = 5 * time.Minute
+// k3sRestartTimeout is how long this master has to stop K3s once it may: less than after what the site goes on without it.
+const k3sRestartTimeout = 5 * time.Minute
 
-// renewAgain is how long K3s is left alone that was restarted and made no other certificate.
-const renewAgain = 24 * time.Hour
+// renewRetryInterval is how long K3s is left alone that was restarted and made no other certificate.
+const renewRetryInterval = 24 * time.Hour
 
-// renews tells whether K3s is to make this node another certificate.
-func (k *Kubernetes) renews(now k3s.Lifetime) bool {
-	return now.Due(time.Now()) && time.Since(k.renewed) >= renewAgain
+// shouldRenew tells whether K3s is to make this node another certificate.
+func (c *Controller) shouldRenew(now k3s.Lifetime) bool {
+	return now.Due(time.Now()) && time.Since(c.renewedAt) >= renewRetryInterval
 }
 
 // restart restarts a K3s that serves and has something old, once it is this master's turn, or says what that waits for:
 // then the site has to hear of it (Turns.AskForK3s).
-func (k *Kubernetes) restart(ctx context.Context, s *site.Snapshot, spec k3s.Spec) (waits string, err error) {
-	why := k.Distro.State().Outdated
-	if why != "" {
-		ctx, cancel := context.WithTimeout(ctx, k3sWithin)
+func (c *Controller) restart(ctx context.Context, s *site.Snapshot, spec k3s.Spec) (waiting string, err error) {
+	reason := c.Distro.State().Outdated
+	if reason != "" {
+		ctx, cancel := context.WithTimeout(ctx, k3sRestartTimeout)
 		defer cancel()
-		begun, wait, err := k.takeTurn(ctx, s)
+		begun, wait, err := c.acquireLease(ctx, s)
 		if err != nil {
 			return "", err
 		}
 		if !begun {
-			return fmt.Sprintf("K3s on this master restarts in its turn (%s): %s", why, wait), nil
+			return fmt.Sprintf("K3s on this master restarts in its turn (%s): %s", reason, wait), nil
 		}
 		// From here on nobody asks again: an agent that ends before K3s does finds that it serves, gives the lease back
 		// and waits for another turn.
 		spec.MayStop = true
 		if s.State.UsesEtcd() {
-			_ = k.Yield(ctx) // without it writes wait for the others to elect a leader of etcd
+			_ = c.MoveEtcdLeader(ctx) // without it writes wait for the others to elect a leader of etcd
 		}
-		if err := k.Distro.Apply(ctx, spec); err != nil &&
+		if err := c.Distro.Apply(ctx, spec); err != nil &&
 			!errors.Is(err, k3s.ErrIncomplete) { // which the caller has heard already
 			return "", err
 		}
 	}
 	if spec.Renew {
-		k.renewed = time.Now()
-		why = cmp.Or(why, "its certificates were about to end")
+		c.renewedAt = time.Now()
+		reason = cmp.Or(reason, "its certificates were about to end")
 	}
-	if why != "" {
-		k.Event("kubernetes", "K3s restarted", why)
+	if reason != "" {
+		c.Event("kubernetes", "K3s restarted", reason)
 	}
 	return "", nil
 }
 
-// takeTurn commits that K3s restarts here, and that nobody is replaced meanwhile. begun is set when it may be stopped
+// acquireLease commits that K3s restarts here, and that nobody is replaced meanwhile. begun is set when it may be stopped
 // now, else wait says why not yet.
-func (k *Kubernetes) takeTurn(ctx context.Context, s *site.Snapshot) (begun bool, wait string, err error) {
+func (c *Controller) acquireLease(ctx context.Context, s *site.Snapshot) (begun bool, wait string, err error) {
 	// The site does without this machine until it is well after its restart. What K3s restarts for
 	// may be what it lacks.
-	turn := s.RolloutState.Leases[string(s.Self)]
-	ill := turn.Started && turn.Kind != rollout.KindK3sRestart && !k.Turns.Proved()
+	lease := s.RolloutState.Leases[string(s.Self)]
+	unhealthy := lease.Started && lease.Kind != rollout.KindK3sRestart && !c.Leases.AssessmentPassed()
 	switch {
-	case !k.Ledger.Status().HasQuorum:
+	case !c.Ledger.Status().HasQuorum:
 		return false, "the masters cannot decide who is next; it goes on as it is until they can", nil
-	case ill:
-	case turn.Kind != rollout.KindK3sRestart || turn.Started:
-		return false, cmp.Or(k.Turns.Why(s), "the coordinator has to say that it may"), nil
-	case s.State.IsReplacingMaster() && !joins(s.State, s.Self): // it was decided at the same time as this node's turn
+	case unhealthy:
+	case lease.Kind != rollout.KindK3sRestart || lease.Started:
+		return false, cmp.Or(c.Leases.WaitReason(s), "the coordinator has to say that it may"), nil
+	case s.State.IsReplacingMaster() && !isJoiningSuccessor(s.State, s.Self): // it was decided at the same time as this node's turn
 		return false, "the replacement of another master has to be done first", nil
 	}
-	k.steady(false) // before anybody knows of the lease: what this node has said of K3s must not end it
-	if ill {
-		err := site.UnchangedCheck(k.Ledger, s.View, roles.KeyRollout)(ctx)
+	c.setStable(false) // before anybody knows of the lease: what this node has said of K3s must not end it
+	if unhealthy {
+		err := site.UnchangedCheck(c.Ledger, s.View, roles.KeyRollout)(ctx)
 		return err == nil, "", err
 	}
-	begun, err = k.Turns.Begin(ctx, s, turn)
+	begun, err = c.Leases.Begin(ctx, s, lease)
 	return begun, "others are faster", err
 }
 
-// joins tells whether a node takes the place of a master that is out of the cluster already.
-func joins(state roles.State, id roles.NodeID) bool {
+// isJoiningSuccessor tells whether a node takes the place of a master that is out of the cluster already.
+func isJoiningSuccessor(state roles.State, id roles.NodeID) bool {
 	r := state.Replacement
 	return r != nil && r.Step == roles.StepJoin && r.Successor == id
 }
 
-// watch notes whether K3s has served for long enough on this master. The Node need not be Ready when K3s is to restart
+// trackStability notes whether K3s has served for long enough on this master. The Node need not be Ready when K3s is to restart
 // once more: that may be what corrects it.
-func (k *Kubernetes) watch() {
-	switch now := k.Distro.State(); {
+func (c *Controller) trackStability() {
+	switch now := c.Distro.State(); {
 	case !now.Serving || !now.NodeReady && now.Outdated == "":
-		k.steady(false)
-	case k.serves.IsZero():
-		k.serves = time.Now()
-		time.AfterFunc(k3sSteady, k.Changed)
-	case time.Since(k.serves) >= k3sSteady:
-		k.steady(true)
+		c.setStable(false)
+	case c.servingSince.IsZero():
+		c.servingSince = time.Now()
+		time.AfterFunc(k3sStableDelay, c.Changed)
+	case time.Since(c.servingSince) >= k3sStableDelay:
+		c.setStable(true)
 	}
 }
 
-func (k *Kubernetes) steady(is bool) {
-	if !is {
-		k.serves = time.Time{}
+func (c *Controller) setStable(stable bool) {
+	if !stable {
+		c.servingSince = time.Time{}
 	}
-	if was := k.Turns.SetSteady(is); is && !was {
-		k.Changed()
+	if was := c.Leases.SetK3sStable(stable); stable && !was {
+		c.Changed()
 	}
 }

@@ -18,7 +18,7 @@ const changed = "its configuration has changed"
 
 func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBox(t)
+		b := newFixture(t)
 		time.Sleep(site.FactsSettleDelay)
 		require.Empty(t, b.restart())
 		require.Empty(t, b.k3s.specs, "it has nothing old")
@@ -30,28 +30,28 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		require.Empty(t, b.k3s.specs)
 
 		// What is replaced meanwhile comes first, but for what this restart may be the mending of.
-		replaced := *b.Now()
+		replaced := *b.Snapshot()
 		replaced.State.Replacement = &roles.Replacement{Old: "a", Successor: "b", Step: roles.StepJoin}
-		begun, waits, err := b.own.takeTurn(t.Context(), &replaced)
+		begun, waits, err := b.own.acquireLease(t.Context(), &replaced)
 		require.NoError(t, err)
 		require.False(t, begun)
 		require.Contains(t, waits, "replacement of another master")
-		replaced.State.Replacement.Successor = b.Now().Self
+		replaced.State.Replacement.Successor = b.Snapshot().Self
 		require.True(t, replaced.Rollout(time.Now()).Machines[0].Joining)
 
 		// An agent that ends once the lease says that K3s restarts has not restarted it.
-		begun, _, err = b.own.takeTurn(t.Context(), b.Now())
+		begun, _, err = b.own.acquireLease(t.Context(), b.Snapshot())
 		require.NoError(t, err)
 		require.True(t, begun)
-		b.own.watch()
-		time.Sleep(k3sSteady)
-		b.own.watch()
+		b.own.trackStability()
+		time.Sleep(k3sStableDelay)
+		b.own.trackStability()
 		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindK3sRestart}, b.decide(), "the turn is given back, for another one")
 		require.Empty(t, b.restart(), "K3s restarts in the next turn")
 		require.Equal(t, 1, b.k3s.restarts())
 		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindK3sRestart, Started: true}, b.decide(),
 			"the others wait until it has served for a while")
-		time.Sleep(k3sSteady)
+		time.Sleep(k3sStableDelay)
 		require.Empty(t, b.restart())
 		require.Zero(t, b.decide())
 		require.Equal(t, 1, b.k3s.restarts(), "once")
@@ -60,7 +60,7 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 
 func TestWhatIsMissingBesideK3sKeepsItFromNoRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBox(t)
+		b := newFixture(t)
 		time.Sleep(site.FactsSettleDelay)
 		b.k3s.state.Outdated, b.k3s.err = changed, fmt.Errorf("%w: images", k3s.ErrIncomplete)
 		require.NotEmpty(t, b.restart())
@@ -73,8 +73,8 @@ func TestWhatIsMissingBesideK3sKeepsItFromNoRestart(t *testing.T) {
 // A wrong setting keeps the Node from being Ready, and so the image from being proved.
 func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBox(t)
-		b.proved, b.k3s.state.NodeReady = false, false
+		b := newFixture(t)
+		b.passed, b.k3s.state.NodeReady = false, false
 		time.Sleep(site.FactsSettleDelay)
 		b.k3s.state.Outdated = changed
 		require.NotEmpty(t, b.restart())
@@ -82,43 +82,43 @@ func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing
 		require.Empty(t, b.restart(), "K3s restarts in its turn")
 		b.k3s.state.NodeReady = true // or its controller does not take it for steady
 		b.restart()
-		time.Sleep(k3sSteady)
+		time.Sleep(k3sStableDelay)
 		b.restart()
 		require.Zero(t, b.decide(), "nobody waits for the image")
 
-		b.wish = rollout.RestartRequest{Kind: rollout.KindReboot}
-		turn := b.decide()
-		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindReboot}, turn)
-		begun, err := b.turns.Begin(t.Context(), b.Now(), turn)
+		b.request = rollout.RestartRequest{Kind: rollout.KindReboot}
+		lease := b.decide()
+		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindReboot}, lease)
+		begun, err := b.leases.Begin(t.Context(), b.Snapshot(), lease)
 		require.NoError(t, err)
 		require.True(t, begun)
-		b.wish = rollout.RestartRequest{} // it has restarted, and is not well
+		b.request = rollout.RestartRequest{} // it has restarted, and is not well
 		b.k3s.state.NodeReady, b.k3s.state.Outdated = false, changed
 		require.Empty(t, b.restart(), "the correction waits for no other turn")
 		require.Equal(t, 2, b.k3s.restarts())
-		turn.Started = true
-		require.Equal(t, turn, b.decide(), "others wait until the machine is well")
+		lease.Started = true
+		require.Equal(t, lease, b.decide(), "others wait until the machine is well")
 	})
 }
 
 func TestAMachineDoesNotRestartInTheTurnOfItsK3s(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBox(t)
+		b := newFixture(t)
 		time.Sleep(site.FactsSettleDelay)
 		b.k3s.state.Outdated = changed
 		require.NotEmpty(t, b.restart())
-		turn := b.decide().Fence
+		lease := b.decide().Fence
 		// the machine was about to restart, and could not commit it
-		b.wish, b.fence = rollout.RestartRequest{Kind: rollout.KindReboot}, turn
+		b.request, b.fence = rollout.RestartRequest{Kind: rollout.KindReboot}, lease
 		require.Empty(t, b.restart())
-		time.Sleep(k3sSteady)
+		time.Sleep(k3sStableDelay)
 		b.restart()
-		require.Equal(t, rollout.Lease{Fence: turn + 1, Kind: rollout.KindReboot}, b.decide())
+		require.Equal(t, rollout.Lease{Fence: lease + 1, Kind: rollout.KindReboot}, b.decide())
 	})
 }
 
 func TestNobodyStopsK3sWhileNothingCanBeDecided(t *testing.T) {
-	b := newBox(t)
+	b := newFixture(t)
 	b.k3s.state.Outdated, b.Ledger.NoQuorum = changed, true
 	require.Contains(t, b.restart(), "it goes on as it is until they can")
 	require.Empty(t, b.k3s.specs)
@@ -126,21 +126,21 @@ func TestNobodyStopsK3sWhileNothingCanBeDecided(t *testing.T) {
 
 func TestAMasterIsBackOnceK3sHasServedForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBox(t)
+		b := newFixture(t)
 		later := func() bool {
-			b.own.watch()
-			time.Sleep(k3sSteady)
-			b.own.watch()
-			return b.turns.Steady()
+			b.own.trackStability()
+			time.Sleep(k3sStableDelay)
+			b.own.trackStability()
+			return b.leases.IsK3sStable()
 		}
-		b.own.watch()
-		require.False(t, b.turns.Steady())
+		b.own.trackStability()
+		require.False(t, b.leases.IsK3sStable())
 		require.True(t, later())
 		b.k3s.state.Serving = false
 		require.False(t, later())
 		b.k3s.state.Serving = true
-		b.own.watch()
-		require.False(t, b.turns.Steady(), "with some wrong settings it serves for a moment only")
+		b.own.trackStability()
+		require.False(t, b.leases.IsK3sStable(), "with some wrong settings it serves for a moment only")
 		b.k3s.state.NodeReady = false
 		require.False(t, later(), "the Node is not Ready")
 		b.k3s.state.Outdated = changed
@@ -151,9 +151,9 @@ func TestAMasterIsBackOnceK3sHasServedForAWhile(t *testing.T) {
 func TestK3sIsRestartedOnceADayForACertificate(t *testing.T) {
 	now := time.Now()
 	due := k3s.Lifetime{From: now.AddDate(-1, 0, 0), Until: now.AddDate(0, 0, 7)}
-	k := &Kubernetes{}
-	require.True(t, k.renews(due))
-	require.False(t, k.renews(k3s.Lifetime{From: now, Until: now.AddDate(1, 0, 0)}))
-	k.renewed = now
-	require.False(t, k.renews(due))
+	k := &Controller{}
+	require.True(t, k.shouldRenew(due))
+	require.False(t, k.shouldRenew(k3s.Lifetime{From: now, Until: now.AddDate(1, 0, 0)}))
+	k.renewedAt = now
+	require.False(t, k.shouldRenew(due))
 }

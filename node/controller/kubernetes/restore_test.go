@@ -14,22 +14,22 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// madeUpCluster notes who it is to forget.
-type madeUpCluster struct{ forgot, passwords []string }
+// fakeNodeDeleter notes who it is to forget.
+type fakeNodeDeleter struct{ deleted, passwords []string }
 
-func (c *madeUpCluster) Forget(_ context.Context, name string, _ func(context.Context) error) error {
-	c.forgot = append(c.forgot, name)
+func (c *fakeNodeDeleter) Forget(_ context.Context, name string, _ func(context.Context) error) error {
+	c.deleted = append(c.deleted, name)
 	return nil
 }
 
-func (c *madeUpCluster) ForgetPassword(_ context.Context, name string) error {
+func (c *fakeNodeDeleter) ForgetPassword(_ context.Context, name string) error {
 	c.passwords = append(c.passwords, name)
 	return nil
 }
 
-// restored is a box whose cluster can go back to a snapshot.
-func restored(t *testing.T) (*box, *Restore, *Data, *madeUpCluster) {
-	b, cluster := newBox(t), &madeUpCluster{}
+// newRestoreFixture is a box whose cluster can go back to a snapshot.
+func newRestoreFixture(t *testing.T) (*fixture, *Restore, *DataManager, *fakeNodeDeleter) {
+	b, cluster := newFixture(t), &fakeNodeDeleter{}
 	self := b.Self
 	var decided decisions.Txn
 	for key, record := range map[string]any{
@@ -42,48 +42,48 @@ func restored(t *testing.T) (*box, *Restore, *Data, *madeUpCluster) {
 	require.NoError(t, err)
 	r := &Restore{
 		StateDir: t.TempDir(), Ledger: b.Ledger, Distro: b.k3s, Cluster: cluster, Event: b.own.Event,
-		Proved: b.turns.Proved, Log: slog.New(slog.DiscardHandler),
+		ImagePassed: b.leases.AssessmentPassed, Log: slog.New(slog.DiscardHandler),
 	}
-	d := &Data{StateDir: r.StateDir, Distro: b.k3s, Ledger: b.Ledger, Event: b.own.Event, Log: r.Log}
+	d := &DataManager{StateDir: r.StateDir, Distro: b.k3s, Ledger: b.Ledger, Event: b.own.Event, Log: r.Log}
 	return b, r, d, cluster
 }
 
 func TestS25TheOnlyMasterGoesBackToWhatItsK3sReads(t *testing.T) {
-	b, r, d, cluster := restored(t)
+	b, r, d, cluster := newRestoreFixture(t)
 	run := func() []string {
 		t.Helper()
-		waits, err := r.Run(t.Context(), b.Now())
+		waits, err := r.Run(t.Context(), b.Snapshot())
 		require.NoError(t, err)
 		return waits
 	}
 	b.k3s.state = k3s.State{Datastore: k3s.Datastore{Older: true, Trial: true, Former: "20261221-130000"}}
 	require.Empty(t, run())
-	r.older = time.Now().Add(-refusedTime)
+	r.downgradedSince = time.Now().Add(-crashLoopTimeout)
 	b.k3s.state.Running = true
 	require.Empty(t, run(), "it may be about to serve")
-	r.older, b.k3s.state.Datastore.RewriteTime = time.Now().Add(-silentTime), time.Hour
+	r.downgradedSince, b.k3s.state.Datastore.RewriteTime = time.Now().Add(-notServingTimeout), time.Hour
 	require.Empty(t, run())
-	require.Nil(t, b.Now().State.Restore, "it may still be compacting a large datastore")
+	require.Nil(t, b.Snapshot().State.Restore, "it may still be compacting a large datastore")
 	b.k3s.state.Running = false
 	require.Empty(t, run())
-	last := b.Now().State.Restore
+	last := b.Snapshot().State.Restore
 	require.Equal(t, "20261221-130000", last.Snapshot)
 	require.True(t, last.InProgress())
 
-	next := func() fate {
-		noted, err := ReadNote(d.note())
+	next := func() action {
+		noted, err := ReadDataMarker(d.markerPath())
 		require.NoError(t, err)
-		return circumstances{self: last.Node, state: b.Now().State, noted: noted}.restored()
+		return dataState{self: last.Node, state: b.Snapshot().State, marker: noted}.restoreIfRequested()
 	}
-	require.NoError(t, d.carryOut(t.Context(), b.Now(), next(), k3s.Spec{}))
+	require.NoError(t, d.apply(t.Context(), b.Snapshot(), next(), k3s.Spec{}))
 	require.Equal(t, []string{last.Snapshot}, b.k3s.restored)
 	require.Zero(t, next(), "once")
 
 	require.Empty(t, run())
-	require.Empty(t, cluster.forgot, "K3s does not serve yet")
+	require.Empty(t, cluster.deleted, "K3s does not serve yet")
 	b.k3s.state = k3s.State{Running: true, Serving: true}
 	require.Empty(t, run())
-	require.Equal(t, []string{"thief"}, cluster.forgot, "who left since is in the snapshot (history S37)")
+	require.Equal(t, []string{"thief"}, cluster.deleted, "who left since is in the snapshot (history S37)")
 	require.Equal(t, []string{"box"}, cluster.passwords)
-	require.Equal(t, roles.RestoreServing, b.Now().State.Restore.Step)
+	require.Equal(t, roles.RestoreServing, b.Snapshot().State.Restore.Step)
 }

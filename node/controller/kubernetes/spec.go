@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// situation is all that a node's K3s depends on.
-type situation struct {
+// specInput is all that a node's K3s depends on.
+type specInput struct {
 	self   roles.NodeID
 	state  roles.State
 	config *config.Config
@@ -26,19 +26,19 @@ type situation struct {
 	lans []netip.Prefix
 	// serverToken and agentToken are empty while they are not sealed to this node.
 	serverToken, agentToken string
-	// live is the URL of another master that serves, or empty.
-	live string
+	// serverURL is the URL of another master that serves, or empty.
+	serverURL string
 	// running is set while K3s runs here, and hasDatastore if this node's disk holds a server's datastore.
 	running, hasDatastore bool
-	// shared is the API server's address beside the masters' own, the zero one for none.
-	shared netip.Addr
+	// vip is the API server's address beside the masters' own, the zero one for none.
+	vip netip.Addr
 	// masters and coordinator name nodes in sentences.
 	masters, coordinator string
 }
 
 // spec returns what K3s is to be on this node, or else a sentence that says why
 // it cannot be said yet.
-func (s situation) spec() (k3s.Spec, string) {
+func (s specInput) spec() (k3s.Spec, string) {
 	role := s.state.Roles[s.self]
 	settings := s.config.K3s
 	if role == roles.Worker {
@@ -47,7 +47,7 @@ func (s situation) spec() (k3s.Spec, string) {
 	spec := k3s.Spec{
 		Role: k3s.Server, NodeName: s.state.Names[s.self], NodeIP: s.nodeIP,
 		AgentToken: s.agentToken, Args: settings.Args, Env: settings.Env,
-		ReplaceArgs: settings.ReplaceArgs, NoProxy: s.withoutProxy(), Trusted: strings.Join(s.config.CACerts, "\n"),
+		ReplaceArgs: settings.ReplaceArgs, NoProxy: s.noProxy(), Trusted: strings.Join(s.config.CACerts, "\n"),
 	}
 	if s.state.Epoch != nil {
 		spec.CAHash = s.state.Epoch.CAHash
@@ -60,8 +60,8 @@ func (s situation) spec() (k3s.Spec, string) {
 		return spec, "waiting for the coordinator " + s.coordinator + " to seal the agent token to this node"
 	}
 	if role == roles.Worker {
-		spec.Role, spec.Join = k3s.Agent, s.live
-		if s.live == "" {
+		spec.Role, spec.Join = k3s.Agent, s.serverURL
+		if s.serverURL == "" {
 			return spec, "waiting for a master whose API server answers: one of " + s.masters
 		}
 		return spec, ""
@@ -70,22 +70,22 @@ func (s situation) spec() (k3s.Spec, string) {
 		return spec, "waiting for the coordinator " + s.coordinator + " to seal the server token to this node"
 	}
 	spec.ServerToken = s.serverToken
-	if s.shared.IsValid() {
-		spec.TLSSANs = append(spec.TLSSANs, s.shared.String())
+	if s.vip.IsValid() {
+		spec.TLSSANs = append(spec.TLSSANs, s.vip.String())
 	}
 	spec.EmbeddedRegistry = s.config.K3s.EmbeddedRegistry
-	return spec, s.datastore(&spec, role)
+	return spec, s.configureDatastore(&spec, role)
 }
 
-// withoutProxy are the networks and domains of the site, which no proxy knows.
-func (s situation) withoutProxy() []string {
+// noProxy are the networks and domains of the site, which no proxy knows.
+func (s specInput) noProxy() []string {
 	policy := s.state.Policy
 	networks := append(slices.Clone(s.lans), policy.Pods, policy.Services)
 	if s.config.UsesMesh() {
 		networks = append(networks, policy.Range)
 	}
-	if s.shared.IsValid() {
-		networks = append(networks, netip.PrefixFrom(s.shared, s.shared.BitLen()))
+	if s.vip.IsValid() {
+		networks = append(networks, netip.PrefixFrom(s.vip, s.vip.BitLen()))
 	}
 	slices.SortFunc(networks, netip.Prefix.Compare)
 	all := []string{".svc", ".cluster.local"}
@@ -97,33 +97,33 @@ func (s situation) withoutProxy() []string {
 	return all
 }
 
-// datastore makes a master found the cluster, join it, or go on from what its
+// configureDatastore makes a master found the cluster, join it, or go on from what its
 // disk holds. cluster-init stands in the configuration until the cluster's CA is
 // committed and never again: a server that founds twice is a second cluster
 // (history S12).
-func (s situation) datastore(spec *k3s.Spec, role roles.Role) string {
-	if why := s.wrongDatastore(); why != "" {
-		return why
+func (s specInput) configureDatastore(spec *k3s.Spec, role roles.Role) string {
+	if reason := s.datastoreMismatch(); reason != "" {
+		return reason
 	}
 	spec.DatastoreEndpoint = s.config.P2P.Auto.HA.ExternalDB.Reveal()
-	init := s.state.Epoch != nil && s.state.Epoch.Init == s.self
+	isInit := s.state.Epoch != nil && s.state.Epoch.Init == s.self
 	// A server with nobody to join and nothing on disk makes a new cluster.
-	here := s.running || (spec.CAHash != "" && s.hasDatastore)
+	hasData := s.running || (spec.CAHash != "" && s.hasDatastore)
 	switch {
 	case spec.DatastoreEndpoint != "":
 		// The datastore is what the servers share; none of them joins another.
 	case s.state.Restore.InProgress():
 		// This is the master whose snapshot takes the datastore's place: the others stand still (roles.CanStart).
-	case role == roles.Master && (spec.CAHash == "" || here):
+	case role == roles.Master && (spec.CAHash == "" || hasData):
 		// The only master keeps its data in SQLite and has nobody to join, until the site wants more of them.
 		spec.ToEtcd = spec.CAHash != "" && s.state.IsMigratingToEtcd()
 	case role == roles.Master:
 		return "this node's Kubernetes data is gone, and the site's cluster was nowhere else: restore /var/lib/rancher/k3s from a backup"
-	case init && spec.CAHash == "":
+	case isInit && spec.CAHash == "":
 		spec.ClusterInit = true
-	case s.live != "":
-		spec.Join = s.live
-	case here:
+	case s.serverURL != "":
+		spec.Join = s.serverURL
+	case hasData:
 		// Nobody to name: after a power failure of the whole site the servers
 		// find each other by what etcd has on disk.
 	default:
@@ -132,10 +132,10 @@ func (s situation) datastore(spec *k3s.Spec, role roles.Role) string {
 	return ""
 }
 
-// wrongDatastore refuses to start a server on another datastore than the
+// datastoreMismatch refuses to start a server on another datastore than the
 // site's: it would be a cluster of its own. The policy names the datastore
 // without its credentials, which every master has in its own configuration.
-func (s situation) wrongDatastore() string {
+func (s specInput) datastoreMismatch() string {
 	own := s.state.Policy
 	own.ExternalDB = s.config.P2P.Auto.HA.ExternalDB.Reveal()
 	drift := own.Drift(s.state.Policy)

@@ -34,14 +34,14 @@ func siteOfThree(ca string) roles.State {
 	return s
 }
 
-const live = "https://10.1.0.1:6443"
+const liveServerURL = "https://10.1.0.1:6443"
 
-var ca = strings.Repeat("ab", 32)
+var testCAHash = strings.Repeat("ab", 32)
 
 func TestWhatK3sIsToBe(t *testing.T) {
-	plain := controllertest.Config(t, "p2p:\n  network_token: x\n")
-	lan := controllertest.Config(t, "p2p:\n  network_token: x\n  vpn: {use: false}\n")
-	external := controllertest.Config(t,
+	plain := controllertest.LoadConfig(t, "p2p:\n  network_token: x\n")
+	lan := controllertest.LoadConfig(t, "p2p:\n  network_token: x\n  vpn: {use: false}\n")
+	external := controllertest.LoadConfig(t,
 		"p2p:\n  network_token: x\n  auto: {ha: {enable: true, external_db: 'postgres://u:p@db/k3s'}}\n")
 	externalSite := func(ca string) roles.State {
 		s := siteOfThree(ca)
@@ -56,57 +56,57 @@ func TestWhatK3sIsToBe(t *testing.T) {
 	}
 
 	grown := func() roles.State {
-		s := single(ca)
+		s := single(testCAHash)
 		s.Policy.HA, s.Policy.AdditionalMasters, s.Members = true, 1, []roles.Member{{ID: "init"}}
 		return s
 	}
 	for name, c := range map[string]struct {
-		situation
+		specInput
 		want func(t *testing.T, s k3s.Spec)
 		why  string
 	}{
 		"the only master of a site that is to have more leaves SQLite": {
-			situation: situation{self: "init", state: grown(), hasDatastore: true},
+			specInput: specInput{self: "init", state: grown(), hasDatastore: true},
 			want:      func(t *testing.T, s k3s.Spec) { require.True(t, s.ToEtcd && !s.ClusterInit) },
 		},
 		"the init master's first start founds the cluster and joins nobody": {
-			situation: situation{self: "init", state: siteOfThree(""), live: live},
+			specInput: specInput{self: "init", state: siteOfThree(""), serverURL: liveServerURL},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.True(t, s.ClusterInit)
 				require.Empty(t, s.Join)
 			},
 		},
 		"the init master leans on another server once its CA is committed": {
-			situation: situation{self: "init", state: siteOfThree(ca), live: "https://10.1.0.2:6443"},
+			specInput: specInput{self: "init", state: siteOfThree(testCAHash), serverURL: "https://10.1.0.2:6443"},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.False(t, s.ClusterInit)
 				require.Equal(t, "https://10.1.0.2:6443", s.Join)
-				require.Equal(t, ca, s.CAHash)
+				require.Equal(t, testCAHash, s.CAHash)
 			},
 		},
 		"the init master that lost its disk waits for a server like any other": {
-			situation: situation{self: "init", state: siteOfThree(ca)},
+			specInput: specInput{self: "init", state: siteOfThree(testCAHash)},
 			why:       "waiting for a master whose API server answers, to join its cluster: one of init, ha2",
 		},
 		"the only master that lost its disk founds no second cluster": {
-			situation: situation{self: "init", state: single(ca)},
+			specInput: specInput{self: "init", state: single(testCAHash)},
 			why:       "this node's Kubernetes data is gone, and the site's cluster was nowhere else: restore /var/lib/rancher/k3s from a backup",
 		},
 		"the only master goes on from its disk": {
-			situation: situation{self: "init", state: single(ca), hasDatastore: true},
+			specInput: specInput{self: "init", state: single(testCAHash), hasDatastore: true},
 			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.Join) },
 		},
 		"the init master never founds again, also with nobody to join": {
-			situation: situation{self: "init", state: siteOfThree(ca), hasDatastore: true},
+			specInput: specInput{self: "init", state: siteOfThree(testCAHash), hasDatastore: true},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.False(t, s.ClusterInit)
 				require.Empty(t, s.Join)
 			},
 		},
 		"another master joins a server that lives": {
-			situation: situation{self: "ha1", state: siteOfThree(ca), live: live},
+			specInput: specInput{self: "ha1", state: siteOfThree(testCAHash), serverURL: liveServerURL},
 			want: func(t *testing.T, s k3s.Spec) {
-				require.Equal(t, live, s.Join)
+				require.Equal(t, liveServerURL, s.Join)
 				require.False(t, s.ClusterInit)
 				require.Equal(t, k3s.Server, s.Role)
 				require.Equal(t, "ha1", s.NodeName)
@@ -114,77 +114,77 @@ func TestWhatK3sIsToBe(t *testing.T) {
 			},
 		},
 		"another master waits for a server when its disk holds nothing of the cluster": {
-			situation: situation{self: "ha1", state: siteOfThree(ca)},
+			specInput: specInput{self: "ha1", state: siteOfThree(testCAHash)},
 			why:       "waiting for a master whose API server answers, to join its cluster: one of init, ha2",
 		},
 		"after a power failure of the whole site a master goes on from its disk": {
-			situation: situation{self: "ha1", state: siteOfThree(ca), hasDatastore: true},
+			specInput: specInput{self: "ha1", state: siteOfThree(testCAHash), hasDatastore: true},
 			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.Join) },
 		},
 		"a running master is not held up by the loss of all others": {
-			situation: situation{self: "ha1", state: siteOfThree(ca), running: true},
+			specInput: specInput{self: "ha1", state: siteOfThree(testCAHash), running: true},
 			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.Join) },
 		},
 		"the only master has nobody to found with or to join": {
-			situation: situation{self: "init", state: single(""), live: live},
+			specInput: specInput{self: "init", state: single(""), serverURL: liveServerURL},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.False(t, s.ClusterInit)
 				require.Empty(t, s.Join)
 			},
 		},
 		"a worker joins, and never holds the server token": {
-			situation: situation{self: "worker", state: siteOfThree(ca), live: live},
+			specInput: specInput{self: "worker", state: siteOfThree(testCAHash), serverURL: liveServerURL},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.Equal(t, k3s.Agent, s.Role)
-				require.Equal(t, live, s.Join)
+				require.Equal(t, liveServerURL, s.Join)
 				require.Empty(t, s.ServerToken)
 				require.NotEmpty(t, s.AgentToken)
 			},
 		},
 		"a worker waits for a master by name": {
-			situation: situation{self: "worker", state: siteOfThree(ca), running: true},
+			specInput: specInput{self: "worker", state: siteOfThree(testCAHash), running: true},
 			why:       "waiting for a master whose API server answers: one of init, ha2",
 		},
 		"Kubernetes on the mesh uses its interface": {
-			situation: situation{self: "init", state: siteOfThree("")},
+			specInput: specInput{self: "init", state: siteOfThree("")},
 			want:      func(t *testing.T, s k3s.Spec) { require.Equal(t, vpn.InterfaceName, s.FlannelInterface) },
 		},
 		"Kubernetes on the LAN chooses its own interface": {
-			situation: situation{self: "init", state: siteOfThree(""), config: lan},
+			specInput: specInput{self: "init", state: siteOfThree(""), config: lan},
 			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.FlannelInterface) },
 		},
 		"with an external datastore nobody founds": {
-			situation: situation{self: "init", state: externalSite(""), config: external},
+			specInput: specInput{self: "init", state: externalSite(""), config: external},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.False(t, s.ClusterInit)
 				require.Equal(t, "postgres://u:p@db/k3s", s.DatastoreEndpoint)
 			},
 		},
 		"with an external datastore nobody joins": {
-			situation: situation{self: "ha1", state: externalSite(ca), config: external, live: live},
+			specInput: specInput{self: "ha1", state: externalSite(testCAHash), config: external, serverURL: liveServerURL},
 			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.Join) },
 		},
 		"a master without the site's datastore in its configuration does not found its own": {
-			situation: situation{self: "init", state: externalSite("")},
+			specInput: specInput{self: "init", state: externalSite("")},
 			why: "this node's configuration leads to another datastore than the site's (ha.external_db is unset instead of postgres://db/k3s): " +
 				"set p2p.auto.ha.external_db as on the other masters",
 		},
 		"a master with a datastore that the site does not have does not use it": {
-			situation: situation{self: "init", state: siteOfThree(""), config: external},
+			specInput: specInput{self: "init", state: siteOfThree(""), config: external},
 			why: "this node's configuration leads to another datastore than the site's (ha.external_db is postgres://db/k3s instead of unset): " +
 				"set p2p.auto.ha.external_db as on the other masters",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := c.situation
+			s := c.specInput
 			if s.config == nil {
 				s.config = plain
 			}
 			s.nodeIP = s.state.Addresses[s.self]
 			s.agentToken, s.serverToken = "agent", "server"
 			s.masters, s.coordinator = "init, ha2", "ha2"
-			spec, why := s.spec()
-			require.Equal(t, c.why, why)
+			spec, reason := s.spec()
+			require.Equal(t, c.why, reason)
 			if c.why != "" {
 				return
 			}
@@ -195,21 +195,21 @@ func TestWhatK3sIsToBe(t *testing.T) {
 }
 
 func TestAMissingTokenIsWaitedForByName(t *testing.T) {
-	s := situation{
-		self: "ha1", state: siteOfThree(ca), config: controllertest.Config(t, "p2p:\n  network_token: x\n"), coordinator: "init",
-		live: live,
+	s := specInput{
+		self: "ha1", state: siteOfThree(testCAHash), config: controllertest.LoadConfig(t, "p2p:\n  network_token: x\n"), coordinator: "init",
+		serverURL: liveServerURL,
 	}
-	_, why := s.spec()
-	require.Equal(t, "waiting for the coordinator init to seal the agent token to this node", why)
+	_, reason := s.spec()
+	require.Equal(t, "waiting for the coordinator init to seal the agent token to this node", reason)
 	s.agentToken = "agent"
-	_, why = s.spec()
-	require.Equal(t, "waiting for the coordinator init to seal the server token to this node", why)
+	_, reason = s.spec()
+	require.Equal(t, "waiting for the coordinator init to seal the server token to this node", reason)
 }
 
 func TestUserArgumentsAreThoseOfTheRole(t *testing.T) {
-	c := controllertest.Config(t,
+	c := controllertest.LoadConfig(t,
 		"p2p:\n  network_token: x\nk3s: {args: [--disable=traefik]}\nk3s-agent: {args: [--node-label=a=b]}\n")
-	s := situation{self: "init", state: siteOfThree(ca), config: c, agentToken: "a", serverToken: "s", live: live}
+	s := specInput{self: "init", state: siteOfThree(testCAHash), config: c, agentToken: "a", serverToken: "s", serverURL: liveServerURL}
 	spec, _ := s.spec()
 	require.EqualValues(t, []string{"--disable=traefik"}, spec.Args)
 	s.self = "worker"
@@ -218,17 +218,17 @@ func TestUserArgumentsAreThoseOfTheRole(t *testing.T) {
 }
 
 func TestField10WhatTheSiteHasIsReachedWithoutAProxy(t *testing.T) {
-	state := siteOfThree(ca)
+	state := siteOfThree(testCAHash)
 	state.Policy.Range, state.Policy.Pods, state.Policy.Services = netip.MustParsePrefix("10.1.0.0/16"),
 		netip.MustParsePrefix("10.44.0.0/16"), netip.MustParsePrefix("10.43.0.0/16")
-	mesh := situation{state: state, config: controllertest.Config(t, "p2p:\n  network_token: x\n")}
+	mesh := specInput{state: state, config: controllertest.LoadConfig(t, "p2p:\n  network_token: x\n")}
 	require.Equal(t, []string{".svc", ".cluster.local", "10.1.0.0/16", "10.43.0.0/16", "10.44.0.0/16"},
-		mesh.withoutProxy())
-	lan := situation{
+		mesh.noProxy())
+	lan := specInput{
 		state:  state,
-		config: controllertest.Config(t, "p2p:\n  network_token: x\n  vpn: {use: false}\n"),
+		config: controllertest.LoadConfig(t, "p2p:\n  network_token: x\n  vpn: {use: false}\n"),
 		lans:   controllertest.Prefixes("192.168.7.0/24"),
 	}
 	require.Equal(t, []string{".svc", ".cluster.local", "10.43.0.0/16", "10.44.0.0/16", "192.168.7.0/24"},
-		lan.withoutProxy())
+		lan.noProxy())
 }

@@ -12,18 +12,18 @@ import (
 )
 
 func TestTheAPIServersCertificateNamesTheSharedAddress(t *testing.T) {
-	state := siteOfThree(ca)
+	state := siteOfThree(testCAHash)
 	spec := func(self roles.NodeID) k3s.Spec {
-		s := situation{
-			self: self, state: state, config: controllertest.Config(t, "p2p:\n  network_token: x\n"), agentToken: "a", serverToken: "s",
-			live: live, nodeIP: state.Addresses[self], shared: netip.MustParseAddr("192.168.1.100"),
+		s := specInput{
+			self: self, state: state, config: controllertest.LoadConfig(t, "p2p:\n  network_token: x\n"), agentToken: "a", serverToken: "s",
+			serverURL: liveServerURL, nodeIP: state.Addresses[self], vip: netip.MustParseAddr("192.168.1.100"),
 		}
-		spec, why := s.spec()
-		require.Empty(t, why)
+		spec, reason := s.spec()
+		require.Empty(t, reason)
 		require.NoError(t, spec.Validate())
 		return spec
 	}
 	require.Equal(t, []string{"192.168.1.100"}, spec("ha1").TLSSANs)
 	require.Contains(t, spec("ha1").NoProxy, "192.168.1.100/32")
-	require.Equal(t, live, spec("worker").Join, "workers join a live master, not the address")
+	require.Equal(t, liveServerURL, spec("worker").Join, "workers join a live master, not the address")
 }

@@ -27,11 +27,11 @@ func (e *Enrolment) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 	if err != nil {
 		return nil, err
 	}
-	says := e.Request
-	if enrolled && own.Value.Hostname == says.Hostname && string(own.Value.StaticRole) == says.StaticRole {
+	req := e.Request
+	if enrolled && own.Value.Hostname == req.Hostname && string(own.Value.StaticRole) == req.StaticRole {
 		return nil, nil
 	}
-	switch err := e.Ledger.Enrol(ctx, says); {
+	switch err := e.Ledger.Enrol(ctx, req); {
 	case err == nil:
 	case enrolled: // a member that merely changed its name works on without
 		e.Log.Debug("renew own record", "error", err)

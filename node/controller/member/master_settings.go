@@ -53,7 +53,7 @@ func (m *MasterSettings) Complete(
 		return nil, "", err
 	case given.Text == nil:
 		return nil, "waiting for another master to seal the masters' K3s settings to this node", nil
-	case config.IsWorkerPart(given.Text): // they are lost, see LostMasterSettings
+	case config.IsWorkerPart(given.Text): // they are lost, see LostMasterSettingsWarning
 		return own, "", nil
 	}
 	full, err := m.Loader.LoadWith(ctx, given)
@@ -73,9 +73,9 @@ func lacksMasterSettings(s *site.Snapshot, own *config.Config) bool {
 	return s.State.Roles[s.Self].IsMaster() && own.K3s.FromSite
 }
 
-// LostMasterSettings returns a warning if this node is a master that runs without the masters' settings because no
+// LostMasterSettingsWarning returns a warning if this node is a master that runs without the masters' settings because no
 // master can read them, as after a recovery on a worker. Otherwise it returns "".
-func LostMasterSettings(s *site.Snapshot, own *config.Config) string {
+func LostMasterSettingsWarning(s *site.Snapshot, own *config.Config) string {
 	if !lacksMasterSettings(s, own) {
 		return ""
 	}
@@ -160,7 +160,7 @@ func (k *Secrets) sealMasterConfigurations(ctx context.Context, s *site.Snapshot
 		name := roles.SecretMasterConfiguration + slot
 		secret, err := secrets.Read(s.View, name)
 		if readable := len(secret.Missing([]peer.ID{k.Identity.ID()})) == 0; readable {
-			err = k.keepSealed(ctx, s.View, name, ledger.Masters(s.View))
+			err = k.ensureSealed(ctx, s.View, name, ledger.Masters(s.View))
 		}
 		all = errors.Join(all, err)
 	}

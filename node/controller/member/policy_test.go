@@ -10,10 +10,10 @@ import (
 
 func TestField08ASitesNetworksOfPodsAndServicesAreThoseOfK3s(t *testing.T) {
 	const token = "p2p:\n  network_token: x\n"
-	usual := PolicyOf(controllertest.Config(t, token))
+	usual := PolicyOf(controllertest.LoadConfig(t, token))
 	require.Equal(t, controllertest.Prefixes("10.42.0.0/16", "10.43.0.0/16"), append(controllertest.Prefixes(), usual.Pods, usual.Services))
-	other := PolicyOf(controllertest.Config(t,
+	other := PolicyOf(controllertest.LoadConfig(t,
 		token+"k3s:\n  args: [--service-cidr=10.45.0.0/16, '--cluster-cidr 10.46.0.0/16']\n"))
 	require.Equal(t, controllertest.Prefixes("10.46.0.0/16", "10.45.0.0/16"), append(controllertest.Prefixes(), other.Pods, other.Services))
-	require.False(t, PolicyOf(controllertest.Config(t, token+"k3s: {enabled: false}\n")).Kubernetes)
+	require.False(t, PolicyOf(controllertest.LoadConfig(t, token+"k3s: {enabled: false}\n")).Kubernetes)
 }

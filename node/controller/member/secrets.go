@@ -35,7 +35,7 @@ type Secrets struct {
 
 // Run seals anew what somebody lacks, on the coordinator.
 func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	err := errors.Join(k.keepWitnessLine(ctx, s), k.sealMasterConfigurations(ctx, s))
+	err := errors.Join(k.ensureWitnessSpec(ctx, s), k.sealMasterConfigurations(ctx, s))
 	if err != nil || s.LeaderSince.IsZero() {
 		return nil, err
 	}
@@ -44,17 +44,17 @@ func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		roles.SecretConfiguration + roles.ConfigurationSlots[1],
 	} {
 		if s.View.IndexOf(roles.SecretKey(name)) > 0 { // a person made it, and this keeps it
-			if err := k.keepSealed(ctx, s.View, name, TokenRecipients(s.View)); err != nil {
+			if err := k.ensureSealed(ctx, s.View, name, TokenRecipients(s.View)); err != nil {
 				return nil, err
 			}
 		}
 	}
-	masters, everybody, err := recipients(s.State, s.Voters)
+	masters, allNodes, err := recipients(s.State, s.Voters)
 	if err != nil || len(masters) == 0 {
 		return nil, err
 	}
 	if s.State.Tiebreaker != nil {
-		if err := k.keepBallotKeys(ctx, s, masters); err != nil {
+		if err := k.ensureVoteKeys(ctx, s, masters); err != nil {
 			return nil, err
 		}
 	}
@@ -62,13 +62,13 @@ func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 		return nil, nil
 	}
 	err = errors.Join(
-		k.keepSealed(ctx, s.View, roles.SecretServerToken, masters),
-		k.keepSealed(ctx, s.View, roles.SecretAgentToken, everybody),
+		k.ensureSealed(ctx, s.View, roles.SecretServerToken, masters),
+		k.ensureSealed(ctx, s.View, roles.SecretAgentToken, allNodes),
 	)
 	// Masters that join learn it, too: any of them may be the only one some day.
 	if site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) || s.View.IndexOf(roles.SecretKey(roles.SecretSnapshotKey)) > 0 {
-		readers := append(slices.Clone(masters), admins(s.View)...)
-		err = errors.Join(err, k.keepSealed(ctx, s.View, roles.SecretSnapshotKey, readers))
+		readers := append(slices.Clone(masters), adminKeys(s.View)...)
+		err = errors.Join(err, k.ensureSealed(ctx, s.View, roles.SecretSnapshotKey, readers))
 	}
 	return nil, err
 }
@@ -78,18 +78,18 @@ func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 // It returns nobody before the first master has its role. The voters are among both even
 // while they have no role yet: whoever coordinates next must be able to read a
 // secret, or it could not seal it anew to anybody.
-func recipients(state roles.State, voters []peer.ID) (masters, everybody []peer.ID, err error) {
+func recipients(state roles.State, voters []peer.ID) (masters, allNodes []peer.ID, err error) {
 	if masters, err = site.PeersOf(state.Masters()); err != nil || len(masters) == 0 {
 		return nil, nil, err
 	}
-	everybody = slices.Clone(masters)
+	allNodes = slices.Clone(masters)
 	for _, member := range state.Members {
 		id, err := site.PeerOf(member.ID)
 		if err != nil {
 			return nil, nil, err
 		}
-		if !member.Removed && !slices.Contains(everybody, id) {
-			everybody = append(everybody, id)
+		if !member.Removed && !slices.Contains(allNodes, id) {
+			allNodes = append(allNodes, id)
 		}
 	}
 	for _, voter := range voters {
@@ -102,34 +102,34 @@ func recipients(state roles.State, voters []peer.ID) (masters, everybody []peer.
 		if !slices.Contains(masters, voter) {
 			masters = append(masters, voter)
 		}
-		if !slices.Contains(everybody, voter) {
-			everybody = append(everybody, voter)
+		if !slices.Contains(allNodes, voter) {
+			allNodes = append(allNodes, voter)
 		}
 	}
-	return masters, everybody, nil
+	return masters, allNodes, nil
 }
 
-// admins returns the keys of the people who may read the site's secrets.
-func admins(view decisions.View) (all []peer.ID) {
-	for id, operator := range roles.All[roles.User](view, roles.PrefixUser) {
-		if key, err := site.PeerOf(id); err == nil && operator.Level == roles.LevelAdmin {
+// adminKeys returns the keys of the people who may read the site's secrets.
+func adminKeys(view decisions.View) (all []peer.ID) {
+	for id, user := range roles.All[roles.User](view, roles.PrefixUser) {
+		if key, err := site.PeerOf(id); err == nil && user.Level == roles.LevelAdmin {
 			all = append(all, key)
 		}
 	}
 	return all
 }
 
-// keepSealed makes the secret if there is none and seals it anew when somebody
+// ensureSealed makes the secret if there is none and seals it anew when somebody
 // who needs it cannot read it. To take it away from somebody it has to be
 // changed, not sealed anew: who read it once knows it.
-func (k *Secrets) keepSealed(ctx context.Context, view decisions.View, name string, to []peer.ID) error {
+func (k *Secrets) ensureSealed(ctx context.Context, view decisions.View, name string, to []peer.ID) error {
 	secret, err := secrets.Read(view, name)
 	if err != nil {
 		return err
 	}
 	if !secret.Exists() {
 		if name == roles.SecretSnapshotKey {
-			return k.newSnapshotKey(ctx, secret, to)
+			return k.createSnapshotKey(ctx, secret, to)
 		}
 		return k.Replace(ctx, secret, NewSecret(), to)
 	}
@@ -147,8 +147,8 @@ func (k *Secrets) keepSealed(ctx context.Context, view decisions.View, name stri
 	return k.propose(ctx, txn)
 }
 
-// newSnapshotKey stores a new snapshot key together with the public key that verifies its confirmations.
-func (k *Secrets) newSnapshotKey(ctx context.Context, secret secrets.Secret, to []peer.ID) error {
+// createSnapshotKey stores a new snapshot key together with the public key that verifies its confirmations.
+func (k *Secrets) createSnapshotKey(ctx context.Context, secret secrets.Secret, to []peer.ID) error {
 	key, err := snapshot.NewKey()
 	if err != nil {
 		return err

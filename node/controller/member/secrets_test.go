@@ -27,30 +27,30 @@ func TestSecretsAreSealedToWhoeverMayCoordinate(t *testing.T) {
 		require.NoError(t, err)
 		ids = append(ids, id)
 	}
-	first, second, third, worker, revoked := ids[0], ids[1], ids[2], ids[3], ids[4]
-	voters := []peer.ID{first, second, third, revoked}
+	first, second, tiebreaker, worker, revoked := ids[0], ids[1], ids[2], ids[3], ids[4]
+	voters := []peer.ID{first, second, tiebreaker, revoked}
 	member := func(id peer.ID) roles.Member { return roles.Member{ID: site.NodeID(id)} }
 
 	state := roles.State{
 		Members: []roles.Member{member(first), member(worker)}, Roles: map[roles.NodeID]roles.Role{},
-		FoundingMasters: []roles.NodeID{site.NodeID(first), site.NodeID(second), site.NodeID(third)},
+		FoundingMasters: []roles.NodeID{site.NodeID(first), site.NodeID(second), site.NodeID(tiebreaker)},
 	}
-	masters, everybody, err := recipients(state, voters)
+	masters, allNodes, err := recipients(state, voters)
 	require.NoError(t, err)
 	require.Empty(t, masters, "roles come first")
-	require.Empty(t, everybody)
+	require.Empty(t, allNodes)
 
 	state.Roles[roles.NodeID(first.String())] = roles.MasterInit
 	state.Roles[roles.NodeID(worker.String())] = roles.Worker
-	masters, everybody, err = recipients(state, voters)
+	masters, allNodes, err = recipients(state, voters)
 	require.NoError(t, err)
 	require.ElementsMatch(t, voters[:3], masters, "the workers do not get the server token, masters to be do")
-	require.ElementsMatch(t, ids[:4], everybody, "the ledger refuses what is sealed to a revoked voter, too")
+	require.ElementsMatch(t, ids[:4], allNodes, "the ledger refuses what is sealed to a revoked voter, too")
 }
 
 // A site had one master, then two, and the first one went. The other one has copies made, and lets nodes in.
 func TestTheMasterThatIsLeftReadsTheKeyOfTheSnapshots(t *testing.T) {
-	first, second := controllertest.NewKey(t), controllertest.NewKey(t)
+	first, second := controllertest.NewIdentity(t), controllertest.NewIdentity(t)
 	a, b := site.NodeID(first.ID()), site.NodeID(second.ID())
 	l := sitetest.NewLedger(first.ID(), decisions.NewView(1))
 	state := roles.State{Members: []roles.Member{{ID: a}, {ID: b}}, Policy: roles.DefaultPolicy()}

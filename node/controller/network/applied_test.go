@@ -13,7 +13,7 @@ import (
 
 func TestTheDeviceIsLeftAloneUntilSomethingMayHaveChangedForIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var a applied
+		var a appliedConfig
 		var fails error
 		applies := func(peer string) (called bool) {
 			err := a.ensure(vpn.Config{Peers: []vpn.Peer{{ID: peer}}}, func(vpn.Config) error {
@@ -27,11 +27,11 @@ func TestTheDeviceIsLeftAloneUntilSomethingMayHaveChangedForIt(t *testing.T) {
 		require.False(t, applies("a"))
 		require.True(t, applies("b"), "another peer")
 
-		a.forget()
+		a.invalidate()
 		require.True(t, applies("b"), "the device may be gone")
 		require.False(t, applies("b"))
 
-		time.Sleep(appliedFor)
+		time.Sleep(resyncInterval)
 		require.True(t, applies("b"), "somebody may have changed it by hand")
 
 		fails = errors.New("half of it was done")

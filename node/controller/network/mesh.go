@@ -28,13 +28,13 @@ type MeshConfig struct {
 	Key    wgtypes.Key
 	Port   int
 	RunDir string // ends with the boot
-	// Addresses returns this machine's own, Hidden tells those at which no peer is.
-	Addresses func() ([]netip.Prefix, error)
-	Hidden    func(netip.Addr) bool
-	// Paths begins to look for ways to the peers of a device. It calls changed as [vpn.PathManagerConfig] describes.
-	Paths func(device *vpn.VPN, changed func()) (*vpn.PathManager, error)
-	// Used tells whether Kubernetes runs here: it may be on the mesh.
-	Used    func() bool
+	// Addresses returns this machine's own, IsExcluded tells those at which no peer is.
+	Addresses  func() ([]netip.Prefix, error)
+	IsExcluded func(netip.Addr) bool
+	// StartPaths begins to look for ways to the peers of a device. It calls changed as [vpn.PathManagerConfig] describes.
+	StartPaths func(device *vpn.VPN, changed func()) (*vpn.PathManager, error)
+	// InUse tells whether Kubernetes runs here: it may be on the mesh.
+	InUse   func() bool
 	Event   func(kind, what, reason string)
 	Changed func()
 	Log     *slog.Logger
@@ -43,7 +43,7 @@ type MeshConfig struct {
 // Mesh is this node's end of the VPN. It outlives a member's ledger, and where the kernel carries it the agent.
 type Mesh struct {
 	MeshConfig
-	public wgtypes.Key // of Key; to derive it takes longer than most runs do
+	publicKey wgtypes.Key // of Key; to derive it takes longer than most runs do
 
 	mu      sync.Mutex
 	device  *vpn.VPN // nil until this node has an address
@@ -51,17 +51,17 @@ type Mesh struct {
 	address netip.Addr
 	peers   []vpn.Peer
 
-	applied applied
+	applied appliedConfig
 }
 
 // NewMesh makes no device before it is needed.
-func NewMesh(cfg MeshConfig) *Mesh { return &Mesh{MeshConfig: cfg, public: cfg.Key.PublicKey()} }
+func NewMesh(cfg MeshConfig) *Mesh { return &Mesh{MeshConfig: cfg, publicKey: cfg.Key.PublicKey()} }
 
 // Run keeps the device what facts (keys, endpoints) and decisions (addresses) say. A peer whose facts have not come yet
 // is left out and added when they do. wait says what has to be heard first.
 func (m *Mesh) Run(_ context.Context, s *site.Snapshot, wait func() string) ([]string, error) {
 	if !m.Create || roles.IsRemoved(s.View, s.Self) || roles.IsRevoked(s.View, s.Self) {
-		if m.Used() {
+		if m.InUse() {
 			return nil, nil // it may be on the mesh still, and flannel would end it without its interface
 		}
 		return nil, m.remove()
@@ -70,8 +70,8 @@ func (m *Mesh) Run(_ context.Context, s *site.Snapshot, wait func() string) ([]s
 	if !decided {
 		return nil, nil // the planner's to explain
 	}
-	if why := wait(); why != "" {
-		return []string{why}, nil
+	if reason := wait(); reason != "" {
+		return []string{reason}, nil
 	}
 	if err := m.open(); err != nil {
 		return nil, err
@@ -93,24 +93,24 @@ func (m *Mesh) Run(_ context.Context, s *site.Snapshot, wait func() string) ([]s
 
 func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 	m.mu.Lock()
-	before, address := m.peers, config.Address.Addr()
+	previous, address := m.peers, config.Address.Addr()
 	m.mu.Unlock()
-	if len(before) == 0 {
+	if len(previous) == 0 {
 		// The device has outlived an agent. If it is gone, ConfiguredPeers makes a blank one.
-		m.applied.forget()
-		if before, err = m.device.ConfiguredPeers(config.Peers); err != nil {
+		m.applied.invalidate()
+		if previous, err = m.device.ConfiguredPeers(config.Peers); err != nil {
 			return nil, err
 		}
 	}
-	config.Peers, problems = ownKeys(config.Peers, before, m.public)
+	config.Peers, problems = dropDuplicateKeys(config.Peers, previous, m.publicKey)
 	if err := m.applied.ensure(config, m.device.Apply); err != nil {
 		return problems, err
 	}
 	m.mu.Lock()
 	isNew := m.address != address
 	m.address = address
-	others := !reflect.DeepEqual(m.peers, config.Peers)
-	if others {
+	peersChanged := !reflect.DeepEqual(m.peers, config.Peers)
+	if peersChanged {
 		m.peers = config.Peers
 		m.paths.ConfigApplied()
 	}
@@ -119,17 +119,17 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 		m.Log.Info("mesh is up", "address", config.Address, "device", m.device.Mode(), "peers", len(config.Peers))
 		m.Event("vpn", "mesh address "+address.String(), string(m.device.Mode()))
 	}
-	if isNew || others {
+	if isNew || peersChanged {
 		m.Changed()
 	}
-	flawed := map[vpn.PathProblem][]string{}
+	byProblem := map[vpn.PathProblem][]string{}
 	for _, p := range config.Peers {
-		_, flaw := m.Path(p.Address)
-		flawed[flaw] = append(flawed[flaw], p.ID)
+		_, problem := m.Path(p.Address)
+		byProblem[problem] = append(byProblem[problem], p.ID)
 	}
-	for _, flaw := range []vpn.PathProblem{vpn.ProblemLowMTU, vpn.ProblemPacketLoss} {
-		if to := flawed[flaw]; len(to) > 0 {
-			problems = append(problems, Flawed(flaw, roles.JoinNames(to)))
+	for _, problem := range []vpn.PathProblem{vpn.ProblemLowMTU, vpn.ProblemPacketLoss} {
+		if to := byProblem[problem]; len(to) > 0 {
+			problems = append(problems, DescribePathProblem(problem, roles.JoinNames(to)))
 		}
 	}
 	return problems, nil
@@ -147,7 +147,7 @@ func (m *Mesh) peer(s *site.Snapshot, id roles.NodeID, local []netip.Prefix) (vp
 		facts.VPN.Observed...), func(at netip.AddrPort) bool {
 		// Behind VirtualBox's NAT every machine has one address, and would shake hands with itself.
 		own := slices.ContainsFunc(local, func(lan netip.Prefix) bool { return lan.Addr() == at.Addr() })
-		return own && int(at.Port()) == m.Port || m.Hidden(at.Addr())
+		return own && int(at.Port()) == m.Port || m.IsExcluded(at.Addr())
 	})
 	return vpn.Peer{
 		ID: string(id), PublicKey: key, Address: address, Candidates: candidates, LocalEndpoints: facts.VPN.Candidates,
@@ -161,8 +161,8 @@ func (m *Mesh) Address() netip.Addr {
 	return m.address
 }
 
-// Carries tells whether the device has this node's address. Where Muster makes none, nobody waits for it.
-func (m *Mesh) Carries(address netip.Addr) bool {
+// HasAddress tells whether the device has this node's address. Where Muster makes none, nobody waits for it.
+func (m *Mesh) HasAddress(address netip.Addr) bool {
 	return !m.Create || address.IsValid() && m.Address() == address
 }
 
@@ -174,10 +174,10 @@ func (m *Mesh) Mode() string {
 	return ""
 }
 
-// Tell puts into this node's facts its key, and the endpoints that routers made of its own, as peers see them.
-func (m *Mesh) Tell(f *site.Facts) {
+// ReportFacts puts into this node's facts its key, and the endpoints that routers made of its own, as peers see them.
+func (m *Mesh) ReportFacts(f *site.Facts) {
 	if m.Create {
-		f.VPN.PublicKey = m.public.String()
+		f.VPN.PublicKey = m.publicKey.String()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -194,8 +194,8 @@ func (m *Mesh) Peers() ([]vpn.PeerStatus, error) {
 	return nil, nil
 }
 
-// Reached are the nodes that WireGuard has shaken hands with.
-func (m *Mesh) Reached() map[peer.ID]bool {
+// HandshakenPeers are the nodes that WireGuard has shaken hands with.
+func (m *Mesh) HandshakenPeers() map[peer.ID]bool {
 	peers, _ := m.Peers() // a device that is gone the next Run reports
 	all := map[peer.ID]bool{}
 	for _, p := range peers {
@@ -207,7 +207,7 @@ func (m *Mesh) Reached() map[peer.ID]bool {
 }
 
 // Path says how packets reach a mesh address, direct and relay only once WireGuard has shaken hands. For a flaw there is
-// a sentence, [Flawed].
+// a sentence, [DescribePathProblem].
 func (m *Mesh) Path(address netip.Addr) (api.Path, vpn.PathProblem) {
 	m.mu.Lock()
 	paths := m.paths
@@ -215,13 +215,13 @@ func (m *Mesh) Path(address netip.Addr) (api.Path, vpn.PathProblem) {
 	if paths == nil {
 		return api.PathNone, vpn.ProblemNone
 	}
-	by, flaw := paths.PathTo(address)
-	return api.Path(by), flaw
+	by, problem := paths.PathTo(address)
+	return api.Path(by), problem
 }
 
-// Flawed says what to do about paths with a flaw, "" about those without.
-func Flawed(flaw vpn.PathProblem, to string) string {
-	switch flaw {
+// DescribePathProblem says what to do about paths with a flaw, "" about those without.
+func DescribePathProblem(problem vpn.PathProblem, to string) string {
+	switch problem {
 	case vpn.ProblemLowMTU:
 		return fmt.Sprintf("packets of %d bytes get lost on the way to %s, and smaller ones cost speed: "+
 			"give what is in between (card, VLAN, VPN, line) an MTU of at least that", vpn.MinUnderlayMTU, to)
@@ -243,16 +243,16 @@ func (m *Mesh) open() error {
 	if m.current() != nil {
 		return nil
 	}
-	if err := os.WriteFile(m.made(), nil, 0o600); err != nil {
+	if err := os.WriteFile(m.markerPath(), nil, 0o600); err != nil {
 		return fmt.Errorf("note that this node has a VPN device: %w", err)
 	}
 	device, err := vpn.Open(vpn.Options{DeviceLog: filepath.Join(m.RunDir, "vpn.log"), Log: m.Log})
 	if err != nil {
 		return err
 	}
-	m.applied.forget()
-	paths, err := m.Paths(device, func() { // the device may be gone, or a link may have another MTU
-		m.applied.forget()
+	m.applied.invalidate()
+	paths, err := m.StartPaths(device, func() { // the device may be gone, or a link may have another MTU
+		m.applied.invalidate()
 		m.Changed()
 	})
 	if err != nil {
@@ -264,13 +264,13 @@ func (m *Mesh) open() error {
 	return nil
 }
 
-// made is there from before the device is made until it is gone; both end with the boot.
-func (m *Mesh) made() string { return filepath.Join(m.RunDir, "vpn") }
+// markerPath is there from before the device is made until it is gone; both end with the boot.
+func (m *Mesh) markerPath() string { return filepath.Join(m.RunDir, "vpn") }
 
 // remove takes the device away that this agent made, or one before it that had another configuration, and leaves that
 // of another agent of this machine alone.
 func (m *Mesh) remove() error {
-	if _, err := os.Stat(m.made()); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(m.markerPath()); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err := m.Close(); err != nil {
@@ -279,7 +279,7 @@ func (m *Mesh) remove() error {
 	if err := vpn.Remove(vpn.InterfaceName); err != nil {
 		return err
 	}
-	return os.Remove(m.made())
+	return os.Remove(m.markerPath())
 }
 
 // Close ends what the agent does for the device. The device stays.

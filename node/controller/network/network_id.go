@@ -10,9 +10,9 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// ErrNetwork is returned for a node whose state belongs to a mesh of another
+// ErrNetworkIDMismatch is returned for a node whose state belongs to a mesh of another
 // network_id.
-var ErrNetwork = errors.New("the state directory belongs to another mesh")
+var ErrNetworkIDMismatch = errors.New("the state directory belongs to another mesh")
 
 // IDFile in the state directory holds the network_id of the site that this node belongs to.
 const IDFile = "network_id"
@@ -29,13 +29,13 @@ func CheckID(stateDir, own string) error {
 		return fmt.Errorf("read network_id: %w", err)
 	case string(site) != own:
 		return fmt.Errorf("p2p.network_id is %q, and this node is a member of a site with network_id %q: %w; change it back, or wipe %s to start as a new node",
-			own, site, ErrNetwork, stateDir)
+			own, site, ErrNetworkIDMismatch, stateDir)
 	}
 	return nil
 }
 
-// KeepID notes the mesh that this node is a member in.
-func KeepID(stateDir, own string) error {
+// SaveID notes the mesh that this node is a member in.
+func SaveID(stateDir, own string) error {
 	path := filepath.Join(stateDir, IDFile)
 	if _, err := os.Stat(path); err == nil {
 		return nil

@@ -19,63 +19,63 @@ import (
 )
 
 const (
-	// resolverLooks and resolverAgain are between two questions: to a resolver that is as it was, and to one that is lost.
+	// dnsProbeInterval and dnsRetryInterval are between two questions: to a resolver that is as it was, and to one that is lost.
 	// A question costs less than 1 kB.
-	resolverLooks = 10 * time.Minute
-	resolverAgain = time.Minute
-	resolverTime  = 10 * time.Second
+	dnsProbeInterval = 10 * time.Minute
+	dnsRetryInterval = time.Minute
+	dnsProbeTimeout  = 10 * time.Second
 )
 
-// Resolver finds out whether this machine's resolver answers, as it did before the image that runs.
-type Resolver struct {
+// ResolverMonitor finds out whether this machine's resolver answers, as it did before the image that runs.
+type ResolverMonitor struct {
 	// Path is of the file that is there if the resolver answered last. An image on trial does not remove it.
 	Path string
-	// Answers puts a question to the machine's resolver.
-	Answers func(context.Context) bool
+	// Probe puts a question to the machine's resolver.
+	Probe   func(context.Context) bool
 	Changed func()
 
-	asked time.Time
+	lastProbe time.Time
 
 	mu       sync.Mutex
-	answered bool // when it was last asked
+	resolves bool // when it was last asked
 	lost     bool // it did once, and does not
 }
 
-// Tell puts into this node's facts whether its resolver answered when it was last asked.
-func (r *Resolver) Tell(f *site.Facts) {
+// ReportFacts puts into this node's facts whether its resolver answered when it was last asked.
+func (r *ResolverMonitor) ReportFacts(f *site.Facts) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	f.ResolverUp = r.answered
+	f.ResolverUp = r.resolves
 }
 
 // Run asks the resolver from time to time.
-func (r *Resolver) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+func (r *ResolverMonitor) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	own, _ := s.Facts(s.Self)
-	err := r.look(ctx, own.Slot != "" && own.Verdict != api.VerdictGood)
-	return api.OptionalMessage(r.Lost(s)), err
+	err := r.probeIfDue(ctx, own.Slot != "" && own.Verdict != api.VerdictGood)
+	return api.OptionalMessage(r.FailureReason(s)), err
 }
 
-// look asks the resolver when it is time to.
-func (r *Resolver) look(ctx context.Context, onTrial bool) error {
+// probeIfDue asks the resolver when it is time to.
+func (r *ResolverMonitor) probeIfDue(ctx context.Context, onTrial bool) error {
 	r.mu.Lock()
-	was, lost := r.answered, r.lost
+	was, lost := r.resolves, r.lost
 	r.mu.Unlock()
-	if pause := time.Since(r.asked); !r.asked.IsZero() && pause < resolverLooks && (!lost || pause < resolverAgain) {
+	if elapsed := time.Since(r.lastProbe); !r.lastProbe.IsZero() && elapsed < dnsProbeInterval && (!lost || elapsed < dnsRetryInterval) {
 		return nil
 	}
-	r.asked = time.Now()
+	r.lastProbe = time.Now()
 	_, err := os.Stat(r.Path)
-	answers, noted := r.Answers(ctx), err == nil
+	resolves, recorded := r.Probe(ctx), err == nil
 	r.mu.Lock()
-	r.answered, r.lost = answers, !answers && (lost || was || noted)
+	r.resolves, r.lost = resolves, !resolves && (lost || was || recorded)
 	r.mu.Unlock()
-	if answers != was {
+	if resolves != was {
 		r.Changed()
 	}
 	switch {
-	case answers && !noted:
+	case resolves && !recorded:
 		err = durable.WriteFile(r.Path, nil, 0o600)
-	case !answers && noted && !onTrial:
+	case !resolves && recorded && !onTrial:
 		err = os.Remove(r.Path)
 	default:
 		return nil
@@ -86,9 +86,9 @@ func (r *Resolver) look(ctx context.Context, onTrial bool) error {
 	return nil
 }
 
-// Lost says that this machine has lost its resolver while other machines on its LAN have theirs. Where nobody's
+// FailureReason says that this machine has lost its resolver while other machines on its LAN have theirs. Where nobody's
 // answers, the LAN has no Internet, and nobody is ill. What machines behind another router have says nothing of that.
-func (r *Resolver) Lost(s *site.Snapshot) string {
+func (r *ResolverMonitor) FailureReason(s *site.Snapshot) string {
 	own, _ := s.Facts(s.Self)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,13 +136,13 @@ func shareLAN(a, b site.Facts) bool {
 	})
 }
 
-// AskResolver asks this machine's resolver for a name that nobody has asked for before, and that does not exist. The
+// ProbeResolver asks this machine's resolver for a name that nobody has asked for before, and that does not exist. The
 // machine's own cache would answer for others: systemd-resolved's does so for two hours after the Internet is gone, but
 // not on a machine that has just restarted into another image.
-func AskResolver(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, resolverTime)
+func ProbeResolver(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, dnsProbeTimeout)
 	defer cancel()
 	_, err := net.DefaultResolver.LookupNS(ctx, strings.ToLower(rand.Text())+".root-servers.net.")
-	var no *net.DNSError
-	return err == nil || errors.As(err, &no) && no.IsNotFound
+	var dnsErr *net.DNSError
+	return err == nil || errors.As(err, &dnsErr) && dnsErr.IsNotFound
 }

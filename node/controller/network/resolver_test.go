@@ -16,21 +16,21 @@ import (
 func TestAMachineHasLostTheResolverThatItHadBeforeItsImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path, answers, asked := filepath.Join(t.TempDir(), "resolves"), false, 0
-		restarts := func() *Resolver {
-			return &Resolver{Path: path, Changed: func() {}, Answers: func(context.Context) bool { asked++; return answers }}
+		restarts := func() *ResolverMonitor {
+			return &ResolverMonitor{Path: path, Changed: func() {}, Probe: func(context.Context) bool { asked++; return answers }}
 		}
 		r := restarts()
 		look := func(onTrial bool) bool {
-			require.NoError(t, r.look(t.Context(), onTrial))
+			require.NoError(t, r.probeIfDue(t.Context(), onTrial))
 			var told site.Facts
-			r.Tell(&told)
+			r.ReportFacts(&told)
 			require.Equal(t, answers, told.ResolverUp)
 			return r.lost
 		}
 		require.False(t, look(false), "it never had one: its site has no Internet")
 
 		answers = true
-		time.Sleep(resolverLooks)
+		time.Sleep(dnsProbeInterval)
 		require.False(t, look(false))
 		require.False(t, look(false))
 		require.Equal(t, 2, asked, "not at each change")
@@ -40,11 +40,11 @@ func TestAMachineHasLostTheResolverThatItHadBeforeItsImage(t *testing.T) {
 		r = restarts()
 		require.True(t, look(true), "an image on trial may start more than once")
 		answers = true
-		time.Sleep(resolverAgain)
+		time.Sleep(dnsRetryInterval)
 		require.False(t, look(true))
 
 		answers = false
-		time.Sleep(resolverLooks)
+		time.Sleep(dnsProbeInterval)
 		require.True(t, look(false))
 		r = restarts()
 		require.False(t, look(true), "the image before it had lost it already")

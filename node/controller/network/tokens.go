@@ -25,8 +25,8 @@ const (
 	// OEM partition, which a reset keeps: the configuration still has the old
 	// token, with which nobody is let in any more (history S20).
 	TokenFile = "token.json"
-	// maxTokenFile bounds it in bytes.
-	maxTokenFile = 32 << 10
+	// maxTokenFileSize bounds it in bytes.
+	maxTokenFileSize = 32 << 10
 )
 
 // Tokens is what a site's tokens are and were: in the ledger it is sealed to
@@ -34,9 +34,9 @@ const (
 type Tokens struct {
 	Version int    `json:"version"`
 	Epoch   uint64 `json:"epoch"`
-	Present string `json:"present"`
-	// Former are those replaced, newest first.
-	Former []string `json:"former,omitempty"`
+	Current string `json:"present"`
+	// Previous are those replaced, newest first.
+	Previous []string `json:"former,omitempty"`
 	// Overrides is, on disk, the public label of the configuration's token: after
 	// more rotations than Previous holds it is what tells that this file replaces it.
 	Overrides string `json:"overrides,omitempty"`
@@ -45,15 +45,15 @@ type Tokens struct {
 // ParseTokens reads a file or a secret. No error holds a piece of a token.
 func ParseTokens(b []byte) (Tokens, error) {
 	var t Tokens
-	if len(b) > maxTokenFile {
-		return Tokens{}, fmt.Errorf("tokens: %d bytes, at most %d are allowed", len(b), maxTokenFile)
+	if len(b) > maxTokenFileSize {
+		return Tokens{}, fmt.Errorf("tokens: %d bytes, at most %d are allowed", len(b), maxTokenFileSize)
 	}
 	if err := json.Unmarshal(b, &t); err != nil {
 		return Tokens{}, errors.New("tokens: not the JSON that it should be")
 	}
-	if t.Version < 1 || len(t.Former) > token.MaxPreviousNetworks {
+	if t.Version < 1 || len(t.Previous) > token.MaxPreviousNetworks {
 		return Tokens{}, fmt.Errorf("tokens: version %d with %d former tokens, want version 1 and at most %d",
-			t.Version, len(t.Former), token.MaxPreviousNetworks)
+			t.Version, len(t.Previous), token.MaxPreviousNetworks)
 	}
 	_, err := t.Networks("")
 	return t, err
@@ -61,12 +61,12 @@ func ParseTokens(b []byte) (Tokens, error) {
 
 // Networks derives what the mesh needs of them.
 func (t Tokens) Networks(networkID string) (token.Networks, error) {
-	present, err := token.Parse(t.Present)
+	present, err := token.Parse(t.Current)
 	if err != nil {
 		return token.Networks{}, fmt.Errorf("present token: %w", err)
 	}
 	n := token.Networks{Epoch: t.Epoch, Current: present.Network(networkID)}
-	for i, line := range t.Former {
+	for i, line := range t.Previous {
 		former, err := token.Parse(line)
 		if err != nil {
 			return token.Networks{}, fmt.Errorf("former token %d: %w", i+1, err)
@@ -79,7 +79,7 @@ func (t Tokens) Networks(networkID string) (token.Networks, error) {
 // Next replaces the present token by another, of the same name and bootstrap
 // addresses.
 func (t Tokens) Next() (Tokens, error) {
-	old, err := token.Parse(t.Present)
+	old, err := token.Parse(t.Current)
 	if err != nil {
 		return Tokens{}, fmt.Errorf("replace the token: %w", err)
 	}
@@ -87,20 +87,20 @@ func (t Tokens) Next() (Tokens, error) {
 	if err != nil {
 		return Tokens{}, fmt.Errorf("replace the token: %w", err)
 	}
-	former := append([]string{t.Present}, t.Former...)
+	former := append([]string{t.Current}, t.Previous...)
 	return Tokens{
-		Version: 1, Epoch: t.Epoch + 1, Present: line.Encode(),
-		Former: former[:min(len(former), token.MaxPreviousNetworks)],
+		Version: 1, Epoch: t.Epoch + 1, Current: line.Encode(),
+		Previous: former[:min(len(former), token.MaxPreviousNetworks)],
 	}, nil
 }
 
-// knows reports whether a token is the present one or one of those replaced.
-func (t Tokens) knows(given token.Token) bool {
+// contains reports whether a token is the present one or one of those replaced.
+func (t Tokens) contains(tok token.Token) bool {
 	n, err := t.Networks("")
 	if err != nil {
 		return false
 	}
-	own := given.Network("")
+	own := tok.Network("")
 	for _, known := range append(n.Previous, n.Current) {
 		if known.Equal(own) {
 			return true
@@ -116,83 +116,83 @@ func (t Tokens) Encode() ([]byte, error) { return json.Marshal(t) }
 func (t Tokens) String() string   { return "[tokens]" }
 func (t Tokens) GoString() string { return "[tokens]" }
 
-// TokenKeeper is which tokens this node goes by, and where it keeps them.
-type TokenKeeper struct {
+// TokenStore is which tokens this node goes by, and where it keeps them.
+type TokenStore struct {
 	files      []string
 	networkID  string
 	configured token.Token
 
-	mu      sync.Mutex
-	present Tokens
-	foreign bool // a file holds another site's, of which this node may still be
+	mu             sync.Mutex
+	current        Tokens
+	hasForeignFile bool // a file holds another site's, of which this node may still be
 }
 
-// OpenTokens starts from the configuration's token, or from the one that replaced
+// OpenTokenStore starts from the configuration's token, or from the one that replaced
 // it while this node was a member. One on disk that has nothing to do with the
 // configuration's is of another site, and a warning.
-func OpenTokens(configured token.Token, networkID string, files ...string) (_ *TokenKeeper, warnings []string) {
-	k := &TokenKeeper{
+func OpenTokenStore(configured token.Token, networkID string, files ...string) (_ *TokenStore, warnings []string) {
+	s := &TokenStore{
 		files: files, networkID: networkID, configured: configured,
-		present: Tokens{Version: 1, Present: configured.Encode()},
+		current: Tokens{Version: 1, Current: configured.Encode()},
 	}
 	for _, path := range files {
 		raw, err := os.ReadFile(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		var kept Tokens
+		var stored Tokens
 		if err == nil {
-			kept, err = ParseTokens(raw)
+			stored, err = ParseTokens(raw)
 		}
 		switch {
 		case err != nil:
 			warnings = append(warnings, fmt.Sprintf("%s is of no use, the configuration's token counts: %v", path, err))
-		case kept.Overrides != tokenLabel(configured) && !kept.knows(configured):
-			k.foreign = true
+		case stored.Overrides != tokenLabel(configured) && !stored.contains(configured):
+			s.hasForeignFile = true
 			warnings = append(warnings,
 				fmt.Sprintf("%s holds the token of another site than the configuration's, which counts", path))
 		default:
-			kept.Overrides = ""
-			k.present = kept
-			return k, warnings
+			stored.Overrides = ""
+			s.current = stored
+			return s, warnings
 		}
 	}
-	return k, warnings
+	return s, warnings
 }
 
 func tokenLabel(t token.Token) string { return t.Network("").Label("token") }
 
-// Now are those that this node goes by.
-func (k *TokenKeeper) Now() Tokens {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.present
+// Tokens are those that this node goes by.
+func (s *TokenStore) Tokens() Tokens {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.current
 }
 
 // Name is what people call the network: the name in its token, or its network_id, which is the same for most.
-func (k *TokenKeeper) Name() string { return cmp.Or(k.configured.Name(), k.networkID) }
+func (s *TokenStore) Name() string { return cmp.Or(s.configured.Name(), s.networkID) }
 
 // Networks are what the mesh needs of them. They cannot fail for what was parsed before it was kept.
-func (k *TokenKeeper) Networks() token.Networks {
-	n, err := k.Now().Networks(k.networkID)
+func (s *TokenStore) Networks() token.Networks {
+	n, err := s.Tokens().Networks(s.networkID)
 	if err != nil {
 		panic("network: a token that was read cannot be read again: " + err.Error())
 	}
 	return n
 }
 
-// Keep makes t the tokens that this node goes by, on disk first.
-func (k *TokenKeeper) Keep(t Tokens) error {
+// Save makes t the tokens that this node goes by, on disk first.
+func (s *TokenStore) Save(t Tokens) error {
 	onDisk := t
-	if !k.foreign || t.knows(k.configured) {
-		onDisk.Overrides = tokenLabel(k.configured)
+	if !s.hasForeignFile || t.contains(s.configured) {
+		onDisk.Overrides = tokenLabel(s.configured)
 	}
 	raw, err := onDisk.Encode()
 	if err != nil {
 		return err
 	}
 	var all error
-	for i, path := range k.files {
+	for i, path := range s.files {
 		// The first is the state directory's and has to be there.
 		if _, err := os.Stat(filepath.Dir(filepath.Dir(path))); i > 0 && err != nil {
 			continue
@@ -203,30 +203,30 @@ func (k *TokenKeeper) Keep(t Tokens) error {
 		}
 		all = errors.Join(all, durable.WriteFile(path, raw, 0o600))
 	}
-	k.mu.Lock()
-	k.present = t
-	k.mu.Unlock()
+	s.mu.Lock()
+	s.current = t
+	s.mu.Unlock()
 	if all != nil {
 		return fmt.Errorf("keep the site's new token: %w", all)
 	}
 	return nil
 }
 
-// Rotation has this node go by the site's token: admission and the names under which nodes find each other change with
+// TokenRotation has this node go by the site's token: admission and the names under which nodes find each other change with
 // it, and no connection to a member.
-type Rotation struct {
-	Tokens  *TokenKeeper
+type TokenRotation struct {
+	Tokens  *TokenStore
 	Secrets Secrets
-	// Mesh admits by the tokens, Names finds others by them.
+	// Mesh admits by the tokens, Discovery finds others by them.
 	Mesh interface {
 		Networks() token.Networks
 		SetNetworks(token.Networks) error
 	}
-	Names interface{ SetNetworks(token.Networks) }
-	Event func(kind, what, reason string)
-	Log   *slog.Logger
+	Discovery interface{ SetNetworks(token.Networks) }
+	Event     func(kind, what, reason string)
+	Log       *slog.Logger
 
-	kept bool // on disk, in this life
+	saved bool // on disk, in this life
 }
 
 // Secrets opens what is sealed to this node; *member.Secrets does.
@@ -235,7 +235,7 @@ type Secrets interface {
 }
 
 // Run follows the site's token.
-func (r *Rotation) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
+func (r *TokenRotation) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	decided, ok, err := ReadTokens(r.Secrets, s.View)
 	if err != nil {
 		return nil, err
@@ -248,22 +248,22 @@ func (r *Rotation) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 		}
 		return nil, nil
 	}
-	now := r.Tokens.Now()
-	if now.Epoch == decided.Epoch && now.Present == decided.Present && r.kept {
+	now := r.Tokens.Tokens()
+	if now.Epoch == decided.Epoch && now.Current == decided.Current && r.saved {
 		return nil, nil
 	}
-	kept := r.Tokens.Keep(decided)
+	stored := r.Tokens.Save(decided)
 	n := r.Tokens.Networks()
 	if err := r.Mesh.SetNetworks(n); err != nil {
 		return nil, err
 	}
-	r.Names.SetNetworks(n)
-	if now.Present != decided.Present {
+	r.Discovery.SetNetworks(n)
+	if now.Current != decided.Current {
 		r.Log.Info("the network token was replaced", "epoch", decided.Epoch)
 		r.Event("token", "replaced", fmt.Sprintf("enrolment epoch %d", decided.Epoch))
 	}
-	r.kept = kept == nil
-	return nil, kept
+	r.saved = stored == nil
+	return nil, stored
 }
 
 // ReadTokens returns the tokens that the site has decided on; ok is false while the first one still holds, or the

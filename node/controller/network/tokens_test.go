@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-func generated(t testing.TB) token.Token {
+func generateToken(t testing.TB) token.Token {
 	made, err := token.Generate(token.Options{
 		Name: "attic", Bootstrap: []string{"/ip4/192.0.2.1/udp/4847/quic-v1"},
 	})
@@ -21,15 +21,15 @@ func generated(t testing.TB) token.Token {
 }
 
 func TestATokenIsReplacedByOneThatRemembersTheLastFew(t *testing.T) {
-	first := generated(t)
-	set := Tokens{Version: 1, Present: first.Encode()}
+	first := generateToken(t)
+	set := Tokens{Version: 1, Current: first.Encode()}
 	for range 7 {
 		next, err := set.Next()
 		require.NoError(t, err)
 		require.Equal(t, set.Epoch+1, next.Epoch)
-		require.Equal(t, set.Present, next.Former[0])
-		require.NotEqual(t, set.Present, next.Present)
-		renewed, err := token.Parse(next.Present)
+		require.Equal(t, set.Current, next.Previous[0])
+		require.NotEqual(t, set.Current, next.Current)
+		renewed, err := token.Parse(next.Current)
 		require.NoError(t, err)
 		require.Equal(t, "attic", renewed.Name())
 		require.Equal(t, first.Network("").Bootstrap(), renewed.Network("").Bootstrap())
@@ -40,81 +40,81 @@ func TestATokenIsReplacedByOneThatRemembersTheLastFew(t *testing.T) {
 		require.Equal(t, next, read)
 		set = next
 	}
-	require.Len(t, set.Former, token.MaxPreviousNetworks)
-	require.False(t, set.knows(first), "of seven rotations ago")
+	require.Len(t, set.Previous, token.MaxPreviousNetworks)
+	require.False(t, set.contains(first), "of seven rotations ago")
 	for _, format := range []string{"%v", "%+v", "%#v", "%s"} {
 		require.NotContains(t, fmt.Sprintf(format, set), "muster1-")
 	}
 }
 
 func TestS20TheTokenThatReplacedTheConfiguredOneSurvivesAReset(t *testing.T) {
-	state, oem, configured := t.TempDir(), t.TempDir(), generated(t)
+	state, oem, configured := t.TempDir(), t.TempDir(), generateToken(t)
 	files := []string{filepath.Join(state, TokenFile), filepath.Join(oem, "muster", TokenFile)}
-	k, warnings := OpenTokens(configured, "id", files...)
+	k, warnings := OpenTokenStore(configured, "id", files...)
 	require.Empty(t, warnings)
-	require.Equal(t, configured.Encode(), k.Now().Present)
-	next, err := k.Now().Next()
+	require.Equal(t, configured.Encode(), k.Tokens().Current)
+	next, err := k.Tokens().Next()
 	require.NoError(t, err)
-	require.NoError(t, k.Keep(next))
+	require.NoError(t, k.Save(next))
 	for _, path := range files {
 		info, err := os.Stat(path)
 		require.NoError(t, err)
 		require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 	}
 	require.NoError(t, os.Remove(files[0])) // a reset keeps the OEM partition
-	k, warnings = OpenTokens(configured, "id", files...)
+	k, warnings = OpenTokenStore(configured, "id", files...)
 	require.Empty(t, warnings)
-	require.Equal(t, next, k.Now())
+	require.Equal(t, next, k.Tokens())
 	require.True(t, k.Networks().Previous[0].Equal(configured.Network("id")))
 
 	// However often it was replaced since.
 	for range 2 * token.MaxPreviousNetworks {
-		next, err = k.Now().Next()
+		next, err = k.Tokens().Next()
 		require.NoError(t, err)
-		require.NoError(t, k.Keep(next))
+		require.NoError(t, k.Save(next))
 	}
-	require.False(t, next.knows(configured))
+	require.False(t, next.contains(configured))
 	require.NoError(t, os.Remove(files[0]))
-	k, warnings = OpenTokens(configured, "id", files...)
+	k, warnings = OpenTokenStore(configured, "id", files...)
 	require.Empty(t, warnings)
-	require.Equal(t, next, k.Now())
+	require.Equal(t, next, k.Tokens())
 
 	// The operator has written the new token into the configuration meanwhile.
-	present, err := token.Parse(next.Present)
+	present, err := token.Parse(next.Current)
 	require.NoError(t, err)
-	k, warnings = OpenTokens(present, "id", files...)
+	k, warnings = OpenTokenStore(present, "id", files...)
 	require.Empty(t, warnings)
-	require.Equal(t, next, k.Now())
+	require.Equal(t, next, k.Tokens())
 
 	// Or another site's; then what was kept is of no use, and stays so while this node has yet to leave the old site.
-	other := generated(t)
-	k, warnings = OpenTokens(other, "id", files[1])
+	other := generateToken(t)
+	k, warnings = OpenTokenStore(other, "id", files[1])
 	require.Len(t, warnings, 1)
-	require.Equal(t, other.Encode(), k.Now().Present)
-	require.NoError(t, k.Keep(next))
-	k, warnings = OpenTokens(other, "id", files[1])
+	require.Equal(t, other.Encode(), k.Tokens().Current)
+	require.NoError(t, k.Save(next))
+	k, warnings = OpenTokenStore(other, "id", files[1])
 	require.Len(t, warnings, 1)
-	require.Equal(t, other.Encode(), k.Now().Present)
+	require.Equal(t, other.Encode(), k.Tokens().Current)
 	require.NoError(t, os.WriteFile(files[1], []byte("{"), 0o600))
-	k, warnings = OpenTokens(configured, "id", files...)
+	k, warnings = OpenTokenStore(configured, "id", files...)
 	require.Len(t, warnings, 1)
-	require.Equal(t, configured.Encode(), k.Now().Present)
+	require.Equal(t, configured.Encode(), k.Tokens().Current)
 }
 
 func TestAMachineWithoutOEMPartitionKeepsTheTokenInItsState(t *testing.T) {
-	state, configured := t.TempDir(), generated(t)
-	k, _ := OpenTokens(configured, "", filepath.Join(state, TokenFile),
+	state, configured := t.TempDir(), generateToken(t)
+	k, _ := OpenTokenStore(configured, "", filepath.Join(state, TokenFile),
 		filepath.Join(state, "no-oem", "muster", TokenFile))
-	next, err := k.Now().Next()
+	next, err := k.Tokens().Next()
 	require.NoError(t, err)
-	require.NoError(t, k.Keep(next))
+	require.NoError(t, k.Save(next))
 	require.NoDirExists(t, filepath.Join(state, "no-oem"))
-	k, _ = OpenTokens(configured, "", filepath.Join(state, TokenFile))
-	require.Equal(t, next, k.Now())
+	k, _ = OpenTokenStore(configured, "", filepath.Join(state, TokenFile))
+	require.Equal(t, next, k.Tokens())
 }
 
 func FuzzParseTokens(f *testing.F) {
-	set := Tokens{Version: 1, Present: generated(f).Encode()}
+	set := Tokens{Version: 1, Current: generateToken(f).Encode()}
 	next, err := set.Next()
 	require.NoError(f, err)
 	raw, err := next.Encode()
@@ -131,7 +131,7 @@ func FuzzParseTokens(f *testing.F) {
 		require.NoError(t, err)
 		read, err := ParseTokens(again)
 		require.NoError(t, err)
-		require.Equal(t, got.Present, read.Present)
+		require.Equal(t, got.Current, read.Current)
 		_, err = got.Networks("x")
 		require.NoError(t, err)
 	})

@@ -17,12 +17,12 @@ import (
 
 const (
 	// vipAnnouncements at first, one with each renewal, in case the first gets
-	// lost; then one each vipAnnounceEvery, for a switch that forgot.
-	vipAnnouncements = 3
-	vipAnnounceEvery = time.Minute
-	// vipEarly is by how much a renewal may come before it is due, so that it is
+	// lost; then one each vipAnnounceInterval, for a switch that forgot.
+	vipAnnouncements    = 3
+	vipAnnounceInterval = time.Minute
+	// vipRenewSlack is by how much a renewal may come before it is due, so that it is
 	// not put off by a whole period.
-	vipEarly = 500 * time.Millisecond
+	vipRenewSlack = 500 * time.Millisecond
 )
 
 // VIPLedger is where it is decided who holds the virtual address; *ledger.Ledger is one.
@@ -42,28 +42,28 @@ type VIP struct {
 	Decisions func() (decisions.View, roles.State, error)
 	// Interface is the link for the address; "" for the one whose network the address is in.
 	Interface string
-	// Now returns the site anew, after a majority was asked.
-	Now     func() (*site.Snapshot, error)
-	Name    func(roles.NodeID) string
-	Event   func(kind, what, reason string)
-	Changed func()
-	Log     *slog.Logger
+	// Snapshot returns the site anew, after a majority was asked.
+	Snapshot func() (*site.Snapshot, error)
+	Name     func(roles.NodeID) string
+	Event    func(kind, what, reason string)
+	Changed  func()
+	Log      *slog.Logger
 
 	// address is on link until the lease of grant fence ends, which runs from
 	// asked; the zero address when this node has none.
-	address netip.Addr
-	link    string
-	fence   uint64
-	asked   time.Time
+	address    netip.Addr
+	link       string
+	fence      uint64
+	leaseStart time.Time
 
 	announced     int
 	lastAnnounced time.Time
 
-	// revoked is when this node first saw grant revokedFence taken away.
-	revoked      time.Time
+	// revokedAt is when this node first saw grant revokedFence taken away.
+	revokedAt    time.Time
 	revokedFence uint64
-	// silent is since when the coordinator has seen an API server not answer.
-	silent map[roles.NodeID]time.Time
+	// notServingSince is since when the coordinator has seen an API server not answer.
+	notServingSince map[roles.NodeID]time.Time
 }
 
 // Run looks at who holds the address.
@@ -76,69 +76,69 @@ func (v *VIP) Run(ctx context.Context) ([]string, error) {
 	if err != nil || !granted && !state.Policy.VIP.IsValid() {
 		return nil, err
 	}
-	v.noteRevoked(record.Value)
-	waiting, err := v.hold(ctx, state.Policy.VIP)
+	v.observeRevocation(record.Value)
+	waiting, err := v.renew(ctx, state.Policy.VIP)
 	if !v.Ledger.IsCoordinator() {
-		v.silent = nil
+		v.notServingSince = nil
 		return waiting, err
 	}
-	sentences, failed := v.grant(ctx)
-	return append(waiting, sentences...), errors.Join(err, failed)
+	msgs, failed := v.grant(ctx)
+	return append(waiting, msgs...), errors.Join(err, failed)
 }
 
-func (v *VIP) noteRevoked(r roles.VIP) {
+func (v *VIP) observeRevocation(r roles.VIP) {
 	if r.Status == roles.VIPRevoked && v.revokedFence != r.Fence {
-		v.revokedFence, v.revoked = r.Fence, time.Now()
+		v.revokedFence, v.revokedAt = r.Fence, time.Now()
 	}
 }
 
-// hold renews the address on this node, or takes it off.
-func (v *VIP) hold(ctx context.Context, address netip.Addr) ([]string, error) {
+// renew renews the address on this node, or takes it off.
+func (v *VIP) renew(ctx context.Context, address netip.Addr) ([]string, error) {
 	if v.address.IsValid() && v.address != address {
 		if err := v.drop("the site's virtual address is another now"); err != nil {
 			return nil, err
 		}
 	}
-	record, mine := v.holds()
+	record, mine := v.isHolder()
 	if !mine || !address.IsValid() {
 		if err := v.drop("it is not this node's any more"); err != nil {
 			return nil, err
 		}
 		return nil, v.release(ctx, address, record)
 	}
-	if v.fence != record.Value.Fence || time.Since(v.asked) >= planner.VIPRenewInterval-vipEarly {
+	if v.fence != record.Value.Fence || time.Since(v.leaseStart) >= planner.VIPRenewInterval-vipRenewSlack {
 		// The lease runs from before the question: what the ledger then says was
 		// true at that moment.
-		asked := time.Now()
+		start := time.Now()
 		if err := v.Ledger.Sync(ctx); err != nil {
-			if planner.VIPLifetime(0, time.Since(v.asked)) == 0 {
+			if planner.VIPLifetime(0, time.Since(v.leaseStart)) == 0 {
 				err = errors.Join(err, v.drop("the masters cannot confirm that it is still this node's"))
 			}
 			return []string{fmt.Sprintf("the virtual address %s is this node's, and only a majority of the masters can confirm that it still is (%s)", address, err)}, nil
 		}
-		again, still := v.holds()
-		if !still || again.Value.Fence != record.Value.Fence {
+		latest, still := v.isHolder()
+		if !still || latest.Value.Fence != record.Value.Fence {
 			v.Changed()
 			return nil, v.drop("it is not this node's any more")
 		}
-		v.fence, v.asked = record.Value.Fence, asked
-		if err := v.put(address); err != nil {
+		v.fence, v.leaseStart = record.Value.Fence, start
+		if err := v.assign(address); err != nil {
 			return nil, err
 		}
 	}
 	return nil, nil
 }
 
-// holds tells whether the ledger's copy says that this node holds the address.
-func (v *VIP) holds() (roles.Record[roles.VIP], bool) {
+// isHolder tells whether the ledger's copy says that this node holds the address.
+func (v *VIP) isHolder() (roles.Record[roles.VIP], bool) {
 	record, granted, err := roles.Read[roles.VIP](v.Ledger.View(), roles.KeyVIP)
 	held := record.Value.Status == roles.VIPHeld && record.Value.Holder == v.Self
 	return record, err == nil && granted && held
 }
 
-// put puts the address on its link for what is left of the lease.
-func (v *VIP) put(address netip.Addr) error {
-	link, err := iface.Live(v.Interface, address)
+// assign puts the address on its link for what is left of the lease.
+func (v *VIP) assign(address netip.Addr) error {
+	link, err := iface.FindLiveLink(v.Interface, address)
 	if err != nil {
 		return errors.Join(err, v.drop("there is no link for it"))
 	}
@@ -147,18 +147,18 @@ func (v *VIP) put(address netip.Addr) error {
 			return err
 		}
 	}
-	seconds := planner.VIPLifetime(0, time.Since(v.asked))
+	seconds := planner.VIPLifetime(0, time.Since(v.leaseStart))
 	if seconds == 0 {
 		return v.drop("its lease ran out")
 	}
-	if err := iface.Hold(link, address, seconds); err != nil {
+	if err := iface.AddVIP(link, address, seconds); err != nil {
 		return err
 	}
 	// A process that was stopped between the two lines above has just put on what
 	// may be somebody else's by now. It tells nobody and takes it off again.
 	fresh := !v.address.IsValid()
 	v.address, v.link = address, link
-	if planner.VIPLifetime(0, time.Since(v.asked)) == 0 {
+	if planner.VIPLifetime(0, time.Since(v.leaseStart)) == 0 {
 		return v.drop("its lease ran out")
 	}
 	if fresh {
@@ -166,7 +166,7 @@ func (v *VIP) put(address netip.Addr) error {
 		v.Log.Info("this node holds the virtual address", "address", address, "interface", link)
 		v.Event("vip", "this node holds the virtual address", fmt.Sprintf("%s on %s, grant %d", address, link, v.fence))
 	}
-	if v.announced < vipAnnouncements || time.Since(v.lastAnnounced) >= vipAnnounceEvery {
+	if v.announced < vipAnnouncements || time.Since(v.lastAnnounced) >= vipAnnounceInterval {
 		v.announced, v.lastAnnounced = v.announced+1, time.Now()
 		return iface.Announce(link, address)
 	}
@@ -175,16 +175,16 @@ func (v *VIP) put(address netip.Addr) error {
 
 // drop takes the address off. What an earlier agent put on is the kernel's to
 // drop.
-func (v *VIP) drop(why string) error {
+func (v *VIP) drop(reason string) error {
 	if !v.address.IsValid() {
 		return nil
 	}
-	if err := iface.Drop(v.address); err != nil {
+	if err := iface.RemoveVIP(v.address); err != nil {
 		return err
 	}
-	v.Log.Info("this node dropped the virtual address", "address", v.address, "reason", why)
-	v.Event("vip", "this node dropped the virtual address", v.address.String()+": "+why)
-	v.address, v.link, v.asked = netip.Addr{}, "", time.Time{}
+	v.Log.Info("this node dropped the virtual address", "address", v.address, "reason", reason)
+	v.Event("vip", "this node dropped the virtual address", v.address.String()+": "+reason)
+	v.address, v.link, v.leaseStart = netip.Addr{}, "", time.Time{}
 	return nil
 }
 
@@ -196,7 +196,7 @@ func (v *VIP) release(ctx context.Context, address netip.Addr, record roles.Reco
 	}
 	// An agent before this one may have put the address on. Then v does not know of it.
 	if address.IsValid() {
-		if err := iface.Drop(address); err != nil {
+		if err := iface.RemoveVIP(address); err != nil {
 			return err
 		}
 	}
@@ -206,7 +206,7 @@ func (v *VIP) release(ctx context.Context, address netip.Addr, record roles.Reco
 
 // grant decides who holds the address while this node is the coordinator.
 func (v *VIP) grant(ctx context.Context) ([]string, error) {
-	s, err := v.Now()
+	s, err := v.Snapshot()
 	if err != nil {
 		return nil, err
 	}
@@ -214,54 +214,54 @@ func (v *VIP) grant(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.noteRevoked(record.Value)
+	v.observeRevocation(record.Value)
 	if s.LeaderSince.IsZero() {
-		v.silent = nil
+		v.notServingSince = nil
 		return nil, nil
 	}
-	in := planner.VIPInput{Input: s.Input(time.Now()), Candidates: v.able(s)}
+	in := planner.VIPInput{Input: s.Input(time.Now()), Candidates: v.eligibility(s)}
 	if granted {
 		in.VIP = &record.Value
-		if v.revokedFence == record.Value.Fence && !v.revoked.IsZero() {
-			in.RevokedFor = time.Since(v.revoked)
+		if v.revokedFence == record.Value.Fence && !v.revokedAt.IsZero() {
+			in.RevokedFor = time.Since(v.revokedAt)
 		}
 	}
 	next, waiting := planner.NextVIP(in)
-	var sentences []string
+	var msgs []string
 	for _, w := range waiting {
-		sentences = append(sentences, w.Reason)
+		msgs = append(msgs, w.Reason)
 	}
 	if next == nil {
-		return sentences, nil
+		return msgs, nil
 	}
 	record.Value = *next
 	if err := v.propose(ctx, record); err != nil {
-		return sentences, err
+		return msgs, err
 	}
 	v.Event("vip", fmt.Sprintf("virtual address %s: %s", s.State.Policy.VIP, next.Status),
 		fmt.Sprintf("%s, grant %d", v.Name(next.Holder), next.Fence))
-	return sentences, nil
+	return msgs, nil
 }
 
-// able is what the masters say of themselves and the address.
-func (v *VIP) able(s *site.Snapshot) map[roles.NodeID]planner.VIPCandidate {
-	if v.silent == nil {
-		v.silent = map[roles.NodeID]time.Time{}
+// eligibility is what the masters say of themselves and the address.
+func (v *VIP) eligibility(s *site.Snapshot) map[roles.NodeID]planner.VIPCandidate {
+	if v.notServingSince == nil {
+		v.notServingSince = map[roles.NodeID]time.Time{}
 	}
 	all := map[roles.NodeID]planner.VIPCandidate{}
 	for id, role := range s.State.Roles {
-		facts, heard := s.Facts(id)
-		if !role.IsMaster() || !heard {
+		facts, ok := s.Facts(id)
+		if !role.IsMaster() || !ok {
 			continue
 		}
 		able := planner.VIPCandidate{HasInterface: facts.HasVIPInterface, Serving: facts.Kubernetes.Serving}
-		switch since, silent := v.silent[id]; {
+		switch since, silent := v.notServingSince[id]; {
 		case able.Serving:
-			delete(v.silent, id)
+			delete(v.notServingSince, id)
 		case silent:
 			able.NotServingFor = time.Since(since)
 		default:
-			v.silent[id] = time.Now()
+			v.notServingSince[id] = time.Now()
 		}
 		all[id] = able
 	}

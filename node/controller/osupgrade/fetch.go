@@ -27,66 +27,66 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// Fetch writes the image that a rollout is about beside those in this machine's slots. What runs goes on meanwhile, and
+// Fetcher writes the image that a rollout is about beside those in this machine's slots. What runs goes on meanwhile, and
 // no boot tries the image before its turn (history S29). Beside a master that fetches the image for the next rollout it
 // begins at once, so that the image is on all machines soon after it is on that one.
-type Fetch struct {
-	Judge     *assessment.Judge
+type Fetcher struct {
+	Assessor  *assessment.BootAssessor
 	Inventory *assessment.Inventory
 	Slots     assessment.Slots
-	Now       func() (*site.Snapshot, error)
+	Snapshot  func() (*site.Snapshot, error)
 	// Stage writes the image of a source, no faster than rate in bytes a second (0: no limit), tells how far it is, and
 	// returns what it was. It takes back what it began when ctx ends.
 	Stage func(ctx context.Context, source string, rate int64, progress func(string)) (upgrade.Result, error)
 	// Next is the image that a master beside this machine fetches for the next rollout, the zero value if none does.
 	Next    func(*site.Snapshot) site.NextImage
-	Preload *Preload
+	Preload *Preloader
 	Changed func()
 	Log     *slog.Logger
 
 	// Only Run touches the fields below.
-	lacked errand    // the image that it could not have
-	failed time.Time // when
-	staged string    // the digest of the image that it staged last
+	failedJob fetchJob  // the image that it could not have
+	failedAt  time.Time // when
+	staged    string    // the digest of the image that it staged last
 
 	mu                sync.Mutex
 	progress, problem string
 }
 
-// fetchAgain is between two tries. Run is called whenever something changes in the site, and a try is a lot of work for
+// fetchRetryInterval is between two tries. Run is called whenever something changes in the site, and a try is a lot of work for
 // whoever has the image.
-const fetchAgain = 20 * time.Second
+const fetchRetryInterval = 20 * time.Second
 
-// errand is an image that this machine is to have beside its own.
-type errand struct {
+// fetchJob is an image that this machine is to have beside its own.
+type fetchJob struct {
 	site.NextImage
 	version string
-	// early says that a master still checks it, and that nobody needs to hear what is wrong with it here.
-	early bool
+	// prefetch says that a master still checks it, and that nobody needs to hear what is wrong with it here.
+	prefetch bool
 }
 
 // Run fetches the image that this machine lacks, and preloads the one that is staged.
-func (f *Fetch) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+func (f *Fetcher) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	if f.Inventory == nil {
 		return nil, nil
 	}
 	f.fetchWanted(ctx, s)
-	if staged := f.Inventory.Staged(); f.Preload.pending(staged) {
-		f.say("K3s imports its container images")
+	if staged := f.Inventory.Staged(); f.Preload.isPending(staged) {
+		f.setProgress("K3s imports its container images")
 		f.Preload.run(ctx, staged)
-		f.say("")
+		f.setProgress("")
 	}
 	return nil, nil
 }
 
 // fetchWanted returns when the image is staged, could not be fetched, or is no longer wanted.
-func (f *Fetch) fetchWanted(ctx context.Context, s *site.Snapshot) {
-	image := f.wanted(s)
+func (f *Fetcher) fetchWanted(ctx context.Context, s *site.Snapshot) {
+	image := f.nextJob(s)
 	if image.Digest == "" {
-		f.end(nil)
+		f.finish(nil)
 		return
 	}
-	if f.lacked == image && time.Since(f.failed) < fetchAgain {
+	if f.failedJob == image && time.Since(f.failedAt) < fetchRetryInterval {
 		return
 	}
 	err := f.fetch(ctx, image)
@@ -97,25 +97,25 @@ func (f *Fetch) fetchWanted(ctx context.Context, s *site.Snapshot) {
 		f.Inventory.Refresh(ctx)
 	}
 	if err != nil {
-		f.lacked, f.failed = image, time.Now()
+		f.failedJob, f.failedAt = image, time.Now()
 	}
-	if err != nil && image.early {
+	if err != nil && image.prefetch {
 		f.Log.Debug("the next image cannot be fetched yet", "error", err)
-		f.end(nil)
+		f.finish(nil)
 		return
 	}
-	f.end(err)
+	f.finish(err)
 	if err != nil { // Rollout tells people
 		return
 	}
 	f.Changed() // the others wait for it
 }
 
-// wanted returns the image that this machine is to have beside its own, the zero value if there is none.
-func (f *Fetch) wanted(s *site.Snapshot) (image errand) {
+// nextJob returns the image that this machine is to have beside its own, the zero value if there is none.
+func (f *Fetcher) nextJob(s *site.Snapshot) (image fetchJob) {
 	// On trial nothing may be staged. Who is ill with a good image may: the other one may be the cure.
-	if !f.Inventory.Loaded() || (!f.Judge.Settled() && f.Judge.Verdict() != api.VerdictGood) {
-		return errand{}
+	if !f.Inventory.Loaded() || (!f.Assessor.IsSettled() && f.Assessor.Verdict() != api.VerdictGood) {
+		return fetchJob{}
 	}
 	at := rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self))
 	switch at.Step {
@@ -123,15 +123,15 @@ func (f *Fetch) wanted(s *site.Snapshot) (image errand) {
 		image.Digest, image.Source, image.version = at.Image.Digest, s.RolloutState.Source(at.Image.Digest), at.Image.Version
 		image.LimitRate = s.RolloutState.Target.LimitRate
 	case rollout.Done: // nothing that waits for its turn is lost
-		image = errand{NextImage: f.Next(s), early: true}
+		image = fetchJob{NextImage: f.Next(s), prefetch: true}
 	}
 	if image.Digest == "" || f.Inventory.Has(image.Digest) {
-		return errand{}
+		return fetchJob{}
 	}
 	return image
 }
 
-func (f *Fetch) fetch(ctx context.Context, image errand) error {
+func (f *Fetcher) fetch(ctx context.Context, image fetchJob) error {
 	// `muster rollout start` has staged the image on the master where somebody typed it, and people stage others by hand.
 	if waiting, err := f.Slots.PendingDigest(); err != nil || waiting != f.Inventory.Staged() {
 		f.Inventory.Refresh(ctx)
@@ -140,7 +140,7 @@ func (f *Fetch) fetch(ctx context.Context, image errand) error {
 		f.staged = image.Digest
 		return nil
 	}
-	if other := f.Inventory.Staged(); image.early && other != "" && other != f.staged {
+	if other := f.Inventory.Staged(); image.prefetch && other != "" && other != f.staged {
 		return errors.New("somebody has staged another image here, and the site has not decided on this one")
 	}
 	if image.Source == "" {
@@ -160,13 +160,13 @@ func (f *Fetch) fetch(ctx context.Context, image errand) error {
 				return
 			case <-tick.C:
 			}
-			now, err := f.Now()
-			if err == nil && f.wanted(now).Digest != image.Digest {
+			now, err := f.Snapshot()
+			if err == nil && f.nextJob(now).Digest != image.Digest {
 				cancel()
 			}
 		}
 	})
-	result, err := f.Stage(ctx, image.Source, image.LimitRate, f.say)
+	result, err := f.Stage(ctx, image.Source, image.LimitRate, f.setProgress)
 	if err != nil && ctx.Err() != nil {
 		return nil // it is wanted no more
 	}
@@ -184,15 +184,15 @@ func (f *Fetch) fetch(ctx context.Context, image errand) error {
 	return nil
 }
 
-// say keeps how far it is, which is told here alone.
-func (f *Fetch) say(progress string) {
+// setProgress keeps how far it is, which is told here alone.
+func (f *Fetcher) setProgress(progress string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.progress = progress
 }
 
-// end keeps what is wrong, which everybody is told, until another try has ended.
-func (f *Fetch) end(err error) {
+// finish keeps what is wrong, which everybody is told, until another try has ended.
+func (f *Fetcher) finish(err error) {
 	problem := ""
 	if err != nil {
 		problem = err.Error()
@@ -210,67 +210,67 @@ func (f *Fetch) end(err error) {
 	f.Changed()
 }
 
-// At says how far the image is, and what is wrong; both are "" while there is nothing to say.
-func (f *Fetch) At() (progress, problem string) {
+// Status says how far the image is, and what is wrong; both are "" while there is nothing to say.
+func (f *Fetcher) Status() (progress, problem string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.progress, f.problem
 }
 
 const (
-	// politeness is the nice value of a fetch: whatever else the machine does comes first.
-	politeness = 10
+	// niceValue is the nice value of a fetch: whatever else the machine does comes first.
+	niceValue = 10
 	// timerSlack is how late the timers of a fetch may be. Without it, Go's runtime wakes up every 20 µs while the
 	// program reads and writes files.
 	timerSlack = time.Millisecond
-	// takeBack is for how long an interrupted fetch may take back what it began.
-	takeBack = 30 * time.Second
+	// cleanupTimeout is for how long an interrupted fetch may take back what it began.
+	cleanupTimeout = 30 * time.Second
 )
 
 // Stage runs `muster upgrade --stage` in a process of its own: its memory is not the agent's, it gives way to
 // everything else, and it goes by the machine's own configuration, as a person's would: who must have signed the image,
 // and who mirrors the registry.
 func Stage(ctx context.Context, source string, rate int64, progress func(string)) (result upgrade.Result, err error) {
-	return result, run(ctx, &result, progress, "upgrade", "--here", "--stage", "--source", source,
+	return result, runSubcommand(ctx, &result, progress, "upgrade", "--here", "--stage", "--source", source,
 		"--limit-rate", strconv.FormatInt(rate, 10))
 }
 
-// LookAtTag runs `muster rollout published`, which goes by this machine's configuration, too.
-func LookAtTag(ctx context.Context, tag string) (found rollout.PublishedTag, err error) {
-	return found, run(ctx, &found, func(string) {}, "rollout", "published", "--", tag)
+// ResolveTag runs `muster rollout published`, which goes by this machine's configuration, too.
+func ResolveTag(ctx context.Context, tag string) (found rollout.PublishedTag, err error) {
+	return found, runSubcommand(ctx, &found, func(string) {}, "rollout", "published", "--", tag)
 }
 
 // StageImage runs `muster rollout stage`: it writes the image beside this machine's own, as Stage does, and says what it is.
 func StageImage(ctx context.Context, source string, rate int64) (image rollout.Image, err error) {
-	return image, run(ctx, &image, func(string) {}, "rollout", "stage", "--limit-rate", strconv.FormatInt(rate, 10),
+	return image, runSubcommand(ctx, &image, func(string) {}, "rollout", "stage", "--limit-rate", strconv.FormatInt(rate, 10),
 		"--", source)
 }
 
-// LookAtSticks runs `muster rollout stick`: it copies the newest image on a stick to this machine's cache, and says what it
+// ImportFromUSB runs `muster rollout stick`: it copies the newest image on a stick to this machine's cache, and says what it
 // is. The zero value: there is none.
-func LookAtSticks(ctx context.Context) (found rollout.Image, err error) {
-	return found, run(ctx, &found, func(string) {}, "rollout", "stick")
+func ImportFromUSB(ctx context.Context) (found rollout.Image, err error) {
+	return found, runSubcommand(ctx, &found, func(string) {}, "rollout", "stick")
 }
 
-// run has this program do something in a process of its own, and reads the JSON that it prints.
-func run(ctx context.Context, result any, progress func(string), args ...string) error {
-	program, err := os.Executable()
+// runSubcommand has this program do something in a process of its own, and reads the JSON that it prints.
+func runSubcommand(ctx context.Context, result any, progress func(string), args ...string) error {
+	executable, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, program, slices.Insert(args, 2, "-o", "json")...)
+	cmd := exec.CommandContext(ctx, executable, slices.Insert(args, 2, "-o", "json")...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(unix.SIGINT) }
-	cmd.WaitDelay = takeBack
+	cmd.WaitDelay = cleanupTimeout
 	var out bytes.Buffer
 	cmd.Stdout = &out
-	said, err := cmd.StderrPipe()
+	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		return err
 	}
-	if err := startPolitely(cmd); err != nil {
+	if err := startLowPriority(cmd); err != nil {
 		return fmt.Errorf("muster %s: %w", strings.Join(args, " "), err)
 	}
-	last := lastLine(said, progress)
+	last := forwardLines(stderr, progress)
 	if err := cmd.Wait(); err != nil {
 		if last != "" {
 			err = errors.New(last)
@@ -283,34 +283,34 @@ func run(ctx context.Context, result any, progress func(string), args ...string)
 	return nil
 }
 
-// startPolitely starts a process that gives way to everything else. Linux keeps the nice value for each thread, and a
+// startLowPriority starts a process that gives way to everything else. Linux keeps the nice value for each thread, and a
 // Go program has several threads before its parent could set their values. So the process inherits the values from a
 // thread that is used for nothing else.
-func startPolitely(cmd *exec.Cmd) error {
+func startLowPriority(cmd *exec.Cmd) error {
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread() // and not unlocked: the thread ends with this goroutine
 		// Go never ends the main thread, which takes the agent's signals. Keep it locked, so the next try gets another.
 		if unix.Gettid() == unix.Getpid() {
 			defer runtime.UnlockOSThread()
-			started <- startPolitely(cmd)
+			started <- startLowPriority(cmd)
 			return
 		}
 		// Best effort: without these the fetch is done sooner, and the machine is busier.
-		_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), politeness)
+		_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), niceValue)
 		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0)
 		started <- cmd.Start()
 	}()
 	return <-started
 }
 
-// lastLine hands on each line, and returns the last one: what went wrong, if anything did.
-func lastLine(from io.Reader, tell func(string)) (last string) {
+// forwardLines hands on each line, and returns the last one: what went wrong, if anything did.
+func forwardLines(from io.Reader, report func(string)) (last string) {
 	lines := bufio.NewScanner(from)
 	for lines.Scan() {
 		if line := strings.TrimSpace(lines.Text()); line != "" {
 			last = strings.TrimPrefix(line, "muster: ")
-			tell(last)
+			report(last)
 		}
 	}
 	return last

@@ -11,16 +11,16 @@ import (
 
 func TestAFetchGivesWayFromItsFirstMomentAndTheAgentDoesNot(t *testing.T) {
 	ask := func(start func(*exec.Cmd) error) []string {
-		var said strings.Builder
+		var msg strings.Builder
 		cmd := exec.Command("sh", "-c", "nice; cat /proc/self/timerslack_ns")
-		cmd.Stdout = &said
+		cmd.Stdout = &msg
 		require.NoError(t, start(cmd))
 		require.NoError(t, cmd.Wait())
-		return strings.Fields(said.String())
+		return strings.Fields(msg.String())
 	}
 	before := ask((*exec.Cmd).Start)
 	for range 20 {
-		require.Equal(t, []string{strconv.Itoa(politeness), strconv.Itoa(int(timerSlack))}, ask(startPolitely))
+		require.Equal(t, []string{strconv.Itoa(niceValue), strconv.Itoa(int(timerSlack))}, ask(startLowPriority))
 		require.Equal(t, before, ask((*exec.Cmd).Start), "the thread that started the fetch is not used again")
 	}
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// Preload gives the running K3s the add-on images of the staged OS image. The first upgraded master moves CoreDNS and
+// Preloader gives the running K3s the add-on images of the staged OS image. The first upgraded master moves CoreDNS and
 // the other add-ons to those images on every node, so a node reports an OS image as staged only after this step.
 //
 // It never blocks a rollout, which may be the cure for the node: it is postponed while the Node is not Ready, and a
 // failure is only reported. The result is kept in memory, so the step is repeated after a crash or a reboot.
-type Preload struct {
+type Preloader struct {
 	Inventory *assessment.Inventory
 	Slots     assessment.Slots
 	K3s       interface{ State() k3s.State }
@@ -29,15 +29,15 @@ type Preload struct {
 	done string // digest
 }
 
-// pending reports whether the staged OS image with that digest still has to be preloaded.
-func (p *Preload) pending(staged string) bool {
+// isPending reports whether the staged OS image with that digest still has to be preloaded.
+func (p *Preloader) isPending(staged string) bool {
 	p.mu.Lock()
 	done := p.done
 	p.mu.Unlock()
 	return staged != "" && staged != done && !p.Inventory.IsRunning(staged) && p.K3s.State().NodeReady
 }
 
-func (p *Preload) run(ctx context.Context, staged string) {
+func (p *Preloader) run(ctx context.Context, staged string) {
 	err := k3s.PreloadImages(ctx, p.Root, func(read func(string) error) error {
 		return p.Slots.WithImage(strings.TrimPrefix(staged, "sha256:"), read)
 	})

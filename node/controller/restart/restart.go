@@ -10,20 +10,20 @@ import (
 	"github.com/muster-edge/muster/internal/host"
 )
 
-// Restart restarts the machine, and ends what runs on it in order.
-func Restart(ctx context.Context) error { return end(ctx, "reboot") }
+// Machine restarts the machine, and ends what runs on it in order.
+func Machine(ctx context.Context) error { return shutdown(ctx, "reboot") }
 
-// RestartAgent ends this agent, and has systemd start another one. Kubernetes and the mesh's packets go on.
-func RestartAgent(ctx context.Context) error {
+// Agent ends this agent, and has systemd start another one. Kubernetes and the mesh's packets go on.
+func Agent(ctx context.Context) error {
 	if _, err := host.Systemctl(ctx, "restart", "--no-block", "muster.service"); err != nil {
 		return fmt.Errorf("restart the agent: %w", err)
 	}
 	return nil
 }
 
-// Reconcile runs stage reconcile as its timer does, and waits for the end. A run that goes on already may be of another
+// ReconcileStage runs stage reconcile as its timer does, and waits for the end. A run that goes on already may be of another
 // configuration, and ends.
-func Reconcile(ctx context.Context) error {
+func ReconcileStage(ctx context.Context) error {
 	if _, err := host.Systemctl(ctx, "restart", "cos-setup-reconcile.service"); err != nil {
 		return fmt.Errorf("run stage reconcile: %w", err)
 	}
@@ -31,18 +31,18 @@ func Reconcile(ctx context.Context) error {
 }
 
 // PowerOff switches the machine off, and ends what runs on it in order.
-func PowerOff(ctx context.Context) error { return end(ctx, "poweroff") }
+func PowerOff(ctx context.Context) error { return shutdown(ctx, "poweroff") }
 
-func end(ctx context.Context, how string) error {
-	if _, err := host.Systemctl(ctx, how); err != nil {
-		return fmt.Errorf("%s the machine: %w", how, err)
+func shutdown(ctx context.Context, verb string) error {
+	if _, err := host.Systemctl(ctx, verb); err != nil {
+		return fmt.Errorf("%s the machine: %w", verb, err)
 	}
 	return nil
 }
 
-// ForceRestart restarts the machine at once, and ends nothing in order.
-func ForceRestart() error { return unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART) }
+// ForceReboot restarts the machine at once, and ends nothing in order.
+func ForceReboot() error { return unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART) }
 
-// RestartAgain is when a restart that did not come is asked for again, and another image looked for
+// RetryInterval is when a restart that did not come is asked for again, and another image looked for
 // where there was none.
-const RestartAgain = 5 * time.Minute
+const RetryInterval = 5 * time.Minute

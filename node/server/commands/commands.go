@@ -31,7 +31,7 @@ type Commands struct {
 	// StartedAt is since when this node has been in the site, or has been back.
 	StartedAt time.Time
 	Secrets   *member.Secrets
-	Tokens    *network.TokenKeeper
+	Tokens    *network.TokenStore
 	Cluster   Cluster
 	Distro    Distro
 	StateDir  string
@@ -39,7 +39,7 @@ type Commands struct {
 	// Addresses returns where nodes can be reached, as HOST:PORT.
 	Addresses func() map[peer.ID][]string
 	// ConflictingSites returns the other sites with this token that are in sight.
-	ConflictingSites func() []merge.Foreigner
+	ConflictingSites func() []merge.ConflictingSite
 	// FetchImage writes the image of a source beside this machine's own, no faster than rate in bytes a second (0: no limit).
 	FetchImage func(ctx context.Context, source string, rate int64) (rollout.Image, error)
 	Event      func(kind, action, reason string)
@@ -49,14 +49,14 @@ type Commands struct {
 	// Changed has this node look again at what it is to do.
 	Changed func()
 	// Generation moves this node to a recovered ledger.
-	Generation *recovery.Generation
+	Generation *recovery.Follower
 	// Recover has the site go on from this node, whose masters are lost, and from a snapshot that it has.
-	Recover func(context.Context, api.RecoveryRequest, *recovery.Found) (api.RecoveryPlan, error)
+	Recover func(context.Context, api.RecoveryRequest, *recovery.Backup) (api.RecoveryPlan, error)
 }
 
 // Ledger is what of the ledger commands need; *ledger.Ledger is one.
 type Ledger interface {
-	merge.EndingLedger
+	merge.MergerLedger
 	Status() ledger.Status
 	Site() ledger.Site
 	RequestMerge(ctx context.Context, via peer.ID, req bool) error

@@ -339,7 +339,7 @@ func TestMasterSettings_RecoveredWorkerStartsWithoutThemAndWarns(t *testing.T) {
 	c, wait := s.serverConfig(s.worker)
 	require.Empty(t, wait)
 	require.Equal(t, config.Args{"--cluster-cidr=10.50.0.0/16"}, c.K3s.Args)
-	require.NotEmpty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.ConfigReader.Current))
+	require.NotEmpty(t, member.LostMasterSettingsWarning(s.snapshot(s.worker), s.worker.ConfigReader.Current))
 	token, err := s.worker.Secrets.Open(s.ledger.View(), roles.SecretServerToken)
 	require.NoError(t, err)
 	require.NotEmpty(t, token, "the unreadable secret does not hold up the others")
@@ -349,7 +349,7 @@ func TestMasterSettings_RecoveredWorkerStartsWithoutThemAndWarns(t *testing.T) {
 	s.apply(s.worker, siteText("again"))
 	s.complete(s.worker)
 	requireSecret(t, s.worker.ConfigReader.Current, "again")
-	require.Empty(t, member.LostMasterSettings(s.snapshot(s.worker), s.worker.ConfigReader.Current))
+	require.Empty(t, member.LostMasterSettingsWarning(s.snapshot(s.worker), s.worker.ConfigReader.Current))
 }
 
 func TestMasterSettings_ReturningMasterSealsThemToCoordinator(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 
 // Cluster is what commands do in Kubernetes; *admin.Cluster does it.
 type Cluster interface {
-	merge.Closable
+	merge.Cluster
 	// SaveEtcd writes a snapshot of this server's etcd while that serves.
 	SaveEtcd(context.Context, io.Writer) error
 	// Certify signs that the holder of a key is the operator with that ID, and returns what API servers prove themselves

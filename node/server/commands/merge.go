@@ -27,18 +27,18 @@ func (c *Commands) Merge(ctx context.Context, req api.MergeRequest) (api.MergePl
 	if end, exists, err := roles.Read[roles.Merge](view, roles.KeyMerge); err != nil || exists {
 		return p, fmt.Errorf("%w: this site has ended already, in site %s", api.ErrRefused, end.Value.Into)
 	}
-	if reason := merge.TooFewSign(s); reason != "" {
+	if reason := merge.MissingSigners(s); reason != "" {
 		return p, fmt.Errorf("%w: end the site: %s", api.ErrRefused, reason)
 	}
 	others := c.ConflictingSites()
-	to := slices.IndexFunc(others, func(f merge.Foreigner) bool { return f.Site.ID == req.Into })
+	to := slices.IndexFunc(others, func(f merge.ConflictingSite) bool { return f.Site.ID == req.Into })
 	if to < 0 {
 		return p, api.UsageError(fmt.Errorf("site %q is not in sight; %s", req.Into, describeConflictingSites(others)))
 	}
 	if action := roles.ManualChange(view); action != "" {
 		p.Lost = append(p.Lost, action)
 	}
-	if merge.Began(state) {
+	if merge.HasCluster(state) {
 		result, err := c.Cluster.Made(ctx)
 		if err != nil {
 			result = []string{"what people made in its cluster, which does not answer: " + sanitize.Line(err.Error())}
@@ -60,7 +60,7 @@ func (c *Commands) Merge(ctx context.Context, req api.MergeRequest) (api.MergePl
 	if err != nil {
 		return p, fmt.Errorf("ask site %s to take this one in: %w", req.Into, wrapLedgerError(err))
 	}
-	if err := merge.EndSite(ctx, c.Ledger, req.Into, true); err != nil {
+	if err := merge.Commit(ctx, c.Ledger, req.Into, true); err != nil {
 		return p, fmt.Errorf("end site %s: %w", p.Site, wrapLedgerError(err))
 	}
 	p.Done = true
@@ -68,9 +68,9 @@ func (c *Commands) Merge(ctx context.Context, req api.MergeRequest) (api.MergePl
 	return p, nil
 }
 
-func describeConflictingSites(others []merge.Foreigner) string {
+func describeConflictingSites(others []merge.ConflictingSite) string {
 	if len(others) == 0 {
 		return "no other site with this token is"
 	}
-	return "in sight: " + roles.JoinNames(roles.SortedNames(others, func(f merge.Foreigner) string { return f.Site.ID }))
+	return "in sight: " + roles.JoinNames(roles.SortedNames(others, func(f merge.ConflictingSite) string { return f.Site.ID }))
 }

@@ -37,7 +37,7 @@ func (c *Commands) SetPolicy(ctx context.Context, fields map[string]any) (roles.
 	}
 	txn := decisions.Txn{}.If(roles.KeyPolicy, s.View.IndexOf(roles.KeyPolicy)).Set(roles.KeyPolicy, record)
 	if line, changed := fields["witness"].(string); changed {
-		if txn, err = member.AddWitnessLine(s.View, txn, line); err != nil {
+		if txn, err = member.AddWitnessSpec(s.View, txn, line); err != nil {
 			return roles.Policy{}, api.UsageError(err)
 		}
 	}

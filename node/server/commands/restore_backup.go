@@ -66,7 +66,7 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 	if err := c.checkRestore(backup.site, backup.snapshot); err != nil {
 		return fail(fmt.Errorf("%w: %w", api.ErrRefused, err))
 	}
-	found := &recovery.Found{Snapshot: backup.snapshot.Name, Kind: backup.snapshot.Kind, CAHash: backup.snapshot.Cluster, Now: time.Now()}
+	found := &recovery.Backup{Snapshot: backup.snapshot.Name, Kind: backup.snapshot.Kind, CAHash: backup.snapshot.Cluster, Now: time.Now()}
 	plan, err := c.Recover(ctx, api.RecoveryRequest{LoseNewer: req.LoseNewer}, found)
 	if err == nil && len(plan.Blockers) > 0 {
 		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers, "; "))

@@ -27,7 +27,7 @@ func TestSite_HasHashOfSnapshotKey(t *testing.T) {
 	require.NoError(t, err)
 	c := &Commands{
 		SiteSnapshot: func() (*site.Snapshot, error) { return &site.Snapshot{View: ledger.View()}, nil },
-		Secrets:      &member.Secrets{Identity: master}, Tokens: &network.TokenKeeper{},
+		Secrets:      &member.Secrets{Identity: master}, Tokens: &network.TokenStore{},
 		Name: peer.ID.String, Addresses: func() map[peer.ID][]string { return nil },
 	}
 	file, err := c.Site(t.Context(), nil)

@@ -36,7 +36,7 @@ func (c *Commands) Token(context.Context, api.Empty) (string, error) {
 		return "", err
 	}
 	t, err := c.currentTokens(s.View)
-	return t.Present, err
+	return t.Current, err
 }
 
 // currentTokens are the site's by its decisions; where none was replaced yet, the
@@ -49,7 +49,7 @@ func (c *Commands) currentTokens(view decisions.View) (network.Tokens, error) {
 		return network.Tokens{},
 			fmt.Errorf("the token of enrolment epoch %d has not been sealed to this node yet: try again shortly", epoch)
 	}
-	t := c.Tokens.Now()
+	t := c.Tokens.Tokens()
 	t.Epoch = 0 // an override may be of an earlier site of these machines
 	return t, nil
 }
@@ -81,5 +81,5 @@ func (c *Commands) addTokenRotation(view decisions.View, txn decisions.Txn, to [
 	if err != nil {
 		return txn, "", err
 	}
-	return txn.If(roles.KeyEnrolment, record.Index).Set(roles.KeyEnrolment, value), next.Present, nil
+	return txn.If(roles.KeyEnrolment, record.Index).Set(roles.KeyEnrolment, value), next.Current, nil
 }

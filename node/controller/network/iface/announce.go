@@ -44,30 +44,30 @@ var (
 )
 
 func arpFrame(mac net.HardwareAddr, sender, target netip.Addr) []byte {
-	from, about := sender.As4(), target.As4()
-	f := ethernet(broadcast[:], mac, unix.ETH_P_ARP)
+	from, to := sender.As4(), target.As4()
+	f := ethernetHeader(broadcast[:], mac, unix.ETH_P_ARP)
 	f = append(f, 0, 1, 8, 0, macSize, 4, 0, 1) // Ethernet, IPv4, their sizes, request
 	f = append(append(f, mac...), from[:]...)
 	f = append(f, 0, 0, 0, 0, 0, 0)
-	return append(f, about[:]...)
+	return append(f, to[:]...)
 }
 
 // Where an ARP frame has what.
 const senderMAC, senderIP, targetMAC, targetIP, arpEnd = 22, 28, 32, 38, 42
 
-// claims tells whether somebody else than mac says in an ARP frame that it has the
+// isConflict tells whether somebody else than mac says in an ARP frame that it has the
 // address, or, unless mac holds it, asks for it with the same in mind: then the lower MAC
 // address goes first.
-func claims(frame []byte, mac net.HardwareAddr, address netip.Addr, held bool) bool {
+func isConflict(frame []byte, mac net.HardwareAddr, address netip.Addr, held bool) bool {
 	if len(frame) < arpEnd {
 		return false
 	}
-	who, ip := bytes.Compare(frame[senderMAC:senderIP], mac), address.As4()
+	order, ip := bytes.Compare(frame[senderMAC:senderIP], mac), address.As4()
 	switch sender := frame[senderIP:targetMAC]; {
 	case bytes.Equal(sender, ip[:]):
-		return who != 0
+		return order != 0
 	case bytes.Equal(sender, make([]byte, len(ip))):
-		return !held && who < 0 && bytes.Equal(frame[targetIP:arpEnd], ip[:])
+		return !held && order < 0 && bytes.Equal(frame[targetIP:arpEnd], ip[:])
 	}
 	return false
 }
@@ -82,7 +82,7 @@ func advertisementFrame(mac net.HardwareAddr, address netip.Addr) []byte {
 	pseudo = append(pseudo, 0, 0, 0, unix.IPPROTO_ICMPV6)
 	binary.BigEndian.PutUint16(icmp[2:], checksum(append(pseudo, icmp...)))
 
-	f := ethernet(allNodesMAC[:], mac, unix.ETH_P_IPV6)
+	f := ethernetHeader(allNodesMAC[:], mac, unix.ETH_P_IPV6)
 	f = append(f, 0x60, 0, 0, 0)
 	f = binary.BigEndian.AppendUint16(f, uint16(len(icmp)))
 	f = append(f, unix.IPPROTO_ICMPV6, 255) // a hop limit below says that it came from afar
@@ -90,7 +90,7 @@ func advertisementFrame(mac net.HardwareAddr, address netip.Addr) []byte {
 	return append(f, icmp...)
 }
 
-func ethernet(to, from []byte, protocol uint16) []byte {
+func ethernetHeader(to, from []byte, protocol uint16) []byte {
 	f := make([]byte, 0, 128)
 	f = append(append(f, to...), from...)
 	return binary.BigEndian.AppendUint16(f, protocol)

@@ -1,0 +1,38 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"github.com/muster-edge/muster/node/controller/kubernetes"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/p2p/identity"
+)
+
+// resetClonedDisk removes what a cloned disk brought along outside of the state directory, before anything of it can run.
+func resetClonedDisk(self *identity.Identity, distro k3s.Distro, log *slog.Logger) error {
+	if !mayHaveK3sData(self) { // one that is here is the user's own
+		log.Warn("this disk was made on another machine: new identity")
+		return self.ConfirmReplaced()
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	// A disk that was moved, and not copied, may hold the only data of its cluster.
+	data, volumes, err := kubernetes.ArchiveData(ctx, distro)
+	if err != nil {
+		return fmt.Errorf("start clean on another machine: %w", err)
+	}
+	log.Warn("this disk was made on another machine: new identity, Kubernetes data set aside",
+		"path", data, "volumes", volumes)
+	return self.ConfirmReplaced()
+}
+
+// mayHaveK3sData tells whether Muster may have started K3s from this disk on the other machine.
+func mayHaveK3sData(self *identity.Identity) bool {
+	backupDir := self.ReplacedDir()
+	marker, err := kubernetes.ReadDataMarker(filepath.Join(backupDir, kubernetes.DataMarkerFile))
+	return backupDir == "" || err != nil || marker.Epoch > 0
+}

@@ -1,0 +1,66 @@
+package configuration
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/roles"
+)
+
+func withSecret(secret string) string { return oldText + "k3s: {env: {KEY: " + secret + "}}\n" }
+
+func installedWith(t *testing.T, role roles.Role, secret string) *fixture {
+	b := newFixture(t)
+	b.site.State.Roles["a"] = role
+	require.NoError(t, os.WriteFile(b.file, []byte(withSecret(secret)), 0o600))
+	b.start()
+	return b
+}
+
+func TestConfiguration_FactsDoNotDependOnMasterSecrets(t *testing.T) {
+	var ids [2][]string
+	for i, secret := range []string{"one", "two"} {
+		b := installedWith(t, roles.Master, secret)
+		for _, change := range []func() error{
+			func() error { return nil },
+			func() error { return b.Store.Pin(b.file, []byte(withSecret(secret))) },
+			func() error { return os.WriteFile(b.file, []byte(withSecret(secret+"-edited")), 0o600) },
+			b.Store.FollowSite,
+		} {
+			require.NoError(t, change())
+			b.step()
+			ids[i] = append(ids[i], b.facts().ID)
+		}
+	}
+	require.Equal(t, ids[0], ids[1])
+}
+
+func TestConfiguration_MasterKeepsFileThatDiffersOnlyInMasterSettings(t *testing.T) {
+	_, installed, err := installedWith(t, roles.Master, "usual").Reader.SiteConfig()
+	require.NoError(t, err)
+	former, err := trial.PublicDigest(installed)
+	require.NoError(t, err)
+	for secret, keeps := range map[string]bool{"usual": false, "own": true} {
+		b := installedWith(t, roles.Master, secret)
+		b.decide(2, newText)
+		b.given["b"], b.site.Configuration.InitialDigest = trial.Document{Text: installed}, former
+		b.site.Configuration.Slots["b"] = roles.Revision{Number: 1, Digest: former}
+		now, err := b.initialText(b.site)
+		require.NoError(t, err)
+		require.Equal(t, keeps, now.NodeOnly, secret)
+	}
+}
+
+func TestConfiguration_NewMasterWaitsForItsSettingsWithoutTimeLimit(t *testing.T) {
+	for role, waits := range map[roles.Role]bool{roles.Worker: false, roles.MasterHA: true} {
+		b := installedWith(t, role, "outdated")
+		b.IsFirstK3sStart, b.Sequence.JoinedAt = func() bool { return true }, time.Now().Add(-2*initialConfigTimeout)
+		b.decide(1, newText)
+		b.site.Configuration.LastGood = "a"
+		require.Equal(t, waits, b.K3sBlockedReason(b.site) != "", role)
+	}
+}

@@ -1,0 +1,380 @@
+package configuration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+const (
+	localText = "#cloud-config\nhostname: box\np2p:\n  network_token: muster1-aex7y2wfq3gbjykjx2xaua3ud4c55y4773fvjsltduxnajxhhdmq4aaaj7qbl3y\n"
+	oldText   = localText + "  loglevel: info\n"
+	newText   = "#cloud-config\np2p:\n  loglevel: debug\n"
+)
+
+// fixture is a machine whose agent restarts in a test's own time.
+type fixture struct {
+	*Controller
+	t         *testing.T
+	file      string
+	site      *site.Snapshot
+	given     map[string]trial.Document // by slot
+	lease     rollout.Lease
+	restarted int
+	machine   int // how often the whole machine was restarted
+	healthy   assessment.Health
+	reconcile func() // what stage reconcile does
+	check     error
+	others    map[string]bool
+	events    []string
+	assessor  *assessment.ConfigAssessor
+}
+
+func newFixture(t *testing.T) *fixture {
+	dir := t.TempDir()
+	b := &fixture{
+		t: t, file: filepath.Join(dir, "90_custom.yaml"), given: map[string]trial.Document{}, others: map[string]bool{"b": true},
+	}
+	require.NoError(t, os.WriteFile(b.file, []byte(oldText), 0o600))
+	begun := time.Now()
+	storeNode := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"), func() (time.Duration, error) {
+		return time.Since(begun) + time.Second, nil
+	})
+	load := func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
+		c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Overlay: instead})
+		return c, err
+	}
+	b.Controller = &Controller{
+		Store: storeNode, IsFirstK3sStart: func() bool { return false }, IsK3sDown: func() bool { return false }, ProbeDNS: func(context.Context) bool { return true },
+		ReachablePeers: func() []string { return []string{"b"} },
+		Open:           func(_ *site.Snapshot, slot string) (trial.Document, error) { return b.given[slot], nil },
+		Leases:         b,
+		RestartAgent:   func(context.Context) error { b.restarted++; return nil },
+		Event:          func(_, what, _ string) { b.events = append(b.events, what) }, Changed: func() {},
+		Log: slog.New(slog.DiscardHandler),
+		Reader: &trial.Planner{
+			Store: storeNode, Load: load, Verify: func(trial.Document) error { return nil },
+			Preflight: func(context.Context, *config.Config, bool) string { return "" },
+		},
+	}
+	b.site = &site.Snapshot{Self: "a", State: roles.State{Roles: map[roles.NodeID]roles.Role{
+		"a": roles.Worker, "b": roles.Master,
+	}}}
+	b.start()
+	return b
+}
+
+// start is what an agent does first.
+func (b *fixture) start() {
+	require.NoError(b.t, b.Store.RecordStart(trial.StartedByAgent))
+	present, err := b.Reader.Load(b.t.Context(), nil)
+	require.NoError(b.t, err)
+	b.Reader.Current = present
+	b.assessor = &assessment.ConfigAssessor{
+		Store: b.Store, PeerReachability: func() map[string]bool { return b.others },
+		Observe: func(context.Context) assessment.Observation {
+			if b.healthy == assessment.Healthy {
+				return assessment.Observation{Member: true}
+			}
+			return assessment.Observation{StateError: "it has none"}
+		},
+		Check: &assessment.HealthCheck{Run: func(context.Context) error { return b.check }}, RestartAgent: b.RestartAgent,
+		Reboot:    func(context.Context) error { b.restarted++; b.machine++; return nil },
+		Reconcile: func(context.Context) error { b.reconcile(); return nil },
+		Event:     b.Event, Changed: b.Changed, Log: b.Log,
+	}
+}
+
+// decide gives the site another configuration.
+func (b *fixture) decide(number uint64, text string) {
+	b.given["a"] = trial.Document{Text: []byte(text)}
+	b.site.Configuration = roles.Configuration{
+		Target: "a", Slots: map[string]roles.Revision{"a": {Number: number, Digest: trial.Digest([]byte(text))}},
+	}
+}
+
+func (b *fixture) step() []string {
+	b.site.RolloutState = rollout.State{}
+	if b.lease.Fence > 0 {
+		b.site.RolloutState.Leases = map[string]rollout.Lease{"a": b.lease}
+	}
+	waiting, err := b.Run(b.t.Context(), b.site)
+	require.NoError(b.t, err)
+	return waiting
+}
+
+// runLeases gives the machine what it asks for.
+func (b *fixture) runLeases() {
+	request := b.Controller.RestartRequest()
+	require.Equal(b.t, rollout.KindConfiguration, request.Kind)
+	b.lease = rollout.Lease{Fence: b.lease.Fence + 1, Kind: request.Kind, Image: rollout.Image{Digest: request.Image}}
+	b.step()
+}
+
+func (b *fixture) text() string {
+	text, err := os.ReadFile(b.file)
+	require.NoError(b.t, err)
+	return string(text)
+}
+
+func (b *fixture) facts() site.ConfigurationFacts {
+	var f site.Facts
+	b.ReportFacts(&f)
+	return f.Configuration
+}
+
+// assess has the judge look until it has nothing more to say.
+func (b *fixture) assess(most time.Duration) time.Duration {
+	begun, restarted := time.Now(), b.restarted
+	for b.Store.OnTrial() && time.Since(begun) < most && b.restarted == restarted {
+		_, err := b.assessor.Run(b.t.Context())
+		require.NoError(b.t, err)
+		time.Sleep(time.Second)
+	}
+	return time.Since(begun).Truncate(time.Second)
+}
+
+func (b *fixture) WaitReason(*site.Snapshot) string { return "another machine is first" }
+func (b *fixture) IsK3sRequested() bool             { return false }
+
+func (b *fixture) Begin(_ context.Context, _ *site.Snapshot, lease rollout.Lease) (bool, error) {
+	b.lease.Started = true
+	return lease.Fence == b.lease.Fence, nil
+}
+
+func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newFixture(t)
+		require.Empty(t, b.step())
+		b.decide(1, newText)
+		require.Equal(t, []string{"this node takes configuration 1 of its site in its turn: another machine is first"}, b.step())
+		require.Equal(t, "agent", b.facts().RestartScope)
+		require.Equal(t, oldText, b.text())
+		b.runLeases()
+		require.Equal(t, newText, b.text())
+		require.Equal(t, 1, b.restarted)
+		own, err := os.ReadFile(filepath.Join(filepath.Dir(b.file), trial.MachineFile))
+		require.NoError(t, err)
+		require.Equal(t, localText, string(own), "it stays the machine's")
+
+		b.start()
+		require.Equal(t, "box", b.Reader.Current.Hostname)
+		b.step()
+		require.Equal(t, b.site.Configuration.TargetRevision().ID(), b.facts().Pending)
+		require.False(t, b.Store.HasCompleted(1), "others wait")
+		require.Less(t, b.assess(time.Hour), 25*time.Second)
+		require.True(t, b.Store.HasCompleted(1))
+		b.lease = rollout.Lease{}
+		require.Empty(t, b.step())
+		require.Equal(t, site.ConfigurationFacts{ID: b.site.Configuration.TargetRevision().ID()}, b.facts())
+		require.Equal(t, 1, b.restarted)
+	})
+}
+
+func TestAMachineGoesBackFromAConfigurationWithWhichItIsNotWell(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		do   func(*fixture)
+		why  string
+	}{
+		{"it is ill", func(b *fixture) { b.healthy = assessment.Unhealthy }, "this node's state cannot be read: it has none"},
+		{"nobody hears it", func(b *fixture) { b.others = nil }, "no master was heard"},
+		{"no packet arrives", func(b *fixture) { b.others["b"] = false }, "packets no longer reach b"},
+		{"a person's check fails", func(b *fixture) { b.check = errors.New("the till is shut") }, "the node is healthy, and its own check fails: the till is shut"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newFixture(t)
+				b.decide(1, newText)
+				b.step()
+				b.runLeases()
+				b.start()
+				c.do(b)
+				require.LessOrEqual(t, b.assess(time.Hour), agentDeadline+time.Minute)
+				require.Equal(t, 2, b.restarted)
+				require.Equal(t, oldText, b.text())
+				b.start()
+				require.Empty(t, b.step())
+				require.True(t, b.Store.HasCompleted(1))
+				msg := b.facts()
+				require.Equal(t, b.site.Configuration.TargetRevision().ID(), msg.Rejected)
+				require.Equal(t, c.why, msg.RejectReason)
+				require.Empty(t, b.Controller.RestartRequest(), "it does not try the same again")
+				b.decide(2, newText)
+				b.step()
+				require.NotEmpty(t, b.Controller.RestartRequest(), "but when somebody gives it again")
+			})
+		})
+	}
+}
+
+func TestConfigurationTrial_WorkerCannotForceRollback(t *testing.T) {
+	type paths = map[string]bool
+	onlyMaster := map[roles.NodeID]roles.Role{"a": roles.Master}
+	worker := map[roles.NodeID]roles.Role{"a": roles.Worker, "b": roles.Master}
+	oneOfMasters := map[roles.NodeID]roles.Role{"a": roles.MasterHA, "b": roles.MasterInit}
+	for name, c := range map[string]struct {
+		roles    map[roles.NodeID]roles.Role
+		after    paths // of the members that gossip sees; "b" is honest
+		rollback bool
+	}{
+		"worker, attacker drops packets":      {worker, paths{"b": true, "x0": false}, false},
+		"master, attacker drops packets":      {oneOfMasters, paths{"b": true, "x0": false}, false},
+		"only master, attacker drops packets": {onlyMaster, paths{"b": true, "x0": false}, false},
+		"only master, attacker leaves":        {onlyMaster, paths{"b": true}, false},
+		"worker without a path to the master": {worker, paths{"b": false, "x0": true}, true},
+		"worker that hears only workers":      {worker, paths{"x0": true}, true},
+		"only master without a path":          {onlyMaster, paths{"b": false, "x0": false}, true},
+		"only master that hears no node":      {onlyMaster, nil, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newFixture(t)
+				b.site.State.Roles = c.roles
+				b.ReachablePeers = func() (all []string) {
+					for i := range 100 {
+						all = append(all, fmt.Sprint("x", i))
+					}
+					return append(all, "b")
+				}
+				b.decide(1, newText)
+				b.step()
+				time.Sleep(masterRequestDelay)
+				b.step()
+				b.runLeases()
+				b.start()
+				b.others = c.after
+				b.assess(time.Hour)
+				require.Equal(t, c.rollback, b.text() == oldText)
+			})
+		})
+	}
+}
+
+// A timer runs stage reconcile within the hour, on all machines.
+func TestAnotherStageReconcileRunsWhileItsConfigurationIsTried(t *testing.T) {
+	for _, bad := range []bool{false, true} {
+		t.Run(fmt.Sprint("bad ", bad), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newFixture(t)
+				b.decide(1, newText+"stages: {reconcile: [{commands: [sync-clock]}]}\n")
+				b.step()
+				b.runLeases()
+				b.start()
+				runs := 0
+				b.reconcile = func() {
+					if runs++; bad {
+						b.others["b"] = false
+					}
+				}
+				require.Less(t, b.assess(time.Hour), startDeadline+time.Minute)
+				require.Equal(t, 1, runs)
+				if !bad {
+					require.Zero(t, b.machine)
+					require.Contains(t, b.text(), "sync-clock")
+					return
+				}
+				require.Equal(t, 1, b.machine, "the agent's restart takes nothing back that the stage did")
+				require.Equal(t, oldText, b.text())
+			})
+		})
+	}
+}
+
+func TestAMachineTakesWhatNothingReadsWithoutATurn(t *testing.T) {
+	b := newFixture(t)
+	text := "#cloud-config\np2p:\n  loglevel: info # as ever\n"
+	b.decide(1, text)
+	b.step()
+	require.Equal(t, text, b.text())
+	require.Zero(t, b.restarted)
+	b.step()
+	require.Equal(t, b.site.Configuration.TargetRevision().ID(), b.facts().ID)
+}
+
+func TestAMachineRefusesWhatCannotWorkOnItBeforeItsTurn(t *testing.T) {
+	b := newFixture(t)
+	b.decide(1, strings.Replace(newText, "loglevel", "loglevle", 1))
+	require.Empty(t, b.step())
+	b.step()
+	require.Contains(t, b.facts().RejectReason, "loglevel", "the nearest key")
+	require.Empty(t, b.Controller.RestartRequest())
+	require.Equal(t, oldText, b.text())
+}
+
+// A person makes one machine a master without a shell on it, and has it go on with its site.
+func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newFixture(t)
+		take := func() {
+			b.step()
+			b.runLeases()
+			b.start()
+			b.assess(time.Hour)
+			b.lease = rollout.Lease{}
+			b.step()
+		}
+		b.decide(1, newText)
+		take()
+		require.NoError(t, b.Store.SetPending(trial.Document{Text: []byte(newText + "  role: master\n"), NodeOnly: true}))
+		take()
+		require.Equal(t, "master", b.Reader.Current.P2P.Role)
+		require.Equal(t, "box", b.Reader.Current.Hostname)
+		require.True(t, b.facts().Local)
+
+		restarted := b.restarted
+		require.NoError(t, b.Store.FollowSite())
+		b.step()
+		b.step()
+		require.Equal(t, newText, b.text())
+		require.Equal(t, b.site.Configuration.TargetRevision().ID(), b.facts().ID)
+		require.Equal(t, restarted, b.restarted)
+		b.start()
+		require.Equal(t, "master", b.Reader.Current.P2P.Role)
+	})
+}
+
+func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newFixture(t)
+		require.NoError(t, b.Store.SetPending(trial.Document{Text: []byte(newText)}))
+		b.step()
+		b.runLeases()
+		b.start()
+		b.assess(time.Hour)
+		b.lease = rollout.Lease{}
+		b.decide(1, "#cloud-config\np2p:\n  loglevel: warn\n")
+		require.Empty(t, b.step())
+		require.True(t, b.facts().Local)
+		require.Empty(t, b.Controller.RestartRequest())
+		require.NoError(t, b.Store.FollowSite())
+		b.step()
+		require.NotEmpty(t, b.Controller.RestartRequest())
+	})
+}
+
+func TestAFileThatIsEditedByHandIsReadAnew(t *testing.T) {
+	b := newFixture(t)
+	_, before, err := b.Reader.SiteConfig()
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(b.file, []byte(newText), 0o600))
+	_, after, err := b.Reader.SiteConfig()
+	require.NoError(t, err)
+	require.NotEqual(t, string(before), string(after))
+}

@@ -1,0 +1,72 @@
+package coordinator
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := controllertest.NewSingleNodeSite(t)
+		other := roles.NodeID(sitetest.B) // it is never seen
+		member, err := roles.EncodeRecord(roles.MemberRecord{Member: roles.Member{ID: other, Hostname: "b"}})
+		require.NoError(t, err)
+		_, err = b.Ledger.Propose(t.Context(), decisions.Txn{}.Set(roles.MemberKey(other), member))
+		require.NoError(t, err)
+		var msg []string
+		news := &EventEmitter{
+			Name: func(id roles.NodeID) string { return map[bool]string{true: "b", false: "box"}[id == other] },
+			Event: func(kind, what, reason string) {
+				require.Equal(t, "site", kind)
+				msg = append(msg, what+": "+reason)
+			},
+		}
+		run := func(want ...string) {
+			t.Helper()
+			for range 2 { // once is enough
+				_, err := news.Run(t.Context(), b.Snapshot())
+				require.NoError(t, err)
+			}
+			require.Equal(t, want, msg)
+			msg = nil
+		}
+		run()
+		time.Sleep(offlineEventDelay - time.Second)
+		run()
+		time.Sleep(time.Second)
+		run("b has not been seen for 5m0s: ")
+
+		b.Publish(func(f *site.Facts) { f.Phase, f.Reason = api.PhaseBlocked, "the disk is damaged" })
+		run("box cannot go on by itself: the disk is damaged")
+		b.Publish(func(*site.Facts) {})
+		run("box is back: ")
+
+		image := rollout.Image{Digest: "sha256:8", Version: "v8"}
+		start := rollout.Start{Target: rollout.Target{Image: image}, Origin: "test"}
+		_, err = b.Snapshot().CommitRollout(t.Context(), b.Ledger, start)
+		require.NoError(t, err)
+		b.Publish(func(f *site.Facts) { f.Image, f.ImageVersion = "sha256:7", "v7" })
+		_, err = news.Run(t.Context(), b.Snapshot())
+		require.NoError(t, err)
+		require.Len(t, msg, 1)
+		require.Contains(t, msg[0], "the rollout of v8 is under way")
+		msg = nil
+
+		// Whoever has the office next says nothing twice.
+		b.Ledger.NoQuorum = true
+		run()
+		b.Ledger.NoQuorum = false
+		run()
+	})
+}

@@ -1,0 +1,125 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/node/k3s/admin"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+// RBACSync has Kubernetes allow the site's operators what their roles say, while this node coordinates. Their
+// certificates only say who they are: a role that ends or changes does so in Kubernetes, too.
+type RBACSync struct {
+	Ledger  Leadership
+	Serving func() bool // this node's API server answers
+	Cluster RBACCluster
+	Event   func(kind, what, reason string)
+	Log     *slog.Logger
+
+	applied   map[string][]admin.Person // what this coordinator last told Kubernetes
+	nextSync  time.Time                 // when to look whether it is still so
+	changedAt time.Time                 // when it last was not
+}
+
+// RBACCluster is a cluster that can be told what people may in it; *admin.Cluster is one.
+type RBACCluster interface {
+	Allow(ctx context.Context, bindings map[string][]admin.Person) (changed []string, former []admin.Person, err error)
+	Almighty(ctx context.Context) ([]string, error)
+	Dismiss(ctx context.Context, former []admin.Person) error
+}
+
+const (
+	// rbacResyncInterval is how often it is looked for what others changed: by hand, or by going back to a snapshot.
+	rbacResyncInterval = 30 * time.Second
+	// rbacPropagationDelay is how long another API server may take to hear that somebody is no admin any more. A binding that was
+	// made until then is there afterwards.
+	rbacPropagationDelay = 5 * time.Second
+	// maxReportedAdmins bounds what an event names.
+	maxReportedAdmins = 20
+)
+
+// Run tells Kubernetes what changed, and says what somebody who is no admin any more may have left there.
+func (r *RBACSync) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	if s.LeaderSince.IsZero() || !s.State.Policy.Kubernetes || s.State.CAHash() == "" {
+		r.applied, r.nextSync = nil, time.Time{}
+		return nil, nil
+	}
+	if last := s.State.Restore; last != nil && last.Step == roles.RestoreServing {
+		r.applied = nil // one master serves already, with what operators might when the snapshot was taken
+	}
+	bindings := desiredBindings(s)
+	same := reflect.DeepEqual(bindings, r.applied)
+	// Until this node has begun its place anew, the API server here belongs to a cluster that the site has given up.
+	if roleGen := s.State.RoleGenerations[s.Self]; !r.Serving() || roleGen.Cleared < roleGen.N {
+		r.nextSync = time.Time{}
+		if same || len(bindings) == 0 && r.applied == nil { // a site without operators keeps its coordinator
+			return nil, nil
+		}
+		return transferToServingMaster(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before Kubernetes hears what operators may")
+	}
+	if same && time.Now().Before(r.nextSync) {
+		return nil, nil
+	}
+	changed, former, err := r.Cluster.Allow(ctx, bindings)
+	if len(changed) > 0 {
+		r.changedAt = time.Now()
+		r.Log.Info("Kubernetes allows operators what their roles say", "reason", "changed "+strings.Join(changed, ", "))
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.applied, r.nextSync = bindings, time.Now().Add(rbacResyncInterval)
+	if propagated := r.changedAt.Add(rbacPropagationDelay); len(changed) > 0 || len(former) > 0 && time.Now().Before(propagated) {
+		r.nextSync = propagated
+		return nil, nil
+	}
+	if len(former) == 0 {
+		return nil, nil
+	}
+	if err := r.reportFormerAdmins(ctx, former); err != nil {
+		r.nextSync = time.Time{}
+		return nil, err
+	}
+	return nil, nil
+}
+
+// desiredBindings returns who may do what each right is, by the decisions.
+func desiredBindings(s *site.Snapshot) map[string][]admin.Person {
+	bindings := map[string][]admin.Person{}
+	for id, user := range roles.All[roles.User](s.View, roles.PrefixUser) {
+		for _, level := range roles.AccessLevels {
+			if user.Level.Includes(level) {
+				bindings[string(level)] = append(bindings[string(level)], admin.Person{ID: string(id), Name: user.Name})
+			}
+		}
+	}
+	return bindings
+}
+
+// reportFormerAdmins says who may do everything in Kubernetes beside the site's admins. The power may fail before that is noted: then
+// it is said once more.
+func (r *RBACSync) reportFormerAdmins(ctx context.Context, former []admin.Person) error {
+	clusterAdmins, err := r.Cluster.Almighty(ctx)
+	if err != nil {
+		return err
+	}
+	found := "nobody else than the site's admins may do everything there"
+	if n := len(clusterAdmins); n > 0 {
+		found = "look whether these are to stay, they may do everything there: " + strings.Join(clusterAdmins[:min(n, maxReportedAdmins)], "; ")
+		if n > maxReportedAdmins {
+			found += fmt.Sprintf("; and %d more", n-maxReportedAdmins)
+		}
+	}
+	names := roles.SortedNames(former, func(p admin.Person) string { return p.Name })
+	// One who foresaw the end could have written the names of thousands there, or a long one.
+	what := fmt.Sprintf("no admin in Kubernetes any more: %.200s", strings.Join(names, ", "))
+	r.Log.Warn(what, "reason", found)
+	r.Event("operator", what, found)
+	return r.Cluster.Dismiss(ctx, former)
+}

@@ -1,0 +1,466 @@
+package disk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/unlock"
+)
+
+// PeerUnlock has this machine's encrypted disk open only beside others of its site, and has this machine help them. A
+// machine that was thrown out of the site is helped by nobody.
+type PeerUnlock struct {
+	// Path is where the lock lies if the disk is encrypted, and Open reads it.
+	Path string
+	Open func(path string) (Lock, error)
+	// KeyPath is the file with the disk's key, among what this machine encrypts. Where there is none, a neighbour has to help
+	// whenever neighbours change.
+	KeyPath string
+	Name    func(roles.NodeID) string
+	// Witness returns the site's witness.
+	Witness func() (WitnessPeer, error)
+	// WitnessMarkerPath is the file that holds the witness's line once that witness has been a neighbour.
+	WitnessMarkerPath string
+	Event             func(kind, what, reason string)
+	Changed           func()
+	Log               *slog.Logger
+
+	// Only Run touches these.
+	lock Lock
+	// needsWitness is set while the site's witness is one that has been a neighbour, whatever it answers now.
+	needsWitness bool
+	// candidates are the machines that it last looked for, and looked is when.
+	candidates    []string
+	lastDiscovery time.Time
+	// lastPeerCheck is when it last looked whether its neighbours still answer, and waits what people have to know of that.
+	lastPeerCheck               time.Time
+	witnessSilence, linkSilence silenceTimer
+	warnings                    []string
+
+	mu       sync.Mutex
+	identity unlock.Identity
+	claim    roles.Disk
+	method   string // for people
+	advice   string
+}
+
+// Lock keeps the key of the disk (unlock.Lock).
+type Lock interface {
+	Reload() error
+	Identity() unlock.Identity
+	Sign(digest [32]byte) ([]byte, error)
+	HasTPM() bool
+	Peers() []string
+	SetClients(machines []unlock.Identity) error
+	Reachable(ctx context.Context, machines []unlock.Identity) ([]string, error)
+	Key(ctx context.Context) ([]byte, error)
+	SetPeers(ctx context.Context, diskKey []byte, machines []unlock.Identity) error
+	Close() error
+}
+
+const (
+	// minPeers is how many neighbours a disk has at least, the witness among them. With a single one the loss of either machine
+	// would keep the other from starting.
+	minPeers = 2
+	// discoveryInterval is between two looks for the same machines. Some may be on another link for good, and Run is called whenever
+	// something changes in the site.
+	discoveryInterval = 50 * time.Second
+	// discoveryTimeout is for all machines of the link to answer.
+	discoveryTimeout = 2 * time.Second
+	// peerCheckInterval is between two looks whether the neighbours still answer, while they did last time.
+	peerCheckInterval = 5 * time.Minute
+	// silenceWarningDelay is for how long they may be silent before people hear of it.
+	silenceWarningDelay = 10 * time.Minute
+	// rekeyTimeout is for one of them to open the disk's key, with a slow TPM.
+	rekeyTimeout = 20 * time.Second
+)
+
+// Run looks who belongs to the site, and who of them is on the same link.
+func (u *PeerUnlock) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	err := u.open()
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the lock of this machine's disk: %w", err)
+	}
+	revoked := revokedLocks(s.View)
+	members, names := u.membersWithLocks(s, revoked)
+	witness, err := u.Witness()
+	if err != nil {
+		return nil, err
+	}
+	if err := u.loadWitnessMarker(witness.Spec); err != nil {
+		return nil, err
+	}
+	// A witness that passes itself off as a member would count twice.
+	if _, member := names[witness.Identity.ID()]; member {
+		witness.Identity = unlock.Identity{}
+	}
+	peers := trustedLocks(s, members)
+	if witness.Identity.Validate() == nil {
+		names[witness.Identity.ID()] = "the witness"
+		peers = append([]unlock.Identity{witness.Identity}, peers...)
+	}
+	if isLeaving(s) { // nobody helps a machine that has left
+		peers = nil
+	}
+	advice := adviceFor(s)
+	// The machine has a new identity, and its former one was revoked. No member would help it at the next boot.
+	if revoked[u.lock.Identity().ID()] && !roles.IsRevoked(s.View, s.Self) {
+		peers, advice = nil, revokedLockAdvice
+	}
+	// A node whose copy of the decisions is made anew knows no members. They may need it to start, before it gets that
+	// copy.
+	if s.IsFounded() {
+		err = u.lock.SetClients(members)
+	}
+	err = errors.Join(err, u.signClaim(s.Self))
+	wanted := []string{lockOf(s, s.Self).ID()} // the others answer once the site knows this machine's lock
+	for _, m := range peers {
+		wanted = append(wanted, m.ID())
+	}
+	if !slices.Equal(wanted, u.candidates) || time.Since(u.lastDiscovery) >= discoveryInterval {
+		u.candidates, u.lastDiscovery = wanted, time.Now()
+		err = errors.Join(err, u.selectPeers(ctx, peers, witness))
+		err = errors.Join(err, u.checkPeers(ctx, liveLocks(s), witness.Identity))
+	}
+	u.updateStatus(names, advice)
+	if errors.Is(err, unlock.ErrNoResponse) {
+		u.Log.Info("no neighbour helps to change who opens the disk: it stays as it is", "error", err)
+		err = nil
+	}
+	return u.warnings, err
+}
+
+// open reads the lock once, for a TPM takes its time, and again when somebody has made another one.
+func (u *PeerUnlock) open() error {
+	if u.lock != nil {
+		if err := u.lock.Reload(); !errors.Is(err, unlock.ErrReplaced) {
+			return err
+		}
+	}
+	lock, err := u.Open(u.Path)
+	if err != nil {
+		return err
+	}
+	if u.lock != nil {
+		err = u.lock.Close()
+	}
+	u.lock = lock
+	return err
+}
+
+// signClaim has the lock sign that it belongs to this node, once for each lock.
+func (u *PeerUnlock) signClaim(self roles.NodeID) (err error) {
+	own := u.lock.Identity()
+	if identityOf(u.Claim()).Equal(own) {
+		return nil
+	}
+	claim := roles.Disk{SigningKey: own.Sign, SealingKey: own.Seal}
+	if claim.Proof, err = u.lock.Sign(claim.ProofDigest(self)); err != nil {
+		return fmt.Errorf("sign the public keys of this machine's disk lock: %w", err)
+	}
+	u.mu.Lock()
+	u.claim = claim
+	u.mu.Unlock()
+	u.Changed()
+	return nil
+}
+
+// loadWitnessMarker sets needsWitness, and forgets a witness that the site no longer has.
+func (u *PeerUnlock) loadWitnessMarker(spec string) error {
+	stored, err := os.ReadFile(u.WitnessMarkerPath)
+	u.needsWitness = err == nil && string(stored) == spec
+	if err == nil && !u.needsWitness {
+		err = os.Remove(u.WitnessMarkerPath)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("check whether this machine's disk depends on the witness: %w", err)
+	}
+	return nil
+}
+
+// membersWithLocks returns the other members whose disks are encrypted, and by the ID of each what people call it. The
+// earliest to enrol come first, so that a later flood of identities gets no place in a lock before them.
+func (u *PeerUnlock) membersWithLocks(
+	s *site.Snapshot, revoked map[string]bool,
+) (all []unlock.Identity, names map[string]string) {
+	names = map[string]string{}
+	byEnrolment := func(a, b roles.Member) int { return cmp.Compare(a.JoinIndex, b.JoinIndex) }
+	for _, m := range slices.SortedStableFunc(slices.Values(s.State.Members), byEnrolment) {
+		lock := lockOf(s, m.ID)
+		// Two nodes have one lock when a disk has come to another machine. They are one neighbour.
+		_, duplicate := names[lock.ID()]
+		own := m.ID == s.Self || lock.Equal(u.lock.Identity())
+		gone := m.Removed || revoked[lock.ID()]
+		if own || gone || duplicate || lock.Validate() != nil {
+			continue
+		}
+		all = append(all, lock)
+		names[lock.ID()] = u.Name(m.ID)
+	}
+	return all, names
+}
+
+// trustedLocks returns those of locks that belong to trusted members. Only they become neighbours: a neighbour can help a
+// thief, and a disk may come to depend on it, so the token alone must not be enough.
+func trustedLocks(s *site.Snapshot, locks []unlock.Identity) []unlock.Identity {
+	trusted := map[string]bool{}
+	for _, m := range s.State.Members {
+		if !m.Removed && s.State.IsTrusted(m) {
+			trusted[lockOf(s, m.ID).ID()] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(locks), func(lock unlock.Identity) bool { return !trusted[lock.ID()] })
+}
+
+// isLeaving tells whether the site lets this node go, or has done so. A node that is revoked does not leave: it stays
+// locked.
+func isLeaving(s *site.Snapshot) bool {
+	r := s.State.Replacement
+	leaving := s.State.Requests[s.Self] == roles.RequestLeave || r != nil && r.Old == s.Self && r.RemoveNode
+	return (leaving || roles.IsRemoved(s.View, s.Self)) && !roles.IsRevoked(s.View, s.Self)
+}
+
+// selectPeers has the disk open beside all members that are on the same link. One that is away stays a neighbour; one that is
+// no member any more does not.
+func (u *PeerUnlock) selectPeers(ctx context.Context, members []unlock.Identity, witness WitnessPeer) error {
+	current := u.lock.Peers()
+	isCurrent := func(m unlock.Identity) bool { return slices.Contains(current, m.ID()) }
+	selected := slices.DeleteFunc(slices.Clone(members), func(m unlock.Identity) bool { return !isCurrent(m) })
+	if len(selected) < len(members) {
+		ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
+		defer cancel()
+		present, err := u.lock.Reachable(ctx, members)
+		if err != nil {
+			return err
+		}
+		for _, m := range members {
+			if !isCurrent(m) && slices.Contains(present, m.ID()) {
+				selected = append(selected, m)
+			}
+		}
+	}
+	// A witness that withdraws its help still counts. Otherwise it could reduce both masters to their TPMs alone.
+	witnessStays := slices.ContainsFunc(selected, witness.Identity.Equal)
+	witnessWithdrew := u.needsWitness && len(current) > 0 && !witnessStays
+	if len(selected) < minPeers && !witnessWithdrew {
+		selected = nil
+	}
+	if witnessStays && len(selected) > 0 && !u.needsWitness {
+		if err := durable.WriteFile(u.WitnessMarkerPath, []byte(witness.Spec), 0o600); err != nil {
+			return fmt.Errorf("record that this machine's disk depends on the witness: %w", err)
+		}
+		u.needsWitness = true
+	}
+	if len(selected) == len(current) && !slices.ContainsFunc(selected, func(m unlock.Identity) bool { return !isCurrent(m) }) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, rekeyTimeout)
+	defer cancel()
+	key, err := os.ReadFile(u.KeyPath)
+	if err != nil {
+		key, err = u.lock.Key(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return u.lock.SetPeers(ctx, key, selected)
+}
+
+// liveLocks returns the locks of the members that gossip sees alive.
+func liveLocks(s *site.Snapshot) (all []unlock.Identity) {
+	for _, m := range s.State.Members {
+		if _, alive := s.LiveFacts(m.ID); alive {
+			all = append(all, lockOf(s, m.ID))
+		}
+	}
+	return all
+}
+
+// checkPeers looks whether those on whom the disk counts still answer on the link, and notes what to do if they do not. They
+// may answer at their addresses all the same: the witness from another place, members once somebody has made the link a
+// VLAN.
+func (u *PeerUnlock) checkPeers(ctx context.Context, running []unlock.Identity, witness unlock.Identity) error {
+	if time.Since(u.lastPeerCheck) < peerCheckInterval && !u.witnessSilence.isRunning() && !u.linkSilence.isRunning() {
+		return nil
+	}
+	peerIDs := u.lock.Peers()
+	expected := slices.DeleteFunc(append(slices.Clone(running), witness), func(m unlock.Identity) bool {
+		return !slices.Contains(peerIDs, m.ID())
+	})
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
+	defer cancel()
+	present, err := u.lock.Reachable(ctx, expected)
+	if err != nil {
+		return err
+	}
+	u.lastPeerCheck, u.warnings = time.Now(), nil
+	noLink := u.linkSilence.observe(len(expected) > 0 && len(present) == 0)
+	onlyOneLeft := u.needsWitness && len(peerIDs) == 1
+	witnessExpected := onlyOneLeft || slices.Contains(peerIDs, witness.ID())
+	noWitness := u.witnessSilence.observe(witnessExpected && !slices.Contains(present, witness.ID()))
+	switch {
+	case noLink:
+		u.warnings = []string{"no neighbour answers on this machine's link any more, so its disk stays locked at its next start: " +
+			"give them a link without VLAN tags again, and let UDP port 4850 in; or have the recovery key at hand (docs/encryption.md)"}
+	case noWitness:
+		u.warnings = []string{"the witness does not answer on this machine's link any more: if the other master is lost, this machine's " +
+			"disk stays locked at its next start; switch the witness on, there, and let UDP port 4850 in"}
+	}
+	return nil
+}
+
+// silenceTimer is since when somebody does not answer.
+type silenceTimer struct{ since time.Time }
+
+func (m *silenceTimer) isRunning() bool { return !m.since.IsZero() }
+
+// observe notes whether somebody is silent now, and tells whether that has been so for silenceWarningDelay.
+func (m *silenceTimer) observe(silent bool) bool {
+	switch {
+	case !silent:
+		m.since = time.Time{}
+	case !m.isRunning():
+		m.since = time.Now()
+	}
+	return silent && time.Since(m.since) >= silenceWarningDelay
+}
+
+// updateStatus keeps what others and people are told. Advice is for a disk without neighbours.
+func (u *PeerUnlock) updateStatus(names map[string]string, advice string) {
+	var peers []string
+	for _, id := range u.lock.Peers() {
+		if name, known := names[id]; known {
+			peers = append(peers, name)
+		}
+	}
+	slices.Sort(peers)
+	method := describeUnlock(u.lock.HasTPM(), peers)
+	if len(peers) > 0 {
+		advice = ""
+	}
+	u.mu.Lock()
+	changed, current := u.method != method || u.identity.ID() != u.lock.Identity().ID(), u.method
+	u.identity, u.method, u.advice = u.lock.Identity(), method, advice
+	u.mu.Unlock()
+	if changed && current != "" {
+		u.Event("disk", "this machine's disk opens in another way", method)
+	}
+	if changed {
+		u.Changed()
+	}
+}
+
+// maxNamedPeers is how many neighbours a sentence names.
+const maxNamedPeers = 3
+
+// describeUnlock says what opens the disk, and who therefore gets at its data.
+func describeUnlock(hasTPM bool, peerIDs []string) string {
+	peers := ""
+	switch {
+	case len(peerIDs) > maxNamedPeers:
+		peers = fmt.Sprintf("one of %d machines on its link", len(peerIDs))
+	case len(peerIDs) == 1:
+		peers = peerIDs[0] + " on its link"
+	case len(peerIDs) > 1:
+		last := len(peerIDs) - 1
+		peers = strings.Join(peerIDs[:last], ", ") + " or " + peerIDs[last] + " on its link"
+	}
+	switch {
+	case hasTPM && peers != "":
+		return "with its TPM and " + peers + ": a thief needs two machines"
+	case hasTPM:
+		return "with its TPM alone: a thief needs the whole machine, and not only the disk"
+	case peers != "":
+		return "with " + peers + ": a thief of the disk needs a way to them, since this machine has no TPM"
+	}
+	return "by itself, for everybody: this machine has no TPM, and fewer than two neighbours whose disks are encrypted"
+}
+
+// UnencryptedAdvice is for a machine whose disk is not encrypted.
+const UnencryptedAdvice = "a thief of the disk has its data; " +
+	"install.encrypted_partitions turns encryption on (docs/encryption.md)"
+
+const revokedLockAdvice = "no other machine helps, because the lock belonged to a revoked node. " +
+	"`muster reset` wipes the data and creates a new lock"
+
+// adviceFor says what would help a machine whose disk has no neighbours.
+func adviceFor(s *site.Snapshot) string {
+	const gain = "and a thief of this machine would need another one, too (docs/encryption.md)"
+	switch masters := s.State.Masters(); {
+	case len(masters) != 2 || !slices.Contains(masters, s.Self):
+		return "have two approved nodes (`muster node approve`) with encrypted disks on its link, " +
+			"by cable and without VLAN tags or LACP, " + gain
+	case s.State.Policy.Witness == "":
+		return "have `muster witness` run on the link of both masters, " + gain
+	}
+	return "the site's witness does not answer on this machine's link: have it run there, " + gain
+}
+
+// Identity is what others need to help this machine open its disk; the zero value before that is known, or where no disk is
+// encrypted.
+func (u *PeerUnlock) Identity() unlock.Identity {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.identity
+}
+
+// Claim returns the public keys of the disk's lock with the proof that this node holds it. It returns the zero value
+// until the lock has been read, and where no disk is encrypted.
+func (u *PeerUnlock) Claim() roles.Disk {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.claim
+}
+
+// Method says what opens this machine's disk, for people; "" where it is not encrypted.
+func (u *PeerUnlock) Method() string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.method
+}
+
+// Advice says what would protect the data of this machine against a thief, "" where it is protected or not encrypted.
+func (u *PeerUnlock) Advice() string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.advice
+}
+
+// OpenLock returns the lock of this machine's disk, with its TPM. The error is fs.ErrNotExist where the disk is not
+// encrypted.
+func OpenLock(path string) (Lock, error) {
+	if _, err := os.Stat(path); err != nil {
+		return nil, err
+	}
+	sealer, err := unlock.OpenSealer(unlock.TPMDevice)
+	if err != nil {
+		return nil, err
+	}
+	lock, err := unlock.Open(path, sealer)
+	if err != nil {
+		return nil, errors.Join(err, sealer.Close())
+	}
+	lock.SetLinkFilter(upgrade.WorksWhileLocked)
+	return sealedLock{lock, sealer}, nil
+}
+
+type sealedLock struct {
+	*unlock.Lock
+	unlock.Sealer
+}

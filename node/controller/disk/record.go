@@ -1,0 +1,79 @@
+package disk
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"reflect"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/unlock"
+)
+
+// KeyRecorder keeps among the decisions of the site what it takes to open this machine's disk. The other machines learn
+// whom to help, and the owner gets the recovery key from any of them when this one does not start.
+type KeyRecorder struct {
+	RecoveryKey string // the file, if the disk is encrypted
+	// Claim returns the public keys of the disk's lock with their proof; the zero value until the lock has been read.
+	Claim  func() roles.Disk
+	Ledger site.Proposer
+}
+
+// Run writes the record once, and again when the disk gets another lock. What it cannot read now stays as it is.
+func (r *KeyRecorder) Run(ctx context.Context, s *site.Snapshot) (warnings []string, err error) {
+	record, _, err := roles.Read[roles.Disk](s.View, roles.DiskKey(s.Self))
+	if err != nil {
+		return nil, err
+	}
+	before := record.Value
+	switch text, err := os.ReadFile(r.RecoveryKey); {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return nil, err
+	case before.RecoveryKey == string(text):
+	case before.RecoveryKey == "" && len(text) <= roles.MaxRecoveryKeySize:
+		record.Value.RecoveryKey = string(text)
+	default:
+		warnings = []string{"The site does not have this disk's recovery key. The file is too large, or differs from the " +
+			"one that this node registered. Keep a copy of " + r.RecoveryKey + " elsewhere."}
+	}
+	// Signatures are randomised, so only the keys are compared.
+	if own := r.Claim(); own.SigningKey != nil && !identityOf(own).Equal(identityOf(before)) {
+		record.Value.SigningKey, record.Value.SealingKey, record.Value.Proof = own.SigningKey, own.SealingKey, own.Proof
+	}
+	if reflect.DeepEqual(record.Value, before) {
+		return warnings, nil
+	}
+	_, err = site.Commit(ctx, r.Ledger, roles.DiskKey(s.Self), record, decisions.Txn{})
+	return warnings, err
+}
+
+// lockOf returns the identity of the lock of a node's disk. It fails its Check where there is none.
+func lockOf(s *site.Snapshot, id roles.NodeID) unlock.Identity { return identityOf(s.Disks[id]) }
+
+func identityOf(r roles.Disk) unlock.Identity {
+	return unlock.Identity{Sign: r.SigningKey, Seal: r.SealingKey}
+}
+
+// revokedLocks returns the IDs of the locks of revoked nodes. The thief of a machine has its TPM, and so can prove that
+// any other node holds its lock, before or after the revocation.
+func revokedLocks(v roles.View) map[string]bool {
+	revoked := map[string]bool{}
+	for _, e := range v.List(roles.PrefixRevoked) {
+		if disk, exists, err := roles.Read[roles.Disk](v, roles.DiskKey(e.Node())); err == nil && exists {
+			revoked[identityOf(disk.Value).ID()] = true
+		}
+	}
+	return revoked
+}
+
+// RecoveryKeyLocation says where the recovery key of this machine's disk is, for people.
+func RecoveryKeyLocation(s *site.Snapshot) string {
+	if s.Disks[s.Self].RecoveryKey == "" || s.IsSingleNode() {
+		return "on this machine alone, in /oem/muster-disk/recovery.age: keep a copy elsewhere"
+	}
+	return "on every machine of the site: muster node recovery-key " + roles.AssignedName(s.View, s.Self)
+}

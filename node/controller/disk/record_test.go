@@ -1,0 +1,80 @@
+package disk
+
+import (
+	"crypto/rand"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/facts"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/membership"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/unlock"
+)
+
+func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	made := sitetest.NewLedger(self, sitetest.Site(t))
+	own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:a"})
+	require.NoError(t, err)
+	store, err := facts.Open(t.TempDir(), own)
+	require.NoError(t, err)
+	factCache := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
+	var lock unlock.Identity
+	k := &KeyRecorder{
+		RecoveryKey: filepath.Join(t.TempDir(), "recovery.age"), Ledger: made,
+		Claim: func() roles.Disk {
+			return roles.Disk{SigningKey: lock.Sign, SealingKey: lock.Seal, Proof: []byte(rand.Text())}
+		},
+	}
+	now := func() *site.Snapshot {
+		s, err := site.NewWatcher(self, made, factCache, func() *membership.Membership { return nil }, true).Snapshot()
+		require.NoError(t, err)
+		return s
+	}
+	var waits []string
+	kept := func() string {
+		t.Helper()
+		waits, err = k.Run(t.Context(), now())
+		require.NoError(t, err)
+		record, _, err := roles.Read[roles.Disk](made.View(), roles.DiskKey(sitetest.A))
+		require.NoError(t, err)
+		return record.Value.RecoveryKey
+	}
+	require.Empty(t, kept(), "the disk is not encrypted")
+	require.Contains(t, RecoveryKeyLocation(now()), "on this machine alone")
+	for _, step := range []struct{ file, want string }{
+		{strings.Repeat("x", roles.MaxRecoveryKeySize+1), ""}, {"one", "one"}, {"another", "one"},
+	} {
+		require.NoError(t, os.WriteFile(k.RecoveryKey, []byte(step.file), 0o600))
+		require.Equal(t, step.want, kept())
+		require.Equal(t, step.file != step.want, len(waits) > 0, "a key that the site does not have is reported")
+	}
+	require.Equal(t, "on every machine of the site: muster node recovery-key a", RecoveryKeyLocation(now()))
+
+	first, second := newDisk(t), newDisk(t)
+	for _, step := range []struct {
+		what       string
+		read, want unlock.Identity
+	}{
+		{"the lock was read", first, first},
+		{"the agent starts, and has not read it yet", unlock.Identity{}, first},
+		{"somebody typed the recovery key", second, second},
+	} {
+		lock = step.read
+		require.Equal(t, "one", kept(), step.what)
+		require.NotEmpty(t, now().Disks[sitetest.A].Proof, step.what)
+		index := made.View().Index()
+		kept()
+		require.Equal(t, index, made.View().Index(), "it is written once")
+		require.Equal(t, step.want, lockOf(now(), sitetest.A), step.what)
+	}
+}

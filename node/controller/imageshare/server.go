@@ -1,0 +1,174 @@
+package imageshare
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net/netip"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/libp2p/go-libp2p/core/network"
+	"golang.org/x/time/rate"
+
+	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/p2p/address"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// BlobStore is what this machine's cache has; *image.BlobStore is one.
+type BlobStore interface {
+	// Ranges are those that it has of a blob, in order, and the blob's size.
+	Ranges(blob v1.Hash) ([]image.Range, int64, error)
+	ReadAt(blob v1.Hash, p []byte, off int64) (int, error)
+	// Signatures are those of an image, as a registry has them.
+	Signatures(signed v1.Hash) ([]byte, error)
+}
+
+// BlobServer gives other members of the site what this machine's cache has.
+type BlobServer struct {
+	store   BlobStore
+	isLocal func(netip.Addr) bool
+	log     *slog.Logger
+
+	uploads  chan struct{}
+	lan, wan *rate.Limiter
+}
+
+const (
+	// maxUploads has a machine go on with its own work, and those that have a part give to others in their turn.
+	maxUploads = 2
+	// lanRate is half of what a gigabit carries, wanRate what a DSL line sends beside its other work: bytes a second.
+	lanRate, wanRate = 60 << 20, 512 << 10
+	// chunkSize is read and sent at once. Each takes a look at what the cache has.
+	chunkSize = 256 << 10
+	// cachePollInterval is between two looks at what this machine has got meanwhile.
+	cachePollInterval = 100 * time.Millisecond
+)
+
+// NewBlobServer gives from held. near tells whether an address is on a LAN of this machine's.
+func NewBlobServer(store BlobStore, isLocal func(netip.Addr) bool, log *slog.Logger) *BlobServer {
+	return &BlobServer{
+		store: store, isLocal: isLocal, log: log, uploads: make(chan struct{}, maxUploads),
+		lan: rate.NewLimiter(lanRate, chunkSize), wan: rate.NewLimiter(wanRate, chunkSize),
+	}
+}
+
+// HandleStream answers one request of a member.
+func (b *BlobServer) HandleStream(s network.Stream) {
+	limit := b.wan
+	if b.isLocal(address.IP(s.Conn().RemoteMultiaddr())) {
+		limit = b.lan
+	}
+	if err := b.serve(s, limit); err != nil {
+		b.log.Debug("a member does not get image data", "peer", s.Conn().RemotePeer().String(), "error", err)
+		_ = s.Reset() // it asks another member
+		return
+	}
+	_ = s.Close() // all was sent
+}
+
+func (b *BlobServer) serve(s Stream, limit *rate.Limiter) error {
+	if err := s.SetDeadline(time.Now().Add(stallTimeout)); err != nil {
+		return err
+	}
+	var r request
+	if err := wire.ReadMessage(bufio.NewReader(s), maxMessageSize, &r); err != nil {
+		return err
+	}
+	blob, signatures, err := parseBlobName(r.Blob)
+	if err != nil {
+		return err
+	}
+	if r.From < 0 || r.To < 0 || r.To > 0 && r.To <= r.From {
+		return fmt.Errorf("%w: bytes %d to %d", errBadRequest, r.From, r.To)
+	}
+	if signatures {
+		raw, err := b.store.Signatures(blob)
+		if err != nil {
+			return wire.WriteMessage(s, reply{})
+		}
+		if err := wire.WriteMessage(s, reply{Size: int64(len(raw))}); err != nil {
+			return err
+		}
+		_, err = s.Write(raw)
+		return err
+	}
+	size, end, err := b.available(blob, r.From)
+	if err != nil || end == r.From {
+		return errors.Join(err, wire.WriteMessage(s, reply{}))
+	}
+	if r.To == 0 || r.To-r.From > minProgressBytes { // who needs many small parts would wait for each of them
+		select {
+		case b.uploads <- struct{}{}:
+			defer func() { <-b.uploads }()
+		default:
+			return wire.WriteMessage(s, reply{Busy: true})
+		}
+	}
+	if err := wire.WriteMessage(s, reply{Size: size}); err != nil {
+		return err
+	}
+	if r.To == 0 || r.To > size {
+		r.To = size
+	}
+	return b.send(s, limit, blob, r.From, r.To)
+}
+
+// available returns the size of a blob, and the end of what this machine has of it from one byte on.
+func (b *BlobServer) available(blob v1.Hash, from int64) (size, end int64, err error) {
+	ranges, size, err := b.store.Ranges(blob)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, from, nil
+	}
+	for _, r := range ranges {
+		if r.From <= from && from < r.To {
+			return size, r.To, err
+		}
+	}
+	return size, from, err
+}
+
+// send sends a range, and waits for what this machine does not have yet.
+func (b *BlobServer) send(s Stream, limit *rate.Limiter, blob v1.Hash, at, to int64) error {
+	buf := make([]byte, min(chunkSize, to-at))
+	ticker := time.NewTicker(cachePollInterval)
+	defer ticker.Stop()
+	end, lastProgress := at, time.Now()
+	for at < to {
+		if at == end {
+			var err error
+			if _, end, err = b.available(blob, at); err != nil {
+				return err
+			}
+			if at == end {
+				if time.Since(lastProgress) > stallTimeout {
+					return errors.New("this machine does not get more of it itself")
+				}
+				<-ticker.C
+				continue
+			}
+			lastProgress = time.Now()
+		}
+		n, err := b.store.ReadAt(blob, buf[:min(int64(len(buf)), end-at, to-at)], at)
+		if err != nil && !errors.Is(err, io.EOF) || n == 0 {
+			return fmt.Errorf("read blob: %w", err)
+		}
+		// A limiter waits for as long as it takes: the context never ends.
+		if err := limit.WaitN(context.Background(), n); err != nil {
+			return err
+		}
+		if err := s.SetDeadline(time.Now().Add(stallTimeout)); err != nil {
+			return err
+		}
+		if _, err := s.Write(buf[:n]); err != nil {
+			return err
+		}
+		at += int64(n)
+	}
+	return nil
+}

@@ -1,0 +1,82 @@
+package imageshare
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/multiformats/go-multiaddr"
+	"github.com/stretchr/testify/require"
+)
+
+// fakeStream is the stream of a member at an address, as far as a Giver uses it.
+type fakeStream struct {
+	network.Stream
+	pipe net.Conn
+	conn fakeConn
+}
+
+type fakeConn struct {
+	network.Conn
+	address string
+}
+
+func (s fakeStream) Read(b []byte) (int, error)    { return s.pipe.Read(b) }
+func (s fakeStream) Write(b []byte) (int, error)   { return s.pipe.Write(b) }
+func (s fakeStream) SetDeadline(t time.Time) error { return s.pipe.SetDeadline(t) }
+func (s fakeStream) Close() error                  { return s.pipe.Close() }
+func (s fakeStream) Conn() network.Conn            { return s.conn }
+
+func (c fakeConn) RemoteMultiaddr() multiaddr.Multiaddr {
+	return multiaddr.StringCast("/ip4/" + c.address + "/tcp/4847")
+}
+
+// The numbers are those of docs/PROTOCOL.md, section 27.
+func TestMembersOnTheLANShareOneLimitAndThoseElsewhereAnother(t *testing.T) {
+	const (
+		near, alsoNear = "192.168.1.2", "192.168.1.3"
+		away, alsoAway = "203.0.113.2", "203.0.113.3"
+		lan, uplink    = 60 << 20, 512 << 10
+	)
+	text := layer()
+	// The first piece goes at once.
+	takes := func(blobs int, rate float64) float64 { return float64(blobs*len(text)-chunkSize) / rate }
+	for name, want := range map[string]map[string]float64{
+		"one on the LAN": {near: takes(1, lan)},
+		"two on the LAN": {near: takes(2, lan), alsoNear: takes(2, lan)},
+		"one elsewhere":  {away: takes(1, uplink)},
+		"two elsewhere":  {away: takes(2, uplink), alsoAway: takes(2, uplink)},
+		"one of each":    {near: takes(1, lan), away: takes(1, uplink)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := NewBlobServer(newFakeStore(text, int64(len(text))), netip.Addr.IsPrivate, slog.New(slog.DiscardHandler))
+				began := time.Now()
+				var done sync.WaitGroup
+				var mu sync.Mutex
+				took := map[string]float64{}
+				for address := range want {
+					ours, other := net.Pipe()
+					done.Go(func() { g.HandleStream(fakeStream{pipe: other, conn: fakeConn{address: address}}) })
+					require.NoError(t, writeMessage(pipe{ours}, request{Blob: "sha256:" + hexOf(text)}))
+					done.Go(func() {
+						_, _ = io.Copy(io.Discard, ours) // a stream that is cut ends too early
+						mu.Lock()
+						defer mu.Unlock()
+						took[address] = time.Since(began).Seconds()
+					})
+				}
+				done.Wait()
+				for address, seconds := range want {
+					require.InEpsilon(t, seconds, took[address], 0.1, address)
+				}
+			})
+		})
+	}
+}

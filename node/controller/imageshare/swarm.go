@@ -1,0 +1,87 @@
+package imageshare
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// Swarm is what a machine that fetches an image has to know of the others.
+type Swarm struct {
+	Self    roles.NodeID
+	Seeders []Seeder
+	// Image is the one that this machine takes next, "" if it takes none: then somebody upgrades it alone.
+	Image string
+	// Ahead and Behind count the machines on this one's LANs that fetch the next image, too, by who asks the registry
+	// first.
+	Ahead, Behind int
+}
+
+// Seeder is a member that has an image, whole or in part.
+type Seeder struct {
+	ID             roles.NodeID
+	Partial, Local bool
+}
+
+// SwarmOf reads that in a snapshot. near tells whether an address is on a LAN of this machine's: a line that is paid by
+// the byte leads elsewhere.
+func SwarmOf(s *site.Snapshot, isLocal func(netip.Addr) bool) Swarm {
+	swarm := Swarm{Self: s.Self}
+	for _, m := range s.State.ActiveMembers() {
+		if f, alive := s.LiveFacts(m.ID); alive && m.ID != s.Self && f.Rollout.Cached != "" {
+			swarm.Seeders = append(swarm.Seeders, Seeder{m.ID, f.Rollout.Partial, slices.ContainsFunc(f.Addresses(), isLocal)})
+		}
+	}
+	input := s.Rollout(time.Now())
+	fetchers := rollout.Fetchers(input)
+	if next := NextImage(s, isLocal); next.Digest != "" && len(fetchers) == 0 {
+		return swarm.forPrefetch(s, next.Digest, isLocal)
+	}
+	for _, id := range fetchers {
+		f, _ := s.LiveFacts(roles.NodeID(id))
+		switch {
+		case id == string(s.Self):
+			swarm.Image = rollout.MachineProgress(input, id).Image.Digest
+		case !slices.ContainsFunc(f.Addresses(), isLocal):
+		case swarm.Image != "":
+			swarm.Behind++
+		default:
+			swarm.Ahead++
+		}
+	}
+	return swarm
+}
+
+// NextImage is the image that a master on a LAN of this machine's fetches for the site's next rollout, the zero value if none
+// does. A master with another processor fetches what is of no use here.
+func NextImage(s *site.Snapshot, isLocal func(netip.Addr) bool) site.NextImage {
+	next, by := s.NextImage()
+	f, _ := s.LiveFacts(by)
+	own, _ := s.Facts(s.Self)
+	if by == s.Self || f.Rollout.Platform != own.Rollout.Platform || !slices.ContainsFunc(f.Addresses(), isLocal) {
+		return site.NextImage{}
+	}
+	return next
+}
+
+// forPrefetch is for a machine that fetches an image while a master does so for the site's next rollout. The others ask the
+// registry when nothing comes from the master, one after another by their IDs.
+func (swarm Swarm) forPrefetch(s *site.Snapshot, image string, isLocal func(netip.Addr) bool) Swarm {
+	_, by := s.NextImage()
+	swarm.Image = image
+	for _, m := range s.State.ActiveMembers() {
+		f, alive := s.LiveFacts(m.ID)
+		switch {
+		case m.ID == s.Self || !alive || !slices.ContainsFunc(f.Addresses(), isLocal):
+		case m.ID == by || m.ID < s.Self:
+			swarm.Ahead++
+		default:
+			swarm.Behind++
+		}
+	}
+	return swarm
+}

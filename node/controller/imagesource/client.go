@@ -1,0 +1,89 @@
+package imagesource
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/muster-edge/muster/node/k3s/kubeapi"
+)
+
+// The one object that counts.
+const (
+	apiGroup = "muster-edge.github.io"
+	siteName = "site"
+	sitePath = "/apis/" + apiGroup + "/v1alpha1/sites/" + siteName
+
+	crdPath = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+)
+
+// siteCRD tells Kubernetes what a Site is, and refuses most of what is wrong with one before we see it.
+//
+//go:embed definition.json
+var siteCRD []byte
+
+// requestTimeout bounds one question to the API server.
+const requestTimeout = 6 * time.Second
+
+// siteClient is the API server of this machine.
+type siteClient struct {
+	client       *kubeapi.Client
+	crdInstalled bool // it knows what a Site is
+}
+
+func (c *siteClient) close() {
+	if c.client != nil {
+		c.client.Close()
+	}
+	*c = siteClient{}
+}
+
+// get returns the Site, if there is one.
+func (c *siteClient) get(ctx context.Context, kubeconfig string) (o siteObject, exists bool, err error) {
+	if c.client == nil || !c.client.Reads(kubeconfig) {
+		c.close()
+		if c.client, err = kubeapi.Open(kubeconfig, requestTimeout); err != nil {
+			return o, false, err
+		}
+	}
+	if !c.crdInstalled {
+		if err := c.installCRD(ctx); err != nil {
+			return o, false, fmt.Errorf("tell Kubernetes what a Site is: %w", err)
+		}
+		c.crdInstalled = true
+	}
+	body, err := c.client.Get(ctx, sitePath)
+	if kubeapi.Answered(err, http.StatusNotFound) {
+		return o, false, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(body, &o)
+	}
+	if err != nil {
+		return o, false, fmt.Errorf("read the resource Site: %w", err)
+	}
+	return o, true, nil
+}
+
+// installCRD writes the definition, or changes that of an earlier version.
+func (c *siteClient) installCRD(ctx context.Context) error {
+	_, err := c.client.Do(ctx, http.MethodPost, crdPath, siteCRD)
+	if kubeapi.Answered(err, http.StatusConflict) {
+		_, err = c.client.Do(ctx, http.MethodPatch, crdPath+"/sites."+apiGroup, siteCRD)
+	}
+	return err
+}
+
+func (c *siteClient) patchStatus(ctx context.Context, status siteStatus) error {
+	body, err := json.Marshal(map[string]any{"status": status})
+	if err == nil {
+		_, err = c.client.Do(ctx, http.MethodPatch, sitePath+"/status", body)
+	}
+	if err != nil && !kubeapi.Answered(err, http.StatusNotFound) { // it was just deleted
+		return fmt.Errorf("write the status of the resource Site: %w", err)
+	}
+	return nil
+}

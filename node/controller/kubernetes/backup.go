@@ -1,0 +1,265 @@
+package kubernetes
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/k3s/snapshot"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/address"
+	"github.com/muster-edge/muster/roles"
+)
+
+// DatastoreBackup has the datastore of a site's only master survive the loss of its disk: the master seals a copy every few
+// minutes, and hands it to another machine on its LAN. All of them keep the last few.
+type DatastoreBackup struct {
+	Snapshots snapshot.Store
+	Distro    interface{ State() k3s.State }
+	Cluster   interface {
+		// SaveEtcd writes a snapshot of etcd.
+		SaveEtcd(ctx context.Context, w io.Writer) error
+		// Writes counts what was changed since the API server began.
+		Writes(ctx context.Context) (uint64, error)
+	}
+	Secrets *member.Secrets
+	Mesh    interface {
+		Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
+	}
+	// IsLocal tells whether an address is on a LAN of this machine's. A line that is paid by the byte leads elsewhere.
+	IsLocal func(netip.Addr) bool
+	// Snapshot is the site as this node sees it.
+	Snapshot func() (*site.Snapshot, error)
+	Name     func(roles.NodeID) string
+	Event    func(kind, what, reason string)
+	Changed  func()
+	Log      *slog.Logger
+
+	lastCheck  time.Time // when this master last asked whether anything has changed
+	writes     uint64    // what it heard before it took the newest copy
+	newest     snapshot.Snapshot
+	replicated bool         // the newest is on another machine, too
+	storeNode  roles.NodeID // which took the last one
+	// lastAttempt is when the newest was last offered to others.
+	lastAttempt time.Time
+
+	facts     atomic.Pointer[site.BackupFacts]
+	receiving sync.Mutex // one at a time
+}
+
+// BackupProtocol carries a sealed copy from the master to the machine that keeps it. The master sends what the snapshot is,
+// and its bytes; the other one answers with a backupAck.
+const BackupProtocol protocol.ID = "/muster/snapshot/1"
+
+type backupAck struct{}
+
+const (
+	// backupInterval is how much of what people did a lost disk may cost.
+	backupInterval = 5 * time.Minute
+	// backupStaleAfter is how old a copy on another machine may be beside the newest one before people are told.
+	backupStaleAfter = 3 * backupInterval
+	// replicateRetryInterval is how often a copy is offered that nobody takes.
+	replicateRetryInterval = time.Minute
+	// backupTransferTimeout is for one transfer, on a LAN.
+	backupTransferTimeout = 10 * time.Minute
+	// maxBackupSize is more than a sealed copy has of the largest database that etcd allows, 8 GB.
+	maxBackupSize        = 8 << 30
+	maxBackupMessageSize = 4 << 10 // bytes
+)
+
+// Run takes the next copy, on the only master, and hands it on.
+func (b *DatastoreBackup) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	now := b.Distro.State()
+	if !site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) || !s.State.Roles[s.Self].IsMaster() || s.State.Restore.InProgress() ||
+		!now.Serving || now.CAHash == "" || now.CAHash != s.State.CAHash() {
+		return nil, nil
+	}
+	if time.Since(b.lastCheck) >= backupInterval {
+		key, err := b.Secrets.Open(s.View, roles.SecretSnapshotKey)
+		if err != nil || key == "" {
+			return nil, err // the coordinator makes it soon
+		}
+		if err := b.create(ctx, s, now, key); err != nil {
+			return nil, fmt.Errorf("copy the cluster's datastore: %w", err)
+		}
+		b.lastCheck = time.Now()
+	}
+	if _, alive := s.LiveFacts(b.storeNode); !alive {
+		b.replicated = false // it may come back with another disk
+	}
+	to, unapproved := b.storeCandidates(s)
+	if len(to) == 0 && len(unapproved) > 0 {
+		return []string{fmt.Sprintf("no other node keeps a backup of this master's datastore, because none is approved (%s). "+
+			"If a machine is yours, run `muster node approve NODE`", roles.JoinNames(roles.SortedNames(unapproved, b.Name)))}, nil
+	}
+	if len(to) > 0 && b.newest.Name != "" && !b.replicated && time.Since(b.lastAttempt) >= replicateRetryInterval {
+		b.replicate(ctx, to)
+		b.lastAttempt = time.Now()
+	}
+	return b.warnings(s), nil
+}
+
+// warnings is what people have to know of a machine that takes no copy any more.
+func (b *DatastoreBackup) warnings(s *site.Snapshot) []string {
+	_, alive := s.LiveFacts(b.storeNode)
+	facts := b.facts.Load()
+	if b.replicated || !alive || facts == nil || b.newest.Taken.Sub(facts.CreatedAt) < backupStaleAfter {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s keeps a copy of this master's datastore of %s and takes no newer one: make room on its disk",
+		b.Name(b.storeNode), facts.CreatedAt.Local().Format(time.DateTime))}
+}
+
+// create makes a copy, unless all that has changed since the last one is what programs say about themselves.
+func (b *DatastoreBackup) create(ctx context.Context, s *site.Snapshot, now k3s.State, key string) error {
+	writes, err := b.Cluster.Writes(ctx) // before the copy: what is changed meanwhile is in the next one
+	if err != nil || writes == b.writes && b.newest.Name != "" {
+		return err
+	}
+	snap := snapshot.Snapshot{
+		Cluster: now.CAHash, K3s: now.Version, Reason: "a copy of " + b.Name(s.Self) + "'s datastore",
+	}
+	snap, err = b.Snapshots.Seal(ctx, snap, key, func(w io.Writer) error { return b.Cluster.SaveEtcd(ctx, w) })
+	if err != nil {
+		return err
+	}
+	b.Log.Debug("sealed a copy of the datastore", "snapshot", snap.Name, "bytes", snap.Size)
+	b.newest, b.writes, b.replicated, b.lastAttempt = snap, writes, false, time.Time{}
+	return nil
+}
+
+// replicate gives the newest copy to one of these machines. Where there is none near enough it is on this master's disk alone.
+func (b *DatastoreBackup) replicate(ctx context.Context, candidates []roles.NodeID) {
+	for _, id := range candidates {
+		to, err := site.PeerOf(id)
+		if err == nil {
+			err = b.send(ctx, to)
+		}
+		if err != nil {
+			b.Log.Debug("a machine does not take the copy of the datastore", "peer", id, "error", err)
+			continue
+		}
+		if id != b.storeNode {
+			b.Event("snapshot", b.Name(id)+" keeps copies of this master's datastore", "it is on the same LAN")
+		}
+		b.replicated, b.storeNode = true, id
+		b.facts.Store(&site.BackupFacts{CreatedAt: b.newest.Taken, Node: id})
+		b.Changed()
+		return
+	}
+}
+
+// storeCandidates returns the nodes that can take a copy, first the one that has the last, and those that lack only an approval.
+// A restore gives the keeper the snapshot key and makes it the master, so it has to be eligible for promotion.
+func (b *DatastoreBackup) storeCandidates(s *site.Snapshot) (all, unapproved []roles.NodeID) {
+	for _, m := range s.State.ActiveMembers() {
+		switch f, alive := s.LiveFacts(m.ID); {
+		case !alive || m.ID == s.Self || !slices.ContainsFunc(f.Addresses(), b.IsLocal):
+		case s.State.IsTrusted(m):
+			all = append(all, m.ID)
+		default:
+			unapproved = append(unapproved, m.ID)
+		}
+	}
+	slices.Sort(all)
+	if i := slices.Index(all, b.storeNode); i > 0 {
+		all[0], all[i] = all[i], all[0]
+	}
+	return all, unapproved
+}
+
+var errNotOnLAN = errors.New("it is not on this machine's LAN")
+
+func (b *DatastoreBackup) send(ctx context.Context, to peer.ID) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, backupTransferTimeout)
+	defer cancel()
+	s, err := b.Mesh.Open(ctx, to, BackupProtocol)
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // ends what is blocked
+	defer func() {
+		if err != nil {
+			_ = s.Reset() // err is what went wrong
+			return
+		}
+		_ = s.Close() // it has said that it keeps the copy
+	}()
+	if !b.IsLocal(address.IP(s.Conn().RemoteMultiaddr())) {
+		return errNotOnLAN // another LAN has the same addresses
+	}
+	file, err := b.Snapshots.OpenSealed(b.newest)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if err := wire.WriteMessage(s, b.newest); err != nil {
+		return err
+	}
+	if _, err := io.Copy(s, file); err != nil {
+		return err
+	}
+	return wire.ReadMessage(bufio.NewReader(s), maxBackupMessageSize, &backupAck{})
+}
+
+// HandleStream takes the copy that the site's only master sends.
+func (b *DatastoreBackup) HandleStream(s network.Stream) {
+	from := site.NodeID(s.Conn().RemotePeer())
+	err := s.SetDeadline(time.Now().Add(backupTransferTimeout))
+	if err == nil {
+		err = b.receive(from, bufio.NewReader(s))
+	}
+	if err != nil {
+		b.Log.Warn("a copy of the datastore is not kept", "peer", from, "error", err)
+		_ = s.Reset() // else the master would go on sending until its time is over, and ask nobody else
+		return
+	}
+	if err := errors.Join(wire.WriteMessage(s, backupAck{}), s.Close()); err != nil {
+		_ = s.Reset() // the master sends it again
+	}
+}
+
+func (b *DatastoreBackup) receive(from roles.NodeID, r *bufio.Reader) error {
+	now, err := b.Snapshot()
+	if err != nil {
+		return err
+	}
+	if !site.NeedsDatastoreBackup(now.State, now.Health(time.Now())) || !now.State.Roles[from].IsMaster() {
+		return errors.New("only the site's only master has copies kept")
+	}
+	var snap snapshot.Snapshot
+	if err := wire.ReadMessage(r, maxBackupMessageSize, &snap); err != nil {
+		return err
+	}
+	if snap.Size <= 0 || snap.Size > maxBackupSize {
+		return fmt.Errorf("a copy of %d bytes", snap.Size)
+	}
+	if !b.receiving.TryLock() {
+		return errors.New("another copy is on its way")
+	}
+	defer b.receiving.Unlock()
+	_, err = b.Snapshots.Take(snap, r)
+	return err
+}
+
+// ReportFacts puts into this node's facts who has the newest copy: a machine that keeps older ones can be told by them.
+func (b *DatastoreBackup) ReportFacts(f *site.Facts) {
+	if facts := b.facts.Load(); facts != nil {
+		f.Kubernetes.Backup = *facts
+	}
+}

@@ -1,0 +1,163 @@
+package kubernetes
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/k3s/snapshot"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// fakeDatastore is an etcd, and an API server that counts what is written to it.
+type fakeDatastore struct {
+	text   string
+	writes uint64
+}
+
+func (c *fakeDatastore) Writes(context.Context) (uint64, error) { return c.writes, nil }
+
+func (c *fakeDatastore) SaveEtcd(_ context.Context, w io.Writer) error {
+	text := append([]byte(c.text), make([]byte, 4096-len(c.text))...)
+	sum := sha256.Sum256(text)
+	_, err := w.Write(append(text, sum[:]...))
+	return err
+}
+
+// newSoleMasterBackup is the copying of the only master of a site, and the site as it sees it.
+func newSoleMasterBackup(t *testing.T, self *identity.Identity) (*DatastoreBackup, *fakeDatastore, *site.Snapshot) {
+	t.Helper()
+	root := t.TempDir()
+	db := filepath.Join(root, "var/lib/rancher/k3s/server/db/etcd/member/snap/db")
+	require.NoError(t, os.MkdirAll(filepath.Dir(db), 0o700))
+	require.NoError(t, os.WriteFile(db, make([]byte, 4096), 0o600))
+	id := site.NodeID(self.ID())
+	now := &site.Snapshot{Self: id, View: decisions.NewView(1), State: roles.State{
+		Policy: roles.DefaultPolicy(), Epoch: &roles.Epoch{N: 1, Init: id, CAHash: "c0ffee"},
+		Members: []roles.Member{{ID: id}, {ID: sitetest.B}},
+		Roles:   map[roles.NodeID]roles.Role{id: roles.Master, sitetest.B: roles.Worker},
+	}}
+	now.State.Policy.Kubernetes = true
+	cluster := &fakeDatastore{text: "pods", writes: 7}
+	l := sitetest.NewLedger(self.ID(), now.View)
+	secrets := &member.Secrets{Ledger: l, Identity: self}
+	c := &DatastoreBackup{
+		Snapshots: snapshot.Store{Root: root}, Distro: servingK3s{}, Cluster: cluster, Secrets: secrets,
+		Snapshot: func() (*site.Snapshot, error) { return now, nil }, Name: func(roles.NodeID) string { return "kiosk-1" },
+		Log: slog.New(slog.DiscardHandler),
+	}
+	_, err := c.Run(t.Context(), now)
+	require.NoError(t, err)
+	require.Empty(t, c.newest.Name, "there is no key yet")
+	coordinating := *now
+	coordinating.LeaderSince = time.Unix(1, 0)
+	_, err = secrets.Run(t.Context(), &coordinating)
+	require.NoError(t, err)
+	now.View = l.View()
+	return c, cluster, now
+}
+
+type servingK3s struct{}
+
+func (servingK3s) State() k3s.State {
+	return k3s.State{Serving: true, CAHash: "c0ffee", Version: "v1.36.3+k3s1"}
+}
+
+func TestTheOnlyMasterCopiesItsDatastoreWhenSomethingHasChanged(t *testing.T) {
+	self := controllertest.NewIdentity(t)
+	c, cluster, now := newSoleMasterBackup(t, self)
+	copies := func() int {
+		c.lastCheck = time.Time{} // five minutes later
+		_, err := c.Run(t.Context(), now)
+		require.NoError(t, err)
+		all, err := c.Snapshots.List()
+		require.NoError(t, err)
+		return len(all)
+	}
+	require.Equal(t, 1, copies())
+	require.Equal(t, 1, copies(), "leases alone were renewed")
+	cluster.writes++
+	require.Equal(t, 2, copies())
+	c.replicated, c.storeNode = true, sitetest.B
+	require.Equal(t, 2, copies())
+	require.False(t, c.replicated, "who kept it is away, and may come back with an empty disk")
+
+	cluster.writes++
+	now.State.Roles[sitetest.B] = roles.MasterHA
+	require.Equal(t, 2, copies(), "another master has all that is written")
+	now.State.RoleGenerations = map[roles.NodeID]roles.RoleGeneration{sitetest.B: {N: 1}}
+	require.Equal(t, 3, copies(), "that one has yet to join")
+	cluster.writes++
+	now.State.Roles[sitetest.B] = roles.Worker
+	now.State.Restore = &roles.Restore{N: 1, Step: roles.RestoreStarted}
+	require.Equal(t, 3, copies())
+}
+
+func TestPeopleHearOfAMachineThatTakesNoNewerCopy(t *testing.T) {
+	now, taken := controllertest.NewSingleNodeSite(t).Snapshot(), time.Now()
+	c := &DatastoreBackup{
+		Name: func(roles.NodeID) string { return "kiosk-2" }, storeNode: now.Self, newest: snapshot.Snapshot{Taken: taken},
+	}
+	require.Empty(t, c.warnings(now), "nobody has had one")
+	c.facts.Store(&site.BackupFacts{CreatedAt: taken.Add(-backupInterval)})
+	require.Empty(t, c.warnings(now))
+	c.facts.Store(&site.BackupFacts{CreatedAt: taken.Add(-backupStaleAfter)})
+	require.Len(t, c.warnings(now), 1)
+	c.replicated = true
+	require.Empty(t, c.warnings(now))
+}
+
+func TestOnlyTheSitesMasterHasCopiesKept(t *testing.T) {
+	self := controllertest.NewIdentity(t)
+	master, _, now := newSoleMasterBackup(t, self)
+	_, err := master.Run(t.Context(), now)
+	require.NoError(t, err)
+	file, err := master.Snapshots.OpenSealed(master.newest)
+	require.NoError(t, err)
+	defer file.Close()
+	text, err := io.ReadAll(file)
+	require.NoError(t, err)
+
+	worker := &DatastoreBackup{
+		Snapshots: snapshot.Store{Root: t.TempDir()}, Snapshot: func() (*site.Snapshot, error) { return now, nil },
+	}
+	receive := func(from roles.NodeID, one snapshot.Snapshot) error {
+		var sent bytes.Buffer
+		require.NoError(t, wire.WriteMessage(&sent, one))
+		sent.Write(text)
+		return worker.receive(from, bufio.NewReader(&sent))
+	}
+	require.ErrorContains(t, receive(sitetest.B, master.newest), "only master")
+	huge := master.newest
+	huge.Size = maxBackupSize + 1
+	require.Error(t, receive(now.Self, huge))
+	require.NoError(t, receive(now.Self, master.newest))
+	all, err := worker.Snapshots.List()
+	require.NoError(t, err)
+	require.Len(t, all, 1)
+
+	key, err := master.Secrets.Open(now.View, roles.SecretSnapshotKey)
+	require.NoError(t, err)
+	opened, err := worker.Snapshots.Unseal(all[0].Name, key)
+	require.NoError(t, err)
+	require.Equal(t, "c0ffee", opened.Cluster)
+	require.True(t, errors.Is(receive(now.Self, snapshot.Snapshot{Size: 1 << 20}), io.EOF), "half a copy is none")
+}

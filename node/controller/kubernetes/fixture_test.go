@@ -1,0 +1,122 @@
+package kubernetes
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/coordinator"
+	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// fixture adds a fake K3s and the controllers that restart it to a site of one master.
+type fixture struct {
+	*controllertest.SingleNodeSite
+	t       *testing.T
+	k3s     *fakeK3s
+	leases  *restart.LeaseClient
+	rollout *coordinator.Rollout
+	own     *Controller
+	// request and fence are what the machine asks for, proved whether its image is good.
+	request rollout.RestartRequest
+	fence   uint64
+	passed  bool
+}
+
+func newFixture(t *testing.T) *fixture {
+	b := &fixture{
+		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, passed: true,
+		k3s: &fakeK3s{state: k3s.State{Running: true, Serving: true, NodeReady: true}},
+	}
+	log := slog.New(slog.DiscardHandler)
+	name := func(roles.NodeID) string { return "box" }
+	event := func(string, string, string) {}
+	b.leases = &restart.LeaseClient{
+		Ledger: b.Ledger, Request: func() (rollout.RestartRequest, uint64) { return b.request, b.fence },
+		AssessmentPassed: func() bool { return b.passed }, Decisions: b.Watch.Decisions, Self: b.Self,
+		Changed: func() {},
+	}
+	b.rollout = &coordinator.Rollout{Ledger: b.Ledger, Event: event, Log: log}
+	b.own = &Controller{
+		MoveEtcdLeader: func(context.Context) error { return nil },
+		Ledger:         b.Ledger, Distro: b.k3s, Leases: b.leases, Name: name, Event: event, Changed: func() {}, Log: log,
+	}
+	return b
+}
+
+// publish publishes the current state of the machine and its K3s.
+func (b *fixture) publish() {
+	b.t.Helper()
+	b.Publish(func(f *site.Facts) {
+		f.RestartRequest, f.CompletedFence = b.leases.Facts(true)
+		now := b.k3s.State()
+		f.Kubernetes.Serving, f.Kubernetes.NodeReady = now.Serving, now.NodeReady
+	})
+}
+
+// decide has the coordinator look at whose turn it is.
+func (b *fixture) decide() rollout.Lease {
+	b.t.Helper()
+	b.publish()
+	_, err := b.rollout.Run(b.t.Context(), b.Snapshot())
+	require.NoError(b.t, err)
+	return b.Snapshot().RolloutState.Leases[string(b.Self)]
+}
+
+// restart has K3s's controller look whether it is to restart, and returns what that waits for.
+func (b *fixture) restart() string {
+	b.t.Helper()
+	waits, err := b.own.restart(b.t.Context(), b.Snapshot(), k3s.Spec{})
+	require.NoError(b.t, err)
+	b.leases.SetK3sRequested(waits != "")
+	b.own.trackStability()
+	return waits
+}
+
+// fakeK3s is restarted when a spec allows that.
+type fakeK3s struct {
+	k3s.Distro
+	state k3s.State
+	specs []k3s.Spec
+	err   error // of Apply
+	fails error // of what is done to its data
+	// restored are the snapshots that it was given.
+	restored []string
+}
+
+func (m *fakeK3s) State() k3s.State { return m.state }
+
+func (m *fakeK3s) Apply(_ context.Context, spec k3s.Spec) error {
+	m.specs = append(m.specs, spec)
+	if spec.MayStop {
+		m.state.Outdated = ""
+	}
+	return m.err
+}
+
+func (m *fakeK3s) restarts() int {
+	return len(slices.DeleteFunc(slices.Clone(m.specs), func(s k3s.Spec) bool { return !s.MayStop }))
+}
+
+func (m *fakeK3s) Restore(_ context.Context, _ k3s.Spec, snapshot string) error {
+	m.restored = append(m.restored, snapshot)
+	return m.fails
+}
+
+func (m *fakeK3s) Accept() error {
+	m.state.Datastore.Trial = false
+	return nil
+}
+
+func (m *fakeK3s) Flush() error                                 { return nil }
+func (m *fakeK3s) Stop(context.Context) error                   { m.state = k3s.State{}; return m.fails }
+func (m *fakeK3s) ResetCluster(context.Context, k3s.Spec) error { return m.fails }
+func (m *fakeK3s) Wipe(context.Context, bool) (string, error)   { return "", m.fails }

@@ -1,0 +1,47 @@
+package kubernetes
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/site"
+)
+
+func TestADamagedEpochNoteIsNotTakenForNone(t *testing.T) {
+	path := filepath.Join(t.TempDir(), DataMarkerFile)
+	require.NoError(t, os.WriteFile(path, []byte("{"), 0o600))
+	_, err := ReadDataMarker(path)
+	require.Error(t, err)
+	require.Error(t, WriteDataMarker(path, DataMarker{Epoch: 2}))
+}
+
+func TestKubernetesDataStaysThatOfTheSiteWhichHasEnded(t *testing.T) {
+	d := &DataManager{StateDir: t.TempDir(), Distro: &fakeK3s{}}
+	require.NoError(t, d.Detach(t.Context(), "former"))
+	require.NoFileExists(t, d.markerPath(), "K3s never ran here")
+	require.NoError(t, WriteDataMarker(d.markerPath(), DataMarker{Epoch: 1}))
+	require.NoError(t, d.Detach(t.Context(), "former"))
+	noted, err := ReadDataMarker(d.markerPath())
+	require.NoError(t, err)
+	require.Equal(t, DataMarker{Epoch: 1, Site: "former"}, noted)
+}
+
+// What a disk gives back need not be what was written.
+func FuzzNotes(f *testing.F) {
+	f.Add([]byte(`{"epoch":2,"tenure":1,"generation":3,"server":true,"address":"10.1.0.2"}`))
+	f.Add([]byte(`{"of":{"epoch":2,"server":true},"members":[{"id":"a"},{"id":"b"}]}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		path := filepath.Join(t.TempDir(), "note")
+		require.NoError(t, os.WriteFile(path, text, 0o600))
+		note, err := ReadDataMarker(path)
+		require.LessOrEqual(t, len(readEtcdRecord(path, note).Members), site.MaxEtcdFacts)
+		if err != nil {
+			require.Zero(t, note)
+			return
+		}
+		require.NoError(t, WriteDataMarker(path, note))
+	})
+}

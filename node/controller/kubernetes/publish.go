@@ -1,0 +1,62 @@
+package kubernetes
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/roles"
+)
+
+// publishCluster tells the site what came to be here: the CA of the cluster that this node initialised, and the admin
+// kubeconfig, sealed to the masters.
+func (c *Controller) publishCluster(ctx context.Context, s *site.Snapshot, state k3s.State) error {
+	epoch := s.State.Epoch
+	isInit := epoch.Init == s.Self
+	switch {
+	case state.CAHash == "" || !state.Serving || !s.State.Roles[s.Self].IsMaster():
+		return nil
+	case epoch.CAHash == "" && isInit:
+		return c.commitCAHash(ctx, s, state.CAHash)
+	case state.CAHash != epoch.CAHash:
+		return nil
+	case !isInit && !c.Ledger.IsCoordinator():
+		// The init master may be a master no more: then whoever coordinates shares.
+		return nil
+	}
+	masters, err := site.PeersOf(s.State.Masters())
+	if err != nil {
+		return err
+	}
+	shared, err := secrets.Read(s.View, roles.SecretKubeconfig)
+	if err != nil || len(shared.Missing(masters)) == 0 {
+		return err
+	}
+	text, err := k3s.AdminKubeconfig()
+	if err != nil {
+		return err
+	}
+	return c.Secrets.Replace(ctx, shared, text, masters)
+}
+
+func (c *Controller) commitCAHash(ctx context.Context, s *site.Snapshot, hash string) error {
+	record, _, err := roles.Read[roles.Epoch](s.View, roles.KeyEpoch)
+	if err != nil {
+		return err
+	}
+	if err := c.Distro.Flush(); err != nil {
+		return err // the site will count on this disk
+	}
+	record.Value.CAHash = hash
+	committed, err := site.Commit(ctx, c.Ledger, roles.KeyEpoch, record, decisions.Txn{})
+	if err != nil {
+		return fmt.Errorf("commit the cluster's CA: %w", err)
+	}
+	if committed { // else it was superseded, or done: the next look tells which
+		c.Event("kubernetes", "cluster initialised", fmt.Sprintf("epoch %d, CA %.12s", s.State.Epoch.N, hash))
+	}
+	return nil
+}

@@ -1,0 +1,77 @@
+package kubernetes
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/roles"
+)
+
+const (
+	// confirmTimeout bounds how long a node that comes back waits for anybody to tell it whether it is still what
+	// it was (history S12).
+	confirmTimeout = 15 * time.Second
+	// extendedConfirmTimeout is for a master that hears from others than masters that it has missed something: after a power failure
+	// the masters may start later than workers.
+	extendedConfirmTimeout = time.Minute
+)
+
+// StartupGate lets a node that came back hear whether it is still what it was, before it starts what another cluster
+// might trip over. With nobody there to ask it goes on after a bounded time.
+type StartupGate struct {
+	Ledger  StartupLedger
+	Name    func(roles.NodeID) string
+	Changed func()
+	Log     *slog.Logger
+
+	mu        sync.Mutex
+	startedAt time.Time
+	confirmed bool
+}
+
+// StartupLedger knows how current this node's copy of the decisions is; *ledger.Ledger does.
+type StartupLedger interface {
+	IsCoordinator() bool
+	Status() ledger.Status
+}
+
+// BlockedReason says what this node waits for, "" once it may go on.
+func (g *StartupGate) BlockedReason(s *site.Snapshot) string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.startedAt.IsZero() {
+		g.startedAt = time.Now()
+	}
+	status := g.Ledger.Status()
+	if g.confirmed = g.confirmed || g.Ledger.IsCoordinator() || isCaughtUp(status); g.confirmed {
+		return ""
+	}
+	timeout := confirmTimeout
+	if status.UnverifiedIndex > 0 {
+		timeout = extendedConfirmTimeout
+	}
+	left := timeout - time.Since(g.startedAt)
+	if left <= 0 {
+		g.confirmed = true
+		g.Log.Warn("nobody answered whether this node is still what it was, going on", "waited", timeout)
+		return ""
+	}
+	time.AfterFunc(left, g.Changed)
+	return fmt.Sprintf("waiting for one of the masters %s to confirm that this node is still what it was (%s more, then it goes on alone)",
+		MasterNames(s.State, g.Name), left.Round(time.Second))
+}
+
+// isCaughtUp tells whether another node has said that this copy lacks nothing. A voter that merely hears its coordinator
+// has not caught up yet, and may find that it was replaced.
+func isCaughtUp(s ledger.Status) bool { return s.HasQuorum && s.Lag == 0 && s.Upstream != "" }
+
+// MasterNames names the masters in a sentence.
+func MasterNames(state roles.State, name func(roles.NodeID) string) string {
+	return cmp.Or(strings.Join(roles.SortedNames(state.Masters(), name), ", "), "none is known")
+}

@@ -1,0 +1,205 @@
+package merge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// apiFreezeDelay is how long the Kubernetes API has to be closed before the last look: longer than the other masters' API
+// servers take to hear of it, and than a request that they have in hand.
+const apiFreezeDelay = 3 * time.Second
+
+// Merger is the coordinator's: it ends this site in another one with the same token, where the rules want that
+// (histories S30 to S34). A site that carries nothing loses nothing. What is done can be done again, by this
+// coordinator or the next one, up to the decision itself.
+type Merger struct {
+	Ledger    MergerLedger
+	Cluster   Cluster
+	Serving   func() bool      // whether this node's API server answers
+	OnSettled func(why string) // is told once that the site never ends by itself
+	Changed   func()           // has it look again
+
+	term         time.Time     // when this coordinator's term began
+	graceElapsed time.Duration // of it, that were counted down
+	frozenAt     time.Time     // since when the Kubernetes API takes nothing from people
+	unfrozen     bool          // it was seen to in this term
+}
+
+// MergerLedger is the part of a *ledger.Ledger that ends a site.
+type MergerLedger interface {
+	View() decisions.View
+	Claim() ledger.Claim
+	QuerySite(ctx context.Context, via peer.ID) (ledger.Claim, *roles.Merge, error)
+	RequestMerge(ctx context.Context, via peer.ID, requested bool) error
+	EndMergeGracePeriod(ctx context.Context) error
+	Propose(ctx context.Context, t decisions.Txn) (uint64, error)
+}
+
+// Cluster is a cluster that can say what people made in it, and take nothing more from them.
+type Cluster interface {
+	Made(ctx context.Context) ([]string, error)
+	CloseAPI(ctx context.Context, closed bool) error
+}
+
+// AdvanceGracePeriod counts down how long the site may still end by itself. office is how long this node has been the coordinator.
+func (m *Merger) AdvanceGracePeriod(ctx context.Context, leaderFor time.Duration) error {
+	view := m.Ledger.View()
+	grace, inGrace, err := roles.Read[roles.MergeGracePeriod](view, roles.KeyMergeGracePeriod)
+	if err != nil || !inGrace {
+		return err
+	}
+	if what := roles.ManualChange(view); what != "" {
+		return m.settle(ctx, what)
+	}
+	if leaderFor-m.graceElapsed < roles.MergeGraceStep {
+		return nil
+	}
+	m.graceElapsed += roles.MergeGraceStep
+	if grace.Value.StepsLeft--; grace.Value.StepsLeft < 1 {
+		return m.settle(ctx, "it is an hour old")
+	}
+	value, err := grace.Encode()
+	if err == nil {
+		_, err = m.Ledger.Propose(ctx, decisions.Txn{}.If(roles.KeyMergeGracePeriod, grace.Index).Set(roles.KeyMergeGracePeriod, value))
+	}
+	return err
+}
+
+func (m *Merger) settle(ctx context.Context, why string) error {
+	if err := m.Ledger.EndMergeGracePeriod(ctx); err != nil {
+		return fmt.Errorf("settle the site: %w", err)
+	}
+	m.OnSettled(why)
+	return nil
+}
+
+// BeginTerm is called with the time at which this node's present term began. What it did in an earlier one another
+// coordinator may have undone.
+func (m *Merger) BeginTerm(term time.Time) {
+	if !m.term.Equal(term) {
+		m.term, m.graceElapsed, m.frozenAt, m.unfrozen = term, 0, time.Time{}, false
+	}
+}
+
+// TryMerge compares this site with another one and ends it if that one stands. It returns what is missing until then, ""
+// when this site stays.
+func (m *Merger) TryMerge(
+	ctx context.Context, s *site.Snapshot, via peer.ID, other ledger.Claim,
+) (waiting string, err error) {
+	state := s.State
+	if m.Ledger.Claim().Outranks(other) {
+		return "", m.UnfreezeAPI(ctx, state)
+	}
+	why := func(what string) string {
+		return fmt.Sprintf("this site is about to end: nobody uses it yet, and its machines join site %s, which has the same token; %s", other.Site.ID, what)
+	}
+	target, _, err := roles.Read[rollout.State](m.Ledger.View(), roles.KeyRollout)
+	if err != nil {
+		return "", err
+	}
+	frozen := !m.frozenAt.IsZero() && time.Since(m.frozenAt) >= apiFreezeDelay
+	switch hasCluster := HasCluster(state); {
+	case state.Replacement != nil:
+		return why("a change of members has to be done first"), m.UnfreezeAPI(ctx, state)
+	case len(target.Value.Leases) > 0:
+		return why("a machine that restarts has to be back first"), m.UnfreezeAPI(ctx, state)
+	case MissingSigners(s) != "":
+		return why(MissingSigners(s)), m.UnfreezeAPI(ctx, state)
+	case hasCluster && state.Policy.ExternalDB != "":
+		return "", m.settle(ctx, "its cluster is in a database that outlives it")
+	case hasCluster && !m.Serving():
+		return why("this node's Kubernetes has to say first whether somebody does"), nil
+	case hasCluster:
+		resources, err := m.Cluster.Made(ctx)
+		if err != nil {
+			return why("it has to be seen whether somebody uses its cluster: " + sanitize.Line(err.Error())), nil
+		}
+		if len(resources) > 0 {
+			return "", errors.Join(m.settle(ctx, "somebody uses its cluster: "+roles.JoinNames(resources)), m.UnfreezeAPI(ctx, state))
+		}
+	}
+	if err := m.Ledger.RequestMerge(ctx, via, false); err != nil {
+		return why("that site has to agree: " + sanitize.Line(err.Error())), m.UnfreezeAPI(ctx, state)
+	}
+	if HasCluster(state) && !frozen {
+		return why("its Kubernetes API takes nothing from people any more"), m.freezeAPI(ctx)
+	}
+	if err := Commit(ctx, m.Ledger, other.Site.ID, false); err != nil &&
+		!errors.Is(err, ledger.ErrConflict) { // looked at again at once
+		return "", errors.Join(err, m.UnfreezeAPI(ctx, state))
+	}
+	return why("its masters sign that"), nil
+}
+
+// MissingSigners says why the end of the site would not count: a majority of its masters has to sign that. It is "" when they
+// are there. Two masters have a third vote, by which one of them decides alone, and the third cannot sign.
+func MissingSigners(s *site.Snapshot) string {
+	masters := roles.Masters(s.View)
+	var offline []roles.NodeID
+	for _, id := range masters {
+		if _, alive := s.LiveFacts(id); !alive && id != s.Self {
+			offline = append(offline, id)
+		}
+	}
+	online := len(masters) - len(offline)
+	if online > len(masters)/2 {
+		return ""
+	}
+	name := s.State.DisplayName(offline[0])
+	return fmt.Sprintf("%d of %d masters there, and more than half have to sign the site's end: power %s on, or `muster node remove %s --yes`",
+		online, len(masters), name, name)
+}
+
+// Commit commits the site's last decision. Nothing may have begun since the state was looked at that would be lost.
+func Commit(ctx context.Context, l MergerLedger, into string, requested bool) error {
+	view := l.View()
+	genesis, _ := view.Genesis()
+	value, err := roles.EncodeRecord(roles.Merge{Site: genesis.Site, Into: into, Manual: requested})
+	if err != nil {
+		return err
+	}
+	_, err = l.Propose(ctx,
+		decisions.Txn{}.If(roles.KeyMerge, 0).If(roles.KeyEpoch, view.IndexOf(roles.KeyEpoch)).Set(roles.KeyMerge, value))
+	return err
+}
+
+func (m *Merger) freezeAPI(ctx context.Context) error {
+	if !m.frozenAt.IsZero() {
+		return nil
+	}
+	m.unfrozen = false
+	if err := m.Cluster.CloseAPI(ctx, true); err != nil {
+		return err
+	}
+	m.frozenAt = time.Now()
+	time.AfterFunc(apiFreezeDelay, m.Changed)
+	return nil
+}
+
+// UnfreezeAPI undoes close, and what a coordinator before this one may have left: once in a term.
+func (m *Merger) UnfreezeAPI(ctx context.Context, state roles.State) error {
+	if m.unfrozen || !HasCluster(state) || !m.Serving() {
+		return nil
+	}
+	if err := m.Cluster.CloseAPI(ctx, false); err != nil {
+		return fmt.Errorf("open the Kubernetes API again: %w", err)
+	}
+	m.unfrozen, m.frozenAt = true, time.Time{}
+	return nil
+}
+
+// HasCluster tells whether anybody can have used the site's Kubernetes.
+func HasCluster(state roles.State) bool {
+	return state.Policy.Kubernetes && state.Epoch != nil && state.Epoch.CAHash != ""
+}

@@ -1,0 +1,97 @@
+package merge
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// outrankedLedger is the ledger of a small site that has met a larger one.
+type outrankedLedger struct {
+	ResolverLedger
+	*sitetest.Ledger
+	agrees error // of the other site
+}
+
+func (outrankedLedger) Claim() ledger.Claim {
+	return ledger.Claim{Site: ledger.Site{ID: "5a17e"}, Founders: 1}
+}
+func (outrankedLedger) Merged() (roles.Merge, bool) { return roles.Merge{}, false }
+func (o outrankedLedger) View() decisions.View      { return o.Ledger.View() }
+
+func (outrankedLedger) QuerySite(context.Context, peer.ID) (ledger.Claim, *roles.Merge, error) {
+	return ledger.Claim{Site: ledger.Site{ID: "other"}, Founders: 9}, nil, nil
+}
+
+func (o outrankedLedger) RequestMerge(context.Context, peer.ID, bool) error { return o.agrees }
+
+func (o outrankedLedger) Propose(ctx context.Context, t decisions.Txn) (uint64, error) {
+	return o.Ledger.Propose(ctx, t)
+}
+
+// tryMerge has a young site look at the other one.
+func (o outrankedLedger) tryMerge(self peer.ID, strangers *[]p2p.Peer) *ConflictResolver {
+	return &ConflictResolver{
+		Ledger: o, Changed: func() {}, Log: slog.New(slog.DiscardHandler),
+		Merger: &Merger{Ledger: o, Changed: func() {}, OnSettled: func(string) {}},
+		Sites: &Detector{
+			Peers: func() []p2p.Peer { return *strangers },
+			Own:   func() (ledger.Site, bool, bool) { return o.Site(), true, false },
+		},
+	}
+}
+
+func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		self, err := site.PeerOf(sitetest.A)
+		require.NoError(t, err)
+		l := outrankedLedger{agrees: errors.New("no coordinator"), Ledger: sitetest.NewLedger(self, decisions.NewView(2,
+			sitetest.Genesis(t), sitetest.Record(t, roles.KeyMergeGracePeriod, 2, roles.MergeGracePeriod{StepsLeft: roles.MergeGraceSteps})))}
+		strangers := []p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}}
+		m := l.tryMerge(self, &strangers)
+		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
+		time.Sleep(time.Minute)
+		waits, err := m.Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Len(t, waits, 1)
+		require.Contains(t, waits[0], "this site is about to end")
+
+		strangers = nil
+		waits, err = m.Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Empty(t, waits)
+	})
+}
+
+// With a third vote one of two masters decides alone, and cannot sign alone. Were the other one lost for good, the
+// machines would belong to a site that has ended, for ever.
+func TestASiteEndsOnlyWhileAMajorityOfItsMastersCanSignThat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		self, err := site.PeerOf(sitetest.A)
+		require.NoError(t, err)
+		l := outrankedLedger{Ledger: sitetest.NewLedger(self, decisions.NewView(2,
+			sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{Site: "5a17e", Masters: []string{sitetest.A, sitetest.B}}),
+			sitetest.Record(t, roles.KeyMergeGracePeriod, 2, roles.MergeGracePeriod{StepsLeft: roles.MergeGraceSteps})))}
+		m := l.tryMerge(self, &[]p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}})
+		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
+		time.Sleep(time.Minute)
+		waits, err := m.Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Zero(t, l.View().IndexOf(roles.KeyMerge))
+		require.Len(t, waits, 1)
+		require.Contains(t, waits[0], "1 of 2 masters there")
+	})
+}

@@ -1,0 +1,235 @@
+package network
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller/network/iface"
+	"github.com/muster-edge/muster/node/site"
+)
+
+const (
+	// dhcpTimeout is for how long a plugged link without an address is left to DHCP.
+	dhcpTimeout = 30 * time.Second
+	// restoredProbeInterval is how often the neighbours are asked whether an address that this
+	// machine took again is another's by now.
+	restoredProbeInterval = time.Minute
+	// duplicateProbeInterval is how often they are asked whether one of them has an address of this machine, too. It costs them three
+	// packets each time.
+	duplicateProbeInterval = 10 * time.Minute
+)
+
+// DHCPFallback gives a link the address back that it last had, when nothing gives it one and
+// nobody of the site is heard: after a power cut the router may stay dead, or start
+// later than the site. The address goes as soon as there is another.
+type DHCPFallback struct {
+	Path string // of the file that holds the addresses that this machine last had on its links
+	// Addresses returns this machine's addresses, without those that are on it for the time being.
+	Addresses func() ([]netip.Prefix, error)
+	// NodeIP is, of such addresses, the one that Kubernetes knows this node by.
+	NodeIP func([]netip.Prefix) netip.Addr
+	// PeerSeen tells whether another node is seen alive.
+	PeerSeen func() bool
+	Event    func(kind, what, reason string)
+	Changed  func()
+	Log      *slog.Logger
+
+	unaddressedSince  time.Time // since when a plugged link has no address, and nobody is heard
+	lastRestoredProbe time.Time // when the neighbours were last asked for an address that was put back
+
+	lastDuplicateProbe time.Time       // when they were last asked for those that this machine was given
+	assigned           []iface.Address // as it was then
+	duplicates         []string        // what was said of that
+}
+
+// Run looks at the links.
+func (f *DHCPFallback) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	current, err := iface.Addresses()
+	if err != nil {
+		return nil, err
+	}
+	own, err := f.Addresses()
+	if err != nil {
+		return nil, err
+	}
+	// One of its own, without a network, moves from machine to machine.
+	current = slices.DeleteFunc(current, func(x iface.Address) bool {
+		return x.Prefix.IsSingleIP() || !slices.Contains(own, x.Prefix)
+	})
+	previous, err := readLastAddresses(f.Path)
+	if err != nil {
+		f.Log.Warn("the addresses that this machine last had are not known", "error", err)
+	}
+	assigned := slices.DeleteFunc(slices.Clone(current), func(x iface.Address) bool { return x.Restored })
+	if err := saveLastAddresses(f.Path, previous, assigned); err != nil {
+		return nil, err
+	}
+	waiting, err := f.releaseRestored(ctx, current, assigned)
+	if err == nil {
+		err = f.detectDuplicates(ctx, assigned)
+	}
+	waiting = append(waiting, f.duplicates...)
+
+	unaddressed := slices.DeleteFunc(previous, func(x iface.Address) bool { return isCovered(current, x) || !iface.HasCarrier(x.Link) })
+	if len(assigned) > 0 && (!s.OnMesh || s.IsSingleNode()) {
+		// That nobody is heard says nothing here: only what Kubernetes knows this node by is missed.
+		known := f.NodeIP(own)
+		unaddressed = slices.DeleteFunc(unaddressed, func(x iface.Address) bool { return x.Prefix.Addr() != known })
+	}
+	if len(unaddressed) == 0 || s.OnMesh && f.PeerSeen() {
+		f.unaddressedSince = time.Time{}
+		return waiting, err
+	}
+	if f.unaddressedSince.IsZero() {
+		f.unaddressedSince = time.Now()
+	}
+	left := dhcpTimeout - time.Since(f.unaddressedSince)
+	for _, x := range unaddressed {
+		if left > 0 {
+			waiting = append(waiting, fmt.Sprintf("%s has no address: in %s this node takes %s again, which it had",
+				x.Link, left.Round(time.Second), x.Prefix.Addr()))
+			continue
+		}
+		msg, failed := f.restore(ctx, x)
+		if err = errors.Join(err, failed); msg != "" {
+			waiting = append(waiting, msg)
+		}
+	}
+	return waiting, err
+}
+
+// releaseRestored gives up what was put back where the machine has another address by
+// now, or another machine has it.
+func (f *DHCPFallback) releaseRestored(ctx context.Context, current, assigned []iface.Address) ([]string, error) {
+	var waiting []string
+	probeDue := time.Since(f.lastRestoredProbe) >= restoredProbeInterval
+	for _, x := range current {
+		if !x.Restored {
+			continue
+		}
+		reason := "there is another address"
+		release := isCovered(assigned, x)
+		if !release && probeDue {
+			f.lastRestoredProbe = time.Now()
+			holder, err := iface.FindHolder(ctx, x.Link, x.Prefix.Addr(), true)
+			if err != nil {
+				return waiting, err
+			}
+			release, reason = holder != nil, "it is another machine's now"
+		}
+		if !release {
+			waiting = append(waiting, fmt.Sprintf(
+				"nobody gives %s an address (DHCP): this node goes on with %s, which it had", x.Link, x.Prefix.Addr()))
+			continue
+		}
+		if err := iface.Release(x); err != nil {
+			return waiting, err
+		}
+		f.Event("uplink", fmt.Sprintf("%s gives up %s", x.Link, x.Prefix), reason)
+	}
+	return waiting, nil
+}
+
+// detectDuplicates looks for machines that have an address of this one, too. Each loses connections to the other, now and then.
+func (f *DHCPFallback) detectDuplicates(ctx context.Context, assigned []iface.Address) error {
+	interval := duplicateProbeInterval
+	if len(f.duplicates) > 0 || !slices.Equal(f.assigned, assigned) {
+		interval = restoredProbeInterval
+	}
+	if time.Since(f.lastDuplicateProbe) < interval {
+		return nil
+	}
+	f.lastDuplicateProbe, f.assigned, f.duplicates = time.Now(), assigned, nil
+	for _, x := range assigned {
+		if !iface.HasCarrier(x.Link) {
+			continue
+		}
+		holder, err := iface.FindHolder(ctx, x.Link, x.Prefix.Addr(), true)
+		if err != nil {
+			return err
+		}
+		if holder != nil {
+			f.duplicates = append(f.duplicates, fmt.Sprintf("another machine on %s (%s) has the address %s, too, and each gets packets of "+
+				"the other: give one of them another address", x.Link, holder, x.Prefix.Addr()))
+		}
+	}
+	return nil
+}
+
+func (f *DHCPFallback) restore(ctx context.Context, x iface.Address) (string, error) {
+	address := x.Prefix.Addr()
+	holder, err := iface.FindHolder(ctx, x.Link, address, false)
+	if err != nil {
+		return "", err
+	}
+	if holder != nil {
+		return fmt.Sprintf("nobody gives %s an address (DHCP), and %s, which it had, is another machine's now",
+			x.Link, address), nil
+	}
+	if err := iface.Restore(x); err != nil {
+		return "", err
+	}
+	f.lastRestoredProbe = time.Now()
+	f.Log.Warn("this machine takes an address that it had, as nobody gives it one",
+		"address", x.Prefix, "interface", x.Link)
+	f.Event("uplink", fmt.Sprintf("%s has %s again", x.Link, x.Prefix), "nobody gives it an address")
+	f.Changed()
+	return "", iface.Announce(x.Link, address)
+}
+
+// isCovered tells whether the link of x has an address among all, or another link has
+// one of the same network: two ways there would be one too many.
+func isCovered(all []iface.Address, x iface.Address) bool {
+	return hasLink(all, x.Link) ||
+		slices.ContainsFunc(all, func(y iface.Address) bool { return y.Prefix.Overlaps(x.Prefix) })
+}
+
+func hasLink(all []iface.Address, link string) bool {
+	return slices.ContainsFunc(all, func(x iface.Address) bool { return x.Link == link })
+}
+
+func readLastAddresses(path string) ([]iface.Address, error) {
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	var all []iface.Address
+	if err == nil {
+		err = json.Unmarshal(text, &all)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	return slices.DeleteFunc(all, func(x iface.Address) bool {
+		return !x.Prefix.IsValid() || !x.Prefix.Addr().Is4()
+	}), nil
+}
+
+// saveLastAddresses notes what links have now. Of one that has nothing now, what it had is
+// kept.
+func saveLastAddresses(path string, previous, assigned []iface.Address) error {
+	after := slices.DeleteFunc(slices.Clone(previous), func(x iface.Address) bool { return hasLink(assigned, x.Link) })
+	for _, x := range assigned {
+		if !hasLink(after, x.Link) { // one each: the first is what packets leave with
+			after = append(after, x)
+		}
+	}
+	slices.SortFunc(after, func(x, y iface.Address) int { return cmp.Compare(x.Link, y.Link) })
+	if slices.Equal(previous, after) {
+		return nil
+	}
+	if err := durable.WriteJSON(path, after); err != nil {
+		return fmt.Errorf("note this machine's addresses: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,122 @@
+package network
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"strings"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/vpn"
+)
+
+// dnsPort is DNS's own.
+const dnsPort = 53
+
+// DNSController answers for the mesh on this node's mesh address and, if that is wanted, is this machine's own resolver.
+type DNSController struct {
+	NetworkID     string
+	UseAsResolver bool              // p2p.dns: for all programs of this machine
+	Address       func() netip.Addr // that the mesh carries; the zero one while it does not
+	Log           *slog.Logger
+
+	server     *vpn.DNS
+	listenAddr netip.Addr
+}
+
+// Run keeps the names those of the site.
+func (c *DNSController) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	address := s.State.Addresses[s.Self]
+	if !address.IsValid() || c.Address() != address {
+		return nil, c.stop(ctx)
+	}
+	zone, err := c.zone(s)
+	if err != nil {
+		return nil, err
+	}
+	if c.server != nil && c.listenAddr != address { // a recovery may have cost this node its address
+		if err := c.Close(); err != nil {
+			return nil, err
+		}
+	}
+	if c.server == nil {
+		if c.server, err = vpn.ServeDNS([]netip.AddrPort{netip.AddrPortFrom(address, dnsPort)}, c.Log); err != nil {
+			return nil, err
+		}
+		c.listenAddr = address
+	}
+	c.server.SetZone(zone)
+	if !c.UseAsResolver {
+		return nil, nil
+	}
+	upstreams, err := vpn.Resolver{}.Use(ctx, address, c.NetworkID+"."+vpn.Suffix)
+	if err != nil {
+		return nil, err
+	}
+	c.server.SetUpstreams(upstreams)
+	return nil, nil
+}
+
+// stop gives the machine its own resolver back once the mesh is gone from it, as after it has left its site: nobody
+// answers at this node's address any more.
+func (c *DNSController) stop(ctx context.Context) error {
+	if c.server == nil {
+		return nil
+	}
+	if c.UseAsResolver {
+		if err := (vpn.Resolver{}).Restore(ctx); err != nil {
+			return err
+		}
+	}
+	return c.Close()
+}
+
+// Close ends the answers. The machine's resolver is given back by [GiveResolverBack].
+func (c *DNSController) Close() error {
+	if c.server == nil {
+		return nil
+	}
+	server := c.server
+	c.server = nil
+	return server.Close()
+}
+
+// zone are the members by their names, and what operators added.
+func (c *DNSController) zone(s *site.Snapshot) (vpn.Zone, error) {
+	zone := vpn.Zone{}
+	for _, member := range s.State.Members {
+		if at, ok := s.State.Addresses[member.ID]; ok && s.State.Names[member.ID] != "" && !member.Removed {
+			zone.Set(c.NetworkID, s.State.Names[member.ID], at)
+		}
+	}
+	records, err := DNSRecords(s.View)
+	for _, r := range records {
+		zone.Set(c.NetworkID, r.Name, r.Addresses...)
+	}
+	return zone, err
+}
+
+// DNSRecords returns the records that operators set.
+func DNSRecords(view decisions.View) ([]api.DNSRecord, error) {
+	all := []api.DNSRecord{}
+	for _, e := range view.List(roles.PrefixDNS) {
+		record, err := roles.Decode[roles.DNS](e)
+		if err != nil {
+			return nil, err
+		}
+		row := api.DNSRecord{Name: strings.TrimPrefix(e.Key, roles.PrefixDNS)}
+		for _, text := range append(record.Value.A, record.Value.AAAA...) {
+			address, err := netip.ParseAddr(text)
+			if err != nil {
+				return nil, fmt.Errorf("read %s: %w", e.Key, err)
+			}
+			row.Addresses = append(row.Addresses, address)
+		}
+		all = append(all, row)
+	}
+	return all, nil
+}

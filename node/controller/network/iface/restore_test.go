@@ -1,0 +1,100 @@
+package iface
+
+import (
+	"net"
+	"net/netip"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+)
+
+func TestAFormerAddressIsPutBackAndGivenUp(t *testing.T) {
+	former := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.77/24"), Restored: true}
+	// The test's own link has an address in the same network.
+	given := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.5/24")}
+	inNamespace(t, func(lan netlink.Link) error {
+		require.True(t, HasCarrier("lan0"))
+		require.False(t, HasCarrier("lan9"))
+		holder, err := FindHolder(t.Context(), "lan0", former.Prefix.Addr(), false)
+		require.NoError(t, err)
+		require.Nil(t, holder)
+
+		require.NoError(t, netlink.AddrDel(lan, &netlink.Addr{IPNet: ipNet(given.Prefix)}))
+		for range 2 {
+			require.NoError(t, Restore(former))
+		}
+		all, err := Addresses()
+		require.NoError(t, err)
+		require.Equal(t, []Address{former}, all)
+
+		require.NoError(t,
+			netlink.AddrAdd(lan, &netlink.Addr{IPNet: ipNet(given.Prefix), ValidLft: 100, PreferedLft: 100}))
+		all, err = Addresses()
+		require.NoError(t, err)
+		require.Equal(t, []Address{former, given}, all)
+		for range 2 {
+			require.NoError(t, Release(former))
+		}
+		all, err = Addresses()
+		require.NoError(t, err)
+		require.Equal(t, []Address{given}, all, "the kernel removes no other with it")
+		return nil
+	})
+}
+
+// DHCP gives out the address that the machine has put back meanwhile.
+func TestAFormerAddressThatIsGivenAgainIsNotRestored(t *testing.T) {
+	former := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.77/24")}
+	inNamespace(t, func(lan netlink.Link) error {
+		for _, seconds := range []int{restoredLifetime, 0} { // 0 is for good
+			require.NoError(t, Restore(former))
+			require.NoError(t, netlink.AddrReplace(lan,
+				&netlink.Addr{IPNet: ipNet(former.Prefix), ValidLft: seconds, PreferedLft: seconds}))
+			all, err := Addresses()
+			require.NoError(t, err)
+			require.Contains(t, all, former)
+		}
+		return nil
+	})
+}
+
+func TestANeighbourHasTheAddress(t *testing.T) {
+	inNamespace(t, func(netlink.Link) error {
+		neighbour, err := netlink.LinkByName("lan1")
+		require.NoError(t, err)
+		former := netip.MustParsePrefix("192.168.2.77/24")
+		here, err := netns.Get()
+		require.NoError(t, err)
+		defer here.Close()
+		there, err := netns.New()
+		require.NoError(t, err)
+		defer there.Close()
+		require.NoError(t, netns.Set(here))
+		require.NoError(t, netlink.LinkSetNsFd(neighbour, int(there)))
+		require.NoError(t, netns.Set(there))
+		require.NoError(t, netlink.AddrAdd(neighbour, &netlink.Addr{IPNet: ipNet(former)}))
+		require.NoError(t, netlink.LinkSetUp(neighbour))
+		require.NoError(t, netns.Set(here))
+
+		holder, err := FindHolder(t.Context(), "lan0", former.Addr(), true)
+		require.NoError(t, err)
+		require.Equal(t, neighbour.Attrs().HardwareAddr, holder)
+		_, err = FindHolder(t.Context(), "lo", former.Addr(), false)
+		require.ErrorIs(t, err, errNoEthernet)
+		return nil
+	})
+}
+
+func TestOfTwoThatTakeAnAddressAtOnceOneDoes(t *testing.T) {
+	address, other := netip.MustParseAddr("192.168.1.77"), net.HardwareAddr{2, 0, 0, 0, 0, 2}
+	asks := func(mac net.HardwareAddr) []byte { return arpFrame(mac, netip.IPv4Unspecified(), address) }
+	require.True(t, isConflict(asks(mac), other, address, false))
+	require.False(t, isConflict(asks(other), mac, address, false))
+	require.False(t, isConflict(asks(mac), mac, address, false))
+	require.False(t, isConflict(asks(mac), other, address.Next(), false))
+	require.True(t, isConflict(arpFrame(other, address, address), mac, address, false))
+	require.False(t, isConflict(asks(mac), other, address, true), "who has it keeps it")
+	require.False(t, isConflict(nil, mac, address, false))
+}

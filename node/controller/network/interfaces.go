@@ -1,0 +1,130 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/vpn"
+)
+
+// Interfaces are the network cards of this machine. By default all of them lead to it; p2p.lan names the one that does, or
+// its network, for the mesh, for WireGuard and for Kubernetes alike.
+type Interfaces struct {
+	LAN []string // p2p.lan
+	// IsVIP tells the addresses that are on a link for the time being: they are somebody else's next.
+	IsVIP func(netip.Addr) bool
+
+	cache *addressCache
+}
+
+// All returns this machine's addresses on its own links.
+func (ifs Interfaces) All() ([]netip.Prefix, error) {
+	prefixes, err := ifs.cache.addresses(time.Now())
+	return slices.DeleteFunc(prefixes, func(p netip.Prefix) bool { return ifs.IsVIP(p.Addr()) }), err
+}
+
+// addressCacheTTL is how long the addresses that the kernel gave are taken for those that the machine has. Each change in the
+// site has three controllers look at them, and where many machines come up at once, the changes are many.
+const addressCacheTTL = time.Second
+
+// addressCache remembers for a moment what addresses the machine's links have.
+type addressCache struct {
+	mu       sync.Mutex
+	prefixes []netip.Prefix
+	readAt   time.Time
+}
+
+func (c *addressCache) addresses(now time.Time) ([]netip.Prefix, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.readAt.IsZero() || now.Sub(c.readAt) >= addressCacheTTL {
+		prefixes, err := vpn.LocalPrefixes()
+		if err != nil {
+			return nil, err
+		}
+		c.prefixes, c.readAt = prefixes, now
+	}
+	return slices.Clone(c.prefixes), nil
+}
+
+func (c *addressCache) invalidate() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.readAt = time.Time{}
+}
+
+// Selected returns those of all by which this machine is known to others.
+func (ifs Interfaces) Selected(all []netip.Prefix) []netip.Prefix {
+	if len(ifs.LAN) == 0 {
+		return all
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool {
+		return !slices.ContainsFunc(ifs.LAN, func(name string) bool {
+			if network, err := netip.ParsePrefix(name); err == nil {
+				return network.Contains(p.Addr())
+			}
+			return name == LinkWith(p.Addr())
+		})
+	})
+}
+
+// SelectorProblem says that p2p.lan names nothing that this machine has.
+func (ifs Interfaces) SelectorProblem() (string, error) {
+	all, err := ifs.All()
+	if err != nil || len(all) == 0 || len(ifs.Selected(all)) > 0 {
+		return "", err
+	}
+	var has []string
+	for _, p := range all {
+		has = append(has, LinkWith(p.Addr())+" "+p.String())
+	}
+	return fmt.Sprintf("p2p.lan is %s, and this machine has no address there, so that nobody reaches it: it has %s",
+		strings.Join(ifs.LAN, ", "), strings.Join(has, ", ")), nil
+}
+
+// chooseLAN takes the address that is known, else the first that no other node has too, IPv4 before IPv6.
+func ChooseLANAddress(prefixes []netip.Prefix, known netip.Addr, isClaimed func(netip.Addr) bool) (netip.Addr, error) {
+	find := func(is func(netip.Addr) bool) int {
+		return slices.IndexFunc(prefixes, func(p netip.Prefix) bool { return is(p.Addr()) })
+	}
+	i := find(func(a netip.Addr) bool { return a == known })
+	if i < 0 {
+		i = find(func(a netip.Addr) bool { return a.Is4() && !isClaimed(a) })
+	}
+	if i < 0 {
+		i = find(netip.Addr.Is4)
+	}
+	switch {
+	case i >= 0:
+		return prefixes[i].Addr(), nil
+	case len(prefixes) > 0:
+		return prefixes[0].Addr(), nil
+	}
+	return netip.Addr{}, errors.New("this node has no address on any link that p2p.lan allows")
+}
+
+// LinkWith is the name of the interface that has an address, "" if none has.
+func LinkWith(address netip.Addr) string {
+	links, err := net.Interfaces()
+	if err != nil {
+		return ""
+	}
+	for _, link := range links {
+		addresses, err := link.Addrs()
+		if err != nil {
+			continue // it went away meanwhile
+		}
+		for _, a := range addresses {
+			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr() == address {
+				return link.Name
+			}
+		}
+	}
+	return ""
+}

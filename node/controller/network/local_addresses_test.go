@@ -1,0 +1,93 @@
+package network
+
+import (
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/vpn"
+)
+
+// newLocalAddresses is that of a machine without a site, which says this of itself.
+func newLocalAddresses(t *testing.T, text string, says site.Facts) *LocalAddresses {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "config.yaml")
+	require.NoError(t, os.WriteFile(file, []byte("#cloud-config\np2p:\n  network_token: x\n"+text), 0o600))
+	c, _, err := config.Load(t.Context(), config.Sources{Files: []string{file}})
+	require.NoError(t, err)
+	return &LocalAddresses{
+		Config: c, OwnFacts: func() site.Facts { return says }, LedgerState: func() roles.State { return roles.State{} },
+		LocalPolicy: roles.Policy{
+			Kubernetes: true,
+			Pods:       netip.MustParsePrefix("10.42.0.0/16"),
+			Services:   netip.MustParsePrefix("10.43.0.0/16"),
+		},
+	}
+}
+
+// VirtualBox gives every machine 10.0.2.15 on the first card, and the LAN is on the second.
+func TestField11OneKeyNamesAMachinesOwnCard(t *testing.T) {
+	all := prefixes("10.0.2.15/24", "192.168.56.11/24")
+	const lan = "  lan: 192.168.56.0/24\n"
+	own := newLocalAddresses(t, lan, site.Facts{}).Interfaces().Selected(all)
+	require.Equal(t, prefixes("192.168.56.11/24"), own)
+	require.Equal(t, "192.168.56.11:51820", vpn.Candidates(own, vpn.DefaultPort)[0].String(), "WireGuard")
+	address, err := ChooseLANAddress(own, netip.Addr{}, func(netip.Addr) bool { return false })
+	require.NoError(t, err)
+	require.Equal(t, "192.168.56.11", address.String(), "Kubernetes")
+
+	p := newLocalAddresses(t, lan, site.Facts{
+		LANs: prefixes("10.0.2.0/24", "192.168.56.0/24"), VPN: site.VPNFacts{Candidates: vpn.Candidates(own, 51820)},
+	})
+	require.True(t, p.IsExcluded(netip.MustParseAddr("10.0.2.15"), false), "the mesh")
+	require.False(t, p.IsExcluded(netip.MustParseAddr("192.168.56.12"), false))
+	require.False(t, p.IsExcluded(netip.MustParseAddr("10.0.2.2"), true), "a person named it")
+
+	loopback, err := net.InterfaceByIndex(1)
+	require.NoError(t, err)
+	byName := newLocalAddresses(t, "  lan: ["+loopback.Name+"]\n", site.Facts{})
+	require.Equal(t, prefixes("127.0.0.1/8"), byName.Interfaces().Selected(prefixes("127.0.0.1/8", "192.0.2.9/24")))
+}
+
+// A site whose Kubernetes is off, or has other networks, may have machines in 10.43/16.
+func TestField08OnlyTheNetworksThatKubernetesHasAreHidden(t *testing.T) {
+	at, pod := netip.MustParseAddr("10.43.7.10"), netip.MustParseAddr("10.42.3.0")
+	p := newLocalAddresses(t, "", site.Facts{})
+	require.True(t, p.IsExcluded(at, false))
+	require.False(t, p.IsExcluded(at, true), "a person named it")
+	require.True(t, p.IsExcluded(pod, false))
+	p.LocalPolicy.Pods, p.LocalPolicy.Services = netip.MustParsePrefix("10.46.0.0/16"), netip.MustParsePrefix("10.45.0.0/16")
+	require.False(t, p.IsExcluded(at, false))
+	require.False(t, p.IsExcluded(pod, false))
+	require.True(t, p.IsExcluded(netip.MustParseAddr("10.45.0.1"), false))
+	require.True(t, p.IsExcluded(netip.MustParseAddr("10.46.1.1"), false))
+	p.LocalPolicy = roles.Policy{}
+	require.False(t, p.IsExcluded(at, false))
+}
+
+// Flannel's and the bridge's addresses lead over the mesh, and its control plane must not run in itself.
+func TestAddressesOfPodsAreNobodysWayToANode(t *testing.T) {
+	p := newLocalAddresses(t, "", site.Facts{})
+	require.True(t, p.IsExcluded(netip.MustParseAddr("10.42.3.0"), false))
+	require.False(t, p.IsExcluded(netip.MustParseAddr("10.40.3.1"), false))
+	lan := newLocalAddresses(t, "", site.Facts{LANs: prefixes("10.42.0.0/22")})
+	require.False(t, lan.IsExcluded(netip.MustParseAddr("10.42.3.0"), false),
+		"it is the LAN, and pods have other addresses")
+}
+
+func TestField09K3sDoesNotBeginWhereItWouldTakeTheLAN(t *testing.T) {
+	cutOff := func(f site.Facts) string { return newLocalAddresses(t, "", f).RangeConflict() }
+	lan := cutOff(site.Facts{VPN: site.VPNFacts{Candidates: vpn.Candidates(prefixes("10.42.0.11/23"), 51820)}})
+	require.Contains(t, lan, "10.42.0.11")
+	require.Contains(t, lan, "--cluster-cidr")
+	wide := cutOff(site.Facts{VPN: site.VPNFacts{Candidates: vpn.Candidates(prefixes("10.0.0.11/8"), 51820)}})
+	require.Empty(t, wide, "a wide network is no harm while nobody has an address there")
+	require.Contains(t, cutOff(site.Facts{ExtraAddrs: []netip.Addr{netip.MustParseAddr("10.43.7.10")}}), "--service-cidr")
+}

@@ -1,0 +1,680 @@
+package osupgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/facts"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/membership"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+// errPowerCut is what everything returns after the power has failed.
+var errPowerCut = errors.New("the power failed")
+
+// fixture is a machine that is a site by itself, and its boot loader. Time is the test's own.
+type fixture struct {
+	t         *testing.T
+	dir       string // outlives a boot
+	runDir    string
+	self      peer.ID
+	ledger    *sitetest.Ledger
+	factCache *site.FactCache
+	watch     *site.Watcher
+
+	// On the disk: images by slot, those that proved good, and the last upgrade.
+	slots map[string]string
+	good  map[string]bool
+	last  *upgrade.LastUpgrade
+	bad   []upgrade.QuarantineEntry
+	// broken are images that never get well, and excused says that this is held against none.
+	broken  map[string]bool
+	excused bool
+	// down says that K3s does not run, whatever the image.
+	down bool
+
+	k3s nodeState
+	// reads counts the calls of WithImage, which return readError.
+	reads     int
+	readError error
+
+	// sources are the images that can be had.
+	sources map[string]string
+
+	// next is what another master fetches for the next rollout.
+	next site.NextImage
+
+	// Of this boot.
+	boot      upgrade.Boot
+	rebooting bool
+	assessor  *assessment.BootAssessor
+	fetch     *Fetcher
+	rollout   *Controller
+
+	// cut is how many more effects there are before the power fails; after says that the last one still happens.
+	cut   int
+	after bool
+	died  bool
+	tries int // boots
+}
+
+const (
+	v1 = "1111111111111111111111111111111111111111111111111111111111111111"
+	v2 = "2222222222222222222222222222222222222222222222222222222222222222"
+	v3 = "3333333333333333333333333333333333333333333333333333333333333333"
+)
+
+func newFixture(t *testing.T) *fixture {
+	own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:box"})
+	require.NoError(t, err)
+	store, err := facts.Open(t.TempDir(), own)
+	require.NoError(t, err)
+	r := &fixture{
+		t: t, dir: t.TempDir(), self: own.ID(), cut: -1, broken: map[string]bool{},
+		sources:   map[string]string{"oci:v2": v2, "oci:v3": v3},
+		factCache: site.NewFactCache(own.ID(), store, slog.New(slog.DiscardHandler)),
+		slots:     map[string]string{upgrade.Active: v1}, good: map[string]bool{v1: true},
+	}
+	id := site.NodeID(r.self)
+	wanted := roles.DefaultPolicy()
+	wanted.Kubernetes = false
+	policy, err := wanted.MarshalJSON()
+	require.NoError(t, err)
+	r.ledger = sitetest.NewLedger(r.self, decisions.NewView(4,
+		sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{
+			Version: 1, Site: "5a17e", Founders: []string{string(id)}, Masters: []string{string(id)}, Policy: policy,
+			Range: "10.1.0.0/16", Proposer: string(id),
+		}),
+		sitetest.Record(t, roles.MemberKey(id), 2, roles.MemberRecord{Member: roles.Member{ID: id, Hostname: "box"}}),
+		sitetest.Record(t, roles.RoleKey(id), 3, roles.RoleRecord{Role: roles.Master}),
+	))
+	r.watch = site.NewWatcher(r.self, r.ledger, r.factCache, func() *membership.Membership { return nil }, true)
+	r.start()
+	return r
+}
+
+// start is a boot: GRUB takes active until it was tried twice and did not prove good.
+func (r *fixture) start() {
+	r.tries++
+	slot := upgrade.Active
+	if image := r.slots[slot]; r.broken[image] && r.last != nil && r.last.To == image && r.tries > 2 {
+		slot = upgrade.Passive
+	}
+	r.boot = upgrade.Boot{Slot: slot, Image: r.slots[slot]}
+	r.runDir, r.rebooting = r.t.TempDir(), false
+	log, nothing := slog.New(slog.DiscardHandler), func() {}
+	event := func(string, string, string) {}
+	reboot := func(context.Context) error { return r.step(func() { r.rebooting = true }) }
+	r.assessor = assessment.NewBootAssessor(assessment.BootConfig{
+		Slots: r, StateDir: r.dir, RunDir: r.runDir, Deadline: time.Minute, MaxTries: 2, Reboot: reboot,
+		Observe: func(context.Context) assessment.Observation {
+			if r.broken[r.boot.Image] {
+				return assessment.Observation{StateError: "the image is broken"}
+			}
+			if r.down {
+				return assessment.Observation{Member: true, Kubernetes: true, Role: roles.Master, Masters: 1, Connected: true}
+			}
+			return assessment.Observation{}
+		},
+		Warn: func(string) {}, Event: event, Changed: nothing, Log: log,
+	})
+	inventory := r.assessor.Inventory()
+	r.fetch = &Fetcher{
+		Assessor: r.assessor, Inventory: inventory, Slots: r, Snapshot: r.watch.Snapshot, Changed: nothing, Log: log,
+		Next:    func(*site.Snapshot) site.NextImage { return r.next },
+		Preload: &Preloader{Inventory: inventory, Slots: r, K3s: &r.k3s, Root: r.dir, Event: event, Changed: nothing},
+		Stage: func(_ context.Context, source string, _ int64, _ func(string)) (upgrade.Result, error) {
+			id, there := r.sources[source]
+			if !there {
+				return upgrade.Result{}, errors.New("no such image")
+			}
+			return upgrade.Result{Slot: upgrade.Staged, ID: id}, r.step(func() { r.slots[upgrade.Staged] = id })
+		},
+	}
+	r.rollout = &Controller{
+		Assessor: r.assessor, Inventory: inventory, Slots: r,
+		StateDir: r.dir, RunDir: r.runDir, Ledger: r, Fetch: r.fetch, Event: event,
+		Sequence: restart.Sequence{
+			RunHook: func(context.Context) error { return nil }, Pods: noPods{}, Leadership: r.ledger, Restart: reboot,
+		},
+		Changed: nothing, Log: log,
+	}
+}
+
+// step is an effect outside of the agent, the last one when the power fails.
+func (r *fixture) step(effect func()) error {
+	if r.cut == 0 {
+		if r.after {
+			effect()
+		}
+		r.died = true
+		return errPowerCut
+	}
+	r.cut--
+	effect()
+	return nil
+}
+
+type nodeState struct{ NodeReady bool }
+
+func (n *nodeState) State() k3s.State { return k3s.State{NodeReady: n.NodeReady} }
+
+func (r *fixture) WithImage(string, func(string) error) error {
+	r.reads++
+	return r.readError
+}
+
+type noPods struct{}
+
+func (noPods) Drain(context.Context, *site.Snapshot, *time.Time) string { return "" }
+func (noPods) Uncordon(context.Context, *site.Snapshot) error           { return nil }
+
+func (r *fixture) Propose(ctx context.Context, txn decisions.Txn) (index uint64, err error) {
+	if cut := r.step(func() { index, err = r.ledger.Propose(ctx, txn) }); cut != nil {
+		return 0, cut
+	}
+	return index, err
+}
+
+func (r *fixture) Booted() (upgrade.Boot, error)          { return r.boot, nil }
+func (r *fixture) IsOnTrial() (bool, error)               { return !r.good[r.boot.Image], nil }
+func (r *fixture) MarkInconclusive(upgrade.Options) error { return nil }
+func (r *fixture) MarkBooted(int) error                   { return nil }
+
+func (r *fixture) RecordBad(string, upgrade.Options) error { return nil }
+
+func (r *fixture) MarkGood(upgrade.Options) error {
+	return r.step(func() {
+		r.good[r.boot.Image] = true
+		if r.boot.Slot == upgrade.Passive && !r.excused {
+			r.bad = []upgrade.QuarantineEntry{{ID: r.slots[upgrade.Active]}}
+		}
+	})
+}
+
+func (r *fixture) Arm(_ context.Context, id string, _ upgrade.Options) (upgrade.Result, error) {
+	if r.slots[upgrade.Active] != id && r.slots[upgrade.Staged] != id {
+		return upgrade.Result{}, upgrade.ErrRefused
+	}
+	return upgrade.Result{ID: id}, r.step(func() {
+		if r.slots[upgrade.Staged] != id {
+			return
+		}
+		require.True(r.t, r.lease().Started, "an image is armed before its turn")
+		r.slots = map[string]string{upgrade.Active: id, upgrade.Passive: r.boot.Image}
+		r.last, r.tries = &upgrade.LastUpgrade{To: id, Started: time.Now(), Outcome: upgrade.OutcomeStarted}, 0
+	})
+}
+
+func (r *fixture) State(context.Context, bool) (upgrade.State, error) {
+	s := upgrade.State{Slots: map[string]upgrade.SlotState{}, LastUpgrade: r.last, Quarantined: r.bad}
+	if r.boot.Slot == upgrade.Passive {
+		s.FallbackReason = "active did not prove good"
+	}
+	for slot, image := range r.slots {
+		s.Slots[slot] = upgrade.SlotState{Version: image[:1], Digest: upgrade.Digest(image), Good: r.good[image]}
+	}
+	return s, nil
+}
+
+func (r *fixture) PendingDigest() (string, error) {
+	if id := r.slots[upgrade.Staged]; id != "" {
+		return upgrade.Digest(id), nil
+	}
+	if r.last != nil && r.last.Outcome == upgrade.OutcomeStarted && r.last.To == r.slots[upgrade.Active] {
+		return upgrade.Digest(r.last.To), nil
+	}
+	return "", nil
+}
+
+func (r *fixture) state() rollout.State {
+	record, _, err := roles.Read[rollout.State](r.ledger.View(), roles.KeyRollout)
+	require.NoError(r.t, err)
+	return record.Value
+}
+
+func (r *fixture) lease() rollout.Lease { return r.state().Leases[r.self.String()] }
+
+func (r *fixture) decide(made ...rollout.Decision) {
+	record, _, err := roles.Read[rollout.State](r.ledger.View(), roles.KeyRollout)
+	require.NoError(r.t, err)
+	record.Value = rollout.Apply(record.Value, made...)
+	_, err = site.Commit(r.t.Context(), r.ledger, roles.KeyRollout, record, decisions.Txn{})
+	require.NoError(r.t, err)
+}
+
+// advance is five seconds of the machine and of its coordinator. Whoever meets the end of the power ends the boot.
+func (r *fixture) advance() {
+	time.Sleep(5 * time.Second)
+	s, err := r.watch.Snapshot()
+	require.NoError(r.t, err)
+	look := s.Rollout(time.Now())
+	look.Timers = rollout.StepTimers{}
+	if next := rollout.Next(look); len(next) > 0 {
+		r.decide(next...)
+		s, err = r.watch.Snapshot()
+		require.NoError(r.t, err)
+	}
+	for _, run := range []func() error{
+		func() error { _, err := r.assessor.Run(r.t.Context()); return err },
+		func() error { _, err := r.fetch.Run(r.t.Context(), s); return err },
+		func() error { _, err := r.rollout.Run(r.t.Context(), s); return err },
+	} {
+		if err := run(); r.died {
+			r.cut, r.died = -1, false
+			r.start()
+			return
+		} else if !errors.Is(err, upgrade.ErrRefused) { // which it says and tries again
+			require.NoError(r.t, err)
+		}
+	}
+	f := site.Facts{Hostname: "box", Ready: !r.down}
+	r.assessor.ReportFacts(&f)
+	r.rollout.ReportFacts(&f)
+	require.NoError(r.t, r.factCache.Publish(f))
+	if r.rebooting {
+		r.start()
+	}
+}
+
+// runUntil lets time pass, and fails when nothing comes of it.
+func (r *fixture) runUntil(what string, ok func() bool) {
+	for range 200 {
+		if ok() {
+			return
+		}
+		r.advance()
+	}
+	require.Fail(r.t, "it does not come to it", "%s: %+v", what, r.state())
+}
+
+var target = rollout.Start{Origin: "test", Revision: "1", Target: rollout.Target{
+	Image: rollout.Image{Digest: upgrade.Digest(v2), Version: "v2", Source: "oci:v2"}, Soak: time.Minute,
+}}
+
+// Wherever the power fails, the machine ends on the image that its site is to run, and gives its lease back.
+func TestAPowerCutLosesNoRollout(t *testing.T) {
+	effects := 0
+	for _, after := range []bool{false, true} {
+		for cut := -1; cut < 8; cut++ {
+			t.Run(fmt.Sprintf("after %d effects, and the last one %v", cut, after), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					r := newFixture(t)
+					r.runUntil("a good image", r.assessor.IsSettled)
+					r.cut, r.after = cut, after
+					r.decide(target)
+					r.runUntil("the new image, and nobody who waits", func() bool {
+						return r.boot.Image == v2 && r.good[v2] && len(r.state().Leases) == 0
+					})
+					effects = max(effects, -r.cut)
+					require.Empty(t, r.state().HaltReason)
+					require.Equal(t, v1, r.slots[upgrade.Passive])
+				})
+			})
+		}
+	}
+	require.LessOrEqual(t, effects, 9, "there are more effects than this test cuts")
+}
+
+// What was staged may be gone when its turn comes: it was damaged, or somebody staged something else by hand.
+func TestAMachineFetchesAnewWhatItLacksInItsTurn(t *testing.T) {
+	for _, begun := range []bool{false, true} {
+		t.Run(fmt.Sprintf("begun %v", begun), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newFixture(t)
+				r.runUntil("a good image", r.assessor.IsSettled)
+				r.decide(target)
+				r.runUntil("the image", func() bool { return r.slots[upgrade.Staged] != "" })
+				if begun {
+					r.decide(rollout.MarkStaged{}, rollout.GrantLease{ID: r.self.String(), Image: target.Target.Image},
+						rollout.BeginRestart{ID: r.self.String(), Fence: 1})
+				}
+				delete(r.slots, upgrade.Staged)
+				r.runUntil("the new image, and nobody who waits", func() bool {
+					return r.boot.Image == v2 && r.good[v2] && len(r.state().Leases) == 0
+				})
+				require.Empty(t, r.state().HaltReason)
+			})
+		})
+	}
+}
+
+// What nobody can have any more keeps nobody from the next image.
+func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		r.runUntil("the image", func() bool { return r.slots[upgrade.Staged] != "" })
+		r.decide(rollout.MarkStaged{}, rollout.GrantLease{ID: r.self.String(), Image: target.Target.Image},
+			rollout.BeginRestart{ID: r.self.String(), Fence: 1})
+		delete(r.slots, upgrade.Staged)
+		delete(r.sources, target.Target.Source)
+		for range 60 {
+			r.advance()
+		}
+		newer := target
+		newer.Revision, newer.Target.Image = "2", rollout.Image{Digest: upgrade.Digest(v3), Version: "v3", Source: "oci:v3"}
+		r.decide(newer)
+		r.runUntil("the newer image", func() bool { return r.boot.Image == v3 && r.good[v3] && len(r.state().Leases) == 0 })
+		require.Empty(t, r.state().HaltReason)
+	})
+}
+
+// stuckPods never leave, and get two minutes for it.
+type stuckPods struct{ noPods }
+
+func (stuckPods) Drain(_ context.Context, _ *site.Snapshot, begun *time.Time) string {
+	if begun.IsZero() {
+		*begun = time.Now()
+	}
+	if time.Since(*begun) >= 2*time.Minute {
+		return ""
+	}
+	return "pods go elsewhere first"
+}
+
+// A pause, or another master that is lost, takes a turn back before it has begun.
+func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.rollout.Sequence.Pods = stuckPods{}
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		r.runUntil("its turn", func() bool { return r.lease().Fence == 1 })
+		r.advance()
+		r.decide(rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: "open day"}})
+		for range 60 {
+			r.advance()
+		}
+		require.Zero(t, r.lease())
+		r.decide(rollout.Resume{})
+		r.runUntil("its turn", func() bool { return r.lease().Fence == 2 })
+		again := time.Now()
+		r.runUntil("the restart", func() bool { return r.lease().Started })
+		require.GreaterOrEqual(t, time.Since(again), 2*time.Minute)
+	})
+}
+
+func TestAMachineRestartsOnceItsConfigurationLetsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		asked, backup := 0, errors.New("stage muster.restart: the backup is not done")
+		r.rollout.Sequence.RunHook = func(context.Context) error {
+			asked++
+			return backup
+		}
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		r.runUntil("its turn", func() bool { return r.lease().Fence == 1 })
+		for range 60 {
+			r.advance()
+		}
+		require.False(t, r.lease().Started)
+		require.Positive(t, asked)
+		require.Contains(t, r.rollout.facts.Problem, "the backup is not done", "the site hears why")
+		backup = nil
+		r.runUntil("the restart", func() bool { return r.boot.Image == v2 })
+	})
+}
+
+// It may have been the machine, or the network. A person who has looked lets it try again.
+func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.broken[v2], r.excused = true, true
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		r.runUntil("the halt", func() bool { return r.state().HaltReason != "" })
+		require.Equal(t, v1, r.boot.Image)
+		r.broken[v2] = false
+		r.decide(rollout.Resume{})
+		r.runUntil("the new image", func() bool { return r.boot.Image == v2 && r.good[v2] && len(r.state().Leases) == 0 })
+	})
+}
+
+// Everything that changes in a site wakes whoever fetches, also what it says itself.
+func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.next = site.NextImage{Digest: upgrade.Digest(v2), Source: "oci:missing"}
+		r.runUntil("a good image", r.assessor.IsSettled)
+		for range 10 {
+			r.advance()
+		}
+		_, problem := r.fetch.Status()
+		require.Empty(t, problem, "nobody waits for it")
+
+		r.next.Source = "oci:v2"
+		r.runUntil("the next image", func() bool { return r.slots[upgrade.Staged] == v2 })
+		require.Equal(t, v1, r.boot.Image)
+		r.fetch.Stage = nil
+		r.decide(target)
+		r.runUntil("the target", func() bool { return r.boot.Image == v2 })
+	})
+}
+
+// `muster rollout start` stages the image on its master before the site decides on it.
+func TestAMachineWhoseK3sIsDownStagesTheImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.down = true
+		r.advance()
+		r.decide(target)
+		r.runUntil("the image", func() bool { return r.slots[upgrade.Staged] == v2 })
+		require.False(t, r.assessor.IsSettled(), "the machine was never well in this boot")
+	})
+}
+
+func TestAMachineFetchesNothingThatIsStagedAlready(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.slots[upgrade.Staged] = v2
+		r.fetch.Stage = nil
+		r.decide(target)
+		r.runUntil("the target", func() bool { return r.boot.Image == v2 })
+	})
+}
+
+// Who stages an image for tonight gets that one tonight, whatever a master tries meanwhile.
+func TestTheNextImageReplacesNoneThatAPersonStaged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.slots[upgrade.Staged] = v3
+		r.next = site.NextImage{Digest: upgrade.Digest(v2), Source: "oci:v2"}
+		for range 20 {
+			r.advance()
+		}
+		require.Equal(t, v3, r.slots[upgrade.Staged])
+		r.decide(target)
+		r.runUntil("the target", func() bool { return r.boot.Image == v2 })
+	})
+}
+
+func TestAnImageOutOfReachIsNotAskedForAllTheTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		tries, told := 0, 0
+		r.fetch.Changed = func() { told++ }
+		r.fetch.Stage = func(_ context.Context, _ string, _ int64, progress func(string)) (upgrade.Result, error) {
+			tries++
+			progress("read the image")
+			return upgrade.Result{}, errors.New("no route to host")
+		}
+		r.decide(target)
+		s, err := r.watch.Snapshot()
+		require.NoError(t, err)
+		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(time.Second) {
+			_, err := r.fetch.Run(t.Context(), s)
+			require.NoError(t, err)
+		}
+		require.Equal(t, 3, tries)
+		require.Equal(t, 1, told)
+		msg, err := r.rollout.Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Equal(t, []string{"this node fetches v2: no route to host"}, msg)
+	})
+}
+
+func TestAMachineGoesBackFromABadImageAndSaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.broken[v2] = true
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		r.runUntil("the end of the rollout", func() bool { return r.state().HaltReason != "" })
+		require.Equal(t, v1, r.boot.Image)
+		require.Empty(t, r.state().Leases)
+		require.Equal(t, upgrade.Digest(v2), r.state().Quarantine[0].Digest)
+		require.Contains(t, r.state().HaltReason, "box did not stay with v2 and runs 1. It says: active did not prove good.")
+	})
+}
+
+// What a machine finds out about an image before its turn costs nobody a restart.
+func TestAnImageThatDoesNotStartHaltsTheRolloutBeforeARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.fetch.Stage = func(context.Context, string, int64, func(string)) (upgrade.Result, error) {
+			r.bad = []upgrade.QuarantineEntry{{ID: v2}}
+			return upgrade.Result{}, errors.New("image cannot be booted: /bin/sh: is missing")
+		}
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		r.runUntil("the end of the rollout", func() bool { return r.state().HaltReason != "" })
+		require.Contains(t, r.state().HaltReason, "box does not take v2: image cannot be booted: /bin/sh: is missing. ")
+		require.Zero(t, r.state().Fence, "somebody had a turn")
+		require.Equal(t, v1, r.boot.Image)
+	})
+}
+
+// Who installs an image by hand wants the machine to keep it.
+func TestAnUpgradeByHandHoldsItsMachine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		r.runUntil("the target", func() bool { return r.boot.Image == v2 && len(r.state().Leases) == 0 })
+		require.Empty(t, r.state().Holds)
+
+		r.slots = map[string]string{upgrade.Active: v3, upgrade.Passive: v2}
+		r.last = &upgrade.LastUpgrade{To: v3, Started: time.Now(), Outcome: upgrade.OutcomeStarted}
+		r.start()
+		r.runUntil("a hold", func() bool { return len(r.state().Holds) > 0 })
+		for range 30 {
+			r.advance()
+		}
+		require.Equal(t, v3, r.boot.Image)
+		require.Equal(t, "somebody installed another image there by hand", r.state().Holds[r.self.String()].Reason)
+		s, err := r.watch.Snapshot()
+		require.NoError(t, err)
+		msg, err := r.rollout.Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Contains(t, msg[0], "`muster rollout resume box`")
+	})
+}
+
+// At a start nothing is known of the slots for a moment. A machine must not take its last upgrade for a new one then, nor
+// forget which K3s is in the other slot: it could not go back.
+func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target, rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: "open day"}})
+		r.slots = map[string]string{upgrade.Active: v3, upgrade.Passive: v1}
+		r.last = &upgrade.LastUpgrade{To: v3, Started: time.Now(), Outcome: upgrade.OutcomeStarted}
+		r.start()
+		r.runUntil("a hold", func() bool { return len(r.state().Holds) > 1 })
+		r.decide(rollout.Resume{ID: r.self.String()})
+		require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.K3s = map[string]int{upgrade.Digest(v1): 36} }))
+		r.start()
+		s, err := r.watch.Snapshot()
+		require.NoError(t, err)
+		_, err = r.rollout.Run(t.Context(), s) // before the judge has looked
+		require.NoError(t, err)
+		for range 10 {
+			r.advance()
+		}
+		require.Len(t, r.state().Holds, 1, "the site's own")
+		require.Equal(t, 36, r.rollout.state.K3s[upgrade.Digest(v1)])
+	})
+}
+
+// An upgrade moves the image that runs into the other slot.
+func TestAnUpgradeThatWaitsForItsRestartDoesNotRunYet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.slots = map[string]string{upgrade.Active: v3, upgrade.Passive: v1}
+		r.assessor.Inventory().Refresh(t.Context())
+		var f site.Facts
+		r.assessor.ReportFacts(&f)
+		require.Equal(t, upgrade.Digest(v1), f.Image)
+		require.Equal(t, "1", f.ImageVersion)
+		require.Equal(t, upgrade.Digest(v3), f.Passive.Image)
+	})
+}
+
+// An agent that is started again while the machine is about to restart has not come back from it.
+func TestAnAgentThatEndsBeforeTheRestartHasNotReturned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		r.runUntil("its turn", func() bool { return r.lease().Started })
+		require.NoError(t, os.WriteFile(r.runDir+"/"+rebootMarkerFile, nil, 0o600))
+		require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.RebootFence = r.lease().Fence }))
+		s, err := r.watch.Snapshot()
+		require.NoError(t, err)
+		msg, err := r.rollout.Run(t.Context(), s)
+		require.NoError(t, err)
+		require.Equal(t, []string{restart.ErrRestarting.Error()}, msg)
+		var f site.Facts
+		r.rollout.ReportFacts(&f)
+		require.Zero(t, f.CompletedFence)
+	})
+}
+
+// Whether its K3s fits the masters' is known once they are seen.
+func TestS39AMachineFromAnotherTimeLooksAtTheMastersBeforeItStartsK3s(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		start := target
+		start.Target.K3sMinor = 34
+		r.decide(start)
+		waits := func(own map[string]int) string {
+			require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.K3s = own }))
+			s, err := r.watch.Snapshot()
+			require.NoError(t, err)
+			return r.rollout.K3sBlockedReason(s)
+		}
+		r.rollout.Sequence.JoinedAt = time.Now()
+		require.Contains(t, waits(nil), "it looks which version the masters run")
+		require.Empty(t, waits(map[string]int{upgrade.Digest(v1): 34}))
+		require.Contains(t, waits(map[string]int{upgrade.Digest(v1): 36}), "it looks which version the masters run")
+		time.Sleep(masterDiscoveryDelay)
+		require.Empty(t, waits(map[string]int{upgrade.Digest(v1): 36}), "it is the only master")
+		require.Empty(t, waits(nil), "a disk that is full keeps no cluster from starting")
+	})
+}

@@ -1,0 +1,500 @@
+package recovery
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/k3s/snapshot"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Input is all that a recovery depends on.
+type Input struct {
+	Self       peer.ID
+	Status     ledger.Status
+	Survey     []ledger.SurveyResult  // this node's first
+	Own        decisions.View         // what this node itself has
+	From       ledger.Snapshot        // the source's
+	State      roles.State            // what it says
+	Facts      map[peer.ID]site.Facts // of others
+	Serving    bool                   // this node's own API server answers
+	EtcdVoters int                    // of its etcd, 0 if it has said nothing of them
+	KnownCA    string                 // the hash of the CA on this node's disk, "" if there is none
+	// HasDatastore reports that this node's disk holds the datastore of a server.
+	HasDatastore     bool
+	DatastoreCorrupt bool      // that data: K3s cannot start with it
+	Behind           bool      // the other one of two masters has written without this one's etcd
+	LastInSync       time.Time // when that etcd last had what the others had; zero if that is not known
+	LoseNewer        bool
+	Name             func(peer.ID) string
+	// Backup is set where the cluster goes back to a snapshot that this node keeps of a lost master.
+	Backup *Backup
+
+	ignored []peer.ID // unapproved workers that claim a newer copy or a quorum
+}
+
+// Backup is a snapshot of a cluster whose masters are all lost, with what it takes to go on from it.
+type Backup struct {
+	Snapshot string // its name on this node
+	Kind     snapshot.Kind
+	CAHash   string
+	// ServerToken is the one that the cluster's keys in the datastore are encrypted with, and Key opened the snapshot.
+	ServerToken, Key string
+	Now              time.Time
+}
+
+// Source is who has most of what was decided in this node's generation; of
+// equals this node.
+func (in Input) Source() peer.ID {
+	best := in.Survey[0]
+	for _, s := range in.Survey[1:] {
+		if s.Site == best.Site && s.Index > best.Index && (in.isTrusted(s.Node) || !in.LoseNewer) {
+			best = s
+		}
+	}
+	return best.Node
+}
+
+// DropUnapproved removes the sightings and facts of unapproved workers. Anyone with the token can be such a worker, and
+// could otherwise block every recovery: nodes cannot be revoked while quorum is lost.
+func (in *Input) DropUnapproved() {
+	unapproved := func(id peer.ID) bool { return !in.isTrusted(id) && !roles.IsApproved(in.Own, site.NodeID(id)) }
+	in.Survey = slices.DeleteFunc(in.Survey, func(s ledger.SurveyResult) bool {
+		if unapproved(s.Node) && (s.Index > in.Own.Index() || s.Coordinator != "") {
+			in.ignored = append(in.ignored, s.Node)
+		}
+		return unapproved(s.Node)
+	})
+	for id, f := range in.Facts {
+		if unapproved(id) {
+			f.Ledger = site.LedgerFacts{}
+			in.Facts[id] = f
+		}
+	}
+}
+
+// isTrusted reports whether a node's copy is trusted as it is. Copies are not signed, so a worker can forge its own.
+func (in Input) isTrusted(id peer.ID) bool {
+	return id == in.Self || slices.Contains(ledger.Masters(in.Own), id)
+}
+
+// unverifiedChanges returns the keys in which a worker's copy must not differ from this node's.
+func (in Input) unverifiedChanges() []string {
+	if in.isTrusted(in.Source()) {
+		return nil
+	}
+	return privilegedChanges(in.Own, in.From.View())
+}
+
+// privilegedChanges returns the keys in which two copies differ, sorted, except for the few kinds of record that grant
+// nothing more than the token does.
+func privilegedChanges(own, other decisions.View) []string {
+	unprivileged := []string{roles.PrefixMember, roles.PrefixAddress, roles.PrefixName, roles.KeyCounter, roles.KeyVIP}
+	if slices.Equal(ledger.Masters(own), ledger.Masters(other)) {
+		unprivileged = append(unprivileged, roles.PrefixRole)
+	}
+	var keys []string
+	for _, e := range append(own.List(""), other.List("")...) {
+		before, existed := own.Get(e.Key)
+		after, exists := other.Get(e.Key)
+		same := existed && exists && bytes.Equal(before.Value, after.Value)
+		kind, _, perNode := strings.Cut(e.Key, "/")
+		if perNode {
+			kind += "/"
+		}
+		// What the site has already assigned to a node does not change.
+		reassigned := existed && perNode
+		if !same && (reassigned || !slices.Contains(unprivileged, kind)) {
+			keys = append(keys, e.Key)
+		}
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
+func (in Input) isReachable(id peer.ID) bool {
+	return slices.ContainsFunc(in.Survey, func(s ledger.SurveyResult) bool { return s.Node == id })
+}
+
+func (in Input) isMaster() bool { return in.State.Roles[site.NodeID(in.Self)].IsMaster() }
+
+// holdsClusterData tells whether a node has what Kubernetes has stored. A master that never
+// joined the cluster, or has wiped and not joined again, is one by name only: to go on
+// from it would have all others wipe the data that there is.
+func (in Input) holdsClusterData(id peer.ID) bool {
+	epoch, roleGen := in.State.Epoch, in.State.RoleGenerations[site.NodeID(id)]
+	switch {
+	case !in.State.Roles[site.NodeID(id)].IsMaster():
+		return false
+	case !in.State.Policy.Kubernetes || in.State.Policy.ExternalDB != "" || epoch == nil || epoch.CAHash == "":
+		return true
+	case roleGen.Cleared < roleGen.N:
+		return false
+	case id == in.Self:
+		// K3s restores a missing CA from the datastore.
+		return in.HasDatastore && (in.KnownCA == "" || in.KnownCA == epoch.CAHash)
+	}
+	return in.Facts[id].Kubernetes.CAHash == epoch.CAHash
+}
+
+// Plan says what would happen, and what speaks against it.
+func (in Input) Plan() api.RecoveryPlan {
+	own := in.Status.Site
+	p := api.RecoveryPlan{
+		Site: own.ID, From: generations.Format(own.Generation),
+		Generation: fmt.Sprint(generations.Number(in.highestGeneration()) + 1),
+		Node:       in.Name(in.Self), NodeID: in.Self.String(), Source: in.Name(in.Source()), Index: in.From.View().Index(),
+		Copies: []api.RecoveryCopy{}, Masters: []string{in.Name(in.Self)}, LostMasters: []string{}, LostData: []string{},
+		Blockers: []string{}, NeedsConfirmation: in.Backup == nil && !slices.Contains(ledger.Masters(in.Own), in.Self),
+	}
+	for _, s := range in.Survey {
+		p.Copies = append(p.Copies, api.RecoveryCopy{
+			Node: in.Name(s.Node), ID: s.Node.String(), Generation: generations.Format(s.Site.Generation),
+			Index: s.Index, Voter: s.Voter,
+		})
+	}
+	for _, id := range in.masters() {
+		switch {
+		case id == in.Self:
+		case in.isReachable(id):
+			p.Masters = append(p.Masters, in.Name(id))
+		default:
+			p.LostMasters = append(p.LostMasters, in.Name(id))
+		}
+	}
+	p.Kubernetes = in.describeKubernetes()
+	p.LostData = in.losses(p)
+	p.Blockers = in.refusals()
+	return p
+}
+
+// masters are who holds the role in the copy.
+func (in Input) masters() []peer.ID { return ledger.Masters(in.From.View()) }
+
+// highestGeneration is the highest generation seen anywhere.
+func (in Input) highestGeneration() uint64 {
+	highest := max(in.Status.Site.Generation, in.Status.Superseded)
+	consider := func(claimed uint64) {
+		// A claim must leave room for a next generation that other nodes still accept.
+		if generations.Supersedes(generations.Next(claimed), in.Status.Site.Generation) {
+			highest = max(highest, claimed)
+		}
+	}
+	for _, s := range in.Survey {
+		consider(s.Site.Generation)
+	}
+	for id, f := range in.Facts {
+		if ledger.IsMember(in.From.View(), id) {
+			consider(f.Ledger.Generation)
+		}
+	}
+	return highest
+}
+
+// refusals are what speaks against a recovery, a sentence each.
+func (in Input) refusals() []string {
+	var all []string
+	own := in.Status.Site
+	voting := 0
+	for _, s := range in.Survey {
+		switch {
+		case s.Site != own && in.LoseNewer && !in.isTrusted(s.Node):
+		case generations.Supersedes(s.Site.Generation, own.Generation):
+			all = append(all, fmt.Sprintf("%s is in generation %s already: `muster why` says what keeps this node from following it",
+				in.Name(s.Node), generations.Format(s.Site.Generation)))
+		case s.Site != own:
+			all = append(all, fmt.Sprintf("%s is in generation %s, which was recovered beside this node's %s: reset the nodes of the one that is to end",
+				in.Name(s.Node), generations.Format(s.Site.Generation), generations.Format(own.Generation)))
+		case s.Coordinator == in.Self.String() && in.isStranded():
+		case s.Coordinator != "":
+			who := site.NameOf(roles.NodeID(s.Coordinator), in.Name)
+			all = append(all, "there is a quorum: "+in.Name(s.Node)+" knows "+who+" as the coordinator (if etcd has lost its majority for good, run `systemctl stop muster` on the masters without good data first)")
+		case s.Voter && slices.Contains(in.Status.Voters, s.Node):
+			voting++
+		}
+	}
+	if total := len(in.Status.Voters); total > 0 && voting > total/2 {
+		all = append(all, fmt.Sprintf(
+			"%d of %d masters answer, which is a majority: they elect a coordinator by themselves", voting, total))
+	}
+	if !in.LoseNewer {
+		all = append(all, in.unreachableNewerCopies()...)
+	}
+	if what := in.unverifiedChanges(); len(what) > 0 {
+		all = append(all, fmt.Sprintf("the newest copy is that of the worker %s, and no master confirms its changes to %s: bring a master with it in reach, or say --lose-newer to go on from what masters have",
+			in.Name(in.Source()), roles.JoinNames(what)))
+	}
+	if in.holdsClusterData(in.Self) {
+		if in.DatastoreCorrupt {
+			for _, id := range in.masters() {
+				if id != in.Self && in.isReachable(id) && in.holdsClusterData(id) && !in.Facts[id].Kubernetes.Corrupt {
+					all = append(all, fmt.Sprintf("this master's datastore is damaged, and that of %s is not: run `muster ledger recover` there", in.Name(id)))
+				}
+			}
+		}
+		if in.Serving && in.EtcdVoters != 1 && in.State.UsesEtcd() && len(in.masters()) > 1 {
+			all = append(all, "this node's Kubernetes API answers, so etcd has its majority and the other masters' machines run: start their agents instead")
+		}
+		return slices.Compact(all)
+	}
+	for _, id := range in.masters() {
+		if id != in.Self && in.isReachable(id) && (in.holdsClusterData(id) || !in.isMaster()) {
+			all = append(all, fmt.Sprintf(
+				"master %s answers, and holds what Kubernetes has stored: run `muster ledger recover` there",
+				in.Name(id)))
+		}
+	}
+	if in.Backup != nil && in.State.CAHash() != in.Backup.CAHash {
+		all = append(all, "the snapshot is of another cluster than this site's")
+	}
+	if in.State.Policy.ExternalDB != "" && !in.isMaster() {
+		all = append(all, "this node is a worker and cannot read the server token, without which nobody reads the external datastore: bring one of the masters back")
+	}
+	return slices.Compact(all)
+}
+
+// isStranded tells whether this master decides with the third vote alone, and its Kubernetes waits for what only the other
+// master has: what that one wrote alone, or everything, if this one was about to join it. If the disk of the other one is
+// lost, nothing else ends the wait.
+func (in Input) isStranded() bool {
+	return in.State.Tiebreaker.IsAssigned() && (in.Behind || !in.holdsClusterData(in.Self)) && !in.Serving && !slices.ContainsFunc(in.State.Masters(), func(id roles.NodeID) bool {
+		other, err := site.PeerOf(id)
+		return err != nil || other != in.Self && in.isReachable(other)
+	})
+}
+
+// unreachableNewerCopies are the nodes out of reach that were seen with more than was found.
+func (in Input) unreachableNewerCopies() []string {
+	var all []string
+	index := in.From.View().Index()
+	for id, f := range in.Facts {
+		if in.isReachable(id) || !ledger.IsMember(in.From.View(), id) {
+			continue
+		}
+		switch l := f.Ledger; {
+		case generations.Supersedes(l.Generation, in.Status.Site.Generation):
+			all = append(all, fmt.Sprintf(
+				"%s, which cannot be reached, was seen in generation %s: bring it in reach, or say --lose-newer",
+				in.Name(id), generations.Format(l.Generation)))
+		case l.Generation == in.Status.Site.Generation && l.Index > index:
+			all = append(all, fmt.Sprintf("%s, which cannot be reached, was seen with decision %d, and the newest here is %d: bring it in reach, or say --lose-newer", in.Name(id), l.Index, index))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// describeKubernetes says what becomes of the cluster.
+func (in Input) describeKubernetes() string {
+	switch {
+	case !in.State.Policy.Kubernetes:
+		return "Kubernetes is off."
+	case in.State.Policy.ExternalDB != "":
+		return "Kubernetes goes on with its external datastore."
+	case !in.holdsClusterData(in.Self) && in.Backup != nil:
+		return "Kubernetes goes back to the snapshot " + in.Backup.Snapshot + " on this node."
+	case !in.holdsClusterData(in.Self):
+		return in.describeBackup() + "Kubernetes begins anew on this node, EMPTY: what it had stored was on the lost masters. Every node wipes and joins the new cluster; local volumes are moved aside. " +
+			"A snapshot of the lost etcd belongs to the lost cluster's keys and cannot be restored into the new one: apply your manifests again."
+	case in.State.UsesEtcd() && len(in.masters()) > 1:
+		return "Kubernetes goes on with what this node's etcd holds: its API stops for a minute while K3s runs with --cluster-reset, pods run on. The other masters wipe, and join it as new members; workers start K3s again. " +
+			"Workers that take the places of lost masters wipe first, but for local volumes: their pods end. " +
+			"Node objects of machines that never return are yours to delete (kubectl delete node)."
+	}
+	return "Kubernetes goes on with what this node holds."
+}
+
+// describeBackup says who keeps a copy of what the lost masters had stored, "" if nobody does.
+func (in Input) describeBackup() string {
+	for _, id := range in.masters() {
+		if kept := in.Facts[id].Kubernetes.Backup; kept.Node != "" {
+			return fmt.Sprintf("%s keeps a copy of what Kubernetes had stored, of %s: to go on from it, run `muster cluster restore` there, and not this. After this the copy is worth nothing. ",
+				site.NameOf(kept.Node, in.Name), kept.CreatedAt.Local().Format(time.DateTime))
+		}
+	}
+	return ""
+}
+
+// losses says what is gone afterwards.
+func (in Input) losses(p api.RecoveryPlan) []string {
+	all := []string{fmt.Sprintf(
+		"decisions after %d of generation %s, if there were any that no node in reach has heard of", p.Index, p.From)}
+	if len(p.LostMasters) > 0 {
+		all = append(all, fmt.Sprintf("%s stop being masters. None of them may come back unwiped where it cannot see this node: they would decide for themselves. "+
+			"Where they see it they give way, and a server among them wipes its Kubernetes data before it starts it",
+			roles.JoinNames(p.LostMasters)))
+	}
+	if len(p.LostMasters) > 0 && in.State.UsesEtcd() && in.holdsClusterData(in.Self) && !in.LastInSync.IsZero() {
+		all = append(all, fmt.Sprintf("what %s wrote to Kubernetes without this master, which had everything until %s",
+			roles.JoinNames(p.LostMasters), in.LastInSync.Local().Format(time.DateTime)))
+	}
+	if len(in.masters()) > 1 && in.State.UsesEtcd() && in.holdsClusterData(in.Self) {
+		for _, id := range in.masters() {
+			if id != in.Self && in.isReachable(id) && in.holdsClusterData(id) {
+				all = append(all, fmt.Sprintf("what only %s's etcd has stored: if this master was cut off while the others still had a majority, run `muster ledger recover` there instead", in.Name(id)))
+			}
+		}
+	}
+	if len(in.ignored) > 0 {
+		all = append(all, fmt.Sprintf("what the unapproved workers %s may have: they report newer decisions or a quorum, which is ignored",
+			roles.JoinNames(roles.SortedNames(in.ignored, in.Name))))
+	}
+	if r := in.State.Replacement; r != nil {
+		if old, err := site.PeerOf(r.Old); err == nil {
+			all = append(all, fmt.Sprintf("that %s gives its place up (%s): ask for it again if it is still wanted",
+				in.Name(old), r.Reason))
+		}
+	}
+	for id, f := range in.Facts {
+		if !ledger.IsMember(in.From.View(), id) && f.Address.IsValid() {
+			all = append(all, fmt.Sprintf("%s was let in (%s) by a decision that is lost: reset it, and it joins anew",
+				in.Name(id), f.Address))
+		}
+	}
+	all = append(all, member.UnreadableMasterSettings(in.From.View(), in.Self)...)
+	slices.Sort(all[1:])
+	return all
+}
+
+// Order is what the ledger has to be told.
+func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
+	o := ledger.RecoveryOptions{From: in.From, HighestGeneration: in.highestGeneration()}
+	var all error
+	set := func(key string) func([]byte, error) {
+		return func(value []byte, err error) {
+			all = errors.Join(all, err)
+			o.Changes = append(o.Changes, decisions.Op{Key: key, Value: value})
+		}
+	}
+	role := func(id peer.ID, role roles.Role, reason string) {
+		key := roles.RoleKey(site.NodeID(id))
+		// A node that is no master any more wipes its old data (roles.RoleGeneration).
+		next := roles.RoleRecord{Role: role, Reason: reason}
+		if old, ok, err := roles.Read[roles.RoleRecord](in.From.View(), key); ok && err == nil {
+			next.RoleGeneration, next.Cleared = old.Value.RoleGeneration, old.Value.Cleared
+		}
+		if id != in.Self || in.Backup != nil {
+			next.RoleGeneration++
+		}
+		set(key)(roles.EncodeRecord(next))
+	}
+	view := in.From.View()
+	for _, id := range in.masters() {
+		switch {
+		case id == in.Self:
+		case !in.isReachable(id):
+			o.Record.Lost = append(o.Record.Lost, id.String())
+			role(id, roles.Worker, "was lost as a master when generation "+p.Generation+" began")
+		case in.State.Policy.Kubernetes:
+			// It wipes (FateOf), so the cluster has to forget what it was before it joins anew.
+			role(id, in.State.Roles[site.NodeID(id)], "joins anew since generation "+p.Generation+" began")
+		}
+	}
+	if in.State.Replacement != nil {
+		o.Changes = append(o.Changes, decisions.Op{Key: roles.KeyReplacement, Delete: true})
+	}
+	if tiebreaker := in.State.Tiebreaker; tiebreaker != nil { // its ballots are for those who decided before
+		set(roles.KeyTiebreaker)(roles.EncodeRecord(roles.Tiebreaker{N: tiebreaker.N}))
+	}
+	if in.State.Restore.InProgress() && in.Backup == nil { // the cluster goes on with what this node holds
+		record, _, err := roles.Read[roles.Restore](view, roles.KeyRestore)
+		all = errors.Join(all, err)
+		record.Value.Step = roles.RestoreCancelled
+		set(roles.KeyRestore)(record.Encode())
+	}
+	if in.holdsClusterData(in.Self) {
+		o.Record.Kept = []string{in.Self.String()}
+		if epoch := in.State.Epoch; epoch != nil && epoch.Formed && in.State.UsesEtcd() && len(in.masters()) > 1 {
+			// Its etcd goes on alone: the control plane forms anew around it.
+			record, _, err := roles.Read[roles.Epoch](view, roles.KeyEpoch)
+			all = errors.Join(all, err)
+			record.Value.Formed = false
+			set(roles.KeyEpoch)(record.Encode())
+		}
+	} else {
+		ownRole := roles.Master
+		if in.State.Policy.HA && (in.Backup == nil || in.Backup.Kind != snapshot.SQLite) { // that becomes etcd first
+			ownRole = roles.MasterInit
+		}
+		role(in.Self, ownRole, "all masters were lost when generation "+p.Generation+" began")
+		if in.Backup != nil {
+			// The cluster is the same one, so the other machines stay in it.
+			epoch, _, err := roles.Read[roles.Epoch](view, roles.KeyEpoch)
+			all = errors.Join(all, err)
+			epoch.Value = *in.State.Epoch
+			epoch.Value.Init, epoch.Value.Formed = site.NodeID(in.Self), false
+			set(roles.KeyEpoch)(epoch.Encode())
+			restore, _, err := roles.Read[roles.Restore](view, roles.KeyRestore)
+			all = errors.Join(all, err)
+			restore.Value = restore.Value.Next(site.NodeID(in.Self), in.Backup.Snapshot, "all masters were lost", in.Backup.Now)
+			set(roles.KeyRestore)(restore.Encode())
+		} else if in.State.Policy.Kubernetes {
+			epoch := roles.Epoch{N: 1, Init: site.NodeID(in.Self)}
+			if in.State.Epoch != nil {
+				epoch.N = in.State.Epoch.N + 1
+			}
+			set(roles.KeyEpoch)(roles.EncodeRecord(epoch))
+		}
+		known := map[string]string{}
+		if in.Backup != nil {
+			known[roles.SecretServerToken], known[roles.SecretSnapshotKey] = in.Backup.ServerToken, in.Backup.Key
+			o.ConfirmKey = generations.SnapshotSigningKey(in.Backup.Key)
+		}
+		// Sealed to who is gone.
+		for _, name := range []string{
+			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretVoteStateKey, roles.SecretSnapshotKey,
+			roles.SecretWitness,
+		} {
+			text, kept := known[name]
+			for _, e := range view.List(roles.SecretKey(name)) {
+				if !kept || e.Key != roles.SecretKey(name) {
+					o.Changes = append(o.Changes, decisions.Op{Key: e.Key, Delete: true})
+				}
+			}
+			if kept {
+				sealed, err := secrets.Seal([]byte(text), []peer.ID{in.Self})
+				all = errors.Join(all, err)
+				set(roles.SecretKey(name))(sealed.Encode())
+			}
+		}
+	}
+	if next := in.nextAddress(); next > in.State.NextAddress {
+		set(roles.KeyCounter)(roles.EncodeRecord(roles.Counter{Next: next}))
+	}
+	return o, all
+}
+
+// maxLostAddresses is more than were given in what a recovery loses. A node that
+// claims an address far beyond would use up the range.
+const maxLostAddresses = 1024
+
+// nextAddress is behind every address that anybody was seen with: a decision that
+// gave it may be lost.
+func (in Input) nextAddress() uint64 {
+	next := in.State.NextAddress
+	for id, f := range in.Facts {
+		if !f.Address.IsValid() {
+			continue
+		}
+		n, err := roles.AddressNumber(in.State.Policy.Range, f.Address)
+		plausible := err == nil && n < in.State.NextAddress+maxLostAddresses
+		allowed := !roles.IsReservedForApproved(in.State.Policy.Range, n) || roles.IsApproved(in.Own, site.NodeID(id))
+		if plausible && allowed {
+			next = max(next, n+1)
+		}
+	}
+	return next
+}

@@ -1,0 +1,114 @@
+package recovery
+
+import (
+	"testing"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+func TestRecovery_TakesOnlyUnprivilegedChangesFromAWorker(t *testing.T) {
+	const joined = "12D3KooWHFd1gyNYFqxt7ke9FY2VoVVWY2XSPhvL9vg2pB6wQGfa"
+	own := sitetest.Site(t)
+	changes := func(key string, value any) []string {
+		return privilegedChanges(own, own.With([]roles.Mutation{{Key: key, Value: sitetest.Record(t, key, 0, value).Value}}))
+	}
+	require.Empty(t, privilegedChanges(own, own))
+	require.Empty(t, changes(roles.NameKey(sitetest.B), roles.Name{Name: "b"}))
+	require.Empty(t, changes(roles.RoleKey(joined), roles.RoleRecord{Role: roles.Worker}))
+	for key, value := range map[string]any{
+		roles.RoleKey(sitetest.B): roles.RoleRecord{Role: roles.MasterHA},
+		roles.RoleKey(joined):     roles.RoleRecord{Role: roles.MasterHA},
+		roles.NameKey(sitetest.A): roles.Name{Name: "taken"},
+		roles.ApprovalKey(joined): roles.Approval{},
+		roles.KeyEnrolment:        roles.Enrolment{Epoch: 1},
+		roles.KeyRollout:          rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:evil"})}),
+		roles.UserKey(sitetest.B): roles.User{Level: roles.LevelAdmin},
+		roles.KeyConfiguration:    roles.Configuration{Target: "a"},
+		roles.DNSKey("registry"):  roles.DNS{A: []string{"192.0.2.1"}},
+		"a future kind":           struct{}{},
+	} {
+		require.Equal(t, []string{key}, changes(key, value))
+	}
+	deleted := own.With([]roles.Mutation{{Key: roles.MemberKey(sitetest.B)}})
+	require.Equal(t, []string{roles.MemberKey(sitetest.B)}, privilegedChanges(own, deleted))
+}
+
+func TestRecovery_IgnoresUnapprovedWorkers(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	worker, err := site.PeerOf(sitetest.B)
+	require.NoError(t, err)
+	far := ledger.Site{Generation: 1000 << 32}
+	for _, claim := range []ledger.SurveyResult{{Coordinator: sitetest.A}, {Index: 1000}, {Site: far}} {
+		input := func(own decisions.View) Input {
+			claim.Node = worker
+			in := Input{
+				Self: self, Own: own, Survey: []ledger.SurveyResult{{Node: self, Index: own.Index()}, claim},
+				State: roles.State{Roles: map[roles.NodeID]roles.Role{sitetest.A: roles.Master}}, Name: peer.ID.String,
+				LoseNewer: true,
+			}
+			in.DropUnapproved()
+			return in
+		}
+		in := input(sitetest.Site(t))
+		require.Equal(t, self, in.Source())
+		require.Empty(t, in.refusals())
+		require.Zero(t, in.highestGeneration())
+		approved := sitetest.Site(t).With([]roles.Mutation{{Key: roles.ApprovalKey(sitetest.B), Value: []byte("{}")}})
+		require.Len(t, input(approved).Survey, 2)
+	}
+}
+
+func TestARecoveryBesideAQuorumIsRefused(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	other, err := site.PeerOf(sitetest.B)
+	require.NoError(t, err)
+	in := Input{
+		Self: self, Status: ledger.Status{Voters: []peer.ID{self, other}}, LoseNewer: true,
+		State:  roles.State{Roles: map[roles.NodeID]roles.Role{site.NodeID(self): roles.MasterInit}},
+		Survey: []ledger.SurveyResult{{Node: self, Voter: true}, {Node: other}},
+		Name:   func(peer.ID) string { return "kiosk-2" },
+	}
+	require.Empty(t, in.refusals())
+	in.Survey[1].Coordinator = self.String() // a worker's word is enough
+	require.Len(t, in.refusals(), 1)
+	require.Contains(t, in.refusals()[0], "there is a quorum: kiosk-2 knows")
+}
+
+// The agent of the second master has run all the time, and its K3s has not. Then the disk of the first one dies. With the
+// witness the second one decides, and its etcd waits for ever.
+func TestAMasterWhoseEtcdWaitsForALostDiskMayGoOn(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	other, err := site.PeerOf(sitetest.B)
+	require.NoError(t, err)
+	in := Input{
+		Self: self, Status: ledger.Status{Voters: []peer.ID{self, other}}, LoseNewer: true, Behind: true,
+		State: roles.State{Roles: map[roles.NodeID]roles.Role{
+			site.NodeID(self): roles.MasterInit, site.NodeID(other): roles.MasterHA,
+		}, Members: []roles.Member{{ID: site.NodeID(self)}, {ID: site.NodeID(other)}}, Tiebreaker: &roles.Tiebreaker{Witness: "w"}},
+		Survey: []ledger.SurveyResult{{Node: self, Voter: true, Coordinator: self.String()}},
+		Name:   func(peer.ID) string { return "kiosk-2" },
+	}
+	require.Empty(t, in.refusals())
+	in.Serving = true
+	require.Contains(t, in.refusals()[0], "there is a quorum")
+	in.Serving, in.Behind = false, false
+	require.Contains(t, in.refusals()[0], "there is a quorum", "its etcd elects a leader by itself")
+	in.Behind, in.Survey = true, append(in.Survey, ledger.SurveyResult{Node: other, Coordinator: self.String()})
+	require.Contains(t, in.refusals()[0], "there is a quorum", "the other master is there")
+
+	in.Behind, in.Survey = false, in.Survey[:1]
+	require.False(t, in.isStranded())
+	in.State.Policy.Kubernetes, in.State.Epoch = true, &roles.Epoch{N: 1, CAHash: "c0ffee"}
+	require.True(t, in.isStranded(), "it was about to join the other one's Kubernetes, and has nothing")
+}

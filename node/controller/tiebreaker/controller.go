@@ -1,0 +1,490 @@
+package tiebreaker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/k3s/thirdmember"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// Tiebreaker gives two masters the vote that decides which of them goes on when they lose each other: in the ledger, and
+// in their etcd. A witness keeps what the vote has promised (package witness).
+type Controller struct {
+	Ledger  Ledger
+	Secrets *member.Secrets
+	Cluster EtcdCluster
+	// Store are kept by this master where no witness does.
+	Store *VoteStore
+	// Proxy answers in the third member's name to the etcd of this node.
+	Proxy   *Proxy
+	Changed func()
+	Event   func(kind, what, reason string)
+	Log     *slog.Logger
+
+	voteNumber    int // of the vote that this node counts with
+	ledgerVote    *voteClient
+	etcdVote      *voteClient
+	retired       [][2]*voteClient // of the votes that this node counted with before; nil when the agent has just begun
+	nextPoll      time.Time        // when to ask the witness again
+	unlistedSince time.Time        // since when etcd has not listed the third member
+	lastResponse  time.Time        // when the witness answered last
+	witnessErr    error            // why it did not since
+	recreatedAt   time.Time        // when this master last had the vote begin anew
+	alone         atomic.Bool
+	behind        atomic.Bool // the other master has written alone, and this one lacks that
+}
+
+// voteClient asks what the third has promised, in the ledger or in etcd, and notes when that is lost.
+type voteClient struct {
+	*witness.Client
+	lost atomic.Bool
+}
+
+func newVoteClient(addr witness.Spec, secret []byte) *voteClient {
+	return &voteClient{Client: witness.NewClient(addr, secret)}
+}
+
+func (b *voteClient) Do(ctx context.Context, q witness.Request) (witness.Response, error) {
+	a, err := b.Client.Do(ctx, q)
+	if a.Invalid || errors.Is(err, witness.ErrNotFound) {
+		b.lost.Store(true)
+	}
+	return a, err
+}
+
+// Ledger is what of the ledger it needs; *ledger.Ledger is one.
+type Ledger interface {
+	site.Proposer
+	// SetTiebreaker has a third server vote beside two masters. 0 is for none.
+	SetTiebreaker(n int, ask func(context.Context, witness.Request) (witness.Response, error))
+	Status() ledger.Status
+}
+
+// EtcdCluster is what a master can do about the members of its etcd; *admin.Cluster is one.
+type EtcdCluster interface {
+	AddMember(ctx context.Context, peerURL string) (id uint64, err error)
+	Promote(ctx context.Context, id uint64) error
+	Remove(ctx context.Context, id uint64) error
+}
+
+const (
+	// witnessPollInterval is how often a master looks whether the witness is there while all is well, and witnessFastPollInterval while a master
+	// is away.
+	witnessPollInterval     = time.Minute
+	witnessFastPollInterval = 10 * time.Second
+	// witnessTimeout bounds a question.
+	witnessTimeout = 5 * time.Second
+	// minRecreateInterval is the least time between two votes of which each takes the place of one that was forgotten.
+	minRecreateInterval = 10 * time.Minute
+	// witnessWarningDelay is after what time people are told of a witness that does not answer.
+	witnessWarningDelay = 10 * time.Minute
+)
+
+// ReportFacts puts into this node's facts whether its etcd, or its ledger, goes on without the other master's.
+func (c *Controller) ReportFacts(f *site.Facts) {
+	f.Kubernetes.Degraded = c.alone.Load() || c.Ledger.Status().Solo
+}
+
+// IsBehind tells whether the other master's etcd goes on alone, and this one lacks what was written since.
+func (c *Controller) IsBehind() bool { return c.behind.Load() }
+
+// Close ends what the agent does for the third vote. Nobody may call Run any more. The voice goes on.
+func (c *Controller) Close() { c.Store.Close() }
+
+// Run has this master vote with the third, and on the coordinator makes the third what it has to be.
+func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+	vote := s.State.Tiebreaker
+	if !s.State.Roles[s.Self].IsMaster() {
+		c.detach()
+		c.retired = nil // the masters look after them
+		c.Close()
+		return nil, c.Proxy.Stop()
+	}
+	if !vote.IsAssigned() {
+		c.detach()
+		var err error
+		if c.dropRetired(ctx, vote) {
+			err = c.Store.Delete()
+		}
+		return nil, errors.Join(err, c.Proxy.Stop())
+	}
+	if c.voteNumber != vote.N {
+		c.detach()
+	}
+	keys, err := c.Secrets.VoteKeys(s.View)
+	if err != nil || keys.Site == "" {
+		return nil, err // the coordinator seals it to this node
+	}
+	addr, err := witness.ParsePublicSpec(vote.Witness)
+	if vote.StoreNode != "" {
+		addr, err = c.localWitness(ctx, s, vote.StoreNode, []byte(keys.Site))
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.attach(addr, keys, *vote)
+	var advanceErr error
+	if !s.LeaderSince.IsZero() {
+		advanceErr = c.advance(ctx, s, *vote)
+	}
+	if !vote.Stored {
+		return nil, advanceErr
+	}
+	c.Ledger.SetTiebreaker(vote.N, c.ledgerVote.Do)
+	settled := vote.EtcdMember != "" || !s.State.UsesEtcd()
+	if settled && c.dropRetired(ctx, vote) && vote.StoreNode != s.Self {
+		// Nobody counts any more with a vote that this master has kept before.
+		if err := c.Store.Delete(); err != nil {
+			return nil, errors.Join(advanceErr, err)
+		}
+	}
+	if vote.EtcdMember != "" {
+		etcdMember, err := strconv.ParseUint(vote.EtcdMember, 16, 64)
+		if err == nil {
+			err = c.Proxy.Ensure(etcdMember, addr, keys.DeriveSecret("etcd", vote.N))
+		}
+		if err != nil {
+			return nil, errors.Join(advanceErr, fmt.Errorf("speak for the third member of etcd: %w", err))
+		}
+	}
+	warnings, err := c.monitor(ctx, s, *vote)
+	return warnings, errors.Join(advanceErr, err)
+}
+
+// attach begins this node's part in a third vote.
+func (c *Controller) attach(addr witness.Spec, keys member.VoteKeys, vote roles.Tiebreaker) {
+	if c.retired == nil && vote.Witness != "" {
+		// The agent before this one may have ended before the witness forgot the last vote.
+		c.retired = [][2]*voteClient{newVoteClients(addr, keys, vote.N-1)}
+	}
+	if c.voteNumber == vote.N {
+		return
+	}
+	clients := newVoteClients(addr, keys, vote.N)
+	c.ledgerVote, c.etcdVote = clients[0], clients[1]
+	c.voteNumber, c.lastResponse = vote.N, time.Now()
+}
+
+// localWitness returns where the masters ask one of them for the ballots. That one answers from now on.
+func (c *Controller) localWitness(
+	ctx context.Context, s *site.Snapshot, storeNode roles.NodeID, secret []byte,
+) (witness.Spec, error) {
+	at := netip.AddrPortFrom(s.State.Addresses[storeNode], witness.EmbeddedPort)
+	if storeNode == s.Self {
+		if err := c.Store.Serve(ctx, secret, at); err != nil {
+			return witness.Spec{}, err
+		}
+	}
+	return witness.EmbeddedSpec(secret, at.String())
+}
+
+// newVoteClients returns a vote's in the ledger and in etcd.
+func newVoteClients(addr witness.Spec, keys member.VoteKeys, n int) [2]*voteClient {
+	return [2]*voteClient{newVoteClient(addr, keys.DeriveSecret("ledger", n)), newVoteClient(addr, keys.DeriveSecret("etcd", n))}
+}
+
+// detach ends this node's part in a third vote. Others may still count with that one, until there is the next: so what a
+// master has kept for it, it goes on to keep.
+func (c *Controller) detach() {
+	if c.voteNumber == 0 {
+		return
+	}
+	c.Ledger.SetTiebreaker(0, nil)
+	c.retired = append(c.retired, [2]*voteClient{c.ledgerVote, c.etcdVote})
+	c.voteNumber, c.nextPoll, c.unlistedSince, c.witnessErr = 0, time.Time{}, time.Time{}, nil
+	c.behind.Store(false)
+	if c.alone.Swap(false) {
+		c.Changed()
+	}
+}
+
+// dropRetired has the witness forget the votes before this one, once etcd and Raft have let them go. It returns false while
+// somebody may count with one of them. A witness that does not answer is asked by the other master, or by the next agent, or
+// keeps what it has: it may have been replaced because it is broken.
+func (c *Controller) dropRetired(ctx context.Context, now *roles.Tiebreaker) bool {
+	isFormer := func(n int) bool { return !now.IsAssigned() || n != now.N }
+	if now.IsAssigned() && now.PreviousMember != "" || slices.ContainsFunc(c.Ledger.Status().Tiebreakers, isFormer) {
+		return false
+	}
+	for _, f := range c.retired {
+		for _, b := range f {
+			callCtx, cancel := context.WithTimeout(ctx, witnessTimeout)
+			if err := b.Delete(callCtx); err != nil {
+				c.Log.Debug("the witness keeps a ballot that nobody needs", "error", err)
+			}
+			cancel()
+			b.Close()
+		}
+	}
+	c.retired = c.retired[:0]
+	return true
+}
+
+// advance takes the next step that the third vote lacks. Each is named in the record before the next one begins, and can
+// be taken twice.
+func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {
+	record, _, err := roles.Read[roles.Tiebreaker](s.View, roles.KeyTiebreaker)
+	if err != nil || record.Value != vote {
+		return err
+	}
+	next, allServing, etcd := &record.Value, c.allMastersServing(s), s.State.UsesEtcd()
+	// Who becomes a master beside the only one joins once there is a third vote.
+	joined := c.areServing(s, slices.DeleteFunc(s.State.Masters(), s.State.IsWaitingForTiebreaker))
+	switch {
+	case !s.State.NeedsTiebreaker():
+		etcdMember := cmp.Or(vote.EtcdMember, vote.PreviousMember, c.listedMember(s))
+		if etcdMember != "" && !allServing {
+			return nil
+		}
+		if err := c.removeMember(ctx, etcdMember); err != nil {
+			return err
+		}
+		*next = roles.Tiebreaker{N: vote.N}
+	case !vote.Stored:
+		if err := c.createVote(ctx, s, vote); err != nil {
+			return err
+		}
+		c.Ledger.SetTiebreaker(vote.N, c.ledgerVote.Do) // before anybody takes a seat beside the only master
+		next.Stored = true
+	case etcd && c.isLearner(s, vote.EtcdMember):
+		id, err := strconv.ParseUint(vote.EtcdMember, 16, 64)
+		if err == nil {
+			err = c.Cluster.Promote(ctx, id)
+		}
+		return err
+	case !joined && etcd && vote.N == 1 && vote.EtcdMember == "" && c.listedMember(s) != "":
+		// The coordinator before ended right after it had added the third member, which etcd needs now. A later vote may find
+		// the member of the one before it here, for whom it must not speak.
+		next.EtcdMember = c.listedMember(s)
+	case !joined:
+		return nil
+	case vote.PreviousMember != "":
+		if err := c.removeMember(ctx, vote.PreviousMember); err != nil {
+			return err
+		}
+		next.PreviousMember = ""
+	case etcd && vote.EtcdMember == "":
+		id, err := c.Cluster.AddMember(ctx, "https://"+thirdmember.Address)
+		if err != nil {
+			return fmt.Errorf("add the third member to etcd: %w", err)
+		}
+		next.EtcdMember = strconv.FormatUint(id, 16)
+	case !allServing:
+		return nil
+	case etcd && c.isUnlisted(s, vote.EtcdMember):
+		return c.recreate(ctx, s, vote, "etcd does not know it any more")
+	default:
+		return c.moveBeforeReboot(ctx, s, vote)
+	}
+	committed, err := site.Commit(ctx, c.Ledger, roles.KeyTiebreaker, record, decisions.Txn{})
+	if committed && (next.EtcdMember != "" || next.Stored && !etcd) {
+		c.Event("vote", "there is a third vote beside the two masters'", "kept by "+describeStore(s, vote))
+	}
+	return err
+}
+
+// errNoWitnessPass is returned when neither the ledger nor this node's configuration has the witness's pass.
+var errNoWitnessPass = errors.New("the third vote cannot be created. This master does not have the witness's pass. " +
+	"Run `muster policy set witness=LINE` with the line that `muster witness` prints")
+
+// createVote creates the ballots of a vote. It is the only request about a vote that needs the witness's pass.
+func (c *Controller) createVote(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {
+	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
+	defer cancel()
+	if vote.StoreNode != "" {
+		return errors.Join(c.ledgerVote.Create(ctx), c.etcdVote.Create(ctx))
+	}
+	spec, err := c.Secrets.WitnessSpec(s)
+	if err != nil {
+		return err
+	}
+	if roles.PublicWitnessSpec(spec) != vote.Witness { // one witness must never see the pass of another
+		return errNoWitnessPass
+	}
+	addr, err := witness.ParseSpec(spec)
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.ledgerVote.WithPass(addr).Create(ctx), c.etcdVote.WithPass(addr).Create(ctx))
+}
+
+// listedMember returns the third member that this node's etcd listed last, "" for none.
+func (c *Controller) listedMember(s *site.Snapshot) string {
+	own, _ := s.Facts(s.Self)
+	for _, e := range own.Kubernetes.Etcd {
+		if host, err := netip.ParseAddr(e.Host); err == nil && host.IsLoopback() {
+			return e.ID
+		}
+	}
+	return ""
+}
+
+// removeMember takes a third member out of etcd, "" for none.
+func (c *Controller) removeMember(ctx context.Context, etcdMember string) error {
+	if etcdMember == "" {
+		return nil
+	}
+	id, err := strconv.ParseUint(etcdMember, 16, 64)
+	if err == nil {
+		err = c.Cluster.Remove(ctx, id)
+	}
+	if err != nil {
+		return fmt.Errorf("take the third member out of etcd: %w", err)
+	}
+	return nil
+}
+
+// moveBeforeReboot has the other master keep the third vote before its keeper restarts.
+func (c *Controller) moveBeforeReboot(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {
+	lease := s.RolloutState.Leases[string(vote.StoreNode)]
+	if vote.StoreNode == "" || lease.Fence == 0 || lease.Started || lease.Kind == rollout.KindK3sRestart {
+		return nil
+	}
+	for _, id := range s.State.Masters() {
+		if id != vote.StoreNode {
+			return c.proposePlacement(ctx, s, roles.AssignTiebreaker{N: vote.N + 1, StoreNode: id})
+		}
+	}
+	return nil
+}
+
+// isLearner tells whether the third member has yet to get its vote, beside the only master.
+func (c *Controller) isLearner(s *site.Snapshot, etcdMember string) bool {
+	own, _ := s.Facts(s.Self)
+	return slices.ContainsFunc(own.Kubernetes.Etcd, func(e site.EtcdFacts) bool { return e.ID == etcdMember && e.Learner })
+}
+
+// isUnlisted tells whether this node's etcd has been without the third member for a while: the cluster went back to a
+// snapshot, or somebody removed it.
+func (c *Controller) isUnlisted(s *site.Snapshot, etcdMember string) bool {
+	own, _ := s.Facts(s.Self)
+	listed := slices.ContainsFunc(own.Kubernetes.Etcd, func(e site.EtcdFacts) bool { return e.ID == etcdMember })
+	switch {
+	case listed || len(own.Kubernetes.Etcd) == 0:
+		c.unlistedSince = time.Time{}
+	case c.unlistedSince.IsZero():
+		c.unlistedSince = time.Now()
+	}
+	return !c.unlistedSince.IsZero() && time.Since(c.unlistedSince) >= time.Minute
+}
+
+// allMastersServing tells whether all masters are there, and have all of etcd.
+func (c *Controller) allMastersServing(s *site.Snapshot) bool {
+	return c.areServing(s, s.State.Masters())
+}
+
+func (c *Controller) areServing(s *site.Snapshot, masters []roles.NodeID) bool {
+	health, etcd := s.Health(time.Now()), s.State.UsesEtcd()
+	return !slices.ContainsFunc(masters, func(id roles.NodeID) bool {
+		h := health[id]
+		return !h.Alive || etcd && (!h.EtcdServing || h.EtcdMember == "" || h.EtcdLearner)
+	})
+}
+
+// monitor asks the witness now and then who goes on alone, and says what people have to know.
+func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) (_ []string, err error) {
+	allServing := c.allMastersServing(s)
+	lost := func() bool { return c.etcdVote.lost.Load() || c.ledgerVote.lost.Load() }
+	if now := time.Now(); !lost() && (!now.Before(c.nextPoll) || (!allServing || c.alone.Load()) && c.nextPoll.Sub(now) > witnessFastPollInterval) {
+		c.poll(ctx, s)
+		c.nextPoll = time.Now().Add(witnessPollInterval)
+		if !allServing || c.alone.Load() {
+			c.nextPoll = time.Now().Add(witnessFastPollInterval)
+		}
+	}
+	if !lost() {
+		return c.warnings(s, vote), nil
+	}
+	reason := describeStore(s, vote) + " lost what it had promised"
+	if allServing && !s.LeaderSince.IsZero() {
+		err = c.recreate(ctx, s, vote, reason)
+	}
+	return []string{reason + ": there is a third vote again some time after both masters serve"}, err
+}
+
+func (c *Controller) poll(ctx context.Context, s *site.Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
+	defer cancel()
+	own, _ := strconv.ParseUint(s.Health(time.Now())[s.Self].EtcdMember, 16, 64)    // 0 for none
+	a, err := c.etcdVote.Do(ctx, witness.Request{Op: witness.OpPreVote, From: own}) // no term: it changes nothing
+	if c.witnessErr = err; err != nil {
+		return
+	}
+	c.lastResponse = time.Now()
+	c.behind.Store(a.SoloVoter != 0 && a.SoloVoter != own) // one that has yet to join etcd is nobody there
+	if alone := own != 0 && a.SoloVoter == own; c.alone.Swap(alone) != alone {
+		c.Changed()
+	}
+}
+
+// recreate makes another voter of the third, to whom nobody has promised anything. Writes pause for that, and a witness that
+// forgets all the time, or says so, must not have them pause all the time.
+func (c *Controller) recreate(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker, reason string) error {
+	if !c.recreatedAt.IsZero() && time.Since(c.recreatedAt) < minRecreateInterval {
+		return nil
+	}
+	c.recreatedAt = time.Now()
+	c.Event("vote", "the third vote begins anew", reason)
+	return c.proposePlacement(ctx, s, roles.AssignTiebreaker{N: vote.N + 1, Witness: vote.Witness, StoreNode: vote.StoreNode})
+}
+
+func (c *Controller) proposePlacement(ctx context.Context, s *site.Snapshot, next roles.AssignTiebreaker) error {
+	txn, err := site.Transaction(s.View, []roles.Decision{next})
+	if err == nil {
+		_, err = c.Ledger.Propose(ctx, txn)
+	}
+	if errors.Is(err, ledger.ErrConflict) {
+		return nil
+	}
+	return err
+}
+
+// describeStore names who keeps a third vote.
+func describeStore(s *site.Snapshot, vote roles.Tiebreaker) string {
+	if vote.StoreNode != "" {
+		return s.State.DisplayName(vote.StoreNode)
+	}
+	return "the witness at " + vote.WitnessAddress()
+}
+
+// warnings is what people have to know: of a witness that does not answer at once where a master is away, and else when that
+// lasts. Of a master that keeps the vote others say so.
+func (c *Controller) warnings(s *site.Snapshot, vote roles.Tiebreaker) []string {
+	offline, silence := "", time.Since(c.lastResponse)
+	for _, id := range s.State.Masters() {
+		if _, alive := s.LiveFacts(id); !alive && id != s.Self {
+			offline = s.State.DisplayName(id)
+		}
+	}
+	switch {
+	case c.alone.Load():
+		return nil // it needs nobody
+	case offline != "" && c.witnessErr == nil && c.behind.Load():
+		return []string{fmt.Sprintf("%s has written to Kubernetes alone, and this master lacks that: power %s on; if it never returns, `muster ledger recover` says what is left",
+			offline, offline)}
+	case vote.StoreNode != "" || c.witnessErr == nil:
+		return nil
+	case offline != "":
+		return []string{fmt.Sprintf("without %s this master needs the witness at %s, which does not answer: bring either of them back (%s)",
+			offline, vote.WitnessAddress(), c.witnessErr)}
+	case silence >= witnessWarningDelay:
+		return []string{fmt.Sprintf("the witness at %s has not answered for %s (%s): if a master is lost now, nothing can be written until one of them is back; look at the witness, or set another one by `muster policy set witness=…`",
+			vote.WitnessAddress(), silence.Truncate(time.Minute), c.witnessErr)}
+	}
+	return nil
+}

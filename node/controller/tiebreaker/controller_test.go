@@ -1,0 +1,276 @@
+package tiebreaker
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles"
+)
+
+// votingLedger is a ledger that takes any third voter.
+type votingLedger struct{ *sitetest.Ledger }
+
+func (votingLedger) SetTiebreaker(int, func(context.Context, witness.Request) (witness.Response, error)) {
+}
+
+// fakeEtcdCluster takes down what becomes of the members of etcd.
+type fakeEtcdCluster struct{ done []string }
+
+func (m *fakeEtcdCluster) AddMember(context.Context, string) (uint64, error) {
+	m.done = append(m.done, "add")
+	return 0xf, nil
+}
+
+func (m *fakeEtcdCluster) Promote(_ context.Context, id uint64) error {
+	m.done = append(m.done, "let vote")
+	return nil
+}
+
+func (m *fakeEtcdCluster) Remove(context.Context, uint64) error {
+	m.done = append(m.done, "remove")
+	return nil
+}
+
+func TestAThirdVoteComesBeforeASecondMasterJoinsTheOnlyOne(t *testing.T) {
+	b := controllertest.NewSingleNodeSite(t)
+	self, other := b.Self, roles.NodeID(sitetest.B)
+	policy := roles.DefaultPolicy()
+	policy.HA, policy.AdditionalMasters = true, 1
+	txn := decisions.Txn{}
+	for key, value := range map[string]any{
+		roles.KeyPolicy:        policy,
+		roles.KeyEpoch:         roles.Epoch{N: 1, Init: self, CAHash: strings.Repeat("c0ffee01", 8), Formed: true},
+		roles.RoleKey(self):    roles.RoleRecord{Role: roles.MasterInit},
+		roles.AddressKey(self): map[string]string{"addr": "10.1.0.1"},
+		roles.MemberKey(other): roles.MemberRecord{Member: roles.Member{ID: other, Hostname: "b"}},
+		roles.RoleKey(other):   roles.RoleRecord{Role: roles.MasterHA, RoleGeneration: 1},
+		roles.KeyTiebreaker:    roles.Tiebreaker{N: 1, StoreNode: self, Stored: true},
+	} {
+		text, err := json.Marshal(value)
+		require.NoError(t, err)
+		txn = txn.Set(key, text)
+	}
+	_, err := b.Ledger.Propose(t.Context(), txn)
+	require.NoError(t, err)
+	require.True(t, b.Snapshot().State.IsWaitingForTiebreaker(other))
+
+	etcd := &fakeEtcdCluster{}
+	tiebreaker := &Controller{
+		Ledger: votingLedger{b.Ledger}, Cluster: etcd, Changed: func() {}, Event: func(string, string, string) {},
+	}
+	for _, step := range []struct {
+		third *site.EtcdFacts
+		done  []string
+	}{
+		{nil, []string{"add"}},
+		{&site.EtcdFacts{ID: "f", Host: "127.0.0.1", Learner: true}, []string{"add", "let vote"}},
+		{&site.EtcdFacts{ID: "f", Host: "127.0.0.1"}, []string{"add", "let vote"}},
+	} {
+		b.Publish(func(f *site.Facts) {
+			f.Kubernetes.Etcd = []site.EtcdFacts{{ID: "a", Host: "10.1.0.1", Reachable: true}}
+			if step.third != nil {
+				f.Kubernetes.Etcd = append(f.Kubernetes.Etcd, *step.third)
+			}
+		})
+		s := b.Snapshot()
+		require.NoError(t, tiebreaker.advance(t.Context(), s, *s.State.Tiebreaker))
+		require.Equal(t, step.done, etcd.done)
+		require.False(t, b.Snapshot().State.IsWaitingForTiebreaker(other), "etcd itself takes no second learner")
+	}
+}
+
+func TestAWitnessThatForgetsAllTheTimeIsNotReplacedAllTheTime(t *testing.T) {
+	b := controllertest.NewSingleNodeSite(t)
+	tiebreaker := &Controller{Ledger: votingLedger{b.Ledger}, Event: func(string, string, string) {}}
+	vote := func() roles.Tiebreaker {
+		now := b.Snapshot().State.Tiebreaker
+		require.NotNil(t, now)
+		return *now
+	}
+	for _, n := range []int{1, 1, 2} {
+		if n == 2 {
+			tiebreaker.recreatedAt = tiebreaker.recreatedAt.Add(-minRecreateInterval)
+		}
+		s, before := b.Snapshot(), roles.Tiebreaker{StoreNode: b.Self}
+		if s.State.Tiebreaker != nil {
+			before = *s.State.Tiebreaker
+		}
+		require.NoError(t, tiebreaker.recreate(t.Context(), s, before, "it forgot"))
+		require.Equal(t, n, vote().N)
+	}
+}
+
+func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
+	b := controllertest.NewSingleNodeSite(t)
+	self, other := b.Self, roles.NodeID(sitetest.B)
+	witnessed := roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
+	mute, behind := errors.New("no answer"), &Controller{}
+	behind.behind.Store(true)
+	for name, c := range map[string]struct {
+		away bool // the other master
+		vote *Controller
+		kept roles.Tiebreaker
+		want string // a part of it
+	}{
+		"all is well":                           {kept: witnessed},
+		"the witness is away for a moment":      {kept: witnessed, vote: &Controller{witnessErr: mute, lastResponse: time.Now()}},
+		"the witness is away for long":          {kept: witnessed, vote: &Controller{witnessErr: mute}, want: "if a master is lost now, nothing can be written"},
+		"a master is lost":                      {kept: witnessed, away: true},
+		"a master is lost and the witness, too": {kept: witnessed, away: true, vote: &Controller{witnessErr: mute}, want: "bring either of them back"},
+		"the other master has written alone":    {kept: witnessed, away: true, vote: behind, want: "this master lacks that: power b on"},
+		"others speak of a master that keeps it": {
+			kept: roles.Tiebreaker{N: 1, StoreNode: other, Stored: true}, away: true, vote: &Controller{witnessErr: mute},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := *b.Snapshot()
+			s.State = s.State.Clone()
+			s.State.Roles = map[roles.NodeID]roles.Role{self: roles.MasterInit}
+			if c.away {
+				s.State.Members = append(s.State.Members, roles.Member{ID: other})
+				s.State.Roles[other], s.State.Names[other] = roles.MasterHA, "b"
+			}
+			vote := cmp.Or(c.vote, &Controller{})
+			msg := strings.Join(vote.warnings(&s, c.kept), " ")
+			require.Equal(t, c.want == "", msg == "", msg)
+			require.Contains(t, msg, c.want)
+		})
+	}
+}
+
+// ledgerWithTiebreakers is a ledger whose Raft counts with these third voters.
+type ledgerWithTiebreakers struct {
+	votingLedger
+	tiebreakers []int
+}
+
+func (l ledgerWithTiebreakers) Status() ledger.Status {
+	return ledger.Status{Tiebreakers: l.tiebreakers}
+}
+
+func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
+	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	defer server.Close()
+	listener, err := server.Listen(t.Context(), "127.0.0.1:0")
+	require.NoError(t, err)
+	ctx, stop := context.WithCancel(t.Context())
+	var done sync.WaitGroup
+	done.Go(func() { assert.NoError(t, server.Serve(ctx, listener)) })
+	defer done.Wait()
+	defer stop()
+	place, err := server.Spec(listener.Addr().String())
+	require.NoError(t, err)
+
+	secret := member.VoteKeys{Votes: []member.VoteKey{{Key: "the masters' own"}, {First: 2, Key: "rotated"}}}
+	ballots := newVoteClients(place, secret, 1)
+	next := &roles.Tiebreaker{N: 2, Witness: place.String(), Stored: true, PreviousMember: "f"}
+	for name, restarts := range map[string]bool{"the agent goes on": false, "the agent restarts in between": true} {
+		t.Run(name, func(t *testing.T) {
+			for _, b := range ballots {
+				require.NoError(t, b.Create(t.Context()))
+			}
+			tiebreaker := &Controller{Ledger: ledgerWithTiebreakers{}, Changed: func() {}, Log: slog.New(slog.DiscardHandler)}
+			if !restarts {
+				tiebreaker.attach(place, secret, roles.Tiebreaker{N: 1, Witness: place.String()})
+				tiebreaker.detach()
+			}
+			next := *next
+			tiebreaker.attach(place, secret, next)
+			require.False(t, tiebreaker.dropRetired(t.Context(), &next), "etcd counts with the former member")
+			next.PreviousMember, tiebreaker.Ledger = "", ledgerWithTiebreakers{tiebreakers: []int{1, 2}}
+			require.False(t, tiebreaker.dropRetired(t.Context(), &next), "Raft does")
+			for _, b := range ballots {
+				_, err := b.Do(t.Context(), witness.Request{Op: witness.OpPreVote})
+				require.NoError(t, err)
+			}
+			tiebreaker.Ledger = ledgerWithTiebreakers{tiebreakers: []int{2}}
+			require.True(t, tiebreaker.dropRetired(t.Context(), &next))
+			for _, b := range ballots {
+				_, err := b.Do(t.Context(), witness.Request{Op: witness.OpPreVote})
+				require.ErrorIs(t, err, witness.ErrNotFound)
+			}
+		})
+	}
+}
+
+// Without a witness the vote moves with each planned restart of its keeper. The keeper restarts right after that.
+func TestAMasterKeepsNoVoteWithWhichNobodyCounts(t *testing.T) {
+	b := &VoteStore{Dir: filepath.Join(t.TempDir(), "ballots"), Log: slog.New(slog.DiscardHandler)}
+	secret := []byte("the masters' own")
+	for n := range 3 {
+		// The agent before had a vote here, and ended with its machine.
+		kept, err := witness.OpenEmbedded(b.Dir, secret, b.Log)
+		require.NoError(t, err)
+		require.NoError(t, kept.Store.Create(fmt.Sprint("vote", n)))
+		require.NoError(t, kept.Close())
+		require.NoError(t, b.Serve(t.Context(), secret, netip.MustParseAddrPort("127.0.0.1:0")))
+		require.NoError(t, b.Delete())
+		require.NoDirExists(t, b.Dir)
+	}
+}
+
+func TestAMasterKeepsItsSitesVoteBesideTheWitnessOfOtherSites(t *testing.T) {
+	self, address := roles.NodeID(sitetest.A), netip.MustParseAddr("127.48.49.1")
+	others, err := net.Listen("tcp", netip.AddrPortFrom(address, witness.Port).String())
+	require.NoError(t, err)
+	defer others.Close()
+
+	tiebreaker := &Controller{Store: &VoteStore{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}}
+	defer tiebreaker.Close()
+	s := &site.Snapshot{Self: self, State: roles.State{Addresses: map[roles.NodeID]netip.Addr{self: address}}}
+	place, err := tiebreaker.localWitness(t.Context(), s, self, []byte("the masters' own"))
+	require.NoError(t, err)
+	b := newVoteClient(place, member.VoteKeys{}.DeriveSecret("etcd", 1))
+	defer b.Close()
+	require.NoError(t, b.Create(t.Context()))
+}
+
+func TestBallots_RefuseSourcesOutsideTheSite(t *testing.T) {
+	at, secret := netip.AddrPortFrom(netip.MustParseAddr("127.48.51.2"), witness.EmbeddedPort), []byte("secret")
+	var onSite atomic.Bool
+	ballots := &VoteStore{
+		Dir: t.TempDir(), Allow: func(netip.Addr) bool { return onSite.Load() }, Log: slog.New(slog.DiscardHandler),
+	}
+	require.NoError(t, ballots.Serve(t.Context(), secret, at))
+	defer ballots.Close()
+	place, err := witness.EmbeddedSpec(secret, at.String())
+	require.NoError(t, err)
+	b := newVoteClient(place, member.VoteKeys{}.DeriveSecret("etcd", 1))
+	defer b.Close()
+
+	require.Error(t, b.Create(t.Context()))
+	onSite.Store(true)
+	require.NoError(t, b.Create(t.Context()))
+}
+
+func TestThirdVote_ReportsMissingWitnessPass(t *testing.T) {
+	line := "witness1-" + strings.Repeat("a", 26) + "." + strings.Repeat("e", 26) + "@192.0.2.9:4849"
+	s := *controllertest.NewSingleNodeSite(t).Snapshot()
+	s.State.Policy.Witness = roles.PublicWitnessSpec(line)
+	tiebreaker := &Controller{Secrets: &member.Secrets{Identity: controllertest.NewIdentity(t)}}
+	vote := roles.Tiebreaker{N: 1, Witness: s.State.Policy.Witness}
+	require.ErrorIs(t, tiebreaker.createVote(t.Context(), &s, vote), errNoWitnessPass)
+}

@@ -1,0 +1,170 @@
+package tiebreaker
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/gofrs/flock"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/node/k3s/admin"
+	"github.com/muster-edge/muster/node/k3s/thirdmember"
+	"github.com/muster-edge/muster/p2p/witness"
+)
+
+// Proxy has a process of its own speak for the third member of etcd. While one machine writes alone, each write needs
+// that member. So the process goes on when the agent restarts, crashes or is upgraded.
+type Proxy struct {
+	// Dir is the run directory. A file there says for whom to speak. The process has it locked, and ends when it is gone or
+	// is another one.
+	Dir string
+	Log *slog.Logger
+
+	pid int // the last process that this agent started; 0 for none
+}
+
+const (
+	// ProxyCommand is the hidden command by which a program that has a [Proxy] becomes that process. It hands the word
+	// after it to [ServeProxy].
+	ProxyCommand = "third-member"
+
+	proxyConfigFile = "third-member.json"
+	proxyLogFile    = "third-member.log"
+	// proxyPollInterval is between two looks whether the file is still the same, and between two tries to listen: the process
+	// before may have the port for a moment.
+	proxyPollInterval = time.Second
+
+	maxProxyConfigSize = 4 << 10
+)
+
+// proxyConfig is what the process is told. It is secret.
+type proxyConfig struct {
+	Member  uint64 `json:"member"`
+	Witness string `json:"witness"`
+	Secret  []byte `json:"ballot"`
+}
+
+// Ensure has the process speak for a member. If it does, nothing happens.
+func (p *Proxy) Ensure(member uint64, addr witness.Spec, vote []byte) error {
+	p.reap()
+	want, err := json.Marshal(proxyConfig{member, addr.String(), vote})
+	if err != nil {
+		return fmt.Errorf("speak for the third member of etcd: %w", err)
+	}
+	path := filepath.Join(p.Dir, proxyConfigFile)
+	if current, err := durable.ReadFileLimit(path, maxProxyConfigSize); err == nil && bytes.Equal(current, want) && isLocked(path) {
+		return nil
+	}
+	if err = durable.WriteFile(path, want, 0o600); err == nil {
+		err = p.start(path)
+	}
+	if err != nil {
+		return fmt.Errorf("speak for the third member of etcd: %w", err)
+	}
+	p.Log.Info("a process of its own speaks for the third member of etcd", "pid", p.pid)
+	return nil
+}
+
+// Stop has nobody speak any more.
+func (p *Proxy) Stop() error {
+	p.reap()
+	if err := os.Remove(filepath.Join(p.Dir, proxyConfigFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("speak no more for the third member of etcd: %w", err)
+	}
+	return nil
+}
+
+func isLocked(path string) bool {
+	probe := flock.New(path, flock.SetFlag(os.O_RDONLY))
+	defer probe.Close()
+	free, err := probe.TryRLock()
+	return err == nil && !free
+}
+
+// start passes the file, and with it the lock, to a new process. It calls flock(2) directly because gofrs/flock hides
+// its descriptor and unlocks it on Close.
+func (p *Proxy) start(path string) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		return err
+	}
+	process, err := process.StartDetached(filepath.Join(p.Dir, proxyLogFile), file, ProxyCommand, path)
+	if err != nil {
+		return err
+	}
+	p.pid = process.Pid
+	return process.Release()
+}
+
+// reap takes note of the end of a process, which would stay a zombie.
+func (p *Proxy) reap() {
+	if p.pid == 0 {
+		return
+	}
+	if pid, err := unix.Wait4(p.pid, nil, unix.WNOHANG, nil); pid != 0 || err != nil {
+		p.pid = 0
+	}
+}
+
+// ServeProxy speaks for the third member of etcd until the file at path is another one. K3s's files are below root.
+func ServeProxy(ctx context.Context, root, path string) error {
+	file := process.InheritedFile(path)
+	defer file.Close() // and with it the lock
+	text, err := io.ReadAll(io.LimitReader(file, maxProxyConfigSize))
+	var cfg proxyConfig
+	if err != nil || json.Unmarshal(text, &cfg) != nil {
+		return fmt.Errorf("%s is started by the agent, not by hand", ProxyCommand)
+	}
+	addr, err := witness.ParseSpec(cfg.Witness)
+	if err != nil {
+		return err
+	}
+	log := process.InitDetached()
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for isSameFile(file, path) && ctx.Err() == nil {
+			_ = process.Sleep(ctx, proxyPollInterval)
+		}
+		cancel()
+	})
+	defer watching.Wait()
+	defer cancel()
+	etcd, vote := &admin.Cluster{Root: root}, witness.NewClient(addr, cfg.Secret)
+	defer etcd.Close()
+	defer vote.Close()
+	m := thirdmember.Member{ID: cfg.Member, Address: thirdmember.Address, Root: root, Ballot: vote, Etcd: etcd, Log: log}
+	for ctx.Err() == nil {
+		if err := m.Run(ctx); err != nil {
+			log.Warn("nobody speaks for the third member of etcd", "error", err)
+			_ = process.Sleep(ctx, proxyPollInterval)
+		}
+	}
+	return nil
+}
+
+// isSameFile tells whether an open file is the one at path.
+func isSameFile(file *os.File, path string) bool {
+	opened, err := file.Stat()
+	if err != nil {
+		return false
+	}
+	current, err := os.Stat(path)
+	return err == nil && os.SameFile(opened, current)
+}

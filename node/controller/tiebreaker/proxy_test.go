@@ -1,0 +1,67 @@
+package tiebreaker
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/p2p/witness"
+)
+
+// TestMain makes this program the process that speaks for the third member, where a [Proxy] starts it as one.
+func TestMain(m *testing.M) {
+	if len(os.Args) == 3 && os.Args[1] == ProxyCommand {
+		if err := ServeProxy(context.Background(), "/nowhere/", os.Args[2]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	}
+	os.Exit(m.Run())
+}
+
+func TestTheThirdMemberIsSpokenForWhileAgentsComeAndGo(t *testing.T) {
+	place, err := witness.EmbeddedSpec([]byte("secret"), "192.0.2.1:4849")
+	require.NoError(t, err)
+	dir := t.TempDir()
+	agent := func() *Proxy { return &Proxy{Dir: dir, Log: slog.New(slog.DiscardHandler)} }
+
+	first := agent()
+	require.NoError(t, first.Ensure(3, place, []byte("ballot")))
+	process := first.pid
+	require.True(t, isAlive(process))
+	require.NoError(t, first.Ensure(3, place, []byte("ballot")))
+	require.Equal(t, process, first.pid)
+	next := agent()
+	require.NoError(t, next.Ensure(3, place, []byte("ballot")))
+	require.Zero(t, next.pid, "the process of the agent before goes on")
+
+	require.NoError(t, next.Ensure(4, place, []byte("ballot")), "another third member")
+	require.True(t, isAlive(next.pid))
+	requireExits(t, process)
+
+	require.NoError(t, agent().Stop())
+	require.NoError(t, agent().Stop())
+	requireExits(t, next.pid)
+	log, err := os.ReadFile(filepath.Join(dir, proxyLogFile))
+	require.NoError(t, err)
+	require.NotContains(t, string(log), "by hand")
+}
+
+// isAlive tells whether a process does; a zombie does not.
+func isAlive(pid int) bool {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	return err == nil && !strings.Contains(string(text), ") Z ")
+}
+
+func requireExits(t *testing.T, pid int) {
+	t.Helper()
+	require.Eventually(t, func() bool { return !isAlive(pid) }, time.Minute, 20*time.Millisecond)
+}

@@ -1,0 +1,73 @@
+package tiebreaker
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"sync"
+
+	"github.com/muster-edge/muster/p2p/witness"
+)
+
+// VoteStore are those of the third vote, on a master of a site without a witness.
+type VoteStore struct {
+	Dir string
+	// Allow reports whether a source address may connect; nil allows all. Binding to the mesh address is not enough,
+	// because Linux accepts packets for it on every NIC.
+	Allow func(netip.Addr) bool
+	Log   *slog.Logger
+
+	addr   netip.AddrPort
+	secret []byte
+	stop   context.CancelFunc
+	done   sync.WaitGroup
+}
+
+// Serve answers the masters at this node's address in the mesh.
+func (s *VoteStore) Serve(ctx context.Context, secret []byte, at netip.AddrPort) error {
+	if s.addr == at && bytes.Equal(s.secret, secret) {
+		return nil
+	}
+	s.Close()
+	fail := func(err error) error { return fmt.Errorf("keep the third vote: %w", err) }
+	server, err := witness.OpenEmbedded(s.Dir, secret, s.Log)
+	if err != nil {
+		return fail(err)
+	}
+	server.Allow = s.Allow
+	listener, err := server.Listen(ctx, at.String())
+	if err != nil {
+		return fail(errors.Join(err, server.Close()))
+	}
+	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
+	s.addr, s.secret = at, secret
+	s.done.Go(func() {
+		if err := errors.Join(server.Serve(ctx, listener), server.Close()); err != nil {
+			s.Log.Error("nobody keeps the third vote", "error", err)
+		}
+	})
+	return nil
+}
+
+// Close has nobody answer any more.
+func (s *VoteStore) Close() {
+	if s.stop != nil {
+		s.stop()
+		s.done.Wait()
+	}
+	s.addr, s.stop = netip.AddrPort{}, nil
+}
+
+// Delete is Close, once nobody counts with what is kept here. A site whose machines restart each night would else leave
+// some ballots with each restart.
+func (s *VoteStore) Delete() error {
+	s.Close()
+	if err := os.RemoveAll(s.Dir); err != nil {
+		return fmt.Errorf("forget the votes that nobody counts with: %w", err)
+	}
+	return nil
+}

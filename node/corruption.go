@@ -1,0 +1,35 @@
+package node
+
+import (
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/muster-edge/muster/internal/durable"
+)
+
+// corruptionReporter is what was found damaged on this node's disk. The agent guesses nothing and overwrites nothing, leaves what
+// runs alone, and says so.
+type corruptionReporter struct {
+	log     *slog.Logger
+	event   func(kind, what, reason string)
+	changed func()
+
+	last atomic.Value // about the last one, a string; "" once it was mended
+}
+
+// report reports a damaged file, and what comes of it, once.
+func (d *corruptionReporter) report(corrupt *durable.CorruptError, consequence string) {
+	msg := corrupt.Error() + "; " + consequence
+	if d.last.Swap(msg) == msg {
+		return
+	}
+	d.log.Error("damaged file", "error", corrupt)
+	d.event("damaged", corrupt.File, corrupt.Reason)
+	d.changed()
+}
+
+// message is the sentence about the last one, "" without one.
+func (d *corruptionReporter) message() string {
+	msg, _ := d.last.Load().(string)
+	return msg
+}

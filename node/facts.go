@@ -1,0 +1,89 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/controller/network"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/k3s/release"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+// factPublisher writes this node's facts. Whoever works for the node tells its own part of them.
+type factPublisher struct {
+	factCache  *site.FactCache
+	localAddrs *network.LocalAddresses
+	self       peer.ID
+	reporters  []func(*site.Facts)
+}
+
+// publish says what this node is and how it does, when that changed.
+func (a factPublisher) publish(context.Context) ([]string, error) {
+	f := site.Facts{Conflict: a.factCache.InConflict(a.self)}
+	if err := a.localAddrs.ReportFacts(&f); err != nil {
+		return nil, fmt.Errorf("observe this node: %w", err)
+	}
+	for _, report := range a.reporters {
+		report(&f)
+	}
+	if err := a.factCache.Publish(f.Bounded()); err != nil {
+		return nil, fmt.Errorf("publish facts: %w", err)
+	}
+	if f.Conflict {
+		return []string{
+			"IdentityConflict: another live machine holds this node's key; end it, or wipe one of the two",
+		}, nil
+	}
+	reason, err := a.localAddrs.Interfaces().SelectorProblem()
+	return api.OptionalMessage(reason), err
+}
+
+// reportFacts puts into this node's facts what it is by itself, without a site.
+func (a *Agent) reportFacts(f *site.Facts) {
+	phase, c := a.phases.get(), a.opts.Config
+	f.Hostname, f.StaticRole, f.Version, f.FeatureLevel = a.enrolRequest.Hostname, staticRole(c), api.Version, FeatureLevel
+	f.JoinOnly, f.Policy = c.P2P.JoinOnly || isTokenReplaced(a.sharedHost.Load()), a.localAddrs.LocalPolicy
+	f.Phase, f.Ready, f.Reason = phase.Phase, phase.Phase == api.PhaseRunning, phase.Reason
+	kubernetes := a.distro.State()
+	f.Kubernetes = site.KubernetesFacts{
+		Version: kubernetes.Version, Serving: kubernetes.Serving, NodeReady: kubernetes.NodeReady,
+		CAHash: kubernetes.CAHash, TokenEpoch: kubernetes.TokenEpoch, Snapshot: kubernetes.Datastore.Former,
+		SharedSettings: k3s.SharedSettings(c.K3s.Args, c.K3s.EmbeddedRegistry), Stopped: !kubernetes.Running,
+		Failing: kubernetes.Failing, Corrupt: kubernetes.Datastore.Damaged != "", HasVolumes: k3s.HoldsVolumes(),
+	}
+	f.RestartRequest, _ = a.rebootRequests.Facts()
+	f.Rollout.Platform = "linux/" + runtime.GOARCH
+}
+
+func staticRole(c *config.Config) roles.Role { return roles.Role(c.P2P.Role) }
+
+// reportFacts puts into this node's facts what it is in its site.
+func (m *siteMember) reportFacts(f *site.Facts) {
+	f.RestartRequest, f.CompletedFence = m.leases.Facts(f.Ready)
+	if m.agent.bootAssessor != nil {
+		m.rollout.ReportFacts(f)
+	} else { // a rollout leaves this machine alone, and no worker may run a newer K3s than a master
+		f.Rollout.K3sMinor = release.Minor(f.Kubernetes.Version)
+	}
+	m.k3s.ReportFacts(f)
+	m.configuration.ReportFacts(f)
+	m.tiebreaker.ReportFacts(f)
+	m.backups.ReportFacts(f)
+	m.imageCache.ReportFacts(f)
+	m.imageProxy.ReportFacts(f)
+	m.usbWatcher.ReportFacts(f)
+	f.Ledger.Generation = m.ledger.Site().Generation
+	if !m.ledger.Status().HasQuorum {
+		f.Ledger.Index = m.ledger.Index()
+	}
+	if _, state, err := m.watch.Decisions(); err == nil {
+		f.Address = state.Addresses[m.self()]
+	}
+}

@@ -1,0 +1,148 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+// TestS15WhoRestartsInItsTurnKeepsItsPlace asks three masters and a worker to restart at once. Each is away for longer
+// than a dead master may be.
+func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for half a minute")
+	}
+	token := testToken(t)
+	ha := "  replace_after: 2s\n  auto: {enable: true, ha: {enable: true, master_nodes: 2}}\n"
+	restarts := make(chan *testAgent, 4)
+	var all []*testAgent
+	bootstrap := ""
+	for _, name := range []string{"n1", "n2", "n3", "n4"} {
+		a := newTestAgent(t, name, loopbackConfig(token, bootstrap, 4)+ha)
+		a.opts.Reboot = func(context.Context) error { restarts <- a; return nil }
+		a.start()
+		all = append(all, a)
+		bootstrap = all[0].bootstrap()
+	}
+	settled := func(a *testAgent) {
+		a.waitUntil("running", func() bool {
+			return a.phase().Phase == api.PhaseRunning && a.status().Members == 4 && len(a.waitingFor()) == 0
+		})
+	}
+	for _, a := range all {
+		settled(a)
+	}
+
+	before := summarizeNodes(t, all[0])
+
+	for _, a := range all {
+		asked, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+		require.NoError(t, err)
+		require.True(t, asked.Requested)
+	}
+	var order []*testAgent
+	for range all {
+		a := <-restarts
+		require.NotContains(t, order, a)
+		require.False(t, a.member.Load().ledger.IsLeader(), "S22: a coordinator hands over before it restarts")
+		order = append(order, a)
+		a.stop()
+		if len(order) == 1 {
+			slowReboot(t, a, all)
+		}
+		require.Empty(t, restarts)
+		require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.RequestFile)),
+			"the run directory ends with the boot")
+		a.start()
+	}
+	for _, a := range all {
+		settled(a)
+	}
+	require.Empty(t, restarts)
+	require.Equal(t, before, summarizeNodes(t, all[0]))
+
+	// One that goes without asking is replaced.
+	i := slices.IndexFunc(all, func(a *testAgent) bool { return a.status().Role.IsMaster() })
+	lost, other := all[i], all[(i+1)%len(all)]
+	lost.stop()
+	other.waitUntil("the lost master's place is taken", func() bool {
+		return summarizeNodes(t, other)[lost.identity.ID().String()].role == roles.Worker
+	})
+}
+
+// slowReboot is a machine that takes its time, while the others wait for it.
+func slowReboot(t *testing.T, a *testAgent, all []*testAgent) {
+	waits := fmt.Sprintf("this node restarts in its turn: %[1]s restarts and is not back; if it never will be, `muster node remove %[1]s --yes` lets the others go on", a.enrolRequest.Hostname)
+	for _, other := range all {
+		if other == a {
+			continue
+		}
+		other.waitUntil("it waits for who is away", func() bool {
+			now, _ := other.member.Load().watch.Snapshot()
+			return slices.Contains(other.waitingFor(), waits) &&
+				now.Health(time.Now())[site.NodeID(a.identity.ID())].DeadFor > 5*time.Second
+		})
+	}
+}
+
+func TestAMachineWithoutASiteAsksNobody(t *testing.T) {
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 2))
+	a.start()
+	a.waitUntil("it looks for others", func() bool { return a.phase().Phase == api.PhaseSearching })
+	asked, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	require.NoError(t, err)
+	require.False(t, asked.Requested)
+	require.NoFileExists(t, filepath.Join(a.opts.RunDir, restart.RequestFile))
+}
+
+func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
+	told := make(chan struct{}, 1)
+	a.opts.Reboot = func(context.Context) error { told <- struct{}{}; return nil }
+	a.start()
+	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning && len(a.waitingFor()) == 0 })
+
+	_, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	require.NoError(t, err)
+	<-told
+	_, err = api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{Cancel: true})
+	var exit *api.ExitError
+	require.ErrorAs(t, err, &exit)
+	require.Equal(t, api.ExitRefused, exit.Code)
+	a.waitUntil("it says so", func() bool { return slices.Contains(a.waitingFor(), "this machine restarts now") })
+}
+
+// What is ill after a restart counts as away already, and must not wait for itself.
+func TestANodeThatIsBackAndNotWellRestartsWithoutATurn(t *testing.T) {
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
+	a.opts.Slots = trialSlots{} // on trial, and judged for longer than this test lasts
+	told := make(chan struct{}, 1)
+	a.opts.Reboot = func(context.Context) error { told <- struct{}{}; return nil }
+	running := func() bool { return a.phase().Phase == api.PhaseRunning }
+	a.start()
+	a.waitUntil("running", running)
+	asked, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	require.NoError(t, err)
+	require.True(t, asked.Requested)
+	<-told
+	a.stop()
+	require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.RequestFile)))
+
+	a.start()
+	a.waitUntil("running", running)
+	asked, err = api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	require.NoError(t, err)
+	require.False(t, asked.Requested)
+	require.Contains(t, asked.Reason, "not well yet")
+}

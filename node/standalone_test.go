@@ -1,0 +1,46 @@
+package node
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/node/controller/network"
+)
+
+func TestField15AMachineMakesItsOwnTokenOnce(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "state")
+	first, err := loadOrCreateStandaloneToken(dir)
+	require.NoError(t, err)
+	again, err := loadOrCreateStandaloneToken(dir)
+	require.NoError(t, err)
+	require.Equal(t, first.Encode(), again.Encode())
+	info, err := os.Stat(filepath.Join(dir, standaloneTokenFile))
+	require.NoError(t, err)
+	require.Equal(t, os.FileMode(0o600), info.Mode())
+
+	// Half a token, of a disk that was full.
+	require.NoError(t, os.WriteFile(filepath.Join(dir, standaloneTokenFile), []byte("muster1-"), 0o600))
+	_, err = loadOrCreateStandaloneToken(dir)
+	require.Error(t, err)
+}
+
+func TestField15AMemberThatLostItsTokenIsNoClusterByItself(t *testing.T) {
+	dir := t.TempDir()
+	_, err := loadOrCreateStandaloneToken(dir)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, network.IDFile), []byte("kairos"), 0o600))
+	_, err = loadOrCreateStandaloneToken(dir)
+	require.NoError(t, err, "it is its own site's")
+
+	require.NoError(t, removeStandaloneToken(dir, "home")) // it got a network's
+	require.NoError(t, removeStandaloneToken(dir, "home"))
+	id, err := os.ReadFile(filepath.Join(dir, network.IDFile))
+	require.NoError(t, err)
+	require.Equal(t, "home", string(id))
+	_, err = loadOrCreateStandaloneToken(dir)
+	require.ErrorContains(t, err, "its configuration has no p2p.network_token any more")
+	require.NoFileExists(t, filepath.Join(dir, standaloneTokenFile))
+}

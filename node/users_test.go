@@ -1,0 +1,89 @@
+package node
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestAnOperatorIsLetInAsksAndIsTakenOut(t *testing.T) {
+	a := startSingleNode(t)
+	root, ctx := a.client(), t.Context()
+	defer root.Close()
+	laptop := remote.Config{Dir: t.TempDir()}
+	key, err := laptop.Key()
+	require.NoError(t, err)
+	let := func(right roles.AccessLevel) {
+		asked := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: right, Hours: 24}
+		a.waitUntil("operators are let in", func() bool { // as soon as every node is known to know them
+			var operator api.User
+			operator, err = api.Call(ctx, root, api.AddUser, asked)
+			return err == nil && operator.AddedBy == "box"
+		})
+	}
+	let(roles.LevelViewer)
+	all, err := api.Call(ctx, root, api.GetUsers, nil)
+	require.NoError(t, err)
+	require.Len(t, all, 1)
+	require.WithinDuration(t, time.Now().Add(24*time.Hour), all[0].Expires, 2*time.Hour)
+
+	site, err := api.Call(ctx, root, api.GetSite, nil)
+	require.NoError(t, err)
+	require.Equal(t, "kairos", site.Name, "nobody gave it another network_id")
+	require.Len(t, site.Members, 1)
+	require.True(t, site.Members[0].Master)
+	require.Len(t, site.Members[0].Addresses, 1)
+	site.Name = "berlin"
+	require.NoError(t, laptop.SaveSite(site))
+
+	way := laptop.Connection("berlin", "")
+	defer func() { require.NoError(t, way.Close()) }()
+	c := way.Client()
+	defer c.Close()
+	me, err := api.Call(ctx, c, api.GetMe, nil)
+	require.NoError(t, err)
+	require.Equal(t, api.Me{Name: "anna", Role: roles.LevelViewer}, me)
+	status, err := api.Call(ctx, c, api.GetStatus, nil)
+	require.NoError(t, err)
+	require.Equal(t, "box", status.Hostname)
+	_, err = api.Call(ctx, c, api.GetToken, nil)
+	requireExit(t, api.ExitRefused, err)
+	requireExit(t, api.ExitRefused, setDNS(c, "x.example", []string{"192.0.2.1"}))
+
+	// What it may is judged for each request.
+	let(roles.LevelOperator)
+	a.waitUntil("the role counts", func() bool { return setDNS(c, "x.example", []string{"192.0.2.1"}) == nil })
+	let(roles.LevelAdmin)
+	a.waitUntil("the role counts", func() bool { _, err = api.Call(ctx, c, api.GetToken, nil); return err == nil })
+	_, err = api.Call(ctx, c, api.GetKubeconfig, nil)
+	requireExit(t, api.ExitRefused, err)
+
+	require.NoError(t, do(root, api.RemoveUser, key.ID().String()))
+	a.waitUntil("it is out", func() bool {
+		_, err = api.Call(ctx, c, api.GetStatus, nil)
+		return err != nil && len(a.host.RevokedUsers()) == 0
+	})
+	_, err = api.Call(ctx, c, api.GetStatus, nil)
+	requireExit(t, api.ExitRefused, err)
+	require.ErrorContains(t, err, "site berlin: it does not know the key")
+
+	log, err := api.Call(ctx, root, api.GetAudit, nil)
+	require.NoError(t, err)
+	var lines []string
+	for _, e := range log {
+		lines = append(lines, strings.Join([]string{e.User, string(e.Role), e.Route, e.Target, e.Outcome}, ","))
+	}
+	for _, line := range []string{
+		"root,admin,POST /v1/operators,anna viewer,done", "anna,viewer,GET /v1/status,,done",
+		"anna,viewer,GET /v1/token,,refused", "anna,operator,PUT /v1/dns/{name},x.example,done",
+		"anna,admin,GET /v1/kubeconfig,,refused", "root,admin,DELETE /v1/operators/{id}," + key.ID().String() + ",done",
+	} {
+		require.Contains(t, lines, line)
+	}
+}
