@@ -54,9 +54,9 @@ func (a *Agent) reportFacts(f *site.Facts) {
 	kubernetes := a.distro.State()
 	f.Kubernetes = site.KubernetesFacts{
 		Version: kubernetes.Version, Serving: kubernetes.Serving, NodeReady: kubernetes.NodeReady,
-		CAHash: kubernetes.CAHash, TokenEpoch: kubernetes.TokenEpoch, Snapshot: kubernetes.Datastore.Former,
+		CAHash: kubernetes.CAHash, TokenEpoch: kubernetes.TokenEpoch, Snapshot: kubernetes.Datastore.RollbackSnapshot,
 		SharedSettings: k3s.SharedSettings(c.K3s.Args, c.K3s.EmbeddedRegistry), Stopped: !kubernetes.Running,
-		Failing: kubernetes.Failing, Corrupt: kubernetes.Datastore.Damaged != "", HasVolumes: k3s.HoldsVolumes(),
+		Failing: kubernetes.CrashLooping, Corrupt: kubernetes.Datastore.Corruption != "", HasVolumes: k3s.HasVolumes(),
 	}
 	f.RestartRequest, _ = a.rebootRequests.Facts()
 	f.Rollout.Platform = "linux/" + runtime.GOARCH

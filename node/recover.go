@@ -96,9 +96,9 @@ func (m *siteMember) planRecovery(
 	m.connectAll(ctx)
 	in := recovery.Input{
 		Self: a.identity.ID(), Status: m.ledger.Status(), Survey: m.ledger.Survey(ctx), LoseNewer: req.LoseNewer,
-		Own: m.ledger.View(), Serving: a.cluster.Serves(ctx), EtcdVoters: site.CountEtcdVoters(m.k3s.Data.Etcd()),
-		KnownCA: k3s.KnownCAHash(), HasDatastore: k3s.HoldsDatastore(),
-		DatastoreCorrupt: a.distro.State().Datastore.Damaged != "", Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
+		Own: m.ledger.View(), Serving: a.cluster.IsServing(ctx), EtcdVoters: site.CountEtcdVoters(m.k3s.Data.Etcd()),
+		KnownCA: k3s.KnownCAHash(), HasDatastore: k3s.HasDatastore(),
+		DatastoreCorrupt: a.distro.State().Datastore.Corruption != "", Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
 		Backup: backup, Behind: m.tiebreaker.IsBehind(), LastInSync: kubernetes.EtcdLastInSync(a.opts.StateDir),
 	}
 	for _, f := range a.facts.All() {

@@ -65,7 +65,7 @@ func teardown(ctx context.Context, runDir string, wipe bool, log *slog.Logger) (
 	if err != nil {
 		return "", err
 	}
-	ran := !foreign && k3s.EverRan(runDir)
+	ran := !foreign && k3s.HasEverRun(runDir)
 	if wipe && ran {
 		if backupDir, err = distro.Wipe(ctx, false); err != nil {
 			return backupDir, err
@@ -75,7 +75,7 @@ func teardown(ctx context.Context, runDir string, wipe bool, log *slog.Logger) (
 		return backupDir, err
 	}
 	if ran {
-		err = distro.Vacate(ctx)
+		err = distro.Teardown(ctx)
 	}
 	err = errors.Join(err, vpn.Resolver{}.Restore(ctx), config.InstallCACerts(nil, false))
 	if err == nil {

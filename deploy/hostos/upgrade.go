@@ -19,10 +19,10 @@ func (n NodeVersion) CheckK3sUpgrade(version string, others []NodeVersion) strin
 	maxSkew := 0
 	if n.Master {
 		maxSkew = 1
-		if release.Older(version, n.K3s) {
+		if release.IsOlder(version, n.K3s) {
 			return fmt.Sprintf("this master runs K3s %s, and %s may not read its data", n.K3s, version)
 		}
-		if reason := release.Hurdle(n.K3s, version); reason != "" {
+		if reason := release.CheckVersionSkew(n.K3s, version); reason != "" {
 			return reason
 		}
 	}

@@ -194,7 +194,7 @@ func (c *conformance) checkFreshCluster() {
 		// This object shows that the search works.
 		_, err := c.kubectlOn(serverNode, "create", "configmap", "by-a-user", "--from-literal=key=value")
 		require.NoError(c.t, err)
-		objects, err := c.adminClient(serverNode).Made(c.t.Context())
+		objects, err := c.adminClient(serverNode).UserResources(c.t.Context())
 		require.NoError(c.t, err)
 		require.Equal(c.t, []string{"ConfigMap default/by-a-user"}, objects)
 	})
@@ -355,7 +355,7 @@ func (c *conformance) checkKnownGaps(server *k3sProcess) {
 		return nil
 	})
 	c.knownGap("ProgramsAreUnpackedIntoTheDataDirectory", "cmd/k3s/main.go", func(c *conformance) error {
-		if _, err := os.Lstat(c.hostPath(serverNode, upstream.ProgramsDir+"/current")); err != nil {
+		if _, err := os.Lstat(c.hostPath(serverNode, upstream.BinariesDir+"/current")); err != nil {
 			return fmt.Errorf("%w: %w", errAbsent, err)
 		}
 		return nil

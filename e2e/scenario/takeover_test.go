@@ -63,7 +63,7 @@ func simulateTakeover(dir string) error {
 		if err == nil {
 			err = os.Mkdir(current, 0o755)
 		}
-		for _, path := range k3s.Belongings() {
+		for _, path := range k3s.ClusterData() {
 			kept, ok := strings.CutPrefix(path, prefix)
 			if !ok {
 				continue

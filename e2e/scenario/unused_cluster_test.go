@@ -32,15 +32,15 @@ func TestLongSiteMerge_TellsK3sFromUsers(t *testing.T) {
 	cluster := s.adminClient("n1")
 
 	t.Run("a new cluster is unused", func(t *testing.T) {
-		resources, err := cluster.Made(t.Context())
+		resources, err := cluster.UserResources(t.Context())
 		require.NoError(t, err)
 		require.Empty(t, resources)
-		privileged, err := cluster.Almighty(t.Context())
+		privileged, err := cluster.ClusterAdminBindings(t.Context())
 		require.NoError(t, err)
 		require.Empty(t, privileged)
 	})
 
-	require.NoError(t, cluster.CloseAPI(t.Context(), true))
+	require.NoError(t, cluster.SetWriteFreeze(t.Context(), true))
 	s.eventually(shortTimeout, "the API refuses users", func() error {
 		_, err := s.kubectlOn("n1", "create", "configmap", "mine", "--dry-run=server")
 		if err == nil {
@@ -84,7 +84,7 @@ func (s *testSite) adminClient(master string) *admin.Cluster {
 		}
 	})
 	cluster := &admin.Cluster{Root: s.t.TempDir()}
-	path := k3s.Kubeconfig(k3s.Server)
+	path := k3s.KubeconfigPath(k3s.Server)
 	kubeconfig := strings.ReplaceAll(s.run(master, "cat", path), "127.0.0.1:6443", listener.Addr().String())
 	require.NoError(s.t, os.MkdirAll(filepath.Dir(cluster.Root+path), 0o700))
 	require.NoError(s.t, os.WriteFile(cluster.Root+path, []byte(kubeconfig), 0o600))

@@ -31,7 +31,7 @@ func founderSpec() k3s.Spec {
 
 func workerSpec() k3s.Spec {
 	return k3s.Spec{
-		Role: k3s.Agent, Join: "https://10.1.0.1:6443", CAHash: strings.Repeat("ab", 32), AgentToken: agentToken,
+		Role: k3s.Agent, ServerURL: "https://10.1.0.1:6443", CAHash: strings.Repeat("ab", 32), AgentToken: agentToken,
 		NodeName: "n1",
 	}
 }
@@ -120,9 +120,9 @@ func TestK3sUnderSystemd(t *testing.T) {
 	// live on.
 	changed := spec
 	changed.Args = []string{"--disable servicelb"}
-	require.NotEmpty(t, c.runDriver("apply", &changed).Outdated)
+	require.NotEmpty(t, c.runDriver("apply", &changed).RestartReason)
 	require.Len(t, c.starts(), 1)
-	changed.MayStop = true
+	changed.AllowRestart = true
 	c.runDriver("apply", &changed)
 	renewed := c.waitStarts(2)
 	require.Equal(t, []string{"server", "--disable", "servicelb"}, renewed.Args)

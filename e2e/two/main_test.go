@@ -40,9 +40,9 @@ func TestMain(m *testing.M) {
 		id, err := strconv.ParseUint(os.Args[3], 16, 64)
 		etcd := &admin.Cluster{Root: os.Args[2]}
 		if err == nil && os.Args[1] == cmdPromote {
-			err = etcd.Promote(context.Background(), id)
+			err = etcd.PromoteMember(context.Background(), id)
 		} else if err == nil {
-			err = etcd.Remove(context.Background(), id)
+			err = etcd.RemoveMember(context.Background(), id)
 		}
 		exit(err)
 	case os.Getenv(envInNamespace) == "" && os.Geteuid() == 0:
@@ -79,7 +79,7 @@ func runProxy(root, member, at, secret string) error {
 		return err
 	}
 	m := &thirdmember.Member{
-		ID: id, Address: thirdmember.Address, Root: root, Ballot: witness.NewClient(addr, []byte(secret)), Etcd: &admin.Cluster{Root: root},
+		ID: id, Address: thirdmember.Address, Root: root, Witness: witness.NewClient(addr, []byte(secret)), Etcd: &admin.Cluster{Root: root},
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 	return m.Run(ctx)

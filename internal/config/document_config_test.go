@@ -85,7 +85,7 @@ func Document(w io.Writer) error {
 		writeRest(&out, b.Name)
 	}
 	const reason = " may not have these, because the site sets them or depends on them."
-	reserved(flags.Reserved, flags.Dashes).write(&out, "Reserved flags of K3s", "`k3s.args` and `k3s-agent.args`"+reason)
+	reserved(flags.Reserved, flags.WithDashes).write(&out, "Reserved flags of K3s", "`k3s.args` and `k3s-agent.args`"+reason)
 	same := func(name string) string { return name }
 	reserved(flags.ReservedEnv, same).write(&out, "Reserved variables of K3s", "`k3s.env` and `k3s-agent.env`"+reason)
 	_, err := io.WriteString(w, out.String())

@@ -36,7 +36,7 @@ func TestDocumentNamesEveryKey(t *testing.T) {
 		require.Contains(t, out.String(), "\n### `"+f.Key+"`\n")
 	}
 	for name := range flags.Reserved {
-		require.Contains(t, out.String(), "`"+flags.Dashes(name)+"`")
+		require.Contains(t, out.String(), "`"+flags.WithDashes(name)+"`")
 	}
 }
 

@@ -121,8 +121,8 @@ func rejectSharedFlagChange(f Field, before, after *Config) string {
 		return ""
 	}
 	shared := func(c *Config) map[string]string {
-		words, _ := flags.Words(c.K3s.Args) // refused already
-		parsedFlags, _ := flags.Read(words)
+		words, _ := flags.SplitArgs(c.K3s.Args) // refused already
+		parsedFlags, _ := flags.Parse(words)
 		return flags.Shared(parsedFlags, c.K3s.EmbeddedRegistry)
 	}
 	was, is := shared(before), shared(after)
@@ -133,12 +133,12 @@ func rejectSharedFlagChange(f Field, before, after *Config) string {
 	for _, name := range slices.Compact(names) {
 		switch {
 		case slices.Contains(clusterNetworkFlags, name):
-			return flags.Dashes(name) + " is what the cluster was initialised with: leave it as it was"
+			return flags.WithDashes(name) + " is what the cluster was initialised with: leave it as it was"
 		case after.P2P.Masters() > 1 && name == "servicelb":
 			return "K3s wants --disable=servicelb on all masters or on none, and they change one after another: " +
 				"leave it as it was"
 		case after.P2P.Masters() > 1:
-			return "K3s wants " + flags.Dashes(name) + " alike on all masters, and they change one after another: " +
+			return "K3s wants " + flags.WithDashes(name) + " alike on all masters, and they change one after another: " +
 				"leave it as it was"
 		}
 	}

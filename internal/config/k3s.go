@@ -29,11 +29,11 @@ func (r rules) checkK3sArgs(key, command string, args []string) {
 		r.Errorf(at, key, "begins a flag with a long dash, as word processors make it: type two hyphens")
 		return
 	}
-	words, err := flags.Words(args)
+	words, err := flags.SplitArgs(args)
 	if err != nil {
 		return // refused already
 	}
-	parsedFlags, stray := flags.Read(words)
+	parsedFlags, stray := flags.Parse(words)
 	if len(words) > 0 && (words[0] == flags.Server || words[0] == flags.Agent) { // k3OS wanted it there
 		r.Warnf(at, key, "begins with a command of K3s's, and K3s reads no flag behind it: leave the word %s out", words[0])
 	} else if stray {
@@ -42,7 +42,7 @@ func (r rules) checkK3sArgs(key, command string, args []string) {
 	}
 	for _, flag := range parsedFlags {
 		if !slices.Contains(flags.Names(command), flag.Name) {
-			r.Warnf(at, key, "%s: %s", tree.SafeKey(flags.Dashes(flag.Name)), describeUnknownFlag(command, flag.Name))
+			r.Warnf(at, key, "%s: %s", tree.SafeKey(flags.WithDashes(flag.Name)), describeUnknownFlag(command, flag.Name))
 		}
 	}
 	r.checkFlagValues(at, key, parsedFlags)
@@ -58,7 +58,7 @@ func describeUnknownFlag(command, name string) string {
 		suggestion, ok = "disable", true
 	}
 	if ok {
-		return "K3s has no such flag; did you mean " + flags.Dashes(suggestion) + "?"
+		return "K3s has no such flag; did you mean " + flags.WithDashes(suggestion) + "?"
 	}
 	return "K3s " + flags.Version + " has no such flag"
 }
@@ -81,9 +81,9 @@ func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) 
 		switch { // K3s ends at each start where these and the node's address differ in their families
 		case strings.Contains(value, ","):
 			r.Errorf(at, key, "%s must be one network: Kubernetes knows a node by one address; name the IPv4 one alone",
-				flags.Dashes(flag))
+				flags.WithDashes(flag))
 		case err == nil && network.Addr().Is6() && c.P2P.VPN.Use && meshed:
-			r.Errorf(at, key, "%s must be an IPv4 network: nodes have IPv4 addresses on the mesh", flags.Dashes(flag))
+			r.Errorf(at, key, "%s must be an IPv4 network: nodes have IPv4 addresses on the mesh", flags.WithDashes(flag))
 		}
 	}
 	for _, label := range nodeLabels(parsedFlags) {
@@ -94,7 +94,7 @@ func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) 
 	for _, flag := range parsedFlags {
 		if file := referencedFile(flag); file != "" && !r.mayExist(file) {
 			r.Warnf(at, key, "%s names %s, which this configuration does not write: K3s ends on a machine that does not have it",
-				flags.Dashes(flag.Name), file)
+				flags.WithDashes(flag.Name), file)
 		}
 	}
 }
@@ -253,7 +253,7 @@ func (r rules) warnIgnoredRegistryKeys(at Origin, key string, text []byte) {
 
 // checkK3sConfigFile judges flags in K3s's config.yaml. Servers pass over those that they do not have, and agents end (k3s#6565).
 func (r rules) checkK3sConfigFile(at Origin, key string, text []byte) {
-	parsedFlags, err := flags.ReadFile(text)
+	parsedFlags, err := flags.ParseFile(text)
 	if err != nil {
 		line, _ := tree.ExplainError(err)
 		r.WarnSeveref(at, key, "K3s ends with it: line %d is not YAML that names flags and their values", line)

@@ -20,14 +20,14 @@ func checkArg(arg string) string {
 	if err != nil {
 		return err.Error()
 	}
-	parsedFlags, _ := flags.Read(words)
+	parsedFlags, _ := flags.Parse(words)
 	for _, flag := range parsedFlags {
 		if reason, reserved := flags.Reserved[flag.Name]; reserved {
-			return fmt.Sprintf("%s is reserved, leave it out: %s", flags.Dashes(flag.Name), reason)
+			return fmt.Sprintf("%s is reserved, leave it out: %s", flags.WithDashes(flag.Name), reason)
 		}
 		if networkFlags[flag.Name] && flag.Value != "" {
 			if problem := checkCIDR(flag.Value); problem != "" {
-				return flags.Dashes(flag.Name) + " " + problem
+				return flags.WithDashes(flag.Name) + " " + problem
 			}
 		}
 	}

@@ -146,11 +146,11 @@ func (c *Config) describeKubernetes() string {
 		nodes string
 		args  Args
 	}{{"masters", c.K3s.Args}, {"workers", c.K3sAgent.Args}} {
-		words, _ := flags.Words(of.args) // else it was refused
-		parsedFlags, _ := flags.Read(words)
+		words, _ := flags.SplitArgs(of.args) // else it was refused
+		parsedFlags, _ := flags.Parse(words)
 		var names []string // values may be secret
 		for _, flag := range parsedFlags {
-			if name := tree.SafeKey(flags.Dashes(flag.Name)); !slices.Contains(names, name) {
+			if name := tree.SafeKey(flags.WithDashes(flag.Name)); !slices.Contains(names, name) {
 				names = append(names, name)
 			}
 		}

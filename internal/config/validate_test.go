@@ -227,7 +227,7 @@ func TestEveryReservedFlagAndVariableIsRefusedByName(t *testing.T) {
 				input := fmt.Sprintf("#cloud-config\n%s:\n  args: [\"%s\"]\n", block, fmt.Sprintf(form, name))
 				_, _, err := Parse("c", []byte(input), nil)
 				require.EqualError(t, err, fmt.Sprintf("c:3:10: %s.args[0]: %s is reserved, leave it out: %s",
-					block, flags.Dashes(name), reason), input)
+					block, flags.WithDashes(name), reason), input)
 			}
 		}
 		for name, reason := range flags.ReservedEnv {

@@ -74,8 +74,8 @@ func removePrivateArgs(args *tree.Node) bool {
 	for _, item := range itemsOf(args) {
 		texts = append(texts, item.Text)
 	}
-	words, err := flags.Words(texts)
-	parsedFlags, stray := flags.Read(words)
+	words, err := flags.SplitArgs(texts)
+	parsedFlags, stray := flags.Parse(words)
 	public := slices.DeleteFunc(slices.Clone(parsedFlags), func(f flags.Flag) bool { return !isPublicFlag(f.Name) })
 	understood := args.Kind == tree.List && err == nil && !stray
 	if understood && len(public) == len(parsedFlags) {
@@ -83,7 +83,7 @@ func removePrivateArgs(args *tree.Node) bool {
 	}
 	*args = tree.Node{Kind: tree.List}
 	for _, flag := range public {
-		arg := flags.Dashes(flag.Name) + "=" + quoteWord(flag.Value)
+		arg := flags.WithDashes(flag.Name) + "=" + quoteWord(flag.Value)
 		args.Items = append(args.Items, &tree.Node{Kind: tree.Scalar, Tag: "!!str", Text: arg})
 	}
 	return true

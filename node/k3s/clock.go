@@ -11,35 +11,35 @@ import (
 	"github.com/muster-edge/muster/internal/fetch"
 )
 
-// clockOff says by how much this machine's clock is off, which makes certificates and tokens invalid. Rounded, it stays
+// describeClockSkew says by how much this machine's clock is off, which makes certificates and tokens invalid. Rounded, it stays
 // the same sentence.
-func clockOff(ahead time.Duration) string {
-	switch off := ahead.Round(time.Minute); {
-	case off > 0:
-		return fmt.Sprintf("this machine's clock is %s ahead of a master's: a time server has to set both", off)
-	case off < 0:
-		return fmt.Sprintf("this machine's clock is %s behind a master's: a time server has to set both", -off)
+func describeClockSkew(ahead time.Duration) string {
+	switch skew := ahead.Round(time.Minute); {
+	case skew > 0:
+		return fmt.Sprintf("this machine's clock is %s ahead of a master's: a time server has to set both", skew)
+	case skew < 0:
+		return fmt.Sprintf("this machine's clock is %s behind a master's: a time server has to set both", -skew)
 	}
 	return ""
 }
 
-// dates finds out whether the clock keeps a node from joining. A board without a clock begins at the date of its image,
+// clockCheck finds out whether the clock keeps a node from joining. A board without a clock begins at the date of its image,
 // before the cluster was made. K3s then refuses the server, tries again for ever, and says so in its log alone.
-type dates struct {
-	asked time.Time // or when the wait began
-	said  string
+type clockCheck struct {
+	lastCheck time.Time // or when the wait began
+	result    string
 }
 
-// datesPause is longer than K3s takes to get its certificates. Each question leaves a line in the server's log.
-const datesPause = 30 * time.Second
+// clockCheckInterval is longer than K3s takes to get its certificates. Each question leaves a line in the server's log.
+const clockCheckInterval = 30 * time.Second
 
-// look says that this machine's clock lies outside of the dates of the server's certificate, or returns "".
-func (d *dates) look(ctx context.Context, server string, now time.Time) string {
-	if d.asked.IsZero() {
-		d.asked = now
+// check says that this machine's clock lies outside of the dates of the server's certificate, or returns "".
+func (c *clockCheck) check(ctx context.Context, server string, now time.Time) string {
+	if c.lastCheck.IsZero() {
+		c.lastCheck = now
 	}
-	if server == "" || now.Sub(d.asked) < datesPause {
-		return d.said
+	if server == "" || now.Sub(c.lastCheck) < clockCheckInterval {
+		return c.result
 	}
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
@@ -49,6 +49,6 @@ func (d *dates) look(ctx context.Context, server string, now time.Time) string {
 	if err == nil {
 		_ = conn.Close() // nothing was sent
 	}
-	d.asked, d.said = now, fetch.DescribeClockSkew(err)
-	return d.said
+	c.lastCheck, c.result = now, fetch.DescribeClockSkew(err)
+	return c.result
 }

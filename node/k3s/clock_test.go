@@ -20,9 +20,9 @@ func TestANodeWhoseClockIsBeforeItsCertificatesSaysSo(t *testing.T) {
 	server := fetchtest.NewServer(t, 2200)
 	for _, role := range []Role{Server, Agent} {
 		m := newMachine(t)
-		m.write(Kubeconfig(role), string(kubeapitest.Kubeconfig(t, server, testServerToken)))
+		m.write(KubeconfigPath(role), string(kubeapitest.Kubeconfig(t, server, testServerToken)))
 		o := &observer{root: m.root, timeout: observeTimeout}
-		require.Equal(t, State{Waiting: tooEarly}, o.look(t.Context(), role, "muster-2"), role)
+		require.Equal(t, State{Waiting: tooEarly}, o.observe(t.Context(), role, "muster-2"), role)
 		o.close()
 	}
 }
@@ -33,23 +33,23 @@ func TestANodeThatCannotJoinForItsClockSaysSo(t *testing.T) {
 	w := &watcher{root: systemd.root, units: units}
 	o := &observer{root: w.root, timeout: observeTimeout}
 	waits := func(server *httptest.Server, after time.Duration) string {
-		o.dates.asked = o.dates.asked.Add(-after)
-		now, _ := w.look(t.Context(), o, Spec{Role: Agent, NodeName: "muster-2", Join: server.URL}, ends{})
+		o.clock.lastCheck = o.clock.lastCheck.Add(-after)
+		now, _ := w.observe(t.Context(), o, Spec{Role: Agent, NodeName: "muster-2", ServerURL: server.URL}, crashLoop{})
 		return now.Waiting
 	}
 	ahead := fetchtest.NewServer(t, 2200)
-	require.Equal(t, noCertificates, waits(ahead, 0), "a node that joins in time asks nobody")
-	require.Equal(t, tooEarly, waits(ahead, datesPause))
+	require.Equal(t, waitingForCertificates, waits(ahead, 0), "a node that joins in time asks nobody")
+	require.Equal(t, tooEarly, waits(ahead, clockCheckInterval))
 
 	right := httptest.NewTLSServer(http.NotFoundHandler())
 	defer right.Close()
 	require.Equal(t, tooEarly, waits(right, 0), "it does not ask at each look")
-	require.Equal(t, noCertificates, waits(right, datesPause))
+	require.Equal(t, waitingForCertificates, waits(right, clockCheckInterval))
 }
 
 func TestAK3sThatEndsForTheDatesOfACertificateIsNotBlamedOnASetting(t *testing.T) {
 	_, refused := http.Get(fetchtest.NewServer(t, 2200).URL)
-	said := ends{count: 1, words: "failed to get CA certs: " + refused.Error()}.sentence(Server)
-	require.Contains(t, said, fetch.ClockHint)
-	require.NotContains(t, said, "k3s.args")
+	output := crashLoop{count: 1, exitReason: "failed to get CA certs: " + refused.Error()}.describe(Server)
+	require.Contains(t, output, fetch.ClockHint)
+	require.NotContains(t, output, "k3s.args")
 }

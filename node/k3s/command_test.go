@@ -15,10 +15,10 @@ func TestAK3sOutsideOfThePathIsFoundByItsName(t *testing.T) {
 	options.Source.Path = m.path("/media/k3s")
 	installFake(t, options.Source.Path)
 	leads := func() string {
-		to, _ := filepath.EvalSymlinks(m.path(command))
+		to, _ := filepath.EvalSymlinks(m.path(commandPath))
 		return to
 	}
-	m.write(filepath.Dir(command)+"/other", "")
+	m.write(filepath.Dir(commandPath)+"/other", "")
 	require.NoError(t, os.MkdirAll(options.RunDir, 0o700))
 	d := newDriver(options, systemd{m.root, m.systemctl, m.journal})
 	t.Cleanup(func() { require.NoError(t, d.Close()) })
@@ -29,11 +29,11 @@ func TestAK3sOutsideOfThePathIsFoundByItsName(t *testing.T) {
 	require.Equal(t, options.Source.Path, leads(), "the node returns to its cluster")
 	_, err = d.Wipe(t.Context(), false)
 	require.NoError(t, err)
-	require.NoFileExists(t, m.path(command))
+	require.NoFileExists(t, m.path(commandPath))
 
 	// Somebody's own stays.
-	m.write(command, "mine")
-	require.NoError(t, d.offerCommand(options.Source.Path))
-	require.NoError(t, d.withdrawCommand())
-	requireFile(t, m.path(command), "mine")
+	m.write(commandPath, "mine")
+	require.NoError(t, d.linkCommand(options.Source.Path))
+	require.NoError(t, d.unlinkCommand())
+	requireFile(t, m.path(commandPath), "mine")
 }

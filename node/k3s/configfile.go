@@ -12,24 +12,24 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// settings is K3s's configuration file: the names of its flags and their
+// configValues is K3s's configuration file: the names of its flags and their
 // values (docs.k3s.io/installation/configuration#configuration-file).
-type settings map[string]any
+type configValues map[string]any
 
 // render returns the file that makes K3s run as s says. Tokens are in here and
 // not on the command line, which every process of the machine may read.
 func (s Spec) render() ([]byte, error) {
-	c := settings{"node-name": s.NodeName}
+	c := configValues{"node-name": s.NodeName}
 	if s.NodeIP.IsValid() {
 		c["node-ip"] = s.NodeIP.String()
 	}
 	if flannel := cmp.Or(s.FlannelInterface, s.LANInterface); flannel != "" {
 		c["flannel-iface"] = flannel
 	}
-	if s.Join != "" {
-		c["server"] = s.Join
+	if s.ServerURL != "" {
+		c["server"] = s.ServerURL
 	}
-	for name, values := range s.lists() {
+	for name, values := range s.listFlags() {
 		c[name+"+"] = values // "+" adds to what the user's own files say. A flag of the user's would replace it, see argv.
 	}
 	if s.Role == Agent {
@@ -37,11 +37,11 @@ func (s Spec) render() ([]byte, error) {
 		return c.encode()
 	}
 	c["token"] = s.ServerToken
-	if s.Join != "" {
+	if s.ServerURL != "" {
 		c["token"] = upstream.SecureToken(s.CAHash, upstream.ServerUser, s.ServerToken)
 	}
 	c["agent-token"] = s.AgentToken
-	if s.ClusterInit || s.turns {
+	if s.ClusterInit || s.migrating {
 		c["cluster-init"] = true
 	}
 	if s.DatastoreEndpoint != "" {
@@ -56,18 +56,18 @@ func (s Spec) render() ([]byte, error) {
 	return c.encode()
 }
 
-// forgetRights has the kubelet ask Kubernetes anew who may do something. By itself it remembers a yes for five minutes,
+// authzCacheTTLArg has the kubelet ask Kubernetes anew who may do something. By itself it remembers a yes for five minutes,
 // and whoever reaches its port 10250 would go on to run commands in pods after losing that right.
-const forgetRights = "authorization-webhook-cache-authorized-ttl=5s"
+const authzCacheTTLArg = "authorization-webhook-cache-authorized-ttl=5s"
 
-// lists are flags that the user may give, too, unless the user's replace all of ours.
-func (s Spec) lists() map[string][]string {
+// listFlags are flags that the user may give, too, unless the user's replace all of ours.
+func (s Spec) listFlags() map[string][]string {
 	if s.ReplaceArgs {
 		return nil
 	}
-	all := map[string][]string{"kubelet-arg": {forgetRights}}
+	all := map[string][]string{"kubelet-arg": {authzCacheTTLArg}}
 	if s.Role == Server {
-		maps.Copy(all, s.electionLists())
+		maps.Copy(all, s.electionFlags())
 	}
 	if s.Role == Server && len(s.TLSSANs) > 0 {
 		all["tls-san"] = slices.Compact(slices.Sorted(slices.Values(s.TLSSANs)))
@@ -75,7 +75,7 @@ func (s Spec) lists() map[string][]string {
 	return all
 }
 
-func (c settings) encode() ([]byte, error) {
+func (c configValues) encode() ([]byte, error) {
 	var b bytes.Buffer
 	b.WriteString("# Written by muster at every start; changes here are lost. User arguments belong under k3s.args.\n")
 	e := yaml.NewEncoder(&b)

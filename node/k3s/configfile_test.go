@@ -31,7 +31,7 @@ func initMaster() Spec {
 
 func joiningServer() Spec {
 	s := initMaster()
-	s.ClusterInit, s.Join, s.CAHash = false, "https://10.1.0.1:6443", testCA
+	s.ClusterInit, s.ServerURL, s.CAHash = false, "https://10.1.0.1:6443", testCA
 	s.NodeName, s.NodeIP = "muster-2", netip.MustParseAddr("10.1.0.2")
 	return s
 }
@@ -117,7 +117,7 @@ func TestSpecsThatK3sWouldMisunderstandAreRefused(t *testing.T) {
 		says string
 	}{
 		"no role":            {with(worker(), func(s *Spec) { s.Role = "etcd" }), "neither server nor agent"},
-		"founds and joins":   {with(initMaster(), func(s *Spec) { s.Join = "https://10.1.0.2:6443" }), "at once"},
+		"founds and joins":   {with(initMaster(), func(s *Spec) { s.ServerURL = "https://10.1.0.2:6443" }), "at once"},
 		"founds what exists": {with(initMaster(), func(s *Spec) { s.CAHash = testCA }), "not founded again"},
 		"founds beside database": {
 			with(initMaster(), func(s *Spec) { s.DatastoreEndpoint = testEndpoint }), "beside an external datastore",
@@ -125,8 +125,8 @@ func TestSpecsThatK3sWouldMisunderstandAreRefused(t *testing.T) {
 		"agent with datastore": {
 			with(worker(), func(s *Spec) { s.DatastoreEndpoint = testEndpoint }), "no datastore",
 		},
-		"agent founds":         {with(worker(), func(s *Spec) { s.ClusterInit = true; s.Join = "" }), "no datastore"},
-		"agent of nobody":      {with(worker(), func(s *Spec) { s.Join = "" }), "needs a server"},
+		"agent founds":         {with(worker(), func(s *Spec) { s.ClusterInit = true; s.ServerURL = "" }), "no datastore"},
+		"agent of nobody":      {with(worker(), func(s *Spec) { s.ServerURL = "" }), "needs a server"},
 		"agent as server":      {with(worker(), func(s *Spec) { s.ServerToken = testServerToken }), "must not hold"},
 		"server without token": {with(initMaster(), func(s *Spec) { s.ServerToken = "" }), "needs the server token"},
 		"no agent token":       {with(worker(), func(s *Spec) { s.AgentToken = "" }), "needs the agent token"},
@@ -136,7 +136,7 @@ func TestSpecsThatK3sWouldMisunderstandAreRefused(t *testing.T) {
 		"token of two lines": {with(initMaster(), func(s *Spec) { s.ServerToken = "a\nb" }), "one word"},
 		"joins blindly":      {with(worker(), func(s *Spec) { s.CAHash = "" }), "whose CA is known"},
 		"no hash":            {with(worker(), func(s *Spec) { s.CAHash = "abcd" }), "64 hexadecimal digits"},
-		"joins in the clear": {with(worker(), func(s *Spec) { s.Join = "http://10.1.0.1:6443" }), "https URL"},
+		"joins in the clear": {with(worker(), func(s *Spec) { s.ServerURL = "http://10.1.0.1:6443" }), "https URL"},
 		"no name":            {with(worker(), func(s *Spec) { s.NodeName = "" }), "needs a name"},
 		"open quote":         {with(worker(), func(s *Spec) { s.Args = []string{`--node-label="a`} }), "quote"},
 		"two lines":          {with(worker(), func(s *Spec) { s.Args = []string{"--a\n--b"} }), "one line"},

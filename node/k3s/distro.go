@@ -58,7 +58,7 @@ import (
 type Distro interface {
 	// Apply makes the node run as spec says: binary, configuration, process. It
 	// is idempotent. What runs already in the same role is restarted for what the package
-	// comment names, a server that serves only with MayStop. ErrIncomplete comes once all that is done.
+	// comment names, a server that serves only with AllowRestart. ErrIncomplete comes once all that is done.
 	Apply(ctx context.Context, spec Spec) error
 	// State reports what was last observed, without waiting.
 	State() State
@@ -71,22 +71,22 @@ type Distro interface {
 	// for a node that returns to the same cluster, whose pods look for them there. Else
 	// they are moved aside, and the path where they are now is returned ("" when there
 	// were none). So is that of a datastore that could not be read, which somebody may yet want to save something of.
-	Wipe(ctx context.Context, returns bool) (kept string, err error)
+	Wipe(ctx context.Context, rejoining bool) (kept string, err error)
 	// ResetCluster stops a server and makes it the only member of its embedded
 	// etcd, whoever the others were. It is idempotent, and starts nothing.
 	ResetCluster(ctx context.Context, spec Spec) error
-	// Copy stops a server and takes a snapshot of its datastore. The next Apply starts it.
-	Copy(ctx context.Context, one snapshot.Snapshot) (snapshot.Snapshot, error)
+	// TakeSnapshot stops a server and takes a snapshot of its datastore. The next Apply starts it.
+	TakeSnapshot(ctx context.Context, snap snapshot.Snapshot) (snapshot.Snapshot, error)
 	// Restore stops a server and gives it the datastore of a snapshot; it is the only
 	// member of its etcd then. What it had before is a snapshot, too. It starts nothing, and
 	// may be called again after a power cut.
 	Restore(ctx context.Context, spec Spec, name string) error
-	// Accept says that the K3s that runs stays: what it made of its datastore is not taken back
+	// CommitUpgrade says that the K3s that runs stays: what it made of its datastore is not taken back
 	// by itself from now on.
-	Accept() error
-	// Flush has the disk hold what Kubernetes has written so far: before anybody
+	CommitUpgrade() error
+	// Sync has the disk hold what Kubernetes has written so far: before anybody
 	// counts on it, and once it has come up.
-	Flush() error
+	Sync() error
 	// Close ends the driver and leaves Kubernetes running.
 	Close() error
 }
@@ -107,14 +107,14 @@ type Spec struct {
 	// Join. It stays in the configuration until the founding start has come to its
 	// end, which is the CA hash that the site commits; see the package comment.
 	ClusterInit bool
-	// Anew has ClusterInit begin without what an earlier start left of etcd; see the
+	// DiscardEtcd has ClusterInit begin without what an earlier start left of etcd; see the
 	// package comment.
-	Anew bool
-	// ToEtcd has the only server of a cluster turn its SQLite into an etcd that others can join. That takes a start of
-	// its own, with MayStop where it serves.
-	ToEtcd bool
-	// Join is the URL of a live server, "https://10.1.0.1:6443".
-	Join string
+	DiscardEtcd bool
+	// MigrateToEtcd has the only server of a cluster turn its SQLite into an etcd that others can join. That takes a start of
+	// its own, with AllowRestart where it serves.
+	MigrateToEtcd bool
+	// ServerURL is the URL of a live server, "https://10.1.0.1:6443".
+	ServerURL string
 	// ServerToken is set on servers; AgentToken on servers and agents. They are
 	// different, so that an agent cannot make itself a server.
 	ServerToken, AgentToken string
@@ -137,19 +137,19 @@ type Spec struct {
 	ReplaceArgs bool
 	// NoProxy are the networks and domains that are reached without the proxy that Env names, if any.
 	NoProxy []string
-	// Trusted tells apart which authorities this machine trusts beside the system's; K3s reads them when it starts.
-	Trusted string
+	// CABundleHash tells apart which authorities this machine trusts beside the system's; K3s reads them when it starts.
+	CABundleHash string
 	// TokenEpoch counts the site's tokens, the agent token among them.
 	TokenEpoch uint64
 	// AgentTokenReplaced reports that the cluster may have been created with another agent token. K3s then starts only
 	// without upstream.Passwd. Removing that file makes K3s rewrite its CAs, so it is kept otherwise.
 	AgentTokenReplaced bool
-	// Renew asks for other certificates, which K3s makes itself when it starts.
-	Renew bool
-	// MayStop allows to restart a server that serves.
-	MayStop bool
+	// RenewCerts asks for other certificates, which K3s makes itself when it starts.
+	RenewCerts bool
+	// AllowRestart allows to restart a server that serves.
+	AllowRestart bool
 
-	turns     bool         // this start of K3s turns SQLite into etcd
+	migrating bool         // this start of K3s turns SQLite into etcd
 	fileFlags []flags.Flag // from the user's K3s configuration files
 }
 
@@ -157,9 +157,9 @@ type Spec struct {
 type State struct {
 	// Running is set while the K3s process lives.
 	Running bool
-	// Failing is set while K3s ends again and again: Waiting says with which last words. It neither serves nor is its
+	// CrashLooping is set while K3s ends again and again: Waiting says with which last words. It neither serves nor is its
 	// node Ready then, whatever it looks like for a moment.
-	Failing bool
+	CrashLooping bool
 	// Version as K3s prints it, "v1.36.3+k3s1".
 	Version string
 	// Serving is set while this server's own API answers /readyz.
@@ -170,15 +170,15 @@ type State struct {
 	// CAHash is the SHA-256 of the cluster CA in hex, empty until there is one.
 	CAHash string
 	// Certificate is this node's own.
-	Certificate Lifetime
-	// Outdated says why a server that serves is to be restarted, and was not for want of
-	// Spec.MayStop: "its configuration has changed". It is empty when there is no reason.
-	Outdated string
+	Certificate CertValidity
+	// RestartReason says why a server that serves is to be restarted, and was not for want of
+	// Spec.AllowRestart: "its configuration has changed". It is empty when there is no reason.
+	RestartReason string
 	// TokenEpoch is the last Spec.TokenEpoch of the agent token that a server was
 	// started with, and lets agents in by.
 	TokenEpoch uint64
 	// Datastore is what is known of a server's own.
-	Datastore Datastore
+	Datastore DatastoreStatus
 	// Waiting says in a sentence what is missing until the node is healthy.
 	Waiting string
 	// Warning says what is wrong with a node that is Ready all the same.
@@ -189,12 +189,12 @@ var (
 	// ErrReserved is wrapped when the user's arguments or environment set what
 	// the site decides.
 	ErrReserved = errors.New("is decided by the site and may not be set")
-	// ErrForeignDisk is wrapped when a server is to go on with a cluster that is
+	// ErrNoClusterData is wrapped when a server is to go on with a cluster that is
 	// not the one on its disk.
-	ErrForeignDisk = errors.New("this node's disk does not hold the cluster")
-	// ErrDamaged is wrapped when K3s keeps exiting and its datastore is damaged. Apply still starts K3s, and the error
+	ErrNoClusterData = errors.New("this node's disk does not hold the cluster")
+	// ErrCorrupt is wrapped when K3s keeps exiting and its datastore is damaged. Apply still starts K3s, and the error
 	// ends if it serves. ResetCluster refuses, because etcd would drop acknowledged writes.
-	ErrDamaged = errors.New("K3s cannot start")
+	ErrCorrupt = errors.New("K3s cannot start")
 	// ErrIncomplete is wrapped when K3s runs as it is to, and something is missing that it
 	// can do without: images of the system.
 	ErrIncomplete = errors.New("K3s runs, and something beside it is missing")
@@ -205,15 +205,15 @@ func (s Spec) Validate() error {
 	switch {
 	case s.Role != Server && s.Role != Agent:
 		return fmt.Errorf("K3s role %q is neither server nor agent", s.Role)
-	case s.ClusterInit && s.Join != "":
+	case s.ClusterInit && s.ServerURL != "":
 		return errors.New("K3s cannot found a cluster and join one at once")
 	case s.ClusterInit && s.DatastoreEndpoint != "":
 		return errors.New("K3s cannot found a cluster with etcd beside an external datastore")
-	case s.ToEtcd && (!s.goesOnAlone() || s.ClusterInit):
+	case s.MigrateToEtcd && (!s.resumesAlone() || s.ClusterInit):
 		return errors.New("only a server that goes on alone can turn SQLite into etcd")
 	case s.Role == Agent && (s.ClusterInit || s.DatastoreEndpoint != ""):
 		return errors.New("a K3s agent has no datastore")
-	case s.Role == Agent && s.Join == "":
+	case s.Role == Agent && s.ServerURL == "":
 		return errors.New("a K3s agent needs a server to join")
 	case s.Role == Agent && s.ServerToken != "":
 		return errors.New("a K3s agent must not hold the server token")
@@ -221,13 +221,13 @@ func (s Spec) Validate() error {
 		return errors.New("a K3s server needs the server token, or it makes up its own")
 	case s.AgentToken == "":
 		return errors.New("a K3s node needs the agent token")
-	case !tokenText.MatchString(s.ServerToken + s.AgentToken):
+	case !tokenPattern.MatchString(s.ServerToken + s.AgentToken):
 		return errors.New("a K3s token is one word of printable ASCII")
 	case s.ServerToken == s.AgentToken:
 		return errors.New("server token and agent token are the same: an agent could make itself a server")
 	case s.ClusterInit && s.CAHash != "":
 		return errors.New("a cluster whose CA is known is not founded again")
-	case s.Join != "" && s.CAHash == "":
+	case s.ServerURL != "" && s.CAHash == "":
 		return errors.New("a K3s node joins only a cluster whose CA is known")
 	case s.NodeName == "":
 		return errors.New("a K3s node needs a name")
@@ -237,9 +237,9 @@ func (s Spec) Validate() error {
 			return errors.New("the cluster CA's hash is not 64 hexadecimal digits")
 		}
 	}
-	if s.Join != "" {
-		if u, err := url.Parse(s.Join); err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil {
-			return fmt.Errorf("%q is not the https URL of a server", s.Join)
+	if s.ServerURL != "" {
+		if u, err := url.Parse(s.ServerURL); err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil {
+			return fmt.Errorf("%q is not the https URL of a server", s.ServerURL)
 		}
 	}
 	if _, err := s.argv(); err != nil {
@@ -259,15 +259,15 @@ func (s Spec) Validate() error {
 	return nil
 }
 
-// tokenText is what survives K3s's token format, YAML and a user's terminal.
-var tokenText = regexp.MustCompile(`^[!-~]+$`)
+// tokenPattern is what survives K3s's token format, YAML and a user's terminal.
+var tokenPattern = regexp.MustCompile(`^[!-~]+$`)
 
 var envName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
 // String says what the spec is about and keeps tokens, datastore, arguments and
 // environment to itself.
 func (s Spec) String() string {
-	return fmt.Sprintf("K3s %s %q (cluster-init %t, join %q)", s.Role, s.NodeName, s.ClusterInit, s.Join)
+	return fmt.Sprintf("K3s %s %q (cluster-init %t, join %q)", s.Role, s.NodeName, s.ClusterInit, s.ServerURL)
 }
 
 // GoString is String, so that %#v keeps secrets too.

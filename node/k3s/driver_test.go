@@ -94,14 +94,14 @@ func TestChangedConfigurationWaitsForTheNextStart(t *testing.T) {
 func TestAServerDoesNotFoundAClusterBesideTheOneThatThereIs(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
-	alone := with(joiningServer(), func(s *Spec) { s.Join = "" })
-	require.ErrorIs(t, d.Apply(t.Context(), alone), ErrForeignDisk, "nothing on disk")
+	alone := with(joiningServer(), func(s *Spec) { s.ServerURL = "" })
+	require.ErrorIs(t, d.Apply(t.Context(), alone), ErrNoClusterData, "nothing on disk")
 	m.write(upstream.ServerCA, "another cluster")
-	require.ErrorIs(t, d.Apply(t.Context(), alone), ErrForeignDisk, "only the CA of another cluster")
+	require.ErrorIs(t, d.Apply(t.Context(), alone), ErrNoClusterData, "only the CA of another cluster")
 	sum := sha256.Sum256([]byte("ca"))
 	m.write(upstream.ServerCA, "ca")
 	nameless := with(alone, func(s *Spec) { s.CAHash = hex.EncodeToString(sum[:]) })
-	require.ErrorIs(t, d.Apply(t.Context(), nameless), ErrForeignDisk,
+	require.ErrorIs(t, d.Apply(t.Context(), nameless), ErrNoClusterData,
 		"the cluster's CA and none of its data: it went down before etcd let it in")
 	require.Empty(t, m.starts())
 
@@ -116,7 +116,7 @@ func (m *machine) lastServer() Spec {
 	m.write(upstream.ServerCA, "ca")
 	m.write(upstream.EtcdWAL+"/0.wal", "log")
 	sum := sha256.Sum256([]byte("ca"))
-	return with(joiningServer(), func(s *Spec) { s.Join, s.CAHash = "", hex.EncodeToString(sum[:]) })
+	return with(joiningServer(), func(s *Spec) { s.ServerURL, s.CAHash = "", hex.EncodeToString(sum[:]) })
 }
 
 func TestAMemberThatEtcdRemovedDoesNotStartAlone(t *testing.T) {
@@ -124,7 +124,7 @@ func TestAMemberThatEtcdRemovedDoesNotStartAlone(t *testing.T) {
 	d := m.driver()
 	alone := m.lastServer()
 	m.write(upstream.EtcdTombstone, "")
-	require.ErrorIs(t, d.Apply(t.Context(), alone), ErrForeignDisk)
+	require.ErrorIs(t, d.Apply(t.Context(), alone), ErrNoClusterData)
 	require.Empty(t, m.starts())
 }
 
@@ -145,7 +145,7 @@ func TestAServerWhoseEtcdMemberWasRemovedJoinsAnew(t *testing.T) {
 	}
 	require.Len(t, m.starts(), 2)
 	require.NoDirExists(t, m.path(upstream.EtcdDir))
-	require.DirExists(t, m.path(etcdKept))
+	require.DirExists(t, m.path(etcdBackupDir))
 	require.NoError(t, d.Stop(t.Context()))
 }
 
@@ -177,8 +177,8 @@ func TestAResetIsDoneWhenK3sSaysSo(t *testing.T) {
 	committed[len(committed)/2] ^= 1
 	m.write(upstream.EtcdWAL+"/"+name, string(committed))
 	for range 2 {
-		require.ErrorIs(t, d.ResetCluster(t.Context(), alone), ErrDamaged)
-		require.NotEmpty(t, d.State().Datastore.Damaged, "it is not read each time")
+		require.ErrorIs(t, d.ResetCluster(t.Context(), alone), ErrCorrupt)
+		require.NotEmpty(t, d.State().Datastore.Corruption, "it is not read each time")
 	}
 }
 
@@ -189,7 +189,7 @@ func TestAServerWhoseDatastoreCannotBeJudgedIsStoppedOnce(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(m.bin, "die"), nil, 0o600))
 	m.write(upstream.EtcdWAL+"/"+strings.Repeat("x", 16)+"-"+strings.Repeat("x", 16)+".wal", "")
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
-	m.eventually(func() bool { return d.State().Failing }, "K3s to fail")
+	m.eventually(func() bool { return d.State().CrashLooping }, "K3s to fail")
 	require.NoError(t, os.Remove(filepath.Join(m.bin, "die")))
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
 	last := func() int {
@@ -199,7 +199,7 @@ func TestAServerWhoseDatastoreCannotBeJudgedIsStoppedOnce(t *testing.T) {
 	m.eventually(func() bool { return alive(last()) }, "K3s to live")
 	lives := last()
 	for range 3 {
-		require.True(t, d.State().Failing, "it has yet to stay well")
+		require.True(t, d.State().CrashLooping, "it has yet to stay well")
 		require.NoError(t, d.Apply(t.Context(), joiningServer()))
 	}
 	require.True(t, alive(lives))
@@ -367,20 +367,20 @@ func TestDriver_ReportsAndKeepsADamagedDatastore(t *testing.T) {
 	const file = "/0000000000000000-0000000000000000.wal"
 	m.write(upstream.EtcdWAL+file, string(log))
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
-	m.eventually(func() bool { return d.State().Failing }, "K3s to fail")
+	m.eventually(func() bool { return d.State().CrashLooping }, "K3s to fail")
 	require.NoError(t, d.Apply(t.Context(), joiningServer()), "it fails for another reason")
 
 	log[len(log)/2] ^= 1
 	m.write(upstream.EtcdWAL+file, string(log))
-	d.read = false // as after a restart of the machine
-	m.eventually(func() bool { return d.State().Failing }, "K3s to fail")
-	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrDamaged)
-	require.NotEmpty(t, d.State().Datastore.Damaged)
-	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrDamaged)
+	d.datastoreChecked = false // as after a restart of the machine
+	m.eventually(func() bool { return d.State().CrashLooping }, "K3s to fail")
+	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrCorrupt)
+	require.NotEmpty(t, d.State().Datastore.Corruption)
+	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrCorrupt)
 	debug := with(joiningServer(), func(s *Spec) { s.Args = append(s.Args, "--debug") })
-	require.ErrorIs(t, d.Apply(t.Context(), debug), ErrDamaged, "other settings mend nothing")
+	require.ErrorIs(t, d.Apply(t.Context(), debug), ErrCorrupt, "other settings mend nothing")
 
-	const another = replaced + "/db/etcd/member/snap/db"
+	const another = replacedServerDir + "/db/etcd/member/snap/db"
 	m.write(another, "the only data of another cluster")
 	kept, err := d.Wipe(t.Context(), true)
 	require.NoError(t, err)

@@ -14,12 +14,12 @@ import (
 // between them. In return, another server takes over the controllers of a lost one 5 s later.
 var electionArgs = []string{"leader-elect-lease-duration=20s", "leader-elect-renew-deadline=15s"}
 
-// electionLists returns electionArgs by K3s flag, for each component whose leader election the user has not configured.
-func (s Spec) electionLists() map[string][]string {
-	given := append(read(s.Args), s.fileFlags...)
+// electionFlags returns electionArgs by K3s flag, for each component whose leader election the user has not configured.
+func (s Spec) electionFlags() map[string][]string {
+	parsedFlags := append(parseArgs(s.Args), s.fileFlags...)
 	lists := map[string][]string{}
 	for _, names := range upstream.ElectedComponentFlags {
-		configured := slices.ContainsFunc(given, func(flag flags.Flag) bool {
+		configured := slices.ContainsFunc(parsedFlags, func(flag flags.Flag) bool {
 			return slices.Contains(names, flag.Name) && configuresElection(flag.Value)
 		})
 		if !configured {

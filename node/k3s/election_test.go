@@ -34,7 +34,7 @@ func TestDriver_ExtendsLeasesUnlessTheUserConfiguresThem(t *testing.T) {
 			require.NoError(t, err)
 			text, err := os.ReadFile(m.path(configFile))
 			require.NoError(t, err)
-			written, err := flags.ReadFile(text)
+			written, err := flags.ParseFile(text)
 			require.NoError(t, err)
 			var extended []string
 			for _, flag := range written {

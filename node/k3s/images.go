@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// imageArchives are images that the operating system's image brings for sites without a
+	// imageArchiveDir are images that the operating system's image brings for sites without a
 	// registry: K3s's own, k3s-airgap-images-amd64.tar.zst, and whatever pods need.
-	imageArchives = "/usr/lib/muster/k3s-images/"
+	imageArchiveDir = "/usr/lib/muster/k3s-images/"
 	// linkPrefix keeps our links apart from files that a person put beside them.
 	linkPrefix = "muster-"
 )
@@ -25,7 +25,7 @@ const (
 // (pkg/agent/containerd), so nothing is copied, and an upgrade of the system brings the
 // images of its own K3s along.
 func linkImages(root string) error {
-	archives, err := os.ReadDir(root + imageArchives)
+	archives, err := os.ReadDir(root + imageArchiveDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("give K3s the images of the system: %w", err)
 	}
@@ -45,7 +45,7 @@ func linkImages(root string) error {
 	for _, link := range links {
 		path := root + upstream.ImagesDir + link.Name()
 		target, notLink := os.Readlink(path)
-		name, ours := strings.CutPrefix(target, imageArchives)
+		name, ours := strings.CutPrefix(target, imageArchiveDir)
 		if notLink != nil || !ours || link.Name() == linkPrefix+name && slices.Contains(wanted, name) {
 			continue
 		}
@@ -53,7 +53,7 @@ func linkImages(root string) error {
 	}
 	for _, name := range wanted {
 		if linkErr := os.Symlink(
-			imageArchives+name, root+filepath.Join(upstream.ImagesDir, linkPrefix+name),
+			imageArchiveDir+name, root+filepath.Join(upstream.ImagesDir, linkPrefix+name),
 		); !errors.Is(linkErr, fs.ErrExist) {
 			err = errors.Join(err, linkErr)
 		}

@@ -32,11 +32,11 @@ func TestK3sIsGivenTheImagesOfTheSystemThatRuns(t *testing.T) {
 	m.write(upstream.ImagesDir+"mine.tar", "a person's")
 	require.NoError(t, os.Symlink("/mnt/stick/other.tar", m.path(upstream.ImagesDir+"other.tar")))
 	own := map[string]string{"mine.tar": "", "other.tar": "/mnt/stick/other.tar"}
-	m.write(imageArchives+"k3s-airgap-images-amd64.tar.zst", "of this K3s")
-	m.write(imageArchives+"shop.tar", "of this shop")
+	m.write(imageArchiveDir+"k3s-airgap-images-amd64.tar.zst", "of this K3s")
+	m.write(imageArchiveDir+"shop.tar", "of this shop")
 	want := map[string]string{
-		"muster-k3s-airgap-images-amd64.tar.zst": imageArchives + "k3s-airgap-images-amd64.tar.zst",
-		"muster-shop.tar":                        imageArchives + "shop.tar",
+		"muster-k3s-airgap-images-amd64.tar.zst": imageArchiveDir + "k3s-airgap-images-amd64.tar.zst",
+		"muster-shop.tar":                        imageArchiveDir + "shop.tar",
 	}
 	for name, target := range own {
 		want[name] = target
@@ -47,22 +47,22 @@ func TestK3sIsGivenTheImagesOfTheSystemThatRuns(t *testing.T) {
 	}
 
 	// An upgrade of the system.
-	require.NoError(t, os.Remove(m.path(imageArchives+"shop.tar")))
+	require.NoError(t, os.Remove(m.path(imageArchiveDir+"shop.tar")))
 	delete(want, "muster-shop.tar")
 	require.NoError(t, linkImages(m.root))
 	require.Equal(t, want, m.links())
-	require.NoError(t, os.RemoveAll(m.path(imageArchives)))
+	require.NoError(t, os.RemoveAll(m.path(imageArchiveDir)))
 	require.NoError(t, linkImages(m.root))
 	require.Equal(t, own, m.links())
 }
 
 func TestTheImagesAreThereBeforeK3sStarts(t *testing.T) {
 	m := newMachine(t)
-	m.write(imageArchives+"a.tar", "x")
+	m.write(imageArchiveDir+"a.tar", "x")
 	m.write("/usr/bin/die", "")
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), worker()))
-	require.Equal(t, map[string]string{"muster-a.tar": imageArchives + "a.tar"}, m.links())
+	require.Equal(t, map[string]string{"muster-a.tar": imageArchiveDir + "a.tar"}, m.links())
 	require.NoError(t, d.Stop(t.Context()))
 
 	// What cannot be linked keeps no node from running, and is said.

@@ -13,11 +13,11 @@ func TestAK3sThatIsStuckAtADeadServerIsStartedWithAnother(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	first := joiningServer()
-	second := with(first, func(s *Spec) { s.Join = "https://10.1.0.9:6443" })
+	second := with(first, func(s *Spec) { s.ServerURL = "https://10.1.0.9:6443" })
 	late := func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.joining.since = d.joining.since.Add(-joinPatience)
+		d.join.since = d.join.since.Add(-joinTimeout)
 	}
 	require.NoError(t, d.Apply(t.Context(), first))
 	before := m.waitStarts(1)
@@ -50,10 +50,10 @@ func TestAnAgentThatJoinedOnceIsStartedWithAnotherServerWhenNoneAnswers(t *testi
 	api.install(m, upstream.KubeletKubeconfig)
 	d := m.driver()
 	first := with(worker(), func(s *Spec) { s.NodeName = "muster-2" })
-	second := with(first, func(s *Spec) { s.Join = "https://10.1.0.9:6443" })
+	second := with(first, func(s *Spec) { s.ServerURL = "https://10.1.0.9:6443" })
 	late := func() {
 		d.mu.Lock()
-		d.joining.since = d.joining.since.Add(-joinPatience)
+		d.join.since = d.join.since.Add(-joinTimeout)
 		d.mu.Unlock()
 	}
 	require.NoError(t, d.Apply(t.Context(), first))
@@ -61,17 +61,17 @@ func TestAnAgentThatJoinedOnceIsStartedWithAnotherServerWhenNoneAnswers(t *testi
 	m.eventually(func() bool { return d.State().NodeReady }, "the node to be ready")
 	require.NoError(t, d.Apply(t.Context(), second))
 	late()
-	d.poke()
+	d.trigger()
 	m.eventually(func() bool {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		return !d.joining.overdue(time.Now())
+		return !d.join.timedOut(time.Now())
 	}, "an answer to be heard")
 	require.NoError(t, d.Apply(t.Context(), second))
 	require.Len(t, m.starts(), 1, "a server answers it")
 
-	api.answer(&api.node, fails(502))
-	d.poke()
+	api.setResponses(&api.node, respondWith(502))
+	d.trigger()
 	m.eventually(func() bool { return !d.State().NodeReady }, "nobody to answer")
 	require.NoError(t, d.Apply(t.Context(), second))
 	require.Len(t, m.starts(), 1, "one may be about to")
@@ -88,7 +88,7 @@ func TestAnAgentThatJoinedOnceIsStartedWithAnotherServerWhenNoneAnswers(t *testi
 	require.NoError(t, next.Apply(t.Context(), second))
 	require.Len(t, m.starts(), 2)
 	next.mu.Lock()
-	next.joining.since = next.joining.since.Add(-joinPatience)
+	next.join.since = next.join.since.Add(-joinTimeout)
 	next.mu.Unlock()
 	require.NoError(t, next.Apply(t.Context(), second))
 	m.waitStarts(3)
@@ -104,13 +104,13 @@ func TestANodeThatTheClusterHasLostRegistersAgain(t *testing.T) {
 	require.NoError(t, d.Apply(t.Context(), node))
 	m.waitStarts(1)
 	m.eventually(func() bool { return d.State().NodeReady }, "the node to be ready")
-	api.answer(&api.node, fails(404))
-	d.poke()
+	api.setResponses(&api.node, respondWith(404))
+	d.trigger()
 	m.eventually(func() bool { return d.State().NodeMissing }, "the node to be missing")
 	require.NoError(t, d.Apply(t.Context(), node))
 	require.Len(t, m.starts(), 1, "it may be about to come back")
 	d.mu.Lock()
-	d.registered.gone = d.registered.gone.Add(-lostPatience)
+	d.registered.missingSince = d.registered.missingSince.Add(-nodeMissingTimeout)
 	d.mu.Unlock()
 	require.NoError(t, d.Apply(t.Context(), node))
 	m.waitStarts(2)
@@ -122,16 +122,16 @@ func TestANodeThatTheClusterHasLostRegistersAgain(t *testing.T) {
 func TestK3sHasItsPatienceAnewAfterATimeWithoutServers(t *testing.T) {
 	begun := time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
 	at := func(seconds int) time.Time { return begun.Add(time.Duration(seconds) * time.Second) }
-	j := joining{server: "one", since: begun, named: begun}
+	j := joinState{server: "one", since: begun, lastAssigned: begun}
 	for s := 10; s <= 60; s += 10 {
-		j = j.through("two", at(s))
-		require.Equal(t, s == 60, j.overdue(at(s)))
+		j = j.withTarget("two", at(s))
+		require.Equal(t, s == 60, j.timedOut(at(s)))
 	}
-	j = j.through("two", at(300)) // all masters were gone, and one is back
-	require.False(t, j.overdue(at(300)))
-	require.False(t, j.heard(at(330)).overdue(at(380)), "K3s has found it")
+	j = j.withTarget("two", at(300)) // all masters were gone, and one is back
+	require.False(t, j.timedOut(at(300)))
+	require.False(t, j.withResponse(at(330)).timedOut(at(380)), "K3s has found it")
 	for s := 310; s <= 360; s += 10 {
-		j = j.through("two", at(s))
+		j = j.withTarget("two", at(s))
 	}
-	require.True(t, j.overdue(at(360)))
+	require.True(t, j.timedOut(at(360)))
 }

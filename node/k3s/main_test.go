@@ -24,11 +24,11 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// unhurried gives what tests closed last time to end: goleak waits for half a second, which a busy
+// delayedExit gives what tests closed last time to end: goleak waits for half a second, which a busy
 // machine may not have.
-type unhurried struct{ *testing.M }
+type delayedExit struct{ *testing.M }
 
-func (m unhurried) Run() int {
+func (m delayedExit) Run() int {
 	code := m.M.Run()
 	time.Sleep(2 * time.Second)
 	return code
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 		if err := os.Setenv("GORACE", "atexit_sleep_ms=0"); err != nil {
 			panic(err)
 		}
-		goleak.VerifyTestMain(unhurried{m})
+		goleak.VerifyTestMain(delayedExit{m})
 	}
 }
 
@@ -148,7 +148,7 @@ func newMachine(t *testing.T) *machine {
 	m.bin = filepath.Join(m.root, "usr/bin")
 	installFake(t, filepath.Join(m.bin, "k3s"))
 	require.NoError(t, os.MkdirAll(m.path("/var/log"), 0o755))
-	t.Cleanup(m.end)
+	t.Cleanup(m.stopK3s)
 	return m
 }
 
@@ -211,8 +211,8 @@ func (m *machine) eventually(is func() bool, what string, args ...any) {
 	require.Eventually(m.t, is, 20*time.Second, 2*time.Millisecond, fmt.Sprintf(what, args...))
 }
 
-// end stops a K3s that the test has left running.
-func (m *machine) end() {
+// stopK3s stops a K3s that the test has left running.
+func (m *machine) stopK3s() {
 	left, err := filepath.Glob(m.path("/run/*.wanted"))
 	require.NoError(m.t, err)
 	for _, wanted := range left {

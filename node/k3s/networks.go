@@ -36,21 +36,23 @@ func userSetting(root string, args []string, flag string) string {
 	dropIns, _ := filepath.Glob(root + upstream.ConfigDir + "/*.y*ml") // the pattern is well formed
 	for _, path := range append([]string{root + upstream.ConfigFile}, dropIns...) {
 		if file, err := readConfig(path); err == nil {
-			value = cmp.Or(all(file, flag), value)
+			value = cmp.Or(joinValues(file, flag), value)
 		}
 	}
-	return cmp.Or(all(read(args), flag), value)
+	return cmp.Or(joinValues(parseArgs(args), flag), value)
 }
 
-// read returns a person's flags. What K3s would not understand counts for nothing: it says so itself.
-func read(args []string) []flags.Flag {
-	words, err := flags.Words(args)
+// parseArgs returns a person's flags. What K3s would not understand counts for nothing: it says so itself.
+func parseArgs(args []string) []flags.Flag {
+	words, err := flags.SplitArgs(args)
 	if err != nil {
 		return nil
 	}
-	given, _ := flags.Read(words)
-	return given
+	parsedFlags, _ := flags.Parse(words)
+	return parsedFlags
 }
 
-// all returns the networks that a flag is given.
-func all(given []flags.Flag, flag string) string { return strings.Join(flags.Values(given, flag), ",") }
+// joinValues returns the networks that a flag is given.
+func joinValues(parsedFlags []flags.Flag, flag string) string {
+	return strings.Join(flags.Values(parsedFlags, flag), ",")
+}

@@ -13,17 +13,17 @@ import (
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 )
 
-// CordonedBy is an annotation of a Node that Muster made unschedulable, for as long as its pods leave it. A cordon of
+// CordonAnnotation is an annotation of a Node that Muster made unschedulable, for as long as its pods leave it. A cordon of
 // anybody else's stays.
-const CordonedBy = "muster/cordoned"
+const CordonAnnotation = "muster/cordoned"
 
-// nodeLasts is for how long only changes of a Node are asked for. A cluster that went back to a snapshot has none for a
+// nodeResyncInterval is for how long only changes of a Node are asked for. A cluster that went back to a snapshot has none for a
 // while: its versions begin again below the last one.
-const nodeLasts = 5 * time.Minute
+const nodeResyncInterval = 5 * time.Minute
 
 // node is what is read of this machine's Node.
 type node struct {
-	read time.Time // all of it
+	fetchedAt time.Time // all of it
 
 	Metadata struct {
 		ResourceVersion string
@@ -39,17 +39,17 @@ type node struct {
 // readNode returns the Node of that name as it is now. All of it is 4 kB, and it changes every five minutes: where it is
 // known as it was, the API server is only asked whether there was a change since.
 func readNode(ctx context.Context, c *kubeapi.Client, name string, known node) (node, error) {
-	if version := known.Metadata.ResourceVersion; version != "" && time.Since(known.read) < nodeLasts {
+	if version := known.Metadata.ResourceVersion; version != "" && time.Since(known.fetchedAt) < nodeResyncInterval {
 		changes := url.Values{
 			"watch": {"true"}, "timeoutSeconds": {"1"}, // 0 would be for ever
 			"fieldSelector": {"metadata.name=" + name}, "resourceVersion": {version},
 		}
-		news, err := c.Get(ctx, "/api/v1/nodes?"+changes.Encode())
-		var no *kubeapi.StatusError // the API server remembers changes for some minutes only
-		if err != nil && !errors.As(err, &no) {
+		events, err := c.Get(ctx, "/api/v1/nodes?"+changes.Encode())
+		var statusErr *kubeapi.StatusError // the API server remembers changes for some minutes only
+		if err != nil && !errors.As(err, &statusErr) {
 			return node{}, err
 		}
-		if err == nil && len(news) == 0 {
+		if err == nil && len(events) == 0 {
 			return known, nil
 		}
 	}
@@ -57,7 +57,7 @@ func readNode(ctx context.Context, c *kubeapi.Client, name string, known node) (
 	if err != nil {
 		return node{}, err
 	}
-	now := node{read: time.Now()}
+	now := node{fetchedAt: time.Now()}
 	if err := json.Unmarshal(body, &now); err != nil {
 		return node{}, fmt.Errorf("read Node %s: %w", name, err)
 	}
@@ -72,7 +72,7 @@ func bootID() (string, error) {
 
 // ready tells whether a Node is Ready, and why not. What its kubelet said before the machine restarted into boot stays
 // there for most of a minute.
-func (n node) ready(name, boot string) (ready bool, why string) {
+func (n node) ready(name, boot string) (ready bool, reason string) {
 	if id := n.Status.NodeInfo.BootID; id != "" && id != boot {
 		return false, fmt.Sprintf("Node %s has not reported since this machine started", name)
 	}
@@ -87,8 +87,8 @@ func (n node) ready(name, boot string) (ready bool, why string) {
 	return false, fmt.Sprintf("Node %s has not reported yet", name)
 }
 
-// pressed says that a Node which is Ready lacks room for pods.
-func (n node) pressed(name string) string {
+// pressureWarning says that a Node which is Ready lacks room for pods.
+func (n node) pressureWarning(name string) string {
 	for _, c := range n.Status.Conditions {
 		if strings.HasSuffix(c.Type, "Pressure") && c.Status == "True" {
 			return fmt.Sprintf("Node %s ends pods and starts no others: %s", name, firstLine(c.Message))
@@ -99,22 +99,22 @@ func (n node) pressed(name string) string {
 
 // Taints by which Kubernetes itself keeps pods from a Node. A person's have names of their own, and are meant.
 const (
-	taintCordon = "node.kubernetes.io/unschedulable"
-	taintCloud  = "node.cloudprovider.kubernetes.io/uninitialized"
-	taintOther  = "node.kubernetes.io/"
+	taintUnschedulable = "node.kubernetes.io/unschedulable"
+	taintUninitialized = "node.cloudprovider.kubernetes.io/uninitialized"
+	taintPrefix        = "node.kubernetes.io/"
 )
 
-// avoided says that a Node which is Ready gets no pods.
-func (n node) avoided(name string) string {
+// taintWarning says that a Node which is Ready gets no pods.
+func (n node) taintWarning(name string) string {
 	for _, taint := range n.Spec.Taints {
-		switch _, ours := n.Metadata.Annotations[CordonedBy]; {
-		case taint.Key == taintCordon && ours:
-		case taint.Key == taintCordon:
+		switch _, ours := n.Metadata.Annotations[CordonAnnotation]; {
+		case taint.Key == taintUnschedulable && ours:
+		case taint.Key == taintUnschedulable:
 			return fmt.Sprintf("Node %s gets no new pods, for somebody cordoned it: `kubectl uncordon %[1]s` ends that", name)
-		case taint.Key == taintCloud:
+		case taint.Key == taintUninitialized:
 			return fmt.Sprintf("Node %s gets no pods, for no cloud controller has set it up: install that of the cloud, or "+
-				"leave disable-cloud-controller out of k3s.args and run `kubectl taint node %[1]s %s-`", name, taintCloud)
-		case strings.HasPrefix(taint.Key, taintOther):
+				"leave disable-cloud-controller out of k3s.args and run `kubectl taint node %[1]s %s-`", name, taintUninitialized)
+		case strings.HasPrefix(taint.Key, taintPrefix):
 			return fmt.Sprintf("Node %s gets no new pods: it has the taint %s, and `kubectl describe node %[1]s` says why",
 				name, firstLine(taint.Key))
 		}

@@ -21,8 +21,8 @@ import (
 // observeTimeout is the timeout of an observer.
 const observeTimeout = 3 * time.Second
 
-// noCertificates is what a node waits for that has no kubeconfig.
-const noCertificates = "K3s has not made its certificates yet"
+// waitingForCertificates is what a node waits for that has no kubeconfig.
+const waitingForCertificates = "K3s has not made its certificates yet"
 
 // observer asks K3s's own endpoints how the node does.
 type observer struct {
@@ -31,29 +31,29 @@ type observer struct {
 	timeout time.Duration
 	// client is kept between questions.
 	client *kubeapi.Client
-	// heard is whether an API server answered at the last look.
-	heard bool
-	mute  time.Time // since when K3s answers nobody; the zero time while it does
-	node  node      // as it was at the last look, while that was Ready
-	lease lease
-	trial trial
-	dates dates
+	// apiResponded is whether an API server answered at the last look.
+	apiResponded      bool
+	unresponsiveSince time.Time // since when K3s answers nobody; the zero time while it does
+	node              node      // as it was at the last look, while that was Ready
+	lease             leaseMonitor
+	podNetwork        podNetworkCheck
+	clock             clockCheck
 }
 
-// look returns what can be seen now of a node of the given role and name.
-func (o *observer) look(ctx context.Context, role Role, name string) State {
+// observe returns what can be seen now of a node of the given role and name.
+func (o *observer) observe(ctx context.Context, role Role, name string) State {
 	var s State
-	if !o.heard { // nor was the kubelet, whose lease may be as old as that
-		o.lease = lease{}
+	if !o.apiResponded { // nor was the kubelet, whose lease may be as old as that
+		o.lease = leaseMonitor{}
 	}
-	o.heard = false
+	o.apiResponded = false
 	hash, err := caHash(o.root + upstream.ServerCA)
 	if err == nil {
 		s.CAHash = hash
 	}
-	client, err := o.open(o.root + Kubeconfig(role))
+	client, err := o.open(o.root + KubeconfigPath(role))
 	if errors.Is(err, fs.ErrNotExist) {
-		s.Waiting = noCertificates
+		s.Waiting = waitingForCertificates
 		return s
 	}
 	if err != nil {
@@ -62,21 +62,21 @@ func (o *observer) look(ctx context.Context, role Role, name string) State {
 	}
 	if role == Server {
 		_, err := client.Get(ctx, "/readyz")
-		if hung := o.hung(ctx, role, err); err != nil {
+		if hung := o.checkHang(ctx, role, err); err != nil {
 			s.Waiting = cmp.Or(hung, fetch.DescribeClockSkew(err), "this node's API server is not ready: "+firstLine(err.Error()))
 			return s
 		}
 		s.Serving = true
 	}
-	ready, why, err := o.ready(ctx, client, role, name)
+	ready, reason, err := o.ready(ctx, client, role, name)
 	hung := ""
 	if role == Agent {
-		hung = o.hung(ctx, role, err)
+		hung = o.checkHang(ctx, role, err)
 	}
-	var no *kubeapi.StatusError
-	o.heard = err == nil || errors.As(err, &no) && no.Code < http.StatusInternalServerError
+	var statusErr *kubeapi.StatusError
+	o.apiResponded = err == nil || errors.As(err, &statusErr) && statusErr.Code < http.StatusInternalServerError
 	switch {
-	case kubeapi.Answered(err, http.StatusNotFound):
+	case kubeapi.IsStatus(err, http.StatusNotFound):
 		s.NodeMissing, s.Waiting = true, fmt.Sprintf("Node %s has not registered yet", name)
 	case fetch.DescribeClockSkew(err) != "":
 		s.Waiting = fetch.DescribeClockSkew(err)
@@ -85,20 +85,20 @@ func (o *observer) look(ctx context.Context, role Role, name string) State {
 	case err != nil:
 		s.Waiting = "the Node object cannot be read: " + firstLine(err.Error())
 	case !ready:
-		s.Waiting = why
+		s.Waiting = reason
 	}
 	if !ready {
-		o.node, o.trial = node{}, trial{root: o.root}
+		o.node, o.podNetwork = node{}, podNetworkCheck{root: o.root}
 		return s
 	}
 	s.NodeReady = true
-	s.Warning = cmp.Or(o.node.pressed(name), clockOff(client.Ahead()), o.trial.look(ctx, role, o.node, name))
+	s.Warning = cmp.Or(o.node.pressureWarning(name), describeClockSkew(client.ClockSkew()), o.podNetwork.check(ctx, role, o.node, name))
 	return s
 }
 
 // ready tells whether the Node is Ready, and why not. While nothing can be written to Kubernetes, it cannot write either
 // that a node is not Ready.
-func (o *observer) ready(ctx context.Context, c *kubeapi.Client, role Role, name string) (ready bool, why string, err error) {
+func (o *observer) ready(ctx context.Context, c *kubeapi.Client, role Role, name string) (ready bool, reason string, err error) {
 	now, err := readNode(ctx, c, name, o.node)
 	if err != nil {
 		return false, "", err
@@ -108,14 +108,14 @@ func (o *observer) ready(ctx context.Context, c *kubeapi.Client, role Role, name
 		return false, "", err
 	}
 	o.node = now
-	if ready, why = now.ready(name, boot); ready {
-		why, err = o.lease.silent(ctx, c, role, name)
+	if ready, reason = now.ready(name, boot); ready {
+		reason, err = o.lease.check(ctx, c, role, name)
 	}
-	return ready && why == "" && err == nil, why, err
+	return ready && reason == "" && err == nil, reason, err
 }
 
-// AskKubelet asks this machine's kubelet whether it is healthy, for as long as observeTimeout.
-func AskKubelet(ctx context.Context) error {
+// ProbeKubelet asks this machine's kubelet whether it is healthy, for as long as observeTimeout.
+func ProbeKubelet(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, upstream.KubeletHealthzURL, nil)
@@ -134,25 +134,25 @@ func AskKubelet(ctx context.Context) error {
 	return nil
 }
 
-// hung says that K3s lives and answers nobody, after a question that had no answer in time: not even its kubelet does.
+// checkHang says that K3s lives and answers nobody, after a question that had no answer in time: not even its kubelet does.
 // One that starts refuses connections to its kubelet, and one on a busy machine answers within a minute.
-func (o *observer) hung(ctx context.Context, role Role, unanswered error) string {
-	if !os.IsTimeout(unanswered) || !os.IsTimeout(AskKubelet(ctx)) {
-		o.mute = time.Time{}
+func (o *observer) checkHang(ctx context.Context, role Role, requestErr error) string {
+	if !os.IsTimeout(requestErr) || !os.IsTimeout(ProbeKubelet(ctx)) {
+		o.unresponsiveSince = time.Time{}
 		return ""
 	}
-	if o.mute.IsZero() {
-		o.mute = time.Now()
+	if o.unresponsiveSince.IsZero() {
+		o.unresponsiveSince = time.Now()
 	}
-	if time.Since(o.mute) < silentFor {
+	if time.Since(o.unresponsiveSince) < unresponsiveTimeout {
 		return ""
 	}
-	return "K3s hangs: it runs, and answers nobody; " + restartK3s(role) + " starts it anew, and pods run on"
+	return "K3s hangs: it runs, and answers nobody; " + restartCommand(role) + " starts it anew, and pods run on"
 }
 
-// Kubeconfig says where K3s writes as whom a node of that role asks the API server: a server as the administrator, an
+// KubeconfigPath says where K3s writes as whom a node of that role asks the API server: a server as the administrator, an
 // agent as its kubelet.
-func Kubeconfig(role Role) string {
+func KubeconfigPath(role Role) string {
 	if role == Server {
 		return upstream.AdminKubeconfig
 	}
@@ -160,7 +160,7 @@ func Kubeconfig(role Role) string {
 }
 
 func (o *observer) open(path string) (*kubeapi.Client, error) {
-	if o.client != nil && o.client.Reads(path) {
+	if o.client != nil && o.client.IsCurrent(path) {
 		return o.client, nil
 	}
 	client, err := kubeapi.Open(path, o.timeout)
@@ -202,8 +202,8 @@ func KnownCAHash() string {
 	return hash
 }
 
-// HoldsDatastore reports whether this machine has the datastore of a server.
-func HoldsDatastore() bool { return holdsData("") }
+// HasDatastore reports whether this machine has the datastore of a server.
+func HasDatastore() bool { return hasDatastore("") }
 
 // AdminKubeconfig reads the admin kubeconfig that K3s wrote on this server. It
 // speaks of 127.0.0.1.
@@ -218,12 +218,12 @@ func AdminKubeconfig() ([]byte, error) {
 	return text, nil
 }
 
-// Imports tells whether K3s reads images from this machine's disk, which it does at each
+// IsImportingImages tells whether K3s reads images from this machine's disk, which it does at each
 // start before its kubelet's, for as long as it takes.
-func Imports() bool {
+func IsImportingImages() bool {
 	open, err := filepath.Glob("/proc/[0-9]*/fd/*")
 	return err == nil && slices.ContainsFunc(open, func(fd string) bool {
 		file, err := os.Readlink(fd)
-		return err == nil && (strings.HasPrefix(file, upstream.ImagesDir) || strings.HasPrefix(file, imageArchives))
+		return err == nil && (strings.HasPrefix(file, upstream.ImagesDir) || strings.HasPrefix(file, imageArchiveDir))
 	})
 }

@@ -28,14 +28,14 @@ type fakeAPI struct {
 
 func newFakeAPI(t *testing.T) *fakeAPI {
 	a := &fakeAPI{t: t}
-	a.answer(&a.readyz, serve("ok"))
-	a.answer(&a.node, serve(nodeWith("Ready", "True", "kubelet is posting ready status")))
+	a.setResponses(&a.readyz, serve("ok"))
+	a.setResponses(&a.node, serve(nodeWith("Ready", "True", "kubelet is posting ready status")))
 	mux := http.NewServeMux()
 	mux.HandleFunc("/readyz", func(w http.ResponseWriter, r *http.Request) { (*a.readyz.Load())(w, r) })
 	mux.HandleFunc("/api/v1/nodes/muster-2", func(w http.ResponseWriter, r *http.Request) { (*a.node.Load())(w, r) })
-	a.answer(&a.changes, serve(""))
+	a.setResponses(&a.changes, serve(""))
 	mux.HandleFunc("/api/v1/nodes", func(w http.ResponseWriter, r *http.Request) { (*a.changes.Load())(w, r) })
-	a.answer(&a.lease, fails(404))
+	a.setResponses(&a.lease, respondWith(404))
 	mux.HandleFunc("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/muster-2",
 		func(w http.ResponseWriter, r *http.Request) { (*a.lease.Load())(w, r) })
 	a.server = httptest.NewTLSServer(mux)
@@ -43,7 +43,7 @@ func newFakeAPI(t *testing.T) *fakeAPI {
 	return a
 }
 
-func (a *fakeAPI) answer(question *atomic.Pointer[http.HandlerFunc], h http.HandlerFunc) {
+func (a *fakeAPI) setResponses(question *atomic.Pointer[http.HandlerFunc], h http.HandlerFunc) {
 	question.Store(&h)
 }
 
@@ -58,7 +58,7 @@ func (a *fakeAPI) install(m *machine, path string) {
 	m.write(path, string(kubeapitest.Kubeconfig(a.t, a.server, testServerToken)))
 }
 
-func fails(code int) http.HandlerFunc {
+func respondWith(code int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no\nmore lines", code) }
 }
 
@@ -70,9 +70,9 @@ func TestWhatIsSeenOfANode(t *testing.T) {
 		want         State
 	}{
 		"ready server": {Server, serve("ok"), ready, State{Serving: true, NodeReady: true}},
-		"ready agent":  {Agent, fails(500), ready, State{NodeReady: true}},
+		"ready agent":  {Agent, respondWith(500), ready, State{NodeReady: true}},
 		"server starting": {
-			Server, fails(503), ready,
+			Server, respondWith(503), ready,
 			State{Waiting: "this node's API server is not ready: GET /readyz: 503 Service Unavailable"},
 		},
 		"not ready": {
@@ -103,15 +103,15 @@ func TestWhatIsSeenOfANode(t *testing.T) {
 			State{Waiting: "Node muster-2 has not reported yet"},
 		},
 		"not registered": {
-			Server, serve("ok"), fails(404),
+			Server, serve("ok"), respondWith(404),
 			State{Serving: true, NodeMissing: true, Waiting: "Node muster-2 has not registered yet"},
 		},
 		"agent not allowed": {
-			Agent, nil, fails(401),
+			Agent, nil, respondWith(401),
 			State{Waiting: "no API server answers this node: GET /api/v1/nodes/muster-2: 401 Unauthorized"},
 		},
 		"server forbidden": {
-			Server, serve("ok"), fails(403),
+			Server, serve("ok"), respondWith(403),
 			State{Serving: true, Waiting: "the Node object cannot be read: GET /api/v1/nodes/muster-2: 403 Forbidden"},
 		},
 		"nonsense": {
@@ -124,13 +124,13 @@ func TestWhatIsSeenOfANode(t *testing.T) {
 			api.install(m, upstream.AdminKubeconfig)
 			api.install(m, upstream.KubeletKubeconfig)
 			if c.readyz != nil {
-				api.answer(&api.readyz, c.readyz)
+				api.setResponses(&api.readyz, c.readyz)
 			}
-			api.answer(&api.node, c.node)
-			api.answer(&api.lease, c.node) // the last answer tells the time
+			api.setResponses(&api.node, c.node)
+			api.setResponses(&api.lease, c.node) // the last answer tells the time
 			o := &observer{root: m.root, timeout: observeTimeout}
 			defer o.close()
-			require.Equal(t, c.want, o.look(t.Context(), c.role, "muster-2"))
+			require.Equal(t, c.want, o.observe(t.Context(), c.role, "muster-2"))
 		})
 	}
 }
@@ -142,7 +142,7 @@ func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
 	defer o.close()
 	write := serve("{}")
 	renew := func(lease string) {
-		api.answer(&api.lease, func(w http.ResponseWriter, r *http.Request) {
+		api.setResponses(&api.lease, func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodPatch {
 				write(w, r)
 				return
@@ -151,14 +151,14 @@ func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
 		})
 	}
 	look := func(later time.Duration) State {
-		o.lease.seen, o.lease.tried = o.lease.seen.Add(-later), o.lease.tried.Add(-later)
-		return o.look(t.Context(), Agent, "muster-2")
+		o.lease.observedAt, o.lease.lastProbe = o.lease.observedAt.Add(-later), o.lease.lastProbe.Add(-later)
+		return o.observe(t.Context(), Agent, "muster-2")
 	}
 	require.True(t, look(0).NodeReady, "the kubelet has yet to make its lease")
 	renew(`"renewTime": "12:00:00"`)
 	require.True(t, look(0).NodeReady)
-	require.True(t, look(leaseLasts/2).NodeReady, "an election may keep it from one renewal")
-	s := look(leaseLasts / 2)
+	require.True(t, look(leaseDuration/2).NodeReady, "an election may keep it from one renewal")
+	s := look(leaseDuration / 2)
 	require.False(t, s.NodeReady)
 	require.Contains(t, s.Waiting, "this node's kubelet hangs")
 	require.Contains(t, s.Waiting, "`systemctl restart k3s-agent`")
@@ -168,7 +168,7 @@ func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
 		fmt.Fprint(w, `{"message": "etcdserver: mvcc: database space exceeded"}`)
 	}
 	require.Contains(t, look(0).Waiting, "kubelet hangs", "it does not write at each look")
-	require.Equal(t, "nothing can be written to Kubernetes: etcdserver: mvcc: database space exceeded", look(writeAgain).Waiting)
+	require.Equal(t, "nothing can be written to Kubernetes: etcdserver: mvcc: database space exceeded", look(writeProbeInterval).Waiting)
 
 	renew(`"renewTime": "12:00:50"`)
 	require.True(t, look(0).NodeReady)
@@ -176,15 +176,15 @@ func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
 	require.True(t, look(4*time.Minute).NodeReady, "this kubelet renews it every 75 seconds")
 	require.False(t, look(time.Minute).NodeReady)
 
-	api.answer(&api.lease, fails(500))
+	api.setResponses(&api.lease, respondWith(500))
 	require.Contains(t, look(0).Waiting, "no API server answers", "one without its datastore knows nothing")
 	renew(`"renewTime": "12:00:50"`)
 	require.True(t, look(time.Hour).NodeReady, "nobody could renew it meanwhile")
 }
 
 func TestAWebhookThatNobodyServesIsNamedWithTheWayOut(t *testing.T) {
-	require.Equal(t, "no quorum", WithWayOut("no quorum"))
-	require.Contains(t, WithWayOut(`failed calling webhook "all.example.com": no endpoints`), "; have the server of that webhook run")
+	require.Equal(t, "no quorum", WithRemediation("no quorum"))
+	require.Contains(t, WithRemediation(`failed calling webhook "all.example.com": no endpoints`), "; have the server of that webhook run")
 }
 
 func TestANodeIsReadAgainOnlyWhenItChanged(t *testing.T) {
@@ -192,29 +192,29 @@ func TestANodeIsReadAgainOnlyWhenItChanged(t *testing.T) {
 	api.install(m, upstream.KubeletKubeconfig)
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
-	read, asked := 0, ""
+	read, requests := 0, ""
 	is := func(version, ready string) {
-		api.answer(&api.node, func(w http.ResponseWriter, _ *http.Request) {
+		api.setResponses(&api.node, func(w http.ResponseWriter, _ *http.Request) {
 			read++
 			fmt.Fprintf(w, `{"metadata": {"resourceVersion": %q}, "status": {"conditions": [{"type": "Ready", "status": %q}]}}`,
 				version, ready)
 		})
 	}
 	changes := func(code int, text string) {
-		api.answer(&api.changes, func(w http.ResponseWriter, r *http.Request) {
-			asked = r.URL.Query().Get("resourceVersion")
+		api.setResponses(&api.changes, func(w http.ResponseWriter, r *http.Request) {
+			requests = r.URL.Query().Get("resourceVersion")
 			w.WriteHeader(code)
 			fmt.Fprint(w, text)
 		})
 	}
-	look := func() bool { return o.look(t.Context(), Agent, "muster-2").NodeReady }
+	look := func() bool { return o.observe(t.Context(), Agent, "muster-2").NodeReady }
 	is("7", "True")
 	changes(200, "")
 	for range 3 {
 		require.True(t, look())
 	}
 	require.Equal(t, 1, read)
-	require.Equal(t, "7", asked)
+	require.Equal(t, "7", requests)
 	changes(410, "too old")
 	require.True(t, look())
 	require.Equal(t, 2, read)
@@ -230,10 +230,10 @@ func TestANodeIsReadAgainOnlyWhenItChanged(t *testing.T) {
 func TestAHangingServerDoesNotHangTheDriver(t *testing.T) {
 	m, api := newMachine(t), newFakeAPI(t)
 	api.install(m, upstream.AdminKubeconfig)
-	api.answer(&api.readyz, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	api.setResponses(&api.readyz, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	o := &observer{root: m.root, timeout: observeTimeout / 60}
 	defer o.close()
-	s := o.look(t.Context(), Server, "muster-2")
+	s := o.observe(t.Context(), Server, "muster-2")
 	require.False(t, s.Serving)
 	require.Contains(t, s.Waiting, "this node's API server is not ready")
 	require.NotContains(t, s.Waiting, "\n")
@@ -243,27 +243,27 @@ func TestWithoutAKubeconfigTheNodeWaitsForIt(t *testing.T) {
 	m := newMachine(t)
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
-	require.Equal(t, State{Waiting: "K3s has not made its certificates yet"}, o.look(t.Context(), Server, "muster-2"))
+	require.Equal(t, State{Waiting: "K3s has not made its certificates yet"}, o.observe(t.Context(), Server, "muster-2"))
 	m.write(upstream.AdminKubeconfig, "{nonsense: "+testServerToken)
-	s := o.look(t.Context(), Server, "muster-2")
+	s := o.observe(t.Context(), Server, "muster-2")
 	require.Contains(t, s.Waiting, "kubeconfig")
 	requireNoSecrets(t, s.Waiting)
 }
 
 func TestANewKubeconfigIsReadAgain(t *testing.T) {
 	m, old, api := newMachine(t), newFakeAPI(t), newFakeAPI(t)
-	old.answer(&old.readyz, fails(401))
+	old.setResponses(&old.readyz, respondWith(401))
 	old.install(m, upstream.AdminKubeconfig)
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
-	require.False(t, o.look(t.Context(), Server, "muster-2").Serving)
+	require.False(t, o.observe(t.Context(), Server, "muster-2").Serving)
 	info, err := os.Stat(m.path(upstream.AdminKubeconfig))
 	require.NoError(t, err)
 	api.install(m, upstream.AdminKubeconfig)
 	later := info.ModTime().Add(1)
 	require.NoError(t, os.Chtimes(m.path(upstream.AdminKubeconfig), later, later))
 	m.write(upstream.ServerCA, "ca")
-	s := o.look(t.Context(), Server, "muster-2")
+	s := o.observe(t.Context(), Server, "muster-2")
 	require.Equal(t, State{Serving: true, NodeReady: true, CAHash: sha("ca")}, s)
 }
 
@@ -272,9 +272,9 @@ func TestWhatTheKubeletSaidBeforeARestartIsNoNews(t *testing.T) {
 	require.NoError(t, json.Unmarshal(
 		[]byte(`{"status":{"nodeInfo":{"bootID":"one"},"conditions":[{"type":"Ready","status":"True"}]}}`), &n))
 	for boot, want := range map[string]bool{"one": true, "two": false} {
-		ready, why := n.ready("n1", boot)
+		ready, reason := n.ready("n1", boot)
 		require.Equal(t, want, ready)
-		require.Equal(t, want, !strings.Contains(why, "since this machine started"))
+		require.Equal(t, want, !strings.Contains(reason, "since this machine started"))
 	}
 }
 
@@ -289,34 +289,34 @@ func TestANodeThatGetsNoPodsSaysWhy(t *testing.T) {
 	} {
 		var n node
 		require.NoError(t, json.Unmarshal([]byte(text), &n))
-		if said := n.avoided("n1"); want == "" {
-			require.Empty(t, said)
+		if output := n.taintWarning("n1"); want == "" {
+			require.Empty(t, output)
 		} else {
-			require.Contains(t, said, want)
+			require.Contains(t, output, want)
 		}
 	}
 }
 
 func TestImagesThatAreReadAreNoticed(t *testing.T) {
-	require.False(t, Imports())
-	for _, dir := range []string{upstream.ImagesDir, imageArchives} {
+	require.False(t, IsImportingImages())
+	for _, dir := range []string{upstream.ImagesDir, imageArchiveDir} {
 		require.NoError(t, os.MkdirAll(dir, 0o755))
 		archive, err := os.CreateTemp(dir, "test-*.tar")
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, os.Remove(archive.Name())) })
-		require.True(t, Imports())
+		require.True(t, IsImportingImages())
 		require.NoError(t, archive.Close())
-		require.False(t, Imports())
+		require.False(t, IsImportingImages())
 	}
 }
 
 func TestAnEndlessAnswerIsCut(t *testing.T) {
 	m, api := newMachine(t), newFakeAPI(t)
 	api.install(m, upstream.KubeletKubeconfig)
-	api.answer(&api.node, serve(`{"a":"`+strings.Repeat("x", kubeapi.MaxAnswer)+`"}`))
+	api.setResponses(&api.node, serve(`{"a":"`+strings.Repeat("x", kubeapi.MaxResponseSize)+`"}`))
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
-	require.Contains(t, o.look(t.Context(), Agent, "muster-2").Waiting, "read Node muster-2")
+	require.Contains(t, o.observe(t.Context(), Agent, "muster-2").Waiting, "read Node muster-2")
 }
 
 func FuzzNode(f *testing.F) {
@@ -326,8 +326,8 @@ func FuzzNode(f *testing.F) {
 		if json.Unmarshal(body, &n) != nil {
 			return
 		}
-		ready, why := n.ready("n1", "boot")
-		require.Equal(t, ready, why == "")
-		require.NotContains(t, why+n.pressed("n1")+n.avoided("n1"), "\n")
+		ready, reason := n.ready("n1", "boot")
+		require.Equal(t, ready, reason == "")
+		require.NotContains(t, reason+n.pressureWarning("n1")+n.taintWarning("n1"), "\n")
 	})
 }

@@ -20,7 +20,7 @@ import (
 const (
 	// preloadPrefix starts the name of a copy in upstream.ImagesDir. K3s ignores the copy while it has the suffix partial.
 	preloadPrefix = "muster-staged-"
-	preloads      = upstream.ImagesDir + preloadPrefix + "*"
+	preloadGlob   = upstream.ImagesDir + preloadPrefix + "*"
 	// preloadOpenTimeout is for K3s to notice an archive, and preloadImportTimeout for the import.
 	preloadOpenTimeout   = time.Minute
 	preloadImportTimeout = 15 * time.Minute
@@ -36,22 +36,22 @@ const (
 // start.
 func PreloadImages(ctx context.Context, root string, mount func(read func(tree string) error) error) (err error) {
 	dir := root + upstream.ImagesDir
-	if err := removeMatching(root, preloads); err != nil { // left by a crash
+	if err := removeMatching(root, preloadGlob); err != nil { // left by a crash
 		return err
 	}
-	defer func() { err = errors.Join(err, removeMatching(root, preloads)) }()
+	defer func() { err = errors.Join(err, removeMatching(root, preloadGlob)) }()
 	var copies []string
 	err = mount(func(tree string) error {
-		archives, err := filepath.Glob(filepath.Join(tree, imageArchives, upstream.AirGapArchives))
+		archives, err := filepath.Glob(filepath.Join(tree, imageArchiveDir, upstream.AirGapArchives))
 		if err != nil {
 			return err
 		}
 		for _, archive := range archives {
 			name := filepath.Base(archive)
-			if sameContent(archive, root+imageArchives+name) {
+			if sameContent(archive, root+imageArchiveDir+name) {
 				continue
 			}
-			path := dir + preloadPrefix + name + partial
+			path := dir + preloadPrefix + name + partialSuffix
 			if err := copyArchive(archive, path); err != nil {
 				return fmt.Errorf("copy %s: %w", name, err)
 			}
@@ -64,7 +64,7 @@ func PreloadImages(ctx context.Context, root string, mount func(read func(tree s
 	}
 	for _, path := range copies {
 		if err := publishArchive(ctx, path); err != nil {
-			return fmt.Errorf("import %s: %w", strings.TrimSuffix(path, partial), err)
+			return fmt.Errorf("import %s: %w", strings.TrimSuffix(path, partialSuffix), err)
 		}
 	}
 	return nil
@@ -130,7 +130,7 @@ func publishArchive(ctx context.Context, path string) error {
 	if _, err := unix.InotifyAddWatch(fd, path, unix.IN_OPEN|unix.IN_CLOSE_NOWRITE); err != nil {
 		return err
 	}
-	if err := os.Rename(path, strings.TrimSuffix(path, partial)); err != nil {
+	if err := os.Rename(path, strings.TrimSuffix(path, partialSuffix)); err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = events.Close() })() // ends the read

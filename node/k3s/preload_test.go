@@ -27,11 +27,11 @@ func TestPreloadImages_WaitsUntilK3sHasReadTheArchive(t *testing.T) {
 	for name, cancelled := range map[string]bool{"imported": false, "cancelled": true} {
 		t.Run(name, func(t *testing.T) {
 			m, staged := newMachine(t), newMachine(t)
-			m.write(imageArchives+airGapArchive, "old")
+			m.write(imageArchiveDir+airGapArchive, "old")
 			m.write(upstream.ImagesDir+"mine.tar", "a user's")
-			m.write(upstream.ImagesDir+preloadPrefix+airGapArchive+partial, "left by a power failure")
-			staged.write(imageArchives+airGapArchive, "new")
-			staged.write(imageArchives+"shop.tar", "an application")
+			m.write(upstream.ImagesDir+preloadPrefix+airGapArchive+partialSuffix, "left by a power failure")
+			staged.write(imageArchiveDir+airGapArchive, "new")
+			staged.write(imageArchiveDir+"shop.tar", "an application")
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 
@@ -64,8 +64,8 @@ func TestPreloadImages_WaitsUntilK3sHasReadTheArchive(t *testing.T) {
 
 func TestPreloadImages_SkipsTheArchiveOfTheRunningImage(t *testing.T) {
 	m, staged := newMachine(t), newMachine(t)
-	m.write(imageArchives+airGapArchive, "same")
-	staged.write(imageArchives+airGapArchive, "same")
+	m.write(imageArchiveDir+airGapArchive, "same")
+	staged.write(imageArchiveDir+airGapArchive, "same")
 	require.NoError(t, <-m.preload(t.Context(), staged))
 	require.Empty(t, m.links())
 }
@@ -74,8 +74,8 @@ func TestPreloadImages_DoesNotFillTheDisk(t *testing.T) {
 	m, staged := newMachine(t), newMachine(t)
 	var disk unix.Statfs_t
 	require.NoError(t, unix.Statfs(m.root, &disk))
-	staged.write(imageArchives+airGapArchive, "")
-	require.NoError(t, os.Truncate(staged.path(imageArchives+airGapArchive), int64(disk.Bavail)*disk.Bsize/2)) // sparse
+	staged.write(imageArchiveDir+airGapArchive, "")
+	require.NoError(t, os.Truncate(staged.path(imageArchiveDir+airGapArchive), int64(disk.Bavail)*disk.Bsize/2)) // sparse
 	require.ErrorIs(t, <-m.preload(t.Context(), staged), unix.ENOSPC)
 	require.Empty(t, m.links())
 }

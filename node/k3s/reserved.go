@@ -14,27 +14,27 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// maxForeignConfig bounds a K3s configuration file that is not ours, in bytes.
-const maxForeignConfig = 1 << 20
+// maxUserConfigSize bounds a K3s configuration file that is not ours, in bytes.
+const maxUserConfigSize = 1 << 20
 
 // argv returns the user's arguments as words, and none of them sets what the site decides.
 func (s Spec) argv() ([]string, error) {
-	all, err := flags.Words(s.Args)
+	all, err := flags.SplitArgs(s.Args)
 	if err != nil {
 		return nil, fmt.Errorf("k3s %w", err)
 	}
-	given, _ := flags.Read(all)
-	for _, flag := range given {
+	parsedFlags, _ := flags.Parse(all)
+	for _, flag := range parsedFlags {
 		if flags.Reserved[flag.Name] != "" {
-			return nil, fmt.Errorf("k3s argument %s %w", flags.Dashes(flag.Name), ErrReserved)
+			return nil, fmt.Errorf("k3s argument %s %w", flags.WithDashes(flag.Name), ErrReserved)
 		}
 	}
 	// K3s's documentation says that a list on the command line replaces that of the files, and its source appends (see
 	// upstream.ConfigDir). Repeating the values is correct in both cases.
-	lists := s.lists()
+	lists := s.listFlags()
 	for _, name := range slices.Sorted(maps.Keys(lists)) { // an unchanged unit must stay unchanged
 		for _, value := range lists[name] {
-			if len(flags.Values(given, name)) > 0 {
+			if len(flags.Values(parsedFlags, name)) > 0 {
 				all = append(all, "--"+name+"="+value)
 			}
 		}
@@ -42,10 +42,10 @@ func (s Spec) argv() ([]string, error) {
 	return all, nil
 }
 
-// checkForeign refuses what other configuration files of K3s decide in the
+// checkUserConfig refuses what other configuration files of K3s decide in the
 // site's place. K3s merges them all, so that a forgotten "server:" in one would
 // make the first server of a site join elsewhere. root is prepended.
-func checkForeign(root string) error {
+func checkUserConfig(root string) error {
 	for _, path := range userConfigFiles(root) {
 		file, err := readConfig(path)
 		if err != nil {
@@ -82,14 +82,14 @@ func readConfig(path string) ([]flags.Flag, error) {
 		return nil, err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxForeignConfig+1))
+	text, err := io.ReadAll(io.LimitReader(f, maxUserConfigSize+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(text) > maxForeignConfig {
-		return nil, fmt.Errorf("more than %d bytes", maxForeignConfig)
+	if len(text) > maxUserConfigSize {
+		return nil, fmt.Errorf("more than %d bytes", maxUserConfigSize)
 	}
-	file, err := flags.ReadFile(text)
+	file, err := flags.ParseFile(text)
 	if err != nil { // which may quote a secret
 		return nil, errors.New("it is not a YAML mapping")
 	}

@@ -16,16 +16,16 @@ import (
 func TestReservedArgumentsAreRefused(t *testing.T) {
 	for name := range flags.Reserved {
 		for _, args := range [][]string{
-			{flags.Dashes(name) + "=" + testServerToken},
-			{flags.Dashes(name), testServerToken},
-			{flags.Dashes(name) + " " + testServerToken},
-			{"--disable traefik " + flags.Dashes(name)},
+			{flags.WithDashes(name) + "=" + testServerToken},
+			{flags.WithDashes(name), testServerToken},
+			{flags.WithDashes(name) + " " + testServerToken},
+			{"--disable traefik " + flags.WithDashes(name)},
 			{"-" + name},
-			{`"` + flags.Dashes(name) + `" x`},
+			{`"` + flags.WithDashes(name) + `" x`},
 		} {
 			err := with(worker(), func(s *Spec) { s.Args = args }).Validate()
 			require.ErrorIs(t, err, ErrReserved, "%q", args)
-			require.ErrorContains(t, err, flags.Dashes(name))
+			require.ErrorContains(t, err, flags.WithDashes(name))
 			requireNoSecrets(t, err.Error())
 		}
 	}
@@ -52,7 +52,7 @@ func TestOtherArgumentsAreSplitAsKairosDoes(t *testing.T) {
 	require.Equal(t, []string{
 		"--disable=traefik", "--disable", "servicelb", "--node-label", "a=b c", "--node-label", "token=x",
 		"--kubelet-arg=v=2", "--etcd-expose-metrics=true", "--debug=false", "--selinux",
-		"--kubelet-arg=" + forgetRights, // the user's would take it out
+		"--kubelet-arg=" + authzCacheTTLArg, // the user's would take it out
 	}, args)
 }
 
@@ -96,7 +96,7 @@ func TestFilesBesideOursMayNotDecideForTheSite(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t)
 			m.write(c.path, c.text)
-			err := checkForeign(m.root)
+			err := checkUserConfig(m.root)
 			require.ErrorContains(t, err, c.says)
 			requireNoSecrets(t, err.Error())
 
@@ -109,7 +109,7 @@ func TestFilesBesideOursMayNotDecideForTheSite(t *testing.T) {
 
 func TestFilesBesideOursMaySayTheRest(t *testing.T) {
 	root := t.TempDir()
-	require.NoError(t, checkForeign(root), "none at all")
+	require.NoError(t, checkUserConfig(root), "none at all")
 	require.NoError(t, os.MkdirAll(root+upstream.ConfigDir, 0o755))
 	for path, text := range map[string]string{
 		upstream.ConfigFile: "disable: [traefik]\nwrite-kubeconfig-mode: '0644'\n", configFile: "server: ours\n",
@@ -118,5 +118,5 @@ func TestFilesBesideOursMaySayTheRest(t *testing.T) {
 	} {
 		require.NoError(t, os.WriteFile(filepath.Join(root, path), []byte(text), 0o600))
 	}
-	require.NoError(t, checkForeign(root))
+	require.NoError(t, checkUserConfig(root))
 }

@@ -19,35 +19,35 @@ import (
 const (
 	// resetTimeout bounds one reset, apart from the time to rewrite the datastore.
 	resetTimeout = 5 * time.Minute
-	// resetGrace is left to K3s to end by itself when it is told to.
-	resetGrace = 20 * time.Second
-	// resetTail is how much of K3s's output an error repeats.
-	resetTail = 600
+	// resetGracePeriod is left to K3s to end by itself when it is told to.
+	resetGracePeriod = 20 * time.Second
+	// resetOutputTail is how much of K3s's output an error repeats.
+	resetOutputTail = 600
 )
 
 // ResetCluster implements Distro
 // (docs.k3s.io/datastore/backup-restore#restoring-a-snapshot-to-existing-nodes).
 func (d *Driver) ResetCluster(ctx context.Context, spec Spec) error {
-	if spec.Role != Server || spec.Join != "" || spec.ClusterInit || spec.DatastoreEndpoint != "" {
+	if spec.Role != Server || spec.ServerURL != "" || spec.ClusterInit || spec.DatastoreEndpoint != "" {
 		return errors.New("reset the cluster: only a server that goes on with its own etcd can be reset")
 	}
 	if err := spec.Validate(); err != nil {
 		return err
 	}
-	d.acting.Lock()
-	defer d.acting.Unlock()
-	if err := errors.Join(checkForeign(d.opts.Root), spec.checkDisk(d.opts.Root)); err != nil {
+	d.opMu.Lock()
+	defer d.opMu.Unlock()
+	if err := errors.Join(checkUserConfig(d.opts.Root), spec.checkDisk(d.opts.Root)); err != nil {
 		return err
 	}
-	if why := d.State().Datastore.Damaged; why != "" { // it is asked again and again, and to read all data takes long
-		return fmt.Errorf("%w: %s", ErrDamaged, why)
+	if reason := d.State().Datastore.Corruption; reason != "" { // it is asked again and again, and to read all data takes long
+		return fmt.Errorf("%w: %s", ErrCorrupt, reason)
 	}
 	if err := d.stop(ctx); err != nil {
 		return err
 	}
-	if err := checkDatastore(d.opts.Root); errors.Is(err, etcd.ErrDamaged) {
-		d.damaged(err.Error())
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	if err := checkDatastore(d.opts.Root); errors.Is(err, etcd.ErrCorrupt) {
+		d.setCorruption(err.Error())
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	// Etcd would drop writes that were acknowledged.
 	marked, err := etcd.CommitAll(d.opts.Root + upstream.EtcdDir)
@@ -80,7 +80,7 @@ func (d *Driver) reset(ctx context.Context, spec Spec, snapshotFile string) erro
 	if err := os.RemoveAll(d.opts.Root + upstream.ResetFlag); err != nil {
 		return fmt.Errorf("reset the cluster: %w", err)
 	}
-	if err := dropEmpty(d.opts.Root); err != nil {
+	if err := removeEmptyFiles(d.opts.Root); err != nil {
 		d.opts.Log.Warn("resetting the cluster although the cleanup of K3s's files failed", "error", err)
 	}
 	args = append([]string{string(Server), "--cluster-reset"}, args...)
@@ -90,11 +90,11 @@ func (d *Driver) reset(ctx context.Context, spec Spec, snapshotFile string) erro
 	ctx, cancel := context.WithTimeout(ctx, resetTimeout+rewriteTime(d.opts.Root, snapshotFile))
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Env = environment(os.Environ(), spec.environment())
+	cmd.Env = processEnv(os.Environ(), spec.environment())
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = resetGrace
+	cmd.WaitDelay = resetGracePeriod
 	err = cmd.Run()
 	// The exit code decides only if K3s has logged neither success nor a reason for exiting. Other errors in the log say
 	// nothing about the result.
@@ -110,7 +110,7 @@ func (d *Driver) reset(ctx context.Context, spec Spec, snapshotFile string) erro
 			text = strings.ReplaceAll(text, secret, "(token)")
 		}
 		return fmt.Errorf("reset the cluster: k3s server --cluster-reset: %w: %s",
-			err, strings.TrimSpace(text[max(0, len(text)-resetTail):]))
+			err, strings.TrimSpace(text[max(0, len(text)-resetOutputTail):]))
 	}
 	d.opts.Log.Info("reset the cluster to this node alone")
 	return nil

@@ -12,71 +12,71 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// Accept implements Distro.
-func (d *Driver) Accept() error {
-	d.acting.Lock()
-	defer d.acting.Unlock()
-	return d.keeper.accept()
+// CommitUpgrade implements Distro.
+func (d *Driver) CommitUpgrade() error {
+	d.opMu.Lock()
+	defer d.opMu.Unlock()
+	return d.rollback.commit()
 }
 
-// Copy implements Distro.
-func (d *Driver) Copy(ctx context.Context, one snapshot.Snapshot) (snapshot.Snapshot, error) {
-	d.acting.Lock()
-	defer d.acting.Unlock()
+// TakeSnapshot implements Distro.
+func (d *Driver) TakeSnapshot(ctx context.Context, snap snapshot.Snapshot) (snapshot.Snapshot, error) {
+	d.opMu.Lock()
+	defer d.opMu.Unlock()
 	if err := d.stop(ctx); err != nil {
 		return snapshot.Snapshot{}, err
 	}
-	return d.keeper.copy(one)
+	return d.rollback.takeSnapshot(snap)
 }
 
 // Restore implements Distro.
 func (d *Driver) Restore(ctx context.Context, spec Spec, name string) error {
-	spec.Join, spec.ClusterInit, spec.Anew = "", false, false
+	spec.ServerURL, spec.ClusterInit, spec.DiscardEtcd = "", false, false
 	if spec.Role != Server || spec.DatastoreEndpoint != "" {
 		return errors.New("restore a snapshot: only a server with a datastore of its own has any")
 	}
 	if err := spec.Validate(); err != nil {
 		return err
 	}
-	d.acting.Lock()
-	defer d.acting.Unlock()
-	if err := checkForeign(d.opts.Root); err != nil {
+	d.opMu.Lock()
+	defer d.opMu.Unlock()
+	if err := checkUserConfig(d.opts.Root); err != nil {
 		return err
 	}
-	one, err := d.keeper.snapshots.Find(name)
+	snap, err := d.rollback.snapshots.Find(name)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	if err := d.stop(ctx); err != nil {
 		return err
 	}
-	if err := d.keeper.setPresentAside(one); err != nil {
+	if err := d.rollback.snapshotBeforeRestore(snap); err != nil {
 		return fmt.Errorf("restore snapshot %s: %w", name, err)
 	}
-	if one.Kind == snapshot.SQLite {
-		err = d.restoreSQLite(one)
+	if snap.Kind == snapshot.SQLite {
+		err = d.restoreSQLite(snap)
 	} else {
-		err = d.restoreEtcd(ctx, spec, one)
+		err = d.restoreEtcd(ctx, spec, snap)
 	}
 	if err != nil {
 		return err
 	}
-	d.opts.Log.Warn("restored a snapshot of the datastore", "reason", one.Reason)
-	w := writer{K3s: one.K3s}
+	d.opts.Log.Warn("restored a snapshot of the datastore", "reason", snap.Reason)
+	meta := datastoreMeta{K3s: snap.K3s}
 	binary, err := d.binaries.Find(ctx)
 	if err != nil {
 		return err
 	}
-	if version, err := d.binaries.Version(ctx, binary); err == nil && version != one.K3s {
-		w = writer{K3s: version, Former: one.Name} // what a newer K3s changes is there already
+	if version, err := d.binaries.Version(ctx, binary); err == nil && version != snap.K3s {
+		meta = datastoreMeta{K3s: version, RollbackSnapshot: snap.Name} // what a newer K3s changes is there already
 	}
-	return d.keeper.setWriter(w)
+	return d.rollback.writeMeta(meta)
 }
 
 // restoreSQLite puts a snapshot's database in place. K3s refuses to start with encryption keys that are newer than the
 // datastore's, and replaces older ones. The keys are backdated and not removed, because they may be the only copy.
-func (d *Driver) restoreSQLite(one snapshot.Snapshot) error {
-	if err := d.keeper.snapshots.PutBack(one); err != nil {
+func (d *Driver) restoreSQLite(snap snapshot.Snapshot) error {
+	if err := d.rollback.snapshots.RestoreSQLite(snap); err != nil {
 		return err
 	}
 	keys, err := filepath.Glob(d.opts.Root + upstream.EncryptionKeys)
@@ -86,8 +86,8 @@ func (d *Driver) restoreSQLite(one snapshot.Snapshot) error {
 	return err
 }
 
-func (d *Driver) restoreEtcd(ctx context.Context, spec Spec, one snapshot.Snapshot) error {
-	file, err := d.keeper.snapshots.EtcdFile(one)
+func (d *Driver) restoreEtcd(ctx context.Context, spec Spec, snap snapshot.Snapshot) error {
+	file, err := d.rollback.snapshots.EtcdFile(snap)
 	if err == nil { // K3s refuses to run with a tombstone and no server to join
 		err = remove(d.opts.Root + upstream.EtcdTombstone)
 	}
@@ -95,7 +95,7 @@ func (d *Driver) restoreEtcd(ctx context.Context, spec Spec, one snapshot.Snapsh
 		err = d.reset(ctx, spec, file)
 	}
 	if err != nil {
-		return fmt.Errorf("restore snapshot %s: %w", one.Name, err)
+		return fmt.Errorf("restore snapshot %s: %w", snap.Name, err)
 	}
 	return removeMatching(d.opts.Root, upstream.EtcdBackups)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// runs has the machine's K3s be of another version.
-func (m *machine) runs(version string) {
+// setVersion has the machine's K3s be of another version.
+func (m *machine) setVersion(version string) {
 	m.t.Helper()
 	script := "#!/bin/sh\nif [ \"$1\" = --version ]; then echo 'k3s version " + version + " (abc)'; exit; fi\n" +
 		"echo \"$@\" >>" + filepath.Join(m.bin, "said") + "\n" +
@@ -29,8 +29,8 @@ func (m *machine) snapshots() []string {
 	all, err := snapshot.Store{Root: m.root}.List()
 	require.NoError(m.t, err)
 	var reasons []string
-	for _, one := range slices.Backward(all) {
-		reasons = append(reasons, strings.TrimSpace(one.K3s+" "+one.Reason))
+	for _, snap := range slices.Backward(all) {
+		reasons = append(reasons, strings.TrimSpace(snap.K3s+" "+snap.Reason))
 	}
 	return reasons
 }
@@ -40,7 +40,7 @@ func TestS25TheDatastoreIsCopiedBeforeANewerK3sStarts(t *testing.T) {
 	alone := m.lastServer()
 	m.write(upstream.EtcdDir+"/member/snap/db", strings.Repeat("x", 4096))
 	boot := func(version string) State {
-		m.runs(version)
+		m.setVersion(version)
 		d := m.driver()
 		require.NoError(t, d.Apply(t.Context(), alone))
 		defer func() { require.NoError(t, d.Stop(t.Context())) }()
@@ -54,32 +54,32 @@ func TestS25TheDatastoreIsCopiedBeforeANewerK3sStarts(t *testing.T) {
 	for range 2 { // the second try of the same image finds changed data
 		state := boot("v1.37.0+k3s1")
 		require.Equal(t, []string{"before K3s v1.36.3+k3s1", "v1.36.3+k3s1 before K3s v1.37.0+k3s1"}, m.snapshots())
-		require.NotEmpty(t, state.Datastore.Former)
-		require.False(t, state.Datastore.Older)
+		require.NotEmpty(t, state.Datastore.RollbackSnapshot)
+		require.False(t, state.Datastore.Downgraded)
 	}
 	state := boot("v1.36.3+k3s1")
 	require.Len(t, m.snapshots(), 2)
-	require.True(t, state.Datastore.Older, "it may not read what the newer one left")
-	one, err := snapshot.Store{Root: m.root}.Find(state.Datastore.Former)
+	require.True(t, state.Datastore.Downgraded, "it may not read what the newer one left")
+	snap, err := snapshot.Store{Root: m.root}.Find(state.Datastore.RollbackSnapshot)
 	require.NoError(t, err)
-	require.Equal(t, "v1.36.3+k3s1", one.K3s)
+	require.Equal(t, "v1.36.3+k3s1", snap.K3s)
 
 	d := m.driver()
 	for range 2 { // as after a power cut: what was there is kept once
-		require.NoError(t, d.keeper.setWriter(writer{K3s: "v1.37.0+k3s1", Former: one.Name, Restoring: "another"}))
-		require.NoError(t, d.Restore(t.Context(), alone, one.Name))
+		require.NoError(t, d.rollback.writeMeta(datastoreMeta{K3s: "v1.37.0+k3s1", RollbackSnapshot: snap.Name, Restoring: "another"}))
+		require.NoError(t, d.Restore(t.Context(), alone, snap.Name))
 	}
-	require.NoError(t, d.Restore(t.Context(), alone, one.Name))
-	said, err := os.ReadFile(filepath.Join(m.bin, "said"))
+	require.NoError(t, d.Restore(t.Context(), alone, snap.Name))
+	output, err := os.ReadFile(filepath.Join(m.bin, "said"))
 	require.NoError(t, err)
-	file, err := snapshot.Store{Root: m.root}.EtcdFile(one)
+	file, err := snapshot.Store{Root: m.root}.EtcdFile(snap)
 	require.NoError(t, err)
-	require.Contains(t, string(said), "server --cluster-reset --cluster-reset-restore-path="+file)
+	require.Contains(t, string(output), "server --cluster-reset --cluster-reset-restore-path="+file)
 	require.NoDirExists(t, m.path(upstream.EtcdDir)+"-old-17", "it is in a snapshot")
-	w, err := d.keeper.writer()
+	w, err := d.rollback.readMeta()
 	require.NoError(t, err)
-	require.Equal(t, writer{K3s: "v1.36.3+k3s1"}, w)
-	require.ErrorIs(t, d.Restore(t.Context(), alone, "20200101-000000"), snapshot.ErrNone)
+	require.Equal(t, datastoreMeta{K3s: "v1.36.3+k3s1"}, w)
+	require.ErrorIs(t, d.Restore(t.Context(), alone, "20200101-000000"), snapshot.ErrNotFound)
 }
 
 func TestWithoutACopyNoNewerK3sStarts(t *testing.T) {
@@ -87,7 +87,7 @@ func TestWithoutACopyNoNewerK3sStarts(t *testing.T) {
 	alone := m.lastServer()
 	m.write(upstream.EtcdDir+"/member/snap/db", strings.Repeat("x", 4096))
 	m.write(snapshot.Dir, "in the way")
-	m.runs("v1.37.0+k3s1")
-	m.write(writerFile, `{"k3s":"v1.36.3+k3s1"}`)
-	require.ErrorIs(t, m.driver().Apply(t.Context(), alone), ErrNoCopy)
+	m.setVersion("v1.37.0+k3s1")
+	m.write(metaFile, `{"k3s":"v1.36.3+k3s1"}`)
+	require.ErrorIs(t, m.driver().Apply(t.Context(), alone), ErrNoRollbackSnapshot)
 }

@@ -31,5 +31,5 @@ func TestAUsersKubeletArgumentsDoNotTakeOursOut(t *testing.T) {
 	s.Args = append(s.Args, "--kubelet-arg=max-pods=200")
 	args, err := s.argv()
 	require.NoError(t, err)
-	require.Contains(t, args, "--kubelet-arg="+forgetRights)
+	require.Contains(t, args, "--kubelet-arg="+authzCacheTTLArg)
 }

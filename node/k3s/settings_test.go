@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// restarted is the next agent on the same machine.
-func (m *machine) restarted(d *Driver) *Driver {
+// restartedDriver is the next agent on the same machine.
+func (m *machine) restartedDriver(d *Driver) *Driver {
 	m.t.Helper()
 	require.NoError(m.t, d.Close())
 	return m.driver()
@@ -27,25 +27,25 @@ func TestChangedArgumentsRestartK3sAtTheAgentsNextStartOnly(t *testing.T) {
 	require.NoError(t, d.Apply(t.Context(), plain))
 	first := m.waitStarts(1)
 
-	d = m.restarted(d)
+	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), plain))
 	require.Len(t, m.starts(), 1, "nothing has changed")
 	require.True(t, alive(first.PID))
 
 	// What the site decides anew is no reason either.
-	moved := with(plain, func(s *Spec) { s.Join = "https://10.1.0.9:6443" })
-	d = m.restarted(d)
+	moved := with(plain, func(s *Spec) { s.ServerURL = "https://10.1.0.9:6443" })
+	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), moved))
 	require.NoError(t, d.Apply(t.Context(), changed))
 	require.Len(t, m.starts(), 1, "a change in the life of an agent waits")
 
-	d = m.restarted(d)
+	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), changed))
 	second := m.waitStarts(2)
 	require.False(t, alive(first.PID))
 	require.Contains(t, second.Args, "--node-label=a=b")
 
-	d = m.restarted(d)
+	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), changed))
 	require.Len(t, m.starts(), 2)
 	require.NoError(t, d.Stop(t.Context()))
@@ -66,18 +66,18 @@ func TestAnotherProgramTakesThePlaceOfTheOneThatRuns(t *testing.T) {
 	for _, other := range []string{"v1.35.1+k3s1", "v1.37.1+k3s1"} { // which may not read its data, or leaves one out
 		version(other)
 		require.NoError(t, d.Apply(t.Context(), joiningServer()))
-		require.Empty(t, d.State().Outdated, other)
+		require.Empty(t, d.State().RestartReason, other)
 	}
 	version("v1.36.3+k3s1")
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
-	require.Equal(t, "K3s v1.36.3+k3s1 takes its place", d.State().Outdated)
+	require.Equal(t, "K3s v1.36.3+k3s1 takes its place", d.State().RestartReason)
 	require.True(t, alive(first.PID), "a server waits for its turn")
-	d = m.restarted(d)
-	require.NoError(t, d.Apply(t.Context(), with(joiningServer(), func(s *Spec) { s.MayStop = true })))
+	d = m.restartedDriver(d)
+	require.NoError(t, d.Apply(t.Context(), with(joiningServer(), func(s *Spec) { s.AllowRestart = true })))
 	m.waitStarts(2)
 	require.False(t, alive(first.PID))
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
-	require.Empty(t, d.State().Outdated)
+	require.Empty(t, d.State().RestartReason)
 	require.NoError(t, d.Stop(t.Context()))
 }
 
@@ -87,7 +87,7 @@ func TestAK3sOfWhichNothingIsKnownIsLeftRunning(t *testing.T) {
 	require.NoError(t, d.Apply(t.Context(), worker()))
 	m.waitStarts(1)
 	require.NoError(t, os.Remove(m.path("/run/muster/"+settingsFile)), "a full disk may have kept it from being written")
-	d = m.restarted(d)
+	d = m.restartedDriver(d)
 	changed := with(worker(), func(s *Spec) { s.Env = map[string]string{"A": "secret"} })
 	require.NoError(t, d.Apply(t.Context(), changed))
 	require.Len(t, m.starts(), 1)
@@ -104,27 +104,27 @@ func TestAServerThatServesIsRestartedWhenItIsItsTurn(t *testing.T) {
 	fresh := with(old, func(s *Spec) { s.AgentToken, s.TokenEpoch, s.AgentTokenReplaced = "another", 2, true })
 	require.NoError(t, d.Apply(t.Context(), old))
 	first := m.waitStarts(1)
-	d = m.restarted(d) // which does not know yet whether it serves
+	d = m.restartedDriver(d) // which does not know yet whether it serves
 	require.NoError(t, d.Apply(t.Context(), old))
-	require.Empty(t, d.State().Outdated)
+	require.Empty(t, d.State().RestartReason)
 	m.write(upstream.Passwd, "from before")
 
 	changed := d.Changed()
 	require.NoError(t, d.Apply(t.Context(), fresh))
 	<-changed
-	require.Equal(t, "the agent token was replaced", d.State().Outdated)
+	require.Equal(t, "the agent token was replaced", d.State().RestartReason)
 	require.EqualValues(t, 1, d.State().TokenEpoch)
 	require.Len(t, m.starts(), 1)
 	require.FileExists(t, m.path(upstream.Passwd))
-	d = m.restarted(d)
+	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), fresh))
-	require.Equal(t, "the agent token was replaced", d.State().Outdated, "the next agent knows it too")
+	require.Equal(t, "the agent token was replaced", d.State().RestartReason, "the next agent knows it too")
 	require.EqualValues(t, 1, d.State().TokenEpoch)
 	require.True(t, alive(first.PID))
 
-	turn := with(fresh, func(s *Spec) { s.MayStop = true })
+	turn := with(fresh, func(s *Spec) { s.AllowRestart = true })
 	require.NoError(t, d.Apply(t.Context(), turn))
-	require.Empty(t, d.State().Outdated)
+	require.Empty(t, d.State().RestartReason)
 	require.EqualValues(t, 2, d.State().TokenEpoch)
 	require.False(t, d.State().Serving, "what was seen of the one before says nothing")
 	m.waitStarts(2)
@@ -148,20 +148,20 @@ func TestAServerWaitsForItsTurnToHaveOtherSettings(t *testing.T) {
 	m.waitStarts(1)
 	changed := with(joiningServer(), func(s *Spec) { s.Args = append(s.Args, "--node-label=a=b") })
 	for range 2 { // an agent that is killed while it waits changes nothing
-		d = m.restarted(d)
+		d = m.restartedDriver(d)
 		require.NoError(t, d.Apply(t.Context(), changed))
-		require.Equal(t, "its configuration has changed", d.State().Outdated)
+		require.Equal(t, "its configuration has changed", d.State().RestartReason)
 	}
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
-	require.Empty(t, d.State().Outdated, "it is what it was")
+	require.Empty(t, d.State().RestartReason, "it is what it was")
 	require.NoError(t, d.Apply(t.Context(), changed))
 	require.Len(t, m.starts(), 1)
 
-	require.NoError(t, d.Apply(t.Context(), with(changed, func(s *Spec) { s.MayStop = true })))
+	require.NoError(t, d.Apply(t.Context(), with(changed, func(s *Spec) { s.AllowRestart = true })))
 	require.Contains(t, m.waitStarts(2).Args, "--node-label=a=b")
-	require.Empty(t, d.State().Outdated)
+	require.Empty(t, d.State().RestartReason)
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
-	require.Empty(t, d.State().Outdated, "a change in the life of an agent waits")
+	require.Empty(t, d.State().RestartReason, "a change in the life of an agent waits")
 	require.NoError(t, d.Stop(t.Context()))
 }
 
@@ -176,7 +176,7 @@ func TestANodeThatGetsAnotherAddressRestartsK3s(t *testing.T) {
 	require.NoError(t, d.Apply(t.Context(), worker()))
 	require.NoError(t, d.Apply(t.Context(), moved))
 	require.Len(t, m.starts(), 1, "it may come back")
-	d.started.moved = d.started.moved.Add(-movedFor)
+	d.started.addressChangedAt = d.started.addressChangedAt.Add(-addressChangeDelay)
 	require.NoError(t, d.Apply(t.Context(), moved))
 	m.waitStarts(2)
 	require.NoError(t, d.Apply(t.Context(), moved))
@@ -190,12 +190,12 @@ func TestAServerThatServesNobodyWaitsForNoTurn(t *testing.T) {
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
 	m.waitStarts(1)
-	d = m.restarted(d)
+	d = m.restartedDriver(d)
 	corrected := with(joiningServer(), func(s *Spec) { s.Args = append(s.Args, "--node-label=a=b") })
 	require.NoError(t, d.Apply(t.Context(), corrected))
 	require.Len(t, m.starts(), 1)
 	d.mu.Lock()
-	d.served = d.served.Add(-silentFor)
+	d.lastServed = d.lastServed.Add(-unresponsiveTimeout)
 	d.mu.Unlock()
 	require.NoError(t, d.Apply(t.Context(), corrected))
 	require.Contains(t, m.waitStarts(2).Args, "--node-label=a=b")
@@ -208,13 +208,13 @@ func TestAServerThatWasNotAskedYetWaitsForItsTurn(t *testing.T) {
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
 	m.waitStarts(1)
-	d = m.restarted(d)
+	d = m.restartedDriver(d)
 	d.mu.Lock()
-	d.served = time.Now().Add(-2 * silentFor) // the agent started that long ago
+	d.lastServed = time.Now().Add(-2 * unresponsiveTimeout) // the agent started that long ago
 	d.mu.Unlock()
 	changed := with(joiningServer(), func(s *Spec) { s.Args = append(s.Args, "--node-label=a=b") })
 	require.NoError(t, d.Apply(t.Context(), changed))
-	require.Equal(t, "its configuration has changed", d.State().Outdated)
+	require.Equal(t, "its configuration has changed", d.State().RestartReason)
 	require.Len(t, m.starts(), 1)
 	require.NoError(t, d.Stop(t.Context()))
 }
@@ -225,7 +225,7 @@ func TestANewAgentTokenRestartsNoAgent(t *testing.T) {
 	require.NoError(t, d.Apply(t.Context(), worker()))
 	m.waitStarts(1)
 	require.NoError(t, d.Apply(t.Context(), with(worker(), func(s *Spec) { s.AgentToken = "another" })))
-	require.Empty(t, d.State().Outdated)
+	require.Empty(t, d.State().RestartReason)
 	require.Len(t, m.starts(), 1)
 	require.NoError(t, d.Stop(t.Context()))
 }

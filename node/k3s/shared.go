@@ -13,7 +13,7 @@ import (
 // a cluster have to share, "default" when they are K3s's. Arguments that K3s would not
 // understand do not count: it says so itself.
 func SharedSettings(args []string, embeddedRegistry bool) string {
-	set := flags.Shared(read(args), embeddedRegistry)
+	set := flags.Shared(parseArgs(args), embeddedRegistry)
 	if len(set) == 0 {
 		return "default"
 	}

@@ -24,11 +24,11 @@ type unitSpec struct {
 	binary string
 	args   []string
 	env    map[string]string
-	// remove is a file that K3s must not find when it starts, whoever starts it;
+	// removeBeforeStart is a file that K3s must not find when it starts, whoever starts it;
 	// empty: there is none.
-	remove string
-	// unless is a file with which K3s must not be started again; empty: there is none.
-	unless string
+	removeBeforeStart string
+	// skipIfExists is a file with which K3s must not be started again; empty: there is none.
+	skipIfExists string
 }
 
 // systemd runs K3s as its own units, k3s.service and k3s-agent.service. Where
@@ -44,12 +44,12 @@ type systemd struct {
 
 const unitDir = "/run/systemd/system"
 
-func journal(ctx context.Context, unit string) (string, error) {
+func readJournal(ctx context.Context, unit string) (string, error) {
 	return process.Output(ctx, "journalctl", "--unit="+unit, "--lines=2000", "--output=cat", "--no-pager", "--quiet")
 }
 
-// service is the unit's name, K3s's own.
-func service(role Role) string {
+// unitName is the unit's name, K3s's own.
+func unitName(role Role) string {
 	if role == Agent {
 		return "k3s-agent.service"
 	}
@@ -79,7 +79,7 @@ RestartSec=5s
 
 // start makes p run; a K3s that runs already in the same role stays. It costs a look when nothing is to be done.
 func (s systemd) start(ctx context.Context, p unitSpec) error {
-	name := service(p.role)
+	name := unitName(p.role)
 	was, err := s.show(ctx, name)
 	if err != nil {
 		return fmt.Errorf("start K3s: %w", err)
@@ -152,12 +152,12 @@ func dropInText(p unitSpec, environment string) string {
 	if len(p.env) > 0 {
 		fmt.Fprintf(&b, "EnvironmentFile=%s\n", environment)
 	}
-	if p.unless != "" {
+	if p.skipIfExists != "" {
 		// A condition of the unit is not looked at when systemd restarts it by itself (since 254).
-		fmt.Fprintf(&b, "ExecCondition=/bin/sh -c %s %s\n", quoteUnit(`[ ! -e "$0" ]`), quoteUnit(p.unless))
+		fmt.Fprintf(&b, "ExecCondition=/bin/sh -c %s %s\n", quoteUnit(`[ ! -e "$0" ]`), quoteUnit(p.skipIfExists))
 	}
-	if p.remove != "" {
-		fmt.Fprintf(&b, "ExecStartPre=/bin/rm -f %s\n", quoteUnit(p.remove))
+	if p.removeBeforeStart != "" {
+		fmt.Fprintf(&b, "ExecStartPre=/bin/rm -f %s\n", quoteUnit(p.removeBeforeStart))
 	}
 	b.WriteString("ExecStart=\n")
 	fmt.Fprintf(&b, "ExecStart=%s %s", quoteUnit(p.binary), p.role)
@@ -176,15 +176,15 @@ func environmentFile(env map[string]string) string {
 	return b.String()
 }
 
-// running tells whether a K3s process lives in the role.
-func (s systemd) running(ctx context.Context, role Role) (bool, error) {
-	is, _, err := s.look(ctx, role)
+// isRunning tells whether a K3s process lives in the role.
+func (s systemd) isRunning(ctx context.Context, role Role) (bool, error) {
+	is, _, err := s.status(ctx, role)
 	return is, err
 }
 
-// look is running, and how often systemd has started K3s again since somebody did.
-func (s systemd) look(ctx context.Context, role Role) (running bool, restarts int, err error) {
-	is, err := s.show(ctx, service(role))
+// status is running, and how often systemd has started K3s again since somebody did.
+func (s systemd) status(ctx context.Context, role Role) (running bool, restarts int, err error) {
+	is, err := s.show(ctx, unitName(role))
 	if err != nil {
 		return false, 0, fmt.Errorf("watch K3s: %w", err)
 	}
@@ -193,19 +193,19 @@ func (s systemd) look(ctx context.Context, role Role) (running bool, restarts in
 	return is["MainPID"] != "" && is["MainPID"] != "0", restarts, nil
 }
 
-// lastWords are those with which K3s last said why it ends, "" where nobody knows.
-func (s systemd) lastWords(ctx context.Context, role Role) string {
-	log, err := s.journal(ctx, service(role))
+// exitReason are those with which K3s last said why it ends, "" where nobody knows.
+func (s systemd) exitReason(ctx context.Context, role Role) string {
+	log, err := s.journal(ctx, unitName(role))
 	if err != nil {
 		return ""
 	}
-	return lastWords(log)
+	return redactedExitReason(log)
 }
 
 // stop ends K3s in the role, keeps it from coming back, and returns when it is
 // gone. It costs a look when there is none.
 func (s systemd) stop(ctx context.Context, role Role) error {
-	name := service(role)
+	name := unitName(role)
 	was, err := s.show(ctx, name)
 	if err != nil {
 		return fmt.Errorf("stop K3s: %w", err)
@@ -220,11 +220,11 @@ func (s systemd) stop(ctx context.Context, role Role) error {
 	return nil
 }
 
-// forget removes the units that start wrote. K3s has to be stopped.
-func (s systemd) forget(ctx context.Context) error {
+// removeUnits removes the units that start wrote. K3s has to be stopped.
+func (s systemd) removeUnits(ctx context.Context) error {
 	removed := false
 	for _, role := range []Role{Server, Agent} {
-		own := s.root + unitDir + "/" + service(role)
+		own := s.root + unitDir + "/" + unitName(role)
 		for _, path := range []string{own + ".d/50-muster.conf", own + ".d/50-muster.env", own + ".d", own} {
 			err := os.Remove(path)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) { // a person's own drop-in
@@ -239,7 +239,7 @@ func (s systemd) forget(ctx context.Context) error {
 	_, err := s.systemctl(ctx, "daemon-reload")
 	for _, role := range []Role{Server, Agent} {
 		// One that did not end in time would be listed as failed until the machine restarts. Systemd refuses where none did.
-		_, _ = s.systemctl(ctx, "reset-failed", service(role))
+		_, _ = s.systemctl(ctx, "reset-failed", unitName(role))
 	}
 	return err
 }

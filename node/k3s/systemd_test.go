@@ -31,11 +31,11 @@ func newSystemd(t *testing.T) (systemd, *fakeSystemd) {
 
 func (f *fakeSystemd) systemctl(_ context.Context, args ...string) (string, error) {
 	if args[0] == "show" {
-		var said strings.Builder
+		var output strings.Builder
 		for name, value := range f.unit {
-			said.WriteString(name + "=" + value + "\n")
+			output.WriteString(name + "=" + value + "\n")
 		}
-		return said.String(), f.fail
+		return output.String(), f.fail
 	}
 	f.calls = append(f.calls, strings.Join(args, " "))
 	switch args[0] {
@@ -54,9 +54,9 @@ func (f *fakeSystemd) systemctl(_ context.Context, args ...string) (string, erro
 
 func (f *fakeSystemd) path(name string) string { return filepath.Join(f.root, unitDir, name) }
 
-func oddProcess() unitSpec {
+func specWithSpecialChars() unitSpec {
 	return unitSpec{
-		role: Server, binary: "/usr/bin/k3s", remove: upstream.Passwd, unless: upstream.EtcdTombstone,
+		role: Server, binary: "/usr/bin/k3s", removeBeforeStart: upstream.Passwd, skipIfExists: upstream.EtcdTombstone,
 		args: []string{"--disable", "a b", "--x=it's $HOME \"%i\" \\"},
 		env:  map[string]string{"HTTP_PROXY": "http://proxy:3128", "QUOTED": "it's $HOME \"%i\" \\ `id`"},
 	}
@@ -64,7 +64,7 @@ func oddProcess() unitSpec {
 
 func TestSystemdUnitIsWrittenAndStarted(t *testing.T) {
 	s, f := newSystemd(t)
-	require.NoError(t, s.start(t.Context(), oddProcess()))
+	require.NoError(t, s.start(t.Context(), specWithSpecialChars()))
 	require.Equal(t, []string{"daemon-reload", "start --no-block k3s.service"}, f.calls)
 	for _, name := range []string{"k3s.service", "k3s.service.d/50-muster.conf", "k3s.service.d/50-muster.env"} {
 		text, err := os.ReadFile(f.path(name))
@@ -78,7 +78,7 @@ func TestSystemdUnitIsWrittenAndStarted(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm(), "the environment may hold secrets")
 
 	f.calls = nil
-	require.NoError(t, s.start(t.Context(), oddProcess()))
+	require.NoError(t, s.start(t.Context(), specWithSpecialChars()))
 	require.Empty(t, f.calls, "nothing has changed")
 }
 
@@ -93,16 +93,16 @@ func TestSystemdUnitOfTheImageStaysItsOwn(t *testing.T) {
 
 func TestSystemdIsReloadedWhenAnEarlierAgentDidNotGetToIt(t *testing.T) {
 	s, f := newSystemd(t)
-	require.NoError(t, s.start(t.Context(), oddProcess()))
+	require.NoError(t, s.start(t.Context(), specWithSpecialChars()))
 	for name, value := range map[string]string{"NeedDaemonReload": "yes", "LoadState": "not-found"} {
 		f.calls, f.unit["ActiveState"] = nil, "inactive"
 		f.unit[name] = value
-		require.NoError(t, s.start(t.Context(), oddProcess()))
+		require.NoError(t, s.start(t.Context(), specWithSpecialChars()))
 		require.Equal(t, []string{"daemon-reload", "start --no-block k3s.service"}, f.calls, name)
 	}
 	// Changed while it runs: for the next start.
 	f.calls = nil
-	p := oddProcess()
+	p := specWithSpecialChars()
 	p.env = nil
 	require.NoError(t, s.start(t.Context(), p))
 	require.Equal(t, []string{"daemon-reload"}, f.calls)
@@ -113,12 +113,12 @@ func TestSystemdStopsWhatRuns(t *testing.T) {
 	s, f := newSystemd(t)
 	require.NoError(t, s.stop(t.Context(), Server))
 	require.Empty(t, f.calls, "nothing runs")
-	require.NoError(t, s.start(t.Context(), oddProcess()))
-	running, err := s.running(t.Context(), Server)
+	require.NoError(t, s.start(t.Context(), specWithSpecialChars()))
+	running, err := s.isRunning(t.Context(), Server)
 	require.NoError(t, err)
 	require.True(t, running)
 	require.NoError(t, s.stop(t.Context(), Server))
-	running, err = s.running(t.Context(), Server)
+	running, err = s.isRunning(t.Context(), Server)
 	require.NoError(t, err)
 	require.False(t, running)
 }
@@ -127,15 +127,15 @@ func TestSystemdStopsWhatRuns(t *testing.T) {
 func TestK3sIsNotStartedAgainWithItsMemberRemoved(t *testing.T) {
 	m := newMachine(t)
 	s := systemd{m.root, m.systemctl, m.journal}
-	p := unitSpec{role: Server, binary: filepath.Join(m.bin, "k3s"), unless: m.path(upstream.EtcdTombstone), remove: m.path(upstream.Passwd)}
+	p := unitSpec{role: Server, binary: filepath.Join(m.bin, "k3s"), skipIfExists: m.path(upstream.EtcdTombstone), removeBeforeStart: m.path(upstream.Passwd)}
 	m.write(upstream.Passwd, "old")
 	require.NoError(t, s.start(t.Context(), p))
 	pid := m.waitStarts(1).PID
-	require.NoFileExists(t, p.remove)
+	require.NoFileExists(t, p.removeBeforeStart)
 	m.write(upstream.Passwd, "what is removed before each start")
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
 	m.waitStarts(2)
-	require.NoFileExists(t, p.remove)
+	require.NoFileExists(t, p.removeBeforeStart)
 	m.write(upstream.EtcdTombstone, "")
 	require.NoError(t, s.stop(t.Context(), Server))
 	require.NoError(t, s.start(t.Context(), p))
@@ -146,8 +146,8 @@ func TestK3sIsNotStartedAgainWithItsMemberRemoved(t *testing.T) {
 func TestWithoutSystemdTheErrorSaysSo(t *testing.T) {
 	s, f := newSystemd(t)
 	f.fail = errors.New("systemctl: not found")
-	require.ErrorContains(t, s.start(t.Context(), oddProcess()), "start K3s: systemctl: not found")
+	require.ErrorContains(t, s.start(t.Context(), specWithSpecialChars()), "start K3s: systemctl: not found")
 	require.ErrorContains(t, s.stop(t.Context(), Agent), "stop K3s: systemctl: not found")
-	_, err := s.running(t.Context(), Agent)
+	_, err := s.isRunning(t.Context(), Agent)
 	require.ErrorContains(t, err, "watch K3s: systemctl: not found")
 }

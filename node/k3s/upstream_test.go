@@ -46,10 +46,10 @@ func TestFinder_AcceptsAVersionLineThatStartsWithTheFileName(t *testing.T) {
 }
 
 func TestDriver_StartsK3sOfAnUnknownVersion(t *testing.T) {
-	for name, answer := range map[string]string{"other format": "echo K3s 2", "failure": "exit 1"} {
+	for name, resp := range map[string]string{"other format": "echo K3s 2", "failure": "exit 1"} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t)
-			m.installScript(`[ "$1" != --version ] && exec sleep 1000` + "\n" + answer)
+			m.installScript(`[ "$1" != --version ] && exec sleep 1000` + "\n" + resp)
 			d := m.driver()
 			require.NoError(t, d.Apply(t.Context(), worker()))
 			m.eventually(func() bool { return d.State().Running }, "K3s to run")
@@ -62,10 +62,10 @@ func TestDriver_LeavesItToK3sToRejectItsConfiguration(t *testing.T) {
 	for name, c := range map[string]struct{ path, text string }{
 		"not a mapping":    {upstream.ConfigFile, "- x\n"},
 		"not YAML":         {upstream.ConfigFile, "a: ["},
-		"very large":       {upstream.ConfigFile, "a: " + strings.Repeat("x", maxForeignConfig)},
+		"very large":       {upstream.ConfigFile, "a: " + strings.Repeat("x", maxUserConfigSize)},
 		"a directory":      {upstream.ConfigFile + "/x", ""},
 		"dual-stack range": {upstream.ConfigDir + "/90-x.yaml", "cluster-cidr: 10.44.0.0/16,fd00:44::/56\n"},
-		"cleanup fails":    {upstream.ProgramsDir, "not a directory"},
+		"cleanup fails":    {upstream.BinariesDir, "not a directory"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t)
@@ -82,18 +82,18 @@ func TestDriver_StartsFromASQLiteSnapshotOnAWorker(t *testing.T) {
 	alone := m.lastServer()
 	require.NoError(t, os.RemoveAll(m.path(upstream.EtcdDir)))
 	m.write(upstream.SQLite, "SQLite format 3\x00 the cluster")
-	one, err := snapshot.Store{Root: m.root}.Copy(snapshot.Snapshot{K3s: "v1.36.3+k3s1", Keep: true})
+	snap, err := snapshot.Store{Root: m.root}.SaveOffline(snapshot.Snapshot{K3s: "v1.36.3+k3s1", Pinned: true})
 	require.NoError(t, err)
 	require.NoError(t, os.RemoveAll(m.path(upstream.ServerDir)))
 	d := m.driver()
-	require.NoError(t, d.Restore(t.Context(), alone, one.Name))
+	require.NoError(t, d.Restore(t.Context(), alone, snap.Name))
 	require.FileExists(t, m.path(upstream.SQLite))
 	require.NoError(t, d.Apply(t.Context(), alone))
 	m.waitStarts(1)
 
 	keys := upstream.CredDir + "/encryption-config.json"
 	m.write(keys, "rotated since the snapshot, or the only copy")
-	require.NoError(t, d.Restore(t.Context(), alone, one.Name))
+	require.NoError(t, d.Restore(t.Context(), alone, snap.Name))
 	info, err := os.Stat(m.path(keys))
 	require.NoError(t, err, "the datastore may not have the keys")
 	require.Zero(t, info.ModTime().Unix(), "K3s refuses keys that are newer than the datastore's")
@@ -165,33 +165,33 @@ func TestDriver_WithdrawsDamageWhenK3sServes(t *testing.T) {
 	newFakeAPI(t).install(m, upstream.AdminKubeconfig)
 	m.write(upstream.SQLite, "a format that Muster does not know")
 	d := m.driver()
-	d.damaged("not a database")
-	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrDamaged)
+	d.setCorruption("not a database")
+	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrCorrupt)
 	m.waitStarts(1)
 	m.eventually(func() bool { return d.State().Serving }, "K3s to serve")
-	require.Empty(t, d.State().Datastore.Damaged)
+	require.Empty(t, d.State().Datastore.Corruption)
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
 }
 
 func TestLastWords_FindsTheReasonOfAShutdownRequest(t *testing.T) {
 	const line = `time="2026-03-05T20:00:01Z" level=error msg="Shutdown request received: etcd cluster join failed: why"`
-	require.Equal(t, "etcd cluster join failed: why", lastWords(line+"\n"))
+	require.Equal(t, "etcd cluster join failed: why", redactedExitReason(line+"\n"))
 }
 
 // etcdSnapshot gives the machine an etcd database and returns the name of its snapshot.
 func (m *machine) etcdSnapshot() string {
 	m.t.Helper()
 	m.write(upstream.EtcdDir+"/member/snap/db", string(make([]byte, 4096)))
-	one, err := snapshot.Store{Root: m.root}.Copy(snapshot.Snapshot{Keep: true})
+	snap, err := snapshot.Store{Root: m.root}.SaveOffline(snapshot.Snapshot{Pinned: true})
 	require.NoError(m.t, err)
-	return one.Name
+	return snap.Name
 }
 
 func TestRestore_ReadsTheLocalFileWhenS3IsConfigured(t *testing.T) {
 	m := newMachine(t)
 	alone := m.lastServer()
 	alone.Args = []string{"--etcd-s3", "--etcd-s3-bucket=b"}
-	m.runs("v1.36.3+k3s1")
+	m.setVersion("v1.36.3+k3s1")
 	require.NoError(t, m.driver().Restore(t.Context(), alone, m.etcdSnapshot()))
 	args, err := os.ReadFile(filepath.Join(m.bin, "said"))
 	require.NoError(t, err)
@@ -232,15 +232,15 @@ func TestDriver_KeepsTheSnapshotFromBeforeAK3sOfUnknownVersion(t *testing.T) {
 	alone := m.lastServer()
 	former := m.etcdSnapshot()
 	d := m.driver()
-	require.NoError(t, d.keeper.setWriter(writer{K3s: unknownVersion, Former: former, Trial: true}))
+	require.NoError(t, d.rollback.writeMeta(datastoreMeta{K3s: unknownVersion, RollbackSnapshot: former, OnTrial: true}))
 	require.NoError(t, d.Apply(t.Context(), alone))
-	require.Equal(t, Datastore{Former: former, Older: true, Trial: true}, d.State().Datastore)
+	require.Equal(t, DatastoreStatus{RollbackSnapshot: former, Downgraded: true, OnTrial: true}, d.State().Datastore)
 }
 
 func TestDriver_AllowsTimeToRewriteALargeDatastore(t *testing.T) {
 	m := newMachine(t)
 	alone := m.lastServer()
-	m.write(writerFile, `{"k3s":"v1.36.3+k3s1"}`)
+	m.write(metaFile, `{"k3s":"v1.36.3+k3s1"}`)
 	m.write(upstream.SQLite, "")
 	d := m.driver()
 	for size, want := range map[int64]time.Duration{20e6: 0, 800e6: 10 * time.Minute} {

@@ -15,7 +15,7 @@ import (
 
 // VersionIn asks the K3s in a system's tree for its version.
 func VersionIn(ctx context.Context, root string) (string, error) {
-	b := release.NewFinder(release.Source{}, "", root, nil, environment(os.Environ(), nil))
+	b := release.NewFinder(release.Source{}, "", root, nil, processEnv(os.Environ(), nil))
 	path, err := b.Find(ctx)
 	if err != nil {
 		return "", err
@@ -33,8 +33,8 @@ func MinorIn(ctx context.Context, root string) int {
 }
 
 const (
-	// refusalTimeout bounds the question that RefusedIn asks.
-	refusalTimeout = 10 * time.Second
+	// argsProbeTimeout bounds the question that CheckArgs asks.
+	argsProbeTimeout = 10 * time.Second
 	// undefinedFlag is a flag that no K3s has.
 	undefinedFlag = "muster-end-of-arguments"
 )
@@ -44,8 +44,8 @@ const (
 // latest. --help alone is not enough, since a later --help=false overrides it.
 func probeArguments(role Role, words []string) []string {
 	args := []string{string(role), "--help"}
-	given, _ := flags.Read(words)
-	for _, flag := range given {
+	parsedFlags, _ := flags.Parse(words)
+	for _, flag := range parsedFlags {
 		if flag.Value == "" && !slices.Contains(flags.Names(string(role)), flag.Name) {
 			flag.Value = "true" // perhaps a switch of a newer K3s
 		}
@@ -54,11 +54,11 @@ func probeArguments(role Role, words []string) []string {
 	return append(args, "--"+undefinedFlag)
 }
 
-// RefusedIn returns what the K3s in a system's tree says of arguments that it does not take, such as "flag provided but
+// CheckArgs returns what the K3s in a system's tree says of arguments that it does not take, such as "flag provided but
 // not defined: -kublet-arg". It is empty when K3s takes them, and where there is none. It executes K3s, so it is for a
 // configuration that this node is about to use, not for an untrusted file.
-func RefusedIn(ctx context.Context, root string, role Role, args []string) string {
-	words, err := flags.Words(args)
+func CheckArgs(ctx context.Context, root string, role Role, args []string) string {
+	words, err := flags.SplitArgs(args)
 	if err != nil || len(words) == 0 {
 		return ""
 	}
@@ -66,15 +66,15 @@ func RefusedIn(ctx context.Context, root string, role Role, args []string) strin
 	if err != nil {
 		return ""
 	}
-	ctx, cancel := context.WithTimeout(ctx, refusalTimeout)
+	ctx, cancel := context.WithTimeout(ctx, argsProbeTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, probeArguments(role, words)...)
-	cmd.Env = environment(os.Environ(), nil)
-	said, _ := cmd.Output() // it fails when it refuses
-	line, _, _ := strings.Cut(string(said), "\n")
-	wrong, refuses := strings.CutPrefix(line, upstream.UsageError)
-	if !refuses || strings.Contains(wrong, undefinedFlag) {
+	cmd.Env = processEnv(os.Environ(), nil)
+	output, _ := cmd.Output() // it fails when it refuses
+	line, _, _ := strings.Cut(string(output), "\n")
+	message, rejected := strings.CutPrefix(line, upstream.UsageError)
+	if !rejected || strings.Contains(message, undefinedFlag) {
 		return ""
 	}
-	return strings.TrimSpace(wrong)
+	return strings.TrimSpace(message)
 }

@@ -9,23 +9,23 @@ import (
 
 func TestWhatWasSeenOfTheK3sBeforeCountsNoMore(t *testing.T) {
 	w, now := &watcher{wake: make(chan struct{}, 1)}, time.Now()
-	spec := Spec{Role: Server, NodeName: "n1", Join: "https://10.1.0.2:6443"}
-	_, _, serves := w.since(spec.joins(), now)
+	spec := Spec{Role: Server, NodeName: "n1", ServerURL: "https://10.1.0.2:6443"}
+	_, _, serves := w.progress(spec.joinTarget(), now)
 	require.True(t, serves, "a server that nobody has asked yet may serve")
-	w.applied(spec, false, joining{}, State{Outdated: "its certificates end soon"})
-	require.Equal(t, "its certificates end soon", w.State().Outdated)
-	_, _, serves = w.since(spec.joins(), now.Add(silentFor))
+	w.setApplied(spec, false, joinState{}, State{RestartReason: "its certificates end soon"})
+	require.Equal(t, "its certificates end soon", w.State().RestartReason)
+	_, _, serves = w.progress(spec.joinTarget(), now.Add(unresponsiveTimeout))
 	require.False(t, serves)
 
-	w.registered = registration{was: true, gone: now}
-	_, lost, _ := w.since(spec.joins(), now.Add(lostPatience))
+	w.registered = registration{registered: true, missingSince: now}
+	_, lost, _ := w.progress(spec.joinTarget(), now.Add(nodeMissingTimeout))
 	require.True(t, lost)
 	<-w.wake
-	turn := w.turn
-	w.applied(spec, true, joining{}, State{}) // K3s starts anew
+	turn := w.generation
+	w.setApplied(spec, true, joinState{}, State{}) // K3s starts anew
 	require.NotEmpty(t, w.wake, "it is looked at soon")
-	_, lost, _ = w.since(spec.joins(), now.Add(lostPatience))
+	_, lost, _ = w.progress(spec.joinTarget(), now.Add(nodeMissingTimeout))
 	require.False(t, lost)
-	require.NotEqual(t, turn, w.turn, "who looks just now has seen the one before")
+	require.NotEqual(t, turn, w.generation, "who looks just now has seen the one before")
 	require.Empty(t, w.State())
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// wiped is what ties a node to a cluster: datastore, server
+// wipedPaths is what ties a node to a cluster: datastore, server
 // certificates and credentials, the node password, and the tokens in our own
 // configuration. Manifests stay: they are the user's, or K3s's own.
-var wiped = []string{
+var wipedPaths = []string{
 	configFile, cgroupV1DropIn, upstream.AdminKubeconfig, upstream.NodeDir,
 	upstream.DatabaseDir, upstream.ServerDir + "/tls", upstream.CredDir, upstream.ServerToken,
 	upstream.ServerDir + "/agent-token", upstream.ServerDir + "/node-token",
@@ -27,92 +27,92 @@ var wiped = []string{
 	upstream.FlannelDir, upstream.RunDir,
 }
 
-// Belongings are what a node has of its cluster and could not get again: the datastore and keys of a server, and the
+// ClusterData are what a node has of its cluster and could not get again: the datastore and keys of a server, and the
 // password by which the cluster knows the node.
-func Belongings() []string { return []string{upstream.NodeDir, upstream.ServerDir} }
+func ClusterData() []string { return []string{upstream.NodeDir, upstream.ServerDir} }
 
 const (
-	// cniState belongs to all who use CNI's plugins: Podman and nerdctl keep there which
+	// cniStateDir belongs to all who use CNI's plugins: Podman and nerdctl keep there which
 	// container has which address.
-	cniState = "/var/lib/cni"
-	// storageKept is the prefix of directories with volumes from earlier wipes. They are beside upstream.StorageDir,
+	cniStateDir = "/var/lib/cni"
+	// preservedStoragePrefix is the prefix of directories with volumes from earlier wipes. They are beside upstream.StorageDir,
 	// or inside it if it is a mount point.
-	storageKept = "storage-"
+	preservedStoragePrefix = "storage-"
 )
 
-// podAddresses is K3s's own part of cniState. Another cluster gives this node another range.
-var podAddresses = []string{
-	cniState + "/networks/" + upstream.PodNetwork, cniState + "/flannel", cniState + "/results/" + upstream.PodNetwork + "-*",
-	cniState + "/results/cni-loopback-*",
+// podIPAMPaths is K3s's own part of cniStateDir. Another cluster gives this node another range.
+var podIPAMPaths = []string{
+	cniStateDir + "/networks/" + upstream.PodNetwork, cniStateDir + "/flannel", cniStateDir + "/results/" + upstream.PodNetwork + "-*",
+	cniStateDir + "/results/cni-loopback-*",
 }
 
-// keptOfAgent are images, the unpacked ones and those that an airgapped node was
-// given as files and could not get again. Of its folder etc, keptOfEtc is what the
+// preservedAgentFiles are images, the unpacked ones and those that an airgapped node was
+// given as files and could not get again. Of its folder etc, preservedEtcFiles is what the
 // user has the kubelet and containerd do; K3s writes its own part of that anew.
 var (
-	keptOfAgent = []string{"containerd", "images", "etc"}
-	keptOfEtc   = []string{"kubelet.conf.d", "containerd"}
+	preservedAgentFiles = []string{"containerd", "images", "etc"}
+	preservedEtcFiles   = []string{"kubelet.conf.d", "containerd"}
 )
 
 const (
-	podLogs = "/var/log/pods"
-	// containerLogs are links to those.
-	containerLogs = "/var/log/containers"
+	podLogDir = "/var/log/pods"
+	// containerLogDir are links to those.
+	containerLogDir = "/var/log/containers"
 )
 
-// keptOfKubelet is what a person puts into the kubelet's folder: credentials of registries, and
+// preservedKubeletFiles is what a person puts into the kubelet's folder: credentials of registries, and
 // profiles that pods name.
-var keptOfKubelet = []string{"config.json", "seccomp"}
+var preservedKubeletFiles = []string{"config.json", "seccomp"}
 
 // Where datastores are set aside. That of a disk from elsewhere may be the only one of its cluster, so none of this
 // cluster's takes its place.
 const (
-	replaced = upstream.DataDir + "/server-replaced"
-	unsound  = upstream.DataDir + "/server-damaged"
-	// partial is the suffix of a file or directory that is still being filled.
-	partial = ".partial"
+	replacedServerDir = upstream.DataDir + "/server-replaced"
+	corruptServerDir  = upstream.DataDir + "/server-damaged"
+	// partialSuffix is the suffix of a file or directory that is still being filled.
+	partialSuffix = ".partial"
 )
 
 // wipe removes what ties the node to its cluster and moves local volumes aside,
 // unless it returns. It is idempotent: what is gone already is no error, and a wipe
 // that was interrupted is finished by the next.
-func wipe(root string, returns bool, now time.Time) (kept string, err error) {
-	if !returns { // first what cannot be made again
-		kept, err = keepVolumes(root, now)
+func wipe(root string, rejoining bool, now time.Time) (kept string, err error) {
+	if !rejoining { // first what cannot be made again
+		kept, err = preserveVolumes(root, now)
 	}
 	if err != nil {
 		return "", fmt.Errorf("wipe K3s: keep local volumes: %w", err)
 	}
-	var all error
-	for _, path := range wiped {
-		all = errors.Join(all, remove(root+path))
+	var errs error
+	for _, path := range wipedPaths {
+		errs = errors.Join(errs, remove(root+path))
 	}
-	all = errors.Join(all, removeMatching(root, upstream.TLSBackups), removeMatching(root, podAddresses...),
-		removeBut(root+upstream.AgentDir, keptOfAgent), removeBut(root+upstream.AgentDir+"/etc", keptOfEtc))
-	if !returns { // the cluster may still have pods for a node that does
-		all = errors.Join(all, removeBut(root+pods.KubeletDir, keptOfKubelet), remove(root+podLogs),
-			remove(root+containerLogs))
+	errs = errors.Join(errs, removeMatching(root, upstream.TLSBackups), removeMatching(root, podIPAMPaths...),
+		removeAllExcept(root+upstream.AgentDir, preservedAgentFiles), removeAllExcept(root+upstream.AgentDir+"/etc", preservedEtcFiles))
+	if !rejoining { // the cluster may still have pods for a node that does
+		errs = errors.Join(errs, removeAllExcept(root+pods.KubeletDir, preservedKubeletFiles), remove(root+podLogDir),
+			remove(root+containerLogDir))
 	}
-	if all != nil {
-		return kept, fmt.Errorf("wipe K3s: %w", all)
+	if errs != nil {
+		return kept, fmt.Errorf("wipe K3s: %w", errs)
 	}
 	return kept, nil
 }
 
-// SetAside moves the datastore of a server that does not run, and the keys that go with
+// ArchiveDatastore moves the datastore of a server that does not run, and the keys that go with
 // it, beside K3s's own folder, in place of what an earlier call left there, and returns
 // where. It returns "" when there is no datastore.
-func SetAside() (string, error) { return setAside("", replaced) }
+func ArchiveDatastore() (string, error) { return archiveDatastore("", replacedServerDir) }
 
-func setAside(root, to string) (string, error) {
-	gathered := root + to + partial
-	if !holdsData(root) && !exists(gathered) {
+func archiveDatastore(root, to string) (string, error) {
+	staging := root + to + partialSuffix
+	if !hasDatastore(root) && !exists(staging) {
 		return "", nil
 	}
-	err := os.MkdirAll(gathered, 0o700)
+	err := os.MkdirAll(staging, 0o700)
 	for _, name := range []string{"token", "cred", "tls", "db"} {
 		if from := root + upstream.ServerDir + "/" + name; err == nil && exists(from) {
-			err = os.Rename(from, filepath.Join(gathered, name))
+			err = os.Rename(from, filepath.Join(staging, name))
 			if errors.Is(err, unix.EBUSY) { // on a disk of its own, which the wipe empties
 				err = nil
 			}
@@ -122,7 +122,7 @@ func setAside(root, to string) (string, error) {
 		err = remove(root + to)
 	}
 	if err == nil {
-		err = os.Rename(gathered, root+to)
+		err = os.Rename(staging, root+to)
 	}
 	if err != nil {
 		return "", fmt.Errorf("set the datastore aside: %w", err)
@@ -137,19 +137,19 @@ func exists(path string) bool {
 
 // removeMatching removes whatever the patterns match.
 func removeMatching(root string, patterns ...string) error {
-	var all error
+	var errs error
 	for _, pattern := range patterns {
 		paths, err := filepath.Glob(root + pattern)
-		all = errors.Join(all, err)
+		errs = errors.Join(errs, err)
 		for _, path := range paths {
-			all = errors.Join(all, remove(path))
+			errs = errors.Join(errs, remove(path))
 		}
 	}
-	return all
+	return errs
 }
 
-// removeBut empties a folder, if it is there, of all but these.
-func removeBut(dir string, kept []string) error {
+// removeAllExcept empties a folder, if it is there, of all but these.
+func removeAllExcept(dir string, kept []string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -173,32 +173,32 @@ func remove(path string) error {
 	return err
 }
 
-// EverRan tells whether K3s ever ran on this machine. If not, the kubelet's folder and pods are of another Kubernetes. A node
+// HasEverRun tells whether K3s ever ran on this machine. If not, the kubelet's folder and pods are of another Kubernetes. A node
 // that was removed from its site has wiped the data, and the note in the run directory says that the kernel's settings are
 // still those of K3s.
-func EverRan(runDir string) bool {
-	return exists(upstream.DataDir) || exists(filepath.Join(runDir, SettingsFile))
+func HasEverRun(runDir string) bool {
+	return exists(upstream.DataDir) || exists(filepath.Join(runDir, SysctlBackupFile))
 }
 
-// HoldsVolumes tells whether pods keep data on this machine's disk.
-func HoldsVolumes() bool { return holdsVolumes("") }
+// HasVolumes tells whether pods keep data on this machine's disk.
+func HasVolumes() bool { return hasVolumes("") }
 
-func holdsVolumes(root string) bool {
+func hasVolumes(root string) bool {
 	entries, err := os.ReadDir(root + upstream.StorageDir)
 	if err != nil {
 		return false // none, or nothing that can be said
 	}
 	for _, entry := range entries {
-		if !strings.HasPrefix(entry.Name(), storageKept) {
+		if !strings.HasPrefix(entry.Name(), preservedStoragePrefix) {
 			return true
 		}
 	}
 	return false
 }
 
-// keepVolumes moves the local volumes aside and returns where they are now, ""
+// preserveVolumes moves the local volumes aside and returns where they are now, ""
 // when there are none.
-func keepVolumes(root string, now time.Time) (string, error) {
+func preserveVolumes(root string, now time.Time) (string, error) {
 	entries, err := os.ReadDir(root + upstream.StorageDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -208,14 +208,14 @@ func keepVolumes(root string, now time.Time) (string, error) {
 	}
 	var volumes []string
 	for _, entry := range entries {
-		if !strings.HasPrefix(entry.Name(), storageKept) {
+		if !strings.HasPrefix(entry.Name(), preservedStoragePrefix) {
 			volumes = append(volumes, entry.Name())
 		}
 	}
 	if len(volumes) == 0 {
 		return "", nil
 	}
-	name := storageKept + now.UTC().Format("20060102T150405.000Z")
+	name := preservedStoragePrefix + now.UTC().Format("20060102T150405.000Z")
 	kept := filepath.Join(upstream.DataDir, name)
 	err = os.Rename(root+upstream.StorageDir, root+kept)
 	if err == nil {

@@ -20,13 +20,13 @@ import (
 
 var wipeTime = time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
 
-const keptName = "/storage-20261120T120000.000Z"
+const preservedStorageDir = "/storage-20261120T120000.000Z"
 
-// aNodeWithACluster fills the machine with what K3s leaves on it.
-func aNodeWithACluster(m *machine) {
+// populateClusterData fills the machine with what K3s leaves on it.
+func populateClusterData(m *machine) {
 	for _, path := range []string{
 		configFile, upstream.ConfigFile, upstream.AdminKubeconfig, "/etc/rancher/k3s/registries.yaml", "/etc/rancher/node/password",
-		cniState + "/networks/cbr0/10.42.0.2", upstream.FlannelDir + "/subnet.env", upstream.DataDir + "/server/db/etcd/member/snap/db",
+		cniStateDir + "/networks/cbr0/10.42.0.2", upstream.FlannelDir + "/subnet.env", upstream.DataDir + "/server/db/etcd/member/snap/db",
 		upstream.DataDir + "/server/db/snapshots/s1", upstream.ServerCA, upstream.DataDir + "/server/cred/passwd",
 		upstream.DataDir + "/server/token", upstream.DataDir + "/server/agent-token", upstream.DataDir + "/server/node-token",
 		upstream.DataDir + "/server/manifests/mine.yaml",
@@ -36,7 +36,7 @@ func aNodeWithACluster(m *machine) {
 		upstream.DataDir + "/agent/images/airgap.tar.zst",
 		upstream.DataDir + "/data/hash/bin/tool", upstream.StorageDir + "/pvc-1/data", upstream.StorageDir + "/pvc-2/data",
 		"/run/k3s/containerd/task/state.json", pods.KubeletDir + "/pods/1/volumes/empty-dir/data",
-		pods.KubeletDir + "/config.json", pods.KubeletDir + "/seccomp/mine.json", podLogs + "/kube-system_dns_1/dns/0.log",
+		pods.KubeletDir + "/config.json", pods.KubeletDir + "/seccomp/mine.json", podLogDir + "/kube-system_dns_1/dns/0.log",
 	} {
 		m.write(path, "x")
 	}
@@ -56,10 +56,10 @@ func (m *machine) tree() []string {
 
 func TestS17AWipeRemovesWhatTiesToAClusterAndKeepsTheRest(t *testing.T) {
 	m := newMachine(t)
-	aNodeWithACluster(m)
+	populateClusterData(m)
 	kept, err := wipe(m.root, false, wipeTime)
 	require.NoError(t, err)
-	require.Equal(t, upstream.DataDir+keptName, kept)
+	require.Equal(t, upstream.DataDir+preservedStorageDir, kept)
 	rest := []string{
 		upstream.ConfigFile, "/etc/rancher/k3s/registries.yaml", upstream.DataDir + "/agent/etc/kubelet.conf.d/50-mine.conf",
 		upstream.DataDir + "/agent/containerd/layer", upstream.DataDir + "/agent/images/airgap.tar.zst", upstream.DataDir + "/data/hash/bin/tool",
@@ -77,7 +77,7 @@ func TestS17AWipeRemovesWhatTiesToAClusterAndKeepsTheRest(t *testing.T) {
 // The cluster's volumes are bound to this node by its name, and to the path.
 func TestVolumesStayForANodeThatReturnsToItsCluster(t *testing.T) {
 	m := newMachine(t)
-	aNodeWithACluster(m)
+	populateClusterData(m)
 	kept, err := wipe(m.root, true, wipeTime)
 	require.NoError(t, err)
 	require.Empty(t, kept)
@@ -88,9 +88,9 @@ func TestVolumesStayForANodeThatReturnsToItsCluster(t *testing.T) {
 
 func TestAddressesOfPodmansContainersSurviveAWipe(t *testing.T) {
 	m := newMachine(t)
-	theirs := []string{cniState + "/networks/podman/10.88.0.5", cniState + "/results/podman-0123-eth0"}
+	theirs := []string{cniStateDir + "/networks/podman/10.88.0.5", cniStateDir + "/results/podman-0123-eth0"}
 	ours := []string{
-		cniState + "/networks/cbr0/10.42.0.5", cniState + "/results/cbr0-4567-eth0", cniState + "/flannel/4567",
+		cniStateDir + "/networks/cbr0/10.42.0.5", cniStateDir + "/results/cbr0-4567-eth0", cniStateDir + "/flannel/4567",
 	}
 	for _, path := range append(ours, theirs...) {
 		m.write(path, "x")
@@ -107,13 +107,13 @@ func TestAWipeOfAnEmptyMachineIsFine(t *testing.T) {
 }
 
 func TestAnInterruptedWipeIsFinishedByTheNext(t *testing.T) {
-	for _, done := range append(slices.Clone(wiped), upstream.StorageDir, upstream.AgentDir+"/etc", upstream.KubeletKubeconfig) {
+	for _, done := range append(slices.Clone(wipedPaths), upstream.StorageDir, upstream.AgentDir+"/etc", upstream.KubeletKubeconfig) {
 		m := newMachine(t)
-		aNodeWithACluster(m)
+		populateClusterData(m)
 		require.NoError(t, os.RemoveAll(m.path(done)))
 		_, err := wipe(m.root, false, wipeTime)
 		require.NoError(t, err)
-		for _, path := range wiped {
+		for _, path := range wipedPaths {
 			require.NoFileExists(t, m.path(path), done)
 		}
 		require.NoFileExists(t, m.path(upstream.KubeletKubeconfig))
@@ -127,7 +127,7 @@ func TestVolumesOnADiskOfTheirOwnAreMovedAsideOnIt(t *testing.T) {
 	m.write(upstream.StorageDir+"/pvc-1/data", "mine")
 	kept, err := wipe(m.root, false, wipeTime)
 	require.NoError(t, err)
-	require.Equal(t, upstream.StorageDir+keptName, kept)
+	require.Equal(t, upstream.StorageDir+preservedStorageDir, kept)
 	requireFile(t, m.path(kept+"/pvc-1/data"), "mine")
 	kept, err = wipe(m.root, false, wipeTime.Add(time.Hour))
 	require.NoError(t, err)
@@ -151,7 +151,7 @@ func TestAWipeEndsPodsAndDoesNotReachThroughTheirMounts(t *testing.T) {
 		t.Skip("mounts need root")
 	}
 	m := newMachine(t)
-	aNodeWithACluster(m)
+	populateClusterData(m)
 	shimPath := m.path(upstream.DataDir + "/data/hash/bin/containerd-shim-runc-v2")
 	installFake(t, shimPath)
 	shim := exec.Command(shimPath)
@@ -180,7 +180,7 @@ func TestAWipeEndsPodsAndDoesNotReachThroughTheirMounts(t *testing.T) {
 
 func TestTheDatastoreOfADiskThatWasMovedIsSetAside(t *testing.T) {
 	m := newMachine(t)
-	kept, err := setAside(m.root, replaced)
+	kept, err := archiveDatastore(m.root, replacedServerDir)
 	require.NoError(t, err)
 	require.Empty(t, kept, "nothing to keep")
 
@@ -190,13 +190,13 @@ func TestTheDatastoreOfADiskThatWasMovedIsSetAside(t *testing.T) {
 		// A power cut after the first step.
 		require.NoError(t, os.MkdirAll(m.path(upstream.DataDir+"/server-replaced.partial"), 0o700))
 		require.NoError(t, os.Rename(m.path(upstream.DataDir+"/server/tls"), m.path(upstream.DataDir+"/server-replaced.partial/tls")))
-		kept, err = setAside(m.root, replaced)
+		kept, err = archiveDatastore(m.root, replacedServerDir)
 		require.NoError(t, err)
 		for _, path := range []string{"/db/etcd/member/wal/0.wal", "/tls/server-ca.crt"} {
 			text, err := os.ReadFile(m.path(kept + path))
 			require.NoError(t, err)
 			require.Equal(t, content, string(text))
 		}
-		require.False(t, holdsData(m.root))
+		require.False(t, hasDatastore(m.root))
 	}
 }

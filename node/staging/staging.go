@@ -127,7 +127,7 @@ func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter
 		o.Inspect = func(root string) {
 			if next, err := k3s.VersionIn(ctx, root); err == nil { // an image may be without K3s
 				running, _ := k3s.VersionIn(ctx, "/") // and this machine, too
-				skew = release.Hurdle(running, next)
+				skew = release.CheckVersionSkew(running, next)
 			}
 			if before != nil {
 				before(root)

@@ -39,12 +39,12 @@ func newDownloadK3sCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "download-k3s [VERSION]",
 		Short: "Download K3s's own release with its images, check it, and print the program's path",
-		Long: "Download K3s's own release (default " + release.Default +
+		Long: "Download K3s's own release (default " + release.DefaultVersion +
 			") into the user's cache, its images beside the program,\ncheck both against the release's " +
 			"list of checksums, and print the program's path. What is there\nalready is not downloaded again.",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			version := release.Default
+			version := release.DefaultVersion
 			if len(args) == 1 {
 				version = args[0]
 			}
@@ -71,6 +71,6 @@ func newDownloadK3sCommand() *cobra.Command {
 		},
 	}
 	cmdutil.AddPlatformFlag(cmd)
-	cmd.Flags().StringVar(&from, "from", release.Downloads, "URL of a mirror that is laid out as K3s's releases are")
+	cmd.Flags().StringVar(&from, "from", release.DownloadURL, "URL of a mirror that is laid out as K3s's releases are")
 	return cmd
 }

@@ -37,12 +37,12 @@ func TestK3sOwnReleaseIsDownloadedAndItsPathPrinted(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", cache)
 	r := clitest.Run(t, "", "lab", "download-k3s", "--from", server.URL)
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
-	require.Equal(t, filepath.Join(cache, "muster", "k3s-"+release.Default, "k3s")+"\n", r.Stdout)
+	require.Equal(t, filepath.Join(cache, "muster", "k3s-"+release.DefaultVersion, "k3s")+"\n", r.Stdout)
 	require.FileExists(t, strings.TrimSpace(r.Stdout))
 
 	other := strings.TrimPrefix(imagetest.OtherPlatform(), "linux/")
 	r = clitest.Run(t, "", "lab", "download-k3s", "--from", server.URL, "--platform", imagetest.OtherPlatform())
-	require.Equal(t, filepath.Join(cache, "muster", "k3s-"+release.Default+"-"+other, "k3s")+"\n", r.Stdout, r.Stderr)
+	require.Equal(t, filepath.Join(cache, "muster", "k3s-"+release.DefaultVersion+"-"+other, "k3s")+"\n", r.Stdout, r.Stderr)
 	require.FileExists(t, filepath.Join(filepath.Dir(r.Stdout), "k3s-airgap-images-"+other+".tar.zst"))
 
 	existing = false

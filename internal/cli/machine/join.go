@@ -55,7 +55,7 @@ and removing the package take the node away again.`,
 		},
 	}
 	c.Flags().StringVar(&configName, "config", "", "cloud-config of the site (\"-\" is standard input)")
-	c.Flags().StringVar(&k3s, "k3s", release.Default, "K3s's program (FILE), or the release to download")
+	c.Flags().StringVar(&k3s, "k3s", release.DefaultVersion, "K3s's program (FILE), or the release to download")
 	return c
 }
 
@@ -283,7 +283,7 @@ func findK3s(
 	case strings.ContainsRune(wanted, '/'):
 		hostCfg.Path, err = filepath.Abs(wanted)
 	default:
-		hostCfg, err = release.Locate(c.Context(), downloads, release.Downloads, wanted)
+		hostCfg, err = release.Locate(c.Context(), downloads, release.DownloadURL, wanted)
 	}
 	if errors.Is(err, release.ErrNoRelease) {
 		return hostCfg, "", cmdutil.UsageError(err)
@@ -311,7 +311,7 @@ func probeK3s(c *cobra.Command, client *http.Client, source release.Source) (pat
 	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 	defer progress.Close()
 	finder := release.NewFinder(source, node.K3sDir(node.DefaultStateDir), "", client, nil)
-	finder.Report(func(done, total int64) { progress.Report("download K3s", done, total) })
+	finder.SetProgress(func(done, total int64) { progress.Report("download K3s", done, total) })
 	if path, err = finder.Find(c.Context()); err == nil {
 		version, err = finder.Version(c.Context(), path)
 	}

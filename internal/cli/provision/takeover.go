@@ -204,6 +204,6 @@ func localIdentity() *takeover.NodeIdentity {
 	}
 	name, _ := os.Hostname() // for people
 	return &takeover.NodeIdentity{
-		Name: name, Paths: append(k3s.Belongings(), node.DefaultStateDir), Exclude: []string{node.K3sDir(node.DefaultStateDir)},
+		Name: name, Paths: append(k3s.ClusterData(), node.DefaultStateDir), Exclude: []string{node.K3sDir(node.DefaultStateDir)},
 	}
 }

@@ -28,8 +28,8 @@ type powerLoss struct{}
 
 func newFixture(t rapid.TB, dir string) *fixture {
 	f := &fixture{t: t, dir: dir, steps: -1}
-	for _, folder := range []string{"oem", "etc"} {
-		require.NoError(t, os.MkdirAll(filepath.Join(dir, folder), 0o755))
+	for _, sub := range []string{"oem", "etc"} {
+		require.NoError(t, os.MkdirAll(filepath.Join(dir, sub), 0o755))
 	}
 	f.edit("first")
 	f.persist("first")

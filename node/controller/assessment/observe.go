@@ -57,13 +57,13 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	o.AwaitingUpgrade = o.BlockedReason != "" && !in.K3s.Running &&
 		rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
 	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Waiting
-	o.Running = in.K3s.Running && !in.K3s.Failing // the next end is seconds away
-	o.Kubelet = o.NodeReady || o.Running && k3s.AskKubelet(ctx) == nil
+	o.Running = in.K3s.Running && !in.K3s.CrashLooping // the next end is seconds away
+	o.Kubelet = o.NodeReady || o.Running && k3s.ProbeKubelet(ctx) == nil
 	if o.Running && !o.Kubelet && o.BlockedReason == "" {
 		switch {
 		case in.Age < in.K3s.Datastore.RewriteTime:
 			o.BlockedReason = "K3s may still be compacting its datastore, which it does before it starts the kubelet"
-		case in.Age < imageImportTimeout && k3s.Imports():
+		case in.Age < imageImportTimeout && k3s.IsImportingImages():
 			o.BlockedReason = "K3s reads images from this machine's disk before it starts its kubelet"
 		}
 	}

@@ -14,7 +14,7 @@ const pendingPodsInterval = time.Minute
 type PendingPodMonitor struct {
 	Serving func() bool // this node's API server answers
 	Cluster interface {
-		Stuck(context.Context) ([]string, error)
+		DiagnosePendingPods(context.Context) ([]string, error)
 	}
 
 	lastCheck time.Time
@@ -30,7 +30,7 @@ func (p *PendingPodMonitor) Run(ctx context.Context, s *site.Snapshot) ([]string
 	if time.Since(p.lastCheck) < pendingPodsInterval {
 		return p.messages, nil
 	}
-	messages, err := p.Cluster.Stuck(ctx)
+	messages, err := p.Cluster.DiagnosePendingPods(ctx)
 	p.lastCheck = time.Now() // an API server that is too busy to answer is not asked at once again
 	if err == nil {
 		p.messages = messages

@@ -18,7 +18,7 @@ type fakePendingPods struct {
 	err   error
 }
 
-func (p *fakePendingPods) Stuck(context.Context) ([]string, error) {
+func (p *fakePendingPods) DiagnosePendingPods(context.Context) ([]string, error) {
 	p.calls++
 	if p.err != nil {
 		return nil, p.err

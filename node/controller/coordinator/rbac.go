@@ -22,16 +22,16 @@ type RBACSync struct {
 	Event   func(kind, what, reason string)
 	Log     *slog.Logger
 
-	applied   map[string][]admin.Person // what this coordinator last told Kubernetes
-	nextSync  time.Time                 // when to look whether it is still so
-	changedAt time.Time                 // when it last was not
+	applied   map[string][]admin.User // what this coordinator last told Kubernetes
+	nextSync  time.Time               // when to look whether it is still so
+	changedAt time.Time               // when it last was not
 }
 
 // RBACCluster is a cluster that can be told what people may in it; *admin.Cluster is one.
 type RBACCluster interface {
-	Allow(ctx context.Context, bindings map[string][]admin.Person) (changed []string, former []admin.Person, err error)
-	Almighty(ctx context.Context) ([]string, error)
-	Dismiss(ctx context.Context, former []admin.Person) error
+	SyncRBAC(ctx context.Context, bindings map[string][]admin.User) (changed []string, former []admin.User, err error)
+	ClusterAdminBindings(ctx context.Context) ([]string, error)
+	ClearFormerAdmins(ctx context.Context, former []admin.User) error
 }
 
 const (
@@ -66,7 +66,7 @@ func (r *RBACSync) Run(ctx context.Context, s *site.Snapshot) ([]string, error) 
 	if same && time.Now().Before(r.nextSync) {
 		return nil, nil
 	}
-	changed, former, err := r.Cluster.Allow(ctx, bindings)
+	changed, former, err := r.Cluster.SyncRBAC(ctx, bindings)
 	if len(changed) > 0 {
 		r.changedAt = time.Now()
 		r.Log.Info("Kubernetes allows operators what their roles say", "reason", "changed "+strings.Join(changed, ", "))
@@ -90,12 +90,12 @@ func (r *RBACSync) Run(ctx context.Context, s *site.Snapshot) ([]string, error) 
 }
 
 // desiredBindings returns who may do what each right is, by the decisions.
-func desiredBindings(s *site.Snapshot) map[string][]admin.Person {
-	bindings := map[string][]admin.Person{}
+func desiredBindings(s *site.Snapshot) map[string][]admin.User {
+	bindings := map[string][]admin.User{}
 	for id, user := range roles.All[roles.User](s.View, roles.PrefixUser) {
 		for _, level := range roles.AccessLevels {
 			if user.Level.Includes(level) {
-				bindings[string(level)] = append(bindings[string(level)], admin.Person{ID: string(id), Name: user.Name})
+				bindings[string(level)] = append(bindings[string(level)], admin.User{ID: string(id), Name: user.Name})
 			}
 		}
 	}
@@ -104,8 +104,8 @@ func desiredBindings(s *site.Snapshot) map[string][]admin.Person {
 
 // reportFormerAdmins says who may do everything in Kubernetes beside the site's admins. The power may fail before that is noted: then
 // it is said once more.
-func (r *RBACSync) reportFormerAdmins(ctx context.Context, former []admin.Person) error {
-	clusterAdmins, err := r.Cluster.Almighty(ctx)
+func (r *RBACSync) reportFormerAdmins(ctx context.Context, former []admin.User) error {
+	clusterAdmins, err := r.Cluster.ClusterAdminBindings(ctx)
 	if err != nil {
 		return err
 	}
@@ -116,10 +116,10 @@ func (r *RBACSync) reportFormerAdmins(ctx context.Context, former []admin.Person
 			found += fmt.Sprintf("; and %d more", n-maxReportedAdmins)
 		}
 	}
-	names := roles.SortedNames(former, func(p admin.Person) string { return p.Name })
+	names := roles.SortedNames(former, func(p admin.User) string { return p.Name })
 	// One who foresaw the end could have written the names of thousands there, or a long one.
 	what := fmt.Sprintf("no admin in Kubernetes any more: %.200s", strings.Join(names, ", "))
 	r.Log.Warn(what, "reason", found)
 	r.Event("operator", what, found)
-	return r.Cluster.Dismiss(ctx, former)
+	return r.Cluster.ClearFormerAdmins(ctx, former)
 }

@@ -24,13 +24,13 @@ type rbacFixture struct {
 	*controllertest.SingleNodeSite
 	*RBACSync
 	t          *testing.T
-	kubernetes *kubeapitest.Objects
+	kubernetes *kubeapitest.Server
 	apiDown    bool // this node's API server
 	events     []string
 }
 
 func newRBACFixture(t *testing.T) *rbacFixture {
-	l := &rbacFixture{SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, kubernetes: &kubeapitest.Objects{}}
+	l := &rbacFixture{SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, kubernetes: &kubeapitest.Server{}}
 	policy := roles.DefaultPolicy()
 	policy.Kubernetes = true
 	l.put(roles.KeyPolicy, policy)
@@ -42,7 +42,7 @@ func newRBACFixture(t *testing.T) *rbacFixture {
 // run has another coordinator take over.
 func (l *rbacFixture) run() {
 	c := &admin.Cluster{Root: l.t.TempDir()}
-	l.kubernetes.Serve(l.t, c.Root+k3s.Kubeconfig(k3s.Server))
+	l.kubernetes.Serve(l.t, c.Root+k3s.KubeconfigPath(k3s.Server))
 	l.RBACSync = &RBACSync{
 		Ledger: l, Serving: func() bool { return !l.apiDown }, Cluster: c, Log: slog.New(slog.DiscardHandler),
 		Event: func(_, what, reason string) { l.events = append(l.events, what+": "+reason) },
@@ -81,7 +81,7 @@ func (l *rbacFixture) bindings() map[string][]string {
 	all := map[string][]string{}
 	for _, name := range []string{"admin", "operator", "viewer"} {
 		var binding struct{ Subjects []struct{ Name string } }
-		l.kubernetes.Read(l.t, "clusterrolebindings/muster:"+name, &binding)
+		l.kubernetes.Get(l.t, "clusterrolebindings/muster:"+name, &binding)
 		for _, s := range binding.Subjects {
 			all[name] = append(all[name], s.Name)
 		}
@@ -97,7 +97,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	l.addUser("bert", roles.LevelViewer)
 	l.settle()
 	require.Equal(t, map[string][]string{"admin": {anna}, "operator": {anna}, "viewer": {anna, bert}}, l.bindings())
-	yesterday := l.kubernetes.Copy()
+	yesterday := l.kubernetes.Snapshot()
 
 	// What changes counts at once, and nothing is written in between.
 	l.kubernetes.Changes()
@@ -148,7 +148,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	l.kubernetes.Restore(nil)
 	l.settle()
 	require.Empty(t, l.bindings())
-	require.True(t, l.kubernetes.Read(t, "clusterrolebindings/muster:admin", &struct{}{}))
+	require.True(t, l.kubernetes.Get(t, "clusterrolebindings/muster:admin", &struct{}{}))
 }
 
 func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
@@ -170,11 +170,11 @@ func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
 	require.Contains(t, waiting[0], "its own API server has to answer before Kubernetes hears what operators may")
 
 	l.apiDown = false
-	l.kubernetes.Refuse(http.StatusForbidden) // by an admission policy that she made
+	l.kubernetes.FailWrites(http.StatusForbidden) // by an admission policy that she made
 	_, err = l.Run(t.Context(), l.Snapshot())
 	require.ErrorContains(t, err, "have Kubernetes allow operators what their roles say, and no more")
 	require.Equal(t, []string{anna}, l.bindings()["admin"])
-	l.kubernetes.Refuse(0)
+	l.kubernetes.FailWrites(0)
 	l.settle()
 	require.Empty(t, l.bindings())
 }

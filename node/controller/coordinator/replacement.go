@@ -53,9 +53,9 @@ type Leadership interface {
 // EtcdCluster is what a master can do about who is in the cluster that it is part of.
 type EtcdCluster interface {
 	Members(ctx context.Context) ([]admin.EtcdMember, error)
-	Agrees(ctx context.Context) error
-	Remove(ctx context.Context, id uint64) error
-	Forget(ctx context.Context, name string, precondition func(context.Context) error) error
+	CheckQuorum(ctx context.Context) error
+	RemoveMember(ctx context.Context, id uint64) error
+	DeleteNode(ctx context.Context, name string, precondition func(context.Context) error) error
 }
 
 // Run takes the next step.
@@ -181,7 +181,7 @@ func (r *Replacement) deleteRevokedNodes(ctx context.Context, s *site.Snapshot) 
 			return err
 		}
 		if !slices.Contains(slices.Collect(maps.Values(now.State.Names)), o.Record.Hostname) {
-			if err := r.Cluster.Forget(
+			if err := r.Cluster.DeleteNode(
 				ctx, o.Record.Hostname, site.UnchangedCheck(r.Ledger, s.View, roles.RevokedKey(site.NodeID(o.ID))),
 			); err != nil {
 				all = errors.Join(all, err)
@@ -209,7 +209,7 @@ func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pen
 	if !pending.Started {
 		// There is no way back from here, and etcd may have lost its majority since the old master began to stop.
 		if s.State.UsesEtcd() {
-			if err := r.Cluster.Agrees(ctx); err != nil {
+			if err := r.Cluster.CheckQuorum(ctx); err != nil {
 				return fail(err)
 			}
 		}
@@ -220,7 +220,7 @@ func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pen
 		if err != nil {
 			return fail(fmt.Errorf("etcd member %q: %w", pending.EtcdMember, err))
 		}
-		if err := r.Cluster.Remove(ctx, id); err != nil {
+		if err := r.Cluster.RemoveMember(ctx, id); err != nil {
 			return fail(err)
 		}
 	}
@@ -230,11 +230,11 @@ func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pen
 			return fail(err)
 		}
 		if len(left) > 0 {
-			return r.commit(ctx, s.View, roles.SetEtcdMember{Old: pending.Old, EtcdMember: left[0].Hex()})
+			return r.commit(ctx, s.View, roles.SetEtcdMember{Old: pending.Old, EtcdMember: left[0].HexID()})
 		}
 	}
 	if name := s.State.Names[pending.Old]; name != "" {
-		if err := r.Cluster.Forget(ctx, name, site.UnchangedCheck(r.Ledger, s.View, roles.KeyReplacement)); err != nil {
+		if err := r.Cluster.DeleteNode(ctx, name, site.UnchangedCheck(r.Ledger, s.View, roles.KeyReplacement)); err != nil {
 			return fail(err)
 		}
 	}
@@ -306,10 +306,10 @@ func (r *Replacement) clearCluster(ctx context.Context, s *site.Snapshot, node r
 			return err
 		}
 		for _, member := range members {
-			if err := r.Cluster.Remove(ctx, member.ID); err != nil {
+			if err := r.Cluster.RemoveMember(ctx, member.ID); err != nil {
 				return err
 			}
 		}
 	}
-	return r.Cluster.Forget(ctx, s.State.Names[node], unchanged)
+	return r.Cluster.DeleteNode(ctx, s.State.Names[node], unchanged)
 }

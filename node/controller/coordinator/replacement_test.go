@@ -50,18 +50,18 @@ type fakeEtcdCluster struct {
 	deletedNodes []string
 }
 
-func (c *fakeEtcdCluster) Agrees(context.Context) error { return nil }
+func (c *fakeEtcdCluster) CheckQuorum(context.Context) error { return nil }
 
 func (c *fakeEtcdCluster) Members(context.Context) ([]admin.EtcdMember, error) {
 	return slices.Clone(c.members), nil
 }
 
-func (c *fakeEtcdCluster) Remove(_ context.Context, id uint64) error {
+func (c *fakeEtcdCluster) RemoveMember(_ context.Context, id uint64) error {
 	c.members = slices.DeleteFunc(c.members, func(m admin.EtcdMember) bool { return m.ID == id })
 	return nil
 }
 
-func (c *fakeEtcdCluster) Forget(_ context.Context, name string, _ func(context.Context) error) error {
+func (c *fakeEtcdCluster) DeleteNode(_ context.Context, name string, _ func(context.Context) error) error {
 	c.deletedNodes = append(c.deletedNodes, name)
 	return nil
 }
@@ -73,7 +73,7 @@ func (s *lanSite) withEtcd(members ...admin.EtcdMember) []admin.EtcdMember {
 	f := site.Facts{VPN: controllertest.Underlay("192.0.2.1")}
 	for _, m := range all {
 		f.Kubernetes.Etcd = append(f.Kubernetes.Etcd,
-			site.EtcdFacts{ID: m.Hex(), Host: m.Host, Name: m.Name, Learner: m.Learner, Reachable: m.Reachable})
+			site.EtcdFacts{ID: m.HexID(), Host: m.Host, Name: m.Name, Learner: m.Learner, Reachable: m.Reachable})
 	}
 	s.Publish("m1", f)
 	return all
@@ -81,7 +81,7 @@ func (s *lanSite) withEtcd(members ...admin.EtcdMember) []admin.EtcdMember {
 
 func TestReplacement_WorkerFactsSelectNoEtcdMember(t *testing.T) {
 	for name, victim := range map[string]admin.EtcdMember{
-		"third member":     {ID: 2, Name: "witness", Host: "127.0.0.1", Third: true},
+		"third member":     {ID: 2, Name: "witness", Host: "127.0.0.1", Tiebreaker: true},
 		"joining master":   {ID: 2, Host: "192.0.2.2", Learner: true},
 		"unassigned name":  {ID: 2, Name: "localhost-0123abcd", Host: "192.0.2.2"},
 		"another's member": {ID: 2, Name: "m2-0123abcd", Host: "192.0.2.2"},

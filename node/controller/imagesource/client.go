@@ -43,7 +43,7 @@ func (c *siteClient) close() {
 
 // get returns the Site, if there is one.
 func (c *siteClient) get(ctx context.Context, kubeconfig string) (o siteObject, exists bool, err error) {
-	if c.client == nil || !c.client.Reads(kubeconfig) {
+	if c.client == nil || !c.client.IsCurrent(kubeconfig) {
 		c.close()
 		if c.client, err = kubeapi.Open(kubeconfig, requestTimeout); err != nil {
 			return o, false, err
@@ -56,7 +56,7 @@ func (c *siteClient) get(ctx context.Context, kubeconfig string) (o siteObject, 
 		c.crdInstalled = true
 	}
 	body, err := c.client.Get(ctx, sitePath)
-	if kubeapi.Answered(err, http.StatusNotFound) {
+	if kubeapi.IsStatus(err, http.StatusNotFound) {
 		return o, false, nil
 	}
 	if err == nil {
@@ -71,7 +71,7 @@ func (c *siteClient) get(ctx context.Context, kubeconfig string) (o siteObject, 
 // installCRD writes the definition, or changes that of an earlier version.
 func (c *siteClient) installCRD(ctx context.Context) error {
 	_, err := c.client.Do(ctx, http.MethodPost, crdPath, siteCRD)
-	if kubeapi.Answered(err, http.StatusConflict) {
+	if kubeapi.IsStatus(err, http.StatusConflict) {
 		_, err = c.client.Do(ctx, http.MethodPatch, crdPath+"/sites."+apiGroup, siteCRD)
 	}
 	return err
@@ -82,7 +82,7 @@ func (c *siteClient) patchStatus(ctx context.Context, status siteStatus) error {
 	if err == nil {
 		_, err = c.client.Do(ctx, http.MethodPatch, sitePath+"/status", body)
 	}
-	if err != nil && !kubeapi.Answered(err, http.StatusNotFound) { // it was just deleted
+	if err != nil && !kubeapi.IsStatus(err, http.StatusNotFound) { // it was just deleted
 		return fmt.Errorf("write the status of the resource Site: %w", err)
 	}
 	return nil

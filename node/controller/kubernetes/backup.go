@@ -34,8 +34,8 @@ type DatastoreBackup struct {
 	Cluster   interface {
 		// SaveEtcd writes a snapshot of etcd.
 		SaveEtcd(ctx context.Context, w io.Writer) error
-		// Writes counts what was changed since the API server began.
-		Writes(ctx context.Context) (uint64, error)
+		// WriteCount counts what was changed since the API server began.
+		WriteCount(ctx context.Context) (uint64, error)
 	}
 	Secrets *member.Secrets
 	Mesh    interface {
@@ -127,7 +127,7 @@ func (b *DatastoreBackup) warnings(s *site.Snapshot) []string {
 
 // create makes a copy, unless all that has changed since the last one is what programs say about themselves.
 func (b *DatastoreBackup) create(ctx context.Context, s *site.Snapshot, now k3s.State, key string) error {
-	writes, err := b.Cluster.Writes(ctx) // before the copy: what is changed meanwhile is in the next one
+	writes, err := b.Cluster.WriteCount(ctx) // before the copy: what is changed meanwhile is in the next one
 	if err != nil || writes == b.writes && b.newest.Name != "" {
 		return err
 	}
@@ -253,7 +253,7 @@ func (b *DatastoreBackup) receive(from roles.NodeID, r *bufio.Reader) error {
 		return errors.New("another copy is on its way")
 	}
 	defer b.receiving.Unlock()
-	_, err = b.Snapshots.Take(snap, r)
+	_, err = b.Snapshots.Receive(snap, r)
 	return err
 }
 

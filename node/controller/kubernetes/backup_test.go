@@ -33,7 +33,7 @@ type fakeDatastore struct {
 	writes uint64
 }
 
-func (c *fakeDatastore) Writes(context.Context) (uint64, error) { return c.writes, nil }
+func (c *fakeDatastore) WriteCount(context.Context) (uint64, error) { return c.writes, nil }
 
 func (c *fakeDatastore) SaveEtcd(_ context.Context, w io.Writer) error {
 	text := append([]byte(c.text), make([]byte, 4096-len(c.text))...)

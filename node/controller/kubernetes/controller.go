@@ -111,13 +111,13 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	attempt := &Attempt{}
 	switch {
 	case errors.Is(err, k3s.ErrIncomplete): // K3s runs
-	case errors.Is(err, k3s.ErrDamaged):
+	case errors.Is(err, k3s.ErrCorrupt):
 		attempt.BlockedReason = corruptionRemedy(s, err)
 		waiting, err = []string{attempt.BlockedReason}, nil
 	case err != nil && attempted && c.Config.K3s.URL == "" && isImageFault(err):
 		attempt.Err = err
 	case err != nil:
-		attempt.BlockedReason, attempt.NoBackupSpace = err.Error(), errors.Is(err, k3s.ErrNoCopy)
+		attempt.BlockedReason, attempt.NoBackupSpace = err.Error(), errors.Is(err, k3s.ErrNoRollbackSnapshot)
 	case !attempted:
 		attempt.BlockedReason = strings.Join(append(waiting, "K3s is not to run on this node yet")[:1], "")
 	}
@@ -144,7 +144,7 @@ func corruptionRemedy(s *site.Snapshot, damaged error) string {
 // that is full or of another cluster.
 func isImageFault(err error) bool {
 	others := []error{
-		k3s.ErrNoCopy, k3s.ErrReserved, k3s.ErrForeignDisk, syscall.ENOSPC, context.Canceled, context.DeadlineExceeded,
+		k3s.ErrNoRollbackSnapshot, k3s.ErrReserved, k3s.ErrNoClusterData, syscall.ENOSPC, context.Canceled, context.DeadlineExceeded,
 	}
 	return !slices.ContainsFunc(others, func(other error) bool { return errors.Is(err, other) })
 }
@@ -177,7 +177,7 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 		case actionNone:
 			return api.OptionalMessage(next.waiting), nil
 		case actionStart, actionReinitialize:
-			spec.Anew = next.kind == actionReinitialize
+			spec.DiscardEtcd = next.kind == actionReinitialize
 			leaseWait, err = c.start(ctx, s, spec, next.marker, attempted)
 			now := c.Distro.State()
 			return slices.Concat(api.OptionalMessage(now.Waiting), api.OptionalMessage(now.Warning), api.OptionalMessage(leaseWait)), err
@@ -222,7 +222,7 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot) (dataState, 
 	if may, _ := roles.CanStart(s.State, s.Self); !may || now.blockedReason != "" || now.wipeIfSuperseded().kind != actionNone {
 		return now, k3s.Spec{}, nil // what is missing of a spec holds up no wipe
 	}
-	now.networkConflict, now.hasDatastore, now.etcd = c.Network.RangeConflict(), k3s.HoldsDatastore(), c.Data.Etcd()
+	now.networkConflict, now.hasDatastore, now.etcd = c.Network.RangeConflict(), k3s.HasDatastore(), c.Data.Etcd()
 	for _, id := range roles.Masters(s.View) {
 		if f, alive := s.LiveFacts(id); id != s.Self && alive && !f.Kubernetes.Stopped {
 			now.runningMasters = append(now.runningMasters, c.Name(id))
@@ -245,7 +245,7 @@ func (c *Controller) start(
 		return "", err
 	}
 	role, certificate := s.State.Roles[s.Self], c.Distro.State().Certificate
-	spec.Renew, spec.MayStop = c.shouldRenew(certificate), certificate.Over(time.Now()) // then it serves nobody any more
+	spec.RenewCerts, spec.AllowRestart = c.shouldRenew(certificate), certificate.Expired(time.Now()) // then it serves nobody any more
 	if role.IsMaster() {
 		spec.TokenEpoch = roles.EnrolmentEpoch(s.View)
 		// A revocation replaces the agent token. A recovery of the ledger can replace it, or return to an earlier one.
@@ -258,7 +258,7 @@ func (c *Controller) start(
 		if errors.Is(err, k3s.ErrIncomplete) {
 			incomplete, err = err, nil
 		}
-		if err == nil && (spec.Anew || c.startedAt.IsZero()) {
+		if err == nil && (spec.DiscardEtcd || c.startedAt.IsZero()) {
 			c.startedAt = time.Now()
 		}
 		return err
@@ -293,7 +293,7 @@ func (c *Controller) spec(ctx context.Context, s *site.Snapshot) (k3s.Spec, stri
 	}
 	in := specInput{
 		self: s.Self, state: s.State, config: complete, nodeIP: s.State.Addresses[s.Self],
-		serverURL: s.LiveServer(), running: c.Distro.State().Running, hasDatastore: k3s.HoldsDatastore(),
+		serverURL: s.LiveServer(), running: c.Distro.State().Running, hasDatastore: k3s.HasDatastore(),
 		masters: MasterNames(s.State, c.Name), coordinator: c.coordinatorName(),
 		vip: s.State.Policy.VIP,
 	}

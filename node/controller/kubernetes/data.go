@@ -49,8 +49,8 @@ func (d *DataManager) apply(ctx context.Context, s *site.Snapshot, act action, s
 		return d.Distro.Stop(ctx)
 	case actionBackUpAndStop:
 		d.Log.Warn("K3s is stopped", "reason", act.reason)
-		one := snapshot.Snapshot{K3s: d.Distro.State().Version, Reason: "before " + act.reason, Keep: true}
-		if _, err := d.Distro.Copy(ctx, one); err != nil {
+		one := snapshot.Snapshot{K3s: d.Distro.State().Version, Reason: "before " + act.reason, Pinned: true}
+		if _, err := d.Distro.TakeSnapshot(ctx, one); err != nil {
 			d.Log.Warn("no snapshot of the datastore was taken", "error", err)
 			return d.Distro.Stop(ctx)
 		}
@@ -106,7 +106,7 @@ func (d *DataManager) resetEtcd(ctx context.Context, act action, spec k3s.Spec) 
 	if act.kind == actionRestore {
 		err = d.Distro.Restore(ctx, spec, act.reason)
 	} else {
-		spec.Join = ""
+		spec.ServerURL = ""
 		err = d.Distro.ResetCluster(ctx, spec)
 	}
 	if err != nil {
@@ -124,7 +124,7 @@ func (d *DataManager) flushKeys(now k3s.State) error {
 	if now.CAHash == "" || d.keysFlushed {
 		return nil
 	}
-	err := d.Distro.Flush()
+	err := d.Distro.Sync()
 	d.keysFlushed = err == nil
 	return err
 }
@@ -133,7 +133,7 @@ func (d *DataManager) flushKeys(now k3s.State) error {
 // Kubernetes knows this node by.
 func (d *DataManager) markReady(marker DataMarker, address netip.Addr) error {
 	if !d.flushed || marker.Address != address {
-		if err := d.Distro.Flush(); err != nil {
+		if err := d.Distro.Sync(); err != nil {
 			return err
 		}
 		d.flushed = true
@@ -181,7 +181,7 @@ func (d *DataManager) archiveMergedSiteData(ctx context.Context) error {
 // datastore and local volumes are now, "" where there were none.
 func ArchiveData(ctx context.Context, distro k3s.Distro) (data, volumes string, err error) {
 	if err = distro.Stop(ctx); err == nil {
-		data, err = k3s.SetAside()
+		data, err = k3s.ArchiveDatastore()
 	}
 	if err == nil {
 		volumes, err = distro.Wipe(ctx, false)

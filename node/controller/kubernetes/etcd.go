@@ -34,7 +34,7 @@ type EtcdMonitor struct {
 	Dir     string // the state directory
 	Cluster interface {
 		Members(ctx context.Context) ([]admin.EtcdMember, error)
-		MakeRoom(ctx context.Context, again bool) error
+		CompactAndDefragment(ctx context.Context, again bool) error
 	}
 	Running func() bool // K3s, on this node
 	Changed func()
@@ -62,7 +62,7 @@ func (e *EtcdMonitor) Run(ctx context.Context, s *site.Snapshot) (_ []string, er
 		// An etcd that K3s fills from SQLite answers, too. Nobody may join it yet.
 		migrating := false
 		if s.State.IsMigratingToEtcd() {
-			migrating, err = k3s.KeepsSQLite()
+			migrating, err = k3s.UsesSQLite()
 		}
 		if !migrating && err == nil {
 			members, err = e.poll(ctx, s)
@@ -84,7 +84,7 @@ func (e *EtcdMonitor) Run(ctx context.Context, s *site.Snapshot) (_ []string, er
 		e.lastEvent = time.Now()
 		e.Event("etcd", "etcd is full, and gives back what old revisions take", "")
 	}
-	err = e.Cluster.MakeRoom(ctx, again)
+	err = e.Cluster.CompactAndDefragment(ctx, again)
 	e.lastDefrag = time.Now() // a slow disk needs minutes
 	return nil, err
 }
@@ -185,8 +185,8 @@ func etcdFacts(listed []admin.EtcdMember) []site.EtcdFacts {
 	var all []site.EtcdFacts
 	for _, member := range listed {
 		all = append(all, site.EtcdFacts{
-			ID: member.Hex(), Host: member.Host, Name: member.Name, Learner: member.Learner,
-			Reachable: member.Reachable, Full: member.Full,
+			ID: member.HexID(), Host: member.Host, Name: member.Name, Learner: member.Learner,
+			Reachable: member.Reachable, Full: member.NoSpace,
 		})
 	}
 	slices.SortFunc(all, func(a, b site.EtcdFacts) int { return cmp.Compare(a.ID, b.ID) })

@@ -90,10 +90,10 @@ func TestEtcdFactsAreInOrderAndBounded(t *testing.T) {
 type fullEtcd struct{ defrags int }
 
 func (e *fullEtcd) Members(context.Context) ([]admin.EtcdMember, error) {
-	return []admin.EtcdMember{{ID: 1, Host: "10.1.0.1", Reachable: true, Full: true}}, nil
+	return []admin.EtcdMember{{ID: 1, Host: "10.1.0.1", Reachable: true, NoSpace: true}}, nil
 }
 
-func (e *fullEtcd) MakeRoom(_ context.Context, again bool) error {
+func (e *fullEtcd) CompactAndDefragment(_ context.Context, again bool) error {
 	if e.defrags++; again != (e.defrags > 1) {
 		return errors.New("whether it was done a moment ago")
 	}

@@ -96,14 +96,14 @@ func (m *fakeK3s) State() k3s.State { return m.state }
 
 func (m *fakeK3s) Apply(_ context.Context, spec k3s.Spec) error {
 	m.specs = append(m.specs, spec)
-	if spec.MayStop {
-		m.state.Outdated = ""
+	if spec.AllowRestart {
+		m.state.RestartReason = ""
 	}
 	return m.err
 }
 
 func (m *fakeK3s) restarts() int {
-	return len(slices.DeleteFunc(slices.Clone(m.specs), func(s k3s.Spec) bool { return !s.MayStop }))
+	return len(slices.DeleteFunc(slices.Clone(m.specs), func(s k3s.Spec) bool { return !s.AllowRestart }))
 }
 
 func (m *fakeK3s) Restore(_ context.Context, _ k3s.Spec, snapshot string) error {
@@ -111,12 +111,12 @@ func (m *fakeK3s) Restore(_ context.Context, _ k3s.Spec, snapshot string) error 
 	return m.fails
 }
 
-func (m *fakeK3s) Accept() error {
-	m.state.Datastore.Trial = false
+func (m *fakeK3s) CommitUpgrade() error {
+	m.state.Datastore.OnTrial = false
 	return nil
 }
 
-func (m *fakeK3s) Flush() error                                 { return nil }
+func (m *fakeK3s) Sync() error                                  { return nil }
 func (m *fakeK3s) Stop(context.Context) error                   { m.state = k3s.State{}; return m.fails }
 func (m *fakeK3s) ResetCluster(context.Context, k3s.Spec) error { return m.fails }
 func (m *fakeK3s) Wipe(context.Context, bool) (string, error)   { return "", m.fails }

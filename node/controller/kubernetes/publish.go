@@ -47,7 +47,7 @@ func (c *Controller) commitCAHash(ctx context.Context, s *site.Snapshot, hash st
 	if err != nil {
 		return err
 	}
-	if err := c.Distro.Flush(); err != nil {
+	if err := c.Distro.Sync(); err != nil {
 		return err // the site will count on this disk
 	}
 	record.Value.CAHash = hash

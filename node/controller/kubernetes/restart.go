@@ -33,14 +33,14 @@ const k3sRestartTimeout = 5 * time.Minute
 const renewRetryInterval = 24 * time.Hour
 
 // shouldRenew tells whether K3s is to make this node another certificate.
-func (c *Controller) shouldRenew(now k3s.Lifetime) bool {
-	return now.Due(time.Now()) && time.Since(c.renewedAt) >= renewRetryInterval
+func (c *Controller) shouldRenew(now k3s.CertValidity) bool {
+	return now.NeedsRenewal(time.Now()) && time.Since(c.renewedAt) >= renewRetryInterval
 }
 
 // restart restarts a K3s that serves and has something old, once it is this master's turn, or says what that waits for:
 // then the site has to hear of it (Turns.AskForK3s).
 func (c *Controller) restart(ctx context.Context, s *site.Snapshot, spec k3s.Spec) (waiting string, err error) {
-	reason := c.Distro.State().Outdated
+	reason := c.Distro.State().RestartReason
 	if reason != "" {
 		ctx, cancel := context.WithTimeout(ctx, k3sRestartTimeout)
 		defer cancel()
@@ -53,7 +53,7 @@ func (c *Controller) restart(ctx context.Context, s *site.Snapshot, spec k3s.Spe
 		}
 		// From here on nobody asks again: an agent that ends before K3s does finds that it serves, gives the lease back
 		// and waits for another turn.
-		spec.MayStop = true
+		spec.AllowRestart = true
 		if s.State.UsesEtcd() {
 			_ = c.MoveEtcdLeader(ctx) // without it writes wait for the others to elect a leader of etcd
 		}
@@ -62,7 +62,7 @@ func (c *Controller) restart(ctx context.Context, s *site.Snapshot, spec k3s.Spe
 			return "", err
 		}
 	}
-	if spec.Renew {
+	if spec.RenewCerts {
 		c.renewedAt = time.Now()
 		reason = cmp.Or(reason, "its certificates were about to end")
 	}
@@ -107,7 +107,7 @@ func isJoiningSuccessor(state roles.State, id roles.NodeID) bool {
 // once more: that may be what corrects it.
 func (c *Controller) trackStability() {
 	switch now := c.Distro.State(); {
-	case !now.Serving || !now.NodeReady && now.Outdated == "":
+	case !now.Serving || !now.NodeReady && now.RestartReason == "":
 		c.setStable(false)
 	case c.servingSince.IsZero():
 		c.servingSince = time.Now()

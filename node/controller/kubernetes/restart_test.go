@@ -23,7 +23,7 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		require.Empty(t, b.restart())
 		require.Empty(t, b.k3s.specs, "it has nothing old")
 
-		b.k3s.state.Outdated = changed
+		b.k3s.state.RestartReason = changed
 		require.Equal(t, "K3s on this master restarts in its turn ("+changed+
 			"): the coordinator has to say that it may", b.restart())
 		require.Equal(t, rollout.Lease{Fence: 1, Kind: rollout.KindK3sRestart}, b.decide())
@@ -62,7 +62,7 @@ func TestWhatIsMissingBesideK3sKeepsItFromNoRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
 		time.Sleep(site.FactsSettleDelay)
-		b.k3s.state.Outdated, b.k3s.err = changed, fmt.Errorf("%w: images", k3s.ErrIncomplete)
+		b.k3s.state.RestartReason, b.k3s.err = changed, fmt.Errorf("%w: images", k3s.ErrIncomplete)
 		require.NotEmpty(t, b.restart())
 		b.decide()
 		require.Empty(t, b.restart())
@@ -76,7 +76,7 @@ func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing
 		b := newFixture(t)
 		b.passed, b.k3s.state.NodeReady = false, false
 		time.Sleep(site.FactsSettleDelay)
-		b.k3s.state.Outdated = changed
+		b.k3s.state.RestartReason = changed
 		require.NotEmpty(t, b.restart())
 		b.decide()
 		require.Empty(t, b.restart(), "K3s restarts in its turn")
@@ -93,7 +93,7 @@ func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing
 		require.NoError(t, err)
 		require.True(t, begun)
 		b.request = rollout.RestartRequest{} // it has restarted, and is not well
-		b.k3s.state.NodeReady, b.k3s.state.Outdated = false, changed
+		b.k3s.state.NodeReady, b.k3s.state.RestartReason = false, changed
 		require.Empty(t, b.restart(), "the correction waits for no other turn")
 		require.Equal(t, 2, b.k3s.restarts())
 		lease.Started = true
@@ -105,7 +105,7 @@ func TestAMachineDoesNotRestartInTheTurnOfItsK3s(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
 		time.Sleep(site.FactsSettleDelay)
-		b.k3s.state.Outdated = changed
+		b.k3s.state.RestartReason = changed
 		require.NotEmpty(t, b.restart())
 		lease := b.decide().Fence
 		// the machine was about to restart, and could not commit it
@@ -119,7 +119,7 @@ func TestAMachineDoesNotRestartInTheTurnOfItsK3s(t *testing.T) {
 
 func TestNobodyStopsK3sWhileNothingCanBeDecided(t *testing.T) {
 	b := newFixture(t)
-	b.k3s.state.Outdated, b.Ledger.NoQuorum = changed, true
+	b.k3s.state.RestartReason, b.Ledger.NoQuorum = changed, true
 	require.Contains(t, b.restart(), "it goes on as it is until they can")
 	require.Empty(t, b.k3s.specs)
 }
@@ -143,17 +143,17 @@ func TestAMasterIsBackOnceK3sHasServedForAWhile(t *testing.T) {
 		require.False(t, b.leases.IsK3sStable(), "with some wrong settings it serves for a moment only")
 		b.k3s.state.NodeReady = false
 		require.False(t, later(), "the Node is not Ready")
-		b.k3s.state.Outdated = changed
+		b.k3s.state.RestartReason = changed
 		require.True(t, later(), "it gets no better before the next restart")
 	})
 }
 
 func TestK3sIsRestartedOnceADayForACertificate(t *testing.T) {
 	now := time.Now()
-	due := k3s.Lifetime{From: now.AddDate(-1, 0, 0), Until: now.AddDate(0, 0, 7)}
+	due := k3s.CertValidity{IssuedAt: now.AddDate(-1, 0, 0), NotAfter: now.AddDate(0, 0, 7)}
 	k := &Controller{}
 	require.True(t, k.shouldRenew(due))
-	require.False(t, k.shouldRenew(k3s.Lifetime{From: now, Until: now.AddDate(1, 0, 0)}))
+	require.False(t, k.shouldRenew(k3s.CertValidity{IssuedAt: now, NotAfter: now.AddDate(1, 0, 0)}))
 	k.renewedAt = now
 	require.False(t, k.shouldRenew(due))
 }

@@ -24,7 +24,7 @@ type Restore struct {
 	}
 	Distro interface {
 		State() k3s.State
-		Accept() error
+		CommitUpgrade() error
 	}
 	// ImagePassed tells whether the image that runs is good.
 	ImagePassed func() bool
@@ -38,8 +38,8 @@ type Restore struct {
 
 // NodeDeleter is a cluster that nodes can be taken out of, or their passwords.
 type NodeDeleter interface {
-	Forget(ctx context.Context, name string, precondition func(context.Context) error) error
-	ForgetPassword(ctx context.Context, name string) error
+	DeleteNode(ctx context.Context, name string, precondition func(context.Context) error) error
+	DeleteNodePassword(ctx context.Context, name string) error
 }
 
 // K3s does not read what a newer one left if it has ended again and again for crashLoopTimeout, or has run without serving
@@ -98,12 +98,12 @@ func (r *Restore) deleteStaleNodes(ctx context.Context, s *site.Snapshot) error 
 		if name == "" || slices.Contains(members, name) {
 			continue
 		}
-		if err := r.Cluster.Forget(ctx, name, precondition); err != nil {
+		if err := r.Cluster.DeleteNode(ctx, name, precondition); err != nil {
 			return err
 		}
 	}
 	for _, name := range members {
-		if err := r.Cluster.ForgetPassword(ctx, name); err != nil {
+		if err := r.Cluster.DeleteNodePassword(ctx, name); err != nil {
 			return err
 		}
 	}
@@ -114,10 +114,10 @@ func (r *Restore) deleteStaleNodes(ctx context.Context, s *site.Snapshot) error 
 // good, its old K3s does not read what the new one made of the datastore, and no other master has it (history S25).
 func (r *Restore) restoreAfterRollback(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	now := r.Distro.State()
-	if now.Serving && !now.Datastore.Older && now.Datastore.Trial && r.ImagePassed() {
-		return nil, r.Distro.Accept()
+	if now.Serving && !now.Datastore.Downgraded && now.Datastore.OnTrial && r.ImagePassed() {
+		return nil, r.Distro.CommitUpgrade()
 	}
-	if !now.Datastore.Older || now.Serving || !s.State.Roles[s.Self].IsMaster() {
+	if !now.Datastore.Downgraded || now.Serving || !s.State.Roles[s.Self].IsMaster() {
 		r.downgradedSince = time.Time{}
 		return nil, nil
 	}
@@ -128,11 +128,11 @@ func (r *Restore) restoreAfterRollback(ctx context.Context, s *site.Snapshot) ([
 		return nil, nil
 	}
 	const reason = "K3s does not serve, and may not read a datastore that a newer version has changed"
-	former, last := now.Datastore.Former, s.State.Restore
+	former, last := now.Datastore.RollbackSnapshot, s.State.Restore
 	switch {
 	case former == "":
 		return []string{reason + ": start an image with that version (`muster rollback`, `muster upgrade`)"}, nil
-	case !now.Datastore.Trial, len(roles.Masters(s.View)) > 1, last != nil && last.Snapshot == former:
+	case !now.Datastore.OnTrial, len(roles.Masters(s.View)) > 1, last != nil && last.Snapshot == former:
 		return []string{fmt.Sprintf("%s: start an image with that version, or have the whole cluster go back (`muster cluster restore %s`)",
 			reason, former)}, nil
 	}

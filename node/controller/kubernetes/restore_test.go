@@ -17,12 +17,12 @@ import (
 // fakeNodeDeleter notes who it is to forget.
 type fakeNodeDeleter struct{ deleted, passwords []string }
 
-func (c *fakeNodeDeleter) Forget(_ context.Context, name string, _ func(context.Context) error) error {
+func (c *fakeNodeDeleter) DeleteNode(_ context.Context, name string, _ func(context.Context) error) error {
 	c.deleted = append(c.deleted, name)
 	return nil
 }
 
-func (c *fakeNodeDeleter) ForgetPassword(_ context.Context, name string) error {
+func (c *fakeNodeDeleter) DeleteNodePassword(_ context.Context, name string) error {
 	c.passwords = append(c.passwords, name)
 	return nil
 }
@@ -56,7 +56,7 @@ func TestS25TheOnlyMasterGoesBackToWhatItsK3sReads(t *testing.T) {
 		require.NoError(t, err)
 		return waits
 	}
-	b.k3s.state = k3s.State{Datastore: k3s.Datastore{Older: true, Trial: true, Former: "20261221-130000"}}
+	b.k3s.state = k3s.State{Datastore: k3s.DatastoreStatus{Downgraded: true, OnTrial: true, RollbackSnapshot: "20261221-130000"}}
 	require.Empty(t, run())
 	r.downgradedSince = time.Now().Add(-crashLoopTimeout)
 	b.k3s.state.Running = true

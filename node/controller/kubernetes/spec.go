@@ -47,7 +47,7 @@ func (s specInput) spec() (k3s.Spec, string) {
 	spec := k3s.Spec{
 		Role: k3s.Server, NodeName: s.state.Names[s.self], NodeIP: s.nodeIP,
 		AgentToken: s.agentToken, Args: settings.Args, Env: settings.Env,
-		ReplaceArgs: settings.ReplaceArgs, NoProxy: s.noProxy(), Trusted: strings.Join(s.config.CACerts, "\n"),
+		ReplaceArgs: settings.ReplaceArgs, NoProxy: s.noProxy(), CABundleHash: strings.Join(s.config.CACerts, "\n"),
 	}
 	if s.state.Epoch != nil {
 		spec.CAHash = s.state.Epoch.CAHash
@@ -60,7 +60,7 @@ func (s specInput) spec() (k3s.Spec, string) {
 		return spec, "waiting for the coordinator " + s.coordinator + " to seal the agent token to this node"
 	}
 	if role == roles.Worker {
-		spec.Role, spec.Join = k3s.Agent, s.serverURL
+		spec.Role, spec.ServerURL = k3s.Agent, s.serverURL
 		if s.serverURL == "" {
 			return spec, "waiting for a master whose API server answers: one of " + s.masters
 		}
@@ -116,13 +116,13 @@ func (s specInput) configureDatastore(spec *k3s.Spec, role roles.Role) string {
 		// This is the master whose snapshot takes the datastore's place: the others stand still (roles.CanStart).
 	case role == roles.Master && (spec.CAHash == "" || hasData):
 		// The only master keeps its data in SQLite and has nobody to join, until the site wants more of them.
-		spec.ToEtcd = spec.CAHash != "" && s.state.IsMigratingToEtcd()
+		spec.MigrateToEtcd = spec.CAHash != "" && s.state.IsMigratingToEtcd()
 	case role == roles.Master:
 		return "this node's Kubernetes data is gone, and the site's cluster was nowhere else: restore /var/lib/rancher/k3s from a backup"
 	case isInit && spec.CAHash == "":
 		spec.ClusterInit = true
 	case s.serverURL != "":
-		spec.Join = s.serverURL
+		spec.ServerURL = s.serverURL
 	case hasData:
 		// Nobody to name: after a power failure of the whole site the servers
 		// find each other by what etcd has on disk.

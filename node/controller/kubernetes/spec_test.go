@@ -67,20 +67,20 @@ func TestWhatK3sIsToBe(t *testing.T) {
 	}{
 		"the only master of a site that is to have more leaves SQLite": {
 			specInput: specInput{self: "init", state: grown(), hasDatastore: true},
-			want:      func(t *testing.T, s k3s.Spec) { require.True(t, s.ToEtcd && !s.ClusterInit) },
+			want:      func(t *testing.T, s k3s.Spec) { require.True(t, s.MigrateToEtcd && !s.ClusterInit) },
 		},
 		"the init master's first start founds the cluster and joins nobody": {
 			specInput: specInput{self: "init", state: siteOfThree(""), serverURL: liveServerURL},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.True(t, s.ClusterInit)
-				require.Empty(t, s.Join)
+				require.Empty(t, s.ServerURL)
 			},
 		},
 		"the init master leans on another server once its CA is committed": {
 			specInput: specInput{self: "init", state: siteOfThree(testCAHash), serverURL: "https://10.1.0.2:6443"},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.False(t, s.ClusterInit)
-				require.Equal(t, "https://10.1.0.2:6443", s.Join)
+				require.Equal(t, "https://10.1.0.2:6443", s.ServerURL)
 				require.Equal(t, testCAHash, s.CAHash)
 			},
 		},
@@ -94,19 +94,19 @@ func TestWhatK3sIsToBe(t *testing.T) {
 		},
 		"the only master goes on from its disk": {
 			specInput: specInput{self: "init", state: single(testCAHash), hasDatastore: true},
-			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.Join) },
+			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.ServerURL) },
 		},
 		"the init master never founds again, also with nobody to join": {
 			specInput: specInput{self: "init", state: siteOfThree(testCAHash), hasDatastore: true},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.False(t, s.ClusterInit)
-				require.Empty(t, s.Join)
+				require.Empty(t, s.ServerURL)
 			},
 		},
 		"another master joins a server that lives": {
 			specInput: specInput{self: "ha1", state: siteOfThree(testCAHash), serverURL: liveServerURL},
 			want: func(t *testing.T, s k3s.Spec) {
-				require.Equal(t, liveServerURL, s.Join)
+				require.Equal(t, liveServerURL, s.ServerURL)
 				require.False(t, s.ClusterInit)
 				require.Equal(t, k3s.Server, s.Role)
 				require.Equal(t, "ha1", s.NodeName)
@@ -119,24 +119,24 @@ func TestWhatK3sIsToBe(t *testing.T) {
 		},
 		"after a power failure of the whole site a master goes on from its disk": {
 			specInput: specInput{self: "ha1", state: siteOfThree(testCAHash), hasDatastore: true},
-			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.Join) },
+			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.ServerURL) },
 		},
 		"a running master is not held up by the loss of all others": {
 			specInput: specInput{self: "ha1", state: siteOfThree(testCAHash), running: true},
-			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.Join) },
+			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.ServerURL) },
 		},
 		"the only master has nobody to found with or to join": {
 			specInput: specInput{self: "init", state: single(""), serverURL: liveServerURL},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.False(t, s.ClusterInit)
-				require.Empty(t, s.Join)
+				require.Empty(t, s.ServerURL)
 			},
 		},
 		"a worker joins, and never holds the server token": {
 			specInput: specInput{self: "worker", state: siteOfThree(testCAHash), serverURL: liveServerURL},
 			want: func(t *testing.T, s k3s.Spec) {
 				require.Equal(t, k3s.Agent, s.Role)
-				require.Equal(t, liveServerURL, s.Join)
+				require.Equal(t, liveServerURL, s.ServerURL)
 				require.Empty(t, s.ServerToken)
 				require.NotEmpty(t, s.AgentToken)
 			},
@@ -162,7 +162,7 @@ func TestWhatK3sIsToBe(t *testing.T) {
 		},
 		"with an external datastore nobody joins": {
 			specInput: specInput{self: "ha1", state: externalSite(testCAHash), config: external, serverURL: liveServerURL},
-			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.Join) },
+			want:      func(t *testing.T, s k3s.Spec) { require.Empty(t, s.ServerURL) },
 		},
 		"a master without the site's datastore in its configuration does not found its own": {
 			specInput: specInput{self: "init", state: externalSite("")},

@@ -25,5 +25,5 @@ func TestTheAPIServersCertificateNamesTheSharedAddress(t *testing.T) {
 	}
 	require.Equal(t, []string{"192.168.1.100"}, spec("ha1").TLSSANs)
 	require.Contains(t, spec("ha1").NoProxy, "192.168.1.100/32")
-	require.Equal(t, liveServerURL, spec("worker").Join, "workers join a live master, not the address")
+	require.Equal(t, liveServerURL, spec("worker").ServerURL, "workers join a live master, not the address")
 }

@@ -48,8 +48,8 @@ type MergerLedger interface {
 
 // Cluster is a cluster that can say what people made in it, and take nothing more from them.
 type Cluster interface {
-	Made(ctx context.Context) ([]string, error)
-	CloseAPI(ctx context.Context, closed bool) error
+	UserResources(ctx context.Context) ([]string, error)
+	SetWriteFreeze(ctx context.Context, closed bool) error
 }
 
 // AdvanceGracePeriod counts down how long the site may still end by itself. office is how long this node has been the coordinator.
@@ -121,7 +121,7 @@ func (m *Merger) TryMerge(
 	case hasCluster && !m.Serving():
 		return why("this node's Kubernetes has to say first whether somebody does"), nil
 	case hasCluster:
-		resources, err := m.Cluster.Made(ctx)
+		resources, err := m.Cluster.UserResources(ctx)
 		if err != nil {
 			return why("it has to be seen whether somebody uses its cluster: " + sanitize.Line(err.Error())), nil
 		}
@@ -179,7 +179,7 @@ func (m *Merger) freezeAPI(ctx context.Context) error {
 		return nil
 	}
 	m.unfrozen = false
-	if err := m.Cluster.CloseAPI(ctx, true); err != nil {
+	if err := m.Cluster.SetWriteFreeze(ctx, true); err != nil {
 		return err
 	}
 	m.frozenAt = time.Now()
@@ -192,7 +192,7 @@ func (m *Merger) UnfreezeAPI(ctx context.Context, state roles.State) error {
 	if m.unfrozen || !HasCluster(state) || !m.Serving() {
 		return nil
 	}
-	if err := m.Cluster.CloseAPI(ctx, false); err != nil {
+	if err := m.Cluster.SetWriteFreeze(ctx, false); err != nil {
 		return fmt.Errorf("open the Kubernetes API again: %w", err)
 	}
 	m.unfrozen, m.frozenAt = true, time.Time{}

@@ -78,8 +78,8 @@ type Ledger interface {
 // EtcdCluster is what a master can do about the members of its etcd; *admin.Cluster is one.
 type EtcdCluster interface {
 	AddMember(ctx context.Context, peerURL string) (id uint64, err error)
-	Promote(ctx context.Context, id uint64) error
-	Remove(ctx context.Context, id uint64) error
+	PromoteMember(ctx context.Context, id uint64) error
+	RemoveMember(ctx context.Context, id uint64) error
 }
 
 const (
@@ -264,7 +264,7 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 	case etcd && c.isLearner(s, vote.EtcdMember):
 		id, err := strconv.ParseUint(vote.EtcdMember, 16, 64)
 		if err == nil {
-			err = c.Cluster.Promote(ctx, id)
+			err = c.Cluster.PromoteMember(ctx, id)
 		}
 		return err
 	case !joined && etcd && vote.N == 1 && vote.EtcdMember == "" && c.listedMember(s) != "":
@@ -341,7 +341,7 @@ func (c *Controller) removeMember(ctx context.Context, etcdMember string) error 
 	}
 	id, err := strconv.ParseUint(etcdMember, 16, 64)
 	if err == nil {
-		err = c.Cluster.Remove(ctx, id)
+		err = c.Cluster.RemoveMember(ctx, id)
 	}
 	if err != nil {
 		return fmt.Errorf("take the third member out of etcd: %w", err)

@@ -43,12 +43,12 @@ func (m *fakeEtcdCluster) AddMember(context.Context, string) (uint64, error) {
 	return 0xf, nil
 }
 
-func (m *fakeEtcdCluster) Promote(_ context.Context, id uint64) error {
+func (m *fakeEtcdCluster) PromoteMember(_ context.Context, id uint64) error {
 	m.done = append(m.done, "let vote")
 	return nil
 }
 
-func (m *fakeEtcdCluster) Remove(context.Context, uint64) error {
+func (m *fakeEtcdCluster) RemoveMember(context.Context, uint64) error {
 	m.done = append(m.done, "remove")
 	return nil
 }

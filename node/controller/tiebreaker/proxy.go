@@ -149,7 +149,7 @@ func ServeProxy(ctx context.Context, root, path string) error {
 	etcd, vote := &admin.Cluster{Root: root}, witness.NewClient(addr, cfg.Secret)
 	defer etcd.Close()
 	defer vote.Close()
-	m := thirdmember.Member{ID: cfg.Member, Address: thirdmember.Address, Root: root, Ballot: vote, Etcd: etcd, Log: log}
+	m := thirdmember.Member{ID: cfg.Member, Address: thirdmember.Address, Root: root, Witness: vote, Etcd: etcd, Log: log}
 	for ctx.Err() == nil {
 		if err := m.Run(ctx); err != nil {
 			log.Warn("nobody speaks for the third member of etcd", "error", err)

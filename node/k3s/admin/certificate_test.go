@@ -17,8 +17,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// writeAuthority makes an authority as K3s keeps its own.
-func writeAuthority(t *testing.T, path string) *x509.Certificate {
+// writeCA makes an authority as K3s keeps its own.
+func writeCA(t *testing.T, path string) *x509.Certificate {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
@@ -45,12 +45,12 @@ func TestACertificateSaysWhoSomebodyIsForAnHourAndNothingElse(t *testing.T) {
 	c := &Cluster{Root: t.TempDir()}
 	at := c.Root + upstream.ServerTLS
 	require.NoError(t, os.MkdirAll(at, 0o700))
-	authority := writeAuthority(t, at+"client-ca")
-	writeAuthority(t, at+"server-ca")
+	authority := writeCA(t, at+"client-ca")
+	writeCA(t, at+"server-ca")
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
 
-	certificate, server, expires, err := c.Certify("12D3KooWanna", key.Public())
+	certificate, server, expires, err := c.IssueCertificate("12D3KooWanna", key.Public())
 	require.NoError(t, err)
 	require.WithinDuration(t, time.Now().Add(time.Hour), expires, time.Minute)
 	written, err := os.ReadFile(at + "server-ca.crt")

@@ -35,7 +35,7 @@ func (c *Cluster) Close() {
 	}
 }
 
-func (c *Cluster) open() (*etcdClient, error) {
+func (c *Cluster) openEtcdClient() (*etcdClient, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.etcd == nil {
@@ -48,26 +48,26 @@ func (c *Cluster) open() (*etcdClient, error) {
 	return c.etcd, nil
 }
 
-// askTimeout bounds one question to the API server.
-const askTimeout = 6 * time.Second
+// requestTimeout bounds one question to the API server.
+const requestTimeout = 6 * time.Second
 
 // apiClient is an API server with what is asked of it here.
 type apiClient struct{ *kubeapi.Client }
 
-// ask puts a question to the API server, as who this machine is.
-func (c *Cluster) ask(role k3s.Role, question func(apiClient) error) error {
-	client, err := kubeapi.Open(c.Root+k3s.Kubeconfig(role), askTimeout)
+// withClient puts a question to the API server, as who this machine is.
+func (c *Cluster) withClient(role k3s.Role, fn func(apiClient) error) error {
+	client, err := kubeapi.Open(c.Root+k3s.KubeconfigPath(role), requestTimeout)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	return question(apiClient{client})
+	return fn(apiClient{client})
 }
 
-// Serves asks this server's API whether it is ready now. The answer in [k3s.State] may be ten seconds old. Serves also
+// IsServing asks this server's API whether it is ready now. The answer in [k3s.State] may be ten seconds old. Serves also
 // returns false when ctx has ended.
-func (c *Cluster) Serves(ctx context.Context) bool {
-	return c.ask(k3s.Server, func(client apiClient) error {
+func (c *Cluster) IsServing(ctx context.Context) bool {
+	return c.withClient(k3s.Server, func(client apiClient) error {
 		_, err := client.Get(ctx, "/readyz")
 		return err
 	}) == nil

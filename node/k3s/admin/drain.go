@@ -19,42 +19,42 @@ import (
 // the pods that have yet to go. Only those go that are started elsewhere: not a
 // DaemonSet's, static ones, and pods that nobody manages. It asks as the node itself,
 // which may do that much.
-func (c *Cluster) Drain(ctx context.Context, role k3s.Role, node string) (left []string, err error) {
-	err = c.ask(role, func(client apiClient) error {
+func (c *Cluster) Drain(ctx context.Context, role k3s.Role, node string) (remaining []string, err error) {
+	err = c.withClient(role, func(client apiClient) error {
 		if err := client.cordon(ctx, node, true); err != nil {
 			return err
 		}
-		pods, err := client.podsOf(ctx, node)
+		pods, err := client.listPods(ctx, node)
 		if err != nil {
 			return err
 		}
-		var refused error
+		var errs error
 		for _, p := range pods {
-			if !p.movable() {
+			if !p.isEvictable() {
 				continue
 			}
-			left = append(left, p.Metadata.Name)
+			remaining = append(remaining, p.Metadata.Name)
 			if !p.Metadata.DeletionTimestamp.IsZero() {
 				continue
 			}
 			err := client.evict(ctx, p)
 			// A PodDisruptionBudget says not yet.
-			if err != nil && !kubeapi.Answered(err, http.StatusTooManyRequests) && !kubeapi.Answered(err, http.StatusNotFound) {
-				refused = errors.Join(refused, err)
+			if err != nil && !kubeapi.IsStatus(err, http.StatusTooManyRequests) && !kubeapi.IsStatus(err, http.StatusNotFound) {
+				errs = errors.Join(errs, err)
 			}
 		}
-		return refused
+		return errs
 	})
 	if err != nil {
-		return left, fmt.Errorf("drain Node %s: %w", node, err)
+		return remaining, fmt.Errorf("drain Node %s: %w", node, err)
 	}
-	return left, nil
+	return remaining, nil
 }
 
 // DNSStarting reports whether cluster DNS has pods and none of them is ready. Only a server may call it.
 func (c *Cluster) DNSStarting(ctx context.Context) (starting bool, err error) {
 	var pods, ready int
-	err = c.ask(k3s.Server, func(client apiClient) error {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
 		var list struct {
 			Items []struct {
 				pod
@@ -84,7 +84,7 @@ func (c *Cluster) DNSStarting(ctx context.Context) (starting bool, err error) {
 
 // Uncordon lets pods come to this machine's Node again, if Drain kept them from it.
 func (c *Cluster) Uncordon(ctx context.Context, role k3s.Role, node string) error {
-	err := c.ask(role, func(client apiClient) error { return client.cordon(ctx, node, false) })
+	err := c.withClient(role, func(client apiClient) error { return client.cordon(ctx, node, false) })
 	if err != nil {
 		return fmt.Errorf("uncordon Node %s: %w", node, err)
 	}
@@ -108,7 +108,7 @@ func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
 	if err := json.Unmarshal(body, &node); err != nil {
 		return fmt.Errorf("read Node %s: %w", name, err)
 	}
-	_, ours := node.Metadata.Annotations[k3s.CordonedBy]
+	_, ours := node.Metadata.Annotations[k3s.CordonAnnotation]
 	var mark, unschedulable any // null deletes
 	switch {
 	case on && node.Spec.Unschedulable, !on && !ours:
@@ -118,7 +118,7 @@ func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
 	}
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{
-			"resourceVersion": node.Metadata.ResourceVersion, "annotations": map[string]any{k3s.CordonedBy: mark},
+			"resourceVersion": node.Metadata.ResourceVersion, "annotations": map[string]any{k3s.CordonAnnotation: mark},
 		},
 		"spec": map[string]any{"unschedulable": unschedulable},
 	})
@@ -133,26 +133,26 @@ type pod struct {
 	Metadata struct {
 		Name, Namespace   string
 		DeletionTimestamp time.Time
-		OwnerReferences   []owner
+		OwnerReferences   []ownerReference
 	}
 	Spec struct{ NodeName string }
 }
 
-type owner struct {
+type ownerReference struct {
 	Kind       string
 	Controller bool
 }
 
-// movable tells whether a pod is started elsewhere when it ends here. Static pods are
+// isEvictable tells whether a pod is started elsewhere when it ends here. Static pods are
 // the Node's.
-func (p pod) movable() bool {
-	return slices.ContainsFunc(p.Metadata.OwnerReferences, func(o owner) bool {
+func (p pod) isEvictable() bool {
+	return slices.ContainsFunc(p.Metadata.OwnerReferences, func(o ownerReference) bool {
 		return o.Controller && o.Kind != "DaemonSet" && o.Kind != "Node"
 	})
 }
 
-// podsOf lists the pods on a node that have not ended.
-func (c apiClient) podsOf(ctx context.Context, node string) ([]pod, error) {
+// listPods lists the pods on a node that have not ended.
+func (c apiClient) listPods(ctx context.Context, node string) ([]pod, error) {
 	query := url.Values{"fieldSelector": {"spec.nodeName=" + node + ",status.phase!=Succeeded,status.phase!=Failed"}}
 	body, err := c.Get(ctx, "/api/v1/pods?"+query.Encode())
 	if err != nil {

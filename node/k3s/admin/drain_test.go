@@ -28,9 +28,9 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/api/v1/nodes/kiosk-7" && r.Method == http.MethodGet:
 		annotations := map[string]any{"other": "x"}
 		if f.mark != nil {
-			annotations[k3s.CordonedBy] = f.mark
+			annotations[k3s.CordonAnnotation] = f.mark
 		}
-		f.answer(w, map[string]any{
+		f.respond(w, map[string]any{
 			"metadata": map[string]any{"resourceVersion": "7", "annotations": annotations},
 			"spec":     map[string]any{"unschedulable": f.unschedulable},
 		})
@@ -45,8 +45,8 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		require.NoError(f.t, json.NewDecoder(r.Body).Decode(&patch))
 		require.Equal(f.t, "7", patch.Metadata.ResourceVersion, "only as it was read")
-		f.mark, f.unschedulable = patch.Metadata.Annotations[k3s.CordonedBy], patch.Spec.Unschedulable != nil
-		f.answer(w, map[string]any{})
+		f.mark, f.unschedulable = patch.Metadata.Annotations[k3s.CordonAnnotation], patch.Spec.Unschedulable != nil
+		f.respond(w, map[string]any{})
 	case r.URL.Path == "/api/v1/pods":
 		require.Contains(f.t, r.URL.Query().Get("fieldSelector"), "spec.nodeName=kiosk-7", "more a node may not see")
 		items := []any{}
@@ -59,7 +59,7 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				"metadata": map[string]any{"name": name, "namespace": "default", "ownerReferences": owners},
 			})
 		}
-		f.answer(w, map[string]any{"items": items})
+		f.respond(w, map[string]any{"items": items})
 	case strings.HasSuffix(r.URL.Path, "/eviction"):
 		name := strings.Split(r.URL.Path, "/")[6]
 		if name == f.disrupted {
@@ -69,14 +69,14 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		f.evicted = append(f.evicted, name)
 		delete(f.pods, name)
 		w.WriteHeader(http.StatusCreated)
-		f.answer(w, map[string]any{})
+		f.respond(w, map[string]any{})
 	default:
 		f.t.Errorf("%s %s", r.Method, r.URL)
 		http.NotFound(w, r)
 	}
 }
 
-func (f *fakeNode) answer(w http.ResponseWriter, v any) {
+func (f *fakeNode) respond(w http.ResponseWriter, v any) {
 	require.NoError(f.t, json.NewEncoder(w).Encode(v))
 }
 
@@ -86,7 +86,7 @@ func TestANodeIsDrainedOfWhatIsStartedElsewhere(t *testing.T) {
 			node := &fakeNode{t: t, disrupted: "db", pods: map[string]string{
 				"web": "ReplicaSet", "db": "StatefulSet", "logs": "DaemonSet", "static": "Node", "by-hand": "",
 			}}
-			c := clusterOf(t, role, node)
+			c := newTestCluster(t, role, node)
 
 			left, err := c.Drain(t.Context(), role, "kiosk-7")
 			require.NoError(t, err)
@@ -117,7 +117,7 @@ func TestDNSStarting_IsTrueUntilAPodThatStaysIsReady(t *testing.T) {
 		evicted = `{"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}`
 	)
 	for pods, want := range map[string]bool{"": false, unready + "," + ready: false, unready: true, evicted + ",{}": true} {
-		c := clusterOf(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		c := newTestCluster(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			fmt.Fprintf(w, `{"items": [%s]}`, pods)
 		}))
 		starting, err := c.DNSStarting(t.Context())
@@ -128,7 +128,7 @@ func TestDNSStarting_IsTrueUntilAPodThatStaysIsReady(t *testing.T) {
 
 func TestACordonOfSomebodyElseStays(t *testing.T) {
 	node := &fakeNode{t: t, unschedulable: true}
-	c := clusterOf(t, k3s.Server, node)
+	c := newTestCluster(t, k3s.Server, node)
 	left, err := c.Drain(t.Context(), k3s.Server, "kiosk-7")
 	require.NoError(t, err)
 	require.Empty(t, left)

@@ -23,20 +23,20 @@ type EtcdMember struct {
 	Name    string // empty until it has started
 	Host    string // of its first peer URL
 	Learner bool
-	// Third: it is the third vote of two machines, and no machine (node/k3s/thirdmember). Its host is the loopback interface
+	// Tiebreaker: it is the third vote of two machines, and no machine (node/k3s/thirdmember). Its host is the loopback interface
 	// of whoever asks, and it is never reachable.
-	Third bool
+	Tiebreaker bool
 	// Reachable: it answered this server within the patience, with a leader.
 	Reachable bool
-	// Full: its database is as large as it may be. Etcd refuses all writes until that is taken back.
-	Full bool
+	// NoSpace: its database is as large as it may be. Etcd refuses all writes until that is taken back.
+	NoSpace bool
 
-	peer    string // its first peer URL
-	clients []string
+	peerURL    string // its first peer URL
+	clientURLs []string
 }
 
-// Hex is the ID as etcd itself prints it.
-func (m EtcdMember) Hex() string { return strconv.FormatUint(m.ID, 16) }
+// HexID is the ID as etcd itself prints it.
+func (m EtcdMember) HexID() string { return strconv.FormatUint(m.ID, 16) }
 
 // maxEtcdMembers bounds a member list, and maxClientURLs the URLs at which a member is tried.
 const (
@@ -51,7 +51,7 @@ var ErrNoEtcd = errors.New("no etcd on this machine")
 // whether it is there. It does not need a majority: it is what this server sees.
 // The error is ErrNoEtcd where the server has none of its own.
 func (c *Cluster) Members(ctx context.Context) ([]EtcdMember, error) {
-	client, err := c.open()
+	client, err := c.openEtcdClient()
 	if err != nil {
 		return nil, err
 	}
@@ -61,14 +61,14 @@ func (c *Cluster) Members(ctx context.Context) ([]EtcdMember, error) {
 		return nil, err
 	}
 	for i, m := range members {
-		members[i].Reachable, members[i].Full = client.status(ctx, m)
+		members[i].Reachable, members[i].NoSpace = client.status(ctx, m)
 	}
 	return members, nil
 }
 
-// Agrees asks a majority of etcd's members whether there is one.
-func (c *Cluster) Agrees(ctx context.Context) error {
-	client, err := c.open()
+// CheckQuorum asks a majority of etcd's members whether there is one.
+func (c *Cluster) CheckQuorum(ctx context.Context) error {
+	client, err := c.openEtcdClient()
 	if err == nil {
 		_, err = call(ctx, client, client.local, etcdAPI.MemberList, &pb.MemberListRequest{Linearizable: true})
 	}
@@ -78,10 +78,10 @@ func (c *Cluster) Agrees(ctx context.Context) error {
 	return nil
 }
 
-// Remove takes a member out of etcd, by ID, and returns once the list of this
+// RemoveMember takes a member out of etcd, by ID, and returns once the list of this
 // machine's server holds it no more. One that is not there is no error.
-func (c *Cluster) Remove(ctx context.Context, id uint64) error {
-	client, err := c.open()
+func (c *Cluster) RemoveMember(ctx context.Context, id uint64) error {
+	client, err := c.openEtcdClient()
 	if err != nil {
 		return err
 	}
@@ -90,9 +90,9 @@ func (c *Cluster) Remove(ctx context.Context, id uint64) error {
 
 // AddMember adds a voter to etcd that is reached at a peer URL, and returns its ID. If one is there with that URL, it
 // is that one's. Etcd refuses while a member is away, or is there for less than 5 seconds: ask again. Beside a single
-// voter the new member only learns until Promote: that one could write nothing until the new one speaks.
+// voter the new member only learns until PromoteMember: that one could write nothing until the new one speaks.
 func (c *Cluster) AddMember(ctx context.Context, peerURL string) (id uint64, err error) {
-	client, err := c.open()
+	client, err := c.openEtcdClient()
 	if err == nil {
 		id, err = client.add(ctx, peerURL)
 	}
@@ -102,10 +102,10 @@ func (c *Cluster) AddMember(ctx context.Context, peerURL string) (id uint64, err
 	return id, nil
 }
 
-// Promote has a member vote that has only learnt so far. Etcd refuses until the member has nearly everything: ask
+// PromoteMember has a member vote that has only learnt so far. Etcd refuses until the member has nearly everything: ask
 // again.
-func (c *Cluster) Promote(ctx context.Context, id uint64) error {
-	client, err := c.open()
+func (c *Cluster) PromoteMember(ctx context.Context, id uint64) error {
+	client, err := c.openEtcdClient()
 	if err == nil {
 		err = client.promote(ctx, id)
 	}
@@ -118,7 +118,7 @@ func (c *Cluster) Promote(ctx context.Context, id uint64) error {
 // MoveLeader has another member lead etcd if this machine's leads it. So nobody waits for an election when K3s stops here.
 // The error is that there is none who could.
 func (c *Cluster) MoveLeader(ctx context.Context) error {
-	client, err := c.open()
+	client, err := c.openEtcdClient()
 	if err == nil {
 		err = client.moveLeader(ctx)
 	}
@@ -128,18 +128,18 @@ func (c *Cluster) MoveLeader(ctx context.Context) error {
 	return nil
 }
 
-// InStep tells whether the members of etcd on other machines follow the one of this machine's server, and have nearly all
+// MembersInSync tells whether the members of etcd on other machines follow the one of this machine's server, and have nearly all
 // that it has.
-func (c *Cluster) InStep(ctx context.Context) (bool, error) {
-	client, err := c.open()
-	inStep := false
+func (c *Cluster) MembersInSync(ctx context.Context) (bool, error) {
+	client, err := c.openEtcdClient()
+	inSync := false
 	if err == nil {
-		inStep, err = client.inStep(ctx)
+		inSync, err = client.inSync(ctx)
 	}
 	if err != nil {
 		return false, fmt.Errorf("ask etcd whether all are in step: %w", err)
 	}
-	return inStep, nil
+	return inSync, nil
 }
 
 // list returns the members as the local member knows them. It needs no quorum.
@@ -158,10 +158,10 @@ func toMembers(listed []*pb.Member) ([]EtcdMember, error) {
 	var members []EtcdMember
 	for _, m := range listed {
 		member := EtcdMember{ID: m.ID, Name: m.Name, Learner: m.IsLearner}
-		member.clients = m.ClientURLs[:min(len(m.ClientURLs), maxClientURLs)]
+		member.clientURLs = m.ClientURLs[:min(len(m.ClientURLs), maxClientURLs)]
 		for _, peer := range m.PeerURLs {
 			if u, err := url.Parse(peer); err == nil && member.Host == "" {
-				member.peer, member.Host, member.Third = peer, u.Hostname(), u.Host == thirdmember.Address
+				member.peerURL, member.Host, member.Tiebreaker = peer, u.Hostname(), u.Host == thirdmember.Address
 			}
 		}
 		members = append(members, member)
@@ -191,7 +191,7 @@ func hasNoSpaceAlarm(status *pb.StatusResponse, member uint64) bool {
 // memberStatus returns a member's status from the first of its client URLs that responds.
 func (c *etcdClient) memberStatus(ctx context.Context, m EtcdMember) (status *pb.StatusResponse, err error) {
 	err = errors.New("the member has no client URL")
-	for _, endpoint := range m.clients {
+	for _, endpoint := range m.clientURLs {
 		if status, err = call(ctx, c, endpoint, etcdAPI.Status, &pb.StatusRequest{}); err == nil {
 			return status, nil
 		}
@@ -211,7 +211,7 @@ func (c *etcdClient) add(ctx context.Context, peerURL string) (id uint64, err er
 	}
 	voters := 0
 	for _, m := range members {
-		if m.peer == peerURL {
+		if m.peerURL == peerURL {
 			return m.ID, nil
 		}
 		if !m.Learner {
@@ -266,10 +266,10 @@ func (c *etcdClient) moveLeader(ctx context.Context) error {
 	return err
 }
 
-// nearly is how many entries a member may lack that is in step. A busy site writes as many in a second.
-const nearly = 50
+// maxRaftLag is how many entries a member may lack that is in step. A busy site writes as many in a second.
+const maxRaftLag = 50
 
-func (c *etcdClient) inStep(ctx context.Context) (bool, error) {
+func (c *etcdClient) inSync(ctx context.Context) (bool, error) {
 	local, err := c.localStatus(ctx)
 	if err != nil {
 		return false, err
@@ -280,12 +280,12 @@ func (c *etcdClient) inStep(ctx context.Context) (bool, error) {
 	}
 	others := false
 	for _, m := range members {
-		if m.ID == local.Header.GetMemberId() || m.Third || m.Learner { // one that does not vote makes no entry count
+		if m.ID == local.Header.GetMemberId() || m.Tiebreaker || m.Learner { // one that does not vote makes no entry count
 			continue
 		}
 		others = true
 		other, err := c.memberStatus(ctx, m)
-		if err != nil || other.Leader != local.Leader || other.RaftIndex+nearly < local.RaftIndex {
+		if err != nil || other.Leader != local.Leader || other.RaftIndex+maxRaftLag < local.RaftIndex {
 			return false, nil //nolint:nilerr // one that does not answer is not in step
 		}
 	}
@@ -302,25 +302,25 @@ func (c *etcdClient) remove(ctx context.Context, id uint64) error {
 		}
 		return false, err
 	}
-	there, err := listed()
-	if err != nil || !there {
+	present, err := listed()
+	if err != nil || !present {
 		return err
 	}
 	if _, err := call(ctx, c, c.local, etcdAPI.MemberRemove, &pb.MemberRemoveRequest{ID: id}); err != nil {
 		return fmt.Errorf("remove etcd member %x: %w", id, err)
 	}
-	if there, err = listed(); err == nil && there {
+	if present, err = listed(); err == nil && present {
 		err = fmt.Errorf("remove etcd member %x: it is still listed", id)
 	}
 	return err
 }
 
-// MakeRoom has the etcd of this machine's server give back what old revisions of objects take, and then take writes
+// CompactAndDefragment has the etcd of this machine's server give back what old revisions of objects take, and then take writes
 // again. If what is left is still too large, the next write ends that. again says that this was so a moment ago.
-func (c *Cluster) MakeRoom(ctx context.Context, again bool) error {
-	client, err := c.open()
+func (c *Cluster) CompactAndDefragment(ctx context.Context, repeated bool) error {
+	client, err := c.openEtcdClient()
 	if err == nil {
-		err = client.makeRoom(ctx, again)
+		err = client.compactAndDefragment(ctx, repeated)
 	}
 	if err != nil {
 		return fmt.Errorf("make room in etcd: %w", err)
@@ -328,16 +328,16 @@ func (c *Cluster) MakeRoom(ctx context.Context, again bool) error {
 	return nil
 }
 
-func (c *etcdClient) makeRoom(ctx context.Context, again bool) error {
+func (c *etcdClient) compactAndDefragment(ctx context.Context, repeated bool) error {
 	local, err := c.localStatus(ctx)
 	if err != nil {
 		return err
 	}
-	slow, cancel := context.WithTimeout(ctx, roomTime)
+	slowCtx, cancel := context.WithTimeout(ctx, defragTimeout)
 	defer cancel()
 	// Compact fails if another master has already compacted to this revision.
 	_ = c.withMember(c.local, func(api etcdAPI) error {
-		_, err := api.Compact(slow, &pb.CompactionRequest{Revision: local.Header.GetRevision(), Physical: true})
+		_, err := api.Compact(slowCtx, &pb.CompactionRequest{Revision: local.Header.GetRevision(), Physical: true})
 		return err
 	})
 	if local, err = c.localStatus(ctx); err != nil {
@@ -345,9 +345,9 @@ func (c *etcdClient) makeRoom(ctx context.Context, again bool) error {
 	}
 	// Defragment rewrites the database, so repeating it for little gain would wear out the disk. The first attempt always
 	// defragments: etcd briefly counts compacted pages as in use.
-	if free := max(local.DbSize-local.DbSizeInUse, 0); !again || free >= local.DbSize/worthwhile {
+	if free := max(local.DbSize-local.DbSizeInUse, 0); !repeated || free >= local.DbSize/defragDivisor {
 		err := c.withMember(c.local, func(api etcdAPI) error {
-			_, err := api.Defragment(slow, &pb.DefragmentRequest{})
+			_, err := api.Defragment(slowCtx, &pb.DefragmentRequest{})
 			return err
 		})
 		if err != nil {
@@ -360,15 +360,15 @@ func (c *etcdClient) makeRoom(ctx context.Context, again bool) error {
 	return err
 }
 
-// worthwhile is which part of the database has to be free at least before etcd writes the rest anew: a tenth.
-const worthwhile = 10
+// defragDivisor is which part of the database has to be free at least before etcd writes the rest anew: a tenth.
+const defragDivisor = 10
 
-// roomTime is enough for a slow disk to copy a full database: 2 GB, unless somebody allows for more.
-const roomTime = 5 * time.Minute
+// defragTimeout is enough for a slow disk to copy a full database: 2 GB, unless somebody allows for more.
+const defragTimeout = 5 * time.Minute
 
 // SaveEtcd writes a snapshot of this server's etcd, which goes on meanwhile: its database, and the SHA-256 of that.
 func (c *Cluster) SaveEtcd(ctx context.Context, w io.Writer) error {
-	client, err := c.open()
+	client, err := c.openEtcdClient()
 	if err == nil {
 		err = client.save(ctx, w)
 	}
@@ -381,7 +381,7 @@ func (c *Cluster) SaveEtcd(ctx context.Context, w io.Writer) error {
 func (c *etcdClient) save(ctx context.Context, w io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stall := time.AfterFunc(saveStall, cancel)
+	stall := time.AfterFunc(snapshotStallTimeout, cancel)
 	defer stall.Stop()
 	return c.withMember(c.local, func(api etcdAPI) error {
 		stream, err := api.Snapshot(ctx, &pb.SnapshotRequest{})
@@ -396,7 +396,7 @@ func (c *etcdClient) save(ctx context.Context, w io.Writer) error {
 			if err != nil {
 				return err
 			}
-			stall.Reset(saveStall)
+			stall.Reset(snapshotStallTimeout)
 			if _, err := w.Write(chunk.Blob); err != nil {
 				return err
 			}
@@ -404,5 +404,5 @@ func (c *etcdClient) save(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// saveStall is after what time a snapshot is given up of which nothing more comes.
-const saveStall = 30 * time.Second
+// snapshotStallTimeout is after what time a snapshot is given up of which nothing more comes.
+const snapshotStallTimeout = 30 * time.Second

@@ -41,7 +41,7 @@ type fakeEtcd struct {
 	used        int64 // of a database of 1000 bytes
 	removeErr   error
 	snapshotErr error // returned after the last chunk
-	asked       []string
+	calls       []string
 }
 
 func newFakeEtcd(t *testing.T, members ...EtcdMember) (*fakeEtcd, *etcdClient) {
@@ -72,7 +72,7 @@ func newFakeEtcd(t *testing.T, members ...EtcdMember) (*fakeEtcd, *etcdClient) {
 func (e *fakeEtcd) record(ctx context.Context, r any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.asked = append(e.asked, path.Base(info.FullMethod))
+	e.calls = append(e.calls, path.Base(info.FullMethod))
 	return next(ctx, r)
 }
 
@@ -81,14 +81,14 @@ func (e *fakeEtcd) MemberList(context.Context, *pb.MemberListRequest) (*pb.Membe
 	for _, m := range e.members {
 		response.Members = append(response.Members, &pb.Member{
 			ID: m.ID, Name: m.Name, IsLearner: m.Learner,
-			PeerURLs: []string{cmp.Or(m.peer, "https://"+m.Host+":2380")}, ClientURLs: m.clients,
+			PeerURLs: []string{cmp.Or(m.peerURL, "https://"+m.Host+":2380")}, ClientURLs: m.clientURLs,
 		})
 	}
 	return response, nil
 }
 
 func (e *fakeEtcd) MemberAdd(_ context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
-	e.members = append(e.members, EtcdMember{ID: 3, peer: r.PeerURLs[0], Learner: r.IsLearner})
+	e.members = append(e.members, EtcdMember{ID: 3, peerURL: r.PeerURLs[0], Learner: r.IsLearner})
 	return &pb.MemberAddResponse{Member: &pb.Member{ID: 3}}, nil
 }
 
@@ -155,7 +155,7 @@ func TestEtcdClient_DoesNotRetryOrKeepAFailedConnection(t *testing.T) {
 	fake, client := newFakeEtcd(t, EtcdMember{ID: 1})
 	fake.removeErr = status.Error(codes.Unavailable, "etcdserver: request timed out")
 	require.Error(t, client.remove(t.Context(), 1))
-	require.Equal(t, []string{"MemberList", "MemberRemove"}, fake.asked)
+	require.Equal(t, []string{"MemberList", "MemberRemove"}, fake.calls)
 	require.Empty(t, client.idle)
 }
 
@@ -179,15 +179,15 @@ func TestEtcdClient_AcceptsIPv6Endpoints(t *testing.T) {
 func TestEtcdMembersAreListedAndAsked(t *testing.T) {
 	fake, client := newFakeEtcd(t)
 	fake.members = []EtcdMember{
-		{ID: 0x8e9e05c52164694d, Name: "n1-abc", Host: "10.1.0.1", clients: []string{fake.url}},
-		{ID: 2, Name: "n2-def", Host: "10.1.0.2", clients: []string{"https://127.0.0.1:1"}},
-		{ID: 3, Host: "fd00::3", Learner: true, clients: []string{"http://plain.example"}},
+		{ID: 0x8e9e05c52164694d, Name: "n1-abc", Host: "10.1.0.1", clientURLs: []string{fake.url}},
+		{ID: 2, Name: "n2-def", Host: "10.1.0.2", clientURLs: []string{"https://127.0.0.1:1"}},
+		{ID: 3, Host: "fd00::3", Learner: true, clientURLs: []string{"http://plain.example"}},
 	}
 	fake.members[2].Host = "[fd00::3]"
 	members, err := client.list(t.Context())
 	require.NoError(t, err)
 	require.Len(t, members, 3)
-	require.Equal(t, "8e9e05c52164694d", members[0].Hex())
+	require.Equal(t, "8e9e05c52164694d", members[0].HexID())
 	require.Equal(t, "fd00::3", members[2].Host)
 	require.True(t, members[2].Learner)
 	reaches := func(m EtcdMember) bool {
@@ -209,20 +209,20 @@ func TestAFullMemberTakesWritesAgainOnceItHasMadeRoom(t *testing.T) {
 	const id = 0x8e9e05c52164694d // more than an int64
 	fake, client := newFakeEtcd(t, EtcdMember{ID: id}, EtcdMember{ID: 2})
 	fake.full = []uint64{2, id}
-	own := EtcdMember{ID: id, clients: []string{fake.url}}
+	own := EtcdMember{ID: id, clientURLs: []string{fake.url}}
 	_, full := client.status(t.Context(), own)
 	require.True(t, full)
-	require.NoError(t, client.makeRoom(t.Context(), true))
+	require.NoError(t, client.compactAndDefragment(t.Context(), true))
 	_, full = client.status(t.Context(), own)
 	require.False(t, full)
 	require.Equal(t, []uint64{2}, fake.full, "the other has yet to make room itself")
-	require.Equal(t, []string{"Status", "Status", "Compact", "Status", "Defragment", "Alarm", "Status"}, fake.asked)
+	require.Equal(t, []string{"Status", "Status", "Compact", "Status", "Defragment", "Alarm", "Status"}, fake.calls)
 
-	fake.asked, fake.used = nil, 950
-	require.NoError(t, client.makeRoom(t.Context(), true))
-	require.Equal(t, []string{"Status", "Compact", "Status", "Alarm"}, fake.asked, "there is next to nothing to give back")
-	require.NoError(t, client.makeRoom(t.Context(), false))
-	require.Contains(t, fake.asked, "Defragment", "etcd may not have counted yet")
+	fake.calls, fake.used = nil, 950
+	require.NoError(t, client.compactAndDefragment(t.Context(), true))
+	require.Equal(t, []string{"Status", "Compact", "Status", "Alarm"}, fake.calls, "there is next to nothing to give back")
+	require.NoError(t, client.compactAndDefragment(t.Context(), false))
+	require.Contains(t, fake.calls, "Defragment", "etcd may not have counted yet")
 }
 
 func TestS14AMemberIsRemovedByItsIDAndNobodyElse(t *testing.T) {
@@ -255,7 +255,7 @@ func TestTheThirdMemberIsAddedOnceAndIsNoMachine(t *testing.T) {
 	require.Len(t, fake.members, 3)
 	members, err := client.list(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, []bool{false, false, true}, []bool{members[0].Third, members[1].Third, members[2].Third})
+	require.Equal(t, []bool{false, false, true}, []bool{members[0].Tiebreaker, members[1].Tiebreaker, members[2].Tiebreaker})
 }
 
 func TestTheThirdMemberLearnsBesideASingleVoterUntilItSpeaks(t *testing.T) {
@@ -268,35 +268,35 @@ func TestTheThirdMemberLearnsBesideASingleVoterUntilItSpeaks(t *testing.T) {
 		require.NoError(t, client.promote(t.Context(), id))
 		require.False(t, fake.members[1].Learner)
 	}
-	near, err := client.inStep(t.Context())
+	near, err := client.inSync(t.Context())
 	require.NoError(t, err)
 	require.False(t, near, "there is nobody who could take over")
 }
 
 func TestAMemberIsInStepThatFollowsAndHasNearlyEverything(t *testing.T) {
 	other, _ := newFakeEtcd(t, EtcdMember{ID: 2})
-	fake, client := newFakeEtcd(t, EtcdMember{ID: 1}, EtcdMember{ID: 2, clients: []string{other.url}},
-		EtcdMember{ID: 3, peer: "https://" + thirdmember.Address})
+	fake, client := newFakeEtcd(t, EtcdMember{ID: 1}, EtcdMember{ID: 2, clientURLs: []string{other.url}},
+		EtcdMember{ID: 3, peerURL: "https://" + thirdmember.Address})
 	fake.leader, fake.commits = 1, 1000
 	for _, c := range []struct {
 		leader, commits uint64
 		want            bool
 	}{{1, 990, true}, {1, 500, false}, {0, 1000, false}} {
 		other.leader, other.commits = c.leader, c.commits
-		got, err := client.inStep(t.Context())
+		got, err := client.inSync(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, c.want, got, "%+v", c)
 	}
 	other.server.Stop()
-	got, err := client.inStep(t.Context())
+	got, err := client.inSync(t.Context())
 	require.NoError(t, err)
 	require.False(t, got)
 }
 
 func TestAnotherMemberLeadsBeforeThisOneStops(t *testing.T) {
 	other, _ := newFakeEtcd(t, EtcdMember{ID: 2})
-	fake, client := newFakeEtcd(t, EtcdMember{ID: 1}, EtcdMember{ID: 3, peer: "https://" + thirdmember.Address},
-		EtcdMember{ID: 2, clients: []string{other.url}})
+	fake, client := newFakeEtcd(t, EtcdMember{ID: 1}, EtcdMember{ID: 3, peerURL: "https://" + thirdmember.Address},
+		EtcdMember{ID: 2, clientURLs: []string{other.url}})
 	fake.leader, other.leader = 1, 1
 	require.NoError(t, client.moveLeader(t.Context()))
 	require.Equal(t, uint64(2), fake.leader)
@@ -312,7 +312,7 @@ func TestWithoutEtcdThereIsNoneToAsk(t *testing.T) {
 	c := Cluster{Root: t.TempDir()}
 	_, err := c.Members(t.Context())
 	require.ErrorIs(t, err, ErrNoEtcd)
-	require.ErrorIs(t, c.Remove(t.Context(), 1), ErrNoEtcd)
+	require.ErrorIs(t, c.RemoveMember(t.Context(), 1), ErrNoEtcd)
 	c.Close()
 }
 

@@ -41,10 +41,10 @@ func (c apiClient) dropChartReleases(ctx context.Context, releases map[helmRelea
 		Metadata struct{ Name, Namespace string }
 		Spec     struct{ TargetNamespace string }
 	}
-	err := each(ctx, c, upstream.HelmChartsPath, "application/json", func(chart helmChart) {
+	err := forEach(ctx, c, upstream.HelmChartsPath, "application/json", func(chart helmChart) {
 		delete(releases, helmRelease{cmp.Or(chart.Spec.TargetNamespace, chart.Metadata.Namespace), chart.Metadata.Name})
 	})
-	if kubeapi.Answered(err, http.StatusNotFound) { // --disable-helm-controller
+	if kubeapi.IsStatus(err, http.StatusNotFound) { // --disable-helm-controller
 		return nil
 	}
 	return err

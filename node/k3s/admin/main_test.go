@@ -15,25 +15,25 @@ import (
 	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
 )
 
-// unhurried gives what tests closed last time to end: goleak waits for half a second, which a busy
+// delayedExit gives what tests closed last time to end: goleak waits for half a second, which a busy
 // machine may not have.
-type unhurried struct{ *testing.M }
+type delayedExit struct{ *testing.M }
 
-func (m unhurried) Run() int {
+func (m delayedExit) Run() int {
 	code := m.M.Run()
 	time.Sleep(2 * time.Second)
 	return code
 }
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(unhurried{m}) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(delayedExit{m}) }
 
-// clusterOf is the cluster of a machine whose K3s runs in the role, with api as its API server.
-func clusterOf(t *testing.T, role k3s.Role, api http.Handler) *Cluster {
+// newTestCluster is the cluster of a machine whose K3s runs in the role, with api as its API server.
+func newTestCluster(t *testing.T, role k3s.Role, api http.Handler) *Cluster {
 	t.Helper()
 	server := httptest.NewTLSServer(api)
 	t.Cleanup(server.Close)
 	c := &Cluster{Root: t.TempDir()}
-	path := c.Root + k3s.Kubeconfig(role)
+	path := c.Root + k3s.KubeconfigPath(role)
 	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 	require.NoError(t, os.WriteFile(path, kubeapitest.Kubeconfig(t, server, "secret"), 0o600))
 	return c

@@ -10,11 +10,11 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 )
 
-// Writes counts what was changed in the cluster since this server's API server began, but for what programs write about
+// WriteCount counts what was changed in the cluster since this server's API server began, but for what programs write about
 // themselves. Without people and pods that come and go it stands still, though leases are renewed all the time.
-func (c *Cluster) Writes(ctx context.Context) (writes uint64, err error) {
-	err = c.ask(k3s.Server, func(client apiClient) error {
-		return client.EachLine(ctx, "/metrics", func(line []byte) { writes += writesIn(line) })
+func (c *Cluster) WriteCount(ctx context.Context) (writes uint64, err error) {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		return client.EachLine(ctx, "/metrics", func(line []byte) { writes += parseWriteCount(line) })
 	})
 	if err != nil {
 		return 0, fmt.Errorf("ask how much was written: %w", err)
@@ -22,21 +22,21 @@ func (c *Cluster) Writes(ctx context.Context) (writes uint64, err error) {
 	return writes, nil
 }
 
-// requests is the metric that counts them (kubernetes.io/docs/reference/instrumentation/metrics, stable).
-var requests = []byte("apiserver_request_total{")
+// requestMetricPrefix is the metric that counts them (kubernetes.io/docs/reference/instrumentation/metrics, stable).
+var requestMetricPrefix = []byte("apiserver_request_total{")
 
-// writesIn reads a line such as
+// parseWriteCount reads a line such as
 //
 //	apiserver_request_total{code="201",dry_run="",group="",resource="pods",scope="resource",subresource="",verb="POST"} 7
-func writesIn(line []byte) uint64 {
-	if !bytes.HasPrefix(line, requests) {
+func parseWriteCount(line []byte) uint64 {
+	if !bytes.HasPrefix(line, requestMetricPrefix) {
 		return 0
 	}
 	end := bytes.LastIndexByte(line, '}')
 	if end < 0 {
 		return 0
 	}
-	labels := bytes.Split(line[len(requests):end], []byte(","))
+	labels := bytes.Split(line[len(requestMetricPrefix):end], []byte(","))
 	is := func(label string) bool {
 		return slices.ContainsFunc(labels, func(l []byte) bool { return string(l) == label })
 	}
@@ -46,7 +46,7 @@ func writesIn(line []byte) uint64 {
 	switch {
 	case !among("verb", "POST", "PUT", "PATCH", "APPLY", "DELETE", "DELETECOLLECTION"),
 		!among("code", "200", "201", "202"), is(`dry_run="All"`),
-		among("resource", passing...), is(`resource="nodes"`) && is(`subresource="status"`),
+		among("resource", ephemeralResources...), is(`resource="nodes"`) && is(`subresource="status"`),
 		// These are questions, and nothing of them is stored.
 		among("group", "authentication.k8s.io", "authorization.k8s.io"), is(`subresource="token"`):
 		return 0

@@ -11,7 +11,7 @@ import (
 )
 
 func TestOnlyWhatSomebodyChangedIsCounted(t *testing.T) {
-	c := clusterOf(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	c := newTestCluster(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		require.Equal(t, "/metrics", r.URL.Path)
 		_, _ = io.WriteString(w, `# TYPE apiserver_request_total counter
 apiserver_request_total{code="201",component="apiserver",dry_run="",group="",resource="pods",scope="resource",subresource="",verb="POST",version="v1"} 7
@@ -28,7 +28,7 @@ apiserver_request_total{ 3
 apiserver_request_total_more{code="200",verb="PUT"} 100
 `)
 	}))
-	writes, err := c.Writes(t.Context())
+	writes, err := c.WriteCount(t.Context())
 	require.NoError(t, err)
 	require.EqualValues(t, 19, writes)
 }

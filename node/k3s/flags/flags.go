@@ -11,7 +11,7 @@ const Version = "v1.36"
 
 // The flags of K3s (docs.k3s.io/cli), with "=" behind one that takes a value.
 const (
-	ofBoth = `
+	commonFlags = `
 		config= c= debug v= vmodule= log= l= alsologtostderr bind-address= token= t= token-file= server= s= data-dir= d=
 		node-name= with-node-id node-label= node-taint= image-credential-provider-bin-dir=
 		image-credential-provider-config= selinux lb-server-port= protect-kernel-defaults container-runtime-endpoint=
@@ -19,8 +19,8 @@ const (
 		snapshotter= private-registry= node-ip= i= node-external-ip= node-internal-dns= node-external-dns= resolv-conf=
 		flannel-iface= flannel-conf= flannel-cni-conf= vpn-auth= vpn-auth-file= kubelet-arg= kube-proxy-arg= enable-pprof
 		rootless prefer-bundled-bin docker airgap-extra-registry= help h`
-	ofAgents  = " disable-apiserver-lb"
-	ofServers = `
+	agentFlags  = " disable-apiserver-lb"
+	serverFlags = `
 		https-listen-port= advertise-address= advertise-port= tls-san= tls-san-security cluster-cidr= service-cidr=
 		service-node-port-range= cluster-dns= cluster-domain= flannel-backend= flannel-ipv6-masq flannel-external-ip
 		egress-selector-mode= servicelb-namespace= write-kubeconfig= o= write-kubeconfig-mode= write-kubeconfig-group=
@@ -46,24 +46,24 @@ const (
 
 // Names returns the flags of a command, long and short.
 func Names(command string) []string {
-	text := ofBoth + ofServers
+	text := commonFlags + serverFlags
 	if command == Agent {
-		text = ofBoth + ofAgents
+		text = commonFlags + agentFlags
 	}
 	return strings.Fields(strings.ReplaceAll(text, "=", ""))
 }
 
-func known(name string) bool {
+func isKnown(name string) bool {
 	return slices.Contains(Names(Server), name) || slices.Contains(Names(Agent), name)
 }
 
 // takesValue tells whether the word after a flag is its value.
 func takesValue(name string) bool {
-	return slices.Contains(strings.Fields(ofBoth+ofServers), name+"=")
+	return slices.Contains(strings.Fields(commonFlags+serverFlags), name+"=")
 }
 
-// Dashes is how a flag is written.
-func Dashes(name string) string {
+// WithDashes is how a flag is written.
+func WithDashes(name string) string {
 	if len(name) == 1 {
 		return "-" + name
 	}

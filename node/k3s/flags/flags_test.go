@@ -22,7 +22,7 @@ func TestTheStandInHasTheSameFlags(t *testing.T) {
 			require.Equal(t, regexp.MustCompile(` (value|FILE)`).MatchString(spellings), takesValue(name), name)
 		}
 	}
-	require.ElementsMatch(t, strings.Fields(strings.ReplaceAll(ofBoth+ofAgents+ofServers, "=", "")), names)
+	require.ElementsMatch(t, strings.Fields(strings.ReplaceAll(commonFlags+agentFlags+serverFlags, "=", "")), names)
 }
 
 func TestFlagsAreReadAsK3sDoes(t *testing.T) {
@@ -33,10 +33,10 @@ func TestFlagsAreReadAsK3sDoes(t *testing.T) {
 		"--unheard of --unknown --server=x":      {{"unheard", "of"}, {"unknown", ""}, {"server", "x"}},
 		"--disable=traefik servicelb --rootless": {{"disable", "traefik"}, {"rootless", "true"}},
 	} {
-		words, err := Words([]string{line})
+		words, err := SplitArgs([]string{line})
 		require.NoError(t, err)
-		given, stray := Read(words)
-		require.Equal(t, want, given, line)
+		parsedFlags, stray := Parse(words)
+		require.Equal(t, want, parsedFlags, line)
 		require.Equal(t, strings.Contains(line, "servicelb"), stray, line)
 	}
 }
@@ -45,8 +45,8 @@ func FuzzReadFile(f *testing.F) {
 	f.Add([]byte("server: https://10.0.0.1:6443\ndisable+: [traefik]\n"))
 	f.Add([]byte("a: &a [*a]"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if given, err := ReadFile(text); err != nil {
-			require.Nil(t, given)
+		if parsedFlags, err := ParseFile(text); err != nil {
+			require.Nil(t, parsedFlags)
 		}
 	})
 }

@@ -23,12 +23,12 @@ const disabledService = "servicelb"
 
 // Shared returns those of a server's settings that all servers of a cluster have to share, by name, and none with K3s's
 // default.
-func Shared(given []Flag, embeddedRegistry bool) map[string]string {
+func Shared(parsedFlags []Flag, embeddedRegistry bool) map[string]string {
 	set := map[string]string{}
 	if embeddedRegistry {
 		set["embedded-registry"] = "true"
 	}
-	for _, flag := range given {
+	for _, flag := range parsedFlags {
 		if flag.Name == "disable" && slices.Contains(strings.Split(flag.Value, ","), disabledService) {
 			set[disabledService] = "disabled"
 		}

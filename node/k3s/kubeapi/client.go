@@ -26,9 +26,9 @@ import (
 // UserAgent names who wrote something, which Kubernetes keeps with every object.
 const UserAgent = "muster"
 
-// MaxAnswer bounds an answer of the API server in bytes; etcd holds no object
+// MaxResponseSize bounds an answer of the API server in bytes; etcd holds no object
 // above 1.5 MiB.
-const MaxAnswer = 4 << 20
+const MaxResponseSize = 4 << 20
 
 // Client asks one API server. Its methods may be called at the same time.
 type Client struct {
@@ -36,7 +36,7 @@ type Client struct {
 	mtime time.Time
 	base  string
 	http  *http.Client
-	ahead atomic.Int64
+	skew  atomic.Int64
 }
 
 // Open returns a client for what a kubeconfig names; each question may take as long as timeout. The error is
@@ -60,14 +60,14 @@ func Open(kubeconfig string, timeout time.Duration) (*Client, error) {
 	}, nil
 }
 
-// Reads tells whether the client was made from that kubeconfig, as it is now.
-func (c *Client) Reads(kubeconfig string) bool {
+// IsCurrent tells whether the client was made from that kubeconfig, as it is now.
+func (c *Client) IsCurrent(kubeconfig string) bool {
 	info, err := os.Stat(kubeconfig)
 	return err == nil && c.file == kubeconfig && c.mtime.Equal(info.ModTime())
 }
 
-// Ahead is by how much this machine's clock was ahead of the server's at the last answer, to a second.
-func (c *Client) Ahead() time.Duration { return time.Duration(c.ahead.Load()) }
+// ClockSkew is by how much this machine's clock was ahead of the server's at the last answer, to a second.
+func (c *Client) ClockSkew() time.Duration { return time.Duration(c.skew.Load()) }
 
 // Close gives connections back that are kept for the next question.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
@@ -84,7 +84,7 @@ func (c *Client) GetAs(ctx context.Context, path, accept string) ([]byte, error)
 		return nil, err
 	}
 	request.Header.Set("Accept", accept)
-	return c.exchange(request)
+	return c.send(request)
 }
 
 // Delete deletes the object with that UID, and no later one of the same name.
@@ -122,21 +122,21 @@ func (c *Client) EachLine(ctx context.Context, path string, do func(line []byte)
 }
 
 // Do sends JSON, or nothing, and returns the answer. A patch is a merge patch.
-func (c *Client) Do(ctx context.Context, method, path string, sent []byte) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, method, c.base+path, bytes.NewReader(sent))
+func (c *Client) Do(ctx context.Context, method, path string, body []byte) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, method, c.base+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
-	if sent != nil {
+	if body != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}
 	if method == http.MethodPatch {
 		request.Header.Set("Content-Type", "application/merge-patch+json")
 	}
-	return c.exchange(request)
+	return c.send(request)
 }
 
-func (c *Client) exchange(request *http.Request) ([]byte, error) {
+func (c *Client) send(request *http.Request) ([]byte, error) {
 	request.Header.Set("User-Agent", UserAgent)
 	response, err := c.http.Do(request)
 	if err != nil {
@@ -144,9 +144,9 @@ func (c *Client) exchange(request *http.Request) ([]byte, error) {
 	}
 	defer response.Body.Close()
 	if date, err := http.ParseTime(response.Header.Get("Date")); err == nil {
-		c.ahead.Store(int64(time.Since(date)))
+		c.skew.Store(int64(time.Since(date)))
 	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, MaxAnswer))
+	body, err := io.ReadAll(io.LimitReader(response.Body, MaxResponseSize))
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func (c *Client) exchange(request *http.Request) ([]byte, error) {
 		_ = json.Unmarshal(body, &status) // what is in between may answer, too, and in its own words
 		return nil, &StatusError{
 			Code: response.StatusCode, method: request.Method, path: request.URL.RequestURI(), status: response.Status,
-			why: status.Message,
+			message: status.Message,
 		}
 	}
 	return body, nil
@@ -165,25 +165,25 @@ func (c *Client) exchange(request *http.Request) ([]byte, error) {
 type StatusError struct {
 	Code                 int // HTTP's
 	method, path, status string
-	// why is Kubernetes's own sentence. It may name an admission policy that somebody made.
-	why string
+	// message is Kubernetes's own sentence. It may name an admission policy that somebody made.
+	message string
 }
 
 func (e *StatusError) Error() string {
 	text := fmt.Sprintf("%s %s: %s", e.method, e.path, e.status)
-	if e.why != "" {
-		text += fmt.Sprintf(" (%.300q)", e.why)
+	if e.message != "" {
+		text += fmt.Sprintf(" (%.300q)", e.message)
 	}
 	return text
 }
 
 // Reason is why the API server said no, in its own words where it has any.
 func (e *StatusError) Reason() string {
-	return fmt.Sprintf("%.300s", sanitize.Line(cmp.Or(e.why, e.status)))
+	return fmt.Sprintf("%.300s", sanitize.Line(cmp.Or(e.message, e.status)))
 }
 
-// Answered tells whether the API server said no with this code.
-func Answered(err error, code int) bool {
-	var no *StatusError
-	return errors.As(err, &no) && no.Code == code
+// IsStatus tells whether the API server said no with this code.
+func IsStatus(err error, code int) bool {
+	var statusErr *StatusError
+	return errors.As(err, &statusErr) && statusErr.Code == code
 }

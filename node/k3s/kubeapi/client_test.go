@@ -17,9 +17,9 @@ import (
 )
 
 // open returns a client of a server that answers so, and its kubeconfig.
-func open(t *testing.T, answer http.HandlerFunc) (*kubeapi.Client, string) {
+func open(t *testing.T, resp http.HandlerFunc) (*kubeapi.Client, string) {
 	t.Helper()
-	server := httptest.NewTLSServer(answer)
+	server := httptest.NewTLSServer(resp)
 	t.Cleanup(server.Close)
 	path := filepath.Join(t.TempDir(), "kubeconfig")
 	require.NoError(t, os.WriteFile(path, kubeapitest.Kubeconfig(t, server, "secret"), 0o600))
@@ -37,8 +37,8 @@ func TestAnAnswerThatSaysNoIsAnErrorWithItsCode(t *testing.T) {
 	})
 	_, err := c.Get(t.Context(), "/api/v1/nodes/n1?a=b")
 	require.EqualError(t, err, "GET /api/v1/nodes/n1?a=b: 404 Not Found")
-	require.True(t, kubeapi.Answered(err, http.StatusNotFound))
-	require.False(t, kubeapi.Answered(err, http.StatusConflict))
+	require.True(t, kubeapi.IsStatus(err, http.StatusNotFound))
+	require.False(t, kubeapi.IsStatus(err, http.StatusConflict))
 }
 
 func TestAnAnswerThatSaysNoSaysWhy(t *testing.T) {
@@ -51,22 +51,22 @@ func TestAnAnswerThatSaysNoSaysWhy(t *testing.T) {
 
 func TestAnAnswerIsCutWhereItIsTooLong(t *testing.T) {
 	c, _ := open(t, func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write([]byte(strings.Repeat("x", kubeapi.MaxAnswer+1)))
+		_, _ = w.Write([]byte(strings.Repeat("x", kubeapi.MaxResponseSize+1)))
 	})
 	body, err := c.Get(t.Context(), "/")
 	require.NoError(t, err)
-	require.Len(t, body, kubeapi.MaxAnswer)
+	require.Len(t, body, kubeapi.MaxResponseSize)
 }
 
 func TestAClientKnowsWhetherItsKubeconfigIsStillTheSame(t *testing.T) {
 	c, path := open(t, func(http.ResponseWriter, *http.Request) {})
-	require.True(t, c.Reads(path))
-	require.False(t, c.Reads(path+".other"))
+	require.True(t, c.IsCurrent(path))
+	require.False(t, c.IsCurrent(path+".other"))
 	later := time.Now().Add(time.Hour)
 	require.NoError(t, os.Chtimes(path, later, later))
-	require.False(t, c.Reads(path))
+	require.False(t, c.IsCurrent(path))
 	require.NoError(t, os.Remove(path))
-	require.False(t, c.Reads(path))
+	require.False(t, c.IsCurrent(path))
 	_, err := kubeapi.Open(path, time.Minute)
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }

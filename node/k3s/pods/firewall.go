@@ -27,59 +27,59 @@ func (m Machine) removeRules(ctx context.Context) error {
 	var all error
 	// Rules that one of the two made are hidden from the other, and K3s may have used
 	// either. Both programs are iptables and ip6tables under one name.
-	for _, program := range []string{"xtables-nft-multi", "xtables-legacy-multi"} {
-		path := m.find(program)
+	for _, binary := range []string{"xtables-nft-multi", "xtables-legacy-multi"} {
+		path := m.findBinary(binary)
 		if path == "" {
 			continue
 		}
 		for _, family := range []string{"iptables", "ip6tables"} {
-			if err := removeRulesBy(ctx, path, family); err != nil {
+			if err := removeRulesWith(ctx, path, family); err != nil {
 				all = errors.Join(all, fmt.Errorf("remove the cluster's firewall rules: %s %s: %w",
-					program, family, err))
+					binary, family, err))
 			}
 		}
 	}
 	return errors.Join(all, removeTables())
 }
 
-// find returns where a program is, "" if it is nowhere. K3s brings its own for
+// findBinary returns where a program is, "" if it is nowhere. K3s brings its own for
 // machines that have none.
-func (m Machine) find(name string) string {
+func (m Machine) findBinary(name string) string {
 	if path, err := exec.LookPath(name); err == nil {
 		return path
 	}
-	brought, err := filepath.Glob(m.Root + m.Programs + "/*/bin/aux/" + name)
-	if err != nil || len(brought) == 0 {
+	bundled, err := filepath.Glob(m.Root + m.BinariesDir + "/*/bin/aux/" + name)
+	if err != nil || len(bundled) == 0 {
 		return ""
 	}
-	return brought[0]
+	return bundled[0]
 }
 
-func removeRulesBy(ctx context.Context, program, family string) error {
+func removeRulesWith(ctx context.Context, binary, family string) error {
 	ctx, cancel := context.WithTimeout(ctx, firewallTimeout)
 	defer cancel()
-	saved, err := process.Output(ctx, program, family+"-save")
+	saved, err := process.Output(ctx, binary, family+"-save")
 	if err != nil {
 		return err
 	}
-	changes := withoutCluster(saved)
+	changes := cleanupScript(saved)
 	if changes == "" {
 		return nil
 	}
-	_, err = process.Pipe(ctx, changes, program, family+"-restore", "--noflush", "-w")
+	_, err = process.Pipe(ctx, changes, binary, family+"-restore", "--noflush", "-w")
 	return err
 }
 
 var (
-	quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
-	// networkOf finds the network that a rule of a CNI plugin is for.
-	networkOf = regexp.MustCompile(`name: \\"([^"\\]+)\\"`)
+	quotedPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	// cniNetworkPattern finds the network that a rule of a CNI plugin is for.
+	cniNetworkPattern = regexp.MustCompile(`name: \\"([^"\\]+)\\"`)
 )
 
-// withoutCluster returns what iptables-restore has to do so that what iptables-save
+// cleanupScript returns what iptables-restore has to do so that what iptables-save
 // printed is without the cluster's chains, and the rules that lead there; "" for nothing.
 // Everything else keeps its place and its counters.
-func withoutCluster(saved string) string {
+func cleanupScript(saved string) string {
 	var changes strings.Builder
 	for _, table := range strings.Split(saved, "\nCOMMIT") {
 		lines := strings.Split(table, "\n")
@@ -93,7 +93,7 @@ func withoutCluster(saved string) string {
 		}
 		changes.WriteString(lines[name] + "\n")
 		for _, line := range lines {
-			chain, target := ruleOf(line)
+			chain, target := parseRule(line)
 			inForeignChain := chain != "" && !slices.Contains(chains, chain)
 			belongsToCluster := slices.Contains(chains, target) || strings.Contains(line, upstream.PolicyRuleComment)
 			if inForeignChain && belongsToCluster {
@@ -118,8 +118,8 @@ func clusterChains(lines []string) []string {
 	shared := false
 	var pods []string
 	for _, line := range lines {
-		if network := networkOf.FindStringSubmatch(line); network != nil {
-			_, target := ruleOf(line)
+		if network := cniNetworkPattern.FindStringSubmatch(line); network != nil {
+			_, target := parseRule(line)
 			if network[1] == upstream.PodNetwork {
 				pods = append(pods, target)
 			} else {
@@ -145,10 +145,10 @@ func clusterChains(lines []string) []string {
 	return chains
 }
 
-// ruleOf returns the chain that a line of iptables-save adds a rule to, and the one that
+// parseRule returns the chain that a line of iptables-save adds a rule to, and the one that
 // the rule leads to.
-func ruleOf(line string) (chain, target string) {
-	words := strings.Fields(quoted.ReplaceAllString(line, `""`)) // a comment may say anything
+func parseRule(line string) (chain, target string) {
+	words := strings.Fields(quotedPattern.ReplaceAllString(line, `""`)) // a comment may say anything
 	if len(words) < 2 || words[0] != "-A" {
 		return "", ""
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// aClustersRules are what K3s's parts make, among those of a person and of Docker.
-const aClustersRules = `*nat
+// rulesBeforeCleanup are what K3s's parts make, among those of a person and of Docker.
+const rulesBeforeCleanup = `*nat
 :KUBE-SERVICES - [0:0]
 :KUBE-POSTROUTING - [0:0]
 :KUBE-SVC-1 - [0:0]
@@ -46,8 +46,8 @@ COMMIT
 COMMIT
 `
 
-// theOthersRules are what has to be left of it.
-const theOthersRules = `
+// rulesAfterCleanup are what has to be left of it.
+const rulesAfterCleanup = `
 :DOCKER - [0:0]
 -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER
 -A OUTPUT -m comment --comment "this \"is\" not -j KUBE-SERVICES" -j DOCKER
@@ -58,8 +58,8 @@ const theOthersRules = `
 -A MINE -m comment --comment "for KUBE- and flannel" -j ACCEPT
 `
 
-// rulesOf returns the rules and chains that somebody made.
-func rulesOf(saved string) []string {
+// listRules returns the rules and chains that somebody made.
+func listRules(saved string) []string {
 	var rules []string
 	for line := range strings.SplitSeq(saved, "\n") {
 		if strings.HasPrefix(line, "-A") || strings.HasPrefix(line, ":") && strings.Contains(line, " - ") {
@@ -70,20 +70,20 @@ func rulesOf(saved string) []string {
 }
 
 func TestOnlyTheClustersFirewallRulesAreRemoved(t *testing.T) {
-	for _, program := range []string{"xtables-nft-multi", "xtables-legacy-multi"} {
+	for _, binary := range []string{"xtables-nft-multi", "xtables-legacy-multi"} {
 		for _, family := range []string{"iptables", "ip6tables"} {
-			t.Run(program+" "+family, func(t *testing.T) {
+			t.Run(binary+" "+family, func(t *testing.T) {
 				// IPv6 has the same chains, with other addresses.
-				before := aClustersRules
-				want := theOthersRules
+				before := rulesBeforeCleanup
+				want := rulesAfterCleanup
 				if family == "ip6tables" {
 					addresses := strings.NewReplacer("172.17.0.0/16", "fd00:17::/64", "10.43.0.1/32", "fd00:43::1/128",
 						"10.42.0.9:80", "[fd00:42::9]:80")
 					before, want = addresses.Replace(before), addresses.Replace(want)
 				}
 				var after string
-				inOwnNetwork(t, func() error {
-					path, err := exec.LookPath(program)
+				inNetNS(t, func() error {
+					path, err := exec.LookPath(binary)
 					if err != nil {
 						return err
 					}
@@ -98,14 +98,14 @@ func TestOnlyTheClustersFirewallRulesAreRemoved(t *testing.T) {
 					after, err = process.Output(t.Context(), path, family+"-save")
 					return err
 				})
-				require.ElementsMatch(t, rulesOf(want), rulesOf(after))
+				require.ElementsMatch(t, listRules(want), listRules(after))
 			})
 		}
 	}
 }
 
 func TestRulesOfPodmansContainersStay(t *testing.T) {
-	changes := withoutCluster(`*nat
+	changes := cleanupScript(`*nat
 :CNI-HOSTPORT-DNAT - [0:0]
 :CNI-DN-1 - [0:0]
 :CNI-DN-2 - [0:0]
@@ -131,14 +131,14 @@ COMMIT
 
 // K3s brings both programs for machines without iptables.
 func TestTheProgramsThatK3sBringsAreUsedWhereThereAreNoOthers(t *testing.T) {
-	m := Machine{Root: t.TempDir(), Programs: "/data"}
+	m := Machine{Root: t.TempDir(), BinariesDir: "/data"}
 	t.Setenv("PATH", "")
-	require.Empty(t, m.find("xtables-nft-multi"))
-	brought := m.Root + "/data/0123/bin/aux/xtables-nft-multi"
-	write(t, brought, "#!/bin/sh\necho '*nat'\n")
-	require.NoError(t, os.Chmod(brought, 0o755))
-	require.Equal(t, brought, m.find(filepath.Base(brought)))
-	require.NoError(t, removeRulesBy(t.Context(), brought, "iptables"), "no rules at all")
+	require.Empty(t, m.findBinary("xtables-nft-multi"))
+	bundled := m.Root + "/data/0123/bin/aux/xtables-nft-multi"
+	write(t, bundled, "#!/bin/sh\necho '*nat'\n")
+	require.NoError(t, os.Chmod(bundled, 0o755))
+	require.Equal(t, bundled, m.findBinary(filepath.Base(bundled)))
+	require.NoError(t, removeRulesWith(t.Context(), bundled, "iptables"), "no rules at all")
 }
 
 func write(t *testing.T, path, text string) {

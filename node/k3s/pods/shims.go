@@ -13,19 +13,19 @@ import (
 // containerd's shims keep their state there whatever containerd is told, and leave it when they are killed. Docker's do so,
 // too, in a namespace of their own.
 const (
-	shimState   = "/run/containerd/runc/k8s.io"
-	shimSockets = "/run/containerd/s/*"
+	shimStateDir = "/run/containerd/runc/k8s.io"
+	shimSockets  = "/run/containerd/s/*"
 )
 
 // removeShimState removes what the shims of pods left, which have ended.
 func removeShimState(root string) error {
-	all := os.RemoveAll(root + shimState)
+	all := os.RemoveAll(root + shimStateDir)
 	sockets, err := filepath.Glob(root + shimSockets)
 	all = errors.Join(all, err)
 	for _, path := range sockets {
-		lives, err := net.Dial("unix", path)
+		conn, err := net.Dial("unix", path)
 		if err == nil {
-			_ = lives.Close() // it only had to answer
+			_ = conn.Close() // it only had to answer
 		}
 		if errors.Is(err, unix.ECONNREFUSED) {
 			if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {

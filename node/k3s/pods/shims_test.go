@@ -12,7 +12,7 @@ func TestShimsThatWereKilledLeaveNothingAndDockersStay(t *testing.T) {
 	root, err := os.MkdirTemp("", "") // a socket's path has 108 bytes at most
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(root)) })
-	write(t, root+shimState+"/1234/state.json", "")
+	write(t, root+shimStateDir+"/1234/state.json", "")
 	require.NoError(t, os.MkdirAll(root+"/run/containerd/s", 0o700))
 	require.NoError(t, os.MkdirAll(root+"/run/netns", 0o755))
 	listen := func(name string) *net.UnixListener {

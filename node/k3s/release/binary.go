@@ -29,12 +29,12 @@ type Source struct {
 	URL, SHA256 string
 }
 
-// wellKnown are the places where images and K3s's own installer put it.
-var wellKnown = []string{"/usr/bin/k3s", "/usr/local/bin/k3s"}
+// wellKnownPaths are the places where images and K3s's own installer put it.
+var wellKnownPaths = []string{"/usr/bin/k3s", "/usr/local/bin/k3s"}
 
-// wrongPause is before a URL that serves a wrong binary is asked again: the node
+// checksumRetryDelay is before a URL that serves a wrong binary is asked again: the node
 // is woken many times a minute, and a binary is much for a thin line.
-const wrongPause = time.Minute
+const checksumRetryDelay = time.Minute
 
 // versionTimeout bounds the question for a binary's version. K3s is large, and a slow disk takes long to read it.
 const versionTimeout = 2 * time.Minute
@@ -54,13 +54,13 @@ type Finder struct {
 	environment []string
 	download    downloader
 
-	asked   fileIdentity
-	version string
+	cachedFile fileIdentity
+	version    string
 	// versionErr wraps ErrUnknownVersion, or is nil.
 	versionErr error
 
-	wrong      error // why what was downloaded is not what is wanted
-	wrongUntil time.Time
+	checksumErr error // why what was downloaded is not what is wanted
+	retryAfter  time.Time
 }
 
 // fileIdentity tells whether a file is still the one that was looked at.
@@ -74,62 +74,62 @@ type fileIdentity struct {
 func NewFinder(source Source, dir, root string, client *http.Client, environment []string) *Finder {
 	return &Finder{
 		source: source, dir: dir, root: root, environment: environment,
-		download: downloader{client: client, stall: stallTimeout, max: maxFile},
+		download: downloader{client: client, stall: stallTimeout, max: maxDownloadSize},
 	}
 }
 
-// Report has progress told how many bytes of a download came and how many there are, -1 if the server does not say.
-func (b *Finder) Report(progress func(done, total int64)) { b.download.report = progress }
+// SetProgress has progress told how many bytes of a download came and how many there are, -1 if the server does not say.
+func (f *Finder) SetProgress(progress func(done, total int64)) { f.download.progress = progress }
 
 // IsWellKnown tells whether a K3s lies where images and K3s's own installer put it, and people find it by its name.
-func (b *Finder) IsWellKnown(path string) bool {
-	return slices.ContainsFunc(wellKnown, func(known string) bool { return path == b.root+known })
+func (f *Finder) IsWellKnown(path string) bool {
+	return slices.ContainsFunc(wellKnownPaths, func(known string) bool { return path == f.root+known })
 }
 
 // Find returns the path of a K3s binary and downloads it where there is none
 // yet. A download that is interrupted or whose checksum is wrong leaves nothing
 // behind.
-func (b *Finder) Find(ctx context.Context) (string, error) {
+func (f *Finder) Find(ctx context.Context) (string, error) {
 	var candidates []string
-	for _, path := range wellKnown {
-		candidates = append(candidates, b.root+path)
+	for _, path := range wellKnownPaths {
+		candidates = append(candidates, f.root+path)
 	}
-	if b.source.Path != "" {
-		candidates = append(candidates, b.source.Path)
+	if f.source.Path != "" {
+		candidates = append(candidates, f.source.Path)
 	}
 	for _, path := range candidates {
-		if executable(path) {
+		if isExecutable(path) {
 			return path, nil
 		}
 	}
-	if b.source.URL == "" {
+	if f.source.URL == "" {
 		return "", fmt.Errorf("%w: looked at %s; put one there or set k3s.url and k3s.sha256",
 			ErrNoBinary, strings.Join(candidates, ", "))
 	}
-	want, err := hex.DecodeString(b.source.SHA256)
+	want, err := hex.DecodeString(f.source.SHA256)
 	if err != nil || len(want) != sha256.Size {
 		return "", fmt.Errorf("%w: k3s.url needs k3s.sha256, 64 hexadecimal digits", ErrNoBinary)
 	}
 	// The name is made of the checksum, so that what is there is what is wanted.
-	path := filepath.Join(b.dir, fmt.Sprintf("k3s-%x", want[:8]))
-	if executable(path) {
+	path := filepath.Join(f.dir, fmt.Sprintf("k3s-%x", want[:8]))
+	if isExecutable(path) {
 		return path, nil
 	}
-	if time.Now().Before(b.wrongUntil) {
-		return "", b.wrong
+	if time.Now().Before(f.retryAfter) {
+		return "", f.checksumErr
 	}
-	if err := b.download.fetch(ctx, b.source.URL, want, path, 0o755); err != nil {
-		err = fmt.Errorf("download k3s from %s: %w", redacted(b.source.URL), err)
+	if err := f.download.fetch(ctx, f.source.URL, want, path, 0o755); err != nil {
+		err = fmt.Errorf("download k3s from %s: %w", redactURL(f.source.URL), err)
 		if errors.Is(err, errChecksum) {
-			b.wrong, b.wrongUntil = err, time.Now().Add(wrongPause)
+			f.checksumErr, f.retryAfter = err, time.Now().Add(checksumRetryDelay)
 		}
 		return "", err
 	}
 	return path, nil
 }
 
-// redacted keeps what may be secret of a URL out of errors: user and query.
-func redacted(text string) string {
+// redactURL keeps what may be secret of a URL out of errors: user and query.
+func redactURL(text string) string {
 	u, err := url.Parse(text)
 	if err != nil {
 		return "k3s.url"
@@ -137,26 +137,26 @@ func redacted(text string) string {
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }
 
-func executable(path string) bool {
+func isExecutable(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0
 }
 
 // Version returns the binary's version, such as "v1.36.3+k3s1". It runs the binary once for as long as the file is
 // unchanged.
-func (b *Finder) Version(ctx context.Context, path string) (string, error) {
+func (f *Finder) Version(ctx context.Context, path string) (string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return "", fmt.Errorf("ask k3s for its version: %w", err)
 	}
 	file := fileIdentity{path: path, size: info.Size(), mtime: info.ModTime()}
-	if b.asked == file {
-		return b.version, b.versionErr
+	if f.cachedFile == file {
+		return f.version, f.versionErr
 	}
 	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, "--version")
-	cmd.Env = b.environment
+	cmd.Env = f.environment
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
 	if errors.Is(err, fs.ErrPermission) {
@@ -165,13 +165,13 @@ func (b *Finder) Version(ctx context.Context, path string) (string, error) {
 	if exit := new(exec.ExitError); err != nil && !(errors.As(err, &exit) && exit.Exited()) {
 		return "", fmt.Errorf("ask %s for its version: %w", path, errors.Join(err, context.Cause(ctx)))
 	}
-	b.version, b.versionErr = upstream.ParseVersion(string(out)), nil
-	if b.version == "" {
+	f.version, f.versionErr = upstream.ParseVersion(string(out)), nil
+	if f.version == "" {
 		line, _, _ := strings.Cut(string(out), "\n")
-		b.versionErr = fmt.Errorf("run `%s --version`: %w (%s, output %.80q)", path, ErrUnknownVersion, cmd.ProcessState, line)
+		f.versionErr = fmt.Errorf("run `%s --version`: %w (%s, output %.80q)", path, ErrUnknownVersion, cmd.ProcessState, line)
 	}
-	if b.asked = file; err != nil { // the failure may be temporary
-		b.asked = fileIdentity{}
+	if f.cachedFile = file; err != nil { // the failure may be temporary
+		f.cachedFile = fileIdentity{}
 	}
-	return b.version, b.versionErr
+	return f.version, f.versionErr
 }

@@ -24,8 +24,8 @@ func sha(text string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// finder looks on a machine that has nothing, with the answers of handler.
-func finder(t *testing.T, handler http.HandlerFunc, sum string) *Finder {
+// newTestFinder looks on a machine that has nothing, with the answers of handler.
+func newTestFinder(t *testing.T, handler http.HandlerFunc, sum string) *Finder {
 	t.Helper()
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
@@ -40,7 +40,7 @@ func serve(text string) http.HandlerFunc {
 }
 
 func TestTheImagesBinaryComesFirstThenTheConfiguredThenTheDownload(t *testing.T) {
-	b := finder(t, serve(fakeBinary), strings.ToUpper(sha(fakeBinary)))
+	b := newTestFinder(t, serve(fakeBinary), strings.ToUpper(sha(fakeBinary)))
 	put := func(path string) string {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 		require.NoError(t, os.WriteFile(path, []byte(fakeBinary), 0o755))
@@ -69,7 +69,7 @@ func TestWithoutABinaryTheErrorSaysWhereItWasLookedFor(t *testing.T) {
 	b := &Finder{source: Source{Path: "/nowhere/k3s"}, root: t.TempDir()}
 	_, err := b.Find(t.Context())
 	require.ErrorIs(t, err, ErrNoBinary)
-	for _, path := range append(wellKnown, "/nowhere/k3s", "k3s.sha256") {
+	for _, path := range append(wellKnownPaths, "/nowhere/k3s", "k3s.sha256") {
 		require.ErrorContains(t, err, path)
 	}
 	b.source.URL, b.source.SHA256 = "https://user:db-secret@example/k3s", "12"
@@ -111,7 +111,7 @@ func TestAFailedDownloadLeavesNothing(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := finder(t, c.handler, sha(fakeBinary))
+			b := newTestFinder(t, c.handler, sha(fakeBinary))
 			if c.change != nil {
 				c.change(t, b)
 			}
@@ -123,38 +123,38 @@ func TestAFailedDownloadLeavesNothing(t *testing.T) {
 }
 
 func TestAWrongBinaryIsNotDownloadedAgainAtOnce(t *testing.T) {
-	asked := 0
-	b := finder(t, func(w http.ResponseWriter, _ *http.Request) {
-		asked++
+	requests := 0
+	b := newTestFinder(t, func(w http.ResponseWriter, _ *http.Request) {
+		requests++
 		_, _ = w.Write([]byte("something else"))
 	}, sha(fakeBinary))
 	_, first := b.Find(t.Context())
 	_, second := b.Find(t.Context())
 	require.ErrorIs(t, first, errChecksum)
 	require.Equal(t, first, second)
-	require.Equal(t, 1, asked)
+	require.Equal(t, 1, requests)
 
-	b.wrongUntil = time.Now()
+	b.retryAfter = time.Now()
 	_, err := b.Find(t.Context())
 	require.ErrorIs(t, err, errChecksum)
-	require.Equal(t, 2, asked)
+	require.Equal(t, 2, requests)
 }
 
 func TestADownloadEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
-	why := errors.New("the agent ends")
-	b := finder(t, func(_ http.ResponseWriter, r *http.Request) {
-		cancel(why)
+	reason := errors.New("the agent ends")
+	b := newTestFinder(t, func(_ http.ResponseWriter, r *http.Request) {
+		cancel(reason)
 		<-r.Context().Done()
 	}, sha(fakeBinary))
 	_, err := b.Find(ctx)
-	require.ErrorIs(t, err, why)
+	require.ErrorIs(t, err, reason)
 	requireEmpty(t, b.dir)
 }
 
 func TestWhatAPowerCutLeftOfADownloadIsRemoved(t *testing.T) {
-	b := finder(t, serve(fakeBinary), sha(fakeBinary))
-	require.NoError(t, os.WriteFile(filepath.Join(b.dir, partial+"123"), []byte("half"), 0o600))
+	b := newTestFinder(t, serve(fakeBinary), sha(fakeBinary))
+	require.NoError(t, os.WriteFile(filepath.Join(b.dir, partialPrefix+"123"), []byte("half"), 0o600))
 	path, err := b.Find(t.Context())
 	require.NoError(t, err)
 	entries, err := os.ReadDir(b.dir)
@@ -166,7 +166,7 @@ func TestWhatAPowerCutLeftOfADownloadIsRemoved(t *testing.T) {
 }
 
 func TestADownloadsPasswordStaysOutOfErrors(t *testing.T) {
-	b := finder(t, http.NotFound, sha(fakeBinary))
+	b := newTestFinder(t, http.NotFound, sha(fakeBinary))
 	b.source.URL = strings.Replace(b.source.URL, "://", "://user:db-secret@", 1)
 	_, err := b.Find(t.Context())
 	require.ErrorContains(t, err, "404")

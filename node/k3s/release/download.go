@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// maxFile bounds a download in bytes; K3s v1.36 has some 80 MB, and its images have 200 MB.
-	maxFile = 1 << 30
+	// maxDownloadSize bounds a download in bytes; K3s v1.36 has some 80 MB, and its images have 200 MB.
+	maxDownloadSize = 1 << 30
 	// stallTimeout ends a download that brings nothing any more. A slow line that
 	// brings something may take as long as it needs.
 	stallTimeout = 30 * time.Second
-	// partial begins the names of unfinished downloads, for those of all finished ones begin with k3s.
-	partial = ".k3s"
+	// partialPrefix begins the names of unfinished downloads, for those of all finished ones begin with k3s.
+	partialPrefix = ".k3s"
 )
 
 // errChecksum marks a download that came whole and is something else.
@@ -35,8 +35,8 @@ type downloader struct {
 	client *http.Client
 	stall  time.Duration
 	max    int64
-	// report, if set, gets the bytes that came and how many there are, -1 if the server does not say.
-	report func(done, total int64)
+	// progress, if set, gets the bytes that came and how many there are, -1 if the server does not say.
+	progress func(done, total int64)
 }
 
 // fetch puts what is served there under path if its SHA-256 is want, whole or not at
@@ -52,27 +52,27 @@ func (d downloader) fetch(ctx context.Context, from string, want []byte, path st
 	}
 	response, err := d.client.Do(request)
 	if err != nil {
-		return fetch.CleanError(because(ctx, err))
+		return fetch.CleanError(contextCause(ctx, err))
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("server answered %s", sanitize.Line(response.Status))
 	}
-	if err := makeRoom(filepath.Dir(path)); err != nil {
+	if err := removePartials(filepath.Dir(path)); err != nil {
 		return err
 	}
 	return durable.Write(path, perm, func(w io.Writer) error {
 		sum := sha256.New()
-		came := int64(0)
-		body := &watched{r: io.LimitReader(response.Body, d.max+1), progress: func(n int) {
+		received := int64(0)
+		body := &progressReader{r: io.LimitReader(response.Body, d.max+1), progress: func(n int) {
 			stall.Reset(d.stall)
-			if came += int64(n); d.report != nil {
-				d.report(came, response.ContentLength)
+			if received += int64(n); d.progress != nil {
+				d.progress(received, response.ContentLength)
 			}
 		}}
 		n, err := io.Copy(io.MultiWriter(w, sum), body)
 		if err != nil {
-			return because(ctx, err)
+			return contextCause(ctx, err)
 		}
 		if n > d.max {
 			return fmt.Errorf("more than %d bytes", d.max)
@@ -84,12 +84,12 @@ func (d downloader) fetch(ctx context.Context, from string, want []byte, path st
 	})
 }
 
-// makeRoom removes what a power cut left of earlier attempts.
-func makeRoom(dir string) error {
+// removePartials removes what a power cut left of earlier attempts.
+func removePartials(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	leftovers, err := filepath.Glob(filepath.Join(dir, partial+"*"))
+	leftovers, err := filepath.Glob(filepath.Join(dir, partialPrefix+"*"))
 	if err != nil {
 		return err
 	}
@@ -101,21 +101,21 @@ func makeRoom(dir string) error {
 	return nil
 }
 
-// because prefers the reason why ctx ended to "context canceled".
-func because(ctx context.Context, err error) error {
+// contextCause prefers the reason why ctx ended to "context canceled".
+func contextCause(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
 	return err
 }
 
-// watched calls progress whenever bytes came.
-type watched struct {
+// progressReader calls progress whenever bytes came.
+type progressReader struct {
 	r        io.Reader
 	progress func(n int)
 }
 
-func (w *watched) Read(p []byte) (int, error) {
+func (w *progressReader) Read(p []byte) (int, error) {
 	n, err := w.r.Read(p)
 	if n > 0 {
 		w.progress(n)

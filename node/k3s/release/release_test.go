@@ -12,12 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// releases serves files as K3s's releases are laid out, and counts the requests.
-func releases(t *testing.T, files map[string]string) (url string, asked *int) {
+// serveReleases serves files as K3s's releases are laid out, and counts the requests.
+func serveReleases(t *testing.T, files map[string]string) (url string, requests *int) {
 	t.Helper()
-	asked = new(int)
+	requests = new(int)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		*asked++
+		*requests++
 		text, ok := files[strings.TrimPrefix(r.URL.EscapedPath(), "/dl/v1.36.4%2Bk3s1/")]
 		if !ok {
 			http.NotFound(w, r)
@@ -26,7 +26,7 @@ func releases(t *testing.T, files map[string]string) (url string, asked *int) {
 		_, _ = w.Write([]byte(text))
 	}))
 	t.Cleanup(server.Close)
-	return server.URL + "/dl", asked
+	return server.URL + "/dl", requests
 }
 
 func releaseNames(t *testing.T) (binary, images, sums string) {
@@ -43,33 +43,33 @@ func TestAReleaseIsDownloadedOnceAndByItsChecksum(t *testing.T) {
 		sums: sha("others") + "  k3s-airgap-images.tar\n" + sha("images") + "  " + images + "\n" +
 			sha(fakeBinary) + "  " + binary + "\n",
 	}
-	url, asked := releases(t, files)
+	url, requests := serveReleases(t, files)
 	cache := filepath.Join(t.TempDir(), "new")
-	came := map[string][2]int64{}
+	received := map[string][2]int64{}
 	download := func() (string, error) {
 		return Fetch(t.Context(), url, "v1.36.4+k3s1", runtime.GOARCH, cache, func(file string, done, total int64) {
-			came[file] = [2]int64{done, total}
+			received[file] = [2]int64{done, total}
 		})
 	}
 	_, err := download()
 	require.ErrorContains(t, err, "download "+images+" of K3s v1.36.4+k3s1: checksum")
 	files[images] = "images"
-	clear(came)
+	clear(received)
 	path, err := download()
 	require.NoError(t, err)
-	require.Equal(t, map[string][2]int64{images: {6, 6}}, came, "what had come already is not asked for again")
-	require.True(t, executable(path))
+	require.Equal(t, map[string][2]int64{images: {6, 6}}, received, "what had come already is not asked for again")
+	require.True(t, isExecutable(path))
 	for file, want := range map[string]string{path: fakeBinary, filepath.Join(filepath.Dir(path), images): "images"} {
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
 		require.Equal(t, want, string(text))
 	}
 
-	before := *asked
+	before := *requests
 	again, err := download()
 	require.NoError(t, err)
 	require.Equal(t, path, again)
-	require.Equal(t, before, *asked, "with all of it there nobody is asked")
+	require.Equal(t, before, *requests, "with all of it there nobody is asked")
 }
 
 func TestAReleaseThatIsNotWhatItsListSaysLeavesNothing(t *testing.T) {
@@ -87,11 +87,11 @@ func TestAReleaseThatIsNotWhatItsListSaysLeavesNothing(t *testing.T) {
 			"v1.36.4+k3s1", "has no checksum of " + binary,
 		},
 		"no such release":   {nil, "v1.36.4+k3s1", "404"},
-		"no version of K3s": {nil, "v1.36.4", "want e.g. " + Default},
-		"a way out":         {nil, "v1.36.4+k3s1/../x", "want e.g. " + Default},
+		"no version of K3s": {nil, "v1.36.4", "want e.g. " + DefaultVersion},
+		"a way out":         {nil, "v1.36.4+k3s1/../x", "want e.g. " + DefaultVersion},
 	} {
 		t.Run(name, func(t *testing.T) {
-			url, _ := releases(t, c.files)
+			url, _ := serveReleases(t, c.files)
 			dir := t.TempDir()
 			_, err := Fetch(t.Context(), url, c.version, runtime.GOARCH, dir, func(string, int64, int64) {})
 			require.ErrorContains(t, err, c.says)
@@ -105,5 +105,5 @@ func TestAReleaseThatIsNotWhatItsListSaysLeavesNothing(t *testing.T) {
 func TestTheStandInGoesByTheVersionThatIsDownloaded(t *testing.T) {
 	script, err := os.ReadFile("../../../e2e/k3slab/build")
 	require.NoError(t, err)
-	require.Contains(t, string(script), "version=${1:-"+Default+"}")
+	require.Contains(t, string(script), "version=${1:-"+DefaultVersion+"}")
 }

@@ -18,46 +18,46 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// tokenName is the token's in a snapshot.
-const tokenName = "token"
+// tokenFile is the token's in a snapshot.
+const tokenFile = "token"
 
 // etcdFile is the one file of an etcd snapshot.
 const etcdFile = "etcd-snapshot"
 
-// files are what is copied of a datastore, below databases. The first is there if the datastore is. Etcd's holds all
+// datastoreFiles are what is copied of a datastore, below databases. The first is there if the datastore is. Etcd's holds all
 // that etcd had committed when it ended: its log has not more than the last tenth of a second. SQLite's second holds
 // what is to be written into the first yet, after a power cut.
-var files = map[Kind][]string{
+var datastoreFiles = map[Kind][]string{
 	Etcd:   {"etcd/member/snap/db"},
 	SQLite: {"state.db", "state.db-wal"},
 }
 
-// Kind returns of which kind this machine's datastore is. The error wraps ErrNone if there is none.
+// Kind returns of which kind this machine's datastore is. The error wraps ErrNotFound if there is none.
 func (s Store) Kind() (Kind, error) {
-	kind, _, err := s.present()
+	kind, _, err := s.statDatastore()
 	return kind, err
 }
 
-// Room returns an error if a copy of this machine's datastore does not fit beside the snapshots that are there.
-func (s Store) Room() error {
-	_, size, err := s.present()
-	if errors.Is(err, ErrNone) {
+// CheckSpace returns an error if a copy of this machine's datastore does not fit beside the snapshots that are there.
+func (s Store) CheckSpace() error {
+	_, size, err := s.statDatastore()
+	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
 	if err == nil {
 		err = os.MkdirAll(s.Root+Dir, 0o700)
 	}
 	if err == nil {
-		err = s.makeRoom(size, false, false)
+		err = s.ensureSpace(size, false, false)
 	}
 	return err
 }
 
-// present returns of which kind this machine's datastore is, and how many bytes a copy takes.
-func (s Store) present() (kind Kind, size int64, err error) {
+// statDatastore returns of which kind this machine's datastore is, and how many bytes a copy takes.
+func (s Store) statDatastore() (kind Kind, size int64, err error) {
 	for _, kind := range []Kind{SQLite, Etcd} { // while K3s turns one into the other, etcd has a part of the data
 		size := int64(0)
-		for _, name := range files[kind] {
+		for _, name := range datastoreFiles[kind] {
 			info, err := os.Stat(filepath.Join(s.Root+upstream.DatabaseDir, name))
 			if errors.Is(err, fs.ErrNotExist) {
 				break
@@ -71,25 +71,25 @@ func (s Store) present() (kind Kind, size int64, err error) {
 			return kind, size, nil
 		}
 	}
-	return "", 0, fmt.Errorf("K3s's datastore: %w", ErrNone)
+	return "", 0, fmt.Errorf("K3s's datastore: %w", ErrNotFound)
 }
 
-// Copy makes a snapshot of the datastore of a K3s that does not run. The error wraps ErrNone if there is none.
-func (s Store) Copy(one Snapshot) (_ Snapshot, err error) {
+// SaveOffline makes a snapshot of the datastore of a K3s that does not run. The error wraps ErrNotFound if there is none.
+func (s Store) SaveOffline(snap Snapshot) (_ Snapshot, err error) {
 	var size int64
-	if one.Kind, size, err = s.present(); err != nil {
+	if snap.Kind, size, err = s.statDatastore(); err != nil {
 		return Snapshot{}, err
 	}
 	from := s.Root + upstream.DatabaseDir
-	one.Taken = lastChanged(from, files[one.Kind]) // a machine that was off for months has data of then
-	return s.keep(one, size, func(dir string) error {
+	snap.Taken = lastChanged(from, datastoreFiles[snap.Kind]) // a machine that was off for months has data of then
+	return s.create(snap, size, func(dir string) error {
 		if err := s.copyToken(dir); err != nil {
 			return err
 		}
-		if one.Kind == SQLite {
+		if snap.Kind == SQLite {
 			return copySQLite(from, dir)
 		}
-		return copyEtcd(filepath.Join(from, files[Etcd][0]), filepath.Join(dir, etcdFile))
+		return copyEtcd(filepath.Join(from, datastoreFiles[Etcd][0]), filepath.Join(dir, etcdFile))
 	})
 }
 
@@ -104,7 +104,7 @@ func lastChanged(dir string, names []string) (last time.Time) {
 }
 
 func (s Store) copyToken(dir string) error {
-	err := copyFile(s.Root+upstream.ServerToken, filepath.Join(dir, tokenName))
+	err := copyFile(s.Root+upstream.ServerToken, filepath.Join(dir, tokenFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -129,7 +129,7 @@ func (s Store) copyRunning(
 			err = Verify(filepath.Join(dir, etcdFile))
 		}
 	} else {
-		err = holdSQLite(ctx, s.Root+upstream.DatabaseDir, func(name string, content io.Reader) error {
+		err = withLockedSQLite(ctx, s.Root+upstream.DatabaseDir, func(name string, content io.Reader) error {
 			return write(name, func(w io.Writer) error { _, err := io.Copy(w, content); return err })
 		})
 	}
@@ -139,8 +139,8 @@ func (s Store) copyRunning(
 	if err != nil {
 		return nil, err
 	}
-	if _, err := os.Stat(filepath.Join(dir, tokenName)); err == nil {
-		names = append(names, tokenName)
+	if _, err := os.Stat(filepath.Join(dir, tokenFile)); err == nil {
+		names = append(names, tokenFile)
 	}
 	return names, nil
 }
@@ -150,7 +150,7 @@ func (s Store) copyRunning(
 func copyEtcd(from, to string) error {
 	return durable.Write(to, 0o600, func(w io.Writer) error {
 		sum := sha256.New()
-		if err := read(from, io.MultiWriter(w, sum)); err != nil {
+		if err := copyTo(from, io.MultiWriter(w, sum)); err != nil {
 			return err
 		}
 		_, err := w.Write(sum.Sum(nil))
@@ -159,11 +159,11 @@ func copyEtcd(from, to string) error {
 }
 
 func copyFile(from, to string) error {
-	return durable.Write(to, 0o600, func(w io.Writer) error { return read(from, w) })
+	return durable.Write(to, 0o600, func(w io.Writer) error { return copyTo(from, w) })
 }
 
-// read writes what is in a file.
-func read(path string, to io.Writer) error {
+// copyTo writes what is in a file.
+func copyTo(path string, to io.Writer) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err
@@ -177,7 +177,7 @@ func read(path string, to io.Writer) error {
 
 // bbolt's pages are a multiple of this, so that a sum behind them shows in the size of the file
 // (go.etcd.io/etcd/etcdutl/v3/snapshot).
-const etcdSector = 512
+const etcdSectorSize = 512
 
 // Verify returns an error unless a file is an etcd snapshot, and whole.
 func Verify(path string) error {
@@ -191,7 +191,7 @@ func Verify(path string) error {
 		return err
 	}
 	size := info.Size() - sha256.Size
-	if size <= 0 || size%etcdSector != 0 {
+	if size <= 0 || size%etcdSectorSize != 0 {
 		return fmt.Errorf("%s is no etcd snapshot (one that is compressed has to be unpacked first)", filepath.Base(path))
 	}
 	sum, want := sha256.New(), make([]byte, sha256.Size)
@@ -208,7 +208,7 @@ func Verify(path string) error {
 }
 
 // Import takes an etcd snapshot that K3s or etcdctl made.
-func (s Store) Import(path string, one Snapshot) (Snapshot, error) {
+func (s Store) Import(path string, snap Snapshot) (Snapshot, error) {
 	if err := Verify(path); err != nil {
 		return Snapshot{}, fmt.Errorf("take over a snapshot: %w", err)
 	}
@@ -216,35 +216,35 @@ func (s Store) Import(path string, one Snapshot) (Snapshot, error) {
 	if err != nil {
 		return Snapshot{}, fmt.Errorf("take over a snapshot: %w", err)
 	}
-	one.Kind = Etcd
-	return s.keep(one, info.Size(), func(dir string) error { return copyFile(path, filepath.Join(dir, etcdFile)) })
+	snap.Kind = Etcd
+	return s.create(snap, info.Size(), func(dir string) error { return copyFile(path, filepath.Join(dir, etcdFile)) })
 }
 
 // Newest returns the name of the newest snapshot that is sound, or the path of one that K3s took by itself, and when it
-// was taken. The error wraps ErrNone if there is none.
+// was taken. The error wraps ErrNotFound if there is none.
 func (s Store) Newest() (name string, taken time.Time, err error) {
 	all, err := s.List()
 	if err != nil {
 		return "", time.Time{}, err
 	}
-	if i := slices.IndexFunc(all, func(one Snapshot) bool { return !one.Damaged }); i >= 0 {
+	if i := slices.IndexFunc(all, func(snap Snapshot) bool { return !snap.Corrupt }); i >= 0 {
 		name, taken = all[i].Name, all[i].Taken
 	}
-	own, err := filepath.Glob(filepath.Join(s.Root+upstream.DatabaseDir, "snapshots/*"))
-	for _, path := range own {
+	candidates, err := filepath.Glob(filepath.Join(s.Root+upstream.DatabaseDir, "snapshots/*"))
+	for _, path := range candidates {
 		info, statErr := os.Stat(path)
 		if statErr == nil && info.Mode().IsRegular() && filepath.Ext(path) != ".zip" && info.ModTime().After(taken) {
 			name, taken = strings.TrimPrefix(path, s.Root), info.ModTime()
 		}
 	}
 	if name == "" && err == nil {
-		err = fmt.Errorf("snapshots: %w", ErrNone)
+		err = fmt.Errorf("snapshots: %w", ErrNotFound)
 	}
 	return name, taken, err
 }
 
 func copySQLite(from, to string) error {
-	for i, name := range files[SQLite] {
+	for i, name := range datastoreFiles[SQLite] {
 		err := copyFile(filepath.Join(from, name), filepath.Join(to, name))
 		if err != nil && (i == 0 || !errors.Is(err, fs.ErrNotExist)) {
 			return err
@@ -254,29 +254,29 @@ func copySQLite(from, to string) error {
 }
 
 // EtcdFile returns the path of an etcd snapshot that is whole, for K3s to restore.
-func (s Store) EtcdFile(one Snapshot) (string, error) {
-	if one.Kind != Etcd {
-		return "", fmt.Errorf("snapshot %s is of %s", one.Name, one.Kind)
+func (s Store) EtcdFile(snap Snapshot) (string, error) {
+	if snap.Kind != Etcd {
+		return "", fmt.Errorf("snapshot %s is of %s", snap.Name, snap.Kind)
 	}
-	path := filepath.Join(s.folder(one.Name), etcdFile)
+	path := filepath.Join(s.dir(snap.Name), etcdFile)
 	if err := Verify(path); err != nil {
-		return "", fmt.Errorf("snapshot %s: %w", one.Name, err)
+		return "", fmt.Errorf("snapshot %s: %w", snap.Name, err)
 	}
 	return path, nil
 }
 
-// PutBack has a K3s that does not run go on with the database of an SQLite snapshot. A power cut leaves a part of it,
+// RestoreSQLite has a K3s that does not run go on with the database of an SQLite snapshot. A power cut leaves a part of it,
 // and then it is done again.
-func (s Store) PutBack(one Snapshot) error {
-	fail := func(err error) error { return fmt.Errorf("put back snapshot %s: %w", one.Name, err) }
-	if kind, _, err := s.present(); err != nil && !errors.Is(err, ErrNone) || kind == Etcd || one.Kind != SQLite {
-		return fail(errors.Join(err, fmt.Errorf("it is of %s, and K3s here keeps its data in %s", one.Kind, kind)))
+func (s Store) RestoreSQLite(snap Snapshot) error {
+	fail := func(err error) error { return fmt.Errorf("put back snapshot %s: %w", snap.Name, err) }
+	if kind, _, err := s.statDatastore(); err != nil && !errors.Is(err, ErrNotFound) || kind == Etcd || snap.Kind != SQLite {
+		return fail(errors.Join(err, fmt.Errorf("it is of %s, and K3s here keeps its data in %s", snap.Kind, kind)))
 	}
 	dir := s.Root + upstream.DatabaseDir
-	beside := filepath.Join(dir, "restored") // whole before anything goes
-	err := errors.Join(os.RemoveAll(beside), os.MkdirAll(beside, 0o700))
+	staging := filepath.Join(dir, "restored") // whole before anything goes
+	err := errors.Join(os.RemoveAll(staging), os.MkdirAll(staging, 0o700))
 	if err == nil {
-		err = copySQLite(s.folder(one.Name), beside)
+		err = copySQLite(s.dir(snap.Name), staging)
 	}
 	if err != nil {
 		return fail(err)
@@ -286,11 +286,11 @@ func (s Store) PutBack(one Snapshot) error {
 			return fail(err)
 		}
 	}
-	for _, name := range files[SQLite] {
-		err := durable.Rename(filepath.Join(beside, name), filepath.Join(dir, name))
+	for _, name := range datastoreFiles[SQLite] {
+		err := durable.Rename(filepath.Join(staging, name), filepath.Join(dir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fail(err)
 		}
 	}
-	return os.Remove(beside)
+	return os.Remove(staging)
 }

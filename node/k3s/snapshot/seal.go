@@ -33,8 +33,8 @@ func NewKey() ([]byte, error) {
 	return []byte(key.String()), nil
 }
 
-// ErrKey says that a snapshot was sealed with another key.
-var ErrKey = errors.New("that is not the key that it was sealed with")
+// ErrWrongKey says that a snapshot was sealed with another key.
+var ErrWrongKey = errors.New("that is not the key that it was sealed with")
 
 func parseKey(text string) (*age.X25519Identity, error) {
 	key, err := age.ParseX25519Identity(strings.TrimSpace(text))
@@ -46,25 +46,25 @@ func parseKey(text string) (*age.X25519Identity, error) {
 
 // Seal is [Store.Save] for a snapshot that may lie on a machine which must not read it.
 func (s Store) Seal(
-	ctx context.Context, one Snapshot, key string, etcd func(io.Writer) error,
+	ctx context.Context, snap Snapshot, key string, etcd func(io.Writer) error,
 ) (_ Snapshot, err error) {
 	parsed, err := parseKey(key)
 	if err != nil {
 		return Snapshot{}, err
 	}
 	var size int64
-	if one.Kind, size, err = s.present(); err != nil {
+	if snap.Kind, size, err = s.statDatastore(); err != nil {
 		return Snapshot{}, err
 	}
-	one = one.dated() // which is sealed, too
-	one.Sealed = true
-	return s.keep(one, 2*size, func(dir string) error { // for a moment there are both
-		names, err := s.copyRunning(ctx, one.Kind, dir, etcd)
+	snap = snap.withTimestamp() // which is sealed, too
+	snap.Sealed = true
+	return s.create(snap, 2*size, func(dir string) error { // for a moment there are both
+		names, err := s.copyRunning(ctx, snap.Kind, dir, etcd)
 		if err != nil {
 			return err
 		}
 		err = durable.Write(filepath.Join(dir, sealedFile), 0o600, func(w io.Writer) error {
-			return seal(w, one, dir, names, parsed.Recipient())
+			return seal(w, snap, dir, names, parsed.Recipient())
 		})
 		for _, name := range names {
 			err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
@@ -73,16 +73,16 @@ func (s Store) Seal(
 	})
 }
 
-func seal(w io.Writer, one Snapshot, dir string, names []string, to age.Recipient) error {
-	one.Sealed, one.Size = false, 0
+func seal(w io.Writer, snap Snapshot, dir string, names []string, to age.Recipient) error {
+	snap.Sealed, snap.Size = false, 0
 	for _, name := range names {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil {
 			return err
 		}
-		one.Size += info.Size()
+		snap.Size += info.Size()
 	}
-	head, err := json.Marshal(one)
+	head, err := json.Marshal(snap)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func seal(w io.Writer, one Snapshot, dir string, names []string, to age.Recipien
 		return err
 	}
 	archive := tar.NewWriter(compressed)
-	err = archive.WriteHeader(&tar.Header{Name: about, Mode: 0o600, Size: int64(len(head))})
+	err = archive.WriteHeader(&tar.Header{Name: metadataFile, Mode: 0o600, Size: int64(len(head))})
 	if err == nil {
 		_, err = archive.Write(head)
 	}
@@ -117,19 +117,19 @@ func pack(archive *tar.Writer, dir, name string) error {
 	if err := archive.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: info.Size()}); err != nil {
 		return err
 	}
-	return read(filepath.Join(dir, name), archive)
+	return copyTo(filepath.Join(dir, name), archive)
 }
 
-// OpenSealed returns the file of a snapshot that is sealed, for another machine to [Store.Take].
-func (s Store) OpenSealed(one Snapshot) (*os.File, error) {
-	return os.Open(filepath.Join(s.folder(one.Name), sealedFile))
+// OpenSealed returns the file of a snapshot that is sealed, for another machine to [Store.Receive].
+func (s Store) OpenSealed(snap Snapshot) (*os.File, error) {
+	return os.Open(filepath.Join(s.dir(snap.Name), sealedFile))
 }
 
-// Take keeps a sealed snapshot of another machine. All of it but its size is that machine's word.
-func (s Store) Take(one Snapshot, from io.Reader) (Snapshot, error) {
-	one.Sealed, one.Keep = true, false
-	size := one.Size
-	return s.keep(one, size, func(dir string) error {
+// Receive keeps a sealed snapshot of another machine. All of it but its size is that machine's word.
+func (s Store) Receive(snap Snapshot, from io.Reader) (Snapshot, error) {
+	snap.Sealed, snap.Pinned = true, false
+	size := snap.Size
+	return s.create(snap, size, func(dir string) error {
 		return durable.Write(filepath.Join(dir, sealedFile), 0o600, func(w io.Writer) error {
 			_, err := io.CopyN(w, from, size)
 			return err
@@ -138,7 +138,7 @@ func (s Store) Take(one Snapshot, from io.Reader) (Snapshot, error) {
 }
 
 // Unseal makes an ordinary snapshot of one that is sealed, which stays. What it says of itself then is what was sealed.
-// The error wraps ErrKey if the key is another one.
+// The error wraps ErrWrongKey if the key is another one.
 func (s Store) Unseal(name, key string) (_ Snapshot, err error) {
 	fail := func(err error) (Snapshot, error) {
 		return Snapshot{}, fmt.Errorf("open the sealed snapshot %s: %w", name, err)
@@ -147,14 +147,14 @@ func (s Store) Unseal(name, key string) (_ Snapshot, err error) {
 	if err != nil {
 		return fail(err)
 	}
-	file, err := os.Open(filepath.Join(s.folder(name), sealedFile))
+	file, err := os.Open(filepath.Join(s.dir(name), sealedFile))
 	if err != nil {
 		return fail(err)
 	}
 	defer file.Close()
 	decrypted, err := age.Decrypt(file, parsed)
 	if none := (*age.NoIdentityMatchError)(nil); errors.As(err, &none) {
-		err = ErrKey
+		err = ErrWrongKey
 	}
 	if err != nil {
 		return fail(err)
@@ -165,49 +165,49 @@ func (s Store) Unseal(name, key string) (_ Snapshot, err error) {
 	}
 	defer expanded.Close()
 	archive := tar.NewReader(expanded)
-	one, err := readAbout(archive)
+	snap, err := readMetadata(archive)
 	if err != nil {
 		return fail(err)
 	}
-	if before, err := s.unsealed(one); err == nil { // by a command that was cut off later
+	if before, err := s.findUnsealed(snap); err == nil { // by a command that was cut off later
 		return before, nil
 	}
-	one.Keep = true
-	one, err = s.keep(one, one.Size, func(dir string) error { return unpack(archive, dir) })
+	snap.Pinned = true
+	snap, err = s.create(snap, snap.Size, func(dir string) error { return unpack(archive, dir) })
 	if err != nil {
 		return fail(err)
 	}
-	return one, nil
+	return snap, nil
 }
 
-func readAbout(archive *tar.Reader) (one Snapshot, err error) {
+func readMetadata(archive *tar.Reader) (snap Snapshot, err error) {
 	head, err := archive.Next()
 	if err != nil {
-		return one, err
+		return snap, err
 	}
-	if head.Name != about {
-		return one, fmt.Errorf("it begins with %.64q", head.Name)
+	if head.Name != metadataFile {
+		return snap, fmt.Errorf("it begins with %.64q", head.Name)
 	}
-	text, err := io.ReadAll(io.LimitReader(archive, maxAbout))
+	text, err := io.ReadAll(io.LimitReader(archive, maxMetadataSize))
 	if err == nil {
-		err = json.Unmarshal(text, &one)
+		err = json.Unmarshal(text, &snap)
 	}
-	return one, err
+	return snap, err
 }
 
-// unsealed returns the snapshot that was made of a sealed one before.
-func (s Store) unsealed(of Snapshot) (Snapshot, error) {
+// findUnsealed returns the snapshot that was made of a sealed one before.
+func (s Store) findUnsealed(of Snapshot) (Snapshot, error) {
 	all, err := s.List()
-	for _, one := range all {
-		if !one.Sealed && one.Keep && one.Taken.Equal(of.Taken) && one.Cluster == of.Cluster && one.Reason == of.Reason {
-			return one, nil
+	for _, snap := range all {
+		if !snap.Sealed && snap.Pinned && snap.Taken.Equal(of.Taken) && snap.Cluster == of.Cluster && snap.Reason == of.Reason {
+			return snap, nil
 		}
 	}
-	return Snapshot{}, errors.Join(err, ErrNone)
+	return Snapshot{}, errors.Join(err, ErrNotFound)
 }
 
 func unpack(archive *tar.Reader, dir string) error {
-	known := slices.Concat([]string{tokenName, etcdFile}, files[SQLite])
+	known := slices.Concat([]string{tokenFile, etcdFile}, datastoreFiles[SQLite])
 	for {
 		head, err := archive.Next()
 		if errors.Is(err, io.EOF) {
@@ -230,8 +230,8 @@ func unpack(archive *tar.Reader, dir string) error {
 
 // ServerToken returns the token of the K3s that a snapshot is of, "" if it has none. No K3s with another one can read the
 // cluster's keys in the datastore.
-func (s Store) ServerToken(one Snapshot) (string, error) {
-	text, err := durable.ReadFileLimit(filepath.Join(s.folder(one.Name), tokenName), maxAbout)
+func (s Store) ServerToken(snap Snapshot) (string, error) {
+	text, err := durable.ReadFileLimit(filepath.Join(s.dir(snap.Name), tokenFile), maxMetadataSize)
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}

@@ -12,11 +12,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// etcdSays writes what an etcd with that page writes.
-func etcdSays(text string) func(io.Writer) error {
+// fakeEtcdSnapshot writes what an etcd with that page writes.
+func fakeEtcdSnapshot(text string) func(io.Writer) error {
 	return func(w io.Writer) error {
-		sum := sha256.Sum256([]byte(page(text)))
-		_, err := io.WriteString(w, page(text)+string(sum[:]))
+		sum := sha256.Sum256([]byte(etcdPage(text)))
+		_, err := io.WriteString(w, etcdPage(text)+string(sum[:]))
 		return err
 	}
 }
@@ -30,13 +30,13 @@ func sealKey(t *testing.T) string {
 
 func TestASealedSnapshotTakesItsKeyAndAnotherMachineMayKeepIt(t *testing.T) {
 	key := sealKey(t)
-	master := machine(t, map[string]string{
-		"etcd/member/snap/db": page("pods"), "../token": "K10c0ffee::server:secret\n",
+	master := newTestStore(t, map[string]string{
+		"etcd/member/snap/db": etcdPage("pods"), "../token": "K10c0ffee::server:secret\n",
 	})
 	taken := time.Unix(1e9, 0).UTC()
-	sealed, err := master.Seal(t.Context(), Snapshot{Taken: taken, Cluster: "c0ffee", Reason: "asked"}, key, etcdSays("pods"))
+	sealed, err := master.Seal(t.Context(), Snapshot{Taken: taken, Cluster: "c0ffee", Reason: "asked"}, key, fakeEtcdSnapshot("pods"))
 	require.NoError(t, err)
-	files, err := os.ReadDir(master.folder(sealed.Name))
+	files, err := os.ReadDir(master.dir(sealed.Name))
 	require.NoError(t, err)
 	require.Len(t, files, 2, "nothing is left that is not sealed")
 	file, err := master.OpenSealed(sealed)
@@ -50,13 +50,13 @@ func TestASealedSnapshotTakesItsKeyAndAnotherMachineMayKeepIt(t *testing.T) {
 	}
 
 	worker := Store{Root: t.TempDir()}
-	said := sealed
-	said.Keep, said.Cluster = true, "another"
-	kept, err := worker.Take(said, bytes.NewReader(text))
+	output := sealed
+	output.Pinned, output.Cluster = true, "another"
+	kept, err := worker.Receive(output, bytes.NewReader(text))
 	require.NoError(t, err)
-	require.False(t, kept.Keep)
+	require.False(t, kept.Pinned)
 	_, err = worker.Unseal(kept.Name, sealKey(t))
-	require.ErrorIs(t, err, ErrKey)
+	require.ErrorIs(t, err, ErrWrongKey)
 	_, err = worker.Unseal(kept.Name, "secret")
 	require.ErrorContains(t, err, "no key")
 	require.NotContains(t, err.Error(), "secret")
@@ -77,15 +77,15 @@ func TestASealedSnapshotTakesItsKeyAndAnotherMachineMayKeepIt(t *testing.T) {
 }
 
 func TestASealedSnapshotThatWasChangedIsNotOpened(t *testing.T) {
-	s, key := machine(t, map[string]string{"etcd/member/snap/db": page("pods")}), sealKey(t)
-	sealed, err := s.Seal(t.Context(), Snapshot{}, key, etcdSays("pods"))
+	s, key := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")}), sealKey(t)
+	sealed, err := s.Seal(t.Context(), Snapshot{}, key, fakeEtcdSnapshot("pods"))
 	require.NoError(t, err)
 	opened, err := s.Unseal(sealed.Name, key)
 	require.NoError(t, err)
 	require.Equal(t, sealed.Taken, opened.Taken)
 	require.NoError(t, s.Remove(opened.Name))
 
-	path := filepath.Join(s.folder(sealed.Name), sealedFile)
+	path := filepath.Join(s.dir(sealed.Name), sealedFile)
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	text[len(text)-1]++
@@ -98,14 +98,14 @@ func TestASealedSnapshotThatWasChangedIsNotOpened(t *testing.T) {
 }
 
 func TestSealedSnapshotsTakeThePlaceOfNoOthers(t *testing.T) {
-	s, key := machine(t, map[string]string{"etcd/member/snap/db": page("pods")}), sealKey(t)
-	before, err := s.Copy(Snapshot{Reason: "before K3s v1.37.0+k3s1"})
+	s, key := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")}), sealKey(t)
+	before, err := s.SaveOffline(Snapshot{Reason: "before K3s v1.37.0+k3s1"})
 	require.NoError(t, err)
 	var sealed []Snapshot
 	for i := range 5 {
-		one, err := s.Seal(t.Context(), Snapshot{Taken: time.Unix(int64(1e9+i), 0)}, key, etcdSays("pods"))
+		snap, err := s.Seal(t.Context(), Snapshot{Taken: time.Unix(int64(1e9+i), 0)}, key, fakeEtcdSnapshot("pods"))
 		require.NoError(t, err)
-		sealed = append(sealed, one)
+		sealed = append(sealed, snap)
 	}
 	all, err := s.List()
 	require.NoError(t, err)
@@ -128,8 +128,8 @@ func TestTheNewestSealedSnapshotStaysUntilTheNextIsWhole(t *testing.T) {
 		"of the sealed, not all": {own: sealed, missing: 11, still: 1, gone: sealed[1:]},
 	} {
 		t.Run(name, func(t *testing.T) {
-			gone, still := leaving(c.own, c.missing)
-			require.Equal(t, c.gone, gone)
+			evicted, still := selectEvictions(c.own, c.missing)
+			require.Equal(t, c.gone, evicted)
 			require.Equal(t, c.still, still)
 		})
 	}
@@ -137,7 +137,7 @@ func TestTheNewestSealedSnapshotStaysUntilTheNextIsWhole(t *testing.T) {
 
 func TestHalfATransferIsNoSnapshot(t *testing.T) {
 	s := Store{Root: t.TempDir()}
-	_, err := s.Take(Snapshot{Size: 100}, bytes.NewReader(make([]byte, 99)))
+	_, err := s.Receive(Snapshot{Size: 100}, bytes.NewReader(make([]byte, 99)))
 	require.ErrorIs(t, err, io.EOF)
 	all, err := s.List()
 	require.NoError(t, err)

@@ -30,18 +30,18 @@ import (
 const (
 	// Dir is where the snapshots lie.
 	Dir = "/var/lib/rancher/k3s/snapshots"
-	// about, in a snapshot's folder, says what it is. It makes the folder a snapshot.
-	about = "snapshot.json"
-	// maxAbout bounds it in bytes.
-	maxAbout = 64 << 10
-	// partial begins the names of folders that are being written.
-	partial = ".partial-"
-	// maxOwn is how many are kept of those that may go, and as many that are sealed.
-	maxOwn = 3
+	// metadataFile, in a snapshot's folder, says what it is. It makes the folder a snapshot.
+	metadataFile = "snapshot.json"
+	// maxMetadataSize bounds it in bytes.
+	maxMetadataSize = 64 << 10
+	// partialPrefix begins the names of folders that are being written.
+	partialPrefix = ".partial-"
+	// maxRetained is how many are kept of those that may go, and as many that are sealed.
+	maxRetained = 3
 )
 
-// ErrNone says that there is no such snapshot, or no datastore to make one of.
-var ErrNone = errors.New("there is none")
+// ErrNotFound says that there is no such snapshot, or no datastore to make one of.
+var ErrNotFound = errors.New("there is none")
 
 // Snapshot is a copy of a datastore.
 type Snapshot struct {
@@ -54,10 +54,10 @@ type Snapshot struct {
 	K3s string `json:"k3s,omitempty"`
 	// Reason says what it was taken for.
 	Reason string `json:"reason"`
-	// Keep is set where only a person may remove it.
-	Keep bool `json:"keep,omitempty"`
-	// Damaged says that K3s could not start with the data.
-	Damaged bool `json:"damaged,omitempty"`
+	// Pinned is set where only a person may remove it.
+	Pinned bool `json:"keep,omitempty"`
+	// Corrupt says that K3s could not start with the data.
+	Corrupt bool `json:"damaged,omitempty"`
 	// Sealed says that it takes a key to read it.
 	Sealed bool `json:"sealed,omitempty"`
 	// Kind is of which datastore it is.
@@ -79,8 +79,8 @@ const (
 type Store struct {
 	// Root is prepended to all paths; empty outside of tests.
 	Root string
-	// Spare names a snapshot that does not make room for another.
-	Spare string
+	// Protected names a snapshot that does not make room for another.
+	Protected string
 }
 
 // List returns the snapshots, the newest first.
@@ -94,11 +94,11 @@ func (s Store) List() ([]Snapshot, error) {
 	}
 	var all []Snapshot
 	for _, entry := range entries {
-		if strings.HasPrefix(entry.Name(), partial) {
+		if strings.HasPrefix(entry.Name(), partialPrefix) {
 			continue
 		}
-		if one, err := s.read(entry.Name()); err == nil { // else it is somebody else's folder
-			all = append(all, one)
+		if snap, err := s.read(entry.Name()); err == nil { // else it is somebody else's folder
+			all = append(all, snap)
 		}
 	}
 	slices.SortFunc(all, func(a, b Snapshot) int {
@@ -107,29 +107,29 @@ func (s Store) List() ([]Snapshot, error) {
 	return all, nil
 }
 
-// Find returns the snapshot of that name; the error wraps ErrNone if there is none.
+// Find returns the snapshot of that name; the error wraps ErrNotFound if there is none.
 func (s Store) Find(name string) (Snapshot, error) {
 	if name == filepath.Base(name) {
-		if one, err := s.read(name); !errors.Is(err, fs.ErrNotExist) {
-			return one, err
+		if snap, err := s.read(name); !errors.Is(err, fs.ErrNotExist) {
+			return snap, err
 		}
 	}
-	return Snapshot{}, fmt.Errorf("snapshot %q: %w", name, ErrNone)
+	return Snapshot{}, fmt.Errorf("snapshot %q: %w", name, ErrNotFound)
 }
 
-func (s Store) read(name string) (one Snapshot, err error) {
-	text, err := durable.ReadFileLimit(filepath.Join(s.folder(name), about), maxAbout)
+func (s Store) read(name string) (snap Snapshot, err error) {
+	text, err := durable.ReadFileLimit(filepath.Join(s.dir(name), metadataFile), maxMetadataSize)
 	if err == nil {
-		err = json.Unmarshal(text, &one)
+		err = json.Unmarshal(text, &snap)
 	}
 	if err != nil {
 		return Snapshot{}, fmt.Errorf("read snapshot %q: %w", name, err)
 	}
-	one.Name = name // a person may have renamed it
-	return one, nil
+	snap.Name = name // a person may have renamed it
+	return snap, nil
 }
 
-func (s Store) folder(name string) string { return filepath.Join(s.Root+Dir, name) }
+func (s Store) dir(name string) string { return filepath.Join(s.Root+Dir, name) }
 
 // Remove deletes a snapshot.
 func (s Store) Remove(name string) error {
@@ -137,10 +137,10 @@ func (s Store) Remove(name string) error {
 		return err
 	}
 	// One of which a power cut leaves a part is no snapshot any more.
-	gone := s.folder(partial + name)
-	err := durable.Rename(s.folder(name), gone)
+	evicted := s.dir(partialPrefix + name)
+	err := durable.Rename(s.dir(name), evicted)
 	if err == nil {
-		err = os.RemoveAll(gone)
+		err = os.RemoveAll(evicted)
 	}
 	if err != nil {
 		return fmt.Errorf("remove snapshot %s: %w", name, err)
@@ -149,14 +149,14 @@ func (s Store) Remove(name string) error {
 }
 
 // Save makes a snapshot of the datastore of a K3s that runs, and goes on meanwhile. For etcd that is what etcd writes,
-// some as much as its database. The error wraps ErrNone if there is no datastore.
-func (s Store) Save(ctx context.Context, one Snapshot, etcd func(io.Writer) error) (_ Snapshot, err error) {
+// some as much as its database. The error wraps ErrNotFound if there is no datastore.
+func (s Store) Save(ctx context.Context, snap Snapshot, etcd func(io.Writer) error) (_ Snapshot, err error) {
 	var size int64
-	if one.Kind, size, err = s.present(); err != nil {
+	if snap.Kind, size, err = s.statDatastore(); err != nil {
 		return Snapshot{}, err
 	}
-	return s.keep(one, size, func(dir string) error {
-		names, err := s.copyRunning(ctx, one.Kind, dir, etcd)
+	return s.create(snap, size, func(dir string) error {
+		names, err := s.copyRunning(ctx, snap.Kind, dir, etcd)
 		for _, name := range names {
 			err = errors.Join(err, durable.Sync(filepath.Join(dir, name)))
 		}
@@ -164,9 +164,9 @@ func (s Store) Save(ctx context.Context, one Snapshot, etcd func(io.Writer) erro
 	})
 }
 
-// keep makes a snapshot of what fill puts into an empty folder, some size bytes, and removes old ones that may go.
-func (s Store) keep(one Snapshot, size int64, fill func(dir string) error) (_ Snapshot, err error) {
-	one = one.dated()
+// create makes a snapshot of what fill puts into an empty folder, some size bytes, and removes old ones that may go.
+func (s Store) create(snap Snapshot, size int64, fill func(dir string) error) (_ Snapshot, err error) {
+	snap = snap.withTimestamp()
 	fail := func(err error) (Snapshot, error) { return Snapshot{}, fmt.Errorf("take a snapshot: %w", err) }
 	if err := os.MkdirAll(s.Root+Dir, 0o700); err != nil {
 		return fail(err)
@@ -176,7 +176,7 @@ func (s Store) keep(one Snapshot, size int64, fill func(dir string) error) (_ Sn
 		return fail(err)
 	}
 	defer done()
-	left, err := filepath.Glob(s.folder(partial + "*")) // by a power cut, or by an agent that ended
+	left, err := filepath.Glob(s.dir(partialPrefix + "*")) // by a power cut, or by an agent that ended
 	if err != nil {
 		return fail(err)
 	}
@@ -185,10 +185,10 @@ func (s Store) keep(one Snapshot, size int64, fill func(dir string) error) (_ Sn
 			return fail(err)
 		}
 	}
-	if err := s.makeRoom(size, one.Sealed, !one.Keep); err != nil {
+	if err := s.ensureSpace(size, snap.Sealed, !snap.Pinned); err != nil {
 		return fail(err)
 	}
-	dir, err := os.MkdirTemp(s.Root+Dir, partial)
+	dir, err := os.MkdirTemp(s.Root+Dir, partialPrefix)
 	if err != nil {
 		return fail(err)
 	}
@@ -200,26 +200,26 @@ func (s Store) keep(one Snapshot, size int64, fill func(dir string) error) (_ Sn
 	if err := fill(dir); err != nil {
 		return fail(err)
 	}
-	if one.Size, err = sizeOf(dir); err != nil {
+	if snap.Size, err = dirSize(dir); err != nil {
 		return fail(err)
 	}
-	one.Name = s.nameFor(one.Taken)
-	if err := durable.WriteJSON(filepath.Join(dir, about), one); err != nil {
+	snap.Name = s.uniqueName(snap.Taken)
+	if err := durable.WriteJSON(filepath.Join(dir, metadataFile), snap); err != nil {
 		return fail(err)
 	}
-	if err := errors.Join(durable.Sync(dir), durable.Rename(dir, s.folder(one.Name))); err != nil {
+	if err := errors.Join(durable.Sync(dir), durable.Rename(dir, s.dir(snap.Name))); err != nil {
 		return fail(err)
 	}
-	return one, s.prune(one)
+	return snap, s.prune(snap)
 }
 
-// dated says that a snapshot is of now, unless somebody knows better.
-func (one Snapshot) dated() Snapshot {
-	if one.Taken.IsZero() {
-		one.Taken = time.Now()
+// withTimestamp says that a snapshot is of now, unless somebody knows better.
+func (snap Snapshot) withTimestamp() Snapshot {
+	if snap.Taken.IsZero() {
+		snap.Taken = time.Now()
 	}
-	one.Taken = one.Taken.UTC().Truncate(time.Second)
-	return one
+	snap.Taken = snap.Taken.UTC().Truncate(time.Second)
+	return snap
 }
 
 // lock waits until nobody else takes a snapshot: who does clears away what is unfinished.
@@ -231,81 +231,81 @@ func (s Store) lock() (done func(), err error) {
 	return func() { _ = dir.Unlock() }, nil // cannot fail on an open file
 }
 
-// nameFor returns a name that is free. The clock of a machine may jump back.
-func (s Store) nameFor(taken time.Time) string {
+// uniqueName returns a name that is free. The clock of a machine may jump back.
+func (s Store) uniqueName(taken time.Time) string {
 	base := taken.Format("20060102-150405")
 	for name, n := base, 2; ; name, n = fmt.Sprintf("%s-%d", base, n), n+1 {
-		if _, err := os.Lstat(s.folder(name)); errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Lstat(s.dir(name)); errors.Is(err, fs.ErrNotExist) {
 			return name
 		}
 	}
 }
 
-// own lists the snapshots that may go, the newest first. Those that are sealed come every few minutes: they take the
+// prunable lists the snapshots that may go, the newest first. Those that are sealed come every few minutes: they take the
 // place of none that are not.
-func (s Store) own(sealed bool) ([]Snapshot, error) {
+func (s Store) prunable(sealed bool) ([]Snapshot, error) {
 	all, err := s.List()
-	return slices.DeleteFunc(all, func(one Snapshot) bool {
-		return one.Keep || one.Sealed != sealed || one.Name == s.Spare
+	return slices.DeleteFunc(all, func(snap Snapshot) bool {
+		return snap.Pinned || snap.Sealed != sealed || snap.Name == s.Protected
 	}), err
 }
 
 // prune removes the oldest of them. The one that was just taken stays, however wrong the clock is.
 func (s Store) prune(newest Snapshot) error {
-	all, err := s.own(newest.Sealed)
-	all = slices.DeleteFunc(all, func(one Snapshot) bool { return one.Name == newest.Name })
-	for _, old := range all[min(len(all), maxOwn-1):] {
+	all, err := s.prunable(newest.Sealed)
+	all = slices.DeleteFunc(all, func(snap Snapshot) bool { return snap.Name == newest.Name })
+	for _, old := range all[min(len(all), maxRetained-1):] {
 		err = errors.Join(err, s.Remove(old.Name))
 	}
 	return err
 }
 
-// reserve is how much room a snapshot leaves on the disk, in bytes: etcd, K3s and the agent write to the same one.
-const reserve = 64 << 20
+// reservedSpace is how much room a snapshot leaves on the disk, in bytes: etcd, K3s and the agent write to the same one.
+const reservedSpace = 64 << 20
 
-// makeRoom returns an error if another snapshot of that size does not fit. Old ones make room for it if they may, and if
+// ensureSpace returns an error if another snapshot of that size does not fit. Old ones make room for it if they may, and if
 // that is enough.
-func (s Store) makeRoom(size int64, sealed, byOthers bool) error {
+func (s Store) ensureSpace(size int64, sealed, mayEvict bool) error {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(s.Root+Dir, &disk); err != nil {
 		return err
 	}
-	missing := size + reserve - int64(disk.Bavail)*disk.Bsize
+	missing := size + reservedSpace - int64(disk.Bavail)*disk.Bsize
 	if missing <= 0 {
 		return nil
 	}
-	own, err := s.own(sealed)
+	candidates, err := s.prunable(sealed)
 	if err != nil {
 		return err
 	}
-	var gone []Snapshot
-	if byOthers {
-		gone, missing = leaving(own, missing)
+	var evicted []Snapshot
+	if mayEvict {
+		evicted, missing = selectEvictions(candidates, missing)
 	}
 	if missing > 0 {
 		return fmt.Errorf("%s lacks %d MB for it: remove what nobody needs (`muster cluster snapshot list`)",
 			Dir, missing>>20+1)
 	}
-	for _, one := range gone {
-		err = errors.Join(err, s.Remove(one.Name))
+	for _, snap := range evicted {
+		err = errors.Join(err, s.Remove(snap.Name))
 	}
 	return err
 }
 
-// leaving returns which of the old snapshots, the newest first, go for one that lacks some bytes, and what it lacks then.
-func leaving(own []Snapshot, missing int64) (gone []Snapshot, still int64) {
-	if len(own) > 0 && own[0].Sealed {
-		own = own[1:] // it is needed if the only master is lost before the next copy is whole
+// selectEvictions returns which of the old snapshots, the newest first, go for one that lacks some bytes, and what it lacks then.
+func selectEvictions(candidates []Snapshot, missing int64) (evicted []Snapshot, still int64) {
+	if len(candidates) > 0 && candidates[0].Sealed {
+		candidates = candidates[1:] // it is needed if the only master is lost before the next copy is whole
 	}
-	for _, one := range slices.Backward(own) {
+	for _, snap := range slices.Backward(candidates) {
 		if missing > 0 {
-			gone, missing = append(gone, one), missing-one.Size
+			evicted, missing = append(evicted, snap), missing-snap.Size
 		}
 	}
-	return gone, missing
+	return evicted, missing
 }
 
-func sizeOf(dir string) (size int64, err error) {
+func dirSize(dir string) (size int64, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
 		info, infoErr := entry.Info()

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// machine is a store on a machine with these files of K3s's datastore.
-func machine(t *testing.T, files map[string]string) Store {
+// newTestStore is a store on a machine with these files of K3s's datastore.
+func newTestStore(t *testing.T, files map[string]string) Store {
 	s := Store{Root: t.TempDir()}
 	for name, text := range files {
 		path := filepath.Join(s.Root+upstream.DatabaseDir, name)
@@ -25,37 +25,37 @@ func machine(t *testing.T, files map[string]string) Store {
 	return s
 }
 
-// page is a database of etcd's, as far as its size is looked at.
-func page(text string) string { return text + string(make([]byte, 4096-len(text))) }
+// etcdPage is a database of etcd's, as far as its size is looked at.
+func etcdPage(text string) string { return text + string(make([]byte, 4096-len(text))) }
 
 func TestACopyOfEtcdIsTheFileThatK3sRestores(t *testing.T) {
-	s := machine(t, map[string]string{"etcd/member/snap/db": page("pods")})
-	one, err := s.Copy(Snapshot{K3s: "v1.36.3+k3s1", Reason: "before K3s v1.37.0+k3s1"})
+	s := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")})
+	snap, err := s.SaveOffline(Snapshot{K3s: "v1.36.3+k3s1", Reason: "before K3s v1.37.0+k3s1"})
 	require.NoError(t, err)
-	path, err := s.EtcdFile(one)
+	path, err := s.EtcdFile(snap)
 	require.NoError(t, err)
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
-	sum := sha256.Sum256([]byte(page("pods")))
-	require.Equal(t, page("pods")+string(sum[:]), string(text))
+	sum := sha256.Sum256([]byte(etcdPage("pods")))
+	require.Equal(t, etcdPage("pods")+string(sum[:]), string(text))
 
 	all, err := s.List()
 	require.NoError(t, err)
-	require.Equal(t, []Snapshot{one}, all)
-	require.Equal(t, Etcd, one.Kind)
-	require.Equal(t, int64(len(text)), one.Size)
+	require.Equal(t, []Snapshot{snap}, all)
+	require.Equal(t, Etcd, snap.Kind)
+	require.Equal(t, int64(len(text)), snap.Size)
 }
 
 func TestSQLiteIsPutBackAsItWas(t *testing.T) {
-	s := machine(t, map[string]string{"state.db": "old", "state.db-wal": "and more", "state.db-shm": "index"})
-	one, err := s.Copy(Snapshot{Reason: "asked"})
+	s := newTestStore(t, map[string]string{"state.db": "old", "state.db-wal": "and more", "state.db-shm": "index"})
+	snap, err := s.SaveOffline(Snapshot{Reason: "asked"})
 	require.NoError(t, err)
-	require.Equal(t, SQLite, one.Kind)
+	require.Equal(t, SQLite, snap.Kind)
 	for name, text := range map[string]string{"state.db": "new", "state.db-wal": "newer"} {
 		require.NoError(t, os.WriteFile(filepath.Join(s.Root+upstream.DatabaseDir, name), []byte(text), 0o600))
 	}
 	for range 2 { // a power cut has it done again
-		require.NoError(t, s.PutBack(one))
+		require.NoError(t, s.RestoreSQLite(snap))
 		left, err := os.ReadDir(s.Root + upstream.DatabaseDir)
 		require.NoError(t, err)
 		require.Len(t, left, 2, "the index belongs to the database that went")
@@ -68,54 +68,54 @@ func TestSQLiteIsPutBackAsItWas(t *testing.T) {
 }
 
 func TestCopy_IsAsRecentAsTheWAL(t *testing.T) {
-	s := machine(t, map[string]string{"state.db": "old pods", "state.db-wal": "new pods"})
+	s := newTestStore(t, map[string]string{"state.db": "old pods", "state.db-wal": "new pods"})
 	committed := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
 	checkpointed := committed.Add(-time.Hour)
 	require.NoError(t, os.Chtimes(s.Root+upstream.SQLite, checkpointed, checkpointed))
 	require.NoError(t, os.Chtimes(s.Root+upstream.SQLiteWAL, committed, committed))
-	one, err := s.Copy(Snapshot{})
+	snap, err := s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
-	require.Equal(t, committed, one.Taken)
+	require.Equal(t, committed, snap.Taken)
 }
 
 func TestASnapshotIsOfAllDataWhileK3sTurnsSQLiteIntoEtcd(t *testing.T) {
-	s := machine(t, map[string]string{"state.db": "all pods", "etcd/member/snap/db": page("some pods")})
-	one, err := s.Copy(Snapshot{})
+	s := newTestStore(t, map[string]string{"state.db": "all pods", "etcd/member/snap/db": etcdPage("some pods")})
+	snap, err := s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
-	require.Equal(t, SQLite, one.Kind)
+	require.Equal(t, SQLite, snap.Kind)
 }
 
 func TestASnapshotOfTheOtherDatastoreIsNotPutBack(t *testing.T) {
-	s := machine(t, map[string]string{"state.db": "old"})
-	one, err := s.Copy(Snapshot{})
+	s := newTestStore(t, map[string]string{"state.db": "old"})
+	snap, err := s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
-	_, err = s.EtcdFile(one)
+	_, err = s.EtcdFile(snap)
 	require.Error(t, err)
-	etcd := machine(t, map[string]string{"etcd/member/snap/db": page("x")})
-	require.ErrorContains(t, etcd.PutBack(one), "sqlite")
+	etcd := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("x")})
+	require.ErrorContains(t, etcd.RestoreSQLite(snap), "sqlite")
 }
 
 func TestWithoutADatastoreThereIsNothingToCopy(t *testing.T) {
-	_, err := machine(t, nil).Copy(Snapshot{})
-	require.ErrorIs(t, err, ErrNone)
+	_, err := newTestStore(t, nil).SaveOffline(Snapshot{})
+	require.ErrorIs(t, err, ErrNotFound)
 }
 
 func TestWhatPeopleAskedForIsKept(t *testing.T) {
-	s := machine(t, map[string]string{"state.db": "data"})
+	s := newTestStore(t, map[string]string{"state.db": "data"})
 	take := func(changed int64, keep bool) Snapshot {
 		at := time.Unix(changed, 0)
 		require.NoError(t, os.Chtimes(filepath.Join(s.Root+upstream.DatabaseDir, "state.db"), at, at))
-		one, err := s.Copy(Snapshot{Keep: keep})
+		snap, err := s.SaveOffline(Snapshot{Pinned: keep})
 		require.NoError(t, err)
-		return one
+		return snap
 	}
-	var own []Snapshot
+	var candidates []Snapshot
 	for i := range 6 {
-		own = append(own, take(int64(1e9+i), i == 0))
+		candidates = append(candidates, take(int64(1e9+i), i == 0))
 	}
 	all, err := s.List()
 	require.NoError(t, err)
-	require.Equal(t, []Snapshot{own[5], own[4], own[3], own[0]}, all)
+	require.Equal(t, []Snapshot{candidates[5], candidates[4], candidates[3], candidates[0]}, all)
 
 	old := take(1, false)
 	_, err = s.Find(old.Name)
@@ -123,39 +123,39 @@ func TestWhatPeopleAskedForIsKept(t *testing.T) {
 }
 
 func TestHalfASnapshotIsNone(t *testing.T) {
-	s := machine(t, map[string]string{"etcd/member/snap/db": page("x")})
+	s := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("x")})
 	broken := errors.New("the connection broke")
 	_, err := s.Save(t.Context(), Snapshot{}, func(w io.Writer) error {
 		_, _ = w.Write([]byte("half"))
 		return broken
 	})
 	require.ErrorIs(t, err, broken)
-	_, err = s.Save(t.Context(), Snapshot{}, func(w io.Writer) error { _, err := w.Write([]byte(page("x"))); return err })
+	_, err = s.Save(t.Context(), Snapshot{}, func(w io.Writer) error { _, err := w.Write([]byte(etcdPage("x"))); return err })
 	require.ErrorContains(t, err, "no etcd snapshot")
 	left, err := os.ReadDir(s.Root + Dir)
 	require.NoError(t, err)
 	require.Empty(t, left)
 
-	require.NoError(t, os.MkdirAll(filepath.Join(s.Root+Dir, partial+"1"), 0o700), "a power cut")
-	one, err := s.Copy(Snapshot{})
+	require.NoError(t, os.MkdirAll(filepath.Join(s.Root+Dir, partialPrefix+"1"), 0o700), "a power cut")
+	snap, err := s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
 	left, err = os.ReadDir(s.Root + Dir)
 	require.NoError(t, err)
 	require.Len(t, left, 1)
-	require.NoError(t, s.Remove(one.Name))
-	require.ErrorIs(t, s.Remove(one.Name), ErrNone)
-	require.ErrorIs(t, s.Remove("../snapshots"), ErrNone)
+	require.NoError(t, s.Remove(snap.Name))
+	require.ErrorIs(t, s.Remove(snap.Name), ErrNotFound)
+	require.ErrorIs(t, s.Remove("../snapshots"), ErrNotFound)
 }
 
 func TestADamagedFileIsNotTakenOver(t *testing.T) {
-	s := machine(t, map[string]string{"etcd/member/snap/db": page("pods")})
-	one, err := s.Copy(Snapshot{})
+	s := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")})
+	snap, err := s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
-	path, err := s.EtcdFile(one)
+	path, err := s.EtcdFile(snap)
 	require.NoError(t, err)
-	theirs, err := s.Import(path, Snapshot{Reason: "from " + path, Keep: true})
+	theirs, err := s.Import(path, Snapshot{Reason: "from " + path, Pinned: true})
 	require.NoError(t, err)
-	require.NotEqual(t, one.Name, theirs.Name)
+	require.NotEqual(t, snap.Name, theirs.Name)
 
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -163,32 +163,32 @@ func TestADamagedFileIsNotTakenOver(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, text, 0o600))
 	_, err = s.Import(path, Snapshot{})
 	require.ErrorContains(t, err, "checksum")
-	_, err = s.EtcdFile(one)
+	_, err = s.EtcdFile(snap)
 	require.ErrorContains(t, err, "checksum")
 }
 
 func TestTheNewestSnapshotThatIsSoundIsNamed(t *testing.T) {
-	s := machine(t, map[string]string{"etcd/member/snap/db": page("pods")})
+	s := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")})
 	_, _, err := s.Newest()
-	require.ErrorIs(t, err, ErrNone)
-	one, err := s.Copy(Snapshot{})
+	require.ErrorIs(t, err, ErrNotFound)
+	snap, err := s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
-	_, err = s.Save(t.Context(), Snapshot{Taken: one.Taken.Add(time.Hour), Damaged: true}, func(w io.Writer) error {
-		sum := sha256.Sum256([]byte(page("pods")))
-		_, err := io.WriteString(w, page("pods")+string(sum[:]))
+	_, err = s.Save(t.Context(), Snapshot{Taken: snap.Taken.Add(time.Hour), Corrupt: true}, func(w io.Writer) error {
+		sum := sha256.Sum256([]byte(etcdPage("pods")))
+		_, err := io.WriteString(w, etcdPage("pods")+string(sum[:]))
 		return err
 	})
 	require.NoError(t, err)
 	name, taken, err := s.Newest()
 	require.NoError(t, err)
-	require.Equal(t, one.Name, name)
-	require.Equal(t, one.Taken, taken)
+	require.Equal(t, snap.Name, name)
+	require.Equal(t, snap.Taken, taken)
 
-	own := filepath.Join(s.Root+upstream.DatabaseDir, "snapshots/etcd-snapshot-n1-1766200000")
-	require.NoError(t, os.MkdirAll(filepath.Dir(own), 0o700))
-	require.NoError(t, os.WriteFile(own, nil, 0o600))
-	require.NoError(t, os.Chtimes(own, time.Time{}, one.Taken.Add(time.Minute)))
+	candidates := filepath.Join(s.Root+upstream.DatabaseDir, "snapshots/etcd-snapshot-n1-1766200000")
+	require.NoError(t, os.MkdirAll(filepath.Dir(candidates), 0o700))
+	require.NoError(t, os.WriteFile(candidates, nil, 0o600))
+	require.NoError(t, os.Chtimes(candidates, time.Time{}, snap.Taken.Add(time.Minute)))
 	name, _, err = s.Newest()
 	require.NoError(t, err)
-	require.Equal(t, own, s.Root+name)
+	require.Equal(t, candidates, s.Root+name)
 }

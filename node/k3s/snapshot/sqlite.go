@@ -14,15 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errUnused says that nobody has the database open.
-var errUnused = errors.New("K3s does not use its database now")
+// errNotOpen says that nobody has the database open.
+var errNotOpen = errors.New("K3s does not use its database now")
 
-// heldSQLite is an SQLite database that stays as it was at one moment, while others go on writing to it.
+// lockedSQLite is an SQLite database that stays as it was at one moment, while others go on writing to it.
 //
 // SQLite writes what is new to the end of a log ("WAL"). A checkpoint moves that into the database, and once it has
 // moved all, the log is written from its beginning again. While the locks here are held neither happens, so both files
 // stay as they are up to the last commit. Nobody who writes or reads waits for the locks (sqlite.org/walformat.html).
-type heldSQLite struct{ database, log, index *os.File }
+type lockedSQLite struct{ database, log, index *os.File }
 
 // Where SQLite locks the log's index, in bytes.
 const (
@@ -39,17 +39,17 @@ const (
 )
 
 const (
-	sqliteRetry = 10 * time.Millisecond
-	// sqlitePatience is more than a checkpoint takes on a slow disk.
-	sqlitePatience = 30 * time.Second
+	sqliteRetryInterval = 10 * time.Millisecond
+	// sqliteLockTimeout is more than a checkpoint takes on a slow disk.
+	sqliteLockTimeout = 30 * time.Second
 )
 
-// holdSQLite hands the files of the database in a folder to keep, as they are at one moment. The error wraps errUnused if
+// withLockedSQLite hands the files of the database in a folder to keep, as they are at one moment. The error wraps errNotOpen if
 // nobody has it open.
-func holdSQLite(ctx context.Context, dir string, keep func(name string, content io.Reader) error) (err error) {
-	var h heldSQLite
+func withLockedSQLite(ctx context.Context, dir string, visit func(name string, content io.Reader) error) (err error) {
+	var db lockedSQLite
 	defer func() {
-		for _, file := range []*os.File{h.index, h.log, h.database} {
+		for _, file := range []*os.File{db.index, db.log, db.database} {
 			if file != nil {
 				err = errors.Join(err, file.Close())
 			}
@@ -58,56 +58,56 @@ func holdSQLite(ctx context.Context, dir string, keep func(name string, content 
 			err = fmt.Errorf("copy K3s's database: %w", err)
 		}
 	}()
-	for name, file := range map[string]**os.File{"state.db": &h.database, "state.db-wal": &h.log, "state.db-shm": &h.index} {
+	for name, file := range map[string]**os.File{"state.db": &db.database, "state.db-wal": &db.log, "state.db-shm": &db.index} {
 		// A lock for writing takes a file that is open for that.
 		if *file, err = os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0); errors.Is(err, fs.ErrNotExist) {
-			return errUnused
+			return errNotOpen
 		}
 		if err != nil {
 			return err
 		}
 	}
-	logged, err := h.hold(ctx)
+	walSize, err := db.acquire(ctx)
 	if err == nil {
-		err = keep("state.db", h.database)
+		err = visit("state.db", db.database)
 	}
-	if err == nil && logged > 0 {
-		err = keep("state.db-wal", io.LimitReader(h.log, logged))
+	if err == nil && walSize > 0 {
+		err = visit("state.db-wal", io.LimitReader(db.log, walSize))
 	}
 	return err
 }
 
-// hold takes the locks, and returns how many bytes of the log count.
-func (h heldSQLite) hold(ctx context.Context) (logged int64, err error) {
+// acquire takes the locks, and returns how many bytes of the log count.
+func (db lockedSQLite) acquire(ctx context.Context) (walSize int64, err error) {
 	open := unix.Flock_t{Type: unix.F_WRLCK, Start: lockOpen, Len: 1}
-	if err := unix.FcntlFlock(h.index.Fd(), unix.F_OFD_GETLK, &open); err != nil {
+	if err := unix.FcntlFlock(db.index.Fd(), unix.F_OFD_GETLK, &open); err != nil {
 		return 0, err
 	}
 	if open.Type == unix.F_UNLCK {
-		return 0, errUnused // the index is what a power cut left
+		return 0, errNotOpen // the index is what a power cut left
 	}
-	ctx, cancel := context.WithTimeout(ctx, sqlitePatience)
+	ctx, cancel := context.WithTimeout(ctx, sqliteLockTimeout)
 	defer cancel()
-	for _, one := range []struct {
+	for _, l := range []struct {
 		file *os.File
 		lock unix.Flock_t
 	}{
-		{h.database, unix.Flock_t{Type: unix.F_RDLCK, Start: lockShared, Len: lockSharedSize}},
-		{h.index, unix.Flock_t{Type: unix.F_RDLCK, Start: lockOpen, Len: 1}},
-		{h.index, unix.Flock_t{Type: unix.F_WRLCK, Start: lockCheckpoint, Len: 1}},
-		{h.index, unix.Flock_t{Type: unix.F_RDLCK, Start: lockLastReader, Len: 1}},
+		{db.database, unix.Flock_t{Type: unix.F_RDLCK, Start: lockShared, Len: lockSharedSize}},
+		{db.index, unix.Flock_t{Type: unix.F_RDLCK, Start: lockOpen, Len: 1}},
+		{db.index, unix.Flock_t{Type: unix.F_WRLCK, Start: lockCheckpoint, Len: 1}},
+		{db.index, unix.Flock_t{Type: unix.F_RDLCK, Start: lockLastReader, Len: 1}},
 	} {
-		if err := lock(ctx, one.file, one.lock); err != nil {
+		if err := lock(ctx, l.file, l.lock); err != nil {
 			return 0, err
 		}
 	}
-	return h.logged(ctx)
+	return db.committedWALSize(ctx)
 }
 
 // lock waits until it has the lock. It belongs to the open file: closing another one of the same path leaves it.
-func lock(ctx context.Context, file *os.File, one unix.Flock_t) error {
-	return patiently(ctx, func() (done bool, err error) {
-		err = unix.FcntlFlock(file.Fd(), unix.F_OFD_SETLK, &one)
+func lock(ctx context.Context, file *os.File, l unix.Flock_t) error {
+	return poll(ctx, func() (done bool, err error) {
+		err = unix.FcntlFlock(file.Fd(), unix.F_OFD_SETLK, &l)
 		if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EACCES) {
 			return false, nil
 		}
@@ -115,8 +115,8 @@ func lock(ctx context.Context, file *os.File, one unix.Flock_t) error {
 	})
 }
 
-func patiently(ctx context.Context, try func() (done bool, err error)) error {
-	tick := time.NewTicker(sqliteRetry)
+func poll(ctx context.Context, try func() (done bool, err error)) error {
+	tick := time.NewTicker(sqliteRetryInterval)
 	defer tick.Stop()
 	for {
 		if done, err := try(); done || err != nil {
@@ -130,12 +130,12 @@ func patiently(ctx context.Context, try func() (done bool, err error)) error {
 	}
 }
 
-// logged asks the index which frame of the log is the last one of a commit.
-func (h heldSQLite) logged(ctx context.Context) (size int64, err error) {
+// committedWALSize asks the index which frame of the log is the last one of a commit.
+func (db lockedSQLite) committedWALSize(ctx context.Context) (size int64, err error) {
 	const half = 48 // bytes. The index begins with two of these, which are equal unless one is being written
 	var head [2 * half]byte
-	if err := patiently(ctx, func() (bool, error) {
-		_, err := h.index.ReadAt(head[:], 0)
+	if err := poll(ctx, func() (bool, error) {
+		_, err := db.index.ReadAt(head[:], 0)
 		return [half]byte(head[:half]) == [half]byte(head[half:]), err
 	}); err != nil {
 		return 0, err

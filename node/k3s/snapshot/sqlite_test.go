@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// sqlite runs SQLite's own program on a database, and returns what it answers.
-func sqlite(t *testing.T, database, commands string) string {
+// runSQLite runs SQLite's own program on a database, and returns what it answers.
+func runSQLite(t *testing.T, database, commands string) string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "sqlite3", database, commands).CombinedOutput()
 	require.NoError(t, err, string(out))
@@ -26,7 +26,7 @@ func sqlite(t *testing.T, database, commands string) string {
 // K3s goes on writing while its database is copied, and SQLite would begin its log again with each write. The copy is
 // what was there when it began, whole, and no write waits for it.
 func TestADatabaseIsCopiedWhileItIsWrittenTo(t *testing.T) {
-	s := machine(t, map[string]string{"state.db": ""})
+	s := newTestStore(t, map[string]string{"state.db": ""})
 	dir := s.Root + upstream.DatabaseDir
 	writer := exec.CommandContext(t.Context(), "sqlite3", "-bail", filepath.Join(dir, "state.db"))
 	in, err := writer.StdinPipe()
@@ -57,25 +57,25 @@ func TestADatabaseIsCopiedWhileItIsWrittenTo(t *testing.T) {
 	for _, before := range []int{30, 1, 0, 7} {
 		write(before)
 		want, copied := written, t.TempDir()
-		require.NoError(t, holdSQLite(t.Context(), dir, func(name string, content io.Reader) error {
+		require.NoError(t, withLockedSQLite(t.Context(), dir, func(name string, content io.Reader) error {
 			write(5)
 			text, err := io.ReadAll(content)
 			require.NoError(t, err)
 			return os.WriteFile(filepath.Join(copied, name), text, 0o600)
 		}))
 		require.Equal(t, fmt.Sprintf("ok\n%d", want),
-			sqlite(t, filepath.Join(copied, "state.db"), "PRAGMA integrity_check; SELECT max(id) FROM kine"))
+			runSQLite(t, filepath.Join(copied, "state.db"), "PRAGMA integrity_check; SELECT max(id) FROM kine"))
 	}
-	one, err := s.Save(t.Context(), Snapshot{}, nil)
+	snap, err := s.Save(t.Context(), Snapshot{}, nil)
 	require.NoError(t, err)
-	require.Equal(t, SQLite, one.Kind)
-	require.Equal(t, fmt.Sprint(written), sqlite(t, filepath.Join(s.folder(one.Name), "state.db"), "SELECT max(id) FROM kine"))
+	require.Equal(t, SQLite, snap.Kind)
+	require.Equal(t, fmt.Sprint(written), runSQLite(t, filepath.Join(s.dir(snap.Name), "state.db"), "SELECT max(id) FROM kine"))
 	require.NoError(t, in.Close())
 	require.NoError(t, writer.Wait())
 
 	// The last one that had it open has deleted the log.
 	_, err = s.Save(t.Context(), Snapshot{}, nil)
-	require.ErrorIs(t, err, errUnused)
-	_, err = s.Copy(Snapshot{})
+	require.ErrorIs(t, err, errNotOpen)
+	_, err = s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
 }

@@ -24,13 +24,13 @@ import (
 // fakeEtcd is the one of this machine, as far as the third member hears it.
 type fakeEtcd struct {
 	*httptest.Server
-	says chan raftpb.Message
+	outgoing chan raftpb.Message
 }
 
 func newFakeEtcd(t *testing.T, root string) *fakeEtcd {
-	e := &fakeEtcd{says: make(chan raftpb.Message)}
+	e := &fakeEtcd{outgoing: make(chan raftpb.Message)}
 	e.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/raft/stream/message/"+thirdHex || r.Header.Get("X-Raft-To") != "1" || r.Header.Get("X-Etcd-Cluster-Id") != "abc" {
+		if r.URL.Path != "/raft/stream/message/"+tiebreakerHexID || r.Header.Get("X-Raft-To") != "1" || r.Header.Get("X-Etcd-Cluster-Id") != "abc" {
 			http.NotFound(w, r)
 			return
 		}
@@ -39,12 +39,12 @@ func newFakeEtcd(t *testing.T, root string) *fakeEtcd {
 			select {
 			case <-r.Context().Done():
 				return
-			case m := <-e.says:
+			case m := <-e.outgoing:
 				_, _ = w.Write(frameOf(t, m))
 			}
 		}
 	}))
-	e.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return certificates(root) }}
+	e.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return peerTLSConfig(root) }}
 	e.StartTLS()
 	t.Cleanup(e.Close)
 	return e
@@ -58,16 +58,16 @@ func listen(t *testing.T) net.Listener {
 
 // writeCertificates makes an authority and a member's certificate, as K3s does.
 func writeCertificates(t *testing.T, root string) {
-	folder := root + upstream.EtcdTLS
-	require.NoError(t, os.MkdirAll(folder, 0o700))
+	dir := root + upstream.EtcdTLS
+	require.NoError(t, os.MkdirAll(dir, 0o700))
 	authority := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
 	}
-	signer := newKey(t, authority, authority, nil, folder+"peer-ca")
+	signer := newKey(t, authority, authority, nil, dir+"peer-ca")
 	newKey(t, &x509.Certificate{
 		SerialNumber: big.NewInt(2), NotAfter: authority.NotAfter, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}, authority, signer, folder+"peer-server-client")
+	}, authority, signer, dir+"peer-server-client")
 }
 
 func newKey(t *testing.T, template, parent *x509.Certificate, signer *ecdsa.PrivateKey, path string) *ecdsa.PrivateKey {

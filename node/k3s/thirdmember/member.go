@@ -38,15 +38,15 @@ const Name = "witness"
 const Address = "127.0.0.1:2383"
 
 const (
-	// lookPause is between two looks whether the witness has to be asked.
-	lookPause = 200 * time.Millisecond
-	// nearPause is between two looks whether the other machine has nearly everything again.
-	nearPause = time.Second
-	// joinPause is for how long this machine stays alone at least. To find out whether the other one has everything, writes
+	// tickInterval is between two looks whether the witness has to be asked.
+	tickInterval = 200 * time.Millisecond
+	// catchUpCheckInterval is between two looks whether the other machine has nearly everything again.
+	catchUpCheckInterval = time.Second
+	// minSoloDuration is for how long this machine stays alone at least. To find out whether the other one has everything, writes
 	// wait for it, and a machine that comes and goes should not make them wait all the time.
-	joinPause = 5 * time.Second
-	// answerTime is for an answer of the witness, or of the other machine's etcd.
-	answerTime = 2 * time.Second
+	minSoloDuration = 5 * time.Second
+	// requestTimeout is for an answer of the witness, or of the other machine's etcd.
+	requestTimeout = 2 * time.Second
 
 	// maxConnections is far more than the etcd of this machine has.
 	maxConnections = 32
@@ -60,29 +60,29 @@ type Member struct {
 	Address string
 	// Root is before the paths of K3s's files.
 	Root string
-	// Ballot has what the member has promised.
-	Ballot interface {
+	// Witness has what the member has promised.
+	Witness interface {
 		Do(ctx context.Context, q witness.Request) (witness.Response, error)
 	}
 	// Etcd is the one on this machine.
 	Etcd interface {
-		// InStep tells whether the other members have nearly everything that this machine's has.
-		InStep(ctx context.Context) (bool, error)
+		// MembersInSync tells whether the other members have nearly everything that this machine's has.
+		MembersInSync(ctx context.Context) (bool, error)
 	}
 	Log *slog.Logger
 
-	ctx   context.Context
-	tasks sync.WaitGroup
-	local string // the peer URL of this machine's etcd; a test has another one
+	ctx          context.Context
+	tasks        sync.WaitGroup
+	localPeerURL string // the peer URL of this machine's etcd; a test has another one
 
-	mu      sync.Mutex
-	etcd    *session       // with this machine's etcd; nil without one
-	speaker *witness.Proxy // of that session
-	voter   uint64         // for whom it speaks
-	named   uint64         // the term in which the member's name was proposed
-	near    bool           // the other machine has nearly everything
-	looked  time.Time
-	alone   time.Time // since when this machine writes without the other one; zero: it does not
+	mu               sync.Mutex
+	session          *session       // with this machine's etcd; nil without one
+	proxy            *witness.Proxy // of that session
+	voter            uint64         // for whom it speaks
+	namedTerm        uint64         // the term in which the member's name was proposed
+	peerCaughtUp     bool           // the other machine has nearly everything
+	lastCatchUpCheck time.Time
+	soloSince        time.Time // since when this machine writes without the other one; zero: it does not
 }
 
 // Run speaks until ctx ends. It needs no etcd to begin with, and outlives it.
@@ -98,10 +98,10 @@ func (m *Member) serve(ctx context.Context, listener net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	m.ctx = ctx
-	server := m.server()
-	m.tasks.Go(func() { m.look(ctx) })
+	server := m.newServer()
+	m.tasks.Go(func() { m.tickLoop(ctx) })
 	defer m.tasks.Wait()
-	defer m.end()
+	defer m.shutdown()
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
 	err := server.ServeTLS(listener, "", "")
@@ -111,16 +111,16 @@ func (m *Member) serve(ctx context.Context, listener net.Listener) error {
 	return fmt.Errorf("speak for the third member of etcd: %w", err)
 }
 
-// end has nothing begin any more.
-func (m *Member) end() {
+// shutdown has nothing begin any more.
+func (m *Member) shutdown() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.speaker, m.etcd = nil, nil
+	m.proxy, m.session = nil, nil
 }
 
-// look does what takes time, and what nobody asks for.
-func (m *Member) look(ctx context.Context) {
-	tick := time.NewTicker(lookPause)
+// tickLoop does what takes time, and what nobody asks for.
+func (m *Member) tickLoop(ctx context.Context) {
+	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -129,47 +129,47 @@ func (m *Member) look(ctx context.Context) {
 		case <-tick.C:
 		}
 		m.mu.Lock()
-		speaker, now := m.speaker, time.Now()
-		if speaker != nil {
-			if q, wants := speaker.Next(now); wants {
-				m.ask(q)
+		proxy, now := m.proxy, time.Now()
+		if proxy != nil {
+			if q, wants := proxy.Next(now); wants {
+				m.queryWitness(q)
 			}
 		}
-		due := speaker != nil && speaker.IsSolo() && now.Sub(m.looked) >= nearPause && now.Sub(m.alone) >= joinPause
+		due := proxy != nil && proxy.IsSolo() && now.Sub(m.lastCatchUpCheck) >= catchUpCheckInterval && now.Sub(m.soloSince) >= minSoloDuration
 		m.mu.Unlock()
 		if due {
-			m.lookForTheOther(ctx)
+			m.checkPeerCaughtUp(ctx)
 		}
 	}
 }
 
-func (m *Member) lookForTheOther(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+func (m *Member) checkPeerCaughtUp(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	near, err := m.Etcd.InStep(ctx)
+	caughtUp, err := m.Etcd.MembersInSync(ctx)
 	if err != nil {
 		m.Log.Debug("look whether the other machine is back", "error", err)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.near, m.looked = near, time.Now()
+	m.peerCaughtUp, m.lastCatchUpCheck = caughtUp, time.Now()
 }
 
-// hear takes what the local etcd says to the third member. The caller does not hold the lock.
-func (m *Member) hear(msg raftpb.Message) {
+// step takes what the local etcd says to the third member. The caller does not hold the lock.
+func (m *Member) step(msg raftpb.Message) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.speaker == nil || msg.To != m.ID || msg.From != m.voter {
+	if m.proxy == nil || msg.To != m.ID || msg.From != m.voter {
 		return
 	}
 	switch msg.Type {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		m.ask(m.speaker.Campaign(msg.Term, msg.Type == raftpb.MsgPreVote))
+		m.queryWitness(m.proxy.Campaign(msg.Term, msg.Type == raftpb.MsgPreVote))
 		return
 	case raftpb.MsgTimeoutNow:
-		etcd := m.etcd
+		etcd := m.session
 		m.tasks.Go(func() {
-			if err := m.passOn(m.ctx, etcd); err != nil {
+			if err := m.forwardLeadership(m.ctx, etcd); err != nil {
 				m.Log.Warn("etcd wants the third member to lead, and the other machine did not take over", "error", err)
 			}
 		})
@@ -179,91 +179,91 @@ func (m *Member) hear(msg raftpb.Message) {
 		return
 	}
 	now := time.Now()
-	if !m.speaker.ObserveLeader(now, msg.Term, msg.Commit) {
+	if !m.proxy.ObserveLeader(now, msg.Term, msg.Commit) {
 		return
 	}
 	// Until this commits the member has no name and no client URL, like every K3s server that is joining. K3s reads the
 	// client URL only if the name equals the name annotation of a Node with the etcd role (manageLearners in
 	// pkg/etcd/etcd.go). That annotation is never empty: K3s sets and removes it in the same update as the role
 	// (handleSelf in pkg/etcd/metadata_controller.go).
-	if m.named != msg.Term {
-		m.named = msg.Term
-		m.say(nameProposal(m.ID, Name))
+	if m.namedTerm != msg.Term {
+		m.namedTerm = msg.Term
+		m.send(nameProposal(m.ID, Name))
 	}
 	switch {
 	case msg.Type != raftpb.MsgHeartbeat:
-		m.speaker.ObserveEntries(now, lastIndex(msg))
+		m.proxy.ObserveEntries(now, lastIndex(msg))
 		m.acknowledge()
-	case m.speaker.HasLease(now):
-		m.answer(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term, Context: msg.Context})
-	case m.etcd != nil && m.etcd.fresh:
+	case m.proxy.HasLease(now):
+		m.respond(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term, Context: msg.Context})
+	case m.session != nil && m.session.fresh:
 		// The last answer of the session before may be lost, and etcd sends no more entries until it has one. Without the
 		// context this answer lets no read pass.
-		m.answer(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term})
+		m.respond(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term})
 	}
 }
 
 func (m *Member) acknowledge() {
-	if !m.speaker.IsLeader() {
+	if !m.proxy.IsLeader() {
 		return
 	}
-	m.answer(raftpb.Message{Type: raftpb.MsgAppResp, Term: m.speaker.Term(), Index: m.speaker.AckIndex()})
+	m.respond(raftpb.Message{Type: raftpb.MsgAppResp, Term: m.proxy.Term(), Index: m.proxy.AckIndex()})
 }
 
-func (m *Member) answer(msg raftpb.Message) {
-	m.say(msg)
-	if m.etcd != nil {
-		m.etcd.fresh = false
+func (m *Member) respond(msg raftpb.Message) {
+	m.send(msg)
+	if m.session != nil {
+		m.session.fresh = false
 	}
 }
 
-func (m *Member) say(msg raftpb.Message) {
-	if m.etcd == nil {
+func (m *Member) send(msg raftpb.Message) {
+	if m.session == nil {
 		return
 	}
 	msg.From, msg.To = cmp.Or(msg.From, m.ID), m.voter
 	select {
-	case m.etcd.out <- encode(msg):
+	case m.session.out <- encode(msg):
 	default: // etcd says everything again that it has no answer to
 	}
 }
 
-// ask puts a question to the witness, and passes the answer on.
-func (m *Member) ask(q witness.PendingRequest) {
-	speaker := m.speaker
+// queryWitness puts a question to the witness, and passes the answer on.
+func (m *Member) queryWitness(q witness.PendingRequest) {
+	proxy := m.proxy
 	m.tasks.Go(func() {
-		ctx, cancel := context.WithTimeout(m.ctx, answerTime)
+		ctx, cancel := context.WithTimeout(m.ctx, requestTimeout)
 		defer cancel()
-		answer, err := m.Ballot.Do(ctx, q.Request)
+		resp, err := m.Witness.Do(ctx, q.Request)
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.speaker != speaker {
+		if m.proxy != proxy {
 			return
 		}
 		if err != nil {
 			m.Log.Debug("ask the witness", "question", string(q.Op), "error", err)
 			return
 		}
-		next, more := speaker.HandleResponse(time.Now(), q, answer)
-		m.note(speaker.IsSolo())
+		next, more := proxy.HandleResponse(time.Now(), q, resp)
+		m.setSolo(proxy.IsSolo())
 		switch q.Op {
 		case witness.OpPreVote, witness.OpVote:
-			m.answerVote(q, answer)
+			m.respondToVote(q, resp)
 		case witness.OpEnterSolo, witness.OpExitSolo:
-			m.near = false
+			m.peerCaughtUp = false
 			m.acknowledge()
 		case witness.OpLead: // one that has just begun may hear that this machine is alone
 			m.acknowledge()
 		}
 		if more {
-			m.ask(next)
+			m.queryWitness(next)
 		}
 	})
 }
 
-// answerVote gives the vote, or says no. A candidate that is told of a newer term stands for the one after it. Without
+// respondToVote gives the vote, or says no. A candidate that is told of a newer term stands for the one after it. Without
 // that it would ask for the same one for ever.
-func (m *Member) answerVote(q witness.PendingRequest, a witness.Response) {
+func (m *Member) respondToVote(q witness.PendingRequest, a witness.Response) {
 	msg := raftpb.Message{Type: raftpb.MsgVoteResp, Term: q.Term}
 	if q.Op == witness.OpPreVote {
 		msg.Type = raftpb.MsgPreVoteResp
@@ -271,17 +271,17 @@ func (m *Member) answerVote(q witness.PendingRequest, a witness.Response) {
 	if !a.Granted {
 		msg.Term, msg.Reject = a.Term, true
 	}
-	m.say(msg)
+	m.send(msg)
 }
 
-// note keeps since when this machine is alone.
-func (m *Member) note(alone bool) {
+// setSolo keeps since when this machine is alone.
+func (m *Member) setSolo(solo bool) {
 	switch {
-	case alone && m.alone.IsZero():
-		m.alone = time.Now()
+	case solo && m.soloSince.IsZero():
+		m.soloSince = time.Now()
 		m.Log.Warn("the other machine is away, this one writes alone")
-	case !alone && !m.alone.IsZero():
-		m.alone = time.Time{}
+	case !solo && !m.soloSince.IsZero():
+		m.soloSince = time.Time{}
 		m.Log.Info("both machines have everything")
 	}
 }

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-var versionText = regexp.MustCompile(`\sversion (v\d+\.\d+\.\d+\S*)`)
+var versionPattern = regexp.MustCompile(`\sversion (v\d+\.\d+\.\d+\S*)`)
 
 // ParseVersion returns the version in the output of `k3s --version`, or "" if there is none. The first word is the name
 // of the binary's file: "k3s-arm64 version v1.36.3+k3s1 (abcdef12)".
 //
 // Source: pkg/cli/cmds/root.go (NewApp), pkg/cli/cmds/agent.go (appName). Read for: 2020 to about v1.34.
 func ParseVersion(output string) string {
-	if match := versionText.FindStringSubmatch(output); match != nil {
+	if match := versionPattern.FindStringSubmatch(output); match != nil {
 		return match[1]
 	}
 	return ""

@@ -14,9 +14,9 @@ const (
 	AdminKubeconfig = "/etc/rancher/k3s/k3s.yaml"
 	// DataDir is the default of --data-dir.
 	DataDir = "/var/lib/rancher/k3s"
-	// ProgramsDir has one directory of unpacked programs per K3s binary, named by a SHA-256, and the symlinks "current"
+	// BinariesDir has one directory of unpacked programs per K3s binary, named by a SHA-256, and the symlinks "current"
 	// and "previous". K3s unpacks a missing directory again (extract).
-	ProgramsDir = DataDir + "/data"
+	BinariesDir = DataDir + "/data"
 	// StorageDir holds the volumes of the local-path provisioner (docs.k3s.io/add-ons/storage).
 	StorageDir = DataDir + "/storage"
 	// RunDir holds containerd's runtime state.

@@ -20,9 +20,9 @@ type Cluster interface {
 	merge.Cluster
 	// SaveEtcd writes a snapshot of this server's etcd while that serves.
 	SaveEtcd(context.Context, io.Writer) error
-	// Certify signs that the holder of a key is the operator with that ID, and returns what API servers prove themselves
+	// IssueCertificate signs that the holder of a key is the operator with that ID, and returns what API servers prove themselves
 	// by, too.
-	Certify(id string, key any) (certificate, authority []byte, expires time.Time, err error)
+	IssueCertificate(id string, key any) (certificate, authority []byte, expires time.Time, err error)
 }
 
 // IssueCertificate has Kubernetes know whoever asks. What that person may there follows the role: see coordinator.Rights.
@@ -38,7 +38,7 @@ func (c *Commands) IssueCertificate(ctx context.Context, req api.CertificateRequ
 	if id == "" {
 		return result, api.UsageError(errors.New("only operators get a certificate: root on a master has `muster kubeconfig`"))
 	}
-	certificate, authority, expires, err := c.Cluster.Certify(string(id), key)
+	certificate, authority, expires, err := c.Cluster.IssueCertificate(string(id), key)
 	return api.Certificate{Certificate: string(certificate), CA: string(authority), Expires: expires}, err
 }
 

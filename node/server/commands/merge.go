@@ -39,7 +39,7 @@ func (c *Commands) Merge(ctx context.Context, req api.MergeRequest) (api.MergePl
 		p.Lost = append(p.Lost, action)
 	}
 	if merge.HasCluster(state) {
-		result, err := c.Cluster.Made(ctx)
+		result, err := c.Cluster.UserResources(ctx)
 		if err != nil {
 			result = []string{"what people made in its cluster, which does not answer: " + sanitize.Line(err.Error())}
 		}

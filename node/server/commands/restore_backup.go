@@ -80,7 +80,7 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 		return resp, nil
 	}
 	opened, err := snapshotStore.Unseal(backup.snapshot.Name, req.Key)
-	if errors.Is(err, snapshot.ErrKey) {
+	if errors.Is(err, snapshot.ErrWrongKey) {
 		err = fmt.Errorf("%w: %w", api.ErrRefused, err)
 	}
 	if err != nil {

@@ -25,7 +25,7 @@ var snapshotStore snapshot.Store
 // Distro is the K3s of this machine.
 type Distro interface {
 	State() k3s.State
-	Copy(ctx context.Context, snap snapshot.Snapshot) (snapshot.Snapshot, error)
+	TakeSnapshot(ctx context.Context, snap snapshot.Snapshot) (snapshot.Snapshot, error)
 }
 
 // Snapshots returns those on this machine.
@@ -40,7 +40,7 @@ func (c *Commands) Snapshots(context.Context, api.Empty) ([]api.Snapshot, error)
 
 func (c *Commands) toAPISnapshot(snap snapshot.Snapshot) api.Snapshot {
 	return api.Snapshot{
-		Name: snap.Name, CreatedAt: snap.Taken, K3s: snap.K3s, Reason: snap.Reason, Keep: snap.Keep, Sealed: snap.Sealed,
+		Name: snap.Name, CreatedAt: snap.Taken, K3s: snap.K3s, Reason: snap.Reason, Keep: snap.Pinned, Sealed: snap.Sealed,
 		Datastore: string(snap.Kind), Size: snap.Size, Path: filepath.Join(snapshot.Dir, snap.Name),
 	}
 }
@@ -54,7 +54,7 @@ func (c *Commands) RemoveSnapshot(_ context.Context, name string) (api.Empty, er
 }
 
 func wrapSnapshotNotFound(err error) error {
-	if errors.Is(err, snapshot.ErrNone) {
+	if errors.Is(err, snapshot.ErrNotFound) {
 		return api.UsageError(fmt.Errorf("%w; `muster cluster snapshot list` shows those of this machine", err))
 	}
 	return err
@@ -73,12 +73,12 @@ func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot,
 		return api.Snapshot{}, err
 	}
 	now := c.Distro.State()
-	req := snapshot.Snapshot{Cluster: now.CAHash, K3s: now.Version, Reason: reasonManual, Keep: true}
+	req := snapshot.Snapshot{Cluster: now.CAHash, K3s: now.Version, Reason: reasonManual, Pinned: true}
 	snap, err := snapshotStore.Save(ctx, req, func(w io.Writer) error { return c.Cluster.SaveEtcd(ctx, w) })
 	// A K3s that does not run gives nothing, nor does an etcd that has lost its majority. Then nothing is lost when K3s
 	// stops; its controller starts it again.
 	if err != nil && !now.Serving && !c.Distro.State().Serving && !errors.Is(err, syscall.ENOSPC) {
-		snap, err = c.Distro.Copy(ctx, req)
+		snap, err = c.Distro.TakeSnapshot(ctx, req)
 	}
 	if err != nil {
 		return api.Snapshot{}, err
@@ -96,7 +96,7 @@ const reasonManual = "asked here"
 func checkManualSnapshotLimit(all []snapshot.Snapshot) error {
 	req := 0
 	for _, snap := range all {
-		if snap.Keep && snap.Reason == reasonManual {
+		if snap.Pinned && snap.Reason == reasonManual {
 			req++
 		}
 	}
@@ -153,7 +153,7 @@ func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) 
 	if err := c.checkRestore(s, snap); err != nil {
 		return api.Restore{}, fmt.Errorf("%w: restore %s: %w", api.ErrRefused, req.Snapshot, err)
 	}
-	if err := snapshotStore.Room(); err != nil { // all masters would stop before this one says so
+	if err := snapshotStore.CheckSpace(); err != nil { // all masters would stop before this one says so
 		return api.Restore{}, fmt.Errorf("restore %s: keep what is there now: %w", req.Snapshot, err)
 	}
 	if !req.Confirm {
@@ -190,7 +190,7 @@ func (c *Commands) findSnapshot(req api.RestoreRequest) (snapshot.Snapshot, erro
 		return snapshot.Snapshot{}, api.UsageError(err)
 	}
 	return snapshot.Snapshot{
-		Name: path, Taken: info.ModTime(), Reason: "taken over from " + path, Kind: snapshot.Etcd, Keep: true,
+		Name: path, Taken: info.ModTime(), Reason: "taken over from " + path, Kind: snapshot.Etcd, Pinned: true,
 	}, snapshot.Verify(path)
 }
 
@@ -200,7 +200,7 @@ func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error 
 	switch r := s.State.Replacement; {
 	case err == nil && kind != snap.Kind:
 		return fmt.Errorf("it is of %s, and this cluster keeps its data in %s", snap.Kind, kind)
-	case snap.Damaged:
+	case snap.Corrupt:
 		return errors.New("K3s cannot start with it: the datastore was damaged when it was taken")
 	case snap.Cluster != "" && snap.Cluster != s.State.CAHash():
 		return errors.New("it is of another cluster, whose keys are gone")
@@ -209,7 +209,7 @@ func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error 
 			s.State.Restore.Snapshot, c.name(s.State.Restore.Node))
 	case r != nil && r.Old == s.Self:
 		return errors.New("this master leaves its place: do it on another one")
-	case release.Older(now, snap.K3s):
+	case release.IsOlder(now, snap.K3s):
 		return fmt.Errorf("K3s %s wrote it, and this machine runs %s, which may not read it", snap.K3s, now)
 	}
 	return nil

@@ -43,7 +43,7 @@ func TestARestoreIsRefusedWhereItWouldNotWork(t *testing.T) {
 	newer.K3s = "v1.37.0+k3s1"
 	require.ErrorContains(t, c.checkRestore(now, newer), "may not read it")
 	damaged := snap
-	damaged.Damaged = true
+	damaged.Corrupt = true
 	require.ErrorContains(t, c.checkRestore(now, damaged), "cannot start with it")
 	now.State.Restore = &roles.Restore{N: 1, Node: sitetest.B, Snapshot: "other", Step: roles.RestoreStarted}
 	require.ErrorContains(t, c.checkRestore(now, snap), "kiosk-2 already")
@@ -56,8 +56,8 @@ func TestARestoreIsRefusedWhereItWouldNotWork(t *testing.T) {
 }
 
 func TestNobodyFillsTheDiskOfAMasterWithSnapshots(t *testing.T) {
-	req := snapshot.Snapshot{Reason: reasonManual, Keep: true}
-	all := append(slices.Repeat([]snapshot.Snapshot{req}, maxManualSnapshots-1), snapshot.Snapshot{Reason: "before a restore", Keep: true})
+	req := snapshot.Snapshot{Reason: reasonManual, Pinned: true}
+	all := append(slices.Repeat([]snapshot.Snapshot{req}, maxManualSnapshots-1), snapshot.Snapshot{Reason: "before a restore", Pinned: true})
 	require.NoError(t, checkManualSnapshotLimit(all))
 	require.ErrorIs(t, checkManualSnapshotLimit(append(all, req)), api.ErrRefused)
 }

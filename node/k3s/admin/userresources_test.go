@@ -13,21 +13,21 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// writtenObjects is an API server with objects by path of their list, each written by somebody.
-type writtenObjects struct {
+// fakeResourceAPI is an API server with objects by path of their list, each written by somebody.
+type fakeResourceAPI struct {
 	t       *testing.T
 	objects map[string][]map[string]any
 	made    map[string]bool
 }
 
-func written(namespace, name, manager string) map[string]any {
+func newObject(namespace, name, manager string) map[string]any {
 	return map[string]any{"metadata": map[string]any{
 		"namespace": namespace, "name": name, "managedFields": []any{map[string]string{"manager": manager}},
 	}}
 }
 
-func (f *writtenObjects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	answer := func(v any) { require.NoError(f.t, json.NewEncoder(w).Encode(v)) }
+func (f *fakeResourceAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	resp := func(v any) { require.NoError(f.t, json.NewEncoder(w).Encode(v)) }
 	kind := func(name, kind string, verbs ...string) map[string]any {
 		return map[string]any{"name": name, "kind": kind, "verbs": verbs}
 	}
@@ -36,14 +36,14 @@ func (f *writtenObjects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		group := func(version string) any {
 			return map[string]any{"preferredVersion": map[string]string{"groupVersion": version}}
 		}
-		answer(map[string]any{"groups": []any{group("apps/v1"), group("metrics.k8s.io/v1beta1")}})
+		resp(map[string]any{"groups": []any{group("apps/v1"), group("metrics.k8s.io/v1beta1")}})
 	case path == "/api/v1":
-		answer(map[string]any{"resources": []any{
+		resp(map[string]any{"resources": []any{
 			kind("pods", "Pod", "list", "create"), kind("pods/log", "Pod", "get"),
 			kind("events", "Event", "list", "create"), kind("persistentvolumes", "PersistentVolume", "list", "create"),
 		}})
 	case path == "/apis/apps/v1":
-		answer(map[string]any{"resources": []any{kind("deployments", "Deployment", "list", "create")}})
+		resp(map[string]any{"resources": []any{kind("deployments", "Deployment", "list", "create")}})
 	case strings.HasPrefix(path, "/apis/metrics.k8s.io"):
 		http.Error(w, "nobody answers for it", http.StatusServiceUnavailable)
 	case strings.HasPrefix(path, "/apis/admissionregistration.k8s.io/v1/") && r.Method == http.MethodPost:
@@ -53,66 +53,66 @@ func (f *writtenObjects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		f.made[path] = true
 	case strings.HasPrefix(path, "/apis/admissionregistration.k8s.io/v1/") && r.Method == http.MethodDelete:
-		if list := strings.TrimSuffix(path, "/"+closedPolicy); f.made[list] {
+		if list := strings.TrimSuffix(path, "/"+freezePolicy); f.made[list] {
 			delete(f.made, list)
 			return
 		}
 		http.NotFound(w, r)
 	case path == upstream.HelmChartsPath:
-		answer(map[string]any{"items": f.objects[path]})
+		resp(map[string]any{"items": f.objects[path]})
 	default:
 		require.Contains(f.t, r.Header.Get("Accept"), "PartialObjectMetadataList", "%s: no secret is read", path)
 		all := f.objects[path]
 		if r.URL.Query().Get("continue") == "" && len(all) > 1 {
-			answer(map[string]any{"metadata": map[string]string{"continue": "1"}, "items": all[:1]})
+			resp(map[string]any{"metadata": map[string]string{"continue": "1"}, "items": all[:1]})
 			return
 		}
-		answer(map[string]any{"items": all[min(1, len(all)-1)*min(1, len(r.URL.Query().Get("continue"))):]})
+		resp(map[string]any{"items": all[min(1, len(all)-1)*min(1, len(r.URL.Query().Get("continue"))):]})
 	}
 }
 
 func TestS32WhatPeopleMadeIsFoundAndWhatTheClusterMadeIsNot(t *testing.T) {
-	objects := &writtenObjects{t: t, made: map[string]bool{}, objects: map[string][]map[string]any{
+	objects := &fakeResourceAPI{t: t, made: map[string]bool{}, objects: map[string][]map[string]any{
 		"/api/v1/pods": {
-			written("kube-system", "coredns-1", "k3s"), written("default", "shop", "kubectl-run"),
+			newObject("kube-system", "coredns-1", "k3s"), newObject("default", "shop", "kubectl-run"),
 		},
-		"/api/v1/persistentvolumes": {written("", "pvc-1", "k3s")},
+		"/api/v1/persistentvolumes": {newObject("", "pvc-1", "k3s")},
 		"/apis/apps/v1/deployments": {
-			written("kube-system", "coredns", "deploy@kiosk-7"), written("kube-system", "traefik", "helm"),
+			newObject("kube-system", "coredns", "deploy@kiosk-7"), newObject("kube-system", "traefik", "helm"),
 		},
 		"/apis/apps/v1/replicasets":  {},
 		"/api/v1/serviceaccounts":    {},
 		"/apis/apps/v1/statefulsets": {},
 	}}
-	c := clusterOf(t, k3s.Server, objects)
-	made, err := c.Made(t.Context())
+	c := newTestCluster(t, k3s.Server, objects)
+	made, err := c.UserResources(t.Context())
 	require.NoError(t, err)
 	require.ElementsMatch(t, []string{"Pod default/shop", "PersistentVolume pvc-1"}, made)
 
 	for range 2 {
-		require.NoError(t, c.CloseAPI(t.Context(), true))
+		require.NoError(t, c.SetWriteFreeze(t.Context(), true))
 		require.Len(t, objects.made, 2)
 	}
 	for range 2 {
-		require.NoError(t, c.CloseAPI(t.Context(), false))
+		require.NoError(t, c.SetWriteFreeze(t.Context(), false))
 		require.Empty(t, objects.made)
 	}
 }
 
 func TestMade_CountsHelmReleasesThatNoHelmChartExplains(t *testing.T) {
 	record := func(namespace, release, manager string) map[string]any {
-		o := written(namespace, "sh.helm.release.v1."+release+".v1", manager)
+		o := newObject(namespace, "sh.helm.release.v1."+release+".v1", manager)
 		o["metadata"].(map[string]any)["labels"] = map[string]string{"owner": "helm", "name": release}
 		return o
 	}
 	installed := func(namespace, release string) map[string]any {
-		o := written(namespace, release, "helm")
+		o := newObject(namespace, release, "helm")
 		o["metadata"].(map[string]any)["annotations"] = map[string]string{
 			"meta.helm.sh/release-name": release, "meta.helm.sh/release-namespace": namespace,
 		}
 		return o
 	}
-	shop := written("kube-system", "shop", "deploy@n1")
+	shop := newObject("kube-system", "shop", "deploy@n1")
 	shop["spec"] = map[string]string{"targetNamespace": "shop"}
 	for name, c := range map[string]struct {
 		object map[string]any
@@ -121,7 +121,7 @@ func TestMade_CountsHelmReleasesThatNoHelmChartExplains(t *testing.T) {
 		"record of a bundled chart":     {record("kube-system", "traefik", "Helm"), false},
 		"record changed by a plugin":    {record("kube-system", "traefik", "helm-set-status"), false},
 		"object of a bundled chart":     {installed("kube-system", "traefik"), false},
-		"CRD without annotations":       {written("", "gateways", "helm"), false},
+		"CRD without annotations":       {newObject("", "gateways", "helm"), false},
 		"record of a manifest's chart":  {record("shop", "shop", "Helm"), false},
 		"object of a manifest's chart":  {installed("shop", "shop"), false},
 		"user's record in kube-system":  {record("kube-system", "cilium", "Helm"), true},
@@ -130,11 +130,11 @@ func TestMade_CountsHelmReleasesThatNoHelmChartExplains(t *testing.T) {
 		"bundled record, user's change": {record("kube-system", "traefik", "kubectl-edit"), true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			objects := &writtenObjects{t: t, objects: map[string][]map[string]any{
+			objects := &fakeResourceAPI{t: t, objects: map[string][]map[string]any{
 				"/api/v1/pods":          {c.object}, // the kind does not matter
-				upstream.HelmChartsPath: {written("kube-system", "traefik", "deploy@n1"), shop},
+				upstream.HelmChartsPath: {newObject("kube-system", "traefik", "deploy@n1"), shop},
 			}}
-			made, err := clusterOf(t, k3s.Server, objects).Made(t.Context())
+			made, err := newTestCluster(t, k3s.Server, objects).UserResources(t.Context())
 			require.NoError(t, err)
 			require.Equal(t, c.used, len(made) > 0, made)
 		})
@@ -151,7 +151,7 @@ func TestWhoeverIsNotKnownCountsAsAPerson(t *testing.T) {
 			var o object
 			o.Metadata.Namespace = "default"
 			o.Metadata.ManagedFields = append(o.Metadata.ManagedFields, struct{ Manager string }{manager})
-			require.Equal(t, people, o.byPeople())
+			require.Equal(t, people, o.writtenByUser())
 		})
 	}
 }

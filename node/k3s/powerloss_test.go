@@ -49,19 +49,19 @@ func TestAClusterIsInitialisedAnewWithoutWhatIsLeftOfItsEtcd(t *testing.T) {
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), initMaster()))
 	m.waitStarts(1)
-	require.NoError(t, d.Apply(t.Context(), with(initMaster(), func(s *Spec) { s.Anew = true })))
+	require.NoError(t, d.Apply(t.Context(), with(initMaster(), func(s *Spec) { s.DiscardEtcd = true })))
 	require.DirExists(t, m.path(upstream.EtcdWAL), "it runs")
 
 	require.NoError(t, d.Stop(t.Context()))
-	require.NoError(t, d.Apply(t.Context(), with(initMaster(), func(s *Spec) { s.Anew = true })))
+	require.NoError(t, d.Apply(t.Context(), with(initMaster(), func(s *Spec) { s.DiscardEtcd = true })))
 	m.waitStarts(2)
 	require.NoDirExists(t, m.path(upstream.EtcdWAL))
-	require.DirExists(t, m.path(etcdKept), "it may be of before the site")
+	require.DirExists(t, m.path(etcdBackupDir), "it may be of before the site")
 	require.FileExists(t, m.path(upstream.ServerCA))
 
 	require.NoError(t, d.Stop(t.Context()))
 	m.write(upstream.EtcdWAL+"/0.wal", "begun again")
-	require.NoError(t, d.Apply(t.Context(), with(initMaster(), func(s *Spec) { s.Anew = true })))
+	require.NoError(t, d.Apply(t.Context(), with(initMaster(), func(s *Spec) { s.DiscardEtcd = true })))
 	m.waitStarts(3)
 	require.NoDirExists(t, m.path(upstream.EtcdDir))
 	require.NoError(t, d.Stop(t.Context()))
@@ -69,11 +69,11 @@ func TestAClusterIsInitialisedAnewWithoutWhatIsLeftOfItsEtcd(t *testing.T) {
 
 func TestK3sUnpacksItselfAgainUnlessItIsWholeOnDisk(t *testing.T) {
 	m := newMachine(t)
-	program := upstream.ProgramsDir + "/" + strings.Repeat("ab", 32)
+	program := upstream.BinariesDir + "/" + strings.Repeat("ab", 32)
 	m.write(program+"/bin/k3s", "in part")
-	m.write(upstream.ProgramsDir+"/cni/mine", "a person's own")
-	m.write(cniState+"/networks/cbr0/10.42.0.5", "a pod that is gone")
-	m.write(cniState+"/networks/podman/10.88.0.5", "a container of Podman's")
+	m.write(upstream.BinariesDir+"/cni/mine", "a person's own")
+	m.write(cniStateDir+"/networks/cbr0/10.42.0.5", "a pod that is gone")
+	m.write(cniStateDir+"/networks/podman/10.88.0.5", "a container of Podman's")
 	boot := func(start int) {
 		require.NoError(t, os.RemoveAll(m.path("/run/muster")))
 		d := m.driver()
@@ -82,13 +82,13 @@ func TestK3sUnpacksItselfAgainUnlessItIsWholeOnDisk(t *testing.T) {
 		require.NoError(t, d.Stop(t.Context()))
 	}
 	boot(1)
-	require.NoDirExists(t, m.path(cniState+"/networks/cbr0"))
-	require.FileExists(t, m.path(cniState+"/networks/podman/10.88.0.5"))
+	require.NoDirExists(t, m.path(cniStateDir+"/networks/cbr0"))
+	require.FileExists(t, m.path(cniStateDir+"/networks/podman/10.88.0.5"))
 	require.NoDirExists(t, m.path(program))
-	require.FileExists(t, m.path(upstream.ProgramsDir+"/cni/mine"))
+	require.FileExists(t, m.path(upstream.BinariesDir+"/cni/mine"))
 
 	m.write(program+"/bin/k3s", "program")
-	require.NoError(t, m.driver().Flush())
+	require.NoError(t, m.driver().Sync())
 	boot(2)
 	require.FileExists(t, m.path(program+"/bin/k3s"))
 }

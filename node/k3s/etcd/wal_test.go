@@ -26,8 +26,8 @@ func read(t *testing.T, path string) []byte {
 	return text
 }
 
-// logOf returns the folder of an etcd with these files.
-func logOf(t *testing.T, files map[string][]byte) string {
+// writeWAL returns the folder of an etcd with these files.
+func writeWAL(t *testing.T, files map[string][]byte) string {
 	dir := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "member/wal"), 0o700))
 	for name, text := range files {
@@ -38,7 +38,7 @@ func logOf(t *testing.T, files map[string][]byte) string {
 
 func TestTheWholeLogIsCommittedAsEtcdItselfWouldSayIt(t *testing.T) {
 	room := make([]byte, 4096)
-	dir := logOf(t, map[string][]byte{first: append(read(t, follower), room...)})
+	dir := writeWAL(t, map[string][]byte{first: append(read(t, follower), room...)})
 	marked, err := CommitAll(dir)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, marked)
@@ -52,7 +52,7 @@ func TestTheWholeLogIsCommittedAsEtcdItselfWouldSayIt(t *testing.T) {
 func TestAPowerCutWhileTheLogIsCommittedIsMadeUpFor(t *testing.T) {
 	before, after := read(t, follower), read(t, committed)
 	cut := func(length, grown int) {
-		dir := logOf(t, map[string][]byte{first: append(after[:length:length], make([]byte, grown-length)...)})
+		dir := writeWAL(t, map[string][]byte{first: append(after[:length:length], make([]byte, grown-length)...)})
 		_, err := CommitAll(dir)
 		require.NoError(t, err, "cut behind %d of %d bytes", length-len(before), grown-len(before))
 		require.Equal(t, after, read(t, filepath.Join(dir, first)))
@@ -64,17 +64,17 @@ func TestAPowerCutWhileTheLogIsCommittedIsMadeUpFor(t *testing.T) {
 }
 
 func TestALogOfSeveralFilesIsCommittedToItsLastEntry(t *testing.T) {
-	dir := logOf(t, map[string][]byte{first: read(t, follower)})
-	l, err := prepareAppend(filepath.Join(dir, first))
+	dir := writeWAL(t, map[string][]byte{first: read(t, follower)})
+	sum, err := prepareAppend(filepath.Join(dir, first))
 	require.NoError(t, err)
 
 	// With a tiny segment size, the next write starts a second segment that has a state and no entries.
 	segmentSize := wal.SegmentSizeBytes
 	wal.SegmentSizeBytes = 1
-	err = appendState(dir, l.state)
+	err = appendState(dir, sum.state)
 	wal.SegmentSizeBytes = segmentSize
 	require.NoError(t, err)
-	require.FileExists(t, filepath.Join(dir, fmt.Sprintf("member/wal/%016x-%016x.wal", 1, l.last+1)))
+	require.FileExists(t, filepath.Join(dir, fmt.Sprintf("member/wal/%016x-%016x.wal", 1, sum.last+1)))
 	text := read(t, filepath.Join(dir, first))
 
 	marked, err := CommitAll(dir)
@@ -91,28 +91,28 @@ func TestCommitAll_DoesNotMistakeACorruptRecordForATornOne(t *testing.T) {
 	_, n := binary.Uvarint(record[3:])
 	require.EqualValues(t, 0x1a, record[3+n], "tag of the data field")
 	record[4+n] = 0x7f
-	dir := logOf(t, map[string][]byte{first: text})
+	dir := writeWAL(t, map[string][]byte{first: text})
 	_, err := CommitAll(dir)
-	require.ErrorIs(t, err, ErrDamaged)
-	require.ErrorIs(t, Check(dir), ErrDamaged)
+	require.ErrorIs(t, err, ErrCorrupt)
+	require.ErrorIs(t, Check(dir), ErrCorrupt)
 	require.Equal(t, text, read(t, filepath.Join(dir, first)))
 }
 
 func TestALogThatIsDamagedOrInUseIsLeftAlone(t *testing.T) {
 	text := read(t, follower)
 	text[len(text)/2] ^= 1
-	dir := logOf(t, map[string][]byte{first: text})
+	dir := writeWAL(t, map[string][]byte{first: text})
 	_, err := CommitAll(dir)
-	require.ErrorIs(t, err, ErrDamaged)
+	require.ErrorIs(t, err, ErrCorrupt)
 	require.Equal(t, text, read(t, filepath.Join(dir, first)))
 
-	dir = logOf(t, map[string][]byte{first: read(t, follower)})
+	dir = writeWAL(t, map[string][]byte{first: read(t, follower)})
 	etcd, err := os.OpenFile(filepath.Join(dir, first), os.O_RDWR, 0)
 	require.NoError(t, err)
 	defer etcd.Close()
 	require.NoError(t, unix.FcntlFlock(etcd.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}))
 	_, err = CommitAll(dir)
-	require.ErrorIs(t, err, ErrRuns)
+	require.ErrorIs(t, err, ErrRunning)
 	require.Equal(t, read(t, follower), read(t, filepath.Join(dir, first)))
 }
 
@@ -125,19 +125,19 @@ func FuzzLog(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		dir := logOf(t, map[string][]byte{first: text})
+		dir := writeWAL(t, map[string][]byte{first: text})
 		if marked, err := CommitAll(dir); err != nil || marked == 0 {
 			return
 		}
-		var l log
-		require.NoError(t, l.checkFile(filepath.Join(dir, first), false))
-		require.Equal(t, l.last, l.state.Commit)
+		var sum walSummary
+		require.NoError(t, sum.checkFile(filepath.Join(dir, first), false))
+		require.Equal(t, sum.last, sum.state.Commit)
 	})
 }
 
 // A log that ends before its database has forgotten what it promised to the others, and etcd may not notice.
 func TestALogThatEndsBeforeItsDatabaseIsDamaged(t *testing.T) {
-	dir := logOf(t, map[string][]byte{first: read(t, committed)})
+	dir := writeWAL(t, map[string][]byte{first: read(t, committed)})
 	require.NoError(t, Check(dir))
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "member/snap"), 0o700))
 	for applied, damaged := range map[uint64]bool{7: false, 8: false, 9: true} { // the log has 8 entries
@@ -153,6 +153,6 @@ func TestALogThatEndsBeforeItsDatabaseIsDamaged(t *testing.T) {
 			return meta.Put([]byte("consistent_index"), binary.BigEndian.AppendUint64(nil, applied))
 		}))
 		require.NoError(t, db.Close())
-		require.Equal(t, damaged, errors.Is(Check(dir), ErrDamaged), "entry %d is applied", applied)
+		require.Equal(t, damaged, errors.Is(Check(dir), ErrCorrupt), "entry %d is applied", applied)
 	}
 }

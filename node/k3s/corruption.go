@@ -12,26 +12,26 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// findDamage returns what is wrong with the datastore of a server whose K3s keeps exiting, or "" if nothing is known to
+// detectCorruption returns what is wrong with the datastore of a server whose K3s keeps exiting, or "" if nothing is known to
 // be. It stops K3s once to read the data, since a wrong flag or a full disk also makes K3s exit. The caller holds
 // acting, and starts K3s again in any case: if K3s then serves, the finding was wrong and the watcher withdraws it.
-func (d *Driver) findDamage(ctx context.Context, spec Spec) (string, error) {
+func (d *Driver) detectCorruption(ctx context.Context, spec Spec) (string, error) {
 	now := d.State()
 	if now.Serving {
-		d.read = false
+		d.datastoreChecked = false
 	}
 	ownDatastore := spec.Role == Server && spec.DatastoreEndpoint == ""
-	if !now.Failing || d.read || !ownDatastore {
-		return now.Datastore.Damaged, nil
+	if !now.CrashLooping || d.datastoreChecked || !ownDatastore {
+		return now.Datastore.Corruption, nil
 	}
 	if err := d.units.stop(ctx, Server); err != nil {
 		return "", err
 	}
-	d.read = true // whatever the result, or K3s would be stopped again before it can come up
+	d.datastoreChecked = true // whatever the result, or K3s would be stopped again before it can come up
 	err := checkDatastore(d.opts.Root)
-	if errors.Is(err, etcd.ErrDamaged) {
+	if errors.Is(err, etcd.ErrCorrupt) {
 		d.opts.Log.Error("K3s cannot start", "error", err)
-		d.damaged(err.Error()) // now, in case Apply fails before its end
+		d.setCorruption(err.Error()) // now, in case Apply fails before its end
 		return err.Error(), nil
 	}
 	if err != nil {
@@ -40,7 +40,7 @@ func (d *Driver) findDamage(ctx context.Context, spec Spec) (string, error) {
 	return "", nil
 }
 
-// checkDatastore reads the datastore of a server that does not run. The error wraps etcd.ErrDamaged if K3s cannot start
+// checkDatastore reads the datastore of a server that does not run. The error wraps etcd.ErrCorrupt if K3s cannot start
 // with it. Of SQLite's only the beginning is looked at.
 func checkDatastore(root string) error {
 	const begin = "SQLite format 3\x00" // sqlite.org/fileformat.html
@@ -54,20 +54,20 @@ func checkDatastore(root string) error {
 	defer file.Close()
 	head := make([]byte, len(begin))
 	if _, err := io.ReadFull(file, head); err == nil && string(head) != begin {
-		return fmt.Errorf("%w: %s is no database", etcd.ErrDamaged, upstream.SQLite)
+		return fmt.Errorf("%w: %s is no database", etcd.ErrCorrupt, upstream.SQLite)
 	}
 	return nil
 }
 
-// keepDamaged sets a datastore aside that K3s cannot start with, in place of the damaged one before, and returns where.
+// preserveCorruptDatastore sets a datastore aside that K3s cannot start with, in place of the damaged one before, and returns where.
 // It does not if the disk has no room for another one of that size, which the cluster's data may need.
-func (d *Driver) keepDamaged() (string, error) {
-	if !errors.Is(checkDatastore(d.opts.Root), etcd.ErrDamaged) && !exists(d.opts.Root+unsound+partial) {
+func (d *Driver) preserveCorruptDatastore() (string, error) {
+	if !errors.Is(checkDatastore(d.opts.Root), etcd.ErrCorrupt) && !exists(d.opts.Root+corruptServerDir+partialSuffix) {
 		return "", nil
 	}
-	if err := d.keeper.snapshots.Room(); err != nil {
+	if err := d.rollback.snapshots.CheckSpace(); err != nil {
 		d.opts.Log.Warn("the damaged datastore is not kept", "error", err)
 		return "", nil
 	}
-	return setAside(d.opts.Root, unsound)
+	return archiveDatastore(d.opts.Root, corruptServerDir)
 }

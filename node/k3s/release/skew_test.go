@@ -31,9 +31,9 @@ func TestWhatHasToRunBetweenTwoVersionsIsSaid(t *testing.T) {
 		{"v1.30.1+k3s1", "dev", ""},
 	} {
 		if c.says == "" {
-			require.Empty(t, Hurdle(c.from, c.to), "%s to %s", c.from, c.to)
+			require.Empty(t, CheckVersionSkew(c.from, c.to), "%s to %s", c.from, c.to)
 		} else {
-			require.Contains(t, Hurdle(c.from, c.to), c.says)
+			require.Contains(t, CheckVersionSkew(c.from, c.to), c.says)
 		}
 	}
 }

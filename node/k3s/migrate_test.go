@@ -13,12 +13,12 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// onlyServer is a server that has its data in SQLite.
-func (m *machine) onlyServer() Spec {
+// sqliteServer is a server that has its data in SQLite.
+func (m *machine) sqliteServer() Spec {
 	m.writeClusterKeys()
 	m.write(upstream.SQLite, "SQLite format 3\x00 and all pods")
-	m.write(writerFile, `{"k3s":"v1.36.3+k3s1"}`)
-	return with(joiningServer(), func(s *Spec) { s.Join, s.CAHash = "", sha("ca") })
+	m.write(metaFile, `{"k3s":"v1.36.3+k3s1"}`)
+	return with(joiningServer(), func(s *Spec) { s.ServerURL, s.CAHash = "", sha("ca") })
 }
 
 func (m *machine) writeClusterKeys() {
@@ -27,43 +27,43 @@ func (m *machine) writeClusterKeys() {
 	}
 }
 
-func (m *machine) founds() bool {
+func (m *machine) hasClusterInit() bool {
 	text, err := os.ReadFile(m.path(configFile))
 	require.NoError(m.t, err)
 	return strings.Contains(string(text), "cluster-init: true")
 }
 
-// lose ends K3s as a power cut does.
-func (m *machine) lose(d *Driver, start fakeStart) {
+// crash ends K3s as a power cut does.
+func (m *machine) crash(d *Driver, start fakeStart) {
 	require.NoError(m.t, syscall.Kill(start.PID, syscall.SIGKILL))
-	m.eventually(func() bool { on, err := d.units.running(m.t.Context(), Server); return err == nil && !on }, "K3s is gone")
+	m.eventually(func() bool { on, err := d.units.isRunning(m.t.Context(), Server); return err == nil && !on }, "K3s is gone")
 }
 
 func TestSQLiteBecomesEtcdAndNeverAPartOfIt(t *testing.T) {
 	m := newMachine(t)
-	spec := m.onlyServer()
+	spec := m.sqliteServer()
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), spec))
 	m.waitStarts(1)
-	require.False(t, m.founds())
+	require.False(t, m.hasClusterInit())
 
-	spec.ToEtcd = true
+	spec.MigrateToEtcd = true
 	require.NoError(t, d.Apply(t.Context(), spec))
-	require.Equal(t, "its SQLite becomes an etcd that other masters can join", d.State().Outdated)
-	require.False(t, m.founds(), "it is not its turn")
-	spec.MayStop = true
+	require.Equal(t, "its SQLite becomes an etcd that other masters can join", d.State().RestartReason)
+	require.False(t, m.hasClusterInit(), "it is not its turn")
+	spec.AllowRestart = true
 	require.NoError(t, d.Apply(t.Context(), spec))
-	require.True(t, m.founds())
+	require.True(t, m.hasClusterInit())
 	require.Equal(t, []string{"v1.36.3+k3s1 before SQLite became etcd"}, m.snapshots())
 	running := m.waitStarts(2)
 	for range 2 {
 		require.NoError(t, d.Apply(t.Context(), spec))
-		require.True(t, m.founds(), "K3s may not have read its configuration yet")
+		require.True(t, m.hasClusterInit(), "K3s may not have read its configuration yet")
 		require.Len(t, m.starts(), 2, "it is at work")
 	}
 
 	m.write(upstream.EtcdWAL+"/0.wal", "some pods")
-	m.lose(d, running)
+	m.crash(d, running)
 	_, err := m.systemctl(t.Context(), "start", "--no-block", "k3s.service")
 	require.NoError(t, err)
 	require.NoError(t, d.Close())
@@ -79,10 +79,10 @@ func TestSQLiteBecomesEtcdAndNeverAPartOfIt(t *testing.T) {
 	m.eventually(func() bool { return d.State().Serving }, "K3s to serve")
 	for range 2 {
 		require.NoError(t, d.Apply(t.Context(), spec))
-		require.False(t, m.founds())
+		require.False(t, m.hasClusterInit())
 		require.Len(t, m.starts(), 3)
 	}
-	m.lose(d, running)
+	m.crash(d, running)
 	require.NoError(t, d.Apply(t.Context(), spec))
 	m.waitStarts(4)
 	requireFile(t, m.path(upstream.EtcdWAL+"/0.wal"), "all pods")
@@ -109,21 +109,21 @@ func TestMigration_IsRepeatedUnlessEtcdHasTheBootstrapData(t *testing.T) {
 	for key, repeated := range map[string]bool{"/registry/pods/default/a": true, "/bootstrap/0123456789ab": false} {
 		t.Run(key, func(t *testing.T) {
 			m := newMachine(t)
-			spec := m.onlyServer()
-			spec.ToEtcd = true
+			spec := m.sqliteServer()
+			spec.MigrateToEtcd = true
 			d := m.driver()
-			require.NoError(t, d.keeper.setWriter(writer{K3s: "v1.36.3+k3s1", ToEtcd: 1}))
+			require.NoError(t, d.rollback.writeMeta(datastoreMeta{K3s: "v1.36.3+k3s1", MigrationAttempts: 1}))
 			require.NoError(t, d.Apply(t.Context(), spec))
 			running := m.waitStarts(1)
 			m.writeEtcdKey(key)
 			require.NoError(t, os.Rename(m.path(upstream.SQLite), m.path(upstream.SQLiteMigrated)))
 			require.NoError(t, d.Apply(t.Context(), spec))
 
-			m.lose(d, running)
+			m.crash(d, running)
 			require.NoError(t, d.Apply(t.Context(), spec))
 			m.waitStarts(2)
 			require.Equal(t, repeated, exists(m.path(upstream.SQLite)))
-			require.Equal(t, repeated, m.founds())
+			require.Equal(t, repeated, m.hasClusterInit())
 			require.Equal(t, !repeated, exists(m.path(upstream.EtcdWAL)))
 			require.NoError(t, d.Stop(t.Context()))
 		})
@@ -133,58 +133,58 @@ func TestMigration_IsRepeatedUnlessEtcdHasTheBootstrapData(t *testing.T) {
 func TestMigration_WaitsUntilK3sHasRestoredTheClusterKeys(t *testing.T) {
 	for _, tries := range []int{0, 1} {
 		m := newMachine(t)
-		spec := m.onlyServer()
-		spec.ToEtcd, spec.MayStop = true, true
+		spec := m.sqliteServer()
+		spec.MigrateToEtcd, spec.AllowRestart = true, true
 		m.write(upstream.ServerTLS+"client-ca.key", "")
 		d := m.driver()
-		require.NoError(t, d.keeper.setWriter(writer{K3s: "v1.36.3+k3s1", ToEtcd: tries}))
+		require.NoError(t, d.rollback.writeMeta(datastoreMeta{K3s: "v1.36.3+k3s1", MigrationAttempts: tries}))
 		for range 2 {
 			require.NoError(t, d.Apply(t.Context(), spec))
-			require.False(t, m.founds(), "K3s would generate a new CA")
+			require.False(t, m.hasClusterInit(), "K3s would generate a new CA")
 			m.waitStarts(1)
 		}
 		require.Len(t, m.starts(), 1)
 
 		m.writeClusterKeys()
 		require.NoError(t, d.Apply(t.Context(), spec))
-		require.True(t, m.founds())
+		require.True(t, m.hasClusterInit())
 		m.waitStarts(2)
 	}
 }
 
 func TestMigration_WaitsUntilK3sHasRestoredTheEncryptionKey(t *testing.T) {
 	m := newMachine(t)
-	spec := m.onlyServer()
-	spec.ToEtcd, spec.MayStop, spec.Args = true, true, []string{"--secrets-encryption"}
+	spec := m.sqliteServer()
+	spec.MigrateToEtcd, spec.AllowRestart, spec.Args = true, true, []string{"--secrets-encryption"}
 	m.write(upstream.EncryptionConfig, "")
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), spec))
-	require.False(t, m.founds(), "K3s would generate a new key")
+	require.False(t, m.hasClusterInit(), "K3s would generate a new key")
 	m.waitStarts(1)
 
 	m.write(upstream.EncryptionConfig, "key")
 	require.NoError(t, d.Apply(t.Context(), spec))
-	require.True(t, m.founds())
+	require.True(t, m.hasClusterInit())
 }
 
 func TestAK3sThatCannotTurnSQLiteIntoEtcdGoesOnWithSQLite(t *testing.T) {
 	m := newMachine(t)
-	spec := m.onlyServer()
-	spec.ToEtcd = true
+	spec := m.sqliteServer()
+	spec.MigrateToEtcd = true
 	d := m.driver()
-	require.NoError(t, d.keeper.setWriter(writer{K3s: "v1.36.3+k3s1", ToEtcd: maxToEtcd - 1}))
+	require.NoError(t, d.rollback.writeMeta(datastoreMeta{K3s: "v1.36.3+k3s1", MigrationAttempts: maxMigrationAttempts - 1}))
 	require.NoError(t, d.Apply(t.Context(), spec))
-	require.True(t, m.founds())
+	require.True(t, m.hasClusterInit())
 	running := m.waitStarts(1)
 	m.write(upstream.EtcdWAL+"/0.wal", "some pods")
 	require.NoError(t, d.Apply(t.Context(), spec))
-	require.True(t, m.founds(), "the last try is at work: systemd must not start K3s with a part of the data")
-	m.lose(d, running)
+	require.True(t, m.hasClusterInit(), "the last try is at work: systemd must not start K3s with a part of the data")
+	m.crash(d, running)
 	for range 2 {
 		err := d.Apply(t.Context(), spec)
 		require.ErrorIs(t, err, ErrIncomplete)
 		require.ErrorContains(t, err, "v1.36.3+k3s1 did not turn SQLite into etcd in 5 tries")
-		require.False(t, m.founds())
+		require.False(t, m.hasClusterInit())
 		require.NoDirExists(t, m.path(upstream.EtcdDir))
 		m.waitStarts(2)
 	}

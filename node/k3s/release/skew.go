@@ -11,10 +11,10 @@ import (
 // K3s's own count.
 type release struct{ minor, patch, build int }
 
-var releaseText = regexp.MustCompile(`^v1\.(\d+)\.(\d+)[^+]*(?:\+k3s(\d+))?`)
+var versionPattern = regexp.MustCompile(`^v1\.(\d+)\.(\d+)[^+]*(?:\+k3s(\d+))?`)
 
 func parseRelease(text string) (release, bool) {
-	found := releaseText.FindStringSubmatch(text)
+	found := versionPattern.FindStringSubmatch(text)
 	if found == nil {
 		return release{}, false
 	}
@@ -36,8 +36,8 @@ func (r release) before(other release) bool {
 		cmp.Compare(r.build, other.build)) < 0
 }
 
-// Older tells whether the first of two versions of K3s is the older one. Of one that is none nobody knows.
-func Older(version, than string) bool {
+// IsOlder tells whether the first of two versions of K3s is the older one. Of one that is none nobody knows.
+func IsOlder(version, than string) bool {
 	a, known := parseRelease(version)
 	b, also := parseRelease(than)
 	return known && also && a.before(b)
@@ -75,8 +75,8 @@ func (s etcdStep) skippedBy(from, to release) bool {
 	return takesStep && (!found || from.before(ready))
 }
 
-// Hurdle says what has to run between two versions of K3s, in a sentence, and "" if nothing.
-func Hurdle(from, to string) string {
+// CheckVersionSkew says what has to run between two versions of K3s, in a sentence, and "" if nothing.
+func CheckVersionSkew(from, to string) string {
 	a, known := parseRelease(from)
 	b, also := parseRelease(to)
 	if !known || !also {

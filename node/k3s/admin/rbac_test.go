@@ -13,22 +13,22 @@ import (
 	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
 )
 
-func rightsOf(t *testing.T) (*Cluster, *kubeapitest.Objects) {
-	objects, c := &kubeapitest.Objects{}, &Cluster{Root: t.TempDir()}
-	objects.Serve(t, c.Root+k3s.Kubeconfig(k3s.Server))
+func newRBACFixture(t *testing.T) (*Cluster, *kubeapitest.Server) {
+	objects, c := &kubeapitest.Server{}, &Cluster{Root: t.TempDir()}
+	objects.Serve(t, c.Root+k3s.KubeconfigPath(k3s.Server))
 	return c, objects
 }
 
 func TestOnlyAnAdminStartsPods(t *testing.T) {
-	for _, b := range bindings {
-		if b.right != "admin" {
+	for _, b := range managedBindings {
+		if b.level != "admin" {
 			require.Contains(t, []string{"view", "muster:site-viewer", "muster:site-operator"}, b.role)
 		}
 	}
 	var own []struct {
 		Rules []struct{ Resources, Verbs []string }
 	}
-	require.NoError(t, json.Unmarshal(ownRoles, &own))
+	require.NoError(t, json.Unmarshal(managedRoles, &own))
 	require.Len(t, own, 2)
 	for _, role := range own {
 		for _, rule := range role.Rules {
@@ -45,7 +45,7 @@ func TestOnlyAnAdminStartsPods(t *testing.T) {
 
 // Somebody who foresees the end of a role can write anything into these bindings, and keep them from being deleted.
 func TestABindingThatSomebodyElseMadeIsMusters(t *testing.T) {
-	anna := Person{ID: "12D3anna", Name: "anna"}
+	anna := User{ID: "12D3anna", Name: "anna"}
 	for name, text := range map[string]string{
 		"another role": `{"metadata": {"finalizers": ["example.com/never"], "annotations": {"admin.muster-edge.github.io/12D3bert": "bert"}},
 			"roleRef": {"kind": "ClusterRole", "name": "view"}, "subjects": [{"kind": "User", "name": "muster:12D3bert"}]}`,
@@ -54,23 +54,23 @@ func TestABindingThatSomebodyElseMadeIsMusters(t *testing.T) {
 			{"kind": "Group", "name": "system:authenticated"}, {"kind": "User", "name": "muster:12D3anna"}]}`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, objects := rightsOf(t)
+			c, objects := newRBACFixture(t)
 			objects.Put(t, "clusterrolebindings/"+adminBinding, text)
-			changed, former, err := c.Allow(t.Context(), map[string][]Person{"admin": {anna}})
+			changed, former, err := c.SyncRBAC(t.Context(), map[string][]User{"admin": {anna}})
 			require.NoError(t, err)
 			require.Len(t, changed, 4)
-			require.Equal(t, []Person{{ID: "12D3bert", Name: "bert"}}, former)
+			require.Equal(t, []User{{ID: "12D3bert", Name: "bert"}}, former)
 			var now binding
-			require.True(t, objects.Read(t, "clusterrolebindings/"+adminBinding, &now))
-			require.Equal(t, reference{Kind: "ClusterRole", Name: "cluster-admin"}, now.RoleRef)
+			require.True(t, objects.Get(t, "clusterrolebindings/"+adminBinding, &now))
+			require.Equal(t, roleRef{Kind: "ClusterRole", Name: "cluster-admin"}, now.RoleRef)
 			require.Equal(t, []subject{{Kind: "User", Name: "muster:12D3anna"}}, now.Subjects)
 
-			changed, former, err = c.Allow(t.Context(), map[string][]Person{"admin": {anna}})
+			changed, former, err = c.SyncRBAC(t.Context(), map[string][]User{"admin": {anna}})
 			require.NoError(t, err)
 			require.Empty(t, changed)
 			require.Len(t, former, 1, "until somebody was told")
-			require.NoError(t, c.Dismiss(t.Context(), former))
-			_, former, err = c.Allow(t.Context(), map[string][]Person{"admin": {anna}})
+			require.NoError(t, c.ClearFormerAdmins(t.Context(), former))
+			_, former, err = c.SyncRBAC(t.Context(), map[string][]User{"admin": {anna}})
 			require.NoError(t, err)
 			require.Empty(t, former)
 		})
@@ -79,33 +79,33 @@ func TestABindingThatSomebodyElseMadeIsMusters(t *testing.T) {
 
 func TestAnnotationsOfOthersStay(t *testing.T) {
 	for _, role := range []string{"view", "edit"} {
-		c, objects := rightsOf(t)
+		c, objects := newRBACFixture(t)
 		objects.Put(t, "clusterrolebindings/muster:viewer", `{"metadata": {"annotations": {"example.com/x": "y"}},
 			"roleRef": {"kind": "ClusterRole", "name": "`+role+`"}, "subjects": [{"kind": "User", "name": "eve"}]}`)
 		objects.Put(t, "clusterrolebindings/muster:admin", `{"metadata": {}, "roleRef": {"kind": "ClusterRole", "name": "`+role+`"}}`)
-		_, _, err := c.Allow(t.Context(), map[string][]Person{"admin": {{ID: "12D3anna", Name: "anna"}}})
+		_, _, err := c.SyncRBAC(t.Context(), map[string][]User{"admin": {{ID: "12D3anna", Name: "anna"}}})
 		require.NoError(t, err)
 		var now binding
-		objects.Read(t, "clusterrolebindings/muster:viewer", &now)
+		objects.Get(t, "clusterrolebindings/muster:viewer", &now)
 		require.Equal(t, map[string]string{"example.com/x": "y"}, now.Metadata.Annotations)
 		require.Empty(t, now.Subjects)
-		objects.Read(t, "clusterrolebindings/muster:admin", &now)
-		require.Equal(t, "anna", now.Metadata.Annotations[annotation+"12D3anna"])
+		objects.Get(t, "clusterrolebindings/muster:admin", &now)
+		require.Equal(t, "anna", now.Metadata.Annotations[adminAnnotationPrefix+"12D3anna"])
 	}
 }
 
 func TestWhatTheClustersAdministratorMadeOfARoleStays(t *testing.T) {
-	c, objects := rightsOf(t)
+	c, objects := newRBACFixture(t)
 	objects.Put(t, "clusterroles/muster:site-viewer", `{"rules": []}`)
-	_, _, err := c.Allow(t.Context(), nil)
+	_, _, err := c.SyncRBAC(t.Context(), nil)
 	require.NoError(t, err)
 	require.NotContains(t, objects.Changes(), "POST clusterroles/muster:site-viewer")
-	require.True(t, objects.Read(t, "clusterroles/muster:site-operator", &struct{}{}))
+	require.True(t, objects.Get(t, "clusterroles/muster:site-operator", &struct{}{}))
 }
 
 func TestWhoMayEverythingBesideTheSitesAdminsIsNamed(t *testing.T) {
-	c, objects := rightsOf(t)
-	_, _, err := c.Allow(t.Context(), map[string][]Person{"admin": {{ID: "12D3anna"}}, "viewer": {{ID: "12D3anna"}}})
+	c, objects := newRBACFixture(t)
+	_, _, err := c.SyncRBAC(t.Context(), map[string][]User{"admin": {{ID: "12D3anna"}}, "viewer": {{ID: "12D3anna"}}})
 	require.NoError(t, err)
 	binding := func(role, kind, namespace, name string) string {
 		return `{"roleRef": {"kind": "ClusterRole", "name": "` + role + `"}, "subjects": [{"kind": "` + kind + `", "namespace": "` +
@@ -128,7 +128,7 @@ func TestWhoMayEverythingBesideTheSitesAdminsIsNamed(t *testing.T) {
 	} {
 		objects.Put(t, key, text)
 	}
-	all, err := c.Almighty(t.Context())
+	all, err := c.ClusterAdminBindings(t.Context())
 	require.NoError(t, err)
 	require.ElementsMatch(t, []string{
 		"ClusterRoleBinding forever (ServiceAccount default/default)",
@@ -140,9 +140,9 @@ func TestWhoMayEverythingBesideTheSitesAdminsIsNamed(t *testing.T) {
 }
 
 func TestNothingChangesWhereKubernetesRefuses(t *testing.T) {
-	c, objects := rightsOf(t)
-	objects.Refuse(http.StatusForbidden)
-	_, _, err := c.Allow(t.Context(), map[string][]Person{"admin": {{ID: "12D3anna"}}})
+	c, objects := newRBACFixture(t)
+	objects.FailWrites(http.StatusForbidden)
+	_, _, err := c.SyncRBAC(t.Context(), map[string][]User{"admin": {{ID: "12D3anna"}}})
 	require.ErrorContains(t, err, "403")
 	require.Empty(t, objects.Changes())
 }

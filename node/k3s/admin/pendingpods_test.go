@@ -14,31 +14,31 @@ import (
 
 func TestPodsThatDoNotBeginThroughNoFaultOfTheirsAreSaid(t *testing.T) {
 	now := time.Now().UTC()
-	said := func(name, host, message string, ago time.Duration) string {
+	output := func(name, host, message string, ago time.Duration) string {
 		return fmt.Sprintf(`{"involvedObject": {"namespace": "shop", "name": %q}, "message": %q, "source": {"host": %q},
 			"lastTimestamp": %q}`, name, message, host, now.Add(-ago).Format(time.RFC3339))
 	}
 	const webhook = `Internal error occurred: failed calling webhook "pods.example.com": no endpoints available`
-	unmade := func(why string) string {
+	unmade := func(reason string) string {
 		return "Failed to create pod sandbox: rpc error: code = Unknown desc = failed to setup network for sandbox \"" +
-			strings.Repeat("ab", 32) + "\": " + why
+			strings.Repeat("ab", 32) + "\": " + reason
 	}
 	events := map[string][]string{
 		"reason=FailedCreatePodSandBox": {
-			said("till", "kiosk-2", unmade("no IP addresses available in range set"), time.Minute),
-			said("old", "kiosk-2", unmade("another"), 2*time.Minute),
-			said("runs", "kiosk-3", unmade("it was slow"), time.Minute),
-			said("new", "kiosk-6", unmade("flannel has just started"), 0),
-			said("gone", "kiosk-4", unmade("it was slow"), time.Minute),
-			said("till", "kiosk-5", unmade("long ago"), stuckFor+time.Minute),
+			output("till", "kiosk-2", unmade("no IP addresses available in range set"), time.Minute),
+			output("old", "kiosk-2", unmade("another"), 2*time.Minute),
+			output("runs", "kiosk-3", unmade("it was slow"), time.Minute),
+			output("new", "kiosk-6", unmade("flannel has just started"), 0),
+			output("gone", "kiosk-4", unmade("it was slow"), time.Minute),
+			output("till", "kiosk-5", unmade("long ago"), maxEventAge+time.Minute),
 		},
 		"reason=FailedCreate": {
-			said("till-5d", "", "Error creating: "+webhook, time.Minute),
-			said("quota", "", "exceeded quota", 0),
+			output("till-5d", "", "Error creating: "+webhook, time.Minute),
+			output("quota", "", "exceeded quota", 0),
 		},
 	}
 	refusal := webhook
-	c := clusterOf(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	c := newTestCluster(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.Method + " " + r.URL.Path {
 		case "GET /api/v1/events":
 			fmt.Fprintf(w, `{"items": [%s]}`, strings.Join(events[r.URL.Query().Get("fieldSelector")], ","))
@@ -56,7 +56,7 @@ func TestPodsThatDoNotBeginThroughNoFaultOfTheirsAreSaid(t *testing.T) {
 			http.NotFound(w, r)
 		}
 	}))
-	all, err := c.Stuck(t.Context())
+	all, err := c.DiagnosePendingPods(t.Context())
 	require.NoError(t, err)
 	require.Len(t, all, 2)
 	require.Equal(t, "pods do not start on kiosk-2: failed to setup network: no IP addresses available in range set; "+
@@ -64,7 +64,7 @@ func TestPodsThatDoNotBeginThroughNoFaultOfTheirsAreSaid(t *testing.T) {
 	require.Contains(t, all[1], "no pod can be made in namespace shop: "+webhook+"; have the server of that webhook run")
 
 	refusal = `admission webhook "pods.example.com" denied the request: no image from there`
-	all, err = c.Stuck(t.Context())
+	all, err = c.DiagnosePendingPods(t.Context())
 	require.NoError(t, err)
 	require.Len(t, all, 1)
 }

@@ -13,31 +13,31 @@ func TestThePodsControlGroupsAreRemovedAndNobodyElses(t *testing.T) {
 	for _, group := range []string{
 		"/kubepods/burstable/pod1/container", "/memory/kubepods/pod1", "/system.slice/docker.service",
 	} {
-		require.NoError(t, os.MkdirAll(root+controlGroups+group, 0o755))
+		require.NoError(t, os.MkdirAll(root+cgroupRoot+group, 0o755))
 	}
 	for range 2 { // twice is fine
-		require.NoError(t, removeControlGroups(t.Context(), root))
+		require.NoError(t, removeCgroups(t.Context(), root))
 	}
-	require.NoDirExists(t, root+controlGroups+"/kubepods")
-	require.NoDirExists(t, root+controlGroups+"/memory/kubepods")
-	require.DirExists(t, root+controlGroups+"/system.slice/docker.service")
+	require.NoDirExists(t, root+cgroupRoot+"/kubepods")
+	require.NoDirExists(t, root+cgroupRoot+"/memory/kubepods")
+	require.DirExists(t, root+cgroupRoot+"/system.slice/docker.service")
 }
 
 func TestSystemdIsNotToldToEndThePodsOfAnotherKubernetes(t *testing.T) {
 	root := t.TempDir()
 	bin := t.TempDir()
-	asked := filepath.Join(bin, "asked")
+	requests := filepath.Join(bin, "asked")
 	require.NoError(t, os.WriteFile(filepath.Join(bin, "systemctl"),
-		[]byte("#!/bin/sh\necho \"$@\" >>"+asked+"\n"), 0o755))
+		[]byte("#!/bin/sh\necho \"$@\" >>"+requests+"\n"), 0o755))
 	t.Setenv("PATH", bin)
-	processes := controlGroups + "/kubepods.slice/kubepods-pod1.slice/cgroup.procs"
+	processes := cgroupRoot + "/kubepods.slice/kubepods-pod1.slice/cgroup.procs"
 	write(t, root+processes, "4711\n")
-	require.NoError(t, removeControlGroups(t.Context(), root))
-	require.NoFileExists(t, asked)
+	require.NoError(t, removeCgroups(t.Context(), root))
+	require.NoFileExists(t, requests)
 
 	write(t, root+processes, "")
-	require.NoError(t, removeControlGroups(t.Context(), root))
-	text, err := os.ReadFile(asked)
+	require.NoError(t, removeCgroups(t.Context(), root))
+	text, err := os.ReadFile(requests)
 	require.NoError(t, err)
 	require.Equal(t, "stop kubepods.slice\n", string(text))
 }

@@ -9,31 +9,31 @@ import (
 )
 
 func TestAK3sThatEndsAgainAndAgainIsOneSentenceUntilItStaysWell(t *testing.T) {
-	at, e := time.Now(), ends{}
+	at, e := time.Now(), crashLoop{}
 	starting, well := State{Running: true, Waiting: "its API server is not ready"}, State{Running: true, Serving: true, NodeReady: true}
 	see := func(now State, restarts int, later time.Duration) State {
 		at = at.Add(later)
-		now, e = e.look(now, Server, restarts, at, func() string { return "kubelet exited: no such plugin" })
+		now, e = e.observe(now, Server, restarts, at, func() string { return "kubelet exited: no such plugin" })
 		return now
 	}
 	require.Equal(t, starting, see(starting, 7, 0), "an earlier agent saw those ends")
 	require.Equal(t, well, see(well, 8, time.Second), "it may end once")
 	require.Regexp(t, `^K3s has ended: kubelet exited: no such plugin;`, see(starting, 8, time.Second).Waiting)
 	failing := see(starting, 9, time.Second)
-	require.True(t, failing.Failing)
+	require.True(t, failing.CrashLooping)
 	require.Regexp(t, `^K3s has ended 2 times in a row: kubelet exited: no such plugin; .*k3s\.args`, failing.Waiting)
 	for _, now := range []State{{Waiting: "it is not running"}, well, starting, well} {
-		now = see(now, 9, wellAgain-time.Second)
+		now = see(now, 9, healthyPeriod-time.Second)
 		require.False(t, now.Serving || now.NodeReady)
 		require.Equal(t, failing.Waiting, now.Waiting)
 	}
-	require.Equal(t, well, see(well, 9, wellAgain))
+	require.Equal(t, well, see(well, 9, healthyPeriod))
 	require.Equal(t, well, see(well, 0, time.Second), "somebody has started the unit")
 
 	require.Equal(t, well, see(well, 1, time.Second))
-	require.True(t, see(well, 2, time.Second).Failing)
+	require.True(t, see(well, 2, time.Second).CrashLooping)
 	noCNI := State{Running: true, Serving: true, Waiting: "cni plugin not initialized"}
-	require.True(t, see(noCNI, 2, runsOn-time.Second).Failing)
+	require.True(t, see(noCNI, 2, crashLoopResetPeriod-time.Second).CrashLooping)
 	require.Equal(t, noCNI, see(noCNI, 2, time.Second), "it runs on, and serves")
 }
 
@@ -47,13 +47,13 @@ time="2026-12-22T10:00:05Z" level=info msg="Starting k3s v1.36.3+k3s1"
 I1222 10:00:05 what Kubernetes says`: `kubelet exited: invalid argument "many" for "--max-pods"`,
 		`time=2026-12-22T10:00:00Z level=fatal msg="connect postgres://k3s:S3/cret@db:5432/k3s by K10ab::server:S3cret"`: "connect …db:5432/k3s by …",
 	} {
-		require.Equal(t, want, lastWords(log))
+		require.Equal(t, want, redactedExitReason(log))
 	}
 }
 
 func TestLastWords_OmitsSecretValues(t *testing.T) {
 	log := `time=now level=fatal msg="postgres://db/k3s?password=S3cret with --etcd-s3-secret-key=S3cret"`
-	require.Equal(t, "postgres://db/k3s?… with …", lastWords(log))
+	require.Equal(t, "postgres://db/k3s?… with …", redactedExitReason(log))
 }
 
 func TestSystemdKnowsHowOftenAndWhyK3sEnded(t *testing.T) {
@@ -62,9 +62,9 @@ func TestSystemdKnowsHowOftenAndWhyK3sEnded(t *testing.T) {
 	s.journal = func(_ context.Context, unit string) (string, error) {
 		return "time=now level=fatal msg=" + unit, nil
 	}
-	running, restarts, err := s.look(t.Context(), Agent)
+	running, restarts, err := s.status(t.Context(), Agent)
 	require.NoError(t, err)
 	require.True(t, running)
 	require.Equal(t, 3, restarts)
-	require.Equal(t, "k3s-agent.service", s.lastWords(t.Context(), Agent))
+	require.Equal(t, "k3s-agent.service", s.exitReason(t.Context(), Agent))
 }

@@ -10,21 +10,21 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// Almighty names who may do everything in the cluster, or in a namespace of it, beside the site's admins and what K3s
+// ClusterAdminBindings names who may do everything in the cluster, or in a namespace of it, beside the site's admins and what K3s
 // itself binds: "ClusterRoleBinding backup (ServiceAccount default/backup)". An admin who leaves can have made such a
 // binding, and go on by it.
 //
 // It cannot name everything that an admin may leave behind: a token of an account that K3s needs, or a pod, looks like
 // any other.
-func (c *Cluster) Almighty(ctx context.Context) (all []string, err error) {
-	err = c.ask(k3s.Server, func(client apiClient) error {
-		roles, err := client.rolesOfEverything(ctx)
+func (c *Cluster) ClusterAdminBindings(ctx context.Context) (all []string, err error) {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		roles, err := client.wildcardRoles(ctx)
 		if err != nil {
 			return err
 		}
 		for _, kind := range []string{"ClusterRoleBinding", "RoleBinding"} {
-			if err := each(ctx, client, rbac+strings.ToLower(kind)+"s", "application/json", func(b binding) {
-				if others := b.others(); b.RoleRef.Kind == "ClusterRole" && roles[b.RoleRef.Name] && len(others) > 0 {
+			if err := forEach(ctx, client, rbacPath+strings.ToLower(kind)+"s", "application/json", func(b binding) {
+				if others := b.unmanagedSubjects(); b.RoleRef.Kind == "ClusterRole" && roles[b.RoleRef.Name] && len(others) > 0 {
 					name := strings.TrimPrefix(b.Metadata.Namespace+"/"+b.Metadata.Name, "/")
 					all = append(all, fmt.Sprintf("%s %.100s (%.200s)", kind, name, strings.Join(others, ", ")))
 				}
@@ -40,15 +40,15 @@ func (c *Cluster) Almighty(ctx context.Context) (all []string, err error) {
 	return all, nil
 }
 
-// rolesOfEverything are cluster-admin and its likes. Somebody may have copied it, or added to another one: `view` takes
+// wildcardRoles are cluster-admin and its likes. Somebody may have copied it, or added to another one: `view` takes
 // in the rules of each ClusterRole that has a certain label.
-func (c apiClient) rolesOfEverything(ctx context.Context) (map[string]bool, error) {
+func (c apiClient) wildcardRoles(ctx context.Context) (map[string]bool, error) {
 	type role struct {
 		Metadata struct{ Name string }
 		Rules    []struct{ APIGroups, Resources, Verbs []string }
 	}
 	all := map[string]bool{clusterAdmin: true}
-	return all, each(ctx, c, clusterRoles, "application/json", func(r role) {
+	return all, forEach(ctx, c, clusterRolesPath, "application/json", func(r role) {
 		for _, rule := range r.Rules {
 			if slices.Contains(rule.APIGroups, "*") && slices.Contains(rule.Resources, "*") && slices.Contains(rule.Verbs, "*") {
 				all[r.Metadata.Name] = true
@@ -57,9 +57,9 @@ func (c apiClient) rolesOfEverything(ctx context.Context) (map[string]bool, erro
 	})
 }
 
-// others are the subjects of a binding that neither Muster nor K3s put there. Anybody can add one to a binding of
+// unmanagedSubjects are the subjects of a binding that neither Muster nor K3s put there. Anybody can add one to a binding of
 // theirs.
-func (b binding) others() (all []string) {
+func (b binding) unmanagedSubjects() (all []string) {
 	admins := b.Metadata.Namespace == "" && b.Metadata.Name == adminBinding
 	for _, s := range b.Subjects {
 		if s.boundByK3s() || (admins && s.Kind == "User" && strings.HasPrefix(s.Name, userPrefix)) {

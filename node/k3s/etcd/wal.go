@@ -20,11 +20,11 @@ import (
 	"go.uber.org/zap"
 )
 
-// ErrRuns is returned when an etcd still writes the log.
-var ErrRuns = errors.New("etcd runs, and writes its log")
+// ErrRunning is returned when an etcd still writes the log.
+var ErrRunning = errors.New("etcd runs, and writes its log")
 
-// ErrDamaged is wrapped when etcd cannot start with what is on the disk.
-var ErrDamaged = errors.New("the datastore is damaged")
+// ErrCorrupt is wrapped when etcd cannot start with what is on the disk.
+var ErrCorrupt = errors.New("the datastore is damaged")
 
 // sectorSize is the unit that a disk writes atomically, in bytes.
 const sectorSize = 512
@@ -52,38 +52,38 @@ const sectorSize = 512
 // has. That is Raft's own rule for who may be elected.
 func CommitAll(dir string) (marked uint64, err error) {
 	fail := func(err error) (uint64, error) { return 0, fmt.Errorf("commit all of etcd's log: %w", err) }
-	files, err := logFiles(dir)
+	files, err := walSegments(dir)
 	if err != nil || len(files) == 0 {
 		return fail(errors.Join(err, fmt.Errorf("there is none in %s", dir)))
 	}
-	l, err := prepareAppend(files[len(files)-1])
+	sum, err := prepareAppend(files[len(files)-1])
 	if err != nil {
 		return fail(err)
 	}
-	if l.last <= l.state.Commit {
+	if sum.last <= sum.state.Commit {
 		return 0, nil
 	}
-	if err := appendState(dir, raftpb.HardState{Term: l.state.Term, Vote: l.state.Vote, Commit: l.last}); err != nil {
+	if err := appendState(dir, raftpb.HardState{Term: sum.state.Term, Vote: sum.state.Vote, Commit: sum.last}); err != nil {
 		return fail(err)
 	}
-	return l.last - l.state.Commit, nil
+	return sum.last - sum.state.Commit, nil
 }
 
 // prepareAppend validates the newest segment, which starts with the state of all earlier ones. If it has uncommitted
 // entries, a torn last record is removed. Package wal would panic on a malformed record and reject a torn one.
-func prepareAppend(path string) (l log, err error) {
+func prepareAppend(path string) (sum walSummary, err error) {
 	file, err := fileutil.TryLockFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fileutil.ErrLocked) {
-		return l, ErrRuns
+		return sum, ErrRunning
 	}
 	if err != nil {
-		return l, err
+		return sum, err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
-	if err := l.readFile(file.File, true); err != nil || l.last <= l.state.Commit {
-		return l, err
+	if err := sum.readFile(file.File, true); err != nil || sum.last <= sum.state.Commit {
+		return sum, err
 	}
-	return l, file.Truncate(l.end)
+	return sum, file.Truncate(sum.end)
 }
 
 // appendState durably appends a hard state to the log.
@@ -103,8 +103,8 @@ func appendState(dir string, state raftpb.HardState) (err error) {
 	return w.Sync()
 }
 
-// log summarizes the records read so far.
-type log struct {
+// walSummary summarizes the records read so far.
+type walSummary struct {
 	end int64  // offset after the last valid record of the current segment
 	crc uint32 // of all records
 
@@ -113,44 +113,44 @@ type log struct {
 	snapshots []walpb.Snapshot
 }
 
-// logFiles returns the files of the log in the order in which etcd began them.
-func logFiles(dir string) ([]string, error) {
+// walSegments returns the files of the log in the order in which etcd began them.
+func walSegments(dir string) ([]string, error) {
 	return filepath.Glob(filepath.Join(dir, "member/wal", strings.Repeat("?", 16)+"-"+strings.Repeat("?", 16)+".wal"))
 }
 
-// numbers are in the name of a file of the log: its place, and the index of its first entry.
-func numbers(path string) (place, index uint64, err error) {
-	_, err = fmt.Sscanf(filepath.Base(path), "%16x-%16x.wal", &place, &index)
-	return place, index, err
+// parseSegmentName are in the name of a file of the log: its place, and the index of its first entry.
+func parseSegmentName(path string) (seq, index uint64, err error) {
+	_, err = fmt.Sscanf(filepath.Base(path), "%16x-%16x.wal", &seq, &index)
+	return seq, index, err
 }
 
 // readFile reads one segment. Only the newest may end in a torn record, which was never acknowledged.
-func (l *log) readFile(file *os.File, newest bool) error {
+func (sum *walSummary) readFile(file *os.File, newest bool) error {
 	name := filepath.Base(file.Name())
-	_, index, err := numbers(name)
+	_, index, err := parseSegmentName(name)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	l.last = max(index, 1) - 1
+	sum.last = max(index, 1) - 1
 
-	err = l.decode(file)
+	err = sum.decode(file)
 	if newest && errors.Is(err, io.ErrUnexpectedEOF) {
-		if torn, err := isTorn(file, l.end); torn || err != nil {
+		if torn, err := isTorn(file, sum.end); torn || err != nil {
 			return err
 		}
 	}
 	if _, readFailed := errors.AsType[*fs.PathError](err); err == nil || readFailed {
 		return err
 	}
-	return fmt.Errorf("%s: %w at byte %d: %w", name, ErrDamaged, l.end, err)
+	return fmt.Errorf("%s: %w at byte %d: %w", name, ErrCorrupt, sum.end, err)
 }
 
 // decode applies the records of a segment, up to its end or the first invalid one.
-func (l *log) decode(file *os.File) error {
+func (sum *walSummary) decode(file *os.File) error {
 	decoder := wal.NewDecoder(fileutil.NewFileReader(file))
-	decoder.UpdateCRC(l.crc)
+	decoder.UpdateCRC(sum.crc)
 	for {
-		l.end, l.crc = decoder.LastOffset(), decoder.LastCRC()
+		sum.end, sum.crc = decoder.LastOffset(), decoder.LastCRC()
 		var record walpb.Record
 		err := decoder.Decode(&record)
 		if errors.Is(err, io.EOF) {
@@ -159,7 +159,7 @@ func (l *log) decode(file *os.File) error {
 		if err != nil {
 			return err
 		}
-		if err := l.apply(&record); err != nil {
+		if err := sum.apply(&record); err != nil {
 			return err
 		}
 		if record.Type == wal.CrcType {
@@ -168,30 +168,30 @@ func (l *log) decode(file *os.File) error {
 	}
 }
 
-func (l *log) apply(record *walpb.Record) error {
+func (sum *walSummary) apply(record *walpb.Record) error {
 	switch record.Type {
 	case wal.CrcType: // starts each segment, with the checksum of all earlier ones
-		if l.crc != 0 {
-			return record.Validate(l.crc)
+		if sum.crc != 0 {
+			return record.Validate(sum.crc)
 		}
 	case wal.EntryType:
 		var entry raftpb.Entry
 		if err := entry.Unmarshal(record.Data); err != nil {
 			return err
 		}
-		l.last = entry.Index
-		if entry.Term > l.state.Term { // the hard state of a new term is written after its entries
-			l.state.Term, l.state.Vote = entry.Term, 0
+		sum.last = entry.Index
+		if entry.Term > sum.state.Term { // the hard state of a new term is written after its entries
+			sum.state.Term, sum.state.Vote = entry.Term, 0
 		}
 	case wal.StateType:
-		l.state.Reset()
-		return l.state.Unmarshal(record.Data)
+		sum.state.Reset()
+		return sum.state.Unmarshal(record.Data)
 	case wal.SnapshotType:
 		var snapshot walpb.Snapshot
 		if err := snapshot.Unmarshal(record.Data); err != nil {
 			return err
 		}
-		l.snapshots = append(l.snapshots, snapshot)
+		sum.snapshots = append(sum.snapshots, snapshot)
 	}
 	return nil
 }

@@ -45,23 +45,23 @@ func (f *fakeObjects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func TestForgettingANodeTakesItsPasswordAndMindsNotWhatIsGone(t *testing.T) {
 	const node, secret = "/api/v1/nodes/kiosk-7", "/api/v1/namespaces/kube-system/secrets/kiosk-7.node-password.k3s"
 	held := &fakeObjects{objects: map[string]string{node: "u1", secret: "u2"}}
-	c := clusterOf(t, k3s.Server, held)
-	asked := 0
-	still := func(context.Context) error { asked++; return nil }
-	require.NoError(t, c.Forget(t.Context(), "kiosk-7", still))
+	c := newTestCluster(t, k3s.Server, held)
+	requests := 0
+	still := func(context.Context) error { requests++; return nil }
+	require.NoError(t, c.DeleteNode(t.Context(), "kiosk-7", still))
 	require.Equal(t, []string{node, secret}, held.deleted)
-	require.Equal(t, 1, asked)
-	require.NoError(t, c.Forget(t.Context(), "kiosk-7", still))
-	require.Equal(t, 1, asked, "nothing is there to ask about")
+	require.Equal(t, 1, requests)
+	require.NoError(t, c.DeleteNode(t.Context(), "kiosk-7", still))
+	require.Equal(t, 1, requests, "nothing is there to ask about")
 
 	held.objects[node] = "u3"
-	require.NoError(t, c.Forget(t.Context(), "kiosk-7", still))
+	require.NoError(t, c.DeleteNode(t.Context(), "kiosk-7", still))
 	require.Len(t, held.deleted, 3, "one that has no password")
 
-	c = clusterOf(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	c = newTestCluster(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "no", http.StatusForbidden)
 	}))
-	require.ErrorContains(t, c.Forget(t.Context(), "kiosk-7", still),
+	require.ErrorContains(t, c.DeleteNode(t.Context(), "kiosk-7", still),
 		"forget Node kiosk-7: GET /api/v1/nodes/kiosk-7: 403")
 }
 
@@ -70,16 +70,16 @@ func TestForgettingANodeTakesItsPasswordAndMindsNotWhatIsGone(t *testing.T) {
 func TestS14ALateExecutorForgetsNobodyElse(t *testing.T) {
 	const node = "/api/v1/nodes/kiosk-7"
 	held := &fakeObjects{objects: map[string]string{node: "old"}}
-	c := clusterOf(t, k3s.Server, held)
+	c := newTestCluster(t, k3s.Server, held)
 	later := func(context.Context) error {
 		held.mu.Lock()
 		defer held.mu.Unlock()
 		held.objects[node] = "new"
 		return nil
 	}
-	require.NoError(t, c.Forget(t.Context(), "kiosk-7", later))
+	require.NoError(t, c.DeleteNode(t.Context(), "kiosk-7", later))
 	require.Equal(t, map[string]string{node: "new"}, held.objects)
-	no := func(context.Context) error { return errors.New("decided anew") }
-	require.ErrorContains(t, c.Forget(t.Context(), "kiosk-7", no), "decided anew")
+	statusErr := func(context.Context) error { return errors.New("decided anew") }
+	require.ErrorContains(t, c.DeleteNode(t.Context(), "kiosk-7", statusErr), "decided anew")
 	require.Equal(t, map[string]string{node: "new"}, held.objects)
 }

@@ -22,56 +22,56 @@ import (
 )
 
 const (
-	// trialPause is between two trials of what pods do all the time. Each costs a question to the cluster's name server.
+	// podNetworkCheckInterval is between two trials of what pods do all the time. Each costs a question to the cluster's name server.
 	// It is longer than Kubernetes takes to see that the machine of that server is gone.
-	trialPause = time.Minute
-	// nameTime is for the name server to answer. It is asked twice, for a packet may be lost.
-	nameTime = 2 * time.Second
-	// maxAsked bounds how many pods are asked at once, each for twice nameTime.
-	maxAsked = 3
+	podNetworkCheckInterval = time.Minute
+	// dnsTimeout is for the name server to answer. It is asked twice, for a packet may be lost.
+	dnsTimeout = 2 * time.Second
+	// maxProbedPods bounds how many pods are asked at once, each for twice dnsTimeout.
+	maxProbedPods = 3
 )
 
-// trial does what this machine's pods do. Their Node is Ready while they reach nobody.
-type trial struct {
-	root string
-	at   time.Time // of the last one; first: when the Node became Ready
-	// suspect says that names did not resolve the last time. Their server may just move, or the machine be busy.
-	suspect bool
-	found   string
+// podNetworkCheck does what this machine's pods do. Their Node is Ready while they reach nobody.
+type podNetworkCheck struct {
+	root      string
+	lastCheck time.Time // of the last one; first: when the Node became Ready
+	// failedOnce says that names did not resolve the last time. Their server may just move, or the machine be busy.
+	failedOnce bool
+	result     string
 }
 
-// look says what keeps pods on this machine from their work, "" if nothing does. n is the machine's Node.
-func (t *trial) look(ctx context.Context, role Role, n node, name string) string {
+// check says what keeps pods on this machine from their work, "" if nothing does. n is the machine's Node.
+func (p *podNetworkCheck) check(ctx context.Context, role Role, n node, name string) string {
 	now := time.Now()
-	if t.at.IsZero() {
-		t.at = now // Kubernetes takes its taints away when the Node is Ready, and the name server may start later
+	if p.lastCheck.IsZero() {
+		p.lastCheck = now // Kubernetes takes its taints away when the Node is Ready, and the name server may start later
 	}
-	if now.Sub(t.at) < trialPause {
-		return t.found
+	if now.Sub(p.lastCheck) < podNetworkCheckInterval {
+		return p.result
 	}
-	t.at = now
-	t.found = cmp.Or(t.try(ctx, role, name), n.avoided(name))
-	return t.found
+	p.lastCheck = now
+	p.result = cmp.Or(p.probe(ctx, role, name), n.taintWarning(name))
+	return p.result
 }
 
-func (t *trial) try(ctx context.Context, role Role, name string) string {
-	again := t.suspect
-	t.suspect = false
-	limit := kernelLimit(t.root, role)
-	server, domain := podResolver(t.root)
-	if _, err := os.Stat(t.root + upstream.FlannelConfig); err != nil || !server.IsValid() { // or no pod has a network
+func (p *podNetworkCheck) probe(ctx context.Context, role Role, name string) string {
+	failedBefore := p.failedOnce
+	p.failedOnce = false
+	limit := checkKernelLimits(p.root, role)
+	server, domain := podResolver(p.root)
+	if _, err := os.Stat(p.root + upstream.FlannelConfig); err != nil || !server.IsValid() { // or no pod has a network
 		return limit
 	}
 	if server.Is4() {
-		limit = cmp.Or(forwardsNothing(t.root), limit)
+		limit = cmp.Or(checkIPForwarding(p.root), limit)
 	}
-	if limit != "" || askName(ctx, netip.AddrPortFrom(server, 53), domain) == nil {
+	if limit != "" || probeDNS(ctx, netip.AddrPortFrom(server, 53), domain) == nil {
 		return limit
 	}
-	if t.suspect = true; !again {
+	if p.failedOnce = true; !failedBefore {
 		return ""
 	}
-	return whyNoNames(ctx, t.root, role, name, server, domain)
+	return diagnoseDNS(ctx, p.root, role, name, server, domain)
 }
 
 // podResolver returns the name server that Kubernetes gives to pods on this machine, and the cluster's domain. Without a
@@ -99,10 +99,10 @@ func podResolver(root string) (server netip.Addr, domain string) {
 	return netip.Addr{}, ""
 }
 
-// askName asks a name server of the cluster for the name that every cluster has. Any answer will do: the way there and
+// probeDNS asks a name server of the cluster for the name that every cluster has. Any answer will do: the way there and
 // back is what pods need, and one that a person runs in the place of CoreDNS may not know that name.
-func askName(ctx context.Context, server netip.AddrPort, domain string) (err error) {
-	client := dns.Client{Timeout: nameTime}
+func probeDNS(ctx context.Context, server netip.AddrPort, domain string) (err error) {
+	client := dns.Client{Timeout: dnsTimeout}
 	question := new(dns.Msg).SetQuestion("kubernetes.default.svc."+dns.Fqdn(domain), dns.TypeA)
 	for range 2 {
 		_, _, err = client.ExchangeContext(ctx, question, server.String())
@@ -113,57 +113,57 @@ func askName(ctx context.Context, server netip.AddrPort, domain string) (err err
 	return err
 }
 
-// whyNoNames finds out what is between this machine's pods and their name server, "" where nobody is to answer.
-func whyNoNames(ctx context.Context, root string, role Role, name string, server netip.Addr, domain string) string {
-	silent := fmt.Sprintf("pods on this machine resolve no names: %s does not answer", server)
+// diagnoseDNS finds out what is between this machine's pods and their name server, "" where nobody is to answer.
+func diagnoseDNS(ctx context.Context, root string, role Role, name string, server netip.Addr, domain string) string {
+	message := fmt.Sprintf("pods on this machine resolve no names: %s does not answer", server)
 	client, err := kubeapi.Open(root+upstream.KubeProxyKubeconfig, observeTimeout)
 	if err != nil {
-		return silent
+		return message
 	}
 	defer client.Close()
-	service, pods, err := behind(ctx, client, server)
+	service, pods, err := serviceBackends(ctx, client, server)
 	switch {
 	case err != nil:
-		return fmt.Sprintf("%s, and who should is not known: %s", silent, firstLine(err.Error()))
+		return fmt.Sprintf("%s, and who should is not known: %s", message, firstLine(err.Error()))
 	case service == "":
 		return ""
 	case len(pods) == 0:
 		return fmt.Sprintf("pods resolve no names: no pod of the Service %s is ready; `kubectl get pods -A -o wide` says why",
 			service)
 	}
-	for _, pod := range pods[:min(len(pods), maxAsked)] {
-		switch err := askName(ctx, pod.at, domain); {
+	for _, pod := range pods[:min(len(pods), maxProbedPods)] {
+		switch err := probeDNS(ctx, pod.addr, domain); {
 		case errors.Is(err, unix.ECONNREFUSED):
 			return "" // a NetworkPolicy that lets in pods alone
 		case err != nil && pod.node == name:
-			return silent + ", though its pod runs on this machine: a firewall here drops its packets, or it hangs"
+			return message + ", though its pod runs on this machine: a firewall here drops its packets, or it hangs"
 		case err != nil:
 			return fmt.Sprintf("pods on this machine do not reach those on %s: %s brings routes of flannel back that are gone; "+
-				"if it does not help, a firewall drops flannel's packets (UDP port 8472)", pod.node, restartK3s(role))
+				"if it does not help, a firewall drops flannel's packets (UDP port 8472)", pod.node, restartCommand(role))
 		}
 	}
-	if askName(ctx, netip.AddrPortFrom(server, 53), domain) == nil {
+	if probeDNS(ctx, netip.AddrPortFrom(server, 53), domain) == nil {
 		return "" // it was busy
 	}
 	return fmt.Sprintf("pods on this machine reach no Services, though they reach other pods: the firewall rules of "+
-		"kube-proxy are gone, as after `iptables -F`; %s brings them back", restartK3s(role))
+		"kube-proxy are gone, as after `iptables -F`; %s brings them back", restartCommand(role))
 }
 
 // backend is a pod that answers for a Service.
 type backend struct {
-	at   netip.AddrPort
+	addr netip.AddrPort
 	node string
 }
 
-// behind returns the Service that has an address, "" if none does, and the pods that are ready to answer for it.
-func behind(ctx context.Context, c *kubeapi.Client, address netip.Addr) (service string, pods []backend, err error) {
+// serviceBackends returns the Service that has an address, "" if none does, and the pods that are ready to answer for it.
+func serviceBackends(ctx context.Context, c *kubeapi.Client, address netip.Addr) (service string, pods []backend, err error) {
 	var services struct {
 		Items []struct {
 			Metadata struct{ Name, Namespace string }
 		}
 	}
 	by := url.Values{"fieldSelector": {"spec.clusterIP=" + address.String()}}
-	if err := list(ctx, c, "/api/v1/services?"+by.Encode(), &services); err != nil || len(services.Items) == 0 {
+	if err := getJSON(ctx, c, "/api/v1/services?"+by.Encode(), &services); err != nil || len(services.Items) == 0 {
 		return "", nil, err
 	}
 	found := services.Items[0].Metadata
@@ -182,7 +182,7 @@ func behind(ctx context.Context, c *kubeapi.Client, address netip.Addr) (service
 	}
 	by = url.Values{"labelSelector": {"kubernetes.io/service-name=" + found.Name}}
 	path := "/apis/discovery.k8s.io/v1/namespaces/" + url.PathEscape(found.Namespace) + "/endpointslices?" + by.Encode()
-	if err := list(ctx, c, path, &slices); err != nil {
+	if err := getJSON(ctx, c, path, &slices); err != nil {
 		return "", nil, err
 	}
 	for _, slice := range slices.Items {
@@ -204,7 +204,7 @@ func behind(ctx context.Context, c *kubeapi.Client, address netip.Addr) (service
 	return found.Namespace + "/" + found.Name, pods, nil
 }
 
-func list(ctx context.Context, c *kubeapi.Client, path string, into any) error {
+func getJSON(ctx context.Context, c *kubeapi.Client, path string, into any) error {
 	body, err := c.Get(ctx, path)
 	if err == nil {
 		err = json.Unmarshal(body, into)
@@ -212,8 +212,8 @@ func list(ctx context.Context, c *kubeapi.Client, path string, into any) error {
 	return err
 }
 
-// number reads a file of /proc that holds one; -1 where there is none.
-func number(path string) int {
+// readProcInt reads a file of /proc that holds one; -1 where there is none.
+func readProcInt(path string) int {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return -1

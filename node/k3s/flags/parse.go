@@ -10,9 +10,9 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Words splits a person's arguments. Kairos joins them into one line of a unit file, so that "--disable traefik" is two
+// SplitArgs splits a person's arguments. Kairos joins them into one line of a unit file, so that "--disable traefik" is two
 // words there, and here too. The error shows none of them, for they may hold secrets.
-func Words(args []string) ([]string, error) {
+func SplitArgs(args []string) ([]string, error) {
 	var all []string
 	for i, arg := range args {
 		words, err := Split(arg)
@@ -70,8 +70,8 @@ func Split(line string) ([]string, error) {
 // Flag is one that K3s was given.
 type Flag struct{ Name, Value string }
 
-// Read returns the flags in words. stray says that a word belongs to none: K3s passes over it, and over all that follows.
-func Read(words []string) (all []Flag, stray bool) {
+// Parse returns the flags in words. stray says that a word belongs to none: K3s passes over it, and over all that follows.
+func Parse(words []string) (all []Flag, stray bool) {
 	for i := 0; i < len(words); i++ {
 		if !strings.HasPrefix(words[i], "-") {
 			stray = true
@@ -80,10 +80,10 @@ func Read(words []string) (all []Flag, stray bool) {
 		name, value, assigned := strings.Cut(strings.TrimLeft(words[i], "-"), "=")
 		switch next := i+1 < len(words); {
 		case assigned:
-		case next && (takesValue(name) || !known(name) && !strings.HasPrefix(words[i+1], "-")):
+		case next && (takesValue(name) || !isKnown(name) && !strings.HasPrefix(words[i+1], "-")):
 			i++
 			value = words[i]
-		case known(name) && !takesValue(name):
+		case isKnown(name) && !takesValue(name):
 			value = "true"
 		}
 		all = append(all, Flag{name, value})
@@ -91,9 +91,9 @@ func Read(words []string) (all []Flag, stray bool) {
 	return all, stray
 }
 
-// ReadFile returns the flags in a configuration file of K3s's, by name. "name+" appends to what other files say. The error
+// ParseFile returns the flags in a configuration file of K3s's, by name. "name+" appends to what other files say. The error
 // may quote the file.
-func ReadFile(text []byte) (all []Flag, err error) {
+func ParseFile(text []byte) (all []Flag, err error) {
 	var file map[string]any
 	if err := yaml.Unmarshal(text, &file); err != nil {
 		return nil, err

@@ -20,51 +20,51 @@ import (
 // So the driver takes a snapshot first, and records beside the datastore that the migration has begun. Until it is
 // complete systemd does not restart K3s, and each further attempt starts from SQLite again.
 
-// maxToEtcd is how many times K3s may try. Power cuts count, too. Some versions cannot do it (k3s issue 12478), and
+// maxMigrationAttempts is how many times K3s may try. Power cuts count, too. Some versions cannot do it (k3s issue 12478), and
 // then the site keeps what it has.
-const maxToEtcd = 5
+const maxMigrationAttempts = 5
 
-// KeepsSQLite tells whether the server of this machine has its data in SQLite, or not yet all of them in etcd. After a
+// UsesSQLite tells whether the server of this machine has its data in SQLite, or not yet all of them in etcd. After a
 // no they stay in etcd, whenever the power fails.
-func KeepsSQLite() (bool, error) {
+func UsesSQLite() (bool, error) {
 	if exists(upstream.SQLite) {
 		return true, nil
 	}
-	w, err := keeper{}.writer()
-	return w.ToEtcd > 0, err
+	meta, err := rollbackStore{}.readMeta()
+	return meta.MigrationAttempts > 0, err
 }
 
-// leavesSQLite tells whether K3s is to turn SQLite into etcd, and has not begun. The error says why it cannot.
-func (d *Driver) leavesSQLite(spec Spec) (bool, error) {
-	if !spec.ToEtcd || !exists(d.opts.Root+upstream.SQLite) {
+// needsMigration tells whether K3s is to turn SQLite into etcd, and has not begun. The error says why it cannot.
+func (d *Driver) needsMigration(spec Spec) (bool, error) {
+	if !spec.MigrateToEtcd || !exists(d.opts.Root+upstream.SQLite) {
 		return false, nil
 	}
-	w, err := d.keeper.writer()
+	meta, err := d.rollback.readMeta()
 	switch {
 	case err != nil:
 		return false, err
-	case w.ToEtcd > maxToEtcd:
+	case meta.MigrationAttempts > maxMigrationAttempts:
 		return false, fmt.Errorf("K3s %s did not turn SQLite into etcd in %d tries, and no other master can join (its log says why; another version may do it)",
-			w.K3s, maxToEtcd)
-	case w.ToEtcd > 0, w.Trial: // the K3s before could not read an etcd, were this one taken back
+			meta.K3s, maxMigrationAttempts)
+	case meta.MigrationAttempts > 0, meta.OnTrial: // the K3s before could not read an etcd, were this one taken back
 		return false, nil
 	case !hasClusterKeys(d.opts.Root, spec): // K3s is about to restore them
 		return false, nil
 	}
-	if err := d.keeper.snapshots.Room(); err != nil {
+	if err := d.rollback.snapshots.CheckSpace(); err != nil {
 		return false, fmt.Errorf("no other master can join, for K3s turns SQLite into etcd only after a snapshot: %w", err)
 	}
 	return true, nil
 }
 
-// turnsToEtcd tells whether K3s is about to, and runs. What an earlier try has left of etcd goes while K3s does not
+// reconcileMigration tells whether K3s is about to, and runs. What an earlier try has left of etcd goes while K3s does not
 // run.
-func (d *Driver) turnsToEtcd(ctx context.Context) (bool, error) {
-	w, err := d.keeper.writer()
-	if err != nil || w.ToEtcd == 0 {
+func (d *Driver) reconcileMigration(ctx context.Context) (bool, error) {
+	meta, err := d.rollback.readMeta()
+	if err != nil || meta.MigrationAttempts == 0 {
 		return false, err
 	}
-	running, err := d.units.running(ctx, Server)
+	running, err := d.units.isRunning(ctx, Server)
 	if err == nil && !running {
 		err = d.units.stop(ctx, Server) // it may be about to start again
 	}
@@ -73,18 +73,18 @@ func (d *Driver) turnsToEtcd(ctx context.Context) (bool, error) {
 	}
 	if d.migrationComplete(running) {
 		d.opts.Log.Info("K3s has turned SQLite into etcd")
-		w.ToEtcd, w.Former = 0, ""
-		return false, d.keeper.setWriter(w) // which also flushes the new name of the file
+		meta.MigrationAttempts, meta.RollbackSnapshot = 0, ""
+		return false, d.rollback.writeMeta(meta) // which also flushes the new name of the file
 	}
 	if running {
-		return w.ToEtcd <= maxToEtcd, nil
+		return meta.MigrationAttempts <= maxMigrationAttempts, nil
 	}
 	if err := undoMigration(d.opts.Root); err != nil {
 		return false, fmt.Errorf("undo an incomplete migration from SQLite to etcd: %w", err)
 	}
-	if w.ToEtcd == maxToEtcd {
-		w.ToEtcd++ // K3s goes on with SQLite. Else the last try would pass for that while it is at work
-		err = d.keeper.setWriter(w)
+	if meta.MigrationAttempts == maxMigrationAttempts {
+		meta.MigrationAttempts++ // K3s goes on with SQLite. Else the last try would pass for that while it is at work
+		err = d.rollback.writeMeta(meta)
 	}
 	return false, err
 }
@@ -112,43 +112,43 @@ func undoMigration(root string) error {
 	return remove(root + upstream.EtcdDir)
 }
 
-// beginEtcd prepares K3s's next start, and tells whether that turns SQLite into etcd.
-func (d *Driver) beginEtcd(ctx context.Context, spec Spec) (bool, error) {
-	if !spec.ToEtcd || !exists(d.opts.Root+upstream.SQLite) {
+// beginMigration prepares K3s's next start, and tells whether that turns SQLite into etcd.
+func (d *Driver) beginMigration(ctx context.Context, spec Spec) (bool, error) {
+	if !spec.MigrateToEtcd || !exists(d.opts.Root+upstream.SQLite) {
 		return false, nil
 	}
-	if running, err := d.units.running(ctx, Server); err != nil || running {
+	if running, err := d.units.isRunning(ctx, Server); err != nil || running {
 		return false, err
 	}
-	w, err := d.keeper.writer()
-	if err != nil || w.Trial || w.ToEtcd >= maxToEtcd {
+	meta, err := d.rollback.readMeta()
+	if err != nil || meta.OnTrial || meta.MigrationAttempts >= maxMigrationAttempts {
 		return false, err
 	}
 	if err := d.units.stop(ctx, Server); err != nil { // it may be about to start again
 		return false, err
 	}
 	if !hasClusterKeys(d.opts.Root, spec) {
-		// K3s starts on SQLite once more, which restores the keys. leavesSQLite then begins the migration again.
-		w.ToEtcd = 0
-		return false, d.keeper.setWriter(w)
+		// K3s starts on SQLite once more, which restores the keys. needsMigration then begins the migration again.
+		meta.MigrationAttempts = 0
+		return false, d.rollback.writeMeta(meta)
 	}
-	if err := d.Flush(); err != nil {
+	if err := d.Sync(); err != nil {
 		d.opts.Log.Warn("migrating to etcd although K3s's keys could not be synced", "error", err)
 	}
-	if w.ToEtcd == 0 {
-		taken, err := d.keeper.copy(snapshot.Snapshot{K3s: w.K3s, Reason: "before SQLite became etcd"})
+	if meta.MigrationAttempts == 0 {
+		taken, err := d.rollback.takeSnapshot(snapshot.Snapshot{K3s: meta.K3s, Reason: "before SQLite became etcd"})
 		if err != nil {
 			d.opts.Log.Warn("K3s keeps its data in SQLite, for no snapshot could be taken", "error", err)
-			return false, nil //nolint:nilerr // leavesSQLite tells people
+			return false, nil //nolint:nilerr // needsMigration tells people
 		}
 		d.opts.Log.Info("took a snapshot of the datastore", "reason", taken.Reason)
 	}
-	w.ToEtcd++
-	return true, errors.Join(d.keeper.setWriter(w), remove(d.opts.Root+upstream.EtcdDir))
+	meta.MigrationAttempts++
+	return true, errors.Join(d.rollback.writeMeta(meta), remove(d.opts.Root+upstream.EtcdDir))
 }
 
 // hasClusterKeys reports whether the migration would keep the cluster's CAs and the key that encrypts its Secrets. They
-// are missing after a restore on another machine, and after dropEmpty has removed what a power cut left empty.
+// are missing after a restore on another machine, and after removeEmptyFiles has removed what a power cut left empty.
 func hasClusterKeys(root string, spec Spec) bool {
 	encrypts, _ := strconv.ParseBool(userSetting(root, spec.Args, "secrets-encryption")) // false if unset
 	if encrypts && !exists(root+upstream.EncryptionConfig) {

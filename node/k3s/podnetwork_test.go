@@ -22,24 +22,26 @@ import (
 
 const podConf = "search default.svc.site.lan svc.site.lan site.lan\nnameserver 10.43.0.10\noptions ndots:5\n"
 
-// sandbox is where a pod of that name has its resolv.conf.
-func sandbox(name string) string { return strings.Replace(upstream.PodResolvConfs, "*", name, 1) }
+// resolvConfPath is where a pod of that name has its resolv.conf.
+func resolvConfPath(name string) string {
+	return strings.Replace(upstream.PodResolvConfs, "*", name, 1)
+}
 
 func TestPodsNameServerIsTakenFromAPodThatHasTheClusters(t *testing.T) {
 	m := newMachine(t)
 	server, _ := podResolver(m.root)
 	require.False(t, server.IsValid())
-	m.write(sandbox("a"), "search lan\nnameserver 192.168.1.1\n") // dnsPolicy: Default
+	m.write(resolvConfPath("a"), "search lan\nnameserver 192.168.1.1\n") // dnsPolicy: Default
 	server, _ = podResolver(m.root)
 	require.False(t, server.IsValid())
-	m.write(sandbox("b"), podConf)
+	m.write(resolvConfPath("b"), podConf)
 	server, domain := podResolver(m.root)
 	require.Equal(t, netip.MustParseAddr("10.43.0.10"), server)
 	require.Equal(t, "site.lan", domain)
 }
 
-// nameServer sends the first bytes of every question back, until the test ends. All of them are an answer.
-func nameServer(t *testing.T, bytes int) netip.AddrPort {
+// startDNSServer sends the first bytes of every question back, until the test ends. All of them are an answer.
+func startDNSServer(t *testing.T, bytes int) netip.AddrPort {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
 	done := make(chan struct{})
@@ -67,7 +69,7 @@ func TestWhatIsBetweenPodsAndTheirNameServerIsNamed(t *testing.T) {
 		return fmt.Sprintf(`{"items": [{"ports": [{"port": 1, "protocol": "TCP"}, {"port": %d, "protocol": "UDP"}], "endpoints": [
 			{"addresses": [%q], "nodeName": "kiosk-2", "conditions": {"ready": %t}}]}]}`, at.Port(), at.Addr(), ready)
 	}
-	answers, silent := nameServer(t, 512), nameServer(t, 1)
+	answers, silent := startDNSServer(t, 512), startDNSServer(t, 1)
 	closed, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
 	refuses := netip.MustParseAddrPort(closed.LocalAddr().String())
@@ -93,50 +95,50 @@ func TestWhatIsBetweenPodsAndTheirNameServerIsNamed(t *testing.T) {
 			defer api.Close()
 			m := newMachine(t)
 			m.write(upstream.KubeProxyKubeconfig, string(kubeapitest.Kubeconfig(t, api, testServerToken)))
-			said := whyNoNames(t.Context(), m.root, Agent, "kiosk-1", server, "cluster.local")
-			if require.Contains(t, said, c.want); c.want == "" {
-				require.Empty(t, said)
+			output := diagnoseDNS(t.Context(), m.root, Agent, "kiosk-1", server, "cluster.local")
+			if require.Contains(t, output, c.want); c.want == "" {
+				require.Empty(t, output)
 			}
 		})
 	}
-	require.Contains(t, whyNoNames(t.Context(), t.TempDir(), Agent, "kiosk-1", server, "a"), "127.0.0.77 does not answer")
+	require.Contains(t, diagnoseDNS(t.Context(), t.TempDir(), Agent, "kiosk-1", server, "a"), "127.0.0.77 does not answer")
 }
 
 func TestPodsAreTriedOnceAMinute(t *testing.T) {
 	m := newMachine(t)
-	o := trial{root: m.root}
+	o := podNetworkCheck{root: m.root}
 	look := func(later time.Duration) string {
-		o.at = o.at.Add(-later)
-		return o.look(t.Context(), Agent, node{}, "n1")
+		o.lastCheck = o.lastCheck.Add(-later)
+		return o.check(t.Context(), Agent, node{}, "n1")
 	}
 	const forwards = "/proc/sys/net/ipv4/ip_forward"
 	m.write(forwards, "0\n")
-	require.Empty(t, o.look(t.Context(), Agent, node{}, "n1"), "what starts after the node has time to")
-	require.Empty(t, look(trialPause/2))
-	require.Empty(t, look(trialPause/2), "there are no pods")
+	require.Empty(t, o.check(t.Context(), Agent, node{}, "n1"), "what starts after the node has time to")
+	require.Empty(t, look(podNetworkCheckInterval/2))
+	require.Empty(t, look(podNetworkCheckInterval/2), "there are no pods")
 
-	m.write(sandbox("a"), strings.Replace(podConf, "10.43.0.10", "127.0.0.77", 1))
-	require.Empty(t, look(trialPause/2))
-	require.Empty(t, look(trialPause/2), "another network than flannel may keep machines from pods")
+	m.write(resolvConfPath("a"), strings.Replace(podConf, "10.43.0.10", "127.0.0.77", 1))
+	require.Empty(t, look(podNetworkCheckInterval/2))
+	require.Empty(t, look(podNetworkCheckInterval/2), "another network than flannel may keep machines from pods")
 	m.write(upstream.FlannelConfig, "{}")
-	require.Contains(t, look(trialPause), "`sysctl -w net.ipv4.ip_forward=1`")
+	require.Contains(t, look(podNetworkCheckInterval), "`sysctl -w net.ipv4.ip_forward=1`")
 	m.write(forwards, "1\n")
-	require.Empty(t, look(trialPause), "nobody answers there, and the name server may just move")
+	require.Empty(t, look(podNetworkCheckInterval), "nobody answers there, and the name server may just move")
 	for range 2 {
-		require.Contains(t, look(trialPause), "127.0.0.77 does not answer")
+		require.Contains(t, look(podNetworkCheckInterval), "127.0.0.77 does not answer")
 	}
-	require.NoError(t, os.RemoveAll(filepath.Dir(m.path(sandbox("a")))))
-	require.Empty(t, look(trialPause))
+	require.NoError(t, os.RemoveAll(filepath.Dir(m.path(resolvConfPath("a")))))
+	require.Empty(t, look(podNetworkCheckInterval))
 }
 
 func TestLimitsOfTheKernelAreNamed(t *testing.T) {
 	m := newMachine(t)
-	require.Empty(t, kernelLimit(m.root, Agent))
+	require.Empty(t, checkKernelLimits(m.root, Agent))
 	m.write("/proc/sys/net/netfilter/nf_conntrack_max", "1000\n")
 	m.write("/proc/sys/net/netfilter/nf_conntrack_count", "900\n")
-	require.Empty(t, kernelLimit(m.root, Agent))
+	require.Empty(t, checkKernelLimits(m.root, Agent))
 	m.write("/proc/sys/net/netfilter/nf_conntrack_count", "960\n")
-	require.Contains(t, kernelLimit(m.root, Agent), "k3s-agent.args `--kube-proxy-arg=conntrack-min=4000`")
+	require.Contains(t, checkKernelLimits(m.root, Agent), "k3s-agent.args `--kube-proxy-arg=conntrack-min=4000`")
 }
 
 // The test runs itself as the root of users of its own, who may watch nothing.
@@ -144,13 +146,13 @@ func TestAMachineOnWhichNobodyCanWatchFilesSaysSo(t *testing.T) {
 	const inside = "MUSTER_TEST_LIMIT"
 	if limit := os.Getenv(inside); limit != "" {
 		require.NoError(t, os.WriteFile("/proc/sys/user/max_inotify_"+limit, []byte("0"), 0))
-		require.Contains(t, watchLimit(), "fs.inotify.max_user_"+limit)
+		require.Contains(t, checkInotifyLimits(), "fs.inotify.max_user_"+limit)
 		return
 	}
 	if testing.Short() {
 		t.Skip("users of one's own need root")
 	}
-	require.Empty(t, watchLimit())
+	require.Empty(t, checkInotifyLimits())
 	for _, limit := range []string{"instances", "watches"} {
 		again := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 		again.Env = append(os.Environ(), inside+"="+limit)

@@ -11,47 +11,47 @@ import (
 
 func TestTheKernelGetsTheSettingsBackThatItHadBeforeK3s(t *testing.T) {
 	m := Machine{Root: t.TempDir()}
-	m.Settings = filepath.Join(m.Root, "kernel.json")
+	m.SysctlBackup = filepath.Join(m.Root, "kernel.json")
 	set := func(settings map[string]string) {
 		for name, value := range settings {
-			write(t, m.Root+kernelSettings+name, value+"\n")
+			write(t, m.Root+sysctlRoot+name, value+"\n")
 		}
 	}
-	require.NoError(t, m.RestoreSettings(), "K3s never ran here")
+	require.NoError(t, m.RestoreSysctls(), "K3s never ran here")
 	const forward, panics, conntrack = "net/ipv4/ip_forward", "kernel/panic", "net/netfilter/nf_conntrack_max"
-	set(map[string]string{forward: "0", panics: "0", localnet: "0"})
-	require.NoError(t, m.NoteSettings())
-	changed := map[string]string{localnet: "1", forward: "1", panics: "10", bridged: "1", conntrack: "131072"}
+	set(map[string]string{forward: "0", panics: "0", sysctlRouteLocalnet: "0"})
+	require.NoError(t, m.SaveSysctls())
+	changed := map[string]string{sysctlRouteLocalnet: "1", forward: "1", panics: "10", sysctlBridgeIPTables: "1", conntrack: "131072"}
 	set(changed)
-	require.NoError(t, m.NoteSettings(), "K3s starts again")
+	require.NoError(t, m.SaveSysctls(), "K3s starts again")
 
 	is := func(want map[string]string) {
 		t.Helper()
 		for name, value := range want {
-			text, err := os.ReadFile(m.Root + kernelSettings + name)
+			text, err := os.ReadFile(m.Root + sysctlRoot + name)
 			require.NoError(t, err)
 			require.Equal(t, value, string(text), name)
 		}
 	}
-	require.NoError(t, m.restoreSettings(true))
-	is(map[string]string{forward: "1\n", bridged: "1\n", panics: "0", localnet: "0"}) // Docker's containers stay connected
+	require.NoError(t, m.restoreSysctls(true))
+	is(map[string]string{forward: "1\n", sysctlBridgeIPTables: "1\n", panics: "0", sysctlRouteLocalnet: "0"}) // Docker's containers stay connected
 	for range 2 {
-		require.NoError(t, m.restoreSettings(false))
-		is(map[string]string{forward: "0", bridged: "0", panics: "0", conntrack: "131072\n"})
+		require.NoError(t, m.restoreSysctls(false))
+		is(map[string]string{forward: "0", sysctlBridgeIPTables: "0", panics: "0", conntrack: "131072\n"})
 	}
 }
 
 func TestPacketsAreForwardedForAsLongAsOthersNeedIt(t *testing.T) {
-	inOwnNetwork(t, func() error {
-		const forward = kernelSettings + "net/ipv4/ip_forward"
-		m := Machine{Settings: filepath.Join(t.TempDir(), "kernel.json")}
+	inNetNS(t, func() error {
+		const forward = sysctlRoot + "net/ipv4/ip_forward"
+		m := Machine{SysctlBackup: filepath.Join(t.TempDir(), "kernel.json")}
 		require.NoError(t, os.WriteFile(forward, []byte("0"), 0))
-		require.NoError(t, m.NoteSettings())
+		require.NoError(t, m.SaveSysctls())
 		require.NoError(t, os.WriteFile(forward, []byte("1"), 0))
 		docker := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "docker0"}}
 		require.NoError(t, netlink.LinkAdd(docker))
 		for _, want := range []string{"1\n", "0\n"} {
-			require.NoError(t, m.RestoreSettings())
+			require.NoError(t, m.RestoreSysctls())
 			text, err := os.ReadFile(forward)
 			require.NoError(t, err)
 			require.Equal(t, want, string(text))

@@ -15,25 +15,25 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// maxMade is how many things Made names: one is enough to know that somebody uses the cluster.
-const maxMade = 20
+// maxUserResources is how many things UserResources names: one is enough to know that somebody uses the cluster.
+const maxUserResources = 20
 
-// Made names what people made in this server's cluster, "Deployment default/shop", up to a bound. What K3s deploys by
+// UserResources names what people made in this server's cluster, "Deployment default/shop", up to a bound. What K3s deploys by
 // itself, and what image or cloud-config gave it to deploy, is not among it. A volume is: somebody's data may be on it.
-func (c *Cluster) Made(ctx context.Context) (made []string, err error) {
-	err = c.ask(k3s.Server, func(client apiClient) error {
-		kinds, err := client.kinds(ctx)
+func (c *Cluster) UserResources(ctx context.Context) (found []string, err error) {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		resources, err := client.listResources(ctx)
 		if err != nil {
 			return err
 		}
 		releases := map[helmRelease]string{} // one object of each
-		for _, k := range kinds {
-			if err := client.eachObject(ctx, k, func(o object) {
-				name := k.Kind + " " + strings.TrimPrefix(o.Metadata.Namespace+"/"+o.Metadata.Name, "/")
+		for _, res := range resources {
+			if err := client.forEachObject(ctx, res, func(o object) {
+				name := res.Kind + " " + strings.TrimPrefix(o.Metadata.Namespace+"/"+o.Metadata.Name, "/")
 				switch release := o.release(); {
-				case o.Metadata.Name == closedPolicy, len(made) == maxMade: // the former is CloseAPI's
-				case k.Name == "persistentvolumes", o.byPeople():
-					made = append(made, name)
+				case o.Metadata.Name == freezePolicy, len(found) == maxUserResources: // the former is SetWriteFreeze's
+				case res.Name == "persistentvolumes", o.writtenByUser():
+					found = append(found, name)
 				case release != helmRelease{}:
 					releases[release] = name
 				}
@@ -45,28 +45,28 @@ func (c *Cluster) Made(ctx context.Context) (made []string, err error) {
 		if err := client.dropChartReleases(ctx, releases); err != nil {
 			return err
 		}
-		made = append(made, slices.Sorted(maps.Values(releases))...)
-		made = made[:min(len(made), maxMade)]
+		found = append(found, slices.Sorted(maps.Values(releases))...)
+		found = found[:min(len(found), maxUserResources)]
 		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("look for what people made in the cluster: %w", err)
 	}
-	return made, nil
+	return found, nil
 }
 
-// kind is a kind of object that the API server keeps.
-type kind struct {
+// apiResource is a kind of object that the API server keeps.
+type apiResource struct {
 	Name, Kind string
 	Verbs      []string
 	path       string // of its list
 }
 
-// passing are kinds that programs write about what they do.
-var passing = []string{"events", "leases"}
+// ephemeralResources are kinds that programs write about what they do.
+var ephemeralResources = []string{"events", "leases"}
 
-// kinds lists them. What another server answers for (an APIService) is left out: somebody made that one, or K3s did.
-func (c apiClient) kinds(ctx context.Context) ([]kind, error) {
+// listResources lists them. What another server answers for (an APIService) is left out: somebody made that one, or K3s did.
+func (c apiClient) listResources(ctx context.Context) ([]apiResource, error) {
 	var groups struct {
 		Groups []struct {
 			Name             string
@@ -80,33 +80,33 @@ func (c apiClient) kinds(ctx context.Context) ([]kind, error) {
 	for _, g := range groups.Groups {
 		paths = append(paths, "/apis/"+g.PreferredVersion.GroupVersion)
 	}
-	var all []kind
+	var all []apiResource
 	for _, path := range paths {
-		var list struct{ Resources []kind }
+		var list struct{ Resources []apiResource }
 		err := c.getJSON(ctx, path, &list)
-		if kubeapi.Answered(err, http.StatusServiceUnavailable) || kubeapi.Answered(err, http.StatusNotFound) {
+		if kubeapi.IsStatus(err, http.StatusServiceUnavailable) || kubeapi.IsStatus(err, http.StatusNotFound) {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		for _, k := range list.Resources {
-			if slices.Contains(k.Verbs, "list") && slices.Contains(k.Verbs, "create") &&
-				!slices.Contains(passing, k.Name) {
-				k.path = path + "/" + k.Name
-				all = append(all, k)
+		for _, res := range list.Resources {
+			if slices.Contains(res.Verbs, "list") && slices.Contains(res.Verbs, "create") &&
+				!slices.Contains(ephemeralResources, res.Name) {
+				res.path = path + "/" + res.Name
+				all = append(all, res)
 			}
 		}
 	}
 	return all, nil
 }
 
-func (c apiClient) getJSON(ctx context.Context, path string, answer any) error {
+func (c apiClient) getJSON(ctx context.Context, path string, out any) error {
 	body, err := c.Get(ctx, path)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(body, answer); err != nil {
+	if err := json.Unmarshal(body, out); err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
 	return nil
@@ -124,12 +124,12 @@ type object struct {
 // metadataList has the API server leave out everything but the metadata.
 const metadataList = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
-func (c apiClient) eachObject(ctx context.Context, k kind, fn func(object)) error {
-	return each(ctx, c, k.path, metadataList, fn)
+func (c apiClient) forEachObject(ctx context.Context, res apiResource, fn func(object)) error {
+	return forEach(ctx, c, res.path, metadataList, fn)
 }
 
-// each reads a list in parts, so that answers stay below kubeapi.MaxAnswer.
-func each[T any](ctx context.Context, c apiClient, path, accept string, fn func(T)) error {
+// forEach reads a list in parts, so that answers stay below kubeapi.MaxResponseSize.
+func forEach[T any](ctx context.Context, c apiClient, path, accept string, fn func(T)) error {
 	query := url.Values{"limit": {"250"}}
 	for {
 		body, err := c.GetAs(ctx, path+"?"+query.Encode(), accept)
@@ -155,8 +155,8 @@ func each[T any](ctx context.Context, c apiClient, path, accept string, fn func(
 
 const systemNamespace = "kube-system"
 
-// byPeople tells whether a person wrote any of it. Whoever is not known counts as one.
-func (o object) byPeople() bool {
+// writtenByUser tells whether a person wrote any of it. Whoever is not known counts as one.
+func (o object) writtenByUser() bool {
 	for _, field := range o.Metadata.ManagedFields {
 		if !o.writtenBySystem(field.Manager) {
 			return true
@@ -183,23 +183,23 @@ func (o object) writtenBySystem(manager string) bool {
 	return false
 }
 
-// closedPolicy refuses what people want of the Kubernetes API. The cluster's own programs go on.
+// freezePolicy refuses what people want of the Kubernetes API. The cluster's own programs go on.
 const (
-	closedPolicy = "muster-site-ends"
+	freezePolicy = "muster-site-ends"
 	policiesPath = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies"
 	bindingsPath = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings"
 )
 
-// requestByPerson is a CEL expression that is true for the admin kubeconfig and for every user that is not a component.
-const requestByPerson = `request.userInfo.username == "system:admin" || ` +
+// userRequestExpr is a CEL expression that is true for the admin kubeconfig and for every user that is not a component.
+const userRequestExpr = `request.userInfo.username == "system:admin" || ` +
 	`!(request.userInfo.username.startsWith("system:") || request.userInfo.username == "` + upstream.CloudControllerUser + `")`
 
-// CloseAPI has the cluster's API servers refuse every change by a person, or take them again. All have heard of it
+// SetWriteFreeze has the cluster's API servers refuse every change by a person, or take them again. All have heard of it
 // within two seconds. It needs Kubernetes 1.30.
-func (c *Cluster) CloseAPI(ctx context.Context, closed bool) error {
-	err := c.ask(k3s.Server, func(client apiClient) error {
-		if !closed {
-			return client.remove(ctx, bindingsPath+"/"+closedPolicy, policiesPath+"/"+closedPolicy)
+func (c *Cluster) SetWriteFreeze(ctx context.Context, frozen bool) error {
+	err := c.withClient(k3s.Server, func(client apiClient) error {
+		if !frozen {
+			return client.remove(ctx, bindingsPath+"/"+freezePolicy, policiesPath+"/"+freezePolicy)
 		}
 		anything := map[string]any{
 			"apiGroups": []string{"*"}, "apiVersions": []string{"*"}, "resources": []string{"*/*"},
@@ -208,12 +208,12 @@ func (c *Cluster) CloseAPI(ctx context.Context, closed bool) error {
 		policy := map[string]any{
 			"failurePolicy":    "Fail",
 			"matchConstraints": map[string]any{"resourceRules": []any{anything}},
-			"matchConditions":  []any{map[string]string{"name": "a-person", "expression": requestByPerson}},
+			"matchConditions":  []any{map[string]string{"name": "a-person", "expression": userRequestExpr}},
 			"validations": []any{map[string]string{
 				"expression": "false", "message": "this site is about to join another one with the same token, and what is made here now would be lost; try again in a minute",
 			}},
 		}
-		binding := map[string]any{"policyName": closedPolicy, "validationActions": []string{"Deny"}}
+		binding := map[string]any{"policyName": freezePolicy, "validationActions": []string{"Deny"}}
 		if err := client.create(ctx, policiesPath, "ValidatingAdmissionPolicy", policy); err != nil {
 			return err
 		}
@@ -225,16 +225,16 @@ func (c *Cluster) CloseAPI(ctx context.Context, closed bool) error {
 	return nil
 }
 
-// create makes an object named closedPolicy, unless it is there.
+// create makes an object named freezePolicy, unless it is there.
 func (c apiClient) create(ctx context.Context, path, kind string, spec map[string]any) error {
 	body, err := json.Marshal(map[string]any{
 		"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
-		"metadata": map[string]string{"name": closedPolicy}, "spec": spec,
+		"metadata": map[string]string{"name": freezePolicy}, "spec": spec,
 	})
 	if err == nil {
 		_, err = c.Do(ctx, http.MethodPost, path, body)
 	}
-	if kubeapi.Answered(err, http.StatusConflict) {
+	if kubeapi.IsStatus(err, http.StatusConflict) {
 		return nil
 	}
 	return err
@@ -243,7 +243,7 @@ func (c apiClient) create(ctx context.Context, path, kind string, spec map[strin
 // remove deletes objects that may be gone.
 func (c apiClient) remove(ctx context.Context, paths ...string) error {
 	for _, path := range paths {
-		if _, err := c.Do(ctx, http.MethodDelete, path, nil); err != nil && !kubeapi.Answered(err, http.StatusNotFound) {
+		if _, err := c.Do(ctx, http.MethodDelete, path, nil); err != nil && !kubeapi.IsStatus(err, http.StatusNotFound) {
 			return err
 		}
 	}

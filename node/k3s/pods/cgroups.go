@@ -15,34 +15,34 @@ import (
 )
 
 const (
-	controlGroups = "/sys/fs/cgroup"
-	// podGroup is the control group of all pods, podSlice the same where systemd keeps
+	cgroupRoot = "/sys/fs/cgroup"
+	// podCgroup is the control group of all pods, podSlice the same where systemd keeps
 	// them.
-	podGroup, podSlice = "kubepods", "kubepods.slice"
+	podCgroup, podSlice = "kubepods", "kubepods.slice"
 	// sliceTimeout is what systemd gets to end it.
 	sliceTimeout = 20 * time.Second
 )
 
-// removeControlGroups removes the control groups of pods that have ended. One in which
+// removeCgroups removes the control groups of pods that have ended. One in which
 // a process lives stays: another Kubernetes on this machine uses the same names.
-func removeControlGroups(ctx context.Context, root string) error {
+func removeCgroups(ctx context.Context, root string) error {
 	// Version 1 has a tree for each resource, version 2 one for all.
-	var tops []string
-	for _, pattern := range []string{"/" + podSlice, "/*/" + podSlice, "/" + podGroup, "/*/" + podGroup} {
-		found, err := filepath.Glob(root + controlGroups + pattern)
+	var roots []string
+	for _, pattern := range []string{"/" + podSlice, "/*/" + podSlice, "/" + podCgroup, "/*/" + podCgroup} {
+		found, err := filepath.Glob(root + cgroupRoot + pattern)
 		if err != nil {
 			return err
 		}
-		tops = append(tops, found...)
+		roots = append(roots, found...)
 	}
 	isSlice := func(path string) bool { return filepath.Base(path) == podSlice }
-	if slices.ContainsFunc(tops, isSlice) && !slices.ContainsFunc(tops, holdsProcess) { // systemd would end them
+	if slices.ContainsFunc(roots, isSlice) && !slices.ContainsFunc(roots, hasProcesses) { // systemd would end them
 		ctx, cancel := context.WithTimeout(ctx, sliceTimeout)
 		defer cancel()
 		// Else systemd would hold it for one that is there. Without systemd nothing does.
 		_, _ = host.Systemctl(ctx, "stop", podSlice)
 	}
-	for _, top := range tops {
+	for _, top := range roots {
 		var groups []string
 		err := filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.IsDir() {
@@ -66,8 +66,8 @@ func removeControlGroups(ctx context.Context, root string) error {
 	return nil
 }
 
-// holdsProcess tells whether a process lives in a control group or below it, or may.
-func holdsProcess(top string) bool {
+// hasProcesses tells whether a process lives in a control group or below it, or may.
+func hasProcesses(top string) bool {
 	return filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.Name() != "cgroup.procs" {
 			return err

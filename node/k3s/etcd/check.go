@@ -18,39 +18,39 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap/snappb"
 )
 
-// Check reads the data of the etcd in dir as etcd does when it starts. The error wraps ErrDamaged if etcd cannot start
+// Check reads the data of the etcd in dir as etcd does when it starts. The error wraps ErrCorrupt if etcd cannot start
 // with them, or must not. Any other error says that nobody knows, for example because the disk or the memory failed.
 func Check(dir string) error {
 	fail := func(format string, args ...any) error {
-		return fmt.Errorf("%w: %w", ErrDamaged, fmt.Errorf(format, args...))
+		return fmt.Errorf("%w: %w", ErrCorrupt, fmt.Errorf(format, args...))
 	}
 	if _, err := os.Stat(filepath.Join(dir, "member/wal")); errors.Is(err, fs.ErrNotExist) {
 		return nil // it never joined
 	}
-	files, err := logFiles(dir)
+	files, err := walSegments(dir)
 	if err != nil {
 		return err
 	}
 	if len(files) == 0 {
 		return fail("its log is gone")
 	}
-	var l log
-	first, from, err := numbers(files[0])
+	var sum walSummary
+	first, from, err := parseSegmentName(files[0])
 	if err != nil {
 		return err
 	}
 	for i, path := range files {
-		if place, _, err := numbers(path); err != nil || place != first+uint64(i) {
+		if seq, _, err := parseSegmentName(path); err != nil || seq != first+uint64(i) {
 			return fail("a part of its log is missing before %s", filepath.Base(path))
 		}
-		if err := l.checkFile(path, i == len(files)-1); err != nil {
+		if err := sum.checkFile(path, i == len(files)-1); err != nil {
 			return err
 		}
 	}
 	snapshots, newest := filepath.Join(dir, "member/snap"), uint64(0)
-	for _, s := range l.snapshots {
+	for _, s := range sum.snapshots {
 		path := filepath.Join(snapshots, fmt.Sprintf("%016x-%016x.snap", s.Term, s.Index))
-		if s.Index > newest && s.Index <= l.state.Commit && whole(path) {
+		if s.Index > newest && s.Index <= sum.state.Commit && isValidSnapshot(path) {
 			newest = s.Index
 		}
 	}
@@ -66,23 +66,23 @@ func Check(dir string) error {
 		return fail("its database ends at entry %d, and its log begins behind %d", applied, newest)
 	}
 	// Etcd would start, without what it has promised to the other members.
-	if applied > max(l.last, newest) {
-		return fail("its log ends at entry %d, and its database has %d", l.last, applied)
+	if applied > max(sum.last, newest) {
+		return fail("its log ends at entry %d, and its database has %d", sum.last, applied)
 	}
 	return nil
 }
 
-func (l *log) checkFile(path string, newest bool) error {
+func (sum *walSummary) checkFile(path string, newest bool) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	return l.readFile(file, newest)
+	return sum.readFile(file, newest)
 }
 
-// whole tells whether a snapshot's file has the checksum that it names. Etcd passes over others.
-func whole(path string) bool {
+// isValidSnapshot tells whether a snapshot's file has the checksum that it names. Etcd passes over others.
+func isValidSnapshot(path string) bool {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return false
@@ -120,12 +120,12 @@ func readDatabase(path string, visit func(bucket, value []byte)) (applied uint64
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if fault := recover(); fault != nil {
-			err = fmt.Errorf("%w: its database: %v", ErrDamaged, fault)
+			err = fmt.Errorf("%w: its database: %v", ErrCorrupt, fault)
 		}
 	}()
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, Timeout: time.Second})
 	if errors.Is(err, bolterrors.ErrInvalid) || errors.Is(err, bolterrors.ErrChecksum) || errors.Is(err, bolterrors.ErrVersionMismatch) {
-		return 0, fmt.Errorf("%w: its database: %w", ErrDamaged, err)
+		return 0, fmt.Errorf("%w: its database: %w", ErrCorrupt, err)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("open etcd's database: %w", err)
@@ -141,7 +141,7 @@ func readDatabase(path string, visit func(bucket, value []byte)) (applied uint64
 			var last []byte
 			return bucket.ForEach(func(key, value []byte) error {
 				if bytes.Compare(last, key) >= 0 && last != nil {
-					return fmt.Errorf("%w: its database: keys of %q are out of order", ErrDamaged, name)
+					return fmt.Errorf("%w: its database: keys of %q are out of order", ErrCorrupt, name)
 				}
 				last = key
 				_ = crc32.ChecksumIEEE(value) // touches it

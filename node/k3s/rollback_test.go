@@ -14,30 +14,30 @@ import (
 )
 
 func TestTheWayBackLeadsToTheK3sThatWroteTheDatastoreBefore(t *testing.T) {
-	k := keeper{snapshot.Store{Root: t.TempDir()}, slog.New(slog.DiscardHandler)}
+	k := rollbackStore{snapshot.Store{Root: t.TempDir()}, slog.New(slog.DiscardHandler)}
 	data := k.snapshots.Root + upstream.EtcdDir + "/member/snap/db"
 	require.NoError(t, os.MkdirAll(filepath.Dir(data), 0o700))
 	require.NoError(t, os.WriteFile(data, []byte(strings.Repeat("x", 4096)), 0o600))
-	require.NoError(t, k.setWriter(writer{K3s: "v1.36.3+k3s1"}))
-	start := func(version string, runs, serving bool) Datastore {
+	require.NoError(t, k.writeMeta(datastoreMeta{K3s: "v1.36.3+k3s1"}))
+	start := func(version string, runs, serving bool) DatastoreStatus {
 		units, systemd := newSystemd(t)
 		if runs {
 			systemd.unit["MainPID"] = "7"
 		}
-		known, err := k.keepFormer(t.Context(), units, version, serving)
+		known, err := k.snapshotBeforeUpgrade(t.Context(), units, version, serving)
 		require.NoError(t, err)
 		return known
 	}
 	require.Empty(t, start("v1.37.0+k3s1", true, true), "its program was replaced while it ran: nothing has changed yet")
 	newer := start("v1.37.0+k3s1", false, false)
-	require.True(t, newer.Trial)
-	former, err := k.snapshots.Find(newer.Former)
+	require.True(t, newer.OnTrial)
+	former, err := k.snapshots.Find(newer.RollbackSnapshot)
 	require.NoError(t, err)
 	require.Equal(t, "v1.36.3+k3s1", former.K3s)
 	require.Equal(t, newer, start("v1.37.0+k3s1", false, false), "the second try finds changed data")
 
-	require.Equal(t, Datastore{Former: former.Name, Older: true, Trial: true}, start("v1.36.3+k3s1", false, false))
-	require.NoError(t, k.accept())
-	require.Equal(t, Datastore{Former: former.Name}, start("v1.37.0+k3s1", false, false))
+	require.Equal(t, DatastoreStatus{RollbackSnapshot: former.Name, Downgraded: true, OnTrial: true}, start("v1.36.3+k3s1", false, false))
+	require.NoError(t, k.commit())
+	require.Equal(t, DatastoreStatus{RollbackSnapshot: former.Name}, start("v1.37.0+k3s1", false, false))
 	require.Empty(t, start("v1.36.3+k3s1", true, true), "it reads what the newer one left")
 }
