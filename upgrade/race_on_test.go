@@ -2,5 +2,5 @@
 
 package upgrade
 
-// underRace says whether the race detector watches.
-const underRace = true
+// raceEnabled says whether the race detector watches.
+const raceEnabled = true

@@ -35,14 +35,14 @@
 //   - The neighbour that helps: the other machine's share. It is of no use without the other one's TPM.
 //   - Who copies the disk: public keys of the site's machines. Who has the box, too: the chip's secret, but no share.
 //   - Who has two boxes of one link, or the box and a way into the site's link: everything. There a machine has to be
-//     revoked: the others drop it from those that they answer (Lock.Answer), and it opens nowhere any more. A
+//     revoked: the others drop it from those that they answer (Lock.SetClients), and it opens nowhere any more. A
 //     machine that was off meanwhile hears of that from the others on its link, before it gives a share away.
 //
 // # How it is used
 //
 // Create makes the lock of a new disk, Open reads it at each start, and Key returns the disk's key. Serve answers the
 // others from the first moment on, also while this machine's own disk is still locked. Later the agent says whom to answer
-// (Answer), sees who is on the same link (Present), and has the disk need one of them (SetPeers).
+// (SetClients), sees who is on the same link (Reachable), and has the disk need one of them (SetPeers).
 //
 // Two machines have one neighbour each, and with that one alone neither could start without the other. A Helper is another
 // neighbour, which has no disk.
