@@ -391,20 +391,20 @@ func TestSilentStrangersAreClosedAndKeepNobodyOut(t *testing.T) {
 	n := testToken(t).Network("a")
 	ours, member, joiner := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
 	ours.ledger.set(member.ID(), identity.StatusMember)
-	door := ours.gate.limiter
-	door.SetLimit(8, time.Hour)
+	limiter := ours.gate.limiter
+	limiter.SetLimit(8, time.Hour)
 	var silent []*quic.Conn
 	for range 4 { // all that one address may have
 		c, err := dialSilently(t, ours, testIdentity(t))
 		require.NoError(t, err)
 		silent = append(silent, c)
-		require.Eventually(t, func() bool { return door.InUse() == len(silent) }, testTimeout, time.Millisecond)
+		require.Eventually(t, func() bool { return limiter.InUse() == len(silent) }, testTimeout, time.Millisecond)
 	}
 	require.NoError(t, member.Connect(testContext(t), ours.infoFor("quic-v1")), "a member needs no place")
 	require.Error(t, joiner.Connect(testContext(t), ours.infoFor("quic-v1")))
 	require.Equal(t, uint64(1), ours.Refusals().Counts()["crowded"])
 
-	door.SetLimit(8, 0)
+	limiter.SetLimit(8, 0)
 	require.NoError(t, joiner.Connect(testContext(t), ours.infoFor("quic-v1")))
 	for _, c := range silent { // the first for the newcomer, the others at their deadline
 		select {
@@ -413,7 +413,7 @@ func TestSilentStrangersAreClosedAndKeepNobodyOut(t *testing.T) {
 			require.Fail(t, "still connected")
 		}
 	}
-	require.Eventually(t, func() bool { return door.InUse() == 0 }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return limiter.InUse() == 0 }, testTimeout, time.Millisecond)
 	require.Equal(t, uint64(len(silent)-1), ours.Refusals().Counts()["deadline"])
 }
 

@@ -36,10 +36,10 @@ func TestS6ANodeThatAsksItselfIsNoConflict(t *testing.T) {
 func TestS6ABootstrapNodeWithOurKeyIsAConflict(t *testing.T) {
 	n, id := testToken(t).Network("a"), testIdentity(t)
 	same := func(c *HostConfig) { c.Identity = id }
-	ours, twin := newTestHost(t, n, same), newTestHost(t, n, same)
-	info, err := ours.Paths().Probe(testContext(t), twin.infoFor("quic-v1").Addrs[0])
+	ours, duplicate := newTestHost(t, n, same), newTestHost(t, n, same)
+	info, err := ours.Paths().Probe(testContext(t), duplicate.infoFor("quic-v1").Addrs[0])
 	require.NoError(t, err)
 	require.Equal(t, ours.ID(), info.ID)
 	require.ErrorIs(t, ours.Refusals().IdentityConflict(), identity.ErrConflict)
-	twin.eventually(t, "the conflict", func() bool { return twin.Refusals().IdentityConflict() != nil })
+	duplicate.eventually(t, "the conflict", func() bool { return duplicate.Refusals().IdentityConflict() != nil })
 }

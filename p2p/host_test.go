@@ -194,7 +194,7 @@ func TestNewcomerBecomesMemberWithoutReconnecting(t *testing.T) {
 	a.Handle("/test/all", AccessAdmitted, echo)
 	require.NoError(t, b.Connect(testContext(t), a.info()))
 
-	say := func(proto string) error {
+	send := func(proto string) error {
 		s, err := b.Open(testContext(t), a.ID(), "/test/"+"members")
 		if proto == "all" {
 			s, err = b.Open(testContext(t), a.ID(), "/test/all")
@@ -211,12 +211,12 @@ func TestNewcomerBecomesMemberWithoutReconnecting(t *testing.T) {
 		_, err = io.ReadFull(s, make([]byte, 1))
 		return err
 	}
-	require.NoError(t, say("all"))
-	require.Error(t, say("members"))
+	require.NoError(t, send("all"))
+	require.Error(t, send("members"))
 	a.ledger.set(b.ID(), identity.StatusMember)
-	require.NoError(t, say("members"))
+	require.NoError(t, send("members"))
 	a.ledger.set(b.ID(), identity.StatusRevoked)
-	require.Error(t, say("members"))
+	require.Error(t, send("members"))
 	b.eventually(t, "the end of the revoked peer's connection", func() bool { return !b.hasPeer(a.ID()) })
 	require.Error(t, b.Connect(testContext(t), a.info()))
 	require.ErrorIs(t, a.Connect(testContext(t), b.info()), identity.ErrRevoked)

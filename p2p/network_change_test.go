@@ -76,13 +76,13 @@ func TestWhoeverConnectsAgainIsReachedByTheNewConnection(t *testing.T) {
 		_, _ = io.Copy(io.Discard, s)
 		_ = s.Reset()
 	})
-	line := newTCPProxy(t, b)
-	require.NoError(t, a.Connect(testContext(t), line.to))
+	link := newTCPProxy(t, b)
+	require.NoError(t, a.Connect(testContext(t), link.to))
 	_, err := a.Open(testContext(t), b.ID(), "/test/hold")
 	require.NoError(t, err)
 	time.Sleep(mergeDelay) // else the dials count as crossed
 
-	line.cut.Store(true)
+	link.cut.Store(true)
 	b.Disconnect(a.ID()) // which a does not hear
 	require.NoError(t, b.Connect(testContext(t), a.info()))
 	require.Eventually(t, func() bool {
@@ -97,8 +97,8 @@ func TestAMachineThatMovedLosesOnlyWhatIsDead(t *testing.T) {
 	overTCP, onRelease := newTestHost(t, n), newTestHost(t, n)
 	require.NoError(t, a.connectThrough(testContext(t), r, relayed))
 	require.NoError(t, a.Connect(testContext(t), overTCP.infoFor("tcp")))
-	line := newTCPProxy(t, a)
-	require.NoError(t, onRelease.Connect(testContext(t), line.to))
+	link := newTCPProxy(t, a)
+	require.NoError(t, onRelease.Connect(testContext(t), link.to))
 	a.eventually(t, "everybody", func() bool { return len(a.Peers()) == 4 })
 	others := func() (ids []string) {
 		for _, c := range a.inner.Network().Conns() {
@@ -111,7 +111,7 @@ func TestAMachineThatMovedLosesOnlyWhatIsDead(t *testing.T) {
 	}
 	before := others()
 
-	line.cut.Store(true)
+	link.cut.Store(true)
 	a.NetworkChanged()
 	a.eventually(t, "the end of the dead connection", func() bool { return !a.hasPeer(onRelease.ID()) })
 	require.Never(t, func() bool { return !slices.Equal(before, others()) }, time.Second, 50*time.Millisecond)

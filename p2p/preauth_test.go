@@ -140,7 +140,7 @@ func handshakeTLS(t testing.TB, conn net.Conn) *tls.Conn {
 
 // BenchmarkStranger says what one at the door costs, whatever he does there.
 func BenchmarkStranger(b *testing.B) {
-	strangers := map[string]func(*testing.B, *testHost){
+	unauthenticated := map[string]func(*testing.B, *testHost){
 		"silent": func(b *testing.B, to *testHost) { holdPreAuthSlot(b, to) },
 		"half a hello": func(b *testing.B, to *testHost) {
 			_, err := handshakeTLS(b, holdPreAuthSlot(b, to)).Write([]byte{1, 0, 'm'})
@@ -148,14 +148,14 @@ func BenchmarkStranger(b *testing.B) {
 		},
 		"QUIC, frames of one byte": dialUnauthenticatedQUIC,
 	}
-	for name, come := range strangers {
+	for name, connect := range unauthenticated {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				ours := newTestHost(b, testToken(b).Network("a"), func(c *HostConfig) { c.admissionTimeout = time.Minute })
 				before := heapInUse()
 				ours.gate.limiter.SetLimit(2*maxPreAuthConns, preAuthGracePeriod) // all come from one address
 				for range maxPreAuthConns {
-					come(b, ours)
+					connect(b, ours)
 				}
 				time.Sleep(time.Second) // for what is on its way
 				require.Equal(b, maxPreAuthConns, ours.gate.limiter.InUse())

@@ -12,16 +12,16 @@ import (
 
 func TestWhatOthersSaidOfThisNodeIsForgottenButForAReplacedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		connected, news := map[peer.ID]bool{}, 0
+		connected, updates := map[peer.ID]bool{}, 0
 		r := &Refusals{
-			connected: func(p peer.ID) bool { return connected[p] }, changed: func() { news++ },
+			connected: func(p peer.ID) bool { return connected[p] }, changed: func() { updates++ },
 			log: slog.New(slog.DiscardHandler), byPeer: map[peer.ID]Refusal{},
 		}
 		r.recordByPeer("a", ErrRevokedByPeer)
 		time.Sleep(time.Second)
 		r.recordByPeer("b", ErrTokenReplaced)
 		r.recordByPeer("b", ErrTokenReplaced)
-		require.Equal(t, 2, news, "who says it again is no news")
+		require.Equal(t, 2, updates, "who says it again is no news")
 		require.Len(t, r.ByPeers(), 2)
 		require.Equal(t, peer.ID("b"), r.ByPeers()[0].Peer, "the latest first")
 

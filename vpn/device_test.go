@@ -102,14 +102,14 @@ func TestNoPacketIsLostWhileAgentsAreKilledAndComeBack(t *testing.T) {
 	control, err := wgctrl.New()
 	require.NoError(t, err)
 	defer control.Close()
-	shook := func() time.Time {
+	handshakeAt := func() time.Time {
 		d, err := control.Device(deviceA)
 		require.NoError(t, err)
 		return d.Peers[0].LastHandshakeTime
 	}
 	talk := s.startTraffic(t)
 	talk.requireProgress()
-	before := shook() // two handshakes may have crossed
+	before := handshakeAt() // two handshakes may have crossed
 
 	kill()
 	talk.requireProgress()
@@ -117,7 +117,7 @@ func TestNoPacketIsLostWhileAgentsAreKilledAndComeBack(t *testing.T) {
 	talk.requireProgress()
 	kill()
 	talk.requireProgress()
-	require.Equal(t, before, shook(), "it is the same session")
+	require.Equal(t, before, handshakeAt(), "it is the same session")
 }
 
 // trafficCheck are datagrams from A to B, one after another, each of which has to be answered.
@@ -192,9 +192,9 @@ func TestADeviceThatDiedOrHangsIsReplacedUnderTheSameInterface(t *testing.T) {
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })
 	s.connect(t)
 	s.echo(t)
-	patient := s.va.control.(timeoutControl)
-	patient.timeout = 5 * time.Second
-	s.va.control = patient
+	timeoutCtl := s.va.control.(timeoutControl)
+	timeoutCtl.timeout = 5 * time.Second
+	s.va.control = timeoutCtl
 	look := func() (l netlink.Link) {
 		s.a.do(t, func() (err error) { l, err = netlink.LinkByName(deviceA); return err })
 		return l

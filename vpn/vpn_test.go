@@ -179,9 +179,9 @@ func TestAPeerThatLeavesIsRemovedAndAnotherAdded(t *testing.T) {
 func TestAPeerCannotSpeakForAnother(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
-	liar := s.configB()
-	liar.Address = netip.MustParsePrefix("10.1.0.9/16")
-	s.b.do(t, func() error { return s.vb.Apply(liar) })
+	attacker := s.configB()
+	attacker.Address = netip.MustParsePrefix("10.1.0.9/16")
+	s.b.do(t, func() error { return s.vb.Apply(attacker) })
 	var server net.PacketConn
 	s.a.do(t, func() (err error) {
 		server, err = net.ListenPacket("udp", "10.1.0.1:7778")

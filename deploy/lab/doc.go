@@ -30,7 +30,7 @@
 //
 // Control groups are the exception: the kernel keeps an empty one. Each node has its own in every hierarchy, as two
 // kubelets would remove each other's pods in a common one; they are named by the lab's directory, and removed before
-// the node's next start and by Down (groups.go). The other one is an empty /dev/disk, where the host had none.
+// the node's next start and by Down (cgroups.go). The other one is an empty /dev/disk, where the host had none.
 //
 // # The network
 //
@@ -45,5 +45,5 @@
 // symmetric; see [NAT].
 //
 // Loss, one-way cuts, cut cables and partitions are nftables rules and link states in the switch. Delay would need
-// sch_netem, which many kernels lack: the frames of a slow link go through a process of the lab's own (slow.go).
+// sch_netem, which many kernels lack: the frames of a slow link go through a process of the lab's own (delay.go).
 package lab

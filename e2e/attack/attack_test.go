@@ -60,8 +60,8 @@ func TestAttacksArrive(t *testing.T) {
 		"frames of one byte":         "",
 	} {
 		t.Run(name, func(t *testing.T) {
-			came := make(chan struct{})
-			arrived := sync.OnceFunc(func() { close(came) })
+			accepted := make(chan struct{})
+			arrived := sync.OnceFunc(func() { close(accepted) })
 			if proto != "" {
 				target.Handle(proto, p2p.AccessMember, func(s network.Stream) {
 					if n, _ := io.CopyN(io.Discard, s, 20); n > 0 {
@@ -80,7 +80,7 @@ func TestAttacksArrive(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- one.run(t.Context()) }()
 			select {
-			case <-came:
+			case <-accepted:
 			case err := <-ended:
 				require.FailNow(t, "it ended before it arrived", "%v", err)
 			}

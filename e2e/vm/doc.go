@@ -8,7 +8,7 @@
 //	m.PowerCut()
 //
 // A machine that resets gets a new QEMU each time (under emulation the same one becomes slower with each reset), as
-// often as Options.Resets allows. KVM is used only after a guest has shown that it works.
+// often as Options.MaxResets allows. KVM is used only after a guest has shown that it works.
 //
 // Nothing outlives the test's process, not even when that is killed: processes die with it, and network namespaces have
 // no name that would keep them. Commands reach the guest by a virtio port that an agent reads; the agent is a script

@@ -9,7 +9,7 @@ import (
 // ErrOff says that the machine is not running.
 var ErrOff = errors.New("the machine is off")
 
-// ErrResetLoop says that a machine went on resetting after it was started as often as Options.Resets allows.
+// ErrResetLoop says that a machine went on resetting after it was started as often as Options.MaxResets allows.
 var ErrResetLoop = errors.New("the machine keeps resetting")
 
 // ExitError is a command in the guest that failed.

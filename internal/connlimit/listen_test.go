@@ -77,9 +77,9 @@ func get(t *testing.T, c net.Conn) string {
 	t.Helper()
 	_, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 	require.NoError(t, err)
-	answer, err := http.ReadResponse(bufio.NewReader(c), nil)
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	require.NoError(t, err)
-	text, err := io.ReadAll(answer.Body)
+	text, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
 	return string(text)
 }
@@ -138,10 +138,10 @@ func TestAnAnswerThatNobodyReadsEndsAndOneThatIsReadSlowlyDoesNot(t *testing.T) 
 			_, err := c.Write([]byte("x"))
 			require.NoError(t, err)
 		}
-		begun := time.Now()
+		start := time.Now()
 		_, err := c.Write([]byte("x"))
 		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
-		require.Equal(t, writeTimeout, time.Since(begun))
+		require.Equal(t, writeTimeout, time.Since(start))
 		require.NoError(t, c.Context().Err())
 		require.NoError(t, c.Close())
 		require.Error(t, c.Context().Err())
@@ -245,11 +245,11 @@ func TestAFileArrivesWhole(t *testing.T) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+l.Addr().String()+"/file", nil)
 		require.NoError(t, err)
 		r.Header.Set("Range", part)
-		answer, err := http.DefaultClient.Do(r)
+		resp, err := http.DefaultClient.Do(r)
 		require.NoError(t, err)
-		got, err := io.ReadAll(answer.Body)
+		got, err := io.ReadAll(resp.Body)
 		require.NoError(t, err)
-		require.NoError(t, answer.Body.Close())
+		require.NoError(t, resp.Body.Close())
 		require.True(t, want == string(got), "%s: %d bytes", part, len(got))
 	}
 }
@@ -275,7 +275,7 @@ func TestPacketsOfThoseWhoMayNotComeAreGone(t *testing.T) {
 // BenchmarkCaller says what one place costs that nobody wants, whatever its caller does there.
 func BenchmarkCaller(b *testing.B) {
 	const slots = 128
-	for name, said := range map[string]string{
+	for name, data := range map[string]string{
 		"silent": "", "half a header": "GET /" + strings.Repeat("x", MaxRequestSize-10),
 		"half a body":                 "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 99999\r\n\r\n" + strings.Repeat("x", MaxRequestSize-100),
 		"an answer that nobody reads": "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -299,7 +299,7 @@ func BenchmarkCaller(b *testing.B) {
 					c, err := net.Dial("tcp", l.Addr().String())
 					require.NoError(b, err)
 					defer c.Close()
-					_, err = io.WriteString(c, said)
+					_, err = io.WriteString(c, data)
 					require.NoError(b, err)
 				}
 				time.Sleep(time.Second) // for what is on its way

@@ -11,7 +11,7 @@ import (
 )
 
 func TestWhatAPersonReadsStaysAndTheRestGoes(t *testing.T) {
-	for said, want := range map[string]string{
+	for input, want := range map[string]string{
 		"kiosk-7: läuft, 日本語, עברית":         "kiosk-7: läuft, 日本語, עברית",
 		"\x1b[2J\x1b]0;mine\aall is well":    "[2J]0;mineall is well",
 		"\u009b2J":                           "2J",
@@ -21,7 +21,7 @@ func TestWhatAPersonReadsStaysAndTheRestGoes(t *testing.T) {
 		"cut \xff\xfe":                       "cut \ufffd\ufffd",
 		"apiVersion: v1\nclusters:\n\t- x\n": "apiVersion: v1\nclusters:\n\t- x\n",
 	} {
-		require.Equal(t, want, Text(said))
+		require.Equal(t, want, Text(input))
 	}
 	require.Equal(t, "not Ready  and a  second line", Line("not Ready\r\nand a\t second line"))
 }
@@ -60,10 +60,10 @@ func TestEveryStringInJSONIsCleanedAtAnyDepth(t *testing.T) {
 		text, err := json.Marshal(value(3).Draw(t, "said"))
 		require.NoError(t, err)
 		for _, clean := range []func(string) string{Text, Line} {
-			var said, got any
-			require.NoError(t, json.Unmarshal(text, &said))
+			var input, got any
+			require.NoError(t, json.Unmarshal(text, &input))
 			require.NoError(t, json.Unmarshal(JSON(text, clean), &got))
-			require.Equal(t, cleaned(said, clean), got)
+			require.Equal(t, cleaned(input, clean), got)
 		}
 	})
 }

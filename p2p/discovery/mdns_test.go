@@ -233,10 +233,10 @@ func TestNetworksOnOneLANDoNotMeetAndTellNothing(t *testing.T) {
 func TestS6TwoHoldersOfOneKeyAreNoticedOnTheLAN(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
-		twins := []*mdnsNode{startMDNSAs(t, w, n, 1, 7, start), startMDNSAs(t, w, n, 2, 7, start)}
+		duplicates := []*mdnsNode{startMDNSAs(t, w, n, 1, 7, start), startMDNSAs(t, w, n, 2, 7, start)}
 		alone := startMDNS(t, w, n, 3, start)
 		time.Sleep(time.Second)
-		for _, onDuplicate := range twins {
+		for _, onDuplicate := range duplicates {
 			onDuplicate.mu.Lock()
 			require.NotZero(t, onDuplicate.conflicts)
 			onDuplicate.mu.Unlock()
@@ -251,11 +251,11 @@ func TestOneAddressAnnouncesFewNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		node := startMDNS(t, w, n, 1, start)
-		liar, codec := w.attach(9), newMDNSCodec(n)
+		attacker, codec := w.attach(9), newMDNSCodec(n)
 		for i := range 10 * maxMDNSPeersPerIP {
 			packet, err := codec.encode(announcement{identitytest.PeerID(t, 100+i), 9999})
 			require.NoError(t, err)
-			require.NoError(t, liar.Send(packet, liar.addr))
+			require.NoError(t, attacker.Send(packet, attacker.addr))
 		}
 		time.Sleep(time.Second)
 		require.Equal(t, maxMDNSPeersPerIP, node.peerCount())
@@ -323,23 +323,23 @@ func FuzzMDNSRead(f *testing.F) {
 // A member that was off during a rotation asks by the name that it knows.
 func TestNodeWithAReplacedTokenIsAnsweredOnTheLAN(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, present := testToken(t).Network("a"), testToken(t).Network("a")
+		old, current := testToken(t).Network("a"), testToken(t).Network("a")
 		w, start := &fakeLAN{}, time.Now()
-		var formers []bool
+		var previousNetworks []bool
 		ours := newMDNS(w.attach(1), token.Networks{Current: old}, identitytest.PeerID(t, 1),
-			func(_ peer.AddrInfo, previous bool) { formers = append(formers, previous) },
+			func(_ peer.AddrInfo, previous bool) { previousNetworks = append(previousNetworks, previous) },
 			func(netip.Addr, uint16) {}, discardLog)
 		runMDNS(t, ours)
 		synctest.Wait()
-		ours.setNetworks(token.Networks{Epoch: 1, Current: present, Previous: []token.Network{old}})
+		ours.setNetworks(token.Networks{Epoch: 1, Current: current, Previous: []token.Network{old}})
 		time.Sleep(time.Minute)
 		away := startMDNS(t, w, old, 2, start)
-		fresh := startMDNS(t, w, present, 3, start)
+		fresh := startMDNS(t, w, current, 3, start)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		require.Equal(t, 1, away.peerCount(), "it hears who has the new token, and not those that never had its own")
 		require.Equal(t, 1, fresh.peerCount())
-		require.Contains(t, formers, true)
-		require.Contains(t, formers, false)
+		require.Contains(t, previousNetworks, true)
+		require.Contains(t, previousNetworks, false)
 	})
 }

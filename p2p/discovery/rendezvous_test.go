@@ -152,11 +152,11 @@ func TestHostsInTheDHTThatDoNotAnswerHideNobody(t *testing.T) {
 // A member that was off while the token was replaced is found under its old name by those that have the new one.
 func TestAMemberWithAReplacedTokenIsFoundInTheDHT(t *testing.T) {
 	_, addrs := dhtServers(t, 1)
-	old, present := testToken(t).Network("a"), testToken(t).Network("a")
+	old, current := testToken(t).Network("a"), testToken(t).Network("a")
 	away, here := newTestHost(t, old), newTestHost(t, old)
 	away.ledger.set(here.ID(), identity.StatusMember)
 	here.ledger.set(away.ID(), identity.StatusMember)
-	require.NoError(t, here.SetNetworks(token.Networks{Epoch: 1, Current: present, Previous: []token.Network{old}}))
+	require.NoError(t, here.SetNetworks(token.Networks{Epoch: 1, Current: current, Previous: []token.Network{old}}))
 	away.discover(t, Config{DHT: testDHT(addrs)})
 	here.discover(t, Config{DHT: testDHT(addrs)})
 	require.Eventually(t, func() bool { return here.IsConnected(away.ID()) }, 3*testTimeout, 20*time.Millisecond)

@@ -160,18 +160,18 @@ func TestLostVersionIsTakenBackFromPeersAndGoneBeyond(t *testing.T) {
 }
 
 func TestS6TwoHoldersOfOneKeyAreAConflict(t *testing.T) {
-	twin, watcher := identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2)
+	duplicate, watcher := identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2)
 	t.Run("a third node sees one version with two bodies", func(t *testing.T) {
 		f := openFacts(t, t.TempDir(), watcher)
-		_, err := f.Merge(sealFact(t, twin, 3, []byte(`"first"`)))
+		_, err := f.Merge(sealFact(t, duplicate, 3, []byte(`"first"`)))
 		require.NoError(t, err)
 		changed := f.Changed()
-		newer, err := f.Merge(sealFact(t, twin, 3, []byte(`"second"`)))
+		newer, err := f.Merge(sealFact(t, duplicate, 3, []byte(`"second"`)))
 		require.NoError(t, err)
 		require.False(t, newer)
-		require.Equal(t, []peer.ID{twin.ID()}, f.Conflicts())
+		require.Equal(t, []peer.ID{duplicate.ID()}, f.Conflicts())
 		<-changed
-		f.ClearAddrs(twin.ID())
+		f.ClearAddrs(duplicate.ID())
 		require.Empty(t, f.Conflicts())
 	})
 	t.Run("it is over when one of them is long gone", func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestS6TwoHoldersOfOneKeyAreAConflict(t *testing.T) {
 			f := openFacts(t, t.TempDir(), watcher)
 			cross := func(version uint64) {
 				for _, body := range []string{`"first"`, `"second"`} {
-					_, err := f.Merge(sealFact(t, twin, version, []byte(body)))
+					_, err := f.Merge(sealFact(t, duplicate, version, []byte(body)))
 					require.NoError(t, err)
 				}
 			}
@@ -187,17 +187,17 @@ func TestS6TwoHoldersOfOneKeyAreAConflict(t *testing.T) {
 			time.Sleep(identity.ConflictTTL - time.Second)
 			cross(4)
 			time.Sleep(identity.ConflictTTL - time.Second)
-			require.Equal(t, []peer.ID{twin.ID()}, f.Conflicts())
+			require.Equal(t, []peer.ID{duplicate.ID()}, f.Conflicts())
 			time.Sleep(time.Second)
 			require.Empty(t, f.Conflicts())
 			changed := f.Changed()
 			cross(5)
-			require.Equal(t, []peer.ID{twin.ID()}, f.Conflicts())
+			require.Equal(t, []peer.ID{duplicate.ID()}, f.Conflicts())
 			<-changed
 		})
 	})
 	t.Run("the twins do not outrun each other for ever", func(t *testing.T) {
-		a, b := openFacts(t, t.TempDir(), twin), openFacts(t, t.TempDir(), twin)
+		a, b := openFacts(t, t.TempDir(), duplicate), openFacts(t, t.TempDir(), duplicate)
 		require.NoError(t, a.Publish([]byte(`"a"`)))
 		require.NoError(t, b.Publish([]byte(`"b"`)))
 		require.NoError(t, b.Publish([]byte(`"bb"`)))
@@ -206,7 +206,7 @@ func TestS6TwoHoldersOfOneKeyAreAConflict(t *testing.T) {
 			require.Less(t, rounds, 10, "a war of versions")
 			moved = false
 			for _, way := range [][2]*Store{{b, a}, {a, b}} {
-				fact, _ := way[0].Get(twin.ID())
+				fact, _ := way[0].Get(duplicate.ID())
 				newer, err := way[1].Merge(fact)
 				require.NoError(t, err)
 				moved = moved || newer
@@ -239,7 +239,7 @@ func TestFactsAreBounded(t *testing.T) {
 
 func TestALiarCannotFillTheFactsWithNodesThatItInvents(t *testing.T) {
 	f := openFacts(t, t.TempDir(), identitytest.FromSeed(t, 1))
-	member, stranger := identitytest.FromSeed(t, 2), identitytest.FromSeed(t, 3)
+	member, nonMember := identitytest.FromSeed(t, 2), identitytest.FromSeed(t, 3)
 	revoked := identitytest.FromSeed(t, 5)
 	f.SetMembership(func(id peer.ID) identity.MembershipStatus {
 		switch id {
@@ -253,11 +253,11 @@ func TestALiarCannotFillTheFactsWithNodesThatItInvents(t *testing.T) {
 	for i := range identity.MaxUnexpected - 1 {
 		f.facts[peer.ID(fmt.Sprint("node ", i))] = Fact{Version: 1}
 	}
-	_, err := f.Merge(sealFact(t, stranger, 1, []byte(`1`)))
+	_, err := f.Merge(sealFact(t, nonMember, 1, []byte(`1`)))
 	require.NoError(t, err, "a newcomer's fact may be ahead of what let it in")
 	_, err = f.Merge(sealFact(t, identitytest.FromSeed(t, 4), 1, []byte(`1`)))
 	require.ErrorIs(t, err, ErrTooMany)
-	_, err = f.Merge(sealFact(t, stranger, 2, []byte(`2`)))
+	_, err = f.Merge(sealFact(t, nonMember, 2, []byte(`2`)))
 	require.NoError(t, err, "what is held is kept up to date")
 	newer, err := f.Merge(sealFact(t, member, 1, []byte(`1`)))
 	require.NoError(t, err)

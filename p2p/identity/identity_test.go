@@ -52,7 +52,7 @@ func TestDamagedIdentityIsAnErrorAndNeverANewOne(t *testing.T) {
 	other, _, err := Open(t.TempDir(), machineA)
 	require.NoError(t, err)
 
-	for name, damaged := range map[string][]byte{
+	for name, corrupt := range map[string][]byte{
 		"empty":             {},
 		"zeros":             make([]byte, len(whole)),
 		"cut":               whole[:len(whole)/2],
@@ -62,13 +62,13 @@ func TestDamagedIdentityIsAnErrorAndNeverANewOne(t *testing.T) {
 		"without hardware":  []byte(`{"version":1,"id":"x","seed":"","hardware":{}}`),
 	} {
 		t.Run(name, func(t *testing.T) {
-			require.NoError(t, os.WriteFile(path, damaged, 0o600))
+			require.NoError(t, os.WriteFile(path, corrupt, 0o600))
 			_, _, err := Open(dir, machineA)
 			require.ErrorIs(t, err, ErrCorrupt)
 			require.ErrorContains(t, err, path)
 			left, err := os.ReadFile(path)
 			require.NoError(t, err)
-			require.Equal(t, damaged, left)
+			require.Equal(t, corrupt, left)
 		})
 	}
 	require.NoError(t, os.WriteFile(path, bytes.Replace(whole, []byte(`"version": 1`), []byte(`"version": 2`), 1),
@@ -202,7 +202,7 @@ func TestS6PowerCutWhileAClonedStateIsMovedAsideIsResumed(t *testing.T) {
 }
 
 func TestOneChangedCardIsNotAnotherMachine(t *testing.T) {
-	cards := func(macs ...string) Hardware { return Hardware{MACs: macs} }
+	nics := func(macs ...string) Hardware { return Hardware{MACs: macs} }
 	for name, c := range map[string]struct {
 		a, b Hardware
 		same bool
@@ -216,11 +216,11 @@ func TestOneChangedCardIsNotAnotherMachine(t *testing.T) {
 			true,
 		},
 		"another mainboard, same card":   {machineA, Hardware{"dmi:b", machineA.MACs}, false},
-		"one card of two changed":        {cards("1", "2"), cards("2", "3"), true},
-		"all cards changed":              {cards("1", "2"), cards("3"), false},
-		"firmware hides its UUID":        {machineA, cards(machineA.MACs...), true},
-		"firmware hides it, other cards": {machineA, cards("x"), false},
-		"nothing to compare":             {Hardware{ID: "dmi:a"}, cards("x"), true},
+		"one card of two changed":        {nics("1", "2"), nics("2", "3"), true},
+		"all cards changed":              {nics("1", "2"), nics("3"), false},
+		"firmware hides its UUID":        {machineA, nics(machineA.MACs...), true},
+		"firmware hides it, other cards": {machineA, nics("x"), false},
+		"nothing to compare":             {Hardware{ID: "dmi:a"}, nics("x"), true},
 		"another kind of identifier":     {Hardware{"dmi:a", []string{"x"}}, Hardware{"dt:a", []string{"x"}}, true},
 		"another lab node":               {Hardware{ID: "env:1"}, Hardware{ID: "env:2"}, false},
 		"lab node on a real machine":     {Hardware{ID: "env:1"}, machineA, false},
@@ -249,7 +249,7 @@ func TestHardwareIsReadFromFirmwareAndPermanentCards(t *testing.T) {
 		require.NoError(t, os.WriteFile(full, []byte(content), 0o644))
 	}
 	const uuid = "sys/class/dmi/id/product_uuid"
-	card := func(root, name, mac, assigned string, device bool) {
+	nic := func(root, name, mac, assigned string, device bool) {
 		write(root, "sys/class/net/"+name+"/address", mac+"\n")
 		write(root, "sys/class/net/"+name+"/addr_assign_type", assigned+"\n")
 		if device {
@@ -259,12 +259,12 @@ func TestHardwareIsReadFromFirmwareAndPermanentCards(t *testing.T) {
 
 	pc := t.TempDir()
 	write(pc, uuid, "4C4C4544-0042-3510-8053-B4C04F4A4E32\n")
-	card(pc, "eth1", "3c:ec:ef:00:00:02", "0", true)
-	card(pc, "eth0", "3C:EC:EF:00:00:01", "0", true)
-	card(pc, "lo", "00:00:00:00:00:00", "0", false)
-	card(pc, "bond0", "3c:ec:ef:00:00:01", "2", false)
-	card(pc, "usb0", "ba:ad:00:00:00:01", "1", true) // drawn by the kernel
-	card(pc, "spare", "00:00:00:00:00:00", "0", true)
+	nic(pc, "eth1", "3c:ec:ef:00:00:02", "0", true)
+	nic(pc, "eth0", "3C:EC:EF:00:00:01", "0", true)
+	nic(pc, "lo", "00:00:00:00:00:00", "0", false)
+	nic(pc, "bond0", "3c:ec:ef:00:00:01", "2", false)
+	nic(pc, "usb0", "ba:ad:00:00:00:01", "1", true) // drawn by the kernel
+	nic(pc, "spare", "00:00:00:00:00:00", "0", true)
 	hw, err := readHardware(pc)
 	require.NoError(t, err)
 	require.Equal(t,

@@ -10,10 +10,10 @@ import (
 )
 
 // nodesWithFact are the nodes that have a fact now.
-func (lab *testCluster) nodesWithFact(of int, body string) (all []int) {
+func (tc *testCluster) nodesWithFact(of int, body string) (all []int) {
 	synctest.Wait()
-	for at, store := range lab.facts {
-		if f, _ := store.Get(lab.ids[of].ID()); string(f.Body) == body {
+	for at, store := range tc.facts {
+		if f, _ := store.Get(tc.ids[of].ID()); string(f.Body) == body {
 			all = append(all, at)
 		}
 	}
@@ -22,33 +22,33 @@ func (lab *testCluster) nodesWithFact(of int, body string) (all []int) {
 
 func TestTheMastersHaveANewFactBeforeTheNextRoundOfGossip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 20)
-		defer lab.close()
-		lab.useSparseTopology(3)
-		lab.startAll()
-		for author := range lab.nodes {
+		tc := newTestCluster(t, 20)
+		defer tc.close()
+		tc.useSparseTopology(3)
+		tc.startAll()
+		for author := range tc.nodes {
 			time.Sleep(time.Second)
-			require.NoError(t, lab.facts[author].Publish([]byte(`"news"`)))
-			require.Subset(t, lab.nodesWithFact(author, `"news"`), []int{0, 1, 2}, "of node %d", author)
+			require.NoError(t, tc.facts[author].Publish([]byte(`"news"`)))
+			require.Subset(t, tc.nodesWithFact(author, `"news"`), []int{0, 1, 2}, "of node %d", author)
 		}
 	})
 }
 
 func TestAFactThatChangesAllTheTimeCostsNoMoreThanOneThatChangesWithEachRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 5)
-		defer lab.close()
-		lab.startAll()
+		tc := newTestCluster(t, 5)
+		defer tc.close()
+		tc.startAll()
 		version := 0
 		cost := func(every time.Duration) int64 {
 			time.Sleep(10 * time.Second)
-			before := lab.lan.bytes.Load()
+			before := tc.lan.bytes.Load()
 			for range 4 * time.Second / every {
 				version++
-				require.NoError(t, lab.facts[0].Publish(fmt.Appendf(nil, "%d", version)))
+				require.NoError(t, tc.facts[0].Publish(fmt.Appendf(nil, "%d", version)))
 				time.Sleep(every)
 			}
-			return lab.lan.bytes.Load() - before
+			return tc.lan.bytes.Load() - before
 		}
 		round := LANTiming().GossipInterval
 		require.Less(t, cost(round/10), cost(round)*3/2)

@@ -17,9 +17,9 @@ import (
 
 // useSparseTopology has members connected to their neighbours alone, the first few being the masters. Whoever asks for another
 // connection has it after a moment.
-func (lab *testCluster) useSparseTopology(masters int) {
+func (tc *testCluster) useSparseTopology(masters int) {
 	var all []peer.ID
-	for _, id := range lab.ids {
+	for _, id := range tc.ids {
 		all = append(all, id.ID())
 	}
 	near := map[peer.ID]*p2p.Topology{}
@@ -27,11 +27,11 @@ func (lab *testCluster) useSparseTopology(masters int) {
 		near[a] = p2p.NewTopology(a, all, all[:masters])
 		for _, b := range all {
 			if near[a].IsIndirect(b) {
-				lab.lan.disconnected[[2]peer.ID{a, b}] = true
+				tc.lan.disconnected[[2]peer.ID{a, b}] = true
 			}
 		}
 	}
-	lab.topologies = func(self peer.ID) *p2p.Topology { return near[self] }
+	tc.topologies = func(self peer.ID) *p2p.Topology { return near[self] }
 }
 
 // connect is a dial that takes a moment.
@@ -50,136 +50,136 @@ func (l *memoryLAN) connect(a, b peer.ID) {
 }
 
 // blackhole is a power cut that no connection tells of.
-func (lab *testCluster) blackhole(nodes ...int) {
-	lab.lan.mu.Lock()
-	defer lab.lan.mu.Unlock()
+func (tc *testCluster) blackhole(nodes ...int) {
+	tc.lan.mu.Lock()
+	defer tc.lan.mu.Unlock()
 	for _, i := range nodes {
-		lab.lan.blackholed[lab.ids[i].ID()] = true
+		tc.lan.blackholed[tc.ids[i].ID()] = true
 	}
 }
 
 // requireDead waits until all others hold these nodes dead, and none ever held another one dead.
-func (lab *testCluster) requireDead(within time.Duration, dead ...int) time.Duration {
-	lab.t.Helper()
-	return lab.await(within, "dead everywhere", func() bool {
-		missed, wronged := lab.checkVerdicts(dead)
-		require.Empty(lab.t, wronged, "a node is held dead, and lives")
+func (tc *testCluster) requireDead(within time.Duration, dead ...int) time.Duration {
+	tc.t.Helper()
+	return tc.await(within, "dead everywhere", func() bool {
+		missed, falselyDead := tc.checkVerdicts(dead)
+		require.Empty(tc.t, falselyDead, "a node is held dead, and lives")
 		return len(missed) == 0
 	})
 }
 
 // checkVerdicts returns {who, of whom} does not know yet that a node is dead, and who takes a living one for dead.
-func (lab *testCluster) checkVerdicts(dead []int) (missed, wronged [][2]int) {
-	for at := range lab.nodes {
-		for of := range lab.nodes {
+func (tc *testCluster) checkVerdicts(dead []int) (missed, falselyDead [][2]int) {
+	for at := range tc.nodes {
+		for of := range tc.nodes {
 			if slices.Contains(dead, at) || at == of {
 				continue
 			}
-			switch isDead := lab.status(at, of) == Dead; {
+			switch isDead := tc.status(at, of) == Dead; {
 			case isDead && !slices.Contains(dead, of):
-				wronged = append(wronged, [2]int{at, of})
+				falselyDead = append(falselyDead, [2]int{at, of})
 			case !isDead && slices.Contains(dead, of):
 				missed = append(missed, [2]int{at, of})
 			}
 		}
 	}
-	return missed, wronged
+	return missed, falselyDead
 }
 
 func TestDeathsAreNoticedThroughHubs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 16)
-		defer lab.close()
-		lab.useSparseTopology(3)
-		lab.startAll()
-		lab.blackhole(15)
-		took := lab.requireDead(20*time.Second, 15)
+		tc := newTestCluster(t, 16)
+		defer tc.close()
+		tc.useSparseTopology(3)
+		tc.startAll()
+		tc.blackhole(15)
+		took := tc.requireDead(20*time.Second, 15)
 		t.Logf("a worker: noticed by all after %v", took)
-		require.Zero(t, lab.lan.dials.Load(), "nobody needed another connection")
-		lab.blackhole(0)
-		took = lab.requireDead(20*time.Second, 15, 0)
+		require.Zero(t, tc.lan.dials.Load(), "nobody needed another connection")
+		tc.blackhole(0)
+		took = tc.requireDead(20*time.Second, 15, 0)
 		t.Logf("a master, which is a hub: noticed by all after %v", took)
 	})
 }
 
 func TestWorkersFindEachOtherWhenAllHubsDieAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 16)
-		defer lab.close()
-		lab.useSparseTopology(3)
-		lab.startAll()
-		lab.blackhole(0, 1, 2)
+		tc := newTestCluster(t, 16)
+		defer tc.close()
+		tc.useSparseTopology(3)
+		tc.startAll()
+		tc.blackhole(0, 1, 2)
 		// A worker may hold another one dead for a moment, whom it knew through the hubs alone. Nobody decides anything by
 		// that: the masters are hubs. The two meet when lost peers are dialled again.
-		took := lab.await(time.Minute, "the hubs dead everywhere, and nobody else", func() bool {
-			missed, wronged := lab.checkVerdicts([]int{0, 1, 2})
-			return len(missed)+len(wronged) == 0
+		took := tc.await(time.Minute, "the hubs dead everywhere, and nobody else", func() bool {
+			missed, falselyDead := tc.checkVerdicts([]int{0, 1, 2})
+			return len(missed)+len(falselyDead) == 0
 		})
-		t.Logf("noticed by all after %v, with %d connections more", took, lab.lan.dials.Load())
+		t.Logf("noticed by all after %v, with %d connections more", took, tc.lan.dials.Load())
 		time.Sleep(time.Minute)
-		lab.requireDead(time.Second, 0, 1, 2)
+		tc.requireDead(time.Second, 0, 1, 2)
 	})
 }
 
 // Handshakes with everybody would keep a busy site busy.
 func TestSlowHubsAreNoReasonToConnectToEverybody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 40)
-		defer lab.close()
-		lab.useSparseTopology(3)
-		lab.startAll()
-		lab.lan.mu.Lock()
-		lab.lan.slow = map[peer.ID]bool{}
-		for _, id := range lab.ids[:3] {
-			lab.lan.slow[id.ID()] = true
+		tc := newTestCluster(t, 40)
+		defer tc.close()
+		tc.useSparseTopology(3)
+		tc.startAll()
+		tc.lan.mu.Lock()
+		tc.lan.slow = map[peer.ID]bool{}
+		for _, id := range tc.ids[:3] {
+			tc.lan.slow[id.ID()] = true
 		}
-		lab.lan.mu.Unlock()
+		tc.lan.mu.Unlock()
 		time.Sleep(time.Minute)
-		lab.requireDead(time.Second)
-		t.Logf("%d connections more", lab.lan.dials.Load())
-		require.Less(t, lab.lan.dials.Load(), int64(200))
-		lab.blackhole(39)
-		took := lab.requireDead(30*time.Second, 39)
+		tc.requireDead(time.Second)
+		t.Logf("%d connections more", tc.lan.dials.Load())
+		require.Less(t, tc.lan.dials.Load(), int64(200))
+		tc.blackhole(39)
+		took := tc.requireDead(30*time.Second, 39)
 		t.Logf("a death is noticed by all after %v", took)
 	})
 }
 
 func TestAPartitionOfNeighboursHeals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 16)
-		defer lab.close()
-		lab.useSparseTopology(3)
-		lab.startAll()
+		tc := newTestCluster(t, 16)
+		defer tc.close()
+		tc.useSparseTopology(3)
+		tc.startAll()
 		var left []peer.ID
-		for _, id := range lab.ids[:8] { // all masters, and some workers
+		for _, id := range tc.ids[:8] { // all masters, and some workers
 			left = append(left, id.ID())
 		}
-		lab.lan.setCut(func(a, b peer.ID) bool { return slices.Contains(left, a) != slices.Contains(left, b) })
-		lab.requireSeen(time.Minute, 8)
+		tc.lan.setCut(func(a, b peer.ID) bool { return slices.Contains(left, a) != slices.Contains(left, b) })
+		tc.requireSeen(time.Minute, 8)
 		time.Sleep(time.Minute) // memberlist has forgotten the dead
-		require.NoError(t, lab.facts[15].Publish([]byte(`{"said":"during the cut"}`)))
-		lab.lan.setCut(func(a, b peer.ID) bool { return false })
-		lab.requireSeen(30*time.Second, 16)
-		lab.requireFact(3, 15, `{"said":"during the cut"}`)
-		lab.requireFact(12, 15, `{"said":"during the cut"}`)
+		require.NoError(t, tc.facts[15].Publish([]byte(`{"said":"during the cut"}`)))
+		tc.lan.setCut(func(a, b peer.ID) bool { return false })
+		tc.requireSeen(30*time.Second, 16)
+		tc.requireFact(3, 15, `{"said":"during the cut"}`)
+		tc.requireFact(12, 15, `{"said":"during the cut"}`)
 	})
 }
 
 func TestFactsReachWhoeverIsFar(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 16)
-		defer lab.close()
-		lab.useSparseTopology(1)
-		lab.startAll()
-		require.NoError(t, lab.facts[15].Publish([]byte(`"news"`)))
-		for at := range lab.nodes {
-			lab.requireFact(at, 15, `"news"`)
+		tc := newTestCluster(t, 16)
+		defer tc.close()
+		tc.useSparseTopology(1)
+		tc.startAll()
+		require.NoError(t, tc.facts[15].Publish([]byte(`"news"`)))
+		for at := range tc.nodes {
+			tc.requireFact(at, 15, `"news"`)
 		}
-		stranger := identitytest.FromSeed(t, 99)
-		_, err := lab.facts[10].Merge(factOf(t, stranger, `"never gossiped"`))
+		nonMember := identitytest.FromSeed(t, 99)
+		_, err := tc.facts[10].Merge(factOf(t, nonMember, `"never gossiped"`))
 		require.NoError(t, err)
-		took := lab.await(time.Minute, "everywhere", func() bool {
-			return !slices.ContainsFunc(lab.facts, func(f *facts.Store) bool { return f.Digest()[stranger.ID()] != 1 })
+		took := tc.await(time.Minute, "everywhere", func() bool {
+			return !slices.ContainsFunc(tc.facts, func(f *facts.Store) bool { return f.Digest()[nonMember.ID()] != 1 })
 		})
 		t.Logf("a fact that was not gossiped is everywhere after %v", took)
 	})
@@ -187,20 +187,20 @@ func TestFactsReachWhoeverIsFar(t *testing.T) {
 
 func TestHubsOfAnEarlierVersionAreDoneWithout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 12)
-		defer lab.close()
-		lab.useSparseTopology(3)
-		near := lab.topologies
-		lab.topologies = func(self peer.ID) *p2p.Topology {
-			if slices.ContainsFunc(lab.ids[:3], func(id *identity.Identity) bool { return id.ID() == self }) {
+		tc := newTestCluster(t, 12)
+		defer tc.close()
+		tc.useSparseTopology(3)
+		near := tc.topologies
+		tc.topologies = func(self peer.ID) *p2p.Topology {
+			if slices.ContainsFunc(tc.ids[:3], func(id *identity.Identity) bool { return id.ID() == self }) {
 				return nil
 			}
 			return near(self)
 		}
-		lab.startAll()
+		tc.startAll()
 		time.Sleep(time.Minute)
-		lab.requireDead(time.Second)
-		require.NotZero(t, lab.lan.dials.Load())
+		tc.requireDead(time.Second)
+		require.NotZero(t, tc.lan.dials.Load())
 	})
 }
 

@@ -201,12 +201,12 @@ type testCluster struct {
 }
 
 func newTestCluster(t *testing.T, n int) *testCluster {
-	lab := &testCluster{t: t, lan: newMemoryLAN(), facts: make([]*facts.Store, n), nodes: make([]*Membership, n)}
+	tc := &testCluster{t: t, lan: newMemoryLAN(), facts: make([]*facts.Store, n), nodes: make([]*Membership, n)}
 	for i := range n {
-		lab.ids = append(lab.ids, identitytest.FromSeed(t, byte(i+1)))
-		lab.dirs = append(lab.dirs, t.TempDir())
+		tc.ids = append(tc.ids, identitytest.FromSeed(t, byte(i+1)))
+		tc.dirs = append(tc.dirs, t.TempDir())
 	}
-	return lab
+	return tc
 }
 
 func openStore(t testing.TB, dir string, id *identity.Identity) *facts.Store {
@@ -223,64 +223,64 @@ func factOf(t testing.TB, id *identity.Identity, body string) facts.Fact {
 	return f
 }
 
-func (lab *testCluster) start(i int, label string) {
-	id := lab.ids[i]
-	lab.facts[i] = openStore(lab.t, lab.dirs[i], id)
-	require.NoError(lab.t, lab.facts[i].Publish(fmt.Appendf(nil, `{"node":%d}`, i)))
+func (tc *testCluster) start(i int, label string) {
+	id := tc.ids[i]
+	tc.facts[i] = openStore(tc.t, tc.dirs[i], id)
+	require.NoError(tc.t, tc.facts[i].Publish(fmt.Appendf(nil, `{"node":%d}`, i)))
 	cfg := Config{
-		Host: lab.lan.attach(id.ID()), Label: label, Facts: lab.facts[i], Log: slog.New(slog.DiscardHandler),
+		Host: tc.lan.attach(id.ID()), Label: label, Facts: tc.facts[i], Log: slog.New(slog.DiscardHandler),
 	}
-	if lab.topologies != nil && lab.topologies(id.ID()) != nil {
-		cfg.Topology = func() *p2p.Topology { return lab.topologies(id.ID()) }
+	if tc.topologies != nil && tc.topologies(id.ID()) != nil {
+		cfg.Topology = func() *p2p.Topology { return tc.topologies(id.ID()) }
 		cfg.Candidates = func() (all []peer.ID) {
-			for _, id := range lab.ids {
+			for _, id := range tc.ids {
 				all = append(all, id.ID())
 			}
 			return all
 		}
-		cfg.RequestConn = func(p peer.ID) { lab.lan.connect(id.ID(), p) }
+		cfg.RequestConn = func(p peer.ID) { tc.lan.connect(id.ID(), p) }
 	}
 	m, err := Join(cfg)
-	require.NoError(lab.t, err)
-	lab.nodes[i] = m
+	require.NoError(tc.t, err)
+	tc.nodes[i] = m
 }
 
-func (lab *testCluster) startAll() {
-	for i := range lab.nodes {
-		lab.start(i, "site")
+func (tc *testCluster) startAll() {
+	for i := range tc.nodes {
+		tc.start(i, "site")
 	}
-	lab.requireSeen(10*time.Second, len(lab.nodes))
+	tc.requireSeen(10*time.Second, len(tc.nodes))
 }
 
 // kill is a power cut.
-func (lab *testCluster) kill(i int) {
-	lab.lan.detach(lab.ids[i].ID())
-	require.NoError(lab.t, lab.nodes[i].Close())
-	lab.nodes[i] = nil
+func (tc *testCluster) kill(i int) {
+	tc.lan.detach(tc.ids[i].ID())
+	require.NoError(tc.t, tc.nodes[i].Close())
+	tc.nodes[i] = nil
 }
 
-func (lab *testCluster) close() {
-	for i, m := range lab.nodes {
+func (tc *testCluster) close() {
+	for i, m := range tc.nodes {
 		if m != nil {
-			lab.kill(i)
+			tc.kill(i)
 		}
 	}
 	time.Sleep(time.Minute) // virtual: what memberlist has in hand runs out
 }
 
 // await polls in virtual time and returns how long it took.
-func (lab *testCluster) await(within time.Duration, what string, ok func() bool) time.Duration {
-	lab.t.Helper()
+func (tc *testCluster) await(within time.Duration, what string, ok func() bool) time.Duration {
+	tc.t.Helper()
 	start := time.Now()
 	for !ok() {
-		require.Less(lab.t, time.Since(start), within, "%s: %v", what, lab.view())
+		require.Less(tc.t, time.Since(start), within, "%s: %v", what, tc.view())
 		time.Sleep(50 * time.Millisecond)
 	}
 	return time.Since(start)
 }
 
-func (lab *testCluster) view() (out []string) {
-	for i, m := range lab.nodes {
+func (tc *testCluster) view() (out []string) {
+	for i, m := range tc.nodes {
 		if m != nil {
 			out = append(out, fmt.Sprintf("%d sees %d alive", i, len(m.Alive())))
 		}
@@ -288,10 +288,10 @@ func (lab *testCluster) view() (out []string) {
 	return out
 }
 
-func (lab *testCluster) requireSeen(within time.Duration, n int) {
-	lab.t.Helper()
-	lab.await(within, fmt.Sprintf("%d alive everywhere", n), func() bool {
-		for _, m := range lab.nodes {
+func (tc *testCluster) requireSeen(within time.Duration, n int) {
+	tc.t.Helper()
+	tc.await(within, fmt.Sprintf("%d alive everywhere", n), func() bool {
+		for _, m := range tc.nodes {
 			if m != nil && len(m.Alive()) != n {
 				return false
 			}
@@ -300,9 +300,9 @@ func (lab *testCluster) requireSeen(within time.Duration, n int) {
 	})
 }
 
-func (lab *testCluster) status(at, of int) Status {
-	for _, s := range lab.nodes[at].Members() {
-		if s.ID == lab.ids[of].ID() {
+func (tc *testCluster) status(at, of int) Status {
+	for _, s := range tc.nodes[at].Members() {
+		if s.ID == tc.ids[of].ID() {
 			return s.Status
 		}
 	}
@@ -311,39 +311,39 @@ func (lab *testCluster) status(at, of int) Status {
 
 func TestMembersSeeEachOtherDieAndComeBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 3)
-		defer lab.close()
-		lab.startAll()
-		changed := lab.nodes[0].Changed()
-		lab.kill(2)
-		lab.requireSeen(15*time.Second, 2)
+		tc := newTestCluster(t, 3)
+		defer tc.close()
+		tc.startAll()
+		changed := tc.nodes[0].Changed()
+		tc.kill(2)
+		tc.requireSeen(15*time.Second, 2)
 		<-changed
-		require.Equal(t, Dead, lab.status(0, 2))
-		lab.start(2, "site")
-		lab.requireSeen(5*time.Second, 3)
-		require.Equal(t, Alive, lab.status(1, 2))
+		require.Equal(t, Dead, tc.status(0, 2))
+		tc.start(2, "site")
+		tc.requireSeen(5*time.Second, 3)
+		require.Equal(t, Alive, tc.status(1, 2))
 	})
 }
 
 func TestDeadNodeOfFiveIsNoticedInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 5)
-		defer lab.close()
-		lab.startAll()
+		tc := newTestCluster(t, 5)
+		defer tc.close()
+		tc.startAll()
 		var took []time.Duration
 		for round := range 20 {
 			victim := round % 5
-			lab.kill(victim)
-			took = append(took, lab.await(30*time.Second, "noticed by all", func() bool {
-				for i := range lab.nodes {
-					if i != victim && lab.status(i, victim) != Dead {
+			tc.kill(victim)
+			took = append(took, tc.await(30*time.Second, "noticed by all", func() bool {
+				for i := range tc.nodes {
+					if i != victim && tc.status(i, victim) != Dead {
 						return false
 					}
 				}
 				return true
 			}))
-			lab.start(victim, "site")
-			lab.requireSeen(10*time.Second, 5)
+			tc.start(victim, "site")
+			tc.requireSeen(10*time.Second, 5)
 			time.Sleep(10 * time.Second) // virtual: suspicions of each other settle
 		}
 		slices.Sort(took)
@@ -357,13 +357,13 @@ func TestDeadNodeOfFiveIsNoticedInTime(t *testing.T) {
 
 func TestIdleGossipIsTiny(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 10)
-		defer lab.close()
-		lab.startAll()
+		tc := newTestCluster(t, 10)
+		defer tc.close()
+		tc.startAll()
 		time.Sleep(20 * time.Second)
-		before := lab.lan.bytes.Load()
+		before := tc.lan.bytes.Load()
 		time.Sleep(5 * time.Minute)
-		perNode := (lab.lan.bytes.Load() - before) / 10 / 300
+		perNode := (tc.lan.bytes.Load() - before) / 10 / 300
 		t.Logf("sent per node: %d B/s of payload", perNode)
 		require.Less(t, perNode, int64(250))
 	})
@@ -371,42 +371,42 @@ func TestIdleGossipIsTiny(t *testing.T) {
 
 func TestPartitionHealsByItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 4)
-		defer lab.close()
-		lab.startAll()
-		left := []peer.ID{lab.ids[0].ID(), lab.ids[1].ID()}
-		lab.lan.setCut(func(a, b peer.ID) bool { return slices.Contains(left, a) != slices.Contains(left, b) })
-		lab.requireSeen(30*time.Second, 2)
+		tc := newTestCluster(t, 4)
+		defer tc.close()
+		tc.startAll()
+		left := []peer.ID{tc.ids[0].ID(), tc.ids[1].ID()}
+		tc.lan.setCut(func(a, b peer.ID) bool { return slices.Contains(left, a) != slices.Contains(left, b) })
+		tc.requireSeen(30*time.Second, 2)
 		time.Sleep(5 * time.Minute) // long after memberlist has forgotten the dead
-		require.NoError(t, lab.facts[0].Publish([]byte(`{"said":"during the cut"}`)))
-		lab.lan.setCut(func(a, b peer.ID) bool { return false })
-		lab.requireSeen(16*time.Second, 4)
-		lab.requireFact(3, 0, `{"said":"during the cut"}`)
+		require.NoError(t, tc.facts[0].Publish([]byte(`{"said":"during the cut"}`)))
+		tc.lan.setCut(func(a, b peer.ID) bool { return false })
+		tc.requireSeen(16*time.Second, 4)
+		tc.requireFact(3, 0, `{"said":"during the cut"}`)
 	})
 }
 
 func TestLostPeersAreTriedForEverEvenWhenNoConnectionTells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 2)
-		defer lab.close()
-		id := lab.ids[1].ID()
-		lab.start(0, "site")
-		require.NoError(t, lab.nodes[0].Close())
-		lab.facts[0] = openStore(t, lab.dirs[0], lab.ids[0])
+		tc := newTestCluster(t, 2)
+		defer tc.close()
+		id := tc.ids[1].ID()
+		tc.start(0, "site")
+		require.NoError(t, tc.nodes[0].Close())
+		tc.facts[0] = openStore(t, tc.dirs[0], tc.ids[0])
 		m, err := Join(Config{
-			Host: peerlessHost{lab.lan.attach(lab.ids[0].ID())}, Label: "site", Facts: lab.facts[0],
+			Host: peerlessHost{tc.lan.attach(tc.ids[0].ID())}, Label: "site", Facts: tc.facts[0],
 			Candidates: func() []peer.ID { return []peer.ID{id} }, Log: slog.New(slog.DiscardHandler),
 		})
 		require.NoError(t, err)
-		lab.nodes[0] = m
+		tc.nodes[0] = m
 		time.Sleep(time.Hour)
-		other := lab.lan.attach(id)
-		lab.facts[1] = openStore(t, lab.dirs[1], lab.ids[1])
-		lab.nodes[1], err = Join(Config{
-			Host: peerlessHost{other}, Label: "site", Facts: lab.facts[1], Log: slog.New(slog.DiscardHandler),
+		other := tc.lan.attach(id)
+		tc.facts[1] = openStore(t, tc.dirs[1], tc.ids[1])
+		tc.nodes[1], err = Join(Config{
+			Host: peerlessHost{other}, Label: "site", Facts: tc.facts[1], Log: slog.New(slog.DiscardHandler),
 		})
 		require.NoError(t, err)
-		lab.requireSeen(LANTiming().RejoinMax+time.Second, 2)
+		tc.requireSeen(LANTiming().RejoinMax+time.Second, 2)
 	})
 }
 
@@ -416,31 +416,31 @@ type peerlessHost struct{ *memoryHost }
 func (peerlessHost) Peers() []p2p.Peer        { return nil }
 func (peerlessHost) Changed() <-chan struct{} { return nil }
 
-func (lab *testCluster) requireFact(at, of int, body string) {
-	lab.t.Helper()
-	lab.await(10*time.Second, "fact "+body, func() bool {
-		f, ok := lab.facts[at].Get(lab.ids[of].ID())
+func (tc *testCluster) requireFact(at, of int, body string) {
+	tc.t.Helper()
+	tc.await(10*time.Second, "fact "+body, func() bool {
+		f, ok := tc.facts[at].Get(tc.ids[of].ID())
 		return ok && string(f.Body) == body
 	})
 }
 
 func TestFactsSpreadAndSurviveARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 5)
-		defer lab.close()
-		lab.startAll()
+		tc := newTestCluster(t, 5)
+		defer tc.close()
+		tc.startAll()
 		for at := range 5 {
 			for of := range 5 {
-				lab.requireFact(at, of, fmt.Sprintf(`{"node":%d}`, of))
+				tc.requireFact(at, of, fmt.Sprintf(`{"node":%d}`, of))
 			}
 		}
 		big := `{"big":"` + strings.Repeat("x", facts.MaxSize-20) + `"}`
-		require.NoError(t, lab.facts[0].Publish([]byte(big)))
+		require.NoError(t, tc.facts[0].Publish([]byte(big)))
 		for at := range 5 {
-			lab.requireFact(at, 0, big)
+			tc.requireFact(at, 0, big)
 		}
-		lab.kill(4)
-		f, ok := openStore(t, lab.dirs[4], lab.ids[4]).Get(lab.ids[0].ID())
+		tc.kill(4)
+		f, ok := openStore(t, tc.dirs[4], tc.ids[4]).Get(tc.ids[0].ID())
 		require.True(t, ok, "known facts are on disk after Close")
 		require.Equal(t, big, string(f.Body))
 	})
@@ -448,23 +448,23 @@ func TestFactsSpreadAndSurviveARestart(t *testing.T) {
 
 func TestFactsMissedWhileAwayArePulledOnReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 3)
-		defer lab.close()
-		lab.startAll()
-		lab.kill(2)
-		lab.requireSeen(15*time.Second, 2)
-		require.NoError(t, lab.facts[0].Publish([]byte(`"news"`)))
-		lab.requireFact(1, 0, `"news"`)
-		lab.kill(0) // only node 1 can tell
+		tc := newTestCluster(t, 3)
+		defer tc.close()
+		tc.startAll()
+		tc.kill(2)
+		tc.requireSeen(15*time.Second, 2)
+		require.NoError(t, tc.facts[0].Publish([]byte(`"news"`)))
+		tc.requireFact(1, 0, `"news"`)
+		tc.kill(0) // only node 1 can tell
 		time.Sleep(time.Minute)
-		lab.start(2, "site")
-		lab.requireFact(2, 0, `"news"`)
+		tc.start(2, "site")
+		tc.requireFact(2, 0, `"news"`)
 	})
 }
 
 // A thousand pulls may wait, for as long as peers do not answer.
 func TestWhoeverLacksManyFactsAsksForAll(t *testing.T) {
-	liar, self := identitytest.FromSeed(t, 98).ID(), identitytest.FromSeed(t, 99)
+	attacker, self := identitytest.FromSeed(t, 98).ID(), identitytest.FromSeed(t, 99)
 	x := &factExchange{
 		host: newMemoryLAN().attach(self.ID()), facts: openStore(t, t.TempDir(), self), log: slog.New(slog.DiscardHandler),
 		pulls: make(chan pullRequest, 1),
@@ -473,50 +473,50 @@ func TestWhoeverLacksManyFactsAsksForAll(t *testing.T) {
 	for i := range facts.MaxFacts {
 		versions[identitytest.PeerID(t, i)] = 1
 	}
-	x.compareDigest(encodeDigest(liar, versions))
-	require.Equal(t, pullRequest{from: liar, all: true}, <-x.pulls)
+	x.compareDigest(encodeDigest(attacker, versions))
+	require.Equal(t, pullRequest{from: attacker, all: true}, <-x.pulls)
 }
 
 func TestFactThatGossipMissedIsFoundByPings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 4)
-		defer lab.close()
-		lab.startAll()
-		stranger := identitytest.FromSeed(t, 99)
-		_, err := lab.facts[2].Merge(factOf(t, stranger, `"never gossiped"`))
+		tc := newTestCluster(t, 4)
+		defer tc.close()
+		tc.startAll()
+		nonMember := identitytest.FromSeed(t, 99)
+		_, err := tc.facts[2].Merge(factOf(t, nonMember, `"never gossiped"`))
 		require.NoError(t, err)
-		lab.await(15*time.Second, "everywhere", func() bool {
-			return !slices.ContainsFunc(lab.facts, func(f *facts.Store) bool { return f.Digest()[stranger.ID()] != 1 })
+		tc.await(15*time.Second, "everywhere", func() bool {
+			return !slices.ContainsFunc(tc.facts, func(f *facts.Store) bool { return f.Digest()[nonMember.ID()] != 1 })
 		})
 	})
 }
 
 func TestLabelsDoNotMix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 4)
-		defer lab.close()
+		tc := newTestCluster(t, 4)
+		defer tc.close()
 		for i, label := range []string{"site.1", "site.1", "site.2", "founding"} {
-			lab.start(i, label)
+			tc.start(i, label)
 		}
 		time.Sleep(5 * time.Minute)
-		require.Equal(t, []string{"0 sees 2 alive", "1 sees 2 alive", "2 sees 1 alive", "3 sees 1 alive"}, lab.view())
-		require.Len(t, lab.facts[2].All(), 1, "facts neither")
+		require.Equal(t, []string{"0 sees 2 alive", "1 sees 2 alive", "2 sees 1 alive", "3 sees 1 alive"}, tc.view())
+		require.Len(t, tc.facts[2].All(), 1, "facts neither")
 	})
 }
 
 func TestGoodbyeIsNotADeath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 3)
-		defer lab.close()
-		lab.startAll()
-		require.NoError(t, lab.nodes[2].Leave(t.Context()))
-		lab.await(2*time.Second, "left", func() bool {
-			return lab.status(0, 2) == Left && lab.status(1, 2) == Left
+		tc := newTestCluster(t, 3)
+		defer tc.close()
+		tc.startAll()
+		require.NoError(t, tc.nodes[2].Leave(t.Context()))
+		tc.await(2*time.Second, "left", func() bool {
+			return tc.status(0, 2) == Left && tc.status(1, 2) == Left
 		})
-		lab.kill(2)
-		require.Equal(t, Left, lab.status(0, 2))
-		lab.start(2, "site")
-		lab.requireSeen(5*time.Second, 3)
+		tc.kill(2)
+		require.Equal(t, Left, tc.status(0, 2))
+		tc.start(2, "site")
+		tc.requireSeen(5*time.Second, 3)
 	})
 }
 
@@ -537,29 +537,29 @@ func deadMessage(of, from peer.ID, incarnation uint32) []byte {
 // when it does.
 func TestNobodyDiesOfAnObituary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 4)
-		defer lab.close()
-		lab.startAll()
-		victim, liar := 1, 3
+		tc := newTestCluster(t, 4)
+		defer tc.close()
+		tc.startAll()
+		victim, attacker := 1, 3
 		for _, to := range []int{0, 1, 2} {
-			packet := deadMessage(lab.ids[victim].ID(), lab.ids[0].ID(), math.MaxUint32)
-			_, err := lab.nodes[liar].transport.WriteToAddress(packet,
-				memberlist.Address{Name: lab.ids[to].ID().String()})
+			packet := deadMessage(tc.ids[victim].ID(), tc.ids[0].ID(), math.MaxUint32)
+			_, err := tc.nodes[attacker].transport.WriteToAddress(packet,
+				memberlist.Address{Name: tc.ids[to].ID().String()})
 			require.NoError(t, err)
 		}
 		time.Sleep(5 * time.Second)
-		require.False(t, lab.nodes[0].IsAlive(lab.ids[victim].ID()), "gossip believes everything")
+		require.False(t, tc.nodes[0].IsAlive(tc.ids[victim].ID()), "gossip believes everything")
 		for range 60 {
-			require.Equal(t, Alive, lab.status(0, victim))
-			require.Equal(t, Alive, lab.status(2, victim))
+			require.Equal(t, Alive, tc.status(0, victim))
+			require.Equal(t, Alive, tc.status(2, victim))
 			time.Sleep(2 * time.Second)
 		}
-		lab.kill(victim)
-		lab.await(40*time.Second, "the death is noticed", func() bool {
-			return lab.status(0, victim) == Dead && lab.status(2, victim) == Dead
+		tc.kill(victim)
+		tc.await(40*time.Second, "the death is noticed", func() bool {
+			return tc.status(0, victim) == Dead && tc.status(2, victim) == Dead
 		})
 		for range 30 {
-			require.Equal(t, Dead, lab.status(0, victim))
+			require.Equal(t, Dead, tc.status(0, victim))
 			time.Sleep(2 * time.Second)
 		}
 	})
@@ -575,18 +575,18 @@ func TestALiarCannotInventMembersWithoutEnd(t *testing.T) {
 		require.NoError(t, m.NotifyAlive(gossipNode(id)))
 		m.members[id] = Member{ID: id}
 	}
-	stranger := identitytest.FromSeed(t, 3).ID()
-	require.ErrorContains(t, m.NotifyAlive(gossipNode(stranger)), "no member")
+	nonMember := identitytest.FromSeed(t, 3).ID()
+	require.ErrorContains(t, m.NotifyAlive(gossipNode(nonMember)), "no member")
 	require.NoError(t, m.NotifyAlive(gossipNode(member)), "a member always has its place")
 	require.NoError(t, m.NotifyAlive(gossipNode(peer.ID("\x00\x040000"))), "who was heard of stays")
 }
 
 func TestClosedMembershipSaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 1)
-		lab.start(0, "site")
-		m := lab.nodes[0]
-		lab.close()
+		tc := newTestCluster(t, 1)
+		tc.start(0, "site")
+		m := tc.nodes[0]
+		tc.close()
 		require.NoError(t, m.Close(), "twice does no harm")
 		require.ErrorIs(t, m.Leave(t.Context()), ErrClosed)
 	})
@@ -705,12 +705,12 @@ func TestMembershipConfigIsChecked(t *testing.T) {
 		Facts: openStore(t, t.TempDir(), identitytest.FromSeed(t, 1)),
 		Label: "site",
 	}
-	for want, spoil := range map[string]func(*Config){
+	for want, corrupt := range map[string]func(*Config){
 		"required":       func(c *Config) { c.Host = nil },
 		"must have 1 to": func(c *Config) { c.Label = "a/b" },
 	} {
 		cfg := good
-		spoil(&cfg)
+		corrupt(&cfg)
 		_, err := Join(cfg)
 		require.ErrorContains(t, err, want)
 	}

@@ -72,13 +72,13 @@ func TestOnlyWhatMusterSendsIsTakenForGossip(t *testing.T) {
 // Memberlist alone allocates 67 MB for each of these, works on it for half a second, and answers no ping meanwhile.
 func TestGossipIsNotUnpacked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 1)
-		defer lab.close()
-		lab.start(0, "site")
+		tc := newTestCluster(t, 1)
+		defer tc.close()
+		tc.start(0, "site")
 		packet := compressed(t, make([]byte, 16<<20))
 		require.Less(t, len(packet), maxGossipPacket)
-		liar := lab.lan.attach(identitytest.FromSeed(t, 99).ID())
-		s, err := liar.Open(t.Context(), lab.ids[0].ID(), "/muster/gossip/1/site")
+		attacker := tc.lan.attach(identitytest.FromSeed(t, 99).ID())
+		s, err := attacker.Open(t.Context(), tc.ids[0].ID(), "/muster/gossip/1/site")
 		require.NoError(t, err)
 		var sent wire.DeltaCodec
 		since := allocated()
@@ -95,14 +95,14 @@ func TestGossipIsNotUnpacked(t *testing.T) {
 // Each of these names another node that the answer is for. With a queue for each, a thousand pings take 8 MB for 20 s.
 func TestAnswersToNobodyAreNotKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 1)
-		defer lab.close()
-		lab.start(0, "site")
-		liar := lab.lan.attach(identitytest.FromSeed(t, 99).ID())
-		s, err := liar.Open(t.Context(), lab.ids[0].ID(), "/muster/gossip/1/site")
+		tc := newTestCluster(t, 1)
+		defer tc.close()
+		tc.start(0, "site")
+		attacker := tc.lan.attach(identitytest.FromSeed(t, 99).ID())
+		s, err := attacker.Open(t.Context(), tc.ids[0].ID(), "/muster/gossip/1/site")
 		require.NoError(t, err)
 		var sent wire.DeltaCodec
-		begun := time.Now()
+		startedAt := time.Now()
 		const pings = 1000
 		for i := range pings {
 			ping := memberlistMessage(t, typePing, struct {
@@ -112,9 +112,9 @@ func TestAnswersToNobodyAreNotKept(t *testing.T) {
 			_, err := s.Write(sent.Encode(nil, ping))
 			require.NoError(t, err)
 		}
-		require.GreaterOrEqual(t, time.Since(begun), (pings-receiveBurst-1)*time.Second/receiveRate, "a flood waits")
+		require.GreaterOrEqual(t, time.Since(startedAt), (pings-receiveBurst-1)*time.Second/receiveRate, "a flood waits")
 		synctest.Wait()
-		transport := lab.nodes[0].transport
+		transport := tc.nodes[0].transport
 		transport.mu.Lock()
 		defer transport.mu.Unlock()
 		require.LessOrEqual(t, len(transport.queues), 1, "only who is there has a queue")
@@ -123,13 +123,13 @@ func TestAnswersToNobodyAreNotKept(t *testing.T) {
 
 func TestAPeerHasFewStreamsOfGossip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lab := newTestCluster(t, 1)
-		defer lab.close()
-		lab.start(0, "site")
-		liar := lab.lan.attach(identitytest.FromSeed(t, 99).ID())
+		tc := newTestCluster(t, 1)
+		defer tc.close()
+		tc.start(0, "site")
+		attacker := tc.lan.attach(identitytest.FromSeed(t, 99).ID())
 		taken := 0
 		for range 10 * maxPacketStreamsPerPeer {
-			s, err := liar.Open(t.Context(), lab.ids[0].ID(), "/muster/gossip/1/site")
+			s, err := attacker.Open(t.Context(), tc.ids[0].ID(), "/muster/gossip/1/site")
 			require.NoError(t, err)
 			if _, err := s.Write([]byte{0}); err == nil { // an empty packet
 				taken++

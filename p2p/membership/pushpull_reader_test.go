@@ -52,13 +52,13 @@ func TestNobodyMakesRoomForAMillionNodes(t *testing.T) {
 	million := pushPullMessage(t, 1<<20, 20<<20)
 	t.Run("asked", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			lab := newTestCluster(t, 1)
-			defer lab.close()
-			lab.start(0, "site")
-			liar := lab.lan.attach(identitytest.FromSeed(t, 99).ID())
+			tc := newTestCluster(t, 1)
+			defer tc.close()
+			tc.start(0, "site")
+			attacker := tc.lan.attach(identitytest.FromSeed(t, 99).ID())
 			since := allocated()
 			for range comparisons {
-				s, err := liar.Open(t.Context(), lab.ids[0].ID(), "/muster/gossip-compare/1/site")
+				s, err := attacker.Open(t.Context(), tc.ids[0].ID(), "/muster/gossip-compare/1/site")
 				require.NoError(t, err)
 				_, err = s.Write(million)
 				require.NoError(t, err)
@@ -71,18 +71,18 @@ func TestNobodyMakesRoomForAMillionNodes(t *testing.T) {
 	})
 	t.Run("answered", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			lab := newTestCluster(t, 1)
-			defer lab.close()
+			tc := newTestCluster(t, 1)
+			defer tc.close()
 			var reachable atomic.Int64
-			liar := lab.lan.attach(identitytest.FromSeed(t, 99).ID())
-			liar.Handle("/muster/gossip-compare/1/site", p2p.AccessMember, func(s network.Stream) {
+			attacker := tc.lan.attach(identitytest.FromSeed(t, 99).ID())
+			attacker.Handle("/muster/gossip-compare/1/site", p2p.AccessMember, func(s network.Stream) {
 				_, _ = s.Read(make([]byte, 64<<10)) // what the node says of itself is one write
 				_, _ = s.Write(million)
 				_ = s.Close()
 				reachable.Add(1)
 			})
 			since := allocated()
-			lab.start(0, "site")
+			tc.start(0, "site")
 			time.Sleep(time.Minute) // it goes on trying
 			synctest.Wait()
 			t.Logf("%d answers cost %d bytes", reachable.Load(), since())

@@ -32,7 +32,7 @@ func TestWordsAreReadAsPeopleTypeThem(t *testing.T) {
 }
 
 func TestAnUnknownWordIsNamedWithTheNearestOne(t *testing.T) {
-	for typed, complaint := range map[string]string{
+	for typed, errText := range map[string]string{
 		"":                                     "0 words; the machine shows 6",
 		"lemon table act action zoo":           "5 words; the machine shows 6",
 		"lemon tabel act action zoo abstract":  `word 2, "tabel", is none of those that a machine shows; is it "table"?`,
@@ -42,7 +42,7 @@ func TestAnUnknownWordIsNamedWithTheNearestOne(t *testing.T) {
 		strings.Repeat("x", 99) + " b c d e f": "word 1 is none of those that a machine shows",
 	} {
 		_, err := ParseCode(typed)
-		require.ErrorContains(t, err, complaint, typed)
+		require.ErrorContains(t, err, errText, typed)
 	}
 }
 

@@ -204,9 +204,9 @@ func TestARecordingThatIsPlayedAgainIsRefused(t *testing.T) {
 func TestAFalseMachineGetsNothingAndDoesNotHideTheRealOne(t *testing.T) {
 	lan := &fakeLAN{}
 	var mu sync.Mutex
-	var heard []message
+	var received []message
 	var words Code
-	liarAt := listenTLS(t, func(victim *tls.Conn) {
+	impostorAddr := listenTLS(t, func(victim *tls.Conn) {
 		mu.Lock()
 		defer mu.Unlock()
 		_ = send(victim, message{Salt: make([]byte, 16), Names: words[:1]})
@@ -215,55 +215,55 @@ func TestAFalseMachineGetsNothingAndDoesNotHideTheRealOne(t *testing.T) {
 			if err != nil {
 				return
 			}
-			heard = append(heard, m)
+			received = append(received, m)
 			_ = send(victim, message{Proof: make([]byte, 32), Accepted: true})
 		}
 	})
 	mu.Lock()
 	words = newCode()
 	mu.Unlock()
-	_, err := Deliver(t.Context(), Delivery{Code: words, Config: []byte(testConfig), Address: liarAt})
+	_, err := Deliver(t.Context(), Delivery{Code: words, Config: []byte(testConfig), Address: impostorAddr})
 	require.ErrorIs(t, err, ErrBadProof)
 
 	m := lan.start(t, nil)
 	mu.Lock()
 	words = m.code
 	mu.Unlock()
-	_, port, err := net.SplitHostPort(liarAt)
+	_, port, err := net.SplitHostPort(impostorAddr)
 	require.NoError(t, err)
 	number, err := net.LookupPort("tcp", port)
 	require.NoError(t, err)
-	liar := lan.attach(number)
-	require.NoError(t, broadcast(liar, announcement)) // before anybody asks; the search hears it when it begins
+	impostor := lan.attach(number)
+	require.NoError(t, broadcast(impostor, announcement)) // before anybody asks; the search hears it when it begins
 	go func() {
 		packet := make([]byte, maxPacket)
 		for {
-			n, _, err := liar.Receive(packet)
+			n, _, err := impostor.Receive(packet)
 			if err != nil {
 				return
 			}
 			if port, err := parsePacket(packet[:n]); err == nil && port == 0 {
-				_ = broadcast(liar, announcement)
+				_ = broadcast(impostor, announcement)
 			}
 		}
 	}()
-	defer liar.Close()
+	defer impostor.Close()
 	_, err = lan.pair(t, words)
 	require.NoError(t, err)
 	require.Equal(t, testConfig, <-m.got)
 	mu.Lock()
 	defer mu.Unlock()
-	for _, said := range heard {
-		require.Nil(t, said.Config)
+	for _, output := range received {
+		require.Nil(t, output.Config)
 	}
 }
 
 func TestNobodyWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		begun := time.Now()
+		start := time.Now()
 		_, err := (&fakeLAN{}).pair(t, newCode())
 		require.ErrorIs(t, err, ErrNoMachine)
-		require.Equal(t, searchTimeout, time.Since(begun))
+		require.Equal(t, searchTimeout, time.Since(start))
 	})
 }
 

@@ -77,9 +77,9 @@ func (c *Client) Create(ctx context.Context) error {
 // ErrUnlockUnsupported: the witness helps no machine to open its disk.
 var ErrUnlockUnsupported = errors.New("this witness helps no machine to open its disk")
 
-// EnrolDisk has the witness help a machine on its link to open its disk, and returns who it is to that machine ([Unlocker]). Whoever
+// RegisterDisk has the witness help a machine on its link to open its disk, and returns who it is to that machine ([Unlocker]). Whoever
 // has the same secret can end that by Delete.
-func (c *Client) EnrolDisk(ctx context.Context, machine []byte) (self []byte, err error) {
+func (c *Client) RegisterDisk(ctx context.Context, machine []byte) (self []byte, err error) {
 	var resp json.RawMessage
 	err = c.post(ctx, wireRequest{Secret: c.secret, Pass: c.spec.pass[:], Disk: machine}, &resp)
 	return resp, err

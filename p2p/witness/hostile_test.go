@@ -82,15 +82,15 @@ func withBody(status, body string) string {
 }
 
 func TestAHostileWitnessIsAsGoodAsNone(t *testing.T) {
-	somebodyElse, err := net.Listen("tcp", "127.0.0.1:0")
+	otherClient, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		require.NoError(t, somebodyElse.(*net.TCPListener).SetDeadline(time.Now().Add(time.Millisecond)))
-		_, err := somebodyElse.Accept()
+		require.NoError(t, otherClient.(*net.TCPListener).SetDeadline(time.Now().Add(time.Millisecond)))
+		_, err := otherClient.Accept()
 		require.ErrorIs(t, err, os.ErrDeadlineExceeded, "nobody else was asked")
-		require.NoError(t, somebodyElse.Close())
+		require.NoError(t, otherClient.Close())
 	})
-	elsewhere := "Location: http://" + somebodyElse.Addr().String() + "/\r\nContent-Length: 0\r\n\r\n"
+	elsewhere := "Location: http://" + otherClient.Addr().String() + "/\r\nContent-Length: 0\r\n\r\n"
 	for name, c := range map[string]struct {
 		answer func(net.Conn, *tls.Config)
 		want   string

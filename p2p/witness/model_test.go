@@ -79,7 +79,7 @@ func TestEachRuleThatProtectsWritesIsNeeded(t *testing.T) {
 // A hostile witness answers what it likes. While both machines run and see each other, it can neither depose the one that
 // leads, nor have anybody lose a write.
 func TestAHostileWitnessLosesNoWriteWhileTheMachinesSeeEachOther(t *testing.T) {
-	lies := func(calm int) (commits int, err error) {
+	responses := func(calm int) (commits int, err error) {
 		for seed := int64(0); seed < 20 && err == nil; seed++ {
 			var w *simulation
 			w, err = seeded(seed, ruleNone, func(w *simulation) error {
@@ -94,10 +94,10 @@ func TestAHostileWitnessLosesNoWriteWhileTheMachinesSeeEachOther(t *testing.T) {
 		}
 		return commits, err
 	}
-	commits, err := lies(steps)
+	commits, err := responses(steps)
 	require.NoError(t, err)
 	t.Logf("%d commits", commits)
-	_, err = lies(0)
+	_, err = responses(0)
 	t.Logf("while machines are away: %v", err)
 	require.Error(t, err, "docs/THREATMODEL.md says what such a witness can do; or else the model is blind")
 }
@@ -382,7 +382,7 @@ func (w *simulation) receiveAsTiebreaker(m *machine, msg raftpb.Message) {
 
 // sendRequest brings a question to the keeper, and its answer back.
 func (w *simulation) sendRequest(m *machine, req witness.PendingRequest) {
-	speaker := m.proxy
+	proxy := m.proxy
 	if w.blind[m.id] {
 		return
 	}
@@ -392,10 +392,10 @@ func (w *simulation) sendRequest(m *machine, req witness.PendingRequest) {
 			return
 		}
 		w.muchLater(func() {
-			if m.proxy != speaker || !m.up {
+			if m.proxy != proxy || !m.up {
 				return
 			}
-			if req, ok := speaker.HandleResponse(w.clock(m), req, a); ok {
+			if req, ok := proxy.HandleResponse(w.clock(m), req, a); ok {
 				w.sendRequest(m, req)
 			}
 			switch {
@@ -508,9 +508,9 @@ func (w *simulation) checkInvariants() error {
 
 func (w *simulation) send(m *machine, msg raftpb.Message) {
 	if msg.To == tiebreakerID {
-		speaker := m.proxy
+		proxy := m.proxy
 		w.net = append(w.net, func() {
-			if m.proxy == speaker && m.up {
+			if m.proxy == proxy && m.up {
 				w.receiveAsTiebreaker(m, msg)
 			}
 		})

@@ -106,8 +106,8 @@ func TestAMachineThatIsTooSlowHoldsWritesUpLessAndLess(t *testing.T) {
 	l.other = false // near, and acknowledges nothing in time
 	l.advance(t, 5*time.Minute)
 	alone := 0
-	for _, ask := range l.requests {
-		if ask == OpEnterSolo {
+	for _, query := range l.requests {
+		if query == OpEnterSolo {
 			alone++
 		}
 	}

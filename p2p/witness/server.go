@@ -134,7 +134,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInsufficientStorage)
 	case errors.Is(err, ErrUnlockUnsupported):
 		http.Error(w, err.Error(), http.StatusNotImplemented)
-	case errors.Is(err, errEnrolDisk):
+	case errors.Is(err, errRegisterDisk):
 		http.Error(w, err.Error(), http.StatusUnprocessableEntity)
 	default:
 		s.Log.Error("the witness cannot write", "error", err)
@@ -143,8 +143,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 var (
-	errWrongPass = errors.New("the pass is wrong")
-	errEnrolDisk = errors.New("the witness cannot help with this disk")
+	errWrongPass    = errors.New("the pass is wrong")
+	errRegisterDisk = errors.New("the witness cannot help with this disk")
 )
 
 func (s *Server) handle(req wireRequest, name string) (resp any, err error) {
@@ -157,7 +157,7 @@ func (s *Server) handle(req wireRequest, name string) (resp any, err error) {
 	case req.Disk != nil:
 		self, err := s.Unlocker.Register(name, req.Disk)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %w", errEnrolDisk, err)
+			return nil, fmt.Errorf("%w: %w", errRegisterDisk, err)
 		}
 		return json.RawMessage(self), nil
 	case req.Pass != nil:

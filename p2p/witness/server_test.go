@@ -101,18 +101,18 @@ func TestAStrangerGetsNothingOfAWitness(t *testing.T) {
 	impostor := at
 	impostor.key[0]++
 	require.ErrorContains(t, client(t, impostor, "a").Create(t.Context()), "another key")
-	guest := at
-	guest.pass[0]++
-	require.ErrorContains(t, client(t, guest, "a").Create(t.Context()), "pass is wrong")
+	noPass := at
+	noPass.pass[0]++
+	require.ErrorContains(t, client(t, noPass, "a").Create(t.Context()), "pass is wrong")
 	_, err := client(t, at, "a").Do(t.Context(), Request{OpLead, 1, 1, 0})
 	require.ErrorIs(t, err, ErrNotFound, "a wrong pass has opened nothing")
 
-	web := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
-	defer web.CloseIdleConnections()
+	httpClient := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+	defer httpClient.CloseIdleConnections()
 	post := func(body string) (*http.Response, error) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+at.Address, strings.NewReader(body))
 		require.NoError(t, err)
-		return web.Do(r)
+		return httpClient.Do(r)
 	}
 	for _, body := range []string{"", "{}", "[]", `{"ballot":"YQ=="}`, "\x00"} {
 		resp, err := post(body)
@@ -171,17 +171,17 @@ func TestMastersTellAWitnessWhoseDisksToOpen(t *testing.T) {
 	one := client(t, at, "a")
 	other := one.WithSecret(secret("b"))
 	for name, c := range map[string]*Client{`"one"`: one, `"other"`: other} {
-		self, err := c.EnrolDisk(t.Context(), []byte(name))
+		self, err := c.RegisterDisk(t.Context(), []byte(name))
 		require.NoError(t, err)
 		require.JSONEq(t, `"the witness"`, string(self))
 	}
 	require.Equal(t, []string{`"one"`, `"other"`}, d.machines())
-	_, err := one.EnrolDisk(t.Context(), []byte(`"stranger"`))
+	_, err := one.RegisterDisk(t.Context(), []byte(`"stranger"`))
 	require.ErrorContains(t, err, "who is that?")
 
-	guest := at
-	guest.pass[0]++
-	_, err = client(t, guest, "a").EnrolDisk(t.Context(), []byte(`"guest"`))
+	noPass := at
+	noPass.pass[0]++
+	_, err = client(t, noPass, "a").RegisterDisk(t.Context(), []byte(`"guest"`))
 	require.ErrorContains(t, err, "pass is wrong")
 	require.NoError(t, client(t, at, "c").Delete(t.Context()))
 	require.Equal(t, []string{`"one"`, `"other"`}, d.machines(), "whoever has another secret")
@@ -189,7 +189,7 @@ func TestMastersTellAWitnessWhoseDisksToOpen(t *testing.T) {
 	require.Equal(t, []string{`"one"`}, d.machines())
 
 	without, _ := serve(t, t.TempDir(), "127.0.0.1:0")
-	_, err = client(t, without, "a").EnrolDisk(t.Context(), []byte(`"one"`))
+	_, err = client(t, without, "a").RegisterDisk(t.Context(), []byte(`"one"`))
 	require.ErrorIs(t, err, ErrUnlockUnsupported)
 	require.NoError(t, client(t, without, "a").Delete(t.Context()))
 }
@@ -232,7 +232,7 @@ func TestAWitnessNamesTheAddressesThatMastersReach(t *testing.T) {
 func TestMistakesAreFoundBeforeAnythingIsMade(t *testing.T) {
 	good := Options{Dir: "/tmp", Listen: ":4849", Address: "witness.example"}
 	require.NoError(t, good.Validate())
-	for want, spoil := range map[string]func(*Options){
+	for want, corrupt := range map[string]func(*Options){
 		"--dir is missing":                          func(o *Options) { o.Dir = "" },
 		"--listen 4849: it takes [HOST]:PORT":       func(o *Options) { o.Listen = "4849" },
 		"--address: nobody reaches a witness":       func(o *Options) { o.Address = "0.0.0.0" },
@@ -241,7 +241,7 @@ func TestMistakesAreFoundBeforeAnythingIsMade(t *testing.T) {
 		"must be from 1 to 65535":                   func(o *Options) { o.Address = "witness.example:0" },
 	} {
 		bad := good
-		spoil(&bad)
+		corrupt(&bad)
 		require.ErrorContains(t, bad.Validate(), want)
 	}
 }

@@ -82,7 +82,7 @@ func TestALeaseKeepsTheVoteForWhoLeads(t *testing.T) {
 
 func TestABallotThatForgotItsPromisesGrantsNothing(t *testing.T) {
 	c := &clock{time.Unix(1e9, 0)}
-	for name, forget := range map[string]func(t *testing.T, file string, old []byte){
+	for name, drop := range map[string]func(t *testing.T, file string, old []byte){
 		"an old file came back": func(t *testing.T, file string, old []byte) { require.NoError(t, os.WriteFile(file, old, 0o600)) },
 		"the file is empty":     func(t *testing.T, file string, _ []byte) { require.NoError(t, os.Truncate(file, 0)) },
 		"the file is too long": func(t *testing.T, file string, old []byte) {
@@ -104,7 +104,7 @@ func TestABallotThatForgotItsPromisesGrantsNothing(t *testing.T) {
 			seen := requireResponse(t, k, Request{OpEnterSolo, 1, 1, 1}, true)
 			require.NoError(t, k.Close())
 
-			forget(t, k.path(site), old)
+			drop(t, k.path(site), old)
 			k = openStore(t, dir, c)
 			a, err := k.Apply(site, Request{OpLead, 1, 1, seen.Revision})
 			if err == nil { // else it cannot write there

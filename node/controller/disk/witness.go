@@ -151,7 +151,7 @@ func syncWitness(ctx context.Context, update witnessUpdate, own roles.NodeID) (s
 		if err != nil {
 			return err
 		}
-		resp, err := c.EnrolDisk(ctx, disk)
+		resp, err := c.RegisterDisk(ctx, disk)
 		if errors.Is(err, witness.ErrUnlockUnsupported) {
 			return nil
 		}
