@@ -78,7 +78,7 @@ func (act action) parseRequest(ctx context.Context, s *Server, r *http.Request, 
 
 // handlePreview shows what a deed comes to.
 func (s *Server) handlePreview(w http.ResponseWriter, r *http.Request) {
-	act := actions[r.PathValue("deed")]
+	act := actions[r.PathValue("action")]
 	if act.preview == nil {
 		http.NotFound(w, r)
 		return
@@ -97,7 +97,7 @@ func (s *Server) handlePreview(w http.ResponseWriter, r *http.Request) {
 	}
 	p.BackURL = back
 	v.Title, v.Body, v.NoRefresh = p.Title, p, true
-	render(w, "proposal", v)
+	render(w, "preview", v)
 }
 
 // actionTimeout is for how long a site may take to decide something.
@@ -105,7 +105,7 @@ const actionTimeout = 30 * time.Second
 
 // handleAction does what a form asks for, and sends the browser to a page that can be loaded again.
 func (s *Server) handleAction(w http.ResponseWriter, r *http.Request) {
-	act := actions[r.PathValue("deed")]
+	act := actions[r.PathValue("action")]
 	if act.run == nil {
 		http.NotFound(w, r)
 		return

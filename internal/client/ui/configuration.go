@@ -34,7 +34,7 @@ func (s *Server) handleEditor(w http.ResponseWriter, r *http.Request) {
 	if v.Body = d; err != nil {
 		v.Body, v.Notice = nil, notice{Text: err.Error(), Failed: true}
 	}
-	render(w, "text", v)
+	render(w, "editor", v)
 }
 
 // handleSaveDraft keeps what somebody wrote, and leads to what would come of it.

@@ -23,12 +23,12 @@ var assets embed.FS
 // templates are the templates of the screens, each in the frame that all have. They are read when the first one is shown: the
 // agent is the same program, and shows none.
 var templates = sync.OnceValue(func() map[string]*template.Template {
-	frame := template.Must(template.ParseFS(assets, "page/frame.html"))
+	layout := template.Must(template.ParseFS(assets, "page/layout.html"))
 	all := map[string]*template.Template{}
 	for _, name := range []string{
-		"wrong", "machines", "machine", "image", "configuration", "text", "access", "token", "proposal",
+		"overview", "machines", "machine", "image", "configuration", "editor", "access", "token", "preview",
 	} {
-		all[name] = template.Must(template.Must(frame.Clone()).ParseFS(assets, "page/"+name+".html"))
+		all[name] = template.Must(template.Must(layout.Clone()).ParseFS(assets, "page/"+name+".html"))
 	}
 	return all
 })
@@ -41,7 +41,7 @@ var contentTypes = map[string]string{
 
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", s.pageHandler("wrong", "What is wrong"))
+	mux.HandleFunc("GET /{$}", s.pageHandler("overview", "What is wrong"))
 	mux.HandleFunc("GET /machines", s.pageHandler("machines", "Machines"))
 	mux.HandleFunc("GET /machines/{machine}", s.handleMachine)
 	mux.HandleFunc("GET /image", s.pageHandler("image", "Image"))
@@ -50,8 +50,8 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("POST /configuration/text", s.handleSaveDraft)
 	mux.HandleFunc("GET /access", s.handleAccess)
 	mux.HandleFunc("GET /token", s.handleToken)
-	mux.HandleFunc("GET /do/{deed}", s.handlePreview)
-	mux.HandleFunc("POST /do/{deed}", s.handleAction)
+	mux.HandleFunc("GET /do/{action}", s.handlePreview)
+	mux.HandleFunc("POST /do/{action}", s.handleAction)
 	mux.HandleFunc("GET /static/{file}", func(w http.ResponseWriter, r *http.Request) {
 		file := r.PathValue("file")
 		if contentTypes[path.Ext(file)] == "" {

@@ -128,8 +128,8 @@ func TestNoPageRunsOrLoadsWhatIsNotOurs(t *testing.T) {
 	response := b.request(http.MethodGet, "")
 	require.Contains(t, response.Header.Get("Content-Security-Policy"), "default-src 'self'")
 	require.NotContains(t, response.Header.Get("Content-Security-Policy"), "unsafe")
-	require.Equal(t, http.StatusNotFound, b.request(http.MethodGet, "static/frame.html").StatusCode)
-	require.Equal(t, "text/javascript; charset=utf-8", b.request(http.MethodGet, "static/renew.js").Header.Get("Content-Type"))
+	require.Equal(t, http.StatusNotFound, b.request(http.MethodGet, "static/layout.html").StatusCode)
+	require.Equal(t, "text/javascript; charset=utf-8", b.request(http.MethodGet, "static/refresh.js").Header.Get("Content-Type"))
 }
 
 func TestAMachineThatIsNotThereAnyMore(t *testing.T) {
