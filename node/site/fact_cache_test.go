@@ -31,7 +31,7 @@ func TestTheRevisionGrowsWithEveryChangeOfFactsButWithStaging(t *testing.T) {
 		}, true},
 		{"this node stages an image", func() { require.NoError(t, cache.Publish(Facts{Rollout: staging})) }, false},
 		{"this node has a problem", func() { require.NoError(t, cache.Publish(Facts{Reason: "disk full"})) }, true},
-		{"the other node is forgotten", func() { self.facts.ClearAddrs(other.id.ID()) }, true},
+		{"the other node is forgotten", func() { self.facts.Delete(other.id.ID()) }, true},
 	} {
 		before := cache.Revision()
 		step.do()

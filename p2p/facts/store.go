@@ -319,8 +319,8 @@ func (s *Store) Digest() map[peer.ID]uint64 {
 // Changed is closed at the next change of any fact or conflict.
 func (s *Store) Changed() <-chan struct{} { return s.changed.Changed() }
 
-// ClearAddrs drops what is known of a node that left for good. The own fact stays.
-func (s *Store) ClearAddrs(id peer.ID) {
+// Delete drops what is known of a node that left for good. The own fact stays.
+func (s *Store) Delete(id peer.ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.facts[id]; !ok || id == s.id.ID() {

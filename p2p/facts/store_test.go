@@ -171,7 +171,7 @@ func TestS6TwoHoldersOfOneKeyAreAConflict(t *testing.T) {
 		require.False(t, newer)
 		require.Equal(t, []peer.ID{duplicate.ID()}, f.Conflicts())
 		<-changed
-		f.ClearAddrs(duplicate.ID())
+		f.Delete(duplicate.ID())
 		require.Empty(t, f.Conflicts())
 	})
 	t.Run("it is over when one of them is long gone", func(t *testing.T) {
@@ -222,8 +222,8 @@ func TestForgottenFactIsGoneButOwnStays(t *testing.T) {
 	require.NoError(t, f.Publish([]byte(`1`)))
 	_, err := f.Merge(sealFact(t, b, 1, []byte(`2`)))
 	require.NoError(t, err)
-	f.ClearAddrs(a.ID())
-	f.ClearAddrs(b.ID())
+	f.Delete(a.ID())
+	f.Delete(b.ID())
 	require.Len(t, f.All(), 1)
 	require.Equal(t, a.ID(), f.All()[0].ID)
 }

@@ -29,16 +29,16 @@ import (
 // Signs of life in EdgeVPN's ledger. A machine of EdgeVPN 0.35 gives one every one to three minutes, and takes others
 // for dead after two. So this machine speaks more often, and listens longer. The other two are EdgeVPN's defaults.
 const (
-	speakEvery   = 30 * time.Second
-	listenFor    = 8 * time.Minute
-	scrubEvery   = 10 * time.Minute
-	offlineAfter = 15 * time.Minute
+	heartbeatInterval = 30 * time.Second
+	ownershipTTL      = 8 * time.Minute
+	scrubInterval     = 10 * time.Minute
+	offlineTimeout    = 15 * time.Minute
 )
 
 // Options are what an operator says on the command line.
 type Options struct {
 	Address   string   // this machine's in the EdgeVPN network, as 10.1.0.50/24; no other machine there has it
-	Keys      string   // folder of the key by which EdgeVPN knows this machine
+	KeyDir    string   // folder of the key by which EdgeVPN knows this machine
 	ToMesh    []string // services here, for the EdgeVPN network: PORT=HOST:PORT
 	ToEdgeVPN []string // services of the EdgeVPN network, for whoever reaches this machine: ADDRESS:PORT=ADDRESS:PORT
 	Log       *slog.Logger
@@ -47,16 +47,16 @@ type Options struct {
 // Bridge is one machine in both networks.
 type Bridge struct {
 	address   netip.Prefix
-	keys      string
+	keyDir    string
 	toMesh    map[uint16]string // host and port, by port of address
 	toEdgeVPN []service
 	settings  *config.Config
-	notes     *notes
+	statusLog *statusLog
 }
 
 // New checks the options, and EdgeVPN's own settings in the environment. Its errors are for who wrote them.
 func New(o Options) (*Bridge, error) {
-	b := &Bridge{keys: o.Keys, notes: newNotes(cmp.Or(o.Log, slog.Default()))}
+	b := &Bridge{keyDir: o.KeyDir, statusLog: newStatusLog(cmp.Or(o.Log, slog.Default()))}
 	var err error
 	if b.address, err = parseAddress(o.Address); err != nil {
 		return nil, err
@@ -77,20 +77,20 @@ func New(o Options) (*Bridge, error) {
 // Run joins the EdgeVPN network and carries connections until ctx ends. It returns an error if this machine cannot take
 // part at all. Whoever is not there is waited for.
 func (b *Bridge) Run(ctx context.Context) error {
-	key, err := loadKey(b.keys, b.address.Addr())
+	key, err := loadKey(b.keyDir, b.address.Addr())
 	if err != nil {
 		return err
 	}
 	b.settings.Privkey = key
 	b.settings.Address = b.address.String() // EdgeVPN also dials nobody at addresses of its own network
-	b.settings.Ownership.TTL = cmp.Or(b.settings.Ownership.TTL, listenFor)
+	b.settings.Ownership.TTL = cmp.Or(b.settings.Ownership.TTL, ownershipTTL)
 	nodeOptions, vpnOptions, err := b.settings.ToOpts(logger.New(log.LevelError))
 	if err != nil {
 		return fmt.Errorf("settings of EdgeVPN: %w", err)
 	}
 
-	var work sync.WaitGroup
-	defer work.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -106,13 +106,13 @@ func (b *Bridge) Run(ctx context.Context) error {
 		return fmt.Errorf("register with EdgeVPN: %w", err)
 	}
 	watch := func(ctx context.Context, _ node.Config, n *node.Node, ledger *blockchain.Ledger) error {
-		work.Go(func() { b.watch(ctx, n.Host(), ledger) })
+		wg.Go(func() { b.watch(ctx, n.Host(), ledger) })
 		return nil
 	}
 	// In this order: EdgeVPN starts one after another, and the last one carries packets until ctx ends.
 	n, err := node.New(slices.Concat(
 		nodeOptions,
-		services.Alive(speakEvery, scrubEvery, offlineAfter),
+		services.Alive(heartbeatInterval, scrubInterval, offlineTimeout),
 		[]node.Option{node.WithNetworkService(watch)},
 		packets,
 	)...)
@@ -120,9 +120,9 @@ func (b *Bridge) Run(ctx context.Context) error {
 		return fmt.Errorf("prepare EdgeVPN: %w", err)
 	}
 
-	work.Go(func() { b.serveEdgeVPN(ctx, device) })
+	wg.Go(func() { b.serveEdgeVPN(ctx, device) })
 	for _, s := range b.toEdgeVPN {
-		work.Go(func() { b.serveMesh(ctx, device, s) })
+		wg.Go(func() { b.serveMesh(ctx, device, s) })
 	}
 	err = n.Start(ctx)
 	if host := n.Host(); host != nil {

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	card         = 1    // the only network card of the stack
-	queueLength  = 1024 // packets that wait for EdgeVPN; more are lost, as on any card
-	mostCallers  = 1024 // who waits for an answer; who comes later tries again
-	askIfAliveIn = time.Minute
+	nicID              = 1    // the only network card of the stack
+	queueLength        = 1024 // packets that wait for EdgeVPN; more are lost, as on any card
+	maxPendingRequests = 1024 // who waits for an answer; who comes later tries again
+	keepaliveIdle      = time.Minute
 )
 
 // device is what EdgeVPN takes for its TUN device. Behind it are one address, and a TCP that only this process has.
@@ -30,7 +30,7 @@ type device struct {
 	ctx     context.Context // Read has none
 	packets *channel.Endpoint
 	stack   *stack.Stack
-	callers chan caller
+	inbound chan connRequest
 }
 
 func newDevice(ctx context.Context, address netip.Addr, mtu int) (*device, error) {
@@ -41,20 +41,20 @@ func newDevice(ctx context.Context, address netip.Addr, mtu int) (*device, error
 			NetworkProtocols:   []stack.NetworkProtocolFactory{ipv4.NewProtocol},
 			TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocol},
 		}),
-		callers: make(chan caller),
+		inbound: make(chan connRequest),
 	}
-	if err := d.stack.CreateNIC(card, d.packets); err != nil {
+	if err := d.stack.CreateNIC(nicID, d.packets); err != nil {
 		return nil, fmt.Errorf("set up a network card in this process: %s", err)
 	}
-	if err := d.stack.AddProtocolAddress(card, tcpip.ProtocolAddress{
+	if err := d.stack.AddProtocolAddress(nicID, tcpip.ProtocolAddress{
 		Protocol:          ipv4.ProtocolNumber,
 		AddressWithPrefix: tcpip.AddrFrom4(address.As4()).WithPrefix(),
 	}, stack.AddressProperties{}); err != nil {
 		return nil, fmt.Errorf("take address %s: %s", address, err)
 	}
-	d.stack.SetRouteTable([]tcpip.Route{{Destination: header.IPv4EmptySubnet, NIC: card}})
-	calls := tcp.NewForwarder(d.stack, 0, mostCallers, d.called)
-	d.stack.SetTransportProtocolHandler(tcp.ProtocolNumber, calls.HandlePacket)
+	d.stack.SetRouteTable([]tcpip.Route{{Destination: header.IPv4EmptySubnet, NIC: nicID}})
+	forwarder := tcp.NewForwarder(d.stack, 0, maxPendingRequests, d.handleRequest)
+	d.stack.SetTransportProtocolHandler(tcp.ProtocolNumber, forwarder.HandlePacket)
 	return d, nil
 }
 
@@ -88,27 +88,27 @@ func (d *device) Close() error {
 // dial connects to a machine of the EdgeVPN network.
 func (d *device) dial(ctx context.Context, to netip.AddrPort) (stream, error) {
 	return gonet.DialContextTCP(ctx, d.stack, tcpip.FullAddress{
-		NIC: card, Addr: tcpip.AddrFrom4(to.Addr().As4()), Port: to.Port(),
+		NIC: nicID, Addr: tcpip.AddrFrom4(to.Addr().As4()), Port: to.Port(),
 	}, ipv4.ProtocolNumber)
 }
 
-// caller is a machine of the EdgeVPN network that wants a connection, and waits for an answer or a refusal.
-type caller struct {
+// connRequest is a machine of the EdgeVPN network that wants a connection, and waits for an answer or a refusal.
+type connRequest struct {
 	port    uint16
 	request *tcp.ForwarderRequest
 }
 
-func (d *device) called(request *tcp.ForwarderRequest) {
+func (d *device) handleRequest(request *tcp.ForwarderRequest) {
 	select {
-	case d.callers <- caller{request.ID().LocalPort, request}:
+	case d.inbound <- connRequest{request.ID().LocalPort, request}:
 	case <-d.ctx.Done():
 		request.Complete(true)
 	}
 }
 
-func (c caller) refuse() { c.request.Complete(true) }
+func (c connRequest) refuse() { c.request.Complete(true) }
 
-func (c caller) answer() (stream, error) {
+func (c connRequest) accept() (stream, error) {
 	var queue waiter.Queue
 	endpoint, err := c.request.CreateEndpoint(&queue)
 	c.request.Complete(err != nil)
@@ -117,7 +117,7 @@ func (c caller) answer() (stream, error) {
 	}
 	// A machine that lost its power says no goodbye, and its connection would stay for ever.
 	endpoint.SocketOptions().SetKeepAlive(true)
-	idle := tcpip.KeepaliveIdleOption(askIfAliveIn)
+	idle := tcpip.KeepaliveIdleOption(keepaliveIdle)
 	if err := endpoint.SetSockOpt(&idle); err != nil {
 		endpoint.Close()
 		return nil, errors.New(err.String())

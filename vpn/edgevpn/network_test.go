@@ -29,17 +29,17 @@ func TestServicesOfBothNetworksReachEachOtherAfterRestartsToo(t *testing.T) {
 	if testing.Short() {
 		t.Skip("network namespaces need root, and EdgeVPN half a minute to find each other")
 	}
-	cable(t)
+	setUpNamespaces(t)
 	page := strings.Repeat("a page of more than one packet\n", 1_000)
-	answer(t, kairos, ":30080", "old "+page)
-	answer(t, muster, "10.1.0.3:8080", "new "+page)
+	servePage(t, kairos, ":30080", "old "+page)
+	servePage(t, muster, "10.1.0.3:8080", "new "+page)
 
-	programs, keys := t.TempDir(), t.TempDir()
-	require.NoError(t, os.Chmod(filepath.Dir(programs), 0o755)) // for the ordinary user
+	binDir, keys := t.TempDir(), t.TempDir()
+	require.NoError(t, os.Chmod(filepath.Dir(binDir), 0o755)) // for the ordinary user
 	// The real one is what e2e/bench measures, with its own dependencies.
-	build(t, "../../e2e/bench/peers/edgevpn", programs, "tool")
-	build(t, ".", programs, "./cmd/muster-edgevpn")
-	token, err := exec.Command(filepath.Join(programs, "edgevpn"), "-g", "-b").Output()
+	build(t, "../../e2e/bench/peers/edgevpn", binDir, "tool")
+	build(t, ".", binDir, "./cmd/muster-edgevpn")
+	token, err := exec.Command(filepath.Join(binDir, "edgevpn"), "-g", "-b").Output()
 	require.NoError(t, err)
 	environment := []string{
 		"EDGEVPNTOKEN=" + strings.TrimSpace(string(token)), "EDGEVPNDHT=false", "EDGEVPNNATMAP=false",
@@ -50,10 +50,10 @@ func TestServicesOfBothNetworksReachEachOtherAfterRestartsToo(t *testing.T) {
 	own := filepath.Join(keys, "muster")
 	require.NoError(t, os.Mkdir(own, 0o700))
 	require.NoError(t, os.Chown(own, 65534, 65534))
-	edgeVPN := func() *exec.Cmd { return start(t, kairos, environment, filepath.Join(programs, "edgevpn")) }
+	edgeVPN := func() *exec.Cmd { return start(t, kairos, environment, filepath.Join(binDir, "edgevpn")) }
 	bridge := func() *exec.Cmd {
 		return start(t, muster, environment, "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups",
-			filepath.Join(programs, "muster-edgevpn"), "--address", "10.1.0.50/24", "--keys", own,
+			filepath.Join(binDir, "muster-edgevpn"), "--address", "10.1.0.50/24", "--keys", own,
 			"--to-mesh", "80=10.1.0.3:8080", "--to-edgevpn", "10.1.0.3:8000=10.1.0.2:30080")
 	}
 	requireBoth := func(when string) {
@@ -75,7 +75,7 @@ func TestServicesOfBothNetworksReachEachOtherAfterRestartsToo(t *testing.T) {
 }
 
 // cable makes the two machines.
-func cable(t *testing.T) {
+func setUpNamespaces(t *testing.T) {
 	t.Helper()
 	remove := func() {
 		for _, machine := range []string{kairos, muster} {
@@ -105,12 +105,12 @@ func cable(t *testing.T) {
 
 func ip(t *testing.T, command string) {
 	t.Helper()
-	said, err := exec.Command("ip", strings.Fields(command)...).CombinedOutput()
-	require.NoError(t, err, "ip %s: %s", command, said)
+	out, err := exec.Command("ip", strings.Fields(command)...).CombinedOutput()
+	require.NoError(t, err, "ip %s: %s", command, out)
 }
 
 // answer serves a page on a machine.
-func answer(t *testing.T, machine, address, page string) {
+func servePage(t *testing.T, machine, address, page string) {
 	t.Helper()
 	opened := make(chan error)
 	var listener net.Listener
@@ -131,25 +131,25 @@ func answer(t *testing.T, machine, address, page string) {
 	t.Cleanup(func() { server.Close() })
 }
 
-func build(t *testing.T, module, folder, what string) {
+func build(t *testing.T, module, dir, what string) {
 	t.Helper()
-	command := exec.Command("go", "build", "-C", module, "-o", folder+"/", what)
+	command := exec.Command("go", "build", "-C", module, "-o", dir+"/", what)
 	command.Env = append(os.Environ(), "CGO_ENABLED=0")
-	said, err := command.CombinedOutput()
-	require.NoError(t, err, "%s", said)
+	out, err := command.CombinedOutput()
+	require.NoError(t, err, "%s", out)
 }
 
 // start runs a program on a machine, until the test is over at the latest.
 func start(t *testing.T, machine string, environment []string, argv ...string) *exec.Cmd {
 	t.Helper()
-	var said bytes.Buffer
+	var out bytes.Buffer
 	command := exec.Command("ip", append([]string{"netns", "exec", machine}, argv...)...)
 	command.Env = append(os.Environ(), environment...)
-	command.Stdout, command.Stderr = &said, &said
+	command.Stdout, command.Stderr = &out, &out
 	require.NoError(t, command.Start())
 	t.Cleanup(func() {
 		kill(command)
-		t.Logf("on %s:\n%s", machine, said.String())
+		t.Logf("on %s:\n%s", machine, out.String())
 	})
 	return command
 }

@@ -39,8 +39,8 @@ func parseToMesh(flags []string) (map[uint16]string, error) {
 	for _, text := range flags {
 		from, to, _ := strings.Cut(text, "=")
 		port, err := strconv.ParseUint(from, 10, 16)
-		host, at, wrong := net.SplitHostPort(to)
-		if err != nil || port == 0 || wrong != nil || host == "" || at == "" {
+		host, at, splitErr := net.SplitHostPort(to)
+		if err != nil || port == 0 || splitErr != nil || host == "" || at == "" {
 			return nil, fmt.Errorf("--to-mesh %q: want PORT=HOST:PORT, such as 80=10.43.12.7:80", text)
 		}
 		if other, taken := services[uint16(port)]; taken {
@@ -109,8 +109,8 @@ func checkToken(s *config.Config) error {
 
 // loadKey returns the key by which EdgeVPN knows this machine, and makes it at the first start. Known by another key,
 // the machine would wait for its own address: EdgeVPN keeps it for the old one, for up to eight minutes.
-func loadKey(folder string, address netip.Addr) ([]byte, error) {
-	path := filepath.Join(folder, address.String()+".key")
+func loadKey(dir string, address netip.Addr) ([]byte, error) {
+	path := filepath.Join(dir, address.String()+".key")
 	if key, err := os.ReadFile(path); err == nil {
 		if _, err := crypto.UnmarshalPrivateKey(key); err == nil {
 			return key, nil
@@ -124,7 +124,7 @@ func loadKey(folder string, address netip.Addr) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make a key for EdgeVPN: %w", err)
 	}
-	if err := os.MkdirAll(folder, 0o700); err != nil {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("keep the key for EdgeVPN: %w", err)
 	}
 	if err := os.WriteFile(path, key, 0o600); err != nil {

@@ -20,7 +20,7 @@ func TestWrongOptionsAreNamed(t *testing.T) {
 
 	for _, c := range []struct {
 		toMesh []string
-		says   string
+		want   string
 	}{
 		{[]string{"80"}, "want PORT=HOST:PORT"},
 		{[]string{"80=shop"}, "want PORT=HOST:PORT"},
@@ -28,15 +28,15 @@ func TestWrongOptionsAreNamed(t *testing.T) {
 		{[]string{"80=a:1", "80=b:1"}, "port 80 is for a:1 already"},
 	} {
 		_, err := New(Options{Address: "10.1.0.50/24", ToMesh: c.toMesh})
-		require.ErrorContains(t, err, c.says, c.toMesh)
+		require.ErrorContains(t, err, c.want, c.toMesh)
 	}
-	for flag, says := range map[string]string{
+	for flag, want := range map[string]string{
 		"5432=10.1.0.2:30432":      "want ADDRESS:PORT=ADDRESS:PORT",
 		"10.1.0.3:5432=db:30432":   "want ADDRESS:PORT=ADDRESS:PORT",
 		"10.1.0.3:5432=10.2.0.2:1": "10.2.0.2 is not in the EdgeVPN network 10.1.0.0/24",
 	} {
 		_, err := New(Options{Address: "10.1.0.50/24", ToEdgeVPN: []string{flag}})
-		require.ErrorContains(t, err, says, flag)
+		require.ErrorContains(t, err, want, flag)
 	}
 }
 
@@ -48,14 +48,14 @@ func TestATokenThatIsNotWholeIsRefusedAndNotRepeated(t *testing.T) {
 	_, err := New(options)
 	require.NoError(t, err)
 
-	for name, wrong := range map[string]string{
+	for name, invalid := range map[string]string{
 		"none":       "",
 		"cut":        token[:len(token)/2],
 		"cut longer": token[:len(token)-40],
 		"Muster's":   "muster1-AAAA",
 		"no YAML":    base64.StdEncoding.EncodeToString([]byte(network.OTP.Crypto.Key)),
 	} {
-		t.Setenv("EDGEVPNTOKEN", wrong)
+		t.Setenv("EDGEVPNTOKEN", invalid)
 		_, err := New(options)
 		require.ErrorContains(t, err, "EDGEVPNTOKEN is not", name)
 		require.NotContains(t, err.Error(), network.OTP.Crypto.Key, name)
@@ -63,16 +63,16 @@ func TestATokenThatIsNotWholeIsRefusedAndNotRepeated(t *testing.T) {
 }
 
 func TestAMachineKeepsItsKeyUnlessItIsDamaged(t *testing.T) {
-	folder, address := filepath.Join(t.TempDir(), "keys"), netip.MustParseAddr("10.1.0.50")
-	first, err := loadKey(folder, address)
+	dir, address := filepath.Join(t.TempDir(), "keys"), netip.MustParseAddr("10.1.0.50")
+	first, err := loadKey(dir, address)
 	require.NoError(t, err)
-	again, err := loadKey(folder, address)
+	again, err := loadKey(dir, address)
 	require.NoError(t, err)
 	require.Equal(t, first, again)
 
-	path := filepath.Join(folder, "10.1.0.50.key")
+	path := filepath.Join(dir, "10.1.0.50.key")
 	require.NoError(t, os.WriteFile(path, first[:10], 0o600))
-	other, err := loadKey(folder, address)
+	other, err := loadKey(dir, address)
 	require.NoError(t, err)
 	require.NotEqual(t, first, other)
 	kept, err := os.ReadFile(path)

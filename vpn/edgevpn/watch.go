@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	lookEvery = 10 * time.Second
-	deafAfter = 5 // looks; by then the others have given up connections to a process before this one
+	checkInterval        = 10 * time.Second
+	reconnectAfterChecks = 5 // looks; by then the others have given up connections to a process before this one
 )
 
 // watch says who of the EdgeVPN network is in reach, and dials again whoever is not. EdgeVPN alone gives up: it forgets
@@ -29,32 +29,32 @@ const (
 // anything again (handleDeadPeers in go-libp2p-pubsub v0.16.0). So a connection has to be closed everywhere before the
 // next one is made.
 func (b *Bridge) watch(ctx context.Context, h host.Host, ledger *blockchain.Ledger) {
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
+	ticker := time.NewTicker(checkInterval)
+	defer ticker.Stop()
 	h.Network().Notify(&network.NotifyBundle{DisconnectedF: func(n network.Network, dead network.Conn) {
 		// A relayed connection ends when there is a direct one, which is as it should be.
 		if !dead.Stat().Limited && n.Connectedness(dead.RemotePeer()) == network.Connected {
 			n.ClosePeer(dead.RemotePeer()) // the other machine was killed
-			look.Reset(lookEvery)          // it is dialled then, and not at once
+			ticker.Reset(checkInterval)    // it is dialled then, and not at once
 		}
 	}})
-	for alone := 1; ; alone++ {
-		if b.look(ctx, h, ledger.CurrentData()[protocol.MachinesLedgerKey]) {
-			alone = 0
+	for isolatedChecks := 1; ; isolatedChecks++ {
+		if b.checkPeers(ctx, h, ledger.CurrentData()[protocol.MachinesLedgerKey]) {
+			isolatedChecks = 0
 		} else {
-			meet(ctx, h, alone%deafAfter == 0) // this machine was killed
+			connectAll(ctx, h, isolatedChecks%reconnectAfterChecks == 0) // this machine was killed
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-look.C:
+		case <-ticker.C:
 		}
 	}
 }
 
-// look goes through the machines of EdgeVPN's ledger, which has them by their addresses, and returns whether there are
+// checkPeers goes through the machines of EdgeVPN's ledger, which has them by their addresses, and returns whether there are
 // others.
-func (b *Bridge) look(ctx context.Context, h host.Host, machines map[string]blockchain.Data) bool {
+func (b *Bridge) checkPeers(ctx context.Context, h host.Host, machines map[string]blockchain.Data) bool {
 	others, reached := 0, 0
 	own := b.address.Addr().String()
 	for address, data := range machines {
@@ -67,64 +67,66 @@ func (b *Bridge) look(ctx context.Context, h host.Host, machines map[string]bloc
 		case err != nil:
 			continue
 		case id == h.ID():
-			b.notes.say(own, "is this machine's in the EdgeVPN network")
+			b.statusLog.report(own, "is this machine's in the EdgeVPN network")
 			continue
 		case address == own:
-			b.notes.say(own, "belongs to %q in the EdgeVPN network: give --address one that no machine has. "+
+			b.statusLog.report(own, "belongs to %q in the EdgeVPN network: give --address one that no machine has. "+
 				"If this machine had it before, and lost its key, it gets it back within eight minutes", machine.Hostname)
 		}
 		others++
-		if reach(ctx, h, id) {
+		if connect(ctx, h, id) {
 			reached++
 		}
 	}
 	if others == 0 {
-		b.notes.say("EdgeVPN", "waits for another machine of the network. Does one run, in this LAN or with a way "+
+		b.statusLog.report("EdgeVPN", "waits for another machine of the network. Does one run, in this LAN or with a way "+
 			"to the Internet, with this token? If it is one of Kairos 3, set EDGEVPNOWNERSHIP=off here")
 		return false
 	}
-	b.notes.say("EdgeVPN", "%d of %d machines are in reach", reached, others)
+	b.statusLog.report("EdgeVPN", "%d of %d machines are in reach", reached, others)
 	return true
 }
 
-// meet connects to all machines that speak EdgeVPN, or closes these connections, for the next call to make anew. With a
+// connectAll connects to all machines that speak EdgeVPN, or closes these connections, for the next call to make anew. With a
 // DHT there are also connections to strangers.
-func meet(ctx context.Context, h host.Host, anew bool) {
+func connectAll(ctx context.Context, h host.Host, disconnect bool) {
 	for _, id := range h.Peerstore().Peers() {
-		spoken, err := h.Peerstore().SupportsProtocols(id, protocol.EdgeVPN.ID())
+		supported, err := h.Peerstore().SupportsProtocols(id, protocol.EdgeVPN.ID())
 		switch {
-		case err != nil || len(spoken) == 0 || id == h.ID():
-		case anew:
+		case err != nil || len(supported) == 0 || id == h.ID():
+		case disconnect:
 			h.Network().ClosePeer(id)
 		default:
-			reach(ctx, h, id)
+			connect(ctx, h, id)
 		}
 	}
 }
 
-func reach(ctx context.Context, h host.Host, id peer.ID) bool {
+func connect(ctx context.Context, h host.Host, id peer.ID) bool {
 	h.Peerstore().AddAddrs(id, h.Peerstore().Addrs(id), peerstore.PermanentAddrTTL)
-	ctx, cancel := context.WithTimeout(ctx, answerIn)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	return h.Connect(ctx, peer.AddrInfo{ID: id}) == nil
 }
 
-// notes log one sentence about each thing, and another one when it is no longer true.
-type notes struct {
+// statusLog log one sentence about each thing, and another one when it is no longer true.
+type statusLog struct {
 	log *slog.Logger
 
 	mu   sync.Mutex
 	last map[string]string // by what they are about
 }
 
-func newNotes(log *slog.Logger) *notes { return &notes{log: log, last: map[string]string{}} }
+func newStatusLog(log *slog.Logger) *statusLog {
+	return &statusLog{log: log, last: map[string]string{}}
+}
 
-func (n *notes) say(about, format string, args ...any) {
-	sentence := about + ": " + fmt.Sprintf(format, args...)
+func (n *statusLog) report(subject, format string, args ...any) {
+	msg := subject + ": " + fmt.Sprintf(format, args...)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.last[about] != sentence {
-		n.last[about] = sentence
-		n.log.Info(sentence)
+	if n.last[subject] != msg {
+		n.last[subject] = msg
+		n.log.Info(msg)
 	}
 }

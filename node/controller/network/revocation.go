@@ -15,7 +15,7 @@ type RevocationEnforcer struct {
 		Disconnect(peer.ID)
 		RevokedUsers() []peer.ID
 	}
-	Facts interface{ ClearAddrs(peer.ID) }
+	Facts interface{ Delete(peer.ID) }
 }
 
 // Run looks who was thrown out.
@@ -30,7 +30,7 @@ func (e *RevocationEnforcer) Run(_ context.Context, s *site.Snapshot) ([]string,
 			continue
 		}
 		e.Mesh.Disconnect(revoked.ID)
-		e.Facts.ClearAddrs(revoked.ID)
+		e.Facts.Delete(revoked.ID)
 	}
 	return waiting, nil
 }

@@ -21,9 +21,9 @@ var version = "dev"
 
 // Muster's exit codes.
 const (
-	exitDone   = 0
-	exitFailed = 1
-	exitUsage  = 2
+	exitOK      = 0
+	exitFailure = 1
+	exitUsage   = 2
 )
 
 const usage = `muster-edgevpn makes this machine one of an EdgeVPN network, too, and carries TCP
@@ -62,22 +62,22 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("muster-edgevpn", flag.ContinueOnError)
 	flags.SetOutput(io.Discard) // errors are said below, and usage is longer than what flags know
 	flags.StringVar(&options.Address, "address", "", "")
-	flags.StringVar(&options.Keys, "keys", cmp.Or(os.Getenv("STATE_DIRECTORY"), "/var/lib/muster-edgevpn"), "")
+	flags.StringVar(&options.KeyDir, "keys", cmp.Or(os.Getenv("STATE_DIRECTORY"), "/var/lib/muster-edgevpn"), "")
 	each := func(list *[]string) func(string) error {
 		return func(text string) error { *list = append(*list, text); return nil }
 	}
 	flags.Func("to-mesh", "", each(&options.ToMesh))
 	flags.Func("to-edgevpn", "", each(&options.ToEdgeVPN))
-	tellVersion := flags.Bool("version", false, "")
+	showVersion := flags.Bool("version", false, "")
 
 	err := flags.Parse(args)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		fmt.Fprint(stdout, usage)
-		return exitDone
-	case *tellVersion:
+		return exitOK
+	case *showVersion:
 		fmt.Fprintln(stdout, "muster-edgevpn version", version)
-		return exitDone
+		return exitOK
 	case err == nil && flags.NArg() > 0:
 		err = errors.New("takes no arguments, only flags; see muster-edgevpn --help") // one may be a token: not repeated
 	}
@@ -91,7 +91,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 	if err := bridge.Run(ctx); err != nil {
 		fmt.Fprintln(stderr, "muster-edgevpn:", err)
-		return exitFailed
+		return exitFailure
 	}
-	return exitDone
+	return exitOK
 }

@@ -16,36 +16,36 @@ import (
 
 // here is the bridge's address in the EdgeVPN network of these tests, there a machine's.
 var (
-	here  = netip.MustParseAddr("10.1.0.50")
-	there = netip.MustParseAddr("10.1.0.2")
+	bridgeAddr = netip.MustParseAddr("10.1.0.50")
+	peerAddr   = netip.MustParseAddr("10.1.0.2")
 )
 
 func TestAServiceOfTheMeshAnswersInTheEdgeVPNNetwork(t *testing.T) {
-	machine, b, _ := twoMachines(t)
+	machine, b, _ := newBridgeFixture(t)
 	b.toMesh[80] = echo(t)
 
-	connection, err := machine.dial(t.Context(), netip.AddrPortFrom(here, 80))
+	connection, err := machine.dial(t.Context(), netip.AddrPortFrom(bridgeAddr, 80))
 	require.NoError(t, err)
 	requireEcho(t, connection)
 }
 
 func TestWhatRefusesInTheMeshIsRefusedInTheEdgeVPNNetwork(t *testing.T) {
-	machine, b, said := twoMachines(t)
+	machine, b, out := newBridgeFixture(t)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	require.NoError(t, closed.Close())
 	b.toMesh[80] = closed.Addr().String()
 
 	for _, port := range []uint16{80, 81} {
-		_, err := machine.dial(t.Context(), netip.AddrPortFrom(here, port))
+		_, err := machine.dial(t.Context(), netip.AddrPortFrom(bridgeAddr, port))
 		require.ErrorContains(t, err, "refused")
 	}
-	require.Contains(t, said.String(), "10.1.0.50:80: dial tcp "+closed.Addr().String()+": connect: connection refused")
+	require.Contains(t, out.String(), "10.1.0.50:80: dial tcp "+closed.Addr().String()+": connect: connection refused")
 }
 
 func TestAServiceOfTheEdgeVPNNetworkAnswersInTheMesh(t *testing.T) {
-	machine, b, _ := twoMachines(t)
-	behind := &Bridge{address: netip.PrefixFrom(there, 24), toMesh: map[uint16]string{30432: echo(t)}, notes: b.notes}
+	machine, b, _ := newBridgeFixture(t)
+	behind := &Bridge{address: netip.PrefixFrom(peerAddr, 24), toMesh: map[uint16]string{30432: echo(t)}, statusLog: b.statusLog}
 	serve(t, func(ctx context.Context) { behind.serveEdgeVPN(ctx, machine) })
 
 	connection, err := net.Dial("tcp", b.toEdgeVPN[0].from.String())
@@ -55,21 +55,21 @@ func TestAServiceOfTheEdgeVPNNetworkAnswersInTheMesh(t *testing.T) {
 
 // twoMachines returns a machine of an EdgeVPN network, and a bridge that serves in it and shows port 30432 of that
 // machine. What EdgeVPN does between them, a loop does here.
-func twoMachines(t *testing.T) (machine *device, b *Bridge, said *journal) {
+func newBridgeFixture(t *testing.T) (machine *device, b *Bridge, out *syncBuffer) {
 	t.Helper()
-	said = new(journal)
+	out = new(syncBuffer)
 	b = &Bridge{
-		address: netip.PrefixFrom(here, 24),
-		toMesh:  map[uint16]string{},
-		notes:   newNotes(slog.New(slog.NewTextHandler(said, nil))),
+		address:   netip.PrefixFrom(bridgeAddr, 24),
+		toMesh:    map[uint16]string{},
+		statusLog: newStatusLog(slog.New(slog.NewTextHandler(out, nil))),
 	}
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	require.NoError(t, free.Close())
-	b.toEdgeVPN = []service{{from: free.Addr().(*net.TCPAddr).AddrPort(), to: netip.AddrPortFrom(there, 30432)}}
+	b.toEdgeVPN = []service{{from: free.Addr().(*net.TCPAddr).AddrPort(), to: netip.AddrPortFrom(peerAddr, 30432)}}
 
 	var devices [2]*device
-	for i, address := range []netip.Addr{there, here} {
+	for i, address := range []netip.Addr{peerAddr, bridgeAddr} {
 		devices[i], err = newDevice(t.Context(), address, 1200)
 		require.NoError(t, err)
 	}
@@ -86,9 +86,9 @@ func twoMachines(t *testing.T) (machine *device, b *Bridge, said *journal) {
 	serve(t, func(ctx context.Context) { b.serveEdgeVPN(ctx, devices[1]) })
 	serve(t, func(ctx context.Context) { b.serveMesh(ctx, devices[1], b.toEdgeVPN[0]) })
 	require.Eventually(t, func() bool {
-		return bytes.Contains([]byte(said.String()), []byte("is for 10.1.0.2:30432"))
+		return bytes.Contains([]byte(out.String()), []byte("is for 10.1.0.2:30432"))
 	}, 10*time.Second, time.Millisecond)
-	return devices[0], b, said
+	return devices[0], b, out
 }
 
 // serve runs do until the test is over, and waits for its end.
@@ -112,8 +112,8 @@ func echo(t *testing.T) string {
 			}
 			go func() {
 				defer connection.Close()
-				said, _ := io.ReadAll(connection) // the test sees what came back
-				connection.Write(said)
+				out, _ := io.ReadAll(connection) // the test sees what came back
+				connection.Write(out)
 			}()
 		}
 	}()
@@ -132,18 +132,18 @@ func requireEcho(t *testing.T, connection stream) {
 	require.True(t, bytes.Equal(want, got), "%d bytes came back of %d", len(got), len(want))
 }
 
-type journal struct {
+type syncBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (j *journal) Write(p []byte) (int, error) {
+func (j *syncBuffer) Write(p []byte) (int, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.text.Write(p)
 }
 
-func (j *journal) String() string {
+func (j *syncBuffer) String() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.text.String()
