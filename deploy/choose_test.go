@@ -32,47 +32,47 @@ func TestTheDiskRule(t *testing.T) {
 		unusable: fmt.Errorf("%w: sdd1 is part of dm-0", ErrInUse),
 	}
 	for name, c := range map[string]struct {
-		disks []disk
-		wish  DiskSelector
-		want  string // a path, or what the error says
+		disks    []disk
+		selector DiskSelector
+		want     string // a path, or what the error says
 	}{
 		"one empty disk":                    {disks: []disk{empty}, want: "/dev/sda"},
-		"auto is the rule":                  {disks: []disk{empty}, wish: DiskSelector{Device: "auto"}, want: "/dev/sda"},
+		"auto is the rule":                  {disks: []disk{empty}, selector: DiskSelector{Device: "auto"}, want: "/dev/sda"},
 		"beside a stick":                    {disks: []disk{usb, nvme}, want: "/dev/nvme0n1"},
 		"beside data":                       {disks: []disk{data, empty}, want: "/dev/sda"},
 		"beside a member of a volume":       {disks: []disk{volumes, empty}, want: "/dev/sda"},
 		"beside one that is too small":      {disks: []disk{small, nvme}, want: "/dev/nvme0n1"},
 		"no disk":                           {want: "this machine has no disk, or Linux does not see it: put one in"},
 		"the stick alone":                   {disks: []disk{usb}, want: "/dev/sdc (30.0 GiB) is a stick, a card or on USB, which an installer never takes: put in a disk that stays in the machine"},
-		"the stick by name":                 {disks: []disk{usb}, wish: DiskSelector{Device: "/dev/sdc", Wipe: []string{"/dev/sdc"}}, want: "never takes"},
+		"the stick by name":                 {disks: []disk{usb}, selector: DiskSelector{Device: "/dev/sdc", Wipe: []string{"/dev/sdc"}}, want: "never takes"},
 		"too small":                         {disks: []disk{small}, want: "/dev/mmcblk0 (4.0 GiB) is too small: put in one of 7 GiB or more"},
-		"a volume alone":                    {disks: []disk{volumes}, wish: DiskSelector{Wipe: []string{"/dev/sdd"}}, want: "cannot be taken: disk is in use: sdd1 is part of dm-0; or put in another disk"},
+		"a volume alone":                    {disks: []disk{volumes}, selector: DiskSelector{Wipe: []string{"/dev/sdd"}}, want: "cannot be taken: disk is in use: sdd1 is part of dm-0; or put in another disk"},
 		"data":                              {disks: []disk{data}, want: `/dev/sdb (900.0 GiB) holds partition "Windows", 9 MiB and 1 more: if that may be lost, say so in the configuration, as install.wipe: /dev/sdb`},
-		"data on the disk that is named":    {disks: []disk{data, empty}, wish: DiskSelector{Device: "/dev/sdb"}, want: "install.wipe: /dev/sdb"},
-		"data that may be lost":             {disks: []disk{data}, wish: DiskSelector{Wipe: []string{"/dev/sdb"}}, want: "/dev/sdb"},
-		"data on another disk may be":       {disks: []disk{data}, wish: DiskSelector{Wipe: []string{"/dev/sda"}}, want: "install.wipe"},
-		"a name that moves to another disk": {disks: []disk{data, small}, wish: DiskSelector{Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
-		"the same name, twice":              {disks: []disk{data, empty}, wish: DiskSelector{Device: "/dev/sdb", Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
+		"data on the disk that is named":    {disks: []disk{data, empty}, selector: DiskSelector{Device: "/dev/sdb"}, want: "install.wipe: /dev/sdb"},
+		"data that may be lost":             {disks: []disk{data}, selector: DiskSelector{Wipe: []string{"/dev/sdb"}}, want: "/dev/sdb"},
+		"data on another disk may be":       {disks: []disk{data}, selector: DiskSelector{Wipe: []string{"/dev/sda"}}, want: "install.wipe"},
+		"a name that moves to another disk": {disks: []disk{data, small}, selector: DiskSelector{Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
+		"the same name, twice":              {disks: []disk{data, empty}, selector: DiskSelector{Device: "/dev/sdb", Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
 		"two empty disks": {
 			disks: []disk{empty, nvme},
 			want:  "2 disks could be taken: /dev/sda (ACME, 20.0 GiB), /dev/nvme0n1 (500.0 GiB); name one in the configuration, as install.device: /dev/disk/by-id/ata-ACME_1",
 		},
-		"two, one by its path":          {disks: []disk{empty, nvme}, wish: DiskSelector{Device: "/dev/nvme0n1"}, want: "/dev/nvme0n1"},
-		"two, one by its serial number": {disks: []disk{empty, nvme}, wish: DiskSelector{Device: "/dev/disk/by-id/ata-ACME_1"}, want: "/dev/sda"},
-		"two, one by its model":         {disks: []disk{empty, nvme}, wish: DiskSelector{Device: "/dev/disk/by-id/nvme-Fast_*"}, want: "/dev/nvme0n1"},
-		"a name for both":               {disks: []disk{empty, nvme}, wish: DiskSelector{Device: "/dev/*"}, want: "2 disks could be taken"},
+		"two, one by its path":          {disks: []disk{empty, nvme}, selector: DiskSelector{Device: "/dev/nvme0n1"}, want: "/dev/nvme0n1"},
+		"two, one by its serial number": {disks: []disk{empty, nvme}, selector: DiskSelector{Device: "/dev/disk/by-id/ata-ACME_1"}, want: "/dev/sda"},
+		"two, one by its model":         {disks: []disk{empty, nvme}, selector: DiskSelector{Device: "/dev/disk/by-id/nvme-Fast_*"}, want: "/dev/nvme0n1"},
+		"a name for both":               {disks: []disk{empty, nvme}, selector: DiskSelector{Device: "/dev/*"}, want: "2 disks could be taken"},
 		"a name for none": {
-			disks: []disk{nvme}, wish: DiskSelector{Device: "/dev/sda"},
+			disks: []disk{nvme}, selector: DiskSelector{Device: "/dev/sda"},
 			want: "no disk of this machine is called /dev/sda, which install.device names; there are /dev/nvme0n1 (500.0 GiB)",
 		},
 		"a finished Muster":                 {disks: []disk{installed}, want: "/dev/vda (20.0 GiB) has a finished Muster already: take the installer out, and start the machine from this disk"},
-		"a finished Muster that may go":     {disks: []disk{installed}, wish: DiskSelector{Device: "/dev/vda", Wipe: []string{"/dev/vda"}}, want: "finished Muster"},
+		"a finished Muster that may go":     {disks: []disk{installed}, selector: DiskSelector{Device: "/dev/vda", Wipe: []string{"/dev/vda"}}, want: "finished Muster"},
 		"a finished Muster, and an empty":   {disks: []disk{empty, installed}, want: "finished Muster"},
-		"the empty one beside it, by name":  {disks: []disk{empty, installed}, wish: DiskSelector{Device: "/dev/sda"}, want: "/dev/sda"},
-		"a broken pattern fits itself only": {disks: []disk{empty}, wish: DiskSelector{Device: "/dev/[a"}, want: "no disk of this machine"},
+		"the empty one beside it, by name":  {disks: []disk{empty, installed}, selector: DiskSelector{Device: "/dev/sda"}, want: "/dev/sda"},
+		"a broken pattern fits itself only": {disks: []disk{empty}, selector: DiskSelector{Device: "/dev/[a"}, want: "no disk of this machine"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := c.wish.choose(c.disks, 6*gb+1)
+			got, err := c.selector.choose(c.disks, 6*gb+1)
 			if err != nil {
 				require.Contains(t, err.Error(), c.want)
 				require.Equal(t, errors.Is(err, ErrInstalled), got.Path != "", "only that disk is named beside an error")
@@ -250,34 +250,34 @@ func TestARunningSystemGivesUpTheDiskThatItIsOn(t *testing.T) {
 	other := disk{Device: Device{Path: "/dev/vdb", Size: 90 * gb, Contents: []string{"x"}, Aliases: []string{"/dev/disk/by-id/vdb"}}}
 	second := root
 	second.Path, second.Aliases = "/dev/vdc", []string{"/dev/disk/by-id/vdc"}
-	usb, small, muster, nameless := root, root, root, root
-	usb.Removable, small.Size, muster.Installed, nameless.Aliases = true, 2*gb, true, nil
+	usb, small, muster, unnamed := root, root, root, root
+	usb.Removable, small.Size, muster.Installed, unnamed.Aliases = true, 2*gb, true, nil
 	for name, c := range map[string]struct {
-		disks []disk
-		roots []string
-		wish  DiskSelector
-		want  string // a path, or what the error says
+		disks    []disk
+		roots    []string
+		selector DiskSelector
+		want     string // a path, or what the error says
 	}{
 		"the only one":         {disks: []disk{root}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
 		"beside another":       {disks: []disk{other, root}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
-		"another, by its name": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, wish: DiskSelector{Device: "/dev/disk/by-id/v*"}, want: "/dev/vdb"},
-		"a name that is wrong": {disks: []disk{root}, roots: []string{"/dev/vda"}, wish: DiskSelector{Device: "/dev/sda"}, want: "no disk of this machine is called /dev/sda"},
+		"another, by its name": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, selector: DiskSelector{Device: "/dev/disk/by-id/v*"}, want: "/dev/vdb"},
+		"a name that is wrong": {disks: []disk{root}, roots: []string{"/dev/vda"}, selector: DiskSelector{Device: "/dev/sda"}, want: "no disk of this machine is called /dev/sda"},
 		"a RAID": {
 			disks: []disk{root, second}, roots: []string{"/dev/vda", "/dev/vdc"},
 			want: "runs from /dev/vda (20.0 GiB), /dev/vdc (20.0 GiB) together: name the one for Muster in the configuration, as install.device: /dev/disk/by-path/pci-4",
 		},
-		"a disk of the RAID":   {disks: []disk{root, second}, roots: []string{"/dev/vda", "/dev/vdc"}, wish: DiskSelector{Device: "/dev/vdc"}, want: "/dev/vdc"},
+		"a disk of the RAID":   {disks: []disk{root, second}, roots: []string{"/dev/vda", "/dev/vdc"}, selector: DiskSelector{Device: "/dev/vdc"}, want: "/dev/vdc"},
 		"nobody knows":         {disks: []disk{root}, want: "nobody knows which disk this system runs from"},
 		"a stick":              {disks: []disk{usb}, roots: []string{"/dev/vda"}, want: "never takes"},
 		"too small":            {disks: []disk{small}, roots: []string{"/dev/vda"}, want: "too small"},
 		"Muster":               {disks: []disk{muster, other}, roots: []string{"/dev/vda"}, want: "`muster upgrade`"},
-		"nameless, alone":      {disks: []disk{nameless}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
-		"nameless, not alone":  {disks: []disk{nameless, other}, roots: []string{"/dev/vda"}, want: "take the others out"},
-		"an auto in the wish":  {disks: []disk{root}, roots: []string{"/dev/vda"}, wish: DiskSelector{Device: "auto"}, want: "/dev/vda"},
-		"data elsewhere stays": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, wish: DiskSelector{Wipe: []string{"/dev/vdb"}}, want: "/dev/vda"},
+		"nameless, alone":      {disks: []disk{unnamed}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
+		"nameless, not alone":  {disks: []disk{unnamed, other}, roots: []string{"/dev/vda"}, want: "take the others out"},
+		"an auto in the wish":  {disks: []disk{root}, roots: []string{"/dev/vda"}, selector: DiskSelector{Device: "auto"}, want: "/dev/vda"},
+		"data elsewhere stays": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, selector: DiskSelector{Wipe: []string{"/dev/vdb"}}, want: "/dev/vda"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d, err := c.wish.chooseRunning(c.disks, c.roots, 7*gb)
+			d, err := c.selector.chooseRunning(c.disks, c.roots, 7*gb)
 			if err != nil {
 				require.ErrorContains(t, err, c.want)
 				return

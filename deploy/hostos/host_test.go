@@ -37,7 +37,7 @@ func TestWhatKeepsAMachineFromBeingANodeIsSaidWithTheWayOut(t *testing.T) {
 	require.Empty(t, newEligibleHost(t).Preflight())
 	for name, c := range map[string]struct {
 		change func(h *Host)
-		says   string
+		want   string
 	}{
 		"no systemd": {func(h *Host) { h.Root += "/nowhere" }, "systemd does not run here"},
 		"an old kernel": {
@@ -74,7 +74,7 @@ func TestWhatKeepsAMachineFromBeingANodeIsSaidWithTheWayOut(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			h := newEligibleHost(t)
 			c.change(&h)
-			require.Contains(t, strings.Join(h.Preflight(), "\n"), c.says)
+			require.Contains(t, strings.Join(h.Preflight(), "\n"), c.want)
 		})
 	}
 }

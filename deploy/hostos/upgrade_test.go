@@ -11,7 +11,7 @@ func TestANodeTakesNoK3sThatItsSiteCannotHaveYet(t *testing.T) {
 	others := []NodeVersion{{"m2", "v1.35.2+k3s1", true}, {"m3", "", true}} // m3 is off since the agent started
 	for _, c := range []struct {
 		node          NodeVersion
-		version, says string
+		version, want string
 	}{
 		{master, "v1.35.4+k3s1", ""},
 		{master, "v1.36.3+k3s1", ""},
@@ -22,10 +22,10 @@ func TestANodeTakesNoK3sThatItsSiteCannotHaveYet(t *testing.T) {
 		{worker, "v1.34.1+k3s1", ""},
 		{worker, "v1.36.3+k3s1", "renew it there first"},
 	} {
-		if c.says == "" {
+		if c.want == "" {
 			require.Empty(t, c.node.CheckK3sUpgrade(c.version, others), "%s to %s", c.node.Name, c.version)
 		} else {
-			require.Contains(t, c.node.CheckK3sUpgrade(c.version, others), c.says)
+			require.Contains(t, c.node.CheckK3sUpgrade(c.version, others), c.want)
 		}
 	}
 }

@@ -246,13 +246,13 @@ func TestAMachineFromTheNetworkThatHasAnotherSystemIsNotKept(t *testing.T) {
 		words string // of the server, on the kernel's command line
 		err   error
 		want  string // the console says
-		asked int    // for the configuration
+		calls int    // for the configuration
 		takes time.Duration
 	}{
 		"data":                          {words: "install.device=auto", err: data, want: "NOT INSTALLED. The machine restarts", takes: time.Minute},
-		"the server cannot say":         {err: data, want: "NOT INSTALLED. The machine restarts", asked: 1, takes: time.Minute},
+		"the server cannot say":         {err: data, want: "NOT INSTALLED. The machine restarts", calls: 1, takes: time.Minute},
 		"a finished Muster":             {words: "install.device=auto", err: deploy.ErrInstalled, want: "The machine restarts from it", takes: 10 * time.Second},
-		"two empty disks: nobody waits": {words: "install.device=auto", err: errors.New("2 disks"), want: "2 disks", asked: 1, takes: time.Hour},
+		"two empty disks: nobody waits": {words: "install.device=auto", err: errors.New("2 disks"), want: "2 disks", calls: 1, takes: time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -282,7 +282,7 @@ func TestAMachineFromTheNetworkThatHasAnotherSystemIsNotKept(t *testing.T) {
 				}
 				require.Equal(t, c.takes, time.Since(start))
 				require.Contains(t, strings.Join(strings.Fields(fx.out.String()), " "), c.want)
-				require.Equal(t, c.asked, calls, "the configuration is secret, and takes one of the places")
+				require.Equal(t, c.calls, calls, "the configuration is secret, and takes one of the places")
 				require.Equal(t, errors.As(c.err, new(deploy.OccupiedError)), strings.Contains(declined, "Windows"))
 				require.Equal(t, errors.Is(c.err, deploy.ErrInstalled), written == 1)
 				require.Empty(t, fx.installed)
@@ -334,9 +334,9 @@ func TestTheLogKeepsTheNewest(t *testing.T) {
 	for i := range 20_000 {
 		fmt.Fprintf(&log, "\nline %d\n", i)
 	}
-	kept := string(log.Bytes())
-	require.LessOrEqual(t, len(kept), maxLogSize+10)
-	require.Regexp(t, `\d\d:\d\d line 19999\n$`, kept)
+	saved := string(log.Bytes())
+	require.LessOrEqual(t, len(saved), maxLogSize+10)
+	require.Regexp(t, `\d\d:\d\d line 19999\n$`, saved)
 }
 
 func TestLinesFitASerialConsole(t *testing.T) {

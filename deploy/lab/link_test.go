@@ -108,12 +108,12 @@ func roundTrip(t *testing.T, l *Lab, from, to string) time.Duration {
 func TestAFrozenNodeDoesNothingUntilItThaws(t *testing.T) {
 	l := labUp(t, Options{Nodes: 1})
 	ctx := t.Context()
-	const look = "for p in /proc/[0-9]*; do tr '\\0' ' ' <$p/cmdline | grep -q '^muster agent' && sed -n 's/^State:.//p' $p/status; done; true"
+	const check = "for p in /proc/[0-9]*; do tr '\\0' ' ' <$p/cmdline | grep -q '^muster agent' && sed -n 's/^State:.//p' $p/status; done; true"
 	agentIs := func(state string) {
 		t.Helper()
 		// A signal arrives when it arrives, and processes come and go while one looks.
 		require.EventuallyWithT(t, func(c *assert.CollectT) {
-			out, err := l.Exec(ctx, "n1", "sh", "-c", look)
+			out, err := l.Exec(ctx, "n1", "sh", "-c", check)
 			require.NoError(c, err)
 			require.Contains(c, out, state)
 		}, time.Minute, 10*time.Millisecond)

@@ -71,11 +71,11 @@ func acceptedSenders(t *testing.T, to netip.AddrPort, conn *net.UDPConn, from ..
 	known := from[len(from)-1]
 	var all []netip.AddrPort
 	for {
-		who := receive(t, conn)
-		if who == known.addr {
+		name := receive(t, conn)
+		if name == known.addr {
 			return all
 		}
-		all = append(all, who)
+		all = append(all, name)
 	}
 }
 

@@ -265,8 +265,8 @@ func linkUp(h *netlink.Handle, name string) error {
 
 func removeLink(h *netlink.Handle, name string) error {
 	link, err := h.LinkByName(name)
-	var gone netlink.LinkNotFoundError
-	if errors.As(err, &gone) {
+	var notFound netlink.LinkNotFoundError
+	if errors.As(err, &notFound) {
 		return nil
 	}
 	if err == nil {

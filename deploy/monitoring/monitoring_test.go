@@ -64,10 +64,10 @@ func TestWhatRulesAndDashboardAskForIsServedAndDocumented(t *testing.T) {
 		require.Subset(t, names, queried, file)
 	}
 
-	ours := slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "muster_") })
+	musterMetrics := slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "muster_") })
 	declared := findAll(`NewDesc\("(\w+)"`, readFile(t, "../../node/server/metrics/metrics.go"))
 	documented := findAll("(?m)^\\| `(muster_\\w+)", readFile(t, "../../docs/monitoring.md"))
-	require.ElementsMatch(t, declared, ours, "the sample above has no value for one")
+	require.ElementsMatch(t, declared, musterMetrics, "the sample above has no value for one")
 	require.ElementsMatch(t, declared, documented, "docs/monitoring.md")
 	for _, file := range []string{"prometheus.yaml", "kubernetes.yaml"} {
 		require.Contains(t, readFile(t, file), fmt.Sprintf("$1:%d\n", metrics.Port))

@@ -136,7 +136,7 @@ func TestOtherProcessorsAreRefusedWithAWord(t *testing.T) {
 	for _, c := range []struct {
 		firmware iana.Arch
 		platform string
-		said     string
+		want     string
 	}{
 		{11, testPlatform, "its firmware is EFI ARM64 (type 11), and the image is for linux/amd64"},
 		{19, testPlatform, "its firmware is EFI ARM64 boot from HTTP (type 19), and the image is for linux/amd64"},
@@ -146,7 +146,7 @@ func TestOtherProcessorsAreRefusedWithAWord(t *testing.T) {
 		iPXE := dhcpv4.OptUserClass("iPXE")
 		a, ok := parseBootClient(newRequest(t, dhcpv4.MessageTypeDiscover, "PXEClient", c.firmware, iPXE), c.platform)
 		require.True(t, ok)
-		require.Equal(t, c.said, a.unsupported)
+		require.Equal(t, c.want, a.unsupported)
 	}
 }
 

@@ -56,20 +56,20 @@ func (s *server) serveFile(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "this server has another image now: restart the machine", http.StatusGone)
 		return
 	}
-	card := mac.String()
+	macStr := mac.String()
 	if loader, ok := s.Loaders[name]; ok {
-		s.Window.recordStep(card, StepLoading, loadingMessage)
+		s.Window.recordStep(macStr, StepLoading, loadingMessage)
 		http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(loader))
 		return
 	}
 	switch name {
 	case scriptFile:
-		s.Window.recordStep(card, StepLoading, loadingMessage)
-		http.ServeContent(w, r, name, time.Time{}, strings.NewReader(s.script(card)))
+		s.Window.recordStep(macStr, StepLoading, loadingMessage)
+		http.ServeContent(w, r, name, time.Time{}, strings.NewReader(s.script(macStr)))
 		return
 	case KernelFile, InitrdFile, modulesFile:
 	case LiveFile:
-		s.Window.recordStep(card, StepBooting, "loads its live system")
+		s.Window.recordStep(macStr, StepBooting, "loads its live system")
 	default:
 		http.NotFound(w, r)
 		return

@@ -11,9 +11,9 @@ func TestTheCardIsChosenWhereThereIsNoDoubt(t *testing.T) {
 	at := netip.MustParsePrefix("192.168.1.5/24")
 	ethernet, wifi, bridge := Interface{"eth0", at, true}, Interface{"wlan0", at, true}, Interface{"docker0", at, false}
 	for _, c := range []struct {
-		cards []Interface
-		name  string
-		want  string // or part of the error
+		ifaces []Interface
+		name   string
+		want   string // or part of the error
 	}{
 		{[]Interface{ethernet, bridge}, "", "eth0"},
 		{[]Interface{bridge}, "", "docker0"},
@@ -23,7 +23,7 @@ func TestTheCardIsChosenWhereThereIsNoDoubt(t *testing.T) {
 		{[]Interface{ethernet}, "eth1", "eth1 is not up or has no IPv4 address; there is eth0 (192.168.1.5)"},
 		{nil, "", "none of this machine"},
 	} {
-		got, err := ChooseInterface(c.cards, c.name)
+		got, err := ChooseInterface(c.ifaces, c.name)
 		if err != nil {
 			require.ErrorIs(t, err, ErrChooseInterface)
 			require.ErrorContains(t, err, c.want)

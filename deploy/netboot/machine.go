@@ -26,7 +26,7 @@ type Machine struct {
 // LocalMachine is the machine that this runs on, with a new secret. One installation has one Machine: it asks for the
 // [FetchConfig] and leaves the [Machine.Receipt].
 func LocalMachine() (Machine, error) {
-	cards, err := net.Interfaces()
+	nics, err := net.Interfaces()
 	if err != nil {
 		return Machine{}, fmt.Errorf("look at the network cards: %w", err)
 	}
@@ -35,7 +35,7 @@ func LocalMachine() (Machine, error) {
 	if err != nil {
 		return Machine{}, err
 	}
-	for _, iface := range cards {
+	for _, iface := range nics {
 		if len(iface.HardwareAddr) != 6 || iface.Flags&net.FlagLoopback != 0 {
 			continue
 		}
@@ -94,8 +94,8 @@ func (m *Machine) validate() error {
 	return nil
 }
 
-func (m *Machine) hasAnyMAC(cards []string) bool {
-	return slices.ContainsFunc(cards, func(iface string) bool { return slices.Contains(m.MACs, iface) })
+func (m *Machine) hasAnyMAC(nics []string) bool {
+	return slices.ContainsFunc(nics, func(iface string) bool { return slices.Contains(m.MACs, iface) })
 }
 
 // Step is how far a machine is on its way to a node.

@@ -153,9 +153,9 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 	require.Equal(t, "iPXE for a BIOS", load("/"+biosLoader+"\xff"))
 
 	// A DHCP server with options 66 and 67 names the BIOS's file to everybody. Who asks is known by its lease.
-	loadsAs := func(want string, who ...dhcpv4.Option) {
+	loadsAs := func(want string, machine ...dhcpv4.Option) {
 		here := dhcpv4.OptRequestedIPAddress(net.IPv4(10, 77, 0, 1)) // from where this test loads
-		lease := newRequest(t, dhcpv4.MessageTypeRequest, "PXEClient", 7, append(who, here)...)
+		lease := newRequest(t, dhcpv4.MessageTypeRequest, "PXEClient", 7, append(machine, here)...)
 		_, err := firmware.WriteToUDP(lease.ToBytes(), broadcast)
 		require.NoError(t, err)
 		require.Eventually(t, func() bool { return strings.HasPrefix(load(biosLoader), want) }, time.Minute,

@@ -30,7 +30,7 @@ func newFixture(t testing.TB) *fixture {
 func (fx *fixture) open(machines int) *Window {
 	fx.t.Helper()
 	w, err := openWindow(fx.path, machines, 2*time.Hour,
-		func(who, what string) { fx.messages = append(fx.messages, who+" "+what) }, func() time.Time { return fx.now })
+		func(machine, what string) { fx.messages = append(fx.messages, machine+" "+what) }, func() time.Time { return fx.now })
 	require.NoError(fx.t, err)
 	return w
 }

@@ -54,8 +54,8 @@ const sufficientMeminfo = "MemTotal: 4000000 kB\nMemFree: 1 kB\nMemAvailable: 30
 
 func newRentedHost(t *testing.T) (Host, *fakeKernel) {
 	t.Helper()
-	m := &fakeKernel{t: t, dir: filepath.Join(t.TempDir(), "muster-takeover.came")}
-	require.NoError(t, os.Mkdir(m.dir, 0o700))
+	fake := &fakeKernel{t: t, dir: filepath.Join(t.TempDir(), "muster-takeover.came")}
+	require.NoError(t, os.Mkdir(fake.dir, 0o700))
 	k := preserved{
 		nics:     []nic{{name: "eth0", mac: "52:54:00:00:00:01", static: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/24")}}},
 		hostKeys: map[string]string{"/etc/ssh/ssh_host_ed25519_key": "secret\n", "/etc/ssh/ssh_host_ed25519_key.pub": "public\n"},
@@ -63,11 +63,11 @@ func newRentedHost(t *testing.T) (Host, *fakeKernel) {
 	root := t.TempDir()
 	writeFile(t, root, "/proc/meminfo", sufficientMeminfo)
 	return Host{
-		root: root, dir: m.dir, kernel: m, collect: func(string) (preserved, error) { return k, nil },
+		root: root, dir: fake.dir, kernel: fake, collect: func(string) (preserved, error) { return k, nil },
 		chooseDisk: func(int64, deploy.DiskSelector) (deploy.RunningDisk, error) {
 			return deploy.RunningDisk{Selector: deploy.DiskSelector{Device: "auto", Wipe: []string{"/dev/vda"}}}, nil
 		},
-	}, m
+	}, fake
 }
 
 // sessionInput is all that a laptop sends until the machine starts the system.

@@ -55,7 +55,7 @@ made a worker the master: this machine then trusts that node with the site's sec
 			return err
 		}
 		if len(args) == 0 {
-			who := cmp.Or(roles.ToLabel(os.Getenv("USER")), roles.ToLabel(os.Getenv("USERNAME")), "anna")
+			username := cmp.Or(roles.ToLabel(os.Getenv("USER")), roles.ToLabel(os.Getenv("USERNAME")), "anna")
 			_, err := fmt.Fprintf(c.OutOrStdout(), `The key of this machine is %s.
 On a master of the site, as root:
 
@@ -64,7 +64,7 @@ On a master of the site, as root:
 Then here, with that file, and your own name for the site:
 
   muster login site.json --name berlin
-`, key.ID(), who)
+`, key.ID(), username)
 			return err
 		}
 		site, err := readSite(c, args[0])

@@ -44,11 +44,11 @@ func AddSiteFlags(root *cobra.Command) {
 	})
 	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error {
 		site, node := Target(c)
-		_, asks := c.Annotations[remoteAnnotation]
+		_, allowsRemote := c.Annotations[remoteAnnotation]
 		switch {
 		case f.Changed("site") && f.Lookup("site").Value.String() == "":
 			return UsageError(errors.New("--site is empty: which site?"))
-		case !asks && (f.Changed("site") || f.Changed("node")):
+		case !allowsRemote && (f.Changed("site") || f.Changed("node")):
 			return UsageError(fmt.Errorf("`%s` is for the machine that it is typed on, and asks no other", c.CommandPath()))
 		case node != "" && site == "":
 			return UsageError(errors.New("a machine of which site? --node goes with --site"))
@@ -66,7 +66,7 @@ func Target(c *cobra.Command) (site, node string) {
 // Client returns the client of this machine's agent; of the site that is meant, where the command asks one.
 func Client(c *cobra.Command) *api.Client {
 	site, node := Target(c)
-	if _, asks := c.Annotations[remoteAnnotation]; !asks || site == "" {
+	if _, allowsRemote := c.Annotations[remoteAnnotation]; !allowsRemote || site == "" {
 		return api.NewClient(RunDir(c))
 	}
 	return SiteClient(c, site, node)

@@ -23,8 +23,8 @@ func TestTheNameOfTheDiskMustBeTyped(t *testing.T) {
 func TestAnInterruptEndsAQuestion(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	silent, speak := io.Pipe()
-	t.Cleanup(func() { require.NoError(t, speak.Close()) })
+	silent, w := io.Pipe()
+	t.Cleanup(func() { require.NoError(t, w.Close()) })
 	_, err := PromptWord(ctx, silent, &bytes.Buffer{}, "reset")
 	require.ErrorIs(t, err, context.Canceled)
 }

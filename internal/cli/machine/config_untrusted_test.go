@@ -37,8 +37,8 @@ func TestInspectingAFile_StartsAndSendsNothing(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
 	defer server.Close()
 	started := filepath.Join(t.TempDir(), "started")
-	program := installK3s(t, "#!/bin/sh\n: >"+started+"\n")
-	file := clitest.WriteConfig(t, strings.NewReplacer("URL", server.URL, "PROGRAM", program).Replace(`#cloud-config
+	binary := installK3s(t, "#!/bin/sh\n: >"+started+"\n")
+	file := clitest.WriteConfig(t, strings.NewReplacer("URL", server.URL, "PROGRAM", binary).Replace(`#cloud-config
 config_url: URL/config
 k3s: {enabled: true, args: ["--help=false", "--resolv-conf=/\e[2J"]}
 k3s-agent: {args: ["--debug"]}

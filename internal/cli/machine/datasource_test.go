@@ -21,9 +21,9 @@ func TestAMachineThatNobodyToldWhatToBeTakesTheConfigurationOfAMedium(t *testing
 		from := clitest.WriteConfig(t, text)
 		runTool(t, "mcopy", "-o", "-i", medium, from, "::user-data")
 	}
-	src, folder := config.Sources{Dirs: []string{oem}}, filepath.Join(oem, "95_userdata")
+	src, dataDir := config.Sources{Dirs: []string{oem}}, filepath.Join(oem, "95_userdata")
 	var resp bytes.Buffer
-	take := func() error { return importDatasource(t.Context(), &resp, medium, folder, src) }
+	take := func() error { return importDatasource(t.Context(), &resp, medium, dataDir, src) }
 	lines := func(name string) int {
 		text, _ := os.ReadFile(filepath.Join(dir, name)) // one that is not there has none
 		return bytes.Count(text, []byte("\n"))
@@ -33,7 +33,7 @@ func TestAMachineThatNobodyToldWhatToBeTakesTheConfigurationOfAMedium(t *testing
 		"  boot: [{commands: [echo >>" + dir + "/boot]}]\n"
 	put("#cloud-config\nhostname: till" + stages)
 	require.NoError(t, take())
-	require.Contains(t, resp.String(), folder)
+	require.Contains(t, resp.String(), dataDir)
 	require.Contains(t, resp.String(), "name        till, so it is for one machine alone\n")
 	require.Equal(t, 1, lines("early"), "what this boot has passed is done now")
 	require.Zero(t, lines("boot"), "and what comes has its own time")
@@ -49,5 +49,5 @@ func TestAMachineThatNobodyToldWhatToBeTakesTheConfigurationOfAMedium(t *testing
 	require.Equal(t, "till", c.Hostname, "what is refused changes nothing")
 
 	put("#cloud-config\np2p: {rolle: master}" + stages)
-	require.ErrorContains(t, take(), folder+"/userdata.yaml:2:7: p2p.rolle: unknown key; did you mean role?")
+	require.ErrorContains(t, take(), dataDir+"/userdata.yaml:2:7: p2p.rolle: unknown key; did you mean role?")
 }

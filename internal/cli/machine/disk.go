@@ -86,7 +86,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 	}
 	secrets.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt it first")
 	secrets.Flags().DurationVar(&timeout, "for", 0, "give up after `TIME` (default: never)")
-	answer := &cobra.Command{
+	answerCmd := &cobra.Command{
 		Use: "answer", Args: cobra.NoArgs, Hidden: true,
 		Short: "Help neighbours to open their disks (muster-unlock.service)",
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -126,7 +126,7 @@ machine supplies: it could be any file that is encrypted to your SSH key.`,
 			return err
 		},
 	}
-	parent.AddCommand(open, secrets, answer, recover)
+	parent.AddCommand(open, secrets, answerCmd, recover)
 	return parent
 }
 

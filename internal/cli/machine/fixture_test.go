@@ -80,10 +80,10 @@ func newFixture(t *testing.T, freeMiB int) *fixture {
 	fx.bootSlot(t, "active", "v1")
 	require.NoError(t, fx.MarkGood(upgrade.Options{}))
 
-	were, wasCache, wasRestart := localMachine, upgradeCache, restartMachine
+	oldArgs, wasCache, wasRestart := localMachine, upgradeCache, restartMachine
 	localMachine, upgradeCache = func() *upgrade.Machine { return fx.Machine }, filepath.Join(dir, "images")
 	restartMachine = func(context.Context) error { fx.restarts++; return nil }
-	t.Cleanup(func() { localMachine, upgradeCache, restartMachine = were, wasCache, wasRestart })
+	t.Cleanup(func() { localMachine, upgradeCache, restartMachine = oldArgs, wasCache, wasRestart })
 	return fx
 }
 

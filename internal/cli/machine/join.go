@@ -349,9 +349,9 @@ func resetSiteState(c *cobra.Command) error {
 		return err
 	}
 	downloads := filepath.Base(node.K3sDir(node.DefaultStateDir))
-	kept, err := hostos.Reset(c.Context(), cmdutil.RunDir(c), node.DefaultStateDir, downloads, log)
-	if kept != "" {
-		fmt.Fprintf(c.ErrOrStderr(), "what pods kept on this machine is in %s\n", kept)
+	backupDir, err := hostos.Reset(c.Context(), cmdutil.RunDir(c), node.DefaultStateDir, downloads, log)
+	if backupDir != "" {
+		fmt.Fprintf(c.ErrOrStderr(), "what pods kept on this machine is in %s\n", backupDir)
 	}
 	return err
 }

@@ -64,11 +64,11 @@ func TestTheSiteStaysOpenUntilSomebodyClosesIt(t *testing.T) {
 	require.ErrorContains(t, err, "the window goes on")
 	require.NotContains(t, resp, "secret")
 
-	shut := func() string { return clitest.Run(t, "", "site", "close", "--run-dir", dir).Stdout }
-	require.Equal(t, "this machine lets nobody in any more\n", shut())
-	require.Equal(t, "this machine did not let anybody in\n", shut())
+	closed := func() string { return clitest.Run(t, "", "site", "close", "--run-dir", dir).Stdout }
+	require.Equal(t, "this machine lets nobody in any more\n", closed())
+	require.Equal(t, "this machine did not let anybody in\n", closed())
 
-	resp, err = open(func(func()) { go shut() })
+	resp, err = open(func(func()) { go closed() })
 	requireCode(t, api.ExitTimeout, err)
 	require.Empty(t, err.Error(), "the process has said why")
 	require.Contains(t, resp, "muster: closed")
