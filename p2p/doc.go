@@ -17,7 +17,7 @@
 //
 //   - A stranger learns nothing but that something speaks TLS here: no protocol, identify included, runs before
 //     admission.
-//   - Whoever is not admitted yet costs little, whatever he sends, and keeps nobody else out (package door, held.go).
+//   - Whoever is not admitted yet costs little, whatever he sends, and keeps nobody else out (package connlimit, preauth.go).
 //   - Every decoder has a limit, and malformed input changes nothing.
 //   - Whoever starts a goroutine here, or in a package below, waits for it in its Close.
 //

@@ -146,7 +146,7 @@ func (c *preAuthConn) Stat() network.ConnStats {
 
 // limitQUIC is for connections that have streams from the start. What QUIC receives cannot be left with the sender, so a
 // stranger who sends too much has to go.
-func (g *gate) limitQUIC(conn transport.CapableConn, role admissionRole) (letGo func(), err error) {
+func (g *gate) limitQUIC(conn transport.CapableConn, role admissionRole) (release func(), err error) {
 	var q *quic.Conn
 	if !conn.As(&q) {
 		return nil, errors.New("neither QUIC nor TCP")
@@ -157,13 +157,13 @@ func (g *gate) limitQUIC(conn transport.CapableConn, role admissionRole) (letGo 
 	if role == roleListener && g.isOwnProbe(conn.RemotePeer()) { // which a crowd at the door must not keep out
 		return nil, errNoHello
 	}
-	release := func() {}
+	releaseSlot := func() {}
 	if role == roleListener {
 		slot := &connlimit.Slot{Source: address.IP(conn.RemoteMultiaddr()), OnEvict: func() { _ = conn.Close() }}
 		if !g.limiter.Acquire(slot) {
 			return nil, errTooManyConns
 		}
-		release = slot.Release
+		releaseSlot = slot.Release
 	}
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -182,6 +182,6 @@ func (g *gate) limitQUIC(conn transport.CapableConn, role admissionRole) (letGo 
 	return func() {
 		close(done)
 		wg.Wait()
-		release()
+		releaseSlot()
 	}, nil
 }
