@@ -231,16 +231,16 @@ func textError(err error) error {
 func TestTheSupervisorHearsWhatHappens(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	var mu sync.Mutex
-	var heard []string
+	var received []string
 	a.opts.Supervisor = Supervisor{WatchdogTimeout: 10 * time.Millisecond, Notify: func(s string) {
 		mu.Lock()
 		defer mu.Unlock()
-		heard = append(heard, s)
+		received = append(received, s)
 	}}
 	msg := func(line string) bool {
 		mu.Lock()
 		defer mu.Unlock()
-		for _, h := range heard {
+		for _, h := range received {
 			if h == line {
 				return true
 			}
@@ -250,7 +250,7 @@ func TestTheSupervisorHearsWhatHappens(t *testing.T) {
 	a.start()
 	a.waitUntil("running and alive", func() bool { return msg("STATUS=running") && msg("WATCHDOG=1") })
 	a.stop()
-	require.Equal(t, "READY=1\nSTATUS=starting", heard[0], "as soon as the API answers")
+	require.Equal(t, "READY=1\nSTATUS=starting", received[0], "as soon as the API answers")
 	require.True(t, msg("STOPPING=1"))
 }
 
@@ -274,7 +274,7 @@ func FuzzRequests(f *testing.F) {
 
 // requireRoundTrip has a request said back, and that as well.
 func requireRoundTrip[T any](t *testing.T, body []byte) {
-	echo := api.Handle(api.Endpoint[T, T]{}, func(_ context.Context, asked T) (T, error) { return asked, nil })
+	echo := api.Handle(api.Endpoint[T, T]{}, func(_ context.Context, req T) (T, error) { return req, nil })
 	read := func(text []byte) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
 		echo.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)))

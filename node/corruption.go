@@ -18,18 +18,18 @@ type corruptionReporter struct {
 }
 
 // report reports a damaged file, and what comes of it, once.
-func (d *corruptionReporter) report(corrupt *durable.CorruptError, consequence string) {
+func (r *corruptionReporter) report(corrupt *durable.CorruptError, consequence string) {
 	msg := corrupt.Error() + "; " + consequence
-	if d.last.Swap(msg) == msg {
+	if r.last.Swap(msg) == msg {
 		return
 	}
-	d.log.Error("damaged file", "error", corrupt)
-	d.event("damaged", corrupt.File, corrupt.Reason)
-	d.changed()
+	r.log.Error("damaged file", "error", corrupt)
+	r.event("damaged", corrupt.File, corrupt.Reason)
+	r.changed()
 }
 
 // message is the sentence about the last one, "" without one.
-func (d *corruptionReporter) message() string {
-	msg, _ := d.last.Load().(string)
+func (r *corruptionReporter) message() string {
+	msg, _ := r.last.Load().(string)
 	return msg
 }

@@ -28,9 +28,9 @@ func TestADamagedFileIsNamedByAnAgentThatStaysUp(t *testing.T) {
 		if file == "wal-meta.db" {
 			path = filepath.Join(ledger, "raft", file)
 		}
-		kept, err := os.ReadFile(path)
+		stored, err := os.ReadFile(path)
 		require.NoError(t, err)
-		spoiled := slices.Clone(kept)
+		spoiled := slices.Clone(stored)
 		for i := range spoiled {
 			spoiled[i] ^= 0xa5
 		}
@@ -49,7 +49,7 @@ func TestADamagedFileIsNamedByAnAgentThatStaysUp(t *testing.T) {
 		now, err := os.ReadFile(path)
 		require.NoError(t, err)
 		require.Equal(t, spoiled, now, "%s is left as it is", file)
-		require.NoError(t, os.WriteFile(path, kept, 0o600))
+		require.NoError(t, os.WriteFile(path, stored, 0o600))
 	}
 	a.start()
 	a.waitUntil("running", running)

@@ -39,10 +39,10 @@ func TestTheNewestEventsAreKeptAndTheFileStaysSmall(t *testing.T) {
 	require.LessOrEqual(t, strings.Count(string(text), "\n"), 2*maxEvents)
 	require.NoError(t, l.close())
 
-	kept := openTestEvents(t, path).list()
-	require.Len(t, kept, maxEvents)
-	require.Equal(t, fmt.Sprint(5*maxEvents+6), kept[maxEvents-1].Message)
-	require.Equal(t, fmt.Sprint(4*maxEvents+7), kept[0].Message)
+	stored := openTestEvents(t, path).list()
+	require.Len(t, stored, maxEvents)
+	require.Equal(t, fmt.Sprint(5*maxEvents+6), stored[maxEvents-1].Message)
+	require.Equal(t, fmt.Sprint(4*maxEvents+7), stored[0].Message)
 }
 
 func TestNoFloodOfEventsHidesWhoWasLetIn(t *testing.T) {

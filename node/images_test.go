@@ -24,21 +24,21 @@ import (
 
 func TestOnlyMembersGetImageData(t *testing.T) {
 	shared := testToken(t)
-	giver := newTestAgent(t, "giver", loopbackConfig(shared, "", 1))
-	giver.start()
-	member := newTestAgent(t, "member", loopbackConfig(shared, giver.bootstrap(), 2)+"  join_only: true\n")
-	giver.waitUntil("running", func() bool { return giver.phase().Phase == api.PhaseRunning })
+	seeder := newTestAgent(t, "giver", loopbackConfig(shared, "", 1))
+	seeder.start()
+	member := newTestAgent(t, "member", loopbackConfig(shared, seeder.bootstrap(), 2)+"  join_only: true\n")
+	seeder.waitUntil("running", func() bool { return seeder.phase().Phase == api.PhaseRunning })
 	member.start()
 	member.waitUntil("running", func() bool { return member.phase().Phase == api.PhaseRunning })
 
 	const layer = "the owner's own programs"
 	hex := fmt.Sprintf("%x", sha256.Sum256([]byte(layer)))
-	blobs := filepath.Join(giver.path("images"), "blobs/sha256")
+	blobs := filepath.Join(seeder.path("images"), "blobs/sha256")
 	require.NoError(t, os.MkdirAll(blobs, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(blobs, hex), []byte(layer), 0o600))
 	gets := func(h *p2p.Host) string {
-		require.True(t, h.IsConnected(giver.host.ID()))
-		s, err := h.Open(t.Context(), giver.host.ID(), imageshare.Protocol)
+		require.True(t, h.IsConnected(seeder.host.ID()))
+		s, err := h.Open(t.Context(), seeder.host.ID(), imageshare.Protocol)
 		if err != nil {
 			return ""
 		}
@@ -61,16 +61,16 @@ func TestOnlyMembersGetImageData(t *testing.T) {
 		t.Cleanup(func() { require.NoError(t, h.Close()) })
 		return h
 	}
-	newcomer, operator := visitor(giver.tokens.Networks().Current), visitor(token.Network{})
-	root := giver.client()
+	joining, user := visitor(seeder.tokens.Networks().Current), visitor(token.Network{})
+	root := seeder.client()
 	defer root.Close()
-	admin := api.UserRequest{ID: operator.ID().String(), Name: "anna", Role: roles.LevelAdmin, Hours: 1}
-	giver.waitUntil("the operator is let in", func() bool {
-		return giver.host.MembershipStatus(operator.ID()) == identity.StatusUser || do(root, api.AddUser, admin) == nil
+	admin := api.UserRequest{ID: user.ID().String(), Name: "anna", Role: roles.LevelAdmin, Hours: 1}
+	seeder.waitUntil("the operator is let in", func() bool {
+		return seeder.host.MembershipStatus(user.ID()) == identity.StatusUser || do(root, api.AddUser, admin) == nil
 	})
-	for name, h := range map[string]*p2p.Host{"a newcomer with the token": newcomer, "an admin": operator} {
-		giver.waitUntil(name+" is admitted", func() bool {
-			return h.Connect(t.Context(), peer.AddrInfo{ID: giver.host.ID(), Addrs: giver.host.Addrs()}) == nil
+	for name, h := range map[string]*p2p.Host{"a newcomer with the token": joining, "an admin": user} {
+		seeder.waitUntil(name+" is admitted", func() bool {
+			return h.Connect(t.Context(), peer.AddrInfo{ID: seeder.host.ID(), Addrs: seeder.host.Addrs()}) == nil
 		})
 		require.Empty(t, gets(h), name)
 	}

@@ -178,8 +178,8 @@ func (a *testAgent) stop() {
 func (a *testAgent) client() *api.Client { return api.NewClient(a.opts.RunDir) }
 
 // do asks for what is judged by its error alone.
-func do[Asked, Answered any](c *api.Client, e api.Endpoint[Asked, Answered], asked Asked) error {
-	_, err := api.Call(context.Background(), c, e, asked)
+func do[Request, Response any](c *api.Client, e api.Endpoint[Request, Response], req Request) error {
+	_, err := api.Call(context.Background(), c, e, req)
 	return err
 }
 

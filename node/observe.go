@@ -10,10 +10,10 @@ import (
 )
 
 // observation is what the verdict on the image needs to know of this node and of the others.
-func (p *siteState) observation(ctx context.Context) assessment.Observation {
-	m, joining := p.member.Load(), p.joining.Load()
+func (s *siteState) observation(ctx context.Context) assessment.Observation {
+	m, joining := s.member.Load(), s.joining.Load()
 	if m == nil || !m.isFounded() {
-		return assessment.Observation{Loading: m == nil && !joining, StateError: p.corruption.message()}
+		return assessment.Observation{Loading: m == nil && !joining, StateError: s.corruption.message()}
 	}
 	if _, merged := m.conflicts.Merged(); merged {
 		return assessment.Observation{} // like a newcomer: the other site will say what it is to be

@@ -40,11 +40,11 @@ func TestAnUndisturbedStartGoesThroughThePhasesInOrder(t *testing.T) {
 }
 
 func TestAMemberNeverTurnsBackIntoANewcomer(t *testing.T) {
-	newcomer := []api.Phase{api.PhaseSearching, api.PhaseFounding, api.PhaseEnrolling}
+	joining := []api.Phase{api.PhaseSearching, api.PhaseFounding, api.PhaseEnrolling}
 	for _, member := range []api.Phase{
 		api.PhaseJoining, api.PhaseConnecting, api.PhaseInstalling, api.PhaseUnready, api.PhaseRunning,
 	} {
-		for _, next := range newcomer {
+		for _, next := range joining {
 			p := &phaseTracker{
 				path: filepath.Join(t.TempDir(), "phase.json"), now: time.Now, current: phaseRecord{Phase: member},
 			}

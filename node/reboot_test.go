@@ -47,9 +47,9 @@ func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 	before := summarizeNodes(t, all[0])
 
 	for _, a := range all {
-		asked, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+		resp, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 		require.NoError(t, err)
-		require.True(t, asked.Requested)
+		require.True(t, resp.Requested)
 	}
 	var order []*testAgent
 	for range all {
@@ -83,14 +83,14 @@ func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 
 // slowReboot is a machine that takes its time, while the others wait for it.
 func slowReboot(t *testing.T, a *testAgent, all []*testAgent) {
-	waits := fmt.Sprintf("this node restarts in its turn: %[1]s restarts and is not back; if it never will be, `muster node remove %[1]s --yes` lets the others go on", a.enrolRequest.Hostname)
+	waiting := fmt.Sprintf("this node restarts in its turn: %[1]s restarts and is not back; if it never will be, `muster node remove %[1]s --yes` lets the others go on", a.enrolRequest.Hostname)
 	for _, other := range all {
 		if other == a {
 			continue
 		}
 		other.waitUntil("it waits for who is away", func() bool {
 			now, _ := other.member.Load().watch.Snapshot()
-			return slices.Contains(other.waitingFor(), waits) &&
+			return slices.Contains(other.waitingFor(), waiting) &&
 				now.Health(time.Now())[site.NodeID(a.identity.ID())].DeadFor > 5*time.Second
 		})
 	}
@@ -100,22 +100,22 @@ func TestAMachineWithoutASiteAsksNobody(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 2))
 	a.start()
 	a.waitUntil("it looks for others", func() bool { return a.phase().Phase == api.PhaseSearching })
-	asked, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	resp, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
-	require.False(t, asked.Requested)
+	require.False(t, resp.Requested)
 	require.NoFileExists(t, filepath.Join(a.opts.RunDir, restart.RequestFile))
 }
 
 func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
-	told := make(chan struct{}, 1)
-	a.opts.Reboot = func(context.Context) error { told <- struct{}{}; return nil }
+	rebooted := make(chan struct{}, 1)
+	a.opts.Reboot = func(context.Context) error { rebooted <- struct{}{}; return nil }
 	a.start()
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning && len(a.waitingFor()) == 0 })
 
 	_, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
-	<-told
+	<-rebooted
 	_, err = api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{Cancel: true})
 	var exit *api.ExitError
 	require.ErrorAs(t, err, &exit)
@@ -127,22 +127,22 @@ func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
 func TestANodeThatIsBackAndNotWellRestartsWithoutATurn(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.opts.Slots = trialSlots{} // on trial, and judged for longer than this test lasts
-	told := make(chan struct{}, 1)
-	a.opts.Reboot = func(context.Context) error { told <- struct{}{}; return nil }
+	rebooted := make(chan struct{}, 1)
+	a.opts.Reboot = func(context.Context) error { rebooted <- struct{}{}; return nil }
 	running := func() bool { return a.phase().Phase == api.PhaseRunning }
 	a.start()
 	a.waitUntil("running", running)
-	asked, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	resp, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
-	require.True(t, asked.Requested)
-	<-told
+	require.True(t, resp.Requested)
+	<-rebooted
 	a.stop()
 	require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.RequestFile)))
 
 	a.start()
 	a.waitUntil("running", running)
-	asked, err = api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
+	resp, err = api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
-	require.False(t, asked.Requested)
-	require.Contains(t, asked.Reason, "not well yet")
+	require.False(t, resp.Requested)
+	require.Contains(t, resp.Reason, "not well yet")
 }

@@ -23,15 +23,15 @@ import (
 const recoverTimeout = 2 * time.Minute
 
 // recoverLedger plans, and does what was planned when it is asked to.
-func (p *siteState) recoverLedger(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, error) {
-	return p.recoverFrom(ctx, req, nil)
+func (s *siteState) recoverLedger(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, error) {
+	return s.recoverFrom(ctx, req, nil)
 }
 
 // recoverFrom is recoverLedger where the cluster goes on from a snapshot that was found here.
-func (p *siteState) recoverFrom(
+func (s *siteState) recoverFrom(
 	ctx context.Context, req api.RecoveryRequest, backup *recovery.Backup,
 ) (api.RecoveryPlan, error) {
-	m, err := p.asMember()
+	m, err := s.asMember()
 	if err == nil && !m.isFounded() {
 		err = commands.ErrNoSite
 	}

@@ -240,14 +240,14 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	require.True(t, plan.NeedsConfirmation)
 	heir.waitUntil("a master", func() bool { return heir.status().Role == roles.Master && heir.status().Quorum })
 	require.NoError(t, setDNS(heir.client(), "after", []string{"192.0.2.1"}))
-	waits := func(a *testAgent) {
+	requireWaiting := func(a *testAgent) {
 		a.waitUntil("it waits for a confirmation", func() bool { return containsAny(a.waitingFor(), "muster ledger confirm") })
 		require.Zero(t, a.status().Generation)
 	}
 	follows := func(a *testAgent) {
 		a.waitUntil("it follows", func() bool { s := a.status(); return s.Generation == 1 && s.Role == roles.Worker })
 	}
-	waits(other)
+	requireWaiting(other)
 	heir.waitUntil("it prints the text to sign", func() bool { return containsAny(heir.waitingFor(), plan.Statement) })
 
 	var exit *api.ExitError
@@ -257,7 +257,7 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	require.NoError(t, do(other.client(), api.FollowRecovery, api.FollowRequest{Node: plan.NodeID}))
 	follows(other)
 	masters[0].start()
-	waits(masters[0])
+	requireWaiting(masters[0])
 
 	recovery, err := api.Call(t.Context(), heir.client(), api.GetRecovery, nil)
 	require.NoError(t, err)

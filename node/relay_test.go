@@ -19,20 +19,20 @@ func TestARelayNeedsATokenAndADirectoryOfItsOwn(t *testing.T) {
 	cfg.P2P.NetworkToken = config.Secret(token)
 	dir := t.TempDir()
 	ctx, stop := context.WithCancel(t.Context())
-	ready, ended := make(chan string, 1), make(chan error, 1)
+	ready, done := make(chan string, 1), make(chan error, 1)
 	opts := RelayOptions{
 		Config: cfg, StateDir: dir, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 		Ready: func(id string) { ready <- id },
 	}
-	go func() { ended <- RunRelay(ctx, opts) }()
+	go func() { done <- RunRelay(ctx, opts) }()
 	first := <-ready
 	require.ErrorIs(t, RunRelay(t.Context(), opts), ErrAlreadyRunning)
 	stop()
-	require.NoError(t, <-ended)
+	require.NoError(t, <-done)
 
 	ctx, stop = context.WithCancel(t.Context())
-	go func() { ended <- RunRelay(ctx, opts) }()
+	go func() { done <- RunRelay(ctx, opts) }()
 	require.Equal(t, first, <-ready, "its identity stays")
 	stop()
-	require.NoError(t, <-ended)
+	require.NoError(t, <-done)
 }

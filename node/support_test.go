@@ -46,8 +46,8 @@ func TestASupportBundleHoldsWhatIsAllowedAndNoSecret(t *testing.T) {
 	_, err = log.WriteString("what a program that the agent started prints: S3cret\n" +
 		`time="2026-12-21T20:00:00Z" level=error msg="Get http://127.0.0.1/S3cret"` + "\n") // as yip's own logger does
 	require.NoError(t, err)
-	program := fmt.Appendf(nil, "#!/bin/sh\ncat %s\n", journal)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "journalctl"), program, 0o755))
+	script := fmt.Appendf(nil, "#!/bin/sh\ncat %s\n", journal)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "journalctl"), script, 0o755))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 
 	a := newTestAgent(t, "box", strings.Replace(loopbackConfig(shared, "", 1), "k3s: {enabled: false}\n", "", 1)+

@@ -20,11 +20,11 @@ func TestAnOperatorIsLetInAsksAndIsTakenOut(t *testing.T) {
 	key, err := laptop.Key()
 	require.NoError(t, err)
 	let := func(right roles.AccessLevel) {
-		asked := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: right, Hours: 24}
+		req := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: right, Hours: 24}
 		a.waitUntil("operators are let in", func() bool { // as soon as every node is known to know them
-			var operator api.User
-			operator, err = api.Call(ctx, root, api.AddUser, asked)
-			return err == nil && operator.AddedBy == "box"
+			var user api.User
+			user, err = api.Call(ctx, root, api.AddUser, req)
+			return err == nil && user.AddedBy == "box"
 		})
 	}
 	let(roles.LevelViewer)

@@ -171,14 +171,14 @@ func TestWhoLostTheOnlyMasterIsSentToTheCopyOfItsData(t *testing.T) {
 }
 
 func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
-	self, lost, here := site.NodeID(test.RandPeerIDFatal(t)), site.NodeID(test.RandPeerIDFatal(t)),
+	self, lost, online := site.NodeID(test.RandPeerIDFatal(t)), site.NodeID(test.RandPeerIDFatal(t)),
 		site.NodeID(test.RandPeerIDFatal(t))
-	state := roles.State{FoundingMasters: []roles.NodeID{self, lost, here}, Members: []roles.Member{{ID: self}}}
+	state := roles.State{FoundingMasters: []roles.NodeID{self, lost, online}, Members: []roles.Member{{ID: self}}}
 	require.ElementsMatch(t, state.FoundingMasters, site.WatchedNodes(state))
 	view := siteView{
 		self: self, founded: true, status: ledger.Status{Voter: true, HasQuorum: true}, state: state,
 		health: map[roles.NodeID]roles.Health{
-			self: {Alive: true}, lost: {DeadFor: 12 * time.Second}, here: {Alive: true},
+			self: {Alive: true}, lost: {DeadFor: 12 * time.Second}, online: {Alive: true},
 		},
 		name: func(roles.NodeID) string { return "n2" },
 	}

@@ -99,26 +99,26 @@ type assessorFixture struct {
 
 func newAssessorFixture(t *testing.T, slots *fakeSlots) *assessorFixture {
 	dir := t.TempDir()
-	j := &assessorFixture{t: t, slots: slots}
-	j.BootAssessor = NewBootAssessor(BootConfig{
+	f := &assessorFixture{t: t, slots: slots}
+	f.BootAssessor = NewBootAssessor(BootConfig{
 		Slots: slots, StateDir: dir, RunDir: dir, Deadline: testDeadline, MaxTries: 4,
-		Observe: func(context.Context) Observation { return j.observation },
-		Reboot:  func(context.Context) error { j.reboots++; return nil },
+		Observe: func(context.Context) Observation { return f.observation },
+		Reboot:  func(context.Context) error { f.reboots++; return nil },
 		Warn:    func(string) {},
-		Event:   func(_, what, _ string) { j.events = append(j.events, what) },
+		Event:   func(_, what, _ string) { f.events = append(f.events, what) },
 		Changed: func() {},
 		Log:     slog.New(slog.DiscardHandler),
 	})
-	require.NotNil(t, j.BootAssessor)
-	return j
+	require.NotNil(t, f.BootAssessor)
+	return f
 }
 
 // advance lets the judge look for so long, and returns its last sentences.
-func (j *assessorFixture) advance(d time.Duration) (last []string) {
+func (f *assessorFixture) advance(d time.Duration) (last []string) {
 	for end := time.Now().Add(d); !time.Now().After(end); time.Sleep(5 * time.Second) {
 		var err error
-		last, err = j.Run(j.t.Context())
-		require.NoError(j.t, err)
+		last, err = f.Run(f.t.Context())
+		require.NoError(f.t, err)
 	}
 	return last
 }
@@ -127,111 +127,111 @@ var deadWorker = healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet,
 
 func TestAnImageThatProvesGoodIsMarkedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newAssessorFixture(t, newSlots())
-		j.observation = healthyWorker
+		f := newAssessorFixture(t, newSlots())
+		f.observation = healthyWorker
 		require.Equal(t, []string{
 			"the image v2 in the active slot is on trial: the node is healthy in its role for 10s, and must be for 20s",
-		}, j.advance(14*time.Second))
-		require.Equal(t, api.VerdictUndecided, j.Verdict())
-		require.NoFileExists(t, filepath.Join(j.RunDir, assessedFile))
-		require.Empty(t, j.advance(time.Hour))
-		require.Equal(t, 1, j.slots.marked)
-		require.Equal(t, 4, j.slots.tries)
-		require.Zero(t, j.reboots)
-		require.Equal(t, api.VerdictGood, j.Verdict())
-		require.FileExists(t, filepath.Join(j.RunDir, assessedFile))
+		}, f.advance(14*time.Second))
+		require.Equal(t, api.VerdictUndecided, f.Verdict())
+		require.NoFileExists(t, filepath.Join(f.RunDir, assessedFile))
+		require.Empty(t, f.advance(time.Hour))
+		require.Equal(t, 1, f.slots.marked)
+		require.Equal(t, 4, f.slots.tries)
+		require.Zero(t, f.reboots)
+		require.Equal(t, api.VerdictGood, f.Verdict())
+		require.FileExists(t, filepath.Join(f.RunDir, assessedFile))
 		require.Equal(t, []string{
 			"booted the image v2 in the active slot", "the image v2 in the active slot proved good",
-		}, j.events)
+		}, f.events)
 
-		j.observation = deadWorker
-		require.Empty(t, j.advance(time.Hour), "good images are not judged again")
-		require.Zero(t, j.reboots)
+		f.observation = deadWorker
+		require.Empty(t, f.advance(time.Hour), "good images are not judged again")
+		require.Zero(t, f.reboots)
 	})
 }
 
 func TestS23cAnImageWhoseSiteIsDownIsExcusedOnceItHadItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newAssessorFixture(t, newSlots())
-		j.observation = healthyWorker.with(func(o *Observation) { o.NodeReady = false })
-		j.advance(time.Hour)
-		require.Zero(t, j.slots.excused, "the others are well")
-		j.observation = j.observation.with(func(o *Observation) { o.OthersServing, o.OthersReady, o.APIReachable = 0, 0, false })
-		j.advance(testDeadline - 10*time.Second)
-		require.Zero(t, j.slots.excused)
-		j.advance(time.Hour)
-		require.Equal(t, 1, j.slots.excused)
-		require.Zero(t, j.reboots)
+		f := newAssessorFixture(t, newSlots())
+		f.observation = healthyWorker.with(func(o *Observation) { o.NodeReady = false })
+		f.advance(time.Hour)
+		require.Zero(t, f.slots.excused, "the others are well")
+		f.observation = f.observation.with(func(o *Observation) { o.OthersServing, o.OthersReady, o.APIReachable = 0, 0, false })
+		f.advance(testDeadline - 10*time.Second)
+		require.Zero(t, f.slots.excused)
+		f.advance(time.Hour)
+		require.Equal(t, 1, f.slots.excused)
+		require.Zero(t, f.reboots)
 	})
 }
 
 func TestAnImageUnderWhichNobodyIsHeardIsLeftAndNotBlamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newAssessorFixture(t, newSlots())
-		j.observation = deadWorker.with(func(o *Observation) {
+		f := newAssessorFixture(t, newSlots())
+		f.observation = deadWorker.with(func(o *Observation) {
 			o.OthersServing, o.OthersReady, o.APIReachable, o.Isolated = 0, 0, false, true
 		})
-		j.advance(testDeadline - 10*time.Second)
-		require.Zero(t, j.reboots)
-		require.Contains(t, j.advance(time.Minute)[0], "no other node was heard")
-		require.Equal(t, 1, j.reboots)
-		require.Equal(t, 2, j.slots.excused)
-		require.Empty(t, j.slots.bad)
+		f.advance(testDeadline - 10*time.Second)
+		require.Zero(t, f.reboots)
+		require.Contains(t, f.advance(time.Minute)[0], "no other node was heard")
+		require.Equal(t, 1, f.reboots)
+		require.Equal(t, 2, f.slots.excused)
+		require.Empty(t, f.slots.bad)
 	})
 }
 
 func TestAMarkWaitsForAnUpgradeThatIsAtWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newAssessorFixture(t, newSlots())
-		j.observation, j.slots.busy = healthyWorker, true
-		require.Len(t, j.advance(time.Minute), 1)
-		j.slots.busy = false
-		require.Empty(t, j.advance(time.Minute))
-		require.Equal(t, 1, j.slots.marked)
+		f := newAssessorFixture(t, newSlots())
+		f.observation, f.slots.busy = healthyWorker, true
+		require.Len(t, f.advance(time.Minute), 1)
+		f.slots.busy = false
+		require.Empty(t, f.advance(time.Minute))
+		require.Equal(t, 1, f.slots.marked)
 	})
 }
 
 func TestAnImageThatIsBadIsRecordedAndTheMachineRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newAssessorFixture(t, newSlots())
-		j.observation = deadWorker
-		j.advance(testDeadline - 10*time.Second)
-		require.Zero(t, j.reboots)
-		require.Contains(t, j.advance(time.Minute)[0], "is bad, the machine restarts: this node's K3s does not run")
-		require.Equal(t, 1, j.reboots, "once")
-		require.Len(t, j.slots.bad, 1)
-		require.Contains(t, j.slots.bad[0], "K3s does not run")
-		require.Contains(t, j.events, "the image v2 in the active slot is bad, the machine restarts")
-		require.Zero(t, j.slots.marked)
-		j.advance(restart.RetryInterval)
-		require.Equal(t, 2, j.reboots, "a restart that did not come is asked for again")
+		f := newAssessorFixture(t, newSlots())
+		f.observation = deadWorker
+		f.advance(testDeadline - 10*time.Second)
+		require.Zero(t, f.reboots)
+		require.Contains(t, f.advance(time.Minute)[0], "is bad, the machine restarts: this node's K3s does not run")
+		require.Equal(t, 1, f.reboots, "once")
+		require.Len(t, f.slots.bad, 1)
+		require.Contains(t, f.slots.bad[0], "K3s does not run")
+		require.Contains(t, f.events, "the image v2 in the active slot is bad, the machine restarts")
+		require.Zero(t, f.slots.marked)
+		f.advance(restart.RetryInterval)
+		require.Equal(t, 2, f.reboots, "a restart that did not come is asked for again")
 	})
 }
 
 func TestAMachineWithNothingBetterIsNotRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newAssessorFixture(t, newSlots())
-		j.observation, j.slots.otherGood = deadWorker, false
-		require.Contains(t, j.advance(time.Hour)[0], "no other image that proved good is there")
-		require.Zero(t, j.reboots)
-		j.observation = healthyWorker
-		require.Empty(t, j.advance(time.Minute))
-		require.Equal(t, 1, j.slots.marked, "it may still prove good")
+		f := newAssessorFixture(t, newSlots())
+		f.observation, f.slots.otherGood = deadWorker, false
+		require.Contains(t, f.advance(time.Hour)[0], "no other image that proved good is there")
+		require.Zero(t, f.reboots)
+		f.observation = healthyWorker
+		require.Empty(t, f.advance(time.Minute))
+		require.Equal(t, 1, f.slots.marked, "it may still prove good")
 	})
 }
 
 func TestAnImageThatIsGoodAlreadyIsConfirmedAndNeverBad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newAssessorFixture(t, newSlots())
-		j.slots.onTrial, j.observation = false, deadWorker
-		require.Empty(t, j.advance(time.Hour))
-		require.Zero(t, j.reboots)
-		require.Zero(t, j.slots.marked, "what fell back is not in quarantine while the old image is not healthy either")
-		require.FileExists(t, filepath.Join(j.RunDir, assessedFile))
-		j.observation = healthyWorker
-		require.Empty(t, j.advance(time.Minute))
-		require.Equal(t, 1, j.slots.marked)
-		require.Equal(t, []string{"booted the image v2 in the active slot"}, j.events)
+		f := newAssessorFixture(t, newSlots())
+		f.slots.onTrial, f.observation = false, deadWorker
+		require.Empty(t, f.advance(time.Hour))
+		require.Zero(t, f.reboots)
+		require.Zero(t, f.slots.marked, "what fell back is not in quarantine while the old image is not healthy either")
+		require.FileExists(t, filepath.Join(f.RunDir, assessedFile))
+		f.observation = healthyWorker
+		require.Empty(t, f.advance(time.Minute))
+		require.Equal(t, 1, f.slots.marked)
+		require.Equal(t, []string{"booted the image v2 in the active slot"}, f.events)
 	})
 }
 
@@ -239,26 +239,26 @@ func TestRecoveryIsNeverJudged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slots := newSlots()
 		slots.boot.Slot = upgrade.Recovery
-		j := newAssessorFixture(t, slots)
-		j.observation = deadWorker
-		require.Empty(t, j.advance(time.Hour))
-		require.Zero(t, j.reboots+slots.marked)
+		f := newAssessorFixture(t, slots)
+		f.observation = deadWorker
+		require.Empty(t, f.advance(time.Hour))
+		require.Zero(t, f.reboots+slots.marked)
 	})
 }
 
 func TestTheImageThatWasBootedIsToldWhenItIsAnother(t *testing.T) {
-	j := newAssessorFixture(t, newSlots())
-	require.NoError(t, j.recordBoot(t.Context()))
-	j.bootRecorded = false // as if the agent had started again
-	require.NoError(t, j.recordBoot(t.Context()))
-	require.Equal(t, []string{"booted the image v2 in the active slot"}, j.events)
-	j.bootRecorded, j.inventory.boot.Image, j.inventory.boot.Slot = false, imageOne, upgrade.Passive
-	require.NoError(t, j.recordBoot(t.Context()))
+	f := newAssessorFixture(t, newSlots())
+	require.NoError(t, f.recordBoot(t.Context()))
+	f.bootRecorded = false // as if the agent had started again
+	require.NoError(t, f.recordBoot(t.Context()))
+	require.Equal(t, []string{"booted the image v2 in the active slot"}, f.events)
+	f.bootRecorded, f.inventory.boot.Image, f.inventory.boot.Slot = false, imageOne, upgrade.Passive
+	require.NoError(t, f.recordBoot(t.Context()))
 	require.Equal(t, []string{"booted the image v2 in the active slot", "booted the image v1 in the passive slot"},
-		j.events)
-	noted, err := os.ReadFile(filepath.Join(j.StateDir, "booted"))
+		f.events)
+	recorded, err := os.ReadFile(filepath.Join(f.StateDir, "booted"))
 	require.NoError(t, err)
-	require.Equal(t, imageOne, string(noted))
+	require.Equal(t, imageOne, string(recorded))
 }
 
 func TestANodeKnowsOnlyTheFeaturesThatBothItsSlotsKnow(t *testing.T) {
@@ -289,19 +289,19 @@ func TestANodeKnowsOnlyTheFeaturesThatBothItsSlotsKnow(t *testing.T) {
 func TestADiskIsCalledPlainOnlyWhereThatWasSeen(t *testing.T) {
 	require.False(t, (*BootAssessor)(nil).Inventory().IsUnencrypted(), "the machine keeps its own operating system")
 	slots := newSlots()
-	j := newAssessorFixture(t, slots)
-	require.False(t, j.inventory.IsUnencrypted(), "nobody has looked")
+	f := newAssessorFixture(t, slots)
+	require.False(t, f.inventory.IsUnencrypted(), "nobody has looked")
 	slots.encrypted = []string{upgrade.LabelOEM}
-	j.inventory.Refresh(t.Context())
-	require.True(t, j.inventory.IsUnencrypted())
+	f.inventory.Refresh(t.Context())
+	require.True(t, f.inventory.IsUnencrypted())
 	slots.encrypted = []string{upgrade.LabelOEM, upgrade.LabelPersistent}
-	j.inventory.Refresh(t.Context())
-	require.False(t, j.inventory.IsUnencrypted())
+	f.inventory.Refresh(t.Context())
+	require.False(t, f.inventory.IsUnencrypted())
 }
 
 func TestAMachineWithoutSlotsHasNothingToJudge(t *testing.T) {
-	var notes []string
-	cfg := BootConfig{Warn: func(s string) { notes = append(notes, s) }, Log: slog.New(slog.DiscardHandler)}
+	var warnings []string
+	cfg := BootConfig{Warn: func(s string) { warnings = append(warnings, s) }, Log: slog.New(slog.DiscardHandler)}
 	require.Nil(t, NewBootAssessor(cfg))
 	cfg.Slots = &fakeSlots{bootErr: upgrade.ErrNotBooted}
 	require.Nil(t, NewBootAssessor(cfg))
@@ -309,11 +309,11 @@ func TestAMachineWithoutSlotsHasNothingToJudge(t *testing.T) {
 	NewBootAssessor(cfg).ReportFacts(&f)
 	require.Equal(t, site.Facts{FeatureLevel: 7}, f)
 	require.NoError(t, MarkGoodWithoutSite(cfg.Slots, t.TempDir()))
-	require.Empty(t, notes)
+	require.Empty(t, warnings)
 
 	cfg.Slots = &fakeSlots{bootErr: errors.New("torn")}
 	require.Nil(t, NewBootAssessor(cfg))
-	require.Contains(t, notes[0], "torn")
+	require.Contains(t, warnings[0], "torn")
 }
 
 func TestAMachineWithoutASiteHasAGoodImage(t *testing.T) {
@@ -384,26 +384,26 @@ func unknownRestarts(context.Context) (int, error) { return 0, errors.New("no sy
 func TestARestartThatTriesAnImageSaysWhich(t *testing.T) {
 	slots := newSlots()
 	slots.boot = upgrade.Boot{Slot: upgrade.Active, Image: imageOne}
-	j := newAssessorFixture(t, slots)
-	require.Empty(t, j.inventory.NextBoot(t.Context()), "no upgrade")
+	f := newAssessorFixture(t, slots)
+	require.Empty(t, f.inventory.NextBoot(t.Context()), "no upgrade")
 	slots.last = &upgrade.LastUpgrade{To: imageTwo, Slot: upgrade.Active, Outcome: upgrade.OutcomeStarted}
-	require.Equal(t, upgrade.Digest(imageTwo), j.inventory.NextBoot(t.Context()))
+	require.Equal(t, upgrade.Digest(imageTwo), f.inventory.NextBoot(t.Context()))
 	slots.last.Outcome = upgrade.OutcomeRolledBack
-	require.Empty(t, j.inventory.NextBoot(t.Context()), "the restart goes back")
+	require.Empty(t, f.inventory.NextBoot(t.Context()), "the restart goes back")
 	var none *BootAssessor
 	require.Empty(t, none.Inventory().NextBoot(t.Context()))
 }
 
 func TestTheLogSaysHowAnImageOnTrialDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newAssessorFixture(t, newSlots())
-		j.slots.otherGood = false
+		f := newAssessorFixture(t, newSlots())
+		f.slots.otherGood = false
 		var log bytes.Buffer
-		j.Log = slog.New(slog.NewTextHandler(&log, nil))
-		j.observation = deadWorker
-		j.advance(testDeadline + time.Minute)
-		j.observation = healthyWorker
-		j.advance(time.Minute)
+		f.Log = slog.New(slog.NewTextHandler(&log, nil))
+		f.observation = deadWorker
+		f.advance(testDeadline + time.Minute)
+		f.observation = healthyWorker
+		f.advance(time.Minute)
 		var msg []string
 		for line := range strings.Lines(log.String()) {
 			_, message, _ := strings.Cut(line, "msg=")

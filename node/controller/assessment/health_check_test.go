@@ -16,24 +16,24 @@ import (
 func TestAnImageIsBadWhileTheOwnersCheckFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fails error
-		asked := 0
-		check := &HealthCheck{Run: func(context.Context) error { asked++; return fails }}
-		judge := func(lasts time.Duration) (v api.Verdict, reason string) {
+		calls := 0
+		check := &HealthCheck{Run: func(context.Context) error { calls++; return fails }}
+		assess := func(duration time.Duration) (v api.Verdict, reason string) {
 			var tr healthTracker
-			for begun := time.Now(); time.Since(begun) <= lasts; time.Sleep(5 * time.Second) {
-				v, reason = tr.observe(time.Since(begun), check.Apply(t.Context(), healthyWorker), testDeadline)
+			for start := time.Now(); time.Since(start) <= duration; time.Sleep(5 * time.Second) {
+				v, reason = tr.observe(time.Since(start), check.Apply(t.Context(), healthyWorker), testDeadline)
 			}
 			return v, reason
 		}
-		v, _ := judge(minHealthyDuration)
+		v, _ := assess(minHealthyDuration)
 		require.Equal(t, api.VerdictGood, v)
-		require.Equal(t, 3, asked, "an answer counts for ten seconds")
+		require.Equal(t, 3, calls, "an answer counts for ten seconds")
 
 		fails = errors.New("stage muster.check: no camera")
-		v, reason := judge(testDeadline - time.Minute)
+		v, reason := assess(testDeadline - time.Minute)
 		require.Equal(t, api.VerdictUndecided, v)
 		require.Contains(t, reason, "its own check fails: stage muster.check: no camera")
-		v, _ = judge(testDeadline + healthCheckInterval)
+		v, _ = assess(testDeadline + healthCheckInterval)
 		require.Equal(t, api.VerdictBad, v)
 	})
 }

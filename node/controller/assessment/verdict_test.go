@@ -119,12 +119,12 @@ func TestS23aAMasterThatIsDownDuringAWorkersTrialIsNotTheImagesFault(t *testing.
 		v, _ := tr.observe(now, down, testDeadline)
 		require.Equal(t, api.VerdictUndecided, v)
 	}
-	back := down.with(func(o *Observation) { o.APIReachable, o.OthersServing = true, 1 })
-	v, reason := tr.observe(time.Hour, back, testDeadline)
+	recovered := down.with(func(o *Observation) { o.APIReachable, o.OthersServing = true, 1 })
+	v, reason := tr.observe(time.Hour, recovered, testDeadline)
 	require.Equal(t, api.VerdictUndecided, v, reason)
-	v, _ = tr.observe(time.Hour+testDeadline-time.Second, back, testDeadline)
+	v, _ = tr.observe(time.Hour+testDeadline-time.Second, recovered, testDeadline)
 	require.Equal(t, api.VerdictUndecided, v)
-	v, _ = tr.observe(time.Hour+testDeadline, back, testDeadline)
+	v, _ = tr.observe(time.Hour+testDeadline, recovered, testDeadline)
 	require.Equal(t, api.VerdictBad, v)
 }
 
@@ -152,8 +152,8 @@ func TestAnImageWithoutAResolverIsBadOnceTheOthersHaveLookedAnew(t *testing.T) {
 
 // The API server of a busy site answers now and then, and the node's own K3s is dead all the time.
 func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
-	ill := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
-	down := ill.with(func(o *Observation) { o.APIReachable, o.OthersServing, o.OthersReady = false, 0, 0 })
+	unhealthy := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
+	down := unhealthy.with(func(o *Observation) { o.APIReachable, o.OthersServing, o.OthersReady = false, 0, 0 })
 	verdict := func(looks ...Observation) (api.Verdict, time.Duration) {
 		var tr healthTracker
 		for now := time.Duration(0); now < 24*time.Hour; now += 10 * time.Second {
@@ -164,14 +164,14 @@ func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
 		}
 		return api.VerdictUndecided, 0
 	}
-	v, after := verdict(ill, ill, ill, ill, down)
+	v, after := verdict(unhealthy, unhealthy, unhealthy, unhealthy, down)
 	require.Equal(t, api.VerdictBad, v)
 	require.Less(t, after, 2*testDeadline)
-	v, _ = verdict(ill, down)
+	v, _ = verdict(unhealthy, down)
 	require.Equal(t, api.VerdictUndecided, v, "nobody can tell")
-	v, _ = verdict(ill, ill, down, down, down)
+	v, _ = verdict(unhealthy, unhealthy, down, down, down)
 	require.Equal(t, api.VerdictUndecided, v, "others are ill most of the time")
-	v, _ = verdict(ill, ill, ill, ill, healthyWorker)
+	v, _ = verdict(unhealthy, unhealthy, unhealthy, unhealthy, healthyWorker)
 	require.Equal(t, api.VerdictUndecided, v, "what was well begins anew")
 }
 
@@ -181,11 +181,11 @@ func TestS23bAnImageOfTheCNIThatCannotBePulledIsNotTheImagesFault(t *testing.T) 
 }
 
 func TestS23cPowerThatFlickersIsNoVerdict(t *testing.T) {
-	ill := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
+	unhealthy := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
 	for range 3 {
-		require.Equal(t, api.VerdictUndecided, verdictFor(ill, testDeadline-10*time.Second), "each boot has its own time")
+		require.Equal(t, api.VerdictUndecided, verdictFor(unhealthy, testDeadline-10*time.Second), "each boot has its own time")
 	}
-	require.Equal(t, api.VerdictBad, verdictFor(ill, testDeadline))
+	require.Equal(t, api.VerdictBad, verdictFor(unhealthy, testDeadline))
 }
 
 func TestS23dANodeThatLostItsStateAndItsSiteWithItIsNotIll(t *testing.T) {
@@ -194,11 +194,11 @@ func TestS23dANodeThatLostItsStateAndItsSiteWithItIsNotIll(t *testing.T) {
 
 func TestHealthForAMomentIsNotGood(t *testing.T) {
 	var tr healthTracker
-	ill := healthyWorker.with(func(o *Observation) { o.Running = false })
+	unhealthy := healthyWorker.with(func(o *Observation) { o.Running = false })
 	for now := time.Duration(0); now < time.Hour; now += minHealthyDuration {
 		v, _ := tr.observe(now, healthyWorker, testDeadline)
 		require.NotEqual(t, api.VerdictGood, v)
-		v, _ = tr.observe(now+minHealthyDuration/2, ill, testDeadline)
+		v, _ = tr.observe(now+minHealthyDuration/2, unhealthy, testDeadline)
 		require.NotEqual(t, api.VerdictGood, v)
 	}
 }

@@ -39,8 +39,8 @@ func (l *Latency) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	}
 	if time.Since(l.lastProbe) >= latencyProbeInterval {
 		l.lastProbe = time.Now()
-		if took, err := l.Probe(); err == nil { // else K3s is not there yet, or others say what the disk has
-			l.samples = append(l.samples, took)
+		if elapsed, err := l.Probe(); err == nil { // else K3s is not there yet, or others say what the disk has
+			l.samples = append(l.samples, elapsed)
 			l.samples = l.samples[max(0, len(l.samples)-latencySamples):]
 		}
 	}
@@ -59,7 +59,7 @@ func (l *Latency) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 
 // FsyncProbe returns what keeps a few bytes in a folder, as etcd keeps each change.
 func FsyncProbe(dir string) func() (time.Duration, error) {
-	return func() (took time.Duration, err error) {
+	return func() (elapsed time.Duration, err error) {
 		// One name, so that power cuts leave one file at most.
 		f, err := os.OpenFile(filepath.Join(dir, ".muster-latency"), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 		if err != nil {

@@ -44,9 +44,9 @@ func TestAMasterSaysThatItsDiskIsTooSlow(t *testing.T) {
 
 func TestNothingIsLeftOfAWrite(t *testing.T) {
 	dir := t.TempDir()
-	took, err := FsyncProbe(dir)()
+	elapsed, err := FsyncProbe(dir)()
 	require.NoError(t, err)
-	require.Positive(t, took)
+	require.Positive(t, elapsed)
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.Empty(t, left)

@@ -16,22 +16,22 @@ func TestAMachineSaysThatItsPowerSupplyIsWeak(t *testing.T) {
 			ReadKernelLog: func() ([]byte, error) { return []byte(log), nil },
 			Uptime:        func() (time.Duration, error) { return time.Since(booted), nil },
 		}
-		look := func() string {
+		check := func() string {
 			t.Helper()
 			msg, err := p.Run(t.Context(), nil)
 			require.NoError(t, err)
 			return append(msg, "")[0]
 		}
-		require.Empty(t, look())
+		require.Empty(t, check())
 		log += "<2>[   21.102030] hwmon hwmon1: Undervoltage detected!\n<6>[   25.134680] hwmon hwmon1: Voltage normalised\n" +
 			"<2>[   60.000001] Under-voltage detected! (0x00050005)\n"
 		time.Sleep(6 * time.Minute)
-		require.Contains(t, look(), "its voltage fell 2 times, last 5m0s ago")
+		require.Contains(t, check(), "its voltage fell 2 times, last 5m0s ago")
 		time.Sleep(undervoltageWarningPeriod)
-		require.Empty(t, look())
+		require.Empty(t, check())
 
 		p.ReadKernelLog = func() ([]byte, error) { return nil, errors.New("operation not permitted") }
 		time.Sleep(powerCheckInterval)
-		require.Empty(t, look())
+		require.Empty(t, check())
 	})
 }

@@ -47,7 +47,7 @@ func TestConfiguration_MasterKeepsFileThatDiffersOnlyInMasterSettings(t *testing
 	for secret, keeps := range map[string]bool{"usual": false, "own": true} {
 		b := installedWith(t, roles.Master, secret)
 		b.decide(2, newText)
-		b.given["b"], b.site.Configuration.InitialDigest = trial.Document{Text: installed}, former
+		b.documents["b"], b.site.Configuration.InitialDigest = trial.Document{Text: installed}, former
 		b.site.Configuration.Slots["b"] = roles.Revision{Number: 1, Digest: former}
 		now, err := b.initialText(b.site)
 		require.NoError(t, err)
@@ -56,11 +56,11 @@ func TestConfiguration_MasterKeepsFileThatDiffersOnlyInMasterSettings(t *testing
 }
 
 func TestConfiguration_NewMasterWaitsForItsSettingsWithoutTimeLimit(t *testing.T) {
-	for role, waits := range map[roles.Role]bool{roles.Worker: false, roles.MasterHA: true} {
+	for role, wantBlocked := range map[roles.Role]bool{roles.Worker: false, roles.MasterHA: true} {
 		b := installedWith(t, role, "outdated")
 		b.IsFirstK3sStart, b.Sequence.JoinedAt = func() bool { return true }, time.Now().Add(-2*initialConfigTimeout)
 		b.decide(1, newText)
 		b.site.Configuration.LastGood = "a"
-		require.Equal(t, waits, b.K3sBlockedReason(b.site) != "", role)
+		require.Equal(t, wantBlocked, b.K3sBlockedReason(b.site) != "", role)
 	}
 }

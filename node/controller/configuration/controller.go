@@ -264,14 +264,14 @@ func (c *Controller) nextCandidate(s *site.Snapshot, state trial.State, current 
 	if revision.Number == 0 || isDone(revision, state, current) {
 		return want, false, nil
 	}
-	given, err := c.Open(s, slot)
+	doc, err := c.Open(s, slot)
 	if err != nil {
 		return want, false, err
 	}
-	if given.Text == nil { // a slot's texts are written in the same transaction as its revision
+	if doc.Text == nil { // a slot's texts are written in the same transaction as its revision
 		return want, false, nil // it is sealed to this machine in a moment
 	}
-	want = candidate{given, trial.Version{Revision: revision.ID()}, fmt.Sprintf("configuration %d of its site", revision.Number)}
+	want = candidate{doc, trial.Version{Revision: revision.ID()}, fmt.Sprintf("configuration %d of its site", revision.Number)}
 	return want, true, nil
 }
 

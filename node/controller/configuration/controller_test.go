@@ -34,7 +34,7 @@ type fixture struct {
 	t         *testing.T
 	file      string
 	site      *site.Snapshot
-	given     map[string]trial.Document // by slot
+	documents map[string]trial.Document // by slot
 	lease     rollout.Lease
 	restarted int
 	machine   int // how often the whole machine was restarted
@@ -49,12 +49,12 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	dir := t.TempDir()
 	b := &fixture{
-		t: t, file: filepath.Join(dir, "90_custom.yaml"), given: map[string]trial.Document{}, others: map[string]bool{"b": true},
+		t: t, file: filepath.Join(dir, "90_custom.yaml"), documents: map[string]trial.Document{}, others: map[string]bool{"b": true},
 	}
 	require.NoError(t, os.WriteFile(b.file, []byte(oldText), 0o600))
-	begun := time.Now()
+	start := time.Now()
 	storeNode := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"), func() (time.Duration, error) {
-		return time.Since(begun) + time.Second, nil
+		return time.Since(start) + time.Second, nil
 	})
 	load := func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
 		c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Overlay: instead})
@@ -63,7 +63,7 @@ func newFixture(t *testing.T) *fixture {
 	b.Controller = &Controller{
 		Store: storeNode, IsFirstK3sStart: func() bool { return false }, IsK3sDown: func() bool { return false }, ProbeDNS: func(context.Context) bool { return true },
 		ReachablePeers: func() []string { return []string{"b"} },
-		Open:           func(_ *site.Snapshot, slot string) (trial.Document, error) { return b.given[slot], nil },
+		Open:           func(_ *site.Snapshot, slot string) (trial.Document, error) { return b.documents[slot], nil },
 		Leases:         b,
 		RestartAgent:   func(context.Context) error { b.restarted++; return nil },
 		Event:          func(_, what, _ string) { b.events = append(b.events, what) }, Changed: func() {},
@@ -103,7 +103,7 @@ func (b *fixture) start() {
 
 // decide gives the site another configuration.
 func (b *fixture) decide(number uint64, text string) {
-	b.given["a"] = trial.Document{Text: []byte(text)}
+	b.documents["a"] = trial.Document{Text: []byte(text)}
 	b.site.Configuration = roles.Configuration{
 		Target: "a", Slots: map[string]roles.Revision{"a": {Number: number, Digest: trial.Digest([]byte(text))}},
 	}
@@ -141,13 +141,13 @@ func (b *fixture) facts() site.ConfigurationFacts {
 
 // assess has the judge look until it has nothing more to say.
 func (b *fixture) assess(most time.Duration) time.Duration {
-	begun, restarted := time.Now(), b.restarted
-	for b.Store.OnTrial() && time.Since(begun) < most && b.restarted == restarted {
+	start, restarted := time.Now(), b.restarted
+	for b.Store.OnTrial() && time.Since(start) < most && b.restarted == restarted {
 		_, err := b.assessor.Run(b.t.Context())
 		require.NoError(b.t, err)
 		time.Sleep(time.Second)
 	}
-	return time.Since(begun).Truncate(time.Second)
+	return time.Since(start).Truncate(time.Second)
 }
 
 func (b *fixture) WaitReason(*site.Snapshot) string { return "another machine is first" }
@@ -322,7 +322,7 @@ func TestAMachineRefusesWhatCannotWorkOnItBeforeItsTurn(t *testing.T) {
 func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
-		take := func() {
+		apply := func() {
 			b.step()
 			b.runLeases()
 			b.start()
@@ -331,9 +331,9 @@ func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T)
 			b.step()
 		}
 		b.decide(1, newText)
-		take()
+		apply()
 		require.NoError(t, b.Store.SetPending(trial.Document{Text: []byte(newText + "  role: master\n"), NodeOnly: true}))
-		take()
+		apply()
 		require.Equal(t, "master", b.Reader.Current.P2P.Role)
 		require.Equal(t, "box", b.Reader.Current.Hostname)
 		require.True(t, b.facts().Local)

@@ -14,7 +14,7 @@ import (
 
 func TestS24TheFeatureLevelIsWhatEveryMemberKnows(t *testing.T) {
 	a, b := roles.Member{ID: sitetest.A}, roles.Member{ID: sitetest.B}
-	gone := roles.Member{ID: sitetest.B, Removed: true}
+	removed := roles.Member{ID: sitetest.B, Removed: true}
 	for name, c := range map[string]struct {
 		members []roles.Member
 		levels  map[string]int
@@ -33,13 +33,13 @@ func TestS24TheFeatureLevelIsWhatEveryMemberKnows(t *testing.T) {
 			members: []roles.Member{a, b}, levels: map[string]int{sitetest.A: 3, sitetest.B: 0},
 		},
 		"removed members are apart": {
-			members: []roles.Member{a, gone}, levels: map[string]int{sitetest.A: 3}, want: 3, known: true,
+			members: []roles.Member{a, removed}, levels: map[string]int{sitetest.A: 3}, want: 3, known: true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			level, known := commonLevel(c.members, func(id roles.NodeID) (site.Facts, bool) {
-				level, heard := c.levels[string(id)]
-				return site.Facts{FeatureLevel: level}, heard
+				level, ok := c.levels[string(id)]
+				return site.Facts{FeatureLevel: level}, ok
 			})
 			require.Equal(t, c.known, known)
 			require.Equal(t, c.want, level)

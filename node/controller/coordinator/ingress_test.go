@@ -18,12 +18,12 @@ func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
 	e := ingressCheck{wasReachable: map[string]bool{}, probe: func(_ context.Context, a netip.Addr) bool { return !shut[a] }}
 	e.recordBaseline(t.Context(), at, []rollout.Decision{rollout.MarkStaged{}, rollout.GrantLease{ID: "w1"}, rollout.GrantLease{ID: "w2"}})
 	shut[at["w1"]] = true
-	look := func(back uint64, undo bool) (healthy map[string]bool, msg []string) {
+	verify := func(completed uint64, undo bool) (healthy map[string]bool, msg []string) {
 		lease := rollout.Lease{Fence: 7, Started: true}
 		view := rollout.Site{State: rollout.State{Undo: undo, Leases: map[string]rollout.Lease{"w1": lease, "w2": lease}}}
 		for _, id := range []string{"m1", "w1", "w2"} {
 			view.Machines = append(view.Machines, &rollout.Machine{
-				ID: id, Name: id, HealthyFor: time.Second, CompletedFence: back, Running: rollout.Image{Version: "v2"},
+				ID: id, Name: id, HealthyFor: time.Second, CompletedFence: completed, Running: rollout.Image{Version: "v2"},
 			})
 		}
 		msg, healthy = e.verify(t.Context(), at, view), map[string]bool{}
@@ -32,15 +32,15 @@ func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
 		}
 		return healthy, msg
 	}
-	healthy, msg := look(0, false)
+	healthy, msg := verify(0, false)
 	require.Equal(t, map[string]bool{"m1": true, "w1": true, "w2": true}, healthy, "they are about to restart")
 	require.Empty(t, msg)
 
-	healthy, msg = look(7, false)
+	healthy, msg = verify(7, false)
 	require.Equal(t, map[string]bool{"m1": true, "w1": false, "w2": true}, healthy, "w2 never let anybody in")
 	require.Len(t, msg, 1)
 	require.Contains(t, msg[0], "w1 lets no other machine in since it restarted into v2")
 
-	healthy, _ = look(7, true)
+	healthy, _ = verify(7, true)
 	require.True(t, healthy["w1"], "it could not go back")
 }

@@ -32,14 +32,14 @@ func TestTheCoordinatorAsksOnceAMinuteWhichPodsDoNotBegin(t *testing.T) {
 		pods, serves := &fakePendingPods{}, false
 		stuck := &PendingPodMonitor{Cluster: pods, Serving: func() bool { return serves }}
 		var fails error
-		run := func(asked int, msg ...string) {
+		run := func(calls int, msg ...string) {
 			t.Helper()
 			now := b.Snapshot()
 			now.State.Policy = roles.Policy{Kubernetes: true}
 			all, err := stuck.Run(t.Context(), now)
 			require.ErrorIs(t, err, fails)
 			require.Equal(t, msg, all)
-			require.Equal(t, asked, pods.calls)
+			require.Equal(t, calls, pods.calls)
 		}
 		run(0)
 		serves = true

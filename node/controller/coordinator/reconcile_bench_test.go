@@ -91,8 +91,8 @@ type fakeMember struct {
 	factCache *site.FactCache
 }
 
-// runs is the image of all machines.
-var runs = rollout.Image{Digest: "sha256:22", Version: "v2", K3sMinor: 34}
+// runningImage is the image of all machines.
+var runningImage = rollout.Image{Digest: "sha256:22", Version: "v2", K3sMinor: 34}
 
 func newMembers(b *testing.B, members int) []fakeMember {
 	all := make([]fakeMember, members)
@@ -111,7 +111,7 @@ func newMembers(b *testing.B, members int) []fakeMember {
 
 func (s fakeMember) mergeFacts(b *testing.B, other fakeMember, f site.Facts) {
 	b.Helper()
-	f.Image, f.ImageVersion, f.Rollout.K3sMinor = runs.Digest, runs.Version, runs.K3sMinor
+	f.Image, f.ImageVersion, f.Rollout.K3sMinor = runningImage.Digest, runningImage.Version, runningImage.K3sMinor
 	require.NoError(b, other.factCache.Publish(f))
 	fact, ok := other.facts.Get(other.id)
 	require.True(b, ok)
@@ -131,7 +131,7 @@ func newSiteWith(b *testing.B, all []fakeMember) decisions.View {
 			Policy: text, Range: "10.0.0.0/8", Proposer: first,
 		}),
 		sitetest.Record(b, roles.KeyCounter, 1, roles.Counter{Next: uint64(len(all) + 1)}),
-		sitetest.Record(b, roles.KeyRollout, 1, rollout.State{Staged: true, Target: rollout.Target{Image: runs}}),
+		sitetest.Record(b, roles.KeyRollout, 1, rollout.State{Staged: true, Target: rollout.Target{Image: runningImage}}),
 	}
 	address := netip.MustParseAddr("10.0.0.1")
 	for i, s := range all {

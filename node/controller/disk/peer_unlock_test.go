@@ -85,7 +85,7 @@ func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
 			what                      string
 			after                     time.Duration
 			neighbours, running, here []unlock.Identity
-			says                      string
+			want                      string
 		}{
 			{"all are here", 0, both, membersOf(other), both, ""},
 			{"the witness has just gone", peerCheckInterval, both, membersOf(other), membersOf(other), ""},
@@ -99,10 +99,10 @@ func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
 			time.Sleep(step.after)
 			l.peers, l.present = step.neighbours, step.here
 			require.NoError(t, n.checkPeers(t.Context(), step.running, helper), step.what)
-			if step.says == "" {
+			if step.want == "" {
 				require.Empty(t, n.warnings, step.what)
 			} else {
-				require.Contains(t, strings.Join(n.warnings, "\n"), step.says, step.what)
+				require.Contains(t, strings.Join(n.warnings, "\n"), step.want, step.what)
 			}
 		}
 		greeted := l.discoveries
@@ -142,9 +142,9 @@ func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
 	}
 	now := siteWithDisks(t)
 	run := func() {
-		waits, err := n.Run(t.Context(), now)
+		waiting, err := n.Run(t.Context(), now)
 		require.NoError(t, err)
-		require.Empty(t, waits)
+		require.Empty(t, waiting)
 	}
 	run()
 	require.Zero(t, n.Identity())

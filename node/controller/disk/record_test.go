@@ -40,23 +40,23 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 		require.NoError(t, err)
 		return s
 	}
-	var waits []string
-	kept := func() string {
+	var waiting []string
+	stored := func() string {
 		t.Helper()
-		waits, err = k.Run(t.Context(), now())
+		waiting, err = k.Run(t.Context(), now())
 		require.NoError(t, err)
 		record, _, err := roles.Read[roles.Disk](made.View(), roles.DiskKey(sitetest.A))
 		require.NoError(t, err)
 		return record.Value.RecoveryKey
 	}
-	require.Empty(t, kept(), "the disk is not encrypted")
+	require.Empty(t, stored(), "the disk is not encrypted")
 	require.Contains(t, RecoveryKeyLocation(now()), "on this machine alone")
 	for _, step := range []struct{ file, want string }{
 		{strings.Repeat("x", roles.MaxRecoveryKeySize+1), ""}, {"one", "one"}, {"another", "one"},
 	} {
 		require.NoError(t, os.WriteFile(k.RecoveryKey, []byte(step.file), 0o600))
-		require.Equal(t, step.want, kept())
-		require.Equal(t, step.file != step.want, len(waits) > 0, "a key that the site does not have is reported")
+		require.Equal(t, step.want, stored())
+		require.Equal(t, step.file != step.want, len(waiting) > 0, "a key that the site does not have is reported")
 	}
 	require.Equal(t, "on every machine of the site: muster node recovery-key a", RecoveryKeyLocation(now()))
 
@@ -70,10 +70,10 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 		{"somebody typed the recovery key", second, second},
 	} {
 		lock = step.read
-		require.Equal(t, "one", kept(), step.what)
+		require.Equal(t, "one", stored(), step.what)
 		require.NotEmpty(t, now().Disks[sitetest.A].Proof, step.what)
 		index := made.View().Index()
-		kept()
+		stored()
 		require.Equal(t, index, made.View().Index(), "it is written once")
 		require.Equal(t, step.want, lockOf(now(), sitetest.A), step.what)
 	}

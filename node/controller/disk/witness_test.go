@@ -27,9 +27,9 @@ func (offLinkHelper) Serve(ctx context.Context, _ *slog.Logger) error {
 func startWitness(t *testing.T, dir, listen string) (line string, stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	ready, ended := make(chan string, 1), make(chan error, 1)
+	ready, done := make(chan string, 1), make(chan error, 1)
 	go func() {
-		ended <- witness.Run(ctx, witness.Options{
+		done <- witness.Run(ctx, witness.Options{
 			Dir: dir, Listen: listen, Log: slog.New(slog.DiscardHandler),
 			Ready: func(places []witness.Spec) error { ready <- places[0].String(); return nil },
 			OpenUnlocker: func(dir string) (witness.DiskUnlocker, error) {
@@ -40,13 +40,13 @@ func startWitness(t *testing.T, dir, listen string) (line string, stop func()) {
 	}()
 	stop = func() {
 		cancel()
-		require.NoError(t, <-ended)
-		ended <- nil
+		require.NoError(t, <-done)
+		done <- nil
 	}
 	t.Cleanup(stop)
 	select {
 	case line = <-ready:
-	case err := <-ended:
+	case err := <-done:
 		require.NoError(t, err)
 	}
 	return line, stop
@@ -78,29 +78,29 @@ func twoMasters(self roles.NodeID, line string, left ...roles.NodeID) *site.Snap
 }
 
 // runOnce has a master look at its site an hour later, and returns who the witness is to it.
-func (w *Witness) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Identity, waits []string) {
+func (w *Witness) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Identity, waiting []string) {
 	t.Helper()
 	w.nextSync = time.Time{}
-	waits, err := w.Run(t.Context(), s)
+	waiting, err := w.Run(t.Context(), s)
 	require.NoError(t, err)
 	helper, err := w.Peer()
 	require.NoError(t, err)
-	return helper.Identity, waits
+	return helper.Identity, waiting
 }
 
 func TestAWitnessHelpsEachMasterUntilItLeavesTheSite(t *testing.T) {
 	line, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
-	first, waits := one.runOnce(t, twoMasters("n1", line))
-	require.Empty(t, waits)
+	first, waiting := one.runOnce(t, twoMasters("n1", line))
+	require.Empty(t, waiting)
 	require.NoError(t, first.Validate())
 	stolen, _ := other.runOnce(t, twoMasters("n2", line))
 	require.NotEqual(t, first, stolen)
 	again, _ := one.runOnce(t, twoMasters("n1", line))
 	require.Equal(t, first, again)
 
-	again, waits = one.runOnce(t, twoMasters("n1", line, "n2"))
-	require.Empty(t, waits)
+	again, waiting = one.runOnce(t, twoMasters("n1", line, "n2"))
+	require.Empty(t, waiting)
 	require.Equal(t, first, again)
 	late, _ := other.runOnce(t, twoMasters("n2", line)) // it has not heard that it was thrown out
 	require.NotEqual(t, stolen, late, "what its disk needs is gone for good")
@@ -112,7 +112,7 @@ func TestAWitnessHelpsEachMasterUntilItLeavesTheSite(t *testing.T) {
 func TestAWitnessThatIsOffHearsLaterWhoLeft(t *testing.T) {
 	dir := t.TempDir()
 	line, stop := startWitness(t, dir, "127.0.0.1:0")
-	place, err := witness.ParseSpec(line)
+	spec, err := witness.ParseSpec(line)
 	require.NoError(t, err)
 	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
 	self, _ := one.runOnce(t, twoMasters("n1", line))
@@ -122,17 +122,17 @@ func TestAWitnessThatIsOffHearsLaterWhoLeft(t *testing.T) {
 	restarted := newMasterWithWitness(t)
 	restarted.Path, restarted.Disk = one.Path, one.Disk
 	for _, w := range []*Witness{one, restarted} {
-		still, waits := w.runOnce(t, twoMasters("n1", line))
+		still, waiting := w.runOnce(t, twoMasters("n1", line))
 		require.Equal(t, self, still, "its disk goes on to need the witness")
-		require.Empty(t, waits, "who keeps the third vote says that it is away")
-		still, waits = w.runOnce(t, twoMasters("n1", line, "n2"))
+		require.Empty(t, waiting, "who keeps the third vote says that it is away")
+		still, waiting = w.runOnce(t, twoMasters("n1", line, "n2"))
 		require.Equal(t, self, still)
-		require.Len(t, waits, 1)
-		require.Contains(t, waits[0], "has not heard yet that n2 left the site")
+		require.Len(t, waiting, 1)
+		require.Contains(t, waiting[0], "has not heard yet that n2 left the site")
 	}
-	_, _ = startWitness(t, dir, place.Address)
-	_, waits := restarted.runOnce(t, twoMasters("n1", line, "n2"))
-	require.Empty(t, waits)
+	_, _ = startWitness(t, dir, spec.Address)
+	_, waiting := restarted.runOnce(t, twoMasters("n1", line, "n2"))
+	require.Empty(t, waiting)
 	late, _ := other.runOnce(t, twoMasters("n2", line))
 	require.NotEqual(t, stolen, late)
 }
@@ -148,8 +148,8 @@ func TestADiskFollowsItsSiteToAnotherWitness(t *testing.T) {
 	stop()
 	back, _ := w.runOnce(t, twoMasters("n1", first))
 	require.Equal(t, before, back)
-	kept, _ := w.runOnce(t, twoMasters("n1", second))
-	require.Equal(t, before, kept, "the new one has yet to answer")
+	stored, _ := w.runOnce(t, twoMasters("n1", second))
+	require.Equal(t, before, stored, "the new one has yet to answer")
 
 	for what, s := range map[string]*site.Snapshot{
 		"the site has no witness any more": twoMasters("n1", ""),

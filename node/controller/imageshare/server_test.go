@@ -40,9 +40,9 @@ func (c fakeConn) RemoteMultiaddr() multiaddr.Multiaddr {
 // The numbers are those of docs/PROTOCOL.md, section 27.
 func TestMembersOnTheLANShareOneLimitAndThoseElsewhereAnother(t *testing.T) {
 	const (
-		near, alsoNear = "192.168.1.2", "192.168.1.3"
-		away, alsoAway = "203.0.113.2", "203.0.113.3"
-		lan, uplink    = 60 << 20, 512 << 10
+		near, alsoNear      = "192.168.1.2", "192.168.1.3"
+		remote, otherRemote = "203.0.113.2", "203.0.113.3"
+		lan, uplink         = 60 << 20, 512 << 10
 	)
 	text := layer()
 	// The first piece goes at once.
@@ -50,31 +50,31 @@ func TestMembersOnTheLANShareOneLimitAndThoseElsewhereAnother(t *testing.T) {
 	for name, want := range map[string]map[string]float64{
 		"one on the LAN": {near: takes(1, lan)},
 		"two on the LAN": {near: takes(2, lan), alsoNear: takes(2, lan)},
-		"one elsewhere":  {away: takes(1, uplink)},
-		"two elsewhere":  {away: takes(2, uplink), alsoAway: takes(2, uplink)},
-		"one of each":    {near: takes(1, lan), away: takes(1, uplink)},
+		"one elsewhere":  {remote: takes(1, uplink)},
+		"two elsewhere":  {remote: takes(2, uplink), otherRemote: takes(2, uplink)},
+		"one of each":    {near: takes(1, lan), remote: takes(1, uplink)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := NewBlobServer(newFakeStore(text, int64(len(text))), netip.Addr.IsPrivate, slog.New(slog.DiscardHandler))
-				began := time.Now()
+				start := time.Now()
 				var done sync.WaitGroup
 				var mu sync.Mutex
-				took := map[string]float64{}
+				elapsed := map[string]float64{}
 				for address := range want {
-					ours, other := net.Pipe()
+					local, other := net.Pipe()
 					done.Go(func() { g.HandleStream(fakeStream{pipe: other, conn: fakeConn{address: address}}) })
-					require.NoError(t, writeMessage(pipe{ours}, request{Blob: "sha256:" + hexOf(text)}))
+					require.NoError(t, writeMessage(pipe{local}, request{Blob: "sha256:" + hexOf(text)}))
 					done.Go(func() {
-						_, _ = io.Copy(io.Discard, ours) // a stream that is cut ends too early
+						_, _ = io.Copy(io.Discard, local) // a stream that is cut ends too early
 						mu.Lock()
 						defer mu.Unlock()
-						took[address] = time.Since(began).Seconds()
+						elapsed[address] = time.Since(start).Seconds()
 					})
 				}
 				done.Wait()
 				for address, seconds := range want {
-					require.InEpsilon(t, seconds, took[address], 0.1, address)
+					require.InEpsilon(t, seconds, elapsed[address], 0.1, address)
 				}
 			})
 		})

@@ -21,7 +21,7 @@ func TestAStickIsLookedAtOnce(t *testing.T) {
 			return rollout.Image{Digest: "sha256:1", Version: "v2", Source: "site:sha256:1"}, failure
 		},
 	}
-	told := func() site.OfferedImage {
+	reported := func() site.OfferedImage {
 		var f site.Facts
 		o.ReportFacts(&f)
 		return f.Rollout.Offered
@@ -37,20 +37,20 @@ func TestAStickIsLookedAtOnce(t *testing.T) {
 	require.ErrorIs(t, run(), failure)
 	require.ErrorIs(t, run(), failure, "it is said for as long as the stick is there")
 	require.Equal(t, 1, looks)
-	require.Empty(t, told())
+	require.Empty(t, reported())
 
 	failure, plugged = nil, "/dev/sdb1 18"
 	require.NoError(t, run())
 	require.NoError(t, run())
 	require.Equal(t, 2, looks)
-	require.Equal(t, site.OfferedImage{Digest: "sha256:1", Version: "v2", Source: "site:sha256:1"}, told())
+	require.Equal(t, site.OfferedImage{Digest: "sha256:1", Version: "v2", Source: "site:sha256:1"}, reported())
 
 	failure, plugged = errors.New("image is not signed"), "/dev/sdb1 19"
 	require.Error(t, run())
-	require.Empty(t, told(), "the stick before is gone")
+	require.Empty(t, reported(), "the stick before is gone")
 
 	plugged = ""
 	require.NoError(t, run())
-	require.Empty(t, told())
+	require.Empty(t, reported())
 	require.Equal(t, 4, changes)
 }

@@ -32,24 +32,24 @@ func newTagFollower(b *fixture, t *fakeRegistry) *TagFollower {
 		},
 	}
 	// What `muster rollout start` comes to.
-	f.Start = func(ctx context.Context, asked api.RolloutRequest) error {
+	f.Start = func(ctx context.Context, req api.RolloutRequest) error {
 		t.started = append(t.started, t.Image.Digest)
 		s := b.snapshot()
-		_, err := s.CommitRollout(ctx, b.ledger, s.RolloutState.StartFromOrigin(asked.Tag, t.Image, time.Now()))
+		_, err := s.CommitRollout(ctx, b.ledger, s.RolloutState.StartFromOrigin(req.Tag, t.Image, time.Now()))
 		return err
 	}
 	return f
 }
 
 // advance has the controller run each minute for as long, and returns what it waits for then.
-func (b *fixture) advance(f *TagFollower, d time.Duration) (waits []string) {
+func (b *fixture) advance(f *TagFollower, d time.Duration) (waiting []string) {
 	b.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Minute) {
 		var err error
-		waits, err = f.Run(b.t.Context(), b.snapshot())
+		waiting, err = f.Run(b.t.Context(), b.snapshot())
 		require.NoError(b.t, err)
 	}
-	return waits
+	return waiting
 }
 
 func TestASiteFollowsItsTag(t *testing.T) {
@@ -78,10 +78,10 @@ func TestASiteFollowsItsTag(t *testing.T) {
 
 		// Another node has the office for a while: this one asks nobody.
 		b.ledger.NoQuorum = true
-		looked := at.polls
+		polls := at.polls
 		at.Image.Digest, at.Claims[0]["seq"] = "sha256:9", "2"
 		b.advance(f, 24*time.Hour)
-		require.Equal(t, looked, at.polls)
+		require.Equal(t, polls, at.polls)
 		b.ledger.NoQuorum = false
 		b.advance(f, 2*time.Minute)
 		require.Equal(t, []string{"sha256:8", "sha256:9"}, at.started)

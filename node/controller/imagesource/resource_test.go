@@ -121,7 +121,7 @@ func (b *fakeAPIServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // start is what `muster rollout start` comes to.
-func (b *fakeAPIServer) start(ctx context.Context, asked api.RolloutRequest) error {
+func (b *fakeAPIServer) start(ctx context.Context, req api.RolloutRequest) error {
 	if b.unreachable != nil {
 		return b.unreachable
 	}
@@ -129,13 +129,13 @@ func (b *fakeAPIServer) start(ctx context.Context, asked api.RolloutRequest) err
 		b.during()
 	}
 	s := b.snapshot()
-	if s.RolloutState.Target.Digest != asked.ExpectedDigest {
+	if s.RolloutState.Target.Digest != req.ExpectedDigest {
 		return errors.New("somebody has decided something else meanwhile")
 	}
-	image := strings.TrimPrefix(asked.Target.Source, "oci:")
+	image := strings.TrimPrefix(req.Target.Source, "oci:")
 	b.started = append(b.started, image)
 	start := s.RolloutState.StartFromOrigin(rollout.OriginSiteResource, rollout.Image{Digest: image, Version: image}, time.Now())
-	start.Revision = asked.Resource
+	start.Revision = req.Resource
 	_, err := s.CommitRollout(ctx, b.ledger, start)
 	return err
 }

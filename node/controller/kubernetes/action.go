@@ -103,7 +103,7 @@ func nextAction(s dataState) action {
 	case wipe.kind != actionNone:
 		return wipe
 	}
-	if may, reason := roles.CanStart(s.state, s.self); !may {
+	if ok, reason := roles.CanStart(s.state, s.self); !ok {
 		return s.stopIfForbidden(role, reason)
 	}
 	switch {

@@ -30,7 +30,7 @@ func TestFates(t *testing.T) {
 	ran := func(c *dataState) { // as a server, and is down
 		c.marker, c.hasDatastore = DataMarker{Epoch: 1, Server: true, Address: c.nodeIP}, true
 	}
-	runs := func(c *dataState) { ran(c); c.k3s.Running = true }
+	running := func(c *dataState) { ran(c); c.k3s.Running = true }
 	lost := func(r roles.Replacement) func(*dataState) {
 		r.Reason = "it is lost"
 		return func(c *dataState) { c.state.Replacement = &r }
@@ -52,14 +52,14 @@ func TestFates(t *testing.T) {
 	}
 	all := func(changes ...func(*dataState)) []func(*dataState) { return changes }
 
-	var told strings.Builder
-	for _, story := range []struct {
+	var out strings.Builder
+	for _, tc := range []struct {
 		name    string
 		changes []func(*dataState)
 	}{
 		{"a master joins the cluster", nil},
 		{"it starts again after a power cut", all(ran)},
-		{"its K3s runs, and is looked at again", all(runs)},
+		{"its K3s runs, and is looked at again", all(running)},
 		{"a network of Kubernetes would cut it off", all(func(c *dataState) { c.networkConflict = "10.42.0.0/16 is its LAN" })},
 		{"it has not heard yet whether it is still what it was", all(ran, func(c *dataState) { c.blockedReason = "it asks its peers" })},
 		{"no token is sealed to it yet", all(func(c *dataState) { c.specPending = "waiting for the agent token" })},
@@ -72,7 +72,7 @@ func TestFates(t *testing.T) {
 				c.state.Roles[self], c.marker = roles.MasterInit, DataMarker{Epoch: 1, Server: true}
 			}),
 		},
-		{"S4: it was the init master of an epoch that was given up", all(runs, func(c *dataState) { c.state.Epoch.N = 2 })},
+		{"S4: it was the init master of an epoch that was given up", all(running, func(c *dataState) { c.state.Epoch.N = 2 })},
 		{"S12: it was replaced while it was off, and is a worker now", all(ran, func(c *dataState) {
 			c.state.Roles[self], c.state.RoleGenerations = roles.Worker, map[roles.NodeID]roles.RoleGeneration{self: {N: 1, Cleared: 1}}
 		})},
@@ -81,27 +81,27 @@ func TestFates(t *testing.T) {
 		})},
 		{"S19: it comes back with another address", all(ran, func(c *dataState) { c.marker.Address = netip.MustParseAddr("192.168.1.5") })},
 
-		{"it leaves its place, as somebody asked", all(runs, lost(roles.Replacement{Old: self, Request: roles.RequestReplace, Step: roles.StepRemove}))},
-		{"it was given up, and is there", all(runs, lost(roles.Replacement{Old: self, Step: roles.StepRemove}))},
-		{"it was removed", all(runs, func(c *dataState) { c.removed = true; c.state.Members[1].Removed = true })},
-		{"it was revoked", all(runs, func(c *dataState) { c.revoked = true })},
+		{"it leaves its place, as somebody asked", all(running, lost(roles.Replacement{Old: self, Request: roles.RequestReplace, Step: roles.StepRemove}))},
+		{"it was given up, and is there", all(running, lost(roles.Replacement{Old: self, Step: roles.StepRemove}))},
+		{"it was removed", all(running, func(c *dataState) { c.removed = true; c.state.Members[1].Removed = true })},
+		{"it was revoked", all(running, func(c *dataState) { c.revoked = true })},
 
-		{"S7: the site was recovered, and its datastore is kept", all(runs, recovered(self))},
-		{"S7: the site was recovered without it", all(runs, recovered("init"))},
+		{"S7: the site was recovered, and its datastore is kept", all(running, recovered(self))},
+		{"S7: the site was recovered without it", all(running, recovered("init"))},
 		{"S7: the site was recovered, and it is a worker", all(recovered("init"), func(c *dataState) {
 			c.state.Roles[self], c.marker, c.k3s.Running = roles.Worker, DataMarker{Epoch: 1}, true
 		})},
 		{"the only master's SQLite became etcd, and this is a worker", all(func(c *dataState) {
 			c.state.Roles[self], c.marker, c.k3s.Running = roles.Worker, DataMarker{Epoch: 1}, true
 		})},
-		{"S16: the other half of its etcd is lost", all(runs, etcd(false), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
-		{"S16: but its etcd has a leader", all(runs, etcd(true), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
+		{"S16: the other half of its etcd is lost", all(running, etcd(false), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
+		{"S16: but its etcd has a leader", all(running, etcd(true), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
 
-		{"the cluster goes back to a snapshot that it has, and another master still runs", all(runs, restore(self, roles.RestoreStarted), func(c *dataState) { c.runningMasters = []string{"init"} })},
-		{"the cluster goes back to a snapshot that it has", all(runs, restore(self, roles.RestoreStarted))},
+		{"the cluster goes back to a snapshot that it has, and another master still runs", all(running, restore(self, roles.RestoreStarted), func(c *dataState) { c.runningMasters = []string{"init"} })},
+		{"the cluster goes back to a snapshot that it has", all(running, restore(self, roles.RestoreStarted))},
 		{"S25: it has done that, and loses its power", all(ran, restore(self, roles.RestoreStarted), func(c *dataState) { c.marker.Restored = 7 })},
-		{"the cluster goes back to a snapshot of another master", all(runs, restore("init", roles.RestoreStarted))},
-		{"the cluster went back to a snapshot of another master", all(runs, restore("init", roles.RestoreDone))},
+		{"the cluster goes back to a snapshot of another master", all(running, restore("init", roles.RestoreStarted))},
+		{"the cluster went back to a snapshot of another master", all(running, restore("init", roles.RestoreDone))},
 	} {
 		c := dataState{
 			self: self, state: siteOfThree(testCAHash), meshReady: true, nodeIP: netip.MustParseAddr("10.1.0.2"),
@@ -109,19 +109,19 @@ func TestFates(t *testing.T) {
 		for _, id := range []roles.NodeID{"init", self, "ha2", "worker"} {
 			c.state.Members = append(c.state.Members, roles.Member{ID: id})
 		}
-		for _, change := range story.changes {
+		for _, change := range tc.changes {
 			change(&c)
 		}
-		fmt.Fprintf(&told, "%s\n----\n%s\n", story.name, c.transcript(t))
+		fmt.Fprintf(&out, "%s\n----\n%s\n", tc.name, c.transcript(t))
 	}
 	const file = "testdata/fates.txt"
 	if *update {
-		require.NoError(t, os.WriteFile(file, []byte(told.String()), 0o644))
+		require.NoError(t, os.WriteFile(file, []byte(out.String()), 0o644))
 		return
 	}
 	recorded, err := os.ReadFile(file)
 	require.NoError(t, err)
-	require.Equal(t, string(recorded), told.String())
+	require.Equal(t, string(recorded), out.String())
 }
 
 // transcript carries out one fate after another on a disk that is made up.
@@ -165,15 +165,15 @@ func TestWhatAPowerCutInterruptsBeginsAgain(t *testing.T) {
 		require.NoError(t, WriteDataMarker(d.markerPath(), before))
 		f := action{kind: do, marker: after}
 		require.ErrorIs(t, d.apply(t.Context(), &site.Snapshot{}, f, k3s.Spec{}), broken.fails, do)
-		noted, err := ReadDataMarker(d.markerPath())
+		marker, err := ReadDataMarker(d.markerPath())
 		require.NoError(t, err)
-		require.Equal(t, before, noted, do)
+		require.Equal(t, before, marker, do)
 
 		broken.fails = nil
 		require.NoError(t, d.apply(t.Context(), &site.Snapshot{}, f, k3s.Spec{}), do)
-		noted, err = ReadDataMarker(d.markerPath())
+		marker, err = ReadDataMarker(d.markerPath())
 		require.NoError(t, err)
-		require.Equal(t, after, noted, do)
+		require.Equal(t, after, marker, do)
 	}
 }
 

@@ -163,11 +163,11 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 		c.stopped, c.drainStart = false, time.Time{}
 	}
 	for {
-		now, spec, err := c.observe(ctx, s)
+		state, spec, err := c.observe(ctx, s)
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return nil, err
 		}
-		next := nextAction(now)
+		next := nextAction(state)
 		if next.confirmKey != "" {
 			if err := site.UnchangedCheck(c.Ledger, s.View, next.confirmKey)(ctx); err != nil {
 				return nil, fmt.Errorf("ask whether what this node's K3s was told still counts: %w", err)
@@ -179,8 +179,8 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 		case actionStart, actionReinitialize:
 			spec.DiscardEtcd = next.kind == actionReinitialize
 			leaseWait, err = c.start(ctx, s, spec, next.marker, attempted)
-			now := c.Distro.State()
-			return slices.Concat(api.OptionalMessage(now.Waiting), api.OptionalMessage(now.Warning), api.OptionalMessage(leaseWait)), err
+			state := c.Distro.State()
+			return slices.Concat(api.OptionalMessage(state.Waiting), api.OptionalMessage(state.Warning), api.OptionalMessage(leaseWait)), err
 		case actionDrainAndStop:
 			if wait := c.Pods.Drain(ctx, s, &c.drainStart); wait != "" {
 				return []string{next.waiting, api.WithNodeSubject(wait)}, nil
@@ -209,28 +209,28 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot) (dataState, 
 	if c.roleGeneration.Swap(int64(roleGen)) != int64(roleGen) {
 		c.Changed()
 	}
-	now := dataState{
+	state := dataState{
 		self: s.Self, state: s.State, revoked: roles.IsRevoked(s.View, s.Self), removed: roles.IsRemoved(s.View, s.Self),
 		generation: c.Data.Ledger.Site().Generation, recoveries: ledger.Recoveries(s.View), marker: marker,
 		k3s: c.Distro.State(), resetWithout: c.Data.resetWithout, stopped: c.stopped, initTimedOut: time.Since(c.startedAt) >= clusterInitTimeout,
 		meshReady: c.Connected(s.State.Addresses[s.Self]),
 	}
-	if !now.meshReady {
-		return now, k3s.Spec{}, nil
+	if !state.meshReady {
+		return state, k3s.Spec{}, nil
 	}
-	now.blockedReason = c.BlockedReason(s)
-	if may, _ := roles.CanStart(s.State, s.Self); !may || now.blockedReason != "" || now.wipeIfSuperseded().kind != actionNone {
-		return now, k3s.Spec{}, nil // what is missing of a spec holds up no wipe
+	state.blockedReason = c.BlockedReason(s)
+	if ok, _ := roles.CanStart(s.State, s.Self); !ok || state.blockedReason != "" || state.wipeIfSuperseded().kind != actionNone {
+		return state, k3s.Spec{}, nil // what is missing of a spec holds up no wipe
 	}
-	now.networkConflict, now.hasDatastore, now.etcd = c.Network.RangeConflict(), k3s.HasDatastore(), c.Data.Etcd()
+	state.networkConflict, state.hasDatastore, state.etcd = c.Network.RangeConflict(), k3s.HasDatastore(), c.Data.Etcd()
 	for _, id := range roles.Masters(s.View) {
 		if f, alive := s.LiveFacts(id); id != s.Self && alive && !f.Kubernetes.Stopped {
-			now.runningMasters = append(now.runningMasters, c.Name(id))
+			state.runningMasters = append(state.runningMasters, c.Name(id))
 		}
 	}
 	spec, reason, err := c.spec(ctx, s)
-	now.nodeIP, now.clusterInit, now.specPending = spec.NodeIP, spec.ClusterInit, reason
-	return now, spec, err
+	state.nodeIP, state.clusterInit, state.specPending = spec.NodeIP, spec.ClusterInit, reason
+	return state, spec, err
 }
 
 // clusterInitTimeout is how long K3s, once started, may go down and come back by itself before the cluster that it
@@ -268,18 +268,18 @@ func (c *Controller) start(
 	if leaseWait, err = c.restart(ctx, s, spec); err != nil {
 		return "", err
 	}
-	now := c.Distro.State()
+	state := c.Distro.State()
 	if role.IsMaster() {
-		if err := c.Data.flushKeys(now); err != nil {
+		if err := c.Data.flushKeys(state); err != nil {
 			return leaseWait, err
 		}
 	}
-	if c.address.isStable(spec.NodeIP, now) {
+	if c.address.isStable(spec.NodeIP, state) {
 		if err := c.Data.markReady(marker, spec.NodeIP); err != nil {
 			return leaseWait, err
 		}
 	}
-	if err := c.publishCluster(ctx, s, now); err != nil {
+	if err := c.publishCluster(ctx, s, state); err != nil {
 		return leaseWait, err
 	}
 	return leaseWait, incomplete
@@ -346,8 +346,8 @@ func (a *nodeAddress) resolve(network LocalNetwork) (netip.Addr, error) {
 const addressSettleDelay = 20 * time.Second
 
 // isStable tells whether this node has been Ready under that address for long enough.
-func (a *nodeAddress) isStable(address netip.Addr, now k3s.State) bool {
-	if a.address != address || !now.NodeReady {
+func (a *nodeAddress) isStable(address netip.Addr, state k3s.State) bool {
+	if a.address != address || !state.NodeReady {
 		a.address, a.readySince = address, time.Now()
 		return false
 	}

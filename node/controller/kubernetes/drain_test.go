@@ -37,31 +37,31 @@ func TestLeave_MasterWaitsBrieflyForClusterDNS(t *testing.T) {
 	for startup, want := range map[time.Duration]time.Duration{0: 0, 7 * time.Second: 7 * time.Second, time.Hour: dnsReadyTimeout} {
 		synctest.Test(t, func(t *testing.T) {
 			b := controllertest.NewSingleNodeSite(t)
-			begun := time.Now()
-			pods := &NodeDrainer{Cluster: rescheduledDNS{ready: begun.Add(startup)}, State: func() k3s.State { return k3s.State{Running: true} }}
-			for pods.Drain(t.Context(), b.Snapshot(), &begun) != "" {
+			start := time.Now()
+			pods := &NodeDrainer{Cluster: rescheduledDNS{ready: start.Add(startup)}, State: func() k3s.State { return k3s.State{Running: true} }}
+			for pods.Drain(t.Context(), b.Snapshot(), &start) != "" {
 				time.Sleep(time.Second)
 			}
-			require.Equal(t, want, time.Since(begun))
+			require.Equal(t, want, time.Since(start))
 		})
 	}
 }
 
 func TestPodsHaveAsLongAsTheRolloutGivesThem(t *testing.T) {
 	for name, c := range map[string]struct {
-		said time.Duration
-		want time.Duration // 0: they are never forced
+		timeout time.Duration
+		want    time.Duration // 0: they are never forced
 	}{"nothing": {0, 2 * time.Minute}, "ten minutes": {10 * time.Minute, 10 * time.Minute}, "for ever": {-1, 0}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := controllertest.NewSingleNodeSite(t)
 				s := b.Snapshot()
-				target := rollout.Start{Target: rollout.Target{DrainTimeout: c.said}, Origin: "test"}
+				target := rollout.Start{Target: rollout.Target{DrainTimeout: c.timeout}, Origin: "test"}
 				_, err := s.CommitRollout(t.Context(), b.Ledger, target, rollout.GrantLease{ID: string(s.Self)})
 				require.NoError(t, err)
 				pods := &NodeDrainer{Cluster: stuckPods{}, State: func() k3s.State { return k3s.State{Running: true} }}
-				begun, first := time.Now(), time.Now()
-				for pods.Drain(t.Context(), b.Snapshot(), &begun) != "" && time.Since(first) < 24*time.Hour {
+				start, first := time.Now(), time.Now()
+				for pods.Drain(t.Context(), b.Snapshot(), &start) != "" && time.Since(first) < 24*time.Hour {
 					time.Sleep(time.Minute)
 				}
 				if c.want == 0 {

@@ -32,24 +32,24 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	b := &fixture{
+	f := &fixture{
 		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, passed: true,
 		k3s: &fakeK3s{state: k3s.State{Running: true, Serving: true, NodeReady: true}},
 	}
 	log := slog.New(slog.DiscardHandler)
 	name := func(roles.NodeID) string { return "box" }
 	event := func(string, string, string) {}
-	b.leases = &restart.LeaseClient{
-		Ledger: b.Ledger, Request: func() (rollout.RestartRequest, uint64) { return b.request, b.fence },
-		AssessmentPassed: func() bool { return b.passed }, Decisions: b.Watch.Decisions, Self: b.Self,
+	f.leases = &restart.LeaseClient{
+		Ledger: f.Ledger, Request: func() (rollout.RestartRequest, uint64) { return f.request, f.fence },
+		AssessmentPassed: func() bool { return f.passed }, Decisions: f.Watch.Decisions, Self: f.Self,
 		Changed: func() {},
 	}
-	b.rollout = &coordinator.Rollout{Ledger: b.Ledger, Event: event, Log: log}
-	b.own = &Controller{
+	f.rollout = &coordinator.Rollout{Ledger: f.Ledger, Event: event, Log: log}
+	f.own = &Controller{
 		MoveEtcdLeader: func(context.Context) error { return nil },
-		Ledger:         b.Ledger, Distro: b.k3s, Leases: b.leases, Name: name, Event: event, Changed: func() {}, Log: log,
+		Ledger:         f.Ledger, Distro: f.k3s, Leases: f.leases, Name: name, Event: event, Changed: func() {}, Log: log,
 	}
-	return b
+	return f
 }
 
 // publish publishes the current state of the machine and its K3s.
@@ -63,22 +63,22 @@ func (b *fixture) publish() {
 }
 
 // decide has the coordinator look at whose turn it is.
-func (b *fixture) decide() rollout.Lease {
-	b.t.Helper()
-	b.publish()
-	_, err := b.rollout.Run(b.t.Context(), b.Snapshot())
-	require.NoError(b.t, err)
-	return b.Snapshot().RolloutState.Leases[string(b.Self)]
+func (f *fixture) decide() rollout.Lease {
+	f.t.Helper()
+	f.publish()
+	_, err := f.rollout.Run(f.t.Context(), f.Snapshot())
+	require.NoError(f.t, err)
+	return f.Snapshot().RolloutState.Leases[string(f.Self)]
 }
 
 // restart has K3s's controller look whether it is to restart, and returns what that waits for.
-func (b *fixture) restart() string {
-	b.t.Helper()
-	waits, err := b.own.restart(b.t.Context(), b.Snapshot(), k3s.Spec{})
-	require.NoError(b.t, err)
-	b.leases.SetK3sRequested(waits != "")
-	b.own.trackStability()
-	return waits
+func (f *fixture) restart() string {
+	f.t.Helper()
+	waiting, err := f.own.restart(f.t.Context(), f.Snapshot(), k3s.Spec{})
+	require.NoError(f.t, err)
+	f.leases.SetK3sRequested(waiting != "")
+	f.own.trackStability()
+	return waiting
 }
 
 // fakeK3s is restarted when a spec allows that.

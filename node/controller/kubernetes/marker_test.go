@@ -24,9 +24,9 @@ func TestKubernetesDataStaysThatOfTheSiteWhichHasEnded(t *testing.T) {
 	require.NoFileExists(t, d.markerPath(), "K3s never ran here")
 	require.NoError(t, WriteDataMarker(d.markerPath(), DataMarker{Epoch: 1}))
 	require.NoError(t, d.Detach(t.Context(), "former"))
-	noted, err := ReadDataMarker(d.markerPath())
+	stored, err := ReadDataMarker(d.markerPath())
 	require.NoError(t, err)
-	require.Equal(t, DataMarker{Epoch: 1, Site: "former"}, noted)
+	require.Equal(t, DataMarker{Epoch: 1, Site: "former"}, stored)
 }
 
 // What a disk gives back need not be what was written.
@@ -36,12 +36,12 @@ func FuzzNotes(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		path := filepath.Join(t.TempDir(), "note")
 		require.NoError(t, os.WriteFile(path, text, 0o600))
-		note, err := ReadDataMarker(path)
-		require.LessOrEqual(t, len(readEtcdRecord(path, note).Members), site.MaxEtcdFacts)
+		marker, err := ReadDataMarker(path)
+		require.LessOrEqual(t, len(readEtcdRecord(path, marker).Members), site.MaxEtcdFacts)
 		if err != nil {
-			require.Zero(t, note)
+			require.Zero(t, marker)
 			return
 		}
-		require.NoError(t, WriteDataMarker(path, note))
+		require.NoError(t, WriteDataMarker(path, marker))
 	})
 }

@@ -32,10 +32,10 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		// What is replaced meanwhile comes first, but for what this restart may be the mending of.
 		replaced := *b.Snapshot()
 		replaced.State.Replacement = &roles.Replacement{Old: "a", Successor: "b", Step: roles.StepJoin}
-		begun, waits, err := b.own.acquireLease(t.Context(), &replaced)
+		begun, waiting, err := b.own.acquireLease(t.Context(), &replaced)
 		require.NoError(t, err)
 		require.False(t, begun)
-		require.Contains(t, waits, "replacement of another master")
+		require.Contains(t, waiting, "replacement of another master")
 		replaced.State.Replacement.Successor = b.Snapshot().Self
 		require.True(t, replaced.Rollout(time.Now()).Machines[0].Joining)
 

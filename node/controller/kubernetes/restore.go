@@ -79,22 +79,22 @@ func (r *Restore) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 // deleteStaleNodes takes out of the cluster who left the site since the snapshot was taken (history S37), or was a master
 // then, and the passwords by which it knows the nodes: who began anew has another one.
 func (r *Restore) deleteStaleNodes(ctx context.Context, s *site.Snapshot) error {
-	var members, gone []string
+	var members, stale []string
 	for id, name := range s.State.Names {
 		if s.State.Roles[id] == roles.Worker && s.State.RoleGenerations[id].N > 0 {
-			gone = append(gone, name)
+			stale = append(stale, name)
 		} else {
 			members = append(members, name)
 		}
 	}
 	for _, removed := range roles.All[roles.Removed](s.View, roles.PrefixRemoved) {
-		gone = append(gone, removed.Name)
+		stale = append(stale, removed.Name)
 	}
 	for _, revoked := range site.RevokedNodes(s.View) {
-		gone = append(gone, revoked.Record.Hostname)
+		stale = append(stale, revoked.Record.Hostname)
 	}
 	precondition := site.UnchangedCheck(r.Ledger, s.View, roles.KeyRestore)
-	for _, name := range gone {
+	for _, name := range stale {
 		if name == "" || slices.Contains(members, name) {
 			continue
 		}

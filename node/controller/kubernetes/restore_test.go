@@ -52,9 +52,9 @@ func TestS25TheOnlyMasterGoesBackToWhatItsK3sReads(t *testing.T) {
 	b, r, d, cluster := newRestoreFixture(t)
 	run := func() []string {
 		t.Helper()
-		waits, err := r.Run(t.Context(), b.Snapshot())
+		waiting, err := r.Run(t.Context(), b.Snapshot())
 		require.NoError(t, err)
-		return waits
+		return waiting
 	}
 	b.k3s.state = k3s.State{Datastore: k3s.DatastoreStatus{Downgraded: true, OnTrial: true, RollbackSnapshot: "20261221-130000"}}
 	require.Empty(t, run())
@@ -71,9 +71,9 @@ func TestS25TheOnlyMasterGoesBackToWhatItsK3sReads(t *testing.T) {
 	require.True(t, last.InProgress())
 
 	next := func() action {
-		noted, err := ReadDataMarker(d.markerPath())
+		marker, err := ReadDataMarker(d.markerPath())
 		require.NoError(t, err)
-		return dataState{self: last.Node, state: b.Snapshot().State, marker: noted}.restoreIfRequested()
+		return dataState{self: last.Node, state: b.Snapshot().State, marker: marker}.restoreIfRequested()
 	}
 	require.NoError(t, d.apply(t.Context(), b.Snapshot(), next(), k3s.Spec{}))
 	require.Equal(t, []string{last.Snapshot}, b.k3s.restored)

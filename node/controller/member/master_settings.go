@@ -47,16 +47,16 @@ func (m *MasterSettings) Complete(
 	if m.revision == revision.ID() {
 		return own.WithMasterSettings(m.full), "", nil
 	}
-	given, err := m.Secrets.Configuration(s.View, slot, true)
+	doc, err := m.Secrets.Configuration(s.View, slot, true)
 	switch {
 	case err != nil:
 		return nil, "", err
-	case given.Text == nil:
+	case doc.Text == nil:
 		return nil, "waiting for another master to seal the masters' K3s settings to this node", nil
-	case config.IsWorkerPart(given.Text): // they are lost, see LostMasterSettingsWarning
+	case config.IsWorkerPart(doc.Text): // they are lost, see LostMasterSettingsWarning
 		return own, "", nil
 	}
-	full, err := m.Loader.LoadWith(ctx, given)
+	full, err := m.Loader.LoadWith(ctx, doc)
 	if err != nil {
 		return nil, fmt.Sprintf("K3s does not start: this node cannot use the masters' settings of configuration %d. "+
 			"Cause: %v. Run `muster config apply` with a corrected file", revision.Number, err), ctx.Err()

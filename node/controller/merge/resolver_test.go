@@ -64,15 +64,15 @@ func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
 		m := l.tryMerge(self, &strangers)
 		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
 		time.Sleep(time.Minute)
-		waits, err := m.Run(t.Context(), s)
+		waiting, err := m.Run(t.Context(), s)
 		require.NoError(t, err)
-		require.Len(t, waits, 1)
-		require.Contains(t, waits[0], "this site is about to end")
+		require.Len(t, waiting, 1)
+		require.Contains(t, waiting[0], "this site is about to end")
 
 		strangers = nil
-		waits, err = m.Run(t.Context(), s)
+		waiting, err = m.Run(t.Context(), s)
 		require.NoError(t, err)
-		require.Empty(t, waits)
+		require.Empty(t, waiting)
 	})
 }
 
@@ -88,10 +88,10 @@ func TestASiteEndsOnlyWhileAMajorityOfItsMastersCanSignThat(t *testing.T) {
 		m := l.tryMerge(self, &[]p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}})
 		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
 		time.Sleep(time.Minute)
-		waits, err := m.Run(t.Context(), s)
+		waiting, err := m.Run(t.Context(), s)
 		require.NoError(t, err)
 		require.Zero(t, l.View().IndexOf(roles.KeyMerge))
-		require.Len(t, waits, 1)
-		require.Contains(t, waits[0], "1 of 2 masters there")
+		require.Len(t, waiting, 1)
+		require.Contains(t, waiting[0], "1 of 2 masters there")
 	})
 }

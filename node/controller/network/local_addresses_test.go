@@ -16,14 +16,14 @@ import (
 )
 
 // newLocalAddresses is that of a machine without a site, which says this of itself.
-func newLocalAddresses(t *testing.T, text string, says site.Facts) *LocalAddresses {
+func newLocalAddresses(t *testing.T, text string, own site.Facts) *LocalAddresses {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "config.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("#cloud-config\np2p:\n  network_token: x\n"+text), 0o600))
 	c, _, err := config.Load(t.Context(), config.Sources{Files: []string{file}})
 	require.NoError(t, err)
 	return &LocalAddresses{
-		Config: c, OwnFacts: func() site.Facts { return says }, LedgerState: func() roles.State { return roles.State{} },
+		Config: c, OwnFacts: func() site.Facts { return own }, LedgerState: func() roles.State { return roles.State{} },
 		LocalPolicy: roles.Policy{
 			Kubernetes: true,
 			Pods:       netip.MustParsePrefix("10.42.0.0/16"),

@@ -15,39 +15,39 @@ import (
 
 func TestAMachineHasLostTheResolverThatItHadBeforeItsImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		path, answers, asked := filepath.Join(t.TempDir(), "resolves"), false, 0
+		path, resolves, probes := filepath.Join(t.TempDir(), "resolves"), false, 0
 		restarts := func() *ResolverMonitor {
-			return &ResolverMonitor{Path: path, Changed: func() {}, Probe: func(context.Context) bool { asked++; return answers }}
+			return &ResolverMonitor{Path: path, Changed: func() {}, Probe: func(context.Context) bool { probes++; return resolves }}
 		}
 		r := restarts()
-		look := func(onTrial bool) bool {
+		probe := func(onTrial bool) bool {
 			require.NoError(t, r.probeIfDue(t.Context(), onTrial))
-			var told site.Facts
-			r.ReportFacts(&told)
-			require.Equal(t, answers, told.ResolverUp)
+			var reported site.Facts
+			r.ReportFacts(&reported)
+			require.Equal(t, resolves, reported.ResolverUp)
 			return r.lost
 		}
-		require.False(t, look(false), "it never had one: its site has no Internet")
+		require.False(t, probe(false), "it never had one: its site has no Internet")
 
-		answers = true
+		resolves = true
 		time.Sleep(dnsProbeInterval)
-		require.False(t, look(false))
-		require.False(t, look(false))
-		require.Equal(t, 2, asked, "not at each change")
+		require.False(t, probe(false))
+		require.False(t, probe(false))
+		require.Equal(t, 2, probes, "not at each change")
 
-		answers, r = false, restarts()
-		require.True(t, look(true))
+		resolves, r = false, restarts()
+		require.True(t, probe(true))
 		r = restarts()
-		require.True(t, look(true), "an image on trial may start more than once")
-		answers = true
+		require.True(t, probe(true), "an image on trial may start more than once")
+		resolves = true
 		time.Sleep(dnsRetryInterval)
-		require.False(t, look(true))
+		require.False(t, probe(true))
 
-		answers = false
+		resolves = false
 		time.Sleep(dnsProbeInterval)
-		require.True(t, look(false))
+		require.True(t, probe(false))
 		r = restarts()
-		require.False(t, look(true), "the image before it had lost it already")
+		require.False(t, probe(true), "the image before it had lost it already")
 	})
 }
 

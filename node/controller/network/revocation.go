@@ -36,9 +36,9 @@ func (e *RevocationEnforcer) Run(_ context.Context, s *site.Snapshot) ([]string,
 }
 
 func selfRevokedMessage(reason string) string {
-	why := "this node was revoked"
+	msg := "this node was revoked"
 	if reason != "" {
-		why += " (" + reason + ")"
+		msg += " (" + reason + ")"
 	}
-	return why + ": no other node speaks to it any more. To use the machine again, wipe its state directory and give it the site's new token"
+	return msg + ": no other node speaks to it any more. To use the machine again, wipe its state directory and give it the site's new token"
 }

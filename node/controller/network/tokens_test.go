@@ -13,11 +13,11 @@ import (
 )
 
 func generateToken(t testing.TB) token.Token {
-	made, err := token.Generate(token.Options{
+	tok, err := token.Generate(token.Options{
 		Name: "attic", Bootstrap: []string{"/ip4/192.0.2.1/udp/4847/quic-v1"},
 	})
 	require.NoError(t, err)
-	return made
+	return tok
 }
 
 func TestATokenIsReplacedByOneThatRemembersTheLastFew(t *testing.T) {

@@ -99,8 +99,8 @@ func (v *VIP) renew(ctx context.Context, address netip.Addr) ([]string, error) {
 			return nil, err
 		}
 	}
-	record, mine := v.isHolder()
-	if !mine || !address.IsValid() {
+	record, isHolder := v.isHolder()
+	if !isHolder || !address.IsValid() {
 		if err := v.drop("it is not this node's any more"); err != nil {
 			return nil, err
 		}

@@ -142,8 +142,8 @@ func (r *fixture) start() {
 		Next:    func(*site.Snapshot) site.NextImage { return r.next },
 		Preload: &Preloader{Inventory: inventory, Slots: r, K3s: &r.k3s, Root: r.dir, Event: event, Changed: nothing},
 		Stage: func(_ context.Context, source string, _ int64, _ func(string)) (upgrade.Result, error) {
-			id, there := r.sources[source]
-			if !there {
+			id, exists := r.sources[source]
+			if !exists {
 				return upgrade.Result{}, errors.New("no such image")
 			}
 			return upgrade.Result{Slot: upgrade.Staged, ID: id}, r.step(func() { r.slots[upgrade.Staged] = id })
@@ -266,9 +266,9 @@ func (r *fixture) advance() {
 	time.Sleep(5 * time.Second)
 	s, err := r.watch.Snapshot()
 	require.NoError(r.t, err)
-	look := s.Rollout(time.Now())
-	look.Timers = rollout.StepTimers{}
-	if next := rollout.Next(look); len(next) > 0 {
+	view := s.Rollout(time.Now())
+	view.Timers = rollout.StepTimers{}
+	if next := rollout.Next(view); len(next) > 0 {
 		r.decide(next...)
 		s, err = r.watch.Snapshot()
 		require.NoError(r.t, err)
@@ -417,9 +417,9 @@ func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 func TestAMachineRestartsOnceItsConfigurationLetsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
-		asked, backup := 0, errors.New("stage muster.restart: the backup is not done")
+		calls, backup := 0, errors.New("stage muster.restart: the backup is not done")
 		r.rollout.Sequence.RunHook = func(context.Context) error {
-			asked++
+			calls++
 			return backup
 		}
 		r.runUntil("a good image", r.assessor.IsSettled)
@@ -429,7 +429,7 @@ func TestAMachineRestartsOnceItsConfigurationLetsIt(t *testing.T) {
 			r.advance()
 		}
 		require.False(t, r.lease().Started)
-		require.Positive(t, asked)
+		require.Positive(t, calls)
 		require.Contains(t, r.rollout.facts.Problem, "the backup is not done", "the site hears why")
 		backup = nil
 		r.runUntil("the restart", func() bool { return r.boot.Image == v2 })
@@ -515,8 +515,8 @@ func TestAnImageOutOfReachIsNotAskedForAllTheTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
-		tries, told := 0, 0
-		r.fetch.Changed = func() { told++ }
+		tries, notified := 0, 0
+		r.fetch.Changed = func() { notified++ }
 		r.fetch.Stage = func(_ context.Context, _ string, _ int64, progress func(string)) (upgrade.Result, error) {
 			tries++
 			progress("read the image")
@@ -525,12 +525,12 @@ func TestAnImageOutOfReachIsNotAskedForAllTheTime(t *testing.T) {
 		r.decide(target)
 		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
-		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(time.Second) {
+		for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(time.Second) {
 			_, err := r.fetch.Run(t.Context(), s)
 			require.NoError(t, err)
 		}
 		require.Equal(t, 3, tries)
-		require.Equal(t, 1, told)
+		require.Equal(t, 1, notified)
 		msg, err := r.rollout.Run(t.Context(), s)
 		require.NoError(t, err)
 		require.Equal(t, []string{"this node fetches v2: no route to host"}, msg)
@@ -663,18 +663,18 @@ func TestS39AMachineFromAnotherTimeLooksAtTheMastersBeforeItStartsK3s(t *testing
 		start := target
 		start.Target.K3sMinor = 34
 		r.decide(start)
-		waits := func(own map[string]int) string {
+		blockedReason := func(own map[string]int) string {
 			require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.K3s = own }))
 			s, err := r.watch.Snapshot()
 			require.NoError(t, err)
 			return r.rollout.K3sBlockedReason(s)
 		}
 		r.rollout.Sequence.JoinedAt = time.Now()
-		require.Contains(t, waits(nil), "it looks which version the masters run")
-		require.Empty(t, waits(map[string]int{upgrade.Digest(v1): 34}))
-		require.Contains(t, waits(map[string]int{upgrade.Digest(v1): 36}), "it looks which version the masters run")
+		require.Contains(t, blockedReason(nil), "it looks which version the masters run")
+		require.Empty(t, blockedReason(map[string]int{upgrade.Digest(v1): 34}))
+		require.Contains(t, blockedReason(map[string]int{upgrade.Digest(v1): 36}), "it looks which version the masters run")
 		time.Sleep(masterDiscoveryDelay)
-		require.Empty(t, waits(map[string]int{upgrade.Digest(v1): 36}), "it is the only master")
-		require.Empty(t, waits(nil), "a disk that is full keeps no cluster from starting")
+		require.Empty(t, blockedReason(map[string]int{upgrade.Digest(v1): 36}), "it is the only master")
+		require.Empty(t, blockedReason(nil), "a disk that is full keeps no cluster from starting")
 	})
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestAFetchGivesWayFromItsFirstMomentAndTheAgentDoesNot(t *testing.T) {
-	ask := func(start func(*exec.Cmd) error) []string {
+	query := func(start func(*exec.Cmd) error) []string {
 		var msg strings.Builder
 		cmd := exec.Command("sh", "-c", "nice; cat /proc/self/timerslack_ns")
 		cmd.Stdout = &msg
@@ -18,9 +18,9 @@ func TestAFetchGivesWayFromItsFirstMomentAndTheAgentDoesNot(t *testing.T) {
 		require.NoError(t, cmd.Wait())
 		return strings.Fields(msg.String())
 	}
-	before := ask((*exec.Cmd).Start)
+	before := query((*exec.Cmd).Start)
 	for range 20 {
-		require.Equal(t, []string{strconv.Itoa(niceValue), strconv.Itoa(int(timerSlack))}, ask(startLowPriority))
-		require.Equal(t, before, ask((*exec.Cmd).Start), "the thread that started the fetch is not used again")
+		require.Equal(t, []string{strconv.Itoa(niceValue), strconv.Itoa(int(timerSlack))}, query(startLowPriority))
+		require.Equal(t, before, query((*exec.Cmd).Start), "the thread that started the fetch is not used again")
 	}
 }

@@ -220,8 +220,8 @@ func (in Input) refusals() []string {
 				in.Name(s.Node), generations.Format(s.Site.Generation), generations.Format(own.Generation)))
 		case s.Coordinator == in.Self.String() && in.isStranded():
 		case s.Coordinator != "":
-			who := site.NameOf(roles.NodeID(s.Coordinator), in.Name)
-			all = append(all, "there is a quorum: "+in.Name(s.Node)+" knows "+who+" as the coordinator (if etcd has lost its majority for good, run `systemctl stop muster` on the masters without good data first)")
+			coordinator := site.NameOf(roles.NodeID(s.Coordinator), in.Name)
+			all = append(all, "there is a quorum: "+in.Name(s.Node)+" knows "+coordinator+" as the coordinator (if etcd has lost its majority for good, run `systemctl stop muster` on the masters without good data first)")
 		case s.Voter && slices.Contains(in.Status.Voters, s.Node):
 			voting++
 		}

@@ -40,8 +40,8 @@ func TestAMachineThatDoesNotRestartGivesItsTurnBack(t *testing.T) {
 		for range 2 {
 			_, err = r.Run(t.Context(), now)
 			require.ErrorIs(t, err, failure, "it is tried again")
-			_, ends := w.Facts()
-			require.EqualValues(t, 3, ends, "others wait")
+			_, rebootFence := w.Facts()
+			require.EqualValues(t, 3, rebootFence, "others wait")
 			time.Sleep(rebootRetryTimeout / 2)
 		}
 		for range 2 {
@@ -49,9 +49,9 @@ func TestAMachineThatDoesNotRestartGivesItsTurnBack(t *testing.T) {
 			require.NoError(t, err)
 			require.Contains(t, waiting[0], "this machine does not restart: operation inhibited by backup")
 		}
-		request, ends := w.Facts()
+		request, rebootFence := w.Facts()
 		require.Empty(t, request.Kind)
-		require.Zero(t, ends)
+		require.Zero(t, rebootFence)
 		require.Equal(t, 1, pods.uncordoned)
 		require.Equal(t, 2, events, "that it restarts, and that it does not")
 	})

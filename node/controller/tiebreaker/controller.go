@@ -55,8 +55,8 @@ type voteClient struct {
 	lost atomic.Bool
 }
 
-func newVoteClient(addr witness.Spec, secret []byte) *voteClient {
-	return &voteClient{Client: witness.NewClient(addr, secret)}
+func newVoteClient(spec witness.Spec, secret []byte) *voteClient {
+	return &voteClient{Client: witness.NewClient(spec, secret)}
 }
 
 func (b *voteClient) Do(ctx context.Context, q witness.Request) (witness.Response, error) {
@@ -130,14 +130,14 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	if err != nil || keys.Site == "" {
 		return nil, err // the coordinator seals it to this node
 	}
-	addr, err := witness.ParsePublicSpec(vote.Witness)
+	spec, err := witness.ParsePublicSpec(vote.Witness)
 	if vote.StoreNode != "" {
-		addr, err = c.localWitness(ctx, s, vote.StoreNode, []byte(keys.Site))
+		spec, err = c.localWitness(ctx, s, vote.StoreNode, []byte(keys.Site))
 	}
 	if err != nil {
 		return nil, err
 	}
-	c.attach(addr, keys, *vote)
+	c.attach(spec, keys, *vote)
 	var advanceErr error
 	if !s.LeaderSince.IsZero() {
 		advanceErr = c.advance(ctx, s, *vote)
@@ -156,7 +156,7 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	if vote.EtcdMember != "" {
 		etcdMember, err := strconv.ParseUint(vote.EtcdMember, 16, 64)
 		if err == nil {
-			err = c.Proxy.Ensure(etcdMember, addr, keys.DeriveSecret("etcd", vote.N))
+			err = c.Proxy.Ensure(etcdMember, spec, keys.DeriveSecret("etcd", vote.N))
 		}
 		if err != nil {
 			return nil, errors.Join(advanceErr, fmt.Errorf("speak for the third member of etcd: %w", err))
@@ -167,15 +167,15 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 }
 
 // attach begins this node's part in a third vote.
-func (c *Controller) attach(addr witness.Spec, keys member.VoteKeys, vote roles.Tiebreaker) {
+func (c *Controller) attach(spec witness.Spec, keys member.VoteKeys, vote roles.Tiebreaker) {
 	if c.retired == nil && vote.Witness != "" {
 		// The agent before this one may have ended before the witness forgot the last vote.
-		c.retired = [][2]*voteClient{newVoteClients(addr, keys, vote.N-1)}
+		c.retired = [][2]*voteClient{newVoteClients(spec, keys, vote.N-1)}
 	}
 	if c.voteNumber == vote.N {
 		return
 	}
-	clients := newVoteClients(addr, keys, vote.N)
+	clients := newVoteClients(spec, keys, vote.N)
 	c.ledgerVote, c.etcdVote = clients[0], clients[1]
 	c.voteNumber, c.lastResponse = vote.N, time.Now()
 }
@@ -194,8 +194,8 @@ func (c *Controller) localWitness(
 }
 
 // newVoteClients returns a vote's in the ledger and in etcd.
-func newVoteClients(addr witness.Spec, keys member.VoteKeys, n int) [2]*voteClient {
-	return [2]*voteClient{newVoteClient(addr, keys.DeriveSecret("ledger", n)), newVoteClient(addr, keys.DeriveSecret("etcd", n))}
+func newVoteClients(spec witness.Spec, keys member.VoteKeys, n int) [2]*voteClient {
+	return [2]*voteClient{newVoteClient(spec, keys.DeriveSecret("ledger", n)), newVoteClient(spec, keys.DeriveSecret("etcd", n))}
 }
 
 // detach ends this node's part in a third vote. Others may still count with that one, until there is the next: so what a
@@ -309,18 +309,18 @@ func (c *Controller) createVote(ctx context.Context, s *site.Snapshot, vote role
 	if vote.StoreNode != "" {
 		return errors.Join(c.ledgerVote.Create(ctx), c.etcdVote.Create(ctx))
 	}
-	spec, err := c.Secrets.WitnessSpec(s)
+	line, err := c.Secrets.WitnessSpec(s)
 	if err != nil {
 		return err
 	}
-	if roles.PublicWitnessSpec(spec) != vote.Witness { // one witness must never see the pass of another
+	if roles.PublicWitnessSpec(line) != vote.Witness { // one witness must never see the pass of another
 		return errNoWitnessPass
 	}
-	addr, err := witness.ParseSpec(spec)
+	spec, err := witness.ParseSpec(line)
 	if err != nil {
 		return err
 	}
-	return errors.Join(c.ledgerVote.WithPass(addr).Create(ctx), c.etcdVote.WithPass(addr).Create(ctx))
+	return errors.Join(c.ledgerVote.WithPass(spec).Create(ctx), c.etcdVote.WithPass(spec).Create(ctx))
 }
 
 // listedMember returns the third member that this node's etcd listed last, "" for none.

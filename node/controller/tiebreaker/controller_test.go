@@ -126,7 +126,7 @@ func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
 	b := controllertest.NewSingleNodeSite(t)
 	self, other := b.Self, roles.NodeID(sitetest.B)
 	witnessed := roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
-	mute, behind := errors.New("no answer"), &Controller{}
+	witnessErr, behind := errors.New("no answer"), &Controller{}
 	behind.behind.Store(true)
 	for name, c := range map[string]struct {
 		away bool // the other master
@@ -135,13 +135,13 @@ func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
 		want string // a part of it
 	}{
 		"all is well":                           {kept: witnessed},
-		"the witness is away for a moment":      {kept: witnessed, vote: &Controller{witnessErr: mute, lastResponse: time.Now()}},
-		"the witness is away for long":          {kept: witnessed, vote: &Controller{witnessErr: mute}, want: "if a master is lost now, nothing can be written"},
+		"the witness is away for a moment":      {kept: witnessed, vote: &Controller{witnessErr: witnessErr, lastResponse: time.Now()}},
+		"the witness is away for long":          {kept: witnessed, vote: &Controller{witnessErr: witnessErr}, want: "if a master is lost now, nothing can be written"},
 		"a master is lost":                      {kept: witnessed, away: true},
-		"a master is lost and the witness, too": {kept: witnessed, away: true, vote: &Controller{witnessErr: mute}, want: "bring either of them back"},
+		"a master is lost and the witness, too": {kept: witnessed, away: true, vote: &Controller{witnessErr: witnessErr}, want: "bring either of them back"},
 		"the other master has written alone":    {kept: witnessed, away: true, vote: behind, want: "this master lacks that: power b on"},
 		"others speak of a master that keeps it": {
-			kept: roles.Tiebreaker{N: 1, StoreNode: other, Stored: true}, away: true, vote: &Controller{witnessErr: mute},
+			kept: roles.Tiebreaker{N: 1, StoreNode: other, Stored: true}, away: true, vote: &Controller{witnessErr: witnessErr},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -181,12 +181,12 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 	done.Go(func() { assert.NoError(t, server.Serve(ctx, listener)) })
 	defer done.Wait()
 	defer stop()
-	place, err := server.Spec(listener.Addr().String())
+	spec, err := server.Spec(listener.Addr().String())
 	require.NoError(t, err)
 
 	secret := member.VoteKeys{Votes: []member.VoteKey{{Key: "the masters' own"}, {First: 2, Key: "rotated"}}}
-	ballots := newVoteClients(place, secret, 1)
-	next := &roles.Tiebreaker{N: 2, Witness: place.String(), Stored: true, PreviousMember: "f"}
+	ballots := newVoteClients(spec, secret, 1)
+	next := &roles.Tiebreaker{N: 2, Witness: spec.String(), Stored: true, PreviousMember: "f"}
 	for name, restarts := range map[string]bool{"the agent goes on": false, "the agent restarts in between": true} {
 		t.Run(name, func(t *testing.T) {
 			for _, b := range ballots {
@@ -194,11 +194,11 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 			}
 			tiebreaker := &Controller{Ledger: ledgerWithTiebreakers{}, Changed: func() {}, Log: slog.New(slog.DiscardHandler)}
 			if !restarts {
-				tiebreaker.attach(place, secret, roles.Tiebreaker{N: 1, Witness: place.String()})
+				tiebreaker.attach(spec, secret, roles.Tiebreaker{N: 1, Witness: spec.String()})
 				tiebreaker.detach()
 			}
 			next := *next
-			tiebreaker.attach(place, secret, next)
+			tiebreaker.attach(spec, secret, next)
 			require.False(t, tiebreaker.dropRetired(t.Context(), &next), "etcd counts with the former member")
 			next.PreviousMember, tiebreaker.Ledger = "", ledgerWithTiebreakers{tiebreakers: []int{1, 2}}
 			require.False(t, tiebreaker.dropRetired(t.Context(), &next), "Raft does")
@@ -241,9 +241,9 @@ func TestAMasterKeepsItsSitesVoteBesideTheWitnessOfOtherSites(t *testing.T) {
 	tiebreaker := &Controller{Store: &VoteStore{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}}
 	defer tiebreaker.Close()
 	s := &site.Snapshot{Self: self, State: roles.State{Addresses: map[roles.NodeID]netip.Addr{self: address}}}
-	place, err := tiebreaker.localWitness(t.Context(), s, self, []byte("the masters' own"))
+	spec, err := tiebreaker.localWitness(t.Context(), s, self, []byte("the masters' own"))
 	require.NoError(t, err)
-	b := newVoteClient(place, member.VoteKeys{}.DeriveSecret("etcd", 1))
+	b := newVoteClient(spec, member.VoteKeys{}.DeriveSecret("etcd", 1))
 	defer b.Close()
 	require.NoError(t, b.Create(t.Context()))
 }
@@ -256,9 +256,9 @@ func TestBallots_RefuseSourcesOutsideTheSite(t *testing.T) {
 	}
 	require.NoError(t, ballots.Serve(t.Context(), secret, at))
 	defer ballots.Close()
-	place, err := witness.EmbeddedSpec(secret, at.String())
+	spec, err := witness.EmbeddedSpec(secret, at.String())
 	require.NoError(t, err)
-	b := newVoteClient(place, member.VoteKeys{}.DeriveSecret("etcd", 1))
+	b := newVoteClient(spec, member.VoteKeys{}.DeriveSecret("etcd", 1))
 	defer b.Close()
 
 	require.Error(t, b.Create(t.Context()))

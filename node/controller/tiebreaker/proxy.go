@@ -57,9 +57,9 @@ type proxyConfig struct {
 }
 
 // Ensure has the process speak for a member. If it does, nothing happens.
-func (p *Proxy) Ensure(member uint64, addr witness.Spec, vote []byte) error {
+func (p *Proxy) Ensure(member uint64, spec witness.Spec, vote []byte) error {
 	p.reap()
-	want, err := json.Marshal(proxyConfig{member, addr.String(), vote})
+	want, err := json.Marshal(proxyConfig{member, spec.String(), vote})
 	if err != nil {
 		return fmt.Errorf("speak for the third member of etcd: %w", err)
 	}
@@ -131,7 +131,7 @@ func ServeProxy(ctx context.Context, root, path string) error {
 	if err != nil || json.Unmarshal(text, &cfg) != nil {
 		return fmt.Errorf("%s is started by the agent, not by hand", ProxyCommand)
 	}
-	addr, err := witness.ParseSpec(cfg.Witness)
+	spec, err := witness.ParseSpec(cfg.Witness)
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func ServeProxy(ctx context.Context, root, path string) error {
 	})
 	defer watching.Wait()
 	defer cancel()
-	etcd, vote := &admin.Cluster{Root: root}, witness.NewClient(addr, cfg.Secret)
+	etcd, vote := &admin.Cluster{Root: root}, witness.NewClient(spec, cfg.Secret)
 	defer etcd.Close()
 	defer vote.Close()
 	m := thirdmember.Member{ID: cfg.Member, Address: thirdmember.Address, Root: root, Witness: vote, Etcd: etcd, Log: log}

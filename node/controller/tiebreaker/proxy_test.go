@@ -28,22 +28,22 @@ func TestMain(m *testing.M) {
 }
 
 func TestTheThirdMemberIsSpokenForWhileAgentsComeAndGo(t *testing.T) {
-	place, err := witness.EmbeddedSpec([]byte("secret"), "192.0.2.1:4849")
+	spec, err := witness.EmbeddedSpec([]byte("secret"), "192.0.2.1:4849")
 	require.NoError(t, err)
 	dir := t.TempDir()
 	agent := func() *Proxy { return &Proxy{Dir: dir, Log: slog.New(slog.DiscardHandler)} }
 
 	first := agent()
-	require.NoError(t, first.Ensure(3, place, []byte("ballot")))
+	require.NoError(t, first.Ensure(3, spec, []byte("ballot")))
 	process := first.pid
 	require.True(t, isAlive(process))
-	require.NoError(t, first.Ensure(3, place, []byte("ballot")))
+	require.NoError(t, first.Ensure(3, spec, []byte("ballot")))
 	require.Equal(t, process, first.pid)
 	next := agent()
-	require.NoError(t, next.Ensure(3, place, []byte("ballot")))
+	require.NoError(t, next.Ensure(3, spec, []byte("ballot")))
 	require.Zero(t, next.pid, "the process of the agent before goes on")
 
-	require.NoError(t, next.Ensure(4, place, []byte("ballot")), "another third member")
+	require.NoError(t, next.Ensure(4, spec, []byte("ballot")), "another third member")
 	require.True(t, isAlive(next.pid))
 	requireExits(t, process)
 

@@ -13,7 +13,7 @@ import (
 func TestAFormerAddressIsPutBackAndGivenUp(t *testing.T) {
 	former := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.77/24"), Restored: true}
 	// The test's own link has an address in the same network.
-	given := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.5/24")}
+	assigned := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.5/24")}
 	inNamespace(t, func(lan netlink.Link) error {
 		require.True(t, HasCarrier("lan0"))
 		require.False(t, HasCarrier("lan9"))
@@ -21,7 +21,7 @@ func TestAFormerAddressIsPutBackAndGivenUp(t *testing.T) {
 		require.NoError(t, err)
 		require.Nil(t, holder)
 
-		require.NoError(t, netlink.AddrDel(lan, &netlink.Addr{IPNet: ipNet(given.Prefix)}))
+		require.NoError(t, netlink.AddrDel(lan, &netlink.Addr{IPNet: ipNet(assigned.Prefix)}))
 		for range 2 {
 			require.NoError(t, Restore(former))
 		}
@@ -30,16 +30,16 @@ func TestAFormerAddressIsPutBackAndGivenUp(t *testing.T) {
 		require.Equal(t, []Address{former}, all)
 
 		require.NoError(t,
-			netlink.AddrAdd(lan, &netlink.Addr{IPNet: ipNet(given.Prefix), ValidLft: 100, PreferedLft: 100}))
+			netlink.AddrAdd(lan, &netlink.Addr{IPNet: ipNet(assigned.Prefix), ValidLft: 100, PreferedLft: 100}))
 		all, err = Addresses()
 		require.NoError(t, err)
-		require.Equal(t, []Address{former, given}, all)
+		require.Equal(t, []Address{former, assigned}, all)
 		for range 2 {
 			require.NoError(t, Release(former))
 		}
 		all, err = Addresses()
 		require.NoError(t, err)
-		require.Equal(t, []Address{given}, all, "the kernel removes no other with it")
+		require.Equal(t, []Address{assigned}, all, "the kernel removes no other with it")
 		return nil
 	})
 }
@@ -65,18 +65,18 @@ func TestANeighbourHasTheAddress(t *testing.T) {
 		neighbour, err := netlink.LinkByName("lan1")
 		require.NoError(t, err)
 		former := netip.MustParsePrefix("192.168.2.77/24")
-		here, err := netns.Get()
+		ownNS, err := netns.Get()
 		require.NoError(t, err)
-		defer here.Close()
-		there, err := netns.New()
+		defer ownNS.Close()
+		peerNS, err := netns.New()
 		require.NoError(t, err)
-		defer there.Close()
-		require.NoError(t, netns.Set(here))
-		require.NoError(t, netlink.LinkSetNsFd(neighbour, int(there)))
-		require.NoError(t, netns.Set(there))
+		defer peerNS.Close()
+		require.NoError(t, netns.Set(ownNS))
+		require.NoError(t, netlink.LinkSetNsFd(neighbour, int(peerNS)))
+		require.NoError(t, netns.Set(peerNS))
 		require.NoError(t, netlink.AddrAdd(neighbour, &netlink.Addr{IPNet: ipNet(former)}))
 		require.NoError(t, netlink.LinkSetUp(neighbour))
-		require.NoError(t, netns.Set(here))
+		require.NoError(t, netns.Set(ownNS))
 
 		holder, err := FindHolder(t.Context(), "lan0", former.Addr(), true)
 		require.NoError(t, err)
@@ -89,12 +89,12 @@ func TestANeighbourHasTheAddress(t *testing.T) {
 
 func TestOfTwoThatTakeAnAddressAtOnceOneDoes(t *testing.T) {
 	address, other := netip.MustParseAddr("192.168.1.77"), net.HardwareAddr{2, 0, 0, 0, 0, 2}
-	asks := func(mac net.HardwareAddr) []byte { return arpFrame(mac, netip.IPv4Unspecified(), address) }
-	require.True(t, isConflict(asks(mac), other, address, false))
-	require.False(t, isConflict(asks(other), mac, address, false))
-	require.False(t, isConflict(asks(mac), mac, address, false))
-	require.False(t, isConflict(asks(mac), other, address.Next(), false))
+	arpProbe := func(mac net.HardwareAddr) []byte { return arpFrame(mac, netip.IPv4Unspecified(), address) }
+	require.True(t, isConflict(arpProbe(mac), other, address, false))
+	require.False(t, isConflict(arpProbe(other), mac, address, false))
+	require.False(t, isConflict(arpProbe(mac), mac, address, false))
+	require.False(t, isConflict(arpProbe(mac), other, address.Next(), false))
 	require.True(t, isConflict(arpFrame(other, address, address), mac, address, false))
-	require.False(t, isConflict(asks(mac), other, address, true), "who has it keeps it")
+	require.False(t, isConflict(arpProbe(mac), other, address, true), "who has it keeps it")
 	require.False(t, isConflict(nil, mac, address, false))
 }

@@ -121,13 +121,13 @@ func TestTheKernelDropsAnAddressThatNobodyRenews(t *testing.T) {
 }
 
 func TestDropLeavesAloneWhatWasGivenForGood(t *testing.T) {
-	held, given := netip.MustParseAddr("192.168.1.100"), netip.MustParseAddr("192.168.1.5")
+	held, assigned := netip.MustParseAddr("192.168.1.100"), netip.MustParseAddr("192.168.1.5")
 	inNamespace(t, func(lan netlink.Link) error {
 		require.NoError(t, AddVIP("lan0", held, 100))
 		require.NoError(t, RemoveVIP(held))
 		require.NoError(t, RemoveVIP(held), "again")
-		require.NoError(t, RemoveVIP(given))
-		for address, want := range map[netip.Addr]bool{held: false, given: true} {
+		require.NoError(t, RemoveVIP(assigned))
+		for address, want := range map[netip.Addr]bool{held: false, assigned: true} {
 			on, err := hasAddress(lan, address)
 			require.NoError(t, err)
 			require.Equal(t, want, on, "%s", address)
