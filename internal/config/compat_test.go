@@ -171,8 +171,8 @@ func TestField15K3sWithoutATokenIsAClusterOfThisMachine(t *testing.T) {
 	require.Equal(t, 1, c.P2P.MinimumNodes)
 	require.Equal(t, VPN{}, c.P2P.VPN, "it is reached on the LAN")
 
-	card := mustLoad(t, "#cloud-config\nk3s: {enabled: true}\np2p: {lan: 192.168.56.0/24}\n")
-	require.Equal(t, []string{"192.168.56.0/24"}, card.P2P.LAN, "it may have two")
+	withLAN := mustLoad(t, "#cloud-config\nk3s: {enabled: true}\np2p: {lan: 192.168.56.0/24}\n")
+	require.Equal(t, []string{"192.168.56.0/24"}, withLAN.P2P.LAN, "it may have two")
 
 	c = mustLoad(t,
 		"#cloud-config\np2p: {role: worker, minimum_nodes: 3, auto: {ha: {master_nodes: 2}}}\nk3s.enabled: true\n")

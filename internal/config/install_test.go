@@ -83,7 +83,7 @@ func TestAnEncryptedDiskHasAnOwnerWhoCanOpenIt(t *testing.T) {
 		key  = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIHQnpbjouFnM5bndzfwUVniTpQByVxBgJILmgSH0UW2U"
 		card = "ecdsa-sha2-nistp256 AAAAE2VjZHNhLXNoYTItbmlzdHAyNTYAAAAIbmlzdHAyNTYAAABBBK7Gnoog5b+y+Zr2nJBHF67G426v1lP1e7Em4FHueadTDzTn+46LVq8LBUjRpfzWXXU1p0WqGnX5GhIA6X3x59Q="
 	)
-	for text, says := range map[string]string{
+	for text, wantText := range map[string]string{
 		"install.encrypted_partitions: [COS_PERSISTENT]\nssh_authorized_keys: [" + key + " ann]":                                 "",
 		"install.encrypted_partitions: COS_PERSISTENT\nusers: [{name: ann, ssh_authorized_keys: ['from=\"10.*\" " + key + "']}]": "",
 		"install.encrypted_partitions: [COS_PERSISTENT]":                                                                         "nobody does",
@@ -100,8 +100,8 @@ func TestAnEncryptedDiskHasAnOwnerWhoCanOpenIt(t *testing.T) {
 		if err != nil {
 			output = err.Error()
 		}
-		require.Contains(t, output, says, text)
-		require.Equal(t, says == "", output == "", "%s: %s", text, output)
+		require.Contains(t, output, wantText, text)
+		require.Equal(t, wantText == "", output == "", "%s: %s", text, output)
 	}
 	stages, err := mustLoad(t, "#cloud-config\ninstall: {encrypted_partitions: [COS_PERSISTENT]}\nssh_authorized_keys: [b, a]\n"+
 		"users: [{name: ann, ssh_authorized_keys: [a, c]}]\n").Stages().SSHKeys()

@@ -24,7 +24,7 @@ stages:
       users: {ops: {ssh_authorized_keys: ["ssh-ed25519 AAAA ops"], uid: "0123"}}
 `})
 	c, _ := load(t, Sources{Dirs: []string{dir}})
-	made, err := c.ForJoiner("new")
+	generated, err := c.ForJoiner("new")
 	require.NoError(t, err)
 	require.Equal(t, `#cloud-config
 p2p:
@@ -45,8 +45,8 @@ stages:
           ssh_authorized_keys:
             - "ssh-ed25519 AAAA ops"
           uid: "0123"
-`, string(made))
-	_, _, err = Parse("made", made, nil)
+`, string(generated))
+	_, _, err = Parse("made", generated, nil)
 	require.NoError(t, err)
 	require.Equal(t, "b3RwOg", c.P2P.NetworkToken.Reveal(), "this machine's own is as it was")
 }
@@ -55,8 +55,8 @@ func TestANewcomersNameComesFromATemplateAndItsTokenFromAURL(t *testing.T) {
 	dir := write(t, map[string]string{"site.yaml": "#cloud-config\nhostname: box-{{ trunc 4 .MachineID }}\n" +
 		"config_url: http://site.example/config\np2p: {minimum_nodes: 1, role: worker}\ninstall: {device: auto}\n"})
 	c, _ := load(t, Sources{Dirs: []string{dir}})
-	made, err := c.ForJoiner("")
+	generated, err := c.ForJoiner("")
 	require.NoError(t, err)
 	require.Equal(t, "#cloud-config\nhostname: box-{{ trunc 4 .MachineID }}\n"+
-		"config_url: http://site.example/config\np2p:\n  minimum_nodes: 1\n", string(made))
+		"config_url: http://site.example/config\np2p:\n  minimum_nodes: 1\n", string(generated))
 }

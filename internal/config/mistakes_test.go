@@ -35,29 +35,29 @@ func TestMistakesThatTookMachinesAway(t *testing.T) {
 	}
 	for _, file := range files {
 		fmt.Fprintln(&table, filepath.Base(file))
-		say := func(what string, args ...any) { fmt.Fprintf(&table, "  "+what+"\n", args...) }
+		printf := func(what string, args ...any) { fmt.Fprintf(&table, "  "+what+"\n", args...) }
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
 		warnings, err := CheckSite("line", text)
 		if invalid := new(InvalidError); errors.As(err, &invalid) {
-			say("refused: %s", invalid.Problems[0])
+			printf("refused: %s", invalid.Problems[0])
 			continue
 		}
 		for _, w := range warnings {
-			say("warned of: %s", w)
+			printf("warned of: %s", w)
 		}
 		site, _, _, err := SplitLocal("", text)
 		require.NoError(t, err)
 		changes := Diff(parsedFlags(before), parsedFlags(site), true, false)
 		for _, change := range changes {
 			if change.RejectReason != "" {
-				say("refused: %s: %s", change.Key, change.RejectReason)
+				printf("refused: %s: %s", change.Key, change.RejectReason)
 			} else {
-				say("%s: %s: %s", how[change.Restart], change.Key, change.Text)
+				printf("%s: %s: %s", how[change.Restart], change.Key, change.Text)
 			}
 		}
 		if len(changes) == 0 {
-			say("nothing changes")
+			printf("nothing changes")
 		}
 	}
 	golden(t, "testdata/mistakes.txt", table.String())

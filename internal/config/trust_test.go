@@ -62,30 +62,30 @@ func TestField14AnUnknownAuthorityIsAnsweredWithTheKey(t *testing.T) {
 
 func TestTheFileOfTrustedAuthoritiesIsWhatTheConfigurationSays(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "certs", "a.pem")
-	says := func(want string, before bool, certificates ...string) {
+	expect := func(want string, before bool, certificates ...string) {
 		t.Helper()
 		require.NoError(t, writeCABundle(path, certificates, before))
 		text, err := os.ReadFile(path)
 		require.Equal(t, want == "", errors.Is(err, os.ErrNotExist))
 		require.Equal(t, want, string(text))
 	}
-	says("", false)
-	says("one\ntwo\n", false, "one\n", "two")
-	says("one\ntwo\n", true) // a server that is away named them
-	says("one\ntwo\nthree\n", true, "three")
-	says("two\n", false, "two")
-	says("", false)
+	expect("", false)
+	expect("one\ntwo\n", false, "one\n", "two")
+	expect("one\ntwo\n", true) // a server that is away named them
+	expect("one\ntwo\nthree\n", true, "three")
+	expect("two\n", false, "two")
+	expect("", false)
 }
 
 func TestWhatIsNoAuthoritysCertificateIsRefused(t *testing.T) {
 	_, ca := newPrivateCAServer(t)
 	require.Empty(t, checkCertificates(ca+ca))
-	for text, says := range map[string]string{
+	for text, expect := range map[string]string{
 		"/etc/ca.crt": "must be a certificate in PEM",
 		"-----BEGIN RSA PRIVATE KEY-----\nAAAA\n-----END RSA PRIVATE KEY-----\n": "private key",
 		"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n":         "damaged",
 		"-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n":           "nothing but certificates",
 	} {
-		require.Contains(t, checkCertificates(text), says)
+		require.Contains(t, checkCertificates(text), expect)
 	}
 }

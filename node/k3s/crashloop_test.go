@@ -10,28 +10,28 @@ import (
 
 func TestAK3sThatEndsAgainAndAgainIsOneSentenceUntilItStaysWell(t *testing.T) {
 	at, e := time.Now(), crashLoop{}
-	starting, well := State{Running: true, Waiting: "its API server is not ready"}, State{Running: true, Serving: true, NodeReady: true}
+	starting, healthy := State{Running: true, Waiting: "its API server is not ready"}, State{Running: true, Serving: true, NodeReady: true}
 	see := func(now State, restarts int, later time.Duration) State {
 		at = at.Add(later)
 		now, e = e.observe(now, Server, restarts, at, func() string { return "kubelet exited: no such plugin" })
 		return now
 	}
 	require.Equal(t, starting, see(starting, 7, 0), "an earlier agent saw those ends")
-	require.Equal(t, well, see(well, 8, time.Second), "it may end once")
+	require.Equal(t, healthy, see(healthy, 8, time.Second), "it may end once")
 	require.Regexp(t, `^K3s has ended: kubelet exited: no such plugin;`, see(starting, 8, time.Second).Waiting)
 	failing := see(starting, 9, time.Second)
 	require.True(t, failing.CrashLooping)
 	require.Regexp(t, `^K3s has ended 2 times in a row: kubelet exited: no such plugin; .*k3s\.args`, failing.Waiting)
-	for _, now := range []State{{Waiting: "it is not running"}, well, starting, well} {
+	for _, now := range []State{{Waiting: "it is not running"}, healthy, starting, healthy} {
 		now = see(now, 9, healthyPeriod-time.Second)
 		require.False(t, now.Serving || now.NodeReady)
 		require.Equal(t, failing.Waiting, now.Waiting)
 	}
-	require.Equal(t, well, see(well, 9, healthyPeriod))
-	require.Equal(t, well, see(well, 0, time.Second), "somebody has started the unit")
+	require.Equal(t, healthy, see(healthy, 9, healthyPeriod))
+	require.Equal(t, healthy, see(healthy, 0, time.Second), "somebody has started the unit")
 
-	require.Equal(t, well, see(well, 1, time.Second))
-	require.True(t, see(well, 2, time.Second).CrashLooping)
+	require.Equal(t, healthy, see(healthy, 1, time.Second))
+	require.True(t, see(healthy, 2, time.Second).CrashLooping)
 	noCNI := State{Running: true, Serving: true, Waiting: "cni plugin not initialized"}
 	require.True(t, see(noCNI, 2, crashLoopResetPeriod-time.Second).CrashLooping)
 	require.Equal(t, noCNI, see(noCNI, 2, time.Second), "it runs on, and serves")

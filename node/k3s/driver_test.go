@@ -154,7 +154,7 @@ func TestAResetIsDoneWhenK3sSaysSo(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	alone := m.lastServer()
-	says := func(text string) {
+	expectMessage := func(text string) {
 		script := "#!/bin/sh\n[ \"$1\" = --version ] && echo 'k3s version v1.36.3+k3s1 (abc)' || echo '" + text + "'\n"
 		require.NoError(t, os.WriteFile(filepath.Join(m.bin, "k3s.new"), []byte(script), 0o755))
 		require.NoError(t, os.Rename(filepath.Join(m.bin, "k3s.new"), filepath.Join(m.bin, "k3s")))
@@ -164,9 +164,9 @@ func TestAResetIsDoneWhenK3sSaysSo(t *testing.T) {
 	follower, err := os.ReadFile("etcd/testdata/follower.wal")
 	require.NoError(t, err)
 	m.write(upstream.EtcdWAL+"/"+name, string(follower))
-	says("level=error msg=\"Shutdown request received: failed to reset\"")
+	expectMessage("level=error msg=\"Shutdown request received: failed to reset\"")
 	require.ErrorContains(t, d.ResetCluster(t.Context(), alone), "failed to reset")
-	says("level=info msg=\"Managed etcd cluster membership has been reset, restart without --cluster-reset flag now.\"")
+	expectMessage("level=info msg=\"Managed etcd cluster membership has been reset, restart without --cluster-reset flag now.\"")
 	require.NoError(t, d.ResetCluster(t.Context(), alone))
 
 	// Else etcd drops what it does not know to be acknowledged.
@@ -197,12 +197,12 @@ func TestAServerWhoseDatastoreCannotBeJudgedIsStoppedOnce(t *testing.T) {
 		return all[len(all)-1].PID
 	}
 	m.eventually(func() bool { return alive(last()) }, "K3s to live")
-	lives := last()
+	survivor := last()
 	for range 3 {
 		require.True(t, d.State().CrashLooping, "it has yet to stay well")
 		require.NoError(t, d.Apply(t.Context(), joiningServer()))
 	}
-	require.True(t, alive(lives))
+	require.True(t, alive(survivor))
 	require.NoError(t, d.Stop(t.Context()))
 }
 

@@ -150,15 +150,15 @@ func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
 			fmt.Fprintf(w, `{"spec": {%s}}`, lease)
 		})
 	}
-	look := func(later time.Duration) State {
+	observe := func(later time.Duration) State {
 		o.lease.observedAt, o.lease.lastProbe = o.lease.observedAt.Add(-later), o.lease.lastProbe.Add(-later)
 		return o.observe(t.Context(), Agent, "muster-2")
 	}
-	require.True(t, look(0).NodeReady, "the kubelet has yet to make its lease")
+	require.True(t, observe(0).NodeReady, "the kubelet has yet to make its lease")
 	renew(`"renewTime": "12:00:00"`)
-	require.True(t, look(0).NodeReady)
-	require.True(t, look(leaseDuration/2).NodeReady, "an election may keep it from one renewal")
-	s := look(leaseDuration / 2)
+	require.True(t, observe(0).NodeReady)
+	require.True(t, observe(leaseDuration/2).NodeReady, "an election may keep it from one renewal")
+	s := observe(leaseDuration / 2)
 	require.False(t, s.NodeReady)
 	require.Contains(t, s.Waiting, "this node's kubelet hangs")
 	require.Contains(t, s.Waiting, "`systemctl restart k3s-agent`")
@@ -167,19 +167,19 @@ func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
 		w.WriteHeader(http.StatusInternalServerError)
 		fmt.Fprint(w, `{"message": "etcdserver: mvcc: database space exceeded"}`)
 	}
-	require.Contains(t, look(0).Waiting, "kubelet hangs", "it does not write at each look")
-	require.Equal(t, "nothing can be written to Kubernetes: etcdserver: mvcc: database space exceeded", look(writeProbeInterval).Waiting)
+	require.Contains(t, observe(0).Waiting, "kubelet hangs", "it does not write at each look")
+	require.Equal(t, "nothing can be written to Kubernetes: etcdserver: mvcc: database space exceeded", observe(writeProbeInterval).Waiting)
 
 	renew(`"renewTime": "12:00:50"`)
-	require.True(t, look(0).NodeReady)
+	require.True(t, observe(0).NodeReady)
 	renew(`"renewTime": "12:00:50", "leaseDurationSeconds": 300`)
-	require.True(t, look(4*time.Minute).NodeReady, "this kubelet renews it every 75 seconds")
-	require.False(t, look(time.Minute).NodeReady)
+	require.True(t, observe(4*time.Minute).NodeReady, "this kubelet renews it every 75 seconds")
+	require.False(t, observe(time.Minute).NodeReady)
 
 	api.setResponses(&api.lease, respondWith(500))
-	require.Contains(t, look(0).Waiting, "no API server answers", "one without its datastore knows nothing")
+	require.Contains(t, observe(0).Waiting, "no API server answers", "one without its datastore knows nothing")
 	renew(`"renewTime": "12:00:50"`)
-	require.True(t, look(time.Hour).NodeReady, "nobody could renew it meanwhile")
+	require.True(t, observe(time.Hour).NodeReady, "nobody could renew it meanwhile")
 }
 
 func TestAWebhookThatNobodyServesIsNamedWithTheWayOut(t *testing.T) {
@@ -207,23 +207,23 @@ func TestANodeIsReadAgainOnlyWhenItChanged(t *testing.T) {
 			fmt.Fprint(w, text)
 		})
 	}
-	look := func() bool { return o.observe(t.Context(), Agent, "muster-2").NodeReady }
+	observe := func() bool { return o.observe(t.Context(), Agent, "muster-2").NodeReady }
 	is("7", "True")
 	changes(200, "")
 	for range 3 {
-		require.True(t, look())
+		require.True(t, observe())
 	}
 	require.Equal(t, 1, read)
 	require.Equal(t, "7", requests)
 	changes(410, "too old")
-	require.True(t, look())
+	require.True(t, observe())
 	require.Equal(t, 2, read)
 	is("8", "False")
 	changes(200, `{"type": "MODIFIED"}`)
-	require.False(t, look())
+	require.False(t, observe())
 	changes(200, "")
 	is("9", "True")
-	require.True(t, look(), "one that is not Ready is read at each look")
+	require.True(t, observe(), "one that is not Ready is read at each look")
 	require.Equal(t, 4, read)
 }
 

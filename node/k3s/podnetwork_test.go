@@ -107,28 +107,28 @@ func TestWhatIsBetweenPodsAndTheirNameServerIsNamed(t *testing.T) {
 func TestPodsAreTriedOnceAMinute(t *testing.T) {
 	m := newMachine(t)
 	o := podNetworkCheck{root: m.root}
-	look := func(later time.Duration) string {
+	check := func(later time.Duration) string {
 		o.lastCheck = o.lastCheck.Add(-later)
 		return o.check(t.Context(), Agent, node{}, "n1")
 	}
 	const forwards = "/proc/sys/net/ipv4/ip_forward"
 	m.write(forwards, "0\n")
 	require.Empty(t, o.check(t.Context(), Agent, node{}, "n1"), "what starts after the node has time to")
-	require.Empty(t, look(podNetworkCheckInterval/2))
-	require.Empty(t, look(podNetworkCheckInterval/2), "there are no pods")
+	require.Empty(t, check(podNetworkCheckInterval/2))
+	require.Empty(t, check(podNetworkCheckInterval/2), "there are no pods")
 
 	m.write(resolvConfPath("a"), strings.Replace(podConf, "10.43.0.10", "127.0.0.77", 1))
-	require.Empty(t, look(podNetworkCheckInterval/2))
-	require.Empty(t, look(podNetworkCheckInterval/2), "another network than flannel may keep machines from pods")
+	require.Empty(t, check(podNetworkCheckInterval/2))
+	require.Empty(t, check(podNetworkCheckInterval/2), "another network than flannel may keep machines from pods")
 	m.write(upstream.FlannelConfig, "{}")
-	require.Contains(t, look(podNetworkCheckInterval), "`sysctl -w net.ipv4.ip_forward=1`")
+	require.Contains(t, check(podNetworkCheckInterval), "`sysctl -w net.ipv4.ip_forward=1`")
 	m.write(forwards, "1\n")
-	require.Empty(t, look(podNetworkCheckInterval), "nobody answers there, and the name server may just move")
+	require.Empty(t, check(podNetworkCheckInterval), "nobody answers there, and the name server may just move")
 	for range 2 {
-		require.Contains(t, look(podNetworkCheckInterval), "127.0.0.77 does not answer")
+		require.Contains(t, check(podNetworkCheckInterval), "127.0.0.77 does not answer")
 	}
 	require.NoError(t, os.RemoveAll(filepath.Dir(m.path(resolvConfPath("a")))))
-	require.Empty(t, look(podNetworkCheckInterval))
+	require.Empty(t, check(podNetworkCheckInterval))
 }
 
 func TestLimitsOfTheKernelAreNamed(t *testing.T) {

@@ -69,8 +69,8 @@ func TestAClusterIsInitialisedAnewWithoutWhatIsLeftOfItsEtcd(t *testing.T) {
 
 func TestK3sUnpacksItselfAgainUnlessItIsWholeOnDisk(t *testing.T) {
 	m := newMachine(t)
-	program := upstream.BinariesDir + "/" + strings.Repeat("ab", 32)
-	m.write(program+"/bin/k3s", "in part")
+	binDir := upstream.BinariesDir + "/" + strings.Repeat("ab", 32)
+	m.write(binDir+"/bin/k3s", "in part")
 	m.write(upstream.BinariesDir+"/cni/mine", "a person's own")
 	m.write(cniStateDir+"/networks/cbr0/10.42.0.5", "a pod that is gone")
 	m.write(cniStateDir+"/networks/podman/10.88.0.5", "a container of Podman's")
@@ -84,11 +84,11 @@ func TestK3sUnpacksItselfAgainUnlessItIsWholeOnDisk(t *testing.T) {
 	boot(1)
 	require.NoDirExists(t, m.path(cniStateDir+"/networks/cbr0"))
 	require.FileExists(t, m.path(cniStateDir+"/networks/podman/10.88.0.5"))
-	require.NoDirExists(t, m.path(program))
+	require.NoDirExists(t, m.path(binDir))
 	require.FileExists(t, m.path(upstream.BinariesDir+"/cni/mine"))
 
-	m.write(program+"/bin/k3s", "program")
+	m.write(binDir+"/bin/k3s", "program")
 	require.NoError(t, m.driver().Sync())
 	boot(2)
-	require.FileExists(t, m.path(program+"/bin/k3s"))
+	require.FileExists(t, m.path(binDir+"/bin/k3s"))
 }

@@ -21,11 +21,11 @@ func TestWhatWasSeenOfTheK3sBeforeCountsNoMore(t *testing.T) {
 	_, lost, _ := w.progress(spec.joinTarget(), now.Add(nodeMissingTimeout))
 	require.True(t, lost)
 	<-w.wake
-	turn := w.generation
+	generation := w.generation
 	w.setApplied(spec, true, joinState{}, State{}) // K3s starts anew
 	require.NotEmpty(t, w.wake, "it is looked at soon")
 	_, lost, _ = w.progress(spec.joinTarget(), now.Add(nodeMissingTimeout))
 	require.False(t, lost)
-	require.NotEqual(t, turn, w.generation, "who looks just now has seen the one before")
+	require.NotEqual(t, generation, w.generation, "who looks just now has seen the one before")
 	require.Empty(t, w.State())
 }

@@ -88,16 +88,16 @@ func TestVolumesStayForANodeThatReturnsToItsCluster(t *testing.T) {
 
 func TestAddressesOfPodmansContainersSurviveAWipe(t *testing.T) {
 	m := newMachine(t)
-	theirs := []string{cniStateDir + "/networks/podman/10.88.0.5", cniStateDir + "/results/podman-0123-eth0"}
+	podmanFiles := []string{cniStateDir + "/networks/podman/10.88.0.5", cniStateDir + "/results/podman-0123-eth0"}
 	ours := []string{
 		cniStateDir + "/networks/cbr0/10.42.0.5", cniStateDir + "/results/cbr0-4567-eth0", cniStateDir + "/flannel/4567",
 	}
-	for _, path := range append(ours, theirs...) {
+	for _, path := range append(ours, podmanFiles...) {
 		m.write(path, "x")
 	}
 	_, err := wipe(m.root, false, wipeTime)
 	require.NoError(t, err)
-	require.Equal(t, theirs, m.tree())
+	require.Equal(t, podmanFiles, m.tree())
 }
 
 func TestAWipeOfAnEmptyMachineIsFine(t *testing.T) {

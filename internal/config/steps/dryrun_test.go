@@ -191,8 +191,8 @@ func TestATrialComesToTheFilesOfAMachine(t *testing.T) {
 
 // The configuration may be a stranger's, and the system somebody's laptop.
 func TestATrialReachesNothingOutsideOfItsFolder(t *testing.T) {
-	asked := 0
-	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked++ }))
+	requests := 0
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests++ }))
 	defer server.Close()
 	around := t.TempDir()
 	t.Setenv("TMPDIR", filepath.Join(around, "tmp"))
@@ -232,7 +232,7 @@ func TestATrialReachesNothingOutsideOfItsFolder(t *testing.T) {
 	require.NoError(t, err)
 	_, err = c.DryRun()
 	require.NoError(t, err)
-	require.Zero(t, asked)
+	require.Zero(t, requests)
 	text, err := os.ReadFile(own)
 	require.NoError(t, err)
 	require.Equal(t, "mine", string(text))

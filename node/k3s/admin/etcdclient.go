@@ -107,8 +107,8 @@ func (c *etcdClient) withMember(endpoint string, fn func(etcdAPI) error) error {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	hasRoom := c.idle != nil && c.idle[endpoint] == nil && len(c.idle) < maxEtcdMembers
-	if err == nil && hasRoom {
+	canPool := c.idle != nil && c.idle[endpoint] == nil && len(c.idle) < maxEtcdMembers
+	if err == nil && canPool {
 		c.idle[endpoint] = conn
 	} else {
 		_ = conn.Close()

@@ -85,9 +85,9 @@ func TestS32WhatPeopleMadeIsFoundAndWhatTheClusterMadeIsNot(t *testing.T) {
 		"/apis/apps/v1/statefulsets": {},
 	}}
 	c := newTestCluster(t, k3s.Server, objects)
-	made, err := c.UserResources(t.Context())
+	found, err := c.UserResources(t.Context())
 	require.NoError(t, err)
-	require.ElementsMatch(t, []string{"Pod default/shop", "PersistentVolume pvc-1"}, made)
+	require.ElementsMatch(t, []string{"Pod default/shop", "PersistentVolume pvc-1"}, found)
 
 	for range 2 {
 		require.NoError(t, c.SetWriteFreeze(t.Context(), true))
@@ -134,15 +134,15 @@ func TestMade_CountsHelmReleasesThatNoHelmChartExplains(t *testing.T) {
 				"/api/v1/pods":          {c.object}, // the kind does not matter
 				upstream.HelmChartsPath: {newObject("kube-system", "traefik", "deploy@n1"), shop},
 			}}
-			made, err := newTestCluster(t, k3s.Server, objects).UserResources(t.Context())
+			found, err := newTestCluster(t, k3s.Server, objects).UserResources(t.Context())
 			require.NoError(t, err)
-			require.Equal(t, c.used, len(made) > 0, made)
+			require.Equal(t, c.used, len(found) > 0, found)
 		})
 	}
 }
 
 func TestWhoeverIsNotKnownCountsAsAPerson(t *testing.T) {
-	for manager, people := range map[string]bool{
+	for manager, isUser := range map[string]bool{
 		"k3s": false, "k3s-kubelet": false, "kube-controller-manager": false, "service-cidr-controller": false,
 		"deploy@n1": false, "muster": false,
 		"kubectl-client-side-apply": true, "kubectl": true, "helm": true, "argocd": true, "Mozilla": true, "": true,
@@ -151,7 +151,7 @@ func TestWhoeverIsNotKnownCountsAsAPerson(t *testing.T) {
 			var o object
 			o.Metadata.Namespace = "default"
 			o.Metadata.ManagedFields = append(o.Metadata.ManagedFields, struct{ Manager string }{manager})
-			require.Equal(t, people, o.writtenByUser())
+			require.Equal(t, isUser, o.writtenByUser())
 		})
 	}
 }

@@ -37,8 +37,8 @@ func writeWAL(t *testing.T, files map[string][]byte) string {
 }
 
 func TestTheWholeLogIsCommittedAsEtcdItselfWouldSayIt(t *testing.T) {
-	room := make([]byte, 4096)
-	dir := writeWAL(t, map[string][]byte{first: append(read(t, follower), room...)})
+	padding := make([]byte, 4096)
+	dir := writeWAL(t, map[string][]byte{first: append(read(t, follower), padding...)})
 	marked, err := CommitAll(dir)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, marked)

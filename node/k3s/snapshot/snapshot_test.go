@@ -153,9 +153,9 @@ func TestADamagedFileIsNotTakenOver(t *testing.T) {
 	require.NoError(t, err)
 	path, err := s.EtcdFile(snap)
 	require.NoError(t, err)
-	theirs, err := s.Import(path, Snapshot{Reason: "from " + path, Pinned: true})
+	imported, err := s.Import(path, Snapshot{Reason: "from " + path, Pinned: true})
 	require.NoError(t, err)
-	require.NotEqual(t, snap.Name, theirs.Name)
+	require.NotEqual(t, snap.Name, imported.Name)
 
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)

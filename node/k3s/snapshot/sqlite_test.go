@@ -36,20 +36,20 @@ func TestADatabaseIsCopiedWhileItIsWrittenTo(t *testing.T) {
 	writer.Stderr = writer.Stdout
 	require.NoError(t, writer.Start())
 	answers := bufio.NewScanner(out)
-	ask := func(text string) string {
+	query := func(text string) string {
 		_, err := fmt.Fprintln(in, text)
 		require.NoError(t, err)
 		require.True(t, answers.Scan())
 		return answers.Text()
 	}
-	require.Equal(t, "wal", ask("PRAGMA journal_mode=WAL;"))
-	require.Equal(t, "1", ask("PRAGMA wal_autocheckpoint=1;"))
-	ask("CREATE TABLE kine(id INTEGER PRIMARY KEY, value BLOB); SELECT 1;")
+	require.Equal(t, "wal", query("PRAGMA journal_mode=WAL;"))
+	require.Equal(t, "1", query("PRAGMA wal_autocheckpoint=1;"))
+	query("CREATE TABLE kine(id INTEGER PRIMARY KEY, value BLOB); SELECT 1;")
 	written := 0
 	write := func(times int) {
 		for range times {
 			written++
-			require.Equal(t, fmt.Sprint(written), ask(fmt.Sprintf(
+			require.Equal(t, fmt.Sprint(written), query(fmt.Sprintf(
 				"BEGIN IMMEDIATE; INSERT INTO kine VALUES(%d, randomblob(9000)); DELETE FROM kine WHERE id < %d; COMMIT; SELECT %d;",
 				written, written-20, written)), "a write fails")
 		}

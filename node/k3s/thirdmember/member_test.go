@@ -196,16 +196,16 @@ func TestEtcdIsHeardAgainAfterARestartWithOtherCertificates(t *testing.T) {
 		config, err := peerTLSConfig(root)
 		require.NoError(t, err)
 		client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}}
-		ask := func(r *http.Request) *http.Response {
+		roundTrip := func(r *http.Request) *http.Response {
 			response, err := client.Do(r)
 			require.NoError(t, err)
 			t.Cleanup(func() { response.Body.Close() })
 			return response
 		}
 		// 403 and 410 would have etcd end for good.
-		require.Equal(t, http.StatusNotFound, ask(newStreamRequest(t, at, "bad")).StatusCode)
+		require.Equal(t, http.StatusNotFound, roundTrip(newStreamRequest(t, at, "bad")).StatusCode)
 
-		stream := ask(newStreamRequest(t, at, tiebreakerHexID))
+		stream := roundTrip(newStreamRequest(t, at, tiebreakerHexID))
 		require.Equal(t, http.StatusOK, stream.StatusCode)
 		etcd.outgoing <- raftpb.Message{
 			Type: raftpb.MsgApp, From: localID, To: tiebreakerID, Term: 5, Index: 41, Commit: 42, Entries: []raftpb.Entry{{Index: 42}},
@@ -219,7 +219,7 @@ func TestEtcdIsHeardAgainAfterARestartWithOtherCertificates(t *testing.T) {
 
 		version, err := http.NewRequestWithContext(t.Context(), http.MethodGet, at+"/version", nil)
 		require.NoError(t, err)
-		text, err := io.ReadAll(ask(version).Body)
+		text, err := io.ReadAll(roundTrip(version).Body)
 		require.NoError(t, err)
 		require.JSONEq(t, `{"etcdserver": "3.6.8", "etcdcluster": "3.6.0"}`, string(text))
 
