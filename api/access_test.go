@@ -49,14 +49,14 @@ func TestTheAuditLogHearsWhatARequestIsAbout(t *testing.T) {
 		read func(*testing.T, *Caller, string)
 		want string
 	}{
-		`{"do":"remove","node":"kiosk-7","yes":true}`:       {recordedRequest[ChangeRequest], "remove kiosk-7"},
-		`{"node":"kiosk-7","reason":"s","yes":true}`:        {recordedRequest[RevokeRequest], "kiosk-7"},
-		`{"into":"5a17e","yes":true}`:                       {recordedRequest[MergeRequest], "5a17e"},
-		`{"do":"pause"}`:                                    {recordedRequest[RolloutRequest], "pause"},
-		`{"do":"start","target":` + string(target) + `}`:    {recordedRequest[RolloutRequest], "start sha256:1"},
-		`{"snapshot":"20261221-031500","yes":true}`:         {recordedRequest[RestoreRequest], "20261221-031500"},
-		`{"id":"x","name":"anna","role":"admin","hours":1}`: {recordedRequest[UserRequest], "anna admin"},
-		`{"yes":true}`: {recordedRequest[RecoveryRequest], ""},
+		`{"do":"remove","node":"kiosk-7","yes":true}`:       {decodeRequest[ChangeRequest], "remove kiosk-7"},
+		`{"node":"kiosk-7","reason":"s","yes":true}`:        {decodeRequest[RevokeRequest], "kiosk-7"},
+		`{"into":"5a17e","yes":true}`:                       {decodeRequest[MergeRequest], "5a17e"},
+		`{"do":"pause"}`:                                    {decodeRequest[RolloutRequest], "pause"},
+		`{"do":"start","target":` + string(target) + `}`:    {decodeRequest[RolloutRequest], "start sha256:1"},
+		`{"snapshot":"20261221-031500","yes":true}`:         {decodeRequest[RestoreRequest], "20261221-031500"},
+		`{"id":"x","name":"anna","role":"admin","hours":1}`: {decodeRequest[UserRequest], "anna admin"},
+		`{"yes":true}`: {decodeRequest[RecoveryRequest], ""},
 	} {
 		var caller Caller
 		c.read(t, &caller, body)
@@ -65,7 +65,7 @@ func TestTheAuditLogHearsWhatARequestIsAbout(t *testing.T) {
 	require.Equal(t, Root, CallerOf(t.Context()).Me)
 }
 
-func recordedRequest[T any](t *testing.T, c *Caller, body string) {
+func decodeRequest[T any](t *testing.T, c *Caller, body string) {
 	r := httptest.NewRequest("POST", "/", strings.NewReader(body))
 	w := httptest.NewRecorder()
 	Handle(Endpoint[T, Empty]{}, func(context.Context, T) (Empty, error) { return nil, nil }).
@@ -106,14 +106,14 @@ func TestASiteFileIsReadAsItWasWritten(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "n1[2J", mailed.Members[0].Hostname, "errors name the machines")
 
-	for broken, why := range map[string]string{
+	for broken, reason := range map[string]string{
 		``: "unexpected end", `[]`: "cannot unmarshal", `{}`: "version 0", `{"version":2}`: "version 2",
 		`{"version":1,"id":"a","name":"b"}`:                                "names no site",
 		`{"version":1,"id":"a","name":"../b","members":[{"id":"x"}]}`:      "no name for a site",
 		`{"version":1,"x":"` + strings.Repeat("x", MaxSiteFileSize) + `"}`: "more than",
 	} {
 		_, err := ParseSite([]byte(broken))
-		require.ErrorContains(t, err, why)
+		require.ErrorContains(t, err, reason)
 	}
 }
 

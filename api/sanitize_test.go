@@ -60,7 +60,7 @@ func TestNothingThatAMachineAnswersHarmsWhoAsks(t *testing.T) {
 }
 
 func requireSanitized[Req, Resp any](t *testing.T, e Endpoint[Req, Resp]) {
-	harms := func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) }
+	isUnsafe := func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) }
 	var lie Resp
 	fill(reflect.ValueOf(&lie).Elem())
 	text, err := json.Marshal(lie)
@@ -72,17 +72,17 @@ func requireSanitized[Req, Resp any](t *testing.T, e Endpoint[Req, Resp]) {
 		http.StatusOK: string(text), http.StatusTeapot: hostileText,
 		http.StatusForbidden: `{"error":"` + "\u202e" + `\u001b[2J","exit":0}`,
 	} {
-		var asked Req
-		said, err := Call(t.Context(), fakeServer(t, status, data), e, asked)
+		var req Req
+		resp, err := Call(t.Context(), fakeServer(t, status, data), e, req)
 		if status != http.StatusOK {
-			require.False(t, strings.ContainsFunc(err.Error(), harms), "%s: %q", e.Route, err)
+			require.False(t, strings.ContainsFunc(err.Error(), isUnsafe), "%s: %q", e.Route, err)
 			continue
 		}
 		require.NoError(t, err, e.Route)
-		shown, err := json.Marshal(said)
+		shown, err := json.Marshal(resp)
 		require.NoError(t, err)
 		require.Equal(t, strings.Count(string(text), "all is well"), strings.Count(string(shown), "all is well"))
 		require.NotContains(t, string(shown), `\u001b`)
-		require.False(t, strings.ContainsFunc(string(shown), harms), "%q", shown)
+		require.False(t, strings.ContainsFunc(string(shown), isUnsafe), "%q", shown)
 	}
 }

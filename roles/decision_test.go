@@ -27,7 +27,7 @@ func testState() State {
 
 func TestADecisionWhoseRequirementFailsChangesNothing(t *testing.T) {
 	withCA := func(s *State) { s.Epoch.CAHash = "c0ffee" }
-	newcomer := func(s *State) { s.Members = append(s.Members, Member{ID: "n", JoinIndex: 2}) }
+	addJoiner := func(s *State) { s.Members = append(s.Members, Member{ID: "n", JoinIndex: 2}) }
 	for name, test := range map[string]struct {
 		prepare  func(*State)
 		decision Decision
@@ -36,21 +36,21 @@ func TestADecisionWhoseRequirementFailsChangesNothing(t *testing.T) {
 			nil, AssignAddress{ID: "a", Addr: netip.MustParseAddr("10.1.0.9"), Counter: 10},
 		},
 		"an address given meanwhile": {
-			newcomer, AssignAddress{ID: "n", Addr: netip.MustParseAddr("10.1.0.4"), Counter: 5},
+			addJoiner, AssignAddress{ID: "n", Addr: netip.MustParseAddr("10.1.0.4"), Counter: 5},
 		},
 		"an address for a stranger": {
 			nil, AssignAddress{ID: "n", Addr: netip.MustParseAddr("10.1.0.5"), Counter: 6},
 		},
 		"an address for a removed member": {
-			func(s *State) { newcomer(s); s.Members[4].Removed = true },
+			func(s *State) { addJoiner(s); s.Members[4].Removed = true },
 			AssignAddress{ID: "n", Addr: netip.MustParseAddr("10.1.0.5"), Counter: 6},
 		},
 		"a second name":                 {nil, AssignName{ID: "a", Name: "other"}},
-		"a name given meanwhile":        {newcomer, AssignName{ID: "n", Name: "a"}},
+		"a name given meanwhile":        {addJoiner, AssignName{ID: "n", Name: "a"}},
 		"a role changed meanwhile":      {nil, AssignRole{ID: "w", From: None, Role: MasterHA}},
 		"a worker made a master":        {nil, AssignRole{ID: "w", From: Worker, Role: MasterHA}},
 		"a master made a worker":        {nil, AssignRole{ID: "b", From: MasterHA, Role: Worker}},
-		"one master too many":           {newcomer, AssignRole{ID: "n", Role: MasterHA}},
+		"one master too many":           {addJoiner, AssignRole{ID: "n", Role: MasterHA}},
 		"a second init master":          {nil, AssignRole{ID: "b", From: MasterHA, Role: MasterInit}},
 		"the init master moved for fun": {nil, AssignRole{ID: "a", From: MasterInit, Role: MasterHA}},
 		"the init role ahead of its time": {

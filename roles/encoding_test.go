@@ -47,13 +47,13 @@ func TestWhatIsJudgedIsWhatIsKept(t *testing.T) {
 			return
 		}
 		// readings are texts without what this version does not know.
-		judged, err := k.normalize(text, nil)
+		normalized, err := k.normalize(text, nil)
 		require.NoError(t, err)
 		requireUniqueKeys(t, parseJSON(kept))
 		for range 3 {
 			reading, err := k.normalize(kept, nil)
 			require.NoError(t, err)
-			require.Equal(t, string(judged), string(reading))
+			require.Equal(t, string(normalized), string(reading))
 			require.LessOrEqual(t, len(kept), len(reading)+maxUnknownFieldsSize+20)
 			p.Before = c.with(Mutation{Key: key, Value: kept})
 			p.Author = rapid.SampledFrom([]NodeID{c.coordinator, c.master, c.w1, c.w2}).Draw(t, "next author")
@@ -175,8 +175,8 @@ func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
 	v7 := rollout.Image{Digest: "sha256:7", Version: "v7", Source: "oci:r/box:v7"}
 	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(v7), Revision: "1"}, rollout.MarkStaged{})
 	c.put(KeyRollout, now)
-	evil := `{"digest":"sha256:evil","version":"v8","source":"oci:attacker/evil"}`
-	smuggled := `{"pa\u017ft":[` + evil + `],"Leases":{"node-m":{"fence":1,"image":` + evil + `}},"leases":null,` +
+	hostile := `{"digest":"sha256:evil","version":"v8","source":"oci:attacker/evil"}`
+	smuggled := `{"pa\u017ft":[` + hostile + `],"Leases":{"node-m":{"fence":1,"image":` + hostile + `}},"leases":null,` +
 		`"heavy":"` + strings.Repeat("x", 60_000) + `",` + string(c.json(now))[1:]
 
 	openly := now

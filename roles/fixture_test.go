@@ -119,14 +119,14 @@ type fakeVerifier struct{}
 
 func (fakeVerifier) IsNodeID(id NodeID) bool { return strings.HasPrefix(string(id), "node-") }
 
-func (fakeVerifier) VerifyJoinRequest(id NodeID, request []byte) (asked MemberRecord, err error) {
-	if err := json.Unmarshal(request, &asked); err != nil {
-		return asked, err
+func (fakeVerifier) VerifyJoinRequest(id NodeID, request []byte) (record MemberRecord, err error) {
+	if err := json.Unmarshal(request, &record); err != nil {
+		return record, err
 	}
-	if asked.ID != id {
-		return asked, fmt.Errorf("it is of %s", asked.ID)
+	if record.ID != id {
+		return record, fmt.Errorf("it is of %s", record.ID)
 	}
-	return asked, nil
+	return record, nil
 }
 
 func (fakeVerifier) Recipients(secret []byte) ([]NodeID, error) {

@@ -109,7 +109,7 @@ func TestPolicyRecordOfAnotherVersionIsRead(t *testing.T) {
 }
 
 func TestMalformedPolicyRecordsAreRefused(t *testing.T) {
-	for record, says := range map[string]string{
+	for record, want := range map[string]string{
 		``:                              "not a JSON object",
 		`null`:                          "not a JSON object",
 		`[]`:                            "not a JSON object",
@@ -123,7 +123,7 @@ func TestMalformedPolicyRecordsAreRefused(t *testing.T) {
 	} {
 		_, err := ParsePolicy([]byte(record))
 		require.ErrorIs(t, err, ErrInvalidPolicy, record)
-		require.ErrorContains(t, err, says, record)
+		require.ErrorContains(t, err, want, record)
 	}
 }
 

@@ -150,7 +150,7 @@ func (d AssignName) writes(s State) []recordWrite {
 // AssignedName returns what the site calls a node, or called one that it has removed; "" if it never gave it a name. What
 // a node says of itself is another matter.
 func AssignedName(v View, id NodeID) string {
-	if r, given, err := Read[Name](v, NameKey(id)); err == nil && given {
+	if r, ok, err := Read[Name](v, NameKey(id)); err == nil && ok {
 		return r.Value.Name
 	}
 	r, _, _ := Read[Removed](v, RemovedKey(id)) // checked when it was proposed

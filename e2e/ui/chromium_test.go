@@ -25,9 +25,9 @@ type browser struct{ context.Context }
 // startBrowser starts Chromium, which ends with the test.
 func startBrowser(t *testing.T) browser {
 	t.Helper()
-	program, err := exec.LookPath("chromium")
+	binary, err := exec.LookPath("chromium")
 	require.NoError(t, err, "e2e/ui/prepare installs it")
-	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]), chromedp.ExecPath(program),
+	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]), chromedp.ExecPath(binary),
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true))
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // it does not start as root with one
@@ -86,12 +86,12 @@ func (p *tab) click(css string) {
 }
 
 // waitForText waits for words on the page.
-func (p *tab) waitForText(words string) {
+func (p *tab) waitForText(want string) {
 	p.t.Helper()
 	require.EventuallyWithT(p.t, func(c *assert.CollectT) {
 		text, err := chromedp.Run(p, chromedp.Text(chromedp.CSS("body")))
 		require.NoError(c, err)
-		require.Contains(c, text, words)
+		require.Contains(c, text, want)
 	}, 20*time.Second, 100*time.Millisecond)
 }
 

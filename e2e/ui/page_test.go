@@ -73,10 +73,10 @@ func TestEverybodyCanUseEveryScreen(t *testing.T) {
 				}
 			}
 			require.NotEmpty(t, tab.requestedURLs())
-			for _, asked := range tab.requestedURLs() {
-				at, err := url.Parse(asked)
+			for _, requested := range tab.requestedURLs() {
+				at, err := url.Parse(requested)
 				require.NoError(t, err)
-				require.Contains(t, home, "http://"+at.Host+"/", "the browser asked for %s", asked)
+				require.Contains(t, home, "http://"+at.Host+"/", "the browser asked for %s", requested)
 			}
 		})
 	}

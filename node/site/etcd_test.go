@@ -22,12 +22,12 @@ func TestS13EtcdCallsAMemberDeadOnlyWhenEveryOtherLiveMasterDoes(t *testing.T) {
 			{ID: "c1", Host: "10.1.0.3", Reachable: c},
 		}
 	}
-	look := func(reports ...etcdReport) map[roles.NodeID]roles.Health {
+	observe := func(reports ...etcdReport) map[roles.NodeID]roles.Health {
 		all := map[roles.NodeID]roles.Health{"a": {Alive: true}, "b": {Alive: true}, "c": {}, "w": {Alive: true}}
 		require.False(t, applyEtcdHealth(reports, hosts, EtcdOwners{}, all))
 		return all
 	}
-	both := look(etcdReport{master: "a", members: see(true, true, false)},
+	both := observe(etcdReport{master: "a", members: see(true, true, false)},
 		etcdReport{master: "b", members: see(true, true, false)})
 	require.True(t, both["c"].EtcdDead)
 	require.Equal(t, "c1", both["c"].EtcdMember)
@@ -35,18 +35,18 @@ func TestS13EtcdCallsAMemberDeadOnlyWhenEveryOtherLiveMasterDoes(t *testing.T) {
 	require.False(t, both["a"].EtcdDead || both["w"].EtcdDead)
 	require.Empty(t, both["w"].EtcdMember)
 
-	require.False(t, look(etcdReport{master: "a", members: see(true, true, false)},
+	require.False(t, observe(etcdReport{master: "a", members: see(true, true, false)},
 		etcdReport{master: "b", members: see(true, true, true)})["c"].EtcdDead, "b still reaches it")
-	require.False(t, look(etcdReport{master: "a", members: see(true, true, false)},
+	require.False(t, observe(etcdReport{master: "a", members: see(true, true, false)},
 		etcdReport{master: "b", members: nil})["c"].EtcdDead, "b has not spoken")
-	require.False(t, look()["c"].EtcdDead, "nobody has spoken")
-	require.False(t, look(etcdReport{master: "c", members: see(true, true, false)})["c"].EtcdDead,
+	require.False(t, observe()["c"].EtcdDead, "nobody has spoken")
+	require.False(t, observe(etcdReport{master: "c", members: see(true, true, false)})["c"].EtcdDead,
 		"its own word does not count")
 }
 
 func TestEtcdIsFullByTheWordOfThoseThatAnswer(t *testing.T) {
 	hosts := map[roles.NodeID]netip.Addr{"a": netip.MustParseAddr("10.1.0.1"), "b": netip.MustParseAddr("10.1.0.2")}
-	says := func(master roles.NodeID, answers, full bool) etcdReport {
+	report := func(master roles.NodeID, answers, full bool) etcdReport {
 		return etcdReport{master: master, members: []EtcdFacts{
 			{ID: "a1", Host: "10.1.0.1", Reachable: answers, Full: full}, {ID: "b1", Host: "10.1.0.2", Reachable: answers},
 		}}
@@ -54,9 +54,9 @@ func TestEtcdIsFullByTheWordOfThoseThatAnswer(t *testing.T) {
 	full := func(reports ...etcdReport) bool {
 		return applyEtcdHealth(reports, hosts, EtcdOwners{}, map[roles.NodeID]roles.Health{})
 	}
-	require.True(t, full(says("a", true, false), says("b", true, true)))
-	require.False(t, full(says("a", true, false), says("b", false, true)), "b says what was so when its K3s ended")
-	require.True(t, full(says("a", false, true)), "it may be why K3s ends")
+	require.True(t, full(report("a", true, false), report("b", true, true)))
+	require.False(t, full(report("a", true, false), report("b", false, true)), "b says what was so when its K3s ended")
+	require.True(t, full(report("a", false, true)), "it may be why K3s ends")
 	require.False(t, full())
 }
 

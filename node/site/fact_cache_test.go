@@ -10,7 +10,7 @@ import (
 func TestTheRevisionGrowsWithEveryChangeOfFactsButWithStaging(t *testing.T) {
 	self, other := newTestNode(t, "a"), newTestNode(t, "b")
 	cache := NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler))
-	hear := func(f Facts) {
+	receive := func(f Facts) {
 		_, err := self.facts.Merge(other.signFacts(t, f))
 		require.NoError(t, err)
 	}
@@ -20,14 +20,14 @@ func TestTheRevisionGrowsWithEveryChangeOfFactsButWithStaging(t *testing.T) {
 		do    func()
 		grows bool
 	}{
-		{"a node is heard", func() { hear(Facts{Hostname: "b"}) }, true},
+		{"a node is heard", func() { receive(Facts{Hostname: "b"}) }, true},
 		{"nothing happens", func() {}, false},
-		{"it stages an image", func() { hear(Facts{Hostname: "b", Rollout: staging}) }, false},
-		{"it has a problem", func() { hear(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}}) }, true},
+		{"it stages an image", func() { receive(Facts{Hostname: "b", Rollout: staging}) }, false},
+		{"it has a problem", func() { receive(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}}) }, true},
 		{"a controller sees a change that is taken back at once", func() {
-			hear(Facts{Hostname: "b"})
+			receive(Facts{Hostname: "b"})
 			cache.Get(other.id.ID())
-			hear(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}})
+			receive(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}})
 		}, true},
 		{"this node stages an image", func() { require.NoError(t, cache.Publish(Facts{Rollout: staging})) }, false},
 		{"this node has a problem", func() { require.NoError(t, cache.Publish(Facts{Reason: "disk full"})) }, true},

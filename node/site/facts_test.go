@@ -139,16 +139,16 @@ func FuzzFacts(f *testing.F) {
 }
 
 func TestReadFacts_DropsARebootRequestOfAnUnknownKind(t *testing.T) {
-	for wish, want := range map[string]rollout.RestartRequest{
+	for request, want := range map[string]rollout.RestartRequest{
 		`{"kind":"invented","image":"x"}`:             {},
 		`{"image":"x","force":true}`:                  {},
 		`{"kind":"k3s","image":"x"}`:                  {Kind: rollout.KindK3sRestart},
 		`{"kind":"restart","image":"x","force":true}`: {Kind: rollout.KindReboot, Image: "x", Force: true},
 		`{"kind":"configuration","image":"2-c0ffee"}`: {Kind: rollout.KindConfiguration, Image: "2-c0ffee"},
 	} {
-		f, err := DecodeFacts(facts.Fact{Body: []byte(`{"wish":` + wish + `}`)})
+		f, err := DecodeFacts(facts.Fact{Body: []byte(`{"wish":` + request + `}`)})
 		require.NoError(t, err)
-		require.Equal(t, want, f.RestartRequest, wish)
+		require.Equal(t, want, f.RestartRequest, request)
 	}
 }
 

@@ -29,4 +29,4 @@ func RevokedNodes(view decisions.View) []RevokedNode {
 }
 
 // InCluster tells whether Kubernetes may still know the node.
-func (o RevokedNode) InCluster() bool { return !o.Record.Cleared && o.Record.Hostname != "" }
+func (n RevokedNode) InCluster() bool { return !n.Record.Cleared && n.Record.Hostname != "" }

@@ -20,30 +20,30 @@ func founderAt(id roles.NodeID, policy roles.Policy, addresses ...string) Candid
 
 func TestField09NoSiteIsFoundedWhoseMachinesK3sWouldCutOff(t *testing.T) {
 	policy := roles.DefaultPolicy()
-	founded, why := PlanFounding("a",
+	founded, reasons := PlanFounding("a",
 		[]Candidate{founderAt("a", policy, "10.42.0.11/23"), founderAt("b", policy, "10.42.0.12/23")})
 	require.Zero(t, founded)
-	require.Len(t, why, 1)
-	require.Contains(t, why[0], "10.42.0.11")
-	require.Contains(t, why[0], "--cluster-cidr=10.44.0.0/16", "and that it can be")
+	require.Len(t, reasons, 1)
+	require.Contains(t, reasons[0], "10.42.0.11")
+	require.Contains(t, reasons[0], "--cluster-cidr=10.44.0.0/16", "and that it can be")
 
 	policy.Pods = netip.MustParsePrefix("10.44.0.0/16")
-	founded, why = PlanFounding("a",
+	founded, reasons = PlanFounding("a",
 		[]Candidate{founderAt("a", policy, "10.42.0.11/23"), founderAt("b", policy, "10.42.0.12/23")})
-	require.Empty(t, why)
+	require.Empty(t, reasons)
 	require.Equal(t, policy.Pods, founded.Policy.Pods)
 
 	policy = roles.DefaultPolicy()
 	policy.Kubernetes = false
-	_, why = PlanFounding("a",
+	_, reasons = PlanFounding("a",
 		[]Candidate{founderAt("a", policy, "10.42.0.11/23"), founderAt("b", policy, "10.43.0.12/23")})
-	require.Empty(t, why, "there are no pods")
+	require.Empty(t, reasons, "there are no pods")
 
-	_, why = PlanFounding("a",
+	_, reasons = PlanFounding("a",
 		[]Candidate{
 			founderAt("a", roles.DefaultPolicy(), "10.0.0.11/8"), founderAt("b", roles.DefaultPolicy(), "10.0.0.12/8"),
 		})
-	require.Empty(t, why, "a wide network is no harm while nobody has an address there")
+	require.Empty(t, reasons, "a wide network is no harm while nobody has an address there")
 }
 
 func TestField08TheMeshIsClearOfWhatIsConfiguredAndNamed(t *testing.T) {
@@ -51,8 +51,8 @@ func TestField08TheMeshIsClearOfWhatIsConfiguredAndNamed(t *testing.T) {
 	policy.Pods = netip.MustParsePrefix("10.1.0.0/16")
 	named := founderAt("b", policy, "192.168.1.2/24")
 	named.Addresses = append(named.Addresses, netip.MustParseAddr("10.101.7.10")) // by p2p.bootstrap
-	founded, why := PlanFounding("a", []Candidate{founderAt("a", policy, "192.168.1.1/24"), named})
-	require.Empty(t, why)
+	founded, reasons := PlanFounding("a", []Candidate{founderAt("a", policy, "192.168.1.1/24"), named})
+	require.Empty(t, reasons)
 	require.Equal(t, "10.201.0.0/16", founded.Range.String())
 }
 
@@ -62,18 +62,18 @@ func TestAStaticWorkerTakesTheMastersNetworks(t *testing.T) {
 	b := founderAt("b", worker)
 	b.StaticRole = roles.Worker
 	candidates := []Candidate{founderAt("a", master), b}
-	byMaster, why := PlanFounding("a", candidates)
-	require.Empty(t, why)
-	byWorker, why := PlanFounding("b", candidates)
-	require.Empty(t, why)
+	byMaster, reasons := PlanFounding("a", candidates)
+	require.Empty(t, reasons)
+	byWorker, reasons := PlanFounding("b", candidates)
+	require.Empty(t, reasons)
 	require.Equal(t, byMaster, byWorker)
 	require.Equal(t, master.Pods, byWorker.Policy.Pods)
 
 	other := master
 	other.Pods = netip.MustParsePrefix("10.46.0.0/16")
 	for _, self := range []roles.NodeID{"a", "b", "c"} {
-		_, why = PlanFounding(self, append(candidates[:2:2], founderAt("c", other)))
-		require.Len(t, why, 1, "%s: all masters need the same", self)
-		require.Contains(t, why[0], "--cluster-cidr")
+		_, reasons = PlanFounding(self, append(candidates[:2:2], founderAt("c", other)))
+		require.Len(t, reasons, 1, "%s: all masters need the same", self)
+		require.Contains(t, reasons[0], "--cluster-cidr")
 	}
 }

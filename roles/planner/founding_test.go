@@ -38,11 +38,11 @@ func TestNodesThatSeeEachOtherFoundTheSame(t *testing.T) {
 
 		var records []Founding
 		for _, c := range shuffled {
-			founding, why := PlanFounding(c.ID, shuffled)
+			founding, reasons := PlanFounding(c.ID, shuffled)
 			if c.JoinOnly || c.Conflict {
-				require.NotEmpty(t, why)
+				require.NotEmpty(t, reasons)
 			}
-			if len(why) > 0 {
+			if len(reasons) > 0 {
 				require.Zero(t, founding)
 				continue
 			}
@@ -138,8 +138,8 @@ func TestFoundingSaysWhyNot(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			founding, why := PlanFounding("a", test.candidates)
-			require.Equal(t, test.says, why)
+			founding, reasons := PlanFounding("a", test.candidates)
+			require.Equal(t, test.says, reasons)
 			require.Zero(t, founding)
 		})
 	}
@@ -154,13 +154,13 @@ func TestMoreNodesThanCanFoundJoinAfterwards(t *testing.T) {
 	}
 	candidates[roles.MaxFounders+1].StaticRole = roles.Master
 
-	founding, why := PlanFounding("id00", candidates)
-	require.Empty(t, why)
+	founding, reasons := PlanFounding("id00", candidates)
+	require.Empty(t, reasons)
 	require.Len(t, founding.Founders, roles.MaxFounders)
 	require.Equal(t, []roles.NodeID{"id65"}, founding.Masters,
 		"a static master is among the founders wherever it sorts")
-	_, why = PlanFounding("id64", candidates)
-	require.Equal(t, []string{"64 other nodes found the site, the most that can: this node joins it then"}, why)
+	_, reasons = PlanFounding("id64", candidates)
+	require.Equal(t, []string{"64 other nodes found the site, the most that can: this node joins it then"}, reasons)
 }
 
 func TestRangesToChooseFromArePossible(t *testing.T) {
@@ -177,8 +177,8 @@ func TestRangesToChooseFromArePossible(t *testing.T) {
 func TestAFoundingHasNoCredentialsOfADatastore(t *testing.T) {
 	policy := roles.DefaultPolicy()
 	policy.ExternalDB = "mysql://root:s3cr3t@tcp(db:3306)/k3s"
-	founding, why := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: policy}})
-	require.Empty(t, why)
+	founding, reasons := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: policy}})
+	require.Empty(t, reasons)
 	require.Equal(t, "mysql://tcp(db:3306)/k3s", founding.Policy.ExternalDB)
 	_, mismatches := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: roles.DefaultPolicy()}})
 	require.Len(t, mismatches, 1)
@@ -189,7 +189,7 @@ func TestAFoundingHasNoCredentialsOfADatastore(t *testing.T) {
 func TestAMeshRangeLeavesTheVirtualAddressAlone(t *testing.T) {
 	policy := roles.DefaultPolicy()
 	policy.VIP = netip.MustParseAddr("10.1.0.100") // its network is behind a card that is not up yet
-	founding, why := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: policy}})
-	require.Empty(t, why)
+	founding, reasons := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: policy}})
+	require.Empty(t, reasons)
 	require.NoError(t, founding.Policy.Validate())
 }

@@ -144,8 +144,8 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		}
 		fmt.Fprintf(w, "done: %t\n", s.execute(*s.state.Replacement))
 	case "wipe":
-		wiped, why := s.wipe(names[0], *s.state)
-		fmt.Fprintf(w, "%t %s\n", wiped, why)
+		wiped, reason := s.wipe(names[0], *s.state)
+		fmt.Fprintf(w, "%t %s\n", wiped, reason)
 	case "damage":
 		s.corrupt(names[0])
 	case "clear":
@@ -169,8 +169,8 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		}
 	case "must-wipe":
 		epoch, err := strconv.Atoi(options["epoch"])
-		if wipe, why := roles.MustWipe(*s.state, "", roles.DataMarker{Epoch: epoch}); wipe {
-			fmt.Fprintf(w, "yes: %s\n", why)
+		if wipe, reason := roles.MustWipe(*s.state, "", roles.DataMarker{Epoch: epoch}); wipe {
+			fmt.Fprintf(w, "yes: %s\n", reason)
 		} else {
 			fmt.Fprintln(w, "no")
 		}
@@ -242,11 +242,11 @@ func (s *script) runPowerOn(names []roles.NodeID, options map[string]string) err
 }
 
 func (s *script) runFound(w *bytes.Buffer, by roles.NodeID) {
-	founding, why := PlanFounding(by, s.visible())
-	for _, message := range why {
+	founding, reason := PlanFounding(by, s.visible())
+	for _, message := range reason {
 		fmt.Fprintf(w, "waits: %s\n", message)
 	}
-	if len(why) == 0 {
+	if len(reason) == 0 {
 		fmt.Fprintf(w, "founders %v, masters %v, range %s\n", founding.Founders, founding.Masters, founding.Range)
 		s.found(founding)
 	}
@@ -290,10 +290,10 @@ func (s *script) runPlan(w *bytes.Buffer, options map[string]string) error {
 
 func (s *script) runCanStart(w *bytes.Buffer) {
 	for _, m := range s.roster() {
-		if may, why := roles.CanStart(*s.state, m.ID); may {
+		if may, reason := roles.CanStart(*s.state, m.ID); may {
 			fmt.Fprintf(w, "%s yes\n", m.ID)
 		} else {
-			fmt.Fprintf(w, "%s no: %s\n", m.ID, why)
+			fmt.Fprintf(w, "%s no: %s\n", m.ID, reason)
 		}
 	}
 }

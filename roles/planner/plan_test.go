@@ -251,11 +251,11 @@ func TestMayStartNamesEveryMissingDecision(t *testing.T) {
 			if test.prepare != nil {
 				test.prepare(&s)
 			}
-			may, why := roles.CanStart(s, test.id)
-			require.Equal(t, test.says, why)
+			may, reason := roles.CanStart(s, test.id)
+			require.Equal(t, test.says, reason)
 			require.Equal(t, test.says == "", may)
 			if !may && test.id == "x" {
-				require.Equal(t, []string{why}, Explain(roles.Input{State: s, Self: "a"}, test.id))
+				require.Equal(t, []string{reason}, Explain(roles.Input{State: s, Self: "a"}, test.id))
 			}
 		})
 	}
@@ -265,9 +265,9 @@ func TestOnlyDataOfASupersededEpochIsWiped(t *testing.T) {
 	s := smallSite()
 	s.Epoch.N = 2
 	for epoch, wipes := range map[int]bool{0: false, 1: true, 2: false, 3: false} {
-		must, why := roles.MustWipe(s, "", roles.DataMarker{Epoch: epoch})
+		must, reason := roles.MustWipe(s, "", roles.DataMarker{Epoch: epoch})
 		require.Equal(t, wipes, must, "data of epoch %d", epoch)
-		require.Equal(t, must, why != "")
+		require.Equal(t, must, reason != "")
 	}
 	s.Epoch = nil
 	must, _ := roles.MustWipe(s, "", roles.DataMarker{Epoch: 1})

@@ -112,7 +112,7 @@ func foundRandomSite(t *rapid.T, policy roles.Policy) *stateMachine {
 			static = roles.Master
 		}
 		id := h.powerOn(Candidate{ID: h.newID(t), StaticRole: static, Policy: policy}).ID
-		if founding, why := PlanFounding(id, h.visible()); len(why) == 0 {
+		if founding, reason := PlanFounding(id, h.visible()); len(reason) == 0 {
 			h.found(founding)
 			return h
 		}
@@ -172,7 +172,7 @@ func (h *stateMachine) lose(t *rapid.T, id roles.NodeID) {
 	if rapid.Bool().Draw(t, "killed") {
 		h.setUp(id, false)
 	} else {
-		h.cutOff(id)
+		h.isolate(id)
 	}
 }
 
@@ -192,7 +192,7 @@ func (h *stateMachine) boot(t *rapid.T) {
 }
 
 func (h *stateMachine) partition(t *rapid.T) {
-	h.cutOff(h.pick(t, func(_ roles.NodeID, m *simNode) bool { return !m.partitioned }))
+	h.isolate(h.pick(t, func(_ roles.NodeID, m *simNode) bool { return !m.partitioned }))
 }
 
 func (h *stateMachine) rejoinOne(t *rapid.T) {
@@ -361,8 +361,8 @@ func (h *stateMachine) startKubernetes(t require.TestingT, id roles.NodeID) {
 	if r := state.Replacement; r != nil && r.Old == id && r.Step != roles.StepJoin {
 		m.ready = false
 	}
-	may, why := roles.CanStart(state, id)
-	require.NotEqual(t, may, why != "", "may start, or why not")
+	may, reason := roles.CanStart(state, id)
+	require.NotEqual(t, may, reason != "", "may start, or why not")
 	if !may || m.corrupt {
 		return
 	}
@@ -413,8 +413,8 @@ func (h *stateMachine) check(t *rapid.T) {
 	s := h.state
 	for id, addr := range s.Addresses {
 		require.True(t, s.Policy.Range.Contains(addr))
-		owner, given := h.owner[addr]
-		require.True(t, !given || owner == id, "address %s of %s is given to %s", addr, owner, id)
+		owner, assigned := h.owner[addr]
+		require.True(t, !assigned || owner == id, "address %s of %s is given to %s", addr, owner, id)
 		old, had := h.addr[id]
 		require.True(t, !had || old == addr, "%s had %s and has %s", id, old, addr)
 		h.owner[addr], h.addr[id] = id, addr

@@ -68,7 +68,7 @@ func (s *simulation) setUp(id roles.NodeID, up bool) {
 }
 
 // networkConflictReason takes a machine from the network; its copy of the ledger stays as it is.
-func (s *simulation) cutOff(id roles.NodeID) {
+func (s *simulation) isolate(id roles.NodeID) {
 	m := s.nodes[id]
 	if !m.partitioned {
 		copied := s.state.Clone()
@@ -184,11 +184,11 @@ func (s *simulation) corrupt(id roles.NodeID) {
 // wipe has a node wipe if it must, and says why.
 func (s *simulation) wipe(id roles.NodeID, state roles.State) (bool, string) {
 	m := s.nodes[id]
-	must, why := roles.MustWipe(state, id, m.data)
+	must, reason := roles.MustWipe(state, id, m.data)
 	if must {
 		m.data, m.ready, m.corrupt = roles.DataMarker{}, false, false
 	}
-	return must, why
+	return must, reason
 }
 
 // etcdPeersDownFor is for how long the coordinator has seen no other etcd than a machine's answer.
@@ -230,7 +230,7 @@ func (s *simulation) isEtcdServing() bool {
 		}
 	}
 	if serving > 0 && s.tiebreakerVotes() == 1 { // it goes with a machine that serves, if who keeps it is there
-		if keeper := s.state.Tiebreaker.StoreNode; keeper == "" || s.inService(keeper) {
+		if storeNode := s.state.Tiebreaker.StoreNode; storeNode == "" || s.inService(storeNode) {
 			serving++
 		}
 	}
@@ -274,8 +274,8 @@ func (s *simulation) syncTiebreaker() {
 
 // joinEtcd is a master that starts with its data or without.
 func (s *simulation) joinEtcd(id roles.NodeID) {
-	turns := s.state.IsMigratingToEtcd() && s.state.CAHash() != ""
-	if (s.state.HasEtcd() || turns) && s.memberOf(id) == "" && (len(s.etcd) == 0 || s.isEtcdServing()) {
+	migrating := s.state.IsMigratingToEtcd() && s.state.CAHash() != ""
+	if (s.state.HasEtcd() || migrating) && s.memberOf(id) == "" && (len(s.etcd) == 0 || s.isEtcdServing()) {
 		s.members++
 		s.etcd[fmt.Sprintf("%x", s.members)] = id
 		s.nodes[id].listed = nil

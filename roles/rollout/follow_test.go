@@ -26,11 +26,11 @@ func TestASiteTakesWhatItsTagNamesInItsTurn(t *testing.T) {
 	start := s.Now.Add(time.Hour)
 	v8 := signed("sha256:8", "v8", "start", start.Format(time.RFC3339), "hours", "48")
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
-	turn := s.State.Followed.StartAt
-	require.False(t, turn.Before(start))
-	require.False(t, turn.After(start.Add(48*time.Hour)))
+	startAt := s.State.Followed.StartAt
+	require.False(t, startAt.Before(start))
+	require.False(t, startAt.After(start.Add(48*time.Hour)))
 	require.False(t, s.IsTagDue())
-	s.Now = turn
+	s.Now = startAt
 	require.True(t, s.IsTagDue())
 
 	// The last target says how the site moves, but not who was left out.
@@ -180,7 +180,7 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 	begin := newSimulation(1, 0, Image{}).Now
 	policy := ReleasePolicy{Start: begin, Spread: hours * time.Hour}
 	bad := Image{Digest: "sha256:8", Version: "v8"}
-	turns := make(map[int]time.Time, sites)
+	starts := make(map[int]time.Time, sites)
 	held := begin.Add(hours * time.Hour)
 	type outcome struct{ tried, ill int }
 	run := func(i int) (o outcome, halted time.Time) {
@@ -188,7 +188,7 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 		for n, b := range s.nodes {
 			b.Model = fmt.Sprintf("model-%d", (i*7+n*n)%10)
 		}
-		s.Now, s.bad[bad.Digest] = turns[i], []string{"model-3"}
+		s.Now, s.bad[bad.Digest] = starts[i], []string{"model-3"}
 		s.onCommit = func(d Decision) {
 			if begin, is := d.(BeginRestart); is {
 				o.tried++
@@ -210,14 +210,14 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 	}
 	order := make([]int, 0, sites)
 	for i := range sites {
-		turns[i] = policy.StartTime(fmt.Sprintf("site-%d", i), bad.Digest)
+		starts[i] = policy.StartTime(fmt.Sprintf("site-%d", i), bad.Digest)
 		order = append(order, i)
 	}
-	slices.SortFunc(order, func(a, b int) int { return turns[a].Compare(turns[b]) })
+	slices.SortFunc(order, func(a, b int) int { return starts[a].Compare(starts[b]) })
 	var all outcome
 	begun := 0
 	for _, i := range order {
-		if !turns[i].Before(held) {
+		if !starts[i].Before(held) {
 			break // it looks at the tag in its turn, and sees that the image is held
 		}
 		begun++

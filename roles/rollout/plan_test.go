@@ -85,18 +85,18 @@ func TestATurnLastsForAsLongAsPodsMayTake(t *testing.T) {
 		Image: Image{Digest: "sha256:8", Version: "v8"}, Only: Selector{"name": "w1"}, DrainTimeout: 30 * time.Minute,
 	}, Origin: "test"})
 	s.node("w1").Labels = map[string]string{"name": "w1"}
-	turn := func() bool { _, has := s.State.Leases["w1"]; return has }
-	for !turn() {
+	hasLease := func() bool { _, has := s.State.Leases["w1"]; return has }
+	for !hasLease() {
 		s.tick()
 	}
 	for range 30 {
 		s.tick()
-		require.True(t, turn())
+		require.True(t, hasLease())
 	}
 	for range 15 {
 		s.tick()
 	}
-	require.False(t, turn(), "another one has it")
+	require.False(t, hasLease(), "another one has it")
 }
 
 // A master whose API server is slow fetches the image all the same: nobody has to mend anything for the site to go on.

@@ -148,9 +148,9 @@ func (p *planner) handleRollback(m *Machine, tried Image) {
 	wanted, _ := p.desiredImage(m)
 	reason := fmt.Sprintf("%s did not stay with %s and runs %s", m.Name, tried.Version, m.Running.Version)
 	p.decide(ReleaseLease{m.ID})
-	why := ": `muster state` there says why"
+	detail := ": `muster state` there says why"
 	if m.RollbackReason != "" {
-		why = ". It says: " + m.RollbackReason
+		detail = ". It says: " + m.RollbackReason
 	}
 	next := "`muster rollout resume` goes on"
 	// Only the machine knows whether it was the image: it also falls back when it alone is not MarkStaged (history S36).
@@ -163,7 +163,7 @@ func (p *planner) handleRollback(m *Machine, tried Image) {
 	case p.State.Undo: // or it would try again for ever
 		p.hold(m, HoldInfo{Reason: reason})
 	default:
-		p.halt(m, "%s%s. %s, `muster rollout undo` takes back who has moved", reason, why, next)
+		p.halt(m, "%s%s. %s, `muster rollout undo` takes back who has moved", reason, detail, next)
 		if p.State.Target.UndoOnFailure && !m.Untrusted {
 			p.decide(Undo{})
 		}

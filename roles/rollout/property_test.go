@@ -20,7 +20,7 @@ type stateMachine struct {
 	// tries are those who took the site's present configuration.
 	tries map[string]bool
 
-	staleSite  []Decision // by a coordinator that froze before it proposed them (history S14)
+	stalePlan  []Decision // by a coordinator that froze before it proposed them (history S14)
 	staleIndex int
 }
 
@@ -173,13 +173,13 @@ func (h *stateMachine) breakImage(t *rapid.T) {
 	h.bad[image.Digest] = []string{rapid.SampledFrom([]string{"nuc", "pi"}).Draw(t, "model")}
 }
 
-func (h *stateMachine) freeze(*rapid.T) { h.staleSite, h.staleIndex = h.again(), h.commits }
+func (h *stateMachine) freeze(*rapid.T) { h.stalePlan, h.staleIndex = h.again(), h.commits }
 
 func (h *stateMachine) thaw(*rapid.T) {
 	if h.hasQuorum() && h.staleIndex == h.commits { // else compare-and-set refuses it
-		h.commit(h.staleSite...)
+		h.commit(h.stalePlan...)
 	}
-	h.staleSite = nil
+	h.stalePlan = nil
 }
 
 func (h *stateMachine) losePower(t *rapid.T) {

@@ -165,8 +165,8 @@ func TestWhoMadeNoUseOfItsTurnGoesBehindTheOthers(t *testing.T) {
 
 // Masters are the voters of the ledger and the members of etcd.
 func TestS22ARestartCostsNoMajority(t *testing.T) {
-	for _, trouble := range []func(*Machine){dead, unhealthy} {
-		s := testSite(withMachine("m1", requestsReboot), withMachine("m2", trouble), withMachine("m3", requestsReboot))
+	for _, fault := range []func(*Machine){dead, unhealthy} {
+		s := testSite(withMachine("m1", requestsReboot), withMachine("m2", fault), withMachine("m3", requestsReboot))
 		require.Empty(t, describeNext(s))
 		require.Equal(t, "M2, another master, is not well", RequestWaitReason(s, "m1"))
 		requestsReboot(s.machine("w2"))

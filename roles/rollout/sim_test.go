@@ -95,16 +95,16 @@ func (s *simulation) commit(decisions ...Decision) {
 
 // hasQuorum tells whether anything can be decided.
 func (s *simulation) hasQuorum() bool {
-	masters, there := 0, 0
+	masters, online := 0, 0
 	for _, node := range s.nodes {
 		if node.Master {
 			masters++
 			if node.Alive {
-				there++
+				online++
 			}
 		}
 	}
-	return there > masters/2
+	return online > masters/2
 }
 
 // tick passes.

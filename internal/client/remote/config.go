@@ -169,9 +169,9 @@ func mergeSite(old, latest api.Site) api.Site {
 			if before.ID != m.ID {
 				continue
 			}
-			for _, addrText := range before.Addresses {
-				if _, err := netip.ParseAddrPort(addrText); (noAddresses || err != nil) && !slices.Contains(m.Addresses, addrText) {
-					m.Addresses = append(m.Addresses, addrText)
+			for _, hostPort := range before.Addresses {
+				if _, err := netip.ParseAddrPort(hostPort); (noAddresses || err != nil) && !slices.Contains(m.Addresses, hostPort) {
+					m.Addresses = append(m.Addresses, hostPort)
 				}
 			}
 		}

@@ -70,15 +70,15 @@ func TestAMachineIsReachedThroughTheOthers(t *testing.T) {
 	nodes := nodesOf(site)
 	require.Len(t, nodes, 2)
 	require.Equal(t, "kiosk-1", nodes[0].Hostname, "masters come first")
-	var ways []string
+	var pool []string
 	for _, addr := range nodes[1].withRelays(nodes).addrs {
-		ways = append(ways, addr.String())
+		pool = append(pool, addr.String())
 	}
 	require.Equal(t, []string{
 		"/ip4/192.0.2.2/udp/4847/quic-v1", "/ip4/192.0.2.2/tcp/4847",
 		"/ip4/192.0.2.1/udp/4847/quic-v1/p2p/" + kiosk1 + "/p2p-circuit", "/ip4/192.0.2.1/tcp/4847/p2p/" + kiosk1 + "/p2p-circuit",
 		"/dns/berlin.example/udp/4847/quic-v1/p2p/" + kiosk1 + "/p2p-circuit", "/dns/berlin.example/tcp/4847/p2p/" + kiosk1 + "/p2p-circuit",
-	}, ways)
+	}, pool)
 	require.Len(t, nodes[1].addrs, 2)
 }
 
@@ -97,11 +97,11 @@ func TestWhatIsNotThereIsNamed(t *testing.T) {
 		require.ErrorContains(t, err, c.why)
 		require.NoError(t, connection.Close())
 
-		ways := cfg.ClientPool(c.site)
+		pool := cfg.ClientPool(c.site)
 		for range 2 {
-			_, err = api.Call(t.Context(), ways.Client(c.node), api.GetStatus, nil)
+			_, err = api.Call(t.Context(), pool.Client(c.node), api.GetStatus, nil)
 			require.ErrorContains(t, err, c.why)
 		}
-		ways.Close()
+		pool.Close()
 	}
 }

@@ -294,8 +294,8 @@ func nodesOf(site api.Site) (all []node) {
 			continue
 		}
 		n := node{SiteMember: m, id: id}
-		for _, addrText := range m.Addresses {
-			if addr, err := address.ParseBootstrap(addrText); err == nil {
+		for _, hostPort := range m.Addresses {
+			if addr, err := address.ParseBootstrap(hostPort); err == nil {
 				n.addrs = append(n.addrs, address.DialForms(addr)...)
 			}
 		}
@@ -316,7 +316,7 @@ func nodesOf(site api.Site) (all []node) {
 
 // hasDNSName tells whether one of its addresses has a name, as only people write it: the router's, for example.
 func (n node) hasDNSName() bool {
-	return slices.ContainsFunc(n.Addresses, func(addrText string) bool { _, err := netip.ParseAddrPort(addrText); return err != nil })
+	return slices.ContainsFunc(n.Addresses, func(hostPort string) bool { _, err := netip.ParseAddrPort(hostPort); return err != nil })
 }
 
 // withRelays returns the node with ways that lead through others, for one that is behind a router.

@@ -85,11 +85,11 @@ func TestWays_NeverSendsSiteConfigurationToWorker(t *testing.T) {
 	for name, master := range map[string]bool{"worker": false, "master": true} {
 		t.Run(name, func(t *testing.T) {
 			cfg := configWithOneNode(t, master)
-			ways := cfg.ClientPool("berlin")
-			defer ways.Close()
+			pool := cfg.ClientPool("berlin")
+			defer pool.Close()
 
 			request := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: "secret", DryRun: true}
-			_, err := api.Call(t.Context(), ways.Client(""), api.ChangeConfig, request)
+			_, err := api.Call(t.Context(), pool.Client(""), api.ChangeConfig, request)
 			if master {
 				require.NoError(t, err)
 			} else {

@@ -51,9 +51,9 @@ func TestEachSiteHasAPortOfItsOwn(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEqual(t, first, second)
 
-	program, err := net.Listen("tcp", Credential{Port: second}.Address())
+	listener, err := net.Listen("tcp", Credential{Port: second}.Address())
 	require.NoError(t, err)
-	defer program.Close()
+	defer listener.Close()
 	third, err := cfg.freePort("berlin")
 	require.NoError(t, err)
 	require.NotContains(t, []int{first, second}, third, "somebody else listens there")

@@ -39,8 +39,8 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 	})
 	cfg := Config{t.TempDir()}
 	require.NoError(t, cfg.SaveSite(withLostMaster(worker)))
-	ways := cfg.ClientPool("berlin")
-	defer ways.Close()
+	pool := cfg.ClientPool("berlin")
+	defer pool.Close()
 	sensitive := func(c *api.Client) []error {
 		ctx := t.Context()
 		_, apply := api.Call(ctx, c, api.ChangeConfig, api.ConfigurationRequest{Text: "secret", DryRun: true})
@@ -51,9 +51,9 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 		return []error{apply, show, token, revoke, certify}
 	}
 
-	_, err := api.Call(t.Context(), ways.Client(""), api.GetStatus, nil)
+	_, err := api.Call(t.Context(), pool.Client(""), api.GetStatus, nil)
 	require.NoError(t, err)
-	for _, err := range sensitive(ways.Client("")) {
+	for _, err := range sensitive(pool.Client("")) {
 		require.ErrorIs(t, err, api.ErrNoAgent)
 		require.ErrorContains(t, err, "`muster --site berlin --node NAME login`")
 	}
@@ -61,7 +61,7 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 	require.Equal(t, []string{"GET /v1/status"}, received)
 	mu.Unlock()
 
-	for _, err := range sensitive(ways.Client(worker.Hostname)) {
+	for _, err := range sensitive(pool.Client(worker.Hostname)) {
 		require.NoError(t, err, "a node that the user names gets every request")
 	}
 }
@@ -71,9 +71,9 @@ func TestConnection_RefusesAmbiguousHostname(t *testing.T) {
 	impostor.Hostname = "kiosk-2"
 	cfg := Config{t.TempDir()}
 	require.NoError(t, cfg.SaveSite(withLostMaster(impostor, api.SiteMember{ID: kiosk2, Hostname: "kiosk-2"})))
-	ways := cfg.ClientPool("berlin")
-	defer ways.Close()
-	_, err := api.Call(t.Context(), ways.Client("kiosk-2"), api.GetStatus, nil)
+	pool := cfg.ClientPool("berlin")
+	defer pool.Close()
+	_, err := api.Call(t.Context(), pool.Client("kiosk-2"), api.GetStatus, nil)
 	requireExit(t, api.ExitUsage, err)
 }
 
@@ -169,8 +169,8 @@ func TestRenew_TrustsNamedNodeAsNewMaster(t *testing.T) {
 
 	reported.Store(&recovered)
 	require.NoError(t, cfg.RefreshSite(t.Context(), "berlin", successor.Hostname))
-	ways := cfg.ClientPool("berlin")
-	defer ways.Close()
-	_, err := api.Call(t.Context(), ways.Client(""), api.GetToken, nil)
+	pool := cfg.ClientPool("berlin")
+	defer pool.Close()
+	_, err := api.Call(t.Context(), pool.Client(""), api.GetToken, nil)
 	require.NoError(t, err)
 }

@@ -46,7 +46,7 @@ type actionRequest struct {
 }
 
 // isCancel tells whether a deed is not to be done after all.
-func (req actionRequest) isCancel() bool { return req.Form.Has("cancel") }
+func (a actionRequest) isCancel() bool { return a.Form.Has("cancel") }
 
 // preview says what a deed comes to.
 type preview struct {
@@ -60,20 +60,20 @@ type preview struct {
 }
 
 // parseRequest takes down what somebody wants done.
-func (act action) parseRequest(ctx context.Context, s *Server, r *http.Request, v view) (req actionRequest, back string, err error) {
+func (act action) parseRequest(ctx context.Context, s *Server, r *http.Request, v view) (a actionRequest, back string, err error) {
 	if err := r.ParseForm(); err != nil {
-		return req, ".", err
+		return a, ".", err
 	}
 	if v.siteState, err = s.trustedState(ctx, v.siteState); err != nil {
-		return req, ".", err
+		return a, ".", err
 	}
-	req = actionRequest{siteState: v.siteState, Form: r.Form}
+	a = actionRequest{siteState: v.siteState, Form: r.Form}
 	if name := r.Form.Get("machine"); name != "" || act.returnPath == "" {
-		if req.Machine, err = v.findMachine(name); err != nil {
-			return req, "machines", err
+		if a.Machine, err = v.findMachine(name); err != nil {
+			return a, "machines", err
 		}
 	}
-	return req, cmp.Or(act.returnPath, "machines/"+url.PathEscape(req.Machine.Name())), nil
+	return a, cmp.Or(act.returnPath, "machines/"+url.PathEscape(a.Machine.Name())), nil
 }
 
 // handlePreview shows what a deed comes to.
@@ -87,9 +87,9 @@ func (s *Server) handlePreview(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	v := s.view(r, "")
 	var p preview
-	req, back, err := act.parseRequest(ctx, s, r, v)
+	a, back, err := act.parseRequest(ctx, s, r, v)
 	if err == nil {
-		p, err = act.preview(ctx, s, req)
+		p, err = act.preview(ctx, s, a)
 	}
 	if err != nil {
 		p = preview{Title: "This cannot be done now", EditURL: p.EditURL}
@@ -113,9 +113,9 @@ func (s *Server) handleAction(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), actionTimeout)
 	defer cancel()
 	var result notice
-	req, back, err := act.parseRequest(ctx, s, r, s.view(r, ""))
+	a, back, err := act.parseRequest(ctx, s, r, s.view(r, ""))
 	if err == nil {
-		result.Text, err = act.run(ctx, s, req)
+		result.Text, err = act.run(ctx, s, a)
 	}
 	if err != nil {
 		result = notice{err.Error(), true}
@@ -130,7 +130,7 @@ func (s *Server) handleAction(w http.ResponseWriter, r *http.Request) {
 // callMaster asks a master. The client of a site finds one by itself, and does not follow what a worker says. Where the
 // page was opened on a worker, or for one, it asks the coordinator that this worker names.
 func callMaster[Req, Resp any](
-	ctx context.Context, s *Server, site siteState, e api.Endpoint[Req, Resp], req Req,
+	ctx context.Context, s *Server, site siteState, e api.Endpoint[Req, Resp], a Req,
 ) (resp Resp, err error) {
 	client, err := s.newClient(ctx, "")
 	if err != nil {
@@ -144,5 +144,5 @@ func callMaster[Req, Resp any](
 			client = coordinator
 		}
 	}
-	return api.Call(ctx, client, e, req)
+	return api.Call(ctx, client, e, a)
 }

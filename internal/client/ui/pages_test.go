@@ -140,7 +140,7 @@ func TestAMachineThatIsNotThereAnyMore(t *testing.T) {
 func TestASentenceIsTakenApart(t *testing.T) {
 	now := siteState{Machines: []machine{{Node: api.Node{Hostname: "kiosk"}}, {Node: api.Node{Hostname: "kiosk-2"}}}}
 	now.names = namesPattern(now.Machines)
-	say := func(parts []span) string {
+	format := func(parts []span) string {
 		var text strings.Builder
 		for _, p := range parts {
 			switch {
@@ -164,7 +164,7 @@ func TestASentenceIsTakenApart(t *testing.T) {
 		{"", "", ""},
 	} {
 		s := now.Message(c.text)
-		require.Equal(t, c.headline, say(s.Headline))
-		require.Equal(t, c.rest, say(s.Rest))
+		require.Equal(t, c.headline, format(s.Headline))
+		require.Equal(t, c.rest, format(s.Rest))
 	}
 }

@@ -32,16 +32,16 @@ func (l *AuditLog) lines(t *testing.T) (all []string) {
 }
 
 func TestTheLogHasWhoAskedForWhatAndNoBodies(t *testing.T) {
-	g := newAuthorizer(t)
-	g.request("viola", http.MethodGet, "/v1/status")
-	g.request("viola", http.MethodGet, "/v1/status")
-	g.request("viola", http.MethodGet, "/v1/token")
-	g.request("viola", http.MethodPost, "/v1/kubernetes/certificate")
-	g.request("viola", http.MethodPost, "/v1/kubernetes/certificate")
-	g.request("stranger", http.MethodGet, "/v1/status")
-	g.request("anna", http.MethodDelete, "/v1/operators/viola")
-	g.request("anna", http.MethodDelete, "/v1/operators/viola")
-	g.request("anna", http.MethodGet, "/v9/new?token=secret")
+	a := newAuthorizer(t)
+	a.request("viola", http.MethodGet, "/v1/status")
+	a.request("viola", http.MethodGet, "/v1/status")
+	a.request("viola", http.MethodGet, "/v1/token")
+	a.request("viola", http.MethodPost, "/v1/kubernetes/certificate")
+	a.request("viola", http.MethodPost, "/v1/kubernetes/certificate")
+	a.request("stranger", http.MethodGet, "/v1/status")
+	a.request("anna", http.MethodDelete, "/v1/operators/viola")
+	a.request("anna", http.MethodDelete, "/v1/operators/viola")
+	a.request("anna", http.MethodGet, "/v9/new?token=secret")
 	require.Equal(t, []string{
 		"viola viewer viola GET /v1/status done",
 		"viola viewer viola GET /v1/token refused",
@@ -51,8 +51,8 @@ func TestTheLogHasWhoAskedForWhatAndNoBodies(t *testing.T) {
 		"anna admin anna DELETE /v1/operators/{id} viola done",
 		"anna admin anna DELETE /v1/operators/{id} viola done",
 		"anna admin anna GET /v9/new misused",
-	}, g.Log.lines(t), "the same look once an hour, and each deed")
-	info, err := os.Stat(g.Log.dir)
+	}, a.Log.lines(t), "the same look once an hour, and each deed")
+	info, err := os.Stat(a.Log.dir)
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o700), info.Mode().Perm())
 }
@@ -72,11 +72,11 @@ func TestRootIsSeenWhenItChangesSomething(t *testing.T) {
 
 // TestNoLookKeepsADeedOutOfTheLog has a thief fill the room for looks with every route, and then do all that there is.
 func TestNoLookKeepsADeedOutOfTheLog(t *testing.T) {
-	g := newAuthorizer(t)
+	a := newAuthorizer(t)
 	for i := range maxReadBytes / 100 {
-		g.request("anna", http.MethodGet, fmt.Sprintf("/%d/%s", i, strings.Repeat("x", 100)))
+		a.request("anna", http.MethodGet, fmt.Sprintf("/%d/%s", i, strings.Repeat("x", 100)))
 	}
-	deeds := map[string]int{}
+	changes := map[string]int{}
 	for name, route := range api.Routes() {
 		method, path, _ := strings.Cut(regexp.MustCompile(`{\w+}`).ReplaceAllString(name, "x"), " ")
 		if !route.AllowsRemote() {
@@ -87,34 +87,34 @@ func TestNoLookKeepsADeedOutOfTheLog(t *testing.T) {
 			continue
 		}
 		for range 2 {
-			require.Equal(t, http.StatusOK, g.request("anna", method, path).Code)
-			deeds[name]++
+			require.Equal(t, http.StatusOK, a.request("anna", method, path).Code)
+			changes[name]++
 		}
 	}
-	require.Greater(t, len(deeds), 10)
-	all, err := g.Log.Entries()
+	require.Greater(t, len(changes), 10)
+	all, err := a.Log.Entries()
 	require.NoError(t, err)
-	noted := map[string]int{}
+	logged := map[string]int{}
 	for _, e := range all {
-		if deeds[e.Route] > 0 {
-			noted[e.Route]++
+		if changes[e.Route] > 0 {
+			logged[e.Route]++
 		}
 	}
-	require.Equal(t, deeds, noted)
+	require.Equal(t, changes, logged)
 }
 
 // TestAThiefCannotPushADeedOutOfWhatIsShown has one key write all that it can for as long as lines are kept.
 func TestAThiefCannotPushADeedOutOfWhatIsShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newAuthorizer(t)
-		g.request("anna", http.MethodPost, "/v1/kubernetes/certificate")
+		a := newAuthorizer(t)
+		a.request("anna", http.MethodPost, "/v1/kubernetes/certificate")
 		line := fmt.Appendf(nil, `{"operator":"olaf","target":"%s"}`+"\n", strings.Repeat("x", maxLineLength))
 		for range retentionDays - 1 {
 			time.Sleep(24 * time.Hour)
-			file := filepath.Join(g.Log.dir, time.Now().UTC().Format(time.DateOnly)+fileSuffix)
+			file := filepath.Join(a.Log.dir, time.Now().UTC().Format(time.DateOnly)+fileSuffix)
 			require.NoError(t, os.WriteFile(file, bytes.Repeat(line, (maxBytesPerUser+maxReadBytes)/len(line)), 0o600))
 		}
-		all, err := g.Log.Entries()
+		all, err := a.Log.Entries()
 		require.NoError(t, err)
 		require.Equal(t, "POST /v1/kubernetes/certificate", all[0].Route)
 	})
@@ -152,19 +152,19 @@ func TestTheLogIsBoundedAndKeepsChanges(t *testing.T) {
 }
 
 func TestNobodyHidesAChangeBehindOthers(t *testing.T) {
-	g := newAuthorizer(t)
-	made := 0
-	for ; g.request("olaf", http.MethodPost, "/v1/reboot").Code == http.StatusOK; made++ {
-		require.Less(t, made, 10_000)
+	a := newAuthorizer(t)
+	count := 0
+	for ; a.request("olaf", http.MethodPost, "/v1/reboot").Code == http.StatusOK; count++ {
+		require.Less(t, count, 10_000)
 	}
-	require.Greater(t, made, 1000, "a script may set the names of a thousand machines")
-	g.Log = NewAuditLog(g.Log.dir, g.Log.log) // the agent starts again
-	w := g.request("olaf", http.MethodPost, "/v1/reboot")
+	require.Greater(t, count, 1000, "a script may set the names of a thousand machines")
+	a.Log = NewAuditLog(a.Log.dir, a.Log.log) // the agent starts again
+	w := a.request("olaf", http.MethodPost, "/v1/reboot")
 	require.Equal(t, http.StatusForbidden, w.Code)
 	require.Contains(t, w.Body.String(), "ask another machine, or root on this one")
-	require.Equal(t, http.StatusOK, g.request("olaf", http.MethodGet, "/v1/status").Code, "looking changes nothing")
-	require.Equal(t, http.StatusOK, g.request("anna", http.MethodDelete, "/v1/operators/olaf").Code)
-	lines := g.Log.lines(t)
+	require.Equal(t, http.StatusOK, a.request("olaf", http.MethodGet, "/v1/status").Code, "looking changes nothing")
+	require.Equal(t, http.StatusOK, a.request("anna", http.MethodDelete, "/v1/operators/olaf").Code)
+	lines := a.Log.lines(t)
 	require.Equal(t, []string{
 		"olaf operator olaf POST /v1/reboot refused",
 		"olaf operator olaf GET /v1/status done",

@@ -35,11 +35,11 @@ func newAuthorizer(t *testing.T) *Authorizer {
 	}
 }
 
-func (g *Authorizer) request(caller, method, path string) *httptest.ResponseRecorder {
+func (a *Authorizer) request(caller, method, path string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, path, nil)
 	r.RemoteAddr = caller
 	w := httptest.NewRecorder()
-	g.ServeHTTP(w, r)
+	a.ServeHTTP(w, r)
 	return w
 }
 
@@ -59,29 +59,29 @@ func TestWhatEachRightIsAnswered(t *testing.T) {
 		"nobody": `GET /v1/kubeconfig, POST /v1/ledger/recover, POST /v1/ledger/follow, POST /v1/site/abandon`,
 	}
 	rank := []string{"stranger", "odd", "viola", "olaf", "anna", "nobody"}
-	g := newAuthorizer(t)
+	a := newAuthorizer(t)
 	listed := map[string]bool{}
 	for caller, routes := range least {
 		for route := range strings.SplitSeq(routes, ",") {
 			route = strings.TrimSpace(route)
 			listed[route] = true
 			method, path, _ := strings.Cut(regexp.MustCompile(`{\w+}`).ReplaceAllString(route, "x"), " ")
-			answered := false
-			for _, asks := range rank[:len(rank)-1] {
-				answered = answered || asks == caller
-				w := g.request(asks, method, path)
-				if answered {
-					require.Equal(t, http.StatusOK, w.Code, "%s asks for %s", asks, route)
-					require.Contains(t, w.Body.String(), asks, "the agent is told who asks")
+			served := false
+			for _, level := range rank[:len(rank)-1] {
+				served = served || level == caller
+				w := a.request(level, method, path)
+				if served {
+					require.Equal(t, http.StatusOK, w.Code, "%s asks for %s", level, route)
+					require.Contains(t, w.Body.String(), level, "the agent is told who asks")
 					continue
 				}
-				require.Equal(t, http.StatusForbidden, w.Code, "%s asks for %s", asks, route)
-				var said api.ErrorResponse
-				require.NoError(t, json.Unmarshal(w.Body.Bytes(), &said))
-				require.Equal(t, api.ExitRefused, said.Exit)
-				if asks != "stranger" {
-					require.Contains(t, said.Error, asks+" is "+string(testUsers[roles.NodeID(asks)].Level))
-					require.Regexp(t, `takes (root|the role (viewer|operator|admin))`, said.Error)
+				require.Equal(t, http.StatusForbidden, w.Code, "%s asks for %s", level, route)
+				var data api.ErrorResponse
+				require.NoError(t, json.Unmarshal(w.Body.Bytes(), &data))
+				require.Equal(t, api.ExitRefused, data.Exit)
+				if level != "stranger" {
+					require.Contains(t, data.Error, level+" is "+string(testUsers[roles.NodeID(level)].Level))
+					require.Regexp(t, `takes (root|the role (viewer|operator|admin))`, data.Error)
 				}
 			}
 		}
@@ -93,10 +93,10 @@ func TestWhatEachRightIsAnswered(t *testing.T) {
 }
 
 func TestWhatIsNoRouteIsNobodys(t *testing.T) {
-	g := newAuthorizer(t)
+	a := newAuthorizer(t)
 	for _, path := range []string{"/", "/v2/status", "/debug/pprof/", "/v1/dns/a/b"} {
-		require.Equal(t, http.StatusBadRequest, g.request("anna", http.MethodGet, path).Code, path)
+		require.Equal(t, http.StatusBadRequest, a.request("anna", http.MethodGet, path).Code, path)
 	}
 	// One name, and not the way from what takes admin to what takes operator.
-	require.Equal(t, http.StatusForbidden, g.request("olaf", http.MethodDelete, "/v1/snapshots/..%2Fdns%2Fx").Code)
+	require.Equal(t, http.StatusForbidden, a.request("olaf", http.MethodDelete, "/v1/snapshots/..%2Fdns%2Fx").Code)
 }

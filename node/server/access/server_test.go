@@ -37,11 +37,11 @@ func TestAnOperatorAsksOverTheMesh(t *testing.T) {
 	require.NoError(t, err)
 	node := newHost(t, secret.Network(""), identity.StatusUser)
 	laptop := newHost(t, token.Network{}, identity.StatusMember)
-	g := newAuthorizer(t)
-	g.LookupUser = func(id roles.NodeID) (roles.User, bool) {
+	a := newAuthorizer(t)
+	a.LookupUser = func(id roles.NodeID) (roles.User, bool) {
 		return testUsers["viola"], string(id) == laptop.ID().String()
 	}
-	server := Serve(node, g, slog.New(slog.DiscardHandler))
+	server := Serve(node, a, slog.New(slog.DiscardHandler))
 	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 	var dials atomic.Int64
 	client := api.NewRemoteClient(func(ctx context.Context) (net.Conn, error) {

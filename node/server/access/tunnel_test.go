@@ -31,20 +31,20 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 			if err != nil {
 				return
 			}
-			said, _ := io.ReadAll(conn)
-			_, _ = conn.Write(said)
+			data, _ := io.ReadAll(conn)
+			_, _ = conn.Write(data)
 			_ = conn.Close()
 		}
 	}()
 	secret, err := token.Generate(token.Options{})
 	require.NoError(t, err)
 	node := newHost(t, secret.Network(""), identity.StatusUser)
-	laptop := newHost(t, token.Network{}, identity.StatusMember)
-	way := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
-	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.handleStream)
-	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
+	client := newHost(t, token.Network{}, identity.StatusMember)
+	tun := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
+	node.Handle(api.KubernetesProtocol, p2p.AccessUser, tun.handleStream)
+	require.NoError(t, client.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 	open := func() p2p.HalfCloseConn {
-		s, err := laptop.Open(t.Context(), node.ID(), api.KubernetesProtocol)
+		s, err := client.Open(t.Context(), node.ID(), api.KubernetesProtocol)
 		require.NoError(t, err)
 		require.NoError(t, s.SetDeadline(time.Now().Add(time.Minute)))
 		return p2p.NewStreamConn(s)
@@ -52,9 +52,9 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 
 	carries := func(connections int) {
 		require.Eventually(t, func() bool {
-			way.mu.Lock()
-			defer way.mu.Unlock()
-			return len(way.conns) == connections
+			tun.mu.Lock()
+			defer tun.mu.Unlock()
+			return len(tun.conns) == connections
 		}, time.Minute, 5*time.Millisecond)
 	}
 
@@ -62,9 +62,9 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	_, err = conn.Write([]byte("get pods"))
 	require.NoError(t, err)
 	require.NoError(t, conn.CloseWrite())
-	said, err := io.ReadAll(conn)
+	data, err := io.ReadAll(conn)
 	require.NoError(t, err)
-	require.Equal(t, "get pods", string(said))
+	require.Equal(t, "get pods", string(data))
 	require.NoError(t, conn.Close())
 	carries(0)
 
@@ -73,7 +73,7 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	_, err = conn.Write([]byte("exec"))
 	require.NoError(t, err)
 	carries(1)
-	way.interrupt()
+	tun.interrupt()
 	_, err = io.ReadAll(conn)
 	require.Error(t, err)
 	carries(0)
@@ -83,19 +83,19 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	_, err = conn.Write([]byte("logs --follow"))
 	require.NoError(t, err)
 	carries(1)
-	way.close()
+	tun.close()
 	_, err = io.ReadAll(conn)
 	require.Error(t, err)
 
 	// Without an API server there is nothing to reach.
 	require.NoError(t, server.Close())
-	way = newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
-	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.handleStream)
+	tun = newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
+	node.Handle(api.KubernetesProtocol, p2p.AccessUser, tun.handleStream)
 	conn = open()
 	_, _ = conn.Write([]byte("get pods"))
 	_, err = io.ReadAll(conn)
 	require.Error(t, err)
-	way.close()
+	tun.close()
 }
 
 func TestWhoNeverHangsUpKeepsNoNodeFromEnding(t *testing.T) {
@@ -111,27 +111,27 @@ func TestWhoNeverHangsUpKeepsNoNodeFromEnding(t *testing.T) {
 	secret, err := token.Generate(token.Options{})
 	require.NoError(t, err)
 	node := newHost(t, secret.Network(""), identity.StatusUser)
-	laptop := newHost(t, token.Network{}, identity.StatusMember)
-	way := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
-	node.Handle(api.KubernetesProtocol, p2p.AccessUser, way.handleStream)
-	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
-	s, err := laptop.Open(t.Context(), node.ID(), api.KubernetesProtocol)
+	client := newHost(t, token.Network{}, identity.StatusMember)
+	tun := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
+	node.Handle(api.KubernetesProtocol, p2p.AccessUser, tun.handleStream)
+	require.NoError(t, client.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
+	s, err := client.Open(t.Context(), node.ID(), api.KubernetesProtocol)
 	require.NoError(t, err)
 	_, err = s.Write([]byte("x"))
 	require.NoError(t, err)
 	_, err = io.ReadAll(s)
 	require.NoError(t, err)
-	way.close()
+	tun.close()
 }
 
 func TestWhatIsOpenToKubernetesEndsAfterSomebodyMayLess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		way := newTunnel("", slog.New(slog.DiscardHandler))
+		tun := newTunnel("", slog.New(slog.DiscardHandler))
 		broken := 0
-		way.conns[nil] = func() { broken++ }
-		s := &Server{tunnel: way}
+		tun.conns[nil] = func() { broken++ }
+		s := &Server{tunnel: tun}
 		// say has the ledger name anna's role, and looks some seconds later once more.
-		say := func(anna roles.AccessLevel) {
+		setLevel := func(anna roles.AccessLevel) {
 			view := decisions.NewView(1, sitetest.Record(t, roles.UserKey("anna"), 1, roles.User{Level: anna}))
 			if anna == "" {
 				view = decisions.NewView(2)
@@ -146,9 +146,9 @@ func TestWhatIsOpenToKubernetesEndsAfterSomebodyMayLess(t *testing.T) {
 			role   roles.AccessLevel
 			broken int
 		}{{roles.LevelViewer, 0}, {roles.LevelAdmin, 0}, {roles.LevelOperator, 1}, {roles.LevelOperator, 1}, {"", 2}} {
-			say(step.role)
+			setLevel(step.role)
 			require.Equal(t, step.broken, broken, "anna is %q", step.role)
 		}
-		way.close()
+		tun.close()
 	})
 }

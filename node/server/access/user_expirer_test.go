@@ -33,22 +33,22 @@ func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
 			return &UserExpirer{Ledger: l, Event: func(_, what, _ string) { events = append(events, what) }}
 		}
 		// lead is that many minutes of one coordinator's office.
-		lead := func(o *UserExpirer, office time.Time, minutes int) {
+		lead := func(o *UserExpirer, leaderSince time.Time, minutes int) {
 			for range minutes {
 				time.Sleep(time.Minute)
-				_, err := o.Run(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: office})
+				_, err := o.Run(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: leaderSince})
 				require.NoError(t, err)
 			}
 		}
 
-		first, office := leader(), time.Now()
-		lead(first, office, 90) // nobody is charged for the time before
+		first, leaderSince := leader(), time.Now()
+		lead(first, leaderSince, 90) // nobody is charged for the time before
 		let("day", 24*time.Hour)
 		let("hour", time.Hour)
-		lead(first, office, 60)
+		lead(first, leaderSince, 60)
 		require.Equal(t, []string{"day", "hour"}, names(), "an hour has passed, and not more")
 		before := l.View().Index()
-		lead(first, office, 60)
+		lead(first, leaderSince, 60)
 		require.Equal(t, []string{"day"}, names())
 		require.Equal(t, before+1, l.View().Index(), "one decision an hour")
 		require.Equal(t, []string{"hour is an operator no more"}, events)
@@ -56,20 +56,20 @@ func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
 		// Who only follows counts nothing; another coordinator goes on where this one was.
 		lead(first, time.Time{}, 600)
 		require.Equal(t, []string{"day"}, names())
-		second, office := leader(), time.Now()
-		lead(second, office, 22*60)
+		second, leaderSince := leader(), time.Now()
+		lead(second, leaderSince, 22*60)
 		require.Equal(t, []string{"day"}, names())
-		lead(second, office, 60)
+		lead(second, leaderSince, 60)
 		require.Empty(t, names())
 
 		// What could not be decided is counted as soon as it can.
 		let("late", 2*time.Hour)
 		l.NoQuorum = true
 		time.Sleep(3 * time.Hour)
-		_, err := second.Run(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: office})
+		_, err := second.Run(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: leaderSince})
 		require.Error(t, err)
 		l.NoQuorum = false
-		lead(second, office, 1)
+		lead(second, leaderSince, 1)
 		require.Empty(t, names())
 	})
 }

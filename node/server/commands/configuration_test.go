@@ -70,14 +70,14 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 	n := &configNode{id: site.NodeID(key.ID()), file: filepath.Join(dir, "90_custom.yaml")}
 	installed := strings.Replace(siteText(installedSecret), "p2p:\n", "p2p:\n  network_token: x\n", 1)
 	require.NoError(s.t, os.WriteFile(n.file, []byte(installed), 0o600))
-	keeper := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"),
+	store := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"),
 		func() (time.Duration, error) { return time.Second, nil })
 	n.Commands = &Commands{
 		Ledger: fakeLedger{proposed: s.ledger}, Secrets: &member.Secrets{Ledger: s.ledger, Identity: key},
 		SiteSnapshot: func() (*site.Snapshot, error) { return s.snapshot(n), nil },
-		Event:        func(_, _, _ string) {}, Changed: func() {}, ConfigStore: keeper,
+		Event:        func(_, _, _ string) {}, Changed: func() {}, ConfigStore: store,
 		ConfigReader: &trial.Planner{
-			Store: keeper, Verify: func(trial.Document) error { return nil },
+			Store: store, Verify: func(trial.Document) error { return nil },
 			Preflight: func(context.Context, *config.Config, bool) string { return "" },
 			Load: func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
 				c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Overlay: instead})

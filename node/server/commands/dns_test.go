@@ -22,11 +22,11 @@ type fakeLedger struct {
 	proposed *sitetest.Ledger
 }
 
-func (d fakeLedger) Propose(ctx context.Context, t decisions.Txn) (uint64, error) {
-	return d.proposed.Propose(ctx, t)
+func (l fakeLedger) Propose(ctx context.Context, t decisions.Txn) (uint64, error) {
+	return l.proposed.Propose(ctx, t)
 }
 
-func (d fakeLedger) View() decisions.View { return d.proposed.View() }
+func (l fakeLedger) View() decisions.View { return l.proposed.View() }
 
 // newDNSCommands are the commands of a master whose site has these decisions.
 func newDNSCommands(t *testing.T, entries ...roles.Entry) *Commands {

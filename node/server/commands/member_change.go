@@ -56,8 +56,8 @@ func checkLeaveWiped(stateDir string, change *api.Change) error {
 	if change.Action != roles.RequestLeave {
 		return nil
 	}
-	note, err := kubernetes.ReadDataMarker(filepath.Join(stateDir, kubernetes.DataMarkerFile))
-	if err == nil && note.Epoch != 0 {
+	marker, err := kubernetes.ReadDataMarker(filepath.Join(stateDir, kubernetes.DataMarkerFile))
+	if err == nil && marker.Epoch != 0 {
 		change.State, change.Waiting = api.ChangeRunning, "this node wipes what it had of Kubernetes"
 	}
 	return err

@@ -96,12 +96,12 @@ const maxRolloutAttempts = 5
 // commitRollout commits what a request makes of the rollout in s. ledger.ErrConflict: the rollout has moved on since.
 func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.RolloutRequest) (api.Rollout, error) {
 	now := s.Rollout(time.Now())
-	d, err := rolloutDecision(now, req)
+	l, err := rolloutDecision(now, req)
 	if err != nil {
 		return api.Rollout{}, err
 	}
-	now.State = rollout.Apply(now.State, d)
-	if start, ok := d.(rollout.Start); ok && start.Target.Digest != "" {
+	now.State = rollout.Apply(now.State, l)
+	if start, ok := l.(rollout.Start); ok && start.Target.Digest != "" {
 		if err := checkStartable(now); err != nil {
 			return api.Rollout{}, err
 		}
@@ -114,7 +114,7 @@ func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.
 	if err := commit(ctx, c, roles.KeyRollout, record); err != nil {
 		return api.Rollout{}, fmt.Errorf("%s the rollout: %w", req.Action, err)
 	}
-	c.Event("rollout", d.Describe(now.Name), "asked here")
+	c.Event("rollout", l.Describe(now.Name), "asked here")
 	return toAPIRollout(now, s), nil
 }
 
@@ -220,8 +220,8 @@ const minDigestPrefix = 8
 
 // checkStartable refuses a target that would halt at once.
 func checkStartable(now rollout.Site) error {
-	for _, d := range rollout.Next(now) {
-		if halt, ok := d.(rollout.Halt); ok {
+	for _, l := range rollout.Next(now) {
+		if halt, ok := l.(rollout.Halt); ok {
 			return fmt.Errorf("%w: %s", api.ErrRefused, halt.Reason)
 		}
 	}

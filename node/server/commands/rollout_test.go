@@ -86,21 +86,21 @@ type contendedLedger struct {
 	conflicts int
 }
 
-func (b *contendedLedger) Sync(context.Context) error { return nil }
+func (l *contendedLedger) Sync(context.Context) error { return nil }
 
-func (b *contendedLedger) Propose(ctx context.Context, txn decisions.Txn) (uint64, error) {
-	if b.conflicts > 0 {
-		b.conflicts--
-		record, _, err := roles.Read[rollout.State](b.proposed.View(), roles.KeyRollout)
+func (l *contendedLedger) Propose(ctx context.Context, txn decisions.Txn) (uint64, error) {
+	if l.conflicts > 0 {
+		l.conflicts--
+		record, _, err := roles.Read[rollout.State](l.proposed.View(), roles.KeyRollout)
 		if err != nil {
 			return 0, err
 		}
 		record.Value.Staged = true
-		if _, err := site.Commit(ctx, b.proposed, roles.KeyRollout, record, decisions.Txn{}); err != nil {
+		if _, err := site.Commit(ctx, l.proposed, roles.KeyRollout, record, decisions.Txn{}); err != nil {
 			return 0, err
 		}
 	}
-	return b.proposed.Propose(ctx, txn)
+	return l.proposed.Propose(ctx, txn)
 }
 
 func TestARolloutIsPausedThoughTheCoordinatorDecidesAtTheSameMoment(t *testing.T) {

@@ -28,7 +28,7 @@ func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 	}
 	here := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 48, 0, 9)}}
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: here.DialContext}}
-	ask := func(method, path string) (int, string) {
+	request := func(method, path string) (int, string) {
 		t.Helper()
 		request, err := http.NewRequestWithContext(t.Context(), method,
 			"http://"+netip.AddrPortFrom(address, Port).String()+path, nil)
@@ -45,26 +45,26 @@ func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 
 	address = netip.MustParseAddr("127.48.0.1") // nobody else's on this machine
 	run()
-	code, text := ask(http.MethodGet, "/metrics")
+	code, text := request(http.MethodGet, "/metrics")
 	require.Equal(t, http.StatusOK, code)
 	require.Contains(t, text, "\nmuster_ready 1\n")
 	_, err := net.Dial("tcp", netip.AddrPortFrom(netip.MustParseAddr("127.48.0.2"), Port).String())
 	require.Error(t, err, "another address of this machine")
 	for _, call := range []string{"POST /metrics", "GET /v1/status", "GET /"} {
 		method, path, _ := strings.Cut(call, " ")
-		code, _ = ask(method, path)
+		code, _ = request(method, path)
 		require.GreaterOrEqual(t, code, 400, call)
 	}
 
-	stranger := http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // from 127.0.0.1
-	_, err = stranger.Get("http://" + netip.AddrPortFrom(address, Port).String() + "/metrics")
+	untrusted := http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // from 127.0.0.1
+	_, err = untrusted.Get("http://" + netip.AddrPortFrom(address, Port).String() + "/metrics")
 	require.Error(t, err)
 
 	// A recovery may have cost this node its address.
 	before := address
 	address = netip.MustParseAddr("127.48.0.3")
 	run()
-	code, _ = ask(http.MethodGet, "/metrics")
+	code, _ = request(http.MethodGet, "/metrics")
 	require.Equal(t, http.StatusOK, code)
 	_, err = net.Dial("tcp", netip.AddrPortFrom(before, Port).String())
 	require.Error(t, err)
