@@ -23,7 +23,7 @@
 // cluster and ignores the flag. The last may fail for ever: etcd that was killed
 // before its first entries were written never elects a leader (etcd#12578), and K3s
 // that was killed before it kept its keys there refuses them. So the caller asks for
-// Anew. All of that is safe, because nobody joins before the CA hash is committed and
+// DiscardEtcd. All of that is safe, because nobody joins before the CA hash is committed and
 // the driver reports a CA hash only from the file that the running server serves. After the commit the next Apply comes
 // without ClusterInit and takes the flag out of the file, while K3s runs on. If
 // the site gave the epoch to another node in between, this node is told so

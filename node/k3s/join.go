@@ -22,7 +22,7 @@ const joinResetInterval = 30 * time.Second
 // whether that was another server once since. K3s reads its configuration at some
 // time after its start, and tries the server that it finds there for ever.
 type joinState struct {
-	server        string // Spec.joins; empty when there is none to join, or K3s was not started yet
+	server        string // Spec.joinTarget; empty when there is none to join, or K3s was not started yet
 	since         time.Time
 	serverChanged bool
 	lastAssigned  time.Time

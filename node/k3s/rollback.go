@@ -32,7 +32,7 @@ type datastoreMeta struct {
 	K3s string `json:"k3s"`
 	// RollbackSnapshot names the snapshot from before it did, "" for none.
 	RollbackSnapshot string `json:"former,omitempty"`
-	// OnTrial is set until it is known that this K3s stays (Accept).
+	// OnTrial is set until it is known that this K3s stays (CommitUpgrade).
 	OnTrial bool `json:"trial,omitempty"`
 	// Restoring names the snapshot that takes the datastore's place, once that was set aside.
 	Restoring string `json:"restoring,omitempty"`
@@ -78,7 +78,7 @@ type DatastoreStatus struct {
 	RollbackSnapshot string
 	// Downgraded says that this K3s is an older one than that, and has not served since: it may not read the datastore.
 	Downgraded bool
-	// OnTrial says that nobody knows yet whether the newer one stays (Distro.Accept).
+	// OnTrial says that nobody knows yet whether the newer one stays (Distro.CommitUpgrade).
 	OnTrial bool
 	// Corruption says what is wrong with it, "" if K3s can start with it as far as anybody knows.
 	Corruption string

@@ -44,7 +44,7 @@ type Runner struct {
 	Previous       *Stages
 	OnNewStepError func(error)
 
-	dryRun *DryRunResult // see Stages.Try
+	dryRun *DryRunResult // see Stages.DryRun
 }
 
 // stageSuffixes are the three runs of a stage, as Kairos makes them.

@@ -5,10 +5,10 @@
 // [Store.Rollback]. If nobody does, the third start goes back, so a configuration needs no working network, no agent and no
 // person to be got rid of.
 //
-//	Begin   state.json = what is tried, and the text before     then  the file = the new text
-//	Start   counts, and the third one is Back
-//	Good    the text before is forgotten
-//	Back    state.json = the reason     then  the file = the text before     then  state.json = refused
+//	Begin        state.json = what is tried, and the text before     then  the file = the new text
+//	RecordStart  counts, and the third one is Rollback
+//	Commit       the text before is forgotten
+//	Rollback     state.json = the reason     then  the file = the text before     then  state.json = refused
 //
 // Every step is one renamed file, so a power cut falls between two of them, and the next start finishes what had begun. A
 // file that a person has changed meanwhile is never written over.

@@ -28,7 +28,7 @@ type MasterSettings struct {
 	full     *config.Config // nil before the first success
 }
 
-// ConfigLoader loads this node's configuration as it would be with another text; *trial.Reader is one.
+// ConfigLoader loads this node's configuration as it would be with another text; *trial.Planner is one.
 type ConfigLoader interface {
 	// LoadWith returns an error if the node does not accept the text's signature.
 	LoadWith(ctx context.Context, g trial.Document) (*config.Config, error)

@@ -35,7 +35,7 @@ const (
 
 	clusterAdmin = "cluster-admin"
 	// adminBinding also names the people that it is for, in annotations. One who is no admin any more is named there until
-	// Dismiss.
+	// ClearFormerAdmins.
 	adminBinding          = "muster:admin"
 	adminAnnotationPrefix = "admin.muster-edge.github.io/" // and the ID
 )
