@@ -256,9 +256,9 @@ func (c *Commands) planConfiguration(
 			return result, asUsageError(err)
 		}
 		outcomes[role.IsMaster()], result.Diff = to, unifiedDiff(before, string(to.Text))
-		for _, c := range to.Changes {
-			change := api.ConfigurationChange{Key: c.Key, Text: c.Text, RestartScope: c.Restart.String()}
-			if i := slices.IndexFunc(result.Changes, func(m api.ConfigurationChange) bool { return m.Key == c.Key }); i < 0 {
+		for _, ch := range to.Changes {
+			change := api.ConfigurationChange{Key: ch.Key, Text: ch.Text, RestartScope: ch.Restart.String()}
+			if i := slices.IndexFunc(result.Changes, func(m api.ConfigurationChange) bool { return m.Key == ch.Key }); i < 0 {
 				result.Changes = append(result.Changes, change)
 			} else if result.Changes[i].RestartScope == "" {
 				result.Changes[i].RestartScope = change.RestartScope
@@ -405,8 +405,8 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 		return result, asUsageError(err)
 	}
 	result.Diff = unifiedDiff(string(here), string(to.Text))
-	for _, c := range to.Changes {
-		result.Changes = append(result.Changes, api.ConfigurationChange{Key: c.Key, Text: c.Text, RestartScope: c.Restart.String()})
+	for _, ch := range to.Changes {
+		result.Changes = append(result.Changes, api.ConfigurationChange{Key: ch.Key, Text: ch.Text, RestartScope: ch.Restart.String()})
 	}
 	for _, row := range configurationOf(s).Machines {
 		if row.ID == string(s.Self) {

@@ -118,8 +118,8 @@ func findNode(s *site.Snapshot, text string, name func(peer.ID) string) (peer.ID
 		return "", api.UsageError(fmt.Errorf("%q names %d nodes: use the peer ID from `muster nodes -o json`", text,
 			len(present)))
 	}
-	for _, c := range site.RevokedNodes(s.View) {
-		if c.ID.String() == text || text != "" && strings.EqualFold(c.Record.Hostname, text) {
+	for _, n := range site.RevokedNodes(s.View) {
+		if n.ID.String() == text || text != "" && strings.EqualFold(n.Record.Hostname, text) {
 			return "", api.UsageError(fmt.Errorf(
 				"%s was revoked already; `muster token show` prints the token that came of it", text))
 		}
