@@ -70,13 +70,13 @@ func newReconcileFunc(b *testing.B, all []fakeMember) (wake func()) {
 	watch := site.NewWatcher(self.id, l, self.factCache, func() *membership.Membership { return nil }, true)
 	quiet := func(string, string, string) {}
 	planning := &Controller{Ledger: l, Event: quiet, Log: log}
-	seat, feature := &member.VoterController{Ledger: soleVoterLedger{l}, Event: quiet}, &FeatureLevel{Ledger: l, Event: quiet}
+	voter, feature := &member.VoterController{Ledger: soleVoterLedger{l}, Event: quiet}, &FeatureLevel{Ledger: l, Event: quiet}
 	rollout := &Rollout{Ledger: l, Event: quiet, Log: log}
 	return func() {
 		s, err := watch.Snapshot()
 		require.NoError(b, err)
 		for _, run := range []func(context.Context, *site.Snapshot) ([]string, error){
-			planning.Run, seat.Run, feature.Run, rollout.Run,
+			planning.Run, voter.Run, feature.Run, rollout.Run,
 		} {
 			_, err := run(b.Context(), s)
 			require.NoError(b, err)

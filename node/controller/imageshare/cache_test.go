@@ -42,10 +42,10 @@ func twoNodeSite(t *testing.T, target rollout.Target, own site.Facts, otherRuns 
 		id := identitytest.FromSeed(t, byte(i+1))
 		store, err := facts.Open(t.TempDir(), id)
 		require.NoError(t, err)
-		says := site.NewFactCache(id.ID(), store, slog.New(slog.DiscardHandler))
+		ownFacts := site.NewFactCache(id.ID(), store, slog.New(slog.DiscardHandler))
 		f.Hostname, f.Slot = "box", "active"
-		require.NoError(t, says.Publish(f))
-		ids, known, factCache = append(ids, id.ID()), append(known, store), append(factCache, says)
+		require.NoError(t, ownFacts.Publish(f))
+		ids, known, factCache = append(ids, id.ID()), append(known, store), append(factCache, ownFacts)
 	}
 	fact, _ := known[1].Get(ids[1]) // it has just said it
 	_, err := known[0].Merge(fact)

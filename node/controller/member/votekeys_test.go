@@ -137,11 +137,11 @@ func TestBallotKeys_LeavingCoordinatorDoesNotChooseTheNextKey(t *testing.T) {
 }
 
 func TestBallotKeys_StaleRotationDoesNotChangeAPlacedVote(t *testing.T) {
-	for name, keeperLeaves := range map[string]bool{"witness": false, "the master that hosts the vote leaves": true} {
+	for name, storeNodeLeaves := range map[string]bool{"witness": false, "the master that hosts the vote leaves": true} {
 		t.Run(name, func(t *testing.T) {
 			s := newSecretsSite(t)
 			first := witnessedVote(1)
-			if keeperLeaves {
+			if storeNodeLeaves {
 				first.Witness, first.StoreNode = "", site.NodeID(s.b.ID())
 			}
 			s.set(roles.KeyTiebreaker, first)

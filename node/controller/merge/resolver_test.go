@@ -43,12 +43,12 @@ func (o outrankedLedger) Propose(ctx context.Context, t decisions.Txn) (uint64, 
 }
 
 // tryMerge has a young site look at the other one.
-func (o outrankedLedger) tryMerge(self peer.ID, strangers *[]p2p.Peer) *ConflictResolver {
+func (o outrankedLedger) tryMerge(self peer.ID, otherPeers *[]p2p.Peer) *ConflictResolver {
 	return &ConflictResolver{
 		Ledger: o, Changed: func() {}, Log: slog.New(slog.DiscardHandler),
 		Merger: &Merger{Ledger: o, Changed: func() {}, OnSettled: func(string) {}},
 		Sites: &Detector{
-			Peers: func() []p2p.Peer { return *strangers },
+			Peers: func() []p2p.Peer { return *otherPeers },
 			Own:   func() (ledger.Site, bool, bool) { return o.Site(), true, false },
 		},
 	}
@@ -60,8 +60,8 @@ func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
 		require.NoError(t, err)
 		l := outrankedLedger{agrees: errors.New("no coordinator"), Ledger: sitetest.NewLedger(self, decisions.NewView(2,
 			sitetest.Genesis(t), sitetest.Record(t, roles.KeyMergeGracePeriod, 2, roles.MergeGracePeriod{StepsLeft: roles.MergeGraceSteps})))}
-		strangers := []p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}}
-		m := l.tryMerge(self, &strangers)
+		otherPeers := []p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}}
+		m := l.tryMerge(self, &otherPeers)
 		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
 		time.Sleep(time.Minute)
 		waiting, err := m.Run(t.Context(), s)
@@ -69,7 +69,7 @@ func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
 		require.Len(t, waiting, 1)
 		require.Contains(t, waiting[0], "this site is about to end")
 
-		strangers = nil
+		otherPeers = nil
 		waiting, err = m.Run(t.Context(), s)
 		require.NoError(t, err)
 		require.Empty(t, waiting)

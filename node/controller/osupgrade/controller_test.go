@@ -253,10 +253,10 @@ func (r *fixture) state() rollout.State {
 
 func (r *fixture) lease() rollout.Lease { return r.state().Leases[r.self.String()] }
 
-func (r *fixture) decide(made ...rollout.Decision) {
+func (r *fixture) decide(ds ...rollout.Decision) {
 	record, _, err := roles.Read[rollout.State](r.ledger.View(), roles.KeyRollout)
 	require.NoError(r.t, err)
-	record.Value = rollout.Apply(record.Value, made...)
+	record.Value = rollout.Apply(record.Value, ds...)
 	_, err = site.Commit(r.t.Context(), r.ledger, roles.KeyRollout, record, decisions.Txn{})
 	require.NoError(r.t, err)
 }
