@@ -55,7 +55,7 @@ func TestWhatIsDamagedIsWhatEtcdCannotStartWith(t *testing.T) {
 		cmd.Env = append(os.Environ(), starts+"="+dir)
 		out, err := cmd.CombinedOutput()
 		forgets := found != nil && strings.Contains(found.Error(), "its log ends") // and etcd may not notice
-		if errors.Is(found, ErrDamaged) != (err != nil) && !forgets {
+		if errors.Is(found, ErrCorrupt) != (err != nil) && !forgets {
 			t.Errorf("round %d: %s: %v; etcd: %v: %s", round, what, found, err, out[max(0, len(out)-1500):])
 		}
 		t.Logf("round %d: %s: %v", round, what, found)

@@ -1,0 +1,1 @@
+../../../node/k3s/etcd/check.go

@@ -1,1 +1,0 @@
-../../../node/k3s/etcd/log.go
