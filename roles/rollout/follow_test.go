@@ -182,7 +182,7 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 	bad := Image{Digest: "sha256:8", Version: "v8"}
 	starts := make(map[int]time.Time, sites)
 	held := begin.Add(hours * time.Hour)
-	type outcome struct{ tried, ill int }
+	type outcome struct{ tried, unhealthy int }
 	run := func(i int) (o outcome, halted time.Time) {
 		s := newSimulation(3, 7, Image{Digest: "sha256:7", Version: "v7"})
 		for n, b := range s.nodes {
@@ -193,7 +193,7 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 			if begin, is := d.(BeginRestart); is {
 				o.tried++
 				if s.node(begin.ID).Model == "model-3" {
-					o.ill++
+					o.unhealthy++
 				}
 			}
 		}
@@ -222,14 +222,14 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 		}
 		begun++
 		o, halted := run(i)
-		all.tried, all.ill = all.tried+o.tried, all.ill+o.ill
+		all.tried, all.unhealthy = all.tried+o.tried, all.unhealthy+o.unhealthy
 		if !halted.IsZero() && halted.Add(noticed).Before(held) {
 			held = halted.Add(noticed)
 		}
-		require.LessOrEqual(t, o.ill, 1, "one machine of a model tries it before the others of its site")
+		require.LessOrEqual(t, o.unhealthy, 1, "one machine of a model tries it before the others of its site")
 	}
 	t.Logf("%d of %d sites began; %d of %d machines tried the image, %d of them went back from it",
-		begun, sites, all.tried, 10*sites, all.ill)
+		begun, sites, all.tried, 10*sites, all.unhealthy)
 	require.Less(t, begun, sites/10)
-	require.Less(t, all.ill, begun+1)
+	require.Less(t, all.unhealthy, begun+1)
 }

@@ -65,7 +65,7 @@ func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
 	granted := withLease("w1", Lease{Fence: 3, Kind: KindReboot})
 	leased := withLease("w1", Lease{Fence: 3, Kind: KindReboot, Started: true})
 	intoV2 := withLease("w1", Lease{Fence: 3, Kind: KindReboot, Started: true, Image: Image{Digest: "v2"}})
-	const notWell = "W1 has restarted and is not well yet: `muster why` there tells more; `muster node remove W1 --yes` lets the others go on"
+	const notHealthy = "W1 has restarted and is not well yet: `muster why` there tells more; `muster node remove W1 --yes` lets the others go on"
 	const notBack = "W1 restarts and is not back; if it never will be, `muster node remove W1 --yes` lets the others go on"
 	const notStayed = "W1 restarted into the same image and did not stay with it: look there why; `muster reboot --force` tries it here"
 
@@ -111,23 +111,23 @@ func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
 
 		{"it restarts", testSite(leased, withMachine("w1", dead), withMachine("w2", requestsReboot)), "", notBack},
 		{"it is about to", testSite(leased, withMachine("w1", requestsReboot)), "", "W1 restarts now"},
-		{"it is back, and not well", testSite(leased, withMachine("w1", unhealthy), withMachine("w2", requestsReboot)), "", notWell},
-		{"it is back from the one before", testSite(leased, withMachine("w1", completed(2))), "", notWell},
-		{"it is back", testSite(leased, withMachine("w1", completed(3))), "W1's turn is over", notWell},
-		{"it is being removed", testSite(leased, withMachine("w1", leaving)), "W1's turn is over", notWell},
+		{"it is back, and not well", testSite(leased, withMachine("w1", unhealthy), withMachine("w2", requestsReboot)), "", notHealthy},
+		{"it is back from the one before", testSite(leased, withMachine("w1", completed(2))), "", notHealthy},
+		{"it is back", testSite(leased, withMachine("w1", completed(3))), "W1's turn is over", notHealthy},
+		{"it is being removed", testSite(leased, withMachine("w1", leaving)), "W1's turn is over", notHealthy},
 		{
 			"it was removed", testSite(leased, func(s *Site) { s.Machines = append(s.Machines[:3:3], s.Machines[4:]...) }),
 			"w1's turn is over", strings.ReplaceAll(notBack, "W1", "w1"),
 		},
 
-		{"it fell back", testSite(intoV2, withMachine("w1", completed(3))), "W1 did not stay with image v2; W1's turn is over", notWell},
+		{"it fell back", testSite(intoV2, withMachine("w1", completed(3))), "W1 did not stay with image v2; W1's turn is over", notHealthy},
 		{"then nobody else tries that image", testSite(failed, withMachine("w2", upgraded)), "", notStayed},
 		{"but others restart", testSite(failed, withMachine("w2", requestsReboot)), "W2 may restart", ""},
 		{"or who is told to", testSite(failed, withMachine("w2", forced)), "W2 may restart", ""},
 		{"or when it was only late", testSite(failed, withMachine("w1", on("v2")), withMachine("w2", upgraded)), "W2 may restart", ""},
 		{
 			"and when it stays with it, everybody does", testSite(intoV2, failed, withMachine("w1", on("v2"), completed(3))),
-			"image v2 may be tried again; W1's turn is over", notWell,
+			"image v2 may be tried again; W1's turn is over", notHealthy,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -178,7 +178,7 @@ func TestS22ARestartCostsNoMajority(t *testing.T) {
 
 func TestK3sOnTwoMastersNeverRestartsAtOnce(t *testing.T) {
 	begun := withLease("m2", Lease{Fence: 4, Kind: KindK3sRestart, Started: true})
-	const notWell = "K3s on M2 restarts and is not well yet: `muster why` there tells more"
+	const notHealthy = "K3s on M2 restarts and is not well yet: `muster why` there tells more"
 	for _, c := range []struct {
 		name string
 		site Site
@@ -194,20 +194,20 @@ func TestK3sOnTwoMastersNeverRestartsAtOnce(t *testing.T) {
 			"M1, another master, is not well",
 		},
 		{"during a replacement", testSite(withMachine("m3", requestsK3sRestart), replaced), "", "M2 is being replaced"},
-		{"the next one waits", testSite(begun, withMachine("m2", unhealthy), withMachine("m3", requestsK3sRestart)), "", notWell},
-		{"as machines do", testSite(begun, withMachine("m2", unhealthy), withMachine("w1", requestsReboot)), "", notWell},
+		{"the next one waits", testSite(begun, withMachine("m2", unhealthy), withMachine("m3", requestsK3sRestart)), "", notHealthy},
+		{"as machines do", testSite(begun, withMachine("m2", unhealthy), withMachine("w1", requestsReboot)), "", notHealthy},
 		{
 			"it serves again", testSite(begun, withMachine("m2", completed(4)), withMachine("m3", requestsK3sRestart)),
-			"M2's turn is over; K3s on M3 may restart", notWell,
+			"M2's turn is over; K3s on M3 may restart", notHealthy,
 		},
 		{
 			"it does not come up: workers go on, and no master follows",
 			testSite(begun, withMachine("m2", unhealthy), withMachine("m3", requestsK3sRestart), withMachine("w1", requestsReboot), inStepFor("m2", requestedRestartTimeout)),
-			"M2's turn is over; W1 may restart", notWell,
+			"M2's turn is over; W1 may restart", notHealthy,
 		},
 		{
 			"nor when its machine is lost", testSite(begun, withMachine("m2", dead), withMachine("m3", requestsK3sRestart), inStepFor("m2", requestedRestartTimeout)),
-			"M2's turn is over", notWell,
+			"M2's turn is over", notHealthy,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
