@@ -265,8 +265,8 @@ fuzz: ## every fuzz target for FUZZTIME (one minute)
 	e2e/fuzz $${FUZZTIME:-60s}
 
 .PHONY: docs
-docs: ## generate docs/CONFIG.md and docs/kairos.md
-	$(GO) test ./internal/config -run '^TestDocument' -update
+docs: ## generate the reference pages for configuration, conditions and controllers
+	$(GO) test ./api/condition ./internal/config ./node -run '^TestDocument' -update
 
 .PHONY: clean
 clean: ## take the demo down, remove what was built

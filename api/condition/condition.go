@@ -1,0 +1,153 @@
+// Package condition defines everything that can be wrong or pending on a node or in a site.
+//
+// Controllers and planners return a [Condition]: a [Code] and its arguments. That is also all that facts and ledger
+// records carry, so a peer cannot choose the severity or the remedy that a user sees. Each code has one [Definition].
+// [List.Report] applies the definitions for the API: it drops conditions that are only consequences of others, and
+// renders the rest.
+//
+// Code and tests branch on codes, never on messages. Codes are stable; the wording is not. docs/conditions.md is
+// generated from the definitions, and is the golden file for the wording.
+//
+// The package is pure, so that planners can use it.
+package condition
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Code identifies a kind of condition, for example "QuorumLost".
+type Code string
+
+// Condition is one occurrence of a code. The zero value is no condition.
+type Condition struct {
+	Code Code `json:"code"`
+	// Node is the ID of the node that the condition is about. It is empty for the reporting node and for the site.
+	Node string `json:"node,omitempty"`
+	// Args are the values of the placeholders in the code's message and remedy.
+	Args map[string]string `json:"args,omitempty"`
+}
+
+// New returns a condition with this code. The arguments alternate between a placeholder's name and its value, as in
+// log/slog. A duration is rounded for display, and a []string is joined with commas. The tests in e2e/repo check each
+// call against the definition.
+func (code Code) New(args ...any) Condition {
+	c := Condition{Code: code}
+	for pair := range slices.Chunk(args, 2) {
+		if c.Args == nil {
+			c.Args = map[string]string{}
+		}
+		c.Args[fmt.Sprint(pair[0])] = formatArg(pair[len(pair)-1])
+	}
+	return c
+}
+
+// IDs converts node IDs to the value of a node placeholder.
+func IDs[ID ~string](ids []ID) []string {
+	all := make([]string, len(ids))
+	for i, id := range ids {
+		all[i] = string(id)
+	}
+	return all
+}
+
+const listSeparator = ", "
+
+func formatArg(value any) string {
+	switch value := value.(type) {
+	case time.Duration:
+		return formatDuration(value)
+	case []string:
+		return strings.Join(value, listSeparator)
+	}
+	return fmt.Sprint(value)
+}
+
+// formatDuration returns "250ms", "4m10s" or "15m".
+func formatDuration(d time.Duration) string {
+	if d.Abs() < time.Second {
+		return d.Truncate(time.Millisecond).String()
+	}
+	text := d.Truncate(time.Second).String()
+	if strings.HasSuffix(text, "m0s") {
+		text = strings.TrimSuffix(text, "0s")
+	}
+	if strings.HasSuffix(text, "h0m") {
+		text = strings.TrimSuffix(text, "0m")
+	}
+	return text
+}
+
+// About returns the condition as one about the node with this ID.
+func (c Condition) About(node string) Condition {
+	if !c.IsZero() {
+		c.Node = node
+	}
+	return c
+}
+
+// IsZero reports whether there is no condition.
+func (c Condition) IsZero() bool { return c.Code == "" }
+
+// Equal reports whether both have the same code, node and arguments.
+func (c Condition) Equal(other Condition) bool {
+	return c.Code == other.Code && c.Node == other.Node && maps.Equal(c.Args, other.Args)
+}
+
+// List returns a list of this condition, or nil if there is none.
+func (c Condition) List() List {
+	if c.IsZero() {
+		return nil
+	}
+	return List{c}
+}
+
+// String returns the message and the remedy, for logs, events and errors. Nodes appear as their IDs.
+func (c Condition) String() string { return c.Report(nil).Text() }
+
+// Limits of [Condition.Bounded].
+const (
+	maxArgs    = 8
+	maxNameLen = 64 // bytes of a code, a node ID or the name of an argument
+)
+
+// Bounded returns a copy whose argument values have at most limit bytes in total. Use it for conditions that come from
+// a peer, or go into facts or the ledger. Short values are kept whole, so that a long error does not displace a name.
+func (c Condition) Bounded(limit int) Condition {
+	if c.IsZero() {
+		return Condition{}
+	}
+	bounded := Condition{Code: Code(truncate(string(c.Code), maxNameLen)), Node: truncate(c.Node, maxNameLen)}
+	names := slices.Sorted(maps.Keys(c.Args))
+	names = names[:min(len(names), maxArgs)]
+	slices.SortStableFunc(names, func(a, b string) int { return len(c.Args[a]) - len(c.Args[b]) })
+	for i, name := range names {
+		if bounded.Args == nil {
+			bounded.Args = map[string]string{}
+		}
+		value := truncate(c.Args[name], limit/(len(names)-i))
+		bounded.Args[truncate(name, maxNameLen)] = value
+		limit -= len(value)
+	}
+	return bounded
+}
+
+func truncate(s string, limit int) string { return strings.ToValidUTF8(s[:min(len(s), limit)], "") }
+
+// List is a set of conditions in the order in which they were found.
+type List []Condition
+
+// Has reports whether the list has a condition with this code.
+func (l List) Has(code Code) bool { return slices.Contains(l.Codes(), code) }
+
+// Codes returns the code of each condition.
+func (l List) Codes() []Code {
+	var codes []Code
+	for _, c := range l {
+		codes = append(codes, c.Code)
+	}
+	return codes
+}

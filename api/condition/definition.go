@@ -1,0 +1,69 @@
+package condition
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+)
+
+// Severity tells how much a condition matters.
+type Severity string
+
+const (
+	// Error means that the node or the site does not do its job. `muster why` exits with 1.
+	Error Severity = "error"
+	// Warning means that it does, but needs attention.
+	Warning Severity = "warning"
+	// Pending means that an operation is in progress or waits for something that is expected to happen.
+	Pending Severity = "pending"
+)
+
+// Definition is the meaning of a code.
+//
+// Message and Remedy are full sentences with placeholders. "{name}" is replaced by the argument of that name. "{@name}"
+// holds node IDs, and is replaced by their hostnames. Neither names the node that the condition is about, because
+// the same condition is shown on that node and on others.
+type Definition struct {
+	Code     Code
+	Severity Severity
+	Message  string
+	// Remedy is the next step for the user. It is empty if none is needed, or if the code does not establish the cause.
+	Remedy string
+	// SiteWide marks a condition of the site. As a cause, it explains conditions about any node.
+	SiteWide bool
+	// Causes are the codes of which this one is only a consequence. It is suppressed while one of them is present.
+	Causes []Code
+}
+
+var (
+	definitions = map[Code]Definition{}
+	placeholder = regexp.MustCompile(`\{(@?)([a-z_0-9]+)\}`)
+)
+
+// define registers a code. It is only called to initialise package variables.
+func define(d Definition) Code {
+	if _, exists := definitions[d.Code]; exists {
+		panic("condition " + d.Code + " is defined twice")
+	}
+	definitions[d.Code] = d
+	return d.Code
+}
+
+// Definitions returns all definitions, sorted by code.
+func Definitions() []Definition {
+	return slices.SortedFunc(maps.Values(definitions), func(a, b Definition) int { return cmp.Compare(a.Code, b.Code) })
+}
+
+// Severity returns the code's severity. A code that only a newer version knows is a warning.
+func (code Code) Severity() Severity { return cmp.Or(definitions[code].Severity, Warning) }
+
+// ArgNames returns the sorted names of the placeholders in the message and the remedy.
+func (d Definition) ArgNames() []string {
+	var names []string
+	for _, match := range placeholder.FindAllStringSubmatch(d.Message+d.Remedy, -1) {
+		names = append(names, match[2])
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -1,0 +1,120 @@
+package condition
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Report is a condition as the API shows it.
+type Report struct {
+	Condition
+
+	// Hostname is the name of the node in Node.
+	Hostname string   `json:"hostname,omitempty"`
+	Severity Severity `json:"severity"`
+	Message  string   `json:"message"`
+	Remedy   string   `json:"remedy,omitempty"`
+}
+
+// Text returns the message and the remedy.
+func (r Report) Text() string { return strings.TrimSpace(r.Message + " " + r.Remedy) }
+
+// String returns the text, after the name of the node if the condition is about another one.
+func (r Report) String() string {
+	if r.Hostname == "" {
+		return r.Text()
+	}
+	return r.Hostname + ": " + r.Text()
+}
+
+// Names returns the hostname of the node with an ID. A nil Names shows IDs.
+type Names func(id string) string
+
+func (names Names) of(id string) string {
+	if names == nil || id == "" {
+		return id
+	}
+	return names(id)
+}
+
+// Report renders the condition. The zero condition gives the zero report.
+func (c Condition) Report(names Names) Report {
+	if c.IsZero() {
+		return Report{}
+	}
+	r := Report{Condition: c, Hostname: names.of(c.Node), Severity: c.Code.Severity()}
+	d, known := definitions[c.Code]
+	if known {
+		r.Message, r.Remedy = c.expand(d.Message, names), c.expand(d.Remedy, names)
+		return r
+	}
+	r.Message = string(c.Code)
+	for _, name := range slices.Sorted(maps.Keys(c.Args)) {
+		r.Message += fmt.Sprintf(" %s=%q", name, c.Args[name])
+	}
+	return r
+}
+
+func (c Condition) expand(template string, names Names) string {
+	return placeholder.ReplaceAllStringFunc(template, func(text string) string {
+		match := placeholder.FindStringSubmatch(text)
+		holdsNodes, value := match[1] != "", c.Args[match[2]]
+		if !holdsNodes {
+			return value
+		}
+		nodes := strings.Split(value, listSeparator)
+		for i, id := range nodes {
+			nodes[i] = names.of(id)
+		}
+		return strings.Join(nodes, listSeparator)
+	})
+}
+
+// Reports are rendered conditions.
+type Reports []Report
+
+// Report renders the conditions without duplicates and without those that are only consequences of others. Errors come
+// first, then pending conditions, then warnings. The result is never nil, so that it encodes as a JSON array.
+func (l List) Report(names Names) Reports {
+	reports := Reports{}
+	for _, severity := range []Severity{Error, Pending, Warning} {
+		for i, c := range l {
+			if c.IsZero() || c.Code.Severity() != severity {
+				continue
+			}
+			duplicate := slices.ContainsFunc(l[:i], c.Equal)
+			if !duplicate && !slices.ContainsFunc(l, c.isCausedBy) {
+				reports = append(reports, c.Report(names))
+			}
+		}
+	}
+	return reports
+}
+
+func (c Condition) isCausedBy(cause Condition) bool {
+	applies := cause.Node == c.Node || definitions[cause.Code].SiteWide
+	return applies && slices.Contains(definitions[c.Code].Causes, cause.Code)
+}
+
+// Find returns the first report with this code.
+func (rs Reports) Find(code Code) (Report, bool) {
+	for _, r := range rs {
+		if r.Code == code {
+			return r, true
+		}
+	}
+	return Report{}, false
+}
+
+// Has reports whether there is a report with this code.
+func (rs Reports) Has(code Code) bool {
+	_, found := rs.Find(code)
+	return found
+}
+
+// WithSeverity returns the reports that have one of these severities.
+func (rs Reports) WithSeverity(severities ...Severity) Reports {
+	return slices.DeleteFunc(slices.Clone(rs), func(r Report) bool { return !slices.Contains(severities, r.Severity) })
+}
