@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -89,7 +90,7 @@ func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
 	defer cancel()
-	a.loop.start(ctx, &waiting, reconciler{name: "founding", every: time.Second, run: j.updatePhase})
+	a.loop.Start(ctx, &waiting, nil, untyped(controller.Info{Name: "founding", Scope: controller.Machine, Period: time.Second}, noSnapshot(j.updatePhase)))
 	return j.run(ctx)
 }
 

@@ -54,7 +54,7 @@ var knownLogFields = map[string]string{
 	"protocol":     "ID of a protocol between nodes",
 	"question":     "what a witness is asked",
 	"reason":       "a sentence for a person",
-	"reconciler":   "which part of the agent",
+	"controller":   "name of a controller",
 	"request":      "what an operator asked for, as muster operator log shows it",
 	"retry":        "time until the next try",
 	"role":         "a role: of a node in the site, or of a K3s process",

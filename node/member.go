@@ -47,6 +47,7 @@ type siteMember struct {
 	secrets       *member.Secrets
 	leases        *restart.LeaseClient
 	k3s           *kubernetes.Controller
+	drainer       *kubernetes.NodeDrainer
 	reboot        *restart.RebootController
 	rollout       *osupgrade.Controller
 	configuration *configuration.Controller
@@ -55,6 +56,7 @@ type siteMember struct {
 	conflicts     *merge.ConflictResolver
 	tiebreaker    *tiebreaker.Controller
 	backups       *kubernetes.DatastoreBackup
+	fetcher       *osupgrade.Fetcher
 	imageCache    *imageshare.Cache
 	imageProxy    *imageshare.Proxy
 	usbWatcher    *imageshare.USBWatcher
@@ -92,20 +94,18 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	var reconcilers sync.WaitGroup
-	defer reconcilers.Wait()
+	var running sync.WaitGroup
+	defer running.Wait()
 	defer cancel()
 	a.forward(ctx, l.Changed)
-	for _, r := range controllers {
-		a.loop.start(ctx, &reconcilers, r)
-	}
+	a.loop.Start(ctx, &running, m.watch, controllers...)
 	defer close(m.done)
 	select {
 	case <-ctx.Done():
 		return nil
 	case next := <-m.reopenRequests:
 		cancel()
-		reconcilers.Wait()
+		running.Wait()
 		err := l.Close()
 		if err == nil {
 			err = next.mutate(a.ledgerConfig)

@@ -49,7 +49,7 @@ func (m *siteMember) reopen(ctx context.Context, mutate func(ledger.Config) erro
 // moveTimeout is for K3s to stop.
 const moveTimeout = 2 * time.Minute
 
-// changeSite takes this node from a site that has ended to another. It is called while no reconciler runs.
+// changeSite takes this node from a site that has ended to another. It is called while no controller runs.
 func (m *siteMember) changeSite(cfg ledger.Config, from string, to ledger.Site) error {
 	a := m.agent
 	ctx, cancel := context.WithTimeout(context.Background(), moveTimeout)

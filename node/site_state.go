@@ -35,7 +35,7 @@ func (s *siteState) asMember() (*siteMember, error) {
 }
 
 // ledgerState is what the decisions that this node knows say; its zero value before it is a member. What cannot be read of
-// them the reconcilers report.
+// them the controllers report.
 func (s *siteState) ledgerState() roles.State {
 	var state roles.State
 	if m := s.member.Load(); m != nil {

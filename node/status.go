@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/disk"
 	"github.com/muster-edge/muster/node/controller/member"
@@ -32,7 +33,7 @@ type statusView struct {
 	config       *config.Config
 	warnings     []string // of reading the configuration
 	phases       *phaseTracker
-	loop         *loop
+	loop         *controller.Loop
 	bootAssessor *assessment.BootAssessor
 	notifier     *webhook.Notifier
 	localAddrs   *network.LocalAddresses
@@ -115,7 +116,7 @@ func (v *statusView) nodes() []api.Node {
 	}
 	var state roles.State
 	if m != nil {
-		// Decisions that do not decode are reported by the reconcilers; the
+		// Decisions that do not decode are reported by the controllers; the
 		// table then shows what is known of the nodes themselves.
 		_, state, _ = m.watch.Decisions()
 		known = append(known, m.members.Others()...)

@@ -21,7 +21,7 @@ const FactsSettleDelay = 5 * time.Second
 // Rollout is the site as the planner of rollouts sees it.
 func (s *Snapshot) Rollout(now time.Time) rollout.Site {
 	p := rollout.Site{State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(), Configuration: s.Configuration.TargetRevision().ID()}
-	if !s.LeaderSince.IsZero() {
+	if s.IsCoordinator() {
 		p.Coordinator = string(s.Self)
 	}
 	voters, watched := s.State.Voters(), WatchedNodes(s.State)

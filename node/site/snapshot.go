@@ -105,6 +105,9 @@ func (s *Snapshot) Health(now time.Time) map[roles.NodeID]roles.Health {
 	return all
 }
 
+// IsCoordinator reports whether this node is the coordinator.
+func (s *Snapshot) IsCoordinator() bool { return !s.LeaderSince.IsZero() }
+
 // Input is what this node, as the coordinator, gives the planners: they count from when it took office.
 func (s *Snapshot) Input(now time.Time) roles.Input { return s.InputSince(s.LeaderSince, now) }
 

@@ -20,7 +20,7 @@ type ConfigPromoter struct {
 // Run notes it once no member that lives has another one.
 func (c *ConfigPromoter) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	wanted := s.Configuration.TargetRevision()
-	if s.LeaderSince.IsZero() || wanted.Number == 0 || s.Configuration.LastGood == s.Configuration.Target {
+	if !s.IsCoordinator() || wanted.Number == 0 || s.Configuration.LastGood == s.Configuration.Target {
 		return nil, nil
 	}
 	taken, failed := false, s.RolloutState.Failure(rollout.KindConfiguration, wanted.ID()).Node != ""

@@ -32,9 +32,9 @@ func (c *Controller) Waiting() []planner.WaitReason {
 
 // Run plans once.
 func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	newTerm := !s.LeaderSince.IsZero() && !s.LeaderSince.Equal(c.leaderSince)
+	newTerm := s.IsCoordinator() && !s.LeaderSince.Equal(c.leaderSince)
 	c.leaderSince = s.LeaderSince
-	if s.LeaderSince.IsZero() {
+	if !s.IsCoordinator() {
 		c.plan.Store(planner.Plan{})
 		return nil, nil
 	}

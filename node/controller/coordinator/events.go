@@ -29,7 +29,7 @@ type EventEmitter struct {
 
 // Run says what is new. What a coordinator finds in its first look its predecessor has said.
 func (e *EventEmitter) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
-	if s.LeaderSince.IsZero() {
+	if !s.IsCoordinator() {
 		e.machines = nil
 		return nil, nil
 	}

@@ -20,7 +20,7 @@ type FeatureLevel struct {
 
 // Run looks at what the members know.
 func (f *FeatureLevel) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.LeaderSince.IsZero() || len(s.State.Members) == 0 {
+	if !s.IsCoordinator() || len(s.State.Members) == 0 {
 		return nil, nil
 	}
 	record, _, err := roles.Read[roles.Feature](s.View, roles.KeyFeature)

@@ -23,7 +23,7 @@ type PendingPodMonitor struct {
 
 // Run asks Kubernetes from time to time.
 func (p *PendingPodMonitor) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.LeaderSince.IsZero() || !s.State.Policy.Kubernetes || !p.Serving() {
+	if !s.IsCoordinator() || !s.State.Policy.Kubernetes || !p.Serving() {
 		p.lastCheck, p.messages = time.Time{}, nil
 		return nil, nil
 	}

@@ -46,7 +46,7 @@ const (
 
 // Run tells Kubernetes what changed, and says what somebody who is no admin any more may have left there.
 func (r *RBACSync) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.LeaderSince.IsZero() || !s.State.Policy.Kubernetes || s.State.CAHash() == "" {
+	if !s.IsCoordinator() || !s.State.Policy.Kubernetes || s.State.CAHash() == "" {
 		r.applied, r.nextSync = nil, time.Time{}
 		return nil, nil
 	}

@@ -60,7 +60,7 @@ type EtcdCluster interface {
 
 // Run takes the next step.
 func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.LeaderSince.IsZero() {
+	if !s.IsCoordinator() {
 		return nil, nil
 	}
 	voters, err := site.PeersOf(s.State.Voters())
@@ -76,7 +76,7 @@ func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 		waiting = append(waiting, r.Name(site.NodeID(id))+": "+reason)
 	}
 	slices.Sort(waiting)
-	if s, err = r.Snapshot(); err != nil || s.LeaderSince.IsZero() {
+	if s, err = r.Snapshot(); err != nil || !s.IsCoordinator() {
 		return waiting, err
 	}
 	if pending := s.State.Replacement; pending != nil && pending.Old == s.Self && pending.Step != roles.StepJoin {

@@ -24,7 +24,7 @@ type Rollout struct {
 
 // Run makes the next decisions.
 func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.LeaderSince.IsZero() { // who has the office next watches anew
+	if !s.IsCoordinator() { // who has the office next watches anew
 		r.watch, r.lastTick = nil, time.Time{}
 		return nil, nil
 	}

@@ -39,9 +39,9 @@ const (
 
 // Run looks when it is time, and starts the rollout in the site's turn.
 func (f *TagFollower) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if f.Tag == "" || s.LeaderSince.IsZero() {
+	if f.Tag == "" || !s.IsCoordinator() {
 		f.nextPoll, f.lastError = time.Time{}, ""
-		if s.LeaderSince.IsZero() || s.RolloutState.Followed.Tag == "" {
+		if !s.IsCoordinator() || s.RolloutState.Followed.Tag == "" {
 			return nil, nil
 		}
 		_, err := s.CommitRollout(ctx, f.Ledger, rollout.ObserveTag{})

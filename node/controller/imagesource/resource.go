@@ -45,7 +45,7 @@ const (
 
 // Run looks at the resource, has the site follow it, and says there what came of it.
 func (c *SiteResource) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if s.LeaderSince.IsZero() || !s.State.Policy.Kubernetes {
+	if !s.IsCoordinator() || !s.State.Policy.Kubernetes {
 		c.client.close()
 		c.nextPoll, c.pending = time.Time{}, attempt{}
 		return nil, nil

@@ -152,7 +152,7 @@ func AddConfiguration(view decisions.View, txn decisions.Txn, slot string, full 
 // sealMasterConfigurations seals the full texts to masters that cannot read them yet. Any master that can read a text
 // does this: after a recovery on a worker the coordinator cannot, but a lost master may return and be promoted again.
 func (k *Secrets) sealMasterConfigurations(ctx context.Context, s *site.Snapshot) error {
-	if !s.State.Roles[s.Self].IsMaster() && s.LeaderSince.IsZero() {
+	if !s.State.Roles[s.Self].IsMaster() && !s.IsCoordinator() {
 		return nil
 	}
 	var all error

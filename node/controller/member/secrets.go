@@ -36,7 +36,7 @@ type Secrets struct {
 // Run seals anew what somebody lacks, on the coordinator.
 func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	err := errors.Join(k.ensureWitnessSpec(ctx, s), k.sealMasterConfigurations(ctx, s))
-	if err != nil || s.LeaderSince.IsZero() {
+	if err != nil || !s.IsCoordinator() {
 		return nil, err
 	}
 	for _, name := range []string{

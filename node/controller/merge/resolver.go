@@ -77,7 +77,7 @@ func (r *ConflictResolver) Run(ctx context.Context, s *site.Snapshot) ([]string,
 	if s.View.IndexOf(roles.KeyMerge) > 0 {
 		return []string{"this site has ended; a majority of its masters has to sign that"}, r.Ledger.SignMerge(ctx)
 	}
-	isLeader := !s.LeaderSince.IsZero()
+	isLeader := s.IsCoordinator()
 	inGrace := isLeader && s.View.IndexOf(roles.KeyMergeGracePeriod) > 0
 	if isLeader {
 		r.Merger.BeginTerm(s.LeaderSince)

@@ -215,7 +215,7 @@ func (v *VIP) grant(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	v.observeRevocation(record.Value)
-	if s.LeaderSince.IsZero() {
+	if !s.IsCoordinator() {
 		v.notServingSince = nil
 		return nil, nil
 	}

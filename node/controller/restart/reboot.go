@@ -89,7 +89,7 @@ func (r *RebootController) prepare(ctx context.Context, s *site.Snapshot, lease 
 	if s.State.IsReplacingMaster() { // it was decided at the same time as this node's turn
 		return []string{"this node restarts once the replacement of another master is done"}, nil
 	}
-	if !s.LeaderSince.IsZero() { // the turn may be its own, of before another master was lost
+	if s.IsCoordinator() { // the turn may be its own, of before another master was lost
 		if reason := r.Leases.WaitReason(s); reason != "" {
 			return []string{"this node restarts in its turn: " + reason}, nil
 		}

@@ -139,7 +139,7 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	}
 	c.attach(spec, keys, *vote)
 	var advanceErr error
-	if !s.LeaderSince.IsZero() {
+	if s.IsCoordinator() {
 		advanceErr = c.advance(ctx, s, *vote)
 	}
 	if !vote.Stored {
@@ -411,7 +411,7 @@ func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, vote roles.T
 		return c.warnings(s, vote), nil
 	}
 	reason := describeStore(s, vote) + " lost what it had promised"
-	if allServing && !s.LeaderSince.IsZero() {
+	if allServing && s.IsCoordinator() {
 		err = c.recreate(ctx, s, vote, reason)
 	}
 	return []string{reason + ": there is a third vote again some time after both masters serve"}, err

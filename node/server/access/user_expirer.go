@@ -27,7 +27,7 @@ func (x *UserExpirer) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 	if !x.leaderSince.Equal(s.LeaderSince) {
 		x.leaderSince, x.counted = s.LeaderSince, 0
 	}
-	if s.LeaderSince.IsZero() {
+	if !s.IsCoordinator() {
 		return nil, nil
 	}
 	steps := int((time.Since(s.LeaderSince) - x.counted) / roles.UserTTLStep)

@@ -1,0 +1,104 @@
+// Package controller defines what a controller is, and the loop that runs controllers.
+//
+// A controller owns one aspect of the node or the site, and makes it what the ledger and the facts say that it should
+// be. It reads an immutable [site.Snapshot], acts through its [Env] and small interfaces that it declares itself, and
+// returns conditions. The controllers are in the packages below this one. Package node wires them together, and
+// docs/controllers.md lists them.
+package controller
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Controller reconciles one aspect of the node or the site.
+type Controller interface {
+	Info() Info
+	// Reconcile takes the next steps toward the desired state, and returns what is wrong or pending. It must be
+	// idempotent. The loop never calls it concurrently with itself, and retries after an error.
+	Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error)
+}
+
+// Info is what a controller declares about itself. It is constant.
+type Info struct {
+	// Name appears in logs and conditions. It is lower case, with hyphens.
+	Name string
+	// Description is one sentence for docs/controllers.md.
+	Description string
+	Scope       Scope
+	// Period is the time between two runs while nothing changes. A change starts a run earlier.
+	Period time.Duration
+	// MinInterval is the least time between two runs. If it is zero, it follows the duration of the last run.
+	MinInterval time.Duration
+	Input       Input
+	// WatchesStaging makes the progress of image staging start a run, too. It wakes no other controller.
+	WatchesStaging bool
+}
+
+// ProbeInterval is the MinInterval of controllers that probe the machine.
+const ProbeInterval = 2 * time.Second
+
+// Scope tells when a controller runs.
+type Scope string
+
+const (
+	// Machine controllers run whether or not the machine has joined a site. Their snapshot is nil.
+	Machine Scope = "machine"
+	// Member controllers run on every node of a site.
+	Member Scope = "member"
+	// Coordinator controllers run only while the node is the coordinator. [site.Snapshot.LeaderSince] changes with
+	// each term.
+	Coordinator Scope = "coordinator"
+)
+
+// Input tells which snapshot a controller of a site needs.
+type Input int
+
+const (
+	// CompleteSnapshot pauses the controller while a ledger record cannot be decoded.
+	CompleteSnapshot Input = iota
+	// PartialSnapshot runs the controller on the records that can be decoded.
+	PartialSnapshot
+	// NoSnapshot passes nil, for controllers that must not wait for the disk.
+	NoSnapshot
+)
+
+// Env is the environment that all controllers share. They embed it.
+type Env struct {
+	Agent
+
+	Log *slog.Logger
+	// Ledger is nil for [Machine] controllers.
+	Ledger site.Proposer
+}
+
+// Agent is the part of the agent that every controller may use. Its methods are safe for concurrent use.
+type Agent interface {
+	// Event adds to the node's event log, and notifies webhooks. The kinds are listed in package config.
+	Event(kind, message, reason string)
+	// Changed makes the loop run all controllers and publish the node's facts again.
+	Changed()
+	// NodeName returns the name by which users know a node.
+	NodeName(id roles.NodeID) string
+}
+
+// Func returns a controller that calls reconcile.
+func Func(info Info, reconcile func(context.Context, *site.Snapshot) (condition.List, error)) Controller {
+	return funcController{info, reconcile}
+}
+
+type funcController struct {
+	info      Info
+	reconcile func(context.Context, *site.Snapshot) (condition.List, error)
+}
+
+func (c funcController) Info() Info { return c.info }
+
+func (c funcController) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	return c.reconcile(ctx, s)
+}

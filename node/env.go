@@ -1,0 +1,24 @@
+package node
+
+import (
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+// agentEnv implements [controller.Agent].
+type agentEnv struct{ agent *Agent }
+
+func (e agentEnv) Event(kind, message, reason string) { e.agent.events.add(kind, message, reason) }
+func (e agentEnv) Changed()                           { e.agent.changed.Notify() }
+func (e agentEnv) NodeName(id roles.NodeID) string    { return site.NameOf(id, e.agent.nameOf) }
+
+// env returns the environment of controllers that need no ledger.
+func (a *Agent) env() controller.Env { return controller.Env{Agent: agentEnv{a}, Log: a.log} }
+
+// env returns the environment of the site's controllers.
+func (m *siteMember) env() controller.Env {
+	env := m.agent.env()
+	env.Ledger = m.ledger
+	return env
+}
