@@ -149,7 +149,7 @@ func (m *siteMember) updatePhase(_ context.Context, s *site.Snapshot) ([]string,
 	case !s.IsFounded() || !address.IsValid() || role == roles.None:
 		if s.IsFounded() {
 			for _, msg := range planner.Explain(s.InputSince(m.startedAt, time.Now()), s.Self) {
-				waiting = append(waiting, api.WithNodeSubject(msg))
+				waiting = append(waiting, api.WithNodeSubject(msg.String()))
 			}
 		}
 		a.setPhase(api.PhaseJoining, "")

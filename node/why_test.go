@@ -12,12 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/roles/planner"
 )
 
 func TestWhyNamesWhatASiteLacks(t *testing.T) {
@@ -94,10 +94,10 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 		"what the planner waits for names whom it is about": {
 			siteView: siteView{
 				self: n(1), founded: true, status: voter, health: alive(1, 2),
-				waiting: []planner.WaitReason{
-					{ID: n(3), Reason: "it has been dead for 5s"},
-					{ID: n(1), Reason: "it is not Ready yet"},
-					{Reason: "1 more master must come"},
+				waiting: condition.List{
+					condition.Untyped.New("text", "it has been dead for 5s").About(string(n(3))),
+					condition.Untyped.New("text", "it is not Ready yet").About(string(n(1))),
+					condition.Untyped.New("text", "1 more master must come"),
 				},
 			},
 			want: []string{"n3: it has been dead for 5s", "this node: it is not Ready yet", "1 more master must come"},

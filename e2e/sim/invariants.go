@@ -211,7 +211,7 @@ func (w *world) checkFinalState() {
 			i := w.byID[string(m.ID)]
 			explained := false
 			for _, waiting := range plan.Waiting {
-				explained = explained || waiting.ID == m.ID
+				explained = explained || waiting.Node == string(m.ID)
 			}
 			if state.Roles[m.ID] == roles.None && !explained {
 				w.violate("n%d has no role in the end, and nobody says why", i+1)

@@ -1,20 +1,27 @@
 package planner
 
-import "github.com/muster-edge/muster/roles"
+import (
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles"
+)
 
 // Explain returns what member id waits for as far as roles are concerned, a sentence each; nothing when it is what it
 // should be. Any node may ask it about any other, from its own copy of the state and its own observations.
-func Explain(in roles.Input, id roles.NodeID) []string {
+func Explain(in roles.Input, id roles.NodeID) condition.List {
+	return condition.FromText(explain(in, id)...)
+}
+
+func explain(in roles.Input, id roles.NodeID) []string {
 	m, known := in.State.Member(id)
 	if !known || m.Removed {
 		_, reason := roles.CanStart(in.State, id)
-		return []string{reason}
+		return []string{reason.String()}
 	}
 	var messages []string
 	plan := Next(in)
 	for _, w := range plan.Waiting {
-		if w.ID == id || w.ID == "" {
-			messages = append(messages, w.Reason)
+		if w.Node == string(id) || w.Node == "" {
+			messages = append(messages, w.Args["text"])
 		}
 	}
 	var pending []string
@@ -33,7 +40,7 @@ func Explain(in roles.Input, id roles.NodeID) []string {
 	may, reason := roles.CanStart(in.State, id)
 	switch {
 	case !may:
-		messages = append(messages, reason)
+		messages = append(messages, reason.String())
 		if in.State.Epoch != nil && in.State.Epoch.Init != id {
 			messages = append(messages, explainInitMaster(plan, in.State)...)
 		}
@@ -47,8 +54,8 @@ func Explain(in roles.Input, id roles.NodeID) []string {
 func explainInitMaster(plan Plan, s roles.State) []string {
 	var messages []string
 	for _, w := range plan.Waiting {
-		if w.ID == s.Epoch.Init {
-			messages = append(messages, s.DisplayName(w.ID)+": "+w.Reason)
+		if w.Node == string(s.Epoch.Init) {
+			messages = append(messages, s.DisplayName(s.Epoch.Init)+": "+w.Args["text"])
 		}
 	}
 	return messages

@@ -273,11 +273,11 @@ func (s *script) runPlan(w *bytes.Buffer, options map[string]string) error {
 		}
 	}
 	for _, waiting := range plan.Waiting {
-		id := waiting.ID
+		id := waiting.Node
 		if id == "" {
 			id = "site"
 		}
-		fmt.Fprintf(w, "%s waits: %s\n", id, waiting.Reason)
+		fmt.Fprintf(w, "%s waits: %s\n", id, waiting)
 	}
 	if len(plan.Decisions)+len(plan.Waiting) == 0 {
 		fmt.Fprintln(w, "nothing to decide")

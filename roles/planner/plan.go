@@ -4,19 +4,15 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
 // Plan is what the coordinator should propose, in this order, and what cannot be decided yet.
 type Plan struct {
 	Decisions []roles.Decision
-	Waiting   []WaitReason
-}
-
-// WaitReason says why something that concerns a member is not as it should be. An empty ID concerns the whole site.
-type WaitReason struct {
-	ID     roles.NodeID
-	Reason string
+	// Waiting has the conditions of members, which name their node, and those of the site, which name none.
+	Waiting condition.List
 }
 
 // maxBatchSize is how many decisions one transaction carries: few change more than two records, and the ledger allows 256.
@@ -112,7 +108,7 @@ func (p *planner) decide(d roles.Decision) {
 }
 
 func (p *planner) wait(id roles.NodeID, format string, args ...any) {
-	p.Waiting = append(p.Waiting, WaitReason{ID: id, Reason: fmt.Sprintf(format, args...)})
+	p.Waiting = append(p.Waiting, condition.Untyped.New("text", fmt.Sprintf(format, args...)).About(string(id)))
 }
 
 func (p *planner) slot(holder roles.NodeID) masterSlot { return masterSlot{p.Input, holder} }

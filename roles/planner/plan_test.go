@@ -28,8 +28,8 @@ func smallSite() roles.State {
 func reasons(plan Plan, id roles.NodeID) []string {
 	var messages []string
 	for _, w := range plan.Waiting {
-		if w.ID == id {
-			messages = append(messages, w.Reason)
+		if w.Node == string(id) {
+			messages = append(messages, w.String())
 		}
 	}
 	return messages
@@ -164,7 +164,7 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 			plan := Next(in)
 			require.Contains(t, reasons(plan, test.id), test.says)
 			if test.id != "" {
-				require.Contains(t, Explain(in, test.id), test.says)
+				require.Contains(t, explain(in, test.id), test.says)
 			}
 		})
 	}
@@ -252,10 +252,10 @@ func TestMayStartNamesEveryMissingDecision(t *testing.T) {
 				test.prepare(&s)
 			}
 			may, reason := roles.CanStart(s, test.id)
-			require.Equal(t, test.says, reason)
+			require.Equal(t, test.says, reason.String())
 			require.Equal(t, test.says == "", may)
 			if !may && test.id == "x" {
-				require.Equal(t, []string{reason}, Explain(roles.Input{State: s, Self: "a"}, test.id))
+				require.Equal(t, reason.List(), Explain(roles.Input{State: s, Self: "a"}, test.id))
 			}
 		})
 	}
@@ -267,7 +267,7 @@ func TestOnlyDataOfASupersededEpochIsWiped(t *testing.T) {
 	for epoch, wipes := range map[int]bool{0: false, 1: true, 2: false, 3: false} {
 		must, reason := roles.MustWipe(s, "", roles.DataMarker{Epoch: epoch})
 		require.Equal(t, wipes, must, "data of epoch %d", epoch)
-		require.Equal(t, must, reason != "")
+		require.Equal(t, must, !reason.IsZero())
 	}
 	s.Epoch = nil
 	must, _ := roles.MustWipe(s, "", roles.DataMarker{Epoch: 1})

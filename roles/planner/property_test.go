@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -362,7 +363,7 @@ func (h *stateMachine) startKubernetes(t require.TestingT, id roles.NodeID) {
 		m.ready = false
 	}
 	may, reason := roles.CanStart(state, id)
-	require.NotEqual(t, may, reason != "", "may start, or why not")
+	require.NotEqual(t, may, !reason.IsZero(), "may start, or why not")
 	if !may || m.corrupt {
 		return
 	}
@@ -503,7 +504,7 @@ func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
 		role := h.state.Roles[m.ID]
 		obeyed := role != roles.None && (m.StaticRole != roles.Master || role.IsMaster()) &&
 			(m.StaticRole != roles.Worker || role == roles.Worker)
-		excused := slices.ContainsFunc(plan.Waiting, func(w WaitReason) bool { return w.ID == m.ID && w.Reason != "" })
+		excused := slices.ContainsFunc(plan.Waiting, func(c condition.Condition) bool { return c.Node == string(m.ID) && !c.IsZero() })
 		require.True(t, obeyed || excused, "%s (static %q) has role %q for no reason", m.ID, m.StaticRole, role)
 		if !obeyed {
 			require.NotEmpty(t, Explain(h.input(), m.ID))

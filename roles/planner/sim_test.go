@@ -188,7 +188,7 @@ func (s *simulation) wipe(id roles.NodeID, state roles.State) (bool, string) {
 	if must {
 		m.data, m.ready, m.corrupt = roles.DataMarker{}, false, false
 	}
-	return must, reason
+	return must, reason.String()
 }
 
 // etcdPeersDownFor is for how long the coordinator has seen no other etcd than a machine's answer.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles/planner"
@@ -25,7 +26,7 @@ type Controller struct {
 }
 
 // Waiting is what the plan waits for; nothing on a node that does not coordinate.
-func (c *Controller) Waiting() []planner.WaitReason {
+func (c *Controller) Waiting() condition.List {
 	plan, _ := c.plan.Load().(planner.Plan)
 	return plan.Waiting
 }

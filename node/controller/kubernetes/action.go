@@ -104,7 +104,7 @@ func nextAction(s dataState) action {
 		return wipe
 	}
 	if ok, reason := roles.CanStart(s.state, s.self); !ok {
-		return s.stopIfForbidden(role, reason)
+		return s.stopIfForbidden(role, reason.String())
 	}
 	switch {
 	case s.networkConflict != "" && !s.hasDatastore: // one that has a cluster says so and goes on
@@ -124,7 +124,8 @@ func nextAction(s dataState) action {
 // that was away for too long comes back with a cluster of its own, which nobody may ever join), of a generation in which
 // this node was a server and was given up (S7), or of what this node was before it was replaced or promoted (S12).
 func (s dataState) wipeIfSuperseded() action {
-	must, reason := roles.MustWipe(s.state, s.self, s.marker.Data())
+	must, cause := roles.MustWipe(s.state, s.self, s.marker.Data())
+	reason := cause.String()
 	if kind, msg := actionAfterRecovery(s.marker, s.recoveries, string(s.self)); !must && kind == actionWipe {
 		must, reason = true, msg
 	}

@@ -229,7 +229,7 @@ func (v *VIP) grant(ctx context.Context) ([]string, error) {
 	next, waiting := planner.NextVIP(in)
 	var msgs []string
 	for _, w := range waiting {
-		msgs = append(msgs, w.Reason)
+		msgs = append(msgs, w.String())
 	}
 	if next == nil {
 		return msgs, nil

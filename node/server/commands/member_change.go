@@ -147,8 +147,8 @@ func (c *Commands) updateChangeState(s *site.Snapshot, in roles.Input, change *a
 	}
 	if change.State != api.ChangePlanned {
 		for _, w := range planner.Next(in).Waiting {
-			if w.ID == id || r != nil && w.ID == r.Successor {
-				change.Waiting = c.name(w.ID) + ": " + w.Reason
+			if roles.NodeID(w.Node) == id || r != nil && roles.NodeID(w.Node) == r.Successor {
+				change.Waiting = c.name(roles.NodeID(w.Node)) + ": " + w.String()
 			}
 		}
 	}
