@@ -40,8 +40,8 @@ func (a *Agent) initConfiguration() {
 func (a *Agent) checkConfig(ctx context.Context, c *config.Config, master bool) string {
 	interfaces := a.localAddrs.Interfaces()
 	interfaces.LAN = c.P2P.LAN
-	if reason, err := interfaces.SelectorProblem(); err == nil && reason != "" {
-		return reason
+	if lan, err := interfaces.CheckLAN(); err == nil && !lan.IsZero() {
+		return lan.String()
 	}
 	role, args := k3s.Agent, c.K3sAgent.Args
 	if master {

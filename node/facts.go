@@ -41,8 +41,8 @@ func (a factPublisher) publish(context.Context) ([]string, error) {
 			"IdentityConflict: another live machine holds this node's key; end it, or wipe one of the two",
 		}, nil
 	}
-	reason, err := a.localAddrs.Interfaces().SelectorProblem()
-	return api.OptionalMessage(reason), err
+	lan, err := a.localAddrs.Interfaces().CheckLAN()
+	return api.OptionalMessage(lan.String()), err
 }
 
 // reportFacts puts into this node's facts what it is by itself, without a site.

@@ -30,7 +30,7 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 			return s.ID != a.identity.ID()
 		}),
 		Age: time.Since(m.startedAt), K3s: a.distro.State(), BlockedReason: "K3s has not been asked for yet",
-		DNSFailure: a.resolverMonitor.FailureReason(snapshot),
+		DNSFailure: a.resolverMonitor.Failure(snapshot).String(),
 	}
 	if attempt := m.k3s.LastAttempt(); attempt != nil {
 		input.BlockedReason, input.NoBackupSpace = attempt.BlockedReason, attempt.NoBackupSpace

@@ -49,7 +49,7 @@ func (v *statusView) status() api.Status {
 	s := api.Status{
 		ID: v.self.String(), Hostname: v.hostname, Phase: v.phases.get().Phase, Version: api.Version,
 		Voters: []string{}, Conflicts: []string{}, Drift: []string{}, WaitingFor: v.waitingFor(),
-		Warnings: append(append([]string{}, v.warnings...), api.OptionalMessage(v.notifier.Problem())...),
+		Warnings: append(append([]string{}, v.warnings...), api.OptionalMessage(v.notifier.Failure().String())...),
 	}
 	var own site.Facts
 	v.bootAssessor.ReportFacts(&own)
@@ -68,7 +68,7 @@ func (v *statusView) status() api.Status {
 	l := m.ledger
 	s.Site, s.Generation, s.Index = l.Site().ID, generations.Number(l.Site().Generation), l.Index()
 	s.Drift = append(s.Drift, v.drift()...)
-	s.Warnings = append(append(s.Warnings, s.Drift...), api.OptionalMessage(v.localAddrs.RangeConflict())...)
+	s.Warnings = append(append(s.Warnings, s.Drift...), api.OptionalMessage(v.localAddrs.RangeConflict().String())...)
 	ls := l.Status()
 	if snapshot, err := m.watch.Snapshot(); err == nil {
 		s.FaultTolerance, s.Masters = snapshot.FaultTolerance(ls), len(snapshot.State.Masters())
@@ -150,7 +150,7 @@ func (v *statusView) nodes() []api.Node {
 			if r.Path == api.PathDirect {
 				var problem vpn.PathProblem
 				r.Path, problem = v.mesh.Path(state.Addresses[node])
-				r.Reason = cmp.Or(r.Reason, network.DescribePathProblem(problem, "it"))
+				r.Reason = cmp.Or(r.Reason, network.PathCondition(problem, r.ID).String())
 			}
 			if !alive {
 				r.LastSeen, r.Ready, r.Reason = s.Since.UTC(), false, "not seen since this agent started"

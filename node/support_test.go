@@ -55,7 +55,7 @@ func TestASupportBundleHoldsWhatIsAllowedAndNoSecret(t *testing.T) {
 	a.opts.Log = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	a.start()
 	a.waitUntil("running, and its webhook failed", func() bool {
-		return a.phase().Phase == api.PhaseRunning && a.notifier.Problem() != ""
+		return a.phase().Phase == api.PhaseRunning && !a.notifier.Failure().IsZero()
 	})
 
 	c := a.client()

@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/restart"
@@ -77,7 +78,7 @@ type Ledger interface {
 // LocalNetwork is where this machine stands among its networks; *network.Position knows.
 type LocalNetwork interface {
 	// RangeConflict says that K3s would take a network for itself in which this node has an address or reaches somebody.
-	RangeConflict() string
+	RangeConflict() condition.Condition
 	// LANAddress is where Controller finds this node off the mesh, and the link with it, "" while that is down.
 	LANAddress() (address netip.Addr, link string, err error)
 }
@@ -222,7 +223,7 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot) (dataState, 
 	if ok, _ := roles.CanStart(s.State, s.Self); !ok || state.blockedReason != "" || state.wipeIfSuperseded().kind != actionNone {
 		return state, k3s.Spec{}, nil // what is missing of a spec holds up no wipe
 	}
-	state.networkConflict, state.hasDatastore, state.etcd = c.Network.RangeConflict(), k3s.HasDatastore(), c.Data.Etcd()
+	state.networkConflict, state.hasDatastore, state.etcd = c.Network.RangeConflict().String(), k3s.HasDatastore(), c.Data.Etcd()
 	for _, id := range roles.Masters(s.View) {
 		if f, alive := s.LiveFacts(id); id != s.Self && alive && !f.Kubernetes.Stopped {
 			state.runningMasters = append(state.runningMasters, c.Name(id))

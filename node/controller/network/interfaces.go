@@ -2,14 +2,13 @@ package network
 
 import (
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/vpn"
 )
 
@@ -74,18 +73,17 @@ func (ifs Interfaces) Selected(all []netip.Prefix) []netip.Prefix {
 	})
 }
 
-// SelectorProblem says that p2p.lan names nothing that this machine has.
-func (ifs Interfaces) SelectorProblem() (string, error) {
+// CheckLAN returns a condition if p2p.lan selects none of this machine's addresses.
+func (ifs Interfaces) CheckLAN() (condition.Condition, error) {
 	all, err := ifs.All()
 	if err != nil || len(all) == 0 || len(ifs.Selected(all)) > 0 {
-		return "", err
+		return condition.Condition{}, err
 	}
-	var has []string
+	var addresses []string
 	for _, p := range all {
-		has = append(has, LinkWith(p.Addr())+" "+p.String())
+		addresses = append(addresses, LinkWith(p.Addr())+" "+p.String())
 	}
-	return fmt.Sprintf("p2p.lan is %s, and this machine has no address there, so that nobody reaches it: it has %s",
-		strings.Join(ifs.LAN, ", "), strings.Join(has, ", ")), nil
+	return condition.LANNotFound.New("lan", ifs.LAN, "addresses", addresses), nil
 }
 
 // chooseLAN takes the address that is known, else the first that no other node has too, IPv4 before IPv6.

@@ -2,10 +2,10 @@ package network
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/controller/network/iface"
 	"github.com/muster-edge/muster/node/site"
@@ -115,14 +115,13 @@ func (l *LocalAddresses) ReportFacts(f *site.Facts) error {
 	return nil
 }
 
-// FindNetworkConflict says that K3s would take a network for itself, or has, in which this node has an address or reaches somebody.
-func (l *LocalAddresses) RangeConflict() string {
+// RangeConflict returns a condition if the pod or service range contains an address that this node has or must reach.
+func (l *LocalAddresses) RangeConflict() condition.Condition {
 	address, flag, network := l.policy().FindNetworkConflict(l.OwnFacts().Addresses())
 	if flag == "" {
-		return ""
+		return condition.Condition{}
 	}
-	return fmt.Sprintf("%s, which this node has or is to reach, is in %s, and K3s takes that network for itself (%s): give the machine another address; "+
-		"a site keeps the %s in k3s.args with which it was founded", address, network, flag, flag)
+	return condition.KubernetesRangeConflict.New("address", address, "range", network, "flag", flag)
 }
 
 // LANAddress is where Kubernetes finds this node off the mesh: the address that it is known by while the node has it,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -83,11 +84,12 @@ func TestAddressesOfPodsAreNobodysWayToANode(t *testing.T) {
 }
 
 func TestField09K3sDoesNotBeginWhereItWouldTakeTheLAN(t *testing.T) {
-	cutOff := func(f site.Facts) string { return newLocalAddresses(t, "", f).RangeConflict() }
-	lan := cutOff(site.Facts{VPN: site.VPNFacts{Candidates: vpn.Candidates(prefixes("10.42.0.11/23"), 51820)}})
-	require.Contains(t, lan, "10.42.0.11")
-	require.Contains(t, lan, "--cluster-cidr")
-	wide := cutOff(site.Facts{VPN: site.VPNFacts{Candidates: vpn.Candidates(prefixes("10.0.0.11/8"), 51820)}})
-	require.Empty(t, wide, "a wide network is no harm while nobody has an address there")
-	require.Contains(t, cutOff(site.Facts{ExtraAddrs: []netip.Addr{netip.MustParseAddr("10.43.7.10")}}), "--service-cidr")
+	conflict := func(f site.Facts) condition.Condition { return newLocalAddresses(t, "", f).RangeConflict() }
+	require.Equal(t,
+		condition.KubernetesRangeConflict.New("address", "10.42.0.11", "range", "10.42.0.0/16", "flag", "--cluster-cidr"),
+		conflict(site.Facts{VPN: site.VPNFacts{Candidates: vpn.Candidates(prefixes("10.42.0.11/23"), 51820)}}))
+	wide := conflict(site.Facts{VPN: site.VPNFacts{Candidates: vpn.Candidates(prefixes("10.0.0.11/8"), 51820)}})
+	require.Zero(t, wide, "a wide network is harmless while no node has an address in the range")
+	extra := conflict(site.Facts{ExtraAddrs: []netip.Addr{netip.MustParseAddr("10.43.7.10")}})
+	require.Equal(t, "--service-cidr", extra.Args["flag"])
 }

@@ -17,6 +17,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/vpn"
@@ -129,7 +130,7 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 	}
 	for _, problem := range []vpn.PathProblem{vpn.ProblemLowMTU, vpn.ProblemPacketLoss} {
 		if to := byProblem[problem]; len(to) > 0 {
-			problems = append(problems, DescribePathProblem(problem, roles.JoinNames(to)))
+			problems = append(problems, PathCondition(problem, to...).String())
 		}
 	}
 	return problems, nil
@@ -206,8 +207,8 @@ func (m *Mesh) HandshakenPeers() map[peer.ID]bool {
 	return all
 }
 
-// Path says how packets reach a mesh address, direct and relay only once WireGuard has shaken hands. For a flaw there is
-// a sentence, [DescribePathProblem].
+// Path returns how packets reach a mesh address, and the path's problem (see [PathCondition]). A path is direct or
+// relayed only after a WireGuard handshake.
 func (m *Mesh) Path(address netip.Addr) (api.Path, vpn.PathProblem) {
 	m.mu.Lock()
 	paths := m.paths
@@ -219,17 +220,15 @@ func (m *Mesh) Path(address netip.Addr) (api.Path, vpn.PathProblem) {
 	return api.Path(by), problem
 }
 
-// DescribePathProblem says what to do about paths with a flaw, "" about those without.
-func DescribePathProblem(problem vpn.PathProblem, to string) string {
+// PathCondition returns the condition for a problem on the paths to these peers. It is zero for [vpn.ProblemNone].
+func PathCondition(problem vpn.PathProblem, peers ...string) condition.Condition {
 	switch problem {
 	case vpn.ProblemLowMTU:
-		return fmt.Sprintf("packets of %d bytes get lost on the way to %s, and smaller ones cost speed: "+
-			"give what is in between (card, VLAN, VPN, line) an MTU of at least that", vpn.MinUnderlayMTU, to)
+		return condition.PathMTUTooLow.New("peers", peers, "mtu", vpn.MinUnderlayMTU)
 	case vpn.ProblemPacketLoss:
-		return fmt.Sprintf("some of the large packets to %s get lost, which makes every transfer slow: change the cable, the "+
-			"port of the switch, or the card; the machine to blame is the one that all others say this of", to)
+		return condition.PathPacketLoss.New("peers", peers)
 	}
-	return ""
+	return condition.Condition{}
 }
 
 func (m *Mesh) current() *vpn.VPN {

@@ -14,8 +14,10 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
 )
 
 const (
@@ -52,7 +54,7 @@ func (r *ResolverMonitor) ReportFacts(f *site.Facts) {
 func (r *ResolverMonitor) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
 	own, _ := s.Facts(s.Self)
 	err := r.probeIfDue(ctx, own.Slot != "" && own.Verdict != api.VerdictGood)
-	return api.OptionalMessage(r.FailureReason(s)), err
+	return api.OptionalMessage(r.Failure(s).String()), err
 }
 
 // probeIfDue asks the resolver when it is time to.
@@ -86,48 +88,53 @@ func (r *ResolverMonitor) probeIfDue(ctx context.Context, onTrial bool) error {
 	return nil
 }
 
-// FailureReason says that this machine has lost its resolver while other machines on its LAN have theirs. Where nobody's
-// answers, the LAN has no Internet, and nobody is ill. What machines behind another router have says nothing of that.
-func (r *ResolverMonitor) FailureReason(s *site.Snapshot) string {
+// Failure returns a condition if this machine has lost its resolver while other nodes on its LAN still have theirs. If
+// none of them resolves names, the LAN is offline, which is no fault of this node. Nodes on other LANs are ignored.
+func (r *ResolverMonitor) Failure(s *site.Snapshot) condition.Condition {
 	own, _ := s.Facts(s.Self)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.lost {
-		return ""
+		return condition.Condition{}
 	}
-	var masters, workers []site.Facts
+	var masters, workers []peerResolver
 	for _, id := range s.Others {
 		f, alive := s.LiveFacts(site.NodeID(id))
 		switch {
 		case !alive || !shareLAN(own, f):
 		case s.State.Roles[site.NodeID(id)].IsMaster():
-			masters = append(masters, f)
+			masters = append(masters, peerResolver{site.NodeID(id), f.ResolverUp})
 		default:
-			workers = append(workers, f)
+			workers = append(workers, peerResolver{site.NodeID(id), f.ResolverUp})
 		}
 	}
-	hostname, resolves := resolvingPeer(masters, workers)
+	peer, resolves := resolvingPeer(masters, workers)
 	if !resolves {
-		return ""
+		return condition.Condition{}
 	}
-	return fmt.Sprintf("names do not resolve on this machine, as they did before, and do on %s: "+
-		"look at /etc/resolv.conf and at the name servers in it", hostname)
+	return condition.DNSResolutionLost.New("peer", peer)
+}
+
+// peerResolver is the state of another node's resolver.
+type peerResolver struct {
+	node roles.NodeID
+	up   bool
 }
 
 // resolvingPeer reports whether names resolve on a LAN with these other nodes, and names one of them. The result can
 // roll back an image or a configuration, and any token holder can run a worker. So workers count only on a LAN without
 // another master, and only if all of them agree.
-func resolvingPeer(masters, workers []site.Facts) (hostname string, resolves bool) {
-	for _, f := range masters {
-		if f.ResolverUp {
-			return f.Hostname, true
+func resolvingPeer(masters, workers []peerResolver) (node roles.NodeID, resolves bool) {
+	for _, master := range masters {
+		if master.up {
+			return master.node, true
 		}
 	}
-	disputed := slices.ContainsFunc(workers, func(f site.Facts) bool { return !f.ResolverUp })
+	disputed := slices.ContainsFunc(workers, func(worker peerResolver) bool { return !worker.up })
 	if len(masters) > 0 || len(workers) == 0 || disputed {
 		return "", false
 	}
-	return workers[0].Hostname, true
+	return workers[0].node, true
 }
 
 func shareLAN(a, b site.Facts) bool {

@@ -66,15 +66,15 @@ func TestOnlyMachinesOfTheSameLANTellWhetherNamesResolve(t *testing.T) {
 }
 
 func TestResolvingPeer_WorkerCannotOutvoteHonestNodes(t *testing.T) {
-	yes, no := site.Facts{Hostname: "yes", ResolverUp: true}, site.Facts{Hostname: "no"}
+	yes, no := peerResolver{"yes", true}, peerResolver{"no", false}
 	for name, c := range map[string]struct {
-		masters, workers []site.Facts
+		masters, workers []peerResolver
 		resolves         bool
 	}{
-		"a master resolves":          {[]site.Facts{no, yes}, []site.Facts{no}, true},
-		"workers contradict masters": {[]site.Facts{no}, []site.Facts{yes, yes}, false},
-		"no master, workers agree":   {nil, []site.Facts{yes, yes}, true},
-		"no master, workers differ":  {nil, []site.Facts{yes, yes, no}, false},
+		"a master resolves":          {[]peerResolver{no, yes}, []peerResolver{no}, true},
+		"workers contradict masters": {[]peerResolver{no}, []peerResolver{yes, yes}, false},
+		"no master, workers agree":   {nil, []peerResolver{yes, yes}, true},
+		"no master, workers differ":  {nil, []peerResolver{yes, yes, no}, false},
 		"alone on the LAN":           {nil, nil, false},
 	} {
 		_, resolves := resolvingPeer(c.masters, c.workers)

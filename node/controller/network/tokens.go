@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -130,7 +131,8 @@ type TokenStore struct {
 // OpenTokenStore starts from the configuration's token, or from the one that replaced
 // it while this node was a member. One on disk that has nothing to do with the
 // configuration's is of another site, and a warning.
-func OpenTokenStore(configured token.Token, networkID string, files ...string) (_ *TokenStore, warnings []string) {
+func OpenTokenStore(configured token.Token, networkID string, files ...string) (*TokenStore, condition.List) {
+	var warnings condition.List
 	s := &TokenStore{
 		files: files, networkID: networkID, configured: configured,
 		current: Tokens{Version: 1, Current: configured.Encode()},
@@ -146,11 +148,10 @@ func OpenTokenStore(configured token.Token, networkID string, files ...string) (
 		}
 		switch {
 		case err != nil:
-			warnings = append(warnings, fmt.Sprintf("%s is of no use, the configuration's token counts: %v", path, err))
+			warnings = append(warnings, condition.TokenFileUnreadable.New("path", path, "error", err))
 		case stored.Overrides != tokenLabel(configured) && !stored.contains(configured):
 			s.hasForeignFile = true
-			warnings = append(warnings,
-				fmt.Sprintf("%s holds the token of another site than the configuration's, which counts", path))
+			warnings = append(warnings, condition.TokenFileForeign.New("path", path))
 		default:
 			stored.Overrides = ""
 			s.current = stored

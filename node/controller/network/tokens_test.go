@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -89,15 +90,15 @@ func TestS20TheTokenThatReplacedTheConfiguredOneSurvivesAReset(t *testing.T) {
 	// Or another site's; then what was kept is of no use, and stays so while this node has yet to leave the old site.
 	other := generateToken(t)
 	k, warnings = OpenTokenStore(other, "id", files[1])
-	require.Len(t, warnings, 1)
+	require.Equal(t, condition.TokenFileForeign.New("path", files[1]).List(), warnings)
 	require.Equal(t, other.Encode(), k.Tokens().Current)
 	require.NoError(t, k.Save(next))
 	k, warnings = OpenTokenStore(other, "id", files[1])
-	require.Len(t, warnings, 1)
+	require.Equal(t, condition.TokenFileForeign.New("path", files[1]).List(), warnings)
 	require.Equal(t, other.Encode(), k.Tokens().Current)
 	require.NoError(t, os.WriteFile(files[1], []byte("{"), 0o600))
 	k, warnings = OpenTokenStore(configured, "id", files...)
-	require.Len(t, warnings, 1)
+	require.Equal(t, []condition.Code{condition.TokenFileUnreadable}, warnings.Codes())
 	require.Equal(t, configured.Encode(), k.Tokens().Current)
 }
 

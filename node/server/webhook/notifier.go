@@ -13,17 +13,16 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"net/http"
 	"os"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/durable"
 )
@@ -57,12 +56,12 @@ type Config struct {
 type Notifier struct {
 	Config
 
-	queue   []notification
-	problem atomic.Value // why the webhook takes nothing, a string
-	wake    chan struct{}
+	queue []notification
+	wake  chan struct{}
 
 	mu       sync.Mutex
-	incoming []api.Event // since the last look
+	incoming []api.Event // not yet in the queue
+	failure  condition.Condition
 }
 
 // notification is an event on its way.
@@ -109,10 +108,17 @@ func (n *Notifier) Enqueue(e api.Event) {
 	}
 }
 
-// Problem says that the webhook takes nothing, and why; "" while it does.
-func (n *Notifier) Problem() string {
-	text, _ := n.problem.Load().(string)
-	return text
+// Failure returns a condition while deliveries to the webhook fail.
+func (n *Notifier) Failure() condition.Condition {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.failure
+}
+
+func (n *Notifier) setFailure(failure condition.Condition) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.failure = failure
 }
 
 // Run tells until ctx ends. Without a URL it returns at once.
@@ -138,7 +144,7 @@ func (n *Notifier) runWebhook(ctx context.Context) {
 			return
 		case <-n.wake:
 			n.persistIncoming()
-			if n.Problem() != "" {
+			if !n.Failure().IsZero() {
 				continue // the timer says when it is tried again
 			}
 		case <-retry.C:
@@ -172,13 +178,13 @@ func (n *Notifier) deliver(ctx context.Context) bool {
 			}
 			n.save()
 		}
-		if n.Problem() == "" {
+		if n.Failure().IsZero() {
 			n.Log.Warn("the webhook takes no notices", "error", err)
 		}
-		n.problem.Store(fmt.Sprintf("the webhook (notify.webhook) takes no notices: %s", err))
+		n.setFailure(condition.WebhookFailing.New("error", err))
 		return false
 	}
-	n.problem.Store("")
+	n.setFailure(condition.Condition{})
 	return true
 }
 

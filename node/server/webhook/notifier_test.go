@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/fetch/fetchtest"
 )
@@ -165,7 +166,7 @@ func TestANoticeIsAStandardWebhook(t *testing.T) {
 		require.Equal(t, time.Now().Unix(), at)
 		require.Equal(t, sign(key, got[0].Header.Get("webhook-id"), at, []byte(body[0])),
 			got[0].Header.Get("webhook-signature"))
-		require.Empty(t, item.Problem())
+		require.Zero(t, item.Failure())
 	})
 }
 
@@ -200,10 +201,10 @@ func TestWhatIsNotTakenIsSentAgainWithGrowingPauses(t *testing.T) {
 				item.enqueue("two")
 				got, _ := item.takeRequests()
 				require.LessOrEqual(t, len(got), 40, "once an hour in the end")
-				require.Contains(t, item.Problem(), "takes no notices: ")
+				require.Equal(t, condition.WebhookFailing, item.Failure().Code)
 				require.Equal(t, 1, strings.Count(item.log.String(), "\n"), "it is said once")
-				require.NotContains(t, item.Problem()+item.log.String(), "S3cret")
-				require.NotContains(t, item.Problem()+item.log.String(), "hooks.example")
+				require.NotContains(t, item.Failure().String()+item.log.String(), "S3cret")
+				require.NotContains(t, item.Failure().String()+item.log.String(), "hooks.example")
 
 				item.update(func() { item.down, item.code = false, http.StatusOK })
 				time.Sleep(maxBackoff + requestTimeout) // it may hang just now
@@ -212,7 +213,7 @@ func TestWhatIsNotTakenIsSentAgainWithGrowingPauses(t *testing.T) {
 				require.Len(t, body, 2)
 				require.Contains(t, strings.Join(body, ""), `"one"`)
 				require.Contains(t, strings.Join(body, ""), `"two"`)
-				require.Empty(t, item.Problem())
+				require.Zero(t, item.Failure())
 			})
 		})
 	}

@@ -1,0 +1,81 @@
+package condition
+
+// Conditions of the machine's own networks.
+var (
+	LANNotFound = define(Definition{
+		Code: "LANNotFound", Severity: Error,
+		Message: "p2p.lan is {lan}, but this machine has no address there, so no other node can reach it. " +
+			"Its addresses are: {addresses}.",
+		Remedy: "Correct p2p.lan, or connect that network.",
+	})
+	KubernetesRangeConflict = define(Definition{
+		Code: "KubernetesRangeConflict", Severity: Warning,
+		Message: "This node has or must reach the address {address}, but K3s uses {range} for itself ({flag}).",
+		Remedy:  "Give that machine another address. A site keeps the {flag} in k3s.args with which it was founded.",
+	})
+	DHCPPending = define(Definition{
+		Code: "DHCPPending", Severity: Pending,
+		Message: "{interface} has no address. In {remaining} this node falls back to its previous address {address}.",
+	})
+	DHCPFallbackActive = define(Definition{
+		Code: "DHCPFallbackActive", Severity: Warning,
+		Message: "No DHCP server assigns an address to {interface}. This node uses its previous address {address}.",
+	})
+	DHCPFallbackFailed = define(Definition{
+		Code: "DHCPFallbackFailed", Severity: Error,
+		Message: "No DHCP server assigns an address to {interface}, and another machine now uses its previous address " +
+			"{address}.",
+		Remedy: "Check the DHCP server.",
+	})
+	DuplicateAddress = define(Definition{
+		Code: "DuplicateAddress", Severity: Warning,
+		Message: "Another machine on {interface} ({mac}) also uses the address {address}, so each receives packets " +
+			"that are meant for the other.",
+		Remedy: "Give one of them another address.",
+	})
+	DNSResolutionLost = define(Definition{
+		Code: "DNSResolutionLost", Severity: Warning,
+		Message: "DNS names no longer resolve on this machine, but they do on {@peer}.",
+		Remedy:  "Check /etc/resolv.conf and the DNS servers in it.",
+	})
+)
+
+// Conditions of the mesh and the VIP.
+var (
+	PathMTUTooLow = define(Definition{
+		Code: "PathMTUTooLow", Severity: Warning,
+		Message: "The path to {@peers} drops packets of {mtu} bytes, and smaller packets reduce throughput.",
+		Remedy:  "Set an MTU of at least {mtu} on every NIC, VLAN, VPN and uplink along the path.",
+	})
+	PathPacketLoss = define(Definition{
+		Code: "PathPacketLoss", Severity: Warning,
+		Message: "The path to {@peers} loses some large packets, which slows down every transfer.",
+		Remedy:  "Replace the cable, switch port or NIC of the machine for which all other nodes report this.",
+	})
+	WireGuardKeyConflict = define(Definition{
+		Code: "WireGuardKeyConflict", Severity: Warning,
+		Message: "{@claimant} claims the WireGuard key of {@owner}, and is excluded from the mesh.",
+		Remedy:  "Wipe the state directory of {@claimant}.",
+	})
+	VIPUnconfirmed = define(Definition{
+		Code: "VIPUnconfirmed", Severity: Error,
+		Message: "This node cannot renew its lease on the VIP {address}, which needs a quorum of masters: {error}.",
+		Causes:  []Code{QuorumLost},
+	})
+)
+
+// Conditions of tokens and notifications.
+var (
+	TokenFileUnreadable = define(Definition{
+		Code: "TokenFileUnreadable", Severity: Warning,
+		Message: "{path} cannot be read, so the token in the configuration applies: {error}.",
+	})
+	TokenFileForeign = define(Definition{
+		Code: "TokenFileForeign", Severity: Warning,
+		Message: "{path} holds the token of another site, so the token in the configuration applies.",
+	})
+	WebhookFailing = define(Definition{
+		Code: "WebhookFailing", Severity: Warning,
+		Message: "Notifications cannot be delivered to the webhook (notify.webhook): {error}.",
+	})
+)
