@@ -34,15 +34,15 @@ type attacker struct {
 
 // behaviour is how an attacker reports itself.
 type behaviour struct {
-	Kind         rollout.LeaseKind // of the reboots that it requests without end; each has another image
-	Text         string            // what it puts into every free text
-	RejectTarget bool              // it calls the site's target bad
-	Churn        bool              // it rewrites its member record without end
+	Kind         rollout.Kind // of the reboots that it requests without end; each has another image
+	Text         string       // what it puts into every free text
+	RejectTarget bool         // it calls the site's target bad
+	Churn        bool         // it rewrites its member record without end
 }
 
 func drawBehaviour(t *rapid.T) behaviour {
 	return behaviour{
-		Kind:         rapid.SampledFrom([]rollout.LeaseKind{"invented", rollout.KindReboot, rollout.KindConfiguration, rollout.KindK3sRestart, ""}).Draw(t, "kind"),
+		Kind:         rapid.SampledFrom([]rollout.Kind{"invented", rollout.KindReboot, rollout.KindConfiguration, rollout.KindK3sRestart, rollout.KindUpgrade, ""}).Draw(t, "kind"),
 		Text:         strings.Repeat(rapid.SampledFrom([]string{"<", "x"}).Draw(t, "letter"), rapid.SampledFrom([]int{900, 1}).Draw(t, "length")),
 		RejectTarget: rapid.Bool().Draw(t, "refuses"),
 		Churn:        rapid.Bool().Draw(t, "churns"),
@@ -91,9 +91,9 @@ func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot)
 	if lease.Fence == 0 || lease.Started {
 		f.CompletedFence, request = lease.Fence, s.RolloutState.Fence+1
 	}
-	f.RestartRequest = rollout.RestartRequest{Kind: b.Kind, Image: fmt.Sprint(request, b.Text), Force: true}
+	f.RestartRequest = rollout.RestartRequest{Subject: rollout.Subject{Kind: b.Kind, ID: fmt.Sprint(request, b.Text)}, Force: true}
 	if b.Kind == "invented" {
-		f.RestartRequest.Kind = rollout.LeaseKind(fmt.Sprint(request, b.Text))
+		f.RestartRequest.Kind = rollout.Kind(fmt.Sprint(request, b.Text))
 	}
 	// An honest encoder would write six bytes for "<", and the fact would be too large to publish.
 	var body bytes.Buffer

@@ -194,7 +194,7 @@ func (n *node) upgrade(ctx context.Context, a *agent, s *site.Snapshot) (err err
 	n.mu.Lock()
 	n.facts.Rollout.Staged, n.facts.Kubernetes.RoleGeneration = s.RolloutState.Target.Digest, s.State.RoleGenerations[s.Self].N
 	if lease.Started {
-		n.facts.Image, n.facts.CompletedFence, n.facts.Rollout.SoakedFence = lease.Image.Digest, lease.Fence, lease.Fence
+		n.facts.Image, n.facts.CompletedFence, n.facts.Rollout.SoakedFence = lease.Subject.ID, lease.Fence, lease.Fence
 	}
 	own := n.facts
 	n.mu.Unlock()

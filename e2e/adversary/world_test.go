@@ -240,7 +240,7 @@ func (w *world) checkInvariants(n *node, a *agent, s *site.Snapshot) {
 		}
 	}
 	for _, lease := range s.RolloutState.Leases {
-		if known := []rollout.LeaseKind{rollout.KindUpgrade, rollout.KindReboot, rollout.KindConfiguration}; !slices.Contains(known, lease.Kind) {
+		if known := []rollout.Kind{rollout.KindUpgrade, rollout.KindReboot, rollout.KindConfiguration}; !slices.Contains(known, lease.Kind) {
 			violated("has a lease of a kind that an attacker chose")
 		}
 	}

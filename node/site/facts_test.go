@@ -140,11 +140,12 @@ func FuzzFacts(f *testing.F) {
 
 func TestReadFacts_DropsARebootRequestOfAnUnknownKind(t *testing.T) {
 	for request, want := range map[string]rollout.RestartRequest{
-		`{"kind":"invented","image":"x"}`:             {},
-		`{"image":"x","force":true}`:                  {},
-		`{"kind":"k3s","image":"x"}`:                  {Kind: rollout.KindK3sRestart},
-		`{"kind":"restart","image":"x","force":true}`: {Kind: rollout.KindReboot, Image: "x", Force: true},
-		`{"kind":"configuration","image":"2-c0ffee"}`: {Kind: rollout.KindConfiguration, Image: "2-c0ffee"},
+		`{"kind":"invented","id":"x"}`:             {},
+		`{"kind":"upgrade","id":"x"}`:              {},
+		`{"id":"x","force":true}`:                  {},
+		`{"kind":"k3s","id":"x"}`:                  {Subject: rollout.K3sRestart()},
+		`{"kind":"reboot","id":"x","force":true}`:  {Subject: rollout.Reboot("x"), Force: true},
+		`{"kind":"configuration","id":"2-c0ffee"}`: {Subject: rollout.Configuration("2-c0ffee")},
 	} {
 		f, err := DecodeFacts(facts.Fact{Body: []byte(`{"wish":` + request + `}`)})
 		require.NoError(t, err)

@@ -14,7 +14,7 @@ func LeaseOf(view decisions.View, id roles.NodeID) rollout.Lease {
 }
 
 // OwnLease returns the turn that this node has for something, the zero value if it has none.
-func (s *Snapshot) OwnLease(kind rollout.LeaseKind) rollout.Lease {
+func (s *Snapshot) OwnLease(kind rollout.Kind) rollout.Lease {
 	if lease := s.RolloutState.Leases[string(s.Self)]; lease.Kind == kind {
 		return lease
 	}
@@ -23,8 +23,8 @@ func (s *Snapshot) OwnLease(kind rollout.LeaseKind) rollout.Lease {
 
 // LeasedImage returns the image into which a node restarted in its turn, "" if it did not.
 func (s *Snapshot) LeasedImage(id roles.NodeID) string {
-	if lease := s.RolloutState.Leases[string(id)]; lease.Started {
-		return lease.Image.Digest
+	if lease := s.RolloutState.Leases[string(id)]; lease.Started && lease.Kind != rollout.KindConfiguration {
+		return lease.Subject.ID
 	}
 	return ""
 }
@@ -36,7 +36,7 @@ func (s *Snapshot) holdsActiveLease(id roles.NodeID, n *nodeState) bool {
 	case !has:
 		return false
 	case lease.Kind == rollout.KindReboot:
-		return !n.health.Alive || n.facts.RestartRequest.Kind != ""
+		return !n.health.Alive || !n.facts.RestartRequest.IsZero()
 	case lease.Kind == rollout.KindK3sRestart:
 		return true
 	default:

@@ -28,7 +28,7 @@ func Check(before, after State, by Author) error {
 	if lease := after.Leases[by.ID]; lease.Started {
 		own = Apply(own, BeginRestart{ID: by.ID, Fence: lease.Fence})
 	}
-	if !maps.EqualFunc(own.Leases, after.Leases, Lease.equal) || own.Fence != after.Fence {
+	if !maps.Equal(own.Leases, after.Leases) || own.Fence != after.Fence {
 		return errors.New("only the coordinator says who may restart, and only who may says that it does")
 	}
 	if by.Master {

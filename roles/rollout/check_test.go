@@ -10,7 +10,7 @@ import (
 func TestWhoMayChangeWhat(t *testing.T) {
 	coordinator, master, worker := Author{"c", true, true}, Author{"m", true, false}, Author{"w", false, false}
 	v2 := Image{Digest: "d2", Version: "v2"}
-	before := Apply(State{}, Start{Target: Target{Image: v2}, Revision: "1"}, MarkStaged{}, GrantLease{ID: "w", Image: v2}, GrantLease{ID: "m", Image: v2},
+	before := Apply(State{}, Start{Target: Target{Image: v2}, Revision: "1"}, MarkStaged{}, GrantUpgrade("w", v2), GrantUpgrade("m", v2),
 		Hold{"w", HoldInfo{Reason: "a person said so"}})
 	for _, c := range []struct {
 		what    string
@@ -23,7 +23,7 @@ func TestWhoMayChangeWhat(t *testing.T) {
 		{"that the other worker does", Hold{"x", HoldInfo{Reason: "by hand"}}, []Author{coordinator, master}},
 		{"that the worker moves again", Resume{"w"}, []Author{coordinator, master}},
 		{"an undo", Undo{}, []Author{coordinator, master}},
-		{"a turn", GrantLease{ID: "x", Image: v2}, []Author{coordinator}},
+		{"a turn", GrantUpgrade("x", v2), []Author{coordinator}},
 		{"the end of one", ReleaseLease{"w"}, []Author{coordinator}},
 		{"that the worker restarts", BeginRestart{"w", 1}, []Author{coordinator, worker}},
 		{"that the master does", BeginRestart{"m", 2}, []Author{coordinator, master}},

@@ -57,9 +57,9 @@ type (
 	MarkStaged struct{}
 	// GrantLease gives a machine its turn.
 	GrantLease struct {
-		ID    string
-		Image Image
-		Kind  LeaseKind
+		ID      string
+		Subject Subject
+		Image   Image // of an upgrade
 	}
 	// ReleaseLease ends a lease.
 	ReleaseLease struct{ ID string }
@@ -76,6 +76,11 @@ type (
 	// By is the ID of the node that caused it.
 	Halt struct{ Reason, By string }
 )
+
+// GrantUpgrade returns the decision that lets a node reboot into an image.
+func GrantUpgrade(id string, image Image) GrantLease {
+	return GrantLease{ID: id, Subject: Subject{KindUpgrade, image.Digest}, Image: image}
+}
 
 // BeginRestart is the holder's own last word before it restarts. It restarts only after it has seen this
 // committed (history S21).
@@ -119,7 +124,9 @@ func (MarkStaged) apply(s *State) { s.Staged = true }
 
 func (d GrantLease) apply(s *State) {
 	s.Fence++
-	setKey(&s.Leases, d.ID, Lease{Fence: s.Fence, Kind: d.Kind, Image: d.Image})
+	setKey(&s.Leases, d.ID, Lease{
+		Fence: s.Fence, Subject: d.Subject, Version: d.Image.Version, K3sMinor: d.Image.K3sMinor, Source: d.Image.Source,
+	})
 }
 
 func (d ReleaseLease) apply(s *State) { delete(s.Leases, d.ID) }
@@ -135,7 +142,7 @@ func (d Quarantine) apply(s *State) {
 func (d RecordFailure) apply(s *State) {
 	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool {
 		// A site has one current configuration, and a node one image that it tried last.
-		replaced := f.Kind == KindConfiguration || f.Node == d.Node || f.Digest == d.Digest
+		replaced := f.Kind == KindConfiguration || f.Node == d.Node || f.ID == d.ID
 		return f.Kind == d.Kind && replaced
 	})
 	if d.Kind == KindConfiguration || len(s.Failures) < maxFailures {
@@ -212,13 +219,13 @@ func (d Unquarantine) Describe(func(string) string) string {
 }
 
 func (d GrantLease) Describe(name func(string) string) string {
-	switch d.Kind {
+	switch d.Subject.Kind {
 	case KindK3sRestart:
 		return fmt.Sprintf("K3s on %s may restart", name(d.ID))
 	case KindReboot:
 		return name(d.ID) + " may restart"
 	case KindConfiguration:
-		return fmt.Sprintf("%s may take configuration %s", name(d.ID), d.Image.Digest)
+		return fmt.Sprintf("%s may take configuration %s", name(d.ID), d.Subject.ID)
 	}
 	return fmt.Sprintf("%s may restart into %s", name(d.ID), d.Image.Version)
 }
@@ -236,14 +243,14 @@ func (d Quarantine) Describe(func(string) string) string {
 }
 
 func (d RecordFailure) Describe(name func(string) string) string {
-	return fmt.Sprintf("%s did not stay with %s %s", name(d.Node), d.subject(), d.Digest)
+	return fmt.Sprintf("%s did not stay with %s %s", name(d.Node), d.noun(), d.Subject.ID)
 }
 
 func (d ClearFailure) Describe(func(string) string) string {
-	return fmt.Sprintf("%s %s may be tried again", d.subject(), d.Digest)
+	return fmt.Sprintf("%s %s may be tried again", d.noun(), d.Subject.ID)
 }
 
-func (f Failure) subject() string {
+func (f Failure) noun() string {
 	if f.Kind == KindConfiguration {
 		return "configuration"
 	}

@@ -97,12 +97,12 @@ func (c leaseCheck) checkCanary() string {
 		lease, leased := c.State.Leases[o.ID]
 		tried := o.Running.Digest
 		if leased {
-			tried = lease.Image.Digest
+			tried = lease.Subject.ID
 		}
 		if o.Platform != c.m.Platform && c.isProven(tried, "") {
 			continue // the image did well on that processor
 		}
-		if leased && lease.Image.Digest != c.image.Digest {
+		if leased && lease.Subject.ID != c.image.Digest {
 			return fmt.Sprintf("%s has to be back before anybody tries %s", o.Name, c.image.Version)
 		}
 		return fmt.Sprintf("%s tries %s first", o.Name, c.image.Version)

@@ -40,7 +40,7 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 	for n := range maxLeases + 5 { // and five masters
 		// A rollback takes the lease's image from the node's facts.
 		image := Image{Digest: longest(n, MaxDigestLength), Version: longest(n, MaxVersionLength), K3sMinor: 1 << 62}
-		p.decide(GrantLease{ID: id(n), Image: image})
+		p.decide(GrantUpgrade(id(n), image))
 		p.decide(BeginRestart{id(n), p.State.Fence})
 	}
 	for n := range 200 {
@@ -48,8 +48,8 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 		p.hold(m, HoldInfo{Reason: longest(n, MaxReasonLength), Until: time.Now()})
 		p.halt(m, "%s", longest(n, 2*MaxReasonLength))
 		p.decide(Quarantine{QuarantineEntry{longest(n, MaxDigestLength), longest(n, MaxModelLength), strings.Repeat("<", 2*MaxReasonLength), m.ID}})
-		p.decide(RecordFailure{Failure{KindReboot, longest(n, MaxDigestLength), m.ID}})
-		p.decide(RecordFailure{Failure{KindConfiguration, longest(n, MaxDigestLength), m.ID}})
+		p.decide(RecordFailure{Failure{Reboot(longest(n, MaxDigestLength)), m.ID}})
+		p.decide(RecordFailure{Failure{Configuration(longest(n, MaxDigestLength)), m.ID}})
 	}
 	text, err := json.Marshal(p.State)
 	require.NoError(t, err)
@@ -75,16 +75,16 @@ func TestCheck_LimitsTheHoldsOfAllWorkersTogether(t *testing.T) {
 	require.NotEmpty(t, state.Holds)
 	require.LessOrEqual(t, state.holdsSize(), maxWorkerHoldsSize)
 
-	state = Apply(state, Hold{"x", HoldInfo{Reason: strings.Repeat("x", maxWorkerHoldsSize)}}, GrantLease{ID: "w"})
+	state = Apply(state, Hold{"x", HoldInfo{Reason: strings.Repeat("x", maxWorkerHoldsSize)}}, GrantUpgrade("w", Image{}))
 	require.NoError(t, Check(state, Apply(state, BeginRestart{"w", 1}), Author{ID: "w"}), "full holds block nothing else")
 }
 
 func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
-	first := []Failure{{KindConfiguration, "c2", "w1"}, {KindReboot, "v2", "w1"}}
-	for _, kind := range []LeaseKind{KindConfiguration, KindReboot} {
+	first := []Failure{{Configuration("c2"), "w1"}, {Reboot("v2"), "w1"}}
+	for _, kind := range []Kind{KindConfiguration, KindReboot} {
 		for _, tried := range []string{"c2", "v2", "other"} {
 			for _, claimsSuccess := range []bool{false, true} {
-				s := testSite(withLease("w2", Lease{Fence: 1, Kind: kind, Image: Image{Digest: tried}, Started: true}), withMachine("w2", completed(1)))
+				s := testSite(withLease("w2", Lease{Fence: 1, Subject: Subject{kind, tried}, Started: true}), withMachine("w2", completed(1)))
 				s.Configuration, s.State.Failures = "c2", first
 				if claimsSuccess {
 					s.machine("w2").Configuration, s.machine("w2").Running.Digest = tried, tried
@@ -98,7 +98,7 @@ func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
 	quarantined := state.Quarantine[0]
 	for n := range 100 {
 		other := fmt.Sprint("x", n)
-		state = Apply(state, RecordFailure{Failure{KindReboot, other, other}},
+		state = Apply(state, RecordFailure{Failure{Reboot(other), other}},
 			Quarantine{QuarantineEntry{"v2", "nuc", "", other}}, Quarantine{QuarantineEntry{"v2", other, "", other}})
 	}
 	require.Subset(t, state.Failures, first)
@@ -109,29 +109,29 @@ func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
 func TestFailures_UntrustedWorkersLeaveRoomForOthers(t *testing.T) {
 	p := &planner{}
 	report := func(m *Machine) {
-		p.recordFailure(m, Failure{KindReboot, "image of " + m.ID, m.ID})
+		p.recordFailure(m, Failure{Reboot("image of " + m.ID), m.ID})
 		p.quarantine(m, Image{Digest: "v2"}, "bad")
 	}
 	for n := range 100 {
 		report(&Machine{ID: fmt.Sprint("x", n), Model: fmt.Sprint(n), Untrusted: true})
 	}
 	report(&Machine{ID: "w1", Model: "nuc"})
-	require.Equal(t, "w1", p.State.Failure(KindReboot, "image of w1").Node)
+	require.Equal(t, "w1", p.State.Failure(Reboot("image of w1")).Node)
 	require.Contains(t, p.State.Quarantine, QuarantineEntry{"v2", "nuc", "bad", "w1"})
 }
 
 func TestFailures_WithdrawnFailureDoesNotHideARealOne(t *testing.T) {
-	s := testSite(withLease("w2", Lease{Fence: 1, Kind: KindConfiguration, Image: Image{Digest: "c2"}, Started: true}), withMachine("w2", completed(1)))
-	s.Configuration, s.State.Failures = "c2", []Failure{{KindConfiguration, "c2", "w1"}}
+	s := testSite(withLease("w2", Lease{Fence: 1, Subject: Configuration("c2"), Started: true}), withMachine("w2", completed(1)))
+	s.Configuration, s.State.Failures = "c2", []Failure{{Configuration("c2"), "w1"}}
 	s.machine("w1").Configuration = "c2"
-	require.Equal(t, []Failure{{KindConfiguration, "c2", "w2"}}, Apply(s.State, Next(s)...).Failures)
+	require.Equal(t, []Failure{{Configuration("c2"), "w2"}}, Apply(s.State, Next(s)...).Failures)
 }
 
 func TestNext_DeletesWhatARemovedNodeCaused(t *testing.T) {
 	caused := func(id string) []Decision {
 		return []Decision{
 			Hold{id, HoldInfo{Reason: "idle"}},
-			RecordFailure{Failure{KindReboot, "image of " + id, id}},
+			RecordFailure{Failure{Reboot("image of " + id), id}},
 			Quarantine{QuarantineEntry{"v2", "model of " + id, "bad", id}},
 			Halt{Reason: id + " rolled back", By: id},
 		}
@@ -141,7 +141,7 @@ func TestNext_DeletesWhatARemovedNodeCaused(t *testing.T) {
 		s.State = Apply(State{}, decisions...)
 		return Apply(s.State, Next(s)...)
 	}
-	text, err := json.Marshal(after(append(caused("gone"), GrantLease{ID: "gone", Kind: KindReboot})...))
+	text, err := json.Marshal(after(append(caused("gone"), GrantLease{ID: "gone", Subject: Reboot("")})...))
 	require.NoError(t, err)
 	require.NotContains(t, string(text), "gone")
 
@@ -156,7 +156,7 @@ func TestNext_DeletesWhatARemovedNodeCaused(t *testing.T) {
 func TestNext_UntrustedWorkerCannotRollBackTheSite(t *testing.T) {
 	for _, untrusted := range []bool{false, true} {
 		v2 := Image{Digest: "v2", Version: "v2"}
-		s := testSite(withLease("w1", Lease{Fence: 1, Image: v2, Started: true}), withMachine("w1", completed(1)))
+		s := testSite(withLease("w1", Lease{Fence: 1, Subject: Subject{KindUpgrade, v2.Digest}, Version: v2.Version, Started: true}), withMachine("w1", completed(1)))
 		s.State.Target, s.machine("w1").Untrusted = Target{Image: v2, UndoOnFailure: true}, untrusted
 		after := Apply(s.State, Next(s)...)
 		require.NotEmpty(t, after.HaltReason)

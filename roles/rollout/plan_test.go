@@ -72,7 +72,7 @@ func TestAShareIsAtLeastOne(t *testing.T) {
 func TestWhoLostTheImageGivesItsTurnBack(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"}).Site
-	s.State = Apply(s.State, Start{Target: Target{Image: v2}}, MarkStaged{}, GrantLease{ID: "w1", Image: v2})
+	s.State = Apply(s.State, Start{Target: Target{Image: v2}}, MarkStaged{}, GrantUpgrade("w1", v2))
 	require.Equal(t, Draining, MachineProgress(s, "w1").Step)
 	s.State = Apply(s.State, Next(s)...)
 	require.Equal(t, Staging, MachineProgress(s, "w1").Step)

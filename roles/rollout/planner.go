@@ -114,8 +114,8 @@ func (p *planner) superviseLease(id string, lease Lease) {
 		p.decide(ReleaseLease{id})
 	case !lease.Started:
 		p.supervisePendingLease(m, lease)
-	case p.hasCompletedRestart(m, lease) && m.Running.Digest != lease.Image.Digest:
-		p.handleRollback(m, lease.Image)
+	case p.hasCompletedRestart(m, lease) && m.Running.Digest != lease.Subject.ID:
+		p.handleRollback(m, lease.Image())
 	case p.hasCompletedRestart(m, lease):
 		if m.HealthyFor >= p.State.Target.Soak || p.State.Undo {
 			p.decide(ReleaseLease{id})
@@ -123,7 +123,7 @@ func (p *planner) superviseLease(id string, lease Lease) {
 	case !held && p.timeInStep(m) >= restartTimeout:
 		p.halt(m, "%s restarted into %s and is not well since: look at it. `muster node remove %s --yes` if it is lost; "+
 			"`muster rollout pause %s` and `muster rollout resume` go on without it",
-			m.Name, lease.Image.Version, m.Name, m.Name)
+			m.Name, lease.Version, m.Name, m.Name)
 	}
 }
 
@@ -131,7 +131,7 @@ func (p *planner) superviseLease(id string, lease Lease) {
 func (p *planner) supervisePendingLease(m *Machine, lease Lease) {
 	image, _ := p.desiredImage(m)
 	switch {
-	case !m.Alive, image.Digest != lease.Image.Digest, m.needsDownload(image), p.leaseBlocker(m, image) != "":
+	case !m.Alive, image.Digest != lease.Subject.ID, m.needsDownload(image), p.leaseBlocker(m, image) != "":
 		p.decide(ReleaseLease{m.ID})
 	case p.timeInStep(m) >= beginTimeout+max(p.State.Target.DrainTimeout, 0):
 		reason := fmt.Sprintf("it had its turn and did not restart within %d minutes", int(p.timeInStep(m).Minutes()))
@@ -228,7 +228,7 @@ func (p *planner) grantLeases() {
 	}
 	for _, m := range p.queue() {
 		if step, image := p.step(m); step == Waiting && p.leaseBlocker(m, image) == "" {
-			p.decide(GrantLease{ID: m.ID, Image: image})
+			p.decide(GrantUpgrade(m.ID, image))
 		}
 	}
 }

@@ -80,11 +80,11 @@ func (h *stateMachine) check(t *rapid.T, d Decision) {
 }
 
 func (h *stateMachine) checkBegin(t *rapid.T, node *simNode, lease Lease) {
-	if lease.Kind == KindConfiguration && lease.Image.Digest == h.Configuration {
+	if lease.Subject == Configuration(h.Configuration) {
 		h.tries[node.ID] = true
 		require.True(t, !h.badConfigs[h.Configuration] || len(h.tries) == 1, "%s takes what another machine did not stay with", node.ID)
 	}
-	image := lease.Image
+	image := lease.Image()
 	require.True(t, lease.Kind != KindUpgrade || node.Staged == image.Digest || node.Previous.Digest == image.Digest,
 		"%s restarts into an image that it does not have", node.ID)
 	for _, bad := range h.State.Quarantine {
@@ -190,7 +190,7 @@ func (h *stateMachine) losePower(t *rapid.T) {
 // requestReboot is a person at a machine.
 func (h *stateMachine) requestReboot(t *rapid.T) {
 	node := h.pick(t, func(node *simNode) bool { return !node.off && node.boots == 0 && node.Request.Kind != KindK3sRestart })
-	node.Request = RestartRequest{Kind: KindReboot}
+	node.Request = RestartRequest{Subject: Reboot("")}
 }
 
 // requestK3sRestart is a person, a new token or the calendar: K3s of a master, or of all, has something old.
@@ -199,7 +199,7 @@ func (h *stateMachine) requestK3sRestart(t *rapid.T) {
 	one, all := h.pick(t, supported), rapid.Bool().Draw(t, "all masters")
 	for _, node := range h.nodes {
 		if node == one || all && supported(node) {
-			node.Request = RestartRequest{Kind: KindK3sRestart}
+			node.Request = RestartRequest{Subject: K3sRestart()}
 		}
 	}
 }

@@ -123,16 +123,16 @@ func (s *Site) progress(m *Machine) Progress {
 // step returns what a machine does now, and with which image. It depends on no time, so that time
 // can be measured by it.
 func (s *Site) step(m *Machine) (Step, Image) {
-	lease, leased := s.State.Leases[m.ID]
-	leased = leased && lease.Kind == KindUpgrade
+	lease := s.State.Leases[m.ID]
+	leased := lease.Kind == KindUpgrade
 	image, skipReason := s.desiredImage(m)
 	switch {
 	case leased && !lease.Started:
-		return Draining, lease.Image
+		return Draining, lease.Image()
 	case leased && s.hasCompletedRestart(m, lease):
-		return Soaking, lease.Image
+		return Soaking, lease.Image()
 	case leased:
-		return Restarting, lease.Image
+		return Restarting, lease.Image()
 	case !m.Alive:
 		return Offline, image
 	case skipReason != "":

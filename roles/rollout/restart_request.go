@@ -11,21 +11,19 @@ import (
 // another configuration, or K3s on a master has settings, a token or certificates that it reads only when it starts. One
 // machine of the site has its turn for a wish at a time, and no rollout begins meanwhile.
 type RestartRequest struct {
-	Kind LeaseKind `json:"kind,omitempty"` // "" for none
-	// Image is the digest of what the restart tries, or the revision of a configuration; "" for the image that runs. Force
-	// tries it although another machine did not stay with it.
-	Image string `json:"image,omitempty"`
-	Force bool   `json:"force,omitempty"`
+	Subject
+	// Force tries the subject although another node rolled back from it.
+	Force bool `json:"force,omitempty"`
 }
 
 // Validated returns the wish as the coordinator may copy it into a lease, or the zero value if it is of no known kind.
 func (r RestartRequest) Validated() RestartRequest {
 	switch r.Kind {
 	case KindReboot, KindConfiguration:
-		r.Image = Truncate(r.Image, MaxDigestLength)
+		r.ID = Truncate(r.ID, MaxDigestLength)
 		return r
 	case KindK3sRestart:
-		return RestartRequest{Kind: KindK3sRestart}
+		return RestartRequest{Subject: K3sRestart()}
 	}
 	return RestartRequest{}
 }
@@ -34,9 +32,9 @@ func (r RestartRequest) Validated() RestartRequest {
 func (s State) IsAboutRequest(d Decision) bool {
 	switch d := d.(type) {
 	case GrantLease:
-		return d.Kind != KindUpgrade
+		return d.Subject.isRequested()
 	case ReleaseLease:
-		return s.Leases[d.ID].Kind != KindUpgrade
+		return s.Leases[d.ID].isRequested()
 	case RecordFailure, ClearFailure:
 		return true
 	}
@@ -46,7 +44,7 @@ func (s State) IsAboutRequest(d Decision) bool {
 // requestedLease returns who has its turn because it asked for it, if anybody does.
 func (s *Site) requestedLease() (id string, lease Lease, has bool) {
 	for _, id := range slices.Sorted(maps.Keys(s.State.Leases)) {
-		if lease := s.State.Leases[id]; lease.Kind != KindUpgrade {
+		if lease := s.State.Leases[id]; lease.isRequested() {
 			return id, lease, true
 		}
 	}
@@ -76,20 +74,19 @@ func (s *Site) requestedLeaseBlocker() string {
 // superviseRequestedLease ends the turn of a machine that is well again, or that can no longer be spared before it begins.
 func (p *planner) superviseRequestedLease(id string, lease Lease) {
 	m := p.machine(id)
-	switch tried := lease.Image.Digest; {
+	switch tried := lease.Subject.ID; {
 	case m == nil || m.Leaving:
 	case !lease.Started:
-		same := m.Request.Kind == lease.Kind && m.Request.Image == tried
-		if m.Alive && same && p.timeInStep(m) < beginTimeout && p.requestBlocker(m) == "" {
+		if m.Alive && m.Request.Subject == lease.Subject && p.timeInStep(m) < beginTimeout && p.requestBlocker(m) == "" {
 			return
 		}
 	case m.CompletedFence != lease.Fence && !p.canAbandonLease(m, lease):
 		return
 	case tried != "" && (m.current(lease.Kind) != tried || m.CompletedFence != lease.Fence):
-		p.recordFailure(m, Failure{Kind: lease.Kind, Digest: tried, Node: id})
+		p.recordFailure(m, Failure{lease.Subject, id})
 	case tried != "":
 		// It was not the image's fault. A worker's success cancels only its own failure.
-		if f := p.State.Failure(lease.Kind, tried); f.Node != "" && (f.Node == id || m.Master) {
+		if f := p.State.Failure(lease.Subject); f.Node != "" && (f.Node == id || m.Master) {
 			p.decide(ClearFailure{f})
 		}
 	}
@@ -98,19 +95,19 @@ func (p *planner) superviseRequestedLease(id string, lease Lease) {
 
 // recordFailure keeps other nodes from trying what failed. It never replaces another node's failure that still applies.
 func (p *planner) recordFailure(m *Machine, f Failure) {
-	if f.Kind == KindConfiguration && f.Digest != p.Configuration {
+	if f.Kind == KindConfiguration && f.Subject.ID != p.Configuration {
 		return // no other node is about to try it
 	}
 	if f.Kind != KindConfiguration && !m.canAddEntry(len(p.State.Failures), maxFailures) {
 		return
 	}
-	if earlier := p.State.Failure(f.Kind, f.Digest); earlier.Node == "" || p.hasRecovered(earlier) {
+	if earlier := p.State.Failure(f.Subject); earlier.Node == "" || p.hasRecovered(earlier) {
 		p.decide(RecordFailure{f})
 	}
 }
 
 // current returns what a machine runs of that which turns of a kind try.
-func (m *Machine) current(kind LeaseKind) string {
+func (m *Machine) current(kind Kind) string {
 	if kind == KindConfiguration {
 		return m.Configuration
 	}
@@ -135,7 +132,7 @@ func (p *planner) grantRequest() {
 	}
 	var waiting []*Machine
 	for _, m := range p.Machines {
-		if _, leased := p.State.Leases[m.ID]; m.Request.Kind != "" && m.Alive && !m.Leaving && !leased {
+		if _, leased := p.State.Leases[m.ID]; !m.Request.IsZero() && m.Alive && !m.Leaving && !leased {
 			waiting = append(waiting, m)
 		}
 	}
@@ -164,7 +161,7 @@ func (p *planner) grantRequest() {
 	slices.SortFunc(waiting, func(a, b *Machine) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.ID, b.ID)) })
 	for _, m := range waiting {
 		if p.requestBlocker(m) == "" {
-			p.decide(GrantLease{ID: m.ID, Image: Image{Digest: m.Request.Image}, Kind: m.Request.Kind})
+			p.decide(GrantLease{ID: m.ID, Subject: m.Request.Subject})
 			return
 		}
 	}
@@ -173,7 +170,7 @@ func (p *planner) grantRequest() {
 // requestBlocker says why a machine that asks for a restart cannot be spared now, whoever has a turn for a wish; "" if it
 // can.
 func (s *Site) requestBlocker(m *Machine) string {
-	failed := s.State.Failure(m.Request.Kind, m.Request.Image)
+	failed := s.State.Failure(m.Request.Subject)
 	switch joins := m.Request.Kind == KindK3sRestart && m.Joining; { // with a wrong setting it would never be done
 	case joins:
 	case s.BlockedReason != "":
@@ -207,7 +204,7 @@ func (s *Site) requestBlocker(m *Machine) string {
 // upgradingMaster returns a master that has its turn in the rollout, nil if none does.
 func (s *Site) upgradingMaster() *Machine {
 	for _, m := range s.masters() {
-		if lease, has := s.State.Leases[m.ID]; has && lease.Kind == KindUpgrade {
+		if s.State.Leases[m.ID].Kind == KindUpgrade {
 			return m
 		}
 	}
@@ -217,7 +214,7 @@ func (s *Site) upgradingMaster() *Machine {
 // hasRecovered tells whether a machine has what it did not stay with after all, and is well: it was only late.
 func (s *Site) hasRecovered(f Failure) bool {
 	m := s.machine(f.Node)
-	return m != nil && m.Alive && m.HealthyFor > 0 && m.current(f.Kind) == f.Digest
+	return m != nil && m.Alive && m.HealthyFor > 0 && m.current(f.Kind) == f.Subject.ID
 }
 
 // RequestWaitReason says what a machine waits for that asks for a restart, "" if only for the coordinator.
@@ -240,7 +237,7 @@ func RequestWaitReason(s Site, id string) string {
 		return name + " restarts first"
 	case lease.Kind == KindK3sRestart:
 		return fmt.Sprintf("K3s on %s restarts and is not well yet: `muster why` there tells more", name)
-	case h != nil && h.Alive && h.Request.Kind != "":
+	case h != nil && h.Alive && !h.Request.IsZero():
 		return name + " restarts now"
 	case h != nil && h.Alive:
 		return fmt.Sprintf("%s has restarted and is not well yet: `muster why` there tells more; `muster node remove %s --yes` lets the others go on", name, name)

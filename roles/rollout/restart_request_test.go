@@ -39,10 +39,10 @@ func inStepFor(id string, lasts time.Duration) func(*Site) {
 	return func(s *Site) { s.Timers[id] = stepTimer{activity: s.activity(s.machine(id)), elapsed: lasts} }
 }
 
-func requestsReboot(m *Machine)         { m.Request = RestartRequest{Kind: KindReboot} }
-func upgraded(m *Machine)               { m.Request = RestartRequest{Kind: KindReboot, Image: "v2"} }
+func requestsReboot(m *Machine)         { m.Request = RestartRequest{Subject: Reboot("")} }
+func upgraded(m *Machine)               { m.Request = RestartRequest{Subject: Reboot("v2")} }
 func forced(m *Machine)                 { upgraded(m); m.Request.Force = true }
-func requestsK3sRestart(m *Machine)     { m.Request = RestartRequest{Kind: KindK3sRestart} }
+func requestsK3sRestart(m *Machine)     { m.Request = RestartRequest{Subject: K3sRestart()} }
 func dead(m *Machine)                   { m.Alive = false }
 func unhealthy(m *Machine)              { m.HealthyFor = 0 }
 func serving(m *Machine)                { m.HealthyFor, m.Serving = 0, true }
@@ -50,7 +50,7 @@ func leaving(m *Machine)                { m.Leaving = true }
 func completed(f uint64) func(*Machine) { return func(m *Machine) { m.CompletedFence = f } }
 func on(v string) func(*Machine)        { return func(m *Machine) { m.Running.Digest = v } }
 func replaced(s *Site)                  { s.BlockedReason = "M2 is being replaced" }
-func failed(s *Site)                    { s.State.Failures = []Failure{{KindReboot, "v2", "w1"}} }
+func failed(s *Site)                    { s.State.Failures = []Failure{{Reboot("v2"), "w1"}} }
 
 // describeNext is what Next decides, in sentences.
 func describeNext(s Site) string {
@@ -62,9 +62,9 @@ func describeNext(s Site) string {
 }
 
 func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
-	granted := withLease("w1", Lease{Fence: 3, Kind: KindReboot})
-	leased := withLease("w1", Lease{Fence: 3, Kind: KindReboot, Started: true})
-	intoV2 := withLease("w1", Lease{Fence: 3, Kind: KindReboot, Started: true, Image: Image{Digest: "v2"}})
+	granted := withLease("w1", Lease{Fence: 3, Subject: Reboot("")})
+	leased := withLease("w1", Lease{Fence: 3, Subject: Reboot(""), Started: true})
+	intoV2 := withLease("w1", Lease{Fence: 3, Subject: Reboot("v2"), Started: true})
 	const notHealthy = "W1 has restarted and is not well yet: `muster why` there tells more; `muster node remove W1 --yes` lets the others go on"
 	const notBack = "W1 restarts and is not back; if it never will be, `muster node remove W1 --yes` lets the others go on"
 	const notStayed = "W1 restarted into the same image and did not stay with it: look there why; `muster reboot --force` tries it here"
@@ -88,7 +88,7 @@ func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
 		{"nobody during a replacement", testSite(withMachine("w2", requestsReboot), replaced), "", "M2 is being replaced"},
 		{
 			"nobody while a master has its turn in the rollout",
-			testSite(withMachine("w2", requestsReboot), withLease("m2", Lease{Fence: 1, Started: true, Image: Image{Digest: "v1"}})), "",
+			testSite(withMachine("w2", requestsReboot), withLease("m2", Lease{Fence: 1, Subject: Subject{KindUpgrade, "v1"}, Started: true})), "",
 			"M2 has its turn in the rollout, and nobody else goes meanwhile (`muster rollout status`)",
 		},
 		{"who is off gets nothing", testSite(withMachine("w1", requestsReboot, dead)), "", ""},
@@ -138,7 +138,7 @@ func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
 }
 
 func TestAnIllMasterGetsTheConfigurationThatItMayLack(t *testing.T) {
-	wants := func(m *Machine) { m.Request = RestartRequest{Kind: KindConfiguration, Image: "c2"} }
+	wants := func(m *Machine) { m.Request = RestartRequest{Subject: Configuration("c2")} }
 	s := testSite(withMachine("m1", serving, wants), withMachine("m2", serving, wants), withMachine("m3", wants))
 	require.Equal(t, "M2 may take configuration c2", describeNext(s))
 	s = testSite(withMachine("m1", serving, wants), withMachine("m2", unhealthy), withMachine("m3", wants))
@@ -172,12 +172,12 @@ func TestS22ARestartCostsNoMajority(t *testing.T) {
 		requestsReboot(s.machine("w2"))
 		require.Equal(t, "W2 may restart", describeNext(s), "it votes on nothing")
 	}
-	s := testSite(withMachine("m1", requestsReboot), withMachine("m3", unhealthy), withLease("m1", Lease{Fence: 1, Kind: KindReboot}))
+	s := testSite(withMachine("m1", requestsReboot), withMachine("m3", unhealthy), withLease("m1", Lease{Fence: 1, Subject: Reboot("")}))
 	require.Equal(t, "M1's turn is over", describeNext(s), "it has not begun, so it need not")
 }
 
 func TestK3sOnTwoMastersNeverRestartsAtOnce(t *testing.T) {
-	begun := withLease("m2", Lease{Fence: 4, Kind: KindK3sRestart, Started: true})
+	begun := withLease("m2", Lease{Fence: 4, Subject: K3sRestart(), Started: true})
 	const notHealthy = "K3s on M2 restarts and is not well yet: `muster why` there tells more"
 	for _, c := range []struct {
 		name string
@@ -240,14 +240,14 @@ func TestAWorkerThatTakesAMastersPlaceWithAWrongSettingGetsItsCorrection(t *test
 }
 
 func TestAMachineThatStaysAwayKeepsNoMasterFromNewCertificates(t *testing.T) {
-	unavailable := withLease("w1", Lease{Fence: 3, Kind: KindReboot, Started: true, Image: Image{Digest: "v2"}})
+	unavailable := withLease("w1", Lease{Fence: 3, Subject: Reboot("v2"), Started: true})
 	late := inStepFor("w1", requestedRestartTimeout)
 	s := testSite(unavailable, late, withMachine("w1", dead), withMachine("w2", upgraded))
 	require.Empty(t, describeNext(s), "for machines somebody has to look at it")
 	requestsK3sRestart(s.machine("m2"))
 	require.Equal(t, "W1 did not stay with image v2; W1's turn is over; K3s on M2 may restart", describeNext(s))
 
-	s = testSite(withLease("m1", Lease{Fence: 3, Kind: KindReboot, Started: true}), inStepFor("m1", requestedRestartTimeout), withMachine("m1", dead),
+	s = testSite(withLease("m1", Lease{Fence: 3, Subject: Reboot(""), Started: true}), inStepFor("m1", requestedRestartTimeout), withMachine("m1", dead),
 		withMachine("m2", requestsK3sRestart))
 	require.Empty(t, describeNext(s), "with a master away the next restart costs the majority")
 }
@@ -268,7 +268,7 @@ func TestARolloutWaitsForWhoRestartsByItself(t *testing.T) {
 	s.machine("m2").Request = RestartRequest{}
 	require.Equal(t, "W1 may restart into v2", describeNext(s))
 	require.False(t, s.State.IsAboutRequest(Next(s)[0]))
-	s = testSite(target, withLease("w1", Lease{Fence: 1, Kind: KindReboot, Started: true}), withMachine("w1", dead))
+	s = testSite(target, withLease("w1", Lease{Fence: 1, Subject: Reboot(""), Started: true}), withMachine("w1", dead))
 	require.Equal(t,
 		"W1 restarts first, as somebody asked; if it never will be back, `muster node remove W1 --yes` lets the others go on",
 		MachineProgress(s, "w2").Reason)

@@ -150,7 +150,7 @@ func (s *simulation) tickNode(node *simNode) {
 	if free := node.Request.Kind == "" || node.Request.Kind == KindConfiguration; free {
 		node.Request = RestartRequest{}
 		if node.Configuration != s.Configuration && node.rejects != s.Configuration {
-			node.Request = RestartRequest{Kind: KindConfiguration, Image: s.Configuration}
+			node.Request = RestartRequest{Subject: Configuration(s.Configuration)}
 		}
 	}
 	if lease, has := s.State.Leases[node.ID]; has && lease.Kind != KindUpgrade {
@@ -185,13 +185,13 @@ func (s *simulation) tickNode(node *simNode) {
 // tickRequestedLease is a minute of a machine that has its turn because it asked for it.
 func (s *simulation) tickRequestedLease(node *simNode, lease Lease) {
 	switch {
-	case !lease.Started && node.Request.Kind == lease.Kind && node.Request.Image == lease.Image.Digest && !node.stuck:
+	case !lease.Started && node.Request.Subject == lease.Subject && !node.stuck:
 		s.commit(BeginRestart{node.ID, lease.Fence})
 		node.gone = true
 	case lease.Started && node.tried != lease.Fence:
 		node.tried, node.Request = lease.Fence, RestartRequest{}
-		if lease.Kind == KindConfiguration && node.Configuration != lease.Image.Digest {
-			node.kept, node.Configuration = node.Configuration, lease.Image.Digest
+		if lease.Kind == KindConfiguration && node.Configuration != lease.Subject.ID {
+			node.kept, node.Configuration = node.Configuration, lease.Subject.ID
 		}
 		if lease.Kind != KindK3sRestart {
 			node.boot()

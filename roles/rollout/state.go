@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"maps"
-	"reflect"
 	"slices"
 	"time"
 )
@@ -50,42 +49,34 @@ type HistoryEntry struct {
 	At time.Time `json:"at"`
 }
 
-// LeaseKind is what a machine has its turn for.
-type LeaseKind string
-
-const (
-	KindUpgrade    LeaseKind = ""        // it restarts into the site's image
-	KindReboot     LeaseKind = "restart" // somebody asked this machine to restart
-	KindK3sRestart LeaseKind = "k3s"     // K3s restarts on a master, and its machine does not
-	// KindConfiguration tries another configuration, with a restart of whatever reads it.
-	KindConfiguration LeaseKind = "configuration"
-)
-
-// Lease is the permission to disrupt the site. While it lasts, its holder counts as away.
+// Lease is the permission to disrupt the site. While it lasts, its holder counts as unavailable.
 type Lease struct {
-	// Fence numbers the leases of a site: a holder that was cut off does not take another one for its own.
-	Fence uint64    `json:"fence"`
-	Kind  LeaseKind `json:"kind,omitempty"`
-	// Image is the one that the restart tries, the zero value for the one that runs. Of a configuration it has the revision
-	// as its digest.
-	Image Image `json:"image,omitzero"`
-	// Started says that there is no way back: the holder has committed that it restarts.
+	// Fence numbers the leases of a site, so that a partitioned holder cannot mistake a later lease for its own.
+	Fence uint64 `json:"fence"`
+	Subject
+	// Version, K3sMinor and Source describe the image of an upgrade, whose digest is the subject's ID.
+	Version  string `json:"version,omitempty"`
+	K3sMinor int    `json:"k3s_minor,omitempty"`
+	Source   string `json:"source,omitempty"`
+	// Started means that the holder has committed to the restart. The lease can no longer be revoked.
 	Started bool `json:"begun,omitempty"`
 }
 
-func (l Lease) equal(other Lease) bool { return reflect.DeepEqual(l, other) }
-
-// Failure is an image, or a configuration, that a machine did not stay with.
-type Failure struct {
-	Kind   LeaseKind `json:"kind"`
-	Digest string    `json:"digest"`
-	Node   string    `json:"on"` // the machine's ID
+// Image returns the image of an upgrade lease.
+func (l Lease) Image() Image {
+	return Image{Digest: l.Subject.ID, Version: l.Version, K3sMinor: l.K3sMinor, Source: l.Source}
 }
 
-// Failure returns the recorded failure of an image or a configuration, or the zero value if there is none.
-func (s State) Failure(kind LeaseKind, digest string) Failure {
+// Failure is an image or a configuration that a node rolled back from.
+type Failure struct {
+	Subject
+	Node string `json:"on"`
+}
+
+// Failure returns the recorded failure of a subject, or the zero value if there is none.
+func (s State) Failure(subject Subject) Failure {
 	for _, f := range s.Failures {
-		if f.Kind == kind && f.Digest == digest {
+		if f.Subject == subject {
 			return f
 		}
 	}

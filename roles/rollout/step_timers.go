@@ -22,7 +22,7 @@ type activity struct {
 }
 
 func (s *Site) activity(m *Machine) activity {
-	if lease := s.State.Leases[m.ID]; lease.Kind != KindUpgrade {
+	if lease := s.State.Leases[m.ID]; lease.isRequested() {
 		step := Draining
 		if lease.Started {
 			step = Restarting
@@ -44,7 +44,7 @@ func (t StepTimers) Advance(s Site, elapsed time.Duration) {
 			now.elapsed = before.elapsed + elapsed
 		}
 		unused := now.fence > 0 && now.step == Draining && now.elapsed >= beginTimeout
-		now.idle = m.Request.Kind != "" && (before.idle || unused)
+		now.idle = !m.Request.IsZero() && (before.idle || unused)
 		t[m.ID] = now
 	}
 }

@@ -134,7 +134,7 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 		time.AfterFunc(masterRequestDelay, c.Changed)
 		return nil, nil
 	}
-	c.setStatus(facts, rollout.RestartRequest{Kind: rollout.KindConfiguration, Image: want.text.ID()})
+	c.setStatus(facts, rollout.RestartRequest{Subject: rollout.Configuration(want.text.ID())})
 	return c.applyUnderLease(ctx, s, want, outcome, lease)
 }
 
@@ -180,7 +180,7 @@ func (c *Controller) applyUnderLease(
 	if lease.Started && !done {
 		return nil, c.beginTrial(ctx, s, want, outcome, lease.Fence)
 	}
-	if done || lease.Image.Digest != want.text.ID() || c.Leases.IsK3sRequested() {
+	if done || lease.Subject.ID != want.text.ID() || c.Leases.IsK3sRequested() {
 		c.Sequence.Reset() // an earlier turn may have been taken back
 		return []string{prefix + " in its turn: " + cmp.Or(c.Leases.WaitReason(s), "the coordinator has to say that it may")}, nil
 	}

@@ -123,7 +123,7 @@ func (b *fixture) step() []string {
 func (b *fixture) runLeases() {
 	request := b.Controller.RestartRequest()
 	require.Equal(b.t, rollout.KindConfiguration, request.Kind)
-	b.lease = rollout.Lease{Fence: b.lease.Fence + 1, Kind: request.Kind, Image: rollout.Image{Digest: request.Image}}
+	b.lease = rollout.Lease{Fence: b.lease.Fence + 1, Subject: request.Subject}
 	b.step()
 }
 

@@ -23,7 +23,7 @@ func (c *ConfigPromoter) Run(ctx context.Context, s *site.Snapshot) ([]string, e
 	if !s.IsCoordinator() || wanted.Number == 0 || s.Configuration.LastGood == s.Configuration.Target {
 		return nil, nil
 	}
-	taken, failed := false, s.RolloutState.Failure(rollout.KindConfiguration, wanted.ID()).Node != ""
+	taken, failed := false, s.RolloutState.Failure(rollout.Configuration(wanted.ID())).Node != ""
 	for _, m := range s.State.Members {
 		f, alive := s.LiveFacts(m.ID)
 		if m.Removed || !alive || f.Configuration.Local {

@@ -16,10 +16,10 @@ func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
 	at := map[roles.NodeID]netip.Addr{"w1": netip.MustParseAddr("10.1.0.2"), "w2": netip.MustParseAddr("10.1.0.3")}
 	shut := map[netip.Addr]bool{at["w2"]: true}
 	e := ingressCheck{wasReachable: map[string]bool{}, probe: func(_ context.Context, a netip.Addr) bool { return !shut[a] }}
-	e.recordBaseline(t.Context(), at, []rollout.Decision{rollout.MarkStaged{}, rollout.GrantLease{ID: "w1"}, rollout.GrantLease{ID: "w2"}})
+	e.recordBaseline(t.Context(), at, []rollout.Decision{rollout.MarkStaged{}, rollout.GrantUpgrade("w1", rollout.Image{}), rollout.GrantUpgrade("w2", rollout.Image{})})
 	shut[at["w1"]] = true
 	verify := func(completed uint64, undo bool) (healthy map[string]bool, msg []string) {
-		lease := rollout.Lease{Fence: 7, Started: true}
+		lease := rollout.Lease{Fence: 7, Subject: rollout.Subject{Kind: rollout.KindUpgrade}, Started: true}
 		view := rollout.Site{State: rollout.State{Undo: undo, Leases: map[string]rollout.Lease{"w1": lease, "w2": lease}}}
 		for _, id := range []string{"m1", "w1", "w2"} {
 			view.Machines = append(view.Machines, &rollout.Machine{

@@ -20,7 +20,7 @@ func TestNobodyGetsATurnOnceTheClusterGoesBackToASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := controllertest.NewSingleNodeSite(t)
 		time.Sleep(site.FactsSettleDelay)
-		b.Publish(func(f *site.Facts) { f.RestartRequest = rollout.RestartRequest{Kind: rollout.KindReboot} })
+		b.Publish(func(f *site.Facts) { f.RestartRequest = rollout.RestartRequest{Subject: rollout.Reboot("")} })
 		seen := b.Snapshot()
 		restore := sitetest.Record(t, roles.KeyRestore, 0, roles.Restore{N: 1, Node: seen.Self, Step: roles.RestoreStarted})
 		_, err := b.Ledger.Propose(t.Context(), decisions.Txn{}.If(roles.KeyRestore, 0).Set(roles.KeyRestore, restore.Value))

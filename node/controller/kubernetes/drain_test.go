@@ -57,7 +57,7 @@ func TestPodsHaveAsLongAsTheRolloutGivesThem(t *testing.T) {
 				b := controllertest.NewSingleNodeSite(t)
 				s := b.Snapshot()
 				target := rollout.Start{Target: rollout.Target{DrainTimeout: c.timeout}, Origin: "test"}
-				_, err := s.CommitRollout(t.Context(), b.Ledger, target, rollout.GrantLease{ID: string(s.Self)})
+				_, err := s.CommitRollout(t.Context(), b.Ledger, target, rollout.GrantUpgrade(string(s.Self), rollout.Image{}))
 				require.NoError(t, err)
 				pods := &NodeDrainer{Cluster: stuckPods{}, State: func() k3s.State { return k3s.State{Running: true} }}
 				start, first := time.Now(), time.Now()

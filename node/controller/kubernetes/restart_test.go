@@ -26,7 +26,7 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		b.k3s.state.RestartReason = changed
 		require.Equal(t, "K3s on this master restarts in its turn ("+changed+
 			"): the coordinator has to say that it may", b.restart())
-		require.Equal(t, rollout.Lease{Fence: 1, Kind: rollout.KindK3sRestart}, b.decide())
+		require.Equal(t, rollout.Lease{Fence: 1, Subject: rollout.K3sRestart()}, b.decide())
 		require.Empty(t, b.k3s.specs)
 
 		// What is replaced meanwhile comes first, but for what this restart may be the mending of.
@@ -46,10 +46,10 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		b.own.trackStability()
 		time.Sleep(k3sStableDelay)
 		b.own.trackStability()
-		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindK3sRestart}, b.decide(), "the turn is given back, for another one")
+		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.K3sRestart()}, b.decide(), "the turn is given back, for another one")
 		require.Empty(t, b.restart(), "K3s restarts in the next turn")
 		require.Equal(t, 1, b.k3s.restarts())
-		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindK3sRestart, Started: true}, b.decide(),
+		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.K3sRestart(), Started: true}, b.decide(),
 			"the others wait until it has served for a while")
 		time.Sleep(k3sStableDelay)
 		require.Empty(t, b.restart())
@@ -86,9 +86,9 @@ func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing
 		b.restart()
 		require.Zero(t, b.decide(), "nobody waits for the image")
 
-		b.request = rollout.RestartRequest{Kind: rollout.KindReboot}
+		b.request = rollout.RestartRequest{Subject: rollout.Reboot("")}
 		lease := b.decide()
-		require.Equal(t, rollout.Lease{Fence: 2, Kind: rollout.KindReboot}, lease)
+		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.Reboot("")}, lease)
 		begun, err := b.leases.Begin(t.Context(), b.Snapshot(), lease)
 		require.NoError(t, err)
 		require.True(t, begun)
@@ -109,11 +109,11 @@ func TestAMachineDoesNotRestartInTheTurnOfItsK3s(t *testing.T) {
 		require.NotEmpty(t, b.restart())
 		lease := b.decide().Fence
 		// the machine was about to restart, and could not commit it
-		b.request, b.fence = rollout.RestartRequest{Kind: rollout.KindReboot}, lease
+		b.request, b.fence = rollout.RestartRequest{Subject: rollout.Reboot("")}, lease
 		require.Empty(t, b.restart())
 		time.Sleep(k3sStableDelay)
 		b.restart()
-		require.Equal(t, rollout.Lease{Fence: lease + 1, Kind: rollout.KindReboot}, b.decide())
+		require.Equal(t, rollout.Lease{Fence: lease + 1, Subject: rollout.Reboot("")}, b.decide())
 	})
 }
 

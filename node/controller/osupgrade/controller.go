@@ -93,11 +93,11 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	case at.Step == rollout.Restarting && c.state.RebootFence != lease.Fence:
 		now.State = rollout.Apply(now.State, rollout.ReleaseLease{ID: string(s.Self)})
 		wanted := rollout.MachineProgress(now, string(s.Self)).Image
-		if wanted.Digest != lease.Image.Digest && !c.Inventory.Has(lease.Image.Digest) {
+		if wanted.Digest != lease.Subject.ID && !c.Inventory.Has(lease.Subject.ID) {
 			// It lost the image and need not find it again: it is back without a restart.
 			return nil, c.updateState(func(n *persistedState) { n.RebootFence = lease.Fence })
 		}
-		return c.armAndReboot(ctx, lease.Image, lease.Fence)
+		return c.armAndReboot(ctx, lease.Image(), lease.Fence)
 	case at.Step == rollout.CatchingUp && c.Inventory.Has(at.Image.Digest):
 		return c.armAndReboot(ctx, at.Image, c.state.RebootFence)
 	case c.isRebooting():
@@ -166,17 +166,17 @@ func (c *Controller) drain(ctx context.Context, s *site.Snapshot, lease rollout.
 	}
 	if wait := c.Sequence.Prepare(ctx, s); wait != "" {
 		c.setProblem(wait)
-		return []string{fmt.Sprintf("this node restarts into %s: %s", lease.Image.Version, wait)}, nil
+		return []string{fmt.Sprintf("this node restarts into %s: %s", lease.Version, wait)}, nil
 	}
-	if c.Inventory.Has(lease.Image.Digest) {
+	if c.Inventory.Has(lease.Subject.ID) {
 		c.Inventory.Refresh(ctx) // a person may have been at the slots since
 	}
 	if held, err := c.holdIfChanged(ctx, s); held || err != nil {
 		return nil, err
 	}
-	if !c.Inventory.Has(lease.Image.Digest) {
+	if !c.Inventory.Has(lease.Subject.ID) {
 		c.setProblem("it fetches the image again, which is gone from its disk")
-		return c.describeProgress(rollout.Progress{Step: rollout.Staging, Image: lease.Image}), nil
+		return c.describeProgress(rollout.Progress{Step: rollout.Staging, Image: lease.Image()}), nil
 	}
 	c.setProblem("")
 	_, err := s.CommitRollout(ctx, c.Ledger, rollout.BeginRestart{ID: string(s.Self), Fence: lease.Fence})

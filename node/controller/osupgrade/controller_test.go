@@ -344,7 +344,7 @@ func TestAMachineFetchesAnewWhatItLacksInItsTurn(t *testing.T) {
 				r.decide(target)
 				r.runUntil("the image", func() bool { return r.slots[upgrade.Staged] != "" })
 				if begun {
-					r.decide(rollout.MarkStaged{}, rollout.GrantLease{ID: r.self.String(), Image: target.Target.Image},
+					r.decide(rollout.MarkStaged{}, rollout.GrantUpgrade(r.self.String(), target.Target.Image),
 						rollout.BeginRestart{ID: r.self.String(), Fence: 1})
 				}
 				delete(r.slots, upgrade.Staged)
@@ -364,7 +364,7 @@ func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
 		r.runUntil("the image", func() bool { return r.slots[upgrade.Staged] != "" })
-		r.decide(rollout.MarkStaged{}, rollout.GrantLease{ID: r.self.String(), Image: target.Target.Image},
+		r.decide(rollout.MarkStaged{}, rollout.GrantUpgrade(r.self.String(), target.Target.Image),
 			rollout.BeginRestart{ID: r.self.String(), Fence: 1})
 		delete(r.slots, upgrade.Staged)
 		delete(r.sources, target.Target.Source)

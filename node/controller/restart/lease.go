@@ -72,7 +72,7 @@ func (c *LeaseClient) IsK3sStable() bool { return c.k3sStable.Load() }
 
 func (c *LeaseClient) currentRequest() rollout.RestartRequest {
 	if c.k3sRequested.Load() { // first, for it never waits for an image
-		return rollout.RestartRequest{Kind: rollout.KindK3sRestart}
+		return rollout.RestartRequest{Subject: rollout.K3sRestart()}
 	}
 	req, _ := c.Request()
 	return req

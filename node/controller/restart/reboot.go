@@ -94,13 +94,13 @@ func (r *RebootController) prepare(ctx context.Context, s *site.Snapshot, lease 
 			return []string{"this node restarts in its turn: " + reason}, nil
 		}
 	}
-	barred := s.RolloutState.Failure(rollout.KindReboot, req.Image).Node != "" && !req.Force
+	barred := s.RolloutState.Failure(rollout.Reboot(req.Image)).Node != "" && !req.Force
 	if image := r.Slots.NextBoot(ctx); image != req.Image || barred {
 		// Another one was installed since it asked, and the site may mind.
 		_, err := r.Requests.update(request{Image: image, Force: req.Force})
 		return nil, err
 	}
-	if lease.Image.Digest != req.Image {
+	if lease.Subject.ID != req.Image {
 		return []string{"this node restarts in its turn: the coordinator has to hear which image it tries"}, nil
 	}
 	if wait := r.Sequence.Prepare(ctx, s); wait != "" {

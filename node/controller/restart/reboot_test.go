@@ -26,7 +26,7 @@ func (p *fakeDrainer) Uncordon(context.Context, *site.Snapshot) error {
 
 func TestAMachineThatDoesNotRestartGivesItsTurnBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lease := rollout.Lease{Fence: 3, Kind: rollout.KindReboot, Started: true}
+		lease := rollout.Lease{Fence: 3, Subject: rollout.Reboot(""), Started: true}
 		now := &site.Snapshot{Self: "a", RolloutState: rollout.State{Leases: map[string]rollout.Lease{"a": lease}}}
 		w := OpenRequestStore(t.TempDir(), func() rollout.Lease { return lease }, func() {})
 		require.NoError(t, w.Request("", false))

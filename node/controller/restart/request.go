@@ -57,7 +57,7 @@ func (s *RequestStore) Facts() (rollout.RestartRequest, uint64) {
 	if !ok {
 		return rollout.RestartRequest{}, 0
 	}
-	return rollout.RestartRequest{Kind: rollout.KindReboot, Image: req.Image, Force: req.Force}, req.Fence
+	return rollout.RestartRequest{Subject: rollout.Reboot(req.Image), Force: req.Force}, req.Fence
 }
 
 func (s *RequestStore) get() (request, bool) {

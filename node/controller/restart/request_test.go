@@ -10,7 +10,7 @@ import (
 
 func TestAWishForARestartOutlivesTheAgentAndIsTakenBackUntilItHasBegun(t *testing.T) {
 	dir, changes := t.TempDir(), 0
-	lease := rollout.Lease{Fence: 3, Kind: rollout.KindReboot, Started: true}
+	lease := rollout.Lease{Fence: 3, Subject: rollout.Reboot(""), Started: true}
 	open := func() *RequestStore {
 		return OpenRequestStore(dir, func() rollout.Lease { return lease }, func() { changes++ })
 	}
@@ -18,7 +18,7 @@ func TestAWishForARestartOutlivesTheAgentAndIsTakenBackUntilItHasBegun(t *testin
 	require.NoError(t, w.Cancel(), "nobody asked")
 	require.NoError(t, w.Request("v2", true))
 	f, fence := open().Facts()
-	require.Equal(t, rollout.RestartRequest{Kind: rollout.KindReboot, Image: "v2", Force: true}, f,
+	require.Equal(t, rollout.RestartRequest{Subject: rollout.Reboot("v2"), Force: true}, f,
 		"an agent that is started again knows")
 	require.Zero(t, fence)
 	require.NoError(t, w.Cancel(), "that is the turn of before")

@@ -44,7 +44,7 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 			resp.Previous = &before
 		}
 	}
-	progressing, rejection, failed := false, "", s.RolloutState.Failure(rollout.KindConfiguration, wanted.ID())
+	progressing, rejection, failed := false, "", s.RolloutState.Failure(rollout.Configuration(wanted.ID()))
 	for _, m := range now.Machines {
 		id := roles.NodeID(m.ID)
 		f, _ := s.Facts(id)
@@ -69,7 +69,7 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 			rejection = cmp.Or(rejection, m.Name+" did not come back with it: look at it")
 		default:
 			row.Step, row.RestartScope = api.ConfigurationWaiting, own.RestartScope
-			if m.Request.Kind != rollout.KindConfiguration || m.Request.Image == wanted.ID() { // else it has yet to hear of this one
+			if m.Request.Kind != rollout.KindConfiguration || m.Request.ID == wanted.ID() { // else it has yet to hear of this one
 				row.Reason = rollout.RequestWaitReason(now, m.ID)
 			}
 		}
