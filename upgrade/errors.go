@@ -19,3 +19,9 @@ var (
 	// ErrNotBooted says that this machine was not started by Muster's boot loader.
 	ErrNotBooted = errors.New("this machine does not run from a slot")
 )
+
+// contractError lists an image's violations of the image contract. It wraps ErrContract.
+type contractError string
+
+func (e contractError) Error() string { return ErrContract.Error() + ": " + string(e) }
+func (e contractError) Unwrap() error { return ErrContract }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -77,7 +78,7 @@ func markGood(env grub.Env, boot Boot) grub.Env {
 }
 
 // RecordBad notes why the running image is bad, before the machine restarts for GRUB to count.
-func (m *Machine) RecordBad(reason string, o Options) error {
+func (m *Machine) RecordBad(reason condition.Condition, o Options) error {
 	return m.lockedBriefly("note why the running image is bad", o, func(boot Boot, store metadataStore) error {
 		hist, err := store.readHistory()
 		if err != nil {
@@ -117,7 +118,7 @@ func (m *Machine) Unquarantine(id, reason string, o Options) error {
 		if !hist.unquarantine(id, m.Model) {
 			return fmt.Errorf("%w: image %s is not quarantined on this hardware", ErrRefused, id)
 		}
-		hist.Released = append(hist.Released, QuarantineEntry{id, m.Model, reason, time.Now().UTC()})
+		hist.Released = append(hist.Released, release{id, m.Model, reason, time.Now().UTC()})
 		return store.writeHistory(hist)
 	})
 }

@@ -5,13 +5,23 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // QuarantineEntry is an image that fell back on a model of hardware.
 type QuarantineEntry struct {
+	ID     string              `json:"id"`
+	Model  string              `json:"model"`
+	Reason condition.Condition `json:"reason"`
+	Since  time.Time           `json:"since"`
+}
+
+// release records that a user lifted a quarantine.
+type release struct {
 	ID     string    `json:"id"`
 	Model  string    `json:"model"`
-	Reason string    `json:"reason"`
+	Reason string    `json:"reason"` // as the user typed it
 	Since  time.Time `json:"since"`
 }
 
@@ -24,8 +34,8 @@ type LastUpgrade struct {
 	Version string    `json:"version"`
 	Started time.Time `json:"started"`
 	// Outcome is started, interrupted, good, fell back or rolled back.
-	Outcome string `json:"outcome"`
-	Reason  string `json:"reason,omitempty"`
+	Outcome string              `json:"outcome"`
+	Reason  condition.Condition `json:"reason,omitzero"`
 }
 
 // Outcomes of an upgrade.
@@ -39,20 +49,21 @@ const (
 
 // verdict is what the agent found wrong with the image that it ran from.
 type verdict struct {
-	ID     string    `json:"id"`
-	Reason string    `json:"reason"`
-	At     time.Time `json:"at"`
+	ID     string              `json:"id"`
+	Reason condition.Condition `json:"reason"`
+	At     time.Time           `json:"at"`
 }
 
-// history is /oem/muster/upgrade.json. What this version does not know stays.
+// history is /oem/muster/upgrade.json, which the versions in both slots share. Unknown fields are preserved. Reasons are
+// only copied and displayed, so an unknown code changes no decision.
 type history struct {
 	Quarantined    []QuarantineEntry
 	LastUpgrade    *LastUpgrade
-	FallbackReason string
+	FallbackReason condition.Condition
 	Bad            *verdict
-	RolledBack     string            // id
-	Inconclusive   string            // id
-	Released       []QuarantineEntry // by hand; Reason is why
+	RolledBack     string // id
+	Inconclusive   string // id
+	Released       []release
 
 	unknown map[string]json.RawMessage
 }
@@ -109,7 +120,7 @@ func (h *history) unquarantine(id, model string) bool {
 // isReleased tells that somebody has let the image go since it was installed: the boot loader passes it over
 // again at each start.
 func (h *history) isReleased(id, model string) bool {
-	return slices.ContainsFunc(h.Released, func(q QuarantineEntry) bool {
+	return slices.ContainsFunc(h.Released, func(q release) bool {
 		return q.ID == id && q.Model == model && (h.LastUpgrade == nil || q.Since.After(h.LastUpgrade.Started))
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -34,18 +35,15 @@ func (b *bootState) checkUpgrade(id string, o Options) error {
 		return fmt.Errorf("%w: recovery runs; start active or passive to replace it", ErrRefused)
 	}
 	if q := b.history.findQuarantined(id, b.model); q != nil && !o.Force {
-		return fmt.Errorf("%w: the image is quarantined on this hardware since %s: %s; `muster upgrade unquarantine %s` or --force",
+		return fmt.Errorf("%w: the image is quarantined on this hardware since %s. %s Run `muster upgrade unquarantine %s`, or use --force",
 			ErrRefused, q.Since.Format(time.DateOnly), q.Reason, id)
 	}
 	return nil
 }
 
-// quarantineUnbootable returns the story with the image in quarantine because it cannot be booted, as err says.
-func (b *bootState) quarantineUnbootable(id string, err error, now time.Time) history {
-	reason := err.Error()
-	if at := strings.Index(reason, ErrContract.Error()); at > 0 { // what was being done then is of no interest
-		reason = reason[at:]
-	}
+// quarantineUnbootable returns the history with the image quarantined for its violations of the image contract.
+func (b *bootState) quarantineUnbootable(id string, violations contractError, now time.Time) history {
+	reason := condition.ImageContractViolated.New("violations", string(violations))
 	hist := b.history
 	hist.unquarantine(id, b.model)
 	hist.Quarantined = append(hist.Quarantined, QuarantineEntry{id, b.model, reason, now}) // the last one is told the site
@@ -75,7 +73,7 @@ func (b *bootState) failedTries(id string) int {
 // beginUpgrade is what the machine has to know before the upgrade that the story tells of is in active.
 func (b *bootState) beginUpgrade(last LastUpgrade) (history, grub.Env) {
 	hist, env := b.history, b.env
-	hist.LastUpgrade, hist.FallbackReason = &last, ""
+	hist.LastUpgrade, hist.FallbackReason = &last, condition.Condition{}
 	if hist.RolledBack == last.To {
 		hist.RolledBack = ""
 	}
@@ -102,7 +100,7 @@ func (b *bootState) beginUpgrade(last LastUpgrade) (history, grub.Env) {
 func (b *bootState) recordOutcome(now time.Time) (changed bool) {
 	hist, running := &b.history, b.boot.Image
 	if last := hist.LastUpgrade; last != nil && last.Slot == Active && last.To == running && last.Outcome != OutcomeGood {
-		last.Outcome, last.Reason, changed = OutcomeGood, "", true
+		last.Outcome, last.Reason, changed = OutcomeGood, condition.Condition{}, true
 	}
 	if hist.RolledBack == running { // it was started again, and has proved good
 		hist.RolledBack, changed = "", true
@@ -113,27 +111,15 @@ func (b *bootState) recordOutcome(now time.Time) (changed bool) {
 	if hist.unquarantine(running, b.model) { // it was installed all the same
 		changed = true
 	}
-	slot, cause, _ := strings.Cut(b.env.FellBack, ":")
-	if slot != Active || b.boot.Slot != Passive {
+	if slot, _, _ := strings.Cut(b.env.FellBack, ":"); slot != Active || b.boot.Slot != Passive {
 		return changed
 	}
-	reason := describeFallback(b.env.FellBack)
-	if cause == grub.ReasonTries && slices.Contains(b.env.Good, b.env.Active.ID) {
-		reason = fmt.Sprintf("active proved good once, and has not come up %d times in a row: its slot may be damaged, and an upgrade writes it anew", grub.GoodTries)
-	}
-	if hist.Bad != nil && hist.Bad.ID == b.env.Active.ID {
-		reason += ": " + hist.Bad.Reason
-	}
-	failed := b.failedImage()
-	inconclusive := failed != "" && failed == hist.Inconclusive
-	if inconclusive {
-		reason += "; it had its time, and what was missing then was not its own: it may be installed again"
-	}
+	failed, reason := b.failedImage(), b.fallbackReason()
 	hist.FallbackReason = reason
 	if failed == "" {
 		return true // a disk, or a person
 	}
-	if !inconclusive && !hist.isReleased(failed, b.model) && hist.findQuarantined(failed, b.model) == nil {
+	if failed != hist.Inconclusive && !hist.isReleased(failed, b.model) && hist.findQuarantined(failed, b.model) == nil {
 		hist.Quarantined = append(hist.Quarantined, QuarantineEntry{failed, b.model, reason, now})
 	}
 	if last := hist.LastUpgrade; last != nil && last.To == failed {
@@ -162,16 +148,33 @@ func (b *bootState) failedImage() string {
 	return failed
 }
 
-// describeFallback says in words why GRUB passed a slot over.
-func describeFallback(fellBack string) string {
-	slot, cause, ok := strings.Cut(fellBack, ":")
-	if !ok {
-		return ""
+// fallbackReason returns the most specific reason that is known for why the boot loader skipped the active slot.
+func (b *bootState) fallbackReason() condition.Condition {
+	reason, bad := bootLoaderReason(b.env.FellBack), b.history.Bad
+	switch failed := b.failedImage(); {
+	case reason.Code != condition.BootAttemptsExhausted:
+		return reason
+	case slices.Contains(b.env.Good, b.env.Active.ID):
+		return condition.GoodImageNotBooting.New("count", grub.GoodTries)
+	case failed != "" && failed == b.history.Inconclusive:
+		return condition.BootAssessmentInconclusive.New()
+	case bad != nil && bad.ID == b.env.Active.ID:
+		return bad.Reason
 	}
-	return slot + " " + map[string]string{
-		grub.ReasonTries:      "was started as often as may be and did not prove good",
-		grub.ReasonHash:       "has a kernel or initrd that does not match its hash",
-		grub.ReasonUnreadable: "could not be read",
-		grub.ReasonRefused:    "has a kernel that the boot loader cannot start",
-	}[cause]
+	return reason
+}
+
+// bootLoaderReason converts [grub.Env.FellBack] to a condition, which is zero if GRUB skipped no slot.
+func bootLoaderReason(fellBack string) condition.Condition {
+	switch slot, cause, _ := strings.Cut(fellBack, ":"); cause {
+	case grub.ReasonTries:
+		return condition.BootAttemptsExhausted.New("slot", slot)
+	case grub.ReasonHash:
+		return condition.SlotHashMismatch.New("slot", slot)
+	case grub.ReasonUnreadable:
+		return condition.SlotUnreadable.New("slot", slot)
+	case grub.ReasonRefused:
+		return condition.KernelNotBootable.New("slot", slot)
+	}
+	return condition.Condition{}
 }

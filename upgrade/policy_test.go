@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -24,27 +25,30 @@ func TestAnImageIsQuarantinedOnlyForItsOwnFault(t *testing.T) {
 		why         string
 		change      func(*bootState)
 		quarantined bool
-		reason      string
+		reason      condition.Code
 	}{
-		"it did not prove good":      {why: grub.ReasonTries, quarantined: true, reason: "did not prove good"},
-		"its kernel cannot start":    {why: grub.ReasonRefused, quarantined: true, reason: "cannot start"},
-		"a kernel that rotted":       {why: grub.ReasonHash, reason: "does not match its hash"},
-		"a disk that cannot be read": {why: grub.ReasonUnreadable, reason: "could not be read"},
+		"it did not prove good":      {why: grub.ReasonTries, quarantined: true, reason: condition.BootAttemptsExhausted},
+		"its kernel cannot start":    {why: grub.ReasonRefused, quarantined: true, reason: condition.KernelNotBootable},
+		"a kernel that rotted":       {why: grub.ReasonHash, reason: condition.SlotHashMismatch},
+		"a disk that cannot be read": {why: grub.ReasonUnreadable, reason: condition.SlotUnreadable},
 		"the agent said why": {grub.ReasonTries, func(e *bootState) {
-			e.history.Bad = &verdict{ID: "v1", Reason: "K3s is dead"}
-		}, true, "K3s is dead"},
-		"others kept it from it": {grub.ReasonTries, func(e *bootState) { e.history.Inconclusive = "v1" }, false, "installed again"},
-		"a person went back":     {grub.ReasonTries, func(e *bootState) { e.history.RolledBack = "v1" }, false, "active"},
+			e.history.Bad = &verdict{ID: "v1", Reason: condition.AgentUnresponsive.New()}
+		}, true, condition.AgentUnresponsive},
+		"a newer agent said why": {grub.ReasonTries, func(e *bootState) {
+			e.history.Bad = &verdict{ID: "v1", Reason: condition.Condition{Code: "FromTheFuture"}}
+		}, true, "FromTheFuture"},
+		"others kept it from it": {grub.ReasonTries, func(e *bootState) { e.history.Inconclusive = "v1" }, false, condition.BootAssessmentInconclusive},
+		"a person went back":     {grub.ReasonTries, func(e *bootState) { e.history.RolledBack = "v1" }, false, condition.BootAttemptsExhausted},
 		"it was good before": {grub.ReasonTries, func(e *bootState) {
 			e.env.Good = []string{"v0", "v1"}
-		}, false, "has not come up"},
+		}, false, condition.GoodImageNotBooting},
 		"a person let it go": {grub.ReasonTries, func(e *bootState) {
 			e.history.LastUpgrade = &LastUpgrade{To: "v1", Started: now.Add(-time.Hour)}
-			e.history.Released = []QuarantineEntry{{"v1", "box", "it was the switch", now}}
-		}, false, "did not prove good"},
+			e.history.Released = []release{{"v1", "box", "it was the switch", now}}
+		}, false, condition.BootAttemptsExhausted},
 		"a person let it go on another model": {grub.ReasonTries, func(e *bootState) {
-			e.history.Released = []QuarantineEntry{{"v1", "another", "it was the switch", now}}
-		}, true, "did not prove good"},
+			e.history.Released = []release{{"v1", "another", "it was the switch", now}}
+		}, true, condition.BootAttemptsExhausted},
 	} {
 		e := fallbackState(c.why)
 		if c.change != nil {
@@ -52,7 +56,7 @@ func TestAnImageIsQuarantinedOnlyForItsOwnFault(t *testing.T) {
 		}
 		require.True(t, e.recordOutcome(now), name)
 		require.Equal(t, c.quarantined, e.history.findQuarantined("v1", "box") != nil, name)
-		require.Contains(t, e.history.FallbackReason, c.reason, name)
+		require.Equal(t, c.reason, e.history.FallbackReason.Code, name)
 	}
 }
 
@@ -61,7 +65,7 @@ func TestAPolicyThatRefusesAnUpgradeSaysWhatToDo(t *testing.T) {
 	onTrial, rolledBack, quarantined, recovery := good, good, good, good
 	onTrial.env.Good = []string{"v0"}
 	rolledBack.boot.rolledBack = true
-	quarantined.history.Quarantined = []QuarantineEntry{{ID: "v2", Model: "box", Reason: "panic"}}
+	quarantined.history.Quarantined = []QuarantineEntry{{ID: "v2", Model: "box", Reason: condition.ImageContractViolated.New("violations", "no shell")}}
 	recovery.boot = Boot{Slot: Recovery, Image: "recovery"}
 	elsewhere := quarantined
 	elsewhere.model = "another box"
@@ -74,7 +78,7 @@ func TestAPolicyThatRefusesAnUpgradeSaysWhatToDo(t *testing.T) {
 		"nothing speaks against it":    {known: good},
 		"the running one is on trial":  {known: onTrial, says: "must prove good first"},
 		"it was rolled back":           {known: rolledBack, says: "restart the machine first"},
-		"quarantined":                  {known: quarantined, says: "panic", forced: true},
+		"quarantined":                  {known: quarantined, says: "no shell", forced: true},
 		"quarantined on another model": {known: elsewhere},
 		"the one before is not judged": {known: fallbackState(grub.ReasonTries), says: "v1 fell back", forced: true},
 		"recovery takes nothing away":  {known: fallbackState(grub.ReasonTries), o: Options{Recovery: true}},
@@ -96,7 +100,7 @@ func TestAPolicyThatRefusesAnUpgradeSaysWhatToDo(t *testing.T) {
 func TestAnAnnouncedImageBeginsAnewAndNothingIsHeldAgainstIt(t *testing.T) {
 	e := fallbackState(grub.ReasonTries)
 	e.env.Good, e.env.NextEntry = []string{"v3", "v2", "v0"}, grub.EntryStateReset
-	e.history = history{RolledBack: "v1", Inconclusive: "v1", Bad: &verdict{ID: "v1"}, FallbackReason: "it hung"}
+	e.history = history{RolledBack: "v1", Inconclusive: "v1", Bad: &verdict{ID: "v1"}, FallbackReason: condition.AgentUnresponsive.New()}
 	hist, env := e.beginUpgrade(LastUpgrade{To: "v1"})
 	require.Equal(t, history{LastUpgrade: &LastUpgrade{To: "v1"}}, hist)
 	require.Equal(t, grub.Env{Good: []string{"v0", "v3", "v2"}}, env, "what runs is what the machine falls back to")

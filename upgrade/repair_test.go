@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -82,7 +83,7 @@ func TestAGoodImageThatDidNotComeUpIsNotToBlame(t *testing.T) {
 	s, err := m.State(t.Context(), false)
 	require.NoError(t, err)
 	require.Empty(t, s.Quarantined)
-	require.Contains(t, s.FallbackReason, "not come up 9 times")
+	require.Equal(t, condition.GoodImageNotBooting.New("count", 9), s.FallbackReason)
 	require.NoError(t, syncFS(m.OEM))
 	next := d.copyTo(t, filepath.Join(tempDir(t), "copy"))
 	require.Equal(t, Active, next.simulateGRUB(t).Slot, "it may have been the power")

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -47,9 +48,10 @@ func (m *Machine) Rollback(o Options) error {
 					err = errors.Join(err, removeIfExists(marker))
 				}
 			}()
-			hist.RolledBack, hist.FallbackReason = active.ID, "rolled back by hand from "+displayName(active)
+			hist.RolledBack = active.ID
+			hist.FallbackReason = condition.ImageRolledBackManually.New("image", displayName(active))
 			if s := hist.LastUpgrade; s != nil && s.To == active.ID {
-				s.Outcome, s.Reason = OutcomeRolledBack, ""
+				s.Outcome, s.Reason = OutcomeRolledBack, condition.Condition{}
 			}
 			if err := store.writeHistory(hist); err != nil {
 				return err

@@ -115,7 +115,7 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 		}
 		if o.Check != nil {
 			if missing := o.Check(dir, img.Identity().Platform); len(missing) > 0 {
-				return contractError(missing)
+				return newContractError(missing)
 			}
 		}
 		return writeMetadata(ctx, dir, img.Identity(), img.Sums())
@@ -230,12 +230,12 @@ func readIdentity(tree string) (id image.Identity, err error) {
 	return id, nil
 }
 
-func contractError(missing []contract.Violation) error {
+func newContractError(missing []contract.Violation) error {
 	var list []string
 	for _, m := range missing {
 		list = append(list, m.String())
 	}
-	return fmt.Errorf("%w: %s", ErrContract, strings.Join(list, "; "))
+	return contractError(strings.Join(list, "; "))
 }
 
 // allocate makes the file with all its blocks, so that a full disk is found out before anything is written.
@@ -285,7 +285,7 @@ func writeMetadata(ctx context.Context, tree string, id image.Identity, cached i
 		return hashLinePath(line) != fileKernel && hashLinePath(line) != fileInitrd
 	})
 	if len(boot) != 2 {
-		return fmt.Errorf("%w: no %s or no %s", ErrContract, fileKernel, fileInitrd)
+		return contractError(fmt.Sprintf("no %s or no %s", fileKernel, fileInitrd))
 	}
 	// Leave out characters that could end the string or the line in GRUB's language.
 	version := strings.Map(func(r rune) rune {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/flock"
 	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/grub"
@@ -17,7 +18,7 @@ type State struct {
 	Slots          map[string]SlotState `json:"slots"`  // and what is Staged, if anything is
 	Quarantined    []QuarantineEntry    `json:"quarantined"`
 	LastUpgrade    *LastUpgrade         `json:"last_upgrade"`
-	FallbackReason string               `json:"fallback_reason"`
+	FallbackReason condition.Condition  `json:"fallback_reason,omitzero"`
 	Problems       []string             `json:"problems"`            // of this boot, in sentences
 	Encrypted      []string             `json:"encrypted,omitempty"` // labels of partitions
 
@@ -75,8 +76,8 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 	}
 	s.Quarantined = append(s.Quarantined, hist.Quarantined...)
 	s.LastUpgrade, s.FallbackReason = hist.LastUpgrade, hist.FallbackReason
-	if s.FallbackReason == "" {
-		s.FallbackReason = describeFallback(env.FellBack)
+	if s.FallbackReason.IsZero() {
+		s.FallbackReason = bootLoaderReason(env.FellBack)
 	}
 	inspect := func(device string, slots ...string) {
 		err := withVolume(device, func(v volume) error {
@@ -101,7 +102,7 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 		return State{}, ctx.Err()
 	}
 	if u := s.LastUpgrade; u != nil && u.Outcome == OutcomeStarted && !s.mayContain(u.To) {
-		u.Outcome, u.Reason = OutcomeInterrupted, "the machine went off before the image was in its slot"
+		u.Outcome = OutcomeInterrupted
 	}
 	return s, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -210,7 +211,7 @@ func TestWhatFellBackIsQuarantinedOnceTheOtherImageProvedGood(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, s.Quarantined, 1)
 	require.Equal(t, imageID("v1"), s.Quarantined[0].ID)
-	require.Contains(t, s.FallbackReason, "did not prove good")
+	require.Equal(t, condition.BootAttemptsExhausted, s.FallbackReason.Code)
 	require.Empty(t, m.env(t).FellBack)
 
 	require.ErrorIs(t, upgrade(false), ErrRefused)
@@ -237,7 +238,7 @@ func TestAnImageThatWasRestartedWhileItsSiteWasDownMayBeInstalledAgain(t *testin
 	s, err := m.State(t.Context(), false)
 	require.NoError(t, err)
 	require.Empty(t, s.Quarantined)
-	require.Contains(t, s.FallbackReason, "may be installed again")
+	require.Equal(t, condition.BootAssessmentInconclusive, s.FallbackReason.Code)
 	res, err := m.Upgrade(t.Context(), &fakeImage{version: "v1"}, Options{})
 	require.NoError(t, err)
 	require.False(t, res.Unchanged)
@@ -250,7 +251,7 @@ func TestAnImageThatWasRestartedWhileItsSiteWasDownMayBeInstalledAgain(t *testin
 func TestS27WhatFellBackOnOneModelOfHardwareMayBeTriedOnAnother(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	require.NoError(t, metadataStore{m.OEM, func(string) {}}.writeHistory(
-		history{Quarantined: []QuarantineEntry{{imageID("v2"), "an older box", "panic", time.Now()}}}))
+		history{Quarantined: []QuarantineEntry{{imageID("v2"), "an older box", condition.AgentUnresponsive.New(), time.Now()}}}))
 	upgrade := func() error {
 		_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
 		return err
@@ -266,7 +267,7 @@ func TestWhatWasExcusedOnceAndIsBadNowIsQuarantined(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v0")} })
 	require.NoError(t, m.MarkInconclusive(Options{}))
-	require.NoError(t, m.RecordBad("K3s is dead", Options{}))
+	require.NoError(t, m.RecordBad(condition.AgentUnresponsive.New(), Options{}))
 	require.NoError(t, m.MarkInconclusive(Options{}), "which comes too late")
 	m.updateEnv(t, func(e *grub.Env) { e.FellBack, e.Active = "active:tries", grub.Trial{ID: imageID("v1"), Tries: 2} })
 	m.setBooted(t, Passive, "v0")
@@ -274,7 +275,7 @@ func TestWhatWasExcusedOnceAndIsBadNowIsQuarantined(t *testing.T) {
 	s, err := m.State(t.Context(), false)
 	require.NoError(t, err)
 	require.Len(t, s.Quarantined, 1)
-	require.Contains(t, s.FallbackReason, "K3s is dead")
+	require.Equal(t, condition.AgentUnresponsive, s.FallbackReason.Code)
 }
 
 func TestARollbackIsNotTheImagesFault(t *testing.T) {
@@ -553,7 +554,7 @@ func TestAnImageThatDoesNotStartIsNeitherStagedNorWrittenAgain(t *testing.T) {
 	}
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{Stage: true})
 	require.ErrorIs(t, err, ErrRefused)
-	require.ErrorContains(t, err, "image cannot be booted: /bin/sh: is missing")
+	require.ErrorContains(t, err, condition.ImageContractViolated.New("violations", "/bin/sh: is missing").String())
 	require.Equal(t, 2, starts)
 	state, err := m.State(t.Context(), false)
 	require.NoError(t, err)

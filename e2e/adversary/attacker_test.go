@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -81,7 +82,8 @@ func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot)
 	a.behaviourMu.Unlock()
 	f, lease := healthyFacts(a.name), s.RolloutState.Leases[string(s.Self)]
 	f.StaticRole, f.Kubernetes.RoleGeneration = roles.Role(a.request.StaticRole), s.State.RoleGenerations[s.Self].N
-	f.ImageVersion, f.Rollout.Model, f.Rollout.RollbackReason = b.Text, b.Text, b.Text
+	f.ImageVersion, f.Rollout.Model = b.Text, b.Text
+	f.Rollout.RollbackReason = condition.ComponentStartFailed.New("error", b.Text)
 	f.Passive = site.SlotFacts{Image: evilDigest, Version: b.Text, Good: true}
 	f.Rollout.Staged, f.Rollout.Next = s.RolloutState.Target.Digest, site.NextImage{Digest: evilDigest, Source: "oci:evil"}
 	if b.RejectTarget {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -20,7 +21,7 @@ type slotState struct {
 		Version, Problem string
 		Good             bool
 	}
-	FallbackReason string `json:"fallback_reason"`
+	FallbackReason condition.Condition `json:"fallback_reason"`
 }
 
 // describe returns which version a node runs, and from which slot; "on trial" until it has proved good.
@@ -63,7 +64,9 @@ func TestLongANodeGoesBackToTheImageThatProvedGood(t *testing.T) {
 	s.run("n1", "muster", "upgrade", "--source", buildImage(t, "v3", map[string]string{"usr/bin/muster": crashingAgent(t)}))
 	s.run("n1", "muster", "reboot")
 	state := s.waitBooted("n1", "v2 from passive")
-	require.Contains(t, state.FallbackReason, "active was started as often as may be")
+	require.Contains(t, []condition.Code{
+		condition.BootAttemptsExhausted, condition.AgentUnresponsive, condition.AgentCrashLooping,
+	}, state.FallbackReason.Code)
 }
 
 // writerFunc is a function that takes what is written.

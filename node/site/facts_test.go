@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
@@ -48,8 +49,9 @@ func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 		Passive:       SlotFacts{Image: digest, Version: "v1.2.2", Good: true},
 		Configuration: ConfigurationFacts{ID: "12-aaaaaaaaaaaa", Rejected: "13-aaaaaaaaaaaa", RejectReason: problem},
 		Rollout: RolloutFacts{
-			Staged: digest, Rejected: digest, Cached: digest, RollbackReason: problem, Problem: problem,
-			Next: NextImage{Digest: digest, Source: "oci:registry.example.com/edge/box:v1.2.4"},
+			Staged: digest, Rejected: digest, Cached: digest, Problem: problem,
+			RollbackReason: condition.ComponentStartFailed.New("error", problem),
+			Next:           NextImage{Digest: digest, Source: "oci:registry.example.com/edge/box:v1.2.4"},
 		},
 	}
 	address := func(network, host byte) netip.Addr {

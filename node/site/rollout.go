@@ -126,7 +126,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	m := &rollout.Machine{
 		ID: string(id), Name: cmp.Or(s.State.Names[id], f.Hostname, string(id)), Master: s.State.Roles[id].IsMaster(),
 		Model: f.Rollout.Model, Platform: f.Rollout.Platform, CompletedFence: f.CompletedFence, Staged: f.Rollout.Staged, Request: f.RestartRequest,
-		Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason, Configuration: f.Configuration.ID,
+		Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason.String(), Configuration: f.Configuration.ID,
 		Problem: f.Rollout.Problem, UnhealthyReason: cmp.Or(f.Rollout.Problem, f.Reason),
 		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3sMinor: f.Rollout.K3sMinor},
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/smoketest"
 	"github.com/muster-edge/muster/e2e/vm"
 )
@@ -39,7 +40,7 @@ func TestAnArm64MachineInstallsItselfAndIsUpgradedTogetherWithAnAMD64One(t *test
 	// The canary of arm64 finds out, and the image for amd64, which is good, is not tried any more.
 	boots := master.Boots()
 	bad := pushIndex(t, "both:v3-bad-kernel", armSystem.push(t, "v3-bad-kernel", "bad-kernel"), bareSystem.push(t, "v3-bad-kernel"))
-	requireRolloutHalts(t, master, []*machine{m}, bad, "boot loader cannot start")
+	requireRolloutHalts(t, master, []*machine{m}, bad, condition.KernelNotBootable)
 	require.Equal(t, boots, master.Boots())
 
 	// Both slots and what tells the boot loader about them are gone, and so is the medium.

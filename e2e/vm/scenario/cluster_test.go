@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
@@ -75,7 +76,8 @@ func TestTwoMachinesFromOneDiskImageBecomeMasterAndWorker(t *testing.T) {
 	t.Parallel() // begun before the others that are, as the first test of the first file
 	run("an image whose own K3s never starts is refused by the site", func(t *testing.T, master, worker *machine) {
 		bad := bareSystem.push(t, "v3-k3s-dead") // bare's K3s ends whenever it is started
-		requireRolloutHalts(t, master, []*machine{master, worker}, bad, "K3s")
+		requireRolloutHalts(t, master, []*machine{master, worker}, bad,
+			condition.ComponentFailed, condition.ComponentFailedOnOnlyMaster, condition.ComponentStartFailed)
 	})
 }
 

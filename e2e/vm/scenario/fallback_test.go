@@ -5,11 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/e2e/vm"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/grub"
@@ -17,15 +17,15 @@ import (
 
 // requireFallback waits until the machine runs its old version from passive by itself, and the image that failed is
 // in quarantine after the old one has proved good.
-func requireFallback(t *testing.T, m *machine, old string, failed pushedImage, reason string) {
+func requireFallback(t *testing.T, m *machine, old string, failed pushedImage, reasons ...condition.Code) {
 	t.Helper()
 	m.waitBooted("passive", fallbackTimeout)
 	m.waitReady()
-	requireQuarantined(t, m, old, failed, reason)
+	requireQuarantined(t, m, old, failed, reasons...)
 }
 
 // requireQuarantined is requireFallback for a machine that is back on its old slot.
-func requireQuarantined(t *testing.T, m *machine, old string, failed pushedImage, reason string) {
+func requireQuarantined(t *testing.T, m *machine, old string, failed pushedImage, reasons ...condition.Code) {
 	t.Helper()
 	require.Equal(t, old, m.version())
 	// `muster state` at each look would keep an emulated machine from what is waited for.
@@ -37,7 +37,7 @@ func requireQuarantined(t *testing.T, m *machine, old string, failed pushedImage
 	require.Equal(t, "passive", s.Booted)
 	require.Len(t, s.Quarantined, 1)
 	require.Contains(t, string(s.Quarantined[0]), failed.id)
-	require.Regexp(t, reason, s.FallbackReason)
+	require.Contains(t, reasons, s.FallbackReason.Code)
 	require.Equal(t, "fell back", s.LastUpgrade["outcome"])
 	// It is not tried again.
 	_, err := m.try(upgradeCommand(failed))
@@ -86,7 +86,7 @@ func TestAKernelThatRotsOnTheDiskIsPassedOver(t *testing.T) {
 	require.Equal(t, "v1", m.version())
 	m.eventually(readyTimeout, "the reason", func() bool {
 		var s state
-		return m.tryJSON("state", &s) && strings.Contains(s.FallbackReason, "hash")
+		return m.tryJSON("state", &s) && s.FallbackReason.Code == condition.SlotHashMismatch
 	})
 	// The disk is to blame, not the image: it can be installed again.
 	require.Empty(t, m.state().Quarantined)
@@ -97,7 +97,7 @@ func TestAKernelThatRotsOnTheDiskIsPassedOver(t *testing.T) {
 func TestAnImageWithoutAKernelEndsOnTheOldSlot(t *testing.T) {
 	parallel(t)
 	bad := bareSystem.push(t, "v2-bad-kernel", "bad-kernel")
-	requireFallback(t, startUpgraded(t, bad), "v1", bad, "boot loader cannot start")
+	requireFallback(t, startUpgraded(t, bad), "v1", bad, condition.KernelNotBootable)
 }
 
 func TestAPanicEndsOnTheOldSlot(t *testing.T) {
@@ -143,7 +143,7 @@ func TestAGoodSystemThatRotsOnTheDiskIsLeft(t *testing.T) {
 	m.waitReady()
 	m.eventually(readyTimeout, "the reason", func() bool {
 		var s state
-		return m.tryJSON("state", &s) && strings.Contains(s.FallbackReason, "not come up")
+		return m.tryJSON("state", &s) && s.FallbackReason.Code == condition.GoodImageNotBooting
 	})
 	require.Empty(t, m.state().Quarantined)
 }
@@ -151,7 +151,7 @@ func TestAGoodSystemThatRotsOnTheDiskIsLeft(t *testing.T) {
 func TestADeadAgentEndsOnTheOldSlot(t *testing.T) {
 	parallel(t)
 	bad := bareSystem.push(t, "v2-agent-dead", "agent-dead")
-	requireFallback(t, startUpgraded(t, bad), "v1", bad, "did not prove good: .*agent")
+	requireFallback(t, startUpgraded(t, bad), "v1", bad, condition.AgentUnresponsive, condition.AgentCrashLooping)
 }
 
 // requireFailedAssessment boots a variant that gets as far as that line on the console, and no agent.
@@ -163,7 +163,7 @@ func requireFailedAssessment(t *testing.T, variant, line string) {
 	defer cancel()
 	_, err := m.WaitFor(ctx, regexp.MustCompile(line))
 	require.NoError(t, err)
-	requireFallback(t, m, "v1", bad, "did not prove good")
+	requireFallback(t, m, "v1", bad, condition.BootAttemptsExhausted)
 }
 
 func TestRecoveryBootsWhenBothSlotsAreDestroyed(t *testing.T) {

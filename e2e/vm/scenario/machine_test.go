@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
@@ -203,8 +204,8 @@ type state struct {
 	Booted         string
 	Slots          map[string]slot
 	Quarantined    []json.RawMessage
-	LastUpgrade    map[string]any `json:"last_upgrade"`
-	FallbackReason string         `json:"fallback_reason"`
+	LastUpgrade    map[string]any      `json:"last_upgrade"`
+	FallbackReason condition.Condition `json:"fallback_reason"`
 }
 
 func (m *machine) state() (s state) {

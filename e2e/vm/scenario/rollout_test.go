@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
@@ -36,7 +37,7 @@ func TestRolloutOfThreeBootedMachines(t *testing.T) {
 		require.Equal(t, "v2", m.version())
 		require.Equal(t, "v1", m.state().Slots["passive"].Version)
 	}
-	requireRolloutHalts(t, master, machines, bareSystem.push(t, "v3-panic", "panic"), "did not prove good")
+	requireRolloutHalts(t, master, machines, bareSystem.push(t, "v3-panic", "panic"), condition.BootAttemptsExhausted)
 }
 
 // rollOut tells the site of a master to run an image, and returns how that ended: done or halted.
@@ -54,7 +55,7 @@ func (m *machine) rollOut(p pushedImage) (state string) {
 
 // requireRolloutHalts has a site try an image that is bad. One machine finds out and goes back by itself, and
 // everybody hears why.
-func requireRolloutHalts(t *testing.T, master *machine, machines []*machine, bad pushedImage, reason string) {
+func requireRolloutHalts(t *testing.T, master *machine, machines []*machine, bad pushedImage, reasons ...condition.Code) {
 	t.Helper()
 	old, boots := master.version(), map[*machine]int{}
 	for _, m := range machines {
@@ -65,11 +66,13 @@ func requireRolloutHalts(t *testing.T, master *machine, machines []*machine, bad
 	require.Len(t, tried, 1, "one machine tries it, and no other restarts")
 	_, version, _ := strings.Cut(bad.repository, ":")
 	rolledBack := fmt.Sprintf("%s did not stay with %s and runs %s", tried[0].sh("hostname"), version, old)
-	require.Regexp(t, "halted: "+rolledBack+`\. It says: .*`+reason, master.sh("muster rollout status"))
+	status := master.sh("muster rollout status")
+	require.Contains(t, status, "halted: "+rolledBack)
 	for _, m := range machines {
 		require.Equal(t, old, m.version())
 		why := m.sh("muster why")
 		require.Contains(t, why, "this node stays with its image: "+version+" is in quarantine: "+rolledBack)
 	}
-	requireQuarantined(t, tried[0], old, bad, reason)
+	requireQuarantined(t, tried[0], old, bad, reasons...)
+	require.Contains(t, status, tried[0].state().FallbackReason.String())
 }

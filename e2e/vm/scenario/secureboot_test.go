@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
@@ -47,5 +48,5 @@ func requireSecureBoot(t *testing.T, tpm bool) {
 	bad := bareSystem.push(t, "v3-bad-kernel", "bad-kernel")
 	m.upgrade(bad)
 	m.reboot()
-	requireFallback(t, m, "v2", bad, "boot loader cannot start")
+	requireFallback(t, m, "v2", bad, condition.KernelNotBootable)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/hostos"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/config"
@@ -40,7 +41,8 @@ Kubernetes running.`,
 			start := store.RecordStart(trial.StartedByAgent)
 			cfg, warnings, log, err := flags.load(c.Context())
 			if err != nil && store.OnTrial() { // an older image may not know a key
-				if _, err := store.Rollback(sanitize.Line(err.Error())); err != nil {
+				reason := condition.ConfigNotLoadable.New("error", sanitize.Line(err.Error()))
+				if _, err := store.Rollback(reason); err != nil {
 					return err
 				}
 				cfg, warnings, log, err = flags.load(c.Context())

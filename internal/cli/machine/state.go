@@ -182,7 +182,7 @@ func writeHistory(w io.Writer, s upgrade.State) {
 			cmdutil.ImageName(u.Version, u.To), u.Slot, u.Source)
 		fmt.Fprintf(t, "\t%s\n", describeOutcome(*u))
 	}
-	if s.FallbackReason != "" {
+	if !s.FallbackReason.IsZero() {
 		fmt.Fprintf(t, "Fell back:\t%s\n", s.FallbackReason)
 	}
 	for _, q := range s.Quarantined {
@@ -206,7 +206,7 @@ func writeHistory(w io.Writer, s upgrade.State) {
 func describeOutcome(u upgrade.LastUpgrade) string {
 	text := map[string]string{
 		upgrade.OutcomeStarted:     "written; it has not proved good yet",
-		upgrade.OutcomeInterrupted: "not written",
+		upgrade.OutcomeInterrupted: "not written: the machine went off before the image was in its slot",
 		upgrade.OutcomeGood:        "it proved good",
 		upgrade.OutcomeFellBack:    "it did not prove good, and the machine fell back",
 		upgrade.OutcomeRolledBack:  "rolled back by hand",
@@ -217,8 +217,8 @@ func describeOutcome(u upgrade.LastUpgrade) string {
 	case text == "":
 		text = u.Outcome // of a newer version
 	}
-	if u.Reason != "" {
-		text += ": " + u.Reason
+	if !u.Reason.IsZero() {
+		text += ". " + u.Reason.String()
 	}
 	return text
 }

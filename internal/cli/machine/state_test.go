@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -73,12 +74,12 @@ Last upgrade:  2026-11-25 03:40 UTC to v2 (sha256:222222222222) in active, from 
 				},
 				LastUpgrade: &upgrade.LastUpgrade{
 					Source: "oci:r/box:v2", Slot: "active", To: testID("2"), Version: "v2", Started: at,
-					Outcome: upgrade.OutcomeFellBack, Reason: "k3s is dead",
+					Outcome: upgrade.OutcomeFellBack, Reason: condition.AgentUnresponsive.New(),
 				},
 				Quarantined: []upgrade.QuarantineEntry{
-					{ID: testID("2"), Model: "ACME box", Reason: "k3s is dead", Since: at},
+					{ID: testID("2"), Model: "ACME box", Reason: condition.AgentUnresponsive.New(), Since: at},
 				},
-				FallbackReason: "active did not prove good: k3s is dead",
+				FallbackReason: condition.AgentUnresponsive.New(),
 				Problems:       []string{"COS_PERSISTENT cannot be mounted"},
 			},
 			`Runs v1 (sha256:111111111111) from passive; it proved good.
@@ -89,9 +90,9 @@ passive   v1       sha256:111111111111  yes   0      runs
 recovery  -        -                    -     0      no such file
 
 Last upgrade:  2026-11-25 03:40 UTC to v2 (sha256:222222222222) in active, from oci:r/box:v2
-               it did not prove good, and the machine fell back: k3s is dead
-Fell back:     active did not prove good: k3s is dead
-Quarantined:   sha256:222222222222 on ACME box since 2026-11-25: k3s is dead
+               it did not prove good, and the machine fell back. The agent does not respond.
+Fell back:     The agent does not respond.
+Quarantined:   sha256:222222222222 on ACME box since 2026-11-25: The agent does not respond.
 ` + "               `muster upgrade unquarantine sha256:222222222222 --reason TEXT` lets it be installed again\n" + `Problem:       COS_PERSISTENT cannot be mounted
 `,
 		},

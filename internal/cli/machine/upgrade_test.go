@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/cli/clitest"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/upgrade"
@@ -264,10 +265,11 @@ func (fx *fixture) requireNoTransition(t *testing.T) {
 
 func (fx *fixture) quarantine(t *testing.T, ids ...string) {
 	t.Helper()
-	var all []map[string]string
+	var all []map[string]any
 	for _, id := range ids {
-		all = append(all,
-			map[string]string{"id": id, "model": fx.Model, "reason": "k3s is dead", "since": "2026-11-25T03:40:00Z"})
+		all = append(all, map[string]any{
+			"id": id, "model": fx.Model, "reason": condition.AgentUnresponsive.New(), "since": "2026-11-25T03:40:00Z",
+		})
 	}
 	data, err := json.Marshal(map[string]any{"quarantined": all})
 	require.NoError(t, err)
@@ -446,7 +448,7 @@ func TestTheStateInJSONHasExactlyWhatIsPromised(t *testing.T) {
 	require.JSONEq(t, `{"booted":"active",
 		"slots":{"active":`+slot("v1", true)+`,"passive":`+slot("v0", false)+`,"recovery":`+slot("recovery", false)+`},
 		"quarantined":[{"id":"`+testID("2")+`","model":"ACME box","reason":"k3s is dead","since":"2026-11-25T03:40:00Z"}],
-		"last_upgrade":null,"fallback_reason":"","problems":[]}`, r.Stdout)
+		"last_upgrade":null,"problems":[]}`, r.Stdout)
 
 	r = clitest.Run(t, "", "state", "--verify")
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/steps"
 	"github.com/muster-edge/muster/internal/config/trial"
@@ -87,7 +88,8 @@ func (m Machine) Run(ctx context.Context, name string) (Restart, error) {
 	if len(newStepErrs) == 0 || ctx.Err() != nil {
 		return NoRestart, err
 	}
-	from, failed := m.Store.Rollback(sanitize.Line(newStepErrs[len(newStepErrs)-1].Error()))
+	last := sanitize.Line(newStepErrs[len(newStepErrs)-1].Error())
+	from, failed := m.Store.Rollback(condition.ConfigStepFailed.New("error", last))
 	if err = errors.Join(err, failed); failed != nil || from == nil {
 		return NoRestart, err
 	}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -66,9 +67,12 @@ type Trial struct {
 	// BackedUpDirs are those of which there are copies.
 	BackedUpDirs []string `json:"folders,omitempty"`
 	Starts       int      `json:"starts,omitempty"`
-	// RollbackReason is the reason for which the machine goes back, "" while there is none.
-	RollbackReason string `json:"why,omitempty"`
+	// RollbackReason is set once the machine has decided to roll back.
+	RollbackReason condition.Condition `json:"why,omitzero"`
 }
+
+// IsRollingBack reports whether the configuration has failed.
+func (t *Trial) IsRollingBack() bool { return !t.RollbackReason.IsZero() }
 
 // Options says how a configuration is tried.
 type Options struct {
@@ -92,8 +96,8 @@ func (o Options) RunsStages() bool { return o.Reboot || o.Reconciles }
 
 // Rejection says which configuration a machine did not stay with, and why.
 type Rejection struct {
-	Version Version `json:"text"`
-	Reason  string  `json:"why"`
+	Version Version             `json:"text"`
+	Reason  condition.Condition `json:"why"`
 }
 
 // Digest names a text.

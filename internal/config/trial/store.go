@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -160,7 +161,7 @@ func (st *Store) RecordStart(by Starter) error {
 		return fmt.Errorf("read the configuration: %w", err)
 	}
 	switch now := Digest(text); {
-	case t.RollbackReason != "":
+	case t.IsRollingBack():
 		return st.finishRollback(s, by)
 	case now == t.Version.Digest:
 	case now == t.PreviousVersion.Digest && t.Starts == 0: // the power failed before the file was replaced
@@ -175,7 +176,7 @@ func (st *Store) RecordStart(by Starter) error {
 		return err
 	}
 	if t.Starts == maxStarts {
-		t.RollbackReason = fmt.Sprintf("this machine started %d times with it and was never well", t.Starts)
+		t.RollbackReason = condition.ConfigStartsExhausted.New("count", t.Starts)
 		if err := st.write(s, "why"); err != nil {
 			return err
 		}
@@ -224,7 +225,7 @@ func (st *Store) SinceStart() (time.Duration, error) {
 // Commit says that the machine stays with what it tried.
 func (st *Store) Commit() error {
 	s, err := st.Read()
-	if err != nil || s.Trial == nil || s.Trial.RollbackReason != "" {
+	if err != nil || s.Trial == nil || s.Trial.IsRollingBack() {
 		return err
 	}
 	s.Version, s.Previous = s.Trial.Version, s.Trial.Previous
@@ -242,13 +243,13 @@ func (s *State) endTrial() {
 
 // Rollback has the machine go back to the text before. It returns the trial from which it does, nil if there is none: whatever
 // restarted for that has to restart again.
-func (st *Store) Rollback(reason string) (*Trial, error) {
+func (st *Store) Rollback(reason condition.Condition) (*Trial, error) {
 	s, err := st.Read()
 	if err != nil || s.Trial == nil {
 		return nil, err
 	}
 	t := s.Trial
-	if t.RollbackReason == "" {
+	if !t.IsRollingBack() {
 		t.RollbackReason = reason
 		if err := st.write(s, "why"); err != nil {
 			return nil, err
@@ -292,7 +293,7 @@ func (st *Store) revertFile(s State) error {
 // again as they were before. A folder that cannot be restored is an error, and does not keep the trial from ending.
 func (st *Store) Restore() error {
 	s, err := st.Read()
-	if err != nil || s.Trial == nil || s.Trial.RollbackReason == "" {
+	if err != nil || s.Trial == nil || !s.Trial.IsRollingBack() {
 		return err
 	}
 	t := s.Trial
@@ -305,7 +306,7 @@ func (st *Store) Restore() error {
 }
 
 // Reject notes a configuration that the machine does not try at all.
-func (st *Store) Reject(version Version, reason string) error {
+func (st *Store) Reject(version Version, reason condition.Condition) error {
 	return st.update(func(s *State) { s.Rejected = &Rejection{Version: version, Reason: reason} })
 }
 

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // fixture is a machine that starts, is judged, and loses its power between any two steps.
@@ -136,7 +138,7 @@ func TestAMachineGoesBackFromAConfigurationThatNobodyCallsGood(t *testing.T) {
 			s := f.state()
 			require.Nil(t, s.Trial)
 			require.Equal(t, "bad", s.Rejected.Version.Revision)
-			require.Equal(t, "this machine started 2 times with it and was never well", s.Rejected.Reason)
+			require.Equal(t, condition.ConfigStartsExhausted.New("count", 2), s.Rejected.Reason)
 			require.EqualValues(t, 7, s.Fence)
 			require.NoDirExists(t, f.store.path(backupDir))
 		})
@@ -172,17 +174,17 @@ func TestAGoodConfigurationStaysAndACorrectionLeadsBackToIt(t *testing.T) {
 	require.NoError(t, f.begin("bad", true))
 	require.False(t, f.boot())
 	require.ErrorIs(t, f.begin("another", false), errTrialInProgress)
-	from, err := f.store.Rollback("nobody hears this machine")
+	from, err := f.store.Rollback(condition.ConfigLostAllPeers.New())
 	require.NoError(t, err)
 	require.True(t, from.Reboot)
 	require.Equal(t, "good", f.text())
 	require.False(t, f.boot())
 	require.Equal(t, "good", f.network())
 	require.Equal(t, &Rejection{
-		Version: Version{Digest: Digest([]byte("bad")), Revision: "bad"}, Reason: "nobody hears this machine",
+		Version: Version{Digest: Digest([]byte("bad")), Revision: "bad"}, Reason: condition.ConfigLostAllPeers.New(),
 	}, f.state().Rejected)
 	require.Equal(t, "good", f.state().Current().Revision)
-	from, err = f.store.Rollback("too late")
+	from, err = f.store.Rollback(condition.ConfigBrokeDNS.New())
 	require.NoError(t, err)
 	require.Nil(t, from)
 }
@@ -218,7 +220,7 @@ func TestWhatStageReconcileDidGoesBackWithARestartOfTheMachine(t *testing.T) {
 	require.False(t, f.store.RestartPending(), "no start runs it")
 	require.NoError(t, f.store.RecordStart(StartedByAgent))
 	f.persist("bad")
-	_, err := f.store.Rollback("nobody hears this machine")
+	_, err := f.store.Rollback(condition.ConfigLostAllPeers.New())
 	require.NoError(t, err)
 	require.True(t, f.store.RestartPending())
 	f.powerOn()
@@ -279,13 +281,13 @@ func TestNoHistoryLeavesAMachineWithAConfigurationThatWasNeverGood(t *testing.T)
 			case "boot":
 				interrupted = true
 			case "good":
-				if s := f.state(); s.Trial != nil && s.Trial.RollbackReason == "" && !f.store.RestartPending() {
+				if s := f.state(); s.Trial != nil && !s.Trial.IsRollingBack() && !f.store.RestartPending() {
 					good = append(good, f.text())
 					interrupted = f.interrupted(f.store.Commit)
 				}
 			case "back":
 				if s := f.state(); s.Trial != nil && s.Trial.Starts > 0 && !f.store.RestartPending() {
-					interrupted = f.interrupted(func() error { _, err := f.store.Rollback("it is ill"); return err })
+					interrupted = f.interrupted(func() error { _, err := f.store.Rollback(condition.AgentUnresponsive.New()); return err })
 				}
 			case "person":
 				good = append(good, text)

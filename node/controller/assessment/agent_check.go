@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -67,7 +68,7 @@ func CheckAgent(ctx context.Context, c AgentCheck) error {
 	if err != nil || reason == "" {
 		return err
 	}
-	record := func() error { return c.Slots.RecordBad(reason, upgrade.Options{}) }
+	record := func() error { return c.Slots.RecordBad(condition.Untyped.New("text", reason), upgrade.Options{}) }
 	err = rejectAndReboot(ctx, c.Slots, boot, record, func(ctx context.Context) error {
 		c.Log.Error(api.LogBad+", the machine restarts", "image", boot.Image, "reason", reason)
 		return c.Reboot(ctx)

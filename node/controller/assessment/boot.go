@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/controller/restart"
@@ -237,7 +238,7 @@ func (a *BootAssessor) rollBack(ctx context.Context, reason string) ([]string, e
 	if !a.noFallbackAt.IsZero() && time.Since(a.noFallbackAt) < restart.RetryInterval {
 		return []string{noFallback}, nil // to look means to mount all slots
 	}
-	record := func() error { return a.Slots.RecordBad(reason, upgrade.Options{}) }
+	record := func() error { return a.Slots.RecordBad(condition.Untyped.New("text", reason), upgrade.Options{}) }
 	if a.tracker.inconclusive > 0 { // it goes, and nothing is held against it
 		record = func() error { return a.Slots.MarkInconclusive(upgrade.Options{}) }
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/upgrade"
@@ -82,8 +83,8 @@ func (f *fakeSlots) MarkGood(upgrade.Options) error {
 	return nil
 }
 
-func (f *fakeSlots) RecordBad(reason string, _ upgrade.Options) error {
-	f.bad = append(f.bad, reason)
+func (f *fakeSlots) RecordBad(reason condition.Condition, _ upgrade.Options) error {
+	f.bad = append(f.bad, reason.String())
 	return nil
 }
 

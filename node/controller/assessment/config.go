@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/controller/restart"
 )
@@ -49,8 +50,8 @@ func (a *ConfigAssessor) Run(ctx context.Context) ([]string, error) {
 	case t == nil:
 		a.settled = true
 		return nil, nil
-	case a.Store.RestartPending() && t.RollbackReason != "":
-		return []string{"this machine goes back to the configuration before: " + t.RollbackReason}, a.restart(ctx, true)
+	case a.Store.RestartPending() && t.IsRollingBack():
+		return []string{"this machine goes back to the configuration before: " + t.RollbackReason.String()}, a.restart(ctx, true)
 	case !a.Store.Started():
 		return nil, nil // it is to begin with the next start
 	}
@@ -137,7 +138,7 @@ func (a *ConfigAssessor) commit(t trial.Trial) error {
 }
 
 func (a *ConfigAssessor) rollBack(ctx context.Context, t trial.Trial, reason string) error {
-	from, err := a.Store.Rollback(reason)
+	from, err := a.Store.Rollback(condition.Untyped.New("text", reason))
 	if err != nil || from == nil {
 		return err
 	}
@@ -162,7 +163,7 @@ func (a *ConfigAssessor) restart(ctx context.Context, machine bool) error {
 // start.
 func RollBackIfOverdue(ctx context.Context, store *trial.Store, c AgentCheck) error {
 	state, err := store.Read()
-	if err != nil || state.Trial == nil || !store.Started() && state.Trial.RollbackReason == "" {
+	if err != nil || state.Trial == nil || !store.Started() && !state.Trial.IsRollingBack() {
 		return err
 	}
 	elapsed, err := store.SinceStart()
@@ -173,7 +174,7 @@ func RollBackIfOverdue(ctx context.Context, store *trial.Store, c AgentCheck) er
 	if err != nil || reason == "" {
 		return err
 	}
-	if _, err := store.Rollback(reason); err != nil {
+	if _, err := store.Rollback(condition.Untyped.New("text", reason)); err != nil {
 		return err
 	}
 	return c.Reboot(ctx) // whatever keeps the agent from speaking may be the whole machine's

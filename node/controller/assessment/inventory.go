@@ -129,17 +129,24 @@ func (inv *Inventory) IsQuarantined(image string) bool {
 	})
 }
 
-// LastChange returns an identifier of the last upgrade or rollback, and the digest of the image that it selected. Both
-// are "" if there was none.
-func (inv *Inventory) LastChange() (id, image string) {
+// Change is an upgrade or a manual rollback.
+type Change struct {
+	ID         string // differs from that of every earlier change
+	Image      string // the digest of the image that the change selected
+	RolledBack bool
+}
+
+// LastChange returns the last change, or the zero value if there was none.
+func (inv *Inventory) LastChange() Change {
 	last := inv.snapshot().LastUpgrade
-	switch {
-	case last == nil:
-		return "", ""
-	case last.Outcome == upgrade.OutcomeRolledBack:
-		return last.Started.Format(time.RFC3339Nano) + " " + upgrade.OutcomeRolledBack, inv.Running()
+	if last == nil {
+		return Change{}
 	}
-	return last.Started.Format(time.RFC3339Nano), upgrade.Digest(last.To)
+	id := last.Started.Format(time.RFC3339Nano)
+	if last.Outcome == upgrade.OutcomeRolledBack {
+		return Change{ID: id + " " + last.Outcome, Image: inv.Running(), RolledBack: true}
+	}
+	return Change{ID: id, Image: upgrade.Digest(last.To)}
 }
 
 // NextBoot returns the digest of the new image that the next boot will try, or "" if there is none. It bypasses the cache.

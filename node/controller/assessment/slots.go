@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -25,7 +26,7 @@ type Slots interface {
 	// MarkGood says that the running image is good. It may be said again.
 	MarkGood(upgrade.Options) error
 	// RecordBad notes why the running image is not.
-	RecordBad(reason string, o upgrade.Options) error
+	RecordBad(reason condition.Condition, o upgrade.Options) error
 	// MarkInconclusive notes that the running image had its time, and was kept from proving good by others.
 	MarkInconclusive(upgrade.Options) error
 	// Arm has the next boot try an image that is on this machine's disk.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -97,7 +98,7 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	}
 	facts := site.ConfigurationFacts{ID: current.ID(), Local: current.NodeOnly}
 	if r := state.Rejected; r != nil {
-		facts.Rejected, facts.RejectReason = r.Version.ID(), r.Reason
+		facts.Rejected, facts.RejectReason = r.Version.ID(), r.Reason.String()
 	}
 	want, ok, err := c.nextCandidate(s, state, current)
 	if err != nil || !ok {
@@ -113,7 +114,7 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	}
 	if err != nil {
 		c.Event("configuration", "this machine does not take "+want.name, err.Error())
-		return nil, errors.Join(c.Store.Reject(want.text, sanitize.Line(err.Error())), c.clearLocalRequest(want))
+		return nil, errors.Join(c.Store.Reject(want.text, condition.Untyped.New("text", sanitize.Line(err.Error()))), c.clearLocalRequest(want))
 	}
 	facts.RestartScope = outcome.Restart.String()
 	if outcome.Restart == config.RestartNone {
@@ -359,7 +360,7 @@ func (c *Controller) clearLocalRequest(want candidate) error {
 func (c *Controller) ensureRestarted(ctx context.Context, t *trial.Trial) ([]string, error) {
 	if c.Store.RestartPending() {
 		return c.Sequence.Reboot(ctx, func() {
-			c.Event("reboot", "this machine restarts for a configuration", t.RollbackReason)
+			c.Event("reboot", "this machine restarts for a configuration", t.RollbackReason.String())
 		})
 	}
 	if c.Store.Started() || time.Since(c.restartedAt) < restart.RetryInterval {

@@ -62,7 +62,7 @@ func (c *Cache) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 		}
 	}
 	c.mu.Lock()
-	changed := next != c.facts
+	changed := next.Cached != c.facts.Cached || next.Partial != c.facts.Partial
 	c.facts = next
 	c.mu.Unlock()
 	if changed {

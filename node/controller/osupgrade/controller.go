@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"sync"
 	"time"
@@ -241,7 +242,7 @@ func (c *Controller) updateFacts(s *site.Snapshot, lease rollout.Lease) {
 	if lease.Fence == 0 || lease.Started && c.completedFence > 0 {
 		c.facts.Problem = ""
 	}
-	changed := c.facts != facts || c.completedFence != completed
+	changed := !reflect.DeepEqual(c.facts, facts) || c.completedFence != completed
 	c.mu.Unlock()
 	if changed {
 		c.Changed()
@@ -261,7 +262,8 @@ func (c *Controller) setProblem(problem string) {
 
 // holdIfChanged has the site leave this machine as it is when somebody chose its image by hand.
 func (c *Controller) holdIfChanged(ctx context.Context, s *site.Snapshot) (held bool, err error) {
-	change, chosen := c.Inventory.LastChange()
+	last := c.Inventory.LastChange()
+	change, chosen := last.ID, last.Image
 	switch {
 	case change == c.state.LastChange:
 		return false, nil
@@ -269,7 +271,7 @@ func (c *Controller) holdIfChanged(ctx context.Context, s *site.Snapshot) (held 
 		return false, c.recordUpgrade(change)
 	}
 	reason := "somebody installed another image there by hand"
-	if strings.HasSuffix(change, upgrade.OutcomeRolledBack) {
+	if last.RolledBack {
 		reason = "somebody rolled it back by hand"
 	}
 	hold := rollout.Hold{ID: string(s.Self), HoldInfo: rollout.HoldInfo{Reason: reason}}
@@ -283,7 +285,7 @@ func (c *Controller) holdIfChanged(ctx context.Context, s *site.Snapshot) (held 
 // recordUpgrade notes which upgrade this machine knows of: the present one if story is "".
 func (c *Controller) recordUpgrade(change string) error {
 	if change == "" {
-		change, _ = c.Inventory.LastChange()
+		change = c.Inventory.LastChange().ID
 	}
 	if change == c.state.LastChange {
 		return nil

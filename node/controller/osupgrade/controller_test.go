@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/k3s"
@@ -199,7 +200,7 @@ func (r *fixture) IsOnTrial() (bool, error)               { return !r.good[r.boo
 func (r *fixture) MarkInconclusive(upgrade.Options) error { return nil }
 func (r *fixture) MarkBooted(int) error                   { return nil }
 
-func (r *fixture) RecordBad(string, upgrade.Options) error { return nil }
+func (r *fixture) RecordBad(condition.Condition, upgrade.Options) error { return nil }
 
 func (r *fixture) MarkGood(upgrade.Options) error {
 	return r.step(func() {
@@ -227,7 +228,7 @@ func (r *fixture) Arm(_ context.Context, id string, _ upgrade.Options) (upgrade.
 func (r *fixture) State(context.Context, bool) (upgrade.State, error) {
 	s := upgrade.State{Slots: map[string]upgrade.SlotState{}, LastUpgrade: r.last, Quarantined: r.bad}
 	if r.boot.Slot == upgrade.Passive {
-		s.FallbackReason = "active did not prove good"
+		s.FallbackReason = condition.BootAttemptsExhausted.New("slot", upgrade.Active)
 	}
 	for slot, image := range r.slots {
 		s.Slots[slot] = upgrade.SlotState{Version: image[:1], Digest: upgrade.Digest(image), Good: r.good[image]}
@@ -547,7 +548,8 @@ func TestAMachineGoesBackFromABadImageAndSaysSo(t *testing.T) {
 		require.Equal(t, v1, r.boot.Image)
 		require.Empty(t, r.state().Leases)
 		require.Equal(t, upgrade.Digest(v2), r.state().Quarantine[0].Digest)
-		require.Contains(t, r.state().HaltReason, "box did not stay with v2 and runs 1. It says: active did not prove good.")
+		require.Contains(t, r.state().HaltReason, "box did not stay with v2 and runs 1. It says: "+
+			condition.BootAttemptsExhausted.New("slot", upgrade.Active).String())
 	})
 }
 

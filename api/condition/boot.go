@@ -1,0 +1,225 @@
+package condition
+
+// The state of a trial: a new image or configuration that has not passed its health check yet. The agent logs the
+// Image codes, and `muster image try` reads them from the console of a virtual machine.
+var (
+	ImageOnTrial = define(Definition{
+		Code: "ImageOnTrial", Severity: Pending,
+		Message: "Image {image} in the {slot} slot has not passed its health check yet.",
+	})
+	ImagePassed = define(Definition{
+		Code: "ImagePassed", Severity: Pending,
+		Message: "Image {image} in the {slot} slot passed its health check.",
+	})
+	ImageFailed = define(Definition{
+		Code: "ImageFailed", Severity: Pending,
+		Message: "Image {image} in the {slot} slot failed its health check. The machine reboots.",
+	})
+	ImageFailedWithoutFallback = define(Definition{
+		Code: "ImageFailedWithoutFallback", Severity: Error,
+		Message: "Image {image} in the {slot} slot failed its health check, and no other slot has a good image.",
+	})
+	ImageResultDeferred = define(Definition{
+		Code: "ImageResultDeferred", Severity: Pending,
+		Message: "The result of the health check is recorded when the upgrade in progress finishes.",
+	})
+	ConfigOnTrial = define(Definition{
+		Code: "ConfigOnTrial", Severity: Pending,
+		Message: "The new configuration has not passed its health check yet.",
+	})
+	ConfigFailed = define(Definition{
+		Code: "ConfigFailed", Severity: Pending,
+		Message: "The new configuration failed its health check. The node rolls back to the previous one.",
+	})
+	TrialStabilizing = define(Definition{
+		Code: "TrialStabilizing", Severity: Pending,
+		Message: "The node has been healthy for {elapsed} of the required {required}.",
+	})
+	TrialFailing = define(Definition{
+		Code: "TrialFailing", Severity: Pending,
+		Message: "The node is not healthy, and has used {elapsed} of its {deadline} deadline.",
+	})
+)
+
+// Results of the health check. They appear during a trial, which ends without help, and as the reason for a rollback.
+// A component is "K3s" or "kubelet".
+var (
+	NodeHealthy = define(Definition{
+		Code: "NodeHealthy", Severity: Pending,
+		Message: "The node is healthy in its role.",
+	})
+	AgentHealthy = define(Definition{
+		Code: "AgentHealthy", Severity: Pending,
+		Message: "The agent is running and can read its state.",
+	})
+	NodeAwaitsUpgrade = define(Definition{
+		Code: "NodeAwaitsUpgrade", Severity: Pending,
+		Message: "The node is healthy. It upgrades to the masters' image before it starts K3s.",
+	})
+	AgentLoading = define(Definition{
+		Code: "AgentLoading", Severity: Pending,
+		Message: "The agent has not yet read whether the node is in a site.",
+	})
+	AgentUnresponsive = define(Definition{
+		Code: "AgentUnresponsive", Severity: Pending,
+		Message: "The agent does not respond.",
+	})
+	AgentCrashLooping = define(Definition{
+		Code: "AgentCrashLooping", Severity: Pending,
+		Message: "The agent exited {count} times.",
+	})
+	NoNetworkInterface = define(Definition{
+		Code: "NoNetworkInterface", Severity: Pending,
+		Message: "No network interface works with this image.",
+	})
+	NoPeerSinceBoot = define(Definition{
+		Code: "NoPeerSinceBoot", Severity: Pending,
+		Message: "No other node has been reachable since the machine booted this image.",
+	})
+	MeshAddressPending = define(Definition{
+		Code: "MeshAddressPending", Severity: Pending,
+		Message: "The node's mesh address is not configured yet.",
+	})
+	ComponentNotStarted = define(Definition{
+		Code: "ComponentNotStarted", Severity: Pending,
+		Message: "The agent has not tried to start K3s yet.",
+	})
+	ComponentStartFailed = define(Definition{
+		Code: "ComponentStartFailed", Severity: Pending,
+		Message: "K3s cannot be started: {error}.",
+	})
+	ComponentNotReady = define(Definition{
+		Code: "ComponentNotReady", Severity: Pending,
+		Message: "K3s and the kubelet are running, but the node is not ready.",
+	})
+	ComponentFailed = define(Definition{
+		Code: "ComponentFailed", Severity: Pending,
+		Message: "The node's {component} is not running, although the API server of another node is available.",
+	})
+	ComponentFailedOnOnlyMaster = define(Definition{
+		Code: "ComponentFailedOnOnlyMaster", Severity: Pending,
+		Message: "The node's {component} is not running, and it is the only master.",
+	})
+	ComponentFailedOnAllMasters = define(Definition{
+		Code: "ComponentFailedOnAllMasters", Severity: Pending,
+		Message: "The node's {component} is not running. No reachable master is serving, and each has a new image.",
+	})
+	ComponentCannotReachAPIServer = define(Definition{
+		Code: "ComponentCannotReachAPIServer", Severity: Pending,
+		Message: "The node's {component} is not running. It cannot reach an API server, although other workers can.",
+	})
+	ComponentAwaitsAPIServer = define(Definition{
+		Code: "ComponentAwaitsAPIServer", Severity: Pending,
+		Message: "The node's {component} is not running. Neither this worker nor another one reaches an API server.",
+	})
+	ComponentAwaitsQuorum = define(Definition{
+		Code: "ComponentAwaitsQuorum", Severity: Pending,
+		Message: "The node's {component} is not running. No other master is serving, so etcd may lack quorum.",
+	})
+	ComponentAwaitsDatastore = define(Definition{
+		Code: "ComponentAwaitsDatastore", Severity: Pending,
+		Message: "The node's {component} is not running. No other master is serving, so the datastore may be down.",
+	})
+	ComponentAwaitsEtcdSpace = define(Definition{
+		Code: "ComponentAwaitsEtcdSpace", Severity: Pending,
+		Message: "The node's {component} is not running. Etcd is full and rejects writes.",
+	})
+	KubeletAwaitsCompaction = define(Definition{
+		Code: "KubeletAwaitsCompaction", Severity: Pending,
+		Message: "K3s may still be compacting its datastore, which it does before it starts the kubelet.",
+	})
+	KubeletAwaitsImageImport = define(Definition{
+		Code: "KubeletAwaitsImageImport", Severity: Pending,
+		Message: "K3s is importing container images from disk, which it does before it starts the kubelet.",
+	})
+	CustomCheckFailed = define(Definition{
+		Code: "CustomCheckFailed", Severity: Pending,
+		Message: "The node is healthy, but its custom health check fails: {error}.",
+	})
+	NetworkStageRunning = define(Definition{
+		Code: "NetworkStageRunning", Severity: Pending,
+		Message: "The network stage is still running.",
+	})
+	ConfigBrokeDNS = define(Definition{
+		Code: "ConfigBrokeDNS", Severity: Pending,
+		Message: "DNS names no longer resolve.",
+	})
+	ConfigLostAllPeers = define(Definition{
+		Code: "ConfigLostAllPeers", Severity: Pending,
+		Message: "Packets no longer reach any other node.",
+	})
+	ConfigLostAllMasters = define(Definition{
+		Code: "ConfigLostAllMasters", Severity: Pending,
+		Message: "No master is reachable any more.",
+	})
+	ConfigLostMaster = define(Definition{
+		Code: "ConfigLostMaster", Severity: Pending,
+		Message: "Packets no longer reach master {@master}.",
+	})
+)
+
+// Other reasons for a rollback or a quarantine. They are stored on disk, where the other slot's version reads them too.
+var (
+	BootAttemptsExhausted = define(Definition{
+		Code: "BootAttemptsExhausted", Severity: Warning,
+		Message: "The image in the {slot} slot did not pass its health check within the boot attempt limit.",
+	})
+	BootAssessmentInconclusive = define(Definition{
+		Code: "BootAssessmentInconclusive", Severity: Warning,
+		Message: "The image did not pass its health check, but the cause was outside the image. It is not quarantined.",
+	})
+	GoodImageNotBooting = define(Definition{
+		Code: "GoodImageNotBooting", Severity: Warning,
+		Message: "The image in the active slot was good, but failed to boot {count} times in a row. The slot may be damaged.",
+		Remedy:  "Run `muster upgrade` to write it again.",
+	})
+	SlotHashMismatch = define(Definition{
+		Code: "SlotHashMismatch", Severity: Warning,
+		Message: "The kernel or initrd in the {slot} slot does not match its hash.",
+	})
+	SlotUnreadable = define(Definition{
+		Code: "SlotUnreadable", Severity: Warning,
+		Message: "The boot loader cannot read the {slot} slot.",
+	})
+	KernelNotBootable = define(Definition{
+		Code: "KernelNotBootable", Severity: Warning,
+		Message: "The boot loader cannot start the kernel in the {slot} slot.",
+	})
+	ImageContractViolated = define(Definition{
+		Code: "ImageContractViolated", Severity: Warning,
+		Message: "The image cannot be booted: {violations}.",
+	})
+	ImageRolledBackManually = define(Definition{
+		Code: "ImageRolledBackManually", Severity: Warning,
+		Message: "A user rolled back from {image}.",
+	})
+	ConfigNotLoadable = define(Definition{
+		Code: "ConfigNotLoadable", Severity: Warning,
+		Message: "The agent cannot load the configuration: {error}.",
+	})
+	ConfigStepFailed = define(Definition{
+		Code: "ConfigStepFailed", Severity: Warning,
+		Message: "A new step of the configuration failed: {error}.",
+	})
+	ConfigStartsExhausted = define(Definition{
+		Code: "ConfigStartsExhausted", Severity: Warning,
+		Message: "The node started {count} times with the configuration and never became healthy.",
+	})
+)
+
+// Problems of the current boot.
+var (
+	BootImageUnknown = define(Definition{
+		Code: "BootImageUnknown", Severity: Warning,
+		Message: "The running image cannot be identified, so its health is not checked: {error}.",
+	})
+	BootNotRecorded = define(Definition{
+		Code: "BootNotRecorded", Severity: Warning,
+		Message: "This boot cannot be recorded as successful: {error}. " +
+			"After a few more boots, the boot loader selects the other slot.",
+	})
+	EarlyBootProblem = define(Definition{
+		Code: "EarlyBootProblem", Severity: Warning,
+		Message: "The initramfs reported a problem: {problem}.",
+	})
+)
