@@ -56,7 +56,7 @@ func (a *Agent) reportFacts(f *site.Facts) {
 		Version: kubernetes.Version, Serving: kubernetes.Serving, NodeReady: kubernetes.NodeReady,
 		CAHash: kubernetes.CAHash, TokenEpoch: kubernetes.TokenEpoch, Snapshot: kubernetes.Datastore.RollbackSnapshot,
 		SharedSettings: k3s.SharedSettings(c.K3s.Args, c.K3s.EmbeddedRegistry), Stopped: !kubernetes.Running,
-		Failing: kubernetes.CrashLooping, Corrupt: kubernetes.Datastore.Corruption != "", HasVolumes: k3s.HasVolumes(),
+		Failing: kubernetes.CrashLooping, Corrupt: kubernetes.Datastore.Corruption != nil, HasVolumes: k3s.HasVolumes(),
 	}
 	f.RestartRequest, _ = a.rebootRequests.Facts()
 	f.Rollout.Platform = "linux/" + runtime.GOARCH

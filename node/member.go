@@ -158,9 +158,9 @@ func (m *siteMember) updatePhase(_ context.Context, s *site.Snapshot) ([]string,
 	case !s.State.Policy.Kubernetes:
 		a.setPhase(api.PhaseRunning, "")
 	case isKubernetesReady(a.distro.State(), role):
-		a.setPhase(api.PhaseRunning, a.distro.State().Warning)
+		a.setPhase(api.PhaseRunning, a.distro.State().Degraded.String())
 	default:
-		reason := a.distro.State().Waiting
+		reason := a.distro.State().Unready.String()
 		if s.EtcdFull {
 			reason = etcdFullMessage
 		}

@@ -81,6 +81,16 @@ func formatDuration(d time.Duration) string {
 	return text
 }
 
+// First returns the first condition that is not zero, like [cmp.Or].
+func First(conditions ...Condition) Condition {
+	for _, c := range conditions {
+		if !c.IsZero() {
+			return c
+		}
+	}
+	return Condition{}
+}
+
 // About returns the condition as one about the node with this ID.
 func (c Condition) About(node string) Condition {
 	if !c.IsZero() {

@@ -106,8 +106,7 @@ var (
 	AdmissionWebhookFailed = define(Definition{
 		Code: "AdmissionWebhookFailed", Severity: Error,
 		Message: "Kubernetes rejects writes because an admission webhook is unavailable: {error}.",
-		Remedy: "Start the webhook's server, or delete the webhook. " +
-			"Run `kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations` to list them.",
+		Remedy:  webhookRemedy,
 	})
 	DatastoreCorrupt = define(Definition{
 		Code: "DatastoreCorrupt", Severity: Error,
@@ -118,6 +117,8 @@ var (
 const (
 	k3sExitRemedy = "If the error names a setting, correct it in {args_key} or in the file that sets it. " +
 		"Run `journalctl -u {unit}` for the full log."
+	webhookRemedy = "Start the webhook's server, or delete the webhook. " +
+		"Run `kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations` to list them."
 	restartK3sRemedy = "Run `systemctl restart {unit}`. Pods keep running."
 	setClockRemedy   = "If `date` is wrong on this node, configure a time server or set the clock with `date -s`."
 )
@@ -196,6 +197,20 @@ var (
 		Message: "Pods on this node reach other pods but no Services. " +
 			"The firewall rules of kube-proxy are missing, for example after `iptables -F`.",
 		Remedy: "Run `systemctl restart {unit}` to restore them.",
+	})
+	PodSandboxFailed = define(Definition{
+		Code: "PodSandboxFailed", Severity: Error,
+		Message: "Pods do not start on {name}: {error}.",
+	})
+	PodAddressesExhausted = define(Definition{
+		Code: "PodAddressesExhausted", Severity: Error,
+		Message: "Pods do not start on {name} because deleted pods still hold its pod IP addresses: {error}.",
+		Remedy:  "Run `muster reboot` on {name} to release them.",
+	})
+	PodAdmissionFailed = define(Definition{
+		Code: "PodAdmissionFailed", Severity: Error,
+		Message: "No pod can be created in namespace {namespace} because an admission webhook is unavailable: {error}.",
+		Remedy:  webhookRemedy,
 	})
 )
 

@@ -4,37 +4,51 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"fmt"
+	"errors"
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/api/condition"
 )
 
-// describeClockSkew says by how much this machine's clock is off, which makes certificates and tokens invalid. Rounded, it stays
-// the same sentence.
-func describeClockSkew(ahead time.Duration) string {
+// checkClockSkew detects a clock that differs from a master's, which invalidates certificates and tokens. The skew is
+// rounded so that the condition is stable.
+func checkClockSkew(ahead time.Duration) condition.Condition {
 	switch skew := ahead.Round(time.Minute); {
 	case skew > 0:
-		return fmt.Sprintf("this machine's clock is %s ahead of a master's: a time server has to set both", skew)
+		return condition.ClockAheadOfMaster.New("skew", skew)
 	case skew < 0:
-		return fmt.Sprintf("this machine's clock is %s behind a master's: a time server has to set both", -skew)
+		return condition.ClockBehindMaster.New("skew", -skew)
 	}
-	return ""
+	return condition.Condition{}
+}
+
+// checkCertificateDates detects a request that failed because the clock is outside the validity of the server's
+// certificate.
+func checkCertificateDates(err error) condition.Condition {
+	var invalid x509.CertificateInvalidError
+	if !errors.As(err, &invalid) || invalid.Reason != x509.Expired {
+		return condition.Condition{}
+	}
+	const layout = "2006-01-02 15:04 MST"
+	if until := invalid.Cert.NotAfter; time.Now().After(until) {
+		return condition.APIServerCertificateExpired.New("time", until.UTC().Format(layout))
+	}
+	return condition.APIServerCertificateNotYetValid.New("time", invalid.Cert.NotBefore.UTC().Format(layout))
 }
 
 // clockCheck finds out whether the clock keeps a node from joining. A board without a clock begins at the date of its image,
 // before the cluster was made. K3s then refuses the server, tries again for ever, and says so in its log alone.
 type clockCheck struct {
 	lastCheck time.Time // or when the wait began
-	result    string
+	result    condition.Condition
 }
 
 // clockCheckInterval is longer than K3s takes to get its certificates. Each question leaves a line in the server's log.
 const clockCheckInterval = 30 * time.Second
 
-// check says that this machine's clock lies outside of the dates of the server's certificate, or returns "".
-func (c *clockCheck) check(ctx context.Context, server string, now time.Time) string {
+// check compares this node's clock with the validity of the server's certificate.
+func (c *clockCheck) check(ctx context.Context, server string, now time.Time) condition.Condition {
 	if c.lastCheck.IsZero() {
 		c.lastCheck = now
 	}
@@ -49,6 +63,6 @@ func (c *clockCheck) check(ctx context.Context, server string, now time.Time) st
 	if err == nil {
 		_ = conn.Close() // nothing was sent
 	}
-	c.lastCheck, c.result = now, fetch.DescribeClockSkew(err)
+	c.lastCheck, c.result = now, checkCertificateDates(err)
 	return c.result
 }

@@ -12,32 +12,32 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// detectCorruption returns what is wrong with the datastore of a server whose K3s keeps exiting, or "" if nothing is known to
-// be. It stops K3s once to read the data, since a wrong flag or a full disk also makes K3s exit. The caller holds
-// acting, and starts K3s again in any case: if K3s then serves, the finding was wrong and the watcher withdraws it.
-func (d *Driver) detectCorruption(ctx context.Context, spec Spec) (string, error) {
+// detectCorruption checks the datastore of a server whose K3s keeps exiting, and records any damage in the state. It
+// stops K3s once to read the data, since a wrong flag or a full disk also makes K3s exit. The caller holds opMu, and
+// starts K3s again in any case: if K3s then serves, the finding was wrong and the watcher withdraws it.
+func (d *Driver) detectCorruption(ctx context.Context, spec Spec) error {
 	now := d.State()
 	if now.Serving {
 		d.datastoreChecked = false
 	}
 	ownDatastore := spec.Role == Server && spec.DatastoreEndpoint == ""
 	if !now.CrashLooping || d.datastoreChecked || !ownDatastore {
-		return now.Datastore.Corruption, nil
+		return nil
 	}
 	if err := d.units.stop(ctx, Server); err != nil {
-		return "", err
+		return err
 	}
 	d.datastoreChecked = true // whatever the result, or K3s would be stopped again before it can come up
 	err := checkDatastore(d.opts.Root)
-	if errors.Is(err, etcd.ErrCorrupt) {
+	switch {
+	case errors.Is(err, etcd.ErrCorrupt):
 		d.opts.Log.Error("K3s cannot start", "error", err)
-		d.setCorruption(err.Error()) // now, in case Apply fails before its end
-		return err.Error(), nil
-	}
-	if err != nil {
+	case err != nil:
 		d.opts.Log.Warn("the datastore could not be checked", "error", err)
+		err = nil
 	}
-	return "", nil
+	d.setCorruption(err)
+	return nil
 }
 
 // checkDatastore reads the datastore of a server that does not run. The error wraps etcd.ErrCorrupt if K3s cannot start

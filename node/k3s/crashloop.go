@@ -1,12 +1,12 @@
 package k3s
 
 import (
-	"fmt"
+	"cmp"
 	"regexp"
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
@@ -46,7 +46,7 @@ func (c crashLoop) observe(state State, role Role, restarts int, now time.Time, 
 		c.exitReason, c.lastExit, c.healthySince = exitReason(), now, time.Time{}
 	case state.Running && now.Sub(c.lastExit) >= crashLoopResetPeriod:
 		c.count = 0
-	case state.Waiting != "":
+	case !state.Unready.IsZero():
 		c.healthySince = time.Time{}
 	case c.healthySince.IsZero():
 		c.healthySince = now
@@ -56,27 +56,24 @@ func (c crashLoop) observe(state State, role Role, restarts int, now time.Time, 
 	if c.count >= crashLoopThreshold {
 		state.CrashLooping, state.Serving, state.NodeReady = true, false, false
 	}
-	if c.count > 0 && (state.CrashLooping || state.Waiting != "") {
-		state.Waiting = c.describe(role)
+	if c.count > 0 && (state.CrashLooping || !state.Unready.IsZero()) {
+		state.Unready = c.condition(role)
 	}
 	return state, c
 }
 
-func (c crashLoop) describe(role Role) string {
-	summary := "K3s has ended"
-	if c.count > 1 {
-		summary = fmt.Sprintf("K3s has ended %d times in a row", c.count)
+func (c crashLoop) condition(role Role) condition.Condition {
+	unit, key := shortUnitName(role), argsKey(role)
+	switch {
+	case strings.Contains(c.exitReason, "x509: certificate has expired or is not yet valid"):
+		return condition.K3sCertificateRejected.New("error", c.exitReason, "unit", unit)
+	case c.count < crashLoopThreshold:
+		return condition.K3sExited.New("error", c.lastError(), "args_key", key, "unit", unit)
 	}
-	log := "`journalctl -u " + strings.TrimSuffix(unitName(role), ".service") + "`"
-	if c.exitReason == "" {
-		return fmt.Sprintf("%s: %s may say why", summary, log)
-	}
-	if strings.Contains(c.exitReason, "x509: certificate has expired or is not yet valid") {
-		return fmt.Sprintf("%s: %s; %s (%s has the rest)", summary, c.exitReason, fetch.ClockHint, log)
-	}
-	return fmt.Sprintf("%s: %s; if that is a setting, correct %s or the file that has it (%s has the rest)",
-		summary, c.exitReason, argsKey(role), log)
+	return condition.K3sCrashLooping.New("count", c.count, "error", c.lastError(), "args_key", key, "unit", unit)
 }
+
+func (c crashLoop) lastError() string { return cmp.Or(c.exitReason, "unknown") }
 
 // argsKey is the key of the configuration that has K3s's arguments in that role.
 func argsKey(role Role) string {

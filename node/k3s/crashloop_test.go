@@ -6,33 +6,39 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 func TestAK3sThatEndsAgainAndAgainIsOneSentenceUntilItStaysWell(t *testing.T) {
 	at, e := time.Now(), crashLoop{}
-	starting, healthy := State{Running: true, Waiting: "its API server is not ready"}, State{Running: true, Serving: true, NodeReady: true}
+	starting := State{Running: true, Unready: condition.K3sStarting.New()}
+	healthy := State{Running: true, Serving: true, NodeReady: true}
+	const exit = "kubelet exited: no such plugin"
 	see := func(now State, restarts int, later time.Duration) State {
 		at = at.Add(later)
-		now, e = e.observe(now, Server, restarts, at, func() string { return "kubelet exited: no such plugin" })
+		now, e = e.observe(now, Server, restarts, at, func() string { return exit })
 		return now
 	}
 	require.Equal(t, starting, see(starting, 7, 0), "an earlier agent saw those ends")
 	require.Equal(t, healthy, see(healthy, 8, time.Second), "it may end once")
-	require.Regexp(t, `^K3s has ended: kubelet exited: no such plugin;`, see(starting, 8, time.Second).Waiting)
+	require.Equal(t, condition.K3sExited.New("error", exit, "args_key", "k3s.args", "unit", "k3s"),
+		see(starting, 8, time.Second).Unready)
 	failing := see(starting, 9, time.Second)
 	require.True(t, failing.CrashLooping)
-	require.Regexp(t, `^K3s has ended 2 times in a row: kubelet exited: no such plugin; .*k3s\.args`, failing.Waiting)
-	for _, now := range []State{{Waiting: "it is not running"}, healthy, starting, healthy} {
+	require.Equal(t, condition.K3sCrashLooping.New("count", 2, "error", exit, "args_key", "k3s.args", "unit", "k3s"),
+		failing.Unready)
+	for _, now := range []State{{Unready: condition.K3sNotRunning.New("unit", "k3s")}, healthy, starting, healthy} {
 		now = see(now, 9, healthyPeriod-time.Second)
 		require.False(t, now.Serving || now.NodeReady)
-		require.Equal(t, failing.Waiting, now.Waiting)
+		require.Equal(t, failing.Unready, now.Unready)
 	}
 	require.Equal(t, healthy, see(healthy, 9, healthyPeriod))
 	require.Equal(t, healthy, see(healthy, 0, time.Second), "somebody has started the unit")
 
 	require.Equal(t, healthy, see(healthy, 1, time.Second))
 	require.True(t, see(healthy, 2, time.Second).CrashLooping)
-	noCNI := State{Running: true, Serving: true, Waiting: "cni plugin not initialized"}
+	noCNI := State{Running: true, Serving: true, Unready: condition.KubeNodeNotReady.New("name", "n1", "reason", "no CNI")}
 	require.True(t, see(noCNI, 2, crashLoopResetPeriod-time.Second).CrashLooping)
 	require.Equal(t, noCNI, see(noCNI, 2, time.Second), "it runs on, and serves")
 }

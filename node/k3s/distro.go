@@ -47,9 +47,11 @@ import (
 	"log/slog"
 	"net/netip"
 	"net/url"
+	"reflect"
 	"regexp"
 	"strings"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s/flags"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 )
@@ -157,8 +159,8 @@ type Spec struct {
 type State struct {
 	// Running is set while the K3s process lives.
 	Running bool
-	// CrashLooping is set while K3s ends again and again: Waiting says with which last words. It neither serves nor is its
-	// node Ready then, whatever it looks like for a moment.
+	// CrashLooping is set while K3s exits repeatedly. Serving and NodeReady are then false, even if K3s briefly
+	// looks healthy.
 	CrashLooping bool
 	// Version as K3s prints it, "v1.36.3+k3s1".
 	Version string
@@ -171,19 +173,23 @@ type State struct {
 	CAHash string
 	// Certificate is this node's own.
 	Certificate CertValidity
-	// RestartReason says why a server that serves is to be restarted, and was not for want of
-	// Spec.AllowRestart: "its configuration has changed". It is empty when there is no reason.
-	RestartReason string
+	// RestartReason is the change for which a serving server must restart. It waits for [Spec.AllowRestart].
+	RestartReason condition.Condition
 	// TokenEpoch is the last Spec.TokenEpoch of the agent token that a server was
 	// started with, and lets agents in by.
 	TokenEpoch uint64
 	// Datastore is what is known of a server's own.
 	Datastore DatastoreStatus
-	// Waiting says in a sentence what is missing until the node is healthy.
-	Waiting string
-	// Warning says what is wrong with a node that is Ready all the same.
-	Warning string
+	// Unready is the reason why the node is not ready in its role.
+	Unready condition.Condition
+	// Degraded is a problem of a node that is Ready nevertheless.
+	Degraded condition.Condition
 }
+
+// Conditions returns Unready and Degraded, if they are set.
+func (s State) Conditions() condition.List { return append(s.Unready.List(), s.Degraded.List()...) }
+
+func (s State) equal(other State) bool { return reflect.DeepEqual(s, other) }
 
 var (
 	// ErrReserved is wrapped when the user's arguments or environment set what

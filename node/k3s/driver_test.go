@@ -178,7 +178,7 @@ func TestAResetIsDoneWhenK3sSaysSo(t *testing.T) {
 	m.write(upstream.EtcdWAL+"/"+name, string(committed))
 	for range 2 {
 		require.ErrorIs(t, d.ResetCluster(t.Context(), alone), ErrCorrupt)
-		require.NotEmpty(t, d.State().Datastore.Corruption, "it is not read each time")
+		require.Error(t, d.State().Datastore.Corruption, "it is not read each time")
 	}
 }
 
@@ -375,7 +375,7 @@ func TestDriver_ReportsAndKeepsADamagedDatastore(t *testing.T) {
 	d.datastoreChecked = false // as after a restart of the machine
 	m.eventually(func() bool { return d.State().CrashLooping }, "K3s to fail")
 	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrCorrupt)
-	require.NotEmpty(t, d.State().Datastore.Corruption)
+	require.Error(t, d.State().Datastore.Corruption)
 	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrCorrupt)
 	debug := with(joiningServer(), func(s *Spec) { s.Args = append(s.Args, "--debug") })
 	require.ErrorIs(t, d.Apply(t.Context(), debug), ErrCorrupt, "other settings mend nothing")

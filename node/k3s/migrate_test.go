@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
@@ -49,7 +50,7 @@ func TestSQLiteBecomesEtcdAndNeverAPartOfIt(t *testing.T) {
 
 	spec.MigrateToEtcd = true
 	require.NoError(t, d.Apply(t.Context(), spec))
-	require.Equal(t, "its SQLite becomes an etcd that other masters can join", d.State().RestartReason)
+	require.Equal(t, condition.K3sMigrationPending.New(), d.State().RestartReason)
 	require.False(t, m.hasClusterInit(), "it is not its turn")
 	spec.AllowRestart = true
 	require.NoError(t, d.Apply(t.Context(), spec))

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 )
 
@@ -70,31 +71,31 @@ func bootID() (string, error) {
 	return strings.TrimSpace(string(id)), err
 }
 
-// ready tells whether a Node is Ready, and why not. What its kubelet said before the machine restarted into boot stays
-// there for most of a minute.
-func (n node) ready(name, boot string) (ready bool, reason string) {
+// checkReady returns the reason why the Node is not Ready. A status from before the current boot does not count: it
+// remains for most of a minute after a reboot.
+func (n node) checkReady(name, boot string) condition.Condition {
 	if id := n.Status.NodeInfo.BootID; id != "" && id != boot {
-		return false, fmt.Sprintf("Node %s has not reported since this machine started", name)
+		return condition.KubeNodeNotReported.New("name", name)
 	}
 	for _, c := range n.Status.Conditions {
 		switch {
 		case c.Type == "Ready" && c.Status == "True":
-			return true, ""
+			return condition.Condition{}
 		case c.Type == "Ready":
-			return false, fmt.Sprintf("Node %s is not Ready: %s", name, firstLine(c.Message))
+			return condition.KubeNodeNotReady.New("name", name, "reason", firstLine(c.Message))
 		}
 	}
-	return false, fmt.Sprintf("Node %s has not reported yet", name)
+	return condition.KubeNodeNotReported.New("name", name)
 }
 
-// pressureWarning says that a Node which is Ready lacks room for pods.
-func (n node) pressureWarning(name string) string {
+// checkPressure detects a Node that lacks memory, disk space or process IDs for pods.
+func (n node) checkPressure(name string) condition.Condition {
 	for _, c := range n.Status.Conditions {
 		if strings.HasSuffix(c.Type, "Pressure") && c.Status == "True" {
-			return fmt.Sprintf("Node %s ends pods and starts no others: %s", name, firstLine(c.Message))
+			return condition.KubeNodePressure.New("name", name, "reason", firstLine(c.Message))
 		}
 	}
-	return ""
+	return condition.Condition{}
 }
 
 // Taints by which Kubernetes itself keeps pods from a Node. A person's have names of their own, and are meant.
@@ -104,20 +105,18 @@ const (
 	taintPrefix        = "node.kubernetes.io/"
 )
 
-// taintWarning says that a Node which is Ready gets no pods.
-func (n node) taintWarning(name string) string {
+// checkTaints detects a Node on which no pods are scheduled.
+func (n node) checkTaints(name string) condition.Condition {
 	for _, taint := range n.Spec.Taints {
 		switch _, ours := n.Metadata.Annotations[CordonAnnotation]; {
 		case taint.Key == taintUnschedulable && ours:
 		case taint.Key == taintUnschedulable:
-			return fmt.Sprintf("Node %s gets no new pods, for somebody cordoned it: `kubectl uncordon %[1]s` ends that", name)
+			return condition.KubeNodeCordoned.New("name", name)
 		case taint.Key == taintUninitialized:
-			return fmt.Sprintf("Node %s gets no pods, for no cloud controller has set it up: install that of the cloud, or "+
-				"leave disable-cloud-controller out of k3s.args and run `kubectl taint node %[1]s %s-`", name, taintUninitialized)
+			return condition.KubeNodeUninitialized.New("name", name, "taint", taintUninitialized)
 		case strings.HasPrefix(taint.Key, taintPrefix):
-			return fmt.Sprintf("Node %s gets no new pods: it has the taint %s, and `kubectl describe node %[1]s` says why",
-				name, firstLine(taint.Key))
+			return condition.KubeNodeTainted.New("name", name, "taint", firstLine(taint.Key))
 		}
 	}
-	return ""
+	return condition.Condition{}
 }

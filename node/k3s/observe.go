@@ -1,7 +1,6 @@
 package k3s
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,16 +12,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
 // observeTimeout is the timeout of an observer.
 const observeTimeout = 3 * time.Second
-
-// waitingForCertificates is what a node waits for that has no kubeconfig.
-const waitingForCertificates = "K3s has not made its certificates yet"
 
 // observer asks K3s's own endpoints how the node does.
 type observer struct {
@@ -53,65 +49,71 @@ func (o *observer) observe(ctx context.Context, role Role, name string) State {
 	}
 	client, err := o.open(o.root + KubeconfigPath(role))
 	if errors.Is(err, fs.ErrNotExist) {
-		s.Waiting = waitingForCertificates
+		s.Unready = condition.K3sStarting.New()
 		return s
 	}
 	if err != nil {
-		s.Waiting = "K3s's kubeconfig: " + err.Error()
+		s.Unready = condition.K3sStatusUnknown.New("error", fmt.Errorf("read its kubeconfig: %w", err))
 		return s
 	}
 	if role == Server {
 		_, err := client.Get(ctx, "/readyz")
 		if hung := o.checkHang(ctx, role, err); err != nil {
-			s.Waiting = cmp.Or(hung, fetch.DescribeClockSkew(err), "this node's API server is not ready: "+firstLine(err.Error()))
+			notReady := condition.APIServerNotReady.New("error", firstLine(err.Error()))
+			s.Unready = condition.First(hung, checkCertificateDates(err), notReady)
 			return s
 		}
 		s.Serving = true
 	}
-	ready, reason, err := o.ready(ctx, client, role, name)
-	hung := ""
+	unready, err := o.checkReady(ctx, client, role, name)
+	var hung condition.Condition
 	if role == Agent {
 		hung = o.checkHang(ctx, role, err)
 	}
-	var statusErr *kubeapi.StatusError
-	o.apiResponded = err == nil || errors.As(err, &statusErr) && statusErr.Code < http.StatusInternalServerError
+	o.apiResponded = err == nil || isClientError(err)
 	switch {
+	case err == nil:
 	case kubeapi.IsStatus(err, http.StatusNotFound):
-		s.NodeMissing, s.Waiting = true, fmt.Sprintf("Node %s has not registered yet", name)
-	case fetch.DescribeClockSkew(err) != "":
-		s.Waiting = fetch.DescribeClockSkew(err)
-	case err != nil && role == Agent:
-		s.Waiting = cmp.Or(hung, "no API server answers this node: "+firstLine(err.Error()))
-	case err != nil:
-		s.Waiting = "the Node object cannot be read: " + firstLine(err.Error())
-	case !ready:
-		s.Waiting = reason
+		s.NodeMissing, unready = true, condition.KubeNodeNotRegistered.New("name", name)
+	case role == Agent:
+		unready = condition.APIServerUnreachable.New("error", firstLine(err.Error()))
+	default:
+		unready = condition.K3sStatusUnknown.New("error", firstLine(err.Error()))
 	}
-	if !ready {
+	if s.Unready = condition.First(hung, checkCertificateDates(err), unready); !s.Unready.IsZero() {
 		o.node, o.podNetwork = node{}, podNetworkCheck{root: o.root}
 		return s
 	}
 	s.NodeReady = true
-	s.Warning = cmp.Or(o.node.pressureWarning(name), describeClockSkew(client.ClockSkew()), o.podNetwork.check(ctx, role, o.node, name))
+	s.Degraded = condition.First(
+		o.node.checkPressure(name), checkClockSkew(client.ClockSkew()), o.podNetwork.check(ctx, role, o.node, name))
 	return s
 }
 
-// ready tells whether the Node is Ready, and why not. While nothing can be written to Kubernetes, it cannot write either
-// that a node is not Ready.
-func (o *observer) ready(ctx context.Context, c *kubeapi.Client, role Role, name string) (ready bool, reason string, err error) {
+// isClientError reports whether the API server responded with a status below 500.
+func isClientError(err error) bool {
+	var statusErr *kubeapi.StatusError
+	return errors.As(err, &statusErr) && statusErr.Code < http.StatusInternalServerError
+}
+
+// checkReady returns the reason why the Node is not Ready. It also checks the Node's lease, because Kubernetes cannot
+// mark a Node as not Ready while it accepts no writes.
+func (o *observer) checkReady(
+	ctx context.Context, c *kubeapi.Client, role Role, name string,
+) (condition.Condition, error) {
 	now, err := readNode(ctx, c, name, o.node)
 	if err != nil {
-		return false, "", err
+		return condition.Condition{}, err
 	}
 	boot, err := bootID()
 	if err != nil {
-		return false, "", err
+		return condition.Condition{}, err
 	}
 	o.node = now
-	if ready, reason = now.ready(name, boot); ready {
-		reason, err = o.lease.check(ctx, c, role, name)
+	if unready := now.checkReady(name, boot); !unready.IsZero() {
+		return unready, nil
 	}
-	return ready && reason == "" && err == nil, reason, err
+	return o.lease.check(ctx, c, role, name)
 }
 
 // ProbeKubelet asks this machine's kubelet whether it is healthy, for as long as observeTimeout.
@@ -134,20 +136,20 @@ func ProbeKubelet(ctx context.Context) error {
 	return nil
 }
 
-// checkHang says that K3s lives and answers nobody, after a question that had no answer in time: not even its kubelet does.
-// One that starts refuses connections to its kubelet, and one on a busy machine answers within a minute.
-func (o *observer) checkHang(ctx context.Context, role Role, requestErr error) string {
+// checkHang detects a K3s whose API server and kubelet both time out. A starting K3s refuses connections to its
+// kubelet, and one on a busy machine responds within a minute.
+func (o *observer) checkHang(ctx context.Context, role Role, requestErr error) condition.Condition {
 	if !os.IsTimeout(requestErr) || !os.IsTimeout(ProbeKubelet(ctx)) {
 		o.unresponsiveSince = time.Time{}
-		return ""
+		return condition.Condition{}
 	}
 	if o.unresponsiveSince.IsZero() {
 		o.unresponsiveSince = time.Now()
 	}
 	if time.Since(o.unresponsiveSince) < unresponsiveTimeout {
-		return ""
+		return condition.Condition{}
 	}
-	return "K3s hangs: it runs, and answers nobody; " + restartCommand(role) + " starts it anew, and pods run on"
+	return condition.K3sUnresponsive.New("unit", shortUnitName(role))
 }
 
 // KubeconfigPath says where K3s writes as whom a node of that role asks the API server: a server as the administrator, an

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
 	"github.com/muster-edge/muster/node/k3s/upstream"
@@ -73,16 +74,16 @@ func TestWhatIsSeenOfANode(t *testing.T) {
 		"ready agent":  {Agent, respondWith(500), ready, State{NodeReady: true}},
 		"server starting": {
 			Server, respondWith(503), ready,
-			State{Waiting: "this node's API server is not ready: GET /readyz: 503 Service Unavailable"},
+			State{Unready: condition.APIServerNotReady.New("error", "GET /readyz: 503 Service Unavailable")},
 		},
 		"not ready": {
 			Agent, nil, serve(nodeWith("Ready", "False", "no CNI\nplugin")),
-			State{Waiting: "Node muster-2 is not Ready: no CNI"},
+			State{Unready: condition.KubeNodeNotReady.New("name", "muster-2", "reason", "no CNI")},
 		},
 		"disk pressure": {
 			Agent, nil, serve(`{"status":{"conditions":[
 				{"type":"DiskPressure","status":"True","message":"kubelet has disk pressure"},{"type":"Ready","status":"True"}]}}`),
-			State{NodeReady: true, Warning: "Node muster-2 ends pods and starts no others: kubelet has disk pressure"},
+			State{NodeReady: true, Degraded: condition.KubeNodePressure.New("name", "muster-2", "reason", "kubelet has disk pressure")},
 		},
 		"clock": {
 			Agent, nil, func(w http.ResponseWriter, r *http.Request) {
@@ -91,32 +92,32 @@ func TestWhatIsSeenOfANode(t *testing.T) {
 			},
 			State{
 				NodeReady: true,
-				Warning:   "this machine's clock is 1h0m0s behind a master's: a time server has to set both",
+				Degraded:  condition.ClockBehindMaster.New("skew", time.Hour),
 			},
 		},
 		"unknown": {
 			Agent, nil, serve(nodeWith("Ready", "Unknown", "stopped posting")),
-			State{Waiting: "Node muster-2 is not Ready: stopped posting"},
+			State{Unready: condition.KubeNodeNotReady.New("name", "muster-2", "reason", "stopped posting")},
 		},
 		"has not reported": {
 			Agent, nil, serve(nodeWith("DiskPressure", "False", "")),
-			State{Waiting: "Node muster-2 has not reported yet"},
+			State{Unready: condition.KubeNodeNotReported.New("name", "muster-2")},
 		},
 		"not registered": {
 			Server, serve("ok"), respondWith(404),
-			State{Serving: true, NodeMissing: true, Waiting: "Node muster-2 has not registered yet"},
+			State{Serving: true, NodeMissing: true, Unready: condition.KubeNodeNotRegistered.New("name", "muster-2")},
 		},
 		"agent not allowed": {
 			Agent, nil, respondWith(401),
-			State{Waiting: "no API server answers this node: GET /api/v1/nodes/muster-2: 401 Unauthorized"},
+			State{Unready: condition.APIServerUnreachable.New("error", "GET /api/v1/nodes/muster-2: 401 Unauthorized")},
 		},
 		"server forbidden": {
 			Server, serve("ok"), respondWith(403),
-			State{Serving: true, Waiting: "the Node object cannot be read: GET /api/v1/nodes/muster-2: 403 Forbidden"},
+			State{Serving: true, Unready: condition.K3sStatusUnknown.New("error", "GET /api/v1/nodes/muster-2: 403 Forbidden")},
 		},
 		"nonsense": {
 			Agent, nil, serve("[1"),
-			State{Waiting: "no API server answers this node: read Node muster-2: unexpected end of JSON input"},
+			State{Unready: condition.APIServerUnreachable.New("error", "read Node muster-2: unexpected end of JSON input")},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -160,15 +161,21 @@ func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
 	require.True(t, observe(leaseDuration/2).NodeReady, "an election may keep it from one renewal")
 	s := observe(leaseDuration / 2)
 	require.False(t, s.NodeReady)
-	require.Contains(t, s.Waiting, "this node's kubelet hangs")
-	require.Contains(t, s.Waiting, "`systemctl restart k3s-agent`")
+	require.Equal(t, condition.KubeletUnresponsive.New("unit", "k3s-agent"), s.Unready)
 
-	write = func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(http.StatusInternalServerError)
-		fmt.Fprint(w, `{"message": "etcdserver: mvcc: database space exceeded"}`)
+	reject := func(message string) {
+		write = func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(http.StatusInternalServerError)
+			fmt.Fprintf(w, `{"message": %q}`, message)
+		}
 	}
-	require.Contains(t, observe(0).Waiting, "kubelet hangs", "it does not write at each look")
-	require.Equal(t, "nothing can be written to Kubernetes: etcdserver: mvcc: database space exceeded", observe(writeProbeInterval).Waiting)
+	const full = "etcdserver: mvcc: database space exceeded"
+	reject(full)
+	require.Equal(t, condition.KubeletUnresponsive, observe(0).Unready.Code, "it does not write at each look")
+	require.Equal(t, condition.KubernetesWriteFailed.New("error", full), observe(writeProbeInterval).Unready)
+	const webhook = `failed calling webhook "all.example.com": no endpoints`
+	reject(webhook)
+	require.Equal(t, condition.AdmissionWebhookFailed.New("error", webhook), observe(writeProbeInterval).Unready)
 
 	renew(`"renewTime": "12:00:50"`)
 	require.True(t, observe(0).NodeReady)
@@ -177,14 +184,9 @@ func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
 	require.False(t, observe(time.Minute).NodeReady)
 
 	api.setResponses(&api.lease, respondWith(500))
-	require.Contains(t, observe(0).Waiting, "no API server answers", "one without its datastore knows nothing")
+	require.Equal(t, condition.APIServerUnreachable, observe(0).Unready.Code, "one without its datastore knows nothing")
 	renew(`"renewTime": "12:00:50"`)
 	require.True(t, observe(time.Hour).NodeReady, "nobody could renew it meanwhile")
-}
-
-func TestAWebhookThatNobodyServesIsNamedWithTheWayOut(t *testing.T) {
-	require.Equal(t, "no quorum", WithRemediation("no quorum"))
-	require.Contains(t, WithRemediation(`failed calling webhook "all.example.com": no endpoints`), "; have the server of that webhook run")
 }
 
 func TestANodeIsReadAgainOnlyWhenItChanged(t *testing.T) {
@@ -235,19 +237,19 @@ func TestAHangingServerDoesNotHangTheDriver(t *testing.T) {
 	defer o.close()
 	s := o.observe(t.Context(), Server, "muster-2")
 	require.False(t, s.Serving)
-	require.Contains(t, s.Waiting, "this node's API server is not ready")
-	require.NotContains(t, s.Waiting, "\n")
+	require.Equal(t, condition.APIServerNotReady, s.Unready.Code)
+	require.NotContains(t, s.Unready.String(), "\n")
 }
 
 func TestWithoutAKubeconfigTheNodeWaitsForIt(t *testing.T) {
 	m := newMachine(t)
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
-	require.Equal(t, State{Waiting: "K3s has not made its certificates yet"}, o.observe(t.Context(), Server, "muster-2"))
+	require.Equal(t, State{Unready: condition.K3sStarting.New()}, o.observe(t.Context(), Server, "muster-2"))
 	m.write(upstream.AdminKubeconfig, "{nonsense: "+testServerToken)
 	s := o.observe(t.Context(), Server, "muster-2")
-	require.Contains(t, s.Waiting, "kubeconfig")
-	requireNoSecrets(t, s.Waiting)
+	require.Equal(t, condition.K3sStatusUnknown, s.Unready.Code)
+	requireNoSecrets(t, s.Unready.String())
 }
 
 func TestANewKubeconfigIsReadAgain(t *testing.T) {
@@ -271,29 +273,22 @@ func TestWhatTheKubeletSaidBeforeARestartIsNoNews(t *testing.T) {
 	var n node
 	require.NoError(t, json.Unmarshal(
 		[]byte(`{"status":{"nodeInfo":{"bootID":"one"},"conditions":[{"type":"Ready","status":"True"}]}}`), &n))
-	for boot, want := range map[string]bool{"one": true, "two": false} {
-		ready, reason := n.ready("n1", boot)
-		require.Equal(t, want, ready)
-		require.Equal(t, want, !strings.Contains(reason, "since this machine started"))
-	}
+	require.Zero(t, n.checkReady("n1", "one"))
+	require.Equal(t, condition.KubeNodeNotReported, n.checkReady("n1", "two").Code)
 }
 
 func TestANodeThatGetsNoPodsSaysWhy(t *testing.T) {
-	for text, want := range map[string]string{
+	for text, want := range map[string]condition.Code{
 		`{}`: "",
 		`{"spec": {"taints": [{"key": "node-role.kubernetes.io/control-plane"}]}}`:                                                     "",
-		`{"spec": {"taints": [{"key": "node.kubernetes.io/unschedulable"}]}}`:                                                          "`kubectl uncordon n1`",
+		`{"spec": {"taints": [{"key": "node.kubernetes.io/unschedulable"}]}}`:                                                          condition.KubeNodeCordoned,
 		`{"metadata": {"annotations": {"muster/cordoned": "now"}}, "spec": {"taints": [{"key": "node.kubernetes.io/unschedulable"}]}}`: "",
-		`{"spec": {"taints": [{"key": "node.cloudprovider.kubernetes.io/uninitialized"}]}}`:                                            "no cloud controller",
-		`{"spec": {"taints": [{"key": "node.kubernetes.io/network-unavailable"}]}}`:                                                    "`kubectl describe node n1`",
+		`{"spec": {"taints": [{"key": "node.cloudprovider.kubernetes.io/uninitialized"}]}}`:                                            condition.KubeNodeUninitialized,
+		`{"spec": {"taints": [{"key": "node.kubernetes.io/network-unavailable"}]}}`:                                                    condition.KubeNodeTainted,
 	} {
 		var n node
 		require.NoError(t, json.Unmarshal([]byte(text), &n))
-		if output := n.taintWarning("n1"); want == "" {
-			require.Empty(t, output)
-		} else {
-			require.Contains(t, output, want)
-		}
+		require.Equal(t, want, n.checkTaints("n1").Code, text)
 	}
 }
 
@@ -316,7 +311,7 @@ func TestAnEndlessAnswerIsCut(t *testing.T) {
 	api.setResponses(&api.node, serve(`{"a":"`+strings.Repeat("x", kubeapi.MaxResponseSize)+`"}`))
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
-	require.Contains(t, o.observe(t.Context(), Agent, "muster-2").Waiting, "read Node muster-2")
+	require.Contains(t, o.observe(t.Context(), Agent, "muster-2").Unready.Args["error"], "read Node muster-2")
 }
 
 func FuzzNode(f *testing.F) {
@@ -326,8 +321,8 @@ func FuzzNode(f *testing.F) {
 		if json.Unmarshal(body, &n) != nil {
 			return
 		}
-		ready, reason := n.ready("n1", "boot")
-		require.Equal(t, ready, reason == "")
-		require.NotContains(t, reason+n.pressureWarning("n1")+n.taintWarning("n1"), "\n")
+		for _, c := range []condition.Condition{n.checkReady("n1", "boot"), n.checkPressure("n1"), n.checkTaints("n1")} {
+			require.NotContains(t, c.String(), "\n")
+		}
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/netip"
 	"net/url"
 	"os"
@@ -17,6 +16,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
@@ -37,11 +37,11 @@ type podNetworkCheck struct {
 	lastCheck time.Time // of the last one; first: when the Node became Ready
 	// failedOnce says that names did not resolve the last time. Their server may just move, or the machine be busy.
 	failedOnce bool
-	result     string
+	result     condition.Condition
 }
 
-// check says what keeps pods on this machine from their work, "" if nothing does. n is the machine's Node.
-func (p *podNetworkCheck) check(ctx context.Context, role Role, n node, name string) string {
+// check returns the reason why pods on this node do not work. n is its Node object.
+func (p *podNetworkCheck) check(ctx context.Context, role Role, n node, name string) condition.Condition {
 	now := time.Now()
 	if p.lastCheck.IsZero() {
 		p.lastCheck = now // Kubernetes takes its taints away when the Node is Ready, and the name server may start later
@@ -50,11 +50,11 @@ func (p *podNetworkCheck) check(ctx context.Context, role Role, n node, name str
 		return p.result
 	}
 	p.lastCheck = now
-	p.result = cmp.Or(p.probe(ctx, role, name), n.taintWarning(name))
+	p.result = condition.First(p.probe(ctx, role, name), n.checkTaints(name))
 	return p.result
 }
 
-func (p *podNetworkCheck) probe(ctx context.Context, role Role, name string) string {
+func (p *podNetworkCheck) probe(ctx context.Context, role Role, name string) condition.Condition {
 	failedBefore := p.failedOnce
 	p.failedOnce = false
 	limit := checkKernelLimits(p.root, role)
@@ -63,13 +63,13 @@ func (p *podNetworkCheck) probe(ctx context.Context, role Role, name string) str
 		return limit
 	}
 	if server.Is4() {
-		limit = cmp.Or(checkIPForwarding(p.root), limit)
+		limit = condition.First(checkIPForwarding(p.root), limit)
 	}
-	if limit != "" || probeDNS(ctx, netip.AddrPortFrom(server, 53), domain) == nil {
+	if !limit.IsZero() || probeDNS(ctx, netip.AddrPortFrom(server, 53), domain) == nil {
 		return limit
 	}
 	if p.failedOnce = true; !failedBefore {
-		return ""
+		return condition.Condition{}
 	}
 	return diagnoseDNS(ctx, p.root, role, name, server, domain)
 }
@@ -113,40 +113,38 @@ func probeDNS(ctx context.Context, server netip.AddrPort, domain string) (err er
 	return err
 }
 
-// diagnoseDNS finds out what is between this machine's pods and their name server, "" where nobody is to answer.
-func diagnoseDNS(ctx context.Context, root string, role Role, name string, server netip.Addr, domain string) string {
-	message := fmt.Sprintf("pods on this machine resolve no names: %s does not answer", server)
+// diagnoseDNS finds out why pods on this node do not reach cluster DNS. A cluster without DNS is not a problem.
+func diagnoseDNS(
+	ctx context.Context, root string, role Role, name string, server netip.Addr, domain string,
+) condition.Condition {
 	client, err := kubeapi.Open(root+upstream.KubeProxyKubeconfig, observeTimeout)
 	if err != nil {
-		return message
+		return condition.ClusterDNSUnreachable.New("server", server, "error", err)
 	}
 	defer client.Close()
 	service, pods, err := serviceBackends(ctx, client, server)
 	switch {
 	case err != nil:
-		return fmt.Sprintf("%s, and who should is not known: %s", message, firstLine(err.Error()))
+		return condition.ClusterDNSUnreachable.New("server", server, "error", firstLine(err.Error()))
 	case service == "":
-		return ""
+		return condition.Condition{}
 	case len(pods) == 0:
-		return fmt.Sprintf("pods resolve no names: no pod of the Service %s is ready; `kubectl get pods -A -o wide` says why",
-			service)
+		return condition.ClusterDNSNotReady.New("service", service)
 	}
 	for _, pod := range pods[:min(len(pods), maxProbedPods)] {
 		switch err := probeDNS(ctx, pod.addr, domain); {
 		case errors.Is(err, unix.ECONNREFUSED):
-			return "" // a NetworkPolicy that lets in pods alone
+			return condition.Condition{} // a NetworkPolicy that lets in pods alone
 		case err != nil && pod.node == name:
-			return message + ", though its pod runs on this machine: a firewall here drops its packets, or it hangs"
+			return condition.ClusterDNSUnresponsive.New("server", server)
 		case err != nil:
-			return fmt.Sprintf("pods on this machine do not reach those on %s: %s brings routes of flannel back that are gone; "+
-				"if it does not help, a firewall drops flannel's packets (UDP port 8472)", pod.node, restartCommand(role))
+			return condition.PodNetworkUnreachable.New("name", pod.node, "unit", shortUnitName(role))
 		}
 	}
 	if probeDNS(ctx, netip.AddrPortFrom(server, 53), domain) == nil {
-		return "" // it was busy
+		return condition.Condition{} // it was busy
 	}
-	return fmt.Sprintf("pods on this machine reach no Services, though they reach other pods: the firewall rules of "+
-		"kube-proxy are gone, as after `iptables -F`; %s brings them back", restartCommand(role))
+	return condition.KubeProxyRulesMissing.New("unit", shortUnitName(role))
 }
 
 // backend is a pod that answers for a Service.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
@@ -75,14 +76,24 @@ func TestWhatIsBetweenPodsAndTheirNameServerIsNamed(t *testing.T) {
 	refuses := netip.MustParseAddrPort(closed.LocalAddr().String())
 	require.NoError(t, closed.Close())
 	server := netip.MustParseAddr("127.0.0.77") // nobody's
-	for name, c := range map[string]struct{ service, slices, want string }{
-		"CoreDNS is disabled":      {`{"items": []}`, "", ""},
-		"CoreDNS does not run":     {service, slice(answers, false), "no pod of the Service kube-system/kube-dns is ready"},
-		"Services lead nowhere":    {service, slice(answers, true), "the firewall rules of kube-proxy are gone"},
-		"other pods are not there": {service, slice(silent, true), "do not reach those on kiosk-2"},
-		"the pod here is silent":   {service, strings.Replace(slice(silent, true), "kiosk-2", "kiosk-1", 1), "its pod runs on this machine"},
-		"pods alone are let in":    {service, slice(refuses, true), ""},
-		"nonsense":                 {"[", "", "who should is not known"},
+	local := strings.Replace(slice(silent, true), "kiosk-2", "kiosk-1", 1)
+	for name, c := range map[string]struct {
+		service, slices string
+		want            condition.Condition
+	}{
+		"CoreDNS is disabled": {service: `{"items": []}`},
+		"CoreDNS does not run": {
+			service, slice(answers, false), condition.ClusterDNSNotReady.New("service", "kube-system/kube-dns"),
+		},
+		"Services lead nowhere": {service, slice(answers, true), condition.KubeProxyRulesMissing.New("unit", "k3s-agent")},
+		"other pods are not there": {
+			service, slice(silent, true), condition.PodNetworkUnreachable.New("name", "kiosk-2", "unit", "k3s-agent"),
+		},
+		"the pod here is silent": {service, local, condition.ClusterDNSUnresponsive.New("server", server)},
+		"pods alone are let in":  {service: service, slices: slice(refuses, true)},
+		"nonsense": {
+			"[", "", condition.ClusterDNSUnreachable.New("server", server, "error", "unexpected end of JSON input"),
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			mux := http.NewServeMux()
@@ -95,19 +106,18 @@ func TestWhatIsBetweenPodsAndTheirNameServerIsNamed(t *testing.T) {
 			defer api.Close()
 			m := newMachine(t)
 			m.write(upstream.KubeProxyKubeconfig, string(kubeapitest.Kubeconfig(t, api, testServerToken)))
-			output := diagnoseDNS(t.Context(), m.root, Agent, "kiosk-1", server, "cluster.local")
-			if require.Contains(t, output, c.want); c.want == "" {
-				require.Empty(t, output)
-			}
+			require.Equal(t, c.want, diagnoseDNS(t.Context(), m.root, Agent, "kiosk-1", server, "cluster.local"))
 		})
 	}
-	require.Contains(t, diagnoseDNS(t.Context(), t.TempDir(), Agent, "kiosk-1", server, "a"), "127.0.0.77 does not answer")
+	noKubeconfig := diagnoseDNS(t.Context(), t.TempDir(), Agent, "kiosk-1", server, "a")
+	require.Equal(t, condition.ClusterDNSUnreachable, noKubeconfig.Code)
+	require.Equal(t, "127.0.0.77", noKubeconfig.Args["server"])
 }
 
 func TestPodsAreTriedOnceAMinute(t *testing.T) {
 	m := newMachine(t)
 	o := podNetworkCheck{root: m.root}
-	check := func(later time.Duration) string {
+	check := func(later time.Duration) condition.Condition {
 		o.lastCheck = o.lastCheck.Add(-later)
 		return o.check(t.Context(), Agent, node{}, "n1")
 	}
@@ -121,11 +131,11 @@ func TestPodsAreTriedOnceAMinute(t *testing.T) {
 	require.Empty(t, check(podNetworkCheckInterval/2))
 	require.Empty(t, check(podNetworkCheckInterval/2), "another network than flannel may keep machines from pods")
 	m.write(upstream.FlannelConfig, "{}")
-	require.Contains(t, check(podNetworkCheckInterval), "`sysctl -w net.ipv4.ip_forward=1`")
+	require.Equal(t, condition.IPForwardingDisabled, check(podNetworkCheckInterval).Code)
 	m.write(forwards, "1\n")
 	require.Empty(t, check(podNetworkCheckInterval), "nobody answers there, and the name server may just move")
 	for range 2 {
-		require.Contains(t, check(podNetworkCheckInterval), "127.0.0.77 does not answer")
+		require.Equal(t, condition.ClusterDNSUnreachable, check(podNetworkCheckInterval).Code)
 	}
 	require.NoError(t, os.RemoveAll(filepath.Dir(m.path(resolvConfPath("a")))))
 	require.Empty(t, check(podNetworkCheckInterval))
@@ -138,7 +148,8 @@ func TestLimitsOfTheKernelAreNamed(t *testing.T) {
 	m.write("/proc/sys/net/netfilter/nf_conntrack_count", "900\n")
 	require.Empty(t, checkKernelLimits(m.root, Agent))
 	m.write("/proc/sys/net/netfilter/nf_conntrack_count", "960\n")
-	require.Contains(t, checkKernelLimits(m.root, Agent), "k3s-agent.args `--kube-proxy-arg=conntrack-min=4000`")
+	require.Equal(t, condition.ConntrackTableFull.New("limit", 1000, "recommended", 4000, "args_key", "k3s-agent.args"),
+		checkKernelLimits(m.root, Agent))
 }
 
 // The test runs itself as the root of users of its own, who may watch nothing.
@@ -146,7 +157,7 @@ func TestAMachineOnWhichNobodyCanWatchFilesSaysSo(t *testing.T) {
 	const inside = "MUSTER_TEST_LIMIT"
 	if limit := os.Getenv(inside); limit != "" {
 		require.NoError(t, os.WriteFile("/proc/sys/user/max_inotify_"+limit, []byte("0"), 0))
-		require.Contains(t, checkInotifyLimits(), "fs.inotify.max_user_"+limit)
+		require.Equal(t, "fs.inotify.max_user_"+limit, checkInotifyLimits().Args["sysctl"])
 		return
 	}
 	if testing.Short() {

@@ -39,14 +39,14 @@ func (d *Driver) ResetCluster(ctx context.Context, spec Spec) error {
 	if err := errors.Join(checkUserConfig(d.opts.Root), spec.checkDisk(d.opts.Root)); err != nil {
 		return err
 	}
-	if reason := d.State().Datastore.Corruption; reason != "" { // it is asked again and again, and to read all data takes long
-		return fmt.Errorf("%w: %s", ErrCorrupt, reason)
+	if err := d.State().Datastore.Corruption; err != nil { // the caller retries, and reading all data is slow
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	if err := d.stop(ctx); err != nil {
 		return err
 	}
 	if err := checkDatastore(d.opts.Root); errors.Is(err, etcd.ErrCorrupt) {
-		d.setCorruption(err.Error())
+		d.setCorruption(err)
 		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	// Etcd would drop writes that were acknowledged.

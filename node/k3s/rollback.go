@@ -80,8 +80,8 @@ type DatastoreStatus struct {
 	Downgraded bool
 	// OnTrial says that nobody knows yet whether the newer one stays (Distro.CommitUpgrade).
 	OnTrial bool
-	// Corruption says what is wrong with it, "" if K3s can start with it as far as anybody knows.
-	Corruption string
+	// Corruption is the damage that keeps K3s from starting, or nil if none is known.
+	Corruption error
 	// RewriteTime is how long a start can spend rewriting it on a slow disk. Every limit on a start adds it.
 	RewriteTime time.Duration
 }

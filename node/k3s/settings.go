@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/k3s/release"
 )
@@ -74,53 +75,62 @@ type lastStart struct {
 // start, and the card behind it may lose its address meanwhile.
 const addressChangeDelay = 10 * time.Minute
 
-// compare compares what K3s runs with to what it is to be started with. why says what
-// it can only have by a restart: another program, other settings than those with which an earlier agent
-// started it, or another agent token. starts is set when K3s does not run, so that what
-// it is about to be started with has to be noted.
+// compare compares the running K3s with the wanted configuration. starts is set if K3s is not running, so that the
+// caller must save the configuration. reason is a change that needs a restart.
 //
-// Other settings that change later wait for the agent's next start: the configuration
-// is read then. An address changes by itself, where Kubernetes is not on the mesh.
-func (l *lastStart) compare(wanted startConfig, running func() (bool, error)) (starts bool, reason string, err error) {
+// Changed settings count only if an earlier agent started K3s, because the agent reads its configuration when it
+// starts. An address can change at any time if Kubernetes is off the mesh.
+func (l *lastStart) compare(
+	wanted startConfig, running func() (bool, error),
+) (starts bool, reason condition.Condition, err error) {
 	if l.address == "" || l.address == wanted.address {
 		l.addressChangedAt = time.Time{}
 	} else if l.addressChangedAt.IsZero() {
 		l.addressChangedAt = time.Now()
 	}
 	if wanted == l.startConfig {
-		return false, "", nil
+		return false, condition.Condition{}, nil
 	}
 	isRunning, err := running()
 	if err != nil {
-		return false, "", err
+		return false, condition.Condition{}, err
 	}
 	first := !l.compared
 	l.compared = true
 	if !isRunning {
-		return true, "", nil
+		return true, condition.Condition{}, nil
 	}
 	if first {
 		if l.startConfig, err = l.load(); err != nil {
-			return true, "", nil // the note was not written, or is damaged: what K3s runs with counts from now on
+			return true, condition.Condition{}, nil // the note was not written, or is damaged: what K3s runs with counts from now on
 		}
 		l.reconfigured = l.settingsHash != wanted.settingsHash
 	}
-	switch {
-	case l.version != "" && l.version != wanted.version && (wanted.agentTokenHash == "" || // else it has data
-		release.IsOlder(l.version, wanted.version) && release.CheckVersionSkew(l.version, wanted.version) == ""):
-		return false, "K3s " + wanted.version + " takes its place", nil
-	case l.reconfigured && l.settingsHash != wanted.settingsHash:
-		return false, "its configuration has changed", nil
-	case !l.addressChangedAt.IsZero() && time.Since(l.addressChangedAt) >= addressChangeDelay:
-		return false, "this node's address has changed", nil
-	case l.agentTokenHash != wanted.agentTokenHash: // K3s lets agents in by another one
-		return false, "the agent token was replaced", nil
-	case l.epoch == wanted.epoch:
-		return false, "", nil
+	if reason = l.restartReason(wanted); !reason.IsZero() || l.epoch == wanted.epoch {
+		return false, reason, nil
 	}
 	// The same token, in the next epoch too.
 	wanted.settingsHash, wanted.address, wanted.version = l.settingsHash, l.address, l.version
-	return false, "", l.save(wanted)
+	return false, condition.Condition{}, l.save(wanted)
+}
+
+// restartReason returns the first difference from wanted that needs a restart.
+func (l *lastStart) restartReason(wanted startConfig) condition.Condition {
+	versionChanged := l.version != "" && l.version != wanted.version
+	isAgent := wanted.agentTokenHash == "" // a server has data, which not every version can read
+	isSupportedUpgrade := release.IsOlder(l.version, wanted.version) &&
+		release.CheckVersionSkew(l.version, wanted.version) == ""
+	switch {
+	case versionChanged && (isAgent || isSupportedUpgrade):
+		return condition.K3sVersionChanged.New("version", wanted.version)
+	case l.reconfigured && l.settingsHash != wanted.settingsHash:
+		return condition.K3sConfigChanged.New()
+	case !l.addressChangedAt.IsZero() && time.Since(l.addressChangedAt) >= addressChangeDelay:
+		return condition.K3sAddressChanged.New()
+	case l.agentTokenHash != wanted.agentTokenHash:
+		return condition.K3sAgentTokenChanged.New()
+	}
+	return condition.Condition{}
 }
 
 func (l *lastStart) load() (startConfig, error) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
@@ -70,7 +71,7 @@ func TestAnotherProgramTakesThePlaceOfTheOneThatRuns(t *testing.T) {
 	}
 	version("v1.36.3+k3s1")
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
-	require.Equal(t, "K3s v1.36.3+k3s1 takes its place", d.State().RestartReason)
+	require.Equal(t, condition.K3sVersionChanged.New("version", "v1.36.3+k3s1"), d.State().RestartReason)
 	require.True(t, alive(first.PID), "a server waits for its turn")
 	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), with(joiningServer(), func(s *Spec) { s.AllowRestart = true })))
@@ -112,13 +113,13 @@ func TestAServerThatServesIsRestartedWhenItIsItsTurn(t *testing.T) {
 	changed := d.Changed()
 	require.NoError(t, d.Apply(t.Context(), fresh))
 	<-changed
-	require.Equal(t, "the agent token was replaced", d.State().RestartReason)
+	require.Equal(t, condition.K3sAgentTokenChanged.New(), d.State().RestartReason)
 	require.EqualValues(t, 1, d.State().TokenEpoch)
 	require.Len(t, m.starts(), 1)
 	require.FileExists(t, m.path(upstream.Passwd))
 	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), fresh))
-	require.Equal(t, "the agent token was replaced", d.State().RestartReason, "the next agent knows it too")
+	require.Equal(t, condition.K3sAgentTokenChanged.New(), d.State().RestartReason, "the next agent knows it too")
 	require.EqualValues(t, 1, d.State().TokenEpoch)
 	require.True(t, alive(first.PID))
 
@@ -150,7 +151,7 @@ func TestAServerWaitsForItsTurnToHaveOtherSettings(t *testing.T) {
 	for range 2 { // an agent that is killed while it waits changes nothing
 		d = m.restartedDriver(d)
 		require.NoError(t, d.Apply(t.Context(), changed))
-		require.Equal(t, "its configuration has changed", d.State().RestartReason)
+		require.Equal(t, condition.K3sConfigChanged.New(), d.State().RestartReason)
 	}
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
 	require.Empty(t, d.State().RestartReason, "it is what it was")
@@ -214,7 +215,7 @@ func TestAServerThatWasNotAskedYetWaitsForItsTurn(t *testing.T) {
 	d.mu.Unlock()
 	changed := with(joiningServer(), func(s *Spec) { s.Args = append(s.Args, "--node-label=a=b") })
 	require.NoError(t, d.Apply(t.Context(), changed))
-	require.Equal(t, "its configuration has changed", d.State().RestartReason)
+	require.Equal(t, condition.K3sConfigChanged.New(), d.State().RestartReason)
 	require.Len(t, m.starts(), 1)
 	require.NoError(t, d.Stop(t.Context()))
 }

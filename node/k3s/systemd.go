@@ -56,6 +56,9 @@ func unitName(role Role) string {
 	return "k3s.service"
 }
 
+// shortUnitName is the unit's name as a user types it.
+func shortUnitName(role Role) string { return strings.TrimSuffix(unitName(role), ".service") }
+
 // systemdUnit is K3s's own unit, as its installer writes it.
 const systemdUnit = `# Written by muster at every start.
 [Unit]

@@ -1,6 +1,7 @@
 package k3s
 
 import (
+	"errors"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -152,7 +153,7 @@ func TestDriver_DoesNotCountAnotherClusterAsServing(t *testing.T) {
 	m.write(upstream.ServerCA, "another cluster")
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), alone))
-	m.eventually(func() bool { return strings.Contains(d.State().Waiting, alone.CAHash[:12]) }, "the CAs to be compared")
+	m.eventually(func() bool { return d.State().Unready.Args["expected"] == alone.CAHash[:12] }, "the CAs to be compared")
 	require.False(t, d.State().Serving || d.State().NodeReady)
 
 	m.write(upstream.ServerCA, "ca")
@@ -165,11 +166,11 @@ func TestDriver_WithdrawsDamageWhenK3sServes(t *testing.T) {
 	newFakeAPI(t).install(m, upstream.AdminKubeconfig)
 	m.write(upstream.SQLite, "a format that Muster does not know")
 	d := m.driver()
-	d.setCorruption("not a database")
+	d.setCorruption(errors.New("not a database"))
 	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrCorrupt)
 	m.waitStarts(1)
 	m.eventually(func() bool { return d.State().Serving }, "K3s to serve")
-	require.Empty(t, d.State().Datastore.Corruption)
+	require.NoError(t, d.State().Datastore.Corruption)
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
 }
 

@@ -1,13 +1,13 @@
 package k3s
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/notify"
 )
 
@@ -21,8 +21,8 @@ const (
 	// nobody. It is longer than etcd takes to elect a leader: while another master's K3s
 	// restarts, this one's API server may be silent, too.
 	unresponsiveTimeout = time.Minute
-	// messageUpdateInterval is how often a state may be another by its sentence alone: everybody
-	// hears of it, and the disk.
+	// messageUpdateInterval is the least time between two changes of State.Unready alone. Each change is gossiped and
+	// written to disk, and an error can contain a port or a time.
 	messageUpdateInterval = time.Minute
 )
 
@@ -108,7 +108,7 @@ func (w *watcher) setApplied(spec Spec, starting bool, joinStatus joinState, app
 	w.join, w.spec, w.version = joinStatus, &spec, applied.Version
 	was := w.state
 	w.state.RestartReason, w.state.TokenEpoch, w.state.Datastore = applied.RestartReason, applied.TokenEpoch, applied.Datastore
-	changed := w.state != was
+	changed := !w.state.equal(was)
 	w.mu.Unlock()
 	if changed {
 		w.changed.Notify()
@@ -118,10 +118,10 @@ func (w *watcher) setApplied(spec Spec, starting bool, joinStatus joinState, app
 	}
 }
 
-// setCorruption takes note of what is wrong with the datastore, until K3s is stopped to mend that.
-func (w *watcher) setCorruption(reason string) {
+// setCorruption records damage to the datastore, until K3s is stopped or serves.
+func (w *watcher) setCorruption(err error) {
 	w.mu.Lock()
-	w.state.Datastore.Corruption = reason
+	w.state.Datastore.Corruption = err
 	w.mu.Unlock()
 	w.changed.Notify()
 }
@@ -168,19 +168,14 @@ func (w *watcher) watch(ctx context.Context) {
 		w.mu.Lock()
 		now.RestartReason, now.TokenEpoch = w.state.RestartReason, w.state.TokenEpoch // Apply's
 		if now.Datastore = w.state.Datastore; now.Serving {
-			now.Datastore.Corruption = "" // K3s is the authority
-		} else if now.Datastore.Corruption != "" {
-			now.Waiting = ErrCorrupt.Error() + ": " + now.Datastore.Corruption
-			if crashes.exitReason != "" {
-				now.Waiting += ". K3s last exited with: " + crashes.exitReason
-			}
+			now.Datastore.Corruption = nil // K3s is the authority
+		} else if err := now.Datastore.Corruption; err != nil {
+			now.Unready = condition.DatastoreCorrupt.New("error", err, "exit_error", crashes.lastError())
 		}
-		if reworded := w.state; now.Waiting != "" && reworded.Waiting != "" && time.Since(lastChange) < messageUpdateInterval {
-			if reworded.Waiting = now.Waiting; reworded == now {
-				now = w.state // a port or a time in it is another
-			}
+		if time.Since(lastChange) < messageUpdateInterval && differsOnlyInReason(w.state, now) {
+			now = w.state
 		}
-		changed := now != w.state && generation == w.generation && ctx.Err() == nil
+		changed := !now.equal(w.state) && generation == w.generation && ctx.Err() == nil
 		if changed {
 			w.state, lastChange = now, time.Now()
 		}
@@ -217,12 +212,21 @@ func (w *watcher) watch(ctx context.Context) {
 	}
 }
 
+// differsOnlyInReason reports whether both states are unready, and are otherwise equal.
+func differsOnlyInReason(before, now State) bool {
+	if before.Unready.IsZero() || now.Unready.IsZero() {
+		return false
+	}
+	before.Unready = now.Unready
+	return before.equal(now)
+}
+
 // observeUnmanaged is what can be said before the first Apply: whether an earlier agent left
 // K3s running.
 func (w *watcher) observeUnmanaged(ctx context.Context) State {
 	for _, role := range []Role{Server, Agent} {
 		if running, err := w.units.isRunning(ctx, role); err == nil && running {
-			return State{Running: true, Waiting: "K3s runs on while the agent finds out what this node is"}
+			return State{Running: true, Unready: condition.K3sUnmanaged.New()}
 		}
 	}
 	return State{}
@@ -231,22 +235,22 @@ func (w *watcher) observeUnmanaged(ctx context.Context) State {
 func (w *watcher) observe(ctx context.Context, o *observer, spec Spec, before crashLoop) (State, crashLoop) {
 	running, restarts, err := w.units.status(ctx, spec.Role)
 	if err != nil {
-		return State{Waiting: err.Error()}, before
+		return State{Unready: condition.K3sStatusUnknown.New("error", err)}, before
 	}
-	now := State{Waiting: "K3s is not running; it is started again shortly, its log says why it ended"}
+	now := State{Unready: condition.K3sNotRunning.New("unit", shortUnitName(spec.Role))}
 	if running {
 		now = o.observe(ctx, spec.Role, spec.NodeName)
 		now.Running, now.Certificate = true, readCertValidity(w.root, spec.Role)
-		if now.Waiting == waitingForCertificates {
-			now.Waiting = cmp.Or(o.clock.check(ctx, spec.ServerURL, time.Now()), waitingForCertificates)
+		if now.Unready.Code == condition.K3sStarting {
+			now.Unready = condition.First(o.clock.check(ctx, spec.ServerURL, time.Now()), now.Unready)
 		} else {
 			o.clock = clockCheck{}
 		}
 		if now.Serving && spec.resumesAlone() && now.CAHash != spec.CAHash {
 			// Other masters discard their data in favour of a server that serves, so this one must not count.
 			now.Serving, now.NodeReady = false, false
-			now.Waiting = fmt.Sprintf("K3s runs a cluster with the CA %.12s, but the site's cluster has the CA %.12s. "+
-				"Restore a snapshot of the site's cluster: `muster cluster snapshot list` lists them", now.CAHash, spec.CAHash)
+			actual, expected := fmt.Sprintf("%.12s", now.CAHash), fmt.Sprintf("%.12s", spec.CAHash)
+			now.Unready = condition.K3sClusterMismatch.New("actual", actual, "expected", expected)
 		}
 	}
 	return before.observe(now, spec.Role, restarts, time.Now(), func() string { return w.units.exitReason(ctx, spec.Role) })

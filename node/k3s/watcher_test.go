@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 func TestWhatWasSeenOfTheK3sBeforeCountsNoMore(t *testing.T) {
@@ -12,8 +14,8 @@ func TestWhatWasSeenOfTheK3sBeforeCountsNoMore(t *testing.T) {
 	spec := Spec{Role: Server, NodeName: "n1", ServerURL: "https://10.1.0.2:6443"}
 	_, _, serves := w.progress(spec.joinTarget(), now)
 	require.True(t, serves, "a server that nobody has asked yet may serve")
-	w.setApplied(spec, false, joinState{}, State{RestartReason: "its certificates end soon"})
-	require.Equal(t, "its certificates end soon", w.State().RestartReason)
+	w.setApplied(spec, false, joinState{}, State{RestartReason: condition.K3sCertificatesExpiring.New()})
+	require.Equal(t, condition.K3sCertificatesExpiring.New(), w.State().RestartReason)
 	_, _, serves = w.progress(spec.joinTarget(), now.Add(unresponsiveTimeout))
 	require.False(t, serves)
 

@@ -56,7 +56,7 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	o.BlockedReason, o.StartError, o.NoBackupSpace = in.BlockedReason, in.StartError, in.NoBackupSpace
 	o.AwaitingUpgrade = o.BlockedReason != "" && !in.K3s.Running &&
 		rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
-	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Waiting
+	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Unready.String()
 	o.Running = in.K3s.Running && !in.K3s.CrashLooping // the next end is seconds away
 	o.Kubelet = o.NodeReady || o.Running && k3s.ProbeKubelet(ctx) == nil
 	if o.Running && !o.Kubelet && o.BlockedReason == "" {

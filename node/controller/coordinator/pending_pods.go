@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
 )
 
@@ -14,7 +15,7 @@ const pendingPodsInterval = time.Minute
 type PendingPodMonitor struct {
 	Serving func() bool // this node's API server answers
 	Cluster interface {
-		DiagnosePendingPods(context.Context) ([]string, error)
+		DiagnosePendingPods(context.Context) (condition.List, error)
 	}
 
 	lastCheck time.Time
@@ -33,7 +34,10 @@ func (p *PendingPodMonitor) Run(ctx context.Context, s *site.Snapshot) ([]string
 	messages, err := p.Cluster.DiagnosePendingPods(ctx)
 	p.lastCheck = time.Now() // an API server that is too busy to answer is not asked at once again
 	if err == nil {
-		p.messages = messages
+		p.messages = nil
+		for _, c := range messages {
+			p.messages = append(p.messages, c.String())
+		}
 	}
 	return p.messages, err
 }

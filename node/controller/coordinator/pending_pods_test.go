@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/roles"
 )
@@ -18,12 +19,12 @@ type fakePendingPods struct {
 	err   error
 }
 
-func (p *fakePendingPods) DiagnosePendingPods(context.Context) ([]string, error) {
+func (p *fakePendingPods) DiagnosePendingPods(context.Context) (condition.List, error) {
 	p.calls++
 	if p.err != nil {
 		return nil, p.err
 	}
-	return []string{"pods do not start on b"}, nil
+	return condition.FromText("pods do not start on b"), nil
 }
 
 func TestTheCoordinatorAsksOnceAMinuteWhichPodsDoNotBegin(t *testing.T) {

@@ -181,7 +181,7 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 			spec.DiscardEtcd = next.kind == actionReinitialize
 			leaseWait, err = c.start(ctx, s, spec, next.marker, attempted)
 			state := c.Distro.State()
-			return slices.Concat(api.OptionalMessage(state.Waiting), api.OptionalMessage(state.Warning), api.OptionalMessage(leaseWait)), err
+			return slices.Concat(api.OptionalMessage(state.Unready.String()), api.OptionalMessage(state.Degraded.String()), api.OptionalMessage(leaseWait)), err
 		case actionDrainAndStop:
 			if wait := c.Pods.Drain(ctx, s, &c.drainStart); wait != "" {
 				return []string{next.waiting, api.WithNodeSubject(wait)}, nil

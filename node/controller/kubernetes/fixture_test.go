@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/restart"
@@ -97,7 +98,7 @@ func (m *fakeK3s) State() k3s.State { return m.state }
 func (m *fakeK3s) Apply(_ context.Context, spec k3s.Spec) error {
 	m.specs = append(m.specs, spec)
 	if spec.AllowRestart {
-		m.state.RestartReason = ""
+		m.state.RestartReason = condition.Condition{}
 	}
 	return m.err
 }

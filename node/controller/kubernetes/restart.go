@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -41,7 +42,7 @@ func (c *Controller) shouldRenew(now k3s.CertValidity) bool {
 // then the site has to hear of it (Turns.AskForK3s).
 func (c *Controller) restart(ctx context.Context, s *site.Snapshot, spec k3s.Spec) (waiting string, err error) {
 	reason := c.Distro.State().RestartReason
-	if reason != "" {
+	if !reason.IsZero() {
 		ctx, cancel := context.WithTimeout(ctx, k3sRestartTimeout)
 		defer cancel()
 		begun, wait, err := c.acquireLease(ctx, s)
@@ -64,10 +65,10 @@ func (c *Controller) restart(ctx context.Context, s *site.Snapshot, spec k3s.Spe
 	}
 	if spec.RenewCerts {
 		c.renewedAt = time.Now()
-		reason = cmp.Or(reason, "its certificates were about to end")
+		reason = condition.First(reason, condition.K3sCertificatesExpiring.New())
 	}
-	if reason != "" {
-		c.Event("kubernetes", "K3s restarted", reason)
+	if !reason.IsZero() {
+		c.Event("kubernetes", "K3s restarted", reason.String())
 	}
 	return "", nil
 }
@@ -107,7 +108,7 @@ func isJoiningSuccessor(state roles.State, id roles.NodeID) bool {
 // once more: that may be what corrects it.
 func (c *Controller) trackStability() {
 	switch now := c.Distro.State(); {
-	case !now.Serving || !now.NodeReady && now.RestartReason == "":
+	case !now.Serving || !now.NodeReady && now.RestartReason.IsZero():
 		c.setStable(false)
 	case c.servingSince.IsZero():
 		c.servingSince = time.Now()

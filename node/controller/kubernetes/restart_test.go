@@ -8,13 +8,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-const changed = "its configuration has changed"
+var changed = condition.K3sConfigChanged.New()
 
 func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -24,7 +25,7 @@ func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
 		require.Empty(t, b.k3s.specs, "it has nothing old")
 
 		b.k3s.state.RestartReason = changed
-		require.Equal(t, "K3s on this master restarts in its turn ("+changed+
+		require.Equal(t, "K3s on this master restarts in its turn ("+changed.String()+
 			"): the coordinator has to say that it may", b.restart())
 		require.Equal(t, rollout.Lease{Fence: 1, Subject: rollout.K3sRestart()}, b.decide())
 		require.Empty(t, b.k3s.specs)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
@@ -20,15 +21,17 @@ import (
 const (
 	// maxEventAge is how old an event may be that still counts. Kubernetes tries again at least as often.
 	maxEventAge = 20 * time.Minute
-	// maxEvents bounds how many events are looked into, and how many sentences come of them.
+	// maxEvents bounds how many events are looked into, and so the number of conditions.
 	maxEvents = 5
+	// maxFailureSize bounds the arguments of a sandbox failure, in bytes.
+	maxFailureSize = 450
 	// podStartGracePeriod is how old a pod is at least that does not start. On a machine that starts, the first tries fail.
 	podStartGracePeriod = time.Minute
 )
 
-// DiagnosePendingPods says why pods do not begin, where that is none of their own fault: a machine cannot make them, or a webhook keeps
-// them out. All Nodes are Ready meanwhile. Each cause is one sentence, and one that has passed is none.
-func (c *Cluster) DiagnosePendingPods(ctx context.Context) (all []string, err error) {
+// DiagnosePendingPods returns the current causes for which pods do not start although all Nodes are Ready: a node
+// cannot create sandboxes, or an admission webhook is unavailable.
+func (c *Cluster) DiagnosePendingPods(ctx context.Context) (all condition.List, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		sandbox, err := client.sandboxFailures(ctx)
 		webhook, webhookErr := client.webhookFailures(ctx)
@@ -75,10 +78,10 @@ func (c apiClient) recentEvents(ctx context.Context, reason string, keyOf func(e
 // sandboxID is in each message of a kubelet, and another each time.
 var sandboxID = regexp.MustCompile(` for sandbox "[0-9a-f]{64}"`)
 
-// sandboxFailures says which machines cannot make a pod, and why.
-func (c apiClient) sandboxFailures(ctx context.Context) ([]string, error) {
+// sandboxFailures returns a condition for each node that cannot create pod sandboxes.
+func (c apiClient) sandboxFailures(ctx context.Context) (condition.List, error) {
 	latest, err := c.recentEvents(ctx, "FailedCreatePodSandBox", func(e event) string { return e.Source.Host })
-	var all []string
+	var all condition.List
 	for _, e := range latest {
 		var p struct {
 			Metadata struct{ CreationTimestamp time.Time }
@@ -96,10 +99,11 @@ func (c apiClient) sandboxFailures(ctx context.Context) ([]string, error) {
 			reason = cause
 		}
 		reason = sandboxID.ReplaceAllString(reason, "")
-		if strings.Contains(reason, "no IP addresses available") {
-			reason += "; pods that are gone hold them, until that machine restarts (`muster reboot`)" // k3s#4682
+		failure := condition.PodSandboxFailed.New("name", e.Source.Host, "error", reason)
+		if strings.Contains(reason, "no IP addresses available") { // k3s#4682
+			failure = condition.PodAddressesExhausted.New("name", e.Source.Host, "error", reason)
 		}
-		all = append(all, fmt.Sprintf("pods do not start on %s: %.400s", e.Source.Host, reason))
+		all = append(all, failure.Bounded(maxFailureSize))
 	}
 	return all, err
 }
@@ -110,24 +114,22 @@ const probePod = `{"metadata": {"generateName": "muster-trial-"}, "spec": {
 	"containers": [{"name": "trial", "image": "trial", "securityContext": {
 		"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}}]}}`
 
-// webhookFailure is in what the API server says of a webhook that does not answer.
-const webhookFailure = "failed calling webhook"
-
-// webhookFailures says which webhooks keep pods out that nobody answers for.
-func (c apiClient) webhookFailures(ctx context.Context) ([]string, error) {
+// webhookFailures returns a condition for each namespace in which an unavailable webhook rejects pods.
+func (c apiClient) webhookFailures(ctx context.Context) (condition.List, error) {
 	latest, err := c.recentEvents(ctx, "FailedCreate", func(e event) string {
 		return fmt.Sprint(strings.Contains(e.Message, "webhook"), e.InvolvedObject.Namespace)
 	})
-	var all []string
+	var all condition.List
 	for _, e := range latest {
-		if !strings.Contains(e.Message, webhookFailure) {
+		if !kubeapi.IsWebhookFailure(e.Message) {
 			continue // what else keeps a pod out, somebody has meant
 		}
 		_, err := c.Do(ctx, http.MethodPost, podsPath(e)+"?dryRun=All", []byte(probePod))
 		var statusErr *kubeapi.StatusError
-		if errors.As(err, &statusErr) && strings.Contains(statusErr.Reason(), webhookFailure) { // one that answers may forbid the trial
-			all = append(all, fmt.Sprintf("no pod can be made in namespace %s: %s", e.InvolvedObject.Namespace,
-				k3s.WithRemediation(statusErr.Reason())))
+		// A webhook that responds may still deny the probe.
+		if errors.As(err, &statusErr) && kubeapi.IsWebhookFailure(statusErr.Reason()) {
+			namespace := e.InvolvedObject.Namespace
+			all = append(all, condition.PodAdmissionFailed.New("namespace", namespace, "error", statusErr.Reason()))
 		}
 	}
 	return all, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s"
 )
 
@@ -58,10 +59,11 @@ func TestPodsThatDoNotBeginThroughNoFaultOfTheirsAreSaid(t *testing.T) {
 	}))
 	all, err := c.DiagnosePendingPods(t.Context())
 	require.NoError(t, err)
-	require.Len(t, all, 2)
-	require.Equal(t, "pods do not start on kiosk-2: failed to setup network: no IP addresses available in range set; "+
-		"pods that are gone hold them, until that machine restarts (`muster reboot`)", all[0])
-	require.Contains(t, all[1], "no pod can be made in namespace shop: "+webhook+"; have the server of that webhook run")
+	require.Equal(t, condition.List{
+		condition.PodAddressesExhausted.New(
+			"name", "kiosk-2", "error", "failed to setup network: no IP addresses available in range set"),
+		condition.PodAdmissionFailed.New("namespace", "shop", "error", webhook),
+	}, all)
 
 	refusal = `admission webhook "pods.example.com" denied the request: no image from there`
 	all, err = c.DiagnosePendingPods(t.Context())

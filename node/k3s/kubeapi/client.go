@@ -187,3 +187,9 @@ func IsStatus(err error, code int) bool {
 	var statusErr *StatusError
 	return errors.As(err, &statusErr) && statusErr.Code == code
 }
+
+// IsWebhookFailure reports whether a message of the API server names an admission webhook that does not respond. Such
+// a webhook can also reject the objects that would bring its own server back (rancher#53053).
+func IsWebhookFailure(message string) bool {
+	return strings.Contains(message, "failed calling webhook")
+}
