@@ -21,7 +21,7 @@ func (a *Agent) initConfiguration() {
 	a.configReader = &trial.Planner{
 		Store: a.configStore, Current: a.opts.Config, Load: a.opts.Load, Verify: a.opts.VerifyConfig, HostOS: a.bootAssessor == nil,
 		Preflight: a.checkConfig, MatchesPolicy: func(c *config.Config) bool {
-			policy := a.ledgerState().Policy
+			policy := a.LedgerState().Policy
 			return len(desiredPolicy(c, policy).Drift(policy)) == 0
 		},
 	}

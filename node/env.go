@@ -13,6 +13,18 @@ func (e agentEnv) Event(kind, message, reason string) { e.agent.events.add(kind,
 func (e agentEnv) Changed()                           { e.agent.changed.Notify() }
 func (e agentEnv) NodeName(id roles.NodeID) string    { return site.NameOf(id, e.agent.nameOf) }
 
+// Names implements [webhook.Node].
+func (e agentEnv) Names() (siteID, node string) {
+	own, _, _ := e.agent.site()
+	return own.ID, e.agent.nameOf(e.agent.identity.ID())
+}
+
+// IsCoordinator implements [webhook.Node].
+func (e agentEnv) IsCoordinator() bool {
+	m := e.agent.member.Load()
+	return m != nil && m.ledger.IsCoordinator()
+}
+
 // env returns the environment of controllers that need no ledger.
 func (a *Agent) env() controller.Env { return controller.Env{Agent: agentEnv{a}, Log: a.log} }
 

@@ -71,8 +71,8 @@ type siteMember struct {
 func (m *siteMember) run(ctx context.Context) (err error) {
 	a, l := m.agent, m.ledger
 	m.startedAt, m.reopenRequests, m.done = time.Now(), make(chan reopenRequest), make(chan struct{})
-	m.watch = site.NewWatcher(a.identity.ID(), l, a.factCache, m.gossip.Load, a.opts.Config.UsesMesh())
-	m.members = &network.MemberSet{Self: a.identity.ID(), View: l.View}
+	m.watch = site.NewWatcher(a.identity.ID(), l, a.factCache, &m.gossip, a.opts.Config.UsesMesh())
+	m.members = &network.MemberSet{Self: a.identity.ID(), Ledger: l}
 	controllers := m.controllers()
 	a.member.Store(m)
 	defer m.tiebreaker.Close()

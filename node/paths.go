@@ -9,10 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
-	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/p2p"
-	"github.com/muster-edge/muster/p2p/discovery"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/vpn"
 )
 
@@ -21,28 +18,23 @@ import (
 const packetsProtocol protocol.ID = "/muster/packets/1"
 
 // carrier is the mesh's control plane as the data plane's last resort.
-type carrier struct {
-	host      *p2p.Host
-	discovery *discovery.Discovery
-	members   func() *network.MemberSet
-	gossip    func() *membership.Membership
-}
+type carrier struct{ agent *Agent }
 
 func (c carrier) IsConnected(id string) bool {
 	p, err := peer.Decode(id)
-	return err == nil && c.host.IsConnected(p)
+	return err == nil && c.agent.host.IsConnected(p)
 }
 
 func (c carrier) IsNeighbour(id string) bool {
 	p, err := peer.Decode(id)
-	return err == nil && !c.members().Topology().IsIndirect(p)
+	return err == nil && !c.agent.members().Topology().IsIndirect(p)
 }
 
 // RequestConn keeps a peer connected that is far. For one that is dead its neighbours look.
 func (c carrier) RequestConn(id string) {
 	p, err := peer.Decode(id)
-	if gossip := c.gossip(); err == nil && gossip != nil && gossip.IsAlive(p) {
-		c.discovery.RequestConn(p)
+	if gossip := c.agent.gossip.Load(); err == nil && gossip != nil && gossip.IsAlive(p) {
+		c.agent.discovery.RequestConn(p)
 	}
 }
 
@@ -51,19 +43,19 @@ func (c carrier) Open(ctx context.Context, id string) (io.WriteCloser, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a relay: %w", err)
 	}
-	return c.host.Open(ctx, p, packetsProtocol)
+	return c.agent.host.Open(ctx, p, packetsProtocol)
 }
 
-// openPaths begins to look for ways to the peers of the device.
-func (a *Agent) openPaths(v *vpn.VPN, changed func()) (*vpn.PathManager, error) {
+// StartPaths implements [network.PathStarter].
+func (c carrier) StartPaths(v *vpn.VPN, changed func()) (*vpn.PathManager, error) {
+	a := c.agent
 	moved := func() {
 		a.localAddrs.Invalidate()
 		a.host.NetworkChanged()
 		a.discovery.NetworkChanged()
 	}
 	paths, err := vpn.StartPathManager(vpn.PathManagerConfig{
-		VPN: v, Relay: carrier{a.host, a.discovery, a.members, a.gossip.Load}, Changed: changed, NetworkChanged: moved,
-		Log: a.log,
+		VPN: v, Relay: c, Changed: changed, NetworkChanged: moved, Log: a.log,
 	})
 	if err != nil {
 		return nil, err

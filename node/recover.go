@@ -24,11 +24,11 @@ const recoverTimeout = 2 * time.Minute
 
 // recoverLedger plans, and does what was planned when it is asked to.
 func (s *siteState) recoverLedger(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, error) {
-	return s.recoverFrom(ctx, req, nil)
+	return s.RecoverFrom(ctx, req, nil)
 }
 
-// recoverFrom is recoverLedger where the cluster goes on from a snapshot that was found here.
-func (s *siteState) recoverFrom(
+// RecoverFrom is recoverLedger where the cluster goes on from a snapshot that was found here.
+func (s *siteState) RecoverFrom(
 	ctx context.Context, req api.RecoveryRequest, backup *recovery.Backup,
 ) (api.RecoveryPlan, error) {
 	m, err := s.asMember()

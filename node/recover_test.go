@@ -219,7 +219,7 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	require.NoError(t, do(masters[0].client(), api.AddUser,
 		api.UserRequest{ID: admin.ID().String(), Name: "ada", Role: roles.LevelAdmin, Hours: 1}))
 	for _, a := range workers {
-		a.waitUntil("it knows the admin", func() bool { _, known := a.lookupUser(site.NodeID(admin.ID())); return known })
+		a.waitUntil("it knows the admin", func() bool { _, known := a.LookupUser(site.NodeID(admin.ID())); return known })
 	}
 	masters[0].stop()
 	heir, other := workers[0], workers[1]

@@ -34,9 +34,9 @@ func (s *siteState) asMember() (*siteMember, error) {
 	return nil, errAgentStarting
 }
 
-// ledgerState is what the decisions that this node knows say; its zero value before it is a member. What cannot be read of
+// LedgerState is what the decisions that this node knows say; its zero value before it is a member. What cannot be read of
 // them the controllers report.
-func (s *siteState) ledgerState() roles.State {
+func (s *siteState) LedgerState() roles.State {
 	var state roles.State
 	if m := s.member.Load(); m != nil {
 		_, state, _ = m.watch.Decisions()
@@ -62,8 +62,8 @@ func (s *siteState) members() *network.MemberSet {
 	return nil
 }
 
-// lookupUser returns who has a key, by the copy of the decisions that this node has.
-func (s *siteState) lookupUser(id roles.NodeID) (roles.User, bool) {
+// LookupUser returns who has a key, by the copy of the decisions that this node has.
+func (s *siteState) LookupUser(id roles.NodeID) (roles.User, bool) {
 	if m := s.member.Load(); m != nil {
 		return roles.LookupUser(m.ledger.View(), id)
 	}

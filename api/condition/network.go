@@ -57,6 +57,11 @@ var (
 		Message: "{@claimant} claims the WireGuard key of {@owner}, and is excluded from the mesh.",
 		Remedy:  "Wipe the state directory of {@claimant}.",
 	})
+	NodeRevoked = define(Definition{
+		Code: "NodeRevoked", Severity: Error,
+		Message: "This node was revoked (reason: {reason}). No other node accepts its connections.",
+		Remedy:  "To reuse the machine, wipe its state directory and give it the site's new token.",
+	})
 	VIPUnconfirmed = define(Definition{
 		Code: "VIPUnconfirmed", Severity: Error,
 		Message: "This node cannot renew its lease on the VIP {address}, which needs a quorum of masters: {error}.",

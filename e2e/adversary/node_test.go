@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/network"
@@ -109,7 +110,7 @@ func (n *node) run(ctx context.Context) error {
 		view := a.ledger.View()
 		return view.Index() == 0 || ledger.IsMember(view, id)
 	})
-	members := &network.MemberSet{Self: n.id(), View: a.ledger.View}
+	members := &network.MemberSet{Self: n.id(), Ledger: a.ledger}
 	gossip, err := membership.Join(membership.Config{
 		Host: a.host, Label: fmt.Sprint("generation-", own.Generation), Access: p2p.AccessMember, Facts: a.store,
 		Candidates: members.Others, Log: discardLog,
@@ -118,7 +119,9 @@ func (n *node) run(ctx context.Context) error {
 		return errors.Join(err, a.ledger.Close())
 	}
 	a.factCache = site.NewFactCache(n.id(), a.store, discardLog)
-	a.watch = site.NewWatcher(n.id(), a.ledger, a.factCache, func() *membership.Membership { return gossip }, true)
+	var joined atomic.Pointer[membership.Membership]
+	joined.Store(gossip)
+	a.watch = site.NewWatcher(n.id(), a.ledger, a.factCache, &joined, true)
 
 	ctx, cancel := context.WithCancel(ctx)
 	var controllers sync.WaitGroup
@@ -218,7 +221,7 @@ func healthyFacts(name string) site.Facts {
 func (n *node) commands(a *agent) *commands.Commands {
 	tokens, _ := network.OpenTokenStore(n.world.token, "")
 	return &commands.Commands{
-		Ledger: a.ledger, SiteSnapshot: a.watch.Snapshot, Secrets: &member.Secrets{Ledger: a.ledger, Identity: n.identity},
-		Tokens: tokens, Name: identity.ShortID, Event: ignoreEvent,
+		Ledger: a.ledger, Watch: a.watch, Secrets: &member.Secrets{Ledger: a.ledger, Identity: n.identity},
+		Tokens: tokens, Agent: new(controllertest.Agent),
 	}
 }

@@ -125,11 +125,10 @@ type Ledger interface {
 
 // Watcher makes the snapshots of a member.
 type Watcher struct {
-	self   peer.ID
-	ledger Ledger
-	cache  *FactCache
-	// gossip is nil until this node is seen in its site's.
-	gossip    func() *membership.Membership
+	self      peer.ID
+	ledger    Ledger
+	cache     *FactCache
+	gossip    *atomic.Pointer[membership.Membership]
 	onMesh    bool // see [Snapshot]
 	startedAt time.Time
 
@@ -170,8 +169,13 @@ func (o snapshotInputs) equal(p snapshotInputs) bool {
 		slices.Equal(o.conflicts, p.conflicts) && slices.Equal(o.voters, p.voters)
 }
 
-// NewWatcher watches from now on.
-func NewWatcher(self peer.ID, l Ledger, cache *FactCache, gossip func() *membership.Membership, onMesh bool) *Watcher {
+// NewWatcher returns a watcher. gossip holds nil until this node has joined its site's gossip, and may itself be nil.
+func NewWatcher(
+	self peer.ID, l Ledger, cache *FactCache, gossip *atomic.Pointer[membership.Membership], onMesh bool,
+) *Watcher {
+	if gossip == nil {
+		gossip = new(atomic.Pointer[membership.Membership])
+	}
 	return &Watcher{
 		self: self, ledger: l, cache: cache, gossip: gossip, onMesh: onMesh, startedAt: time.Now(),
 		etcdDeadSince: map[roles.NodeID]time.Time{}, etcdPeersDownSince: map[roles.NodeID]time.Time{},
@@ -190,7 +194,7 @@ func (w *Watcher) Snapshot() (*Snapshot, error) {
 		w.leaderSince = time.Now()
 	}
 	inputs := snapshotInputs{
-		leaderSince: w.leaderSince, own: w.cache.own.Load(), gossip: w.gossip(), conflicts: w.cache.facts.Conflicts(),
+		leaderSince: w.leaderSince, own: w.cache.own.Load(), gossip: w.gossip.Load(), conflicts: w.cache.facts.Conflicts(),
 	}
 	if !inputs.leaderSince.IsZero() {
 		inputs.voters = w.ledger.Voters()

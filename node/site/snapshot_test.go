@@ -16,7 +16,6 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -30,8 +29,6 @@ type fakeLedger struct {
 func (d *fakeLedger) View() decisions.View { return d.view }
 func (d *fakeLedger) Voters() []peer.ID    { return d.voters }
 func (d *fakeLedger) IsCoordinator() bool  { return d.leader }
-
-func noGossip() *membership.Membership { return nil }
 
 // testNode is a node that says something of itself.
 type testNode struct {
@@ -63,7 +60,7 @@ func TestASnapshotIsMadeOnceForEachChange(t *testing.T) {
 	self, other := newTestNode(t, "a"), newTestNode(t, "b")
 	site := &fakeLedger{view: siteOf(t, 1, self.id.ID(), other.id.ID())}
 	cache := NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler))
-	w := NewWatcher(self.id.ID(), site, cache, noGossip, true)
+	w := NewWatcher(self.id.ID(), site, cache, nil, true)
 	now := func() *Snapshot {
 		t.Helper()
 		s, err := w.Snapshot()
@@ -103,7 +100,7 @@ func TestWhatLastsGoesOnWithoutAnotherSnapshot(t *testing.T) {
 	view := siteOf(t, 1, self.id.ID(), other.id.ID())
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWatcher(self.id.ID(), &fakeLedger{view: view},
-			NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), noGossip, true)
+			NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), nil, true)
 		s, err := w.Snapshot()
 		require.NoError(t, err)
 		time.Sleep(time.Hour)
@@ -157,7 +154,7 @@ func BenchmarkNow(b *testing.B) {
 				require.NoError(b, err)
 			}
 			w := NewWatcher(self.id.ID(), &fakeLedger{view: siteOf(b, 1, ids...), leader: true},
-				NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), noGossip, true)
+				NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), nil, true)
 			_, err := w.Snapshot()
 			require.NoError(b, err)
 			b.ReportAllocs()

@@ -14,7 +14,6 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -99,7 +98,7 @@ func (s *LANSite) SnapshotOf(name string) *site.Snapshot {
 		require.NoError(s.t, err)
 		require.NoError(s.t, cache.Publish(own))
 	}
-	snapshot, err := site.NewWatcher(self, s, cache, func() *membership.Membership { return nil }, false).Snapshot()
+	snapshot, err := site.NewWatcher(self, s, cache, nil, false).Snapshot()
 	require.NoError(s.t, err)
 	return snapshot
 }

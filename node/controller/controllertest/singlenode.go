@@ -12,7 +12,6 @@ import (
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -48,7 +47,7 @@ func NewSingleNodeSite(t *testing.T) *SingleNodeSite {
 			sitetest.Record(t, roles.KeyEpoch, 4, roles.Epoch{N: 1, Init: site.NodeID(self)}),
 		)),
 	}
-	b.Watch = site.NewWatcher(self, b.Ledger, b.factCache, func() *membership.Membership { return nil }, true)
+	b.Watch = site.NewWatcher(self, b.Ledger, b.factCache, nil, true)
 	b.Publish(func(*site.Facts) {})
 	return b
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -67,7 +66,7 @@ func BenchmarkPowerOn(b *testing.B) {
 func newReconcileFunc(b *testing.B, all []fakeMember) (wake func()) {
 	log, self := slog.New(slog.DiscardHandler), all[0]
 	l := sitetest.NewLedger(self.id, newSiteWith(b, all))
-	watch := site.NewWatcher(self.id, l, self.factCache, func() *membership.Membership { return nil }, true)
+	watch := site.NewWatcher(self.id, l, self.factCache, nil, true)
 	quiet := func(string, string, string) {}
 	planning := &Controller{Ledger: l, Event: quiet, Log: log}
 	voter, feature := &member.VoterController{Ledger: soleVoterLedger{l}, Event: quiet}, &FeatureLevel{Ledger: l, Event: quiet}

@@ -21,7 +21,6 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
@@ -458,7 +457,7 @@ func siteWithDisks(t *testing.T, disks ...unlock.Identity) *site.Snapshot {
 		Range: "10.1.0.0/16", Proposer: first,
 	}))
 	ledger := sitetest.NewLedger(self, decisions.NewView(9, records...))
-	now, err := site.NewWatcher(self, ledger, factCache, func() *membership.Membership { return nil }, true).Snapshot()
+	now, err := site.NewWatcher(self, ledger, factCache, nil, true).Snapshot()
 	require.NoError(t, err)
 	return now
 }

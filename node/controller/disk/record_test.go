@@ -14,7 +14,6 @@ import (
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
@@ -36,7 +35,7 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 		},
 	}
 	now := func() *site.Snapshot {
-		s, err := site.NewWatcher(self, made, factCache, func() *membership.Membership { return nil }, true).Snapshot()
+		s, err := site.NewWatcher(self, made, factCache, nil, true).Snapshot()
 		require.NoError(t, err)
 		return s
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -64,7 +63,7 @@ func twoNodeSite(t *testing.T, target rollout.Target, own site.Facts, otherRuns 
 		sitetest.Record(t, roles.RoleKey(other), 5, roles.RoleRecord{Role: roles.Worker}),
 		sitetest.Record(t, roles.KeyRollout, 6, rollout.State{Target: target}),
 	))
-	now, err := site.NewWatcher(ids[0], ledger, factCache[0], func() *membership.Membership { return nil }, true).Snapshot()
+	now, err := site.NewWatcher(ids[0], ledger, factCache[0], nil, true).Snapshot()
 	require.NoError(t, err)
 	return now
 }

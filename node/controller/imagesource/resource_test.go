@@ -23,7 +23,6 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -55,7 +54,7 @@ func newFixture(t *testing.T) *fixture {
 	))}
 	factCache := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
 	require.NoError(t, factCache.Publish(site.Facts{Hostname: "box", Ready: true}))
-	b.watch = site.NewWatcher(self, b.ledger, factCache, func() *membership.Membership { return nil }, true)
+	b.watch = site.NewWatcher(self, b.ledger, factCache, nil, true)
 	return b
 }
 

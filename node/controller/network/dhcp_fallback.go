@@ -7,15 +7,17 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
-	"net/netip"
 	"os"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/network/iface"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/membership"
 )
 
 const (
@@ -33,32 +35,37 @@ const (
 // nobody of the site is heard: after a power cut the router may stay dead, or start
 // later than the site. The address goes as soon as there is another.
 type DHCPFallback struct {
-	Path string // of the file that holds the addresses that this machine last had on its links
-	// Addresses returns this machine's addresses, without those that are on it for the time being.
-	Addresses func() ([]netip.Prefix, error)
-	// NodeIP is, of such addresses, the one that Kubernetes knows this node by.
-	NodeIP func([]netip.Prefix) netip.Addr
-	// PeerSeen tells whether another node is seen alive.
-	PeerSeen func() bool
-	Event    func(kind, what, reason string)
-	Changed  func()
-	Log      *slog.Logger
+	controller.Env
+
+	Path      string // of the file with the last address of each link
+	Addresses *LocalAddresses
+	// Gossip holds nil until this node has joined gossip.
+	Gossip *atomic.Pointer[membership.Membership]
 
 	unaddressedSince  time.Time // since when a plugged link has no address, and nobody is heard
 	lastRestoredProbe time.Time // when the neighbours were last asked for an address that was put back
 
 	lastDuplicateProbe time.Time       // when they were last asked for those that this machine was given
 	assigned           []iface.Address // as it was then
-	duplicates         []string        // what was said of that
+	duplicates         condition.List  // found by that probe
 }
 
-// Run looks at the links.
-func (f *DHCPFallback) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*DHCPFallback) Info() controller.Info {
+	return controller.Info{
+		Name: "dhcp-fallback", Scope: controller.Member, Period: 10 * time.Second,
+		Input: controller.PartialSnapshot, MinInterval: controller.ProbeInterval,
+		Description: "Restores a link's previous address while DHCP fails, and detects duplicate addresses.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (f *DHCPFallback) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	current, err := iface.Addresses()
 	if err != nil {
 		return nil, err
 	}
-	own, err := f.Addresses()
+	own, err := f.Addresses.Interfaces().All()
 	if err != nil {
 		return nil, err
 	}
@@ -74,21 +81,23 @@ func (f *DHCPFallback) Run(ctx context.Context, s *site.Snapshot) ([]string, err
 	if err := saveLastAddresses(f.Path, previous, assigned); err != nil {
 		return nil, err
 	}
-	waiting, err := f.releaseRestored(ctx, current, assigned)
+	conditions, err := f.releaseRestored(ctx, current, assigned)
 	if err == nil {
 		err = f.detectDuplicates(ctx, assigned)
 	}
-	waiting = append(waiting, f.duplicates...)
+	conditions = append(conditions, f.duplicates...)
 
-	unaddressed := slices.DeleteFunc(previous, func(x iface.Address) bool { return isCovered(current, x) || !iface.HasCarrier(x.Link) })
+	unaddressed := slices.DeleteFunc(previous, func(x iface.Address) bool {
+		return isCovered(current, x) || !iface.HasCarrier(x.Link)
+	})
 	if len(assigned) > 0 && (!s.OnMesh || s.IsSingleNode()) {
 		// That nobody is heard says nothing here: only what Kubernetes knows this node by is missed.
-		known := f.NodeIP(own)
+		known := f.Addresses.Underlay(f.Addresses.Interfaces().Selected(own))
 		unaddressed = slices.DeleteFunc(unaddressed, func(x iface.Address) bool { return x.Prefix.Addr() != known })
 	}
-	if len(unaddressed) == 0 || s.OnMesh && f.PeerSeen() {
+	if len(unaddressed) == 0 || (s.OnMesh && f.seesPeer()) {
 		f.unaddressedSince = time.Time{}
-		return waiting, err
+		return conditions, err
 	}
 	if f.unaddressedSince.IsZero() {
 		f.unaddressedSince = time.Now()
@@ -96,22 +105,25 @@ func (f *DHCPFallback) Run(ctx context.Context, s *site.Snapshot) ([]string, err
 	left := dhcpTimeout - time.Since(f.unaddressedSince)
 	for _, x := range unaddressed {
 		if left > 0 {
-			waiting = append(waiting, fmt.Sprintf("%s has no address: in %s this node takes %s again, which it had",
-				x.Link, left.Round(time.Second), x.Prefix.Addr()))
+			conditions = append(conditions,
+				condition.DHCPPending.New("interface", x.Link, "address", x.Prefix.Addr(), "remaining", left.Round(time.Second)))
 			continue
 		}
-		msg, failed := f.restore(ctx, x)
-		if err = errors.Join(err, failed); msg != "" {
-			waiting = append(waiting, msg)
-		}
+		taken, restoreErr := f.restore(ctx, x)
+		conditions, err = append(conditions, taken...), errors.Join(err, restoreErr)
 	}
-	return waiting, err
+	return conditions, err
+}
+
+func (f *DHCPFallback) seesPeer() bool {
+	gossip := f.Gossip.Load()
+	return gossip != nil && len(gossip.Alive()) > 1
 }
 
 // releaseRestored gives up what was put back where the machine has another address by
 // now, or another machine has it.
-func (f *DHCPFallback) releaseRestored(ctx context.Context, current, assigned []iface.Address) ([]string, error) {
-	var waiting []string
+func (f *DHCPFallback) releaseRestored(ctx context.Context, current, assigned []iface.Address) (condition.List, error) {
+	var conditions condition.List
 	probeDue := time.Since(f.lastRestoredProbe) >= restoredProbeInterval
 	for _, x := range current {
 		if !x.Restored {
@@ -123,21 +135,20 @@ func (f *DHCPFallback) releaseRestored(ctx context.Context, current, assigned []
 			f.lastRestoredProbe = time.Now()
 			holder, err := iface.FindHolder(ctx, x.Link, x.Prefix.Addr(), true)
 			if err != nil {
-				return waiting, err
+				return conditions, err
 			}
 			release, reason = holder != nil, "it is another machine's now"
 		}
 		if !release {
-			waiting = append(waiting, fmt.Sprintf(
-				"nobody gives %s an address (DHCP): this node goes on with %s, which it had", x.Link, x.Prefix.Addr()))
+			conditions = append(conditions, condition.DHCPFallbackActive.New("interface", x.Link, "address", x.Prefix.Addr()))
 			continue
 		}
 		if err := iface.Release(x); err != nil {
-			return waiting, err
+			return conditions, err
 		}
 		f.Event("uplink", fmt.Sprintf("%s gives up %s", x.Link, x.Prefix), reason)
 	}
-	return waiting, nil
+	return conditions, nil
 }
 
 // detectDuplicates looks for machines that have an address of this one, too. Each loses connections to the other, now and then.
@@ -159,32 +170,32 @@ func (f *DHCPFallback) detectDuplicates(ctx context.Context, assigned []iface.Ad
 			return err
 		}
 		if holder != nil {
-			f.duplicates = append(f.duplicates, fmt.Sprintf("another machine on %s (%s) has the address %s, too, and each gets packets of "+
-				"the other: give one of them another address", x.Link, holder, x.Prefix.Addr()))
+			f.duplicates = append(f.duplicates,
+				condition.DuplicateAddress.New("interface", x.Link, "mac", holder, "address", x.Prefix.Addr()))
 		}
 	}
 	return nil
 }
 
-func (f *DHCPFallback) restore(ctx context.Context, x iface.Address) (string, error) {
+// restore assigns a previous address again, unless another machine uses it.
+func (f *DHCPFallback) restore(ctx context.Context, x iface.Address) (condition.List, error) {
 	address := x.Prefix.Addr()
 	holder, err := iface.FindHolder(ctx, x.Link, address, false)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if holder != nil {
-		return fmt.Sprintf("nobody gives %s an address (DHCP), and %s, which it had, is another machine's now",
-			x.Link, address), nil
+		return condition.DHCPFallbackFailed.New("interface", x.Link, "address", address).List(), nil
 	}
 	if err := iface.Restore(x); err != nil {
-		return "", err
+		return nil, err
 	}
 	f.lastRestoredProbe = time.Now()
 	f.Log.Warn("this machine takes an address that it had, as nobody gives it one",
 		"address", x.Prefix, "interface", x.Link)
 	f.Event("uplink", fmt.Sprintf("%s has %s again", x.Link, x.Prefix), "nobody gives it an address")
 	f.Changed()
-	return "", iface.Announce(x.Link, address)
+	return nil, iface.Announce(x.Link, address)
 }
 
 // isCovered tells whether the link of x has an address among all, or another link has

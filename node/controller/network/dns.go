@@ -3,11 +3,13 @@ package network
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -17,21 +19,30 @@ import (
 // dnsPort is DNS's own.
 const dnsPort = 53
 
-// DNSController answers for the mesh on this node's mesh address and, if that is wanted, is this machine's own resolver.
+// DNSController serves the site's names on this node's mesh address, and optionally is the machine's resolver.
 type DNSController struct {
+	controller.Env
+
+	Mesh          *Mesh
 	NetworkID     string
-	UseAsResolver bool              // p2p.dns: for all programs of this machine
-	Address       func() netip.Addr // that the mesh carries; the zero one while it does not
-	Log           *slog.Logger
+	UseAsResolver bool // p2p.dns
 
 	server     *vpn.DNS
 	listenAddr netip.Addr
 }
 
-// Run keeps the names those of the site.
-func (c *DNSController) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*DNSController) Info() controller.Info {
+	return controller.Info{
+		Name: "dns", Scope: controller.Member, Period: time.Minute,
+		Description: "Serves the site's DNS names on the mesh address.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *DNSController) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	address := s.State.Addresses[s.Self]
-	if !address.IsValid() || c.Address() != address {
+	if !address.IsValid() || c.Mesh.Address() != address {
 		return nil, c.stop(ctx)
 	}
 	zone, err := c.zone(s)
@@ -75,7 +86,7 @@ func (c *DNSController) stop(ctx context.Context) error {
 	return c.Close()
 }
 
-// Close ends the answers. The machine's resolver is given back by [GiveResolverBack].
+// Close stops the DNS server. It does not restore the machine's resolver; [vpn.Resolver.Restore] does.
 func (c *DNSController) Close() error {
 	if c.server == nil {
 		return nil

@@ -16,16 +16,14 @@ import (
 // its network, for the mesh, for WireGuard and for Kubernetes alike.
 type Interfaces struct {
 	LAN []string // p2p.lan
-	// IsVIP tells the addresses that are on a link for the time being: they are somebody else's next.
-	IsVIP func(netip.Addr) bool
 
-	cache *addressCache
+	local *LocalAddresses
 }
 
-// All returns this machine's addresses on its own links.
+// All returns the addresses on this machine's own links, without the VIP.
 func (ifs Interfaces) All() ([]netip.Prefix, error) {
-	prefixes, err := ifs.cache.addresses(time.Now())
-	return slices.DeleteFunc(prefixes, func(p netip.Prefix) bool { return ifs.IsVIP(p.Addr()) }), err
+	prefixes, err := ifs.local.cache.addresses(time.Now())
+	return slices.DeleteFunc(prefixes, func(p netip.Prefix) bool { return ifs.local.isVIP(p.Addr()) }), err
 }
 
 // addressCacheTTL is how long the addresses that the kernel gave are taken for those that the machine has. Each change in the
@@ -86,7 +84,7 @@ func (ifs Interfaces) CheckLAN() (condition.Condition, error) {
 	return condition.LANNotFound.New("lan", ifs.LAN, "addresses", addresses), nil
 }
 
-// chooseLAN takes the address that is known, else the first that no other node has too, IPv4 before IPv6.
+// ChooseLANAddress returns the known address, or else the first that no peer also claims. It prefers IPv4.
 func ChooseLANAddress(prefixes []netip.Prefix, known netip.Addr, isClaimed func(netip.Addr) bool) (netip.Addr, error) {
 	find := func(is func(netip.Addr) bool) int {
 		return slices.IndexFunc(prefixes, func(p netip.Prefix) bool { return is(p.Addr()) })

@@ -4,11 +4,16 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"sync/atomic"
+
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/controller/network/iface"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/vpn"
@@ -20,23 +25,27 @@ type LocalAddresses struct {
 	Config *config.Config
 	// LocalPolicy is the policy by this node's own configuration, which all machines share.
 	LocalPolicy roles.Policy
-	// OwnFacts is what this node last said of itself, LedgerState what is known of the site's decisions.
-	OwnFacts    func() site.Facts
-	LedgerState func() roles.State
-	// PeerFacts are what connected nodes say of themselves.
-	PeerFacts func() []site.Facts
-	// NodeIP is the address that Kubernetes knows this node by; the zero one before there is one.
-	NodeIP func() (netip.Addr, error)
-	// Bootstrap are the addresses of others that the token names.
-	Bootstrap func() []string
-	Port      int // of WireGuard
+	Site        interface{ LedgerState() roles.State }
+	Facts       FactSource
+	// Host holds nil until the control plane has started.
+	Host   *atomic.Pointer[p2p.Host]
+	Tokens *TokenStore
+	// DataMarkerPath is the file that has the address by which Kubernetes knows this node.
+	DataMarkerPath string
+	Port           int // of WireGuard
 
 	cache addressCache
 }
 
-// Interfaces are the network cards of this machine.
+// FactSource supplies the facts of this node and its peers; *site.FactCache implements it.
+type FactSource interface {
+	Own() site.Facts
+	Get(peer.ID) (site.Facts, bool)
+}
+
+// Interfaces returns the machine's network interfaces.
 func (l *LocalAddresses) Interfaces() Interfaces {
-	return Interfaces{LAN: l.Config.P2P.LAN, IsVIP: l.isVIP, cache: &l.cache}
+	return Interfaces{LAN: l.Config.P2P.LAN, local: l}
 }
 
 // Invalidate tells that the machine's addresses are others from now on.
@@ -45,12 +54,12 @@ func (l *LocalAddresses) Invalidate() { l.cache.invalidate() }
 // isVIP tells the address that the masters hold in turn. It is on this node's links for a time only, so nobody may take
 // it for this node's own. The one of the configuration counts as well: the site may have chosen another just now.
 func (l *LocalAddresses) isVIP(address netip.Addr) bool {
-	return address.IsValid() && (address == l.Config.KubeVIP.EIP || address == l.LedgerState().Policy.VIP)
+	return address.IsValid() && (address == l.Config.KubeVIP.EIP || address == l.Site.LedgerState().Policy.VIP)
 }
 
 // CanHoldVIP tells whether this node has a link for the virtual address that the masters hold in turn, or will.
 func (l *LocalAddresses) CanHoldVIP() bool {
-	address := cmp.Or(l.LedgerState().Policy.VIP, l.Config.KubeVIP.EIP)
+	address := cmp.Or(l.Site.LedgerState().Policy.VIP, l.Config.KubeVIP.EIP)
 	if !address.IsValid() {
 		return false
 	}
@@ -62,17 +71,18 @@ func (l *LocalAddresses) CanHoldVIP() bool {
 // into it. What a person named is tried all the same, but for the mesh's own: the control plane would run in itself.
 func (l *LocalAddresses) IsExcluded(address netip.Addr, explicit bool) bool {
 	switch {
-	case l.LedgerState().Policy.Range.Contains(address):
+	case l.Site.LedgerState().Policy.Range.Contains(address):
 		return true
 	case explicit:
 		return false
 	}
-	return l.isVIP(address) || l.onExcludedInterface(address) || l.policy().IsKubernetesAddr(address) && !l.onLAN(address)
+	isPodOrService := l.policy().IsKubernetesAddr(address) && !l.onLAN(address)
+	return isPodOrService || l.isVIP(address) || l.onExcludedInterface(address)
 }
 
 // policy is the site's, or before there is one what this node wants it to be.
 func (l *LocalAddresses) policy() roles.Policy {
-	if policy := l.LedgerState().Policy; policy.Range.IsValid() {
+	if policy := l.Site.LedgerState().Policy; policy.Range.IsValid() {
 		return policy
 	}
 	return l.LocalPolicy
@@ -80,11 +90,11 @@ func (l *LocalAddresses) policy() roles.Policy {
 
 // IsLocal tells whether an address is on a LAN of this machine's, and not on the mesh, which leads everywhere.
 func (l *LocalAddresses) IsLocal(address netip.Addr) bool {
-	return l.onLAN(address) && !l.LedgerState().Policy.Range.Contains(address)
+	return l.onLAN(address) && !l.Site.LedgerState().Policy.Range.Contains(address)
 }
 
 func (l *LocalAddresses) onLAN(address netip.Addr) bool {
-	return slices.ContainsFunc(l.OwnFacts().LANs, func(lan netip.Prefix) bool { return lan.Contains(address) })
+	return slices.ContainsFunc(l.Facts.Own().LANs, func(lan netip.Prefix) bool { return lan.Contains(address) })
 }
 
 // onExcludedInterface tells the networks of those of this machine's cards that p2p.lan leaves out. Nobody is reached there,
@@ -93,7 +103,7 @@ func (l *LocalAddresses) onExcludedInterface(address netip.Addr) bool {
 	if len(l.Config.P2P.LAN) == 0 {
 		return false
 	}
-	own := l.OwnFacts()
+	own := l.Facts.Own()
 	return slices.ContainsFunc(own.LANs, func(lan netip.Prefix) bool {
 		return lan.Contains(address) &&
 			!slices.ContainsFunc(own.VPN.Candidates, func(c netip.AddrPort) bool { return lan.Contains(c.Addr()) })
@@ -117,7 +127,7 @@ func (l *LocalAddresses) ReportFacts(f *site.Facts) error {
 
 // RangeConflict returns a condition if the pod or service range contains an address that this node has or must reach.
 func (l *LocalAddresses) RangeConflict() condition.Condition {
-	address, flag, network := l.policy().FindNetworkConflict(l.OwnFacts().Addresses())
+	address, flag, network := l.policy().FindNetworkConflict(l.Facts.Own().Addresses())
 	if flag == "" {
 		return condition.Condition{}
 	}
@@ -128,7 +138,7 @@ func (l *LocalAddresses) RangeConflict() condition.Condition {
 // so that another uplink changes nothing, else the first on its own links. Etcd knows a master by the one that it
 // joined with, and K3s refuses to start under another (history S19). The link with it is "" while that is down.
 func (l *LocalAddresses) LANAddress() (address netip.Addr, link string, err error) {
-	nodeIP, err := l.NodeIP()
+	marker, err := kubernetes.ReadDataMarker(l.DataMarkerPath)
 	if err != nil {
 		return address, "", err
 	}
@@ -136,7 +146,8 @@ func (l *LocalAddresses) LANAddress() (address netip.Addr, link string, err erro
 	if err != nil {
 		return address, "", err
 	}
-	if address, err = ChooseLANAddress(l.Interfaces().Selected(all), nodeIP, l.isClaimedByPeer); err != nil {
+	address, err = ChooseLANAddress(l.Interfaces().Selected(all), marker.Address, l.isClaimedByPeer)
+	if err != nil {
 		return address, "", err
 	}
 	return address, LinkWith(address), nil
@@ -145,27 +156,24 @@ func (l *LocalAddresses) LANAddress() (address netip.Addr, link string, err erro
 // Underlay is, of this node's own addresses, the one that others are told for Kubernetes off the mesh. That of a master
 // which has moved is still the one that etcd lists.
 func (l *LocalAddresses) Underlay(own []netip.Prefix) netip.Addr {
-	nodeIP, err := l.NodeIP()
+	marker, err := kubernetes.ReadDataMarker(l.DataMarkerPath)
 	if err != nil {
 		return netip.Addr{} // K3s's controller says so
 	}
-	if nodeIP.IsValid() && !l.Config.UsesMesh() {
-		return nodeIP
+	if marker.Address.IsValid() && !l.Config.UsesMesh() {
+		return marker.Address
 	}
-	address, _ := ChooseLANAddress(own, nodeIP, l.isClaimedByPeer) // none while no link is up
+	address, _ := ChooseLANAddress(own, marker.Address, l.isClaimedByPeer) // none while no link is up
 	return address
 }
 
-// UnderlayAmong is Underlay for all of this machine's addresses.
-func (l *LocalAddresses) UnderlayAmong(all []netip.Prefix) netip.Addr {
-	return l.Underlay(l.Interfaces().Selected(all))
-}
-
-// isClaimedByPeer tells an address that a node which is connected now says to have, too: behind VirtualBox's NAT every
-// machine is 10.0.2.15.
+// isClaimedByPeer reports whether a connected peer also has the address. Behind VirtualBox's NAT, every machine is
+// 10.0.2.15.
 func (l *LocalAddresses) isClaimedByPeer(address netip.Addr) bool {
-	return slices.ContainsFunc(l.PeerFacts(), func(f site.Facts) bool {
-		return slices.ContainsFunc(f.VPN.Candidates, func(c netip.AddrPort) bool { return c.Addr() == address })
+	host := l.Host.Load()
+	return host != nil && slices.ContainsFunc(host.Peers(), func(p p2p.Peer) bool {
+		f, known := l.Facts.Get(p.ID)
+		return known && slices.ContainsFunc(f.VPN.Candidates, func(c netip.AddrPort) bool { return c.Addr() == address })
 	})
 }
 
@@ -179,7 +187,7 @@ func (l *LocalAddresses) ExtraAddresses(all, own []netip.Prefix) []netip.Addr {
 		}
 	}
 	servers := l.Config.ExternalAddrs()
-	for _, at := range slices.Concat(l.Config.P2P.Bootstrap, l.Bootstrap()) {
+	for _, at := range slices.Concat(l.Config.P2P.Bootstrap, l.Tokens.Networks().Current.Bootstrap()) {
 		servers = append(servers, address.BootstrapIP(at))
 	}
 	for _, ip := range servers {

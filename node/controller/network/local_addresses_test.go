@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -16,6 +17,13 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
+// loneMachine has no site and no peers.
+type loneMachine struct{ facts site.Facts }
+
+func (m loneMachine) Own() site.Facts              { return m.facts }
+func (loneMachine) Get(peer.ID) (site.Facts, bool) { return site.Facts{}, false }
+func (loneMachine) LedgerState() roles.State       { return roles.State{} }
+
 // newLocalAddresses is that of a machine without a site, which says this of itself.
 func newLocalAddresses(t *testing.T, text string, own site.Facts) *LocalAddresses {
 	t.Helper()
@@ -24,7 +32,7 @@ func newLocalAddresses(t *testing.T, text string, own site.Facts) *LocalAddresse
 	c, _, err := config.Load(t.Context(), config.Sources{Files: []string{file}})
 	require.NoError(t, err)
 	return &LocalAddresses{
-		Config: c, OwnFacts: func() site.Facts { return own }, LedgerState: func() roles.State { return roles.State{} },
+		Config: c, Facts: loneMachine{own}, Site: loneMachine{},
 		LocalPolicy: roles.Policy{
 			Kubernetes: true,
 			Pods:       netip.MustParsePrefix("10.42.0.0/16"),

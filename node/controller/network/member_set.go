@@ -18,8 +18,8 @@ import (
 // MemberSet is who belongs to this node's site, by the decisions that it knows. The mesh asks for every peer and every
 // packet of gossip, so the answers are kept until the next decision.
 type MemberSet struct {
-	Self peer.ID
-	View func() decisions.View
+	Self   peer.ID
+	Ledger interface{ View() decisions.View }
 
 	cache atomic.Pointer[memberCache]
 }
@@ -32,7 +32,7 @@ type memberCache struct {
 }
 
 func (m *MemberSet) load() (*memberCache, decisions.View) {
-	view := m.View()
+	view := m.Ledger.View()
 	cached := m.cache.Load()
 	if cached == nil || cached.index != view.Index() {
 		members := site.MembersOf(view)

@@ -1,16 +1,13 @@
 package network
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -18,27 +15,27 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/vpn"
 )
 
-// MeshConfig is what a Mesh needs to know, and to be able to do.
+// MeshConfig configures a [Mesh].
 type MeshConfig struct {
+	controller.Env
+
 	Create bool // p2p.vpn.create
 	Key    wgtypes.Key
 	Port   int
-	RunDir string // ends with the boot
-	// Addresses returns this machine's own, IsExcluded tells those at which no peer is.
-	Addresses  func() ([]netip.Prefix, error)
-	IsExcluded func(netip.Addr) bool
-	// StartPaths begins to look for ways to the peers of a device. It calls changed as [vpn.PathManagerConfig] describes.
-	StartPaths func(device *vpn.VPN, changed func()) (*vpn.PathManager, error)
-	// InUse tells whether Kubernetes runs here: it may be on the mesh.
-	InUse   func() bool
-	Event   func(kind, what, reason string)
-	Changed func()
-	Log     *slog.Logger
+	RunDir string // cleared at boot
+	Paths  PathStarter
+}
+
+// PathStarter starts the path manager of a device, with the control plane as its relay.
+type PathStarter interface {
+	// StartPaths calls changed as [vpn.PathManagerConfig] describes.
+	StartPaths(device *vpn.VPN, changed func()) (*vpn.PathManager, error)
 }
 
 // Mesh is this node's end of the VPN. It outlives a member's ledger, and where the kernel carries it the agent.
@@ -58,41 +55,8 @@ type Mesh struct {
 // NewMesh makes no device before it is needed.
 func NewMesh(cfg MeshConfig) *Mesh { return &Mesh{MeshConfig: cfg, publicKey: cfg.Key.PublicKey()} }
 
-// Run keeps the device what facts (keys, endpoints) and decisions (addresses) say. A peer whose facts have not come yet
-// is left out and added when they do. wait says what has to be heard first.
-func (m *Mesh) Run(_ context.Context, s *site.Snapshot, wait func() string) ([]string, error) {
-	if !m.Create || roles.IsRemoved(s.View, s.Self) || roles.IsRevoked(s.View, s.Self) {
-		if m.InUse() {
-			return nil, nil // it may be on the mesh still, and flannel would end it without its interface
-		}
-		return nil, m.remove()
-	}
-	address, decided := s.State.Addresses[s.Self]
-	if !decided {
-		return nil, nil // the planner's to explain
-	}
-	if reason := wait(); reason != "" {
-		return []string{reason}, nil
-	}
-	if err := m.open(); err != nil {
-		return nil, err
-	}
-	local, err := m.Addresses()
-	if err != nil {
-		return nil, fmt.Errorf("read own addresses: %w", err)
-	}
-	config := vpn.Config{
-		PrivateKey: m.Key, Port: m.Port, Address: netip.PrefixFrom(address, s.State.Policy.Range.Bits()),
-	}
-	for _, member := range s.State.Members {
-		if p, ok := m.peer(s, member.ID, local); ok && member.ID != s.Self && !member.Removed {
-			config.Peers = append(config.Peers, p)
-		}
-	}
-	return m.apply(config)
-}
-
-func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
+// apply configures the device of the node self, and returns the conditions of its peers.
+func (m *Mesh) apply(self roles.NodeID, config vpn.Config) (problems condition.List, err error) {
 	m.mu.Lock()
 	previous, address := m.peers, config.Address.Addr()
 	m.mu.Unlock()
@@ -103,7 +67,7 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 			return nil, err
 		}
 	}
-	config.Peers, problems = dropDuplicateKeys(config.Peers, previous, m.publicKey)
+	config.Peers, problems = dropDuplicateKeys(config.Peers, previous, vpn.Peer{ID: string(self), PublicKey: m.publicKey})
 	if err := m.applied.ensure(config, m.device.Apply); err != nil {
 		return problems, err
 	}
@@ -130,29 +94,10 @@ func (m *Mesh) apply(config vpn.Config) (problems []string, err error) {
 	}
 	for _, problem := range []vpn.PathProblem{vpn.ProblemLowMTU, vpn.ProblemPacketLoss} {
 		if to := byProblem[problem]; len(to) > 0 {
-			problems = append(problems, PathCondition(problem, to...).String())
+			problems = append(problems, PathCondition(problem, to...))
 		}
 	}
 	return problems, nil
-}
-
-func (m *Mesh) peer(s *site.Snapshot, id roles.NodeID, local []netip.Prefix) (vpn.Peer, bool) {
-	address, decided := s.State.Addresses[id]
-	facts, known := s.Facts(id)
-	key, ok := facts.VPN.Key()
-	if !decided || !known || !ok {
-		return vpn.Peer{}, false
-	}
-	// An endpoint in the mesh, or in the network of pods, would lead the tunnel through itself.
-	candidates := slices.DeleteFunc(append(vpn.OrderCandidates(facts.VPN.Candidates, local),
-		facts.VPN.Observed...), func(at netip.AddrPort) bool {
-		// Behind VirtualBox's NAT every machine has one address, and would shake hands with itself.
-		own := slices.ContainsFunc(local, func(lan netip.Prefix) bool { return lan.Addr() == at.Addr() })
-		return own && int(at.Port()) == m.Port || m.IsExcluded(at.Addr())
-	})
-	return vpn.Peer{
-		ID: string(id), PublicKey: key, Address: address, Candidates: candidates, LocalEndpoints: facts.VPN.Candidates,
-	}, true
 }
 
 // Address is the one that the device has; the zero one without a device.
@@ -164,7 +109,7 @@ func (m *Mesh) Address() netip.Addr {
 
 // HasAddress tells whether the device has this node's address. Where Muster makes none, nobody waits for it.
 func (m *Mesh) HasAddress(address netip.Addr) bool {
-	return !m.Create || address.IsValid() && m.Address() == address
+	return !m.Create || (address.IsValid() && m.Address() == address)
 }
 
 // Mode says who carries the packets, "" while nobody does.
@@ -250,7 +195,7 @@ func (m *Mesh) open() error {
 		return err
 	}
 	m.applied.invalidate()
-	paths, err := m.StartPaths(device, func() { // the device may be gone, or a link may have another MTU
+	paths, err := m.Paths.StartPaths(device, func() { // the device may be gone, or a link may have another MTU
 		m.applied.invalidate()
 		m.Changed()
 	})

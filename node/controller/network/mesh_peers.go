@@ -2,20 +2,18 @@ package network
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/vpn"
 )
 
-// dropDuplicateKeys leaves out the peers that claim a WireGuard key which is another's, and
-// names them. Keys are facts, and anybody can write somebody else's key into its
-// own: the device would then either refuse all peers or give one node's packets
-// to the other. Who had the key before keeps it, else who came to the site first,
-// which is who has the lower address.
-func dropDuplicateKeys(peers, before []vpn.Peer, self wgtypes.Key) (kept []vpn.Peer, claims []string) {
+// dropDuplicateKeys removes the peers that claim another node's WireGuard key, and returns a condition for each. Keys
+// are facts, so a node can publish any key: the device would then refuse all peers, or send one node's packets to the
+// other. The previous holder keeps a key, or else the node that joined first, which has the lower address.
+func dropDuplicateKeys(peers, before []vpn.Peer, self vpn.Peer) (kept []vpn.Peer, conflicts condition.List) {
 	held := func(p vpn.Peer) bool {
 		return slices.ContainsFunc(before, func(b vpn.Peer) bool { return b.ID == p.ID && b.PublicKey == p.PublicKey })
 	}
@@ -33,19 +31,13 @@ func dropDuplicateKeys(peers, before []vpn.Peer, self wgtypes.Key) (kept []vpn.P
 			holder[p.PublicKey] = p.ID
 		}
 	}
-	holder[self] = ""
+	holder[self.PublicKey] = self.ID
 	for _, p := range peers {
-		switch owner := holder[p.PublicKey]; owner {
-		case p.ID:
-			kept = append(kept, p)
-		case "":
-			claims = append(claims, fmt.Sprintf(
-				"node %s claims this node's WireGuard key and is left out of the mesh: wipe its state directory", p.ID))
-		default:
-			claims = append(claims, fmt.Sprintf(
-				"node %s claims the WireGuard key of node %s and is left out of the mesh: wipe its state directory",
-				p.ID, owner))
+		if owner := holder[p.PublicKey]; owner != p.ID {
+			conflicts = append(conflicts, condition.WireGuardKeyConflict.New("claimant", p.ID, "owner", owner))
+			continue
 		}
+		kept = append(kept, p)
 	}
-	return kept, claims
+	return kept, conflicts
 }

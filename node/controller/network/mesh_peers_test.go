@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/vpn"
 )
 
@@ -21,28 +22,22 @@ func TestWhoClaimsAnothersKeyIsLeftOutAlone(t *testing.T) {
 		name          string
 		peers, before []vpn.Peer
 		kept          []vpn.Peer
-		claims        []string
+		claims        condition.List
 	}{
 		{name: "everybody has a key", peers: []vpn.Peer{a, b}, kept: []vpn.Peer{a, b}},
 		{
 			name: "this node's key", peers: []vpn.Peer{a, node("b", "10.1.0.3", self)}, kept: []vpn.Peer{a},
-			claims: []string{
-				"node b claims this node's WireGuard key and is left out of the mesh: wipe its state directory",
-			},
+			claims: condition.WireGuardKeyConflict.New("claimant", "b", "owner", "self").List(),
 		},
 		{
 			name: "the later one is not believed", peers: []vpn.Peer{node("c", "10.1.0.4", key(2)), b, a},
-			kept: []vpn.Peer{b, a},
-			claims: []string{
-				"node c claims the WireGuard key of node a and is left out of the mesh: wipe its state directory",
-			},
+			kept:   []vpn.Peer{b, a},
+			claims: condition.WireGuardKeyConflict.New("claimant", "c", "owner", "a").List(),
 		},
 		{
 			name: "unless it had the key before", peers: []vpn.Peer{node("a", "10.1.0.2", key(3)), b},
 			before: []vpn.Peer{a, b}, kept: []vpn.Peer{b},
-			claims: []string{
-				"node a claims the WireGuard key of node b and is left out of the mesh: wipe its state directory",
-			},
+			claims: condition.WireGuardKeyConflict.New("claimant", "a", "owner", "b").List(),
 		},
 		{
 			name: "a key may change", peers: []vpn.Peer{node("a", "10.1.0.2", key(9)), b}, before: []vpn.Peer{a, b},
@@ -50,7 +45,7 @@ func TestWhoClaimsAnothersKeyIsLeftOutAlone(t *testing.T) {
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			kept, claims := dropDuplicateKeys(test.peers, test.before, self)
+			kept, claims := dropDuplicateKeys(test.peers, test.before, node("self", "10.1.0.1", self))
 			require.Equal(t, test.kept, kept)
 			require.Equal(t, test.claims, claims)
 		})

@@ -2,40 +2,50 @@ package network
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// NonMemberLimiter sees to it that there is room for members. With the token anybody can come as any number of machines, of
-// which each costs this one some 0.3 MB for as long as it stays. One that is honest is let in within a second, and is a
-// member then. A relay stays without a part in the site, and members behind a router come through it.
+// NonMemberLimiter reserves memory for members. A token holder can connect under any number of identities, and each
+// connection costs about 0.3 MB. An honest node becomes a member within a second. Relays are exempt: they never join,
+// and members behind NAT depend on them.
 type NonMemberLimiter struct {
+	controller.Env
+
 	Mesh interface {
 		Peers() []p2p.Peer
 		Disconnect(peer.ID)
+		HasMemoryPressure() bool
 	}
-	// IsOverloaded tells whether this agent has little room left.
-	IsOverloaded func() bool
-	Log          *slog.Logger
 
 	throttle rate.Sometimes
 }
 
-// capacityCheckInterval is how often it is looked whether there is room. In between newcomers come back, and may be let in.
+// capacityCheckInterval is the least time between two checks. Disconnected nodes can reconnect and join meanwhile.
 const capacityCheckInterval = 5 * time.Second
 
-// Run disconnects newcomers when there is little room left.
-func (l *NonMemberLimiter) Run(context.Context, *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*NonMemberLimiter) Info() controller.Info {
+	return controller.Info{
+		Name: "non-member-limit", Scope: controller.Member, Period: 10 * time.Second, Input: controller.PartialSnapshot,
+		Description: "Disconnects peers that are not members when the agent is low on memory.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (l *NonMemberLimiter) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
 	l.throttle.Interval = capacityCheckInterval
 	l.throttle.Do(func() {
-		if !l.IsOverloaded() {
+		if !l.Mesh.HasMemoryPressure() && !memory.IsLow() {
 			return
 		}
 		disconnected := 0
@@ -46,7 +56,7 @@ func (l *NonMemberLimiter) Run(context.Context, *site.Snapshot) ([]string, error
 			}
 		}
 		if disconnected > 0 {
-			l.Log.Warn("this agent has little room left, and has disconnected who is no member", "peers", disconnected)
+			l.Log.Warn("low on memory, disconnected peers that are not members", "peers", disconnected)
 		}
 	})
 	return nil, nil

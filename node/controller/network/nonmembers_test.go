@@ -1,7 +1,7 @@
 package network
 
 import (
-	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,43 +9,42 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-type fakeMesh []p2p.Peer
+type fakeMesh struct {
+	peers          []p2p.Peer
+	memoryPressure bool
+}
 
-func (c *fakeMesh) Peers() []p2p.Peer { return *c }
+func (m *fakeMesh) Peers() []p2p.Peer       { return slices.Clone(m.peers) }
+func (m *fakeMesh) HasMemoryPressure() bool { return m.memoryPressure }
 
-func (c *fakeMesh) Disconnect(id peer.ID) {
-	var left fakeMesh
-	for _, p := range *c {
-		if p.ID != id {
-			left = append(left, p)
-		}
-	}
-	*c = left
+func (m *fakeMesh) Disconnect(id peer.ID) {
+	m.peers = slices.DeleteFunc(m.Peers(), func(p p2p.Peer) bool { return p.ID == id })
 }
 
 func TestMembersStayWhenThereIsLittleRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		member := p2p.Peer{ID: "m", Status: identity.StatusMember}
 		relay := p2p.Peer{ID: "r", IsBootstrap: true}
-		newcomers := fakeMesh{{ID: "a"}, member, relay, {ID: "b"}}
-		mesh, crowded := newcomers, false
-		n := &NonMemberLimiter{Mesh: &mesh, IsOverloaded: func() bool { return crowded }, Log: slog.New(slog.DiscardHandler)}
+		newcomers := []p2p.Peer{{ID: "a"}, member, relay, {ID: "b"}}
+		mesh := &fakeMesh{peers: newcomers}
+		n := &NonMemberLimiter{Env: controllertest.Env(nil), Mesh: mesh}
 		run := func() {
-			_, err := n.Run(t.Context(), nil)
+			_, err := n.Reconcile(t.Context(), nil)
 			require.NoError(t, err)
 		}
 		run()
-		require.Equal(t, newcomers, mesh)
-		crowded = true
+		require.Equal(t, newcomers, mesh.peers)
+		mesh.memoryPressure = true
 		time.Sleep(capacityCheckInterval)
 		run()
-		require.Equal(t, fakeMesh{member, relay}, mesh)
-		mesh = newcomers
+		require.Equal(t, []p2p.Peer{member, relay}, mesh.peers)
+		mesh.peers = newcomers
 		run()
-		require.Equal(t, newcomers, mesh, "they have some seconds to be let in")
+		require.Equal(t, newcomers, mesh.peers, "they have some seconds to be let in")
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
@@ -30,11 +31,12 @@ const (
 
 // ResolverMonitor finds out whether this machine's resolver answers, as it did before the image that runs.
 type ResolverMonitor struct {
+	controller.Env
+
 	// Path is of the file that is there if the resolver answered last. An image on trial does not remove it.
 	Path string
 	// Probe puts a question to the machine's resolver.
-	Probe   func(context.Context) bool
-	Changed func()
+	Probe func(context.Context) bool
 
 	lastProbe time.Time
 
@@ -50,11 +52,19 @@ func (r *ResolverMonitor) ReportFacts(f *site.Facts) {
 	f.ResolverUp = r.resolves
 }
 
-// Run asks the resolver from time to time.
-func (r *ResolverMonitor) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*ResolverMonitor) Info() controller.Info {
+	return controller.Info{
+		Name: "resolver", Scope: controller.Member, Period: time.Minute,
+		Description: "Probes the machine's DNS resolver, and reports when it stops working.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (r *ResolverMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	own, _ := s.Facts(s.Self)
 	err := r.probeIfDue(ctx, own.Slot != "" && own.Verdict != api.VerdictGood)
-	return api.OptionalMessage(r.Failure(s).String()), err
+	return r.Failure(s).List(), err
 }
 
 // probeIfDue asks the resolver when it is time to.
@@ -62,7 +72,11 @@ func (r *ResolverMonitor) probeIfDue(ctx context.Context, onTrial bool) error {
 	r.mu.Lock()
 	was, lost := r.resolves, r.lost
 	r.mu.Unlock()
-	if elapsed := time.Since(r.lastProbe); !r.lastProbe.IsZero() && elapsed < dnsProbeInterval && (!lost || elapsed < dnsRetryInterval) {
+	interval := dnsProbeInterval
+	if lost {
+		interval = dnsRetryInterval
+	}
+	if !r.lastProbe.IsZero() && time.Since(r.lastProbe) < interval {
 		return nil
 	}
 	r.lastProbe = time.Now()
@@ -151,5 +165,5 @@ func ProbeResolver(ctx context.Context) bool {
 	defer cancel()
 	_, err := net.DefaultResolver.LookupNS(ctx, strings.ToLower(rand.Text())+".root-servers.net.")
 	var dnsErr *net.DNSError
-	return err == nil || errors.As(err, &dnsErr) && dnsErr.IsNotFound
+	return err == nil || (errors.As(err, &dnsErr) && dnsErr.IsNotFound)
 }

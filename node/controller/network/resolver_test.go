@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 )
 
@@ -17,7 +18,10 @@ func TestAMachineHasLostTheResolverThatItHadBeforeItsImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path, resolves, probes := filepath.Join(t.TempDir(), "resolves"), false, 0
 		restarts := func() *ResolverMonitor {
-			return &ResolverMonitor{Path: path, Changed: func() {}, Probe: func(context.Context) bool { probes++; return resolves }}
+			return &ResolverMonitor{
+				Env: controllertest.Env(nil), Path: path,
+				Probe: func(context.Context) bool { probes++; return resolves },
+			}
 		}
 		r := restarts()
 		probe := func(onTrial bool) bool {

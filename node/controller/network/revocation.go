@@ -1,15 +1,19 @@
 package network
 
 import (
+	"cmp"
 	"context"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 )
 
-// RevocationEnforcer closes what is open to nodes that were thrown out, and forgets what they said; and what is open to people
-// who are operators no more. Admission and every protocol ask for themselves.
+// RevocationEnforcer closes the existing connections of revoked nodes and removed users, and deletes the facts of
+// revoked nodes. New connections and streams are checked by admission and by each protocol.
 type RevocationEnforcer struct {
 	Mesh interface {
 		Disconnect(peer.ID)
@@ -18,27 +22,27 @@ type RevocationEnforcer struct {
 	Facts interface{ Delete(peer.ID) }
 }
 
-// Run looks who was thrown out.
-func (e *RevocationEnforcer) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*RevocationEnforcer) Info() controller.Info {
+	return controller.Info{
+		Name: "revocation", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
+		Description: "Disconnects revoked nodes and removed users.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (e *RevocationEnforcer) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
 	for _, id := range e.Mesh.RevokedUsers() {
 		e.Mesh.Disconnect(id)
 	}
-	var waiting []string
+	var conditions condition.List
 	for _, revoked := range site.RevokedNodes(s.View) {
 		if site.NodeID(revoked.ID) == s.Self {
-			waiting = append(waiting, selfRevokedMessage(revoked.Record.Reason))
+			conditions = condition.NodeRevoked.New("reason", cmp.Or(revoked.Record.Reason, "none given")).List()
 			continue
 		}
 		e.Mesh.Disconnect(revoked.ID)
 		e.Facts.Delete(revoked.ID)
 	}
-	return waiting, nil
-}
-
-func selfRevokedMessage(reason string) string {
-	msg := "this node was revoked"
-	if reason != "" {
-		msg += " (" + reason + ")"
-	}
-	return msg + ": no other node speaks to it any more. To use the machine again, wipe its state directory and give it the site's new token"
+	return conditions, nil
 }

@@ -7,13 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/token"
@@ -213,9 +214,11 @@ func (s *TokenStore) Save(t Tokens) error {
 	return nil
 }
 
-// TokenRotation has this node go by the site's token: admission and the names under which nodes find each other change with
-// it, and no connection to a member.
+// TokenRotation applies the site's current token. Admission and the discovery names change with it, but connections to
+// members stay open.
 type TokenRotation struct {
+	controller.Env
+
 	Tokens  *TokenStore
 	Secrets Secrets
 	// Mesh admits by the tokens, Discovery finds others by them.
@@ -224,8 +227,6 @@ type TokenRotation struct {
 		SetNetworks(token.Networks) error
 	}
 	Discovery interface{ SetNetworks(token.Networks) }
-	Event     func(kind, what, reason string)
-	Log       *slog.Logger
 
 	saved bool // on disk, in this life
 }
@@ -235,8 +236,16 @@ type Secrets interface {
 	Open(view decisions.View, name string) (string, error)
 }
 
-// Run follows the site's token.
-func (r *TokenRotation) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*TokenRotation) Info() controller.Info {
+	return controller.Info{
+		Name: "token", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
+		Description: "Applies the site's current network token to admission and discovery.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (r *TokenRotation) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
 	decided, ok, err := ReadTokens(r.Secrets, s.View)
 	if err != nil {
 		return nil, err

@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/network/iface"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -25,29 +26,30 @@ const (
 	vipRenewSlack = 500 * time.Millisecond
 )
 
-// VIPLedger is where it is decided who holds the virtual address; *ledger.Ledger is one.
+// VIPLedger confirms which node holds the VIP; *ledger.Ledger implements it.
 type VIPLedger interface {
-	site.Proposer
 	View() decisions.View
 	IsCoordinator() bool
 	Sync(ctx context.Context) error // returns once View holds what a majority had decided before
 }
 
-// VIP has the site's virtual address on this node exactly while the site says that this node holds it, and, on the
-// coordinator, says who does.
+// VIPSite supplies the state of the site; *site.Watcher implements it.
+type VIPSite interface {
+	controller.Site
+	// Decisions never waits for the disk, so that the lease is renewed even while the disk hangs.
+	Decisions() (decisions.View, roles.State, error)
+}
+
+// VIP assigns the site's virtual IP to this node exactly while the ledger names it as the holder. On the coordinator,
+// it also chooses the holder.
 type VIP struct {
-	Self   roles.NodeID
-	Ledger VIPLedger
-	// Decisions returns them and their meaning, and waits for nothing: the address is to be renewed while a disk hangs.
-	Decisions func() (decisions.View, roles.State, error)
-	// Interface is the link for the address; "" for the one whose network the address is in.
+	controller.Env
+
+	Self roles.NodeID
+	Raft VIPLedger
+	Site VIPSite
+	// Interface is the link for the address. If it is empty, the link whose network contains the address is used.
 	Interface string
-	// Snapshot returns the site anew, after a majority was asked.
-	Snapshot func() (*site.Snapshot, error)
-	Name     func(roles.NodeID) string
-	Event    func(kind, what, reason string)
-	Changed  func()
-	Log      *slog.Logger
 
 	// address is on link until the lease of grant fence ends, which runs from
 	// asked; the zero address when this node has none.
@@ -66,24 +68,33 @@ type VIP struct {
 	notServingSince map[roles.NodeID]time.Time
 }
 
-// Run looks at who holds the address.
-func (v *VIP) Run(ctx context.Context) ([]string, error) {
-	view, state, err := v.Decisions()
+// Info implements [controller.Controller].
+func (*VIP) Info() controller.Info {
+	return controller.Info{
+		Name: "vip", Scope: controller.Member, Period: planner.VIPRenewInterval, Input: controller.NoSnapshot,
+		Description: "Holds the API server's virtual IP under a lease, and on the coordinator chooses its holder.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (v *VIP) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+	view, state, err := v.Site.Decisions()
 	if err != nil {
 		return nil, err
 	}
 	record, granted, err := roles.Read[roles.VIP](view, roles.KeyVIP)
-	if err != nil || !granted && !state.Policy.VIP.IsValid() {
+	unused := !granted && !state.Policy.VIP.IsValid()
+	if err != nil || unused {
 		return nil, err
 	}
 	v.observeRevocation(record.Value)
-	waiting, err := v.renew(ctx, state.Policy.VIP)
-	if !v.Ledger.IsCoordinator() {
+	conditions, err := v.renew(ctx, state.Policy.VIP)
+	if !v.Raft.IsCoordinator() {
 		v.notServingSince = nil
-		return waiting, err
+		return conditions, err
 	}
-	msgs, failed := v.grant(ctx)
-	return append(waiting, msgs...), errors.Join(err, failed)
+	pending, grantErr := v.grant(ctx)
+	return append(conditions, pending...), errors.Join(err, grantErr)
 }
 
 func (v *VIP) observeRevocation(r roles.VIP) {
@@ -93,7 +104,7 @@ func (v *VIP) observeRevocation(r roles.VIP) {
 }
 
 // renew renews the address on this node, or takes it off.
-func (v *VIP) renew(ctx context.Context, address netip.Addr) ([]string, error) {
+func (v *VIP) renew(ctx context.Context, address netip.Addr) (condition.List, error) {
 	if v.address.IsValid() && v.address != address {
 		if err := v.drop("the site's virtual address is another now"); err != nil {
 			return nil, err
@@ -110,11 +121,11 @@ func (v *VIP) renew(ctx context.Context, address netip.Addr) ([]string, error) {
 		// The lease runs from before the question: what the ledger then says was
 		// true at that moment.
 		start := time.Now()
-		if err := v.Ledger.Sync(ctx); err != nil {
+		if err := v.Raft.Sync(ctx); err != nil {
 			if planner.VIPLifetime(0, time.Since(v.leaseStart)) == 0 {
 				err = errors.Join(err, v.drop("the masters cannot confirm that it is still this node's"))
 			}
-			return []string{fmt.Sprintf("the virtual address %s is this node's, and only a majority of the masters can confirm that it still is (%s)", address, err)}, nil
+			return condition.VIPUnconfirmed.New("address", address, "error", err).List(), nil
 		}
 		latest, still := v.isHolder()
 		if !still || latest.Value.Fence != record.Value.Fence {
@@ -131,7 +142,7 @@ func (v *VIP) renew(ctx context.Context, address netip.Addr) ([]string, error) {
 
 // isHolder tells whether the ledger's copy says that this node holds the address.
 func (v *VIP) isHolder() (roles.Record[roles.VIP], bool) {
-	record, granted, err := roles.Read[roles.VIP](v.Ledger.View(), roles.KeyVIP)
+	record, granted, err := roles.Read[roles.VIP](v.Raft.View(), roles.KeyVIP)
 	held := record.Value.Status == roles.VIPHeld && record.Value.Holder == v.Self
 	return record, err == nil && granted && held
 }
@@ -205,8 +216,8 @@ func (v *VIP) release(ctx context.Context, address netip.Addr, record roles.Reco
 }
 
 // grant decides who holds the address while this node is the coordinator.
-func (v *VIP) grant(ctx context.Context) ([]string, error) {
-	s, err := v.Snapshot()
+func (v *VIP) grant(ctx context.Context) (condition.List, error) {
+	s, err := v.Site.Snapshot()
 	if err != nil {
 		return nil, err
 	}
@@ -226,21 +237,17 @@ func (v *VIP) grant(ctx context.Context) ([]string, error) {
 			in.RevokedFor = time.Since(v.revokedAt)
 		}
 	}
-	next, waiting := planner.NextVIP(in)
-	var msgs []string
-	for _, w := range waiting {
-		msgs = append(msgs, w.String())
-	}
+	next, conditions := planner.NextVIP(in)
 	if next == nil {
-		return msgs, nil
+		return conditions, nil
 	}
 	record.Value = *next
 	if err := v.propose(ctx, record); err != nil {
-		return msgs, err
+		return conditions, err
 	}
 	v.Event("vip", fmt.Sprintf("virtual address %s: %s", s.State.Policy.VIP, next.Status),
-		fmt.Sprintf("%s, grant %d", v.Name(next.Holder), next.Fence))
-	return msgs, nil
+		fmt.Sprintf("%s, grant %d", v.NodeName(next.Holder), next.Fence))
+	return conditions, nil
 }
 
 // eligibility is what the masters say of themselves and the address.

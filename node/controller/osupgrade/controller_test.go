@@ -22,7 +22,6 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
@@ -107,7 +106,7 @@ func newFixture(t *testing.T) *fixture {
 		sitetest.Record(t, roles.MemberKey(id), 2, roles.MemberRecord{Member: roles.Member{ID: id, Hostname: "box"}}),
 		sitetest.Record(t, roles.RoleKey(id), 3, roles.RoleRecord{Role: roles.Master}),
 	))
-	r.watch = site.NewWatcher(r.self, r.ledger, r.factCache, func() *membership.Membership { return nil }, true)
+	r.watch = site.NewWatcher(r.self, r.ledger, r.factCache, nil, true)
 	r.start()
 	return r
 }

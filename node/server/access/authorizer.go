@@ -8,17 +8,21 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
+// Users finds a user by key in this node's copy of the ledger.
+type Users interface {
+	LookupUser(roles.NodeID) (roles.User, bool)
+}
+
 // Authorizer lets operators ask what their role allows them.
 type Authorizer struct {
-	// LookupUser returns who has a key, by what this node knows now; false for nobody.
-	LookupUser func(roles.NodeID) (roles.User, bool)
-	Routes     http.Handler // the agent's
-	Log        *AuditLog
+	Users  Users
+	Routes http.Handler // the agent's
+	Log    *AuditLog
 }
 
 // ServeHTTP answers, or says what it takes. The request's RemoteAddr is the ID of the key that asks.
 func (a *Authorizer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	user, known := a.LookupUser(roles.NodeID(r.RemoteAddr))
+	user, known := a.Users.LookupUser(roles.NodeID(r.RemoteAddr))
 	caller := &api.Caller{Me: api.Me{Name: user.Name, Role: user.Level}, Key: roles.NodeID(r.RemoteAddr)}
 	rec := &statusRecorder{ResponseWriter: w}
 	switch name, route := api.RouteOf(r); {

@@ -16,8 +16,15 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
+type fakeUsers map[roles.NodeID]roles.User
+
+func (u fakeUsers) LookupUser(id roles.NodeID) (roles.User, bool) {
+	user, known := u[id]
+	return user, known
+}
+
 // testUsers have a right each; their IDs are their names.
-var testUsers = map[roles.NodeID]roles.User{
+var testUsers = fakeUsers{
 	"viola": {Name: "viola", Level: roles.LevelViewer},
 	"olaf":  {Name: "olaf", Level: roles.LevelOperator},
 	"anna":  {Name: "anna", Level: roles.LevelAdmin},
@@ -27,7 +34,7 @@ var testUsers = map[roles.NodeID]roles.User{
 // newAuthorizer answers 200 to whoever gets through, with who asked.
 func newAuthorizer(t *testing.T) *Authorizer {
 	return &Authorizer{
-		LookupUser: func(id roles.NodeID) (roles.User, bool) { o, known := testUsers[id]; return o, known },
+		Users: testUsers,
 		Routes: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			api.WriteResponse(w, api.CallerOf(r.Context()).Me, nil)
 		}),

@@ -13,6 +13,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/roles"
@@ -40,7 +42,7 @@ type Server struct {
 	server   *api.Server
 	tunnel   *tunnel
 
-	// levels are those that Run saw last, lessened is when one of them ended or became a lesser one.
+	// levels are from the last run. downgradedAt is when one of them was removed or reduced.
 	levels       map[roles.NodeID]roles.AccessLevel
 	downgradedAt time.Time
 }
@@ -61,10 +63,18 @@ func Serve(host Host, authorizer *Authorizer, log *slog.Logger) *Server {
 // interruptDelay is longer than Kubernetes takes to hear what operators may. Who connects anew is judged by that.
 const interruptDelay = 15 * time.Second
 
-// Run interrupts all connections to Kubernetes after somebody's role has ended or become a lesser one. Kubernetes
-// judges a request when it begins, so a shell in a pod would stay open for hours. Nobody sees whose it is: it may go
-// through the laptop of somebody else.
-func (s *Server) Run(_ context.Context, now *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Server) Info() controller.Info {
+	return controller.Info{
+		Name: "user-sessions", Scope: controller.Member, Period: 5 * time.Second,
+		Description: "Closes tunnels to Kubernetes after a user's role is removed or reduced.",
+	}
+}
+
+// Reconcile closes all tunnels to Kubernetes after a user's role was removed or reduced. Kubernetes authorizes a
+// request only when it starts, so a shell in a pod would stay open for hours. The affected tunnel cannot be singled
+// out: the session may run through another user's laptop.
+func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (condition.List, error) {
 	levels := map[roles.NodeID]roles.AccessLevel{}
 	for id, user := range roles.All[roles.User](now.View, roles.PrefixUser) {
 		levels[id] = user.Level

@@ -38,9 +38,7 @@ func TestAnOperatorAsksOverTheMesh(t *testing.T) {
 	node := newHost(t, secret.Network(""), identity.StatusUser)
 	laptop := newHost(t, token.Network{}, identity.StatusMember)
 	a := newAuthorizer(t)
-	a.LookupUser = func(id roles.NodeID) (roles.User, bool) {
-		return testUsers["viola"], string(id) == laptop.ID().String()
-	}
+	a.Users = fakeUsers{roles.NodeID(laptop.ID().String()): testUsers["viola"]}
 	server := Serve(node, a, slog.New(slog.DiscardHandler))
 	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 	var dials atomic.Int64

@@ -137,7 +137,7 @@ func TestWhatIsOpenToKubernetesEndsAfterSomebodyMayLess(t *testing.T) {
 				view = decisions.NewView(2)
 			}
 			for range 5 {
-				_, err := s.Run(t.Context(), &site.Snapshot{View: view})
+				_, err := s.Reconcile(t.Context(), &site.Snapshot{View: view})
 				require.NoError(t, err)
 				time.Sleep(5 * time.Second)
 			}

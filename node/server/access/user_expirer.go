@@ -6,29 +6,34 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 )
 
-// UserExpirer counts down how long the site answers its operators, while this node leads, and takes out whose time is
-// over.
+// UserExpirer counts down the TTL of each user on the coordinator, and removes expired users.
 type UserExpirer struct {
-	Ledger site.Proposer
-	Event  func(kind, what, reason string)
+	controller.Env
 
 	leaderSince time.Time     // since when this node has led
 	counted     time.Duration // of the time since then
 }
 
-// Run decides once for each step that has passed, for all operators together.
-func (x *UserExpirer) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*UserExpirer) Info() controller.Info {
+	return controller.Info{
+		Name: "user-expiry", Scope: controller.Coordinator, Period: time.Minute,
+		Description: "Counts down the TTL of remote users, and removes expired ones.",
+	}
+}
+
+// Reconcile updates all users in one transaction, once for each [roles.UserTTLStep].
+func (x *UserExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if !x.leaderSince.Equal(s.LeaderSince) {
 		x.leaderSince, x.counted = s.LeaderSince, 0
-	}
-	if !s.IsCoordinator() {
-		return nil, nil
 	}
 	steps := int((time.Since(s.LeaderSince) - x.counted) / roles.UserTTLStep)
 	if steps < 1 {

@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -28,15 +30,15 @@ func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
 			}
 			return all
 		}
-		var events []string
+		var agent controllertest.Agent
 		leader := func() *UserExpirer {
-			return &UserExpirer{Ledger: l, Event: func(_, what, _ string) { events = append(events, what) }}
+			return &UserExpirer{Env: agent.Env(l)}
 		}
 		// lead is that many minutes of one coordinator's office.
 		lead := func(o *UserExpirer, leaderSince time.Time, minutes int) {
 			for range minutes {
 				time.Sleep(time.Minute)
-				_, err := o.Run(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: leaderSince})
+				_, err := o.Reconcile(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: leaderSince})
 				require.NoError(t, err)
 			}
 		}
@@ -51,11 +53,12 @@ func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
 		lead(first, leaderSince, 60)
 		require.Equal(t, []string{"day"}, names())
 		require.Equal(t, before+1, l.View().Index(), "one decision an hour")
-		require.Equal(t, []string{"hour is an operator no more"}, events)
+		require.Len(t, agent.Events(), 1)
+		require.Equal(t, "hour is an operator no more", agent.Events()[0].Message)
 
-		// Who only follows counts nothing; another coordinator goes on where this one was.
-		lead(first, time.Time{}, 600)
-		require.Equal(t, []string{"day"}, names())
+		// A follower counts nothing, and the next coordinator continues the count.
+		require.Equal(t, controller.Coordinator, first.Info().Scope)
+		time.Sleep(10 * time.Hour)
 		second, leaderSince := leader(), time.Now()
 		lead(second, leaderSince, 22*60)
 		require.Equal(t, []string{"day"}, names())
@@ -66,7 +69,7 @@ func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
 		let("late", 2*time.Hour)
 		l.NoQuorum = true
 		time.Sleep(3 * time.Hour)
-		_, err := second.Run(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: leaderSince})
+		_, err := second.Reconcile(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: leaderSince})
 		require.Error(t, err)
 		l.NoQuorum = false
 		lead(second, leaderSince, 1)

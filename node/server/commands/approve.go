@@ -15,11 +15,11 @@ func (c *Commands) Approve(ctx context.Context, req api.ApprovalRequest) (api.Ap
 	if err != nil {
 		return api.Approval{}, err
 	}
-	id, err := findNode(s, req.Node, c.Name)
+	id, err := findNode(s, req.Node, c.peerName)
 	if err != nil {
 		return api.Approval{}, err
 	}
-	approved, node := api.Approval{ID: id.String(), Hostname: c.Name(id)}, site.NodeID(id)
+	approved, node := api.Approval{ID: id.String(), Hostname: c.peerName(id)}, site.NodeID(id)
 	if roles.IsApproved(s.View, node) {
 		return approved, nil
 	}

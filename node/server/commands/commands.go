@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/merge"
@@ -23,35 +24,38 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Commands are what a person may ask of this member. Each exported method answers an
-// endpoint of the API: see [Handlers].
+// Commands are the API operations of a site member. Each exported method serves one endpoint: see [Handlers].
 type Commands struct {
-	Ledger       Ledger
-	SiteSnapshot func() (*site.Snapshot, error)
-	// StartedAt is since when this node has been in the site, or has been back.
+	controller.Agent
+
+	Ledger Ledger
+	Watch  controller.Site
+	// StartedAt is when this node joined the site or last started.
 	StartedAt time.Time
 	Secrets   *member.Secrets
 	Tokens    *network.TokenStore
 	Cluster   Cluster
 	Distro    Distro
 	StateDir  string
-	Name      func(peer.ID) string
-	// Addresses returns where nodes can be reached, as HOST:PORT.
-	Addresses func() map[peer.ID][]string
-	// ConflictingSites returns the other sites with this token that are in sight.
-	ConflictingSites func() []merge.ConflictingSite
+	// Discovery returns the addresses of nodes, as HOST:PORT.
+	Discovery interface{ KnownAddrs() map[peer.ID][]string }
+	// Sites returns the other discovered sites that have this token.
+	Sites interface {
+		Conflicting() []merge.ConflictingSite
+	}
 	// FetchImage writes the image of a source beside this machine's own, no faster than rate in bytes a second (0: no limit).
 	FetchImage func(ctx context.Context, source string, rate int64) (rollout.Image, error)
-	Event      func(kind, action, reason string)
-	// ConfigStore has this machine's configuration, Planner tells what comes of another one.
+	// ConfigStore has this machine's configuration. ConfigReader plans a change to it.
 	ConfigStore  *trial.Store
 	ConfigReader *trial.Planner
-	// Changed has this node look again at what it is to do.
-	Changed func()
 	// Generation moves this node to a recovered ledger.
 	Generation *recovery.Follower
-	// Recover has the site go on from this node, whose masters are lost, and from a snapshot that it has.
-	Recover func(context.Context, api.RecoveryRequest, *recovery.Backup) (api.RecoveryPlan, error)
+	Recoverer  Recoverer
+}
+
+// Recoverer recovers a site that has lost its masters, from this node and a backup that it holds.
+type Recoverer interface {
+	RecoverFrom(context.Context, api.RecoveryRequest, *recovery.Backup) (api.RecoveryPlan, error)
 }
 
 // Ledger is what of the ledger commands need; *ledger.Ledger is one.
@@ -121,7 +125,7 @@ var ErrNoSite = errors.New("this node belongs to no site yet; `muster why` says 
 
 // requireMaster returns the site if this node may do what only masters may.
 func (c *Commands) requireMaster(action string) (*site.Snapshot, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return nil, err
 	}
@@ -130,12 +134,12 @@ func (c *Commands) requireMaster(action string) (*site.Snapshot, error) {
 	}
 	if role := s.State.Roles[s.Self]; !role.IsMaster() {
 		return nil, fmt.Errorf("%w: %s: only a master may, this node is a %s; ask one of the masters %s",
-			api.ErrRefused, action, cmp.Or(string(role), "node without a role"), kubernetes.MasterNames(s.State, c.name))
+			api.ErrRefused, action, cmp.Or(string(role), "node without a role"), kubernetes.MasterNames(s.State, c.NodeName))
 	}
 	return s, nil
 }
 
-func (c *Commands) name(id roles.NodeID) string { return site.NameOf(id, c.Name) }
+func (c *Commands) peerName(id peer.ID) string { return c.NodeName(site.NodeID(id)) }
 
 // propose makes an operator's decision.
 func (c *Commands) propose(ctx context.Context, txn decisions.Txn) error {

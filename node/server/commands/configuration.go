@@ -24,7 +24,7 @@ import (
 
 // Configuration says which configuration the site has, and how far each machine is on its way to it.
 func (c *Commands) Configuration(context.Context, api.Empty) (api.Configuration, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return api.Configuration{}, err
 	}
@@ -104,7 +104,7 @@ func hasConfigurationLease(s *site.Snapshot) bool {
 
 // ConfigurationText returns the site's part of the configuration, as a person gave it.
 func (c *Commands) ConfigurationText(context.Context, api.Empty) (resp api.ConfigurationText, err error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return resp, err
 	}
@@ -366,7 +366,7 @@ func (c *Commands) commitConfiguration(ctx context.Context, s *site.Snapshot, ne
 
 // configureLocal gives this machine alone another configuration, or has it follow its site again.
 func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequest) (result api.ConfigurationPlan, err error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return result, err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -74,8 +75,8 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 		func() (time.Duration, error) { return time.Second, nil })
 	n.Commands = &Commands{
 		Ledger: fakeLedger{proposed: s.ledger}, Secrets: &member.Secrets{Ledger: s.ledger, Identity: key},
-		SiteSnapshot: func() (*site.Snapshot, error) { return s.snapshot(n), nil },
-		Event:        func(_, _, _ string) {}, Changed: func() {}, ConfigStore: store,
+		Watch: siteFunc(func() (*site.Snapshot, error) { return s.snapshot(n), nil }),
+		Agent: new(controllertest.Agent), ConfigStore: store,
 		ConfigReader: &trial.Planner{
 			Store: store, Verify: func(trial.Document) error { return nil },
 			Preflight: func(context.Context, *config.Config, bool) string { return "" },

@@ -28,6 +28,11 @@ func (l fakeLedger) Propose(ctx context.Context, t decisions.Txn) (uint64, error
 
 func (l fakeLedger) View() decisions.View { return l.proposed.View() }
 
+// siteFunc is a [controller.Site].
+type siteFunc func() (*site.Snapshot, error)
+
+func (f siteFunc) Snapshot() (*site.Snapshot, error) { return f() }
+
 // newDNSCommands are the commands of a master whose site has these decisions.
 func newDNSCommands(t *testing.T, entries ...roles.Entry) *Commands {
 	view := decisions.NewView(9, entries...)
@@ -35,10 +40,10 @@ func newDNSCommands(t *testing.T, entries ...roles.Entry) *Commands {
 	require.NoError(t, err)
 	return &Commands{
 		Ledger: fakeLedger{proposed: sitetest.NewLedger(self, view)}, ConfigReader: &trial.Planner{Current: &config.Config{}},
-		SiteSnapshot: func() (*site.Snapshot, error) {
+		Watch: siteFunc(func() (*site.Snapshot, error) {
 			state, err := roles.ReadState(view)
 			return &site.Snapshot{Self: sitetest.A, View: view, State: state}, err
-		},
+		}),
 	}
 }
 

@@ -22,7 +22,7 @@ import (
 
 // planChange says what a change of members would come to. An error that wraps api.ErrRefused says why it cannot be.
 func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return api.Change{}, err
 	}
@@ -31,7 +31,7 @@ func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
 		return api.Change{}, err
 	}
 	change := api.Change{
-		Action: req.Action, ID: string(id), Hostname: c.name(id), Role: s.State.Roles[id], RoleGeneration: s.State.RoleGenerations[id].N,
+		Action: req.Action, ID: string(id), Hostname: c.NodeName(id), Role: s.State.Roles[id], RoleGeneration: s.State.RoleGenerations[id].N,
 		State: api.ChangePlanned,
 	}
 	in := s.InputSince(c.StartedAt, time.Now())
@@ -43,7 +43,7 @@ func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
 	}
 	if change.Role.IsMaster() {
 		if successor := planner.Successor(in, id); successor != "" {
-			change.Successor = c.name(successor)
+			change.Successor = c.NodeName(successor)
 		}
 	}
 	change.Effects = changeEffects(change, s.State.Policy.Kubernetes)
@@ -80,9 +80,9 @@ func (c *Commands) resolveSubject(s *site.Snapshot, req api.ChangeRequest) (role
 	// It may have been one when it was asked, and have given its own place on.
 	if role := s.State.Roles[s.Self]; req.SinceGeneration == nil && !role.IsMaster() {
 		return "", fmt.Errorf("%w: this node is no master; ask on one of the masters %s",
-			api.ErrRefused, kubernetes.MasterNames(s.State, c.name))
+			api.ErrRefused, kubernetes.MasterNames(s.State, c.NodeName))
 	}
-	found, err := findNode(s, req.Node, c.Name)
+	found, err := findNode(s, req.Node, c.peerName)
 	return site.NodeID(found), err
 }
 
@@ -137,7 +137,7 @@ func (c *Commands) updateChangeState(s *site.Snapshot, in roles.Input, change *a
 	case r != nil && r.Old == id && (r.RemoveNode || change.Action == roles.RequestReplace):
 		change.State = api.ChangeRunning
 		if r.Successor != "" {
-			change.Successor = c.name(r.Successor)
+			change.Successor = c.NodeName(r.Successor)
 		}
 	case req && (pending == change.Action || pending != roles.RequestReplace):
 		change.State = api.ChangeRequested
@@ -148,7 +148,7 @@ func (c *Commands) updateChangeState(s *site.Snapshot, in roles.Input, change *a
 	if change.State != api.ChangePlanned {
 		for _, w := range planner.Next(in).Waiting {
 			if roles.NodeID(w.Node) == id || r != nil && roles.NodeID(w.Node) == r.Successor {
-				change.Waiting = c.name(roles.NodeID(w.Node)) + ": " + w.String()
+				change.Waiting = c.NodeName(roles.NodeID(w.Node)) + ": " + w.String()
 			}
 		}
 	}

@@ -22,7 +22,7 @@ func (c *Commands) Merge(ctx context.Context, req api.MergeRequest) (api.MergePl
 	}
 	view, state := s.View, s.State
 	p := api.MergePlan{
-		Site: c.Ledger.Site().ID, Into: req.Into, Machines: roles.SortedNames(site.MembersOf(view), c.Name), Lost: []string{},
+		Site: c.Ledger.Site().ID, Into: req.Into, Machines: roles.SortedNames(site.MembersOf(view), c.peerName), Lost: []string{},
 	}
 	if end, exists, err := roles.Read[roles.Merge](view, roles.KeyMerge); err != nil || exists {
 		return p, fmt.Errorf("%w: this site has ended already, in site %s", api.ErrRefused, end.Value.Into)
@@ -30,7 +30,7 @@ func (c *Commands) Merge(ctx context.Context, req api.MergeRequest) (api.MergePl
 	if reason := merge.MissingSigners(s); reason != "" {
 		return p, fmt.Errorf("%w: end the site: %s", api.ErrRefused, reason)
 	}
-	others := c.ConflictingSites()
+	others := c.Sites.Conflicting()
 	to := slices.IndexFunc(others, func(f merge.ConflictingSite) bool { return f.Site.ID == req.Into })
 	if to < 0 {
 		return p, api.UsageError(fmt.Errorf("site %q is not in sight; %s", req.Into, describeConflictingSites(others)))

@@ -14,7 +14,7 @@ import (
 
 // Policy is what the site goes by.
 func (c *Commands) Policy(context.Context, api.Empty) (roles.Policy, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	return s.State.Policy, err
 }
 

@@ -19,7 +19,7 @@ func (c *Commands) Recovery(context.Context, api.Empty) (api.Recovery, error) {
 			api.ErrRefused, ledger.ErrNotRecovered)
 	}
 	return api.Recovery{
-		Site: recovery.Site, Generation: recovery.Generation, Node: recovery.By, Hostname: c.name(roles.NodeID(recovery.By)),
+		Site: recovery.Site, Generation: recovery.Generation, Node: recovery.By, Hostname: c.NodeName(roles.NodeID(recovery.By)),
 	}, nil
 }
 
@@ -43,5 +43,5 @@ func (c *Commands) FollowRecovery(ctx context.Context, req api.FollowRequest) (a
 		return api.Recovery{}, api.UsageError(fmt.Errorf("%q is not a peer ID", req.Node))
 	}
 	generation, err := c.Generation.Confirm(ctx, by)
-	return api.Recovery{Site: c.Ledger.Site().ID, Generation: generation, Node: by.String(), Hostname: c.Name(by)}, err
+	return api.Recovery{Site: c.Ledger.Site().ID, Generation: generation, Node: by.String(), Hostname: c.peerName(by)}, err
 }

@@ -13,7 +13,7 @@ import (
 // RecoveryKey returns the key of a node's encrypted disk, as the node registered it. The node may be gone from the
 // site. A name that several nodes have had is refused: any new node can take the name of one that is gone.
 func (c *Commands) RecoveryKey(_ context.Context, node string) (api.RecoveryKey, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return api.RecoveryKey{}, err
 	}

@@ -61,7 +61,7 @@ func TestRecoveryKey_CannotBeSubstitutedByAnotherNode(t *testing.T) {
 
 func newCommands(view decisions.View) *Commands {
 	return &Commands{
-		Ledger:       fakeLedger{proposed: sitetest.NewLedger("", view)},
-		SiteSnapshot: func() (*site.Snapshot, error) { return &site.Snapshot{Self: sitetest.A, View: view}, nil },
+		Ledger: fakeLedger{proposed: sitetest.NewLedger("", view)},
+		Watch:  siteFunc(func() (*site.Snapshot, error) { return &site.Snapshot{Self: sitetest.A, View: view}, nil }),
 	}
 }

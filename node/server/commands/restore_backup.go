@@ -17,7 +17,7 @@ import (
 // SnapshotKey returns what opens the sealed snapshots of this site. A worker cannot read it, and hands it over as it is:
 // an admin's laptop can, also when the only master is lost.
 func (c *Commands) SnapshotKey(context.Context, api.Empty) (api.SnapshotKey, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return api.SnapshotKey{}, err
 	}
@@ -43,7 +43,7 @@ type heldBackup struct {
 
 // findHeldBackup returns the snapshot that is meant if this is a worker that keeps it, and nil otherwise.
 func (c *Commands) findHeldBackup(req api.RestoreRequest) (*heldBackup, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil || req.Cancel || !s.IsFounded() || s.State.Roles[s.Self].IsMaster() {
 		return nil, err
 	}
@@ -61,20 +61,20 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 		return api.Restore{}, fmt.Errorf("restore %s: %w", req.Snapshot, err)
 	}
 	if api.CallerOf(ctx).Key != "" {
-		return fail(fmt.Errorf("%w: the master is lost: run this as root on %s", api.ErrRefused, c.name(backup.site.Self)))
+		return fail(fmt.Errorf("%w: the master is lost: run this as root on %s", api.ErrRefused, c.NodeName(backup.site.Self)))
 	}
 	if err := c.checkRestore(backup.site, backup.snapshot); err != nil {
 		return fail(fmt.Errorf("%w: %w", api.ErrRefused, err))
 	}
 	found := &recovery.Backup{Snapshot: backup.snapshot.Name, Kind: backup.snapshot.Kind, CAHash: backup.snapshot.Cluster, Now: time.Now()}
-	plan, err := c.Recover(ctx, api.RecoveryRequest{LoseNewer: req.LoseNewer}, found)
+	plan, err := c.Recoverer.RecoverFrom(ctx, api.RecoveryRequest{LoseNewer: req.LoseNewer}, found)
 	if err == nil && len(plan.Blockers) > 0 {
 		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers, "; "))
 	}
 	if err != nil {
 		return fail(err)
 	}
-	resp := api.Restore{Snapshot: backup.snapshot.Name, Node: c.name(backup.site.Self), Effects: backupRestoreEffects(backup, plan, c.name)}
+	resp := api.Restore{Snapshot: backup.snapshot.Name, Node: c.NodeName(backup.site.Self), Effects: backupRestoreEffects(backup, plan, c.NodeName)}
 	if !req.Confirm || req.Key == "" {
 		resp.Locked = req.Confirm
 		return resp, nil
@@ -91,7 +91,7 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 	}
 	found.Snapshot, found.Kind, found.CAHash = opened.Name, opened.Kind, opened.Cluster
 	found.Key = strings.TrimSpace(req.Key)
-	if plan, err = c.Recover(ctx, api.RecoveryRequest{Confirm: true, LoseNewer: req.LoseNewer}, found); err == nil && !plan.Done {
+	if plan, err = c.Recoverer.RecoverFrom(ctx, api.RecoveryRequest{Confirm: true, LoseNewer: req.LoseNewer}, found); err == nil && !plan.Done {
 		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers, "; "))
 	}
 	if err != nil {

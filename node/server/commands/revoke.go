@@ -25,11 +25,11 @@ func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeR
 		return api.RevokeResult{}, err
 	}
 	view := s.View
-	id, err := findNode(s, r.Node, c.Name)
+	id, err := findNode(s, r.Node, c.peerName)
 	if err != nil {
 		return api.RevokeResult{}, err
 	}
-	name := c.Name(id)
+	name := c.peerName(id)
 	out := api.RevokeResult{ID: id.String(), Hostname: name, Notes: []string{}}
 	if slices.Contains(ledger.Masters(view), id) {
 		if err := checkRevokeMaster(s, c.Ledger.Status().Voters, id, name); err != nil {

@@ -21,7 +21,7 @@ const originCommandLine = "command line"
 
 // Rollout says how far the site is on its way to the operating system that it is to run.
 func (c *Commands) Rollout(context.Context, api.Empty) (api.Rollout, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return api.Rollout{}, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -40,9 +41,9 @@ func TestAnImageIsFetchedForWhoMayChooseIt(t *testing.T) {
 	require.NoError(t, err)
 	var fetched []string
 	c := &Commands{
-		SiteSnapshot: func() (*site.Snapshot, error) {
+		Watch: siteFunc(func() (*site.Snapshot, error) {
 			return &site.Snapshot{Self: sitetest.A, View: view, State: state}, nil
-		},
+		}),
 		FetchImage: func(_ context.Context, source string, _ int64) (rollout.Image, error) {
 			fetched = append(fetched, source)
 			return rollout.Image{}, errors.New("the registry does not answer")
@@ -107,18 +108,18 @@ func TestARolloutIsPausedThoughTheCoordinatorDecidesAtTheSameMoment(t *testing.T
 	for faster, want := range map[int]error{1: nil, maxRolloutAttempts - 1: nil, maxRolloutAttempts: ledger.ErrConflict} {
 		result := sitetest.NewLedger("", sitetest.Site(t))
 		c := &Commands{
-			Ledger: &contendedLedger{proposed: result, conflicts: faster}, Event: func(string, string, string) {},
-			SiteSnapshot: func() (*site.Snapshot, error) {
+			Ledger: &contendedLedger{proposed: result, conflicts: faster}, Agent: new(controllertest.Agent),
+			Watch: siteFunc(func() (*site.Snapshot, error) {
 				view := result.View()
 				state, err := roles.ReadState(view)
 				require.NoError(t, err)
 				record, _, err := roles.Read[rollout.State](view, roles.KeyRollout)
 				return &site.Snapshot{Self: sitetest.A, View: view, State: state, RolloutState: record.Value}, err
-			},
+			}),
 		}
 		_, err := c.ChangeRollout(t.Context(), api.RolloutRequest{Action: api.RolloutPause})
 		require.ErrorIs(t, err, want)
-		now, err := c.SiteSnapshot()
+		now, err := c.Watch.Snapshot()
 		require.NoError(t, err)
 		require.True(t, now.RolloutState.Staged, "the coordinator's decision stays")
 		require.Equal(t, want == nil, len(now.RolloutState.Holds) == 1, "paused")

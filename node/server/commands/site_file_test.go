@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/site"
@@ -26,11 +27,15 @@ func TestSite_HasHashOfSnapshotKey(t *testing.T) {
 	_, err = ledger.Propose(t.Context(), txn)
 	require.NoError(t, err)
 	c := &Commands{
-		SiteSnapshot: func() (*site.Snapshot, error) { return &site.Snapshot{View: ledger.View()}, nil },
-		Secrets:      &member.Secrets{Identity: master}, Tokens: &network.TokenStore{},
-		Name: peer.ID.String, Addresses: func() map[peer.ID][]string { return nil },
+		Watch:   siteFunc(func() (*site.Snapshot, error) { return &site.Snapshot{View: ledger.View()}, nil }),
+		Secrets: &member.Secrets{Identity: master}, Tokens: &network.TokenStore{},
+		Agent: new(controllertest.Agent), Discovery: emptyDiscovery{},
 	}
 	file, err := c.Site(t.Context(), nil)
 	require.NoError(t, err)
 	require.Equal(t, api.HashSnapshotKey(key), file.SnapshotKeyHash)
 }
+
+type emptyDiscovery struct{}
+
+func (emptyDiscovery) KnownAddrs() map[peer.ID][]string { return nil }

@@ -47,7 +47,7 @@ func (c *Commands) toAPISnapshot(snap snapshot.Snapshot) api.Snapshot {
 
 // RemoveSnapshot deletes one.
 func (c *Commands) RemoveSnapshot(_ context.Context, name string) (api.Empty, error) {
-	if s, err := c.SiteSnapshot(); err == nil && s.State.Restore.InProgress() && s.State.Restore.Snapshot == name {
+	if s, err := c.Watch.Snapshot(); err == nil && s.State.Restore.InProgress() && s.State.Restore.Snapshot == name {
 		return nil, fmt.Errorf("%w: the cluster goes back to snapshot %s just now", api.ErrRefused, name)
 	}
 	return nil, wrapSnapshotNotFound(snapshotStore.Remove(name))
@@ -157,7 +157,7 @@ func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) 
 		return api.Restore{}, fmt.Errorf("restore %s: keep what is there now: %w", req.Snapshot, err)
 	}
 	if !req.Confirm {
-		return api.Restore{Snapshot: snap.Name, Node: c.name(s.Self), Effects: c.restoreEffects(s, snap)}, nil
+		return api.Restore{Snapshot: snap.Name, Node: c.NodeName(s.Self), Effects: c.restoreEffects(s, snap)}, nil
 	}
 	switch {
 	case filepath.IsAbs(snap.Name):
@@ -206,7 +206,7 @@ func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error 
 		return errors.New("it is of another cluster, whose keys are gone")
 	case s.State.Restore.InProgress() && s.State.Roles[s.Self].IsMaster(): // else the master is lost that was to end it
 		return fmt.Errorf("the cluster goes back to the snapshot %s of %s already; `muster cluster restore --cancel` calls that off",
-			s.State.Restore.Snapshot, c.name(s.State.Restore.Node))
+			s.State.Restore.Snapshot, c.NodeName(s.State.Restore.Node))
 	case r != nil && r.Old == s.Self:
 		return errors.New("this master leaves its place: do it on another one")
 	case release.IsOlder(now, snap.K3s):
@@ -225,7 +225,7 @@ func (c *Commands) restoreEffects(s *site.Snapshot, snap snapshot.Snapshot) []st
 	others := slices.DeleteFunc(s.State.Masters(), func(id roles.NodeID) bool { return id == s.Self })
 	if len(others) > 0 {
 		all = append(all, fmt.Sprintf("The other masters (%s) stop their Kubernetes, and join anew once the snapshot serves. Their local volumes stay.",
-			roles.JoinNames(roles.SortedNames(others, c.name))))
+			roles.JoinNames(roles.SortedNames(others, c.NodeName))))
 	}
 	if len(others)+1 < len(s.State.Roles) {
 		all = append(all, "K3s starts again on the workers.")
@@ -246,12 +246,12 @@ func (c *Commands) commitRestore(ctx context.Context, record roles.Record[roles.
 }
 
 func (c *Commands) toAPIRestore(r roles.Restore) api.Restore {
-	return api.Restore{Snapshot: r.Snapshot, Node: c.name(r.Node), Effects: []string{}, Step: r.Step}
+	return api.Restore{Snapshot: r.Snapshot, Node: c.NodeName(r.Node), Effects: []string{}, Step: r.Step}
 }
 
 // RestoreStatus returns how far the last restore has come.
 func (c *Commands) RestoreStatus(context.Context, api.Empty) (api.Restore, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil || s.State.Restore == nil {
 		return api.Restore{Effects: []string{}}, err
 	}

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
@@ -23,8 +23,10 @@ type fakeDistro struct{ k3s.Distro }
 func (fakeDistro) State() k3s.State { return k3s.State{Version: "v1.36.3+k3s1", Serving: true} }
 
 func TestARestoreIsRefusedWhereItWouldNotWork(t *testing.T) {
-	names := map[string]string{sitetest.A: "kiosk-1", sitetest.B: "kiosk-2"}
-	c := &Commands{Name: func(id peer.ID) string { return names[id.String()] }, Distro: fakeDistro{}}
+	names := map[roles.NodeID]string{sitetest.A: "kiosk-1", sitetest.B: "kiosk-2"}
+	c := &Commands{
+		Agent: &controllertest.Agent{Names: func(id roles.NodeID) string { return names[id] }}, Distro: fakeDistro{},
+	}
 	snap := snapshot.Snapshot{Kind: snapshot.Etcd, Name: "20261221-031500", K3s: "v1.36.3+k3s1", Taken: time.Unix(1e9, 0)}
 	now := &site.Snapshot{
 		Self: sitetest.A, View: decisions.NewView(1),

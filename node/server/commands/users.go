@@ -26,7 +26,7 @@ func (c *Commands) Users(context.Context, api.Empty) ([]api.User, error) {
 func (c *Commands) toAPIUser(id roles.NodeID, user roles.User) api.User {
 	left := time.Duration(user.TTLSteps) * roles.UserTTLStep
 	return api.User{
-		ID: string(id), Name: user.Name, Role: user.Level, AddedBy: c.name(user.AddedBy),
+		ID: string(id), Name: user.Name, Role: user.Level, AddedBy: c.NodeName(user.AddedBy),
 		Expires: time.Now().Add(left).UTC().Truncate(roles.UserTTLStep),
 	}
 }
@@ -81,7 +81,7 @@ func (c *Commands) RemoveUser(ctx context.Context, id string) (api.Empty, error)
 
 // Site is what a laptop has to know to find this site.
 func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
-	s, err := c.SiteSnapshot()
+	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return api.Site{}, err
 	}
@@ -93,7 +93,7 @@ func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
 	if err != nil {
 		return api.Site{}, err
 	}
-	addresses := c.Addresses()
+	addresses := c.Discovery.KnownAddrs()
 	file := api.Site{
 		Version: api.SiteVersion, ID: genesis.Site, Members: []api.SiteMember{},
 		Name:            cmp.Or(roles.ToLabel(c.Tokens.Name()), fmt.Sprintf("site-%.8s", genesis.Site)),
@@ -101,7 +101,7 @@ func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
 	}
 	for _, id := range site.MembersOf(s.View) {
 		file.Members = append(file.Members, api.SiteMember{
-			ID: id.String(), Hostname: c.Name(id), Master: s.State.Roles[site.NodeID(id)].IsMaster(),
+			ID: id.String(), Hostname: c.peerName(id), Master: s.State.Roles[site.NodeID(id)].IsMaster(),
 			Addresses: append([]string{}, addresses[id]...),
 		})
 	}

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"net/netip"
 	"sync"
+	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
 )
 
 // Port is the TCP port on a node's address in the mesh.
@@ -20,22 +23,31 @@ const maxConnections = 64
 
 // MeshServer answers Prometheus on this node's address in the mesh, and nowhere else.
 type MeshServer struct {
+	controller.Env
+
 	Metrics http.Handler
-	// Address is the one that the mesh carries; the zero one while it carries none.
-	Address func() netip.Addr
+	// Mesh returns the zero address while the mesh is down.
+	Mesh interface{ Address() netip.Addr }
 	// Allow tells who may ask. Linux takes packets for an address of the machine on every link, so somebody on the LAN could
 	// ask, too.
 	Allow func(netip.Addr) bool
-	Log   *slog.Logger
 
 	addr   netip.Addr
 	server *http.Server
 	done   sync.WaitGroup
 }
 
-// Run listens where this node's address is now.
-func (s *MeshServer) Run(ctx context.Context) ([]string, error) {
-	addr := s.Address()
+// Info implements [controller.Controller].
+func (*MeshServer) Info() controller.Info {
+	return controller.Info{
+		Name: "metrics", Scope: controller.Member, Period: time.Minute, Input: controller.NoSnapshot,
+		Description: "Serves Prometheus metrics on the mesh address.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (s *MeshServer) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+	addr := s.Mesh.Address()
 	if addr == s.addr {
 		return nil, nil
 	}

@@ -2,7 +2,6 @@ package metrics
 
 import (
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
@@ -12,18 +11,22 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 )
 
+type fakeMesh struct{ address netip.Addr }
+
+func (m *fakeMesh) Address() netip.Addr { return m.address }
+
 func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
-	address := netip.Addr{}
+	mesh := &fakeMesh{}
 	s := &MeshServer{
 		Metrics: Handler(func() Sample { return Sample{Status: api.Status{Phase: api.PhaseRunning}} }),
-		Address: func() netip.Addr { return address }, Allow: netip.MustParsePrefix("127.48.0.0/16").Contains,
-		Log: slog.New(slog.DiscardHandler),
+		Env:     controllertest.Env(nil), Mesh: mesh, Allow: netip.MustParsePrefix("127.48.0.0/16").Contains,
 	}
 	run := func() {
 		t.Helper()
-		_, err := s.Run(t.Context())
+		_, err := s.Reconcile(t.Context(), nil)
 		require.NoError(t, err)
 	}
 	here := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 48, 0, 9)}}
@@ -31,7 +34,7 @@ func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 	request := func(method, path string) (int, string) {
 		t.Helper()
 		request, err := http.NewRequestWithContext(t.Context(), method,
-			"http://"+netip.AddrPortFrom(address, Port).String()+path, nil)
+			"http://"+netip.AddrPortFrom(mesh.address, Port).String()+path, nil)
 		require.NoError(t, err)
 		response, err := client.Do(request)
 		require.NoError(t, err)
@@ -43,7 +46,7 @@ func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 	run()
 	require.Nil(t, s.server, "before the mesh has an address nobody listens")
 
-	address = netip.MustParseAddr("127.48.0.1") // nobody else's on this machine
+	mesh.address = netip.MustParseAddr("127.48.0.1") // nobody else's on this machine
 	run()
 	code, text := request(http.MethodGet, "/metrics")
 	require.Equal(t, http.StatusOK, code)
@@ -57,18 +60,18 @@ func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 	}
 
 	untrusted := http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // from 127.0.0.1
-	_, err = untrusted.Get("http://" + netip.AddrPortFrom(address, Port).String() + "/metrics")
+	_, err = untrusted.Get("http://" + netip.AddrPortFrom(mesh.address, Port).String() + "/metrics")
 	require.Error(t, err)
 
 	// A recovery may have cost this node its address.
-	before := address
-	address = netip.MustParseAddr("127.48.0.3")
+	before := mesh.address
+	mesh.address = netip.MustParseAddr("127.48.0.3")
 	run()
 	code, _ = request(http.MethodGet, "/metrics")
 	require.Equal(t, http.StatusOK, code)
 	_, err = net.Dial("tcp", netip.AddrPortFrom(before, Port).String())
 	require.Error(t, err)
-	address = netip.Addr{}
+	mesh.address = netip.Addr{}
 	run()
 	require.Nil(t, s.server)
 	require.NoError(t, s.Close())

@@ -69,7 +69,7 @@ func (n *Notifier) runHeartbeat(ctx context.Context) {
 	lastErr := ""
 	for {
 		delay := heartbeatRetryInterval
-		if n.IsCoordinator() {
+		if n.Node.IsCoordinator() {
 			err := n.send(ctx, http.MethodGet, n.Notify.Heartbeat.Reveal(), nil, nil)
 			if err == nil {
 				delay, lastErr = heartbeatInterval, ""

@@ -39,17 +39,21 @@ const (
 // siteWideKinds are the kinds of events that every node notes, and one tells.
 var siteWideKinds = []string{"conflict", "token"}
 
+// Node is the node that sends the notifications.
+type Node interface {
+	// Names returns the ID of the site and the name of the node.
+	Names() (site, node string)
+	IsCoordinator() bool
+}
+
 // Config is what Notifier needs to know.
 type Config struct {
 	Notify config.Notify
 	// Path is the file of what waits.
-	Path string
-	// Names returns the name of the site, and that of this machine.
-	Names func() (site, node string)
-	// IsCoordinator tells whether this node coordinates its site now.
-	IsCoordinator func() bool
-	Client        *http.Client // nil: as all downloads of the agent
-	Log           *slog.Logger
+	Path   string
+	Node   Node
+	Client *http.Client // nil: as all downloads of the agent
+	Log    *slog.Logger
 }
 
 // Notifier tells what happens to whom the configuration names.
@@ -195,10 +199,10 @@ func (n *Notifier) persistIncoming() {
 	n.incoming = nil
 	n.mu.Unlock()
 	for _, e := range incoming {
-		if slices.Contains(siteWideKinds, e.Kind) && !n.IsCoordinator() {
+		if slices.Contains(siteWideKinds, e.Kind) && !n.Node.IsCoordinator() {
 			continue
 		}
-		site, node := n.Names()
+		site, node := n.Node.Names()
 		text, err := json.Marshal(payload{e.Kind, e.Time, payloadData{site, node, e.Message, e.Reason}})
 		if err != nil {
 			continue // text and a time always encode

@@ -128,8 +128,8 @@ func newFixture(t *testing.T) *fixture {
 	client.Transport.(*http.Transport).Proxy = nil
 	item.Notifier = New(Config{
 		Notify: config.Notify{Webhook: secretURL, Secret: secretKey, Events: []string{"site", "conflict"}},
-		Path:   filepath.Join(t.TempDir(), "notices.json"), Names: func() (string, string) { return "5a17e", "kiosk-1" },
-		IsCoordinator: item.leader.Load, Client: client, Log: slog.New(slog.NewTextHandler(&item.log, nil)),
+		Path:   filepath.Join(t.TempDir(), "notices.json"),
+		Node:   fakeNode{&item.leader}, Client: client, Log: slog.New(slog.NewTextHandler(&item.log, nil)),
 	})
 	item.started = func() func() {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -371,3 +371,8 @@ func FuzzWhatWaited(f *testing.F) {
 		require.NoError(t, err)
 	})
 }
+
+type fakeNode struct{ coordinator *atomic.Bool }
+
+func (fakeNode) Names() (site, node string) { return "5a17e", "kiosk-1" }
+func (n fakeNode) IsCoordinator() bool      { return n.coordinator.Load() }

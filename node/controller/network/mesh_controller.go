@@ -1,0 +1,88 @@
+package network
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/vpn"
+)
+
+// MeshController configures the [Mesh] from facts (keys, endpoints) and the ledger (addresses). A peer is added when
+// its facts arrive.
+type MeshController struct {
+	Mesh      *Mesh
+	Addresses *LocalAddresses
+	K3s       interface{ State() k3s.State }
+	// Gate delays the VPN until the ledger has caught up over the control plane, because a peer may have been revoked
+	// while this node was offline.
+	Gate interface{ BlockedReason(*site.Snapshot) string }
+}
+
+// Info implements [controller.Controller].
+func (*MeshController) Info() controller.Info {
+	return controller.Info{
+		Name: "mesh", Scope: controller.Member, Period: time.Minute,
+		Description: "Configures the WireGuard device and its peers.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *MeshController) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+	m := c.Mesh
+	if !m.Create || roles.IsRemoved(s.View, s.Self) || roles.IsRevoked(s.View, s.Self) {
+		if c.K3s.State().Running {
+			return nil, nil // flannel would make K3s exit if its interface disappeared
+		}
+		return nil, m.remove()
+	}
+	address, assigned := s.State.Addresses[s.Self]
+	if !assigned {
+		return nil, nil // the planner reports why
+	}
+	if reason := c.Gate.BlockedReason(s); reason != "" {
+		return condition.FromText(reason), nil
+	}
+	if err := m.open(); err != nil {
+		return nil, err
+	}
+	local, err := c.Addresses.Interfaces().All()
+	if err != nil {
+		return nil, fmt.Errorf("read own addresses: %w", err)
+	}
+	config := vpn.Config{
+		PrivateKey: m.Key, Port: m.Port, Address: netip.PrefixFrom(address, s.State.Policy.Range.Bits()),
+	}
+	for _, member := range s.State.Members {
+		if p, ok := c.peer(s, member.ID, local); ok && member.ID != s.Self && !member.Removed {
+			config.Peers = append(config.Peers, p)
+		}
+	}
+	return m.apply(s.Self, config)
+}
+
+func (c *MeshController) peer(s *site.Snapshot, id roles.NodeID, local []netip.Prefix) (vpn.Peer, bool) {
+	address, decided := s.State.Addresses[id]
+	facts, known := s.Facts(id)
+	key, ok := facts.VPN.Key()
+	if !decided || !known || !ok {
+		return vpn.Peer{}, false
+	}
+	// An endpoint in the mesh, or in the network of pods, would lead the tunnel through itself.
+	candidates := slices.DeleteFunc(append(vpn.OrderCandidates(facts.VPN.Candidates, local),
+		facts.VPN.Observed...), func(at netip.AddrPort) bool {
+		// Behind VirtualBox's NAT every machine has one address, and would shake hands with itself.
+		own := slices.ContainsFunc(local, func(lan netip.Prefix) bool { return lan.Addr() == at.Addr() })
+		return (own && int(at.Port()) == c.Mesh.Port) || c.Addresses.IsExcluded(at.Addr(), false)
+	})
+	return vpn.Peer{
+		ID: string(id), PublicKey: key, Address: address, Candidates: candidates, LocalEndpoints: facts.VPN.Candidates,
+	}, true
+}
