@@ -20,7 +20,10 @@ const FactsSettleDelay = 5 * time.Second
 
 // Rollout is the site as the planner of rollouts sees it.
 func (s *Snapshot) Rollout(now time.Time) rollout.Site {
-	p := rollout.Site{State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(), Configuration: s.Configuration.TargetRevision().ID()}
+	p := rollout.Site{
+		State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(),
+		Configuration: s.Configuration.TargetRevision().ID(), ConfigurationCanary: string(s.Configuration.Canary),
+	}
 	if s.IsCoordinator() {
 		p.Coordinator = string(s.Self)
 	}
@@ -97,8 +100,8 @@ func (s *Snapshot) Offers() (all []Offer) {
 	return all
 }
 
-// CommitRollout changes what the site is to run, or who restarts for it, if nobody else has since. Nobody gets a turn or begins it
-// if meanwhile a master is replaced, or the cluster goes back to a snapshot.
+// CommitRollout commits decisions unless the rollout record has changed since the snapshot. A lease is also neither
+// granted nor started if a replacement, a restore or a new configuration was committed meanwhile.
 func (s *Snapshot) CommitRollout(ctx context.Context, l Proposer, plan ...rollout.Decision) (committed bool, err error) {
 	record, _, err := roles.Read[rollout.State](s.View, roles.KeyRollout)
 	if err != nil {
@@ -107,7 +110,7 @@ func (s *Snapshot) CommitRollout(ctx context.Context, l Proposer, plan ...rollou
 	record.Value = rollout.Apply(record.Value, plan...)
 	var same decisions.Txn
 	if slices.ContainsFunc(plan, isDisruptive) {
-		same = IfUnchanged(s.View, roles.KeyReplacement, roles.KeyRestore)
+		same = IfUnchanged(s.View, roles.KeyReplacement, roles.KeyRestore, roles.KeyConfiguration)
 	}
 	return Commit(ctx, l, roles.KeyRollout, record, same)
 }
@@ -126,7 +129,11 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	m := &rollout.Machine{
 		ID: string(id), Name: cmp.Or(s.State.Names[id], f.Hostname, string(id)), Master: s.State.Roles[id].IsMaster(),
 		Model: f.Rollout.Model, Platform: f.Rollout.Platform, CompletedFence: f.CompletedFence, Staged: f.Rollout.Staged, Request: f.RestartRequest,
-		Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason.String(), Configuration: f.Configuration.ID,
+		Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason.String(),
+		Configuration: rollout.ConfigurationStatus{
+			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
+			Local: f.Configuration.Local,
+		},
 		Problem: f.Rollout.Problem, UnhealthyReason: cmp.Or(f.Rollout.Problem, f.Reason),
 		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3sMinor: f.Rollout.K3sMinor},
 	}

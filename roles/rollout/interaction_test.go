@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -112,6 +113,7 @@ func (s *script) run(words []string) error {
 			node.Running = Image{K3sMinor: minor}
 		}
 		_, node.NeedsIntermediate = options["old"]
+		node.silent = options["configuration"] == "ignored"
 		node.stuck = options["pods"] == "stay"
 		node.unhealthy = options["network"] == "dead"
 	case "bad":
@@ -120,7 +122,10 @@ func (s *script) run(words []string) error {
 	case "unfit":
 		s.incompatible[s.images[one].Digest] = strings.Split(options["on"], ",")
 	case "configuration":
-		s.Configuration = one
+		s.Configuration, s.ConfigurationCanary = one, options["first"]
+		for _, node := range s.nodes {
+			node.appliesLive = slices.Contains(strings.Split(options["live"], ","), node.ID)
+		}
 		_, s.badConfigs[one] = options["bad"]
 	case "registry":
 		s.registry = one == "up"

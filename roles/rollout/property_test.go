@@ -22,6 +22,7 @@ type stateMachine struct {
 
 	stalePlan  []Decision // by a coordinator that froze before it proposed them (history S14)
 	staleIndex int
+	thawing    bool // the stale plan is being committed, and its facts are out of date
 }
 
 func newStateMachine(t *rapid.T) *stateMachine {
@@ -70,12 +71,31 @@ func (h *stateMachine) check(t *rapid.T, d Decision) {
 			"%s is not well since it restarted, and its lease ends", d.ID)
 		h.aside[d.ID] = true
 		node.gone = node.tried == lease.Fence // else it was cut off, and finds no turn when it is back
+	case GrantLease:
+		h.checkConfigurationOrder(t, h.node(d.ID), d.Subject)
 	case Hold:
 		h.aside[d.ID] = true
 	case Resume:
 		delete(h.aside, d.ID)
 	case BeginRestart:
 		h.checkBegin(t, h.node(d.ID), h.State.Leases[d.ID])
+	}
+}
+
+// checkConfigurationOrder checks that the canary goes first, and that otherwise no master overtakes a worker.
+func (h *stateMachine) checkConfigurationOrder(t *rapid.T, node *simNode, subject Subject) {
+	if h.thawing || subject != Configuration(h.Configuration) || node.ID == h.ConfigurationCanary {
+		return
+	}
+	if canary := h.node(h.ConfigurationCanary); canary != nil && canary.Alive {
+		status := canary.Configuration
+		require.Contains(t, []string{status.Current, status.Rejected}, subject.ID, "%s overtakes the canary", node.ID)
+		require.NotEqual(t, subject.ID, status.OnTrial, "%s does not wait for the canary's result", node.ID)
+	}
+	for _, o := range h.nodes {
+		_, leased := h.State.Leases[o.ID]
+		ready := !o.Master && o.Alive && o.Request.Subject == subject && !leased && !h.Timers[o.ID].idle
+		require.False(t, node.Master && ready, "master %s overtakes worker %s", node.ID, o.ID)
 	}
 }
 
@@ -177,7 +197,9 @@ func (h *stateMachine) freeze(*rapid.T) { h.stalePlan, h.staleIndex = h.again(),
 
 func (h *stateMachine) thaw(*rapid.T) {
 	if h.hasQuorum() && h.staleIndex == h.commits { // else compare-and-set refuses it
+		h.thawing = true
 		h.commit(h.stalePlan...)
+		h.thawing = false
 	}
 	h.stalePlan = nil
 }
@@ -208,6 +230,14 @@ func (h *stateMachine) requestK3sRestart(t *rapid.T) {
 func (h *stateMachine) configure(t *rapid.T) {
 	h.Configuration = fmt.Sprint("configuration ", h.commits)
 	h.badConfigs[h.Configuration] = rapid.Bool().Draw(t, "bad")
+	h.ConfigurationCanary = ""
+	if rapid.Bool().Draw(t, "with a canary") {
+		h.ConfigurationCanary = h.pick(t, func(*simNode) bool { return true }).ID
+	}
+	for _, node := range h.nodes {
+		// A configuration that needs no restart cannot make a node unhealthy.
+		node.appliesLive = !h.badConfigs[h.Configuration] && rapid.IntRange(0, 3).Draw(t, "restart scope") == 0
+	}
 	h.tries = map[string]bool{}
 }
 
@@ -296,7 +326,7 @@ func (h *stateMachine) settle(t *rapid.T) {
 	report := Status(h.Site)
 	for i, node := range h.nodes {
 		require.True(t, good.Matches(node.Running.Digest), "%s: %+v", node.ID, report.Machines[i])
-		require.Equal(t, "the last", node.Configuration, "%s: %s", node.ID, RequestWaitReason(h.Site, node.ID))
+		require.Equal(t, "the last", node.Configuration.Current, "%s: %s", node.ID, RequestWaitReason(h.Site, node.ID))
 		require.Empty(t, node.Request, "%s never had its turn: %s", node.ID, RequestWaitReason(h.Site, node.ID))
 	}
 	require.Empty(t, h.State.Leases)

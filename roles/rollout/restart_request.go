@@ -109,7 +109,7 @@ func (p *planner) recordFailure(m *Machine, f Failure) {
 // current returns what a machine runs of that which turns of a kind try.
 func (m *Machine) current(kind Kind) string {
 	if kind == KindConfiguration {
-		return m.Configuration
+		return m.Configuration.Current
 	}
 	return m.Running.Digest
 }
@@ -160,7 +160,7 @@ func (p *planner) grantRequest() {
 	}
 	slices.SortFunc(waiting, func(a, b *Machine) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.ID, b.ID)) })
 	for _, m := range waiting {
-		if p.requestBlocker(m) == "" {
+		if p.requestBlocker(m) == "" && !p.yieldsToWorkers(m) {
 			p.decide(GrantLease{ID: m.ID, Subject: m.Request.Subject})
 			return
 		}
@@ -185,6 +185,9 @@ func (s *Site) requestBlocker(m *Machine) string {
 	default:
 		return fmt.Sprintf("%s restarted into the same image and did not stay with it: look there why; `muster reboot --force` tries it here",
 			s.Name(failed.Node))
+	}
+	if canary := s.awaitedCanary(m); canary != nil {
+		return canary.Name + " tries the configuration first"
 	}
 	if !m.Master {
 		return ""

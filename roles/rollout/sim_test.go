@@ -39,8 +39,10 @@ type simNode struct {
 	gone  bool
 	// trial says that its image has not been good yet.
 	trial bool
-	// kept is the configuration that it goes back to, refuses the one that it went back from.
-	kept, rejects string
+	// kept is the configuration that it goes back to.
+	kept string
+	// appliesLive means that it needs no restart for the site's configuration. silent means that it ignores it.
+	appliesLive, silent bool
 	// unhealthy says that it alone is not Ready on its next image, stuck that its pods do not leave.
 	unhealthy, stuck bool
 }
@@ -148,10 +150,7 @@ func (s *simulation) tickNode(node *simNode) {
 		return // it follows no decisions
 	}
 	if free := node.Request.Kind == "" || node.Request.Kind == KindConfiguration; free {
-		node.Request = RestartRequest{}
-		if node.Configuration != s.Configuration && node.rejects != s.Configuration {
-			node.Request = RestartRequest{Subject: Configuration(s.Configuration)}
-		}
+		s.followConfiguration(node)
 	}
 	if lease, has := s.State.Leases[node.ID]; has && lease.Kind != KindUpgrade {
 		s.tickRequestedLease(node, lease)
@@ -182,6 +181,18 @@ func (s *simulation) tickNode(node *simNode) {
 	}
 }
 
+// followConfiguration applies the site's configuration or requests a lease for it, regardless of any order.
+func (s *simulation) followConfiguration(node *simNode) {
+	node.Request = RestartRequest{}
+	switch status := &node.Configuration; {
+	case status.Current == s.Configuration, status.Rejected == s.Configuration, node.silent:
+	case node.appliesLive && !node.gone:
+		status.Current = s.Configuration
+	default:
+		node.Request = RestartRequest{Subject: Configuration(s.Configuration)}
+	}
+}
+
 // tickRequestedLease is a minute of a machine that has its turn because it asked for it.
 func (s *simulation) tickRequestedLease(node *simNode, lease Lease) {
 	switch {
@@ -190,8 +201,9 @@ func (s *simulation) tickRequestedLease(node *simNode, lease Lease) {
 		node.gone = true
 	case lease.Started && node.tried != lease.Fence:
 		node.tried, node.Request = lease.Fence, RestartRequest{}
-		if lease.Kind == KindConfiguration && node.Configuration != lease.Subject.ID {
-			node.kept, node.Configuration = node.Configuration, lease.Subject.ID
+		if lease.Kind == KindConfiguration && node.Configuration.Current != lease.Subject.ID {
+			node.kept, node.Configuration.Current = node.Configuration.Current, lease.Subject.ID
+			node.Configuration.OnTrial = lease.Subject.ID
 		}
 		if lease.Kind != KindK3sRestart {
 			node.boot()
@@ -222,9 +234,10 @@ func (s *simulation) heal(node *simNode) {
 	case node.HealthyFor > 0:
 		node.HealthyFor += time.Minute
 	case s.violatesSkew(node.Machine):
-	case s.badConfigs[node.Configuration]:
+	case s.badConfigs[node.Configuration.Current]:
 		if node.heals--; node.heals <= 0 {
-			node.rejects, node.Configuration = node.Configuration, node.kept
+			node.Configuration.Rejected, node.Configuration.Current = node.Configuration.Current, node.kept
+			node.Configuration.OnTrial = ""
 			node.boot()
 		}
 	case bad || node.trial && node.unhealthy:
@@ -237,7 +250,7 @@ func (s *simulation) heal(node *simNode) {
 		}
 	default:
 		if node.heals--; node.heals <= 0 {
-			node.HealthyFor, node.trial = time.Minute, false
+			node.HealthyFor, node.trial, node.Configuration.OnTrial = time.Minute, false, ""
 			if lease, has := s.State.Leases[node.ID]; lease.Started && lease.Fence == node.tried {
 				node.CompletedFence, node.gone = lease.Fence, false
 			} else if !has { // the others went on without it

@@ -17,6 +17,8 @@ type Site struct {
 	BlockedReason string
 	// Configuration is the ID of the revision that all nodes are to take, or empty.
 	Configuration string
+	// ConfigurationCanary is the ID of the node that the user chose to try it first, or empty.
+	ConfigurationCanary string
 	// Timers is the coordinator's measure of time.
 	Timers StepTimers
 	// Now is the wall clock's time. Only windows and the ends of holds ask for it.
@@ -57,8 +59,7 @@ type Machine struct {
 	// Running is the image that it runs, Previous the good one in its other slot. A machine that keeps its own system has an
 	// image without a digest, and of that K3s's version alone.
 	Running, Previous Image
-	// Configuration is the revision of the site's configuration that the machine has, "" for another text.
-	Configuration string
+	Configuration     ConfigurationStatus
 	// Staged is the digest of the image that lies beside them, whole and not armed.
 	Staged string
 	// Rejected is the digest of an image that it found bad. RollbackReason is why it went back from one, in its own

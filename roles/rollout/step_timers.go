@@ -12,6 +12,9 @@ type stepTimer struct {
 	// idle says that the machine asked for a turn, had it and made no use of it. It goes behind the others until it asks
 	// no more.
 	idle bool
+	// request is what the node asks for, and requestAge for how long it has.
+	request    Subject
+	requestAge time.Duration
 }
 
 // activity is what a machine does, as far as others have patience with it.
@@ -39,14 +42,25 @@ func (t StepTimers) Advance(s Site, elapsed time.Duration) {
 	_, paused := s.activeHold("")
 	stopped := paused || s.State.HaltReason != "" && !s.State.Undo
 	for _, m := range s.Machines {
-		before, now := t[m.ID], stepTimer{activity: s.activity(m)}
+		before, now := t[m.ID], stepTimer{activity: s.activity(m), request: m.Request.Subject}
 		if before.activity == now.activity && (!stopped || now.fence > 0) {
 			now.elapsed = before.elapsed + elapsed
+		}
+		if before.request == now.request {
+			now.requestAge = before.requestAge + elapsed
 		}
 		unused := now.fence > 0 && now.step == Draining && now.elapsed >= beginTimeout
 		now.idle = !m.Request.IsZero() && (before.idle || unused)
 		t[m.ID] = now
 	}
+}
+
+// requestAge returns for how long a node has made its present request.
+func (s *Site) requestAge(m *Machine) time.Duration {
+	if seen := s.Timers[m.ID]; seen.request == m.Request.Subject {
+		return seen.requestAge
+	}
+	return 0
 }
 
 // timeInStep returns for how long a machine has been in the step in which it is now.

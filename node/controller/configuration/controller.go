@@ -48,8 +48,7 @@ type Controller struct {
 	Log          *slog.Logger
 
 	// Only Run touches the fields below.
-	comparedKey string // what the last comparison was about, when it was made, and what came of it
-	comparedAt  time.Time
+	comparedKey string // what the last comparison was about, and what came of it
 	outcome     trial.Plan
 	compareErr  error
 	restartedAt time.Time // when this process began a trial, and told somebody to restart
@@ -127,14 +126,6 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 		}
 		return nil, err
 	}
-	if first := s.Configuration.Canary; !want.text.NodeOnly && first != "" && first != s.Self && !hasTried(s, first, want.text.ID()) {
-		c.setStatus(facts, rollout.RestartRequest{})
-		return []string{"this node takes " + want.name + " after " + cmp.Or(s.State.Names[first], string(first))}, nil
-	}
-	if s.State.Roles[s.Self].IsMaster() && time.Since(c.comparedAt) < masterRequestDelay {
-		time.AfterFunc(masterRequestDelay, c.Changed)
-		return nil, nil
-	}
 	c.setStatus(facts, rollout.RestartRequest{Subject: rollout.Configuration(want.text.ID())})
 	return c.applyUnderLease(ctx, s, want, outcome, lease)
 }
@@ -168,9 +159,6 @@ func (c *Controller) awaitsMasterSettings(s *site.Snapshot) bool {
 	_, _, err := c.Reader.SiteConfig() // without a file to replace it can take no configuration
 	return err == nil
 }
-
-// masterRequestDelay is for how long masters leave the first turn to workers: the site does without one of these more easily.
-const masterRequestDelay = 5 * time.Second
 
 // applyUnderLease takes the configuration once the site can spare what restarts for it.
 func (c *Controller) applyUnderLease(
@@ -290,7 +278,7 @@ func (c *Controller) compare(ctx context.Context, s *site.Snapshot, want candida
 		if ctx.Err() != nil {
 			return outcome, ctx.Err()
 		}
-		c.comparedKey, c.comparedAt, c.outcome, c.compareErr = key, time.Now(), outcome, err
+		c.comparedKey, c.outcome, c.compareErr = key, outcome, err
 	}
 	return c.outcome, c.compareErr
 }
@@ -380,12 +368,6 @@ func (c *Controller) recordStartupTime(ctx context.Context, s *site.Snapshot) {
 			c.Log.Debug("how long this machine takes to start is not known", "error", err)
 		}
 	}
-}
-
-// hasTried tells whether a member has a configuration, or did not stay with it, or cannot say.
-func hasTried(s *site.Snapshot, id roles.NodeID, configID string) bool {
-	f, alive := s.LiveFacts(id)
-	return !alive || f.Configuration.Local || f.Configuration.Pending != configID && (f.Configuration.ID == configID || f.Configuration.Rejected == configID)
 }
 
 // setStatus changes what others are told.

@@ -255,8 +255,6 @@ func TestConfigurationTrial_WorkerCannotForceRollback(t *testing.T) {
 				}
 				b.decide(1, newText)
 				b.step()
-				time.Sleep(masterRequestDelay)
-				b.step()
 				b.runLeases()
 				b.start()
 				b.others = c.after
